@@ -29,7 +29,8 @@ func (b *AckBatch) Ack(messages ...*Message) {
 	}
 }
 
-// ackPartition sends ranges, and a single ACK for the last message. That tells the broker not to delay the commit.
+// ackPartition acknowledges messages of one partition. It sends them as ranges, except that the last message gets a
+// plain ACK. The broker may delay the commit of ranges, but never that of a plain ACK.
 func (b *AckBatch) ackPartition(part *assignedPartition, messages []*Message) {
 	mb := part.member
 	if mb == nil {
@@ -40,14 +41,16 @@ func (b *AckBatch) ackPartition(part *assignedPartition, messages []*Message) {
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	mb.acks.flush() // a frame has one result, which must not depend on other callers' messages
+	// A frame has only one result, so other callers' ACKs must not share a frame with these.
+	mb.acks.flush()
 	for i, m := range messages {
-		if i == len(messages)-1 || !m.Active() || !mb.canBufferAck(m) || mb.sub.leaveSent || mb.detachment.active() {
+		if i == len(messages)-1 || !m.Active() || !mb.canBufferAck(m) || mb.sub.leaveSent ||
+			mb.detachment.isDetached() {
 			waiter := make(chan error, 1)
-			b.trackResponse(waiter, mb.finishLocked(ackRequest{m: m, op: protocol.OpAck, waiter: waiter}))
+			b.trackResponse(waiter, mb.finishLocked(ackRequest{msg: m, op: protocol.OpAck, waiter: waiter}))
 			continue
 		}
-		mb.acks.bufferAck(m, 1, mb.tick-m.renewedAt, true)
+		mb.acks.bufferAck(m, 1, mb.tick-m.renewedTick, true)
 		if last := &part.bufferedAcks[len(part.bufferedAcks)-1]; last.waiter == nil {
 			last.waiter = make(chan error, 1)
 			b.trackResponse(last.waiter, nil)

@@ -6,11 +6,12 @@ type lostAck struct {
 	sequence  uint64
 }
 
-// maxLostAcks bounds lostAcks to the largest window. Beyond it, Close reports too low a number.
+// maxLostAcks bounds the size of lostAcks to the largest credit window. If more ACKs are lost, Close reports too low a
+// number.
 const maxLostAcks = maxCreditCount
 
-// lostAcks is the set of ACKs that were in flight when a connection broke, or came after that, and that the broker has
-// not confirmed since.
+// lostAcks is the set of ACKs that the broker may not have committed. They were in flight when a connection broke, or
+// were made after it broke, and the broker has not confirmed them since.
 type lostAcks map[lostAck]struct{}
 
 // add records that the ACKs of count messages from m on may not be committed.

@@ -17,34 +17,38 @@ const maxMergedAcks = 1024
 
 // ackRequest is an ACK or NACK that has no final response yet.
 type ackRequest struct {
-	m               *Message // nil for probeQuorum
-	renewalSeq      uint64   // the sequence to renew; a run's own may advance before the response
-	mergedCount     uint16   // how many messages after m are acknowledged with it
+	msg *Message // nil for the request of probeQuorum
+	// The sequence whose lease is renewed, or 0. It is stored because the Sequence of a run may advance before the
+	// response arrives.
+	renewalSeq      uint64
+	mergedCount     uint16 // how many following messages this request also acknowledges
 	op              protocol.Op
 	reason          protocol.NackReason
 	flags           uint16
-	requestsInFrame uint16          // how many requests share its ACK_RANGES; 0 if it has a frame of its own
-	release         bool            // a NACK that uses up no attempt
-	retried         bool            // it was refused temporarily; counted in ackStream.retryingCount
+	requestsInFrame uint16          // how many requests share its ACK_RANGES frame; 0 for a plain ACK or NACK
+	isRelease       bool            // a NACK that uses up no attempt
+	wasRefused      bool            // it was refused temporarily; counted in ackStream.retryingCount
 	lastRefusal     *protocol.Error // the latest temporary refusal
-	heldTicks       uint64          // ticks since the lease was renewed
+	heldTicks       uint64          // ticks from the lease's last renewal until this request
 	waiter          chan error
 	details         *nackDetails // nil if there are none
 }
 
-func (a *ackRequest) sequence() uint64 { return cmp.Or(a.renewalSeq, a.m.Sequence) }
+func (a *ackRequest) sequence() uint64 { return cmp.Or(a.renewalSeq, a.msg.Sequence) }
 
 // count returns how many deliveries a ends.
-func (a *ackRequest) count() int { return a.m.count() + int(a.mergedCount) }
+func (a *ackRequest) count() int { return a.msg.count() + int(a.mergedCount) }
 
-// isContinuedBy reports whether m continues the sequences and delivery ids of a.
+// isContinuedBy reports whether m directly follows a's last message, both in sequence and in delivery id.
 func (a *ackRequest) isContinuedBy(m *Message) bool {
-	return m.Sequence == a.m.Sequence+uint64(a.count()) && m.leasedWith(a.m)
+	return m.Sequence == a.msg.Sequence+uint64(a.count()) && m.leasedWith(a.msg)
 }
 
-func (a *ackRequest) endsDelivery() bool { return a.m != nil && a.flags&protocol.AckFlagProgress == 0 }
+func (a *ackRequest) endsDelivery() bool {
+	return a.msg != nil && a.flags&protocol.AckFlagProgress == 0
+}
 
-func (a *ackRequest) isRenewal() bool { return a.m != nil && a.flags&protocol.AckFlagProgress != 0 }
+func (a *ackRequest) isRenewal() bool { return a.msg != nil && a.flags&protocol.AckFlagProgress != 0 }
 
 // preventsRedelivery reports whether a is meant to prevent redelivery.
 func (a *ackRequest) preventsRedelivery() bool {
@@ -64,8 +68,9 @@ func (a *ackRequest) requestOp() protocol.Op {
 	return a.op
 }
 
-// ackStream sends a member's ACKs and NACKs, and tracks each until its final response. ACKs that nobody waits for are
-// buffered until the connection's writer is free or another request must follow them. The member's lock guards it.
+// ackStream sends a member's ACKs and NACKs, and tracks each until its final response. An ACK whose caller does not
+// wait for the response is buffered, until the connection's writer is free or another request is sent. The member's
+// lock guards the stream.
 type ackStream struct {
 	log                             *slog.Logger
 	out                             *link.Outbox
@@ -73,12 +78,12 @@ type ackStream struct {
 	supportsRanges, supportsDetails bool // the connection has FeatureDeliver and FeatureNackDetails
 	supportsDetach                  bool // the connection has FeatureSettle
 
-	bufferedParts []*assignedPartition        // the partitions with buffered ACKs
-	runs          []protocol.AckRun           // scratch space for sendRanges
-	inflight      container.Deque[ackRequest] // in the order sent
-	retryQueue    []ackRequest                // refused temporarily; sent again at the next tick
-	retryingCount int                         // messages refused temporarily and not yet settled
-	lost          lostAcks
+	partitionsWithAcks []*assignedPartition        // the partitions with buffered ACKs
+	runScratch         []protocol.AckRun           // scratch space for sendRanges
+	inflight           container.Deque[ackRequest] // in the order sent
+	retryQueue         []ackRequest                // refused temporarily; sent again at the next tick
+	retryingCount      int                         // pending messages whose request was refused temporarily
+	lostAcks           lostAcks
 }
 
 // send sends a request in a frame of its own and queues it for its response.
@@ -93,22 +98,23 @@ func (s *ackStream) send(a ackRequest) {
 	s.inflight.Push(a)
 }
 
-// bufferAck keeps the ACK of count messages from m on for the next flush. With merge, it may extend the last request.
+// bufferAck buffers the ACK of count messages, beginning with m, until the next flush. held is the number of ticks
+// since their lease was renewed. If merge is set, it extends the partition's last buffered request where possible.
 func (s *ackStream) bufferAck(m *Message, count int, held uint64, merge bool) {
 	acks := m.part.bufferedAcks
 	if len(acks) == 0 {
-		s.bufferedParts = append(s.bufferedParts, m.part)
+		s.partitionsWithAcks = append(s.partitionsWithAcks, m.part)
 	} else if last := &acks[len(acks)-1]; merge && last.isContinuedBy(m) && last.count()+count <= maxMergedAcks {
 		last.mergedCount, last.heldTicks = last.mergedCount+uint16(count), max(last.heldTicks, held)
 		return
 	}
-	m.part.bufferedAcks = append(acks, ackRequest{m: m, op: protocol.OpAck, mergedCount: uint16(count - m.count()),
+	m.part.bufferedAcks = append(acks, ackRequest{msg: m, op: protocol.OpAck, mergedCount: uint16(count - m.count()),
 		heldTicks: held})
 }
 
 // writeFrame appends the frame for a.
 func (s *ackStream) writeFrame(a *ackRequest) {
-	m, sequence := a.m, a.sequence()
+	m, sequence := a.msg, a.sequence()
 	deliveryID := m.deliveryIDOf(sequence)
 	if a.op == protocol.OpAck {
 		c, _ := s.out.Reserve(protocol.AckFrameLen)
@@ -120,7 +126,7 @@ func (s *ackStream) writeFrame(a *ackRequest) {
 	}
 	nack := protocol.Nack{SubscriptionID: s.subID, TopicID: s.topicID, Partition: m.part.id,
 		Sequence: sequence, DeliveryID: deliveryID, OwnershipEpoch: m.ownershipEpoch, Reason: a.reason}
-	if a.release {
+	if a.isRelease {
 		nack.Flags = protocol.NackFlagRelease
 	}
 	if s.supportsDetails {
@@ -134,24 +140,24 @@ func (s *ackStream) writeFrame(a *ackRequest) {
 	s.out.Commit(c)
 }
 
-// flush sends the buffered ACKs. Every other request calls it first, so none overtakes them.
+// flush sends the buffered ACKs. It is called before any other request is sent, so that no request overtakes them.
 func (s *ackStream) flush() {
-	for _, part := range s.bufferedParts {
-		slices.SortFunc(part.bufferedAcks, func(a, b ackRequest) int { return cmp.Compare(a.m.deliveryID, b.m.deliveryID) })
+	for _, part := range s.partitionsWithAcks {
+		slices.SortFunc(part.bufferedAcks, func(a, b ackRequest) int { return cmp.Compare(a.msg.deliveryID, b.msg.deliveryID) })
 		for rest := part.bufferedAcks; len(rest) > 0; {
 			rest = rest[s.sendRanges(rest):]
 		}
 		clear(part.bufferedAcks)
 		part.bufferedAcks = part.bufferedAcks[:0]
 	}
-	s.bufferedParts = s.bufferedParts[:0]
+	s.partitionsWithAcks = s.partitionsWithAcks[:0]
 }
 
 // sendRanges sends as many leading ACKs of a partition as fit in one frame, and returns their number.
 func (s *ackStream) sendRanges(acks []ackRequest) (n int) {
-	first, runs := acks[0].m, s.runs[:0]
+	first, runs := acks[0].msg, s.runScratch[:0]
 	for total := 0; n < len(acks); n++ {
-		m, count := acks[n].m, acks[n].count()
+		m, count := acks[n].msg, acks[n].count()
 		if total += count; total > protocol.MaxBatchCount || m.ownershipEpoch != first.ownershipEpoch {
 			break
 		}
@@ -163,8 +169,8 @@ func (s *ackStream) sendRanges(acks []ackRequest) (n int) {
 			break
 		}
 	}
-	s.runs = runs
-	// A range is used even for one message: it tells the broker that nobody waits for the response.
+	s.runScratch = runs
+	// ACK_RANGES is used even for one message, because it tells the broker that the commit may be delayed.
 	frame := protocol.AckRanges{SubscriptionID: s.subID, TopicID: uint32(s.topicID), Partition: first.part.id,
 		OwnershipEpoch: first.ownershipEpoch, Runs: runs}
 	c, _ := s.out.Reserve(frame.FrameLen())
@@ -179,56 +185,56 @@ func (s *ackStream) sendRanges(acks []ackRequest) (n int) {
 
 // applyResponse applies the broker's response to a request.
 func (s *ackStream) applyResponse(a *ackRequest, refusal *protocol.Error) {
-	if len(s.lost) > 0 && a.endsDelivery() && (refusal == nil || refusal.Code == protocol.CodeDLQUnavailable) {
+	if len(s.lostAcks) > 0 && a.endsDelivery() && (refusal == nil || refusal.Code == protocol.CodeDLQUnavailable) {
 		for i := range a.count() {
-			delete(s.lost, lostAck{a.m.part.id, a.m.Sequence + uint64(i)})
+			delete(s.lostAcks, lostAck{a.msg.part.id, a.msg.Sequence + uint64(i)})
 		}
 	}
 	switch {
-	case a.m == nil: // from probeQuorum; onResponse has handled a refusal
+	case a.msg == nil: // from probeQuorum; onResponse has handled a refusal
 	case refusal == nil:
-		delete(a.m.part.expiredAfter, a.m.Sequence)
+		delete(a.msg.part.expiredAfterTicks, a.msg.Sequence)
 		a.notify(nil)
 	case refusal.Code == protocol.CodeDLQUnavailable:
 		// The decision to dead-letter the message is committed. The broker keeps trying to write the dead letter.
 		s.log.Warn("dead-letter write failed; the broker will retry",
-			"partition", a.m.Partition, "sequence", a.m.Sequence, "error", refusal)
+			"partition", a.msg.Partition, "sequence", a.msg.Sequence, "error", refusal)
 		a.notify(refusal)
 	case refusal.Code.Retriable() && a.flags&protocol.AckFlagProgress == 0:
-		if !a.retried {
-			a.retried = true
+		if !a.wasRefused {
+			a.wasRefused = true
 			s.retryingCount += a.count()
 		}
 		a.lastRefusal = refusal
-		s.retryQueue = append(s.retryQueue, *a) // the credit account bounds it
+		s.retryQueue = append(s.retryQueue, *a) // the credit window limits the length of this queue
 		return
 	default:
-		s.log.Debug("delivery not ended", "partition", a.m.Partition, "sequence", a.m.Sequence, "error", refusal)
-		if a.retried { // a cluster that has lost its majority may still commit what it refuses
+		s.log.Debug("delivery not ended", "partition", a.msg.Partition, "sequence", a.msg.Sequence, "error", refusal)
+		if a.wasRefused { // a cluster that has lost its majority may still commit what it refuses
 			const text = "an earlier attempt got a temporary error and may still have been committed"
 			a.notify(fmt.Errorf("%s: %w", text, refusal))
 		} else {
 			a.notify(refusal)
 		}
 	}
-	if a.retried {
+	if a.wasRefused {
 		s.retryingCount -= a.count()
 	}
 	if a.reason == protocol.NackReject {
-		a.m.part.pendingRejects--
+		a.msg.part.pendingRejects--
 	}
 }
 
 // unconfirmedError returns an error that says how many ACKs may not be committed and why, or nil if there are none.
 func (s *ackStream) unconfirmedError() error {
 	s.flush()
-	n, cause := len(s.lost), ErrConnectionLost
+	n, cause := len(s.lostAcks), ErrConnectionLost
 	if s.inflight.Len() > 0 {
 		cause = fmt.Errorf("timed out waiting for a response: %w", context.DeadlineExceeded)
 	}
 	count := func(a *ackRequest) {
 		if a.preventsRedelivery() {
-			n += s.lost.countAbsent(a.m, a.count())
+			n += s.lostAcks.countAbsent(a.msg, a.count())
 		}
 		if a.lastRefusal != nil {
 			cause = a.lastRefusal
@@ -248,17 +254,17 @@ func (s *ackStream) unconfirmedError() error {
 
 // hasPending reports whether any request lacks its final response.
 func (s *ackStream) hasPending() bool {
-	return s.inflight.Len()+len(s.bufferedParts)+len(s.retryQueue) > 0
+	return s.inflight.Len()+len(s.partitionsWithAcks)+len(s.retryQueue) > 0
 }
 
-// disconnect fails the pending requests.
+// disconnect fails all pending requests with ErrConnectionLost, and records their ACKs as lost.
 func (s *ackStream) disconnect() {
 	for s.flush(); s.inflight.Len() > 0; {
 		s.retryQueue = append(s.retryQueue, s.inflight.Take())
 	}
 	for _, a := range s.retryQueue {
 		if a.preventsRedelivery() {
-			s.lost.add(a.m, a.count())
+			s.lostAcks.add(a.msg, a.count())
 		}
 		a.notify(ErrConnectionLost)
 	}

@@ -10,14 +10,15 @@ import (
 	"github.com/mortarmq/mortarmq/client/internal/link"
 )
 
-// An adoption makes a plain topic the first share of a spread topic, with the same id, partitions and deduplication
-// state. From then on the broker refuses connections that do not follow routes. A session treats that refusal like a
-// lost connection, and continues on the share's client with everything that it had in flight.
+// An adoption turns a plain topic into the first share of a spread topic. The share keeps the topic's id, partitions
+// and deduplication state. From then on, the broker refuses requests for the topic on connections that do not follow
+// routes. A session treats that refusal like a lost connection. It continues on the first share's client, and resends
+// everything that it had in flight.
 
 // adoption has the route and the client with which a session continues after its topic was adopted.
 type adoption struct {
-	route *Route
-	share *Client // the client of the first share
+	route       *Route
+	shareClient *Client // the client of the first share
 }
 
 // isAdoptionError reports whether err means that the topic of one of c's sessions is no longer plain.
@@ -25,8 +26,9 @@ func (c *Client) isAdoptionError(err error) bool {
 	return !c.cfg.LocalShares && errors.Is(err, ErrSpreadTopic)
 }
 
-// findAdoption returns the adoption that made a session on t fail with cause. Otherwise it returns cause, or why the
-// adoption cannot be followed.
+// findAdoption checks whether cause, the error of a session on t, means that the topic was adopted, and returns the
+// adoption if so. If cause means something else, it returns cause. If the session cannot follow the adoption, it
+// returns the reason.
 func (c *Client) findAdoption(ctx context.Context, t Topic, b topicBinding, cause error) (*adoption, error) {
 	if !c.isAdoptionError(cause) {
 		return nil, cause
@@ -34,7 +36,8 @@ func (c *Client) findAdoption(ctx context.Context, t Topic, b topicBinding, caus
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.DialTimeout)
 	defer cancel()
 	a, err := c.lookUpAdoption(ctx, t, b)
-	if errors.Is(err, context.DeadlineExceeded) { // only the end of the caller's context may look like a context error
+	// Only the end of the caller's own context may match a context error.
+	if errors.Is(err, context.DeadlineExceeded) {
 		err = errors.New(err.Error())
 	}
 	if err != nil {
@@ -81,17 +84,17 @@ func (s *producerSession) Relocate(ctx context.Context, cause error) (*link.Link
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if ctx.Err() != nil { // the Producer has stopped, so nothing would stop following the route
+	if ctx.Err() != nil { // the Producer has stopped, and would never stop a route watcher started now
 		return nil, ErrClosed
 	}
 	first, owner := a.route.Shares[0], s.client
 	s.localTopic.Partitions = first.Partitions // the topic may have grown just before its adoption
 	s.addPartitions()
-	s.client, s.share = a.share, &producerShare{group: first.Group}
+	s.client, s.share = a.shareClient, &producerShare{replicaGroup: first.Group}
 	if err := s.followRoute(owner, a.route); err != nil {
 		s.stop(err)
 	}
-	return a.share.link, nil
+	return a.shareClient.link, nil
 }
 
 // Relocate implements link.Relocating.
@@ -100,9 +103,9 @@ func (f *fetcher) Relocate(ctx context.Context, cause error) (*link.Link, error)
 	if a == nil {
 		return nil, err
 	}
-	f.client, f.route = a.share, a.share.newReadRoute(f.topic.Name)
+	f.client, f.nodeSelector = a.shareClient, a.shareClient.newReadNodeSelector(f.topic.Name)
 	f.onAdoption(a.route)
-	return a.share.link, nil
+	return a.shareClient.link, nil
 }
 
 // Relocate implements link.Relocating.
@@ -111,21 +114,22 @@ func (s *txSession) Relocate(ctx context.Context, cause error) (*link.Link, erro
 	if a == nil {
 		return nil, err
 	}
-	s.connClient, s.replicaGroup = a.share, a.route.Shares[0].Group
+	s.connClient, s.replicaGroup = a.shareClient, a.route.Shares[0].Group
 	s.onAdoption(a.route)
-	return a.share.link, nil
+	return a.shareClient.link, nil
 }
 
 // adoptableSet is a sessionSet that is a soleSession until its topic is adopted, and shareSessions afterward.
 type adoptableSet[T any] struct {
-	sole   soleSession[T]
+	plain  soleSession[T]
 	shares atomic.Pointer[shareSessions[T]]
 
-	mu      sync.Mutex // orders adopt and stop
+	mu      sync.Mutex // serializes adopt and stop
 	stopped bool
 }
 
-// adopt moves the sole session into the first share's slot, and calls shares.start(more).
+// adopt switches the set to shares. It makes the existing session that of the first share, and starts shares. If more
+// is set, the other shares are opened too; see shareSessions.start.
 func (s *adoptableSet[T]) adopt(shares *shareSessions[T], more bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -134,7 +138,7 @@ func (s *adoptableSet[T]) adopt(shares *shareSessions[T], more bool) {
 		return
 	}
 	slots := shares.view.Load().slots
-	slots[0].session.Store(s.sole.all[0])
+	slots[0].session.Store(s.plain.sessionList[0])
 	close(slots[0].opened)
 	for _, slot := range slots[1:] {
 		slot.addedLater = true
@@ -147,7 +151,7 @@ func (s *adoptableSet[T]) current() sessionSet[T] {
 	if shares := s.shares.Load(); shares != nil {
 		return shares
 	}
-	return &s.sole
+	return &s.plain
 }
 
 func (s *adoptableSet[T]) topic() Topic { return s.current().topic() }

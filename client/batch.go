@@ -8,16 +8,17 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batch"
 )
 
-// BatchHandler processes a batch of messages. Returning nil acknowledges all of them, except those on which it has
-// called Fail. An error or a panic has all of them retried in batches of at most half the size, and alone on their last
-// attempt, so that one bad message cannot take the others to the dead-letter topic. For the same reason a returned
-// ErrReject dead-letters only a batch of one; for a larger batch it is an ordinary error.
+// BatchHandler processes a batch of messages. Returning nil acknowledges all of them, except those on which the handler
+// has called Fail. After an error or a panic, all of them are retried in batches of at most half the size, and alone on
+// their last attempt. That keeps one bad message from taking the others to the dead-letter topic. For the same reason,
+// returning ErrReject dead-letters only a batch of one message; for a larger batch it is an ordinary error.
 //
-// ctx is as for Handler. If the handler returns ctx.Err(), or any error after a revocation, the batch is given back
-// without using up an attempt. To keep what is finished, pass that error to Fail for the rest and return nil.
+// ctx ends under the same conditions as for a Handler. If the handler returns ctx.Err(), or any error after a
+// revocation, the batch is given back without using up an attempt. To acknowledge the messages that are finished, call
+// Fail with that error on the others and return nil.
 type BatchHandler func(ctx context.Context, b *Batch) error
 
-// Batch is messages of one partition, in the order of their delivery.
+// Batch holds messages of one partition, in the order of their delivery.
 //
 // A Batch is borrowed: it, its Messages and their keys, values and header values are valid only until the handler
 // returns, and their memory is then reused. Copy what you keep. Programs built with -race overwrite keys and values at
@@ -64,9 +65,9 @@ func (m *BatchMessage) Properties() Properties { return m.properties.decode() }
 // StoredAt returns when the broker stored the message. It is zero if the broker supports only protocol version 1.
 func (m *BatchMessage) StoredAt() time.Time { return optionalTime(m.storedAtMs) }
 
-// Fail has this message treated as if a Handler had returned err for it: it is retried, or dead-lettered for ErrReject.
-// The other messages are unaffected. A nil err does nothing, so m.Fail(process(m)) is enough. Any goroutine may call
-// Fail, on any copy of the message, until the handler returns.
+// Fail marks this message as failed, as if a Handler had returned err for it. The message is retried, or dead-lettered
+// if err is ErrReject. The other messages are unaffected. A nil err does nothing, so m.Fail(process(m)) is enough. Any
+// goroutine may call Fail, on any copy of the message, until the handler returns.
 func (m *BatchMessage) Fail(err error) {
 	if err != nil {
 		m.outcome.fail(int(m.index), err)
@@ -99,24 +100,24 @@ func nilIfEmpty(b []byte) []byte {
 // batchOutcome records a handler's calls of Fail and Acked. Each batch has its own, so a call after the handler has
 // returned affects no other batch.
 type batchOutcome struct {
-	mu         sync.Mutex
-	failed     map[int]error // by index
-	ackWaiters []chan error
+	mu            sync.Mutex
+	errorsByIndex map[int]error // by the message's index in the batch
+	ackWaiters    []chan error
 }
 
 func (v *batchOutcome) fail(index int, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.failed == nil {
-		v.failed = map[int]error{}
+	if v.errorsByIndex == nil {
+		v.errorsByIndex = map[int]error{}
 	}
-	v.failed[index] = err
+	v.errorsByIndex[index] = err
 }
 
 // take returns the recorded failures and ACK waiters, and clears them.
 func (v *batchOutcome) take() (failed map[int]error, acked []chan error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	failed, acked, v.failed, v.ackWaiters = v.failed, v.ackWaiters, nil, nil
+	failed, acked, v.errorsByIndex, v.ackWaiters = v.errorsByIndex, v.ackWaiters, nil, nil
 	return failed, acked
 }

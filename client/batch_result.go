@@ -11,9 +11,9 @@ import (
 // BatchResult has the outcome of each record of a SendBatch. It may be kept.
 type BatchResult struct {
 	count     int
-	positions []recordPosition // by record; nil if all records went to one partition
+	positions []recordPosition // the position of each record; nil if all records went to one partition
 	first     recordPosition   // the position of record 0, if positions is nil
-	tags      []uint64         // by record; nil if all are 0
+	tags      []uint64         // the Record.Tag of each record; nil if all are 0
 	runs      *resultRuns
 }
 
@@ -46,13 +46,14 @@ type recordPosition uint64
 
 const positionIndexBits = 48
 
-func firstPosition(part *partition) recordPosition {
+func firstPosition(part *producerPartition) recordPosition {
 	return recordPosition(part.globalID) << positionIndexBits
 }
 
 func (p recordPosition) partition() int { return int(p >> positionIndexBits) }
 
-// resultRun is the outcome of the records from first up to the next run. They were sent in one frame.
+// resultRun is the outcome of consecutive records that were sent in one frame. It covers the positions from first up to
+// the start of the next resultRun.
 type resultRun struct {
 	first  recordPosition
 	result Result
@@ -61,41 +62,43 @@ type resultRun struct {
 
 // resultRuns holds a batch's results. They are sorted on the first search, because most callers need only the error.
 type resultRuns struct {
-	list   []resultRun
-	sorted sync.Once
+	list     []resultRun
+	sortOnce sync.Once
 }
 
 func (r *resultRuns) find(at recordPosition) *resultRun {
-	r.sorted.Do(func() { slices.SortFunc(r.list, func(a, b resultRun) int { return cmp.Compare(a.first, b.first) }) })
+	r.sortOnce.Do(func() { slices.SortFunc(r.list, func(a, b resultRun) int { return cmp.Compare(a.first, b.first) }) })
 	return &r.list[sort.Search(len(r.list), func(i int) bool { return r.list[i].first > at })-1]
 }
 
-// batchCall collects the results of one SendBatch. The Producer's lock guards it until the last one has arrived.
+// batchCall collects the results of one SendBatch. The Producer's lock guards it until the last result has arrived.
 type batchCall struct {
-	result    BatchResult
-	remaining int // records without a result
-	failed    int
-	done      func(BatchResult, error)
+	result           BatchResult
+	remainingRecords int // records without a result
+	failedRecords    int
+	onDone           func(BatchResult, error)
 }
 
-// addResults records the outcome of count records, and reports whether they were the last.
+// addResults records the outcome of count records, and reports whether every record now has its result.
 func (c *batchCall) addResults(first recordPosition, count int, r Result, err error) bool {
 	r.Tag = 0
 	c.result.runs.list = append(c.result.runs.list, resultRun{first, r, err})
 	if err != nil {
-		c.failed += count
+		c.failedRecords += count
 	}
-	c.remaining -= count
-	return c.remaining == 0
+	c.remainingRecords -= count
+	return c.remainingRecords == 0
 }
 
-// finish calls done. It has the signature of a completion's function, and ignores the arguments.
+// finish passes the batch's result to the application's callback. Its arguments are ignored; they exist so that it can
+// serve as completion.callback.
 func (c *batchCall) finish(Result, error) {
 	var err error
-	for i := 0; c.failed > 0 && err == nil; i++ {
+	for i := 0; c.failedRecords > 0 && err == nil; i++ {
 		if _, err = c.result.At(i); err != nil {
-			err = fmt.Errorf("%d of %d records failed, beginning with record %d: %w", c.failed, c.result.count, i, err)
+			err = fmt.Errorf("%d of %d records failed, beginning with record %d: %w", c.failedRecords, c.result.count,
+				i, err)
 		}
 	}
-	c.done(c.result, err)
+	c.onDone(c.result, err)
 }

@@ -12,22 +12,24 @@ import (
 const (
 	// attemptLimitTTL is how long a group's attempt limit is used before it is read again.
 	attemptLimitTTL = 10 * time.Second
-	// maxTrackedFailures bounds retrySizer.failedBatchSize. Entries stay behind if their retries go to other members.
+	// maxTrackedFailures bounds the size of retrySizer.failedBatchSize. A bound is needed because an entry is never
+	// removed if its message is retried by another member.
 	maxTrackedFailures = 1 << 16
-	// narrowingShift limits the retry of a failed batch to 1<<(narrowingShift*n) messages, with n attempts left after
-	// it.
-	narrowingShift = 4
+	// retrySizeBitsPerAttempt makes the retries of a failed batch shrink as the attempts run out. A retry that leaves n
+	// further attempts has at most 1<<(retrySizeBitsPerAttempt*n) messages.
+	retrySizeBitsPerAttempt = 4
 )
 
-// retrySizer decides how many retried messages may share a batch. Most retries follow a crash or an outage and succeed,
-// so they stay in batches. A batch that fails is split, and a last attempt runs alone, so that a bad message takes no
-// other to the dead-letter topic. The workers of one RunBatch share it. Its lock may be taken under a member's.
+// retrySizer decides how many retried messages may share a batch. Most retries follow a crash or an outage and then
+// succeed, so they are still batched. A batch whose handler failed is split, and a message's last attempt runs alone,
+// so that a bad message takes no other to the dead-letter topic. The workers of one RunBatch share a retrySizer. Its
+// lock may be taken while a member's lock is held.
 type retrySizer struct {
 	mu sync.Mutex
-	// failedBatchSize has, for a message that failed here, the number of messages that failed in that call of the
-	// handler.
+	// failedBatchSize maps each message that failed in this RunBatch to the number of messages that failed in the same
+	// call of the handler.
 	failedBatchSize map[retryKey]int
-	limits          map[*member]attemptLimit
+	attemptLimits   map[*member]attemptLimit
 }
 
 type retryKey struct {
@@ -35,14 +37,14 @@ type retryKey struct {
 	sequence  uint64
 }
 
-// attemptLimit is a group's max_attempts, or 0 while that is unknown.
+// attemptLimit caches a consumer group's max_attempts setting. The value is 0 while it is unknown.
 type attemptLimit struct {
-	attempts    int
+	maxAttempts int
 	requestedAt time.Time
 }
 
 func newRetrySizer() *retrySizer {
-	return &retrySizer{failedBatchSize: map[retryKey]int{}, limits: map[*member]attemptLimit{}}
+	return &retrySizer{failedBatchSize: map[retryKey]int{}, attemptLimits: map[*member]attemptLimit{}}
 }
 
 // recordFailures records the messages that failed in one call of the handler, by its result or by Fail.
@@ -66,8 +68,9 @@ func (s *retrySizer) forgetFailures(batch []*Message) {
 	}
 }
 
-// maxSizeForPair returns the size of the largest batch that may have both messages. Different attempts mix only while
-// nothing limits either, as after one crash: those retries arrive scattered among new messages.
+// maxSizeForPair returns the size of the largest batch that may contain both messages, or 0 if they must not share one.
+// Messages with different attempt numbers share a batch only if neither has a reduced size limit. That is the case
+// after a single crash, whose retries arrive scattered among new messages.
 func (s *retrySizer) maxSizeForPair(ctx context.Context, a, b *Message) int {
 	most := min(s.maxBatchSize(ctx, a), s.maxBatchSize(ctx, b))
 	if a.Attempt != b.Attempt && most < maxHandlerBatchCount {
@@ -85,11 +88,12 @@ func (s *retrySizer) maxBatchSize(ctx context.Context, m *Message) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	mb := m.part.member
-	if time.Since(s.limits[mb].requestedAt) > attemptLimitTTL {
-		s.limits[mb] = attemptLimit{requestedAt: time.Now()}
+	if time.Since(s.attemptLimits[mb].requestedAt) > attemptLimitTTL {
+		s.attemptLimits[mb] = attemptLimit{requestedAt: time.Now()}
 		go s.fetchAttemptLimit(ctx, mb, mb.topic.Name)
 	}
-	return retryBatchSize(int(m.Attempt), s.limits[mb].attempts, s.failedBatchSize[retryKey{m.Partition, m.Sequence}])
+	return retryBatchSize(int(m.Attempt), s.attemptLimits[mb].maxAttempts,
+		s.failedBatchSize[retryKey{m.Partition, m.Sequence}])
 }
 
 // retryBatchSize computes maxBatchSize for a retry. failedIn is how many messages failed together with this one, or 0
@@ -99,14 +103,14 @@ func retryBatchSize(attempt, maxAttempts, failedIn int) int {
 	case left <= 0:
 		return 1
 	case failedIn > 0:
-		return min((failedIn+1)/2, maxHandlerBatchCount/2, 1<<min(narrowingShift*left, 16))
+		return min((failedIn+1)/2, maxHandlerBatchCount/2, 1<<min(retrySizeBitsPerAttempt*left, 16))
 	default:
 		return max(maxHandlerBatchCount>>(attempt-2), 1)
 	}
 }
 
-// fetchAttemptLimit reads the group's max_attempts from the statistics, because the group's own settings leave out the
-// broker's default.
+// fetchAttemptLimit reads the group's max_attempts and caches it. It uses the statistics, because the group's settings
+// omit the value when the broker's default applies.
 func (s *retrySizer) fetchAttemptLimit(ctx context.Context, mb *member, topic string) {
 	ctx, cancel := context.WithTimeout(ctx, attemptLimitTTL)
 	defer cancel()
@@ -127,5 +131,5 @@ func (s *retrySizer) fetchAttemptLimit(ctx context.Context, mb *member, topic st
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.limits[mb] = attemptLimit{report.Groups[0].Settings.MaxAttempts, time.Now()}
+	s.attemptLimits[mb] = attemptLimit{report.Groups[0].Settings.MaxAttempts, time.Now()}
 }

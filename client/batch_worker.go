@@ -9,7 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// A worker of RunBatch stops gathering at either limit. It never splits a stored batch, so it may exceed them by one.
+// A worker of RunBatch stops adding messages to a batch at either of these limits. It never splits a stored batch, so
+// the last one that it adds may exceed them.
 const (
 	maxHandlerBatchCount = 1024
 	maxHandlerBatchBytes = 1 << 20
@@ -34,9 +35,9 @@ func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 	defer k.inbox.batchRunners.Add(-1)
 	retries := newRetrySizer()
 	return k.runWorkers(ctx, func(working context.Context) {
-		w := batchWorker{runCtx: ctx, handlerCtx: working, handler: h, retries: retries}
+		w := batchWorker{runCtx: ctx, handlerCtx: working, handler: h, retrySizer: retries}
 		for l := k.inbox.nextLane(ctx); l != nil; l = k.inbox.nextLane(ctx) {
-			w.mb = l.part.member
+			w.member = l.part.member
 			if l = w.claimBatch(l); l != nil {
 				w.handleBatch(l)
 			}
@@ -48,11 +49,11 @@ func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 type batchWorker struct {
 	runCtx, handlerCtx context.Context // RunBatch's context, and the parent of the handlers' contexts
 	handler            BatchHandler
-	retries            *retrySizer
+	retrySizer         *retrySizer
 
 	// The current batch. The slices are reused.
-	mb          *member
-	claimed     []*Message // single messages and runs
+	member      *member
+	claimed     []*Message // single messages and runs; see member_runs.go
 	messages    []BatchMessage
 	ackResults  chan error // receives the responses to ACKs; nil unless the handler called Acked
 	awaitedAcks int        // how many responses ackResults will receive
@@ -62,22 +63,22 @@ type batchWorker struct {
 // claimBatch moves the next messages of l to w.claimed. It returns the lane that it has marked busy, or nil if no
 // message can be started.
 func (w *batchWorker) claimBatch(l *lane) *lane {
-	mb := w.mb
+	mb := w.member
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	l.inInbox = false
-	if l.part.pendingCallbacks > 0 || mb.sub.closing { // after the callbacks it is offered again
+	if l.part.pendingCallbacks > 0 || mb.sub.closing { // a lane is offered again when the callbacks have returned
 		return nil
 	}
 	most := maxHandlerBatchCount
-	if mb.dispatch.shared {
+	if mb.dispatcher.shared {
 		most = min(most, max(mb.opts.SharedCreditCount/mb.opts.Concurrency, 1))
 	}
 	w.claimed = w.claimed[:0]
 	for count, size := 0, 0; count < most && size < maxHandlerBatchBytes && l.queue.Len() > 0; {
 		m := *l.queue.Front()
 		if count > 0 && (m.Attempt > 1 || w.claimed[0].Attempt > 1) {
-			if most = min(most, w.retries.maxSizeForPair(w.runCtx, w.claimed[0], m)); count >= most {
+			if most = min(most, w.retrySizer.maxSizeForPair(w.runCtx, w.claimed[0], m)); count >= most {
 				break
 			}
 		}
@@ -89,29 +90,30 @@ func (w *batchWorker) claimBatch(l *lane) *lane {
 		if !m.Active() || !m.stage.CompareAndSwap(0, stageRunning) {
 			continue
 		}
-		w.claimed, count, size = append(w.claimed, m), count+m.count(), size+int(m.cost)
+		w.claimed, count, size = append(w.claimed, m), count+m.count(), size+int(m.creditBytes)
 	}
 	if len(w.claimed) == 0 {
 		return nil
 	}
 	if w.claimed[0].Attempt > 1 {
-		w.retries.forgetFailures(w.claimed)
-		if d := &mb.dispatch; d.inbox.mayWidenWindow && !d.shared && d.laneCount == 1 {
-			mb.credit.widenWindow() // a new owner begins with retries, for which prepareForRuns does not widen it
+		w.retrySizer.forgetFailures(w.claimed)
+		if d := &mb.dispatcher; d.inbox.mayWidenWindow && !d.shared && d.laneCount == 1 {
+			// A partition's new owner may begin with retries, and prepareForRuns does not widen the window for those.
+			mb.credit.widenWindow()
 		}
 	}
-	l = mb.dispatch.markBusy(l)
-	l.batch = w.claimed
-	l.current.Store(w.claimed[0])
+	l = mb.dispatcher.markBusy(l)
+	l.runningBatch = w.claimed
+	l.runningMessage.Store(w.claimed[0])
 	return l
 }
 
 // handleBatch runs the handler on the claimed messages, finishes them and gives the lane back.
 func (w *batchWorker) handleBatch(l *lane) {
-	mb := w.mb
+	mb := w.member
 	scope, outcome := mb.handlerContext(w.handlerCtx, l.part), new(batchOutcome)
 	var err error
-	w.decode(outcome)
+	w.decodeClaimed(outcome)
 	if len(w.messages) > 0 {
 		b := &Batch{mb.topic.Name, w.claimed[0].Partition, slices.Clip(w.messages), outcome}
 		err = callHandler(scope, w.handler, b)
@@ -140,8 +142,8 @@ func (w *batchWorker) handleBatch(l *lane) {
 	clear(w.messages) // an idle worker keeps no buffers alive
 }
 
-// decode fills w.messages. A run that cannot be decoded is left out and ended.
-func (w *batchWorker) decode(outcome *batchOutcome) {
+// decodeClaimed fills w.messages from w.claimed. If a run cannot be decoded, it is left out and its delivery is ended.
+func (w *batchWorker) decodeClaimed(outcome *batchOutcome) {
 	count := 0
 	for _, m := range w.claimed {
 		count += m.count()
@@ -159,9 +161,9 @@ func (w *batchWorker) decode(outcome *batchOutcome) {
 				w.messages[n].setStored(&s.Stored)
 			}
 			if s.Err() != nil {
-				w.mb.mu.Lock()
-				w.mb.dropMalformed(m, s.Err())
-				w.mb.mu.Unlock()
+				w.member.mu.Lock()
+				w.member.dropMalformed(m, s.Err())
+				w.member.mu.Unlock()
 				n = first
 			}
 		}
@@ -175,7 +177,7 @@ func (w *batchWorker) decode(outcome *batchOutcome) {
 
 // ackAll acknowledges the whole batch and releases its buffers.
 func (w *batchWorker) ackAll() {
-	mb := w.mb
+	mb := w.member
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	list, runs := w.claimed, false
@@ -193,7 +195,7 @@ func (w *batchWorker) ackAll() {
 			m.run, runs = nil, true
 		}
 	}
-	if runs && mb.sub.connected && w.claimed[0].part.idle() && mb.dispatch.inbox.idle() {
+	if runs && mb.sub.connected && w.claimed[0].part.idle() && mb.dispatcher.inbox.idle() {
 		mb.credit.onIdle()
 	}
 }
@@ -201,9 +203,9 @@ func (w *batchWorker) ackAll() {
 // ack acknowledges the batch's messages that succeeded. It needs the member's lock.
 //
 // A request with a waiter would get a frame of its own. To send ranges instead, ack buffers the requests without a
-// waiter, and attaches the waiter after flushing them.
+// waiter, flushes them, and then attaches the waiter to the requests in flight.
 func (w *batchWorker) ack(list []*Message) {
-	mb, waiter := w.mb, w.ackResults
+	mb, waiter := w.member, w.ackResults
 	together := waiter != nil && len(list) > 1 && mb.acks.supportsRanges
 	if together {
 		mb.acks.flush() // send the ACKs of other batches first
@@ -211,7 +213,7 @@ func (w *batchWorker) ack(list []*Message) {
 	}
 	first := mb.acks.inflight.Len()
 	for _, m := range list {
-		if err := mb.finishLocked(ackRequest{m: m, op: protocol.OpAck, waiter: waiter}); err != nil {
+		if err := mb.finishLocked(ackRequest{msg: m, op: protocol.OpAck, waiter: waiter}); err != nil {
 			w.sendErr = err
 		} else {
 			w.awaitedAcks++
@@ -229,7 +231,7 @@ func (w *batchWorker) ack(list []*Message) {
 // finishIndividually finishes a batch in which something has failed, and returns the messages to give back. err is the
 // handler's result, and failed has the errors of single messages.
 func (w *batchWorker) finishIndividually(scope context.Context, err error, failed map[int]error) (rest []*Message) {
-	mb := w.mb
+	mb := w.member
 	var singles []*Message
 	mb.mu.Lock()
 	for _, m := range w.claimed {
@@ -245,7 +247,7 @@ func (w *batchWorker) finishIndividually(scope context.Context, err error, faile
 			blamed = append(blamed, m)
 		}
 	}
-	w.retries.recordFailures(blamed) // before any NACK, because another worker may get the retry
+	w.retrySizer.recordFailures(blamed) // before any NACK, because another worker may get the retry
 	logged := false
 	for i, m := range singles {
 		switch cause := cmp.Or(failed[i], err); {
@@ -277,7 +279,8 @@ func (w *batchWorker) finishIndividually(scope context.Context, err error, faile
 	return rest
 }
 
-// reportAcks waits for n responses and passes the first error, or err, to the channels of Batch.Acked.
+// reportAcks waits for n responses, and then sends one result to each channel of Batch.Acked. The result is err if that
+// is not nil, and otherwise the first error among the responses.
 func reportAcks(responses <-chan error, n int, err error, to []chan error) {
 	for range n {
 		err = cmp.Or(err, <-responses)
@@ -292,7 +295,7 @@ const poisonByte = 0xDB
 
 // poisonContent overwrites the keys and values of a finished message or run, in race builds.
 func poisonContent(m *Message) {
-	if !poisonBorrowed {
+	if !poisonBorrowedMemory {
 		return
 	}
 	fill := func(fields ...[]byte) {

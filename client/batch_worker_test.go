@@ -148,7 +148,7 @@ func TestRunBatch_SendsOneRangeAndOneCreditAndWidensTheDefaultWindow(t *testing.
 		r.requireOutcome(t, sequences(1, 200), nil)
 		r.broker.inspect(func() {
 			credits := r.broker.credits
-			if opts.CreditCount == 0 && credits[0].Count == batchCredit {
+			if opts.CreditCount == 0 && credits[0].Count == runBatchCreditCount {
 				credits = credits[1:]
 			} else if opts.CreditCount == 0 {
 				t.Errorf("the window was not widened: %+v", credits)
@@ -159,7 +159,7 @@ func TestRunBatch_SendsOneRangeAndOneCreditAndWidensTheDefaultWindow(t *testing.
 			}
 		})
 		r.cancel()
-		if <-r.done; poisonBorrowed && !bytes.Equal(value, []byte{poisonByte}) {
+		if <-r.done; poisonBorrowedMemory && !bytes.Equal(value, []byte{poisonByte}) {
 			t.Errorf("a borrowed value is still %q", value)
 		}
 	}
@@ -229,7 +229,7 @@ func TestRunBatch_WhatItGivesBackOrLeavesReachesMessagesIntact(t *testing.T) {
 	await.True(t, "both runs have arrived", func() bool {
 		r.sole().mu.Lock()
 		defer r.sole().mu.Unlock()
-		return r.sole().ensurePartition(0).tail.Sequence > 1
+		return r.sole().ensurePartition(0).unfinishedTail.Sequence > 1
 	})
 	r.cancel()
 	b.Messages[maxHandlerBatchCount-1].Fail(context.Canceled)
@@ -340,7 +340,7 @@ func TestRunBatch_ARefusedNackAtCloseKeepsTheOtherMessages(t *testing.T) {
 	r.next(t, 1, 3)
 	r.deliver(runFrame(4, 3, 1)) // it arrives before the refusals
 	mb := r.sole()
-	mb.failRunning()
+	mb.nackRunningMessages()
 	await.True(t, "the NACKs are refused", func() bool {
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
@@ -348,7 +348,7 @@ func TestRunBatch_ARefusedNackAtCloseKeepsTheOtherMessages(t *testing.T) {
 	})
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if m := mb.ensurePartition(0).head; m == nil || m.Sequence != 4 {
+	if m := mb.ensurePartition(0).unfinishedHead; m == nil || m.Sequence != 4 {
 		t.Error("the waiting messages are no longer among the unfinished ones")
 	}
 }

@@ -71,7 +71,7 @@ func sink(nc net.Conn) {
 				out = assign.AppendFrame(member.AppendOK(out))
 			case protocol.OpControlAck:
 				out = protocol.AppendOKEmpty(out, op)
-				send(defaultCredit)
+				send(defaultCreditCount)
 			case protocol.OpCredit:
 				var credit protocol.Credit
 				if err := credit.Decode(payload); err != nil {

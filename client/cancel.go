@@ -13,7 +13,7 @@ import (
 
 // The refusals of Cancel, besides ErrMessageInFlight. They change nothing.
 const (
-	// ErrUnknownMessage says that there is no such message, or that its id is not held.
+	// ErrUnknownMessage says that there is no such message, or that the broker no longer remembers its id.
 	ErrUnknownMessage = protocol.CodeUnknownMessage
 	// ErrMessageFinished says that every consumer group has finished the message.
 	ErrMessageFinished = protocol.CodeMessageFinished
@@ -24,8 +24,8 @@ var ErrInvalidCancel = errors.New("client: invalid message to cancel")
 
 // CancelTarget names a message by its id, its position or both.
 type CancelTarget struct {
-	// ID alone finds a message of PublishOnce, while the broker holds its id. With a position it must be the id of
-	// the message there, however that was published.
+	// ID without a position finds a message that was sent with PublishOnce, as long as the broker remembers its id.
+	// Together with a position, ID must match the id of the message at that position, however it was published.
 	ID string
 	// Key and Murmur2 must be what the message was published with, unless its partition is given.
 	Key     []byte
@@ -43,9 +43,10 @@ type CancelResult struct {
 	Sequence  uint64
 }
 
-// Cancel keeps every consumer group from starting a message again, even a new or reset group. There is no dead letter.
-// The message's id is free again, so to reschedule a job, cancel it and publish it. Cancelling twice succeeds.
-// The message is not erased: a Reader, Find and Kafka consumers outside share groups still get it.
+// Cancel prevents any further delivery of a message to any consumer group, even a group that is created or reset later.
+// It writes no dead letter. The message's id can be used again, so to reschedule a job, cancel it and publish it again.
+// Cancelling a message twice succeeds. The message is not erased: a Reader, Find and Kafka consumers outside share
+// groups still get it.
 //
 // The error is ErrUnknownMessage, ErrMessageInFlight if any group's consumer has the message, or ErrMessageFinished.
 // It needs feature level 6, and the publish grant if m has an ID, or else the admin grant.
@@ -93,7 +94,7 @@ func (m CancelTarget) cancel(ctx context.Context, c *Client, topic string) (Canc
 		return CancelResult{}, err
 	}
 	var result protocol.CancelResult
-	err = t.atPartition(ctx, m.Partition, func(share *jobShare, local uint16) error {
+	err = t.withPartition(ctx, m.Partition, func(share *jobShare, local uint16) error {
 		request := protocol.Cancel{
 			TopicID: uint32(share.topic.ID), Incarnation: share.incarnation,
 			Partition: local, Sequence: m.Sequence, ID: []byte(m.ID),

@@ -11,13 +11,13 @@ import (
 // Client opens Producers, Consumers and Readers on a broker or cluster, and manages its topics and consumer groups. It
 // is safe for concurrent use.
 type Client struct {
-	link    *link.Link      // to the Client's own replica group
+	link    *link.Link      // the link to the replica group that the Client dialed
 	cfg     *link.Config    // the link's configuration
 	ctx     context.Context // the link's context; ends with Close
-	options config          // without the defaults that depend on the number of nodes
+	options config          // the options as given, without the defaults that depend on the number of nodes
 
 	routes        routeCache
-	groups        replicaGroups
+	replicaGroups replicaGroups
 	jobTopics     jobTopics
 	isShareClient bool // it came from ShareClient, so only its parent closes it
 }
@@ -90,7 +90,7 @@ func (c *Client) Close() error {
 
 func (c *Client) close() {
 	c.link.Stop()
-	c.groups.close()
+	c.replicaGroups.close()
 	c.link.Wait()
 }
 
@@ -150,7 +150,7 @@ func (c *Client) DeleteTopic(ctx context.Context, name string) error {
 	return err
 }
 
-// lookUpLocal is Lookup that does not follow routes.
+// lookUpLocal is like Lookup, but asks only c's own replica group and does not follow the route of a spread topic.
 func (c *Client) lookUpLocal(ctx context.Context, name string) (Topic, error) {
 	if err := protocol.ValidateLookup([]byte(name)); err != nil {
 		return Topic{}, fmt.Errorf("look up: %w", err)

@@ -6,7 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batch"
 )
 
-// Compression is the format in which a Producer compresses its batches. They stay compressed on disk and on the way to consumers.
+// Compression is the format in which a Producer compresses its batches. They stay compressed on disk and on the way to
+// consumers.
 type Compression uint8
 
 // The compression formats.

@@ -9,22 +9,23 @@ import (
 )
 
 // compressor compresses full drafts on up to GOMAXPROCS goroutines, which exist only while there is work. A draft that
-// is still filling is left to the connection's writer. The Producer's lock guards it.
+// is not yet full is compressed by the connection's writer when that sends it. The Producer's lock guards the
+// compressor.
 type compressor struct {
 	mu         *sync.Mutex
 	codec      batch.Codec
-	onFinished func(*partition) // called under the lock when a draft of the partition can be sent
+	onFinished func(*producerPartition) // called under the lock when a draft of the partition can be sent
 	jobs       container.Deque[compressionJob]
 	workers    int
 }
 
 type compressionJob struct {
-	part  *partition
+	part  *producerPartition
 	draft *draftBatch
 }
 
-// start queues d for background compression, unless compression is off or d is already sealed.
-func (c *compressor) start(part *partition, d *draftBatch) {
+// queueDraft queues d for background compression, unless compression is off or d is already sealed.
+func (c *compressor) queueDraft(part *producerPartition, d *draftBatch) {
 	if c.codec == batch.None || d.sealed {
 		return
 	}
@@ -32,11 +33,11 @@ func (c *compressor) start(part *partition, d *draftBatch) {
 	c.jobs.Push(compressionJob{part, d})
 	if c.workers < runtime.GOMAXPROCS(0) {
 		c.workers++
-		go c.work()
+		go c.runWorker()
 	}
 }
 
-func (c *compressor) work() {
+func (c *compressor) runWorker() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for c.jobs.Len() > 0 {
@@ -47,7 +48,7 @@ func (c *compressor) work() {
 	c.workers--
 }
 
-// compress seals and compresses d. It releases the lock meanwhile.
+// compress seals and compresses d. The caller holds the lock, which compress releases during the compression.
 func (c *compressor) compress(d *draftBatch) {
 	d.sealed, d.compressing = true, true
 	c.mu.Unlock()

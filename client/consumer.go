@@ -18,14 +18,15 @@ import (
 // reconnecting in the background.
 //
 // On a spread topic the Consumer joins the consumer group in every replica group, with a connection and a credit window
-// for each, and partition numbers are global. The replica groups take turns for the handlers. One that is down does not
-// delay the others, and is joined when it returns (see Unreachable). So is a share that is added later.
+// for each, and partition numbers are global. The handlers take messages from the replica groups in turn. A replica
+// group that is down does not delay the others, and the Consumer joins it when it is back (see Unreachable). The
+// Consumer also joins the shares that are added later.
 type Consumer struct {
-	opts         ConsumerOptions
-	members      sessionSet[member]
-	inbox        *inbox
-	slots        *messageSlots
-	startChannel sync.Once // starts the worker of Messages
+	opts        ConsumerOptions
+	members     sessionSet[member]
+	inbox       *inbox
+	slots       *messageSlots
+	channelOnce sync.Once // starts the worker of Messages
 
 	handlersCtx     context.Context // cancelled once the results of handlers are ignored
 	abandonHandlers context.CancelFunc
@@ -34,8 +35,8 @@ type Consumer struct {
 // NewConsumer joins a consumer group, creating it if necessary, and returns when the broker has accepted the member.
 // The error is ErrUnknownTopic if the topic does not exist, and ErrGroupMemberLimit if the group is full.
 //
-// On a spread topic it returns once all replica groups have accepted the member, or after 2 s if at least one has. Only
-// creating a group with StartLatest needs them all.
+// On a spread topic it returns once all replica groups have accepted the member, or after 2 s if at least one has. If
+// it creates the group with StartLatest, all replica groups must respond.
 func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts ConsumerOptions) (*Consumer, error) {
 	widens := opts.CreditCount == 0
 	if err := opts.setDefaults(); err != nil {
@@ -45,7 +46,7 @@ func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts Cons
 		return nil, fmt.Errorf("consumer for %q: %w", topic, err)
 	}
 	var t Topic
-	var reads *readRoute
+	var reads *readNodeSelector
 	route, err := c.routeToRead(ctx, topic, func(ctx context.Context) (err error) {
 		t, reads, err = c.lookUpForConsumer(ctx, topic, &opts)
 		return err
@@ -60,7 +61,7 @@ func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts Cons
 		err = k.openSpread(ctx, c, route, group)
 	} else {
 		mb := newMember(c, t, group, &opts, k.slots, k.inbox)
-		mb.share.onlyMember, k.members = true, newSoleSession(t, &mb.partitionCount, mb)
+		mb.share.isOnlyMember, k.members = true, newSoleSession(t, &mb.partitionCount, mb)
 		context.AfterFunc(mb.handlersCtx, k.abandonHandlers)
 		err = mb.open(ctx, reads)
 	}
@@ -80,7 +81,7 @@ func (k *Consumer) Topic() Topic { return k.members.topic() }
 func (k *Consumer) Partitions() []uint16 {
 	var ids []uint16
 	for _, mb := range k.members.sessions() {
-		ids = append(ids, mb.partitions()...)
+		ids = append(ids, mb.ownedPartitionIDs()...)
 	}
 	return ids
 }
@@ -163,17 +164,20 @@ func (k *Consumer) Close(ctx context.Context) error {
 	running := k.inbox.awaitWorkers(ctx)
 	if running != nil {
 		for _, mb := range members {
-			mb.failRunning() // everywhere first, because the first member to give up cancels all handlers
+			// This must happen on all members first, because the first member that stops waiting cancels the handlers
+			// of all.
+			mb.nackRunningMessages()
 		}
 	}
 	problems := make([]error, len(members))
 	var leaving sync.WaitGroup
-	for i, mb := range members { // concurrently, so that an unreachable replica group delays no other's rebalance
+	// Members leave concurrently, so that an unreachable replica group does not delay the rebalance in the others.
+	for i, mb := range members {
 		leaving.Go(func() { problems[i] = mb.finishClose(ctx, early, running) })
 	}
 	leaving.Wait()
 	k.abandonHandlers()
-	if running != nil && len(problems) > 0 { // every member reports the same
+	if running != nil && len(problems) > 0 { // every member reports the same error
 		return problems[0]
 	}
 	return k.members.joinErrors(problems)

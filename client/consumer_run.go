@@ -33,8 +33,8 @@ func (k *Consumer) Run(ctx context.Context, h Handler) error {
 	return k.runWorkers(ctx, func(working context.Context) { k.runWorker(ctx, working, h) })
 }
 
-// runWorkers runs ConsumerOptions.Concurrency calls of work until they return. Their handlers' contexts derive from
-// working.
+// runWorkers calls work on ConsumerOptions.Concurrency goroutines, and waits for them to return. work must derive the
+// contexts of its handlers from its argument, working.
 func (k *Consumer) runWorkers(ctx context.Context, work func(working context.Context)) error {
 	defer wakeOnCancel(ctx, &k.inbox.changed)()
 	working, cancel := context.WithCancel(ctx)
@@ -79,7 +79,7 @@ func (k *Consumer) handleClaimed(ctx, working context.Context, h Handler, l *lan
 		if !m.Active() || !m.stage.CompareAndSwap(0, stageRunning) {
 			continue
 		}
-		l.current.Store(m)
+		l.runningMessage.Store(m)
 		err := callHandler(scope, h, m)
 		if mb.slotShare != nil {
 			mb.slotShare.handlerReturned(m)
@@ -99,7 +99,8 @@ func (k *Consumer) handleClaimed(ctx, working context.Context, h Handler, l *lan
 	mb.releaseLane(l, batch[i:])
 }
 
-// isInterruption reports whether a handler's error comes from the end of Run or a revocation, and so costs no attempt.
+// isInterruption reports whether a handler failed because Run is ending or its partition was revoked. Such a failure
+// does not use up an attempt.
 func isInterruption(run, scope context.Context, err error) bool {
 	stopped := run.Err()
 	return (stopped != nil && errors.Is(err, stopped)) || failedByRevocation(scope, err)
@@ -122,20 +123,20 @@ func callHandler[T any](ctx context.Context, h func(context.Context, T) error, m
 // returns ErrDeliveryEnded.
 func (k *Consumer) Messages() <-chan *Message {
 	in := k.inbox
-	k.startChannel.Do(func() {
+	k.channelOnce.Do(func() {
 		if !in.addWorker() {
-			close(in.messages)
+			close(in.messageChan)
 			return
 		}
 		k.slots.addStream(1)
 		go func() {
 			defer in.workers.Done()
-			defer close(in.messages)
+			defer close(in.messageChan)
 			k.feedChannel()
 			in.drainChannel()
 		}()
 	})
-	return in.messages
+	return in.messageChan
 }
 
 // feedChannel is the worker that moves messages to the channel.
@@ -149,18 +150,19 @@ func (k *Consumer) feedChannel() {
 		}
 		mb, i, stopped := l.part.member, 0, false
 		for ; i < n && !stopped && !l.part.revoking.Load(); i++ {
-			if mb.dispatch.shared {
-				k.slots.awaitFreeSlot(batch[i], in.stopped) // a message in the channel cannot be released
+			if mb.dispatcher.shared {
+				// Wait first, because a message can no longer be released to the group once it is in the channel.
+				k.slots.awaitFreeSlot(batch[i], in.stopped)
 			}
 			turn := in.sentCount.Load() + 1
 			if !batch[i].Active() || !batch[i].stage.CompareAndSwap(0, turn) {
 				continue
 			}
-			if mb.dispatch.shared {
+			if mb.dispatcher.shared {
 				k.slots.countHandedOut()
 			}
 			select {
-			case in.messages <- batch[i]:
+			case in.messageChan <- batch[i]:
 				in.sentCount.Store(turn)
 			case <-in.stopped:
 				stopped = true
@@ -216,7 +218,7 @@ func (k *Consumer) Receive(ctx context.Context, into []*Message) (n int, err err
 			}
 		}
 		mb.releaseLane(l, rest)
-		if mb.dispatch.shared {
+		if mb.dispatcher.shared {
 			handed = n
 		}
 		clear(into[n:taken])

@@ -8,41 +8,42 @@ import (
 )
 
 const (
-	// surplusGrace is how long a message that nobody can start is kept before it is released to the group.
-	surplusGrace = 20 * time.Millisecond
-	// reservationTimeout is how long a free slot is kept for a share that had to release a message.
+	// surplusReleaseDelay is how long a message that nobody can start is kept before it is released to the group.
+	surplusReleaseDelay = 20 * time.Millisecond
+	// reservationTimeout is how long a free slot stays reserved for a member that had to release a message.
 	reservationTimeout = 50 * time.Millisecond
 )
 
 // messageSlots counts how many messages of a shared group the application can take, which determines the credit window.
-// All members of a Consumer share the slots. Each offers the free ones to its replica group, and releases the messages
-// that arrive after another member has filled them.
+// A slot is the capacity for one unfinished message. All members of a Consumer share the slots. Each member offers all
+// free slots to its replica group as credit. If a message arrives after another member has filled them, the member
+// releases it to the group.
 //
-// Its lock may be taken under a member's, never the other way round.
+// The lock of messageSlots may be taken while a member's lock is held, but never the other way round.
 type messageSlots struct {
 	mu          sync.Mutex
 	maxSlots    int // ConsumerOptions.SharedCreditCount
 	limit       int // see Consumer.Limit
 	minCapacity int // see clienthook.ReadAhead
 	closed      bool
-	// activeStreams counts the calls of Run, RunBatch and Messages, which want all slots. requested is how many
-	// messages the waiting Receive calls can take.
-	activeStreams, requested int
-	everStreamed             bool // activeStreams has been above 0
-	// used counts unfinished messages, and handlers still running on a message whose delivery has ended. handedOut
-	// counts the unfinished messages that left through Messages or Receive.
-	used, handedOut int
-	freed           chan struct{} // signals that used has fallen
+	// activeStreams counts the active calls of Run, RunBatch and Messages, each of which can use all slots.
+	// receiveDemand is how many messages the waiting calls of Receive can take.
+	activeStreams, receiveDemand int
+	hadStream                    bool // activeStreams has been above 0
+	// usedSlots counts the unfinished messages, plus the handlers that are still running although their delivery has
+	// ended. handedOutCount counts the unfinished messages that the application got through Messages or Receive.
+	usedSlots, handedOutCount int
+	slotFreed                 chan struct{} // signals that usedSlots has decreased
 
 	slotShares []*slotShare
-	// reservations are the members that have released a message, and so get the next free slots. Otherwise the nearest
-	// replica group would win every race for as long as it has a backlog.
+	// reservations lists the members that have had to release a message, oldest first. They get the next free slots.
+	// Otherwise the replica group with the lowest latency would fill every free slot for as long as it has a backlog.
 	reservations     []*slotShare
 	reservationTimer *time.Timer // expires the oldest reservation; nil unless it is running
 }
 
 func newSlots(most int) *messageSlots {
-	return &messageSlots{maxSlots: most, limit: math.MaxInt, freed: make(chan struct{}, 1)}
+	return &messageSlots{maxSlots: most, limit: math.MaxInt, slotFreed: make(chan struct{}, 1)}
 }
 
 // capacity is how many slots there are. It needs s.mu.
@@ -53,12 +54,12 @@ func (s *messageSlots) capacity() int {
 	case s.activeStreams > 0:
 		return min(s.maxSlots, s.limit)
 	default:
-		return min(s.maxSlots, s.limit, max(s.requested+s.handedOut, s.minCapacity))
+		return min(s.maxSlots, s.limit, max(s.receiveDemand+s.handedOutCount, s.minCapacity))
 	}
 }
 
-// update runs change under the lock, and makes the slot shares adjust their credit windows. It skips by, which is the
-// calling share or nil.
+// update calls change with the lock held, and then makes the members adjust their credit windows. by is the slotShare
+// of the calling member, which is not notified, or nil.
 func (s *messageSlots) update(by *slotShare, change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,14 +73,14 @@ func (s *messageSlots) notifyShares(by *slotShare) {
 			share.windowTimer.Reset(0)
 		}
 	}
-	if len(s.reservations) > 0 && s.reservationTimer == nil && s.used < s.capacity() {
+	if len(s.reservations) > 0 && s.reservationTimer == nil && s.usedSlots < s.capacity() {
 		s.reservationTimer = time.AfterFunc(reservationTimeout, func() { s.update(nil, s.expireReservation) })
 	}
 }
 
 func (s *messageSlots) expireReservation() {
 	s.reservationTimer = nil
-	if len(s.reservations) > 0 && s.used < s.capacity() {
+	if len(s.reservations) > 0 && s.usedSlots < s.capacity() {
 		s.reservations = slices.Delete(s.reservations, 0, 1)
 	}
 }
@@ -91,25 +92,26 @@ func (s *messageSlots) cancelReservation(share *slotShare) {
 }
 
 func (s *messageSlots) freeSlot() {
-	s.used--
+	s.usedSlots--
 	select {
-	case s.freed <- struct{}{}:
+	case s.slotFreed <- struct{}{}:
 	default:
 	}
 }
 
 func (s *messageSlots) addStream(n int) {
-	s.update(nil, func() { s.activeStreams, s.everStreamed = s.activeStreams+n, true })
+	s.update(nil, func() { s.activeStreams, s.hadStream = s.activeStreams+n, true })
 }
 
 func (s *messageSlots) setMinCapacity(n int) { s.update(nil, func() { s.minCapacity = n }) }
 
-// addDemand counts the beginning or the end of a Receive. It wakes the members only if that changes the capacity.
+// addDemand records that a Receive has begun or ended. asked is the change in the number of messages that calls are
+// waiting for, and handed is how many the call has returned. It notifies the members only if the capacity changes.
 func (s *messageSlots) addDemand(asked, handed int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before := s.capacity()
-	s.requested, s.handedOut = s.requested+asked, s.handedOut+handed
+	s.receiveDemand, s.handedOutCount = s.receiveDemand+asked, s.handedOutCount+handed
 	if s.capacity() != before {
 		s.notifyShares(nil)
 	}
@@ -118,7 +120,7 @@ func (s *messageSlots) addDemand(asked, handed int) {
 func (s *messageSlots) countHandedOut() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.handedOut++
+	s.handedOutCount++
 }
 
 // currentDemand returns how many more messages the application would take now.
@@ -128,34 +130,34 @@ func (s *messageSlots) currentDemand() int {
 	if s.activeStreams > 0 {
 		return maxCreditCount
 	}
-	return s.requested
+	return s.receiveDemand
 }
 
 // overCapacity reports whether there are more messages than slots.
 func (s *messageSlots) overCapacity() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.used > s.capacity()
+	return s.usedSlots > s.capacity()
 }
 
 // awaitFreeSlot waits until the application has a slot for m, m has ended, or stop is closed.
 func (s *messageSlots) awaitFreeSlot(m *Message, stop <-chan struct{}) {
 	for m.Active() {
 		s.mu.Lock()
-		hasSlot := s.handedOut < s.maxSlots
+		hasSlot := s.handedOutCount < s.maxSlots
 		s.mu.Unlock()
 		if hasSlot {
 			return
 		}
 		select {
-		case <-s.freed:
+		case <-s.slotFreed:
 		case <-stop:
 			return
 		}
 	}
 }
 
-// slotShare is one member's share of the slots. The member's lock guards it.
+// slotShare is one member's part in the Consumer's messageSlots. The member's lock guards it.
 type slotShare struct {
 	slots     *messageSlots
 	usedSlots int // the member's unfinished messages
@@ -196,16 +198,17 @@ func (t *slotShare) creditWindow() (count int, stopped bool) {
 	if reserved < 0 {
 		reserved = len(s.reservations)
 	}
-	t.watchSurplus()
-	stopped = s.closed || s.limit == 0 || (s.everStreamed && s.capacity() == 0)
-	return max(s.capacity()-(s.used-t.usedSlots)-reserved, 0), stopped
+	t.startSurplusTimer()
+	stopped = s.closed || s.limit == 0 || (s.hadStream && s.capacity() == 0)
+	return max(s.capacity()-(s.usedSlots-t.usedSlots)-reserved, 0), stopped
 }
 
-// watchSurplus starts the grace period if there are more messages than slots. It needs messageSlots.mu.
-func (t *slotShare) watchSurplus() {
-	if !t.surplusTimerSet && t.usedSlots > 0 && t.slots.used > t.slots.capacity() {
+// startSurplusTimer starts the timer that releases surplus messages after surplusReleaseDelay, if there are more
+// messages than slots. The caller holds messageSlots.mu.
+func (t *slotShare) startSurplusTimer() {
+	if !t.surplusTimerSet && t.usedSlots > 0 && t.slots.usedSlots > t.slots.capacity() {
 		t.surplusTimerSet = true
-		t.surplusTimer.Reset(surplusGrace)
+		t.surplusTimer.Reset(surplusReleaseDelay)
 	}
 }
 
@@ -213,9 +216,9 @@ func (t *slotShare) watchSurplus() {
 func (t *slotShare) takeSlot() {
 	t.usedSlots++
 	t.slots.update(t, func() {
-		t.slots.used++
+		t.slots.usedSlots++
 		t.slots.cancelReservation(t)
-		t.watchSurplus()
+		t.startSurplusTimer()
 	})
 }
 
@@ -227,7 +230,7 @@ func (t *slotShare) onDeliveryEnded(m *Message) {
 	}
 	t.slots.update(t, func() {
 		if stage := m.stage.Load(); stage != 0 && stage <= stageReceived {
-			t.slots.handedOut--
+			t.slots.handedOutCount--
 		}
 		t.slots.freeSlot()
 	})
@@ -247,16 +250,16 @@ func (mb *member) releaseSurplus() {
 	if !mb.sub.supportsLeases || mb.sub.leaveSent {
 		return
 	}
-	for _, part := range mb.parts {
-		for m := part.tail; m != nil && s.overCapacity(); {
+	for _, part := range mb.partitionsByID {
+		for m := part.unfinishedTail; m != nil && s.overCapacity(); {
 			previous := m.prev
 			if m.stage.CompareAndSwap(0, stageSkipped) {
-				mb.release(m)
+				mb.releaseMessage(m)
 				s.update(t, t.reserveSlot)
 			}
 			m = previous
 		}
-		part.dropEnded()
+		part.dropEndedFromLanes()
 	}
 }
 

@@ -19,7 +19,7 @@ type spreadConsumer struct {
 	abandonHandlers context.CancelFunc // cancels the handlers
 	members         *shareSessions[member]
 
-	id            uint64     // lets every replica group put the consumers in the same order
+	consumerID    uint64     // lets every replica group sort the consumers in the same order
 	creatingGroup bool       // the group is new and starts at the latest messages; see createAtLatest
 	callbackMu    sync.Mutex // serializes the members' calls of OnAssign and OnRevoke
 }
@@ -28,20 +28,20 @@ type spreadConsumer struct {
 func (k *Consumer) openSpread(ctx context.Context, c *Client, route *Route, group string) error {
 	s := &spreadConsumer{
 		client: c, group: group, opts: k.opts, inbox: k.inbox, slots: k.slots, abandonHandlers: k.abandonHandlers,
-		id: 1 + rand.Uint64N(math.MaxUint64),
+		consumerID: 1 + rand.Uint64N(math.MaxUint64),
 	}
-	s.members = newShareSessions(c, route, s.join, serveMember)
+	s.members = newShareSessions(c, route, s.join, awaitMemberEnd)
 	k.members = s.members
-	s.members.skipDenials = true
-	s.members.skipUnrelated(ctx)
+	s.members.tolerateDenials = true
+	s.members.skipUnrelatedShares(ctx)
 	err := s.createAtLatest(ctx)
 	if err == nil {
-		grace := joinGrace
-		if k.opts.Broadcast { // what is published before a member has joined may never reach it
+		grace := otherSharesTimeout
+		if k.opts.Broadcast { // a broadcast member may never get messages that were published before it joined
 			grace = max(grace, c.cfg.DialTimeout)
 		}
 		s.members.start(true)
-		err = s.members.awaitAny(ctx, grace)
+		err = s.members.awaitSessions(ctx, grace)
 	}
 	if err != nil {
 		_ = k.Close(ctx) // the original error is the one to report
@@ -62,11 +62,11 @@ func (s *spreadConsumer) join(ctx context.Context, share *Client, slot *shareSlo
 	if err != nil {
 		return nil, err
 	}
-	s.translateCallbacks(&opts, slot.firstPartition)
-	// Until open has succeeded the member may be dropped, so it must not reach the handlers.
+	s.wrapCallbacks(&opts, slot.firstPartition)
+	// The member is discarded if open fails, so it uses a private inbox until then. No handler sees its messages.
 	mb := newMember(share, t, s.group, &opts, s.slots, newInbox())
-	mb.share = consumerShare{firstPartition: slot.firstPartition, consumerID: s.id, fromOldest: fromOldest}
-	mb.share.foreignDeadLetters = s.client.foreignDeadLetters(s.members.route(), slot.index)
+	mb.share = consumerShare{firstPartition: slot.firstPartition, consumerID: s.consumerID, startAtOldest: fromOldest}
+	mb.share.isForeignDeadLetters = s.client.isForeignDeadLetterShare(s.members.route(), slot.index)
 	if err := mb.open(ctx, route); err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (s *spreadConsumer) join(ctx context.Context, share *Client, slot *shareSlo
 	return mb, nil
 }
 
-func (s *spreadConsumer) translateCallbacks(opts *ConsumerOptions, first uint16) {
+func (s *spreadConsumer) wrapCallbacks(opts *ConsumerOptions, first uint16) {
 	if assign := opts.OnAssign; assign != nil {
 		opts.OnAssign = func(partition uint16) {
 			s.callbackMu.Lock()
@@ -92,7 +92,7 @@ func (s *spreadConsumer) translateCallbacks(opts *ConsumerOptions, first uint16)
 	}
 }
 
-func serveMember(ctx context.Context, mb *member) error {
+func awaitMemberEnd(ctx context.Context, mb *member) error {
 	select {
 	case <-mb.done:
 	case <-ctx.Done():
@@ -100,8 +100,8 @@ func serveMember(ctx context.Context, mb *member) error {
 	return cmp.Or(mb.status().err, ErrClosed)
 }
 
-// onMembersEnded is called when the set of members has ended. Unless Close caused that, a graceful shutdown is
-// impossible.
+// onMembersEnded is called when the set of members has ended. Unless Close was the cause, it stops the Consumer at
+// once: it cancels the handlers and ends the remaining members.
 func (s *spreadConsumer) onMembersEnded() {
 	err := s.members.err()
 	if errors.Is(err, ErrClosed) {

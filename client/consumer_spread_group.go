@@ -11,16 +11,20 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// errGroupNotDefined makes a member try again, because only the first share can create a group.
+// errGroupNotDefined makes a member retry joining. Only the topic's first share can create a consumer group, so the
+// members in other shares must wait for that.
 var errGroupNotDefined = errors.New("the topic's first share does not have the consumer group yet")
 
 func (s *spreadConsumer) groupDefinition(route *Route) definedPart {
 	return s.client.definedPart(route, protocol.DefinitionNewGroup, s.group)
 }
 
-// createAtLatest creates the group if it is new and starts at the latest messages. That fixes a position in every
-// share, so all must respond. The shares that decide whether the group exists come last: the authority, or without one
-// the founding shares. Whoever finds the group there knows that a share without it is newer than the group.
+// createAtLatest creates the consumer group if it is new and starts at the latest messages. That fixes a start position
+// in every share, so all shares must respond.
+//
+// The shares that decide whether the group exists are joined last. That is the first share or, for a topic without a
+// definition, the founding shares. A client that finds the group in those can therefore conclude that any share without
+// the group was added after the group was created.
 func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
 	if opts := &s.opts; opts.Start != protocol.StartLatest || opts.Broadcast || opts.ContinueWithoutLeader {
 		return nil
@@ -29,8 +33,8 @@ func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
 	defined, exists, err := part.readStatus(ctx)
 	if err == nil && !defined {
 		var settings []byte
-		settings, err = s.client.findGroup(ctx, s.members.awaitedRoute(), s.group)
-		exists, deciding = settings != nil, foundingShares(s.members.route())
+		settings, err = s.client.findGroup(ctx, s.members.routeWithoutSkipped(), s.group)
+		exists, deciding = settings != nil, foundingShareCount(s.members.route())
 	}
 	if exists {
 		return nil
@@ -43,7 +47,8 @@ func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
 	if err == nil {
 		err = s.members.openNow(ctx, 0)
 	}
-	if err == nil && defined { // so far the followers have only reserved it
+	// So far the other shares have only reserved the group. Copy the first share's definition of it to them.
+	if err == nil && defined {
 		err = part.eachFollower(ctx, func(ctx context.Context, _ int, share *Client) error {
 			if _, err := part.ensureGroup(ctx, share, nil); !errors.Is(err, definition.ErrIndependent) {
 				return err
@@ -54,8 +59,8 @@ func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
 	return wrapStartLatestError(err)
 }
 
-// prepareGroup runs before a member joins in a share, so that the group has the same settings there as in the other
-// shares. It reports whether to start at the oldest message.
+// prepareGroup runs before a member joins the group in a share. It makes sure that the group has the same settings
+// there as in the other shares. It reports whether the member must start at the oldest message.
 func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *shareSlot[member],
 	opts *ConsumerOptions,
 ) (fromOldest bool, err error) {
@@ -63,19 +68,19 @@ func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *
 		return false, nil
 	}
 	route := s.members.route()
-	added := slot.index >= foundingShares(route) || isDeadLetterTopic(route.Topic)
+	added := slot.index >= foundingShareCount(route) || isDeadLetterTopic(route.Topic)
 	fromOldest = added && (slot.addedLater || !opts.Broadcast)
-	// With a timeout, the next attempt can find a group that the controller has copied here meanwhile.
+	// The wait is bounded so that a later attempt can find the group if the controller has copied it here meanwhile.
 	limit := share.cfg.DialTimeout
 	if opts.ContinueWithoutLeader {
-		limit = min(limit, joinGrace)
+		limit = min(limit, otherSharesTimeout)
 	}
 	bounded, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	exists, err := s.groupDefinition(route).ensureGroup(bounded, share, func() {
 		select {
-		case <-s.members.view.Load().slots[0].opened: // that member creates a new group
-		case <-time.After(joinGrace / 2):
+		case <-s.members.view.Load().slots[0].opened: // the first share's member has joined, which creates a new group
+		case <-time.After(otherSharesTimeout / 2):
 		case <-bounded.Done():
 		}
 	})
@@ -90,8 +95,10 @@ func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *
 	return fromOldest, err
 }
 
-// inheritSettings gives opts the group's settings if joining an independent share would create the group there. Only
-// an added share must wait for them.
+// inheritSettings handles a share that does not follow the topic's definition. If the share lacks the group, joining
+// would create it there, so inheritSettings copies the group's settings from the founding shares into opts. added says
+// that the share was added after the topic was created. Only then is it an error if no founding share responds, except
+// for a dead-letter topic.
 func (s *spreadConsumer) inheritSettings(ctx context.Context, share *Client, slot *shareSlot[member],
 	opts *ConsumerOptions, added bool,
 ) (err error) {
@@ -110,7 +117,7 @@ func (s *spreadConsumer) inheritSettings(ctx context.Context, share *Client, slo
 	}
 	optional := !added || isDeadLetterTopic(route.Topic)
 	if optional { // the other shares may lack the group or be down, so they are only worth a short wait
-		ctx, cancel = context.WithTimeout(ctx, joinGrace/2)
+		ctx, cancel = context.WithTimeout(ctx, otherSharesTimeout/2)
 		defer cancel()
 	}
 	answered := optional

@@ -605,7 +605,7 @@ func TestConsumer_TheChannelHasNoMessagesThatAreOver(t *testing.T) {
 			b.fill(b.addTopic("orders", 1), 20) // they fit into the channel
 			k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{})
 			receive(t, k, 1)
-			await.Equal(t, "the rest is in the channel", 19, func() int { return len(k.inbox.messages) })
+			await.Equal(t, "the rest is in the channel", 19, func() int { return len(k.inbox.messageChan) })
 			end(b, k)
 			select {
 			case m, open := <-k.Messages():
@@ -847,8 +847,8 @@ func TestConsumer_FindsOutThatTheLeaseIsShorter(t *testing.T) {
 				receive(t, k, 1)
 				k.sole().mu.Lock()
 				defer k.sole().mu.Unlock()
-				if k.sole().lease.length < tt.least || k.sole().lease.length >= 30 {
-					t.Errorf("the lease counts as one of %d s", k.sole().lease.length)
+				if k.sole().lease.lengthTicks < tt.least || k.sole().lease.lengthTicks >= 30 {
+					t.Errorf("the lease counts as one of %d s", k.sole().lease.lengthTicks)
 				}
 			})
 		})
@@ -869,8 +869,8 @@ func TestConsumer_FindsOutThatTheLeaseOfABroadcastGroupIsShorter(t *testing.T) {
 	}
 	k.sole().mu.Lock()
 	defer k.sole().mu.Unlock()
-	if k.sole().lease.length >= 30 {
-		t.Errorf("the lease counts as one of %d s", k.sole().lease.length)
+	if k.sole().lease.lengthTicks >= 30 {
+		t.Errorf("the lease counts as one of %d s", k.sole().lease.lengthTicks)
 	}
 }
 
@@ -893,8 +893,8 @@ func TestConsumer_ARefusedAckSaysNothingAboutTheLease(t *testing.T) {
 	eventually(t, b, "PROGRESS was refused", func() bool { return !messages[1].Active() })
 	k.sole().mu.Lock()
 	defer k.sole().mu.Unlock()
-	if k.sole().lease.length != 30 {
-		t.Errorf("the lease counts as one of %d s", k.sole().lease.length)
+	if k.sole().lease.lengthTicks != 30 {
+		t.Errorf("the lease counts as one of %d s", k.sole().lease.lengthTicks)
 	}
 }
 

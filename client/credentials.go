@@ -9,9 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/credfile"
 )
 
-// WithTokenFile is WithTokenSource for a file with one line, which another program renews. Dial fails if the file is
-// unusable. If it becomes so later, or the broker refuses its new token, the Client logs that and keeps the previous
-// token.
+// WithTokenFile is like WithTokenSource, but reads the token from a file with one line, which another program renews.
+// Dial fails if the file is unusable. If the file becomes unusable later, or the broker refuses its new token, the
+// Client logs that and keeps the previous token.
 func WithTokenFile(path string) Option {
 	return func(c *config) { c.tokenFile = &path }
 }
@@ -31,8 +31,9 @@ type TLSFiles struct {
 	Cert, Key string
 }
 
-// WithTLSFiles is WithTLS with files that are reread for each new connection, so they can be renewed while the Client
-// runs. Dial fails if one is unusable. If it becomes so later, the Client logs that and keeps the previous content.
+// WithTLSFiles is like WithTLS, but rereads the files for each new connection, so they can be renewed while the Client
+// runs. Dial fails if a file is unusable. If a file becomes unusable later, the Client logs that and keeps its previous
+// content.
 func WithTLSFiles(files TLSFiles) Option {
 	return func(c *config) { c.tlsFiles = &files }
 }
@@ -47,7 +48,8 @@ func WithTLSSource(source func(ctx context.Context) (*tls.Config, error)) Option
 	}
 }
 
-// openFiles reads the files that the options name. It runs after them all, because it needs the logger.
+// openFiles reads the token and TLS files that the options name. It runs after all options have been applied, because
+// it needs the logger.
 func (c *config) openFiles() error {
 	if c.tokenFile != nil {
 		source := credfile.Source{Name: "WithTokenFile", Path: *c.tokenFile}

@@ -23,7 +23,7 @@ func TestUnsettled_RecoversFromOverflow(t *testing.T) {
 }
 
 func TestUnsettled_IgnoresAFloorFromBeforeAReset(t *testing.T) {
-	u := unsettledSet{highest: 100, floorValidUpTo: math.MaxUint64}
+	u := unsettledSet{highestDelivered: 100, floorValidUpTo: math.MaxUint64}
 	u.onDelivered(5, 5)
 	u.applyAckFloor(100)
 	if !u.nonEmpty() {

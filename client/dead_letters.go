@@ -14,9 +14,11 @@ import (
 
 const (
 	deadLetterPrefix = "$dlq."
-	// deadLetterPollTicks is how often a replica group is asked whether it has a dead-letter topic by now.
+	// deadLetterPollTicks is the number of ticks between attempts to open a dead-letter topic in a replica group that
+	// does not have it yet, or that denies access.
 	deadLetterPollTicks = 2
-	// ownGroupName stands for the Client's replica group where no route names it. It is not a valid name, so it cannot be another group's.
+	// ownGroupName is the name used for the Client's own replica group if no route names it. It is not a valid name for
+	// a replica group, so it cannot collide with a real one.
 	ownGroupName = "(local)"
 )
 
@@ -24,26 +26,30 @@ var errNoDeadLetters = fmt.Errorf("no replica group has this dead-letter topic: 
 
 func isDeadLetterTopic(name string) bool { return strings.HasPrefix(name, deadLetterPrefix) }
 
-// foreignDeadLetters reports whether share i is a dead-letter topic in a replica group other than c's own. Such a group may have nothing to do
-// with the application, so a consumer treats it as unreachable while it denies the client.
-func (c *Client) foreignDeadLetters(route *Route, i int) bool {
+// isForeignDeadLetterShare reports whether route is that of a dead-letter topic, and share i is in a replica group
+// other than c's own. That replica group may be unrelated to the application. So if it denies the client access, a
+// consumer treats it as unreachable instead of failing.
+func (c *Client) isForeignDeadLetterShare(route *Route, i int) bool {
 	return isDeadLetterTopic(route.Topic) && route.Shares[i].ClusterID != c.ClusterID()
 }
 
-// deniesClient reports whether err is a refusal of the client's token or for lack of a grant.
-func deniesClient(err error) bool {
+// isAuthOrAccessError reports whether err is a refusal of the client's token or for lack of a grant.
+func isAuthOrAccessError(err error) bool {
 	return errors.Is(err, ErrAuthFailed) || errors.Is(err, ErrAccessDenied)
 }
 
-// DeadLetterShares returns the replica groups that may hold a dead-letter topic such as "$dlq.billing", or nil if no topic is spread.
+// DeadLetterShares returns the replica groups that may hold a dead-letter topic such as "$dlq.billing", or nil if no
+// topic is spread.
 //
-// A dead letter stays in the replica group of its message. So once there are spread topics, Consumers, Readers, Find and Trace treat a
-// dead-letter topic as having one partition for each element of this list: the groups that hold a share of any topic, by name, and then the
-// Client's own if it holds none. A group without the topic counts as empty. Adding a group can renumber these partitions. The topic id and
-// partition in a dead letter's envelope are local to its replica group; see ShareClient.
+// A dead letter stays in the replica group of its message. So once there are spread topics, Consumers, Readers, Find
+// and Trace treat a dead-letter topic as having one partition for each element of this list. The list has the replica
+// groups that hold a share of any topic, sorted by name. The Client's own replica group comes last if it holds no
+// share. A replica group without the dead-letter topic counts as empty. Adding a replica group can renumber these
+// partitions. The topic id and partition in a dead letter's envelope are local to its replica group; see ShareClient.
 //
-// If the consumer group reads a plain topic in the Client's own replica group, Consumers, Readers and Find log a warning and go on without an
-// unreachable replica group that is known to hold no share of its topics. That does not apply to partitions that are asked for by number.
+// If the consumer group reads a plain topic in the Client's own replica group, Consumers, Readers and Find log a
+// warning and go on without an unreachable replica group that is known to hold no share of its topics. That does not
+// apply to partitions that are asked for by number.
 func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, error) {
 	if err := protocol.ValidateLookup([]byte(topic)); err != nil {
 		return nil, fmt.Errorf("look up: %w", err)
@@ -65,7 +71,7 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 		return nil, nil
 	}
 	shares := result.Groups
-	c.groups.updateAddrs(shares...)
+	c.replicaGroups.updateAddrs(shares...)
 	if own := c.ClusterID(); !slices.ContainsFunc(shares, func(s Share) bool { return s.ClusterID == own }) {
 		shares = append(shares, Share{Group: ownGroupName, ClusterID: own, Addrs: slices.Clone(c.link.Nodes.Given()), Partitions: 1})
 	}
@@ -84,14 +90,16 @@ func (c *Client) routeToRead(ctx context.Context, topic string, plain func(conte
 	case shares == nil:
 		return nil, plain(ctx)
 	}
-	id := fnv.New64a() // it changes with the numbering, which invalidates continuation tokens
+	// The route's id changes whenever the partitions are renumbered, which invalidates continuation tokens.
+	id := fnv.New64a()
 	for _, s := range shares {
 		id.Write(s.ClusterID[:])
 	}
 	return &Route{Topic: topic, ID: id.Sum64(), State: protocol.RouteActive, KeyPartitions: uint16(len(shares)), Shares: shares}, nil
 }
 
-// followShares is followRoute for the routes of routeToRead.
+// followShares is like followRoute, but also accepts the route that routeToRead builds for a dead-letter topic. For
+// such a route it polls for new replica groups.
 func (c *Client) followShares(route *Route, changed func(*Route, error)) (stop func()) {
 	if !isDeadLetterTopic(route.Topic) {
 		return c.followRoute(route, changed)

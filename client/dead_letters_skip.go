@@ -11,21 +11,22 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// skippedShares returns, by index, the shares of a dead-letter topic that need not be waited for: their replica groups do not respond or deny the
-// client, and hold no share of a topic that the consumer group reads. The result is empty for other topics.
+// skippedShares returns the indexes of the shares of a dead-letter topic that the caller need not wait for. A share is
+// skipped if its replica group does not respond or denies access, and holds no share of any topic that the consumer
+// group reads. The result is empty for other topics.
 func (c *Client) skippedShares(ctx context.Context, route *Route) (skipped map[int]bool) {
 	home := route.ShareOf(c.ClusterID())
 	if !isDeadLetterTopic(route.Topic) || len(route.Shares) < 2 || home < 0 {
 		return nil
 	}
-	grace := joinGrace
+	grace := otherSharesTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		grace = min(grace, time.Until(deadline)/3)
 	}
 	ctx, cancel := context.WithTimeout(ctx, grace)
 	defer cancel()
 	sources, problems := make([]*stat.LetterSources, len(route.Shares)), make([]error, len(route.Shares))
-	// The caller's own requests report failures.
+	// Failures are not returned here, because the caller's own requests will report them.
 	_ = c.EachShare(ctx, *route, func(ctx context.Context, i int, share *Client) error {
 		sources[i], problems[i] = share.deadLetterSources(ctx, route.Topic)
 		if i == home && (sources[i] == nil || !sources[i].Plain) {
@@ -45,7 +46,8 @@ func (c *Client) skippedShares(ctx context.Context, route *Route) (skipped map[i
 	return skipped
 }
 
-// deadLetterSources asks the leader of c's own replica group about a dead-letter topic.
+// deadLetterSources asks the leader of c's own replica group about the topics whose messages a dead-letter topic can
+// receive.
 func (c *Client) deadLetterSources(ctx context.Context, topic string) (*stat.LetterSources, error) {
 	text, err := c.ShareStats(ctx, protocol.Stats{Topic: topic, Routes: true})
 	if err != nil {
@@ -56,30 +58,31 @@ func (c *Client) deadLetterSources(ctx context.Context, topic string) (*stat.Let
 		return nil, fmt.Errorf("decoding statistics: %w", err)
 	}
 	if report.LetterSources == nil { // statistics leave out what the user may not see
-		if _, err := c.lookUpLocal(ctx, topic); deniesClient(err) {
+		if _, err := c.lookUpLocal(ctx, topic); isAuthOrAccessError(err) {
 			return nil, err
 		}
 	}
 	return report.LetterSources, nil
 }
 
-// skipUnrelated marks the slots of skippedShares. Call it before any is opened.
-func (s *shareSessions[T]) skipUnrelated(ctx context.Context) {
+// skipUnrelatedShares marks the slots of the shares that skippedShares returns. Call it before any share is opened.
+func (s *shareSessions[T]) skipUnrelatedShares(ctx context.Context) {
 	v := s.view.Load()
 	for i := range s.client.skippedShares(ctx, v.route) {
 		v.slots[i].skipped, v.slots[i].addedLater = true, true
 	}
 }
 
-// awaitedRoute is the route without the skipped shares. Its partition numbers mean nothing.
-func (s *shareSessions[T]) awaitedRoute() *Route {
+// routeWithoutSkipped returns a copy of the route without the skipped shares. Partition numbers computed from it are
+// not valid.
+func (s *shareSessions[T]) routeWithoutSkipped() *Route {
 	v := s.view.Load()
 	route := *v.route
 	route.Shares = slices.DeleteFunc(slices.Clone(route.Shares), func(share Share) bool { return s.isSkipped(share.Group) })
-	route.KeyPartitions -= uint16(len(v.route.Shares) - len(route.Shares)) // a dead-letter topic has one partition in each
+	route.KeyPartitions -= uint16(len(v.route.Shares) - len(route.Shares)) // each share has one partition
 	return &route
 }
 
 func (s *shareSessions[T]) isSkipped(group string) bool {
-	return slices.ContainsFunc(s.view.Load().slots, func(slot *shareSlot[T]) bool { return slot.skipped && slot.group == group })
+	return slices.ContainsFunc(s.view.Load().slots, func(slot *shareSlot[T]) bool { return slot.skipped && slot.replicaGroup == group })
 }

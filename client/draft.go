@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// The limits of the batches that a Producer forms. A larger message is sent alone.
+// These constants limit the batches that a Producer forms. A message that exceeds the size limit is sent alone.
 const (
 	maxDraftCount = 1024
 	// maxDraftLen lets a frame fit in one of the outbox's reusable chunks.
@@ -20,15 +20,15 @@ const (
 // resultTarget is the future, callback or SendBatch call that receives the result of one message, or of consecutive
 // records of a SendBatch.
 type resultTarget struct {
-	future   *Future
-	callback func(Result, error)
-	call     *batchCall
-	tag      uint64 // Record.Tag, or with call the first record's recordPosition
-	count    int32
-	size     int32 // what the messages count toward MaxBufferedBytes
+	future    *Future
+	callback  func(Result, error)
+	batchCall *batchCall
+	tag       uint64 // Record.Tag or, if call is set, the recordPosition of the first record
+	count     int32
+	size      int32 // what the messages count toward MaxBufferedBytes
 }
 
-// pubOptions are what the messages of a batch have in common.
+// pubOptions are the publish options that all messages of a batch must have in common.
 type pubOptions struct {
 	flags         uint16
 	needsOwnBatch bool // the broker honors batch.GroupHeader only in a batch of one
@@ -41,7 +41,7 @@ type outgoingMessage struct {
 	batch.Message
 	pubOptions
 	resultTarget
-	needsBatch bool // it has properties or is to be compressed
+	needsBatch bool // only a PUB_BATCH can carry it, because it has properties or is to be compressed
 }
 
 // clone returns a copy that borrows nothing.
@@ -50,16 +50,19 @@ func (m *outgoingMessage) clone() outgoingMessage {
 	return outgoingMessage{own, m.pubOptions, m.resultTarget, m.needsBatch}
 }
 
-// draftBatch holds consecutive messages of a partition that have never been sent. They have no producer sequences yet,
-// and the connection that takes them decides whether they become one PUB_BATCH or a PUB each.
+// draftBatch, or draft, holds consecutive messages of a partition that have never been sent. They have no producer
+// sequences yet. When they are sent, the connection's features decide whether they become one PUB_BATCH or one PUB
+// each.
 type draftBatch struct {
 	pubOptions
 	builder    batch.Builder
 	targets    *[]resultTarget
 	needsBatch bool
-	// extendedBy is the SendBatch that added the last message, if that has only a key and a value; see extendRun.
+	// extendedBy is the SendBatch that added the last message, if that has only a key and a value; see
+	// tryAppendToDraft.
 	extendedBy *batchCall
-	// A sealed draft takes no more messages. While it is compressing, compressed is being written without the lock.
+	// A sealed draft takes no more messages. While compressing is set, a goroutine writes compressed without holding
+	// the lock.
 	sealed, compressing bool
 	compressed          []byte
 }
@@ -76,7 +79,7 @@ func newDraft(options pubOptions) *draftBatch {
 	return d
 }
 
-// add copies m into d, unless the batch format has no space for it.
+// add copies m into d and reports whether it did. It fails if m would exceed the limits of the batch format.
 func (d *draftBatch) add(m *outgoingMessage) bool {
 	if !d.builder.Add(&m.Message) {
 		return false

@@ -21,8 +21,8 @@ func (c *Client) Features(ctx context.Context) (features protocol.Features, err 
 	return features, nil
 }
 
-// Finalize raises the broker or cluster to the newest feature level that it supports and returns that level. It cannot be undone: older
-// binaries refuse the data afterwards. Calling it again is harmless.
+// Finalize raises the broker or cluster to the newest feature level that it supports and returns that level. It cannot
+// be undone: older binaries refuse the data afterwards. Calling it again is harmless.
 //
 // Every node must be running and upgraded; otherwise the error matches ErrFeatureNotEnabled.
 func (c *Client) Finalize(ctx context.Context) (level uint16, err error) {
@@ -46,7 +46,7 @@ func (c *Client) Finalize(ctx context.Context) (level uint16, err error) {
 func (c *Client) CheckFinalize(ctx context.Context) (level, target uint16, err error) {
 	request := protocol.Declare{Flags: protocol.DeclareFlagFinalize | protocol.DeclareFlagDryRun}
 	payload, err := c.link.Call(ctx, request.AppendFrame(nil))
-	if errors.Is(err, protocol.CodeMalformedPayload) { // those releases allow no other flag with FINALIZE
+	if errors.Is(err, protocol.CodeMalformedPayload) { // 0.5.0 and older allow no other flag with FINALIZE
 		err = &protocol.Error{Code: protocol.CodeFeatureNotEnabled, Message: "a node runs 0.5.0 or older, which has " +
 			"no dry run, and nothing was changed; upgrade every node, then try again"}
 	}

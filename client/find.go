@@ -20,7 +20,7 @@ import (
 const (
 	DefaultFindLimit = 100
 	MaxFindLimit     = 10_000
-	// maxFindBytes ends a call once its messages are this large.
+	// maxFindBytes is the total size of messages at which a call returns its page.
 	maxFindBytes = 16 << 20
 )
 
@@ -32,11 +32,13 @@ type FindOptions struct {
 	Key []byte
 	// ID is compared with Properties.ID.
 	ID string
-	// Since and Until, if set, select the messages that the broker stored at or after the one and before the other.
+	// Since and Until, if set, select the messages that the broker stored at or after Since and before Until.
 	Since, Until time.Time
-	// Partitions are the partitions to search. Empty means all, because a producer may have chosen any partition for a key.
+	// Partitions are the partitions to search. Empty means all, because a producer may have chosen any partition for a
+	// key.
 	Partitions []uint16
-	// Limit is the most messages to return: DefaultFindLimit if 0, and at most MaxFindLimit. A call also ends after about 16 MiB.
+	// Limit is the most messages to return: DefaultFindLimit if 0, and at most MaxFindLimit. A call also ends after
+	// about 16 MiB.
 	Limit int
 	// MaxTime, if set, ends the call early, with Continue set, at the first response that arrives after this time.
 	MaxTime time.Duration
@@ -48,31 +50,34 @@ type FindOptions struct {
 type FindResult struct {
 	// Messages are ordered by partition, then by sequence.
 	Messages []StoredMessage
-	// Continue is empty if the search is complete. Otherwise more messages may match, even if this page has none: pass it in
-	// FindOptions.Continue, to any Client of the same broker or cluster. It is safe in a URL.
+	// Continue is empty if the search is complete. Otherwise more messages may match, even if this page has none: pass
+	// it in FindOptions.Continue, to any Client of the same broker or cluster. It is safe in a URL.
 	Continue string
-	// Indexed reports that the topic has an index. Scanned counts the messages that the broker read because no index covered them.
+	// Indexed reports that the topic has an index. Scanned counts the messages that the broker read because no index
+	// covered them.
 	Indexed bool
 	Scanned uint64
 	// Stale reports that a node other than a leader with a majority responded, so the newest messages may be missing.
 	Stale bool
-	// TimerStore reports that delayed messages may be missing, because retention has moved some to the timer store. Groups still get them.
+	// TimerStore reports that delayed messages may be missing, because retention has moved some to the timer store.
+	// Groups still get them.
 	TimerStore bool
 }
 
-// Find returns the stored messages of a topic that have a key or id. With the topic setting "index" the broker reads little more than those;
-// otherwise it scans. The result is the same either way, and includes messages that are delayed or already acknowledged.
+// Find returns the stored messages of a topic that have the given key or id. If the topic has the setting "index", the
+// broker reads little more than the matches; otherwise it scans the topic. The result is the same either way, and
+// includes messages that are delayed or already acknowledged.
 //
-// In a cluster, Find works as long as one node is healthy; see WithReadPreference. The error is ErrUnknownTopic if the topic does not
-// exist, and ErrBrokerTooOld if the broker cannot search.
+// In a cluster, Find works as long as one node is healthy; see WithReadPreference. The error is ErrUnknownTopic if the
+// topic does not exist, and ErrBrokerTooOld if the broker cannot search.
 //
-// On a spread topic it searches the shares in order. If a replica group that it needs does not respond, it fails with a *ShareError; name the
-// other groups' partitions to search those.
+// On a spread topic it searches the shares in order. If a replica group that it needs does not respond, it fails with a
+// *ShareError; name the other groups' partitions to search those.
 func (c *Client) Find(ctx context.Context, topic string, opts FindOptions) (FindResult, error) {
 	f, err := newFinder(topic, opts)
 	var route *Route
 	if err == nil {
-		route, err = c.routeToRead(ctx, topic, func(ctx context.Context) error { return c.readFrom(ctx, topic, f.runPlain) })
+		route, err = c.routeToRead(ctx, topic, func(ctx context.Context) error { return c.withReadConn(ctx, topic, f.runPlain) })
 	}
 	if route != nil {
 		err = f.searchShares(ctx, c, route)
@@ -90,11 +95,12 @@ func (c *Client) Find(ctx context.Context, topic string, opts FindOptions) (Find
 type findPosition struct {
 	Incarnation        uint64
 	TopicID, Partition uint16
-	// From and To are what is left of the partition; both are 0 before its first response.
+	// From and To are the range of sequences that remains to be searched. Both are 0 before the partition's first
+	// response.
 	From, To uint64
 }
 
-// finder is one call of Find. It keeps its progress when it moves to another connection.
+// finder holds the state of one call of Find. The progress survives a move to another connection.
 type finder struct {
 	opts           FindOptions
 	query          protocol.Query
@@ -102,7 +108,7 @@ type finder struct {
 	sharePos       sharePosition
 	firstPartition uint16 // the global number of the share's partition 0
 	startedAt      time.Time
-	bytes          int
+	resultBytes    int
 	result         FindResult
 	// argumentErr is an error in the arguments that could only be detected once the topic was known.
 	argumentErr error
@@ -150,7 +156,7 @@ func (f *finder) decodeToken(text string) bool {
 	return n+more == len(token) && f.sharePos.Route != 0
 }
 
-// setContinueToken ends the call with a continuation token.
+// setContinueToken stores the current position in the result as a continuation token.
 func (f *finder) setContinueToken() {
 	token, _ := binary.Append(nil, binary.BigEndian, f.position) // both have a fixed size
 	if f.sharePos.Route != 0 {
@@ -161,7 +167,7 @@ func (f *finder) setContinueToken() {
 
 // reachedLimit reports whether the call has reached one of its limits.
 func (f *finder) reachedLimit() bool {
-	return len(f.result.Messages) >= f.opts.Limit || f.bytes >= maxFindBytes ||
+	return len(f.result.Messages) >= f.opts.Limit || f.resultBytes >= maxFindBytes ||
 		(f.opts.MaxTime > 0 && !f.startedAt.IsZero() && time.Since(f.startedAt) >= f.opts.MaxTime)
 }
 
@@ -174,7 +180,7 @@ func ceilMs(t time.Time) uint64 {
 }
 
 // runPlain searches a plain topic. It refuses a continuation token from a spread topic.
-func (f *finder) runPlain(l *readLink) error {
+func (f *finder) runPlain(l *readConn) error {
 	if f.sharePos.Route != 0 {
 		f.argumentErr = errTokenMismatch
 		return nil
@@ -183,7 +189,7 @@ func (f *finder) runPlain(l *readLink) error {
 }
 
 // run continues the search on a connection.
-func (f *finder) run(l *readLink) error {
+func (f *finder) run(l *readConn) error {
 	if !l.Broker.Features.Has(protocol.FeatureQuery) {
 		return fmt.Errorf("%w: %s cannot search", ErrBrokerTooOld, l.Addr)
 	}
@@ -213,7 +219,7 @@ func (f *finder) run(l *readLink) error {
 
 // bindTopic records the topic's id and incarnation, or checks that they are unchanged. It also checks the requested
 // partitions.
-func (f *finder) bindTopic(l *readLink) error {
+func (f *finder) bindTopic(l *readConn) error {
 	if f.position.TopicID == 0 {
 		f.position.TopicID, f.position.Incarnation = l.topic.ID, l.binding.knownIncarnation
 	}
@@ -227,8 +233,8 @@ func (f *finder) bindTopic(l *readLink) error {
 	return nil
 }
 
-// seekPartition moves to the first partition to search from p on, and reports whether there is one.
-func (f *finder) seekPartition(l *readLink, p uint16) bool {
+// seekPartition moves to the first partition at or after p that is to be searched, and reports whether there is one.
+func (f *finder) seekPartition(l *readConn, p uint16) bool {
 	if wanted := f.opts.Partitions; len(wanted) > 0 {
 		i, _ := slices.BinarySearch(wanted, p)
 		if i == len(wanted) {
@@ -243,7 +249,7 @@ func (f *finder) seekPartition(l *readLink, p uint16) bool {
 }
 
 // sendQuery sends one QUERY. Its messages are added to the result only when the whole response has arrived.
-func (f *finder) sendQuery(l *readLink) (r protocol.QueryResult, err error) {
+func (f *finder) sendQuery(l *readConn) (r protocol.QueryResult, err error) {
 	q := &f.query
 	q.Partition, q.From, q.To, q.Limit = f.position.Partition, f.position.From, f.position.To,
 		uint16(f.opts.Limit-len(f.result.Messages))
@@ -274,7 +280,7 @@ func (f *finder) sendQuery(l *readLink) (r protocol.QueryResult, err error) {
 	if s.Err() != nil {
 		return r, fmt.Errorf("partition %d: %w", f.firstPartition+q.Partition, s.Err())
 	}
-	f.bytes += len(frame.Records)
+	f.resultBytes += len(frame.Records)
 	f.result.Messages, f.result.Scanned = messages, f.result.Scanned+r.Scanned
 	f.result.Indexed, f.result.Stale = r.Flags&protocol.QueryFlagIndexed != 0, f.result.Stale || r.Flags&protocol.QueryFlagStale != 0
 	f.result.TimerStore = f.result.TimerStore || r.Flags&protocol.QueryFlagTimerStore != 0

@@ -39,7 +39,7 @@ func (f *finder) searchShares(ctx context.Context, c *Client, route *Route) erro
 		f.firstPartition = uint16(route.FirstPartition(i))
 		share, err := c.ShareClient(route.Shares[i])
 		if err == nil {
-			err = share.readFrom(ctx, route.Topic, f.run)
+			err = share.withReadConn(ctx, route.Topic, f.run)
 		}
 		switch {
 		case errors.Is(err, ErrUnknownTopic) && isDeadLetterTopic(route.Topic):

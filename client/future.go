@@ -18,8 +18,8 @@ type Record struct {
 	// Redriven marks a message that is republished from a dead-letter topic; see Message.Redriven.
 	Redriven bool
 	// Delay withholds the message from consumer groups for this long after it is stored, at most 40 days. It is rounded
-	// up to a millisecond, and beyond 17 minutes by up to two millionths. Later messages overtake it, except in ordered
-	// groups.
+	// up to a millisecond. A delay of more than 17 minutes may be rounded up further, by at most two parts per million.
+	// Later messages overtake a delayed one, except in ordered groups.
 	Delay time.Duration
 	// DeliverAt, if set, replaces Delay. Messages of a partition with the same DeliverAt are delivered in order. A time
 	// in the past means no delay. Below feature level 3, or if this host's clock is minutes off, it is converted to a
@@ -39,21 +39,22 @@ type Result struct {
 	Sequence    uint64
 	Durability  Durability // the level that was reached
 	LeaderEpoch uint64
-	CommitSeq   uint64 // below quorum durability, Sequence is provisional until this passes it
+	// Below quorum durability, Sequence is provisional until the partition's CommitSeq has reached it.
+	CommitSeq uint64
 	// Deduplicated reports that an earlier attempt had already stored the message.
 	Deduplicated bool
-	Tag          uint64 // of the Record
+	Tag          uint64 // the Tag of the Record
 }
 
 // Future is the pending result of SendAsync.
 type Future struct {
-	mu         sync.Mutex
-	complete   bool
-	waiting    int           // goroutines in Wait
-	doneCh     chan struct{} // created by Done, if the result is still pending
-	result     Result
-	err        error
-	unreported *unreportedFailures // counts this failure until Wait returns it
+	mu          sync.Mutex
+	completed   bool
+	waiterCount int           // goroutines in Wait
+	doneCh      chan struct{} // created by Done, if the result is still pending
+	result      Result
+	err         error
+	unreported  *unreportedFailures // counts this Future's failure until Wait returns the error
 }
 
 // unreportedFailures tracks the failed Futures whose errors the application has not read, so that Flush can report
@@ -124,7 +125,7 @@ func (f *Future) Done() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.doneCh == nil {
-		if f.complete {
+		if f.completed {
 			return closedChan
 		}
 		f.doneCh = make(chan struct{})
@@ -135,7 +136,7 @@ func (f *Future) Done() <-chan struct{} {
 // Wait waits for the result, or until ctx ends. That does not cancel the publish: call Wait again, or use Done.
 func (f *Future) Wait(ctx context.Context) (Result, error) {
 	f.mu.Lock()
-	f.waiting++
+	f.waiterCount++
 	f.mu.Unlock()
 	select {
 	case <-f.Done():
@@ -143,8 +144,8 @@ func (f *Future) Wait(ctx context.Context) (Result, error) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.waiting--
-	if !f.complete {
+	f.waiterCount--
+	if !f.completed {
 		return Result{}, ctx.Err()
 	}
 	f.markReported()
@@ -154,11 +155,11 @@ func (f *Future) Wait(ctx context.Context) (Result, error) {
 func (f *Future) finish(r Result, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.result, f.err, f.complete = r, err, true
+	f.result, f.err, f.completed = r, err, true
 	if f.doneCh != nil {
 		close(f.doneCh)
 	}
-	if f.waiting > 0 {
+	if f.waiterCount > 0 {
 		f.markReported()
 	}
 }
@@ -169,11 +170,12 @@ type completion struct {
 	callback func(Result, error)
 	result   Result
 	err      error
-	// targets, if set, replaces future and callback. Their messages are consecutive, and result is that of the first.
+	// targets, if set, replaces future and callback with one target per message. The messages have consecutive
+	// sequences, and result is that of the first.
 	targets *[]resultTarget
 }
 
-// count returns how many results c stands for.
+// count returns how many results c delivers.
 func (c *completion) count() int {
 	if c.targets != nil {
 		return len(*c.targets)

@@ -25,7 +25,7 @@ func WithGateway(limit MemoryLimit) Option {
 // until it is finished. Slices that were taken from it stay valid.
 func (m *Message) DropContent() { dropContents([]*Message{m}) }
 
-// dropContents is DropContent for at least one message. All have the same member.
+// dropContents is DropContent for several messages. There must be at least one, and all must belong to the same member.
 func dropContents(messages []*Message) {
 	var h *gatewayState
 	if part := messages[0].part; part != nil && part.member != nil {
@@ -35,10 +35,11 @@ func dropContents(messages []*Message) {
 	}
 	for _, m := range messages {
 		if h != nil && m.properties != nil {
-			m.properties.headers = nil // the properties are allocated with the message
+			// The properties share an allocation with the message, so they would keep the headers alive.
+			m.properties.headers = nil
 		}
 		m.Key, m.Value, m.properties = nil, nil, nil
-		h.uncharge(m)
+		h.unchargeMemory(m)
 	}
 	h.reportMemory()
 }

@@ -46,8 +46,8 @@ type ResetOptions struct {
 	Force bool
 	// DryRun changes nothing.
 	DryRun bool
-	// DropDelayed also skips the delayed messages before the new position that the group is still waiting for. Without it
-	// they are kept, unless the target is Latest.
+	// DropDelayed also skips the delayed messages before the new position that the group is still waiting for. Without
+	// it they are kept, unless the target is Latest.
 	DropDelayed bool
 }
 
@@ -58,15 +58,15 @@ type CursorMove struct {
 	From, To  uint64
 }
 
-// ResetReport is a CursorMove with what it does to delayed messages.
+// ResetReport is like CursorMove, but also says what the reset does to delayed messages.
 type ResetReport struct {
 	Partition uint16
 	From, To  uint64
-	// KeptDelayed counts the delayed messages up to To that the group will still get, and DroppedDelayed those that it was
-	// waiting for and will not get.
+	// KeptDelayed counts the delayed messages up to To that the group will still get, and DroppedDelayed those that it
+	// was waiting for and will not get.
 	KeptDelayed, DroppedDelayed uint64
-	// Uncounted reports that more may be dropped: the backlog was too long to search, or the broker is too old to keep
-	// or count delayed messages.
+	// Uncounted reports that more delayed messages may be dropped than DroppedDelayed says. Either the backlog was too
+	// long to search, or the broker is too old to keep or count delayed messages.
 	Uncounted bool
 }
 
@@ -159,11 +159,13 @@ type GroupOptions struct {
 	// Tags has the broker skip every message whose Properties.Tag is not one of them, including those without a tag.
 	Tags []string
 
-	// Ordered delivers a message only when those before it are finished. Without Shared that holds for each partition.
-	// With Shared it holds for each key, needs feature level 3 and cannot be changed later: any member may get any key,
-	// a failing message blocks only its own, and messages that are delayed or have no key are not ordered.
+	// Ordered delivers a message only when the messages before it are finished. Without Shared, that order applies to
+	// each partition. With Shared it applies to each key, needs feature level 3 and cannot be changed later. In that
+	// case any member may get any key, a failing message blocks only its own key, and messages that are delayed or have
+	// no key are not ordered.
 	Ordered bool
-	// MaxAge has the broker skip messages that were stored, or became due, longer ago. It needs feature level 3.
+	// MaxAge makes the broker skip messages that were stored, or became due, more than this long ago. It needs feature
+	// level 3.
 	MaxAge time.Duration
 }
 
@@ -195,7 +197,7 @@ func (o *GroupOptions) settings() ([]byte, error) {
 		all["ordered"] = true
 	}
 	if o.MaxAge != 0 {
-		all["max_age_ms"] = cmp.Or(o.MaxAge.Milliseconds(), 1) // 0 would clear it
+		all["max_age_ms"] = cmp.Or(o.MaxAge.Milliseconds(), 1) // a value of 0 would remove the limit
 	}
 	return json.Marshal(all)
 }
@@ -236,8 +238,8 @@ func (c *Client) SetGroup(ctx context.Context, topic, group string, settings []b
 	return err
 }
 
-// PauseGroup stops deliveries to a group until ResumeGroup, across restarts and failovers. Members stay connected and can finish the messages
-// that they have been sent. Pausing a paused group is harmless. It needs feature level 2.
+// PauseGroup stops deliveries to a group until ResumeGroup, across restarts and failovers. Members stay connected and
+// can finish the messages that they have been sent. Pausing a paused group is harmless. It needs feature level 2.
 func (c *Client) PauseGroup(ctx context.Context, topic, group string) error {
 	return c.setPaused(ctx, "pause", topic, group, true)
 }
@@ -263,7 +265,7 @@ func (c *Client) DeleteGroup(ctx context.Context, topic, group string) (existed 
 	return err == nil && !t.Created, err
 }
 
-// declareGroup completes m and sends it.
+// declareGroup validates m, adds the topic and group to it, and sends it.
 func (c *Client) declareGroup(ctx context.Context, what, topic, group string, m *protocol.Declare) (Topic, error) {
 	err := validateGroup(topic, group)
 	if err == nil && len(m.Settings) > 0xFFFF {

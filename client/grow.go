@@ -30,9 +30,9 @@ type GrowOptions struct {
 	DryRun bool
 }
 
-// GrowTopic raises a topic's partition count to partitions, and returns how many it has added. That is 0 if the topic
-// already has that many, which may be the work of this call's own attempt over a connection that broke. It needs the
-// admin grant, and cannot be undone.
+// GrowTopic raises a topic's partition count to partitions, and returns how many it has added. The result is 0 if the
+// topic already has that many. That can also happen if the connection broke after this call's first attempt had added
+// them. GrowTopic needs the admin grant, and cannot be undone.
 //
 // Stored messages stay where they are, but keys are hashed over the new count. So a key's later messages may be
 // delivered before its earlier ones. Existing groups read the new partitions from their first message. Open Producers,
@@ -65,8 +65,9 @@ func init() {
 	}
 }
 
-// firstPartitionCount finds the count that a topic was created with. A lookup accepts every count from that to the
-// current one. Most topics have never grown, so the search begins just below the current count.
+// firstPartitionCount finds the partition count that a topic was created with. A lookup succeeds with any count from
+// the original to the current one, so a binary search finds it. Most topics have never grown, so the search begins just
+// below the current count.
 func firstPartitionCount(ctx context.Context, c *Client, topic string, current uint16) (uint16, error) {
 	if features, err := c.Features(ctx); err != nil || !features.Has(protocol.FeatureGrowth) {
 		return current, err
@@ -86,14 +87,14 @@ func firstPartitionCount(ctx context.Context, c *Client, topic string, current u
 	return accepted, nil
 }
 
-// partitionPollTicks is how often a session asks for its topic's partition count.
+// partitionPollTicks is the number of ticks between a session's requests for its topic's partition count.
 const partitionPollTicks = 10
 
-// partitionCount follows the partition count of a session's topic, which only rises. The session's Topic keeps the
-// count that it was opened with. Any goroutine may call the methods.
+// partitionCount tracks the partition count of a session's topic, which can only rise. The session's own Topic value
+// keeps the count that it was opened with. The methods are safe for concurrent use.
 type partitionCount struct {
-	highest atomic.Uint32
-	ticks   atomic.Uint32
+	highest   atomic.Uint32
+	pollTicks atomic.Uint32
 }
 
 // applyTo returns t with the latest partition count.
@@ -108,7 +109,8 @@ func (n *partitionCount) raise(count uint16) {
 	}
 }
 
-// bindTopic is Client.bindTopic for a topic that may have grown.
+// bindTopic calls Client.bindTopic with the latest known partition count, and records the count that the broker
+// reports.
 func (n *partitionCount) bindTopic(c *Client, l *link.Conn, t Topic, b *topicBinding, first bool) error {
 	t = n.applyTo(t)
 	err := c.bindTopic(l, &t, b, first)
@@ -118,9 +120,10 @@ func (n *partitionCount) bindTopic(c *Client, l *link.Conn, t Topic, b *topicBin
 	return err
 }
 
-// pollFrame is called every tick of a connection. It returns a PARTITIONS frame if one is due, and otherwise nil.
+// pollFrame must be called once per tick of a connection. It returns a PARTITIONS request if one is due, and otherwise
+// nil.
 func (n *partitionCount) pollFrame(l *link.Conn, topic uint16, b *topicBinding) []byte {
-	if n.ticks.Add(1)%partitionPollTicks != 0 || !l.Broker.Features.Has(protocol.FeatureGrowth) {
+	if n.pollTicks.Add(1)%partitionPollTicks != 0 || !l.Broker.Features.Has(protocol.FeatureGrowth) {
 		return nil
 	}
 	return (&protocol.PartitionsQuery{TopicID: uint32(topic), Incarnation: b.incarnation()}).AppendFrame(nil)
@@ -148,7 +151,7 @@ func supportsGrowth(l *link.Conn) bool {
 // of a spread topic never grow.
 func (s *producerSession) addPartitions() {
 	for id := uint16(len(s.ownParts)); id < s.partitionCount.applyTo(s.localTopic).Partitions && s.share == nil; id++ {
-		part := &partition{session: s, id: id, globalID: id, producerID: s.newProducerID(), nextSeq: 1}
+		part := &producerPartition{session: s, id: id, globalID: id, producerID: s.newProducerID(), nextSeq: 1}
 		s.ownParts, s.parts = append(s.ownParts, part), append(s.parts, part)
 		s.routableCount.raise(id + 1)
 	}
@@ -158,7 +161,7 @@ func (s *producerSession) addPartitions() {
 // session's goroutine calls it.
 func (f *fetcher) addCursors() {
 	for id := uint16(len(f.cursors)); id < f.partitionCount.applyTo(f.topic).Partitions && f.followsGrowth; id++ {
-		c := &readCursor{PartitionRange: PartitionRange{Partition: id, Start: 1}, next: 1}
+		c := &readCursor{PartitionRange: PartitionRange{Partition: id, Start: 1}, nextSequence: 1}
 		f.cursors = append(f.cursors, c)
 		f.cursorCount.Add(1)
 		f.schedule(c)
@@ -188,13 +191,13 @@ func (p *TxProducer) Refresh(ctx context.Context) error {
 	if !plain || r.spread.Load() != nil {
 		return nil
 	}
-	s := r.sole.all[0]
+	s := r.plain.sessionList[0]
 	return s.partitionCount.refresh(ctx, s.client, s.topic)
 }
 
 func (n *partitionCount) refresh(ctx context.Context, c *Client, t Topic) error {
 	now, err := c.lookUpLocal(ctx, t.Name)
-	if c.isAdoptionError(err) { // the session follows that with its next request
+	if c.isAdoptionError(err) { // the session detects the adoption with its next request
 		return nil
 	}
 	if err == nil && now.ID == t.ID {

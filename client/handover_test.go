@@ -66,7 +66,7 @@ func (k *busyConsumer) revoke() {
 	eventually(k.t, k.b, "the handover has begun", func() bool {
 		k.sole().mu.Lock()
 		defer k.sole().mu.Unlock()
-		return k.sole().parts[0].pendingRevoke != nil && !k.sole().handovers.fetchingLimit
+		return k.sole().partitionsByID[0].pendingRevoke != nil && !k.sole().handovers.fetchingLimit
 	})
 }
 
@@ -131,7 +131,7 @@ func TestHandover_CancelsPastTheGroupsSetting(t *testing.T) {
 	}{
 		"the handler fails":    {func(k *busyConsumer) { k.result[0] <- errors.New("signal: killed") }, 0},
 		"the handler finishes": {func(k *busyConsumer) { k.result[0] <- nil }, 1},
-		"the handler hangs":    {func(k *busyConsumer) { k.ticks(cancelTicks) }, 0},
+		"the handler hangs":    {func(k *busyConsumer) { k.ticks(cancelGraceTicks) }, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := newBusyConsumer(t, described(`{"handover_ms":1}`))

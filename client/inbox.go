@@ -9,12 +9,13 @@ import (
 )
 
 // inbox is where the members of a Consumer hand messages to its workers: the goroutines of Run, Messages and Receive.
-// All members offer their lanes to one queue, so shares take turns as the partitions of a plain topic do. Its lock is
-// taken once per batch of messages. A member's lock may be held while taking it, never the other way round.
+// All members offer their lanes to one queue, so the shares of a spread topic are served in turn, like the partitions
+// of a plain topic. The inbox's lock is taken once per batch of messages. It may be taken while a member's lock is
+// held, but never the other way round.
 type inbox struct {
-	messages  chan *Message // see Consumer.Messages
-	sentCount atomic.Uint64 // how many messages were sent to that channel
-	hung      atomic.Pointer[hungHandler]
+	messageChan chan *Message // see Consumer.Messages
+	sentCount   atomic.Uint64 // how many messages were sent to that channel
+	hungHandler atomic.Pointer[hungHandler]
 	// batchRunners counts the running calls of RunBatch.
 	batchRunners atomic.Int32
 	// mayWidenWindow says that ConsumerOptions.CreditCount was not set, so that RunBatch may choose the window.
@@ -30,7 +31,7 @@ type inbox struct {
 }
 
 func newInbox() *inbox {
-	in := &inbox{messages: make(chan *Message, claimBatchSize), stopped: make(chan struct{})}
+	in := &inbox{messageChan: make(chan *Message, claimBatchSize), stopped: make(chan struct{})}
 	in.changed.L = &in.mu
 	return in
 }
@@ -43,8 +44,9 @@ func (in *inbox) offer(l *lane) {
 	in.changed.Signal()
 }
 
-// claimMessages waits for a lane and moves some of its messages to batch. The caller must give the lane back to its
-// member. The lane is nil if the inbox has stopped, or if ctx has ended, for which the caller must use wakeOnCancel.
+// claimMessages waits for a lane, moves some of its messages to batch, and returns the lane and the number of messages.
+// The caller must give the lane back with member.releaseLane. The lane is nil if the inbox has stopped or ctx has
+// ended. The end of ctx interrupts the wait only if the caller has set up wakeOnCancel.
 func (in *inbox) claimMessages(ctx context.Context, batch []*Message) (*lane, int) {
 	for l := in.nextLane(ctx); l != nil; l = in.nextLane(ctx) {
 		if work, n := l.part.member.claimMessages(l, batch); n > 0 {
@@ -64,7 +66,8 @@ func (in *inbox) nextLane(ctx context.Context) *lane {
 		in.changed.Wait()
 	}
 	if in.readyLanes.Len() > 0 {
-		in.changed.Signal() // this caller may have been woken for a lane that it now leaves to others
+		// This caller may have consumed the signal for a lane that it will not take, so pass the signal on.
+		in.changed.Signal()
 	}
 	return nil
 }
@@ -110,7 +113,8 @@ func (in *inbox) awaitWorkers(ctx context.Context) error {
 	}
 }
 
-// stop makes the workers return after their current messages. Only the first call counts, and records its cause.
+// stop makes the workers return after their current messages. Only the first call has an effect: it records cause and
+// returns true.
 func (in *inbox) stop(cause error) (first bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -132,16 +136,17 @@ func (in *inbox) stopWithError(cause error) {
 	}
 }
 
-// inChannel reports whether the message that was sent to the channel with this number is still in it.
+// inChannel reports whether message number turn, counted from 1 in the order of sending, is still in the channel of
+// Consumer.Messages.
 func (in *inbox) inChannel(turn uint64) bool {
-	return turn+uint64(len(in.messages)) > in.sentCount.Load()
+	return turn+uint64(len(in.messageChan)) > in.sentCount.Load()
 }
 
 // drainChannel removes the messages that the application has not taken yet, because they will be redelivered anyway.
 func (in *inbox) drainChannel() {
 	for {
 		select {
-		case _, open := <-in.messages:
+		case _, open := <-in.messageChan:
 			if open {
 				continue
 			}
@@ -159,12 +164,12 @@ type hungHandler struct {
 
 // noteHung records a hung handler. The other members then leave their groups too, because their messages wait for the
 // same workers.
-func (in *inbox) noteHung(l *lane, m *Message) { in.hung.Store(&hungHandler{l, m}) }
+func (in *inbox) noteHung(l *lane, m *Message) { in.hungHandler.Store(&hungHandler{l, m}) }
 
 // hasHungHandler reports whether a handler that any member found to be hung is still running.
 func (in *inbox) hasHungHandler() bool {
-	h := in.hung.Load()
-	return h != nil && h.lane.current.Load() == h.message
+	h := in.hungHandler.Load()
+	return h != nil && h.lane.runningMessage.Load() == h.message
 }
 
 // wakeOnCancel wakes the goroutines that wait on cond when ctx ends, unless stop was called before.

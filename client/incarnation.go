@@ -11,9 +11,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// TopicIncarnation returns a number that, together with Topic.ID, identifies a topic even after ids have been reused. It is 0 for the first
-// topic with an id. A message in a dead-letter topic has its source topic's incarnation as its ProducerSeq. For a spread topic it is
-// Route.ID, while dead letters have the incarnation of their share.
+// TopicIncarnation returns a number that, together with Topic.ID, identifies a topic even after ids have been reused.
+// It is 0 for the first topic with an id. A message in a dead-letter topic has its source topic's incarnation as its
+// ProducerSeq. For a spread topic it is Route.ID, while dead letters have the incarnation of their share.
 func (c *Client) TopicIncarnation(ctx context.Context, name string) (uint64, error) {
 	var incarnation uint64
 	r, err := c.runPlainOrGetRoute(ctx, name, func(ctx context.Context) (err error) {
@@ -46,13 +46,14 @@ func (c *Client) localIncarnation(ctx context.Context, name string) (uint64, err
 	return result.Incarnation, nil
 }
 
-// topicBinding ties a session to one topic across its connections, although the topic's id may be reused.
+// topicBinding records which incarnation of a topic a session uses. It lets the session detect, on a later connection,
+// that the topic's id now belongs to another topic.
 type topicBinding struct {
 	known            bool
 	knownIncarnation uint64
 }
 
-// incarnation returns the value for PUB_BATCH and FETCH.
+// incarnation returns the incarnation to send in requests, or protocol.UnknownIncarnation if it is not known.
 func (b *topicBinding) incarnation() uint64 {
 	if !b.known {
 		return protocol.UnknownIncarnation
@@ -93,8 +94,8 @@ func (c *Client) bindTopic(l *link.Conn, t *Topic, b *topicBinding, first bool) 
 // errTopicReplaced ends a session whose topic was deleted, or replaced by another of the same name.
 var errTopicReplaced = errors.New("the topic was deleted or replaced")
 
-// topicReplacedError matches both errTopicReplaced and ErrUnknownTopic. It has its own text, because a topic of that
-// name may exist.
+// topicReplacedError matches both errTopicReplaced and ErrUnknownTopic. It does not use the text of ErrUnknownTopic,
+// because another topic with the same name may exist.
 type topicReplacedError struct{ text string }
 
 func (e *topicReplacedError) Error() string { return e.text }

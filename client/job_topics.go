@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// errJobsUnsupported stands for the response of a broker that lacks protocol.FeatureJobs.
+// errJobsUnsupported is returned without sending a request to a broker that lacks protocol.FeatureJobs.
 var errJobsUnsupported = fmt.Errorf("%w: %w", ErrBrokerTooOld, &Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: `it cannot deduplicate by id, cancel or list running jobs: upgrade every node, ` +
 		`then run "mortarmq cluster finalize"`})
@@ -27,8 +27,8 @@ func jobsRequest(frame []byte) link.Request {
 	}}
 }
 
-// jobTopics caches the topics of PublishOnce and Cancel. An entry lasts partitionPollTicks, so that keys follow added
-// partitions as soon as a Producer's do.
+// jobTopics caches the topic lookups of PublishOnce and Cancel. An entry expires after partitionPollTicks, so these
+// calls start to use added partitions as quickly as a Producer does.
 type jobTopics struct {
 	byName sync.Map // values are *cachedLookup[jobTopic]
 }
@@ -89,56 +89,59 @@ func (l *cachedLookup[T]) get(ctx context.Context, fetch func() (*T, error)) (*T
 type jobTopic struct {
 	client *Client
 	topic  Topic
-	// Keys and ids are hashed over these counts. idPartitions never changes during a topic's life.
-	keyPartitions, idPartitions uint16
+	// Keys and ids are hashed over these counts. idPartitionCount never changes during a topic's life.
+	keyPartitionCount, idPartitionCount uint16
 
-	plain  *jobShare // nil on a spread topic
-	route  *Route
-	shares []*cachedLookup[jobShare] // fetched on first use, because a replica group may be down
+	plainShare *jobShare // nil on a spread topic
+	route      *Route
+	shares     []*cachedLookup[jobShare] // fetched on first use, because a replica group may be down
 }
 
 func lookUpJobTopic(ctx context.Context, c *Client, name string) (t *jobTopic, err error) {
 	t = &jobTopic{client: c}
 	t.route, err = c.runPlainOrGetRoute(ctx, name, func(ctx context.Context) (err error) {
-		t.plain, err = lookUpJobShare(ctx, c, name)
+		t.plainShare, err = lookUpJobShare(ctx, c, name)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
 	if t.route == nil {
-		t.topic, t.keyPartitions, t.idPartitions = t.plain.topic, t.plain.topic.Partitions, t.plain.idPartitions
+		t.topic, t.keyPartitionCount, t.idPartitionCount =
+			t.plainShare.topic, t.plainShare.topic.Partitions, t.plainShare.idPartitionCount
 		return t, nil
 	}
-	t.topic, t.keyPartitions, t.idPartitions = spreadTopic(t.route), t.route.KeyPartitions, t.route.KeyPartitions
+	t.topic, t.keyPartitionCount, t.idPartitionCount =
+		spreadTopic(t.route), t.route.KeyPartitions, t.route.KeyPartitions
 	for range t.route.Shares {
 		t.shares = append(t.shares, newLookup[jobShare]())
 	}
-	if t.keyPartitions == t.route.Shares[0].Partitions { // it may have grown as a plain topic, before its adoption
-		err = t.atPartition(ctx, 0, func(first *jobShare, _ uint16) error {
-			t.idPartitions = first.idPartitions
+	if t.keyPartitionCount == t.route.Shares[0].Partitions { // it may have grown as a plain topic, before its adoption
+		err = t.withPartition(ctx, 0, func(first *jobShare, _ uint16) error {
+			t.idPartitionCount = first.idPartitionCount
 			return nil
 		})
 	}
 	return t, err
 }
 
-// routeCount returns the number of partitions over which messages with this key, or without one, are routed.
-func (t *jobTopic) routeCount(key []byte) uint16 {
+// routingPartitionCount returns the number of partitions over which a message with this key is routed. The key may be
+// empty.
+func (t *jobTopic) routingPartitionCount(key []byte) uint16 {
 	if len(key) == 0 {
-		return t.idPartitions
+		return t.idPartitionCount
 	}
-	return t.keyPartitions
+	return t.keyPartitionCount
 }
 
 func (t *jobTopic) partitionOf(key []byte, id string, murmur2 bool) uint16 {
 	switch {
 	case len(key) == 0:
-		return protocol.Route([]byte(id), t.idPartitions)
+		return protocol.Route([]byte(id), t.idPartitionCount)
 	case murmur2:
-		return murmur2Partition(key, t.keyPartitions)
+		return murmur2Partition(key, t.keyPartitionCount)
 	default:
-		return protocol.Route(key, t.keyPartitions)
+		return protocol.Route(key, t.keyPartitionCount)
 	}
 }
 
@@ -155,10 +158,11 @@ func (t *jobTopic) ensurePartition(ctx context.Context, partition uint16) (*jobT
 	return fresh, checkPartitions([]uint16{partition}, int(fresh.topic.Partitions))
 }
 
-// atPartition calls f with the share that has a partition of t, and the partition's number there.
-func (t *jobTopic) atPartition(ctx context.Context, partition uint16, f func(*jobShare, uint16) error) error {
+// withPartition calls f with the share that holds a partition of t, and with the partition's local number in that
+// share.
+func (t *jobTopic) withPartition(ctx context.Context, partition uint16, f func(*jobShare, uint16) error) error {
 	if t.route == nil {
-		return f(t.plain, partition)
+		return f(t.plainShare, partition)
 	}
 	i, local, _ := t.route.Locate(int(partition))
 	placed := t.route.Shares[i]
@@ -179,14 +183,14 @@ func (t *jobTopic) atPartition(ctx context.Context, partition uint16, f func(*jo
 	return nil
 }
 
-// jobShare is a plain topic, or what one replica group has of a spread topic.
+// jobShare is the state of PublishOnce and Cancel for a plain topic, or for one share of a spread topic.
 type jobShare struct {
-	client       *Client
-	topic        Topic
-	incarnation  uint64
-	idPartitions uint16
-	queues       []onceQueue // by partition
-	checkedConns sync.Map    // the set of connections that have passed checkConn
+	client           *Client
+	topic            Topic
+	incarnation      uint64
+	idPartitionCount uint16
+	queues           []onceQueue // by partition
+	checkedConns     sync.Map    // the set of connections that have passed checkConn
 }
 
 func lookUpJobShare(ctx context.Context, c *Client, name string) (*jobShare, error) {
@@ -215,14 +219,15 @@ func lookUpJobShare(ctx context.Context, c *Client, name string) (*jobShare, err
 	if count.Partitions == 0 || count.Partitions > topic.Partitions {
 		return nil, fmt.Errorf("the broker spreads ids over %d of %d partitions", count.Partitions, topic.Partitions)
 	}
-	s.idPartitions, s.queues = count.Partitions, make([]onceQueue, topic.Partitions)
+	s.idPartitionCount, s.queues = count.Partitions, make([]onceQueue, topic.Partitions)
 	for i := range s.queues {
 		s.queues[i] = onceQueue{share: s, partition: uint16(i)}
 	}
 	return s, nil
 }
 
-// checkConn makes sure that the topic's id means the same topic on conn, which may reach a restored broker.
+// checkConn verifies, once per connection, that the topic's id still belongs to the same topic. The connection may
+// reach a broker that was restored from a backup.
 func (s *jobShare) checkConn(conn *link.Conn) error {
 	if _, ok := s.checkedConns.Load(conn); ok {
 		return nil
@@ -236,7 +241,7 @@ func (s *jobShare) checkConn(conn *link.Conn) error {
 	return nil
 }
 
-// bindJobTopic is Client.bindTopic at a leader with protocol.FeatureJobs.
+// bindJobTopic checks that conn reaches a leader that has protocol.FeatureJobs, and then calls Client.bindTopic.
 func bindJobTopic(c *Client, conn *link.Conn, t *Topic, b *topicBinding) error {
 	stopWatching := c.link.Watch(conn)
 	err := conn.CheckLeader()

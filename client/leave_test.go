@@ -312,7 +312,7 @@ func TestCredit_IsHeldBackBehindManyUnansweredAcks(t *testing.T) {
 		k.sole().mu.Lock()
 		defer k.sole().mu.Unlock()
 		for k.sole().acks.inflight.Len() < n {
-			k.sole().acks.inflight.Push(ackRequest{m: &Message{part: &assignedPartition{}}, op: protocol.OpAck})
+			k.sole().acks.inflight.Push(ackRequest{msg: &Message{part: &assignedPartition{}}, op: protocol.OpAck})
 		}
 	}
 	answer := func(n int) {

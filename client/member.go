@@ -19,9 +19,10 @@ import (
 // in the inbox. A worker of the Consumer takes the lane from there, claims a batch of its messages, and passes them to
 // the application. finishMessage sends the ACK, and endDelivery returns the credit.
 //
-// Methods need mu unless they take it themselves. The locks of the inbox and the slots may be taken under it.
+// The methods must be called with mu held, unless they take it themselves. The locks of the inbox and of messageSlots
+// may be taken while mu is held.
 type member struct {
-	client    *Client // of the member's replica group
+	client    *Client // the client of the member's replica group
 	log       *slog.Logger
 	opts      ConsumerOptions
 	topic     Topic
@@ -32,11 +33,13 @@ type member struct {
 
 	gateway    *gatewayState // nil without WithGateway
 	detachment *detachment   // nil without ContinueWithoutLeader
-	prefetch   *prefetcher   // nil until the leader refers a backlog to a follower; the session sets it under mu
+	// Nil until the leader tells the member to fetch a backlog from a follower. The session's goroutine sets it under
+	// mu.
+	prefetcher *prefetcher
 
 	cancel          context.CancelFunc
 	done            chan struct{} // closed when the session has ended
-	joined          chan struct{} // closed by the first successful SUB, or at the end
+	joined          chan struct{} // closed by the first successful SUB, or when the session ends
 	markJoined      func()
 	conn            *link.Conn   // owned by the session's goroutine
 	binding         topicBinding // owned by the session's goroutine
@@ -45,51 +48,52 @@ type member struct {
 	abandonHandlers context.CancelFunc
 	stopping        atomic.Bool // a copy of sub.closing that is read without the lock
 
-	mu             sync.Mutex // guards everything below
-	changed        sync.Cond  // Close waits on it for responses and connections
-	err            error      // why the session ended
-	lastErr        error      // the most informative failure to connect
-	finished       bool       // the session has ended
-	tick           uint64     // seconds connected
-	undeliverable  string     // the broker's last report of messages that it cannot deliver
-	fetchingFloors bool       // fetchFloors is running
-	parts          map[uint16]*assignedPartition
-	cachedPart     *assignedPartition // the latest result of ensurePartition
+	mu                    sync.Mutex // guards everything below
+	changed               sync.Cond  // Close waits on it for responses and connections
+	err                   error      // why the session ended
+	lastErr               error      // the most informative failure to connect
+	sessionEnded          bool       // the session has ended
+	tick                  uint64     // the member's clock: how many ticks (seconds) it has been connected
+	lastUndeliverableText string     // the broker's last report of messages that it cannot deliver
+	fetchingAckFloors     bool       // fetchAckFloors is running
+	partitionsByID        map[uint16]*assignedPartition
+	cachedPart            *assignedPartition // the latest result of ensurePartition
 
-	sub       subscription
-	acks      ackStream
-	credit    creditAccount
-	dispatch  dispatcher
-	lease     leaseTerms
-	renewals  renewalQueue
-	resume    leaseResumption
-	handovers handoverTracker
-	callbacks callbackQueue
-	arena     messageArena
+	sub        subscription
+	acks       ackStream
+	credit     creditAccount
+	dispatcher dispatcher
+	lease      leaseTerms
+	renewals   renewalQueue
+	resumption leaseResumption
+	handovers  handoverTracker
+	callbacks  callbackQueue
+	arena      messageArena
 }
 
-// consumerShare describes the share of the topic that a member serves. On a plain topic only onlyMember is set.
+// consumerShare describes the share of the topic that a member serves. On a plain topic only isOnlyMember is set.
 type consumerShare struct {
-	onlyMember         bool   // the Consumer has no other member, so this one drains and stops the inbox
-	firstPartition     uint16 // the global number of local partition 0
-	consumerID         uint64
-	fromOldest         bool // overrides ConsumerOptions.Start for the first SUB
-	foreignDeadLetters bool // see Client.foreignDeadLetters
+	isOnlyMember         bool   // the Consumer has no other member, so this one drains and stops the inbox
+	firstPartition       uint16 // the global number of local partition 0
+	consumerID           uint64
+	startAtOldest        bool // the first SUB starts at the oldest message, whatever ConsumerOptions.Start says
+	isForeignDeadLetters bool // the result of Client.isForeignDeadLetterShare
 }
 
 func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *messageSlots, inbox *inbox) *member {
 	log := c.cfg.Logger.With("topic", t.Name, "group", group)
 	mb := &member{
 		client: c, log: log, opts: *opts, topic: t, group: group, slots: slots,
-		joined: make(chan struct{}), parts: map[uint16]*assignedPartition{}, handovers: handoverTracker{log: log},
-		lease:     leaseTerms{log: log, maxProcessing: uint64(opts.MaxProcessing / time.Second)},
-		dispatch:  dispatcher{inbox: inbox, laneCount: opts.laneCount(), seed: maphash.MakeSeed()},
-		callbacks: callbackQueue{accepting: opts.OnAssign != nil || opts.OnRevoke != nil, done: make(chan struct{})},
+		joined: make(chan struct{}), partitionsByID: map[uint16]*assignedPartition{},
+		handovers:  handoverTracker{log: log},
+		lease:      leaseTerms{log: log, maxProcessingTicks: uint64(opts.MaxProcessing / time.Second)},
+		dispatcher: dispatcher{inbox: inbox, laneCount: opts.laneCount(), seed: maphash.MakeSeed()},
+		callbacks:  callbackQueue{accepting: opts.OnAssign != nil || opts.OnRevoke != nil, done: make(chan struct{})},
 	}
-	mb.acks = ackStream{log: log, out: &mb.sub.out, topicID: t.ID, lost: lostAcks{}}
+	mb.acks = ackStream{log: log, out: &mb.sub.out, topicID: t.ID, lostAcks: lostAcks{}}
 	mb.sub.acks, mb.changed.L, mb.callbacks.changed.L = &mb.acks, &mb.mu, &mb.mu
 	mb.gateway = newGatewayState(mb)
-	mb.resume = leaseResumption{acks: &mb.acks, credit: &mb.credit, send: mb.sendAck, endDelivery: mb.endDelivery}
+	mb.resumption = leaseResumption{acks: &mb.acks, credit: &mb.credit, send: mb.sendAck, endDelivery: mb.endDelivery}
 	mb.lease.setLength(opts.Lease)
 	mb.markJoined = sync.OnceFunc(func() { close(mb.joined) })
 	mb.handlersCtx, mb.abandonHandlers = context.WithCancel(context.Background())
@@ -97,11 +101,11 @@ func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *m
 }
 
 // open starts the session and waits until the broker has accepted the member. reads comes from lookUpForConsumer.
-func (mb *member) open(ctx context.Context, reads *readRoute) (err error) {
+func (mb *member) open(ctx context.Context, reads *readNodeSelector) (err error) {
 	mb.detachment = newDetachment(mb, reads)
 	mb.sub.out.Init(&mb.mu, mb.credit.fillOutbox)
 	mb.credit.init(&mb.mu, &mb.sub, &mb.opts)
-	mb.credit.gateway, mb.credit.resumption = mb.gateway, &mb.resume
+	mb.credit.gateway, mb.credit.resumption = mb.gateway, &mb.resumption
 	mb.cancel, mb.done, err = mb.client.link.Start(mb)
 	if err != nil {
 		return err
@@ -109,7 +113,7 @@ func (mb *member) open(ctx context.Context, reads *readRoute) (err error) {
 	go mb.callbacks.run(&mb.opts, func(part *assignedPartition) {
 		mb.tryConfirmRevoke(part)
 		for _, l := range part.lanes {
-			mb.dispatch.offer(l)
+			mb.dispatcher.offer(l)
 		}
 	})
 	select {
@@ -131,8 +135,8 @@ func (mb *member) open(ctx context.Context, reads *readRoute) (err error) {
 func (mb *member) switchInbox(to *inbox) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	mb.dispatch.inbox.moveLanes(to)
-	mb.dispatch.inbox = to
+	mb.dispatcher.inbox.moveLanes(to)
+	mb.dispatcher.inbox = to
 }
 
 // memberStatus is a snapshot of a member.
@@ -145,20 +149,20 @@ type memberStatus struct {
 func (mb *member) status() memberStatus {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	return memberStatus{mb.dispatch.shared, mb.detachment.active(), mb.sub.connected, mb.handovers.stats, mb.err}
+	return memberStatus{mb.dispatcher.shared, mb.detachment.isDetached(), mb.sub.connected, mb.handovers.stats, mb.err}
 }
 
-// partitions returns the global numbers of the member's partitions, in order.
-func (mb *member) partitions() (ids []uint16) {
+// ownedPartitionIDs returns the global numbers of the member's partitions, in order.
+func (mb *member) ownedPartitionIDs() (ids []uint16) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if mb.dispatch.shared && mb.sub.memberID != 0 {
+	if mb.dispatcher.shared && mb.sub.memberID != 0 {
 		for id := range mb.partitionCount.applyTo(mb.topic).Partitions {
 			ids = append(ids, mb.share.firstPartition+id)
 		}
 		return ids
 	}
-	for id, part := range mb.parts {
+	for id, part := range mb.partitionsByID {
 		if part.owned && part.pendingRevoke == nil {
 			ids = append(ids, mb.share.firstPartition+id)
 		}

@@ -20,7 +20,7 @@ func (mb *member) ackOrNack(m *Message, err error) {
 // finishMessage sends an ACK or NACK and ends the message's delivery. mb is nil for a message from package mortartest.
 func (mb *member) finishMessage(a ackRequest) error {
 	if mb == nil {
-		return a.m.recordAck(a.waiter)
+		return a.msg.recordAck(a.waiter)
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
@@ -28,10 +28,10 @@ func (mb *member) finishMessage(a ackRequest) error {
 }
 
 func (mb *member) finishLocked(a ackRequest) error {
-	m := a.m
+	m := a.msg
 	if m.ended.Load() || mb.sub.leaveSent { // after LEAVE, unacknowledged messages go to another member
 		if a.op == protocol.OpAck {
-			mb.acks.lost.addIfDisconnected(m)
+			mb.acks.lostAcks.addIfDisconnected(m)
 		}
 		return ErrDeliveryEnded
 	}
@@ -50,7 +50,7 @@ func (mb *member) finishLocked(a ackRequest) error {
 
 // sendAck sends an ACK or NACK in a frame of its own and queues it for its response.
 func (mb *member) sendAck(a ackRequest) {
-	if mb.detachment.interceptAck(&a) || mb.resume.tryPark(&a) {
+	if mb.detachment.interceptAck(&a) || mb.resumption.tryPark(&a) {
 		return
 	}
 	if mb.sub.leaveSent {
@@ -60,12 +60,12 @@ func (mb *member) sendAck(a ackRequest) {
 	if a.isRenewal() {
 		mb.renewals.inflight++
 	}
-	a.heldTicks = mb.tick - a.m.renewedAt
+	a.heldTicks = mb.tick - a.msg.renewedTick
 	mb.acks.send(a)
 }
 
-func (mb *member) release(m *Message) {
-	mb.sendAck(ackRequest{m: m, op: protocol.OpNack, release: true})
+func (mb *member) releaseMessage(m *Message) {
+	mb.sendAck(ackRequest{msg: m, op: protocol.OpNack, isRelease: true})
 	mb.endDelivery(m, false)
 	mb.gateway.startReleasing()
 }
@@ -78,9 +78,9 @@ func (mb *member) onAckResponse(op protocol.Op, refusal *protocol.Error) error {
 		a := mb.acks.inflight.Take()
 		mb.acks.applyResponse(&a, refusal)
 		if a.flags&protocol.AckFlagResume != 0 {
-			mb.resume.onResponse(&a, refusal)
-		} else if a.m != nil && refusal != nil && refusal.Code == protocol.CodeUnknownDelivery {
-			mb.onExpired(&a)
+			mb.resumption.onResponse(&a, refusal)
+		} else if a.msg != nil && refusal != nil && refusal.Code == protocol.CodeUnknownDelivery {
+			mb.onDeliveryExpired(&a)
 		}
 		if a.isRenewal() {
 			mb.renewals.inflight--
@@ -94,25 +94,28 @@ func (mb *member) onAckResponse(op protocol.Op, refusal *protocol.Error) error {
 	return nil
 }
 
-// errUnknownInRange is the result for all messages of an ACK_RANGES if the broker did not have one of them in flight.
+// errUnknownInRange is the result for every message of an ACK_RANGES if the broker had already ended the delivery of
+// any one of them.
 var errUnknownInRange = &Error{Code: protocol.CodeUnknownDelivery, RequestOp: protocol.OpAckRanges}
 
-// canBufferAck reports whether the ACK of m may join a range. The response to a range does not say which delivery had
-// ended, which leaseTerms.shortenAfterExpiry needs, so a message that was held for more than a tick gets its own ACK.
+// canBufferAck reports whether the ACK of m may be buffered and sent in a range. The response to a range does not say
+// which delivery had already ended, but leaseTerms.shortenAfterExpiry needs to know that. So a message whose lease was
+// last renewed more than a tick ago gets its own ACK.
 func (mb *member) canBufferAck(m *Message) bool {
-	return mb.acks.supportsRanges && mb.tick-m.renewedAt <= 1 && !mb.resume.awaitsConnection()
+	return mb.acks.supportsRanges && mb.tick-m.renewedTick <= 1 && !mb.resumption.awaitsConnection()
 }
 
-// ack acknowledges m with nobody waiting for the response.
+// ack acknowledges m for a caller that does not wait for the response.
 func (mb *member) ack(m *Message) {
 	if !mb.canBufferAck(m) || mb.sub.leaveSent {
-		mb.sendAck(ackRequest{m: m, op: protocol.OpAck})
+		mb.sendAck(ackRequest{msg: m, op: protocol.OpAck})
 		return
 	}
-	mb.acks.bufferAck(m, m.count(), mb.tick-m.renewedAt, mb.credit.hasWideWindow())
-	// At a slower pace, ACKs are sent together with their credit. The ACK of a partition's only unfinished message is
-	// not delayed, because an ordered group may be waiting for it.
-	if mb.credit.choosePace(m.part, m.count()) == paceMessage || (m.extraCount == 0 && m.part.head == m.part.tail) {
+	mb.acks.bufferAck(m, m.count(), mb.tick-m.renewedTick, mb.credit.hasWideWindow())
+	// At any pace other than paceMessage, the ACK waits until its credit is returned. The ACK of a partition's only
+	// unfinished message never waits, because an ordered group may be blocked on it.
+	if mb.credit.choosePace(m.part, m.count()) == paceMessage ||
+		(m.extraCount == 0 && m.part.unfinishedHead == m.part.unfinishedTail) {
 		mb.sub.out.RequestFill()
 	}
 }

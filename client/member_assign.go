@@ -8,39 +8,41 @@ import (
 
 // Timeouts of the membership, in ticks of a second.
 const (
-	heartbeatTicks = 3
-	revokeTicks    = 4 // the broker takes the partition away after 5 s anyway, unless the group has handover_ms
+	heartbeatTicks     = 3
+	revokeTimeoutTicks = 4 // the time to confirm a REVOKE; without handover_ms, the broker waits only 5 s
 )
 
-// assignedPartition is a partition that the member has or once had. It lives as long as the member, so that a lane
-// never has two handlers, even across reassignments.
+// assignedPartition is a partition that is, or once was, assigned to the member. It is kept for the member's lifetime,
+// so that two handlers never run on the same lane, even if the partition is revoked and assigned again.
 type assignedPartition struct {
 	member           *member
 	id               uint16 // the partition's number in its replica group
 	globalID         uint16 // the number that the application sees
 	owned            bool
-	epoch            uint64   // ownership_epoch
+	ownershipEpoch   uint64   // the ownership epoch of the current assignment
 	revokedEpoch     uint64   // the last epoch that was revoked
 	lanes            []*lane  // the messages that wait for a worker
-	spareLanes       []*lane  // see spareLane
-	head             *Message // the unfinished messages, in the order of delivery
-	tail             *Message
-	index            sequenceIndex
-	pendingRevoke    *protocol.Notice // to be confirmed when the started messages are finished
-	revokeDeadline   uint64           // in ticks
+	spareLanes       []*lane  // see takeSpareLane
+	unfinishedHead   *Message // the unfinished messages, in the order of delivery
+	unfinishedTail   *Message
+	unfinishedIndex  sequenceIndex
+	pendingRevoke    *protocol.Notice // the REVOKE to confirm once the started messages are finished
+	revokeDeadline   uint64           // the value of member.tick at which the REVOKE is confirmed regardless
 	revoking         atomic.Bool      // pendingRevoke is set, so no message may be started
-	assignNotified   bool             // OnAssign was called or is queued, and OnRevoke not since
+	assignNotified   bool             // OnAssign has been queued, and no OnRevoke after it
 	pendingCallbacks int              // queued or running callbacks; no message is handed out meanwhile
 
-	handover handover
-	scopes   []handlerScope
+	handover      handover
+	handlerScopes []handlerScope
 
-	bufferedAcks   []ackRequest // see ackStream
-	unsettled      unsettledSet
-	expiredAfter   map[uint64]uint64 // by sequence: ticks after which a lease expired; see onExpired
-	pendingRejects int               // REJECT NACKs without a final response
+	bufferedAcks []ackRequest // see ackStream
+	unsettled    unsettledSet
+	// expiredAfterTicks has, by sequence, how many ticks a lease had been held when the broker refused its ACK; see
+	// onDeliveryExpired.
+	expiredAfterTicks map[uint64]uint64
+	pendingRejects    int // REJECT NACKs without a final response
 
-	observe observer // only if member is nil; see recorded.go
+	observe observer // set only for a message of package mortartest, whose member is nil; see recorded.go
 }
 
 // onNotice handles ASSIGN and REVOKE.
@@ -50,34 +52,34 @@ func (mb *member) onNotice(n *protocol.Notice) {
 		return
 	}
 	part := mb.ensurePartition(n.Partition)
-	if part.owned && n.OwnershipEpoch < part.epoch {
+	if part.owned && n.OwnershipEpoch < part.ownershipEpoch {
 		mb.sub.confirmNotice(n, protocol.ControlStale)
 		return
 	}
 	mb.sub.membershipEpoch = max(mb.sub.membershipEpoch, n.MembershipEpoch)
 	mb.sub.assignmentEpoch = max(mb.sub.assignmentEpoch, n.AssignmentEpoch)
 	if n.Kind == protocol.NoticeAssign {
-		if !part.owned || n.OwnershipEpoch > part.epoch {
+		if !part.owned || n.OwnershipEpoch > part.ownershipEpoch {
 			mb.endAllDeliveries(part)
-			part.owned, part.epoch = true, n.OwnershipEpoch
+			part.owned, part.ownershipEpoch = true, n.OwnershipEpoch
 			part.setRevoke(nil)
 			part.unsettled = unsettledSet{} // ACKs of the new epoch do not affect deliveries of an older one
 			mb.callbacks.queueAssign(part)
 		}
 		if !part.assignNotified && part.pendingRevoke == nil {
-			mb.callbacks.queueAssign(part) // it was moving to another member, and has come back
+			mb.callbacks.queueAssign(part) // the partition was being moved to another member, but has come back
 		}
 		mb.sub.confirmNotice(n, protocol.ControlOK)
 		mb.credit.pull()
 		return
 	}
 	if part.pendingRevoke != nil && part.pendingRevoke.NoticeID == n.NoticeID {
-		return // repeated while the started messages are being finished
+		return // the broker repeated the REVOKE that is already in progress
 	}
 	revoke := *n
 	part.setRevoke(&revoke)
 	for i := range part.lanes {
-		for queue := &part.lanes[i].queue; queue.Len() > 0; { // these are not started
+		for queue := &part.lanes[i].queue; queue.Len() > 0; { // no handler has started on the queued messages
 			mb.endDelivery(queue.Take(), false)
 		}
 	}
@@ -102,20 +104,20 @@ func (mb *member) tryConfirmRevoke(part *assignedPartition) {
 	n := part.pendingRevoke
 	mb.endAllDeliveries(part)
 	part.setRevoke(nil)
-	part.owned, part.revokedEpoch = false, part.epoch
+	part.owned, part.revokedEpoch = false, part.ownershipEpoch
 	mb.sub.confirmNotice(n, part.handover.result())
 }
 
 // hasUnfinishedWork reports whether a handover has work to wait for.
 func (part *assignedPartition) hasUnfinishedWork() bool {
-	return part.head != nil || part.runningHandlers() > 0
+	return part.unfinishedHead != nil || part.runningHandlers() > 0
 }
 
 // runningHandlers counts the handlers that are processing a message of the partition, even one whose delivery has
 // ended with its connection or its lease.
 func (part *assignedPartition) runningHandlers() (n uint64) {
 	for _, l := range part.lanes {
-		if l.current.Load() != nil {
+		if l.runningMessage.Load() != nil {
 			n++
 		}
 	}
@@ -136,7 +138,7 @@ func (mb *member) onTick() (waits bool) {
 		mb.sub.heartbeat(protocol.MemberActive)
 		mb.sub.probeQuorum()
 	}
-	if !mb.sub.leaveSent { // after LEAVE, Close reports them as unconfirmed
+	if !mb.sub.leaveSent { // after LEAVE, Close reports these ACKs as unconfirmed instead
 		retry := mb.acks.retryQueue
 		mb.acks.retryQueue = nil
 		for _, a := range retry {
@@ -146,10 +148,10 @@ func (mb *member) onTick() (waits bool) {
 	if mb.sub.closing {
 		mb.changed.Broadcast() // LEAVE may have to be sent again
 	}
-	mb.credit.tick() // returns what was withheld while ACKs were being retried
+	mb.credit.tick() // also returns the credit that was withheld while ACKs were being retried
 	mb.credit.pull()
-	for _, part := range mb.parts {
-		part.index = sequenceIndex{}
+	for _, part := range mb.partitionsByID {
+		part.unfinishedIndex = sequenceIndex{}
 		mb.renewLeases(part)
 		mb.tryConfirmRevoke(part)
 	}

@@ -7,18 +7,18 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// callback is a queued call of OnAssign or OnRevoke.
-type callback struct {
-	part   *assignedPartition
-	revoke bool
-	lost   bool
+// partitionCallback is a queued call of OnAssign or OnRevoke.
+type partitionCallback struct {
+	part     *assignedPartition
+	isRevoke bool
+	lost     bool
 }
 
-// callbackQueue makes a member's calls of OnAssign and OnRevoke. The member's lock, which is changed.L, guards it.
+// callbackQueue calls OnAssign and OnRevoke for a member, in order. The member's lock, which is changed.L, guards it.
 type callbackQueue struct {
-	accepting    bool // there is a function to call, and the member still hands out messages
+	accepting    bool // OnAssign or OnRevoke is set, and the member is not closing
 	ended        bool // no more calls will be queued
-	queue        container.Deque[callback]
+	queue        container.Deque[partitionCallback]
 	pendingCount int           // the queued calls, plus the one that is running
 	changed      sync.Cond     // wakes run and awaitIdle
 	done         chan struct{} // closed when run returns
@@ -31,19 +31,20 @@ func (q *callbackQueue) queueAssign(part *assignedPartition) {
 	}
 	q.queueRevoke(part, true) // ends an earlier assignment, if there was one
 	part.assignNotified = true
-	q.push(callback{part: part})
+	q.push(partitionCallback{part: part})
 }
 
-// queueRevoke queues OnRevoke for a partition that OnAssign was queued for. lost also applies to calls already queued.
+// queueRevoke queues OnRevoke for a partition, if OnAssign was queued for it. If lost is set, it is also set in the
+// partition's OnRevoke calls that are already queued.
 func (q *callbackQueue) queueRevoke(part *assignedPartition, lost bool) {
 	for i := range q.queue.Len() {
-		if c := q.queue.At(i); lost && c.part == part && c.revoke {
+		if c := q.queue.At(i); lost && c.part == part && c.isRevoke {
 			c.lost = true
 		}
 	}
 	if part.assignNotified {
 		part.assignNotified = false
-		q.push(callback{part: part, revoke: true, lost: lost})
+		q.push(partitionCallback{part: part, isRevoke: true, lost: lost})
 	}
 }
 
@@ -54,7 +55,7 @@ func (q *callbackQueue) queueRevokeAll(parts map[uint16]*assignedPartition, lost
 	}
 }
 
-func (q *callbackQueue) push(c callback) {
+func (q *callbackQueue) push(c partitionCallback) {
 	c.part.pendingCallbacks++
 	q.pendingCount++
 	q.queue.Push(c)
@@ -88,9 +89,9 @@ func (q *callbackQueue) run(opts *ConsumerOptions, returned func(*assignedPartit
 		c := q.queue.Take()
 		q.changed.L.Unlock()
 		switch {
-		case c.revoke && opts.OnRevoke != nil:
+		case c.isRevoke && opts.OnRevoke != nil:
 			opts.OnRevoke(c.part.id, c.lost)
-		case !c.revoke && opts.OnAssign != nil:
+		case !c.isRevoke && opts.OnAssign != nil:
 			opts.OnAssign(c.part.id)
 		}
 		q.changed.L.Lock()

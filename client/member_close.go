@@ -9,7 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// leaveTimeout bounds each step of leaving the group, and shortLeaveTimeout does once the context of Close has ended.
+// leaveTimeout bounds each step of leaving the group. shortLeaveTimeout replaces it once the context of Close has
+// ended.
 const (
 	leaveTimeout      = 2 * time.Second
 	shortLeaveTimeout = 500 * time.Millisecond
@@ -29,10 +30,10 @@ func leaveContext(ctx context.Context) (bounded context.Context, cancel context.
 func (mb *member) beginClose() {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	mb.stopLocked()
+	mb.markClosingLocked()
 }
 
-func (mb *member) stopLocked() {
+func (mb *member) markClosingLocked() {
 	mb.sub.closing, mb.callbacks.accepting = true, false
 	mb.stopping.Store(true)
 	mb.changed.Broadcast()
@@ -43,13 +44,13 @@ func (mb *member) stopLocked() {
 func (mb *member) finishClose(ctx context.Context, early bool, err error) error {
 	if err == nil {
 		mb.mu.Lock()
-		mb.callbacks.queueRevokeAll(mb.parts, !mb.sub.connected) // before others can have the partitions
+		mb.callbacks.queueRevokeAll(mb.partitionsByID, !mb.sub.connected) // before LEAVE gives the partitions away
 		mb.callbacks.awaitIdle(ctx)
 		mb.mu.Unlock()
 	}
 	bounded, cancel, hasty := leaveContext(ctx)
 	if hasty {
-		mb.failRunning()
+		mb.nackRunningMessages()
 		mb.abandonHandlers()
 	}
 	mb.awaitAcks(bounded)
@@ -68,7 +69,8 @@ func (mb *member) finishClose(ctx context.Context, early bool, err error) error 
 	select {
 	case <-mb.callbacks.done:
 	case <-ctx.Done():
-		select { // after Close the application may release what OnRevoke uses
+		// Wait a little longer, because after Close the application may free resources that OnRevoke uses.
+		select {
 		case <-mb.callbacks.done:
 		case <-time.After(shortLeaveTimeout):
 			revoking = true
@@ -90,30 +92,32 @@ func (mb *member) finishClose(ctx context.Context, early bool, err error) error 
 	return fmt.Errorf("close consumer of %q in group %q: %w", mb.topic.Name, mb.group, err)
 }
 
-// failRunning NACKs the messages of running handlers. LEAVE would return them without using up an attempt, so a message
-// that no handler ever finishes would circulate forever.
-func (mb *member) failRunning() {
+// nackRunningMessages NACKs the messages of running handlers. LEAVE would return them without using up an attempt, so a
+// message that no handler ever finishes would circulate forever.
+func (mb *member) nackRunningMessages() {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	for _, part := range mb.parts {
+	for _, part := range mb.partitionsByID {
 		for i := range part.lanes {
-			mb.failStarted(part.lanes[i].current.Load())
-			for _, m := range part.lanes[i].batch {
-				mb.failStarted(m)
+			mb.nackIfActive(part.lanes[i].runningMessage.Load())
+			for _, m := range part.lanes[i].runningBatch {
+				mb.nackIfActive(m)
 			}
 		}
 	}
 }
 
-// failStarted NACKs a message or a run, unless it is nil or has ended.
-func (mb *member) failStarted(m *Message) {
+// nackIfActive NACKs a message or a run, unless it is nil or has ended.
+func (mb *member) nackIfActive(m *Message) {
 	if m == nil || !m.Active() {
 		return
 	}
 	for i := range m.count() {
 		single := m.copyDelivery(i, new(Message))
-		single.ended.Store(true) // it is not among the unfinished messages, so a refusal must not remove it from them
-		mb.sendAck(ackRequest{m: single, op: protocol.OpNack, reason: protocol.NackRetryLater})
+		// The copy is not in the list of unfinished messages. Marking it as ended keeps a refusal from removing it from
+		// that list.
+		single.ended.Store(true)
+		mb.sendAck(ackRequest{msg: single, op: protocol.OpNack, reason: protocol.NackRetryLater})
 	}
 	mb.endDelivery(m, false)
 }
@@ -129,11 +133,11 @@ func (mb *member) awaitAcks(ctx context.Context) {
 	}
 }
 
-// pruneLostAcks forgets the lost ACKs that the broker did commit: a broken connection may have lost only the responses.
-// It asks for the group's ack floors, if there are lost ACKs and the member is connected again.
+// pruneLostAcks forgets the lost ACKs that the broker did commit, since a broken connection may have lost only the
+// responses. It finds them by asking for the group's ack floors. It does nothing while the member is disconnected.
 func (mb *member) pruneLostAcks(ctx context.Context) {
 	mb.mu.Lock()
-	idle := !mb.sub.connected || len(mb.acks.lost) == 0 || mb.opts.Broadcast
+	idle := !mb.sub.connected || len(mb.acks.lostAcks) == 0 || mb.opts.Broadcast
 	mb.mu.Unlock()
 	if idle {
 		return
@@ -147,7 +151,7 @@ func (mb *member) pruneLostAcks(ctx context.Context) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	for _, m := range moves {
-		maps.DeleteFunc(mb.acks.lost, func(a lostAck, _ struct{}) bool {
+		maps.DeleteFunc(mb.acks.lostAcks, func(a lostAck, _ struct{}) bool {
 			return a.partition == m.Partition && a.sequence <= m.From
 		})
 	}
@@ -158,13 +162,13 @@ func (mb *member) leave(ctx context.Context) error {
 	defer wakeOnCancel(ctx, &mb.changed)()
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	for mb.sub.memberID != 0 && !mb.finished && ctx.Err() == nil {
-		if mb.sub.connected && !mb.sub.leaveSent { // again if the connection breaks before the response
+	for mb.sub.memberID != 0 && !mb.sessionEnded && ctx.Err() == nil {
+		if mb.sub.connected && !mb.sub.leaveSent { // LEAVE is sent again if the connection breaks before the response
 			mb.sub.leave()
 		}
 		mb.changed.Wait()
 	}
-	if mb.err != nil { // it has ended by itself
+	if mb.err != nil { // the session had already failed
 		return nil
 	}
 	return mb.acks.unconfirmedError()

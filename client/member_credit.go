@@ -10,17 +10,20 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Credit is returned in batches, at the first of these limits or at half of the window. In a shared group, where a
-// handler may be idle for lack of credit, it is returned at once.
+// Credit is returned in batches: when creditBatchCount, creditBatchBytes or half of the window is owed, or after
+// creditDelay, whichever comes first. In a shared group it is returned at once, because a handler may be idle for lack
+// of credit.
 const (
 	creditBatchCount = 32
 	creditBatchBytes = 1 << 20
 	creditDelay      = 20 * time.Millisecond
-	// maxAcksInFlight is how many ACKs and NACKs may be in flight before credit is withheld. A consumer is faster than
-	// the broker's disk; without a bound it would be disconnected for not reading its responses.
+	// maxAcksInFlight is how many ACKs and NACKs may be in flight before credit is withheld. A consumer can acknowledge
+	// faster than the broker's disk can commit. Without a bound, so many responses would pile up that the broker would
+	// disconnect the consumer.
 	maxAcksInFlight = 16 << 10
-	// batchCredit replaces defaultCredit under RunBatch. With small messages it is about the default window of bytes.
-	batchCredit = 16 << 10
+	// runBatchCreditCount replaces defaultCreditCount under RunBatch. This many small messages are about as large as
+	// the default window in bytes.
+	runBatchCreditCount = 16 << 10
 	// A consumer that finishes backlogRunBytes within backlogRunGap of becoming idle is assumed to be reading a
 	// backlog.
 	backlogRunBytes = 64 << 10
@@ -32,52 +35,54 @@ const (
 type creditPace uint8
 
 const (
-	paceMessage  creditPace = iota // at creditBatchCount or creditBatchBytes
-	paceBacklog                    // at a quarter of a wide window or creditBatchBytes, while messages are queued
-	paceRun                        // at a quarter of the window
-	paceReferred                   // no earlier threshold: with a referred backlog, ACKs are the leader's main cost
+	paceMessage creditPace = iota // at creditBatchCount or creditBatchBytes
+	paceBacklog                   // at a quarter of a wide window or creditBatchBytes, while messages are queued
+	paceRun                       // at a quarter of the window
+	// Used while a backlog is fetched from a follower. There is no earlier threshold, because ACKs are then the
+	// leader's main cost.
+	pacePrefetch
 )
 
-// creditAccount counts what the broker may still send, and the cost of finished messages that has not been returned
-// yet. The member's lock guards it.
+// creditAccount is a member's side of flow control. It tracks how much the broker may still send, and how much credit
+// for finished messages has not been returned yet. The member's lock guards it.
 type creditAccount struct {
 	sub        *subscription
 	opts       *ConsumerOptions
 	slotShare  *slotShare    // nil unless the group is shared
-	prefetch   *prefetcher   // nil until a backlog is referred
+	prefetcher *prefetcher   // nil until the leader refers the member to a follower for a backlog
 	gateway    *gatewayState // nil without WithGateway
 	resumption *leaseResumption
 
-	pulling        bool // a PULL is in flight
-	windowCount    int
-	windowBytes    int
-	remainingCount int // what the broker may still send
-	remainingBytes int
-	extraCount     int // what it may send beyond that, because it learns late of window changes
-	extraBytes     int
-	owedCount      int // credit that is yet to be returned
-	owedBytes      int
-	timer          *time.Timer
-	idleAt         time.Time // when onIdle was last called
-	timerArmed     bool
-	flushDue       bool // fillOutbox is to call flush
-	withheld       bool // too many ACKs are in flight; see flushWithheld
-	inflight       container.Deque[creditSent]
-	resendWindow   bool // the request of sendWindow was refused temporarily
-	// windowOpen says that the broker has a window for a shared group. resendResize says that it refused the latest
-	// resize.
+	pullInFlight         bool
+	windowCount          int
+	windowBytes          int
+	remainingCount       int // what the broker may still send
+	remainingBytes       int
+	toleratedExcessCount int // how far it may exceed that, because it learns of window changes late
+	toleratedExcessBytes int
+	owedCount            int // credit that is yet to be returned
+	owedBytes            int
+	flushTimer           *time.Timer
+	idleAt               time.Time // when onIdle was last called
+	timerArmed           bool
+	flushDue             bool // fillOutbox is to call flush
+	withheld             bool // credit is withheld because too many ACKs are in flight; see flushWithheld
+	inflight             container.Deque[pendingCredit]
+	resendWindow         bool // the request of sendWindow was refused temporarily
+	// windowOpen says that a credit window has been set at the broker, in a shared group. resendResize says that the
+	// broker temporarily refused the latest resize.
 	windowOpen, resendResize bool
 }
 
-// creditSent is a CREDIT in flight.
-type creditSent struct {
+// pendingCredit is a CREDIT in flight.
+type pendingCredit struct {
 	count, bytes int
 	mode         protocol.CreditMode
 }
 
 func (a *creditAccount) init(mu *sync.Mutex, sub *subscription, opts *ConsumerOptions) {
 	*a = creditAccount{sub: sub, opts: opts, windowCount: opts.CreditCount, windowBytes: opts.CreditBytes}
-	a.timer = lockedTimer(mu, func() {
+	a.flushTimer = lockedTimer(mu, func() {
 		a.timerArmed = false
 		if sub.connected && a.owedCount > 0 {
 			a.flushSoon()
@@ -85,32 +90,34 @@ func (a *creditAccount) init(mu *sync.Mutex, sub *subscription, opts *ConsumerOp
 	})
 }
 
-// reset starts the window of a new subscription. Nothing is owed.
+// reset starts a full window for a new subscription, with no credit owed. In a shared group the window starts empty.
 func (a *creditAccount) reset() {
-	a.extraCount, a.extraBytes, a.inflight = 0, 0, container.Deque[creditSent]{}
-	a.resendResize, a.pulling = false, false
+	a.toleratedExcessCount, a.toleratedExcessBytes, a.inflight = 0, 0, container.Deque[pendingCredit]{}
+	a.resendResize, a.pullInFlight = false, false
 	if a.gateway != nil {
 		a.windowCount = a.opts.CreditCount
 	}
 	if a.slotShare != nil {
 		a.windowCount, a.windowOpen = 0, false
-		a.extraCount = 2 * a.opts.SharedCreditCount // sent before the broker saw that the window shrank
+		a.toleratedExcessCount = 2 * a.opts.SharedCreditCount // sent before the broker sees a smaller window
 	}
-	a.refill()
+	a.resetToFullWindow()
 }
 
-// startOnDemand is called after reset if a gateway controls the window. count and bytes are the window in the SUB.
+// startOnDemand is called after reset if a gateway sizes the window by demand. count and bytes are the window that was
+// sent in the SUB.
 func (a *creditAccount) startOnDemand(count, bytes int) {
-	a.windowCount, a.windowBytes, a.extraCount = count, bytes, 2*a.opts.CreditCount+protocol.MaxBatchCount
-	a.refill()
+	a.windowCount, a.windowBytes, a.toleratedExcessCount = count, bytes, 2*a.opts.CreditCount+protocol.MaxBatchCount
+	a.resetToFullWindow()
 	a.flush()
 }
 
 // fitWindowToSlots makes the window in a shared group match the free slots, and reports whether credit is to be
 // returned.
 //
-// A broker without protocol.FeatureLeases cannot resize a window. It gets the whole one, no credit back while no slot
-// is free, and an empty one when the application stops.
+// A broker without protocol.FeatureLeases cannot resize a window. Such a broker gets the whole window at first. No
+// credit is returned to it while no slot is free, and its window is set to 0 when the application stops taking
+// messages.
 func (a *creditAccount) fitWindowToSlots() bool {
 	if a.resumption.pendingResumes > 0 {
 		return false
@@ -121,50 +128,52 @@ func (a *creditAccount) fitWindowToSlots() bool {
 	case !a.windowOpen && count > 0:
 		a.windowOpen, a.windowCount = true, count
 		if !a.sub.supportsLeases {
-			a.windowCount, a.extraBytes = a.opts.SharedCreditCount, a.windowBytes
+			a.windowCount, a.toleratedExcessBytes = a.opts.SharedCreditCount, a.windowBytes
 		}
-		a.refill()
+		a.resetToFullWindow()
 		a.sendWindow()
 	case !a.windowOpen:
 	case a.sub.supportsLeases && (count != a.windowCount || a.resendResize):
 		a.resizeWindow(count)
 	case !a.sub.supportsLeases && stopped:
 		a.windowOpen, a.windowCount = false, 0
-		a.refill()
+		a.resetToFullWindow()
 		a.sendWindow()
 	}
 	return count > 0
 }
 
-func (a *creditAccount) refill() {
+func (a *creditAccount) resetToFullWindow() {
 	a.remainingCount, a.remainingBytes = a.windowCount, a.windowBytes
 	a.owedCount, a.owedBytes = 0, 0
 	a.withheld, a.resendWindow, a.flushDue = false, false, false
 }
 
-// hasWideWindow reports whether the window is above the default, which trades prompt ACKs for throughput.
-func (a *creditAccount) hasWideWindow() bool { return a.windowCount > defaultCredit }
+// hasWideWindow reports whether the window is larger than the default. The member then delays ACKs to gain throughput.
+func (a *creditAccount) hasWideWindow() bool { return a.windowCount > defaultCreditCount }
 
-// choosePace returns how soon the ACK and the credit of a message, or a run of count, go to the broker.
+// choosePace returns how soon to send the ACK and return the credit of count messages of part. A count above 1 means a
+// run.
 func (a *creditAccount) choosePace(part *assignedPartition, count int) creditPace {
 	switch {
-	case a.prefetch != nil && len(a.prefetch.referrals) > 0:
-		return paceReferred
+	case a.prefetcher != nil && len(a.prefetcher.referrals) > 0:
+		return pacePrefetch
 	case count > 1:
 		return paceRun
-	case a.backlogged(part):
+	case a.hasBacklog(part):
 		return paceBacklog
 	}
 	return paceMessage
 }
 
-// backlogged reports whether the window is wide and more messages of a partition wait for its worker.
-func (a *creditAccount) backlogged(part *assignedPartition) bool {
+// hasBacklog reports whether the window is wide and more messages of a partition wait for its worker.
+func (a *creditAccount) hasBacklog(part *assignedPartition) bool {
 	return a.hasWideWindow() && a.slotShare == nil && len(part.lanes) == 1 && part.lanes[0].queue.Len() > 0
 }
 
-// spend accounts for received messages. It fails if the broker exceeds the window, which bounds the consumer's memory.
-// The last message may exceed the remaining bytes, and the last batch may exceed a large window.
+// spend deducts received messages from the remaining credit. It fails if the broker has exceeded the window, so that
+// the consumer's memory stays bounded. The broker may exceed the remaining bytes by one message, and the count of a
+// large window by one batch.
 func (a *creditAccount) spend(count, bytes int) error {
 	a.remainingCount -= count
 	a.remainingBytes -= bytes
@@ -172,14 +181,16 @@ func (a *creditAccount) spend(count, bytes int) error {
 	if a.sub.acks.supportsRanges && !a.opts.Pull && a.windowCount >= protocol.MinOverdraftWindow {
 		overdraft = protocol.MaxBatchCount
 	}
-	if a.remainingCount < -a.extraCount-overdraft || a.remainingBytes < -a.extraBytes-largestMessage {
+	if a.remainingCount < -a.toleratedExcessCount-overdraft ||
+		a.remainingBytes < -a.toleratedExcessBytes-largestMessageBytes {
 		return fmt.Errorf("client: the broker exceeded the credit window of %d messages, %d bytes",
 			a.windowCount, a.windowBytes)
 	}
 	return nil
 }
 
-// addOwed records the cost of a message or a run that has ended in any way.
+// addOwed records that the credit of ended deliveries is owed to the broker. It returns the credit if a threshold of
+// pace p is reached, and otherwise starts the timer.
 func (a *creditAccount) addOwed(count, bytes int, p creditPace) {
 	a.owedCount += count
 	a.owedBytes += bytes
@@ -191,13 +202,13 @@ func (a *creditAccount) addOwed(count, bytes int, p creditPace) {
 		a.flushSoon()
 	case !a.timerArmed:
 		a.timerArmed = true
-		a.timer.Reset(creditDelay)
+		a.flushTimer.Reset(creditDelay)
 	}
 }
 
-// onIdle returns the credit of a consumer that has finished all its runs. A consumer that outpaces its connection is
-// idle after every frame, and each frame's ACK would cost the broker a flush. So large runs in quick succession wait
-// for the thresholds of addOwed.
+// onIdle is called when the consumer has finished all its runs, and normally returns the owed credit at once. However,
+// a consumer that is faster than its connection is idle after every frame, and an ACK for each frame would cost the
+// broker a disk flush. So if large runs arrive in quick succession, their credit waits for the thresholds of addOwed.
 func (a *creditAccount) onIdle() {
 	now := time.Now()
 	if a.owedBytes < backlogRunBytes || now.Sub(a.idleAt) >= backlogRunGap {
@@ -206,8 +217,8 @@ func (a *creditAccount) onIdle() {
 	a.idleAt = now
 }
 
-// flushSoon makes the writer call flush, because a CREDIT now would cut the buffered ACK ranges short. Without support
-// for ranges it flushes at once.
+// flushSoon makes the connection's writer call flush. Sending a CREDIT right now would also send the buffered ACKs,
+// whose ranges can still grow until the writer is free. If the broker does not support ranges, it flushes at once.
 func (a *creditAccount) flushSoon() {
 	a.flushDue = a.sub.acks.supportsRanges
 	if a.flushDue {
@@ -224,8 +235,9 @@ func (a *creditAccount) flushWithheld() {
 	}
 }
 
-// flush returns the credit that is owed. It withholds it while a whole window of ACKs is being retried, or from
-// maxAcksInFlight until half of those have responses: more messages would only lengthen that queue.
+// flush returns the owed credit to the broker. It withholds the credit in two cases, in which more messages would only
+// add to the pending ACKs. One is while a whole window of ACKs is being retried. The other begins when maxAcksInFlight
+// ACKs are in flight, and ends when half of them have responses.
 func (a *creditAccount) flush() {
 	a.flushDue = false
 	if a.gateway.controlsWindow() {
@@ -256,30 +268,34 @@ func (a *creditAccount) flush() {
 	a.pull()
 }
 
-// widenWindow sets the window for RunBatch.
+// widenWindow raises the window to runBatchCreditCount messages, for RunBatch.
 func (a *creditAccount) widenWindow() {
 	switch {
-	case a.windowCount == batchCredit:
+	case a.windowCount == runBatchCreditCount:
 	case a.sub.supportsLeases:
-		a.resizeWindow(batchCredit)
+		a.resizeWindow(runBatchCreditCount)
 	default:
-		a.replaceWindow(batchCredit, a.windowBytes)
+		a.replaceWindow(runBatchCreditCount, a.windowBytes)
 	}
 }
 
-// resizeWindow changes the window's count and keeps what is outstanding. It needs protocol.FeatureLeases.
+// resizeWindow changes the window's message count. Messages that are delivered but not yet credited still count against
+// the new window. The broker must have protocol.FeatureLeases.
 func (a *creditAccount) resizeWindow(count int) {
 	a.remainingCount, a.windowCount, a.resendResize = a.remainingCount+count-a.windowCount, count, false
 	a.send(&protocol.Credit{Mode: protocol.CreditResize, Count: uint16(count)})
 }
 
-// replaceWindow sets a larger window. The broker may already have sent a whole one of the previous size.
+// replaceWindow sets a new, larger window with full credit. The broker may already have sent a whole window of the
+// previous size, so that is allowed on top.
 func (a *creditAccount) replaceWindow(count, bytes int) {
-	a.extraCount, a.extraBytes = a.extraCount+a.windowCount, a.extraBytes+a.windowBytes
+	a.toleratedExcessCount, a.toleratedExcessBytes =
+		a.toleratedExcessCount+a.windowCount, a.toleratedExcessBytes+a.windowBytes
 	a.windowCount, a.windowBytes = count, bytes
-	a.refill()
+	a.resetToFullWindow()
 	for i := range a.inflight.Len() {
-		*a.inflight.At(i) = creditSent{mode: a.inflight.At(i).mode} // if it is refused, the new window covers it
+		// The new window includes this credit, so it is not owed again if the broker refuses the CREDIT.
+		*a.inflight.At(i) = pendingCredit{mode: a.inflight.At(i).mode}
 	}
 	a.sendWindow()
 }
@@ -322,7 +338,7 @@ func (a *creditAccount) send(m *protocol.Credit) {
 	if a.sub.leaveSent {
 		return
 	}
-	a.inflight.Push(creditSent{int(m.Count), int(m.Bytes), m.Mode})
+	a.inflight.Push(pendingCredit{int(m.Count), int(m.Bytes), m.Mode})
 	m.SubscriptionID, m.MembershipEpoch = a.sub.id, a.sub.membershipEpoch
 	a.sub.send(m.AppendFrame)
 }
@@ -334,11 +350,12 @@ const pullWaitMs = 1000
 // pull requests messages with ConsumerOptions.Pull. At most one PULL is in flight. Its response, an assignment and
 // returned credit each trigger the next one, and so does every tick as a fallback.
 func (a *creditAccount) pull() {
-	if !a.opts.Pull || !a.sub.connected || a.sub.closing || a.pulling || a.remainingCount <= 0 || a.remainingBytes <= 0 {
+	if !a.opts.Pull || !a.sub.connected || a.sub.closing || a.pullInFlight ||
+		a.remainingCount <= 0 || a.remainingBytes <= 0 {
 		return
 	}
-	a.pulling = true
-	// Without ownership epochs it covers whatever the member owns.
+	a.pullInFlight = true
+	// A PULL that lists no ownership epochs applies to all partitions that the member owns.
 	m := protocol.Pull{SubscriptionID: a.sub.id, MemberID: a.sub.memberID, MembershipEpoch: a.sub.membershipEpoch,
 		AssignmentEpoch: a.sub.assignmentEpoch, MaxMsgs: uint16(min(a.remainingCount, math.MaxUint16)),
 		MaxBytes: uint32(min(a.remainingBytes, math.MaxUint32)), WaitMs: pullWaitMs, MinBytes: 1}

@@ -7,32 +7,34 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxUnsettled bounds unsettledSet.sequences. Beyond it, only the highest further sequence is kept.
+// maxUnsettled bounds the size of unsettledSet.sequences. Of the sequences that do not fit, only the highest is kept.
 const maxUnsettled = 4096
 
-// unsettledSet tracks the messages of a partition that a cumulative ACK must not cover: those that were delivered, did
-// not succeed, and precede others that did. A cumulative ACK covers every delivery up to a sequence, so it would
-// silently acknowledge a message that awaits another attempt. While there is one, messages are acknowledged
-// individually.
+// unsettledSet tracks the messages of a partition that a cumulative ACK must not cover. Those are messages that were
+// delivered but have not succeeded, while later ones may have. A cumulative ACK covers every delivery up to a sequence,
+// so it would silently acknowledge a message that is waiting for another attempt. While the set is not empty, messages
+// are acknowledged individually.
 //
 // The broker does not announce that a message will never be redelivered (its attempts ran out, retention or a reset
 // removed it, or only the response to its ACK was lost), so checkUnsettled asks for the group's ack floor.
 type unsettledSet struct {
-	highest         uint64 // the highest sequence delivered
-	sequences       map[uint64]struct{}
-	highestOverflow uint64 // the highest sequence that did not fit into sequences; 0: none
+	highestDelivered uint64 // the highest sequence delivered
+	sequences        map[uint64]struct{}
+	highestOverflow  uint64 // the highest sequence that did not fit into sequences; 0: none
 	// needsFloor is set if a sequence was added, or a cumulative ACK prevented, since the floor was last requested.
 	needsFloor bool
-	// floorValidUpTo is the highest sequence to which the requested floor applies. Later additions may follow a reset.
+	// floorValidUpTo is the highest sequence that the requested ack floor may remove. It stays below the sequences that
+	// were added after the request, because a reset of the group may have made the floor outdated for them.
 	floorValidUpTo uint64
 }
 
-// onDelivered records deliveries. One that arrives out of order precedes others that may finish before it.
+// onDelivered records the delivery of the sequences from first to last. A sequence that arrives out of order is added
+// to the set, because messages with higher sequences may finish before it.
 func (u *unsettledSet) onDelivered(first, last uint64) {
-	for sequence := first; sequence <= min(last, u.highest); sequence++ {
+	for sequence := first; sequence <= min(last, u.highestDelivered); sequence++ {
 		u.add(sequence)
 	}
-	u.highest = max(u.highest, last)
+	u.highestDelivered = max(u.highestDelivered, last)
 }
 
 // onDeliveryEnded records the end of a delivery.
@@ -69,45 +71,47 @@ func (u *unsettledSet) applyAckFloor(floor uint64) {
 	}
 }
 
-// checkUnsettled runs every tick and requests the ack floors while cumulative ACKs are suspended on an active
-// partition. A broadcast group has no floors and no retries to wait for, and ACK_RANGES needs no floors.
+// checkUnsettled runs every tick. It requests the group's ack floors if unsettled messages are preventing cumulative
+// ACKs on a partition in use. It does nothing in a broadcast group, which has no floors and no retries, or with
+// ACK_RANGES, which replaces cumulative ACKs.
 func (mb *member) checkUnsettled() {
-	if !mb.opts.CumulativeAcks || mb.opts.Broadcast || mb.acks.supportsRanges || mb.fetchingFloors || mb.sub.closing {
+	if !mb.opts.CumulativeAcks || mb.opts.Broadcast || mb.acks.supportsRanges || mb.fetchingAckFloors ||
+		mb.sub.closing {
 		return
 	}
-	for _, part := range mb.parts {
+	for _, part := range mb.partitionsByID {
 		u := &part.unsettled
-		mb.fetchingFloors = mb.fetchingFloors || (part.owned && u.needsFloor && u.nonEmpty())
+		mb.fetchingAckFloors = mb.fetchingAckFloors || (part.owned && u.needsFloor && u.nonEmpty())
 		u.needsFloor, u.floorValidUpTo = false, math.MaxUint64
 	}
-	if mb.fetchingFloors {
-		go mb.fetchFloors()
+	if mb.fetchingAckFloors {
+		go mb.fetchAckFloors()
 	}
 }
 
-func (mb *member) fetchFloors() {
+func (mb *member) fetchAckFloors() {
 	// After an error there are no floors, and the next message causes another request.
 	floors, _ := mb.client.ResetGroup(mb.handlersCtx, mb.topic.Name, mb.group, Earliest(), ResetOptions{DryRun: true})
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	mb.fetchingFloors = false
+	mb.fetchingAckFloors = false
 	for _, f := range floors {
-		if part := mb.parts[f.Partition]; part != nil {
+		if part := mb.partitionsByID[f.Partition]; part != nil {
 			part.unsettled.applyAckFloor(f.From)
 		}
 	}
 }
 
-// ackHandled acknowledges consecutively handled messages of a partition, with one cumulative ACK if that means the
-// same. It does not while a REJECT may have to be repeated: the rejected message would be acknowledged instead of
-// dead-lettered.
+// ackHandled acknowledges messages of a partition that were handled one after another. It sends one cumulative ACK if
+// that covers no other message. It sends individual ACKs while a REJECT is pending, because the REJECT may have to be
+// repeated, and a cumulative ACK would acknowledge that message instead of dead-lettering it.
 func (mb *member) ackHandled(part *assignedPartition, batch []*Message) {
 	if len(batch) == 0 {
 		return
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if mb.ackBacklog(part, batch) {
+	if mb.tryAckAsRange(part, batch) {
 		return
 	}
 	var last *Message
@@ -115,14 +119,14 @@ func (mb *member) ackHandled(part *assignedPartition, batch []*Message) {
 		if m.Active() {
 			last = m
 		} else if m.stage.Load() >= stageHandled {
-			mb.acks.lost.addIfDisconnected(m)
+			mb.acks.lostAcks.addIfDisconnected(m)
 		}
 	}
-	singly := mb.dispatch.shared || part.unsettled.nonEmpty() || part.pendingRejects > 0 || mb.canBufferAck(batch[0])
+	singly := mb.dispatcher.shared || part.unsettled.nonEmpty() || part.pendingRejects > 0 || mb.canBufferAck(batch[0])
 	if singly {
 		part.unsettled.needsFloor = true
 	} else if last != nil {
-		mb.sendAck(ackRequest{m: last, op: protocol.OpAck, flags: protocol.AckFlagCumulative})
+		mb.sendAck(ackRequest{msg: last, op: protocol.OpAck, flags: protocol.AckFlagCumulative})
 	}
 	for _, m := range batch {
 		if singly && m.Active() {
@@ -133,20 +137,20 @@ func (mb *member) ackHandled(part *assignedPartition, batch []*Message) {
 	mb.tryConfirmRevoke(part)
 }
 
-// ackBacklog acknowledges batch as one range, if its messages are consecutive and more are queued. It reports whether
-// it did.
-func (mb *member) ackBacklog(part *assignedPartition, batch []*Message) bool {
+// tryAckAsRange acknowledges batch as one range, if its messages are consecutive and more are queued. It reports
+// whether it did.
+func (mb *member) tryAckAsRange(part *assignedPartition, batch []*Message) bool {
 	first, cost := batch[0], 0
-	if !mb.credit.backlogged(part) || !mb.canBufferAck(first) || mb.sub.leaveSent {
+	if !mb.credit.hasBacklog(part) || !mb.canBufferAck(first) || mb.sub.leaveSent {
 		return false
 	}
 	for i, m := range batch {
 		if !m.Active() || m.Sequence != first.Sequence+uint64(i) || !m.leasedWith(first) {
 			return false
 		}
-		cost += int(m.cost)
+		cost += int(m.creditBytes)
 	}
-	mb.acks.bufferAck(first, len(batch), mb.tick-first.renewedAt, true)
+	mb.acks.bufferAck(first, len(batch), mb.tick-first.renewedTick, true)
 	for _, m := range batch {
 		mb.endWithoutCredit(m, true)
 	}

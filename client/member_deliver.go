@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// delivery is what a MSG or MSG_BATCH adds to a stored message.
+// delivery holds the fields of a MSG or MSG_BATCH that describe the delivery rather than the stored message.
 type delivery struct {
 	partition, attempt uint16
 	id, ownershipEpoch uint64
@@ -69,8 +69,8 @@ func (mb *member) deliver(d *delivery, m *batch.Stored) error {
 	}
 	if d.attempt > 1 {
 		mb.endOlderDelivery(part, m.Sequence)
-		if held, ok := part.expiredAfter[m.Sequence]; ok {
-			delete(part.expiredAfter, m.Sequence)
+		if held, ok := part.expiredAfterTicks[m.Sequence]; ok {
+			delete(part.expiredAfterTicks, m.Sequence)
 			mb.lease.shortenAfterExpiry(held)
 		}
 	}
@@ -78,7 +78,8 @@ func (mb *member) deliver(d *delivery, m *batch.Stored) error {
 		mb.enqueue(part, d, mb.gateway.newMessage(m), m.Size)
 		return nil
 	}
-	msg := allocFromBlock(&mb.arena.messages) // set field by field, to avoid the write barriers of copying the whole struct
+	// Its fields are set one by one, because copying a whole struct would cost write barriers.
+	msg := allocFromBlock(&mb.arena.messages)
 	mb.arena.setContent(msg, m)
 	mb.enqueue(part, d, msg, m.Size)
 	return nil
@@ -87,18 +88,19 @@ func (mb *member) deliver(d *delivery, m *batch.Stored) error {
 // admitDelivery charges count messages to the credit window. It returns their partition, or nil if they are not to be
 // kept.
 //
-// A closing member keeps messages without handing them out: their leases must last until LEAVE, and returning their
-// credit would only bring more.
+// A closing member keeps the messages without handing them out. Their leases must last until LEAVE, and returning their
+// credit would only make the broker send more.
 func (mb *member) admitDelivery(d *delivery, count, cost int) (*assignedPartition, error) {
 	if err := mb.credit.spend(count, cost); err != nil {
 		return nil, err
 	}
 	part := mb.ensurePartition(d.partition)
 	if !part.owned && d.ownershipEpoch > part.revokedEpoch {
-		part.owned, part.epoch = true, d.ownershipEpoch // a member that rejoined gets no notice for what it keeps
+		// A member that has rejoined gets no ASSIGN for the partitions that it keeps.
+		part.owned, part.ownershipEpoch = true, d.ownershipEpoch
 		mb.callbacks.queueAssign(part)
 	}
-	if !part.owned || d.ownershipEpoch < part.epoch || part.pendingRevoke != nil {
+	if !part.owned || d.ownershipEpoch < part.ownershipEpoch || part.pendingRevoke != nil {
 		// The partition was revoked after these were sent. The broker delivers them to the new owner.
 		mb.credit.addOwed(count, cost, mb.credit.choosePace(part, count))
 		return nil, nil
@@ -111,38 +113,38 @@ func (mb *member) enqueue(part *assignedPartition, d *delivery, msg *Message, co
 	msg.Topic, msg.Partition, msg.Attempt = mb.topic.Name, part.globalID, d.attempt
 	msg.part = part
 	msg.deliveryID, msg.ownershipEpoch = d.id, d.ownershipEpoch
-	msg.cost, msg.startedAt, msg.renewedAt = uint32(cost), mb.tick, mb.tick
-	part.insert(nil, msg)
+	msg.creditBytes, msg.startedTick, msg.renewedTick = uint32(cost), mb.tick, mb.tick
+	part.insertUnfinished(nil, msg)
 	if mb.slotShare != nil {
 		mb.slotShare.takeSlot()
 	}
-	l := mb.dispatch.laneFor(part, msg)
+	l := mb.dispatcher.laneFor(part, msg)
 	l.queue.Push(msg)
 	if mb.opts.CumulativeAcks {
 		part.unsettled.onDelivered(msg.Sequence, msg.lastSequence())
 	}
-	mb.dispatch.offer(l)
+	mb.dispatcher.offer(l)
 }
 
 // endOlderDelivery ends the older delivery of a redelivered message, whose lease has expired at the broker.
 func (mb *member) endOlderDelivery(part *assignedPartition, sequence uint64) {
-	if m := part.index.find(part.head, sequence); m != nil {
+	if m := part.unfinishedIndex.find(part.unfinishedHead, sequence); m != nil {
 		mb.expireSequence(m, sequence, false)
-		mb.lease.shortenAfterExpiry(mb.tick - m.renewedAt)
+		mb.lease.shortenAfterExpiry(mb.tick - m.renewedTick)
 	}
 }
 
 func (mb *member) ensurePartition(id uint16) *assignedPartition {
-	if mb.cachedPart != nil && mb.cachedPart.id == id { // messages of a partition come in runs
+	if mb.cachedPart != nil && mb.cachedPart.id == id { // consecutive messages usually share a partition
 		return mb.cachedPart
 	}
-	part := mb.parts[id]
+	part := mb.partitionsByID[id]
 	if part == nil {
 		part = &assignedPartition{member: mb, id: id, globalID: mb.share.firstPartition + id}
-		for range mb.dispatch.laneCount {
+		for range mb.dispatcher.laneCount {
 			part.lanes = append(part.lanes, &lane{part: part})
 		}
-		mb.parts[id] = part
+		mb.partitionsByID[id] = part
 		mb.partitionCount.raise(id + 1)
 	}
 	mb.cachedPart = part
@@ -151,10 +153,10 @@ func (mb *member) ensurePartition(id uint16) *assignedPartition {
 
 // endAllDeliveries ends every delivery of a partition.
 func (mb *member) endAllDeliveries(part *assignedPartition) {
-	for part.head != nil {
-		mb.endDelivery(part.head, false)
+	for part.unfinishedHead != nil {
+		mb.endDelivery(part.unfinishedHead, false)
 	}
-	part.dropEnded()
+	part.dropEndedFromLanes()
 }
 
 // endDelivery ends the delivery of m and returns its credit. done says that it will not be redelivered. It is
@@ -163,10 +165,10 @@ func (mb *member) endDelivery(m *Message, done bool) {
 	if m.ended.Load() {
 		return
 	}
-	carried := mb.resume.isCarriedOver(m)
+	carried := mb.resumption.isCarriedOver(m)
 	mb.endWithoutCredit(m, done)
 	if mb.sub.connected && !carried {
-		mb.credit.addOwed(m.count(), int(m.cost), mb.credit.choosePace(m.part, m.count()))
+		mb.credit.addOwed(m.count(), int(m.creditBytes), mb.credit.choosePace(m.part, m.count()))
 	}
 }
 
@@ -178,16 +180,16 @@ func (mb *member) endWithoutCredit(m *Message, done bool) {
 			m.part.unsettled.onDeliveryEnded(m.Sequence+uint64(i), done)
 		}
 	}
-	m.part.remove(m)
+	m.part.removeUnfinished(m)
 	if mb.slotShare != nil {
 		mb.slotShare.onDeliveryEnded(m)
 	}
 	mb.detachment.onDeliveryEnded(m)
 	mb.gateway.onDeliveryEnded(m)
-	if mb.resume.isCarriedOver(m) {
-		delete(mb.resume.carriedOver, m)
+	if mb.resumption.isCarriedOver(m) {
+		delete(mb.resumption.carriedOver, m)
 		if mb.sub.connected {
-			mb.credit.flushSoon() // its slot joins the window
+			mb.credit.flushSoon() // the freed slot enlarges the credit window
 		}
 	}
 }

@@ -19,71 +19,73 @@ import (
 var errDetached = &Error{Code: protocol.CodeReadOnlyDegraded, RequestOp: protocol.OpAck,
 	Message: "the consumer is reading without a leader, so nothing is recorded; the message will be delivered again"}
 
-// detachedPoll is how often a detached member with nothing to read looks for delayed messages that have become due.
-const detachedPoll = 100 * time.Millisecond
+// detachedPollInterval is how often a detached member with nothing to read looks for delayed messages that have become
+// due.
+const detachedPollInterval = 100 * time.Millisecond
 
-// detachment is the state of ConsumerOptions.ContinueWithoutLeader. A member is detached from when an isolated node
-// tells it the group's position until it finds a leader, across lost connections. The methods that the member calls
+// detachment is the state of ConsumerOptions.ContinueWithoutLeader. A detached member reads from an isolated node,
+// which is one that has no contact with a leader. The member becomes detached when such a node tells it the group's
+// position. It stays detached, even across lost connections, until it finds a leader. The methods that the member calls
 // accept a nil receiver.
 type detachment struct {
-	mb                *member
-	route             *readRoute
+	member            *member
+	nodeSelector      *readNodeSelector
 	checkingIsolation atomic.Bool   // see onRefusal
 	capacityFreed     chan struct{} // signals that a delivery has ended
 
 	// backlog is nil unless the member is detached. Only the session's goroutine uses it, and sets it under the lock.
 	backlog *leaderless.Backlog
-	// count and bytes measure the unfinished messages. The member's lock guards them.
-	count, bytes int
+	// unfinishedCount and unfinishedBytes measure the unfinished messages. The member's lock guards them.
+	unfinishedCount, unfinishedBytes int
 }
 
 // lookUpForConsumer finds a new member's topic. The route is nil unless the member may continue without a leader.
 func (c *Client) lookUpForConsumer(
 	ctx context.Context, topic string, opts *ConsumerOptions,
-) (Topic, *readRoute, error) {
+) (Topic, *readNodeSelector, error) {
 	if !opts.ContinueWithoutLeader {
 		t, err := c.lookUpLocal(ctx, topic)
 		return t, nil, err
 	}
-	route := &readRoute{client: c, topic: topic, isolatedOnly: true}
+	route := &readNodeSelector{client: c, topic: topic, isolatedOnly: true}
 	t, err := route.lookup(ctx)
 	return t, route, err
 }
 
 // newDetachment returns nil if route is nil.
-func newDetachment(mb *member, route *readRoute) *detachment {
+func newDetachment(mb *member, route *readNodeSelector) *detachment {
 	if route == nil {
 		return nil
 	}
-	return &detachment{mb: mb, route: route, capacityFreed: make(chan struct{}, 1)}
+	return &detachment{member: mb, nodeSelector: route, capacityFreed: make(chan struct{}, 1)}
 }
 
-func (d *detachment) active() bool { return d != nil && d.backlog != nil }
+func (d *detachment) isDetached() bool { return d != nil && d.backlog != nil }
 
-// serve reads from l's node if that is isolated. If the session is to subscribe there instead, it attaches the member
-// and returns a nil error.
+// serve reads from l's node until the connection ends, if that node is isolated. If the node is the leader, serve ends
+// the detached state and returns a nil error, and the caller then subscribes as usual.
 func (d *detachment) serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
 	if d == nil {
 		return false, nil
 	}
-	mb, at := d.mb, &readLink{Conn: l}
+	mb, at := d.member, &readConn{Conn: l}
 	if l.Broker.Features.Has(protocol.FeatureFollowerReads) {
-		at, err = d.route.tryNode(l)
-	} else if d.active() {
+		at, err = d.nodeSelector.tryNode(l)
+	} else if d.isDetached() {
 		err = l.CheckLeader()
 	}
 	switch {
 	case err != nil:
 		return false, err
 	case at.role == protocol.NodeLeading:
-		d.attach()
+		d.reattach()
 		return false, nil
 	case !at.hasSameTopic(&mb.topic, &mb.binding):
 		return false, fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current",
 			l.Addr, mb.topic.Name)
 	}
 	mb.binding = at.binding
-	if !d.active() {
+	if !d.isDetached() {
 		if err := d.detach(at); err != nil {
 			return false, err
 		}
@@ -92,16 +94,16 @@ func (d *detachment) serve(ctx context.Context, l *link.Conn) (progress bool, er
 	l.Ready()
 	ctx, stop := mb.client.untilLeader(ctx, at)
 	defer stop(nil)
-	ping := func() { _, _ = l.Write(protocol.AppendPing(nil)) } // the next fetch finds any fault
+	ping := func() { _, _ = l.Write(protocol.AppendPing(nil)) } // a failed write shows up in the next fetch
 	defer newTicker(mb.client.cfg.Keepalive, ping).stop()
 	err = d.read(ctx, at)
 	return true, cmp.Or(context.Cause(ctx), err)
 }
 
-// detach takes the group's position from an isolated node. A member that is in the group keeps its partitions; one that
-// is not takes them all.
-func (d *detachment) detach(at *readLink) error {
-	mb := d.mb
+// detach gets the group's position from an isolated node, and makes the member detached. A member that had joined the
+// group keeps its partitions. A member that had not joined takes all partitions.
+func (d *detachment) detach(at *readConn) error {
+	mb := d.member
 	m := mb.subRequest(nil)
 	if m == nil {
 		return errLeftGroup
@@ -132,12 +134,12 @@ func (d *detachment) detach(at *readLink) error {
 	return nil
 }
 
-// attach ends the detached deliveries. The leader redelivers whatever it has no ACK for.
-func (d *detachment) attach() {
-	if !d.active() {
+// reattach ends the detached state and its deliveries. The leader redelivers every message for which it has no ACK.
+func (d *detachment) reattach() {
+	if !d.isDetached() {
 		return
 	}
-	mb := d.mb
+	mb := d.member
 	mb.disconnect(func() bool { return false })
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
@@ -149,15 +151,16 @@ func (d *detachment) attach() {
 }
 
 // read fetches and delivers until ctx ends or the connection fails.
-func (d *detachment) read(ctx context.Context, at *readLink) error {
+func (d *detachment) read(ctx context.Context, at *readConn) error {
 	var skew time.Duration // the node's clock minus ours
 	for ctx.Err() == nil {
 		r, ok := d.backlog.Next(uint64(time.Now().Add(skew).UnixMilli()))
 		if !ok {
-			_ = ctxtime.Sleep(ctx, detachedPoll)
+			_ = ctxtime.Sleep(ctx, detachedPollInterval)
 			continue
 		}
-		// Short ranges are common, and the rest of a response would be wasted.
+		// Request about 1 KiB per message of the range. Ranges are often short, and anything fetched beyond one is
+		// wasted.
 		f, err := at.fetch(r.Partition, r.First, int(min(r.Last-r.First+1, maxFetchBytes>>10)<<10))
 		if err != nil {
 			return err
@@ -182,21 +185,22 @@ func (d *detachment) read(ctx context.Context, at *readLink) error {
 
 // deliver hands out as many messages as the credit window allows, and returns the rest.
 func (d *detachment) deliver(partition uint16, messages []batch.Stored) (rest []batch.Stored, err error) {
-	mb := d.mb
+	mb := d.member
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	for len(messages) > 0 && !mb.sub.closing && d.count < mb.opts.CreditCount && d.bytes < mb.opts.CreditBytes {
+	for len(messages) > 0 && !mb.sub.closing && d.unfinishedCount < mb.opts.CreditCount &&
+		d.unfinishedBytes < mb.opts.CreditBytes {
 		m := &messages[0]
 		messages = messages[1:]
-		if _, finished := mb.acks.lost[lostAck{partition, m.Sequence}]; finished {
+		if _, finished := mb.acks.lostAcks[lostAck{partition, m.Sequence}]; finished {
 			continue
 		}
 		if only := m.Headers.Get(batch.GroupHeader); m.Redriven && len(only) > 0 && string(only) != mb.group {
 			continue
 		}
-		d.count, d.bytes = d.count+1, d.bytes+m.Size
-		mb.credit.refill() // no broker grants credit while the member is detached
-		next := delivery{partition: partition, attempt: 1, ownershipEpoch: mb.ensurePartition(partition).epoch}
+		d.unfinishedCount, d.unfinishedBytes = d.unfinishedCount+1, d.unfinishedBytes+m.Size
+		mb.credit.resetToFullWindow() // no broker grants credit while the member is detached
+		next := delivery{partition: partition, attempt: 1, ownershipEpoch: mb.ensurePartition(partition).ownershipEpoch}
 		if err := mb.deliver(&next, m); err != nil {
 			return nil, err
 		}
@@ -206,10 +210,10 @@ func (d *detachment) deliver(partition uint16, messages []batch.Stored) (rest []
 
 // onDeliveryEnded frees a message's part of the window. It needs the member's lock.
 func (d *detachment) onDeliveryEnded(m *Message) {
-	if !d.active() {
+	if !d.isDetached() {
 		return
 	}
-	d.count, d.bytes = d.count-1, d.bytes-int(m.cost)
+	d.unfinishedCount, d.unfinishedBytes = d.unfinishedCount-1, d.unfinishedBytes-int(m.creditBytes)
 	select {
 	case d.capacityFreed <- struct{}{}:
 	default:
@@ -219,28 +223,28 @@ func (d *detachment) onDeliveryEnded(m *Message) {
 // interceptAck fails an ACK or NACK locally while the member is detached, and reports whether it did. It needs the
 // member's lock.
 func (d *detachment) interceptAck(a *ackRequest) bool {
-	if !d.active() {
+	if !d.isDetached() {
 		return false
 	}
 	if a.preventsRedelivery() {
-		d.mb.acks.lost.add(a.m, a.count())
+		d.member.acks.lostAcks.add(a.msg, a.count())
 	}
 	a.notify(errDetached)
 	return true
 }
 
 // onRefusal handles a refusal for lack of a quorum. It checks in the background whether the node is isolated, and
-// closes the connection if so. Closing sooner would cost the messages in flight an attempt at every short loss of the
-// quorum.
+// closes the connection only if so. Closing it at once would make every short loss of the quorum use up an attempt of
+// the messages in flight.
 func (d *detachment) onRefusal(l *link.Conn, refusal *Error) {
 	if d == nil || !link.IsNoQuorum(refusal.Code) || !l.Broker.Features.Has(protocol.FeatureFollowerReads) ||
 		d.checkingIsolation.Swap(true) {
 		return
 	}
-	c := d.mb.client
+	c := d.member.client
 	c.link.Go(func() {
 		defer d.checkingIsolation.Store(false)
-		if at, err := c.openReadLink(c.ctx, l.Addr, d.mb.topic.Name); err == nil {
+		if at, err := c.openReadConn(c.ctx, l.Addr, d.member.topic.Name); err == nil {
 			at.Close()
 			if at.role == protocol.NodeIsolated {
 				l.Abort(refusal)

@@ -9,10 +9,11 @@ import (
 )
 
 const (
-	// messageOverhead is about what a message takes besides its content.
-	messageOverhead = 320
-	// smallFrame is the size up to which a frame does not wait for memory. It covers the responses to requests.
-	smallFrame = 256
+	// messageOverheadBytes is the approximate memory that a message takes in addition to its content.
+	messageOverheadBytes = 320
+	// maxUnreservedFrame is the size of the largest frame that is read without reserving memory. Responses to requests
+	// are no larger.
+	maxUnreservedFrame = 256
 )
 
 // gatewayState is the state of a member whose Client has WithGateway. The member's lock guards it. The methods that the
@@ -24,11 +25,11 @@ type gatewayState struct {
 	parts   map[uint16]*assignedPartition
 	release func(*Message)
 
-	memory          MemoryLimit
-	unreportedBytes int // not yet added to memory; see reportMemory
-	unfinished      int
-	// releasingQueued is set while queued messages are being released to the group. Messages that arrive before the
-	// broker has confirmed that are released too, or they would overtake the earlier ones.
+	memoryLimit     MemoryLimit
+	unreportedBytes int // the change in memory use that reportMemory has yet to add to memoryLimit
+	unfinishedCount int
+	// releasingQueued is set while the queued messages are being released to the group. Messages that arrive before the
+	// broker has confirmed the release are released too. Otherwise they would overtake the earlier messages.
 	releasingQueued bool
 }
 
@@ -37,27 +38,27 @@ func newGatewayState(mb *member) *gatewayState {
 		return nil
 	}
 	return &gatewayState{
-		sub: &mb.sub, credit: &mb.credit, slots: mb.slots, parts: mb.parts, release: mb.release,
-		memory: mb.client.options.gatewayMemory,
+		sub: &mb.sub, credit: &mb.credit, slots: mb.slots, parts: mb.partitionsByID, release: mb.releaseMessage,
+		memoryLimit: mb.client.options.gatewayMemory,
 	}
 }
 
-// reserveMemory waits for the next frame, and for memory to read it and copy its messages. It must be called without
-// the lock, and followed by releaseMemory.
+// reserveMemory waits for the header of the next frame, and then reserves enough memory to read the frame and copy its
+// messages. Call it without the lock, and pass its result to releaseMemory afterward.
 func (h *gatewayState) reserveMemory(ctx context.Context, l *link.Conn) (reserved int, err error) {
 	if h == nil {
 		return 0, nil
 	}
 	n, err := l.NextLen()
-	if err != nil || n <= smallFrame {
+	if err != nil || n <= maxUnreservedFrame {
 		return 0, err
 	}
-	return 2 * n, h.memory.Wait(ctx, 2*n)
+	return 2 * n, h.memoryLimit.Wait(ctx, 2*n)
 }
 
 func (h *gatewayState) releaseMemory(reserved int) {
 	if reserved > 0 {
-		h.memory.Add(-reserved)
+		h.memoryLimit.Add(-reserved)
 	}
 }
 
@@ -71,43 +72,46 @@ func (h *gatewayState) newMessage(borrowed *batch.Stored) *Message {
 	m, arena := &block.message, messageArena{properties: block.properties[:]}
 	arena.setContent(m, &own)
 	m.memoryCharged = true
-	h.unfinished++
-	h.unreportedBytes += own.Size + messageOverhead
+	h.unfinishedCount++
+	h.unreportedBytes += own.Size + messageOverheadBytes
 	return m
 }
 
-// uncharge stops counting m against the memory limit. The caller must then call reportMemory.
-func (h *gatewayState) uncharge(m *Message) {
+// unchargeMemory stops counting m against the memory limit. The caller must then call reportMemory.
+func (h *gatewayState) unchargeMemory(m *Message) {
 	if m.memoryCharged {
 		m.memoryCharged = false
-		h.unreportedBytes -= int(m.cost) + messageOverhead
+		h.unreportedBytes -= int(m.creditBytes) + messageOverheadBytes
 	}
 }
 
-// reportMemory charges many messages to the memory limit at once, because all sessions share its lock.
+// reportMemory applies the accumulated change in memory use to the memory limit. Changes are batched because all
+// sessions contend for the limit's lock.
 func (h *gatewayState) reportMemory() {
 	if h != nil && h.unreportedBytes != 0 {
-		h.memory.Add(h.unreportedBytes)
+		h.memoryLimit.Add(h.unreportedBytes)
 		h.unreportedBytes = 0
 	}
 }
 
 func (h *gatewayState) onDeliveryEnded(m *Message) {
 	if h != nil {
-		h.unfinished--
-		h.uncharge(m)
+		h.unfinishedCount--
+		h.unchargeMemory(m)
 		h.reportMemory()
 	}
 }
 
-// controlsWindow reports whether creditWindow determines the size of the window. In a shared group the slot share does.
+// controlsWindow reports whether creditWindow determines the size of the credit window. In a shared group the member's
+// slotShare determines it instead.
 func (h *gatewayState) controlsWindow() bool {
 	return h != nil && h.credit.slotShare == nil && h.sub.supportsLeases
 }
 
-// creditWindow returns the credit window that covers what the application has and what it waits for.
+// creditWindow returns the size of the credit window: the messages that the application holds, plus those that it is
+// waiting for.
 func (h *gatewayState) creditWindow() int {
-	count := h.unfinished - h.queuedCount()
+	count := h.unfinishedCount - h.queuedCount()
 	if !h.releasingQueued {
 		count += h.slots.currentDemand()
 	}
@@ -137,7 +141,8 @@ func (h *gatewayState) tick() {
 	}
 }
 
-// startReleasing releases the queued messages. It follows the release of any message, which they must not overtake.
+// startReleasing releases all queued messages to the group. It is also called whenever one message is released, because
+// the queued messages must not overtake that one.
 func (h *gatewayState) startReleasing() {
 	if h.controlsWindow() && !h.releasingQueued {
 		h.releasingQueued = true

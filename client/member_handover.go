@@ -16,19 +16,21 @@ import (
 // lost its membership.
 var ErrPartitionRevoked = errors.New("client: the partition was revoked")
 
-// cancelTicks is how long cancelled handlers have to return after handover_ms. The broker allows 5 s.
-const cancelTicks = 2
+// cancelGraceTicks is how long cancelled handlers have to return after handover_ms has passed. The broker allows 5 s.
+const cancelGraceTicks = 2
 
-// handover is the timing of one REVOKE. It outlives a connection, because the broker's deadline does.
+// handover tracks the deadline of one REVOKE. It is kept across connections, because the broker's deadline keeps
+// running too.
 type handover struct {
 	noticeID  uint64
 	startedAt time.Time
-	limit     time.Duration // the group's handover_ms; 0: not set, or not known yet
+	timeLimit time.Duration // the group's handover_ms; 0: not set, or not known yet
 	expired   bool
 	timedOut  bool // messages were unfinished when it expired
 }
 
-// result tells the broker whether the handover timed out. The partition moves either way.
+// result returns the result for the CONTROL_ACK, which tells the broker whether the handover timed out. The partition
+// moves either way.
 func (h *handover) result() protocol.ControlResult {
 	if h.timedOut {
 		return protocol.ControlError
@@ -40,7 +42,7 @@ func (h *handover) result() protocol.ControlResult {
 type handoverTracker struct {
 	log           *slog.Logger
 	stats         ConsumerStats
-	fetchingLimit bool // fetchHandover is running
+	fetchingLimit bool // fetchHandoverLimit is running
 }
 
 // enforceDeadline cancels the partition's handlers once their time is up, and reports whether to confirm the REVOKE
@@ -48,10 +50,10 @@ type handoverTracker struct {
 func (hs *handoverTracker) enforceDeadline(part *assignedPartition, tick uint64) (late bool) {
 	switch h := &part.handover; {
 	case h.expired:
-	case h.limit > 0 && time.Since(h.startedAt) < h.limit:
+	case h.timeLimit > 0 && time.Since(h.startedAt) < h.timeLimit:
 		return false
-	case h.limit > 0:
-		part.revokeDeadline = tick + cancelTicks
+	case h.timeLimit > 0:
+		part.revokeDeadline = tick + cancelGraceTicks
 		hs.expire(part)
 	case tick >= part.revokeDeadline:
 		hs.expire(part)
@@ -75,13 +77,13 @@ func (hs *handoverTracker) expire(part *assignedPartition) {
 // cancelHandlers cancels the handlers that are running on the partition and returns their number.
 func (hs *handoverTracker) cancelHandlers(part *assignedPartition) (n uint64) {
 	part.dropEndedScopes()
-	if n = part.runningHandlers(); n == 0 || len(part.scopes) == 0 {
+	if n = part.runningHandlers(); n == 0 || len(part.handlerScopes) == 0 {
 		return 0
 	}
-	for _, s := range part.scopes {
+	for _, s := range part.handlerScopes {
 		s.cancel(ErrPartitionRevoked)
 	}
-	part.scopes = nil
+	part.handlerScopes = nil
 	hs.stats.HandlersCancelled += n
 	return n
 }
@@ -89,19 +91,19 @@ func (hs *handoverTracker) cancelHandlers(part *assignedPartition) (n uint64) {
 // beginHandover sets the deadline for part.pendingRevoke. handover_ms can change at any time, so it is fetched whenever
 // there is work to wait for.
 func (mb *member) beginHandover(part *assignedPartition) {
-	part.revokeDeadline = mb.tick + revokeTicks
+	part.revokeDeadline = mb.tick + revokeTimeoutTicks
 	if id := part.pendingRevoke.NoticeID; part.handover.noticeID != id {
 		part.handover = handover{noticeID: id, startedAt: time.Now()}
 	}
-	if part.hasUnfinishedWork() && part.handover.limit == 0 && !mb.handovers.fetchingLimit {
+	if part.hasUnfinishedWork() && part.handover.timeLimit == 0 && !mb.handovers.fetchingLimit {
 		mb.handovers.fetchingLimit = true
-		go mb.fetchHandover()
+		go mb.fetchHandoverLimit()
 	}
 }
 
-// fetchHandover applies the group's handover_ms to the handovers in progress. Without a response they keep the default
-// timing, which is within the deadline of every broker.
-func (mb *member) fetchHandover() {
+// fetchHandoverLimit reads the group's handover_ms and applies it to the handovers in progress. If that fails they keep
+// the default timing, which meets the deadline of every broker.
+func (mb *member) fetchHandoverLimit() {
 	limit, err := mb.client.handoverLimit(mb.handlersCtx, mb.topic.Name, mb.group)
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
@@ -113,15 +115,16 @@ func (mb *member) fetchHandover() {
 		}
 		return
 	}
-	for _, part := range mb.parts {
-		if part.pendingRevoke != nil && part.handover.limit == 0 {
-			part.handover.limit = limit
+	for _, part := range mb.partitionsByID {
+		if part.pendingRevoke != nil && part.handover.timeLimit == 0 {
+			part.handover.timeLimit = limit
 		}
 	}
 }
 
-// handoverLimit returns a group's handover_ms, or 0. It uses the control connection: a broker that predates the setting
-// closes the connection that asks, which on the member's own would fail every message in flight.
+// handoverLimit returns a group's handover_ms, or 0 if it is not set. It uses the control connection, because a broker
+// that predates the setting closes the connection on this request. On the member's own connection, that would fail
+// every message in flight.
 func (c *Client) handoverLimit(ctx context.Context, topic, group string) (time.Duration, error) {
 	described, err := c.groupSettings(ctx, topic, group)
 	if errors.Is(err, protocol.CodeMalformedPayload) {
@@ -156,7 +159,7 @@ func (mb *member) cancelOrphanedHandlers() {
 	if mb.sub.memberID != 0 || mb.opts.Broadcast {
 		return
 	}
-	for _, part := range mb.parts {
+	for _, part := range mb.partitionsByID {
 		if n := mb.handovers.cancelHandlers(part); n > 0 {
 			mb.log.Warn("group membership lost; cancelling running handlers",
 				"partition", part.globalID, "handlers_cancelled", n)
@@ -174,24 +177,24 @@ type handlerScope struct {
 func (mb *member) handlerContext(run context.Context, part *assignedPartition) context.Context {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	for _, s := range part.scopes {
+	for _, s := range part.handlerScopes {
 		if s.parent == run {
 			return s.ctx
 		}
 	}
 	part.dropEndedScopes()
 	ctx, cancel := context.WithCancelCause(run)
-	part.scopes = append(part.scopes, handlerScope{run, ctx, cancel})
+	part.handlerScopes = append(part.handlerScopes, handlerScope{run, ctx, cancel})
 	return ctx
 }
 
 func (part *assignedPartition) dropEndedScopes() {
-	part.scopes = slices.DeleteFunc(part.scopes, func(s handlerScope) bool { return s.ctx.Err() != nil })
+	part.handlerScopes = slices.DeleteFunc(part.handlerScopes, func(s handlerScope) bool { return s.ctx.Err() != nil })
 }
 
-// failedByRevocation reports whether a handler failed after it was cancelled for a revocation, which is not the
-// message's fault. Any error but ErrReject counts, since drivers and child processes report cancellation in their own
-// ways.
+// failedByRevocation reports whether a handler failed after its context was cancelled for a revocation. Such a failure
+// is not the message's fault. Any error except ErrReject counts, because database drivers and child processes report
+// cancellation with errors of their own.
 func failedByRevocation(ctx context.Context, err error) bool {
 	return err != nil && !errors.Is(err, ErrReject) && errors.Is(context.Cause(ctx), ErrPartitionRevoked)
 }

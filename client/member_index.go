@@ -1,6 +1,6 @@
 package client
 
-// maxScanSteps is how many messages the searches of one tick may visit before an index is worth its cost.
+// maxScanSteps is how many messages the linear searches may visit within one tick before sequenceIndex builds its map.
 const maxScanSteps = 64 << 10
 
 // sequenceIndex finds a partition's unfinished messages by sequence. Redeliveries are usually rare, so it scans the

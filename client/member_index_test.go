@@ -25,18 +25,18 @@ func TestRedeliveries_InBulkEndTheirOwnMessagesWithoutAScanEach(t *testing.T) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	part := mb.ensurePartition(0)
-	mb.splitRun(nil, part.index.find(part.head, run))
+	mb.splitRun(nil, part.unfinishedIndex.find(part.unfinishedHead, run))
 	attempts, unfinished := map[uint64]uint16{1: 1, 2: 1, run: 1, last: 3}, 0
-	for m := part.head; m != nil; m = m.next {
+	for m := part.unfinishedHead; m != nil; m = m.next {
 		want, ok := attempts[m.Sequence]
 		if !ok {
 			want = 2
 		}
-		if unfinished++; m.Attempt != want || part.index.find(part.head, m.Sequence) != m {
+		if unfinished++; m.Attempt != want || part.unfinishedIndex.find(part.unfinishedHead, m.Sequence) != m {
 			t.Fatalf("attempt %d of message %d is unfinished or cannot be found", m.Attempt, m.Sequence)
 		}
 	}
-	if unfinished != last+1 || part.index.scanSteps > maxScanSteps+2*last {
-		t.Errorf("%d messages are unfinished after %d steps", unfinished, part.index.scanSteps)
+	if unfinished != last+1 || part.unfinishedIndex.scanSteps > maxScanSteps+2*last {
+		t.Errorf("%d messages are unfinished after %d steps", unfinished, part.unfinishedIndex.scanSteps)
 	}
 }

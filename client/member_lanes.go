@@ -16,15 +16,16 @@ const (
 	maxLanes        = 256
 )
 
-// lane is what one worker takes at a time: a partition, or those of its messages whose keys hash to the lane. Messages
-// leave it in the order of their delivery. The member's lock guards it.
+// lane is a queue of messages that only one worker processes at a time. It holds the messages of a partition or, with
+// ParallelKeys, those whose keys hash to the lane. Messages leave it in the order of their delivery. The member's lock
+// guards it.
 type lane struct {
-	part    *assignedPartition
-	queue   container.Deque[*Message]
-	busy    bool                    // a worker has messages of it
-	inInbox bool                    // offered, and not yet claimed
-	current atomic.Pointer[Message] // the message that the worker started last; nil if the lane is not busy
-	batch   []*Message              // the messages that a RunBatch worker has started; current is the first
+	part           *assignedPartition
+	queue          container.Deque[*Message]
+	busy           bool                    // a worker has claimed messages from this lane
+	inInbox        bool                    // the lane has been offered to the inbox, and no worker has taken it yet
+	runningMessage atomic.Pointer[Message] // the message that the worker started last; nil if the lane is not busy
+	runningBatch   []*Message              // the messages that a RunBatch worker has started; current is the first
 }
 
 func (o *ConsumerOptions) laneCount() int {
@@ -49,17 +50,19 @@ func (d *dispatcher) laneFor(part *assignedPartition, m *Message) *lane {
 		return part.lanes[0]
 	case len(m.Key) == 0:
 		return part.lanes[m.Sequence%uint64(len(part.lanes))]
-	default: // not the partitioning hash, which takes few values within one partition
+	default:
+		// This must differ from the hash that chose the partition, because the keys of one partition are not evenly
+		// spread by that hash.
 		return part.lanes[maphash.Bytes(d.seed, m.Key)%uint64(len(part.lanes))]
 	}
 }
 
-// markBusy marks and returns the lane that a worker holds while it has messages from l. That is l, or in a shared group
-// a spare lane.
+// markBusy marks a lane as busy for a worker that has taken messages from l, and returns that lane. It is l itself,
+// except in a shared group. There l is offered again at once, and the worker holds a spare lane.
 func (d *dispatcher) markBusy(l *lane) *lane {
 	if d.shared {
 		d.offer(l)
-		l = l.part.spareLane()
+		l = l.part.takeSpareLane()
 	}
 	l.busy = true
 	return l
@@ -74,8 +77,9 @@ func (d *dispatcher) offer(l *lane) {
 	d.inbox.offer(l)
 }
 
-// isWaiting reports whether the application has not reached m yet. Its lease must not expire meanwhile, or a whole
-// window of messages would use up their attempts behind one slow handler.
+// isWaiting reports whether m is still queued or in the channel, so that the application has not seen it. The lease of
+// such a message must be renewed indefinitely. Otherwise one slow handler would make a whole window of messages use up
+// their attempts.
 func (d *dispatcher) isWaiting(m *Message) bool {
 	switch stage := m.stage.Load(); stage {
 	case 0:
@@ -96,8 +100,8 @@ func (mb *member) claimMessages(l *lane, batch []*Message) (*lane, int) {
 	if l.part.pendingCallbacks > 0 {
 		return nil, 0 // it is offered again when the callbacks have returned
 	}
-	if mb.dispatch.shared && mb.opts.Concurrency > 1 {
-		batch = batch[:1] // the others are for the other workers
+	if mb.dispatcher.shared && mb.opts.Concurrency > 1 {
+		batch = batch[:1] // leave the other messages to the other workers
 	}
 	n := 0
 	for n < len(batch) && l.queue.Len() > 0 {
@@ -113,7 +117,7 @@ func (mb *member) claimMessages(l *lane, batch []*Message) (*lane, int) {
 	if n == 0 {
 		return nil, 0
 	}
-	return mb.dispatch.markBusy(l), n
+	return mb.dispatcher.markBusy(l), n
 }
 
 // releaseLane ends a worker's claim on l. rest are the messages that it did not start, which are queued again unless
@@ -121,9 +125,9 @@ func (mb *member) claimMessages(l *lane, batch []*Message) (*lane, int) {
 func (mb *member) releaseLane(l *lane, rest []*Message) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	l.busy, l.batch = false, nil
-	l.current.Store(nil)
-	if mb.dispatch.shared {
+	l.busy, l.runningBatch = false, nil
+	l.runningMessage.Store(nil)
+	if mb.dispatcher.shared {
 		l.part.spareLanes = append(l.part.spareLanes, l)
 		l = l.part.lanes[0]
 	}
@@ -136,16 +140,17 @@ func (mb *member) releaseLane(l *lane, rest []*Message) {
 			l.queue.PushFront(m)
 		}
 	}
-	if mb.dispatch.shared && mb.sub.connected && len(rest) > 0 {
-		mb.credit.flushSoon() // this also detects surplus messages
+	if mb.dispatcher.shared && mb.sub.connected && len(rest) > 0 {
+		mb.credit.flushSoon() // the flush also checks for messages that have no slot
 	}
 	mb.tryConfirmRevoke(l.part)
-	mb.dispatch.offer(l)
+	mb.dispatcher.offer(l)
 }
 
-// spareLane returns a lane of the partition that no worker has. In a shared group all messages wait in the first lane,
-// which is never busy. A worker holds a spare lane instead, so any free worker can take the next message.
-func (part *assignedPartition) spareLane() *lane {
+// takeSpareLane returns a lane of the partition that no worker holds, and creates one if necessary. In a shared group
+// all messages wait in the first lane, which is never marked busy. Each worker holds a spare lane instead, so that any
+// free worker can take the next message.
+func (part *assignedPartition) takeSpareLane() *lane {
 	if n := len(part.spareLanes); n > 0 {
 		l := part.spareLanes[n-1]
 		part.spareLanes = part.spareLanes[:n-1]

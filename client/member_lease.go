@@ -11,37 +11,38 @@ import (
 // defaultLease is the broker's default, which is assumed until the group's lease is known.
 const defaultLease = 30 * time.Second
 
-// leaseTerms is what a member knows of its group's lease.
+// leaseTerms holds what a member knows about the length of its group's lease, and when to renew it.
 type leaseTerms struct {
-	log           *slog.Logger
-	brokerReports bool   // the broker reports the lease
-	maxProcessing uint64 // in ticks
-	// length and renewAfter are in ticks, and at least 3 and 1.
-	length, renewAfter uint64
-	// fastRenewTimer renews a lease that is too short for ticks. It is nil otherwise.
+	log                *slog.Logger
+	reportedByBroker   bool   // the broker reports the lease
+	maxProcessingTicks uint64 // ConsumerOptions.MaxProcessing
+	// lengthTicks is the length of the lease, at least 3. renewAfterTicks is the age at which a lease is renewed, at
+	// least 1.
+	lengthTicks, renewAfterTicks uint64
+	// fastRenewTimer renews the leases if they are too short to be renewed once per tick. Otherwise it is nil.
 	fastRenewTimer *time.Timer
 }
 
 // setLength sets the lease and the renewal interval. A lease of 0 means unknown: defaultLease is then assumed, and
 // renewed every tick.
 func (t *leaseTerms) setLength(lease time.Duration) {
-	t.length = uint64(max(cmp.Or(lease, defaultLease), minLease) / time.Second)
-	t.renewAfter = t.length / 3
+	t.lengthTicks = uint64(max(cmp.Or(lease, defaultLease), minLease) / time.Second)
+	t.renewAfterTicks = t.lengthTicks / 3
 	if lease == 0 {
-		t.renewAfter = 1
+		t.renewAfterTicks = 1
 	}
 }
 
-// overdue reports whether the application has had m for ConsumerOptions.MaxProcessing.
-func (t *leaseTerms) overdue(m *Message, tick uint64) bool {
-	return tick-m.startedAt >= t.maxProcessing
+// exceedsMaxProcessing reports whether the application has had m for ConsumerOptions.MaxProcessing.
+func (t *leaseTerms) exceedsMaxProcessing(m *Message, tick uint64) bool {
+	return tick-m.startedTick >= t.maxProcessingTicks
 }
 
-// shortenAfterExpiry lowers the assumed lease after one expired within held ticks. Otherwise every message that takes
-// as long would expire too. It does nothing if the broker reports the lease.
+// shortenAfterExpiry lowers the assumed length of the lease, after a lease has expired within held ticks. Otherwise
+// every message that takes as long would expire too. It does nothing if the broker reports the length.
 func (t *leaseTerms) shortenAfterExpiry(held uint64) {
 	shorter := max(held, uint64(minLease/time.Second))
-	if t.brokerReports || shorter >= t.length {
+	if t.reportedByBroker || shorter >= t.lengthTicks {
 		return
 	}
 	text := "a lease expired early; renewing more often. Set ConsumerOptions.Lease to the group's lease"
@@ -49,14 +50,14 @@ func (t *leaseTerms) shortenAfterExpiry(held uint64) {
 		text = "the group's lease is too short to be renewed in time, " +
 			"so messages may be redelivered during processing; set it to 3 s or more"
 	}
-	t.log.Warn(text, "expected", time.Duration(t.length)*time.Second, "now", time.Duration(shorter)*time.Second)
-	t.length, t.renewAfter = shorter, min(t.renewAfter, shorter/3)
+	t.log.Warn(text, "expected", time.Duration(t.lengthTicks)*time.Second, "now", time.Duration(shorter)*time.Second)
+	t.lengthTicks, t.renewAfterTicks = shorter, min(t.renewAfterTicks, shorter/3)
 }
 
 // onLease applies a LEASE. Unfinished messages have deadlines from the previous lease, so they are renewed at once.
 func (mb *member) onLease(lease time.Duration) {
 	mb.lease.setLength(min(lease, cmp.Or(mb.opts.Lease, lease)))
-	mb.renewAll()
+	mb.renewAllLeases()
 	mb.lease.fastRenewTimer = nil
 	if lease >= minLease {
 		return
@@ -65,7 +66,7 @@ func (mb *member) onLease(lease time.Duration) {
 	var timer *time.Timer
 	timer = lockedTimer(&mb.mu, func() {
 		if mb.lease.fastRenewTimer == timer {
-			mb.renewAll()
+			mb.renewAllLeases()
 			timer.Reset(interval)
 		}
 	})
@@ -73,71 +74,76 @@ func (mb *member) onLease(lease time.Duration) {
 	timer.Reset(interval)
 }
 
-// renewAll renews every lease that is still wanted.
-func (mb *member) renewAll() {
-	for _, part := range mb.parts {
-		for m := part.head; m != nil; m = m.next {
-			if mb.dispatch.isWaiting(m) || !mb.lease.overdue(m, mb.tick) {
+// renewAllLeases renews the leases of all unfinished messages, except those that have exceeded MaxProcessing.
+func (mb *member) renewAllLeases() {
+	for _, part := range mb.partitionsByID {
+		for m := part.unfinishedHead; m != nil; m = m.next {
+			if mb.dispatcher.isWaiting(m) || !mb.lease.exceedsMaxProcessing(m, mb.tick) {
 				mb.renewLease(m)
 			}
 		}
 	}
 }
 
-// onExpired handles a delivery that the broker had ended although the member thought it was leased: the lease expired,
-// or the group was reset. If a renewal after a third of the lease found that out, expiry is assumed. If a late ACK did,
-// deliver decides when the message is redelivered, which never happens in a broadcast group.
-func (mb *member) onExpired(a *ackRequest) {
-	m, part, sequence := a.m, a.m.part, a.sequence()
-	// The message may have left its run since.
+// onDeliveryExpired handles a request that the broker refused because it had already ended the delivery. Either the
+// lease expired or the group was reset. Only an expiry is a reason to shorten the assumed lease.
+//
+// If the request was a renewal after at least a third of the lease, expiry is assumed at once. The same holds in a
+// broadcast group, which never redelivers. Otherwise onDeliveryExpired only records how long the lease was held, and
+// deliver shortens the lease if the message comes back as a retry.
+func (mb *member) onDeliveryExpired(a *ackRequest) {
+	m, part, sequence := a.msg, a.msg.part, a.sequence()
+	// The message may have been split off from its run since the renewal was sent.
 	if a.isRenewal() && m.extraCount > 0 && !(m.Active() && m.holdsLease(sequence)) {
-		m = part.index.find(part.head, sequence)
+		m = part.unfinishedIndex.find(part.unfinishedHead, sequence)
 	}
-	if m != nil && m.leasedWith(a.m) {
+	if m != nil && m.leasedWith(a.msg) {
 		mb.expireSequence(m, sequence, mb.opts.Broadcast) // a broadcast group never redelivers it
 	}
-	if (a.flags&protocol.AckFlagProgress != 0 && a.heldTicks >= mb.lease.length/3) || (mb.opts.Broadcast && !a.retried) {
+	if (a.flags&protocol.AckFlagProgress != 0 && a.heldTicks >= mb.lease.lengthTicks/3) ||
+		(mb.opts.Broadcast && !a.wasRefused) {
 		mb.lease.shortenAfterExpiry(a.heldTicks)
 		return
 	}
-	if a.retried { // the earlier attempt may have been committed
+	if a.wasRefused { // the earlier attempt may have been committed
 		return
 	}
-	if part.expiredAfter == nil || len(part.expiredAfter) >= maxExpiredLeases {
-		part.expiredAfter = map[uint64]uint64{}
+	if part.expiredAfterTicks == nil || len(part.expiredAfterTicks) >= maxExpiredLeases {
+		part.expiredAfterTicks = map[uint64]uint64{}
 	}
-	part.expiredAfter[sequence] = a.heldTicks
+	part.expiredAfterTicks[sequence] = a.heldTicks
 }
 
-// maxExpiredLeases bounds assignedPartition.expiredAfter.
+// maxExpiredLeases bounds the size of assignedPartition.expiredAfterTicks.
 const maxExpiredLeases = 256
 
 // renewLeases sends PROGRESS for waiting and running messages, and ends those whose lease has expired.
 func (mb *member) renewLeases(part *assignedPartition) {
-	for m := part.head; m != nil; {
+	for m := part.unfinishedHead; m != nil; {
 		next := m.next
-		waits := mb.dispatch.isWaiting(m)
+		waits := mb.dispatcher.isWaiting(m)
 		if waits {
-			m.startedAt = mb.tick
+			m.startedTick = mb.tick
 		}
-		switch idle := mb.tick - m.renewedAt; {
-		case idle >= mb.lease.length:
+		switch idle := mb.tick - m.renewedTick; {
+		case idle >= mb.lease.lengthTicks:
 			if !waits {
 				mb.log.Warn("processing exceeded ConsumerOptions.MaxProcessing; the broker will redeliver the message",
 					"partition", m.Partition, "sequence", m.Sequence,
 					"attempt", m.Attempt)
 			}
 			mb.endDelivery(m, mb.opts.Broadcast)
-		case idle >= mb.lease.renewAfter && (waits || !mb.lease.overdue(m, mb.tick)):
+		case idle >= mb.lease.renewAfterTicks && (waits || !mb.lease.exceedsMaxProcessing(m, mb.tick)):
 			mb.renewLease(m)
 		}
 		m = next
 	}
-	part.dropEnded()
+	part.dropEndedFromLanes()
 }
 
-// dropEnded removes ended messages from the front of the lanes, where they would pile up while the handlers are busy.
-func (part *assignedPartition) dropEnded() {
+// dropEndedFromLanes removes ended messages from the front of the lanes, where they would pile up while the handlers
+// are busy.
+func (part *assignedPartition) dropEndedFromLanes() {
 	for i := range part.lanes {
 		for queue := &part.lanes[i].queue; queue.Len() > 0 && !(*queue.Front()).Active(); {
 			queue.Take()

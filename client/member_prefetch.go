@@ -12,17 +12,17 @@ func (mb *member) onMessageRef(payload []byte) error {
 	if err := m.Decode(payload); err != nil {
 		return err
 	}
-	if mb.prefetch == nil {
+	if mb.prefetcher == nil {
 		mb.startPrefetching()
 	}
 	if m.Kind != protocol.RefDeliver {
-		mb.prefetch.onReferral(&m, mb.ensurePartition(m.Partition))
+		mb.prefetcher.onReferral(&m, mb.ensurePartition(m.Partition))
 		return nil
 	}
-	pieces, cost, err := mb.prefetch.takeLeased(&m)
+	pieces, cost, err := mb.prefetcher.takeLeased(&m)
 	d := delivery{partition: m.Partition, attempt: 1, id: m.DeliveryID, ownershipEpoch: m.OwnershipEpoch}
 	least := mb.prepareForRuns(&d)
-	mb.prefetch.copyOnArrival.Store(least != minBorrowedRun)
+	mb.prefetcher.copyOnArrival.Store(least != minBorrowedRun)
 	for i := 0; err == nil && i < len(pieces); i++ {
 		count := pieces[i].count()
 		err = mb.deliverPrefetched(d, &pieces[i], cost, count >= least)
@@ -32,7 +32,8 @@ func (mb *member) onMessageRef(payload []byte) error {
 	return err
 }
 
-// deliverPrefetched queues prefetched messages, each at the cost that the leader has charged.
+// deliverPrefetched queues the messages of a prefetched record. cost is the credit in bytes that the leader has charged
+// for each message. If whole is set, a batch is queued as one run.
 func (mb *member) deliverPrefetched(d delivery, p *prefetchedRecord, cost int, whole bool) error {
 	switch {
 	case p.run == nil:
@@ -54,20 +55,20 @@ func (mb *member) deliverPrefetched(d delivery, p *prefetchedRecord, cost int, w
 
 func (mb *member) startPrefetching() {
 	ctx, cancel := context.WithCancel(mb.client.ctx)
-	mb.prefetch = &prefetcher{mu: &mb.mu, sub: &mb.sub, wake: make(chan struct{}, 1), cancel: cancel}
-	mb.credit.prefetch = mb.prefetch
+	mb.prefetcher = &prefetcher{mu: &mb.mu, sub: &mb.sub, wake: make(chan struct{}, 1), cancel: cancel}
+	mb.credit.prefetcher = mb.prefetcher
 	f := &followerFetcher{client: mb.client, log: mb.log, topic: mb.topic, binding: &mb.binding, leaderAddr: mb.conn.Addr,
-		prefetcher: mb.prefetch}
-	mb.prefetch.done.Go(func() { f.run(ctx) })
+		prefetcher: mb.prefetcher}
+	mb.prefetcher.done.Go(func() { f.run(ctx) })
 }
 
 // stopPrefetching stops the prefetcher after a connection has ended. It must be called without the lock.
 func (mb *member) stopPrefetching() {
-	if p := mb.prefetch; p != nil {
+	if p := mb.prefetcher; p != nil {
 		p.cancel()
 		p.done.Wait()
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
-		mb.prefetch, mb.credit.prefetch = nil, nil
+		mb.prefetcher, mb.credit.prefetcher = nil, nil
 	}
 }

@@ -5,11 +5,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxRenewalsInFlight leaves capacity for maxAcksInFlight within the requests that a broker allows a connection.
+// maxRenewalsInFlight limits the lease renewals in flight. Together with maxAcksInFlight, it stays within the number of
+// requests that a broker allows on one connection.
 const maxRenewalsInFlight = 32 << 10
 
-// renewalQueue yields lease renewals in the order in which they became due, as fast as the broker responds. The
-// protocol renews one message per request, so a run takes many. The member's lock guards it.
+// renewalQueue yields lease renewals in the order in which they became due, with at most maxRenewalsInFlight in flight.
+// The protocol renews one message per request, so a run needs a request for each of its messages. The member's lock
+// guards the queue.
 type renewalQueue struct {
 	due          container.Deque[*Message]
 	nextSequence uint64 // where to continue in the run at the front of due
@@ -24,9 +26,9 @@ func (q *renewalQueue) take(tick uint64) (a ackRequest, ok bool) {
 		q.nextSequence = sequence + 1
 		if sequence > m.lastSequence() || !m.Active() {
 			q.due.Take()
-			q.nextSequence, m.renewalDue, m.renewedAt = 0, false, tick
+			q.nextSequence, m.renewalDue, m.renewedTick = 0, false, tick
 		} else if m.holdsLease(sequence) {
-			return ackRequest{m: m, renewalSeq: sequence, op: protocol.OpAck, flags: protocol.AckFlagProgress}, true
+			return ackRequest{msg: m, renewalSeq: sequence, op: protocol.OpAck, flags: protocol.AckFlagProgress}, true
 		}
 	}
 	return a, false

@@ -32,7 +32,7 @@ func (r *batchRun) await(t *testing.T, what string, cond func(*member) bool) {
 func (r *batchRun) awaitArrival(t *testing.T, sequence uint64) {
 	t.Helper()
 	r.await(t, "the delivery has arrived", func(mb *member) bool {
-		m := mb.ensurePartition(0).tail
+		m := mb.ensurePartition(0).unfinishedTail
 		return m != nil && m.Sequence == sequence
 	})
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// resumeTicks is how long a call waits for the response to an ACK or NACK without a connection. Deliveries are kept
-// that long too, or for their lease if that is longer.
-const resumeTicks = 10
+// resumeTimeoutTicks is how long AckSync and similar calls wait for their response while there is no connection.
+// Deliveries that are to be resumed are kept equally long, or for the length of their lease if that is longer.
+const resumeTimeoutTicks = 10
 
 // leaseResumption carries the started deliveries of a shared group over to the next leader or the restarted broker, so
 // that no other member gets them, or later messages of their keys, while they are being processed. The member's lock
@@ -21,36 +21,40 @@ type leaseResumption struct {
 	endDelivery func(m *Message, done bool)
 
 	supported bool // the latest connection has protocol.FeatureResume
-	// carriedOver are the unfinished messages from earlier connections. They take slots, but no credit.
+	// carriedOver holds the unfinished messages from earlier connections. They occupy slots, but do not count against
+	// the new connection's credit.
 	carriedOver    map[*Message]struct{}
 	parkedAcks     []ackRequest // ACKs and NACKs that wait for a connection
-	expiry         *time.Timer  // nil unless deliveries wait for a connection
+	expiryTimer    *time.Timer  // nil unless deliveries wait for a connection
 	pendingResumes int          // requests to resume that have no response yet
 }
 
-// shouldResume reports whether to keep the started deliveries after l has ended with cause. Except at a gateway, a lost
-// connection has already used an attempt, so they are kept only after a redirect. That also applies while the member
-// closes, since its handlers may still run.
+// shouldResume reports whether to keep the started deliveries after connection l has ended with cause.
+//
+// An ordinary member keeps them only after a redirect, because the broker counts any other lost connection as a failed
+// attempt. It does so even while closing, since its handlers may still be running. A gateway's lost connection uses no
+// attempt, so a gateway in a cluster keeps them whatever the cause, unless it is closing.
 func (mb *member) shouldResume(l *link.Conn, cause error) bool {
 	switch {
-	case !mb.resume.supported || mb.slotShare == nil || mb.sub.memberID == 0 || mb.sub.leaveSent:
+	case !mb.resumption.supported || mb.slotShare == nil || mb.sub.memberID == 0 || mb.sub.leaveSent:
 		return false
-	case mb.gateway != nil: // the gateway of a standalone broker ends with it
+	case mb.gateway != nil:
+		// Only a cluster has FeatureTransfer. The gateway of a standalone broker ends together with the broker.
 		return l.Broker.Features.Has(protocol.FeatureTransfer) && !mb.sub.closing
 	default:
 		return link.IsRedirect(cause)
 	}
 }
 
-// carryOverDeliveries keeps the messages that the application has, and the ACKs without a response. A NACK in flight is
-// not repeated, because it could use a second attempt.
+// carryOverDeliveries keeps, for the next connection, the messages that the application has started and the ACKs that
+// have no response. An ordinary NACK in flight is not repeated, because that could use up a second attempt.
 func (mb *member) carryOverDeliveries() {
-	r := &mb.resume
+	r := &mb.resumption
 	r.carriedOver = map[*Message]struct{}{}
-	for _, part := range mb.parts {
-		for m := part.head; m != nil; m = m.next {
+	for _, part := range mb.partitionsByID {
+		for m := part.unfinishedHead; m != nil; m = m.next {
 			m.renewalDue = false
-			if !mb.dispatch.isWaiting(m) {
+			if !mb.dispatcher.isWaiting(m) {
 				r.carriedOver[m] = struct{}{}
 			}
 		}
@@ -72,29 +76,30 @@ func (mb *member) carryOverDeliveries() {
 	var timer *time.Timer
 	var waited uint64 // in ticks
 	timer = lockedTimer(&mb.mu, func() {
-		waited += resumeTicks
+		waited += resumeTimeoutTicks
 		switch {
-		case r.expiry != timer:
-		case waited >= mb.lease.length:
+		case r.expiryTimer != timer:
+		case waited >= mb.lease.lengthTicks:
 			r.abandon()
 		default:
 			r.failWaiters()
-			timer.Reset(resumeTicks * mb.client.cfg.Tick)
+			timer.Reset(resumeTimeoutTicks * mb.client.cfg.Tick)
 		}
 	})
-	r.expiry = timer
-	timer.Reset(resumeTicks * mb.client.cfg.Tick)
+	r.expiryTimer = timer
+	timer.Reset(resumeTimeoutTicks * mb.client.cfg.Tick)
 }
 
-// repeatLater takes over a request of the lost connection, with its waiter.
+// repeatLater parks a request of the lost connection, to be sent again on the next one. The parked copy takes over the
+// waiter.
 func (r *leaseResumption) repeatLater(a *ackRequest) {
 	r.parkedAcks = append(r.parkedAcks, ackRequest{
-		m: a.m, op: a.op, mergedCount: a.mergedCount, release: a.release, waiter: a.waiter, details: a.details,
+		msg: a.msg, op: a.op, mergedCount: a.mergedCount, isRelease: a.isRelease, waiter: a.waiter, details: a.details,
 	})
 	a.waiter = nil
 }
 
-func (r *leaseResumption) awaitsConnection() bool { return r.expiry != nil }
+func (r *leaseResumption) awaitsConnection() bool { return r.expiryTimer != nil }
 
 func (r *leaseResumption) isCarriedOver(m *Message) bool {
 	if len(r.carriedOver) == 0 {
@@ -104,14 +109,14 @@ func (r *leaseResumption) isCarriedOver(m *Message) bool {
 	return ok
 }
 
-// tryPark keeps a request for the next connection if deliveries are waiting for one, and reports whether they are.
-// Renewals are dropped meanwhile.
+// tryPark keeps a request for the next connection, and returns true, if deliveries are waiting to be resumed. A renewal
+// is dropped instead of kept.
 func (r *leaseResumption) tryPark(a *ackRequest) bool {
 	if !r.awaitsConnection() {
 		return false
 	}
 	if a.preventsRedelivery() {
-		r.acks.lost.add(a.m, a.count()) // until it is confirmed
+		r.acks.lostAcks.add(a.msg, a.count()) // it counts as lost until the broker confirms it
 	}
 	if a.endsDelivery() {
 		r.parkedAcks = append(r.parkedAcks, *a)
@@ -124,13 +129,13 @@ func (r *leaseResumption) abandon() {
 	if !r.awaitsConnection() {
 		return
 	}
-	r.expiry.Stop()
+	r.expiryTimer.Stop()
 	for m := range r.carriedOver {
 		m.connectionLost = true
 		r.endDelivery(m, false)
 	}
 	r.failWaiters()
-	r.expiry, r.parkedAcks = nil, nil
+	r.expiryTimer, r.parkedAcks = nil, nil
 }
 
 // failWaiters ends the calls that wait for parked requests. The requests may still be sent.
@@ -141,22 +146,22 @@ func (r *leaseResumption) failWaiters() {
 	}
 }
 
-// resumeLeases asks for the leases after a rejoin, and sends the parked requests. A refusal ends a delivery like that
-// of any renewal.
+// resumeLeases runs after a rejoin. It asks the broker to resume the leases of the carried-over messages, and sends the
+// parked requests. If the broker refuses a lease, that delivery ends.
 func (r *leaseResumption) resumeLeases(tick uint64) {
 	if !r.awaitsConnection() {
 		return
 	}
-	r.expiry.Stop()
+	r.expiryTimer.Stop()
 	parked := r.parkedAcks
-	r.expiry, r.parkedAcks = nil, nil
+	r.expiryTimer, r.parkedAcks = nil, nil
 	for m := range r.carriedOver {
-		m.renewedAt = tick
+		m.renewedTick = tick
 		r.requestLease(m, m.Sequence)
 	}
 	for _, a := range parked {
 		for i := range a.count() {
-			r.requestLease(a.m, a.m.Sequence+uint64(i))
+			r.requestLease(a.msg, a.msg.Sequence+uint64(i))
 		}
 		r.send(a)
 	}
@@ -165,13 +170,14 @@ func (r *leaseResumption) resumeLeases(tick uint64) {
 func (r *leaseResumption) requestLease(m *Message, sequence uint64) {
 	const flags = protocol.AckFlagProgress | protocol.AckFlagResume
 	r.pendingResumes++
-	r.send(ackRequest{m: m, renewalSeq: sequence, op: protocol.OpAck, flags: flags})
+	r.send(ackRequest{msg: m, renewalSeq: sequence, op: protocol.OpAck, flags: flags})
 }
 
-// onResponse opens the credit window after the last response, which tells the leader that the member is back.
+// onResponse handles the response to a request to resume a lease. After the last response it sets the credit window,
+// which tells the leader that the member has finished resuming.
 func (r *leaseResumption) onResponse(a *ackRequest, refusal *protocol.Error) {
 	if refusal != nil {
-		r.endDelivery(a.m, false)
+		r.endDelivery(a.msg, false)
 	}
 	r.pendingResumes--
 	if r.pendingResumes == 0 {

@@ -7,13 +7,14 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batch"
 )
 
-// A stored batch is kept as a run: one Message that stands for two or more, which have consecutive sequences and
-// delivery ids and were leased together. It is queued and renewed as a unit, and RunBatch acknowledges it as one. Other
-// workers split off a few messages at a time, so these are still in the CPU's cache when they are acknowledged, and the
-// garbage collector sees few of them. Applications never see a run.
+// A run is one Message value that represents two or more messages of a stored batch. They have consecutive sequences
+// and delivery ids, and were leased together. A run is queued and renewed as a unit, and RunBatch also acknowledges it
+// as a unit. Other workers split a few messages at a time off the run. That keeps those messages in the CPU's cache
+// until they are acknowledged, and gives the garbage collector fewer objects to scan. Applications never see a run.
 
-// The smallest batches that are kept as runs: for RunBatch, which borrows their pooled memory, and for other workers,
-// which give it to the application.
+// These are the sizes of the smallest batches that are kept as runs. minBorrowedRun applies to RunBatch, which only
+// borrows the pooled memory of a batch. minOwnedRun applies to the other workers, which give that memory to the
+// application.
 const (
 	minBorrowedRun = 2
 	minOwnedRun    = claimBatchSize + 1
@@ -28,7 +29,8 @@ func (m *Message) lastSequence() uint64 { return m.Sequence + uint64(m.extraCoun
 // deliveryIDOf returns the delivery id of a message that was leased together with m.
 func (m *Message) deliveryIDOf(sequence uint64) uint64 { return m.deliveryID + sequence - m.Sequence }
 
-// leasedWith reports whether the delivery ids of m and other are as far apart as their sequences.
+// leasedWith reports whether m and other were leased together: they have the same ownership epoch, and their delivery
+// ids are as far apart as their sequences.
 func (m *Message) leasedWith(other *Message) bool {
 	return m.deliveryID == other.deliveryIDOf(m.Sequence) && m.ownershipEpoch == other.ownershipEpoch
 }
@@ -38,8 +40,9 @@ func (m *Message) holdsLease(sequence uint64) bool {
 	return m.Sequence <= sequence && sequence <= m.lastSequence() && !m.expiredSeqs[sequence]
 }
 
-// expireSequence ends the delivery of one message of m. The others of a run keep their leases. A worker may be reading
-// the run, so the message is only marked, and splitRun ends it.
+// expireSequence ends the delivery of the message of m that has the given sequence. If m is a run, its other messages
+// keep their leases. A worker may be reading the run, so the sequence is only marked here, and splitRun ends its
+// delivery later.
 func (mb *member) expireSequence(m *Message, sequence uint64, done bool) {
 	if m.extraCount > 0 && m.Active() {
 		if m.expiredSeqs == nil {
@@ -53,10 +56,12 @@ func (mb *member) expireSequence(m *Message, sequence uint64, done bool) {
 	mb.endDelivery(m, done)
 }
 
-// splitFront splits a run that was taken from the front of a lane. If it can fill batch and remain a run, it does so.
-// Otherwise its messages replace it in the lane. The result is the number of messages in batch.
+// splitFront splits the run m, which was taken from the front of lane l, and returns how many messages it has put in
+// batch. If m can fill batch and still have two messages left, it does so and returns to the lane. Otherwise all of m's
+// messages are put back in the lane individually, and the result is 0.
 func (mb *member) splitFront(l *lane, m *Message, batch []*Message) int {
-	m.run.Detach() // if it arrived for RunBatch
+	// A run that arrived for RunBatch still uses a pooled buffer.
+	m.run.Detach()
 	if m.expiredSeqs != nil || m.count() < len(batch)+2 {
 		for _, single := range slices.Backward(mb.splitRun(make([]*Message, 0, claimBatchSize+1), m)) {
 			l.queue.PushFront(single)
@@ -67,11 +72,12 @@ func (mb *member) splitFront(l *lane, m *Message, batch []*Message) int {
 	return len(mb.splitOff(batch[:0], m, len(batch)))
 }
 
-// prepareForRuns returns the size of the smallest batch of a delivery that is kept whole, and widens the window for
-// RunBatch. A shared group counts slots, and ParallelKeys chooses lanes, for each message.
+// prepareForRuns returns the size of the smallest batch in delivery d that is kept as a run. It also widens the credit
+// window if RunBatch is running. There are no runs for retries or at a gateway. Nor are there any in a shared group or
+// with ParallelKeys, where each message needs its own slot or lane.
 func (mb *member) prepareForRuns(d *delivery) (least int) {
-	switch in := mb.dispatch.inbox; {
-	case mb.dispatch.shared || mb.dispatch.laneCount > 1 || d.attempt != 1 || mb.gateway != nil:
+	switch in := mb.dispatcher.inbox; {
+	case mb.dispatcher.shared || mb.dispatcher.laneCount > 1 || d.attempt != 1 || mb.gateway != nil:
 		return math.MaxInt
 	case in.batchRunners.Load() == 0:
 		return minOwnedRun
@@ -81,8 +87,9 @@ func (mb *member) prepareForRuns(d *delivery) (least int) {
 	return minBorrowedRun
 }
 
-// nextRun returns the next record as a run, or nil if it has fewer than least messages. For workers other than
-// RunBatch, which need the lock every few microseconds, it releases the lock while it verifies and copies the batch.
+// nextRun returns the next record as a run, or nil if it has fewer than least messages. Unless the run is for RunBatch,
+// nextRun releases the member's lock while it verifies and copies the batch, because the other workers need that lock
+// every few microseconds.
 func (mb *member) nextRun(s *batch.Scanner, least int) *batch.Run {
 	if s.NextCount() < least {
 		return nil
@@ -116,11 +123,12 @@ func (mb *member) deliverRun(d *delivery, run *batch.Run, cost int) error {
 func (m *Message) copyDelivery(i int, to *Message) *Message {
 	to.Topic, to.Partition, to.Sequence, to.Attempt = m.Topic, m.Partition, m.Sequence+uint64(i), m.Attempt
 	to.part, to.deliveryID, to.ownershipEpoch = m.part, m.deliveryID+uint64(i), m.ownershipEpoch
-	to.startedAt, to.renewedAt, to.connectionLost = m.startedAt, m.renewedAt, m.connectionLost
+	to.startedTick, to.renewedTick, to.connectionLost = m.startedTick, m.renewedTick, m.connectionLost
 	return to
 }
 
-// splitRun appends the messages of m to list. If m is a run they take over its buffer, which is then never reused.
+// splitRun appends the individual messages of m to list. If m is a run, they take over its buffer, which then never
+// returns to its pool.
 func (mb *member) splitRun(list []*Message, m *Message) []*Message {
 	if m.extraCount == 0 {
 		return append(list, m)
@@ -131,23 +139,24 @@ func (mb *member) splitRun(list []*Message, m *Message) []*Message {
 	return mb.splitOff(list, m, m.count())
 }
 
-// splitOff appends to list the first n messages of the run m. They take over its state, their part of its
-// cost and its place among the unfinished messages. m keeps the rest, if there is any.
+// splitOff appends the first n messages of the run m to list, as individual messages. They inherit the run's state,
+// their part of its credit cost, and its place in the list of unfinished messages. m keeps any remaining messages.
 func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
 	s := m.run.Scanner()
-	first, cost, stage, active := len(list), m.cost, m.stage.Load(), m.Active()
+	first, cost, stage, active := len(list), m.creditBytes, m.stage.Load(), m.Active()
 	for i := 0; i < n && s.Next(); i++ {
 		single := m.copyDelivery(i, allocFromBlock(&mb.arena.messages))
 		mb.arena.setContent(single, &s.Stored)
-		single.cost = min(uint32(s.Size), cost)
+		single.creditBytes = min(uint32(s.Size), cost)
 		if i == int(m.extraCount) {
-			single.cost = cost // a referred run is charged by an average size
+			// The last message takes what is left, because a prefetched run is charged by an average message size.
+			single.creditBytes = cost
 		}
 		if stage != 0 || !active {
 			single.stage.Store(stage)
 			single.ended.Store(!active)
 		}
-		list, cost = append(list, single), cost-single.cost
+		list, cost = append(list, single), cost-single.creditBytes
 	}
 	if s.Err() != nil {
 		mb.dropMalformed(m, s.Err())
@@ -159,15 +168,15 @@ func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
 		return list
 	}
 	singles := list[first:]
-	m.part.insert(m, singles...)
+	m.part.insertUnfinished(m, singles...)
 	if n < m.count() {
 		m.run.Advance(&s)
 		m.Sequence, m.deliveryID = m.Sequence+uint64(n), m.deliveryID+uint64(n)
-		m.extraCount, m.cost = m.extraCount-uint16(n), cost
+		m.extraCount, m.creditBytes = m.extraCount-uint16(n), cost
 	} else {
 		m.run = nil
 		m.ended.Store(true)
-		m.part.remove(m)
+		m.part.removeUnfinished(m)
 	}
 	for sequence := range m.expiredSeqs {
 		mb.endDelivery(singles[sequence-m.Sequence], mb.opts.Broadcast)
@@ -178,25 +187,26 @@ func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
 	return list
 }
 
-// dropMalformed ends a run whose checksums match but whose messages cannot be decoded. Their leases expire.
+// dropMalformed ends the delivery of a run whose checksums match but whose messages cannot be decoded. It sends no ACK
+// or NACK, so the leases expire at the broker.
 func (mb *member) dropMalformed(m *Message, cause error) {
 	mb.log.Error("corrupt delivery", "partition", m.Partition, "error", cause)
 	m.run, m.connectionLost = nil, false
 	mb.endDelivery(m, false)
 }
 
-// insert adds messages to the unfinished ones before next, or at the end if that is nil.
-func (part *assignedPartition) insert(next *Message, messages ...*Message) {
-	back := &part.tail
+// insertUnfinished adds messages to the unfinished ones before next, or at the end if that is nil.
+func (part *assignedPartition) insertUnfinished(next *Message, messages ...*Message) {
+	back := &part.unfinishedTail
 	if next != nil {
 		back = &next.prev
 	}
 	last := *back
 	for _, m := range messages {
-		part.index.add(m)
+		part.unfinishedIndex.add(m)
 		m.prev = last
 		if last == nil {
-			part.head = m
+			part.unfinishedHead = m
 		} else {
 			last.next = m
 		}
@@ -205,16 +215,16 @@ func (part *assignedPartition) insert(next *Message, messages ...*Message) {
 	last.next, *back = next, last
 }
 
-// remove takes m out of the unfinished messages.
-func (part *assignedPartition) remove(m *Message) {
-	part.index.remove(m)
+// removeUnfinished takes m out of the unfinished messages.
+func (part *assignedPartition) removeUnfinished(m *Message) {
+	part.unfinishedIndex.remove(m)
 	if m.prev == nil {
-		part.head = m.next
+		part.unfinishedHead = m.next
 	} else {
 		m.prev.next = m.next
 	}
 	if m.next == nil {
-		part.tail = m.prev
+		part.unfinishedTail = m.prev
 	} else {
 		m.next.prev = m.prev
 	}
@@ -222,4 +232,4 @@ func (part *assignedPartition) remove(m *Message) {
 }
 
 // idle reports whether the partition has no unfinished messages.
-func (part *assignedPartition) idle() bool { return part.head == nil }
+func (part *assignedPartition) idle() bool { return part.unfinishedHead == nil }

@@ -110,7 +110,7 @@ func TestBacklog_ReturnsCreditByTheSizeOfTheWindow(t *testing.T) {
 		}
 		r.locked(func(mb *member) {
 			for i, m := range messages {
-				if err := mb.finishLocked(ackRequest{m: m, op: protocol.OpAck}); mb.credit.flushDue != (i+1 == c.want) {
+				if err := mb.finishLocked(ackRequest{msg: m, op: protocol.OpAck}); mb.credit.flushDue != (i+1 == c.want) {
 					t.Fatalf("%s: after %d messages, credit is due: %t (%v)", name, i+1, mb.credit.flushDue, err)
 				}
 			}
@@ -165,7 +165,7 @@ func TestMergedAcks_SkipUnfinishedMessagesAndAreRepeatedOrReportedWhole(t *testi
 		return nil, op == protocol.OpAckRanges, true
 	})
 	r.ackAll(t, r.take(t, 51, 40))
-	r.await(t, "the ACKs are lost", func(mb *member) bool { return len(mb.acks.lost) > 0 })
+	r.await(t, "the ACKs are lost", func(mb *member) bool { return len(mb.acks.lostAcks) > 0 })
 	if err := r.Close(testContext(t)); !errors.Is(err, ErrConnectionLost) || !strings.Contains(err.Error(), "40 ACKs") {
 		t.Errorf("Close: %v", err)
 	}

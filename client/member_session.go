@@ -21,7 +21,7 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	}
 	if err := mb.subscribe(l); err != nil {
 		if errors.Is(err, errLeftGroup) {
-			<-ctx.Done() // Close ends it
+			<-ctx.Done() // Close cancels ctx
 		}
 		return false, err
 	}
@@ -46,7 +46,7 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	mb.disconnect(func() bool { return mb.shouldResume(l, err) })
 	<-written
 	if errors.Is(err, link.ErrReconnect) {
-		mb.forgetMember()
+		mb.abandonMembership()
 		mb.awaitHandlers(ctx)
 	}
 	return true, err
@@ -76,10 +76,10 @@ func (mb *member) subscribe(l *link.Conn) error {
 			m.Flags &^= protocol.SubFlagHosted | protocol.SubFlagResume
 		}
 		if leases && mb.gateway != nil && m.Flags&protocol.SubFlagShared == 0 {
-			m.CreditCount, m.CreditBytes = 1, max(m.CreditBytes, largestMessage) // see gatewayState.creditWindow
+			m.CreditCount, m.CreditBytes = 1, max(m.CreditBytes, largestMessageBytes) // see gatewayState.creditWindow
 		}
 		if batched && mb.gateway != nil {
-			m.Flags |= protocol.SubFlagPlain // so that a frame's length gives the memory that it needs
+			m.Flags |= protocol.SubFlagPlain // so that the memory for a frame can be estimated from its length
 		} else if batched && l.Broker.Features.Has(protocol.FeatureFollowerReads) &&
 			mb.client.options.readPreference != ReadLeader {
 			m.Flags |= protocol.SubFlagRefs
@@ -99,7 +99,7 @@ func (mb *member) subscribe(l *link.Conn) error {
 				if mb.opts.Broadcast {
 					mb.log.Warn("broadcast group membership expired; restarting from ConsumerOptions.Start")
 				}
-				mb.forgetMember() // too late: join as a new member
+				mb.abandonMembership() // the broker has already removed the member, so join as a new one
 				continue
 			}
 			if m.Flags&protocol.SubFlagSettings != 0 && mb.hasJoined() &&
@@ -119,25 +119,27 @@ func (mb *member) subscribe(l *link.Conn) error {
 		defer mb.mu.Unlock()
 		mb.acks.supportsRanges, mb.acks.supportsDetails = batched, l.Broker.Features.Has(protocol.FeatureNackDetails)
 		mb.acks.supportsDetach = leases && l.Broker.Features.Has(protocol.FeatureSettle)
-		if mb.lease.brokerReports && !leases { // as can happen during a rolling upgrade
+		if mb.lease.reportedByBroker && !leases { // as can happen during a rolling upgrade
 			mb.lease.setLength(mb.opts.Lease)
 		}
-		mb.lease.brokerReports = leases
-		mb.resume.supported = resumes
+		mb.lease.reportedByBroker = leases
+		mb.resumption.supported = resumes
 		if !resumes {
-			mb.resume.abandon()
+			mb.resumption.abandon()
 		}
 		mb.sub.onJoined(&r, leases)
 		mb.credit.reset()
 		if mb.gateway.controlsWindow() {
 			mb.credit.startOnDemand(int(m.CreditCount), int(m.CreditBytes))
 		}
-		mb.resume.resumeLeases(mb.tick)
+		mb.resumption.resumeLeases(mb.tick)
 		mb.changed.Broadcast() // Close may wait for a connection
 		if mb.opts.Broadcast && !mb.sub.closing {
-			clear(mb.acks.lost) // the broker reports no floor for a broadcast member, so they would stay lost forever
+			// A broadcast member has no ack floor with which pruneLostAcks could confirm these ACKs, so they would stay
+			// in the set forever.
+			clear(mb.acks.lostAcks)
 		}
-		if mb.dispatch.shared {
+		if mb.dispatcher.shared {
 			mb.credit.fitWindowToSlots() // a shared group sends nothing until it has a window
 		}
 		mb.credit.pull() // after a rejoin there is something to pull at once
@@ -170,7 +172,7 @@ func (mb *member) subRequest(settings []byte) *protocol.Sub {
 		StartPolicy: mb.opts.Start, CreditCount: uint16(mb.credit.windowCount),
 		CreditBytes: uint32(mb.credit.windowBytes),
 	}
-	if mb.share.fromOldest && !mb.hasJoined() {
+	if mb.share.startAtOldest && !mb.hasJoined() {
 		m.StartPolicy = protocol.StartEarliest
 	}
 	if mb.share.consumerID != 0 {
@@ -179,7 +181,7 @@ func (mb *member) subRequest(settings []byte) *protocol.Sub {
 	if mb.gateway != nil {
 		m.Flags, m.CreditCount = m.Flags|protocol.SubFlagHosted, uint16(mb.opts.CreditCount)
 	}
-	if mb.resume.awaitsConnection() {
+	if mb.resumption.awaitsConnection() {
 		m.Flags |= protocol.SubFlagResume
 	}
 	if !mb.opts.Pull {
@@ -188,7 +190,7 @@ func (mb *member) subRequest(settings []byte) *protocol.Sub {
 	if mb.opts.Broadcast {
 		m.Flags |= protocol.SubFlagBroadcast
 	}
-	if mb.dispatch.shared {
+	if mb.dispatcher.shared {
 		m.Flags |= protocol.SubFlagShared | protocol.SubFlagBatches
 	}
 	switch {
@@ -202,8 +204,8 @@ func (mb *member) subRequest(settings []byte) *protocol.Sub {
 	return m
 }
 
-// forgetMember drops the membership and cancels the running handlers.
-func (mb *member) forgetMember() {
+// abandonMembership drops the membership and cancels the running handlers.
+func (mb *member) abandonMembership() {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	mb.dropMembership()
@@ -213,43 +215,44 @@ func (mb *member) forgetMember() {
 // dropMembership marks every partition as lost.
 func (mb *member) dropMembership() {
 	mb.sub.memberID = 0
-	mb.resume.abandon()
-	for _, part := range mb.parts {
+	mb.resumption.abandon()
+	for _, part := range mb.partitionsByID {
 		part.owned = false
 	}
-	mb.callbacks.queueRevokeAll(mb.parts, true)
+	mb.callbacks.queueRevokeAll(mb.partitionsByID, true)
 	mb.changed.Broadcast()
 }
 
-// disconnect ends the deliveries, and the broker redelivers what was not acknowledged. If resumable, which is called
-// under the lock, reports true, the started ones are kept for the next leader.
+// disconnect ends the member's deliveries after its connection has ended. The broker redelivers the messages that were
+// not acknowledged. If resumable returns true, the deliveries that the application has started are kept for the next
+// leader instead. resumable is called with the lock held.
 func (mb *member) disconnect(resumable func() bool) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	mb.sub.connected = false
 	mb.sub.out.Halt()
-	mb.resume.carriedOver, mb.resume.pendingResumes = nil, 0
+	mb.resumption.carriedOver, mb.resumption.pendingResumes = nil, 0
 	if resumable() {
 		mb.carryOverDeliveries()
 	}
 	if mb.gateway != nil {
 		mb.gateway.releasingQueued = false
 	}
-	for _, part := range mb.parts {
-		for m := part.head; m != nil; {
+	for _, part := range mb.partitionsByID {
+		for m := part.unfinishedHead; m != nil; {
 			next := m.next
-			if !mb.resume.isCarriedOver(m) {
+			if !mb.resumption.isCarriedOver(m) {
 				m.connectionLost = true
 				mb.endDelivery(m, false)
 			}
 			m = next
 		}
-		part.dropEnded()
+		part.dropEndedFromLanes()
 		part.setRevoke(nil)
-		part.pendingRejects, part.expiredAfter = 0, nil
+		part.pendingRejects, part.expiredAfterTicks = 0, nil
 	}
-	if mb.share.onlyMember {
-		mb.dispatch.inbox.drainChannel()
+	if mb.share.isOnlyMember {
+		mb.dispatcher.inbox.drainChannel()
 	}
 	mb.cancelOrphanedHandlers()
 	mb.acks.disconnect()
@@ -347,7 +350,7 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 		switch refusal.Code {
 		case protocol.CodeUnknownMember: // removed from the group: join again
 			if mb.sub.leaveSent && op == protocol.OpPull {
-				return nil // LEAVE comes before the PULL that it ends
+				return nil // LEAVE has ended the waiting PULL, so the refusal is expected
 			}
 			mb.dropMembership()
 			return refusal
@@ -366,7 +369,7 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 		return mb.onAckResponse(op, refusal)
 	case protocol.OpMsg, protocol.OpMsgBatch:
 		if refusal != nil && refusal.Code == protocol.CodeMessageExceedsCredit {
-			mb.raiseCredit(refusal)
+			mb.raiseByteWindow(refusal)
 		} else if refusal != nil {
 			mb.logUndeliverable(refusal)
 		}
@@ -377,7 +380,7 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 		mb.credit.onResponse(refusal)
 	case protocol.OpHeartbeat:
 		mb.sub.pendingHeartbeats--
-		if mb.sub.pendingHeartbeats == 0 && mb.sub.suspended { // no heartbeat follows LEAVE
+		if mb.sub.pendingHeartbeats == 0 && mb.sub.leftForHungHandler { // this was the response to LEAVE
 			return link.ErrReconnect
 		}
 		leaveRefused := mb.sub.closing && mb.sub.leaveSent && refusal != nil
@@ -388,7 +391,7 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 			mb.sub.leaveSent = false // the broker has not seen it: the next tick sends it again
 			return nil
 		}
-		if mb.sub.closing && mb.sub.pendingHeartbeats <= 0 { // no heartbeat follows LEAVE
+		if mb.sub.closing && mb.sub.pendingHeartbeats <= 0 { // LEAVE is always the last heartbeat
 			if mb.sub.leaveSent {
 				mb.sub.memberID = 0 // this was the response to LEAVE
 			}
@@ -402,8 +405,8 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 	return nil
 }
 
-// Down implements link.Session. A permanent refusal of SUB ends the member. Before it has joined for the first time, so
-// does any refusal that is not retriable.
+// Down implements link.Session. It ends the member if the broker has refused its SUB permanently. Before the member has
+// joined for the first time, any refusal that is not retriable counts as permanent.
 func (mb *member) Down(err error) error {
 	mb.mu.Lock()
 	mb.lastErr = link.MostInformative(mb.lastErr, err)
@@ -427,12 +430,12 @@ func (mb *member) Down(err error) error {
 // LogAttrs implements link.Session.
 func (mb *member) LogAttrs() []any { return []any{"topic", mb.topic.Name, "group", mb.group} }
 
-// Urgent implements link.Session. A broadcast position and leases to resume belong to the member, which the broker
-// keeps only for seconds.
+// Urgent implements link.Session. Reconnecting is urgent for a member with a broadcast position or with leases to
+// resume, because the broker keeps those for only a few seconds.
 func (mb *member) Urgent() bool {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	return (mb.opts.Broadcast || mb.resume.awaitsConnection()) && mb.sub.memberID != 0
+	return (mb.opts.Broadcast || mb.resumption.awaitsConnection()) && mb.sub.memberID != 0
 }
 
 // Ended implements link.Session.
@@ -441,65 +444,66 @@ func (mb *member) Ended(err error) {
 	if !errors.Is(err, ErrClosed) {
 		mb.err = err
 	}
-	if mb.share.onlyMember {
-		mb.dispatch.inbox.stopWithError(mb.err) // before OnRevoke or a cancelled handler can ask for Consumer.Err
+	if mb.share.isOnlyMember {
+		mb.dispatcher.inbox.stopWithError(mb.err) // before OnRevoke or a cancelled handler can ask for Consumer.Err
 	}
-	mb.stopLocked()
-	mb.resume.abandon()
-	mb.callbacks.queueRevokeAll(mb.parts, true)
+	mb.markClosingLocked()
+	mb.resumption.abandon()
+	mb.callbacks.queueRevokeAll(mb.partitionsByID, true)
 	if mb.slotShare != nil {
 		mb.slotShare.close()
 	}
-	mb.finished = true
+	mb.sessionEnded = true
 	mb.callbacks.end()
 	mb.mu.Unlock()
 	mb.abandonHandlers()
-	mb.credit.timer.Stop()
+	mb.credit.flushTimer.Stop()
 	mb.markJoined()
 }
 
 // logUndeliverable logs that the broker has messages it cannot deliver. An operator must repair that; the member
 // continues with the other messages.
 func (mb *member) logUndeliverable(cause error) {
-	if text := cause.Error(); text != mb.undeliverable {
-		mb.undeliverable = text
+	if text := cause.Error(); text != mb.lastUndeliverableText {
+		mb.lastUndeliverableText = text
 		mb.log.Error("messages can't be delivered", "cause", cause)
 	}
 }
 
-// raiseCredit enlarges the window for a message that exceeds it.
-func (mb *member) raiseCredit(cause error) {
+// raiseByteWindow enlarges the window for a message that exceeds it.
+func (mb *member) raiseByteWindow(cause error) {
 	mb.log.Warn("raising the credit window for a large message", "cause", cause)
-	mb.credit.replaceWindow(mb.credit.windowCount, max(mb.credit.windowBytes, largestMessage))
+	mb.credit.replaceWindow(mb.credit.windowCount, max(mb.credit.windowBytes, largestMessageBytes))
 }
 
-// trySwitchToShared reports whether the refusal of a SUB says that the group is shared, and prepares to subscribe
-// again. A member that has joined before keeps its kind: its group was replaced by another.
+// trySwitchToShared reports whether a SUB was refused because the group is shared, and if so prepares the member to
+// subscribe as a shared member. A member that has joined before does not switch, because the refusal then means that
+// its group was replaced by another.
 func (mb *member) trySwitchToShared(refusal error) bool {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if mb.dispatch.shared || mb.hasJoined() || !errors.Is(refusal, protocol.CodeSharedGroup) {
+	if mb.dispatcher.shared || mb.hasJoined() || !errors.Is(refusal, protocol.CodeSharedGroup) {
 		return false
 	}
-	mb.dispatch.shared, mb.dispatch.laneCount, mb.slotShare = true, 1, newSlotShare(mb)
+	mb.dispatcher.shared, mb.dispatcher.laneCount, mb.slotShare = true, 1, newSlotShare(mb)
 	mb.credit.slotShare = mb.slotShare
 	return true
 }
 
 // OutlastsDenial implements link.DenialTolerant.
 func (mb *member) OutlastsDenial(err error) bool {
-	return mb.share.foreignDeadLetters && mb.hasJoined() && deniesClient(err)
+	return mb.share.isForeignDeadLetters && mb.hasJoined() && isAuthOrAccessError(err)
 }
 
 func (mb *member) onPullResponse(refusal *protocol.Error) {
-	mb.credit.pulling = false
+	mb.credit.pullInFlight = false
 	switch {
 	case refusal == nil:
 		mb.credit.pull()
 	case refusal.Code == protocol.CodeNoCredit && mb.credit.inflight.Len() > 0:
 		mb.credit.pull() // credit was returned while this PULL was in flight, so nothing else would ask again
 	case refusal.Code == protocol.CodeMessageExceedsCredit:
-		mb.raiseCredit(refusal)
+		mb.raiseByteWindow(refusal)
 		mb.credit.pull()
 	case refusal.Code == protocol.CodeInternal:
 		mb.logUndeliverable(refusal) // the next tick asks again

@@ -34,9 +34,9 @@ type Message struct {
 	renewalDue     bool // it waits in the renewalQueue
 	connectionLost bool // its connection was lost, and it has not been acknowledged since
 	timeType       batch.TimeType
-	extraCount     uint16 // further messages, if this is a run; see member_runs.go
+	extraCount     uint16 // for a run, the number of messages after the first; see member_runs.go
 	memoryCharged  bool   // it counts against the MemoryLimit
-	cost           uint32
+	creditBytes    uint32
 	ended          atomic.Bool
 
 	properties     *rawProperties // nil if there are none
@@ -46,9 +46,9 @@ type Message struct {
 	ownershipEpoch uint64
 	run            *batch.Run      // the content of a run, until it is finished
 	expiredSeqs    map[uint64]bool // the sequences in a run whose delivery the broker has ended
-	stage          atomic.Uint64   // the application's progress with it; see stageRunning
-	startedAt      uint64          // the tick at which the application got it; advances while it waits
-	renewedAt      uint64          // tick of the last PROGRESS, or of the delivery
+	stage          atomic.Uint64   // how far the application has got with the message; see stageRunning
+	startedTick    uint64          // the tick at which the application got it; the current tick while it is queued
+	renewedTick    uint64          // tick of the last PROGRESS, or of the delivery
 	prev, next     *Message        // in part's list of unfinished messages
 }
 
@@ -68,14 +68,15 @@ func (m *Message) StoredAt() time.Time { return optionalTime(m.storedAtMs) }
 // others; if the connection breaks first, the message is redelivered. ErrDeliveryEnded means that the message will be
 // redelivered anyway, or was already finished.
 func (m *Message) Ack() error {
-	return m.part.member.finishMessage(ackRequest{m: m, op: protocol.OpAck})
+	return m.part.member.finishMessage(ackRequest{msg: m, op: protocol.OpAck})
 }
 
-// AckSync acknowledges the message and waits until the broker has committed that. ErrUnknownDelivery means that the
-// broker had already ended the delivery. After the cluster lost its majority, this very ACK may have ended it.
+// AckSync acknowledges the message and waits until the broker has committed the ACK. ErrUnknownDelivery means that the
+// broker had already ended the delivery. If the cluster lost its majority meanwhile, an earlier attempt to send this
+// same ACK may be what ended it.
 func (m *Message) AckSync(ctx context.Context) error {
 	response := make(chan error, 1)
-	return awaitResponse(ctx, response, m.part.member.finishMessage(ackRequest{m: m, op: protocol.OpAck, waiter: response}))
+	return awaitResponse(ctx, response, m.part.member.finishMessage(ackRequest{msg: m, op: protocol.OpAck, waiter: response}))
 }
 
 // awaitResponse waits for the response to an ACK or NACK, unless sending it has failed with err.
@@ -109,7 +110,7 @@ func (m *Message) Progress() error {
 	if m.ended.Load() {
 		return ErrDeliveryEnded
 	}
-	m.startedAt = mb.tick
+	m.startedTick = mb.tick
 	mb.renewLease(m)
 	return nil
 }
@@ -135,7 +136,7 @@ func (m *Message) Release() error {
 	case !mb.sub.supportsLeases:
 		return errNoRelease
 	}
-	mb.release(m)
+	mb.releaseMessage(m)
 	mb.tryConfirmRevoke(m.part)
 	return nil
 }
@@ -147,7 +148,8 @@ const (
 	valueBlockBytes  = 64 << 10
 )
 
-// messageArena allocates messages in blocks, and holds the unused rest of each. Nothing is ever reused.
+// messageArena allocates messages, properties and bytes in blocks. Its fields are the unused remainders of the current
+// blocks. Memory is never reused.
 type messageArena struct {
 	messages   []Message
 	properties []rawProperties

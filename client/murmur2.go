@@ -2,8 +2,8 @@ package client
 
 import "encoding/binary"
 
-// murmur2Partition returns the partition that Kafka's Java client picks for a key: MurmurHash2 with Kafka's seed, without its sign bit, modulo
-// the partition count.
+// murmur2Partition returns the partition that Kafka's Java client picks for a key: MurmurHash2 with Kafka's seed,
+// without its sign bit, modulo the partition count.
 func murmur2Partition(key []byte, partitions uint16) uint16 {
 	const seed, m = 0x9747b28c, 0x5bd1e995
 	h := seed ^ uint32(len(key))

@@ -19,18 +19,19 @@ type NackOptions struct {
 	// Delay replaces the group's retry delay for this failure, which still uses up an attempt. It is at most
 	// MaxNackDelay, and needs NackRetryLater. With 0 the group's delay applies.
 	Delay time.Duration
-	// Error says what went wrong. The first KiB of a message's last one is shown by Trace and stored with its dead
+	// Error says what went wrong. The first KiB of a message's latest error is shown by Trace and stored with its dead
 	// letter. Brokers below feature level 3 discard it.
 	Error string
-	// Lost is for gateways. It says that the worker vanished, or with NackRetryNow that it ran out of time. Another of
-	// its messages may be the cause, so the last attempt is delivered alone. It excludes Delay and NackReject.
+	// Lost is for gateways. It says that the remote worker has disappeared or, with NackRetryNow, that it ran out of
+	// time. Another message of the same worker may be the cause, so the broker delivers this message alone on its last
+	// attempt. Lost cannot be combined with Delay or NackReject.
 	Lost bool
 }
 
 var errNoNackDelay = fmt.Errorf("%w: it takes no delay with a NACK", ErrBrokerTooOld)
 
-// NackWith is Nack with a delay or an error text. After ErrBrokerTooOld, which only a delay causes, the consumer still
-// has the message.
+// NackWith is like Nack, but can also pass a delay or an error text. It returns ErrBrokerTooOld if the broker does not
+// support a delay; the message is then still unfinished.
 func (m *Message) NackWith(opts NackOptions) error { return m.part.member.nack(m, opts, nil) }
 
 // NackSync is NackWith, and waits until the broker has committed the failure and, after the last attempt, the dead
@@ -40,45 +41,45 @@ func (m *Message) NackSync(ctx context.Context, opts NackOptions) error {
 	return awaitResponse(ctx, response, m.part.member.nack(m, opts, response))
 }
 
-// RetryAfter returns an error for a Handler that has its message retried after delay, instead of the group's delay.
-// The error wraps err, which may be nil. A delay above MaxNackDelay counts as that, and one of 0 or less retries at
-// once. A broker that is too old for this uses the group's delay.
+// RetryAfter returns an error that a Handler can return to have its message retried after delay, instead of after the
+// group's delay. The error wraps err, which may be nil. A delay above MaxNackDelay is reduced to that, and a delay of 0
+// or less retries at once. A broker that is too old for this uses the group's delay.
 //
 // Each retry uses an attempt. To stay within a service's rate, set the work queue's max_rate_per_minute instead.
 func RetryAfter(delay time.Duration, err error) error {
-	return &retryAfter{min(delay, MaxNackDelay), err}
+	return &retryAfterError{min(delay, MaxNackDelay), err}
 }
 
 // RetryDelay returns the delay that a Handler's error asks for with RetryAfter, from 0 to MaxNackDelay. ok is false for
 // any other error, and for one that also wraps ErrReject, since that message is not retried.
 func RetryDelay(err error) (delay time.Duration, ok bool) {
-	after, ok := errors.AsType[*retryAfter](err)
+	after, ok := errors.AsType[*retryAfterError](err)
 	if !ok || errors.Is(err, ErrReject) {
 		return 0, false
 	}
 	return max(after.delay, 0), true
 }
 
-type retryAfter struct {
+type retryAfterError struct {
 	delay time.Duration
 	err   error
 }
 
-func (e *retryAfter) Unwrap() error { return e.err }
+func (e *retryAfterError) Unwrap() error { return e.err }
 
-func (e *retryAfter) Error() string {
+func (e *retryAfterError) Error() string {
 	if e.err == nil {
 		return fmt.Sprintf("retry after %v", e.delay)
 	}
 	return e.err.Error()
 }
 
-// nackDetails are the optional fields of a NACK. They are not changed once made.
+// nackDetails are the optional fields of a NACK. They do not change once the NACK has been sent or queued.
 type nackDetails struct {
-	delayMs uint32
-	text    string
-	lost    bool
-	detach  *detachedLease // if set, the other fields are not
+	delayMs    uint32
+	errorText  string
+	workerLost bool
+	detach     *detachedLease // if set, the other fields are not
 }
 
 // addTo sets the fields in a frame. d may be nil.
@@ -90,11 +91,11 @@ func (d *nackDetails) addTo(m *protocol.Nack) {
 	if d.delayMs > 0 {
 		m.Flags |= protocol.NackFlagDelay
 	}
-	if d.lost {
+	if d.workerLost {
 		m.Flags |= protocol.NackFlagLost
 	}
-	m.Error = d.text
-	if d.text != "" {
+	m.Error = d.errorText
+	if d.errorText != "" {
 		m.Flags |= protocol.NackFlagError
 	}
 }
@@ -112,31 +113,31 @@ func (mb *member) nack(m *Message, opts NackOptions, waiter chan error) error {
 	case mb == nil:
 		return m.recordNack(opts, waiter)
 	}
-	a := ackRequest{m: m, op: protocol.OpNack, reason: opts.Reason, waiter: waiter}
+	a := ackRequest{msg: m, op: protocol.OpNack, reason: opts.Reason, waiter: waiter}
 	if opts.Delay > 0 || opts.Error != "" || opts.Lost {
 		ms := (opts.Delay + time.Millisecond - 1) / time.Millisecond
-		a.details = &nackDetails{delayMs: uint32(ms), text: protocol.CleanNackError(opts.Error)}
+		a.details = &nackDetails{delayMs: uint32(ms), errorText: protocol.CleanNackError(opts.Error)}
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if opts.Delay > 0 && !mb.acks.supportsDetails && !m.ended.Load() && !mb.detachment.active() {
+	if opts.Delay > 0 && !mb.acks.supportsDetails && !m.ended.Load() && !mb.detachment.isDetached() {
 		return errNoNackDelay
 	}
 	if opts.Lost {
-		a.details.lost = mb.resume.supported
+		a.details.workerLost = mb.resumption.supported
 	}
 	return mb.finishLocked(a)
 }
 
 // nackWithError sends the NACK that a handler's error asks for.
 func (mb *member) nackWithError(m *Message, err error) {
-	opts := NackOptions{Error: fmt.Sprint(err)} // unlike err.Error(), it survives a nil pointer
-	var after *retryAfter
+	opts := NackOptions{Error: fmt.Sprint(err)} // unlike err.Error(), Sprint does not panic on a typed nil pointer
+	var after *retryAfterError
 	switch {
 	case errors.Is(err, ErrReject):
 		opts.Reason = protocol.NackReject
 		if opts.Error == ErrReject.Error() {
-			opts.Error = "" // it says no more than the reason
+			opts.Error = "" // the text would only repeat the reason
 		}
 	case !errors.As(err, &after):
 	case after.delay > 0:
@@ -145,6 +146,6 @@ func (mb *member) nackWithError(m *Message, err error) {
 		opts.Reason = protocol.NackRetryNow
 	}
 	if errors.Is(m.NackWith(opts), ErrBrokerTooOld) {
-		_ = m.Nack(opts.Reason) // otherwise it fails only if the delivery has ended, which the broker knows
+		_ = m.Nack(opts.Reason) // without a delay it fails only if the delivery has already ended
 	}
 }

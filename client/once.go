@@ -45,8 +45,8 @@ type OnceOptions struct {
 type OnceResult struct {
 	Partition uint16
 	Sequence  uint64
-	// Duplicate reports that the id was held, so that nothing was stored. The position is that of the first message.
-	// After a lost connection, that may be the work of this call's own first attempt.
+	// Duplicate reports that the broker already held the id, so nothing was stored. The position is that of the first
+	// message with the id. After a lost connection, this call's own first attempt may have stored that message.
 	Duplicate bool
 	// Err is why this record failed, or nil.
 	Err error
@@ -76,9 +76,9 @@ func (c *Client) PublishOnce(ctx context.Context, topic string, m Record, opts O
 	return results[0], err
 }
 
-// PublishOnceBatch is PublishOnce for any number of records, of which those of one partition are stored in order. If a
-// record is invalid or the topic cannot be found, nothing is sent and the results are nil. Otherwise there is a result
-// for each record, and the error is the first of theirs. A batch is not a transaction.
+// PublishOnceBatch is like PublishOnce for any number of records. The records of each partition are stored in order. If
+// a record is invalid or the topic cannot be found, nothing is sent and the results are nil. Otherwise there is a
+// result for each record, and the error is that of the first record that failed. A batch is not a transaction.
 func (c *Client) PublishOnceBatch(
 	ctx context.Context, topic string, records []Record, opts OnceOptions,
 ) ([]OnceResult, error) {
@@ -122,7 +122,7 @@ type onceEncoder struct {
 	headers []byte
 }
 
-// encode checks and copies a record. The result has no window yet.
+// encode validates a record and encodes a copy of it. The caller must set WindowMs in the result.
 func (e *onceEncoder) encode(r *Record) (m protocol.OnceMessage, err error) {
 	switch {
 	case r.Properties.ID == "":
@@ -198,7 +198,7 @@ func (call *onceCall) publish(ctx context.Context, c *Client, topic string, inde
 		r := &call.records[i]
 		partition := t.partitionOf(r.Key, r.Properties.ID, call.opts.Murmur2)
 		if call.opts.Route != nil {
-			partition = call.opts.Route(r.Key, t.routeCount(r.Key))
+			partition = call.opts.Route(r.Key, t.routingPartitionCount(r.Key))
 		}
 		if t, err = t.ensurePartition(ctx, partition); err != nil {
 			return err
@@ -213,9 +213,10 @@ func (call *onceCall) publish(ctx context.Context, c *Client, topic string, inde
 	return nil
 }
 
-// publishPartition sends one request's worth of records at a time. When one fails, so do the rest.
+// publishPartition sends the records with the given indexes to one partition, one request at a time. If a request
+// fails, the remaining records fail with the same error.
 func (call *onceCall) publishPartition(ctx context.Context, t *jobTopic, partition uint16, indexes []int) {
-	err := t.atPartition(ctx, partition, func(share *jobShare, local uint16) error {
+	err := t.withPartition(ctx, partition, func(share *jobShare, local uint16) error {
 		for len(indexes) > 0 {
 			outcomes, err := share.queues[local].publish(call.nextChunk(ctx, indexes))
 			if err != nil {

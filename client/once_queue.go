@@ -16,11 +16,11 @@ func fitsPubOnce(count, size int) bool {
 	return count <= protocol.MaxPubOnceCount && size <= protocol.MaxPubOnceBytes
 }
 
-// resendPeriod is how long a message may be resent after an attempt that may have stored it. The other half of the
-// window is for the resend to arrive while the id is still held.
+// resendPeriod returns how long a message may be resent after an attempt that may have stored it. That is half of the
+// dedup window, which leaves the other half for the resend to arrive while the broker still holds the id.
 func resendPeriod(window time.Duration) time.Duration { return window / 2 }
 
-// onceChunk is one caller's messages for one request.
+// onceChunk holds the messages that one call of PublishOnceBatch contributes to one PUB_ONCE request.
 type onceChunk struct {
 	ctx      context.Context
 	opts     *OnceOptions
@@ -37,7 +37,8 @@ func (c *onceChunk) finish(outcomes []protocol.OnceOutcome, err error) {
 	close(c.done)
 }
 
-// onceQueue keeps one PUB_ONCE in flight for a partition. The chunks that arrive meanwhile share the next one.
+// onceQueue keeps at most one PUB_ONCE in flight for a partition. The chunks that arrive meanwhile are combined into
+// the next request.
 type onceQueue struct {
 	share     *jobShare
 	partition uint16
@@ -57,7 +58,7 @@ func (q *onceQueue) publish(chunk *onceChunk) ([]protocol.OnceOutcome, error) {
 	q.waiting = append(q.waiting, chunk)
 	if !q.sending {
 		q.sending = true
-		q.share.client.link.Go(q.drain)
+		q.share.client.link.Go(q.sendWaitingChunks)
 	}
 	q.mu.Unlock()
 	select {
@@ -73,14 +74,14 @@ func (q *onceQueue) publish(chunk *onceChunk) ([]protocol.OnceOutcome, error) {
 	return nil, fmt.Errorf("%w; the message may be stored", link.WithLastError(chunk.ctx.Err(), q.lastErr))
 }
 
-func (q *onceQueue) drain() {
-	for chunks := q.take(); len(chunks) > 0; chunks = q.take() {
+func (q *onceQueue) sendWaitingChunks() {
+	for chunks := q.takeChunks(); len(chunks) > 0; chunks = q.takeChunks() {
 		(&onceRequest{queue: q, chunks: chunks}).send()
 	}
 }
 
-// take removes the chunks for the next request. If there are none, the caller must stop sending.
-func (q *onceQueue) take() (chunks []*onceChunk) {
+// takeChunks removes the chunks for the next request. If there are none, the caller must stop sending.
+func (q *onceQueue) takeChunks() (chunks []*onceChunk) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	count, size := 0, 0
@@ -96,27 +97,28 @@ func (q *onceQueue) take() (chunks []*onceChunk) {
 	return chunks
 }
 
-func (q *onceQueue) noteAttempt(err error) {
+func (q *onceQueue) setLastError(err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.lastErr = err
 }
 
-// errAbandoned ends a request whose callers have all got their errors.
+// errAbandoned ends a request when all its chunks have failed or been cancelled.
 var errAbandoned = errors.New("no message is left to send")
 
-// onceRequest is a PUB_ONCE through all its attempts.
+// onceRequest is the state of one PUB_ONCE request across all its attempts.
 type onceRequest struct {
 	queue  *onceQueue
-	chunks []*onceChunk // those without a result
+	chunks []*onceChunk // the chunks that have no result yet
 	count  int          // the messages in the latest attempt
-	sentAt time.Time    // of the attempt in flight, or zero
-	// maybeStoredSince is when the first attempt was sent that may have stored the messages, or zero.
+	sentAt time.Time    // when the attempt in flight was sent, or zero
+	// maybeStoredSince is the send time of the first attempt that may have stored the messages, or zero if no attempt
+	// can have stored them.
 	maybeStoredSince time.Time
 	lastErr          error
 }
 
-// send finishes all chunks.
+// send sends the request, with retries, and gives every chunk its result.
 func (r *onceRequest) send() {
 	c := r.queue.share.client
 	var result protocol.PubOnceResult
@@ -128,14 +130,14 @@ func (r *onceRequest) send() {
 		err = fmt.Errorf("the broker sent %d results for %d messages", len(result.Outcomes), r.count)
 	}
 	if err == nil {
-		r.queue.noteAttempt(nil)
+		r.queue.setLastError(nil)
 	}
 	for _, chunk := range r.chunks {
 		switch {
 		case err == nil:
 			chunk.finish(result.Outcomes[:len(chunk.messages)], nil)
 			result.Outcomes = result.Outcomes[len(chunk.messages):]
-		case len(r.chunks) > 1 && refusesPermanently(err):
+		case len(r.chunks) > 1 && isPermanentRefusal(err):
 			// The cause may be another caller's message, such as one without a key for a compacted topic.
 			(&onceRequest{queue: r.queue, chunks: []*onceChunk{chunk}, maybeStoredSince: r.maybeStoredSince}).send()
 		case r.maybeStoredSince.IsZero():
@@ -146,7 +148,7 @@ func (r *onceRequest) send() {
 	}
 }
 
-func refusesPermanently(err error) bool {
+func isPermanentRefusal(err error) bool {
 	code, refused := protocol.CodeOf(err)
 	return refused && !code.Retriable() && !link.IsRedirect(err)
 }
@@ -156,7 +158,7 @@ func (r *onceRequest) buildFrame(conn *link.Conn) ([]byte, error) {
 	if err := share.checkConn(conn); err != nil {
 		return nil, err
 	}
-	r.dropEnded(nil)
+	r.dropEndedChunks(nil)
 	if len(r.chunks) == 0 {
 		return nil, errAbandoned
 	}
@@ -170,20 +172,21 @@ func (r *onceRequest) buildFrame(conn *link.Conn) ([]byte, error) {
 
 func (r *onceRequest) onAttemptFailed(err error) bool {
 	code, _ := protocol.CodeOf(err)
-	if r.maybeStoredSince.IsZero() && !refusesAdmission(code) && !refusesPermanently(err) {
+	if r.maybeStoredSince.IsZero() && !isAdmissionRefusal(code) && !isPermanentRefusal(err) {
 		r.maybeStoredSince = r.sentAt
 	}
 	if share := r.queue.share; code == protocol.CodeStorageHighWatermark && !errors.Is(r.lastErr, code) {
 		share.client.cfg.Logger.Warn("publish refused", "topic", share.topic.Name, "error", err)
 	}
 	r.sentAt, r.lastErr = time.Time{}, link.MostInformative(r.lastErr, err)
-	r.queue.noteAttempt(r.lastErr)
-	r.dropEnded(err)
+	r.queue.setLastError(r.lastErr)
+	r.dropEndedChunks(err)
 	return len(r.chunks) > 0
 }
 
-// dropEnded removes the chunks that must not be sent again. failure is that of the attempt that has just ended, if any.
-func (r *onceRequest) dropEnded(failure error) {
+// dropEndedChunks removes the chunks that must not be sent again, and fails those whose callers are still waiting.
+// failure is the error of the attempt that has just ended, or nil.
+func (r *onceRequest) dropEndedChunks(failure error) {
 	code, _ := protocol.CodeOf(failure)
 	unsure := !r.maybeStoredSince.IsZero()
 	r.chunks = slices.DeleteFunc(r.chunks, func(c *onceChunk) bool {
@@ -192,7 +195,7 @@ func (r *onceRequest) dropEnded(failure error) {
 		case unsure && time.Since(r.maybeStoredSince) >= resendPeriod(c.opts.Window):
 			err := fmt.Errorf("%w: its window of %v is too short for another attempt", ErrDeliveryTimeout, c.opts.Window)
 			c.finish(nil, link.WithLastError(err, r.lastErr))
-		case !unsure && c.opts.FailFast && refusesAdmission(code):
+		case !unsure && c.opts.FailFast && isAdmissionRefusal(code):
 			c.finish(nil, fmt.Errorf("%w: %w", ErrNotStored, failure))
 		default:
 			return false

@@ -21,7 +21,7 @@ type config struct {
 	readPreference ReadPreference
 	gatewayMemory  MemoryLimit // nil without WithGateway
 
-	// openFiles turns these into sources for link.
+	// openFiles reads these files, and sets the token source and the TLS source of link.
 	tokenFile *string
 	tlsFiles  *TLSFiles
 }
@@ -154,7 +154,7 @@ type ProducerOptions struct {
 }
 
 func (o *ProducerOptions) setDefaults() error {
-	o.BatchWindow = cmp.Or(o.BatchWindow, o.MaxInFlight) // it stays 0 for a window of bytes
+	o.BatchWindow = cmp.Or(o.BatchWindow, o.MaxInFlight) // if both are 0, the window is limited in bytes instead
 	if o.MaxInFlight == 0 {
 		o.MaxInFlight = protocol.ProducerWindow
 	}
@@ -172,8 +172,9 @@ func (o *ProducerOptions) setDefaults() error {
 		p.add("option MaxInFlight %d is outside 1..%d", o.MaxInFlight, protocol.ProducerWindow)
 	}
 	if o.BatchWindow != 0 && o.BatchWindow != o.MaxInFlight &&
-		(o.BatchWindow < o.MaxInFlight || o.BatchWindow > maxPublishes) {
-		p.add("option BatchWindow %d is outside %d (MaxInFlight)..%d", o.BatchWindow, o.MaxInFlight, maxPublishes)
+		(o.BatchWindow < o.MaxInFlight || o.BatchWindow > maxPublishesInFlight) {
+		p.add("option BatchWindow %d is outside %d (MaxInFlight)..%d", o.BatchWindow, o.MaxInFlight,
+			maxPublishesInFlight)
 	}
 	if !batch.Codec(o.Compression).Valid() {
 		p.add("unknown compression %d", o.Compression)
@@ -211,7 +212,8 @@ type ConsumerOptions struct {
 	// ended. See Consumer.Shared.
 	SharedCreditCount int
 	// Proxy says that the consumer only passes messages on to workers that fail independently of it, as a gateway does.
-	// The broker then does not hold back other messages while it has one on its last attempt.
+	// The broker then keeps delivering other messages to the consumer while it has a message that is on its last
+	// attempt.
 	Proxy bool
 	// Pull requests messages with one PULL at a time, instead of letting the broker push them while there is credit. It
 	// costs a round trip per batch. Use it only if pushed delivery causes problems for your broker or network.
@@ -265,19 +267,19 @@ type ConsumerOptions struct {
 }
 
 const (
-	maxCreditCount     = 65535
-	maxCreditBytes     = 64 << 20
-	largestMessage     = 17 << 20 // a value, a dead letter's envelope and a key, rounded up
-	maxConcurrency     = 1024
-	minLease           = 3 * time.Second // a lease this short is renewed every second
-	defaultCredit      = 256
-	defaultCreditBytes = 2 << 20
+	maxCreditCount      = 65535
+	maxCreditBytes      = 64 << 20
+	largestMessageBytes = 17 << 20 // a value, a dead letter's envelope and a key, rounded up
+	maxConcurrency      = 1024
+	minLease            = 3 * time.Second // a lease this short is renewed every second
+	defaultCreditCount  = 256
+	defaultCreditBytes  = 2 << 20
 )
 
 func (o *ConsumerOptions) setDefaults() error {
 	o.SharedCreditCount = cmp.Or(o.SharedCreditCount, o.CreditCount, max(o.Concurrency, 1))
 	if o.CreditCount == 0 {
-		o.CreditCount = defaultCredit
+		o.CreditCount = defaultCreditCount
 	}
 	if o.CreditBytes == 0 {
 		o.CreditBytes = defaultCreditBytes

@@ -13,40 +13,44 @@ import (
 )
 
 const (
-	// prefetchMemory bounds the messages that a member has fetched from a follower and the leader has yet to deliver.
-	// The responses in flight may exceed it.
-	prefetchMemory = 16 << 20
-	// prefetchRuns is how many responses of a partition are held or in flight.
-	prefetchRuns = 4
-	// The limits of a FETCH. The largest response fits a pooled buffer of 1 MiB with its frame.
+	// maxPrefetchedBytes bounds the memory of the messages that a member has fetched from a follower, but that the
+	// leader has not leased to it yet. The responses in flight may exceed the bound.
+	maxPrefetchedBytes = 16 << 20
+	// maxRunsPerReferral is how many FETCH responses for one partition may be buffered or in flight.
+	maxRunsPerReferral = 4
+	// These are the bounds for the size limit of a FETCH. The largest response, including its frame header, fits in a
+	// pooled buffer of 1 MiB.
 	minPrefetchBytes = 64 << 10
 	maxPrefetchBytes = maxFetchBytes - protocol.RecordsHeaderLen
 )
 
-// prefetcher holds the backlogs that the leader refers to a follower, from their fetch to their lease. It lives as long
-// as one connection to the leader. The leader refers only to data that was reported as fetched, so after any failure
-// here it simply sends the data itself.
+// prefetcher buffers the messages that a member fetches from a follower. A busy leader can refer the member to a
+// follower for a partition's backlog. The member fetches the messages there and reports them to the leader, which then
+// leases them by reference (MSG_REF) instead of sending their data.
+//
+// The leader uses references only for messages that were reported as fetched. So after any failure here, it simply
+// sends the data itself. A prefetcher lives as long as one connection to the leader.
 type prefetcher struct {
-	wake          chan struct{} // there may be more to fetch
+	wake          chan struct{} // signals that there may be more to fetch
 	cancel        context.CancelFunc
 	done          sync.WaitGroup
 	copyOnArrival atomic.Bool // the application keeps the messages, so their buffers cannot be borrowed
 
-	mu            *sync.Mutex // the member's; guards the rest
-	sub           *subscription
-	referrals     []*referral
-	roundRobin    int
-	bufferedBytes int
-	takeBuffer    []prefetchedRecord // reused by takeLeased
+	mu                *sync.Mutex // the member's lock, which guards the fields below
+	sub               *subscription
+	referrals         []*referral
+	nextReferralIndex int
+	bufferedBytes     int
+	takeBuffer        []prefetchedRecord // reused by takeLeased
 }
 
 // referral is the backlog of one partition that the leader has told the member to fetch from a follower.
 type referral struct {
-	part  *assignedPartition
-	id    uint32
-	epoch uint64
-	runs  container.Deque[prefetchedRun]
-	ended bool // nothing more is fetched, and the leader has been notified
+	part           *assignedPartition
+	id             uint32
+	ownershipEpoch uint64
+	runs           container.Deque[prefetchedRun]
+	ended          bool // nothing more is fetched, and the leader has been notified
 
 	// These belong to the followerFetcher's goroutine.
 	nextToReport   uint64 // the sequence after the messages that were reported to the leader
@@ -55,13 +59,13 @@ type referral struct {
 	maxBytes       int    // the size limit of a FETCH; halved when a response cannot be used whole
 }
 
-// prefetchedRun is what is left of the messages of one PREFETCHED.
+// prefetchedRun holds the messages of one PREFETCHED report that the leader has not leased yet.
 type prefetchedRun struct {
-	records     []prefetchedRecord
-	first       uint64
-	count       int
-	messageCost int // the credit cost of each message
-	memory      int
+	records       []prefetchedRecord
+	firstSequence uint64
+	count         int
+	messageCost   int // the credit cost of each message
+	memoryBytes   int
 }
 
 // prefetchedRecord is a batch or, if run is nil, a single message.
@@ -81,13 +85,13 @@ func (p *prefetchedRecord) count() int {
 func (p *prefetcher) onReferral(m *protocol.MsgRef, part *assignedPartition) {
 	p.dropReferrals(func(r *referral) bool { return r.part == part })
 	if m.Kind == protocol.RefBegin {
-		p.referrals = append(p.referrals, &referral{part: part, id: m.Referral, epoch: m.OwnershipEpoch,
+		p.referrals = append(p.referrals, &referral{part: part, id: m.Referral, ownershipEpoch: m.OwnershipEpoch,
 			nextToReport: m.Sequence, nextToFetch: m.Sequence, maxBytes: maxPrefetchBytes})
 	}
-	p.signal()
+	p.wakeFetcher()
 }
 
-func (p *prefetcher) signal() {
+func (p *prefetcher) wakeFetcher() {
 	select {
 	case p.wake <- struct{}{}:
 	default:
@@ -100,7 +104,7 @@ func (p *prefetcher) dropReferrals(ended func(*referral) bool) {
 			return false
 		}
 		for r.runs.Len() > 0 {
-			p.bufferedBytes -= r.runs.Take().memory
+			p.bufferedBytes -= r.runs.Take().memoryBytes
 		}
 		r.ended = true
 		return true
@@ -112,7 +116,7 @@ func (p *prefetcher) dropReferrals(ended func(*referral) bool) {
 func (p *prefetcher) takeLeased(m *protocol.MsgRef) (pieces []prefetchedRecord, cost int, err error) {
 	i := slices.IndexFunc(p.referrals, func(r *referral) bool {
 		return r.part.id == m.Partition && r.id == m.Referral && r.runs.Len() > 0 &&
-			r.runs.Front().first == m.Sequence && r.runs.Front().count >= int(m.Count)
+			r.runs.Front().firstSequence == m.Sequence && r.runs.Front().count >= int(m.Count)
 	})
 	if i < 0 {
 		return nil, 0, fmt.Errorf("client: MSG_REF names %d messages from sequence %d of partition %d, which were not "+
@@ -129,44 +133,52 @@ func (p *prefetcher) takeLeased(m *protocol.MsgRef) (pieces []prefetchedRecord, 
 		}
 		p.takeBuffer, left = append(p.takeBuffer, next), left-next.count()
 	}
-	run.first, run.count = run.first+uint64(m.Count), run.count-int(m.Count)
+	run.firstSequence, run.count = run.firstSequence+uint64(m.Count), run.count-int(m.Count)
 	if run.count == 0 {
-		p.bufferedBytes -= p.referrals[i].runs.Take().memory
-		p.signal()
+		p.bufferedBytes -= p.referrals[i].runs.Take().memoryBytes
+		p.wakeFetcher()
 	}
 	return p.takeBuffer, cost, nil
 }
 
-// nextFetch returns a referral to fetch for and how much, or nil. It takes the lock.
+// nextFetch returns the next referral to fetch messages for, and the size limit of that FETCH. It returns nil if there
+// is none. It skips the partitions for which busy returns true. It takes the lock.
 func (p *prefetcher) nextFetch(busy func(*assignedPartition) bool) (r *referral, maxBytes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.dropReferrals(func(r *referral) bool { return r.part.revokedEpoch >= r.epoch || (r.ended && r.runs.Len() == 0) })
+	p.dropReferrals(func(r *referral) bool {
+		return r.part.revokedEpoch >= r.ownershipEpoch || (r.ended && r.runs.Len() == 0)
+	})
 	for range p.referrals {
-		p.roundRobin++
-		switch r := p.referrals[p.roundRobin%len(p.referrals)]; {
-		case r.ended || r.runs.Len()+r.pendingFetches >= prefetchRuns || busy(r.part):
-		case p.bufferedBytes < prefetchMemory:
+		p.nextReferralIndex++
+		switch r := p.referrals[p.nextReferralIndex%len(p.referrals)]; {
+		case r.ended || r.runs.Len()+r.pendingFetches >= maxRunsPerReferral || busy(r.part):
+		case p.bufferedBytes < maxPrefetchedBytes:
 			r.pendingFetches++
-			return r, max(min(prefetchMemory/prefetchRuns/len(p.referrals), r.maxBytes), minPrefetchBytes)
+			return r, max(min(maxPrefetchedBytes/maxRunsPerReferral/len(p.referrals), r.maxBytes), minPrefetchBytes)
 		case r.runs.Len()+r.pendingFetches == 0:
-			p.sendPrefetched(r, 0, 0) // other partitions hold the memory, and this one must not wait for them
+			// Other partitions have used up the memory. End this referral, so that the partition does not wait for
+			// them.
+			p.sendPrefetched(r, 0, 0)
 		}
 	}
 	return nil, 0
 }
 
-// reportFetch offers the leader the result of a fetch. An empty or final one ends the referral. It takes the lock.
+// reportFetch buffers the result of a fetch and reports it to the leader. If the result is empty or final is set, it
+// ends the referral. It takes the lock.
 func (p *prefetcher) reportFetch(r *referral, run prefetchedRun, final bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r.pendingFetches--
-	if r.ended || run.first != r.nextToReport { // it has ended meanwhile, or the response before was cut short
+	// The referral may have ended meanwhile. Or the previous response was used only in part, so this one does not
+	// continue it.
+	if r.ended || run.firstSequence != r.nextToReport {
 		return
 	}
 	if run.count > 0 {
 		r.runs.Push(run)
-		p.bufferedBytes += run.memory
+		p.bufferedBytes += run.memoryBytes
 		p.sendPrefetched(r, run.count, run.messageCost)
 	}
 	r.nextToReport += uint64(run.count)

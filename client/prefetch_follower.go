@@ -13,13 +13,14 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxPrefetches is how many FETCH requests are in flight, which is as many reads as a follower's shard makes at once.
+// maxPrefetches is how many FETCH requests may be in flight. A follower's shard makes that many reads at once.
 const maxPrefetches = 4
 
 var errFollowerBackoff = errors.New("client: a follower has failed a moment ago")
 
-// followerFetcher is the goroutine that fills a prefetcher from a follower. A connection may have only one FETCH open
-// for each partition, so the next is sent as soon as the records arrive, before they are verified.
+// followerFetcher is the state of the goroutine that fills a prefetcher from a follower. A connection may have only one
+// open FETCH per partition. To keep the follower busy, the next FETCH is sent as soon as the previous records arrive,
+// before they are verified.
 type followerFetcher struct {
 	client     *Client
 	log        *slog.Logger
@@ -28,16 +29,16 @@ type followerFetcher struct {
 	leaderAddr string
 	prefetcher *prefetcher
 
-	conn             *readLink
-	unwatch          func() bool
-	inflight         []pendingFetch // in the order sent
-	usedAt, failedAt time.Time
+	conn              *readConn
+	stopCloseOnCancel func() bool
+	inflight          []pendingFetch // in the order sent
+	usedAt, failedAt  time.Time
 }
 
 // pendingFetch is a FETCH without a response.
 type pendingFetch struct {
-	referral *referral // nil once the records have arrived
-	from     uint64
+	referral     *referral // nil once the records have arrived
+	fromSequence uint64
 }
 
 // run fetches until ctx ends.
@@ -102,7 +103,7 @@ func (f *followerFetcher) receive(ctx context.Context) error {
 	if _, answered, err := link.MatchResponse(protocol.OpFetch, op, payload); !answered {
 		return err
 	}
-	f.endOldest()
+	f.endOldestFetch()
 	return f.sendFetches(ctx)
 }
 
@@ -119,9 +120,9 @@ func (f *followerFetcher) onRecords(ctx context.Context, payload []byte) error {
 	if err != nil {
 		return err
 	}
-	r, run, final := f.inflight[i].referral, prefetchedRun{first: f.inflight[i].from}, false
+	r, run, final := f.inflight[i].referral, prefetchedRun{firstSequence: f.inflight[i].fromSequence}, false
 	f.inflight[i].referral = nil
-	if run.first == r.nextToReport {
+	if run.firstSequence == r.nextToReport {
 		r.nextToFetch = next
 		if err = f.sendFetches(ctx); err == nil {
 			final, err = run.decode(m.Records, f.conn, f.prefetcher.copyOnArrival.Load())
@@ -131,10 +132,11 @@ func (f *followerFetcher) onRecords(ctx context.Context, payload []byte) error {
 	return err
 }
 
-// endOldest removes the oldest FETCH. If that brought no records, its backlog returns to the leader.
-func (f *followerFetcher) endOldest() {
+// endOldestFetch removes the oldest FETCH in flight. If that FETCH brought no records, the referral ends and the leader
+// sends the backlog itself.
+func (f *followerFetcher) endOldestFetch() {
 	if p := f.inflight[0]; p.referral != nil {
-		f.prefetcher.reportFetch(p.referral, prefetchedRun{first: p.from}, true)
+		f.prefetcher.reportFetch(p.referral, prefetchedRun{firstSequence: p.fromSequence}, true)
 	}
 	f.inflight = slices.Delete(f.inflight, 0, 1)
 }
@@ -142,7 +144,7 @@ func (f *followerFetcher) endOldest() {
 // fail ends the connection and its fetches.
 func (f *followerFetcher) fail(ctx context.Context, err error) {
 	for f.closeConn(); len(f.inflight) > 0; {
-		f.endOldest()
+		f.endOldestFetch()
 	}
 	if ctx.Err() == nil && !errors.Is(err, errFollowerBackoff) {
 		f.failedAt = time.Now()
@@ -160,7 +162,7 @@ func (f *followerFetcher) connect(ctx context.Context) error {
 		return errFollowerBackoff
 	}
 	c := f.client
-	at, err := c.openReadLink(ctx, f.leaderAddr, f.topic.Name)
+	at, err := c.openReadConn(ctx, f.leaderAddr, f.topic.Name)
 	if err != nil {
 		return err
 	}
@@ -168,43 +170,45 @@ func (f *followerFetcher) connect(ctx context.Context) error {
 		at.Close()
 		return errTopicReplaced
 	}
-	if at.role != protocol.NodeFollowing { // a load balancer may have picked one
+	if at.role != protocol.NodeFollowing { // behind a load balancer, the leader's address may have reached a follower
 		defer at.Close()
 		if at, err = c.openFollower(ctx, at); err != nil {
 			return err
 		}
 	}
 	at.Silence = followerTimeout
-	f.conn, f.unwatch = at, context.AfterFunc(ctx, at.Close)
+	f.conn, f.stopCloseOnCancel = at, context.AfterFunc(ctx, at.Close)
 	return nil
 }
 
 func (f *followerFetcher) closeConn() {
 	if f.conn != nil {
-		f.unwatch()
+		f.stopCloseOnCancel()
 		f.conn.Close()
 		f.conn = nil
 	}
 }
 
-// decode verifies records and adds their messages from r.first on, up to about maxDecodedBytes. final reports that the
-// leader has to send the next message. After an error, those that were added are still valid.
+// decode verifies records and adds their messages to r, from sequence r.firstSequence on and up to about
+// maxDecodedBytes. If owned is set, batches are detached from their pooled buffers. final reports that prefetching
+// cannot continue, so the leader must send the next message itself. After an error, the messages that were already
+// added are still valid.
 func (r *prefetchedRun) decode(records []byte, from batch.Owner, owned bool) (final bool, err error) {
 	var blocks blockCopier
 	s := batch.Scanner{Keep: blocks.copyBytes, Owner: from}
 	defer s.Close()
 	total := 0
-	for s.Reset(records); r.memory < maxDecodedBytes; {
+	for s.Reset(records); r.memoryBytes < maxDecodedBytes; {
 		p := prefetchedRecord{run: s.NextRun()}
 		if (p.run == nil && !s.Next()) || r.count+p.count() > protocol.MaxBatchCount {
 			break
 		}
-		if r.count == 0 && s.Sequence < r.first {
-			if r.first-s.Sequence >= uint64(p.count()) {
+		if r.count == 0 && s.Sequence < r.firstSequence {
+			if r.firstSequence-s.Sequence >= uint64(p.count()) {
 				continue
 			}
-			p.run.SplitFront(int(r.first - s.Sequence)).Release() // the first batch began earlier
-		} else if s.Sequence != r.first+uint64(r.count) {
+			p.run.SplitFront(int(r.firstSequence - s.Sequence)).Release() // the first batch begins too early
+		} else if s.Sequence != r.firstSequence+uint64(r.count) {
 			return true, nil
 		}
 		if needsLeader(&s.Stored) {
@@ -216,10 +220,11 @@ func (r *prefetchedRun) decode(records []byte, from batch.Owner, owned bool) (fi
 			p.run.Detach()
 		}
 		r.records, r.count = append(r.records, p), r.count+p.count()
-		r.messageCost, r.memory = (total+r.count-1)/r.count, total+len(r.records)*decodedOverhead
+		r.messageCost, r.memoryBytes = (total+r.count-1)/r.count, total+len(r.records)*decodedOverheadBytes
 	}
 	return s.Err() != nil, s.Err()
 }
 
-// needsLeader reports whether only the leader can tell if the group gets a message now.
+// needsLeader reports whether m is delayed or redriven. Only the leader knows whether the group may get such a message
+// now.
 func needsLeader(m *batch.Stored) bool { return m.DelayMs > 0 || m.Redriven }

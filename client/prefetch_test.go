@@ -79,16 +79,16 @@ func TestPrefetch_PipelinesFetchesUpToItsLimit(t *testing.T) {
 	r := refer(t, startReceiving(t, ConsumerOptions{}), 1)
 	r.respond(1)
 	r.pushRef(protocol.MsgRef{Kind: protocol.RefBegin, Partition: 1, Sequence: 500})
-	r.await(t, "both are referred", func(mb *member) bool { return len(mb.prefetch.referrals) == 2 })
+	r.await(t, "both are referred", func(mb *member) bool { return len(mb.prefetcher.referrals) == 2 })
 	r.respond(1, recordsFrame(storedRun(1, 10)))
 	eventually(t, r.broker, "three fetches are in flight", func() bool { return len(r.fetches) == 3 })
 
 	r = refer(t, startReceiving(t, ConsumerOptions{}), 1)
-	for i := range uint64(prefetchRuns) {
+	for i := range uint64(maxRunsPerReferral) {
 		r.respond(1+10*i, recordsFrame(storedRun(1+10*i, 10)), fetchDone)
 	}
 	r.requireReports(10, 10, 10, 10)
-	if next, _ := r.sole().prefetch.nextFetch(func(*assignedPartition) bool { return false }); next != nil {
+	if next, _ := r.sole().prefetcher.nextFetch(func(*assignedPartition) bool { return false }); next != nil {
 		t.Error("more may be fetched before anything is leased")
 	}
 	r.lease(1, 10)
@@ -110,9 +110,9 @@ func TestPrefetch_LeasesMayEndAnywhereInABatch(t *testing.T) {
 	r.requireAcked(t, sequences(6, 195), 195)
 	r.requireCreditBytes(t, 195*int(r.reports[0].MessageBytes))
 	r.locked(func(mb *member) {
-		_, _, err := mb.prefetch.takeLeased(&protocol.MsgRef{Sequence: next, Count: 1})
-		if err == nil || mb.prefetch.bufferedBytes != 0 {
-			t.Errorf("a lease beyond the reports: %v, with %d bytes held", err, mb.prefetch.bufferedBytes)
+		_, _, err := mb.prefetcher.takeLeased(&protocol.MsgRef{Sequence: next, Count: 1})
+		if err == nil || mb.prefetcher.bufferedBytes != 0 {
+			t.Errorf("a lease beyond the reports: %v, with %d bytes held", err, mb.prefetcher.bufferedBytes)
 		}
 	})
 }
@@ -125,7 +125,7 @@ func TestPrefetch_KeepsBatchesWholeAndWidensTheWindowForRunBatch(t *testing.T) {
 	r.lease(1, 60)
 	r.next(t, 1, 60)
 	r.await(t, "one run is unfinished in a wide window", func(mb *member) bool {
-		return mb.ensurePartition(0).head.count() == 60 && mb.credit.windowCount == batchCredit
+		return mb.ensurePartition(0).unfinishedHead.count() == 60 && mb.credit.windowCount == runBatchCreditCount
 	})
 	r.results <- nil
 	r.lease(61, 40)

@@ -16,10 +16,10 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxPublishes limits the messages that await a response, over all partitions of a session. The broker refuses
-// publishes once a connection has 65,536, and closes it at twice as many. With more than 64 partitions, their windows
-// alone would not prevent that.
-const maxPublishes = 32 << 10
+// maxPublishesInFlight limits the messages that await a response, over all partitions of a session. The broker refuses
+// publishes once a connection has 65,536 in flight, and closes the connection at twice as many. With more than 64
+// partitions, the per-partition windows alone would not prevent that.
+const maxPublishesInFlight = 32 << 10
 
 // Producer publishes to one topic over its own connection. It is safe for concurrent use. The messages that one
 // goroutine sends to one partition are stored in the order of the calls.
@@ -34,36 +34,36 @@ const maxPublishes = 32 << 10
 type Producer struct {
 	opts           ProducerOptions
 	topic          Topic
-	flags          uint16
+	publishFlags   uint16
 	partitionCount partitionCount // the latest known count of a plain topic
-	routableCount  partitionCount // reaches partitionCount once the added partitions are in use
+	routableCount  partitionCount // the partitions in use; catches up with partitionCount in addPartitions
 	// newestRoute is nil on a plain topic.
 	newestRoute atomic.Pointer[Route]
 
-	mu           sync.Mutex
-	spread       *spreadProducer // nil on a plain topic
-	closed       bool            // new messages are refused
-	err          error           // why the Producer ended; nil after Close
-	sessions     []*producerSession
-	parts        []*partition // of all sessions
-	pendingCount int          // all messages without a response
-	waiting      int          // goroutines that wait for capacity (or in Flush)
-	wakeup       chan struct{}
-	completions  []completion        // delivered by unlockAndDeliver
-	unreported   *unreportedFailures // since the last Flush
-	batchCounter uint64              // numbers the calls of SendBatch; see partition.lastRoutedBatch
+	mu                 sync.Mutex
+	spread             *spreadProducer // nil on a plain topic
+	closed             bool            // new messages are refused
+	err                error           // why the Producer ended; nil after Close
+	sessions           []*producerSession
+	parts              []*producerPartition // of all sessions
+	pendingCount       int                  // all messages without a response
+	waiterCount        int                  // goroutines that wait for capacity (or in Flush)
+	wakeup             chan struct{}
+	completions        []completion        // results waiting to be delivered by unlockAndDeliver
+	unreportedFailures *unreportedFailures // the failures since the last Flush
+	batchCounter       uint64              // numbers the calls of SendBatch; see partition.lastRoutedBatch
 
 	// State of the result callbacks; see unlockAndDeliver.
 	runningCallbacks int                              // results that are being reported now
 	callbacksIdle    sync.Cond                        // runningCallbacks has dropped to 0
 	failureQueued    bool                             // completions includes a failure
 	reportingFailure bool                             // nothing is sent until the failures have been reported
-	deferred         container.Deque[deferredMessage] // accepted while reportingFailure is set
-	callbackRound    int                              // counts the rounds of callbacks
-	extraSlots       int                              // messages that may exceed the limits during this round
+	deferredMessages container.Deque[deferredMessage] // accepted while reportingFailure is set
+	callbackRound    int                              // counts the groups of completions that have been delivered
+	extraSlots       int                              // messages allowed beyond the limits while callbacks run
 	stallTimerSet    bool                             // stallTimer is running
 	stallTimer       *time.Timer                      // detects callbacks that are blocked by a waiting sender
-	stallCount       int                              // each stall raises the limits until the callbacks return
+	stallCount       int                              // stalls of these callbacks; each raises the limits
 }
 
 // NewProducer returns a Producer for an existing topic. The error is ErrUnknownTopic if there is none. If the topic is
@@ -72,8 +72,8 @@ func (c *Client) NewProducer(ctx context.Context, topic string, opts ProducerOpt
 	if err := opts.setDefaults(); err != nil {
 		return nil, fmt.Errorf("producer for %q: %w", topic, err)
 	}
-	p := &Producer{opts: opts, flags: uint16(opts.Durability), wakeup: make(chan struct{}),
-		unreported: new(unreportedFailures)}
+	p := &Producer{opts: opts, publishFlags: uint16(opts.Durability), wakeup: make(chan struct{}),
+		unreportedFailures: new(unreportedFailures)}
 	p.callbacksIdle.L = &p.mu
 	r, err := c.runPlainOrGetRoute(ctx, topic, func(ctx context.Context) (err error) {
 		p.topic, err = c.lookUpLocal(ctx, topic)
@@ -98,7 +98,8 @@ func (c *Client) NewProducer(ctx context.Context, topic string, opts ProducerOpt
 	return p, nil
 }
 
-// newProducerID draws a random id; 0 means a plain publish.
+// newProducerID returns a random producer id other than 0. With ProducerOptions.Plain it returns 0, which turns
+// deduplication off.
 func (p *Producer) newProducerID() uint64 {
 	if p.opts.Plain {
 		return 0
@@ -160,7 +161,7 @@ func (p *Producer) Send(ctx context.Context, m Record) (Result, error) {
 		select { // prefer a result that has also arrived
 		case <-w.ch:
 			return answered()
-		default: // the outstanding response still needs w
+		default: // the response will still be written to w, so w cannot return to the pool
 		}
 		p.mu.Lock()
 		cause := p.oldestFailure()
@@ -176,7 +177,7 @@ func (p *Producer) SendAsync(ctx context.Context, m Record) *Future {
 	f := new(Future)
 	if err := p.enqueue(ctx, &m, f, nil); err != nil {
 		p.mu.Lock()
-		p.unreported.add(f, err)
+		p.unreportedFailures.add(f, err)
 		p.mu.Unlock()
 		f.finish(Result{Tag: m.Tag}, err)
 	}
@@ -217,7 +218,7 @@ func (p *Producer) prepareMessage(m *Record, out *outgoingMessage, headers *[]by
 	if err := m.checkSizes(); err != nil {
 		return err
 	}
-	out.flags, out.needsBatch = p.flags, p.opts.Compression != CompressionNone
+	out.flags, out.needsBatch = p.publishFlags, p.opts.Compression != CompressionNone
 	out.count, out.size = 1, int32(protocol.PubFrameLen(len(m.Key), len(m.Value)))
 	out.Key, out.Value = m.encodedKeyValue()
 	if m.Redriven {
@@ -249,12 +250,12 @@ func (p *Producer) prepareMessage(m *Record, out *outgoingMessage, headers *[]by
 func (p *Producer) admit(ctx context.Context, key []byte, m *outgoingMessage) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	part, err := p.route(key, int(m.size))
+	part, err := p.choosePartition(key, int(m.size))
 	if err != nil {
 		return err
 	}
 	if p.atCapacity(part, int(m.size)) {
-		var move func(*Producer, int) *partition
+		var move func(*Producer, int) *producerPartition
 		if p.canBalance(key) {
 			move = (*Producer).balancedPartition
 		}
@@ -269,9 +270,9 @@ func (p *Producer) admit(ctx context.Context, key []byte, m *outgoingMessage) er
 	return nil
 }
 
-// admissionError returns why a message for part cannot be accepted, or nil. It follows any wait for capacity, during
-// which a failure may have ended ctx.
-func (p *Producer) admissionError(ctx context.Context, part *partition, needsBatch bool) error {
+// admissionError returns why a message for part cannot be accepted, or nil. Call it after waiting for capacity, because
+// the callback of a failed message may have cancelled ctx during that wait.
+func (p *Producer) admissionError(ctx context.Context, part *producerPartition, needsBatch bool) error {
 	switch s, err := part.session, ctx.Err(); {
 	case err != nil:
 		return fmt.Errorf("publish to %q: %w before anything was sent", p.topic.Name, err)
@@ -287,45 +288,45 @@ func (p *Producer) admissionError(ctx context.Context, part *partition, needsBat
 
 // acceptOrDefer counts a message toward the limits and passes it to its session, or defers that while a failure is
 // being reported.
-func (p *Producer) acceptOrDefer(ctx context.Context, part *partition, m *outgoingMessage) {
+func (p *Producer) acceptOrDefer(ctx context.Context, part *producerPartition, m *outgoingMessage) {
 	part.session.addPending(part, int(m.size))
 	if !p.reportingFailure {
 		part.session.accept(part, m)
 		return
 	}
 	if m.future != nil {
-		ctx = context.WithoutCancel(ctx) // the caller may end it now
+		ctx = context.WithoutCancel(ctx) // the caller may cancel ctx as soon as SendAsync returns
 	}
-	p.deferred.Push(deferredMessage{m.clone(), part, ctx})
+	p.deferredMessages.Push(deferredMessage{m.clone(), part, ctx})
 }
 
-// callbackStallTimeout is how long senders wait for capacity while SendFunc callbacks run, before more messages are
-// accepted. The wait doubles each time, up to maxStallTimeout.
+// callbackStallTimeout is how long senders wait for capacity while SendFunc callbacks are running, before the limits
+// are raised. The timeout doubles with each raise, up to maxStallTimeout.
 const (
 	callbackStallTimeout = 10 * time.Millisecond
 	maxStallTimeout      = time.Minute
 )
 
 // awaitCapacity waits until a message of size bytes may be accepted, or the Producer is closed. It returns the
-// message's partition: part, unless move is set and has chosen another after a wait.
+// message's partition. That is part, unless move is set: move chooses the partition again after each wait.
 //
-// No response is read while SendFunc callbacks run, so no capacity may be freed before they return, and other senders
-// may have taken what the responses freed. During the callbacks, one message beyond the limits is therefore accepted
-// for each completed one.
+// A callback may itself send, for example to retry. No responses are read while callbacks run, so no capacity is freed
+// until they return, and other senders may have taken the capacity that was just freed. While callbacks run, one
+// message beyond the limits is therefore accepted for each message that has completed.
 //
-// A callback may also be blocked by a sender that waits here, because the sender holds a lock that it needs or is the
-// callback itself. So all waiting senders proceed after a timeout, and the limits stay raised until the callbacks
-// return. That accepts more messages, but does not send more.
+// A callback can also deadlock with a sender that waits here: the sender may hold a lock that the callback needs, or be
+// the callback itself. So all waiting senders proceed after a timeout, and the limits stay raised until the callbacks
+// return. The extra messages are only queued; the limits on what is sent do not change.
 func (p *Producer) awaitCapacity(
-	ctx context.Context, part *partition, size int, move func(*Producer, int) *partition,
-) (*partition, error) {
-	if p.extraSlots > 0 && part.session.bytes+size <= 2*p.opts.MaxBufferedBytes && p.atCapacity(part, size) {
+	ctx context.Context, part *producerPartition, size int, move func(*Producer, int) *producerPartition,
+) (*producerPartition, error) {
+	if p.extraSlots > 0 && part.session.backlogBytes+size <= 2*p.opts.MaxBufferedBytes && p.atCapacity(part, size) {
 		p.extraSlots--
 		return part, nil
 	}
 	for stalls := p.stallCount; !p.closed && p.atCapacity(part, size) && p.stallCount <= stalls; {
 		if p.runningCallbacks > 0 && !p.stallTimerSet {
-			p.watchStall()
+			p.startStallTimer()
 		}
 		if err := p.wait(ctx); err != nil {
 			err = link.WithLastError(err, p.oldestFailure())
@@ -339,8 +340,8 @@ func (p *Producer) awaitCapacity(
 	return part, nil
 }
 
-// watchStall starts a timer that releases the waiting senders if the current callbacks are still running by then.
-func (p *Producer) watchStall() {
+// startStallTimer starts a timer that releases the waiting senders if the current callbacks are still running by then.
+func (p *Producer) startStallTimer() {
 	p.stallTimerSet = true
 	calls := p.callbackRound
 	p.stallTimer = time.AfterFunc(min(callbackStallTimeout<<min(p.stallCount, 16), maxStallTimeout), func() {
@@ -348,12 +349,12 @@ func (p *Producer) watchStall() {
 		defer p.mu.Unlock()
 		p.stallTimerSet = false
 		switch {
-		case p.runningCallbacks == 0 || p.waiting == 0: // the next sender that waits restarts the timer
+		case p.runningCallbacks == 0 || p.waiterCount == 0: // the next sender that waits restarts the timer
 		case calls == p.callbackRound:
 			p.stallCount++
 			p.wakeWaiters()
 		default:
-			p.watchStall()
+			p.startStallTimer()
 		}
 	})
 }
@@ -365,21 +366,21 @@ func (p *Producer) onCallbacksDone() {
 	if p.stallCount > 0 {
 		p.stallCount = 0
 		if p.stallTimerSet && p.stallTimer.Stop() {
-			p.watchStall() // restart with the initial timeout
+			p.startStallTimer() // restart with the initial timeout
 		}
 	}
 }
 
 // atCapacity reports whether a message of size bytes has to wait for responses to earlier ones.
-func (p *Producer) atCapacity(part *partition, size int) bool {
+func (p *Producer) atCapacity(part *producerPartition, size int) bool {
 	s, times := part.session, 1<<min(p.stallCount, 16)
-	return s.batcher.windowFull(part, times) || s.backlog >= times*maxPublishes ||
-		(s.backlog > 0 && s.bytes+size > (1+p.stallCount)*p.opts.MaxBufferedBytes)
+	return s.batcher.windowFull(part, times) || s.backlogCount >= times*maxPublishesInFlight ||
+		(s.backlogCount > 0 && s.backlogBytes+size > (1+p.stallCount)*p.opts.MaxBufferedBytes)
 }
 
 // oldestFailure returns the latest error of the partition that has been failing for longest, or nil if none is failing.
 func (p *Producer) oldestFailure() error {
-	var worst *partition
+	var worst *producerPartition
 	for _, part := range p.parts {
 		if part.lastErr != nil && (worst == nil || part.failingSince.Before(worst.failingSince)) {
 			worst = part
@@ -396,8 +397,8 @@ func (p *Producer) canBalance(key []byte) bool {
 	return p.spread != nil && len(key) == 0 && p.opts.Route == nil
 }
 
-// route picks the partition of a message.
-func (p *Producer) route(key []byte, size int) (*partition, error) {
+// choosePartition picks the partition of a message.
+func (p *Producer) choosePartition(key []byte, size int) (*producerPartition, error) {
 	partitions := uint16(len(p.parts))
 	if p.spread != nil && len(key) > 0 {
 		partitions = p.spread.keyPartitions
@@ -421,29 +422,29 @@ func (p *Producer) route(key []byte, size int) (*partition, error) {
 	return p.sessions[0].nextPartition(), nil
 }
 
-// sendDeferred sends, in order, the messages that were accepted while failures were being reported. Those whose context
-// has ended fail too. Nothing waits for these new failures to be reported, or a steady stream of them would block all
-// sending.
+// sendDeferred sends, in order, the messages that were accepted while failures were being reported. A message whose
+// context has ended fails instead. Sending does not pause again for these new failures, because a steady stream of them
+// would then block all sending.
 func (p *Producer) sendDeferred() {
-	for n := p.deferred.Len(); n > 0; n-- {
-		d := p.deferred.Take()
+	for n := p.deferredMessages.Len(); n > 0; n-- {
+		d := p.deferredMessages.Take()
 		if err := cmp.Or(d.ctx.Err(), d.part.session.endErr); err != nil {
 			d.part.session.complete(d.part, &d.resultTarget, Result{},
 				fmt.Errorf("publish to %q: %w before it was sent", p.topic.Name, err))
 			continue
 		}
-		p.deferred.Push(d)
+		p.deferredMessages.Push(d)
 	}
 	p.reportingFailure = false
-	for p.deferred.Len() > 0 {
-		d := p.deferred.Take()
+	for p.deferredMessages.Len() > 0 {
+		d := p.deferredMessages.Take()
 		d.part.session.accept(d.part, &d.outgoingMessage)
 	}
 }
 
-// unlockAndDeliver releases the lock and delivers the queued completions, including those that are added meanwhile. One
-// session at a time delivers, so that no two SendFunc callbacks run at once. spare is a buffer for the next
-// completions, and the result is one for the next call.
+// unlockAndDeliver releases the lock and delivers the queued completions, including those that are added meanwhile.
+// Only one session delivers at a time, so that no two SendFunc callbacks run at once. spare is an unused slice that
+// replaces p.completions. The result is an unused slice that the caller can pass as spare the next time.
 func (p *Producer) unlockAndDeliver(spare []completion) []completion {
 	if len(p.completions) > 0 {
 		for p.runningCallbacks > 0 {
@@ -481,7 +482,7 @@ func (p *Producer) unlockAndDeliver(spare []completion) []completion {
 // wait releases the lock until a response arrives or the session ends.
 func (p *Producer) wait(ctx context.Context) error {
 	ch := p.wakeup
-	p.waiting++
+	p.waiterCount++
 	p.mu.Unlock()
 	var err error
 	select {
@@ -490,13 +491,13 @@ func (p *Producer) wait(ctx context.Context) error {
 		err = ctx.Err()
 	}
 	p.mu.Lock()
-	p.waiting--
+	p.waiterCount--
 	return err
 }
 
 // wakeWaiters wakes all goroutines that are blocked in wait.
 func (p *Producer) wakeWaiters() {
-	if p.waiting > 0 {
+	if p.waiterCount > 0 {
 		close(p.wakeup)
 		p.wakeup = make(chan struct{})
 	}
@@ -517,15 +518,15 @@ func (p *Producer) closedError() error {
 func (p *Producer) Flush(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	before := p.unreported // another Flush may return first and replace p.unreported
+	before := p.unreportedFailures // another Flush may return first and replace p.unreportedFailures
 	for p.pendingCount+p.runningCallbacks > 0 {
 		if err := p.wait(ctx); err != nil {
 			return fmt.Errorf("flush %q: %d messages are still in flight: %w", p.topic.Name,
 				p.pendingCount+p.runningCallbacks, link.WithLastError(err, p.oldestFailure()))
 		}
 	}
-	now := p.unreported
-	p.unreported = new(unreportedFailures)
+	now := p.unreportedFailures
+	p.unreportedFailures = new(unreportedFailures)
 	if err := cmp.Or(before.err(), now.err()); err != nil {
 		return fmt.Errorf("flush %q: %w", p.topic.Name, err)
 	}
@@ -549,7 +550,8 @@ func (p *Producer) Close(ctx context.Context) error {
 	return err
 }
 
-// stop refuses further messages and ends every session, because of err unless that is nil. The caller holds the lock.
+// stop refuses further messages and ends every session. err is the reason, or nil for an ordinary Close. The caller
+// holds the lock.
 func (p *Producer) stop(err error) {
 	p.closed, p.err = true, cmp.Or(p.err, err)
 	if p.spread != nil {

@@ -7,51 +7,55 @@ import (
 )
 
 const (
-	// maxTurnTime is normally the longest that consecutive keyless messages go to one replica group. It bounds what a
-	// group that has just stopped can take.
+	// maxTurnTime is the usual limit on a turn, which is a period in which all keyless messages go to one replica
+	// group. It bounds how many messages go to a replica group that has just stopped responding.
 	maxTurnTime = 10 * time.Millisecond
-	// The turn of a group with bulkBacklog messages in flight lasts maxBulkTurnTime instead, because larger commits
-	// cost the broker less per message.
-	bulkBacklog     = 256
-	maxBulkTurnTime = 40 * time.Millisecond
-	// A group loses its turn if its cost exceeds slowFactor times that of one other, which is picked at random.
-	slowFactor = 2
-	// latencyFloor and backlogFloor keep the noise in small values out of a group's cost.
+	// The turn of a group with bulkBacklogMessages in flight lasts maxBulkTurnTime instead, because larger
+	// commits cost the broker less per message.
+	bulkBacklogMessages = 256
+	maxBulkTurnTime     = 40 * time.Millisecond
+	// A replica group loses its turn if its cost is more than slowCostFactor times that of another, randomly chosen
+	// one.
+	slowCostFactor = 2
+	// latencyFloor is the lowest latency that counts in a group's cost, and backlogFloor is added to its backlog. They
+	// keep random variation in small values from changing the cost much.
 	latencyFloor = 5 * time.Millisecond
 	backlogFloor = 64
-	// turnSlack is how far a group's backlog may exceed the shortest before it has to wait for its turn.
-	turnSlack = 16
-	// stallAfter is how long a group may leave all requests without a response before it counts as down.
-	stallAfter = time.Second
-	// probeAfter is how long a slow or refusing group is avoided before one message tests it. It doubles with each refused probe, up to maxProbeAfter.
+	// maxBacklogLead is how many messages a group's backlog may exceed the shortest backlog by, and still get a turn.
+	maxBacklogLead = 16
+	// groupStallTimeout is how long a group may leave all requests without a response before it counts as down.
+	groupStallTimeout = time.Second
+	// probeAfter is how long a slow or refusing group is avoided before one message is sent to test it. The wait
+	// doubles with each refused probe, up to maxProbeAfter.
 	probeAfter    = time.Second
 	maxProbeAfter = 32 * time.Second
 )
 
-var balanceEpoch = time.Now()
+var balanceClockStart = time.Now()
 
 // balanceClock reads only the monotonic clock, which is cheaper than time.Now.
-func balanceClock() time.Duration { return time.Since(balanceEpoch) }
+func balanceClock() time.Duration { return time.Since(balanceClockStart) }
 
-// groupHealth is what a Producer has observed of one replica group: a latency estimate and a circuit breaker. Times are from balanceClock.
+// groupHealth is what a Producer has observed of one replica group: a latency estimate and a circuit breaker. Times are
+// from balanceClock.
 //
-// The breaker opens when the connection is lost or a publish is refused. It closes when a new connection has reached the leader, or a publish is
-// stored. The messages that still await a response are retried anyway and serve as probes; a new one is risked only
-// when there are none.
+// The breaker opens when the connection is lost or a publish is refused. It closes when a new connection has reached
+// the leader, or a publish is stored. While it is open, the messages that await a response are retried anyway, and so
+// test the group. A new message is sent as a probe only if there are no such messages.
 type groupHealth struct {
 	connected       bool
 	refusing        bool
 	breakerOpenedAt time.Duration // when the breaker last opened
-	probeAt         time.Duration // when a refusing group may get a probe
+	nextProbeAt     time.Duration // when a refusing group may get a probe
 	probeWait       time.Duration
-	storedAt        time.Duration
+	lastStoredAt    time.Duration
 
-	// One message at a time is timed, from its acceptance to its result.
-	resultsUntilSample int // results until that of the timed message; 0 if there is none
+	// To sample the latency, one message at a time is timed from its acceptance to its result.
+	resultsUntilSample int // results still to come, up to that of the timed message; 0 if none is timed
 	sampleStart        time.Duration
 	latency            time.Duration // moving average
 	sampledAt          time.Duration
-	samples            uint64
+	sampleCount        uint64
 
 	currentWeight int // for the balancer's weighted round robin
 }
@@ -59,7 +63,7 @@ type groupHealth struct {
 func (h *groupHealth) breakerClosed() bool { return h.connected && !h.refusing }
 
 func (h *groupHealth) onConnect() {
-	h.connected, h.refusing, h.storedAt = true, false, balanceClock()
+	h.connected, h.refusing, h.lastStoredAt = true, false, balanceClock()
 }
 
 func (h *groupHealth) onDisconnect() {
@@ -69,7 +73,7 @@ func (h *groupHealth) onDisconnect() {
 	h.connected = false
 }
 
-func (h *groupHealth) onStored() { h.refusing, h.storedAt = false, balanceClock() }
+func (h *groupHealth) onStored() { h.refusing, h.lastStoredAt = false, balanceClock() }
 
 // onRefused records a refused publish, and reports whether the group had been accepting them until now.
 func (h *groupHealth) onRefused() (opened bool) {
@@ -77,14 +81,15 @@ func (h *groupHealth) onRefused() (opened bool) {
 	switch opened = !h.refusing; {
 	case opened:
 		h.refusing, h.breakerOpenedAt, h.probeWait = true, now, probeAfter
-	case now >= h.probeAt:
+	case now >= h.nextProbeAt:
 		h.probeWait = min(2*h.probeWait, maxProbeAfter)
 	}
-	h.probeAt = now + h.probeWait
+	h.nextProbeAt = now + h.probeWait
 	return opened
 }
 
-// onAccepted is called for each new message, with the backlog that includes it.
+// onAccepted is called for each new message, and starts to time it unless another is being timed. backlog is the
+// session's number of pending messages, including this one.
 func (h *groupHealth) onAccepted(backlog int) {
 	if h.resultsUntilSample == 0 {
 		h.resultsUntilSample, h.sampleStart = backlog, balanceClock()
@@ -101,18 +106,19 @@ func (h *groupHealth) onCompleted(n int) {
 		return
 	}
 	now := balanceClock()
-	if sample := now - h.sampleStart; h.samples == 0 || h.sampleStart-h.sampledAt >= probeAfter {
+	if sample := now - h.sampleStart; h.sampleCount == 0 || h.sampleStart-h.sampledAt >= probeAfter {
 		h.latency = sample // the average is out of date
 	} else {
 		h.latency += (sample - h.latency) / 4
 	}
 	h.sampledAt = now
-	h.samples++
+	h.sampleCount++
 }
 
 // isHealthy reports whether the breaker is closed and the group has not stalled.
 func (h *groupHealth) isHealthy(now time.Duration) bool {
-	return h.breakerClosed() && (h.resultsUntilSample == 0 || now-max(h.sampleStart, h.storedAt) <= stallAfter)
+	return h.breakerClosed() && (h.resultsUntilSample == 0 ||
+		now-max(h.sampleStart, h.lastStoredAt) <= groupStallTimeout)
 }
 
 // downSince returns when the group stopped working, or now if it works.
@@ -121,16 +127,16 @@ func (h *groupHealth) downSince(now time.Duration) time.Duration {
 	case h.isHealthy(now):
 		return now
 	case h.breakerClosed():
-		return max(h.sampleStart, h.storedAt)
+		return max(h.sampleStart, h.lastStoredAt)
 	default:
 		return h.breakerOpenedAt
 	}
 }
 
-// needsProbe reports whether the group has been left alone for long enough to be tested with one message.
+// needsProbe reports whether the group has been avoided for long enough that one message should be sent to test it.
 func (h *groupHealth) needsProbe(now time.Duration, backlog int) bool {
 	if h.refusing {
-		return h.connected && backlog == 0 && now >= h.probeAt
+		return h.connected && backlog == 0 && now >= h.nextProbeAt
 	}
 	return h.connected && backlog == 0 && now-h.sampledAt >= probeAfter
 }
@@ -146,9 +152,10 @@ func (h *groupHealth) cost(now time.Duration, backlog int) float64 {
 
 // balancer chooses the replica group for messages without key.
 //
-// Groups take turns in proportion to their partitions. The one whose turn it is is compared with another at random, and loses the turn if it
-// is clearly slower. A turn is a run of messages that lasts one round trip: about what a single group would commit together. So batches stay
-// large, while a sender that waits for each result still reaches another group each time.
+// The groups take turns, in proportion to their numbers of partitions. The group whose turn it is is compared with a
+// random other group, and loses the turn if it is clearly slower. A turn lasts one round trip, so it covers about as
+// many messages as the group would commit together. That keeps batches large, while a sender that waits for each result
+// still reaches a different group each time.
 type balancer struct {
 	current        *producerSession // the session whose turn it is, or nil
 	samplesAtStart uint64           // its count of latency samples when the turn began
@@ -156,14 +163,15 @@ type balancer struct {
 	candidates     []*producerSession // scratch space for pick
 }
 
-// pick returns the session for a message of size bytes. It is full only if no working group has capacity.
+// pick returns the session for a keyless message of size bytes. It returns a session without capacity only if no
+// working group has capacity.
 func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration) *producerSession {
 	if s := b.current; s != nil && b.turnContinues(now) && s.share.health.breakerClosed() && s.hasCapacity(size) {
 		return s
 	}
 	b.current, b.candidates = nil, b.candidates[:0]
 	for _, s := range sessions {
-		if h := &s.share.health; s.hasCapacity(size) && (h.isHealthy(now) || h.needsProbe(now, s.backlog)) {
+		if h := &s.share.health; s.hasCapacity(size) && (h.isHealthy(now) || h.needsProbe(now, s.backlogCount)) {
 			b.candidates = append(b.candidates, s)
 		}
 	}
@@ -174,36 +182,37 @@ func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration
 	s := b.candidates[turn]
 	if others := len(b.candidates) - 1; others > 0 {
 		rival := b.candidates[(turn+1+rand.IntN(others))%len(b.candidates)]
-		if rival.share.health.breakerClosed() && s.cost(now) > slowFactor*rival.cost(now) {
-			if s.share.health.needsProbe(now, s.backlog) {
-				return s // for this message only
+		if rival.share.health.breakerClosed() && s.cost(now) > slowCostFactor*rival.cost(now) {
+			if s.share.health.needsProbe(now, s.backlogCount) {
+				return s // this message is a probe, so it does not start a turn
 			}
 			s = rival
 		}
 	}
-	b.current, b.samplesAtStart, b.turnStart = s, s.share.health.samples, now
+	b.current, b.samplesAtStart, b.turnStart = s, s.share.health.sampleCount, now
 	return s
 }
 
 // turnContinues reports whether the current session keeps its turn.
 func (b *balancer) turnContinues(now time.Duration) bool {
-	if b.current.backlog >= bulkBacklog {
+	if b.current.backlogCount >= bulkBacklogMessages {
 		return now-b.turnStart < maxBulkTurnTime
 	}
-	return now-b.turnStart < maxTurnTime && b.current.share.health.samples == b.samplesAtStart
+	return now-b.turnStart < maxTurnTime && b.current.share.health.sampleCount == b.samplesAtStart
 }
 
-// takeTurn returns an index in candidates, by smooth weighted round robin over the groups with the shortest backlogs. A
-// fixed number of senders would otherwise queue at one group while another is idle. Ties are broken at random, so that
-// producers do not all begin at one group.
+// takeTurn returns the index in candidates of the group whose turn is next. It uses smooth weighted round robin, among
+// the groups with the shortest backlogs only. Without that restriction, a fixed number of senders could queue at one
+// group while another is idle. Ties are broken at random, so that producers do not all begin with the same group.
 func (b *balancer) takeTurn() int {
 	start := rand.IntN(len(b.candidates))
-	shortest := slices.MinFunc(b.candidates, func(x, y *producerSession) int { return x.backlog - y.backlog }).backlog
+	shortest := slices.MinFunc(b.candidates,
+		func(x, y *producerSession) int { return x.backlogCount - y.backlogCount }).backlogCount
 	best, total := -1, 0
 	for n := range b.candidates {
 		i := (start + n) % len(b.candidates)
 		s := b.candidates[i]
-		if s.backlog > shortest+turnSlack {
+		if s.backlogCount > shortest+maxBacklogLead {
 			continue
 		}
 		total += len(s.ownParts)
@@ -229,11 +238,14 @@ func fallbackSession(sessions []*producerSession, now time.Duration) *producerSe
 	return best
 }
 
-func (s *producerSession) cost(now time.Duration) float64 { return s.share.health.cost(now, s.backlog) }
+func (s *producerSession) cost(now time.Duration) float64 {
+	return s.share.health.cost(now, s.backlogCount)
+}
 
 // hasCapacity reports whether some partition of the session is within the limits for a message of size bytes.
 func (s *producerSession) hasCapacity(size int) bool {
 	n := len(s.ownParts)
-	return s.backlog == 0 || (s.backlog < maxPublishes && !s.batcher.fillsWindows(s.backlog, s.bytes, n) &&
-		s.bytes+size <= s.opts.MaxBufferedBytes)
+	return s.backlogCount == 0 || (s.backlogCount < maxPublishesInFlight &&
+		!s.batcher.fillsWindows(s.backlogCount, s.backlogBytes, n) &&
+		s.backlogBytes+size <= s.opts.MaxBufferedBytes)
 }

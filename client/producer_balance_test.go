@@ -13,9 +13,9 @@ const balanceNow = time.Hour
 func idleSessions(partitions ...int) (sessions []*producerSession) {
 	p := &Producer{opts: ProducerOptions{MaxBufferedBytes: 1 << 20}}
 	for _, n := range partitions {
-		sessions = append(sessions, &producerSession{Producer: p, ownParts: make([]*partition, n),
-			batcher: batcher{window: 1024},
-			share:   &producerShare{health: groupHealth{connected: true, latency: time.Millisecond, sampledAt: balanceNow, storedAt: balanceNow}}})
+		sessions = append(sessions, &producerSession{Producer: p, ownParts: make([]*producerPartition, n),
+			batcher: batcher{windowMessages: 1024},
+			share:   &producerShare{health: groupHealth{connected: true, latency: time.Millisecond, sampledAt: balanceNow, lastStoredAt: balanceNow}}})
 	}
 	return sessions
 }
@@ -29,14 +29,16 @@ func TestBalancer_SharesTurns(t *testing.T) {
 		"by partitions":   {func(*producerSession, *groupHealth) {}, []int{10, 30}},
 		"slightly slower": {func(_ *producerSession, h *groupHealth) { h.latency = 9 * time.Millisecond }, []int{10, 30}},
 		"slow":            {func(_ *producerSession, h *groupHealth) { h.latency = 50 * time.Millisecond }, []int{40, 0}},
-		"backlog":         {func(s *producerSession, _ *groupHealth) { s.backlog = turnSlack + 1 }, []int{40, 0}},
-		"full":            {func(s *producerSession, _ *groupHealth) { s.backlog, s.bytes = 1, 1<<20 }, []int{40, 0}},
+		"backlog": {func(s *producerSession, _ *groupHealth) { s.backlogCount = maxBacklogLead + 1 },
+			[]int{40, 0}},
+		"full": {func(s *producerSession, _ *groupHealth) { s.backlogCount, s.backlogBytes = 1, 1<<20 },
+			[]int{40, 0}},
 		"overdue": {func(_ *producerSession, h *groupHealth) {
 			h.resultsUntilSample, h.sampleStart = 1, balanceNow-50*time.Millisecond
 		}, []int{40, 0}},
 		"disconnected":     {func(_ *producerSession, h *groupHealth) { h.connected, h.sampledAt = false, long }, []int{40, 0}},
-		"refusing":         {func(_ *producerSession, h *groupHealth) { h.refusing, h.probeAt = true, balanceNow+1 }, []int{40, 0}},
-		"retrying its own": {func(s *producerSession, h *groupHealth) { h.refusing, h.probeAt, s.backlog = true, long, 1 }, []int{40, 0}},
+		"refusing":         {func(_ *producerSession, h *groupHealth) { h.refusing, h.nextProbeAt = true, balanceNow+1 }, []int{40, 0}},
+		"retrying its own": {func(s *producerSession, h *groupHealth) { h.refusing, h.nextProbeAt, s.backlogCount = true, long, 1 }, []int{40, 0}},
 	} {
 		sessions, got := idleSessions(1, 3), make([]int, 2)
 		test.second(sessions[1], &sessions[1].share.health)
@@ -44,7 +46,7 @@ func TestBalancer_SharesTurns(t *testing.T) {
 		for range 40 {
 			s := b.pick(sessions, 100, balanceNow)
 			got[slices.Index(sessions, s)]++
-			s.share.health.samples++ // the answer ends the run
+			s.share.health.sampleCount++ // the answer ends the run
 		}
 		if !slices.Equal(got, test.want) {
 			t.Errorf("%s: turns %v, want %v", name, got, test.want)
@@ -55,46 +57,46 @@ func TestBalancer_SharesTurns(t *testing.T) {
 func TestBalancer_ProbesWithOneMessage(t *testing.T) {
 	for name, h := range map[string]groupHealth{
 		"slow":     {connected: true, latency: time.Second, sampledAt: balanceNow - probeAfter},
-		"refusing": {connected: true, refusing: true, probeAt: balanceNow},
+		"refusing": {connected: true, refusing: true, nextProbeAt: balanceNow},
 	} {
 		sessions := idleSessions(1, 1)
 		sessions[1].share.health = h
 		var b balancer
 		for range 40 {
 			if s := b.pick(sessions, 100, balanceNow); s == sessions[1] {
-				s.backlog++
+				s.backlogCount++
 			} else {
-				s.share.health.samples++
+				s.share.health.sampleCount++
 			}
 		}
-		if n := sessions[1].backlog; n != 1 {
+		if n := sessions[1].backlogCount; n != 1 {
 			t.Errorf("the %s group got %d messages, want 1", name, n)
 		}
 	}
 }
 
 func TestBalancer_KeepsARunTogetherWithoutAllocating(t *testing.T) {
-	for backlog, length := range map[int]time.Duration{bulkBacklog - 1: maxTurnTime, bulkBacklog: maxBulkTurnTime} {
+	for backlog, length := range map[int]time.Duration{bulkBacklogMessages - 1: maxTurnTime, bulkBacklogMessages: maxBulkTurnTime} {
 		sessions := idleSessions(1, 1, 1, 1)
 		var b balancer
 		first := b.pick(sessions, 100, balanceNow)
-		first.backlog = backlog
+		first.backlogCount = backlog
 		if b.pick(sessions, 100, balanceNow+length-1) != first || b.pick(sessions, 100, balanceNow+length) == first {
 			t.Errorf("with a backlog of %d the run did not last %v", backlog, length)
 		}
 	}
 	sessions := idleSessions(1, 1, 1, 1)
 	var b balancer
-	if n := testing.AllocsPerRun(100, func() { b.pick(sessions, 100, balanceNow).share.health.samples++ }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() { b.pick(sessions, 100, balanceNow).share.health.sampleCount++ }); n != 0 {
 		t.Errorf("%v allocations per turn", n)
 	}
 }
 
 func TestBalancer_WaitsForAFullGroupRatherThanUseAStalledOne(t *testing.T) {
 	sessions := idleSessions(1, 1)
-	sessions[0].backlog, sessions[0].share.health = 1,
-		groupHealth{connected: true, resultsUntilSample: 1, sampleStart: balanceNow - 2*stallAfter}
-	sessions[1].backlog = 1024
+	sessions[0].backlogCount, sessions[0].share.health = 1,
+		groupHealth{connected: true, resultsUntilSample: 1, sampleStart: balanceNow - 2*groupStallTimeout}
+	sessions[1].backlogCount = 1024
 	if new(balancer).pick(sessions, 100, balanceNow) != sessions[1] {
 		t.Error("the stalled group was chosen")
 	}

@@ -17,8 +17,8 @@ type framing uint8
 const (
 	noConnection framing = iota
 	singlesOnly          // protocol version 1
-	// singlesByDefault is version 2 without FeaturePublishBatch. A message that needs a batch is sent as one all the same, because the
-	// feature level may have risen since the handshake.
+	// singlesByDefault is protocol version 2 without FeaturePublishBatch. A message that needs a batch is still sent in
+	// one, because the feature level may have risen since the handshake.
 	singlesByDefault
 	batchFraming
 )
@@ -27,27 +27,28 @@ const (
 var errNeedsBatches = &Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: `properties and compression need feature level 2: upgrade every node, then run "mortarmq cluster finalize"`}
 
-// batcher is the state of a session's batching, guarded by the Producer's lock. There is no timer: messages gather in drafts only until the
-// connection's writer is free.
+// batcher is the state of a session's batching, guarded by the Producer's lock. There is no timer: messages gather in
+// drafts only until the connection's writer is free.
 type batcher struct {
 	framing          framing
-	supportsDueTimes bool                        // every node accepts PubFlagDue
-	window           int                         // messages in flight per partition
-	limitsBytes      bool                        // windowBytes applies as well
-	readyParts       container.Deque[*partition] // the partitions with a draft that can be sent
+	supportsDueTimes bool                                // every node accepts PubFlagDue
+	windowMessages   int                                 // messages in flight per partition
+	limitsBytes      bool                                // defaultWindowBytes also limits each partition
+	readyParts       container.Deque[*producerPartition] // the partitions with a draft that can be sent
 }
 
-// windowBytes is a partition's default window where that is more than protocol.ProducerWindow messages. It holds two
-// of the broker's journal writes, so that one can fill while the other is flushed.
-const windowBytes = 2 << 20
+// defaultWindowBytes is a partition's default window in bytes. It applies only once protocol.ProducerWindow messages
+// are pending. It is the size of two of the broker's journal writes, so that one can fill while the other is flushed.
+const defaultWindowBytes = 2 << 20
 
 // fillsWindows reports whether count messages with a total of size bytes fill n windows.
 func (b *batcher) fillsWindows(count, size, n int) bool {
-	return count >= n*b.window || (b.limitsBytes && count >= n*protocol.ProducerWindow && size >= n*windowBytes)
+	return count >= n*b.windowMessages ||
+		(b.limitsBytes && count >= n*protocol.ProducerWindow && size >= n*defaultWindowBytes)
 }
 
 // windowFull reports whether part's pending messages fill n windows.
-func (b *batcher) windowFull(part *partition, n int) bool {
+func (b *batcher) windowFull(part *producerPartition, n int) bool {
 	return b.fillsWindows(part.pendingCount, part.pendingBytes, n)
 }
 
@@ -57,45 +58,47 @@ func (s *producerSession) selectFraming(l *link.Conn) {
 	s.batcher.limitsBytes = false
 	switch b := &s.batcher; {
 	case l.Broker.Features.Has(protocol.FeaturePublishBatch):
-		b.framing, b.window, b.limitsBytes = batchFraming, cmp.Or(s.opts.BatchWindow, maxPublishes), s.opts.BatchWindow == 0
+		b.framing, b.windowMessages, b.limitsBytes = batchFraming, cmp.Or(s.opts.BatchWindow, maxPublishesInFlight), s.opts.BatchWindow == 0
 	case l.V2:
-		b.framing, b.window = singlesByDefault, s.opts.MaxInFlight
+		b.framing, b.windowMessages = singlesByDefault, s.opts.MaxInFlight
 	default:
-		b.framing, b.window = singlesOnly, s.opts.MaxInFlight
+		b.framing, b.windowMessages = singlesOnly, s.opts.MaxInFlight
 		s.failSentBatches(l.Addr)
 	}
 }
 
-// sendsSingly reports whether count messages that need no batch are sent as one PUB each. On a connection with batches,
-// only a single message is. Even that is batched if a window above protocol.ProducerWindow is configured or in use,
-// because a PUB would shrink it; see canSend.
-func (b *batcher) sendsSingly(part *partition, count int) bool {
+// sendsSingly reports whether count messages that do not need a batch are sent as one PUB each. On a connection that
+// supports batches, that is true only for a single message. Even a single message is batched if a window above
+// protocol.ProducerWindow is configured or in use, because a PUB in flight would reduce the window; see canSend.
+func (b *batcher) sendsSingly(part *producerPartition, count int) bool {
 	return b.framing != batchFraming ||
-		(count == 1 && (b.window <= protocol.ProducerWindow || (b.limitsBytes && part.inflight < protocol.ProducerWindow)))
+		(count == 1 && (b.windowMessages <= protocol.ProducerWindow || (b.limitsBytes && part.inflightMessages < protocol.ProducerWindow)))
 }
 
-// canSend reports whether count more messages of part may be sent now, so that the broker would still recognize any
-// resend. Its deduplication window counts frames for a PUB_BATCH, but messages for a PUB.
-func (b *batcher) canSend(part *partition, count int) bool {
-	window := b.window
+// canSend reports whether count more messages of part may be sent now. Everything in flight must fit in the broker's
+// deduplication window, so that the broker recognizes any resend. That window counts a whole PUB_BATCH as one entry.
+// While a PUB is in flight, the limit applies to the number of messages.
+func (b *batcher) canSend(part *producerPartition, count int) bool {
+	window := b.windowMessages
 	if part.inflightSingles > 0 {
 		window = min(window, protocol.ProducerWindow)
 	}
 	return b.framing != noConnection && !part.retrying &&
-		(part.inflight == 0 || (part.inflight+count <= window && part.inflightFrames < protocol.ProducerWindow))
+		(part.inflightMessages == 0 || (part.inflightMessages+count <= window &&
+			part.inflightFrames < protocol.ProducerWindow))
 }
 
 // accept queues m after the other messages of its partition.
-func (s *producerSession) accept(part *partition, m *outgoingMessage) {
+func (s *producerSession) accept(part *producerPartition, m *outgoingMessage) {
 	b := &s.batcher
 	if part.drafts.Len() > 0 {
 		d := *part.drafts.Back()
 		if s.canJoinDraft(d, m) && d.add(m) {
 			return
 		}
-		s.compressor.start(part, d)
+		s.compressor.queueDraft(part, d)
 	} else if alone := b.framing != batchFraming || m.size > maxDraftLen/2; alone && !m.needsBatch &&
-		b.sendsSingly(part, 1) && b.canSend(part, 1) && s.inflight.Len() < maxPublishes {
+		b.sendsSingly(part, 1) && b.canSend(part, 1) && s.inflight.Len() < maxPublishesInFlight {
 		s.sendSingle(part, &m.Message, m.pubOptions, m.resultTarget) // saves the copy into a draft
 		s.out.Wake()
 		return
@@ -108,9 +111,10 @@ func (s *producerSession) accept(part *partition, m *outgoingMessage) {
 	s.scheduleDrafts(part)
 }
 
-// extendRun is the fast path of SendBatch for a record with only a key and a value. If part's last draft ends with such
-// a record of the same call and has space, it appends m under the same resultTarget. It reports whether it did.
-func (s *producerSession) extendRun(part *partition, call *batchCall, m *Record) bool {
+// tryAppendToDraft is the fast path of SendBatch for a record with only a key and a value. If part's last draft ends
+// with such a record of the same call and has space, it appends m under the same resultTarget. It reports whether it
+// did.
+func (s *producerSession) tryAppendToDraft(part *producerPartition, call *batchCall, m *Record) bool {
 	if part.drafts.Len() == 0 {
 		return false
 	}
@@ -131,19 +135,19 @@ func (s *producerSession) fitsDraft(d *draftBatch, size int) bool {
 	if s.opts.Compression != CompressionNone {
 		limit = maxCompressedDraftLen
 	}
-	return d.builder.Count() < min(maxDraftCount, s.batcher.window) && d.builder.Len()+size <= limit
+	return d.builder.Count() < min(maxDraftCount, s.batcher.windowMessages) && d.builder.Len()+size <= limit
 }
 
-// canJoinDraft reports whether m may share d. Where a batch might be refused, plain messages stay out of it. Messages
-// with and without a producer time stay apart, so that the Kafka listener can fill in the broker's time without
-// decoding the batch.
+// canJoinDraft reports whether m may be added to d. If the broker might refuse batches, messages that need a batch are
+// kept apart from those that do not. Messages with and without a producer time are always kept apart, so that the Kafka
+// listener can fill in the broker's time without decoding the batch.
 func (s *producerSession) canJoinDraft(d *draftBatch, m *outgoingMessage) bool {
 	return !d.sealed && !m.needsOwnBatch && d.pubOptions == m.pubOptions && d.builder.Timed() == (m.TimeMs > 0) &&
 		(d.needsBatch == m.needsBatch || s.batcher.framing == batchFraming) && s.fitsDraft(d, int(m.size))
 }
 
 // sendableDraft returns part's first draft if it may be sent now.
-func (b *batcher) sendableDraft(part *partition) *draftBatch {
+func (b *batcher) sendableDraft(part *producerPartition) *draftBatch {
 	if part.drafts.Len() == 0 {
 		return nil
 	}
@@ -155,7 +159,7 @@ func (b *batcher) sendableDraft(part *partition) *draftBatch {
 }
 
 // scheduleDrafts queues part for the writer, if its first draft can be sent.
-func (s *producerSession) scheduleDrafts(part *partition) {
+func (s *producerSession) scheduleDrafts(part *producerPartition) {
 	if s.batcher.sendableDraft(part) == nil {
 		return
 	}
@@ -166,10 +170,11 @@ func (s *producerSession) scheduleDrafts(part *partition) {
 	s.out.RequestFill()
 }
 
-// sendDrafts is the outbox's fill function. It returns after compressing one draft, so that the broker can work on that during the next.
+// sendDrafts sends the drafts of the scheduled partitions. The outbox's writer calls it as its fill function. It
+// returns after compressing one draft, so that the broker can process that draft while the next is being compressed.
 func (s *producerSession) sendDrafts() {
 	b := &s.batcher
-	for compressed := false; b.readyParts.Len() > 0 && !compressed && s.inflight.Len() < maxPublishes; {
+	for compressed := false; b.readyParts.Len() > 0 && !compressed && s.inflight.Len() < maxPublishesInFlight; {
 		part := b.readyParts.Take()
 		part.scheduled = false
 		d := b.sendableDraft(part)
@@ -184,14 +189,16 @@ func (s *producerSession) sendDrafts() {
 	s.resumeDrafts()
 }
 
-// sendPartitionDrafts sends part's first draft, and without compression those after it up to stickyLimit. Taking turns
-// by draft would split each of the broker's journal writes among all partitions.
-func (s *producerSession) sendPartitionDrafts(part *partition) {
+// sendPartitionDrafts sends part's first draft. Without compression it also sends the following drafts, up to
+// stickyLimitBytes. If partitions alternated after every draft, each of the broker's journal writes would be split
+// among all partitions.
+func (s *producerSession) sendPartitionDrafts(part *producerPartition) {
 	for sent := 0; ; {
 		d := part.drafts.Take()
 		sent += d.builder.Len()
 		s.sendDraft(part, d)
-		if sent >= stickyLimit || s.opts.Compression != CompressionNone || s.inflight.Len() >= maxPublishes ||
+		if sent >= stickyLimitBytes || s.opts.Compression != CompressionNone ||
+			s.inflight.Len() >= maxPublishesInFlight ||
 			s.batcher.sendableDraft(part) == nil {
 			return
 		}
@@ -200,13 +207,13 @@ func (s *producerSession) sendPartitionDrafts(part *partition) {
 
 // resumeDrafts has the writer continue with the scheduled drafts, unless too many frames are in flight.
 func (s *producerSession) resumeDrafts() {
-	if s.batcher.readyParts.Len() > 0 && s.inflight.Len() < maxPublishes {
+	if s.batcher.readyParts.Len() > 0 && s.inflight.Len() < maxPublishesInFlight {
 		s.out.RequestFill()
 	}
 }
 
 // sendDraft sends d as one PUB_BATCH, or as one PUB per message. Resends use the same frames.
-func (s *producerSession) sendDraft(part *partition, d *draftBatch) {
+func (s *producerSession) sendDraft(part *producerPartition, d *draftBatch) {
 	defer d.recycle()
 	if !d.needsBatch && s.batcher.sendsSingly(part, d.builder.Count()) {
 		targets := *d.targets
@@ -232,7 +239,7 @@ func (s *producerSession) sendDraft(part *partition, d *draftBatch) {
 		Flags: flags, DelayMs: d.delayMs, DueMs: d.dueMs}
 	e := pendingFrame{part: part, size: protocol.PubBatchHeaderLen + extra + size, count: d.builder.Count(),
 		batchTargets: d.targets}
-	e.chunk, e.off = s.out.Reserve(e.size)
+	e.chunk, e.chunkOffset = s.out.Reserve(e.size)
 	if head := pub.AppendHeader(e.chunk.Buf, size); d.sealed {
 		e.chunk.Buf = append(head, d.compressed...)
 	} else {
@@ -242,35 +249,38 @@ func (s *producerSession) sendDraft(part *partition, d *draftBatch) {
 	s.pushInflight(e)
 }
 
-func (s *producerSession) sendSingle(part *partition, m *batch.Message, options pubOptions, from resultTarget) {
+func (s *producerSession) sendSingle(part *producerPartition, m *batch.Message, options pubOptions, from resultTarget) {
 	flags, extra := options.flagsWithDueTime(s.batcher.supportsDueTimes)
 	pub := protocol.Pub{
 		TopicID: s.localTopic.ID, Partition: part.id, Flags: flags, DelayMs: options.delayMs, DueMs: options.dueMs,
 		Key: m.Key, Value: m.Value,
 	}
 	e := pendingFrame{part: part, size: int(from.size) + extra, count: 1, singleTarget: from}
-	e.chunk, e.off = s.out.Reserve(e.size)
+	e.chunk, e.chunkOffset = s.out.Reserve(e.size)
 	e.chunk.Buf = pub.AppendFrame(e.chunk.Buf)
 	e.assignSequence()
 	s.pushInflight(e)
 }
 
-// failDraft fails part's first draft. That is not recycled, because it may be being compressed.
-func (s *producerSession) failDraft(part *partition, err error) {
+// failDraft fails the messages of part's first draft. The draft is not recycled, because a goroutine may still be
+// compressing it.
+func (s *producerSession) failDraft(part *producerPartition, err error) {
 	for _, from := range *part.drafts.Take().targets {
 		s.complete(part, &from, Result{}, err)
 	}
 }
 
-// failUnsendable fails the drafts that a version 1 connection cannot carry, once the messages before them have their results.
-func (s *producerSession) failUnsendable(part *partition) {
-	for s.batcher.framing == singlesOnly && part.inflight+part.retryQueue.Len() == 0 && part.drafts.Len() > 0 &&
+// failUnsendable fails the drafts that a version 1 connection cannot carry, once the messages before them have their
+// results.
+func (s *producerSession) failUnsendable(part *producerPartition) {
+	for s.batcher.framing == singlesOnly && part.inflightMessages+part.retryQueue.Len() == 0 && part.drafts.Len() > 0 &&
 		(*part.drafts.Front()).needsBatch {
 		s.failDraft(part, fmt.Errorf("publish to %q: %w", s.topic.Name, errNeedsBatches))
 	}
 }
 
-// failSentBatches fails the batches that were sent on an earlier connection. Resent as single messages, they could be stored twice.
+// failSentBatches fails the batches that were sent on an earlier connection, when the new connection cannot carry
+// batches. Resending their messages singly could store them twice.
 func (s *producerSession) failSentBatches(addr string) {
 	err := fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, &Error{Code: protocol.CodeFeatureNotEnabled,
 		Message: "its batch cannot be resent to " + addr + ", which supports only protocol version 1"})

@@ -11,16 +11,16 @@ import (
 // wraps the broker's refusal.
 var ErrNotStored = errors.New("not stored")
 
-// refusesAdmission reports whether code means that a quota, a rate limit or a full disk refused a publish before
+// isAdmissionRefusal reports whether code means that a quota, a rate limit or a full disk refused a publish before
 // anything was written.
-func refusesAdmission(code protocol.ErrorCode) bool {
+func isAdmissionRefusal(code protocol.ErrorCode) bool {
 	return code == protocol.CodeQuotaExceeded || code == protocol.CodeRateLimited ||
 		code == protocol.CodeStorageHighWatermark
 }
 
-// failRefused fails all queued messages of a partition with ErrNotStored. The first was refused the only time that it
-// was sent, and the broker stores nothing after such a gap.
-func (s *producerSession) failRefused(part *partition) {
+// failRefused fails all queued messages of a partition with ErrNotStored. None of them can have been stored: the first
+// was sent only once and was refused, and the broker stores nothing after a gap in the producer sequence.
+func (s *producerSession) failRefused(part *producerPartition) {
 	s.failAll(part, fmt.Errorf("publish to %q: %w: %w", s.topic.Name, ErrNotStored, part.failFastErr))
 	part.failFastErr, part.needsNewID = nil, true
 	s.resend(part)

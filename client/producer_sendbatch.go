@@ -18,9 +18,9 @@ import (
 // given to SendFunc in turn, so some can fail while others, even later ones of the same partition, are stored. The
 // error then wraps the first failure, and BatchResult.At has the outcome of each record.
 //
-// A record with a key goes to its key's partition. The records without one all go to one partition, as do those of the
-// following calls until it has had 1 MiB or takes no more. ProducerOptions.Route overrides both rules. Below feature
-// level 2 the records are sent one by one, with the same guarantees.
+// A record with a key goes to its key's partition. The records without a key all go to one partition. Later calls use
+// the same partition, until it has received 1 MiB or cannot take more. ProducerOptions.Route overrides both rules.
+// Below feature level 2 the records are sent one by one, with the same guarantees.
 func (p *Producer) SendBatch(ctx context.Context, records []Record) (BatchResult, error) {
 	var (
 		result BatchResult
@@ -63,8 +63,8 @@ func (p *Producer) SendBatchFunc(ctx context.Context, records []Record, done fun
 		done(BatchResult{}, nil)
 		return nil
 	}
-	b := batchAdmission{p: p, records: records, call: &batchCall{remaining: len(records), done: done}}
-	if err := b.check(); err != nil {
+	b := batchAdmission{producer: p, records: records, call: &batchCall{remainingRecords: len(records), onDone: done}}
+	if err := b.validate(); err != nil {
 		return err
 	}
 	p.mu.Lock()
@@ -79,18 +79,19 @@ func (p *Producer) SendBatchFunc(ctx context.Context, records []Record, done fun
 	return nil
 }
 
-// batchAdmission takes the records of one SendBatch into a Producer. All methods but check need the Producer's lock.
+// batchAdmission validates, routes and queues the records of one SendBatch. All methods except validate need the
+// Producer's lock.
 type batchAdmission struct {
-	p       *Producer
-	records []Record
-	call    *batchCall
+	producer *Producer
+	records  []Record
+	call     *batchCall
 
 	prepared     []outgoingMessage // the records with more than a key and a value, in order
-	size         int
+	totalBytes   int
 	keylessBytes int // the size of the records that go to the sticky partition
 	needsBatch   bool
-	partitions   []*partition // the partitions that get records
-	keylessPart  *partition
+	partitions   []*producerPartition // the partitions that get records
+	keylessPart  *producerPartition
 }
 
 // isKeyValueOnly reports whether m has only a key and a value.
@@ -98,26 +99,28 @@ func (m *Record) isKeyValueOnly() bool {
 	return m.Delay == 0 && !m.Redriven && m.DeliverAt.IsZero() && !m.Properties.anySet()
 }
 
-// usesSticky reports whether m goes to the sticky partition.
-func (b *batchAdmission) usesSticky(m *Record) bool { return len(m.Key) == 0 && b.p.opts.Route == nil }
+// usesStickyPartition reports whether m goes to the sticky partition.
+func (b *batchAdmission) usesStickyPartition(m *Record) bool {
+	return len(m.Key) == 0 && b.producer.opts.Route == nil
+}
 
-// check validates and measures the records.
-func (b *batchAdmission) check() error {
+// validate validates the records and computes their sizes.
+func (b *batchAdmission) validate() error {
 	result := &b.call.result
-	result.count, b.needsBatch = len(b.records), b.p.opts.Compression != CompressionNone
+	result.count, b.needsBatch = len(b.records), b.producer.opts.Compression != CompressionNone
 	for i := range b.records {
 		m := &b.records[i]
 		size := protocol.PubFrameLen(len(m.Key), len(m.Value))
 		if len(m.Key) > protocol.MaxKeyLen || len(m.Value) > protocol.MaxValueLen || !m.isKeyValueOnly() {
 			var out outgoingMessage
-			if err := b.p.prepareMessage(m, &out, new([]byte)); err != nil {
-				return fmt.Errorf("publish to %q: record %d of the batch: %w", b.p.topic.Name, i, err)
+			if err := b.producer.prepareMessage(m, &out, new([]byte)); err != nil {
+				return fmt.Errorf("publish to %q: record %d of the batch: %w", b.producer.topic.Name, i, err)
 			}
 			b.prepared = append(b.prepared, out)
 			size, b.needsBatch = int(out.size), b.needsBatch || out.needsBatch
 		}
-		b.size += size
-		if b.usesSticky(m) {
+		b.totalBytes += size
+		if b.usesStickyPartition(m) {
 			b.keylessBytes += size
 		}
 		if m.Tag != 0 {
@@ -132,41 +135,43 @@ func (b *batchAdmission) check() error {
 
 // route chooses the partitions of the records that do not go to the sticky one.
 func (b *batchAdmission) route() error {
-	if b.keylessBytes == b.size {
+	if b.keylessBytes == b.totalBytes {
 		return nil
 	}
 	positions := make([]recordPosition, len(b.records))
 	b.call.result.positions = positions
-	b.partitions = make([]*partition, 0, min(len(b.records), len(b.p.parts))+1)
-	b.p.batchCounter++
+	b.partitions = make([]*producerPartition, 0, min(len(b.records), len(b.producer.parts))+1)
+	b.producer.batchCounter++
 	for i := range b.records {
 		m := &b.records[i]
-		if b.usesSticky(m) {
+		if b.usesStickyPartition(m) {
 			continue
 		}
-		part, err := b.p.route(m.Key, 0)
+		part, err := b.producer.choosePartition(m.Key, 0)
 		if err != nil {
 			return err
 		}
-		if positions[i] = firstPosition(part); part.lastRoutedBatch != b.p.batchCounter {
-			part.lastRoutedBatch = b.p.batchCounter
+		if positions[i] = firstPosition(part); part.lastRoutedBatch != b.producer.batchCounter {
+			part.lastRoutedBatch = b.producer.batchCounter
 			b.partitions = append(b.partitions, part)
 		}
 	}
 	return nil
 }
 
-// awaitCapacity waits for each partition in turn, because busy ones may never all have space at the same moment. So a
-// batch can exceed the windows. The excess waits in drafts until it may be sent.
+// awaitCapacity waits for capacity in each of the batch's partitions, one after another. It does not wait for all at
+// once, because busy partitions may never all have capacity at the same moment. A batch can therefore exceed the
+// windows. The excess waits in drafts until it may be sent.
 func (b *batchAdmission) awaitCapacity(ctx context.Context) (err error) {
-	p := b.p
+	p := b.producer
 	for _, part := range b.partitions {
-		if _, err = p.awaitCapacity(ctx, part, b.size, nil); err != nil {
+		if _, err = p.awaitCapacity(ctx, part, b.totalBytes, nil); err != nil {
 			return err
 		}
 	}
 	if b.keylessBytes > 0 {
-		b.keylessPart, err = p.awaitCapacity(ctx, p.stickyPartition(b.size), b.size, (*Producer).stickyPartition)
+		b.keylessPart, err = p.awaitCapacity(ctx, p.stickyPartition(b.totalBytes), b.totalBytes,
+			(*Producer).stickyPartition)
 		if err != nil {
 			return err
 		}
@@ -182,11 +187,11 @@ func (b *batchAdmission) awaitCapacity(ctx context.Context) (err error) {
 
 // accept queues the records. The lock is held throughout, so a partition's records are consecutive.
 func (b *batchAdmission) accept(ctx context.Context) {
-	p, result := b.p, &b.call.result
+	p, result := b.producer, &b.call.result
 	for _, part := range b.partitions {
 		part.nextPosition = firstPosition(part)
 	}
-	result.runs = &resultRuns{list: make([]resultRun, 0, len(b.partitions)+b.size/maxDraftLen+1)}
+	result.runs = &resultRuns{list: make([]resultRun, 0, len(b.partitions)+b.totalBytes/maxDraftLen+1)}
 	if b.keylessPart != nil {
 		b.keylessPart.session.stickyBytes += b.keylessBytes
 		result.first = firstPosition(b.keylessPart)
@@ -194,45 +199,48 @@ func (b *batchAdmission) accept(ctx context.Context) {
 	for i := range b.records {
 		m, part := &b.records[i], b.keylessPart
 		if result.positions != nil {
-			if !b.usesSticky(m) {
+			if !b.usesStickyPartition(m) {
 				part = p.parts[result.positions[i].partition()]
 			}
 			result.positions[i] = part.nextPosition
 		}
-		if plain := len(b.prepared) == 0 || m.isKeyValueOnly(); !plain || !part.session.extendRun(part, b.call, m) {
+		if plain := len(b.prepared) == 0 || m.isKeyValueOnly(); !plain ||
+			!part.session.tryAppendToDraft(part, b.call, m) {
 			b.startRun(ctx, part, m, plain)
 		}
 		part.nextPosition++
 	}
 }
 
-// startRun queues a record with its own resultTarget. If plain is set, extendRun can append the following records.
-func (b *batchAdmission) startRun(ctx context.Context, part *partition, m *Record, plain bool) {
+// startRun queues a record with its own resultTarget. If plain is set, tryAppendToDraft can append the following
+// records.
+func (b *batchAdmission) startRun(ctx context.Context, part *producerPartition, m *Record, plain bool) {
 	var out outgoingMessage
 	if plain {
-		_ = b.p.prepareMessage(m, &out, nil) // check has validated it
+		_ = b.producer.prepareMessage(m, &out, nil) // validate has already checked the record
 	} else {
 		out, b.prepared = b.prepared[0], b.prepared[1:]
 	}
-	out.call, out.tag = b.call, uint64(part.nextPosition)
-	b.p.acceptOrDefer(ctx, part, &out)
-	if plain && !b.p.reportingFailure && part.drafts.Len() > 0 {
+	out.batchCall, out.tag = b.call, uint64(part.nextPosition)
+	b.producer.acceptOrDefer(ctx, part, &out)
+	if plain && !b.producer.reportingFailure && part.drafts.Len() > 0 {
 		(*part.drafts.Back()).extendedBy = b.call
 	}
 }
 
-// stickyPartition picks the partition for a batch's records without a key.
-func (p *Producer) stickyPartition(size int) *partition {
+// stickyPartition picks the partition for a batch's records without a key. A session keeps using the same partition
+// until that has received stickyLimitBytes, is failing, or has a full window.
+func (p *Producer) stickyPartition(size int) *producerPartition {
 	s := p.sessions[0]
 	if p.spread != nil {
 		s = p.spread.balancer.pick(p.sessions, size, balanceClock())
 	}
-	if part := s.sticky; part == nil || s.stickyBytes >= stickyLimit || part.shouldAvoid() || s.batcher.windowFull(part, 1) {
-		s.sticky, s.stickyBytes = s.nextPartition(), 0
+	if part := s.stickyPart; part == nil || s.stickyBytes >= stickyLimitBytes || part.shouldAvoid() || s.batcher.windowFull(part, 1) {
+		s.stickyPart, s.stickyBytes = s.nextPartition(), 0
 	}
-	return s.sticky
+	return s.stickyPart
 }
 
-// stickyLimit is how many bytes of batched records without a key go to one partition before the next takes its turn.
-// Long runs let the broker write and deliver them in large pieces.
-const stickyLimit = 1 << 20
+// stickyLimitBytes is how many bytes of batched records without a key go to one partition before the next partition is
+// chosen. Long runs let the broker write and deliver the records in large pieces.
+const stickyLimitBytes = 1 << 20

@@ -87,8 +87,8 @@ func TestSendBatch_StoresOnceInOrderAndReportsEveryPlaceUnderFaults(t *testing.T
 			for i := range want {
 				requireStored(t, b, topic, i, want[i])
 			}
-			if s := p.sessions[0]; s.bytes != 0 || s.ownParts[0].pendingBytes != 0 || s.ownParts[0].inflightSingles != 0 {
-				t.Errorf("%d bytes are still counted", s.bytes)
+			if s := p.sessions[0]; s.backlogBytes != 0 || s.ownParts[0].pendingBytes != 0 || s.ownParts[0].inflightSingles != 0 {
+				t.Errorf("%d bytes are still counted", s.backlogBytes)
 			}
 		})
 	}
@@ -202,7 +202,7 @@ func TestSendBatch_SendsNoMoreFramesThanAConnectionMayHaveInFlight(t *testing.T)
 		inflight = s.inflight.Len()
 		return inflight > 0 && s.out.Stats().Idle
 	})
-	if inflight < maxPublishes || inflight >= maxPublishes+maxDraftCount {
+	if inflight < maxPublishesInFlight || inflight >= maxPublishesInFlight+maxDraftCount {
 		t.Errorf("%d frames are in flight", inflight)
 	}
 }
@@ -224,9 +224,9 @@ func TestWindow_IsBoundedByBytesUnlessAnOptionCountsMessages(t *testing.T) {
 		opts       ProducerOptions
 		size, want int
 	}{
-		{ProducerOptions{}, 200, (windowBytes + frame - 1) / frame},
+		{ProducerOptions{}, 200, (defaultWindowBytes + frame - 1) / frame},
 		{ProducerOptions{}, 4096, protocol.ProducerWindow},
-		{ProducerOptions{}, 1, maxPublishes},
+		{ProducerOptions{}, 1, maxPublishesInFlight},
 		{ProducerOptions{MaxInFlight: protocol.ProducerWindow}, 200, protocol.ProducerWindow},
 		{ProducerOptions{BatchWindow: 20_000}, 200, 20_000},
 	} {
@@ -262,7 +262,7 @@ func TestWindow_NarrowsWhileASingleMessageCouldLeaveTheDeduplicationWindow(t *te
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s := p.sessions[0]; s.batcher.sendableDraft(s.ownParts[0]) != nil || s.ownParts[0].inflight != 1 {
-		t.Errorf("%d messages are in flight, and more may follow", s.ownParts[0].inflight)
+	if s := p.sessions[0]; s.batcher.sendableDraft(s.ownParts[0]) != nil || s.ownParts[0].inflightMessages != 1 {
+		t.Errorf("%d messages are in flight, and more may follow", s.ownParts[0].inflightMessages)
 	}
 }

@@ -20,14 +20,16 @@ import (
 // publish fails. A new id starts at sequence 1, so further attempts would not help.
 const maxProducerIDResets = 3
 
-// The offset of producer_id, which producer_seq follows, in a PUB and in a PUB_BATCH frame.
+// These are the offsets of the producer_id field in a PUB frame and in a PUB_BATCH frame. producer_seq follows it
+// directly.
 const (
 	pubProducerIDOffset   = protocol.HeaderSize + 2 + 2
 	batchProducerIDOffset = protocol.HeaderSize + 4 + 8 + 2
 )
 
-// producerSession is a Producer's connection to one replica group, and the partitions that it publishes to there. A plain topic has one session,
-// a spread topic one per share. A message never leaves the session that accepted it, because deduplication is local to a group.
+// producerSession is a Producer's connection to one replica group, and the partitions that it publishes to there. A
+// plain topic has one session, a spread topic one per share. A message never leaves the session that accepted it,
+// because deduplication is local to a group.
 type producerSession struct {
 	*Producer
 	client *Client
@@ -41,33 +43,34 @@ type producerSession struct {
 	binding       topicBinding // changes only while no writer runs
 
 	// Guarded by the Producer's lock.
-	ownParts      []*partition
-	roundRobin    int // the index in ownParts for the next message without a key
-	inflight      container.Deque[pendingFrame]
-	backlog       int  // accepted messages without a result
-	bytes         int  // the size of the backlog
-	failureLogged bool // the warning that publishes are failing has been logged
-	out           link.Outbox
-	batcher       batcher
-	endErr        error // why the session ended
+	ownParts           []*producerPartition
+	nextPartitionIndex int // the index in ownParts for the next message without a key
+	inflight           container.Deque[pendingFrame]
+	backlogCount       int  // accepted messages without a result
+	backlogBytes       int  // the total size of those messages
+	failureLogged      bool // the warning that publishes are failing has been logged
+	out                link.Outbox
+	batcher            batcher
+	endErr             error // why the session ended
 
 	compressor  compressor
-	sticky      *partition // see stickyPartition
-	stickyBytes int        // bytes routed to sticky since it was chosen
+	stickyPart  *producerPartition // see stickyPartition
+	stickyBytes int                // bytes routed to stickyPart since it was chosen
 }
 
 // addSession starts a session for the next local.Partitions partitions of the topic. The caller holds the lock.
 func (p *Producer) addSession(c *Client, local Topic, share *producerShare) (err error) {
 	s := &producerSession{Producer: p, client: c, share: share, localTopic: local,
-		ownParts: make([]*partition, local.Partitions)}
+		ownParts: make([]*producerPartition, local.Partitions)}
 	s.out.Init(&p.mu, s.sendDrafts)
-	s.batcher.window = p.opts.MaxInFlight
+	s.batcher.windowMessages = p.opts.MaxInFlight
 	s.compressor = compressor{mu: &p.mu, codec: batch.Codec(p.opts.Compression), onFinished: s.scheduleDrafts}
-	s.roundRobin = rand.IntN(len(s.ownParts)) // a random start balances short-lived producers
+	s.nextPartitionIndex = rand.IntN(len(s.ownParts)) // a random start balances short-lived producers
 	id := p.newProducerID()
 	for i := range s.ownParts {
-		s.ownParts[i] = &partition{session: s, id: uint16(i), globalID: uint16(len(p.parts) + i), producerID: id,
-			nextSeq: 1}
+		s.ownParts[i] = &producerPartition{session: s, id: uint16(i), globalID: uint16(len(p.parts) + i),
+			producerID: id,
+			nextSeq:    1}
 	}
 	s.cancel, s.done, err = c.link.Start(s)
 	if err == nil {
@@ -87,10 +90,10 @@ const avoidPartitionFor = 10 * time.Second
 
 // nextPartition picks the partition for a message without a key, by round robin. It skips failing and full partitions
 // if it can.
-func (s *producerSession) nextPartition() *partition {
-	first := s.takeTurn()
-	var full *partition // the first healthy partition whose window is full
-	for part, n := first, 1; n <= len(s.ownParts); part, n = s.takeTurn(), n+1 {
+func (s *producerSession) nextPartition() *producerPartition {
+	first := s.advanceRoundRobin()
+	var full *producerPartition // the first healthy partition whose window is full
+	for part, n := first, 1; n <= len(s.ownParts); part, n = s.advanceRoundRobin(), n+1 {
 		switch {
 		case part.shouldAvoid():
 		case !s.batcher.windowFull(part, 1):
@@ -103,60 +106,60 @@ func (s *producerSession) nextPartition() *partition {
 }
 
 // shouldAvoid reports whether messages without a key should go to another partition.
-func (part *partition) shouldAvoid() bool {
+func (part *producerPartition) shouldAvoid() bool {
 	return part.retrying || (!part.internalErrorAt.IsZero() && time.Since(part.internalErrorAt) <= avoidPartitionFor)
 }
 
-// takeTurn returns the partition whose turn it is.
-func (s *producerSession) takeTurn() *partition {
-	part := s.ownParts[s.roundRobin]
-	s.roundRobin++
-	if s.roundRobin == len(s.ownParts) {
-		s.roundRobin = 0
+// advanceRoundRobin returns the partition whose turn it is.
+func (s *producerSession) advanceRoundRobin() *producerPartition {
+	part := s.ownParts[s.nextPartitionIndex]
+	s.nextPartitionIndex++
+	if s.nextPartitionIndex == len(s.ownParts) {
+		s.nextPartitionIndex = 0
 	}
 	return part
 }
 
-// partition is a producer's state for one partition.
+// producerPartition is a producer's state for one partition.
 //
-// Normally, messages wait in drafts only for the writer. When a message is refused with a retriable error, or fails
-// permanently and leaves a gap in the sequence, retrying is set. The later messages in flight, which the broker refuses
-// too, then collect in retryQueue, and new ones in drafts. Once nothing is in flight and the backoff is over, both
-// queues are sent in order and retrying is cleared.
-type partition struct {
-	session         *producerSession
-	id              uint16 // its number in its replica group
-	globalID        uint16 // its number in the topic
-	producerID      uint64
-	nextSeq         uint64         // the next message's sequence
-	pendingCount    int            // messages in flight, in retryQueue and in drafts
-	pendingBytes    int            // the size of those messages
-	inflight        int            // messages in flight
-	inflightFrames  int            // PUB and PUB_BATCH frames in flight
-	inflightSingles int            // PUB frames in flight
-	lastRoutedBatch uint64         // the last SendBatch that has routed a record here
-	nextPosition    recordPosition // for the next record of the SendBatch that is being accepted
-	retryQueue      container.Deque[pendingFrame]
-	drafts          container.Deque[*draftBatch]
-	scheduled       bool // in batcher.readyParts
-	retrying        bool
-	needsNewID      bool // renumber retryQueue under a new producer id
-	needsBackoff    bool // wait before resending
-	probing         bool // only the first frame of retryQueue was resent; the rest await its result
-	retryTimerSet   bool // the backoff timer is running
-	idResets        int
-	failures        int
-	failingSince    time.Time // the time of the first failure since the last final response
-	internalErrorAt time.Time // when the broker last refused a message with CodeInternal
-	lastErr         error
-	failFastErr     error // with FailFast: fails the queued messages once nothing is in flight
+// Normally, messages wait in drafts only until the connection's writer is free. The flag retrying is set when a message
+// is refused with a retriable error, or fails permanently and leaves a gap in the producer sequence. The broker then
+// refuses the later messages in flight too. Those collect in retryQueue, and new messages collect in drafts. Once
+// nothing is in flight and the backoff is over, both queues are sent in order and retrying is cleared.
+type producerPartition struct {
+	session          *producerSession
+	id               uint16 // its number in its replica group
+	globalID         uint16 // its number in the topic
+	producerID       uint64
+	nextSeq          uint64         // the next message's sequence
+	pendingCount     int            // messages in flight, in retryQueue and in drafts
+	pendingBytes     int            // the size of those messages
+	inflightMessages int            // messages in flight
+	inflightFrames   int            // PUB and PUB_BATCH frames in flight
+	inflightSingles  int            // PUB frames in flight
+	lastRoutedBatch  uint64         // the number of the last SendBatch call that routed a record here
+	nextPosition     recordPosition // for the next record of the SendBatch that is being accepted
+	retryQueue       container.Deque[pendingFrame]
+	drafts           container.Deque[*draftBatch]
+	scheduled        bool // in batcher.readyParts
+	retrying         bool
+	needsNewID       bool // renumber retryQueue under a new producer id
+	needsBackoff     bool // wait before resending
+	probing          bool // only the first frame of retryQueue was resent; the rest await its result
+	retryTimerSet    bool // the backoff timer is running
+	idResets         int
+	backoffCount     int
+	failingSince     time.Time // the time of the first failure since the last final response
+	internalErrorAt  time.Time // when the broker last refused a message with CodeInternal
+	lastErr          error
+	failFastErr      error // with FailFast: the refusal that fails the queued messages once nothing is in flight
 }
 
 // pendingFrame is a PUB or PUB_BATCH that has no final response yet.
 type pendingFrame struct {
-	part         *partition
-	chunk        *link.Chunk // holds its frame at off
-	off          int
+	part         *producerPartition
+	chunk        *link.Chunk // the chunk that holds the encoded frame
+	chunkOffset  int
 	size         int
 	seq          uint64          // the producer sequence of its first message
 	count        int             // messages
@@ -168,15 +171,15 @@ type pendingFrame struct {
 // deferredMessage is a message that was accepted while a failure was being reported. It has no sequence yet.
 type deferredMessage struct {
 	outgoingMessage
-	part *partition
+	part *producerPartition
 	ctx  context.Context
 }
 
-func (e *pendingFrame) frame() []byte { return e.chunk.Buf[e.off : e.off+e.size] }
+func (e *pendingFrame) frame() []byte { return e.chunk.Buf[e.chunkOffset : e.chunkOffset+e.size] }
 
 func (s *producerSession) pushInflight(e pendingFrame) {
 	s.inflight.Push(e)
-	e.part.inflight += e.count
+	e.part.inflightMessages += e.count
 	e.part.inflightFrames++
 	if e.batchTargets == nil {
 		e.part.inflightSingles++
@@ -185,7 +188,7 @@ func (s *producerSession) pushInflight(e pendingFrame) {
 
 func (s *producerSession) popInflight() pendingFrame {
 	e := s.inflight.Take()
-	e.part.inflight -= e.count
+	e.part.inflightMessages -= e.count
 	e.part.inflightFrames--
 	if e.batchTargets == nil {
 		e.part.inflightSingles--
@@ -193,24 +196,24 @@ func (s *producerSession) popInflight() pendingFrame {
 	return e
 }
 
-// holdForRetry puts e in its partition's retry queue. It copies the frame, because its chunk is shared with messages
-// that will complete much sooner.
+// holdForRetry puts e in its partition's retry queue. It copies the frame out of its chunk, so that a long retry does
+// not keep alive a chunk whose other messages have completed.
 func (s *producerSession) holdForRetry(e pendingFrame) {
 	own := link.NewChunk(e.frame())
 	s.out.Release(e.chunk)
-	e.chunk, e.off = own, 0
+	e.chunk, e.chunkOffset = own, 0
 	e.sentBefore = true
 	if held := &e.part.retryQueue; held.Len() > 0 && e.seq < held.Front().seq {
-		held.PushFront(e) // it was sent as a probe
+		held.PushFront(e) // e was taken from the front of the queue and sent as a probe
 	} else {
 		held.Push(e)
 	}
 }
 
-// transmit appends e's frame to the stream.
+// transmit copies e's frame to the outbox and records it as in flight.
 func (s *producerSession) transmit(e pendingFrame) {
 	old, frame := e.chunk, e.frame()
-	e.chunk, e.off = s.out.Reserve(e.size)
+	e.chunk, e.chunkOffset = s.out.Reserve(e.size)
 	e.chunk.Buf = append(e.chunk.Buf, frame...)
 	s.out.Release(old)
 	s.pushInflight(e)
@@ -218,8 +221,8 @@ func (s *producerSession) transmit(e pendingFrame) {
 
 // resend sends a partition's retry queue. After two failures it sends only the first frame, as a probe, because the
 // broker may keep refusing for hours. A queue that needs a new producer id is always sent whole.
-func (s *producerSession) resend(part *partition) {
-	part.probing = part.failures > 1 && part.retryQueue.Len() > 1 && !part.needsNewID
+func (s *producerSession) resend(part *producerPartition) {
+	part.probing = part.backoffCount > 1 && part.retryQueue.Len() > 1 && !part.needsNewID
 	if part.probing {
 		part.needsBackoff = false
 		s.transmit(part.retryQueue.Take())
@@ -266,10 +269,10 @@ func (e *pendingFrame) assignSequence() {
 
 // advancePartition schedules a partition's drafts. If the partition is retrying and has nothing in flight, it resends
 // the retry queue, starts the backoff for that, or fails the messages.
-func (s *producerSession) advancePartition(part *partition) {
+func (s *producerSession) advancePartition(part *producerPartition) {
 	s.failUnsendable(part)
 	s.scheduleDrafts(part)
-	if !part.retrying || part.inflight > 0 || part.retryTimerSet {
+	if !part.retrying || part.inflightMessages > 0 || part.retryTimerSet {
 		return
 	}
 	if part.failFastErr != nil {
@@ -286,13 +289,13 @@ func (s *producerSession) advancePartition(part *partition) {
 	}
 	part.retryTimerSet = true
 	code, _ := protocol.CodeOf(part.lastErr)
-	pause := s.client.cfg.RefusalBackoff(code, part.failures)
-	part.failures++
+	pause := s.client.cfg.RefusalBackoff(code, part.backoffCount)
+	part.backoffCount++
 	time.AfterFunc(pause, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		part.retryTimerSet = false
-		if part.retrying && part.inflight == 0 {
+		if part.retrying && part.inflightMessages == 0 {
 			s.resend(part)
 		}
 	})
@@ -300,17 +303,17 @@ func (s *producerSession) advancePartition(part *partition) {
 
 // timeOutPartition fails a partition's queued messages with ErrDeliveryTimeout. The broker may have stored some, so
 // later messages get a new producer id.
-func (s *producerSession) timeOutPartition(part *partition, cause error) {
+func (s *producerSession) timeOutPartition(part *producerPartition, cause error) {
 	s.failAll(part, fmt.Errorf("publish to %q, partition %d: %w: %w", s.topic.Name, part.globalID, ErrDeliveryTimeout,
 		cause))
 	part.needsNewID = !s.opts.Plain
-	part.failures, part.failingSince, part.lastErr, part.failFastErr = 0, time.Time{}, nil, nil
-	s.failureLogged = false // the senders get the errors
+	part.backoffCount, part.failingSince, part.lastErr, part.failFastErr = 0, time.Time{}, nil, nil
+	s.failureLogged = false // no recovery needs to be logged, because the senders get the errors
 	s.resend(part)
 }
 
 // failAll fails the messages in a partition's retry queue and drafts.
-func (s *producerSession) failAll(part *partition, err error) {
+func (s *producerSession) failAll(part *producerPartition, err error) {
 	for part.retryQueue.Len() > 0 {
 		e := part.retryQueue.Take()
 		s.finishFrame(&e, Result{}, err)
@@ -327,7 +330,7 @@ func (s *producerSession) finishFrame(e *pendingFrame, r Result, err error) {
 		s.complete(e.part, &e.singleTarget, r, err)
 		return
 	}
-	if err == nil && s.completeTogether(e, r) {
+	if err == nil && s.tryCompleteAsBatch(e, r) {
 		return
 	}
 	for i := range *e.batchTargets {
@@ -340,12 +343,13 @@ func (s *producerSession) finishFrame(e *pendingFrame, r Result, err error) {
 	recycleTargets(e.batchTargets)
 }
 
-// completeTogether ends the stored messages of a batch with one completion, unless any is from a SendBatch.
-func (s *producerSession) completeTogether(e *pendingFrame, r Result) bool {
+// tryCompleteAsBatch queues one completion for all messages of a stored batch, and reports whether it did. It does
+// nothing if any of the messages comes from a SendBatch.
+func (s *producerSession) tryCompleteAsBatch(e *pendingFrame, r Result) bool {
 	size := 0
 	for i := range *e.batchTargets {
 		from := &(*e.batchTargets)[i]
-		if from.call != nil {
+		if from.batchCall != nil {
 			return false
 		}
 		size += int(from.size)
@@ -357,47 +361,47 @@ func (s *producerSession) completeTogether(e *pendingFrame, r Result) bool {
 }
 
 // addPending counts an accepted message of size bytes toward the limits.
-func (s *producerSession) addPending(part *partition, size int) {
+func (s *producerSession) addPending(part *producerPartition, size int) {
 	part.pendingCount++
 	part.pendingBytes += size
 	s.pendingCount++
-	s.backlog++
-	s.bytes += size
+	s.backlogCount++
+	s.backlogBytes += size
 	if s.share != nil {
-		s.share.health.onAccepted(s.backlog)
+		s.share.health.onAccepted(s.backlogCount)
 	}
 }
 
 // removePending undoes addPending for count messages with a total of size bytes.
-func (s *producerSession) removePending(part *partition, count, size int) {
+func (s *producerSession) removePending(part *producerPartition, count, size int) {
 	part.pendingCount -= count
 	part.pendingBytes -= size
 	s.pendingCount -= count
-	s.backlog -= count
-	s.bytes -= size
+	s.backlogCount -= count
+	s.backlogBytes -= size
 	if s.share != nil {
 		s.share.health.onCompleted(count)
 	}
 }
 
 // complete records the result of from's messages. The next unlockAndDeliver delivers it.
-func (s *producerSession) complete(part *partition, from *resultTarget, r Result, err error) {
+func (s *producerSession) complete(part *producerPartition, from *resultTarget, r Result, err error) {
 	r.Partition, r.Tag = part.globalID, from.tag
 	s.removePending(part, int(from.count), int(from.size))
 	f, failed := from.callback, err != nil
 	if failed {
 		err = s.share.wrapError(err)
 	}
-	if call := from.call; call != nil {
+	if call := from.batchCall; call != nil {
 		if !call.addResults(recordPosition(from.tag), int(from.count), r, err) {
 			return
 		}
-		f, failed = call.finish, call.failed > 0
+		f, failed = call.finish, call.failedRecords > 0
 	}
 	if failed {
 		s.reportingFailure, s.failureQueued = true, true
 		if from.future != nil {
-			s.unreported.add(from.future, err)
+			s.unreportedFailures.add(from.future, err)
 		}
 	}
 	s.completions = append(s.completions, completion{future: from.future, callback: f, result: r, err: err})
@@ -414,7 +418,7 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	s.everConnected = true
 	s.mu.Lock()
 	for i := range s.inflight.Len() {
-		if e := s.inflight.At(i); e.chunk.Written(e.off) { // otherwise it was never sent
+		if e := s.inflight.At(i); e.chunk.Written(e.chunkOffset) { // otherwise it was never sent
 			e.sentBefore = true
 		}
 	}
@@ -432,7 +436,9 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	s.conn = l // only read by this goroutine
 	written := s.out.Start(l)
 	var before uint64
-	keepalive := newTicker(s.client.cfg.Keepalive/2, func() { // a PING counts as a write, so pings are Keepalive apart
+	// It checks twice per Keepalive. A PING itself counts as a write, so the PINGs of an idle connection are Keepalive
+	// apart.
+	keepalive := newTicker(s.client.cfg.Keepalive/2, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.out.Stats().Writes == before {
@@ -477,7 +483,8 @@ func (s *producerSession) bindTopic(l *link.Conn) error {
 	if s.share != nil {
 		return s.bindShare(l)
 	}
-	// Quarantined metadata may be restored: until then each publish is refused.
+	// Quarantined metadata is no reason to end the session, because it may be restored. Until then the broker refuses
+	// each publish.
 	if err := s.partitionCount.bindTopic(s.client, l, s.localTopic, &s.binding, !s.everConnected); !errors.Is(err, protocol.CodeMetadataQuarantined) {
 		return err
 	}
@@ -493,14 +500,14 @@ func (s *producerSession) awaitsResponse() bool {
 
 // oldestInFlight identifies the oldest message without a response, and when it became the oldest.
 type oldestInFlight struct {
-	part  *partition
+	part  *producerPartition
 	seq   uint64
 	since time.Time
 }
 
-// checkResponseTimeout is called once a second during a connection. It returns an error if the oldest message has had
-// no response for longer than DeliveryTimeout. That counts as a failure of all waiting messages, which are given up
-// when the connection is closed.
+// checkResponseTimeout is called once per tick of a connection. It returns an error if the oldest message has had no
+// response for longer than DeliveryTimeout. It then also marks the partitions with messages in flight as failing since
+// that time, so that Down fails their messages once the caller has closed the connection.
 func (s *producerSession) checkResponseTimeout(oldest *oldestInFlight, addr string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -634,7 +641,7 @@ func (s *producerSession) onStored(result []byte) error {
 	if s.share != nil {
 		s.share.health.onStored()
 	}
-	if part.failures != 0 || part.idResets != 0 || part.lastErr != nil {
+	if part.backoffCount != 0 || part.idResets != 0 || part.lastErr != nil {
 		s.clearFailures(part)
 		part.idResets = 0
 	}
@@ -677,14 +684,14 @@ func (s *producerSession) onRefused(refusal *protocol.Error) error {
 	}
 	switch {
 	case code.Retriable():
-		if s.opts.FailFast && !s.opts.Plain && refusesAdmission(code) && !e.sentBefore && part.retryQueue.Len() == 0 {
+		if s.opts.FailFast && !s.opts.Plain && isAdmissionRefusal(code) && !e.sentBefore && part.retryQueue.Len() == 0 {
 			part.failFastErr = refusal
 		}
 		s.recordFailure(part, refusal)
 		part.retrying, part.needsBackoff = true, true
 		s.holdForRetry(e)
 	case code == protocol.CodeSeqGap && behind:
-		s.holdForRetry(e) // because of the refused one before it
+		s.holdForRetry(e) // the gap comes from an earlier frame that was refused
 	case code == protocol.CodeSeqExpired && e.sentBefore:
 		s.clearFailures(part)
 		s.finishFrame(&e, Result{Deduplicated: true}, nil) // stored by the earlier attempt
@@ -693,7 +700,7 @@ func (s *producerSession) onRefused(refusal *protocol.Error) error {
 		s.finishFrame(&e, Result{}, fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, refusal))
 	case (code == protocol.CodeSeqGap || code == protocol.CodeSeqExpired) && part.idResets < maxProducerIDResets &&
 		!s.opts.Plain:
-		// All earlier messages have their responses, so the broker has forgotten this producer.
+		// No earlier message is pending, so the gap means that the broker has forgotten this producer.
 		s.queueWarning("the broker has no deduplication state for this producer; switching to a new producer id",
 			"topic", s.topic.Name, "partition", part.globalID, "cause", refusal)
 		part.idResets++
@@ -721,7 +728,7 @@ func (s *producerSession) onRefused(refusal *protocol.Error) error {
 	return nil
 }
 
-func (s *producerSession) recordFailure(part *partition, cause error) {
+func (s *producerSession) recordFailure(part *producerPartition, cause error) {
 	if part.failingSince.IsZero() {
 		part.failingSince = time.Now()
 	}
@@ -733,9 +740,10 @@ func (s *producerSession) recordFailure(part *partition, cause error) {
 	}
 }
 
-// clearFailures resets a partition's failure state after a final response, so that DeliveryTimeout restarts with the
-// next failure. While messages wait for a backoff, their timeout keeps running.
-func (s *producerSession) clearFailures(part *partition) {
+// clearFailures resets a partition's failure state after a final response, so that DeliveryTimeout starts again at the
+// next failure. It does nothing while other messages of the partition wait for a backoff, because their timeout must
+// keep running.
+func (s *producerSession) clearFailures(part *producerPartition) {
 	if part.retrying && part.needsBackoff {
 		return
 	}
@@ -743,7 +751,7 @@ func (s *producerSession) clearFailures(part *partition) {
 		s.failureLogged = false
 		s.queueWarning("publishes are succeeding again", "topic", s.topic.Name)
 	}
-	part.failures, part.failingSince, part.lastErr = 0, time.Time{}, nil
+	part.backoffCount, part.failingSince, part.lastErr = 0, time.Time{}, nil
 }
 
 // Down implements link.Session. It fails the messages of partitions that have exceeded DeliveryTimeout.
@@ -758,7 +766,7 @@ func (s *producerSession) Down(cause error) error {
 	if s.share != nil {
 		s.onShareDown(cause)
 	}
-	if s.backlog > 0 {
+	if s.backlogCount > 0 {
 		stuck := false
 		for _, part := range s.ownParts {
 			if part.pendingCount == 0 {

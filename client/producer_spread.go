@@ -22,10 +22,10 @@ type spreadProducer struct {
 
 // producerShare is the state that a session needs only on a spread topic. It is guarded by the Producer's lock.
 type producerShare struct {
-	group   string
-	index   int   // in Route.Shares
-	lastErr error // of the last failed connection
-	health  groupHealth
+	replicaGroup string
+	index        int   // in Route.Shares
+	lastErr      error // of the last failed connection
+	health       groupHealth
 }
 
 // wrapError adds the replica group to err. It accepts a nil receiver.
@@ -33,7 +33,7 @@ func (s *producerShare) wrapError(err error) error {
 	if s == nil {
 		return err
 	}
-	return &ShareError{s.group, err}
+	return &ShareError{s.replicaGroup, err}
 }
 
 // openSpread starts a session for each share of r, and waits until messages can be sent.
@@ -52,7 +52,8 @@ func (p *Producer) openSpread(ctx context.Context, c *Client, r *Route) error {
 	return nil
 }
 
-// followRoute keeps a session for each share of r and of its later epochs. The caller holds the lock.
+// followRoute starts a session for each share of r, and watches the route to start sessions for shares that are added
+// later. The caller holds the lock.
 func (p *Producer) followRoute(c *Client, r *Route) error {
 	p.spread = &spreadProducer{client: c, keyPartitions: r.KeyPartitions}
 	p.spread.stopFollowing = c.followRoute(r, func(r *Route, err error) {
@@ -75,7 +76,7 @@ func (p *Producer) addNewShares(r *Route) error {
 		share := r.Shares[i]
 		inner, err := p.spread.client.ShareClient(share)
 		if err == nil {
-			err = p.addSession(inner, Topic{Name: r.Topic, Partitions: share.Partitions}, &producerShare{group: share.Group, index: i})
+			err = p.addSession(inner, Topic{Name: r.Topic, Partitions: share.Partitions}, &producerShare{replicaGroup: share.Group, index: i})
 		}
 		if err != nil {
 			return err
@@ -84,7 +85,8 @@ func (p *Producer) addNewShares(r *Route) error {
 	return nil
 }
 
-// awaitShares waits for the first connection, and then briefly for the others, so that a short-lived Producer spreads its messages too.
+// awaitShares waits until one session is connected, and then briefly for the others. The second wait lets even a
+// short-lived Producer spread its messages over the replica groups.
 func (p *Producer) awaitShares(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, link.CallTimeout)
 	defer cancel()
@@ -114,12 +116,12 @@ func (p *Producer) awaitShares(ctx context.Context) error {
 }
 
 // balancedPartition picks the partition of a message without key.
-func (p *Producer) balancedPartition(size int) *partition {
+func (p *Producer) balancedPartition(size int) *producerPartition {
 	return p.spread.balancer.pick(p.sessions, size, balanceClock()).nextPartition()
 }
 
-// bindShare checks that l reaches the leader of the session's share, and on the first connection learns the share's topic id. No message is
-// risked on a group that fails this probe.
+// bindShare checks that l reaches the leader of the session's share. On the first connection it also looks up the
+// share's topic id. No message is sent to a replica group that fails this check.
 func (s *producerSession) bindShare(l *link.Conn) error {
 	defer func(was time.Duration) { l.Silence = was }(l.Silence)
 	l.Silence = min(l.Silence, s.client.cfg.DialTimeout)
@@ -144,18 +146,22 @@ func (s *producerSession) bindShare(l *link.Conn) error {
 	if err != nil {
 		return err
 	}
-	return s.checkRoute(l) // the lookups went by name, which another topic could have taken meanwhile
+	// The lookups were by name, and another topic could have taken the name meanwhile.
+	return s.checkRoute(l)
 }
 
-// checkRoute returns an error unless l's group has the session's share in use. The group may only be behind the others, so the error does not end
-// the session; followRoute finds out whether the topic is gone.
+// checkRoute returns an error unless l's replica group holds the session's share of the active route. The replica group
+// may merely not have the latest route yet, so the error does not end the session. If the topic was deleted,
+// followRoute detects that.
 func (s *producerSession) checkRoute(l *link.Conn) error {
 	var answer protocol.RouteResult
 	result, err := l.RoundTrip(protocol.OpRoute, (&protocol.RouteQuery{Topic: s.topic.Name}).AppendFrame(nil))
 	if err == nil {
 		err = answer.Decode(result)
 	}
-	if err != nil && !errors.Is(err, protocol.CodeRouteConflict) { // a restored group may be the last to learn that it has its share back
+	// A route conflict is treated as a missing route, because a restored replica group may be the last to learn that it
+	// holds its share again.
+	if err != nil && !errors.Is(err, protocol.CodeRouteConflict) {
 		return fmt.Errorf("route of %q: %w", s.topic.Name, err)
 	}
 	if len(answer.Routes) == 1 {
@@ -168,14 +174,16 @@ func (s *producerSession) checkRoute(l *link.Conn) error {
 	return &Error{Code: protocol.CodeRouteNotActive, Message: fmt.Sprintf("%s has no active share of topic %q", l.Addr, s.topic.Name)}
 }
 
-// onShareDown notes why the session has no connection. The group may have moved, or the topic may be gone.
+// onShareDown records why the session has no connection. It also requests a refresh of the route, because the replica
+// group may have moved or the topic may have been deleted.
 func (s *producerSession) onShareDown(cause error) {
 	s.share.lastErr = cause
 	s.spread.client.refreshRoute(s.topic.Name)
 	s.wakeWaiters()
 }
 
-// wakeSenders has blocked senders choose again, because the availability of a group also changes with time.
+// wakeSenders wakes the blocked senders so that they choose a replica group again. It is called every tick, because a
+// group's health changes with time as well as with responses.
 func (p *Producer) wakeSenders() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

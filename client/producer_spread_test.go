@@ -176,7 +176,7 @@ func TestSpreadProducer_BlockedKeylessMessageTakesTheFirstRoom(t *testing.T) {
 	await.True(t, "the sender waits", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return p.waiting > 0
+		return p.waiterCount > 0
 	})
 	up()
 	if r, err := (<-sent).Wait(ctx); err != nil || r.Partition != 0 {

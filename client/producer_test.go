@@ -522,7 +522,7 @@ func TestProducer_BoundsTheUnansweredOfAllPartitionsTogether(t *testing.T) {
 			}
 		}
 		ctx := testContext(t)
-		for range maxPublishes {
+		for range maxPublishesInFlight {
 			if err := p.SendFunc(ctx, Record{}, answered); err != nil {
 				t.Fatal(err)
 			}
@@ -757,7 +757,7 @@ func TestProducer_ALockMayBeHeldAroundSendFuncAndTakenInItsFunction(t *testing.T
 					told++
 					p.mu.Lock()
 					defer p.mu.Unlock()
-					if sent := p.parts[0].inflight; sent > 4 {
+					if sent := p.parts[0].inflightMessages; sent > 4 {
 						t.Errorf("%d messages are sent and unanswered", sent)
 					}
 				})

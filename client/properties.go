@@ -16,14 +16,15 @@ var ErrInvalidProperties = errors.New("client: invalid message properties")
 type Header struct {
 	// Name is UTF-8. "mortarmq-tag" and "mortarmq-id" are reserved for Properties.Tag and Properties.ID.
 	Name string
-	// Value is nil for null, which is kept apart from empty.
+	// Value is nil for a null value, which is distinct from an empty one.
 	Value []byte
 }
 
 // Properties are the optional parts of a message. They survive retries and dead-lettering.
 //
-// They need feature level 2. Below it, a publish that has any fails with ErrFeatureNotEnabled: they are never dropped.
-// A message may have 1,024 headers and 64 KiB of them, Tag and ID included, and they count toward MaxValueLen.
+// Properties need feature level 2. Below that level, publishing a message with properties fails with
+// ErrFeatureNotEnabled; they are never dropped silently. A message may have up to 1,024 headers with a total of 64 KiB,
+// including Tag and ID. Their size counts toward MaxValueLen.
 type Properties struct {
 	// Headers keep their order, and names may repeat.
 	Headers []Header
@@ -32,8 +33,8 @@ type Properties struct {
 	// ID is the application's name for the message, in at most 255 bytes of UTF-8. Only Client.PublishOnce
 	// deduplicates by it.
 	ID string
-	// Time is when the event happened, to the millisecond and after the Unix epoch. It is zero unless the producer sets it. Retention and
-	// delays use the broker's time instead.
+	// Time is when the event happened, to the millisecond and after the Unix epoch. It is zero unless the producer sets
+	// it. Retention and delays use the broker's time instead.
 	Time time.Time
 	// NullValue marks a value of no bytes as null. Otherwise it is empty, even if the slice is nil.
 	NullValue bool
@@ -55,7 +56,8 @@ func (p *Properties) anySet() bool {
 	return len(p.Headers) > 0 || p.Tag != "" || p.ID != "" || !p.Time.IsZero() || p.NullValue || p.EmptyKey
 }
 
-// encode adds p to m, which has its key and value. m.Headers aliases *buf.
+// encode validates p and adds it to m, whose key and value must already be set. It encodes the headers in *buf, so
+// m.Headers shares that memory.
 func (p *Properties) encode(m *batch.Message, buf *[]byte) error {
 	switch {
 	case p.NullValue && len(m.Value) > 0:

@@ -20,13 +20,16 @@ type PurgeResult struct {
 	Messages uint64
 }
 
-// PurgeTopic permanently removes all committed messages of a topic, including delayed and unacknowledged ones. The topic keeps its settings,
-// groups and sequence numbers. It needs the admin grant, and returns once the change is durable on a majority.
+// PurgeTopic permanently removes all committed messages of a topic, including delayed and unacknowledged ones. The
+// topic keeps its settings, groups and sequence numbers. It needs the admin grant, and returns once the change is
+// durable on a majority.
 //
-// Messages that consumers have already received are not recalled, but are never redelivered or dead-lettered. Messages published during
-// the call may be removed too. If the request is repeated after a lost connection, the result counts only the last attempt.
+// Messages that consumers have already received are not recalled, but are never redelivered or dead-lettered. Messages
+// published during the call may be removed too. If the request is repeated after a lost connection, the result counts
+// only the last attempt.
 //
-// On a spread topic it returns the total of the replica groups that succeeded, and a *ShareError for each of the others.
+// On a spread topic it returns the total of the replica groups that succeeded, and a *ShareError for each of the
+// others.
 func (c *Client) PurgeTopic(ctx context.Context, topic string, opts PurgeOptions) (PurgeResult, error) {
 	var result PurgeResult
 	r, err := c.runPlainOrGetRoute(ctx, topic, func(ctx context.Context) (err error) {

@@ -27,10 +27,10 @@ type PurgeBeforeResult struct {
 // PurgeBefore is PurgeTopic for the oldest messages of some partitions. before maps each partition to the sequence of
 // the first message to keep, or to PurgeAll. Other partitions are not changed.
 //
-// A bound at or below the start of its partition removes nothing, so the call can be repeated. A bound inside a batch
-// of delayed messages keeps that whole batch, and up to 256 KiB of them if they have outlived the topic's retention.
-// If any bound is refused, with ErrBeyondEnd or ErrUnknownPartition, nothing is removed. A spread topic is
-// refused with ErrSpreadTopic.
+// A bound at or below the start of its partition removes nothing, so the call can be repeated. If a bound falls inside
+// a batch of delayed messages, that whole batch is kept. If the delayed messages have outlived the topic's retention,
+// up to 256 KiB of them may be kept. If any bound is refused, with ErrBeyondEnd or ErrUnknownPartition, nothing is
+// removed. A spread topic is refused with ErrSpreadTopic.
 func (c *Client) PurgeBefore(
 	ctx context.Context, topic string, before map[uint16]uint64, opts PurgeOptions,
 ) (PurgeBeforeResult, error) {
@@ -60,8 +60,8 @@ func (c *Client) PurgeBefore(
 	return PurgeBeforeResult{result.Messages, starts}, nil
 }
 
-// declarePlain sends a DECLARE that spread topics refuse, and that earlier brokers do not know. ifSpread ends the text
-// of the refusal.
+// declarePlain sends a kind of DECLARE that works only on plain topics and that older brokers do not support, and
+// decodes the response into result. For a spread topic, the error's message ends with ifSpread.
 func (c *Client) declarePlain(
 	ctx context.Context, m *protocol.Declare, result interface{ Decode([]byte) error }, ifSpread string,
 ) error {

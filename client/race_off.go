@@ -2,4 +2,4 @@
 
 package client
 
-const poisonBorrowed = false
+const poisonBorrowedMemory = false

@@ -2,4 +2,4 @@
 
 package client
 
-const poisonBorrowed = true
+const poisonBorrowedMemory = true

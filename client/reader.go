@@ -73,12 +73,12 @@ type Reader struct {
 	fetchers        sessionSet[fetcher]
 	ranges          []PartitionRange
 	stale           bool
-	pages           <-chan page
-	addedSharePages <-chan page     // from the shares that a plain topic gains after its adoption
-	done            <-chan struct{} // closed when no more pages come
-	endCause        func() error    // returns why done was closed
+	pages           <-chan fetchedPage
+	addedSharePages <-chan fetchedPage // from the shares that a plain topic gains after its adoption
+	done            <-chan struct{}    // closed when no more pages will arrive
+	endCause        func() error       // returns why done was closed
 
-	page           page // what is left of the response being read
+	page           fetchedPage // what is left of the response being read
 	scanner        batch.Scanner
 	openPartitions int // partitions that may still have messages
 	err            error
@@ -102,7 +102,7 @@ func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions
 		return nil, err
 	}
 	var t Topic
-	reads := c.newReadRoute(topic)
+	reads := c.newReadNodeSelector(topic)
 	route, err := c.routeToRead(ctx, topic, func(ctx context.Context) (err error) {
 		t, err = reads.lookup(ctx)
 		return err
@@ -117,20 +117,22 @@ func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions
 	return c.newPlainReader(ctx, t, reads, opts)
 }
 
-func (c *Client) newPlainReader(ctx context.Context, t Topic, reads *readRoute, opts ReaderOptions) (*Reader, error) {
+func (c *Client) newPlainReader(ctx context.Context, t Topic, reads *readNodeSelector,
+	opts ReaderOptions) (*Reader, error) {
 	f := newFetcher(c, t, opts)
-	set := &adoptableSet[fetcher]{sole: newSoleSession(t, &f.partitionCount, f)}
-	spread := &spreadReader{opts: opts, pages: make(chan page), originalFetcher: f}
+	set := &adoptableSet[fetcher]{plain: newSoleSession(t, &f.partitionCount, f)}
+	spread := &spreadReader{opts: opts, pages: make(chan fetchedPage), originalFetcher: f}
 	f.onAdoption = func(route *Route) {
 		spread.shares = newShareSessions(c, route, spread.openFetcher, spread.forwardPages)
 		set.adopt(spread.shares, !opts.StopAtEnd)
 		context.AfterFunc(spread.shares.ctx, spread.close)
 	}
-	if err := f.open(ctx, reads, 0, readAhead); err != nil {
+	if err := f.open(ctx, reads, 0, maxReadAheadBytes); err != nil {
 		return nil, err
 	}
 	r := readerOf(set, f.pages, f.done, func() error {
-		if shares := set.shares.Load(); shares != nil { // another share's failure closes f too
+		// If another share fails, f is closed too, so the set's error is the real cause.
+		if shares := set.shares.Load(); shares != nil {
 			return cmp.Or(shares.err(), f.err)
 		}
 		return f.err
@@ -140,7 +142,8 @@ func (c *Client) newPlainReader(ctx context.Context, t Topic, reads *readRoute, 
 }
 
 // readerOf returns a Reader of the open fetchers, whose responses arrive on pages.
-func readerOf(fetchers sessionSet[fetcher], pages <-chan page, done <-chan struct{}, cause func() error) *Reader {
+func readerOf(fetchers sessionSet[fetcher], pages <-chan fetchedPage, done <-chan struct{},
+	cause func() error) *Reader {
 	r := &Reader{topicName: fetchers.topic().Name, fetchers: fetchers, pages: pages, done: done, endCause: cause}
 	for _, f := range fetchers.sessions() {
 		r.stale = r.stale || f.stale
@@ -175,7 +178,7 @@ func (r *Reader) BrokerTime() time.Time {
 }
 
 // Buffered reports whether Next can return a message without waiting. If not, it is a good time to flush output.
-func (r *Reader) Buffered() bool { return r.err == nil && r.page.next < r.page.end }
+func (r *Reader) Buffered() bool { return r.err == nil && r.page.nextSequence < r.page.endSequence }
 
 // Next returns the next message, waiting for one until ctx ends; the Reader stays usable after that. Any other error is
 // final: io.EOF with StopAtEnd, ErrUnknownTopic if the topic was deleted, ErrRestored, or ErrClosed. Buffered messages
@@ -189,17 +192,17 @@ func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
 		}
 		s, partition := &r.scanner, r.page.fetcher.firstPartition+r.page.cursor.Partition
 		more := s.Next()
-		for more && s.Sequence < r.page.next { // a batch is sent whole
+		for more && s.Sequence < r.page.nextSequence { // the broker sends whole batches, so skip the earlier messages
 			more = s.Next()
 		}
-		if !more || (s.Sequence != r.page.next && !r.page.mayHaveGaps) {
+		if !more || (s.Sequence != r.page.nextSequence && !r.page.mayHaveGaps) {
 			r.page.reportDamage(ctx)
 			r.err = fmt.Errorf("reader for %q: partition %d: sequence %d: %w",
-				r.topicName, partition, r.page.next, cmp.Or(s.Err(), errMissingRecord))
+				r.topicName, partition, r.page.nextSequence, cmp.Or(s.Err(), errMissingRecord))
 			return StoredMessage{}, r.err
 		}
-		r.page.next = s.Sequence + 1
-		if s.Sequence < r.page.end { // the end may lie in a gap
+		r.page.nextSequence = s.Sequence + 1
+		if s.Sequence < r.page.endSequence { // after a gap, the message may be beyond the requested end
 			return scannedMessage(partition, s), nil
 		}
 	}

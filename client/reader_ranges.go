@@ -22,7 +22,7 @@ func (o ReaderOptions) expandRanges() (ReaderOptions, error) {
 	return out, nil
 }
 
-// rangeOf returns the range that expanded options have for a partition.
+// rangeOf returns the element of o.Ranges for a partition. o must be a result of expandRanges.
 func (o ReaderOptions) rangeOf(partition uint16) (PartitionRange, bool) {
 	i, ok := slices.BinarySearchFunc(o.Ranges, partition, func(r PartitionRange, p uint16) int {
 		return cmp.Compare(r.Partition, p)

@@ -7,17 +7,18 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// A restored cluster has a new id, and gives the sequences after its backup to new messages. Those are stored later than the messages that they
-// replace, so a lookup by time shows whether a Reader's positions still hold. They always do after a final backup.
+// A cluster that is restored from a backup has a new id, and assigns the sequences after the backup to new messages.
+// Those messages have later timestamps than the lost messages with the same sequences. So a lookup by time shows
+// whether a Reader's positions are still valid. After a restore from a final backup they always are.
 
-// readCheckpoint says that a partition has every message before sequence next, and that none of them was stored after
-// timeMs.
-type readCheckpoint struct{ next, timeMs uint64 }
+// readCheckpoint records what a Reader knows about a partition: it has all messages before nextSequence, and none of
+// them was stored after timeMs.
+type readCheckpoint struct{ nextSequence, timeMs uint64 }
 
 // verifyCheckpoints returns ErrRestored unless the cluster at l has the messages that the cursors rely on.
-func (f *fetcher) verifyCheckpoints(l *readLink) error {
+func (f *fetcher) verifyCheckpoints(l *readConn) error {
 	open := slices.DeleteFunc(slices.Clone(f.cursors),
-		func(c *readCursor) bool { return c.next >= f.endSequence(c.PartitionRange) })
+		func(c *readCursor) bool { return c.nextSequence >= f.endSequence(c.PartitionRange) })
 	m := protocol.Fetch{TopicID: uint32(f.topic.ID), Incarnation: f.binding.incarnation(), Start: protocol.FetchFromTime, MaxBytes: 1, Accept: l.role}
 	for cursors := range slices.Chunk(open, maxFetches) {
 		var frames []byte
@@ -33,7 +34,7 @@ func (f *fetcher) verifyCheckpoints(l *readLink) error {
 			switch {
 			case err != nil:
 				return err
-			case r.Start >= c.checkpoint.next:
+			case r.Start >= c.checkpoint.nextSequence:
 			case l.role != protocol.NodeLeading:
 				return fmt.Errorf("%s belongs to another cluster than before and lacks messages, and no leader is reachable to tell whether they are lost", l.Addr)
 			default:

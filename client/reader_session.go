@@ -14,33 +14,35 @@ import (
 )
 
 const (
-	// maxFetches bounds a Reader's requests in flight plus its unread responses, and readAhead their bytes.
-	maxFetches    = 256
-	readAhead     = 16 << 20
-	maxFetchBytes = 1 << 20
+	// maxFetches bounds the number of a Reader's requests in flight plus its unread responses. maxReadAheadBytes bounds
+	// their total size, and maxFetchBytes the size of one response.
+	maxFetches        = 256
+	maxReadAheadBytes = 16 << 20
+	maxFetchBytes     = 1 << 20
 )
 
-// readCursor is a Reader's position in a partition. It moves from fetcher.idleCursors to a request, then to a page, and
-// back. It belongs to the goroutine that took it last.
+// readCursor is a Reader's position in a partition. It cycles from fetcher.idleCursors to a request in flight, then to
+// a page, and back to idleCursors. Only the goroutine that took it last may use it.
 type readCursor struct {
 	PartitionRange
-	next       uint64
-	checkpoint readCheckpoint
+	nextSequence uint64
+	checkpoint   readCheckpoint
 }
 
-// page is a response that holds the messages from next up to, but not including, end.
-type page struct {
-	fetcher     *fetcher
-	cursor      *readCursor
-	nodeAddr    string  // the address that it came from
-	client      *Client // the client that connected to that node
-	records     []byte
-	next, end   uint64
-	mayHaveGaps bool // some sequences in the range may have no message
+// fetchedPage is one FETCH response. It holds the messages from nextSequence up to, but not including, endSequence.
+type fetchedPage struct {
+	fetcher                   *fetcher
+	cursor                    *readCursor
+	nodeAddr                  string  // the address that it came from
+	client                    *Client // the client that connected to that node
+	records                   []byte
+	nextSequence, endSequence uint64
+	mayHaveGaps               bool // some sequences in the range may have no message
 }
 
-// fetcher is a Reader's session with one replica group. It requests only what it can buffer, so it keeps reading its
-// connection however slow the application is. No send on its channels blocks, except the one that takes a slot.
+// fetcher is a Reader's session with one replica group. It requests only as much as it can buffer, so it can keep
+// reading its connection however slow the application is. Sends on its channels never block, except the send on
+// fetchSlots.
 type fetcher struct {
 	client         *Client
 	topic          Topic
@@ -48,12 +50,12 @@ type fetcher struct {
 	partitionCount partitionCount
 	followsGrowth  bool // it also reads the partitions that are added later
 	opts           ReaderOptions
-	route          *readRoute
+	nodeSelector   *readNodeSelector
 	firstPartition uint16 // the global number of partition 0
-	readAheadBytes int    // this fetcher's part of readAhead
+	readAheadBytes int    // this fetcher's part of maxReadAheadBytes
 	cancel         context.CancelFunc
 	done           chan struct{} // closed when the session has ended
-	// onAdoption is set on a plain topic.
+	// onAdoption is called when a plain topic is adopted as a spread topic. It is nil for a share of a spread topic.
 	onAdoption func(*Route)
 
 	positioned  chan struct{} // closed when ranges is complete
@@ -66,10 +68,11 @@ type fetcher struct {
 	clockSkew   atomic.Int64  // the broker's clock minus ours
 
 	idleCursors cursorQueue
-	pages       chan page
-	slots       chan struct{} // one element for each cursor that is in flight or in pages
+	pages       chan fetchedPage
+	fetchSlots  chan struct{} // one element for each cursor that is in flight or in pages
 
-	// Why the last attempt failed and why the session ended. Others read them only after its end.
+	// lastErr is why the last attempt to connect failed, and err is why the session ended. Other goroutines may read
+	// them only after the session has ended.
 	lastErr, err error
 }
 
@@ -86,17 +89,18 @@ func newFetcher(c *Client, t Topic, opts ReaderOptions) *fetcher {
 	if f.followsGrowth {
 		n = maxFetches
 	}
-	f.idleCursors.pushed, f.pages, f.slots = make(chan struct{}, 1), make(chan page, n), make(chan struct{}, n)
+	f.idleCursors.pushed, f.pages, f.fetchSlots =
+		make(chan struct{}, 1), make(chan fetchedPage, n), make(chan struct{}, n)
 	return f
 }
 
-// open starts to read, up to ahead bytes ahead, and waits until the start positions are fixed. first is the global
-// number of partition 0.
-func (f *fetcher) open(ctx context.Context, reads *readRoute, first uint16, ahead int) (err error) {
+// open starts the session and waits until the start positions are fixed. first is the global number of partition 0, and
+// ahead is how many bytes the fetcher may read ahead.
+func (f *fetcher) open(ctx context.Context, reads *readNodeSelector, first uint16, ahead int) (err error) {
 	if err := checkPartitions(f.opts.Partitions, int(f.topic.Partitions)); err != nil {
 		return err
 	}
-	f.route, f.firstPartition, f.readAheadBytes = reads, first, ahead
+	f.nodeSelector, f.firstPartition, f.readAheadBytes = reads, first, ahead
 	f.cancel, f.done, err = f.client.link.Start(f)
 	if err != nil {
 		return err
@@ -125,9 +129,10 @@ func (f *fetcher) endSequence(p PartitionRange) uint64 {
 	return math.MaxUint64
 }
 
-// schedule queues c for its next request, and reports false if it has reached its end instead.
+// schedule queues c for its next request and returns true. If c has reached the end of its range, it returns false
+// instead.
 func (f *fetcher) schedule(c *readCursor) bool {
-	more := c.next < f.endSequence(c.PartitionRange)
+	more := c.nextSequence < f.endSequence(c.PartitionRange)
 	if more {
 		f.idleCursors.push(c)
 	}
@@ -137,20 +142,20 @@ func (f *fetcher) schedule(c *readCursor) bool {
 // acquireCursor waits for a slot and an idle cursor. It returns nil when ctx ends.
 func (f *fetcher) acquireCursor(ctx context.Context) *readCursor {
 	select {
-	case f.slots <- struct{}{}:
+	case f.fetchSlots <- struct{}{}:
 	case <-ctx.Done():
 		return nil
 	}
 	c := f.idleCursors.take(ctx)
 	if c == nil {
-		<-f.slots
+		<-f.fetchSlots
 	}
 	return c
 }
 
 // releaseCursor frees c's slot and schedules it.
 func (f *fetcher) releaseCursor(c *readCursor) bool {
-	<-f.slots
+	<-f.fetchSlots
 	return f.schedule(c)
 }
 
@@ -161,9 +166,9 @@ func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 		}
 		return false, fmt.Errorf("%w: %s cannot read without a group", ErrBrokerTooOld, l.Addr)
 	}
-	at := &readLink{Conn: l}
+	at := &readConn{Conn: l}
 	if l.Broker.Features.Has(protocol.FeatureFollowerReads) {
-		if at, err = f.route.tryNode(l); err != nil {
+		if at, err = f.nodeSelector.tryNode(l); err != nil {
 			return false, err
 		}
 	}
@@ -175,7 +180,7 @@ func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 		_, stop := f.client.untilLeader(ctx, at)
 		defer stop(nil)
 	}
-	err = f.route.usePreferredNode(ctx, at, func(from *readLink) (err error) {
+	err = f.nodeSelector.usePreferredNode(ctx, at, func(from *readConn) (err error) {
 		from.Ready = l.Ready
 		s := newFetchStream(f, from.Conn)
 		s.acceptedRole, s.supportsGaps = from.role, from.Broker.Features.Has(protocol.FeatureGaps)
@@ -186,8 +191,9 @@ func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	return progress, err
 }
 
-// bindTopic checks that the topic is still the same. Only a leader knows for sure that it is not.
-func (f *fetcher) bindTopic(l *readLink) error {
+// bindTopic checks that the topic at l is still the session's topic. A mismatch ends the session only if the leader
+// reports it, because other nodes may have outdated metadata.
+func (f *fetcher) bindTopic(l *readConn) error {
 	if l.role == protocol.NodeLeading {
 		return f.partitionCount.bindTopic(f.client, l.Conn, f.topic, &f.binding, false)
 	}
@@ -200,7 +206,7 @@ func (f *fetcher) bindTopic(l *readLink) error {
 }
 
 // prepareCursors binds the topic and, the first time, resolves the start positions.
-func (f *fetcher) prepareCursors(l *readLink) (err error) {
+func (f *fetcher) prepareCursors(l *readConn) (err error) {
 	if err := f.bindTopic(l); err != nil {
 		return err
 	}
@@ -230,7 +236,7 @@ func (f *fetcher) prepareCursors(l *readLink) (err error) {
 
 // resolveCursors looks up the start positions of some partitions and appends their cursors. The broker reads a record
 // only to resolve a time.
-func (f *fetcher) resolveCursors(l *readLink, cursors []*readCursor, partitions []uint16) ([]*readCursor, error) {
+func (f *fetcher) resolveCursors(l *readConn, cursors []*readCursor, partitions []uint16) ([]*readCursor, error) {
 	from := f.opts.From
 	m := protocol.Fetch{TopicID: uint32(f.topic.ID), Incarnation: f.binding.incarnation(), Start: protocol.FetchFromEnd,
 		MaxBytes: 1, Accept: l.role}
@@ -260,8 +266,8 @@ func (f *fetcher) resolveCursors(l *readLink, cursors []*readCursor, partitions 
 			}
 			r.Last = max(r.Last, r.Start-1)
 		}
-		if !f.opts.StopAtEnd { // StopAtEnd relies on all messages up to Last
-			mark.next = min(mark.next, r.Start)
+		if !f.opts.StopAtEnd { // with StopAtEnd, the checkpoint must cover all messages up to Last
+			mark.nextSequence = min(mark.nextSequence, r.Start)
 		}
 		cursors = append(cursors, &readCursor{PartitionRange{partition, r.Start, r.Last}, r.Start, mark})
 	}
@@ -269,7 +275,7 @@ func (f *fetcher) resolveCursors(l *readLink, cursors []*readCursor, partitions 
 }
 
 // awaitResult returns the result of the oldest FETCH on l, and drops its records.
-func (f *fetcher) awaitResult(l *readLink) (protocol.FetchResult, error) {
+func (f *fetcher) awaitResult(l *readConn) (protocol.FetchResult, error) {
 	result, err := l.Await(protocol.OpFetch)
 	if err != nil {
 		return protocol.FetchResult{}, err
@@ -284,26 +290,28 @@ func (f *fetcher) decodeResult(result []byte) (r protocol.FetchResult, err error
 	return r, err
 }
 
-// advanceCursor moves c past a response that covers first up to next, and hands the page to the application. No message
-// before next was stored after timeMs.
+// advanceCursor moves c past a response that covers the sequences from first up to next, and hands the response to the
+// application as a page. timeMs is a time after which no message before next was stored.
 func (f *fetcher) advanceCursor(c *readCursor, records []byte, first, next, timeMs uint64, gaps bool) {
-	if next <= c.next {
+	if next <= c.nextSequence {
 		f.releaseCursor(c)
 		return
 	}
 	if !gaps {
-		f.warnOfRemoval(c.Partition, c.next, first)
+		f.warnOfRemoval(c.Partition, c.nextSequence, first)
 	}
-	p := page{fetcher: f, cursor: c, nodeAddr: f.nodeAddr, client: f.client, records: records, next: max(first, c.next),
-		end: min(next, f.endSequence(c.PartitionRange)), mayHaveGaps: gaps}
-	c.next = next
-	if next > c.checkpoint.next {
+	p := fetchedPage{fetcher: f, cursor: c, nodeAddr: f.nodeAddr, client: f.client, records: records,
+		nextSequence: max(first, c.nextSequence),
+		endSequence:  min(next, f.endSequence(c.PartitionRange)), mayHaveGaps: gaps}
+	c.nextSequence = next
+	if next > c.checkpoint.nextSequence {
 		c.checkpoint = readCheckpoint{next, timeMs}
 	}
 	f.pages <- p
 }
 
-// warnOfRemoval logs that a partition began at oldest when it was read from an earlier sequence.
+// warnOfRemoval logs a warning if retention removed messages before they were read: the Reader asked for sequence from,
+// but the partition begins at oldest.
 func (f *fetcher) warnOfRemoval(partition uint16, from, oldest uint64) {
 	if oldest > from {
 		f.client.cfg.Logger.Warn("retention removed messages before they were read", "topic", f.topic.Name,

@@ -8,12 +8,14 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// spreadReader merges the pages of one fetcher for each share. The shares that have a page take turns.
+// spreadReader merges the pages of a spread topic's fetchers, one per share, into one channel. Shares that have a page
+// ready are served in turn.
 type spreadReader struct {
 	opts   ReaderOptions
 	shares *shareSessions[fetcher]
-	pages  chan page
-	// originalFetcher is the fetcher from before an adoption, or nil. The Reader takes its pages itself.
+	pages  chan fetchedPage
+	// originalFetcher is the fetcher that read the topic before it was adopted, or nil. The Reader takes that fetcher's
+	// pages directly, so they are not forwarded.
 	originalFetcher *fetcher
 }
 
@@ -21,10 +23,10 @@ func (c *Client) newSpreadReader(ctx context.Context, route *Route, opts ReaderO
 	if err := checkPartitions(opts.Partitions, route.Partitions()); err != nil {
 		return nil, err
 	}
-	s := &spreadReader{opts: opts, pages: make(chan page)}
+	s := &spreadReader{opts: opts, pages: make(chan fetchedPage)}
 	s.shares = newShareSessions(c, route, s.openFetcher, s.forwardPages)
 	if len(opts.Partitions) == 0 {
-		s.shares.skipUnrelated(ctx)
+		s.shares.skipUnrelatedShares(ctx)
 	}
 	err := s.shares.openNow(ctx, 0)
 	if err == nil && len(opts.Partitions) == 0 && len(s.shares.sessions()) == 0 {
@@ -53,13 +55,14 @@ func (s *spreadReader) openFetcher(ctx context.Context, share *Client, slot *sha
 	if slot.addedLater {
 		opts.From = Earliest()
 	}
-	reads := share.newReadRoute(route.Topic)
+	reads := share.newReadNodeSelector(route.Topic)
 	t, err := reads.lookup(ctx)
 	if err != nil {
 		return nil, err
 	}
 	f := newFetcher(share, t, opts)
-	if err := f.open(ctx, reads, slot.firstPartition, max(readAhead/len(route.Shares), maxFetchBytes)); err != nil {
+	if err := f.open(ctx, reads, slot.firstPartition,
+		max(maxReadAheadBytes/len(route.Shares), maxFetchBytes)); err != nil {
 		return nil, err
 	}
 	return f, nil
@@ -96,8 +99,9 @@ func checkPartitions(partitions []uint16, count int) error {
 	return nil
 }
 
-// localPartitions returns the local numbers of those ascending global partitions that are in a share, and whether there
-// are any. An empty list means all partitions, in the argument and in the result.
+// localPartitions converts the global partition numbers that lie in a share to the share's local numbers. global must
+// be sorted. wanted reports whether the share has any of them. An empty list means all partitions, both in global and
+// in a wanted result.
 func localPartitions(global []uint16, route *Route, share int) (local []uint16, wanted bool) {
 	first := uint16(route.FirstPartition(share))
 	from, _ := slices.BinarySearch(global, first)

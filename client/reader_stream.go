@@ -13,17 +13,19 @@ import (
 )
 
 const (
-	// fetchWait is the long poll. It is short because the results of later requests queue behind it, up to maxFetchResults.
-	fetchWait       = 250 * time.Millisecond
-	maxFetchResults = 8192
-	// rotatingFetchWait replaces it when more than maxFetches partitions have to take turns.
+	// fetchWait is how long the broker may hold a FETCH while the partition has no new messages. It is short because
+	// the results of later requests queue behind such a FETCH. maxPendingResults bounds how many can queue.
+	fetchWait         = 250 * time.Millisecond
+	maxPendingResults = 8192
+	// rotatingFetchWait replaces fetchWait if there are more than maxFetches partitions, which then have to take turns.
 	rotatingFetchWait = 50 * time.Millisecond
 )
 
-var errUnrequested = errors.New("client: the broker responded to a FETCH that was not sent")
+var errUnrequestedFetch = errors.New("client: the broker responded to a FETCH that was not sent")
 
-// fetchStream is a fetcher's state for one connection. Results come in request order, so they wait behind the long poll
-// of a quiet partition. RECORDS frames do not, so a request counts as complete when its records arrive.
+// fetchStream is a fetcher's state for one connection. The broker responds to a FETCH with a RECORDS frame, if there
+// are messages, and with a result. Results arrive in the order of the requests, so they can be delayed by the long poll
+// of a quiet partition. RECORDS frames are not delayed, so a request counts as complete as soon as its records arrive.
 type fetchStream struct {
 	*fetcher
 	conn           *link.Conn
@@ -36,12 +38,12 @@ type fetchStream struct {
 }
 
 type fetchRequest struct {
-	cursor *readCursor
-	from   uint64
+	cursor       *readCursor
+	fromSequence uint64
 }
 
 func newFetchStream(f *fetcher, l *link.Conn) *fetchStream {
-	return &fetchStream{fetcher: f, conn: l, awaitingResult: make(chan *fetchRequest, maxFetchResults),
+	return &fetchStream{fetcher: f, conn: l, awaitingResult: make(chan *fetchRequest, maxPendingResults),
 		openRequests: map[uint16]*fetchRequest{}}
 }
 
@@ -76,8 +78,8 @@ func (s *fetchStream) sendFetches(ctx context.Context) {
 		if width > maxFetches {
 			m.WaitMs = uint16(rotatingFetchWait.Milliseconds())
 		}
-		m.Partition, m.Position = c.Partition, c.next
-		r := &fetchRequest{c, c.next}
+		m.Partition, m.Position = c.Partition, c.nextSequence
+		r := &fetchRequest{c, c.nextSequence}
 		s.mu.Lock()
 		s.openRequests[c.Partition] = r
 		s.mu.Unlock()
@@ -87,8 +89,9 @@ func (s *fetchStream) sendFetches(ctx context.Context) {
 			return
 		}
 		frames = m.AppendFrame(frames)
-		// The next iteration may block.
-		if s.idleCursors.empty() || len(s.slots) == cap(s.slots) || len(s.awaitingResult) == cap(s.awaitingResult) {
+		// Send the gathered requests now if the next iteration may block.
+		if s.idleCursors.empty() || len(s.fetchSlots) == cap(s.fetchSlots) ||
+			len(s.awaitingResult) == cap(s.awaitingResult) {
 			s.write(frames)
 			frames = frames[:0]
 		}
@@ -102,7 +105,8 @@ func (s *fetchStream) write(frames []byte) {
 	}
 }
 
-// keepAlive watches a broker that owes responses, and pings one that gets no requests because the application is not reading.
+// keepAlive runs every tick. It polls the partition count when that is due, and tells the link if responses are
+// outstanding. If the connection is idle because the application is not reading, it sends a PING.
 func (s *fetchStream) keepAlive() {
 	if query := s.partitionCount.pollFrame(s.conn, s.topic.ID, &s.binding); query != nil {
 		s.write(query)
@@ -148,9 +152,9 @@ func (s *fetchStream) onRecords(payload []byte) error {
 	defer s.mu.Unlock()
 	r := s.openRequests[m.Partition]
 	if r == nil {
-		return errUnrequested
+		return errUnrequestedFetch
 	}
-	if first > r.cursor.next { // verify the record before skipping to its sequence
+	if first > r.cursor.nextSequence { // verify the record before skipping to its sequence
 		var check batch.Scanner
 		check.Reset(m.Records)
 		if !check.Next() {
@@ -168,11 +172,11 @@ func (s *fetchStream) onResult(payload []byte) error {
 		return err
 	}
 	if len(s.awaitingResult) == 0 {
-		return errUnrequested
+		return errUnrequestedFetch
 	}
 	r := <-s.awaitingResult
-	if s.supportsGaps { // only the result tells retention from a gap
-		s.warnOfRemoval(r.cursor.Partition, r.from, result.Oldest)
+	if s.supportsGaps { // only the result shows whether retention, not a gap, caused missing sequences
+		s.warnOfRemoval(r.cursor.Partition, r.fromSequence, result.Oldest)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

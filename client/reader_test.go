@@ -17,7 +17,7 @@ func awaitingResponse(t *testing.T, log io.Writer) (*Reader, *fetchStream) {
 	c := dialFake(t, b, WithLogger(slog.New(slog.NewTextHandler(log, nil))))
 	f := newFetcher(c, Topic{Name: "t"}, ReaderOptions{Partitions: []uint16{0}, StopAtEnd: true})
 	f.nodeAddr = b.addr()
-	f.schedule(&readCursor{PartitionRange: PartitionRange{Start: 1, Last: 5}, next: 1})
+	f.schedule(&readCursor{PartitionRange: PartitionRange{Start: 1, Last: 5}, nextSequence: 1})
 	s := newFetchStream(f, nil)
 	s.openRequests[0] = &fetchRequest{cursor: f.acquireCursor(t.Context())}
 	s.awaitingResult <- s.openRequests[0]
@@ -35,7 +35,7 @@ func TestReader_OvertakenByRetentionWarnsAndEnds(t *testing.T) {
 	if _, err := r.Next(t.Context()); !errors.Is(err, io.EOF) || !strings.Contains(log.String(), "from=1 count=8") {
 		t.Errorf("error %v, log %q", err, log.String())
 	}
-	if err := s.onResult(result); !errors.Is(err, errUnrequested) {
+	if err := s.onResult(result); !errors.Is(err, errUnrequestedFetch) {
 		t.Errorf("a second result: %v", err)
 	}
 }

@@ -14,18 +14,18 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// ReadPreference says which nodes of a cluster a Client reads message data from. Every node serves only committed messages, but one that does
-// not lead may lack the newest. The preference has no effect on a standalone broker.
+// ReadPreference says which nodes of a cluster a Client reads message data from. Every node serves only committed
+// messages, but one that does not lead may lack the newest. The preference has no effect on a standalone broker.
 type ReadPreference uint8
 
 const (
-	// ReadAuto, the default, has Readers and searches use the leader. If none can be reached for some seconds, they use any healthy node and
-	// log a warning. A Consumer reads its backlog from a follower when the leader is busy.
+	// ReadAuto, the default, has Readers and searches use the leader. If none can be reached for some seconds, they use
+	// any healthy node and log a warning. A Consumer reads its backlog from a follower when the leader is busy.
 	ReadAuto ReadPreference = iota
 	// ReadLeader uses only the leader, and waits for one.
 	ReadLeader
-	// ReadFollower is ReadAuto, except that Readers and searches use a follower whenever one is healthy. A follower learns of a commit up to
-	// one heartbeat, 100 ms by default, after the leader.
+	// ReadFollower is ReadAuto, except that Readers and searches use a follower whenever one is healthy. A follower
+	// learns of a commit up to one heartbeat, 100 ms by default, after the leader.
 	ReadFollower
 )
 
@@ -33,35 +33,36 @@ const (
 func WithReadPreference(p ReadPreference) Option { return func(c *config) { c.readPreference = p } }
 
 const (
-	// leaderGrace is how long a read looks for the leader before it accepts another node that is not isolated. It
-	// outlasts an election and link.HintGrace.
+	// leaderGrace is how long a read searches for the leader before it accepts a node that is neither the leader nor
+	// isolated. It is longer than an election and than link.HintGrace.
 	leaderGrace = link.HintGrace + time.Second
 	// followerTimeout bounds the attempt to connect to a follower. It is short because the leader can serve instead.
 	// followerRetryDelay is the pause after a failure.
 	followerTimeout    = 2 * time.Second
 	followerRetryDelay = 10 * time.Second
-	// unreachableLeaderEvery is how often a read looks again for a leader that is up but could not be reached.
-	unreachableLeaderEvery = 15 * time.Second
+	// unreachableLeaderInterval is the time between a read's attempts to reach a leader that is up, according to its
+	// follower, but that the client could not reach.
+	unreachableLeaderInterval = 15 * time.Second
 )
 
-// readLink is a connection to a node that serves reads of a topic.
-type readLink struct {
+// readConn is a connection to a node that serves reads of a topic.
+type readConn struct {
 	*link.Conn
 	topic   Topic
 	binding topicBinding
 	role    protocol.NodeRole
-	addrs   []string // as in protocol.LocateResult
+	addrs   []string // the cluster's advertised addresses, from protocol.LocateResult
 }
 
 // hasSameTopic reports whether the node's topic is the session's. Their partition counts may differ if topics can grow.
-func (l *readLink) hasSameTopic(t *Topic, b *topicBinding) bool {
+func (l *readConn) hasSameTopic(t *Topic, b *topicBinding) bool {
 	return l.topic.ID == t.ID && (l.topic.Partitions == t.Partitions || supportsGrowth(l.Conn)) &&
 		(!b.known || l.binding == *b)
 }
 
 // locateTopic looks up a topic and the node's role. No other request may be in flight on l. A broker without follower
 // reads responds only if it leads.
-func (c *Client) locateTopic(l *link.Conn, name string) (*readLink, error) {
+func (c *Client) locateTopic(l *link.Conn, name string) (*readConn, error) {
 	defer func(was time.Duration) { l.Silence = was }(l.Silence)
 	l.Silence = min(l.Silence, c.cfg.DialTimeout)
 	defer c.link.Watch(l)()
@@ -78,7 +79,7 @@ func (c *Client) locateTopic(l *link.Conn, name string) (*readLink, error) {
 	if l.Broker.Features.Has(protocol.FeatureFollowerReads) {
 		var r protocol.LocateResult
 		err := ask(protocol.DeclareFlagLocate, &r)
-		return &readLink{l, Topic{ID: uint16(r.TopicID), Name: name, Partitions: r.Partitions}, topicBinding{true, r.Incarnation}, r.Role, r.Addrs}, err
+		return &readConn{l, Topic{ID: uint16(r.TopicID), Name: name, Partitions: r.Partitions}, topicBinding{true, r.Incarnation}, r.Role, r.Addrs}, err
 	}
 	var t protocol.DeclareResult
 	var inc protocol.IncarnationResult
@@ -87,14 +88,14 @@ func (c *Client) locateTopic(l *link.Conn, name string) (*readLink, error) {
 	if err == nil && reusesIDs {
 		err = ask(protocol.DeclareFlagIncarnation, &inc)
 	}
-	return &readLink{Conn: l, topic: Topic{ID: t.TopicID, Name: name, Partitions: t.Partitions}, binding: topicBinding{reusesIDs, inc.Incarnation}}, err
+	return &readConn{Conn: l, topic: Topic{ID: t.TopicID, Name: name, Partitions: t.Partitions}, binding: topicBinding{reusesIDs, inc.Incarnation}}, err
 }
 
-// readRoute decides which node serves the reads of one session or call. It belongs to one goroutine at a time.
-type readRoute struct {
-	client *Client
-	topic  string
-	pref   ReadPreference
+// readNodeSelector decides which node serves the reads of one session or call. It belongs to one goroutine at a time.
+type readNodeSelector struct {
+	client     *Client
+	topic      string
+	preference ReadPreference
 	// isolatedOnly accepts a node other than the leader only if it is isolated.
 	isolatedOnly bool
 
@@ -106,13 +107,14 @@ type readRoute struct {
 	followerFailedAt time.Time
 }
 
-func (c *Client) newReadRoute(topic string) *readRoute {
-	return &readRoute{client: c, topic: topic, pref: c.options.readPreference}
+func (c *Client) newReadNodeSelector(topic string) *readNodeSelector {
+	return &readNodeSelector{client: c, topic: topic, preference: c.options.readPreference}
 }
 
-// tryNode looks the topic up at l's node and accepts the node or returns why the search must go on. A node that does
-// not lead is turned down at least once, so that every other node is tried first.
-func (r *readRoute) tryNode(l *link.Conn) (*readLink, error) {
+// tryNode looks the topic up at l's node, and returns a readConn if the node is acceptable. Otherwise it returns the
+// error with which the search continues. A node that is not the leader is rejected at least once, so that every other
+// node is tried first.
+func (r *readNodeSelector) tryNode(l *link.Conn) (*readConn, error) {
 	at, err := r.client.locateTopic(l, r.topic)
 	if err != nil {
 		return nil, err
@@ -124,7 +126,7 @@ func (r *readRoute) tryNode(l *link.Conn) (*readLink, error) {
 		if !slices.Contains(r.rejectedNodes, l.Addr) {
 			r.rejectedNodes = append(r.rejectedNodes, l.Addr)
 		}
-		// The refusal names the leader. If there is none, the node was elected just now.
+		// The refusal from CheckLeader names the leader. If there is no refusal, this node has just been elected.
 		return nil, cmp.Or(l.CheckLeader(), error(protocol.CodeStaleLeaderEpoch))
 	}
 	if at.role == protocol.NodeLeading {
@@ -136,24 +138,25 @@ func (r *readRoute) tryNode(l *link.Conn) (*readLink, error) {
 	return at, nil
 }
 
-func (r *readRoute) acceptsNonLeader(at *readLink) bool {
+func (r *readNodeSelector) acceptsNonLeader(at *readConn) bool {
 	switch {
-	case r.pref == ReadLeader || !slices.Contains(r.rejectedNodes, at.Addr):
+	case r.preference == ReadLeader || !slices.Contains(r.rejectedNodes, at.Addr):
 		return false
 	case at.role == protocol.NodeIsolated:
 		return true
 	default:
-		return !r.isolatedOnly && (r.pref == ReadFollower || time.Since(r.searchStart) >= leaderGrace)
+		return !r.isolatedOnly && (r.preference == ReadFollower || time.Since(r.searchStart) >= leaderGrace)
 	}
 }
 
 // reset clears the search after a leader was reached.
-func (r *readRoute) reset() { r.rejectedNodes, r.warned = nil, false }
+func (r *readNodeSelector) reset() { r.rejectedNodes, r.warned = nil, false }
 
-// usePreferredNode calls use with at or, if that is the leader and the preference says so, with a follower. When the
-// follower fails it returns link.ErrReconnect, and the next attempt stays with the leader.
-func (r *readRoute) usePreferredNode(ctx context.Context, at *readLink, use func(*readLink) error) error {
-	if r.pref != ReadFollower || at.role != protocol.NodeLeading || len(at.addrs) < 2 ||
+// usePreferredNode calls use with at. If at is the leader and the preference is ReadFollower, it calls use with a
+// connection to a follower instead. If the follower fails, it returns link.ErrReconnect, and the next attempt uses the
+// leader.
+func (r *readNodeSelector) usePreferredNode(ctx context.Context, at *readConn, use func(*readConn) error) error {
+	if r.preference != ReadFollower || at.role != protocol.NodeLeading || len(at.addrs) < 2 ||
 		time.Since(r.followerFailedAt) < followerRetryDelay {
 		return use(at)
 	}
@@ -173,10 +176,10 @@ func (r *readRoute) usePreferredNode(ctx context.Context, at *readLink, use func
 }
 
 // openFollower connects to a healthy follower of the leader, chosen at random.
-func (c *Client) openFollower(ctx context.Context, leader *readLink) (*readLink, error) {
+func (c *Client) openFollower(ctx context.Context, leader *readConn) (*readConn, error) {
 	var problems []error
 	for _, addr := range followerAddrs(c.link.Nodes.Given(), leader.Addr, leader.RemoteAddr(), leader.addrs) {
-		at, err := c.openReadLink(ctx, addr, leader.topic.Name)
+		at, err := c.openReadConn(ctx, addr, leader.topic.Name)
 		if err == nil {
 			if at.role == protocol.NodeFollowing && at.Broker.ClusterID == leader.Broker.ClusterID &&
 				at.hasSameTopic(&leader.topic, &leader.binding) {
@@ -193,8 +196,8 @@ func (c *Client) openFollower(ctx context.Context, leader *readLink) (*readLink,
 	return nil, &link.Unreachable{Problems: problems}
 }
 
-// openReadLink connects to one node, in whatever role, and looks the topic up there.
-func (c *Client) openReadLink(ctx context.Context, addr, topic string) (*readLink, error) {
+// openReadConn connects to one node, in whatever role, and looks the topic up there.
+func (c *Client) openReadConn(ctx context.Context, addr, topic string) (*readConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, min(c.cfg.DialTimeout, followerTimeout))
 	defer cancel()
 	l, err := c.link.Open(ctx, addr, c.cfg.DialTimeout)
@@ -210,9 +213,10 @@ func (c *Client) openReadLink(ctx context.Context, addr, topic string) (*readLin
 	return at, nil
 }
 
-// followerAddrs returns where to look for a follower: at the other addresses given to Dial, then at the advertised ones. Behind forwarded ports
-// or NAT those may reach an unrelated broker, so they count only if the leader was reached at its own. dialed and remote are the leader's address
-// before and after name resolution.
+// followerAddrs returns the addresses at which to look for a follower: first the other addresses given to Dial, then
+// the advertised ones. Behind forwarded ports or NAT, an advertised address may reach an unrelated broker. So
+// advertised addresses are used only if the leader was reached at its own advertised address. dialed and remote are the
+// leader's address before and after name resolution.
 func followerAddrs(given []string, dialed, remote string, advertised []string) []string {
 	shuffled := func(list []string, known []string) []string {
 		list = slices.DeleteFunc(slices.Clone(list), func(a string) bool { return a == "" || a == dialed || slices.Contains(known, a) })
@@ -224,37 +228,38 @@ func followerAddrs(given []string, dialed, remote string, advertised []string) [
 		list = append(list, shuffled(advertised[1:], given)...)
 	}
 	if len(list) == 0 {
-		return []string{dialed, dialed} // it may be a load balancer
+		return []string{dialed, dialed} // behind a load balancer, the same address may reach a follower
 	}
 	return list
 }
 
-// untilLeader is link.Link.UntilLeader for a session that has settled for a node that does not lead.
-func (c *Client) untilLeader(ctx context.Context, at *readLink) (context.Context, context.CancelCauseFunc) {
+// untilLeader calls link.Link.UntilLeader for a session that reads from a node other than the leader. It searches less
+// often if that node is a follower, whose leader is up but was not reachable.
+func (c *Client) untilLeader(ctx context.Context, at *readConn) (context.Context, context.CancelCauseFunc) {
 	if at.role == protocol.NodeFollowing {
-		return c.link.UntilLeader(ctx, at.Conn, unreachableLeaderEvery)
+		return c.link.UntilLeader(ctx, at.Conn, unreachableLeaderInterval)
 	}
 	return c.link.UntilLeader(ctx, at.Conn, link.ScoutEvery)
 }
 
-// readFrom calls use with a connection to a node that serves reads of a topic. After a broken connection or a refusal that another attempt can
-// overcome, it calls use again, possibly for another node, until ctx ends or link.CallTimeout has passed since the
-// first failure.
-func (c *Client) readFrom(ctx context.Context, topic string, use func(*readLink) error) error {
-	route := c.newReadRoute(topic)
-	return route.call(ctx, func(ctx context.Context, at *readLink) error { return route.usePreferredNode(ctx, at, use) })
+// withReadConn calls use with a connection to a node that serves reads of a topic. After a broken connection or a
+// refusal that another attempt can overcome, it calls use again, possibly for another node, until ctx ends or
+// link.CallTimeout has passed since the first failure.
+func (c *Client) withReadConn(ctx context.Context, topic string, use func(*readConn) error) error {
+	route := c.newReadNodeSelector(topic)
+	return route.call(ctx, func(ctx context.Context, at *readConn) error { return route.usePreferredNode(ctx, at, use) })
 }
 
 // lookup is Client.Lookup at the node that the route accepts.
-func (r *readRoute) lookup(ctx context.Context) (t Topic, err error) {
-	err = r.call(ctx, func(_ context.Context, at *readLink) error {
+func (r *readNodeSelector) lookup(ctx context.Context) (t Topic, err error) {
+	err = r.call(ctx, func(_ context.Context, at *readConn) error {
 		t = at.topic
 		return nil
 	})
 	return t, err
 }
 
-func (r *readRoute) call(caller context.Context, use func(context.Context, *readLink) error) error {
+func (r *readNodeSelector) call(caller context.Context, use func(context.Context, *readConn) error) error {
 	if err := protocol.ValidateLookup([]byte(r.topic)); err != nil {
 		return fmt.Errorf("look up: %w", err)
 	}
@@ -279,10 +284,10 @@ func (r *readRoute) call(caller context.Context, use func(context.Context, *read
 	}
 }
 
-// readCall is the session of readRoute.call.
+// readCall is the session of readNodeSelector.call.
 type readCall struct {
-	route        *readRoute
-	use          func(context.Context, *readLink) error
+	route        *readNodeSelector
+	use          func(context.Context, *readConn) error
 	done         bool
 	giveUpAt     time.Time
 	lastErr, err error

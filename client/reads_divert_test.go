@@ -43,8 +43,8 @@ func TestDivert_CancellationIsNotAFollowerFailure(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	leader := &readLink{Conn: conn, role: protocol.NodeLeading, addrs: addrs}
-	err = c.newReadRoute("t").usePreferredNode(ctx, leader, func(*readLink) error { return nil })
+	leader := &readConn{Conn: conn, role: protocol.NodeLeading, addrs: addrs}
+	err = c.newReadNodeSelector("t").usePreferredNode(ctx, leader, func(*readConn) error { return nil })
 	if !errors.Is(err, context.Canceled) || followersDialed != 1 || log.Len() > 0 {
 		t.Errorf("got %v after dialing %d followers, with the log %q", err, followersDialed, log.String())
 	}

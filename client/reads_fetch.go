@@ -10,22 +10,23 @@ import (
 )
 
 const (
-	// maxDecodedBytes ends a fetched run that decompresses to much more than was asked for.
+	// maxDecodedBytes limits how much of one FETCH response is decoded, because compressed records may expand to far
+	// more than the requested size.
 	maxDecodedBytes = 4 * maxFetchBytes
-	// decodedOverhead is about the size of a batch.Stored.
-	decodedOverhead = 128
+	// decodedOverheadBytes is the approximate size of a batch.Stored.
+	decodedOverheadBytes = 128
 )
 
 // fetchResponse is the verified and decoded response to one FETCH.
 type fetchResponse struct {
 	protocol.FetchResult
 	// messages are consecutive. They begin at the requested sequence, unless retention has removed it.
-	messages []batch.Stored
-	memory   int
+	messages    []batch.Stored
+	memoryBytes int
 }
 
 // sendFetch requests messages from a sequence on, without waiting for new ones.
-func (l *readLink) sendFetch(partition uint16, from uint64, maxBytes int) error {
+func (l *readConn) sendFetch(partition uint16, from uint64, maxBytes int) error {
 	m := protocol.Fetch{TopicID: uint32(l.topic.ID), Incarnation: l.binding.incarnation(), Partition: partition,
 		Position: from, MaxBytes: uint32(maxBytes), Accept: l.role}
 	_, err := l.Write(m.AppendFrame(nil))
@@ -33,7 +34,7 @@ func (l *readLink) sendFetch(partition uint16, from uint64, maxBytes int) error 
 }
 
 // fetch is sendFetch that also reads the response. No other request may be in flight.
-func (l *readLink) fetch(partition uint16, from uint64, maxBytes int) (f fetchResponse, err error) {
+func (l *readConn) fetch(partition uint16, from uint64, maxBytes int) (f fetchResponse, err error) {
 	if err := l.sendFetch(partition, from, maxBytes); err != nil {
 		return f, err
 	}
@@ -66,13 +67,13 @@ func (f *fetchResponse) decode(payload []byte, from uint64) error {
 		return err
 	}
 	from = max(from, first)
-	f.messages = make([]batch.Stored, 0, min(next-min(from, next), maxDecodedBytes/decodedOverhead))
+	f.messages = make([]batch.Stored, 0, min(next-min(from, next), maxDecodedBytes/decodedOverheadBytes))
 	var blocks blockCopier
 	s := batch.Scanner{Keep: blocks.copyBytes}
-	for s.Reset(m.Records); f.memory < maxDecodedBytes && s.Next(); {
+	for s.Reset(m.Records); f.memoryBytes < maxDecodedBytes && s.Next(); {
 		switch want := from + uint64(len(f.messages)); {
 		case s.Sequence == want:
-			f.messages, f.memory = append(f.messages, s.Stored), f.memory+s.Size+decodedOverhead
+			f.messages, f.memoryBytes = append(f.messages, s.Stored), f.memoryBytes+s.Size+decodedOverheadBytes
 		case s.Sequence > want || len(f.messages) > 0:
 			return fmt.Errorf("client: partition %d: sequence %d: %w", m.Partition, want, errMissingRecord)
 		}

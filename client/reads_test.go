@@ -34,22 +34,26 @@ func TestReadRoute_SettlesOnlyAfterLookingForTheLeader(t *testing.T) {
 	passed, soon, long := []string{"a:1"}, time.Now().Add(time.Hour), time.Now().Add(-leaderGrace)
 	for _, c := range []struct {
 		name  string
-		route readRoute
+		route readNodeSelector
 		role  protocol.NodeRole
 		want  bool
 	}{
-		{"first contact", readRoute{pref: ReadFollower}, protocol.NodeIsolated, false},
-		{"the last node", readRoute{rejectedNodes: passed, searchStart: soon}, protocol.NodeIsolated, true},
-		{"during an election", readRoute{rejectedNodes: passed, searchStart: soon}, protocol.NodeFollowing, false},
-		{"an unreachable leader", readRoute{rejectedNodes: passed, searchStart: long}, protocol.NodeFollowing, true},
-		{"a follower is preferred", readRoute{rejectedNodes: passed, searchStart: soon, pref: ReadFollower},
+		{"first contact", readNodeSelector{preference: ReadFollower}, protocol.NodeIsolated, false},
+		{"the last node", readNodeSelector{rejectedNodes: passed, searchStart: soon}, protocol.NodeIsolated, true},
+		{"during an election", readNodeSelector{rejectedNodes: passed, searchStart: soon}, protocol.NodeFollowing,
+			false},
+		{"an unreachable leader", readNodeSelector{rejectedNodes: passed, searchStart: long}, protocol.NodeFollowing,
+			true},
+		{"a follower is preferred", readNodeSelector{rejectedNodes: passed, searchStart: soon,
+			preference: ReadFollower},
 			protocol.NodeFollowing, true},
-		{"only the leader", readRoute{rejectedNodes: passed, searchStart: long, pref: ReadLeader},
+		{"only the leader", readNodeSelector{rejectedNodes: passed, searchStart: long, preference: ReadLeader},
 			protocol.NodeIsolated, false},
-		{"a consumer while there is a leader", readRoute{rejectedNodes: passed, searchStart: long, isolatedOnly: true},
+		{"a consumer while there is a leader",
+			readNodeSelector{rejectedNodes: passed, searchStart: long, isolatedOnly: true},
 			protocol.NodeFollowing, false},
 	} {
-		if got := c.route.acceptsNonLeader(&readLink{Conn: &link.Conn{Addr: "a:1"}, role: c.role}); got != c.want {
+		if got := c.route.acceptsNonLeader(&readConn{Conn: &link.Conn{Addr: "a:1"}, role: c.role}); got != c.want {
 			t.Errorf("%s: %v", c.name, got)
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Validate returns the error with which a Producer would refuse the record before sending it. Use it to check a set of records before
-// publishing any of them.
+// Validate returns the error with which a Producer would refuse the record before sending it. Use it to check a set of
+// records before publishing any of them.
 func (m *Record) Validate() error {
 	if err := m.checkSizes(); err != nil {
 		return err

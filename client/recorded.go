@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batch"
 )
 
-// A recorded message comes from package mortartest. Its partition has an observer in place of a member, so real
-// deliveries pay only for a nil check.
+// A recorded message is one that package mortartest has made for an application's test. Its partition has no member,
+// and has an observer that records the calls of Ack and similar methods. Real deliveries pay only a nil check for this.
 
 func init() {
 	testhook.Client = testhook.Hooks[Record, Message, NackOptions, Batch]{
@@ -46,17 +46,17 @@ func newRecordedBatch(messages []*Message) (*Batch, func() (map[int]error, []cha
 }
 
 func (m *Message) recordAck(waiter chan error) error {
-	return m.record(testhook.Ack, NackOptions{}, waiter)
+	return m.recordEvent(testhook.Ack, NackOptions{}, waiter)
 }
 
 func (m *Message) recordNack(opts NackOptions, waiter chan error) error {
-	return m.record(testhook.Nack, opts, waiter)
+	return m.recordEvent(testhook.Nack, opts, waiter)
 }
 
-func (m *Message) recordProgress() error { return m.record(testhook.Progress, NackOptions{}, nil) }
-func (m *Message) recordRelease() error  { return m.record(testhook.Release, NackOptions{}, nil) }
+func (m *Message) recordProgress() error { return m.recordEvent(testhook.Progress, NackOptions{}, nil) }
+func (m *Message) recordRelease() error  { return m.recordEvent(testhook.Release, NackOptions{}, nil) }
 
-func (m *Message) record(event testhook.Event, opts NackOptions, waiter chan error) error {
+func (m *Message) recordEvent(event testhook.Event, opts NackOptions, waiter chan error) error {
 	if !m.ended.CompareAndSwap(false, event != testhook.Progress) {
 		return ErrDeliveryEnded
 	}

@@ -22,8 +22,9 @@ type ShareError struct {
 func (e *ShareError) Error() string { return fmt.Sprintf("replica group %q: %v", e.Group, e.Err) }
 func (e *ShareError) Unwrap() error { return e.Err }
 
-// WithLocalShares makes a Client see only the replica group that it dials, like one from ShareClient. It refuses nodes that report another
-// cluster id, unless clusterID is zero. It is for tools: a Producer on such a Client hashes keys over the local partitions only.
+// WithLocalShares makes a Client see only the replica group that it dials, like one from ShareClient. It refuses nodes
+// that report another cluster id, unless clusterID is zero. It is for tools: a Producer on such a Client hashes keys
+// over the local partitions only.
 func WithLocalShares(clusterID [16]byte) Option {
 	return func(c *config) { c.link.LocalShares, c.link.ClusterID = true, clusterID }
 }
@@ -31,11 +32,12 @@ func WithLocalShares(clusterID [16]byte) Option {
 // ClusterID returns the id that the Client's own replica group last reported. It is zero if the group has none.
 func (c *Client) ClusterID() [16]byte { return c.link.Nodes.ClusterID() }
 
-// ShareClient returns a Client for the replica group that holds a share. It sees the share as a plain topic with local partition numbers, and that
-// group's own dead-letter topics, consumer groups and transactions. A Producer on it hashes keys over the local partitions only, so use
-// ProducerOptions.Route to keep a key in its partition.
+// ShareClient returns a Client for the replica group that holds a share. It sees the share as a plain topic with local
+// partition numbers, and that group's own dead-letter topics, consumer groups and transactions. A Producer on it hashes
+// keys over the local partitions only, so use ProducerOptions.Route to keep a key in its partition.
 //
-// The Client has c's options, connects on first use, and refuses nodes with another cluster id. It belongs to c: its Close does nothing.
+// The Client has c's options, connects on first use, and refuses nodes with another cluster id. It belongs to c: its
+// Close does nothing.
 func (c *Client) ShareClient(s Share) (*Client, error) {
 	addrs, err := parseAddrs(strings.Join(s.Addrs, ","))
 	if err == nil && s.ClusterID == [16]byte{} {
@@ -44,14 +46,15 @@ func (c *Client) ShareClient(s Share) (*Client, error) {
 	if err != nil {
 		return nil, &ShareError{s.Group, err}
 	}
-	g := &c.groups
+	g := &c.replicaGroups
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.closed {
 		return nil, ErrClosed
 	}
 	if inner := g.byID[s.ClusterID]; inner != nil {
-		return inner, nil // s may be outdated; only the brokers' responses change the addresses
+		// Do not apply s.Addrs, which may be outdated. Only the brokers' responses change the addresses.
+		return inner, nil
 	}
 	cfg := c.options
 	cfg.link.LocalShares, cfg.link.ClusterID = true, s.ClusterID
@@ -65,8 +68,9 @@ func (c *Client) ShareClient(s Share) (*Client, error) {
 	return inner, nil
 }
 
-// EachShare calls f concurrently for every share of r, with the share's index and its ShareClient, and waits for all calls. The error joins one
-// *ShareError for each failure. Requests to a group that is down are retried for a minute unless ctx ends first.
+// EachShare calls f concurrently for every share of r, with the share's index and its ShareClient, and waits for all
+// calls. The error joins one *ShareError for each failure. Requests to a group that is down are retried for a minute
+// unless ctx ends first.
 func (c *Client) EachShare(ctx context.Context, r Route, f func(ctx context.Context, i int, share *Client) error) error {
 	errs := make([]error, len(r.Shares))
 	var wg sync.WaitGroup
@@ -85,8 +89,8 @@ func (c *Client) EachShare(ctx context.Context, r Route, f func(ctx context.Cont
 	return errors.Join(errs...)
 }
 
-// openShare calls open with the share's client until it succeeds, ctx ends, or the broker refuses permanently. failed, if not nil, is told of every
-// attempt that will be repeated.
+// openShare calls open with the share's client until it succeeds, ctx ends, or the broker refuses permanently. If
+// failed is not nil, it is called with the error of each attempt that will be repeated.
 func (c *Client) openShare(ctx context.Context, s Share, open func(context.Context, *Client) error, failed func(error)) error {
 	inner, err := c.ShareClient(s)
 	if err != nil {
@@ -108,7 +112,8 @@ func (c *Client) openShare(ctx context.Context, s Share, open func(context.Conte
 	}
 }
 
-// shareMayRecover reports whether a share that failed with err is worth another attempt. A group may get its share after the client has got the route.
+// shareMayRecover reports whether a share that failed with err is worth another attempt. That includes an unknown
+// topic, because a replica group may create its share only after the client has seen the route.
 func shareMayRecover(err error) bool {
 	code, refused := protocol.CodeOf(err)
 	if !refused {
@@ -117,8 +122,8 @@ func shareMayRecover(err error) bool {
 	return code.Retriable() || link.IsRedirect(err) || link.IsNoQuorum(code) || code == protocol.CodeUnknownTopic || code == protocol.CodeSpreadTopic
 }
 
-// ensureShareClients returns the clients of r's shares, and so makes their groups known as sources of routes. There are
-// none after Close.
+// ensureShareClients returns the clients of r's shares, and creates those that do not exist yet. Their replica groups
+// can then be asked for routes. The result is empty after Close, and with WithLocalShares.
 func (c *Client) ensureShareClients(r *Route) []*Client {
 	var clients []*Client
 	for i := 0; i < len(r.Shares) && !c.cfg.LocalShares; i++ {
@@ -129,11 +134,11 @@ func (c *Client) ensureShareClients(r *Route) []*Client {
 	return clients
 }
 
-// replicaGroups are a Client's inner clients, one for each replica group that it has heard of.
+// replicaGroups holds the share clients of a Client: one for each replica group that it knows.
 type replicaGroups struct {
 	mu      sync.Mutex
 	closed  bool
-	byID    map[[16]byte]*Client // a restored group is here under its former ids too
+	byID    map[[16]byte]*Client // by cluster id; a restored group is also listed under its former ids
 	clients []*Client            // only appended to
 }
 
@@ -156,8 +161,8 @@ func (g *replicaGroups) updateAddrs(shares ...Share) {
 	}
 }
 
-// onShareMoved follows a share to its current addresses and, after a restore, to another cluster id. The sessions on
-// its client continue there.
+// onShareMoved updates a share's client with the share's current addresses and, after a restore, with its new cluster
+// id. The sessions on that client continue with the new nodes.
 func (g *replicaGroups) onShareMoved(from, to Share) {
 	if from.ClusterID != to.ClusterID {
 		g.switchCluster(from, to)

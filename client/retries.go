@@ -109,7 +109,7 @@ func spreadRetries[R any](
 			return nil
 		case inside && i > home:
 			request.Partition, request.Sequence = 0, 0
-		default: // a list begins after this share, which is only counted
+		default: // the list begins after this share, so the share only contributes its counts
 			request.Partition = protocol.AnyPartition
 		}
 		t, err := share.lookUpLocal(ctx, route.Topic)

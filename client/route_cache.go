@@ -21,11 +21,12 @@ type routeCache struct {
 	entries map[string]*routeEntry
 }
 
-// routeEntry is one topic's route, for as long as it keeps its ID. It is guarded by the cache's lock.
+// routeEntry is the cached route of one topic. A recreated topic has another route ID, and gets a new entry. The
+// cache's lock guards the entry.
 type routeEntry struct {
 	route   *Route        // nil once the topic is deleted
 	changed chan struct{} // closed and replaced when route changes
-	refresh chan struct{} // asks the poller not to wait
+	refresh chan struct{} // makes the poller fetch the route now
 
 	watchers    int
 	stopPolling context.CancelFunc
@@ -47,8 +48,9 @@ func (rc *routeCache) get(topic string) *Route {
 	return nil
 }
 
-// store records r, which is nil for no route, as the result of a query that began when known was cached. It returns the
-// route to use. moved is called for each share of r, unless r is outdated, before anybody sees r.
+// store records the result r of a route query, and returns the route that the caller should use. r is nil if the topic
+// has no route. known is the route that was cached when the query began. Unless r is outdated, store calls moved for
+// each of its shares before r becomes visible in the cache.
 func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to Share)) *Route {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
@@ -56,7 +58,8 @@ func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to S
 	switch {
 	case e == nil:
 	case r != nil && r.ID == e.route.ID:
-		if r.Epoch >= e.route.Epoch { // also the same epoch: an outdated route of another topic may have changed the addresses
+		// This includes an equal epoch, because an outdated route of another topic may have overwritten the addresses.
+		if r.Epoch >= e.route.Epoch {
 			reportShares(e.route, r, moved)
 		}
 		if r.Epoch > e.route.Epoch {
@@ -64,7 +67,7 @@ func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to S
 		}
 		return e.route
 	case known == nil || known.ID != e.route.ID:
-		return e.route // another query has overtaken this one
+		return e.route // another query has changed the entry since this query began
 	default:
 		e.set(nil)
 		delete(rc.entries, topic)
@@ -126,7 +129,7 @@ func (c *Client) watchRoute(r *Route) *routeEntry {
 	defer c.routes.mu.Unlock()
 	e := c.routes.entries[r.Topic]
 	if e == nil || e.route.ID != r.ID {
-		e = new(routeEntry) // deleted already
+		e = new(routeEntry) // the topic has already been deleted, which an entry without a route reports
 	}
 	e.watchers++
 	if e.watchers == 1 {
@@ -146,8 +149,8 @@ func (c *Client) unwatchRoute(e *routeEntry) {
 	}
 }
 
-// pollRoute fetches a route periodically and on request, but at most once a tick. Each poll starts at another group, so that an isolated node
-// cannot hide a change for long.
+// pollRoute fetches a route periodically and whenever refresh is signalled, but at most once per tick. Each poll asks a
+// different replica group first, so that an isolated node cannot hide a change for long.
 func (c *Client) pollRoute(ctx context.Context, topic string, refresh <-chan struct{}) {
 	for turn := rand.IntN(protocol.MaxShares); ; turn++ {
 		select {
@@ -171,7 +174,7 @@ func (c *Client) pollRoute(ctx context.Context, topic string, refresh <-chan str
 	}
 }
 
-// refreshRoute has a followed route polled soon. It does not block.
+// refreshRoute makes the poller of a topic's route, if there is one, fetch the route soon. It does not block.
 func (c *Client) refreshRoute(topic string) {
 	c.routes.mu.Lock()
 	defer c.routes.mu.Unlock()

@@ -22,12 +22,12 @@ type Share = protocol.Share
 // ErrNotSpread reports that a name has no route: it belongs to a plain topic, or to none.
 var ErrNotSpread = errors.New("client: not a spread topic")
 
-// Route returns the route of a spread topic, in any state, or ErrNotSpread. If the Client's own replica group does not respond, it asks the
-// groups that it knows from earlier routes.
+// Route returns the route of a spread topic, in any state, or ErrNotSpread. If the Client's own replica group does not
+// respond, it asks the groups that it knows from earlier routes.
 func (c *Client) Route(ctx context.Context, topic string) (Route, error) {
 	var r *Route
 	err := protocol.ValidateLookup([]byte(topic))
-	if err == nil && canSpread(topic) {
+	if err == nil && canBeSpread(topic) {
 		r, err = c.fetchRoute(ctx, topic, c.routeSources(topic))
 	}
 	if err == nil && r == nil {
@@ -49,7 +49,9 @@ func (c *Client) Routes(ctx context.Context) ([]Route, error) {
 				return nil, err
 			}
 			if !page.More {
-				if len(all) > 0 && !c.cfg.LocalShares { // a restored copy lists its routes for the controller, but c must not follow them
+				// A restored copy of a replica group lists its routes for the controller, but an application must not
+				// use them. A query for a single route fails there.
+				if len(all) > 0 && !c.cfg.LocalShares {
 					_, err = group.queryRoute(ctx, all[0].Topic)
 				}
 				return all, err
@@ -65,15 +67,15 @@ func (c *Client) Routes(ctx context.Context) ([]Route, error) {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
 	for i := range routes {
-		c.groups.updateAddrs(routes[i].Shares...)
+		c.replicaGroups.updateAddrs(routes[i].Shares...)
 		c.ensureShareClients(&routes[i])
 	}
 	return routes, nil
 }
 
-// SetRoute stores a route in the Client's own replica group, and creates or deletes that group's share. settings are the topic settings of a
-// share that it creates, as in DeclareOptions. It needs the admin grant on all topics. It is the controller's call: applications use
-// mortarctl, which keeps the groups consistent.
+// SetRoute stores a route in the Client's own replica group, and creates or deletes that group's share. settings are
+// the topic settings of a share that it creates, as in DeclareOptions. It needs the admin grant on all topics. It is
+// the controller's call: applications use mortarctl, which keeps the groups consistent.
 func (c *Client) SetRoute(ctx context.Context, r Route, settings []byte) error {
 	err := r.Validate()
 	if err == nil && len(settings) > math.MaxUint16 {
@@ -88,17 +90,18 @@ func (c *Client) SetRoute(ctx context.Context, r Route, settings []byte) error {
 	return nil
 }
 
-// canSpread reports whether a topic of this name can have a route. System topics are always local.
-func canSpread(topic string) bool { return protocol.ValidateTopic([]byte(topic)) == nil }
+// canBeSpread reports whether a topic of this name can have a route. System topics are always local.
+func canBeSpread(topic string) bool { return protocol.ValidateTopic([]byte(topic)) == nil }
 
 // spreadTopic describes a spread topic. It has no ID, because each share has its own.
 func spreadTopic(r *Route) Topic { return Topic{Name: r.Topic, Partitions: uint16(r.Partitions())} }
 
-// runPlainOrGetRoute calls plain, which uses topic at c's own replica group, unless the topic is known to be spread. It
-// returns either the topic's active route, or nil and the result of plain. It waits for a topic that is being placed.
-// The context of plain may end when plain returns.
+// runPlainOrGetRoute runs an operation on a plain topic, or else returns the topic's route. Unless the topic is known
+// to be spread, it calls plain, which must use the topic in c's own replica group. For a plain topic it returns a nil
+// route and the result of plain. For a spread topic it returns the active route, and waits if the topic is still being
+// placed. The context that plain receives may end when plain returns.
 func (c *Client) runPlainOrGetRoute(ctx context.Context, topic string, plain func(context.Context) error) (*Route, error) {
-	if c.cfg.LocalShares || !canSpread(topic) {
+	if c.cfg.LocalShares || !canBeSpread(topic) {
 		return nil, plain(ctx)
 	}
 	deadline := time.Now().Add(link.CallTimeout)
@@ -133,10 +136,10 @@ func (c *Client) runPlainOrGetRoute(ctx context.Context, topic string, plain fun
 	}
 }
 
-// tryPlain calls plain and reports whether it failed because the topic is spread. While c's own group is slow to respond, the other known groups
-// are asked for the route, and plain is interrupted if one has it.
+// tryPlain calls plain and reports whether it failed because the topic is spread. While c's own group is slow to
+// respond, the other known groups are asked for the route, and plain is interrupted if one has it.
 func (c *Client) tryPlain(ctx context.Context, topic string, plain func(context.Context) error) (spread bool, err error) {
-	if others := c.groups.all(); len(others) > 0 {
+	if others := c.replicaGroups.all(); len(others) > 0 {
 		var cancel context.CancelCauseFunc
 		ctx, cancel = context.WithCancelCause(ctx)
 		defer cancel(nil)
@@ -156,7 +159,7 @@ func (c *Client) routeSources(topic string) []*Client {
 	if r := c.routes.get(topic); r != nil {
 		sources = append(sources, c.ensureShareClients(r)...)
 	}
-	for _, group := range c.groups.all() {
+	for _, group := range c.replicaGroups.all() {
 		if !slices.Contains(sources, group) {
 			sources = append(sources, group)
 		}
@@ -164,7 +167,8 @@ func (c *Client) routeSources(topic string) []*Client {
 	return sources
 }
 
-// fetchRoute asks sources for a topic's route, updates the cache and returns the newest route known. That is nil if the topic has none.
+// fetchRoute asks sources for a topic's route, updates the cache and returns the newest route known. That is nil if the
+// topic has none.
 func (c *Client) fetchRoute(ctx context.Context, topic string, sources []*Client) (*Route, error) {
 	if c.cfg.LocalShares {
 		return c.queryRoute(ctx, topic)
@@ -174,7 +178,8 @@ func (c *Client) fetchRoute(ctx context.Context, topic string, sources []*Client
 		return group.queryRoute(ctx, topic)
 	})
 	if err == nil && known != nil && (r == nil || r.ID != known.ID) {
-		// This ends the topic's producers and consumers, so do not take it from a lagging follower or a group that has just been registered.
+		// A missing or replaced route ends the topic's producers and consumers, so confirm it with a leader. The first
+		// response may have come from a lagging follower, or from a replica group that has only just been registered.
 		r, err = firstResponse(ctx, append(c.ensureShareClients(known), c),
 			func(ctx context.Context, group *Client) (*Route, error) {
 				if _, err := group.link.Call(ctx, link.LeaderProbe); err != nil && !errors.Is(err, ErrUnknownTopic) {
@@ -186,7 +191,7 @@ func (c *Client) fetchRoute(ctx context.Context, topic string, sources []*Client
 	if err != nil {
 		return nil, err
 	}
-	r = c.routes.store(topic, known, r, c.groups.onShareMoved)
+	r = c.routes.store(topic, known, r, c.replicaGroups.onShareMoved)
 	if r != nil {
 		c.ensureShareClients(r)
 	}
@@ -218,8 +223,9 @@ func (c *Client) queryRoutes(ctx context.Context, query protocol.RouteQuery) (pr
 // asked as well.
 const hedgeDelay = 250 * time.Millisecond
 
-// firstResponse asks groups one after another, hedgeDelay apart, and returns the first response. If all fail, or the
-// first one denies access, it returns the first one's error.
+// firstResponse calls ask for one replica group after another, and returns the first successful response. It starts the
+// next call after hedgeDelay, or as soon as a call fails. If all groups fail, or the first group denies access, it
+// returns the first group's error.
 func firstResponse[T any](ctx context.Context, groups []*Client, ask func(context.Context, *Client) (T, error)) (T, error) {
 	type answer struct {
 		first bool

@@ -17,7 +17,7 @@ func init() {
 	}
 }
 
-// detachedLease has the fields of a NACK with the flag DETACH.
+// detachedLease has the fields of a NACK with the flag DETACH, which lets a lease outlive the member that holds it.
 type detachedLease struct {
 	leftMs uint32
 	token  protocol.LeaseToken
@@ -29,19 +29,19 @@ func detachLease(b *AckBatch, m *Message, left time.Duration, token protocol.Lea
 	mb := m.part.member
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if !mb.dispatch.shared || !mb.acks.supportsDetach || !m.Active() {
+	if !mb.dispatcher.shared || !mb.acks.supportsDetach || !m.Active() {
 		return
 	}
 	leftMs := uint32(min((left+time.Millisecond-1)/time.Millisecond, protocol.MaxDetachedLeaseMs))
-	// It is sent as a release if the next connection is to an older broker.
-	a := ackRequest{m: m, op: protocol.OpNack, release: true, waiter: make(chan error, 1)}
+	// The request is marked as a release, which is what is sent if the next connection reaches a broker without DETACH.
+	a := ackRequest{msg: m, op: protocol.OpNack, isRelease: true, waiter: make(chan error, 1)}
 	a.details = &nackDetails{detach: &detachedLease{leftMs, token}}
 	b.trackResponse(a.waiter, mb.finishLocked(a))
 }
 
 func settleDetached(ctx context.Context, c *Client, topic string, m protocol.Settle) error {
 	if err := validateGroup(topic, m.Group); err != nil {
-		return ErrUnknownGroup // none can have such a name
+		return ErrUnknownGroup // no group can have an invalid name
 	}
 	var t Topic
 	route, err := c.runPlainOrGetRoute(ctx, topic, func(ctx context.Context) (err error) {

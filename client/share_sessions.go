@@ -14,11 +14,11 @@ import (
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
-// joinGrace is how long opening a spread topic waits for the other replica groups once one has responded.
-const joinGrace = 2 * time.Second
+// otherSharesTimeout is how long opening a spread topic waits for the other replica groups once one has responded.
+const otherSharesTimeout = 2 * time.Second
 
-// sessionSet is the sessions of a Consumer, Reader or TxProducer: a soleSession on a plain topic, and shareSessions on
-// a spread one.
+// sessionSet holds the sessions of a Consumer, Reader or TxProducer. It is a soleSession for a plain topic, and a
+// shareSessions for a spread topic.
 type sessionSet[T any] interface {
 	topic() Topic
 	// sessions returns the open sessions in the order of their shares. The caller must not change the slice.
@@ -35,7 +35,7 @@ type sessionSet[T any] interface {
 type soleSession[T any] struct {
 	initialTopic   Topic
 	partitionCount *partitionCount
-	all            []*T // of length 1
+	sessionList    []*T // of length 1
 }
 
 func newSoleSession[T any](t Topic, grown *partitionCount, session *T) soleSession[T] {
@@ -43,26 +43,28 @@ func newSoleSession[T any](t Topic, grown *partitionCount, session *T) soleSessi
 }
 
 func (s soleSession[T]) topic() Topic                     { return s.partitionCount.applyTo(s.initialTopic) }
-func (s soleSession[T]) sessions() []*T                   { return s.all }
+func (s soleSession[T]) sessions() []*T                   { return s.sessionList }
 func (soleSession[T]) unreachable(func(*T) bool) []string { return nil }
-func (s soleSession[T]) stop() []*T                       { return s.all }
+func (s soleSession[T]) stop() []*T                       { return s.sessionList }
 func (soleSession[T]) joinErrors(errs []error) error      { return errs[0] }
 
-// shareSessions is the sessionSet of a spread topic, with a session for each share. It opens those of unreachable and
-// of new shares in the background. A session reconnects by itself; when one ends permanently, so does the set.
+// shareSessions is the sessionSet of a spread topic, with one session for each share. It opens the sessions of
+// unreachable shares and of new shares in the background. Each session reconnects by itself. When one session ends
+// permanently, the whole set ends.
 type shareSessions[T any] struct {
 	client *Client
-	// open opens the session of a share. It returns nil and no error if the share is not needed.
-	open func(ctx context.Context, share *Client, slot *shareSlot[T]) (*T, error)
-	// serve returns why a session ended, or returns early when ctx ends.
-	serve func(ctx context.Context, session *T) error
-	// skipDenials keeps trying the shares of foreignDeadLetters that deny the client, instead of ending the set.
-	skipDenials bool
+	// openShareSession opens the session of a share. It returns nil and no error if the share is not needed.
+	openShareSession func(ctx context.Context, share *Client, slot *shareSlot[T]) (*T, error)
+	// awaitSessionEnd waits until a session ends and returns the reason. It returns early when ctx ends.
+	awaitSessionEnd func(ctx context.Context, session *T) error
+	// tolerateDenials makes the set keep retrying a share that denies the client access, instead of ending. It applies
+	// only to the shares for which Client.isForeignDeadLetterShare is true.
+	tolerateDenials bool
 
-	ctx     context.Context // its cause is why the set ended
-	cancel  context.CancelCauseFunc
-	running sync.WaitGroup
-	changed chan struct{} // signals that tryOpen has updated a slot
+	ctx             context.Context // its cause is why the set ended
+	cancel          context.CancelCauseFunc
+	shareGoroutines sync.WaitGroup
+	changed         chan struct{} // signals that tryOpen has updated a slot
 
 	mu   sync.Mutex // serializes applyRoute and stop
 	view atomic.Pointer[shareView[T]]
@@ -74,12 +76,14 @@ type shareView[T any] struct {
 	slots []*shareSlot[T]
 }
 
+// shareSlot holds the session of one share, and the state of the attempts to open it.
 type shareSlot[T any] struct {
-	group          string
+	replicaGroup   string
 	index          int
 	firstPartition uint16 // the global number of the share's partition 0
-	// addedLater says that the share was added after the set was opened, so all its messages are new. Only the
-	// goroutine that opens the share uses these two.
+	// addedLater says that the share was added after the set was opened, so all its messages are new. unneeded says
+	// that shareSessions.openShareSession wanted no session for the share. Only the goroutine that opens the share uses
+	// these two fields.
 	addedLater, unneeded bool
 	// skipped says that nothing waits for this share, which is opened in the background; see skippedShares.
 	skipped bool
@@ -87,24 +91,24 @@ type shareSlot[T any] struct {
 	session      atomic.Pointer[T]
 	opened       chan struct{} // closed when session is set
 	topicMissing atomic.Bool   // the replica group has no such dead-letter topic yet
-	denied       atomic.Bool   // the latest attempt was denied; see skipDenials
+	denied       atomic.Bool   // the latest attempt was denied; see shareSessions.tolerateDenials
 }
 
 func newShareSessions[T any](c *Client, route *Route, open func(context.Context, *Client, *shareSlot[T]) (*T, error),
 	serve func(context.Context, *T) error,
 ) *shareSessions[T] {
-	s := &shareSessions[T]{client: c, open: open, serve: serve, changed: make(chan struct{}, 1)}
+	s := &shareSessions[T]{client: c, openShareSession: open, awaitSessionEnd: serve, changed: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
-	s.view.Store(new(shareView[T]).extended(route, false))
+	s.view.Store(new(shareView[T]).withRoute(route, false))
 	return s
 }
 
-func (v *shareView[T]) extended(route *Route, late bool) *shareView[T] {
+func (v *shareView[T]) withRoute(route *Route, late bool) *shareView[T] {
 	slots := v.slots[:len(v.slots):len(v.slots)]
 	for i := len(slots); i < len(route.Shares); i++ {
 		slots = append(slots, &shareSlot[T]{
-			group: route.Shares[i].Group, index: i, firstPartition: uint16(route.FirstPartition(i)), addedLater: late,
-			opened: make(chan struct{}),
+			replicaGroup: route.Shares[i].Group, index: i, firstPartition: uint16(route.FirstPartition(i)),
+			addedLater: late, opened: make(chan struct{}),
 		})
 	}
 	return &shareView[T]{route, slots}
@@ -123,8 +127,8 @@ func (s *shareSessions[T]) sessions() (open []*T) {
 	return open
 }
 
-// openNow opens the remaining shares from index from on, and fails unless all that are not skipped respond. Call it
-// before start.
+// openNow opens the shares with an index of at least from, except those that are skipped or already open. It fails
+// unless all of them respond. Call it before start.
 func (s *shareSessions[T]) openNow(ctx context.Context, from int) error {
 	v := s.view.Load()
 	return s.client.EachShare(ctx, *v.route, func(ctx context.Context, i int, share *Client) error {
@@ -137,11 +141,12 @@ func (s *shareSessions[T]) openNow(ctx context.Context, from int) error {
 
 // tryOpen makes one attempt to open a share. A dead-letter topic that does not exist yet is no error.
 func (s *shareSessions[T]) tryOpen(ctx context.Context, share *Client, slot *shareSlot[T]) error {
-	session, err := s.open(ctx, share, slot)
-	denied := (s.skipDenials || slot.skipped) && deniesClient(err) && s.client.foreignDeadLetters(s.route(), slot.index)
+	session, err := s.openShareSession(ctx, share, slot)
+	denied := (s.tolerateDenials || slot.skipped) && isAuthOrAccessError(err) &&
+		s.client.isForeignDeadLetterShare(s.route(), slot.index)
 	if !slot.denied.Swap(denied) && denied {
 		s.client.cfg.Logger.Warn("continuing without a replica group that denies access",
-			"topic", s.route().Topic, "replica_group", slot.group, "error", err)
+			"topic", s.route().Topic, "replica_group", slot.replicaGroup, "error", err)
 	}
 	switch {
 	case denied:
@@ -165,12 +170,13 @@ func (s *shareSessions[T]) tryOpen(ctx context.Context, share *Client, slot *sha
 	return nil
 }
 
-// start serves the open sessions. With more it also opens the other shares, and those that are added later.
+// start watches the open sessions in the background. If more is set, it also opens the remaining shares, and any shares
+// that are added later.
 func (s *shareSessions[T]) start(more bool) {
 	v := s.view.Load()
 	for _, slot := range v.slots {
 		if more || slot.session.Load() != nil {
-			s.running.Go(func() { s.runShare(slot) })
+			s.shareGoroutines.Go(func() { s.runShare(slot) })
 		}
 	}
 	if more {
@@ -189,10 +195,10 @@ func (s *shareSessions[T]) applyRoute(route *Route, err error) {
 	if s.ctx.Err() != nil || route.Epoch <= old.route.Epoch {
 		return
 	}
-	v := old.extended(route, true)
+	v := old.withRoute(route, true)
 	s.view.Store(v)
 	for _, slot := range v.slots[len(old.slots):] {
-		s.running.Go(func() { s.runShare(slot) })
+		s.shareGoroutines.Go(func() { s.runShare(slot) })
 	}
 }
 
@@ -211,11 +217,12 @@ func (s *shareSessions[T]) runShare(slot *shareSlot[T]) {
 			return
 		}
 	}
-	s.cancel(&ShareError{Group: slot.group, Err: s.serve(s.ctx, slot.session.Load())})
+	s.cancel(&ShareError{Group: slot.replicaGroup, Err: s.awaitSessionEnd(s.ctx, slot.session.Load())})
 }
 
-// awaitAny waits until every share has responded. Once grace has passed or ctx has ended, one open share is enough.
-func (s *shareSessions[T]) awaitAny(ctx context.Context, grace time.Duration) error {
+// awaitSessions waits until every share has responded. Once grace has passed or ctx has ended, one open share is
+// enough.
+func (s *shareSessions[T]) awaitSessions(ctx context.Context, grace time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, link.CallTimeout)
 	defer cancel()
 	for timer := time.After(grace); ; {
@@ -255,9 +262,9 @@ func (s *shareSessions[T]) countSessions() (open int, missing, denied []string) 
 		case slot.session.Load() != nil:
 			open++
 		case slot.denied.Load():
-			denied = append(denied, slot.group)
+			denied = append(denied, slot.replicaGroup)
 		case !slot.topicMissing.Load():
-			missing = append(missing, slot.group)
+			missing = append(missing, slot.replicaGroup)
 		}
 	}
 	return open, missing, denied
@@ -275,7 +282,7 @@ func (s *shareSessions[T]) stop() []*T {
 	s.mu.Lock()
 	s.cancel(ErrClosed)
 	s.mu.Unlock()
-	s.running.Wait()
+	s.shareGoroutines.Wait()
 	return s.sessions()
 }
 
@@ -284,7 +291,7 @@ func (s *shareSessions[T]) unreachable(down func(*T) bool) []string {
 	groups = append(groups, denied...)
 	for _, slot := range s.view.Load().slots {
 		if session := slot.session.Load(); session != nil && down(session) {
-			groups = append(groups, slot.group)
+			groups = append(groups, slot.replicaGroup)
 		}
 	}
 	slices.Sort(groups)
@@ -298,7 +305,7 @@ func (s *shareSessions[T]) joinErrors(errs []error) error {
 			continue
 		}
 		if errs[0] != nil {
-			named = append(named, &ShareError{Group: slot.group, Err: errs[0]})
+			named = append(named, &ShareError{Group: slot.replicaGroup, Err: errs[0]})
 		}
 		errs = errs[1:]
 	}

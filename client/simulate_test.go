@@ -25,9 +25,9 @@ func simulate(t *testing.T, test func(*testing.T)) {
 	// The client pools channels, which must not enter or leave a synctest bubble.
 	emptyPools()
 	defer emptyPools()
-	defer func(epoch time.Time) { balanceEpoch = epoch }(balanceEpoch)
+	defer func(epoch time.Time) { balanceClockStart = epoch }(balanceClockStart)
 	synctest.Test(t, func(t *testing.T) {
-		balanceEpoch = time.Now().Add(-time.Second)
+		balanceClockStart = time.Now().Add(-time.Second)
 		test(t)
 	})
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// declareSpread carries out a DECLARE on a spread topic. Changes go to the authority, or to every share if there is none.
+// declareSpread carries out a DECLARE on a spread topic. A change goes to the authority, which is the first share, and
+// is then copied to the other shares. If the topic has no definition, the change is sent to every share.
 func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *protocol.Declare) (Topic, error) {
 	t, deletes := spreadTopic(r), m.Flags&protocol.DeclareFlagDelete != 0
 	switch {
@@ -19,7 +20,7 @@ func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *pr
 	case deletes:
 		return Topic{}, fmt.Errorf("%s %q: %w", what, r.Topic, &Error{Code: protocol.CodeSpreadTopic,
 			Message: "the topic is spread over replica groups; delete it with mortarctl"})
-	case m.Partitions != 0 && !hadPartitions(r, m.Partitions):
+	case m.Partitions != 0 && !everHadPartitionCount(r, m.Partitions):
 		return Topic{}, fmt.Errorf("%s %q: %w", what, r.Topic, &Error{Code: protocol.CodeTopicExistsMismatch,
 			Message: fmt.Sprintf("the spread topic was created with %d partitions and has %d, not %d", r.KeyPartitions, t.Partitions, m.Partitions)})
 	case len(m.Settings) > 0:
@@ -33,7 +34,7 @@ func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *pr
 		absent[i] = local.Created
 		return err
 	}
-	part := c.changedPart(r, m)
+	part := c.partChangedBy(r, m)
 	defined, groupExists, err := part.readStatus(ctx)
 	switch {
 	case err != nil:
@@ -53,7 +54,8 @@ func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *pr
 	return t, err
 }
 
-// compareSettings has one share compare its settings with those of m, so that an application can start while a group is down.
+// compareSettings checks that the topic's settings match those in m. It needs a response from only one share, so that
+// an application can start while a replica group is down.
 func (c *Client) compareSettings(ctx context.Context, r *Route, what string, m protocol.Declare) error {
 	m.Partitions = 0
 	mismatch, err := firstResponse(ctx, c.ensureShareClients(r),
@@ -66,8 +68,9 @@ func (c *Client) compareSettings(ctx context.Context, r *Route, what string, m p
 	return cmp.Or(mismatch, err)
 }
 
-// hadPartitions reports whether the topic has or once had n partitions. An application that declares its topic must keep working after growth.
-func hadPartitions(r *Route, n uint16) bool {
+// everHadPartitionCount reports whether the topic has or once had n partitions. An application that declares its topic
+// must keep working after growth.
+func everHadPartitionCount(r *Route, n uint16) bool {
 	_, local, inside := r.Locate(int(n))
 	return int(n) == r.Partitions() || (n >= r.KeyPartitions && inside && local == 0)
 }

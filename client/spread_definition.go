@@ -20,8 +20,9 @@ func (c *Client) ShareDefinition(ctx context.Context, m protocol.Definition) ([]
 	return c.link.Call(ctx, m.AppendFrame(nil))
 }
 
-// definedPart is the settings or one consumer group of a spread topic. A change is made in the first share, the
-// authority, and then carried to the others. The controller does the same for shares that the client does not reach.
+// definedPart is one part of a spread topic's definition: its settings, or one of its consumer groups. A change is made
+// in the first share, called the authority, and is then copied to the other shares, called followers. The controller
+// copies it to the shares that the client cannot reach.
 type definedPart struct {
 	definition.Part
 	client *Client
@@ -31,8 +32,8 @@ func (c *Client) definedPart(r *Route, scope protocol.DefinitionScope, group str
 	return definedPart{definition.Part{Route: r, Scope: scope, Group: group}, c}
 }
 
-// changedPart returns the part that a DECLARE changes.
-func (c *Client) changedPart(r *Route, m *protocol.Declare) definedPart {
+// partChangedBy returns the part that a DECLARE changes.
+func (c *Client) partChangedBy(r *Route, m *protocol.Declare) definedPart {
 	switch {
 	case m.Flags&protocol.DeclareFlagGroup == 0:
 		return c.definedPart(r, protocol.DefinitionSettings, "")
@@ -42,8 +43,9 @@ func (c *Client) changedPart(r *Route, m *protocol.Declare) definedPart {
 	return c.definedPart(r, protocol.DefinitionGroup, string(m.Group))
 }
 
-// readStatus reports whether the topic has a definition, and whether the group exists. It ignores the response of a
-// follower that lacks the group, because that may lag, unless it is the first of the shares.
+// readStatus reports whether the topic has a definition, and whether the consumer group exists. If a follower share
+// lacks the group, its response is ignored, because its copy may be outdated. The response of the first share is always
+// accepted.
 func (p definedPart) readStatus(ctx context.Context) (defined, groupExists bool, err error) {
 	shares := p.client.ensureShareClients(p.Route)
 	if isDeadLetterTopic(p.Route.Topic) || len(shares) == 0 {
@@ -67,7 +69,8 @@ func (p definedPart) authorityError(err error) error {
 		fmt.Errorf("the authority for the settings and consumer groups of %q: %w", p.Route.Topic, err)}
 }
 
-// declare carries out a DECLARE, which send sends to one share.
+// declare carries out the DECLARE m in the authority, and copies the change to the other shares. send must send m to
+// one share.
 func (p definedPart) declare(ctx context.Context, m *protocol.Declare, groupExists bool, send shareFunc) error {
 	c, r := p.client, p.Route
 	authority, err := c.ShareClient(r.Shares[0])
@@ -79,7 +82,7 @@ func (p definedPart) declare(ctx context.Context, m *protocol.Declare, groupExis
 			if err := send(ctx, i, share); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
 				return err
 			}
-			return nil // an earlier attempt has reserved it; the authority decides on the settings
+			return nil // an earlier attempt has reserved the group here; the authority checks the settings
 		})
 		if err != nil {
 			return wrapStartLatestError(err)
@@ -112,8 +115,9 @@ func (p definedPart) eachFollower(ctx context.Context, f shareFunc) error {
 	})
 }
 
-// ensureGroup makes sure that a share which follows the definition has the group, if the authority has it. It returns
-// definition.ErrIndependent for any other share. before, if not nil, is called before the authority is asked.
+// ensureGroup copies the consumer group from the authority to share, if the share lacks it, and reports whether the
+// group exists. It returns definition.ErrIndependent if the share does not follow the topic's definition. before, if
+// not nil, is called before the authority is asked.
 func (p definedPart) ensureGroup(ctx context.Context, share *Client, before func()) (exists bool, err error) {
 	if isDeadLetterTopic(p.Route.Topic) {
 		return false, definition.ErrIndependent

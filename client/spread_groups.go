@@ -12,19 +12,22 @@ import (
 
 // This file serves topics without a definition (see definedPart): those below feature level 3, and dead-letter topics.
 //
-// There, a consumer group exists separately in each replica group. In a share that was added after the group was created, it must start as if it had
-// always been there: with the settings that it has in the founding shares, and before the share's first message. The controller sees to that with
-// CopyGroups. Consumers and administration calls do the same where they find a group missing.
+// For those topics, a consumer group exists separately in each replica group. The founding shares are the shares that
+// the topic was created with. In a share that was added after the consumer group was created, the group must start as
+// if it had always been there. It gets the settings that it has in the founding shares, and starts at the share's first
+// message. The controller arranges that with CopyGroups. Consumers and administration calls do the same when they find
+// the group missing.
 
-// foundingShares returns how many shares the topic was created with.
-func foundingShares(route *Route) int {
+// foundingShareCount returns how many shares the topic was created with.
+func foundingShareCount(route *Route) int {
 	last, _, _ := route.Locate(int(route.KeyPartitions) - 1)
 	return last + 1
 }
 
-// CopyGroups creates a spread topic's consumer groups in the share of the Client's own replica group, with their settings and starting at the
-// first message. It reads them from the first of the given shares that responds, and leaves existing groups unchanged, so a call that failed
-// can be repeated. The Client must have WithLocalShares. Like SetRoute, it is the controller's call.
+// CopyGroups creates a spread topic's consumer groups in the share of the Client's own replica group, with their
+// settings and starting at the first message. It reads them from the first of the given shares that responds, and
+// leaves existing groups unchanged, so a call that failed can be repeated. The Client must have WithLocalShares. Like
+// SetRoute, it is the controller's call.
 func (c *Client) CopyGroups(ctx context.Context, topic string, from []Share) error {
 	if err := c.copyGroups(ctx, topic, from); err != nil {
 		return fmt.Errorf("copy the consumer groups of %q: %w", topic, err)
@@ -63,7 +66,7 @@ func (c *Client) copyGroups(ctx context.Context, topic string, from []Share) err
 		if err == nil {
 			err = c.createInherited(ctx, topic, group, settings)
 		}
-		if err != nil && !errors.Is(err, ErrUnknownGroup) { // it was deleted meanwhile
+		if err != nil && !errors.Is(err, ErrUnknownGroup) { // an unknown group was deleted after it was listed
 			return err
 		}
 	}
@@ -103,9 +106,11 @@ func (c *Client) createInherited(ctx context.Context, topic, group string, setti
 	return err
 }
 
-// inheritGroup creates a group in share i if that was added later and lacks it, and the first founding share to respond has it.
+// inheritGroup creates a consumer group in share i, with the settings that the group has in the founding shares. It
+// does nothing if share i is a founding share or already has the group, or if the first founding share to respond does
+// not have it.
 func (c *Client) inheritGroup(ctx context.Context, r *Route, i int, share *Client, group string) error {
-	if i < foundingShares(r) {
+	if i < foundingShareCount(r) {
 		return nil
 	}
 	if _, err := share.groupSettings(ctx, r.Topic, group); !errors.Is(err, ErrUnknownGroup) {
@@ -125,7 +130,8 @@ func (c *Client) inheritGroup(ctx context.Context, r *Route, i int, share *Clien
 	return share.createInherited(ctx, r.Topic, group, settings)
 }
 
-// findGroup returns a group's settings in any founding share that has it. They are nil, without an error, only if no founding share has it.
+// findGroup returns a consumer group's settings from any founding share that has the group. It returns nil and no error
+// only if no founding share has the group.
 func (c *Client) findGroup(ctx context.Context, r *Route, group string) (settings []byte, err error) {
 	err = c.queryFoundingShares(ctx, r, group, -1, func(response []byte) bool {
 		settings = response
@@ -136,7 +142,7 @@ func (c *Client) findGroup(ctx context.Context, r *Route, group string) (setting
 
 // declareSpreadGroup sends the DECLARE of a group to every share through send.
 func (c *Client) declareSpreadGroup(ctx context.Context, r *Route, m *protocol.Declare, send func(context.Context, int, *Client) error) error {
-	group, founders := string(m.Group), foundingShares(r)
+	group, founders := string(m.Group), foundingShareCount(r)
 	switch {
 	case m.Flags&protocol.DeclareFlagDelete != 0 || founders == len(r.Shares):
 		return c.EachShare(ctx, *r, send)
@@ -159,7 +165,7 @@ func (c *Client) declareSpreadGroup(ctx context.Context, r *Route, m *protocol.D
 			return send(ctx, i, share)
 		})
 	}
-	for _, founding := range []bool{false, true} { // in the order of createAtLatest
+	for _, founding := range []bool{false, true} { // the founding shares come last, as in createAtLatest
 		if err != nil {
 			break
 		}
@@ -180,9 +186,9 @@ func wrapStartLatestError(err error) error {
 	return fmt.Errorf("a new group that starts at the latest messages must be created in every replica group: %w", err)
 }
 
-// queryFoundingShares requests a group's settings from the founding shares, skipping the one at index except. It calls
-// enough with each response, nil where the group does not exist, until that returns true. The error names the shares
-// that did not respond.
+// queryFoundingShares requests a consumer group's settings from all founding shares except the one at index except. It
+// passes each response to enough, until that returns true. A share that lacks the group responds with nil settings. If
+// enough never returns true, the error names the shares that did not respond.
 func (c *Client) queryFoundingShares(
 	ctx context.Context, route *Route, group string, except int, enough func(settings []byte) bool,
 ) error {
@@ -193,14 +199,14 @@ func (c *Client) queryFoundingShares(
 	go func() {
 		defer close(responses)
 		err = c.EachShare(ctx, *route, func(ctx context.Context, i int, share *Client) error {
-			if i == except || i >= foundingShares(route) {
+			if i == except || i >= foundingShareCount(route) {
 				return nil
 			}
 			settings, err := share.groupSettings(ctx, route.Topic, group)
 			switch {
 			case err == nil, errors.Is(err, ErrUnknownGroup), errors.Is(err, ErrUnknownTopic) && isDeadLetterTopic(route.Topic):
 				responses <- settings
-			case !deniesClient(err) || !c.foreignDeadLetters(route, i):
+			case !isAuthOrAccessError(err) || !c.isForeignDeadLetterShare(route, i):
 				return err
 			}
 			return nil

@@ -5,8 +5,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxFrame is the size of the largest frame that a member sends: SUB with a long group name.
-const maxFrame = 512
+// maxMemberFrameBytes is the size of the largest frame that a member sends: SUB with a long group name.
+const maxMemberFrameBytes = 512
 
 // subscription holds a member's ids and epochs at the broker, and its stream of requests. The member's lock guards it.
 type subscription struct {
@@ -17,12 +17,12 @@ type subscription struct {
 	memberID                         uint64 // 0 while the member is not in the group
 	membershipEpoch, assignmentEpoch uint32
 
-	connected         bool
-	supportsLeases    bool // the connection has protocol.FeatureLeases
-	closing           bool // the member wants no more messages
-	leaveSent         bool // nothing may follow LEAVE on this connection
-	suspended         bool // LEAVE was sent because a handler hangs
-	pendingHeartbeats int  // in flight
+	connected          bool
+	supportsLeases     bool // the connection has protocol.FeatureLeases
+	closing            bool // the member wants no more messages
+	leaveSent          bool // nothing may follow LEAVE on this connection
+	leftForHungHandler bool // LEAVE was sent because a handler hangs
+	pendingHeartbeats  int  // heartbeats in flight, including LEAVE
 }
 
 // onJoined resets the subscription for a new connection, on which SUB has succeeded.
@@ -33,7 +33,8 @@ func (s *subscription) onJoined(r *protocol.SubResult, leases bool) {
 	s.out.Reset()
 	s.id, s.acks.subID, s.memberID = r.SubscriptionID, r.SubscriptionID, r.MemberID
 	s.membershipEpoch, s.assignmentEpoch = r.MembershipEpoch, r.AssignmentEpoch
-	s.connected, s.supportsLeases, s.leaveSent, s.suspended, s.pendingHeartbeats = true, leases, false, false, 0
+	s.connected, s.supportsLeases, s.leaveSent, s.leftForHungHandler, s.pendingHeartbeats =
+		true, leases, false, false, 0
 }
 
 func (s *subscription) leave() {
@@ -48,9 +49,9 @@ func (s *subscription) send(encode func(dst []byte) []byte) {
 		return
 	}
 	s.acks.flush()
-	c, _ := s.out.Reserve(maxFrame)
+	c, _ := s.out.Reserve(maxMemberFrameBytes)
 	c.Buf = encode(c.Buf)
-	s.out.Commit(c) // nothing is repeated on another connection
+	s.out.Commit(c) // a member never resends a frame, so it keeps no reference
 }
 
 func (s *subscription) confirmNotice(n *protocol.Notice, result protocol.ControlResult) {
@@ -66,9 +67,9 @@ func (s *subscription) heartbeat(state protocol.MemberState) {
 	s.send(m.AppendFrame)
 }
 
-// probeQuorum sends an ACK that matches no delivery, unless another is in flight. A leader that has lost its majority,
-// and may have been replaced, still serves heartbeats and PULLs but refuses ACKs. Without the probe an idle member
-// would stay with it forever.
+// probeQuorum sends an ACK that matches no delivery, unless another ACK is in flight. A leader that has lost its
+// majority, and may have been replaced, still serves heartbeats and PULLs but refuses ACKs. Without the probe, an idle
+// member would stay connected to that leader forever.
 func (s *subscription) probeQuorum() {
 	if s.acks.inflight.Len() > 0 {
 		return

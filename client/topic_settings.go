@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// TopicSettings returns the settings of a topic in the Client's own replica group, as JSON for DeclareOptions or SetTopic. For a spread
-// topic, call it on a ShareClient.
+// TopicSettings returns the settings of a topic in the Client's own replica group, as JSON for DeclareOptions or
+// SetTopic. For a spread topic, call it on a ShareClient.
 func (c *Client) TopicSettings(ctx context.Context, name string) ([]byte, error) {
 	var payload []byte
 	var result protocol.DescribeResult

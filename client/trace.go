@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// TraceState is where a message stands in a group: one of TraceWaiting, TraceInFlight and so on.
+// TraceState is the state of a message in a consumer group: one of TraceWaiting, TraceInFlight and so on.
 type TraceState = protocol.TraceState
 
 // ErrNoSuchMessage reports that a partition has never had a message with the sequence.
@@ -23,14 +23,16 @@ type TraceOptions struct {
 
 // MessageTrace says what the consumer groups have done with a message.
 type MessageTrace struct {
-	// StoredAt is the broker's time of the publish, and DueAt when its delay expires, if it has one. Both are zero if Removed.
+	// StoredAt is the broker's time of the publish, and DueAt when its delay expires, if it has one. Both are zero if
+	// Removed.
 	StoredAt, DueAt time.Time
-	// Removed reports that the message cannot be read. Retention has removed it, unless it is Compacted, which means
-	// replaced by a later message with its key, or belongs to an Aborted transaction.
+	// Removed reports that the message can no longer be read. Compacted says that a later message with its key has
+	// replaced it, and Aborted that its transaction was aborted. If neither is set, retention has removed it.
 	Removed, Compacted, Aborted bool
 	// Cancelled reports that Cancel has withdrawn the message. It can still be read.
 	Cancelled bool
-	// Groups is ordered by name. A broadcast group has an element for each member. Omitted counts those beyond protocol.MaxTraceGroups.
+	// Groups is ordered by name. A broadcast group has an element for each member. Omitted counts those beyond
+	// protocol.MaxTraceGroups.
 	Groups  []GroupTrace
 	Omitted int
 }
@@ -39,24 +41,26 @@ type MessageTrace struct {
 type GroupTrace struct {
 	Group string
 	State TraceState
-	// Member holds the message, or is the member of a broadcast group; otherwise it is 0. Addr is where it is connected from.
+	// Member is the id of the member that holds the message or, in a broadcast group, of the member that this element
+	// describes. Otherwise it is 0. Addr is the address from which that member is connected.
 	Member uint64
 	Addr   string
-	// Failures counts the failed attempts, and LastFailure is nack, expired, connection or rejected. The broker forgets both when the
-	// message is finished, unless it has a dead letter.
+	// Failures counts the failed attempts, and LastFailure is nack, expired, connection or rejected. The broker forgets
+	// both when the message is finished, unless it has a dead letter.
 	Failures    int
 	LastFailure string
-	// At is when the delay or the lease expires, the retry is due, or the dead letter was written. It is zero if none applies.
+	// At is when the delay or the lease expires, the retry is due, or the dead letter was written. It is zero if none
+	// applies.
 	At time.Time
-	// DeadLetter is the message's sequence in the group's dead-letter topic, or 0 if it was not found there. On a spread topic, that is the
-	// dead-letter topic of the message's replica group.
+	// DeadLetter is the message's sequence in the group's dead-letter topic, or 0 if it was not found there. On a
+	// spread topic, that is the dead-letter topic of the message's replica group.
 	DeadLetter uint64
 	// Paused reports that the group is paused, and Excluded that its current tag filter does not match the message.
 	Paused, Excluded bool
 	// Inferred reports that State is right only if the group had its current tag filter when it reached the message.
 	Inferred bool
-	// Error is the last reason that a consumer gave for a failure (NackOptions.Error). It is known as long as Failures
-	// is, and only to users who may read the topic.
+	// Error is the last reason that a consumer gave for a failure (NackOptions.Error). The broker keeps it for as long
+	// as it keeps Failures, and shows it only to users who may read the topic.
 	Error string
 	// Behind reports that the message waits for an earlier one of its key.
 	Behind bool
@@ -68,10 +72,11 @@ type GroupTrace struct {
 	ForOthers, TooOld bool
 }
 
-// Trace reports the state of one message in each consumer group of its topic, all at the same moment. In a cluster it needs the leader.
+// Trace reports the state of one message in each consumer group of its topic, all at the same moment. In a cluster it
+// needs the leader.
 //
-// The error is ErrNoSuchMessage for a sequence beyond the end of the partition, ErrUnknownGroup if the group does not exist, and
-// ErrBrokerTooOld if the broker cannot trace.
+// The error is ErrNoSuchMessage for a sequence beyond the end of the partition, ErrUnknownGroup if the group does not
+// exist, and ErrBrokerTooOld if the broker cannot trace.
 func (c *Client) Trace(ctx context.Context, topic string, partition uint16, sequence uint64, opts TraceOptions) (MessageTrace, error) {
 	r, err := c.trace(ctx, topic, &protocol.Trace{Incarnation: protocol.UnknownIncarnation, Partition: partition, Sequence: sequence, Group: []byte(opts.Group)})
 	if err != nil {
@@ -131,7 +136,8 @@ func (c *Client) trace(ctx context.Context, topic string, m *protocol.Trace) (r 
 	return r, nil
 }
 
-// traceLocal traces in a topic of the Client's replica group, whose partitions m counts from first.
+// traceLocal traces a message of topic t in the Client's own replica group. m.Partition is a global partition number,
+// and first is the global number of t's partition 0.
 func (c *Client) traceLocal(ctx context.Context, t Topic, m *protocol.Trace, first uint16) (r protocol.TraceResult, err error) {
 	m.TopicID, m.Partition = uint32(t.ID), m.Partition-first
 	if err := checkPartitions([]uint16{m.Partition}, int(t.Partitions)); err != nil {

@@ -12,7 +12,8 @@ import (
 // ErrTransferRefused is the error of TransferLeader if the node cannot take over. The message says why.
 const ErrTransferRefused = protocol.CodeTransferRefused
 
-// maxResignations bounds the leaders that one TransferLeader makes step down, in case other nodes keep winning the election.
+// maxResignations is how many leaders one TransferLeader may make step down. The limit matters if other nodes keep
+// winning the election.
 const maxResignations = 3
 
 // Leadership is the result of TransferLeader.
@@ -23,18 +24,20 @@ type Leadership struct {
 	Moved bool
 }
 
-// TransferLeader makes the cluster node with this node_id the leader and returns when it serves. It needs the admin grant, and calling it
-// again is harmless. Producers and consumers follow as after a failover, but sooner.
-// It first waits for the records that Kafka share consumers hold in work queues with order per key.
+// TransferLeader makes the cluster node with this node_id the leader and returns when it serves. It needs the admin
+// grant, and calling it again is harmless. Producers and consumers follow as after a failover, but sooner. It first
+// waits for the records that Kafka share consumers hold in work queues with order per key.
 //
-// The error is ErrTransferRefused if the node is unknown, down, not a voter, far behind or out of disk space, or if the broker is
-// standalone. It is ErrBrokerTooOld if the leader cannot transfer. After any other error the transfer may still have happened.
+// The error is ErrTransferRefused if the node is unknown, down, not a voter, far behind or out of disk space, or if the
+// broker is standalone. It is ErrBrokerTooOld if the leader cannot transfer. After any other error the transfer may
+// still have happened.
 func (c *Client) TransferLeader(ctx context.Context, nodeID int) (Leadership, error) {
 	if nodeID < 0 || nodeID >= math.MaxUint16 {
 		return Leadership{}, fmt.Errorf("transfer leadership: node id %d is not between 0 and %d", nodeID, math.MaxUint16-1)
 	}
 	request := (&protocol.Transfer{NodeID: uint16(nodeID)}).AppendFrame(nil)
-	// A leader that resigns cannot know who wins the election, so the request is repeated until the node itself responds.
+	// A leader that resigns cannot know who wins the election, so the request is repeated until the node itself
+	// responds.
 	for resigned := 0; resigned < maxResignations; resigned++ {
 		payload, err := c.link.Call(ctx, request)
 		if errors.Is(err, protocol.CodeUnknownOp) {

@@ -55,7 +55,7 @@ type TxProducerOptions struct {
 	Murmur2 bool
 }
 
-func (o *TxProducerOptions) schedule() (protocol.TxSchedule, error) {
+func (o *TxProducerOptions) checkSchedule() (protocol.TxSchedule, error) {
 	var problems []error
 	ms := func(name string, d, fallback time.Duration) uint32 {
 		n := cmp.Or(d, fallback).Milliseconds()
@@ -106,7 +106,7 @@ type TxProducer struct {
 	sessions     txRouter
 }
 
-// txRouter is the sessions of a TxProducer, and decides which of them serves a call.
+// txRouter holds the sessions of a TxProducer, and decides which of them serves a call.
 type txRouter interface {
 	sessionSet[txSession]
 	// choosePartition returns the global partition for a message.
@@ -127,9 +127,9 @@ type plainTxRouter struct {
 
 func newPlainTxRouter(s *txSession, opts *TxProducerOptions) *plainTxRouter {
 	r := &plainTxRouter{opts: *opts}
-	r.sole = newSoleSession(s.topic, &s.partitionCount, s)
+	r.plain = newSoleSession(s.topic, &s.partitionCount, s)
 	s.onAdoption = func(route *Route) {
-		spread := s.client.newSpreadTxRouter(route, s.groupName, opts, s.schedule)
+		spread := s.client.newSpreadTxRouter(route, s.groupName, opts, s.checkSchedule)
 		r.adopt(spread.shareSessions, true)
 		r.spread.Store(spread)
 		context.AfterFunc(spread.ctx, spread.close)
@@ -141,14 +141,14 @@ func (r *plainTxRouter) choosePartition(key []byte) uint16 {
 	if spread := r.spread.Load(); spread != nil {
 		return spread.choosePartition(key)
 	}
-	return r.opts.route(key, r.sole.topic().Partitions)
+	return r.opts.route(key, r.plain.topic().Partitions)
 }
 
 func (r *plainTxRouter) sessionOf(ctx context.Context, partition uint16) (*txSession, error) {
 	if spread := r.spread.Load(); spread != nil {
 		return spread.sessionOf(ctx, partition)
 	}
-	return r.sole.all[0], nil
+	return r.plain.sessionList[0], nil
 }
 
 func (r *plainTxRouter) wrapError(s *txSession, err error) error {
@@ -169,7 +169,7 @@ func (c *Client) NewTxProducer(ctx context.Context, topic, group string, opts Tx
 }
 
 func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *TxProducerOptions) (*TxProducer, error) {
-	schedule, err := opts.schedule()
+	schedule, err := opts.checkSchedule()
 	err = errors.Join(err, protocol.ValidateTopic([]byte(topic)), protocol.ValidateGroup([]byte(group)))
 	if err != nil {
 		return nil, err
@@ -184,7 +184,7 @@ func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *T
 	}
 	p := &TxProducer{topic: topic, group: group}
 	if opts.Check != nil {
-		opts.Check = limitChecks(opts.Check)
+		opts.Check = limitConcurrentChecks(opts.Check)
 	}
 	if route != nil {
 		spread := c.newSpreadTxRouter(route, group, opts, schedule)
@@ -274,7 +274,8 @@ func (p *TxProducer) Close() error {
 func closeTxSessions(set sessionSet[txSession]) {
 	sessions := set.stop()
 	for _, s := range sessions {
-		s.cancel() // all of them first, because their checks wait for each other
+		// Cancel all sessions before waiting for any, because their checks share one concurrency limit.
+		s.cancel()
 	}
 	for _, s := range sessions {
 		<-s.done

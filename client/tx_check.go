@@ -33,9 +33,10 @@ type TxCheck struct {
 	Properties Properties
 }
 
-// TxChecker finds out what became of the work that a pending transaction belongs to. It answers TxCommit if that work
-// committed with this very handle, and TxRollback only if it can never commit. While the work may still be running, it
-// must answer TxUndecided or prevent the commit. An error or a panic is logged and counts as TxUndecided.
+// TxChecker finds out what became of the work, usually a database transaction, that a pending transaction belongs to.
+// It returns TxCommit if that work committed with exactly this handle, and TxRollback only if the work can never
+// commit. While the work may still be running, it must return TxUndecided or prevent the work from committing. An error
+// or a panic is logged and counts as TxUndecided.
 //
 // Up to 8 checks of a TxProducer run at once, each with a context that ends after 30 s. A check that waits for its turn
 // does not count against TxProducerOptions.MaxChecks.
@@ -44,19 +45,20 @@ type TxChecker func(ctx context.Context, check TxCheck) (TxDecision, error)
 const (
 	maxConcurrentChecks = 8
 	txCheckTimeout      = 30 * time.Second
-	// These two are what one shard may have pending. Further checks are dropped, and the broker repeats them.
+	// These two limits of a checkQueue equal what one shard of the broker may have pending. Checks beyond them are
+	// dropped, and the broker repeats them later.
 	maxQueuedChecks     = 1 << 16
 	maxQueuedCheckBytes = 64 << 20
 )
 
 // checkQueue holds the checks that wait for a checker, so that the connection is read however slow the checkers are.
 type checkQueue struct {
-	mu        sync.Mutex
-	arrived   sync.Cond
-	waiting   container.Deque[protocol.TxCheck]
-	bytes     int
-	activeIDs map[protocol.TxID]bool // waiting or being answered
-	closed    bool
+	mu           sync.Mutex
+	arrived      sync.Cond
+	waiting      container.Deque[protocol.TxCheck]
+	waitingBytes int
+	activeIDs    map[protocol.TxID]bool // waiting or being answered
+	closed       bool
 }
 
 func newCheckQueue() *checkQueue {
@@ -65,7 +67,8 @@ func newCheckQueue() *checkQueue {
 	return q
 }
 
-// push takes the payload of a TX_CHECK, which is borrowed.
+// push queues the check in the payload of a TX_CHECK, unless the check is already active or the queue is full. It
+// copies the payload.
 func (q *checkQueue) push(payload []byte) error {
 	var m protocol.TxCheck
 	if err := m.Decode(bytes.Clone(payload)); err != nil {
@@ -73,9 +76,9 @@ func (q *checkQueue) push(payload []byte) error {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if !q.activeIDs[m.ID] && q.waiting.Len() < maxQueuedChecks && q.bytes < maxQueuedCheckBytes {
+	if !q.activeIDs[m.ID] && q.waiting.Len() < maxQueuedChecks && q.waitingBytes < maxQueuedCheckBytes {
 		q.activeIDs[m.ID] = true
-		q.bytes += len(m.Batch)
+		q.waitingBytes += len(m.Batch)
 		q.waiting.Push(m)
 		q.arrived.Signal()
 	}
@@ -93,7 +96,7 @@ func (q *checkQueue) pop() (protocol.TxCheck, bool) {
 		return protocol.TxCheck{}, false
 	}
 	m := q.waiting.Take()
-	q.bytes -= len(m.Batch)
+	q.waitingBytes -= len(m.Batch)
 	return m, true
 }
 

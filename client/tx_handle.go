@@ -66,8 +66,9 @@ type PendingTx struct {
 // TxFilter selects pending transactions. An empty field matches all.
 type TxFilter struct{ Topic, Group string }
 
-// PendingTxs yields the pending transactions, or ends with an error. It reads page by page, so transactions that begin or end meanwhile may
-// or may not appear. It covers every share of spread topics, and ends with a *ShareError at a replica group that does not respond.
+// PendingTxs yields the pending transactions, or ends with an error. It reads page by page, so transactions that begin
+// or end meanwhile may or may not appear. It covers every share of spread topics, and ends with a *ShareError at a
+// replica group that does not respond.
 func (c *Client) PendingTxs(ctx context.Context, filter TxFilter) iter.Seq2[PendingTx, error] {
 	return func(yield func(PendingTx, error) bool) {
 		err := protocol.ValidateGroup([]byte(filter.Group))
@@ -81,7 +82,7 @@ func (c *Client) PendingTxs(ctx context.Context, filter TxFilter) iter.Seq2[Pend
 	}
 }
 
-// listTxs lists in the Client's replica group.
+// listTxs yields the pending transactions in the Client's own replica group, page by page.
 func (c *Client) listTxs(ctx context.Context, topicID uint32, group string, yield func(PendingTx) bool) error {
 	request := protocol.TxList{TopicID: topicID, Group: []byte(group)}
 	for {

@@ -14,7 +14,8 @@ type txLister struct {
 	stopped bool
 }
 
-// list covers the Client's replica group and then the shares of spread topics, with one listing for each replica group.
+// list yields the transactions of plain topics in the Client's own replica group, and then those in the shares of
+// spread topics. It requests the shares' transactions once per replica group.
 func (l *txLister) list(ctx context.Context, c *Client) error {
 	if l.filter.Topic != "" {
 		var t Topic
@@ -57,7 +58,7 @@ func (l *txLister) emit(tx PendingTx) bool {
 
 func (l *txLister) listShares(ctx context.Context, c *Client, routes []Route) error {
 	var groups []Share
-	firsts := map[string]map[string]uint16{} // by replica group and topic
+	firsts := map[string]map[string]uint16{} // each share's first global partition, by replica group and topic
 	for _, r := range routes {
 		for i, s := range r.Shares {
 			if firsts[s.Group] == nil {

@@ -17,8 +17,8 @@ import (
 const (
 	// maxTxCalls bounds a session's requests in flight; further calls wait.
 	maxTxCalls = 8192
-	// relistenTicks is how many ticks an idle listener waits before it repeats TX_LISTEN. An isolated leader still
-	// responds to pings, but refuses that.
+	// relistenTicks is how many ticks an idle session that answers checks waits before it repeats TX_LISTEN. The repeat
+	// detects a leader that has lost its majority, which still responds to a PING but refuses TX_LISTEN.
 	relistenTicks = 10
 )
 
@@ -33,7 +33,7 @@ type txCall struct {
 	abandoned bool
 	// oneWay marks a request that nobody waits for, and that is not resent on another connection.
 	oneWay bool
-	// sendCount counts how often it was sent. txSession.mu guards it until done.
+	// sendCount is how many times the request was sent. txSession.mu guards it until done is signalled.
 	sendCount int
 	result    txResult
 	err       error
@@ -48,16 +48,16 @@ type txResult struct {
 	sequence uint64
 }
 
-var txCalls = sync.Pool{New: func() any { return &txCall{done: make(chan struct{}, 1)} }}
+var txCallPool = sync.Pool{New: func() any { return &txCall{done: make(chan struct{}, 1)} }}
 
 func newTxCall(op protocol.Op) *txCall {
-	c := txCalls.Get().(*txCall)
+	c := txCallPool.Get().(*txCall)
 	c.op, c.sendCount = op, 0
 	return c
 }
 
-// encode makes c the request for a message.
-func (c *txCall) encode(request *protocol.TxPrepare, m *Record) error {
+// encodePrepare validates m and encodes it, with request, as the TX_PREPARE frame of c.
+func (c *txCall) encodePrepare(request *protocol.TxPrepare, m *Record) error {
 	delay, err := m.delayMs()
 	switch {
 	case len(m.Key) > protocol.MaxKeyLen:
@@ -66,7 +66,7 @@ func (c *txCall) encode(request *protocol.TxPrepare, m *Record) error {
 		return fmt.Errorf("%w: the value has %d bytes", ErrTxTooLarge, len(m.Value))
 	case err != nil:
 		return err
-	case m.Delay < 0: // delayMs rounds less than a millisecond up to 0
+	case m.Delay < 0: // delayMs accepts a slightly negative delay, which it rounds to 0
 		return fmt.Errorf("%w: %v", ErrDelay, m.Delay)
 	}
 	message := batch.Message{Value: m.Value}
@@ -98,7 +98,7 @@ type txSession struct {
 	partitionCount partitionCount
 	group          []byte
 	groupName      string
-	schedule       protocol.TxSchedule
+	checkSchedule  protocol.TxSchedule
 	checks         *checkQueue // nil unless the producer answers checks
 	// On a spread topic: the share's replica group, and the global number of its partition 0.
 	replicaGroup   string
@@ -106,33 +106,33 @@ type txSession struct {
 	// connClient opens the session's connections. It equals client until an adoption, and belongs to the session's
 	// goroutine.
 	connClient *Client
-	// onAdoption is set on a plain topic.
+	// onAdoption is called when a plain topic is adopted as a spread topic. It is nil for a share of a spread topic.
 	onAdoption func(*Route)
 
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when the session has ended
 	checkers sync.WaitGroup
 
-	// ready is closed when the first connection serves. incarnation is set before that.
+	// ready is closed when the first connection is ready for requests. incarnation is set before that.
 	ready       chan struct{}
 	readyOnce   sync.Once
 	incarnation uint64
-	slots       chan struct{} // one element for each application call in calls
+	callSlots   chan struct{} // one element for each application call in pendingCalls
 
 	mu                sync.Mutex
 	out               link.Outbox
 	connected         bool
 	supportsUndecided bool                     // the connection has protocol.FeatureTxAnswers
-	calls             container.Deque[*txCall] // without a response, in the order in which they were or will be sent
+	pendingCalls      container.Deque[*txCall] // calls without a response, in the order of sending
 	idleTicks         int
-	// Why the last attempt failed and why the session ended.
+	// lastErr is why the last attempt to connect failed, and err is why the session ended.
 	lastErr, err error
 }
 
 func newTxSession(c *Client, t Topic, group string, schedule protocol.TxSchedule) *txSession {
 	s := &txSession{
-		client: c, connClient: c, topic: t, group: []byte(group), groupName: group, schedule: schedule,
-		ready: make(chan struct{}), slots: make(chan struct{}, maxTxCalls),
+		client: c, connClient: c, topic: t, group: []byte(group), groupName: group, checkSchedule: schedule,
+		ready: make(chan struct{}), callSlots: make(chan struct{}, maxTxCalls),
 	}
 	s.out.Init(&s.mu, nil)
 	return s
@@ -169,11 +169,11 @@ func (s *txSession) open(ctx context.Context, check TxChecker) (err error) {
 func (s *txSession) prepare(ctx context.Context, m *Record, partition uint16) (TxHandle, error) {
 	request := protocol.TxPrepare{
 		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: partition - s.firstPartition,
-		Schedule: s.schedule, Group: s.group,
+		Schedule: s.checkSchedule, Group: s.group,
 	}
 	_, _ = rand.Read(request.Token[:]) // never fails, by its documentation
 	call := newTxCall(protocol.OpTxPrepare)
-	if err := call.encode(&request, m); err != nil {
+	if err := call.encodePrepare(&request, m); err != nil {
 		return TxHandle{}, err
 	}
 	result, err := s.callWithRetries(ctx, call)
@@ -192,7 +192,8 @@ func (s *txSession) endTransaction(ctx context.Context, h TxHandle, decision TxD
 	return result.sequence, err
 }
 
-// callWithRetries sends a request until it succeeds, is refused permanently, or ctx ends. It takes call over.
+// callWithRetries sends a request until it succeeds, is refused permanently, or ctx ends. It takes ownership of call,
+// which the caller must not use afterward.
 func (s *txSession) callWithRetries(ctx context.Context, call *txCall) (txResult, error) {
 	var last error
 	for attempt := 0; ; attempt++ {
@@ -201,13 +202,15 @@ func (s *txSession) callWithRetries(ctx context.Context, call *txCall) (txResult
 		}
 		result, err := call.result, call.err
 		code, _ := protocol.CodeOf(err)
-		// Refusing a repetition says nothing about the earlier attempts, which may be stored.
-		final := s.client.options.gatewayMemory != nil && call.op == protocol.OpTxPrepare && refusesAdmission(code) &&
+		// A gateway does not retry a Prepare that a quota or a full disk refuses. That applies only to the first send,
+		// because after a resend an earlier attempt may have been stored.
+		final := s.client.options.gatewayMemory != nil && call.op == protocol.OpTxPrepare && isAdmissionRefusal(code) &&
 			call.sendCount == 1
-		// The broker offers a feature level a moment before it has committed it.
+		// FeatureNotEnabled is retried, because the broker advertises a feature level shortly before it has committed
+		// that level.
 		if err == nil || final || (!code.Retriable() && code != protocol.CodeFeatureNotEnabled) {
 			if cap(call.frame) <= link.ChunkSize {
-				txCalls.Put(call)
+				txCallPool.Put(call)
 			}
 			return result, err
 		}
@@ -218,13 +221,14 @@ func (s *txSession) callWithRetries(ctx context.Context, call *txCall) (txResult
 	}
 }
 
-// roundTrip returns nil when call has its response. last is the refusal of the previous attempt.
+// roundTrip sends call and waits for its response, which it leaves in call. It returns an error only if it has stopped
+// waiting or could not queue the call. last is the refusal of the previous attempt, if any.
 func (s *txSession) roundTrip(ctx context.Context, call *txCall, last error) error {
 	if err := ctx.Err(); err != nil {
 		return link.WithLastError(err, last)
 	}
 	select {
-	case s.slots <- struct{}{}:
+	case s.callSlots <- struct{}{}:
 	case <-ctx.Done():
 		return s.abandonCall(ctx, call, last)
 	}
@@ -235,7 +239,7 @@ func (s *txSession) roundTrip(ctx context.Context, call *txCall, last error) err
 	}
 	s.mu.Unlock()
 	if err != nil {
-		<-s.slots
+		<-s.callSlots
 		return err
 	}
 	select {
@@ -258,7 +262,7 @@ func (s *txSession) abandonCall(ctx context.Context, call *txCall, last error) e
 
 // send queues a call, and writes it if there is a connection. The lock is held.
 func (s *txSession) send(call *txCall) {
-	s.calls.Push(call)
+	s.pendingCalls.Push(call)
 	if s.connected {
 		s.write(call)
 	}
@@ -281,8 +285,8 @@ func (s *txSession) listenForChecks() {
 	s.send(&txCall{op: protocol.OpTxListen, frame: m.AppendFrame(nil), oneWay: true})
 }
 
-// reportUndecided reports a check that ended without a decision, if the broker supports that. Such a broker counts the
-// check only then.
+// reportUndecided tells the broker that a check ended without a decision, if the broker supports that. Such a broker
+// counts a check toward MaxChecks only when it gets this report.
 func (s *txSession) reportUndecided(check *protocol.TxCheck) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -295,10 +299,10 @@ func (s *txSession) reportUndecided(check *protocol.TxCheck) {
 	}
 }
 
-// finishCall hands a response to a call that was taken from calls.
+// finishCall hands a response to a call that was removed from pendingCalls.
 func (s *txSession) finishCall(call *txCall, result txResult, err error) {
 	if !call.oneWay {
-		<-s.slots
+		<-s.callSlots
 		call.result, call.err = result, err
 		call.done <- struct{}{}
 	}
@@ -306,11 +310,11 @@ func (s *txSession) finishCall(call *txCall, result txResult, err error) {
 
 // dropAbandonedCalls forgets, between connections, the calls that nobody waits for. The lock is held.
 func (s *txSession) dropAbandonedCalls() {
-	for range s.calls.Len() {
-		if call := s.calls.Take(); call.abandoned || call.oneWay {
+	for range s.pendingCalls.Len() {
+		if call := s.pendingCalls.Take(); call.abandoned || call.oneWay {
 			s.finishCall(call, txResult{}, nil)
 		} else {
-			s.calls.Push(call)
+			s.pendingCalls.Push(call)
 		}
 	}
 }
@@ -324,8 +328,8 @@ func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err e
 	written := s.out.Start(l)
 	s.dropAbandonedCalls()
 	s.connected, s.supportsUndecided = true, l.Broker.Features.Has(protocol.FeatureTxAnswers)
-	for i := range s.calls.Len() {
-		s.write(*s.calls.At(i))
+	for i := range s.pendingCalls.Len() {
+		s.write(*s.pendingCalls.At(i))
 	}
 	if s.checks != nil {
 		s.listenForChecks()
@@ -349,7 +353,7 @@ func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err e
 	return progress, err
 }
 
-// bindTopic checks that a new connection has transactions and the same topic as before.
+// bindTopic checks that a new connection supports transactions, and reaches the same topic as before.
 func (s *txSession) bindTopic(l *link.Conn) error {
 	if !l.Broker.Features.Has(protocol.FeatureTransactions) {
 		if err := l.CheckLeader(); err != nil {
@@ -380,7 +384,7 @@ func (s *txSession) keepAlive(l *link.Conn) {
 		s.out.Send(query)
 	}
 	s.idleTicks++
-	owed := s.calls.Len() > 0
+	owed := s.pendingCalls.Len() > 0
 	switch {
 	case owed:
 	case s.checks != nil && s.idleTicks >= relistenTicks:
@@ -405,19 +409,19 @@ func (s *txSession) receive(l *link.Conn) (served bool, err error) {
 	}
 	s.mu.Lock()
 	expected := protocol.OpConnect // matches no response
-	if s.calls.Len() > 0 {
-		expected = (*s.calls.Front()).op
+	if s.pendingCalls.Len() > 0 {
+		expected = (*s.pendingCalls.Front()).op
 	}
 	payload, answered, err := link.MatchResponse(expected, op, payload)
 	var refusal *Error
 	refused := errors.As(err, &refusal) && refusal.RequestOp == expected && expected != protocol.OpTxListen &&
 		!s.connClient.isAdoptionError(refusal) && // the call is sent again after Relocate
 		(!s.connClient.link.ShouldLeave(refusal) || refusal.Code == protocol.CodeMalformedPayload)
-	if (!answered && !refused) || s.calls.Len() == 0 {
+	if (!answered && !refused) || s.pendingCalls.Len() == 0 {
 		s.mu.Unlock()
 		return false, err
 	}
-	call := s.calls.Take()
+	call := s.pendingCalls.Take()
 	s.lastErr, s.idleTicks = nil, 0
 	s.mu.Unlock()
 	if refused {
@@ -425,12 +429,12 @@ func (s *txSession) receive(l *link.Conn) (served bool, err error) {
 		s.finishCall(call, txResult{}, err)
 		return false, nil
 	}
-	result, err := s.decode(call.op, payload)
+	result, err := s.decodeResult(call.op, payload)
 	s.finishCall(call, result, err)
 	return err == nil, err
 }
 
-func (s *txSession) decode(op protocol.Op, payload []byte) (r txResult, err error) {
+func (s *txSession) decodeResult(op protocol.Op, payload []byte) (r txResult, err error) {
 	switch op {
 	case protocol.OpTxPrepare:
 		err = r.id.Decode(payload)
@@ -465,8 +469,8 @@ func (s *txSession) Down(err error) error {
 func (s *txSession) Ended(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.err = err; s.calls.Len() > 0; {
-		s.finishCall(s.calls.Take(), txResult{}, err)
+	for s.err = err; s.pendingCalls.Len() > 0; {
+		s.finishCall(s.pendingCalls.Take(), txResult{}, err)
 	}
 }
 

@@ -23,14 +23,14 @@ func (c *Client) newSpreadTxRouter(
 	route *Route, group string, opts *TxProducerOptions, schedule protocol.TxSchedule,
 ) *spreadTxRouter {
 	r := &spreadTxRouter{group: group, opts: *opts, schedule: schedule}
-	r.shareSessions = newShareSessions(c, route, r.openSession, serveTxSession)
+	r.shareSessions = newShareSessions(c, route, r.openSession, awaitTxSessionEnd)
 	return r
 }
 
 // connect starts the sessions, and waits until transactions can be prepared.
 func (r *spreadTxRouter) connect(ctx context.Context) error {
 	r.start(true)
-	if err := r.awaitAny(ctx, joinGrace); err != nil {
+	if err := r.awaitSessions(ctx, otherSharesTimeout); err != nil {
 		r.close()
 		return err
 	}
@@ -40,8 +40,8 @@ func (r *spreadTxRouter) connect(ctx context.Context) error {
 
 func (r *spreadTxRouter) close() { closeTxSessions(r) }
 
-// limitChecks applies the limit of concurrent checks to all shares together.
-func limitChecks(check TxChecker) TxChecker {
+// limitConcurrentChecks applies the limit of concurrent checks to all shares together.
+func limitConcurrentChecks(check TxChecker) TxChecker {
 	running := make(chan struct{}, maxConcurrentChecks)
 	return func(ctx context.Context, c TxCheck) (TxDecision, error) {
 		select {
@@ -62,14 +62,14 @@ func (r *spreadTxRouter) openSession(
 		return nil, err
 	}
 	s := newTxSession(share, t, r.group, r.schedule)
-	s.replicaGroup, s.firstPartition = slot.group, slot.firstPartition
+	s.replicaGroup, s.firstPartition = slot.replicaGroup, slot.firstPartition
 	if err := s.open(ctx, r.opts.Check); err != nil {
 		return nil, err
 	}
 	return s, nil
 }
 
-func serveTxSession(ctx context.Context, s *txSession) error {
+func awaitTxSessionEnd(ctx context.Context, s *txSession) error {
 	select {
 	case <-s.done:
 		return s.err
@@ -78,7 +78,8 @@ func serveTxSession(ctx context.Context, s *txSession) error {
 	}
 }
 
-// choosePartition keeps a message without a key away from the replica groups that are not connected.
+// choosePartition returns the global partition for a message. For a message without a key, it avoids the replica groups
+// that are not connected.
 func (r *spreadTxRouter) choosePartition(key []byte) uint16 {
 	v := r.view.Load()
 	if len(key) > 0 {
@@ -119,7 +120,7 @@ func (r *spreadTxRouter) sessionOf(ctx context.Context, partition uint16) (*txSe
 	case <-v.slots[i].opened:
 		return v.slots[i].session.Load(), nil
 	case <-ctx.Done():
-		return nil, &ShareError{Group: v.slots[i].group, Err: fmt.Errorf("not connected: %w", ctx.Err())}
+		return nil, &ShareError{Group: v.slots[i].replicaGroup, Err: fmt.Errorf("not connected: %w", ctx.Err())}
 	case <-r.ctx.Done():
 		return nil, r.err()
 	}

@@ -38,14 +38,15 @@ func (c *Client) UpdateTopic(ctx context.Context, name string, patch []byte) err
 // The error is ErrUnknownGroup for a missing group, and ErrInvalidGroupSettings for invalid settings.
 func (c *Client) UpdateGroup(ctx context.Context, topic, group string, patch []byte) error {
 	_, err := c.declareGroup(ctx, "update", topic, group, &protocol.Declare{Flags: mergeFlags, Settings: patch})
-	if validateGroup(topic, group) != nil { // an invalid name has the code of an old broker's refusal
+	// An invalid name fails with the same code as an old broker's refusal, and must not be reported as one.
+	if validateGroup(topic, group) != nil {
 		return err
 	}
 	return translateMergeError(err, fmt.Sprintf("group %q of topic %q", group, topic), `SetGroup or "mortarmq groups set"`)
 }
 
-// translateMergeError translates the response of a broker that does not know the MERGE flag. Nothing else makes these
-// requests malformed.
+// translateMergeError turns the refusal of a broker that does not know the MERGE flag into ErrBrokerTooOld. Such a
+// broker reports a malformed payload, which has no other cause for these requests.
 func translateMergeError(err error, what, instead string) error {
 	if !errors.Is(err, protocol.CodeMalformedPayload) {
 		return err
