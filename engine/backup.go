@@ -19,8 +19,8 @@ import (
 const (
 	maxBackupCuts     = 4
 	maxBackupRequests = 8
-	// backupReadBytes bounds a response, except that a larger record is sent whole.
-	backupReadBytes = 4 << 20
+	// maxBackupResponseBytes bounds a response, except that a larger record is sent whole.
+	maxBackupResponseBytes = 4 << 20
 	// backupCutLeaseDuration is how long a cut is kept without a request. After backupEvictAfterIdle a new cut may
 	// evict it if all slots are taken.
 	backupCutLeaseDuration = time.Minute
@@ -33,29 +33,30 @@ const (
 
 var errCutGone = fmt.Errorf("the cut has expired or the leader has changed: %w", protocol.CodeBackupCutGone)
 
-// backupServer serves BACKUP. Each request runs on a goroutine of its own, which asks the coordinator, the shards and
-// the stores in turn.
+// backupServer serves BACKUP requests. Each request runs on its own goroutine, which sends calls to the coordinator,
+// the shards and the stores, and waits for their replies.
 type backupServer struct {
-	e              *Engine
+	engine         *Engine
 	leaseDuration  time.Duration
 	activeRequests atomic.Int32
 
-	mu   sync.Mutex
-	cuts map[uint64]*cutLease
+	mu            sync.Mutex
+	leasesByCutID map[uint64]*cutLease
 }
 
-// cutLease keeps a cut, and the segments that it needs, for as long as its client asks for it.
+// cutLease keeps a backup's cut, and the segments that the cut needs, for as long as the client keeps sending requests.
 type cutLease struct {
-	cut      *backupCut // nil while it is being taken
-	lastUsed time.Time
-	expiry   *time.Timer
+	cut         *backupCut // nil while the cut is being taken
+	lastUsed    time.Time
+	expiryTimer *time.Timer
 }
 
 func newBackupServer(e *Engine) *backupServer {
-	return &backupServer{e: e, leaseDuration: backupCutLeaseDuration, cuts: map[uint64]*cutLease{}}
+	return &backupServer{engine: e, leaseDuration: backupCutLeaseDuration, leasesByCutID: map[uint64]*cutLease{}}
 }
 
-// handleRequest takes a BACKUP on an event loop. payload is borrowed.
+// handleRequest decodes a BACKUP request and starts a goroutine that serves it. It runs on an event loop. payload is
+// borrowed.
 func (b *backupServer) handleRequest(c coord.Client, req uint64, payload []byte) {
 	var m protocol.Backup
 	if err := m.Decode(payload); err != nil {
@@ -70,7 +71,7 @@ func (b *backupServer) handleRequest(c coord.Client, req uint64, payload []byte)
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), backupTimeout)
 		defer cancel()
-		result, err := b.serve(ctx, &m)
+		result, err := b.executeAction(ctx, &m)
 		b.activeRequests.Add(-1)
 		c.Complete(req, backupResponse(result, err))
 		c.Flush()
@@ -88,7 +89,7 @@ func backupResponse(result []byte, err error) []byte {
 	return protocol.AppendErr(nil, code, protocol.OpBackup, strings.TrimSuffix(err.Error(), ": "+code.Error()))
 }
 
-func (b *backupServer) serve(ctx context.Context, m *protocol.Backup) ([]byte, error) {
+func (b *backupServer) executeAction(ctx context.Context, m *protocol.Backup) ([]byte, error) {
 	switch m.Action {
 	case protocol.BackupBegin:
 		return b.beginBackup(ctx)
@@ -96,8 +97,8 @@ func (b *backupServer) serve(ctx context.Context, m *protocol.Backup) ([]byte, e
 		b.releaseCut(m.Cut)
 		return nil, nil
 	case protocol.BackupFence, protocol.BackupUnfence:
-		_, err := awaitReply(ctx, b.e, func(reply func(struct{}, error)) {
-			b.e.coord.SetFence(m.Action == protocol.BackupFence, func(err error) { reply(struct{}{}, err) })
+		_, err := awaitReply(ctx, b.engine, func(reply func(struct{}, error)) {
+			b.engine.coord.SetFence(m.Action == protocol.BackupFence, func(err error) { reply(struct{}{}, err) })
 		})
 		return nil, err
 	default:
@@ -106,20 +107,21 @@ func (b *backupServer) serve(ctx context.Context, m *protocol.Backup) ([]byte, e
 		case cut == nil:
 			return nil, errCutGone
 		case m.Action == protocol.BackupState:
-			return cut.readState(m.Item, m.Position)
+			return cut.readManifestOrSnapshot(m.Item, m.Position)
 		}
-		return cut.readRecords(ctx, b.e, m.Item, m.Position)
+		return cut.readRecords(ctx, b.engine, m.Item, m.Position)
 	}
 }
 
 func (b *backupServer) beginBackup(ctx context.Context) ([]byte, error) {
-	// Wait before reserving a cut, because a reservation delays the trim that ends these quarantines.
-	b.e.awaitHiddenQuarantines(ctx)
+	// Wait before reserving a slot. A reservation suspends trims, and a hidden topic's quarantine ends only when its
+	// damaged segments are trimmed.
+	b.engine.awaitHiddenQuarantines(ctx)
 	id, lease := b.reserveCutSlot()
 	if lease == nil {
 		return nil, fmt.Errorf("%d backups are in progress, which is the limit: try again later: %w", maxBackupCuts, protocol.CodeBackpressure)
 	}
-	cut, err := b.e.takeCut(ctx)
+	cut, err := b.engine.takeCut(ctx)
 	if err != nil {
 		b.releaseCut(id)
 		return nil, err
@@ -127,42 +129,45 @@ func (b *backupServer) beginBackup(ctx context.Context) ([]byte, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	lease.cut, lease.lastUsed = cut, time.Now()
-	return (&protocol.BackupCut{ID: id, DescriptionLen: uint32(len(cut.stateItems[0]))}).Append(nil), nil
+	return (&protocol.BackupCut{ID: id, DescriptionLen: uint32(len(cut.manifestAndSnapshots[0]))}).Append(nil), nil
 }
 
-// reserveCutSlot takes a slot for a cut, evicting an idle one if necessary, and holds back trims from now on. It
-// returns a nil lease if no slot is free.
+// reserveCutSlot reserves one of the maxBackupCuts slots, evicting an idle cut if necessary. Segments are not trimmed
+// until the slot is released. It returns the cut's id and lease, or a nil lease if no slot is free.
 func (b *backupServer) reserveCutSlot() (uint64, *cutLease) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for id, lease := range b.cuts {
-		if len(b.cuts) == maxBackupCuts && lease.cut != nil && time.Since(lease.lastUsed) > backupEvictAfterIdle {
+	for id, lease := range b.leasesByCutID {
+		if len(b.leasesByCutID) == maxBackupCuts && lease.cut != nil &&
+			time.Since(lease.lastUsed) > backupEvictAfterIdle {
 			b.dropCutLocked(id)
 		}
 	}
-	if len(b.cuts) == maxBackupCuts {
+	if len(b.leasesByCutID) == maxBackupCuts {
 		return 0, nil
 	}
-	id := rand.Uint64() // not a counter: a client must not find its id in use on the next leader
-	b.cuts[id] = &cutLease{expiry: time.AfterFunc(b.leaseDuration, func() {
+	// The id is random. With a counter, a client's id could name a different cut on the next leader.
+	id := rand.Uint64()
+	b.leasesByCutID[id] = &cutLease{expiryTimer: time.AfterFunc(b.leaseDuration, func() {
 		if b.releaseCut(id) {
-			b.e.log.Warn("backup client stopped sending requests; releasing its cut", logevent.BackupAbandoned.Attr())
+			b.engine.log.Warn("backup client stopped sending requests; releasing its cut",
+				logevent.BackupAbandoned.Attr())
 		}
 	})}
-	b.e.shards.HoldTrims(1)
-	return id, b.cuts[id]
+	b.engine.shards.HoldTrims(1)
+	return id, b.leasesByCutID[id]
 }
 
 // renewCutLease returns a cut and extends its lease. It returns nil if there is no such cut.
 func (b *backupServer) renewCutLease(id uint64) *backupCut {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	lease := b.cuts[id]
+	lease := b.leasesByCutID[id]
 	if lease == nil {
 		return nil
 	}
 	lease.lastUsed = time.Now()
-	lease.expiry.Reset(b.leaseDuration)
+	lease.expiryTimer.Reset(b.leaseDuration)
 	return lease.cut
 }
 
@@ -170,7 +175,7 @@ func (b *backupServer) renewCutLease(id uint64) *backupCut {
 func (b *backupServer) releaseCut(id uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	_, found := b.cuts[id]
+	_, found := b.leasesByCutID[id]
 	if found {
 		b.dropCutLocked(id)
 	}
@@ -179,9 +184,9 @@ func (b *backupServer) releaseCut(id uint64) bool {
 
 // dropCutLocked removes a cut and releases its hold on trims. The caller holds mu.
 func (b *backupServer) dropCutLocked(id uint64) {
-	b.cuts[id].expiry.Stop()
-	delete(b.cuts, id)
-	b.e.shards.HoldTrims(-1)
+	b.leasesByCutID[id].expiryTimer.Stop()
+	delete(b.leasesByCutID, id)
+	b.engine.shards.HoldTrims(-1)
 }
 
 // awaitReply calls start and waits for it to call reply. It returns an error if the coordinator stops or ctx ends
@@ -204,7 +209,7 @@ func awaitReply[T any](ctx context.Context, e *Engine, start func(reply func(T, 
 	}
 }
 
-// errReplyNotReady makes pollReply ask again.
+// errReplyNotReady is the reply that makes pollReply repeat its call after a pause.
 var errReplyNotReady = errors.New("not yet")
 
 // pollReply is awaitReply, repeated for as long as the reply is errReplyNotReady.

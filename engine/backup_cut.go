@@ -19,9 +19,10 @@ import (
 // backupCut is what one backup copies. It is immutable. Snapshots are kept in memory; records are read from the
 // segments on request.
 type backupCut struct {
-	// stateItems has the manifest and then the snapshots, in the order of backup.Manifest.Snapshots.
-	stateItems [][]byte
-	partitions []coord.CutPartition
+	// manifestAndSnapshots holds the encoded manifest, followed by the snapshots in the order of
+	// backup.Manifest.Snapshots. A BackupState request names one of them by its index.
+	manifestAndSnapshots [][]byte
+	partitions           []coord.CutPartition
 }
 
 // takeCut returns a cut with everything that was acknowledged before the call, at any durability.
@@ -42,7 +43,7 @@ func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 	cluster := e.Handshake().ClusterID
 	m := backup.Manifest{
 		Format: backup.Format, ClusterID: hex.EncodeToString(cluster[:]), Created: time.UnixMilli(int64(e.wallMs())).UTC(),
-		Final:        fenced && cut.Fenced, // a fence set after the wait above may leave publishes in flight
+		Final:        fenced && cut.Fenced, // if fenced only after awaitCommit, publishes may be in flight
 		FeatureLevel: cut.FeatureLevel, Epoch: cut.Epoch, MutationID: cut.MutationID, Metadata: backup.BlobOf(cut.Metadata), LastTopic: cut.LastTopic,
 	}
 	m.ClockSteps = e.clock.Record().Steps
@@ -56,29 +57,30 @@ func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 			Topic: p.Topic.ID, Incarnation: p.Topic.Incarnation, Name: p.Topic.Name, Partition: p.Partition, First: p.First, Next: p.Next,
 		})
 	}
-	c := &backupCut{stateItems: [][]byte{nil, cut.Metadata}, partitions: cut.Partitions}
+	c := &backupCut{manifestAndSnapshots: [][]byte{nil, cut.Metadata}, partitions: cut.Partitions}
 	for i, ledger := range cut.Ledgers {
 		producers, err := e.dedupSnapshotAt(ctx, e.shards[i], ends, cut.MutationID)
 		if err != nil {
 			return nil, err
 		}
-		c.stateItems = append(c.stateItems, ledger.Cursors, producers)
+		c.manifestAndSnapshots = append(c.manifestAndSnapshots, ledger.Cursors, producers)
 		m.Shards = append(m.Shards, backup.Shard{
 			LedgerPosition: ledger.Position, Cursors: backup.BlobOf(ledger.Cursors), Producers: backup.BlobOf(producers),
 		})
 	}
 	for _, p := range cut.Partitions {
-		if !e.hasTopic(p.Topic) { // its producer windows may be gone already
+		if !e.topicStillExists(p.Topic) { // the deleted topic's deduplication state may be missing from the snapshots
 			return nil, errTopicsChanged
 		}
 	}
-	c.stateItems[0], err = json.Marshal(&m)
+	c.manifestAndSnapshots[0], err = json.Marshal(&m)
 	return c, err
 }
 
 var errTopicsChanged = fmt.Errorf("a topic was deleted while the cut was taken: try again: %w", protocol.CodeBackpressure)
 
-// checkNoQuarantine refuses to back up a broker with quarantined partitions, whose ends may be unknown.
+// checkNoQuarantine returns an error if any partition is quarantined. Such a broker cannot be backed up, because the
+// last sequence of that partition may be unknown.
 func (e *Engine) checkNoQuarantine() error {
 	quarantined := e.quarantinedPartitions.Load()
 	if quarantined == nil {
@@ -102,8 +104,8 @@ func (e *Engine) checkNoQuarantine() error {
 var errHiddenQuarantine = errors.New("is quarantined: it holds messages of other topics, so purge or delete the " +
 	"damaged ones, which the broker's log names; if you have just done that, try again in a minute")
 
-// hiddenQuarantineWait is how long a backup waits for a hidden topic's quarantine, which ends shortly after the
-// deletion of the damaged topics.
+// hiddenQuarantineWait is how long a backup waits for the quarantine of a hidden topic to end. A hidden topic stores
+// the compacted or delayed messages of other topics. Its quarantine ends shortly after the affected topics are deleted.
 const hiddenQuarantineWait = backupTimeout / 2
 
 func (e *Engine) awaitHiddenQuarantines(ctx context.Context) {
@@ -114,7 +116,8 @@ func (e *Engine) awaitHiddenQuarantines(ctx context.Context) {
 	}
 }
 
-func (e *Engine) hasTopic(t *coord.Topic) bool {
+// topicStillExists reports whether t has not been deleted. A later topic that reuses its id does not count.
+func (e *Engine) topicStillExists(t *coord.Topic) bool {
 	now, ok := e.coord.Registry().Topic(t.ID)
 	return ok && now.Incarnation == t.Incarnation
 }
@@ -133,7 +136,7 @@ func (e *Engine) awaitCommit(ctx context.Context, s *shard.Shard) error {
 	return err
 }
 
-// dedupSnapshotAt returns a shard's deduplication snapshot as of the given ends of the partitions.
+// dedupSnapshotAt returns a shard's deduplication snapshot as it was when each partition ended at its sequence in ends.
 func (e *Engine) dedupSnapshotAt(
 	ctx context.Context, s *shard.Shard, ends map[wal.StreamID]wal.Sequence, mutationID uint64,
 ) ([]byte, error) {
@@ -148,22 +151,23 @@ func (e *Engine) dedupSnapshotAt(
 	})
 }
 
-func (c *backupCut) readState(item uint32, offset uint64) ([]byte, error) {
-	if int(item) >= len(c.stateItems) || offset > uint64(len(c.stateItems[item])) {
+func (c *backupCut) readManifestOrSnapshot(item uint32, offset uint64) ([]byte, error) {
+	if int(item) >= len(c.manifestAndSnapshots) || offset > uint64(len(c.manifestAndSnapshots[item])) {
 		return nil, fmt.Errorf("the cut has no byte %d in item %d: %w", offset, item, protocol.CodeBackupOutOfRange)
 	}
-	data := c.stateItems[item][offset:]
-	return data[:min(len(data), backupReadBytes)], nil
+	data := c.manifestAndSnapshots[item][offset:]
+	return data[:min(len(data), maxBackupResponseBytes)], nil
 }
 
-// readRecords returns the records of a partition from the one that holds from, up to the cut.
+// readRecords returns as many records of the cut's item-th partition as fit one response. It starts with the record
+// that contains the sequence from, and never reads past the cut.
 func (c *backupCut) readRecords(ctx context.Context, e *Engine, item uint32, from uint64) ([]byte, error) {
 	if int(item) >= len(c.partitions) || from == 0 || from >= c.partitions[item].Next {
 		return nil, fmt.Errorf("the cut has no sequence %d in partition entry %d: %w", from, item, protocol.CodeBackupOutOfRange)
 	}
-	r := recordRead{e: e, partition: &c.partitions[item], next: wal.Sequence(from)}
-	for uint64(r.next) < r.partition.Next && len(r.data)+segmentReadBytes <= backupReadBytes {
-		full, err := pollReply(ctx, e, r.start)
+	r := backupRecordReader{engine: e, partition: &c.partitions[item], nextSeq: wal.Sequence(from)}
+	for uint64(r.nextSeq) < r.partition.Next && len(r.records)+segmentReadBytes <= maxBackupResponseBytes {
+		full, err := pollReply(ctx, e, r.readNextChunk)
 		if err != nil {
 			return nil, err
 		}
@@ -171,22 +175,23 @@ func (c *backupCut) readRecords(ctx context.Context, e *Engine, item uint32, fro
 			break
 		}
 	}
-	return r.data, nil
+	return r.records, nil
 }
 
-// recordRead collects the records for one response. It belongs to the store's goroutine from start until the reply.
-type recordRead struct {
-	e         *Engine
+// backupRecordReader collects a partition's records for one BACKUP response. The store's goroutine owns it from each
+// call of readNextChunk until that call's reply.
+type backupRecordReader struct {
+	engine    *Engine
 	partition *coord.CutPartition
-	next      wal.Sequence
-	data      []byte
+	nextSeq   wal.Sequence
+	records   []byte
 }
 
-// start reads the next chunk of records. The reply says whether the response is full.
-func (r *recordRead) start(reply func(full bool, err error)) {
-	req := &wal.ReadRequest{Stream: partitionStream(r.partition.Topic.ID, r.partition.Partition), From: r.next,
+// readNextChunk reads the next chunk of records. The reply says whether the response is full.
+func (r *backupRecordReader) readNextChunk(reply func(full bool, err error)) {
+	req := &wal.ReadRequest{Stream: partitionStream(r.partition.Topic.ID, r.partition.Partition), From: r.nextSeq,
 		MaxBytes: segmentReadBytes}
-	r.e.shardOf(r.partition.Topic.ID, r.partition.Partition).ReadHeld(req,
+	r.engine.shardOf(r.partition.Topic.ID, r.partition.Partition).ReadHeld(req,
 		func(incarnation uint64, held bool) (again bool) {
 			full, err := r.appendChunk(req, incarnation, held)
 			reply(full, err)
@@ -194,17 +199,18 @@ func (r *recordRead) start(reply func(full bool, err error)) {
 		})
 }
 
-// appendChunk adds the records of a finished read, up to the cut, unless the response is full. It fails if they were
-// deleted or trimmed meanwhile.
-func (r *recordRead) appendChunk(req *wal.ReadRequest, incarnation uint64, held bool) (full bool, err error) {
+// appendChunk appends the records of a finished read, up to the cut. If they do not fit the response, it appends
+// nothing and returns full. It fails if the records were deleted or trimmed after the cut. incarnation and held are as
+// reported by shard.Shard.ReadHeld.
+func (r *backupRecordReader) appendChunk(req *wal.ReadRequest, incarnation uint64, held bool) (full bool, err error) {
 	chunk := req.Chunk
 	if chunk != nil {
 		defer chunk.Release()
 	}
-	dropped := chunk == nil && !held && !r.e.hasTopic(r.partition.Topic)
+	dropped := chunk == nil && !held && !r.engine.topicStillExists(r.partition.Topic)
 	switch {
-	case dropped, incarnation != r.partition.Topic.Incarnation, req.Oldest > r.next,
-		chunk != nil && chunk.First > r.next:
+	case dropped, incarnation != r.partition.Topic.Incarnation, req.Oldest > r.nextSeq,
+		chunk != nil && chunk.First > r.nextSeq:
 		return false, r.dataGoneError()
 	case errors.Is(req.Err, wal.ErrNoMemory), req.Err == nil && chunk == nil:
 		return false, errReplyNotReady
@@ -213,17 +219,17 @@ func (r *recordRead) appendChunk(req *wal.ReadRequest, incarnation uint64, held 
 			r.partition.Partition, req.Err, protocol.CodeBackupSourceDamaged)
 	}
 	data, n := chunk.Bytes(), 0
-	if len(r.data) > 0 && len(r.data)+len(data) > backupReadBytes {
+	if len(r.records) > 0 && len(r.records)+len(data) > maxBackupResponseBytes {
 		return true, nil
 	}
-	for rec := (wal.Record{}); n < len(data) && uint64(r.next) < r.partition.Next; r.next = rec.Last() + 1 {
+	for rec := (wal.Record{}); n < len(data) && uint64(r.nextSeq) < r.partition.Next; r.nextSeq = rec.Last() + 1 {
 		n += wal.PeekRecord(data[n:], &rec)
 	}
-	r.data = append(r.data, data[:n]...)
+	r.records = append(r.records, data[:n]...)
 	return false, nil
 }
 
-func (r *recordRead) dataGoneError() error {
+func (r *backupRecordReader) dataGoneError() error {
 	return fmt.Errorf("topic %q partition %d was deleted or trimmed after the cut: %w", r.partition.Topic.Name,
 		r.partition.Partition, protocol.CodeBackupDataGone)
 }

@@ -63,7 +63,7 @@ func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 	if _, err := p.publishBatch(testBatch(topic, 1, 10)); err != nil {
 		t.Fatal(err)
 	}
-	large := p.send(protocol.Pub{TopicID: topic, Value: make([]byte, backupReadBytes+1), Flags: uint16(protocol.DurabilityMemory)})
+	large := p.send(protocol.Pub{TopicID: topic, Value: make([]byte, maxBackupResponseBytes+1), Flags: uint16(protocol.DurabilityMemory)})
 	flush(p.in)
 	if _, err := p.result(large); err != nil {
 		t.Fatal(err)
@@ -85,7 +85,7 @@ func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 		_, err := wal.DecodeRecord(record, &last)
 		return err
 	})
-	if err != nil || b.Messages() != 2511 || last.Sequence != 2511 || len(last.Value) != backupReadBytes+1 {
+	if err != nil || b.Messages() != 2511 || last.Sequence != 2511 || len(last.Value) != maxBackupResponseBytes+1 {
 		t.Errorf("%d messages, the last one with sequence %d and %d bytes: %v", b.Messages(), last.Sequence, len(last.Value), err)
 	}
 }
@@ -172,7 +172,7 @@ func TestBackup_ReleasesTheCutOfAVanishedClient(t *testing.T) {
 	await.True(t, "the lease ends", func() bool {
 		e.backups.mu.Lock()
 		defer e.backups.mu.Unlock()
-		return len(e.backups.cuts) == 0
+		return len(e.backups.leasesByCutID) == 0
 	})
 	await.Equal(t, "the trim resumes", 0, func() int { return waitingTrims(e) })
 	if _, err := source.Backup(t.Context(), protocol.Backup{Action: protocol.BackupState, Cut: cut.ID}); !errors.Is(err, protocol.CodeBackupCutGone) {

@@ -7,12 +7,13 @@ import (
 	"github.com/mortarmq/mortarmq/internal/volume"
 )
 
-// deviceBudgets returns each shard's budgets for background work. Shards on one file system share them.
+// deviceBudgets returns each shard's I/O budgets for background work. Shards on the same file system share one set.
 func (o *Options) deviceBudgets(shards int) []*throttle.Device {
 	budgets, byDevice := make([]*throttle.Device, shards), map[uint64]*throttle.Device{}
 	for i := range budgets {
 		var st unix.Stat_t
-		// A simulation has one disk. A missing directory will be created on the root's device.
+		// In a simulation all shards share one disk. A shard directory that does not exist yet will be created on the
+		// device of the data directory.
 		if !o.Stepped && unix.Stat(volume.Dir(o.DataDir, i), &st) != nil {
 			_ = unix.Stat(o.DataDir, &st) // recovery reports the error
 		}

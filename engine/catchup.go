@@ -14,33 +14,36 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// catchupReceiver is the control loop's state for a log that catches up in bulk. Sending the request changes nothing
-// locally, so the log stays intact if the source does not lead, cannot read its files or is gone. Only once data
-// arrives does the node persist its floor, and then discard the log's uncommitted rounds.
+// catchupReceiver is the control loop's state for one log that is receiving a catch-up from another node, the source.
+// Sending the request changes nothing locally, so the log stays intact if the source does not lead, cannot read its
+// files or is gone. When the first data arrives, the node persists the log's floor, a committed round that the log must
+// reach again. Only then does it discard the log's uncommitted rounds.
 type catchupReceiver struct {
-	request  replica.StartCatchup
-	fetch    *roundFetch // the elected node's fetch that needs this catch-up; nil on a follower
-	transfer peerwire.Transfer
-	stage    catchupStage
+	request replica.StartCatchup
+	// electionFetch is set if this node has won an election and needs the catch-up in order to lead.
+	electionFetch *roundFetch
+	transfer      peerwire.Transfer
+	stage         catchupStage
 	// completionFloor is a committed point that the log must reach before it counts as complete.
 	completionFloor replica.Point
-	// heldFrames arrived before the log could accept them.
+	// heldFrames are the frames that arrived before the shard was ready to accept them.
 	heldFrames []heldFrame
-	// lowSpaceTrial is set for a transfer that is attempted on a nearly full disk. Nothing is written until all of it
-	// has arrived; see onTrialFrame. trialSucceeded is set once a trial has succeeded. nextTrialAt is the earliest time
-	// for another trial, and trialBytes counts the bytes received in this one.
+	// lowSpaceTrial is set if the current transfer is a trial, the only kind that is attempted on a nearly full disk. A
+	// trial's frames stay in memory, and are written only if the whole transfer arrives; see onLowSpaceTrialFrame.
+	// trialSucceeded is set once that has happened. nextTrialAt is the earliest time for another trial, and
+	// trialReceivedBytes counts the payload bytes of the current one.
 	lowSpaceTrial, trialSucceeded bool
 	nextTrialAt                   time.Duration
-	trialBytes                    int64
+	trialReceivedBytes            int64
 	progressFile                  *wal.CatchupFile
 	// requestRetryAt is when to repeat the request if nothing arrives, or 0.
 	requestRetryAt time.Duration
 	lastFrameAt    time.Duration
-	// afterProgressSaved continues a catch-up whose progress file could not be saved for lack of space or descriptors.
-	// The save is retried at saveRetryAt.
+	// afterProgressSaved is set if saving the progress file failed for lack of disk space or file descriptors. The save
+	// is retried at saveRetryAt, and this function is called when it succeeds.
 	afterProgressSaved func()
 	saveRetryAt        time.Duration
-	// nextSpaceReclaimAt is the earliest time to ask the stores for space again.
+	// nextSpaceReclaimAt is the earliest time at which reclaimDamagedDataSpace may ask the stores again.
 	nextSpaceReclaimAt time.Duration
 	// suspectConfirmDeadline is when a repair stops waiting for the leader to confirm that this node is suspect.
 	suspectConfirmDeadline time.Duration
@@ -72,17 +75,19 @@ func (c *catchupReceiver) releaseHeldFrames() {
 }
 
 const (
-	// catchupRetryInterval is how long a follower waits in silence before it asks again.
+	// catchupRetryInterval is how long a node waits for the next frame before it repeats its catch-up request.
 	catchupRetryInterval = 5 * time.Second
 	// catchupWriteTimeout replaces catchupRetryInterval once everything has arrived and is being written.
 	catchupWriteTimeout = time.Minute
-	// lowSpaceTrialInterval is the pause between trials. Each costs the source at most one flow-control window.
+	// lowSpaceTrialInterval is the pause between catch-up trials on a nearly full disk. In each trial the source sends
+	// at most one flow-control window of data.
 	lowSpaceTrialInterval = time.Minute
 	// suspectAnnounceTimeout bounds the wait for a leader to learn that a node is suspect.
 	suspectAnnounceTimeout = 3 * time.Second
 )
 
-// onBehindFrame handles a leader's report that the rounds which this node's log needs next have left its memory.
+// onBehindFrame handles a BEHIND frame, by which the leader reports that its memory no longer holds the next rounds
+// that this node's log needs. If the shard confirms that it lacks them, the state machine starts a catch-up.
 func (n *Node) onBehindFrame(from replica.NodeID, b *peerwire.Behind) {
 	leader, epoch := n.stateMachine.Leader()
 	log := int(b.Log)
@@ -95,24 +100,24 @@ func (n *Node) onBehindFrame(from replica.NodeID, b *peerwire.Behind) {
 			if n.stateMachine.State().Promised != epoch {
 				return // a newer epoch has resumed the log
 			}
-			n.logs.at(log).nextCatchupFloor = b.Committed
+			n.logs.getOrCreate(log).nextCatchupFloor = b.Committed
 			n.stateMachine.Behind(n.now(), log)
 		})
 	})
 }
 
 func (n *Node) raiseCatchupFloor(log int, p replica.Point) {
-	if n.logs.at(log).catchupFloor.Less(p) {
-		n.logs.at(log).catchupFloor = p
+	if n.logs.getOrCreate(log).catchupFloor.Less(p) {
+		n.logs.getOrCreate(log).catchupFloor = p
 	}
 }
 
-// ensureCatchup returns a log's catch-up, creating it if necessary, and raises its floor.
+// ensureCatchup returns a log's catch-up, creating it if necessary, and raises its completionFloor to at least floor.
 func (n *Node) ensureCatchup(log int, floor replica.Point) *catchupReceiver {
-	c := n.logs.at(log).catchup
+	c := n.logs.getOrCreate(log).catchup
 	if c == nil {
 		c = &catchupReceiver{}
-		n.logs.at(log).catchup = c
+		n.logs.getOrCreate(log).catchup = c
 	}
 	if c.completionFloor.Less(floor) {
 		c.completionFloor = floor
@@ -127,25 +132,25 @@ func (n *Node) startCatchup(o replica.StartCatchup) {
 			"log", o.Log)
 		return
 	}
-	c := n.ensureCatchup(o.Log, n.logs.at(o.Log).nextCatchupFloor)
-	n.logs.at(o.Log).nextCatchupFloor = replica.Point{}
+	c := n.ensureCatchup(o.Log, n.logs.getOrCreate(o.Log).nextCatchupFloor)
+	n.logs.getOrCreate(o.Log).nextCatchupFloor = replica.Point{}
 	c.request, c.suspectConfirmDeadline = o, n.now()+suspectAnnounceTimeout
 	n.log.Info("replica is too far behind; catching up in bulk", logevent.CatchupStarted.Attr(), "log", o.Log,
 		"leader", n.nameOf(o.Leader), "epoch", o.Epoch)
 	n.requestCatchup(o.Log, c)
 }
 
-// cancelUnstartedCatchup cancels a catch-up that has discarded nothing yet, because a new epoch has begun or the engine
-// was reopened.
+// cancelUnstartedCatchup cancels a log's catch-up if no rounds have been discarded for it yet. It is called when a new
+// epoch begins, the engine is reopened or an election's fetch ends.
 func (n *Node) cancelUnstartedCatchup(log int) {
-	c := n.logs.at(log).catchup
+	c := n.logs.getOrCreate(log).catchup
 	if c == nil || c.stage != catchupRequesting {
 		return
 	}
 	n.stateMachine.CallOff(log)
 	if !n.stateMachine.Catching(log) { // no earlier catch-up has discarded anything either
 		c.releaseHeldFrames()
-		n.logs.at(log).catchup = nil
+		n.logs.getOrCreate(log).catchup = nil
 	}
 }
 
@@ -153,7 +158,7 @@ func (n *Node) cancelUnstartedCatchup(log int) {
 // transfer. From here on the catch-up cannot be cancelled.
 func (n *Node) persistFloorAndDiscard(log int, c *catchupReceiver) {
 	c.stage = catchupSavingProgress
-	if c.fetch == nil {
+	if c.electionFetch == nil {
 		n.stateMachine.GivesUp(log)
 	}
 	n.raiseCatchupFloor(log, c.completionFloor)
@@ -181,23 +186,24 @@ func (n *Node) forwardHeldFrames(log int, c *catchupReceiver) {
 	c.heldFrames = nil
 }
 
-// onTrialFrame buffers a frame of a trial. The source stops after one unacknowledged window, so the last frame arrives
-// only if little is missing. That much fits on a nearly full disk, and may even free space: the metadata names the
-// topics that were deleted since, and their records are not sent.
-func (n *Node) onTrialFrame(log int, c *catchupReceiver, f heldFrame) {
+// onLowSpaceTrialFrame buffers a frame of a trial transfer, and starts writing once the last frame has arrived.
+// Buffered frames are not acknowledged, so the source stops after one flow-control window. The last frame therefore
+// arrives only if the log lacks little data. Such a transfer fits on a nearly full disk. It may even free space,
+// because its metadata snapshot reveals which topics have been deleted, and their records are not sent.
+func (n *Node) onLowSpaceTrialFrame(log int, c *catchupReceiver, f heldFrame) {
 	c.heldFrames = append(c.heldFrames, f)
 	if f.payload != nil {
-		c.trialBytes += int64(len(f.payload.Bytes()))
+		c.trialReceivedBytes += int64(len(f.payload.Bytes()))
 	}
 	if _, last := f.frame.(*peerwire.CatchupDone); !last {
 		return
 	}
-	if n.shards().Room() < 2*c.trialBytes-n.opts.Engine.spaceReserveBytes() {
+	if n.shards().Room() < 2*c.trialReceivedBytes-n.opts.Engine.spaceReserveBytes() {
 		return // something else has filled the disk
 	}
 	c.lowSpaceTrial, c.trialSucceeded = false, true
 	n.log.Info("disk nearly full; continuing catch-up because the backlog is small",
-		logevent.FullDiskSmallCatchup.Attr(), "log", log, "bytes", c.trialBytes)
+		logevent.FullDiskSmallCatchup.Attr(), "log", log, "bytes", c.trialReceivedBytes)
 	if c.stage == catchupReceiving {
 		n.forwardHeldFrames(log, c)
 		return
@@ -205,8 +211,9 @@ func (n *Node) onTrialFrame(log int, c *catchupReceiver, f heldFrame) {
 	n.persistFloorAndDiscard(log, c)
 }
 
-// persistCatchup durably records the log's floor and that its rounds will be discarded, and then calls then. It retries
-// while disk space or file descriptors are exhausted. Any other error counts as a disk failure.
+// persistCatchup saves the catch-up's progress file, which records the log's floor and that its rounds will be
+// discarded. It calls the function then once the file is durable. The save is retried while disk space or file
+// descriptors are exhausted. Any other error counts as a disk failure.
 func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
 	c.afterProgressSaved = nil
 	failed := func(err error) {
@@ -221,18 +228,18 @@ func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
 		c.afterProgressSaved, c.saveRetryAt = then, n.now()+catchupSaveRetryInterval
 	}
 	if c.progressFile != nil && c.progressFile.Err() != nil {
-		_ = c.progressFile.Close(deviceWaiter(n.disk)) // its error is known
+		_ = c.progressFile.Close(deviceWaiter(n.disk)) // the file's error has been handled already
 		c.progressFile = nil
 	}
 	if c.progressFile == nil {
 		var err error
-		c.progressFile, err = wal.OpenCatchupFile(deviceWaiter(n.disk), n.pool, n.shardDir(log), log)
+		c.progressFile, err = wal.OpenCatchupFile(deviceWaiter(n.disk), n.stateFilePool, n.shardDir(log), log)
 		if err != nil {
 			failed(err)
 			return
 		}
 	}
-	floor := n.logs.at(log).catchupFloor
+	floor := n.logs.getOrCreate(log).catchupFloor
 	c.progressFile.Save(wal.CatchupState{
 		Leader: uint16(c.request.Leader), Epoch: wal.Epoch(c.request.Epoch), BegunMs: n.wallMs(),
 		Target: wal.LogPoint{Epoch: wal.Epoch(floor.Epoch), Index: wal.LogIndex(floor.Index)},
@@ -241,7 +248,7 @@ func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
 			failed(err)
 			return
 		}
-		n.logs.at(log).catchupUnfinished = true
+		n.logs.getOrCreate(log).catchupUnfinished = true
 		then()
 	})
 }
@@ -250,17 +257,18 @@ const catchupSaveRetryInterval = time.Second
 
 func (n *Node) shardDir(log int) string { return (&Engine{opts: n.opts.Engine}).shardDir(log) }
 
-func (n *Node) wallMs() uint64 { return n.time.clock.Ms() }
+func (n *Node) wallMs() uint64 { return n.clusterTime.clock.Ms() }
 
 // requestCatchup starts a new transfer by sending the source the next sequence of each of the log's streams.
 func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 	if c.stage == catchupSavingProgress {
 		return // the held frames are processed first, once the save completes
 	}
-	if l := n.logs.at(log); l.repairing && !l.catchupUnfinished && n.stateMachine.Unannounced() &&
+	if l := n.logs.getOrCreate(log); l.repairing && !l.catchupUnfinished && n.stateMachine.Unannounced() &&
 		n.now() < c.suspectConfirmDeadline {
-		// Wait until the leader knows that this node is suspect. The request may make the leader find damage of its
-		// own. If it still counted on this node, it would become suspect too, and nothing could be committed.
+		// Delay a repair's first request until the leader knows that this node is suspect. While serving the request,
+		// the leader may find damage in its own files. If it still took this node for a voter, it would become suspect
+		// too, and two suspects leave no quorum.
 		c.transfer, c.requestRetryAt = peerwire.Transfer{}, n.now()+pollInterval
 		return
 	}
@@ -268,9 +276,11 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 		c.transfer = peerwire.Transfer{}
 		c.releaseHeldFrames()
 	}
-	c.trialSucceeded, c.trialBytes = false, 0
-	// A full disk allows only a trial. A repair may start without one, because it frees space as it goes.
-	c.lowSpaceTrial = n.disks.localSpace.Full && (c.stage == catchupReceiving || !n.logs.at(log).repairing)
+	c.trialSucceeded, c.trialReceivedBytes = false, 0
+	// On a nearly full disk only a trial is allowed. A repair may start without a trial, because it frees space as it
+	// replaces files.
+	c.lowSpaceTrial = n.diskMonitor.localSpace.Full &&
+		(c.stage == catchupReceiving || !n.logs.getOrCreate(log).repairing)
 	if c.lowSpaceTrial && n.now() < c.nextTrialAt {
 		c.lowSpaceTrial = false
 		c.requestRetryAt = n.now() + catchupRetryInterval
@@ -283,9 +293,10 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 	c.lastFrameAt = n.now()
 	c.requestRetryAt = c.lastFrameAt + catchupRetryInterval
 	leader, transfer := c.request.Leader, c.transfer
-	// Ask for fragments of damaged records only if the log has discarded rounds already and no election depends on it.
-	// A fragment counts as data, so it would make an intact log discard rounds, or keep an election alive.
-	repair := n.logs.at(log).catchupUnfinished && c.fetch == nil && !c.lowSpaceTrial
+	// A fragment is the intact part of a record that is damaged on the source. Ask for fragments only if the log has
+	// discarded rounds already and no election waits for this catch-up. A fragment is handled like any other data: its
+	// arrival would make an intact log discard rounds, or would extend the election's timeout.
+	repair := n.logs.getOrCreate(log).catchupUnfinished && c.electionFetch == nil && !c.lowSpaceTrial
 	positions := func(list []peerwire.Position) {
 		for {
 			k := min(len(list), peerwire.MaxPositions)
@@ -309,16 +320,17 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 func (n *Node) beginReceiving(log int, c *catchupReceiver, positions func([]peerwire.Position)) {
 	transfer := c.transfer
 	if s := n.shard(log); s != nil {
-		s.BeginCatchup(c.request.Leader, transfer, n.logs.at(log).catchupFloor, c.trialSucceeded, positions, func(err error) {
-			n.runOnLoop(func() { n.onCatchupReceived(log, transfer, err) })
-		})
+		s.BeginCatchup(c.request.Leader, transfer, n.logs.getOrCreate(log).catchupFloor, c.trialSucceeded, positions,
+			func(err error) {
+				n.runOnLoop(func() { n.onCatchupReceived(log, transfer, err) })
+			})
 	}
 }
 
 // onCatchupReceived handles the shard's result for a transfer. On success it reopens the engine to load the received
 // state, and only then marks the catch-up as finished.
 func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error) {
-	c := n.logs.at(log).catchup
+	c := n.logs.getOrCreate(log).catchup
 	if c == nil || c.transfer != transfer {
 		return
 	}
@@ -326,8 +338,8 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 		n.scheduleCatchupRetry(log, c, err)
 		return
 	}
-	n.logs.at(log).catchup = nil
-	n.logs.at(log).repairing = false
+	n.logs.getOrCreate(log).catchup = nil
+	n.logs.getOrCreate(log).repairing = false
 	if err := c.progressFile.Close(deviceWaiter(n.disk)); err != nil {
 		n.log.Warn("closing the catch-up progress file failed", logevent.CatchupCloseFailed.Attr(), "log", log,
 			"err", err)
@@ -335,7 +347,7 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 	n.log.Info("caught up in bulk", logevent.CatchupFinished.Attr(), "log", log)
 	// If another log's catch-up has just started a reopening, that also loads this log's data.
 	if !n.reopener.inProgress {
-		n.reopen(len(n.engine.Load().shards))
+		n.reopenEngine(len(n.engine.Load().shards))
 	}
 	n.reopener.whenOpen(func() {
 		// The log now ends after the floor, so the floor need not survive a restart.
@@ -343,7 +355,7 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 			n.log.Warn("removing the progress file of a finished catch-up failed", logevent.CatchupCleanupFailed.Attr(),
 				"log", log, "err", err)
 		}
-		n.logs.at(log).catchupUnfinished = false
+		n.logs.getOrCreate(log).catchupUnfinished = false
 		if s := n.shard(log); s != nil {
 			s.Resume()
 			n.engine.Load().coord.CatchupEnded(log)
@@ -356,14 +368,15 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 func (n *Node) scheduleCatchupRetry(log int, c *catchupReceiver, err error) {
 	n.log.Warn("bulk catch-up was interrupted; retrying", logevent.CatchupInterrupted.Attr(), "log", log, "err", err)
 	c.requestRetryAt = n.now() + time.Second
-	c.transfer = peerwire.Transfer{} // its remaining frames are ignored
+	c.transfer = peerwire.Transfer{} // the abandoned transfer's remaining frames are ignored
 }
 
-// stepCatchups repeats requests that got no response, advances the source, and returns when to call it again.
+// stepCatchups repeats the catch-up requests that got no response, and advances the transfers that this node is
+// sending. It returns when to call it again.
 func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	for log := range len(n.shards()) {
-		c := n.logs.at(log).catchup
+		c := n.logs.getOrCreate(log).catchup
 		if c != nil && c.afterProgressSaved != nil {
 			if now >= c.saveRetryAt {
 				n.persistCatchup(log, c, c.afterProgressSaved)
@@ -376,9 +389,11 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 		n.reclaimDamagedDataSpace(now, c)
 		switch {
 		case now < c.requestRetryAt:
-		case c.stage == catchupRequesting && n.logs.at(log).catchupUnfinished && c.fetch == nil && !c.lowSpaceTrial:
-			// The source is silent, but an earlier catch-up has already discarded this log's rounds. Starting without
-			// data loses nothing, and the kept segments may have what the source cannot send.
+		case c.stage == catchupRequesting && n.logs.getOrCreate(log).catchupUnfinished && c.electionFetch == nil &&
+			!c.lowSpaceTrial:
+			// The source sends nothing, but an earlier catch-up has already discarded this log's rounds, so nothing is
+			// lost by starting without data. Starting lets the shard refill its damaged partitions from their old
+			// segments, which may have records that the source cannot send.
 			n.persistFloorAndDiscard(log, c)
 		default:
 			n.requestCatchup(log, c)
@@ -388,8 +403,8 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 	return min(next, n.catchupSource.step(now))
 }
 
-// reclaimDamagedDataSpace frees data that was moved aside as damaged when a non-voter runs short of space, so that its
-// resync does not need space for two copies.
+// reclaimDamagedDataSpace lets the stores delete segments that were set aside as damaged, as the catch-up replaces
+// them. It acts only on a non-voter that is short of disk space, so that the resync does not need space for two copies.
 func (n *Node) reclaimDamagedDataSpace(now time.Duration, c *catchupReceiver) {
 	if now < c.nextSpaceReclaimAt || n.stateMachine.Standing() == replica.Voter || n.shards().Room() > n.opts.Engine.spaceReserveBytes() {
 		return
@@ -404,7 +419,8 @@ func (n *Node) reclaimDamagedDataSpace(now time.Duration, c *catchupReceiver) {
 func (n *Node) dispatchCatchupFrame(ev *nodeEvent) {
 	switch f := ev.frame.(type) {
 	case *peerwire.Catchup:
-		// A newly elected node catches up from those that have promised it the epoch.
+		// This node may be the source if it has led, or if it has voted for the requester. A newly elected node catches
+		// up from its voters.
 		legitimate := n.ledEpoch != 0 || n.stateMachine.State().Candidate == ev.from
 		n.catchupSource.onRequest(ev.from, f, legitimate, !n.logs.copyOrZero(f.Log).catchupUnfinished)
 	case *peerwire.CatchupAck:
@@ -430,19 +446,19 @@ func (n *Node) receiveCatchupFrame(ev *nodeEvent) {
 	}
 	cancel, refused := ev.frame.(*peerwire.CatchupCancel)
 	switch {
-	case c.fetch == nil:
+	case c.electionFetch == nil:
 	case refused:
 		// Asking again could keep this node elected forever, and prevent an election that does not need this peer.
-		n.failFetch(c.fetch, fmt.Errorf("the peer ended the transfer: %s", cancel.Reason))
+		n.failFetch(c.electionFetch, fmt.Errorf("the peer ended the transfer: %s", cancel.Reason))
 		if c.stage == catchupRequesting {
 			return // failFetch has cancelled the catch-up
 		}
 	default:
-		n.stateMachine.Fetching(c.lastFrameAt, c.fetch.request.Epoch) // an election ends if nothing arrives for it
+		n.stateMachine.Fetching(c.lastFrameAt, c.electionFetch.request.Epoch) // extends the election's timeout
 	}
 	switch {
 	case c.lowSpaceTrial && !refused:
-		n.onTrialFrame(int(t.Log), c, heldFrame{ev.frame, ev.payload})
+		n.onLowSpaceTrialFrame(int(t.Log), c, heldFrame{ev.frame, ev.payload})
 	case c.stage == catchupReceiving && !c.lowSpaceTrial:
 		n.shard(int(t.Log)).Bulk(ev.from, ev.frame, ev.payload)
 	case refused && (c.stage == catchupRequesting || c.lowSpaceTrial):

@@ -18,16 +18,17 @@ import (
 const (
 	clockFileName = "clock.json"
 	clockTempName = clockFileName + ".tmp"
-	// maxClockFileBytes is about twice the size of the largest record.
+	// maxClockFileBytes is about twice the size of the largest encoded wallclock.Record.
 	maxClockFileBytes = 16 << 10
 )
 
 // ClockStore is a Clock that also keeps the broker's time across restarts, for a stepped engine. The simulator has one.
 type ClockStore interface {
 	Clock
-	// BootID names the current boot of the host. Now must not go back while it stays the same.
+	// BootID identifies the current boot of the host. Clock.Now must not go backward while the id stays the same.
 	BootID() string
-	// LoadTime returns the record that SaveTime got last, or nil. Neither side modifies a record.
+	// LoadTime returns the record that was last passed to SaveTime, or nil. Neither the engine nor the store may modify
+	// a record's bytes.
 	LoadTime() []byte
 	SaveTime(record []byte)
 }
@@ -39,10 +40,10 @@ type timeStore interface {
 	save(*wallclock.Record)
 }
 
-// steppedStore is the timeStore of a stepped engine. It keeps nothing if its ClockStore is nil.
-type steppedStore struct{ backing ClockStore }
+// steppedTimeStore is the timeStore of a stepped engine. It keeps nothing if its ClockStore is nil.
+type steppedTimeStore struct{ backing ClockStore }
 
-func (s steppedStore) load() *wallclock.Record {
+func (s steppedTimeStore) load() *wallclock.Record {
 	if s.backing == nil {
 		return nil
 	}
@@ -50,7 +51,7 @@ func (s steppedStore) load() *wallclock.Record {
 	return r
 }
 
-func (s steppedStore) save(r *wallclock.Record) {
+func (s steppedTimeStore) save(r *wallclock.Record) {
 	if s.backing == nil {
 		return
 	}
@@ -59,8 +60,8 @@ func (s steppedStore) save(r *wallclock.Record) {
 	}
 }
 
-// clockFile stores the broker's time in the data directory. A failure never stops the broker: an old record only makes
-// the downtime look longer at the next start, which delays removal by age.
+// clockFile stores the broker's time in the data directory. A failure to save never stops the broker. An outdated file
+// only makes the downtime look longer at the next start, which delays the removal of messages by age.
 type clockFile struct {
 	dir         string
 	log         *slog.Logger
@@ -101,8 +102,8 @@ func (f *clockFile) save(r *wallclock.Record) {
 	f.saveFailing = err != nil
 }
 
-// estimateLastWriteTime stands in for the clock file after an upgrade, a restore or damage. It returns when the data
-// was last written, or nil for a new directory.
+// estimateLastWriteTime provides a substitute record when there is no usable clock file: after an upgrade, a restore or
+// damage. The record's time is when the data was last written. It returns nil for a new directory.
 func (o *Options) estimateLastWriteTime() *wallclock.Record {
 	var last time.Time
 	var steps []wallclock.RecordedStep
@@ -111,7 +112,8 @@ func (o *Options) estimateLastWriteTime() *wallclock.Record {
 			last = info.ModTime()
 		}
 	}
-	// A restore writes the layout last. If no broker has written since, the data is as old as the backup.
+	// A restore writes the layout file last. If no journal file is newer, no broker has written since, so the data
+	// dates from when the backup was created.
 	if layout, err := os.Stat(filepath.Join(o.DataDir, layoutFile)); err == nil && !last.After(layout.ModTime()) {
 		var receipt struct {
 			Created time.Time                `json:"backup_created"`

@@ -20,38 +20,42 @@ type Releaser = peerwire.Releaser
 // Payload is memory that a frame from another node arrived in. The receiver owns it until it calls Release.
 type Payload = peerwire.Payload
 
-// clusterOptions are what an engine needs to know as part of a cluster.
+// clusterOptions holds the settings and callbacks that a Node passes to each engine that it opens.
 type clusterOptions struct {
 	*port.Cluster
 	logCount int
-	// markSuspect persists that a journal's end is missing; see wal.OpenOptions.
+	// markSuspect durably marks the node as suspect when recovery finds flushed rounds missing from the end of a
+	// journal; see wal.OpenOptions.Suspect.
 	markSuspect func(error) error
 	// random generates the keys of journal files; nil means the system's source.
 	random func() uint64
-	// onDiskFailure reports a failed disk, and onLogDamaged a log's corrupt files. Any goroutine may call them.
+	// onDiskFailure notifies the node that a disk has failed, and onLogDamaged that a log has corrupt files. Any
+	// goroutine may call them.
 	onDiskFailure func(error)
 	onLogDamaged  func(log int)
-	logsKnown
-	// persistedLevel is a feature level that the node is known to have persisted.
-	persistedLevel uint16
+	logStartState
+	// persistedFeatureLevel is a feature level that the node is known to have persisted.
+	persistedFeatureLevel uint16
 	// raiseFeatureLevel is Node.raiseFeatureLevel.
 	raiseFeatureLevel func() error
 	// checkNodeLevels is Node.checkNodeLevels.
 	checkNodeLevels func() error
-	// clock and reads belong to the node, because they outlive an engine.
+	// clock and replicaReads are owned by the node, so that they survive the reopening of its engine.
 	clock        *wallclock.Clock
 	replicaReads *delivery.Replica
 	// historyBytes is NodeOptions.HistoryBytes, or its default.
 	historyBytes int64
-	// leavingCluster is set when a node that is not suspect starts without its peers for the first time.
-	leavingCluster bool
+	// becomingSingleNode is set on the first start of a last surviving node without its peers, unless that node is
+	// suspect.
+	becomingSingleNode bool
 }
 
-// logsKnown is what a node knows of its logs before they are opened, by log.
-type logsKnown struct {
-	// catchupFloors are the points that logs must not end before, from catch-ups that were interrupted.
+// logStartState is what a node knows about its logs before the engine opens them. The slices are indexed by log.
+type logStartState struct {
+	// catchupFloors holds, for each log whose catch-up was interrupted, the committed round that the log must reach to
+	// be complete.
 	catchupFloors []replica.Point
-	// catchupUnfinished marks the logs that have discarded rounds and not yet received their replacement.
+	// catchupUnfinished marks the logs that have discarded rounds for a catch-up that has not completed.
 	catchupUnfinished []bool
 	// openedBefore is false if the logs are about to be created: on a new node, or after its data was set aside.
 	openedBefore bool
@@ -65,9 +69,9 @@ func (c *clusterOptions) nodeID() uint16 {
 	return uint16(c.Self)
 }
 
-// metadataMayLag reports whether records may be here before their metadata. A bulk catch-up sends its snapshots after
-// the records. With several logs, this node may also have one log's newest rounds but lack those of the first log,
-// which holds the metadata and was committed by the other nodes.
+// metadataMayLag reports whether this node may hold messages of topics that its metadata does not list yet. That can
+// happen in two ways. A catch-up sends the metadata snapshot after the records. And with several logs, this node may
+// have the newest rounds of one log but not those of the first log, which holds the metadata.
 func (c *clusterOptions) metadataMayLag() bool {
 	return c != nil && (c.logCount > 1 || slices.Contains(c.catchupUnfinished, true) ||
 		slices.ContainsFunc(c.catchupFloors, func(p replica.Point) bool { return p != replica.Point{} }))

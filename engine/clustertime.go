@@ -13,26 +13,26 @@ import (
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 )
 
-// ClockPeers are Peers that also carry clock reports; *peer.Transport is one. With other Peers, a node keeps its time
-// as if it were isolated.
+// ClockPeers is the optional interface of a Peers that can also send clock reports; *peer.Transport implements it. If
+// Peers does not, the node keeps its time as if it were isolated.
 type ClockPeers interface {
-	// Clock sends a report, in order with the messages. Any goroutine calls it.
+	// Clock sends a clock report, in order with the replica.Messages to the same node. Any goroutine may call it.
 	Clock(to replica.NodeID, c peerwire.Clock)
 }
 
-// clusterTime is a node's timekeeper, with the exchange of clock reports that feeds it. The reports also measure the
-// round trip to each peer.
+// clusterTime is the timekeeper of a cluster node. It also exchanges clock reports with the peers, by which the nodes
+// agree on the time and measure their round-trip times.
 type clusterTime struct {
 	*timekeeper
 	cluster *port.Cluster
-	peers   ClockPeers // nil if the transport has none
-	// maxRoundTrip is one heartbeat. With a longer round trip, elections can fail repeatedly. Above three heartbeats,
-	// every pre-vote fails.
+	peers   ClockPeers // nil if the transport cannot send clock reports
+	// maxRoundTrip is the longest acceptable round-trip time to a peer, which is one heartbeat interval. With a longer
+	// one, elections can fail repeatedly. Above three intervals, every pre-vote fails.
 	maxRoundTrip time.Duration
 
 	// Owned by the node's control loop.
 	nextReportAt     time.Duration
-	loggedRoundTrips map[uint16]time.Duration // by peer, the last one logged as too long
+	loggedRoundTrips map[uint16]time.Duration // by peer, the last round trip that was logged as too long
 }
 
 func newClusterTime(o *NodeOptions, cluster *port.Cluster, log *slog.Logger) *clusterTime {
@@ -47,25 +47,29 @@ func newClusterTime(o *NodeOptions, cluster *port.Cluster, log *slog.Logger) *cl
 
 // ClockStatus returns the state of the node's time. Any goroutine may call it.
 func (n *Node) ClockStatus() ClockStatus {
-	st := n.time.status()
-	st.MaxRoundTrip = n.time.maxRoundTrip
+	st := n.clusterTime.status()
+	st.MaxRoundTrip = n.clusterTime.maxRoundTrip
 	return st
 }
 
 // WallClock returns the broker's time.
-func (n *Node) WallClock() *wallclock.Clock { return n.time.clock }
+func (n *Node) WallClock() *wallclock.Clock { return n.clusterTime.clock }
 
 // ErrClusterTime is the error of AcceptClock on a node that has peers.
 var ErrClusterTime = errors.New("a cluster uses the time on which two of its nodes agree: correct the hosts' clocks")
 
 // AcceptClock is Engine.AcceptClock for a cluster of one. Any other node returns ErrClusterTime.
-func (n *Node) AcceptClock(dryRun bool) (step time.Duration, err error) { return n.time.accept(dryRun) }
+func (n *Node) AcceptClock(dryRun bool) (step time.Duration, err error) {
+	return n.clusterTime.acceptHostClock(dryRun)
+}
 
-// step sends the reports that are due. It runs in every turn of the control loop; e may be nil.
+// step sends the clock reports that are due, and ticks a stepped node's clock. It runs in every turn of the control
+// loop. e may be nil.
 func (t *clusterTime) step(now time.Duration, e *Engine, hasLeader bool) {
 	t.hasLeader.Store(hasLeader)
 	if !t.latestStatus.Load().Confirmed && (t.clock.IsConfirmed() || (hasLeader && t.clock.MarkInUse())) {
-		// The node is about to store messages. After a crash, only the stored time shows that its clock has jumped.
+		// The time has just been confirmed or put to use, so messages may soon be stamped with it. Save it early: after
+		// a crash, the node can detect a jump of its clock only by comparing with the saved time.
 		t.tickSoon()
 	}
 	if t.stepped {
@@ -77,27 +81,28 @@ func (t *clusterTime) step(now time.Duration, e *Engine, hasLeader bool) {
 	t.nextReportAt = now + wallclock.Interval
 	for _, id := range t.cluster.Nodes {
 		if id != t.cluster.Self {
-			t.send(id)
+			t.sendReport(id)
 		}
 	}
-	t.checkRoundTrips()
+	t.logLongRoundTrips()
 }
 
-// send sends one peer a report. Any goroutine may call it.
-func (t *clusterTime) send(to replica.NodeID) {
+// sendReport sends one peer a report. Any goroutine may call it.
+func (t *clusterTime) sendReport(to replica.NodeID) {
 	if t.peers != nil {
 		t.peers.Clock(to, peerwire.Clock(t.clock.Report(uint16(to))))
 	}
 }
 
-// receive takes a peer's report. Any goroutine may call it.
-func (t *clusterTime) receive(from replica.NodeID, c peerwire.Clock) {
+// receiveReport passes a peer's clock report to the clock, and sends one back if the peer needs it at once. Any
+// goroutine may call it.
+func (t *clusterTime) receiveReport(from replica.NodeID, c peerwire.Clock) {
 	if t.clock.Receive(uint16(from), wallclock.Report(c)) {
-		t.send(from)
+		t.sendReport(from)
 	}
 }
 
-func (t *clusterTime) checkRoundTrips() {
+func (t *clusterTime) logLongRoundTrips() {
 	for _, p := range t.latestStatus.Load().Peers {
 		switch {
 		case p.RoundTrip > t.maxRoundTrip && p.RoundTrip > t.loggedRoundTrips[p.ID]*5/4: // log again if it rises

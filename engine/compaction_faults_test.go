@@ -62,7 +62,7 @@ func (k keyedTopic) fill(messages, keys int) keyedTopic {
 func (k keyedTopic) awaitSurvivors(n int) {
 	k.t.Helper()
 	await.Until(k.t, k.name+" is compacted", func() error {
-		if s := compactionNumbers(k.t, k.in.eng, k.name); s.Survivors != uint64(n) || s.UncompactedBytes > 0 {
+		if s := compactionNumbers(k.t, k.in.engine, k.name); s.Survivors != uint64(n) || s.UncompactedBytes > 0 {
 			return fmt.Errorf("%+v", s)
 		}
 		return nil

@@ -26,17 +26,17 @@ func (e *Engine) openStandalone() (err error) {
 	}
 	// Check the directories before openLayout, which would write a new layout into a wrong root directory. The number
 	// of shards is not known yet.
-	if err := e.withVolumes(func(v volumeChecker) error { return v.check(0) }); err != nil {
+	if err := e.withVolumeChecker(func(v volumeChecker) error { return v.check(0) }); err != nil {
 		return err
 	}
 	e.layout, err = openLayout(o.DataDir, o.Shards, o.maxFeatureLevel())
 	if err != nil {
 		return err
 	}
-	if err := o.checkFeatureLevel(filepath.Join(o.DataDir, layoutFile), e.layout.level()); err != nil {
+	if err := o.checkFeatureLevel(filepath.Join(o.DataDir, layoutFile), e.layout.featureLevel()); err != nil {
 		return err
 	}
-	if err := e.withVolumes(func(v volumeChecker) error { return v.check(e.layout.Journals) }); err != nil {
+	if err := e.withVolumeChecker(func(v volumeChecker) error { return v.check(e.layout.Journals) }); err != nil {
 		return err
 	}
 	o.disableCopyOnWrite(e.log)
@@ -62,8 +62,9 @@ func (o *Options) dataFiles(patterns ...string) (paths []string) {
 	return paths
 }
 
-// checkVersions refuses a data directory that holds an intact file of a newer release. It covers all shards before any
-// is recovered, because recovery writes, and because damage in one file must not make a node set a newer file aside.
+// checkVersions returns an error if the data directory holds an intact file that a newer release wrote, or an
+// unfinished restore. It checks all shards before any is recovered, for two reasons. Recovery modifies the directory.
+// And a node that found damage in one file would set all its data aside, including the newer files.
 func (o *Options) checkVersions() error {
 	if err := o.checkRestoreComplete(); err != nil {
 		return err
@@ -90,19 +91,20 @@ func newestSnapshotVersion(kind wal.SnapshotKind) uint8 {
 	return coord.NewestSnapshot(kind)
 }
 
-// recordVersionGuard ends a recovery at a metadata or ledger record of a newer release, which would otherwise count as
-// malformed.
-type recordVersionGuard struct{ recovery }
+// recordVersionGuard fails a recovery with a wal.VersionError when it meets a metadata or ledger record that a newer
+// release wrote. Such a record would otherwise be taken for a corrupt one.
+type recordVersionGuard struct{ coordReplayer }
 
 func (g recordVersionGuard) Record(s wal.StreamID, r *wal.Record, fromJournal bool) error {
 	if newest := coord.NewestRecord(s.Kind); s.Kind != wal.Messages && len(r.Value) > 0 && r.Value[0] > newest {
 		return &wal.VersionError{Path: fmt.Sprintf("a %v record", s), Version: r.Value[0], Supported: newest, Intact: true}
 	}
-	return g.recovery.Record(s, r, fromJournal)
+	return g.coordReplayer.Record(s, r, fromJournal)
 }
 
-// disableCopyOnWrite makes sure that journal and state files can be overwritten on a full disk, or warns. New files get
-// this from ring.InPlace; existing ones may predate it, or have been copied or restored.
+// disableCopyOnWrite turns off copy-on-write for the journal and state files, so that they can be overwritten on a full
+// disk. It logs a warning if that fails. New files are created without copy-on-write (ring.InPlace), but existing ones
+// may come from an older release, a copy or a restore.
 func (o *Options) disableCopyOnWrite(log *slog.Logger) {
 	var replaced int
 	var failures []error

@@ -11,8 +11,8 @@ type Device = runloop.Device
 // deviceWaiter lets synchronous code block on a device.
 func deviceWaiter(d Device) runloop.Waiter { return runloop.Waiter{Device: d} }
 
-// runOp submits an operation and waits for it.
-func runOp(d Device, op ring.Op) (*ring.Op, error) {
+// runDiskOpAndWait submits an operation and waits for it.
+func runDiskOpAndWait(d Device, op ring.Op) (*ring.Op, error) {
 	done := false
 	op.Done = func(*ring.Op) { done = true }
 	d.Submit(&op)

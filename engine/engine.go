@@ -40,8 +40,8 @@ import (
 // ringEntries is the depth of each ring. A shard has a few operations in flight, a store up to a few hundred.
 const ringEntries = 256
 
-// maxSendfileDescriptors bounds the file descriptors that a shard shares with connections for sendfile. Further readers
-// get buffers.
+// maxSendfileDescriptors bounds the file descriptors that a shard shares with connections for sendfile. Beyond it,
+// readers are served from memory buffers.
 const maxSendfileDescriptors = 16
 
 // Engine is a running broker. Create it with Open, end it with Close.
@@ -65,28 +65,31 @@ type Engine struct {
 	backgroundIOBudgets []*throttle.Device
 	// backups serves BACKUP.
 	backups *backupServer
-	// layout is that of a standalone broker. After Open it belongs to the coordinator's goroutine.
+	// layout is the content of a standalone broker's layout.json. After Open it belongs to the coordinator's goroutine.
 	layout   layout
 	identity brokerIdentity
-	// sleepers are the coordinator's and then each delivery loop's; nil with Options.Stepped.
-	sleepers []*ring.Sleeper
+	// loopSleepers are what idle loops block on: first the coordinator's, then one for each delivery loop. The slice is
+	// nil with Options.Stepped.
+	loopSleepers []*ring.Sleeper
 
-	stopCoord    context.CancelFunc
-	coordStarted bool // used only by a stepped engine
-	coordNap     runloop.Nap
-	coordDone    chan struct{}
+	stopCoord       context.CancelFunc
+	coordStarted    bool // used only by a stepped engine
+	coordSleepState runloop.Nap
+	coordDone       chan struct{}
 
 	mu      sync.Mutex
 	failure error // the first failure of a shard, a store or the coordinator
 	closed  bool
-	// earlierScrubStats counts the scrubs of the node's earlier engines. It is set before others see the engine.
+	// earlierScrubStats holds, by shard, the scrub statistics of the engines that this node had open before. It is set
+	// before other goroutines can see the engine.
 	earlierScrubStats []wal.ScrubStats
-	// dedupRecoveryErr says why recovery found the producers' windows incomplete. It is set before others see the
-	// engine.
+	// dedupRecoveryErr says why recovery could not restore all deduplication state, or is nil. It is set before other
+	// goroutines can see the engine.
 	dedupRecoveryErr error
 	// quarantined lists the streams that are not served because their files are damaged.
 	quarantined []wal.QuarantineReport
-	// quarantinedPartitions is the same for partitions only, as a set, or nil. It is replaced, never modified.
+	// quarantinedPartitions is the set of partitions in quarantined, for readers that do not hold mu. It may be nil.
+	// The map is replaced, never modified.
 	quarantinedPartitions atomic.Pointer[map[wal.StreamID]struct{}]
 }
 
@@ -118,7 +121,7 @@ func Open(opts Options) (*Engine, error) {
 		return nil, err
 	}
 	e.shards = make(shard.Set, journals)
-	log, store := e.shards.Ports(e.shardIndex, e.partitionStarts.raise)
+	log, store := e.shards.Ports(e.shardIndex, e.partitionStarts.raiseFirstSequence)
 	e.coord = coord.New(coord.Options{
 		RaiseLevel:              e.raiseFeatureLevel,
 		CheckLevel:              e.checkNodeLevels,
@@ -163,7 +166,9 @@ func Open(opts Options) (*Engine, error) {
 		e.pools = append(e.pools, opts.newPool(journals))
 		e.shards[i] = shard.New(i, cfg)
 	}
-	if err := e.withVolumes(func(v volumeChecker) error { return v.checkRecoverAndStamp(journals, e.recover) }); err != nil {
+	if err := e.withVolumeChecker(func(v volumeChecker) error {
+		return v.checkRecoverAndStamp(journals, e.recoverShards)
+	}); err != nil {
 		e.abortOpen()
 		return nil, err
 	}
@@ -232,8 +237,8 @@ func (e *Engine) Close(ctx context.Context) error {
 	return e.Err()
 }
 
-// retirePools frees the memory kept for reuse, because a cluster node opens one engine after another. Rounds that
-// connections still hold are freed when they are released.
+// retirePools frees the buffers that the pools keep for reuse. Otherwise a cluster node would leak them each time it
+// reopens its engine. Rounds that connections still hold are freed when they are released.
 func (e *Engine) retirePools() {
 	for _, p := range e.pools {
 		p.Retire()
@@ -246,8 +251,8 @@ func (e *Engine) abortOpen() {
 		_ = e.closeStepped()
 		return
 	}
-	_ = e.shards.Close(context.Background()) // it fails only with its context
-	_ = e.closeSleepers()                    // nothing was slept on
+	_ = e.shards.Close(context.Background()) // fails only if the context ends
+	_ = e.closeSleepers()                    // no loop has used them
 	e.retirePools()
 }
 

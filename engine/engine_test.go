@@ -319,7 +319,7 @@ func TestEngine_RoutesByKeyProducerAndRoundRobin(t *testing.T) {
 	id := p.declare("t", 4).TopicID
 	route := func(m protocol.Pub) uint16 {
 		m.TopicID, m.Partition = id, protocol.AnyPartition
-		_, part, code, text := in.route(&m)
+		_, part, code, text := in.resolvePartition(&m)
 		if code != 0 {
 			t.Fatal(code, text)
 		}

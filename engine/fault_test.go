@@ -251,7 +251,7 @@ func (p *peer) rejoin(group string, topic uint16, member uint64) *reader {
 func (r *reader) heartbeats() {
 	stop := make(chan struct{})
 	r.t.Cleanup(func() { close(stop) })
-	in := r.in.eng.NewIngress() // an Ingress belongs to one goroutine
+	in := r.in.engine.NewIngress() // an Ingress belongs to one goroutine
 	m := protocol.Heartbeat{SubscriptionID: r.sub.SubscriptionID, MemberID: r.sub.MemberID,
 		MembershipEpoch: r.sub.MembershipEpoch, AssignmentEpoch: r.sub.AssignmentEpoch}
 	payload := payloadOf(m.AppendFrame(nil))

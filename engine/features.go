@@ -10,10 +10,10 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// A feature level takes effect in two steps. First every node persists it where older binaries look before they touch
-// anything else: layout.json on a standalone broker, replica.mmrs in a cluster (see replica/level.go). Then the
-// coordinator commits it to the metadata log. The metadata record alone would not do, because other journals can
-// overtake the one that holds the metadata.
+// A feature level takes effect in two steps. First every node persists the level in the file that an older binary reads
+// before it touches any data: layout.json on a standalone broker, replica.mmrs in a cluster (see replica/level.go).
+// Then the coordinator commits the level to the metadata log. The metadata record alone would not be enough, because a
+// node's other journals can be ahead of the one that holds the metadata.
 
 // maxFeatureLevel returns the highest feature level that the broker offers.
 func (o *Options) maxFeatureLevel() uint16 {
@@ -28,12 +28,13 @@ func (o *Options) checkFeatureLevel(path string, level uint16) error {
 	return fmt.Errorf("%s is at feature level %d, but this binary supports levels up to %d: upgrade mortard; the data was not changed", path, level, o.maxFeatureLevel())
 }
 
-// localFormatGate returns a function that reports whether f may be used in files that never leave this node. The
-// persisted level decides, which is already known during recovery. Any goroutine may call the function.
+// localFormatGate returns a function that reports whether feature f may be used in files that are never sent to other
+// nodes. The result depends on the persisted feature level instead of the committed one, so it is available during
+// recovery. Any goroutine may call the function.
 func (e *Engine) localFormatGate(f feature.Feature) func() bool {
-	atOpen := e.layout.level()
+	atOpen := e.layout.featureLevel()
 	if c := e.opts.cluster; c != nil {
-		atOpen = c.persistedLevel
+		atOpen = c.persistedFeatureLevel
 	}
 	return func() bool { return feature.Level(max(atOpen, e.Handshake().FeatureLevel)) >= f.Level }
 }
@@ -60,7 +61,7 @@ func (e *Engine) checkNodeLevels() (uint16, error) {
 
 // persistFeatureLevel raises a standalone broker's layout to at least level and tells the coordinator.
 func (e *Engine) persistFeatureLevel(level uint16) error {
-	if level > e.layout.level() {
+	if level > e.layout.featureLevel() {
 		raised := newLayout(e.layout.Journals, level)
 		copy(raised.ClusterID, e.layout.ClusterID)
 		if err := writeLayout(e.opts.DataDir, raised); err != nil {
@@ -68,8 +69,8 @@ func (e *Engine) persistFeatureLevel(level uint16) error {
 		}
 		e.layout = raised
 	}
-	e.identity.update(e.layout.level(), e.layout.clusterID())
-	e.coord.LevelPersisted(e.layout.level())
+	e.identity.update(e.layout.featureLevel(), e.layout.clusterID())
+	e.coord.LevelPersisted(e.layout.featureLevel())
 	return nil
 }
 
@@ -78,10 +79,11 @@ type featureLevelReports struct {
 	atomic.Pointer[[replica.MaxNodes]replica.LevelReport]
 }
 
-// publishFeatureLevels runs on the control loop in every turn.
+// publishFeatureLevels copies the state machine's feature levels and cluster id to where other goroutines read them. It
+// runs in every turn of the control loop.
 func (n *Node) publishFeatureLevels() {
 	if now, was := n.stateMachine.Levels(n.now()), n.featureLevels.Load(); was == nil || now != *was {
-		changed := now // copying keeps the variable now off the heap
+		changed := now // the copy avoids a heap allocation in the turns without a change
 		n.featureLevels.Store(&changed)
 	}
 	level, cluster := n.stateMachine.ClusterLevel(), n.stateMachine.State().Cluster
@@ -99,8 +101,8 @@ func (n *Node) FeatureLevels() []replica.LevelReport {
 	return reports[:len(n.cluster.Nodes)]
 }
 
-// raiseFeatureLevel starts persisting the newest level on every node, or names the node that prevents it. Any goroutine
-// may call it.
+// raiseFeatureLevel starts persisting the newest level on every node, or returns an error that names the node which
+// prevents that. Any goroutine may call it.
 func (n *Node) raiseFeatureLevel() error {
 	if err := n.checkNodeLevels(); err != nil {
 		return err
@@ -109,7 +111,8 @@ func (n *Node) raiseFeatureLevel() error {
 	return nil
 }
 
-// checkNodeLevels names a node that cannot persist the newest level now.
+// checkNodeLevels returns an error if some node cannot persist the newest level now, because it is unreachable or its
+// binary is too old.
 func (n *Node) checkNodeLevels() error {
 	target := n.opts.Engine.maxFeatureLevel()
 	reports := n.FeatureLevels()

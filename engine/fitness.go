@@ -13,15 +13,16 @@ const (
 	reasonWrongClock  = replica.WrongClock
 )
 
-// fitness collects the reasons why a node should not lead. While it has one, the node campaigns only if no other node
-// wins, hands over to a fit node if it leads, and is refused as the target of a transfer. The zero value is fit.
-type fitness struct {
+// leaderFitness holds the reasons why a node should not lead. While there is a reason, the node campaigns only if no
+// other node wins, hands over to a fit node if it leads, and is refused as the target of a leadership transfer. The
+// zero value has no reasons.
+type leaderFitness struct {
 	unfitReasonBits   atomic.Uint32
 	reportedUnfitness replica.Unfitness // as last reported to the state machine; belongs to the control loop
 }
 
-// set adds or removes a reason. It takes effect in the control loop's next turn. Any goroutine may call it.
-func (f *fitness) set(reason replica.Unfitness, on bool) {
+// setUnfitReason adds or removes a reason. It takes effect in the control loop's next turn. Any goroutine may call it.
+func (f *leaderFitness) setUnfitReason(reason replica.Unfitness, on bool) {
 	if on {
 		f.unfitReasonBits.Or(uint32(reason))
 	} else {
@@ -29,12 +30,14 @@ func (f *fitness) set(reason replica.Unfitness, on bool) {
 	}
 }
 
-// reasons returns the current reasons. Any goroutine may call it.
-func (f *fitness) reasons() replica.Unfitness { return replica.Unfitness(f.unfitReasonBits.Load()) }
+// unfitReasons returns the current reasons. Any goroutine may call it.
+func (f *leaderFitness) unfitReasons() replica.Unfitness {
+	return replica.Unfitness(f.unfitReasonBits.Load())
+}
 
-// report passes a change to the state machine.
-func (f *fitness) report(now time.Duration, machine *replica.Node) {
-	if reasons := f.reasons(); reasons != f.reportedUnfitness {
+// reportIfChanged passes the current reasons to the state machine if they have changed since the last call.
+func (f *leaderFitness) reportIfChanged(now time.Duration, machine *replica.Node) {
+	if reasons := f.unfitReasons(); reasons != f.reportedUnfitness {
 		f.reportedUnfitness = reasons
 		machine.SetUnfitness(now, reasons)
 	}

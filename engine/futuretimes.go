@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// futureTimestampTolerance is how far ahead a timestamp may be without being reported. Such an error soon ends by
-	// itself.
+	// futureTimestampTolerance is how far in the future a timestamp may be without being reported. The clock soon
+	// catches up with such a timestamp.
 	futureTimestampTolerance = time.Minute
 	// futureTimestampScanInterval is how often the partitions are checked.
 	futureTimestampScanInterval = 10 * time.Second
@@ -28,23 +28,24 @@ type FutureTopic struct {
 	Newest time.Time
 }
 
-// futureTimestampScanner finds and logs those topics. Any goroutine may call its methods.
+// futureTimestampScanner finds and logs the topics that have timestamps in the future. Any goroutine may call its
+// methods.
 type futureTimestampScanner struct {
 	log *slog.Logger
 
 	mu      sync.Mutex
-	byShard map[int]futurePartitions
+	byShard map[int]futurePartitionsByTopic
 }
 
-// futurePartitions has the partitions with future timestamps, by topic name.
-type futurePartitions map[string][]shard.FuturePartition
+// futurePartitionsByTopic has the partitions with future timestamps, by topic name.
+type futurePartitionsByTopic map[string][]shard.FuturePartition
 
-// scan asks every shard. The results arrive later.
-func (f *futureTimestampScanner) scan(e *Engine) {
+// startScan asks every shard for its partitions with timestamps in the future. The results are recorded asynchronously.
+func (f *futureTimestampScanner) startScan(e *Engine) {
 	limitMs := e.wallMs() + uint64(futureTimestampTolerance.Milliseconds())
 	for i, s := range e.shards {
 		s.FindFuture(limitMs, func(found []shard.FuturePartition) {
-			topics := futurePartitions{}
+			topics := futurePartitionsByTopic{}
 			for _, p := range found {
 				if t, ok := e.coord.Registry().Topic(p.Topic); ok && !delivery.IsHidden(t.Name) {
 					topics[t.Name] = append(topics[t.Name], p)
@@ -55,11 +56,11 @@ func (f *futureTimestampScanner) scan(e *Engine) {
 	}
 }
 
-func (f *futureTimestampScanner) replaceShardTimestamps(shard int, topics futurePartitions) {
+func (f *futureTimestampScanner) replaceShardTimestamps(shard int, topics futurePartitionsByTopic) {
 	f.mu.Lock()
 	known := f.byShard[shard]
 	if f.byShard == nil {
-		f.byShard = map[int]futurePartitions{}
+		f.byShard = map[int]futurePartitionsByTopic{}
 	}
 	f.byShard[shard] = topics
 	f.mu.Unlock()
@@ -74,7 +75,7 @@ func (f *futureTimestampScanner) replaceShardTimestamps(shard int, topics future
 }
 
 // summarize returns a topic's partitions in ascending order, and their latest timestamp.
-func (f futurePartitions) summarize(topic string) (ids []uint16, newest time.Time) {
+func (f futurePartitionsByTopic) summarize(topic string) (ids []uint16, newest time.Time) {
 	var newestMs uint64
 	for _, p := range f[topic] {
 		ids, newestMs = append(ids, p.Partition), max(newestMs, p.NewestMs)
@@ -83,11 +84,11 @@ func (f futurePartitions) summarize(topic string) (ids []uint16, newest time.Tim
 	return ids, time.UnixMilli(int64(newestMs)).UTC()
 }
 
-// list returns the topics, sorted by name, and their partitions.
-func (f *futureTimestampScanner) list() (topics []FutureTopic, partitions map[string][]uint16) {
+// affectedTopics returns the topics that have future timestamps, sorted by name, and the affected partitions of each.
+func (f *futureTimestampScanner) affectedTopics() (topics []FutureTopic, partitions map[string][]uint16) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	all := futurePartitions{}
+	all := futurePartitionsByTopic{}
 	for _, found := range f.byShard {
 		for name, list := range found {
 			all[name] = append(all[name], list...)

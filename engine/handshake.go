@@ -23,7 +23,7 @@ type brokerIdentity struct {
 	current atomic.Pointer[protocol.ConnectResult]
 }
 
-// update never lowers the level.
+// update sets the cluster id, and raises the feature level if level is higher.
 func (i *brokerIdentity) update(level uint16, cluster [16]byte) {
 	if was := i.connectResult(); level > was.FeatureLevel || cluster != was.ClusterID {
 		i.current.Store(&protocol.ConnectResult{FeatureLevel: max(level, was.FeatureLevel), ClusterID: cluster})

@@ -9,7 +9,7 @@ import (
 type Health struct {
 	// Failure says why the engine does not serve. It is empty if the engine is healthy.
 	Failure string
-	// Restriction is a clause that says what a healthy engine does not serve, or is empty.
+	// Restriction says what a healthy engine does not serve, or is empty. It is worded to follow "serving, ".
 	Restriction string
 	// Quarantined is set if the restriction is that partitions are quarantined.
 	Quarantined bool
@@ -29,8 +29,8 @@ func (e *Engine) Health() Health {
 		return Health{Failure: "closing"}
 	case e.failure != nil:
 		return Health{Failure: fmt.Sprintf("read only: %v", e.failure)}
-	case e.coord.Registry().Quarantined(), slices.ContainsFunc(e.quarantined, isMetadata):
-		return Health{Failure: quarantineState(e.coord.Registry().QuarantineReason(), e.quarantined)}
+	case e.coord.Registry().Quarantined(), slices.ContainsFunc(e.quarantined, isMetadataReport):
+		return Health{Failure: metadataQuarantineText(e.coord.Registry().QuarantineReason(), e.quarantined)}
 	case e.coord.Trouble() != "":
 		return Health{Failure: e.coord.Trouble()}
 	case stalled:

@@ -16,26 +16,27 @@ const (
 	maxBatchRequests = 4096
 )
 
-// Ingress takes the requests of one event loop, checks what can be checked without a shard, and hands them on in
-// batches. It belongs to the goroutine of its loop.
+// Ingress is the entry point for the requests of one event loop. It makes the checks that need no shard state, and
+// passes the requests in batches to the shards, the delivery loops and the coordinator. Only the event loop's goroutine
+// may use it.
 type Ingress struct {
-	eng     *Engine
+	engine  *Engine
 	batches []shard.Batch // by shard
 	router  *port.Router
 	// nextPartition assigns messages that have neither key nor producer to the partitions, round-robin.
 	nextPartition uint32
 	// hasInlineShardWork and hasInlineCoordWork are set when Flush has queued a batch for a shard, or for the
-	// coordinator, without waking it. Lend then runs that work.
+	// coordinator, without waking its thread. Lend then runs that work on the caller's thread.
 	hasInlineShardWork, hasInlineCoordWork bool
-	// readAt is when the next publish was read from its connection, or 0 for now; see Backdate.
-	readAt time.Duration
-	// scratch holds an error response while it is passed to the client.
-	scratch []byte
+	// nextPublishReadAt is when the next publish was read from its connection. 0 means the current time; see Backdate.
+	nextPublishReadAt time.Duration
+	// errFrameBuffer holds an error response while it is passed to the client.
+	errFrameBuffer []byte
 }
 
 // NewIngress returns an Ingress for one event loop.
 func (e *Engine) NewIngress() *Ingress {
-	return &Ingress{eng: e, batches: make([]shard.Batch, len(e.shards)), router: e.coord.NewRouter()}
+	return &Ingress{engine: e, batches: make([]shard.Batch, len(e.shards)), router: e.coord.NewRouter()}
 }
 
 // Publish takes a PUB. p and what it points to are borrowed: key and value are copied before it returns. The response
@@ -44,7 +45,8 @@ func (in *Ingress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
 	in.PublishOwned(c, req, p, nil)
 }
 
-// PublishOwned is Publish without the copy: p's key and value stay valid until own.Release is called, exactly once.
+// PublishOwned is like Publish, but does not copy p's key and value. They must stay valid until the engine calls
+// own.Release, which it does exactly once.
 func (in *Ingress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser) {
 	in.publish(c, req, protocol.OpPub, protocol.UnknownIncarnation, p, own)
 }
@@ -53,17 +55,17 @@ func (in *Ingress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own
 func (in *Ingress) publish(
 	c coord.Client, req uint64, op protocol.Op, incarnation uint64, p *protocol.Pub, own coord.Releaser,
 ) {
-	topic, partition, code, text := in.route(p)
+	topic, partition, code, text := in.resolvePartition(p)
 	var i int
 	if code == 0 {
-		i = in.eng.shardIndex(p.TopicID, partition)
-		code, text = in.eng.shards[i].Admit(p.TopicID, len(p.Key)+len(p.Value))
+		i = in.engine.shardIndex(p.TopicID, partition)
+		code, text = in.engine.shards[i].Admit(p.TopicID, len(p.Key)+len(p.Value))
 	}
 	switch named := incarnation != protocol.UnknownIncarnation; {
 	case topic == nil:
 	case named && incarnation != topic.Incarnation:
 		code, text = protocol.CodeUnknownTopic, port.DeletedText
-	case !named && topic.RefuseStale(c, req, op), topic.Route != nil && in.eng.coord.RefuseShare(topic, c, req, op):
+	case !named && topic.RefuseStale(c, req, op), topic.Route != nil && in.engine.coord.RefuseShare(topic, c, req, op):
 		if own != nil {
 			own.Release()
 		}
@@ -73,33 +75,35 @@ func (in *Ingress) publish(
 		in.refuse(c, req, op, own, code, text)
 		return
 	}
-	in.eng.shards[i].Publish(in.batch(i), c, req, op, topic, partition, p, own)
+	in.engine.shards[i].Publish(in.batchForNextPublish(i), c, req, op, topic, partition, p, own)
 }
 
-// Backdate adds to the recorded latency of the next publish or Append the time that it has waited in its listener.
-func (in *Ingress) Backdate(waited time.Duration) { in.readAt = in.eng.now() - waited }
+// Backdate reports how long the next publish or Append has already waited in its listener, so that its recorded latency
+// includes that time.
+func (in *Ingress) Backdate(waited time.Duration) { in.nextPublishReadAt = in.engine.now() - waited }
 
-// batch returns the batch that takes the next publish for shard i.
-func (in *Ingress) batch(i int) *shard.Batch {
-	if in.readAt != 0 {
-		in.batches[i].Backdate(in.readAt)
-		in.readAt = 0
+// batchForNextPublish returns the batch of shard i, after passing it any read time that Backdate has set.
+func (in *Ingress) batchForNextPublish(i int) *shard.Batch {
+	if in.nextPublishReadAt != 0 {
+		in.batches[i].Backdate(in.nextPublishReadAt)
+		in.nextPublishReadAt = 0
 	}
 	return &in.batches[i]
 }
 
-const unknownIDText = "no topic has this id: DECLARE the topic first (mortarmq topics create NAME)"
+const unknownTopicIDText = "no topic has this id: DECLARE the topic first (mortarmq topics create NAME)"
 
-// route finds the topic and the partition of p, or says why there is none.
-func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16, code protocol.ErrorCode, text string) {
-	registry := in.eng.coord.Registry()
+// resolvePartition finds the topic and the partition of p. If p must be refused, it returns an error code and text.
+func (in *Ingress) resolvePartition(p *protocol.Pub) (topic *coord.Topic, partition uint16, code protocol.ErrorCode, text string) {
+	registry := in.engine.coord.Registry()
 	topic, ok := registry.Topic(p.TopicID)
 	if !ok && registry.Quarantined() {
 		return nil, 0, protocol.CodeMetadataQuarantined, protocol.CodeMetadataQuarantined.Text()
 	}
 	if !ok && !registry.Deleted(p.TopicID) {
-		// While nothing can be committed the topic may have been created elsewhere: this node may have been cut off.
-		if f := in.eng.shards[0].ReadOnly(); f != nil {
+		// A node that cannot commit may be cut off, and a new leader may have created the topic. Return the read-only
+		// error instead of claiming that the topic does not exist.
+		if f := in.engine.shards[0].ReadOnly(); f != nil {
 			return nil, 0, f.Code, f.Text
 		}
 	}
@@ -107,7 +111,7 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 		return nil, 0, protocol.CodeUnknownTopic, "the topic was deleted; a recreated topic has a different id: DECLARE it again, or create a new Producer"
 	}
 	if !ok {
-		return nil, 0, protocol.CodeUnknownTopic, unknownIDText
+		return nil, 0, protocol.CodeUnknownTopic, unknownTopicIDText
 	}
 	if (p.ProducerID == 0) != (p.ProducerSeq == 0) {
 		return nil, 0, protocol.CodeProducerSeqInvalid, "producer_id and producer_seq must both be zero (a plain publish) or both be set (producer_seq counts from 1)"
@@ -132,14 +136,14 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 			for range min(topic.Partitions, 16) { // skip quarantined partitions; the next publish continues the search
 				partition = uint16(in.nextPartition % uint32(topic.Partitions))
 				in.nextPartition++
-				if !in.eng.isQuarantined(p.TopicID, partition) {
+				if !in.engine.isQuarantined(p.TopicID, partition) {
 					break
 				}
 			}
 		}
 	}
 	if partition >= topic.Partitions {
-		if f := in.eng.shards[0].ReadOnly(); f != nil { // another leader may have added it
+		if f := in.engine.shards[0].ReadOnly(); f != nil { // a new leader may have added the partition
 			return topic, 0, f.Code, f.Text
 		}
 		return topic, 0, protocol.CodeUnknownPartition, "the partition does not exist: DECLARE returns the topic's partition count"
@@ -149,8 +153,8 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 
 // refuse responds with an error and releases own, which may be nil.
 func (in *Ingress) refuse(c coord.Client, req uint64, op protocol.Op, own coord.Releaser, code protocol.ErrorCode, text string) {
-	in.scratch = protocol.AppendErr(in.scratch[:0], code, op, text)
-	c.Complete(req, in.scratch)
+	in.errFrameBuffer = protocol.AppendErr(in.errFrameBuffer[:0], code, op, text)
+	c.Complete(req, in.errFrameBuffer)
 	if own != nil {
 		own.Release()
 	}
@@ -160,25 +164,26 @@ func (in *Ingress) refuse(c coord.Client, req uint64, op protocol.Op, own coord.
 // the connection if it is malformed.
 func (in *Ingress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
 	if port.OwnerOf(op) == port.Backups {
-		in.eng.backups.handleRequest(c, req, payload)
+		in.engine.backups.handleRequest(c, req, payload)
 		return
 	}
 	in.router.Add(c, req, op, payload)
 	in.flushCoordRequestsIfFull()
 }
 
-// Interrupt ends c's waiting PULLs, because another request arrived after them. It takes effect in order with Request.
+// Interrupt ends the PULLs of c that are waiting for messages. The listener calls it when a later request arrives on
+// that connection. It takes effect after the earlier calls of Request.
 func (in *Ingress) Interrupt(c coord.Client) {
 	in.flushCoordRequests()
-	in.eng.coord.Interrupt(c)
+	in.engine.coord.Interrupt(c)
 }
 
 // Flush submits all requests received since the last call. The event loop calls it at the end of each readable event. A
 // true result means that the work is small and no thread was woken for it: the loop must call Lend after handling its
 // other events.
 func (in *Ingress) Flush() (lend bool) {
-	in.readAt = 0
-	for i, s := range in.eng.shards {
+	in.nextPublishReadAt = 0
+	for i, s := range in.engine.shards {
 		in.hasInlineShardWork = s.Flush(&in.batches[i]) || in.hasInlineShardWork
 	}
 	in.flushCoordRequests()
@@ -192,7 +197,7 @@ func (in *Ingress) Lend() {
 	}
 	control := in.hasInlineCoordWork
 	in.hasInlineShardWork, in.hasInlineCoordWork = false, false
-	in.eng.shards.RunInline(control, in.eng.opts.CommitInterval)
+	in.engine.shards.RunInline(control, in.engine.opts.CommitInterval)
 }
 
 func (in *Ingress) flushCoordRequests() {

@@ -6,14 +6,14 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Append is the publish of one batch whose outcome is reported as values instead of a frame. It belongs to the engine
-// from Ingress.Append until its Sink is called.
+// Append is a request to publish one batch. Its result is reported in its fields instead of a response frame. The
+// engine owns it from Ingress.Append until its Sink is called.
 type Append = port.Append
 
 // EpochProducer numbers a batch as Kafka does: sequences count from 0 in each epoch and wrap at 2^31.
 type EpochProducer = port.EpochProducer
 
-// Import places a batch or a gap in a topic that is being copied from Kafka.
+// Import gives the position of a batch, or of a gap in the sequences, in a topic that is being copied from Kafka.
 type Import = port.Import
 
 // ImportingText is the reason why a topic that is being copied from Kafka refuses other writers.
@@ -22,25 +22,27 @@ const ImportingText = port.ImportingText
 // AppendSink receives finished Appends, on any goroutine and possibly before Ingress.Append returns. It must not block.
 type AppendSink = port.AppendSink
 
-// KafkaProducerBit is set in every EpochProducer's ID. It also keeps Kafka's id 0 apart from "no producer".
+// KafkaProducerBit is set in every EpochProducer's ID. It also distinguishes Kafka's producer id 0 from the native id
+// 0, which means "no producer".
 const KafkaProducerBit = producer.KafkaBit
 
-// Append queues a for its shard. Unlike the other publishes it is not refused when the queue is full: the caller waits
-// until Admits. The partition must exist, and the feature level must allow batches.
+// Append queues the request a for its shard. Unlike other publishes, it is not refused when the queue is full, so the
+// caller must first wait until Admits returns true. The partition must exist, and the feature level must allow batches.
 func (in *Ingress) Append(a *Append) {
 	if a.Transactional || a.Import.First != 0 {
 		a.Durability = protocol.DurabilityQuorum
 	}
-	i := in.eng.shardIndex(a.Topic.ID, a.Partition)
-	in.eng.shards[i].Append(in.batch(i), a)
+	i := in.engine.shardIndex(a.Topic.ID, a.Partition)
+	in.engine.shards[i].Append(in.batchForNextPublish(i), a)
 }
 
-// Admits reports whether the queue of a's shard has space for it. The topics that have queued the most wait first.
+// Admits reports whether the shard's queue has space for the request a. As the queue fills, the topics with the most
+// queued data are the first to get false.
 func (in *Ingress) Admits(a *Append) bool {
-	return !in.eng.shardOf(a.Topic.ID, a.Partition).Congested(a.Topic.ID, len(a.Batch))
+	return !in.engine.shardOf(a.Topic.ID, a.Partition).Congested(a.Topic.ID, len(a.Batch))
 }
 
 // Congested reports whether the queue of a partition's shard is too full for a large batch of that topic.
 func (in *Ingress) Congested(topic, partition uint16) bool {
-	return in.eng.shardOf(topic, partition).Congested(topic, protocol.MaxFrameSize)
+	return in.engine.shardOf(topic, partition).Congested(topic, protocol.MaxFrameSize)
 }

@@ -22,18 +22,18 @@ func (in *Ingress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch
 	}, own)
 }
 
-// checkBatch applies the rules that a single publish does not have.
+// checkBatch makes the checks that apply to a PUB_BATCH but not to a PUB. It returns an error code and text, or 0.
 func (in *Ingress) checkBatch(p *protocol.PubBatch) (protocol.ErrorCode, string) {
-	registry := in.eng.coord.Registry()
+	registry := in.engine.coord.Registry()
 	switch err := feature.Level(registry.FeatureLevel()).Require(feature.Batches); {
 	case registry.Quarantined():
 		return protocol.CodeMetadataQuarantined, protocol.CodeMetadataQuarantined.Text()
-	case err != nil && feature.Level(in.eng.Handshake().FeatureLevel) >= feature.Batches.Level:
+	case err != nil && feature.Level(in.engine.Handshake().FeatureLevel) >= feature.Batches.Level:
 		return protocol.CodeBackpressure, "the feature level is still being committed: retry"
 	case err != nil:
 		return protocol.CodeFeatureNotEnabled, `batches, properties and compression need feature level 2: upgrade every node, then run "mortarmq cluster finalize"`
 	case p.TopicID > math.MaxUint16:
-		return protocol.CodeUnknownTopic, unknownIDText
+		return protocol.CodeUnknownTopic, unknownTopicIDText
 	case p.Partition == protocol.AnyPartition:
 		return protocol.CodeUnknownPartition, "a batch must name its partition"
 	}

@@ -20,12 +20,14 @@ func (e *Engine) Declare(ctx context.Context, m *protocol.Declare) (result proto
 	return result, err
 }
 
-// DeclareRaw is Declare for any flags. It returns the encoded result, whose type depends on them.
+// DeclareRaw is like Declare, but accepts any flags in m. It returns the result undecoded, because the result's type
+// depends on the flags.
 func (e *Engine) DeclareRaw(ctx context.Context, m *protocol.Declare) ([]byte, error) {
 	return e.declareAs(ctx, &declareClient{done: make(chan struct{})}, m)
 }
 
-// DeclareInShare is Declare for a request that may concern the local share of a spread topic.
+// DeclareInShare is like Declare, but the request may also concern this replica group's placement ("share") of a spread
+// topic.
 func (e *Engine) DeclareInShare(ctx context.Context, m *protocol.Declare) (result protocol.DeclareResult, err error) {
 	payload, err := e.declareAs(ctx, &declareClient{done: make(chan struct{}), followsRoutes: true}, m)
 	if err == nil {
@@ -60,8 +62,8 @@ type declareClient struct {
 // FollowsRoutes implements coord.RouteFollower.
 func (d *declareClient) FollowsRoutes() bool { return d.followsRoutes }
 
-// ID is the same for all declareClients, because they have no subscriptions. They share one session, which is never
-// closed.
+// ID returns the same id for all declareClients, so they share one coordinator session, which is never closed. That is
+// safe because they have no subscriptions.
 func (*declareClient) ID() uint64   { return math.MaxUint64 }
 func (*declareClient) Addr() string { return "internal" }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Read is a FETCH whose outcome is reported as values. It belongs to the engine from Ingress.Read until its
-// Sink is called.
+// Read is a FETCH request whose result is reported in its fields instead of response frames. The engine owns it from
+// Ingress.Read until its Sink is called.
 type Read struct {
 	Topic     *coord.Topic
 	Partition uint16
@@ -21,26 +21,28 @@ type Read struct {
 	MaxBytes int
 	// Wait is how long to wait for From to be committed. The broker may wait less.
 	Wait time.Duration
-	// Watch, if set, has the bounds that the caller knows. The wait then also ends when they change, and no records
-	// are returned.
+	// Watch, if set, holds the partition's bounds as the caller last saw them. The wait then also ends when the bounds
+	// change, and no records are returned.
 	Watch *ReadBounds
-	// Times, if set, asks the time index from From on, and receives the result. No records are returned.
+	// Times, if set, makes the read search the time index, starting at From. The result is stored in Times, and no
+	// records are returned.
 	Times *TimeLookup
 	// AllowFile lets the engine respond with File instead of Records.
 	AllowFile bool
 	// VerifyFile says that the caller will use File.Verify before it sends the bytes.
 	VerifyFile bool
-	// Uncommitted shows the messages of open and aborted transactions.
+	// Uncommitted makes the read include the messages of open and aborted Kafka transactions.
 	Uncommitted bool
 	// Follower lets a node that does not lead serve the read. The partition may then end earlier than on the leader.
 	Follower bool
 	Sink     ReadSink
 
-	// Records holds whole stored records, valid until Release. Their sequences may have gaps, and so may the range from
-	// From up to Result.Next, even if there are no records. So may a single batch; see wal.Record.IsSparse.
+	// Records holds whole stored records, valid until Release. The read covers the sequences from From up to
+	// Result.Next, but any of them may be missing: between records, within a batch (see wal.Record.IsSparse), or all of
+	// them.
 	Records []byte
-	// File, if set, is a file range whose Heads describe each record, valid until Release. Whoever receives its bytes
-	// must verify them.
+	// File, if set, replaces Records with a range of a segment file, valid until Release. File.Heads describes each
+	// record. Whoever receives the file's bytes must verify their checksums.
 	File   *wal.FileRange
 	Result protocol.FetchResult
 	// Extent has both ends of the partition. Result.Last is Extent.End with Uncommitted, and otherwise Extent.Stable.
@@ -48,16 +50,16 @@ type Read struct {
 	// Code is 0 unless the read failed.
 	Code protocol.ErrorCode
 
-	owner port.Releaser
+	memoryOwner port.Releaser
 }
 
 // ReadExtent describes a partition's bounds, regardless of which messages a Read may see.
 type ReadExtent = logread.Extent
 
-// ReadBounds are Result.Oldest, Extent.Stable and Extent.End of an earlier Read.
+// ReadBounds holds the values of Result.Oldest, Extent.Stable and Extent.End that an earlier Read returned.
 type ReadBounds = logread.Bounds
 
-// TimeLookup is a search for a timestamp as Kafka consumers get it.
+// TimeLookup is a search of a partition by timestamp. It uses the timestamps that Kafka consumers see.
 type TimeLookup = wal.TimeLookup
 
 // Unindexed is the TimeLookup.ScanTo of a range that extends to the partition's end.
@@ -68,7 +70,7 @@ type ReadSink interface{ ReadDone(*Read) }
 
 // Read queues r for the partition's delivery loop.
 func (in *Ingress) Read(r *Read) {
-	r.owner, r.File = nil, nil
+	r.memoryOwner, r.File = nil, nil
 	accept := protocol.NodeLeading
 	if r.Follower {
 		accept = protocol.NodeFollowing
@@ -83,21 +85,23 @@ func (in *Ingress) Read(r *Read) {
 
 // Release gives back Records or File. It may be called more than once.
 func (r *Read) Release() {
-	if r.owner != nil {
-		r.owner.Release()
+	if r.memoryOwner != nil {
+		r.memoryOwner.Release()
 	}
-	r.Records, r.File, r.owner = nil, nil, nil
+	r.Records, r.File, r.memoryOwner = nil, nil, nil
 }
 
-// Keep takes over the memory of Records, which then stays valid until the result is released and no longer depends on
-// r. A caller keeps no more than Engine.MaxKeptReads at once, and none for more than a few seconds.
+// Keep transfers the ownership of Records' memory to the caller. The memory stays valid until the returned Releaser is
+// released, even if r is released or reused. A caller must keep at most Engine.MaxKeptReads reads at once, and none for
+// more than a few seconds.
 func (r *Read) Keep() coord.Releaser {
-	owner := r.owner
-	r.owner = nil
+	owner := r.memoryOwner
+	r.memoryOwner = nil
 	return owner
 }
 
-// MaxKeptReads returns how many reads fit in a quarter of the engine's memory, if each holds on to a whole slab.
+// MaxKeptReads returns how many results of Read.Keep a caller may hold at once. They fill at most a quarter of
+// Options.MemoryBytes, assuming that each pins a whole 2 MiB slab.
 func (e *Engine) MaxKeptReads() int {
 	const slabBytes = 2 << 20
 	return int(e.opts.MemoryBytes / 4 / slabBytes)
@@ -107,26 +111,26 @@ func (e *Engine) MaxKeptReads() int {
 type readSinkAdapter Read
 
 func (r *readSinkAdapter) Send(_ wal.StreamID, records []byte, owner interface{ Release() }) {
-	r.Records, r.owner = records, owner
+	r.Records, r.memoryOwner = records, owner
 }
 
 func (r *readSinkAdapter) Finish(_ uint64, result logread.Result) {
 	r.Result, r.Extent = result.FetchResult, result.Extent
-	r.done(0)
+	r.completeRead(0)
 }
 
-func (r *readSinkAdapter) Fail(_ uint64, code protocol.ErrorCode, _ string) { r.done(code) }
+func (r *readSinkAdapter) Fail(_ uint64, code protocol.ErrorCode, _ string) { r.completeRead(code) }
 
-func (r *readSinkAdapter) done(code protocol.ErrorCode) {
+func (r *readSinkAdapter) completeRead(code protocol.ErrorCode) {
 	r.Code = code
-	if r.owner == nil {
+	if r.memoryOwner == nil {
 		r.Records = nil
 	}
 	r.Sink.ReadDone((*Read)(r))
 }
 
 func (r *readSinkAdapter) SendFile(_ wal.StreamID, f *wal.FileRange) {
-	r.Records, r.File, r.owner = nil, f, f
+	r.Records, r.File, r.memoryOwner = nil, f, f
 }
 
 func (r *readSinkAdapter) SendsFiles() bool       { return r.AllowFile }

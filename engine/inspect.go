@@ -9,7 +9,8 @@ func (e *Engine) Shards() int { return len(e.shards) }
 // goroutine may call it.
 func (e *Engine) RetentionHolds() []coord.RetentionHold { return e.coord.RetentionHolds() }
 
-// UnconfirmedShares is coord.Coordinator.UnconfirmedShares.
+// UnconfirmedShares returns the number of placements ("shares") of spread topics whose retention waits for their
+// definition to be confirmed. Only the leader knows it.
 func (e *Engine) UnconfirmedShares() int { return e.coord.UnconfirmedShares() }
 
 // CompactionStalls returns the topics whose compaction is behind or has failed. It never blocks. Any goroutine may call

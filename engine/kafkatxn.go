@@ -33,6 +33,7 @@ func (e *Engine) KafkaProducers(ctx context.Context, topic uint16) (map[int64]bo
 // KafkaTxStats describes Kafka transactions without waiting for a disk. Any goroutine may call it.
 func (e *Engine) KafkaTxStats() coord.KafkaTxStats { return e.coord.KafkaTxStats() }
 
-// FenceKafkaTransactions changes the shards' states from a backup that is not final, so that the restored broker has
-// no open Kafka transaction and accepts no earlier transactional producer.
+// FenceKafkaTransactions edits the shard states that were read from a backup, so that the restored broker has no open
+// Kafka transaction and rejects all earlier transactional producers. It is for backups that are not final, after which
+// the original broker may have accepted more writes.
 func FenceKafkaTransactions(states []wal.ImageState) error { return txnrange.Fence(states) }

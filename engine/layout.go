@@ -17,15 +17,16 @@ import (
 // layout holds the settings that a standalone broker's data directory was created with. The number of journals can
 // never change, because it decides which shard stores a partition. Cluster nodes have replica.mmrs instead.
 //
-// A directory never changes between standalone and cluster use. A cluster would form over data that its nodes do not
-// share, and a node that ran standalone would return with records that conflict with its peers'.
+// A data directory never switches between standalone and cluster use. If a standalone directory joined a cluster, the
+// nodes would start with different data. If a node's directory ran standalone, it would return to the cluster with
+// records that conflict with those of its peers.
 type layout struct {
 	Format   int `json:"format"`
 	Journals int `json:"journals"`
 	// Level is the feature level, which can only be raised. Format 1 has none and means the base level.
 	Level uint16 `json:"feature_level,omitempty"`
-	// ClusterID identifies the broker to clients. It is 16 random bytes, chosen when the directory leaves the base
-	// level.
+	// ClusterID identifies the broker to clients. It is 16 random bytes, chosen when the directory's feature level
+	// first exceeds the base level.
 	ClusterID []byte `json:"cluster_id,omitempty"`
 }
 
@@ -43,7 +44,7 @@ func (l layout) clusterID() (id [16]byte) {
 	return id
 }
 
-func (l layout) level() uint16 { return max(l.Level, uint16(feature.Base)) }
+func (l layout) featureLevel() uint16 { return max(l.Level, uint16(feature.Base)) }
 
 const (
 	layoutFile   = "layout.json"
@@ -51,8 +52,8 @@ const (
 	journalDir   = "journal"
 )
 
-// openLayout reads the layout of dir, or creates dir and writes it. want is the number of journals asked for, 0 for
-// whatever is there. A new directory starts at the given feature level.
+// openLayout reads the layout file of dir. If there is none, it creates dir and the file. want is the configured number
+// of journals; 0 accepts whatever number the directory has. A new directory starts at the given feature level.
 func openLayout(dir string, want int, level uint16) (layout, error) {
 	path := filepath.Join(dir, layoutFile)
 	state := filepath.Join(dir, wal.ReplicaStateName)
@@ -66,7 +67,7 @@ func openLayout(dir string, want int, level uint16) (layout, error) {
 		if _, err := os.Stat(filepath.Join(dir, "metadata")); err == nil {
 			level = uint16(feature.Base) // only the layout is missing; the metadata knows the level
 		}
-		found := usedShards(dir)
+		found := countUsedShards(dir)
 		if found > 0 && want > 0 && want != found {
 			return layout{}, fmt.Errorf("%s is missing, and the directory holds the data of %d shards, not %d: "+
 				"restore the file, or mount every shard and set shards to their number", path, found, want)
@@ -90,9 +91,9 @@ func openLayout(dir string, want int, level uint16) (layout, error) {
 	if l.Journals < 1 || l.Journals > maxShards {
 		return layout{}, fmt.Errorf("%s specifies %d journals, but the valid range is 1 to %d: restore it from a backup", path, l.Journals, maxShards)
 	}
-	if shardUsed(dir, l.Journals) { // the file has no checksum
+	if shardHasData(dir, l.Journals) { // the file has no checksum, so check it against the directories
 		return layout{}, fmt.Errorf("%s specifies %d journals, but the directory holds the data of %d shards: correct "+
-			"the number, or move away the shard directories that do not belong", path, l.Journals, usedShards(dir))
+			"the number, or move away the shard directories that do not belong", path, l.Journals, countUsedShards(dir))
 	}
 	if want != 0 && want != l.Journals {
 		return layout{}, fmt.Errorf("shards is %d but %s was created with %d journals: the number cannot change; omit shards or set it to %d", want, dir, l.Journals, l.Journals)
@@ -100,18 +101,18 @@ func openLayout(dir string, want int, level uint16) (layout, error) {
 	return l, nil
 }
 
-// usedShards returns how many shards have been opened in dir. With any other number, partitions would be placed in
-// other shards and start over empty.
-func usedShards(dir string) (n int) {
+// countUsedShards returns how many shards have data in dir, counting up to the highest one that has any. A broker that
+// opened dir with a different number would look for partitions in the wrong shards, and start them empty.
+func countUsedShards(dir string) (n int) {
 	for i := range maxShards {
-		if shardUsed(dir, i) {
+		if shardHasData(dir, i) {
 			n = i + 1
 		}
 	}
 	return n
 }
 
-func shardUsed(dir string, i int) bool {
+func shardHasData(dir string, i int) bool {
 	shard := os.DirFS(RestoreDir(dir).Shard(i).Dir)
 	for _, pattern := range []string{"journal/*/*.mmj", "topics/*/*/*.mqs"} {
 		if names, _ := fs.Glob(shard, pattern); len(names) > 0 { // fails only for a malformed pattern
@@ -124,7 +125,7 @@ func shardUsed(dir string, i int) bool {
 // checkClusterDataDir returns an error if a cluster node must not use dir: it belongs to a standalone broker, or has
 // journals without the state file that names their cluster.
 func checkClusterDataDir(d Device, dir string) error {
-	switch there, err := exists(d, filepath.Join(dir, layoutFile)); {
+	switch there, err := pathExists(d, filepath.Join(dir, layoutFile)); {
 	case err != nil:
 		return err
 	case there:
@@ -132,10 +133,10 @@ func checkClusterDataDir(d Device, dir string) error {
 			"messages, start a standalone broker on the old directory and move them with mortarmq backup and mortarmq restore")
 	}
 	state := filepath.Join(dir, wal.ReplicaStateName)
-	if there, err := exists(d, state); there || err != nil {
+	if there, err := pathExists(d, state); there || err != nil {
 		return err
 	}
-	there, err := exists(d, filepath.Join(dir, journalDir))
+	there, err := pathExists(d, filepath.Join(dir, journalDir))
 	if there {
 		return fmt.Errorf("%s is missing; it records this node's cluster and vote: restore it, or move the "+
 			"directory aside so that the node resyncs from its peers", state)
@@ -143,9 +144,9 @@ func checkClusterDataDir(d Device, dir string) error {
 	return err
 }
 
-// exists reports whether a file or directory is at path.
-func exists(d Device, path string) (bool, error) {
-	_, err := runOp(d, ring.Op{Kind: ring.Stat, Path: path})
+// pathExists reports whether a file or directory is at path.
+func pathExists(d Device, path string) (bool, error) {
+	_, err := runDiskOpAndWait(d, ring.Op{Kind: ring.Stat, Path: path})
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		return err == nil, nil
 	}

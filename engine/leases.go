@@ -2,8 +2,9 @@ package engine
 
 import "context"
 
-// SaveLeases records the leases of work queues with order per key, so that their running jobs keep their keys through a
-// restart. Call it after Stopping, and before the connections are closed.
+// SaveLeases persists the message leases of work queues that have order per key. After a restart, a message that a
+// consumer is still processing then continues to block the later messages of its key. Call it after Stopping, and
+// before the connections are closed.
 func (e *Engine) SaveLeases(ctx context.Context) error {
 	select {
 	case err := <-e.coord.SaveLeases():
@@ -13,7 +14,8 @@ func (e *Engine) SaveLeases(ctx context.Context) error {
 	}
 }
 
-// SaveLeases is Engine.SaveLeases on a leader, and does nothing on another node. A transfer saves them by itself.
+// SaveLeases calls Engine.SaveLeases on a leader, and does nothing on another node. A leadership transfer saves the
+// leases without this call.
 func (n *Node) SaveLeases(ctx context.Context) error {
 	if e := n.servingEngine.Load(); e != nil {
 		return e.SaveLeases(ctx)

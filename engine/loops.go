@@ -10,8 +10,9 @@ import (
 // Loops lists the engine's loops, so that their progress can be watched. Any goroutine may call it.
 func (e *Engine) Loops() []loopwatch.Loop { return slices.Concat(e.coord.Loops(), e.shards.Loops()) }
 
-// stacksOf returns the stacks of the loops that still run. Loops of one kind share their frame.
-func stacksOf(loops []loopwatch.Loop) string {
+// loopStackTraces returns the stack traces of the loops that are still running. Loops of one kind have the same Frame,
+// which finds the stacks of all of them, so each Frame is looked up once.
+func loopStackTraces(loops []loopwatch.Loop) string {
 	var all []string
 	seen := map[string]bool{}
 	for _, l := range loops {
@@ -28,7 +29,7 @@ func stacksOf(loops []loopwatch.Loop) string {
 
 // Loops lists the control loop and the loops of the current engine. Any goroutine may call it.
 func (n *Node) Loops() []loopwatch.Loop {
-	loops := []loopwatch.Loop{{Name: "node control loop", Pulse: &n.pulse, Frame: "engine.(*Node).run"}}
+	loops := []loopwatch.Loop{{Name: "node control loop", Pulse: &n.loopProgressCounter, Frame: "engine.(*Node).run"}}
 	if e := n.engine.Load(); e != nil {
 		loops = append(loops, e.Loops()...)
 	}
@@ -37,10 +38,11 @@ func (n *Node) Loops() []loopwatch.Loop {
 
 // SetLoopStalled records whether a loop that clients need is stalled, in the node or in a listener. While one is, the
 // node is unfit to lead, and refers its clients to the other nodes unless it still leads. Any goroutine may call it.
-func (n *Node) SetLoopStalled(stalled bool) { n.fitness.set(reasonStalledLoop, stalled) }
+func (n *Node) SetLoopStalled(stalled bool) { n.fitness.setUnfitReason(reasonStalledLoop, stalled) }
 
-// Sidelined reports whether the node has a stalled loop and holds no lease. The requests that it has accepted may never
-// get a response then. It does not depend on the control loop, which may be the stalled one. Any goroutine may call it.
+// Sidelined reports whether the node has a stalled loop and holds no leader lease. In that state, the requests that it
+// has accepted may never get a response. The result does not depend on the control loop, which may be the stalled one.
+// Any goroutine may call it.
 func (n *Node) Sidelined() bool {
-	return n.fitness.reasons()&reasonStalledLoop != 0 && int64(n.now()) >= n.leaseEnd.Load()
+	return n.fitness.unfitReasons()&reasonStalledLoop != 0 && int64(n.now()) >= n.leaseEnd.Load()
 }

@@ -2,12 +2,15 @@ package engine
 
 import "github.com/mortarmq/mortarmq/ring"
 
-// These constants size the memory that is faulted in before it is needed. Any steady load fills the tail cache, so that
-// much is prepared at startup: on a machine with few CPUs, even a page fault on another thread can delay a commit.
+// These constants set how much pool memory is faulted in ahead of use. Any steady load fills the cache of recent rounds
+// (Options.TailBytes), so that amount is faulted in at startup. Doing it later could delay commits: on a machine with
+// few CPUs, even a page fault on another thread does.
 const (
-	// maxInitialPoolBytes, for all shards together, keeps an idle broker under 100 MB.
+	// maxInitialPoolBytes bounds the memory that all shards together fault in at startup. It keeps an idle broker under
+	// 100 MB.
 	maxInitialPoolBytes = 64 << 20
-	// poolSpareBytes are kept ready for further growth by all shards together, and at least minPoolSpareBytes by each.
+	// poolSpareBytes is how much unused memory all shards together keep faulted in. Each shard keeps at least
+	// minPoolSpareBytes.
 	poolSpareBytes    = 8 << 20
 	minPoolSpareBytes = 2 << 20
 )

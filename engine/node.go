@@ -27,25 +27,26 @@ import (
 // NodeInfo is one of a cluster's nodes.
 type NodeInfo struct {
 	ID replica.NodeID
-	// ClientAddr is the host:port that clients are sent to when it leads.
+	// ClientAddr is the host:port that clients are redirected to when this node leads.
 	ClientAddr string
 }
 
 // NodeOptions configures a Node.
 type NodeOptions struct {
-	// Engine configures the node's engine. A new cluster gets the Shards of the nodes that set it, which must agree.
-	// An existing cluster keeps its number.
+	// Engine configures the node's engine. Engine.Shards applies only when a new cluster forms, and all nodes that set
+	// it must agree. An existing cluster keeps its number of shards.
 	Engine Options
 	// DefaultShards is the number of shards of a cluster that this node forms if no node sets one. 0 means 1.
 	DefaultShards int
 	Self          replica.NodeID
-	// Name returns what operators call a node, which need not belong to the cluster. nil means its number.
+	// Name returns the name by which operators know a node. It must also accept ids that are not in the cluster. If
+	// Name is nil, a node's name is its id.
 	Name func(replica.NodeID) string
 	// Nodes lists all nodes of the cluster, including this one.
 	Nodes []NodeInfo
-	// Rank is this node's place among the preferred leaders, from 0.
+	// Rank is this node's position in the order of preferred leaders. 0 is the most preferred.
 	Rank int
-	// QuorumTimeout, SoftGap, SoftGapBytes and HardGap are as in replica.Config; 0 means its default.
+	// These timeouts and limits are passed to replica.Config, which describes them. 0 selects the default.
 	Heartbeat, Lease, QuorumTimeout, SoftGap, HardGap time.Duration
 	SoftGapBytes                                      uint64
 	// Peers sends to the other nodes.
@@ -61,7 +62,7 @@ type NodeOptions struct {
 	// PrepareTransfer, if set, is called repeatedly before a planned transfer until it returns nil. Its error says what
 	// the transfer waits for. It must not block.
 	PrepareTransfer func() error
-	// Random is a source of random numbers that differs between nodes and starts; nil means the system's.
+	// Random returns random numbers, which must differ between nodes and between starts. nil means the system's source.
 	Random func() uint64
 }
 
@@ -71,69 +72,71 @@ const diskStallTimeout = 2 * time.Second
 // resignTimeout is how long a leader that resigns waits for its rounds in flight to commit.
 const resignTimeout = time.Second
 
-// After heartbeatsUntilSilence missed heartbeats, a follower treats the heartbeats of the next staleHeartbeatIntervals
-// intervals as possibly stale. If its process was not frozen, only the network can have delayed them, so the period is
-// limited to heartbeatBurstWindow.
+// When heartbeats resume after a gap of more than heartbeatsUntilSilence intervals, the first ones may have been
+// queued, and carry outdated commit indexes. A follower therefore distrusts heartbeats for the next
+// staleHeartbeatIntervals intervals. If its process was not frozen during the gap, only the network can have queued
+// them, so that period is at most heartbeatBurstWindow.
 const (
 	heartbeatsUntilSilence  = 5
 	staleHeartbeatIntervals = 3
 	heartbeatBurstWindow    = 300 * time.Millisecond
 )
 
-// A follower becomes healthy only if its last heartbeat is at most maxHeartbeatAgeIntervals old. The difference from
-// heartbeatsUntilSilence leaves time for the next heartbeat, because a new leader's first heartbeat has no commit
-// indexes.
+// maxHeartbeatAgeIntervals is how many heartbeat intervals old a follower's last heartbeat may be when the follower
+// becomes healthy. It is lower than heartbeatsUntilSilence to leave time for one more heartbeat before the gap counts
+// as a silence. That is needed because a new leader's first heartbeat has no commit indexes.
 const maxHeartbeatAgeIntervals = 2
 
 // frozenLoopThreshold is how long the control loop may go without a turn before the node's status counts as stale.
 const frozenLoopThreshold = time.Second
 
-// Node is a broker in a cluster. It carries out the decisions of replica.Node with an engine that stands by, leads or
-// is being reopened. Its control loop is a goroutine locked to its thread. Any goroutine may hand it what clients and
-// other nodes send.
+// Node is a broker in a cluster. It runs the replication state machine, replica.Node, and applies that machine's
+// outputs to an Engine, which is a standby, is leading or is being reopened. The node's control loop is a goroutine
+// locked to its thread. Any goroutine may pass the node requests from clients and frames from other nodes.
 //
 // A node that stops leading reopens its engine, so that recovery discards the state of its uncommitted proposals.
 type Node struct {
-	opts    NodeOptions
-	log     *slog.Logger
-	cluster port.Cluster
-	inbox   *mpsc.Queue[nodeEvent]
-	done    chan struct{}
+	opts     NodeOptions
+	log      *slog.Logger
+	cluster  port.Cluster
+	inbox    *mpsc.Queue[nodeEvent]
+	loopDone chan struct{}
 
 	// Read by other goroutines.
 	engine              atomic.Pointer[Engine]        // nil while none is open
 	servingEngine       atomic.Pointer[Engine]        // the engine that accepts clients' requests, or nil
-	leader              atomic.Pointer[leaderAddress] // nil if unknown
+	leaderAddr          atomic.Pointer[leaderAddress] // nil if unknown
 	status              atomic.Pointer[NodeStatus]
-	device              runloop.DeviceRef
+	deviceWaker         runloop.DeviceRef
 	identity            brokerIdentity
 	lastTurnAt          atomic.Int64 // when the control loop last ran
-	leaseEnd            atomic.Int64 // until when the node may serve without another turn
-	time                *clusterTime
+	leaseEnd            atomic.Int64 // when the leader lease expires, unless the control loop renews it
+	clusterTime         *clusterTime
 	featureLevels       featureLevelReports
-	levelAtStart        uint16
-	readState           nodeReads
+	featureLevelAtStart uint16
+	followerReads       followerReadState
 	nomineeHeldRequests nomineeHeldRequests
-	transfer            leaderTransfer
+	leaderTransfer      leaderTransfer
 	refusalWatchdog     shardRefusalWatchdog
-	fitness             fitness
-	pulse               loopwatch.Pulse
+	fitness             leaderFitness
+	loopProgressCounter loopwatch.Pulse
 
 	// The rest belongs to the control loop.
-	nodeAddrs    map[replica.NodeID]*leaderAddress
-	disk         Device
-	pool         *ring.Pool
-	stateFile    *wal.ReplicaFile
-	stateMachine *replica.Node
+	nodeAddrs     map[replica.NodeID]*leaderAddress
+	disk          Device
+	stateFilePool *ring.Pool
+	stateFile     *wal.ReplicaFile
+	stateMachine  *replica.Node
 
 	reopener      engineReopener
-	disks         diskMonitor
+	diskMonitor   diskMonitor
 	catchupSource catchupSource
-	shutdown      shutdown
+	shutdown      shutdownState
 
 	ledEpoch replica.Epoch // the epoch that the engine leads or led in
-	// deposedUntilRestart is set if the engine has led and will not be reopened before a restart. It still follows and
-	// acknowledges rounds, but its sequences include uncommitted messages, so it cannot request a catch-up.
+	// deposedUntilRestart is set if the engine has stopped leading and will not be reopened before the process
+	// restarts. The engine still follows and acknowledges rounds. It cannot request a catch-up, because its partitions'
+	// next sequences count messages that were never committed.
 	deposedUntilRestart bool
 	fenceReplies        logReplies
 	logOpenReplies      logReplies
@@ -144,14 +147,14 @@ type Node struct {
 	lastHeartbeatAt, heartbeatsStaleUntil, resumedFromFreezeAt time.Duration
 	// diverged is set if this node and the leader have committed different rounds.
 	diverged           bool
-	takeoverPossibleAt time.Duration // last sign that a peer could replace this damaged leader
+	takeoverPossibleAt time.Duration // when it last seemed that a peer could replace this damaged leader
 	lastBulkTransferID uint32
 	diskStalled        bool
 	diskFailed         bool // the disk has failed; only a restart clears this
-	progress           replica.Progress
-	spareEvents        []nodeEvent
-	nap                runloop.Nap // used only by a stepped node
-	err                error
+	progressBuffer     replica.Progress
+	spareEventBuffer   []nodeEvent
+	steppedSleepState  runloop.Nap // used only by a stepped node
+	fatalErr           error
 }
 
 // NodeStatus describes a node for operators.
@@ -168,11 +171,12 @@ type NodeStatus struct {
 	// Frozen is set if the control loop has not run for a while, because the process was suspended or hangs. The other
 	// fields are then stale.
 	Frozen bool
-	// Stalled is set if a flush has taken too long. The node does not lead, and acknowledges nothing.
+	// Stalled is set if a flush, or the reopening of the engine, has taken too long. The node does not lead, and
+	// acknowledges nothing.
 	Stalled bool
-	// Behind is set if a follower still lacks rounds that were committed before it started, or that have left the
-	// leader's memory. It can still vote. After missing several heartbeats, it counts as behind until later ones show
-	// otherwise.
+	// Behind is set if a follower still lacks rounds that were committed before it started, or that are no longer in
+	// the leader's memory. Such a follower can still vote. A follower that has missed several heartbeats also counts as
+	// behind, until later heartbeats show that it is up to date.
 	Behind bool
 	// Refilling is set if the node's data is incomplete. It is not a voter yet, or is catching up in bulk.
 	Refilling bool
@@ -183,7 +187,7 @@ type NodeStatus struct {
 	// Failed is set if the disk has failed, or the engine cannot be opened or cannot serve the committed data. The node
 	// neither leads nor votes until it is restarted.
 	Failed bool
-	// Unfit is why the node leads only if no other can, or 0.
+	// Unfit holds the reasons why the node should lead only if no other node can. It is 0 if there are none.
 	Unfit replica.Unfitness
 }
 
@@ -212,8 +216,8 @@ type nodeEvent struct {
 	message    *replica.Message
 	epoch      replica.Epoch
 	requestID  uint64 // see logReplies
-	log        int
-	end        replica.End
+	logNumber  int
+	logEnd     replica.End
 	transferID uint32
 	frame      peerwire.BulkFrame
 	payload    peerwire.Payload
@@ -225,8 +229,9 @@ type nodeEvent struct {
 // runOnLoop runs f on the control loop.
 func (n *Node) runOnLoop(f func()) { n.inbox.Push(nodeEvent{kind: nodeRunFunc, run: f}) }
 
-// OpenNode reads the node's promises, opens its engine if it already belongs to a cluster, and starts its control loop.
-// The transport may deliver from then on, and Peers must be ready to send.
+// OpenNode reads the node's persisted replication state, opens its engine if it already belongs to a cluster, and
+// starts its control loop. o.Peers must be ready to send. Once OpenNode returns, the transport may deliver frames to
+// the node.
 func OpenNode(o NodeOptions) (*Node, error) {
 	if o.Engine.Logger == nil {
 		o.Engine.Logger = slog.Default()
@@ -243,43 +248,43 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	if o.DefaultShards < 0 || o.DefaultShards > maxShards {
 		return nil, fmt.Errorf("DefaultShards is %d: use 0 to %d", o.DefaultShards, maxShards)
 	}
-	n := &Node{opts: o, log: o.Engine.Logger, done: make(chan struct{})}
+	n := &Node{opts: o, log: o.Engine.Logger, loopDone: make(chan struct{})}
 	n.cluster = port.Cluster{Self: o.Self, Peers: o.Peers, Name: o.Name}
 	for _, info := range o.Nodes {
 		n.cluster.Nodes = append(n.cluster.Nodes, info.ID)
 	}
 	slices.Sort(n.cluster.Nodes)
-	n.readState.init(&o, n.now())
+	n.followerReads.init(&o, n.now())
 	n.setClientAddrs(o.Nodes)
 	n.log = n.log.With("node", o.Name(o.Self))
-	n.time = newClusterTime(&n.opts, &n.cluster, n.log)
-	n.inbox = mpsc.New[nodeEvent](n.device.Wake)
-	n.reopener = engineReopener{log: n.log, stepped: o.Engine.Stepped, deliverResult: n.deliverEngine}
+	n.clusterTime = newClusterTime(&n.opts, &n.cluster, n.log)
+	n.inbox = mpsc.New[nodeEvent](n.deviceWaker.Wake)
+	n.reopener = engineReopener{log: n.log, stepped: o.Engine.Stepped, deliverResult: n.deliverReopenResult}
 	n.status.Store(&NodeStatus{Role: "starting"})
 	if o.Engine.Stepped {
-		return n, n.open()
+		return n, n.initialize()
 	}
 	ready := make(chan error, 1)
 	go n.run(ready)
 	if err := <-ready; err != nil {
-		<-n.done
+		<-n.loopDone
 		return nil, err
 	}
-	n.time.start(n.Engine)
+	n.clusterTime.start(n.Engine)
 	return n, nil
 }
 
 func (n *Node) run(ready chan<- error) {
 	runloop.Dedicate("node")
-	defer close(n.done)
-	if err := n.open(); err != nil {
+	defer close(n.loopDone)
+	if err := n.initialize(); err != nil {
 		ready <- err
 		return
 	}
 	ready <- nil
-	for !n.shutdown.ended {
-		progress, next := n.turn()
-		if progress || n.shutdown.ended || !n.inbox.Sleep() {
+	for !n.shutdown.loopEnded {
+		progress, next := n.runTurn()
+		if progress || n.shutdown.loopEnded || !n.inbox.Sleep() {
 			continue
 		}
 		timeout := max(next-n.now(), 0)
@@ -295,7 +300,8 @@ func (n *Node) run(ready chan<- error) {
 // reportDiskFailure notifies the control loop that a disk has failed. Any goroutine may call it.
 func (n *Node) reportDiskFailure(err error) { n.inbox.Push(nodeEvent{kind: nodeDiskFailed, err: err}) }
 
-// now is the clock of leases. It is monotonic, and keeps running while the machine is suspended.
+// now returns the time that leader leases are measured in. It is monotonic, and keeps running while the machine is
+// suspended.
 func (n *Node) now() time.Duration {
 	if c := n.opts.Engine.Clock; c != nil {
 		return c.Now()
@@ -307,22 +313,22 @@ func (n *Node) now() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-// turn does everything that can be done without blocking, and returns when the next turn is due.
-func (n *Node) turn() (progress bool, next time.Duration) {
-	n.pulse.Beat()
+// runTurn does everything that can be done without blocking, and returns when the next turn is due.
+func (n *Node) runTurn() (progress bool, next time.Duration) {
+	n.loopProgressCounter.Beat()
 	n.recordResumeAfterFreeze()
-	events := n.inbox.Drain(n.spareEvents)
+	events := n.inbox.Drain(n.spareEventBuffer)
 	for i := range events {
-		n.pulse.Beat()
-		n.handle(&events[i])
+		n.loopProgressCounter.Beat()
+		n.handleEvent(&events[i])
 		n.executeOutputs()
 	}
-	n.spareEvents = events
-	n.time.step(n.now(), n.engine.Load(), n.status.Load().LeaderName != "")
+	n.spareEventBuffer = events
+	n.clusterTime.step(n.now(), n.engine.Load(), n.status.Load().LeaderName != "")
 	n.pollLogsAndDisks()
-	n.fitness.set(reasonWrongClock, n.time.latestStatus.Load().Wrong)
-	n.fitness.report(n.now(), n.stateMachine)
-	n.refusalWatchdog.check(n.now())
+	n.fitness.setUnfitReason(reasonWrongClock, n.clusterTime.latestStatus.Load().Wrong)
+	n.fitness.reportIfChanged(n.now(), n.stateMachine)
+	n.refusalWatchdog.notifyIfOverdue(n.now())
 	if now := n.now(); now >= n.stateMachine.Deadline() {
 		n.stateMachine.Tick(now)
 	}
@@ -336,7 +342,8 @@ func (n *Node) turn() (progress bool, next time.Duration) {
 	n.publishStatus()
 	n.stepShutdown()
 	n.lastTurnAt.Store(int64(n.now()))
-	// Progress and stalled flushes are found by polling.
+	// The shards do not notify the node of their progress or of stalled flushes, so take a turn at least every
+	// pollInterval.
 	now := n.now()
 	return progress || len(events) > 0, max(min(next, n.stateMachine.Deadline(), now+pollInterval), now+minControlLoopPause)
 }
@@ -364,7 +371,7 @@ const pollInterval = 50 * time.Millisecond
 func (n *Node) pollLogsAndDisks() {
 	e := n.engine.Load()
 	if e == nil {
-		n.reopener.retry(n.now())
+		n.reopener.retryIfDue(n.now())
 		if !n.diskStalled && n.reopener.isStalled(n.now()) {
 			n.diskStalled = true
 			n.log.Warn("reopening the engine is slow; this node cannot lead until it is open",
@@ -375,13 +382,13 @@ func (n *Node) pollLogsAndDisks() {
 	}
 	stalled := false
 	for i, s := range e.shards {
-		n.logs.at(i).staleHeartbeatQueued = s.Doubting()
-		changed, since := s.Progress(&n.progress)
+		n.logs.getOrCreate(i).staleHeartbeatQueued = s.Doubting()
+		changed, since := s.Progress(&n.progressBuffer)
 		if changed {
-			n.stateMachine.Progress(n.now(), i, &n.progress)
-			n.diverged = n.diverged || n.progress.Diverged
-			n.logs.at(i).mayLackCommittedRounds = !n.progress.Complete
-			n.logs.at(i).lag.commit = n.progress.Commit
+			n.stateMachine.Progress(n.now(), i, &n.progressBuffer)
+			n.diverged = n.diverged || n.progressBuffer.Diverged
+			n.logs.getOrCreate(i).mayLackCommittedRounds = !n.progressBuffer.Complete
+			n.logs.getOrCreate(i).commitLag.localCommit = n.progressBuffer.Commit
 		}
 		// Right after a freeze, a flush may look slow only because the whole process was suspended.
 		stalled = stalled || (since != 0 && e.now()-since > diskStallTimeout && n.now()-n.resumedFromFreezeAt > diskStallTimeout)
@@ -392,9 +399,9 @@ func (n *Node) pollLogsAndDisks() {
 	if n.logs.any((*logState).isRepairing) {
 		n.startRepair(e)
 	}
-	n.disks.compareSpeeds(n.now(), e.shards, n.servingEngine.Load() != nil)
-	n.disks.updateSpace(n.now(), e.shards.Room())
-	n.disks.sendTrimsToFullPeers(n.now(), e.coord)
+	n.diskMonitor.compareSpeeds(n.now(), e.shards, n.servingEngine.Load() != nil)
+	n.diskMonitor.updateSpace(n.now(), e.shards.Room())
+	n.diskMonitor.sendTrimsToFullPeers(n.now(), e.coord)
 	if stalled != n.diskStalled {
 		n.diskStalled = stalled
 		if stalled {
@@ -405,7 +412,7 @@ func (n *Node) pollLogsAndDisks() {
 	}
 }
 
-func (n *Node) handle(ev *nodeEvent) {
+func (n *Node) handleEvent(ev *nodeEvent) {
 	now := n.now()
 	switch ev.kind {
 	case nodeMessage:
@@ -415,24 +422,24 @@ func (n *Node) handle(ev *nodeEvent) {
 	case nodeDisconnected:
 		n.stateMachine.Disconnected(now, ev.from)
 	case nodeLogFenced:
-		if n.fenceReplies.record(ev.requestID, ev.log, ev.end) {
+		if n.fenceReplies.recordReply(ev.requestID, ev.logNumber, ev.logEnd) {
 			n.onAllLogsFenced()
 		}
 	case nodeLogOpened:
-		if n.logOpenReplies.record(ev.requestID, ev.log, ev.end) {
+		if n.logOpenReplies.recordReply(ev.requestID, ev.logNumber, ev.logEnd) {
 			n.onAllLogsOpened()
 		}
 	case nodeLogProbed:
-		if n.probeReplies.record(ev.requestID, ev.log, ev.end) {
-			lasts := make([]replica.Index, len(n.probeReplies.ends))
+		if n.probeReplies.recordReply(ev.requestID, ev.logNumber, ev.logEnd) {
+			lasts := make([]replica.Index, len(n.probeReplies.logEnds))
 			for i := range lasts {
-				lasts[i] = n.probeReplies.ends[i].Last.Index
+				lasts[i] = n.probeReplies.logEnds[i].Last.Index
 			}
 			n.stateMachine.Probed(now, n.probeReplies.epoch, lasts)
 		}
 	case nodeLeadResult:
 		if ev.epoch != n.stateMachine.State().Promised {
-			return // it no longer leads
+			return // the result is for an epoch that has ended
 		}
 		if ev.err != nil {
 			n.log.Error("elected leader cannot serve the committed data", logevent.LeaderCannotServe.Attr(),
@@ -461,7 +468,8 @@ func (n *Node) handle(ev *nodeEvent) {
 	}
 }
 
-// executeOutputs executes the state machine's outputs in order. Those for the logs wait while there is no engine.
+// executeOutputs executes the state machine's outputs in order. While no engine is open, the outputs that need the logs
+// are postponed.
 func (n *Node) executeOutputs() {
 	for {
 		outs := n.stateMachine.Take()
@@ -469,12 +477,12 @@ func (n *Node) executeOutputs() {
 			return
 		}
 		for _, o := range outs {
-			if n.needsLogs(o) && n.engine.Load() == nil {
+			if n.outputNeedsLogs(o) && n.engine.Load() == nil {
 				if _, again := o.(replica.LeaderCommits); again {
 					continue // the next heartbeat repeats it
 				}
 				if f, follows := o.(replica.FollowLeader); follows {
-					n.leader.Store(n.nodeAddrs[f.Leader]) // clients need not wait for the logs
+					n.leaderAddr.Store(n.nodeAddrs[f.Leader]) // clients need not wait for the logs
 				}
 				n.reopener.postpone(o)
 				continue
@@ -484,7 +492,7 @@ func (n *Node) executeOutputs() {
 	}
 }
 
-func (n *Node) needsLogs(o replica.Output) bool {
+func (n *Node) outputNeedsLogs(o replica.Output) bool {
 	switch o.(type) {
 	case replica.FenceLogs, replica.FetchLog, replica.Lead, replica.PeerJoined, replica.PeerLeft, replica.FollowLeader,
 		replica.LeaderCommits, replica.ProbeLogs, replica.StartCatchup, replica.SetRoom:
@@ -509,7 +517,7 @@ func (n *Node) executeOutput(o replica.Output) {
 		n.log.Info("cluster formed", logevent.ClusterFormed.Attr(), "cluster", fmt.Sprintf("%x", o.Cluster),
 			"logs", o.Logs)
 		n.checkShardCountSetting(int(o.Logs))
-		n.reopen(int(o.Logs))
+		n.reopenEngine(int(o.Logs))
 	case replica.FenceLogs:
 		n.fenceLogs(o.Epoch)
 	case replica.FetchLog:
@@ -529,7 +537,7 @@ func (n *Node) executeOutput(o replica.Output) {
 	case replica.FollowLeader:
 		n.followLeader(o)
 	case replica.LeaderLost:
-		n.leader.Store(nil)
+		n.leaderAddr.Store(nil)
 	case replica.LeaderCommits:
 		n.onLeaderCommits(&o)
 	case replica.Serve:
@@ -541,10 +549,10 @@ func (n *Node) executeOutput(o replica.Output) {
 	case replica.SetQuorum:
 		n.setQuorum(o)
 	case replica.SetRoom:
-		n.disks.refuseIfMajorityFull(o, n.engine.Load().shards)
+		n.diskMonitor.refuseIfMajorityFull(o, n.engine.Load().shards)
 	case replica.StartCatchup:
-		// The output may have waited while another catch-up ended. The state machine would then ignore the end of this
-		// one, and never follow a leader again.
+		// This output may have been postponed while another catch-up of the log completed. If a catch-up that is no
+		// longer wanted were started, the state machine would ignore its completion and never follow a leader again.
 		if n.stateMachine.Catching(o.Log) {
 			n.startCatchup(o)
 		}
@@ -553,14 +561,15 @@ func (n *Node) executeOutput(o replica.Output) {
 	}
 }
 
-// onLeaderCommits passes a heartbeat's commit indexes to the logs. After a silence the first heartbeats may be stale,
-// having queued while this node was frozen. The node counts as behind until it has what later ones report.
+// onLeaderCommits passes a heartbeat's commit indexes to the logs. After a gap, the first heartbeats may be stale,
+// because they were queued while this node was frozen. The node then counts as behind until its logs have reached the
+// commit indexes of later heartbeats.
 func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
 	now, beat := n.now(), cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
 	if now-n.lastHeartbeatAt > heartbeatsUntilSilence*beat {
 		staleFor := staleHeartbeatIntervals * beat
 		if n.resumedFromFreezeAt <= n.lastHeartbeatAt {
-			staleFor = min(staleFor, heartbeatBurstWindow) // after an election, for example
+			staleFor = min(staleFor, heartbeatBurstWindow) // not frozen; the gap may be due to an election
 		}
 		n.heartbeatsStaleUntil = now + staleFor
 	}
@@ -568,13 +577,14 @@ func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
 	for i, c := range o.Commits {
 		if s := n.shard(i); s != nil {
 			s.LeaderCommit(o.Epoch, c, now < n.heartbeatsStaleUntil)
-			n.logs.at(i).lag.onHeartbeat(now, c)
+			n.logs.getOrCreate(i).commitLag.onHeartbeat(now, c)
 		}
 	}
 }
 
-// followerMayStillLag reports whether a follower that is about to become healthy may yet be found behind by
-// onLeaderCommits. It then counts as behind already, so that its health does not flap.
+// followerMayStillLag reports whether this follower should still count as behind although it seems to have recovered.
+// That is so while its last heartbeat is old, or a possibly stale one is unprocessed, because onLeaderCommits could
+// then mark it as behind again and make its health flap. was is the previous status.
 func (n *Node) followerMayStillLag(was *NodeStatus) bool {
 	leader, epoch := n.stateMachine.Leader()
 	if leader == 0 || leader == n.opts.Self {
@@ -608,11 +618,11 @@ func (n *Node) publishStatus() {
 	leader, epoch := n.stateMachine.Leader()
 	st := NodeStatus{
 		Epoch: epoch, Role: n.stateMachine.Role(), Standing: n.stateMachine.Standing(), Cluster: n.stateMachine.State().Cluster,
-		Quorum: n.status.Load().Quorum, FullDisks: n.disks.fullDisks(),
+		Quorum: n.status.Load().Quorum, FullDisks: n.diskMonitor.fullDisks(),
 		Reopening: n.reopener.inProgress, Stalled: n.diskStalled, Diverged: n.diverged,
 		Serving: n.servingEngine.Load() != nil && n.stateMachine.Serving(n.now()),
 		Behind:  n.reopener.inProgress || n.logs.any((*logState).isIncomplete) || n.now() < n.heartbeatsStaleUntil,
-		Failed:  n.diskFailed || n.err != nil || n.stateMachine.Failed(),
+		Failed:  n.diskFailed || n.fatalErr != nil || n.stateMachine.Failed(),
 		Unfit:   n.fitness.reportedUnfitness,
 	}
 	if h := n.nodeAddrs[leader]; h != nil {
@@ -622,7 +632,7 @@ func (n *Node) publishStatus() {
 	n.leaseEnd.Store(int64(n.stateMachine.LeaseEnd()))
 	n.publishReadRole(&st)
 	was := n.status.Load()
-	st.Behind = st.Behind || n.followerMayStillLag(was) // after publishReadRole: reads need not stop any sooner
+	st.Behind = st.Behind || n.followerMayStillLag(was) // set after publishReadRole, so that it does not stop reads
 	if st == *was {
 		return
 	}

@@ -18,11 +18,11 @@ func (n *Node) SetClientAddrs(nodes []NodeInfo) {
 
 func (n *Node) setClientAddrs(nodes []NodeInfo) {
 	hints := make(map[replica.NodeID]*leaderAddress, len(nodes))
-	addrs := []string{""} // this node's comes first
+	addrs := []string{""} // index 0 is reserved for this node's address
 	for _, info := range nodes {
 		hints[info.ID] = &leaderAddress{n.nameOf(info.ID), info.ClientAddr}
 		if old := n.nodeAddrs[info.ID]; old != nil {
-			n.leader.CompareAndSwap(old, hints[info.ID])
+			n.leaderAddr.CompareAndSwap(old, hints[info.ID])
 		}
 		if info.ID == n.opts.Self {
 			addrs[0] = info.ClientAddr
@@ -31,7 +31,7 @@ func (n *Node) setClientAddrs(nodes []NodeInfo) {
 		}
 	}
 	n.nodeAddrs = hints
-	n.readState.replicaReads.Addrs.Store(&addrs)
+	n.followerReads.replicaReads.Addrs.Store(&addrs)
 }
 
 func (n *Node) nameOf(id replica.NodeID) string { return n.opts.Name(id) }

@@ -8,42 +8,43 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 )
 
-// minHandOverDuration is how long a leader that hands over keeps leading at least, so that it responds to what its
-// clients have already sent.
+// minHandOverDuration is the minimum time for which a leader keeps leading after HandOver, so that it responds to the
+// requests that its clients have already sent.
 const minHandOverDuration = 100 * time.Millisecond
 
-// shutdown decides when a node that is handing over or closing resigns, and when its control loop ends.
-type shutdown struct {
+// shutdownState decides when a node that is handing over or closing resigns, and when its control loop ends.
+type shutdownState struct {
 	// If handingOver is set, the node resigns between earliestResign and resignDeadline, and neither leads nor follows
 	// again.
 	handingOver                    bool
 	earliestResign, resignDeadline time.Duration
-	// If closing is set, the node resigns by closeDeadline. ended then stops the control loop.
-	closing, ended bool
-	closeDeadline  time.Duration
+	// If closing is set, the node resigns by closeDeadline. loopEnded then stops the control loop.
+	closing, loopEnded bool
+	closeDeadline      time.Duration
 }
 
-func (s *shutdown) beginHandOver(now time.Duration) {
+func (s *shutdownState) beginHandOver(now time.Duration) {
 	s.handingOver, s.earliestResign, s.resignDeadline = true, now+minHandOverDuration, now+resignTimeout
 }
 
-func (s *shutdown) beginClose(now time.Duration) {
+func (s *shutdownState) beginClose(now time.Duration) {
 	s.closing, s.closeDeadline = true, now+resignTimeout
 }
 
-func (s *shutdown) begun() bool { return s.handingOver || s.closing }
+func (s *shutdownState) hasBegun() bool { return s.handingOver || s.closing }
 
-// resignDue reports whether the node should resign now. serving is the engine that takes requests, or nil.
-func (s *shutdown) resignDue(now time.Duration, serving *Engine) bool {
+// shouldResign reports whether the node should resign now. serving is the engine that accepts requests, or nil.
+func (s *shutdownState) shouldResign(now time.Duration, serving *Engine) bool {
 	if s.closing {
-		return !s.ended && (serving == nil || now >= s.closeDeadline || serving.shards.Settled())
+		return !s.loopEnded && (serving == nil || now >= s.closeDeadline || serving.shards.Settled())
 	}
 	return s.handingOver && serving != nil && now >= s.earliestResign &&
 		(now >= s.resignDeadline || serving.shards.Settled())
 }
 
-// onResigned ends a closing node, unless it must wait for an engine that is being opened.
-func (s *shutdown) onResigned(opening bool) { s.ended = s.closing && !opening }
+// onResigned stops the control loop of a closing node. If an engine is still being opened, the loop keeps running until
+// that has finished.
+func (s *shutdownState) onResigned(opening bool) { s.loopEnded = s.closing && !opening }
 
 // Close resigns, so that another node can take over at once, and closes the engine. Close the clients' connections
 // before it, and the transport after it.
@@ -51,22 +52,23 @@ func (n *Node) Close(ctx context.Context) error {
 	if n.opts.Engine.Stepped {
 		return n.closeStepped()
 	}
-	defer n.time.stop(ctx)
+	defer n.clusterTime.stop(ctx)
 	n.inbox.Push(nodeEvent{kind: nodeClose})
-	if err := runloop.Await(ctx, n.done, "the control loop"); err != nil {
+	if err := runloop.Await(ctx, n.loopDone, "the control loop"); err != nil {
 		return err
 	}
-	return n.err
+	return n.fatalErr
 }
 
-// stepShutdown advances a hand-over or a close: once what is in flight has committed, the node resigns.
+// stepShutdown advances a hand-over or a close. The node resigns once its accepted requests have committed, or at the
+// deadline.
 func (n *Node) stepShutdown() {
-	if !n.shutdown.begun() || !n.shutdown.resignDue(n.now(), n.servingEngine.Load()) {
+	if !n.shutdown.hasBegun() || !n.shutdown.shouldResign(n.now(), n.servingEngine.Load()) {
 		return
 	}
 	n.stateMachine.Resign(n.now())
 	n.executeOutputs()
-	n.shutdown.onResigned(n.reopener.opening())
+	n.shutdown.onResigned(n.reopener.isAttemptRunning())
 }
 
 // HandOver makes the node resign once everything that it has accepted is committed, so that another node leads while
@@ -92,5 +94,5 @@ func (n *Node) closeResources() {
 			e = ev.engine
 		}
 	}
-	n.err = errors.Join(n.err, n.closeEngine(e), n.stateFile.Close(deviceWaiter(n.disk)), n.closeDevice())
+	n.fatalErr = errors.Join(n.fatalErr, n.closeEngine(e), n.stateFile.Close(deviceWaiter(n.disk)), n.closeDevice())
 }

@@ -73,7 +73,7 @@ func TestCloseWithPatience_WaitsForAsLongAsTheDiskHangs(t *testing.T) {
 func TestStacksOf_ShowsEachKindOfLoopOnce(t *testing.T) {
 	t.Parallel()
 	here := loopwatch.Loop{Frame: "engine.TestStacksOf_ShowsEachKindOfLoopOnce"}
-	stacks := stacksOf([]loopwatch.Loop{here, {Frame: "a loop that has ended"}, here})
+	stacks := loopStackTraces([]loopwatch.Loop{here, {Frame: "a loop that has ended"}, here})
 	if strings.Count(stacks, here.Frame) != 1 || strings.Contains(stacks, " | ") {
 		t.Errorf("stacks: %s", stacks)
 	}

@@ -21,8 +21,9 @@ import (
 // A slow disk in a cluster goes unnoticed until another node fails, because the others commit without it. The leader
 // therefore compares how long rounds take to reach each node's disk, its own included.
 const (
-	// A node is slow once it takes slowDiskLatencyFactor times the median of all nodes and more than minSlowLatency,
-	// and until it takes less than recoveredLatencyFactor times the median.
+	// A node becomes slow when its flush latency exceeds both slowDiskLatencyFactor times the median of all nodes and
+	// minSlowLatency. It recovers when the latency falls to recoveredLatencyFactor times the median, or to
+	// minSlowLatency.
 	slowDiskLatencyFactor, recoveredLatencyFactor = 10, 4
 	minSlowLatency                                = 2 * time.Millisecond
 	// slowLeaderTimeout is how long a leader's own disk must be slow before it hands over.
@@ -37,20 +38,20 @@ const (
 // operators. It belongs to the control loop.
 type diskMonitor struct {
 	log               *slog.Logger
-	machine           *replica.Node
+	stateMachine      *replica.Node
 	cluster           *port.Cluster
-	spaceReserveBytes int64 // Options.SpaceReserve
+	spaceReserveBytes int64 // Options.SpaceReserve, or its default
 
 	localSpace  replica.Space    // of this node's disk, as last reported to the state machine
 	fullPeers   []replica.NodeID // on a leader, the nodes whose disks are full
 	trimsSentAt time.Duration
 
-	reportedSlowDisks  map[slowDisk]bool // reported as slow and not recovered
+	reportedSlowDisks  map[logOnNode]bool // the disks that were logged as slow and have not recovered
 	speedsComparedAt   time.Duration
 	localDiskSlowSince time.Duration // when this leader's own disk became slow, or 0
 }
 
-type slowDisk struct {
+type logOnNode struct {
 	log  int
 	node replica.NodeID
 }
@@ -74,7 +75,7 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 		ids, latencies := s.Paces()
 		wasSlow := make([]bool, len(ids))
 		for i, id := range ids {
-			wasSlow[i] = m.reportedSlowDisks[slowDisk{log, id}]
+			wasSlow[i] = m.reportedSlowDisks[logOnNode{log, id}]
 		}
 		for i, slow := range findSlowNodes(latencies, wasSlow) {
 			if slow == wasSlow[i] {
@@ -83,16 +84,16 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 			names := m.cluster.Names(ids)
 			attrs := []any{"slow_node", names[i], "log", log, "takes", latencies[i], "nodes", names, "take", latencies}
 			if slow {
-				m.reportedSlowDisks[slowDisk{log, ids[i]}] = true
+				m.reportedSlowDisks[logOnNode{log, ids[i]}] = true
 				m.log.Warn("a node persists rounds much more slowly than its peers; check its disk and network",
 					append(attrs, logevent.NodeSlow.Attr())...)
 			} else {
-				delete(m.reportedSlowDisks, slowDisk{log, ids[i]})
+				delete(m.reportedSlowDisks, logOnNode{log, ids[i]})
 				m.log.Info("a slow node persists rounds as fast as its peers again",
 					append(attrs, logevent.NodeSpeedRecovered.Attr())...)
 			}
 		}
-		if m.reportedSlowDisks[slowDisk{log, m.cluster.Self}] {
+		if m.reportedSlowDisks[logOnNode{log, m.cluster.Self}] {
 			selfSlow, fastest = true, ids[slices.Index(latencies, slices.Min(latencies))]
 		}
 	}
@@ -102,7 +103,7 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 	case m.localDiskSlowSince == 0:
 		m.localDiskSlowSince = now
 	case now-m.localDiskSlowSince >= slowLeaderTimeout:
-		m.machine.Outpaced(now, fastest)
+		m.stateMachine.Outpaced(now, fastest)
 	}
 }
 
@@ -126,8 +127,8 @@ func findSlowNodes(latencies []time.Duration, wasSlow []bool) []bool {
 	return slow
 }
 
-// updateSpace reports this node's free space to the state machine. A full disk recovers only with some margin, so that
-// it does not flap.
+// updateSpace reports this node's free space to the state machine. freeBytes is negative if the disk is nearly full.
+// The disk then counts as full until half of spaceReserveBytes is free, so that its state does not flap.
 func (m *diskMonitor) updateSpace(now time.Duration, freeBytes int64) {
 	space := replica.Space{Full: freeBytes < 0 || (m.localSpace.Full && freeBytes < m.spaceReserveBytes/2)}
 	if freeBytes > 0 && freeBytes < math.MaxInt64 {
@@ -145,10 +146,11 @@ func (m *diskMonitor) updateSpace(now time.Duration, freeBytes int64) {
 		}
 	}
 	m.localSpace = space
-	m.machine.SetSpace(now, space)
+	m.stateMachine.SetSpace(now, space)
 }
 
-// refuseIfMajorityFull refuses publishes while no majority has disk space.
+// refuseIfMajorityFull makes the shards refuse publishes if no majority of the nodes has disk space, and accept them
+// again otherwise.
 func (m *diskMonitor) refuseIfMajorityFull(o replica.SetRoom, shards shard.Set) {
 	m.fullPeers = o.Full
 	var f *port.Refusal
@@ -173,11 +175,11 @@ func (m *diskMonitor) refuseIfMajorityFull(o replica.SetRoom, shards shard.Set) 
 
 // sendTrimsToFullPeers tells followers with full disks what retention has removed.
 func (m *diskMonitor) sendTrimsToFullPeers(now time.Duration, c *coord.Coordinator) {
-	if len(m.fullPeers) == 0 || now < m.trimsSentAt+sendTrimsEvery || !m.machine.Serving(now) {
+	if len(m.fullPeers) == 0 || now < m.trimsSentAt+sendTrimsEvery || !m.stateMachine.Serving(now) {
 		return
 	}
 	m.trimsSentAt = now
-	_, epoch := m.machine.Leader()
+	_, epoch := m.stateMachine.Leader()
 	peers := slices.Clone(m.fullPeers)
 	c.Beginnings(func(list []coord.Beginning) {
 		for part := range slices.Chunk(list, peerwire.MaxBeginnings) {
@@ -192,9 +194,10 @@ func (m *diskMonitor) sendTrimsToFullPeers(now time.Duration, c *coord.Coordinat
 	})
 }
 
-// applyLeaderTrims removes what the leader has trimmed, if this node's disk is full.
+// applyLeaderTrims handles a TRIMMED frame. If this node's disk is full, it deletes the segments whose messages the
+// leader's retention has removed.
 func (m *diskMonitor) applyLeaderTrims(from replica.NodeID, f *peerwire.Trimmed, c *coord.Coordinator) {
-	leader, epoch := m.machine.Leader()
+	leader, epoch := m.stateMachine.Leader()
 	if from != leader || f.Epoch != epoch || !m.localSpace.Full {
 		return
 	}
@@ -206,7 +209,7 @@ func (m *diskMonitor) applyLeaderTrims(from replica.NodeID, f *peerwire.Trimmed,
 }
 
 func (m *diskMonitor) fullDisks() (full FullDisks) {
-	leader, _ := m.machine.Leader()
+	leader, _ := m.stateMachine.Leader()
 	i := 0
 	for _, id := range m.cluster.Nodes {
 		if (id == m.cluster.Self && m.localSpace.Full) || (leader == m.cluster.Self && slices.Contains(m.fullPeers, id)) {

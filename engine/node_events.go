@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// clusterEvents gives each event of the replication state machine its log level and stable id.
-var clusterEvents = map[replica.EventKind]struct {
+// replicaEventLogging gives each event of the replication state machine its log level and stable id.
+var replicaEventLogging = map[replica.EventKind]struct {
 	level slog.Level
 	id    logevent.ID
 }{
@@ -46,7 +46,7 @@ func (n *Node) logEvent(o replica.Event) {
 	if n.logElectionAfterRestore(o) {
 		return
 	}
-	event := clusterEvents[o.What]
+	event := replicaEventLogging[o.What]
 	if o.What == replica.EventSteppedDown && o.Code == 0 { // a requested transfer or a shutdown
 		event.level = slog.LevelInfo
 	}

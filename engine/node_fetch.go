@@ -11,10 +11,11 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// An elected node completes its logs from other nodes before it leads. It fetches the rounds that a peer has in memory
-// (FETCH). If a log lacks older ones and is the cluster's only log, the election fails, so that the peer can lead. With
-// several logs, different nodes may be far ahead in different ones, so the log first catches up in bulk from the peer.
-// That is the last resort, because such a log discards rounds and depends on a single source meanwhile.
+// A node that has won an election may lack rounds, which it must get from a peer before it leads. It asks with FETCH
+// for the rounds that the peer has in memory. If it also lacks older rounds and the cluster has one log, the election
+// fails, so that the peer can lead instead. With several logs, a different node may be far ahead in each, so the
+// elected node requests a catch-up from the peer. That is the last resort, because the log then discards rounds and
+// depends on that one peer until the catch-up ends.
 
 // roundFetch tracks the missing rounds that an elected node fetches for one log. It belongs to the control loop.
 type roundFetch struct {
@@ -28,7 +29,7 @@ type roundFetch struct {
 }
 
 const (
-	// After fetchRetryInterval of silence a FETCH is repeated, and after fetchTimeout the fetch fails.
+	// A FETCH is repeated if no frame arrives for fetchRetryInterval. The fetch fails if none arrives for fetchTimeout.
 	fetchRetryInterval = 500 * time.Millisecond
 	fetchTimeout       = 5 * time.Second
 	// fetchReopenTimeout bounds how long an election waits for the engine to reopen after a catch-up.
@@ -42,19 +43,20 @@ var (
 
 func (n *Node) startFetch(o replica.FetchLog) {
 	f := &roundFetch{request: o, lastFrameAt: n.now(), firstTransferID: n.lastBulkTransferID + 1}
-	n.logs.at(o.Log).fetch = f
+	n.logs.getOrCreate(o.Log).electionFetch = f
 	switch {
 	case !n.stateMachine.Catching(o.Log):
 		n.requestRounds(f)
-	case n.disks.localSpace.Full:
+	case n.diskMonitor.localSpace.Full:
 		n.failFetch(f, errDiskTooFull)
 	default:
-		// Rounds cannot complete a log whose catch-up is unfinished, wherever it ends.
-		n.fetchInBulk(f, n.logs.at(o.Log).catchupFloor)
+		// A log with an unfinished catch-up may lack data from before its last round, so fetching later rounds cannot
+		// complete it.
+		n.fetchByCatchup(f, n.logs.getOrCreate(o.Log).catchupFloor)
 	}
 }
 
-// requestRounds requests the rounds after those that the log shares with the peer's.
+// requestRounds sends a FETCH for the rounds after the last one that this log and the peer's log have in common.
 func (n *Node) requestRounds(f *roundFetch) {
 	n.lastBulkTransferID++
 	f.transferID, f.retryAt, f.reopeningSince = n.lastBulkTransferID, n.now()+fetchRetryInterval, 0
@@ -67,13 +69,13 @@ func (n *Node) requestRounds(f *roundFetch) {
 func (n *Node) fetchDoneCallback(f *roundFetch) func(replica.End) {
 	log, id := f.request.Log, f.transferID
 	return func(end replica.End) {
-		n.inbox.Push(nodeEvent{kind: nodeFetchDone, log: log, transferID: id, end: end})
+		n.inbox.Push(nodeEvent{kind: nodeFetchDone, logNumber: log, transferID: id, logEnd: end})
 	}
 }
 
 // findFetch returns the fetch that a frame belongs to, or nil if it is no longer wanted.
 func (n *Node) findFetch(from replica.NodeID, t peerwire.Transfer) *roundFetch {
-	f := n.logs.copyOrZero(t.Log).fetch
+	f := n.logs.copyOrZero(t.Log).electionFetch
 	if f == nil || f.transferID != t.ID || f.request.From != from || !n.stateMachine.Fetches(f.request.Epoch) {
 		return nil
 	}
@@ -85,8 +87,9 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 	now := n.now()
 	t := ev.frame.Of()
 	if _, ok := ev.frame.(*peerwire.Fetched); ok {
-		// A large round may arrive after the request was repeated. The log knows whether it still needs it.
-		if f := n.logs.copyOrZero(t.Log).fetch; f != nil && f.firstTransferID <= t.ID && t.ID < f.transferID {
+		// A large round may arrive after the request was repeated under a new id. Accept it anyway: the log decides
+		// whether it still needs the round.
+		if f := n.logs.copyOrZero(t.Log).electionFetch; f != nil && f.firstTransferID <= t.ID && t.ID < f.transferID {
 			t.ID = f.transferID
 		}
 	}
@@ -114,45 +117,47 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 	}
 }
 
-// onFetchBehind handles a peer that has only the rounds after base in memory. The fetch continues from there if this
-// log has that round, and otherwise with a catch-up to a committed point.
+// onFetchBehind handles a BEHIND response to FETCH, which says that the peer's memory holds only the rounds after base.
+// If this log has the round base, the fetch continues from there. Otherwise the log needs a catch-up up to the round
+// committed, and the election fails if that is not an option.
 func (n *Node) onFetchBehind(s *shard.Shard, f *roundFetch, base, committed replica.Point) {
 	log, id := f.request.Log, f.transferID
 	s.Agree(base, func(has bool) {
 		n.runOnLoop(func() {
 			switch {
-			case n.logs.at(log).fetch != f || f.transferID != id || !n.stateMachine.Fetches(f.request.Epoch):
+			case n.logs.getOrCreate(log).electionFetch != f || f.transferID != id ||
+				!n.stateMachine.Fetches(f.request.Epoch):
 			case has:
 				n.requestRounds(f)
-			case len(n.shards()) == 1, n.disks.localSpace.Full:
+			case len(n.shards()) == 1, n.diskMonitor.localSpace.Full:
 				// With a single log the peer is ahead in everything and can lead. A full disk cannot take a catch-up.
 				n.failFetch(f, errTooFarBehind)
 			default:
-				n.fetchInBulk(f, committed)
+				n.fetchByCatchup(f, committed)
 			}
 		})
 	})
 }
 
-// fetchInBulk starts a catch-up from the fetch's peer. floor must be a committed point that is not before any committed
-// round that the log discards.
-func (n *Node) fetchInBulk(f *roundFetch, floor replica.Point) {
+// fetchByCatchup starts a catch-up from the fetch's peer. floor must be a committed round, at or after every committed
+// round that the log may discard.
+func (n *Node) fetchByCatchup(f *roundFetch, floor replica.Point) {
 	log := f.request.Log
 	c := n.ensureCatchup(log, floor)
-	c.fetch, c.request = f, replica.StartCatchup{Leader: f.request.From, Epoch: f.request.Epoch, Log: log}
+	c.electionFetch, c.request = f, replica.StartCatchup{Leader: f.request.From, Epoch: f.request.Epoch, Log: log}
 	n.log.Info("elected, but too far behind to lead; catching up in bulk first", logevent.CatchupBeforeLeading.Attr(),
 		"log", log, "peer", n.nameOf(f.request.From), "epoch", f.request.Epoch)
 	n.requestCatchup(log, c)
 }
 
 func (n *Node) onFetchDone(ev *nodeEvent) {
-	if f := n.logs.at(ev.log).fetch; f != nil && f.transferID == ev.transferID {
-		n.logs.at(ev.log).fetch = nil
-		n.stateMachine.Fetched(n.now(), f.request.Epoch, ev.log, ev.end)
+	if f := n.logs.getOrCreate(ev.logNumber).electionFetch; f != nil && f.transferID == ev.transferID {
+		n.logs.getOrCreate(ev.logNumber).electionFetch = nil
+		n.stateMachine.Fetched(n.now(), f.request.Epoch, ev.logNumber, ev.logEnd)
 	}
 }
 
-// failFetch abandons the election.
+// failFetch logs why a fetch has failed, ends the fetch, and abandons the election that needed it.
 func (n *Node) failFetch(f *roundFetch, err error) {
 	n.log.Warn("cannot fetch the rounds that this node needs to lead", logevent.FetchError.Attr(),
 		"peer", n.nameOf(f.request.From), "log", f.request.Log, "err", err)
@@ -160,12 +165,13 @@ func (n *Node) failFetch(f *roundFetch, err error) {
 	n.dropFetch(f)
 }
 
-// dropFetch ends a fetch. A log that has discarded rounds for it continues its catch-up from the next leader.
+// dropFetch ends a fetch. If the fetch's catch-up has already discarded rounds, that catch-up continues with the next
+// leader as its source.
 func (n *Node) dropFetch(f *roundFetch) {
 	log := f.request.Log
-	n.logs.at(log).fetch = nil
-	if c := n.logs.at(log).catchup; c != nil && c.fetch == f {
-		c.fetch = nil
+	n.logs.getOrCreate(log).electionFetch = nil
+	if c := n.logs.getOrCreate(log).catchup; c != nil && c.electionFetch == f {
+		c.electionFetch = nil
 		if c.stage == catchupRequesting {
 			n.cancelUnstartedCatchup(log)
 			return
@@ -179,7 +185,7 @@ func (n *Node) dropFetch(f *roundFetch) {
 func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 	next = now + fetchTimeout
 	for log := range int(n.stateMachine.State().Logs) {
-		f := n.logs.at(log).fetch
+		f := n.logs.getOrCreate(log).electionFetch
 		switch {
 		case f == nil:
 		case !n.stateMachine.Fetches(f.request.Epoch):
@@ -210,14 +216,14 @@ func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 func (n *Node) resumeFetchesAndCatchups() {
 	now := n.now()
 	for log := range len(n.shards()) {
-		if c := n.logs.at(log).catchup; c != nil && c.requestRetryAt != 0 {
+		if c := n.logs.getOrCreate(log).catchup; c != nil && c.requestRetryAt != 0 {
 			c.requestRetryAt = now
 			if c.stage != catchupSavingProgress {
-				// The new engine does not take the rest of the old transfer, so its last frame must not postpone the
-				// next request.
+				// The new engine does not accept the rest of the old transfer. Forget the transfer's id, so that its
+				// remaining frames are ignored and do not postpone the next request.
 				c.transfer = peerwire.Transfer{}
 			}
-		} else if f := n.logs.at(log).fetch; f != nil && (c == nil || c.fetch != f) {
+		} else if f := n.logs.getOrCreate(log).electionFetch; f != nil && (c == nil || c.electionFetch != f) {
 			f.lastFrameAt = now
 			n.requestRounds(f)
 		}

@@ -314,9 +314,9 @@ func TestNode_CancelDoesNotEndAnOutgoingTransferWithTheSameID(t *testing.T) {
 	const peer = replica.NodeID(2)
 	transfer := peerwire.Transfer{Log: 0, ID: 7}
 	n := &Node{logs: logStates{{catchup: &catchupReceiver{transfer: transfer, request: replica.StartCatchup{Leader: peer}}}}}
-	n.catchupSource.senders = []*sender{{src: &n.catchupSource, receiver: receiver{peer: peer}, transfer: transfer}}
+	n.catchupSource.senders = []*catchupSender{{source: &n.catchupSource, catchupTarget: catchupTarget{peer: peer}, transfer: transfer}}
 	n.dispatchCatchupFrame(&nodeEvent{from: peer, frame: &peerwire.CatchupCancel{Transfer: transfer, Reason: "it leads no more"}})
-	if len(n.catchupSource.senders) != 1 || n.catchupSource.senders[0].done {
+	if len(n.catchupSource.senders) != 1 || n.catchupSource.senders[0].ended {
 		t.Error("what this node sends was ended by the one that it asks")
 	}
 }

@@ -11,52 +11,52 @@ import (
 // nodeIngress receives the requests of one event loop. It passes them to the serving engine, or redirects the client to
 // the leader. A healthy node that does not lead accepts reads.
 type nodeIngress struct {
-	n         *Node
-	eng       *Engine
-	in        *Ingress
-	scratch   []byte
-	needFlush []coord.Client
+	node           *Node
+	engine         *Engine
+	engineIngress  *Ingress
+	errFrameBuffer []byte
+	clientsToFlush []coord.Client
 }
 
 // NodeIngress is the type that Node.NewIngress returns.
 type NodeIngress = *nodeIngress
 
 // NewIngress is Engine.NewIngress for a cluster node.
-func (n *Node) NewIngress() *nodeIngress { return &nodeIngress{n: n} }
+func (n *Node) NewIngress() *nodeIngress { return &nodeIngress{node: n} }
 
 // servingIngress returns the Ingress of the serving engine, or nil if the node does not serve.
 func (i *nodeIngress) servingIngress() *Ingress {
-	if i.n.Sidelined() {
+	if i.node.Sidelined() {
 		return i.switchEngine(nil)
 	}
-	return i.switchEngine(i.n.servingEngine.Load())
+	return i.switchEngine(i.node.servingEngine.Load())
 }
 
-// switchEngine returns the Ingress for e, or nil if e is nil. If the engine has changed, it first flushes the old
-// one's.
+// switchEngine makes e the engine that receives requests, and returns its Ingress, or nil if e is nil. If the engine
+// has changed, it first flushes the previous engine's Ingress.
 func (i *nodeIngress) switchEngine(e *Engine) *Ingress {
-	if e != i.eng {
-		if i.in != nil && i.in.Flush() { // the old engine handles or refuses them
-			i.in.Lend()
+	if e != i.engine {
+		if i.engineIngress != nil && i.engineIngress.Flush() { // the old engine handles or refuses its requests
+			i.engineIngress.Lend()
 		}
-		i.eng, i.in = e, nil
+		i.engine, i.engineIngress = e, nil
 		if e != nil {
-			i.in = e.NewIngress()
+			i.engineIngress = e.NewIngress()
 		}
 	}
-	return i.in
+	return i.engineIngress
 }
 
-func (i *nodeIngress) refuse(c coord.Client, req uint64, op protocol.Op) {
-	leader := i.n.leaderHint()
-	if i.n.Sidelined() && i.n.isFrozen() {
+func (i *nodeIngress) refuseNotLeader(c coord.Client, req uint64, op protocol.Op) {
+	leader := i.node.leaderHint()
+	if i.node.Sidelined() && i.node.isFrozen() {
 		leader = nil // the hint is stale, and may name this node
 	}
 	f := notLeaderRefusal(leader)
-	i.scratch = protocol.AppendErr(i.scratch[:0], f.Code, op, f.Text)
-	c.Complete(req, i.scratch)
-	if k := len(i.needFlush); k == 0 || i.needFlush[k-1] != c {
-		i.needFlush = append(i.needFlush, c)
+	i.errFrameBuffer = protocol.AppendErr(i.errFrameBuffer[:0], f.Code, op, f.Text)
+	c.Complete(req, i.errFrameBuffer)
+	if k := len(i.clientsToFlush); k == 0 || i.clientsToFlush[k-1] != c {
+		i.clientsToFlush = append(i.clientsToFlush, c)
 	}
 }
 
@@ -66,7 +66,7 @@ func (i *nodeIngress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
 		in.Publish(c, req, p)
 		return
 	}
-	i.refuse(c, req, protocol.OpPub)
+	i.refuseNotLeader(c, req, protocol.OpPub)
 }
 
 // PublishOwned takes a PUB, see Ingress.PublishOwned.
@@ -75,7 +75,7 @@ func (i *nodeIngress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, 
 		in.PublishOwned(c, req, p, own)
 		return
 	}
-	i.refuse(c, req, protocol.OpPub)
+	i.refuseNotLeader(c, req, protocol.OpPub)
 	own.Release()
 }
 
@@ -85,7 +85,7 @@ func (i *nodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBa
 		in.PublishBatch(c, req, p, own)
 		return
 	}
-	i.refuse(c, req, protocol.OpPubBatch)
+	i.refuseNotLeader(c, req, protocol.OpPubBatch)
 	if own != nil {
 		own.Release()
 	}
@@ -100,26 +100,26 @@ func (i *nodeIngress) Backdate(waited time.Duration) {
 
 // Request takes any other request, see Ingress.Request.
 func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
-	if i.n.Sidelined() {
-		i.refuse(c, req, op)
+	if i.node.Sidelined() {
+		i.refuseNotLeader(c, req, op)
 		return
 	}
-	if i.n.nomineeHeldRequests.add(c, req, op, payload) {
+	if i.node.nomineeHeldRequests.tryHold(c, req, op, payload) {
 		return
 	}
 	if port.OwnerOf(op) == port.Node {
-		i.n.requestTransfer(c, req, payload)
+		i.node.requestTransfer(c, req, payload)
 		return
 	}
-	e := i.n.servingEngine.Load()
+	e := i.node.servingEngine.Load()
 	if e == nil && port.IsRead(op, payload) {
-		e = i.n.engineForReads()
+		e = i.node.engineForReads()
 	}
 	if in := i.switchEngine(e); in != nil {
 		in.Request(c, req, op, payload)
 		return
 	}
-	i.refuse(c, req, op)
+	i.refuseNotLeader(c, req, op)
 }
 
 // Interrupt ends c's waiting PULLs, see Ingress.Interrupt.
@@ -131,27 +131,27 @@ func (i *nodeIngress) Interrupt(c coord.Client) {
 
 // Lend runs the work that Flush has deferred; see Ingress.Lend.
 func (i *nodeIngress) Lend() {
-	if i.in != nil {
-		i.in.Lend()
+	if i.engineIngress != nil {
+		i.engineIngress.Lend()
 	}
 }
 
 // Flush submits the received requests and sends the refusals; see Ingress.Flush.
 func (i *nodeIngress) Flush() (lend bool) {
-	if i.in != nil {
-		lend = i.in.Flush()
+	if i.engineIngress != nil {
+		lend = i.engineIngress.Flush()
 	}
-	for k, c := range i.needFlush {
+	for k, c := range i.clientsToFlush {
 		c.Flush()
-		i.needFlush[k] = nil
+		i.clientsToFlush[k] = nil
 	}
-	i.needFlush = i.needFlush[:0]
+	i.clientsToFlush = i.clientsToFlush[:0]
 	return lend
 }
 
 // ClientClosed reports that a connection is gone; see Engine.ClientClosed.
 func (n *Node) ClientClosed(c coord.Client) {
-	n.nomineeHeldRequests.drop(c)
+	n.nomineeHeldRequests.dropClient(c)
 	if e := n.engine.Load(); e != nil {
 		e.ClientClosed(c)
 	}

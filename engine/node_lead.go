@@ -10,27 +10,27 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// logReplies collects one reply from every log. requestID numbers the requests: an epoch may have several, and a late
-// reply to an earlier one must not count.
+// logReplies collects one reply from every log to a request of the control loop. Each request gets a new requestID,
+// because an epoch may have several requests, and a late reply to an earlier one must not count.
 type logReplies struct {
 	requestID      uint64
 	epoch          replica.Epoch
-	ends           []replica.End
+	logEnds        []replica.End
 	pendingReplies int
 }
 
-// begin returns the number of the new request.
-func (g *logReplies) begin(epoch replica.Epoch, logs int) uint64 {
-	*g = logReplies{requestID: g.requestID + 1, epoch: epoch, ends: make([]replica.End, logs), pendingReplies: logs}
+// beginRequest discards the earlier replies and returns the id of the new request.
+func (g *logReplies) beginRequest(epoch replica.Epoch, logs int) uint64 {
+	*g = logReplies{requestID: g.requestID + 1, epoch: epoch, logEnds: make([]replica.End, logs), pendingReplies: logs}
 	return g.requestID
 }
 
-// record stores a log's reply and reports whether it was the last one.
-func (g *logReplies) record(requestID uint64, log int, end replica.End) bool {
+// recordReply stores a log's reply and reports whether it was the last one.
+func (g *logReplies) recordReply(requestID uint64, log int, end replica.End) bool {
 	if requestID != g.requestID || g.pendingReplies == 0 {
 		return false
 	}
-	g.ends[log] = end
+	g.logEnds[log] = end
 	g.pendingReplies--
 	return g.pendingReplies == 0
 }
@@ -38,16 +38,16 @@ func (g *logReplies) record(requestID uint64, log int, end replica.End) bool {
 // fenceLogs makes all logs refuse lower epochs and report their ends.
 func (n *Node) fenceLogs(epoch replica.Epoch) {
 	e := n.engine.Load()
-	requestID := n.fenceReplies.begin(epoch, len(e.shards))
+	requestID := n.fenceReplies.beginRequest(epoch, len(e.shards))
 	for i, s := range e.shards {
-		l := n.logs.at(i)
+		l := n.logs.getOrCreate(i)
 		if l.catchup != nil && l.catchup.request.Epoch < epoch {
 			n.cancelUnstartedCatchup(i)
 		}
 		// A log that is being rebuilt must not accept live rounds in the new epoch.
 		resume := l.catchup == nil && !l.catchupUnfinished && !l.repairing
 		s.Fence(epoch, resume, notLeaderRefusal(n.leaderHint()), func(end replica.End) {
-			n.inbox.Push(nodeEvent{kind: nodeLogFenced, requestID: requestID, log: i, end: end})
+			n.inbox.Push(nodeEvent{kind: nodeLogFenced, requestID: requestID, logNumber: i, logEnd: end})
 		})
 	}
 }
@@ -65,13 +65,14 @@ func (n *Node) knownLeader() *leaderAddress {
 
 // onAllLogsFenced reports the logs' ends to the state machine, and replaces an engine that led an earlier epoch.
 func (n *Node) onAllLogsFenced() {
-	for log, end := range n.fenceReplies.ends {
-		n.logs.at(log).fencedEnd = end.Last
+	for log, end := range n.fenceReplies.logEnds {
+		n.logs.getOrCreate(log).fencedEnd = end.Last
 	}
-	n.stateMachine.Fenced(n.now(), n.fenceReplies.epoch, n.fenceReplies.ends)
+	n.stateMachine.Fenced(n.now(), n.fenceReplies.epoch, n.fenceReplies.logEnds)
 	if n.ledEpoch != 0 && n.fenceReplies.epoch > n.ledEpoch {
-		// The engine has led, so its state includes proposals that may never commit. The state machine's next outputs
-		// must go to the reopened engine, because this one would forget whom it follows.
+		// The engine has led, so its state includes proposals that may never commit, and it must be reopened. Do that
+		// before the state machine's next outputs are executed: if they went to this engine, the reopened one would not
+		// know which leader to follow.
 		n.servingEngine.Store(nil)
 		n.engine.Load().coord.Depose(notLeaderRefusal(n.knownLeader()).Text)
 		if n.diskFailed || n.shutdown.handingOver {
@@ -79,25 +80,26 @@ func (n *Node) onAllLogsFenced() {
 			n.ledEpoch, n.deposedUntilRestart = 0, true
 			return
 		}
-		n.reopen(len(n.fenceReplies.ends))
+		n.reopenEngine(len(n.fenceReplies.logEnds))
 	}
 }
 
 func (n *Node) startLeading(epoch replica.Epoch) {
 	e := n.engine.Load()
 	n.ledEpoch = epoch
-	n.leader.Store(n.nodeAddrs[n.opts.Self])
-	requestID := n.logOpenReplies.begin(epoch, len(e.shards))
+	n.leaderAddr.Store(n.nodeAddrs[n.opts.Self])
+	requestID := n.logOpenReplies.beginRequest(epoch, len(e.shards))
 	for i, s := range e.shards {
 		s.Lead(epoch, func(end replica.End) {
-			n.inbox.Push(nodeEvent{kind: nodeLogOpened, requestID: requestID, log: i, end: end})
+			n.inbox.Push(nodeEvent{kind: nodeLogOpened, requestID: requestID, logNumber: i, logEnd: end})
 		}, func(err error) {
 			n.inbox.Push(nodeEvent{kind: nodeLeadResult, epoch: epoch, err: fmt.Errorf("log %d: %w", i, err)})
 		})
 	}
 }
 
-// onAllLogsOpened makes the coordinator lead, once all rounds of earlier epochs are committed and have reached it.
+// onAllLogsOpened tells the coordinator to start leading. It is called when every log has committed the first round of
+// the new epoch, so the coordinator has received all rounds of earlier epochs.
 func (n *Node) onAllLogsOpened() {
 	e, epoch := n.engine.Load(), n.logOpenReplies.epoch
 	if e == nil || epoch != n.ledEpoch {
@@ -110,12 +112,12 @@ func (n *Node) onAllLogsOpened() {
 }
 
 func (n *Node) followLeader(o replica.FollowLeader) {
-	n.leader.Store(n.nodeAddrs[o.Leader])
+	n.leaderAddr.Store(n.nodeAddrs[o.Leader])
 	if n.shutdown.handingOver {
-		return // its engine was deposed
+		return // a node that is handing over never follows again
 	}
-	// The logs rightly refuse a leader whose epoch ended while the engine was being opened, as after two transfers in
-	// quick succession.
+	// The leader's epoch may have ended while the engine was being opened, for example after two leadership transfers
+	// in quick succession. The logs then refuse to follow, which is expected and not logged as an error.
 	superseded := o.Epoch < n.stateMachine.State().Promised
 	for _, s := range n.shards() {
 		s.Follow(o, func(err error) {
@@ -161,12 +163,12 @@ func (n *Node) stopServing(o replica.StopServing) {
 		other = "this node is no longer the leader: try again"
 	}
 	f := port.Refused(protocol.CodeReadOnlyDegraded, publish)
-	if h := n.transfer.redirectAddress.Load(); h != nil && o.Why == replica.SteppedDown {
+	if h := n.leaderTransfer.redirectAddress.Load(); h != nil && o.Why == replica.SteppedDown {
 		f = notLeaderRefusal(h)
 	}
 	e.refuseWrites(f)
 	e.coord.Freeze(other)
-	n.refusalWatchdog.begin(n.now(), e.shards)
+	n.refusalWatchdog.startGracePeriod(n.now(), e.shards)
 }
 
 func (e *Engine) refuseWrites(f *port.Refusal) {
@@ -186,10 +188,10 @@ func (n *Node) setQuorum(o replica.SetQuorum) {
 
 func (n *Node) probeLogs(epoch replica.Epoch) {
 	e := n.engine.Load()
-	requestID := n.probeReplies.begin(epoch, len(e.shards))
+	requestID := n.probeReplies.beginRequest(epoch, len(e.shards))
 	for i, s := range e.shards {
 		s.Probe(epoch, func(end replica.End) {
-			n.inbox.Push(nodeEvent{kind: nodeLogProbed, requestID: requestID, log: i, end: end})
+			n.inbox.Push(nodeEvent{kind: nodeLogProbed, requestID: requestID, logNumber: i, logEnd: end})
 		})
 	}
 }

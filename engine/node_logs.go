@@ -15,17 +15,18 @@ type logState struct {
 	// staleHeartbeatQueued is set if the shard has yet to process a heartbeat that may make the log incomplete; see
 	// shard.Shard.Doubting.
 	staleHeartbeatQueued bool
-	// lag is measured while the node follows.
-	lag commitLag
-	// fetch is set while a newly elected node fetches missing rounds.
-	fetch *roundFetch
+	// commitLag tracks how far the log lags behind the leader's while this node is a follower.
+	commitLag commitLag
+	// electionFetch is set while a newly elected node fetches missing rounds.
+	electionFetch *roundFetch
 
 	// catchup is set while the log catches up in bulk.
 	catchup *catchupReceiver
-	// catchupFloor is the point that the log must not end before. nextCatchupFloor becomes the floor once the next
-	// catch-up discards anything.
+	// catchupFloor is the committed round that the log must reach to be complete. nextCatchupFloor is the floor for the
+	// next catch-up, and is applied only once that catch-up discards rounds.
 	catchupFloor, nextCatchupFloor replica.Point
-	// catchupUnfinished is set if a catch-up was persisted and has not ended, so the log may lack anything.
+	// catchupUnfinished is set from when a catch-up's progress file is saved until the catch-up completes. Meanwhile
+	// any part of the log's data may be missing.
 	catchupUnfinished bool
 
 	// damaged is set if the log has corrupt files whose repair has not begun. repairing is set while they are being
@@ -42,14 +43,15 @@ func (l *logState) isRepairing() bool          { return l.repairing }
 // logStates is indexed by log. It grows on demand, because a new node learns the number of logs from its cluster.
 type logStates []*logState
 
-func (s *logStates) at(log int) *logState {
+func (s *logStates) getOrCreate(log int) *logState {
 	for len(*s) <= log {
 		*s = append(*s, new(logState))
 	}
 	return (*s)[log]
 }
 
-// copyOrZero returns a copy of the state of a log that a peer has named, and that may not exist.
+// copyOrZero returns a copy of a log's state, or the zero value if there is no such log. Unlike getOrCreate, it is safe
+// for a log number that a peer has sent.
 func (s logStates) copyOrZero(log uint16) logState {
 	if int(log) >= len(s) {
 		return logState{}

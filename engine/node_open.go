@@ -17,8 +17,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// open makes the node ready for its first turn.
-func (n *Node) open() error {
+// initialize checks the data directory, opens the control loop's device and the state file, and creates the state
+// machine. It also opens the engine if the node belongs to a cluster.
+func (n *Node) initialize() error {
 	if err := n.opts.Engine.checkVersions(); err != nil {
 		return err
 	}
@@ -28,7 +29,7 @@ func (n *Node) open() error {
 		return err
 	}
 	n.disk = d
-	n.device.Set(d)
+	n.deviceWaker.Set(d)
 	if err := n.newVolumeChecker(d).check(0); err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
@@ -36,19 +37,19 @@ func (n *Node) open() error {
 		return errors.Join(err, n.closeDevice())
 	}
 	n.opts.Engine.disableCopyOnWrite(n.log)
-	n.pool = ring.NewPoolFrom(n.opts.Engine.Heap, stateFilePoolBytes)
-	n.stateFile, err = wal.OpenReplicaFile(deviceWaiter(d), n.pool, n.opts.Engine.DataDir,
+	n.stateFilePool = ring.NewPoolFrom(n.opts.Engine.Heap, stateFilePoolBytes)
+	n.stateFile, err = wal.OpenReplicaFile(deviceWaiter(d), n.stateFilePool, n.opts.Engine.DataDir,
 		uint16(n.opts.Self))
 	if err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
-	state, err := n.checkLastSurvivor()
+	state, err := n.prepareSingleNodeState()
 	if err == nil {
 		err = n.opts.Engine.checkFeatureLevel(filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName), state.Level)
 	}
 	if err == nil {
-		n.levelAtStart = state.Level
-		err = n.start(toPersistent(state))
+		n.featureLevelAtStart = state.Level
+		err = n.openEngineAndStateMachine(toPersistent(state))
 	}
 	if err == nil && n.cluster.Alone() && state != n.stateFile.State() {
 		// Save the state only after the engine has opened, so that a node which fails to open can still rejoin its
@@ -64,10 +65,11 @@ func (n *Node) open() error {
 var errSurvivorIncomplete = errors.New("this node was catching up and is missing committed data, " +
 	"so it cannot continue alone: use a node that was up to date, or the newest backup")
 
-// checkLastSurvivor lets the last surviving node continue as a single-node cluster. It takes a new cluster id, so that
-// neither side accepts the other's records if the peers return. It returns the state to persist once the engine is
-// open.
-func (n *Node) checkLastSurvivor() (wal.ReplicaState, error) {
+// prepareSingleNodeState handles a node that is configured without peers, which is allowed only for the last survivor
+// of a cluster with complete data. Such a node gets a new cluster id, so that it and its former peers reject each other
+// if they return. The result is the state to persist once the engine is open. For a node with peers it is the stored
+// state, or an error if that node has run alone before.
+func (n *Node) prepareSingleNodeState() (wal.ReplicaState, error) {
 	s := n.stateFile.State()
 	switch {
 	case !n.cluster.Alone() && !s.Alone:
@@ -106,23 +108,23 @@ func (n *Node) checkLastSurvivor() (wal.ReplicaState, error) {
 const stateFilePoolBytes = 1 << 20
 
 func (n *Node) closeDevice() error {
-	n.device.Clear()
+	n.deviceWaker.Clear()
 	return n.disk.Close()
 }
 
-// start opens the engine, if the node belongs to a cluster, and creates the state machine.
-func (n *Node) start(state replica.Persistent) error {
+// openEngineAndStateMachine opens the engine, if the node belongs to a cluster, and creates the state machine.
+func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 	if state.Cluster != (replica.ClusterID{}) && !state.Forming {
 		n.checkShardCountSetting(int(state.Logs))
 		err := n.readCatchupFloors(int(state.Logs))
 		if errors.Is(err, wal.ErrCorrupt) {
-			err = n.markSuspect(err) // it has discarded acknowledged rounds, and the floor is unknown
+			err = n.markSuspect(err) // a catch-up has discarded rounds, and its floor cannot be read
 		}
 		if err != nil {
 			return err
 		}
 		openedBefore := state.Promised > 1 // a cluster forms with epoch 1, and creates its logs then
-		known := n.logsKnown(int(state.Logs), openedBefore)
+		known := n.copyLogStartState(int(state.Logs), openedBefore)
 		e, err := n.openEngine(int(state.Logs), &known)
 		if err != nil {
 			return err
@@ -145,25 +147,27 @@ func (n *Node) start(state replica.Persistent) error {
 		return errors.Join(err, n.closeEngine(n.engine.Load()))
 	}
 	n.stateMachine, n.diverged = m, state.Diverged
-	n.disks = diskMonitor{
-		log: n.log, machine: m, cluster: &n.cluster, spaceReserveBytes: n.opts.Engine.spaceReserveBytes(),
-		reportedSlowDisks: map[slowDisk]bool{},
+	n.diskMonitor = diskMonitor{
+		log: n.log, stateMachine: m, cluster: &n.cluster, spaceReserveBytes: n.opts.Engine.spaceReserveBytes(),
+		reportedSlowDisks: map[logOnNode]bool{},
 	}
 	n.catchupSource = catchupSource{
 		log: n.log, now: n.now, runOnLoop: n.runOnLoop, cluster: &n.cluster, historyBytes: n.opts.historyBytes(),
-		engine: &n.engine, ledEpoch: &n.ledEpoch, otherPeerInSync: m.Backed, canRepairTogether: m.Repairs,
+		engine: &n.engine, ledEpoch: &n.ledEpoch, otherPeerInSync: m.Backed, canRepairFromAllCopies: m.Repairs,
 		featureLevelReports: m.Levels,
-		verifiedRanges:      map[verifiedRangeKey]sequenceRange{}, corruptReadRetryAt: map[receiver]time.Duration{},
-		publishBytesPerSecByLog: map[int]uint64{},
+		verifiedRanges:      map[verifiedRangeKey]sequenceRange{},
+		corruptReadRetryAt:  map[catchupTarget]time.Duration{},
+		publishLimitByLog:   map[int]uint64{},
 	}
 	if e := n.engine.Load(); e != nil {
-		n.disks.updateSpace(n.now(), e.shards.Room())
+		n.diskMonitor.updateSpace(n.now(), e.shards.Room())
 	}
 	for log, l := range n.logs {
 		if !l.catchupUnfinished {
 			continue
 		}
-		// The log's end does not show what is missing: partitions may have been emptied for a repair.
+		// Treat the interrupted catch-up as a repair. It may have emptied damaged partitions, and the log's last round
+		// does not reveal that.
 		l.repairing = true
 		m.GivesUp(log)
 	}
@@ -171,8 +175,9 @@ func (n *Node) start(state replica.Persistent) error {
 	return nil
 }
 
-// checkShardCountSetting reports a shards setting that the cluster contradicts. The node runs anyway: the setting
-// applies only to a new cluster, and stopping would cost this one a replica.
+// checkShardCountSetting logs an error if the shards setting differs from the cluster's number of logs. The node runs
+// anyway, because the setting applies only to a new cluster, and stopping would leave this cluster with one replica
+// fewer.
 func (n *Node) checkShardCountSetting(logs int) {
 	if want := n.opts.Engine.Shards; want != 0 && want != logs {
 		n.log.Error("the shards setting is not applied, because the cluster's shard count cannot change; "+
@@ -181,9 +186,10 @@ func (n *Node) checkShardCountSetting(logs int) {
 	}
 }
 
-// openEngine opens the engine, on one goroutine at a time. It sets damaged data aside and updates known; the node then
-// resyncs from its peers. Without peers it fails, and leaves the data as it is.
-func (n *Node) openEngine(logs int, known *logsKnown) (*Engine, error) {
+// openEngine opens the engine. Calls must not overlap. If the data is damaged, it marks the node as suspect, moves the
+// data aside, clears known.openedBefore and opens an empty engine, which then resyncs from the peers. A node without
+// peers returns the error instead, and leaves its data untouched.
+func (n *Node) openEngine(logs int, known *logStartState) (*Engine, error) {
 	e, err := n.tryOpenEngine(logs, *known)
 	switch {
 	case err == nil || !isDataDamage(err):
@@ -203,9 +209,9 @@ func (n *Node) openEngine(logs int, known *logsKnown) (*Engine, error) {
 	return n.tryOpenEngine(logs, *known)
 }
 
-// isDataDamage reports whether an engine failed to open because its data is damaged. An intact file of any newer
-// version is not damage, and neither is a file of the next version whose checksum fails, since that version may compute
-// it differently.
+// isDataDamage reports whether an engine failed to open because its data is damaged. A file with a newer format version
+// is not damaged if its checksum is valid. If its version is exactly one above the supported one, it does not count as
+// damaged even with an invalid checksum, because that version may compute checksums differently.
 func isDataDamage(err error) bool {
 	if v := (*wal.VersionError)(nil); errors.As(err, &v) {
 		return !v.Intact && v.Version != v.Supported+1
@@ -213,19 +219,19 @@ func isDataDamage(err error) bool {
 	return errors.Is(err, wal.ErrCorrupt)
 }
 
-func (n *Node) tryOpenEngine(logs int, known logsKnown) (*Engine, error) {
+func (n *Node) tryOpenEngine(logs int, known logStartState) (*Engine, error) {
 	o := n.opts.Engine
 	o.cluster = &clusterOptions{
 		Cluster: &n.cluster, logCount: logs,
 		markSuspect: n.markSuspect, onDiskFailure: n.reportDiskFailure, random: n.opts.Random,
 		raiseFeatureLevel: n.raiseFeatureLevel, checkNodeLevels: n.checkNodeLevels,
-		clock: n.time.clock, replicaReads: &n.readState.replicaReads,
+		clock: n.clusterTime.clock, replicaReads: &n.followerReads.replicaReads,
 		onLogDamaged: func(log int) { n.runOnLoop(func() { n.onLogDamaged(log) }) },
-		historyBytes: n.opts.historyBytes(), logsKnown: known,
-		persistedLevel: max(n.levelAtStart, n.Handshake().FeatureLevel),
+		historyBytes: n.opts.historyBytes(), logStartState: known,
+		persistedFeatureLevel: max(n.featureLevelAtStart, n.Handshake().FeatureLevel),
 	}
 	if n.cluster.Alone() {
-		o.cluster.leavingCluster = !n.stateFile.State().Alone && !n.stateFile.State().Suspect
+		o.cluster.becomingSingleNode = !n.stateFile.State().Alone && !n.stateFile.State().Suspect
 		// Damage is handled as on a standalone broker.
 		o.cluster.markSuspect, o.cluster.onLogDamaged = nil, func(int) {}
 	}
@@ -238,7 +244,7 @@ func (n *Node) setDamagedDataAside(reason error) error {
 		logevent.DataSetAside.Attr(), "where", to, "err", reason)
 	return n.withDevice(func(d Device) error {
 		// Keep the stamp files (see package volume), so that the shard directories still match if this is interrupted.
-		set, err := n.newVolumeChecker(d).read(0)
+		set, err := n.newVolumeChecker(d).readStamps(0)
 		if err != nil {
 			return err
 		}
@@ -252,7 +258,7 @@ func (n *Node) newVolumeChecker(d Device) volumeChecker {
 	return volumeChecker{&n.opts.Engine, n.log, d, !n.cluster.Alone()}
 }
 
-// withDevice runs f with a disk of its own.
+// withDevice opens a new Device, runs f with it, and closes it.
 func (n *Node) withDevice(f func(Device) error) error {
 	d, err := (&Engine{opts: n.opts.Engine, log: n.log}).openDevice()
 	if err != nil {
@@ -261,18 +267,19 @@ func (n *Node) withDevice(f func(Device) error) error {
 	return errors.Join(f(d), d.Close())
 }
 
-// readCatchupFloors finds interrupted catch-ups. If a file is corrupt (wal.ErrCorrupt), its log is unfinished too, but
-// its floor is unknown.
+// readCatchupFloors reads the progress files of interrupted catch-ups, and records each log's floor and that its
+// catch-up is unfinished. A corrupt file also marks its log as unfinished, but the floor is then unknown and the error
+// wraps wal.ErrCorrupt.
 func (n *Node) readCatchupFloors(logs int) error {
 	var damaged error
 	for log := range logs {
-		st, found, err := wal.ReadCatchupState(deviceWaiter(n.disk), n.pool, n.shardDir(log), log)
+		st, found, err := wal.ReadCatchupState(deviceWaiter(n.disk), n.stateFilePool, n.shardDir(log), log)
 		if err != nil && !errors.Is(err, wal.ErrCorrupt) {
 			return err
 		}
 		damaged = errors.Join(damaged, err)
 		if found {
-			l := n.logs.at(log)
+			l := n.logs.getOrCreate(log)
 			l.catchupFloor = replica.Point{Epoch: replica.Epoch(st.Target.Epoch), Index: replica.Index(st.Target.Index)}
 			l.catchupUnfinished = true
 		}
@@ -280,11 +287,11 @@ func (n *Node) readCatchupFloors(logs int) error {
 	return damaged
 }
 
-// logsKnown copies the logs' catch-up state for the goroutine that opens the engine.
-func (n *Node) logsKnown(logs int, openedBefore bool) logsKnown {
-	k := logsKnown{make([]replica.Point, logs), make([]bool, logs), openedBefore}
+// copyLogStartState copies the logs' catch-up state for the goroutine that opens the engine.
+func (n *Node) copyLogStartState(logs int, openedBefore bool) logStartState {
+	k := logStartState{make([]replica.Point, logs), make([]bool, logs), openedBefore}
 	for log := range logs {
-		l := n.logs.at(log)
+		l := n.logs.getOrCreate(log)
 		k.catchupFloors[log], k.catchupUnfinished[log] = l.catchupFloor, l.catchupUnfinished
 	}
 	return k
@@ -293,7 +300,7 @@ func (n *Node) logsKnown(logs int, openedBefore bool) logsKnown {
 // markLogsIncomplete marks newly opened logs as incomplete until the leader reports what was committed meanwhile.
 func (n *Node) markLogsIncomplete(logs int) {
 	for log := range logs {
-		n.logs.at(log).mayLackCommittedRounds = true
+		n.logs.getOrCreate(log).mayLackCommittedRounds = true
 	}
 }
 
@@ -311,13 +318,13 @@ func (n *Node) closeEngine(e *Engine) error {
 // slowCloseThreshold is how long closing an engine may take before the hanging disk is logged.
 const slowCloseThreshold = 10 * time.Second
 
-// closeAndLogIfSlow waits for the engine's disks however long they take, because a hanging write must not reach files
-// that another engine has opened. It logs an error after logAfter.
+// closeAndLogIfSlow closes e, and logs an error if that takes longer than logAfter. It has no timeout, because a write
+// that is still pending must not reach files that the next engine has opened.
 func closeAndLogIfSlow(e *Engine, logAfter time.Duration) error {
 	logTimer := time.AfterFunc(logAfter, func() {
 		e.log.Error("engine shutdown is waiting for the disk or a stalled loop; "+
 			"this node is unavailable until that ends or the node is restarted", logevent.CloseStalled.Attr(),
-			"waiting", logAfter, "stacks", stacksOf(e.Loops()))
+			"waiting", logAfter, "stacks", loopStackTraces(e.Loops()))
 	})
 	defer logTimer.Stop()
 	return e.Close(context.Background())

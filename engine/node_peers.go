@@ -16,13 +16,13 @@ func (n *Node) Speaks(replica.NodeID, uint8) {}
 func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
-		n.time.send(from) // before any message, so that a node knows the time before it can be elected
+		n.clusterTime.sendReport(from) // before any message, so that a node knows the time before it can be elected
 		n.inbox.Push(nodeEvent{kind: nodeConnected, from: from})
 	case peerwire.Log:
 		for _, s := range n.shards() {
 			s.Connected(from)
 		}
-	case peerwire.Bulk, peerwire.Lanes: // requests are repeated
+	case peerwire.Bulk, peerwire.Lanes: // lost bulk requests are repeated after a timeout
 	}
 }
 
@@ -30,10 +30,10 @@ func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 func (n *Node) Disconnected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
-		n.time.clock.Disconnected(uint16(from))
+		n.clusterTime.clock.Disconnected(uint16(from))
 		n.inbox.Push(nodeEvent{kind: nodeDisconnected, from: from})
 	case peerwire.Bulk:
-		n.runOnLoop(func() { n.catchupSource.endTransfers(func(s *sender) bool { return s.peer == from }) })
+		n.runOnLoop(func() { n.catchupSource.endTransfers(func(s *catchupSender) bool { return s.peer == from }) })
 	case peerwire.Log, peerwire.Lanes: // what was in flight is resent
 	}
 }
@@ -45,7 +45,7 @@ func (n *Node) Writable(to replica.NodeID, lane peerwire.Lane) {
 		for _, s := range n.shards() {
 			s.Writable(to, lane)
 		}
-	case peerwire.Control, peerwire.Lanes: // what is sent there is repeated
+	case peerwire.Control, peerwire.Lanes: // control messages are repeated anyway
 	}
 }
 
@@ -55,7 +55,7 @@ func (n *Node) Message(from replica.NodeID, m *replica.Message) {
 }
 
 // Clock takes another node's report of its clocks.
-func (n *Node) Clock(from replica.NodeID, c peerwire.Clock) { n.time.receive(from, c) }
+func (n *Node) Clock(from replica.NodeID, c peerwire.Clock) { n.clusterTime.receiveReport(from, c) }
 
 // Append takes a round, or a probe if payload is nil. a is borrowed, payload is handed over.
 func (n *Node) Append(from replica.NodeID, a *peerwire.Append, payload peerwire.Payload) {
@@ -108,7 +108,7 @@ func (n *Node) dispatchBulkFrame(ev *nodeEvent) {
 		}
 	case *peerwire.Trimmed:
 		if e := n.engine.Load(); e != nil {
-			n.disks.applyLeaderTrims(ev.from, f, e.coord)
+			n.diskMonitor.applyLeaderTrims(ev.from, f, e.coord)
 		}
 	default:
 		n.dispatchCatchupFrame(ev)

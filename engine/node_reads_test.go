@@ -87,9 +87,9 @@ func TestCommitLag_IsTheAgeOfTheFollowersData(t *testing.T) {
 		delay := time.Duration(trailing) * beat
 		for i := replica.Index(100); i < 300; i++ {
 			now := time.Duration(i) * beat
-			lag.commit = i - trailing
+			lag.localCommit = i - trailing
 			lag.onHeartbeat(now, i)
-			if age := now - lag.completeAt; i > 200 && (age < delay || age > 2*delay+beat) {
+			if age := now - lag.completeAsOf; i > 200 && (age < delay || age > 2*delay+beat) {
 				t.Fatalf("a delay of %v is measured as %v", delay, age)
 			}
 		}

@@ -15,8 +15,8 @@ import (
 // Bounds of the pause before another attempt to open the engine on a full disk. It doubles each time, because every
 // attempt may write a round to the journals.
 const (
-	minOpenRetry = 5 * time.Second
-	maxOpenRetry = time.Minute
+	minReopenBackoff = 5 * time.Second
+	maxReopenBackoff = time.Minute
 )
 
 // engineReopener opens a node's engine off the control loop, retries while the disk is full, and holds the work that
@@ -24,13 +24,13 @@ const (
 type engineReopener struct {
 	log     *slog.Logger
 	stepped bool
-	// deliverResult passes the result of an attempt to the control loop, which calls finish.
+	// deliverResult passes the result of an attempt to the control loop, which calls finishAttempt.
 	deliverResult func(*Engine, error)
 
 	everOpened bool // an engine has been opened, or is being opened
 	inProgress bool // the engine is being opened
 	startedAt  time.Duration
-	open       func() (*Engine, error)
+	openEngine func() (*Engine, error)
 	// waitingForSpace is set if the disk was full. The next attempt is due at retryAt, after a pause of backoff.
 	waitingForSpace  bool
 	retryAt, backoff time.Duration
@@ -41,37 +41,38 @@ type engineReopener struct {
 
 // begin makes the first attempt to open the engine with open.
 func (r *engineReopener) begin(now time.Duration, open func() (*Engine, error)) {
-	r.everOpened, r.inProgress, r.startedAt, r.open = true, true, now, open
-	r.attempt()
+	r.everOpened, r.inProgress, r.startedAt, r.openEngine = true, true, now, open
+	r.startAttempt()
 }
 
-func (r *engineReopener) attempt() {
-	open := r.open
+func (r *engineReopener) startAttempt() {
+	open := r.openEngine
 	if r.stepped {
 		r.deliverResult(open())
 		return
 	}
 	go func() {
-		runtime.LockOSThread() // open uses rings of its own
+		runtime.LockOSThread() // open creates rings, and a ring must stay on one thread
 		r.deliverResult(open())
 	}()
 }
 
-// retry makes another attempt if one is due.
-func (r *engineReopener) retry(now time.Duration) {
+// retryIfDue makes another attempt if one is due.
+func (r *engineReopener) retryIfDue(now time.Duration) {
 	if r.waitingForSpace && now >= r.retryAt {
 		r.waitingForSpace = false
-		r.attempt()
+		r.startAttempt()
 	}
 }
 
-// finish takes the result of an attempt and reports whether it is final.
-func (r *engineReopener) finish(now time.Duration, err error) bool {
+// finishAttempt records the result of an attempt. If the disk was full, it schedules another attempt and returns false.
+// Otherwise the reopening is over, whether it succeeded or not, and it returns true.
+func (r *engineReopener) finishAttempt(now time.Duration, err error) bool {
 	if wal.NoSpace(err) {
 		r.log.Error("cannot open the engine on a full disk; "+
 			"this node is unavailable until its data directory has free space",
 			logevent.ReopenDiskFull.Attr(), "err", err)
-		r.backoff = min(max(2*r.backoff, minOpenRetry), maxOpenRetry)
+		r.backoff = min(max(2*r.backoff, minReopenBackoff), maxReopenBackoff)
 		r.waitingForSpace, r.retryAt = true, now+r.backoff
 		return false
 	}
@@ -79,8 +80,8 @@ func (r *engineReopener) finish(now time.Duration, err error) bool {
 	return true
 }
 
-// opening reports whether an attempt is running.
-func (r *engineReopener) opening() bool { return r.inProgress && !r.waitingForSpace }
+// isAttemptRunning reports whether an attempt is running.
+func (r *engineReopener) isAttemptRunning() bool { return r.inProgress && !r.waitingForSpace }
 
 // isStalled reports whether opening has taken so long that the disk counts as stalled.
 func (r *engineReopener) isStalled(now time.Duration) bool {
@@ -100,15 +101,15 @@ func (r *engineReopener) takePostponed() (afterOpen []func(), outputs []replica.
 	return afterOpen, outputs
 }
 
-// reopen closes the engine and opens a new one.
-func (n *Node) reopen(logs int) {
-	known := n.logsKnown(logs, n.reopener.everOpened)
-	n.ledEpoch, n.readState.leadsWithDamagedFiles = 0, false
+// reopenEngine closes the engine and opens a new one.
+func (n *Node) reopenEngine(logs int) {
+	known := n.copyLogStartState(logs, n.reopener.everOpened)
+	n.ledEpoch, n.followerReads.leadsWithDamagedFiles = 0, false
 	n.markLogsIncomplete(logs)
 	n.catchupSource.reset()
 	old := n.engine.Swap(nil)
 	n.servingEngine.Store(nil)
-	var scrubbed []wal.ScrubStats // carried over, because a scrub's finding often causes the reopening
+	var scrubbed []wal.ScrubStats // kept, because damage that a scrub finds often causes the reopening
 	n.reopener.begin(n.now(), func() (*Engine, error) {
 		if err := n.closeEngine(old); err != nil {
 			n.log.Warn("closing the engine before reopening it failed", logevent.CloseFailed.Attr(), "err", err)
@@ -134,7 +135,7 @@ func (n *Node) reopen(logs int) {
 // state file beside them, and the next start would refuse them.
 func (n *Node) checkStateFileExists(d Device) error {
 	state := filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName)
-	there, err := exists(d, state)
+	there, err := pathExists(d, state)
 	if there || err != nil {
 		return err
 	}
@@ -142,8 +143,8 @@ func (n *Node) checkStateFileExists(d Device) error {
 		"restart it with an empty data directory to resync from its peers", state)
 }
 
-// deliverEngine passes the result of opening the engine to the control loop. Any goroutine may call it.
-func (n *Node) deliverEngine(e *Engine, err error) {
+// deliverReopenResult passes the result of opening the engine to the control loop. Any goroutine may call it.
+func (n *Node) deliverReopenResult(e *Engine, err error) {
 	if !n.inbox.Push(nodeEvent{kind: nodeReopened, engine: e, err: err}) {
 		_ = n.closeEngine(e) // the node has ended meanwhile
 	}
@@ -151,13 +152,13 @@ func (n *Node) deliverEngine(e *Engine, err error) {
 
 // onEngineReopened puts a new engine in place and runs the work that was postponed while it was opening.
 func (n *Node) onEngineReopened(e *Engine, err error) {
-	if !n.reopener.finish(n.now(), err) {
+	if !n.reopener.finishAttempt(n.now(), err) {
 		return
 	}
 	if err != nil {
 		n.log.Error("cannot open the engine; this node is unavailable until it is repaired and restarted",
 			logevent.ReopenFailed.Attr(), "err", err)
-		n.err = err
+		n.fatalErr = err
 		n.stateMachine.DiskFailed(n.now())
 		return
 	}
@@ -165,7 +166,7 @@ func (n *Node) onEngineReopened(e *Engine, err error) {
 	// The state machine assumes that the logs are fenced at the epoch that it has promised.
 	promised := n.stateMachine.State().Promised
 	for _, s := range e.shards {
-		s.Fence(promised, false, notLeaderRefusal(n.leader.Load()), func(replica.End) {})
+		s.Fence(promised, false, notLeaderRefusal(n.leaderAddr.Load()), func(replica.End) {})
 	}
 	for log := range e.shards {
 		n.cancelUnstartedCatchup(log)

@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// markSuspect persists that acknowledged rounds may be missing, before anything is written. It runs on the goroutine
-// that opens the engine.
+// markSuspect durably marks this node as suspect, which means that it may have lost rounds that it acknowledged. It
+// must return before recovery changes any data. It runs on the goroutine that opens the engine.
 func (n *Node) markSuspect(reason error) error {
 	n.log.Error("data is damaged; this node is non-voting until it has resynced", logevent.ReplicaSuspect.Attr(),
 		"err", reason)
@@ -20,7 +20,7 @@ func (n *Node) markSuspect(reason error) error {
 		s := n.stateFile.State()
 		s.Suspect = true
 		if n.opts.Engine.Stepped {
-			return n.stateFile.SaveWait(deviceWaiter(n.disk), s) // an earlier save may be in flight there
+			return n.stateFile.SaveWait(deviceWaiter(n.disk), s) // an earlier save may be in flight on n.disk
 		}
 		return n.withDevice(func(d Device) error {
 			n.stateFile.SetDisk(d)
@@ -39,7 +39,7 @@ func (n *Node) markSuspect(reason error) error {
 
 // onLogDamaged records that a log has corrupt files, which are no longer served.
 func (n *Node) onLogDamaged(log int) {
-	l := n.logs.at(log)
+	l := n.logs.getOrCreate(log)
 	if l.repairing || l.damaged {
 		return
 	}
@@ -47,10 +47,11 @@ func (n *Node) onLogDamaged(log int) {
 	n.maybeBecomeSuspect()
 }
 
-// maybeBecomeSuspect makes this node a non-voter until its damaged logs are rebuilt. Its journal is intact, so it
-// postpones that while the cluster needs it: the other nodes may be damaged too or gone, and a follower's flushes may
-// make the quorum. It also waits while it knows no leader or is about to lead, because another node may need its vote.
-// If its metadata is damaged, it cannot lead, and as a follower it waits only until its journal is half full.
+// maybeBecomeSuspect starts the repair of damaged logs, during which this node is a non-voter. The node's journal is
+// still intact, so it postpones the repair while the cluster needs it: when another node is damaged, lagging or absent,
+// this node's vote and flushes may be required for a quorum. It also postpones the repair while it knows no leader or
+// is about to lead, because another node may need its vote. A node with damaged metadata cannot lead, and as a follower
+// it postpones the repair only until its journal is half full.
 func (n *Node) maybeBecomeSuspect() {
 	metadata := n.metadataDamaged()
 	if metadata {
@@ -60,8 +61,9 @@ func (n *Node) maybeBecomeSuspect() {
 	case leader == 0 || n.stateMachine.Fetches(epoch):
 		n.takeoverPossibleAt = n.now()
 		return
-	case metadata && leader != n.opts.Self && n.engine.Load().shards[0].JournalUsed() > n.opts.Engine.journalBytes()/2:
-		// Without metadata there are no checkpoints, so the journal would fill up.
+	case metadata && leader != n.opts.Self &&
+		n.engine.Load().shards[0].JournalUsed() > n.opts.Engine.maxJournalBytes()/2:
+		// Start the repair now. Without metadata there are no checkpoints, so the journal would fill up.
 	case leader == n.opts.Self && !n.stateMachine.Needed() && n.now() < n.catchupSource.peerSuspectKnownAt:
 		// A peer has just requested a repair, and heartbeats may not show yet that it is suspect.
 		n.takeoverPossibleAt = n.now()
@@ -71,7 +73,7 @@ func (n *Node) maybeBecomeSuspect() {
 			n.takeoverPossibleAt = n.now()
 		}
 		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.takeoverPossibleAt > damagedLeaderTakeoverWait {
-			n.readState.leadsWithDamagedFiles = true
+			n.followerReads.leadsWithDamagedFiles = true
 			for log, l := range n.logs {
 				if l.damaged && e.shards[log].KeepLeading() {
 					n.log.Error("files are damaged and no other node can take over; continuing to lead without them",
@@ -92,8 +94,9 @@ func (n *Node) maybeBecomeSuspect() {
 	}
 }
 
-// damagedLeaderTakeoverWait is how long a damaged leader waits, after the last sign that another node could take over,
-// before it leads without the damaged partitions. Until then their publishes get a retriable error.
+// damagedLeaderTakeoverWait is how long a leader with damaged files waits for another node to take over, counted from
+// takeoverPossibleAt. After that it keeps leading without the damaged partitions. During the wait, publishes to them
+// get a retriable error.
 const damagedLeaderTakeoverWait = 2 * time.Second
 
 func (n *Node) metadataDamaged() bool {
@@ -103,7 +106,7 @@ func (n *Node) metadataDamaged() bool {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return slices.ContainsFunc(e.quarantined, isMetadata)
+	return slices.ContainsFunc(e.quarantined, isMetadataReport)
 }
 
 // startRepair starts rebuilding damaged files once there is a leader to get them from.
@@ -113,11 +116,11 @@ func (n *Node) startRepair(e *Engine) {
 		return
 	}
 	if e.checkRepairable() != nil {
-		n.reopen(len(e.shards)) // reopening moves all data aside, and the node then resyncs
+		n.reopenEngine(len(e.shards)) // reopening moves all data aside, and the node then resyncs
 		return
 	}
 	for log := range e.shards {
-		if l := n.logs.at(log); l.repairing && l.catchup == nil {
+		if l := n.logs.getOrCreate(log); l.repairing && l.catchup == nil {
 			l.nextCatchupFloor = l.fencedEnd
 			n.stateMachine.Behind(n.now(), log)
 		}

@@ -18,8 +18,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// catchupSource sends other nodes, in bulk, what their logs lack. It reads segments and paces itself so that live
-// traffic keeps its latency. It belongs to the control loop.
+// catchupSource is the sending side of catch-ups: it sends lagging nodes the records and snapshots that their logs
+// lack. It reads from segments, and limits its rate so that live traffic keeps its latency. It belongs to the control
+// loop.
 type catchupSource struct {
 	log          *slog.Logger
 	now          func() time.Duration
@@ -27,37 +28,42 @@ type catchupSource struct {
 	cluster      *port.Cluster
 	historyBytes int64 // NodeOptions.HistoryBytes
 	// engine is the node's current engine. All transfers end before it is replaced.
-	engine              *atomic.Pointer[Engine]
-	ledEpoch            *replica.Epoch            // the epoch that the engine leads or led in
-	otherPeerInSync     func(replica.NodeID) bool // replica.Node.Backed
-	canRepairTogether   func(replica.NodeID) bool // replica.Node.Repairs
-	featureLevelReports func(now time.Duration) [replica.MaxNodes]replica.LevelReport
+	engine                 *atomic.Pointer[Engine]
+	ledEpoch               *replica.Epoch            // the epoch that the engine leads or led in
+	otherPeerInSync        func(replica.NodeID) bool // replica.Node.Backed
+	canRepairFromAllCopies func(replica.NodeID) bool // replica.Node.Repairs
+	featureLevelReports    func(now time.Duration) [replica.MaxNodes]replica.LevelReport
 
-	senders []*sender
-	// peerSuspectKnownAt is when heartbeats will have shown that the last node to request a repair is not a voter.
+	senders []*catchupSender
+	// peerSuspectKnownAt is the time by which this node will have learned, through heartbeats, that the peer which last
+	// requested a repair is suspect.
 	peerSuspectKnownAt time.Duration
 	// verifiedRanges holds the ranges of damaged partitions that were read without error.
 	verifiedRanges map[verifiedRangeKey]sequenceRange
-	// corruptReadRetryAt postpones, for each receiver that needs records which are corrupt here, the next attempt to
-	// read them.
-	corruptReadRetryAt map[receiver]time.Duration
-	// publishBytesPerSecByLog throttles the publishers of each log, in bytes per second; 0 is unlimited.
-	publishBytesPerSecByLog map[int]uint64
+	// corruptReadRetryAt has an entry for each receiver that needs records which are corrupt on this node. The value is
+	// the earliest time to try reading them again.
+	corruptReadRetryAt map[catchupTarget]time.Duration
+	// publishLimitByLog is the rate limit on each log's publishers, in bytes per second. 0 means unlimited.
+	publishLimitByLog map[int]uint64
 }
 
-// sender is one transfer of one log to one node.
-type sender struct {
-	src *catchupSource
-	receiver
+// catchupSender sends one log's catch-up to one node. It works in passes. Each pass takes a cut, which is a point of
+// the log up to which everything is in segments, and sends the records up to that point. After the last pass it sends
+// the snapshots.
+type catchupSender struct {
+	source *catchupSource
+	catchupTarget
 	transfer peerwire.Transfer
 	shards   shard.Set
 	coord    *coord.Coordinator
-	// peerNextSequences is the next sequence that the receiver needs in each stream. awaitsMorePositions is set until
-	// its request is complete.
+	// peerNextSequences is the next sequence that the receiver needs in each stream. A request may span several CATCHUP
+	// frames, and awaitsMorePositions is set until the last one has arrived.
 	peerNextSequences   map[wal.StreamID]uint64
 	awaitsMorePositions bool
-	// takesFragments is Catchup.Repair. blockedByDamage is set if a corrupt record follows the frames in sendQueue.
-	takesFragments, blockedByDamage bool
+	// peerAcceptsFragments is set if the receiver accepts the intact parts of corrupt records; see
+	// peerwire.Catchup.Repair. blockedByDamage is set if the next record to send, after the frames in sendQueue, is
+	// corrupt.
+	peerAcceptsFragments, blockedByDamage bool
 
 	// passTargets lists the sequence that each stream must reach in this pass. passTargetIndex is the entry being sent.
 	passTargets     []peerwire.Position
@@ -66,25 +72,27 @@ type sender struct {
 	// damagedRangesVerified is set once verifyDamagedRanges has found the needed records readable, or did not have to
 	// check them.
 	damagedRangesVerified bool
-	// incarnations is the table that the transfer began with; nil before it is sent.
+	// incarnations is the table of topic incarnations as of the transfer's first cut. It is nil until sendIncarnations
+	// has run.
 	incarnations *incarnation.Table
 	flowControl  peerwire.Flow
-	// awaitsEngineReply is set while a reply from a shard, a store or the coordinator is pending. chunk and sendQueue
-	// wait to be sent.
+	// awaitsEngineReply is set while a reply from a shard, a store or the coordinator is pending. unsentChunk holds
+	// records that were read from a segment, and sendQueue all other frames that wait to be sent.
 	awaitsEngineReply bool
-	chunk             *wal.Chunk
+	unsentChunk       *wal.Chunk
 	sendQueue         []queuedFrame
-	// lastPartNumber is the number given to the newest frame, which is chunk if that is set.
+	// lastPartNumber is the part number of the newest frame. If unsentChunk is set, this is the number of its frame.
 	lastPartNumber uint32
 	nextStepAt     time.Duration // when to step again
-	// damagePauseUntil ends the pause after a corrupt record. Unlike nextStepAt, it outlasts acknowledgements: the
-	// receiver asks for a new transfer, and so refills from its own files, only when this one is silent.
+	// damagePauseUntil is the end of the pause that follows a corrupt record. Unlike the pause until nextStepAt, an
+	// acknowledgement does not end it. The transfer must stay silent so that the receiver times out and requests a new
+	// one, because only then does the receiver refill the partition from its own files.
 	damagePauseUntil time.Duration
-	done             bool
-	// bytesAfterCut is how many bytes followed the cut at the end of the last pass.
+	ended            bool
+	// bytesAfterCut is how many bytes the log had grown beyond the cut when the last pass ended.
 	bytesAfterCut int64
-	// awaitsLiveStreamJoin is set once everything was sent. The rate limits stay until the follower is in the live
-	// stream, or until joinDeadline.
+	// awaitsLiveStreamJoin is set once everything has been sent. The limit on publishers stays in force until the
+	// follower has rejoined live replication, or until joinDeadline.
 	awaitsLiveStreamJoin bool
 	joinDeadline         time.Duration
 	// initialCommitLatency is the commit latency when the transfer began.
@@ -98,34 +106,36 @@ type queuedFrame struct {
 	payload []byte
 }
 
-// segmentReadBytes is the size of a segment read, and snapshotFrameBytes that of a snapshot's frames.
+// segmentReadBytes is the size of one read from a segment. snapshotFrameBytes is the largest piece of a snapshot in one
+// frame. catchupSendPause is how long a sender that cannot proceed waits before it tries again.
 const (
 	segmentReadBytes   = 1 << 20
 	snapshotFrameBytes = 1 << 20
 	catchupSendPause   = 100 * time.Millisecond
 )
 
-// rateAdjustInterval is how often the rate is adjusted.
+// rateAdjustInterval is how often a sender reconsiders its send rate and the limit on publishers.
 const rateAdjustInterval = 100 * time.Millisecond
 
 // liveStreamJoinTimeout is how long a finished transfer waits for the follower to join the live stream. The shards keep
 // the rounds that the follower needs for the same time.
 const liveStreamJoinTimeout = 10 * time.Second
 
-// maxSenders bounds a node's transfers: one for each log of each follower.
-const maxSenders = 2 * maxShards
+// maxCatchupSenders bounds a node's transfers: one for each log of each follower.
+const maxCatchupSenders = 2 * maxShards
 
-// onRequest handles one frame of a catch-up request. A new transfer is refused unless this node is a legitimate source
-// and its own log is complete.
+// onRequest handles one CATCHUP frame, and starts sending after the request's last frame. It refuses a new transfer
+// unless legitimate and complete are both set. legitimate says that this node has led or has voted for the requester,
+// and complete that this node's log has no unfinished catch-up.
 func (src *catchupSource) onRequest(from replica.NodeID, c *peerwire.Catchup, legitimate, complete bool) {
-	s := src.find(from, c.Transfer)
+	s := src.findSender(from, c.Transfer)
 	if s == nil {
 		e := src.engine.Load()
-		s = &sender{src: src, receiver: receiver{from, int(c.Log)}, transfer: c.Transfer}
-		earlier := func(old *sender) bool { return old != s && old.receiver == s.receiver }
+		s = &catchupSender{source: src, catchupTarget: catchupTarget{from, int(c.Log)}, transfer: c.Transfer}
+		earlier := func(old *catchupSender) bool { return old != s && old.catchupTarget == s.catchupTarget }
 		reason := ""
 		switch {
-		case e == nil || s.log >= len(e.shards) || !legitimate || len(src.senders) >= maxSenders:
+		case e == nil || s.log >= len(e.shards) || !legitimate || len(src.senders) >= maxCatchupSenders:
 			reason = "this node is not the leader and did not vote for the requester"
 		case !complete:
 			reason = "this node's log is incomplete: its own catch-up has not finished"
@@ -147,29 +157,30 @@ func (src *catchupSource) onRequest(from replica.NodeID, c *peerwire.Catchup, le
 	}
 	for _, p := range c.Positions {
 		s.peerNextSequences[streamID(p.Stream)] = p.Next
-		// Next is 0 if the peer requests a repair. A release below levelKeepingDamagedFiles may request one before its
-		// heartbeats show that it is suspect, so a damaged leader waits for them before it becomes suspect too.
+		// Next is 0 if the peer requests the repair of a damaged partition. A release that does not support
+		// levelKeepingDamagedFiles may send that request before heartbeats show that the peer is suspect. A damaged
+		// leader waits for those heartbeats before it decides whether to become suspect too.
 		if p.Next == 0 && !src.keepsDamagedFiles(from) {
 			src.peerSuspectKnownAt = src.now() + suspectAnnounceTimeout
 		}
 	}
-	s.takesFragments = c.Repair
+	s.peerAcceptsFragments = c.Repair
 	s.awaitsMorePositions = c.More
 	if !s.awaitsMorePositions {
-		s.begin()
+		s.startFirstPass()
 	}
 }
 
 // onAck advances a transfer's flow-control window.
 func (src *catchupSource) onAck(from replica.NodeID, f *peerwire.CatchupAck) {
-	s := src.find(from, f.Transfer)
+	s := src.findSender(from, f.Transfer)
 	if s == nil {
 		return
 	}
 	if err := s.flowControl.Acked(f.Bytes); err != nil {
 		src.log.Error("follower acknowledged catch-up data that was not sent", logevent.CatchupInvalidAck.Attr(),
 			"peer", src.cluster.Name(from), "err", err)
-		s.cancel("invalid acknowledgements")
+		s.cancelTransfer("invalid acknowledgements")
 		return
 	}
 	s.nextStepAt = 0
@@ -184,15 +195,16 @@ func (src *catchupSource) step(now time.Duration) time.Duration {
 	return next
 }
 
-// hasProgressingFollower reports whether a follower is getting what it lacks, and so may be able to take over soon.
+// hasProgressingFollower reports whether some follower is receiving a catch-up that no corrupt record blocks. Such a
+// follower may soon be able to take over as leader.
 func (src *catchupSource) hasProgressingFollower() bool {
-	sending := func(s *sender) bool { return s.hasCut() && src.corruptReadRetryAt[s.receiver] == 0 }
+	sending := func(s *catchupSender) bool { return s.hasCut() && src.corruptReadRetryAt[s.catchupTarget] == 0 }
 	return slices.ContainsFunc(src.senders, sending)
 }
 
 // reset ends all transfers and forgets what is known about the engine's files.
 func (src *catchupSource) reset() {
-	src.endTransfers(func(*sender) bool { return true })
+	src.endTransfers(func(*catchupSender) bool { return true })
 	clear(src.verifiedRanges)
 	clear(src.corruptReadRetryAt)
 }
@@ -201,7 +213,7 @@ func streamID(s peerwire.Stream) wal.StreamID {
 	return wal.StreamID{Kind: wal.StreamKind(s.Kind), Topic: s.Topic, Partition: s.Partition}
 }
 
-func (src *catchupSource) find(peer replica.NodeID, t peerwire.Transfer) *sender {
+func (src *catchupSource) findSender(peer replica.NodeID, t peerwire.Transfer) *catchupSender {
 	for _, s := range src.senders {
 		if s.peer == peer && s.transfer == t {
 			return s
@@ -211,17 +223,17 @@ func (src *catchupSource) find(peer replica.NodeID, t peerwire.Transfer) *sender
 }
 
 // endTransfers ends the matching transfers.
-func (src *catchupSource) endTransfers(match func(*sender) bool) {
+func (src *catchupSource) endTransfers(match func(*catchupSender) bool) {
 	var dropped []int
-	src.senders = slices.DeleteFunc(src.senders, func(s *sender) bool {
+	src.senders = slices.DeleteFunc(src.senders, func(s *catchupSender) bool {
 		if !match(s) {
 			return false
 		}
-		s.done = true
+		s.ended = true
 		dropped = append(dropped, s.log)
-		if s.chunk != nil {
-			s.chunk.Release()
-			s.chunk = nil
+		if s.unsentChunk != nil {
+			s.unsentChunk.Release()
+			s.unsentChunk = nil
 		}
 		return true
 	})
@@ -230,32 +242,35 @@ func (src *catchupSource) endTransfers(match func(*sender) bool) {
 	}
 }
 
-func (s *sender) end() { s.src.endTransfers(func(o *sender) bool { return o == s }) }
+func (s *catchupSender) endTransfer() {
+	s.source.endTransfers(func(o *catchupSender) bool { return o == s })
+}
 
 // continueOnLoop runs f on the control loop, unless the transfer has ended.
-func (s *sender) continueOnLoop(f func()) {
-	s.src.runOnLoop(func() {
+func (s *catchupSender) continueOnLoop(f func()) {
+	s.source.runOnLoop(func() {
 		s.awaitsEngineReply = false
-		if !s.done {
+		if !s.ended {
 			f()
 		}
 	})
 }
 
-func (s *sender) queue(f peerwire.BulkFrame, payload []byte) {
+func (s *catchupSender) queueFrame(f peerwire.BulkFrame, payload []byte) {
 	s.sendQueue = append(s.sendQueue, queuedFrame{f, payload})
 }
 
-func (s *sender) hasCut() bool { return s.cut.Point.Index != 0 }
+func (s *catchupSender) hasCut() bool { return s.cut.Point.Index != 0 }
 
-// begin starts the first pass, unless the coordinator cannot supply the snapshots that end a transfer. The first frame
-// would make the receiver discard rounds for nothing.
-func (s *sender) begin() {
+// startFirstPass checks that the coordinator can supply the snapshots that end a transfer, and then takes the first
+// cut. If the coordinator cannot, it cancels the transfer before sending data, because the first frame would make the
+// receiver discard rounds for a transfer that cannot complete.
+func (s *catchupSender) startFirstPass() {
 	s.awaitsEngineReply = true
 	s.coord.Snapshot(s.log, func(_ coord.Snapshots, err error) {
 		s.continueOnLoop(func() {
 			if err != nil {
-				s.cancel(err.Error())
+				s.cancelTransfer(err.Error())
 				return
 			}
 			s.takeCut()
@@ -263,17 +278,17 @@ func (s *sender) begin() {
 	})
 }
 
-// takeCut begins a pass up to the newest point that is in segments.
-func (s *sender) takeCut() {
+// takeCut begins a pass by asking the shard for the newest point of the log up to which everything is in segments.
+func (s *catchupSender) takeCut() {
 	s.awaitsEngineReply = true
 	s.shards[s.log].Cut(0, func(c shard.Cut) {
 		s.continueOnLoop(func() {
 			if c.Point.Index == 0 {
-				s.nextStepAt = s.src.now() + catchupSendPause // writeback follows soon
+				s.nextStepAt = s.source.now() + catchupSendPause // there is no cut yet; wait for writeback
 				return
 			}
 			if s.incarnations != nil && !s.incarnations.Equal(c.Incarnations) {
-				s.cancel("topic ids were reused during the transfer")
+				s.cancelTransfer("topic ids were reused during the transfer")
 				return
 			}
 			s.cut, s.passTargets, s.passTargetIndex = c, c.Partitions, 0
@@ -282,28 +297,28 @@ func (s *sender) takeCut() {
 }
 
 // step advances the transfer and returns when to call it again.
-func (s *sender) step(now time.Duration) (next time.Duration) {
+func (s *catchupSender) step(now time.Duration) (next time.Duration) {
 	if s.awaitsLiveStreamJoin {
 		if now >= s.joinDeadline || s.hasJoinedLiveStream() {
-			s.end()
+			s.endTransfer()
 			return wal.Never
 		}
 		return now + rateAdjustInterval
 	}
-	for !s.awaitsEngineReply && !s.done {
+	for !s.awaitsEngineReply && !s.ended {
 		if until := max(s.nextStepAt, s.damagePauseUntil); until > now {
 			return until
 		}
 		s.nextStepAt = 0
 		if now-s.rateAdjustedAt >= rateAdjustInterval {
 			s.rateAdjustedAt = now
-			s.adjustPublishRate(now)
+			s.adjustRates(now)
 		}
-		if !s.send(now) {
+		if !s.sendPendingFrames(now) {
 			return s.nextStepAt
 		}
 		switch {
-		case s.done:
+		case s.ended:
 		case s.awaitsMorePositions:
 			return wal.Never
 		case s.blockedByDamage:
@@ -315,23 +330,24 @@ func (s *sender) step(now time.Duration) (next time.Duration) {
 		case s.incarnations == nil:
 			s.sendIncarnations()
 		case s.passTargetIndex < len(s.passTargets):
-			s.readNext()
+			s.readNextRecords()
 		default:
-			s.finish()
+			s.finishPass()
 		}
 	}
 	return wal.Never
 }
 
-// adjustPublishRate adapts the transfer's rate, and throttles publishers if no rate is enough.
-func (s *sender) adjustPublishRate(now time.Duration) {
+// adjustRates adapts the transfer's send rate to the follower's progress, and throttles publishers if even the highest
+// rate does not let the follower catch up.
+func (s *catchupSender) adjustRates(now time.Duration) {
 	if s.sentMessages == 0 || !s.hasCut() {
 		return
 	}
 	published, latency := s.shards[s.log].Traffic()
 	slowsCommits := latency > s.initialCommitLatency*3/2+time.Millisecond/2
 	s.flowControl.Progress(now, s.remainingBytes()+uint64(max(published-s.cut.Bytes, 0)), uint64(published), slowsCommits)
-	s.src.updatePublishLimit(s.log)
+	s.source.updatePublishLimit(s.log)
 }
 
 // updatePublishLimit sets a log's publish limit to the lowest that its transfers ask for.
@@ -342,24 +358,24 @@ func (src *catchupSource) updatePublishLimit(log int) {
 			limit = l
 		}
 	}
-	if limit == src.publishBytesPerSecByLog[log] {
+	if limit == src.publishLimitByLog[log] {
 		return
 	}
-	if src.publishBytesPerSecByLog[log] == 0 {
+	if src.publishLimitByLog[log] == 0 {
 		src.log.Warn("follower cannot catch up at the current publish rate; throttling publishers",
 			logevent.CatchupThrottling.Attr(), "log", log, "bytes_per_s", limit)
 	} else if limit == 0 {
 		src.log.Info("publishers are no longer throttled for a follower", logevent.CatchupThrottleEnded.Attr(),
 			"log", log)
 	}
-	src.publishBytesPerSecByLog[log] = limit
+	src.publishLimitByLog[log] = limit
 	if e := src.engine.Load(); e != nil {
 		e.shards[log].Throttle(limit)
 	}
 }
 
 // remainingBytes estimates the bytes that are still to be sent up to the cut.
-func (s *sender) remainingBytes() uint64 {
+func (s *catchupSender) remainingBytes() uint64 {
 	if s.sentMessages == 0 {
 		return 0
 	}
@@ -373,9 +389,10 @@ func (s *sender) remainingBytes() uint64 {
 	return uint64(float64(records) * float64(s.sentBytes) / float64(s.sentMessages))
 }
 
-// send sends the waiting frames. If it returns false, nextStepAt says when to continue.
-func (s *sender) send(now time.Duration) bool {
-	for s.chunk != nil || len(s.sendQueue) > 0 {
+// sendPendingFrames sends unsentChunk and the frames in sendQueue. It returns false if the sender must pause, and
+// nextStepAt then says until when.
+func (s *catchupSender) sendPendingFrames(now time.Duration) bool {
+	for s.unsentChunk != nil || len(s.sendQueue) > 0 {
 		room, wait := s.flowControl.Room(now)
 		if room <= 0 {
 			s.nextStepAt = now + wait
@@ -384,23 +401,23 @@ func (s *sender) send(now time.Duration) bool {
 			}
 			return false
 		}
-		if c := s.chunk; c != nil {
+		if c := s.unsentChunk; c != nil {
 			f := &peerwire.Records{
 				Part:   peerwire.Part{Transfer: s.transfer, Number: s.lastPartNumber},
 				Stream: s.passTargets[s.passTargetIndex].Stream, First: uint64(c.First), Count: uint32(c.Count),
 			}
-			if !s.src.cluster.Peers.Bulk(s.peer, f, c.Bytes(), c) {
+			if !s.source.cluster.Peers.Bulk(s.peer, f, c.Bytes(), c) {
 				s.nextStepAt = now + catchupSendPause/10
 				return false
 			}
 			s.flowControl.Sent(len(c.Bytes()))
 			s.sentMessages, s.sentBytes = s.sentMessages+uint64(c.Count), s.sentBytes+uint64(len(c.Bytes()))
 			s.peerNextSequences[c.Stream] = uint64(c.Last()) + 1
-			s.chunk = nil
+			s.unsentChunk = nil
 			continue
 		}
 		p := s.sendQueue[0]
-		if !s.src.cluster.Peers.Bulk(s.peer, p.frame, p.payload, nil) {
+		if !s.source.cluster.Peers.Bulk(s.peer, p.frame, p.payload, nil) {
 			s.nextStepAt = now + catchupSendPause/10
 			return false
 		}
@@ -408,9 +425,9 @@ func (s *sender) send(now time.Duration) bool {
 		s.sendQueue = s.sendQueue[1:]
 		if len(s.sendQueue) == 0 {
 			if _, last := p.frame.(*peerwire.CatchupDone); last {
-				s.src.log.Info("finished sending catch-up data to a follower", logevent.CatchupSent.Attr(),
-					"peer", s.src.cluster.Name(s.peer), "log", s.log, "point", s.cut.Point)
-				s.awaitLiveStreamJoin()
+				s.source.log.Info("finished sending catch-up data to a follower", logevent.CatchupSent.Attr(),
+					"peer", s.source.cluster.Name(s.peer), "log", s.log, "point", s.cut.Point)
+				s.beginLiveStreamJoinWait()
 				return false
 			}
 		}
@@ -418,9 +435,11 @@ func (s *sender) send(now time.Duration) bool {
 	return true
 }
 
-// awaitLiveStreamJoin waits while the follower reopens its engine, which keeps it from taking rounds of any log.
-func (s *sender) awaitLiveStreamJoin() {
-	s.awaitsLiveStreamJoin, s.joinDeadline = true, s.src.now()+liveStreamJoinTimeout
+// beginLiveStreamJoinWait starts the wait for the follower to rejoin live replication. The follower reopens its engine
+// first, and accepts no rounds of any log meanwhile. The other shards are therefore told to keep its rounds in memory
+// too.
+func (s *catchupSender) beginLiveStreamJoinWait() {
+	s.awaitsLiveStreamJoin, s.joinDeadline = true, s.source.now()+liveStreamJoinTimeout
 	s.nextStepAt = s.joinDeadline
 	for i, other := range s.shards {
 		if i != s.log {
@@ -430,7 +449,7 @@ func (s *sender) awaitLiveStreamJoin() {
 }
 
 // hasJoinedLiveStream reports whether the follower has reached the live stream.
-func (s *sender) hasJoinedLiveStream() bool {
+func (s *catchupSender) hasJoinedLiveStream() bool {
 	return s.shards[s.log].PeerFlushed(s.peer) >= s.cut.Point.Index
 }
 
@@ -441,22 +460,25 @@ const (
 	corruptReadRetryInterval = 30 * time.Second
 )
 
-// verifyDamagedRanges reads, before anything is sent, the records that the follower needs from partitions that are
-// damaged on either node. The first frame makes the follower's log incomplete, so that it cannot continue alone.
+// verifyDamagedRanges checks that this node can read the records that the follower needs from partitions that are
+// damaged on either node. Each call starts at most one read. The check precedes the first frame, because that frame
+// makes the follower's log incomplete, after which the follower could not continue as the last surviving node.
 //
-// The check is skipped if the third node has everything, unless the follower deletes its damaged files: they may be
-// intact where all other copies are not. It is also skipped for a suspect that keeps its files while all nodes are
-// present, because its own copy may have the rest.
-func (s *sender) verifyDamagedRanges() {
+// The check is skipped in two cases. The first is that the third node has all data, and the follower is not about to
+// delete damaged files. (An old release deletes them, although they may hold the only intact copy of some records.) The
+// second is that all nodes are present, and the follower is a suspect that keeps its damaged files, which may have the
+// records that this node cannot read.
+func (s *catchupSender) verifyDamagedRanges() {
 	rebuilds := func(p peerwire.Position) bool { return s.peerNeedsFullRebuild(streamID(p.Stream)) }
-	deletes := !s.src.keepsDamagedFiles(s.peer) && slices.ContainsFunc(s.passTargets, rebuilds) &&
+	deletes := !s.source.keepsDamagedFiles(s.peer) && slices.ContainsFunc(s.passTargets, rebuilds) &&
 		!mutant.Is("discard-before-repair")
-	if (s.src.otherPeerInSync(s.peer) && !deletes) || (s.src.canRepairTogether(s.peer) && s.src.keepsDamagedFiles(s.peer)) {
+	if (s.source.otherPeerInSync(s.peer) && !deletes) ||
+		(s.source.canRepairFromAllCopies(s.peer) && s.source.keepsDamagedFiles(s.peer)) {
 		s.damagedRangesVerified = true
 		return
 	}
-	to := s.receiver
-	if until := s.src.corruptReadRetryAt[to]; s.src.now() < until {
+	to := s.catchupTarget
+	if until := s.source.corruptReadRetryAt[to]; s.source.now() < until {
 		s.nextStepAt = until
 		return
 	}
@@ -466,7 +488,7 @@ func (s *sender) verifyDamagedRanges() {
 			continue
 		}
 		key := verifiedRangeKey{to, id}
-		from, verified := max(s.peerNextSequences[id], 1), s.src.verifiedRanges[key]
+		from, verified := max(s.peerNextSequences[id], 1), s.source.verifiedRanges[key]
 		if verified.from <= from && from < verified.next {
 			from = verified.next
 		} else {
@@ -482,13 +504,13 @@ func (s *sender) verifyDamagedRanges() {
 				s.reportCorruptRecords(err)
 				s.cut = shard.Cut{}
 			case err != nil:
-				s.readFailed(id, err)
+				s.onReadFailed(id, err)
 			case chunk == nil:
-				s.src.verifiedRanges[key] = sequenceRange{verified.from, p.Next} // the rest is in memory
+				s.source.verifiedRanges[key] = sequenceRange{verified.from, p.Next} // the rest is in memory
 			default:
-				s.src.verifiedRanges[key] = sequenceRange{verified.from, uint64(chunk.Last()) + 1}
+				s.source.verifiedRanges[key] = sequenceRange{verified.from, uint64(chunk.Last()) + 1}
 				chunk.Release()
-				s.nextStepAt = s.src.now() + damagedRangeReadPause
+				s.nextStepAt = s.source.now() + damagedRangeReadPause
 			}
 		})
 		return
@@ -497,13 +519,13 @@ func (s *sender) verifyDamagedRanges() {
 }
 
 // peerNeedsFullRebuild reports whether the follower's partition is damaged, and nothing of it has been sent.
-func (s *sender) peerNeedsFullRebuild(id wal.StreamID) bool {
+func (s *catchupSender) peerNeedsFullRebuild(id wal.StreamID) bool {
 	have, listed := s.peerNextSequences[id]
 	return listed && have == 0
 }
 
-// A release keeps a damaged partition's files during its repair if and only if it supports levelKeepingDamagedFiles.
-// The cluster's current feature level does not matter.
+// levelKeepingDamagedFiles identifies the releases that keep a damaged partition's files during its repair: exactly
+// those that support this feature level. The cluster's current feature level does not matter.
 const levelKeepingDamagedFiles = 4
 
 func (src *catchupSource) keepsDamagedFiles(peer replica.NodeID) bool {
@@ -514,36 +536,38 @@ func (src *catchupSource) keepsDamagedFiles(peer replica.NodeID) bool {
 }
 
 // reportCorruptRecords reports records that the follower needs and this node cannot read.
-func (s *sender) reportCorruptRecords(err error) {
-	s.src.corruptReadRetryAt[s.receiver] = s.src.now() + corruptReadRetryInterval
-	s.src.log.Error("a peer needs messages that are damaged on this node; they must come from another copy",
-		logevent.CatchupSourceDamaged.Attr(), "peer", s.src.cluster.Name(s.peer), "log", s.log, "err", err)
+func (s *catchupSender) reportCorruptRecords(err error) {
+	s.source.corruptReadRetryAt[s.catchupTarget] = s.source.now() + corruptReadRetryInterval
+	s.source.log.Error("a peer needs messages that are damaged on this node; they must come from another copy",
+		logevent.CatchupSourceDamaged.Attr(), "peer", s.source.cluster.Name(s.peer), "log", s.log, "err", err)
 }
 
-// receiver is a node that catches up on one log.
-type receiver struct {
+// catchupTarget identifies the receiver of a catch-up: a node and one of its logs.
+type catchupTarget struct {
 	peer replica.NodeID
 	log  int
 }
 
 type verifiedRangeKey struct {
-	receiver receiver
+	receiver catchupTarget
 	stream   wal.StreamID
 }
 
 // sequenceRange is the half-open range of sequences [from, next).
 type sequenceRange struct{ from, next uint64 }
 
-// sendIncarnations opens the transfer with the table that its records belong to. An empty table is not sent.
-func (s *sender) sendIncarnations() {
+// sendIncarnations queues the transfer's first frame, the table of topic incarnations. It tells the receiver which
+// topic each reused id stands for in the records that follow. An empty table is not sent.
+func (s *catchupSender) sendIncarnations() {
 	s.incarnations = new(s.cut.Incarnations)
 	if !s.incarnations.Empty() {
 		s.queueSnapshot(peerwire.SnapshotIncarnations, 0, s.incarnations.Append(nil))
 	}
 }
 
-// readNext reads the next records of the plan.
-func (s *sender) readNext() {
+// readNextRecords starts reading the next records that the receiver lacks in the current partition. If it lacks none,
+// the pass moves to the next partition.
+func (s *catchupSender) readNextRecords() {
 	p := s.passTargets[s.passTargetIndex]
 	id := streamID(p.Stream)
 	from := max(s.peerNextSequences[id], 1)
@@ -553,19 +577,19 @@ func (s *sender) readNext() {
 	}
 	s.awaitsEngineReply = true
 	s.readPartition(id, from, func(chunk *wal.Chunk, oldest uint64, err error) {
-		s.readDone(id, from, oldest, chunk, err)
+		s.onRecordsRead(id, from, oldest, chunk, err)
 	})
 }
 
 // readPartition starts a read. Unless the transfer has ended, the callback gets the records and the oldest stored
 // sequence on the control loop.
-func (s *sender) readPartition(id wal.StreamID, from uint64, then func(chunk *wal.Chunk, oldest uint64, err error)) {
+func (s *catchupSender) readPartition(id wal.StreamID, from uint64, then func(chunk *wal.Chunk, oldest uint64, err error)) {
 	req := &wal.ReadRequest{Stream: id, From: wal.Sequence(from), MaxBytes: segmentReadBytes, Salvage: true}
 	req.Done = func(req *wal.ReadRequest) {
 		chunk, oldest, err := req.Chunk, uint64(req.Oldest), req.Err
-		s.src.runOnLoop(func() {
+		s.source.runOnLoop(func() {
 			s.awaitsEngineReply = false
-			if s.done {
+			if s.ended {
 				if chunk != nil {
 					chunk.Release()
 				}
@@ -575,19 +599,21 @@ func (s *sender) readPartition(id wal.StreamID, from uint64, then func(chunk *wa
 		})
 	}
 	if !s.shards[s.log].Read(req) {
-		s.cancel("the engine is being reopened")
+		s.cancelTransfer("the engine is being reopened")
 	}
 }
 
-func (s *sender) readDone(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk, err error) {
+func (s *catchupSender) onRecordsRead(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk, err error) {
 	switch {
-	case errors.Is(err, wal.ErrCorrupt) && (s.peerNeedsFullRebuild(id) || oldest > from) && s.src.keepsDamagedFiles(s.peer):
-		// The skip starts the follower's repair, which can then use its own copy of these records
+	case errors.Is(err, wal.ErrCorrupt) && (s.peerNeedsFullRebuild(id) || oldest > from) &&
+		s.source.keepsDamagedFiles(s.peer):
+		// Send a SKIP although these records are unreadable here. It starts the follower's repair of the partition,
+		// which can then use the follower's own copy of them.
 		s.queueSkip(id, max(from, oldest))
 	case errors.Is(err, wal.ErrCorrupt):
 		s.readFragment(id, from, err)
 	case err != nil:
-		s.readFailed(id, err)
+		s.onReadFailed(id, err)
 	case chunk == nil && oldest > from: // the earlier records are trimmed
 		s.queueSkip(id, oldest)
 	case chunk == nil:
@@ -598,74 +624,78 @@ func (s *sender) readDone(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk
 			chunk.Release() // it is read again after the skip
 			return
 		}
-		s.nextPart()
-		s.chunk = chunk
+		s.allocatePart()
+		s.unsentChunk = chunk
 	}
 }
 
-// readFragment continues after a read has failed with damage. The record may be intact although its block is not.
-// Otherwise the follower gets the intact parts, to combine them with those of other copies.
-func (s *sender) readFragment(id wal.StreamID, from uint64, damage error) {
+// readFragment reads a single record after a segment read has failed its checksum. The record itself may be intact
+// although its block is corrupt. If it is not, the follower gets the record's intact parts, which it can combine with
+// those of other copies.
+func (s *catchupSender) readFragment(id wal.StreamID, from uint64, damage error) {
 	s.awaitsEngineReply = true
 	accepted := s.shards[s.log].ReadFragment(id, wal.Sequence(from), func(f *wal.Fragment) {
 		s.continueOnLoop(func() { s.sendFragment(id, from, f, damage) })
 	})
 	if !accepted {
-		s.cancel("the engine is being reopened")
+		s.cancelTransfer("the engine is being reopened")
 	}
 }
 
-func (s *sender) sendFragment(id wal.StreamID, from uint64, f *wal.Fragment, damage error) {
+func (s *catchupSender) sendFragment(id wal.StreamID, from uint64, f *wal.Fragment, damage error) {
 	stream := s.passTargets[s.passTargetIndex].Stream
 	if record := f.Record(); record != nil {
 		var rec wal.Record
 		wal.PeekRecord(record, &rec)
-		s.queue(&peerwire.Records{Part: s.nextPart(), Stream: stream, First: from, Count: uint32(rec.Count())}, record)
+		s.queueFrame(&peerwire.Records{Part: s.allocatePart(), Stream: stream, First: from,
+			Count: uint32(rec.Count())}, record)
 		s.peerNextSequences[id] = uint64(rec.Last()) + 1
 		return
 	}
 	s.reportCorruptRecords(damage)
 	s.blockedByDamage = true
 	switch {
-	case !s.takesFragments:
+	case !s.peerAcceptsFragments:
 	case f == nil:
 		// There is no fragment to send, so send a skip that skips nothing. A restarted follower needs one frame to
 		// enter catchupReceiving. Only then does it refill the partition from its own kept segments on a retry.
 		s.queueSkip(id, from)
 	default:
 		stream.Kind = peerwire.FragmentStream
-		s.queue(&peerwire.Records{Part: s.nextPart(), Stream: stream, First: from, Count: 1}, f.Encode())
+		s.queueFrame(&peerwire.Records{Part: s.allocatePart(), Stream: stream, First: from, Count: 1}, f.Encode())
 	}
 }
 
-// queueSkip advances the follower's partition to a later record.
-func (s *sender) queueSkip(id wal.StreamID, next uint64) {
-	s.queue(&peerwire.Skip{Part: s.nextPart(), Stream: s.passTargets[s.passTargetIndex].Stream, Next: next}, nil)
+// queueSkip queues a SKIP frame, which makes the follower's partition continue at the sequence next.
+func (s *catchupSender) queueSkip(id wal.StreamID, next uint64) {
+	s.queueFrame(&peerwire.Skip{Part: s.allocatePart(), Stream: s.passTargets[s.passTargetIndex].Stream,
+		Next: next}, nil)
 	s.peerNextSequences[id] = next
 }
 
-func (s *sender) readFailed(id wal.StreamID, err error) {
+func (s *catchupSender) onReadFailed(id wal.StreamID, err error) {
 	if errors.Is(err, wal.ErrNoMemory) {
 		s.coord.FreeMemory(s.log)
 	}
-	s.src.log.Warn("cannot read the data that a follower needs", logevent.CatchupReadFailed.Attr(), "stream", id,
+	s.source.log.Warn("cannot read the data that a follower needs", logevent.CatchupReadFailed.Attr(), "stream", id,
 		"err", err)
-	s.nextStepAt = s.src.now() + catchupSendPause
+	s.nextStepAt = s.source.now() + catchupSendPause
 }
 
-// nextPart numbers the next frame. Frames are sent in this order.
-func (s *sender) nextPart() peerwire.Part {
+// allocatePart returns the header of the transfer's next frame, with a new part number. Frames must be sent in the
+// order of their numbers.
+func (s *catchupSender) allocatePart() peerwire.Part {
 	s.lastPartNumber++
 	return peerwire.Part{Transfer: s.transfer, Number: s.lastPartNumber}
 }
 
-func (s *sender) cancel(reason string) {
-	s.src.cluster.Peers.Bulk(s.peer, &peerwire.CatchupCancel{Transfer: s.transfer, Reason: reason}, nil, nil)
-	s.end()
+func (s *catchupSender) cancelTransfer(reason string) {
+	s.source.cluster.Peers.Bulk(s.peer, &peerwire.CatchupCancel{Transfer: s.transfer, Reason: reason}, nil, nil)
+	s.endTransfer()
 }
 
-// finish sends the snapshots if the live stream can continue from the cut, and otherwise starts another pass.
-func (s *sender) finish() {
+// finishPass sends the snapshots if live replication can continue from the cut, and otherwise starts another pass.
+func (s *catchupSender) finishPass() {
 	s.awaitsEngineReply = true
 	point := s.cut.Point
 	s.shards[s.log].Cut(point.Index, func(c shard.Cut) {
@@ -678,7 +708,7 @@ func (s *sender) finish() {
 			s.cut.Windows, s.cut.Commit = c.Windows, c.Commit
 			for _, p := range c.Dropped {
 				if max(s.peerNextSequences[streamID(p.Stream)], 1) < p.Next {
-					s.queue(&peerwire.Skip{Part: s.nextPart(), Stream: p.Stream, Next: p.Next}, nil)
+					s.queueFrame(&peerwire.Skip{Part: s.allocatePart(), Stream: p.Stream, Next: p.Next}, nil)
 				}
 			}
 			s.sendSnapshots()
@@ -686,22 +716,24 @@ func (s *sender) finish() {
 	})
 }
 
-// needsAnotherPass reports whether so much follows the cut that it might leave memory before the follower has joined,
-// and passes still reduce it.
-func (s *sender) needsAnotherPass() bool {
+// needsAnotherPass reports whether another pass is both necessary and useful. It is necessary if the log has grown
+// beyond the cut by more than the leader keeps in memory. It is useful after the first pass, and after any pass that
+// shrank this backlog by more than a quarter. The call updates bytesAfterCut.
+func (s *catchupSender) needsAnotherPass() bool {
 	published, _ := s.shards[s.log].Traffic()
 	was := s.bytesAfterCut
 	s.bytesAfterCut = published - s.cut.Bytes
-	return s.bytesAfterCut > s.src.historyBytes && (was == 0 || s.bytesAfterCut < was-was/4)
+	return s.bytesAfterCut > s.source.historyBytes && (was == 0 || s.bytesAfterCut < was-was/4)
 }
 
-// sendSnapshots queues the coordinator's state, which is not older than the cut, and the transfer's last frame.
-func (s *sender) sendSnapshots() {
+// sendSnapshots queues the snapshots of the metadata, the cursors and the deduplication state, and then CATCHUP_DONE.
+// The first two may be newer than the cut, but never older.
+func (s *catchupSender) sendSnapshots() {
 	s.awaitsEngineReply = true
 	s.coord.Snapshot(s.log, func(sn coord.Snapshots, err error) {
 		s.continueOnLoop(func() {
 			if err != nil {
-				s.cancel(err.Error())
+				s.cancelTransfer(err.Error())
 				return
 			}
 			if s.log == 0 {
@@ -709,17 +741,17 @@ func (s *sender) sendSnapshots() {
 			}
 			s.queueSnapshot(peerwire.SnapshotCursors, sn.LedgerPosition, sn.Cursors)
 			s.queueSnapshot(peerwire.SnapshotWindows, uint64(s.cut.Point.Index), s.cut.Windows)
-			s.queue(&peerwire.CatchupDone{Part: s.nextPart(), Point: s.cut.Point, Commit: s.cut.Commit}, nil)
+			s.queueFrame(&peerwire.CatchupDone{Part: s.allocatePart(), Point: s.cut.Point, Commit: s.cut.Commit}, nil)
 		})
 	})
 }
 
 // queueSnapshot splits a snapshot into frames and queues them. An empty snapshot takes one frame.
-func (s *sender) queueSnapshot(what uint8, position uint64, b []byte) {
+func (s *catchupSender) queueSnapshot(what uint8, position uint64, b []byte) {
 	total := uint64(len(b))
 	for off := 0; off == 0 || off < len(b); off += snapshotFrameBytes {
-		s.queue(&peerwire.Snapshot{
-			Part: s.nextPart(), What: what, Epoch: *s.src.ledEpoch, Position: position, Offset: uint64(off),
+		s.queueFrame(&peerwire.Snapshot{
+			Part: s.allocatePart(), What: what, Epoch: *s.source.ledEpoch, Position: position, Offset: uint64(off),
 			Total: total,
 		}, b[off:min(off+snapshotFrameBytes, len(b))])
 	}

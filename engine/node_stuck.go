@@ -24,17 +24,18 @@ func (n *Node) OnRequestsStuck(f func()) {
 	n.refusalWatchdog.listeners = append(n.refusalWatchdog.listeners, f)
 }
 
-// shardRefusalWatchdog notices shards that fail to refuse their waiting requests.
+// shardRefusalWatchdog notices when a shard fails to refuse its waiting requests after the node has stopped serving.
+// See Node.OnRequestsStuck.
 type shardRefusalWatchdog struct {
 	shardsYetToRefuse atomic.Int32  // shards that have yet to refuse
-	deadline          time.Duration // 0 if none is awaited; belongs to the control loop
+	deadline          time.Duration // 0 outside a grace period; belongs to the control loop
 
 	mu        sync.Mutex
 	listeners []func()
 }
 
-// begin starts the grace period of shards that were just asked to refuse their waiting requests.
-func (w *shardRefusalWatchdog) begin(now time.Duration, shards shard.Set) {
+// startGracePeriod starts the grace period of shards that were just asked to refuse their waiting requests.
+func (w *shardRefusalWatchdog) startGracePeriod(now time.Duration, shards shard.Set) {
 	w.deadline = now + shardRefusalGracePeriod
 	w.shardsYetToRefuse.Add(int32(len(shards)))
 	for _, s := range shards {
@@ -42,8 +43,8 @@ func (w *shardRefusalWatchdog) begin(now time.Duration, shards shard.Set) {
 	}
 }
 
-// check calls the listeners if the grace period has ended with a shard still pending.
-func (w *shardRefusalWatchdog) check(now time.Duration) {
+// notifyIfOverdue calls the listeners if the grace period has ended with a shard still pending.
+func (w *shardRefusalWatchdog) notifyIfOverdue(now time.Duration) {
 	if w.deadline == 0 || now < w.deadline {
 		return
 	}

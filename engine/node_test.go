@@ -701,13 +701,13 @@ func TestNode_DamagedJournalIsRebuiltFromPeers(t *testing.T) {
 // An epoch may have several requests, and a reply to an earlier one must not stand in for another log's.
 func TestGather_IgnoresRepliesToEarlierRequests(t *testing.T) {
 	var g logReplies
-	old := g.begin(5, 2)
-	g.record(old, 0, replica.End{Commit: 1})
-	asked := g.begin(5, 2)
-	if g.record(old, 1, replica.End{Commit: 1}) || g.record(asked, 0, replica.End{Commit: 2}) {
+	old := g.beginRequest(5, 2)
+	g.recordReply(old, 0, replica.End{Commit: 1})
+	asked := g.beginRequest(5, 2)
+	if g.recordReply(old, 1, replica.End{Commit: 1}) || g.recordReply(asked, 0, replica.End{Commit: 2}) {
 		t.Error("complete without an answer of log 1")
 	}
-	if !g.record(asked, 1, replica.End{Commit: 3}) || g.ends[0].Commit != 2 || g.ends[1].Commit != 3 {
+	if !g.recordReply(asked, 1, replica.End{Commit: 3}) || g.logEnds[0].Commit != 2 || g.logEnds[1].Commit != 3 {
 		t.Errorf("%+v", g)
 	}
 }

@@ -18,22 +18,24 @@ import (
 // the target holds the first request of each redirected session until it serves, so that no client has to back off.
 
 const (
-	// nomineeTimeout is how long a transfer waits for its target to become ready. A former leader needs a moment to
-	// follow again.
+	// nomineeTimeout is how long a leadership transfer waits for its target, the nominee, to become ready. A target
+	// that has recently led needs a moment to become a follower again.
 	nomineeTimeout = 2 * time.Second
-	// prepareTransferTimeout is how long one request waits for NodeOptions.PrepareTransfer. Clients then repeat it.
+	// prepareTransferTimeout is how long one TRANSFER request waits for NodeOptions.PrepareTransfer to succeed. After
+	// that the request is refused, and the client repeats it.
 	prepareTransferTimeout = 5 * time.Second
 	// maxNomineeHeldRequests bounds the requests that a nominee holds. Further ones are refused as on any follower.
 	maxNomineeHeldRequests = 1 << 14
 )
 
-// leaderTransfer is the transfer that a leader is carrying out. It belongs to the control loop, except for redirect.
+// leaderTransfer is the state of a planned leadership transfer on the leader. It belongs to the control loop, except
+// for redirectAddress.
 type leaderTransfer struct {
-	target   replica.NodeID // 0 if no transfer is in progress
-	epoch    replica.Epoch
-	client   coord.Client
-	req      uint64
-	deadline time.Duration
+	target    replica.NodeID // 0 if no transfer is in progress
+	epoch     replica.Epoch
+	client    coord.Client
+	requestID uint64
+	deadline  time.Duration
 	// While preparing is set, the nomination is withdrawn until NodeOptions.PrepareTransfer succeeds.
 	preparing bool
 	// drainingEngine is the engine that has stopped accepting requests and is committing the accepted ones, or nil.
@@ -41,23 +43,24 @@ type leaderTransfer struct {
 	// leasesSaved gets a value when drainingEngine has saved its leases, or has failed to.
 	leasesSaved <-chan error
 
-	// redirectAddress is the target, from the start of draining until a leader is known or redirectUntil.
+	// redirectAddress is the target's address, to which clients are redirected. It is set when draining starts. After
+	// the leader has resigned, it is cleared once a new leader is known, or at redirectUntil.
 	redirectAddress atomic.Pointer[leaderAddress]
 	redirectUntil   time.Duration
 }
 
 // leaderHint returns where clients should look for the leader, nil if unknown. Any goroutine may call it.
 func (n *Node) leaderHint() *leaderAddress {
-	if h := n.transfer.redirectAddress.Load(); h != nil {
+	if h := n.leaderTransfer.redirectAddress.Load(); h != nil {
 		return h
 	}
-	return n.leader.Load()
+	return n.leaderAddr.Load()
 }
 
 // redirectTo starts sending clients to the target of a transfer, or stops with nil.
 func (n *Node) redirectTo(target *leaderAddress) {
-	n.readState.replicaReads.HandingOver.Store(target != nil)
-	n.transfer.redirectAddress.Store(target)
+	n.followerReads.replicaReads.HandingOver.Store(target != nil)
+	n.leaderTransfer.redirectAddress.Store(target)
 }
 
 // requestTransfer takes a TRANSFER request. Any goroutine may call it.
@@ -74,12 +77,12 @@ func (n *Node) requestTransfer(c coord.Client, req uint64, payload []byte) {
 }
 
 func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
-	t, to := &n.transfer, replica.NodeID(nodeID)+1
+	t, to := &n.leaderTransfer, replica.NodeID(nodeID)+1
 	_, epoch := n.stateMachine.Leader()
 	switch {
 	case !slices.Contains(n.cluster.Nodes, to):
 		refuseTransfer(c, req, port.Refused(protocol.CodeTransferRefused, fmt.Sprintf("there is no node %d: the cluster has the nodes %v", nodeID, n.cluster.Names(n.cluster.Nodes))))
-	case n.servingEngine.Load() == nil || n.shutdown.begun():
+	case n.servingEngine.Load() == nil || n.shutdown.hasBegun():
 		refuseTransfer(c, req, notLeaderRefusal(n.leaderHint()))
 	case !n.stateMachine.Serving(n.now()):
 		refuseTransfer(c, req, port.Refused(protocol.CodeReadOnlyDegraded, noMajorityText+": try again later"))
@@ -89,53 +92,55 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 	case to == n.opts.Self:
 		confirmTransfer(c, req, protocol.TransferResult{Epoch: uint32(epoch)})
 	default:
-		t.target, t.epoch, t.client, t.req, t.deadline = to, epoch, c, req, n.now()+nomineeTimeout
+		t.target, t.epoch, t.client, t.requestID, t.deadline = to, epoch, c, req, n.now()+nomineeTimeout
 		n.stateMachine.Nominate(n.now(), to)
 	}
 }
 
-// stepTransfer advances this node's part in a transfer, on either side, and reports whether it must be called again
-// without delay.
+// stepTransfer advances a leadership transfer in which this node is the leader or the target. It reports whether it
+// must be called again without delay.
 func (n *Node) stepTransfer() (urgent bool) {
-	t, now := &n.transfer, n.now()
-	n.readState.replicaReads.TakingOver.Store(n.stateMachine.Nomination().TakingOver(now))
+	t, now := &n.leaderTransfer, n.now()
+	n.followerReads.replicaReads.TakingOver.Store(n.stateMachine.Nomination().TakingOver(now))
 	n.nomineeHeldRequests.setHolding(n, n.stateMachine.Nominated(now) && n.servingEngine.Load() == nil)
 	if t.target == 0 {
-		if t.redirectAddress.Load() != nil && (n.leader.Load() != nil || now >= t.redirectUntil) {
+		if t.redirectAddress.Load() != nil && (n.leaderAddr.Load() != nil || now >= t.redirectUntil) {
 			n.redirectTo(nil)
 		}
 		return false
 	}
 	flushed, err := n.stateMachine.NomineeReady(now)
 	switch _, epoch := n.stateMachine.Leader(); {
-	case epoch != t.epoch || !n.stateMachine.Serving(now) || n.shutdown.begun():
+	case epoch != t.epoch || !n.stateMachine.Serving(now) || n.shutdown.hasBegun():
 		n.abortTransfer(notLeaderRefusal(nil))
 	case t.preparing:
-		t.awaitPreparation(n, now)
+		t.pollPreparation(n, now)
 	case t.drainingEngine == nil && err == nil && n.opts.PrepareTransfer != nil && n.opts.PrepareTransfer() != nil:
 		t.preparing, t.deadline = true, now+prepareTransferTimeout
-		n.stateMachine.Nominate(now, 0) // a nominee would keep its clients' requests waiting meanwhile
+		n.stateMachine.Nominate(now, 0) // withdraw the nomination, or the target would hold client requests meanwhile
 	case t.drainingEngine == nil && err == nil:
 		n.redirectTo(n.nodeAddrs[t.target])
 		if e := n.servingEngine.Load(); e != nil {
-			t.leasesSaved = e.coord.SaveLeases() // first, because a redirected member disconnects, which ends its leases
+			// Start saving the message leases before the engine stops accepting requests. After that, consumers are
+			// redirected and disconnect, which ends their leases.
+			t.leasesSaved = e.coord.SaveLeases()
 		}
 		t.drainingEngine, t.deadline = n.servingEngine.Swap(nil), now+resignTimeout
-	case t.drainingEngine != nil && (err != nil || now >= t.deadline || (flushed && t.drained())):
+	case t.drainingEngine != nil && (err != nil || now >= t.deadline || (flushed && t.isDrained())):
 		n.finishTransfer()
 	case now >= t.deadline:
-		n.abortTransfer(n.nomineeNotReady(err))
+		n.abortTransfer(n.nomineeNotReadyRefusal(err))
 	}
 	n.executeOutputs()
 	return t.drainingEngine != nil
 }
 
-// drained reports whether the draining engine has nothing more to commit.
-func (t *leaderTransfer) drained() bool {
+// isDrained reports whether the draining engine has nothing more to commit.
+func (t *leaderTransfer) isDrained() bool {
 	return len(t.leasesSaved) > 0 && t.drainingEngine.shards.Settled()
 }
 
-func (t *leaderTransfer) awaitPreparation(n *Node, now time.Duration) {
+func (t *leaderTransfer) pollPreparation(n *Node, now time.Duration) {
 	switch err := n.opts.PrepareTransfer(); {
 	case err == nil:
 		t.preparing, t.deadline = false, now+nomineeTimeout
@@ -146,31 +151,31 @@ func (t *leaderTransfer) awaitPreparation(n *Node, now time.Duration) {
 }
 
 func (n *Node) finishTransfer() {
-	t := &n.transfer
+	t := &n.leaderTransfer
 	if err := n.stateMachine.Transfer(n.now()); err != nil {
-		n.abortTransfer(n.nomineeNotReady(err))
+		n.abortTransfer(n.nomineeNotReadyRefusal(err))
 		return
 	}
 	// Respond before the state machine's outputs are executed, because the next epoch closes this node's sessions.
-	confirmTransfer(t.client, t.req, protocol.TransferResult{Epoch: uint32(t.epoch), Resigned: true})
+	confirmTransfer(t.client, t.requestID, protocol.TransferResult{Epoch: uint32(t.epoch), Resigned: true})
 	t.target, t.client, t.drainingEngine, t.redirectUntil = 0, nil, nil, n.now()+resignTimeout
 }
 
 // abortTransfer ends the transfer. A node that still leads takes requests again.
 func (n *Node) abortTransfer(why *port.Refusal) {
-	t := &n.transfer
+	t := &n.leaderTransfer
 	if leader, epoch := n.stateMachine.Leader(); t.drainingEngine != nil && leader == n.opts.Self && epoch == t.epoch {
 		n.servingEngine.Store(n.engine.Load())
 	}
 	n.redirectTo(nil)
 	n.stateMachine.Nominate(n.now(), 0)
-	refuseTransfer(t.client, t.req, why)
+	refuseTransfer(t.client, t.requestID, why)
 	t.target, t.client, t.drainingEngine, t.preparing = 0, nil, nil, false
 }
 
-func (n *Node) nomineeNotReady(why error) *port.Refusal {
+func (n *Node) nomineeNotReadyRefusal(why error) *port.Refusal {
 	return port.Refused(protocol.CodeTransferRefused, fmt.Sprintf("node %s %v; node %s remains the leader: see 'mortarmq cluster status'",
-		n.nameOf(n.transfer.target), why, n.nameOf(n.opts.Self)))
+		n.nameOf(n.leaderTransfer.target), why, n.nameOf(n.opts.Self)))
 }
 
 func confirmTransfer(c coord.Client, req uint64, result protocol.TransferResult) {
@@ -185,20 +190,20 @@ func refuseTransfer(c coord.Client, req uint64, f *port.Refusal) {
 
 // nomineeHeldRequests holds requests that reach a nominee before it serves. Any goroutine may use it.
 type nomineeHeldRequests struct {
-	holding atomic.Bool
-	mu      sync.Mutex
-	list    []nomineeHeldRequest
+	holding  atomic.Bool
+	mu       sync.Mutex
+	requests []nomineeHeldRequest
 }
 
 type nomineeHeldRequest struct {
-	client  coord.Client
-	req     uint64
-	op      protocol.Op
-	payload []byte
+	client    coord.Client
+	requestID uint64
+	op        protocol.Op
+	payload   []byte
 }
 
-// canHoldRequest reports whether later requests of a connection may overtake this one. That holds for the lookups with
-// which sessions begin.
+// canHoldRequest reports whether a nominee may hold this request until it serves. A held request can be overtaken by
+// later ones on its connection. That is harmless for TRANSFER, and for the topic lookups with which sessions begin.
 func canHoldRequest(op protocol.Op, payload []byte) bool {
 	if op == protocol.OpTransfer {
 		return new(protocol.Transfer).Decode(payload) == nil
@@ -207,17 +212,18 @@ func canHoldRequest(op protocol.Op, payload []byte) bool {
 	return op == protocol.OpDeclare && m.Decode(payload) == nil && (m.Flags == protocol.DeclareFlagLookup || m.Flags == protocol.DeclareFlagIncarnation)
 }
 
-// add reports whether it took the request. payload is borrowed.
-func (q *nomineeHeldRequests) add(c coord.Client, req uint64, op protocol.Op, payload []byte) bool {
+// tryHold holds a copy of the request if this node is a nominee and the request may wait. It reports whether it did.
+// payload is borrowed.
+func (q *nomineeHeldRequests) tryHold(c coord.Client, req uint64, op protocol.Op, payload []byte) bool {
 	if !q.holding.Load() || !canHoldRequest(op, payload) {
 		return false
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if !q.holding.Load() || len(q.list) >= maxNomineeHeldRequests {
+	if !q.holding.Load() || len(q.requests) >= maxNomineeHeldRequests {
 		return false
 	}
-	q.list = append(q.list, nomineeHeldRequest{c, req, op, slices.Clone(payload)})
+	q.requests = append(q.requests, nomineeHeldRequest{c, req, op, slices.Clone(payload)})
 	return true
 }
 
@@ -232,18 +238,18 @@ func (q *nomineeHeldRequests) setHolding(n *Node, on bool) {
 	defer q.mu.Unlock()
 	q.holding.Store(on)
 	in := n.NewIngress()
-	for _, r := range q.list {
-		in.Request(r.client, r.req, r.op, r.payload)
+	for _, r := range q.requests {
+		in.Request(r.client, r.requestID, r.op, r.payload)
 	}
-	q.list = nil
+	q.requests = nil
 	if in.Flush() {
 		in.Lend()
 	}
 }
 
-// drop forgets the requests of a closed connection.
-func (q *nomineeHeldRequests) drop(c coord.Client) {
+// dropClient forgets the requests of a closed connection.
+func (q *nomineeHeldRequests) dropClient(c coord.Client) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.list = slices.DeleteFunc(q.list, func(r nomineeHeldRequest) bool { return r.client == c })
+	q.requests = slices.DeleteFunc(q.requests, func(r nomineeHeldRequest) bool { return r.client == c })
 }

@@ -36,7 +36,7 @@ type Options struct {
 	// CommitInterval, at most 1 ms, is the least time between the small group commits that an event loop runs inline; 0
 	// means none. It trades median latency for fewer flushes.
 	CommitInterval time.Duration
-	// PinShards binds each shard's thread to one of the CPUs that the process may use, in turn.
+	// PinShards binds each shard's thread to one CPU. The CPUs that the process may use are assigned round-robin.
 	PinShards bool
 	// MemoryBytes bounds the off-heap memory of one shard: rounds that are being filled or are not yet in segments, the
 	// tail kept for consumers, and cold reads.
@@ -45,11 +45,12 @@ type Options struct {
 	// wal.DefaultMaxOpenFiles for each. Files that were written stay open until they are flushed, and don't count.
 	MaxOpenFiles int
 	// ScrubBytes is how many bytes per second are read from each device to find corruption; 0 disables the scrub. The
-	// first pass begins ScrubAfter after the start, and repeats every ScrubEvery; for these, 0 means package wal's
-	// default.
+	// first pass begins ScrubAfter after the start, and passes repeat every ScrubEvery. If either duration is 0,
+	// package wal's default applies.
 	ScrubBytes             int64
 	ScrubAfter, ScrubEvery time.Duration
-	// TailBytes is how much of MemoryBytes recently committed rounds may hold after writeback.
+	// TailBytes is how much of MemoryBytes may be used to cache recently committed rounds for consumers, after the
+	// rounds have been written to segments.
 	TailBytes int64
 	// SpaceReserve is the disk space that publishes must leave free, in addition to the journal's bytes in use; 0 means
 	// 64 MiB. For simulations, whose disks are small.
@@ -65,15 +66,17 @@ type Options struct {
 	// dead-letter topics that set none of their own; 0 means forever.
 	RetentionEvery, DLQRetention time.Duration
 
-	// FixedCountUser, if set, describes a connection that uses a topic and cannot follow added partitions, or returns
-	// "". The topic grows only by force while there is one. It must not block.
+	// FixedCountUser, if set, looks for a connection that uses the given topic and depends on its partition count
+	// staying fixed. It returns a description of that connection, or "" if there is none. While there is one, adding
+	// partitions to the topic must be forced. It must not block.
 	FixedCountUser func(id uint16, name string) string
 
 	// IOBackend is "auto", "uring" or "pread".
 	IOBackend string
 	// OpenDevice opens the disk for each goroutine that uses one; nil means a ring.Ring by IOBackend.
 	OpenDevice func() (Device, error)
-	// FileLender lets the devices of OpenDevice send backlogs from their files. For simulations.
+	// FileLender supplies the descriptors with which old messages are sent straight from segment files, when OpenDevice
+	// replaces the real disk. For simulations.
 	FileLender wal.Lender
 	// MaxFeatureLevel makes the broker act as a binary that supports no higher feature level; 0 means the newest. For
 	// tests of upgrades.
@@ -83,14 +86,15 @@ type Options struct {
 	// TinyTimers lowers the timer store's thresholds, so that a few delayed messages are treated like millions. For
 	// tests.
 	TinyTimers bool
-	// TinyRuns lowers the thresholds of write-once storage, so that a few kilobytes make a partition busy. For tests.
+	// TinyRuns lowers the thresholds for run files (see wal.RunOptions), so that a partition gets one after a few
+	// kilobytes. For tests.
 	TinyRuns bool
 	// Clock is the source of time; nil means the host's clock.
 	Clock Clock
 	// Stepped makes the engine start no goroutines: its owner drives it with Step. For simulations.
 	Stepped bool
-	// Heap supplies the engine's buffers; nil means the kernel. For simulations, whose processes end without freeing
-	// anything.
+	// Heap supplies the engine's buffers; nil means memory mapped from the kernel. It is for simulations, in which a
+	// broker can crash without freeing its buffers.
 	Heap *ring.Heap
 	// Seed feeds the jitter of retries and the keys of journal files; 0 takes them from the system.
 	Seed   uint64
@@ -137,25 +141,25 @@ func DefaultOptions(dir string) Options {
 const (
 	maxShards              = volume.MaxShards
 	maxCommitInterval      = time.Millisecond // the longest that an inline write may block an event loop
-	minJournalFileBytes    = 2 << 20          // a round of many messages, and the file's header
+	minJournalFileBytes    = 2 << 20          // fits a round of many messages and the file's header
 	maxJournalFileBytes    = 1 << 30
 	minSimulatedFileBytes  = 128 << 10
-	minMemoryBytes         = 96 << 20 // a gathering and a written round of 17 MiB each, slab rounding, a cold read
+	minMemoryBytes         = 96 << 20 // fits two rounds of 17 MiB, rounded up to slabs, and a segment read
 	minTailBytes           = 1 << 20
 	minStorePendingBytes   = 64 << 20
 	minScrubBytesPerSecond = 64 << 10
 	maxScrubBytesPerSecond = 16 << 30
-	minOpenFiles           = 64 // per store; the number that it uses at once
+	minOpenFiles           = 64 // per store; a store uses this many files at once
 	minSegmentMaxBytes     = 64 << 10
 	maxSegmentMaxBytes     = 4<<30 - 17<<20 // offsets in the sparse index are 32 bits
 	maxPartitionsPerTopic  = 65534          // 0xFFFF is protocol.AnyPartition
 )
 
-// journalBytes is how large a journal may become.
-func (o *Options) journalBytes() int64 { return int64(o.JournalMaxFiles) * o.JournalFileBytes }
+// maxJournalBytes is how large a journal may become.
+func (o *Options) maxJournalBytes() int64 { return int64(o.JournalMaxFiles) * o.JournalFileBytes }
 
-// defaultSpaceReserveBytes is the default of Options.SpaceReserve. It ensures that whatever is acknowledged fits its
-// segment later.
+// defaultSpaceReserveBytes is the default of Options.SpaceReserve. The reserve ensures that every acknowledged message
+// can later be written to its segment.
 const defaultSpaceReserveBytes = 64 << 20
 
 func (o *Options) spaceReserveBytes() int64 { return cmp.Or(o.SpaceReserve, defaultSpaceReserveBytes) }

@@ -18,7 +18,7 @@ type partitionStart struct {
 	first       wal.Sequence
 }
 
-func (b *partitionStarts) raise(id wal.StreamID, incarnation uint64, first wal.Sequence) {
+func (b *partitionStarts) raiseFirstSequence(id wal.StreamID, incarnation uint64, first wal.Sequence) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.byStream == nil {

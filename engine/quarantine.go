@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-func (e *Engine) quarantine(r ...wal.QuarantineReport) {
+func (e *Engine) addQuarantined(r ...wal.QuarantineReport) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.quarantined = append(e.quarantined, r...)
@@ -17,13 +17,13 @@ func (e *Engine) quarantine(r ...wal.QuarantineReport) {
 // onDamageFound quarantines a stream in which a running store has found damage. For a partition, a cluster node is
 // notified so that it can repair it.
 func (e *Engine) onDamageFound(journal int, r wal.QuarantineReport) {
-	e.quarantine(r)
+	e.addQuarantined(r)
 	if c := e.opts.cluster; c != nil && r.Stream.Kind == wal.Messages {
 		c.onLogDamaged(journal)
 	}
 }
 
-// liftQuarantine forgets the damaged partitions of deleted topics in one journal.
+// liftQuarantine ends the quarantine of one journal's partitions whose topics have been deleted.
 func (e *Engine) liftQuarantine(journal int, deleted func(topic uint16) bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -55,16 +55,17 @@ func (e *Engine) isQuarantined(topic, partition uint16) bool {
 	return is
 }
 
-// checkRepairable returns a wal.ErrCorrupt if a cluster node cannot repair its data file by file. Rebuilding a
-// partition needs a checkpoint, and there is none while the metadata is quarantined or the producer windows are lost.
+// checkRepairable returns an error that wraps wal.ErrCorrupt if a cluster node cannot repair its partitions one by one,
+// and must resync all its data instead. Rebuilding a partition needs a checkpoint. No checkpoint is possible while the
+// metadata is quarantined or the deduplication state is lost.
 func (e *Engine) checkRepairable() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.dedupRecoveryErr != nil {
 		return fmt.Errorf("%w: producer deduplication state: %w", wal.ErrCorrupt, e.dedupRecoveryErr)
 	}
-	i := slices.IndexFunc(e.quarantined, isMetadata)
-	if i < 0 || !slices.ContainsFunc(e.quarantined, func(q wal.QuarantineReport) bool { return !isMetadata(q) }) {
+	i := slices.IndexFunc(e.quarantined, isMetadataReport)
+	if i < 0 || !slices.ContainsFunc(e.quarantined, func(q wal.QuarantineReport) bool { return !isMetadataReport(q) }) {
 		return nil
 	}
 	return fmt.Errorf("%w: the metadata and partitions are quarantined: %s", wal.ErrCorrupt, e.quarantined[i].Cause)

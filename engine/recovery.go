@@ -12,13 +12,14 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// recovery applies one journal's metadata and ledger to the coordinator.
-type recovery struct {
+// coordReplayer passes the metadata and ledger snapshots and records that recovery finds in one journal to the
+// coordinator.
+type coordReplayer struct {
 	coord   *coord.Coordinator
 	journal int
 }
 
-func (h recovery) Snapshot(kind wal.SnapshotKind, position uint64, data []byte) error {
+func (h coordReplayer) Snapshot(kind wal.SnapshotKind, position uint64, data []byte) error {
 	switch kind {
 	case wal.SnapshotMetadata:
 		return h.coord.RestoreMetadata(position, data)
@@ -29,7 +30,7 @@ func (h recovery) Snapshot(kind wal.SnapshotKind, position uint64, data []byte) 
 	}
 }
 
-func (h recovery) Record(s wal.StreamID, r *wal.Record, _ bool) error {
+func (h coordReplayer) Record(s wal.StreamID, r *wal.Record, _ bool) error {
 	switch s.Kind {
 	case wal.Metadata:
 		return h.coord.ReplayMetadata(r)
@@ -40,8 +41,8 @@ func (h recovery) Record(s wal.StreamID, r *wal.Record, _ bool) error {
 	}
 }
 
-// recover opens the journals in turn, and restores the shards and the coordinator from them.
-func (e *Engine) recover() (err error) {
+// recoverShards opens the journals in turn, and restores the shards and the coordinator from them.
+func (e *Engine) recoverShards() (err error) {
 	var recoveries []*wal.Recovery
 	defer func() {
 		if err == nil {
@@ -55,7 +56,7 @@ func (e *Engine) recover() (err error) {
 	}()
 	var epoch wal.Epoch
 	for i, s := range e.shards {
-		r, err := s.Open(e.openOptions(i), recordVersionGuard{recovery{e.coord, i}})
+		r, err := s.Open(e.walOpenOptions(i), recordVersionGuard{coordReplayer{e.coord, i}})
 		if err != nil {
 			return err
 		}
@@ -87,7 +88,8 @@ func (e *Engine) recover() (err error) {
 		}
 	}
 	e.coord.Epoch(epoch)
-	// Metadata that is older than the data could give out an id twice. In a cluster it may merely be lagging.
+	// If messages use a topic id that the metadata has not assigned, the metadata is older than the data and could
+	// assign that id again. That is an error, except on a cluster node whose metadata may simply be lagging.
 	if err := e.coord.CheckIDs(lastTopic); err != nil && !e.opts.cluster.metadataMayLag() {
 		return err
 	}
@@ -113,7 +115,7 @@ func (e *Engine) recover() (err error) {
 			}
 		}
 		e.restoreUnwrittenRounds(recoveries)
-		return nil // recovery continues until this node leads
+		return nil // the coordinator finishes its recovery only when this node starts to lead
 	}
 	if err := e.persistFeatureLevel(e.coord.FeatureLevel()); err != nil {
 		return err
@@ -125,9 +127,10 @@ func (e *Engine) recover() (err error) {
 	return nil
 }
 
-// checkForLostParcels looks for lost parcels. If the journals are intact, lost parcels mean that a catch-up has
-// delivered its snapshots but not yet the rounds that those include. Such a node may not continue alone, just like one
-// whose catch-up is unfinished.
+// checkForLostParcels makes the coordinator look for parcels that should exist but are missing. If some are lost
+// although the journals are intact, a catch-up has delivered its snapshots, but not yet the rounds with the parcels
+// that those snapshots refer to. Such a node lacks committed data, so it gets an error if it is about to become a
+// single-node cluster.
 func (e *Engine) checkForLostParcels(recoveries []*wal.Recovery) error {
 	var pending []*wal.Round
 	intact := true
@@ -135,15 +138,16 @@ func (e *Engine) checkForLostParcels(recoveries []*wal.Recovery) error {
 		pending, intact = append(pending, r.Pending...), intact && !r.JournalLost
 	}
 	if lost := e.coord.FindLostParcels(pending); lost && intact && e.opts.cluster != nil &&
-		e.opts.cluster.leavingCluster {
+		e.opts.cluster.becomingSingleNode {
 		return errSurvivorIncomplete
 	}
 	return nil
 }
 
-// advanceToTrimPoints makes partitions that end before their trim point continue there; the journal with their last
-// records was lost or never arrived. Reusing those sequences would make new messages count as trimmed. A node with
-// peers learns the ends from them.
+// advanceToTrimPoints handles partitions that end before their trim point, the first sequence that retention has kept.
+// That happens if the journal with their last records was lost or never replicated. Each such partition continues at
+// its trim point, because new messages with lower sequences would count as trimmed. A node with peers skips this,
+// because it learns from them where the partitions end.
 func (e *Engine) advanceToTrimPoints() error {
 	if c := e.opts.cluster; c != nil && !c.Alone() {
 		return nil
@@ -194,16 +198,16 @@ func (e *Engine) reportRecovery(journal int, r *wal.Recovery) {
 	}
 	if r.Metadata != nil {
 		e.coord.Quarantine(r.Metadata.Cause)
-		e.quarantine(*r.Metadata)
+		e.addQuarantined(*r.Metadata)
 	}
-	e.quarantine(r.Quarantined...)
+	e.addQuarantined(r.Quarantined...)
 	for _, q := range r.Quarantined {
 		log.Error("quarantined data is unavailable until it is repaired", logevent.StartedWithQuarantine.Attr(),
 			"stream", q.Stream, "path", q.Path, "report", q.Report, "cause", q.Cause)
 	}
 }
 
-func (e *Engine) openOptions(i int) wal.OpenOptions {
+func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
 	dir := e.shardDir(i)
 	o := wal.OpenOptions{
 		Journal: wal.JournalOptions{
@@ -215,7 +219,7 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 		Store: wal.StoreOptions{
 			Dir: dir, Journal: i, SegmentMaxBytes: e.opts.SegmentMaxBytes,
 			WriteOutMost: e.opts.MemoryBytes / 4,
-			SweepMost:    e.opts.journalBytes() / 2,
+			SweepMost:    e.opts.maxJournalBytes() / 2,
 			Pool:         e.pools[i], Logger: e.log.With("journal", i), Wall: e.wallMs,
 			MaxOpenFiles: e.openFilesPerStore(),
 			ScrubBytes:   e.opts.ScrubBytes, ScrubAfter: e.opts.ScrubAfter, ScrubEvery: e.opts.ScrubEvery,
@@ -243,7 +247,7 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 	return o
 }
 
-// openFilesPerStore is a store's share of the descriptors.
+// openFilesPerStore returns how many idle file descriptors each store may keep open.
 func (e *Engine) openFilesPerStore() int {
 	if e.opts.MaxOpenFiles == 0 {
 		return wal.DefaultMaxOpenFiles

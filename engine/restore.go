@@ -22,14 +22,14 @@ import (
 // becomes a voter.
 const RestoreReceipt = "restore.json"
 
-// restoringLayout is layout.json while a restore writes the directory. Every release refuses it in both modes: a
-// standalone broker because of its format, and a cluster node because the file exists.
+// restoringLayout is the content of layout.json while a restore is writing the directory. Every release refuses to open
+// such a directory: a standalone broker because format 0 is invalid, and a cluster node because the file exists at all.
 var restoringLayout = layout{Format: 0, Journals: 0}
 
 // RestoreDir is a data directory that a restore writes. The caller holds its lock.
 type RestoreDir string
 
-// RestoredIdentity says what a restored directory starts as.
+// RestoredIdentity describes the standalone broker or cluster node that a restored directory will belong to.
 type RestoredIdentity struct {
 	Cluster replica.ClusterID
 	// Node is 0 for a standalone broker.
@@ -40,7 +40,7 @@ type RestoredIdentity struct {
 	Epoch wal.Epoch
 }
 
-// Shard returns the image of the i-th shard.
+// Shard returns the wal.Image through which a restore writes the files of the i-th shard.
 func (d RestoreDir) Shard(i int) wal.Image {
 	return wal.Image{Dir: volume.Dir(string(d), i), Journal: i}
 }
@@ -55,7 +55,7 @@ func (d RestoreDir) Incomplete() bool {
 	return bytes.Equal(bytes.TrimSpace(b), marker) // exact, so that a damaged layout never permits overwriting
 }
 
-// Finish gives the directory its identity and lets brokers open it. Everything else must be durable.
+// Finish gives the directory its identity and lets brokers open it. All restored data must be durable before the call.
 func (d RestoreDir) Finish(id RestoredIdentity) error {
 	dir := string(d)
 	set, err := volume.Read(volume.OS{}, dir, id.Shards)
@@ -76,9 +76,9 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 		copy(l.ClusterID, id.Cluster[:])
 		return writeLayout(dir, l)
 	}
-	// The node starts as a suspect because the same backup may be restored again after the cluster has run. As a voter
-	// it could then elect a leader that lacks what this node had flushed. Three suspects elect a leader once all are
-	// running.
+	// The node starts as a suspect, because the same backup may be restored onto it again after the cluster has run. It
+	// has then lost rounds that it had flushed, and as a voter it could elect a leader that lacks them. A cluster of
+	// three suspects elects a leader once all three are running.
 	state := wal.ReplicaState{Cluster: id.Cluster, Node: uint16(id.Node), Logs: uint16(id.Shards), Promised: id.Epoch, Level: id.Level, Suspect: true}
 	if err := wal.WriteReplicaState(dir, state); err != nil {
 		return err
@@ -92,8 +92,9 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 	return dirsync.Sync(dir)
 }
 
-// MarkRestoredProducers changes the shards' states from a backup that is not final, so that idempotent Kafka producers
-// can continue although their latest batches are lost.
+// MarkRestoredProducers edits the shard states that were read from a backup, so that idempotent Kafka producers can
+// continue although their latest batches are lost. It is for backups that are not final, after which the original
+// broker may have accepted more writes.
 func MarkRestoredProducers(states []wal.ImageState) error {
 	for i := range states {
 		marked, err := producer.MarkRestored(states[i].Producers)
@@ -113,13 +114,14 @@ func (o *Options) checkRestoreComplete() error {
 	return errors.New("a restore into the data directory was interrupted: run the same mortarmq restore command again")
 }
 
-// logElectionAfterRestore logs the first election of a restored cluster in place of logEvent, and reports whether it
-// did. That election is among suspects, but nothing is lost.
+// logElectionAfterRestore removes the RestoreReceipt file when a restored node first becomes a voter. If that happens
+// through an election among suspects, it logs the event at info level and returns true, so that logEvent does not log
+// an error. All nodes are suspect after a restore, but no data is lost.
 func (n *Node) logElectionAfterRestore(o replica.Event) bool {
 	if n.opts.Engine.Stepped || (o.What != replica.EventVoter && o.What != replica.EventAllSuspect) {
 		return false
 	}
-	// Either event makes the node a voter. The receipt is missing if it has been one before.
+	// Either event makes the node a voter. Remove fails if the node was never restored, or has been a voter since.
 	if err := os.Remove(filepath.Join(n.opts.Engine.DataDir, RestoreReceipt)); err != nil || o.What == replica.EventVoter {
 		return false
 	}

@@ -107,7 +107,7 @@ func fileExists(path string) bool {
 // What a running broker finds wrong with its metadata has no report yet, and nothing that doesn't exist may be named.
 func TestEngine_MetadataQuarantinedSinceTheStartSaysWhy(t *testing.T) {
 	partition := wal.QuarantineReport{Stream: wal.StreamID{Kind: wal.Messages, Topic: 1}, Report: "elsewhere"}
-	state := quarantineState("mutation 4 is odd", []wal.QuarantineReport{partition})
+	state := metadataQuarantineText("mutation 4 is odd", []wal.QuarantineReport{partition})
 	if !strings.Contains(state, "mutation 4 is odd") || strings.Contains(state, "see ") || strings.Contains(state, "elsewhere") {
 		t.Errorf("%q", state)
 	}

@@ -72,9 +72,9 @@ func (e *Engine) Backend() (name, reason string) {
 	return e.ioBackend, e.ioBackendReason
 }
 
-// quarantineState returns the health text for quarantined metadata, with the path of its report. Damage that was found
-// since the start has no report yet.
-func quarantineState(reason string, reports []wal.QuarantineReport) string {
+// metadataQuarantineText returns the health text for quarantined metadata, with the path of its report. Damage that was
+// found since the start has no report yet.
+func metadataQuarantineText(reason string, reports []wal.QuarantineReport) string {
 	for _, r := range reports {
 		if r.Stream.Kind == wal.Metadata {
 			return "metadata is quarantined: see " + r.Report
@@ -84,4 +84,4 @@ func quarantineState(reason string, reports []wal.QuarantineReport) string {
 		"with a report", reason)
 }
 
-func isMetadata(q wal.QuarantineReport) bool { return q.Stream.Kind == wal.Metadata }
+func isMetadataReport(q wal.QuarantineReport) bool { return q.Stream.Kind == wal.Metadata }

@@ -8,11 +8,11 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A stepped engine (Options.Stepped) has no goroutines. Its owner drives it on one goroutine, with a simulated clock
-// and disks, and it runs the same turns as any other.
+// A stepped engine (Options.Stepped) starts no goroutines. Its owner calls Step from one goroutine, with a simulated
+// clock and simulated disks. Each loop runs the same code for a turn as in a normal engine.
 
-// Step gives one turn to each part of the engine that has work. It reports whether there may be more to do at once, and
-// otherwise when there will be, on the engine's clock, or wal.Never.
+// Step gives one turn to each loop of the engine that has work. If progress is true, there may be more work, and the
+// caller should call Step again at once. Otherwise next is when work is due, on the engine's clock, or wal.Never.
 func (e *Engine) Step() (progress bool, next time.Duration) {
 	now := e.now()
 	if e.timekeeper != nil {
@@ -20,14 +20,14 @@ func (e *Engine) Step() (progress bool, next time.Duration) {
 	}
 	progress, next = e.shards.Step(now)
 	if e.coordStarted {
-		if in := e.coord.Inbox(); e.coordNap.Ends(now, in, nil) {
+		if in := e.coord.Inbox(); e.coordSleepState.Ends(now, in, nil) {
 			after := e.coord.Turn()
 			if after < 0 || after > coord.MaxRest {
 				after = coord.MaxRest
 			}
-			progress = !e.coordNap.Begin(false, now+after, in) || progress
+			progress = !e.coordSleepState.Begin(false, now+after, in) || progress
 		}
-		next = min(next, e.coordNap.Next)
+		next = min(next, e.coordSleepState.Next)
 	}
 	return progress || e.shards.Queued(), next // a later turn may have posted to a shard or store
 }
@@ -47,11 +47,11 @@ func (e *Engine) closeStepped() error {
 
 // Step is Engine.Step for a node opened with Engine.Stepped: its control loop takes a turn, then its engine.
 func (n *Node) Step() (progress bool, next time.Duration) {
-	if n.nap.Ends(n.now(), n.inbox, n.disk) {
-		more, at := n.turn()
-		progress = !n.nap.Begin(more, at, n.inbox)
+	if n.steppedSleepState.Ends(n.now(), n.inbox, n.disk) {
+		more, at := n.runTurn()
+		progress = !n.steppedSleepState.Begin(more, at, n.inbox)
 	}
-	next = n.nap.Next
+	next = n.steppedSleepState.Next
 	if e := n.engine.Load(); e != nil {
 		more, at := e.Step()
 		progress = progress || more
@@ -66,5 +66,5 @@ func (n *Node) closeStepped() error {
 	n.stateMachine.Resign(n.now())
 	n.executeOutputs()
 	n.closeResources()
-	return n.err
+	return n.fatalErr
 }

@@ -7,7 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// openSleepers returns what the coordinator and the delivery loops sleep on. A stepped engine has none.
+// openSleepers creates the objects that the coordinator and each delivery loop block on when they are idle. A stepped
+// engine has none.
 func (e *Engine) openSleepers(journals int) (own coord.Sleeper, loops []coord.Sleeper, err error) {
 	if e.opts.Stepped {
 		return nil, nil, nil
@@ -18,13 +19,13 @@ func (e *Engine) openSleepers(journals int) (own coord.Sleeper, loops []coord.Sl
 		if err != nil {
 			return nil, nil, errors.Join(err, e.closeSleepers())
 		}
-		all[i], e.sleepers = s, append(e.sleepers, s)
+		all[i], e.loopSleepers = s, append(e.loopSleepers, s)
 	}
 	return all[0], all[1:], nil
 }
 
 func (e *Engine) closeSleepers() (err error) {
-	for _, s := range e.sleepers {
+	for _, s := range e.loopSleepers {
 		err = errors.Join(err, s.Close())
 	}
 	return err

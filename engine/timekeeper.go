@@ -11,10 +11,11 @@ import (
 )
 
 const (
-	// saveTimeEvery is how often the broker's time is stored if it has not stepped.
+	// saveTimeEvery is how often the broker's time is saved. A jump of the time, or another change of its status, is
+	// saved at once.
 	saveTimeEvery = time.Minute
-	// peerClockTimeout is how long a node waits for its peers' clocks before it warns of a time step that only its own
-	// clock shows.
+	// peerClockTimeout is how long after its start a node waits for its peers to confirm the time. Until then it does
+	// not warn about a jump of the time, which the peers may still correct.
 	peerClockTimeout = 10 * time.Second
 )
 
@@ -39,17 +40,18 @@ func (e *Engine) ClockStatus() ClockStatus {
 // WallClock returns the broker's time.
 func (e *Engine) WallClock() *wallclock.Clock { return e.clock }
 
-// AcceptClock makes a standalone broker adopt its host's clock at once, and returns the step, which is 0 if the two
-// agree. Messages do not age by it. A dry run changes nothing. Any goroutine may call it.
+// AcceptClock makes a standalone broker adopt its host's clock at once. It returns how far the broker's time jumps,
+// which is 0 if the two agree. The jump does not count toward the age of messages. A dry run changes nothing. Any
+// goroutine may call it.
 func (e *Engine) AcceptClock(dryRun bool) (step time.Duration, err error) {
 	if e.timekeeper == nil {
 		return 0, ErrClusterTime
 	}
-	return e.timekeeper.accept(dryRun)
+	return e.timekeeper.acceptHostClock(dryRun)
 }
 
-// timekeeper maintains the broker's time for the life of a process: it ticks the clock, logs what changes, and stores
-// it. A stepped engine has no goroutine for that, so its owner calls tickIfDue.
+// timekeeper maintains the broker's time for the life of a process. It periodically updates the clock, logs changes of
+// its status, and saves it. In a stepped engine it has no goroutine, and its owner calls tickIfDue instead.
 type timekeeper struct {
 	clock        *wallclock.Clock
 	log          *slog.Logger
@@ -61,8 +63,8 @@ type timekeeper struct {
 	stepped   bool
 	// hasLeader is set by a node's control loop.
 	hasLeader atomic.Bool
-	// wake holds a request for an early tick.
-	wake chan struct{}
+	// earlyTickRequests holds a request for an early tick.
+	earlyTickRequests chan struct{}
 
 	// Owned by the goroutine that ticks.
 	nextTickAt, nextFutureTopicScanAt, nextSaveAt time.Duration
@@ -76,26 +78,27 @@ type timekeeper struct {
 // clockConstructor is wallclock.New or wallclock.NewStandalone.
 type clockConstructor func(source wallclock.Source, bootID string, last *wallclock.Record) *wallclock.Clock
 
-// bootClock is a Clock whose host can be suspended. The simulator has one.
-type bootClock interface {
+// suspendAwareClock is a Clock whose host can be suspended. The simulator has one.
+type suspendAwareClock interface {
 	// BootTime is like Now, but keeps running during a suspend.
 	BootTime() time.Duration
 }
 
-// sourceOf returns the source that reads c.
-func sourceOf(c Clock) wallclock.Source {
+// clockSource adapts c to a wallclock.Source.
+func clockSource(c Clock) wallclock.Source {
 	now := c.Now
-	if b, ok := c.(bootClock); ok {
+	if b, ok := c.(suspendAwareClock); ok {
 		now = b.BootTime
 	}
 	return func() (monotonic, wall time.Duration) { return now(), time.Duration(c.WallMs()) * time.Millisecond }
 }
 
 func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *timekeeper {
-	k := &timekeeper{log: log, futureTopics: futureTimestampScanner{log: log}, stepped: o.Stepped, wake: make(chan struct{}, 1)}
+	k := &timekeeper{log: log, futureTopics: futureTimestampScanner{log: log}, stepped: o.Stepped,
+		earlyTickRequests: make(chan struct{}, 1)}
 	source, bootID := wallclock.System()
 	if o.Clock != nil {
-		source, bootID = sourceOf(o.Clock), ""
+		source, bootID = clockSource(o.Clock), ""
 	}
 	k.store = &clockFile{dir: o.DataDir, log: log}
 	if o.Stepped {
@@ -103,10 +106,10 @@ func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *tim
 		if ok {
 			bootID = to.BootID()
 		}
-		k.store = steppedStore{to}
+		k.store = steppedTimeStore{to}
 	}
 	last := k.store.load()
-	if last == nil && o.Clock == nil { // the times of files say nothing about another clock
+	if last == nil && o.Clock == nil { // file times are meaningless for an injected clock
 		last = o.estimateLastWriteTime()
 	}
 	if last != nil {
@@ -137,7 +140,7 @@ func (k *timekeeper) start(engine func() *Engine) {
 			k.saveIfDue(now, k.tick(now, engine()))
 			select {
 			case <-ticker.C:
-			case <-k.wake:
+			case <-k.earlyTickRequests:
 			case <-ctx.Done():
 			}
 		}
@@ -157,8 +160,9 @@ func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
 	}
 }
 
-// hasTimeWorthSaving reports whether the time is confirmed, or in use because there is no better one. Until then a node
-// has only its host's clock. If that were stored and ahead, it would rule out the right clock at the next start.
+// hasTimeWorthSaving reports whether the broker's time may be saved. On a cluster node it may once two nodes have
+// confirmed it, or once a leader uses it for lack of a confirmed one. Before that, the node has only its host's clock.
+// If that clock were ahead and got saved, the next start would reject the correct time as being too early.
 func (k *timekeeper) hasTimeWorthSaving(st wallclock.Status) bool {
 	measuring := st.Paused && len(st.Peers) == 0
 	return !k.clustered || st.Confirmed || (k.hasLeader.Load() && !measuring)
@@ -176,7 +180,7 @@ func (k *timekeeper) stop(ctx context.Context) {
 	}
 }
 
-func (k *timekeeper) accept(dryRun bool) (time.Duration, error) {
+func (k *timekeeper) acceptHostClock(dryRun bool) (time.Duration, error) {
 	if k.clustered {
 		return 0, ErrClusterTime
 	}
@@ -192,7 +196,7 @@ func (k *timekeeper) tickSoon() {
 		return
 	}
 	select {
-	case k.wake <- struct{}{}:
+	case k.earlyTickRequests <- struct{}{}:
 	default:
 	}
 }
@@ -214,7 +218,7 @@ func (k *timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
 		k.nextFutureTopicScanAt = now // the time may have gone back
 	}
 	if k.clustered && !st.Confirmed && (now < peerClockTimeout || st.Paused) {
-		return st // the peers may yet correct the time, and confirm the length of the stop
+		return st // do not warn yet: the peers may still correct the time, or confirm how long this node was down
 	}
 	if step := st.Stepped - k.loggedClockSteps; step > 0 {
 		k.log.Warn("the time has advanced by a long stop or a clock step; "+
@@ -224,7 +228,7 @@ func (k *timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
 	k.loggedClockSteps = st.Stepped
 	if e != nil && now >= k.nextFutureTopicScanAt {
 		k.nextFutureTopicScanAt = now + futureTimestampScanInterval
-		k.futureTopics.scan(e)
+		k.futureTopics.startScan(e)
 	}
 	return st
 }
@@ -252,6 +256,6 @@ func (k *timekeeper) logChanges(was, st *wallclock.Status) {
 
 func (k *timekeeper) status() ClockStatus {
 	st := ClockStatus{Status: *k.latestStatus.Load()}
-	st.Future, st.FuturePartitions = k.futureTopics.list()
+	st.Future, st.FuturePartitions = k.futureTopics.affectedTopics()
 	return st
 }

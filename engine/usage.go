@@ -8,8 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
-// MeasureTopics sets DiskBytes in topics that Stats has returned. The stores know the sizes of their files, so it costs
-// no I/O, except once for each segment from before the start. It does nothing in a stepped engine.
+// MeasureTopics fills in DiskBytes for topics, which must come from Stats. The stores track the sizes of their files,
+// so the only I/O is one lookup for each segment that existed before the broker started. It does nothing in a stepped
+// engine.
 func (e *Engine) MeasureTopics(ctx context.Context, topics []coord.TopicStats) {
 	if len(topics) == 0 || e.opts.Stepped {
 		return

@@ -14,13 +14,14 @@ import (
 type View struct {
 	// Engine is nil unless this node leads.
 	Engine *Engine
-	// Follower is the engine of a node that follows a leader closely and has intact data and free space, or nil. It
-	// serves only a Read that has Follower set.
+	// Follower is this node's engine if the node is a follower that lags little, and has intact data and free disk
+	// space. Otherwise it is nil. It serves only a Read that has Follower set.
 	Follower *Engine
 	// Writable reports that the node also holds its lease, and that its feature level is committed. Only then is it
 	// certain that a topic or offset that is missing here does not exist.
 	Writable bool
-	// Refilling is NodeStatus.Refilling. Registry may then lack anything.
+	// Refilling is set if the node's data is incomplete; see NodeStatus.Refilling. Any topic may then be missing from
+	// Registry.
 	Refilling bool
 	// Registry is nil while the node has no open data. On a follower it may be behind.
 	Registry *coord.Registry
@@ -29,9 +30,11 @@ type View struct {
 	Leader    int
 	Epoch     uint32
 	ClusterID [16]byte
-	// FeatureLevel is that of the handshake. Unlike Registry, a node has it as soon as it starts.
+	// FeatureLevel is the level that the broker reports to connecting clients. Unlike Registry, it is available as soon
+	// as a node starts.
 	FeatureLevel uint16
-	// Clock is the broker's time. In a View that no broker has made it may be nil, which stands for the host's clock.
+	// Clock is the broker's time. It may be nil in a View that was not returned by a broker, and nil means the host's
+	// clock.
 	Clock *wallclock.Clock
 }
 
@@ -48,14 +51,14 @@ func (e *Engine) View() View {
 func (n *Node) View() View {
 	st, id := n.Status(), n.Handshake()
 	v := View{Engine: n.servingEngine.Load(), Leader: -1, Epoch: uint32(st.Epoch), ClusterID: id.ClusterID}
-	v.Refilling, v.FeatureLevel, v.Clock = st.Refilling, id.FeatureLevel, n.time.clock
+	v.Refilling, v.FeatureLevel, v.Clock = st.Refilling, id.FeatureLevel, n.clusterTime.clock
 	if v.Engine != nil {
 		v.Registry = v.Engine.coord.Registry()
 		leased := !st.Frozen || int64(n.now()) < n.leaseEnd.Load() // a long lease outlasts a short pause
 		v.Writable = st.Serving && leased && v.Registry.FeatureLevel() >= id.FeatureLevel
 	} else if e := n.engine.Load(); e != nil {
 		v.Registry = e.coord.Registry()
-		if n.readState.inSync.Load() && !st.Frozen {
+		if n.followerReads.inSync.Load() && !st.Frozen {
 			v.Follower = e
 		}
 	}

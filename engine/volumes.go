@@ -14,7 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// volumeChecker checks and stamps the shard directories of a broker that is opening; see package volume.
+// volumeChecker verifies at startup that the shard directories belong together, and renews the stamp files that
+// identify them; see package volume.
 type volumeChecker struct {
 	opts *Options
 	log  *slog.Logger
@@ -23,8 +24,8 @@ type volumeChecker struct {
 	hasPeers bool
 }
 
-// withVolumes runs f with a disk of its own.
-func (e *Engine) withVolumes(f func(volumeChecker) error) error {
+// withVolumeChecker runs f with a volumeChecker that has a newly opened Device, and closes the device afterwards.
+func (e *Engine) withVolumeChecker(f func(volumeChecker) error) error {
 	runtime.LockOSThread() // a ring belongs to one thread
 	defer runtime.UnlockOSThread()
 	d, err := e.openDevice()
@@ -35,12 +36,12 @@ func (e *Engine) withVolumes(f func(volumeChecker) error) error {
 	return errors.Join(f(volumeChecker{&e.opts, e.log, d, c != nil && !c.Alone()}), d.Close())
 }
 
-func (v volumeChecker) read(shards int) (*volume.Set, error) {
+func (v volumeChecker) readStamps(shards int) (*volume.Set, error) {
 	return volume.Read(deviceFS{v.disk, v.opts.Heap, v.opts.Stepped}, v.opts.DataDir, shards)
 }
 
-func (v volumeChecker) readChecked(shards int) (*volume.Set, error) {
-	set, err := v.read(shards)
+func (v volumeChecker) readAndCheckStamps(shards int) (*volume.Set, error) {
+	set, err := v.readStamps(shards)
 	if err != nil {
 		return nil, err
 	}
@@ -49,13 +50,13 @@ func (v volumeChecker) readChecked(shards int) (*volume.Set, error) {
 
 // check refuses directories that do not belong together, and writes nothing. shards is 0 if it is not known yet.
 func (v volumeChecker) check(shards int) error {
-	_, err := v.readChecked(shards)
+	_, err := v.readAndCheckStamps(shards)
 	return err
 }
 
 // checkRecoverAndStamp checks the directories, runs recovery, and then renews their stamps.
 func (v volumeChecker) checkRecoverAndStamp(shards int, recovery func() error) error {
-	set, err := v.readChecked(shards)
+	set, err := v.readAndCheckStamps(shards)
 	if err != nil {
 		return err
 	}
@@ -74,7 +75,7 @@ func (v volumeChecker) checkRecoverAndStamp(shards int, recovery func() error) e
 	if err := recovery(); err != nil {
 		return err
 	}
-	switch err := set.Renew(v.random()); {
+	switch err := set.Renew(v.randomSource()); {
 	case wal.NoSpace(err): // consumers must be able to drain a full disk
 		v.log.Warn("the disk is too full to stamp the shard directories", logevent.StampsNotRenewed.Attr(), "err", err)
 	case err != nil:
@@ -83,14 +84,15 @@ func (v volumeChecker) checkRecoverAndStamp(shards int, recovery func() error) e
 	return nil
 }
 
-func (v volumeChecker) random() func() uint64 {
+func (v volumeChecker) randomSource() func() uint64 {
 	if v.opts.Stepped {
 		return rand.New(rand.NewPCG(v.opts.Seed, 0)).Uint64
 	}
 	return rand.Uint64
 }
 
-// hasRecords reports whether the first shard has stored anything, which it does only once all shards have been opened.
+// hasRecords reports whether the first shard has stored any record or snapshot. If it has, all shards have been opened
+// before, because the broker stores nothing until then.
 func (v volumeChecker) hasRecords() bool {
 	errFound := errors.New("found")
 	for _, path := range v.opts.dataFiles(filepath.Join("metadata", "mm*"), "journal/0/*.mmj") {
@@ -116,7 +118,7 @@ type deviceFS struct {
 }
 
 func (f deviceFS) List(dir string) ([]string, error) {
-	op, err := runOp(f.disk, ring.Op{Kind: ring.ReadDir, Path: dir})
+	op, err := runDiskOpAndWait(f.disk, ring.Op{Kind: ring.ReadDir, Path: dir})
 	return op.Names, err
 }
 
@@ -125,17 +127,17 @@ func (f deviceFS) Same(a, b string) bool { return !f.simulated && volume.OS{}.Sa
 func (f deviceFS) Older(a, b string) bool { return !f.simulated && volume.OS{}.Older(a, b) }
 
 func (f deviceFS) Create(path string) error {
-	op, err := runOp(f.disk, ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create})
+	op, err := runDiskOpAndWait(f.disk, ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create})
 	if err != nil {
 		return err
 	}
-	if err = f.writeVolumeNote(op.FD); wal.NoSpace(err) {
-		err = nil // only the name counts
+	if err = f.writeStampContent(op.FD); wal.NoSpace(err) {
+		err = nil // a stamp is identified by its name, so its content is optional
 	}
 	return errors.Join(err, f.runDiskOp(ring.Op{Kind: ring.Close, FD: op.FD}))
 }
 
-func (f deviceFS) writeVolumeNote(fd int) error {
+func (f deviceFS) writeStampContent(fd int) error {
 	pool := ring.NewPoolFrom(f.heap, stateFilePoolBytes)
 	defer pool.Retire()
 	slab := pool.Get(ring.BlockSize)
@@ -160,6 +162,6 @@ func (f deviceFS) SyncDir(dir string) error {
 }
 
 func (f deviceFS) runDiskOp(op ring.Op) error {
-	_, err := runOp(f.disk, op)
+	_, err := runDiskOpAndWait(f.disk, op)
 	return err
 }
