@@ -7,31 +7,31 @@ import (
 	"github.com/mortarmq/mortarmq/internal/bytereader"
 )
 
-// reader decodes the fields of a frame's body.
-type reader struct{ bytereader.Reader }
+// bodyReader decodes the fields of a frame's body.
+type bodyReader struct{ bytereader.Reader }
 
-func newReader(b []byte) reader { return reader{bytereader.Reader{Rest: b}} }
+func newBodyReader(b []byte) bodyReader { return bodyReader{bytereader.Reader{Rest: b}} }
 
 // skipReserved reads n reserved bytes, which must be zero.
-func (r *reader) skipReserved(n int) {
+func (r *bodyReader) skipReserved(n int) {
 	for _, c := range r.Take(n) {
 		r.Bad = r.Bad || c != 0
 	}
 }
 
-// flag reads a byte that must be 0 or 1.
-func (r *reader) flag() bool {
+// readBool reads a byte that must be 0 or 1.
+func (r *bodyReader) readBool() bool {
 	v := r.U8()
 	r.Bad = r.Bad || v > 1
 	return v == 1
 }
 
-func (r *reader) point() replica.Point {
+func (r *bodyReader) readPoint() replica.Point {
 	return replica.Point{Epoch: replica.Epoch(r.U32()), Index: replica.Index(r.U64())}
 }
 
-// count reads an element count, and checks that the rest of the body can hold that many elements of size bytes.
-func (r *reader) count(size int) int {
+// readCount reads an element count, and checks that the rest of the body can hold that many elements of size bytes.
+func (r *bodyReader) readCount(size int) int {
 	n := int(r.U32())
 	if r.Bad || n < 0 || n > len(r.Rest)/size {
 		r.Bad = true
@@ -45,7 +45,7 @@ func appendPoint(b []byte, p replica.Point) []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(p.Index))
 }
 
-func appendFlag(b []byte, v bool) []byte {
+func appendBool(b []byte, v bool) []byte {
 	if v {
 		return append(b, 1)
 	}

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// MaxPositions is how many streams one CATCHUP can name; a node with more sends several, all but the last with
-	// More.
+	// MaxPositions is how many streams one CATCHUP frame can list. A node with more streams sends several frames, and
+	// sets More in all but the last.
 	MaxPositions = 1 << 16
 	// MaxReason is the maximum length in bytes of the text of a FETCH_END or CATCHUP_CANCEL. Longer text is truncated.
 	MaxReason = 512
@@ -48,18 +48,19 @@ type BulkFrame interface {
 	// AppendBody appends the body without the payload.
 	AppendBody(b []byte) []byte
 
-	decode(r *reader)
+	decode(r *bodyReader)
 }
 
-// Fetch asks for the rounds of a log that follow the index After, up to UpTo, as replica.FetchLog wants them. A
-// candidate completes its log with them.
+// Fetch asks for the rounds of a log after the index After, up to and including UpTo. A node that has won an election
+// sends it to complete its log; see replica.FetchLog.
 type Fetch struct {
 	Transfer
 	After replica.Index
 	UpTo  replica.Point
 }
 
-// Fetched is one of the rounds that FETCH asked for, in order; its payload is as in APPEND.
+// Fetched carries one of the rounds that FETCH asked for. The rounds are sent in order, and the payload is encoded as
+// in APPEND.
 type Fetched struct {
 	Transfer
 	Prev, Point replica.Point
@@ -76,7 +77,8 @@ type FetchEnd struct {
 // Catchup requests the records of a log that the requester lacks according to Positions, and snapshots of its state.
 type Catchup struct {
 	Transfer
-	// Repair says that the node takes Records of FragmentStream. Releases up to 0.4.0 neither set nor read it.
+	// Repair says that the requester accepts fragments of corrupt records; see FragmentStream. Releases up to 0.4.0
+	// neither set nor read it.
 	Repair bool
 	// More says that another CATCHUP of the same transfer names further streams.
 	More      bool
@@ -105,8 +107,9 @@ type Records struct {
 	Count  uint32
 }
 
-// FragmentStream is the Stream.Kind of Records whose payload is a wal.Fragment of the partition's record First. Its
-// Count is 1. It is sent only if Catchup.Repair is set.
+// FragmentStream is the Stream.Kind of a Records frame that carries the intact parts of one corrupt record. The payload
+// is a wal.Fragment, First is the record's sequence, and Count is 1. Such a frame is sent only if Catchup.Repair is
+// set.
 const FragmentStream = 0x80
 
 // Skip reports that the sender has no records of a stream before Next, so the stream continues there.
@@ -121,7 +124,8 @@ const (
 	SnapshotMetadata = 1
 	SnapshotCursors  = 2
 	SnapshotWindows  = 3
-	// SnapshotIncarnations is the first frame of a transfer once topic ids have been reused. It fits in one piece.
+	// SnapshotIncarnations marks the table of topic incarnations. If any topic id has been reused, that table is the
+	// first frame of a transfer. It always fits in one frame.
 	SnapshotIncarnations = 4
 )
 
@@ -147,24 +151,26 @@ type CatchupAck struct {
 	Bytes uint64
 }
 
-// CatchupCancel ends a transfer early. Only the serving node sends it, because the two nodes may have requests to each
-// other with the same ID. A requester that wants no more sends a new request or closes the connection.
+// CatchupCancel ends a transfer early. Only the node that serves the transfer sends it. If requesters did too, the
+// frame would be ambiguous, because two nodes may use the same ID in requests to each other. A requester abandons a
+// transfer by sending a new request or closing the connection.
 type CatchupCancel struct {
 	Transfer
 	Reason string
 }
 
-// Behind notifies a follower that the leader no longer has a log's rounds up to Base in memory. A follower that lacks
-// Base catches up in bulk. Committed is a committed round that is not before Base. ID is 0, except in a response to
-// FETCH, where it is the request's and the frame describes the node that was asked.
+// Behind reports that the sender no longer has a log's rounds up to Base in memory. A receiver that lacks Base needs a
+// catch-up. Committed is a committed round at or after Base. A leader sends Behind to a follower with an ID of 0. Any
+// node may also send it in response to FETCH, with the ID of that request.
 type Behind struct {
 	Transfer
 	Epoch           replica.Epoch // of the leader, or the one that the node has promised
 	Base, Committed replica.Point
 }
 
-// Trimmed gives a follower whose disk is nearly full the current first message of each partition. The log also reports
-// what retention removes, but after messages for which the follower has no space. Log and ID are 0.
+// Trimmed tells a follower whose disk is nearly full where each partition now begins, so that it can delete older
+// segments. The replicated log has the same information, but the follower cannot reach it without first storing
+// messages for which it has no space. Log and ID are 0.
 type Trimmed struct {
 	Transfer
 	Epoch replica.Epoch // of the leader
@@ -194,7 +200,8 @@ func (*Trimmed) Kind() Kind       { return KindTrimmed }
 // Of implements BulkFrame.
 func (t Transfer) Of() Transfer { return t }
 
-// HasPayload reports whether frames of kind k have a payload. Only that of a probe and of an empty snapshot are empty.
+// HasPayload reports whether frames of kind k have a payload. The payload may be empty only in a probe (see Append) and
+// in the frame of an empty snapshot.
 func HasPayload(k Kind) bool {
 	return k == KindAppend || k == KindFetched || k == KindRecords || k == KindSnapshot
 }
@@ -230,18 +237,18 @@ func DecodeBulk(k Kind, b []byte) (f BulkFrame, payload []byte, err error) {
 	default:
 		return nil, nil, fmt.Errorf("%w: %v does not belong on the bulk lane", ErrBody, k)
 	}
-	r := newReader(b)
+	r := newBodyReader(b)
 	f.decode(&r)
 	s, snapshot := f.(*Snapshot)
 	switch {
 	case r.Bad:
-		return nil, nil, malformed(k, "its fields are out of range or it is too short")
+		return nil, nil, malformedError(k, "its fields are out of range or it is too short")
 	case !HasPayload(k) && len(r.Rest) > 0:
-		return nil, nil, malformed(k, fmt.Sprintf("it has %d trailing bytes", len(r.Rest)))
+		return nil, nil, malformedError(k, fmt.Sprintf("it has %d trailing bytes", len(r.Rest)))
 	case !HasPayload(k):
 		return f, nil, nil
 	case len(r.Rest) == 0 && !(snapshot && s.Total == 0):
-		return nil, nil, malformed(k, "it has no payload")
+		return nil, nil, malformedError(k, "it has no payload")
 	}
 	return f, r.Rest, nil
 }
@@ -251,7 +258,7 @@ func (t Transfer) appendTo(b []byte) []byte {
 	return binary.BigEndian.AppendUint32(b, t.ID)
 }
 
-func (t *Transfer) decode(r *reader) { *t = Transfer{Log: r.U16(), ID: r.U32()} }
+func (t *Transfer) decode(r *bodyReader) { *t = Transfer{Log: r.U16(), ID: r.U32()} }
 
 // PartNumber implements NumberedPart.
 func (p Part) PartNumber() uint32 { return p.Number }
@@ -260,7 +267,7 @@ func (p Part) appendTo(b []byte) []byte {
 	return binary.BigEndian.AppendUint32(p.Transfer.appendTo(b), p.Number)
 }
 
-func (p *Part) decode(r *reader) {
+func (p *Part) decode(r *bodyReader) {
 	p.Transfer.decode(r)
 	p.Number = r.U32()
 	r.Bad = r.Bad || p.Number == 0
@@ -272,7 +279,7 @@ func appendStream(b []byte, s Stream) []byte {
 	return binary.BigEndian.AppendUint16(b, s.Partition)
 }
 
-func (r *reader) stream() Stream {
+func (r *bodyReader) readStream() Stream {
 	kind := r.U8()
 	r.skipReserved(1)
 	return Stream{Kind: kind, Topic: r.U16(), Partition: r.U16()}
@@ -284,7 +291,7 @@ func appendReason(b []byte, s string) []byte {
 	return append(b, s...)
 }
 
-func (r *reader) reason() string {
+func (r *bodyReader) readReason() string {
 	n := int(r.U16())
 	r.Bad = r.Bad || n > MaxReason
 	return string(r.Take(n))
@@ -295,9 +302,9 @@ func (f *Fetch) AppendBody(b []byte) []byte {
 	return appendPoint(binary.BigEndian.AppendUint64(f.appendTo(b), uint64(f.After)), f.UpTo)
 }
 
-func (f *Fetch) decode(r *reader) {
+func (f *Fetch) decode(r *bodyReader) {
 	f.Transfer.decode(r)
-	f.After, f.UpTo = replica.Index(r.U64()), r.point()
+	f.After, f.UpTo = replica.Index(r.U64()), r.readPoint()
 	r.Bad = r.Bad || f.After >= f.UpTo.Index
 }
 
@@ -307,25 +314,25 @@ func (f *Fetched) AppendBody(b []byte) []byte {
 	return binary.BigEndian.AppendUint64(appendPoint(b, f.Point), uint64(f.Commit))
 }
 
-func (f *Fetched) decode(r *reader) {
+func (f *Fetched) decode(r *bodyReader) {
 	f.Transfer.decode(r)
-	f.Prev, f.Point, f.Commit = r.point(), r.point(), replica.Index(r.U64())
+	f.Prev, f.Point, f.Commit = r.readPoint(), r.readPoint(), replica.Index(r.U64())
 	r.Bad = r.Bad || f.Point.Index != f.Prev.Index+1 || f.Prev.Epoch > f.Point.Epoch
 }
 
 // AppendBody implements BulkFrame.
 func (f *FetchEnd) AppendBody(b []byte) []byte {
-	return appendReason(appendFlag(f.appendTo(b), f.OK), f.Reason)
+	return appendReason(appendBool(f.appendTo(b), f.OK), f.Reason)
 }
 
-func (f *FetchEnd) decode(r *reader) {
+func (f *FetchEnd) decode(r *bodyReader) {
 	f.Transfer.decode(r)
-	f.OK, f.Reason = r.flag(), r.reason()
+	f.OK, f.Reason = r.readBool(), r.readReason()
 }
 
 // AppendBody implements BulkFrame.
 func (f *Catchup) AppendBody(b []byte) []byte {
-	b = appendFlag(appendFlag(f.appendTo(b), f.Repair), f.More)
+	b = appendBool(appendBool(f.appendTo(b), f.Repair), f.More)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(f.Positions)))
 	for _, p := range f.Positions {
 		b = appendStream(b, p.Stream)
@@ -335,10 +342,10 @@ func (f *Catchup) AppendBody(b []byte) []byte {
 	return b
 }
 
-func (f *Catchup) decode(r *reader) {
+func (f *Catchup) decode(r *bodyReader) {
 	f.Transfer.decode(r)
-	f.Repair, f.More = r.flag(), r.flag()
-	n := r.count(positionLen)
+	f.Repair, f.More = r.readBool(), r.readBool()
+	n := r.readCount(positionLen)
 	if n > MaxPositions {
 		r.Bad = true
 		return
@@ -348,7 +355,7 @@ func (f *Catchup) decode(r *reader) {
 	}
 	for i := range f.Positions {
 		p := &f.Positions[i]
-		p.Stream = r.stream()
+		p.Stream = r.readStream()
 		r.skipReserved(2)
 		p.Next = r.U64()
 	}
@@ -361,9 +368,9 @@ func (f *Records) AppendBody(b []byte) []byte {
 	return binary.BigEndian.AppendUint32(b, f.Count)
 }
 
-func (f *Records) decode(r *reader) {
+func (f *Records) decode(r *bodyReader) {
 	f.Part.decode(r)
-	f.Stream, f.First, f.Count = r.stream(), r.U64(), r.U32()
+	f.Stream, f.First, f.Count = r.readStream(), r.U64(), r.U32()
 	r.Bad = r.Bad || f.First == 0 || f.Count == 0 || f.First+uint64(f.Count) < f.First
 }
 
@@ -372,9 +379,9 @@ func (f *Skip) AppendBody(b []byte) []byte {
 	return binary.BigEndian.AppendUint64(appendStream(f.appendTo(b), f.Stream), f.Next)
 }
 
-func (f *Skip) decode(r *reader) {
+func (f *Skip) decode(r *bodyReader) {
 	f.Part.decode(r)
-	f.Stream, f.Next = r.stream(), r.U64()
+	f.Stream, f.Next = r.readStream(), r.U64()
 }
 
 // AppendBody implements BulkFrame.
@@ -386,7 +393,7 @@ func (f *Snapshot) AppendBody(b []byte) []byte {
 	return binary.BigEndian.AppendUint64(b, f.Total)
 }
 
-func (f *Snapshot) decode(r *reader) {
+func (f *Snapshot) decode(r *bodyReader) {
 	f.Part.decode(r)
 	f.What = r.U8()
 	r.skipReserved(1)
@@ -400,9 +407,9 @@ func (f *CatchupDone) AppendBody(b []byte) []byte {
 	return binary.BigEndian.AppendUint64(appendPoint(f.appendTo(b), f.Point), uint64(f.Commit))
 }
 
-func (f *CatchupDone) decode(r *reader) {
+func (f *CatchupDone) decode(r *bodyReader) {
 	f.Part.decode(r)
-	f.Point, f.Commit = r.point(), replica.Index(r.U64())
+	f.Point, f.Commit = r.readPoint(), replica.Index(r.U64())
 }
 
 // AppendBody implements BulkFrame.
@@ -410,7 +417,7 @@ func (f *CatchupAck) AppendBody(b []byte) []byte {
 	return binary.BigEndian.AppendUint64(f.appendTo(b), f.Bytes)
 }
 
-func (f *CatchupAck) decode(r *reader) {
+func (f *CatchupAck) decode(r *bodyReader) {
 	f.Transfer.decode(r)
 	f.Bytes = r.U64()
 }
@@ -418,9 +425,9 @@ func (f *CatchupAck) decode(r *reader) {
 // AppendBody implements BulkFrame.
 func (f *CatchupCancel) AppendBody(b []byte) []byte { return appendReason(f.appendTo(b), f.Reason) }
 
-func (f *CatchupCancel) decode(r *reader) {
+func (f *CatchupCancel) decode(r *bodyReader) {
 	f.Transfer.decode(r)
-	f.Reason = r.reason()
+	f.Reason = r.readReason()
 }
 
 // AppendBody implements BulkFrame.
@@ -429,9 +436,9 @@ func (f *Behind) AppendBody(b []byte) []byte {
 	return appendPoint(appendPoint(b, f.Base), f.Committed)
 }
 
-func (f *Behind) decode(r *reader) {
+func (f *Behind) decode(r *bodyReader) {
 	f.Transfer.decode(r)
-	f.Epoch, f.Base, f.Committed = replica.Epoch(r.U32()), r.point(), r.point()
+	f.Epoch, f.Base, f.Committed = replica.Epoch(r.U32()), r.readPoint(), r.readPoint()
 	r.Bad = r.Bad || f.Epoch == 0 || f.Committed.Index < f.Base.Index
 }
 
@@ -447,10 +454,10 @@ func (f *Trimmed) AppendBody(b []byte) []byte {
 	return b
 }
 
-func (f *Trimmed) decode(r *reader) {
+func (f *Trimmed) decode(r *bodyReader) {
 	f.Transfer.decode(r)
 	f.Epoch = replica.Epoch(r.U32())
-	n := r.count(beginningLen)
+	n := r.readCount(beginningLen)
 	if n == 0 || n > MaxBeginnings || f.Epoch == 0 {
 		r.Bad = true
 		return

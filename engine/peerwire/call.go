@@ -8,12 +8,12 @@ import (
 // CallVersion is the first version with CALL and REPLY.
 const CallVersion = 6
 
-const callLen = 8 + 1
+const callHeaderLen = 8 + 1
 
 // MaxCallBytes is the largest message of a CALL or REPLY.
-const MaxCallBytes = MaxBody - callLen
+const MaxCallBytes = MaxBody - callHeaderLen
 
-// Call is what precedes the message in a CALL or REPLY.
+// Call is the header of a CALL or REPLY frame's body. The opaque message follows it.
 type Call struct {
 	// ID is chosen by the caller, and repeated in the reply.
 	ID uint64
@@ -23,13 +23,13 @@ type Call struct {
 
 // AppendCall appends the encoding of c to b. The message follows it.
 func AppendCall(b []byte, c Call) []byte {
-	return appendFlag(binary.BigEndian.AppendUint64(b, c.ID), c.Declined)
+	return appendBool(binary.BigEndian.AppendUint64(b, c.ID), c.Declined)
 }
 
 // DecodeCall decodes the body of a CALL or REPLY. The message refers to b.
 func DecodeCall(k Kind, b []byte) (c Call, message []byte, err error) {
-	r := newReader(b)
-	c = Call{ID: r.U64(), Declined: r.flag()}
+	r := newBodyReader(b)
+	c = Call{ID: r.U64(), Declined: r.readBool()}
 	if r.Bad || (c.Declined && (k == KindCall || len(r.Rest) > 0)) {
 		return Call{}, nil, fmt.Errorf("%w: %v", ErrBody, k)
 	}

@@ -12,20 +12,24 @@ const ClockVersion = 7
 // MaxClockSteps is how many steps a CLOCK frame can carry.
 const MaxClockSteps = 64
 
-// ClockStep is a forward step of a node's time: how long ago it was taken, and its size, which is positive.
+// ClockStep is a forward jump of a node's time. Ago is how long ago it happened, and Size is its length, which is
+// positive.
 type ClockStep = struct{ Ago, Size time.Duration }
 
 // Clock is the body of CLOCK: a node's report of its clocks.
 type Clock struct {
 	// Sent is the sender's monotonic time. It is never 0.
 	Sent time.Duration
-	// Echo is the Sent of the receiver's latest report, plus the time for which the sender has had it, or 0.
+	// Echo lets the receiver measure the round trip. It is the Sent value of the last report that the sender got from
+	// the receiver, plus the time since that report arrived. It is 0 if there was no such report.
 	Echo time.Duration
-	// Host is the sender's wall clock, and Broker the time that it uses. Both count from the Unix epoch.
+	// Host is the sender's wall clock, and Broker is the time that the sender's broker uses. Both count from the Unix
+	// epoch.
 	Host, Broker time.Duration
 	// ConfirmedAgo is how long ago two nodes last agreed on Broker. It is negative if they never did.
 	ConfirmedAgo time.Duration
-	// Steps are the steps that do not count toward the age of data, the oldest first. There are at most MaxClockSteps.
+	// Steps lists the jumps of the sender's time that do not count toward the age of data, the oldest first. There are
+	// at most MaxClockSteps.
 	Steps []ClockStep
 }
 
@@ -44,7 +48,7 @@ func AppendClock(b []byte, c Clock) []byte {
 
 // DecodeClock decodes the body of a CLOCK frame.
 func DecodeClock(b []byte) (Clock, error) {
-	r := newReader(b)
+	r := newBodyReader(b)
 	next := func() time.Duration { return time.Duration(r.U64()) }
 	c := Clock{Sent: next(), Echo: next(), Host: next(), Broker: next(), ConfirmedAgo: next()}
 	count := int(r.U8())

@@ -75,8 +75,8 @@
 //	|log u16|flags |0   |epoch u32 |index u64 |instance u64 |
 //	+-------+------+----+----------+----------+-------------+
 //
-// REJECT. verdict is a replica.VerdictKind, epoch the APPEND's, known the highest that the follower has seen, last and
-// commit are its log's end.
+// REJECT. verdict is a replica.VerdictKind. epoch is the epoch of the refused APPEND, and known is the highest epoch
+// that the follower has seen. last_epoch, last_index and commit describe the end of the follower's log.
 //
 //	 0       2        3   4          8          12              16              24          32            40
 //	+-------+--------+---+----------+----------+---------------+---------------+-----------+-------------+
@@ -100,10 +100,10 @@
 //	BEHIND         leader_epoch u32, base_epoch u32, base_index u64, committed_epoch u32, committed_index u64
 //	TRIMMED        leader_epoch u32, n u32, n times: topic u16, partition u16, first u64
 //
-// A stream is kind u8, 0, topic u16, partition u16. The node that asks chooses the id. FETCH is answered by FETCHED ...
-// and one FETCH_END, or by BEHIND. CATCHUP is answered by RECORDS, SKIP and SNAPSHOT in any order and CATCHUP_DONE,
-// which the asking node acknowledges in between with CATCHUP_ACK; see Flow. CATCHUP_CANCEL in their place ends it
-// early. A connection that breaks ends all transfers on it.
+// A stream is kind u8, 0, topic u16, partition u16. The requester chooses the id. The response to FETCH is a series of
+// FETCHED frames and one FETCH_END, or else BEHIND. The response to CATCHUP is a series of RECORDS, SKIP and SNAPSHOT
+// frames in any order, and then CATCHUP_DONE. The requester acknowledges them with CATCHUP_ACK as it goes; see Flow.
+// The sender can end the response early with CATCHUP_CANCEL. A connection that breaks ends all transfers on it.
 //
 // If CATCHUP has repair set, RECORDS may have the stream kind 0x80. Its payload is then a wal.Fragment.
 //

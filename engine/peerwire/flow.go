@@ -12,11 +12,11 @@ const (
 	FlowMinRate = 16 << 20
 	FlowMaxRate = 2 << 30
 
-	// flowBurst is how long a Bucket may accumulate unused tokens.
-	flowBurst = 20 * time.Millisecond
-	// flowPeriod is the minimum time between adjustments of the rate.
-	flowPeriod = 250 * time.Millisecond
-	// flowAckTimeout is how long a follower may acknowledge nothing before publishers are no longer slowed down for it.
+	// maxBurstDuration is how long a Bucket may accumulate unused tokens.
+	maxBurstDuration = 20 * time.Millisecond
+	// rateAdjustInterval is the minimum time between adjustments of the rate.
+	rateAdjustInterval = 250 * time.Millisecond
+	// flowAckTimeout is how long a follower may go without acknowledging data before the limit on publishers is lifted.
 	flowAckTimeout = 2 * time.Second
 )
 
@@ -29,7 +29,8 @@ type Bucket struct {
 // Fill adds the tokens earned until now at rate bytes per second, and returns the balance, which may be negative.
 func (b *Bucket) Fill(now time.Duration, rate uint64) int64 {
 	if since := min(now-b.filledAt, time.Second); since > 0 {
-		b.tokens = min(b.tokens+int64(rate)*int64(since)/int64(time.Second), int64(rate)*int64(flowBurst)/int64(time.Second))
+		b.tokens = min(b.tokens+int64(rate)*int64(since)/int64(time.Second),
+			int64(rate)*int64(maxBurstDuration)/int64(time.Second))
 		b.filledAt = now
 	}
 	return b.tokens
@@ -42,25 +43,26 @@ func (b *Bucket) Take(n int) { b.tokens -= int64(n) }
 // follower still catches up.
 //
 // Sending stops while FlowWindow bytes are not yet durable at the receiver. The rate begins at FlowMinRate, and is
-// adjusted every quarter of a second. It rises by half unless the follower's lag has shrunk by more than a quarter of
-// what was published meanwhile. Otherwise it falls by a quarter if live traffic is delayed, and rises by a quarter if
-// not. If FlowMaxRate is not enough, publishers are throttled; see Limit.
+// adjusted every quarter of a second. The follower is gaining if its lag has shrunk by more than a quarter of what was
+// published in that time. If it is not gaining, the rate rises by half. If it is gaining, the rate falls by a quarter
+// when live traffic is delayed, and otherwise rises by a quarter. If FlowMaxRate is not enough, publishers are
+// throttled; see Limit.
 //
 // The zero value is a flow that begins at time 0.
 type Flow struct {
-	rate   uint64 // bytes per second; 0 = the minimum
-	bucket Bucket
-	sent   uint64
-	acked  uint64
-	// The last sample that Progress took, if hasSample is set.
-	hasSample       bool
-	sampledAt       time.Duration
-	lastGap         uint64
-	lastPublished   uint64
-	lastAcked       uint64
-	publishRate     uint64 // bytes published per second
-	publishLimit    uint64
-	minPublishLimit uint64
+	rate       uint64 // bytes per second; 0 = the minimum
+	bucket     Bucket
+	sentBytes  uint64
+	ackedBytes uint64
+	// The next five fields describe the last sample that Progress took. They are valid if hasSample is set.
+	hasSample          bool
+	sampledAt          time.Duration
+	lastLagBytes       uint64
+	lastPublishedBytes uint64
+	lastAckedBytes     uint64
+	publishRate        uint64 // bytes published per second
+	publishLimit       uint64
+	minPublishLimit    uint64
 }
 
 // Rate returns the pace in bytes per second.
@@ -70,8 +72,8 @@ func (f *Flow) Rate() uint64 { return max(f.rate, FlowMinRate) }
 // at least half of their earlier rate, so that a very slow follower keeps lagging instead of stalling the cluster.
 func (f *Flow) Limit() uint64 { return f.publishLimit }
 
-// Again returns the flow for a follower that needs another catch-up before it has joined live replication. It keeps the
-// rate, and throttles publishers.
+// Again returns the Flow for a second catch-up of a follower that fell behind again before it had joined live
+// replication. The new Flow keeps the send rate, and throttles publishers from the start.
 func (f *Flow) Again() Flow {
 	next := Flow{rate: f.rate, publishRate: f.publishRate, publishLimit: f.publishLimit,
 		minPublishLimit: f.minPublishLimit}
@@ -82,7 +84,7 @@ func (f *Flow) Again() Flow {
 }
 
 // Unacknowledged returns the bytes that were sent and not acknowledged.
-func (f *Flow) Unacknowledged() uint64 { return f.sent - f.acked }
+func (f *Flow) Unacknowledged() uint64 { return f.sentBytes - f.ackedBytes }
 
 // Room returns how many bytes may be sent now. While that is above 0, a piece of any size may be sent. Otherwise wait
 // is the time until the rate allows more, or 0 if an acknowledgement must arrive first.
@@ -99,39 +101,40 @@ func (f *Flow) Room(now time.Duration) (bytes int, wait time.Duration) {
 
 // Sent records that n bytes were passed to the transport.
 func (f *Flow) Sent(n int) {
-	f.sent += uint64(n)
+	f.sentBytes += uint64(n)
 	f.bucket.Take(n)
 }
 
 // Acked records a CATCHUP_ACK. It returns an error if more bytes are acknowledged than were sent.
 func (f *Flow) Acked(bytes uint64) error {
-	if bytes > f.sent {
-		return fmt.Errorf("%w: %v: %d bytes are acknowledged, %d were sent", ErrBody, KindCatchupAck, bytes, f.sent)
+	if bytes > f.sentBytes {
+		return fmt.Errorf("%w: %v: %d bytes are acknowledged, %d were sent",
+			ErrBody, KindCatchupAck, bytes, f.sentBytes)
 	}
-	f.acked = max(f.acked, bytes)
+	f.ackedBytes = max(f.ackedBytes, bytes)
 	return nil
 }
 
-// Progress adjusts the rate, at most once per flowPeriod. gap is the follower's lag in bytes, published the total bytes
-// published so far, and liveDelayed whether live traffic is being delayed.
+// Progress adjusts the rate, at most once per rateAdjustInterval. gap is the follower's lag in bytes, published the
+// total bytes published so far, and liveDelayed whether live traffic is being delayed.
 func (f *Flow) Progress(now time.Duration, gap, published uint64, liveDelayed bool) {
 	since := now - f.sampledAt
-	if f.hasSample && f.acked == f.lastAcked { // the follower is stalled, so no rate would help
+	if f.hasSample && f.ackedBytes == f.lastAckedBytes { // the follower is stalled, so no rate would help
 		if since > flowAckTimeout {
 			f.publishLimit = 0
 		}
 		return
 	}
-	if f.hasSample && since < flowPeriod {
+	if f.hasSample && since < rateAdjustInterval {
 		return
 	}
-	rate, added := f.Rate(), published-min(f.lastPublished, published)
+	rate, added := f.Rate(), published-min(f.lastPublishedBytes, published)
 	if f.hasSample {
 		f.publishRate = uint64(float64(added) / since.Seconds())
 	}
 	switch {
 	case !f.hasSample:
-	case gap+added/4 >= f.lastGap:
+	case gap+added/4 >= f.lastLagBytes:
 		if rate == FlowMaxRate {
 			f.throttlePublishers()
 		}
@@ -141,7 +144,8 @@ func (f *Flow) Progress(now time.Duration, gap, published uint64, liveDelayed bo
 	default:
 		f.rate = min(rate+rate/4, FlowMaxRate)
 	}
-	f.hasSample, f.sampledAt, f.lastGap, f.lastPublished, f.lastAcked = true, now, gap, published, f.acked
+	f.hasSample, f.sampledAt, f.lastLagBytes, f.lastPublishedBytes, f.lastAckedBytes =
+		true, now, gap, published, f.ackedBytes
 }
 
 // throttlePublishers lowers the publish limit by an eighth, down to its minimum. It starts from the current publish

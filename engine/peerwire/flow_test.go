@@ -15,7 +15,7 @@ func drive(t *testing.T, f *Flow, from, until time.Duration, piece int) (sent ui
 		case room > 0:
 			f.Sent(piece)
 			sent += uint64(piece)
-			if err := f.Acked(f.sent); err != nil {
+			if err := f.Acked(f.sentBytes); err != nil {
 				t.Fatal(err)
 			}
 		case wait <= 0:
@@ -76,7 +76,7 @@ func TestFlow_WindowWaitsForAcknowledgements(t *testing.T) {
 // progress has a follower that has just acknowledged something looked at.
 func progress(f *Flow, now time.Duration, gap, published uint64, suffers bool) {
 	f.Sent(1)
-	f.acked = f.sent
+	f.ackedBytes = f.sentBytes
 	f.Progress(now, gap, published, suffers)
 }
 
@@ -114,7 +114,7 @@ func TestFlow_SlowsPublishersWhereNoPaceIsEnough(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			var f Flow
 			gap, published, least := uint64(1<<30), uint64(0), uint64(live)
-			for now := time.Duration(0); now < 2*time.Minute && gap > 0; now += flowPeriod {
+			for now := time.Duration(0); now < 2*time.Minute && gap > 0; now += rateAdjustInterval {
 				progress(&f, now, gap, published, true)
 				added := uint64(live)
 				if f.Limit() > 0 {

@@ -8,19 +8,21 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// The protocol versions that the first release supports; see NewestVersion. Two nodes use the highest version that both
-// support; see package net/peer. Version 2 adds a node's free disk space to MESSAGE. Version 3 has the same frames, and
-// signals support for the metadata mutations of retention. Version 4 adds TRIMMED and delayed messages.
+// MinVersion and MaxVersion are the range of protocol versions that the first release supports. For this build's
+// highest version, see NewestVersion. Two nodes use the highest version that both support; see package net/peer.
+// Version 2 adds a node's free disk space to MESSAGE. Version 3 has the same frames, and signals support for the
+// metadata changes that retention makes. Version 4 adds TRIMMED and delayed messages.
 const (
 	MinVersion = 1
 	MaxVersion = 4
 )
 
-// CurrentVersion is the highest version that the release with feature level 2 speaks. It keeps its released value.
+// CurrentVersion is the highest version of the release that introduced feature level 2. Despite its name it is not
+// updated, because the value of an exported constant must not change. Use NewestVersion for this build.
 const CurrentVersion = 5
 
-// NewestVersion is the highest version that this build speaks. It is a function because an exported constant cannot
-// change.
+// NewestVersion returns the highest version that this build supports. It is a function because the value of an exported
+// constant must not change between releases.
 func NewestVersion() uint8 { return 7 }
 
 // FeatureVersion is the first version whose messages carry feature levels.
@@ -32,8 +34,8 @@ const RetentionVersion = 3
 // DelayVersion is the first version with delayed messages and TRIMMED.
 const DelayVersion = 4
 
-// spaceVersion is the first version whose messages carry replica.Message.Space.
-const spaceVersion = 2
+// diskSpaceVersion is the first version whose messages carry replica.Message.Space.
+const diskSpaceVersion = 2
 
 const (
 	// HeaderLen is the length in bytes of a frame's header.
@@ -44,11 +46,11 @@ const (
 
 	magic = 0xB7
 
-	offVersion = 1
-	offKind    = 2
-	offFlags   = 3
-	offLen     = 4
-	offSum     = 8
+	versionOffset  = 1
+	kindOffset     = 2
+	flagsOffset    = 3
+	bodyLenOffset  = 4
+	checksumOffset = 8
 )
 
 // FlagS2 marks a compressed body: the uncompressed length as a u32, and then an S2 block.
@@ -165,12 +167,12 @@ var (
 // the version and the kind.
 func ParseHeader(b []byte) (Header, error) {
 	h := Header{
-		Version: b[offVersion],
-		Kind:    Kind(b[offKind]),
-		Flags:   b[offFlags],
-		Sum:     binary.BigEndian.Uint64(b[offSum:]),
+		Version: b[versionOffset],
+		Kind:    Kind(b[kindOffset]),
+		Flags:   b[flagsOffset],
+		Sum:     binary.BigEndian.Uint64(b[checksumOffset:]),
 	}
-	size := binary.BigEndian.Uint32(b[offLen:])
+	size := binary.BigEndian.Uint32(b[bodyLenOffset:])
 	switch {
 	case b[0] != magic:
 		return h, ErrMagic
@@ -185,8 +187,8 @@ func ParseHeader(b []byte) (Header, error) {
 
 // PutHeader encodes all of h but the checksum into the first HeaderLen bytes of b.
 func PutHeader(b []byte, h *Header) {
-	b[0], b[offVersion], b[offKind], b[offFlags] = magic, h.Version, byte(h.Kind), h.Flags
-	binary.BigEndian.PutUint32(b[offLen:], uint32(h.Len))
+	b[0], b[versionOffset], b[kindOffset], b[flagsOffset] = magic, h.Version, byte(h.Kind), h.Flags
+	binary.BigEndian.PutUint32(b[bodyLenOffset:], uint32(h.Len))
 }
 
 // Hasher computes the checksums of one connection's frames in one direction. The zero value is for the handshake.
@@ -201,14 +203,14 @@ func (s *Hasher) Seed(seed uint64) { s.seed = seed }
 // Sum returns the checksum of a frame: of its header's first 8 bytes and of its body, which may come in two pieces.
 func (s *Hasher) Sum(header, body, rest []byte) uint64 {
 	s.digest.ResetWithSeed(s.seed)
-	_, _ = s.digest.Write(header[:offSum]) // never fails
+	_, _ = s.digest.Write(header[:checksumOffset]) // never fails
 	_, _ = s.digest.Write(body)
 	_, _ = s.digest.Write(rest)
 	return s.digest.Sum64()
 }
 
 // PutSum stores the checksum in the header at the beginning of b.
-func PutSum(b []byte, sum uint64) { binary.BigEndian.PutUint64(b[offSum:], sum) }
+func PutSum(b []byte, sum uint64) { binary.BigEndian.PutUint64(b[checksumOffset:], sum) }
 
 // Carries reports whether frames of kind k, other than a handshake's, belong on the lane.
 func (l Lane) Carries(k Kind) bool {

@@ -341,12 +341,12 @@ func TestHasher_EveryBitAndTheSeedCount(t *testing.T) {
 	if got := sum.Sum(head, body[:32], body[32:]); got != want {
 		t.Errorf("in two pieces it is %x, not %x", got, want)
 	}
-	for i := range 8 * (offSum + len(body)) {
+	for i := range 8 * (checksumOffset + len(body)) {
 		h, b := bytes.Clone(head), bytes.Clone(body)
-		if at := i / 8; at < offSum {
+		if at := i / 8; at < checksumOffset {
 			h[at] ^= 1 << (i % 8)
 		} else {
-			b[at-offSum] ^= 1 << (i % 8)
+			b[at-checksumOffset] ^= 1 << (i % 8)
 		}
 		if sum.Sum(h, b, nil) == want {
 			t.Errorf("bit %d doesn't count", i)

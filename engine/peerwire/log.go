@@ -50,7 +50,7 @@ func PutAppend(b []byte, a *Append) {
 // b and is empty in a probe. What the payload holds is not looked at.
 func DecodeAppend(b []byte, a *Append) (payload []byte, err error) {
 	if len(b) < AppendLen {
-		return nil, malformed(KindAppend, "it is too short")
+		return nil, malformedError(KindAppend, "it is too short")
 	}
 	*a = Append{
 		Log:   binary.BigEndian.Uint16(b),
@@ -68,11 +68,11 @@ func DecodeAppend(b []byte, a *Append) (payload []byte, err error) {
 	}
 	switch {
 	case b[2]|b[3] != 0:
-		return nil, malformed(KindAppend, "reserved bytes are not zero")
+		return nil, malformedError(KindAppend, "reserved bytes are not zero")
 	case len(payload) == 0 && epoch != 0:
-		return nil, malformed(KindAppend, "a probe has a round's epoch")
+		return nil, malformedError(KindAppend, "a probe has a round's epoch")
 	case len(payload) > 0 && (epoch < a.Prev.Epoch || epoch > a.Epoch || epoch == 0 || a.Point.Index == 0):
-		return nil, malformed(KindAppend, "epoch or index of the round are out of range")
+		return nil, malformedError(KindAppend, "epoch or index of the round are out of range")
 	}
 	return payload, nil
 }
@@ -104,9 +104,9 @@ func PutFlushed(b []byte, f *Flushed) {
 func DecodeFlushed(b []byte, f *Flushed) error {
 	switch {
 	case len(b) != FlushedLen:
-		return malformedLen(KindFlushed, len(b), FlushedLen)
+		return wrongLengthError(KindFlushed, len(b), FlushedLen)
 	case b[2]&^flagVoter != 0 || b[3] != 0:
-		return malformed(KindFlushed, "reserved bytes are not zero")
+		return malformedError(KindFlushed, "reserved bytes are not zero")
 	}
 	*f = Flushed{
 		Log:      binary.BigEndian.Uint16(b),
@@ -123,9 +123,9 @@ type Reject struct {
 	Log     uint16
 	Verdict replica.VerdictKind
 	Epoch   replica.Epoch // of the APPEND
-	Known   replica.Epoch // the highest that the follower knows
+	Known   replica.Epoch // the highest epoch that the follower has seen
 	End     replica.End
-	// Instance is the follower's.
+	// Instance is the follower's current replica.Instance.
 	Instance replica.Instance
 }
 
@@ -145,9 +145,9 @@ func PutReject(b []byte, r *Reject) {
 func DecodeReject(b []byte, r *Reject) error {
 	switch {
 	case len(b) != RejectLen:
-		return malformedLen(KindReject, len(b), RejectLen)
+		return wrongLengthError(KindReject, len(b), RejectLen)
 	case b[3] != 0:
-		return malformed(KindReject, "reserved bytes are not zero")
+		return malformedError(KindReject, "reserved bytes are not zero")
 	}
 	*r = Reject{
 		Log:     binary.BigEndian.Uint16(b),
@@ -166,8 +166,8 @@ func DecodeReject(b []byte, r *Reject) error {
 	return nil
 }
 
-func malformed(k Kind, what string) error { return fmt.Errorf("%w: %v: %s", ErrBody, k, what) }
+func malformedError(k Kind, what string) error { return fmt.Errorf("%w: %v: %s", ErrBody, k, what) }
 
-func malformedLen(k Kind, got, want int) error {
+func wrongLengthError(k Kind, got, want int) error {
 	return fmt.Errorf("%w: %v: it has %d bytes, not %d", ErrBody, k, got, want)
 }

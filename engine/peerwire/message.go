@@ -12,23 +12,24 @@ const (
 
 	flagGranted   = 1 << 0
 	flagConfirmed = 1 << 1
-	flagFull      = 1 << 2 // from spaceVersion on
+	flagDiskFull  = 1 << 2 // from diskSpaceVersion on
 	flagNominated = 1 << 3 // from FeatureVersion on
 )
 
 // messageLayout returns the length of the fixed fields of a MESSAGE, and its valid flags, in a protocol version.
 func messageLayout(version uint8) (length int, flags byte) {
-	if version < spaceVersion {
+	if version < diskSpaceVersion {
 		return messageBaseLen, flagGranted | flagConfirmed
 	}
 	if version < FeatureVersion {
-		return messageBaseLen + spaceLen, flagGranted | flagConfirmed | flagFull
+		return messageBaseLen + freeSpaceFieldLen, flagGranted | flagConfirmed | flagDiskFull
 	}
-	return messageBaseLen + spaceLen + levelsLen, flagGranted | flagConfirmed | flagFull | flagNominated
+	return messageBaseLen + freeSpaceFieldLen + featureLevelFieldsLen,
+		flagGranted | flagConfirmed | flagDiskFull | flagNominated
 }
 
-// carriesUnfitness reports whether a kind has Message.Unfit in the place of Logs. Releases up to 0.4.0 send 0 there and
-// ignore what they receive.
+// carriesUnfitness reports whether messages of kind k use the wire field logs for Message.Unfit instead of
+// Message.Logs. Releases up to 0.4.0 send 0 in that field of these kinds, and ignore it on receipt.
 func carriesUnfitness(k replica.Kind) bool {
 	return k == replica.KindInstallAck || k == replica.KindHeartbeatAck || k == replica.KindResign
 }
@@ -42,8 +43,8 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 	if m.Confirmed {
 		flags |= flagConfirmed
 	}
-	if m.Space.Full && version >= spaceVersion {
-		flags |= flagFull
+	if m.Space.Full && version >= diskSpaceVersion {
+		flags |= flagDiskFull
 	}
 	if m.Nominated && version >= FeatureVersion {
 		flags |= flagNominated
@@ -61,7 +62,7 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(m.Instance))
 	b = binary.BigEndian.AppendUint64(b, m.Session)
 	b = binary.BigEndian.AppendUint64(b, uint64(m.Sent))
-	if version >= spaceVersion {
+	if version >= diskSpaceVersion {
 		b = binary.BigEndian.AppendUint64(b, m.Space.Room)
 	}
 	if version >= FeatureVersion {
@@ -80,21 +81,21 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 }
 
 const (
-	spaceLen  = 8
-	levelsLen = 4
-	endLen    = 32
-	commitLen = 8
+	freeSpaceFieldLen     = 8
+	featureLevelFieldsLen = 4
+	logEndLen             = 32
+	commitIndexLen        = 8
 )
 
 // DecodeMessage decodes the body of a MESSAGE of a version. Nothing of m aliases b.
 func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 	length, flags := messageLayout(version)
 	if len(b) < length {
-		return malformed(KindMessage, "it is too short")
+		return malformedError(KindMessage, "it is too short")
 	}
 	ends, commits := int(binary.BigEndian.Uint16(b[12:])), int(binary.BigEndian.Uint16(b[14:]))
-	if want := length + ends*endLen + commits*commitLen; len(b) != want {
-		return malformedLen(KindMessage, len(b), want)
+	if want := length + ends*logEndLen + commits*commitIndexLen; len(b) != want {
+		return wrongLengthError(KindMessage, len(b), want)
 	}
 	*m = replica.Message{
 		Kind: replica.Kind(b[0]), Stage: replica.Stage(b[1]), Reason: replica.Reason(b[2]), Standing: replica.Standing(b[3]),
@@ -106,18 +107,18 @@ func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 	}
 	switch {
 	case !m.Kind.Valid():
-		return malformed(KindMessage, m.Kind.String()+" is unknown")
+		return malformedError(KindMessage, m.Kind.String()+" is unknown")
 	case m.Stage > replica.Formed || m.Reason > replica.NoVote || m.Standing > replica.Learner:
-		return malformed(KindMessage, "its fields are out of range")
+		return malformedError(KindMessage, "its fields are out of range")
 	case b[4]&^flags != 0 || b[5] != 0:
-		return malformed(KindMessage, "reserved bytes are not zero")
+		return malformedError(KindMessage, "reserved bytes are not zero")
 	}
 	if carriesUnfitness(m.Kind) {
 		m.Unfit, m.Logs = replica.Unfitness(m.Logs), 0
 	}
-	r := newReader(b[messageBaseLen:])
-	if version >= spaceVersion {
-		m.Space = replica.Space{Full: b[4]&flagFull != 0, Room: r.U64()}
+	r := newBodyReader(b[messageBaseLen:])
+	if version >= diskSpaceVersion {
+		m.Space = replica.Space{Full: b[4]&flagDiskFull != 0, Room: r.U64()}
 	}
 	if version >= FeatureVersion {
 		m.Level, m.MaxLevel = r.U16(), r.U16()
@@ -126,7 +127,7 @@ func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 		m.Ends = make([]replica.End, ends)
 	}
 	for i := range m.Ends {
-		m.Ends[i] = replica.End{Last: r.point(), Commit: replica.Index(r.U64()), Floor: r.point()}
+		m.Ends[i] = replica.End{Last: r.readPoint(), Commit: replica.Index(r.U64()), Floor: r.readPoint()}
 	}
 	if commits > 0 {
 		m.Commits = make([]replica.Index, commits)

@@ -17,7 +17,7 @@ type Status struct {
 
 // AppendStatus appends the encoding of s to b.
 func AppendStatus(b []byte, s *Status) []byte {
-	b = append(appendFlag(b, s.Healthy), uint8(len(s.Connected)))
+	b = append(appendBool(b, s.Healthy), uint8(len(s.Connected)))
 	for _, id := range s.Connected {
 		b = binary.BigEndian.AppendUint16(b, uint16(id))
 	}
@@ -26,8 +26,8 @@ func AppendStatus(b []byte, s *Status) []byte {
 
 // DecodeStatus decodes the body of a STATUS frame. The result does not refer to b.
 func DecodeStatus(b []byte) (*Status, error) {
-	r := newReader(b)
-	s := &Status{Healthy: r.flag()}
+	r := newBodyReader(b)
+	s := &Status{Healthy: r.readBool()}
 	for range r.U8() {
 		s.Connected = append(s.Connected, replica.NodeID(r.U16()))
 	}
