@@ -29,9 +29,9 @@ import (
 )
 
 const (
-	version         = 1
+	baseVersion     = 1
 	windowHeaderLen = 16
-	runLen          = 24
+	encodedRunLen   = 24
 )
 
 // Window is the deduplication state of one producer in one partition.
@@ -42,14 +42,15 @@ type Window struct {
 	Runs []Run
 }
 
-// Run says that the producer_seqs ProducerSeq to Last were stored at consecutive sequences from Sequence on.
+// Run says that Count consecutive messages of a producer, starting with its number ProducerSeq, were stored at
+// consecutive sequences of the partition, starting with Sequence.
 type Run struct{ ProducerSeq, Sequence, Count uint64 }
 
 // Last returns the run's last producer_seq.
 func (r Run) Last() uint64 { return r.ProducerSeq + r.Count - 1 }
 
-// Append begins a snapshot; AppendWindow adds to it.
-func Append(dst []byte) []byte { return append(dst, version) }
+// Append appends the header of a snapshot to dst. Call AppendWindow for each window afterwards.
+func Append(dst []byte) []byte { return append(dst, baseVersion) }
 
 // AppendWindow appends a window, which is borrowed.
 func AppendWindow(dst []byte, w *Window) []byte {
@@ -66,7 +67,7 @@ func AppendWindow(dst []byte, w *Window) []byte {
 }
 
 // Newest returns the highest snapshot version that Decode reads.
-func Newest() uint8 { return reuseVersion }
+func Newest() uint8 { return topicIDReuseVersion }
 
 // Decode calls visit for each window of a snapshot, in order. The window is valid until visit returns. Decode stops at
 // the first malformed window or error from visit, and returns that error.
@@ -84,7 +85,7 @@ func Decode(data []byte, visit func(w *Window) error) error {
 		w.ProducerID = binary.BigEndian.Uint64(data[4:])
 		n := uint64(binary.BigEndian.Uint32(data[12:]))
 		data = data[windowHeaderLen:]
-		if n == 0 || n > uint64(len(data))/runLen {
+		if n == 0 || n > uint64(len(data))/encodedRunLen {
 			return fmt.Errorf("producer deduplication state: %d runs of %v do not fit in the snapshot", n, &w)
 		}
 		w.Runs = w.Runs[:0]
@@ -94,7 +95,7 @@ func Decode(data []byte, visit func(w *Window) error) error {
 				return fmt.Errorf("producer deduplication state: the runs of %v are not contiguous", &w)
 			}
 			w.Runs = append(w.Runs, r)
-			data = data[runLen:]
+			data = data[encodedRunLen:]
 		}
 		if err := visit(&w); err != nil {
 			return err

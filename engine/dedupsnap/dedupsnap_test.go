@@ -80,7 +80,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(encode(nil))
 	f.Add([]byte{1, 0, 0})
 	f.Add(TopicIDs{PurgedRound: 7}.Wrap(encode(sample)))
-	f.Add(append([]byte{reuseVersion}, make([]byte, 10)...))
+	f.Add(append([]byte{topicIDReuseVersion}, make([]byte, 10)...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		ids, _ := DecodeTopicIDs(b) // decode reports the same error
 		if windows, err := decode(b); err == nil && !bytes.Equal(ids.Wrap(encode(windows)), b) {

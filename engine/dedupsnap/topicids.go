@@ -8,26 +8,28 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 )
 
-// reuseVersion is written once a journal has reused a topic id, which needs feature level 2:
+// topicIDReuseVersion is the snapshot version that is written once a journal has reused a topic id. It needs feature
+// level 2. Its format is:
 //
 //	version u8 = 2 | purged round u64 | table of incarnations | windows as in version 1
-const reuseVersion = 2
+const topicIDReuseVersion = 2
 
-// TopicIDs says which topics a journal's records and producer windows belong to.
+// TopicIDs says which incarnation of each reused topic id a journal's records and deduplication windows belong to.
 type TopicIDs struct {
 	Incarnations incarnation.Table
-	// PurgedRound is the last local round that may hold records of earlier incarnations.
+	// PurgedRound is the number of the last round in this node's journal that may hold records of earlier incarnations.
 	PurgedRound uint64
 }
 
 func (t TopicIDs) empty() bool { return t.Incarnations.Empty() && t.PurgedRound == 0 }
 
-// Wrap returns a snapshot with t and the windows of snapshot, which was built by Append and AppendWindow.
+// Wrap returns snapshot with t added to its header, or unchanged if t is empty. snapshot must have been built by Append
+// and AppendWindow.
 func (t TopicIDs) Wrap(snapshot []byte) []byte {
 	if t.empty() {
 		return snapshot
 	}
-	head := binary.BigEndian.AppendUint64([]byte{reuseVersion}, t.PurgedRound)
+	head := binary.BigEndian.AppendUint64([]byte{topicIDReuseVersion}, t.PurgedRound)
 	return append(t.Incarnations.Append(head), snapshot[1:]...)
 }
 
@@ -41,10 +43,10 @@ func decodeHeader(data []byte) (t TopicIDs, windows []byte, err error) {
 	switch {
 	case len(data) == 0:
 		err = errors.New("the snapshot is empty")
-	case data[0] == version:
+	case data[0] == baseVersion:
 		windows = data[1:]
-	case data[0] != reuseVersion:
-		err = fmt.Errorf("the snapshot has version %d, this build supports up to %d", data[0], reuseVersion)
+	case data[0] != topicIDReuseVersion:
+		err = fmt.Errorf("the snapshot has version %d, this build supports up to %d", data[0], topicIDReuseVersion)
 	case len(data) < 1+8:
 		err = errors.New("the snapshot ends inside its header")
 	default:
