@@ -20,14 +20,14 @@ type Description struct {
 }
 
 func (e *idEntry) describe() Description {
-	d := Description{ID: e.id, Owner: e.owner, Producer: e.producer, Timeout: e.timeout, State: e.outcome}
-	d.Used = e.open || e.lastDecided > 0
+	d := Description{ID: e.id, Owner: e.owner, Producer: e.producer, Timeout: e.txnTimeout, State: e.lastOutcome}
+	d.Used = e.txnOpen || e.lastEndedTxn > 0
 	switch {
-	case e.open:
-		d.State, d.StartedMs = Ongoing, e.activeMs
-	case e.closing && e.outcome == CompleteCommit:
+	case e.txnOpen:
+		d.State, d.StartedMs = Ongoing, e.lastActivityMs
+	case e.closingRanges && e.lastOutcome == CompleteCommit:
 		d.State = PrepareCommit
-	case e.closing:
+	case e.closingRanges:
 		d.State = PrepareAbort
 	}
 	return d
@@ -35,16 +35,16 @@ func (e *idEntry) describe() Description {
 
 // Describe returns an id's state, and the sorted partitions of its transaction.
 func (m *Machine) Describe(id string) (d Description, partitions []Partition, ok bool) {
-	e := m.ids[id]
+	e := m.entriesByID[id]
 	if e == nil || e.producer == NoProducer {
 		return d, nil, false
 	}
-	return e.describe(), slices.SortedFunc(maps.Keys(e.ranges), comparePartitions), true
+	return e.describe(), slices.SortedFunc(maps.Keys(e.rangeStarts), comparePartitions), true
 }
 
 // List describes the ids for which keep is true, or all if keep is nil, in no particular order.
 func (m *Machine) List(keep func(Description) bool) (list []Description) {
-	for _, e := range m.ids {
+	for _, e := range m.entriesByID {
 		if d := e.describe(); e.producer != NoProducer && (keep == nil || keep(d)) {
 			list = append(list, d)
 		}
@@ -54,8 +54,8 @@ func (m *Machine) List(keep func(Description) bool) (list []Description) {
 
 // IDsOf returns the sorted transactional ids whose current or previous producer id is in the set.
 func (m *Machine) IDsOf(producers map[int64]bool) (ids []string) {
-	for _, e := range m.ids {
-		if producers[e.producer.ID] || producers[e.previous.ID] {
+	for _, e := range m.entriesByID {
+		if producers[e.producer.ID] || producers[e.previousProducer.ID] {
 			ids = append(ids, e.id)
 		}
 	}
@@ -63,7 +63,7 @@ func (m *Machine) IDsOf(producers map[int64]bool) (ids []string) {
 	return ids
 }
 
-// Writer is an open transaction in one partition.
+// Writer describes an open transaction that has added a certain partition.
 type Writer struct {
 	Description
 	// First is the Range.First of the transaction in this partition.
@@ -76,7 +76,7 @@ func (m *Machine) Writers() map[Partition][]Writer {
 	ongoing := m.List(func(d Description) bool { return d.State == Ongoing })
 	slices.SortFunc(ongoing, func(a, b Description) int { return cmp.Compare(a.ID, b.ID) })
 	for _, d := range ongoing {
-		for p, first := range m.ids[d.ID].ranges {
+		for p, first := range m.entriesByID[d.ID].rangeStarts {
 			writers[p] = append(writers[p], Writer{d, first})
 		}
 	}
@@ -90,4 +90,4 @@ type Totals struct{ Committed, Aborted, TimedOut uint64 }
 func (m *Machine) Totals() Totals { return m.totals }
 
 // IDs returns the number of transactional ids.
-func (m *Machine) IDs() int { return len(m.ids) }
+func (m *Machine) IDs() int { return len(m.entriesByID) }

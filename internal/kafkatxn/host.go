@@ -6,7 +6,7 @@ import "time"
 type Txn struct {
 	// Producer is Kafka's producer id, which is never negative.
 	Producer int64
-	// Epoch is the one that the transaction's batches carry.
+	// Epoch is the producer epoch in the transaction's batches.
 	Epoch int16
 	// Number tells apart the transactions of one transactional id.
 	Number uint64
@@ -23,7 +23,7 @@ type Range struct {
 	Txn       Txn
 	Partition Partition
 	StartedMs uint64
-	// First is the sequence that followed the partition's end when it was added.
+	// First is the partition's next sequence at the time when the partition was added to the transaction.
 	First uint64
 }
 
@@ -41,10 +41,11 @@ type Outcome struct {
 
 // Write is one atomic change in the first journal.
 type Write struct {
-	// Rows change the coordinator's table, and Offsets that of the Kafka groups.
+	// Rows are changes to the table of transactional ids, and Offsets are changes to the table of Kafka groups'
+	// offsets.
 	Rows, Offsets []Row
-	// Ends, if set, is the outcome that Rows record. The transaction's ranges are closed: those of the first journal in
-	// this write, and the others once it has committed.
+	// Ends is set if Rows record the end of a transaction. The Host then closes that transaction's ranges. Ranges in
+	// the first journal are closed by this write, and the others after it has committed.
 	Ends *Outcome
 	// Stored is called with nil when the write has committed, or with the reason why none of it was stored.
 	Stored func(error)
@@ -53,22 +54,25 @@ type Write struct {
 	Closed func()
 }
 
-// Host is what the Machine needs from the broker. No method blocks or calls back before it has returned. Callbacks have
-// the same exclusive access to the Machine as its methods. They are delayed while the cluster has no quorum, and never
-// run if the term ends first; the Machine is discarded then. Errors wrap a protocol.ErrorCode.
+// Host is what the Machine needs from the broker. Its methods never block, and never run a callback before they return.
+// Callbacks run with exclusive access to the Machine, like the Machine's own methods. They are delayed while the
+// cluster has no quorum. If this node stops leading first, they never run, and the Machine is discarded. Errors wrap a
+// protocol.ErrorCode.
 type Host interface {
 	// Now is monotonic, and stands still while nothing can be committed.
 	Now() time.Duration
 	WallMs() uint64
-	// AgingMs returns the time by which to expire data that is retained for kept. It is WallMs without the clock steps
-	// that would expire such data early.
+	// AgingMs returns the current time, in Unix milliseconds, for deciding whether data with the retention period kept
+	// has expired. It is WallMs minus the clock jumps that would expire such data early.
 	AgingMs(kept time.Duration) uint64
-	// AllowsV2 reports whether the feature level has version 2 of the protocol and of the rows. It never turns false.
+	// AllowsV2 reports whether the feature level allows version 2 of the transaction protocol and of the row format.
+	// Once true, it stays true.
 	AllowsV2() bool
 	// Write stores w after the writes of earlier calls.
 	Write(w Write)
-	// Open lets a transaction append to partitions. A partition that it has already is left alone. done gets the ranges
-	// that are open now, of those asked for, and an error if any is missing. Ending the transaction closes them all.
+	// Open opens a range in each of the partitions, which lets the transaction append to them. A range that is already
+	// open is left unchanged. done receives the open ranges of the requested partitions, and an error if any could not
+	// be opened. Ending the transaction closes all its ranges.
 	Open(t Txn, startedMs uint64, partitions []Partition, done func(open []Range, err error))
 	// Close closes the ranges of a transaction whose outcome an earlier leader has stored. It is retried until it
 	// succeeds.

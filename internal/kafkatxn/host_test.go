@@ -258,8 +258,8 @@ func (r *rig) expectEnded(commit bool) {
 	if len(r.ranges) > 0 || !slices.Equal(outcomes, []bool{commit, commit}) {
 		r.Fatalf("open ranges %v and closed ones %v, want two closed with commit=%v", r.ranges, r.closed, commit)
 	}
-	if _, moved := r.offsets["offset"]; moved != commit || len(r.m.Unstable("")) > 0 || r.m.staging.bytes != 0 {
-		r.Fatalf("offsets %q, unstable %v, %d bytes staged", r.offsets, r.m.Unstable(""), r.m.staging.bytes)
+	if _, moved := r.offsets["offset"]; moved != commit || len(r.m.Unstable("")) > 0 || r.m.stagedIndex.totalBytes != 0 {
+		r.Fatalf("offsets %q, unstable %v, %d bytes staged", r.offsets, r.m.Unstable(""), r.m.stagedIndex.totalBytes)
 	}
 }
 

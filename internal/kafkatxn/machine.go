@@ -10,12 +10,13 @@ import (
 const (
 	// failoverGrace is the least time that a new leader gives an open transaction, unless its timeout is shorter.
 	failoverGrace = 10 * time.Second
-	// expiryGrace lets producers return after a long outage before their ids expire.
-	expiryGrace = time.Hour
+	// idExpiryGrace is how long a new leader waits before it expires any id, so that producers can return after a long
+	// outage.
+	idExpiryGrace = time.Hour
 	// retryDelay is how long Tick waits before it repeats a refused write, or deletes more expired ids.
 	retryDelay = time.Second
-	// expiryBatch bounds the ids that one write deletes.
-	expiryBatch = 1024
+	// maxExpiredIDsPerWrite bounds the ids that one write deletes.
+	maxExpiredIDsPerWrite = 1024
 )
 
 // Machine coordinates the transactions during one leader's term. Its owner serializes access.
@@ -23,49 +24,52 @@ const (
 // Each request calls its done function once, before it returns or from a callback of the Host. done must not call the
 // Machine.
 type Machine struct {
-	host   Host
-	ids    map[string]*idEntry
-	maxIDs int
-	// Every entry without pending changes is in one of these heaps, ordered by deadline.
-	open, idle container.Heap[*idEntry]
-	// expireFrom is the earliest time at which ids expire.
-	expireFrom time.Duration
+	host        Host
+	entriesByID map[string]*idEntry
+	maxIDs      int
+	// Every entry without a change in progress is in one of these heaps: openEntries if it has an open transaction, and
+	// otherwise idleEntries. Both are ordered by deadline.
+	openEntries, idleEntries container.Heap[*idEntry]
+	// earliestExpiryAt is the earliest time at which ids expire.
+	earliestExpiryAt time.Duration
 
-	staging stagedIndex
-	totals  Totals
+	stagedIndex stagedOffsetIndex
+	totals      Totals
 }
 
 // idEntry is the in-memory state of a transactional id.
 type idEntry struct {
 	id string
-	// idRecord is committed, but its open and activeMs also reflect the ranges. Its producer is NoProducer until the
-	// first write is stored.
+	// idRecord is the committed record, except that txnOpen and lastActivityMs are also set when the transaction opens
+	// its first range, which does not write the record. Its producer is NoProducer until the first write is stored.
 	idRecord
-	// ranges holds Range.First for the partitions of the open transaction, until they are closed.
-	ranges map[Partition]uint64
-	// expectsOffsets is set once the transaction may stage offsets. It is not stored, so a new leader sets it for every
-	// open transaction.
-	expectsOffsets bool
+	// rangeStarts holds Range.First for the partitions of the open transaction, until they are closed.
+	rangeStarts map[Partition]uint64
+	// mayStageOffsets is set once the transaction may stage offsets. It is not stored, so a new leader sets it for
+	// every open transaction.
+	mayStageOffsets bool
 	// deadline is when the open transaction times out, or else when the id expires.
 	deadline time.Duration
 
-	// pendingChanges counts the changes in progress. Only a new leader can have more than one.
+	// pendingChanges counts the changes in progress. It exceeds 1 only while a new leader loads the id and closes the
+	// ranges of its earlier transactions.
 	pendingChanges int
-	// closing is set between a decision and the closing of its ranges.
-	closing      bool
-	waiters      []func()
-	heapPosition int
+	// closingRanges is set from when a transaction's outcome is stored until its ranges are closed.
+	closingRanges bool
+	idleWaiters   []func()
+	heapPosition  int
 }
 
 func (e *idEntry) Before(other *idEntry) bool { return e.deadline < other.deadline }
 func (e *idEntry) Moved(place int)            { e.heapPosition = place }
 
-// New returns the machine for the rows of the coordinator's table and for all open ranges. It has h close the ranges
-// of transactions that have ended.
+// New builds a Machine from the rows of the table of transactional ids and from all open ranges. It asks h to close the
+// ranges of transactions that have already ended.
 func New(h Host, rows []Row, open []Range) (*Machine, error) {
 	m := &Machine{
-		host: h, ids: make(map[string]*idEntry, len(rows)), maxIDs: MaxIDs, expireFrom: h.Now() + expiryGrace,
-		staging: stagedIndex{holders: map[string][]*idEntry{}},
+		host: h, entriesByID: make(map[string]*idEntry, len(rows)), maxIDs: MaxIDs,
+		earliestExpiryAt: h.Now() + idExpiryGrace,
+		stagedIndex:      stagedOffsetIndex{entriesByKey: map[string][]*idEntry{}},
 	}
 	entries, byProducer := make([]*idEntry, len(rows)), make(map[int64]*idEntry, len(rows))
 	for i, row := range rows {
@@ -74,17 +78,17 @@ func New(h Host, rows []Row, open []Range) (*Machine, error) {
 			return nil, fmt.Errorf("loading transactional id %q: %w", row.Key, err)
 		}
 		e := &idEntry{id: row.Key, idRecord: r, pendingChanges: 1}
-		entries[i], m.ids[e.id], byProducer[r.producer.ID] = e, e, e
-		if r.epochRaised {
-			byProducer[r.previous.ID] = e // the last transaction may have used up the epochs of that id
+		entries[i], m.entriesByID[e.id], byProducer[r.producer.ID] = e, e, e
+		if r.epochRaisedByEnd {
+			byProducer[r.previousProducer.ID] = e // the last transaction may have used up the epochs of that id
 		}
-		m.staging.add(e, r.staged)
+		m.stagedIndex.add(e, r.stagedOffsets)
 	}
 	closing := map[Txn]bool{}
 	for _, r := range open {
 		switch e := byProducer[r.Txn.Producer]; {
 		case e != nil && r.Txn == e.currentTxn():
-			e.open, e.activeMs = true, r.StartedMs
+			e.txnOpen, e.lastActivityMs = true, r.StartedMs
 			e.addRange(r)
 		case !closing[r.Txn]:
 			closing[r.Txn] = true
@@ -93,19 +97,20 @@ func New(h Host, rows []Row, open []Range) (*Machine, error) {
 	}
 	now, wallMs := h.Now(), h.AgingMs(IDRetention)
 	for _, e := range entries {
-		age := time.Duration(min(wallMs-min(e.activeMs, wallMs), uint64(IDRetention.Milliseconds()))) * time.Millisecond
+		age := time.Duration(min(wallMs-min(e.lastActivityMs, wallMs), uint64(IDRetention.Milliseconds()))) *
+			time.Millisecond
 		e.deadline = now + IDRetention - age
-		if e.open {
-			e.deadline = now + max(e.timeout-age, min(e.timeout, failoverGrace))
-			e.expectsOffsets = true
+		if e.txnOpen {
+			e.deadline = now + max(e.txnTimeout-age, min(e.txnTimeout, failoverGrace))
+			e.mayStageOffsets = true
 		}
-		m.release(e)
+		m.endChange(e)
 	}
 	return m, nil
 }
 
-// finishClosing closes the ranges of a transaction that an earlier leader decided. e is nil if the write that aborted
-// it also changed the producer id.
+// finishClosing closes the ranges of a transaction whose outcome an earlier leader stored. e is nil if no entry has t's
+// producer id, which happens when the write that aborted t also changed the producer id.
 func (m *Machine) finishClosing(e *idEntry, t Txn) {
 	if e == nil {
 		m.host.Close(Outcome{Txn: t}, func() {})
@@ -113,96 +118,98 @@ func (m *Machine) finishClosing(e *idEntry, t Txn) {
 	}
 	last, committed := e.lastCommitted()
 	e.pendingChanges++
-	e.closing = true
-	m.host.Close(Outcome{t, committed && t == last}, func() { m.release(e) })
+	e.closingRanges = true
+	m.host.Close(Outcome{t, committed && t == last}, func() { m.endChange(e) })
 }
 
 func (e *idEntry) addRange(r Range) {
-	if e.ranges == nil {
-		e.ranges = map[Partition]uint64{}
+	if e.rangeStarts == nil {
+		e.rangeStarts = map[Partition]uint64{}
 	}
-	e.ranges[r.Partition] = r.First
+	e.rangeStarts[r.Partition] = r.First
 }
 
-func (m *Machine) heapOf(e *idEntry) *container.Heap[*idEntry] {
-	if e.open {
-		return &m.open
+func (m *Machine) deadlineHeapOf(e *idEntry) *container.Heap[*idEntry] {
+	if e.txnOpen {
+		return &m.openEntries
 	}
-	return &m.idle
+	return &m.idleEntries
 }
 
-// acquire begins a change of an entry that is not busy.
-func (m *Machine) acquire(e *idEntry) {
-	m.heapOf(e).Remove(e.heapPosition - 1)
+// beginChange marks an entry as busy, and takes it out of its deadline heap. The entry must have no change in progress.
+func (m *Machine) beginChange(e *idEntry) {
+	m.deadlineHeapOf(e).Remove(e.heapPosition - 1)
 	e.pendingChanges++
 }
 
-// release ends a change. An entry without a producer is not stored, and is forgotten.
-func (m *Machine) release(e *idEntry) {
+// endChange ends a change of an entry. If no other is in progress, it returns the entry to its deadline heap and wakes
+// the WhenIdle callers. An entry without a producer has no stored row, and is deleted instead.
+func (m *Machine) endChange(e *idEntry) {
 	e.pendingChanges--
 	if e.pendingChanges > 0 {
 		return
 	}
-	e.closing = false
-	if !e.open {
-		e.ranges, e.expectsOffsets = nil, false
+	e.closingRanges = false
+	if !e.txnOpen {
+		e.rangeStarts, e.mayStageOffsets = nil, false
 	}
 	if e.producer == NoProducer {
-		delete(m.ids, e.id)
+		delete(m.entriesByID, e.id)
 	} else {
-		m.heapOf(e).Push(e)
+		m.deadlineHeapOf(e).Push(e)
 	}
-	for _, wake := range e.waiters {
+	for _, wake := range e.idleWaiters {
 		wake()
 	}
-	e.waiters = nil
+	e.idleWaiters = nil
 }
 
-// WhenIdle calls wake once the change that makes an id's requests Busy has ended, which may be at once. That is a
-// change of the id, or of another that has staged one of its offsets. wake must not call the Machine.
+// WhenIdle calls wake once the change that makes requests for id return Busy has ended, or at once if there is none.
+// The change may belong to id itself, or to another id that has staged an offset with the same key. wake must not call
+// the Machine.
 func (m *Machine) WhenIdle(id string, wake func()) {
-	e := m.ids[id]
+	e := m.entriesByID[id]
 	if e != nil && e.pendingChanges == 0 {
-		e = m.staging.busyHolder(e.staged)
+		e = m.stagedIndex.findBusyEntry(e.stagedOffsets)
 	}
 	if e != nil {
-		e.waiters = append(e.waiters, wake)
+		e.idleWaiters = append(e.idleWaiters, wake)
 	} else {
 		wake()
 	}
 }
 
-// storeRecord replaces the record of an acquired entry, and releases it. w may carry other rows and a Stored function.
-// If next has decided the open transaction, done waits until the ranges are closed.
+// storeRecord writes next as the record of e, and then ends the change that the caller has begun on e. w may carry
+// other rows and a Stored function. If next ends the open transaction, done is called only after its ranges are closed.
 func (m *Machine) storeRecord(e *idEntry, next idRecord, w Write, done func(Code)) {
-	m.host.Write(m.addRecord(w, e, next, done))
+	m.host.Write(m.addRecordToWrite(w, e, next, done))
 }
 
-// addRecord returns w extended to store next as the record of an acquired entry. The write's callbacks apply the
-// record, release the entry and call done.
-func (m *Machine) addRecord(w Write, e *idEntry, next idRecord, done func(Code)) Write {
-	next.v2 = next.v2 || m.host.AllowsV2()
+// addRecordToWrite returns w extended to store next as the record of e, on which the caller has begun a change. The
+// write's callbacks apply the record, end the change and call done.
+func (m *Machine) addRecordToWrite(w Write, e *idEntry, next idRecord, done func(Code)) Write {
+	next.formatV2 = next.formatV2 || m.host.AllowsV2()
 	finish := func(code Code) {
-		m.release(e)
+		m.endChange(e)
 		done(code)
 	}
 	w.Rows = append(w.Rows, Row{e.id, next.encode()})
-	ends, previousStored := next.lastDecided != e.lastDecided, w.Stored
+	ends, previousStored := next.lastEndedTxn != e.lastEndedTxn, w.Stored
 	if ends {
-		w.Ends, w.Closed = &Outcome{e.currentTxn(), next.outcome == CompleteCommit}, func() { finish(OK) }
+		w.Ends, w.Closed = &Outcome{e.currentTxn(), next.lastOutcome == CompleteCommit}, func() { finish(OK) }
 	}
-	m.staging.add(e, next.staged)
+	m.stagedIndex.add(e, next.stagedOffsets)
 	w.Stored = func(err error) {
 		if previousStored != nil {
 			previousStored(err)
 		}
 		if err != nil {
-			m.staging.remove(e, next.staged)
+			m.stagedIndex.remove(e, next.stagedOffsets)
 			finish(Unavailable)
 			return
 		}
 		m.applyRecord(e, next)
-		e.closing = ends
+		e.closingRanges = ends
 		if !ends {
 			finish(OK)
 		}
@@ -212,16 +219,16 @@ func (m *Machine) addRecord(w Write, e *idEntry, next idRecord, done func(Code))
 
 // applyRecord updates the entry, its deadline and the totals once next is stored.
 func (m *Machine) applyRecord(e *idEntry, next idRecord) {
-	m.staging.remove(e, e.staged)
+	m.stagedIndex.remove(e, e.stagedOffsets)
 	switch {
-	case !next.open:
+	case !next.txnOpen:
 		e.deadline = m.host.Now() + IDRetention
-	case !e.open:
-		e.deadline = m.host.Now() + next.timeout
+	case !e.txnOpen:
+		e.deadline = m.host.Now() + next.txnTimeout
 	}
 	switch {
-	case next.lastDecided == e.lastDecided:
-	case next.outcome == CompleteCommit:
+	case next.lastEndedTxn == e.lastEndedTxn:
+	case next.lastOutcome == CompleteCommit:
 		m.totals.Committed++
 	default:
 		m.totals.Aborted++
@@ -231,51 +238,54 @@ func (m *Machine) applyRecord(e *idEntry, next idRecord) {
 
 // Deadline returns when Tick has work, on the Host's clock. Every request and callback may change it.
 func (m *Machine) Deadline() (at time.Duration, ok bool) {
-	if len(m.idle) > 0 {
-		at, ok = max(m.idle[0].deadline, m.expireFrom), true
+	if len(m.idleEntries) > 0 {
+		at, ok = max(m.idleEntries[0].deadline, m.earliestExpiryAt), true
 	}
-	if len(m.open) > 0 && (!ok || m.open[0].deadline < at) {
-		at, ok = m.open[0].deadline, true
+	if len(m.openEntries) > 0 && (!ok || m.openEntries[0].deadline < at) {
+		at, ok = m.openEntries[0].deadline, true
 	}
 	return at, ok
 }
 
-// Tick aborts the transactions that have timed out and deletes expired ids. It returns the ids of those transactions.
-// An id is returned again if the write is refused.
+// Tick aborts the transactions that have timed out, and deletes expired ids. It returns the transactional ids of the
+// timed-out transactions. If the write of an abort is refused, a later Tick retries it and returns that id again.
 func (m *Machine) Tick() (timedOut []string) {
 	now := m.host.Now()
-	for len(m.open) > 0 && m.open[0].deadline <= now {
-		e := m.open[0]
-		m.acquire(e)
+	for len(m.openEntries) > 0 && m.openEntries[0].deadline <= now {
+		e := m.openEntries[0]
+		m.beginChange(e)
 		e.deadline, timedOut = now+retryDelay, append(timedOut, e.id)
-		m.abort(e, func(code Code) {
+		m.abortAndFence(e, func(code Code) {
 			if code == OK {
 				m.totals.TimedOut++
 			}
 		})
 	}
 	var expired []*idEntry
-	for now >= m.expireFrom && len(m.idle) > 0 && m.idle[0].deadline <= now && len(expired) < expiryBatch {
-		expired = append(expired, m.idle[0])
-		m.acquire(m.idle[0])
+	for now >= m.earliestExpiryAt && len(m.idleEntries) > 0 && m.idleEntries[0].deadline <= now &&
+		len(expired) < maxExpiredIDsPerWrite {
+		expired = append(expired, m.idleEntries[0])
+		m.beginChange(m.idleEntries[0])
 	}
 	if len(expired) > 0 {
-		m.expireFrom = now + retryDelay
+		m.earliestExpiryAt = now + retryDelay
 		m.host.Write(m.deletionWrite(expired...))
 	}
 	return timedOut
 }
 
-// abort aborts the transaction of an acquired entry without a request from its producer. The same write raises the
-// epoch, or the producer could commit the rest of the transaction as a new one.
-func (m *Machine) abort(e *idEntry, done func(Code)) {
+// abortAndFence aborts the transaction of e without a request from its producer. The caller must have begun a change on
+// e. The same write raises the epoch. Otherwise the producer could continue, and commit the rest of the transaction as
+// a new one.
+func (m *Machine) abortAndFence(e *idEntry, done func(Code)) {
 	next := e.withOutcome(CompleteAbort, m.host.WallMs())
-	next.previous = e.producer
+	next.previousProducer = e.producer
 	next.producer.Epoch++
 	m.storeRecord(e, next, Write{}, done)
 }
 
-// deletionWrite returns the write that deletes acquired entries and releases them.
+// deletionWrite returns the write that deletes the entries' rows. The caller must have begun a change on each entry,
+// which the write's callback ends.
 func (m *Machine) deletionWrite(entries ...*idEntry) (w Write) {
 	for _, e := range entries {
 		w.Rows = append(w.Rows, Row{Key: e.id})
@@ -285,7 +295,7 @@ func (m *Machine) deletionWrite(entries ...*idEntry) (w Write) {
 			if err == nil {
 				e.producer = NoProducer
 			}
-			m.release(e)
+			m.endChange(e)
 		}
 	}
 	return w

@@ -130,7 +130,7 @@ func TestFailover_KeepsATransactionThatHasOnlyRangesOrOnlyOffsets(t *testing.T) 
 }
 
 func TestInit_FencesInTheWriteThatAborts(t *testing.T) {
-	for _, epoch := range []int16{0, lastEpoch - 1} {
+	for _, epoch := range []int16{0, reservedEpoch - 1} {
 		r := newRig(t)
 		old := r.producer("a")
 		r.setEpoch(&old, epoch)
@@ -162,8 +162,8 @@ func TestInit_NumbersEpochsAndThenChangesTheProducerID(t *testing.T) {
 	if first.Producer != (Producer{1, 0}) || second.Producer != (Producer{1, 1}) {
 		t.Fatalf("got %v and %v", first.Producer, second.Producer)
 	}
-	r.setEpoch(&second, lastEpoch-2)
-	if p := r.producer("a").Producer; p != (Producer{1, lastEpoch - 1}) {
+	r.setEpoch(&second, reservedEpoch-2)
+	if p := r.producer("a").Producer; p != (Producer{1, reservedEpoch - 1}) {
 		t.Fatalf("got %v", p)
 	}
 	if p := r.producer("a").Producer; p != (Producer{r.nextID, 0}) {
@@ -172,7 +172,7 @@ func TestInit_NumbersEpochsAndThenChangesTheProducerID(t *testing.T) {
 }
 
 func TestInit_ARetryGetsTheSameProducerUntilAnotherStarts(t *testing.T) {
-	for _, epoch := range []int16{3, lastEpoch - 1} {
+	for _, epoch := range []int16{3, reservedEpoch - 1} {
 		r := newRig(t)
 		c := r.producer("a")
 		r.setEpoch(&c, epoch)
@@ -331,7 +331,7 @@ func TestStage_IsUnstableBeforeItIsStored(t *testing.T) {
 }
 
 func TestTimeout_AbortsAndFences(t *testing.T) {
-	for _, epoch := range []int16{0, lastEpoch - 1} {
+	for _, epoch := range []int16{0, reservedEpoch - 1} {
 		r := newRig(t)
 		c := r.producer("a")
 		r.setEpoch(&c, epoch)
@@ -410,7 +410,7 @@ func TestIDs_ExpireButNotInALeadersFirstHour(t *testing.T) {
 	r.producer("young")
 	r.now += IDRetention - 2*time.Hour
 	r.failover()
-	r.advance(expiryGrace - 1)
+	r.advance(idExpiryGrace - 1)
 	if len(r.queue) > 0 {
 		t.Fatal("an id expires during the grace period")
 	}
@@ -504,7 +504,7 @@ func TestRestored_FencesEveryEpochAndKeepsACommit(t *testing.T) {
 	if len(r.ranges) > 0 || len(r.m.Unstable("")) > 0 {
 		t.Fatalf("open %v, unstable %v", r.ranges, r.m.Unstable(""))
 	}
-	for _, epoch := range []int16{0, 1, 2, lastEpoch} {
+	for _, epoch := range []int16{0, 1, 2, reservedEpoch} {
 		b.Producer.Epoch = epoch
 		r.expect(Fenced, r.end(b, true))
 		r.expect(Fenced, r.add(b, 0))

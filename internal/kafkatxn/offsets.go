@@ -9,47 +9,49 @@ import (
 )
 
 // Of two changes to a group's offset, the one that was requested later wins, even if the earlier one is in a
-// transaction that commits afterwards. So a write that changes an offset also changes the copies that open transactions
-// staged before it. Their commits then rewrite the same value.
+// transaction that commits afterwards. To ensure that, a write that changes an offset also updates the copies of it
+// that open transactions staged earlier. When those transactions commit, they write the newer value again.
 
 // stagedOffset is a row that is written to the table of the Kafka groups if its transaction commits.
 type stagedOffset struct {
 	Row
-	// order rises with every Stage. It is 0 if it was loaded from a record of version 1.
-	order uint64
+	// stageOrder tells which of two offsets was staged later: it increases with every call of Stage. It is 0 if the
+	// offset was loaded from a record of version 1.
+	stageOrder uint64
 }
 
-// stagedIndex indexes the offsets that undecided transactions have staged or are staging.
-type stagedIndex struct {
-	// holders has the entries for each key. A busy entry may be there twice: with its record and with its next one.
-	holders   map[string][]*idEntry
-	bytes     int
-	lastOrder uint64
+// stagedOffsetIndex indexes the offsets that undecided transactions have staged or are staging.
+type stagedOffsetIndex struct {
+	// entriesByKey lists, for each offset key, the entries that have staged it. An entry with a write in progress may
+	// be listed twice: for its committed record and for the one being written.
+	entriesByKey   map[string][]*idEntry
+	totalBytes     int
+	lastStageOrder uint64
 }
 
-func (s *stagedIndex) add(e *idEntry, offsets []stagedOffset) {
-	s.bytes += stagedBytes(offsets)
+func (s *stagedOffsetIndex) add(e *idEntry, offsets []stagedOffset) {
+	s.totalBytes += stagedBytes(offsets)
 	for _, o := range offsets {
-		s.holders[o.Key], s.lastOrder = append(s.holders[o.Key], e), max(s.lastOrder, o.order)
+		s.entriesByKey[o.Key], s.lastStageOrder = append(s.entriesByKey[o.Key], e), max(s.lastStageOrder, o.stageOrder)
 	}
 }
 
-func (s *stagedIndex) remove(e *idEntry, offsets []stagedOffset) {
-	s.bytes -= stagedBytes(offsets)
+func (s *stagedOffsetIndex) remove(e *idEntry, offsets []stagedOffset) {
+	s.totalBytes -= stagedBytes(offsets)
 	for _, o := range offsets {
-		if list := s.holders[o.Key]; len(list) == 1 {
-			delete(s.holders, o.Key)
+		if list := s.entriesByKey[o.Key]; len(list) == 1 {
+			delete(s.entriesByKey, o.Key)
 		} else {
 			i := slices.Index(list, e)
-			s.holders[o.Key] = slices.Delete(list, i, i+1)
+			s.entriesByKey[o.Key] = slices.Delete(list, i, i+1)
 		}
 	}
 }
 
-// busyHolder returns an entry that has one of the keys and a change in progress, or nil.
-func (s *stagedIndex) busyHolder(offsets []stagedOffset) *idEntry {
+// findBusyEntry returns an entry that has staged the key of one of the offsets and has a change in progress, or nil.
+func (s *stagedOffsetIndex) findBusyEntry(offsets []stagedOffset) *idEntry {
 	for _, o := range offsets {
-		for _, e := range s.holders[o.Key] {
+		for _, e := range s.entriesByKey[o.Key] {
 			if e.pendingChanges > 0 {
 				return e
 			}
@@ -64,11 +66,12 @@ func (m *Machine) AddOffsets(c Caller, done func(Code)) {
 	m.Stage(c, nil, done)
 }
 
-// MayStage returns OK if the caller Begins or has called AddOffsets in its open transaction, and otherwise the reason.
-// Other offsets may be the delayed ones of an earlier transaction.
+// MayStage returns OK if the caller may stage offsets, and otherwise the error code. The caller must have c.Begins set,
+// or have called AddOffsets in its open transaction. Without either, the request may be a delayed one from an earlier
+// transaction.
 func (m *Machine) MayStage(c Caller) Code {
 	e, code := m.callerEntry(c)
-	if code == OK && !e.expectsOffsets && !c.Begins {
+	if code == OK && !e.mayStageOffsets && !c.Begins {
 		return InvalidState
 	}
 	return code
@@ -78,44 +81,45 @@ func (m *Machine) MayStage(c Caller) Code {
 // rows' values are retained, not copied. Unless Stage has failed, Unstable reports their keys as soon as it returns.
 func (m *Machine) Stage(c Caller, offsets []Row, done func(Code)) {
 	e, code := m.callerEntry(c)
-	if code == OK && !e.open && !c.Begins {
+	if code == OK && !e.txnOpen && !c.Begins {
 		code = InvalidState
 	}
 	if code != OK {
 		done(code)
 		return
 	}
-	e.expectsOffsets = true
-	if e.open && len(offsets) == 0 {
+	e.mayStageOffsets = true
+	if e.txnOpen && len(offsets) == 0 {
 		done(OK)
 		return
 	}
-	staged := make([]stagedOffset, 0, len(offsets)+len(e.staged))
+	staged := make([]stagedOffset, 0, len(offsets)+len(e.stagedOffsets))
 	for _, row := range slices.Backward(offsets) { // the last value of a key counts
-		staged = append(staged, stagedOffset{row, m.staging.lastOrder + 1})
+		staged = append(staged, stagedOffset{row, m.stagedIndex.lastStageOrder + 1})
 	}
-	staged = append(staged, e.staged...)
+	staged = append(staged, e.stagedOffsets...)
 	slices.SortStableFunc(staged, func(a, b stagedOffset) int { return cmp.Compare(a.Key, b.Key) })
 	staged = slices.CompactFunc(staged, func(a, b stagedOffset) bool { return a.Key == b.Key })
 	size := stagedBytes(staged)
-	if size > MaxStagedBytes || (size > 0 && m.staging.bytes-stagedBytes(e.staged)+size > MaxTotalStagedBytes) {
-		e.expectsOffsets = e.open
+	if size > MaxStagedBytes ||
+		(size > 0 && m.stagedIndex.totalBytes-stagedBytes(e.stagedOffsets)+size > MaxTotalStagedBytes) {
+		e.mayStageOffsets = e.txnOpen
 		done(OffsetsTooLarge)
 		return
 	}
 	next := e.idRecord
-	next.staged, next.open, next.activeMs = staged, true, m.startedMs(e)
-	m.acquire(e)
+	next.stagedOffsets, next.txnOpen, next.lastActivityMs = staged, true, m.txnStartMs(e)
+	m.beginChange(e)
 	m.storeRecord(e, next, Write{}, done)
 }
 
-// HasStaged reports whether any key is Unstable.
-func (m *Machine) HasStaged() bool { return len(m.staging.holders) > 0 }
+// HasStaged reports whether any undecided transaction has staged an offset.
+func (m *Machine) HasStaged() bool { return len(m.stagedIndex.entriesByKey) > 0 }
 
-// Unstable returns the keys with a prefix that undecided transactions have staged.
+// Unstable returns the offset keys that begin with prefix and that undecided transactions have staged.
 func (m *Machine) Unstable(prefix string) map[string]bool {
 	keys := map[string]bool{}
-	for key := range m.staging.holders {
+	for key := range m.stagedIndex.entriesByKey {
 		if strings.HasPrefix(key, prefix) {
 			keys[key] = true
 		}
@@ -123,18 +127,19 @@ func (m *Machine) Unstable(prefix string) map[string]bool {
 	return keys
 }
 
-// Supersede must precede a change of offsets outside a transaction. If open transactions would undo some of the rows,
-// it writes those rows and revises the transactions, atomically. The keys are distinct, and moving may be nil.
+// Supersede must be called before offsets are changed outside a transaction. An open transaction that has staged one of
+// the same keys would undo the change when it commits. If there is such a transaction, Supersede atomically writes the
+// affected rows and updates the transaction's staged copies. The rows' keys must be distinct, and moving may be nil.
 //
 // If one of those transactions has a change in progress, Supersede does nothing and returns its id, for WhenIdle.
 func (m *Machine) Supersede(rows []Row, moving Moving) (busyID string) {
 	var changes []stagedOffset
 	for _, row := range rows {
-		if len(m.staging.holders[row.Key]) > 0 {
+		if len(m.stagedIndex.entriesByKey[row.Key]) > 0 {
 			changes = append(changes, stagedOffset{row, math.MaxUint64})
 		}
 	}
-	if e := m.staging.busyHolder(changes); e != nil {
+	if e := m.stagedIndex.findBusyEntry(changes); e != nil {
 		return e.id
 	}
 	if revisions := m.reviseStaged(changes, nil); len(revisions) > 0 {
@@ -143,42 +148,47 @@ func (m *Machine) Supersede(rows []Row, moving Moving) (busyID string) {
 	return ""
 }
 
-// offsetRevision is the next state of an open transaction's offsets. An offset with a nil Value is to be dropped.
+// offsetRevision is the updated list of one open transaction's staged offsets. An offset with a nil Value is to be
+// dropped.
 type offsetRevision struct {
-	entry  *idEntry
-	staged []stagedOffset
-	bytes  int
+	entry         *idEntry
+	stagedOffsets []stagedOffset
+	totalBytes    int
 }
 
-// reviseStaged returns the revisions that apply changes to the offsets staged before them. by is the entry that commits
-// the changes, or nil. No entry that has staged one of their keys may be busy.
+// reviseStaged returns a revision for each transaction that staged one of the changed offsets earlier, with a different
+// value. by is the entry whose commit makes the changes, or nil. No entry that has staged one of the changed keys may
+// have a change in progress.
 func (m *Machine) reviseStaged(changes []stagedOffset, by *idEntry) (revisions []*offsetRevision) {
-	byEntry, total := map[*idEntry]*offsetRevision{}, m.staging.bytes
+	byEntry, total := map[*idEntry]*offsetRevision{}, m.stagedIndex.totalBytes
 	for _, change := range changes {
-		for _, e := range m.staging.holders[change.Key] {
+		for _, e := range m.stagedIndex.entriesByKey[change.Key] {
 			if e == by {
 				continue
 			}
-			i, _ := slices.BinarySearchFunc(e.staged, change.Key, func(o stagedOffset, key string) int {
+			i, _ := slices.BinarySearchFunc(e.stagedOffsets, change.Key, func(o stagedOffset, key string) int {
 				return cmp.Compare(o.Key, key)
 			})
-			old := e.staged[i]
+			old := e.stagedOffsets[i]
 			// Where the order was not stored, the transaction that began first is taken to have staged first.
-			earlier := old.order < change.order || (old.order == change.order && e.activeMs < by.activeMs)
+			earlier := old.stageOrder < change.stageOrder ||
+				(old.stageOrder == change.stageOrder && e.lastActivityMs < by.lastActivityMs)
 			if !earlier || bytes.Equal(old.Value, change.Value) {
 				continue
 			}
 			r := byEntry[e]
 			if r == nil {
-				r = &offsetRevision{e, slices.Clone(e.staged), stagedBytes(e.staged)}
+				r = &offsetRevision{e, slices.Clone(e.stagedOffsets), stagedBytes(e.stagedOffsets)}
 				byEntry[e], revisions = r, append(revisions, r)
 			}
 			growth := len(change.Value) - len(old.Value)
-			if r.bytes+growth > MaxStagedBytes || total+growth > MaxTotalStagedBytes {
-				r.staged[i].Value = nil // the commit has the same result, but the key is stable sooner
+			if r.totalBytes+growth > MaxStagedBytes || total+growth > MaxTotalStagedBytes {
+				// The new value would exceed a size limit, so drop the staged copy. The commit then has the same
+				// result. The only difference is that Unstable stops reporting the key sooner.
+				r.stagedOffsets[i].Value = nil
 				continue
 			}
-			r.staged[i].Value, r.bytes, total = change.Value, r.bytes+growth, total+growth
+			r.stagedOffsets[i].Value, r.totalBytes, total = change.Value, r.totalBytes+growth, total+growth
 		}
 	}
 	return revisions
@@ -195,9 +205,9 @@ func (m *Machine) offsetsWrite(offsets []stagedOffset, revisions []*offsetRevisi
 	}
 	for _, r := range revisions {
 		next := r.entry.idRecord
-		next.staged = slices.DeleteFunc(r.staged, func(o stagedOffset) bool { return o.Value == nil })
-		m.acquire(r.entry)
-		w = m.addRecord(w, r.entry, next, func(Code) {})
+		next.stagedOffsets = slices.DeleteFunc(r.stagedOffsets, func(o stagedOffset) bool { return o.Value == nil })
+		m.beginChange(r.entry)
+		w = m.addRecordToWrite(w, r.entry, next, func(Code) {})
 	}
 	return w
 }

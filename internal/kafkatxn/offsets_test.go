@@ -97,8 +97,8 @@ func TestSupersede_StaysWithinTheLimit(t *testing.T) {
 	r.expect(OK, r.stage(c, "large", strings.Repeat("x", MaxStagedBytes-50)))
 	r.m.Supersede([]Row{{"k", []byte(long)}}, nil)
 	r.settle()
-	if r.m.staging.bytes > MaxStagedBytes {
-		t.Errorf("%d bytes are staged", r.m.staging.bytes)
+	if r.m.stagedIndex.totalBytes > MaxStagedBytes {
+		t.Errorf("%d bytes are staged", r.m.stagedIndex.totalBytes)
 	}
 	r.expect(OK, r.end(c, true))
 	r.expectOffset(long)

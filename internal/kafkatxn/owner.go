@@ -8,13 +8,15 @@ type Users interface {
 	Admin(user string) bool
 }
 
-// MayUse reports whether the owner of an id, if it has one, lets the caller use it.
+// MayUse reports whether the caller may use the transactional id that d describes. It may if it is an administrator or
+// the id's owner, or if the id has no valid owner.
 func (c *Caller) MayUse(d Description) bool {
 	return c.Admin || d.Owner == c.User || !c.hasValidOwner(d)
 }
 
-// hasValidOwner reports whether the stored owner of an id still has the right to it. An administrator owns an id only
-// once it has had a transaction, because fencing an id is the same request as starting a producer.
+// hasValidOwner reports whether the stored owner of an id still has the right to it. An administrator counts as the
+// owner only once the id has had a transaction. The reason is that an administrator fences an id with the same request
+// that starts a producer, and fencing alone must not claim the id.
 func (c *Caller) hasValidOwner(d Description) bool {
 	switch {
 	case d.Owner == "":
@@ -37,7 +39,7 @@ func (c *Caller) nextOwner(d Description) string {
 
 // Owner returns the stored owner of an id, or "".
 func (m *Machine) Owner(id string) string {
-	if e := m.ids[id]; e != nil {
+	if e := m.entriesByID[id]; e != nil {
 		return e.owner
 	}
 	return ""

@@ -122,10 +122,10 @@ func TestMachine_RandomRunsKeepTransactionsAtomic(t *testing.T) {
 		}
 		w.v2 = seed%2 == 1
 		first := w.producer("a")
-		w.setEpoch(&first, lastEpoch-5)
+		w.setEpoch(&first, reservedEpoch-5)
 		w.run()
-		if len(w.ranges) > 0 || len(w.m.staging.holders) > 0 || w.m.staging.bytes != 0 || len(w.m.idle) != w.m.IDs() {
-			t.Fatalf("seed %d left %v open and %v unstable", seed, w.ranges, w.m.staging.holders)
+		if len(w.ranges) > 0 || len(w.m.stagedIndex.entriesByKey) > 0 || w.m.stagedIndex.totalBytes != 0 || len(w.m.idleEntries) != w.m.IDs() {
+			t.Fatalf("seed %d left %v open and %v unstable", seed, w.ranges, w.m.stagedIndex.entriesByKey)
 		}
 		visible := map[uint16]int{}
 		for key, commit := range w.closed {

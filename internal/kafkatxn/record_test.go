@@ -29,9 +29,9 @@ func unhex(t testing.TB, text string) []byte {
 
 func TestRecord_FrozenBytes(t *testing.T) {
 	want := idRecord{
-		producer: Producer{0x0102030405060708, 9}, previous: Producer{0x1112131415161718, 8}, timeout: time.Minute,
-		activeMs: 0x18000000001, lastDecided: 5, outcome: CompleteCommit, open: true, owner: "ann",
-		staged: []stagedOffset{{Row: Row{"k", []byte("v1")}}},
+		producer: Producer{0x0102030405060708, 9}, previousProducer: Producer{0x1112131415161718, 8}, txnTimeout: time.Minute,
+		lastActivityMs: 0x18000000001, lastEndedTxn: 5, lastOutcome: CompleteCommit, txnOpen: true, owner: "ann",
+		stagedOffsets: []stagedOffset{{Row: Row{"k", []byte("v1")}}},
 	}
 	if got, err := decodeRecord(frozen(t)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("decoded %+v: %v", got, err)
@@ -39,7 +39,7 @@ func TestRecord_FrozenBytes(t *testing.T) {
 	if got := want.encode(); !bytes.Equal(got, frozen(t)) {
 		t.Errorf("encoded %x", got)
 	}
-	want.v2, want.epochRaised, want.staged[0].order = true, true, 7
+	want.formatV2, want.epochRaisedByEnd, want.stagedOffsets[0].stageOrder = true, true, 7
 	value := unhex(t, frozenRecordV2)
 	got, err := decodeRecord(value)
 	if err != nil || !reflect.DeepEqual(got, want) || !bytes.Equal(got.encode(), value) {
@@ -52,7 +52,7 @@ func TestRecord_FrozenBytes(t *testing.T) {
 
 func TestRecord_RefusesDamage(t *testing.T) {
 	value := frozen(t)
-	withoutOffsets := recordHeaderLen + lengthBytes + len("ann")
+	withoutOffsets := recordHeaderLen + lengthPrefixBytes + len("ann")
 	for n := range len(value) {
 		if _, err := decodeRecord(value[:n]); (err == nil) != (n == withoutOffsets) {
 			t.Errorf("the first %d bytes: %v", n, err)

@@ -10,11 +10,12 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Init gives an id to a new producer. It fences the earlier one, and responds once that one's transaction is aborted.
-// c.Producer is NoProducer, unless a running producer asks for a new epoch. freshID is a random, non-negative producer
-// id, which is used for a new transactional id or when the epochs are used up.
+// Init assigns the transactional id c.ID to a new producer. It fences the earlier producer, and calls done once that
+// producer's open transaction is aborted. c.Producer is NoProducer, unless a running producer asks for a new epoch.
+// freshID is a random, non-negative producer id, which is used for a new transactional id or when the epochs are used
+// up.
 func (m *Machine) Init(c Caller, timeout time.Duration, freshID int64, done func(Producer, Code)) {
-	e, named := m.ids[c.ID], c.Producer != NoProducer
+	e, named := m.entriesByID[c.ID], c.Producer != NoProducer
 	switch {
 	case c.ID == "" || len(c.ID) > MaxIDBytes || (named && (c.Producer.ID < 0 || c.Producer.Epoch < 0)):
 		done(NoProducer, InvalidRequest)
@@ -26,58 +27,64 @@ func (m *Machine) Init(c Caller, timeout time.Duration, freshID int64, done func
 		done(NoProducer, NotOwner)
 	case e.pendingChanges > 0:
 		done(NoProducer, Busy)
-	case e.replacedAtEnd(c.Producer) && !e.open && e.producer.Epoch < lastEpoch: // the next epoch is still unused
+	case e.wasReplacedAtTxnEnd(c.Producer) && !e.txnOpen &&
+		e.producer.Epoch < reservedEpoch: // the next epoch is still unused
 		next := e.idRecord
-		next.outcome, next.epochRaised, next.timeout, next.activeMs = Empty, false, timeout, m.host.WallMs()
-		m.acquire(e)
+		next.lastOutcome, next.epochRaisedByEnd, next.txnTimeout, next.lastActivityMs =
+			Empty, false, timeout, m.host.WallMs()
+		m.beginChange(e)
 		m.storeRecord(e, next, Write{}, withProducer(next.producer, done))
-	case named && c.Producer == e.previous && e.producer.Epoch < lastEpoch:
+	case named && c.Producer == e.previousProducer && e.producer.Epoch < reservedEpoch:
 		done(e.producer, OK)
-	case named && c.Producer != e.previous && !e.heldBy(c.Producer):
+	case named && c.Producer != e.previousProducer && !e.isCurrentProducer(c.Producer):
 		done(NoProducer, Fenced)
-	case e.open && mutant.Is("epoch-raised-late"):
-		m.acquire(e)
+	case e.txnOpen && mutant.Is("epoch-raised-late"):
+		m.beginChange(e)
 		m.storeRecord(e, e.withOutcome(CompleteAbort, m.host.WallMs()), Write{},
 			func(Code) { m.Init(c, timeout, freshID, done) })
 	default:
-		m.acquire(e)
+		m.beginChange(e)
 		m.replaceProducer(e, c, timeout, freshID, Write{}, done)
 	}
 }
 
-func (e *idEntry) heldBy(p Producer) bool { return p == e.producer && p.Epoch < lastEpoch }
+func (e *idEntry) isCurrentProducer(p Producer) bool {
+	return p == e.producer && p.Epoch < reservedEpoch
+}
 
 func (m *Machine) createID(c Caller, timeout time.Duration, freshID int64, done func(Producer, Code)) {
 	var w Write
-	if len(m.ids) >= m.maxIDs {
-		if len(m.idle) == 0 {
+	if len(m.entriesByID) >= m.maxIDs {
+		if len(m.idleEntries) == 0 {
 			done(NoProducer, OverLimit)
 			return
 		}
-		oldest := m.idle[0]
-		m.acquire(oldest)
+		oldest := m.idleEntries[0]
+		m.beginChange(oldest)
 		w = m.deletionWrite(oldest)
 	}
 	e := &idEntry{id: c.ID, idRecord: idRecord{producer: NoProducer}, pendingChanges: 1}
-	m.ids[e.id] = e
+	m.entriesByID[e.id] = e
 	m.replaceProducer(e, c, timeout, freshID, w, done)
 }
 
-// replaceProducer stores the next producer of an acquired entry, and in the same write aborts what is open.
+// replaceProducer stores the next producer of an entry on which the caller has begun a change. The same write aborts
+// any open transaction.
 func (m *Machine) replaceProducer(
 	e *idEntry, c Caller, timeout time.Duration, freshID int64, w Write, done func(Producer, Code),
 ) {
 	next := e.idRecord
-	next.outcome, next.activeMs = Empty, m.host.WallMs()
-	if e.open {
-		next = e.withOutcome(Empty, next.activeMs)
+	next.lastOutcome, next.lastActivityMs = Empty, m.host.WallMs()
+	if e.txnOpen {
+		next = e.withOutcome(Empty, next.lastActivityMs)
 	}
-	next.producer, next.previous, next.epochRaised = e.producer.successor(freshID), c.Producer, false
-	next.timeout, next.owner = timeout, c.nextOwner(e.describe())
+	next.producer, next.previousProducer, next.epochRaisedByEnd = e.producer.successor(freshID), c.Producer, false
+	next.txnTimeout, next.owner = timeout, c.nextOwner(e.describe())
 	m.storeRecord(e, next, w, withProducer(next.producer, done))
 }
 
-// withProducer returns a function that passes a result on to done, with p if it is OK.
+// withProducer adapts done to a callback that takes only a Code. done receives p if the code is OK, and otherwise
+// NoProducer.
 func withProducer(p Producer, done func(Producer, Code)) func(Code) {
 	return func(code Code) {
 		if code != OK {
@@ -89,7 +96,7 @@ func withProducer(p Producer, done func(Producer, Code)) func(Code) {
 
 // Holds returns OK if the caller is its id's current producer, and otherwise the reason. It is never Busy.
 func (m *Machine) Holds(c Caller) Code {
-	switch e := m.ids[c.ID]; {
+	switch e := m.entriesByID[c.ID]; {
 	case c.ID == "":
 		return InvalidRequest
 	case e == nil || e.producer == NoProducer:
@@ -98,25 +105,26 @@ func (m *Machine) Holds(c Caller) Code {
 		return NotOwner
 	case e.producer.ID != c.Producer.ID:
 		return UnknownProducer
-	case !e.heldBy(c.Producer):
+	case !e.isCurrentProducer(c.Producer):
 		return Fenced
 	}
 	return OK
 }
 
-// callerEntry returns the entry of a caller that Holds its id, if no change is in progress.
+// callerEntry returns the entry of the caller's transactional id. The code is OK only if the caller is the id's current
+// producer (see Holds) and no change of the id is in progress.
 func (m *Machine) callerEntry(c Caller) (*idEntry, Code) {
-	e, code := m.ids[c.ID], m.Holds(c)
+	e, code := m.entriesByID[c.ID], m.Holds(c)
 	if code == OK && e.pendingChanges > 0 {
 		code = Busy
 	}
 	return e, code
 }
 
-// openEntry is like callerEntry, but also requires an open transaction.
-func (m *Machine) openEntry(c Caller) (*idEntry, Code) {
+// callerEntryWithOpenTxn is like callerEntry, but also requires an open transaction.
+func (m *Machine) callerEntryWithOpenTxn(c Caller) (*idEntry, Code) {
 	e, code := m.callerEntry(c)
-	if code == OK && !e.open {
+	if code == OK && !e.txnOpen {
 		code = InvalidState
 	}
 	return e, code
@@ -136,26 +144,26 @@ func (m *Machine) AddPartitions(c Caller, partitions []Partition, done func(Code
 	case len(missing) == 0:
 		done(OK)
 		return
-	case len(e.ranges)+len(missing) > MaxPartitions:
+	case len(e.rangeStarts)+len(missing) > MaxPartitions:
 		done(OverLimit)
 		return
 	}
-	m.acquire(e)
-	startedMs := m.startedMs(e)
+	m.beginChange(e)
+	startedMs := m.txnStartMs(e)
 	m.host.Open(e.currentTxn(), startedMs, missing, func(open []Range, err error) {
 		for _, r := range open {
 			e.addRange(r)
 		}
-		if !e.open && len(open) > 0 {
-			e.open, e.activeMs, e.deadline = true, startedMs, m.host.Now()+e.timeout
+		if !e.txnOpen && len(open) > 0 {
+			e.txnOpen, e.lastActivityMs, e.deadline = true, startedMs, m.host.Now()+e.txnTimeout
 		}
-		m.release(e)
+		m.endChange(e)
 		done(openErrorCode(err))
 	})
 }
 
 func (e *idEntry) hasPartition(p Partition) bool {
-	_, ok := e.ranges[p]
+	_, ok := e.rangeStarts[p]
 	return ok
 }
 
@@ -176,15 +184,15 @@ func openErrorCode(err error) Code {
 	return Unavailable
 }
 
-// startedMs returns when the open transaction began, or else the present time.
-func (m *Machine) startedMs(e *idEntry) uint64 {
-	if e.open {
-		return e.activeMs
+// txnStartMs returns when the open transaction began, or else the present time.
+func (m *Machine) txnStartMs(e *idEntry) uint64 {
+	if e.txnOpen {
+		return e.lastActivityMs
 	}
 	return m.host.WallMs()
 }
 
-// MayAppend returns OK if the caller's open transaction has a partition, and otherwise the reason.
+// MayAppend returns OK if partition p has been added to the caller's open transaction, and otherwise the error code.
 func (m *Machine) MayAppend(c Caller, p Partition) Code {
 	e, code := m.callerEntry(c)
 	if code == OK && !e.hasPartition(p) {

@@ -1,9 +1,10 @@
 // Package kafkatxn is the coordinator of Kafka transactions, as a state machine without I/O, clock or locks.
 //
-// It keeps one row per transactional id: the producer that holds the id, the outcome of its last transaction and the
-// group offsets that the open one has staged. The broker, behind Host, keeps a range for each partition of a
-// transaction. One write of the row decides a transaction, and its ranges are closed afterwards. A new leader finishes
-// that, and lets undecided transactions continue.
+// It keeps one row of a replicated table per transactional id. The row has the producer that holds the id, the outcome
+// of its last transaction, and the group offsets that its open transaction has staged. The broker, which implements
+// Host, keeps a Range for each partition of a transaction. One write of the row commits or aborts a transaction, and
+// the ranges are closed afterwards. After a failover, the new leader closes the remaining ranges of decided
+// transactions, and lets undecided transactions continue.
 //
 // An id has at most one change in progress, which takes effect in memory when it is stored. Until then other requests
 // for the id get Busy.
@@ -18,7 +19,8 @@ import (
 const (
 	// MaxIDBytes bounds a transactional id.
 	MaxIDBytes = 512
-	// MaxIDs bounds the ids. A new one beyond it evicts the one that has been without a transaction for longest.
+	// MaxIDs bounds the number of transactional ids. At the limit, a new id evicts the one that has been idle for
+	// longest.
 	MaxIDs = 100_000
 	// IDRetention is how long an id is kept without a transaction.
 	IDRetention = 7 * 24 * time.Hour
@@ -26,7 +28,8 @@ const (
 	MaxTimeout = 24 * time.Hour
 	// MaxPartitions bounds the partitions of a transaction, so that one write can close them.
 	MaxPartitions = 1 << 14
-	// MaxStagedBytes bounds the offsets of one transaction, and MaxTotalStagedBytes those of all.
+	// MaxStagedBytes bounds the size of the offsets that one transaction has staged, and MaxTotalStagedBytes the size
+	// for all transactions together.
 	MaxStagedBytes      = 1 << 20
 	MaxTotalStagedBytes = 32 << 20
 )
@@ -59,12 +62,14 @@ type Producer struct {
 // NoProducer is what a producer sends before it has been given an id.
 var NoProducer = Producer{-1, -1}
 
-// lastEpoch is never given to a producer, so that every producer can be fenced without a new producer id.
-const lastEpoch = math.MaxInt16
+// reservedEpoch is the highest epoch. It is never given to a producer, so that any producer can be fenced by raising
+// its epoch, without a new producer id.
+const reservedEpoch = math.MaxInt16
 
-// successor returns the next epoch of p, or else the first of a fresh producer id.
+// successor returns p with its next epoch. If p is NoProducer or has no epochs left, it returns epoch 0 of the producer
+// id freshID.
 func (p Producer) successor(freshID int64) Producer {
-	if p == NoProducer || p.Epoch >= lastEpoch-1 {
+	if p == NoProducer || p.Epoch >= reservedEpoch-1 {
 		return Producer{ID: freshID}
 	}
 	return Producer{p.ID, p.Epoch + 1}
@@ -81,11 +86,11 @@ type Caller struct {
 	Admin bool
 	// Users is used to check that an id's owner still has the right to it. If it is nil, every owner does.
 	Users Users
-	// Begins lets Stage begin a transaction, as in version 2 of the protocol.
+	// Begins lets Stage begin a transaction if none is open, as version 2 of Kafka's transaction protocol does.
 	Begins bool
 }
 
-// State is the state of an id's latest transaction. The values are stored.
+// State is the state of an id's latest transaction. Its numeric values are part of the stored format.
 type State uint8
 
 // The states. Only the first three are stored.
