@@ -26,11 +26,11 @@
 //	|ended_unix_ms u64 |topic name   | the message's value ...
 //	+------------------+-------------+---------------------------
 //
-// header_len counts everything before the value: 56 and the name, at most 311 of the 512 that the specification allows.
-// topic_id, partition and sequence are where the message is stored;
-// the name is that of the topic, for which the id may mean nothing any more. flags are those of the message's record
-// (bit1 tombstone, others 0; the key flag follows from the record's key). attempts counts the deliveries that failed.
-// published_unix_ms is the message record's own timestamp, ended_unix_ms the wall clock when the group gave it up.
+// header_len counts everything before the value: 56 bytes plus the topic name. That is at most 311 bytes, although the
+// specification allows 512. topic_id, partition and sequence say where the original message is stored. The topic's name
+// is included because its id may have been deleted or reused since. flags are those of the message's record (bit1
+// tombstone, others 0; the key flag follows from the record's key). attempts counts the deliveries that failed.
+// published_unix_ms is the original record's timestamp, and ended_unix_ms is when the group gave up on the message.
 //
 //	reason  1 nack        the last attempt was refused
 //	        2 expired     the lease of the last attempt ran out

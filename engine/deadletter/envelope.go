@@ -3,7 +3,8 @@ package deadletter
 import "github.com/mortarmq/mortarmq/internal/deadletter"
 
 type (
-	// Envelope is the header of a dead letter. Its Decode method reads a dead letter's value, and returns the message's.
+	// Envelope is the header of a dead letter. Its Decode method parses a dead letter's value, and returns the value of
+	// the original message.
 	Envelope = deadletter.Envelope
 	// Reason tells why the last attempt failed.
 	Reason = deadletter.Reason
