@@ -41,8 +41,8 @@ func (q *Queue[T]) Push(v T) bool {
 	return true
 }
 
-// PushQuietly is Push without waking the consumer. It is for items that can wait until Nudge or something else wakes
-// it.
+// PushQuietly is like Push, but does not wake the consumer. It is for items that can wait until Nudge or another event
+// wakes the consumer.
 func (q *Queue[T]) PushQuietly(v T) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -53,8 +53,8 @@ func (q *Queue[T]) PushQuietly(v T) bool {
 	return true
 }
 
-// Offer is PushQuietly that also reports whether the consumer sleeps. If so, the caller must handle v itself or call
-// Nudge.
+// Offer is like PushQuietly, but also reports whether the consumer is asleep. If it is, the caller must either do the
+// consumer's work itself or call Nudge.
 func (q *Queue[T]) Offer(v T) (ok, asleep bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -100,8 +100,8 @@ func (q *Queue[T]) Drain(spare []T) []T {
 	return items
 }
 
-// Sleep announces that the consumer is about to block. It reports false, and the consumer must not block, if something
-// was queued meanwhile or the queue was closed. After true the next Push (or Close) calls wake.
+// Sleep announces that the consumer is about to block. If items are queued or the queue is closed, it returns false,
+// and the consumer must not block. After it returns true, the next Push or Close calls the queue's wake function.
 func (q *Queue[T]) Sleep() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
