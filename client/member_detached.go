@@ -250,6 +250,6 @@ func (d *detachment) onRefusal(l *link.Conn, refusal *Error) {
 				l.Abort(refusal)
 			}
 		}
-		_ = ctxtime.Sleep(c.ctx, link.ScoutEvery/2)
+		_ = ctxtime.Sleep(c.ctx, link.MinLeaderScanInterval/2)
 	})
 }

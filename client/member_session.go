@@ -384,7 +384,7 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 			return link.ErrReconnect
 		}
 		leaveRefused := mb.sub.closing && mb.sub.leaveSent && refusal != nil
-		if leaveRefused && mb.client.link.ShouldLeave(refusal) {
+		if leaveRefused && mb.client.link.NeedsNewConnection(refusal) {
 			return refusal // LEAVE is not committed, so it is sent again to the next leader
 		}
 		if leaveRefused && refusal.Code == protocol.CodeBackpressure && mb.sub.pendingHeartbeats <= 0 {

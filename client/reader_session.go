@@ -326,7 +326,7 @@ func (f *fetcher) Down(err error) error {
 	case errors.Is(err, ErrUnknownTopic), errors.Is(err, ErrBrokerTooOld), errors.Is(err, ErrRestored):
 		return err
 	case errors.As(err, &refusal) && refusal.RequestOp == protocol.OpFetch && !refusal.Code.Retriable() &&
-		!f.client.link.ShouldLeave(refusal):
+		!f.client.link.NeedsNewConnection(refusal):
 		return err
 	}
 	return nil

@@ -114,7 +114,7 @@ func (s *fetchStream) keepAlive() {
 	switch {
 	case len(s.awaitingResult) > 0:
 		s.client.link.Waiting(s.conn)
-	case s.conn.Quiet() >= s.client.cfg.Keepalive:
+	case s.conn.SilentFor() >= s.client.cfg.Keepalive:
 		s.write(protocol.AppendPing(nil))
 	}
 }

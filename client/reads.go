@@ -233,13 +233,13 @@ func followerAddrs(given []string, dialed, remote string, advertised []string) [
 	return list
 }
 
-// untilLeader calls link.Link.UntilLeader for a session that reads from a node other than the leader. It searches less
-// often if that node is a follower, whose leader is up but was not reachable.
+// untilLeader calls link.Link.ReconnectWhenLeaderFound for a session that reads from a node other than the leader. It
+// searches less often if that node is a follower, whose leader is up but was not reachable.
 func (c *Client) untilLeader(ctx context.Context, at *readConn) (context.Context, context.CancelCauseFunc) {
 	if at.role == protocol.NodeFollowing {
-		return c.link.UntilLeader(ctx, at.Conn, unreachableLeaderInterval)
+		return c.link.ReconnectWhenLeaderFound(ctx, at.Conn, unreachableLeaderInterval)
 	}
-	return c.link.UntilLeader(ctx, at.Conn, link.ScoutEvery)
+	return c.link.ReconnectWhenLeaderFound(ctx, at.Conn, link.MinLeaderScanInterval)
 }
 
 // withReadConn calls use with a connection to a node that serves reads of a topic. After a broken connection or a

@@ -389,7 +389,7 @@ func (s *txSession) keepAlive(l *link.Conn) {
 	case owed:
 	case s.checks != nil && s.idleTicks >= relistenTicks:
 		s.listenForChecks()
-	case l.Quiet() >= s.client.cfg.Keepalive:
+	case l.SilentFor() >= s.client.cfg.Keepalive:
 		s.out.Send(protocol.AppendPing(nil))
 	}
 	s.mu.Unlock()
@@ -416,7 +416,7 @@ func (s *txSession) receive(l *link.Conn) (served bool, err error) {
 	var refusal *Error
 	refused := errors.As(err, &refusal) && refusal.RequestOp == expected && expected != protocol.OpTxListen &&
 		!s.connClient.isAdoptionError(refusal) && // the call is sent again after Relocate
-		(!s.connClient.link.ShouldLeave(refusal) || refusal.Code == protocol.CodeMalformedPayload)
+		(!s.connClient.link.NeedsNewConnection(refusal) || refusal.Code == protocol.CodeMalformedPayload)
 	if (!answered && !refused) || s.pendingCalls.Len() == 0 {
 		s.mu.Unlock()
 		return false, err
@@ -460,7 +460,7 @@ func (s *txSession) Down(err error) error {
 	case !errors.As(err, &refusal) && errors.Is(err, protocol.CodeFeatureNotEnabled): // from bindTopic
 		return err
 	case refusal != nil && refusal.RequestOp == protocol.OpTxListen && refusal.Code != protocol.CodeFeatureNotEnabled &&
-		!refusal.Code.Retriable() && !s.connClient.link.ShouldLeave(refusal):
+		!refusal.Code.Retriable() && !s.connClient.link.NeedsNewConnection(refusal):
 		return err
 	}
 	return nil

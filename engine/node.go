@@ -382,7 +382,7 @@ func (n *Node) pollLogsAndDisks() {
 	}
 	stalled := false
 	for i, s := range e.shards {
-		n.logs.getOrCreate(i).staleHeartbeatQueued = s.Doubting()
+		n.logs.getOrCreate(i).staleHeartbeatQueued = s.HasQueuedStaleHeartbeat()
 		changed, since := s.Progress(&n.progressBuffer)
 		if changed {
 			n.stateMachine.Progress(n.now(), i, &n.progressBuffer)

@@ -72,7 +72,7 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 		if !m.localSpace.Full {
 			s.Resample()
 		}
-		ids, latencies := s.Paces()
+		ids, latencies := s.FlushLatencies()
 		wasSlow := make([]bool, len(ids))
 		for i, id := range ids {
 			wasSlow[i] = m.reportedSlowDisks[logOnNode{log, id}]

@@ -122,7 +122,7 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 // committed, and the election fails if that is not an option.
 func (n *Node) onFetchBehind(s *shard.Shard, f *roundFetch, base, committed replica.Point) {
 	log, id := f.request.Log, f.transferID
-	s.Agree(base, func(has bool) {
+	s.ConfirmFetchBase(base, func(has bool) {
 		n.runOnLoop(func() {
 			switch {
 			case n.logs.getOrCreate(log).electionFetch != f || f.transferID != id ||

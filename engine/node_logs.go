@@ -13,7 +13,7 @@ type logState struct {
 	// mayLackCommittedRounds is set if the log may lack committed rounds; see replica.Progress.Complete.
 	mayLackCommittedRounds bool
 	// staleHeartbeatQueued is set if the shard has yet to process a heartbeat that may make the log incomplete; see
-	// shard.Shard.Doubting.
+	// shard.Shard.HasQueuedStaleHeartbeat.
 	staleHeartbeatQueued bool
 	// commitLag tracks how far the log lags behind the leader's while this node is a follower.
 	commitLag commitLag

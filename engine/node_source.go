@@ -443,7 +443,7 @@ func (s *catchupSender) beginLiveStreamJoinWait() {
 	s.nextStepAt = s.joinDeadline
 	for i, other := range s.shards {
 		if i != s.log {
-			other.KeepFor(s.peer)
+			other.PinHistoryFor(s.peer)
 		}
 	}
 }

@@ -126,7 +126,8 @@ func (c *compaction) cleanUpQuarantined() (exists bool) {
 		// Keep checking even if the topic needs no cleanup now: it may soon have a quarantine that a trim can end.
 		exists = true
 		switch {
-		case !c.loops.service.Contained(t.ID) || c.retention.trimsInFlight[t.ID] > 0 || c.status.checkWritable() != nil:
+		case !c.loops.service.HasTrimmableQuarantine(t.ID) || c.retention.trimsInFlight[t.ID] > 0 ||
+			c.status.checkWritable() != nil:
 		case name == compact.Topic:
 			loops := c.loops.ensurePaused().Compaction()
 			loops.UseTopic(t.ID)
@@ -245,7 +246,7 @@ func (c *compaction) policyOf(t *metadata.Topic) compact.Policy {
 	}
 	return compact.Policy{
 		NowMs: c.opts.WallMs(), HorizonMs: ago(max(times.MinLagMs, uint64(c.checkInterval().Milliseconds()))),
-		OverdueMs: ago(times.MaxLagMs), Strict: times.MaxLagMs < metadata.MaxCompactionLagMs,
+		OverdueMs: ago(times.MaxLagMs), ReportOverdue: times.MaxLagMs < metadata.MaxCompactionLagMs,
 		TombstonesMs: ago(times.TombstoneMs), SegmentBytes: uint64(c.opts.SegmentBytes), Interval: c.checkInterval(),
 		Sparse: feature.Level(c.meta.FeatureLevel()) >= feature.SparseBatches.Level,
 	}

@@ -78,7 +78,7 @@ func (c *Coordinator) resumeLoops() {
 // runPausedWork pauses the delivery loops and does the work that needs them paused: what the loops have asked for, the
 // groups and members that wait for their start positions to commit, and a follower's changed trims.
 func (c *Coordinator) runPausedWork() {
-	c.pauser.ensurePaused().Attend()
+	c.pauser.ensurePaused().RunPauseRequests()
 	c.members.completeCommittedStarts()
 	c.trims.applyChangedRows()
 }

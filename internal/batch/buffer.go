@@ -10,8 +10,8 @@ import (
 type Owner interface {
 	// BufferSize returns the capacity of the buffer.
 	BufferSize() int
-	// Exchange returns the buffer and continues with spare, which is at least as large.
-	Exchange(spare []byte) []byte
+	// SwapBuffer returns the buffer and continues with spare, which is at least as large.
+	SwapBuffer(spare []byte) []byte
 }
 
 // buffer is pooled memory that several runs may share.

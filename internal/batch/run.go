@@ -84,7 +84,7 @@ func (s *Scanner) takeRecords() bool {
 	if size := len(s.Value) + len(s.records); s.taken == nil && s.Owner != nil && size >= minTaken {
 		if capacity := s.Owner.BufferSize(); capacity <= min(maxWaste*size, 1<<maxPooledBits) {
 			s.taken = newBuffer(capacity)
-			s.taken.bytes = s.Owner.Exchange(s.taken.bytes)
+			s.taken.bytes = s.Owner.SwapBuffer(s.taken.bytes)
 		}
 	}
 	return s.taken != nil

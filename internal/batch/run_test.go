@@ -14,7 +14,7 @@ type receiver struct {
 
 func (r *receiver) BufferSize() int { return cap(r.buf) }
 
-func (r *receiver) Exchange(spare []byte) []byte {
+func (r *receiver) SwapBuffer(spare []byte) []byte {
 	old := r.buf
 	r.buf, r.exchanges = spare[:cap(spare)], r.exchanges+1
 	return old

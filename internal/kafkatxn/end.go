@@ -2,9 +2,9 @@ package kafkatxn
 
 import "github.com/mortarmq/mortarmq/internal/mutant"
 
-// Moving is a hook that is called just before a Machine writes offsets to the table of Kafka groups' offsets. The
-// function that it returns is called with the result of that write.
-type Moving func(offsets []Row) (stored func(error))
+// OffsetWriteHook is a hook that is called just before a Machine writes offsets to the table of Kafka groups' offsets.
+// The function that it returns is called with the result of that write.
+type OffsetWriteHook func(offsets []Row) (stored func(error))
 
 func outcomeOf(commit bool) State {
 	if commit {
@@ -16,7 +16,7 @@ func outcomeOf(commit bool) State {
 // End commits or aborts the caller's transaction, and calls done once the transaction has ended in all its partitions.
 // The producer keeps its epoch. A request that repeats the last outcome succeeds, and so does aborting a transaction
 // that has timed out. moving, unless nil, is called just before the transaction's offsets are written.
-func (m *Machine) End(c Caller, commit bool, moving Moving, done func(Code)) {
+func (m *Machine) End(c Caller, commit bool, moving OffsetWriteHook, done func(Code)) {
 	outcome := outcomeOf(commit)
 	switch e, repeated, code := m.entryForEnd(c); {
 	case code != OK:
@@ -43,7 +43,7 @@ func (m *Machine) End(c Caller, commit bool, moving Moving, done func(Code)) {
 //
 // If the Host does not allow version 2, EndV2 behaves like End. done then receives NoProducer, and the producer keeps
 // its epoch and sequences.
-func (m *Machine) EndV2(c Caller, commit bool, freshID int64, moving Moving, done func(Producer, Code)) {
+func (m *Machine) EndV2(c Caller, commit bool, freshID int64, moving OffsetWriteHook, done func(Producer, Code)) {
 	if !m.host.AllowsV2() || mutant.Is("kafka-tx-epoch-kept") {
 		m.End(c, commit, moving, withProducer(NoProducer, done))
 		return
@@ -86,7 +86,7 @@ func (m *Machine) entryForEnd(c Caller) (e *idEntry, repeated bool, code Code) {
 
 // storeDecision stores the record next, which ends the transaction of e. e must have no change in progress. For a
 // commit, the same write copies the staged offsets to the table of Kafka groups' offsets.
-func (m *Machine) storeDecision(e *idEntry, c Caller, next idRecord, moving Moving, done func(Code)) {
+func (m *Machine) storeDecision(e *idEntry, c Caller, next idRecord, moving OffsetWriteHook, done func(Code)) {
 	var w Write
 	if next.lastOutcome == CompleteCommit && len(e.stagedOffsets) > 0 {
 		if m.stagedIndex.findBusyEntry(e.stagedOffsets) != nil {

@@ -132,7 +132,7 @@ func (m *Machine) Unstable(prefix string) map[string]bool {
 // affected rows and updates the transaction's staged copies. The rows' keys must be distinct, and moving may be nil.
 //
 // If one of those transactions has a change in progress, Supersede does nothing and returns its id, for WhenIdle.
-func (m *Machine) Supersede(rows []Row, moving Moving) (busyID string) {
+func (m *Machine) Supersede(rows []Row, moving OffsetWriteHook) (busyID string) {
 	var changes []stagedOffset
 	for _, row := range rows {
 		if len(m.stagedIndex.entriesByKey[row.Key]) > 0 {
@@ -195,7 +195,7 @@ func (m *Machine) reviseStaged(changes []stagedOffset, by *idEntry) (revisions [
 }
 
 // offsetsWrite returns the write that stores offsets and revisions. The revised entries are busy until it has ended.
-func (m *Machine) offsetsWrite(offsets []stagedOffset, revisions []*offsetRevision, moving Moving) Write {
+func (m *Machine) offsetsWrite(offsets []stagedOffset, revisions []*offsetRevision, moving OffsetWriteHook) Write {
 	w := Write{Offsets: make([]Row, len(offsets))}
 	for i, o := range offsets {
 		w.Offsets[i] = o.Row

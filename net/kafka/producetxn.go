@@ -31,7 +31,7 @@ func (r *pendingProduce) checkTransactional(b *producedBatch) (code int16, text 
 	} else if err := c.TransactionsEnabled(); err != nil {
 		return api.ErrTransactionalIDAuthorizationFailed, err.Error()
 	}
-	caller := c.Transactor(r.transactionalID, int64(b.Producer.ID&^engine.KafkaProducerBit), int16(b.Producer.Epoch))
+	caller := c.TransactionCaller(r.transactionalID, int64(b.Producer.ID&^engine.KafkaProducerBit), int16(b.Producer.Epoch))
 	if code = c.MayTransact(caller); code != 0 {
 		return code, ""
 	}
@@ -41,7 +41,7 @@ func (r *pendingProduce) checkTransactional(b *producedBatch) (code int16, text 
 	}
 	b.caller, b.FromZero = &caller, r.version >= implicitAddSince
 	if state == kafkatxn.NotOwner {
-		return c.DenyOwned(caller.ID), ""
+		return c.DenyOtherUsersID(caller.ID), ""
 	}
 	if state != kafkatxn.InvalidState && state != kafkatxn.Busy {
 		return api.WithoutFenced(int16(state)), ""

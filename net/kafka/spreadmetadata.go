@@ -52,7 +52,7 @@ func addressOf(n endpoint, own *kafkahome.Member, l *net.TCPListener) homelink.A
 func describeSpread(v *engine.View, t *coord.Topic, layout *homelink.Layout) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, api.IDOf(v, t)
-	if v.Writable && api.DecidesCount(v, t) {
+	if v.Writable && api.OwnsPartitionCount(v, t) {
 		out.Partitions = layout.Partitions(&t.Route.TopicRoute)
 	} else {
 		out.ErrorCode = api.ErrLeaderNotAvailable

@@ -13,22 +13,22 @@ type TLSSource func(context.Context) (*tls.Config, error)
 
 // Config says how a Link connects and retries. It does not change after New.
 type Config struct {
-	Token       []byte
-	Tokens      *Tokens // replaces Token, unless it is nil
-	Name        string  // the client's name, which is sent in IDENTIFY; may be empty
-	Logger      *slog.Logger
-	DialTimeout time.Duration
-	Keepalive   time.Duration
-	Silence     time.Duration // a connection that receives nothing for this long is dead
-	Tick        time.Duration // the interval of periodic work: one second, or less in tests
-	BackoffMin  time.Duration
-	BackoffMax  time.Duration
-	Dial        func(ctx context.Context, network, addr string) (net.Conn, error)
-	TLS         TLSSource // nil for plain TCP
-	Lean        bool      // connections keep only small buffers; see leanBufferSize
-	LocalShares bool      // the broker shows its shares of spread topics as plain topics
-	ClusterID   [16]byte  // the only cluster id to accept; zero accepts any
-	DefaultPort string    // the client port that an error suggests if an address turns out to be an admin port
+	Token        []byte
+	Tokens       *Tokens // replaces Token, unless it is nil
+	Name         string  // the client's name, which is sent in IDENTIFY; may be empty
+	Logger       *slog.Logger
+	DialTimeout  time.Duration
+	Keepalive    time.Duration
+	Silence      time.Duration // a connection that receives nothing for this long is dead
+	Tick         time.Duration // the interval of periodic work: one second, or less in tests
+	BackoffMin   time.Duration
+	BackoffMax   time.Duration
+	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
+	TLS          TLSSource // nil for plain TCP
+	SmallBuffers bool      // connections keep only small buffers; see leanBufferSize
+	LocalShares  bool      // the broker shows its shares of spread topics as plain topics
+	ClusterID    [16]byte  // the only cluster id to accept; zero accepts any
+	DefaultPort  string    // the client port that an error suggests if an address turns out to be an admin port
 }
 
 const (

@@ -31,7 +31,7 @@ type Conn struct {
 	Broker                 protocol.ConnectResult // the broker's response to CONNECT; zero on protocol version 1
 	Silence                time.Duration          // the timeout of each read
 	buf                    []byte
-	leanBuffers            bool         // a copy of Config.Lean
+	leanBuffers            bool         // a copy of Config.SmallBuffers
 	unreadStart, unreadEnd int          // the unread bytes in buf
 	receivedAt             atomic.Int64 // time of the last receive, in Unix nanoseconds
 	sentAt                 atomic.Int64 // time of the first send after receivedAt; older if there was none
@@ -72,9 +72,9 @@ func (c *Conn) MarkSent() {
 	}
 }
 
-// Quiet returns how long the node has been silent. It counts from the last receive or, if a request was sent after
+// SilentFor returns how long the node has been silent. It counts from the last receive or, if a request was sent after
 // that, from the first such request.
-func (c *Conn) Quiet() time.Duration {
+func (c *Conn) SilentFor() time.Duration {
 	return time.Since(time.Unix(0, max(c.receivedAt.Load(), c.sentAt.Load())))
 }
 
@@ -116,9 +116,9 @@ func (c *Conn) Buffered() bool {
 // BufferSize returns the capacity of the receive buffer.
 func (c *Conn) BufferSize() int { return cap(c.buf) }
 
-// Exchange hands the receive buffer, which holds the payload of the latest frame, over to the caller. The connection
+// SwapBuffer hands the receive buffer, which holds the payload of the latest frame, over to the caller. The connection
 // continues with spare as its buffer. The capacity of spare must be at least BufferSize.
-func (c *Conn) Exchange(spare []byte) []byte {
+func (c *Conn) SwapBuffer(spare []byte) []byte {
 	old := c.buf
 	c.buf = spare[:cap(spare)]
 	c.unreadStart, c.unreadEnd = 0, copy(c.buf, old[c.unreadStart:c.unreadEnd])
@@ -126,7 +126,7 @@ func (c *Conn) Exchange(spare []byte) []byte {
 }
 
 // bufferSizeFor returns the size of the receive buffer for a frame of n bytes. Up to maxKeptBuffer it is a power of
-// two, so that the callers of Exchange can pool the buffers.
+// two, so that the callers of SwapBuffer can pool the buffers.
 func bufferSizeFor(n int) int {
 	if n > maxKeptBuffer {
 		return n + readAheadBytes

@@ -42,7 +42,7 @@ func TestConn_ExchangeKeepsThePayloadAndTheFramesAfterIt(t *testing.T) {
 			t.Fatal(err)
 		}
 		payloads = append(payloads, payload)
-		conn.Exchange(make([]byte, 0, conn.BufferSize()))
+		conn.SwapBuffer(make([]byte, 0, conn.BufferSize()))
 	}
 	for i, payload := range payloads {
 		if !bytes.HasSuffix(payload, bytes.Repeat([]byte{byte('a' + i)}, sizes[i])) {

@@ -161,7 +161,7 @@ func (ln *Link) tryCall(
 		return result, used.Addr, nil
 	}
 	var refusal *protocol.Error
-	if !errors.As(err, &refusal) || ln.ShouldLeave(refusal) || IsNoQuorum(refusal.Code) {
+	if !errors.As(err, &refusal) || ln.NeedsNewConnection(refusal) || IsNoQuorum(refusal.Code) {
 		used.Close()
 		*conn = nil
 	}
@@ -186,8 +186,9 @@ func (ln *Link) sendIfSupported(conn *Conn, frame []byte) ([]byte, error) {
 	return conn.RoundTrip(op, frame)
 }
 
-// ShouldLeave reports whether a refused request must be retried on a new connection, to another node if there is one.
-func (ln *Link) ShouldLeave(refusal *protocol.Error) bool {
+// NeedsNewConnection reports whether a refused request must be retried on a new connection, to another node if there is
+// one.
+func (ln *Link) NeedsNewConnection(refusal *protocol.Error) bool {
 	return refusal.Code.Closes() || IsFatal(refusal) || IsRedirect(refusal) ||
 		(IsNoQuorum(refusal.Code) && len(ln.Nodes.Known()) > 1)
 }

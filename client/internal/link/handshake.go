@@ -64,7 +64,7 @@ func connect(
 	if err != nil {
 		return nil, err
 	}
-	conn := &Conn{netConn: nc, Addr: addr, Silence: timeout, leanBuffers: cfg.Lean, defaultPort: cfg.DefaultPort}
+	conn := &Conn{netConn: nc, Addr: addr, Silence: timeout, leanBuffers: cfg.SmallBuffers, defaultPort: cfg.DefaultPort}
 	defer context.AfterFunc(ctx, conn.Close)()
 	request := protocol.Connect{Version: version, Token: token}
 	if cfg.LocalShares && version == protocol.WireVersion2 {

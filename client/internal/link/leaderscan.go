@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// ScoutEvery is the shortest time between two scans for another leader.
-	ScoutEvery = time.Second
+	// MinLeaderScanInterval is the shortest time between two scans for another leader.
+	MinLeaderScanInterval = time.Second
 	// responseTimeout is how long a node may be silent with requests in flight before the other nodes are asked. A
 	// leader responds within its quorum timeout of 2 s, if only with a refusal.
 	responseTimeout = 2500 * time.Millisecond
@@ -54,16 +54,17 @@ func (ln *Link) Refused(conn *Conn, code protocol.ErrorCode) {
 // Waiting tells the Link that a session has requests in flight on conn, so that it can look for another leader if the
 // responses are overdue. The session must call it periodically. It does not block.
 func (ln *Link) Waiting(conn *Conn) {
-	if conn.Quiet() > responseTimeout {
+	if conn.SilentFor() > responseTimeout {
 		ln.startLeaderScan(conn, nodeSilent)
 	}
 }
 
 // startLeaderScan checks in the background whether another node leads, and disconnects from conn's node if so. It does
-// nothing while a scan is running, or within ScoutEvery of the last one's start.
+// nothing while a scan is running, or within MinLeaderScanInterval of the last one's start.
 func (ln *Link) startLeaderScan(conn *Conn, why scanReason) {
 	now := time.Now().UnixNano()
-	if now-ln.scanner.lastScanStart.Load() < int64(ScoutEvery) || !ln.scanner.scanning.CompareAndSwap(false, true) {
+	if now-ln.scanner.lastScanStart.Load() < int64(MinLeaderScanInterval) ||
+		!ln.scanner.scanning.CompareAndSwap(false, true) {
 		return
 	}
 	ln.scanner.lastScanStart.Store(now)
@@ -102,7 +103,7 @@ func (ln *Link) Watch(conn *Conn) (stop func()) {
 			select {
 			case <-timer.C:
 				ln.startLeaderScan(conn, nodeSilent)
-				timer.Reset(ScoutEvery)
+				timer.Reset(MinLeaderScanInterval)
 			case <-stopped:
 				return
 			}
@@ -154,9 +155,10 @@ func (ln *Link) probeLeader(addr string, timeout time.Duration) (remote string, 
 	return conn.RemoteAddr(), conn.CheckLeader()
 }
 
-// UntilLeader looks for a leader at the given interval while a session uses a node that does not lead. When it finds
-// one, it aborts conn and cancels the returned context, both with ErrReconnect. Call it from Session.Serve.
-func (ln *Link) UntilLeader(
+// ReconnectWhenLeaderFound looks for a leader at the given interval while a session uses a node that does not lead.
+// When it finds one, it aborts conn and cancels the returned context, both with ErrReconnect. Call it from
+// Session.Serve.
+func (ln *Link) ReconnectWhenLeaderFound(
 	ctx context.Context, conn *Conn, every time.Duration,
 ) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)

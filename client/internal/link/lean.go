@@ -2,8 +2,8 @@ package link
 
 import "github.com/mortarmq/mortarmq/protocol"
 
-// leanBufferSize is the size of the buffers that a connection keeps with Config.Lean. A larger frame gets a buffer of
-// its own, which is dropped afterward.
+// leanBufferSize is the size of the buffers that a connection keeps with Config.SmallBuffers. A larger frame gets a
+// buffer of its own, which is dropped afterward.
 const leanBufferSize = 4 << 10
 
 // NextLen waits for the header of the next frame and returns the frame's length, without allocating a buffer for the

@@ -50,7 +50,7 @@ type Outbox struct {
 	fill    func()
 	fillDue bool
 
-	leanBuffers atomic.Bool // see Config.Lean
+	leanBuffers atomic.Bool // see Config.SmallBuffers
 }
 
 // Init sets the session's lock and its fill function, which may be nil if RequestFill is never called.

@@ -439,7 +439,7 @@ func (ps *pass) loadNext(then func()) {
 			done(o.Chunk, readError(ps.part.log, &o))
 		})
 	}
-	if ps.store.passIterator.Undecided(ps.nextSeq) {
+	if ps.store.passIterator.AwaitsAbortedRanges(ps.nextSeq) {
 		read(done)
 	} else {
 		ps.store.retryRead(read, done)

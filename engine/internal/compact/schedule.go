@@ -35,9 +35,9 @@ type Policy struct {
 	// Messages that were stored after HorizonMs are too new to be compacted. An uncompacted message that was stored
 	// before OverdueMs makes a pass due.
 	HorizonMs, OverdueMs uint64
-	// Strict is set if OverdueMs comes from the topic's own setting and not from a default. Only then are overdue
-	// messages reported as a stall.
-	Strict bool
+	// ReportOverdue is set if OverdueMs comes from the topic's own setting and not from a default. Only then are
+	// overdue messages reported as a stall.
+	ReportOverdue bool
 	// A tombstone is dropped if the older messages of its key were removed before TombstonesMs.
 	TombstonesMs uint64
 	// SegmentBytes is the size of a segment. A pass is due by size only if it can compact more bytes than that.
@@ -272,7 +272,7 @@ func (p *Partition) Damage() Stall {
 // pass has been due, so it must be called at every check.
 func (p *Partition) Stall() Stall {
 	policy := &p.policy
-	due := p.dueBySize(p.log.Last+1) || (policy.Strict && p.dueByAge())
+	due := p.dueBySize(p.log.Last+1) || (policy.ReportOverdue && p.dueByAge())
 	if !due || p.firstUncompacted() > p.lastSeqWhenDue {
 		p.lastSeqWhenDue, p.dueSinceMs = 0, policy.NowMs
 	}

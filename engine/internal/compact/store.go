@@ -67,8 +67,8 @@ type Config struct {
 	Now func() time.Duration
 	// StoresTimes reports whether rows may have the format of feature.TimeIndex. nil means false.
 	StoresTimes func() bool
-	// Tiny is for tests; see tinyLimits.
-	Tiny bool
+	// UsesTestLimits is for tests; see tinyLimits.
+	UsesTestLimits bool
 }
 
 // Store holds the parcels of one journal and runs its background tasks, such as passes. Tasks run one at a time, and a
@@ -114,7 +114,7 @@ type Store struct {
 // NewStore returns a store without parcels.
 func NewStore(cfg Config) *Store {
 	l := defaultLimits
-	if cfg.Tiny {
+	if cfg.UsesTestLimits {
 		l = tinyLimits
 	}
 	return &Store{

@@ -25,7 +25,7 @@ func newCompactor(d *Loop) *compact.Store {
 	// The shards do not exist yet when this runs, so the budget is looked up on first use.
 	budget := sync.OnceValue(func() *throttle.Budget { return &disks.Budgets(d.journal).Compaction })
 	return compact.NewStore(compact.Config{
-		Ledger: &d.tables, Tiny: cfg.TinyTimers, Budget: budget,
+		Ledger: &d.tables, UsesTestLimits: cfg.TinyTimers, Budget: budget,
 		Read:          d.s.submitRead,
 		StoresTimes:   func() bool { return d.topics.FeatureLevel() >= feature.TimeIndex.Level },
 		Now:           func() time.Duration { return d.monotonicNow },

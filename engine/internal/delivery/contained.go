@@ -2,9 +2,9 @@ package delivery
 
 import "github.com/mortarmq/mortarmq/engine/internal/port"
 
-// Contained reports whether some partition of a hidden topic is quarantined in a way that trimming its damaged records
-// would end; see wal.Store.Contain. It does not require a pause.
-func (s *Service) Contained(topic uint16) bool {
+// HasTrimmableQuarantine reports whether some partition of a hidden topic is quarantined in a way that trimming its
+// damaged records would end; see wal.Store.Contain. It does not require a pause.
+func (s *Service) HasTrimmableQuarantine(topic uint16) bool {
 	for journal := range s.loops {
 		if port.DisksOf(s.cfg.Log).SuspectBefore(journal, topic) != 0 {
 			return true

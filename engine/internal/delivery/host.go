@@ -20,13 +20,13 @@ type Host interface {
 	// JournalIncarnation returns the incarnation of a topic id that a journal's records belong to. It changes only
 	// during a pause.
 	JournalIncarnation(journal int, topic uint16) uint64
-	// RequestPause asks the coordinator to pause the loops and call Service.Attend.
+	// RequestPause asks the coordinator to pause the loops and call Service.RunPauseRequests.
 	RequestPause()
 	// ReadDone asks the coordinator to pause the loops and call Service.ReadDone.
 	ReadDone(*wal.ReadRequest)
-	// Troubled and CannotFollow report failures that only an operator can repair. Troubled means that delivery has
-	// stopped on a journal. CannotFollow means that a follower cannot apply a journal's ledger record.
-	Troubled(text string)
+	// ReportFailure and CannotFollow report failures that only an operator can repair. ReportFailure means that
+	// delivery has stopped on a journal. CannotFollow means that a follower cannot apply a journal's ledger record.
+	ReportFailure(text string)
 	CannotFollow(journal int, err error)
 
 	// The following methods are called only during a pause.

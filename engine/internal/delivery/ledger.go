@@ -265,7 +265,7 @@ func (d *Loop) applyLedgerRecord(l *ledgerLog, rec *wal.Record) {
 // hold.
 func (d *Loop) failLedger(l *ledgerLog, err error) {
 	l.err = err
-	d.host.Troubled("the delivery ledger is inconsistent and delivery has stopped on its partitions: see the log and restart the broker")
+	d.host.ReportFailure("the delivery ledger is inconsistent and delivery has stopped on its partitions: see the log and restart the broker")
 	d.log.Error("the delivery ledger is inconsistent; delivery has stopped on its partitions. Keep the files, restart the broker and report a bug",
 		logevent.LedgerInconsistent.Attr(), slog.Any("err", err))
 	d.respondToOldest(l, l.pendingResponses.Len(), protocol.CodeInternal)

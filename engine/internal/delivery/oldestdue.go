@@ -183,7 +183,7 @@ func (x *dueSampler) startDiskRead(search *dueSearch) bool {
 	x.iterator.Load(wal.ReadRequest{From: wal.Sequence(search.next),
 		MaxBytes: dueSearchReadBytes}, func(o logread.Outcome) {
 		switch {
-		case o.Overtaken: // a trim overtook the read; the next step skips the removed messages
+		case o.TrimmedDuringRead: // a trim overtook the read; the next step skips the removed messages
 			x.iterator.Close()
 		case o.Err != nil: // give up; the reads for deliveries report such errors
 			x.readsLeft = 0

@@ -34,7 +34,7 @@ func (r *timerRig) resetCounting(to protocol.Reset) (got protocol.ResetPosition,
 		}
 		r.turn()
 		r.completeReads()
-		r.s.Attend()
+		r.s.RunPauseRequests()
 		r.turn()
 		r.commit()
 	}

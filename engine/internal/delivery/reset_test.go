@@ -22,7 +22,7 @@ func (r *rig) resetTo(to protocol.Reset) (got []protocol.ResetPosition, err erro
 	}
 	r.turn()
 	r.completeReads()
-	r.s.Attend()
+	r.s.RunPauseRequests()
 	r.turn()
 	r.commit()
 	if answered != 1 {

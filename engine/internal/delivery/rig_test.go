@@ -175,7 +175,7 @@ func (r *rig) publishTopics(changes ...metadata.Mutation) {
 func (*rig) JournalIncarnation(int, uint16) uint64 { return 0 }
 func (r *rig) RequestPause()                       {}
 func (r *rig) ReadDone(*wal.ReadRequest)           { panic("the fake store answers by itself") }
-func (r *rig) Troubled(text string)                { r.trouble = text }
+func (r *rig) ReportFailure(text string)           { r.trouble = text }
 func (r *rig) CannotFollow(_ int, err error)       { r.t.Error(err) }
 func (r *rig) Meta() *metadata.State               { return r.meta }
 func (r *rig) Writable() error                     { return nil }
@@ -289,7 +289,7 @@ func (r *rig) round(runs ...wal.TestRun) *wal.Round {
 	rd := wal.NewTestRound(r.pool, r.epoch, j.number, runs...)
 	r.d.readClock()
 	r.d.applyRound(rd)
-	r.s.Attend()
+	r.s.RunPauseRequests()
 	rd.Release()
 	return rd
 }

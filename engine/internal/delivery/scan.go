@@ -77,7 +77,7 @@ func (q *scanner) step(s *delayedScan) {
 		req := wal.ReadRequest{From: s.next, MaxBytes: wal.DefaultReadBytes, DueMs: s.minDueMs}
 		s.iterator.Load(req, func(o logread.Outcome) {
 			switch {
-			case o.Overtaken: // a trim overtook the read; the next step skips the removed messages
+			case o.TrimmedDuringRead: // a trim overtook the read; the next step skips the removed messages
 				s.iterator.Close()
 			case o.Err != nil:
 				q.end(s, o.Err)
@@ -95,12 +95,12 @@ func (q *scanner) step(s *delayedScan) {
 // there were any.
 func (q *scanner) visitInMemory(s *delayedScan, limit int) bool {
 	seen, more := 0, true
-	for more && seen < limit && !s.iterator.Undecided(s.next) && s.iterator.Peek(s.next, &q.hit) {
+	for more && seen < limit && !s.iterator.AwaitsAbortedRanges(s.next) && s.iterator.Peek(s.next, &q.hit) {
 		seen += len(q.hit.Data)
 		more = s.visitRecords(&q.hit)
 	}
 	s.iterator.Close()
-	if !more || (seen > 0 && s.endsAfterOneStep && !s.iterator.Undecided(s.next)) {
+	if !more || (seen > 0 && s.endsAfterOneStep && !s.iterator.AwaitsAbortedRanges(s.next)) {
 		q.end(s, nil)
 	}
 	return seen > 0

@@ -158,14 +158,14 @@ func (s *Service) Pause() {
 // Paused reports whether the loops are paused. Only the coordinator may call it, with or without a pause.
 func (s *Service) Paused() bool { return s.paused }
 
-// Attend does the work for which loops have requested a pause with Host.RequestPause.
-func (s *Service) Attend() {
+// RunPauseRequests does the work for which loops have requested a pause with Host.RequestPause.
+func (s *Service) RunPauseRequests() {
 	s.finishResets()
 	for _, d := range s.loops {
 		if d.pause.requested {
 			d.pause.requested = false
 			d.deadLetters.tick(d.leaseNow)
-			d.txns.MoveLetters(d.leaseNow)
+			d.txns.AdvanceDeadLettering(d.leaseNow)
 		}
 	}
 }
@@ -184,7 +184,7 @@ func (s *Service) Resume(awaited bool) {
 type pauseRequest struct {
 	paused       *bool
 	requestPause func() // Host.RequestPause
-	requested    bool   // a pause was requested, and Service.Attend has not run since
+	requested    bool   // a pause was requested, and Service.RunPauseRequests has not run since
 }
 
 // Exclusive reports whether the caller may touch the metadata and other loops' state. If not, it requests a pause in

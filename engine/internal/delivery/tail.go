@@ -80,7 +80,7 @@ func (d *Loop) appendRoundToTail(r *wal.Round, fresh bool, added func(*partition
 // among them finishes its original message.
 func (d *Loop) noteAddedRecords(p *partition, data []byte, fresh bool) {
 	if fresh {
-		d.reads.Budget.Live(d.monotonicNow, len(data))
+		d.reads.Budget.RecordCommit(d.monotonicNow, len(data))
 	}
 	if p.compacted != nil {
 		p.compacted.Committed(len(data), d.wallMs)

@@ -28,7 +28,7 @@ func (s *Service) leadKafkaTransactions() {
 // txnPartitions connects the ranges of Kafka transactions to a loop's partitions. It implements txnrange.Partitions.
 type txnPartitions struct{ d *Loop }
 
-func (x txnPartitions) Show(rows *txnrange.Partition) {
+func (x txnPartitions) ApplyRanges(rows *txnrange.Partition) {
 	d, id := x.d, rows.ID
 	if d.host.JournalIncarnation(d.journal, id.Topic) != id.Incarnation {
 		return
@@ -58,7 +58,7 @@ func (x txnPartitions) OpenGates(gates []port.Gate) {
 	}
 }
 
-func (x txnPartitions) Tiny() bool { return x.d.s.cfg.TinyTimers }
+func (x txnPartitions) UsesTestLimits() bool { return x.d.s.cfg.TinyTimers }
 
 func (x txnPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
 	d := x.d

@@ -34,8 +34,8 @@ type FileBudget struct {
 	exemptBytes                    int64
 }
 
-// Live records that the given number of message bytes has just been committed.
-func (b *FileBudget) Live(now time.Duration, bytes int) {
+// RecordCommit records that the given number of message bytes has just been committed.
+func (b *FileBudget) RecordCommit(now time.Duration, bytes int) {
 	b.liveTrafficUntil, b.exemptBytes =
 		now+liveTrafficWindow, min(b.exemptBytes+catchUpFactor*int64(bytes), maxExemptBytes)
 }

@@ -16,7 +16,7 @@ func spendFor(senders int, delay time.Duration, published int64) []int {
 	for now := last; now < time.Second; last, now = now, slices.Min(readyAt) {
 		b.Observe(delay)
 		if published >= 0 {
-			b.Live(now, int(published*int64(now-last)/int64(time.Second)))
+			b.RecordCommit(now, int(published*int64(now-last)/int64(time.Second)))
 		}
 		i := slices.Index(readyAt, now)
 		frames[i]++
@@ -52,7 +52,7 @@ func TestFileBudget_FollowsTheLoadAndIsSharedEqually(t *testing.T) {
 
 func TestFileBudget_BoundsTheWait(t *testing.T) {
 	var b FileBudget
-	b.Live(0, 0)
+	b.RecordCommit(0, 0)
 	if wait := b.Spend(0, 1<<30); wait == 0 || wait > maxBudgetWait {
 		t.Errorf("the wait is %v", wait)
 	}

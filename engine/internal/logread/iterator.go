@@ -156,14 +156,14 @@ func (it *Iterator) fillFromTail(seq wal.Sequence, limit int) bool {
 }
 
 // Holds reports whether seq is in the memory that the iterator retains. Before the partition's start, only records from
-// a parcel are valid; see Outcome.Overtaken.
+// a parcel are valid; see Outcome.TrimmedDuringRead.
 func (it *Iterator) Holds(seq wal.Sequence) bool {
 	return it.buf.has(seq) && (seq >= it.part.First || it.buf.fromParcel)
 }
 
-// Undecided reports whether Seek returned Pending for seq because the ranges of aborted transactions are not loaded,
-// and not because the record is missing.
-func (it *Iterator) Undecided(seq wal.Sequence) bool {
+// AwaitsAbortedRanges reports whether Seek returned Pending for seq because the ranges of aborted transactions are not
+// loaded, and not because the record is missing.
+func (it *Iterator) AwaitsAbortedRanges(seq wal.Sequence) bool {
 	return seq == it.awaitingAbortedRangesAt && !it.part.visibilityKnown(seq)
 }
 
@@ -173,7 +173,7 @@ func (it *Iterator) Loading() bool { return it.pending != nil }
 // Load reads the records or aborted ranges that are missing at req.From, and calls `then` in a later turn. After an
 // error it may be called again.
 func (it *Iterator) Load(req wal.ReadRequest, then func(Outcome)) {
-	if it.Undecided(req.From) {
+	if it.AwaitsAbortedRanges(req.From) {
 		it.loadAbortedRanges(req.From, then)
 	} else {
 		it.loadRecords(req, then)

@@ -78,7 +78,7 @@ func (x *Prefetcher) Seek(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence
 func (x *Prefetcher) find(seq wal.Sequence, hit *Hit) bool {
 	fresh, first := &x.iter.buf, x.iter.part.First
 	if seq < first {
-		// Before the partition's start, only records from parcels are valid; see Outcome.Overtaken.
+		// Before the partition's start, only records from parcels are valid; see Outcome.TrimmedDuringRead.
 		for _, b := range [...]*recordBuffer{fresh, &x.aheadBuf, &x.retryBuf} {
 			if !b.fromParcel && b.first < first {
 				x.release(b)
@@ -180,13 +180,13 @@ func (x *Prefetcher) onLoaded(o Outcome) {
 			x.Files.Drop()
 		}
 		x.Files.add(o.File)
-	case o.Overtaken && p.Survivors != nil:
+	case o.TrimmedDuringRead && p.Survivors != nil:
 		// The range was compacted during the read. Discard the result; the next read will find the parcel.
 		o = Outcome{}
 	case o.noRecords && ahead:
 		// The record is not in a segment yet: it is still in the tail, or left the tail a moment ago.
 		x.emptyReadAheadAt, o.Err = o.From, nil
-	case o.noRecords && o.Overtaken:
+	case o.noRecords && o.TrimmedDuringRead:
 		o.Err = nil
 	case o.Chunk != nil:
 		x.holdChunk(x.readTarget, &o)

@@ -76,10 +76,10 @@ type Outcome struct {
 	Err error
 	// Ranges reports that the read loaded the ranges of aborted transactions, and no records.
 	Ranges bool
-	// Overtaken reports that a trim has moved the partition's start beyond From, and that the result comes from a
-	// segment and not from a parcel. Such a result may include aborted or superseded messages, which can no longer be
+	// TrimmedDuringRead reports that a trim has moved the partition's start beyond From, and that the result comes from
+	// a segment and not from a parcel. Such a result may include aborted or superseded messages, which can no longer be
 	// recognized.
-	Overtaken bool
+	TrimmedDuringRead bool
 
 	startMoved   bool // Partition.First has changed during the read
 	noRecords    bool // the segments have nothing from From on
@@ -202,10 +202,10 @@ func (r *pendingRead) outcome(x *batchSplitter) Outcome {
 		o.File = req.File
 	case chunk != nil:
 		o.Chunk, o.Records, o.Next, o.fromParcel = chunk, chunk.Bytes(), max(r.from, chunk.First), chunk.Stream != p.Stream
-		o.Overtaken = bySequence && !o.fromParcel && r.from < p.First
+		o.TrimmedDuringRead = bySequence && !o.fromParcel && r.from < p.First
 		o.compactedGap = bySequence && o.fromParcel && p.Survivors != nil
 	case bySequence:
-		o.Err, o.noRecords, o.Next, o.Overtaken = ErrNotReadable, true, max(r.from, p.First), r.from < p.First
+		o.Err, o.noRecords, o.Next, o.TrimmedDuringRead = ErrNotReadable, true, max(r.from, p.First), r.from < p.First
 	}
 	return o
 }

@@ -30,9 +30,9 @@ type Cut struct {
 // memory for historyPinDuration.
 func (s *Shard) Cut(at replica.Index, done func(Cut)) { s.post(func() { done(s.repl.pinCut(at)) }) }
 
-// KeepFor keeps the rounds that a follower lacks in memory for historyPinDuration, while the follower is not accepting
-// rounds.
-func (s *Shard) KeepFor(peer replica.NodeID) {
+// PinHistoryFor keeps the rounds that a follower lacks in memory for historyPinDuration, while the follower is not
+// accepting rounds.
+func (s *Shard) PinHistoryFor(peer replica.NodeID) {
 	s.post(func() {
 		r, lacks, now := s.repl, s.PeerFlushed(peer)+1, s.cfg.Now()
 		if now < r.historyPinnedUntil {

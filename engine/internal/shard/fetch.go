@@ -25,9 +25,9 @@ func (s *Shard) RequestRounds(from replica.NodeID, id uint32, upTo replica.Point
 	})
 }
 
-// Agree calls done with whether the log contains the round at position base. If it does, the next RequestRounds asks
-// only for later rounds.
-func (s *Shard) Agree(base replica.Point, done func(has bool)) {
+// ConfirmFetchBase calls done with whether the log contains the round at position base. If it does, the next
+// RequestRounds asks only for later rounds.
+func (s *Shard) ConfirmFetchBase(base replica.Point, done func(has bool)) {
 	s.post(func() {
 		r := s.repl
 		has := r.log.Has(base)

@@ -166,9 +166,10 @@ func (r *replication) suspendLatencySampling(peer replica.NodeID) {
 	}
 }
 
-// Paces returns the ids of all nodes, this node's first, and for each node the time that rounds take to reach its disk.
+// FlushLatencies returns the ids of all nodes, this node's first, and for each node the time that rounds take to reach
+// its disk.
 // A time of 0 means unknown.
-func (s *Shard) Paces() (ids []replica.NodeID, paces []time.Duration) {
+func (s *Shard) FlushLatencies() (ids []replica.NodeID, paces []time.Duration) {
 	r := s.repl
 	return append([]replica.NodeID{r.self}, r.peerIDs...), currentFlushLatencies(r.flushLatencies)
 }

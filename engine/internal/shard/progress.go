@@ -25,9 +25,11 @@ type sharedProgress struct {
 	queuedStaleHeartbeats atomic.Int32
 }
 
-// Doubting reports whether the shard has yet to process a heartbeat that may be outdated. Processing it may mark the
-// log as incomplete. Call it before Progress.
-func (s *Shard) Doubting() bool { return s.repl.progress.queuedStaleHeartbeats.Load() > 0 }
+// HasQueuedStaleHeartbeat reports whether the shard has yet to process a heartbeat that may be outdated. Processing it
+// may mark the log as incomplete. Call it before Progress.
+func (s *Shard) HasQueuedStaleHeartbeat() bool {
+	return s.repl.progress.queuedStaleHeartbeats.Load() > 0
+}
 
 // Progress copies the log's progress to p, reusing its slice, if it has changed since the last call. stalled is when
 // the oldest round that is not flushed here was submitted, or 0.

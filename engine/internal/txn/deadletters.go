@@ -60,9 +60,9 @@ type deadLetterState struct {
 	batchesDone  uint64
 }
 
-// MoveLetters starts the next step of dead-lettering the overdue transactions, if it can. It returns when to call it
-// again, or 0 if no timer is needed.
-func (t *Manager) MoveLetters(now time.Duration) time.Duration {
+// AdvanceDeadLettering starts the next step of dead-lettering the overdue transactions, if it can. It returns when to
+// call it again, or 0 if no timer is needed.
+func (t *Manager) AdvanceDeadLettering(now time.Duration) time.Duration {
 	l := &t.deadLetters
 	switch {
 	case l.stepInFlight || (l.nextStep == stepWriteManifest && len(t.overdue) == 0) || t.Ledger.Unwritable() != nil:

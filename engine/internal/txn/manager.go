@@ -107,7 +107,7 @@ func (t *Manager) Tick(now time.Duration) time.Duration {
 		return 0
 	}
 	t.runTimers(now)
-	next := t.MoveLetters(now)
+	next := t.AdvanceDeadLettering(now)
 	t.proposeQueued(&t.rollbacks)
 	t.proposeQueued(&t.writes)
 	if len(t.timers) > 0 {

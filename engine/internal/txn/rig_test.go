@@ -119,7 +119,7 @@ func (x *rig) turn() {
 		next := x.s.Loops()[0].Step()
 		if x.wantsPause {
 			x.wantsPause = false
-			x.paused(x.s.Attend)
+			x.paused(x.s.RunPauseRequests)
 		} else if next > x.now {
 			return
 		}
@@ -176,7 +176,7 @@ func (x *rig) settle() {
 func (*rig) JournalIncarnation(int, uint16) uint64 { return 0 }
 func (x *rig) RequestPause()                       { x.wantsPause = true }
 func (x *rig) ReadDone(*wal.ReadRequest)           { x.t.Error("something was read") }
-func (x *rig) Troubled(text string)                { x.t.Error(text) }
+func (x *rig) ReportFailure(text string)           { x.t.Error(text) }
 func (x *rig) CannotFollow(_ int, err error)       { x.t.Error(err) }
 func (x *rig) Meta() *metadata.State               { return x.meta }
 func (*rig) Writable() error                       { return nil }

@@ -66,7 +66,7 @@ type Replies interface {
 }
 
 // Pause lets a Manager request that the coordinator pause all delivery loops. During that pause, the Manager's loop
-// calls Manager.MoveLetters.
+// calls Manager.AdvanceDeadLettering.
 type Pause interface {
 	// Exclusive reports whether the loops are paused, and requests a pause if not.
 	Exclusive() bool

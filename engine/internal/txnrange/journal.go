@@ -38,8 +38,8 @@ type Ledger interface {
 
 // Partitions gives access to a journal's partitions in its delivery loop and its shard.
 type Partitions interface {
-	// Show makes the readers of a partition observe the open and aborted ranges in p.
-	Show(p *Partition)
+	// ApplyRanges makes the readers of a partition observe the open and aborted ranges in p.
+	ApplyRanges(p *Partition)
 	// Extent returns the stored sequences of the partition that now has id's topic id and partition number. It ignores
 	// id's incarnation.
 	Extent(id kafkatxn.Partition) Extent
@@ -48,8 +48,8 @@ type Partitions interface {
 	// ReadControl passes the value of a control record to then, possibly before it returns. The value is valid only
 	// during that call. It is nil if the partition has no such record at that sequence.
 	ReadControl(id kafkatxn.Partition, at wal.Sequence, then func(value []byte, err error))
-	// Tiny reports whether to use very small limits, with which a test needs only a few aborts to fill pages.
-	Tiny() bool
+	// UsesTestLimits reports whether to use very small limits, with which a test needs only a few aborts to fill pages.
+	UsesTestLimits() bool
 }
 
 // Extent is the range of sequences that the leader stores for a partition.
@@ -113,7 +113,7 @@ func (j *journalRanges) rowChanged(key string, value []byte) {
 		return
 	}
 	p.reader = j.reader
-	j.partitions.Show(p)
+	j.partitions.ApplyRanges(p)
 	if j.collector != nil && value != nil {
 		j.collector.enqueue(p)
 	}
@@ -123,13 +123,13 @@ func (j *journalRanges) rowChanged(key string, value []byte) {
 func (j *journalRanges) publishRanges() {
 	if j.reader == nil {
 		j.reader = &pageReader{ledger: j.ledger, partitions: j.partitions, limits: defaultLimits}
-		if j.partitions.Tiny() {
+		if j.partitions.UsesTestLimits() {
 			j.reader.limits = tinyLimits
 		}
 	}
 	for _, p := range j.index.sortedPartitions() {
 		p.reader = j.reader
-		j.partitions.Show(p)
+		j.partitions.ApplyRanges(p)
 	}
 }
 

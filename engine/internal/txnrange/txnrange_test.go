@@ -99,11 +99,11 @@ func newRig(t *testing.T, snapshot []byte, extent Extent) *rig {
 }
 
 func (x *rig) Table(id ledger.TableID) *ledger.Table { return x.book.Table(id) }
-func (x *rig) Show(*Partition)                       {}
+func (x *rig) ApplyRanges(*Partition)                {}
 func (x *rig) Extent(kafkatxn.Partition) Extent      { return x.extent }
 func (x *rig) OpenGates(gates []port.Gate)           { x.gates = gates }
 
-func (x *rig) Tiny() bool { return true }
+func (x *rig) UsesTestLimits() bool { return true }
 
 func (x *rig) ReadControl(_ kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
 	x.Do(func() { then(x.control[at], nil) })

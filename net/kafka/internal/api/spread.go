@@ -46,11 +46,11 @@ func Partitions(t *coord.Topic) int32 {
 	return int32(t.Partitions)
 }
 
-// DecidesCount reports whether this home has the authority over the partition count of the spread topic t. It does if
-// the first placement of the topic's route names this replica group's cluster id. A home that was restored from a
-// backup has another id until the controller updates the route, and may lack partitions that were added after the
+// OwnsPartitionCount reports whether this home has the authority over the partition count of the spread topic t. It
+// does if the first placement of the topic's route names this replica group's cluster id. A home that was restored from
+// a backup has another id until the controller updates the route, and may lack partitions that were added after the
 // backup.
-func DecidesCount(v *engine.View, t *coord.Topic) bool {
+func OwnsPartitionCount(v *engine.View, t *coord.Topic) bool {
 	return t.Route.Shares[0].ClusterID == v.ClusterID
 }
 

@@ -41,9 +41,9 @@ func (c *Call) AwaitLeader() {
 	}
 }
 
-// Transactor returns the description of the caller that the transaction coordinator needs: its transactional id,
+// TransactionCaller returns the description of the caller that the transaction coordinator needs: its transactional id,
 // producer and user.
-func (c *Call) Transactor(id string, producerID int64, epoch int16) kafkatxn.Caller {
+func (c *Call) TransactionCaller(id string, producerID int64, epoch int16) kafkatxn.Caller {
 	caller := kafkatxn.Caller{ID: id, Producer: kafkatxn.Producer{ID: producerID, Epoch: epoch}}
 	caller.Admin = c.Session.Allowed(access.Need{Action: access.ManageCluster})
 	if !c.Session.Fixed() {
@@ -64,9 +64,9 @@ func (u sessionUsers) Admin(user string) bool {
 	return u.session.UserAllowed(user, access.Need{Action: access.ManageCluster})
 }
 
-// DenyOwned records in the audit log that the caller was refused a transactional id that belongs to another user. It
-// returns the error code for the response.
-func (c *Call) DenyOwned(id string) int16 {
+// DenyOtherUsersID records in the audit log that the caller was refused a transactional id that belongs to another
+// user. It returns the error code for the response.
+func (c *Call) DenyOtherUsersID(id string) int16 {
 	var owner string
 	c.Transactions(func(m *kafkatxn.Machine) { owner = m.Owner(id) })
 	c.Session.DenyOwnedID(kmsg.NameForKey(c.Key), id, owner)
@@ -114,7 +114,7 @@ func (c *Call) Transact(id string, submit func(done func(kafkatxn.Code)) int16) 
 			return refused
 		}
 		if code := c.awaitResult(result, deadline); code == int16(kafkatxn.NotOwner) {
-			return c.DenyOwned(id)
+			return c.DenyOtherUsersID(id)
 		} else if code != int16(kafkatxn.Busy) {
 			return code
 		}

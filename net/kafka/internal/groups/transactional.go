@@ -30,7 +30,7 @@ const (
 // TxnOffsetCommit serves the TxnOffsetCommit request, which stages a group's offsets in a transaction.
 func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitRequest) kmsg.Response {
 	resp, commits := kmsg.NewPtrTxnOffsetCommitResponse(), map[partition]committedOffset{}
-	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
+	caller := c.TransactionCaller(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
 	caller.Begins = req.Version >= implicitBeginSince
 	forbidden := c.MayTransact(caller)
 	t, refused := co.termForGroup(c, req.Group)
@@ -146,7 +146,7 @@ func (o *offsetStore) addedBytes(group string, p partition, next committedOffset
 // EndTransaction calls end, which must commit or abort the transaction with the given transactional id. It passes end a
 // callback that applies the transaction's committed offsets to the groups. It returns Kafka's error code.
 func (co *Coordinator) EndTransaction(
-	c *api.Call, id string, end func(m *kafkatxn.Machine, to kafkatxn.Moving, done func(kafkatxn.Code)),
+	c *api.Call, id string, end func(m *kafkatxn.Machine, to kafkatxn.OffsetWriteHook, done func(kafkatxn.Code)),
 ) int16 {
 	t, code := co.servingTerm(c)
 	if code != 0 {

@@ -202,7 +202,7 @@ func (c *directoryCache) forView(v *engine.View) *cachedDirectory {
 func homeDirectory(v *engine.View) kafkahome.Directory {
 	d := kafkahome.Directory{ClusterID: api.Origin(v)}
 	for _, route := range v.Registry.Routes() {
-		if t, ok := v.Registry.ByName(route.Topic); ok && api.Visible(v.Registry, t) && api.DecidesCount(v, t) {
+		if t, ok := v.Registry.ByName(route.Topic); ok && api.Visible(v.Registry, t) && api.OwnsPartitionCount(v, t) {
 			d.Topics = append(d.Topics, kafkahome.Topic{Route: route.ID, ID: api.IDOf(v, t), Partitions: route.Partitions()})
 		}
 	}

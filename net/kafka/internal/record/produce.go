@@ -59,9 +59,9 @@ type Produced struct {
 	Transactional bool
 	// AppendTime is set if the batch says that it has LogAppendTime.
 	AppendTime bool
-	// Folded is set if some message has more headers than native clients accept. The excess is then stored where only
-	// Kafka consumers get it; see package batch.
-	Folded bool
+	// HasExcessHeaders is set if some message has more headers than native clients accept. The excess is then stored
+	// where only Kafka consumers get it; see package batch.
+	HasExcessHeaders bool
 }
 
 // Compressed reports whether Adopt may have to decompress records.
@@ -124,6 +124,6 @@ func (p *Produced) adopt(records []byte, sparse bool, limits batch.Limits, scrat
 		p.Batch, p.Holes = records[headerLen-batch.HeaderLen:], int(lastDelta)+1-p.Count
 		return batch.AdoptSparse(p.Batch, bodySum, &p.Header, limits, scratch)
 	}
-	p.Batch, p.Folded, err = batch.Adopt(records[headerLen-batch.HeaderLen:], bodySum, &p.Header, limits, scratch)
+	p.Batch, p.HasExcessHeaders, err = batch.Adopt(records[headerLen-batch.HeaderLen:], bodySum, &p.Header, limits, scratch)
 	return err
 }

@@ -152,7 +152,7 @@ func (p *Produced) Flags(appendTime bool) uint16 {
 	if appendTime {
 		flags = wal.FlagAppendTime
 	}
-	if p.Folded {
+	if p.HasExcessHeaders {
 		flags |= wal.FlagExcessHeaders
 	}
 	return flags

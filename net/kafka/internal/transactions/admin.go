@@ -52,7 +52,7 @@ func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Respo
 		return resp
 	}
 	slices.SortFunc(all, func(a, b kafkatxn.Description) int { return cmp.Compare(a.ID, b.ID) })
-	caller := c.Transactor("", -1, -1)
+	caller := c.TransactionCaller("", -1, -1)
 	for _, d := range all {
 		granted := caller.Admin || c.Session.Allowed(access.Need{Action: access.UseTransactionalID, Group: d.ID})
 		if granted && caller.MayUse(d) && keep(d) {
@@ -108,7 +108,7 @@ func describeTransaction(c *api.Call, id string) kmsg.DescribeTransactionsRespon
 	var d kafkatxn.Description
 	var partitions []kafkatxn.Partition
 	var found bool
-	caller := c.Transactor(id, -1, -1)
+	caller := c.TransactionCaller(id, -1, -1)
 	code := c.MayTransact(caller)
 	if code == 0 {
 		code = c.Transactions(func(m *kafkatxn.Machine) { d, partitions, found = m.Describe(id) })
@@ -122,7 +122,7 @@ func describeTransaction(c *api.Call, id string) kmsg.DescribeTransactionsRespon
 	case !found:
 		out.ErrorCode = codeIDNotFound
 	case !caller.MayUse(d):
-		out.ErrorCode = c.DenyOwned(id)
+		out.ErrorCode = c.DenyOtherUsersID(id)
 	default:
 		out.State, out.TimeoutMillis = d.State.String(), int32(d.Timeout.Milliseconds())
 		out.StartTimestamp = cmp.Or(int64(d.StartedMs), -1)
@@ -235,7 +235,7 @@ func writeMarkers(c *api.Call, req *kmsg.WriteTxnMarkersRequest) kmsg.Response {
 }
 
 func abortTransaction(c *api.Call, id string, p kafkatxn.Producer) int16 {
-	caller := c.Transactor(id, p.ID, p.Epoch)
+	caller := c.TransactionCaller(id, p.ID, p.Epoch)
 	code := runRequest(c, id, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.Abort(caller, done) })
 	switch code {
 	case 0:

@@ -68,7 +68,7 @@ func initProducerID(c *api.Call, req *kmsg.InitProducerIDRequest) kmsg.Response 
 		resp.ProducerID = rand.Int64()
 		return resp
 	}
-	caller := c.Transactor(*req.TransactionalID, req.ProducerID, req.ProducerEpoch)
+	caller := c.TransactionCaller(*req.TransactionalID, req.ProducerID, req.ProducerEpoch)
 	timeout := time.Duration(req.TransactionTimeoutMillis) * time.Millisecond
 	var given kafkatxn.Producer // valid only if code is 0
 	code := c.MayTransact(caller)
@@ -110,7 +110,7 @@ func locatePartition(t *coord.Topic, code int16, index int32) (kafkatxn.Partitio
 // batches, after which clients abort the transaction and continue.
 func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Response {
 	resp := kmsg.NewPtrAddPartitionsToTxnResponse()
-	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
+	caller := c.TransactionCaller(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
 	refused := cmp.Or(c.MayTransact(caller), c.Coordinator())
 	var partitions []kafkatxn.Partition
 	var result int16
@@ -154,7 +154,7 @@ func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Respon
 }
 
 func addOffsets(c *api.Call, req *kmsg.AddOffsetsToTxnRequest) kmsg.Response {
-	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
+	caller := c.TransactionCaller(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
 	code := c.MayTransact(caller)
 	if code == 0 && !c.May(access.Need{Action: access.UseGroup, Group: req.Group}) {
 		code = api.ErrGroupAuthorizationFailed
@@ -166,11 +166,11 @@ func addOffsets(c *api.Call, req *kmsg.AddOffsetsToTxnRequest) kmsg.Response {
 }
 
 func endTxn(c *api.Call, req *kmsg.EndTxnRequest, offsets *groups.Coordinator) kmsg.Response {
-	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
+	caller := c.TransactionCaller(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
 	code := c.MayTransact(caller)
 	next := kafkatxn.NoProducer // valid only if code is 0
 	if code == 0 {
-		end := func(m *kafkatxn.Machine, to kafkatxn.Moving, done func(kafkatxn.Code)) {
+		end := func(m *kafkatxn.Machine, to kafkatxn.OffsetWriteHook, done func(kafkatxn.Code)) {
 			if req.Version < endTxnV2 {
 				m.End(caller, req.Commit, to, done)
 				return
