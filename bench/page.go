@@ -65,20 +65,20 @@ func pageSections(env *Environment, list []*group) (sections []pageSection) {
 		sections = append(sections, pageSection{name, text, charts})
 	}
 	machine, points := machineSection(env), latencyPoints(list)
-	base, kafka := againstBase.table(list), againstKafka.table(list)
+	base, kafka := ratiosOnly(againstBase.table(list)), ratiosOnly(againstKafka.table(list))
 	if len(base.Rows) > 0 {
 		add("base", base.Markdown()+"\n"+machine)
 	}
 	if len(kafka.Rows) > 0 {
-		add("kafka", kafka.Markdown()+"\n"+machine)
-		add("kafka-flushing", againstFlushingKafka.table(list).Markdown())
+		losses, others := splitLosses(kafka)
+		add("kafka", others.Markdown()+"\n"+machine)
+		add("kafka-flushing", ratiosOnly(againstFlushingKafka.table(list)).Markdown())
 		sections = append(sections, headlineSection(env, list)...)
-		kafka.Rows = slices.DeleteFunc(kafka.Rows, func(row []string) bool { return row[len(row)-1] != worse })
-		add("losses", kafka.Markdown())
+		add("losses", losses.Markdown())
 	}
 	if floor := againstFloor.table(list); len(sections) == 0 && len(floor.Rows) > 0 {
 		add("throughput", throughputTable(list).Markdown())
-		add("floor", floor.Markdown())
+		add("floor", ratiosOnly(floor).Markdown())
 		add("latency", latencyTable(points).Markdown(), benchreport.Charts(points)...)
 		if other := otherTable(list); len(other.Rows) > 0 {
 			add("neighbors", other.Markdown())
@@ -90,6 +90,31 @@ func pageSections(env *Environment, list []*group) (sections []pageSection) {
 		add("machine", machine)
 	}
 	return sections
+}
+
+// ratiosOnly drops the two systems' own figures from a comparison. A page has those once, from the default run. Another
+// run's figures would differ from them, since only the turns of one run are comparable.
+func ratiosOnly(t benchreport.Table) benchreport.Table {
+	const oursColumn, ratioColumn = 2, 4
+	drop := func(cells []string) []string { return slices.Concat(cells[:oursColumn], cells[ratioColumn:]) }
+	ratios := benchreport.Table{Title: t.Title, Columns: drop(t.Columns)}
+	for _, row := range t.Rows {
+		ratios.Rows = append(ratios.Rows, drop(row))
+	}
+	return ratios
+}
+
+// splitLosses divides a comparison into the rows in which MortarMQ is worse, and the others.
+func splitLosses(t benchreport.Table) (losses, others benchreport.Table) {
+	losses.Columns, others.Columns = t.Columns, t.Columns
+	for _, row := range t.Rows {
+		if row[len(row)-1] == worse {
+			losses.Rows = append(losses.Rows, row)
+		} else {
+			others.Rows = append(others.Rows, row)
+		}
+	}
+	return losses, others
 }
 
 // headlineSection returns the README's chart, in which both brokers have the same client. It returns nothing unless the

@@ -104,12 +104,15 @@ func TestUpdatePage_ClaimsOnlyClearDifferences(t *testing.T) {
 	before := readText(t, "../docs/perf.md")
 	page := updated(t, "perf.md", before, comparedSamples())
 	wantAll(t, section(page, "kafka"), "Commit `abc`", "make bench ARGS='--rounds 3 --release EARLIER_MORTARD'",
-		"| 100 B | msgs/s | 40,000 | 20,000 | 2.00 (2.00-2.00) | better |",
-		"| 1 KiB | msgs/s | 34,200 | 20,700 | 1.66 (0.49-5.54) | within noise |",
-		"| 91,000 | 11,000 | 8.30 (6.80-10.12) | not warm |",
-		"| p99 ms | 2.00 | 900 | 0.00 (0.00-0.00) | overloaded |")
+		"| 100 B | msgs/s | 2.00 (2.00-2.00) | better |",
+		"| 1 KiB | msgs/s | 1.66 (0.49-5.54) | within noise |",
+		"| msgs/s | 8.30 (6.80-10.12) | not warm |",
+		"| p99 ms | 0.00 (0.00-0.00) | overloaded |")
 	losses := section(page, "losses")
-	wantAll(t, losses, "| 100 B, franz-go | msgs/s | 10,000 | 20,000 |", "| 2,000/s | p50 ms |")
+	wantAll(t, losses, "| 100 B, franz-go | msgs/s | 0.50 (0.50-0.50) | worse |", "| 2,000/s | p50 ms |")
+	if strings.Contains(section(page, "kafka"), worse) {
+		t.Errorf("a loss stands twice:\n%s", page)
+	}
 	if strings.Contains(page, "with keys |") || strings.Contains(page, "/local") || strings.Contains(losses, better) {
 		t.Errorf("the page has a row of two rounds, a local path, or a lead among the losses:\n%s", page)
 	}
