@@ -2,20 +2,21 @@ package delivery
 
 import "time"
 
-// A client that waits for each confirmation sends ACK rather than ACK_RANGES. ACK_RANGES can therefore be delayed to
-// share one flush where flushes would dominate the cost: in a fan-out and in a fast backlog. The limits below bound the
-// harm to a client that does wait for them.
+// The broker may delay ACK_RANGES requests so that many of them share one disk flush. It does so when many groups read
+// the same messages (a fan-out), and when a consumer works quickly through a backlog. This is normally harmless,
+// because a client that waits for each confirmation sends ACK instead. The limits below protect a client that does wait
+// for ACK_RANGES.
 
 const (
 	// fanOutAckDelay is how long an ACK_RANGES may wait if its consumer gets frequent deliveries.
 	fanOutAckDelay = 15 * time.Millisecond
-	// After a ledger record is proposed, later ACK_RANGES wait ackDelayPerMessage for each message that the record
-	// acknowledged, up to maxBacklogAckDelay. At fewer than 2.5 million messages per second, each delay collects fewer
-	// ACKs than the previous one, so the delay shrinks until it disappears.
+	// ackDelayPerMessage sets how long ACK_RANGES may wait in a backlog. The wait is this value times the number of
+	// messages that the previous ledger record acknowledged, up to maxBacklogAckDelay. Below 2.5 million messages per
+	// second, each wait collects fewer ACKs than the previous one, so the wait shrinks to nothing.
 	ackDelayPerMessage = 400 * time.Nanosecond
 	minBacklogAckDelay = time.Millisecond // a shorter delay is not worth a timer
 	maxBacklogAckDelay = 8 * time.Millisecond
-	// maxDelayedAcks is the most ACK requests that may be delayed. Once that many wait, they are proposed at once.
+	// maxDelayedAckRequests is the most ACK requests that may be delayed. At this limit they are proposed at once.
 	maxDelayedAcks = 512
 )
 

@@ -19,7 +19,7 @@ const (
 	// The interval between visits to a reader is a tenth of its group's maximum age, kept within these bounds.
 	minAgeSweepInterval = time.Second
 	maxAgeSweepInterval = 10 * time.Second
-	// ageSweepStepInterval is how soon a sweep continues when it has to wait for a disk read or a commit.
+	// ageSweepRetryInterval is how soon a sweep continues when it has to wait for a disk read or a commit.
 	ageSweepStepInterval = 25 * time.Millisecond
 	// ageSweepTurnBytes bounds the work that all age sweeps together may do in one turn of the loop.
 	ageSweepTurnBytes = 512 << 10
@@ -75,16 +75,16 @@ type ageSweep struct {
 	rd *groupReader
 	// deliveredAtLastVisit is how many deliveries the cursor had made at the time of the last visit.
 	deliveredAtLastVisit uint64
-	// The sweep walks through the waiting, the deferred and the fresh messages separately. These fields hold the
-	// message at which each walk last stopped. The sweep does not read that message again until it is old enough to be
-	// skipped.
+	// The sweep makes three walks: through the messages that wait for delivery, through those that wait for their
+	// delay, and through those that the cursor has not reached. Each field holds the message at which its walk last
+	// stopped. That message is not read again until it is old enough to be skipped.
 	youngWaiting, youngDeferred, youngFresh youngMessage
-	// needsAnotherStep is set if the current visit has skipped a message or is waiting for a disk read.
+	// needsQuickRevisit is set if the current visit has skipped a message or is waiting for a disk read.
 	needsAnotherStep bool
 }
 
-// youngMessage is a message that had not reached the maximum age when the sweep read it. Its age counts from ageFromMs,
-// in Unix milliseconds.
+// unexpiredMessage is a message that had not reached the maximum age when the sweep read it. Its age counts from
+// ageFromMs, in Unix milliseconds.
 type youngMessage struct {
 	seq       ledger.Sequence
 	ageFromMs uint64
@@ -133,8 +133,8 @@ func (w *ageSweep) mayAdvanceCursor() bool {
 		ledger.WaitlistOf(cur).HasCapacity()
 }
 
-// skipOpenIfTooOld skips a message in the cursor's window if it is too old or no longer stored. It reports whether it
-// skipped the message.
+// skipReachedIfTooOld handles a message that the cursor has reached but not finished. It skips the message if it is too
+// old or no longer stored, and reports whether it did.
 func (w *ageSweep) skipOpenIfTooOld(seq ledger.Sequence, young *youngMessage, budget *int) bool {
 	rd, d := w.rd, w.rd.loop
 	switch kind, _ := w.seekRecord(seq, young, budget); {
@@ -152,10 +152,10 @@ func (w *ageSweep) skipOpenIfTooOld(seq ledger.Sequence, young *youngMessage, bu
 	return true
 }
 
-// advancePastFresh moves the cursor past seq, the next message that it has not reached, and perhaps past later ones. It
-// reports whether the walk may continue. It stops at a message that was stored less than the maximum age ago. A delayed
-// message that was stored earlier but is not too old yet is deferred or added to a span, so that the sweep can reach
-// the old messages after it.
+// advancePastUnreached moves the cursor past seq, the next message that it has not reached, and perhaps past later
+// ones. It reports whether the walk may continue. It stops at a message that was stored less than the maximum age ago.
+// A delayed message can be stored earlier and still not be too old. Such a message is set aside until it is due, so
+// that the sweep can reach the old messages after it.
 func (w *ageSweep) advancePastFresh(seq ledger.Sequence, budget *int) bool {
 	rd, d := w.rd, w.rd.loop
 	kind, end := w.seekRecord(seq, &w.youngFresh, budget)
@@ -174,7 +174,7 @@ func (w *ageSweep) advancePastFresh(seq ledger.Sequence, budget *int) bool {
 	case rec.DelayMs > 0 && d.delays.addDelayedToSpan(rd, seq, &d.currentRecord) > 0:
 	case d.skipUnwanted(rd, seq) > 0:
 	case rd.group.opts.Ordered && !ledger.WaitlistOf(rd.cur).OnlyDropping():
-		// An ordered group defers only its oldest unfinished message.
+		// Stop here. An ordered group can set a delayed message aside only if no earlier message is unfinished.
 		return false
 	case !rd.cur.MayDefer(seq):
 		return false

@@ -7,10 +7,10 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// commitBarrier calls then exactly once: with nil when the loop has every round that was acknowledged to a publisher
-// before this call, or with an error. The barrier is needed because a leader with a slow disk can acknowledge a publish
-// before its loop has the round. It works by proposing a table write that changes nothing, which commits after all
-// earlier rounds.
+// commitBarrier waits until the loop has every round that was acknowledged to a publisher before this call. It calls
+// the callback exactly once, with nil or with an error. The barrier is needed because a leader with a slow disk can
+// acknowledge a publish before its loop has the round. It works by proposing a table write that changes nothing, which
+// commits after all earlier rounds.
 func commitBarrier(tables *tableWriter, then func(error)) {
 	finish := func(err error) {
 		if f := then; f != nil {
@@ -25,9 +25,10 @@ func commitBarrier(tables *tableWriter, then func(error)) {
 	port.WriteThen(tables.Propose, w, finish)
 }
 
-// AwaitAcknowledged reports whether some loop has not yet received messages that were acknowledged to their publishers.
-// If so, it calls done once they have arrived, during this pause or later on a loop. An error passed to done wraps a
-// protocol.ErrorCode. Feature level 1 does not support commitBarrier, so done is called without waiting there.
+// AwaitAcknowledgedPublishes reports whether some loop has not yet received messages that were acknowledged to their
+// publishers. If so, it calls done once they have arrived, during this pause or later on a loop. An error passed to
+// done wraps a protocol.ErrorCode. At feature level 1, done is called without waiting, because commitBarrier is not
+// supported.
 func (s *Service) AwaitAcknowledged(done func(error)) (waits bool) {
 	var lagging []*Loop
 	for journal, d := range s.loops {

@@ -16,7 +16,7 @@ import (
 // A subscription with SubFlagBatches receives stored records unchanged. Messages are encoded again only if the
 // subscription cannot take a whole batch, as with a retry, an ordered group or a small credit window.
 
-// maxFrameBytes is the size beyond which no further record is added to a MSG_BATCH.
+// maxBatchFrameBytes is the size beyond which no further record is added to a MSG_BATCH.
 const maxFrameBytes = 256 << 10
 
 // creditAmount is a number of messages and their cost in credit bytes.
@@ -41,7 +41,8 @@ type frameOffer struct {
 	// ledgerAndPullLimit is the most that the cursor and the current PULL allow in the frame. credit is the
 	// subscription's available credit.
 	ledgerAndPullLimit, credit creditAmount
-	// maxOverdraftBatchBytes is the size in bytes of the largest batch that may exceed the credit.
+	// maxOverdraftBatchBytes is the size of the largest batch that may be sent whole although it exceeds the available
+	// credit. It is 0 if no batch may.
 	maxOverdraftBatchBytes uint64
 }
 
@@ -69,7 +70,7 @@ func newFrameOffer(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence,
 }
 
 // allowsRecord reports whether the whole record with header h may be added to a frame. sent is what the frame already
-// carries. If plain is set, the consumer accepts no compressed records.
+// carries. The parameter plain is true if the consumer accepts no compressed records.
 func (o *frameOffer) allowsRecord(sent creditAmount, h *batch.Header, plain bool) bool {
 	if h.Count == 0 || (plain && h.Codec != batch.None) {
 		return false

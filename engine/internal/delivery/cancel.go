@@ -33,7 +33,7 @@ type canceller struct {
 	queue         []*cancelRequest
 	activeReads   int
 	writeInFlight bool
-	// repairedRowKeys are the keys of the rows that unmarkLostMessages has changed in marks.proposedRows. The list is
+	// repairedRowKeys are the keys of the rows that uncancelLostMessages has changed in marks.proposedRows. The list is
 	// cleared when the write of those rows ends.
 	repairedRowKeys []ledger.PackedKey
 	cancellations   uint64
@@ -151,9 +151,9 @@ func (x *canceller) startRead(q *cancelRequest) {
 	})
 }
 
-// markOrRespond handles a request whose message has been read. It responds at once if the message is already cancelled
-// or cannot be cancelled. It leaves the request queued if another write is changing a row that the request needs.
-// Otherwise it marks the message and adds the request to w.
+// cancelOrRespond handles a request whose message has been read. It responds at once if the message is already
+// cancelled or cannot be cancelled. It leaves the request queued if another write is changing a row that the request
+// needs. Otherwise it marks the message and adds the request to w.
 func (x *canceller) markOrRespond(q *cancelRequest, w *cancelWrite) {
 	seq := ledger.Sequence(q.Sequence)
 	row, id := x.marks.keyOf(q.part, seq), idKey(q.topic, q.Partition, q.message.id)
@@ -225,8 +225,8 @@ func (x *canceller) onWritten(w *cancelWrite, refusal *port.Refusal) {
 		}
 	}
 	if refusal != nil {
-		// The queued requests rely on this write's commit to cause their next turn. No commit will come, so refuse them
-		// too.
+		// Refuse the queued requests too. They were waiting for this write's commit to wake the loop, and no commit
+		// will come.
 		x.refuseQueued(refusal)
 	}
 	for i := range w.rowKeys {
@@ -245,9 +245,9 @@ func (x *canceller) refuseQueued(refusal *port.Refusal) {
 	x.queue = nil
 }
 
-// unmarkLostMessages removes the cancellation marks that lie beyond the ends of their partitions. It runs after the
-// recovery of a standalone broker. The marked messages were lost with their files, and new messages will reuse their
-// sequences. checkCursorEnd handles the same loss for cursors.
+// uncancelLostMessages removes the cancellations of sequences beyond the ends of their partitions. It runs after the
+// recovery of a standalone broker. The cancelled messages were lost with their files, and new messages will reuse their
+// sequences. rewindCursorIfBeyondEnd handles the same loss for cursors.
 func (x *canceller) unmarkLostMessages() {
 	for i := range x.marks.Len() {
 		key, value := x.marks.At(i)

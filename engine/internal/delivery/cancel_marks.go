@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	// marksPerRow is how many consecutive sequences one row of the cancel table covers, at one bit each.
+	// sequencesPerCancelRow is how many consecutive sequences one row of the cancel table covers, at one bit each.
 	marksPerRow = 8 * ledger.CancelValueBytes
 	// maxCancelRows is the most rows that the cancel table of one journal may have.
 	maxCancelRows = 1 << 16
 )
 
-// markBitmap is the value of a row in ledger.CancelTable. It has a bit, or mark, for each of marksPerRow sequences. Bit
-// seq%8 of byte seq%marksPerRow/8 is set if seq is cancelled. The name in the row's key is the row's first sequence as
-// a u64, followed by zeros. A nil bitmap has no marks.
+// cancelBitmap is the value of a row in ledger.CancelTable. It has a bit, or mark, for each of sequencesPerCancelRow
+// sequences. Bit seq%8 of byte seq%sequencesPerCancelRow/8 is set if seq is cancelled. The row's key contains its first
+// sequence; see cancelMarks.keyHashOf. A nil bitmap has no marks.
 type markBitmap []byte
 
 func (b markBitmap) has(seq ledger.Sequence) bool {
@@ -27,7 +27,7 @@ func (b markBitmap) has(seq ledger.Sequence) bool {
 func (b markBitmap) set(seq ledger.Sequence)   { b[seq%marksPerRow/8] |= 1 << (seq % 8) }
 func (b markBitmap) clear(seq ledger.Sequence) { b[seq%marksPerRow/8] &^= 1 << (seq % 8) }
 
-// countUnmarked returns the distance from seq to the next mark, or to the end of the row.
+// countUncancelled returns the distance from seq to the next cancelled sequence, or to the end of the row.
 func (b markBitmap) countUnmarked(seq ledger.Sequence) int {
 	from := int(seq % marksPerRow)
 	for i := from; i < 8*len(b); i = (i | 7) + 1 {
@@ -38,7 +38,7 @@ func (b markBitmap) countUnmarked(seq ledger.Sequence) int {
 	return marksPerRow - from
 }
 
-// lastMarkedSeq returns the highest cancelled sequence of a row, or 0.
+// lastCancelledSeq returns the highest cancelled sequence of a row, or 0.
 func lastMarkedSeq(key *ledger.PackedKey, b markBitmap) ledger.Sequence {
 	for i, marks := range slices.Backward(b) {
 		if marks != 0 {
@@ -52,13 +52,13 @@ func firstSeqOfRow(key *ledger.PackedKey) ledger.Sequence {
 	return ledger.Sequence(binary.BigEndian.Uint64(key.Name()))
 }
 
-// markState says whether a message is cancelled.
+// cancelState says whether a message is cancelled.
 type markState uint8
 
 const (
 	unmarked markState = iota
-	// markInDoubt means that a write in flight is changing the mark. The message is neither sent nor skipped until that
-	// write has committed or was refused.
+	// cancelInDoubt means that a write in flight is changing the mark. The message is neither sent nor skipped until
+	// that write has committed or was refused.
 	markInDoubt
 	marked
 )
@@ -73,10 +73,10 @@ type cancelMarks struct {
 	proposedRows map[ledger.PackedKey]markBitmap
 }
 
-// hasMarks reports whether any message is cancelled, or is being cancelled by a write in flight.
+// hasCancellations reports whether any message is cancelled, or is being cancelled by a write in flight.
 func (x *cancelMarks) hasMarks() bool { return x.Len() > 0 || x.proposedRows != nil }
 
-// keyOf returns the key of the row that covers a message.
+// keyHashOf returns the key of the row that covers a message.
 func (x *cancelMarks) keyOf(p *partition, seq ledger.Sequence) ledger.PackedKey {
 	var name [16]byte
 	binary.BigEndian.PutUint64(name[:], uint64(seq-seq%marksPerRow))
@@ -117,7 +117,8 @@ func (x *cancelMarks) stateOf(p *partition, seq ledger.Sequence) markState {
 	}
 }
 
-// countUnmarked returns how many consecutive messages from seq on are unmarked, up to limit.
+// countUncancelled returns how many consecutive messages from seq on are neither cancelled nor being cancelled, up to
+// limit.
 func (x *cancelMarks) countUnmarked(p *partition, seq ledger.Sequence, limit uint32) uint32 {
 	if x.proposedRows == nil && x.TopicLen(x.keyOf(p, seq)) == 0 {
 		return limit
@@ -134,7 +135,7 @@ func (x *cancelMarks) countUnmarked(p *partition, seq ledger.Sequence, limit uin
 	return limit
 }
 
-// rowExpired reports whether every node has removed the messages that a row marks, so that the row can be deleted. It
+// rowExpired reports whether every node has removed the cancelled messages of a row, so that the row can be deleted. It
 // relies on the committed trim position, Trimmed, because segments that are missing on this node may still exist on
 // others.
 func (x *cancelMarks) rowExpired(key *ledger.PackedKey, value []byte) bool {

@@ -10,10 +10,11 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// quorumPollInterval is how often a reader checks the leader lease again after holdWithoutLeaderLease has stopped it.
+// leaderLeasePollInterval is how often a reader checks the leader lease again after holdWithoutLeaderLease has stopped
+// it.
 const quorumPollInterval = 100 * time.Millisecond
 
-// cancelMarkOf returns whether a message of the reader's partition is cancelled.
+// cancelStateOf returns whether a message of the reader's partition is cancelled.
 func (rd *groupReader) cancelMarkOf(seq ledger.Sequence) markState {
 	return rd.loop.jobs.marks.stateOf(rd.part, seq)
 }
@@ -84,8 +85,8 @@ func (rd *groupReader) hasFinished(seq ledger.Sequence, m *storedMessage) bool {
 }
 
 // skipIfWaiting skips a cancelled message that is waiting for a retry, for its delay or for an earlier message of its
-// key, so that it does not hold up other messages. A cancelled message that the cursor has not reached, or that is in a
-// span, is skipped later, when the cursor offers it.
+// key, so that it does not hold up other messages. Any other cancelled message is skipped later, when it is the next
+// one to be sent.
 func (rd *groupReader) skipIfWaiting(seq ledger.Sequence) {
 	if rd.cur.Recorded() && ledger.WaitlistOf(rd.cur).Has(seq) {
 		rd.loop.skipMessages(rd, seq, 1)

@@ -10,7 +10,8 @@ import (
 // goroutine. The loop copies smaller tables itself.
 const minBackgroundCopyBytes = 256 << 10
 
-// checkpoint saves a snapshot of the cursors and tables, so that recovery need not replay the records before it.
+// saveCursorCheckpoint saves a snapshot of the cursors and tables, so that recovery need not replay the records before
+// it.
 func (d *Loop) checkpoint(l *ledgerLog) {
 	if !l.mayCheckpoint(&d.s.state) {
 		return
@@ -22,7 +23,7 @@ func (d *Loop) checkpoint(l *ledgerLog) {
 	position := l.lastApplied
 	l.unsavedCheckpointSeq = position
 	save := func(data []byte) {
-		// A later checkpoint may have been started during the copy. This one is then not saved.
+		// Save this checkpoint only if no later one was started during the copy.
 		if l.unsavedCheckpointSeq == position && l.mayCheckpoint(&d.s.state) {
 			l.unsavedCheckpointSeq = 0
 			d.s.cfg.Store.SaveSnapshot(l.journal, wal.SnapshotCursors, uint64(position), data)
@@ -42,5 +43,6 @@ func (l *ledgerLog) mayCheckpoint(st *State) bool {
 	return l.err == nil && !st.Quarantined && !l.copyInProgress
 }
 
-// lastEncodedBytes returns the size of the last checkpoint without its packed tables, which need no encoding.
+// lastEncodedBytes returns the size of the last checkpoint without the ledger's packed tables (ledger.PackedTable),
+// which are copied as they are.
 func (l *ledgerLog) lastEncodedBytes() int { return l.lastSnapshotBytes - l.lastPackedBytes }

@@ -9,30 +9,31 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// Bounds of the time between two turns.
+// These constants limit how much time may pass between two turns of a loop.
 const (
-	// MaxRest is the longest that a loop or the coordinator sleeps while it has a timer pending.
+	// MaxSleep is the longest that a loop or the coordinator sleeps while it has a timer pending.
 	MaxRest = time.Second
-	// maxTurnLateness is how much the gap between two turns may exceed MaxRest. A longer gap means that the process or
+	// maxTurnLateness is how much the gap between two turns may exceed MaxSleep. A longer gap means that the process or
 	// the whole machine was suspended.
 	maxTurnLateness = time.Second
 )
 
 // Clock is the lease clock: the time base of leases, sessions and retries, shared by the loops and the coordinator. It
-// stops while commits are temporarily impossible (State.Frozen) or the process is suspended, since consumers cannot
-// reach the broker then. Any goroutine may use it.
+// stops while commits are temporarily impossible (State.FrozenReason) or the process is suspended, since consumers
+// cannot reach the broker then. Any goroutine may use it.
 type Clock struct {
 	Monotonic func() time.Duration
 	WallMs    func() uint64
-	// Aging returns the time, in Unix milliseconds, against which the age of data is measured if the data is retained
-	// for the given duration; see coord.Options.AgingMs. If Aging is nil, ages are measured against WallMs.
+	// AgeReferenceFunc returns the time, in Unix milliseconds, that counts as "now" when the age of data is measured.
+	// Its parameter is how long the data is retained; see coord.Options.AgingMs. If the function is nil, ages are
+	// measured against WallMs.
 	Aging  func(kept time.Duration) uint64
 	Logger *slog.Logger
-	// FollowSteps keeps delayed messages due at their time of day when the wall clock jumps; see
+	// FollowWallClockJumps keeps delayed messages due at their time of day when the wall clock jumps; see
 	// coord.Options.FollowClockSteps.
 	FollowSteps bool
 
-	periodicReaders        atomic.Int32 // the number of goroutines that will call Read again within MaxRest
+	periodicReaders        atomic.Int32 // the number of goroutines that will call Read again within MaxSleep
 	mu                     sync.Mutex
 	monotonicNow, leaseNow time.Duration
 	frozen                 bool
@@ -45,7 +46,8 @@ func (c *Clock) Read() (real, now time.Duration, wallMs uint64) {
 	c.mu.Lock()
 	real = c.Monotonic()
 	step, lost := real-c.monotonicNow, time.Duration(0)
-	// A long gap proves a suspension only if some goroutine had promised to read the clock sooner.
+	// Treat a long gap as a suspension of the process, provided that some goroutine had promised to read the clock
+	// sooner.
 	if step > MaxRest+maxTurnLateness && c.periodicReaders.Load() > 0 {
 		lost = step - MaxRest
 	}
@@ -64,7 +66,8 @@ func (c *Clock) Read() (real, now time.Duration, wallMs uint64) {
 	return real, now, c.WallMs()
 }
 
-// AgingMs returns the time against which the age of data is measured at wallMs, if the data is retained for keptMs.
+// AgeReferenceMs returns the time that counts as "now" when the age of data is measured. It is never later than wallMs,
+// the wall clock. keptMs is how long the data is retained.
 func (c *Clock) AgingMs(wallMs, keptMs uint64) uint64 {
 	if c.Aging == nil {
 		return wallMs
@@ -72,8 +75,9 @@ func (c *Clock) AgingMs(wallMs, keptMs uint64) uint64 {
 	return min(wallMs, c.Aging(time.Duration(keptMs)*time.Millisecond))
 }
 
-// Rest records whether the caller will call Read again within MaxRest. Read needs to know this to tell a suspended
-// process from an idle one. promised must point to the caller's previous value of will, and Rest updates it.
+// PromiseNextRead records whether the caller will call Read again within MaxSleep. Read needs to know this to tell a
+// suspended process from an idle one. The parameter will is the new promise. The parameter promised points to the
+// caller's previous promise, and is updated.
 func (c *Clock) Rest(promised *bool, will bool) {
 	switch {
 	case will && !*promised:

@@ -13,16 +13,16 @@ const (
 	maxClockReadRetries = 5
 )
 
-// stepDetector detects steps, that is jumps, of the wall clock relative to the monotonic clock. Suspending the machine
-// also counts as a step, because the monotonic clock stops meanwhile.
+// clockJumpDetector detects jumps of the wall clock relative to the monotonic clock. Suspending the machine also counts
+// as a jump, because the monotonic clock stops meanwhile.
 type stepDetector struct {
-	// wallClockOffset is the wall clock minus the monotonic clock, as of the last step. It is 0 before the first
+	// wallClockOffset is the wall clock minus the monotonic clock, as of the last jump. It is 0 before the first
 	// reading.
 	wallClockOffset time.Duration
 }
 
-// readAndDetectStep reads the clocks into t, and returns how far the wall clock has jumped since the last call. The
-// result is always 0 unless Clock.FollowSteps is set.
+// readAndDetectJump reads the clocks into t, and returns how far the wall clock has jumped since the last call. The
+// result is always 0 unless Clock.FollowWallClockJumps is set.
 func (s *stepDetector) readAndDetectStep(c *Clock, t *turnTime) (step time.Duration) {
 	for retries := 0; ; retries++ {
 		t.monotonicNow, t.leaseNow, t.wallMs = c.Read()
@@ -30,7 +30,8 @@ func (s *stepDetector) readAndDetectStep(c *Clock, t *turnTime) (step time.Durat
 		if !c.FollowSteps || step.Abs() <= maxClockJitter || mutant.Is("delay-ignores-step") {
 			return 0
 		}
-		// A thread that was descheduled between its readings of the two clocks sees a step that did not happen.
+		// Accept the jump if the clocks were read quickly enough, and otherwise read them again. A thread that was
+		// descheduled between the two readings sees a jump that did not happen.
 		if c.Monotonic()-t.monotonicNow <= maxClockReadDuration || retries == maxClockReadRetries {
 			break
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// IsHidden reports whether a topic is one of those in which the broker keeps parcels. Clients cannot see them.
+// IsHiddenTopic reports whether a topic is one of those in which the broker keeps parcels. Clients cannot see them.
 func IsHidden(topic string) bool { return topic == TimerTopic || topic == compact.Topic }
 
 const leaderOnlyText = "only the leader serves a compacted topic: use the leader"
@@ -35,8 +35,8 @@ func newCompactor(d *Loop) *compact.Store {
 }
 
 // compactedAheadOfMetadata reports whether a follower's partition has been compacted although the follower's metadata
-// does not show that yet. The start of the partition can move ahead of the metadata through a catch-up, or through the
-// floor of the partition's aborted Kafka transactions. A read would then miss the messages that compaction has kept.
+// does not show that yet. The partition's first sequence can rise early in two ways: through a catch-up, or through
+// txnPartitions.ApplyRanges. A read would then miss the messages that compaction has kept.
 func (d *Loop) compactedAheadOfMetadata(p *partition, incarnation uint64) bool {
 	if p.First <= max(p.Trimmed, 1) {
 		return false
@@ -49,7 +49,7 @@ func (d *Loop) compactedAheadOfMetadata(p *partition, incarnation uint64) bool {
 	return false
 }
 
-// partitionGroups implements compact.Groups.
+// compactionGroupsView implements compact.Groups.
 type partitionGroups struct{ *partition }
 
 func (g partitionGroups) Unfinished() (seq wal.Sequence, group uint16) {
@@ -94,8 +94,8 @@ func (c Compaction) loadParcels(meta *metadata.State) {
 	}
 }
 
-// UseTopic tells each loop's compactor which partition of the hidden topic compact.Topic holds its parcels. id is the
-// id of that topic.
+// UseParcelTopic tells each loop's compactor which partition of the hidden topic compact.Topic holds its parcels. id is
+// the id of that topic.
 func (c Compaction) UseTopic(id uint16) {
 	t, _ := c.s.cfg.Topics.Topic(id)
 	for i := range t.Partitions {
@@ -104,7 +104,8 @@ func (c Compaction) UseTopic(id uint16) {
 	}
 }
 
-// Partitions returns the partitions of a compacted topic, by number. If a topic was deleted, call ForgetDeleted first.
+// Partitions returns the partitions of a compacted topic, by number. If a topic was deleted, call ForgetDeletedTopics
+// first.
 func (c Compaction) Partitions(topic uint16) []*compact.Partition {
 	t, _ := c.s.cfg.Topics.Topic(topic)
 	list := make([]*compact.Partition, t.Partitions)
@@ -118,14 +119,15 @@ func (c Compaction) Partitions(topic uint16) []*compact.Partition {
 	return list
 }
 
-// ForgetDeleted drops the parcels of deleted topics.
+// ForgetDeletedTopics drops the parcels of deleted topics.
 func (c Compaction) ForgetDeleted() {
 	for _, d := range c.s.loops {
 		d.compactor.ForgetDeleted()
 	}
 }
 
-// Reclaim returns the sequences to which the partitions of compact.Topic may be trimmed. Call UseTopic first.
+// ParcelTopicTrimTargets returns the sequences to which the partitions of compact.Topic may be trimmed. Call
+// UseParcelTopic first.
 func (c Compaction) Reclaim() (found []wal.Beginning) {
 	for _, d := range c.s.loops {
 		if d.ledger.err == nil {
@@ -135,8 +137,8 @@ func (c Compaction) Reclaim() (found []wal.Beginning) {
 	return found
 }
 
-// CheckDelays returns an error if a topic is known to have delayed messages, which prevent it from becoming compacted.
-// It looks in the timer store, in the cursors and in each partition's delaySummary.
+// CheckNoDelayedMessages returns an error if a topic is known to have delayed messages, which prevent it from becoming
+// compacted. It looks in the timer store, in the cursors and in each partition's delaySummary.
 //
 // It can miss a delayed message that no cursor has reached, because the summary is approximate and does not survive a
 // restart. That is safe, because a compaction pass reads each record itself, and ends before the first one that is not
@@ -157,9 +159,10 @@ func (c Compaction) CheckDelays(t *metadata.Topic) error {
 	return nil
 }
 
-// purge drops all parcels of each partition whose purge bound covers the whole compacted range. With a lower bound the
-// parcels stay, and the purge only raises the partition's start. The caller must call the returned function once. done
-// is called with the first error after that call has been made and all deletions have finished.
+// purgeParcels drops all parcels of each partition whose purge bound covers the whole compacted range. With a lower
+// bound the parcels stay, and the purge only raises the partition's start. The caller must call the returned function
+// once, when its own work has ended. When that call and all deletions are complete, done is called with the first
+// error.
 func (c Compaction) purge(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) func(error) {
 	if !t.Settings.Compacted() {
 		return done
@@ -182,9 +185,10 @@ func (c Compaction) purge(t *metadata.Topic, bounds []protocol.PurgeBound, done 
 	return finish
 }
 
-// prepareTrim does the work of KeepDelayed for a compacted topic. The topic's parcels are older than any segment that
-// retention wants to remove, so they are deleted first, and done is called once that is committed. Delayed messages are
-// not copied for a compacted topic. The trim stops before any of them that has not expired.
+// prepareTrim does the work of PreserveDelayedBeforeTrim for a compacted topic. The topic's parcels are older than any
+// segment that retention wants to remove, so they are deleted first, and done is called once that is committed. Delayed
+// messages are not copied for a compacted topic. Instead, the trim stops before the first delayed message that has not
+// expired.
 func (c Compaction) prepareTrim(e *wal.Expiry, done func([]wal.Beginning)) {
 	var found []wal.Beginning
 	for _, b := range e.Found {

@@ -20,17 +20,18 @@ type consumer struct {
 	waitEntry waitListEntry
 	// reportedLeaseTime is the lease time that was last sent to the client in a LEASE frame.
 	reportedLeaseTime time.Duration
-	isProxy           bool // a copy of sub.Proxy that any loop may read without holding mu
-	// heldLeases counts the consumer's leases. A lease that has ended is still counted until its loop calls
-	// countEndedLeases.
+	isProxy           bool // a copy of sub.IsProxy that any loop may read without holding mu
+	// heldLeaseCount counts the consumer's leases. A lease that has ended is still counted until its loop calls
+	// subtractEndedLeases.
 	heldLeases      atomic.Int32
 	deliveryCadence deliveryCadence
-	// suspects schedules suspect messages. The members of a work queue share one scheduler, and any other consumer has
-	// its own.
+	// suspectScheduler decides when suspect messages are sent. The members of a work queue share one scheduler, and any
+	// other consumer has its own.
 	suspects      *suspectScheduler
 	suspectPeriod suspectPeriod
 
-	// mu guards the fields below, and the fields that link its readers into readyReaders and creditWaiters.
+	// mu guards the fields below. It also guards the fields of groupReader that link this consumer's readers into
+	// readyReaders and creditWaiters.
 	mu     sync.Mutex
 	credit credit
 	// readers are the readers of the partitions that the consumer owns. Among them, readyReaders may have something to
@@ -38,10 +39,10 @@ type consumer struct {
 	readers       []*groupReader
 	readyReaders  readyList
 	creditWaiters creditWaitHeap
-	// starvedReader is the reader that has waited longest in creditWaiters with a message that fits the window.
-	// bytesSentAheadOfStarved counts what the other readers have sent since it was chosen. Once that reaches
-	// maxWindowsAheadOfStarved credit windows, they wait for it; see updateStarvedReader. lastCreditWaitOrder numbers
-	// the readers in the order in which they began to wait.
+	// starvedReader is the reader that has waited longest for credit, among those whose next message fits the credit
+	// window. bytesSentAheadOfStarved counts what the other readers have sent since it was chosen. When they have sent
+	// maxWindowsAheadOfStarved credit windows, they stop until starvedReader has sent its message; see
+	// updateStarvedReader. lastCreditWaitOrder numbers the readers in the order in which they began to wait.
 	starvedReader            *groupReader
 	bytesSentAheadOfStarved  uint64
 	maxWindowsAheadOfStarved uint64
@@ -50,7 +51,7 @@ type consumer struct {
 	// reservingCreditSince is when the other readers began to wait for starvedReader, or 0. lastCreditAt is the time of
 	// the latest CREDIT.
 	reservingCreditSince, lastCreditAt time.Duration
-	faultyReaderCount                  int                    // how many of its readers have a read fault
+	faultyReaderCount                  int                    // how many of its readers cannot read
 	loadingReaderCount                 int                    // how many of its readers wait for the disk
 	pulls                              [maxWaitingPulls]*pull // the waiting PULLs, oldest first
 	pullSlots                          [maxWaitingPulls]pull  // the storage that pulls points into
@@ -61,7 +62,7 @@ type consumer struct {
 	// holdsSuspect is set while the consumer holds a suspect message and gets no other; see updateSuspectIsolation.
 	holdsSuspect          bool
 	lastMessageWasSuspect bool  // its latest message was a suspect
-	hasSilenceTimer       bool  // it is in Loop.queueTimers
+	hasSilenceTimer       bool  // it is in Loop.workQueueTimers
 	loopWithSuspect       *Loop // if set, the loop that has a suspect message for this consumer
 }
 
@@ -70,8 +71,9 @@ func (con *consumer) acceptsMessages() bool {
 	return con.sub != nil && !con.congested && (con.sub.Stream || con.pulls[0] != nil)
 }
 
-// nextReader returns the reader to serve next. That is the first ready reader or, if none is ready, a reader whose next
-// message is larger than the whole credit window. It returns nil if there is neither.
+// nextReader returns the reader to serve next. That is normally the first ready reader. If none is ready, and every
+// waiting message is larger than the whole credit window, it is the first reader that waits for credit. Otherwise it is
+// nil.
 func (con *consumer) nextReader() *groupReader {
 	if con.readyReaders.n == 0 && len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes > con.credit.windowBytes {
 		return con.creditWaiters[0]
@@ -79,7 +81,7 @@ func (con *consumer) nextReader() *groupReader {
 	return con.readyReaders.head
 }
 
-// pull is a PULL that waits for its response.
+// waitingPull is a PULL request that waits for its response.
 type pull struct {
 	con       *consumer
 	requestID uint64
@@ -99,7 +101,7 @@ type pull struct {
 }
 
 // credit is what a subscription may still receive. Each message reduces it, and only CREDIT raises it, never above the
-// window. A batch may overdraw it; returned credit repays that debt first.
+// window. A batch may exceed the available credit. The excess is debt, which is repaid first when credit is returned.
 type credit struct {
 	windowCount, availableCount uint32
 	windowBytes, availableBytes uint64
@@ -115,7 +117,7 @@ func newCredit(count uint32, bytes uint64) credit {
 	return credit{windowCount: count, availableCount: count, windowBytes: bytes, availableBytes: bytes}
 }
 
-// set replaces the credit window, forgives any debt and makes the whole window available.
+// resetWindow replaces the credit window, forgives any debt and makes the whole window available.
 func (k *credit) set(count uint16, bytes uint32) (grantedCount uint16, grantedBytes uint32) {
 	k.windowCount, k.windowBytes = uint32(count), min(uint64(bytes), maxCreditBytes)
 	k.availableCount, k.availableBytes = k.windowCount, k.windowBytes
@@ -124,7 +126,7 @@ func (k *credit) set(count uint16, bytes uint32) (grantedCount uint16, grantedBy
 	return count, uint32(k.windowBytes)
 }
 
-// add gives credit back, up to the window, and returns how much of it was accepted.
+// giveBack gives credit back, up to the window, and returns how much of it was accepted.
 func (k *credit) add(count uint16, bytes uint32) (grantedCount uint16, grantedBytes uint32) {
 	n := min(uint32(count), k.windowCount-k.availableCount+k.debt.count)
 	b := min(uint64(bytes), k.windowBytes-k.availableBytes+k.debt.bytes)

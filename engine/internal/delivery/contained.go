@@ -2,8 +2,8 @@ package delivery
 
 import "github.com/mortarmq/mortarmq/engine/internal/port"
 
-// HasTrimmableQuarantine reports whether some partition of a hidden topic is quarantined in a way that trimming its
-// damaged records would end; see wal.Store.Contain. It does not require a pause.
+// HasTrimmableQuarantine reports whether some partition of a hidden topic is quarantined, and would leave quarantine if
+// its damaged records were trimmed; see wal.Store.Contain. It does not require a pause.
 func (s *Service) HasTrimmableQuarantine(topic uint16) bool {
 	for journal := range s.loops {
 		if port.DisksOf(s.cfg.Log).SuspectBefore(journal, topic) != 0 {

@@ -23,9 +23,10 @@ import (
 //	dead letter  a record of the dead-letter topic, after that sequence
 //	DROP         in the ledger: the message is finished
 //
-// After a crash the ledger says which steps remain. For an EXHAUSTED message, recovery searches the topic after that
-// sequence before it writes, so the dead letter is not written twice, unless the first copy has been removed meanwhile.
-// If the write fails, the message stays unacknowledged and is not redelivered; only the write is retried.
+// After a crash the ledger says which steps remain. Before recovery writes the dead letter of an EXHAUSTED message, it
+// searches the dead-letter topic from the recorded sequence on. A dead letter is therefore written twice only if the
+// first copy has been removed meanwhile. If the write fails, the message stays unacknowledged and is not redelivered;
+// only the write is retried.
 
 // Limits of one loop's dead letters.
 const (
@@ -51,7 +52,7 @@ type deadLetterState uint8
 
 const (
 	deadLetterQueued          deadLetterState = iota // in its group's queue, or in deadLetterWriter.readRetryTimers
-	deadLetterAwaitsExhausted                        // its EXHAUSTED is queued or proposed
+	deadLetterAwaitsExhausted                        // its EXHAUSTED ledger entry is not committed yet
 	deadLetterReading                                // the message is being read from disk
 	deadLetterProposed                               // the dead letter is proposed
 	deadLetterFinished
@@ -66,7 +67,7 @@ type deadLetter struct {
 	exhaustedAtMs     uint64
 	state             deadLetterState
 	searchAfterSeq    wal.Sequence // the last sequence of the dead-letter topic, as recorded in the committed EXHAUSTED
-	needsSearch       bool         // recovery found it unfinished, so it may be in the topic already
+	needsSearch       bool         // an earlier leader may have written this dead letter already
 	proposalID        uint64
 	proposedSizeBytes int64
 	waitingNacks      []pendingResponse // NACKs, which get their response when the write commits or fails
@@ -120,7 +121,7 @@ type deadLetterWriter struct {
 	expander          *logread.Expander
 	builder           *batch.Builder
 
-	unfinishedLetterCount int // the total number of entries in all groupReader.deadLetters
+	unfinishedLetterCount int // the total number of entries in all groupReader.deadLetterWriter
 	operationsInFlight    int // dead letters that wait for a commit or a read, plus searches in flight
 	proposedLetters       map[deadLetterKey]*deadLetter
 	proposedBytes         int64 // the total size of proposedLetters
@@ -180,8 +181,9 @@ func (x *deadLetterWriter) onExhausted(e *ledger.Exhausted) {
 	}
 }
 
-// onExhaustedCommitted continues with a message whose EXHAUSTED is committed. If this leader proposed the EXHAUSTED, it
-// writes the dead letter. Otherwise it first searches the dead-letter topic, in case an earlier leader has written it.
+// onExhaustedCommitted continues dead-lettering a message once its EXHAUSTED ledger entry is committed. If this leader
+// proposed the entry, it writes the dead letter. Otherwise it first searches the dead-letter topic, in case an earlier
+// leader has written it.
 func (x *deadLetterWriter) onExhaustedCommitted(p *ledger.Parked) {
 	rd := x.groups.readerOf(p.Cursor.Key())
 	if rd == nil || !p.Cursor.Recorded() {
@@ -199,7 +201,8 @@ func (x *deadLetterWriter) onExhaustedCommitted(p *ledger.Parked) {
 		x.enqueue(l)
 		return
 	}
-	// This leader did not start the dead letter, so the EXHAUSTED comes from recovery.
+	// Recovery found this EXHAUSTED entry in the ledger. Queue the dead letter for a search, because it may have been
+	// written already.
 	l := &deadLetter{rd: rd, seq: p.Sequence, failedAttempts: p.Failures, reason: p.Reason, searchAfterSeq: after,
 		needsSearch: true}
 	x.start(l)
@@ -291,15 +294,15 @@ func (x *deadLetterWriter) tickGroup(g *groupDelivery, q *deadLetterQueue, now t
 	return 0
 }
 
-// advanceLetter starts the next step for a dead letter that was taken from q: proposing its EXHAUSTED, or reading its
-// message.
+// advanceLetter starts the next step for a dead letter that was taken from q: proposing its EXHAUSTED ledger entry, or
+// reading its original message.
 func (x *deadLetterWriter) advanceLetter(l *deadLetter, q *deadLetterQueue) {
 	switch cur := l.rd.cur; {
 	case l.state == deadLetterFinished:
 	case x.ledger.err != nil:
 		x.finish(l, protocol.CodeInternal)
 	case cur.Parked(l.seq):
-		// Its EXHAUSTED is already committed: this is a retry, or it was recovered.
+		// The EXHAUSTED ledger entry was committed earlier, before a retry or a recovery, so go on to read the message.
 		x.operationsInFlight++
 		x.readAndPropose(l)
 	case cur.Park(l.seq, ledger.Sequence(q.targetPartition.lastDeadLetterSeq.Load())):

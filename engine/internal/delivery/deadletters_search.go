@@ -11,8 +11,8 @@ import (
 
 // searchPossiblyWritten starts the next read of a search through the group's dead-letter topic, or ends the search if
 // nothing is left to read. The search looks for dead letters that an earlier leader may have written. It begins after
-// the lowest sequence that their EXHAUSTED entries recorded. The group writes no dead letter until the search ends. The
-// loops must be paused.
+// the lowest searchAfterSeq among them. The group writes no dead letter until the search ends. The loops must be
+// paused.
 func (x *deadLetterWriter) searchPossiblyWritten(g *groupDelivery, q *deadLetterQueue) {
 	p := q.targetPartition
 	if q.nextSearchSeq == 0 {

@@ -32,7 +32,7 @@ func (x *deadLetterWriter) ensureTopic(g *groupDelivery, q *deadLetterQueue) {
 	})
 }
 
-// DetachDeadLetterTopic detaches the groups from the dead-letter topic t so that t can be deleted. The groups recreate
+// DetachDeadLetterTopic makes the groups forget the dead-letter topic t so that t can be deleted. The groups recreate
 // the topic when they need it.
 //
 // While a message is being moved to t, DetachDeadLetterTopic changes nothing and reports false. The ledger has recorded

@@ -18,7 +18,7 @@ import (
 )
 
 // readAndPropose reads the original message of a dead letter, and then proposes the dead letter. The message's
-// EXHAUSTED must be committed, and the caller must have counted the dead letter in operationsInFlight.
+// EXHAUSTED ledger entry must be committed, and the caller must have counted the dead letter in operationsInFlight.
 func (x *deadLetterWriter) readAndPropose(l *deadLetter) {
 	l.state = deadLetterReading
 	if p, seq := l.rd.part, wal.Sequence(l.seq); p.Removed(seq) {
@@ -91,7 +91,8 @@ func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 	x.proposedBytes += l.proposedSizeBytes
 	key := x.keyOf(l)
 	if old := x.proposedLetters[key]; old != nil && old != l {
-		// old belongs to a deleted group of the same name. Whichever of the two proposals commits first finishes l.
+		// A deleted group of the same name has proposed the same dead letter. Forget that proposal. Whichever of the
+		// two commits first finishes the new dead letter.
 		x.finish(old, 0)
 	}
 	x.proposedLetters[key], x.unflushedJournals.otherJournals = l, true
@@ -144,7 +145,7 @@ func (x *deadLetterWriter) decodeLetterKey(p *partition, rec *wal.Record) (key d
 	return deadLetterKey{p.topic, e.TopicID, e.Partition, e.Sequence}, err == nil
 }
 
-// onCommitted queues the DROP of the message whose dead letter is committed.
+// onCommitted finishes the original message once its dead letter is committed, by queueing a DROP ledger entry.
 func (x *deadLetterWriter) onCommitted(key deadLetterKey) {
 	if l := x.proposedLetters[key]; l != nil {
 		q := x.queueOf(l.rd.group)
@@ -154,7 +155,7 @@ func (x *deadLetterWriter) onCommitted(key deadLetterKey) {
 	}
 }
 
-// Refused reports that a proposed dead letter was not stored.
+// OnDeadLetterRefused tells the service that a proposed dead letter was not stored.
 func (s *Service) Refused(proposal uint64, reason string) {
 	x := &s.loops[proposal%uint64(len(s.loops))].deadLetters
 	for _, l := range x.proposedLetters {

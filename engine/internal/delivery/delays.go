@@ -10,45 +10,49 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A cursor keeps a few delayed messages in its ledger window ("deferred") and the rest in spans ("scheduled"; see
-// ledger.Span). A span is a range of sequences and does not list its messages, which are stored only in the partition.
-// Shortly before a span's first message is due, the loop reads the range into a dueIndex. It then "fires" the messages,
-// which moves them into the window, as they become due.
+// A cursor's window holds the unfinished messages that the cursor tracks individually. A few delayed messages wait
+// there, and are called "deferred". The rest are kept in spans (ledger.Span), and are called "scheduled". A span is a
+// range of sequences and does not list its messages, which are stored only in the partition. Shortly before a span's
+// first message is due, the loop reads the span's range into a dueIndex. As the messages become due, the loop "fires"
+// them, which means that it moves them into the window.
 
 const (
-	// spanIndexLeadMs is how long before a span's first message is due the loop reads the span into a dueIndex.
+	// spanIndexLeadMs is how early the loop builds the dueIndex for a span of delayed messages, counted back from the
+	// span's first due time.
 	spanIndexLeadMs = 5000
 	// clockSetBackToleranceMs is how far a timestamp may be ahead of the wall clock before the clock is taken to have
 	// been set back.
 	clockSetBackToleranceMs = 5000
-	// minTimerWait and maxTimerWait bound how long a reader sleeps while it waits for a span to become due. The upper
+	// minSpanWait and maxSpanWait bound how long a reader sleeps while it waits for a span to become due. The upper
 	// bound makes the reader notice a change of the wall clock.
 	minTimerWait = 10 * time.Millisecond
 	maxTimerWait = 10 * time.Second
-	// spanFireDelayMs is how much later spans fire while the cursor also has deferred messages. The ledger rounds the
-	// deadlines of deferred messages up, so a span's message could otherwise overtake one with the same due time.
+	// spanFireDelayMs postpones the delayed messages in spans while the cursor also tracks delayed messages
+	// individually. The ledger rounds up the deadlines of the individual ones, so a span's message could otherwise
+	// overtake one with the same due time.
 	spanFireDelayMs = 20
 	// maxClockJitter is how much the offset between the monotonic and the wall clock may shrink before the wall clock
 	// is assumed to have been set.
 	maxClockJitter = 50 * time.Millisecond
 	// spanAddBudgetBytes is charged to the turn's byte budget for each message that is added to a span.
-	// maxAddedToSpanPerStep bounds how many one call of addDelayedToSpan adds.
+	// maxAddedToSpanPerCall bounds how many one call of addDelayedToSpan adds.
 	spanAddBudgetBytes    = 64
 	maxAddedToSpanPerStep = 1024
 )
 
-// timerLimits are the thresholds and size limits for spans, due indexes and parcels.
+// delayLimits are the thresholds and size limits for spans, due indexes and parcels.
 type timerLimits struct {
-	// These limits decide when delayed messages go into spans instead of the cursor's window. Once a cursor has
-	// deferredSoftLimit deferred messages, a message that has at least softMinDelayMs left to wait starts a span. Once
-	// the cursor has deferredHardLimit, or the whole loop has loopDeferredLimit, hardMinDelayMs is enough. A span stops
-	// growing when it first fires, so these minimum delays also limit how often a new span begins.
+	// These limits decide when a cursor stops tracking delayed messages individually ("deferred") and starts a span.
+	// From deferredSoftLimit deferred messages on, a message starts a span if it has at least softMinDelayMs left to
+	// wait. The minimum is only hardMinDelayMs once the cursor has deferredHardLimit deferred messages, or the whole
+	// loop has loopDeferredLimit. A span stops growing when its first message is due, so the minimum delays also limit
+	// how often a new span begins.
 	deferredSoftLimit, deferredHardLimit, loopDeferredLimit int
 	softMinDelayMs, hardMinDelayMs                          uint64
 	// Spans end at multiples of spanAlignment, so that different groups get spans with the same range and can share a
 	// dueIndex. It is a power of two.
 	spanAlignment ledger.Sequence
-	// maxFiredPerStep is the most messages that a cursor moves from its spans to its window at once.
+	// maxFiredPerCall is the most messages that a cursor moves from its spans to its window at once.
 	maxFiredPerStep int
 	// dueIndexKeyBudget is how many keys, of 8 bytes each, all due indexes together may hold. It is divided among the
 	// loops, but each loop gets at least a quarter of it.
@@ -62,14 +66,15 @@ var (
 		hardMinDelayMs: 1000,
 		spanAlignment:  1 << 16, maxFiredPerStep: 1024, dueIndexKeyBudget: 2 << 20, maxParcelBytes: 256 << 10,
 	}
-	// tinyTimerLimits lets a test reach every code path with a few hundred messages and delays of a second.
+	// tinyDelayLimits lets a test reach every code path with a few hundred messages and delays of a second.
 	tinyTimerLimits = timerLimits{
 		deferredSoftLimit: 1, deferredHardLimit: 4, loopDeferredLimit: 16, softMinDelayMs: 400, hardMinDelayMs: 50,
 		spanAlignment: 64, maxFiredPerStep: 4, dueIndexKeyBudget: 16, maxParcelBytes: 2 << 10,
 	}
 )
 
-// delayScheduler keeps the delayed messages of one loop's readers in spans, and fires them when they are due.
+// delayScheduler manages the delayed messages of one loop's readers. It groups them into spans, which are ranges of
+// sequences, and makes them deliverable when they are due.
 type delayScheduler struct {
 	limits        timerLimits
 	clock         *turnTime
@@ -78,12 +83,12 @@ type delayScheduler struct {
 	scans         *scanner
 	readerWakeups *timerHeap[*groupReader] // points to Loop.readerWakeups, which uses monotonic time
 	spansEnabled  func() bool
-	// resumeReader continues a reader that has waited for a span's range to be read. If err is set, the read failed at
-	// the sequence at.
+	// resumeReader continues a reader that has waited for a span's range to be read. If err is set, the parameter at is
+	// the sequence at which the read failed.
 	resumeReader func(rd *groupReader, at wal.Sequence, err error)
 
 	indexes dueIndexes
-	// readersToExpire holds the readers whose cursors still have messages that the partition no longer stores. A
+	// dropRetryTimers holds the readers whose cursors still have messages that the partition no longer stores. A
 	// message cannot be dropped while it is in flight or awaits a commit, so tick tries again after a delay.
 	readersToExpire timerHeap[*groupReader]
 	// monotonicWallOffset is the largest recent value of the monotonic clock minus the wall clock; see
@@ -101,12 +106,13 @@ func (t *delayScheduler) correctWallClockRounding(left time.Duration) time.Durat
 	return left + t.monotonicWallOffset - gap
 }
 
-// TimersEnabled reports whether the feature level allows spans and parcels. Any goroutine may call it.
+// TimerStoreEnabled reports whether the feature level allows delayed messages to be kept in spans (ledger.Span) and
+// parcels. Any goroutine may call it.
 func (s *Service) TimersEnabled() bool {
 	return s.cfg.Topics.FeatureLevel() >= feature.TimerStore.Level
 }
 
-// tick tries again to drop removed messages from the cursors in readersToExpire, and discards unused indexes.
+// tick tries again to drop removed messages from the cursors in dropRetryTimers, and discards unused indexes.
 func (t *delayScheduler) tick() {
 	for rd, ok := t.readersToExpire.popDue(t.clock.monotonicNow); ok; rd, ok = t.readersToExpire.popDue(t.clock.monotonicNow) {
 		rd.inReadersToExpire = false
@@ -125,16 +131,17 @@ func (t *delayScheduler) nextDeadline() time.Duration {
 	return earliest(t.indexes.nextSweepAt, t.readersToExpire.nextDeadline())
 }
 
-// addDelayedToSpan adds the delayed message seq, whose record is hit, to a span, along with the following messages that
-// belong there too. It returns the cost to the turn's budget, or 0 if seq does not belong in a span.
+// addDelayedToSpan adds the delayed message seq to a span (ledger.Span), along with the following messages that belong
+// there too. hit holds the record of seq. It returns the cost to the turn's budget, or 0 if seq does not belong in a
+// span.
 func (t *delayScheduler) addDelayedToSpan(rd *groupReader, seq ledger.Sequence, hit *logread.Hit) (cost int) {
 	rec, cur := &hit.Record, rd.cur
 	if seq != cur.Next() {
 		return 0
 	}
 	for room := min(cur.FreshRoom(), maxAddedToSpanPerStep); ; {
-		// A timestamp this far ahead means that the wall clock was set back. The message stays out of spans and is
-		// deferred instead, where remainingDelay limits its wait.
+		// A timestamp this far ahead means that the wall clock was set back. Leave the message out of the span. It is
+		// then tracked individually, and remainingDelay limits its wait.
 		if rec.TimestampMs > t.clock.wallMs+clockSetBackToleranceMs {
 			cur.CloseSpan()
 			return cost
@@ -154,7 +161,7 @@ func (t *delayScheduler) addDelayedToSpan(rd *groupReader, seq ledger.Sequence, 
 }
 
 // maybeStartDelayedSpan begins a span with the cursor's next message, and reports whether it did. It does so only if
-// many messages are deferred already and this one has long enough to wait; see timerLimits.
+// many messages are deferred already and this one has long enough to wait; see delayLimits.
 func (t *delayScheduler) maybeStartDelayedSpan(rd *groupReader, dueMs uint64) bool {
 	cur, l, least := rd.cur, &t.limits, uint64(0)
 	switch own, all := cur.Resident(); {
@@ -172,9 +179,9 @@ func (t *delayScheduler) maybeStartDelayedSpan(rd *groupReader, dueMs uint64) bo
 	return dueMs >= least && t.spansEnabled() && cur.OpenSpan(until, least)
 }
 
-// adoptParcelsAndFireDue gives the reader's cursor spans for any parcels that lie ahead of it, and then moves due
-// messages from the spans to the cursor's window. It is called before the reader's next message is chosen, and again if
-// there was no such message.
+// adoptParcelsAndFireDue makes the reader's due delayed messages deliverable. It first calls adoptParcels, so that
+// messages in parcels are included. It is called before the reader's next message is chosen, and again if there was
+// none.
 func (t *delayScheduler) adoptParcelsAndFireDue(rd *groupReader) {
 	rd.adoptParcels()
 	if rd.cur.HasSpans() && !rd.backingOff {
@@ -182,8 +189,8 @@ func (t *delayScheduler) adoptParcelsAndFireDue(rd *groupReader) {
 	}
 }
 
-// fireDueMessages moves due messages from the reader's spans to its window. If a span is not due or not indexed yet, it
-// arranges for the reader to be woken later.
+// fireDueMessages makes the due messages in the reader's spans deliverable, by moving them to the cursor's window. If a
+// span is not due or not indexed yet, it arranges for the reader to be woken later.
 func (t *delayScheduler) fireDueMessages(rd *groupReader) {
 	cur := rd.cur
 	room := min(cur.FireRoom(t.clock.leaseNow), t.limits.maxFiredPerStep)
@@ -233,7 +240,8 @@ func (t *delayScheduler) fireDueMessages(rd *groupReader) {
 		cur.Fire(&s, fired, oldest, next)
 		room -= max(len(fired), 1)
 	}
-	// Build the indexes of the earliest spans ahead of time, so that firing does not wait for the disk.
+	// Build the indexes of the earliest spans ahead of time, so that their messages need not wait for the disk once
+	// they are due.
 	for i := range 3 {
 		if s, ok := cur.DueSpan(i); ok && s.Next.DueMs() <= t.clock.wallMs+spanIndexLeadMs && !cur.Growing(&s) {
 			t.indexOf(rd, &s)
@@ -242,7 +250,7 @@ func (t *delayScheduler) fireDueMessages(rd *groupReader) {
 }
 
 // scheduleSpanWakeup schedules a wake-up for a reader whose earliest span is due in leftMs. The reader is woken
-// spanIndexLeadMs early to build the span's index, and then again to fire the span.
+// spanIndexLeadMs early to build the span's index, and then again when the span is due.
 func (t *delayScheduler) scheduleSpanWakeup(rd *groupReader, leftMs uint64) {
 	if leftMs > spanIndexLeadMs {
 		leftMs -= spanIndexLeadMs
@@ -251,7 +259,8 @@ func (t *delayScheduler) scheduleSpanWakeup(rd *groupReader, leftMs uint64) {
 	t.wakeAfter(rd, max(wait, minTimerWait))
 }
 
-// wakeAfter schedules a wake-up of the reader after the given duration, unless an earlier one is already scheduled.
+// wakeAfter schedules a wake-up of the reader once the given duration has passed, unless an earlier one is already
+// scheduled.
 func (t *delayScheduler) wakeAfter(rd *groupReader, after time.Duration) {
 	if at := t.clock.monotonicNow + after; rd.wakeAt <= t.clock.monotonicNow || at < rd.wakeAt {
 		rd.wakeAt = at
@@ -259,8 +268,9 @@ func (t *delayScheduler) wakeAfter(rd *groupReader, after time.Duration) {
 	}
 }
 
-// fireOldestMessages moves a span's lowest sequences to the cursor's window, whether or not they are due. Messages that
-// are not due yet are then deferred in the window.
+// fireOldestMessages moves a span's lowest sequences to the cursor's window, whether or not they are due. The cursor
+// then tracks them individually, and those that are not due yet keep waiting. The parameter room is the most messages
+// to move.
 func (t *delayScheduler) fireOldestMessages(rd *groupReader, s ledger.Span, room int) {
 	if !rd.cur.Seal(&s) {
 		return

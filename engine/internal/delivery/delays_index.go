@@ -11,8 +11,8 @@ import (
 const (
 	// indexSweepInterval is how often indexes that no group can use are dropped.
 	indexSweepInterval = 5 * time.Second
-	// indexOverheadKeys is the fixed memory cost of an index, expressed as a number of keys. When the indexes shrink,
-	// each may keep at least the key budget divided by minIndexShareDivisor.
+	// indexOverheadKeys is the fixed memory cost of an index, expressed as a number of keys. The key budget divided by
+	// minIndexKeysDivisor is how many keys an index may always keep when memory is short.
 	indexOverheadKeys    = 32
 	minIndexShareDivisor = 1 << 17
 	// maxUnsortedKeys is how many keys an index may collect while it is being built. At that limit it sorts them and
@@ -23,7 +23,7 @@ const (
 // dueIndex lists the delayed messages in a range of a partition, in the order in which they become due. Its keys have
 // the type ledger.Turn, which sorts by due time and then by sequence. An index is only a cache, and all groups that
 // have a span with the same range share it. When memory is short it keeps only the earliest keys, and the range is read
-// again once those messages have fired.
+// again once those keys are used up.
 type dueIndex struct {
 	indexRange
 	// keys has the key of every delayed message in the range whose key lies in [fromKey, untilKey).
@@ -89,9 +89,10 @@ func (x *dueIndex) truncate(n int) {
 	x.untilKey, x.keys = x.keys[n], slices.Clone(x.keys[:n])
 }
 
-// appendDue selects the span's messages to move into the window: the earliest ones that were due before wallMs, but no
-// more than most. It appends them to fired and sorts the result by sequence. oldest is the lowest sequence and next is
-// the earliest key among the messages that remain in the span; Cursor.Fire needs both.
+// appendDueSeqs appends to the slice fired the span's messages that were due before wallMs, and sorts the result by
+// sequence. If they exceed the limit in the parameter most, it takes the earliest ones. It also describes the messages
+// that remain in the span, as Cursor.Fire requires: the result oldest is their lowest sequence, and the result next is
+// their earliest key.
 func (x *dueIndex) appendDue(s *ledger.Span, wallMs uint64, most int, fired []ledger.Sequence) (
 	_ []ledger.Sequence, oldest ledger.Sequence, next ledger.Turn,
 ) {
@@ -143,11 +144,11 @@ type dueIndexes struct {
 	// shrink.
 	usedKeys, keyBudget, allowedExcessKeys int
 	nextSweepAt                            time.Duration
-	scratchDueSeqs                         []ledger.Sequence // reused for the result of appendDue
+	scratchDueSeqs                         []ledger.Sequence // reused for the result of appendDueSeqs
 }
 
-// indexOf returns the index for a sealed span. If the index is not built yet, it returns nil, and the reader is woken
-// once the index is ready.
+// indexOf returns the index for a span of delayed messages that no longer grows. If the index is not built yet, it
+// returns nil, and the reader is woken once the index is ready.
 func (t *delayScheduler) indexOf(rd *groupReader, s *ledger.Span) *dueIndex {
 	xs, key := &t.indexes, indexRange{rd.part, s.First, s.Last, s.Adopted}
 	var x *dueIndex
@@ -227,7 +228,7 @@ func (xs *dueIndexes) dropUnneeded() {
 	})
 }
 
-// shrink reduces the indexes to three quarters of the budget by giving each an equal share.
+// shrink reduces the indexes to three quarters of the budget by limiting each to the same number of keys.
 func (xs *dueIndexes) shrink() {
 	xs.dropUnneeded()
 	if xs.usedKeys > xs.keyBudget/4*3 {

@@ -5,13 +5,13 @@ import "sync/atomic"
 const (
 	// deliveryIDEpochBits is how many of a delivery id's top bits hold the leader epoch.
 	deliveryIDEpochBits = 24
-	// deliveryIDBlockSize is how many ids a loop takes from the shared counter at once. No single frame needs more ids
-	// than that.
+	// deliveryIDBlockSize is how many ids a loop takes from the shared counter at once. One block is enough for any
+	// single frame.
 	deliveryIDBlockSize = 1 << 20
 )
 
-// deliveryIDs issues one loop's delivery ids. They are unique in the broker and rise within a loop, as cumulative ACKs
-// require, even when the counter overflows into the epoch's bits.
+// deliveryIDIssuer issues one loop's delivery ids. They are unique in the broker. They also rise within a loop, which
+// cumulative ACKs require. Both remain true if the counter overflows into the epoch's bits.
 type deliveryIDs struct {
 	lastBlockEnd   *atomic.Uint64 // the counter that all loops share: the end of the latest block taken
 	state          *State

@@ -7,10 +7,10 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// deliveryTimer measures the latency from a message's commit to its delivery. It measures only the messages that are
-// sent in the same turn in which their round arrives, so backlogs, delayed messages and retries are left out. All such
-// messages of a turn get the same latency: from the commit of the turn's oldest round to the end of the turn. The zero
-// value records nothing.
+// deliveryLatencyMeter measures the latency from a message's commit to its delivery. It measures only the messages that
+// are sent in the same turn in which their round arrives, so backlogs, delayed messages and retries are left out. All
+// such messages of a turn get the same latency: from the commit of the turn's oldest round to the end of the turn. The
+// zero value records nothing.
 type deliveryTimer struct {
 	now                   func() time.Duration
 	commitToDeliveryTimes *stat.Histogram
@@ -27,8 +27,8 @@ type firstArrivalInTurn struct {
 	first wal.Sequence
 }
 
-// TimeDeliveries makes the loops record the latency from commit to delivery in l, which may be nil. Call it before the
-// loops start.
+// MeasureDeliveryLatency makes the loops record the latency from commit to delivery in l, which may be nil. Call it
+// before the loops start.
 func (s *Service) TimeDeliveries(l *stat.Latency) {
 	for _, d := range s.loops {
 		d.deliveryTimer = deliveryTimer{now: s.cfg.Clock.Monotonic, commitToDeliveryTimes: &l.Shard(d.journal).Delivery}
@@ -36,8 +36,9 @@ func (s *Service) TimeDeliveries(l *stat.Latency) {
 	}
 }
 
-// commitTimeIfWatched returns the current time, to serve as a round's commit time. It returns 0 if latencies are not
-// recorded, or if watched is false, which means that the loop has no consumer or fetch. Any goroutine may call it.
+// commitTimeIfMeasured returns the current time, to serve as a round's commit time. The parameter watched says whether
+// the loop has any consumer or fetch. The result is 0 if it has none, or if latencies are not recorded. Any goroutine
+// may call it.
 func (t *deliveryTimer) commitTimeIfWatched(watched bool) time.Duration {
 	if !watched || t.commitToDeliveryTimes == nil {
 		return 0

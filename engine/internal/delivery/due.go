@@ -16,8 +16,9 @@ const (
 
 // delaySummary is an approximate list, in sequence order, of the delayed messages that were committed to a partition
 // since this process started. It exists because a cursor learns of a delay only when it reaches the message, which
-// never happens in a group without consumers. Only statistics and Compaction.CheckDelays use the summary; delivery does
-// not. Where the summary is imprecise it counts a message as due, so it cannot hide a backlog in the statistics.
+// never happens in a group without consumers. Only statistics and Compaction.CheckNoDelayedMessages use the summary;
+// delivery does not. Where the summary is imprecise it counts a message as due, so it cannot hide a backlog in the
+// statistics.
 type delaySummary []delayBucket
 
 // delayBucket describes count delayed messages among the sequences from first to last. None of them is due before
@@ -40,7 +41,7 @@ func (x *delaySummary) add(seq wal.Sequence, dueMs, wallMs uint64) {
 	*x = append(*x, delayBucket{first: seq, last: seq, count: 1, dueMs: dueMs})
 }
 
-// compact frees at least a quarter of a full summary. It drops the buckets that are due, then merges neighbours,
+// mergeBuckets frees at least a quarter of a full summary. It drops the buckets that are due, then merges neighbours,
 // closest due times first.
 func (x *delaySummary) compact(wallMs uint64) {
 	buckets := slices.DeleteFunc(*x, func(s delayBucket) bool { return s.dueMs <= wallMs })
@@ -62,7 +63,8 @@ func (x *delaySummary) compact(wallMs uint64) {
 	*x = buckets
 }
 
-// countNotDue returns how many messages from sequence from onward are known not to be due at wallMs.
+// countNotDue returns how many messages are known not to be due at wallMs. It ignores the sequences below the parameter
+// from.
 func (x delaySummary) countNotDue(from wal.Sequence, wallMs uint64) (n uint64) {
 	for _, s := range slices.Backward(x) {
 		if s.last < from {
@@ -75,7 +77,8 @@ func (x delaySummary) countNotDue(from wal.Sequence, wallMs uint64) (n uint64) {
 	return n
 }
 
-// countDue returns how many of a cursor's unsettled messages are due. p may be nil.
+// countDue returns how many of a cursor's unfinished messages are due. The parameter unsettled is their total number. p
+// may be nil.
 func (d *Loop) countDue(cur *ledger.Cursor, p *partition, unsettled uint64) uint64 {
 	later := cur.NotDue(d.leaseNow, d.wallMs)
 	if p != nil {

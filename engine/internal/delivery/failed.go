@@ -10,9 +10,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Failed reports that the journals have failed permanently. Like RefuseWaiting, it responds with an error to every
-// request that waits for a commit. Committed messages are still delivered, so that consumers can keep working. No
-// further ledger record is proposed, so a message that fails is not retried.
+// OnJournalsFailed tells the service that the journals have failed permanently. Like RefuseCommitWaiters, it responds
+// with an error to every request that waits for a commit. Committed messages are still delivered, so that consumers can
+// keep working. No further ledger record is proposed, so a message that fails is not retried.
 func (s *Service) Failed(code protocol.ErrorCode, text string) {
 	s.RefuseWaiting(code, text)
 	for _, d := range s.loops {
@@ -25,8 +25,8 @@ func (s *Service) Failed(code protocol.ErrorCode, text string) {
 	}
 }
 
-// RefuseWaiting responds with an error to every request that waits for a commit. Records that are already proposed may
-// still commit, but cause no second response.
+// RefuseCommitWaiters responds with an error to every request that waits for a commit. Records that are already
+// proposed may still commit, but cause no second response.
 func (s *Service) RefuseWaiting(code protocol.ErrorCode, text string) {
 	for _, d := range s.loops {
 		d.fetcher.Refuse(code, text)

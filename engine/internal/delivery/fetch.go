@@ -20,7 +20,7 @@ const (
 	partitionUnknownHereText = "this node does not know the partition, but it may be behind: retry, or use the leader"
 )
 
-// onRead starts a FETCH that arrives as a port.Read instead of a frame.
+// onDirectFetch starts a FETCH that arrives as a port.Read instead of a frame.
 func (d *Loop) onRead(r *port.Read) {
 	if !d.s.state.serving() && r.Fetch.Accept == protocol.NodeLeading {
 		r.Sink.Fail(0, protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
@@ -46,7 +46,7 @@ func (d *Loop) startFetch(sink logread.Sink, client Client, req uint64, m *proto
 }
 
 // readablePartition returns the partition that a read such as FETCH, QUERY or TRACE names, or the reason why it cannot
-// be read. accept says how stale the data may be: it is the least up-to-date node role that the client accepts.
+// be read. The parameter accept is the least up-to-date node role from which the client accepts data.
 func (d *Loop) readablePartition(
 	client Client, topic uint32, incarnation uint64, id uint16, accept protocol.NodeRole,
 ) (*partition, *port.Refusal) {
@@ -112,7 +112,7 @@ func (d *Loop) servesReads() bool {
 	return readable && !st.Detached && !st.Quarantined && !d.ledger.copyInProgress && d.ledger.err == nil
 }
 
-// tickStandby replaces tick while another node leads. It returns when the next turn is due, on the lease clock.
+// tickAsFollower replaces tick while another node leads. It returns when the next turn is due, on the lease clock.
 func (d *Loop) tickStandby() (next time.Duration, due bool) {
 	if !d.servesReads() {
 		d.refuseReads()

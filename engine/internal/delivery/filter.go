@@ -12,7 +12,7 @@ import (
 const (
 	// skipBudgetBytes is charged to the turn's byte budget for each skipped message.
 	skipBudgetBytes = 16
-	// maxSkippedPerStep is how many messages are skipped in one step.
+	// maxSkippedAtOnce is the most messages that are skipped in one operation on a cursor.
 	maxSkippedPerStep = consumerTurnBytes / skipBudgetBytes
 )
 
@@ -29,8 +29,8 @@ type tagFilter struct {
 type tagMatches struct {
 	part  *partition
 	first wal.Sequence
-	// entriesLen is the length of the batch's list of tags. It is part of the cache key, because a sparse batch can be
-	// read as parts of different lengths that begin at the same sequence.
+	// tagListBytes is the length of the batch's list of tags. It is part of the cache key, because a sparse batch can
+	// be read as parts of different lengths that begin at the same sequence.
 	entriesLen int
 	matches    [batch.MaxTags + 1]bool
 }
@@ -60,8 +60,8 @@ func (f *tagFilter) matchesOf(p *partition, first wal.Sequence, entries []byte) 
 	return v
 }
 
-// countInRecord counts the consecutive messages of a record that match the filter, beginning at seq. If want is false,
-// it counts those that do not match instead. The result is at most limit.
+// countInRecord counts the consecutive messages of a record that match the filter, beginning at seq. If the parameter
+// want is false, it counts those that do not match instead. The result is at most limit.
 func (f *tagFilter) countInRecord(p *partition, rec *wal.Record, seq wal.Sequence, want bool, limit int) int {
 	h := logread.Describe(rec)
 	numbers, entries := batch.TagSection(rec.Value, &h)
@@ -84,8 +84,9 @@ func (f *tagFilter) countInRecord(p *partition, rec *wal.Record, seq wal.Sequenc
 	return len(numbers)
 }
 
-// countConsecutive counts like countInRecord, but continues through the records that follow hit in memory. It examines
-// no further record once the count has reached enough. A delayed record or a gap also ends the count.
+// countConsecutive counts like countInRecord, but continues through the records that follow hit in memory. The
+// parameter enough is a soft limit: once the count has reached it, no further record is examined. A delayed record or a
+// gap also ends the count.
 func (f *tagFilter) countConsecutive(p *partition, hit *logread.Hit, seq wal.Sequence, want bool, limit, enough int) (n int) {
 	rec, rest := hit.Record, hit.Data[hit.Size:]
 	for {
@@ -99,7 +100,7 @@ func (f *tagFilter) countConsecutive(p *partition, hit *logread.Hit, seq wal.Seq
 	}
 }
 
-// skipUnmatched skips the consecutive messages from seq on that do not match the group's filter, and returns their
+// skipUnmatchedTags skips the consecutive messages from seq on that do not match the group's filter, and returns their
 // number. The record of seq is d.currentRecord.
 func (d *Loop) skipUnmatched(rd *groupReader, seq ledger.Sequence) int {
 	limit := min(rd.cur.FilterRoom(seq), maxSkippedPerStep)
@@ -118,8 +119,8 @@ func (d *Loop) skipMessages(rd *groupReader, seq ledger.Sequence, n int) {
 	}
 }
 
-// limitToMatching shortens an offer so that it ends before the first message that does not match the group's filter.
-// The offer's first message must match.
+// limitToMatchingTags shortens an offer so that it ends before the first message that does not match the group's
+// filter. The offer's first message must match.
 func (d *Loop) limitToMatching(rd *groupReader, o *frameOffer) {
 	limit := min(o.ledgerAndPullLimit.count, protocol.MaxBatchCount)
 	if o.maxOverdraftBatchBytes == 0 {

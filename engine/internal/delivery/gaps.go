@@ -5,9 +5,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxGapSkippedPerMessage is the longest gap of aborted or compacted messages that a cursor skips by opening an entry
-// in its window for each sequence. A longer gap is skipped in a single step, but the cursor then has to wait for the
-// commit of that step.
+// maxGapSkippedIndividually is the longest gap of aborted or compacted messages that a cursor skips one sequence at a
+// time. The cursor jumps over a longer gap at once, but then has to wait until the jump is committed.
 const maxGapSkippedPerMessage = 4096
 
 // onStableEndMoved wakes the cursors and fetches that wait for p's stable end. Call it after new messages, and after
@@ -22,8 +21,9 @@ func (d *Loop) onStableEndMoved(p *partition) {
 	}
 }
 
-// skipGap makes the cursor skip the aborted or compacted messages from seq, which Peek has just returned, up to end. It
-// may skip only some of them. It returns the cost to the turn's budget.
+// skipGap makes the cursor skip the aborted or compacted messages from seq up to, but excluding, end. seq must be the
+// sequence that Cursor.Peek has just returned. One call does not always skip the whole gap. It returns the cost to the
+// turn's budget.
 func (rd *groupReader) skipGap(seq ledger.Sequence, end wal.Sequence) (cost int) {
 	cur := rd.cur
 	if rd.latencySample.seq == seq {

@@ -49,7 +49,7 @@ type groupDelivery struct {
 type readerSet struct {
 	member              uint64 // the member's id in a broadcast group, and otherwise 0
 	readers             []*groupReader
-	knownStartedReaders int // the first this many readers are known to have a committed start position
+	knownStartedReaders int // how many leading readers are known to have a committed start position
 }
 
 // readerSetOf returns the readers that a member of the group uses, or nil.
@@ -81,7 +81,7 @@ func (g *groupDelivery) readers() iter.Seq[*groupReader] {
 	}
 }
 
-// hasStarted reports whether the start position of every reader is committed.
+// startsCommitted reports whether the start position of every reader is committed.
 func (s *readerSet) hasStarted() bool {
 	for ; s.knownStartedReaders < len(s.readers); s.knownStartedReaders++ {
 		if !s.readers[s.knownStartedReaders].cur.Recorded() {
@@ -114,7 +114,7 @@ func (t groupTable) readerOf(k ledger.Key) *groupReader {
 	return nil
 }
 
-// GroupCreated reports a new group, once the metadata log has committed it.
+// OnGroupCreated opens a new group for delivery, once the metadata log has committed it.
 func (s *Service) GroupCreated(group, topic uint16, policy protocol.StartPolicy) {
 	if s.groups[group] != nil {
 		return
@@ -158,9 +158,9 @@ func (s *Service) openGroup(m *metadata.Group) {
 }
 
 // openReaderSet creates a reader for each partition. A cursor that is missing from the ledger starts where policy says.
-// That is safe: either the cursor is new, or the broker crashed before its START was committed, and then no member was
-// admitted and nothing was delivered. added is how many partitions the topic has gained since the group or member
-// began. Those partitions are read from their first message.
+// That is safe even after a crash, because nothing is delivered before a cursor's start position is committed. The
+// parameter added is how many partitions the topic has gained since the group or member began. Those partitions are
+// read from their first message.
 func (s *Service) openReaderSet(g *groupDelivery, member uint64, policy protocol.StartPolicy, added uint16) {
 	t, ok := s.cfg.Topics.Topic(g.topic)
 	if !ok {
@@ -232,7 +232,7 @@ func (s *Service) ledgerOptions(gs *metadata.GroupSettings) ledger.Options {
 	return o
 }
 
-// GroupConfigured reports that a group's new settings are committed.
+// OnGroupConfigured applies a group's new settings, once they are committed.
 func (s *Service) GroupConfigured(group uint16) {
 	g, m := s.groups[group], s.cfg.Host.Meta().Group(group)
 	if g == nil || m == nil {
@@ -268,15 +268,15 @@ func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 	g.paused = g.paused || g.withheld
 }
 
-// GroupStarted reports whether the group's start position in each partition is committed. For a broadcast group, see
-// MemberStarted.
+// GroupStartCommitted reports whether the group's start position in each partition is committed. For a broadcast group,
+// see MemberStartCommitted.
 func (s *Service) GroupStarted(group uint16) bool {
 	g := s.groups[group]
 	// g is nil if openGroup could not open the group, which it has logged. There is nothing to wait for then.
 	return g == nil || g.broadcast || g.readerSets[0].hasStarted()
 }
 
-// GroupDeleted reports that a group's deletion is committed.
+// OnGroupDeleted stops a group's deliveries and removes its cursors, once its deletion is committed.
 func (s *Service) GroupDeleted(group uint16) {
 	g := s.groups[group]
 	if g == nil {
@@ -295,14 +295,14 @@ func (s *Service) KnowsGroup(group uint16) bool {
 		func(d *Loop) bool { return d.ledger.book.Knows(group) })
 }
 
-// MemberJoined starts the cursors of a new member of a broadcast group.
+// OnBroadcastMemberJoined starts the cursors of a new member of a broadcast group.
 func (s *Service) MemberJoined(group uint16, member uint64, policy protocol.StartPolicy) {
 	if g := s.groups[group]; g != nil && g.readerSetOf(member) == nil {
 		s.openReaderSet(g, member, policy, 0)
 	}
 }
 
-// MemberStarted reports whether the start position of a broadcast group's member is committed in each partition.
+// MemberStartCommitted reports whether the start position of a broadcast group's member is committed in each partition.
 func (s *Service) MemberStarted(group uint16, member uint64) bool {
 	g := s.groups[group]
 	if g == nil {
@@ -312,7 +312,7 @@ func (s *Service) MemberStarted(group uint16, member uint64) bool {
 	return set == nil || set.hasStarted()
 }
 
-// MemberGone forgets the cursors of a member of a broadcast group.
+// OnBroadcastMemberGone forgets the cursors of a member of a broadcast group.
 func (s *Service) MemberGone(group uint16, member uint64) {
 	g := s.groups[group]
 	if g == nil || !g.broadcast {

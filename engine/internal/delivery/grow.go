@@ -2,7 +2,8 @@ package delivery
 
 import "github.com/mortarmq/mortarmq/protocol"
 
-// GroupGrown reports that partitions were added to a group's topic. The group reads them from their first message.
+// OnPartitionsAdded tells the service that partitions were added to a group's topic. The group reads them from their
+// first message.
 func (s *Service) GroupGrown(group uint16) {
 	g := s.groups[group]
 	if g == nil {

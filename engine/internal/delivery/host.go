@@ -17,22 +17,23 @@ type (
 type Host interface {
 	// Any loop may call the following methods at any time.
 
-	// JournalIncarnation returns the incarnation of a topic id that a journal's records belong to. It changes only
-	// during a pause.
+	// JournalIncarnation returns the incarnation of the topic to which a journal's records with this topic id belong.
+	// It changes only during a pause.
 	JournalIncarnation(journal int, topic uint16) uint64
 	// RequestPause asks the coordinator to pause the loops and call Service.RunPauseRequests.
 	RequestPause()
-	// ReadDone asks the coordinator to pause the loops and call Service.ReadDone.
+	// QueueFinishedRead asks the coordinator to pause the loops and call Service.HandleFinishedRead.
 	ReadDone(*wal.ReadRequest)
-	// ReportFailure and CannotFollow report failures that only an operator can repair. ReportFailure means that
-	// delivery has stopped on a journal. CannotFollow means that a follower cannot apply a journal's ledger record.
+	// ReportFailure and ReportFollowerFailure report failures that only an operator can repair. ReportFailure means
+	// that delivery has stopped on a journal. ReportFollowerFailure means that a follower cannot apply a journal's
+	// ledger record.
 	ReportFailure(text string)
 	CannotFollow(journal int, err error)
 
 	// The following methods are called only during a pause.
 
 	Meta() *metadata.State
-	// Writable returns nil if records can be committed, and otherwise the reason why they cannot.
+	// CheckWritable returns nil if records can be committed, and otherwise the reason why they cannot.
 	Writable() error
 	// EnsureTopic creates one of the broker's own topics unless it exists. done is called once, during this pause or a
 	// later one.

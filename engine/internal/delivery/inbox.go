@@ -40,7 +40,7 @@ type event struct {
 	kind               eventKind
 	requests           *port.Batch
 	round              *wal.Round
-	committedAt        time.Duration // when round was committed; see deliveryTimer
+	committedAt        time.Duration // when round was committed; see deliveryLatencyMeter
 	writtenRoundNumber wal.RoundNumber
 	read               *wal.ReadRequest
 	client             Client
@@ -62,8 +62,8 @@ type Inbox interface {
 // Inbox returns the loop's inbox.
 func (d *Loop) Inbox() Inbox { return d.inbox }
 
-// Submit queues a batch of requests; see port.Inboxes. If lend is true, the loop was not woken, and the caller must
-// call Lend soon.
+// Submit queues a batch of requests; see port.Inboxes. If the result lend is true, the loop was not woken. The caller
+// must then soon call Lend, which runs a turn on the caller's thread.
 func (d *Loop) Submit(b *port.Batch) (lend bool) {
 	_, lend = port.Submit(d.inbox, &d.backlog, event{kind: evRequests, requests: b}, b, true)
 	return lend
@@ -84,7 +84,7 @@ func (d *Loop) CommitRound(r *wal.Round) (urgent bool) {
 // Do runs f in the loop's next turn, or in a pause before that. It reports false if the loop has stopped.
 func (d *Loop) Do(f func()) bool { return d.inbox.Push(event{kind: evRunFunc, funcToRun: f}) }
 
-// Written reports that the rounds up to n have been written back to their segments.
+// OnRoundsWrittenBack tells the loop that the rounds up to n have been written back to their segments.
 func (d *Loop) Written(n wal.RoundNumber) {
 	d.inbox.Push(event{kind: evRoundsWritten, writtenRoundNumber: n})
 }
@@ -96,11 +96,11 @@ func (d *Loop) FreeMemory() {
 	}
 }
 
-// Writable reports that a client's outstanding bytes fell below port.OutboundPause.
+// OnClientWritable tells the loop that a client's unsent data has fallen below port.OutboundPause.
 func (d *Loop) Writable(c Client) { d.inbox.Push(event{kind: evWritable, client: c}) }
 
-// Interrupt ends a client's waiting PULLs. It must be called on the loop that Service.Home returns for the client, so
-// that it cannot overtake PULLs that are still in that loop's inbox.
+// InterruptPulls ends a client's waiting PULLs. It must be called on the loop that Service.HomeLoopOf returns for the
+// client, so that it cannot overtake PULLs that are still in that loop's inbox.
 func (d *Loop) Interrupt(c Client) { d.inbox.Push(event{kind: evInterruptPulls, client: c}) }
 
 func (d *Loop) queueFinishedRead(req *wal.ReadRequest) {
@@ -109,7 +109,7 @@ func (d *Loop) queueFinishedRead(req *wal.ReadRequest) {
 	}
 }
 
-// Discard releases the memory or file range of a finished read that no loop will handle.
+// ReleaseUnhandledRead releases the memory or file range of a finished read that no loop will handle.
 func Discard(req *wal.ReadRequest) { logread.Discard(req) }
 
 // drainInbox handles the queued events.
@@ -169,21 +169,21 @@ func (d *Loop) onRoundsWritten(n wal.RoundNumber) {
 	d.trimTail()
 }
 
-// Round applies a committed round that came through the coordinator instead of the loop's inbox. r is borrowed.
+// ApplyRound applies a committed round that came through the coordinator instead of the loop's inbox. r is borrowed.
 func (s *Service) Round(journal int, r *wal.Round) { s.loops[journal].applyRound(r) }
 
-// Request handles a request that came through the coordinator. payload is borrowed.
+// HandleRequest handles a request that came through the coordinator. payload is borrowed.
 func (s *Service) Request(r *Request, payload []byte) {
 	s.loops[s.layout.LoopOf(r.Client, r.Op, payload)].handleRequest(r, payload)
 }
 
-// Read starts a read that came through the coordinator.
+// StartFetch starts a fetch that came through the coordinator.
 func (s *Service) Read(r *port.Read) { s.loopOf(uint16(r.Fetch.TopicID), r.Fetch.Partition).onRead(r) }
 
-// Interrupt ends a client's waiting PULLs, for an interruption that came through the coordinator.
+// InterruptPulls ends a client's waiting PULLs, for an interruption that came through the coordinator.
 func (s *Service) Interrupt(c Client) { s.Home(c).interruptPulls(c) }
 
-// ReadDone takes a finished read that came through the coordinator.
+// HandleFinishedRead handles a finished disk read that came through the coordinator.
 func (s *Service) ReadDone(req *wal.ReadRequest) {
 	for _, d := range s.loops {
 		if d.reads.Awaits(req) {

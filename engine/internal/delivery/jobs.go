@@ -9,11 +9,11 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxWaitingJobRequests is how many PUB_ONCE requests may be queued in one loop. The same limit applies separately to
+// maxQueuedOnceOrCancel is how many PUB_ONCE requests may be queued in one loop. The same limit applies separately to
 // CANCEL requests.
 const maxWaitingJobRequests = 4096
 
-// jobRequests serves PUB_ONCE and CANCEL for one loop; see docs/internals/jobs.md.
+// pubOnceAndCancel serves PUB_ONCE and CANCEL for one loop; see docs/internals/jobs.md.
 type jobRequests struct {
 	ids       dedupIDs
 	marks     cancelMarks
@@ -70,7 +70,8 @@ func (j *jobRequests) refuseQueued(code protocol.ErrorCode, text string) {
 	j.canceller.refuseQueued(refusal)
 }
 
-// jobGate holds the request checks and the response code that PUB_ONCE and CANCEL have in common.
+// onceAndCancelBase holds what the handlers of PUB_ONCE and CANCEL have in common: checking a request and sending its
+// response.
 type jobGate struct {
 	tables  *tableWriter
 	topics  *port.Topics
@@ -87,8 +88,8 @@ func (g *jobGate) resolvePartition(r *Request, f feature.Feature, topic uint32, 
 	if refusal := g.tables.Unwritable(); refusal != nil && refusal.Code != protocol.CodeFeatureNotEnabled {
 		return nil, nil, refusal
 	}
-	// A repeated request gets its response from the tables, without a commit that would prove that this node still
-	// leads. The leader lease is therefore checked here, because a newer leader may have changed the tables.
+	// Refuse the request if the leader lease has expired, because a newer leader may have changed the tables. A
+	// repeated request is served from the tables alone, so no commit would reveal that.
 	if g.replica.leaseHasEnded() {
 		return nil, nil, port.Refused(protocol.CodeReadOnlyDegraded, "the leader's lease has expired: retry")
 	}

@@ -15,9 +15,9 @@ const (
 	deletedRowsPerWrite = 512
 )
 
-// lockedTable is a ledger.PackedTable with a lock for each row. The table shows only committed values, so a row that is
-// being written may be about to change. A write therefore locks its rows until it ends, and a request that depends on a
-// locked row waits.
+// rowLockingTable is a ledger.PackedTable with a lock for each row. The table shows only committed values, so a row
+// that is being written may be about to change. A write therefore locks its rows until it ends, and a request that
+// depends on a locked row waits.
 type lockedTable struct {
 	*ledger.PackedTable
 	id         ledger.TableID
@@ -28,7 +28,7 @@ func newLockedTable(book *ledger.Book, id ledger.TableID) lockedTable {
 	return lockedTable{book.Packed(id), id, make(map[ledger.PackedKey]bool)}
 }
 
-// rowWrite is a table write that locks the rows that it changes; see lockedTable.
+// rowWrite is a table write that locks the rows that it changes; see rowLockingTable.
 type rowWrite struct {
 	port.Write
 	locks []rowLock
@@ -66,8 +66,8 @@ func (w *rowWrite) propose(tables *tableWriter, done func(*port.Refusal)) {
 	}
 }
 
-// rowSweeper deletes the rows of a table that have expired or whose topic is deleted. It scans the whole table, a few
-// rows per turn. It therefore needs no index of expiry times, which a new leader would have to rebuild.
+// expiredRowSweeper deletes the rows of a table that have expired or whose topic is deleted. It scans the whole table,
+// a few rows per turn. It therefore needs no index of expiry times, which a new leader would have to rebuild.
 type rowSweeper struct {
 	table     *lockedTable
 	isExpired func(key *ledger.PackedKey, value []byte) bool

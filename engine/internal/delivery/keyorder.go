@@ -14,13 +14,13 @@ import (
 // ordered. After a change of leader, a member can still resume its lease on a message whose key has not been read yet.
 
 const (
-	// maxAdmittedPerStep bounds how many messages one call of admitMessages admits.
+	// maxAdmittedPerCall bounds how many messages one call of admitMessages admits.
 	maxAdmittedPerStep = 1024
 	// admitBudgetBytes is charged to the turn's byte budget for each admitted message.
 	admitBudgetBytes = 16
 )
 
-// keyReader reads the keys of messages for the cursors of one loop.
+// orderingKeyReader reads the keys of messages for the cursors of one loop.
 type keyReader struct {
 	clock       *turnTime
 	deliveryIDs *deliveryIDs
@@ -28,7 +28,7 @@ type keyReader struct {
 	message     logread.Message
 }
 
-// keyOf returns the hash of the key that orders message seq of rec. Delayed messages and those without a key are
+// keyHashOf returns the hash of the key that orders message seq of rec. Delayed messages and those without a key are
 // unordered, and get ledger.NoKey.
 func (k *keyReader) keyOf(p *partition, rec *wal.Record, seq ledger.Sequence) (ledger.KeyHash, error) {
 	if rec.DelayMs > 0 {
@@ -41,9 +41,10 @@ func (k *keyReader) keyOf(p *partition, rec *wal.Record, seq ledger.Sequence) (l
 	return max(ledger.KeyHash(xxhash.Sum64(k.message.Key)), ledger.NoKey+1), nil
 }
 
-// admitMessages admits new messages to the cursor, beginning with the one in hit, until want of them are ready for
-// delivery. It returns how many it admitted, including those that must wait for their key. It stops before a delayed,
-// redriven or filtered message, which sendFrom has to examine.
+// admitMessages admits new messages to the cursor, beginning with the one in hit, and stops when enough of them are
+// ready for delivery. The parameter want is the number needed. It returns how many it admitted, including those that
+// must wait for their key. It stops before a delayed, redriven or filtered message, which sendFromPartition has to
+// examine.
 func (k *keyReader) admitMessages(rd *groupReader, hit *logread.Hit, want int) (n int, err error) {
 	cur, rec, rest := rd.cur, hit.Record, hit.Data[hit.Size:]
 	room := min(cur.AdmitRoom(), maxAdmittedPerStep)
@@ -83,22 +84,22 @@ func (d *Loop) admitNewMessages(con *consumer, rd *groupReader, budget *int) boo
 	if rd.cur.Behind() > 0 {
 		rd.prefetcher.Keep(&d.currentRecord)
 	}
-	// sendFrom fires due spans when the cursor has nothing to offer. That may never happen while new messages keep
-	// being admitted, so they are fired here too.
+	// Also make the due delayed messages deliverable. sendFromPartition does that when the cursor has nothing to send,
+	// which may never happen while new messages keep being admitted.
 	d.delays.adoptParcelsAndFireDue(rd)
 	return true
 }
 
-// recoverKeys reads the keys of the messages that were unfinished when this node began to lead, since the ledger does
-// not record keys. It returns stopNone when all are known.
+// rereadOrderingKeys reads the keys of the messages that were unfinished when this node began to lead, since the ledger
+// does not record keys. It returns stopNone when all are known.
 func (d *Loop) recoverKeys(rd *groupReader, budget *int) stopReason {
 	for seq, ok := rd.cur.Unread(); ok; seq, ok = rd.cur.Unread() {
 		key, at := ledger.NoKey, wal.Sequence(seq)
 		if *budget <= 0 {
 			return stopTurnEnded
 		}
-		// The key of a removed message is not needed. Either the message is delayed and thus unordered, or it is
-		// dropped when the cursor offers it.
+		// Read the message only if it is still in the segments. A removed message needs no key: a delayed one is not
+		// ordered, and any other is dropped instead of sent.
 		kind := logread.Removed
 		if !rd.part.Removed(at) && rd.part.NextStored(at) == at {
 			kind, _ = rd.seek(seq, &d.currentRecord)

@@ -23,8 +23,8 @@ func (s *Service) SendLeaseTime(sub *Subscription) {
 	d.flushLater(sub.Client)
 }
 
-// refuseUnlessNegotiated refuses a request that uses a field which only SubFlagLeases allows, unless the subscription
-// has that flag. It reports whether it refused.
+// refuseWithoutLeasesFlag refuses a request if its subscription lacks SubFlagLeases, and reports whether it refused.
+// The parameter field names the part of the request that needs the flag.
 func (d *Loop) refuseUnlessNegotiated(r *Request, con *consumer, field string) bool {
 	if con.sub.Leases {
 		return false

@@ -23,7 +23,7 @@ const (
 	// proposeRetryDelay is the wait before a record that the journal has refused is proposed again.
 	proposeRetryDelay = 10 * time.Millisecond
 	// Deliveries are normally written to the ledger in the same record as the next ACK or NACK. They get a record of
-	// their own only after deliverRecordDelay, or once maxUnrecordedDeliveryRuns ranges of consecutive sequences have
+	// their own only after deliverRecordDelay, or once maxUnrecordedDeliveryRanges ranges of consecutive sequences have
 	// accumulated. No client waits for that record, and an extra round would delay the publishes and ACKs that follow.
 	deliverRecordDelay        = 20 * time.Millisecond
 	maxUnrecordedDeliveryRuns = 128
@@ -31,13 +31,13 @@ const (
 	// checkpoint is written less often, so that it costs no more than the replay that it saves; see checkpointDue.
 	checkpointIntervalBytes   = 16 << 20
 	checkpointIntervalRecords = 1 << 16
-	// A checkpoint is also written once checkpointIntervalSpanMsgs messages have been added to spans since the last
-	// one.
+	// A checkpoint is also written once checkpointIntervalSpanMsgs delayed messages have been added to spans
+	// (ledger.Span) since the last one.
 	checkpointIntervalSpanMsgs = 1 << 21
 	// checkpointBytesPerRecord is how many bytes of checkpoint are considered to cost as much as replaying one record.
 	checkpointBytesPerRecord = 256
-	// prepareCheckpointPercent is how far into the checkpoint interval, in percent, the memory for the next checkpoint
-	// is allocated.
+	// The memory for the next checkpoint is allocated when prepareCheckpointPercent percent of the checkpoint interval
+	// has passed.
 	prepareCheckpointPercent = 90
 )
 
@@ -47,13 +47,13 @@ type ledgerLog struct {
 	journal int
 	book    *ledger.Book
 	effects ledger.Effects
-	// err is set once the ledger cannot be trusted, for example because a committed record could not be applied.
+	// fatalErr is set once the ledger cannot be trusted, for example because a committed record could not be applied.
 	err            error
-	copyInProgress bool // the journal is being copied from another node; see Service.Silence
+	copyInProgress bool // the journal is being copied from another node; see Service.BeginJournalCopy
 
 	recordToPropose []byte // the record that is being proposed
 	awaitsRetry     bool   // the journal has refused recordToPropose, which is proposed again at retryAt
-	refusalLogged   bool   // that refusal has been logged
+	refusalLogged   bool   // the refusal of recordToPropose has been logged
 	retryAt         time.Duration
 	lastProposalID  uint64
 	// postponedUntil is when the queued events must be proposed, or 0 if they are not being postponed.
@@ -63,8 +63,8 @@ type ledgerLog struct {
 	// set if the journal may hold back the latest record until it flushes a publish anyway.
 	clientAwaitsResponse, lastRecordDeferrable bool
 	// pendingResponses wait for their ledger records to commit, in the order of their events. The responses that belong
-	// to proposedRecords come first, and each of those records knows how many it has. unproposedResponses counts the
-	// remaining responses, whose events are not in a record yet.
+	// to proposedRecords come first, and each of those records knows how many it has. unproposedResponseCount counts
+	// the remaining responses, whose events are not in a record yet.
 	pendingResponses    container.Deque[pendingResponse]
 	proposedRecords     container.Deque[proposedRecord]
 	unproposedResponses int
@@ -73,7 +73,7 @@ type ledgerLog struct {
 	bytesSinceCheckpoint   int
 	recordsSinceCheckpoint int
 	lastSnapshotBytes      int
-	lastPackedBytes        int // the part of lastSnapshotBytes that is in packed tables
+	lastPackedBytes        int // the part of lastSnapshotBytes that is in ledger.PackedTable rows
 	checkpointBuffer       checkpointBuffer
 	// unsavedCheckpointSeq is the ledger position of a checkpoint that a background goroutine is still assembling, or 0
 	// if there is none.
@@ -144,8 +144,8 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 		}
 		d.unflushed.ownJournal = true
 		if err := l.submit(d.s.cfg.Log); err != nil {
-			// The ledger no longer queues these events, so recordToPropose must be kept and retried. Service.Failed
-			// handles a permanent failure of the journal.
+			// The ledger no longer queues these events, so recordToPropose must be kept and retried.
+			// Service.OnJournalsFailed handles a permanent failure of the journal.
 			if !l.refusalLogged {
 				d.log.Warn("the journal refused a ledger record; retrying", logevent.LedgerWriteRefused.Attr(),
 					slog.Int("journal", l.journal), slog.Any("err", err))
@@ -164,7 +164,7 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 	}
 }
 
-// canAwaitPublish reports whether the queued events may wait to share the flush of a publish.
+// canWaitForPublishFlush reports whether the queued events may wait to share the flush of a publish.
 func (l *ledgerLog) canAwaitPublish() bool { return !l.clientAwaitsResponse && l.book.Deferrable() }
 
 // mayPropose reports whether another ledger record may be proposed. One urgent record is allowed beyond
@@ -183,8 +183,9 @@ func (l *ledgerLog) submit(log port.Log) error {
 	return log.ProposeLedger(l.journal, l.lastProposalID+1, l.recordToPropose)
 }
 
-// respondToWithdrawn handles the responses that will get no ledger record, because a cursor reset has withdrawn their
-// events. To keep responses in order, it sends them only after the responses that wait for proposed records.
+// respondWithoutRecord handles the responses that have no ledger record to wait for, because a cursor reset has
+// discarded their queued events. It sends them at once if no record is in flight. Otherwise they follow the newest
+// proposed record, which keeps all responses in order.
 func (d *Loop) respondToWithdrawn(l *ledgerLog) {
 	if l.proposedRecords.Len() > 0 {
 		l.proposedRecords.Back().responseCount += l.unproposedResponses
@@ -293,7 +294,7 @@ func (d *Loop) respondToOldest(l *ledgerLog, n int, code protocol.ErrorCode) {
 	}
 }
 
-// applyEffects wakes the cursors that the ledger reports as ready, and passes failed messages to the dead-letter
+// applyLedgerEffects wakes the cursors that the ledger reports as ready, and passes failed messages to the dead-letter
 // writer.
 func (d *Loop) applyEffects(l *ledgerLog) {
 	for _, cur := range l.effects.Ready {

@@ -37,8 +37,8 @@ type tokenBucket struct {
 // unitsPerToken is the value of one token in tokenBucket.scaledTokens.
 const unitsPerToken = int64(time.Minute)
 
-// refill adds the tokens earned up to the monotonic time now, and returns how many whole tokens the bucket has. Each
-// loop reads the clock itself, so now may be earlier than filledAt.
+// refill adds the tokens earned up to the monotonic time now, and returns how many whole tokens the bucket has. The
+// parameter now may be earlier than refilledAt, because each loop reads the clock itself.
 func (b *tokenBucket) refill(now time.Duration) int64 {
 	elapsed := min(max(now-b.filledAt, 0), time.Minute)
 	capacity := max(b.perMinute*int64(rateBurstPeriod), unitsPerToken)
@@ -54,7 +54,7 @@ func (b *tokenBucket) nextTokenAt() time.Duration {
 // queueLimiter enforces a work queue's limits on its jobs in flight and on its delivery rate. All loops share it.
 //
 // A member that is stopped by a limit joins the queue's wait list. Loop.wakeNextMember wakes no member while the limit
-// applies. It is called again whenever a lease or a reservation ends, and by a timer when the bucket has a token.
+// applies. wakeNextMember is called again when a lease ends, when a reservation ends, and when the bucket has a token.
 type queueLimiter struct {
 	// leaseCount is the number of the queue's jobs in flight. The cursors update it, so it includes resumed leases and
 	// leases that no member holds.
@@ -64,7 +64,7 @@ type queueLimiter struct {
 	mu          sync.Mutex
 	maxInFlight int64 // 0 means no limit
 	bucket      tokenBucket
-	// reservedDeliveries counts the deliveries that loops have been granted by reserve and have not yet released.
+	// reservedDeliveries counts the deliveries that loops have been granted by reserve, until they call endReservation.
 	reservedDeliveries int64
 	// tokenTimerAt is the deadline of the latest timer that waits for a token.
 	tokenTimerAt time.Duration
@@ -104,7 +104,7 @@ func (l *queueLimiter) countLeasesOf(cur *ledger.Cursor) {
 // limit that prevents them. The caller must hold l.mu.
 func (l *queueLimiter) allowedDeliveries(wanted int64, now time.Duration) (allowed int64, limit string) {
 	allowed = wanted
-	// Refill in every case, because allowsOrSetsTimer relies on a current filledAt.
+	// Refill in every case, because allowsOrSetsTimer relies on a current refilledAt.
 	tokens := l.bucket.refill(now)
 	if l.maxInFlight > 0 {
 		allowed = min(allowed, l.maxInFlight-l.leaseCount.Load()-l.reservedDeliveries)
@@ -121,8 +121,8 @@ func (l *queueLimiter) allowedDeliveries(wanted int64, now time.Duration) (allow
 	return allowed, ""
 }
 
-// reserve reserves up to wanted deliveries, and returns how many the caller may make. The caller must call release
-// afterwards.
+// reserve reserves as many of the wanted deliveries as the limits allow, and returns their number. The caller must call
+// endReservation afterwards.
 func (l *queueLimiter) reserve(wanted uint32, now time.Duration) uint32 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -134,7 +134,7 @@ func (l *queueLimiter) reserve(wanted uint32, now time.Duration) uint32 {
 	return uint32(allowed)
 }
 
-// release ends a reservation, and takes a token for each delivery that was made.
+// endReservation ends a reservation, and takes a token for each delivery that was made.
 func (l *queueLimiter) release(reserved, used uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -151,7 +151,8 @@ func (l *queueLimiter) allowsOrSetsTimer(d *Loop, q *workQueue) bool {
 	defer l.mu.Unlock()
 	allowed, limit := l.allowedDeliveries(1, d.monotonicNow)
 	if limit == rateLimitName {
-		// filledAt is the latest time that any loop has seen, so a timer after it has not fired yet.
+		// Set a timer unless an early enough one is pending. refilledAt is the latest time that any loop has seen, so a
+		// timer with a later deadline has not fired yet.
 		if at := l.bucket.nextTokenAt(); l.tokenTimerAt <= l.bucket.filledAt || at < l.tokenTimerAt {
 			l.tokenTimerAt = at
 			d.queueTimers.add(at, q)
@@ -160,15 +161,16 @@ func (l *queueLimiter) allowsOrSetsTimer(d *Loop, q *workQueue) bool {
 	return allowed > 0
 }
 
-// sendWithinLimits calls Loop.sendFrom, within the limits of the consumer's work queue if it has any. It returns
-// stopQueueLimit if those limits allow no delivery.
+// sendWithinLimits calls Loop.sendFromPartition, within the limits of the consumer's work queue if it has any. It
+// returns stopQueueLimit if those limits allow no delivery.
 func sendWithinLimits(con *consumer, rd *groupReader, p *pull, most uint32, budget *int) stopReason {
 	d := rd.loop
 	if con.workQueue == nil || con.workQueue.limiter == nil {
 		return d.sendFrom(con, rd, p, most, budget)
 	}
 	l, creditBefore := con.workQueue.limiter, con.credit.availableCount
-	// Jobs that an earlier leader delivered may still be running, and are not counted until their members resume them.
+	// Deliver nothing around a change of leader. Jobs that an earlier leader delivered may still be running, and they
+	// do not count toward the limit until their members resume their leases.
 	if l.maxInFlight > 0 && rd.holdDuringHandover() {
 		return stopEmpty
 	}

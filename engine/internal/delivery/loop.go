@@ -21,7 +21,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Loop delivers the partitions of one journal. Drive it with Run or with Step.
+// Loop delivers the partitions of one journal. Either call Run once, or call Step for each turn.
 //
 // Events only change state and queue consumers. Messages are sent, and ledger records proposed, at the end of a turn,
 // so everything that arrived together shares one record and one flush per connection.
@@ -68,16 +68,15 @@ type Loop struct {
 	fileIdleTimers timerHeap[*groupReader] // when to release a reader's unused file ranges
 
 	sendQueue           container.Deque[*consumer]   // consumers that may be sent something
-	creditReserveTimers timerHeap[*consumer]         // when to stop reserving credit for a starved reader
+	creditReserveTimers timerHeap[*consumer]         // when to stop saving credit for a large message
 	suspectDrainTimers  timerHeap[*suspectScheduler] // when to stop waiting for a consumer to become idle
 	queueTimers         timerHeap[queueTimer]
 	pullTimers          pullTimers
 	piggyback           piggybackQueue
 	deliveryIDIssuer    deliveryIDs
 	clockSteps          stepDetector
-	// retriesReviewedThisTurn is set if skipUnwantedRetries examined a message in this turn. A review may set a timer
-	// in the ledger without writing a record. No commit would then wake the loop, so tick has to read the ledger's next
-	// timer again.
+	// retriesReviewedThisTurn is set if skipUnwantedRetries examined a message in this turn. That can set a timer in
+	// the ledger without writing a record, so tick has to read the ledger's next timer again.
 	retriesReviewedThisTurn bool
 
 	scratch
@@ -93,7 +92,7 @@ type turnTime struct {
 func (t *turnTime) Now() time.Duration { return t.leaseNow }
 func (t *turnTime) WallMs() uint64     { return t.wallMs }
 
-// topicSource looks up topics and creates the broker's own.
+// topicSource looks up topics and creates the broker's internal topics.
 type topicSource struct {
 	*port.Topics
 	EnsureTopic func(name string, partitions uint16, done func(topic uint16, err error)) // see Host
@@ -115,10 +114,10 @@ type scratch struct {
 	creditMsg      protocol.Credit
 }
 
-// driver decides which thread runs a loop's turns.
+// turnDriver decides which thread runs a loop's turns.
 type driver struct {
-	// driving gives the right to run the loop's turns. Run's goroutine holds it except while it sleeps, and a caller of
-	// Lend holds it during an inline turn.
+	// turnLock is held by whoever runs the loop's turns. Run's goroutine holds it except while it sleeps. Lend holds it
+	// while it runs a turn on its caller's thread.
 	driving sync.Mutex
 	// canRunInline is set while Run's goroutine sleeps. wakeAt is the monotonic time at which that sleep ends by
 	// itself.
@@ -130,13 +129,13 @@ type driver struct {
 	pulse                 loopwatch.Pulse
 }
 
-// unflushedJournals says which journals have proposals that are not flushed yet.
+// unflushedJournals says which journals have been given proposals that the loop has yet to hand over for writing.
 type unflushedJournals struct{ ownJournal, otherJournals bool }
 
 func newLoop(s *Service, journal int) *Loop {
 	cfg, n := &s.cfg, len(s.cfg.Sleepers)
-	// MaxOpen is divided among the loops, but each loop's part has a minimum, so that a single partition can still
-	// reach ledger.MaxDeferred.
+	// MaxOpenMessages is divided among the loops, but each loop's part has a minimum, so that a single partition can
+	// still reach ledger.MaxDeferred.
 	room := ledger.NewRoom(max(cfg.MaxOpen/n, min(cfg.MaxOpen, 2*ledger.MaxDeferred)))
 	d := &Loop{
 		s: s, host: cfg.Host, topics: cfg.Topics, log: cfg.Logger, journal: journal,
@@ -213,7 +212,8 @@ func (d *Loop) Run(ctx context.Context) {
 	}
 }
 
-// Step runs one turn, outside a pause, and returns the monotonic time at which the next one is due, or wal.Never.
+// Step waits until the loops are not paused, and runs one turn. It returns the monotonic time at which the next turn is
+// due, or wal.Never.
 func (d *Loop) Step() time.Duration {
 	if !d.s.pauseLock.TryRLock() {
 		d.pulse.WaitFor(d.s.pauseLock.RLock)
@@ -253,7 +253,7 @@ func (d *Loop) Lend() {
 	}
 }
 
-// Watched returns what package loopwatch needs to detect that this loop has stalled. Any goroutine may call it.
+// StallWatchInfo returns what package loopwatch needs to detect that this loop has stalled. Any goroutine may call it.
 func (d *Loop) Watched() loopwatch.Loop {
 	return loopwatch.Loop{
 		Name: fmt.Sprintf("delivery loop %d", d.journal), Pulse: &d.pulse, Wake: d.inbox.Rouse,
@@ -290,8 +290,8 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
 func (d *Loop) readClock() {
 	behind := d.monotonicNow - d.leaseNow
 	step := d.clockSteps.readAndDetectStep(d.s.cfg.Clock, &d.turnTime)
-	// Delays follow real time, so the ledger has to know how long the lease clock was stopped.
-	// A follower skips this, because it computes the delays from the wall clock when it becomes the leader.
+	// Tell the ledger how long the lease clock was stopped, because message delays keep running meanwhile. Only a
+	// leader needs this. A follower computes the delays from the wall clock when it becomes the leader.
 	if missed := d.monotonicNow - d.leaseNow - behind; missed > 0 && !d.s.state.Standby {
 		d.ledger.book.LeftOut(missed)
 	}
@@ -358,8 +358,8 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 	return next, next != 0
 }
 
-// nextRealTimeDeadline returns the earliest of the timers that use real time, which never stops, such as those of
-// PULLs, fetches and read retries. The result is converted to the lease clock, or is 0 if there is none.
+// nextRealTimeDeadline returns the earliest deadline among the timers that use the monotonic clock, such as those of
+// PULLs, fetches and read retries. The result is converted to the lease clock. It is 0 if no such timer is pending.
 func (d *Loop) nextRealTimeDeadline() time.Duration {
 	_, pull := d.pullTimers.earliestDeadline()
 	pull = earliest(pull, earliest(d.compactor.Next(), d.piggyback.nextDeadline()))

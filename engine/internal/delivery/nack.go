@@ -37,8 +37,9 @@ func deadLetterHeaders(m *batch.Message, text []byte, givenUp bool) batch.Header
 	if givenUp {
 		with = with.With(nil, protocol.GivenUpHeader, []byte(protocol.GivenUpByOperator))
 	}
-	// The size includes the longest possible tag because a tag is counted twice, and the key because a long key becomes
-	// a header; see batch.Message.Check.
+	// Leave out the failure's details if the message could become too large. The size includes the key, because a long
+	// key becomes a header. It also includes the longest possible tag, because a tag is counted twice; see
+	// batch.Message.Check.
 	if !with.WithinLimits() || len(m.Key)+len(m.Value)+len(with)+batch.MaxTagLen > protocol.MaxValueLen {
 		return own
 	}

@@ -18,9 +18,11 @@ const (
 	// One search makes at most maxDueSearchReads reads of dueSearchReadBytes each.
 	maxDueSearchReads  = 16
 	dueSearchReadBytes = 64 << 10
-	// maxOpenJobsSearched is how many jobs in the cursor's window one search may read.
+	// maxReachedJobsSearched is how many jobs one search may read among those that the cursor has reached but not
+	// finished.
 	maxOpenJobsSearched = 64
-	// dueStepsPerTurn bounds the work of a turn. A step examines one record or openEntriesPerStep entries of a cursor.
+	// dueSearchStepsPerTurn bounds the work of a turn. A step examines one record or cursorEntriesPerStep entries of a
+	// cursor.
 	dueStepsPerTurn    = 256
 	openEntriesPerStep = 64
 )
@@ -46,17 +48,17 @@ type dueSearch struct {
 	complete bool
 }
 
-// dueSample is what the dueSampler has found for one reader.
+// dueSample is what the oldestDueSampler has found for one reader.
 type dueSample struct {
 	oldestJob dueJob
 	takenAtMs uint64
-	// openSearch covers the jobs in the cursor's window, and freshSearch the jobs that the cursor has not reached.
-	// freshSearch continues where the previous sample stopped, because a queue without workers can have any number of
-	// delayed jobs.
+	// reachedSearch covers the unfinished jobs that the cursor has reached, and unreachedSearch the jobs that the
+	// cursor has not reached. unreachedSearch continues where the previous sample stopped, because a queue without
+	// workers can have any number of delayed jobs.
 	openSearch, freshSearch dueSearch
 }
 
-// dueSampler finds the oldest due job for each work-queue reader of one loop. It samples one reader at a time.
+// oldestDueSampler finds the oldest due job for each work-queue reader of one loop. It samples one reader at a time.
 type dueSampler struct {
 	loop         *Loop
 	sampleTimers timerHeap[*groupReader] // when to sample each reader next, in monotonic time
@@ -152,7 +154,8 @@ func (x *dueSampler) searchFreshJobs() {
 }
 
 // examineNextRecord adds the record at search.next to the search, or starts to read that record from disk. It returns
-// false if a read is needed but the sample has used up its reads or the partition is damaged.
+// false if a needed read cannot start. That happens when the sample has used up its reads, and when the partition is
+// quarantined.
 func (x *dueSampler) examineNextRecord(search *dueSearch) bool {
 	rd, seq := x.reader, search.next
 	if inParcel := wal.Sequence(seq) < rd.part.First && rd.part.Survivors == nil; inParcel != x.readsParcels {

@@ -31,7 +31,7 @@ type retriesRequest struct {
 	awaitedLetters []pendingResponse
 }
 
-// Retries serves a RETRIES request. payload is borrowed.
+// ServeRetriesRequest serves a RETRIES request. payload is borrowed.
 func (s *Service) Retries(r *Request, payload []byte) {
 	q := &retriesRequest{s: s, request: *r, changedLoops: map[*Loop]bool{}}
 	if err := q.Decode(payload); err != nil {
@@ -109,7 +109,8 @@ func (q *retriesRequest) checkOverridable(readers []*groupReader) *port.Refusal 
 		return port.Refused(protocol.CodeDLQPathOverflow, "the group reads a dead-letter topic, "+
 			"whose messages cannot be dead-lettered again: reset the group to skip them")
 	case rd.group.disconnected.mayResume(rd.loop.monotonicNow):
-		// Until the members have resumed their leases, a message that a worker is running looks like one that waits.
+		// Refuse until the members have resumed their leases. Before that, a message that a worker is running looks
+		// like one that waits.
 		return port.Refused(protocol.CodeBackpressure,
 			"the leader has changed, and the group's members are still reporting their jobs: retry in a few seconds")
 	}
@@ -149,9 +150,9 @@ func (q *retriesRequest) waitingRetries(rd *groupReader) iter.Seq[ledger.Sequenc
 	}
 }
 
-// effectiveStanding returns the standing that the request acts on. When dead-lettering, it treats a waiting message as
-// held by a consumer if an attempt from before a restart or a change of leader may still be running. Dead-lettering
-// that message would let the next job of its key start too early.
+// effectiveRetryState returns the message's retry state (ledger.Standing) as the request must see it. A request to
+// dead-letter treats a waiting message as held by a consumer if an attempt under an earlier leader, or before a
+// restart, may still be running. Dead-lettering that message would let the next job of its key start too early.
 func (q *retriesRequest) effectiveStanding(standing ledger.Standing, rd *groupReader,
 	seq ledger.Sequence) ledger.Standing {
 	if standing == ledger.AwaitsRetry && q.Action == protocol.RetriesDeadLetter && rd.mayRunEarlierAttempt(seq) {

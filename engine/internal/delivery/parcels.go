@@ -33,7 +33,7 @@ const (
 	parcelValueLen                = ledger.SpanBytes + 8 + 1 + 8
 )
 
-// maxAdoptedParcels is how many parcels one call of adoptParcels turns into spans of a cursor.
+// maxAdoptedParcels is the most parcels that one call of adoptParcels hands to a cursor.
 const maxAdoptedParcels = 4096
 
 // parcel describes the delayed records of a range of a partition that were copied to TimerTopic.
@@ -129,7 +129,7 @@ func (ts *timerStore) mayHaveMessages(p *partition, from wal.Sequence, sinceMs u
 	return len(list) > 0 && list[len(list)-1].span.StoredMs >= sinceMs
 }
 
-// firstStartAtOrAfter returns the first sequence at or after seq at which a group may start, including messages in
+// firstStartableSeq returns the first sequence at or after seq at which a group may start, including messages in
 // parcels.
 func (p *partition) firstStartAtOrAfter(seq wal.Sequence) wal.Sequence {
 	if p.compacted != nil {
@@ -142,8 +142,8 @@ func (p *partition) firstStartAtOrAfter(seq wal.Sequence) wal.Sequence {
 }
 
 // startForTime returns the sequence at which a group must start to get every message stored at or after the time ms.
-// found is the first such message in the segments. If a parcel holds such a message, the group starts at the beginning
-// of that parcel.
+// The parameter found is the first such message in the segments. If a parcel holds such a message, the group starts at
+// the beginning of that parcel.
 func (p *partition) startForTime(ms uint64, found wal.Sequence) wal.Sequence {
 	if p.compacted != nil {
 		return p.compacted.CorrectTimeLookup(ms, found)
@@ -156,8 +156,9 @@ func (p *partition) startForTime(ms uint64, found wal.Sequence) wal.Sequence {
 	return max(found, p.effectiveFirst())
 }
 
-// adoptParcels moves a cursor that is before the start of its partition past the removed messages. The cursor gets a
-// span for each parcel among them, so their delayed messages are still delivered.
+// adoptParcels handles a cursor whose next messages retention has removed from the segments. It moves the cursor past
+// them. For each parcel in the removed range, the cursor gets a span (ledger.Span), so that the parcel's delayed
+// messages are still delivered.
 func (rd *groupReader) adoptParcels() {
 	p, next := rd.part, wal.Sequence(rd.cur.Next())
 	if len(p.parcels) == 0 || next >= p.First || rd.cur.Skipping() {

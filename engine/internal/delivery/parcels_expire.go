@@ -72,7 +72,7 @@ func (ts *timerStore) collectGarbage() wal.Sequence {
 	var garbage []string
 	for key, value := range ts.tables.Table(parcelTable).All() {
 		row, _ := decodeParcel(key, value)
-		// Unused rows count too: until their deletion commits, recovery would load them.
+		// Keep the records of unused rows too, because recovery would load those rows until their deletion commits.
 		first = min(first, row.recordSeq)
 		if pc := ts.liveParcel(&row); pc != nil {
 			live = append(live, pc)
@@ -152,7 +152,8 @@ func (ts *timerStore) moveParcels(list []*parcel) {
 
 // TimerStats counts a topic's spans and the messages that it has in the timer store. Only the leader has these numbers.
 type TimerStats struct {
-	// Spans counts the spans of all groups, and Stored the messages in parcels.
+	// Spans counts the ranges of delayed messages (ledger.Span) in the cursors of all groups. Stored counts the
+	// messages in parcels.
 	Spans, Stored uint64
 }
 

@@ -16,13 +16,14 @@ const (
 	parcelUsageCacheTTL     = 10 * time.Second
 )
 
-// ParcelShare says what fraction of a hidden topic's partition is used by the parcels of one ordinary topic. The hidden
-// topic has one partition in each journal.
+// ParcelSpaceUsage says what fraction of a hidden topic's partition is used by the parcels of one ordinary topic. The
+// hidden topic has one partition in each journal.
 type ParcelShare struct {
 	// Topic is the id of the hidden topic.
 	Topic   uint16
 	Journal int
-	// Fraction is between 0 and 1. The fractions also apply to the space that the hidden topic has not reclaimed yet.
+	// Fraction is between 0 and 1. Space that the hidden topic has not reclaimed yet is attributed to the topics in the
+	// same proportions.
 	Fraction float64
 }
 
@@ -50,7 +51,7 @@ func (s *Service) CountParcels(meta *metadata.State, now time.Duration) {
 	}
 }
 
-// timerRows yields the parcels of the timer store. Their rows do not record a size, so each gets the same weight.
+// timerStoreRows yields the parcels of the timer store. Their rows do not record a size, so each gets the same weight.
 func timerRows(d *Loop) iter.Seq[compact.Row] {
 	return func(yield func(compact.Row) bool) {
 		for key, value := range d.Table(parcelTable).All() {
@@ -82,8 +83,7 @@ func (c *parcelUsage) refresh(hidden uint16, count int, rows iter.Seq[compact.Ro
 		}
 		h := c.byTopic[row.Topic]
 		h.parcelBytes += uint64(row.Bytes)
-		// A parcel that is not wholly before p.First has messages that are still in the segments, and are counted
-		// there.
+		// Count a parcel's messages only if they have all left the segments. Otherwise they would be counted twice.
 		if p := d.parts.get(row.Topic, row.Partition); p != nil && row.Last < p.First {
 			h.messages += uint64(row.Messages)
 		}

@@ -71,7 +71,7 @@ func (ts *timerStore) endTask() {
 	}
 }
 
-// allowWarning rate-limits the log: it reports true at most once an hour.
+// takeWarningPermit rate-limits the log: it reports true at most once an hour.
 func (ts *timerStore) allowWarning() bool {
 	if ts.warnedAt != 0 && ts.clock.monotonicNow-ts.warnedAt < time.Hour {
 		return false
@@ -126,8 +126,8 @@ func (ts *timerStore) deleteUnusedRows(then func(error)) {
 	})
 }
 
-// writeParcel commits a parcel's records and its row, and then sets pc.recordSeq. reclaims says that the write is part
-// of a task that frees more space than it takes. Such a write may use the reserve of a full disk.
+// writeParcel commits a parcel's records and its row, and then sets pc.recordSeq. The parameter reclaims is true if the
+// write is part of a task that frees more space than it takes. Such a write may use the reserve of a full disk.
 func (ts *timerStore) writeParcel(pc *parcel, records []byte, reclaims bool, then func(error)) {
 	key := pc.key()
 	if ts.timerTopicPartition == nil {
@@ -168,9 +168,9 @@ type parcelCopyJob struct {
 	records []byte
 }
 
-// KeepDelayed prepares the trims that retention proposes in e.Found. It copies the delayed messages that must outlive
-// those trims into parcels. done receives the trims that are then safe, which may be fewer or shorter than the proposed
-// ones. done is called during this pause or later on a loop.
+// PreserveDelayedBeforeTrim prepares the trims that retention proposes in e.Found. It copies the delayed messages that
+// must outlive those trims into parcels. done receives the trims that are then safe, which may be fewer or shorter than
+// the proposed ones. done is called during this pause or later on a loop.
 func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 	t, _ := s.cfg.Topics.Topic(e.Topic)
 	if t.Settings.Compacted() {
@@ -215,8 +215,8 @@ func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 	}
 }
 
-// mayHaveUnfinished reports whether some group that is not temporary may have reached a message in the range without
-// having finished it.
+// mayHaveUnfinished reports whether some group that is not temporary may have reached one of the sequences from first
+// to last without having finished it.
 func (p *partition) mayHaveUnfinished(first, last wal.Sequence) bool {
 	return slices.ContainsFunc(p.readers, func(rd *groupReader) bool {
 		return !rd.group.temporary && rd.cur.MayHold(ledgerSeq(first), ledgerSeq(last))
@@ -299,9 +299,9 @@ func (j *parcelCopyJob) addRecord(r *wal.DelayedRange, rec *wal.Record) bool {
 	return true
 }
 
-// onParcelFilled writes the parcel that a scan has filled, and then continues the job. The scan has covered
-// rangesToCopy[0] up to, but excluding, next. If the scan or the write fails, the trim is shortened to end before the
-// parcel's first message.
+// onParcelFilled writes the parcel that a scan has filled, and then continues the job. The parameter next is the first
+// sequence of rangesToCopy[0] that the scan has not covered. If the scan or the write fails, the trim is shortened to
+// end before the parcel's first message.
 func (j *parcelCopyJob) onParcelFilled(p *partition, next wal.Sequence, err error) {
 	r, pc := &j.rangesToCopy[0], j.parcel
 	safe := next
@@ -340,7 +340,7 @@ func (j *parcelCopyJob) onParcelFilled(p *partition, next wal.Sequence, err erro
 }
 
 // stopAndShortenTrims stops copying, and shortens the trims so that they remove no message that has yet to be copied.
-// safe is the first such message in rangesToCopy[0].
+// The parameter safe is the first such message in rangesToCopy[0].
 func (j *parcelCopyJob) stopAndShortenTrims(safe wal.Sequence, err error) {
 	ts := j.store
 	j.rangesToCopy[0].First = safe

@@ -17,8 +17,8 @@ const (
 	minReadersForPiggyback = 8
 	// maxPiggybackDelay is the longest that a response waits, counted from the consumer's last delivery.
 	maxPiggybackDelay = 20 * time.Millisecond
-	// piggybackWarmup is how long a consumer's deliveries must have been less than maxPiggybackDelay apart before its
-	// responses begin to wait. A wait that times out restarts the warm-up. An application that publishes its next
+	// piggybackWarmupTime is how long a consumer's deliveries must have been less than maxPiggybackDelay apart before
+	// its responses begin to wait. A wait that times out restarts the warm-up. An application that publishes its next
 	// message only after it gets the response therefore loses at most a tenth of its time.
 	piggybackWarmup = 10 * maxPiggybackDelay
 	// maxLeasesForPiggyback is the most leases that a consumer may hold for its responses to wait. A consumer with more
@@ -49,8 +49,8 @@ func (c *deliveryCadence) noteDelivery(now time.Duration) {
 }
 
 // expectsDelivery reports whether the consumer gets frequent messages and keeps up with them. It also returns the time
-// by which the next delivery is expected. ended is how many leases have just ended but are still counted in heldLeases.
-// Any loop may call it.
+// by which the next delivery is expected. The parameter ended is how many leases have just ended but are still counted
+// in heldLeaseCount. Any loop may call it.
 func (con *consumer) expectsDelivery(ended int, now time.Duration) (until time.Duration, ok bool) {
 	until = time.Duration(con.deliveryCadence.nextDeliveryBy.Load())
 	return until, now < until && int(con.heldLeases.Load())-ended <= maxLeasesForPiggyback

@@ -18,11 +18,11 @@ import (
 const (
 	// maxQueuedOnceBytes bounds the PUB_ONCE requests that wait for their write.
 	maxQueuedOnceBytes = 32 << 20
-	// maxWritingOnceBytes bounds the uncommitted bytes of PUB_ONCE writes. No further write starts at this limit, which
-	// leaves space in the rounds for ordinary publishes.
+	// maxUncommittedOnceBytes bounds the uncommitted bytes of PUB_ONCE writes. No further write starts at this limit,
+	// which leaves space in the rounds for ordinary publishes.
 	maxWritingOnceBytes = 512 << 10
-	// onceOverheadBytes is added to each message's size for the two limits above. It accounts for the message's table
-	// row and record header.
+	// onceOverheadBytes is added to each message's size when it is counted toward maxQueuedOnceBytes and
+	// maxUncommittedOnceBytes. It accounts for the message's table row and record header.
 	onceOverheadBytes = 128
 )
 
@@ -33,8 +33,8 @@ type oncePublisher struct {
 
 	queue                     []*onceRequest
 	queuedBytes, writingBytes int
-	// writingIDs counts the rows that uncommitted writes add to the id table. writingPerTopic has the same count for
-	// each topic.
+	// uncommittedIDCount counts the rows that uncommitted writes add to the id table. uncommittedIDsByTopic has the
+	// same count for each topic.
 	writingIDs      int
 	writingPerTopic map[uint16]int
 
@@ -121,9 +121,9 @@ func soleMessageID(b []byte) ([]byte, error) {
 	return id, nil
 }
 
-// startQueued starts the queued requests in order, as far as maxWritingOnceBytes allows. A request stays queued while
-// another write has locked one of its ids. When it starts later, it reports a duplicate, or stores the message itself
-// if the other write was refused.
+// startQueued starts the queued requests in order, as far as maxUncommittedOnceBytes allows. A request stays queued
+// while another write has locked one of its ids. When it starts later, it reports a duplicate, or stores the message
+// itself if the other write was refused.
 func (x *oncePublisher) startQueued() {
 	x.queue = slices.DeleteFunc(x.queue, func(q *onceRequest) bool {
 		if x.writingBytes >= maxWritingOnceBytes || x.needsLockedRow(q) {

@@ -10,7 +10,7 @@ import (
 
 const (
 	// maxDedupIDs is how many message ids the table of one journal holds. A topic with fewer than smallTopicIDLimit ids
-	// may fill the table by reservedDedupIDs more, so that one busy topic cannot block the others.
+	// may exceed that limit by up to reservedDedupIDs, so that one busy topic cannot block the others.
 	maxDedupIDs       = 1 << 18
 	reservedDedupIDs  = 1 << 16
 	smallTopicIDLimit = 1 << 14
@@ -19,7 +19,7 @@ const (
 	minCancelledWindowMs = 5 * 60 * 1000
 )
 
-// idRow is a value of ledger.DedupTable. It expires windowMs after dueMs.
+// dedupRow is a value of ledger.DedupTable. It expires windowMs after dueMs.
 //
 //	sequence u64 | due_ms u64 | window_ms u32 | cancelled u8
 type idRow struct {
@@ -47,7 +47,7 @@ func (r idRow) encode() (b [ledger.DedupValueBytes]byte) {
 	return b
 }
 
-// idKey returns the table key for a message id. The key contains the first 16 bytes of the id's SHA-256 hash.
+// dedupRowKey returns the table key for a message id. The key contains the first 16 bytes of the id's SHA-256 hash.
 func idKey(t *port.Topic, partition uint16, id []byte) ledger.PackedKey {
 	sum := sha256.Sum256(id)
 	return ledger.NewPackedKey(t.ID, t.Incarnation, partition, [16]byte(sum[:]))
@@ -77,7 +77,7 @@ func (x *dedupIDs) rowExpired(key *ledger.PackedKey, value []byte) bool {
 		return true
 	}
 	end := row.dueMs + uint64(row.windowMs)
-	// Comparing with wallMs first avoids the call of AgingMs for most rows.
+	// Comparing with wallMs first avoids the call of AgeReferenceMs for most rows.
 	return end < x.clock.wallMs && end < x.agingClock.AgingMs(x.clock.wallMs, uint64(row.windowMs))
 }
 

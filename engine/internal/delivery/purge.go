@@ -45,8 +45,9 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 	return parts, messages, nil
 }
 
-// checkCompactedBound refuses a purge bound among the messages that compaction has kept, as long as an earlier release
-// may still open the data. That release would serve the purged messages again.
+// checkCompactedBound refuses a purge that would remove only some of the messages that compaction has kept, unless the
+// feature level allows it. At a lower level an earlier release may still open the data, and would serve the purged
+// messages again.
 func (s *Service) checkCompactedBound(p *partition, before wal.Sequence) error {
 	if before >= p.First || before <= p.compacted.Next(max(p.Start, 1)) {
 		return nil
@@ -58,8 +59,8 @@ func (s *Service) checkCompactedBound(p *partition, before wal.Sequence) error {
 	return nil
 }
 
-// Retained returns the first sequence of a partition that retention and purges have not removed. It ignores older
-// delayed messages that survive in parcels.
+// FirstRetainedSeq returns the first sequence of a partition that retention and purges have not removed. It ignores
+// older delayed messages that survive in parcels.
 func (s *Service) Retained(t *metadata.Topic, partition uint16) wal.Sequence {
 	switch p := s.knownPartition(t.ID, partition); {
 	case p == nil:
@@ -75,9 +76,9 @@ func (s *Service) Retained(t *metadata.Topic, partition uint16) wal.Sequence {
 // never removes messages of an open Kafka transaction.
 func (p *partition) firstUnpurgeableSeq() wal.Sequence { return p.Stable() + 1 }
 
-// DropParcels is the first step of a purge that PlanPurge has just planned. It deletes the parcels that lie wholly
-// below the bounds. It also deletes parcels left over from an abandoned trim, which would look valid after the purge.
-// done is called once, during this pause or later on a loop, when the deletions are committed or have failed.
+// DropPurgedParcels is the first step of a purge that PlanPurge has just planned. It deletes the parcels that lie
+// wholly below the bounds. It also deletes parcels left over from an abandoned trim, which would look valid after the
+// purge. done is called once, during this pause or later on a loop, when the deletions are committed or have failed.
 func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) {
 	done = s.Compaction().purge(t, bounds, done)
 	for _, b := range bounds {
@@ -85,7 +86,8 @@ func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, d
 		if p == nil {
 			continue
 		}
-		// A span can only be dropped whole, so messages that survive the purge must not join a span that it removes.
+		// Stop the cursors' spans of delayed messages from growing across the purge bound. A span can only be dropped
+		// whole, so it must not mix purged messages with surviving ones.
 		p.lastPurged = max(p.lastPurged+1, before) - 1
 		for _, rd := range p.readers {
 			rd.cur.CloseSpan()
@@ -112,8 +114,8 @@ func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, d
 	}
 }
 
-// dropRemovedMessage drops a message that the cursor offers although it is no longer stored. That happens, for example,
-// if a consumer held the message during a trim. It reports whether the cursor may be able to offer another message at
+// dropRemovedMessage drops the cursor's next message to send, which is no longer stored. That happens, for example, if
+// a consumer held the message during a trim. It reports whether the cursor may be able to offer another message at
 // once.
 func (d *Loop) dropRemovedMessage(rd *groupReader, seq ledger.Sequence, end wal.Sequence) bool {
 	if seq < rd.cur.Next() {

@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// AlignBounds checks the bounds of a purge and adjusts them in place, before PlanPurge. done is called once, during
-// this pause or later on a loop. An error passed to done wraps a protocol.ErrorCode.
+// AlignPurgeBounds checks the bounds of a purge and adjusts them in place, before PlanPurge. done is called once,
+// during this pause or later on a loop. An error passed to done wraps a protocol.ErrorCode.
 //
 // A bound inside a delayed batch moves back to the batch's first message. Retention may later copy that whole batch
 // into a parcel, and the parcel must not contain messages from before the partition's start.
@@ -77,7 +77,8 @@ func errEndUnconfirmed(p *partition, before uint64) error {
 		p.id, p.Last, before, protocol.CodeFeatureNotEnabled)
 }
 
-// doneAfterNCalls returns a function whose n-th call, from any goroutine, calls done with the first error.
+// doneAfterNCalls returns a function that must be called n times, from any goroutines. The last of those calls passes
+// the first non-nil error, if any, to done.
 func doneAfterNCalls(n int, done func(error)) func(error) {
 	var mu sync.Mutex
 	var failure error

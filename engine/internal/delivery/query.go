@@ -17,7 +17,7 @@ import (
 // from.
 const queryBudgetBytes = 64 << 20
 
-// searches is a loop's state for QUERY and TRACE.
+// searchState is a loop's state for QUERY and TRACE.
 type searches struct {
 	logread.Searcher
 	queries, traces, scannedMessages atomic.Uint64

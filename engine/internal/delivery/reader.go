@@ -31,7 +31,8 @@ type groupReader struct {
 	part                    *partition
 	group                   *groupDelivery
 	indexInPartitionReaders int // its index in part.readers
-	// deadLetters are the reader's failed messages whose dead letters are not stored yet. It is nil until first used.
+	// deadLetterWriter are the reader's failed messages whose dead letters are not stored yet. It is nil until first
+	// used.
 	deadLetters map[ledger.Sequence]*deadLetter
 
 	// owner is the consumer that owns the partition, or nil if none is connected. It is always nil in a work queue.
@@ -57,16 +58,16 @@ type groupReader struct {
 
 	prefetcher logread.Prefetcher
 	files      fileBacklog
-	// referral is nil unless its backlog was ever referred to a follower.
+	// referral is nil until the reader first asks its consumer to fetch a backlog from a follower; see refer.go.
 	referral   *referral
 	backingOff bool // it starts no read until Loop.readerWakeups wakes it
-	// wakeAt is the monotonic time of the wake-up that wakeAfter has scheduled, for example to fire a span. If it is 0
-	// or in the past, no such wake-up is pending.
+	// wakeAt is the monotonic time of the wake-up that wakeAfter has scheduled, for example for a delayed message. If
+	// it is 0 or in the past, no such wake-up is pending.
 	wakeAt             time.Duration
 	oldestMessagesScan *delayedScan // the scan that fireOldestMessages is running, or nil
-	inReadersToExpire  bool         // in delayScheduler.readersToExpire
-	// retentionFloor is the sequence that oldestNeeded last reported to retention. Any unfinished message before it is
-	// a delayed one, even if it has become due since.
+	inReadersToExpire  bool         // in delayScheduler.dropRetryTimers
+	// lastReportedNeededSeq is the sequence that oldestNeededSeq last reported to retention. Any unfinished message
+	// before it is a delayed one, even if it has become due since.
 	retentionFloor wal.Sequence
 	// readFaultText is the error text for consumers if the last read failed, and otherwise empty. faultReported is set
 	// once a streaming consumer has been sent it.
@@ -74,8 +75,8 @@ type groupReader struct {
 	faultReported bool
 
 	// oversizeSeq is the last message for which the consumer was sent CodeMessageExceedsCredit, and
-	// creditSetsAtOversize is credit.setRequestCount at that time. Together they limit the error to once per message
-	// and credit window.
+	// creditSetCountAtOversize is credit.setRequestCount at that time. Together they limit the error to once per
+	// message and credit window.
 	oversizeSeq          wal.Sequence
 	creditSetsAtOversize uint64
 	latencySample        latencySample
@@ -133,14 +134,15 @@ func (rd *groupReader) Loaded(o logread.Outcome, retry bool) {
 		// The message was removed, so it cannot be redelivered.
 		rd.cur.Discard(ledgerSeq(o.From))
 	case o.Next > o.From:
-		// The next messages were removed. Adopt those that parcels still hold, and skip the rest.
+		// The next messages were removed. Keep the delayed ones that parcels still hold, and skip the rest.
 		rd.adoptParcels()
 		rd.cur.Skip(ledgerSeq(o.Next))
 	}
 	d.wakeReader(rd)
 }
 
-// readFailed schedules another attempt after a failed read. retry says that the read was for a redelivery.
+// readFailed schedules another attempt after a failed read. The parameter retry is true if the read was for a
+// redelivery.
 func (rd *groupReader) readFailed(from wal.Sequence, retry bool, err error) {
 	switch d := rd.loop; {
 	case errors.Is(err, wal.ErrNoMemory), retry && rd.abandonRetryReview(from):
@@ -163,7 +165,7 @@ func (rd *groupReader) clearFault() {
 	}
 }
 
-// onSpanRead resumes a reader that has waited for a span's range to be read.
+// onSpanRead resumes a reader that has waited for a range of delayed messages to be read.
 func (rd *groupReader) onSpanRead(at wal.Sequence, err error) {
 	switch d := rd.loop; {
 	case d.s.groups.readerOf(rd.cur.Key()) != rd:
@@ -200,7 +202,7 @@ func (d *Loop) reportUnreadable(rd *groupReader, from wal.Sequence, err error) {
 	d.backOffReader(rd, readErrorRetryDelay)
 }
 
-// faultText returns the error text that consumers get for an unreadable partition.
+// unreadablePartitionText returns the error text that consumers get for an unreadable partition.
 func faultText(p *partition, from wal.Sequence, err error) string {
 	why := "disk read failed; the broker is retrying"
 	if errors.Is(err, wal.ErrCorrupt) {
@@ -209,7 +211,7 @@ func faultText(p *partition, from wal.Sequence, err error) string {
 	return fmt.Sprintf("topic %d partition %d can't be read from sequence %d on: %s", p.topic, p.id, from, why)
 }
 
-// setFault records why the partition cannot be read. An empty text clears the fault.
+// setReadFault records why the partition cannot be read. An empty text clears the fault.
 func (rd *groupReader) setFault(text string) {
 	if con := rd.owner; con != nil && rd.readFaultText == "" && text != "" {
 		con.faultyReaderCount++
@@ -220,7 +222,7 @@ func (rd *groupReader) setFault(text string) {
 	rd.readFaultText = text
 }
 
-// firstFault returns the error text of one of the consumer's unreadable partitions, or "" if there is none.
+// firstReadFaultText returns the error text of one of the consumer's unreadable partitions, or "" if there is none.
 func (con *consumer) firstFault() string {
 	if con.faultyReaderCount == 0 {
 		return ""
@@ -233,8 +235,8 @@ func (con *consumer) firstFault() string {
 	return ""
 }
 
-// backOffReader keeps a reader from starting reads for the given time, and wakes it afterwards. It does not extend a
-// back-off in progress, and an earlier entry in Loop.readerWakeups ends the back-off early.
+// backOffReader keeps a reader from starting reads for the given time, and wakes it afterwards. It does nothing if the
+// reader is already backing off. Any other wake-up of the reader through Loop.readerWakeups also ends the back-off.
 func (d *Loop) backOffReader(rd *groupReader, pause time.Duration) {
 	if !rd.backingOff {
 		rd.backingOff = true
@@ -250,7 +252,7 @@ func (d *Loop) wakeDueReaders() {
 	}
 }
 
-// earliest returns the earlier of two times, where 0 means none.
+// earlierDeadline returns the earlier of two times, where 0 means none.
 func earliest(a, b time.Duration) time.Duration {
 	if a == 0 || (b != 0 && b < a) {
 		return b

@@ -16,9 +16,9 @@ const (
 	minPrefetchBudgetBytes = 16 << 20
 )
 
-// newReads returns the logread.Store through which a loop's readers read from disk. Its reads count toward the loop's
-// load, and make the loop free cached memory if they fail for lack of memory. Searches and compaction use other stores,
-// which do neither.
+// newDiskReads returns the logread.Store through which a loop's readers read from disk. Its reads count toward the
+// loop's load, and make the loop free cached memory if they fail for lack of memory. Searches and compaction use other
+// stores, which do neither.
 func newReads(d *Loop) *logread.Store {
 	s := logread.NewStore(d.s.submitRead, d.Do)
 	s.Done, s.Clock = d.queueFinishedRead, func() (time.Duration, uint64) { return d.monotonicNow, d.wallMs }
@@ -30,7 +30,7 @@ func (s *Service) submitRead(req *wal.ReadRequest) {
 	s.cfg.Store.Read(s.loopOf(req.Stream.Topic, req.Stream.Partition).journal, req)
 }
 
-// onReadDone handles a finished read of d.reads.
+// onReadDone handles a finished read of d.diskReads.
 func (d *Loop) onReadDone(req *wal.ReadRequest) {
 	if errors.Is(req.Err, wal.ErrNoMemory) {
 		if owner := d.s.loopOf(req.Stream.Topic, req.Stream.Partition); owner == d {

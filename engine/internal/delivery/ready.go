@@ -76,7 +76,8 @@ func (con *consumer) makeReady(rd *groupReader) {
 	con.pushReady(rd)
 }
 
-// pushReady adds a reader to con.readyReaders. The starved reader goes first.
+// pushReady adds a reader to con.readyReaders. The reader that has waited longest for credit (con.starvedReader) goes
+// to the front.
 func (con *consumer) pushReady(rd *groupReader) {
 	if rd == con.starvedReader {
 		con.readyReaders.pushFirst(rd)
@@ -85,7 +86,7 @@ func (con *consumer) pushReady(rd *groupReader) {
 	con.readyReaders.push(rd)
 }
 
-// waitForCredit makes a reader wait until need bytes of credit are available.
+// waitForCredit makes a reader wait for credit. The parameter need is how many bytes must become available.
 func (con *consumer) waitForCredit(rd *groupReader, need uint64) {
 	if rd.creditWaitOrder == 0 {
 		con.lastCreditWaitOrder++
@@ -109,9 +110,10 @@ func (con *consumer) noteServed(rd *groupReader, bytes uint64) {
 	}
 }
 
-// updateStarvedReader chooses the starved reader if there is none, and reports whether returning credit must be
-// reserved for it. That is so once the other readers have sent maxWindowsAheadOfStarved windows while it waited.
-// Without the reservation, a large message would wait until every other partition had finished its backlog.
+// updateStarvedReader chooses con.starvedReader, the reader that has waited longest for credit, if there is none. It
+// reports whether the credit that the consumer returns must be reserved for that reader. That is the case once the
+// other readers have sent maxWindowsAheadOfStarved windows while it waited. Without the reservation, a large message
+// would wait until every other partition had finished its backlog.
 func (con *consumer) updateStarvedReader() bool {
 	if h := con.starvedReader; h != nil && h.creditWaitIndex > 0 && h.neededBytes > con.credit.windowBytes {
 		con.starvedReader = nil // the window has shrunk, so the message can never fit
@@ -143,8 +145,8 @@ func (con *consumer) creditReserveDeadline() time.Duration {
 		maxCreditReserveTimeout)
 }
 
-// reserveCredit reports whether the consumer's other readers must wait for the starved one. If so, it starts the
-// reservation's timer.
+// reserveCreditForStarved reports whether the consumer's other readers must wait for the starved one. If so, it starts
+// the reservation's timer.
 func (d *Loop) reserveCredit(con *consumer) bool {
 	if !con.updateStarvedReader() {
 		return false
@@ -193,7 +195,7 @@ func (con *consumer) removeFromQueues(rd *groupReader) {
 	con.setLoading(rd, false)
 }
 
-// setLoading records whether a reader is waiting for a disk read, after which it will be ready.
+// setAwaitsDiskRead records whether a reader is waiting for a disk read, after which it will be ready.
 func (con *consumer) setLoading(rd *groupReader, is bool) {
 	switch {
 	case is && !rd.awaitsDiskRead:

@@ -14,11 +14,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Recovery precedes the first turn, in this order: Restore for each journal that has a checkpoint, Replay in log order,
-// Bounds for each partition with records, and Recovered. Until Recovered, the ledger may name groups and topics that
-// the metadata does not have. On a follower, recovery continues with every round until the node leads.
+// Recovery precedes the first turn, in this order: LoadCursorCheckpoint for each journal that has a checkpoint,
+// ReplayLedgerRecord in log order, SetRecoveredBounds for each partition with records, and FinishRecovery. Until
+// FinishRecovery, the ledger may name groups and topics that the metadata does not have. On a follower, recovery
+// continues with every round until the node leads.
 
-// Restore loads a journal's cursor checkpoint, which is borrowed.
+// LoadCursorCheckpoint loads a journal's cursor checkpoint, which is borrowed.
 func (s *Service) Restore(journal int, position uint64, snapshot []byte) error {
 	l := s.loops[journal].ledger
 	if err := l.book.Load(snapshot); err != nil {
@@ -29,7 +30,8 @@ func (s *Service) Restore(journal int, position uint64, snapshot []byte) error {
 	return nil
 }
 
-// Replay applies one record of a journal's ledger, which is borrowed. A loop may call it for its own journal.
+// ReplayLedgerRecord applies one record of a journal's ledger, which is borrowed. A loop may call it for its own
+// journal.
 func (s *Service) Replay(journal int, r *wal.Record) error {
 	l := s.loops[journal].ledger
 	if r.Sequence <= l.lastApplied {
@@ -45,14 +47,15 @@ func (s *Service) Replay(journal int, r *wal.Record) error {
 	return nil
 }
 
-// Bounds reports the committed records that recovery found in a partition.
+// SetRecoveredBounds records the first and the last committed sequence that recovery found in a partition.
 func (s *Service) Bounds(topic, id uint16, first, last wal.Sequence) {
 	d := s.loopOf(topic, id)
 	d.parts.add(&partition{topic: topic, id: id, journal: d.journal,
 		Partition: logread.Partition{First: first, Last: last}})
 }
 
-// Damaged reports, after Bounds, that a partition is quarantined.
+// QuarantinePartition records that a partition is quarantined. If the partition has records, call SetRecoveredBounds
+// first.
 func (s *Service) Damaged(topic, id uint16) {
 	if s.knownPartition(topic, id) == nil {
 		s.Bounds(topic, id, 0, 0)
@@ -60,8 +63,9 @@ func (s *Service) Damaged(topic, id uint16) {
 	s.knownPartition(topic, id).damaged = true
 }
 
-// KeepOrphans makes Recovered keep the matching partitions that have messages, although the metadata lacks their
-// topics. It returns, by topic id, how many partitions a topic must have to include the kept ones.
+// KeepOrphanPartitions makes FinishRecovery keep partitions even if the metadata lacks their topics. It applies to the
+// partitions that satisfy the function matches and may have messages. It returns, by topic id, how many partitions a
+// topic must have to include the kept ones.
 func (s *Service) KeepOrphans(matches func(topic, partition uint16) bool) map[uint16]uint16 {
 	counts := map[uint16]uint16{}
 	for _, d := range s.loops {
@@ -89,8 +93,8 @@ func (s *Service) Cursors() iter.Seq[*ledger.Cursor] {
 	}
 }
 
-// Recovered ends recovery, once the metadata is complete. Partitions and cursors that the metadata does not have are
-// forgotten, and groups without cursors start according to their policy.
+// FinishRecovery ends recovery, once the metadata is complete. Partitions and cursors that the metadata does not have
+// are forgotten, and groups without cursors start according to their policy.
 func (s *Service) Recovered() {
 	if s.state.Quarantined {
 		return // the set of groups is unknown, so no cursor may be removed or created
@@ -160,10 +164,10 @@ func (d *Loop) reconcilePartitions() {
 	}
 }
 
-// checkCursorEnd handles a cursor that is beyond the end of its partition, which means that messages were lost. New
-// messages will reuse the lost sequences, and the group would skip them. The cursor is therefore rewound to the
-// partition's end, or to its ack floor if that is lower. The cursor is left alone if the lost messages may come back,
-// because the partition is quarantined or other nodes have them.
+// rewindCursorIfBeyondEnd handles a cursor that is beyond the end of its partition, which means that messages were
+// lost. New messages will reuse the lost sequences, and the group would skip them. The cursor is therefore rewound to
+// the partition's end, or to its ack floor if that is lower. The cursor is left alone if the lost messages may come
+// back, because the partition is quarantined or other nodes have them.
 func (d *Loop) checkCursorEnd(rd *groupReader) {
 	last := ledgerSeq(rd.part.Last)
 	cursor := rd.cur.Stats().Last
@@ -208,7 +212,7 @@ func (d *Loop) applyFollowerRound(r *wal.Round) {
 	d.addTail(r)
 }
 
-// Err returns the errors of all ledgers that can no longer be trusted, or nil if there are none.
+// LedgerErrors returns the errors of all ledgers that can no longer be trusted, or nil if there are none.
 func (s *Service) Err() (err error) {
 	for _, d := range s.loops {
 		err = errors.Join(err, d.ledger.err)
@@ -216,12 +220,12 @@ func (s *Service) Err() (err error) {
 	return err
 }
 
-// Silence reports that a journal is being copied from another node: its rounds are ignored and its cursors are not
-// saved.
+// BeginJournalCopy tells the service that a journal is being copied from another node. From then on, the journal's
+// rounds are ignored and its cursors are not saved.
 func (s *Service) Silence(journal int) { s.loops[journal].ledger.copyInProgress = true }
 
-// Snapshot returns a snapshot of a journal's cursors, and the sequence of the last ledger record that it includes. ok
-// is false if the journal's ledger has failed or is being copied from another node.
+// SnapshotCursors returns a snapshot of a journal's cursors, and the sequence of the last ledger record that it
+// includes. ok is false if the journal's ledger has failed or is being copied from another node.
 func (s *Service) Snapshot(journal int) (cursors []byte, position uint64, ok bool) {
 	d := s.loops[journal]
 	if d.ledger.copyInProgress || d.ledger.err != nil {

@@ -11,13 +11,14 @@ import (
 )
 
 // A busy leader can "refer" a consumer's backlog to a follower. The leader asks the consumer to fetch the records from
-// a follower. The consumer reports each run of consecutive messages that it has fetched, and the leader leases them
+// a follower. The consumer reports each range of consecutive messages that it has fetched, and the leader leases them
 // with MSG_REF without reading them. The data arrives before the lease begins, so a slow or dead follower costs no
 // attempt and needs no recovery: the leader just stops waiting and sends the records itself. Retries, delayed messages
 // and messages that were redriven for one group always come from the leader (see mayReferToFollower).
 
 const (
-	// referralTimeout is how long a reader waits for the consumer to report its next fetched run.
+	// referralTimeout is how long a reader waits for the consumer to report the next messages that it has fetched from
+	// a follower.
 	referralTimeout = time.Second
 	// referralCooldown is the wait before the next referral after one that ended normally, and referralTimeoutCooldown
 	// after one that timed out.
@@ -25,24 +26,26 @@ const (
 	referralTimeoutCooldown = 10 * time.Second
 )
 
-// referral is the state of a reader's latest referral. It belongs to the reader's loop.
+// referral is the state of a reader's latest request that its consumer fetch a backlog from a follower. It belongs to
+// the reader's loop.
 type referral struct {
 	id uint32 // starts at 1 and rises with each referral of the reader
 	// con and ownerEpoch identify the owner for which the referral began. con is nil once it has ended.
 	con        *consumer
 	ownerEpoch uint64
-	// nextRunFirstSeq is the sequence of the first message in runs, which the consumer has fetched but not been leased.
+	// firstUnleasedSeq is the first sequence in prefetchedRanges. Those are the messages that the consumer has fetched
+	// from a follower, but has no lease for yet.
 	nextRunFirstSeq ledger.Sequence
 	runs            container.Deque[prefetchedRun]
-	// closedToNewRuns is set when no further run will be accepted.
+	// closedToNewRanges is set when no further fetched range will be accepted.
 	closedToNewRuns bool
-	// runWaitDeadline is when the wait for a run ends, or 0 if there is no wait. wakeAt is the time of the latest
-	// wake-up that awaitPrefetchedRun has scheduled.
+	// rangeWaitDeadline is when the wait for the next fetched range ends, or 0 if there is no wait. wakeAt is the time
+	// of the latest wake-up that awaitPrefetchedRange has scheduled.
 	runWaitDeadline, wakeAt time.Duration
 	cooldownUntil           time.Duration
 }
 
-// prefetchedRun is a series of consecutive messages that a consumer has fetched from a follower. Each of its count
+// prefetchedRange is a series of consecutive messages that a consumer has fetched from a follower. Each of its count
 // messages costs bytesPerMessage of credit.
 type prefetchedRun struct {
 	count           uint32
@@ -54,8 +57,8 @@ func (f *referral) isActiveFor(rd *groupReader) bool {
 	return f != nil && f.con != nil && f.con == rd.owner && f.ownerEpoch == rd.ownershipEpoch
 }
 
-// sendByReference tries to deliver messages from seq on with MSG_REF. If referred is false, the caller has to send the
-// message itself.
+// sendByReference tries to deliver messages from seq on with MSG_REF, which leases messages that the consumer has
+// fetched from a follower. If the result referred is false, the caller has to send the message itself.
 func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence) (sent creditAmount, why stopReason, referred bool) {
 	if seq != rd.cur.Next() || (!rd.referral.isActiveFor(rd) && !d.beginReferral(con, rd, seq)) {
 		return creditAmount{}, stopNone, false
@@ -65,8 +68,8 @@ func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledg
 		// The referral ends if the cursor was moved, or if the group's settings no longer allow it.
 		d.endReferral(rd, referralCooldown)
 	case f.runs.Len() > 0:
-		// Only the client has checked that the run has no delayed message. A span must not rely on the client, so the
-		// open span ends before the run.
+		// End the cursor's open span of delayed messages before the fetched range. Only the client has checked that the
+		// range has no delayed message, and a span must not rely on the client.
 		rd.cur.CloseSpan()
 		sent, why = d.sendRef(con, rd, p)
 		return sent, why, true
@@ -81,8 +84,8 @@ func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledg
 	return creditAmount{}, stopNone, false
 }
 
-// beginReferral starts a referral if other clients keep the loop busy and the next new message, seq, is only on disk.
-// It reports whether it did.
+// beginReferral asks the consumer to fetch its backlog from a follower, if other clients keep the loop busy and the
+// next new message, seq, is only on disk. It reports whether it did.
 func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence) bool {
 	g, f := rd.group, rd.referral
 	if !d.referralsEnabled() || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.effectiveFirst() ||
@@ -92,8 +95,8 @@ func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence
 		return false
 	}
 	if t, ok := d.topics.Registry().Topic(rd.part.topic); !ok || t.Settings.Import.Imported() {
-		// An imported topic may have gap records anywhere in its segments, which the leader cannot skip without
-		// reading.
+		// Do not refer a topic that was imported from Kafka. It may have gaps anywhere in its segments, and the leader
+		// cannot skip them without reading.
 		return false
 	}
 	rd.referral = &referral{id: 1, con: con, ownerEpoch: rd.ownershipEpoch, nextRunFirstSeq: seq}
@@ -110,8 +113,8 @@ func (d *Loop) endReferral(rd *groupReader, rest time.Duration) {
 	*rd.referral = referral{id: rd.referral.id, cooldownUntil: d.monotonicNow + rest}
 }
 
-// awaitPrefetchedRun reports whether the reader may keep waiting for the consumer's next run. If so, it schedules a
-// wake-up for the deadline.
+// awaitPrefetchedRange reports whether the reader may keep waiting for the consumer to report its next fetched range.
+// If so, it schedules a wake-up for the deadline.
 func (d *Loop) awaitPrefetchedRun(rd *groupReader) bool {
 	f := rd.referral
 	if f.runWaitDeadline == 0 {
@@ -127,8 +130,8 @@ func (d *Loop) awaitPrefetchedRun(rd *groupReader) bool {
 	return true
 }
 
-// sendRef leases as many messages of the first fetched run as the credit, the PULL and the cursor allow, and announces
-// them with MSG_REF.
+// leaseByReference leases as many messages of the first fetched range as the credit, the PULL and the cursor allow, and
+// announces them with MSG_REF.
 func (d *Loop) sendRef(con *consumer, rd *groupReader, p *pull) (creditAmount, stopReason) {
 	f := rd.referral
 	run, o := f.runs.Front(), newFrameOffer(con, rd, p, f.nextRunFirstSeq, 1)
@@ -163,8 +166,8 @@ func (d *Loop) pushRef(rd *groupReader, m protocol.MsgRef) {
 	d.sendFrame(f.con, d.frameHeader, nil, nil)
 }
 
-// onPrefetched queues a run that the consumer has fetched from a follower. A run for a referral that has ended is
-// ignored without an error, because the client may have sent it before it received the RefEnd.
+// onPrefetched queues a range of messages that the consumer has fetched from a follower. A range for a referral that
+// has ended is ignored without an error, because the client may have sent it before it received the RefEnd.
 func (d *Loop) onPrefetched(r *Request, m *protocol.Prefetched) {
 	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil {

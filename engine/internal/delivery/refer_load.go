@@ -6,9 +6,10 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// loadMeter measures how busy a loop is, to decide when backlogs are referred to followers. It counts the bytes that
-// the loop commits, reads from disk or refers. Referrals exist to protect the leader's other clients, so a consumer's
-// own backlog does not count toward referring that consumer.
+// loadMeter measures how busy a loop is, to decide when consumers should fetch their backlogs from followers (a
+// "referral"). It counts the bytes that the loop commits, reads from disk or delivers through referrals. Referrals
+// exist to protect the leader's other clients, so a consumer's own backlog does not count toward referring that
+// consumer.
 type loadMeter struct{ current, previous loadWindow }
 
 // loadWindow is the traffic of one second.
@@ -33,7 +34,8 @@ func (m *loadMeter) add(now time.Duration, bytes int) {
 	m.current.bytes += int64(bytes)
 }
 
-// attributeToBacklog records that bytes, which add has just counted, were part of the backlog of rd's owner.
+// attributeToBacklog records that the given bytes were part of the backlog of rd's owner. The caller must just have
+// counted them with loadMeter.add.
 func (m *loadMeter) attributeToBacklog(rd *groupReader, bytes int) {
 	w := &m.current
 	if w.bytes == 0 || rd.owner == nil { // w.bytes stays 0 if referrals are disabled
@@ -64,20 +66,20 @@ func (w *loadWindow) otherTrafficReaches(now time.Duration, con *consumer, limit
 	return others >= limit
 }
 
-// referralsEnabled reports whether the loop ever refers backlogs.
+// referralsEnabled reports whether the loop may ask consumers to fetch their backlogs from followers.
 func (d *Loop) referralsEnabled() bool {
 	return d.s.cfg.Replica != nil && d.s.cfg.Replica.OffloadBytes != 0
 }
 
-// noteLoad counts traffic if referrals are enabled.
+// recordTrafficBytes adds bytes to the loop's loadMeter, if backlogs may be referred to followers.
 func (d *Loop) noteLoad(bytes int) {
 	if d.referralsEnabled() {
 		d.loadMeter.add(d.monotonicNow, bytes)
 	}
 }
 
-// roundLoad returns how many bytes of traffic a committed round counts as. The round's padding is included only if the
-// round has messages. Otherwise the many small rounds for one consumer's ACKs would make the loop look busy.
+// roundTrafficBytes returns how many bytes of traffic a committed round counts as. The round's padding is included only
+// if the round has messages. Otherwise the many small rounds for one consumer's ACKs would make the loop look busy.
 func roundLoad(r *wal.Round) (bytes int) {
 	for i := range r.Entries {
 		e := &r.Entries[i]

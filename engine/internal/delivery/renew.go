@@ -6,9 +6,9 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 )
 
-// RenewLedger saves a checkpoint of a journal's cursors, so that the ledger's damaged files are no longer needed. On a
-// leader it also appends a ledger record that changes nothing, so that even an idle ledger moves to a new file. The
-// loops must be paused.
+// RetireDamagedLedgerFiles saves a checkpoint of a journal's cursors, so that the ledger's damaged files are no longer
+// needed. On a leader it also appends a ledger record that changes nothing, so that even an idle ledger moves to a new
+// file. The loops must be paused.
 func (s *Service) RenewLedger(journal int) {
 	d := s.loops[journal]
 	d.checkpoint(d.ledger)

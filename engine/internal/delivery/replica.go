@@ -14,15 +14,15 @@ import (
 type Replica struct {
 	// Addrs are the nodes' advertised client addresses, this one's first. The slice is immutable.
 	Addrs atomic.Pointer[[]string]
-	// OffloadBytes is the traffic per second at which a loop starts to refer backlogs to followers; 0 means never. It
-	// is immutable.
+	// OffloadBytes is the traffic per second at which a loop starts to ask consumers to fetch their backlogs from
+	// followers; 0 means never. It is immutable.
 	OffloadBytes int64
 
-	// FetchedBytes counts the bytes sent for FETCH as a follower. Detached counts the SUBs with SubFlagFollower that
-	// were served.
+	// FetchedBytes counts the bytes sent for FETCH as a follower. Detached counts the SUB requests with SubFlagFollower
+	// that were served. A consumer sends one to continue without a leader.
 	FetchedBytes, Detached atomic.Uint64
-	// Referred counts the messages delivered with MSG_REF, Timeouts the referrals that ended because the client
-	// reported nothing in time.
+	// Referred counts the messages that consumers fetched from a follower at this leader's request. Timeouts counts how
+	// often such a request ended because the consumer reported nothing in time.
 	Referred, Timeouts atomic.Uint64
 
 	// Replaceable is set while another node can be expected to have an intact copy of data that is damaged on this
@@ -46,7 +46,7 @@ func (r *Replica) SetRole(role protocol.NodeRole, readable bool) {
 }
 
 // leaseHasEnded reports whether the leader lease has expired, so that another node may have become the leader. After
-// the process was suspended, it reports that earlier than State.Frozen does. r may be nil.
+// the process was suspended, it shows the expiry sooner than State.FrozenReason does. r may be nil.
 func (r *Replica) leaseHasEnded() bool {
 	if r == nil {
 		return false

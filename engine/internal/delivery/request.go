@@ -46,7 +46,8 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 		if err = d.ackRanges.Decode(payload); err == nil {
 			d.onAckRanges(r)
 			if s := d.s.subscription(r.Client, d.ackRanges.SubscriptionID); s != nil && !s.Stream {
-				// Responses keep their order, so a delayed response to this ACK would hold up the consumer's next PULL.
+				// Do not let this ACK wait for other writes. Responses keep their order, so a late response would hold
+				// up the consumer's next PULL.
 				d.ledger.clientAwaitsResponse = true
 			}
 		}
@@ -198,7 +199,7 @@ func (d *Loop) onNack(r *Request) {
 }
 
 // respondWithVerdict responds to an ACK or NACK according to the ledger's verdict v. If the response has to wait for a
-// commit, it completes the pendingResponse a from r and queues it instead.
+// commit, it copies the client, id and operation of r into the given pendingResponse, and queues that instead.
 func (d *Loop) respondWithVerdict(r *Request, rd *groupReader, v ledger.Verdict, a pendingResponse) {
 	switch v {
 	case ledger.Settling:

@@ -25,14 +25,14 @@ type groupReset struct {
 	positions       []protocol.ResetPosition // the old and the new position for each element of readers
 	nextLookupIndex int                      // the first reader whose new floor has not been looked up
 	pendingReads    int
-	committedMoves  int // the first this many readers are known to have their new position committed
+	committedMoves  int // how many leading readers are known to have committed their move
 	delayScan       *resetScan
 	err             error
 	done            func([]protocol.ResetPosition, error)
 }
 
-// Reset moves a group's cursors, unless the request is a dry run. done is called once, during this pause or a later
-// one, when the moves are committed or the reset has failed. An error passed to done wraps a protocol.ErrorCode.
+// ResetGroup moves a group's cursors, unless the request is a dry run. done is called once, during this pause or a
+// later one, when the moves are committed or the reset has failed. An error passed to done wraps a protocol.ErrorCode.
 func (s *Service) Reset(group uint16, to protocol.Reset, done func([]protocol.ResetPosition, error)) {
 	g := s.groups[group]
 	switch {
@@ -73,7 +73,8 @@ func (s *Service) Reset(group uint16, to protocol.Reset, done func([]protocol.Re
 	s.findNewAckFloors(rs)
 }
 
-// findNewAckFloors looks up the remaining new floors. Once all are known, it starts the reset's next step.
+// findNewAckFloors looks up the new ack floor of each reader that does not have one yet. Once all are known, it starts
+// the reset's next step.
 func (s *Service) findNewAckFloors(rs *groupReset) {
 	if s.groups[rs.group.id] != rs.group {
 		rs.err = errGroupGone
@@ -103,7 +104,7 @@ func (s *Service) findNewAckFloors(rs *groupReset) {
 	if rs.pendingReads > 0 {
 		return
 	}
-	// Start no earlier than firstStartAtOrAfter: older messages may be about to be trimmed, or exist only on this node.
+	// Start no earlier than firstStartableSeq: older messages may be about to be trimmed, or exist only on this node.
 	for i, rd := range rs.readers {
 		first := wal.Sequence(rs.positions[i].To + 1)
 		if rs.request.To == protocol.ResetTime {
@@ -158,7 +159,7 @@ func (s *Service) applyReset(rs *groupReset) {
 
 var errGroupGone = fmt.Errorf("the group was deleted during the reset: %w", protocol.CodeUnknownGroup)
 
-// onTimeFound handles the result of looking up a time in the segments of reader i.
+// onResetTimeLookup handles the result of looking up a time in the segments of reader i.
 func (s *Service) onTimeFound(rs *groupReset, i int, o logread.Outcome) {
 	rs.pendingReads--
 	p := rs.readers[i].part
@@ -186,7 +187,7 @@ func (s *Service) moveCursors(rs *groupReset, kept []ledger.Kept) {
 	s.committingResets = append(s.committingResets, rs)
 }
 
-// finishResets responds to the resets whose moves are committed.
+// finishResets responds to the resets whose new cursor positions are committed.
 func (s *Service) finishResets() {
 	s.finishResetScans()
 	kept := s.committingResets[:0]

@@ -20,10 +20,10 @@ const (
 
 var errResetScanAbandoned = errors.New("the reset has ended")
 
-// resetScan searches the messages that a reset would skip, from each cursor's ack floor to its new one, for delayed
-// messages that the group has not finished (see minDueMs). With keepDelayed it collects them, so that they are still
-// delivered after the reset. Otherwise it only counts them, for the response. The scan needs no pause: each loop scans
-// its own partitions, one at a time.
+// resetScan finds the unfinished delayed messages that a reset would skip; see minDueMs. It scans from each cursor's
+// current ack floor to its new one. If keepDelayed is set, it collects them, so that they are still delivered after the
+// reset. Otherwise it only counts them, for the response. The scan needs no pause: each loop scans its own partitions,
+// one at a time.
 type resetScan struct {
 	keepDelayed bool
 	// An unfinished delayed message is kept or counted if it is due at or after minDueMs. If includeUnattempted is set,
@@ -54,8 +54,8 @@ type resetPartitionScan struct {
 	kept              ledger.Kept
 	unfinishedDelayed uint64
 	// latestUnkeptDueMs is the latest due time among the delayed messages that were scanned but not kept since the
-	// newest span began. A span covers every delayed message in its range that is due no earlier than its first one.
-	// The span may therefore grow only while all its messages are due after latestUnkeptDueMs.
+	// newest span began. That span may grow only while all its messages are due later. A span covers every delayed
+	// message in its range from its earliest due time on, so it would otherwise include a message that is not kept.
 	latestUnkeptDueMs uint64
 
 	done bool
@@ -109,7 +109,8 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 	return v
 }
 
-// startScan scans from a sequence on. It yields to other scans after each step, because the range can be long.
+// startScan scans from a sequence on. It yields to other scans after each read, because there may be many messages to
+// scan.
 func (p *resetPartitionScan) startScan(from ledger.Sequence) {
 	s := &delayedScan{part: p.rd.part, next: wal.Sequence(from), last: wal.Sequence(p.last), visit: p.visitRecord,
 		endsAfterOneStep: true}
@@ -189,8 +190,8 @@ func (p *resetPartitionScan) addToRange(seq ledger.Sequence) error {
 	return nil
 }
 
-// addToSpan adds a kept message to the newest span. It begins a new span if extending that one would also cover a
-// message that is not kept.
+// addToSpan adds a delayed message that the reset keeps to the newest span (ledger.Span). It begins a new span if
+// extending that one would also cover a message that is not kept.
 func (p *resetPartitionScan) addToSpan(seq ledger.Sequence, storedMs, dueMs uint64) error {
 	// A span must lie wholly in parcels or wholly in segments; see indexRange.fromParcel.
 	inParcel := seq < ledgerSeq(p.rd.part.First)

@@ -78,8 +78,8 @@ func (x *responder) respondNow(a *pendingResponse, code protocol.ErrorCode, text
 	}
 }
 
-// refuseRead responds to r with refusal, and does nothing if refusal is nil. If the request used the id of a deleted
-// topic that has been reused, it also closes the connection; see Topic.RefuseStale.
+// refuseRead responds to r with refusal, and does nothing if refusal is nil. If the request named a deleted topic whose
+// id has been reused, it also closes the connection; see Topic.RefuseStale.
 func (x *responder) refuseRead(r *Request, refusal *port.Refusal) {
 	switch {
 	case refusal == nil:

@@ -14,7 +14,7 @@ import (
 // those jobs to other workers, later messages of a key could finish first. Members of a work queue therefore resume
 // their leases with the new leader. A group with order per key delivers nothing from the start of the handover until
 // its members are back or the wait times out. After a planned change the leases are also saved, so a member that
-// returns later can still resume them; see leaseKeeper.
+// returns later can still resume them; see leaseSaver.
 
 const (
 	// These are how long a new leader waits for members to resume their leases. The wait is shorter after a failure,
@@ -34,10 +34,10 @@ type disconnectedMembers struct {
 	// resumeDeadline is the monotonic time until which the members may hold up deliveries. It is set during a pause.
 	resumeDeadline time.Duration
 	// rejoinDeadline is the monotonic time until which earlier members may still reconnect. It is set during a pause,
-	// for every kind of group; see mayRunEarlierAttempt.
+	// for every kind of group; see earlierAttemptMayBeRunning.
 	rejoinDeadline time.Duration
 	memberCount    atomic.Int32
-	leasesByMember sync.Map // maps a member's id to its []restoredLease, or to nil if it has none
+	leasesByMember sync.Map // maps a member's id to its []restoredLease, which may be nil
 }
 
 // restoredLease is a lease that recovery has restored from the ledger, and that its member has not resumed yet.
@@ -77,7 +77,7 @@ func (a *disconnectedMembers) addLease(member uint64, l restoredLease) {
 	}
 }
 
-// markResumed notes that a member has resumed all the leases that it wants to keep. Its remaining saved leases are
+// finishResuming notes that a member has resumed all the leases that it wants to keep. Its remaining saved leases are
 // released, because the member never received those messages or has not started them.
 func (a *disconnectedMembers) markResumed(member uint64) {
 	value, was := a.leasesByMember.LoadAndDelete(member)
@@ -96,9 +96,9 @@ func (a *disconnectedMembers) mayResume(now time.Duration) bool {
 	return now < a.resumeDeadline && a.memberCount.Load() > 0
 }
 
-// mayRunEarlierAttempt reports whether a message that seems to wait for a retry may in fact be running on a member that
-// received it before a restart or a change of leader. Recovery restores such a delivery as a retry that is already due,
-// so the two cases look the same.
+// earlierAttemptMayBeRunning reports whether a message that seems to wait for a retry may in fact be running on a
+// member that received it before a restart or a change of leader. Recovery restores such a delivery as a retry that is
+// already due, so the two cases look the same.
 func (rd *groupReader) mayRunEarlierAttempt(seq ledger.Sequence) bool {
 	return rd.loop.monotonicNow < rd.group.disconnected.rejoinDeadline && seq <= rd.lastSeqOfEarlierLeader &&
 		rd.cur.Progress(seq).At <= rd.loop.leaseNow
@@ -107,9 +107,10 @@ func (rd *groupReader) mayRunEarlierAttempt(seq ledger.Sequence) bool {
 // isHandingOver reports whether the node is giving up its leadership in a planned transfer. r may be nil.
 func (r *Replica) isHandingOver() bool { return r != nil && r.HandingOver.Load() }
 
-// holdDuringHandover reports whether the reader must not deliver because the leader is about to change or stop, or
-// because members may still resume their leases. If so, it schedules a wake-up to check again. It is called for groups
-// with order per key or with a limit on the jobs in flight.
+// holdDuringHandover reports whether the reader must stop delivering for now. That applies while this node is stopping
+// or transferring its leadership. It also applies while a new leader waits for members to resume their leases. If so,
+// it schedules a wake-up to check again. It is called for groups with order per key or with a limit on the jobs in
+// flight.
 func (rd *groupReader) holdDuringHandover() bool {
 	d, a := rd.loop, &rd.group.disconnected
 	if !a.mayResume(d.monotonicNow) && !d.s.isStoppingOrHandingOver() {
@@ -143,7 +144,8 @@ func (rd *groupReader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdic
 	return v
 }
 
-// isHostedMember implements ledger.Book.Hosted.
+// isHostedMember reports whether a member is a gateway, which consumes for other clients. It implements
+// ledger.Book.Hosted.
 func (t groupTable) isHostedMember(group uint16, member uint64) bool {
 	g := t[group]
 	return g != nil && g.members[member] != nil && g.members[member].sub.Hosted

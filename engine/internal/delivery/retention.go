@@ -13,9 +13,9 @@ import (
 // for temporary groups.
 func isTemporaryGroup(group string) bool { return strings.HasPrefix(group, protocol.LookPrefix) }
 
-// Needed returns, for each partition, the oldest sequence that retention must keep, or 0 if it need keep none. It
-// returns nil if that is unknown because a cursor is being created or reset. If unread is set, retention may remove
-// unread messages, so the groups are ignored. Messages after the stable end are always needed.
+// OldestNeededSeqs returns, for each partition, the oldest sequence that retention must keep, or 0 if it need keep
+// none. It returns nil if that is unknown because a cursor is being created or reset. If the parameter unread is true,
+// retention may remove unread messages, so the groups are ignored. Messages after the stable end are always needed.
 func (s *Service) Needed(t *metadata.Topic, unread bool) []wal.Sequence {
 	list := make([]wal.Sequence, t.Partitions)
 	for i := range list {
@@ -41,8 +41,8 @@ func (s *Service) Needed(t *metadata.Topic, unread bool) []wal.Sequence {
 	return list
 }
 
-// oldestNeeded returns the oldest message that has to stay in the partition for a reader. Delayed messages do not count
-// if they can be copied into parcels.
+// oldestNeededSeq returns the oldest message that has to stay in the partition for a reader. Delayed messages do not
+// count if they can be copied into parcels.
 func (s *Service) oldestNeeded(rd *groupReader) wal.Sequence {
 	if !s.TimersEnabled() || rd.part.compacted != nil {
 		return wal.Sequence(rd.cur.Floor()) + 1
@@ -55,7 +55,7 @@ func (s *Service) oldestNeeded(rd *groupReader) wal.Sequence {
 	return from
 }
 
-// SetFirstSequence reports that a partition has nothing before first.
+// SetFirstSequence records the sequence at which a partition's segments now begin.
 func (s *Service) SetFirstSequence(topic, partition uint16, first wal.Sequence) {
 	if p := s.partition(topic, partition); p != nil {
 		if p.compacted != nil {
@@ -66,7 +66,8 @@ func (s *Service) SetFirstSequence(topic, partition uint16, first wal.Sequence) 
 	}
 }
 
-// AnnounceTrim reports that the messages before first are about to be removed, so no group may start there.
+// AnnounceTrim records that the messages before the sequence first are about to be removed, so that no group starts
+// among them.
 func (s *Service) AnnounceTrim(topic, partition uint16, first wal.Sequence) {
 	if p := s.partition(topic, partition); p != nil {
 		p.pendingTrimTarget = max(p.pendingTrimTarget, first)
@@ -80,7 +81,7 @@ func (s *Service) CancelTrim(topic, partition uint16, first wal.Sequence) {
 	}
 }
 
-// Expire drops the groups' unfinished messages that a partition no longer has.
+// DropRemovedMessages drops the groups' unfinished messages that a partition no longer has.
 func (s *Service) Expire(topic, partition uint16) {
 	p := s.knownPartition(topic, partition)
 	if p == nil {
@@ -91,7 +92,7 @@ func (s *Service) Expire(topic, partition uint16) {
 	}
 }
 
-// Holders returns, by group, the oldest message of a partition that the group needs.
+// OldestNeededByGroup returns, by group, the oldest message of a partition that the group needs.
 func (s *Service) Holders(topic, partition uint16) map[uint16]wal.Sequence {
 	needed := make(map[uint16]wal.Sequence)
 	if p := s.knownPartition(topic, partition); p != nil {

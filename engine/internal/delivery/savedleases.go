@@ -10,12 +10,12 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// leaseKeeper preserves the leases of groups with order per key across a planned stop or change of leader, by saving
+// leaseSaver preserves the leases of groups with order per key across a planned stop or change of leader, by saving
 // them in the ledger. Each loop has one; see ledger.SavedLeases.
 type leaseKeeper struct{ loop *Loop }
 
 // SaveLeases writes the leases of groups with order per key to the ledger, for the next leader or the next start. Call
-// it after Stopping or after a handover has begun, when those groups no longer deliver. done is called, on any
+// it after BeginShutdown or after a handover has begun, when those groups no longer deliver. done is called, on any
 // goroutine, when the records are committed or cannot be. Any goroutine may call SaveLeases.
 func (s *Service) SaveLeases(done func(error)) {
 	if !s.usesKeyOrder.Load() {
@@ -72,8 +72,8 @@ func (k leaseKeeper) onRenewed(rd *groupReader, seq ledger.Sequence) ledger.Verd
 	return ledger.Settling
 }
 
-// releaseUnresumed ends a restored lease in the loop's next turn, unless its member has resumed it by then. Any
-// goroutine may call it.
+// releaseUnresumed ends a lease that recovery restored from the ledger. It does so in the loop's next turn, unless its
+// member has resumed it by then. Any goroutine may call it.
 func (k leaseKeeper) releaseUnresumed(rd *groupReader, seq ledger.Sequence, member uint64) {
 	k.loop.Do(func() {
 		if k.savedLeasesOf(rd).Release(seq, member) && k.loop.s.groups.readerOf(rd.cur.Key()) == rd {
@@ -82,8 +82,8 @@ func (k leaseKeeper) releaseUnresumed(rd *groupReader, seq ledger.Sequence, memb
 	})
 }
 
-// detach serves a NACK with the flag DETACH. It takes the lease away from the cursor's currently selected member
-// without ending it, so that a later SETTLE can finish the message.
+// detachLeaseFromMember serves a NACK with the flag DETACH. The message stays leased, but the lease no longer belongs
+// to a member. A later SETTLE request can finish the message.
 func (k leaseKeeper) detach(rd *groupReader, m *protocol.Nack) ledger.Verdict {
 	left := cmp.Or(time.Duration(m.LeaseMs)*time.Millisecond, rd.group.opts.Lease)
 	return k.savedLeasesOf(rd).Detach(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID),

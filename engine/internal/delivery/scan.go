@@ -20,22 +20,22 @@ type delayedScan struct {
 	part       *partition
 	next, last wal.Sequence
 	// visit is called for each delayed record, which it borrows. A batch may extend beyond the scanned range. If visit
-	// returns false, the scan ends without advancing next past that record.
+	// returns false, the scan ends without advancing nextSeq past that record.
 	visit func(*wal.Record) bool
-	// done is called when the scan ends, and never from within scanner.start. After an error the scan may be started
-	// again, and continues where it stopped. wal.ErrNoMemory is a temporary error.
+	// done is called when the scan ends, and never from within delayedScanner.start. After an error the scan may be
+	// started again, and continues where it stopped. wal.ErrNoMemory is a temporary error.
 	done func(error)
 	// minDueMs, if set, lets the scan leave out records that are due earlier.
 	minDueMs uint64
-	// endsAfterOneStep ends the scan after one read, or tailScanBytesPerTurn of the tail. done can start it again, at
-	// the end of the queue.
+	// endsAfterOneRead ends the scan after one disk read, or after tailScanBytesPerTurn bytes of the tail. The callback
+	// done can then queue the scan again, behind the others.
 	endsAfterOneStep bool
 
 	hasIterator bool
 	iterator    logread.Iterator
 }
 
-// scanner runs a loop's scans in order.
+// delayedScanner runs a loop's scans in order.
 type scanner struct {
 	parts  *partitionTable
 	reads  *logread.Store
@@ -56,7 +56,7 @@ func (q *scanner) start(s *delayedScan) {
 	q.queued.Push(s)
 }
 
-// tick takes one step with each scan that does not wait for the disk.
+// tick advances each scan that does not wait for the disk.
 func (q *scanner) tick() {
 	for q.queued.Len() > 0 && len(q.active) < maxConcurrentScans {
 		q.active = append(q.active, q.queued.Pop())
@@ -68,7 +68,7 @@ func (q *scanner) tick() {
 	}
 }
 
-// step passes the scan's next records to it if they are in memory, and otherwise starts a disk read.
+// advanceScan visits the scan's next records if they are in memory, and otherwise starts a disk read.
 func (q *scanner) step(s *delayedScan) {
 	switch s.next = s.iterator.NextStored(s.next); {
 	case s.next > s.last || !q.parts.has(s.part):
@@ -91,8 +91,8 @@ func (q *scanner) step(s *delayedScan) {
 	}
 }
 
-// visitInMemory passes the records that are in memory to the scan, until it has seen limit bytes. It reports whether
-// there were any.
+// visitInMemory passes the records that are in memory to the scan, until their size in bytes reaches the limit. It
+// reports whether there were any.
 func (q *scanner) visitInMemory(s *delayedScan, limit int) bool {
 	seen, more := 0, true
 	for more && seen < limit && !s.iterator.AwaitsAbortedRanges(s.next) && s.iterator.Peek(s.next, &q.hit) {

@@ -117,8 +117,8 @@ func (d *Loop) serveConsumer(con *consumer) int {
 	return consumerTurnBytes - budget
 }
 
-// maybeFinishPull responds to a PULL if it is complete, and reports whether it did. why is the reason why sendAvailable
-// stopped. With stopOversize, big is the reader whose message is too large.
+// maybeFinishPull responds to a PULL if it is complete, and reports whether it did. The parameter why is the reason
+// that sendAvailable returned. With stopOversize, the parameter big is the reader whose message is too large.
 func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
 	some := p.sentMsgs > 0
 	enough := some && p.sentBytes >= p.minBytes
@@ -237,8 +237,8 @@ func (d *Loop) sendAvailable(con *consumer, p *pull, budget *int) (why stopReaso
 	}
 }
 
-// sendFrom sends messages of one partition to a consumer, and returns why it stopped. most limits the number of
-// messages. stopNone means that the next partition should be served.
+// sendFromPartition sends messages of one partition to a consumer, and returns why it stopped. The parameter most
+// limits the number of messages. stopNone means that the next partition should be served.
 func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, budget *int) stopReason {
 	if rd.draining || rd.group.paused || rd.loop.ledger.err != nil {
 		return stopEmpty
@@ -314,7 +314,8 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			*budget -= rd.skipGap(seq, end)
 			continue
 		}
-		// This check comes before the filter, because a span must account for every delayed message in its range.
+		// Try to add a delayed message to a span before the tag filter can skip it. A span must account for every
+		// delayed message in its range.
 		if d.currentRecord.Record.DelayMs > 0 {
 			if cost := d.delays.addDelayedToSpan(rd, seq, &d.currentRecord); cost > 0 {
 				*budget -= cost
@@ -362,11 +363,13 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 	}
 }
 
-// trySendByReferenceOrFile tries to deliver message seq without its record in memory: by referral, or from its file.
+// trySendByReferenceOrFile tries to deliver message seq without reading its record into memory. Either the consumer
+// fetches it from a follower, or it is sent straight from its file.
 func (d *Loop) trySendByReferenceOrFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) (
 	sent creditAmount, why stopReason, handled bool,
 ) {
-	// A cancelled message is not referred. It is read and skipped as usual, which ends the referral.
+	// Let the consumer fetch the message from a follower, unless it is cancelled. A cancelled message is read and
+	// skipped as usual.
 	if con.sub.Refs && rd.cancelMarkOf(seq) == unmarked {
 		if sent, why, referred := d.sendByReference(con, rd, p, seq); referred {
 			return sent, why, true
@@ -393,16 +396,16 @@ func (con *consumer) chargeSent(rd *groupReader, p *pull, sent creditAmount, bud
 	return p.sentMsgs == p.maxMsgs
 }
 
-// deferMessage makes seq wait in the cursor's window for the time left. It reports false if the window is full, which
-// stops the partition for now.
+// deferMessage makes the cursor hold the delayed message seq until it is due. The parameter left is its remaining
+// delay. It reports false if the cursor can hold no more delayed messages, which stops the partition for now.
 func (d *Loop) deferMessage(rd *groupReader, seq ledger.Sequence, left time.Duration) bool {
 	if rd.cur.MayDefer(seq) {
 		rd.cur.Defer(seq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), d.delays.correctWallClockRounding(left), d.leaseNow, d.wallMs)
 		return true
 	}
 	d.warnDelayLimit(rd)
-	// Wake the reader later even if the window stays full, because the message may become due first, or a new feature
-	// level may enable spans.
+	// Wake the reader later even if the cursor stays full. The message may become due first, and a new feature level
+	// may lift the limit.
 	d.delays.wakeAfter(rd, min(left, maxTimerWait))
 	d.releaseReadBuffers(rd)
 	return false
@@ -450,8 +453,8 @@ func (d *Loop) remainingDelay(rd *groupReader, seq ledger.Sequence) time.Duratio
 	return time.Duration(min(due-d.wallMs, delay)) * time.Millisecond
 }
 
-// sendNext sends one frame that begins with message seq, whose record is d.currentRecord. most limits the number of
-// messages in the frame. If no frame can be sent, it returns the reason.
+// sendNextFrame sends one frame that begins with message seq, whose record is d.currentRecord. The parameter most
+// limits the number of messages in the frame. If no frame can be sent, it returns the reason.
 func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16, most uint32) (creditAmount, stopReason) {
 	var o frameOffer
 	if con.sub.Batches {
@@ -464,8 +467,8 @@ func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 			return sent, stopNone
 		}
 		if o.maxOverdraftBatchBytes > 0 && o.credit.bytes == 0 && d.currentRecord.Record.Count() > 1 {
-			// The batch may overdraw the credit, so one byte is enough. This avoids decompressing it to find the real
-			// size.
+			// Wait for just one byte of credit, because this batch is allowed to exceed the credit. This avoids
+			// decompressing the batch to find the message's real size.
 			d.message.Size = 1
 			return creditAmount{}, stopTooFewBytes
 		}
@@ -490,8 +493,8 @@ func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 	}
 }
 
-// leaseMessages leases count messages, beginning with first, and returns the delivery id of the first. since is when
-// that message became deliverable, in Unix milliseconds.
+// leaseMessages leases count messages, beginning with first, and returns the delivery id of the first. The parameter
+// since is when the first message became deliverable, in Unix milliseconds.
 func (d *Loop) leaseMessages(rd *groupReader, first ledger.Sequence, count uint32, attempt uint16, since uint64) uint64 {
 	// Only committed messages may be delivered. Redeliveries are exempt from the check, because the ledger may still
 	// list messages that the partition has lost through damage.
@@ -526,8 +529,8 @@ func (d *Loop) sendMsg(con *consumer, rd *groupReader, seq ledger.Sequence, atte
 	d.sendFrame(con, d.frameHeader, d.message.Value, owner)
 }
 
-// sendFrame queues a frame that consists of head and body. A large body with an owner is sent without a copy;
-// everything else is copied.
+// sendFrame queues a frame that consists of head and body. A large body is sent without a copy if the parameter owner
+// can keep its memory alive. Everything else is copied.
 func (d *Loop) sendFrame(con *consumer, head, body []byte, owner logread.Owner) {
 	if owner != nil && len(body) >= port.ZeroCopyMin {
 		d.pushBufferedFrames(con)
@@ -546,8 +549,8 @@ func (d *Loop) sendFrame(con *consumer, head, body []byte, owner logread.Owner) 
 }
 
 // checkCongested reports whether the consumer's connection has too much unsent data. If the loop's buffered frames
-// would take the connection over the limit, they are pushed to it first. The connection calls Writable later only if
-// its own unsent data has exceeded port.OutboundPause.
+// would take the connection over the limit, they are pushed to it first. The connection calls Loop.OnClientWritable
+// later only if its own unsent data has exceeded port.OutboundPause.
 func (d *Loop) checkCongested(con *consumer) bool {
 	client := con.sub.Client
 	if d.bufferedFrames != nil && client.Outstanding()+len(d.bufferedFrames.b) > port.OutboundPause {
@@ -579,8 +582,8 @@ func (rd *groupReader) oversizeMessage() (ledger.Sequence, bool) {
 	return rd.creditWaitSeq, ok || rd.hasDueSuspect()
 }
 
-// pushOversizeError notifies a streaming consumer, once per message and window, that the partition's next message
-// exceeds the window.
+// pushOversizeError notifies a streaming consumer that the partition's next message exceeds its whole credit window. It
+// does so once for each message and credit window.
 func (d *Loop) pushOversizeError(con *consumer, rd *groupReader) {
 	seq, ok := rd.oversizeMessage()
 	if !ok || !con.sub.Stream || (rd.oversizeSeq == wal.Sequence(seq) && rd.creditSetsAtOversize == con.credit.setRequestCount) {

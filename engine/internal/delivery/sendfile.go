@@ -17,18 +17,18 @@ import (
 // store verified it, the consumer disconnects. The redelivery is an ordinary read, which finds the damage.
 
 const (
-	// fileFrameBytes replaces maxFrameBytes for frames that are sent from a file. It is larger because each such frame
-	// costs four system calls.
+	// fileFrameBytes replaces maxBatchFrameBytes for frames that are sent from a file. It is larger because each such
+	// frame costs four system calls.
 	fileFrameBytes = 512 << 10
 	// fileIdleTimeout is how long a reader keeps file ranges that it does not use. A range keeps a file descriptor
 	// open, and with it the disk space of a segment that may have been removed.
 	fileIdleTimeout = time.Second
-	// If a reader cannot use a file range, it falls back to ordinary reads. It requests no new range until it has
-	// passed the unused one and fileRangeBackoffFactor times as many messages again.
+	// If a reader cannot use a file range, it falls back to ordinary reads. After the end of the unused range, it
+	// continues with ordinary reads for fileRangeBackoffFactor times that range's number of messages.
 	fileRangeBackoffFactor = 8
 )
 
-// fileBacklog is a reader's state of sending from files.
+// fileSendState is a reader's state of sending from files.
 type fileBacklog struct {
 	// firstRequestableSeq is the first sequence for which a file range may be requested.
 	firstRequestableSeq wal.Sequence
@@ -73,8 +73,8 @@ func (d *Loop) releaseIdleFiles() {
 	}
 }
 
-// sendFile tries to send a frame that begins with message seq from a file. If handled is false, the caller has to
-// continue with an ordinary read.
+// trySendFromFile tries to send a frame that begins with message seq from a file. If the result handled is false, the
+// caller has to continue with an ordinary read.
 func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) (
 	sent creditAmount, why stopReason, handled bool,
 ) {
@@ -122,8 +122,8 @@ func (o *frameOffer) countRecordsThatFit(p *partition, heads []wal.RecordHead, p
 	return sent, length
 }
 
-// creditNeeded returns how many bytes of credit are needed before a record can be sent whole. It returns 0 if credit is
-// not the obstacle.
+// creditBytesNeeded returns how many bytes of credit are needed before a record can be sent whole. It returns 0 if
+// credit is not the obstacle.
 //
 // It also returns 0 for a compressed batch with tags, whose declared size cannot be verified from its header. A damaged
 // size could exceed the whole credit window, and the batch would then wait forever without being read. An ordinary read

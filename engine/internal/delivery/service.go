@@ -3,8 +3,10 @@
 // FETCH, CREDIT and PULL through its own inbox, so the message path does not involve the coordinator.
 //
 // In this package a reader (groupReader) delivers one partition to one consumer group, and a consumer is the state of
-// one subscription. The tail is the recent rounds that a loop keeps in memory. Leases and retries are timed by the
-// lease clock (Clock), which stops while the broker cannot serve consumers; real time is the monotonic clock.
+// one subscription. The tail is the recent rounds that a loop keeps in memory. A cursor's window holds the messages
+// that the cursor has reached and not finished. A span is a range of sequences that stands for many delayed messages;
+// see delays.go. Leases and retries are timed by the lease clock (Clock), which stops while the broker cannot serve
+// consumers. "Real time" means the monotonic clock.
 //
 // State is guarded in one of three ways:
 //
@@ -15,7 +17,7 @@
 //   - Groups, subscriptions, ownership and State change only while the coordinator has paused all loops. Pause first
 //     handles what the loops have queued, so a LEAVE, a CONTROL_ACK or a disconnect never overtakes an earlier ACK.
 //
-// Methods of Service require a pause unless they say otherwise. Locks are taken in the order Loop.driving,
+// Methods of Service require a pause unless they say otherwise. Locks are taken in the order Loop.turnLock,
 // Service.pauseLock, consumer.mu, either workQueue.mu or pullTimers.mu, and last suspectScheduler.mu.
 package delivery
 
@@ -32,7 +34,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Config configures a Service. Every field but Replicated, Replica and TinyTimers is required.
+// Config configures a Service. Every field but Replicated, Replica and UsesTestLimits is required.
 type Config struct {
 	Host   Host
 	Topics *port.Topics
@@ -41,17 +43,19 @@ type Config struct {
 	Clock  *Clock
 	Logger *slog.Logger
 	Place  port.Placement
-	// Sleepers has an element for each journal. Loops that are driven by Step may share one.
+	// Sleepers has, for each journal, the object with which its loop sleeps and is woken. Loops that are run by calling
+	// Step instead of Run may share one.
 	Sleepers []port.Sleeper
 
-	// Lease and MaxAttempts apply to groups without settings of their own.
+	// DefaultLease and DefaultMaxAttempts apply to groups without settings of their own.
 	Lease       time.Duration
 	MaxAttempts int
-	// DrainTime is added to a group's handover time to give how long leases stay valid while their partition is being
-	// revoked.
+	// RevocationGraceTime is extra time for consumers that are losing a partition. Their leases stay valid for the
+	// group's handover time plus this duration.
 	DrainTime   time.Duration
 	PollMaxWait time.Duration
-	// MaxOpen and TailBytes are divided among the loops. A loop's part of MaxOpen has a minimum; see newLoop.
+	// MaxOpenMessages limits the unfinished messages that all cursors track individually. TailCacheBytes limits the
+	// memory of recent rounds. Both are divided among the loops; see newLoop.
 	MaxOpen   int
 	TailBytes int64
 	Seed      uint64
@@ -59,20 +63,20 @@ type Config struct {
 	Replicated bool
 	// Replica is nil on a standalone broker.
 	Replica *Replica
-	// TinyTimers is for tests; see tinyTimerLimits.
+	// UsesTestLimits selects very small limits, so that tests reach them with few messages; see tinyDelayLimits.
 	TinyTimers bool
 }
 
 // State is what the loops need to know about the node.
 type State struct {
 	Epoch wal.Epoch
-	// Standby is set while another node leads. The loops then apply committed rounds and serve only reads. Detached is
-	// set if this node was deposed or can no longer follow. The loops then ignore rounds.
+	// IsFollower is set while another node leads. The loops then apply committed rounds and serve only reads.
+	// IgnoresRounds is set if this node has lost its leadership or can no longer apply the leader's rounds.
 	Standby, Detached bool
-	// Quarantined is set if the metadata cannot be trusted.
+	// MetadataQuarantined is set if the metadata cannot be trusted.
 	Quarantined bool
-	// Frozen is the reason why nothing can be committed for the moment, and Failed is the reason why nothing can ever
-	// be committed again. Each is empty if it does not apply.
+	// FrozenReason says why nothing can be committed for the moment, for example because there is no quorum.
+	// FailureReason says why nothing can ever be committed again. Each is empty if it does not apply.
 	Frozen, Failed string
 }
 
@@ -80,7 +84,7 @@ func (st *State) serving() bool { return !st.Standby && !st.Detached }
 
 // Service holds the delivery loops of a broker and the state that they share.
 type Service struct {
-	// HostPulse shows the coordinator's progress to the watcher of stalled loops. Pause updates it while the
+	// CoordinatorPulse shows the coordinator's progress to the watcher of stalled loops. Pause updates it while the
 	// coordinator waits for the loops and handles their inboxes.
 	HostPulse loopwatch.Pulse
 
@@ -99,20 +103,21 @@ type Service struct {
 	txns                  *txn.Service
 	// hostAwaitsLedgerCommit is set while the coordinator waits for a ledger record to commit.
 	hostAwaitsLedgerCommit bool
-	// committingResets wait for their moves to commit, and scanningResets are still scanning for delayed messages.
-	// activeResets counts all resets in progress, including those that are looking up their floors.
+	// committingResets are the group resets whose new cursor positions are not committed yet. scanningResets are those
+	// that are still scanning for delayed messages. activeResetCount counts all resets in progress, including those
+	// that are still looking up their new ack floors.
 	committingResets     []*groupReset
 	scanningResets       []*groupReset
 	activeResets         int
 	nextAckRefusalScanAt time.Duration // when RefuseACKs may walk through all groups again
 
-	lastDeliveryIDBlockEnd atomic.Uint64 // the counter from which loops take blocks of ids; see deliveryIDs
+	lastDeliveryIDBlockEnd atomic.Uint64 // loops take blocks of ids from this counter; see deliveryIDIssuer
 	stopping               atomic.Bool
 	usesKeyOrder           atomic.Bool // a group with order per key has been opened
 	streamingUntil         atomic.Int64
 }
 
-// New returns a service before recovery.
+// New returns a service without any state. The caller must then run recovery; see recovery.go.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, groups: make(groupTable), subscriptionsByClient: make(map[uint64][]*Subscription)}
 	s.layout = port.Layout{Journals: len(cfg.Sleepers), Place: cfg.Place}
@@ -132,18 +137,18 @@ func New(cfg Config) *Service {
 // Loops returns the loops, by journal. Any goroutine may call it.
 func (s *Service) Loops() []*Loop { return s.loops }
 
-// Transactions returns the broker's transactional messages. Any goroutine may call it.
+// NativeTransactions returns the broker's transactional messages. Any goroutine may call it.
 func (s *Service) Transactions() *txn.Service { return s.txns }
 
-// Home returns the loop for a client's requests that name no partition. Any goroutine may call it.
+// HomeLoopOf returns the loop for a client's requests that name no partition. Any goroutine may call it.
 func (s *Service) Home(c Client) *Loop { return s.loops[s.layout.Home(c)] }
 
 func (s *Service) loopOf(topic, partition uint16) *Loop {
 	return s.loops[s.cfg.Place(topic, partition)]
 }
 
-// Pause waits for the turns in progress, keeps the loops from starting others and handles what they have queued. It
-// does not wait for a disk. Only the coordinator calls it, and may repeat it before Resume.
+// Pause stops the loops. It waits for their current turns to end, and then handles the events in their inboxes. It does
+// not wait for a disk. Only the coordinator calls it, and may call it again before Resume.
 func (s *Service) Pause() {
 	if !s.paused {
 		s.HostPulse.WaitFor(s.pauseLock.Lock)
@@ -170,8 +175,8 @@ func (s *Service) RunPauseRequests() {
 	}
 }
 
-// Resume ends a pause. awaited says that the coordinator is waiting for a ledger record to commit. The loops then call
-// Host.RequestPause after each committed ledger record, until the next Resume.
+// Resume ends a pause. The parameter awaited is true if the coordinator is waiting for a ledger record to commit. The
+// loops then call Host.RequestPause after each committed ledger record, until the next Resume.
 func (s *Service) Resume(awaited bool) {
 	s.paused, s.hostAwaitsLedgerCommit = false, awaited || len(s.committingResets) > 0
 	s.pauseLock.Unlock()
@@ -180,15 +185,15 @@ func (s *Service) Resume(awaited bool) {
 	}
 }
 
-// pauseRequest lets a loop's parts ask for a pause. It implements txn.Pause.
+// pauseRequester lets a loop's components ask the coordinator to pause all loops. It implements txn.Pause.
 type pauseRequest struct {
 	paused       *bool
 	requestPause func() // Host.RequestPause
 	requested    bool   // a pause was requested, and Service.RunPauseRequests has not run since
 }
 
-// Exclusive reports whether the caller may touch the metadata and other loops' state. If not, it requests a pause in
-// which to retry.
+// Exclusive reports whether all loops are paused, so that the caller may touch the metadata and other loops' state. If
+// they are not, it requests a pause in which the caller can try again.
 func (p *pauseRequest) Exclusive() bool {
 	if !*p.paused && !p.requested {
 		p.requested = true
@@ -208,17 +213,17 @@ func (s *Service) SetState(st State) {
 	s.cfg.Clock.setFrozen(st.Frozen != "")
 }
 
-// Stopping reports that the broker is shutting down and is about to close its connections. Messages in flight on those
-// connections then do not count as failed attempts. Any goroutine may call it.
+// BeginShutdown tells the service that the broker is shutting down and is about to close its connections. Messages in
+// flight on those connections then do not count as failed attempts. Any goroutine may call it.
 func (s *Service) Stopping() { s.stopping.Store(true) }
 
 const (
-	// A turn that sends at least streamingMinBytes makes Streaming report true for streamingDuration.
+	// A turn that sends at least bulkSendMinBytes makes SendingInBulk report true for bulkSendDuration.
 	streamingMinBytes = 64 << 10
 	streamingDuration = 10 * time.Millisecond
 )
 
-// Streaming reports whether a loop has just sent a large amount of data to consumers. Any goroutine may call it.
+// SendingInBulk reports whether a loop has just sent a large amount of data to consumers. Any goroutine may call it.
 func (s *Service) Streaming() bool {
 	return s.cfg.Clock.Monotonic() < time.Duration(s.streamingUntil.Load())
 }

@@ -20,12 +20,13 @@ const (
 	silencePollInterval = 250 * time.Millisecond
 )
 
-// ExtraSilence returns how much longer than other members this one may send nothing. Only the coordinator may call it.
+// ExtraSilence returns how much longer this member may stay silent than an ordinary member. Only the coordinator may
+// call it.
 func (sub *Subscription) ExtraSilence() time.Duration { return sub.extraSilence }
 
-// allowSilence extends the time for which a member with SubFlagSilent may send nothing. The extension is the group's
-// lease time, so the session outlasts the lease of the member's last job, but the total is at most maxSilenceLimit. The
-// loops must be paused.
+// extendSilenceLimit extends the time for which a member with SubFlagSilent may send nothing. The extension is the
+// group's lease time, so that the session outlasts the lease of the member's last job. The total is at most
+// maxSilenceLimit. The loops must be paused.
 func (sub *Subscription) allowSilence(g *groupDelivery) {
 	if !sub.Silent {
 		return

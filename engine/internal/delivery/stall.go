@@ -7,10 +7,10 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// stallThreshold is how long a partition must have had due messages and no ACK before it is reported as stalled for a
-// reason that is usually brief. Even a healthy group is often out of credit for a moment, or waits for a key or a
-// transaction. Stalls are found by comparing successive collections of statistics, so detecting them adds no cost to
-// deliveries and ACKs.
+// stallThreshold is how long a partition must have had due messages and no ACK before it is reported as stalled. It
+// applies only to causes that usually pass quickly. Even a healthy group is often out of credit for a moment, or waits
+// for a key or a transaction. Stalls are found by comparing successive collections of statistics, so detecting them
+// adds no cost to deliveries and ACKs.
 const stallThreshold = 2 * time.Second
 
 // stuckKeyThreshold is how long one failed job must have blocked its key before the key is reported as stuck while
@@ -23,22 +23,23 @@ type stallWatch struct {
 	// unfinishedDueMessages counts its unfinished messages that are due, and finishedMessages the acknowledged and
 	// skipped ones.
 	unfinishedDueMessages, finishedMessages uint64
-	// The reader counts as making progress until movingUntil, and cannot count as stalled before earliestStallAt. Both
-	// times are on the lease clock.
+	// The reader counts as making progress until countsAsProgressingUntil, and cannot count as stalled before
+	// earliestStallAt. Both times are on the lease clock.
 	movingUntil, earliestStallAt time.Duration
 	// stuckKeySeq is the message on which a key was found to be stuck, or 0.
 	stuckKeySeq ledger.Sequence
 	failedKey   failedKeyWatch
 }
 
-// failedKeyWatch tracks the oldest failed job that blocks later jobs of its key. The key counts as stuck from stuckAt
+// blockingJobWatch tracks the oldest failed job that blocks later jobs of its key. The key counts as stuck from stuckAt
 // on.
 type failedKeyWatch struct {
 	seq     ledger.Sequence // 0 if there is none
 	stuckAt time.Duration
 }
 
-// observeProgress updates the reader's stallWatch with its current counters. due includes the messages in flight.
+// observeProgress updates the reader's stallWatch with its current counters. The parameter due is the number of due
+// messages, including those in flight.
 func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
 	w, later := &rd.stallWatch, rd.loop.leaseNow+stallThreshold
 	if finished := cs.Run.Acked + cs.Run.Skipped; finished != w.finishedMessages {

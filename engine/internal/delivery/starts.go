@@ -12,9 +12,9 @@ import (
 // maxReportedRanges is the most ranges that RangesWithoutParcels returns.
 const maxReportedRanges = 8
 
-// Start holds the start positions of a partition. Removed is the sequence before which retention and purges have
-// removed everything. Earliest is the start that is reported to readers of a compacted partition. Lost is the sequence
-// before which a compacted partition has lost messages.
+// StartPositions holds the start positions of a partition. RemovedBefore is the sequence before which retention and
+// purges have removed everything. ReportedStart is the start that is reported to readers of a compacted partition.
+// LostBefore is the sequence before which a compacted partition has lost messages.
 type Start struct{ Removed, Earliest, Lost wal.Sequence }
 
 // RaiseLogStart raises the start of a partition. Call it after SetFirstSequence.

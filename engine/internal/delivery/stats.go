@@ -86,7 +86,7 @@ func (l *latencyWindow) rotate(now time.Duration) {
 	}
 }
 
-// EndToEnd returns the time from a publish to its durable ACK over the last minute.
+// PublishToAckLatency returns the time from a publish to its durable ACK over the last minute.
 func (s *Service) EndToEnd() Quantiles {
 	var h *hdrhistogram.Histogram
 	for _, d := range s.loops {
@@ -155,7 +155,8 @@ func (s *Service) fillPartitionEnds(g *GroupStats) {
 	}
 }
 
-// Unsettled adds each partition's ranges of unfinished messages to g. Call it after GroupStats or StandbyStats.
+// AddUnfinishedRanges adds each partition's ranges of unfinished messages to g. Call it after GroupStats or
+// FollowerGroupStats.
 func (s *Service) Unsettled(g *GroupStats) {
 	for i := range g.Parts {
 		part := uint16(i)
@@ -166,8 +167,8 @@ func (s *Service) Unsettled(g *GroupStats) {
 	}
 }
 
-// StandbyStats fills in the counters of g on a follower. A follower has no readers, so it takes the cursors from the
-// ledgers.
+// FollowerGroupStats fills in the counters of g on a follower. A follower has no readers, so it takes the cursors from
+// the ledgers.
 func (s *Service) StandbyStats(g *GroupStats) {
 	s.fillPartitionEnds(g)
 	members := []uint64{0}
@@ -200,8 +201,8 @@ func (s *Service) StandbyStats(g *GroupStats) {
 	}
 }
 
-// addCursor adds the counters of a cursor of partition i to g. first is false for the second and later cursors of the
-// same partition, which only a broadcast group has.
+// addCursor adds the counters of a cursor of partition i to g. The parameter first is false for the second and later
+// cursors of the same partition, which only a broadcast group has.
 func (g *GroupStats) addCursor(i int, first bool, s *ledger.Stats) {
 	g.Lag = max(g.Lag, s.Depth)
 	g.InFlight += s.InFlight

@@ -41,7 +41,7 @@ type messageFinder struct {
 
 func (d *Loop) messageFinder() messageFinder { return messageFinder{&d.searches, d.reads} }
 
-// find reads message seq, which is at most p.Last, into m. It calls done on the loop, possibly before it returns.
+// find reads message seq into m. seq must not exceed p.Last. It calls done on the loop, possibly before it returns.
 func (f messageFinder) find(p *partition, seq wal.Sequence, m *storedMessage, done func(error)) {
 	search := &logread.Search{Partition: &p.Partition, From: seq, To: seq, Budget: traceBudgetBytes}
 	search.Visit = func(rec *wal.Record, _ wal.Sequence, found *batch.Message) bool {

@@ -15,28 +15,29 @@ type Subscription struct {
 	// too.
 	ID, Group, Topic uint16
 	Member           uint64
-	// With Stream, messages are sent whenever there is credit, without PULL. With Batches they are sent as MSG_BATCH,
-	// and with Plain those are never compressed.
+	// With PushesWithoutPull, messages are sent whenever there is credit, and the consumer is called "streaming". With
+	// AcceptsBatches, they are sent in MSG_BATCH frames. With UncompressedOnly, those batches are never compressed.
 	Stream, Batches, Plain bool
-	// Refs allows a backlog to be referred to a follower.
+	// AcceptsReferrals says that the leader may ask the client to fetch a backlog from a follower; see refer.go.
 	Refs bool
-	// RefsSkipRedriven says that the client does not take redriven messages from a follower during a referral, and lets
-	// the leader send them.
+	// ReferralsSkipRedriven says that the client does not take redriven messages from a follower during a referral, and
+	// lets the leader send them.
 	RefsSkipRedriven bool
-	// These are the SUB flags of the same names. Leases asks for LEASE frames. Proxy says that the member passes
-	// messages on to workers that fail independently, so it is never isolated for a suspect. Hosted says that a gateway
-	// holds the membership. Resume says that the member has leases from an earlier leader.
+	// These are flags of the SUB request. WantsLeaseFrames asks for LEASE frames. IsProxy says that the member passes
+	// messages on to workers that fail independently, so it may get a suspect message along with others.
+	// HostedByGateway says that a gateway holds the membership. ResumesLeases says that the member has leases from an
+	// earlier leader.
 	Leases, Proxy, Hosted, Resume bool
-	// Silent says that the member may send no heartbeats while it runs a job; see protocol.SubFlagSilent.
+	// MaySkipHeartbeats says that the member may send no heartbeats while it runs a job; see protocol.SubFlagSilent.
 	Silent bool
-	// WindowCount and WindowBytes are the initial credit window.
+	// WindowMessages and WindowBytes are the initial credit window.
 	WindowCount uint32
 	WindowBytes uint64
 	// MembershipEpoch and AssignmentEpoch are those of the member's last join and last confirmed assignment. Requests
 	// with older ones get CodeStaleGeneration.
 	MembershipEpoch, AssignmentEpoch uint32
-	// Ended is 0 while the subscription is open. Afterwards, every request for it fails with the code Ended and the
-	// text EndedText.
+	// EndedCode is 0 while the subscription is open. Afterwards, every request for it fails with EndedCode and
+	// EndedText.
 	Ended     protocol.ErrorCode
 	EndedText string
 
@@ -45,14 +46,15 @@ type Subscription struct {
 	consumer      *consumer
 }
 
-// Touch records that the member was alive at the time now. Any goroutine may call Touch and LastOp.
+// RecordActivity records that the member was alive at the time now. Any goroutine may call RecordActivity and
+// LastActiveAt.
 func (sub *Subscription) Touch(now time.Duration) {
 	if now > sub.LastOp() {
 		sub.lastRequestAt.Store(int64(now))
 	}
 }
 
-// LastOp returns when the client last sent a request for the subscription.
+// LastActiveAt returns when the client last sent a request for the subscription.
 func (sub *Subscription) LastOp() time.Duration { return time.Duration(sub.lastRequestAt.Load()) }
 
 // subscription returns the subscription that a request names, or nil.
@@ -96,9 +98,9 @@ func (s *Service) OpenSub(sub *Subscription) {
 	}
 }
 
-// CloseSub ends a subscription. Its waiting PULLs fail with the code sub.Ended, and its messages in flight become
-// available again. Unless graceful is set, those messages count as failed attempts, with the exceptions that
-// detachOwner describes.
+// CloseSub ends a subscription. Its waiting PULLs fail with sub.EndedCode, and its messages in flight become available
+// again. Unless graceful is set, those messages count as failed attempts, with the exceptions that detachOwner
+// describes.
 func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 	con := sub.consumer
 	if con == nil || con.sub == nil {
@@ -124,7 +126,7 @@ func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 	}
 }
 
-// Own makes sub the owner of a partition, under the given ownership epoch, and starts its deliveries.
+// AssignPartition makes sub the owner of a partition, under the given ownership epoch, and starts its deliveries.
 func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64) {
 	con := sub.consumer
 	if con == nil || con.sub == nil || con.readerSet == nil || int(partition) >= len(con.readerSet.readers) {
@@ -146,7 +148,8 @@ func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64
 	rd.loop.wakeReader(rd)
 }
 
-// Drain stops new deliveries of a partition that is being revoked; what is in flight may still be acknowledged.
+// BeginRevocation stops new deliveries of a partition that is being revoked; what is in flight may still be
+// acknowledged.
 func (s *Service) Drain(group uint16, member uint64, partition uint16, ownershipEpoch uint64) {
 	if rd := s.groups.reader(group, member, partition); rd != nil && rd.owner != nil &&
 		rd.ownershipEpoch == ownershipEpoch {
@@ -158,8 +161,8 @@ func (s *Service) Drain(group uint16, member uint64, partition uint16, ownership
 	}
 }
 
-// Disown ends an ownership. Messages in flight become available again. Unless graceful is set they count as failed
-// attempts, with the exceptions in detachOwner.
+// RevokePartition ends an ownership. Messages in flight become available again. Unless graceful is set they count as
+// failed attempts, with the exceptions in detachOwner.
 func (s *Service) Disown(group uint16, member uint64, partition uint16, ownershipEpoch uint64, graceful bool) {
 	if rd := s.groups.reader(group, member, partition); rd != nil && rd.owner != nil &&
 		rd.ownershipEpoch == ownershipEpoch {
@@ -167,10 +170,10 @@ func (s *Service) Disown(group uint16, member uint64, partition uint16, ownershi
 	}
 }
 
-// detachOwner takes a partition from its owner and ends the owner's leases. They count as failed attempts unless
-// graceful is set, the owner is a gateway (Hosted) or disconnectCostsNoAttempt applies. They never count in a broadcast
-// group, which allows only one attempt per message. A member that reconnects would otherwise lose the messages that it
-// had in flight.
+// detachOwner takes a partition from its owner and ends the owner's leases. The leases count as failed attempts, except
+// in four cases: graceful is set, the owner is a gateway, disconnectCostsNoAttempt applies, or the group is a broadcast
+// group. A broadcast group allows only one attempt per message, so a member that reconnects would otherwise lose the
+// messages that it had in flight.
 func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	con := rd.owner
 	if con == nil {
@@ -265,8 +268,8 @@ func (d *Loop) interruptPulls(client Client) {
 	d.eachConsumer(client, d.interruptConsumer)
 }
 
-// interruptConsumer makes the consumer's waiting PULLs end without waiting for further messages. The PULLs still get
-// the messages that are available, when the consumer is next served.
+// interruptConsumerPulls makes the consumer's waiting PULLs end without waiting for further messages. The PULLs still
+// get the messages that are available, when the consumer is next served.
 func (d *Loop) interruptConsumer(con *consumer) {
 	for _, p := range con.pulls {
 		if p != nil {

@@ -23,15 +23,16 @@ const (
 	// firstDrainTimeout is how long the scheduler initially waits for a busy consumer to become idle. Each drain that
 	// times out doubles the wait.
 	firstDrainTimeout = time.Second
-	// After a drain has timed out, the consumer is not drained again for drainCooldownFactor times as long.
+	// To "drain" a consumer is to send it nothing until it is idle. After a drain has timed out, the consumer is not
+	// drained again for drainCooldownFactor times that timeout.
 	drainCooldownFactor = 4
 	// maxSuspectPeriod is the longest time after a drain during which the drained consumer may take further suspects.
 	// One drain then serves several suspects.
 	maxSuspectPeriod = 500 * time.Millisecond
 )
 
-// suspectScheduler schedules the suspects of a work queue, or those of the partitions of one owner. Its times are
-// monotonic.
+// suspectScheduler decides when suspect messages are sent. A work queue has one for all its members, and in other
+// groups each consumer has its own. Its times are monotonic.
 type suspectScheduler struct {
 	// hasReadySuspects is set while readersWithSuspects is not empty. Ordinary deliveries check it without taking mu.
 	hasReadySuspects atomic.Bool
@@ -50,20 +51,20 @@ type suspectScheduler struct {
 
 // suspectPeriod is the latest period in which a consumer handled suspects. It is guarded by suspectScheduler.mu.
 type suspectPeriod struct {
-	// since is when the period began, including any drain. The consumer may take further suspects up to until. After
-	// that, it prefers other messages up to cooldownUntil.
+	// startedAt is when the period began, including any wait for the consumer to become idle. The consumer may take
+	// further suspects until takesSuspectsUntil. After that, it prefers other messages until cooldownUntil.
 	since, until  time.Duration
 	cooldownUntil time.Duration
 }
 
-// isIdle reports whether the consumer holds no lease, so that it may get a suspect. A proxy always counts as idle. Any
-// loop may call it.
+// isIdle reports whether the consumer holds no lease, so that it may get a suspect. A proxy always counts as
+// idle. Any loop may call it.
 func (con *consumer) isIdle() bool {
 	return con.isProxy || con.heldLeases.Load() <= 0 || mutant.Is("suspect-not-alone")
 }
 
-// updateSuspectIsolation ends the consumer's isolation if its suspect's lease has ended, and reports whether it is
-// still isolated. The caller must hold con.mu.
+// updateSuspectIsolation reports whether the consumer still holds a suspect message, and therefore may get no other. If
+// the suspect's lease has ended, it first lifts that restriction. The caller must hold con.mu.
 func (con *consumer) updateSuspectIsolation(now time.Duration) bool {
 	if con.holdsSuspect && con.isIdle() {
 		con.suspects.onSuspectFinished(con, now)
@@ -77,8 +78,8 @@ func (s *suspectScheduler) canStartSuspect() bool {
 	return len(s.readersWithSuspects) > 0 && (2*s.suspectHolderCount < s.memberCount || mutant.Is("suspects-first"))
 }
 
-// canStartAndDrainingConsumer reports whether an idle consumer would get a suspect, and returns the consumer that is
-// being drained.
+// readSchedulingState reports whether an idle consumer would get a suspect, and returns the consumer that is being
+// drained.
 func (s *suspectScheduler) canStartAndDrainingConsumer() (open bool, draining *consumer) {
 	if !s.hasReadySuspects.Load() {
 		return false, nil
@@ -90,8 +91,8 @@ func (s *suspectScheduler) canStartAndDrainingConsumer() (open bool, draining *c
 
 // claimSuspect decides whether the consumer gets a suspect now. If so, it returns the reader that has the suspect,
 // which belongs to loop d, and the caller must then call onSuspectSent or releaseSuspectClaim. Otherwise it returns why
-// the consumer has to wait, or stopNone if the consumer may get other messages. others says whether such other messages
-// may be ready.
+// the consumer has to wait, or stopNone if the consumer may get other messages. The parameter others says whether such
+// other messages may be ready.
 func (s *suspectScheduler) claimSuspect(d *Loop, con *consumer, others bool) (*groupReader, stopReason) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,7 +133,8 @@ func (s *suspectScheduler) drainDeadline() time.Duration {
 	return s.drainStartedAt + firstDrainTimeout<<s.failedDrains
 }
 
-// expireDrain ends a drain that has reached its limit, and returns its consumer or nil.
+// expireDrain stops waiting for a busy consumer to become idle, if that wait has timed out. It returns that consumer,
+// or nil.
 func (s *suspectScheduler) expireDrain(now time.Duration) *consumer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -164,7 +166,8 @@ func (s *suspectScheduler) onSuspectSent(con *consumer, rd *groupReader, now tim
 		turn.since = now
 	}
 	con.lastMessageWasSuspect = true
-	// The consumer is not isolated if it is a proxy, or if the message was only set aside for its size.
+	// Undo the count that claimSuspect made if the consumer may still get other messages. That applies to a proxy, and
+	// to a message that was set aside only for its size.
 	if !con.holdsSuspect {
 		s.suspectHolderCount--
 	}
@@ -188,7 +191,8 @@ func (s *suspectScheduler) onSuspectResumed(con *consumer, now time.Duration) {
 	}
 	con.holdsSuspect, con.lastMessageWasSuspect, con.suspectPeriod.since = true, true, now
 	if !s.canStartSuspect() {
-		// The member that was being drained is woken by the CREDIT SET that con sends after resuming its leases.
+		// No further suspect may start, so stop draining a member for one. That member is woken by the CREDIT SET that
+		// con sends after resuming its leases.
 		s.drainingConsumer = nil
 	}
 }
@@ -254,8 +258,9 @@ func (s *suspectScheduler) setSuspectReady(rd *groupReader, ready bool) bool {
 	return true
 }
 
-// countEndedLeases subtracts the leases that have ended from their consumers' heldLeases. It also queues the consumers
-// that were waiting to become idle, or waiting for a work queue's limit. The caller must hold no consumer's lock.
+// subtractEndedLeases subtracts the leases that have ended from their consumers' heldLeaseCount. It also queues the
+// consumers that were waiting to become idle, or waiting for a work queue's limit. The caller must hold no consumer's
+// lock.
 func (d *Loop) countEndedLeases() {
 	for _, ended := range d.ledger.book.TakeEnded() {
 		g := d.s.groups[ended.Group]

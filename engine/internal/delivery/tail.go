@@ -18,12 +18,12 @@ type partition struct {
 	// pendingTrimTarget is the sequence at which the partition will begin after a trim in progress. Messages before it
 	// may be removed at any time.
 	pendingTrimTarget wal.Sequence
-	// lastPurged is the last message that the latest purge removes. A span that begins at or before it must not extend
-	// beyond it.
+	// lastPurgedSeq is the last message that the latest purge removes. No span of delayed messages (ledger.Span) may
+	// cover both this sequence and a later one.
 	lastPurged   wal.Sequence
 	delaySummary delaySummary
 	parcels      []*parcel // sorted by sequence; empty on a follower
-	// compacted is nil unless the topic is compacted and this node leads.
+	// compactionState is nil unless the topic is compacted and this node leads.
 	compacted        *compact.Partition
 	readers          []*groupReader
 	holdsDeadLetters bool // the partition belongs to a dead-letter topic
@@ -35,7 +35,7 @@ type partition struct {
 	producedMessages, producedBytes uint64
 	deletedGroupCounts              ledger.Counts // the totals of the cursors that were removed
 	// keptAsOrphan is set if recovery keeps the partition even if the metadata lacks its topic; see
-	// Service.KeepOrphans.
+	// Service.KeepOrphanPartitions.
 	keptAsOrphan bool
 }
 
@@ -45,15 +45,15 @@ func (d *Loop) addTail(r *wal.Round) {
 	d.trimTail()
 }
 
-// RestoreTail adds to the tail the messages of a round that was committed before this start and is not in the segments
-// yet.
+// AddRecoveredRoundToTail adds to the tail the messages of a round that was committed before this start and is not in
+// the segments yet.
 func (s *Service) RestoreTail(journal int, r *wal.Round) {
 	s.loops[journal].appendRoundToTail(r, false, func(*partition) {})
 }
 
-// appendRoundToTail adds the messages of a round to the tail, and calls added after each entry. fresh means that the
-// round has just committed. Messages that the partition already has are then left out, since a catch-up may have
-// delivered them before the live stream.
+// appendRoundToTail adds the messages of a round to the tail, and calls the callback after each entry. The parameter
+// fresh is true if the round has just committed. Messages that the partition already has are then left out, since a
+// catch-up may have brought them first.
 func (d *Loop) appendRoundToTail(r *wal.Round, fresh bool, added func(*partition)) {
 	for i := range r.Entries {
 		e := &r.Entries[i]
@@ -76,8 +76,8 @@ func (d *Loop) appendRoundToTail(r *wal.Round, fresh bool, added func(*partition
 }
 
 // noteAddedRecords updates the partition's delays and gaps from the records in data, which were just added to the tail.
-// fresh means that the records have just committed. They are then also counted in the statistics, and each dead letter
-// among them finishes its original message.
+// The parameter fresh is true if the records have just committed. They are then also counted in the statistics, and
+// each dead letter among them finishes its original message.
 func (d *Loop) noteAddedRecords(p *partition, data []byte, fresh bool) {
 	if fresh {
 		d.reads.Budget.RecordCommit(d.monotonicNow, len(data))
@@ -127,7 +127,7 @@ func (d *Loop) onDeadLetterCommitted(p *partition, rec *wal.Record) {
 	d.deadLetters.onCommitted(key)
 }
 
-// effectiveFirst returns the oldest sequence in the segments that no pending trim removes. It is at least 1.
+// firstSeqAfterPendingTrim returns the oldest sequence in the segments that no pending trim removes. It is at least 1.
 func (p *partition) effectiveFirst() wal.Sequence { return max(p.First, p.pendingTrimTarget, 1) }
 
 // trimTail evicts the oldest rounds while the tail exceeds its budget. Rounds that are not in the segments yet stay
@@ -141,9 +141,9 @@ func (d *Loop) trimTail() {
 }
 
 // freeMemory evicts an eighth of the tail's rounds, but only rounds that have been written back to the segments. It
-// counts rounds instead of bytes because rounds share slabs, so a round can pin more memory than its own size. If no
-// round can be evicted, it releases the data that was read from disk for consumers that cannot take it now. That data
-// is read again later.
+// counts rounds instead of bytes because several rounds share a block of memory, so one round can keep more than its
+// own size in use. If no round can be evicted, it releases the data that was read from disk for consumers that cannot
+// take it now. That data is read again later.
 func (d *Loop) freeMemory() {
 	t, dropped := &d.tail, false
 	for n := t.Rounds()/8 + 1; n > 0 && t.Evict(); n-- {
@@ -232,9 +232,9 @@ func (p *partition) removeReader(rd *groupReader) {
 	p.readers = p.readers[:last]
 }
 
-// partition returns a partition, which it creates on first use. On a leader it returns nil if the topic has no such
-// partition. A follower creates the partition regardless, because the topic's metadata may be in another journal and
-// arrive after the messages. Recovered later drops the partitions of topics that do not exist.
+// ensurePartition returns a partition, which it creates on first use. On a leader it returns nil if the topic has no
+// such partition. A follower creates the partition regardless, because the topic's metadata may be in another journal
+// and arrive after the messages. FinishRecovery later drops the partitions of topics that do not exist.
 func (d *Loop) partition(topic, id uint16) *partition {
 	p := d.parts.get(topic, id)
 	if p == nil {
@@ -255,7 +255,8 @@ func (s *Service) partition(topic, id uint16) *partition {
 	return s.loopOf(topic, id).partition(topic, id)
 }
 
-// TopicDropped forgets a topic's partitions in one journal. Their rounds stay in the tail until they are evicted.
+// ForgetTopicInJournal forgets a topic's partitions in one journal. Their rounds stay in the tail until they are
+// evicted.
 func (s *Service) TopicDropped(journal int, topic uint16) {
 	d := s.loops[journal]
 	for _, p := range d.parts.forget(topic) {
@@ -263,7 +264,7 @@ func (s *Service) TopicDropped(journal int, topic uint16) {
 	}
 }
 
-// TopicDeleted forgets a topic's partitions in every journal, and its transactional messages. The topic's groups must
+// OnTopicDeleted forgets a topic's partitions in every journal, and its transactional messages. The topic's groups must
 // have been deleted already.
 func (s *Service) TopicDeleted(topic uint16) {
 	for journal := range s.loops {

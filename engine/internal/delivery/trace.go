@@ -35,7 +35,7 @@ type trace struct {
 	s       *Service
 	request Request
 	protocol.Trace
-	// inLaterPause runs a function during a later pause.
+	// runInLaterPause runs a function during a later pause.
 	inLaterPause func(func())
 	part         *partition
 	storedMessage
@@ -54,8 +54,8 @@ type traceRow struct {
 	cursorDeadLetterCount uint64
 }
 
-// Trace starts a TRACE. later must run its argument during a later pause, and must be safe to call from any goroutine.
-// payload is borrowed.
+// Trace starts a TRACE. The function later must run its argument during a later pause, and must be safe to call from
+// any goroutine. payload is borrowed.
 func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 	t := &trace{s: s, request: *r, inLaterPause: later, remainingReadBytes: traceBudgetBytes}
 	if err := t.Decode(bytes.Clone(payload)); err != nil {
@@ -198,9 +198,9 @@ func (t *trace) setPossibleOutcomes(rd *groupReader, row *traceRow) {
 	allow(protocol.TraceAcknowledged, n.Acked > 0)
 	allow(protocol.TraceDeadLettered, n.Buried > 0)
 	allow(protocol.TraceFiltered, n.Skipped > 0)
-	// Cursor.Absent counts the messages that retention removed before the cursor reached them, and those that a reset
-	// skipped while it kept delayed ones. The message may be one of them if it is no longer stored, or if retention has
-	// removed nothing since the cursor's start, so that a reset must be the cause.
+	// Cursor.Absent counts two kinds of message: those that retention removed before the cursor reached them, and those
+	// that a reset skipped. This message may be of the first kind if it is no longer stored. It may be of the second
+	// kind if retention has removed nothing since the cursor's start.
 	allow(protocol.TraceSkipped, rd.cur.Absent() > 0 &&
 		(t.result.StoredAtMs == 0 || n.Start >= ledgerSeq(rd.part.First)))
 	// A message is dropped without a dead letter only in a broadcast group, in a dead-letter topic, or when it is no
@@ -255,9 +255,10 @@ func (t *trace) findDeadLetters(i int) {
 	t.respond()
 }
 
-// searchDeadLetterTopic looks for the message's dead letter in p, the partition of a dead-letter topic. Finding none
-// rules out a dead letter only if retention cannot have removed it. That is the case if p still has a dead letter that
-// is older than the message, or has as many dead letters from this partition as the cursor has written.
+// searchDeadLetterTopic looks for the message's dead letter in p, the partition of a dead-letter topic. If it finds
+// none, it concludes that the message was not dead-lettered, but only if retention cannot have removed the dead letter.
+// Either of two facts proves that: p still has a dead letter that is older than the message, or p has all the dead
+// letters that the cursor has written.
 func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) {
 	var letters uint64
 	source, _ := t.s.cfg.Topics.Topic(t.part.topic)
@@ -271,7 +272,8 @@ func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) 
 			e.Partition != t.Partition {
 			return true
 		}
-		// This dead letter is a transactional message of a producer group that has the same name as the consumer group.
+		// Ignore an undecided transactional message. It comes from a producer group that has the same name as the
+		// consumer group.
 		if e.Reason == deadletter.ReasonUndecided {
 			return true
 		}

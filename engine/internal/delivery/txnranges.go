@@ -25,7 +25,8 @@ func (s *Service) leadKafkaTransactions() {
 	}
 }
 
-// txnPartitions connects the ranges of Kafka transactions to a loop's partitions. It implements txnrange.Partitions.
+// txnPartitions gives package txnrange, which tracks open and aborted Kafka transactions, access to a loop's
+// partitions. It implements txnrange.Partitions.
 type txnPartitions struct{ d *Loop }
 
 func (x txnPartitions) ApplyRanges(rows *txnrange.Partition) {
@@ -80,8 +81,8 @@ func (x txnPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, then 
 	}
 }
 
-// controlValue returns the value of the first record in records if it is a control record with sequence at, and
-// otherwise nil.
+// controlRecordValue returns the value of the first record in records if it is a control record with the given
+// sequence. Otherwise it returns nil.
 func controlValue(records []byte, at wal.Sequence) []byte {
 	var rec wal.Record
 	wal.PeekRecord(records, &rec)

@@ -14,21 +14,22 @@ import (
 // Besides what its tag filter rejects, a group skips whole records: those beyond its maximum age, and those that were
 // redriven for another group. It also skips cancelled messages. The ledger counts them all as skipped.
 
-// isDelayedOrRedriven reports whether sendFrom has to examine a record individually, so that it cannot be appended to a
-// frame after other records.
+// isDelayedOrRedriven reports whether sendFromPartition has to examine a record individually, so that it cannot be
+// appended to a frame after other records.
 func isDelayedOrRedriven(rec *wal.Record) bool {
 	return rec.DelayMs > 0 || rec.Flags&wal.FlagRedriven != 0
 }
 
-// redrivenForOther reports whether a message was redriven for a group other than g. only is the name of the group that
-// the message was redriven for, as logread.OnlyGroup returns it, or empty if the message is for all groups.
+// redrivenForOther reports whether a message was redriven for a group other than g. The parameter only is the name of
+// the group that the message was redriven for, as logread.OnlyGroup returns it, or empty if the message is for all
+// groups.
 func (g *groupDelivery) redrivenForOther(only []byte) bool {
 	return len(only) > 0 && string(only) != g.name && !mutant.Is("redrive-reaches-all")
 }
 
 // tooOld reports whether a message that became deliverable at dueMs is beyond the group's maximum age.
 func (g *groupDelivery) tooOld(dueMs, wallMs uint64, clock *Clock) bool {
-	// Comparing with wallMs first avoids the call of AgingMs for young messages.
+	// Comparing with wallMs first avoids the call of AgeReferenceMs for young messages.
 	return g.maxAgeMs > 0 && dueMs+g.maxAgeMs < wallMs && dueMs+g.maxAgeMs < clock.AgingMs(wallMs, g.maxAgeMs)
 }
 
@@ -38,9 +39,9 @@ func (g *groupDelivery) needsRecordsInMemory() bool {
 	return g.filter != nil || g.maxAgeMs > 0 || g.opts.ByKey
 }
 
-// countNoOlderThan returns how many messages from seq on are known to be no older than seq, so that they need no age
-// check of their own. rec is the record of seq. Timestamps never decrease, so there is no limit unless rec is delayed.
-// The age of a delayed record counts from its due time, so the records after it may be older.
+// countWithoutAgeCheck returns how many messages from seq on are known to be no older than seq, so that they need no
+// age check of their own. rec is the record of seq. Timestamps never decrease, so there is no limit unless rec is
+// delayed. The age of a delayed record counts from its due time, so the records after it may be older.
 func (g *groupDelivery) countNoOlderThan(rec *wal.Record, seq ledger.Sequence) uint32 {
 	if g.maxAgeMs == 0 || rec.DelayMs == 0 {
 		return math.MaxUint32
@@ -71,10 +72,9 @@ func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
 // ageInDoubtPollInterval is how often a reader looks again at a message that holdIfAgeInDoubt has held back.
 const ageInDoubtPollInterval = 100 * time.Millisecond
 
-// holdIfAgeInDoubt reports whether a record must wait because it may be too old, and if so schedules a wake-up. The
-// clock that measures ages stops while no peer confirms the time, so on a leader without a quorum skipUnwanted keeps
-// records that the wall clock says are too old. Those records are neither delivered nor skipped until the quorum is
-// back.
+// holdIfAgeInDoubt reports whether a record must wait because it may be too old, and if so schedules a wake-up. This
+// happens on a leader without a quorum, where the clock that measures ages stops. A record can then be too old by the
+// wall clock, but not by that clock. It is neither delivered nor skipped until the quorum is back.
 func (rd *groupReader) holdIfAgeInDoubt(rec *wal.Record) bool {
 	d := rd.loop
 	if d.s.state.Frozen == "" || dueMs(rec)+rd.group.maxAgeMs >= d.wallMs {
@@ -108,8 +108,8 @@ func (d *Loop) skipUnwantedRetries(rd *groupReader, budget *int) stopReason {
 		case g.maxAgeMs == 0:
 			rd.cur.Reviewed(0, d.leaseNow)
 		default:
-			// By default, review the message again after the maximum age. That applies if it is too old by the wall
-			// clock, but not yet by AgingMs.
+			// Review the message again when it reaches the maximum age. If the wall clock says that it has already, but
+			// AgeReferenceMs does not, wait for a whole maximum age.
 			left := g.maxAgeMs + 1
 			if end := dueMs(&d.currentRecord.Record) + g.maxAgeMs; end >= d.wallMs {
 				left = min(end-d.wallMs+1, left)

@@ -2,8 +2,8 @@ package delivery
 
 import "github.com/mortarmq/mortarmq/engine/metadata"
 
-// Withholder is an optional interface of a Host that stops a group's deliveries as if the group were paused. The Host
-// calls Service.GroupConfigured when the result of Withholds changes.
+// Withholder is an optional interface of a Host. While Withholds returns true for a group, the group is treated as
+// paused. The Host calls Service.OnGroupConfigured when the result of Withholds changes.
 type Withholder interface {
 	Withholds(g *metadata.Group) bool
 }

@@ -129,7 +129,7 @@ func (p *workQueue) mayFitSomeWindow(size uint64) bool {
 }
 
 // takeReader removes and returns a ready reader of d for a member; the caller must then call returnReader. If there is
-// none, it returns the reason. With stopEmpty the member has joined the wait list.
+// none, it returns the reason. With stopNothingToSend the member has joined the wait list.
 func (p *workQueue) takeReader(d *Loop, con *consumer) (*groupReader, stopReason) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -146,9 +146,10 @@ func (p *workQueue) takeReader(d *Loop, con *consumer) (*groupReader, stopReason
 	}
 }
 
-// returnReader undoes takeReader after sendFrom has stopped for the reason why. It reports whether the member must
-// yield to waiting members, and if so puts the member on the wait list. If the member had too little credit for the
-// next message, the reader stays first in its list. Smaller messages could otherwise overtake that message forever.
+// returnReader undoes takeReader after sendFromPartition has returned. The parameter why is sendFromPartition's result.
+// It reports whether the member must yield to waiting members, and if so puts the member on the wait list. If the
+// member had too little credit for the next message, the reader stays first in its list. Smaller messages could
+// otherwise overtake that message forever.
 func (p *workQueue) returnReader(con *consumer, rd *groupReader, why stopReason, sent bool) (yields bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -229,14 +230,14 @@ func (d *Loop) wakeNextMember(p *workQueue) {
 	}
 }
 
-// queueTimer is an entry of Loop.queueTimers. It is either a work queue that waits for its rate limit, or a silent
-// member that has to be checked again.
+// workQueueTimer is an entry of Loop.workQueueTimers. It is either a work queue that waits for its rate limit, or a
+// silent member that has to be checked again.
 type queueTimer interface{ onTimer(d *Loop) }
 
 func (p *workQueue) onTimer(d *Loop) { d.wakeNextMember(p) }
 
 // sendFromWorkQueue does the work of sendAvailable for a member of a work queue. While other members wait, this member
-// yields to them after each fair share; see fairShareMessages.
+// yields to them after each portion of messages; see fairMessageQuota.
 func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason {
 	if con.skipIfSilent(d) {
 		return stopEmpty
@@ -290,7 +291,7 @@ func (d *Loop) reportFaultOnce(con *consumer, rd *groupReader) {
 	}
 }
 
-// fairShareMessages returns how many consecutive messages a member may take from a partition. In a work queue the
+// fairMessageQuota returns how many consecutive messages a member may take from a partition. In a work queue the
 // backlog is divided among the members, so that a burst is spread even if one of them has credit for all of it.
 func (rd *groupReader) fairShareMessages() uint32 {
 	p := rd.group.workQueue
@@ -298,8 +299,8 @@ func (rd *groupReader) fairShareMessages() uint32 {
 		return math.MaxUint32
 	}
 	backlog := uint64(max(rd.cur.Last(), rd.cur.Next()) - rd.cur.Next())
-	// Some messages wait for earlier ones of their keys, and each key runs only one message at a time. The messages in
-	// flight are then used instead of the unread backlog.
+	// If messages are waiting for earlier ones of their keys, divide the messages in flight instead of the unread
+	// backlog. Each key runs only one message at a time.
 	if rd.cur.Behind() > 0 {
 		backlog = uint64(rd.cur.InFlight())
 	}
@@ -335,8 +336,8 @@ func (con *consumer) mayExceedByteWindow() bool {
 	return con.workQueue != nil && con.credit.availableCount == con.credit.windowCount
 }
 
-// joinWorkQueue adds a member. Its window stays empty until CREDIT SET, so that no message can overtake the response to
-// its SUB.
+// joinWorkQueue adds a member. Its credit window stays empty until CREDIT SET, so that no message can overtake the
+// response to its SUB.
 func (s *Service) joinWorkQueue(con *consumer) {
 	g := con.group
 	con.workQueue, con.credit, g.ownersByEpoch[con.workQueueOwnershipEpoch()] = g.workQueue, credit{}, con

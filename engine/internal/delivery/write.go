@@ -15,11 +15,13 @@ import (
 // keyedTablesFeatureLevel is the feature level from which keyed tables may be written.
 const keyedTablesFeatureLevel feature.Level = 2
 
-// Table returns a keyed table of the loop's ledger. Call it in the loop's turn or during a pause.
+// Table returns one of the key-value tables that the loop's ledger stores. Call it in the loop's turn or during a
+// pause.
 func (d *Loop) Table(id ledger.TableID) *ledger.Table { return d.tables.Table(id) }
 
-// Write proposes w. Call it in the loop's turn or during a pause. The writes of a loop commit in order, except for
-// those that are refused. If Write returns an error, that error is a *port.Refusal, and w.Done is not called.
+// ProposeTableWrite proposes w, an atomic change of the ledger's tables that may also publish messages. Call it in the
+// loop's turn or during a pause. The writes of a loop commit in order, except for those that are refused. If it returns
+// an error, that error is a *port.Refusal, and w.Done is not called.
 func (d *Loop) Write(w *port.Write) error {
 	if r := d.tables.Propose(w); r != nil {
 		return r
