@@ -21,12 +21,12 @@ const (
 	maxBackupRequests = 8
 	// maxBackupResponseBytes bounds a response, except that a larger record is sent whole.
 	maxBackupResponseBytes = 4 << 20
-	// backupCutLeaseDuration is how long a cut is kept without a request. After backupEvictAfterIdle a new cut may
-	// evict it if all slots are taken.
+	// backupCutLeaseDuration is how long a cut is kept after its client's last request. If maxBackupCuts cuts exist, a
+	// new cut may replace one that has had no request for backupEvictAfterIdle.
 	backupCutLeaseDuration = time.Minute
 	backupEvictAfterIdle   = 5 * time.Second
-	// backupTimeout bounds the work for one request, and backupPollInterval is the pause while it waits for a commit or
-	// for writeback.
+	// backupTimeout bounds the work for one request. backupPollInterval is the pause between checks while a request
+	// waits for a commit or for writeback.
 	backupTimeout      = 10 * time.Second
 	backupPollInterval = 5 * time.Millisecond
 )
@@ -44,7 +44,8 @@ type backupServer struct {
 	leasesByCutID map[uint64]*cutLease
 }
 
-// cutLease keeps a backup's cut, and the segments that the cut needs, for as long as the client keeps sending requests.
+// backupCutLease keeps a backup's cut, and the segments that the cut needs, for as long as the client keeps sending
+// requests.
 type cutLease struct {
 	cut         *backupCut // nil while the cut is being taken
 	lastUsed    time.Time
@@ -55,8 +56,8 @@ func newBackupServer(e *Engine) *backupServer {
 	return &backupServer{engine: e, leaseDuration: backupCutLeaseDuration, leasesByCutID: map[uint64]*cutLease{}}
 }
 
-// handleRequest decodes a BACKUP request and starts a goroutine that serves it. It runs on an event loop. payload is
-// borrowed.
+// handleRequest decodes a BACKUP request and starts a goroutine that serves it. It runs on an event loop, and does not
+// keep payload after it returns.
 func (b *backupServer) handleRequest(c coord.Client, req uint64, payload []byte) {
 	var m protocol.Backup
 	if err := m.Decode(payload); err != nil {
@@ -114,8 +115,8 @@ func (b *backupServer) executeAction(ctx context.Context, m *protocol.Backup) ([
 }
 
 func (b *backupServer) beginBackup(ctx context.Context) ([]byte, error) {
-	// Wait before reserving a slot. A reservation suspends trims, and a hidden topic's quarantine ends only when its
-	// damaged segments are trimmed.
+	// Wait for quarantines of hidden (broker-internal) topics to end before reserving a slot. Such a quarantine ends
+	// only when the damaged segments are deleted, and a reserved slot suspends all deletion of segments.
 	b.engine.awaitHiddenQuarantines(ctx)
 	id, lease := b.reserveCutSlot()
 	if lease == nil {
@@ -182,7 +183,7 @@ func (b *backupServer) releaseCut(id uint64) bool {
 	return found
 }
 
-// dropCutLocked removes a cut and releases its hold on trims. The caller holds mu.
+// dropCutLocked removes a cut and lets retention delete the segments that were kept for it. The caller holds mu.
 func (b *backupServer) dropCutLocked(id uint64) {
 	b.leasesByCutID[id].expiryTimer.Stop()
 	delete(b.leasesByCutID, id)

@@ -25,7 +25,7 @@ type backupCut struct {
 	partitions           []coord.CutPartition
 }
 
-// takeCut returns a cut with everything that was acknowledged before the call, at any durability.
+// takeBackupCut returns a cut with everything that was acknowledged before the call, at any durability.
 func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 	fenced := e.coord.Fenced()
 	for _, s := range e.shards {
@@ -43,7 +43,7 @@ func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 	cluster := e.Handshake().ClusterID
 	m := backup.Manifest{
 		Format: backup.Format, ClusterID: hex.EncodeToString(cluster[:]), Created: time.UnixMilli(int64(e.wallMs())).UTC(),
-		Final:        fenced && cut.Fenced, // if fenced only after awaitCommit, publishes may be in flight
+		Final:        fenced && cut.Fenced, // the fence must predate the wait for commits above
 		FeatureLevel: cut.FeatureLevel, Epoch: cut.Epoch, MutationID: cut.MutationID, Metadata: backup.BlobOf(cut.Metadata), LastTopic: cut.LastTopic,
 	}
 	m.ClockSteps = e.clock.Record().Steps
@@ -122,7 +122,8 @@ func (e *Engine) topicStillExists(t *coord.Topic) bool {
 	return ok && now.Incarnation == t.Incarnation
 }
 
-// awaitCommit waits until the records that a shard has accepted so far have reached the coordinator and the store.
+// awaitShardCommits waits until the records that a shard has accepted so far have reached the coordinator and the
+// store.
 func (e *Engine) awaitCommit(ctx context.Context, s *shard.Shard) error {
 	ask := s.Barrier()
 	_, err := pollReply(ctx, e, func(reply func(struct{}, error)) {
@@ -136,7 +137,8 @@ func (e *Engine) awaitCommit(ctx context.Context, s *shard.Shard) error {
 	return err
 }
 
-// dedupSnapshotAt returns a shard's deduplication snapshot as it was when each partition ended at its sequence in ends.
+// dedupSnapshotAt returns a snapshot of a shard's deduplication state. The map ends gives the last sequence of each
+// partition that the snapshot covers.
 func (e *Engine) dedupSnapshotAt(
 	ctx context.Context, s *shard.Shard, ends map[wal.StreamID]wal.Sequence, mutationID uint64,
 ) ([]byte, error) {
@@ -159,8 +161,8 @@ func (c *backupCut) readManifestOrSnapshot(item uint32, offset uint64) ([]byte, 
 	return data[:min(len(data), maxBackupResponseBytes)], nil
 }
 
-// readRecords returns as many records of the cut's item-th partition as fit one response. It starts with the record
-// that contains the sequence from, and never reads past the cut.
+// readRecords returns as many records of the partition c.partitions[item] as fit in one response. The parameter from is
+// a sequence in the first record to return. Records that were published after the cut are left out.
 func (c *backupCut) readRecords(ctx context.Context, e *Engine, item uint32, from uint64) ([]byte, error) {
 	if int(item) >= len(c.partitions) || from == 0 || from >= c.partitions[item].Next {
 		return nil, fmt.Errorf("the cut has no sequence %d in partition entry %d: %w", from, item, protocol.CodeBackupOutOfRange)
@@ -200,8 +202,8 @@ func (r *backupRecordReader) readNextChunk(reply func(full bool, err error)) {
 }
 
 // appendChunk appends the records of a finished read, up to the cut. If they do not fit the response, it appends
-// nothing and returns full. It fails if the records were deleted or trimmed after the cut. incarnation and held are as
-// reported by shard.Shard.ReadHeld.
+// nothing and returns full = true. It fails if the records were deleted or trimmed after the cut. incarnation is the
+// topic's incarnation in the store. held is true if the topic is deleted, but its files are still kept for backups.
 func (r *backupRecordReader) appendChunk(req *wal.ReadRequest, incarnation uint64, held bool) (full bool, err error) {
 	chunk := req.Chunk
 	if chunk != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/volume"
 )
 
-// deviceBudgets returns each shard's I/O budgets for background work. Shards on the same file system share one set.
+// ioBudgetsByShard returns each shard's I/O budgets for background work. Shards on the same file system share one set.
 func (o *Options) deviceBudgets(shards int) []*throttle.Device {
 	budgets, byDevice := make([]*throttle.Device, shards), map[uint64]*throttle.Device{}
 	for i := range budgets {

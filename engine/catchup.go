@@ -15,27 +15,28 @@ import (
 )
 
 // catchupReceiver is the control loop's state for one log that is receiving a catch-up from another node, the source.
-// Sending the request changes nothing locally, so the log stays intact if the source does not lead, cannot read its
-// files or is gone. When the first data arrives, the node persists the log's floor, a committed round that the log must
-// reach again. Only then does it discard the log's uncommitted rounds.
+// The log stays intact until the first data arrives, so an unavailable source does no harm. At that point the node
+// persists the log's floor, which is a committed round that the log must reach again. Only then does it discard the
+// log's uncommitted rounds.
 type catchupReceiver struct {
 	request replica.StartCatchup
 	// electionFetch is set if this node has won an election and needs the catch-up in order to lead.
 	electionFetch *roundFetch
 	transfer      peerwire.Transfer
 	stage         catchupStage
-	// completionFloor is a committed point that the log must reach before it counts as complete.
+	// mustReachRound is a committed point that the log must reach before it counts as complete.
 	completionFloor replica.Point
 	// heldFrames are the frames that arrived before the shard was ready to accept them.
 	heldFrames []heldFrame
-	// lowSpaceTrial is set if the current transfer is a trial, the only kind that is attempted on a nearly full disk. A
-	// trial's frames stay in memory, and are written only if the whole transfer arrives; see onLowSpaceTrialFrame.
-	// trialSucceeded is set once that has happened. nextTrialAt is the earliest time for another trial, and
-	// trialReceivedBytes counts the payload bytes of the current one.
+	// A nearly full disk allows only a trial transfer, whose frames are kept in memory and written only if all of them
+	// arrive; see onLowSpaceTrialFrame. isLowSpaceTrial is set while a trial is being received, and
+	// trialTransferComplete once all of it has arrived.
 	lowSpaceTrial, trialSucceeded bool
-	nextTrialAt                   time.Duration
-	trialReceivedBytes            int64
-	progressFile                  *wal.CatchupFile
+	// nextTrialAt is the earliest time for another trial transfer.
+	nextTrialAt time.Duration
+	// trialReceivedBytes counts the payload bytes of the current trial transfer.
+	trialReceivedBytes int64
+	progressFile       *wal.CatchupFile
 	// requestRetryAt is when to repeat the request if nothing arrives, or 0.
 	requestRetryAt time.Duration
 	lastFrameAt    time.Duration
@@ -43,9 +44,11 @@ type catchupReceiver struct {
 	// is retried at saveRetryAt, and this function is called when it succeeds.
 	afterProgressSaved func()
 	saveRetryAt        time.Duration
-	// nextSpaceReclaimAt is the earliest time at which reclaimDamagedDataSpace may ask the stores again.
+	// nextSpaceReclaimAt is the earliest time at which reclaimDamagedDataSpace may again ask the stores to delete
+	// damaged segments.
 	nextSpaceReclaimAt time.Duration
-	// suspectConfirmDeadline is when a repair stops waiting for the leader to confirm that this node is suspect.
+	// suspectConfirmDeadline is the latest time to send a repair's first request. Until then, the request waits for the
+	// leader to confirm that it knows that this node is suspect.
 	suspectConfirmDeadline time.Duration
 }
 
@@ -79,8 +82,8 @@ const (
 	catchupRetryInterval = 5 * time.Second
 	// catchupWriteTimeout replaces catchupRetryInterval once everything has arrived and is being written.
 	catchupWriteTimeout = time.Minute
-	// lowSpaceTrialInterval is the pause between catch-up trials on a nearly full disk. In each trial the source sends
-	// at most one flow-control window of data.
+	// lowSpaceTrialInterval is the pause between attempts to catch up on a nearly full disk. In each attempt the source
+	// sends at most peerwire.FlowWindow bytes.
 	lowSpaceTrialInterval = time.Minute
 	// suspectAnnounceTimeout bounds the wait for a leader to learn that a node is suspect.
 	suspectAnnounceTimeout = 3 * time.Second
@@ -98,7 +101,7 @@ func (n *Node) onBehindFrame(from replica.NodeID, b *peerwire.Behind) {
 	s.Behind(b, func() {
 		n.runOnLoop(func() {
 			if n.stateMachine.State().Promised != epoch {
-				return // a newer epoch has resumed the log
+				return // a newer epoch has begun, which cancels this notice
 			}
 			n.logs.getOrCreate(log).nextCatchupFloor = b.Committed
 			n.stateMachine.Behind(n.now(), log)
@@ -112,7 +115,7 @@ func (n *Node) raiseCatchupFloor(log int, p replica.Point) {
 	}
 }
 
-// ensureCatchup returns a log's catch-up, creating it if necessary, and raises its completionFloor to at least floor.
+// ensureCatchup returns a log's catch-up, creating it if necessary, and raises its mustReachRound to at least floor.
 func (n *Node) ensureCatchup(log int, floor replica.Point) *catchupReceiver {
 	c := n.logs.getOrCreate(log).catchup
 	if c == nil {
@@ -154,8 +157,8 @@ func (n *Node) cancelUnstartedCatchup(log int) {
 	}
 }
 
-// persistFloorAndDiscard persists the log's floor and then lets the shard discard its uncommitted rounds for the
-// transfer. From here on the catch-up cannot be cancelled.
+// persistFloorAndDiscard persists the log's floor, the committed round that the log must reach again. It then lets the
+// shard discard its uncommitted rounds and accept the transfer. From here on the catch-up cannot be cancelled.
 func (n *Node) persistFloorAndDiscard(log int, c *catchupReceiver) {
 	c.stage = catchupSavingProgress
 	if c.electionFetch == nil {
@@ -186,10 +189,12 @@ func (n *Node) forwardHeldFrames(log int, c *catchupReceiver) {
 	c.heldFrames = nil
 }
 
-// onLowSpaceTrialFrame buffers a frame of a trial transfer, and starts writing once the last frame has arrived.
-// Buffered frames are not acknowledged, so the source stops after one flow-control window. The last frame therefore
-// arrives only if the log lacks little data. Such a transfer fits on a nearly full disk. It may even free space,
-// because its metadata snapshot reveals which topics have been deleted, and their records are not sent.
+// onLowSpaceTrialFrame handles a catch-up frame while the disk is nearly full. It keeps the frame in memory, and starts
+// writing only when the transfer's last frame has arrived.
+//
+// The frames in memory are not acknowledged, so the source stops after one flow-control window. Only a transfer that is
+// small enough for the disk can therefore complete. It may even free space, because its metadata snapshot shows which
+// topics have been deleted.
 func (n *Node) onLowSpaceTrialFrame(log int, c *catchupReceiver, f heldFrame) {
 	c.heldFrames = append(c.heldFrames, f)
 	if f.payload != nil {
@@ -211,9 +216,9 @@ func (n *Node) onLowSpaceTrialFrame(log int, c *catchupReceiver, f heldFrame) {
 	n.persistFloorAndDiscard(log, c)
 }
 
-// persistCatchup saves the catch-up's progress file, which records the log's floor and that its rounds will be
-// discarded. It calls the function then once the file is durable. The save is retried while disk space or file
-// descriptors are exhausted. Any other error counts as a disk failure.
+// saveCatchupProgress saves the catch-up's progress file, which records the log's floor and that its rounds will be
+// discarded. Once the file is durable, it calls the callback. The save is retried while disk space or file descriptors
+// are exhausted. Any other error counts as a disk failure.
 func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
 	c.afterProgressSaved = nil
 	failed := func(err error) {
@@ -277,8 +282,8 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 		c.releaseHeldFrames()
 	}
 	c.trialSucceeded, c.trialReceivedBytes = false, 0
-	// On a nearly full disk only a trial is allowed. A repair may start without a trial, because it frees space as it
-	// replaces files.
+	// On a nearly full disk, make this a trial transfer, which is written only if all of it fits in memory. A repair
+	// that has not begun writing is exempt, because it frees space as it replaces files.
 	c.lowSpaceTrial = n.diskMonitor.localSpace.Full &&
 		(c.stage == catchupReceiving || !n.logs.getOrCreate(log).repairing)
 	if c.lowSpaceTrial && n.now() < c.nextTrialAt {
@@ -293,9 +298,9 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 	c.lastFrameAt = n.now()
 	c.requestRetryAt = c.lastFrameAt + catchupRetryInterval
 	leader, transfer := c.request.Leader, c.transfer
-	// A fragment is the intact part of a record that is damaged on the source. Ask for fragments only if the log has
-	// discarded rounds already and no election waits for this catch-up. A fragment is handled like any other data: its
-	// arrival would make an intact log discard rounds, or would extend the election's timeout.
+	// Decide whether to ask for fragments, the intact parts of records that are damaged on the source. Ask only if the
+	// log has already discarded rounds and no election waits for this catch-up. Otherwise the arrival of a fragment
+	// would make an intact log discard rounds, or would extend the election's timeout.
 	repair := n.logs.getOrCreate(log).catchupUnfinished && c.electionFetch == nil && !c.lowSpaceTrial
 	positions := func(list []peerwire.Position) {
 		for {
@@ -316,7 +321,7 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 	}
 }
 
-// beginReceiving makes the shard accept the transfer's frames; see shard.Shard.BeginCatchup.
+// beginReceivingCatchup makes the shard accept the transfer's frames; see shard.Shard.BeginCatchup.
 func (n *Node) beginReceiving(log int, c *catchupReceiver, positions func([]peerwire.Position)) {
 	transfer := c.transfer
 	if s := n.shard(log); s != nil {
@@ -350,7 +355,7 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 		n.reopenEngine(len(n.engine.Load().shards))
 	}
 	n.reopener.whenOpen(func() {
-		// The log now ends after the floor, so the floor need not survive a restart.
+		// The log is complete again, so remove the file that records its unfinished catch-up.
 		if err := wal.RemoveCatchupFile(deviceWaiter(n.disk), n.shardDir(log), log); err != nil {
 			n.log.Warn("removing the progress file of a finished catch-up failed", logevent.CatchupCleanupFailed.Attr(),
 				"log", log, "err", err)
@@ -371,7 +376,7 @@ func (n *Node) scheduleCatchupRetry(log int, c *catchupReceiver, err error) {
 	c.transfer = peerwire.Transfer{} // the abandoned transfer's remaining frames are ignored
 }
 
-// stepCatchups repeats the catch-up requests that got no response, and advances the transfers that this node is
+// advanceCatchups repeats the catch-up requests that got no response, and advances the transfers that this node is
 // sending. It returns when to call it again.
 func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 	next = wal.Never
@@ -409,7 +414,7 @@ func (n *Node) reclaimDamagedDataSpace(now time.Duration, c *catchupReceiver) {
 	if now < c.nextSpaceReclaimAt || n.stateMachine.Standing() == replica.Voter || n.shards().Room() > n.opts.Engine.spaceReserveBytes() {
 		return
 	}
-	// The request is repeated, because a reopened engine would not remember it.
+	// Ask the stores again every second, because a reopened engine would not remember the request.
 	c.nextSpaceReclaimAt = now + time.Second
 	for _, s := range n.shards() {
 		s.ReclaimSetAside(n.opts.Engine.DataDir)
@@ -432,7 +437,7 @@ func (n *Node) dispatchCatchupFrame(ev *nodeEvent) {
 }
 
 // receiveCatchupFrame passes a transfer's frame to the shard, or holds it until the log can accept it. It clears
-// ev.payload if it takes ownership.
+// ev.payload if it has taken over the duty to release the payload.
 func (n *Node) receiveCatchupFrame(ev *nodeEvent) {
 	t := ev.frame.Of()
 	c := n.logs.copyOrZero(t.Log).catchup

@@ -22,7 +22,8 @@ const (
 	maxClockFileBytes = 16 << 10
 )
 
-// ClockStore is a Clock that also keeps the broker's time across restarts, for a stepped engine. The simulator has one.
+// ClockStore is a Clock that also keeps the broker's time across restarts. A simulated engine (Options.Stepped) uses it
+// instead of the file clock.json.
 type ClockStore interface {
 	Clock
 	// BootID identifies the current boot of the host. Clock.Now must not go backward while the id stays the same.
@@ -40,7 +41,7 @@ type timeStore interface {
 	save(*wallclock.Record)
 }
 
-// steppedTimeStore is the timeStore of a stepped engine. It keeps nothing if its ClockStore is nil.
+// simulatedTimeStore is the timeStore of a simulated engine. It keeps nothing if its ClockStore is nil.
 type steppedTimeStore struct{ backing ClockStore }
 
 func (s steppedTimeStore) load() *wallclock.Record {
@@ -102,8 +103,8 @@ func (f *clockFile) save(r *wallclock.Record) {
 	f.saveFailing = err != nil
 }
 
-// estimateLastWriteTime provides a substitute record when there is no usable clock file: after an upgrade, a restore or
-// damage. The record's time is when the data was last written. It returns nil for a new directory.
+// estimateLastWriteTime returns a clock record whose time is when the data was last written. It is used if there is no
+// usable clock file, as after an upgrade, a restore or damage. It returns nil for a new directory.
 func (o *Options) estimateLastWriteTime() *wallclock.Record {
 	var last time.Time
 	var steps []wallclock.RecordedStep

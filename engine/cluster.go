@@ -14,7 +14,7 @@ import (
 // Peers sends to the other nodes of the cluster; *peer.Transport is one.
 type Peers = port.Peers
 
-// Releaser is memory with a reference count.
+// Releaser is a reference to shared memory. Its Release method drops the reference.
 type Releaser = peerwire.Releaser
 
 // Payload is memory that a frame from another node arrived in. The receiver owns it until it calls Release.
@@ -36,17 +36,17 @@ type clusterOptions struct {
 	logStartState
 	// persistedFeatureLevel is a feature level that the node is known to have persisted.
 	persistedFeatureLevel uint16
-	// raiseFeatureLevel is Node.raiseFeatureLevel.
+	// raiseFeatureLevel starts persisting the newest feature level on every node.
 	raiseFeatureLevel func() error
-	// checkNodeLevels is Node.checkNodeLevels.
+	// checkNodesSupportNewestLevel returns an error if some node cannot persist the newest feature level now.
 	checkNodeLevels func() error
 	// clock and replicaReads are owned by the node, so that they survive the reopening of its engine.
 	clock        *wallclock.Clock
 	replicaReads *delivery.Replica
 	// historyBytes is NodeOptions.HistoryBytes, or its default.
 	historyBytes int64
-	// becomingSingleNode is set on the first start of a last surviving node without its peers, unless that node is
-	// suspect.
+	// becomingSingleNode is set when the last surviving node of a cluster starts without its peers for the first time.
+	// It is not set if that node is suspect.
 	becomingSingleNode bool
 }
 
@@ -77,8 +77,8 @@ func (c *clusterOptions) metadataMayLag() bool {
 		slices.ContainsFunc(c.catchupFloors, func(p replica.Point) bool { return p != replica.Point{} }))
 }
 
-// By default a log keeps maxHistoryBytes of committed rounds for lagging followers, or 1/historyMemoryDivisor of its
-// memory if that is less.
+// These constants give the default size of the committed rounds that a log keeps in memory for lagging followers. It is
+// the smaller of maxHistoryBytes and Options.MemoryBytes / historyMemoryDivisor.
 const (
 	maxHistoryBytes      = 48 << 20
 	historyMemoryDivisor = 8

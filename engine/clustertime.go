@@ -13,8 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 )
 
-// ClockPeers is the optional interface of a Peers that can also send clock reports; *peer.Transport implements it. If
-// Peers does not, the node keeps its time as if it were isolated.
+// ClockPeers is the optional interface of a Peers that can also send clock reports; *peer.Transport implements it.
+// Without it, the node exchanges no clock reports, and keeps time as if it could not reach its peers.
 type ClockPeers interface {
 	// Clock sends a clock report, in order with the replica.Messages to the same node. Any goroutine may call it.
 	Clock(to replica.NodeID, c peerwire.Clock)
@@ -58,13 +58,14 @@ func (n *Node) WallClock() *wallclock.Clock { return n.clusterTime.clock }
 // ErrClusterTime is the error of AcceptClock on a node that has peers.
 var ErrClusterTime = errors.New("a cluster uses the time on which two of its nodes agree: correct the hosts' clocks")
 
-// AcceptClock is Engine.AcceptClock for a cluster of one. Any other node returns ErrClusterTime.
+// AcceptClock makes a single-node cluster adopt its host's clock at once; see Engine.AcceptClock. A node with peers
+// returns ErrClusterTime.
 func (n *Node) AcceptClock(dryRun bool) (step time.Duration, err error) {
 	return n.clusterTime.acceptHostClock(dryRun)
 }
 
-// step sends the clock reports that are due, and ticks a stepped node's clock. It runs in every turn of the control
-// loop. e may be nil.
+// onTurn sends the clock reports that are due. In a simulation it also updates the clock. It runs in every turn of the
+// control loop. e may be nil.
 func (t *clusterTime) step(now time.Duration, e *Engine, hasLeader bool) {
 	t.hasLeader.Store(hasLeader)
 	if !t.latestStatus.Load().Confirmed && (t.clock.IsConfirmed() || (hasLeader && t.clock.MarkInUse())) {
@@ -87,14 +88,14 @@ func (t *clusterTime) step(now time.Duration, e *Engine, hasLeader bool) {
 	t.logLongRoundTrips()
 }
 
-// sendReport sends one peer a report. Any goroutine may call it.
+// sendClockReport sends this node's clock readings to one peer. Any goroutine may call it.
 func (t *clusterTime) sendReport(to replica.NodeID) {
 	if t.peers != nil {
 		t.peers.Clock(to, peerwire.Clock(t.clock.Report(uint16(to))))
 	}
 }
 
-// receiveReport passes a peer's clock report to the clock, and sends one back if the peer needs it at once. Any
+// receiveClockReport passes a peer's clock report to the clock, and sends one back if the peer needs it at once. Any
 // goroutine may call it.
 func (t *clusterTime) receiveReport(from replica.NodeID, c peerwire.Clock) {
 	if t.clock.Receive(uint16(from), wallclock.Report(c)) {

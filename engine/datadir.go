@@ -18,14 +18,14 @@ import (
 
 // Checks of the data directory that run once per process, before recovery.
 
-// openStandalone checks the data directory of a standalone broker, or creates it, and reads its layout.
+// prepareStandaloneDataDir checks the data directory of a standalone broker, or creates it, and reads its layout.
 func (e *Engine) openStandalone() (err error) {
 	o := &e.opts
 	if err := o.checkVersions(); err != nil {
 		return err
 	}
-	// Check the directories before openLayout, which would write a new layout into a wrong root directory. The number
-	// of shards is not known yet.
+	// Verify that the shard directories belong together before calling openLayout, which would otherwise write a new
+	// layout file into a wrong directory. The argument 0 means that the number of shards is not known yet.
 	if err := e.withVolumeChecker(func(v volumeChecker) error { return v.check(0) }); err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func (e *Engine) openStandalone() (err error) {
 	return nil
 }
 
-// maxParallelHeaderReads is how many file headers checkVersions reads at once.
+// maxParallelHeaderReads is how many file headers checkFileFormatVersions reads at once.
 const maxParallelHeaderReads = 16
 
 // dataFiles returns the paths that match any of the patterns in any shard's directory. A simulated engine has none.
@@ -62,7 +62,7 @@ func (o *Options) dataFiles(patterns ...string) (paths []string) {
 	return paths
 }
 
-// checkVersions returns an error if the data directory holds an intact file that a newer release wrote, or an
+// checkFileFormatVersions returns an error if the data directory holds an intact file that a newer release wrote, or an
 // unfinished restore. It checks all shards before any is recovered, for two reasons. Recovery modifies the directory.
 // And a node that found damage in one file would set all its data aside, including the newer files.
 func (o *Options) checkVersions() error {

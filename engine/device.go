@@ -8,7 +8,7 @@ import (
 // Device is one goroutine's access to the disk. *ring.Ring implements it; tests and simulations supply their own.
 type Device = runloop.Device
 
-// deviceWaiter lets synchronous code block on a device.
+// deviceWaiter returns a Waiter with which synchronous code can wait for the operations that it submits to d.
 func deviceWaiter(d Device) runloop.Waiter { return runloop.Waiter{Device: d} }
 
 // runDiskOpAndWait submits an operation and waits for it.

@@ -37,7 +37,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// ringEntries is the depth of each ring. A shard has a few operations in flight, a store up to a few hundred.
+// ringEntries is the queue depth of each ring.Ring, through which a thread submits disk operations. A shard has a few
+// operations in flight, a store up to a few hundred.
 const ringEntries = 256
 
 // maxSendfileDescriptors bounds the file descriptors that a shard shares with connections for sendfile. Beyond it,
@@ -63,7 +64,7 @@ type Engine struct {
 	timekeeper *timekeeper
 	// backgroundIOBudgets limit the background work of each shard.
 	backgroundIOBudgets []*throttle.Device
-	// backups serves BACKUP.
+	// backups serves the clients' BACKUP requests.
 	backups *backupServer
 	// layout is the content of a standalone broker's layout.json. After Open it belongs to the coordinator's goroutine.
 	layout   layout
@@ -73,7 +74,7 @@ type Engine struct {
 	loopSleepers []*ring.Sleeper
 
 	stopCoord       context.CancelFunc
-	coordStarted    bool // used only by a stepped engine
+	coordStarted    bool // used only in simulations (Options.Stepped)
 	coordSleepState runloop.Nap
 	coordDone       chan struct{}
 
@@ -86,10 +87,10 @@ type Engine struct {
 	// dedupRecoveryErr says why recovery could not restore all deduplication state, or is nil. It is set before other
 	// goroutines can see the engine.
 	dedupRecoveryErr error
-	// quarantined lists the streams that are not served because their files are damaged.
+	// quarantineReports lists the streams that are not served because their files are damaged.
 	quarantined []wal.QuarantineReport
-	// quarantinedPartitions is the set of partitions in quarantined, for readers that do not hold mu. It may be nil.
-	// The map is replaced, never modified.
+	// quarantinedPartitions is the set of partitions in quarantineReports, for readers that do not hold mu. It may be
+	// nil. The map is replaced, never modified.
 	quarantinedPartitions atomic.Pointer[map[wal.StreamID]struct{}]
 }
 
@@ -237,8 +238,8 @@ func (e *Engine) Close(ctx context.Context) error {
 	return e.Err()
 }
 
-// retirePools frees the buffers that the pools keep for reuse. Otherwise a cluster node would leak them each time it
-// reopens its engine. Rounds that connections still hold are freed when they are released.
+// freePooledBuffers frees the buffers that the pools keep for reuse. Otherwise a cluster node would leak them each time
+// it reopens its engine. Rounds that connections still hold are freed when they are released.
 func (e *Engine) retirePools() {
 	for _, p := range e.pools {
 		p.Retire()
@@ -304,12 +305,12 @@ func (e *Engine) shardOf(topic, partition uint16) *shard.Shard {
 	return e.shards[e.shardIndex(topic, partition)]
 }
 
-// Stopping announces that the connections are about to be closed for a shutdown, so that their unacknowledged messages
-// are redelivered without a failed attempt. Close follows.
+// Stopping tells the engine that the connections are about to be closed for a shutdown. Their unacknowledged messages
+// are then redelivered without counting a failed attempt. The caller calls Close afterwards.
 func (e *Engine) Stopping() { e.coord.Stopping() }
 
 // ClientClosed tells the engine that a connection is gone. Its requests in flight are still carried out.
 func (e *Engine) ClientClosed(c coord.Client) { e.coord.Closed(c) }
 
-// ClientWritable tells the engine that a connection's outstanding bytes have drained.
+// ClientWritable tells the engine that a connection has sent its queued output and can take more.
 func (e *Engine) ClientWritable(c coord.Client) { e.coord.Writable(c) }

@@ -28,9 +28,9 @@ func (o *Options) checkFeatureLevel(path string, level uint16) error {
 	return fmt.Errorf("%s is at feature level %d, but this binary supports levels up to %d: upgrade mortard; the data was not changed", path, level, o.maxFeatureLevel())
 }
 
-// localFormatGate returns a function that reports whether feature f may be used in files that are never sent to other
-// nodes. The result depends on the persisted feature level instead of the committed one, so it is available during
-// recovery. Any goroutine may call the function.
+// localFeatureEnabledFunc returns a function that reports whether feature f may be used in this node's local files,
+// which are never sent to other nodes. The function works during recovery too, because it needs only the persisted
+// feature level and not the committed one. Any goroutine may call the function.
 func (e *Engine) localFormatGate(f feature.Feature) func() bool {
 	atOpen := e.layout.featureLevel()
 	if c := e.opts.cluster; c != nil {
@@ -39,7 +39,8 @@ func (e *Engine) localFormatGate(f feature.Feature) func() bool {
 	return func() bool { return feature.Level(max(atOpen, e.Handshake().FeatureLevel)) >= f.Level }
 }
 
-// raiseFeatureLevel implements coord.Options.RaiseLevel.
+// raiseFeatureLevel persists the highest supported feature level, or in a cluster starts persisting it on every node,
+// and returns that level. It implements coord.Options.RaiseLevel.
 func (e *Engine) raiseFeatureLevel() (uint16, error) {
 	target := e.opts.maxFeatureLevel()
 	if c := e.opts.cluster; c != nil {
@@ -51,7 +52,8 @@ func (e *Engine) raiseFeatureLevel() (uint16, error) {
 	return target, nil
 }
 
-// checkNodeLevels implements coord.Options.CheckLevel.
+// checkNodesSupportNewestLevel returns the highest feature level that this broker supports, and an error if some node
+// of the cluster cannot persist it now. It implements coord.Options.CheckLevel.
 func (e *Engine) checkNodeLevels() (uint16, error) {
 	if c := e.opts.cluster; c != nil {
 		return e.opts.maxFeatureLevel(), c.checkNodeLevels()
@@ -59,7 +61,8 @@ func (e *Engine) checkNodeLevels() (uint16, error) {
 	return e.opts.maxFeatureLevel(), nil
 }
 
-// persistFeatureLevel raises a standalone broker's layout to at least level and tells the coordinator.
+// persistFeatureLevel raises the feature level in a standalone broker's layout.json to at least level, and tells the
+// coordinator the persisted level.
 func (e *Engine) persistFeatureLevel(level uint16) error {
 	if level > e.layout.featureLevel() {
 		raised := newLayout(e.layout.Journals, level)
@@ -95,7 +98,8 @@ func (n *Node) publishFeatureLevels() {
 	n.identity.update(level, cluster)
 }
 
-// FeatureLevels returns what each node last reported, this one first. Any goroutine may call it.
+// FeatureLevels returns the feature levels that each node last reported, starting with this node's. Any goroutine may
+// call it.
 func (n *Node) FeatureLevels() []replica.LevelReport {
 	reports := *n.featureLevels.Load()
 	return reports[:len(n.cluster.Nodes)]
@@ -111,8 +115,8 @@ func (n *Node) raiseFeatureLevel() error {
 	return nil
 }
 
-// checkNodeLevels returns an error if some node cannot persist the newest level now, because it is unreachable or its
-// binary is too old.
+// checkNodesSupportNewestLevel returns an error if some node cannot persist the newest level now, because it is
+// unreachable or its binary is too old.
 func (n *Node) checkNodeLevels() error {
 	target := n.opts.Engine.maxFeatureLevel()
 	reports := n.FeatureLevels()

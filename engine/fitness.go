@@ -13,8 +13,8 @@ const (
 	reasonWrongClock  = replica.WrongClock
 )
 
-// leaderFitness holds the reasons why a node should not lead. While there is a reason, the node campaigns only if no
-// other node wins, hands over to a fit node if it leads, and is refused as the target of a leadership transfer. The
+// leaderFitness holds the reasons why a node should not lead. While there is any, the node lets the other nodes
+// campaign first, and is refused as the target of a leadership transfer. If it leads, it hands over to a fit node. The
 // zero value has no reasons.
 type leaderFitness struct {
 	unfitReasonBits   atomic.Uint32

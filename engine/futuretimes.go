@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// futureTimestampTolerance is how far in the future a timestamp may be without being reported. The clock soon
-	// catches up with such a timestamp.
+	// futureTimestampTolerance is how far in the future a timestamp may be without being reported. A smaller lead is
+	// harmless, because the clock soon passes it.
 	futureTimestampTolerance = time.Minute
 	// futureTimestampScanInterval is how often the partitions are checked.
 	futureTimestampScanInterval = 10 * time.Second

@@ -9,7 +9,8 @@ import (
 type Health struct {
 	// Failure says why the engine does not serve. It is empty if the engine is healthy.
 	Failure string
-	// Restriction says what a healthy engine does not serve, or is empty. It is worded to follow "serving, ".
+	// Restriction says what a healthy engine does not serve, or is empty. Healthy prints it after the prefix "serving,
+	// ".
 	Restriction string
 	// Quarantined is set if the restriction is that partitions are quarantined.
 	Quarantined bool

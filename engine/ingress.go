@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxBatchBytes and maxBatchRequests bound a batch of requests other than publishes. A full batch is submitted at once,
-// without waiting for Flush.
+// maxRequestBatchBytes and maxBatchRequests bound a batch of requests other than publishes. A full batch is submitted
+// at once, without waiting for Flush.
 const (
 	maxBatchBytes    = 256 << 10
 	maxBatchRequests = 4096
@@ -23,7 +23,7 @@ type Ingress struct {
 	engine  *Engine
 	batches []shard.Batch // by shard
 	router  *port.Router
-	// nextPartition assigns messages that have neither key nor producer to the partitions, round-robin.
+	// roundRobinCounter assigns messages that have neither key nor producer to the partitions, round-robin.
 	nextPartition uint32
 	// hasInlineShardWork and hasInlineCoordWork are set when Flush has queued a batch for a shard, or for the
 	// coordinator, without waking its thread. Lend then runs that work on the caller's thread.
@@ -39,8 +39,8 @@ func (e *Engine) NewIngress() *Ingress {
 	return &Ingress{engine: e, batches: make([]shard.Batch, len(e.shards)), router: e.coord.NewRouter()}
 }
 
-// Publish takes a PUB. p and what it points to are borrowed: key and value are copied before it returns. The response
-// comes through c.Complete(req, ...), possibly before Publish returns.
+// Publish handles a PUB request. It copies p's key and value, so the caller may reuse p as soon as it returns. The
+// response comes through c.Complete(req, ...), possibly before Publish returns.
 func (in *Ingress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
 	in.PublishOwned(c, req, p, nil)
 }
@@ -78,11 +78,12 @@ func (in *Ingress) publish(
 	in.engine.shards[i].Publish(in.batchForNextPublish(i), c, req, op, topic, partition, p, own)
 }
 
-// Backdate reports how long the next publish or Append has already waited in its listener, so that its recorded latency
-// includes that time.
+// Backdate tells the Ingress how long the next publish or Append has already waited in its listener. That time is added
+// to the request's recorded latency.
 func (in *Ingress) Backdate(waited time.Duration) { in.nextPublishReadAt = in.engine.now() - waited }
 
-// batchForNextPublish returns the batch of shard i, after passing it any read time that Backdate has set.
+// batchForNextPublish returns the batch of requests for shard i. If Backdate was called, it first tells the batch when
+// the next publish was read from its connection.
 func (in *Ingress) batchForNextPublish(i int) *shard.Batch {
 	if in.nextPublishReadAt != 0 {
 		in.batches[i].Backdate(in.nextPublishReadAt)
@@ -101,8 +102,8 @@ func (in *Ingress) resolvePartition(p *protocol.Pub) (topic *coord.Topic, partit
 		return nil, 0, protocol.CodeMetadataQuarantined, protocol.CodeMetadataQuarantined.Text()
 	}
 	if !ok && !registry.Deleted(p.TopicID) {
-		// A node that cannot commit may be cut off, and a new leader may have created the topic. Return the read-only
-		// error instead of claiming that the topic does not exist.
+		// A node that cannot commit may be cut off from its peers, and a new leader may have created the topic. Return
+		// the read-only error instead of claiming that the topic does not exist.
 		if f := in.engine.shards[0].ReadOnly(); f != nil {
 			return nil, 0, f.Code, f.Text
 		}
@@ -151,7 +152,8 @@ func (in *Ingress) resolvePartition(p *protocol.Pub) (topic *coord.Topic, partit
 	return topic, partition, 0, ""
 }
 
-// refuse responds with an error and releases own, which may be nil.
+// refuse responds to a request with an error. It releases the request's memory through the parameter own, unless that
+// is nil.
 func (in *Ingress) refuse(c coord.Client, req uint64, op protocol.Op, own coord.Releaser, code protocol.ErrorCode, text string) {
 	in.errFrameBuffer = protocol.AppendErr(in.errFrameBuffer[:0], code, op, text)
 	c.Complete(req, in.errFrameBuffer)
@@ -160,8 +162,8 @@ func (in *Ingress) refuse(c coord.Client, req uint64, op protocol.Op, own coord.
 	}
 }
 
-// Request takes any request but a publish, and copies its payload. The component that handles op decodes it, and closes
-// the connection if it is malformed.
+// Request handles any request other than a publish, and copies its payload. The component that handles op decodes it,
+// and closes the connection if it is malformed.
 func (in *Ingress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
 	if port.OwnerOf(op) == port.Backups {
 		in.engine.backups.handleRequest(c, req, payload)
@@ -171,8 +173,8 @@ func (in *Ingress) Request(c coord.Client, req uint64, op protocol.Op, payload [
 	in.flushCoordRequestsIfFull()
 }
 
-// Interrupt ends the PULLs of c that are waiting for messages. The listener calls it when a later request arrives on
-// that connection. It takes effect after the earlier calls of Request.
+// Interrupt ends the PULL requests of client c that are waiting for messages. The listener calls it when a later
+// request arrives on that connection. It takes effect after the earlier calls of Request.
 func (in *Ingress) Interrupt(c coord.Client) {
 	in.flushCoordRequests()
 	in.engine.coord.Interrupt(c)

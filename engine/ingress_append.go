@@ -10,7 +10,8 @@ import (
 // engine owns it from Ingress.Append until its Sink is called.
 type Append = port.Append
 
-// EpochProducer numbers a batch as Kafka does: sequences count from 0 in each epoch and wrap at 2^31.
+// EpochProducer identifies a batch for deduplication as Kafka does, by producer id, epoch and sequence. Sequences count
+// from 0 in each epoch and wrap at 2^31.
 type EpochProducer = port.EpochProducer
 
 // Import gives the position of a batch, or of a gap in the sequences, in a topic that is being copied from Kafka.
@@ -26,8 +27,9 @@ type AppendSink = port.AppendSink
 // 0, which means "no producer".
 const KafkaProducerBit = producer.KafkaBit
 
-// Append queues the request a for its shard. Unlike other publishes, it is not refused when the queue is full, so the
-// caller must first wait until Admits returns true. The partition must exist, and the feature level must allow batches.
+// Append queues a request to publish one batch on its partition's shard. Unlike other publishes, it is not refused when
+// the queue is full, so the caller must first wait until Admits returns true. The partition must exist, and the feature
+// level must allow batches.
 func (in *Ingress) Append(a *Append) {
 	if a.Transactional || a.Import.First != 0 {
 		a.Durability = protocol.DurabilityQuorum
@@ -36,8 +38,8 @@ func (in *Ingress) Append(a *Append) {
 	in.engine.shards[i].Append(in.batchForNextPublish(i), a)
 }
 
-// Admits reports whether the shard's queue has space for the request a. As the queue fills, the topics with the most
-// queued data are the first to get false.
+// Admits reports whether the shard's queue has space for the given Append. As the queue fills, the topics with the most
+// queued data are refused first.
 func (in *Ingress) Admits(a *Append) bool {
 	return !in.engine.shardOf(a.Topic.ID, a.Partition).Congested(a.Topic.ID, len(a.Batch))
 }

@@ -9,8 +9,8 @@ import (
 )
 
 // PublishBatch takes a PUB_BATCH whose batch the caller has validated. The batch is stored as one record, whole or not
-// at all, and gets one response. If own is nil, p.Batch is copied before PublishBatch returns. Otherwise it stays valid
-// until own.Release is called, exactly once.
+// at all, and gets one response. If the parameter own is nil, p.Batch is copied before PublishBatch returns. Otherwise
+// p.Batch must stay valid until the engine calls own.Release, which it does exactly once.
 func (in *Ingress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser) {
 	if code, text := in.checkBatch(p); code != 0 {
 		in.refuse(c, req, protocol.OpPubBatch, own, code, text)

@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Declare carries out a DECLARE of a topic and waits for its commit. A refusal is a *protocol.Error. If ctx ends first,
-// the change may still take effect.
+// Declare carries out a DECLARE request for a topic, and waits until any change is committed. If the broker refuses the
+// request, the error is a *protocol.Error. If ctx ends first, the change may still take effect.
 func (e *Engine) Declare(ctx context.Context, m *protocol.Declare) (result protocol.DeclareResult, err error) {
 	payload, err := e.DeclareRaw(ctx, m)
 	if err == nil {
@@ -59,7 +59,8 @@ type declareClient struct {
 	followsRoutes bool
 }
 
-// FollowsRoutes implements coord.RouteFollower.
+// FollowsRoutes reports whether the request may concern a placement of a spread topic. It implements
+// coord.RouteFollower.
 func (d *declareClient) FollowsRoutes() bool { return d.followsRoutes }
 
 // ID returns the same id for all declareClients, so they share one coordinator session, which is never closed. That is

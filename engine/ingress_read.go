@@ -38,14 +38,15 @@ type Read struct {
 	Sink     ReadSink
 
 	// Records holds whole stored records, valid until Release. The read covers the sequences from From up to
-	// Result.Next, but any of them may be missing: between records, within a batch (see wal.Record.IsSparse), or all of
-	// them.
+	// Result.Next. Some or even all of those sequences may have no message. The gaps can lie between records or inside
+	// a batch; see wal.Record.IsSparse.
 	Records []byte
 	// File, if set, replaces Records with a range of a segment file, valid until Release. File.Heads describes each
 	// record. Whoever receives the file's bytes must verify their checksums.
 	File   *wal.FileRange
 	Result protocol.FetchResult
-	// Extent has both ends of the partition. Result.Last is Extent.End with Uncommitted, and otherwise Extent.Stable.
+	// Extent has the partition's end and its stable end. Result.Last equals Extent.End if Uncommitted is set, and
+	// otherwise Extent.Stable.
 	Extent ReadExtent
 	// Code is 0 unless the read failed.
 	Code protocol.ErrorCode
@@ -62,7 +63,7 @@ type ReadBounds = logread.Bounds
 // TimeLookup is a search of a partition by timestamp. It uses the timestamps that Kafka consumers see.
 type TimeLookup = wal.TimeLookup
 
-// Unindexed is the TimeLookup.ScanTo of a range that extends to the partition's end.
+// Unindexed is the value of TimeLookup.ScanTo that tells the caller to scan the records up to the end of the partition.
 const Unindexed = wal.Unindexed
 
 // ReadSink receives finished Reads, on any goroutine and possibly before Ingress.Read returns. It must not block.
@@ -83,7 +84,7 @@ func (in *Ingress) Read(r *Read) {
 	in.flushCoordRequestsIfFull()
 }
 
-// Release gives back Records or File. It may be called more than once.
+// Release frees the memory of Records, or releases File. It may be called more than once.
 func (r *Read) Release() {
 	if r.memoryOwner != nil {
 		r.memoryOwner.Release()
@@ -100,8 +101,8 @@ func (r *Read) Keep() coord.Releaser {
 	return owner
 }
 
-// MaxKeptReads returns how many results of Read.Keep a caller may hold at once. They fill at most a quarter of
-// Options.MemoryBytes, assuming that each pins a whole 2 MiB slab.
+// MaxKeptReads returns how many results of Read.Keep a caller may hold at once. The limit keeps them within a quarter
+// of Options.MemoryBytes, even if each keeps a whole 2 MiB pool buffer in use.
 func (e *Engine) MaxKeptReads() int {
 	const slabBytes = 2 << 20
 	return int(e.opts.MemoryBytes / 4 / slabBytes)
@@ -141,5 +142,5 @@ func (r *readSinkAdapter) SeeksTime() *TimeLookup { return r.Times }
 func (*readSinkAdapter) NeedsHeads() bool         { return true }
 func (*readSinkAdapter) Congested() bool          { return false }
 
-// TakesSparse implements logread.SparseSink.
+// TakesSparse marks the adapter as a logread.SparseSink, which accepts batches in which some sequences have no message.
 func (*readSinkAdapter) TakesSparse() {}

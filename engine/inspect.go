@@ -9,8 +9,8 @@ func (e *Engine) Shards() int { return len(e.shards) }
 // goroutine may call it.
 func (e *Engine) RetentionHolds() []coord.RetentionHold { return e.coord.RetentionHolds() }
 
-// UnconfirmedShares returns the number of placements ("shares") of spread topics whose retention waits for their
-// definition to be confirmed. Only the leader knows it.
+// UnconfirmedShares returns how many placements ("shares") of spread topics have their retention paused until their
+// topic's definition is confirmed. Only the leader knows this number.
 func (e *Engine) UnconfirmedShares() int { return e.coord.UnconfirmedShares() }
 
 // CompactionStalls returns the topics whose compaction is behind or has failed. It never blocks. Any goroutine may call

@@ -7,14 +7,14 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// ChangeKafkaHome commits a change to this replica group's role, such as home or secondary, in a Kafka cluster of
-// several replica groups. If ctx ends first, the change may still take effect.
+// ChangeKafkaHome commits a change to this replica group's role in a Kafka cluster that consists of several replica
+// groups. Home and secondary are examples of roles. If ctx ends first, the change may still take effect.
 func (e *Engine) ChangeKafkaHome(ctx context.Context, edit coord.KafkaHomeEdit) error {
 	return awaitDone(ctx, func(done func(error)) { e.coord.ChangeKafkaHome(edit, done) })
 }
 
-// AdoptTopic turns a plain topic of the home replica group into a spread topic, as the only placement of the route r.
-// The topic keeps its id, messages and offsets.
+// AdoptTopic turns a plain topic of the home replica group into a spread topic with the route r. The existing topic
+// becomes the route's only placement. The topic keeps its id, messages and offsets.
 func (e *Engine) AdoptTopic(ctx context.Context, r protocol.TopicRoute) error {
 	if err := r.Validate(); err != nil {
 		return err

@@ -30,10 +30,10 @@ func (e *Engine) KafkaProducers(ctx context.Context, topic uint16) (map[int64]bo
 	return producers, nil
 }
 
-// KafkaTxStats describes Kafka transactions without waiting for a disk. Any goroutine may call it.
+// KafkaTxStats returns statistics about Kafka transactions. It never waits for a disk. Any goroutine may call it.
 func (e *Engine) KafkaTxStats() coord.KafkaTxStats { return e.coord.KafkaTxStats() }
 
 // FenceKafkaTransactions edits the shard states that were read from a backup, so that the restored broker has no open
-// Kafka transaction and rejects all earlier transactional producers. It is for backups that are not final, after which
-// the original broker may have accepted more writes.
+// Kafka transaction and rejects all earlier transactional producers. Use it unless the backup is final, because
+// otherwise the original broker may have accepted more writes after the backup.
 func FenceKafkaTransactions(states []wal.ImageState) error { return txnrange.Fence(states) }

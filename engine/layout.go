@@ -14,8 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// layout holds the settings that a standalone broker's data directory was created with. The number of journals can
-// never change, because it decides which shard stores a partition. Cluster nodes have replica.mmrs instead.
+// dataDirLayout holds the settings that a standalone broker's data directory was created with. The number of journals
+// can never change, because it decides which shard stores a partition. Cluster nodes have replica.mmrs instead.
 //
 // A data directory never switches between standalone and cluster use. If a standalone directory joined a cluster, the
 // nodes would start with different data. If a node's directory ran standalone, it would return to the cluster with
@@ -52,8 +52,9 @@ const (
 	journalDir   = "journal"
 )
 
-// openLayout reads the layout file of dir. If there is none, it creates dir and the file. want is the configured number
-// of journals; 0 accepts whatever number the directory has. A new directory starts at the given feature level.
+// openLayout reads the layout file of dir. If there is none, it creates dir and the file. The parameter want is the
+// configured number of journals, and 0 accepts whatever number the directory has. A new directory starts at the given
+// feature level.
 func openLayout(dir string, want int, level uint16) (layout, error) {
 	path := filepath.Join(dir, layoutFile)
 	state := filepath.Join(dir, wal.ReplicaStateName)
@@ -65,7 +66,7 @@ func openLayout(dir string, want int, level uint16) (layout, error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err := os.Stat(filepath.Join(dir, "metadata")); err == nil {
-			level = uint16(feature.Base) // only the layout is missing; the metadata knows the level
+			level = uint16(feature.Base) // the directory is not new; recovery reads its level from the metadata
 		}
 		found := countUsedShards(dir)
 		if found > 0 && want > 0 && want != found {
@@ -153,7 +154,7 @@ func pathExists(d Device, path string) (bool, error) {
 	return false, fmt.Errorf("inspecting data directory %s: %w", filepath.Dir(path), err)
 }
 
-// writeLayout publishes the file atomically and durably.
+// writeLayout writes the layout file of dir atomically and durably.
 func writeLayout(dir string, l layout) error {
 	path := filepath.Join(dir, layoutFile)
 	if err := os.MkdirAll(dir, 0o750); err != nil {

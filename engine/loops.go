@@ -10,8 +10,8 @@ import (
 // Loops lists the engine's loops, so that their progress can be watched. Any goroutine may call it.
 func (e *Engine) Loops() []loopwatch.Loop { return slices.Concat(e.coord.Loops(), e.shards.Loops()) }
 
-// loopStackTraces returns the stack traces of the loops that are still running. Loops of one kind have the same Frame,
-// which finds the stacks of all of them, so each Frame is looked up once.
+// loopStackTraces returns the stack traces of the loops that are still running. Stacks are found by a function name,
+// Loop.Frame. Loops of one kind share that name, so each name is looked up only once.
 func loopStackTraces(loops []loopwatch.Loop) string {
 	var all []string
 	seen := map[string]bool{}
@@ -36,8 +36,9 @@ func (n *Node) Loops() []loopwatch.Loop {
 	return loops
 }
 
-// SetLoopStalled records whether a loop that clients need is stalled, in the node or in a listener. While one is, the
-// node is unfit to lead, and refers its clients to the other nodes unless it still leads. Any goroutine may call it.
+// SetLoopStalled tells the node whether any loop that clients depend on is stalled, in the node or in a listener. While
+// a loop is stalled, the node is unfit to lead. Once it holds no leader lease, it also refers its clients to the other
+// nodes. Any goroutine may call it.
 func (n *Node) SetLoopStalled(stalled bool) { n.fitness.setUnfitReason(reasonStalledLoop, stalled) }
 
 // Sidelined reports whether the node has a stalled loop and holds no leader lease. In that state, the requests that it

@@ -2,9 +2,9 @@ package engine
 
 import "github.com/mortarmq/mortarmq/ring"
 
-// These constants set how much pool memory is faulted in ahead of use. Any steady load fills the cache of recent rounds
-// (Options.TailBytes), so that amount is faulted in at startup. Doing it later could delay commits: on a machine with
-// few CPUs, even a page fault on another thread does.
+// These constants set how much pool memory is touched in advance, so that its page faults do not delay commits. On a
+// machine with few CPUs, even a page fault on another thread causes such a delay. At startup the engine touches enough
+// for the cache of recent rounds (Options.TailBytes), because any steady load fills that cache.
 const (
 	// maxInitialPoolBytes bounds the memory that all shards together fault in at startup. It keeps an idle broker under
 	// 100 MB.
@@ -15,8 +15,8 @@ const (
 	minPoolSpareBytes = 2 << 20
 )
 
-// newPool returns the pool of one of the engine's shards. Published and replicated rounds, writeback and cold reads all
-// use it.
+// newPool returns a buffer pool for one shard. The parameter shards is the engine's number of shards. Published and
+// replicated rounds, writeback and cold reads all use it.
 func (o *Options) newPool(shards int) *ring.Pool {
 	p := ring.NewPoolFrom(o.Heap, o.MemoryBytes)
 	if !o.Stepped {

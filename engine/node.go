@@ -46,7 +46,8 @@ type NodeOptions struct {
 	Nodes []NodeInfo
 	// Rank is this node's position in the order of preferred leaders. 0 is the most preferred.
 	Rank int
-	// These timeouts and limits are passed to replica.Config, which describes them. 0 selects the default.
+	// These timeouts and limits are passed to the fields of the same names in replica.Config, which describes them. 0
+	// selects the default.
 	Heartbeat, Lease, QuorumTimeout, SoftGap, HardGap time.Duration
 	SoftGapBytes                                      uint64
 	// Peers sends to the other nodes.
@@ -54,13 +55,13 @@ type NodeOptions struct {
 	// HistoryBytes bounds the committed rounds that each log keeps in memory. A follower that lags further catches up
 	// in bulk. 0 means 48 MiB, or an eighth of Engine.MemoryBytes if that is less.
 	HistoryBytes int64
-	// OffloadBytes is the traffic per second and shard, committed or read from disk, above which the leader refers
-	// consumers with a backlog to a follower. 0 means never.
+	// OffloadBytes is a threshold for a shard's traffic, in bytes per second that are committed or read from disk.
+	// Above it, the leader refers consumers that have a backlog to a follower. 0 disables such referrals.
 	OffloadBytes int64
-	// Rejoin, if set, is called when the node's Identity has changed.
+	// Rejoin, if set, is called when the node's cluster id has changed; see Node.Identity.
 	Rejoin func()
-	// PrepareTransfer, if set, is called repeatedly before a planned transfer until it returns nil. Its error says what
-	// the transfer waits for. It must not block.
+	// PrepareTransfer, if set, is called repeatedly before a planned leadership transfer until it returns nil. Its
+	// error says what the transfer waits for. It must not block.
 	PrepareTransfer func() error
 	// Random returns random numbers, which must differ between nodes and between starts. nil means the system's source.
 	Random func() uint64
@@ -72,27 +73,28 @@ const diskStallTimeout = 2 * time.Second
 // resignTimeout is how long a leader that resigns waits for its rounds in flight to commit.
 const resignTimeout = time.Second
 
-// When heartbeats resume after a gap of more than heartbeatsUntilSilence intervals, the first ones may have been
-// queued, and carry outdated commit indexes. A follower therefore distrusts heartbeats for the next
-// staleHeartbeatIntervals intervals. If its process was not frozen during the gap, only the network can have queued
-// them, so that period is at most heartbeatBurstWindow.
+// A gap of more than heartbeatGapIntervals heartbeat intervals counts as a silence. The first heartbeats after it may
+// have waited in a queue, and then carry outdated commit indexes. A follower therefore distrusts heartbeats for the
+// next staleHeartbeatIntervals intervals. If its own process kept running during the silence, only the network can have
+// delayed them, and the distrust lasts at most heartbeatBurstWindow.
 const (
 	heartbeatsUntilSilence  = 5
 	staleHeartbeatIntervals = 3
 	heartbeatBurstWindow    = 300 * time.Millisecond
 )
 
-// maxHeartbeatAgeIntervals is how many heartbeat intervals old a follower's last heartbeat may be when the follower
-// becomes healthy. It is lower than heartbeatsUntilSilence to leave time for one more heartbeat before the gap counts
-// as a silence. That is needed because a new leader's first heartbeat has no commit indexes.
+// A recovering follower counts as up to date only if its last heartbeat is at most maxHeartbeatAgeIntervals heartbeat
+// intervals old. The limit is below heartbeatGapIntervals, so that one more heartbeat can arrive before the gap counts
+// as a silence. That margin is needed because a new leader's first heartbeat has no commit indexes.
 const maxHeartbeatAgeIntervals = 2
 
 // frozenLoopThreshold is how long the control loop may go without a turn before the node's status counts as stale.
 const frozenLoopThreshold = time.Second
 
 // Node is a broker in a cluster. It runs the replication state machine, replica.Node, and applies that machine's
-// outputs to an Engine, which is a standby, is leading or is being reopened. The node's control loop is a goroutine
-// locked to its thread. Any goroutine may pass the node requests from clients and frames from other nodes.
+// outputs to an Engine. At any time the engine is leading, is a standby, or is being reopened. The node's control loop
+// is a goroutine locked to its thread. Any goroutine may pass the node requests from clients and frames from other
+// nodes.
 //
 // A node that stops leading reopens its engine, so that recovery discards the state of its uncommitted proposals.
 type Node struct {
@@ -142,8 +144,9 @@ type Node struct {
 	logOpenReplies      logReplies
 	probeReplies        logReplies
 	logs                logStates
-	// lastHeartbeatAt is when the leader's last heartbeat was handled. Heartbeats before heartbeatsStaleUntil may be
-	// stale. resumedFromFreezeAt is when the control loop last resumed after being frozen.
+	// lastHeartbeatAt is when the leader's last heartbeat was handled. Heartbeats that arrive before
+	// heartbeatsStaleUntil may carry outdated commit indexes. resumedFromFreezeAt is when the control loop last resumed
+	// after being frozen.
 	lastHeartbeatAt, heartbeatsStaleUntil, resumedFromFreezeAt time.Duration
 	// diverged is set if this node and the leader have committed different rounds.
 	diverged           bool
@@ -153,7 +156,7 @@ type Node struct {
 	diskFailed         bool // the disk has failed; only a restart clears this
 	progressBuffer     replica.Progress
 	spareEventBuffer   []nodeEvent
-	steppedSleepState  runloop.Nap // used only by a stepped node
+	steppedSleepState  runloop.Nap // used only in simulations (Options.Stepped)
 	fatalErr           error
 }
 
@@ -171,21 +174,24 @@ type NodeStatus struct {
 	// Frozen is set if the control loop has not run for a while, because the process was suspended or hangs. The other
 	// fields are then stale.
 	Frozen bool
-	// Stalled is set if a flush, or the reopening of the engine, has taken too long. The node does not lead, and
-	// acknowledges nothing.
+	// Stalled is set if a disk flush or the reopening of the engine has taken too long. The node then does not lead,
+	// and acknowledges nothing.
 	Stalled bool
-	// Behind is set if a follower still lacks rounds that were committed before it started, or that are no longer in
-	// the leader's memory. Such a follower can still vote. A follower that has missed several heartbeats also counts as
-	// behind, until later heartbeats show that it is up to date.
+	// Behind is set if this follower lacks rounds that were committed before it started, or lacks rounds that the
+	// leader no longer has in memory. It can still vote. Behind is also set after several missed heartbeats, until
+	// later heartbeats show that the follower is up to date.
 	Behind bool
-	// Refilling is set if the node's data is incomplete. It is not a voter yet, or is catching up in bulk.
+	// Refilling is set if the node's data is incomplete, because the node is not a voter yet or is receiving a
+	// catch-up.
 	Refilling bool
-	// FullDisks are the nearly full disks. A leader knows of all, other nodes only of their own.
+	// FullDisks lists the nodes whose disks are nearly full. A leader knows about every node, and a follower only about
+	// itself.
 	FullDisks FullDisks
-	// Diverged is set if this node and a leader have committed different rounds (0x6009). Replication has stopped.
+	// Diverged is set if this node and a leader have committed different rounds (error code 0x6009). Replication has
+	// stopped.
 	Diverged bool
-	// Failed is set if the disk has failed, or the engine cannot be opened or cannot serve the committed data. The node
-	// neither leads nor votes until it is restarted.
+	// Failed is set in three cases: the disk has failed, the engine cannot be opened, or the engine cannot serve the
+	// committed data. The node neither leads nor votes until it is restarted.
 	Failed bool
 	// Unfit holds the reasons why the node should lead only if no other node can. It is 0 if there are none.
 	Unfit replica.Unfitness
@@ -215,7 +221,7 @@ type nodeEvent struct {
 	from       replica.NodeID
 	message    *replica.Message
 	epoch      replica.Epoch
-	requestID  uint64 // see logReplies
+	requestID  uint64 // matches a log's reply to its request; see logReplyCollector
 	logNumber  int
 	logEnd     replica.End
 	transferID uint32
@@ -343,7 +349,7 @@ func (n *Node) runTurn() (progress bool, next time.Duration) {
 	n.stepShutdown()
 	n.lastTurnAt.Store(int64(n.now()))
 	// The shards do not notify the node of their progress or of stalled flushes, so take a turn at least every
-	// pollInterval.
+	// logPollInterval.
 	now := n.now()
 	return progress || len(events) > 0, max(min(next, n.stateMachine.Deadline(), now+pollInterval), now+minControlLoopPause)
 }
@@ -364,7 +370,7 @@ func (n *Node) isFrozen() bool {
 // minControlLoopPause keeps the control loop from spinning on work that is due but blocked.
 const minControlLoopPause = time.Millisecond
 
-// pollInterval is the longest time between two polls of the logs.
+// logPollInterval is the longest time between two polls of the logs.
 const pollInterval = 50 * time.Millisecond
 
 // pollLogsAndDisks reports the progress of the logs and the state of the disks to the state machine.
@@ -569,7 +575,7 @@ func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
 	if now-n.lastHeartbeatAt > heartbeatsUntilSilence*beat {
 		staleFor := staleHeartbeatIntervals * beat
 		if n.resumedFromFreezeAt <= n.lastHeartbeatAt {
-			staleFor = min(staleFor, heartbeatBurstWindow) // not frozen; the gap may be due to an election
+			staleFor = min(staleFor, heartbeatBurstWindow) // this process kept running during the gap
 		}
 		n.heartbeatsStaleUntil = now + staleFor
 	}
@@ -582,9 +588,9 @@ func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
 	}
 }
 
-// followerMayStillLag reports whether this follower should still count as behind although it seems to have recovered.
-// That is so while its last heartbeat is old, or a possibly stale one is unprocessed, because onLeaderCommits could
-// then mark it as behind again and make its health flap. was is the previous status.
+// followerMayStillLag reports whether a recovering follower should still count as behind. It should while its last
+// heartbeat is old, and while a shard has yet to process a heartbeat that may be outdated. In both cases the follower
+// could soon be marked as behind again, which would make its health flap. The parameter was is the previous status.
 func (n *Node) followerMayStillLag(was *NodeStatus) bool {
 	leader, epoch := n.stateMachine.Leader()
 	if leader == 0 || leader == n.opts.Self {
@@ -632,7 +638,7 @@ func (n *Node) publishStatus() {
 	n.leaseEnd.Store(int64(n.stateMachine.LeaseEnd()))
 	n.publishReadRole(&st)
 	was := n.status.Load()
-	st.Behind = st.Behind || n.followerMayStillLag(was) // set after publishReadRole, so that it does not stop reads
+	st.Behind = st.Behind || n.followerMayStillLag(was) // after updateReadRole, so that reads continue
 	if st == *was {
 		return
 	}

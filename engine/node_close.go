@@ -14,8 +14,8 @@ const minHandOverDuration = 100 * time.Millisecond
 
 // shutdownState decides when a node that is handing over or closing resigns, and when its control loop ends.
 type shutdownState struct {
-	// If handingOver is set, the node resigns between earliestResign and resignDeadline, and neither leads nor follows
-	// again.
+	// handingOver is set by Node.HandOver. The node then resigns at some time between earliestResign and
+	// resignDeadline, and never leads or follows again.
 	handingOver                    bool
 	earliestResign, resignDeadline time.Duration
 	// If closing is set, the node resigns by closeDeadline. loopEnded then stops the control loop.
@@ -33,7 +33,8 @@ func (s *shutdownState) beginClose(now time.Duration) {
 
 func (s *shutdownState) hasBegun() bool { return s.handingOver || s.closing }
 
-// shouldResign reports whether the node should resign now. serving is the engine that accepts requests, or nil.
+// shouldResign reports whether the node should resign now. The parameter serving is the engine that accepts requests,
+// or nil.
 func (s *shutdownState) shouldResign(now time.Duration, serving *Engine) bool {
 	if s.closing {
 		return !s.loopEnded && (serving == nil || now >= s.closeDeadline || serving.shards.Settled())
@@ -60,8 +61,8 @@ func (n *Node) Close(ctx context.Context) error {
 	return n.fatalErr
 }
 
-// stepShutdown advances a hand-over or a close. The node resigns once its accepted requests have committed, or at the
-// deadline.
+// advanceShutdown advances a hand-over or a close. The node resigns once its accepted requests have committed, or at
+// the deadline.
 func (n *Node) stepShutdown() {
 	if !n.shutdown.hasBegun() || !n.shutdown.shouldResign(n.now(), n.servingEngine.Load()) {
 		return

@@ -21,9 +21,9 @@ import (
 // A slow disk in a cluster goes unnoticed until another node fails, because the others commit without it. The leader
 // therefore compares how long rounds take to reach each node's disk, its own included.
 const (
-	// A node becomes slow when its flush latency exceeds both slowDiskLatencyFactor times the median of all nodes and
-	// minSlowLatency. It recovers when the latency falls to recoveredLatencyFactor times the median, or to
-	// minSlowLatency.
+	// A node's flush latency is compared with the median of all nodes. The node becomes slow above
+	// slowDiskLatencyFactor times the median, and recovers at recoveredLatencyFactor times the median. A latency of at
+	// most minSlowLatency never counts as slow.
 	slowDiskLatencyFactor, recoveredLatencyFactor = 10, 4
 	minSlowLatency                                = 2 * time.Millisecond
 	// slowLeaderTimeout is how long a leader's own disk must be slow before it hands over.
@@ -107,8 +107,8 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 	}
 }
 
-// findSlowNodes returns which nodes are slow, given which ones were. A latency of 0 is unknown, and with fewer than
-// three known latencies no node is slow.
+// findSlowNodes returns, for each node's flush latency, whether that node is slow. wasSlow is the previous result. A
+// latency of 0 is unknown, and with fewer than three known latencies no node is slow.
 func findSlowNodes(latencies []time.Duration, wasSlow []bool) []bool {
 	known := slices.DeleteFunc(slices.Clone(latencies), func(d time.Duration) bool { return d == 0 })
 	slow := make([]bool, len(latencies))
@@ -188,7 +188,7 @@ func (m *diskMonitor) sendTrimsToFullPeers(now time.Duration, c *coord.Coordinat
 				f.Parts[i] = peerwire.Beginning{Topic: b.Topic, Partition: b.Partition, First: uint64(b.First)}
 			}
 			for _, id := range peers {
-				m.cluster.Peers.Bulk(id, f, nil, nil) // if the lane is full, the next interval sends it again
+				m.cluster.Peers.Bulk(id, f, nil, nil) // if the send is refused, the next interval repeats it
 			}
 		}
 	})

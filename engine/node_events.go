@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// replicaEventLogging gives each event of the replication state machine its log level and stable id.
+// replicaEventLevelsAndIDs gives each event of the replication state machine its log level and stable id.
 var replicaEventLogging = map[replica.EventKind]struct {
 	level slog.Level
 	id    logevent.ID
@@ -41,7 +41,7 @@ var replicaEventLogging = map[replica.EventKind]struct {
 	replica.EventUnfit:           {slog.LevelWarn, logevent.UnfitLeaderTransfers},
 }
 
-// logEvent logs an event of the replication state machine.
+// logReplicaEvent logs an event of the replication state machine.
 func (n *Node) logEvent(o replica.Event) {
 	if n.logElectionAfterRestore(o) {
 		return

@@ -11,20 +11,24 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// A node that has won an election may lack rounds, which it must get from a peer before it leads. It asks with FETCH
-// for the rounds that the peer has in memory. If it also lacks older rounds and the cluster has one log, the election
-// fails, so that the peer can lead instead. With several logs, a different node may be far ahead in each, so the
-// elected node requests a catch-up from the peer. That is the last resort, because the log then discards rounds and
-// depends on that one peer until the catch-up ends.
+// A node that has won an election may lack rounds, which it must get from a peer before it leads. It sends FETCH to get
+// the rounds that the peer has in memory.
+//
+// The node may also lack older rounds. If the cluster has one log, the election then fails, so that the peer can lead
+// instead. If it has several logs, there may be no node that is ahead in all of them, so the elected node requests a
+// catch-up from the peer. That is a last resort, because the log then discards rounds and depends on that one peer
+// until the catch-up ends.
 
-// roundFetch tracks the missing rounds that an elected node fetches for one log. It belongs to the control loop.
+// electionRoundFetch tracks the missing rounds that an elected node fetches for one log. It belongs to the control
+// loop.
 type roundFetch struct {
 	request replica.FetchLog
 	// transferID identifies the current request, and firstTransferID the first one. retryAt is when to repeat the
 	// request, or 0 if no frame is awaited.
 	transferID, firstTransferID uint32
 	lastFrameAt, retryAt        time.Duration
-	// reopeningSince is when the engine began to reopen after a catch-up, or 0 if it is open.
+	// reopeningSince is when this fetch began to wait for the engine to reopen after a catch-up, or 0 if it is not
+	// waiting.
 	reopeningSince time.Duration
 }
 
@@ -50,8 +54,8 @@ func (n *Node) startFetch(o replica.FetchLog) {
 	case n.diskMonitor.localSpace.Full:
 		n.failFetch(f, errDiskTooFull)
 	default:
-		// A log with an unfinished catch-up may lack data from before its last round, so fetching later rounds cannot
-		// complete it.
+		// Continue the log's unfinished catch-up. Such a log may lack data from before its last round, so fetching only
+		// the later rounds could not complete it.
 		n.fetchByCatchup(f, n.logs.getOrCreate(o.Log).catchupFloor)
 	}
 }
@@ -94,7 +98,7 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 		}
 	}
 	f, s := n.findFetch(ev.from, t), n.shard(int(t.Log))
-	if f == nil || s == nil { // what is missing is requested again
+	if f == nil || s == nil { // drop the frame; a fetch that still needs it repeats its request
 		return
 	}
 	f.lastFrameAt, f.retryAt = now, now+fetchRetryInterval
@@ -117,9 +121,9 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 	}
 }
 
-// onFetchBehind handles a BEHIND response to FETCH, which says that the peer's memory holds only the rounds after base.
-// If this log has the round base, the fetch continues from there. Otherwise the log needs a catch-up up to the round
-// committed, and the election fails if that is not an option.
+// onFetchBehind handles a BEHIND response to FETCH. The parameter base is the round just before the oldest one in the
+// peer's memory. If this log has that round, the fetch continues from there. Otherwise the log needs a catch-up that
+// reaches the round in the parameter committed. With a single log or a full disk, the election fails instead.
 func (n *Node) onFetchBehind(s *shard.Shard, f *roundFetch, base, committed replica.Point) {
 	log, id := f.request.Log, f.transferID
 	s.ConfirmFetchBase(base, func(has bool) {
@@ -139,8 +143,8 @@ func (n *Node) onFetchBehind(s *shard.Shard, f *roundFetch, base, committed repl
 	})
 }
 
-// fetchByCatchup starts a catch-up from the fetch's peer. floor must be a committed round, at or after every committed
-// round that the log may discard.
+// fetchByCatchup starts a catch-up from the fetch's peer. The parameter floor is the committed round that the log must
+// reach again. It must not precede any committed round that the log may discard.
 func (n *Node) fetchByCatchup(f *roundFetch, floor replica.Point) {
 	log := f.request.Log
 	c := n.ensureCatchup(log, floor)
@@ -181,7 +185,7 @@ func (n *Node) dropFetch(f *roundFetch) {
 	}
 }
 
-// stepFetches repeats requests that got no response, and returns when to call it again.
+// advanceElectionFetches repeats requests that got no response, and returns when to call it again.
 func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 	next = now + fetchTimeout
 	for log := range int(n.stateMachine.State().Logs) {

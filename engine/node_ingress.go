@@ -21,10 +21,10 @@ type nodeIngress struct {
 // NodeIngress is the type that Node.NewIngress returns.
 type NodeIngress = *nodeIngress
 
-// NewIngress is Engine.NewIngress for a cluster node.
+// NewIngress returns the entry point for the requests of one event loop; see Engine.NewIngress.
 func (n *Node) NewIngress() *nodeIngress { return &nodeIngress{node: n} }
 
-// servingIngress returns the Ingress of the serving engine, or nil if the node does not serve.
+// servingEngineIngress returns the Ingress of the serving engine, or nil if the node does not serve.
 func (i *nodeIngress) servingIngress() *Ingress {
 	if i.node.Sidelined() {
 		return i.switchEngine(nil)
@@ -91,7 +91,7 @@ func (i *nodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBa
 	}
 }
 
-// Backdate is Ingress.Backdate.
+// Backdate records how long the next publish has already waited in its listener; see Ingress.Backdate.
 func (i *nodeIngress) Backdate(waited time.Duration) {
 	if in := i.servingIngress(); in != nil {
 		in.Backdate(waited)
@@ -149,7 +149,7 @@ func (i *nodeIngress) Flush() (lend bool) {
 	return lend
 }
 
-// ClientClosed reports that a connection is gone; see Engine.ClientClosed.
+// ClientClosed tells the node that a connection is gone; see Engine.ClientClosed.
 func (n *Node) ClientClosed(c coord.Client) {
 	n.nomineeHeldRequests.dropClient(c)
 	if e := n.engine.Load(); e != nil {
@@ -157,14 +157,14 @@ func (n *Node) ClientClosed(c coord.Client) {
 	}
 }
 
-// ClientWritable reports that a connection's outstanding bytes have drained; see Engine.ClientWritable.
+// ClientWritable tells the node that a connection can take more output; see Engine.ClientWritable.
 func (n *Node) ClientWritable(c coord.Client) {
 	if e := n.engine.Load(); e != nil {
 		e.ClientWritable(c)
 	}
 }
 
-// Stopping is Engine.Stopping.
+// Stopping tells the node that its clients' connections are about to be closed; see Engine.Stopping.
 func (n *Node) Stopping() {
 	if e := n.engine.Load(); e != nil {
 		e.Stopping()

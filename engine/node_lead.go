@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// logReplies collects one reply from every log to a request of the control loop. Each request gets a new requestID,
-// because an epoch may have several requests, and a late reply to an earlier one must not count.
+// logReplyCollector collects one reply from every log to a request of the control loop. Each request gets a new
+// requestID, because an epoch may have several requests, and a late reply to an earlier one must not count.
 type logReplies struct {
 	requestID      uint64
 	epoch          replica.Epoch
@@ -35,7 +35,7 @@ func (g *logReplies) recordReply(requestID uint64, log int, end replica.End) boo
 	return g.pendingReplies == 0
 }
 
-// fenceLogs makes all logs refuse lower epochs and report their ends.
+// fenceLogs makes every log refuse rounds from epochs below the given one, and report where it ends.
 func (n *Node) fenceLogs(epoch replica.Epoch) {
 	e := n.engine.Load()
 	requestID := n.fenceReplies.beginRequest(epoch, len(e.shards))
@@ -52,7 +52,8 @@ func (n *Node) fenceLogs(epoch replica.Epoch) {
 	}
 }
 
-// knownLeader returns the leader's address, even before this node's logs can follow it, or nil.
+// knownLeader returns the leader's address, or nil if no leader is known. Unlike leaderHint, it also knows a leader
+// that this node's logs do not follow yet.
 func (n *Node) knownLeader() *leaderAddress {
 	if h := n.leaderHint(); h != nil {
 		return h
@@ -76,7 +77,8 @@ func (n *Node) onAllLogsFenced() {
 		n.servingEngine.Store(nil)
 		n.engine.Load().coord.Depose(notLeaderRefusal(n.knownLeader()).Text)
 		if n.diskFailed || n.shutdown.handingOver {
-			// A failed disk is not read again before a restart, and a node that is leaving needs no engine.
+			// Do not reopen the engine. A failed disk must not be read again before a restart, and a node that is
+			// shutting down needs no engine.
 			n.ledEpoch, n.deposedUntilRestart = 0, true
 			return
 		}
@@ -98,8 +100,8 @@ func (n *Node) startLeading(epoch replica.Epoch) {
 	}
 }
 
-// onAllLogsOpened tells the coordinator to start leading. It is called when every log has committed the first round of
-// the new epoch, so the coordinator has received all rounds of earlier epochs.
+// onOpeningRoundsCommitted tells the coordinator to start leading. It is called when every log has committed the first
+// round of the new epoch, so the coordinator has received all rounds of earlier epochs.
 func (n *Node) onAllLogsOpened() {
 	e, epoch := n.engine.Load(), n.logOpenReplies.epoch
 	if e == nil || epoch != n.ledEpoch {

@@ -8,12 +8,12 @@ import (
 
 // logState is what a node's control loop knows about one log. It outlives a reopening of the engine.
 type logState struct {
-	// fencedEnd is where the log ended when it was last fenced.
+	// endAtLastFence is where the log ended when it was last told to refuse older epochs; see Node.fenceLogs.
 	fencedEnd replica.Point
 	// mayLackCommittedRounds is set if the log may lack committed rounds; see replica.Progress.Complete.
 	mayLackCommittedRounds bool
-	// staleHeartbeatQueued is set if the shard has yet to process a heartbeat that may make the log incomplete; see
-	// shard.Shard.HasQueuedStaleHeartbeat.
+	// staleHeartbeatQueued is set if the shard's inbox holds a possibly outdated heartbeat. Once the shard processes
+	// it, the log may stop counting as up to date; see shard.Shard.HasQueuedStaleHeartbeat.
 	staleHeartbeatQueued bool
 	// commitLag tracks how far the log lags behind the leader's while this node is a follower.
 	commitLag commitLag
@@ -22,8 +22,8 @@ type logState struct {
 
 	// catchup is set while the log catches up in bulk.
 	catchup *catchupReceiver
-	// catchupFloor is the committed round that the log must reach to be complete. nextCatchupFloor is the floor for the
-	// next catch-up, and is applied only once that catch-up discards rounds.
+	// catchupFloor is the committed round that the log must reach to be complete. nextCatchupFloor is the same for a
+	// catch-up that is about to start. It raises catchupFloor only once that catch-up discards rounds.
 	catchupFloor, nextCatchupFloor replica.Point
 	// catchupUnfinished is set from when a catch-up's progress file is saved until the catch-up completes. Meanwhile
 	// any part of the log's data may be missing.

@@ -65,10 +65,12 @@ func (n *Node) initialize() error {
 var errSurvivorIncomplete = errors.New("this node was catching up and is missing committed data, " +
 	"so it cannot continue alone: use a node that was up to date, or the newest backup")
 
-// prepareSingleNodeState handles a node that is configured without peers, which is allowed only for the last survivor
-// of a cluster with complete data. Such a node gets a new cluster id, so that it and its former peers reject each other
-// if they return. The result is the state to persist once the engine is open. For a node with peers it is the stored
-// state, or an error if that node has run alone before.
+// prepareSingleNodeState returns the replication state with which this node starts. A node with peers gets its stored
+// state, or an error if it has ever run alone.
+//
+// A node may run without peers only if it is the last survivor of a cluster and has complete data. It then gets a new
+// cluster id, so that it and its former peers reject each other if they return. The caller persists that state once the
+// engine is open.
 func (n *Node) prepareSingleNodeState() (wal.ReplicaState, error) {
 	s := n.stateFile.State()
 	switch {
@@ -92,7 +94,7 @@ func (n *Node) prepareSingleNodeState() (wal.ReplicaState, error) {
 			"the newest acknowledged messages may be missing", logevent.SurvivorSuspect.Attr())
 	}
 	s.Suspect = false
-	s.Diverged = false // there is nobody left to differ from
+	s.Diverged = false // without peers, an earlier conflict with their logs no longer matters
 	if !s.Alone {
 		n.log.Warn("continuing permanently as a single-node cluster; this node cannot rejoin its former peers",
 			logevent.ContinuingAlone.Attr())
@@ -166,8 +168,8 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 		if !l.catchupUnfinished {
 			continue
 		}
-		// Treat the interrupted catch-up as a repair. It may have emptied damaged partitions, and the log's last round
-		// does not reveal that.
+		// Treat the interrupted catch-up as a repair, because it may have emptied damaged partitions. The log's last
+		// round does not show whether it did.
 		l.repairing = true
 		m.GivesUp(log)
 	}
@@ -243,7 +245,8 @@ func (n *Node) setDamagedDataAside(reason error) error {
 	n.log.Error("data cannot be recovered; setting it aside and resyncing from the other nodes",
 		logevent.DataSetAside.Attr(), "where", to, "err", reason)
 	return n.withDevice(func(d Device) error {
-		// Keep the stamp files (see package volume), so that the shard directories still match if this is interrupted.
+		// Keep the stamp files, which identify the shard directories (see package volume). The directories then still
+		// match each other if the move is interrupted.
 		set, err := n.newVolumeChecker(d).readStamps(0)
 		if err != nil {
 			return err

@@ -12,7 +12,7 @@ import (
 // Deprecated: what a node writes depends on the cluster's feature level, not on the protocol version of a connection.
 func (n *Node) Speaks(replica.NodeID, uint8) {}
 
-// Connected reports that a lane to a peer is connected again.
+// Connected tells the node that one of its connections (lanes) to a peer is established.
 func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
@@ -26,7 +26,7 @@ func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 	}
 }
 
-// Disconnected reports that a lane to a peer is gone.
+// Disconnected tells the node that one of its connections (lanes) to a peer is lost.
 func (n *Node) Disconnected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
@@ -38,7 +38,7 @@ func (n *Node) Disconnected(from replica.NodeID, lane peerwire.Lane) {
 	}
 }
 
-// Writable reports that a lane has capacity again after a send was refused.
+// Writable tells the node that a connection (lane) to a peer has capacity again after it refused a send.
 func (n *Node) Writable(to replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Log, peerwire.Bulk:
@@ -54,10 +54,11 @@ func (n *Node) Message(from replica.NodeID, m *replica.Message) {
 	n.inbox.Push(nodeEvent{kind: nodeMessage, from: from, message: m})
 }
 
-// Clock takes another node's report of its clocks.
+// Clock handles a peer's report of its clock readings.
 func (n *Node) Clock(from replica.NodeID, c peerwire.Clock) { n.clusterTime.receiveReport(from, c) }
 
-// Append takes a round, or a probe if payload is nil. a is borrowed, payload is handed over.
+// Append handles an APPEND frame, which carries a round from the leader. A nil payload means a probe, which only checks
+// how far the logs match. The node takes ownership of payload, but does not keep the pointer a.
 func (n *Node) Append(from replica.NodeID, a *peerwire.Append, payload peerwire.Payload) {
 	switch shards := n.shards(); {
 	case int(a.Log) >= len(shards):
@@ -69,21 +70,21 @@ func (n *Node) Append(from replica.NodeID, a *peerwire.Append, payload peerwire.
 	}
 }
 
-// Flushed takes a follower's acknowledgement, which is borrowed.
+// Flushed handles a follower's report that it has flushed a log's rounds. It does not keep f.
 func (n *Node) Flushed(from replica.NodeID, f *peerwire.Flushed) {
 	if shards := n.shards(); int(f.Log) < len(shards) && shards[f.Log].Flushed(from, f) {
 		shards.RunInline(false, 0)
 	}
 }
 
-// Reject takes a follower's refusal, which is borrowed.
+// Reject handles a follower's refusal of an APPEND frame. It does not keep r.
 func (n *Node) Reject(from replica.NodeID, r *peerwire.Reject) {
 	if shards := n.shards(); int(r.Log) < len(shards) && shards[r.Log].Reject(from, r) {
 		shards.RunInline(false, 0)
 	}
 }
 
-// Bulk takes a frame of the bulk lane; frame and payload are handed over.
+// Bulk handles a frame from the connection for long transfers, such as catch-ups. It takes ownership of f and payload.
 func (n *Node) Bulk(from replica.NodeID, f peerwire.BulkFrame, payload peerwire.Payload) {
 	if fetch, ok := f.(*peerwire.Fetch); ok {
 		if shards := n.shards(); int(fetch.Log) < len(shards) && shards[fetch.Log].Bulk(from, f, nil) {

@@ -13,11 +13,12 @@ import (
 // DefaultOffloadBytes is the suggested value of NodeOptions.OffloadBytes.
 const DefaultOffloadBytes = 8 << 20
 
-// A node counts as isolated after leasesUntilIsolated lease periods without a working leader. An election takes less.
+// A node counts as isolated after isolationLeaseMultiple lease periods without a working leader. An election takes
+// less.
 const leasesUntilIsolated = 3
 
-// maxInSyncLag is how far a follower's data may lag behind the leader's while View.Follower offers it for reads. Two
-// heartbeat intervals are allowed in addition, because the lag is measured by heartbeats.
+// maxInSyncLag is the longest time by which a follower's data may lag behind the leader's if View.Follower is to offer
+// it for reads. Two heartbeat intervals are allowed in addition, because the lag is measured by heartbeats.
 const maxInSyncLag = time.Second
 
 // followerReadState decides whether a node serves reads while it does not lead, and in which role.
@@ -40,8 +41,8 @@ func (r *followerReadState) init(o *NodeOptions, now time.Duration) {
 	}
 }
 
-// publishReadRole decides from st whether the node is leading, following or isolated, and whether it may serve reads.
-// It publishes the result to the delivery loops and the event loops.
+// updateReadRole decides from st whether the node is leading, following or isolated, and whether it may serve reads. It
+// publishes the result to the delivery loops and the event loops.
 func (n *Node) publishReadRole(st *NodeStatus) {
 	if r := &n.followerReads.replicaReads; r.HoldsLease.Load() == nil && !n.cluster.Alone() {
 		holdsLease := func() bool { return int64(n.now()) < n.leaseEnd.Load() }
@@ -68,8 +69,8 @@ func (n *Node) publishReadRole(st *NodeStatus) {
 		!st.FullDisks.Has(n.opts.Self) && st.Unfit&reasonStalledLoop == 0)
 }
 
-// commitLag measures how old a follower's copy of a log is. It notes the leader's commit index from a heartbeat, and
-// when the log has reached that index, the copy is complete as of that heartbeat's arrival.
+// commitLagTracker measures how old a follower's copy of a log is. It notes the leader's commit index from a heartbeat,
+// and when the log has reached that index, the copy is complete as of that heartbeat's arrival.
 type commitLag struct {
 	// localCommit is the log's own commit index. The log has everything that the leader had committed at the time
 	// completeAsOf.
@@ -87,8 +88,8 @@ func (l *commitLag) onHeartbeat(now time.Duration, leaderCommit replica.Index) {
 	}
 }
 
-// ExpediteCommits makes a leader report each commit to a follower at once, for the time given. Otherwise the follower
-// learns of it with the next round or heartbeat. Any goroutine may call it.
+// ExpediteCommits makes a leader report each commit to the given follower immediately, during the next period of length
+// d. Otherwise the follower learns of it with the next round or heartbeat. Any goroutine may call it.
 func (n *Node) ExpediteCommits(follower replica.NodeID, d time.Duration) {
 	if e := n.servingEngine.Load(); e != nil {
 		for _, s := range e.shards {
@@ -97,7 +98,8 @@ func (n *Node) ExpediteCommits(follower replica.NodeID, d time.Duration) {
 	}
 }
 
-// isRebuilding reports whether the log's partitions may have holes or are about to be replaced.
+// isRebuilding reports whether the log's partitions may be missing records, or are about to be replaced, because of a
+// catch-up or a repair.
 func (l *logState) isRebuilding() bool { return l.catchup != nil || l.catchupUnfinished || l.repairing }
 
 // engineForReads returns the engine if reads may be passed to it, or nil. Any goroutine may call it.
@@ -114,7 +116,8 @@ type ReadStats struct {
 	Readable bool
 	// FollowerBytes is the size of the records that it has sent for FETCH as a follower.
 	FollowerBytes uint64
-	// Detached counts how often this node has served a consumer that continued without a leader.
+	// Detached counts the subscriptions with protocol.SubFlagFollower that this node has served. With that flag, a
+	// consumer continues to read while there is no leader.
 	Detached uint64
 	// Offloaded counts the messages that this node delivered as the leader while a follower sent their data.
 	// OffloadTimeouts counts how often this node timed out waiting for such a delivery.

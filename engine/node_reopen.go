@@ -57,7 +57,7 @@ func (r *engineReopener) startAttempt() {
 	}()
 }
 
-// retryIfDue makes another attempt if one is due.
+// retryIfDue tries again to open the engine once the pause after a full disk is over.
 func (r *engineReopener) retryIfDue(now time.Duration) {
 	if r.waitingForSpace && now >= r.retryAt {
 		r.waitingForSpace = false
@@ -80,10 +80,10 @@ func (r *engineReopener) finishAttempt(now time.Duration, err error) bool {
 	return true
 }
 
-// isAttemptRunning reports whether an attempt is running.
+// isAttemptRunning reports whether an attempt to open the engine is running now.
 func (r *engineReopener) isAttemptRunning() bool { return r.inProgress && !r.waitingForSpace }
 
-// isStalled reports whether opening has taken so long that the disk counts as stalled.
+// isStalled reports whether opening the engine has taken so long that the disk counts as stalled.
 func (r *engineReopener) isStalled(now time.Duration) bool {
 	return r.inProgress && now-r.startedAt > diskStallTimeout
 }
@@ -163,7 +163,8 @@ func (n *Node) onEngineReopened(e *Engine, err error) {
 		return
 	}
 	n.engine.Store(e)
-	// The state machine assumes that the logs are fenced at the epoch that it has promised.
+	// Make the new logs refuse epochs below the one that this node has promised, because the state machine assumes that
+	// they already do.
 	promised := n.stateMachine.State().Promised
 	for _, s := range e.shards {
 		s.Fence(promised, false, notLeaderRefusal(n.leaderAddr.Load()), func(replica.End) {})

@@ -47,11 +47,12 @@ func (n *Node) onLogDamaged(log int) {
 	n.maybeBecomeSuspect()
 }
 
-// maybeBecomeSuspect starts the repair of damaged logs, during which this node is a non-voter. The node's journal is
-// still intact, so it postpones the repair while the cluster needs it: when another node is damaged, lagging or absent,
-// this node's vote and flushes may be required for a quorum. It also postpones the repair while it knows no leader or
-// is about to lead, because another node may need its vote. A node with damaged metadata cannot lead, and as a follower
-// it postpones the repair only until its journal is half full.
+// maybeBecomeSuspect starts the repair of damaged logs, unless the cluster may need this node. A node does not vote
+// during a repair, but until the repair starts its intact journal can still count toward a quorum.
+//
+// The repair is therefore postponed while another node is damaged, lagging or absent. It is also postponed while no
+// leader is known or this node is about to lead. A node with damaged metadata cannot lead, and as a follower it
+// postpones the repair only until its journal is half full.
 func (n *Node) maybeBecomeSuspect() {
 	metadata := n.metadataDamaged()
 	if metadata {
@@ -95,8 +96,8 @@ func (n *Node) maybeBecomeSuspect() {
 }
 
 // damagedLeaderTakeoverWait is how long a leader with damaged files waits for another node to take over, counted from
-// takeoverPossibleAt. After that it keeps leading without the damaged partitions. During the wait, publishes to them
-// get a retriable error.
+// takeoverLastPossibleAt. After that it keeps leading without the damaged partitions. During the wait, publishes to
+// them get a retriable error.
 const damagedLeaderTakeoverWait = 2 * time.Second
 
 func (n *Node) metadataDamaged() bool {

@@ -30,13 +30,13 @@ type catchupSource struct {
 	// engine is the node's current engine. All transfers end before it is replaced.
 	engine                 *atomic.Pointer[Engine]
 	ledEpoch               *replica.Epoch            // the epoch that the engine leads or led in
-	otherPeerInSync        func(replica.NodeID) bool // replica.Node.Backed
-	canRepairFromAllCopies func(replica.NodeID) bool // replica.Node.Repairs
+	otherPeerInSync        func(replica.NodeID) bool // whether the other follower is a caught-up voter
+	canRepairFromAllCopies func(replica.NodeID) bool // see replica.Node.Repairs
 	featureLevelReports    func(now time.Duration) [replica.MaxNodes]replica.LevelReport
 
 	senders []*catchupSender
-	// peerSuspectKnownAt is the time by which this node will have learned, through heartbeats, that the peer which last
-	// requested a repair is suspect.
+	// peerSuspectKnownAt is set when a peer with an old release requests a repair. By that time, the peer's responses
+	// to heartbeats will have shown that it is suspect.
 	peerSuspectKnownAt time.Duration
 	// verifiedRanges holds the ranges of damaged partitions that were read without error.
 	verifiedRanges map[verifiedRangeKey]sequenceRange
@@ -65,10 +65,12 @@ type catchupSender struct {
 	// corrupt.
 	peerAcceptsFragments, blockedByDamage bool
 
-	// passTargets lists the sequence that each stream must reach in this pass. passTargetIndex is the entry being sent.
+	// passEndPositions lists the sequence that each stream must reach in this pass. currentPositionIndex is the entry
+	// being sent.
 	passTargets     []peerwire.Position
 	passTargetIndex int
-	cut             shard.Cut
+	// passEndCut is the point of the log up to which this pass sends records.
+	cut shard.Cut
 	// damagedRangesVerified is set once verifyDamagedRanges has found the needed records readable, or did not have to
 	// check them.
 	damagedRangesVerified bool
@@ -81,15 +83,17 @@ type catchupSender struct {
 	awaitsEngineReply bool
 	unsentChunk       *wal.Chunk
 	sendQueue         []queuedFrame
-	// lastPartNumber is the part number of the newest frame. If unsentChunk is set, this is the number of its frame.
+	// lastPartNumber is the part number of the newest frame. While unsentChunk is set, the newest frame is the one that
+	// will carry that chunk.
 	lastPartNumber uint32
-	nextStepAt     time.Duration // when to step again
-	// damagePauseUntil is the end of the pause that follows a corrupt record. Unlike the pause until nextStepAt, an
-	// acknowledgement does not end it. The transfer must stay silent so that the receiver times out and requests a new
-	// one, because only then does the receiver refill the partition from its own files.
+	nextStepAt     time.Duration // nothing is sent before this time; an acknowledgement clears it
+	// damagePauseUntil is the end of the pause that follows a corrupt record. Acknowledgements do not shorten this
+	// pause. The sender must stay silent until the receiver times out and repeats its request, because only then does
+	// the receiver refill the partition from its own files.
 	damagePauseUntil time.Duration
 	ended            bool
-	// bytesAfterCut is how many bytes the log had grown beyond the cut when the last pass ended.
+	// backlogBytesAfterPass is how many bytes were published after the last pass's end point, measured when that pass
+	// finished.
 	bytesAfterCut int64
 	// awaitsLiveStreamJoin is set once everything has been sent. The limit on publishers stays in force until the
 	// follower has rejoined live replication, or until joinDeadline.
@@ -100,7 +104,7 @@ type catchupSender struct {
 	sentMessages, sentBytes              uint64
 }
 
-// queuedFrame is a frame that waits for space in the flow-control window or the bulk lane.
+// queuedFrame is a frame that waits until flow control and the connection to the peer allow it to be sent.
 type queuedFrame struct {
 	frame   peerwire.BulkFrame
 	payload []byte
@@ -117,16 +121,16 @@ const (
 // rateAdjustInterval is how often a sender reconsiders its send rate and the limit on publishers.
 const rateAdjustInterval = 100 * time.Millisecond
 
-// liveStreamJoinTimeout is how long a finished transfer waits for the follower to join the live stream. The shards keep
-// the rounds that the follower needs for the same time.
+// liveStreamJoinTimeout is how long a finished transfer waits for the follower to rejoin live replication. For the same
+// period, the shards keep in memory the rounds that the follower needs.
 const liveStreamJoinTimeout = 10 * time.Second
 
 // maxCatchupSenders bounds a node's transfers: one for each log of each follower.
 const maxCatchupSenders = 2 * maxShards
 
-// onRequest handles one CATCHUP frame, and starts sending after the request's last frame. It refuses a new transfer
-// unless legitimate and complete are both set. legitimate says that this node has led or has voted for the requester,
-// and complete that this node's log has no unfinished catch-up.
+// onCatchupRequest handles one CATCHUP frame, and starts sending after the request's last frame. The parameter
+// legitimate is true if this node has led or has voted for the requester. The parameter complete is true if this node's
+// log has no unfinished catch-up of its own. A new transfer is refused unless both are true.
 func (src *catchupSource) onRequest(from replica.NodeID, c *peerwire.Catchup, legitimate, complete bool) {
 	s := src.findSender(from, c.Transfer)
 	if s == nil {
@@ -157,9 +161,9 @@ func (src *catchupSource) onRequest(from replica.NodeID, c *peerwire.Catchup, le
 	}
 	for _, p := range c.Positions {
 		s.peerNextSequences[streamID(p.Stream)] = p.Next
-		// Next is 0 if the peer requests the repair of a damaged partition. A release that does not support
-		// levelKeepingDamagedFiles may send that request before heartbeats show that the peer is suspect. A damaged
-		// leader waits for those heartbeats before it decides whether to become suspect too.
+		// Next is 0 if the peer requests the repair of a damaged partition. A peer with an old release may send that
+		// request before its heartbeat responses show that it is suspect. Record when they will have shown it, because
+		// a damaged leader waits until then before it decides whether to become suspect too.
 		if p.Next == 0 && !src.keepsDamagedFiles(from) {
 			src.peerSuspectKnownAt = src.now() + suspectAnnounceTimeout
 		}
@@ -186,7 +190,7 @@ func (src *catchupSource) onAck(from replica.NodeID, f *peerwire.CatchupAck) {
 	s.nextStepAt = 0
 }
 
-// step advances all transfers and returns when to call it again.
+// advanceTransfers advances all transfers and returns when to call it again.
 func (src *catchupSource) step(now time.Duration) time.Duration {
 	next := wal.Never
 	for _, s := range slices.Clone(src.senders) {
@@ -278,7 +282,8 @@ func (s *catchupSender) startFirstPass() {
 	})
 }
 
-// takeCut begins a pass by asking the shard for the newest point of the log up to which everything is in segments.
+// requestPassEndCut begins a pass by asking the shard for the newest point of the log up to which everything is in
+// segments.
 func (s *catchupSender) takeCut() {
 	s.awaitsEngineReply = true
 	s.shards[s.log].Cut(0, func(c shard.Cut) {
@@ -296,7 +301,7 @@ func (s *catchupSender) takeCut() {
 	})
 }
 
-// step advances the transfer and returns when to call it again.
+// advanceTransfer sends what it can of the transfer, and returns when to call it again.
 func (s *catchupSender) step(now time.Duration) (next time.Duration) {
 	if s.awaitsLiveStreamJoin {
 		if now >= s.joinDeadline || s.hasJoinedLiveStream() {
@@ -374,7 +379,7 @@ func (src *catchupSource) updatePublishLimit(log int) {
 	}
 }
 
-// remainingBytes estimates the bytes that are still to be sent up to the cut.
+// remainingBytes estimates the bytes that are still to be sent in the current pass.
 func (s *catchupSender) remainingBytes() uint64 {
 	if s.sentMessages == 0 {
 		return 0
@@ -390,7 +395,7 @@ func (s *catchupSender) remainingBytes() uint64 {
 }
 
 // sendPendingFrames sends unsentChunk and the frames in sendQueue. It returns false if the sender must pause, and
-// nextStepAt then says until when.
+// pausedUntil then says until when.
 func (s *catchupSender) sendPendingFrames(now time.Duration) bool {
 	for s.unsentChunk != nil || len(s.sendQueue) > 0 {
 		room, wait := s.flowControl.Room(now)
@@ -436,8 +441,8 @@ func (s *catchupSender) sendPendingFrames(now time.Duration) bool {
 }
 
 // beginLiveStreamJoinWait starts the wait for the follower to rejoin live replication. The follower reopens its engine
-// first, and accepts no rounds of any log meanwhile. The other shards are therefore told to keep its rounds in memory
-// too.
+// first, and accepts no rounds of any log meanwhile. The shards of the other logs are therefore told to keep in memory
+// the rounds that the follower will need.
 func (s *catchupSender) beginLiveStreamJoinWait() {
 	s.awaitsLiveStreamJoin, s.joinDeadline = true, s.source.now()+liveStreamJoinTimeout
 	s.nextStepAt = s.joinDeadline
@@ -448,13 +453,14 @@ func (s *catchupSender) beginLiveStreamJoinWait() {
 	}
 }
 
-// hasJoinedLiveStream reports whether the follower has reached the live stream.
+// hasJoinedLiveStream reports whether the follower has rejoined live replication, by flushing the round at which the
+// transfer ended.
 func (s *catchupSender) hasJoinedLiveStream() bool {
 	return s.shards[s.log].PeerFlushed(s.peer) >= s.cut.Point.Index
 }
 
 const (
-	// damagedRangeReadPause follows each read of verifyDamagedRanges.
+	// damagedRangeReadPause is the pause between two reads of verifyDamagedRanges.
 	damagedRangeReadPause = 5 * time.Millisecond
 	// corruptReadRetryInterval is how long to wait before reading corrupt records again.
 	corruptReadRetryInterval = 30 * time.Second
@@ -464,10 +470,11 @@ const (
 // damaged on either node. Each call starts at most one read. The check precedes the first frame, because that frame
 // makes the follower's log incomplete, after which the follower could not continue as the last surviving node.
 //
-// The check is skipped in two cases. The first is that the third node has all data, and the follower is not about to
-// delete damaged files. (An old release deletes them, although they may hold the only intact copy of some records.) The
-// second is that all nodes are present, and the follower is a suspect that keeps its damaged files, which may have the
-// records that this node cannot read.
+// The check is skipped if the third node has all data and the follower will not delete damaged files. (An old release
+// deletes them, although they may hold the only intact copy of some records.)
+//
+// It is also skipped if all nodes are present and the follower is a suspect that keeps its damaged files. Those files
+// may have the records that this node cannot read.
 func (s *catchupSender) verifyDamagedRanges() {
 	rebuilds := func(p peerwire.Position) bool { return s.peerNeedsFullRebuild(streamID(p.Stream)) }
 	deletes := !s.source.keepsDamagedFiles(s.peer) && slices.ContainsFunc(s.passTargets, rebuilds) &&
@@ -524,8 +531,9 @@ func (s *catchupSender) peerNeedsFullRebuild(id wal.StreamID) bool {
 	return listed && have == 0
 }
 
-// levelKeepingDamagedFiles identifies the releases that keep a damaged partition's files during its repair: exactly
-// those that support this feature level. The cluster's current feature level does not matter.
+// minLevelKeepingDamagedFiles tells old releases from new ones. A release that supports at least this feature level
+// keeps a damaged partition's files during the repair, whatever the cluster's current level is. An older release
+// deletes them.
 const levelKeepingDamagedFiles = 4
 
 func (src *catchupSource) keepsDamagedFiles(peer replica.NodeID) bool {
@@ -535,7 +543,8 @@ func (src *catchupSource) keepsDamagedFiles(peer replica.NodeID) bool {
 	})
 }
 
-// reportCorruptRecords reports records that the follower needs and this node cannot read.
+// reportCorruptRecords logs that the follower needs records which are corrupt on this node, and sets the time to try
+// reading them again.
 func (s *catchupSender) reportCorruptRecords(err error) {
 	s.source.corruptReadRetryAt[s.catchupTarget] = s.source.now() + corruptReadRetryInterval
 	s.source.log.Error("a peer needs messages that are damaged on this node; they must come from another copy",
@@ -657,8 +666,9 @@ func (s *catchupSender) sendFragment(id wal.StreamID, from uint64, f *wal.Fragme
 	switch {
 	case !s.peerAcceptsFragments:
 	case f == nil:
-		// There is no fragment to send, so send a skip that skips nothing. A restarted follower needs one frame to
-		// enter catchupReceiving. Only then does it refill the partition from its own kept segments on a retry.
+		// No part of the record is intact, so send a SKIP frame that skips nothing. A restarted follower begins its
+		// catch-up only when some frame arrives. After that, its next retry refills the partition from its own old
+		// segments.
 		s.queueSkip(id, from)
 	default:
 		stream.Kind = peerwire.FragmentStream
@@ -682,7 +692,7 @@ func (s *catchupSender) onReadFailed(id wal.StreamID, err error) {
 	s.nextStepAt = s.source.now() + catchupSendPause
 }
 
-// allocatePart returns the header of the transfer's next frame, with a new part number. Frames must be sent in the
+// nextPartHeader returns the header of the transfer's next frame, with a new part number. Frames must be sent in the
 // order of their numbers.
 func (s *catchupSender) allocatePart() peerwire.Part {
 	s.lastPartNumber++
@@ -694,13 +704,15 @@ func (s *catchupSender) cancelTransfer(reason string) {
 	s.endTransfer()
 }
 
-// finishPass sends the snapshots if live replication can continue from the cut, and otherwise starts another pass.
+// finishPass sends the snapshots if live replication can continue from where this pass ended, and otherwise starts
+// another pass.
 func (s *catchupSender) finishPass() {
 	s.awaitsEngineReply = true
 	point := s.cut.Point
 	s.shards[s.log].Cut(point.Index, func(c shard.Cut) {
 		s.continueOnLoop(func() {
-			// The snapshots must match the records sent, so start over if the cut is no longer usable.
+			// The snapshots must match the records sent, so start another pass if this one's end point is no longer
+			// usable.
 			if c.Point != point || !s.incarnations.Equal(c.Incarnations) || s.needsAnotherPass() {
 				s.cut = shard.Cut{}
 				return
@@ -717,8 +729,8 @@ func (s *catchupSender) finishPass() {
 }
 
 // needsAnotherPass reports whether another pass is both necessary and useful. It is necessary if the log has grown
-// beyond the cut by more than the leader keeps in memory. It is useful after the first pass, and after any pass that
-// shrank this backlog by more than a quarter. The call updates bytesAfterCut.
+// beyond this pass's end point by more than the leader keeps in memory. It is useful after the first pass, and after
+// any pass that shrank this backlog by more than a quarter. The call updates backlogBytesAfterPass.
 func (s *catchupSender) needsAnotherPass() bool {
 	published, _ := s.shards[s.log].Traffic()
 	was := s.bytesAfterCut
@@ -727,7 +739,7 @@ func (s *catchupSender) needsAnotherPass() bool {
 }
 
 // sendSnapshots queues the snapshots of the metadata, the cursors and the deduplication state, and then CATCHUP_DONE.
-// The first two may be newer than the cut, but never older.
+// The metadata and the cursors may be newer than the last record sent, but never older.
 func (s *catchupSender) sendSnapshots() {
 	s.awaitsEngineReply = true
 	s.coord.Snapshot(s.log, func(sn coord.Snapshots, err error) {

@@ -12,9 +12,10 @@ import (
 // serving.
 const shardRefusalGracePeriod = 500 * time.Millisecond
 
-// OnRequestsStuck registers f, which is called if a shard has not refused its waiting requests 500 ms after the node
-// stopped serving, because its thread is blocked in a disk write. A listener should then end its waiting requests
-// itself. Their outcome is unknown: the engine still owns them, and completes them if the write returns.
+// OnRequestsStuck registers a callback for requests that are stuck behind a blocked disk write. When the node stops
+// serving, each shard should refuse its waiting requests. If a shard has not done so after 500 ms, f is called. A
+// listener should then end its waiting requests itself. Their outcome is unknown: the engine still owns them, and
+// completes them if the write returns.
 //
 // f runs on the control loop, at most once each time that serving stops, and must not block. Any goroutine may call
 // OnRequestsStuck.

@@ -24,7 +24,8 @@ const (
 	// prepareTransferTimeout is how long one TRANSFER request waits for NodeOptions.PrepareTransfer to succeed. After
 	// that the request is refused, and the client repeats it.
 	prepareTransferTimeout = 5 * time.Second
-	// maxNomineeHeldRequests bounds the requests that a nominee holds. Further ones are refused as on any follower.
+	// maxNomineeHeldRequests bounds the requests that the target of a leadership transfer holds until it serves.
+	// Further ones are refused as on any follower.
 	maxNomineeHeldRequests = 1 << 14
 )
 
@@ -36,11 +37,12 @@ type leaderTransfer struct {
 	client    coord.Client
 	requestID uint64
 	deadline  time.Duration
-	// While preparing is set, the nomination is withdrawn until NodeOptions.PrepareTransfer succeeds.
+	// awaitingPrepareTransfer is set while the transfer waits for NodeOptions.PrepareTransfer to succeed. The target's
+	// nomination is withdrawn meanwhile.
 	preparing bool
 	// drainingEngine is the engine that has stopped accepting requests and is committing the accepted ones, or nil.
 	drainingEngine *Engine
-	// leasesSaved gets a value when drainingEngine has saved its leases, or has failed to.
+	// leasesSaved gets a value when drainingEngine has saved its consumers' message leases, or has failed to.
 	leasesSaved <-chan error
 
 	// redirectAddress is the target's address, to which clients are redirected. It is set when draining starts. After
@@ -97,8 +99,8 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 	}
 }
 
-// stepTransfer advances a leadership transfer in which this node is the leader or the target. It reports whether it
-// must be called again without delay.
+// advanceLeaderTransfer advances a leadership transfer in which this node is the leader or the target. It reports
+// whether it must be called again without delay.
 func (n *Node) stepTransfer() (urgent bool) {
 	t, now := &n.leaderTransfer, n.now()
 	n.followerReads.replicaReads.TakingOver.Store(n.stateMachine.Nomination().TakingOver(now))
@@ -188,7 +190,8 @@ func refuseTransfer(c coord.Client, req uint64, f *port.Refusal) {
 	c.Flush()
 }
 
-// nomineeHeldRequests holds requests that reach a nominee before it serves. Any goroutine may use it.
+// nomineeHeldRequests holds requests that reach the target of a leadership transfer, the nominee, before it serves. Any
+// goroutine may use it.
 type nomineeHeldRequests struct {
 	holding  atomic.Bool
 	mu       sync.Mutex
@@ -227,7 +230,8 @@ func (q *nomineeHeldRequests) tryHold(c coord.Client, req uint64, op protocol.Op
 	return true
 }
 
-// setHolding starts or stops holding. When it stops, the requests are served or refused like new ones.
+// setHolding starts or stops holding back new requests. When it stops, the held requests are served or refused like new
+// ones.
 func (q *nomineeHeldRequests) setHolding(n *Node, on bool) {
 	if q.holding.Load() == on {
 		return

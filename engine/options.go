@@ -33,13 +33,13 @@ type Options struct {
 	MaxRoundBytes int
 	// JournalQueueDepth is how many writes each journal may have at the device, up to wal.MaxRoundsInFlight; 0 means 1.
 	JournalQueueDepth int
-	// CommitInterval, at most 1 ms, is the least time between the small group commits that an event loop runs inline; 0
-	// means none. It trades median latency for fewer flushes.
+	// CommitInterval is the minimum time between two small commits that an event loop runs on its own thread. A longer
+	// interval means fewer disk flushes and a higher median latency. It is at most 1 ms, and 0 means no minimum.
 	CommitInterval time.Duration
 	// PinShards binds each shard's thread to one CPU. The CPUs that the process may use are assigned round-robin.
 	PinShards bool
-	// MemoryBytes bounds the off-heap memory of one shard: rounds that are being filled or are not yet in segments, the
-	// tail kept for consumers, and cold reads.
+	// MemoryBytes bounds the off-heap memory of one shard: rounds that are being filled or are not yet in segments,
+	// recent rounds that are cached for consumers, and reads from segments.
 	MemoryBytes int64
 	// MaxOpenFiles is how many file descriptors all stores together may keep open without using them; 0 means
 	// wal.DefaultMaxOpenFiles for each. Files that were written stay open until they are flushed, and don't count.
@@ -56,11 +56,17 @@ type Options struct {
 	// 64 MiB. For simulations, whose disks are small.
 	SpaceReserve int64
 
-	PartitionDefaultCount   int
-	DeliveryMaxAttempts     int
-	DeliveryLease           time.Duration
-	PollMaxWait             time.Duration
-	CreditInitialCount      int
+	// PartitionDefaultCount is the number of partitions of a topic whose DECLARE does not give one.
+	PartitionDefaultCount int
+	// DeliveryMaxAttempts is how many delivery attempts a message gets by default.
+	DeliveryMaxAttempts int
+	// DeliveryLease is how long a delivery may stay unacknowledged by default.
+	DeliveryLease time.Duration
+	// PollMaxWait is the longest time that a PULL request may wait for messages.
+	PollMaxWait time.Duration
+	// CreditInitialCount is the credit, in messages, with which a consumer starts by default.
+	CreditInitialCount int
+	// MetadataSnapshotRecords is how many metadata records are written before a new snapshot is due.
 	MetadataSnapshotRecords int
 	// RetentionEvery is the interval between retention checks; 0 means 30 s. DLQRetention is the retention of
 	// dead-letter topics that set none of their own; 0 means forever.
@@ -75,8 +81,8 @@ type Options struct {
 	IOBackend string
 	// OpenDevice opens the disk for each goroutine that uses one; nil means a ring.Ring by IOBackend.
 	OpenDevice func() (Device, error)
-	// FileLender supplies the descriptors with which old messages are sent straight from segment files, when OpenDevice
-	// replaces the real disk. For simulations.
+	// FileLender is for simulations, in which OpenDevice replaces the real disk. It supplies the file descriptors with
+	// which old messages are sent straight from segment files.
 	FileLender wal.Lender
 	// MaxFeatureLevel makes the broker act as a binary that supports no higher feature level; 0 means the newest. For
 	// tests of upgrades.
@@ -86,8 +92,8 @@ type Options struct {
 	// TinyTimers lowers the timer store's thresholds, so that a few delayed messages are treated like millions. For
 	// tests.
 	TinyTimers bool
-	// TinyRuns lowers the thresholds for run files (see wal.RunOptions), so that a partition gets one after a few
-	// kilobytes. For tests.
+	// TinyRuns is for tests. It lowers the thresholds for run files, which let a busy partition's records bypass the
+	// journal, so that a partition gets one after a few kilobytes. See wal.RunOptions.
 	TinyRuns bool
 	// Clock is the source of time; nil means the host's clock.
 	Clock Clock
@@ -110,8 +116,8 @@ type Options struct {
 type Clock interface {
 	// Now is a monotonic time since some moment in the past.
 	Now() time.Duration
-	// WallMs is the host's wall clock in Unix milliseconds. The engine does not follow every step at once; see
-	// docs/operating/troubleshooting.md#a-clock-is-wrong.
+	// WallMs is the host's wall clock in Unix milliseconds. If that clock jumps, the engine does not always follow at
+	// once; see docs/operating/troubleshooting.md#a-clock-is-wrong.
 	WallMs() uint64
 }
 
@@ -144,7 +150,7 @@ const (
 	minJournalFileBytes    = 2 << 20          // fits a round of many messages and the file's header
 	maxJournalFileBytes    = 1 << 30
 	minSimulatedFileBytes  = 128 << 10
-	minMemoryBytes         = 96 << 20 // fits two rounds of 17 MiB, rounded up to slabs, and a segment read
+	minMemoryBytes         = 96 << 20 // fits the buffers for two rounds of 17 MiB and a segment read
 	minTailBytes           = 1 << 20
 	minStorePendingBytes   = 64 << 20
 	minScrubBytesPerSecond = 64 << 10

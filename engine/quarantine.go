@@ -34,7 +34,8 @@ func (e *Engine) liftQuarantine(journal int, deleted func(topic uint16) bool) {
 	e.publishQuarantined()
 }
 
-// publishQuarantined publishes the quarantined partitions to the event loops. It requires mu.
+// rebuildQuarantinedPartitionSet replaces the set of quarantined partitions that the event loops read. The caller holds
+// mu.
 func (e *Engine) publishQuarantined() {
 	unserved := map[wal.StreamID]struct{}{}
 	for i := range e.quarantined {

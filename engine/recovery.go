@@ -127,10 +127,9 @@ func (e *Engine) recoverShards() (err error) {
 	return nil
 }
 
-// checkForLostParcels makes the coordinator look for parcels that should exist but are missing. If some are lost
-// although the journals are intact, a catch-up has delivered its snapshots, but not yet the rounds with the parcels
-// that those snapshots refer to. Such a node lacks committed data, so it gets an error if it is about to become a
-// single-node cluster.
+// checkForLostParcels makes the coordinator look for parcels that should exist but are missing. Parcels can be missing
+// despite intact journals if a catch-up has delivered its snapshots, but not yet the rounds that hold the parcels. Such
+// a node lacks committed data, so the result is an error if it is about to become a single-node cluster.
 func (e *Engine) checkForLostParcels(recoveries []*wal.Recovery) error {
 	var pending []*wal.Round
 	intact := true
@@ -163,7 +162,8 @@ func (e *Engine) advanceToTrimPoints() error {
 	return errors.Join(errs...)
 }
 
-// restoreUnwrittenRounds gives the coordinator the rounds that a full disk kept out of the segments.
+// restoreUnwrittenRounds gives the coordinator the committed rounds that recovery could not write to segments because
+// the disk is full. Consumers then read them from memory.
 func (e *Engine) restoreUnwrittenRounds(recoveries []*wal.Recovery) {
 	for i, r := range recoveries {
 		if len(r.Unwritten) == 0 {
@@ -178,7 +178,7 @@ func (e *Engine) restoreUnwrittenRounds(recoveries []*wal.Recovery) {
 	}
 }
 
-// reportRecovery logs what a journal's recovery found, and records what is quarantined.
+// logRecoveryAndQuarantine logs what a journal's recovery found, and records what is quarantined.
 func (e *Engine) reportRecovery(journal int, r *wal.Recovery) {
 	log := e.log.With("journal", journal)
 	log.Info("recovered", logevent.JournalRecovered.Attr(), "epoch", r.Epoch, "rounds", r.Rounds, "bytes", r.Bytes,
@@ -232,7 +232,7 @@ func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
 		o.Store.FileLimit = max(total/len(e.shards), minOpenFiles)
 	}
 	o.Store.IndexTimes = e.localFormatGate(feature.TimeIndex)
-	o.Store.PaceRemovals = e.opts.OpenDevice == nil // a caller's device may lack the operations
+	o.Store.PaceRemovals = e.opts.OpenDevice == nil // a simulated device may not support paced removal
 	e.opts.configureWriteOnce(&o)
 	if e.opts.OpenDevice == nil || e.opts.FileLender != nil {
 		o.Store.MaxFileRanges, o.Store.Lender = maxSendfileDescriptors, e.opts.FileLender

@@ -52,7 +52,7 @@ func (d RestoreDir) Begin() error { return writeLayout(string(d), restoringLayou
 func (d RestoreDir) Incomplete() bool {
 	b, _ := os.ReadFile(filepath.Join(string(d), layoutFile)) // opening the layout reports any error
 	marker, _ := json.Marshal(restoringLayout)
-	return bytes.Equal(bytes.TrimSpace(b), marker) // exact, so that a damaged layout never permits overwriting
+	return bytes.Equal(bytes.TrimSpace(b), marker) // a damaged file must not pass for the marker
 }
 
 // Finish gives the directory its identity and lets brokers open it. All restored data must be durable before the call.
@@ -93,8 +93,8 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 }
 
 // MarkRestoredProducers edits the shard states that were read from a backup, so that idempotent Kafka producers can
-// continue although their latest batches are lost. It is for backups that are not final, after which the original
-// broker may have accepted more writes.
+// continue although their latest batches are lost. Use it unless the backup is final, because otherwise the original
+// broker may have accepted more writes after the backup.
 func MarkRestoredProducers(states []wal.ImageState) error {
 	for i := range states {
 		marked, err := producer.MarkRestored(states[i].Producers)
@@ -115,8 +115,8 @@ func (o *Options) checkRestoreComplete() error {
 }
 
 // logElectionAfterRestore removes the RestoreReceipt file when a restored node first becomes a voter. If that happens
-// through an election among suspects, it logs the event at info level and returns true, so that logEvent does not log
-// an error. All nodes are suspect after a restore, but no data is lost.
+// through an election among suspects, it logs the event at info level and returns true, so that logReplicaEvent does
+// not log an error. All nodes are suspect after a restore, but no data is lost.
 func (n *Node) logElectionAfterRestore(o replica.Event) bool {
 	if n.opts.Engine.Stepped || (o.What != replica.EventVoter && o.What != replica.EventAllSuspect) {
 		return false

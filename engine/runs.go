@@ -6,25 +6,26 @@ import (
 )
 
 const (
-	// maxWriteOnceWindowBytes bounds a window, which is the set of rounds that wait in memory for their run files to be
-	// finished.
+	// maxRunFileWindowBytes bounds a window: the rounds that stay in memory until their run files are finished. A run
+	// file receives a busy partition's records in place of the journal, and later becomes a segment.
 	maxWriteOnceWindowBytes = 128 << 20
 	// busyPartitionBytes is how much a partition must receive in one window to count as busy. A busy partition's
 	// records are written once, to a run file that later becomes its segment.
 	busyPartitionBytes = 8 << 20
-	// writeOnceMinRunBytes is how many bytes a busy partition must have per round, on average. Above it, the extra
+	// minBusyBytesPerRound is how many bytes a busy partition must have per round, on average. Above it, the extra
 	// write to a run file in each round costs less than writing the records twice.
 	writeOnceMinRunBytes = 128 << 10
-	// minBusyPartitionPercent is the share of a window's bytes that must belong to busy partitions for run files to be
-	// used. The remaining bytes are written to segments in one burst, which this keeps small.
+	// minBusyPartitionPercent is the percentage of a window's bytes that must belong to busy partitions for run files
+	// to be used. The remaining bytes are written to segments in one burst, which this keeps small.
 	minBusyPartitionPercent = 75
 	// minOpenFilesForRunFiles is the least limit of open files at which a store can spare descriptors for run files.
 	minOpenFilesForRunFiles = 256
 )
 
-// configureWriteOnce enables run files in open, unless the segment size, the memory or the open file limit is too
-// small. Run files let large records be written once, instead of to both journal and segment. Their descriptors are
-// subtracted from the store's limit. See docs/internals/storage.md#writing-large-runs-once.
+// configureRunFiles enables run files in the given wal.OpenOptions. It does nothing if the segment size, the memory or
+// the open file limit is too small. Run files let large records be written once, instead of to both journal and
+// segment. Their descriptors are subtracted from the store's limit. See
+// docs/internals/storage.md#writing-large-runs-once.
 func (o *Options) configureWriteOnce(open *wal.OpenOptions) {
 	r := wal.RunOptions{
 		WindowBytes: min(o.MemoryBytes/4, maxWriteOnceWindowBytes),

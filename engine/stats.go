@@ -55,7 +55,8 @@ func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
 	return s, nil
 }
 
-// shardStats returns a shard's figures, with the scrubs of the process's earlier engines added.
+// shardStats returns a shard's figures, including the scrub statistics of the engines that this node had open before it
+// reopened.
 func (e *Engine) shardStats(i int) ShardStats {
 	st := e.shards[i].Stats()
 	if i < len(e.earlierScrubStats) {

@@ -12,7 +12,8 @@ import (
 // clock and simulated disks. Each loop runs the same code for a turn as in a normal engine.
 
 // Step gives one turn to each loop of the engine that has work. If progress is true, there may be more work, and the
-// caller should call Step again at once. Otherwise next is when work is due, on the engine's clock, or wal.Never.
+// caller should call Step again at once. Otherwise the result next is the time on the engine's clock when work is due,
+// or wal.Never if none is.
 func (e *Engine) Step() (progress bool, next time.Duration) {
 	now := e.now()
 	if e.timekeeper != nil {
@@ -32,7 +33,7 @@ func (e *Engine) Step() (progress bool, next time.Duration) {
 	return progress || e.shards.Queued(), next // a later turn may have posted to a shard or store
 }
 
-// closeStepped is Close and abortOpen for a stepped engine.
+// closeStepped closes a simulated engine (Options.Stepped), for both Close and abortOpen.
 func (e *Engine) closeStepped() error {
 	if e.coordStarted {
 		e.coord.End()
@@ -45,7 +46,8 @@ func (e *Engine) closeStepped() error {
 	return e.Err()
 }
 
-// Step is Engine.Step for a node opened with Engine.Stepped: its control loop takes a turn, then its engine.
+// Step drives a simulated node (Options.Stepped). It gives a turn to the control loop and then to the engine. The
+// results are as for Engine.Step.
 func (n *Node) Step() (progress bool, next time.Duration) {
 	if n.steppedSleepState.Ends(n.now(), n.inbox, n.disk) {
 		more, at := n.runTurn()

@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// openSleepers creates the objects that the coordinator and each delivery loop block on when they are idle. A stepped
+// openSleepers creates the objects that the coordinator and each delivery loop block on when they are idle. A simulated
 // engine has none.
 func (e *Engine) openSleepers(journals int) (own coord.Sleeper, loops []coord.Sleeper, err error) {
 	if e.opts.Stepped {

@@ -32,7 +32,7 @@ type ClockStatus struct {
 // ClockStatus returns the state of a standalone broker's time. Any goroutine may call it.
 func (e *Engine) ClockStatus() ClockStatus {
 	if e.timekeeper == nil {
-		return ClockStatus{} // the node has it
+		return ClockStatus{} // in a cluster, Node.ClockStatus has the status
 	}
 	return e.timekeeper.status()
 }
@@ -51,7 +51,7 @@ func (e *Engine) AcceptClock(dryRun bool) (step time.Duration, err error) {
 }
 
 // timekeeper maintains the broker's time for the life of a process. It periodically updates the clock, logs changes of
-// its status, and saves it. In a stepped engine it has no goroutine, and its owner calls tickIfDue instead.
+// its status, and saves it. In a simulated engine it has no goroutine, and its owner calls tickIfDue instead.
 type timekeeper struct {
 	clock        *wallclock.Clock
 	log          *slog.Logger
@@ -69,7 +69,7 @@ type timekeeper struct {
 	// Owned by the goroutine that ticks.
 	nextTickAt, nextFutureTopicScanAt, nextSaveAt time.Duration
 	lastSavedStatus                               wallclock.Status // at the last save
-	loggedClockSteps                              time.Duration    // the part of Status.Stepped that has been logged
+	loggedClockSteps                              time.Duration    // the sum of the clock jumps that have been logged
 
 	cancel context.CancelFunc // nil until start
 	done   chan struct{}
@@ -122,7 +122,7 @@ func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *tim
 	return k
 }
 
-// start begins to tick and to store the time. engine returns the open engine, or nil.
+// start starts the goroutine that updates and saves the time. The callback engine returns the open engine, or nil.
 func (k *timekeeper) start(engine func() *Engine) {
 	if k.stepped {
 		return
@@ -150,7 +150,7 @@ func (k *timekeeper) start(engine func() *Engine) {
 	}()
 }
 
-// saveIfDue stores the time regularly, and whenever its state has changed.
+// saveIfDue saves the broker's time every saveTimeEvery, and whenever the clock's status has changed.
 func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
 	changed := st.Stepped != k.lastSavedStatus.Stepped || st.Confirmed != k.lastSavedStatus.Confirmed || st.InUse != k.lastSavedStatus.InUse ||
 		skewChanged(st, k.lastSavedStatus)
@@ -160,9 +160,9 @@ func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
 	}
 }
 
-// hasTimeWorthSaving reports whether the broker's time may be saved. On a cluster node it may once two nodes have
-// confirmed it, or once a leader uses it for lack of a confirmed one. Before that, the node has only its host's clock.
-// If that clock were ahead and got saved, the next start would reject the correct time as being too early.
+// hasTimeWorthSaving reports whether the broker's time may be saved. A cluster node may save it once two nodes have
+// confirmed it, or once a leader uses it unconfirmed. Before that, the node knows only its host's clock, which may be
+// ahead. If such a time were saved, the next start would reject the correct time as too early.
 func (k *timekeeper) hasTimeWorthSaving(st wallclock.Status) bool {
 	measuring := st.Paused && len(st.Peers) == 0
 	return !k.clustered || st.Confirmed || (k.hasLeader.Load() && !measuring)
@@ -189,7 +189,7 @@ func (k *timekeeper) acceptHostClock(dryRun bool) (time.Duration, error) {
 	return step, nil
 }
 
-// tickSoon brings the next tick forward. Any goroutine may call it, unless the engine is stepped.
+// tickSoon brings the next tick forward. Any goroutine may call it, except in a simulation.
 func (k *timekeeper) tickSoon() {
 	if k.stepped {
 		k.nextTickAt = 0
@@ -201,7 +201,7 @@ func (k *timekeeper) tickSoon() {
 	}
 }
 
-// tickIfDue ticks a stepped engine's clock every wallclock.Interval.
+// tickIfDue updates the clock if wallclock.Interval has passed since the last update. Only simulations use it.
 func (k *timekeeper) tickIfDue(now time.Duration, e *Engine) {
 	if now >= k.nextTickAt {
 		k.nextTickAt = now + wallclock.Interval

@@ -9,7 +9,7 @@ import (
 )
 
 // MeasureTopics fills in DiskBytes for topics, which must come from Stats. The stores track the sizes of their files,
-// so the only I/O is one lookup for each segment that existed before the broker started. It does nothing in a stepped
+// so the only I/O is one lookup for each segment that existed before the broker started. It does nothing in a simulated
 // engine.
 func (e *Engine) MeasureTopics(ctx context.Context, topics []coord.TopicStats) {
 	if len(topics) == 0 || e.opts.Stepped {

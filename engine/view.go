@@ -15,9 +15,9 @@ type View struct {
 	// Engine is nil unless this node leads.
 	Engine *Engine
 	// Follower is this node's engine if the node is a follower that lags little, and has intact data and free disk
-	// space. Otherwise it is nil. It serves only a Read that has Follower set.
+	// space. Otherwise it is nil. That engine serves only reads that have Read.Follower set.
 	Follower *Engine
-	// Writable reports that the node also holds its lease, and that its feature level is committed. Only then is it
+	// Writable is set if the node leads, holds its leader lease, and has committed its feature level. Only then is it
 	// certain that a topic or offset that is missing here does not exist.
 	Writable bool
 	// Refilling is set if the node's data is incomplete; see NodeStatus.Refilling. Any topic may then be missing from
@@ -33,8 +33,8 @@ type View struct {
 	// FeatureLevel is the level that the broker reports to connecting clients. Unlike Registry, it is available as soon
 	// as a node starts.
 	FeatureLevel uint16
-	// Clock is the broker's time. It may be nil in a View that was not returned by a broker, and nil means the host's
-	// clock.
+	// Clock is the broker's time. nil stands for the host's clock, and occurs only in a View that did not come from a
+	// broker.
 	Clock *wallclock.Clock
 }
 

@@ -14,17 +14,17 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// volumeChecker verifies at startup that the shard directories belong together, and renews the stamp files that
+// shardDirChecker verifies at startup that the shard directories belong together, and renews the stamp files that
 // identify them; see package volume.
 type volumeChecker struct {
 	opts *Options
 	log  *slog.Logger
 	disk Device
-	// hasPeers means that the broker can resync a lost directory.
+	// hasPeers is set if the broker has peers from which it can copy the data of a lost directory.
 	hasPeers bool
 }
 
-// withVolumeChecker runs f with a volumeChecker that has a newly opened Device, and closes the device afterwards.
+// withShardDirChecker runs f with a shardDirChecker that has a newly opened Device, and closes the device afterwards.
 func (e *Engine) withVolumeChecker(f func(volumeChecker) error) error {
 	runtime.LockOSThread() // a ring belongs to one thread
 	defer runtime.UnlockOSThread()
@@ -48,13 +48,15 @@ func (v volumeChecker) readAndCheckStamps(shards int) (*volume.Set, error) {
 	return set, set.Check(volume.Policy{Resyncs: v.hasPeers, Served: v.hasRecords})
 }
 
-// check refuses directories that do not belong together, and writes nothing. shards is 0 if it is not known yet.
+// check returns an error if the shard directories do not belong together. It writes nothing. The parameter shards is
+// the number of shards, or 0 if that is not known yet.
 func (v volumeChecker) check(shards int) error {
 	_, err := v.readAndCheckStamps(shards)
 	return err
 }
 
-// checkRecoverAndStamp checks the directories, runs recovery, and then renews their stamps.
+// checkRecoverAndStamp checks the directories, runs recovery, and then renews the stamp files that identify the
+// directories.
 func (v volumeChecker) checkRecoverAndStamp(shards int, recovery func() error) error {
 	set, err := v.readAndCheckStamps(shards)
 	if err != nil {
@@ -91,8 +93,8 @@ func (v volumeChecker) randomSource() func() uint64 {
 	return rand.Uint64
 }
 
-// hasRecords reports whether the first shard has stored any record or snapshot. If it has, all shards have been opened
-// before, because the broker stores nothing until then.
+// firstShardHasRecords reports whether the first shard has stored any record or snapshot. If it has, all shards have
+// been opened before, because the broker stores nothing until then.
 func (v volumeChecker) hasRecords() bool {
 	errFound := errors.New("found")
 	for _, path := range v.opts.dataFiles(filepath.Join("metadata", "mm*"), "journal/0/*.mmj") {

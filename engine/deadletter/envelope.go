@@ -23,7 +23,7 @@ const (
 	ReasonUndecided  = deadletter.ReasonUndecided
 )
 
-// ErrFormat matches every error of Envelope.Decode.
+// ErrFormat means that a dead letter's value is malformed. Every error of Envelope.Decode matches it with errors.Is.
 var ErrFormat = deadletter.ErrFormat
 
 // ParseReason is the reverse of Reason.String.

@@ -38,7 +38,8 @@ const (
 type Window struct {
 	Topic, Partition uint16
 	ProducerID       uint64
-	// Runs are consecutive producer_seqs, oldest first; at least one.
+	// Runs says where the producer's recent messages were stored, oldest first. There is at least one Run, and the runs
+	// cover consecutive producer sequence numbers.
 	Runs []Run
 }
 
@@ -52,7 +53,7 @@ func (r Run) Last() uint64 { return r.ProducerSeq + r.Count - 1 }
 // Append appends the header of a snapshot to dst. Call AppendWindow for each window afterwards.
 func Append(dst []byte) []byte { return append(dst, baseVersion) }
 
-// AppendWindow appends a window, which is borrowed.
+// AppendWindow appends the encoding of one producer's deduplication state to dst. It does not keep w.
 func AppendWindow(dst []byte, w *Window) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, w.Topic)
 	dst = binary.BigEndian.AppendUint16(dst, w.Partition)
@@ -104,7 +105,7 @@ func Decode(data []byte, visit func(w *Window) error) error {
 	return nil
 }
 
-// validAfter reports whether r is valid and starts right after the last of runs.
+// validAfter reports whether r is valid and continues the producer sequence numbers of the last element of runs.
 func (r Run) validAfter(runs []Run) bool {
 	if r.ProducerSeq == 0 || r.Sequence == 0 || r.Count == 0 || r.Count > math.MaxUint64-max(r.ProducerSeq, r.Sequence) {
 		return false

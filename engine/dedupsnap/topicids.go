@@ -23,8 +23,8 @@ type TopicIDs struct {
 
 func (t TopicIDs) empty() bool { return t.Incarnations.Empty() && t.PurgedRound == 0 }
 
-// Wrap returns snapshot with t added to its header, or unchanged if t is empty. snapshot must have been built by Append
-// and AppendWindow.
+// Wrap returns the given snapshot with t added to its header. If t is empty, it returns the snapshot unchanged. The
+// snapshot must have been built by Append and AppendWindow.
 func (t TopicIDs) Wrap(snapshot []byte) []byte {
 	if t.empty() {
 		return snapshot

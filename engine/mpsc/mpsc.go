@@ -20,8 +20,8 @@ type Queue[T any] struct {
 	closed   bool
 }
 
-// New returns a queue. wake is called, outside the lock, by the Push that finds the consumer asleep (see Sleep); it
-// must not block.
+// New returns a queue. The queue calls the function wake to wake a sleeping consumer; see Sleep. That function is
+// called without the queue's lock, and must not block.
 func New[T any](wake func()) *Queue[T] { return &Queue[T]{wake: wake} }
 
 // Push appends v and reports false if the queue is closed.
@@ -89,8 +89,8 @@ func (q *Queue[T]) Nudge() {
 	}
 }
 
-// Drain returns everything that is queued. It clears spare and reuses it as the queue's buffer, so pass the result of
-// the previous Drain once its items are handled.
+// Drain returns everything that is queued. The parameter spare is cleared and becomes the queue's new buffer, so pass
+// the result of the previous Drain once its items are handled.
 func (q *Queue[T]) Drain(spare []T) []T {
 	clear(spare)
 	q.mu.Lock()

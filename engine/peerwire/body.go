@@ -30,7 +30,8 @@ func (r *bodyReader) readPoint() replica.Point {
 	return replica.Point{Epoch: replica.Epoch(r.U32()), Index: replica.Index(r.U64())}
 }
 
-// readCount reads an element count, and checks that the rest of the body can hold that many elements of size bytes.
+// readCount reads an element count, and checks that the rest of the body can hold all the elements. The parameter size
+// is the length of one element in bytes.
 func (r *bodyReader) readCount(size int) int {
 	n := int(r.U32())
 	if r.Bad || n < 0 || n > len(r.Rest)/size {

@@ -15,12 +15,12 @@ const (
 	MaxReason = 512
 
 	positionLen = 16
-	// MaxBeginnings is how many partitions one TRIMMED can name: 768 KiB, far below MaxBody.
+	// MaxBeginnings is how many partitions one TRIMMED frame can list. Their entries take 768 KiB, far below MaxBody.
 	MaxBeginnings = 1 << 16
 	beginningLen  = 2 + 2 + 8
 )
 
-// Transfer identifies a request on the bulk lane, and all responses to it. The requester chooses an ID that it has not
+// Transfer identifies a FETCH or CATCHUP request and all responses to it. The requester chooses an ID that it has not
 // used since it started.
 type Transfer struct {
 	Log uint16
@@ -33,13 +33,14 @@ type Stream struct {
 	Topic, Partition uint16
 }
 
-// Position is the next sequence of a stream.
+// Position names a stream, such as a partition, and the sequence that follows its last record.
 type Position struct {
 	Stream Stream
 	Next   uint64
 }
 
-// BulkFrame is a frame of the bulk lane. If HasPayload is true for its kind, the payload is passed separately.
+// BulkFrame is a frame on the bulk lane, the connection for long transfers. If HasPayload is true for its kind, the
+// payload is passed separately.
 type BulkFrame interface {
 	// Kind returns the frame's kind.
 	Kind() Kind
@@ -74,7 +75,8 @@ type FetchEnd struct {
 	Reason string
 }
 
-// Catchup requests the records of a log that the requester lacks according to Positions, and snapshots of its state.
+// Catchup requests the records that the requester lacks in one log, followed by snapshots of that log's state.
+// Positions says where the requester's copy of each stream ends.
 type Catchup struct {
 	Transfer
 	// Repair says that the requester accepts fragments of corrupt records; see FragmentStream. Releases up to 0.4.0
@@ -85,8 +87,8 @@ type Catchup struct {
 	Positions []Position
 }
 
-// Part begins each frame of a response to CATCHUP. Number counts the parts of the transfer from 1, so the receiver
-// notices any part that was lost with its connection, and repeats the request.
+// Part is the header of each frame in a response to CATCHUP. Number counts the transfer's frames from 1. If a number is
+// missing because a connection broke, the receiver repeats its request.
 type Part struct {
 	Transfer
 	Number uint32
@@ -112,14 +114,15 @@ type Records struct {
 // set.
 const FragmentStream = 0x80
 
-// Skip reports that the sender has no records of a stream before Next, so the stream continues there.
+// Skip tells the receiver of a catch-up to continue a stream at the sequence Next, because the sender has no earlier
+// records of it.
 type Skip struct {
 	Part
 	Stream Stream
 	Next   uint64
 }
 
-// The values of Snapshot.What.
+// The values of Snapshot.What, which says what a snapshot holds. SnapshotWindows is the producers' deduplication state.
 const (
 	SnapshotMetadata = 1
 	SnapshotCursors  = 2
@@ -151,17 +154,17 @@ type CatchupAck struct {
 	Bytes uint64
 }
 
-// CatchupCancel ends a transfer early. Only the node that serves the transfer sends it. If requesters did too, the
-// frame would be ambiguous, because two nodes may use the same ID in requests to each other. A requester abandons a
-// transfer by sending a new request or closing the connection.
+// CatchupCancel ends a transfer early. Only the node that serves the transfer may send it. If requesters could send it
+// too, its ID would be ambiguous, because two nodes may use the same ID in requests to each other. A requester abandons
+// a transfer by sending a new request or closing the connection.
 type CatchupCancel struct {
 	Transfer
 	Reason string
 }
 
 // Behind reports that the sender no longer has a log's rounds up to Base in memory. A receiver that lacks Base needs a
-// catch-up. Committed is a committed round at or after Base. A leader sends Behind to a follower with an ID of 0. Any
-// node may also send it in response to FETCH, with the ID of that request.
+// catch-up. Committed is a committed round at or after Base. When a leader sends Behind unasked, ID is 0. Any node may
+// also send it in response to FETCH, with the ID of that request.
 type Behind struct {
 	Transfer
 	Epoch           replica.Epoch // of the leader, or the one that the node has promised
@@ -169,8 +172,8 @@ type Behind struct {
 }
 
 // Trimmed tells a follower whose disk is nearly full where each partition now begins, so that it can delete older
-// segments. The replicated log has the same information, but the follower cannot reach it without first storing
-// messages for which it has no space. Log and ID are 0.
+// segments. The replicated log has the same information, but only after messages that the follower has no space to
+// store. Log and ID are 0.
 type Trimmed struct {
 	Transfer
 	Epoch replica.Epoch // of the leader

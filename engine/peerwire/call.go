@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// CallVersion is the first version with CALL and REPLY.
+// CallVersion is the first peer protocol version that has the frames CALL and REPLY.
 const CallVersion = 6
 
 const callHeaderLen = 8 + 1

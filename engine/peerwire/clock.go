@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// ClockVersion is the first version with CLOCK.
+// ClockVersion is the first peer protocol version that has the CLOCK frame.
 const ClockVersion = 7
 
-// MaxClockSteps is how many steps a CLOCK frame can carry.
+// MaxClockSteps is how many clock jumps (ClockStep) a CLOCK frame can carry.
 const MaxClockSteps = 64
 
 // ClockStep is a forward jump of a node's time. Ago is how long ago it happened, and Size is its length, which is
@@ -26,7 +26,7 @@ type Clock struct {
 	// Host is the sender's wall clock, and Broker is the time that the sender's broker uses. Both count from the Unix
 	// epoch.
 	Host, Broker time.Duration
-	// ConfirmedAgo is how long ago two nodes last agreed on Broker. It is negative if they never did.
+	// ConfirmedAgo is how long ago two nodes last agreed on the broker's time. It is negative if they never did.
 	ConfirmedAgo time.Duration
 	// Steps lists the jumps of the sender's time that do not count toward the age of data, the oldest first. There are
 	// at most MaxClockSteps.

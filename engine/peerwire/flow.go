@@ -20,7 +20,8 @@ const (
 	flowAckTimeout = 2 * time.Second
 )
 
-// Bucket is a token bucket that holds up to 20 ms worth of bytes. The zero value begins empty at time 0.
+// Bucket is a token bucket that limits a rate of bytes. It holds at most the tokens that are earned in 20 ms. The zero
+// value begins empty at time 0.
 type Bucket struct {
 	tokens   int64
 	filledAt time.Duration
@@ -68,8 +69,9 @@ type Flow struct {
 // Rate returns the pace in bytes per second.
 func (f *Flow) Rate() uint64 { return max(f.rate, FlowMinRate) }
 
-// Limit returns how many bytes per second publishers may add so that the follower catches up, or 0 for no limit. It is
-// at least half of their earlier rate, so that a very slow follower keeps lagging instead of stalling the cluster.
+// Limit returns how many bytes per second publishers may add so that the follower catches up, or 0 for no limit. The
+// limit is never below half of their unthrottled rate. A very slow follower therefore keeps lagging instead of stalling
+// the cluster.
 func (f *Flow) Limit() uint64 { return f.publishLimit }
 
 // Again returns the Flow for a second catch-up of a follower that fell behind again before it had joined live
@@ -86,8 +88,8 @@ func (f *Flow) Again() Flow {
 // Unacknowledged returns the bytes that were sent and not acknowledged.
 func (f *Flow) Unacknowledged() uint64 { return f.sentBytes - f.ackedBytes }
 
-// Room returns how many bytes may be sent now. While that is above 0, a piece of any size may be sent. Otherwise wait
-// is the time until the rate allows more, or 0 if an acknowledgement must arrive first.
+// Room returns how many bytes may be sent now. If the number is above 0, one frame of any size may be sent. Otherwise
+// the result wait is the time until the rate allows more, or 0 if an acknowledgement must arrive first.
 func (f *Flow) Room(now time.Duration) (bytes int, wait time.Duration) {
 	tokens := f.bucket.Fill(now, f.Rate())
 	if f.Unacknowledged() >= FlowWindow {
@@ -115,8 +117,8 @@ func (f *Flow) Acked(bytes uint64) error {
 	return nil
 }
 
-// Progress adjusts the rate, at most once per rateAdjustInterval. gap is the follower's lag in bytes, published the
-// total bytes published so far, and liveDelayed whether live traffic is being delayed.
+// Progress adjusts the rate, at most once per rateAdjustInterval. The parameter gap is the follower's lag in bytes, and
+// published is the total bytes published so far. liveDelayed is true if the catch-up is slowing live traffic.
 func (f *Flow) Progress(now time.Duration, gap, published uint64, liveDelayed bool) {
 	since := now - f.sampledAt
 	if f.hasSample && f.ackedBytes == f.lastAckedBytes { // the follower is stalled, so no rate would help
@@ -148,8 +150,8 @@ func (f *Flow) Progress(now time.Duration, gap, published uint64, liveDelayed bo
 		true, now, gap, published, f.ackedBytes
 }
 
-// throttlePublishers lowers the publish limit by an eighth, down to its minimum. It starts from the current publish
-// rate.
+// throttlePublishers lowers the publish limit by an eighth, down to its minimum. If there is no limit yet, it starts
+// from the current publish rate.
 func (f *Flow) throttlePublishers() {
 	if f.publishLimit == 0 {
 		f.publishLimit, f.minPublishLimit = f.publishRate, max(f.publishRate/2, FlowMinRate)

@@ -8,10 +8,10 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// MinVersion and MaxVersion are the range of protocol versions that the first release supports. For this build's
-// highest version, see NewestVersion. Two nodes use the highest version that both support; see package net/peer.
-// Version 2 adds a node's free disk space to MESSAGE. Version 3 has the same frames, and signals support for the
-// metadata changes that retention makes. Version 4 adds TRIMMED and delayed messages.
+// MinVersion and MaxVersion are the lowest and highest peer protocol versions of MortarMQ's first release. For this
+// build's highest version, see NewestVersion. Two nodes use the highest version that both support; see package
+// net/peer. Version 2 adds a node's free disk space to MESSAGE. Version 3 has the same frames, and signals support for
+// the metadata changes that retention makes. Version 4 adds TRIMMED and delayed messages.
 const (
 	MinVersion = 1
 	MaxVersion = 4
@@ -25,13 +25,13 @@ const CurrentVersion = 5
 // constant must not change between releases.
 func NewestVersion() uint8 { return 7 }
 
-// FeatureVersion is the first version whose messages carry feature levels.
+// FeatureVersion is the first peer protocol version whose messages carry feature levels.
 const FeatureVersion = 5
 
-// RetentionVersion is the first version that supports retention.
+// RetentionVersion is the first peer protocol version that supports retention.
 const RetentionVersion = 3
 
-// DelayVersion is the first version with delayed messages and TRIMMED.
+// DelayVersion is the first peer protocol version that supports delayed messages and the TRIMMED frame.
 const DelayVersion = 4
 
 // diskSpaceVersion is the first version whose messages carry replica.Message.Space.
@@ -58,7 +58,7 @@ const FlagS2 = 1 << 0
 
 const knownFlags = FlagS2
 
-// Kind is a frame's kind. Each belongs to one lane.
+// Kind is a frame's kind. Each kind is sent on one of the connections between two nodes; see Lane.
 type Kind uint8
 
 // The frame kinds. Those below 16 belong to the transport, and appear on every lane.
@@ -200,7 +200,8 @@ type Hasher struct {
 // Seed sets the connection's checksum seed, so that a frame from another connection fails the check.
 func (s *Hasher) Seed(seed uint64) { s.seed = seed }
 
-// Sum returns the checksum of a frame: of its header's first 8 bytes and of its body, which may come in two pieces.
+// Sum returns the checksum of a frame, which covers the header's first 8 bytes and the body. The body may be split
+// between the parameters body and rest.
 func (s *Hasher) Sum(header, body, rest []byte) uint64 {
 	s.digest.ResetWithSeed(s.seed)
 	_, _ = s.digest.Write(header[:checksumOffset]) // never fails
@@ -212,7 +213,7 @@ func (s *Hasher) Sum(header, body, rest []byte) uint64 {
 // PutSum stores the checksum in the header at the beginning of b.
 func PutSum(b []byte, sum uint64) { binary.BigEndian.PutUint64(b[checksumOffset:], sum) }
 
-// Carries reports whether frames of kind k, other than a handshake's, belong on the lane.
+// Carries reports whether frames of kind k belong on this lane. It returns false for the frames of the handshake.
 func (l Lane) Carries(k Kind) bool {
 	switch {
 	case k == KindPing || k == KindPong:

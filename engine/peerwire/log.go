@@ -14,7 +14,7 @@ const (
 	RejectLen  = 40
 )
 
-// Releaser is memory with a reference count, such as a *wal.Round.
+// Releaser is a reference to shared memory, such as a *wal.Round. Release drops the reference.
 type Releaser interface{ Release() }
 
 // Payload holds the payload of a received frame. The receiver owns it, and calls Release once, from any goroutine.
@@ -34,8 +34,8 @@ type Append struct {
 	Commit replica.Index // the leader's commit index when it was sent
 }
 
-// PutAppend encodes a into the first AppendLen bytes of b. The index of a.Point is not sent, since it follows from
-// a.Prev.
+// PutAppend encodes an Append into the first AppendLen bytes of b. The index of a.Point is not sent, since it follows
+// from a.Prev.
 func PutAppend(b []byte, a *Append) {
 	binary.BigEndian.PutUint16(b, a.Log)
 	binary.BigEndian.PutUint16(b[2:], 0)
@@ -77,7 +77,8 @@ func DecodeAppend(b []byte, a *Append) (payload []byte, err error) {
 	return payload, nil
 }
 
-// Flushed says that a follower has a log's rounds up to Index, as the leader of Epoch sent them, on its disk.
+// Flushed is a follower's acknowledgement. It says that the follower's log is durable up to Index, and matches the log
+// of the leader of Epoch up to there.
 type Flushed struct {
 	Log      uint16
 	Voter    bool // the flush counts toward the quorum

@@ -34,7 +34,8 @@ func carriesUnfitness(k replica.Kind) bool {
 	return k == replica.KindInstallAck || k == replica.KindHeartbeatAck || k == replica.KindResign
 }
 
-// AppendMessage appends the body of a MESSAGE to b, omitting the fields that the protocol version lacks. m is borrowed.
+// AppendMessage appends the body of a MESSAGE to b, omitting the fields that the protocol version lacks. It does not
+// keep m.
 func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 	var flags byte
 	if m.Granted {
@@ -87,7 +88,8 @@ const (
 	commitIndexLen        = 8
 )
 
-// DecodeMessage decodes the body of a MESSAGE of a version. Nothing of m aliases b.
+// DecodeMessage decodes the body of a MESSAGE frame in the given protocol version. The result in m shares no memory
+// with b.
 func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 	length, flags := messageLayout(version)
 	if len(b) < length {

@@ -11,7 +11,8 @@ import (
 type Status struct {
 	// Healthy is the result of the sender's own health check.
 	Healthy bool
-	// Connected lists the peers to which the sender has every lane, at most 255.
+	// Connected lists the peers to which all of the sender's connections (lanes) are established. It has at most 255
+	// entries.
 	Connected []replica.NodeID
 }
 

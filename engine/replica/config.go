@@ -18,9 +18,8 @@ const (
 	DefaultMinRoom       = 64 << 20
 )
 
-// MaxNodes is the largest cluster size. The argument for promoting a learner holds for three nodes only: there is just
-// one possible candidate besides the leader and the learner, so a renewed lease rules out a forgotten promise (see
-// Node.preparePromotion). Node.handOver also relies on two nodes being a majority.
+// MaxNodes is the largest cluster size. The promotion of a learner to voter is proven safe only for three nodes; see
+// Node.choosePromotionTarget. Node.handOver also relies on two nodes being a majority.
 const MaxNodes = 3
 
 // MaxLogs is the largest number of logs in a cluster.
@@ -34,8 +33,8 @@ type Config struct {
 	// Rank is this node's place in the order of preferred leaders, from 0. A lower rank shortens the random delay
 	// before an election, and decides nothing else.
 	Rank int
-	// Logs is the number of logs of a cluster that this node forms, unless another node requires a number. An existing
-	// cluster keeps its own.
+	// Logs is how many logs, one per shard, a new cluster gets if this node forms it. Another node's LogsRequired
+	// overrides it. An existing cluster keeps its number of logs.
 	Logs int
 	// LogsRequired says that the operator chose Logs. A new cluster then gets that number, whichever node forms it.
 	LogsRequired bool
@@ -44,12 +43,14 @@ type Config struct {
 
 	// Heartbeat is the time between two renewals of the lease.
 	Heartbeat time.Duration
-	// Lease is how long a follower votes for no other node after a renewal. The leader counts nine tenths of it, from
-	// when it sent the renewal, so clock rates may differ by 10%.
+	// Lease is how long a follower votes for no other node after a renewal. The leader relies on only 90% of that time,
+	// counted from when it sent the renewal. The nodes' clock rates may therefore differ by 10%.
 	Lease time.Duration
-	// QuorumTimeout is how long a log may have uncommitted rounds and commit none before the cluster is read-only.
+	// QuorumTimeout is how long a log with uncommitted rounds may go without any commit. After that the cluster is
+	// read-only.
 	QuorumTimeout time.Duration
-	// SoftGap and SoftGapBytes are how far a follower may be behind before it is said to lag.
+	// SoftGap and SoftGapBytes are how far a follower may be behind, in time and in bytes, before it is reported as
+	// lagging.
 	SoftGap      time.Duration
 	SoftGapBytes uint64
 	// HardGap is how long all followers must be silent before writes are refused with
@@ -60,7 +61,8 @@ type Config struct {
 	// MinRoom is how many free bytes each follower needs before a leader with a full disk hands over.
 	MinRoom uint64
 
-	// Rand is the source of random delays, instances and of the cluster's id. It must differ between nodes and starts.
+	// Rand returns random numbers for election delays, Instance values and the cluster id. It must differ between nodes
+	// and starts.
 	Rand func() uint64
 }
 
@@ -114,7 +116,8 @@ func (c *Config) leaderLeaseDuration() time.Duration {
 	return c.Lease / 10 * 9
 }
 
-// electionDelay returns a random time to wait before a pre-vote. Its range grows with the rank and the failed attempts.
+// electionDelay returns a random time to wait before a pre-vote. The longest possible wait grows with Config.Rank and
+// with the number of failed attempts.
 func (c *Config) electionDelay(attempt int) time.Duration {
 	spread := 2 * c.Heartbeat << min(attempt, 3)
 	width := spread * time.Duration(c.Rank+1) / time.Duration(len(c.Nodes))

@@ -62,7 +62,7 @@
 //
 // A learner started with an empty disk, so it may have forgotten promises too. It refuses every candidate, and counts
 // toward neither commits nor leases. Suspects and learners become voters once they hold every round whose commit may
-// have relied on them; Node.preparePromotion has that argument, which holds for three nodes only. A suspect also
+// have relied on them; Node.choosePromotionTarget has that argument, which holds for three nodes only. A suspect also
 // becomes a voter when it starts to lead.
 //
 // A follower that lacks the leader's base discards rounds in order to catch up, and keeps its vote. It first persists

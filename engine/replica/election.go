@@ -9,7 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// election is a node's state from its pre-vote until it has fetched the rounds that it lacks.
+// election is a node's state during one attempt to become the leader. It lasts from the pre-vote until the winner has
+// fetched the rounds that it lacks.
 type election struct {
 	preVoteID           uint64 // numbers pre-votes, so that late responses to an earlier one are ignored
 	epoch               Epoch
@@ -20,15 +21,16 @@ type election struct {
 	highestPromisedEnds []End    // per log, the highest end among the promises
 	fetchSources        []NodeID // per log, the node that has that end
 	logsStillFetching   []bool   // per log, whether it is still being fetched
-	// logsInUnfinishedCatchup marks the logs whose catch-up had discarded rounds and was unfinished when the campaign
+	// catchupUnfinishedByLog marks the logs whose catch-up had discarded rounds and was unfinished when the campaign
 	// began. This node's copies are incomplete, so it must fetch those logs from a peer.
 	logsInUnfinishedCatchup []bool
-	// delayedPreparePeer is not sent PREPARE before delayedPrepareAt; see Node.failedFetchPeer.
+	// delayedPreparePeer is the peer from which the last fetch failed, or 0. It is not asked for its promise before
+	// delayedPrepareAt; see Node.failedFetchPeer.
 	delayedPreparePeer NodeID
 	delayedPrepareAt   time.Duration
 }
 
-// incompleteLogWaitLeases is how long a voter with an incomplete log waits before it campaigns, as a multiple of
+// incompleteLogWaitLeaseMultiple is how long a voter with an incomplete log waits before it campaigns, as a multiple of
 // Config.Lease. The wait lets the other nodes campaign first.
 const incompleteLogWaitLeases = 3
 
@@ -36,8 +38,8 @@ const incompleteLogWaitLeases = 3
 // voter can campaign; see hasElectionQuorum. A voter with an incomplete log campaigns as a last resort, because two
 // voters may each hold the log that the other lacks.
 func (n *Node) canCampaign() bool {
-	// A voter with an incomplete log gives the others time to elect a node that needs no catch-up. With a single log it
-	// never campaigns, because a node that holds that log can.
+	// A voter with an incomplete log first gives the others time to elect a node that needs no catch-up. In a cluster
+	// with a single log it never campaigns, because a node with a complete copy can do so instead.
 	waited := n.now >= max(n.leaseUntil, n.yieldToCandidatesUntil)+incompleteLogWaitLeases*n.cfg.Lease
 	lastResort := waited && n.standing == Voter && n.logCount() > 1
 	// A learner must not campaign, because it may have promised the next epoch to another node and forgotten that. Any
@@ -46,7 +48,8 @@ func (n *Node) canCampaign() bool {
 		(lastResort || !n.hasIncompleteLog())
 }
 
-// hasIncompleteLog reports whether a log has discarded rounds for an unfinished catch-up, or ends below its floor.
+// hasIncompleteLog reports whether a log has discarded rounds for an unfinished catch-up, or ends before its floor, the
+// committed round that it must reach again.
 func (n *Node) hasIncompleteLog() bool {
 	for k, e := range n.latestEnds {
 		if n.promotion.catchupDiscardedRounds[k] || e.Last.Less(e.Floor) {
@@ -69,7 +72,7 @@ func (n *Node) followerTick() {
 	if !n.canCampaign() {
 		n.nextPreVoteAt = n.now + n.cfg.Heartbeat
 		if n.promiseInForce() && n.hasIncompleteLog() {
-			// Refresh the known ends: the log may have reached its floor since the last fence.
+			// Ask the logs again where they end. An incomplete log may have caught up since they last reported.
 			n.emit(FenceLogs{Epoch: n.state.Promised})
 		}
 		return
@@ -102,7 +105,8 @@ func (n *Node) sendPreVotes() {
 	}
 }
 
-// canVoteFor reports whether this node may grant id a pre-vote or a promise, and the reason if not.
+// canVoteFor reports whether this node may grant a pre-vote or a promise to the given node. If not, it also returns the
+// reason.
 func (n *Node) canVoteFor(id NodeID) (Reason, bool) {
 	switch {
 	case n.standing == Learner || !n.canParticipate():
@@ -113,14 +117,14 @@ func (n *Node) canVoteFor(id NodeID) (Reason, bool) {
 		// before it campaigns.
 		return LeaseRuns, false
 	case (n.role == leader || n.role == elected) && n.now < n.LeaseEnd():
-		// This node is part of the majority behind its own lease.
+		// This node's own leader lease is still valid, and that lease relies on this node not voting for another.
 		return LeaseRuns, false
 	}
 	return 0, true
 }
 
-// abstainReason returns NoVote if this node cannot campaign now or is letting others go first, and otherwise 0. It
-// accompanies a granted vote, so that the candidate does not defer to this node.
+// notCampaigningReason returns NoVote if this node cannot campaign now or is letting others go first, and otherwise 0.
+// The result is sent with a granted vote, and tells the candidate not to wait for this node to campaign instead.
 func (n *Node) abstainReason() Reason {
 	if n.resigned || n.lacksMetadata || n.now < n.yieldToCandidatesUntil || n.hasIncompleteLog() {
 		return NoVote
@@ -173,14 +177,15 @@ func (n *Node) hasElectionQuorum() bool {
 		// A voter with complete logs can campaign, so leave the election to it.
 		return false
 	}
-	// A majority keeps any other node from winning this epoch. In addition, the voters in that majority must intersect
-	// every majority that may have committed a round, because a suspect's log may have lost the round. If all nodes
-	// have granted the request, the number of voters does not matter: any surviving copy is on one of the nodes.
+	// Winning needs a majority, so that no other node can win this epoch. It also needs enough voters that one of them
+	// holds each committed round; suspects do not count for this, because they may have lost rounds. If all nodes have
+	// granted the request, the number of voters does not matter, because every surviving copy is among them.
 	return granted == all || (granted >= majority(all) && voters > all-majority(all))
 }
 
 // countVotes returns how many nodes have granted the request, this one included, and how many of them are voters.
-// betterCandidate reports that this node is a suspect or has an incomplete log, while one of those voters can campaign.
+// betterCandidate is true if one of the other voters can campaign, and this node is either a suspect or has an
+// incomplete log.
 func (n *Node) countVotes() (granted, voters int, betterCandidate bool) {
 	granted = 1
 	if n.standing == Voter {
@@ -244,8 +249,8 @@ func (n *Node) broadcastResign() {
 	}
 }
 
-// campaign makes this node a candidate for the next epoch. It promises that epoch to itself first, and startPrepare
-// continues once the promise is in force.
+// campaign makes this node a candidate for the next epoch. It promises that epoch to itself first, and
+// startRequestingPromises continues once the promise is in force.
 func (n *Node) campaign() {
 	if n.hasIncompleteLog() {
 		if !n.canCampaign() {
@@ -255,7 +260,8 @@ func (n *Node) campaign() {
 		}
 		n.yieldToCandidatesUntil = n.now + 2*n.cfg.Lease // if this attempt fails, the other incomplete voter goes first
 	}
-	// becomeElected must not trust this node's end of these logs.
+	// Remember which logs are in an unfinished catch-up. They may lack earlier rounds, so becomeElected must not choose
+	// this node's copy of them.
 	n.election.logsInUnfinishedCatchup = slices.Clone(n.promotion.catchupDiscardedRounds)
 	// A peer would refuse any epoch that it has already promised.
 	e := max(n.highestEpoch, n.state.Promised) + 1
@@ -267,9 +273,10 @@ func (n *Node) campaign() {
 	n.role = candidate
 	n.election.epoch, n.election.prepareSent = e, false
 	n.election.deadline = n.now + n.promiseTimeout()
-	// Turn the resend timer off until startPrepare has sent the first PREPARE.
+	// Turn the resend timer off until startRequestingPromises has sent the first PREPARE.
 	n.election.resendRequestsAt = n.election.deadline
-	// Pre-votes bind nobody and carry no ends, so they must not count as promises.
+	// Forget the responses to the pre-vote. They are not binding and do not say where the peers' logs end, so they must
+	// not count as promises.
 	for i := range n.peers {
 		n.peers[i].respondedToCampaign, n.peers[i].voteGranted = false, false
 	}
@@ -280,8 +287,9 @@ func (n *Node) campaign() {
 // with each of the first three failures, so that nodes with slow disks can elect a leader too.
 func (n *Node) promiseTimeout() time.Duration { return n.cfg.Lease << min(n.failedCampaigns, 3) }
 
-// startPrepare asks the peers for their promises. The candidate's own promise is durable by now, so it cannot give this
-// epoch to another node after a crash. Its logs are fenced, so its own ends are valid for the election.
+// startRequestingPromises asks the peers for their promises. The candidate's own promise is durable by now, so it
+// cannot give this epoch to another node after a crash. Its logs already refuse older epochs, so the positions at which
+// they end are valid for the election.
 func (n *Node) startPrepare() {
 	n.election.prepareSent = true
 	n.election.deadline = n.now + n.promiseTimeout()
@@ -295,7 +303,8 @@ func (n *Node) startPrepare() {
 	n.sendPrepares()
 }
 
-// sendPrepares sends PREPARE to the peers that have not responded, except one that is still delayed.
+// sendPrepares sends PREPARE to the peers that have not responded. It skips election.delayedPreparePeer until that
+// peer's delay is over.
 func (n *Node) sendPrepares() {
 	n.election.resendRequestsAt = n.now + n.cfg.Heartbeat
 	for i := range n.peers {
@@ -318,14 +327,14 @@ func (n *Node) electionTick() {
 	}
 }
 
-// sendRefusal rejects a request that was made for the epoch in asked. The response carries the epoch that this node has
-// promised.
+// sendRefusal rejects a peer's request. The parameter asked is the request's epoch. The response carries the epoch that
+// this node has promised.
 func (n *Node) sendRefusal(to NodeID, asked Epoch, why Reason) {
 	n.send(to, Message{Kind: KindRefuse, Epoch: n.state.Promised, Session: uint64(asked), Reason: why})
 }
 
 // onPrepare handles a candidate's request for a promise. Unlike in Raft, the candidate's logs are not compared with
-// this node's: the promise reports the ends, and the winner fetches what it lacks.
+// this node's: the promise says where this node's logs end, and the winner fetches what it lacks.
 func (n *Node) onPrepare(from NodeID, m Message) {
 	promised := m.Epoch == n.state.Promised && n.state.Candidate == from
 	if mutant.Is("two-promises-one-epoch") && m.Epoch == n.state.Promised && n.role == follower {
@@ -333,7 +342,8 @@ func (n *Node) onPrepare(from NodeID, m Message) {
 		n.continueAfterPromise()
 		return
 	}
-	// Promises never go back, and an epoch goes to one candidate only. That is why it has at most one leader.
+	// Refuse an older epoch, and an epoch that was promised to another candidate. This rule is why an epoch has at most
+	// one leader.
 	if m.Epoch < n.state.Promised || (m.Epoch == n.state.Promised && !promised) {
 		n.sendRefusal(from, m.Epoch, StaleEpoch)
 		return
@@ -356,7 +366,8 @@ func (n *Node) onPrepare(from NodeID, m Message) {
 
 // onPromise counts a peer's promise for this node's current campaign.
 func (n *Node) onPromise(p *peerState, m Message) {
-	// A promise of another epoch is useless: the peer may have acknowledged more rounds since it reported those ends.
+	// Ignore a promise for another epoch. The peer may have acknowledged more rounds since it reported where its logs
+	// end.
 	if n.role != candidate || !n.election.prepareSent || m.Epoch != n.election.epoch || p.voteGranted {
 		return
 	}
@@ -398,9 +409,9 @@ func (n *Node) onRefuse(p *peerState, m Message) {
 	}
 }
 
-// becomeElected runs once a quorum has promised. For each log it picks the highest end among the promises, since that
-// log holds every committed round (see the package comment). It abandons the election if the promises show that rounds
-// would be lost all the same.
+// becomeElected runs once a quorum has promised. For each log it picks the promising node whose copy ends last, because
+// that copy holds every committed round (see the package comment). It abandons the election if the promises show that
+// even that copy lacks committed rounds.
 func (n *Node) becomeElected() {
 	if granted, _, _ := n.countVotes(); granted < majority(len(n.cfg.Nodes)) {
 		invariant.Fail("replica.elected_by_majority", "epoch", n.election.epoch, "promises", granted,
@@ -429,21 +440,22 @@ func (n *Node) becomeElected() {
 			if best.Last.Less(end.Last) || (n.election.logsInUnfinishedCatchup[k] && best.Last == end.Last) {
 				*best, n.election.fetchSources[k] = end, p.id
 			}
-			// A node that is catching up knows of committed rounds that its end does not show.
+			// Track the highest floor, a committed round that the new leader must have. A node that is catching up can
+			// have a floor beyond the end of its own log.
 			if floor.Less(end.Floor) {
 				floor = end.Floor
 			}
 		}
 		if n.standing != Voter && best.Last == (Point{}) {
-			// Every leader flushes an opening round, so an empty log on all nodes suggests that the data was lost or
-			// quarantined. An operator must decide whether to continue without it.
+			// Every leader begins by writing a round to each log, so an empty log on all nodes suggests that the data
+			// was lost or quarantined. An operator must decide whether to continue without it.
 			n.reportDataLost()
 			n.abandonElection()
 			return
 		}
-		// If the highest end is below a floor, all the promised logs may lack a committed round. Give up, since a later
-		// attempt may reach a node that has the round. Also give up if this node's log is in an unfinished catch-up and
-		// no peer's log is at least as long, because such a log may lack rounds before its end.
+		// Give up if the best copy ends before a round that some node knows to be committed. A later attempt may reach
+		// a node that has the round. Also give up if the best copy is this node's own and is in an unfinished catch-up,
+		// because such a copy may lack earlier rounds.
 		if best.Last.Less(floor) || (n.election.logsInUnfinishedCatchup[k] && n.election.fetchSources[k] == n.cfg.Self) {
 			n.emit(Event{What: EventLosingElection, Peer: n.election.fetchSources[k], Epoch: n.election.epoch, Log: k,
 				Code: protocol.CodeUncleanElectionRejected})
@@ -462,8 +474,8 @@ func (n *Node) becomeElected() {
 	n.fetchMissingRounds()
 }
 
-// fetchMissingRounds requests each log whose highest end is on a peer. Heartbeats keep the peers from electing another
-// node meanwhile.
+// fetchMissingRounds requests the missing rounds of each log in which a peer is ahead of this node. Heartbeats keep the
+// peers from electing another node meanwhile.
 func (n *Node) fetchMissingRounds() {
 	n.election.deadline = n.now + n.cfg.FetchTimeout
 	for k, best := range n.election.highestPromisedEnds {
@@ -484,8 +496,8 @@ func (n *Node) fetchMissingRounds() {
 	n.leadIfFetched()
 }
 
-// leadIfFetched starts leading once no log is missing rounds. An opening round sealed any earlier could take the index
-// of a committed round.
+// leadIfFetchesComplete starts leading once no log is missing rounds. If this node wrote its first round any earlier,
+// that round could take the index of a committed one.
 func (n *Node) leadIfFetched() {
 	for _, m := range n.election.logsStillFetching {
 		if m {
@@ -498,7 +510,8 @@ func (n *Node) leadIfFetched() {
 // Fetches reports whether this node was elected in epoch and is still fetching rounds.
 func (n *Node) Fetches(epoch Epoch) bool { return n.role == elected && epoch == n.election.epoch }
 
-// Fetching reports that a fetch is making progress, which gives it another FetchTimeout.
+// Fetching tells an elected node that its fetch of missing rounds is making progress. That restarts
+// Config.FetchTimeout.
 func (n *Node) Fetching(now time.Duration, epoch Epoch) {
 	n.advanceClock(now)
 	if n.role == elected && epoch == n.election.epoch {
@@ -507,13 +520,13 @@ func (n *Node) Fetching(now time.Duration, epoch Epoch) {
 	n.maybeHandOverAndEmitState()
 }
 
-// Fetched reports that the rounds which FetchLog requested are durable on this node. end is the log's new end.
+// Fetched tells the node that the rounds which FetchLog requested are durable on this node. end is the log's new end.
 func (n *Node) Fetched(now time.Duration, epoch Epoch, log int, end End) {
 	n.advanceClock(now)
-	// Ignore the result of an abandoned election, whose chosen end no longer applies.
+	// Accept the result only if it belongs to the current election and this log is still being fetched.
 	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.logsStillFetching) &&
 		n.election.logsStillFetching[log] {
-		// Anything short of the chosen end may lack a committed round.
+		// If the log still ends before the best copy among the promises, it may lack a committed round.
 		if end.Last.Less(n.election.highestPromisedEnds[log].Last) {
 			n.abandonAfterFailedFetch(log)
 		} else {
@@ -524,7 +537,7 @@ func (n *Node) Fetched(now time.Duration, epoch Epoch, log int, end End) {
 	n.maybeHandOverAndEmitState()
 }
 
-// FetchFailed reports that a fetch cannot be completed. The node abandons the election.
+// FetchFailed tells the node that a fetch of missing rounds cannot be completed. The node abandons the election.
 func (n *Node) FetchFailed(now time.Duration, epoch Epoch, log int) {
 	n.advanceClock(now)
 	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.logsStillFetching) {

@@ -41,7 +41,7 @@ func (u Unfitness) String() string {
 var ErrNomineeUnfit = errors.New("is unfit to lead")
 
 const (
-	// unfitCampaignDelayLeases is how long an unfit node that could win an election waits for a fit node to campaign
+	// unfitDelayLeaseMultiple is how long an unfit node that could win an election waits for a fit node to campaign
 	// instead, as a multiple of Config.Lease.
 	unfitCampaignDelayLeases = 3
 	// The pause between two handovers by unfit leaders doubles from minUnfitBackoff to maxUnfitBackoff. It grows
@@ -58,8 +58,9 @@ type fitness struct {
 	// deferCampaignUntil is the time until which this unfit node lets the other nodes campaign first. It is 0 if that
 	// wait has not begun.
 	deferCampaignUntil time.Duration
-	// lastHandoverAt is when this node last saw an unfit leader, itself or another, hand over. handoverBackoff is the
-	// pause from then until this node may hand over for being unfit. It is 0 before the first handover.
+	// lastHandoverAt is the last time that an unfit leader handed over, whether that was this node or another. For
+	// handoverBackoff after that time, this node does not hand over for being unfit. The backoff is 0 before the first
+	// handover.
 	lastHandoverAt, handoverBackoff time.Duration
 	// failedNominee is the last nominee that did not take over.
 	failedNominee NodeID
@@ -77,9 +78,9 @@ func (f *fitness) handoverDue(now time.Duration) bool {
 	return f.unfitReasons != 0 && now >= f.lastHandoverAt+f.handoverBackoff
 }
 
-// deferCampaign reports whether a node that has won a pre-vote must wait until deferCampaignUntil, and starts that
-// wait. The wait begins with the pre-vote and not with the end of the lease, because until then the fit nodes may have
-// had no majority either.
+// startOrContinueCampaignDelay reports whether this node must let fit nodes campaign first, although it has won a
+// pre-vote. The first call on an unfit node starts that wait. The wait does not start earlier, at the end of the old
+// leader's lease, because the fit nodes may have lacked a majority until now.
 func (f *fitness) deferCampaign(now, lease time.Duration) bool {
 	if f.unfitReasons == 0 {
 		return false
@@ -127,8 +128,8 @@ func (n *Node) handOverIfUnfit() {
 	}
 }
 
-// resignUnfit steps down in favor of to. The third node is released from its lease too, because this node may be unable
-// to vote if it has a stalled loop.
+// resignBecauseUnfit steps down in favor of the given peer. The third node is released from its lease too, because this
+// node may be unable to vote if it has a stalled loop.
 func (n *Node) resignUnfit(to *peerState) {
 	n.sawResignation, n.resignationAt = true, n.now
 	n.fitness.noteHandover(n.now)

@@ -6,7 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/invariant"
 )
 
-// onLeaderMessage handles a heartbeat or INSTALL, which only the winner of an epoch sends.
+// onLeaderMessage handles a heartbeat or an INSTALL, the request to follow a new leader. Only the winner of an epoch
+// sends these messages.
 func (n *Node) onLeaderMessage(from NodeID, m Message) {
 	if m.Epoch < n.state.Promised {
 		// The refusal carries the later epoch, which makes the old leader step down.
@@ -31,7 +32,8 @@ func (n *Node) onLeaderMessage(from NodeID, m Message) {
 	if m.Kind == KindInstall {
 		n.pendingInstallSessionID, n.installAckPending = m.Session, true
 		n.failedFetchPeer = 0 // another node has fetched everything and leads, so the failure no longer matters
-		// The logs may have grown since the last fence, so read their ends again before responding.
+		// The logs may have grown since they last reported their ends. Emit FenceLogs to get fresh ends before
+		// responding.
 		if following && !n.installAckAwaitsFence {
 			n.installAckAwaitsFence = true
 			n.emit(FenceLogs{Epoch: m.Epoch})
@@ -43,8 +45,8 @@ func (n *Node) onLeaderMessage(from NodeID, m Message) {
 	}
 }
 
-// followClaimedLeader starts following, and responds to a pending INSTALL. The leader's epoch is durable here and the
-// logs are fenced.
+// followAnnouncedLeader starts following, and responds to a pending INSTALL. When it is called, this node has persisted
+// the leader's epoch, and its logs refuse older epochs.
 func (n *Node) followClaimedLeader() {
 	if n.leader != n.claimedLeader {
 		n.leader = n.claimedLeader
@@ -75,7 +77,8 @@ func (n *Node) emitFollow() {
 func (n *Node) onHeartbeat(from NodeID, m Message) {
 	n.leaseUntil, n.leaseHolder = max(n.leaseUntil, n.now+n.cfg.Lease), from
 	n.nextPreVoteAt = n.leaseUntil + n.cfg.electionDelay(0)
-	// Until the epoch is in force here, the lease above holds off elections, but the leader must not count on it.
+	// Do not acknowledge the heartbeat before this node follows the sender. The lease granted above already holds off
+	// elections, but the leader must not rely on it yet.
 	if n.leader != from {
 		return
 	}
@@ -84,7 +87,8 @@ func (n *Node) onHeartbeat(from NodeID, m Message) {
 		n.nextDamageHandoverAt, n.damageHandoverBackoff = 0, 0
 	}
 	if len(m.Commits) > 0 {
-		// Commit indexes show that the sender really leads. An elected node may yet fail to fetch what it lacks.
+		// Only a node that really leads sends commit indexes. One that is merely elected may still fail to fetch the
+		// rounds that it lacks.
 		n.fitness.deferCampaignUntil = 0
 		n.emit(LeaderCommits{Epoch: m.Epoch, Commits: m.Commits})
 	}
@@ -93,7 +97,8 @@ func (n *Node) onHeartbeat(from NodeID, m Message) {
 		Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.standing,
 		Space: n.diskSpace, Unfit: n.fitness.unfitReasons, Reason: reason,
 	})
-	// A target for an earlier instance may predate commits that relied on data this node has since lost.
+	// Accept a promotion target only if it was chosen for this node's current Instance. An older target may not cover
+	// all the data that this node has lost.
 	if m.Confirmed && m.Instance == n.instance {
 		n.setPromotionTarget(m.Ends)
 	}
@@ -106,7 +111,7 @@ func (n *Node) onResign(from NodeID, m Message) {
 		return
 	}
 	n.sawResignation, n.resignationAt = !m.Nominated || m.Unfit != 0, n.now
-	// A reason means that the leader's files are damaged; see Relieve.
+	// A RESIGN carries a Reason only if the leader's files are damaged; see Relieve.
 	if m.Reason != 0 {
 		n.replacedDamagedLeader, n.replacedDamagedLeaderAt = true, n.now
 		if n.fitness.unfitReasons != 0 {

@@ -14,17 +14,18 @@ import (
 // a formed cluster joins as a voter if it has persisted that id, and as a learner if it is empty.
 //
 // A late message must not make a node that was wiped after the formation look like an original member. A response
-// therefore names the instance that asked, and KindForm names the instance that responded to the probe.
+// therefore carries the Instance of the node that asked, and KindForm carries the Instance of the node that responded
+// to the probe.
 type formation struct {
 	nextProbeAt       time.Duration
 	peerReports       []formationReport // in the order of Node.peers
 	stagePersistToken uint64            // the token of the Persist that stores the newest stage
-	// The node and instance to send KindFormAck to once that state is durable.
+	// The node and instance to which KindFormAck is sent once the newest stage is durable.
 	pendingAckNode     NodeID
 	pendingAckInstance Instance
 }
 
-// formationReport is what a peer last reported about its stage.
+// formationReport is what a peer last reported about its progress in forming the cluster.
 type formationReport struct {
 	received                 bool
 	stage                    Stage
@@ -36,11 +37,13 @@ type formationReport struct {
 	logCountConflictReported bool // EventLogsDiffer was already emitted for this peer
 }
 
-// formationMessage returns a message about this node's stage; to is the other node's instance, if that is known.
+// formationMessage returns a message that reports this node's formation stage. The parameter to is the receiver's
+// Instance, or 0 if that is unknown.
 func (n *Node) formationMessage(k Kind, to Instance) Message {
 	m := Message{Kind: k, Stage: n.stage(), Cluster: n.state.Cluster, Logs: n.state.Logs, Instance: n.instance, Session: uint64(to)}
 	if m.Stage == Empty {
-		// Older versions do not know Confirmed here, and send and expect 1 from a node that requires nothing.
+		// Confirmed tells whether this node requires a number of logs. A node without a requirement sends Logs = 1,
+		// because older versions ignore Confirmed and expect that value.
 		m.Logs, m.Confirmed = 1, n.cfg.LogsRequired
 		if n.cfg.LogsRequired {
 			m.Logs = uint16(n.cfg.Logs)
@@ -124,7 +127,7 @@ func (n *Node) onFormClusterRequest(from NodeID, m Message) {
 	}
 }
 
-// persistStage moves to the next formation stage and persists it.
+// persistFormationStage moves to the next formation stage and persists it.
 func (n *Node) persistStage(s Persistent) {
 	s.Level = max(s.Level, n.state.Level)
 	n.state = s
@@ -240,7 +243,8 @@ func (n *Node) onStagePersisted() {
 	n.standing = standingOf(n.state)
 	n.highestEpoch = max(n.highestEpoch, n.state.Promised)
 	if !n.state.Learner || n.leaseUntil < n.now {
-		// Only a node that lost its data can have granted a lease before it started, so only a learner waits.
+		// End the wait that New began in case this node had granted a lease before it started. Only a learner keeps
+		// waiting, because it may have granted one before it lost its data.
 		n.leaseUntil = n.now
 	}
 	n.nextPreVoteAt = n.leaseUntil + n.cfg.electionDelay(0)

@@ -16,8 +16,8 @@ type Progress struct {
 	Leading               bool
 	Last, Flushed, Commit Index
 	Acked                 Index // what a follower acknowledges; see Log.Ack
-	// Complete means that the log counts as up to date. That is true if the log leads. It is also true if the log has
-	// reached its leader's commit index, and has not since been found Behind, suspended or put in Doubt.
+	// Complete means that the log counts as up to date. A leading log always does. A follower's log does once it has
+	// reached the leader's commit index, until Log.Behind, Log.Suspend or Log.Doubt revokes that.
 	Complete bool
 	// Diverged means that a leader's log conflicts with a committed round of this one. That is permanent.
 	Diverged bool
@@ -34,7 +34,7 @@ type PeerProgress struct {
 	LagBytes uint64
 }
 
-// Progress fills in p, reusing its slice.
+// Progress fills in p with the log's current state, reusing the slice p.Peers.
 func (l *Log) Progress(p *Progress) {
 	_, acked := l.Ack()
 	*p = Progress{Epoch: l.epoch, Leading: l.leading, Last: l.epochRuns.lastIndex, Flushed: l.flushedIndex, Commit: l.commitIndex, Acked: acked, Complete: l.leading || l.reachedLeaderCommit, Diverged: l.diverged, Peers: p.Peers[:0]}
@@ -45,7 +45,7 @@ func (l *Log) Progress(p *Progress) {
 		q := &l.peers[i]
 		pp := PeerProgress{Node: q.node, Instance: q.instance, Voter: q.voter, Flushed: q.flushedIndex}
 		if q.diverged {
-			// This matches no instance, so a diverged follower is never sent a promotion target.
+			// Report the invalid instance 0, so that a diverged follower is never promoted to voter.
 			pp.Instance = 0
 		}
 		p.Peers = append(p.Peers, pp)
@@ -56,11 +56,11 @@ func (l *Log) Progress(p *Progress) {
 type leadership struct {
 	electedAt            time.Duration // when this node was elected
 	nextHeartbeatAt      time.Duration
-	openingRoundsApplied bool // the opening rounds are committed and applied
+	openingRoundsApplied bool // this leader's first round in every log is committed and applied
 	serving              bool
 	hasServed            bool    // it has served in this epoch before
 	readOnly             bool    // serving has not begun, or has stopped; see updateServing
-	probeRoundsPending   bool    // ProbeLogs was emitted and Probed is outstanding
+	probeRoundsPending   bool    // ProbeLogs was emitted, and Node.Probed has not been called yet
 	resumeAfterCommitOf  []Index // per log, the probe round that must commit before serving resumes
 	logs                 []logState
 	nominee              nomination
@@ -70,7 +70,7 @@ type leadership struct {
 	fullDiskNodes, scratchFullDiskNodes []NodeID
 }
 
-// logState is what a leader's Node knows of a log.
+// leaderLogProgress is what a leader's Node knows of a log.
 type logState struct {
 	progressKnown          bool
 	lastIndex, commitIndex Index
@@ -78,7 +78,7 @@ type logState struct {
 	awaitingCommitSince    time.Duration
 }
 
-// peerLog is what a leader's Node knows of a follower's log.
+// followerLogProgress is what a leader's Node knows of a follower's log.
 type peerLog struct {
 	instance Instance
 	voter    bool
@@ -107,7 +107,7 @@ func (n *Node) initLeadership() {
 	n.sendHeartbeats()
 }
 
-// becomeLeader makes an elected node the leader, once it holds the highest end of every log.
+// becomeLeader makes an elected node the leader, once it has fetched every round that it lacked.
 func (n *Node) becomeLeader() {
 	if n.election.epoch != n.state.Promised || n.state.Candidate != n.cfg.Self {
 		invariant.Fail("replica.lead_in_promised_epoch", "epoch", n.election.epoch, "promised", n.state.Promised,
@@ -116,8 +116,8 @@ func (n *Node) becomeLeader() {
 	n.role = leader
 	n.failedCampaigns, n.fitness.deferCampaignUntil = 0, 0
 	if n.standing != Voter {
-		// All nodes promised, so this one now has everything that is left. It need not wait for the write: if it
-		// crashes first, it restarts as a suspect.
+		// Become a voter. A suspect wins only with promises from all nodes, so it now has all surviving data. It need
+		// not wait until the change is durable: if it crashes first, it restarts as a suspect.
 		n.state.Suspect, n.standing = false, Voter
 		n.persist()
 	}
@@ -134,7 +134,8 @@ func (n *Node) sendInstall(p *peerState) {
 	n.send(p.id, Message{Kind: KindInstall, Epoch: n.state.Promised, Session: p.installSessionID})
 }
 
-// resetInstallSession ends the session with a peer. The peer must report its ends again before it gets more rounds.
+// resetFollowerSession makes a follower join this leader again. It must report where its logs end before it gets more
+// rounds.
 func (n *Node) resetInstallSession(p *peerState) {
 	if p.installAcked {
 		n.emit(PeerLeft{Peer: p.id})
@@ -166,11 +167,11 @@ func (n *Node) leaderTick() {
 }
 
 const (
-	// stepDownAfterQuorumTimeouts is how long commits must stall before the leader steps down, as a multiple of
+	// stepDownQuorumTimeoutMultiple is how long commits must stall before the leader steps down, as a multiple of
 	// Config.QuorumTimeout.
 	stepDownAfterQuorumTimeouts = 5
-	// noCampaignAfterStallLeases is how long a leader that stepped down because commits stalled stays out of elections,
-	// as a multiple of Config.Lease.
+	// stallPauseLeaseMultiple is how long a leader that stepped down because commits stalled stays out of elections, as
+	// a multiple of Config.Lease.
 	noCampaignAfterStallLeases = 5
 )
 
@@ -181,7 +182,7 @@ func (n *Node) commitsStalled() bool {
 	if n.role != leader || len(n.peers) == 0 || n.now < n.nextStallStepDownAt || n.diskSpace.Full {
 		return false
 	}
-	since := time.Duration(0) // when the later of the two joined
+	since := time.Duration(0) // when the last follower joined
 	for i := range n.peers {
 		p := &n.peers[i]
 		if !p.installAcked || p.standing != Voter || p.diskSpace.Full || n.now-p.lastHeardAt > n.cfg.Lease {
@@ -228,9 +229,9 @@ func (n *Node) sendHeartbeats() {
 }
 
 // mayStopVotingForRepair reports whether follower i may become non-voting in order to repair its data. That requires
-// the other follower to be in sync. Two damaged followers must not stop voting at once, so they take turns, each one
-// lease long. Permission is given only in the first half of a turn, so that the leader learns whether it was used
-// before the next turn begins.
+// the other follower to be in sync. The followers get this permission in alternating periods of one lease each, so that
+// two damaged ones never stop voting at once. It is given only in the first half of a period, so that the leader learns
+// whether it was used before the next period begins.
 func (n *Node) mayStopVotingForRepair(i int) bool {
 	turn, at := int64(n.now/n.cfg.Lease), n.now%n.cfg.Lease
 	return n.role == leader && int(turn%int64(len(n.peers))) == i && at < n.cfg.Lease/2 && n.peersInSync(&n.peers[i])
@@ -257,7 +258,8 @@ func (n *Node) LeaseEnd() time.Duration {
 	return start + n.cfg.leaderLeaseDuration()
 }
 
-// leaseStart returns the latest sending time at which a majority, including this node, has renewed the lease.
+// leaseStart returns when the newest heartbeat was sent that a majority has acknowledged, counting this node. The
+// second result is false if there is no such heartbeat.
 func (n *Node) leaseStart() (time.Duration, bool) {
 	if n.role != leader && n.role != elected {
 		return 0, false
@@ -285,7 +287,8 @@ func (n *Node) Serving(now time.Duration) bool {
 	return n.leadership.serving && now < n.LeaseEnd()
 }
 
-// onInstallAck joins a peer to the logs, with the instance, standing and ends that it reports.
+// onInstallAck handles a peer's agreement to follow this leader. It tells the logs where the peer's copies end and
+// whether the peer is a voter.
 func (n *Node) onInstallAck(p *peerState, m Message) {
 	// A response from an earlier session may describe data that the peer has since lost.
 	if n.role != leader || m.Epoch != n.state.Promised || m.Session != p.installSessionID || p.installAcked || m.Instance == 0 {
@@ -330,18 +333,18 @@ func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 	}
 }
 
-// preparePromotion chooses the promotion target of a non-voting follower, and reports whether it may be sent.
+// choosePromotionTarget chooses the promotion target of a non-voting follower, and reports whether it may be sent.
 //
-// The target is where the leader's logs ended at a time when all of them treated that instance as non-voting. Any round
-// whose commit relied on data that the follower has lost is at or below the target, and later commits do not rely on
-// the follower while it is non-voting. Once it has flushed the target, its ends can be trusted again.
+// The target is the position in each log that the follower must flush before it may vote again. It is where the
+// leader's logs ended once all of them had stopped counting the follower's flushes. Every commit that relied on data
+// which the follower has lost is therefore at or before the target.
 func (n *Node) preparePromotion(p *peerState) bool {
 	if p.standing == Voter || n.role != leader {
 		return false
 	}
 	for k := range p.logs {
-		// Logs run on their own goroutines. One that has not seen the new instance may still commit with the old one's
-		// flushes.
+		// Wait until every log knows the follower's new Instance as non-voting. The logs run on their own goroutines,
+		// and one that does not know it yet may still count the follower's earlier flushes toward a commit.
 		if !n.leadership.logs[k].progressKnown || p.logs[k].instance != p.instance || p.logs[k].voter {
 			p.promotionTarget = nil
 			return false
@@ -354,15 +357,15 @@ func (n *Node) preparePromotion(p *peerState) bool {
 			p.promotionTarget[k].Last = Point{Epoch: n.state.Promised, Index: n.leadership.logs[k].lastIndex}
 		}
 	}
-	// A learner may have promised a later epoch and forgotten it, and must not then help this leader to commit. With
-	// three nodes, only the third node could still win with that promise. It would have persisted the epoch first, and
-	// would refuse this leader's heartbeats. A learner cannot renew the lease, so a renewal sent since the target was
-	// chosen came from the third node, and rules that out.
+	// Send the target only after the lease was renewed by a heartbeat sent since the target was chosen. This guards
+	// against a learner that has promised a later epoch and forgotten it. Only the third node could still win with that
+	// promise, and it would then refuse this leader's heartbeats. A learner cannot renew the lease, so the renewal came
+	// from the third node, which shows that it has no later epoch.
 	start, ok := n.leaseStart()
 	return ok && start >= p.promotionTargetAt && n.now < start+n.cfg.leaderLeaseDuration()
 }
 
-// Progress takes a log's report. p is borrowed.
+// Progress gives the node the current state of one log. It does not keep p.
 func (n *Node) Progress(now time.Duration, log int, p *Progress) {
 	n.advanceClock(now)
 	// Divergence is permanent, so it counts whichever epoch the report is from.
@@ -417,7 +420,7 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 	}
 }
 
-// Opened reports that the opening rounds of all logs are committed and applied, so clients can be served.
+// Opened tells a new leader that its first round in every log is committed and applied, so clients can be served.
 func (n *Node) Opened(now time.Duration, epoch Epoch) {
 	n.advanceClock(now)
 	if n.role == leader && epoch == n.state.Promised {
@@ -426,7 +429,8 @@ func (n *Node) Opened(now time.Duration, epoch Epoch) {
 	n.maybeHandOverAndEmitState()
 }
 
-// Probed reports the indexes of the rounds that ProbeLogs asked for, per log. lasts is handed over.
+// Probed tells the node the index of the empty round that each log has written for ProbeLogs. The node takes ownership
+// of the slice lasts.
 func (n *Node) Probed(now time.Duration, epoch Epoch, lasts []Index) {
 	n.advanceClock(now)
 	if n.role == leader && epoch == n.state.Promised && n.leadership.probeRoundsPending && len(lasts) == n.logCount() {
@@ -444,7 +448,8 @@ func (n *Node) stopServing(why StopReason) {
 }
 
 // maybeHandOverAndEmitState hands over the leadership if that is due, and emits any change in serving, free space or
-// quorum state. Inputs call it last. A handover changes the role, hence the repeated checks.
+// quorum state. Node's exported methods call it as their last step. The role is checked repeatedly because a handover
+// changes it.
 func (n *Node) maybeHandOverAndEmitState() {
 	if n.role == leader {
 		n.handOverIfFull()
@@ -487,8 +492,8 @@ func (n *Node) updateServing() {
 	}
 }
 
-// needsProbeRoundsToResume reports whether probe rounds must commit before this leader serves. They are not needed the
-// first time that it serves, because the opening rounds have just shown that writes commit.
+// needsProbeRoundsToResume reports whether an empty test round must commit in every log before this leader serves. They
+// are not needed the first time that it serves, because the opening rounds have just shown that writes commit.
 func (l *leadership) needsProbeRoundsToResume() bool { return l.hasServed }
 
 func (l *leadership) probeRoundsCommitted() bool {
@@ -520,7 +525,7 @@ func (l *leadership) commitOverdue(now, timeout time.Duration) bool {
 	return false
 }
 
-// exceedsSoftGap reports whether a follower counts as lagging: it has been silent for longer than Config.SoftGap, or
+// exceedsLagLimits reports whether a follower counts as lagging: it has been silent for longer than Config.SoftGap, or
 // one of its logs is more than Config.SoftGap or Config.SoftGapBytes behind the leader's.
 func (p *peerState) exceedsSoftGap(now time.Duration, cfg *Config) bool {
 	if now-p.lastHeardAt > cfg.SoftGap {

@@ -12,9 +12,9 @@ import (
 // supports.
 //
 // A level is first persisted by the leader (RaiseLevel) or by the node that forms the cluster. Any other node persists
-// it when it hears of it, and follows no new leader until that write is durable. Messages from a binary below the level
-// are ignored. The host writes data of a level only once ClusterLevel has reached it, so no disk holds such data
-// without a state file that older binaries refuse.
+// it when it hears of it, and follows no new leader until that write is durable. Messages from a binary that does not
+// support the level are ignored. The host uses a level's formats only once ClusterLevel has reached it. So every disk
+// that holds such data also has a state file that older binaries refuse to open.
 
 // featureLevelTable tracks the feature levels of all nodes.
 type featureLevelTable struct {
@@ -31,14 +31,16 @@ func (t *featureLevelTable) recordPeerLevels(from NodeID, m *Message) LevelRepor
 	return t.peers[i]
 }
 
-// onPersisted notes that the writes up to token are durable. level is the one that was last written.
+// onPersisted records that every Persist up to token is durable. The parameter level is the feature level in the newest
+// Persist.
 func (t *featureLevelTable) onPersisted(token uint64, level uint16) {
 	if token >= t.levelPersistToken {
 		t.ownDurableLevel = max(t.ownDurableLevel, level)
 	}
 }
 
-// highestSupportedByAll returns the highest level that every node is known to support, given this node's.
+// highestSupportedByAll returns the highest level that every node is known to support. The parameter own is the highest
+// level that this node supports.
 func (t *featureLevelTable) highestSupportedByAll(own uint16) uint16 {
 	level := own
 	for _, p := range t.peers {
@@ -62,7 +64,8 @@ type LevelReport struct {
 	// Persisted is the level on its disk and Supported the highest that its binary knows. Both are 0 if it has not
 	// been heard from.
 	Persisted, Supported uint16
-	// Reachable reports whether it was heard from within a lease. Only a leader hears from every node.
+	// Reachable is set if a message from the node has arrived within the last Config.Lease. Only a leader hears from
+	// every node.
 	Reachable bool
 }
 
@@ -76,7 +79,8 @@ func (n *Node) acceptFeatureLevels(p *peerState, m *Message) bool {
 	if heard.Supported < n.state.Level || heard.Persisted > levelOrBase(n.cfg.MaxLevel) {
 		return false
 	}
-	// Only formation messages name a cluster, and only they can come from another one.
+	// Adopt the sender's level only if the sender is in this node's cluster. Only formation messages can come from
+	// another cluster, so only their cluster id is compared.
 	if n.stage() != Empty && (m.Kind > KindFormAck || m.Cluster == n.state.Cluster) {
 		n.persistLevel(heard.Persisted)
 	}

@@ -15,8 +15,8 @@ import (
 // A Log is idle after Fence with a new epoch. After Follow, Append accepts the leader's rounds and Ack says what to
 // acknowledge. After Lead, Seal numbers this node's rounds and Next says what to send to each follower.
 //
-// An index is written again when a new leader replaces its round. Each write therefore gets a ticket, in the order in
-// which the host writes to its disk, and Flushed takes a ticket instead of an index.
+// An index is written again when a new leader replaces its round. Each write therefore gets a ticket, a number that
+// rises in the order in which the host writes to its disk. Flushed takes a ticket instead of an index.
 type Log struct {
 	self     NodeID
 	majority int
@@ -24,7 +24,7 @@ type Log struct {
 	epochRuns      epochRuns
 	flushedIndex   Index // everything up to here is durable on this node
 	commitIndex    Index
-	committedFloor Point // see SetFloor
+	committedFloor Point // a committed round that the log must reach; see SetFloor
 
 	fencedEpoch Epoch // requests of lower epochs are refused
 	epoch       Epoch // the epoch that is followed or led; 0 if idle
@@ -36,7 +36,7 @@ type Log struct {
 	// Following.
 	leaderMatchIndex    Index // the log is known to equal the leader's up to here
 	leaderCommit        Index
-	awaitsCatchupBase   bool // the log lacks its leader's base, so it accepts and acknowledges nothing; see Behind
+	awaitsCatchupBase   bool // it needs a catch-up, and accepts and acknowledges nothing; see Behind
 	suspended           bool // the log accepts and acknowledges nothing until Resume; see Suspend
 	diverged            bool // a round that must not change conflicts with the leader's
 	reachedLeaderCommit bool // see Progress.Complete
@@ -60,21 +60,21 @@ type logPeer struct {
 	node                NodeID
 	instance            Instance
 	joined              bool // its end is known, and rounds are sent to it
-	voter               bool // its flushes count; only divergence revokes that within an instance and epoch
+	voter               bool // its flushes count toward commits
 	flushedIndex        Index
 	matchIndex          Index // how far the logs were found to agree, whether or not it has flushed that
 	matchEpoch          Epoch // the epoch of the round at matchIndex; 0 if unknown
 	nextIndexToSend     Index // the next round to send
-	awaitedCatchupIndex Index // the base that it must acknowledge to get rounds again, or 0; see Skip
+	awaitedCatchupIndex Index // it gets no rounds until it acknowledges this index; 0 if none; see Skip
 	resendingUpTo       Index // rounds up to here are being resent after a REJECT
 	needsProbe          bool  // the follower has not yet been told how far the logs agree
 	respondedSinceMatch bool  // it has responded since matchIndex was set
 	diverged            bool  // it has committed a round that this log does not have
 }
 
-// NewLog returns a node's log after recovery. nodes lists all nodes, including self. committed is the newest round
-// known to be committed, and pending are the rounds after it, ascending without gaps. All of them must be durable. Both
-// slices are borrowed.
+// NewLog returns a node's log after recovery. nodes lists all nodes, including self. The parameter committed is the
+// newest round known to be committed. The parameter pending lists the later rounds, ascending without gaps. All these
+// rounds must be durable. NewLog keeps neither slice.
 func NewLog(self NodeID, nodes []NodeID, committed Point, pending []Point) (*Log, error) {
 	l := &Log{self: self, majority: majority(len(nodes)), scratchFlushedIndexes: make([]Index, 0, len(nodes))}
 	for _, n := range nodes {
@@ -102,8 +102,8 @@ func (l *Log) Last() Point {
 	return Point{Epoch: l.epochRuns.lastEpoch(), Index: l.epochRuns.lastIndex}
 }
 
-// Commit returns the highest index that is committed as far as this node knows. A leader's may be ahead of its own disk
-// (End().Last): only rounds that are flushed here too may go to the store.
+// Commit returns the highest index that is committed as far as this node knows. On a leader, that index may be ahead of
+// FlushedIndex. Only rounds that are also flushed on this node may go to the store.
 func (l *Log) Commit() Index { return l.commitIndex }
 
 // FlushedIndex returns the index up to which everything is durable on this node.
@@ -126,9 +126,9 @@ func (l *Log) End() End {
 	return end
 }
 
-// SetFloor records that p is, or may be, committed in this log, whether or not this node holds it. Every committed
-// round that a catch-up discards must be at or below p. The host persists p before it discards anything, and sets it
-// again after a restart.
+// SetFloor raises the log's floor to p. The floor is a round that may be committed, so this node helps elect no leader
+// that lacks it, even if this node lacks it too. Every committed round that a catch-up discards must be at or below p.
+// The host persists p before it discards anything, and sets it again after a restart.
 func (l *Log) SetFloor(p Point) {
 	if l.committedFloor.Less(p) {
 		l.committedFloor = p
@@ -138,15 +138,16 @@ func (l *Log) SetFloor(p Point) {
 // EpochAt returns the epoch of the round at i, or false if i is beyond the end or its epoch has been forgotten.
 func (l *Log) EpochAt(i Index) (Epoch, bool) { return l.epochRuns.epochAt(i) }
 
-// Has reports whether the log holds that round, or has committed beyond it and forgotten its epoch.
+// Has reports whether the log holds the round p. An old committed round whose epoch the log has forgotten counts as
+// held.
 func (l *Log) Has(p Point) bool {
 	e, known := l.epochRuns.epochAt(p.Index)
 	return (known && e == p.Epoch) || (!known && p.Index <= l.commitIndex)
 }
 
-// Fence makes the log refuse everything from epochs below epoch, with immediate effect. A leader of a lower epoch stops
-// leading, and a follower of one stops accepting and acknowledging rounds. Fencing at the current epoch changes
-// nothing.
+// Fence makes the log refuse everything from epochs below the given one, with immediate effect. A leader of a lower
+// epoch stops leading, and a follower of one stops accepting and acknowledging rounds. Fencing at the current epoch
+// changes nothing.
 //
 // It returns the log's end. That excludes rounds which are still being written, which is safe because they can no
 // longer be acknowledged under a lower epoch.
@@ -154,7 +155,8 @@ func (l *Log) Fence(epoch Epoch) End {
 	if epoch > l.fencedEpoch {
 		l.fencedEpoch = epoch
 	}
-	// An idle log acknowledges nothing and counts no flushes, so the old epoch gains nothing more from this node.
+	// Stop leading or following the older epoch. The log then acknowledges nothing and counts no flushes, so it cannot
+	// help that epoch to commit.
 	if l.epoch < l.fencedEpoch && !mutant.Is("stale-epoch-taken") {
 		l.epoch, l.leading = 0, false
 	}
@@ -164,7 +166,7 @@ func (l *Log) Fence(epoch Epoch) End {
 // Follow makes the log accept rounds from the leader of epoch. The node must have persisted that epoch. Following the
 // same epoch again changes nothing.
 func (l *Log) Follow(epoch Epoch) error {
-	// Following a fenced epoch would break the promise made for a later one.
+	// Refuse an epoch that is older than the promised one, because following it would break that promise.
 	if epoch < l.fencedEpoch || epoch == 0 || (epoch == l.epoch && l.leading) {
 		return fmt.Errorf("%w: follow epoch %d (fenced at %d, leading %t)", ErrLogState, epoch, l.fencedEpoch,
 			l.leading)
@@ -199,14 +201,14 @@ func (l *Log) truncateFrom(from Index) {
 	l.epochRuns.truncateFrom(from)
 	// What is on disk at these indexes is no longer part of the log, so it must not be acknowledged.
 	l.flushedIndex = min(l.flushedIndex, from-1)
-	// Drop a range in which nothing has been written.
+	// Drop the last ticket range if no write has used it yet.
 	if n := len(l.unflushedWrites); l.unflushedWrites[n-1].firstTicket == l.lastWriteTicket+1 {
 		l.unflushedWrites = l.unflushedWrites[:n-1]
 	}
 	l.unflushedWrites = append(l.unflushedWrites, ticketRange{firstTicket: l.lastWriteTicket + 1, firstIndex: from})
 }
 
-// Flushed reports that the write with this ticket and all earlier ones are durable on this node.
+// Flushed tells the log that the write with this ticket, and all earlier writes, are durable on this node.
 func (l *Log) Flushed(ticket uint64) {
 	if ticket > l.lastWriteTicket {
 		return // this Log never issued that ticket
@@ -254,7 +256,8 @@ func (l *Log) advanceLeaderCommit() {
 	// The leader counts only for what it has flushed itself, like any other node.
 	votes := append(l.scratchFlushedIndexes[:0], l.flushedIndex)
 	for i := range l.peers {
-		// An election does not rely on a suspect's or learner's end, so a commit must not rely on its copy.
+		// Count only voters. Elections do not rely on the log of a suspect or a learner, so a commit must not rely on
+		// it either.
 		if p := &l.peers[i]; p.voter || mutant.Is("learner-votes") {
 			votes = append(votes, p.flushedIndex)
 		}
@@ -268,9 +271,9 @@ func (l *Log) advanceLeaderCommit() {
 		return
 	}
 	slices.SortFunc(votes, func(a, b Index) int { return int(int64(b) - int64(a)) })
-	// A round of an earlier epoch is not safe just because a majority has it: a log that lacks it but ends in a higher
-	// epoch could still be chosen by an election. Once a majority has a round of this epoch after it, no such log can
-	// have the highest end (figure 8 of the Raft paper).
+	// Commit only up to a round of this leader's own epoch. A round of an earlier epoch is not safe just because a
+	// majority has it, since an election could still choose a log that lacks it and ends in a higher epoch. That
+	// becomes impossible once a majority has a later round of this epoch (figure 8 of the Raft paper).
 	if n := votes[need-1]; n >= l.epochFirstIndex || mutant.Is("commit-old-epoch-by-count") {
 		if e, known := l.epochRuns.epochAt(n); n > l.commitIndex && known && e != l.epoch {
 			invariant.Fail("replica.commit_in_own_epoch", "round", Point{Epoch: e, Index: n}, "epoch", l.epoch)

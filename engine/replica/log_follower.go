@@ -17,16 +17,16 @@ const (
 	Replace
 	// Duplicate: the round is there already; write nothing.
 	Duplicate
-	// Matched: the log has the round that a probe names.
+	// Matched: the sender asked only whether the log has a certain round, and it does; write nothing.
 	Matched
 	// Gap: the preceding round is missing or different. If Verdict.Reject is set, respond REJECT with the log's end.
 	Gap
-	// Stale: the sender's epoch is over (0x6005).
+	// Stale: the sender's epoch is over (error code 0x6005).
 	Stale
 	// NotFollowing: this node doesn't follow that epoch (yet); drop the round.
 	NotFollowing
-	// Divergent: the sender's round conflicts with one that is committed here (0x6009). Nothing may be written, and the
-	// log must be quarantined.
+	// Divergent: the sender's round conflicts with one that is committed here (error code 0x6009). Nothing may be
+	// written, and the log must be quarantined.
 	Divergent
 	// Invalid: no leader sends such a round.
 	Invalid
@@ -45,22 +45,25 @@ func (k VerdictKind) String() string {
 // Verdict tells the host what to do with a round from another node.
 type Verdict struct {
 	Kind VerdictKind
-	// From is the first round to forget, with Replace.
+	// From is the index of the first round to discard. It is set if Kind is Replace.
 	From Index
-	// Ticket is to be handed to Flushed when the round is durable, with Accept and Replace.
+	// Ticket identifies the write. The host passes it to Log.Flushed once the round is durable. It is set if Kind is
+	// Accept or Replace.
 	Ticket uint64
-	// Reject, with Gap, means that the sender must be told. Of consecutive rounds that do not match, only the first
-	// sets it. With Divergent it means that the divergence was just discovered.
+	// Reject is set if the sender must be told of a Gap or Divergent verdict. In a series of such verdicts, only the
+	// first has it set, except that a probe's Gap always does.
 	Reject bool
 }
 
-// Append handles the round at point, which follows prev, from the leader of epoch. A zero point is a probe, which only
-// checks prev. commit is the leader's commit index. The arguments come from the network, and Append validates them. The
-// host writes the round if the verdict says so, and then checks Commit and Ack.
+// Append decides what to do with a round from the leader of the given epoch. The parameter point identifies the round,
+// prev identifies its predecessor, and commit is the leader's commit index. If point is zero, the call is a probe,
+// which only checks whether the log has prev. The arguments come from the network, and Append validates them. The host
+// writes the round if the verdict says so, and then checks Commit and Ack.
 func (l *Log) Append(epoch Epoch, prev, point Point, commit Index) Verdict {
 	switch {
 	case epoch < l.fencedEpoch && !(mutant.Is("stale-epoch-taken") && epoch == l.epoch):
-		// This node has promised a later epoch, whose leader relies on the end that it reported.
+		// This node has promised a later epoch and has reported where its log ends, so it must accept nothing more from
+		// an older leader.
 		return Verdict{Kind: Stale}
 	case epoch != l.epoch || l.leading || l.awaitsCatchupBase || l.suspended:
 		// Rounds are accepted only once the node has persisted their leader's epoch, and not while the log may be
@@ -94,7 +97,7 @@ func (l *Log) Append(epoch Epoch, prev, point Point, commit Index) Verdict {
 	return v
 }
 
-// Adopt is Append for a round that an elected node has fetched from the peer with the highest end.
+// Adopt is Append for a round that an elected node has fetched from the peer with the most recent log.
 func (l *Log) Adopt(prev, point Point) Verdict {
 	// The log must be idle, and the round must predate the epoch that this node is about to lead.
 	if (l.epoch != 0 && !mutant.Is("stale-epoch-taken")) || point.Index != prev.Index+1 || point.Epoch < prev.Epoch ||
@@ -106,9 +109,10 @@ func (l *Log) Adopt(prev, point Point) Verdict {
 	return v
 }
 
-// LearnCommit applies the commit index stamped in the round after prev, without accepting that round. The stamp is
-// valid whoever sent it, because a log that has prev agrees with the sealing leader's up to there. It returns false and
-// does nothing if this log lacks prev, leads or is suspended.
+// LearnCommit takes the commit index that is stored in a round, without accepting the round itself. prev identifies
+// that round's predecessor. If this log has prev, it agrees up to there with the leader that wrote the round, so the
+// index is valid whoever sent it. LearnCommit does nothing and returns false if the log lacks prev, leads or is
+// suspended.
 func (l *Log) LearnCommit(prev Point, commit Index) bool {
 	matches := l.Has(prev) || (prev.Epoch == 0 && prev.Index <= max(l.commitIndex, l.currentLeaderMatchIndex()))
 	if !matches || prev.Index > l.epochRuns.lastIndex || l.leading || l.suspended {
@@ -145,7 +149,8 @@ func (l *Log) matchRound(prev, point Point, probe bool) Verdict {
 	e, known := l.epochRuns.epochAt(point.Index)
 	switch {
 	case known && e == point.Epoch, !known, mutant.Is("no-truncation"):
-		// Keep the later rounds, which may have been acknowledged already. Only committed rounds have forgotten epochs.
+		// The log already has this round. (If its epoch is unknown, it is an old committed round.) Keep the later
+		// rounds, which may have been acknowledged already.
 		return Verdict{Kind: Duplicate}
 	case point.Index <= max(l.commitIndex, l.currentLeaderMatchIndex()):
 		// The local round is committed, or was matched with this same leader, whose log only grows.
@@ -176,15 +181,16 @@ func (l *Log) LeaderCommit(epoch Epoch, commit Index) {
 // LeaderCommitted returns the highest commit index that the current leader has reported.
 func (l *Log) LeaderCommitted() Index { return l.leaderCommit }
 
-// Doubt reports that this follower may have missed commits, as after a silence or while its disk is full. It clears
-// Progress.Complete until the log is next found to have reached the leader's commit index.
+// Doubt tells the log that this follower may have missed commits, as after a silence or while its disk is full. It
+// clears Progress.Complete until the log is next found to have reached the leader's commit index.
 func (l *Log) Doubt() { l.reachedLeaderCommit = false }
 
-// Behind checks whether this log lacks base, which is the round just before the oldest one that the leader of epoch has
-// in memory. If so, the leader cannot continue the log from memory, and the host must call Node.Behind to start a
-// catch-up. The log then accepts and acknowledges nothing, even under a later leader, until it is reopened, resumed or
-// found to have a leader's base. The catch-up may safely discard committed rounds, because they all precede base, which
-// a majority holds without this node.
+// Behind reports whether this log needs a catch-up. The parameter base is the round just before the oldest one that the
+// leader of epoch has in memory. If the log lacks base, the host must call Node.Behind to start the catch-up.
+//
+// The log then accepts and acknowledges nothing, even under a later leader. That ends when it is reopened or resumed,
+// or when another call finds that it has base. The catch-up may safely discard committed rounds, because they all
+// precede base, which a majority holds without this node.
 //
 // A suspended log counts as lacking base. If the log has base, Ack may have advanced, and the host must tell the
 // leader.
@@ -193,8 +199,8 @@ func (l *Log) Behind(epoch Epoch, base Point) bool {
 	if epoch != l.epoch || epoch == 0 || l.leading {
 		return l.awaitsCatchupBase
 	}
-	// Check the log itself, because the notice may be late. Discarding a log that has reached base since then would
-	// drop rounds that the leader has counted.
+	// Check the log itself, because the leader's notice that it lags may be outdated. Discarding a log that has reached
+	// base since then would drop rounds that the leader has counted.
 	l.awaitsCatchupBase = !l.Has(base) || l.suspended
 	l.reachedLeaderCommit = l.reachedLeaderCommit && !l.awaitsCatchupBase
 	if mutant.Is("old-notice-believed") {
@@ -219,8 +225,9 @@ func (l *Log) Resume() { l.awaitsCatchupBase, l.suspended = false, false }
 // Ack returns what a follower acknowledges with FLUSHED: up to index, the log equals the leader's and is durable. If
 // epoch is 0, nothing may be sent.
 func (l *Log) Ack() (epoch Epoch, index Index) {
-	// A fenced log must not help the old leader to commit, and no commit may rely on rounds that are about to be
-	// discarded or that conflict with the leader's.
+	// Acknowledge nothing unless the log is following normally. It must not help the leader of an older epoch to
+	// commit. Nor may a commit rely on rounds that are about to be discarded, or on rounds that conflict with the
+	// leader's.
 	if l.epoch == 0 || l.leading || l.awaitsCatchupBase || l.suspended || l.diverged {
 		return 0, 0
 	}
@@ -233,6 +240,7 @@ func (l *Log) Ack() (epoch Epoch, index Index) {
 	if mutant.Is("ack-before-flush") {
 		return l.epoch, l.leaderMatchIndex
 	}
-	// The leader may commit on this, so the rounds must be its own and must survive a crash.
+	// Acknowledge only rounds that match the leader's and are durable, because the leader may commit them on this
+	// acknowledgement.
 	return l.epoch, min(l.leaderMatchIndex, l.flushedIndex)
 }

@@ -6,14 +6,14 @@ import (
 	"github.com/mortarmq/mortarmq/internal/invariant"
 )
 
-// Stamp is what a leader writes into a round that it seals.
+// Stamp is the replication data that a leader writes into each new round; see Log.Seal.
 type Stamp struct {
 	Point  Point
 	Prev   Point // the preceding round
 	Commit Index // committed when the round was sealed
 	// Opening is set in the first round of an epoch.
 	Opening bool
-	// Ticket is to be handed to Flushed when the round is durable.
+	// Ticket identifies the write. The host passes it to Log.Flushed once the round is durable.
 	Ticket uint64
 }
 
@@ -27,8 +27,9 @@ type Send struct {
 	Commit Index
 }
 
-// Lead makes this node the log's leader in epoch. The log must durably hold everything up to the end that the election
-// chose. The caller seals the opening round next. A follower gets rounds after Join.
+// Lead makes this node the log's leader in epoch. The log must durably hold every round that the election found on the
+// other nodes. The caller must next call Seal for the epoch's first round. Rounds are sent to a follower only after
+// Join was called for it.
 func (l *Log) Lead(epoch Epoch) error {
 	// Sealing rounds in an epoch that already has some could give two different rounds the same Point.
 	if epoch < l.fencedEpoch || epoch == l.epoch || epoch <= l.epochRuns.lastEpoch() {
@@ -44,10 +45,11 @@ func (l *Log) Lead(epoch Epoch) error {
 	return nil
 }
 
-// Opening returns the index of the leader's opening round. Clients must not be served while Commit is below it.
+// Opening returns the index of the first round of this leader's epoch. Clients must not be served while Commit is below
+// it.
 func (l *Log) Opening() Index { return l.epochFirstIndex }
 
-// Seal numbers the round that the leader writes next.
+// Seal assigns the epoch and the next index to the round that the leader is about to write.
 func (l *Log) Seal() (Stamp, error) {
 	if !l.leading {
 		return Stamp{}, fmt.Errorf("%w: seal without leading", ErrLogState)
@@ -81,7 +83,8 @@ func (l *Log) Join(peer NodeID, epoch Epoch, instance Instance, voter bool, end 
 	if p.instance != instance {
 		*p = logPeer{node: peer, instance: instance}
 	}
-	// A node is demoted only with a new instance, so a non-voting report after a voting one is just late.
+	// A voter stays a voter. A node that loses its vote also gets a new instance, so a non-voting report from the same
+	// instance is merely an old message.
 	p.voter, p.resendingUpTo = p.voter || voter, 0
 	if err := l.findMatchIndex(p, end); err != nil {
 		return err
@@ -98,8 +101,8 @@ func (l *Log) findMatchIndex(p *logPeer, end End) error {
 	if last.Epoch > l.epoch {
 		return fmt.Errorf("%w: epoch %d is over, a follower has rounds of epoch %d", ErrLogState, l.epoch, last.Epoch)
 	}
-	// A leader has every round committed up to its epoch, so a conflict with the follower's committed rounds, here or
-	// below, means that one of the logs is wrong.
+	// A leader has every round committed up to its epoch, so any conflict with the follower's committed rounds means
+	// that one of the logs is wrong. This check and the next one look for such a conflict.
 	if commit > l.epochRuns.lastIndex {
 		p.markDiverged(commit)
 		return fmt.Errorf("%w: it has committed round %d, this log ends at %s", ErrDivergent, commit, l.Last())
@@ -129,7 +132,8 @@ func (l *Log) findMatchIndex(p *logPeer, end End) error {
 		}
 	}
 	if agree < p.flushedIndex {
-		// This end is older than an acknowledgment from the same instance, which still stands.
+		// The follower has acknowledged more than this report shows, so the report is outdated. Trust the
+		// acknowledgement.
 		agree, epoch = p.flushedIndex, 0
 	}
 	p.matchEpoch, p.awaitedCatchupIndex = epoch, 0
@@ -137,17 +141,18 @@ func (l *Log) findMatchIndex(p *logPeer, end End) error {
 	return nil
 }
 
-// markDiverged stops counting a follower whose committed rounds up to index conflict with this log. It is sent only a
-// probe at index, once this log is that long, so that it discovers the divergence itself.
+// markDiverged stops counting a follower whose committed rounds up to index conflict with this log. The follower gets
+// no more rounds. Once this log has reached index, it gets a probe for that index, so that it discovers the divergence
+// itself.
 func (p *logPeer) markDiverged(index Index) {
 	p.diverged, p.flushedIndex, p.voter = true, 0, false
 	p.matchEpoch, p.awaitedCatchupIndex = 0, 0
 	p.joined, p.matchIndex, p.nextIndexToSend, p.needsProbe, p.respondedSinceMatch = true, index, index+1, true, false
 }
 
-// Rejected tells a leader that a follower whose log ends at end has refused a round or probe with verdict. While rounds
-// are being resent, further gaps are ignored, because they come from rounds that were already in flight. Resend
-// recovers from a second loss.
+// Rejected tells a leader that a follower has refused a round or a probe. The parameter end is where the follower's log
+// ends. The leader then resends from where the two logs agree. During that resend it ignores further gaps, because they
+// concern rounds that were already in flight. If the resent rounds are lost too, the host calls Resend.
 func (l *Log) Rejected(peer NodeID, epoch Epoch, instance Instance, verdict VerdictKind, end End) error {
 	p := l.peer(peer)
 	if p == nil || !l.leading || epoch != l.epoch || !p.joined || p.instance != instance {
@@ -175,9 +180,9 @@ func (l *Log) Left(peer NodeID) {
 	}
 }
 
-// Skip tells a leader that the round which Next named is no longer in memory. base is the round before the oldest one
-// that is. The host keeps notifying the follower until it responds or starts a catch-up. Sending resumes once the
-// follower acknowledges base.
+// Skip tells a leader that the round which Next named is no longer in memory. The parameter base is the round just
+// before the oldest one in memory. The host keeps notifying the follower until it responds or starts a catch-up.
+// Sending resumes once the follower acknowledges base.
 func (l *Log) Skip(peer NodeID, base Point) {
 	if p := l.peer(peer); p != nil && p.joined {
 		p.joined, p.awaitedCatchupIndex = false, base.Index
@@ -209,7 +214,7 @@ func (l *Log) Next(peer NodeID) (Send, bool) {
 	return s, p.needsProbe
 }
 
-// Sent reports that the result of Next was handed to the transport.
+// Sent tells the log that the result of Next was handed to the transport.
 func (l *Log) Sent(peer NodeID, s Send) {
 	p := l.peer(peer)
 	if p == nil || s.Epoch != l.epoch || !p.joined || s.Prev.Index+1 != p.nextIndexToSend {
@@ -236,16 +241,17 @@ func (l *Log) Resend(peer NodeID) {
 	}
 }
 
-// PeerFlushed handles a follower's FLUSHED: its log equals the leader's and is durable up to index. voter is whether
-// the follower says that it is one. It reports whether Commit advanced.
+// PeerFlushed handles a follower's FLUSHED: its log equals the leader's and is durable up to index. The parameter voter
+// is true if the follower says that it is a voter. PeerFlushed reports whether Commit advanced.
 func (l *Log) PeerFlushed(peer NodeID, epoch Epoch, instance Instance, voter bool, index Index) bool {
 	p := l.peer(peer)
-	// In another epoch the index may name a different round, and another instance's rounds may since have been lost.
+	// Ignore a report from another epoch, in which the index may name a different round. Also ignore one from another
+	// instance of the follower, which may since have lost those rounds.
 	if p == nil || !l.leading || epoch != l.epoch || p.instance != instance || instance == 0 || index > l.epochRuns.lastIndex ||
 		p.diverged {
 		return false
 	}
-	// The follower says so only once its promotion is durable, so its flushes can count at once.
+	// The follower claims to be a voter only once its promotion is durable, so its flushes can count at once.
 	p.voter = p.voter || voter
 	p.respondedSinceMatch = true
 	// FLUSHED frames may arrive out of order, and each covers all earlier rounds.

@@ -9,21 +9,22 @@ import (
 type Kind uint8
 
 const (
-	// KindProbe asks for a node's stage, while the sender belongs to no formed cluster. It carries the sender's
-	// Cluster, Stage, Logs and Instance.
+	// KindProbe asks how far a node is with forming the cluster. A node sends it until it belongs to a formed cluster.
+	// It carries the sender's Cluster, Stage, Logs and Instance.
 	KindProbe Kind = iota + 1
-	// KindProbeAck responds with the same fields, and with the asking instance in Session. From an empty node,
-	// Confirmed or a Logs above 1 means that a new cluster must have that many logs.
+	// KindProbeAck responds to KindProbe with the same fields. Session holds the Instance of the node that asked. An
+	// empty node may require a new cluster to have Logs logs. It shows that by setting Confirmed, or by a Logs above 1.
 	KindProbeAck
 	// KindForm asks a node to persist Cluster and Logs. Session is the receiver's instance from its KindProbeAck.
 	KindForm
-	// KindFormAck confirms that they are persisted. Instance and Session are as in KindProbeAck.
+	// KindFormAck confirms that the Cluster and Logs of a KindForm are persisted. Instance and Session are as in
+	// KindProbeAck.
 	KindFormAck
 	// KindPreVote asks whether the receiver would vote for the sender. Epoch is the proposed epoch, and Session numbers
 	// the pre-vote. Nothing is persisted.
 	KindPreVote
-	// KindPreVoteAck responds with Granted, Standing and the sender's promised Epoch. With a granted vote, here and in
-	// KindPromise, Reason is NoVote if the sender cannot campaign itself.
+	// KindPreVoteAck responds with Granted, Standing and the sender's promised Epoch. If the sender grants its vote but
+	// cannot campaign itself, Reason is NoVote. The same holds for KindPromise.
 	KindPreVoteAck
 	// KindPrepare asks for a promise for Epoch.
 	KindPrepare
@@ -32,14 +33,16 @@ const (
 	// KindRefuse rejects KindPrepare, KindInstall or KindHeartbeat for Reason. Epoch is the sender's promised epoch,
 	// and Session is the epoch of the rejected request.
 	KindRefuse
-	// KindInstall asks a follower to follow Epoch and report its ends. Session numbers the leader's requests.
+	// KindInstall asks a follower to follow Epoch and report where its logs end. Session numbers the leader's requests.
 	KindInstall
 	// KindInstallAck responds with Session, Instance, Standing, Space and Ends.
 	KindInstallAck
-	// KindHeartbeat renews the lease. Sent is the time of sending, Commits the commit index per log, and Instance the
-	// receiver's as the leader knows it. Confirmed means that all the leader's logs treat that instance as non-voting,
-	// and Ends is then its promotion target. Granted means that the other follower is an in-sync voter, so the receiver
-	// may become non-voting for a repair.
+	// KindHeartbeat renews the lease. Sent is the time of sending, and Commits has each log's commit index. Instance is
+	// the receiver's instance as the leader knows it.
+	//
+	// If Confirmed is set, the leader treats that instance as non-voting, and Ends says how far it must flush each log
+	// to become a voter. If Granted is set, the other follower is an in-sync voter, so the receiver may stop voting for
+	// a repair.
 	KindHeartbeat
 	// KindHeartbeatAck echoes Sent, with Instance, Standing and Space. Reason is NoVote if the sender is nominated but
 	// cannot campaign.
@@ -91,10 +94,11 @@ func (s Stage) String() string {
 type Reason uint8
 
 const (
-	// StaleEpoch: the refusing node has promised a higher epoch, or this one to another node (0x6005).
+	// StaleEpoch: the refusing node has promised a higher epoch, or has promised the requested epoch to another node
+	// (error code 0x6005).
 	StaleEpoch Reason = iota + 1
-	// LeaseRuns: the refusing node holds or has granted an unexpired lease, or may have granted one before it
-	// restarted. A promise to another candidate counts as half a lease.
+	// LeaseRuns: a leader lease may still be valid. The refusing node holds it, has granted it, or may have granted it
+	// before a restart. A node also gives this reason for half a lease period after its promise to another candidate.
 	LeaseRuns
 	// NoVote: the refusing node is a learner, has diverged, has a stalled or failed disk, or is staying out of
 	// elections because its commits stalled while it led.
@@ -126,7 +130,7 @@ type Message struct {
 	// Nominated, in a heartbeat or RESIGN, means that the receiver is the leader's chosen successor. Nodes of older
 	// versions never receive it.
 	Nominated bool
-	// Unfit, in the responses to INSTALL and heartbeats and in RESIGN, is why the sender should not lead.
+	// Unfit says why the sender should not lead. It is used in KindInstallAck, KindHeartbeatAck and KindResign.
 	Unfit    Unfitness
 	Standing Standing
 	Instance Instance

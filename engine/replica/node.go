@@ -23,7 +23,7 @@ const (
 
 var roleNames = [...]string{"follower", "asking", "candidate", "elected", "leader"}
 
-// Node is one broker's part in the cluster: formation, elections, leases and the standing of nodes. It belongs to the
+// Node is one broker's part in the cluster: formation, elections, leases and which nodes may vote. It belongs to the
 // broker's control goroutine. Inputs are method calls, and Take returns the resulting outputs.
 //
 // Times come from a monotonic clock that keeps running while the machine is suspended (CLOCK_BOOTTIME). A message's
@@ -37,22 +37,23 @@ type Node struct {
 
 	state               Persistent // the newest state, which may not be durable yet
 	lastPersistToken    uint64     // the token of the newest Persist
-	durablePersistToken uint64     // the token of the newest Persist that is durable
-	// standing is the standing that is in effect. A follower's promotion takes effect once it is durable, and a
-	// demotion takes effect at once.
+	durablePersistToken uint64     // the token of the newest Persist output that is durable
+	// standing says whether this node currently acts as a voter, a suspect or a learner. A follower's promotion takes
+	// effect once it is durable, and a demotion takes effect at once.
 	standing Standing
 
 	role   role
 	leader NodeID // the leader of epoch state.Promised; 0 if unknown
 
-	// The newest promise, and the responses that wait until it is durable and the logs are fenced.
+	// These fields track the newest promise. Responses that depend on it wait until it is durable and the logs refuse
+	// older epochs.
 	promisePersistToken     uint64
 	fencedEpoch             Epoch
-	endsAtFence             []End  // the ends first reported at fencedEpoch, which promises carry
-	latestEnds              []End  // the ends reported by the most recent fence
-	promiseReplyPending     bool   // a promise is due to state.Candidate
+	endsAtFence             []End  // where the logs ended when first fenced at fencedEpoch; sent in promises
+	latestEnds              []End  // where the logs ended at the most recent FenceLogs
+	promiseReplyPending     bool   // KindPromise has yet to be sent to state.Candidate
 	claimedLeader           NodeID // the sender of heartbeats or INSTALL in the promised epoch
-	installAckPending       bool   // a response to INSTALL is due to claimedLeader
+	installAckPending       bool   // leaderToFollow's INSTALL has yet to be acknowledged
 	pendingInstallSessionID uint64 // the session id of the INSTALL to respond to
 	installAckAwaitsFence   bool   // the response to INSTALL waits until a fence has reported the logs' ends
 
@@ -79,8 +80,8 @@ type Node struct {
 	diskStalled, diskFailed, resigned bool
 	// lacksMetadata keeps this node from campaigning until log 0 has caught up; see Unfit.
 	lacksMetadata bool
-	// Until yieldToCandidatesUntil, this node's votes tell other candidates not to defer to it. It is set after a
-	// failed fetch and by a last-resort campaign.
+	// Until yieldToCandidatesUntil, this node lets other candidates go first, and says so when it votes for them. The
+	// time is set after a failed fetch, and when this node campaigns with an incomplete log.
 	yieldToCandidatesUntil time.Duration
 	// A leader whose commits have stalled steps down, and stays out of elections until outOfElectionsUntil. It does not
 	// step down for that reason again before nextStallStepDownAt.
@@ -92,14 +93,15 @@ type Node struct {
 
 	diskSpace               Space         // of this node's disk
 	diskFullSince           time.Duration // when the disk became full, if it is
-	handedOverForFullDisk   bool          // at fullDiskHandoverAt this node handed over because its disk was full
+	handedOverForFullDisk   bool          // this node has handed over because its disk was full
 	fullDiskHandoverAt      time.Duration
-	sawResignation          bool // at resignationAt this node or its leader resigned, except in a planned transfer
+	sawResignation          bool // this node or its leader resigned unplanned, at resignationAt
 	resignationAt           time.Duration
-	replacedDamagedLeader   bool // at replacedDamagedLeaderAt a leader with damaged files resigned to this node
+	replacedDamagedLeader   bool // a leader with damaged files has handed over to this node
 	replacedDamagedLeaderAt time.Duration
-	// nextDamageHandoverAt is when Relieve may hand over again. It and damageHandoverBackoff are reset when a leader
-	// reports that the cluster can do without this node's vote.
+	// nextDamageHandoverAt is the earliest time at which this node may again hand over because its files are damaged;
+	// see Relieve. It and damageHandoverBackoff are reset when a leader reports that the cluster can do without this
+	// node's vote.
 	nextDamageHandoverAt  time.Duration
 	damageHandoverBackoff time.Duration
 	// voteNotNeeded means that the last heartbeat said that the cluster can do without this node's vote.
@@ -121,7 +123,8 @@ type peerState struct {
 	respondedToCampaign, voteGranted bool
 	promise                          promise
 
-	// Used while this node leads. A session is one exchange of INSTALL and its response, and what follows from it.
+	// Used while this node leads. A session begins when the leader sends INSTALL to ask the peer to follow. It lasts
+	// until the peer disconnects or must report again where its logs end.
 	installSessionID  uint64
 	installAcked      bool          // the peer has responded to the INSTALL with installSessionID
 	installAckedAt    time.Duration // when the peer responded to that INSTALL
@@ -131,7 +134,7 @@ type peerState struct {
 	leaseRenewedAt    time.Duration // when the newest heartbeat that it acknowledged was sent
 	hasRenewedLease   bool
 	lastHeardAt       time.Duration
-	promotionTarget   []End // see Node.preparePromotion; nil until it is chosen
+	promotionTarget   []End // see Node.choosePromotionTarget; nil until it is chosen
 	promotionTargetAt time.Duration
 	lagging           bool
 	diskSpace         Space
@@ -139,15 +142,16 @@ type peerState struct {
 	logs              []peerLog
 }
 
-// promise is what a node reports with its vote. A pre-vote has no ends.
+// promise is what a node reports with its vote. The field ends, which says where its logs end, is nil for a pre-vote.
 type promise struct {
 	standing       Standing
 	cannotCampaign bool // the node cannot campaign itself
 	ends           []End
 }
 
-// New returns a node. state is the last one persisted, or zero for a node that has no cluster and no data. The host
-// must have quarantined any data that has no cluster id. Formation and elections begin with the first Tick.
+// New returns a node. The parameter state is the state that was last persisted, or zero for a node that has no cluster
+// and no data. The host must have quarantined any data that has no cluster id. Formation and elections begin with the
+// first Tick.
 func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -219,7 +223,7 @@ func (n *Node) emitEvent(e EventKind, peer NodeID, code protocol.ErrorCode) {
 	n.emit(Event{What: e, Peer: peer, Epoch: n.state.Promised, Log: -1, Code: code})
 }
 
-// advanceClock records the time at the start of an input. Time never goes back.
+// advanceClock records the time that the host has passed to a method. The recorded time never goes back.
 func (n *Node) advanceClock(now time.Duration) { n.now = max(n.now, now) }
 
 // logCount returns the number of logs, or 0 while no cluster is known.
@@ -235,7 +239,7 @@ func (n *Node) stage() Stage {
 	return Formed
 }
 
-// formed reports whether this node belongs to a formed cluster, durably.
+// isDurablyFormed reports whether this node belongs to a formed cluster, durably.
 func (n *Node) formed() bool { return n.stage() == Formed && n.formation.stagePersistToken == 0 }
 
 func (n *Node) peer(id NodeID) *peerState {
@@ -247,14 +251,14 @@ func (n *Node) peer(id NodeID) *peerState {
 	return nil
 }
 
-// persist asks for the state to be made durable and returns the token.
+// persist asks the host to make n.state durable. It returns the token, a number by which the host confirms that write.
 func (n *Node) persist() uint64 {
 	n.lastPersistToken++
 	n.emit(Persist{Token: n.lastPersistToken, State: n.state})
 	return n.lastPersistToken
 }
 
-// Persisted reports that the states up to token are durable.
+// Persisted tells the node that all Persist outputs up to the one with this token are durable.
 func (n *Node) Persisted(now time.Duration, token uint64) {
 	n.advanceClock(now)
 	n.durablePersistToken = max(n.durablePersistToken, min(token, n.lastPersistToken))
@@ -265,7 +269,8 @@ func (n *Node) Persisted(now time.Duration, token uint64) {
 	n.maybeHandOverAndEmitState()
 }
 
-// Fenced reports the ends of all logs, fenced at epoch. ends is handed over.
+// Fenced tells the node that all logs now refuse epochs below the given one, and where each log ends. The node takes
+// ownership of the slice ends.
 func (n *Node) Fenced(now time.Duration, epoch Epoch, ends []End) {
 	n.advanceClock(now)
 	if epoch != n.state.Promised || len(ends) != n.logCount() {
@@ -289,7 +294,7 @@ func (n *Node) Fenced(now time.Duration, epoch Epoch, ends []End) {
 	n.maybeHandOverAndEmitState()
 }
 
-// promiseEpoch binds this node to epoch e, in which it votes for no candidate but to. Nothing may be sent in reliance
+// promiseEpoch promises epoch e to the candidate in the parameter to, and to no other. Nothing may be sent in reliance
 // on the promise before promiseInForce is true.
 func (n *Node) promiseEpoch(e Epoch, to NodeID) {
 	if e <= n.state.Promised {
@@ -308,7 +313,8 @@ func (n *Node) promiseEpoch(e Epoch, to NodeID) {
 	} else {
 		n.promisePersistToken = n.persist()
 	}
-	// After the fence, this node's flushes cannot help an old leader to commit beyond the ends that it reports.
+	// Make the logs refuse older epochs. An old leader then cannot use this node to commit rounds beyond the log ends
+	// that the promise reports.
 	n.emit(FenceLogs{Epoch: e})
 }
 
@@ -322,7 +328,8 @@ func (n *Node) promiseInForce() bool {
 // continueAfterPromise does what was waiting for the promise to be in force: sending PREPARE, responding to a
 // candidate, or following a leader.
 func (n *Node) continueAfterPromise() {
-	// A crash could undo a promise that is not durable, and ends read before the fence could miss a committed round.
+	// Wait until the promise is durable, because a crash could otherwise undo it. Also wait until the logs refuse older
+	// epochs, because they could otherwise acknowledge rounds beyond the ends that the promise reports.
 	if !n.formed() || !n.promiseInForce() {
 		return
 	}
@@ -353,8 +360,8 @@ func (n *Node) waitForCandidate(to NodeID) {
 // becomeFollower ends any campaign or leadership of this node, and forgets the current leader.
 func (n *Node) becomeFollower() { n.stepDown(n.resigned) }
 
-// stepDown does the work of becomeFollower. requested says whether the host asked this node to step down, which affects
-// only the error code of EventSteppedDown.
+// stepDown does the work of becomeFollower. The parameter requested says whether the host asked this node to step down,
+// which affects only the error code of EventSteppedDown.
 func (n *Node) stepDown(requested bool) {
 	if n.role == leader || n.role == elected {
 		n.stopServing(SteppedDown)
@@ -425,8 +432,8 @@ func (n *Node) dispatchClusterMessage(p *peerState, m Message) {
 // epoch numbers.
 const maxEpochJump = 1 << 24
 
-// wellFormed reports whether a message's kind, epoch, standing and slice lengths are in range. Those from another
-// version or a hostile peer may not be.
+// isWellFormedMessage reports whether a message's kind, epoch, standing and slice lengths are in range. Those from
+// another version or a hostile peer may not be.
 func (n *Node) wellFormed(m *Message) bool {
 	if m.Epoch > n.state.Promised && m.Epoch-n.state.Promised > maxEpochJump {
 		return false
@@ -443,7 +450,8 @@ func (n *Node) wellFormed(m *Message) bool {
 	}
 }
 
-// Tick advances the timers. It must be called by Deadline, and may be called more often.
+// Tick advances the timers. It must be called no later than the time that Deadline returns, and may be called more
+// often.
 func (n *Node) Tick(now time.Duration) {
 	n.advanceClock(now)
 	switch {
@@ -484,7 +492,7 @@ func (n *Node) DiskStalled(now time.Duration, stalled bool) {
 	n.maybeHandOverAndEmitState()
 }
 
-// DiskFailed reports that this node's disk has failed permanently. Until a restart it neither leads nor votes.
+// DiskFailed tells the node that its disk has failed permanently. Until a restart it neither leads nor votes.
 func (n *Node) DiskFailed(now time.Duration) {
 	n.advanceClock(now)
 	n.diskFailed = true
@@ -513,9 +521,9 @@ func (n *Node) stepDownAndResign() {
 	n.maybeHandOverAndEmitState()
 }
 
-// Needed reports whether the cluster may depend on this node's vote, because another node is absent, lagging or
-// non-voting, or because that is unknown. If this node became non-voting too, the rest might be unable to elect or
-// commit.
+// Needed reports whether the cluster may depend on this node's vote. It does if another node is absent, lagging or
+// non-voting. Needed also returns true if the state of the other nodes is unknown. If this node became non-voting too,
+// the rest might be unable to elect or commit.
 func (n *Node) Needed() bool {
 	if n.role == leader {
 		return !n.peersInSync(nil)
@@ -523,10 +531,12 @@ func (n *Node) Needed() bool {
 	return n.leader == 0 || !n.voteNotNeeded
 }
 
-// Backed reports whether this node leads and the peer other than id is a voter that has caught up.
+// Backed reports whether this leader can do without the given follower, because its other follower is a voter that has
+// caught up. It returns false if this node does not lead.
 func (n *Node) Backed(id NodeID) bool { return n.role == leader && n.peersInSync(n.peer(id)) }
 
-// peersInSync reports whether peerInSync holds for every peer other than except.
+// peersInSync reports whether peerInSync holds for every peer. The peer in the parameter except, which may be nil, is
+// not checked.
 func (n *Node) peersInSync(except *peerState) bool {
 	for i := range n.peers {
 		if p := &n.peers[i]; p != except && !n.peerInSync(p) {
@@ -542,7 +552,7 @@ func (n *Node) peerInSync(p *peerState) bool {
 		!slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.caughtUpUnderThisLeader })
 }
 
-// Connected reports that a peer is reachable again. A leader asks where the peer's logs end.
+// Connected tells the node that a peer is reachable again. A leader asks where the peer's logs end.
 func (n *Node) Connected(now time.Duration, id NodeID) {
 	n.advanceClock(now)
 	if p := n.peer(id); p != nil && n.role == leader {
@@ -552,7 +562,7 @@ func (n *Node) Connected(now time.Duration, id NodeID) {
 	n.maybeHandOverAndEmitState()
 }
 
-// Disconnected reports that the connection to a peer is lost.
+// Disconnected tells the node that the connection to a peer is lost.
 func (n *Node) Disconnected(now time.Duration, id NodeID) {
 	n.advanceClock(now)
 	if p := n.peer(id); p != nil {
@@ -570,7 +580,7 @@ func (n *Node) Leader() (NodeID, Epoch) { return n.leader, n.state.Promised }
 // Standing returns whether this node is a voter, a suspect or a learner.
 func (n *Node) Standing() Standing { return n.standing }
 
-// Instance returns this node's instance, for FLUSHED.
+// Instance returns this node's current Instance, which the host puts in its FLUSHED frames.
 func (n *Node) Instance() Instance { return n.instance }
 
 // State returns the newest persistent state, which may not be durable yet.

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Nomination is a node's part as the target of a planned transfer.
+// Nomination is the state of a follower that its leader has chosen as the target of a leadership transfer.
 type Nomination struct {
 	expiresAt      time.Duration
 	leaderResigned bool
@@ -31,7 +31,7 @@ func (m *Nomination) handleNominatedFlag(n *Node, nominated bool) Reason {
 		return NoVote
 	}
 	if !n.canCampaign() {
-		// The known ends date from the last fence, and the live stream may have completed the logs since.
+		// Ask the logs again where they end. Live replication may have completed them since they last reported.
 		if n.promiseInForce() && n.hasIncompleteLog() && !n.installAckAwaitsFence &&
 			!slices.Contains(n.promotion.logsCatchingUp, true) {
 			n.emit(FenceLogs{Epoch: n.state.Promised})

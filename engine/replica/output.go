@@ -18,7 +18,8 @@ type Persistent struct {
 	Forming bool
 	// Logs is the cluster's number of logs.
 	Logs uint16
-	// Promised is the highest epoch promised or followed, Candidate the node it was promised to (0: to nobody).
+	// Promised is the highest epoch that this node has promised or followed. Candidate is the node to which it was
+	// promised, or 0 for none.
 	Promised  Epoch
 	Candidate NodeID
 	// Learner means that this node joined a formed cluster with an empty disk. It may have lost promises and rounds.
@@ -39,8 +40,8 @@ type SendMessage struct {
 	Message Message
 }
 
-// Persist asks the host to make State durable and then call Node.Persisted with Token. States are written in order. A
-// newer one may replace those not yet written, and its token then covers theirs.
+// Persist asks the host to make State durable and then call Node.Persisted with Token. States are written in order. The
+// host may skip a state that is not written yet in favor of a newer one. Reporting the newer token then confirms both.
 type Persist struct {
 	Token uint64
 	State Persistent
@@ -51,13 +52,14 @@ type Persist struct {
 // clients. The Node repeats it with the same epoch to get fresh ends.
 type FenceLogs struct{ Epoch Epoch }
 
-// FetchLog asks the host to fetch a log's rounds after index After, up to Upto, from node From, and to Adopt them. It
-// then calls Node.Fetched once they are durable, or Node.FetchFailed. An epoch's fetches run concurrently. The peer
-// serves them only while its round at Upto.Index is Upto.
+// FetchLog asks the host to fetch rounds of one log from the node From, and to pass them to Log.Adopt. The rounds begin
+// after the index After and end with Upto. The host calls Node.Fetched once they are durable, or else Node.FetchFailed.
+// An epoch's fetches run concurrently. The peer serves the fetch only while its own log contains the round Upto.
 //
-// If the peer no longer has them all in memory, it names its base. If this log has that round (Log.Has), the fetch
-// continues from there. Otherwise the log first catches up from the peer to a committed round, which the host persists
-// and passes to Log.SetFloor before it discards anything. The host keeps calling Node.Fetching meanwhile.
+// If the peer no longer has them all in memory, it names its base, the round just before the oldest one in its memory.
+// If this log has that round (Log.Has), the fetch continues from there. Otherwise the log first catches up from the
+// peer to a committed round, which the host persists and passes to Log.SetFloor before it discards anything. The host
+// keeps calling Node.Fetching meanwhile.
 type FetchLog struct {
 	Epoch Epoch
 	Log   int
@@ -66,11 +68,11 @@ type FetchLog struct {
 	Upto  Point
 }
 
-// Lead asks the host to call Lead(Epoch) on every log and seal its opening round. When all of those are committed and
-// applied, the host calls Node.Opened.
+// Lead asks the host to call Lead(Epoch) on every log and to write the epoch's first round to each. When all those
+// rounds are committed and applied, the host calls Node.Opened.
 type Lead struct{ Epoch Epoch }
 
-// PeerJoined tells the leader's logs where a follower's logs end: each calls Join.
+// PeerJoined asks the leader's host to call Log.Join on every log. Ends says where each of the follower's logs ends.
 type PeerJoined struct {
 	Epoch    Epoch
 	Peer     NodeID
@@ -134,8 +136,8 @@ func (r StopReason) String() string {
 	return fmt.Sprintf("stop reason %d", uint8(r))
 }
 
-// ProbeLogs asks a leader that does not serve to seal an empty round in every log, to see whether a majority flushes
-// it, and to report their indexes with Node.Probed.
+// ProbeLogs asks the host of a leader that has stopped serving to write an empty round to every log. The rounds test
+// whether a majority can flush again. The host reports their indexes with Node.Probed.
 type ProbeLogs struct{ Epoch Epoch }
 
 // QuorumState is how well the cluster can commit, as the metric mortarmq_quorum_state shows it.
@@ -144,23 +146,24 @@ type QuorumState uint8
 const (
 	// Healthy: all nodes keep up. A follower reports it whenever it knows a leader.
 	Healthy QuorumState = iota
-	// Soft: a majority keeps up, at least one node lags beyond the soft gap.
+	// Soft: a majority keeps up, but at least one node lags by more than Config.SoftGap or Config.SoftGapBytes.
 	Soft
 	// ReadOnly: this node knows no leader, or is the leader and does not serve.
 	ReadOnly
 )
 
-// SetQuorum reports a change of the quorum state. Code is what writes are refused with in state ReadOnly: 0x6002, or
-// 0x6003 if no follower was heard for the hard gap.
+// SetQuorum reports a change of the quorum state. In the state ReadOnly, writes are refused with Code. That is
+// protocol.CodeInSyncReplicasNotEnough if this leader has heard from no follower for Config.HardGap, and otherwise
+// protocol.CodeReadOnlyDegraded.
 type SetQuorum struct {
 	State QuorumState
 	Code  protocol.ErrorCode
 }
 
 // SetRoom reports whether a majority of the nodes has free space for publishes. Room is false only if a follower is
-// full and the other is full, absent or slow. While it is false, the leader refuses publishes with 0x4004 before it
-// stores anything, and other requests continue. Full lists the followers without free space. The host checks this
-// node's own disk itself.
+// full and the other is full, absent or slow. While it is false, the leader refuses publishes with
+// protocol.CodeStorageHighWatermark before it stores anything, and other requests continue. Full lists the followers
+// without free space. The host checks this node's own disk itself.
 type SetRoom struct {
 	Room bool
 	Full []NodeID
@@ -214,19 +217,19 @@ const (
 	EventElectionLost
 	// EventElected: this node leads once it has fetched what it lacks.
 	EventElected
-	// EventLosingElection: the election would lose committed rounds and was given up (0x600B).
+	// EventLosingElection: the election would lose committed rounds and was given up (error code 0x600B).
 	EventLosingElection
 	// EventSteppedDown: this node is no longer the leader. Code is 0 if the host requested it, by Transfer or Resign.
 	EventSteppedDown
 	// EventFollows: this node follows Peer.
 	EventFollows
-	// EventFollowerLag: Peer lags beyond the soft gap (0x6004).
+	// EventFollowerLag: Peer lags by more than Config.SoftGap or Config.SoftGapBytes (error code 0x6004).
 	EventFollowerLag
 	// EventFollowerOK: Peer keeps up again.
 	EventFollowerOK
-	// EventQuorumLost: writes are refused (Code).
+	// EventQuorumLost: writes are refused, with the error in Event.Code.
 	EventQuorumLost
-	// EventQuorumRecovered: writes are taken again (0x600A).
+	// EventQuorumRecovered: writes are accepted again (code 0x600A).
 	EventQuorumRecovered
 	// EventVoter: this node, or Peer, counts as a voter again.
 	EventVoter
@@ -236,19 +239,19 @@ const (
 	EventFetchFailed
 	// EventLogsDiffer: Peer requires a different number of logs than another node, so the cluster does not form.
 	EventLogsDiffer
-	// EventDiskFull: Peer's disk is above its high watermark.
+	// EventDiskFull: Peer's disk is nearly full.
 	EventDiskFull
-	// EventDiskRoom: Peer's disk has room again.
+	// EventDiskRoom: Peer's disk has free space again.
 	EventDiskRoom
 	// EventHandsOver: this node steps down in favor of Peer because its disk is full.
 	EventHandsOver
-	// EventDataLost: all other nodes have lost data, so no leader can be elected or promote them; or a suspect's
-	// election found a log empty on all nodes. It is repeated while that lasts.
+	// EventDataLost: the cluster cannot recover without an operator. Either all other nodes have lost data, or a
+	// suspect's election has found a log empty on all nodes. The event is repeated while that lasts.
 	EventDataLost
 	// EventAllSuspect: this node was elected as a suspect because no voter could campaign. Flushed rounds may be lost.
 	EventAllSuspect
-	// EventGivesWay: this node steps down in favor of Peer because its files are damaged and the third node needs them
-	// or is down.
+	// EventGivesWay: this node steps down in favor of Peer because its files are damaged. It happens when the third
+	// node either needs a catch-up or is down.
 	EventGivesWay
 	// EventOutpaced: this node steps down in favor of Peer because its disk is much slower than the others'.
 	EventOutpaced

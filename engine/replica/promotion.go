@@ -9,9 +9,9 @@ import (
 
 // voterPromotion tracks a learner or suspect until it may vote, and the catch-ups of any follower.
 //
-// The leader sends a target in a heartbeat with Confirmed: where its logs ended when all of them treated this instance
-// as non-voting (see Node.preparePromotion). Once the node has flushed every log up to the target, it persists that it
-// is a voter, and only then says so in its messages.
+// The leader sends a promotion target in a heartbeat that has Confirmed set. The target is a position in each log;
+// Node.choosePromotionTarget explains how it is chosen. Once the node has flushed every log up to the target, it
+// persists that it is a voter, and only then says so in its messages.
 type voterPromotion struct {
 	logsCatchingUp         []bool // per log: a catch-up is running or due
 	catchupDiscardedRounds []bool // per log: the catch-up has discarded rounds; see GivesUp
@@ -24,7 +24,8 @@ type voterPromotion struct {
 	voterPersistToken       uint64  // the token of the Persist that stores the promotion
 }
 
-// resetPromotion forgets the target and the progress toward it, which are valid for one epoch only.
+// resetPromotion forgets the promotion target, the log positions at which this node may vote again, and the progress
+// toward it. Both are valid for one epoch only.
 func (n *Node) resetPromotion() {
 	n.promotion.targetEnds = nil
 	n.promotion.ackedIndexes = make([]Index, n.logCount())
@@ -37,8 +38,8 @@ func (n *Node) resetPromotion() {
 	copy(n.promotion.logsCatchingUp, n.promotion.catchupDiscardedRounds)
 }
 
-// setPromotionTarget keeps the first target of this epoch and instance. Any one is enough, and a target that kept
-// moving might never be reached.
+// setPromotionTarget records how far this node must flush each log to become a voter. It keeps only the first target of
+// an epoch and instance, because a target that kept moving might never be reached.
 func (n *Node) setPromotionTarget(ends []End) {
 	if n.standing != Voter && n.promotion.targetEnds == nil && !n.promotion.persistingVoterStanding {
 		n.promotion.targetEnds = slices.Clone(ends)
@@ -46,12 +47,12 @@ func (n *Node) setPromotionTarget(ends []End) {
 	}
 }
 
-// Unannounced reports whether this node is non-voting and has no promotion target yet. Until a target arrives, the node
-// cannot be sure that its leader knows that it is non-voting.
+// Unannounced reports whether this node is non-voting and its leader may not know that yet. The leader confirms that it
+// knows by sending a promotion target.
 func (n *Node) Unannounced() bool { return n.standing != Voter && n.promotion.targetEnds == nil }
 
-// Repairs reports whether this node leads, the follower id is a suspect, and both followers are reachable and are not
-// learners. In that situation, data that is damaged on one node may be repaired from another node's copy.
+// Repairs reports whether the given follower's repair can draw on the copies of all three nodes. That requires that
+// this node leads, that the follower is a suspect, and that both followers are reachable and are not learners.
 func (n *Node) Repairs(id NodeID) bool {
 	for i := range n.peers {
 		p := &n.peers[i]
@@ -77,8 +78,9 @@ func (n *Node) maybePromote() {
 		return
 	}
 	for k, t := range n.promotion.targetEnds {
-		// A round up to the target may have been committed with a copy that this node has since lost. As a voter
-		// without it, this node could form a quorum with a peer that never had it.
+		// Wait until this log has reached the target. A round before the target may have been committed with a copy
+		// that this node has since lost. If this node voted without that round, it could form a quorum with a peer that
+		// never had it.
 		if n.promotion.ackedIndexes[k] < t.Last.Index && !mutant.Is("learner-cured-early") {
 			return
 		}
@@ -89,8 +91,8 @@ func (n *Node) maybePromote() {
 	n.promotion.persistingVoterStanding, n.promotion.voterPersistToken = true, n.persist()
 }
 
-// onStandingPersisted completes a promotion that has become durable, and starts any catch-up that was waiting for the
-// suspect mark to be durable.
+// onStandingPersisted completes a promotion that has become durable, and starts any catch-up that was waiting until
+// this node was durably recorded as a suspect.
 func (n *Node) onStandingPersisted() {
 	if c := &n.promotion; c.persistingVoterStanding && n.durablePersistToken >= c.voterPersistToken {
 		c.persistingVoterStanding, c.targetEnds = false, nil
@@ -120,8 +122,8 @@ func (n *Node) startCatchup() {
 	}
 }
 
-// startNewInstance draws a new instance. The leader then forgets what this node had flushed and asks for its ends
-// again. A promotion target of the old instance no longer applies.
+// startNewInstance gives this node a new random Instance. The leader then forgets what this node had flushed and asks
+// for its ends again. A promotion target of the old instance no longer applies.
 func (n *Node) startNewInstance() {
 	n.instance = newInstance(n.cfg.Rand)
 	n.promotion.targetEnds = nil
@@ -131,7 +133,7 @@ func (n *Node) startNewInstance() {
 	}
 }
 
-// Behind reports that a log of this follower cannot continue from the rounds in its leader's memory (Log.Behind).
+// Behind tells this follower that one of its logs cannot continue from the rounds in its leader's memory (Log.Behind).
 // StartCatchup follows, and further calls do nothing while the catch-up runs. The next epoch cancels it (Log.Resume)
 // unless GivesUp was called.
 func (n *Node) Behind(now time.Duration, log int) {
@@ -144,8 +146,8 @@ func (n *Node) Behind(now time.Duration, log int) {
 	n.maybeHandOverAndEmitState()
 }
 
-// GivesUp reports that a catch-up is about to discard rounds of a log. From then on the catch-up cannot be cancelled,
-// and until it ends this node campaigns only as a last resort.
+// GivesUp tells the node that a catch-up is about to discard rounds of a log. From then on the catch-up cannot be
+// cancelled, and until it ends this node campaigns only as a last resort.
 func (n *Node) GivesUp(log int) {
 	if n.role != leader && log >= 0 && log < len(n.promotion.catchupDiscardedRounds) {
 		n.promotion.catchupDiscardedRounds[log] = true
@@ -164,8 +166,8 @@ func (n *Node) Catching(log int) bool {
 	return log >= 0 && log < len(n.promotion.logsCatchingUp) && n.promotion.logsCatchingUp[log]
 }
 
-// CaughtUp reports that a log's catch-up is complete. The host may have reopened the log, so FenceLogs and, if there is
-// a leader, FollowLeader are emitted again before live replication resumes.
+// CaughtUp tells the node that a log's catch-up is complete. The host may have reopened the log, so FenceLogs and, if
+// there is a leader, FollowLeader are emitted again before live replication resumes.
 func (n *Node) CaughtUp(now time.Duration, log int) {
 	n.advanceClock(now)
 	if n.Catching(log) {
@@ -183,8 +185,8 @@ func (n *Node) CaughtUp(now time.Duration, log int) {
 const dataLostEventInterval = 10 * time.Minute
 
 // reportIfPeersLostData emits EventDataLost if no peer is a voter and at least one is a learner. The cluster cannot
-// recover from that by itself: promotion needs a leader, and a learner does not help to elect one. standing returns a
-// peer's standing and whether it is known.
+// recover from that by itself: promotion needs a leader, and a learner does not help to elect one. The callback returns
+// a peer's standing and whether it is known.
 func (n *Node) reportIfPeersLostData(standing func(*peerState) (Standing, bool)) {
 	learners := 0
 	for i := range n.peers {
@@ -207,8 +209,9 @@ func (n *Node) reportDataLost() {
 	}
 }
 
-// Unfit reports that this node lacks the metadata to serve with, so it cannot lead until log 0 has caught up. Its
-// journal is intact, so it still votes, and a leader that has already opened continues. This is unrelated to Unfitness.
+// Unfit tells the node that its metadata is unusable, so that it cannot lead until log 0 has caught up. Its journal is
+// intact, so it still votes. If it already leads and has applied its first rounds, it keeps leading. This method is
+// unrelated to the type Unfitness.
 func (n *Node) Unfit(now time.Duration) {
 	n.advanceClock(now)
 	n.lacksMetadata = true
@@ -218,7 +221,7 @@ func (n *Node) Unfit(now time.Duration) {
 	n.maybeHandOverAndEmitState()
 }
 
-// Damaged reports that this node has found its own data corrupt. It steps down and is a suspect until it is promoted.
+// Damaged tells the node that its own data is corrupt. The node steps down, and is a suspect until it is promoted.
 func (n *Node) Damaged(now time.Duration) {
 	n.advanceClock(now)
 	n.stepDownAndResign()

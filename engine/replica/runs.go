@@ -1,8 +1,7 @@
 package replica
 
-// maxCommittedEpochRuns is how many runs of committed rounds are remembered: enough to find where a follower that was
-// briefly away agrees with this log. All runs of uncommitted rounds are remembered, since the host has those rounds in
-// memory anyway.
+// maxCommittedEpochRuns is for how many epochs a log remembers which committed rounds belong to them. That is enough to
+// find where a briefly absent follower agrees with this log. The epochs of uncommitted rounds are always remembered.
 const maxCommittedEpochRuns = 256
 
 // epochRun is a range of consecutive rounds of one epoch. It ends where the next run begins.
@@ -11,13 +10,13 @@ type epochRun struct {
 	epoch      Epoch
 }
 
-// epochRuns maps each index, from the first remembered run on, to its epoch.
+// epochRuns maps the index of a round to its epoch. It forgets the epochs of very old committed rounds.
 type epochRuns struct {
-	list      []epochRun // ascending in first and epoch
+	list      []epochRun // ascending in firstIndex and epoch
 	lastIndex Index
 }
 
-// epochAt returns the epoch of the round at i, and false if i is beyond the end or too long ago.
+// epochAt returns the epoch of the round at i, or false if i is beyond the end or so old that its epoch is forgotten.
 func (r *epochRuns) epochAt(i Index) (Epoch, bool) {
 	if i == 0 {
 		return 0, true
@@ -69,8 +68,8 @@ func (r *epochRuns) truncateFrom(from Index) {
 	}
 }
 
-// dropOldCommittedRuns forgets the oldest committed runs beyond maxCommittedEpochRuns. It always keeps the run that
-// holds commit.
+// dropOldCommittedRuns forgets the oldest epochs of committed rounds once there are more than maxCommittedEpochRuns. It
+// always keeps the epoch of the round at the commit index.
 func (r *epochRuns) dropOldCommittedRuns(commit Index) {
 	old := 0
 	for old+1 < len(r.list) && r.list[old+1].firstIndex <= commit {

@@ -10,13 +10,13 @@ import (
 // Space is a disk's free space for messages. The zero value is from a node that does not report it, and counts as an
 // unknown amount of free space.
 type Space struct {
-	// Full means that the disk is above its high watermark.
+	// Full means that the disk is so nearly full that publishes are refused.
 	Full bool
-	// Room is how many more bytes fit below the watermark.
+	// Room is how many more bytes fit before the disk counts as full.
 	Room uint64
 }
 
-// SetSpace reports this node's free space. A follower passes it on in its responses to heartbeats.
+// SetSpace tells the node how much free space its disk has. A follower passes it on in its responses to heartbeats.
 func (n *Node) SetSpace(now time.Duration, s Space) {
 	n.advanceClock(now)
 	if s.Full && !n.diskSpace.Full {
@@ -32,7 +32,7 @@ func (n *Node) SetSpace(now time.Duration, s Space) {
 	n.maybeHandOverAndEmitState()
 }
 
-// recordSpace stores a follower's free space, and emits an event when its disk becomes or stops being full.
+// recordPeerDiskSpace stores a follower's free space, and emits an event when its disk becomes or stops being full.
 func (n *Node) recordSpace(p *peerState, s Space) {
 	if s.Full != p.diskSpace.Full {
 		what := EventDiskRoom
@@ -111,9 +111,9 @@ func (n *Node) handOverIfFull() {
 	}
 }
 
-// Relieve makes a leader with damaged files hand over to an in-sync follower if the third node must catch up. That node
-// cannot catch up from damaged files, and this one is not repaired while the cluster needs its vote (see Needed), so
-// each would wait for the other forever. After the handover, the repair still waits for that catch-up. If the next
+// Relieve makes a leader with damaged files hand over to an in-sync follower if the third node needs a catch-up. This
+// breaks a deadlock: the third node cannot catch up from damaged files, and the leader does not repair its files while
+// the cluster needs its vote (see Needed). After the handover, the repair still waits for that catch-up. If the next
 // leader is damaged too, leadership moves back and forth at growing intervals.
 //
 // Relieve also hands over if the third node stays absent, because this leader could not serve the damaged data until
@@ -154,10 +154,11 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 	return soon
 }
 
-// Outpaced makes a leader whose disk is much slower than the others' hand over to the fastest of them, if both have
-// caught up, because deliveries wait for the leader's own writes. The load of leading may be what makes a disk slow, so
-// a node keeps the leadership for a minute after a resignation. A planned transfer does not count: it cannot recur by
-// itself.
+// Outpaced tells a leader that its disk is much slower than its followers' disks. Deliveries wait for the leader's own
+// writes, so it hands over to the fastest follower, provided that both followers have caught up.
+//
+// It does not hand over within a minute of an unplanned resignation, because the load of leading may be what makes each
+// leader's disk slow.
 func (n *Node) Outpaced(now time.Duration, fastest NodeID) {
 	n.advanceClock(now)
 	if p := n.peer(fastest); p != nil && n.role == leader && n.leadership.serving && n.peersInSync(nil) &&
@@ -177,9 +178,9 @@ func (p *peerState) absentSince() time.Duration {
 	return p.sessionEndedAt
 }
 
-// handOver steps down and sends RESIGN to one follower only. The third node still honors the lease, but this node votes
-// at once, and with the successor that is a majority. If the successor fails, an ordinary election follows once the
-// lease has expired.
+// handOver steps down and sends RESIGN to one follower only. That successor can win at once with its own vote and this
+// node's, while the third node still waits for the lease to expire. If the successor fails, an ordinary election
+// follows once the lease has expired.
 func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
 	n.sawResignation, n.resignationAt = what != EventTransfer, n.now
 	n.emitEvent(what, to.id, why)
@@ -193,8 +194,8 @@ func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
 }
 
 const (
-	// fullDiskHandoverDelay is how long a leader's disk must be full before it hands over, because a burst may just be
-	// moving from the journal to the segments.
+	// fullDiskHandoverDelay is how long a leader's disk must be full before it hands over, because a disk can be full
+	// briefly while a burst of messages is copied from the journal to the segments.
 	fullDiskHandoverDelay = 2 * time.Second
 	// peerAbsenceTimeout is how long a node must be silent to count as away. It is longer than a restart takes.
 	peerAbsenceTimeout = 15 * time.Second

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// successorChooser is an unfit leader's view of its followers at one moment.
+// successorChooser picks the follower to which an unfit leader hands over.
 type successorChooser struct {
 	peers                 []peerState
 	cfg                   *Config
@@ -14,7 +14,8 @@ type successorChooser struct {
 	leaderUnfitness       Unfitness // why the leader is unfit
 }
 
-// choose returns the node to hand over to, or 0. It returns avoid only if no other node qualifies.
+// choose returns the node to hand over to, or 0. It returns the node in the parameter avoid only if no other node
+// qualifies.
 func (s *successorChooser) choose(avoid NodeID) (to NodeID) {
 	for i := range s.peers {
 		if p := &s.peers[i]; s.qualifies(p) && (to == 0 || to == avoid) {
@@ -24,7 +25,7 @@ func (s *successorChooser) choose(avoid NodeID) (to NodeID) {
 	return to
 }
 
-// qualifies reports whether p is fit and caught up, and would have a majority.
+// canTakeOver reports whether p is fit and caught up, and would have a majority.
 func (s *successorChooser) qualifies(p *peerState) bool {
 	if p.unfitReasons != 0 || !s.isLiveVoterWithSpace(p) || p.unflushedBytes() > MaxTransferLag {
 		return false

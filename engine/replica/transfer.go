@@ -25,7 +25,7 @@ var (
 	ErrNomineeDeclines = errors.New("cannot stand for election: it is stopping, or its disk is stalled or damaged")
 )
 
-// nomination is a leader's choice of a successor. The zero value is none.
+// chosenSuccessor is a leader's choice of a successor. The zero value is none.
 type nomination struct {
 	nomineeID     NodeID
 	nominatedAt   time.Duration
@@ -45,8 +45,8 @@ func (n *Node) Nominate(now time.Duration, id NodeID) {
 	n.maybeHandOverAndEmitState()
 }
 
-// NomineeReady returns nil if the nominee has responded since its nomination and could take over now. flushed reports
-// that it also has every round of this leader.
+// NomineeReady returns nil if the nominee has responded since its nomination and could take over now. The result
+// flushed is true if the nominee has also flushed every round of this leader.
 func (n *Node) NomineeReady(now time.Duration) (flushed bool, err error) {
 	n.advanceClock(now)
 	p := n.peer(n.leadership.nominee.nomineeID)

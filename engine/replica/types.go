@@ -14,8 +14,9 @@ type Epoch uint32
 // Index numbers the rounds of one log: 1, 2, 3 and so on without gaps; 0 is before the first.
 type Index uint64
 
-// Instance identifies a period in which a leader may rely on what a node has acknowledged as flushed. It is drawn at
-// random at each start, after a catch-up and when damage is found. Instances are compared only for equality.
+// Instance is a random number that a node replaces whenever it may have lost flushed rounds: at each start, after a
+// catch-up, and when it finds damage. A leader relies on a node's acknowledgements only while its Instance stays the
+// same. Instances are compared only for equality.
 type Instance uint64
 
 // ClusterID names a cluster; the zero value is none.
@@ -44,20 +45,21 @@ type End struct {
 	Last Point
 	// Commit is the highest index that this node knows to be committed. The cluster's may be higher.
 	Commit Index
-	// Floor is the newest round that a new leader must reach, as far as this node knows: an election fails if the
-	// highest end is below it. It is the round at Commit, or the one given to Log.SetFloor if that is higher. It can be
-	// after Last, as during a catch-up.
+	// Floor is the newest round that a new leader must reach, as far as this node knows: an election fails if the best
+	// copy of the log ends before it. It is the round at Commit, or the one given to Log.SetFloor if that is higher. It
+	// can be after Last, as during a catch-up.
 	Floor Point
 }
 
-// Standing is how far elections and commits may rely on a node.
+// Standing says whether a node is a voter, a suspect or a learner. That decides whether elections and commits may rely
+// on it.
 type Standing uint8
 
 const (
 	// Voter is a node whose flushes, promises and log ends all count.
 	Voter Standing = iota
 	// Suspect is a node that may have lost flushed rounds, for example from a damaged journal. It remembers its
-	// promises, but its flushes do not count and its ends may be too low.
+	// promises, but its flushes do not count toward commits, and its logs may be shorter than it has acknowledged.
 	Suspect
 	// Learner is a node that joined with an empty disk, so it may have forgotten its promises too. It counts toward no
 	// election, commit or lease.
@@ -80,7 +82,7 @@ func (s Standing) String() string {
 var (
 	// ErrLogState means that the host asked a Log or a Node for something that its state does not allow.
 	ErrLogState = errors.New("replica: not possible in this state")
-	// ErrDivergent says that two nodes have committed different rounds at one index (0x6009).
+	// ErrDivergent says that two nodes have committed different rounds at one index (error code 0x6009).
 	ErrDivergent = errors.New("replica: committed rounds differ between nodes")
 	// ErrConfig says that a node was configured in a way that can't work.
 	ErrConfig = errors.New("replica: configuration refused")
