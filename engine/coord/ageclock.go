@@ -19,14 +19,15 @@ type AgeClock struct {
 	clockJumps wallclock.Steps
 }
 
-// NewAgeClock returns a clock that reads now, a monotonic time, and wall, Unix milliseconds. Any goroutine may call
-// them.
+// NewAgeClock returns a clock that reads two functions: now returns the monotonic time, and wall returns the Unix time
+// in milliseconds. Both must be safe to call from any goroutine.
 func NewAgeClock(now func() time.Duration, wall func() uint64) *AgeClock {
 	return &AgeClock{now: now, wallMs: wall, wallOffset: time.Duration(wall())*time.Millisecond - now()}
 }
 
-// Ms returns the current time in Unix milliseconds for data that is retained for the duration kept. It subtracts the
-// forward jumps that the wall clock has made within that duration. Any goroutine may call it.
+// Ms returns the current time in Unix milliseconds, for computing the age of data. The parameter kept is how long that
+// data is retained. Forward jumps that the wall clock has made within that period are subtracted from the result. Any
+// goroutine may call it.
 func (a *AgeClock) Ms(kept time.Duration) uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 // catalog serves DECLARE and SET_ROUTE. It creates, changes and deletes topics and their routes, and passes
 // requests about groups to groupCatalog.
 //
-// A method that takes a declaration either returns an error, which its caller must send to the client, or returns nil
-// and sends the response itself, now or later.
+// A method that takes a declareRequest either returns an error, which its caller must send to the client, or returns
+// nil and sends the response itself, now or later.
 type catalog struct {
 	opts           *Options
 	status         *status
@@ -35,8 +35,8 @@ type catalog struct {
 
 	compaction *compaction
 
-	// pendingPartitions and pendingRoutes are the partitions and routes that uncommitted proposals will add. They
-	// already count toward the metadata's limits.
+	// pendingPartitionCount and pendingRouteUsage measure the partitions and routes that uncommitted proposals will
+	// add. They already count toward the metadata's limits.
 	pendingPartitions int
 	pendingRoutes     metadata.RouteUsage
 }
@@ -102,8 +102,8 @@ func (c *catalog) ensureSystemTopic(name string, partitions uint16, done func(to
 	d.respondIfError(c.declare(d))
 }
 
-// declare carries out a declaration. If another change of the topic is in flight, any request except a lookup waits
-// until that change has ended.
+// declare carries out a DECLARE or SET_ROUTE request. If another change of the topic is in flight, any request except a
+// lookup waits until that change has ended.
 func (c *catalog) declare(d *declaration) error {
 	if err := cmp.Or(c.status.checkReadable(), d.validateName()); err != nil {
 		return err
@@ -150,7 +150,7 @@ func (c *catalog) createTopic(d *declaration) error {
 		if err := c.orphans.adopt(); err != nil {
 			return err
 		}
-		return c.declare(d) // start again, because an adopted orphan may have taken the name
+		return c.declare(d) // start again, because a recreated orphan topic may have taken the name
 	}
 	if d.partitions == 0 {
 		d.partitions = uint16(c.opts.PartitionDefaultCount)
@@ -227,7 +227,7 @@ func (c *catalog) updateTopicSettings(d *declaration, t *metadata.Topic) error {
 	})
 }
 
-// updatedSettings returns the settings that t has after the UPDATE d.
+// settingsAfterUpdate returns the settings that t has after the UPDATE d.
 func (c *catalog) updatedSettings(d *declaration, t *metadata.Topic) (metadata.TopicSettings, error) {
 	if !d.hasFlag(protocol.DeclareFlagMerge) {
 		return d.settings.Inherit(t.Settings, d.patch), nil
@@ -278,8 +278,8 @@ func (c *catalog) deleteTopic(d *declaration, t *metadata.Topic) error {
 	return err
 }
 
-// proposeChange proposes a change of d's topic; see metaLog.propose. Later requests for the topic wait until done has
-// run. For a SET_ROUTE the same mutation carries the route, and m may be nil.
+// proposeChange proposes the mutation m of the topic that d names; see metaLog.propose. Later requests for the topic
+// wait until done has run. For a SET_ROUTE, m is wrapped in a mutation that also stores the route, and may be nil.
 func (c *catalog) proposeChange(d *declaration, m metadata.Mutation, done func(error)) error {
 	var added metadata.RouteUsage
 	if d.route != nil {

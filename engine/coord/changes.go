@@ -22,15 +22,15 @@ func (q changeQueue[K]) deferIfInFlight(key K, next func(error)) bool {
 	return busy
 }
 
-// end ends a change and returns the requests that waited for it.
+// end marks the change of key as finished, and returns the requests that waited for it.
 func (q changeQueue[K]) end(key K) []func(error) {
 	waiting := q[key]
 	delete(q, key)
 	return waiting
 }
 
-// resume calls the waiting requests in order with err, the outcome of the change that they waited for. If one of them
-// begins another change, the remaining ones go back to waiting.
+// resumeWaiters calls the waiting requests in order with err, the outcome of the change that they waited for. If one of
+// them begins another change, the remaining ones go back to waiting.
 func (q changeQueue[K]) resume(key K, waiting []func(error), err error) {
 	for i, next := range waiting {
 		if later, busy := q[key]; busy {
@@ -41,13 +41,13 @@ func (q changeQueue[K]) resume(key K, waiting []func(error), err error) {
 	}
 }
 
-// topicChanges are the changes of topics that are in flight. The coordinator's parts check it before they propose
-// anything about a topic.
+// topicChanges tracks the changes of topics that are in flight. The coordinator's components consult it before they
+// propose anything about a topic.
 type topicChanges struct {
 	byName changeQueue[string]
 	// deleting holds the ids of topics whose deletion is in flight. Nothing more may be proposed for those topics.
 	deleting map[uint16]bool
 }
 
-// finish ends the change of a topic and resumes the requests that waited for it.
+// endAndResumeWaiters ends the change of a topic and resumes the requests that waited for it.
 func (t *topicChanges) finish(name string) { t.byName.resume(name, t.byName.end(name), nil) }

@@ -15,14 +15,15 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// compactionChecksPerRetention is the number of compaction checks in one Options.RetentionEvery.
+// compactionChecksPerRetentionCheck is how many compaction checks run in each Options.RetentionEvery interval.
 const compactionChecksPerRetention = 3
 
 // CompactionStats describes a compacted topic. Only the leader fills in the counts.
 type CompactionStats struct {
 	// Active is false if compaction has been turned off for the topic.
 	Active bool
-	Times  metadata.CompactionTimes
+	// Times has the topic's minimum and maximum compaction lag, and how long its tombstones are kept.
+	Times metadata.CompactionTimes
 	// Survivors and SurvivorBytes are the number and size of the messages that compaction has kept. UncompactedBytes
 	// estimates the size of the messages that it has not processed yet.
 	Survivors, SurvivorBytes, UncompactedBytes uint64
@@ -59,8 +60,8 @@ type compaction struct {
 	journalCount int
 
 	nextCheckAt time.Duration // when the next check is due
-	// idleRegistry is the snapshot of the topics in which the last check found nothing to compact. No check runs until
-	// a change of the topics replaces that snapshot.
+	// registryWithoutCompaction is the snapshot of the topics in which the last check found nothing to compact. No
+	// check runs until a change of the topics replaces that snapshot.
 	idleRegistry        *port.Registry
 	creatingParcelTopic bool
 	// stalls has the stalled topics of the last check, by topic id. publishedStalls is a copy that other goroutines may
@@ -106,7 +107,8 @@ func (c *compaction) checkSettings(d *declaration, t *metadata.Topic, s *metadat
 	return c.loops.ensurePaused().Compaction().CheckDelays(t)
 }
 
-// tick runs a check if one is due, and returns when the next one will be.
+// tick runs the compaction check and the cleanup of quarantined hidden topics, each if it is due. It returns when one
+// of them is due next.
 func (c *compaction) tick() (next time.Duration, due bool) {
 	next, due = c.tickChecks()
 	if at, tidying := c.quarantineCleanup.tick(c.status.now, c.cleanUpQuarantined); tidying && (!due || at < next) {
@@ -115,8 +117,8 @@ func (c *compaction) tick() (next time.Duration, due bool) {
 	return next, due
 }
 
-// cleanUpQuarantined moves the intact parcels out of the quarantined hidden topics and trims those. It reports whether
-// there is a hidden topic at all.
+// cleanUpQuarantinedTopics works toward ending the quarantine of the hidden topics, which store parcels. It moves their
+// intact parcels out of the quarantined files, and trims those files. It reports whether any hidden topic exists.
 func (c *compaction) cleanUpQuarantined() (exists bool) {
 	for _, name := range []string{compact.Topic, delivery.TimerTopic} {
 		t := c.meta.TopicByName(name)
@@ -152,8 +154,8 @@ func (c *compaction) tickChecks() (next time.Duration, due bool) {
 	return c.nextCheckAt, c.idleRegistry != c.topics.Registry()
 }
 
-// checkAllTopics starts the passes that are due, publishes the stalls, and trims the hidden topic. It first creates
-// that topic if a compacted one needs it.
+// checkAllTopics starts the compaction passes that are due, publishes the stalls, and trims compact.ParcelTopic. If a
+// compacted topic needs compact.ParcelTopic and it does not exist yet, checkAllTopics only creates it.
 func (c *compaction) checkAllTopics() {
 	var compacted []*metadata.Topic
 	for _, t := range c.meta.Topics() {
@@ -209,7 +211,8 @@ func (c *compaction) createParcelTopic(waiting []*metadata.Topic) {
 	})
 }
 
-// startDuePasses starts the passes that are due, unless the topic is being changed, purged or trimmed.
+// startDuePasses starts the compaction passes that are due in a topic's partitions, unless the topic is being changed,
+// purged or trimmed. It returns a summary of the partitions that are stalled.
 func (c *compaction) startDuePasses(t *metadata.Topic, parts []*compact.Partition) CompactionStall {
 	stall, policy := CompactionStall{Topic: t.Name}, c.policyOf(t)
 	mayStartPass := c.retention.trimsInFlight[t.ID] == 0 && !c.changes.byName.inFlight(t.Name)
@@ -236,8 +239,8 @@ func (c *compaction) startDuePasses(t *metadata.Topic, parts []*compact.Partitio
 	return stall
 }
 
-// policyOf converts a topic's settings into the policy for one check. Messages of the last check interval are never
-// compacted, so that consumers which keep up get every one.
+// policyOf converts a topic's settings into the policy for one compaction check. Messages that are younger than one
+// check interval are never compacted, so that consumers which keep up get every message.
 func (c *compaction) policyOf(t *metadata.Topic) compact.Policy {
 	times := t.Settings.CompactionTimes()
 	ago := func(ms uint64) uint64 {
@@ -272,8 +275,9 @@ func (c *compaction) explainStall(s compact.Stall) (reason, group string) {
 	return "messages arrive faster than they are compacted", ""
 }
 
-// commitPassTrim commits the trim that ends a pass. Unlike a trim by retention, it is not announced to the delivery
-// loops beforehand. A new consumer group may still start before the trim point, and then reads the parcels.
+// commitPassTrim commits the trim that ends a compaction pass. Unlike a trim by retention, it is not announced to the
+// delivery loops beforehand. A new consumer group may therefore start in the trimmed segments, and then reads the
+// surviving messages from the parcels.
 func (c *compaction) commitPassTrim(t *metadata.Topic, partition uint16, p *compact.Partition) {
 	c.loops.ensurePaused()
 	first := p.BeginTrim()

@@ -18,76 +18,82 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// Options configures a Coordinator. Zero values stand for the defaults in parentheses.
+// Options configures a Coordinator. A field that is zero gets the default that its comment gives.
 type Options struct {
-	// NodeID is recorded in the leader-change mutation of each start.
+	// NodeID is this node's id. It is recorded in the metadata each time the node starts to lead.
 	NodeID uint16
-	// PartitionDefaultCount is the partition count of a DECLARE that names none (4).
+	// PartitionDefaultCount is the partition count of a new topic whose DECLARE specifies none (default 4).
 	PartitionDefaultCount int
-	// TopicIDs is how many topic ids are assigned before any is reused (metadata.MaxTopicID).
+	// TopicIDs is how many topic ids are assigned before any is reused (default metadata.MaxTopicID).
 	TopicIDs int
 	// TinyTimers lowers the thresholds of the timer store, for tests.
 	TinyTimers bool
-	// MaxMembers is the most members that a group may have (10, or the partition count if that is higher).
+	// MaxMembers is the most members that a group may have. The default is 10, or the partition count if that is
+	// higher.
 	MaxMembers int
-	// DeliveryMaxAttempts is how many counted attempts a message gets (5).
+	// DeliveryMaxAttempts is how many delivery attempts a message gets (default 5).
 	DeliveryMaxAttempts int
-	// DeliveryLease is how long a delivery may stay unacknowledged (30 s).
+	// DeliveryLease is how long a delivery may stay unacknowledged (default 30 s).
 	DeliveryLease time.Duration
-	// MaxOpen is how many messages may be in flight or wait for another attempt, over all groups and partitions (4 Mi);
-	// see ledger.Room. As many again may be delayed.
+	// MaxOpen limits the messages that are in flight or waiting for a retry, summed over all groups and partitions
+	// (default 4 Mi). Delayed messages have a separate limit of the same size. See ledger.Room.
 	MaxOpen int
-	// PollMaxWait bounds wait_ms of PULL (5 s).
+	// PollMaxWait is the longest that a PULL request may wait for messages (default 5 s).
 	PollMaxWait time.Duration
-	// CreditInitialCount is the credit window, in messages, of a SUB that specifies none (256). The default window in
-	// bytes is 8 KiB times this number.
+	// CreditInitialCount is the credit window, in messages, of a SUB that specifies none (default 256). The default
+	// window in bytes is 8 KiB times this number.
 	CreditInitialCount int
-	// A new snapshot of the metadata is saved when the log after the last one reaches MetadataSnapshotRecords (8192) or
-	// MetadataSnapshotBytes (64 MiB).
+	// A new snapshot of the metadata is saved once the log has grown by MetadataSnapshotRecords (default 8192) or
+	// MetadataSnapshotBytes (default 64 MiB) since the last snapshot.
 	MetadataSnapshotRecords int
 	MetadataSnapshotBytes   int64
-	// RetentionEvery is the interval of retention checks (30 s).
+	// RetentionEvery is the interval between retention checks (default 30 s).
 	RetentionEvery time.Duration
-	// SegmentBytes is the size of a full segment (64 MiB). Less than that is not worth compacting.
+	// SegmentBytes is the size of a full segment (default 64 MiB). A smaller backlog is not worth compacting.
 	SegmentBytes int64
-	// DLQRetention is the retention of dead-letter topics that have none of their own (unlimited).
+	// DLQRetention is the retention time of dead-letter topics that set none of their own (default unlimited).
 	DLQRetention time.Duration
-	// KnowRetention reports whether all nodes run a release that understands the metadata mutations of retention
-	// (always true). While it is false, no messages are removed and no topic can be given retention limits.
+	// KnowRetention reports whether all nodes run a release that supports retention. While it returns false, no
+	// messages are removed and no topic can be given retention limits. The default always returns true.
 	KnowRetention func() bool
 	// RaiseLevel starts to persist the newest supported feature level on every node. It returns that level even with an
 	// error, which wraps a protocol.ErrorCode. A later call of Coordinator.LevelPersisted reports success. If
 	// RaiseLevel is nil, the level cannot be raised.
 	RaiseLevel func() (level uint16, err error)
-	// CheckLevel returns what RaiseLevel would return, but changes nothing.
+	// CheckLevel is a dry run of RaiseLevel: it returns the same feature level and error, but changes nothing.
 	CheckLevel func() (level uint16, err error)
-	// ClusterID returns the id that clients are told, or zero while there is none. Any goroutine calls it.
+	// ClusterID returns the cluster id that is reported to clients, or zero while there is none. It may be called from
+	// any goroutine.
 	ClusterID func() [16]byte
-	// FixedCountUser, if set, describes a connection that uses a topic but cannot handle added partitions. It returns
-	// "" if there is none, and must not block.
+	// FixedCountUser, if set, looks for a connection that uses the given topic and assumes that its partition count
+	// never changes. It returns a description of that connection, or "" if there is none. It must not block.
 	FixedCountUser func(id uint16, name string) string
-	// Ages measures the age of messages (a new clock over Now and WallMs), unless AgingMs is set.
+	// Ages is the clock that measures the age of messages. It is ignored if AgingMs is set. The default is a new clock
+	// that reads Now and WallMs.
 	Ages *AgeClock
-	// AgingMs returns the current time in Unix milliseconds, for computing the age of data that is retained for the
-	// duration kept; see AgeClock.Ms. It may be called from any goroutine.
+	// AgingMs returns the current time in Unix milliseconds, for computing the age of data. The parameter kept is how
+	// long that data is retained; see AgeClock.Ms. It may be called from any goroutine.
 	AgingMs func(kept time.Duration) uint64
-	// TailBytes is how much of the committed rounds delivery may keep in memory once they are written (64 MiB).
+	// TailBytes is how many bytes of committed rounds the delivery loops may keep in memory after those rounds have
+	// been written to segments (default 64 MiB).
 	TailBytes int64
 	// Standby starts the coordinator as a follower; see Lead.
 	Standby bool
-	// Alone says that a node that starts as a Standby has no peers, so it cannot get missing data from another node.
+	// Alone means that the node has no peers although Standby is set. It cannot get missing data from another node.
 	Alone bool
-	// Replica lets a cluster node serve reads in every role; nil on a standalone broker.
+	// Replica lets a cluster node serve reads whether or not it leads. It is nil on a standalone broker.
 	Replica *delivery.Replica
-	// Seed seeds the random jitter of retry delays (the wall clock).
+	// Seed seeds the random jitter of retry delays. The default is taken from the wall clock.
 	Seed uint64
-	// Now is the monotonic time (since New) and WallMs the wall clock in Unix milliseconds (the machine's).
+	// Now returns the monotonic time, by default the time since New. WallMs returns the Unix time in milliseconds, by
+	// default from the machine's clock.
 	Now    func() time.Duration
 	WallMs func() uint64
-	// FollowClockSteps keeps delayed messages due at their time of day when WallMs steps. Without it, those that wait
-	// in memory keep their remaining time.
+	// FollowClockSteps decides what happens to delayed messages in memory when the wall clock jumps. If it is set, they
+	// stay due at the same time of day. Otherwise they keep their remaining delay.
 	FollowClockSteps bool
-	// Sleeper is what Run's goroutine sleeps on (a channel). Its owner closes it after Run.
+	// Sleeper is what Run's goroutine sleeps on; the default uses a channel. A caller that supplies a Sleeper closes it
+	// after Run has returned.
 	Sleeper Sleeper
 	// LoopSleepers, if set, has one Sleeper for each journal, and makes Run start a goroutine for each delivery loop.
 	// Log and Store must then be safe for concurrent use. If it is nil, the loops run on the coordinator's goroutine.
@@ -96,11 +102,11 @@ type Options struct {
 	LoopStarted func(journal int)
 	// Latency, if set, receives the timing of deliveries.
 	Latency *stat.Latency
-	// Logger receives what an operator should know (nothing is logged).
+	// Logger receives the log records for operators. By default nothing is logged.
 	Logger *slog.Logger
 }
 
-// isOnlyCopy reports whether no other node has the data.
+// hasNoPeers reports whether this node runs without peers, so that no other node has its data.
 func (o *Options) isOnlyCopy() bool { return !o.Standby || o.Alone }
 
 func (o *Options) setDefaults() {
@@ -151,9 +157,10 @@ func setDefault[T comparable](v *T, def T) {
 	}
 }
 
-// Coordinator owns the metadata and the groups, and directs the delivery loops. Create it with New and recover it
-// (Restore*, Replay*, SetBounds, Epoch, Recovered). Then Run it, or step it with Begin, Turn and End. Any goroutine may
-// call its inputs, such as Submit, CommitRound and Closed.
+// Coordinator owns the metadata and the groups, and directs the delivery loops. Create it with New, pass it the
+// recovered state (Restore*, Replay*, SetBounds, Epoch), and call Recovered. Then either call Run, or drive it turn by
+// turn with Begin, Turn and End. Any goroutine may call the methods that queue input, such as Submit, CommitRound and
+// Closed.
 //
 // The Coordinator itself only runs the turns, dispatches events and switches between leader and follower. The
 // components in its fields, such as catalog and membership, do the rest.
@@ -166,13 +173,13 @@ type Coordinator struct {
 	topics            *port.Topics
 	mailbox           *mailbox
 	loops             *delivery.Service // the methods that need a pause are reached through pauser
-	inboxes           inboxes           // the coordinator's own, then those of the loops
+	inboxes           inboxes           // the coordinator's inbox, then each delivery loop's
 	clock             *delivery.Clock
 	journalFullQueued []atomic.Bool // by journal: the mailbox already has an evJournalFull event
 	stopping          atomic.Bool   // the broker is closing its connections
 
-	// turnMu is held by whoever runs a turn: Run's goroutine, except while it sleeps, or a caller of Lend. It guards
-	// everything below that is not atomic.
+	// turnMu is held by whoever runs a turn. That is normally Run's goroutine. While that goroutine sleeps, it can be a
+	// caller of Lend. turnMu guards every field below that is not atomic.
 	turnMu              sync.Mutex
 	asleep              bool // Run's goroutine sleeps, until wakeAt at the latest
 	wakeAt              time.Duration
@@ -223,8 +230,8 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 	return c
 }
 
-// newParts creates the coordinator's components in dependency order, so that each refers to earlier ones. The
-// exceptions are set afterwards, such as membership's callbacks expireGroup and failLog.
+// newParts creates the coordinator's components in dependency order, so that each refers only to earlier ones. The few
+// references to later components, such as membership.expireGroup, are set afterwards.
 func (c *Coordinator) newParts(journals Log) {
 	opts, status, meta, loops, place, post := &c.opts, c.status, c.meta, c.pauser, c.layout.Place, c.mailbox.postFunc
 	changes := &topicChanges{byName: changeQueue[string]{}, deleting: map[uint16]bool{}}

@@ -13,6 +13,8 @@ import (
 // example, a topic's first message depends on the topic's creation. Such a record is proposed only after this node has
 // applied the one that it depends on. A cut therefore never contains an effect without its cause.
 type Cut struct {
+	// Epoch is the leader epoch. Fenced is set if writes were fenced. MutationID is the id of the last metadata
+	// mutation that the cut includes.
 	Epoch        uint32
 	FeatureLevel uint16
 	Fenced       bool
@@ -24,20 +26,22 @@ type Cut struct {
 	Partitions   []CutPartition
 }
 
-// CutLedger is the cursor snapshot of a journal up to the ledger record Position.
+// CutLedger is one journal's ledger in a Cut. Cursors is an encoded snapshot of the journal's cursors, which includes
+// the ledger records up to sequence Position.
 type CutLedger struct {
 	Position uint64
 	Cursors  []byte
 }
 
-// CutPartition has the messages from First up to, but excluding, Next.
+// CutPartition is one partition in a Cut. Its messages have the sequences from First up to, but excluding, Next.
 type CutPartition struct {
 	Topic       *Topic
 	Partition   uint16
 	First, Next uint64
 }
 
-// Cut takes a cut on the leader. done runs once, on any goroutine, unless the coordinator stops first.
+// Cut captures the committed state for a backup, and passes it to done. It fails unless this node leads. done runs
+// once, on any goroutine, unless the coordinator stops first.
 func (c *Coordinator) Cut(done func(*Cut, error)) {
 	c.mailbox.postFunc(func() {
 		err := c.status.checkLeader()

@@ -9,11 +9,11 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// declaration is a decoded DECLARE or SET_ROUTE, or the broker's own request for a topic. It does not point into the
+// declareRequest is a decoded DECLARE or SET_ROUTE, or the broker's own request for a topic. It does not point into the
 // request's buffer, so it may be kept across turns.
 type declaration struct {
-	// A client's request waits in sessions.parked under the key parkedRef. A request that the broker makes itself has
-	// onInternalDone instead, which receives the result.
+	// A client's request waits in sessions.parkedRequests under the key parkedRequestKey. A request that the broker
+	// makes itself has onBrokerRequestDone instead, which receives the result.
 	sessions       *sessions
 	parkedRef      uint64
 	onInternalDone func(topic uint16, err error)
@@ -55,8 +55,9 @@ func (d *declaration) parse(m *protocol.Declare) (err error) {
 	return err
 }
 
-// validateName checks the topic name. Clients may use the name of a system topic only in lookups and in requests about
-// groups, and never that of a hidden topic. They may also update, purge, grow or delete a dead-letter topic.
+// validateName checks the topic name. Clients may never name a hidden topic, which stores parcels. They may name
+// another system topic in lookups and in requests about groups. They may also update, purge, grow or delete a
+// dead-letter topic.
 func (d *declaration) validateName() error {
 	switch {
 	case d.onInternalDone == nil && delivery.IsHidden(d.name):
@@ -70,10 +71,11 @@ func (d *declaration) validateName() error {
 	return protocol.ValidateTopic([]byte(d.name))
 }
 
-// client returns who sent the request, or nil if it is the broker's own or already has a response.
+// client returns the client that sent the request. It returns nil if the broker made the request itself, or if the
+// request already has a response.
 func (d *declaration) client() Client { return d.sessions.parked[d.parkedRef].client }
 
-// isAwaited reports whether the request still needs a response. It may already have been refused, for example by
+// needsResponse reports whether the request still needs a response. It may already have been refused, for example by
 // Coordinator.Freeze.
 func (d *declaration) isAwaited() bool { return d.onInternalDone != nil || d.client() != nil }
 

@@ -12,21 +12,23 @@ import (
 )
 
 const (
-	// trimOverdueAfter is how long a trim may wait for its confirmation before it is reported as overdue.
+	// trimOverdueAfter is how long a spread topic's trim may wait for the topic's definition to be confirmed before it
+	// is reported as overdue; see unconfirmedTrims.
 	trimOverdueAfter = 10 * time.Second
-	// confirmationGracePeriod is the longest that a new leader holds back the deliveries of a follower share while it
-	// waits for the share's definition to be confirmed; see heldDeliveries.
+	// confirmationGracePeriod is the longest that a new leader holds back the deliveries of a spread topic while it
+	// waits for its copy of the topic's definition to be confirmed; see heldDeliveries.
 	confirmationGracePeriod = 5 * time.Second
-	// reservedGroupIdleExpiry is how long a reserved group may be unused before it is deleted. A reserved group holds a
-	// start position in a share until the spread topic's definition includes that group.
+	// reservedGroupIdleExpiry is how long a reserved group may be unused before it is deleted. A reserved group is a
+	// consumer group that is not in its spread topic's definition yet, and so far only holds a start position.
 	reservedGroupIdleExpiry = 5 * time.Minute
 )
 
-// unconfirmedTrims delays retention in follower shares. A share is the local part of a spread topic. A follower share
-// copies its settings and groups from another share, the authority.
+// unconfirmedTrims delays retention in spread topics whose definition (settings and groups) is only a copy here. The
+// original is in another replica group, the authority.
 //
-// That copy can be out of date without the share knowing it. The share therefore deletes expired segments only after a
-// confirmation: a write of the whole definition, which was read from the authority after the segments were found.
+// The copy can be out of date without this replica group knowing it. Expired segments are therefore deleted only after
+// a confirmation. A confirmation is a write of the whole definition, which was read from the authority after the
+// segments were found.
 type unconfirmedTrims struct {
 	opts      *Options
 	status    *status
@@ -35,7 +37,8 @@ type unconfirmedTrims struct {
 
 	byTopic        map[uint16][]unconfirmedTrim // oldest first, at most one for each journal
 	lastTrimNumber uint64                       // the number of the newest trim
-	// overdueTopics counts the topics that had waited for longer than trimOverdueAfter at the last retention check.
+	// overdueTopicCount is the number of topics whose oldest trim was overdue at the last retention check; see
+	// trimOverdueAfter.
 	overdueTopics atomic.Int64
 	nextLogAt     time.Duration
 }
@@ -53,9 +56,9 @@ func (h *unconfirmedTrims) isWaiting(topic uint16) bool { return len(h.byTopic[t
 
 func (h *unconfirmedTrims) dropTopic(topic uint16) { delete(h.byTopic, topic) }
 
-// holdTrim keeps the expired segments that a store has found until they are confirmed. It ignores them if an earlier
-// result of the same journal is still waiting. Otherwise frequent retention checks could replace every result before
-// its confirmation arrived.
+// holdUntilConfirmed keeps the expired segments that a store has found until they are confirmed. It ignores them if an
+// earlier result of the same journal is still waiting. Otherwise frequent retention checks could replace every result
+// before its confirmation arrived.
 func (h *unconfirmedTrims) holdTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.Retention) {
 	journal := h.journalOf(t.ID, e.Found[0].Partition)
 	moves := func(b wal.Beginning) bool { return uint64(b.First) > t.First(b.Partition) }
@@ -67,7 +70,7 @@ func (h *unconfirmedTrims) holdTrim(t *metadata.Topic, e *wal.Expiry, limits met
 	}
 }
 
-// takeUpTo removes and returns a topic's trims up to the given number.
+// takeUpTo removes and returns those waiting trims of a topic whose number is at most upTo.
 func (h *unconfirmedTrims) takeUpTo(topic uint16, upTo uint64) []unconfirmedTrim {
 	held, n := h.byTopic[topic], 0
 	for n < len(held) && held[n].number <= upTo {
@@ -106,18 +109,18 @@ func (h *unconfirmedTrims) reportOverdue() {
 		"topics", len(overdue), "topic", h.meta.Topic(overdue[0]).Name, "waiting", h.overdueWait(overdue[0]))
 }
 
-// UnconfirmedShares returns the number of shares whose retention waits for a confirmation of their definition. Only
-// the leader knows it. Any goroutine may call it.
+// UnconfirmedShares returns the number of spread topics whose retention has waited too long for their definition to be
+// confirmed. Only the leader knows it. Any goroutine may call it.
 func (c *Coordinator) UnconfirmedShares() int {
 	return int(c.retention.unconfirmedTrims.overdueTopics.Load())
 }
 
-// heldDeliveries holds back deliveries in a follower share (see unconfirmedTrims) whose settings may differ from those
-// of the authority.
+// heldDeliveries holds back the deliveries of a spread topic while the local copy of its definition may differ from the
+// original. The original is in another replica group, the authority.
 //
-// A group that is only reserved delivers nothing. After a change of leader, the share may have missed changes of its
-// definition, so all its groups wait for a confirmation. That wait ends after confirmationGracePeriod, because
-// consumers must keep working while the authority or the controller is down.
+// A group that is not in the definition yet (a reserved group) delivers nothing. After a change of leader, the copy may
+// have missed changes, so all the topic's groups wait until it is confirmed. That wait ends after
+// confirmationGracePeriod, because consumers must keep working while the authority or the controller is down.
 type heldDeliveries struct {
 	status  *status
 	meta    *metadata.State
@@ -135,13 +138,13 @@ func (h *heldDeliveries) awaitsConfirmation(t *metadata.Topic) bool {
 	return !h.graceEnded && t.Stamp.Follows() && !h.confirmedTopics[t.ID]
 }
 
-// holdsGroup reports whether a group's deliveries are held back.
+// withholdsGroup reports whether a group's deliveries are held back.
 func (h *heldDeliveries) holdsGroup(g *metadata.Group) bool {
 	t := h.meta.Topic(g.Topic)
 	return t != nil && (t.Reserves(g) || h.awaitsConfirmation(t))
 }
 
-// confirmTopic lets the groups of a topic deliver without waiting for the end of the grace period.
+// releaseTopic lets the groups of a topic deliver without waiting for the end of the grace period.
 func (h *heldDeliveries) confirmTopic(t *metadata.Topic) {
 	if h.graceEnded || h.confirmedTopics[t.ID] {
 		return
@@ -152,7 +155,8 @@ func (h *heldDeliveries) confirmTopic(t *metadata.Topic) {
 	}
 }
 
-// tick starts the grace period at its first call, ends it at its deadline, and returns that deadline.
+// tick starts the grace period at its first call, and returns the period's deadline. When the deadline has passed, it
+// lets all topics deliver that still wait for a confirmation.
 func (h *heldDeliveries) tick() (next time.Duration, due bool) {
 	if h.graceEnded {
 		return 0, false

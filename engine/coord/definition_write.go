@@ -13,17 +13,17 @@ import (
 // groups, changing settings and groups, and recording the definition's version.
 const maxDefinitionSteps = 4
 
-// definitionWrite changes a share's settings and groups, one step at a time, until they match a target. Other changes
-// of the topic wait or are refused until it ends.
+// definitionWrite changes the local settings and groups of a spread topic, one step at a time, until they match a
+// target. Other changes of the topic wait or are refused until the write ends.
 type definitionWrite struct {
-	parkedRef uint64 // the request's key in sessions.parked
+	parkedRef uint64 // the request's key in sessions.parkedRequests
 	topic     *metadata.Topic
 	target    *metadata.Target
-	// isWhole is set if the target is the whole definition. Such a write also confirms the topic's unconfirmedTrims
-	// whose numbers are at most confirmedTrimNumber.
+	// isWholeDefinition is set if the target is the whole definition. Such a write also confirms the topic's
+	// unconfirmedTrims whose numbers are at most confirmedTrimNumber.
 	isWhole             bool
 	confirmedTrimNumber uint64
-	// newGroup is the name of the group that the write creates, if its scope is protocol.DefinitionNewGroup.
+	// newGroupName is the name of the group that the write creates, if its scope is protocol.DefinitionNewGroup.
 	newGroup string
 
 	stepCount        int
@@ -32,7 +32,8 @@ type definitionWrite struct {
 	err              error
 }
 
-// countProposal records the result of proposing one of a step's mutations.
+// recordProposalResult records the result of proposing one mutation. It counts the proposal as pending if err is nil,
+// and otherwise keeps the first error.
 func (w *definitionWrite) countProposal(err error) {
 	w.err = cmp.Or(w.err, err)
 	if err == nil {
@@ -91,7 +92,7 @@ func (d *definitionHandler) proposeNextStep(w *definitionWrite) {
 	if m := step.Stamp; m != nil {
 		w.countProposal(d.log.propose(m, func(err error) {
 			if err == nil {
-				for _, g := range m.Groups { // these groups were only reserved until now, and may start to deliver
+				for _, g := range m.Groups { // these groups have joined the definition, and may now deliver
 					d.members.applySettings(d.meta.Group(g.Group))
 				}
 			}

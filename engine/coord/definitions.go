@@ -15,8 +15,8 @@ import (
 // an admin grant can send such writes.
 const maxPartialDefinitionLen = 32 << 10
 
-// definitionHandler serves DEFINITION requests. They read and write the copy of a spread topic's settings and groups
-// that is kept by a share, the topic's local part. Package definition describes the protocol.
+// definitionHandler serves DEFINITION requests, which read and write this replica group's copy of a spread topic's
+// settings and groups. Package definition describes the protocol.
 type definitionHandler struct {
 	opts           *Options
 	status         *status
@@ -34,7 +34,8 @@ type definitionHandler struct {
 
 func (d *definitionHandler) handle(from requester, payload []byte) error {
 	var m protocol.Definition
-	// A leader that is cut off may not have the newest definition, so reads need a writable log as well.
+	// Even a read requires a writable log, because a leader that cannot commit may be cut off from a newer leader and
+	// lack the newest definition.
 	if err := cmp.Or(m.Decode(payload), d.status.checkWritable()); err != nil {
 		return err
 	}
@@ -73,8 +74,8 @@ func (d *definitionHandler) statusOf(t *metadata.Topic, route *metadata.Route) d
 	}
 }
 
-// currentTicket identifies the state that a read has seen. A write passes it back, and is stale if that state has
-// changed.
+// currentTicket returns a token for the current state of a topic's definition. A read returns the token and the
+// following write passes it back. That write is refused as stale if the definition or the leader has changed.
 func (d *definitionHandler) currentTicket(t *metadata.Topic) definition.Ticket {
 	return definition.Ticket{
 		Epoch: uint64(d.status.epoch), Change: t.LastRedefined(), Trim: d.retention.unconfirmedTrims.lastTrimNumber,

@@ -38,8 +38,8 @@ func (c *Coordinator) handleEvent(ev *event) {
 	}
 }
 
-// handleRound applies a committed round on the leader. The delivery loop gets the round before its metadata is applied,
-// because the round may have messages of a topic followed by that topic's deletion.
+// applyRoundAsLeader applies a committed round on the leader. The delivery loop gets the round before its metadata is
+// applied, because the round may have messages of a topic followed by that topic's deletion.
 func (c *Coordinator) handleRound(journal int, r *wal.Round) {
 	c.pauser.ensurePaused().Round(journal, r)
 	for i := range r.Entries {
@@ -81,7 +81,8 @@ func (c *Coordinator) handleBatch(b *Batch) {
 	c.mailbox.backlog.Done(b)
 }
 
-// handleRequest serves a request on the leader, or returns the error to respond with. payload is borrowed.
+// handleRequest serves a request on the leader, or returns the error to respond with. payload is valid only during the
+// call.
 func (c *Coordinator) handleRequest(r *Request, payload []byte) error {
 	c.sessions.open(r.Client)
 	switch from := requesterOf(r); r.Op {

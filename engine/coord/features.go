@@ -22,18 +22,19 @@ type featureGate struct {
 	proposalInFlight bool
 }
 
-// FeatureLevel returns the feature level of the replayed metadata. Call it before Run; afterwards Stats has the level.
+// FeatureLevel returns the feature level of the replayed metadata. Call it only before Run. Afterwards, get the level
+// from Stats.
 func (c *Coordinator) FeatureLevel() uint16 { return c.meta.FeatureLevel() }
 
-// LevelPersisted reports that every node has persisted a feature level, so that a leader may finalize it. Any goroutine
-// may call it.
+// LevelPersisted tells the coordinator that every node has persisted a feature level, so that a leader may finalize it.
+// Any goroutine may call it.
 func (c *Coordinator) LevelPersisted(level uint16) {
 	if c.features.persistedLevel.Swap(uint32(level)) < uint32(level) {
-		c.mailbox.postFunc(func() {}) // an empty event suffices, because every turn of a leader calls proposeLevel
+		c.mailbox.postFunc(func() {}) // causes a turn, in which a leader calls proposePersistedLevel
 	}
 }
 
-// level returns the finalized feature level. Nothing that needs a higher level may be proposed.
+// finalizedLevel returns the finalized feature level. Nothing that needs a higher level may be proposed.
 func (f *featureGate) level() feature.Level { return feature.Level(f.meta.FeatureLevel()) }
 
 // require returns an error unless the finalized level includes a feature. The error is retriable if that level is about
@@ -46,7 +47,7 @@ func (f *featureGate) require(need feature.Feature) error {
 	return f.level().Require(need)
 }
 
-// checkTopicSettings refuses settings, which may be nil, that a binary of the current level could not read.
+// checkTopicSettings returns an error if s uses a feature that the finalized feature level lacks. s may be nil.
 func (f *featureGate) checkTopicSettings(s *metadata.TopicSettings) error {
 	if s != nil && s.Import.Imported() {
 		return f.require(feature.Import)
@@ -60,7 +61,7 @@ func (f *featureGate) checkTopicSettings(s *metadata.TopicSettings) error {
 	return nil
 }
 
-// checkGroupSettings refuses settings that a binary of the current level could not read.
+// checkGroupSettings returns an error if s uses a feature that the finalized feature level lacks.
 func (f *featureGate) checkGroupSettings(s *metadata.GroupSettings) error {
 	for _, need := range []struct {
 		used    bool
@@ -85,7 +86,8 @@ func (f *featureGate) checkGroupSettings(s *metadata.GroupSettings) error {
 	return nil
 }
 
-// proposeLevel finalizes the persisted level if it is new. A refused proposal is repeated in a later turn.
+// proposePersistedLevel proposes to finalize the feature level that all nodes have persisted, if that is higher than
+// the current one. A refused proposal is repeated in a later turn.
 func (f *featureGate) proposeLevel() {
 	level := uint16(f.persistedLevel.Load())
 	if level <= f.meta.FeatureLevel() || f.proposalInFlight {

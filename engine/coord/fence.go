@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// FencedText is the reason that writers get from a fenced broker.
+// FencedText is the error text that writers get after a final backup has fenced the broker.
 const FencedText = port.FencedText
 
 // writeFence is a leader's copy of the write fence that is stored in the metadata. A fenced broker is frozen (see
@@ -18,8 +18,8 @@ const FencedText = port.FencedText
 // releases, then keep their messages, retry and look for another leader.
 type writeFence struct {
 	enabled atomic.Bool
-	// freezeText is the text of the last call of Freeze. If it is not empty, the coordinator is frozen even without the
-	// fence.
+	// explicitFreezeReason is the text of the last call of Freeze. If it is not empty, the coordinator is frozen even
+	// without the fence.
 	freezeText string
 }
 
@@ -34,8 +34,8 @@ func (f *writeFence) frozenReason() string {
 // Fenced reports whether publishes must be refused. Any goroutine may call it.
 func (c *Coordinator) Fenced() bool { return c.fence.enabled.Load() }
 
-// SetFence sets or lifts the fence. done runs once, on any goroutine, unless the coordinator stops first. After an
-// error the change may still commit.
+// SetFence sets or lifts the write fence, which makes the broker refuse all writes. done runs once, on any goroutine,
+// unless the coordinator stops first. After an error the change may still commit.
 func (c *Coordinator) SetFence(on bool, done func(error)) {
 	c.mailbox.postFunc(func() {
 		err := cmp.Or(c.status.checkLeader(), c.features.require(feature.WriteFence))

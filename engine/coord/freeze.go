@@ -31,9 +31,9 @@ func (c *Coordinator) freeze(text string) {
 	c.refuseWaitingRequests(c.status.checkWritable())
 }
 
-// NoRoom tells the coordinator that a journal cannot accept its records until disk space is freed. Waiting ACKs and
-// NACKs are refused with protocol.CodeStorageHighWatermark and the text, because they would block the later responses
-// on their connections. They may still take effect.
+// NoRoom tells the coordinator that a journal cannot accept records until disk space is freed. Waiting ACKs and NACKs
+// are refused, because they would block the later responses on their connections. The refusal has the code
+// protocol.CodeStorageHighWatermark and the given text. A refused request may still take effect.
 func (c *Coordinator) NoRoom(journal int, text string) {
 	if !c.journalFullQueued[journal].Swap(true) {
 		c.mailbox.postBarrier(event{kind: evJournalFull, journal: journal, reason: text})
@@ -43,8 +43,8 @@ func (c *Coordinator) NoRoom(journal int, text string) {
 func (c *Coordinator) onJournalFull(journal int, text string) {
 	c.journalFullQueued[journal].Store(false)
 	c.pauser.ensurePaused().RefuseACKs(journal, protocol.CodeStorageHighWatermark, text)
-	// Metadata changes wait for journal 0. A new group also waits for its start positions, which are written to the
-	// journal of each partition.
+	// Refuse the waiting metadata changes if the full journal can block them. They are all written to journal 0. A new
+	// group also writes its start positions to the journal of each partition.
 	if journal == 0 || len(c.members.startingGroups) > 0 {
 		c.refuseWaitingRequests(fmt.Errorf("%s: %w", text, protocol.CodeStorageHighWatermark))
 	}
@@ -60,8 +60,8 @@ func (c *Coordinator) refuseWaitingRequests(err error) {
 	}
 }
 
-// LogFailed reports that a journal has failed, so nothing more will commit. Requests that wait for a metadata change
-// fail with protocol.CodeMetadataReadOnly.
+// LogFailed tells the coordinator that a journal has failed, so nothing more will commit. Requests that wait for a
+// metadata change fail with protocol.CodeMetadataReadOnly.
 func (c *Coordinator) LogFailed(reason string) { c.mailbox.postFunc(func() { c.failLog(reason) }) }
 
 func (c *Coordinator) failLog(reason string) {

@@ -28,8 +28,8 @@ type groupCatalog struct {
 	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
 
 	changes changeQueue[groupKey]
-	// pendingCreations counts the groups whose creation is in flight. pendingReusedIDs holds the ids of those groups
-	// that reuse the id of a deleted group. lastReusedID is where the search for the next reusable id begins.
+	// pendingCreationCount counts the groups whose creation is in flight. pendingReusedIDs holds the ids of those
+	// groups that reuse the id of a deleted group. lastReusedID is where the search for the next reusable id begins.
 	pendingCreations int
 	pendingReusedIDs map[uint16]bool
 	lastReusedID     uint16
@@ -40,8 +40,8 @@ type groupKey struct {
 	topic uint16
 }
 
-// declare carries out the DECLARE of a group, now or after the group's change in flight. It responds to the request
-// unless it returns an error.
+// declare carries out the DECLARE of a group. If another change of the group is in flight, it waits until that has
+// ended. It responds to the request unless it returns an error.
 func (c *groupCatalog) declare(d *declaration) error {
 	t := c.meta.TopicByName(d.name)
 	if t == nil || c.topicChanges.deleting[t.ID] {
@@ -174,8 +174,8 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 	return nil
 }
 
-// checkLimits refuses limits on a group's in-flight messages or rate if its topic is a spread topic. Each replica group
-// would enforce the limit separately, so the total would exceed it.
+// checkQueueLimitsAllowed refuses limits on a group's in-flight messages or rate if its topic is a spread topic. Each
+// replica group would enforce the limit separately, so the total would exceed it.
 func (c *groupCatalog) checkLimits(topic uint16, s *metadata.GroupSettings) error {
 	if s.Limited() && c.meta.Routes().Find(c.meta.Topic(topic).Name) != nil {
 		return metadata.ErrLimitedShare
@@ -199,8 +199,8 @@ func (c *groupCatalog) nextID() (uint16, error) {
 	return id, nil
 }
 
-// update carries out a client's UPDATE of a group's settings. In a follower share, which only copies its settings from
-// another share, an update that changes nothing succeeds and calls done at once.
+// update carries out a client's UPDATE of a group's settings. Clients may not change a spread topic whose definition is
+// copied from another replica group. There, only an update that changes nothing succeeds, and it calls done at once.
 func (c *groupCatalog) update(d *declaration, t *metadata.Topic, g *metadata.Group, done func(error)) (err error) {
 	var s metadata.GroupSettings
 	if !d.hasFlag(protocol.DeclareFlagMerge) {
@@ -234,8 +234,8 @@ func (c *groupCatalog) delete(g *metadata.Group, done func(error)) error {
 	return c.deleteWithReason(g, why, done)
 }
 
-// deleteWithReason deletes a group. Its members are ended with the error why as soon as the deletion is proposed,
-// because no membership change may follow the deletion in the log.
+// deleteWithReason deletes a group. The parameter why is the error that the group's members get. Their subscriptions
+// end as soon as the deletion is proposed, because no membership change may follow the deletion in the log.
 func (c *groupCatalog) deleteWithReason(g *metadata.Group, why error, done func(error)) error {
 	err := c.proposeChange(groupKey{g.Name, g.Topic}, &metadata.GroupDeleted{Group: g.ID}, func() error {
 		c.members.removeGroup(g.ID)
@@ -248,13 +248,13 @@ func (c *groupCatalog) deleteWithReason(g *metadata.Group, why error, done func(
 	return err
 }
 
-// expireIdle deletes a group that has been idle for its idle_expiry_ms. If that is not possible now, it does nothing,
-// and the group's state machine asks again later.
+// deleteIdleGroup deletes a group that has been idle for its idle_expiry_ms. If that is not possible now, it does
+// nothing, and the group's state machine asks again later.
 func (c *groupCatalog) expireIdle(id uint16, idle time.Duration) {
 	g := c.meta.Group(id)
 	t := c.meta.Topic(g.Topic)
-	// A change in flight may remove the group's expiry setting. A group that is still starting may have its first
-	// member waiting to join.
+	// Do not delete the group yet if it has a change in flight, which may remove its expiry setting. Nor delete it
+	// while its start positions are uncommitted, because its first member may be waiting to join.
 	if c.changes.inFlight(groupKey{g.Name, t.ID}) || c.members.startingGroups.inFlight(id) ||
 		c.shares.checkGroupDeletion(t, g) != nil {
 		return
@@ -267,8 +267,8 @@ func (c *groupCatalog) expireIdle(id uint16, idle time.Duration) {
 	})
 }
 
-// proposeChange proposes a change of a group. After the commit, committed runs first, then done, then the waiting
-// requests.
+// proposeChange proposes a change of a group. After the commit it calls three things in order: the callback committed,
+// the callback done, and the requests that waited for the change.
 func (c *groupCatalog) proposeChange(
 	key groupKey, m metadata.Mutation, committed func() error, done func(error),
 ) error {

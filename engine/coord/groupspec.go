@@ -13,8 +13,8 @@ type groupSpec struct {
 	startPolicy protocol.StartPolicy
 	settings    *metadata.GroupSettings // nil if the request has no settings, or has the MERGE flag
 	patch       metadata.Patch          // the settings that the request names
-	// broadcast says that the request is for a broadcast group. It must match the existing group, even if the request
-	// has no settings. shared is the SHARED flag of a SUB.
+	// broadcast is set if the request is for a broadcast group. It must match the existing group, even if the request
+	// has no settings. wantsWorkQueue is set if a SUB has the SHARED flag.
 	broadcast, shared bool
 }
 
@@ -43,7 +43,8 @@ func (w *groupSpec) parseSettings(b []byte) error {
 	return s.Validate()
 }
 
-// checkShared checks that a SUB has the SHARED flag if and only if its group is shared. g is nil for a new group.
+// checkWorkQueueFlag checks that a SUB has the SHARED flag if and only if its group is a work queue. g is nil for a new
+// group.
 func (w *groupSpec) checkShared(g *metadata.Group) error {
 	shared := w.shared || (w.settings != nil && w.settings.Shared)
 	if g != nil {

@@ -15,8 +15,8 @@ import (
 // FixedCountClient is an optional interface of a Client. It identifies clients of releases that assume that a topic's
 // partition count never changes.
 type FixedCountClient interface {
-	// AssumesFixedCount reports whether the client may assume fixed counts, which is so unless it has sent a PARTITIONS
-	// request.
+	// AssumesFixedCount reports whether the client may believe that partition counts never change. That is assumed of
+	// every client until it has sent a PARTITIONS request.
 	AssumesFixedCount() bool
 }
 
@@ -62,7 +62,8 @@ func (c *catalog) growTopic(d *declaration, t *metadata.Topic) error {
 	return err
 }
 
-// checkGrowth returns why the feature level, a broadcast group or an outdated client rules out more partitions, or nil.
+// checkGrowth returns why partitions may not be added to t, or nil. The reason can be the feature level, a large
+// broadcast group or an outdated client.
 func (c *catalog) checkGrowth(d *declaration, t *metadata.Topic) error {
 	if err := c.features.require(feature.AddedPartitions); err != nil {
 		return err

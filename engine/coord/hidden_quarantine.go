@@ -10,16 +10,17 @@ const (
 	quarantineCleanupDuration = 30 * time.Second
 )
 
-// quarantineCleanup schedules frequent extra checks after a deletion or a purge, which may have removed the damaged
-// messages of a quarantined hidden topic. Ending that quarantine takes several checks, and backups are refused until it
-// has ended.
+// quarantineCleanup schedules frequent extra checks of the hidden topics, which store parcels, after a topic is deleted
+// or purged. That may have removed the damaged parcels for which a hidden topic is quarantined. Ending the quarantine
+// takes several checks, and backups are refused until it has ended.
 type quarantineCleanup struct{ nextRunAt, endAt time.Duration }
 
 func (q *quarantineCleanup) begin(now time.Duration) {
 	q.nextRunAt, q.endAt = now, now+quarantineCleanupDuration
 }
 
-// tick calls cleanUp if it is due, and returns when it is due again. It ends early if cleanUp returns false.
+// tick calls cleanUp if it is due, and returns when it is due again. Once cleanUp returns false, no further calls are
+// scheduled.
 func (q *quarantineCleanup) tick(now time.Duration, cleanUp func() bool) (next time.Duration, due bool) {
 	if now >= q.nextRunAt && now < q.endAt {
 		q.nextRunAt = now + quarantineCleanupInterval

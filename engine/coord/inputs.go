@@ -48,7 +48,8 @@ func (c *Coordinator) Interrupt(client Client) {
 	c.loops.Home(client).Interrupt(client)
 }
 
-// Nudge wakes the coordinator and the delivery loops for what was queued without waking them.
+// Nudge wakes the coordinator and each delivery loop that has input waiting. Call it after queuing input that did not
+// wake them.
 func (c *Coordinator) Nudge() {
 	for _, in := range c.inboxes {
 		in.Nudge()
@@ -58,25 +59,26 @@ func (c *Coordinator) Nudge() {
 // NudgeJournal wakes one journal's delivery loop for the rounds that CommitRound has queued.
 func (c *Coordinator) NudgeJournal(journal int) { c.loops.Loops()[journal].Inbox().Nudge() }
 
-// Written reports that a journal's rounds up to n are in their segments.
+// Written tells a journal's delivery loop that the journal's rounds up to number n have been written to their segments.
 func (c *Coordinator) Written(journal int, n wal.RoundNumber) { c.loops.Loops()[journal].Written(n) }
 
-// FreeMemory has a journal's delivery loop release memory, because an append found none.
+// FreeMemory asks a journal's delivery loop to release memory, because an append to the journal could not allocate any.
 func (c *Coordinator) FreeMemory(journal int) { c.loops.Loops()[journal].FreeMemory() }
 
-// Writable reports that a client's outstanding bytes fell below OutboundPause.
+// Writable tells the coordinator that a client's unsent bytes have fallen below OutboundPause, so delivery may resume.
 func (c *Coordinator) Writable(client Client) { c.loops.Home(client).Writable(client) }
 
 // ReadDone hands the result of a finished disk read to the coordinator.
 func (c *Coordinator) ReadDone(req *wal.ReadRequest) { c.mailbox.readDone(req) }
 
-// Closed reports that a connection is gone. Nothing of that client may be submitted afterwards.
+// Closed tells the coordinator that a connection has closed. No request of that client may be submitted afterwards.
 func (c *Coordinator) Closed(client Client) {
 	c.mailbox.queue.Push(event{kind: evClosed, client: client})
 }
 
-// Stopping reports that the broker is about to close all connections. Their messages in flight return without using an
-// attempt, as after a restart. Call it before the first one is closed.
+// Stopping tells the coordinator that the broker is about to close all connections. Their unacknowledged messages will
+// be delivered again, and the interrupted deliveries do not count as attempts. Call it before the first connection is
+// closed.
 func (c *Coordinator) Stopping() {
 	c.stopping.Store(true)
 	c.loops.Stopping()
@@ -89,7 +91,7 @@ func (c *Coordinator) SaveLeases() <-chan error {
 	return outcome
 }
 
-// Refused reports that a proposed message was not stored and will not be.
+// Refused tells the coordinator that a message which a delivery loop proposed was not stored, and never will be.
 func (c *Coordinator) Refused(proposal uint64, reason string) {
 	c.mailbox.postBarrier(event{kind: evRefused, proposalID: proposal, reason: reason})
 }

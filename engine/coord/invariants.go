@@ -17,12 +17,12 @@ type segmentDeletion struct {
 	trims     *localTrims
 	topic     *metadata.Topic
 	partition uint16
-	// first is the first sequence that the segments keep.
+	// firstKept is the first sequence that the segments keep.
 	first wal.Sequence
 }
 
-// applyCommitted deletes segments for a trim that is committed in this node's own journals. s is the partition's trim
-// state.
+// deleteForCommittedTrim deletes segments for a trim that is committed in this node's own journals. s is the
+// partition's trim state.
 func (d segmentDeletion) applyCommitted(s trim.State) {
 	l := d.trims
 	if !l.ids.incarnationMatches(d.topic.ID, d.partition) {
@@ -35,8 +35,9 @@ func (d segmentDeletion) applyCommitted(s trim.State) {
 	l.store.Trim(d.topic.ID, d.partition, d.first)
 }
 
-// applyReported deletes a follower's segments because the leader has reported that it removed the messages in [from,
-// d.first). Only a prefix can be deleted, so the messages before from go too. This node's own journals must allow that.
+// deleteOnLeaderReport deletes a follower's segments because the leader has reported that it removed the messages in
+// [from, d.firstKept). Only a prefix of a partition can be deleted, so any earlier messages go too. The node stops
+// unless its own journals allow deleting those earlier messages.
 func (d segmentDeletion) applyReported(from wal.Sequence) {
 	l := d.trims
 	if from > 1 {
@@ -48,9 +49,9 @@ func (d segmentDeletion) applyReported(from wal.Sequence) {
 	l.store.Trim(d.topic.ID, d.partition, d.first)
 }
 
-// applyReportedHidden is applyReported for a hidden topic, whose records are parcels. It checks that none of the
-// deleted parcels is still needed. removedBefore has, for each partition that owns parcels, the sequence before which
-// the leader has removed all messages.
+// deleteParcelsOnLeaderReport is deleteOnLeaderReport for a hidden topic, whose records are parcels. It checks that
+// none of the deleted parcels is still needed. removedBefore has, for each partition that owns parcels, the sequence
+// before which the leader has removed all messages.
 func (d segmentDeletion) applyReportedHidden(removedBefore map[trim.Key]wal.Sequence) {
 	l := d.trims
 	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(d.topic.ID, d.partition), d.topic.Name) {
@@ -61,7 +62,8 @@ func (d segmentDeletion) applyReportedHidden(removedBefore map[trim.Key]wal.Sequ
 	d.applyReported(1)
 }
 
-// assertDeletableBefore checks that each message before end either needs no replacement or has one on this node.
+// assertDeletableBefore stops the node unless the segments before sequence end may be deleted. Their messages must
+// either be meant to be discarded, or have been copied to parcels that this node holds.
 func (d segmentDeletion) assertDeletableBefore(end wal.Sequence, s trim.State) {
 	l := d.trims
 	isFollower, journal := l.status.standby, &l.journals[l.journalOf(d.topic.ID, d.partition)]
@@ -70,7 +72,7 @@ func (d segmentDeletion) assertDeletableBefore(end wal.Sequence, s trim.State) {
 	switch {
 	case isFollower && l.metadataAheadOfPlans:
 		d.fail("coord.trim_after_plan", s)
-	case end <= max(s.Start, s.Unconditional), hasNoPlan && end <= s.Trim: // no replacement is needed
+	case end <= max(s.Start, s.Unconditional), hasNoPlan && end <= s.Trim: // the messages need no parcels
 	case end > s.Trim && (isFollower || end > s.Released):
 		d.fail("coord.trim_is_committed", s)
 	case end > s.Released && !leaderCompletesTrim:

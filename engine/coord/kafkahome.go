@@ -24,7 +24,7 @@ func (c *Coordinator) ChangeKafkaHome(edit KafkaHomeEdit, done func(error)) {
 }
 
 // AdoptTopic turns a plain topic of the home replica group into a spread topic with the route r. r must be valid, and
-// have that topic as its only share. done is called as for ChangeKafkaHome.
+// have that topic as its only placement. done is called as for ChangeKafkaHome.
 func (c *Coordinator) AdoptTopic(r protocol.TopicRoute, done func(error)) {
 	c.mailbox.postFunc(func() { c.catalog.adoptTopic(r, false, done) })
 }
@@ -76,8 +76,8 @@ func (c *catalog) adoptTopic(r protocol.TopicRoute, dryRun bool, done func(error
 	d.respondIfError(err)
 }
 
-// endUnroutedSubs ends the subscriptions that began while t was being adopted. Their clients would mistake the share
-// for the whole topic.
+// endRouteUnawareSubs runs after t has become a spread topic. It ends the subscriptions whose clients do not follow
+// routes, because those clients would mistake the local partitions for the whole topic.
 func (m *membership) endUnroutedSubs(t *metadata.Topic) {
 	route := m.meta.Routes().Find(t.Name)
 	m.endSubsFailing(t, protocol.CodeSpreadTopic, func(s *subscription) error {

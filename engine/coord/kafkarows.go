@@ -18,7 +18,7 @@ const (
 	kafkaGroupsTable  ledger.TableID = 9
 )
 
-// maxEssentialWriteBytes is the size of the largest write that is still accepted on a nearly full disk.
+// maxFullDiskWriteBytes is the size of the largest write that is still accepted on a nearly full disk.
 const maxEssentialWriteBytes = 256 << 10
 
 // Row is a row of a Table. Value is never modified. In a write, a nil Value deletes the row.
@@ -33,11 +33,12 @@ type Table struct {
 	id   ledger.TableID
 }
 
-// KafkaMembers returns the table of the members of Kafka groups. It may be written from feature.KafkaMembers on.
+// KafkaMembers returns the table of the members of Kafka groups. It may be written only if the feature level includes
+// feature.KafkaMembers.
 func (c *Coordinator) KafkaMembers() Table { return Table{c.loops.Loops()[0], kafkaMembersTable} }
 
-// KafkaGroups returns the table of the types and configs of Kafka groups, and of the members of the consumer protocol.
-// It may be written from feature.KafkaGroupTypes on.
+// KafkaGroups returns the table that stores the type and configs of each Kafka group. It also stores the members that
+// use Kafka's consumer protocol. It may be written only if the feature level includes feature.KafkaGroupTypes.
 func (c *Coordinator) KafkaGroups() Table { return Table{c.loops.Loops()[0], kafkaGroupsTable} }
 
 // WriteKafkaRows stores offsets of Kafka groups; see Table.Write.
@@ -84,7 +85,7 @@ func (t Table) Write(rows []Row, done func(error)) {
 	}
 }
 
-// Rows returns the committed rows, on a follower too.
+// Rows returns the table's committed rows. It also works on a follower.
 func (t Table) Rows(ctx context.Context) ([]Row, error) {
 	result := make(chan []Row, 1)
 	read := func() {

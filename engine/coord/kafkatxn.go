@@ -11,9 +11,9 @@ import (
 type KafkaTxStats struct {
 	// OldestOpen is the age of the oldest transaction that holds a partition's consumers back, or 0.
 	OldestOpen time.Duration
-	// Ranges is the highest number of open and aborted ranges that any shard has in memory. A shard that reaches
-	// MaxRanges refuses new transactions in the topics that have many ranges. From feature level 4, aborted ranges move
-	// to disk long before that.
+	// Ranges counts the sequence ranges of open and aborted transactions in memory, in the shard that has the most. A
+	// shard that reaches MaxRanges refuses new transactions in the topics that have many ranges. From feature level 4,
+	// aborted ranges move to disk long before that limit is reached.
 	Ranges, MaxRanges int
 
 	// Only a leader sets the remaining fields. IDs is the number of transactional ids. The others count the outcomes of
@@ -27,10 +27,10 @@ func (c *Coordinator) KafkaTxStats() KafkaTxStats {
 	return KafkaTxStats(c.loops.KafkaTransactions().Stats())
 }
 
-// KafkaTransactions runs f on the caller's goroutine, with exclusive access to the coordinator of Kafka transactions.
-// Neither f nor any callback that f registers may block, because delivery loops wait for them. The machine's writes are
-// ordered with those of WriteKafkaRows. If the node has not begun to lead, or the feature level is too low, f is not
-// run and the error wraps a protocol.ErrorCode.
+// KafkaTransactions runs f on the caller's goroutine, with exclusive access to the state machine of Kafka transactions.
+// Neither f nor any callback that f registers may block, because delivery loops wait for them. The state machine's
+// writes are ordered with those of WriteKafkaRows. If the node has not begun to lead, or the feature level is too low,
+// f is not run and the error wraps a protocol.ErrorCode.
 func (c *Coordinator) KafkaTransactions(f func(*kafkatxn.Machine)) error {
 	return c.loops.KafkaTransactions().Do(f)
 }

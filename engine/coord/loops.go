@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// drainTimeout is how long a member has to give up a revoked partition, in addition to the group's handover time. The
-// member's leases last drainLeaseMargin longer, so that a delivery loop does not expire them just before the
+// partitionDrainTimeout is how long a member has to give up a revoked partition, in addition to the group's handover
+// time. The member's leases last drainLeaseMargin longer, so that a delivery loop does not expire them just before the
 // coordinator takes the partition away.
 const (
 	drainTimeout     = group.RevokeTimeout
@@ -42,13 +42,13 @@ type deliveryControl interface {
 	GroupStats(g *delivery.GroupStats)
 }
 
-// loopPauser gives the coordinator exclusive access to the delivery loops. The first use in a turn pauses them until
-// the turn ends, so a turn that does not need them, as for heartbeats, does not disturb them.
+// loopPauser gives the coordinator exclusive access to the delivery loops. Its first use in a turn pauses the loops
+// until the turn ends. A turn that never uses it, such as one that handles only heartbeats, does not disturb them.
 type loopPauser struct {
 	service *delivery.Service
 	control deliveryControl // the same as service, except in tests
-	// pausedAndDrained is set while the loops are paused and have handled everything that was queued before the current
-	// events.
+	// pausedAndDrained is set while the loops are paused and have handled all input that was queued before the events
+	// that the coordinator is now handling.
 	pausedAndDrained bool
 }
 
@@ -61,7 +61,7 @@ func (p *loopPauser) ensurePaused() *delivery.Service {
 	return p.service
 }
 
-// pausedControl pauses the loops like ensurePaused, and returns the part of their service that tests can replace.
+// pauseAndGetControl pauses the loops like ensurePaused, and returns the part of their service that tests can replace.
 func (p *loopPauser) pausedControl() deliveryControl {
 	p.ensurePaused()
 	return p.control
@@ -75,16 +75,17 @@ func (c *Coordinator) resumeLoops() {
 	}
 }
 
-// runPausedWork pauses the delivery loops and does the work that needs them paused: what the loops have asked for, the
-// groups and members that wait for their start positions to commit, and a follower's changed trims.
+// runWorkNeedingPause pauses the delivery loops and does three kinds of work. It runs the requests for which the loops
+// asked for a pause. It resumes the groups and members whose start positions have been committed. On a follower, it
+// applies the trims whose ledger rows have changed.
 func (c *Coordinator) runPausedWork() {
 	c.pauser.ensurePaused().RunPauseRequests()
 	c.members.completeCommittedStarts()
 	c.trims.applyChangedRows()
 }
 
-// publishStatus copies the coordinator's status to the delivery loops. Call it after every change of a status field
-// that it reads.
+// copyStatusToLoops copies the coordinator's status to the delivery loops. Call it after changing any of the status
+// fields that it copies.
 func (c *Coordinator) publishStatus() {
 	s := c.status
 	st := delivery.State{
@@ -97,8 +98,8 @@ func (c *Coordinator) publishStatus() {
 	c.pauser.ensurePaused().SetState(st)
 }
 
-// startLoops starts a goroutine for each delivery loop, if Options.LoopSleepers is set. The goroutines end with ctx,
-// and stop waits until they have.
+// startLoops starts a goroutine for each delivery loop, if Options.LoopSleepers is set. The goroutines end when ctx is
+// done. The returned function waits until they have ended.
 func (c *Coordinator) startLoops(ctx context.Context) (stop func()) {
 	var wg sync.WaitGroup
 	for journal := range c.opts.LoopSleepers {

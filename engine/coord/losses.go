@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Loss reports that a partition may have lost messages: their segments were deleted, and the copies that compaction or
-// the timer store made are missing.
+// Loss describes a partition that may have lost messages: their segments were deleted, and the copies that compaction
+// or the timer store made are missing.
 type Loss struct {
 	Topic     string
 	Partition uint16
@@ -38,8 +38,8 @@ func (r *lossReport) list() []Loss {
 }
 
 // findLosses compares the committed trims with the data that recovery has found, and logs and publishes the losses. It
-// must run before readers learn of the trims. It returns the losses that still have to be recorded in a trim.Receipt:
-// for each such partition, the sequence before which it has neither segments nor parcels.
+// must run before readers learn of the trims. It returns the losses that still have to be recorded in a trim.Receipt.
+// For each such partition, the result has the sequence after the last lost message.
 func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 	l, loops := r.trims, r.trims.loops.ensurePaused()
 	holes = map[trim.Key]wal.Sequence{}
@@ -83,7 +83,7 @@ func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 	return holes
 }
 
-// dropRemoved forgets the losses whose messages have since been purged, have expired or were deleted.
+// forgetRemovedLosses forgets the losses whose messages have since been purged, have expired or were deleted.
 func (r *lossReport) dropRemoved() {
 	if len(r.list()) == 0 {
 		return

@@ -19,7 +19,7 @@ type mailbox struct {
 	queue          *mpsc.Queue[event]
 	loops          []*delivery.Loop
 	backlog        port.Backlog
-	queuedBarriers atomic.Int64 // queued events that later input must not overtake
+	queuedBarriers atomic.Int64 // how many queued events later input must not overtake
 }
 
 type eventKind uint8
@@ -39,7 +39,7 @@ const (
 // event is one item of the inbox.
 type event struct {
 	kind       eventKind
-	barrier    bool // the event is counted in mailbox.queuedBarriers
+	barrier    bool // the event is counted in mailbox.queuedBarrierCount
 	journal    int
 	batch      *Batch
 	round      *wal.Round
@@ -53,14 +53,14 @@ type event struct {
 // ErrClosed is returned by calls that need the coordinator's goroutine after it has ended.
 var ErrClosed = errors.New("the coordinator has stopped")
 
-// postBarrier queues a barrier and reports false if the coordinator has ended.
+// postBarrier queues an event that later input must not overtake. It reports false if the coordinator has ended.
 func (m *mailbox) postBarrier(ev event) bool {
 	m.queuedBarriers.Add(1)
 	ev.barrier = true
 	return m.queue.Push(ev)
 }
 
-// postFunc runs f on the coordinator's goroutine, as a barrier.
+// postFunc queues f to run on the coordinator's goroutine. Input that arrives later does not overtake it.
 func (m *mailbox) postFunc(f func()) { m.postBarrier(event{kind: evCall, callback: f}) }
 
 func (m *mailbox) readDone(req *wal.ReadRequest) {
@@ -73,8 +73,9 @@ func (m *mailbox) Detouring() bool { return m.queuedBarriers.Load() > 0 }
 
 func (m *mailbox) ToLoop(journal int, b *Batch) bool { return m.loops[journal].Submit(b) }
 
-// ToCoordinator queues a batch for the coordinator, and reports whether the caller should run it inline. That is never
-// so for a barrier, because the caller's thread would have to wait for the delivery loops to pause.
+// ToCoordinator queues a batch for the coordinator, and reports whether the caller should run the coordinator's turn on
+// its own thread. It always reports false for a barrier, because the caller's thread would have to wait for the
+// delivery loops to pause.
 func (m *mailbox) ToCoordinator(b *Batch, barrier bool) bool {
 	if barrier {
 		m.queuedBarriers.Add(1)

@@ -25,7 +25,7 @@ type membership struct {
 	log      *metaLog
 	loops    *loopPauser
 	sessions *sessions
-	// expireGroup requests the deletion of an idle group. failLog marks the metadata log as permanently unusable.
+	// expireGroup requests the deletion of an idle group. markLogFailed marks the metadata log as permanently unusable.
 	expireGroup func(group uint16, idle time.Duration)
 	failLog     func(reason string)
 
@@ -33,18 +33,18 @@ type membership struct {
 	groupsByTopic map[uint16]map[uint16]*groupHost // by topic and id
 	subsByHandle  map[uint64]*subscription         // live subscriptions, and those whose SUB waits
 	deadlines     deadlineHeap
-	// startingGroups holds the new groups whose start positions are not committed yet. startOrder lists their ids in
-	// order of creation. It may also have ids that have since left startingGroups.
+	// startingGroups holds the new groups whose start positions are not committed yet. startingGroupOrder lists their
+	// ids in order of creation. It may also have ids that have since left startingGroups.
 	startingGroups  changeQueue[uint16]
 	startOrder      []uint16
 	startingMembers []startingMember
-	// reservedCursors counts the cursors that uncommitted changes will add, such as new groups and joining broadcast
-	// members. They already count toward the broker's limit on cursors.
+	// reservedCursorCount counts the cursors that uncommitted changes will add, such as new groups and joining
+	// broadcast members. They already count toward the broker's limit on cursors.
 	reservedCursors int
-	effectsPool     []group.Effects // a pool of effect lists for step to reuse
+	effectsPool     []group.Effects // effect lists for deliverGroupEvent to reuse
 }
 
-// groupHost holds the state machine of one group.
+// groupRunner holds the state machine of one group.
 type groupHost struct {
 	id        uint16
 	topic     uint16
@@ -53,18 +53,18 @@ type groupHost struct {
 	subs      map[uint64]*subscription // subscriptions of current and joining members, by handle
 	deadline  time.Duration            // when the machine wants a Tick
 	heapIndex int                      // index in membership.deadlines; -1 without a deadline
-	// proposalBatch is the number of the machine's current batch of proposals. The outcome of a batch with another
-	// number is stale, and is ignored.
+	// proposalBatchNumber identifies the state machine's current batch of proposed changes. The outcome of a batch with
+	// another number is stale, and is ignored.
 	proposalBatch uint64
-	// handoverTimeouts counts the partition handovers that have timed out. nextHandoverLogAt is the earliest time at
-	// which the next one is logged.
+	// handoverTimeoutCount counts the partition handovers that have timed out. nextHandoverLogAt is the earliest time
+	// at which the next one is logged.
 	handoverTimeouts  uint64
 	nextHandoverLogAt time.Duration
 }
 
 const (
-	// A notice id has the leader epoch in its upper bits. noticeIDEpochShift leaves space for 2^32 notices of a group
-	// in each epoch.
+	// A notice is a control message from the broker to a member. Its id has the leader epoch in the upper bits.
+	// noticeIDEpochShift leaves space for 2^32 notices of a group in each epoch.
 	noticeIDEpochShift = 32
 	// A member id has the group's id in its upper bits, which makes it unique in the broker. memberIDGroupShift leaves
 	// space for 2^48 members of a group.
@@ -74,7 +74,7 @@ const (
 	handoverLogInterval = time.Minute
 )
 
-// hostGroup creates the state machine of a group from the group's committed metadata.
+// createGroupRunner creates the state machine of a group from the group's committed metadata.
 func (m *membership) hostGroup(g *metadata.Group) {
 	st := group.State{
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
@@ -115,15 +115,15 @@ func (m *membership) applySettings(g *metadata.Group) {
 	}
 }
 
-// markUsed restarts a group's idle time.
+// resetIdleTime restarts a group's idle time.
 func (m *membership) markUsed(id uint16) {
 	if h := m.groupsByID[id]; h != nil {
 		m.step(h, &group.Event{Kind: group.Used})
 	}
 }
 
-// closeGroup ends the subscriptions of a group whose deletion has been proposed, including those that are still
-// joining. why wraps the protocol.ErrorCode that their clients get.
+// endGroupSubscriptions ends the subscriptions of a group whose deletion has been proposed, including those that are
+// still joining. The parameter why is the error for their clients, and wraps a protocol.ErrorCode.
 func (m *membership) closeGroup(id uint16, why error) {
 	code, _ := protocol.CodeOf(why)
 	if m.startingGroups.inFlight(id) {
@@ -164,8 +164,8 @@ func (m *membership) groupsOfTopic(topic uint16) []*groupHost {
 		func(a, b *groupHost) int { return int(a.id) - int(b.id) })
 }
 
-// shareOf returns where a topic's partitions lie among all partitions of its spread topic. It returns the zero value
-// for a plain topic.
+// spreadPositionOf returns where a topic's partitions lie among all partitions of its spread topic. It returns the zero
+// value for a plain topic.
 func (m *membership) shareOf(topic uint16) group.Share {
 	if t := m.meta.Topic(topic); t != nil {
 		if r := m.meta.Routes().Find(t.Name); r != nil {
@@ -200,7 +200,7 @@ func assignmentStrategy(s metadata.Strategy) group.Strategy {
 	}
 }
 
-// step gives a group one event and carries out the effects.
+// deliverGroupEvent passes one event to a group's state machine, and carries out the resulting effects.
 func (m *membership) step(h *groupHost, ev *group.Event) {
 	var fx group.Effects
 	if n := len(m.effectsPool); n > 0 {
@@ -297,7 +297,8 @@ func (m *membership) proposeChanges(h *groupHost, changes []group.Change) bool {
 	return true
 }
 
-// refuseBatch tells a machine, once, that its current batch will not commit.
+// reportBatchRefused tells a group's state machine that a batch of its proposed changes will not commit. It does
+// nothing if that batch is no longer the current one.
 func (m *membership) refuseBatch(h *groupHost, batch uint64) {
 	if h.proposalBatch == batch {
 		h.proposalBatch++
@@ -325,7 +326,7 @@ func mutationOf(id uint16, ch *group.Change) metadata.Mutation {
 	}
 }
 
-// tick steps the groups whose deadline has passed, and returns the next deadline.
+// tick sends a Tick event to each group whose deadline has passed, and returns the next deadline.
 func (m *membership) tick() (next time.Duration, due bool) {
 	if mutant.Is("notice-before-commit") {
 		m.admitStartedMembers()
@@ -346,7 +347,7 @@ func (m *membership) tick() (next time.Duration, due bool) {
 	return 0, false
 }
 
-// reschedule updates a group's place in the heap.
+// updateDeadline updates a group's place in the deadline heap to match its state machine's next deadline.
 func (m *membership) reschedule(h *groupHost) {
 	switch at, ok := h.machine.Deadline(); {
 	case m.groupsByID[h.id] != h:

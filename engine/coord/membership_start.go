@@ -16,14 +16,14 @@ type startingMember struct {
 	proposalBatch uint64
 }
 
-// markStarting makes requests for a group wait until the start positions of its cursors are committed.
+// awaitStartPositions makes requests for a group wait until the start positions of its cursors are committed.
 func (m *membership) markStarting(id uint16) {
 	m.startingGroups.begin(id)
 	m.startOrder = append(m.startOrder, id)
 }
 
-// whenStarted calls f with nil once a group's start positions are committed, which may be at once. If they never will
-// be, it calls f with the reason.
+// afterStartPositionsCommit calls f with nil once a group's start positions are committed, which may be at once. If
+// they will never be committed, it calls f with the reason.
 func (m *membership) whenStarted(id uint16, f func(error)) {
 	if !m.startingGroups.deferIfInFlight(id, f) {
 		f(nil)
@@ -54,8 +54,8 @@ func (m *membership) startMemberCursors(h *groupHost, ch *group.Change, batch ui
 
 func (m *membership) hasPendingStarts() bool { return len(m.startingGroups)+len(m.startingMembers) > 0 }
 
-// completeCommittedStarts resumes the requests of the new groups and broadcast members whose start positions have been
-// committed.
+// resumeStartPositionWaiters resumes the requests of the new groups and broadcast members whose start positions have
+// been committed.
 func (m *membership) completeCommittedStarts() {
 	if len(m.startingGroups) > 0 {
 		order := m.startOrder
@@ -90,8 +90,8 @@ func (m *membership) admitStartedMembers() {
 	}
 }
 
-// failStarts fails the requests of all groups and members that wait for their start positions to commit. It is called
-// after the log has failed.
+// failStartPositionWaiters fails the requests of all groups and members that wait for their start positions to commit.
+// It is called after the log has failed.
 func (m *membership) failStarts() {
 	for id := range m.startingGroups {
 		m.finishGroupStart(id, m.status.checkWritable())

@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// metaLog proposes mutations to the metadata log, applies the committed ones and writes snapshots. No other component
-// changes meta. metaLog also updates the topic registry to match it.
+// metaLog proposes mutations to the metadata log, applies the committed ones and writes snapshots. It is the only
+// component that changes the metadata, and it keeps the topic registry up to date with those changes.
 type metaLog struct {
 	opts   *Options
 	status *status
@@ -74,7 +74,7 @@ func (l *metaLog) checkCanPropose(m metadata.Mutation) error {
 	return l.status.checkWritable()
 }
 
-// flush wakes the journals if a mutation was proposed since the last flush.
+// wakeJournals wakes the journals if a mutation was proposed since they were last woken.
 func (l *metaLog) flush() {
 	if l.needsFlush {
 		l.needsFlush = false
@@ -91,7 +91,8 @@ func (l *metaLog) failPending(err error) {
 	}
 }
 
-// applyCommitted applies an entry of committed records on the leader and completes their proposals.
+// applyCommitted applies, on the leader, the metadata records in entry e of a committed round. It calls the callback of
+// each proposal that they complete.
 func (l *metaLog) applyCommitted(r *wal.Round, e *wal.Entry) error {
 	data := r.Data(e)
 	var rec wal.Record
@@ -157,8 +158,8 @@ func (l *metaLog) updateRegistry(m metadata.Mutation) {
 	}
 }
 
-// freedAtSerial returns the serial number of a topic id's last deletion, or startSerial if this coordinator has seen
-// none.
+// lastDeletionSerial returns the serial number of a topic id's last deletion, or startSerial if this coordinator has
+// seen none.
 func (l *metaLog) freedAtSerial(id uint16) uint64 { return max(l.deletionSerials[id], l.startSerial) }
 
 func (l *metaLog) snapshotIfDue() {
@@ -170,7 +171,7 @@ func (l *metaLog) snapshotIfDue() {
 	l.store.SaveSnapshot(0, wal.SnapshotMetadata, l.meta.MutationID(), l.meta.AppendSnapshot(nil))
 }
 
-// restore replaces the metadata with a snapshot.
+// loadSnapshot replaces the metadata with a snapshot.
 func (l *metaLog) restore(position uint64, snapshot []byte) error {
 	s, err := metadata.DecodeSnapshot(snapshot)
 	if err != nil {

@@ -9,15 +9,15 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// orphanTopics tracks the topics that have messages on a node without peers, although the node's metadata has no record
-// of their creation. Each orphan is adopted: it is created again with its id and a new name. If its id were merely
-// skipped, the topic would count as deleted and its files would be removed.
+// orphanTopics tracks orphans: topics that have messages on disk although the metadata has no record of their creation.
+// It is used only on a node without peers. Each orphan is created again with its id and a new name. If its id were
+// merely skipped, the topic would count as deleted and its files would be removed.
 type orphanTopics struct {
 	catalog *catalog
 	// partitionCounts has the partition count of each orphan, by id, unless its creation is in flight or committed.
 	partitionCounts map[uint16]uint16
-	// withReusedID has the partition counts of the orphans whose id was released for reuse. They must wait, because no
-	// topic may be created with such an id until every journal has committed the id's new incarnation.
+	// awaitingIDReuse has the partition counts of the orphans whose id was released for reuse. They must wait, because
+	// no topic may be created with such an id until every journal has committed the id's new incarnation.
 	withReusedID map[uint16]uint16
 }
 
@@ -34,14 +34,15 @@ func findOrphans(c *catalog) orphanTopics {
 	return orphanTopics{c, c.loops.ensurePaused().KeepOrphans(fresh), c.loops.ensurePaused().KeepOrphans(released)}
 }
 
-// adoptReused adopts the orphans with released ids, once those ids have become usable.
+// recreateWithReusedIDs proposes the creation of the orphans in awaitingIDReuse. Call it once their ids have become
+// usable.
 func (o orphanTopics) adoptReused() {
 	maps.Copy(o.partitionCounts, o.withReusedID)
 	clear(o.withReusedID)
 	_ = o.adopt() // after a failure, the next creation of a topic tries again
 }
 
-// adopt proposes the creation of the orphans. It must succeed before any other topic is proposed.
+// proposeRecreation proposes the creation of the orphans. It must succeed before any other topic is proposed.
 func (o orphanTopics) adopt() error {
 	for _, id := range slices.Sorted(maps.Keys(o.partitionCounts)) {
 		c := o.catalog

@@ -36,7 +36,7 @@ func (p *purger) purge(d *declaration, t *metadata.Topic) error {
 	return nil
 }
 
-// whenNotTrimming calls f when no trim of the topic is in progress. A dry run does not wait.
+// whenNotTrimming calls f when no trim of the topic is in progress. For a dry run it calls f at once.
 func (p *purger) whenNotTrimming(d *declaration, t *metadata.Topic, f func()) {
 	if d.hasFlag(protocol.DeclareFlagDryRun) {
 		f()

@@ -39,7 +39,7 @@ func (r *readHandler) handle(req *Request, payload []byte) error {
 	}
 }
 
-// role returns this node's role, or the reason why it serves no reads. It prefers the coordinator's own status to
+// nodeRole returns this node's role, or the reason why it serves no reads. It prefers the coordinator's own status to
 // Options.Replica, which may not show yet that the coordinator has become leader or is frozen.
 func (r *readHandler) role() (protocol.NodeRole, error) {
 	switch role, readable := r.opts.Replica.Role(); {
@@ -52,7 +52,8 @@ func (r *readHandler) role() (protocol.NodeRole, error) {
 	}
 }
 
-// handleLocate serves a DECLARE with LOCATE.
+// handleLocate serves a DECLARE with the LOCATE flag. It responds with the topic's id and partition count, this node's
+// role, and the addresses of the cluster's nodes.
 func (r *readHandler) handleLocate(from requester, payload []byte) error {
 	var m protocol.Declare
 	if err := m.Decode(payload); err != nil {
@@ -150,7 +151,7 @@ func whyLeaderIsNeeded(g *metadata.Group, m *protocol.Sub) string {
 	}
 }
 
-// handleRouteQuery serves a ROUTE.
+// handleRouteQuery serves a ROUTE request, which asks which replica groups hold a spread topic.
 func (r *readHandler) handleRouteQuery(from requester, payload []byte) error {
 	var m protocol.RouteQuery
 	if err := m.Decode(payload); err != nil {

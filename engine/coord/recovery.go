@@ -23,8 +23,8 @@ func (c *Coordinator) Quarantine(reason string) {
 	c.topics.Quarantine(reason)
 }
 
-// RestoreMetadata starts from a snapshot that includes the mutations up to position. snapshot is borrowed. An error
-// quarantines the metadata.
+// RestoreMetadata loads the metadata from a snapshot that includes the mutations up to position. It does not keep the
+// snapshot's memory. An error quarantines the metadata.
 func (c *Coordinator) RestoreMetadata(position uint64, snapshot []byte) error {
 	err := c.metaLog.restore(position, snapshot)
 	if err != nil {
@@ -33,7 +33,7 @@ func (c *Coordinator) RestoreMetadata(position uint64, snapshot []byte) error {
 	return err
 }
 
-// ReplayMetadata applies one record of the metadata log. r is borrowed. An error quarantines the metadata.
+// ReplayMetadata applies one record of the metadata log. It does not keep r. An error quarantines the metadata.
 func (c *Coordinator) ReplayMetadata(r *wal.Record) error {
 	if c.status.quarantineReason != "" {
 		return fmt.Errorf("metadata record %d after a bad one: %w", r.Sequence, errors.New(c.status.quarantineReason))
@@ -45,30 +45,31 @@ func (c *Coordinator) ReplayMetadata(r *wal.Record) error {
 	return err
 }
 
-// RestoreLedger initializes a journal's ledger from a cursor snapshot that includes the records up to position.
-// snapshot is borrowed.
+// RestoreLedger initializes a journal's ledger from a cursor snapshot that includes the records up to position. It does
+// not keep the snapshot's memory.
 func (c *Coordinator) RestoreLedger(journal int, position uint64, snapshot []byte) error {
 	return c.pauser.ensurePaused().Restore(journal, position, snapshot)
 }
 
-// ReplayLedger applies one record of a journal's ledger. r is borrowed.
+// ReplayLedger applies one record of a journal's ledger. It does not keep r.
 func (c *Coordinator) ReplayLedger(journal int, r *wal.Record) error {
 	return c.pauser.ensurePaused().Replay(journal, r)
 }
 
-// SetBounds reports which committed records of a partition recovery found.
+// SetBounds tells the coordinator the first and last committed sequence that recovery found in a partition.
 func (c *Coordinator) SetBounds(topic, partition uint16, first, last wal.Sequence) {
 	c.pauser.ensurePaused().Bounds(topic, partition, first, last)
 }
 
-// SetDamaged reports, after SetBounds, that a partition is quarantined, so its end is uncertain.
+// SetDamaged tells the coordinator that a partition is quarantined, so its end is uncertain. Call it after SetBounds.
 func (c *Coordinator) SetDamaged(topic, partition uint16) {
 	c.pauser.ensurePaused().Damaged(topic, partition)
 }
 
-// CheckIDs verifies, between the last replay and Recovered, that the metadata has assigned every topic id with messages
-// (up to lastTopic) and every group id with cursors. Otherwise the metadata is older than the data (wal.ErrCorrupt):
-// ids would be assigned twice, and cursors would be mistaken for those of deleted groups.
+// CheckIDs verifies that the metadata is not older than the data, and returns wal.ErrCorrupt if it is. The metadata
+// must have assigned lastTopic, the highest topic id with messages, and every group id that has cursors. Otherwise ids
+// would be assigned twice, and cursors would be mistaken for those of deleted groups. Call it between the last replay
+// and Recovered.
 func (c *Coordinator) CheckIDs(lastTopic uint16) error {
 	const advice = "restore the newest metadata, or the whole data directory from one backup"
 	if c.status.quarantineReason != "" {
@@ -104,7 +105,7 @@ func (c *Coordinator) TopicDeleted(id uint16) bool {
 	return c.status.quarantineReason == "" && c.meta.TopicDeleted(id)
 }
 
-// Epoch sets the leader epoch that the broker has begun when it started.
+// Epoch sets the leader epoch in which the broker starts.
 func (c *Coordinator) Epoch(e wal.Epoch) {
 	c.status.epoch = e
 	c.publishStatus()
@@ -117,12 +118,13 @@ func (c *Coordinator) RestoreTail(journal int, r *wal.Round) {
 	r.Release()
 }
 
-// Recovered ends recovery, after the last replay. Messages that were in flight return without using an attempt.
+// Recovered ends recovery. Call it after the last replay. Messages that were in flight will be delivered again, and
+// their interrupted deliveries do not count as attempts.
 func (c *Coordinator) Recovered() error {
 	c.readClocks()
 	if c.status.quarantineReason != "" {
-		// Without the metadata the groups are unknown. Continuing would drop every cursor as if its group had been
-		// deleted.
+		// Skip the rest of recovery. Without the metadata the groups are unknown, so continuing would drop every cursor
+		// as if its group had been deleted.
 		return nil
 	}
 	c.topics.Load(c.meta)

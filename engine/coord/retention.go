@@ -19,8 +19,8 @@ const (
 	MaxRetention = metadata.MaxRetentionMs * time.Millisecond
 
 	// Only whole segments can be removed, so a partition with little traffic must start a new segment from time to
-	// time. It does so after 1/rollsPerRetention of the retention time, or after a third of RetentionEvery if that is
-	// longer.
+	// time. It does so segmentRollsPerRetentionTime times within its retention time, but at most three times within
+	// Options.RetentionEvery.
 	rollsPerRetention = 8
 )
 
@@ -70,8 +70,8 @@ func (r *retention) checkSupported() error {
 
 func (r *retention) checkSoon() { r.nextCheckAt = 0 }
 
-// recheckHolds schedules a check at once if groups were holding back the topic's retention. Call it after a deletion,
-// purge or reset that may have ended such a hold.
+// recheckIfHeldBack schedules a retention check at once if consumer groups were holding back the topic's retention.
+// Call it after a deletion, purge or reset, since the groups may then no longer need the expired messages.
 func (r *retention) recheckHolds(topic string) {
 	if len(r.groupHolds.byTopic[topic]) > 0 {
 		r.checkSoon()
@@ -113,7 +113,7 @@ func (r *retention) startCheck() {
 			r.scanStores(t, limits)
 		}
 	}
-	// The timer store keeps only the parcels of delayed messages that are still needed.
+	// Trim the timer store's hidden topic, so that it keeps only the parcels that are still needed.
 	if t := r.meta.TopicByName(delivery.TimerTopic); t != nil && r.trimsInFlight[t.ID] == 0 {
 		r.proposeTrim(t, r.loops.ensurePaused().ReclaimParcels())
 	}
@@ -122,8 +122,8 @@ func (r *retention) startCheck() {
 	}
 }
 
-// publishHolds ends a check. It reports the overdue trims and the consumer groups that keep expired messages from being
-// removed.
+// reportRetentionBlockers ends a check. It reports the overdue trims and the consumer groups that keep expired messages
+// from being removed.
 func (r *retention) publishHolds() {
 	r.unconfirmedTrims.reportOverdue()
 	r.groupHolds.publish()
@@ -159,7 +159,8 @@ func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
 }
 
 // onScanDone handles a store's list of expired segments. It records which groups still need some of them, and starts to
-// trim the rest. In a follower share the trim first waits for a confirmation; see unconfirmedTrims.
+// trim the rest. In a spread topic whose definition is copied from another replica group, the trim first waits until
+// that copy is confirmed; see unconfirmedTrims.
 func (r *retention) onScanDone(e *wal.Expiry) {
 	r.pendingScans--
 	t, limits := r.meta.Topic(e.Topic), r.scannedLimits[e.Topic]
@@ -213,8 +214,8 @@ func (r *retention) startTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.
 		return
 	}
 	if e.KeepDelayed && e.CopyAfterMs == 0 && r.loops.ensurePaused().TimersEnabled() {
-		// The timer store was enabled during the scan. That changes the meaning of Expiry.Needed, so the result is
-		// discarded.
+		// Discard the scan's result, because the timer store was enabled during the scan. That changes the meaning of
+		// Expiry.Needed.
 		return
 	}
 	id, incarnation := t.ID, r.ids.incarnation(t.ID)
@@ -229,8 +230,8 @@ func (r *retention) startTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.
 	})
 }
 
-// proposeTrim commits the trims in found that move a partition's beginning. If that fails, the next check finds them
-// again.
+// proposeTrim commits a trim of t. The list found has the new first sequence of each partition; entries that would
+// remove nothing are skipped. If the commit fails, the next check finds the same trims again.
 func (r *retention) proposeTrim(t *metadata.Topic, found []wal.Beginning) {
 	r.trimsInFlight[t.ID]++
 	r.trimWriter.commitRemoval(t, found, func(error) { r.endTrim(t.ID) })
@@ -268,8 +269,8 @@ func (r *retention) mayTrim(t *metadata.Topic, limits metadata.Retention) bool {
 		!r.changes.byName.inFlight(t.Name) && limits.Limited() && r.limitsOf(t) == limits && t.Settings.Deletes()
 }
 
-// withoutUnsafeTrims drops from found the trims that would delete a message that a group needs. A group may have been
-// reset or created since the scan.
+// withoutUnsafeTrims filters the list found, dropping each trim that would delete a message that a group needs. This is
+// checked again because a group may have been reset or created since the scan.
 func (r *retention) withoutUnsafeTrims(
 	t *metadata.Topic, limits metadata.Retention, found []wal.Beginning,
 ) []wal.Beginning {

@@ -24,8 +24,8 @@ const (
 // RetentionHold says that a group keeps retention from removing messages that are past their topic's limits.
 type RetentionHold struct {
 	Topic, Group string
-	// Messages counts the expired messages from the group's oldest unfinished one onward, Bytes the size of their
-	// segments. Several groups may hold the same segments.
+	// Messages counts the expired messages from the group's oldest unfinished one onward. Bytes is the size of their
+	// segments. Several groups may hold back the same segments.
 	Messages, Bytes uint64
 	// Members is the number of the group's members. 0 suggests that the group has been abandoned.
 	Members int
@@ -57,8 +57,9 @@ func (c *Coordinator) RetentionHolds() []RetentionHold {
 	return nil
 }
 
-// addHeldSegments records, for each group, how many expired messages and bytes it holds back in one partition. needed
-// has each group's oldest unfinished sequence, and held has the expired segments that the store had to keep.
+// addHeldSegments records, for each group, how many expired messages and bytes it holds back in one partition. The map
+// needed has each group's oldest unfinished sequence. The list held has the expired segments that the store had to
+// keep.
 func (x *retentionHolds) addHeldSegments(needed map[uint16]wal.Sequence, held []wal.HeldSegment) {
 	bytesFrom := make([]uint64, len(held)+1)
 	for i, seg := range slices.Backward(held) {
@@ -77,7 +78,8 @@ func (x *retentionHolds) addHeldSegments(needed map[uint16]wal.Sequence, held []
 	}
 }
 
-// publish replaces the previous check's result with what this one found.
+// publish replaces the result of the previous retention check with the holds that the current check has found, and logs
+// them.
 func (x *retentionHolds) publish() {
 	if len(x.foundByGroup) == 0 && len(x.byTopic) == 0 {
 		return

@@ -9,12 +9,12 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// routeChange is the part of a declaration that is specific to SET_ROUTE.
+// routeChange is the part of a declareRequest that is specific to SET_ROUTE.
 type routeChange struct {
 	requested protocol.TopicRoute
-	// adoptsTopic allows an existing plain topic to become the local share of the route.
+	// convertsPlainTopic allows an existing plain topic to become the local placement of the route's spread topic.
 	adoptsTopic bool
-	// dryRun ends an adoption after its checks.
+	// dryRun runs only the checks of such a conversion, and changes nothing.
 	dryRun bool
 	// planned is the route to store, or nil if nothing changes. addedUsage is what it adds to the metadata. planRoute
 	// sets both once the topic's earlier changes have ended.
@@ -67,7 +67,8 @@ func (c *catalog) setRoute(d *declaration, t *metadata.Topic) error {
 }
 
 func (c *catalog) planRoute(change *routeChange) error {
-	// Check this even if nothing changes, because a leader that is cut off may not have the newest route.
+	// Require a writable log even if the route does not change. A leader that cannot commit may be cut off from a newer
+	// leader, and lack the newest route.
 	err := c.status.checkWritable()
 	if err != nil {
 		return err

@@ -8,10 +8,10 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// MaxRest is how long Run sleeps at most while something is due later.
+// MaxRest is the longest that Run sleeps at a time while a timer is pending.
 const MaxRest = delivery.MaxRest
 
-// maxDrainsPerTurn bounds how often one turn drains the inboxes, which may fill again while it runs.
+// maxInboxDrainsPerTurn bounds how often one turn drains the inboxes, which may fill again while it runs.
 const maxDrainsPerTurn = 8
 
 // Run is the coordinator's goroutine. When ctx is done it handles what is queued, refuses what comes later and returns
@@ -116,7 +116,7 @@ func (c *Coordinator) End() {
 	c.resumeLoops()
 }
 
-// Queued reports whether something waits for the next turn.
+// Queued reports whether the coordinator or a delivery loop has input waiting for the next turn.
 func (c *Coordinator) Queued() bool { return !c.inboxes.all(delivery.Inbox.Empty) }
 
 // Inbox returns the inboxes of the coordinator and its delivery loops as one. A caller that drives the coordinator with
@@ -129,15 +129,15 @@ func (c *Coordinator) Inbox() interface {
 	return &c.inboxes
 }
 
-// Streaming reports whether consumers are receiving messages at a high rate. Nothing should run inline then, because
-// deliveries would wait while the thread of a delivery loop or event loop writes to the disk. Any goroutine may call
-// it.
+// Streaming reports whether consumers are receiving messages at a high rate. While they are, a delivery loop or event
+// loop should not run another component's turn on its own thread, because deliveries would wait for that turn's disk
+// writes. Any goroutine may call it.
 func (c *Coordinator) Streaming() bool { return c.loops.Streaming() }
 
 func (c *Coordinator) readClocks() { c.status.monotonicNow, c.status.now, _ = c.clock.Read() }
 
-// runTurn handles everything that is queued or due, and returns when something is due next. Delivery loops without
-// goroutines take their turns here, in journal order.
+// runTurn handles everything that is queued or due, and returns when something is due next. If the delivery loops have
+// no goroutines of their own, it also runs their turns, in journal order.
 func (c *Coordinator) runTurn() (next time.Duration, due bool) {
 	for range maxDrainsPerTurn {
 		if next, due = c.runOwnTurn(); c.loopsHaveGoroutines {
@@ -155,7 +155,7 @@ func (c *Coordinator) runTurn() (next time.Duration, due bool) {
 	return next, due
 }
 
-// runOwnTurn handles the coordinator's own events and timers, and returns when the next timer is due.
+// runCoordinatorTurn handles the coordinator's own events and timers, and returns when the next timer is due.
 func (c *Coordinator) runOwnTurn() (next time.Duration, due bool) {
 	defer c.sessions.flush()
 	defer c.resumeLoops()
@@ -183,9 +183,9 @@ func (c *Coordinator) runOwnTurn() (next time.Duration, due bool) {
 	return next, due && c.status.frozenReason == ""
 }
 
-// handleQueuedEvents drains the inbox. If the delivery loops are paused and the inbox has received another barrier, it
-// drains the inbox again, because input for the loops is then being diverted here. Leaving that input for the next turn
-// would cause another pause, and the pauses would repeat for as long as the load lasts.
+// handleQueuedEvents drains the inbox. While the delivery loops are paused, it repeats that as long as the inbox holds
+// a barrier (see mailbox), because input for the loops is then being diverted here. Leaving that input for the next
+// turn would cause another pause, and the pauses would repeat for as long as the load lasts.
 func (c *Coordinator) handleQueuedEvents() {
 	for range maxDrainsPerTurn {
 		c.events, c.pauser.pausedAndDrained = c.mailbox.queue.Drain(c.events), false

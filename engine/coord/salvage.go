@@ -16,13 +16,13 @@ import (
 type parcelSalvage struct {
 	trims *localTrims
 	// rewinds has the partitions whose start was moved back, so that they serve the lost parcels' messages from their
-	// segments again. An entry stays until a new receipt has recorded that start.
+	// segments again. An entry stays until a new trim.Receipt has recorded that start.
 	rewinds map[trim.Key]receiptRewind
 	// lostBefore has, for each partition with lost messages, the sequence after the last of them. The partition and the
 	// hidden topic with its parcels keep their files until the partition's log start reaches that sequence.
 	lostBefore map[trim.Key]wal.Sequence
-	// undatedLosses marks the losses of delayed messages for which the timer store has no parcel. Nothing says when
-	// those messages would have expired, so retention must not end such a loss.
+	// lossesWithoutExpiry marks the partitions that lost delayed messages of which the timer store has no record.
+	// Nothing says when those messages would have expired, so retention must not clear such a loss.
 	undatedLosses map[trim.Key]bool
 }
 
@@ -33,7 +33,8 @@ func newParcelSalvage(l *localTrims) parcelSalvage {
 	}
 }
 
-// receiptRewind makes a partition begin at first, which is earlier than its stored receipt says.
+// startRewind moves a partition's start back to the sequence in its field first, which is earlier than the partition's
+// stored trim.Receipt says.
 type receiptRewind struct {
 	stored trim.Receipt
 	first  wal.Sequence
@@ -41,7 +42,7 @@ type receiptRewind struct {
 
 // FindLostParcels looks for lost parcels on a node without peers, and serves their messages from the segments again
 // where it can. It returns true if that is impossible for some parcel. Call it after the last replay and after
-// SetJournalLost. pending has the rounds of all journals that are not applied yet, and is borrowed.
+// SetJournalLost. pending has the rounds of all journals that are not applied yet; they are not kept.
 func (c *Coordinator) FindLostParcels(pending []*wal.Round) bool {
 	if c.trims.hasOtherCopies() || c.status.quarantineReason != "" {
 		return false
@@ -58,7 +59,8 @@ func (c *Coordinator) FindLostParcels(pending []*wal.Round) bool {
 	return len(c.trims.salvage.lostBefore) > 0
 }
 
-// Salvageable reports, after FindLostParcels, whether a partition's files may have messages of lost parcels.
+// Salvageable reports whether a partition's files may hold messages whose parcels are lost. Call it after
+// FindLostParcels.
 func (c *Coordinator) Salvageable(topic, partition uint16) bool {
 	return c.trims.salvage.keepsFiles(c.meta.Topic(topic), partition)
 }
@@ -71,9 +73,9 @@ func parcelTopicOf(t *metadata.Topic) string {
 	return delivery.TimerTopic
 }
 
-// salvageJournal finds the partitions of a journal that have lost a parcel in use. Each is rewound to its segments if
-// possible, and otherwise keeps its files. pendingLast has each stream's last record in the rounds that are not applied
-// yet.
+// salvageJournal finds the partitions of a journal that have lost a parcel which readers need. If possible, such a
+// partition serves the messages from its segments again. Otherwise its loss is recorded, so that it keeps its files.
+// pendingLast has each stream's last sequence in the rounds that are not applied yet.
 func (v *parcelSalvage) salvageJournal(journal int, pendingLast map[wal.StreamID]wal.Sequence) {
 	l := v.trims
 	lost := map[trim.Key][]compact.Row{}
@@ -88,8 +90,9 @@ func (v *parcelSalvage) salvageJournal(journal int, pendingLast map[wal.StreamID
 			lost[parcelOwner(row)] = append(lost[parcelOwner(row)], row)
 		}
 	}
-	// A segment must not be served again once the node has forgotten which of its transactions were aborted. Follow
-	// moves each partition's first sequence past such segments, so that tryRewind does not go back to them.
+	// A segment must not be served again once the node has forgotten which of its Kafka transactions were aborted. The
+	// call below moves each partition's first sequence past such segments, so that tryServeFromSegments does not go
+	// back to them.
 	if len(lost) > 0 {
 		l.loops.ensurePaused().KafkaTransactions().Follow()
 	}
@@ -102,7 +105,7 @@ func (v *parcelSalvage) salvageJournal(journal int, pendingLast map[wal.StreamID
 	}
 }
 
-// hiddenStream returns a journal's partition of a hidden topic.
+// hiddenTopicStream returns a journal's partition of a hidden topic.
 func (v *parcelSalvage) hiddenStream(journal int, hidden string) (wal.StreamID, bool) {
 	if t := v.trims.meta.TopicByName(hidden); t != nil {
 		for i := range t.Partitions {
@@ -114,9 +117,9 @@ func (v *parcelSalvage) hiddenStream(journal int, hidden string) (wal.StreamID, 
 	return wal.StreamID{}, false
 }
 
-// tryRewind moves a partition's start back to before its lost parcels, and reports whether that was possible. The
-// segments must reach back that far. They must also have the messages of the intact parcels after the new start,
-// because readers stop using those parcels.
+// tryServeFromSegments moves a partition's start back to before its lost parcels, and reports whether that was
+// possible. The segments must reach back that far. They must also have the messages of the intact parcels after the new
+// start, because readers stop using those parcels.
 func (v *parcelSalvage) tryRewind(k trim.Key, lost []compact.Row) bool {
 	l, t := v.trims, v.trims.topicOf(k)
 	s := l.correctedState(t, k.Partition)
@@ -142,26 +145,27 @@ func (v *parcelSalvage) tryRewind(k trim.Key, lost []compact.Row) bool {
 	return true
 }
 
-// effectiveReceipt returns the receipt of a partition's rewind, or else the stored one. It drops the rewind once the
-// stored receipt has changed.
+// effectiveReceipt returns the trim receipt to use for a partition. That is the stored one, unless the partition's
+// start was moved back; see parcelSalvage.rewinds. Such a rewind is dropped once the stored receipt has changed.
 func (v *parcelSalvage) effectiveReceipt(k trim.Key, stored trim.Receipt) trim.Receipt {
 	if r, ok := v.rewinds[k]; ok && r.stored == stored {
-		// Prepared makes the state unsettled, so the leader commits a new receipt.
+		// Setting PreparedTrim makes the trim look interrupted, so the leader commits a new receipt.
 		return trim.Receipt{Released: r.first, Prepared: r.first, Lost: stored.Lost}
 	}
 	delete(v.rewinds, k)
 	return stored
 }
 
-// recordLoss makes a partition keep its files, because they may hold its lost messages before end.
+// recordLoss records that a partition has lost messages before the sequence end. The partition then keeps its files,
+// because they may still hold those messages.
 func (v *parcelSalvage) recordLoss(t *metadata.Topic, partition uint16, end wal.Sequence) {
 	k := v.trims.partitionKey(t, partition)
 	v.lostBefore[k] = end
 	v.undatedLosses[k] = !t.Settings.Compacted() && !v.hasTimerParcelBefore(k, end)
 }
 
-// hasTimerParcelBefore reports whether the timer store lists a parcel of partition k that ends before end. It returns
-// false while the metadata lacks the timer store's hidden topic.
+// hasTimerParcelBefore reports whether the timer store lists a parcel of partition k whose last sequence is less than
+// end. It returns false while the metadata lacks the timer store's hidden topic.
 func (v *parcelSalvage) hasTimerParcelBefore(k trim.Key, end wal.Sequence) bool {
 	l := v.trims
 	if l.meta.TopicByName(delivery.TimerTopic) == nil {
@@ -175,14 +179,15 @@ func (v *parcelSalvage) hasTimerParcelBefore(k trim.Key, end wal.Sequence) bool 
 	return false
 }
 
-// awaitsPurge reports whether a partition has a loss that retention must not end.
+// lossNeedsPurge reports whether a partition has lost messages whose expiry time is unknown. Retention that spares
+// delayed messages must not trim such a partition, because that would clear the loss.
 func (v *parcelSalvage) awaitsPurge(t *metadata.Topic, partition uint16) bool {
 	k := v.trims.partitionKey(t, partition)
 	return v.lostBefore[k] != 0 && v.undatedLosses[k]
 }
 
-// keepsFiles reports whether a partition must keep its files because they may hold lost messages. That includes the
-// hidden partition with the parcels of a partition that has a loss.
+// mustKeepFiles reports whether a partition must keep its files because they may hold lost messages. A partition of a
+// hidden topic must do so if it stores the parcels of a partition that has lost messages.
 func (v *parcelSalvage) keepsFiles(t *metadata.Topic, partition uint16) bool {
 	l := v.trims
 	if !delivery.IsHidden(t.Name) {
@@ -195,7 +200,7 @@ func (v *parcelSalvage) keepsFiles(t *metadata.Topic, partition uint16) bool {
 	})
 }
 
-// releaseFiles stops keeping files for lost messages that have since been purged, have expired or were deleted.
+// releaseKeptFiles stops keeping files for lost messages that have since been purged, have expired or were deleted.
 func (v *parcelSalvage) releaseFiles() {
 	l, before := v.trims, len(v.lostBefore)
 	maps.DeleteFunc(v.lostBefore, func(k trim.Key, end wal.Sequence) bool {

@@ -2,7 +2,7 @@ package coord
 
 import "github.com/mortarmq/mortarmq/engine/internal/port"
 
-// SearchStats counts the searches in one journal's partitions since the start.
+// SearchStats counts the message searches in one journal's partitions since the broker started.
 type SearchStats = port.SearchStats
 
 // SearchStats returns a journal's counters. Any goroutine may call it.

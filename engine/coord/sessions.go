@@ -15,7 +15,7 @@ type sessions struct {
 	byID      map[uint64]*session
 	lastUsed  *session // caches the result of the last lookup
 	unflushed []*session
-	// parked holds the requests that wait for their response. The key is the reference that park returned.
+	// parkedRequests holds the requests that wait for their response, under the key that park returned.
 	parked        map[uint64]requester
 	lastParkedRef uint64
 	frameScratch  []byte // reused for each response; see frameBuffer
@@ -67,22 +67,22 @@ func (s *sessions) remove(client Client) {
 	s.lastUsed = nil
 }
 
-// park stores a request whose response may come in a later turn, and returns a reference with which unpark retrieves
-// it.
+// park stores a request whose response may come in a later turn, and returns the key with which unpark retrieves it.
 func (s *sessions) park(from requester) uint64 {
 	s.lastParkedRef++
 	s.parked[s.lastParkedRef] = from
 	return s.lastParkedRef
 }
 
-// unpark removes a parked request. It reports false if the request already has a response, as after a freeze.
+// unpark removes and returns a parked request. It reports false if the request already has a response, for example
+// because Coordinator.Freeze has refused it.
 func (s *sessions) unpark(ref uint64) (requester, bool) {
 	from, ok := s.parked[ref]
 	delete(s.parked, ref)
 	return from, ok
 }
 
-// refuseParked refuses a parked request, unless it is a SUB; see membership.refuseJoiner.
+// refuseParked refuses a parked request, unless it is a SUB; see membership.refuseWaitingSub.
 func (s *sessions) refuseParked(ref uint64, err error) {
 	if from, ok := s.parked[ref]; ok && from.sub == nil {
 		delete(s.parked, ref)
@@ -154,7 +154,7 @@ func (s *sessions) flush() {
 // maxSubscriptions bounds the subscriptions of one connection, including ended ones that it has not closed.
 const maxSubscriptions = 1024
 
-// addSub gives a subscription its id on the connection. It reports false if there is none left.
+// addSub gives a subscription its id on the connection. It reports false if the connection has no id left.
 func (ss *session) addSub(s *subscription) bool {
 	free := slices.Index(ss.subs, nil)
 	switch {

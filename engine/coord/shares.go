@@ -9,13 +9,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// shareRules decides what clients may do with a share, a local topic that holds part of a spread topic. One share, the
-// authority, owns the spread topic's settings and groups. The follower shares have a copy, which clients may not
-// change.
+// spreadTopicRules decides what clients may do with the local placement of a spread topic. One placement, the
+// authority, owns the spread topic's definition: its settings and groups. The other placements have a copy, which
+// clients may not change.
 type shareRules struct {
 	opts *Options
 	meta *metadata.State
-	// definitionInFlight holds the topics with a definitionWrite in progress.
+	// topicsBeingRedefined holds the topics with a definitionWrite in progress.
 	definitionInFlight map[uint16]bool
 }
 
@@ -24,13 +24,14 @@ type GroupCreator interface {
 	CreatedGroup(topic, group string)
 }
 
-// checkAccess returns an error if the named topic is a share that the client may not use; see port.CheckShare.
+// checkAccess returns an error if the named topic is a spread topic that the client may not use here; see
+// port.CheckShare.
 func (s *shareRules) checkAccess(name string, client Client) error {
 	return port.CheckShare(s.meta.Routes().Find(name), client)
 }
 
-// checkDeclaration returns an error if a DECLARE would delete a spread topic, or names a share that its client may not
-// use.
+// checkDeclaration returns an error if a DECLARE would delete a spread topic. It also returns one if the DECLARE names
+// a spread topic that its client may not use here.
 func (s *shareRules) checkDeclaration(d *declaration) error {
 	r := s.meta.Routes().Find(d.name)
 	switch {
@@ -43,8 +44,8 @@ func (s *shareRules) checkDeclaration(d *declaration) error {
 	return port.CheckShare(r, d.client())
 }
 
-// RefuseShare responds with an error, and returns true, if t is a share of a spread topic and the client may not use it
-// for op. Any goroutine may call it.
+// RefuseShare responds with an error, and returns true, if t is a placement of a spread topic and the client may not
+// use it for op. Any goroutine may call it.
 func (c *Coordinator) RefuseShare(t *Topic, client Client, req uint64, op protocol.Op) bool {
 	return c.topics.RefuseShare(t, client, req, op)
 }
@@ -56,10 +57,12 @@ func (s *shareRules) role(t *metadata.Topic) definition.Role {
 	return t.Stamp.Role(s.opts.ClusterID())
 }
 
+// copiesDefinition reports whether t is a spread topic whose settings and groups are copied from another replica group.
 func (s *shareRules) isFollower(t *metadata.Topic) bool { return s.role(t) == definition.Follower }
 
-// checkChange returns why a client may not change a topic's settings or groups here, or nil. The refusal is retriable:
-// a client that sends its request to every share succeeds once the authority's change has arrived.
+// checkClientMayChange returns why a client may not change a topic's settings or groups here, or nil. The refusal is
+// retriable. A client sends its request to every placement of a spread topic, and succeeds here once the change has
+// been copied from the placement that owns the definition.
 func (s *shareRules) checkChange(t *metadata.Topic) error {
 	switch {
 	case s.definitionInFlight[t.ID]:
@@ -72,9 +75,9 @@ func (s *shareRules) checkChange(t *metadata.Topic) error {
 		t.Name, s.meta.Routes().Find(t.Name).Shares[0].Group, protocol.CodeBackpressure)
 }
 
-// checkNewGroup returns why a client may not create a group here, or nil. Even a follower share allows a group that
-// starts at the latest messages. That group is only reserved: it holds its start position until the authority has
-// created it.
+// checkNewGroup returns why a client may not create a group here, or nil. A group that starts at the latest messages is
+// allowed even if the topic's definition is only a copy. Such a group is reserved: it just holds its start position
+// until the definition includes it.
 func (s *shareRules) checkNewGroup(t *metadata.Topic, policy protocol.StartPolicy) error {
 	if policy == protocol.StartLatest && !s.definitionInFlight[t.ID] {
 		return nil
@@ -82,8 +85,8 @@ func (s *shareRules) checkNewGroup(t *metadata.Topic, policy protocol.StartPolic
 	return s.checkChange(t)
 }
 
-// checkGroupDeletion returns why a client may not delete a group here, or nil. Even a follower share allows deleting a
-// reserved group, because that is not part of the shared definition.
+// checkGroupDeletion returns why a client may not delete a group here, or nil. A group that is not part of its spread
+// topic's definition yet (a reserved group) may be deleted even if that definition is only a copy.
 func (s *shareRules) checkGroupDeletion(t *metadata.Topic, g *metadata.Group) error {
 	if t.Reserves(g) && !s.definitionInFlight[t.ID] {
 		return nil
@@ -91,9 +94,9 @@ func (s *shareRules) checkGroupDeletion(t *metadata.Topic, g *metadata.Group) er
 	return s.checkChange(t)
 }
 
-// recordCreator treats a client as the creator of an existing group in a follower share, as long as no member has ever
-// joined the group. The controller may have copied the new group here before the client's own request to create it
-// arrived.
+// grantCreatorRights treats a client as the creator of an existing group, because the controller may have copied the
+// new group here before the client's own request to create it arrived. It does so only if the topic's definition is a
+// copy and no member has ever joined the group.
 func (s *shareRules) recordCreator(client Client, t *metadata.Topic, group string) {
 	creator, ok := client.(GroupCreator)
 	if g := s.meta.GroupByName(group, t.ID); ok && g != nil && g.LastMember == 0 && s.isFollower(t) {

@@ -7,7 +7,7 @@ type Snapshots struct {
 	// Cursors is the cursor snapshot of the requested journal. It includes the ledger records up to LedgerPosition.
 	Cursors        []byte
 	LedgerPosition uint64
-	// Metadata holds the mutations up to MutationID.
+	// Metadata is the snapshot of the metadata. It includes the mutations up to MutationID.
 	Metadata   []byte
 	MutationID uint64
 }
@@ -15,7 +15,8 @@ type Snapshots struct {
 // errNoSnapshots is returned if this node's metadata or ledger cannot be trusted.
 var errNoSnapshots = errors.New("cannot send a snapshot: the metadata or the ledger is unavailable on this node")
 
-// Snapshot calls done, on the coordinator's goroutine, with the state after all rounds given to CommitRound so far.
+// Snapshot takes snapshots of the metadata and of a journal's cursors, and passes them to done on the coordinator's
+// goroutine. They include all rounds that were passed to CommitRound before the call.
 func (c *Coordinator) Snapshot(journal int, done func(Snapshots, error)) {
 	if !c.mailbox.postBarrier(event{kind: evCall, callback: func() { done(c.takeSnapshots(journal)) }}) {
 		done(Snapshots{}, ErrClosed)

@@ -16,8 +16,8 @@ import (
 // applies those on the disk, and serves only reads. Standby is a recovery that continues until Lead ends it.
 
 // Lead tells the coordinator that this node leads in epoch e. Call it once, after the last round of earlier epochs has
-// been passed to CommitRound. served is called on the coordinator's goroutine: with nil once requests can be handled,
-// or with the reason why they cannot.
+// been passed to CommitRound. The callback served runs on the coordinator's goroutine. It gets nil once requests can be
+// handled, or the reason why they cannot.
 func (c *Coordinator) Lead(e wal.Epoch, served func(error)) {
 	c.mailbox.postFunc(func() { served(c.becomeLeader(e)) })
 }
@@ -27,9 +27,9 @@ func (c *Coordinator) Lead(e wal.Epoch, served func(error)) {
 // Afterwards nothing is served or applied, because this node's proposals may never commit. The engine must be reopened.
 func (c *Coordinator) Depose(text string) { c.mailbox.postFunc(func() { c.stepDown(text) }) }
 
-// Silence reports that a journal is being resynced from another node, so its state here is obsolete and is not saved.
-// The coordinator keeps following the other journals, so that it can still send their state. The engine is reopened
-// when the resync ends.
+// Silence tells the coordinator that a journal is being copied again from another node. The journal's state here is
+// then obsolete, and is no longer updated or saved. The coordinator keeps following the other journals, so that it can
+// still send their state. The engine is reopened when the copy is complete.
 func (c *Coordinator) Silence(journal int) {
 	c.mailbox.postFunc(func() {
 		c.status.resyncing[journal] = true
@@ -61,7 +61,7 @@ func (c *Coordinator) becomeLeader(e wal.Epoch) error {
 	return nil
 }
 
-// proposeLeaderChange opens this leader's epoch in the metadata log.
+// proposeLeaderChange records in the metadata log that this node has begun to lead.
 func (c *Coordinator) proposeLeaderChange() {
 	err := c.metaLog.propose(&metadata.LeaderChanged{Node: c.opts.NodeID}, func(error) {})
 	if err != nil && c.status.quarantineReason == "" {
@@ -83,7 +83,8 @@ func (c *Coordinator) stepDown(text string) {
 	}
 }
 
-// followRound applies a committed round on standby. A record that cannot be applied keeps this node from leading.
+// applyRoundAsFollower applies a committed round on standby. A record that cannot be applied keeps this node from
+// leading.
 func (c *Coordinator) followRound(journal int, r *wal.Round) {
 	defer r.Release()
 	if c.status.standbyErr != nil || c.status.resyncing[journal] {
@@ -109,13 +110,13 @@ func (c *Coordinator) followRound(journal int, r *wal.Round) {
 	c.metaLog.snapshotIfDue()
 }
 
-// followMetadata applies a record of the metadata log and removes the files that it makes obsolete.
+// applyMetadataAsFollower applies a record of the metadata log and removes the files that it makes obsolete.
 func (c *Coordinator) followMetadata(rec *wal.Record) error {
 	if uint64(rec.Sequence) >= c.meta.MutationID() {
 		c.trims.onPlansCaughtUp()
 	}
 	if c.status.quarantineReason == "" && uint64(rec.Sequence) <= c.meta.MutationID() {
-		return nil // a catch-up's snapshot can be ahead of the live stream
+		return nil // skip the record: the snapshot from a catch-up already includes it
 	}
 	if err := c.ReplayMetadata(rec); err != nil {
 		return err
@@ -134,8 +135,8 @@ func (c *Coordinator) followMetadata(rec *wal.Record) error {
 	return nil
 }
 
-// followDeletion drops a deleted topic on a follower. It leaves out the delivery loops whose journals are ahead of the
-// metadata and already use the id for a newer topic.
+// dropTopicAsFollower drops a deleted topic on a follower. It leaves out the delivery loops whose journals are ahead of
+// the metadata and already use the id for a newer topic.
 func (c *Coordinator) followDeletion(topic uint16) {
 	for journal, table := range c.ids.journalIncarnations {
 		if table.Of(topic) <= c.ids.incarnation(topic) {

@@ -12,9 +12,10 @@ import (
 // Query selects what Stats includes. Delivery pauses while the statistics are collected, so ask only for what is
 // needed.
 type Query struct {
-	// Topics and Groups include the statistics of topics and of groups.
+	// Topics asks for the statistics of topics, and Groups for those of consumer groups.
 	Topics, Groups bool
-	// Unsettled asks for GroupPartitionStats.Unsettled, which may be long.
+	// Unsettled asks for each group's ranges of unfinished messages (GroupPartitionStats.Unsettled). That list may be
+	// long.
 	Unsettled bool
 	// Topic, unless empty, selects only that topic and its groups. Group, unless empty, selects only the groups of that
 	// name.
@@ -25,7 +26,8 @@ type Query struct {
 
 // Filter selects topics and groups by name.
 type Filter struct {
-	// Keep is called on the coordinator's goroutine and must not block. For a topic, group is empty.
+	// Keep reports whether to include a topic or group. For a topic, the argument group is empty. Keep is called on the
+	// coordinator's goroutine and must not block.
 	Keep func(topic, group string) bool
 }
 
@@ -33,14 +35,14 @@ func (q *Query) selects(topic, group string) bool {
 	return (q.Topic == "" || q.Topic == topic) && (q.Filter == nil || q.Filter.Keep(topic, group))
 }
 
-// Everything asks for all topics and groups.
+// Everything is the Query that asks for all topics and groups.
 var Everything = Query{Topics: true, Groups: true}
 
 // Stats is an immutable snapshot of the coordinator's state. Topics, groups, members and partitions are sorted by id. A
 // standby coordinator reports the committed state as far as it has received it. It lacks what is never written to a
 // log, such as which members are connected and which assignments they have confirmed.
 type Stats struct {
-	// Epoch is the leader epoch, MutationID the last metadata mutation applied.
+	// Epoch is the leader epoch. MutationID is the id of the last metadata mutation that was applied.
 	Epoch      uint32
 	MutationID uint64
 	// FeatureLevel is the finalized feature level.
@@ -54,12 +56,14 @@ type Stats struct {
 	Groups         []GroupStats
 	// Sessions is the number of connections that sent the coordinator anything.
 	Sessions int
-	// E2E is the time from a publish's arrival to its ACK being durable, over the last 60 s.
+	// E2E is the end-to-end latency over the last 60 s: the time from a message's arrival until a consumer's ACK of it
+	// is durable.
 	E2E          Quantiles
 	Transactions TxStats
-	// KafkaTransactions is Coordinator.KafkaTxStats.
+	// KafkaTransactions describes Kafka transactions; see Coordinator.KafkaTxStats.
 	KafkaTransactions KafkaTxStats
-	Jobs              JobStats
+	// Jobs describes the deduplication and cancellation of messages by id.
+	Jobs JobStats
 }
 
 // Quantiles holds the quantiles of a duration, in milliseconds. Count is the number of samples they come from.
@@ -76,66 +80,69 @@ type TopicStats struct {
 	// State is "active" or "deleting".
 	State        string
 	CreatedEpoch uint32
-	// Durability is what a publish that does not ask for one gets: "memory", "local" or "quorum".
+	// Durability applies to publishes that do not specify one. It is "memory", "local" or "quorum".
 	Durability string
-	// Retention has the limits on the age and size of what it keeps.
+	// Retention has the limits on the age and total size of the topic's messages.
 	Retention metadata.Retention
 	// Index reports whether the topic has an index by key and message id.
 	Index bool
-	// MaxKeyBytes is the topic's limit on the size of a key. It is 0 unless the topic allows keys above
+	// MaxKeyBytes is the topic's limit on the size of a key. It is 0 unless the topic allows keys longer than
 	// protocol.MaxKeyLen.
 	MaxKeyBytes uint16
 	// Kafka has the topic's Kafka configs. A cleanup.policy among them can turn Retention off.
 	Kafka metadata.KafkaConfigs
-	// Import is the zero value unless the topic is or was copied from Kafka.
+	// Import describes the topic's import from Kafka. It is the zero value for a topic that was never imported.
 	Import metadata.Import
 	// Compaction is nil unless the topic is compacted.
 	Compaction *CompactionStats
-	// RetentionHolds are this topic's part of Coordinator.RetentionHolds.
+	// RetentionHolds lists the groups that keep retention from removing this topic's expired messages.
 	RetentionHolds []RetentionHold
-	// Produced counts the committed messages, without duplicates, and ProducedBytes is the size of their keys and
-	// values. The other three are sums over all groups. Delivered counts acknowledged messages, Dropped those that were
-	// rejected or ran out of attempts, and DLQ those that reached a dead-letter topic.
+	// Produced counts the committed messages, without duplicates. ProducedBytes is the size of their keys and values.
 	Produced, ProducedBytes uint64
+	// These are sums over all groups. Delivered counts the acknowledged messages. Dropped counts those that were
+	// rejected or ran out of attempts. DLQ counts those that reached a dead-letter topic.
 	Delivered, Dropped, DLQ uint64
 	// TimerSpans counts the ranges of sequences in which groups wait for delayed messages. TimerStored counts the
 	// delayed messages that the timer store keeps because their segments were removed. Both are 0 on a follower.
 	TimerSpans, TimerStored uint64
-	// Messages counts what is stored, including the messages that compaction and the timer store keep, and those of
-	// aborted transactions.
+	// Messages is the number of stored messages. It includes those that compaction and the timer store keep in parcels,
+	// and those of aborted transactions.
 	Messages uint64
 	// DiskBytes is the size of this node's copy, including Parcels. It is 0 until Engine.MeasureTopics sets it.
 	DiskBytes uint64
 	// QueuedBytes is the size of the topic's publishes that wait in the shards' queues. Engine.Stats sets it.
 	QueuedBytes uint64
-	// Parcels says how much of the hidden topics, in which compaction and the timer store keep messages, belongs to
-	// this topic.
+	// Parcels has this topic's fraction of each hidden partition. Hidden partitions store the parcels in which
+	// compaction and the timer store keep the messages of all topics.
 	Parcels []ParcelShare
 	// Parts has one element per partition, in order.
 	Parts []PartitionStats
-	// LogStarts has the result of Coordinator.LogStart for each partition. It is nil unless the topic is compacted.
+	// LogStarts has, for each partition, the sequence before which retention and purges have removed all messages. It
+	// is nil unless the topic is compacted.
 	LogStarts []uint64
 	// Incarnation is 0 unless an earlier topic had the same id.
 	Incarnation uint64
-	// Route is set if the topic is a share of a spread topic. All other fields describe only the share.
+	// Route is set if this is the local placement of a spread topic. The other fields then describe only that
+	// placement.
 	Route *metadata.Route
-	// Definition summarizes a share's copy of its spread topic's definition. RetentionWait is how long retention has
+	// Definition summarizes the local copy of a spread topic's definition. RetentionWait is how long retention has
 	// waited for that copy to be confirmed. It is 0 unless the wait is overdue.
 	Definition    definition.Status
 	RetentionWait time.Duration
 }
 
-// ParcelShare is a topic's part of one journal's partition of a hidden topic.
+// ParcelShare says what fraction of one partition of a hidden topic is taken up by the parcels of one ordinary topic. A
+// hidden topic has one partition for each journal.
 type ParcelShare struct {
 	// Topic is the id of the hidden topic.
 	Topic   uint16
 	Journal int
-	// Fraction is between 0 and 1.
+	// Fraction is the ordinary topic's portion of the hidden partition, between 0 and 1.
 	Fraction float64
 }
 
-// PartitionStats describes one partition of a topic. Its messages are FirstSeq to LastSeq, both 0 if it never had any.
-// Depth is the largest backlog among its groups.
+// PartitionStats describes one partition of a topic. FirstSeq and LastSeq are the sequences of its first and last
+// message, or 0 if it never had any. Depth is the largest backlog among its groups.
 type PartitionStats struct {
 	FirstSeq, LastSeq uint64
 	Depth             uint64
@@ -147,8 +154,8 @@ type GroupStats struct {
 	Name    string
 	TopicID uint16
 	Topic   string
-	// State is "empty" (no members), "rebalancing" (an assignment is not fully installed), "stable", "paused" or
-	// "deleting".
+	// State is "empty", "rebalancing", "stable", "paused" or "deleting". An empty group has no members. A group is
+	// rebalancing until its members have taken over all their assigned partitions.
 	State           string
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
@@ -157,7 +164,8 @@ type GroupStats struct {
 	// the number of messages that wait for their first delivery, for another attempt, or for their dead letter to be
 	// written.
 	Lag, InFlight, Waiting uint64
-	// Delayed counts the messages in Waiting that the group has reached and whose publisher's delay has not passed.
+	// Delayed is the part of Waiting whose delay, set by the publisher, has not passed. It counts only messages that
+	// the group has already reached.
 	Delayed uint64
 	// Due is InFlight + Waiting minus the delayed messages that are not due yet. It can be too high: a delayed message
 	// counts as due if it was stored before this process started and the group has not reached it. If only some
@@ -168,10 +176,10 @@ type GroupStats struct {
 	HandoverTimeouts uint64
 	// Idle is how long the group has been without members and unused, as far as this leader has seen.
 	Idle time.Duration
-	// Published is the number of messages after the position at which the group started or was reset. Of those,
-	// Acknowledged and Dropped are finished, and DLQ of the dropped ones have a dead letter. All are committed and
-	// survive restarts: Published = Acknowledged + Dropped + Skipped + InFlight + Waiting at any moment. In a broadcast
-	// group they are sums over the current members, each of which receives every message.
+	// Published is the number of messages after the position at which the group started or was reset. Acknowledged and
+	// Dropped count the finished ones among them. DLQ counts the dropped ones that have a dead letter. All four are
+	// committed and survive restarts. At any moment, Published = Acknowledged + Dropped + Skipped + InFlight + Waiting.
+	// In a broadcast group they are sums over the current members, each of which receives every message.
 	Published, Acknowledged, Dropped, DLQ uint64
 	// Skipped counts the messages that did not match the group's tags. It survives restarts, too.
 	Skipped uint64
@@ -180,12 +188,13 @@ type GroupStats struct {
 	Members []MemberStats
 	// Parts has one element per partition of the topic, in order.
 	Parts []GroupPartitionStats
-	// Stall says why the group is not moving. It is nil if the group moves or has no work, and on a follower. Most
-	// reasons show only once two queries at least 2 s apart have seen no progress.
+	// Stall says why the group is making no progress. It is nil if the group makes progress or has no work, and is
+	// always nil on a follower. Most reasons appear only after two queries, at least 2 s apart, have seen no progress.
 	Stall *stat.Stall
-	// OldestDue is the job of a work queue that has been due longest. It is nil if none is due, and on a follower.
+	// OldestDue describes the message of a work queue that has been due the longest. It is nil if none is due, and is
+	// always nil on a follower.
 	OldestDue *stat.OldestDue
-	// LimitedBy names the setting that holds back the jobs of a work queue, if one does.
+	// LimitedBy names the setting that currently limits a work queue's deliveries. It is empty if none does.
 	LimitedBy string
 }
 
@@ -195,7 +204,8 @@ type MemberStats struct {
 	Connected bool
 	// Addr is the address of a connected member. It is empty on a follower.
 	Addr string
-	// Client is the name that a connected member's client has given itself, and User whom it has authenticated as.
+	// Client is the name that a connected member's client has given itself. User is the name under which it has
+	// authenticated.
 	Client, User string
 	// AssignmentEpoch is the epoch of the group's target assignment. InstalledEpoch is the epoch of the last assignment
 	// that the member has confirmed.
@@ -205,14 +215,15 @@ type MemberStats struct {
 	// largest lag among them. A member of a broadcast group owns every partition.
 	OwnershipEpoch uint64
 	Lag            uint64
-	// InFlight is how many messages the member holds, in a shared group and on the leader only.
+	// InFlight is how many unacknowledged messages the member holds. It is set only for a work queue, and only on the
+	// leader.
 	InFlight uint64
 }
 
-// GroupSettings are the settings that apply to a group, its own or the broker's.
+// GroupSettings are a group's effective settings: its own, with the broker's defaults filled in.
 type GroupSettings struct {
-	// Strategy is "sticky", "averagely" or "circle", Retry "exponential", "rocketmq" or "list"; both are empty in a
-	// broadcast group, which has neither.
+	// Strategy is how partitions are assigned: "sticky", "averagely" or "circle". Retry is the kind of retry schedule:
+	// "exponential", "rocketmq" or "list". Both are empty for a broadcast group.
 	Strategy, Retry    string
 	Broadcast, Ordered bool
 	// StartLatest reports that the group started after the newest message instead of at the oldest.
@@ -222,13 +233,15 @@ type GroupSettings struct {
 	MaxAttempts int
 	RetryDelays []time.Duration
 	Lease       time.Duration
-	// Handover and IdleExpiry are 0 where they are not set.
+	// Handover is the extra time that a member gets to finish its messages when one of its partitions moves. IdleExpiry
+	// is how long the group may be unused before it is deleted. Each is 0 if it is not set.
 	Handover, IdleExpiry time.Duration
 	// MaxAge is the age beyond which messages are skipped, or 0.
 	MaxAge time.Duration
 	// MaxInFlight and MaxRatePerMinute are the limits of a work queue, or 0.
 	MaxInFlight, MaxRatePerMinute int
-	// A shared group has no Strategy. MaxMembers is 0 where it is not set, and Tags empty without a filter.
+	// Shared is set for a work queue, which has no Strategy. MaxMembers is 0 if it is not set. Tags is empty if the
+	// group has no tag filter.
 	Shared, Paused bool
 	MaxMembers     int
 	Tags           []string
@@ -240,15 +253,16 @@ type GroupSettings struct {
 type GroupPartitionStats struct {
 	Member         uint64
 	OwnershipEpoch uint64
-	Installed      bool
+	// Installed is set once the owner has confirmed its assignment, so that delivery may run.
+	Installed bool
 	// The group has finished every message up to AckFloor. LastSeq is the last committed message, and Lag is the
 	// distance between the two.
 	AckFloor uint64
 	LastSeq  uint64
 	Lag      uint64
 	InFlight uint64
-	// Unsettled are the messages without a committed acknowledgement or drop, if the Query asks for them. A broadcast
-	// group reports none, because each member has its own.
+	// Unsettled has the ranges of messages that have neither a committed acknowledgement nor a committed drop. It is
+	// set only if the Query asks for it. A broadcast group reports none, because each member has its own ranges.
 	Unsettled []ledger.Range
 	// Stall says why this partition is not moving, unless the reason concerns the whole group.
 	Stall *stat.Stall

@@ -30,8 +30,8 @@ func (b *statsBuilder) build(q Query) *Stats {
 		Fenced: b.meta.Fenced(), MetadataState: "ok", Sessions: len(b.sessions.byID),
 	}
 	defer func() {
-		// These need the loops paused, so they come last. The loops can then keep running while topic and group names
-		// are filtered.
+		// Collect these last, because they need the delivery loops paused. The loops can then keep running while topic
+		// and group names are filtered.
 		s.E2E = Quantiles(b.loops.ensurePaused().EndToEnd())
 		s.Transactions = TxStats(b.loops.ensurePaused().Transactions().Stats())
 		s.KafkaTransactions = KafkaTxStats(b.loops.ensurePaused().KafkaTransactions().Stats())
@@ -64,7 +64,7 @@ func (b *statsBuilder) build(q Query) *Stats {
 	return s
 }
 
-// candidateTopics returns the topics that q may select. A query by name costs one lookup, however many there are.
+// candidateTopics returns the topics that q may select. If q names a topic, it looks up just that one.
 func (b *statsBuilder) candidateTopics(q *Query) []*metadata.Topic {
 	if !q.Topics {
 		return nil
@@ -169,8 +169,8 @@ func (b *statsBuilder) groupStats(g *metadata.Group, h *groupHost, q *Query) Gro
 	return gs
 }
 
-// addStandbyGroups adds the groups that q selects to s, on a follower. It also computes the depth of the selected
-// topics, which depends on all their groups, even those that q does not select.
+// addStandbyGroups appends to s.Groups, on a follower, the groups that q selects. It also computes PartitionStats.Depth
+// for the topics in s. That depends on all their groups, even those that q does not select.
 func (b *statsBuilder) addStandbyGroups(s *Stats, q *Query) {
 	topics := make(map[uint16]*TopicStats, len(s.Topics))
 	for i := range s.Topics {

@@ -8,7 +8,7 @@ type TxStats struct {
 	Pending, PendingBytes uint64
 	OldestPending         time.Duration
 
-	// These count from when this node began to lead. Refused counts the prepares that exceeded a limit of pending
-	// transactions.
+	// These count from when this node began to lead. Checks counts the requests to producers for a transaction's
+	// outcome, without repetitions. Refused counts the prepare requests that exceeded a limit on pending transactions.
 	Prepared, Committed, RolledBack, DeadLettered, Checks, Refused uint64
 }

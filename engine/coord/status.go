@@ -27,7 +27,7 @@ type status struct {
 	frozenReason     string // why nothing can be committed for now, or ""
 }
 
-// journalFailedText is the text for clients whose request would need the journal.
+// journalFailedText is the error text for requests that need a write after a journal has failed.
 const journalFailedText = "the broker's journal has failed: repair the disk and restart the broker"
 
 func (s *status) isLeader() bool { return !s.standby && !s.deposed }

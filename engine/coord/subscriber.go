@@ -21,7 +21,8 @@ const (
 var (
 	errRejoinWithoutMember = fmt.Errorf("REJOIN needs a member's id: SUB without REJOIN: %w",
 		protocol.CodeUnknownMember)
-	// A member that was disconnected when its group was deleted must learn of that, and not recreate the group.
+	// errNoGroupToRejoin tells a member that its group was deleted while it was disconnected. Its REJOIN must not
+	// recreate the group.
 	errNoGroupToRejoin = fmt.Errorf("the group was deleted: SUB without REJOIN creates a new one: %w",
 		protocol.CodeUnknownGroup)
 )
@@ -40,8 +41,8 @@ type subscribeHandler struct {
 	lastHandle uint64
 }
 
-// handle starts a SUB. If it returns nil, the request has been refused already or gets its response when the join has
-// committed.
+// handle starts to serve a SUB. If it returns an error, the caller must send that to the client. Otherwise the response
+// has been sent already, or is sent when the join has committed.
 func (b *subscribeHandler) handle(from requester, payload []byte) error {
 	var m protocol.Sub
 	if err := m.Decode(payload); err != nil {

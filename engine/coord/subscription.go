@@ -14,7 +14,8 @@ import (
 
 // subscription is one SUB of one connection: a member of a group, as its connection sees it.
 type subscription struct {
-	// Subscription is shared with the delivery loops once it is open, and then changes only while they are paused.
+	// The delivery loops also read the embedded Subscription once the SUB has succeeded. From then on the coordinator
+	// may change it only while they are paused.
 	delivery.Subscription
 	client          Client
 	handle          uint64               // identifies the subscription to the group's machine; never reused
@@ -22,8 +23,8 @@ type subscription struct {
 	rejoinMember    uint64               // the member id to resume with REJOIN, or 0
 	consumerID      uint64               // protocol.Sub.ConsumerID
 	startPolicy     protocol.StartPolicy // where a member of a broadcast group starts
-	reservedCursors int                  // what it has added to membership.reservedCursors
-	open            bool                 // the SUB has succeeded, and delivery knows it
+	reservedCursors int                  // its part of membership.reservedCursorCount
+	open            bool                 // the SUB has succeeded, and the delivery loops know of it
 	abandoned       bool                 // its connection has closed, or its SUB was refused while it waited
 }
 
@@ -31,8 +32,8 @@ func (s *subscription) requester() requester {
 	return requester{client: s.client, requestID: s.requestID, op: protocol.OpSub, sub: s}
 }
 
-// touchSub returns the open subscription that a request names, or nil, and counts the request as a sign of life. The
-// subscription may have ended.
+// findAndTouchSub returns the established subscription with the given id, or nil. It records activity on the
+// subscription, which postpones the member's session timeout. The subscription may have ended.
 func (m *membership) touchSub(client Client, id uint16) *subscription {
 	ss := m.sessions.lookup(client)
 	if ss == nil || id == 0 || int(id) > len(ss.subs) {
@@ -57,7 +58,7 @@ func (m *membership) addSub(s *subscription) error {
 }
 
 // reserveCursors reserves n cursors against the broker's limit for a subscription that is joining a broadcast group.
-// freeCursors releases them when the join ends.
+// releaseReservedCursors releases them when the join ends.
 func (m *membership) reserveCursors(s *subscription, n int) error {
 	if err := m.meta.CheckCursors(n, m.reservedCursors); err != nil {
 		return err
@@ -72,7 +73,7 @@ func (m *membership) freeCursors(s *subscription) {
 	s.reservedCursors = 0
 }
 
-// join asks a group's machine to admit a subscription.
+// join asks a group's state machine to admit a subscription as a member.
 func (m *membership) join(s *subscription, id uint16) {
 	h := m.groupsByID[id]
 	if h == nil {
@@ -91,7 +92,7 @@ func (m *membership) join(s *subscription, id uint16) {
 	m.step(h, &ev)
 }
 
-// respond sends a machine's response to a SUB or HEARTBEAT.
+// sendMachineResponse sends the response that a group's state machine has produced for a SUB or HEARTBEAT.
 func (m *membership) respond(e *group.Effect) {
 	from, ok := m.sessions.unpark(e.Ref)
 	if !ok {
@@ -152,9 +153,9 @@ func (m *membership) handleHeartbeat(from requester, payload []byte) error {
 	return nil
 }
 
-// handleControlAck handles a member's confirmation of a notice. The response is always OK, because a confirmation that
-// matches no notice is harmless: it is a duplicate, is out of date, or is for a deleted group. The response is sent
-// first, so that it precedes any messages whose delivery waited for the confirmation.
+// handleControlAck handles a member's confirmation of a notice, such as a new assignment. The response is always OK,
+// because a confirmation that matches no notice is harmless: it is a duplicate, is out of date, or is for a deleted
+// group. The response is sent first, so that it precedes any messages whose delivery waited for the confirmation.
 func (m *membership) handleControlAck(from requester, payload []byte) error {
 	var ack protocol.ControlAck
 	if err := ack.Decode(payload); err != nil {
@@ -162,7 +163,7 @@ func (m *membership) handleControlAck(from requester, payload []byte) error {
 	}
 	m.sessions.respondOK(from)
 	if h := m.groupsByID[ack.GroupID]; h != nil {
-		// The connection may have several members in the group, but the notice went to one.
+		// Find the subscription by the notice's id, because the connection may have several members in the group.
 		if s := m.subsByHandle[h.machine.Noticed(ack.NoticeID)]; s != nil && s.client == from.client {
 			s.Touch(m.status.now)
 			m.step(h, &group.Event{Kind: group.Confirm, Session: s.handle, Ack: ack})
@@ -171,15 +172,15 @@ func (m *membership) handleControlAck(from requester, payload []byte) error {
 	return nil
 }
 
-// refuseSub refuses a SUB that has not reached its group's machine.
+// refuseSub refuses a SUB that has not been passed to its group's state machine yet.
 func (m *membership) refuseSub(s *subscription, err error) {
 	m.freeCursors(s)
 	m.dropSub(s)
 	m.sessions.refuse(s.requester(), err)
 }
 
-// refuseJoiner refuses a SUB that is still waiting for a commit. Its join may commit anyway. The next leader then has a
-// member that owns no partition and never connects.
+// refuseWaitingSub refuses a SUB that is still waiting for a commit. Its join may commit anyway. The next leader then
+// has a member that owns no partition and never connects.
 func (m *membership) refuseJoiner(handle uint64, err error) {
 	if s := m.subsByHandle[handle]; s != nil && !s.open {
 		s.abandoned = true
@@ -229,7 +230,7 @@ func (m *membership) endSub(s *subscription, code protocol.ErrorCode, text strin
 	}
 }
 
-// dropSub detaches a subscription and frees its id.
+// removeSubAndFreeID removes a subscription from its group, and frees its id on the connection.
 func (m *membership) dropSub(s *subscription) {
 	m.detachSub(s)
 	if s.open {
@@ -240,8 +241,8 @@ func (m *membership) dropSub(s *subscription) {
 	}
 }
 
-// detachSub removes a subscription from its group. It keeps the subscription's id on the connection, so that later
-// requests with that id learn why it ended.
+// removeSubFromGroup removes a subscription from its group. It keeps the subscription's id on the connection, so that
+// later requests with that id learn why it ended.
 func (m *membership) detachSub(s *subscription) {
 	delete(m.subsByHandle, s.handle)
 	if h := m.groupsByID[s.Group]; h != nil {
@@ -249,8 +250,8 @@ func (m *membership) detachSub(s *subscription) {
 	}
 }
 
-// checkKeyLimit returns an error if the topic allows keys that are too long to be delivered to s. A MSG frame cannot
-// carry a key above protocol.MaxKeyLen, so such a topic accepts only subscriptions that receive whole batches.
+// checkKeySizeLimit returns an error if the topic allows keys that are too long to be delivered to s. A MSG frame
+// cannot carry a key above protocol.MaxKeyLen, so such a topic accepts only subscriptions that receive whole batches.
 func checkKeyLimit(t *metadata.Topic, s *subscription) error {
 	if s.Batches || t.Settings.KeyLimit() <= protocol.MaxKeyLen {
 		return nil
@@ -259,13 +260,14 @@ func checkKeyLimit(t *metadata.Topic, s *subscription) error {
 		"upgrade the client: %w", t.Name, t.Settings.KeyLimit(), protocol.CodeKeysTooLong)
 }
 
-// enforceKeyLimit ends the subscriptions to t that fail checkKeyLimit. It must run in the same pause of the delivery
-// loops as the change of the settings, so that no long key reaches a loop first.
+// enforceKeySizeLimit ends the subscriptions to t that fail checkKeySizeLimit. It must run in the same pause of the
+// delivery loops as the change of the settings, so that no long key reaches a loop first.
 func (m *membership) enforceKeyLimit(t *metadata.Topic) {
 	m.endSubsFailing(t, protocol.CodeKeysTooLong, func(s *subscription) error { return checkKeyLimit(t, s) })
 }
 
-// endSubsFailing ends the subscriptions to t for which check returns an error, which wraps code.
+// endSubsFailingCheck calls check for each subscription to t, and ends those for which it returns an error. Each such
+// error must wrap the given error code.
 func (m *membership) endSubsFailing(t *metadata.Topic, code protocol.ErrorCode, check func(*subscription) error) {
 	for _, handle := range slices.Sorted(maps.Keys(m.subsByHandle)) {
 		s := m.subsByHandle[handle]

@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Recycler is an optional interface of a Store. Without it, topic ids are not reused.
+// Recycler is an optional interface of a Store that makes it possible to reuse the ids of deleted topics.
 type Recycler interface {
 	// Announce makes every journal adopt the table of incarnations and commit it to its log. Each journal then calls
 	// Coordinator.IncarnationsCommitted.
@@ -39,14 +39,14 @@ type topicIDs struct {
 	announcementCurrent                        bool // the metadata's current table was announced, or need not be
 	releaseInFlight                            bool // a TopicIDsReleased mutation is in flight
 	ranOutOfIDs                                bool // a request found no id
-	// pendingCreations counts the topics whose creation is in flight, and reserved holds their ids.
+	// pendingCreationCount counts the topics whose creation is in flight, and reservedIDs holds their ids.
 	pendingCreations int
 	reserved         map[uint16]bool
-	// lastOrphanID is the highest id that orphanTopics.adopt has proposed.
+	// lastOrphanID is the highest topic id that orphanTopics.proposeRecreation has proposed.
 	lastOrphanID uint16
 }
 
-// Deleted ids are released for reuse when at most 1/idReserveDivisor of all ids remain available.
+// Deleted topics' ids are released for reuse when at most 1/idReserveDivisor of all ids remain available.
 const idReserveDivisor = 16
 
 // nextID picks the id for a new topic. The error wraps a response code.
@@ -89,7 +89,8 @@ func (a *topicIDs) recycleIDs() {
 	}
 	if !a.announcementCurrent {
 		a.announcementCurrent = true
-		// A new leader announces again, because its predecessor may not have finished.
+		// Send the table of incarnations to the journals. A new leader always does so again, because its predecessor
+		// may not have finished.
 		if table := a.meta.Incarnations(); table.Newest() > a.announcedIncarnation {
 			a.announcedIncarnation, a.pendingJournals = table.Newest(), len(a.journalIncarnations)
 			a.recycler.Announce(table)
@@ -102,8 +103,8 @@ func (a *topicIDs) recycleIDs() {
 		(!low && !a.ranOutOfIDs) {
 		return
 	}
-	// Release only the older half. The nodes have most likely removed those topics' files long ago, so followers have
-	// little to delete when the announcement arrives.
+	// Release only the older half of the deleted ids. The nodes have most likely removed those topics' files long ago,
+	// so followers have little to delete when they learn of the ids' new incarnations.
 	m := &metadata.TopicIDsReleased{Count: uint16((deleted + 1) / 2)}
 	a.releaseInFlight = a.log.propose(m, func(err error) {
 		a.releaseInFlight = false
@@ -139,7 +140,8 @@ func (a *topicIDs) incarnationMatches(topic, partition uint16) bool {
 	return a.journalIncarnations[a.journalOf(topic, partition)].Of(topic) == a.incarnation(topic)
 }
 
-// IncarnationsCommitted reports, on any goroutine, that one more journal has committed the table of Recycler.Announce.
+// IncarnationsCommitted tells the coordinator that one more journal has committed the table that was passed to
+// Recycler.Announce. Any goroutine may call it.
 func (c *Coordinator) IncarnationsCommitted() {
 	c.mailbox.postFunc(func() {
 		c.ids.pendingJournals--
@@ -150,8 +152,8 @@ func (c *Coordinator) IncarnationsCommitted() {
 	})
 }
 
-// IncarnationsAdopted reports that a journal's following rounds use the incarnations in table. Call it in order with
-// CommitRound.
+// IncarnationsAdopted tells the coordinator that a journal's following rounds use the incarnations in table. Call it
+// after CommitRound for the earlier rounds, and before CommitRound for the later ones.
 func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) {
 	c.mailbox.postFunc(func() {
 		c.pauser.ensurePaused() // the loops read the table
@@ -171,8 +173,8 @@ func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) 
 }
 
 // RestoreIncarnations sets a journal's table of incarnations after the last replay, and returns the table that the
-// journal must use. The result differs from table only if the journal has lost its dedup snapshot, which stores the
-// table, and there is no other node to resync from.
+// journal must use. That is normally the same table. If the journal has lost entries and the node has no peers to copy
+// them from, they are filled in from the metadata.
 func (c *Coordinator) RestoreIncarnations(journal int, table incarnation.Table) incarnation.Table {
 	return c.ids.restoreIncarnations(journal, table)
 }

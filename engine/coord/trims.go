@@ -31,11 +31,11 @@ type localTrims struct {
 	journals []followedJournal
 	// retryAt is when a follower retries the trims that wait for parcels, or 0.
 	retryAt time.Duration
-	// metadataAheadOfPlans is set while the metadata's snapshot may contain trims whose plans (see trim.Plan) have not
-	// been applied yet. Such trims would be mistaken for unconditional ones, which delete segments without waiting for
-	// their parcels.
+	// metadataAheadOfPlans is set while the metadata's snapshot may contain trims whose trim.Plan rows have not arrived
+	// yet. A plan marks a trim as needing parcels. Without it, the node would delete the segments without waiting for
+	// those parcels.
 	metadataAheadOfPlans bool
-	// assumedPlans replaces the plans that were lost with journal 0, until new ones are committed.
+	// reconstructedPlans stands in for the trim plans that were lost with journal 0, until new ones are committed.
 	assumedPlans map[trim.Key]trim.Plan
 	salvage      parcelSalvage
 
@@ -43,14 +43,14 @@ type localTrims struct {
 	logStarts   map[trim.Key]uint64 // see Coordinator.LogStart
 }
 
-// followedJournal is what a follower tracks about one journal in order to apply trims.
+// journalTrimState is what a follower tracks about one journal in order to apply trims.
 type followedJournal struct {
-	// changedPartitions lists the partitions whose plan or receipt has changed. The journal's delivery loop appends to
-	// it.
+	// changedPartitions lists the partitions whose trim.Plan or trim.Receipt has changed. The journal's delivery loop
+	// appends to it.
 	changedPartitions []trim.Key
-	// parcelsComplete is set once this node has the record of every parcel that the ledger lists. It never becomes
+	// hasAllParcelRecords is set once this node has the record of every parcel that the ledger lists. It never becomes
 	// false again, because only the snapshot of a catch-up can list a parcel before its record has arrived.
-	// parcelsChecked prevents another search for missing records before the next retry.
+	// checkedSinceLastRetry prevents another search for missing records before the next retry.
 	parcelsComplete, parcelsChecked bool
 	// catchingUp is set until the journal's catch-up ends. Meanwhile any record may be missing.
 	catchingUp bool
@@ -68,7 +68,7 @@ func (l *localTrims) topicOf(k trim.Key) *metadata.Topic {
 	return nil
 }
 
-// storedState reads a partition's trim, plan and receipt as this node has stored them.
+// storedState reads a partition's trim state from this node's metadata and ledgers, exactly as it is stored.
 func (l *localTrims) storedState(t *metadata.Topic, partition uint16) trim.State {
 	loops := l.loops.ensurePaused().Loops()
 	partitionLoop := loops[0]
@@ -79,7 +79,8 @@ func (l *localTrims) storedState(t *metadata.Topic, partition uint16) trim.State
 		loops[0].Table(trim.PlanTable), partitionLoop.Table(trim.ReceiptTable))
 }
 
-// correctedState returns the stored state, corrected for the plans, parcels and metadata that this node has lost.
+// stateCorrectedForLosses returns a partition's stored trim state, adjusted for any trim plans, parcels and metadata
+// that this node has lost.
 func (l *localTrims) correctedState(t *metadata.Topic, partition uint16) trim.State {
 	s := l.storedState(t, partition)
 	s.Receipt = l.salvage.effectiveReceipt(l.partitionKey(t, partition), s.Receipt)
@@ -89,21 +90,22 @@ func (l *localTrims) correctedState(t *metadata.Topic, partition uint16) trim.St
 	if mutant.Is("trim-on-other-journal") {
 		s.Unconditional = s.Trim
 	}
-	// The receipt releases segments for a trim that the metadata lacks. No peer can supply the missing metadata, and
-	// the parcels cannot be read without it.
+	// Undo the release of segments if it belongs to a trim that the metadata lacks, no peer can supply that metadata,
+	// and the parcels cannot be read without it.
 	if s.Released > s.Trim && !l.hasOtherCopies() && !l.canServeParcels(t, partition) {
 		s.Released, s.Prepared = s.Trim, s.Released // as if that trim had never been committed
 	}
 	return s
 }
 
-// canServeParcels reports whether the metadata has the hidden topic and the settings that reading a partition's parcels
-// requires. It may not if it lags behind the partition's journal.
+// canServeParcels reports whether the metadata has the hidden topic and the settings that are needed to read a
+// partition's parcels. They can be missing if the metadata lags behind the partition's journal.
 func (l *localTrims) canServeParcels(t *metadata.Topic, partition uint16) bool {
 	if t.Settings.Compacted() || t.Name == compact.Topic {
 		return l.meta.TopicByName(compact.Topic) != nil
 	}
-	// A compaction parcel means that the metadata has missed the change that turned compaction on.
+	// The topic is not compacted according to the metadata. If it has a compaction parcel anyway, the metadata has
+	// missed the change that turned compaction on.
 	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(t.ID, partition), compact.Topic) {
 		if parcelOwner(row) == l.partitionKey(t, partition) {
 			return false
@@ -117,8 +119,8 @@ func parcelOwner(row compact.Row) trim.Key {
 	return trim.Key{Topic: row.Topic, Partition: row.Partition, Incarnation: row.Incarnation}
 }
 
-// forEachTrimmed visits the partitions that have a trim, a plan or a receipt. It skips those whose journal is at
-// another incarnation of the topic, and all of them while the metadata is quarantined.
+// forEachTrimmedPartition visits each partition that has any trim state. It skips a partition whose journal is at
+// another incarnation of the topic id than the metadata. It visits none while the metadata is quarantined.
 func (l *localTrims) forEachTrimmed(visit func(*metadata.Topic, uint16, trim.State)) {
 	if l.status.quarantineReason != "" {
 		return
@@ -132,7 +134,7 @@ func (l *localTrims) forEachTrimmed(visit func(*metadata.Topic, uint16, trim.Sta
 	}
 }
 
-// hasOtherCopies reports whether this node has peers. If so, it can lead only when a majority elects it.
+// hasPeers reports whether this node has peers. If so, it can lead only when a majority elects it.
 func (l *localTrims) hasOtherCopies() bool { return !l.opts.isOnlyCopy() }
 
 // firstToKeep returns the sequence before which this node needs no segments.
@@ -164,8 +166,8 @@ func (l *localTrims) hasAllParcels(journal int) bool {
 	return j.parcelsComplete
 }
 
-// publishStart tells readers where a partition's segments and its log begin. It returns the first sequence that the
-// segments must keep.
+// publishFirstSequence tells readers where a partition's segments and its log begin. It returns the first sequence that
+// the segments must keep.
 func (l *localTrims) publishStart(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
 	first := l.firstToKeep(t, partition, s)
 	if first > 1 {
@@ -180,14 +182,15 @@ func (l *localTrims) publishLogStart(t *metadata.Topic, partition uint16, s trim
 	start := delivery.Start{Removed: s.Start, Lost: s.Lost}
 	switch {
 	case feature.Level(l.meta.FeatureLevel()) < feature.LogStart.Level:
-		// No log start is reported below this level, because a leader of level 3 would not keep it up to date.
+		// Leave start.Earliest unset below this feature level, because a leader at level 3 would not keep it up to
+		// date.
 	case t.Settings.Compacted():
 		start.Earliest = s.Start
 		l.logStartsMu.Lock()
 		l.logStarts[l.partitionKey(t, partition)] = uint64(s.Start)
 		l.logStartsMu.Unlock()
-	// Ignore the receipt here. If compaction has just been turned on, the receipt of its first pass can reach a
-	// follower before the setting does, and compaction does not move the log start.
+	// Do not use the trim.Receipt here, because compaction does not move the log start. If compaction has just been
+	// turned on, the receipt of its first pass can reach a follower before the setting does.
 	default:
 		start.Earliest = s.UnconditionalFirst()
 	}
@@ -195,15 +198,15 @@ func (l *localTrims) publishLogStart(t *metadata.Topic, partition uint16, s trim
 }
 
 // removeSegments tells readers where a partition begins, then deletes the segments that this node no longer needs. A
-// follower does neither while plans may be missing.
+// follower does neither while trim plans may be missing; see localTrims.metadataAheadOfPlans.
 func (l *localTrims) removeSegments(t *metadata.Topic, partition uint16, s trim.State) {
 	if l.metadataAheadOfPlans && l.status.standby {
 		return
 	}
 	first := l.publishStart(t, partition, s)
-	// On a node without peers, the segments may hold the last copy of messages whose parcels are lost. The node knows
-	// all such losses only once it leads. Until then, and while it has a loss here, it deletes only what retention and
-	// purges have removed.
+	// Delete only what retention and purges have removed if the segments may hold the last copy of messages whose
+	// parcels are lost. On a node without peers, that is so if the partition has a known loss. It is also so until the
+	// node leads, because only then does it know all its losses.
 	if !l.hasOtherCopies() && (l.status.standby || l.salvage.keepsFiles(t, partition)) {
 		first = s.Start
 	}
@@ -241,8 +244,8 @@ func (l *localTrims) applyMutation(m *metadata.TopicTrimmed) {
 // interrupted before the store had deleted all their segments.
 func (l *localTrims) reapplyAll() { l.forEachTrimmed(l.removeSegments) }
 
-// watchRows makes a follower's delivery loops call wake when a plan or a receipt changes. The coordinator must then
-// call applyChangedRows.
+// watchTrimRows makes a follower's delivery loops call wake when a trim.Plan or trim.Receipt row changes. The
+// coordinator must then call applyChangedTrimRows.
 func (l *localTrims) watchRows(wake func()) {
 	for i, loop := range l.loops.ensurePaused().Loops() {
 		j := &l.journals[i]
@@ -257,7 +260,7 @@ func (l *localTrims) watchRows(wake func()) {
 	}
 }
 
-// stopWatchingRows undoes watchRows when the node becomes leader.
+// stopWatchingTrimRows undoes watchTrimRows when the node becomes leader.
 func (l *localTrims) stopWatchingRows() {
 	for i, loop := range l.loops.ensurePaused().Loops() {
 		l.journals[i].changedPartitions = nil
@@ -267,7 +270,7 @@ func (l *localTrims) stopWatchingRows() {
 	l.retryAt = 0
 }
 
-// applyChangedRows applies the trims of the partitions whose plan or receipt has changed on a follower.
+// applyChangedTrimRows applies, on a follower, the trims of the partitions whose trim.Plan or trim.Receipt has changed.
 func (l *localTrims) applyChangedRows() {
 	l.loops.ensurePaused()
 	for i := range l.journals {
@@ -313,9 +316,9 @@ func (l *localTrims) logStart(k trim.Key) uint64 {
 	return max(l.logStarts[k], 1)
 }
 
-// SetUnapplied tells the coordinator, after the last replay, which data a cluster node has not applied. pending has the
-// rounds of journal 0 that are not known to be committed, and is borrowed. unfinished says for each journal whether its
-// catch-up was interrupted.
+// SetUnapplied tells the coordinator which data a cluster node has not applied. Call it after the last replay. pending
+// has the rounds of journal 0 that are not known to be committed; they are not kept. unfinished says for each journal
+// whether its catch-up was interrupted.
 func (c *Coordinator) SetUnapplied(pending []*wal.Round, unfinished []bool) {
 	for i := range c.trims.journals {
 		c.trims.journals[i].catchingUp = unfinished[i]
@@ -333,8 +336,8 @@ func (c *Coordinator) SetUnapplied(pending []*wal.Round, unfinished []bool) {
 	}
 }
 
-// CatchupEnded reports that the catch-up of a journal that SetUnapplied marked as unfinished is complete. SetUnapplied
-// cannot report that itself, because a node learns it only after it has reopened the engine. Any goroutine may call it.
+// CatchupEnded tells the coordinator that a journal's catch-up, which SetUnapplied marked as unfinished, is complete.
+// This is a separate call because a node learns that only after it has reopened the engine. Any goroutine may call it.
 func (c *Coordinator) CatchupEnded(journal int) {
 	c.mailbox.postFunc(func() {
 		c.trims.journals[journal].catchingUp = false
@@ -345,7 +348,8 @@ func (c *Coordinator) CatchupEnded(journal int) {
 	})
 }
 
-// onPlansCaughtUp applies the postponed trims once the rounds of journal 0 have reached the metadata's snapshot.
+// onPlansCaughtUp applies the trims that were postponed because their plans might be missing. Call it once the rounds
+// of journal 0 have caught up with the metadata's snapshot.
 func (l *localTrims) onPlansCaughtUp() {
 	if l.metadataAheadOfPlans {
 		l.metadataAheadOfPlans = false
@@ -353,8 +357,9 @@ func (l *localTrims) onPlansCaughtUp() {
 	}
 }
 
-// EachTrimmed calls do for every partition whose oldest messages are trimmed on this node. Call it after the last
-// replay. The sequences before first must not be assigned to new messages.
+// EachTrimmed calls the function do for every partition whose oldest messages are trimmed on this node. The argument
+// first is the sequence at which the partition now begins; lower sequences must not be assigned to new messages. Call
+// EachTrimmed after the last replay.
 func (c *Coordinator) EachTrimmed(do func(topic, partition uint16, first wal.Sequence)) {
 	c.trims.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
 		first := s.LocalFirst()

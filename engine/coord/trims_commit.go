@@ -32,18 +32,18 @@ type trimWriter struct {
 	// unrecordedLosses has the losses that are not stored in a trim.Receipt yet. Each value is the sequence after the
 	// partition's last lost message.
 	unrecordedLosses map[trim.Key]wal.Sequence
-	// allSettled is false while a trim may have been interrupted between its steps, or a deleted topic may still have
-	// plans or receipts. settleInterrupted then runs at nextSettleAt.
+	// noCleanupNeeded is false while a trim may have been interrupted between its steps, or a deleted topic may still
+	// have trim rows in the ledgers. cleanUpInterruptedTrims then runs at nextCleanupAt.
 	allSettled   bool
 	nextSettleAt time.Duration
 	featureLevel uint16 // the feature level at the last tick
 }
 
-// trimJob commits the trims of several partitions of one topic together. Its moves are sorted by partition.
+// trimJob commits the trims of several partitions of one topic together. Its requests are sorted by partition.
 type trimJob struct {
 	topic *metadata.Topic
 	moves []trim.Move
-	steps [][4]trim.State // for each move: the state after each of its four commit steps
+	steps [][4]trim.State // for each request: the state after each of its four commit steps
 	done  func(error)
 }
 
@@ -57,8 +57,8 @@ func (w *trimWriter) becomeLeader() {
 	})
 }
 
-// commitMoves commits and applies moves, which must be sorted by partition. done is called once, possibly before
-// commitMoves returns. After an error, some of the moves may still have taken effect.
+// commitTrimRequests commits and applies trims of t, which must be sorted by partition. done is called once, possibly
+// before commitTrimRequests returns. After an error, some of the trims may still have taken effect.
 func (w *trimWriter) commitMoves(t *metadata.Topic, moves []trim.Move, done func(error)) {
 	needsPlan := func(m trim.Move) bool {
 		return m.Start < m.First || w.localTrims.correctedState(t, m.Partition).HasPlan()
@@ -81,9 +81,9 @@ func (w *trimWriter) commitMoves(t *metadata.Topic, moves []trim.Move, done func
 	}
 }
 
-// removalMove returns the move with which retention or a purge removes the messages before first. If the timer store
-// has parcels before first, the move's Start advances only to the oldest of them, because their delayed messages
-// remain.
+// requestForRemoval returns the trim request with which retention or a purge removes the messages before the sequence
+// first. If the timer store has parcels before that sequence, the log start advances only to the oldest of them,
+// because their delayed messages remain.
 func (w *trimWriter) removalMove(t *metadata.Topic, partition uint16, first wal.Sequence) trim.Move {
 	m := trim.Move{Partition: partition, First: first}
 	if !delivery.IsHidden(t.Name) { // a hidden topic's records may have been moved, not discarded
@@ -92,8 +92,9 @@ func (w *trimWriter) removalMove(t *metadata.Topic, partition uint16, first wal.
 	return m
 }
 
-// commitRemoval commits trims that remove the messages before each entry of found, unless those are gone already. It
-// first announces the trims to the delivery loops, so that no new group starts among those messages.
+// commitRemoval commits trims that remove messages, for retention or a purge. The list found has the new first sequence
+// of each partition; entries that would remove nothing are skipped. The trims are first announced to the delivery
+// loops, so that no new group starts among the messages that are being removed.
 func (w *trimWriter) commitRemoval(t *metadata.Topic, found []wal.Beginning, done func(error)) {
 	var moves []trim.Move
 	for _, b := range found {
@@ -141,7 +142,8 @@ func (w *trimWriter) checkCanPropose(t *metadata.Topic) error {
 	return cmp.Or(w.status.checkLeader(), w.status.checkWritable())
 }
 
-// commitUnconditional commits moves that need no plan or receipt, as one mutation of the metadata.
+// commitUnconditional commits trims that do not depend on parcels. They need only one mutation of the metadata, and no
+// trim.Plan or trim.Receipt.
 func (w *trimWriter) commitUnconditional(t *metadata.Topic, moves []trim.Move, done func(error)) {
 	m := &metadata.TopicTrimmed{Topic: t.ID}
 	for _, move := range moves {
@@ -177,8 +179,8 @@ func (w *trimWriter) startJob(job *trimJob) {
 	w.commitStep(job, 0, nil)
 }
 
-// commitStep commits what step n, counted from 0, changes in the partitions of a job, and then continues with the next
-// step. err is the outcome of the previous one.
+// commitStep commits step n of a job, counted from 0, in all the job's partitions. It then continues with the next
+// step. err is the outcome of the previous step.
 func (w *trimWriter) commitStep(job *trimJob, n int, err error) {
 	t := job.topic
 	if err != nil || n == len(job.steps[0]) {
@@ -280,8 +282,8 @@ func (w *trimWriter) tick() (next time.Duration, due bool) {
 	return w.nextSettleAt, !w.allSettled
 }
 
-// settleInterrupted completes or abandons interrupted moves, records new losses, and deletes the rows of deleted
-// topics.
+// cleanUpInterruptedTrims completes or abandons interrupted trims, records newly found losses, and deletes the trim
+// rows of deleted topics.
 func (w *trimWriter) settleInterrupted() {
 	moves := map[*metadata.Topic][]trim.Move{}
 	w.localTrims.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
@@ -298,7 +300,8 @@ func (w *trimWriter) settleInterrupted() {
 	w.deleteStaleRows()
 }
 
-// deleteStaleRows deletes up to maxTrimsPerCommit plans and receipts of partitions that no longer exist.
+// deleteStaleRows deletes the trim.Plan and trim.Receipt rows of partitions that no longer exist, at most
+// maxTrimsPerCommit in one call.
 func (w *trimWriter) deleteStaleRows() {
 	writes, deleted := make([]port.Write, len(w.localTrims.journals)), 0
 	for journal, loop := range w.loops.ensurePaused().Loops() {
@@ -319,7 +322,8 @@ func (w *trimWriter) deleteStaleRows() {
 	w.commitWrites(writes, func(err error) { w.allSettled = w.allSettled && err == nil })
 }
 
-// onTopicDeleted forgets the topic's losses, and schedules the deletion of its rows if there may be any.
+// onTopicDeleted forgets the losses of a deleted topic. If the topic may have trim rows in the ledgers, it also
+// schedules their deletion.
 func (w *trimWriter) onTopicDeleted() {
 	w.losses.dropRemoved()
 	w.allSettled = w.allSettled && w.loops.ensurePaused().Loops()[0].Table(trim.PlanTable).Len() == 0

@@ -9,8 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Beginning names the first message of a partition. If the topic's id was reused, it is preceded by an entry with
-// protocol.AnyPartition whose First is the incarnation.
+// Beginning is an entry in the list with which a leader tells a follower what it has removed. It gives the first
+// remaining sequence of a partition. If the topic's id was reused, an extra entry comes before it: that entry's
+// Partition is protocol.AnyPartition, and its First is the topic's incarnation.
 //
 // A list may start with entries whose Topic is 0, which earlier releases ignore. Each four of these entries encode one
 // removedRange, which a follower deletes only if it needs nothing in or before that range. A list may therefore be
@@ -20,8 +21,8 @@ type Beginning struct {
 	First            wal.Sequence
 }
 
-// removedRange is a range of a partition that the leader has removed without a replacement. In a hidden topic, records
-// may have been moved instead.
+// removedRange is a range of a partition's sequences that the leader has removed without keeping any of its messages in
+// parcels. In a hidden topic, the range's records may have been moved instead of discarded.
 type removedRange struct {
 	trim.Key
 	delivery.Range
@@ -36,24 +37,25 @@ func (v removedRange) appendTo(list []Beginning) []Beginning {
 		Beginning{First: v.From}, Beginning{First: v.To})
 }
 
-// followerTrim frees disk space on a follower whose disk is full, by applying trims that the leader reports directly.
-// The follower cannot wait for those trims to arrive in its log, because they may come after messages for which it has
-// no space.
+// fullDiskTrimmer frees disk space on a follower whose disk is full, by applying trims that the leader reports
+// directly. The follower cannot wait for those trims to arrive in its log, because they may come after messages for
+// which it has no space.
 type followerTrim struct{ *localTrims }
 
-// Beginnings calls do, on the coordinator's goroutine, with a list of the ranges that retention and purges have
-// removed; see Beginning. do may keep the list.
+// Beginnings lists the ranges that retention and purges have removed; see Beginning. It passes the list to the function
+// do, which runs on the coordinator's goroutine and may keep the list.
 func (c *Coordinator) Beginnings(do func([]Beginning)) {
 	c.mailbox.postFunc(func() { do(followerTrim{c.trims}.listRemoved()) })
 }
 
-// Relieve frees a follower's disk space by deleting what the leader's Beginnings list as removed. It keeps the segments
-// whose parcels it lacks. It takes ownership of the list.
+// Relieve frees a follower's disk space by deleting the ranges in list, which comes from Beginnings on the leader. The
+// follower keeps the segments whose parcels it lacks. Relieve takes ownership of list.
 func (c *Coordinator) Relieve(list []Beginning) {
 	c.mailbox.postFunc(func() { followerTrim{c.trims}.applyRemoved(list) })
 }
 
-// listRemoved encodes the ranges that the leader has removed, as described at Beginning. It returns nil on a follower.
+// encodeRemovedRanges encodes the ranges that the leader has removed, as described at Beginning. It returns nil on a
+// follower.
 func (r followerTrim) listRemoved() []Beginning {
 	if !r.status.isLeader() {
 		return nil
@@ -83,8 +85,9 @@ func (r followerTrim) listRemoved() []Beginning {
 	return append(conditional, plain...)
 }
 
-// decodeRemoved is the reverse of listRemoved. For compacted topics it uses only the four-entry ranges. It ignores
-// their ordinary entries, because a leader of an earlier release also reports compaction's trims in those.
+// decodeRemovedRanges is the reverse of encodeRemovedRanges. For a compacted topic it uses only the ranges that are
+// encoded as four entries. It ignores that topic's single entries, because a leader of an earlier release also reports
+// compaction's trims in those.
 func (r followerTrim) decodeRemoved(list []Beginning) (found []removedRange) {
 	for ; len(list) >= removedRangeEntries && list[0].Topic == 0; list = list[removedRangeEntries:] {
 		key := trim.Key{Topic: list[0].Partition, Partition: list[1].Partition, Incarnation: uint64(list[0].First - 1)}
@@ -102,7 +105,7 @@ func (r followerTrim) decodeRemoved(list []Beginning) (found []removedRange) {
 	return found
 }
 
-// applyRemoved deletes a follower's segments in the ranges that the leader has removed.
+// deleteRemovedRanges deletes a follower's segments in the ranges that the leader has removed.
 func (r followerTrim) applyRemoved(list []Beginning) {
 	if !r.status.standby || r.status.quarantineReason != "" {
 		return

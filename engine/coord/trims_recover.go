@@ -8,13 +8,14 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// SetJournalLost reports that recovery found journal 0 missing. Call it after SetBounds. The files of the metadata and
-// of the ledger are flushed separately, so the node may now have a trim without that trim's plan and parcels.
+// SetJournalLost tells the coordinator that recovery found journal 0 missing. Call it after SetBounds. The files of the
+// metadata and of the ledger are flushed separately, so the node may now have a trim without its trim.Plan and its
+// parcels.
 func (c *Coordinator) SetJournalLost() { c.trims.assumePlans() }
 
-// assumePlans reconstructs a plan for each trim whose plan may have been lost. Without a plan the trim would count as
-// unconditional, and could delete the only copy of messages. With the assumed plan, it deletes segments only as far as
-// parcels replace them or they are already gone.
+// reconstructLostPlans creates a trim.Plan for each trim whose plan may have been lost. Without a plan the trim would
+// not wait for parcels, and could delete the only copy of messages. With the reconstructed plan, it deletes segments
+// only as far as parcels replace them or they are already gone.
 func (l *localTrims) assumePlans() {
 	loops := l.loops.ensurePaused()
 	copiedBefore := map[trim.Key]wal.Sequence{}
@@ -39,8 +40,8 @@ func (l *localTrims) assumePlans() {
 		k := l.partitionKey(t, partition)
 		oldest, last := loops.Extent(t.ID, partition)
 		hasSegments := last >= max(oldest, 1)
-		// Only a partition in journal 0 can have lost every trace of its parcels. In any other journal, their receipt
-		// would have survived.
+		// Only a partition in journal 0 can have lost every trace of its parcels. In any other journal, the
+		// trim.Receipt that records them would have survived.
 		mayHaveTimerParcels := hasTimerTopic && t.Settings.Retention.Limited() && l.journalOf(t.ID, partition) == 0 &&
 			hasSegments
 		mayBeConditional := s.HasPlan() || t.Settings.Compacted() || delivery.IsHidden(t.Name) || mayHaveTimerParcels

@@ -14,9 +14,10 @@ type (
 	Client = port.Client
 	// FileSender is an optional interface of a Client that can send from a file without copying it.
 	FileSender = port.FileSender
-	// RouteFollower is an optional interface of a Client. Without it, a client cannot use spread topics.
+	// RouteFollower is an optional interface of a Client that follows the routes of spread topics. Other clients cannot
+	// use spread topics.
 	RouteFollower = port.RouteFollower
-	// NamedClient is an optional interface of a Client, for statistics.
+	// NamedClient is an optional interface of a Client that supplies its client and user names for statistics.
 	NamedClient = port.NamedClient
 	// Releaser is memory with a reference count.
 	Releaser = port.Releaser
@@ -25,29 +26,31 @@ type (
 	// Batch carries requests to Coordinator.Submit.
 	Batch = port.Batch
 
-	// Log takes records for the journals.
+	// Log accepts the records that the coordinator and the delivery loops propose for the journals.
 	Log = port.Log
-	// RecordLog is an optional interface of a Log. Without it, dead letters keep only their key and value.
+	// RecordLog is an optional interface of a Log that accepts whole records. Without it, dead letters keep only their
+	// key and value.
 	RecordLog = port.RecordLog
-	// JournalLog is an optional interface of a Log. Without it, a delivery loop flushes every journal.
+	// JournalLog is an optional interface of a Log that can flush a single journal. Without it, a delivery loop flushes
+	// every journal.
 	JournalLog = port.JournalLog
 	// Store reads what is no longer in memory, saves snapshots and removes data.
 	Store = port.Store
 	// Placement returns the journal that holds a partition.
 	Placement = port.Placement
-	// Sleeper is how the coordinator's goroutine waits.
+	// Sleeper puts the coordinator's goroutine to sleep and wakes it.
 	Sleeper = port.Sleeper
 
 	// Registry is an immutable snapshot of the topics.
 	Registry = port.Registry
 	// Topic is an immutable description of a topic.
 	Topic = port.Topic
-	// RouteView says where the spread topics are.
+	// RouteView says which replica groups hold each spread topic.
 	RouteView = port.RouteView
 )
 
 const (
-	// OutboundPause is the number of outstanding pushed bytes above which delivery to a connection pauses.
+	// OutboundPause is a limit on a connection's unsent bytes. Delivery to the connection pauses above it.
 	OutboundPause = port.OutboundPause
 	// ZeroCopyMin is the size in bytes from which a message's value is sent in place instead of being copied.
 	ZeroCopyMin = port.ZeroCopyMin

@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// NewestSnapshot returns the highest version of a metadata or cursor snapshot that the coordinator reads. The version
-// is the first byte.
+// NewestSnapshot returns the newest format version of a metadata or cursor snapshot that the coordinator can read. A
+// snapshot's first byte is its version.
 func NewestSnapshot(kind wal.SnapshotKind) uint8 {
 	if kind == wal.SnapshotMetadata {
 		return metadata.NewestSnapshot()
@@ -15,7 +15,7 @@ func NewestSnapshot(kind wal.SnapshotKind) uint8 {
 	return ledger.NewestSnapshotVersion
 }
 
-// NewestRecord returns the highest version of a metadata or ledger record that the coordinator reads.
+// NewestRecord returns the newest format version of a metadata or ledger record that the coordinator can read.
 func NewestRecord(kind wal.StreamKind) uint8 {
 	if kind == wal.Metadata {
 		return metadata.Version

@@ -4,15 +4,16 @@ import "slices"
 
 const (
 	fingerprintBytes = 5
-	// maxFilteredMessages is how many messages of one journal may have a fingerprint. It limits the memory of the
+	// maxFingerprintsPerJournal is how many messages of one journal may have a fingerprint. It limits the memory of the
 	// journal's filters to 64 MiB.
 	maxFilteredMessages = 64 << 20 / fingerprintBytes
 	// probesPerFilterSearch is the approximate cost of one binary search of a keyFilter, measured in keyTable probes.
 	probesPerFilterSearch = 8
 )
 
-// keyFilter holds the sorted fingerprints of a parcel's keys. A pass uses it to avoid reading a parcel that has none of
-// the keys being compacted. It exists only in memory. A false match costs a read, but removes no message.
+// keyFilter holds the sorted fingerprints (40-bit hashes) of a parcel's keys. A compaction pass uses it to avoid
+// reading a parcel that has none of the keys being compacted. It exists only in memory. A false match costs a read, but
+// removes no message.
 type keyFilter struct {
 	// Each 40-bit fingerprint is split into its upper 32 bits and its lower 8 bits.
 	highBits []uint32
@@ -31,8 +32,8 @@ func (f *keyFilter) has(fingerprint uint64) bool {
 	return i < len(f.highBits) && f.fingerprintAt(i) == fingerprint
 }
 
-// overlaps reports whether the parcel may have one of the keys in t. probes is an upper estimate of the work done, in
-// keyTable probes.
+// mayShareKeyWith reports whether the parcel may have one of the keys in t. The result probes is an upper estimate of
+// the work done, measured in lookups in a keyTable.
 func (f *keyFilter) overlaps(t *keyTable) (_ bool, probes int) {
 	if probes = len(t.entries) * probesPerFilterSearch; probes < len(f.highBits) {
 		return slices.ContainsFunc(t.entries, func(e keyEntry) bool { return f.has(e.key.fingerprint()) }), probes
@@ -48,7 +49,7 @@ func (f *keyFilter) overlaps(t *keyTable) (_ bool, probes int) {
 // filterCache builds the filters of parcels until it reaches its memory limit. It evicts nothing: every pass visits all
 // parcels in the same order, so eviction would not raise the hit rate.
 type filterCache struct {
-	// freeFingerprints is how many more fingerprints fit in the memory limit.
+	// fingerprintCapacityLeft is how many more fingerprints fit in the memory limit.
 	freeFingerprints int
 	fingerprints     []uint64 // scratch space for build
 }

@@ -31,7 +31,7 @@ func (ps *pass) assertSurvivorsCommitted() {
 	}
 }
 
-// countBefore returns the number of survivors before end.
+// countBefore returns the number of survivors whose sequence is less than end.
 func (s *survivorSet) countBefore(end wal.Sequence) (n int) {
 	positions := int(max(end, s.first) - s.first)
 	for i := 0; i < len(s.alive) && 64*i < positions; i++ {
@@ -41,12 +41,13 @@ func (s *survivorSet) countBefore(end wal.Sequence) (n int) {
 	return n
 }
 
-// assertUnusedBefore stops the node if trimming the journal's partition of Topic to first would delete a parcel that
-// readers need. The caller computes first from the parcels in memory, so this check uses the committed rows as an
-// independent source.
+// assertUnusedBefore stops the node if readers need a parcel whose record in ParcelTopic lies before the sequence
+// first. The caller is about to trim those records. It has computed first from the parcels in memory, so this check
+// uses the committed ledger rows as an independent source.
 func (s *Store) assertUnusedBefore(first wal.Sequence) {
 	if first <= s.parcelLog.First || len(s.unmarkedLostParcels) > 0 {
-		// Either the trim deletes nothing, or some rows refer to lost records and would fail the check wrongly.
+		// Skip the check. Either the trim deletes nothing, or some rows refer to lost records and would fail the check
+		// wrongly.
 		return
 	}
 	for row := range Rows(s.cfg.Ledger) {

@@ -23,10 +23,11 @@ func digestOf(key []byte) keyDigest {
 	return keyDigest(sum[:len(keyDigest{})])
 }
 
-// fingerprint returns the first 40 bits.
+// fingerprint returns the first 40 bits of the digest.
 func (d *keyDigest) fingerprint() uint64 { return bigEndian.Uint64(d[:]) >> entryIndexBits }
 
-// keyEntry is a key and the position of one of its messages.
+// keyEntry is a key's digest and the position of one of its messages. A position is a message's index, for example
+// within the sequences that a pass compacts.
 type keyEntry struct {
 	key      keyDigest
 	position uint32
@@ -92,7 +93,7 @@ func (t *keyTable) find(key *keyDigest) (*uint64, *keyEntry) {
 	return &t.slots[i], nil
 }
 
-// insert fills the slot that find has returned.
+// insert adds e to the table. slot must be the free slot that keyTable.find has returned for e's key.
 func (t *keyTable) insert(slot *uint64, e keyEntry) {
 	t.entries = append(t.entries, e)
 	if *slot = e.key.fingerprint()<<entryIndexBits | uint64(len(t.entries)); 2*len(t.entries) > len(t.slots) {
@@ -123,7 +124,7 @@ func (b *bitmap) set(i uint32) {
 func (b bitmap) unset(i uint32)    { b[i/64] &^= 1 << (i % 64) }
 func (b bitmap) has(i uint32) bool { return int(i/64) < len(b) && b[i/64]&(1<<(i%64)) != 0 }
 
-// next returns the lowest set position that is at least i and below end. It returns end if there is none.
+// next returns the lowest set position in [i, end), or end if there is none.
 func (b bitmap) next(i, end int) int {
 	for ; i < end && i/64 < len(b); i += 64 - i%64 {
 		if rest := b[i/64] >> (i % 64); rest != 0 {
@@ -133,14 +134,14 @@ func (b bitmap) next(i, end int) int {
 	return end
 }
 
-// survivorSet tracks which messages of a range of sequences survive, meaning that no later message of the range has the
-// same key. A message's position is its sequence minus first.
+// survivorSet tracks which messages in a range of sequences survive compaction. A message survives if no later message
+// in that range has the same key. A message's position is its sequence minus survivorSet.first.
 type survivorSet struct {
 	first       wal.Sequence
 	newestByKey keyTable
 	alive       bitmap
-	// keysFrozenAt, unless 0, is the sequence from which newestByKey has accepted no new keys. Later messages still
-	// supersede the keys that it has, but the alive bitmap is valid only before this sequence.
+	// noNewKeysFrom, unless 0, is the sequence from which newestByKey has accepted no new keys. Later messages still
+	// supersede the keys that the table has, but survivingPositions is valid only before this sequence.
 	keysFrozenAt wal.Sequence
 }
 
@@ -150,7 +151,7 @@ func newSurvivorSet(first wal.Sequence, keys int) *survivorSet {
 	return s
 }
 
-// add records the next message of the range. A message with a null key always survives.
+// add records the next message, in sequence order. A message with a null key always survives.
 func (s *survivorSet) add(seq wal.Sequence, key []byte) {
 	i := uint32(seq - s.first)
 	s.alive.set(i)
@@ -185,7 +186,7 @@ func (s *survivorSet) has(seq wal.Sequence) bool {
 	return seq >= s.first && s.alive.has(uint32(seq-s.first))
 }
 
-// next returns the first survivor that is at or after seq and before end. It returns end if there is none.
+// next returns the sequence of the first survivor in [seq, end), or end if there is none.
 func (s *survivorSet) next(seq, end wal.Sequence) wal.Sequence {
 	if seq = max(seq, s.first); seq >= end {
 		return end

@@ -10,10 +10,11 @@ import (
 )
 
 const (
-	// splitOverheadBytes is the most that a message grows when it is stored as a batch of its own.
+	// singleBatchOverheadBytes is the most that a message grows when it is stored as a batch of its own.
 	splitOverheadBytes = 128
-	// maxUnpackedBytes limits the unpacked size of a parcel; see unpackedSize. This bounds the work of rewriting the
-	// parcel, and keeps the result far below wal.MaxValueLen. Only a parcel with a single message may exceed it.
+	// maxUnpackedBytes limits the size that a parcel would have if each of its messages were stored singly and
+	// uncompressed. This bounds the work of rewriting the parcel, and keeps the result far below wal.MaxValueLen. Only
+	// a parcel with a single message may exceed it.
 	maxUnpackedBytes = 2 << 20
 	// minCompressedBytes is the size below which a new batch of survivors is left uncompressed. It applies only below
 	// feature level 6, where sparse batches are not allowed.
@@ -97,14 +98,14 @@ type survivorPacker struct {
 	recordDecoder
 	// allowSparse lets a new batch have holes where messages were removed. Otherwise each hole starts another batch.
 	allowSparse bool
-	// maxParcelBytes is the size limit of a draft. A record that would exceed it, or maxUnpackedBytes, starts a new
-	// draft. If it is 0, neither limit applies and all records go into one draft.
+	// maxParcelBytes is the size limit of a draft. A new draft is started if the next record would exceed this limit or
+	// maxUnpackedBytes. If maxParcelBytes is 0, neither limit applies and all records go into one draft.
 	maxParcelBytes int
 	// tombstonesSinceMs is copied to parcel.tombstonesSinceMs of each draft that receives a tombstone.
 	tombstonesSinceMs uint64
 	drafts            []*parcelDraft // records are appended to the last one
 
-	// kept says which messages of the current record survive. It is indexed from the record's first sequence.
+	// messageSurvives says which messages of the current record survive. Index 0 is the record's first sequence.
 	kept []bool
 	// openBatch collects the survivors for the next new batch, whose first sequence is openBatchFirst.
 	openBatch             batch.Builder
@@ -129,8 +130,8 @@ func (k *survivorPacker) addSurvivors(rec *wal.Record, keep func(*message) bool)
 	case err != nil || !slices.Contains(k.kept, true):
 		return err
 	case len(k.kept) == 1 || (intact && k.kept[0] && unpackedSize(rec) <= maxUnpackedBytes):
-		// The record can be copied unchanged. A batch that begins with a hole cannot, because a parcel must begin with
-		// a message.
+		// Copy the record unchanged. A sparse batch whose first sequence has no message does not get here, because a
+		// parcel must begin with a message.
 		k.appendRecord(rec, tombstone)
 		return nil
 	}
@@ -151,7 +152,7 @@ func (k *survivorPacker) addSurvivors(rec *wal.Record, keep func(*message) bool)
 	return err
 }
 
-// fitsOpenBatch reports whether m may share a batch with the survivors before it.
+// fitsOpenBatch reports whether m may be added to the batch that is being built.
 func (k *survivorPacker) fitsOpenBatch(m *message) bool {
 	n := k.openBatch.Count()
 	adjacent := m.seq == k.openBatchFirst+wal.Sequence(n)

@@ -1,10 +1,10 @@
 // Package compact keeps only the newest message of each key in a partition.
 //
-// Segments are never rewritten. A survivor is a message that no later one with its key has superseded. In a pass, the
-// leader copies the survivors, with their sequences, into parcels, and then trims the partition. A parcel is one record
-// of the hidden topic Topic, in the journal of its source, and one row of a ledger table; both are committed together.
-// Replication, recovery, repair and backup treat them like any other record and row. Reads before the partition's start
-// go to its parcels.
+// Segments are never rewritten. A survivor is a message whose key has no later message. In a compaction pass, the
+// leader copies the survivors, with their sequences, into parcels, and then trims the partition's segments. A parcel
+// consists of one record in the hidden topic ParcelTopic and one row in a ledger table. Both are committed together, in
+// the journal of the compacted partition. Replication, recovery, repair and backup treat them like any other record and
+// row. Reads before the partition's first segment go to its parcels.
 //
 // Everything here belongs to the delivery loop of one journal, and exists only on the leader.
 package compact
@@ -18,14 +18,14 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Topic is the system topic that holds parcels. It has one partition for each journal, and clients cannot see it.
+// ParcelTopic is the system topic that holds parcels. It has one partition for each journal, and clients cannot see it.
 const Topic = port.CompactedTopic
 
 // parcelTable has a row for each parcel:
 //
 //	key    topic u16 | partition u16 | first u64
 //	value  incarnation u64 | last u64 | messages u32 | bytes u32 | weight u32
-//	       | newest_ms u64 | tombstones_ms u64 | offset u64 | times | sequence in Topic u64
+//	       | newest_ms u64 | tombstones_ms u64 | offset u64 | times | sequence in ParcelTopic u64
 //
 // weight is parcel.unpackedBytes. times is a wal.TimeBound, which rows that were written below feature level 6 lack.
 const (
@@ -49,36 +49,37 @@ type parcel struct {
 	partitionKey
 	first, last     wal.Sequence
 	messages, bytes int
-	// unpackedBytes is the most that the records can grow to when a pass splits their batches; see unpackedSize. The
-	// value 0 marks a lost parcel.
+	// unpackedBytes is the size that the parcel would have if each of its messages were stored singly and uncompressed;
+	// see unpackedSize. The value 0 marks a lost parcel.
 	unpackedBytes int
 	newestMs      uint64
-	// tombstonesSinceMs is the Unix time from which the retention of the parcel's tombstones is counted: about when the
-	// older messages of their keys were removed. It is 0 if the parcel has no tombstones.
+	// tombstonesSinceMs is the Unix time from which the age of the parcel's tombstones is counted. That is roughly when
+	// compaction removed the older messages of their keys. It is 0 if the parcel has no tombstones.
 	tombstonesSinceMs uint64
-	// recordSeq is the sequence of the parcel's record in Topic. byteOffset is the total size of the parcels that were
-	// written to that partition of Topic before this one.
+	// recordSeq is the sequence of the parcel's record in ParcelTopic. byteOffset is the total size of the parcels that
+	// were written to that partition of ParcelTopic before this one.
 	recordSeq  wal.Sequence
 	byteOffset uint64
-	// times bounds the timestamps of the parcel's messages. rowHasTimes says that the row stores it. Otherwise times is
-	// unknown, or known only in memory.
+	// timeBound bounds the timestamps of the parcel's messages. rowHasTimeBound is set if the parcel's ledger row
+	// stores it. Otherwise timeBound is unknown, or known only in memory.
 	times       wal.TimeBound
 	rowHasTimes bool
 
-	// The other fields are not in the row.
+	// The remaining fields exist only in memory, and are not stored in the ledger row.
 	filter *keyFilter
-	// verifiedForQuarantine is the value that Config.SuspectBefore had when the parcel was last verified, so that each
-	// quarantine verifies it only once. damaged is set if the last read of the parcel found corruption. dropped is set
-	// once the parcel is no longer in use.
+	// lastVerifiedQuarantine is the value that Config.QuarantinedBefore returned when the parcel was last verified, so
+	// that each quarantine verifies it only once.
 	verifiedForQuarantine wal.Sequence
-	damaged, dropped      bool
+	// damaged is set if the last read of the parcel found corruption. dropped is set once the parcel is no longer in
+	// use.
+	damaged, dropped bool
 }
 
 // isLost reports whether the parcel's record was lost with a journal. In that case recordSeq may have been reused for
 // another record.
 func (pc *parcel) isLost() bool { return pc.unpackedBytes == 0 }
 
-// countBetween estimates how many of the parcel's messages have a sequence in [from, to).
+// estimateMessagesBetween estimates how many of the parcel's messages have a sequence in [from, to).
 func (pc *parcel) countBetween(from, to wal.Sequence) uint64 {
 	if from, to = max(from, pc.first), min(to, pc.last+1); from >= to {
 		return 0

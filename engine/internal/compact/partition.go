@@ -8,14 +8,14 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Groups tells compaction how far the consumer groups have consumed a partition.
+// GroupProgress tells compaction how far the consumer groups have consumed a partition.
 type Groups interface {
-	// Unfinished returns the oldest message that a group has not finished, and that group. It returns a sequence after
-	// the partition's end and 0 if there is none.
+	// OldestUnfinished returns the sequence of the oldest message that some group has not finished, and that group's
+	// id. If all messages are finished, it returns a sequence after the partition's end, and the id 0.
 	Unfinished() (seq wal.Sequence, group uint16)
 }
 
-// Partition is the compacted part of a partition. It implements logread.Survivors.
+// Partition holds the parcels and the compaction state of one partition. It implements logread.Survivors.
 type Partition struct {
 	partitionKey
 	store  *Store
@@ -28,7 +28,7 @@ type Partition struct {
 
 	// pass is the current compaction pass, or nil. It is queued, running, or waiting for its trim to commit.
 	pass       *pass
-	dropQueued bool // DropBeforeStart has queued a task
+	dropQueued bool // DropParcelsBeforeLogStart has queued a task
 	backlog
 	completedPasses, discardedMessages uint64
 }
@@ -51,7 +51,7 @@ func (p *Partition) searchParcels(seq wal.Sequence) int {
 	return sort.Search(len(p.parcels), func(i int) bool { return p.parcels[i].last >= seq })
 }
 
-// parcelFrom returns the first parcel in use that ends at or after seq, or nil.
+// firstParcelFromSeq returns the first parcel in use that ends at or after seq, or nil.
 func (p *Partition) parcelFrom(seq wal.Sequence) *parcel {
 	if i := p.searchParcels(seq); i < len(p.parcelsInUse()) {
 		return p.parcels[i]
@@ -59,7 +59,8 @@ func (p *Partition) parcelFrom(seq wal.Sequence) *parcel {
 	return nil
 }
 
-// parcelSince returns the first parcel in use with a message that was stored at or after a time, or nil.
+// firstParcelSinceTime returns the first parcel in use with a message that was stored at or after the Unix time ms, or
+// nil.
 func (p *Partition) parcelSince(ms uint64) *parcel {
 	list := p.retainedParcels()
 	if i := sort.Search(len(list), func(i int) bool { return list[i].newestMs >= ms }); i < len(list) {
@@ -68,7 +69,8 @@ func (p *Partition) parcelSince(ms uint64) *parcel {
 	return nil
 }
 
-// Next implements logread.Survivors.
+// Next returns the lowest sequence from seq on that may have survived compaction. If no parcel reaches seq, it returns
+// the first sequence of the segments. It implements logread.Survivors.
 func (p *Partition) Next(seq wal.Sequence) wal.Sequence {
 	if pc := p.parcelFrom(seq); pc != nil {
 		return max(seq, pc.first)
@@ -76,8 +78,9 @@ func (p *Partition) Next(seq wal.Sequence) wal.Sequence {
 	return p.log.First
 }
 
-// CorrectTimeLookup returns the sequence at which to start reading for the Unix time ms. found is the result of an
-// earlier lookup of that time. It may be out of date, because a trim can commit during the lookup.
+// CorrectTimeLookup returns the sequence at which to start reading for the Unix time ms. The parameter found is the
+// result of an earlier lookup of that time. That result may be out of date, because a trim can commit during the
+// lookup.
 func (p *Partition) CorrectTimeLookup(ms uint64, found wal.Sequence) wal.Sequence {
 	switch pc := p.parcelSince(ms); {
 	case pc == nil:
@@ -89,19 +92,20 @@ func (p *Partition) CorrectTimeLookup(ms uint64, found wal.Sequence) wal.Sequenc
 	}
 }
 
-// Removed returns the sequence before which retention or a purge has removed everything since this node began to lead.
+// Removed returns the sequence before which retention or a purge has removed all messages. It reflects only the
+// removals since this node began to lead.
 func (p *Partition) Removed() wal.Sequence { return p.removedBefore }
 
-// TrimCommitted tells the partition that a trim to first has been committed. Call it before the first sequence of the
-// logread.Partition is raised.
+// OnTrimCommitted tells the partition that a trim has been committed, after which its segments begin at the sequence
+// first. Call it before the first sequence of the logread.Partition is raised.
 func (p *Partition) TrimCommitted(first wal.Sequence) {
 	switch ps := p.pass; {
 	case first <= p.log.First:
 	case ps != nil && ps.stage == stageProposed && ps.end == first:
 		p.completedPasses++
 		dropped := uint64(first-ps.first) - ps.copiedMessages
-		// Gaps are not discarded messages. gapSequences can exceed dropped if a spacePlan shortened the range after the
-		// scan.
+		// Sequences that never had a message do not count as discarded. Their number can exceed dropped if a spacePlan
+		// shortened the pass after its scan.
 		p.discardedMessages += dropped - min(dropped, ps.gapSequences)
 		p.recordPass(ps.rangeBytes, first <= p.log.Last)
 		p.unfilteredBytes, p.lastPassAt = 0, p.store.cfg.Now()
@@ -115,20 +119,21 @@ func (p *Partition) TrimCommitted(first wal.Sequence) {
 	}
 }
 
-// Clear drops all parcels and abandons the pass. The caller must then wait for Store.Sweep to succeed before it trims
-// the partition, because a trim makes readers use every parcel before it whose row still exists. No pass may start
-// between Clear and that trim.
+// DropAllParcels drops all parcels and abandons the pass. The caller must then wait for Store.DeleteDroppedRows to
+// succeed before it trims the partition. Otherwise the trim would make readers use the dropped parcels whose rows still
+// exist. No pass may start between DropAllParcels and that trim.
 func (p *Partition) Clear() {
 	p.abandonPass()
 	p.dropParcels(0, len(p.parcels))
 	p.removedBefore = p.log.First
 }
 
-// Trimming reports whether the trim of a pass is being committed. Clear must not be called while it is true.
+// IsCommittingTrim reports whether the trim of a pass is being committed. DropAllParcels must not be called while it is
+// true.
 func (p *Partition) Trimming() bool { return p.pass != nil && p.pass.stage == stageProposed }
 
-// abandonPass ends the pass, if there is one, and drops the parcels that no trim has brought into use. Only Clear may
-// call it while a write is in flight.
+// abandonPass ends the pass, if there is one. It drops the parcels that readers do not use because their trim was never
+// committed. Only DropAllParcels may call it while a write is in flight.
 func (p *Partition) abandonPass() {
 	if ps := p.pass; ps != nil {
 		ps.stage, p.pass = stageEnded, nil
@@ -148,8 +153,8 @@ func (p *Partition) dropParcels(i, j int) {
 	p.parcels = slices.Delete(p.parcels, i, j)
 }
 
-// replaceParcels updates the list after a committed write, which has deleted the rows of the consecutive parcels in old
-// and added pc, which may be nil.
+// replaceParcels updates p.parcels after a committed write. It replaces old, a list of consecutive parcels, with pc. If
+// pc is nil, it only removes them. If old is empty, it appends pc.
 func (p *Partition) replaceParcels(old []*parcel, pc *parcel) {
 	i := len(p.parcels)
 	if len(old) > 0 {
@@ -165,7 +170,7 @@ func (p *Partition) replaceParcels(old []*parcel, pc *parcel) {
 	}
 }
 
-// DropBeforeStart queues a task that drops the parcels before the log start, if there are any.
+// DropParcelsBeforeLogStart queues a task that drops the parcels before the log start, if there are any.
 func (p *Partition) DropBeforeStart() {
 	if p.dropQueued || p.countParcelsBeforeStart() == 0 {
 		return
@@ -174,7 +179,7 @@ func (p *Partition) DropBeforeStart() {
 	p.store.enqueueTask(func() {
 		p.dropQueued = false
 		p.dropParcels(0, p.countParcelsBeforeStart())
-		// If the sweep fails, the next call of Reclaim retries it.
+		// If deleting the rows fails, the next call of ReclaimParcelLog retries it.
 		p.store.Sweep(func(error) { p.store.endTask() })
 	})
 }
@@ -188,7 +193,7 @@ func (p *Partition) ExpiredBefore(e *wal.Expiry) wal.Sequence {
 	return 0
 }
 
-// SurvivorsBefore counts the survivors from the log start up to seq. The count is an estimate if either bound lies
+// CountSurvivorsBefore counts the survivors from the log start up to seq. The count is an estimate if either bound lies
 // inside a parcel.
 func (p *Partition) SurvivorsBefore(seq wal.Sequence) (n uint64) {
 	for _, pc := range p.retainedParcels() {
@@ -197,8 +202,10 @@ func (p *Partition) SurvivorsBefore(seq wal.Sequence) (n uint64) {
 	return n
 }
 
-// countExpired returns how many of the oldest parcels can be removed. They end before the log start, are older than
-// beforeMs, or are not needed to keep the given number of bytes (0 means no size limit).
+// countExpiredParcels returns how many of the oldest parcels can be removed. A parcel can be removed if it ends before
+// the log start, if it is older than beforeMs, or if the partition still meets its size limit without it. The parameter
+// bytes is that limit, or 0 for none. If waitsForGroups is set, the age and size limits remove only parcels that every
+// group has finished.
 func (p *Partition) countExpired(beforeMs uint64, bytes int64, waitsForGroups bool) (n int) {
 	needed := p.log.First
 	if waitsForGroups {
@@ -218,11 +225,11 @@ func (p *Partition) countExpired(beforeMs uint64, bytes int64, waitsForGroups bo
 
 // Stats are the compaction statistics of one partition, or the sum over several.
 type Stats struct {
-	// Survivors and SurvivorBytes are the number of messages and bytes in parcels. UncompactedBytes estimates the size
-	// of the messages that are still in segments.
+	// SurvivorCount and SurvivorBytes are the number of messages and bytes in parcels. UncompactedBytes estimates the
+	// size of the messages that are still in segments.
 	Survivors, SurvivorBytes, UncompactedBytes uint64
-	// Passes counts the completed passes, and Discarded the messages that compaction has removed. Both count from when
-	// this node became leader.
+	// PassCount counts the completed passes, and DiscardedMessages the messages that compaction has removed. Both count
+	// from when this node became leader.
 	Passes, Discarded uint64
 }
 

@@ -32,7 +32,7 @@ const (
 	writeRetryDelay = 200 * time.Millisecond
 )
 
-// pass compacts the range of a partition from first up to end:
+// pass is one run of compaction over a range of a partition's sequences, [first, end). It has three steps:
 //
 //  1. It finds the range's survivors, and the parcels that have their keys; see rangeScan.
 //  2. It rewrites those parcels without the superseded messages. That is safe at once: the newer ones are committed.
@@ -53,13 +53,14 @@ type pass struct {
 	parcelInFlight *parcel
 
 	first, end wal.Sequence
-	// rangeBytes is the size of the range, and copiedMessages the number of its survivors.
+	// rangeBytes is the size of the records in [first, end). copiedMessageCount is how many of their messages have been
+	// copied to parcels.
 	rangeBytes, copiedMessages uint64
-	gapSequences               uint64 // scanned sequences without a message: in gap records, or holes in batches
+	gapSequences               uint64 // how many of the scanned sequences have no message
 	survivors                  *survivorSet
 	packer                     survivorPacker
 	candidates                 []rewriteCandidate
-	// spill is nil while the range's keys fit in memory.
+	// spill holds keys on disk. It is nil while all keys of the pass fit in memory.
 	spill *keySpill
 	// hasSpacePlan is set if disk space is short. The pass then writes only what its spacePlan has budgeted. freesSpace
 	// is set if the planned writes are smaller than the space that the pass's trim will free.
@@ -67,12 +68,12 @@ type pass struct {
 	writeRetries             int
 
 	// nextSeq is the next sequence to read. unchargedRecords are the loaded records whose bytes have not been charged
-	// to the rate limit yet. The pass charges every loaded record that it passes, even one that it skips.
+	// to the rate limit yet. Every loaded record is charged, even one that is skipped.
 	nextSeq          wal.Sequence
 	unchargedRecords []byte
 
-	// In step 2, mergedDraft collects the remaining messages of mergeSources, which are consecutive parcels.
-	// mergeChanged is set if the draft differs from those parcels, and so has to be written.
+	// While old parcels are rewritten, mergedDraft collects the remaining messages of mergeSources, which are
+	// consecutive parcels. mergeNeedsWrite is set if the draft differs from those parcels.
 	mergedDraft  parcelDraft
 	mergeSources []*parcel
 	mergeChanged bool
@@ -95,7 +96,7 @@ func (ps *pass) continueLater(then func()) {
 	ps.store.continueLater(func() { ps.continueOrFinish(then)(nil) })
 }
 
-// finish releases the pass's memory and ends its task in the store. If the pass has copied its range, it stays the
+// finish releases the pass's memory and ends its task in the store. If the pass has copied its survivors, it stays the
 // partition's current pass until its trim is committed. Otherwise it ends here.
 func (ps *pass) finish(err error) {
 	ps.closeIterator()
@@ -133,14 +134,15 @@ func (ps *pass) sampleBacklog() {
 		p.sampledSeq, p.oldestMs = ps.first, hit.Record.TimestampMs
 		for hit.Advance() {
 		}
-		// A gap record covers many sequences in few bytes, so the average could round to 0. No pass would ever be due
-		// by size then.
+		// Keep the average at 1 or more. A record that only marks unused sequences covers many of them in few bytes, so
+		// the average could round to 0. No pass would then ever be due by size.
 		p.avgMessageBytes = max(uint64(size)/uint64(hit.Record.Last()+1-first), 1)
 	}
 	ps.findSurvivors()
 }
 
-// findSurvivors starts step 1, or finishes the pass if the sample shows that none is due.
+// findSurvivors starts the scan for survivors. If the sampled backlog shows that no compaction is due, it finishes the
+// pass instead.
 func (ps *pass) findSurvivors() {
 	p := ps.part
 	if !p.passDue() {
@@ -164,8 +166,8 @@ func (ps *pass) readParcel(pc *parcel, then func(records []byte)) {
 	})
 }
 
-// forEachAffected reads each affected parcel from candidate i on, and passes it to visit, which must call next to
-// continue. After the last one it calls `then`.
+// forEachAffectedParcel reads each candidate parcel that may have superseded keys, from index i on, and passes it to
+// visit. visit must call its argument next to continue. After the last parcel, forEachAffectedParcel calls `then`.
 func (ps *pass) forEachAffected(i int, visit func(c *rewriteCandidate, records []byte, next func()), then func()) {
 	for i < len(ps.candidates) && !ps.candidates[i].affected {
 		i++
@@ -179,7 +181,8 @@ func (ps *pass) forEachAffected(i int, visit func(c *rewriteCandidate, records [
 	})
 }
 
-// rewriteParcelsFrom is step 2, for the parcels from index i on.
+// rewriteParcelsFrom rewrites the candidate parcels from index i on without their superseded messages, and merges small
+// neighbors. This is step 2 of the pass. It then continues with copySurvivors.
 func (ps *pass) rewriteParcelsFrom(i int) {
 	for ; i < len(ps.candidates) && !ps.mayChange(i); i++ {
 		if len(ps.mergeSources) > 0 {
@@ -201,7 +204,7 @@ func (ps *pass) rewriteParcelsFrom(i int) {
 	})
 }
 
-// mayChange reports whether candidate i may lose messages or be merged with a neighbor.
+// candidateMayChange reports whether candidate i may lose messages or be merged with a neighbor.
 func (ps *pass) mayChange(i int) bool {
 	switch c := ps.candidates[i]; {
 	case c.affected || ps.hasSpacePlan:
@@ -214,8 +217,8 @@ func (ps *pass) mayChange(i int) bool {
 	}
 }
 
-// supersededTest returns a function that reports whether a message of c is superseded by a message in the pass's range.
-// The function must be called once for each message of c, in order.
+// newSupersededCheck returns a function that reports whether a message of parcel c is superseded by a newer message
+// that the pass has scanned. The function must be called once for each message of c, in order.
 func (ps *pass) supersededTest(c rewriteCandidate) func(*message) bool {
 	if ps.spill == nil {
 		return func(m *message) bool { return c.affected && ps.survivors.newestSequenceOf(m.Key) != 0 }
@@ -256,7 +259,7 @@ func (ps *pass) filterParcel(pc *parcel, records []byte, replaced func(*message)
 }
 
 // mergeParcel adds the remaining messages of a parcel to mergedDraft. If the two cannot be committed in one write, it
-// first flushes mergedDraft.
+// first writes mergedDraft.
 func (ps *pass) mergeParcel(pc *parcel, remaining *parcelDraft, then func()) {
 	m := &ps.mergedDraft
 	joins := ps.canMerge(&m.parcel, &remaining.parcel)
@@ -294,7 +297,7 @@ func (ps *pass) similarTombstoneAge(a, b *parcel) bool {
 		a.tombstonesSinceMs/grain == b.tombstonesSinceMs/grain
 }
 
-// flushMerged writes the merged draft in place of its sources, unless nothing has changed.
+// writeMergedDraft writes mergedDraft in place of the parcels that it was merged from, unless nothing has changed.
 func (ps *pass) flushMerged(then func()) {
 	d, sources, changed := ps.mergedDraft, ps.mergeSources, ps.mergeChanged
 	ps.mergedDraft, ps.mergeSources, ps.mergeChanged = (parcelDraft{}), nil, false
@@ -305,7 +308,8 @@ func (ps *pass) flushMerged(then func()) {
 	}
 }
 
-// writeDraft commits a draft and deletes the parcels in old, in one write. An empty draft only deletes them.
+// writeDraft commits one write that stores the draft d and deletes the parcels in the list old. If d is empty, the
+// write only deletes them.
 func (ps *pass) writeDraft(d *parcelDraft, old []*parcel, then func()) {
 	var pc *parcel
 	if d.messages > 0 {
@@ -334,7 +338,7 @@ func (ps *pass) writeDraft(d *parcelDraft, old []*parcel, then func()) {
 	})
 }
 
-// copySurvivors is step 3: it reads the range again and writes its survivors to new parcels.
+// copySurvivors reads the scanned records again and writes their survivors to new parcels. This is step 3 of the pass.
 func (ps *pass) copySurvivors() {
 	k := &ps.packer
 	k.maxParcelBytes, k.tombstonesSinceMs, k.drafts = ps.store.limits.parcelBytes, ps.part.policy.NowMs, nil
@@ -360,7 +364,8 @@ func (ps *pass) copySurvivors() {
 	})
 }
 
-// writeDrafts writes the packer's oldest drafts until it has at most keep.
+// writeDrafts writes the packer's drafts, oldest first. The parameter keep is how many of the newest it leaves
+// unwritten.
 func (ps *pass) writeDrafts(keep int, then func()) {
 	k := &ps.packer
 	switch {
@@ -378,8 +383,8 @@ func (ps *pass) writeDrafts(keep int, then func()) {
 	}
 }
 
-// walkRange calls visit for the record at ps.nextSeq until that reaches ps.end, and then calls `then`. visit must
-// advance ps.nextSeq or lower ps.end. Between records, walkRange writes out full drafts and full spill buffers.
+// walkRange calls visit for each record from ps.nextSeq up to ps.end, and then calls `then`. visit must advance
+// ps.nextSeq or lower ps.end. Between records, walkRange writes out full drafts and full spill buffers.
 func (ps *pass) walkRange(visit func(rec *wal.Record, aborted bool) error, then func()) {
 	again := func() { ps.walkRange(visit, then) }
 	var rec wal.Record
@@ -427,8 +432,8 @@ func (ps *pass) walkRange(visit func(rec *wal.Record, aborted bool) error, then 
 
 var errMissingMessages = errors.New("messages are missing from the partition's segments")
 
-// loadNext reads the records or the aborted transaction ranges that the iterator needs at ps.nextSeq, and then calls
-// `then`. Only a read of records waits for the rate limit.
+// loadNextRecords reads the records or the aborted transaction ranges that the iterator needs at ps.nextSeq, and then
+// calls `then`. Only a read of records waits for the rate limit.
 func (ps *pass) loadNext(then func()) {
 	done := func(_ *wal.Chunk, err error) { ps.continueOrFinish(then)(err) }
 	read := func(done func(*wal.Chunk, error)) {

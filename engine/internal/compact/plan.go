@@ -25,8 +25,9 @@ var errNoSpace = errors.New("the disk is nearly full, and no pass that fits woul
 // spaceBudget is the free disk space, which limits what a pass or a parcelMover may write.
 type spaceBudget port.Space
 
-// currentBudget returns the disk space that may be used now. If the other nodes' disks are full, the leader cannot see
-// how much of their reserve is left. It then subtracts its own recent writes to the reserve.
+// currentBudget returns the disk space that may be used now. Each disk keeps a reserve for writes that free space. If
+// the other nodes' disks are full, the leader cannot see how much of their reserve is left. It then subtracts its own
+// recent writes to the reserve.
 func (s *Store) currentBudget() spaceBudget {
 	b := spaceBudget(s.cfg.Space())
 	if s.cfg.Now() >= s.reserveUsedAt+reserveRecoveryTime {
@@ -42,13 +43,14 @@ func (s *Store) currentBudget() spaceBudget {
 // padding and acknowledgements.
 func (b spaceBudget) maxWriteBytes() int64 { return max(b.Spare-b.Spare/8, 0) }
 
-// allows reports whether a task may write `written` bytes in order to free `freed` bytes. It may if the write takes at
-// most half of the free space, or if the task frees more than it writes and stays within maxWriteBytes.
+// allowsWrite reports whether a task may write `written` bytes in order to free `freed` bytes. It may if the write
+// takes at most half of the free space. It also may if it frees more than it writes and stays within maxWriteBytes.
 func (b spaceBudget) allows(written, freed int64) bool {
 	return 2*written <= b.Room || (written < freed && written <= b.maxWriteBytes())
 }
 
-// spacePlan shortens a pass to the longest part of its range that the budget allows, by a dry run of steps 2 and 3.
+// spacePlan shortens a pass when disk space is short. It measures what the pass would write, without writing anything,
+// and ends the pass's range at the furthest sequence that the free space allows.
 //
 // Messages in the part of the range that is cut off still supersede older ones, which are then not copied. Older
 // messages that are already in parcels can wait for the pass that compacts that part. A parcel is therefore rewritten
@@ -59,19 +61,19 @@ type spacePlan struct {
 	segmentEnds []wal.Sequence
 	// scannedEnd is the end of the range before the plan shortened it.
 	scannedEnd wal.Sequence
-	// rewrites are sorted by firstSuperseder. plannedBytes is the size of the survivors measured so far, plus that of
-	// the first countedRewrites rewrites.
+	// rewrites has the cost of each parcel that may need rewriting, sorted by firstSupersedingSeq. plannedBytes is the
+	// size of the survivors measured so far, plus the cost of the rewrites before nextRewriteIndex.
 	rewrites        []rewriteCost
 	countedRewrites int
 	plannedBytes    int64
-	// bestEnd is the furthest end that the budget has allowed so far.
+	// furthestAllowedEnd is the furthest sequence found so far up to which the pass can run within the budget.
 	bestEnd wal.Sequence
 }
 
-// rewriteCost is the number of bytes that rewriting one affected parcel would write.
+// rewriteCost is the number of bytes that rewriting one candidate parcel would write.
 type rewriteCost struct {
 	candidate *rewriteCandidate
-	// firstSuperseder is the sequence of the first survivor that supersedes one of the parcel's messages.
+	// firstSupersedingSeq is the sequence of the first survivor that supersedes one of the parcel's messages.
 	firstSuperseder wal.Sequence
 	bytes           int64
 }
@@ -121,8 +123,8 @@ func (pl *spacePlan) measureRange() {
 	}, pl.shortenPass)
 }
 
-// tryEnd sets bestEnd to end if that is further and the budget allows the pass to run up to there. plannedBytes must
-// already include the survivors before end.
+// extendEndIfAffordable raises furthestAllowedEnd to the sequence end, if the budget allows the pass to run that far.
+// plannedBytes must already include the survivors before that sequence.
 func (pl *spacePlan) tryEnd(end wal.Sequence) {
 	ps := pl.pass
 	for ; pl.countedRewrites < len(pl.rewrites) &&
@@ -139,7 +141,8 @@ func (pl *spacePlan) tryEnd(end wal.Sequence) {
 	}
 }
 
-// shortenPass ends the pass's range at the best end and starts step 2. It fails the pass if nothing fits.
+// shortenPass ends the pass's range at furthestAllowedEnd, and starts to rewrite the old parcels. It fails the pass if
+// no part of the range fits the budget.
 func (pl *spacePlan) shortenPass() {
 	ps := pl.pass
 	pl.tryEnd(ps.end)

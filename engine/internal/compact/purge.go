@@ -1,8 +1,8 @@
 package compact
 
-// Purge abandons the pass and deletes all parcels. Unlike Clear, it leaves the parcels readable until the deletion of
-// their rows is committed. It calls `then` once, possibly before it returns. Until that call, no pass may start or
-// commit its trim.
+// Purge abandons the pass and deletes all parcels. Unlike DropAllParcels, it leaves the parcels readable until the
+// deletion of their rows is committed. It calls `then` once, possibly before it returns. Until that call, no pass may
+// start or commit its trim.
 func (p *Partition) Purge(then func(error)) {
 	if ps := p.pass; ps != nil && ps.parcelInFlight != nil {
 		// The write in flight may replace parcels that are in use, so wait until it has ended.
@@ -23,7 +23,7 @@ func (p *Partition) Purge(then func(error)) {
 	})
 }
 
-// purgeOldest deletes as many rows as fit one write, and continues the purge.
+// purgeOldestParcels deletes the rows of as many of the oldest parcels as fit in one write, and continues the purge.
 func (p *Partition) purgeOldest(then func(error)) {
 	batch := p.parcels[:min(len(p.parcels), maxDeletesPerWrite)]
 	end := batch[len(batch)-1].last + 1
@@ -39,8 +39,8 @@ func (p *Partition) purgeOldest(then func(error)) {
 			then(err)
 			return
 		}
-		// Another write may have put a row back meanwhile, to mark its parcel as lost. Dropping the parcels makes the
-		// next sweep delete such a row too.
+		// Drop the parcels, which queues their rows for deletion once more. Another write may have put a row back
+		// meanwhile, to mark its parcel as lost.
 		p.dropParcels(0, p.searchParcels(end))
 		p.removedBefore = max(p.removedBefore, end)
 		p.Purge(then)

@@ -16,7 +16,8 @@ const (
 	maxReadTries   = 500
 )
 
-// Read implements logread.Survivors.
+// Read serves req from a parcel if the first requested message has been compacted, and otherwise from the segments. It
+// implements logread.Survivors.
 func (p *Partition) Read(req *wal.ReadRequest) {
 	pc := p.parcelFor(req)
 	if pc == nil {

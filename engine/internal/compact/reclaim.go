@@ -13,8 +13,8 @@ import (
 // passes that are queued after it.
 const maxMovedPerTask = 4096
 
-// Reclaim returns the sequence to which the journal's partition of Topic may be trimmed. That is the oldest record that
-// a row or the running pass still refers to.
+// ReclaimParcelLog returns the sequence to which the journal's partition of ParcelTopic may be trimmed. That is the
+// oldest record that a ledger row or the running pass still refers to.
 //
 // It also starts a parcelMover, so that a later call can trim further, in three cases: more than half of the bytes from
 // the oldest parcel on are garbage; the disk is full and there is any garbage; or the oldest records are quarantined.
@@ -51,8 +51,8 @@ func (s *Store) storedParcels() iter.Seq[*parcel] {
 	}
 }
 
-// parcelMover is the task that copies the oldest parcels to the end of the journal's partition of Topic, so that their
-// old files can be trimmed.
+// parcelMover is the task that copies the oldest parcels to the end of the journal's partition of ParcelTopic, so that
+// their old files can be trimmed.
 //
 // A damaged parcel cannot be copied. Its file and all later files stay until its topic is purged or deleted, so the
 // mover stops copying there. It still verifies the remaining quarantined parcels, so that every damaged topic is
@@ -60,7 +60,8 @@ func (s *Store) storedParcels() iter.Seq[*parcel] {
 type parcelMover struct {
 	store         *Store
 	suspectBefore wal.Sequence
-	// parcels are still to be visited, oldest first. The first movesLeft of them are to be moved.
+	// parcels has the parcels that are still to be visited, oldest first. movesLeft is how many at its front are to be
+	// moved; the others are at most verified.
 	parcels     []*parcel
 	movesLeft   int
 	freesSpace  bool
@@ -106,7 +107,7 @@ func (m *parcelMover) countWorthMoving() int {
 }
 
 // visitNext moves or verifies the next parcel, or ends the task if none is left. After a failure, a later call of
-// Reclaim starts a new task.
+// Store.ReclaimParcelLog starts a new task.
 func (m *parcelMover) visitNext() {
 	for len(m.parcels) > 0 && m.parcelsRead < maxMovedPerTask {
 		pc, move := m.parcels[0], m.movesLeft > 0

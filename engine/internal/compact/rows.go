@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Row describes a stored parcel to other packages, which use it for statistics and to check trims.
+// ParcelRow describes a stored parcel to other packages, which use it for statistics and to check trims.
 type Row struct {
 	Topic, Partition uint16
 	Incarnation      uint64
@@ -14,7 +14,7 @@ type Row struct {
 	// partition's segments are trimmed beyond Last.
 	First, Last     wal.Sequence
 	Messages, Bytes int
-	// At is the sequence of the parcel's record in the journal's partition of Topic.
+	// RecordSeq is the sequence of the parcel's record in the journal's partition of ParcelTopic.
 	At wal.Sequence
 }
 

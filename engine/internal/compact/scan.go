@@ -11,31 +11,35 @@ import (
 // maxProbesPerTurn is how many fingerprints a pass compares before it lets the delivery loop handle other events.
 const maxProbesPerTurn = 32 << 10
 
-// rewriteCandidate is a parcel that was in use when the pass began, and that step 2 may have to rewrite.
+// rewriteCandidate is a parcel that was in use when the pass began. The pass rewrites it if newer messages supersede
+// some of its messages.
 type rewriteCandidate struct {
 	*parcel
-	// affected is set if the range may supersede some of its messages.
+	// mayHaveSupersededKeys is set if the scanned messages may supersede some of the parcel's messages.
 	affected bool
-	// spillPosition is the index of the parcel's first message among all parcel messages in the spill.
+	// spillPosition is the index of the parcel's first message among all parcel messages that were added to the
+	// keySpill.
 	spillPosition uint32
 }
 
-// rangeScan is step 1 of a pass. It finds the end of the range, its survivors and the parcels that they affect.
+// rangeScan is the first step of a pass. It scans the uncompacted messages to find where the pass's range ends, which
+// of its messages survive, and which existing parcels may have their keys.
 type rangeScan struct {
 	pass *pass
-	// endLimit is the furthest end of the range that consumer groups and open transactions allow.
+	// endLimit is the furthest sequence up to which consumer groups and open transactions allow the pass to run.
 	endLimit wal.Sequence
-	// unpackedBytes is the unpacked size of the records scanned so far, and so the most that copying them can write.
-	// freeBytes is the disk space that the pass may use without a spacePlan. A range that spills ends when
+	// unpackedBytes is the most that copying the records scanned so far can write; see unpackedSize. freeBytes is the
+	// disk space that the pass may use without a spacePlan. If keys are spilled to disk, the scan ends when
 	// unpackedBytes reaches spillLimitBytes, so that the whole pass fits in freeBytes.
 	unpackedBytes, spillLimitBytes, freeBytes int64
-	// segmentEnds estimates where the range's segments end. It has each sequence at which the size of the range reaches
+	// segmentEnds estimates where the scanned segments end. It has each sequence at which the scanned bytes reach
 	// another multiple of the segment size.
 	segmentEnds []wal.Sequence
-	// tableFull is set if the scan has paused because the key table is full.
+	// keyTableFull is set if the scan has paused because the key table is full.
 	tableFull bool
-	// bypassTable is set once every candidate is known to be affected, so that the key table is no longer needed to
-	// test their filters. Keys then go straight to the spill, which saves one cache miss for each key.
+	// bypassKeyTable makes keys go straight to the keySpill, which saves one cache miss for each key. It is set once
+	// every candidate parcel is marked as possibly superseded, because the key table is then no longer needed to test
+	// the parcels' filters.
 	bypassTable bool
 }
 
@@ -49,8 +53,8 @@ func startScan(ps *pass, limit wal.Sequence) {
 		ps.candidates = append(ps.candidates, rewriteCandidate{parcel: pc})
 		sc.spillLimitBytes -= int64(pc.unpackedBytes)
 		if pc.damaged {
-			// Do not spill. The damaged parcel keeps Topic from being trimmed, so the scratch records of every attempt
-			// would pile up.
+			// Do not spill keys to disk. The damaged parcel keeps ParcelTopic from being trimmed, so the temporary
+			// records of every attempt would pile up.
 			sc.spillLimitBytes = 0
 		}
 	}
@@ -58,12 +62,13 @@ func startScan(ps *pass, limit wal.Sequence) {
 	sc.fillKeyTable()
 }
 
-// furthestEnd returns the end of the longest range whose first message is at first.
+// furthestEnd returns the furthest sequence at which a pass may end if its first message has the sequence first.
 func (sc *rangeScan) furthestEnd(first wal.Sequence) wal.Sequence {
 	return min(sc.endLimit, first+maxSequencesPerPass)
 }
 
-// fillKeyTable scans records until the range ends or the key table is full, and then continues with markAffected.
+// fillKeyTable scans records until the pass's range ends or the key table is full, and then continues with
+// markAffectedParcels.
 func (sc *rangeScan) fillKeyTable() {
 	sc.pass.end, sc.tableFull = sc.furthestEnd(sc.pass.survivors.first), false
 	sc.pass.walkRange(sc.visitRecord, func() { sc.markAffected(0) })
@@ -95,7 +100,7 @@ func (sc *rangeScan) visitRecord(rec *wal.Record, aborted bool) error {
 	}
 	sc.unpackedBytes += int64(unpackedSize(rec))
 	if rec.IsSparse() {
-		// Count all of the batch's sequences in the range as holes. The loop below subtracts one for each message.
+		// Count all of the batch's sequences from ps.first on as empty. The loop below subtracts one for each message.
 		ps.gapSequences += uint64(rec.Last() + 1 - max(rec.Sequence, ps.first))
 	}
 	return ps.packer.forEachMessage(rec, func(m *message) {
@@ -110,8 +115,9 @@ func (sc *rangeScan) visitRecord(rec *wal.Record, aborted bool) error {
 	})
 }
 
-// skipGap counts the sequences of a gap record. A gap before the range's first message needs no bitmap positions, so it
-// does not count against maxSequencesPerPass. One pass can therefore drop a gap of any length.
+// skipGap counts the sequences of a gap record, which marks sequences that have no message. A gap before the pass's
+// first message needs no bitmap positions, so it does not count against maxSequencesPerPass. One pass can therefore
+// drop a gap of any length.
 func (sc *rangeScan) skipGap(rec *wal.Record) {
 	ps, next := sc.pass, rec.Last()+1
 	ps.gapSequences += uint64(next - ps.nextSeq)
@@ -120,9 +126,9 @@ func (sc *rangeScan) skipGap(rec *wal.Record) {
 	}
 }
 
-// admitRecord reports whether there is enough memory and disk space to scan another record. If the key table is full,
-// it also decides how the scan goes on: it freezes the table's keys, sets tableFull to request a spill, or lets the
-// range end here.
+// tryAdmitRecord reports whether there is enough memory and disk space to scan another record. If the key table is
+// full, it also chooses one of three ways to go on: scan without adding new keys, set keyTableFull to have the keys
+// spilled to disk, or end the scan here.
 func (sc *rangeScan) admitRecord() bool {
 	ps, found := sc.pass, sc.pass.survivors
 	switch {
@@ -140,8 +146,8 @@ func (sc *rangeScan) admitRecord() bool {
 	return false
 }
 
-// markAffected marks the candidates from index i on that may have a key of the key table. It then starts the next part
-// of the pass: spilling, planning for a full disk, or step 2.
+// markAffectedParcels marks the candidate parcels from index i on that may have a key of the key table. It then starts
+// the next part of the pass: spilling keys to disk, planning for a full disk, or rewriting the parcels.
 func (sc *rangeScan) markAffected(i int) {
 	ps, keys := sc.pass, &sc.pass.survivors.newestByKey
 	for work := 0; i < len(ps.candidates) && len(keys.entries) > 0; i++ {
@@ -184,8 +190,8 @@ func (sc *rangeScan) fitsOnDisk() bool {
 	return unpackedBytes <= min(sc.freeBytes, sc.pass.store.currentBudget().Room/2)
 }
 
-// matchSpilledKeys adds the keys of the affected parcels to the spill, finds the superseded messages, and starts step
-// 2.
+// matchSpilledKeys adds the keys of the marked candidate parcels to the keySpill, and finds their superseded messages.
+// It then starts to rewrite the parcels.
 func (sc *rangeScan) matchSpilledKeys() {
 	ps, sp := sc.pass, sc.pass.spill
 	resolved := func() {

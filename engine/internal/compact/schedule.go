@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// These delays are counted in calls of Partition.Check, which are Policy.Interval apart.
+// These delays are counted in checks: calls of Partition.QueuePassIfDue, which are Policy.CheckInterval apart.
 const (
 	// A partition counts as lagging when a pass has been due for this many checks.
 	checksUntilLagging = 60
@@ -32,19 +32,19 @@ const (
 // Policy is a topic's settings at the time of a check. Times are in Unix milliseconds.
 type Policy struct {
 	NowMs uint64
-	// Messages that were stored after HorizonMs are too new to be compacted. An uncompacted message that was stored
-	// before OverdueMs makes a pass due.
+	// Messages that were stored after TooNewAfterMs are not compacted yet. An uncompacted message that was stored
+	// before OverdueBeforeMs makes a pass due.
 	HorizonMs, OverdueMs uint64
-	// ReportOverdue is set if OverdueMs comes from the topic's own setting and not from a default. Only then are
+	// ReportOverdue is set if OverdueBeforeMs comes from the topic's own setting and not from a default. Only then are
 	// overdue messages reported as a stall.
 	ReportOverdue bool
-	// A tombstone is dropped if the older messages of its key were removed before TombstonesMs.
+	// A tombstone is dropped if the older messages of its key were removed before TombstoneCutoffMs.
 	TombstonesMs uint64
 	// SegmentBytes is the size of a segment. A pass is due by size only if it can compact more bytes than that.
 	SegmentBytes uint64
-	// Interval is the time between two checks.
+	// CheckInterval is the time between two calls of Partition.QueuePassIfDue.
 	Interval time.Duration
-	// Sparse says that the feature level allows sparse batches.
+	// AllowSparseBatches is set if the feature level allows sparse batches.
 	Sparse bool
 }
 
@@ -54,30 +54,31 @@ func (p *Policy) nextCheckMs() uint64 { return p.NowMs + uint64(p.Interval.Milli
 // backlog tracks the size and age of a partition's uncompacted messages, which decide when a pass is due.
 type backlog struct {
 	policy Policy
-	// committedBytes is the size of the uncompacted records that were committed while this node was leader. newestMs is
-	// the Unix time at which the last of them was committed.
+	// committedBytes is the size of the uncompacted records that were committed while this node was leader.
+	// lastCommitMs is the Unix time at which the last of them was committed.
 	committedBytes, newestMs uint64
-	// sampledSeq is the sequence at which the oldest uncompacted records were last sampled. oldestMs is the timestamp
-	// found there, and avgMessageBytes the average size of a message. The sample is used to estimate the backlog that
-	// existed before this node became leader.
+	// sampledSeq is the sequence at which the oldest uncompacted records were last sampled. oldestTimestampMs is the
+	// timestamp found there, and avgMessageBytes the average size of a message. The sample is used to estimate the
+	// backlog that existed before this node became leader.
 	sampledSeq                wal.Sequence
 	oldestMs, avgMessageBytes uint64
 	// endedMidSegment is set if the last pass stopped before the end of the partition, which leaves a segment partly
 	// compacted.
 	endedMidSegment bool
-	// compactedSegmentBytes estimates how many bytes of that segment are already compacted.
+	// compactedSegmentBytes estimates how many bytes of the partly compacted segment are already compacted.
 	compactedSegmentBytes uint64
-	// unfilteredBytes is the size of the parcels that had no filter after the last pass. lastPassAt is the monotonic
-	// time at which that pass completed.
+	// parcelBytesWithoutFilter is the size of the parcels that had no filter after the last pass. lastPassAt is the
+	// monotonic time at which that pass completed.
 	unfilteredBytes uint64
 	lastPassAt      time.Duration
-	// These fields describe the last pass that failed for lack of disk space. noSpaceEnd is where its scan ended, and
-	// noSpaceBudgetBytes is how much it was allowed to write.
+	// These fields describe the last pass that failed for lack of disk space. diskFullScanEnd is where its scan ended,
+	// and diskFullBudgetBytes is how much it was allowed to write.
 	noSpaceEnd         wal.Sequence
 	noSpaceBudgetBytes int64
 
-	// lastSeqWhenDue is the partition's last sequence at dueSinceMs, the time at which compaction became due. It is
-	// reset when compaction is no longer due or has passed that sequence. Stall uses both to detect lag.
+	// dueSinceMs is the time at which compaction became due, and lastSeqWhenDue the partition's last sequence at that
+	// time. Both are reset when compaction is no longer due or has passed that sequence. CheckStall uses them to detect
+	// lag.
 	lastSeqWhenDue wal.Sequence
 	dueSinceMs     uint64
 	// blockedByDelay is set if the last pass ended at a delayed message that is not due.
@@ -87,7 +88,7 @@ type backlog struct {
 	checksToSkip int
 }
 
-// Committed adds newly committed records to the backlog.
+// AddCommittedBytes adds newly committed records to the backlog. wallMs is the Unix time of their commit.
 func (b *backlog) Committed(bytes int, wallMs uint64) {
 	b.committedBytes, b.newestMs = b.committedBytes+uint64(bytes), wallMs
 }
@@ -113,15 +114,16 @@ func (p *Partition) uncompactedBytes() uint64 {
 	return max(p.committedBytes, p.uncompactedMessages()*p.avgMessageBytes)
 }
 
-// passLimit returns the first sequence that a pass must not compact, because a consumer group has not finished it or an
-// open transaction may include it.
+// firstBlockedSequence returns the first sequence that a pass must not compact, because a consumer group has not
+// finished it or an open transaction may include it.
 func (p *Partition) passLimit() wal.Sequence {
 	unfinished, _ := p.groups.Unfinished()
 	return min(unfinished, p.log.Stable()+1)
 }
 
-// dueBySize reports whether the messages before end that are old enough to compact take more space than the existing
-// parcels, and more than one segment. That much is worth a pass, which may have to read every parcel.
+// dueBySize reports whether enough data has built up to be worth a pass, which may have to read every parcel. It counts
+// the messages before the sequence end that are old enough to compact. They must take more space than the existing
+// parcels, and more than one segment.
 func (p *Partition) dueBySize(end wal.Sequence) bool {
 	if end <= p.firstUncompacted() || p.oldestMs > p.policy.HorizonMs {
 		return false
@@ -140,20 +142,21 @@ func (p *Partition) dueWhenIdle(end wal.Sequence) bool {
 		p.Stats().SurvivorBytes <= 2*(p.uncompactedBytes()+p.policy.SegmentBytes)
 }
 
-// rangeDue reports whether the messages before end should be compacted.
+// isCompactionDueBefore reports whether the uncompacted messages before the sequence end should be compacted now.
 func (p *Partition) rangeDue(end wal.Sequence) bool {
 	return end > p.firstUncompacted() &&
 		(p.dueBySize(end) || p.dueWhenIdle(end) || (p.dueByAge() && p.worthRereading(end)) || p.dueByFullDisk(end))
 }
 
-// worthRereading reports whether a pass up to end justifies reading all parcels that have no filter. It does if the
-// range is large enough compared with those parcels, or if enough time has passed since the last pass.
+// worthRereadingParcels reports whether a pass up to the sequence end justifies reading all parcels that have no key
+// filter. It does if the pass compacts enough bytes compared with the size of those parcels, or if enough time has
+// passed since the last pass.
 func (p *Partition) worthRereading(end wal.Sequence) bool {
 	waited := (p.store.cfg.Now() - p.lastPassAt).Seconds()
 	return p.unfilteredBytes <= 2*uint64(end-p.firstUncompacted())*p.avgMessageBytes+uint64(waited*rereadBytesPerSecond)
 }
 
-// dueByFullDisk reports whether the disk is full, and a pass up to end may help.
+// dueByFullDisk reports whether the disk is full and a pass up to the sequence end may free space.
 func (p *Partition) dueByFullDisk(end wal.Sequence) bool {
 	space := p.store.currentBudget()
 	return space.Room < 0 &&
@@ -178,8 +181,8 @@ func (p *Partition) passDue() bool {
 		(end >= p.firstUncompacted() && slices.ContainsFunc(p.parcelsInUse(), p.hasExpiredTombstones))
 }
 
-// Check queues a pass if one may be due. If the pass copies a range, it calls ready, and the caller must then call
-// BeginTrim. No other trim of the partition may be in progress.
+// QueuePassIfDue queues a compaction pass if one may be due. Once the pass has copied its survivors, it calls ready,
+// and the caller must then call BeginTrim. No other trim of the partition may be in progress.
 func (p *Partition) Check(policy Policy, ready func()) {
 	p.policy, p.store.segmentBytes = policy, cmp.Or(int64(policy.SegmentBytes), defaultSegmentBytes)
 	p.DropBeforeStart()
@@ -199,7 +202,8 @@ func (p *Partition) Check(policy Policy, ready func()) {
 	}
 }
 
-// Stop stops the running pass and clears its errors. Call it instead of Check once compaction has been turned off.
+// StopCompacting stops the running pass and clears its errors. Call it instead of QueuePassIfDue once compaction has
+// been turned off.
 func (p *Partition) Stop() {
 	p.DropBeforeStart()
 	if p.pass != nil {
@@ -210,8 +214,8 @@ func (p *Partition) Stop() {
 	p.lastSeqWhenDue, p.lastErr = 0, nil
 }
 
-// BeginTrim returns the sequence to which the pass lets the partition be trimmed, or 0 if the pass was abandoned.
-// Unless it is 0, the caller proposes that trim, calls TrimCommitted if it commits, and then EndPass.
+// BeginTrim returns the sequence to which the pass lets the partition be trimmed, or 0 if the pass was abandoned. If
+// the result is not 0, the caller must propose that trim, call OnTrimCommitted if it commits, and finally call EndPass.
 func (p *Partition) BeginTrim() wal.Sequence {
 	if p.pass == nil || p.pass.stage != stageCopied || p.log.Dropped() {
 		return 0
@@ -220,8 +224,8 @@ func (p *Partition) BeginTrim() wal.Sequence {
 	return p.pass.end
 }
 
-// EndPass ends the pass and records err, which is nil after a success. It drops any parcels of the pass that no
-// committed trim has brought into use.
+// EndPass ends the pass and records err, which is nil after a success. If the pass's trim was not committed, its new
+// parcels are dropped.
 func (p *Partition) EndPass(err error) {
 	p.abandonPass()
 	p.recordOutcome(err)
@@ -236,10 +240,10 @@ func (p *Partition) recordOutcome(err error) {
 	}
 }
 
-// Cause says why a partition is not being compacted.
+// StallCause says why a partition is not being compacted.
 type Cause uint8
 
-// The causes.
+// The values of StallCause.
 const (
 	Slow        Cause = iota + 1 // passes do not keep up
 	Group                        // a consumer group has not finished its messages
@@ -252,12 +256,12 @@ const (
 // Stall describes a partition whose compaction is lagging or has failed.
 type Stall struct {
 	Cause Cause
-	Group uint16 // with the cause Group
-	Err   error  // with the cause Failed
+	Group uint16 // set if Cause is CauseUnfinishedGroup
+	Err   error  // set if Cause is CauseFailure
 }
 
-// Damage returns a Stall that describes the first parcel known to be damaged or lost, or the zero value if there is
-// none. Unlike Stall, it also applies after compaction has been turned off.
+// DamageStall returns a Stall that describes the first parcel known to be damaged or lost, or the zero value if there
+// is none. Unlike CheckStall, it also applies after compaction has been turned off.
 func (p *Partition) Damage() Stall {
 	for _, pc := range p.retainedParcels() {
 		if pc.damaged {
@@ -268,8 +272,8 @@ func (p *Partition) Damage() Stall {
 	return Stall{}
 }
 
-// Stall returns why compaction is lagging or has failed, or the zero value if it keeps up. It also tracks how long a
-// pass has been due, so it must be called at every check.
+// CheckStall returns why compaction is lagging or has failed, or the zero value if it keeps up. It also tracks how long
+// a pass has been due, so it must be called at every check.
 func (p *Partition) Stall() Stall {
 	policy := &p.policy
 	due := p.dueBySize(p.log.Last+1) || (policy.ReportOverdue && p.dueByAge())

@@ -9,20 +9,21 @@ import (
 )
 
 const (
-	// scratchKey is the key of the temporary records that a spill writes to Topic. No ledger row refers to them.
+	// spillRecordKey is the key of the temporary records that a keySpill writes to ParcelTopic. No ledger row refers to
+	// them.
 	scratchKey    = "scratch"
 	spillEntryLen = len(keyDigest{}) + 4
-	// maxBuckets is the number of buckets in a spill. Even for the longest range, an average bucket has only two thirds
-	// of maxKeys entries. The buffers of all buckets take about 16 MiB.
+	// maxSpillBuckets is the number of buckets in a keySpill. Even in the longest pass, an average bucket has only two
+	// thirds of maxKeys entries. The buffers of all buckets take about 16 MiB.
 	maxBuckets = 128
 )
 
 var errBucketOverflow = errors.New(
 	"too many keys have fallen into one hash bucket; the next pass distributes them differently")
 
-// keySpill finds superseded messages when the keys of a range do not fit in memory. It works like a partitioned hash
-// join. It distributes the keys of the range, and then those of the affected parcels, over buckets on disk. It then
-// reads back one bucket at a time.
+// keySpill finds superseded messages when the keys of a pass do not fit in memory. It works like a partitioned hash
+// join. It distributes the keys of the scanned messages over buckets on disk, followed by the keys of the parcels that
+// may need rewriting. It then reads back one bucket at a time.
 type keySpill struct {
 	store     *Store
 	survivors *survivorSet
@@ -30,10 +31,10 @@ type keySpill struct {
 	continueOrFinish func(then func()) func(error)
 	salt             uint64
 	buckets          []spillBucket
-	// needsFlush is set while a bucket's buffer is full.
+	// hasFullBuffer is set while a bucket's buffer is full.
 	needsFlush bool
-	// parcelMessages counts the messages that were added from parcels, and so gives each its position. superseded has
-	// the positions of those whose key also occurs in the range.
+	// parcelMessageCount counts the messages that were added from parcels; each gets the current count as its position.
+	// superseded has the positions of those whose key also occurs in the newer, scanned messages.
 	parcelMessages uint32
 	superseded     bitmap
 }
@@ -42,7 +43,8 @@ type keySpill struct {
 type spillBucket struct {
 	blocks []*parcel
 	buffer []byte
-	// rangeEntries is how many entries at the front of the list come from the range. The others come from parcels.
+	// rangeEntryCount is how many entries at the front of the bucket come from the pass's scanned range. The others
+	// come from parcels.
 	rangeEntries int
 }
 
@@ -85,7 +87,7 @@ func (sp *keySpill) drainKeyTable(i int, then func()) {
 	sp.flushFullBuffers(func() { sp.drainKeyTable(i, then) })
 }
 
-// addFromRange adds the range's next message directly to a bucket. The key table must be empty, so that each bucket
+// addFromRange adds the next scanned message directly to a bucket. The key table must be empty, so that each bucket
 // gets its entries in sequence order.
 func (sp *keySpill) addFromRange(m *message) {
 	position := uint32(m.seq - sp.survivors.first)
@@ -103,7 +105,7 @@ func (sp *keySpill) addFromParcel(m *message) {
 	sp.parcelMessages++
 }
 
-// flushFullBuffers writes the buffers that are full.
+// writeFullBuffers writes the buffers that are full.
 func (sp *keySpill) flushFullBuffers(then func()) {
 	for i := range sp.buckets {
 		if b := &sp.buckets[i]; sp.isFull(b) {
@@ -115,7 +117,8 @@ func (sp *keySpill) flushFullBuffers(then func()) {
 	sp.continueLater(then)
 }
 
-// writeBuffer stores a buffer like a parcel with one message, but without a row.
+// writeBuffer writes a bucket's buffer to ParcelTopic. It has the format of a parcel with one message, but no ledger
+// row.
 func (sp *keySpill) writeBuffer(b *spillBucket, then func(error)) {
 	seq := wal.Sequence(len(b.blocks) + 1)
 	record := make([]byte, wal.RecordSize(0, len(b.buffer)))
@@ -130,8 +133,8 @@ func (sp *keySpill) writeBuffer(b *spillBucket, then func(error)) {
 	sp.store.appendRecord(w, block, &wal.Record{Key: []byte(scratchKey), Value: record}, then)
 }
 
-// matchBuckets reads back the buckets from index i on. That completes the bitmap of the range's survivors and the
-// bitmap of the superseded parcel messages.
+// matchBuckets reads back the buckets from index i on. Afterwards it is known which of the scanned messages survive,
+// and which messages in parcels are superseded.
 func (sp *keySpill) matchBuckets(i int, then func()) {
 	if i == len(sp.buckets) {
 		sp.store.firstScratchSeq, sp.buckets = 0, nil
@@ -159,8 +162,8 @@ func (sp *keySpill) matchBucket(b *spillBucket, then func()) {
 	})
 }
 
-// matchEntries processes the next entries of a bucket. An entry from the range updates the key table. An entry from a
-// parcel is marked as superseded if the table has its key.
+// matchEntries processes the next entries of a bucket. An entry of a scanned message updates the key table. An entry of
+// a parcel's message is marked as superseded if the table has its key.
 func (sp *keySpill) matchEntries(b *spillBucket, entries []byte) error {
 	t := &sp.survivors.newestByKey
 	for ; len(entries) > 0; entries = entries[spillEntryLen:] {

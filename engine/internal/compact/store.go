@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// maxBytesPerTurn is how much a task examines before it lets the delivery loop handle other events. A single batch
-	// may exceed it.
+	// maxBytesPerTurn is how many bytes a task examines before it lets the delivery loop handle other events. A single
+	// batch may exceed it.
 	maxBytesPerTurn = 256 << 10
 	// readBytesPerSecond limits what the tasks of all journals on one device together read or decompress.
 	readBytesPerSecond = 64 << 20
@@ -27,8 +27,8 @@ const (
 	defaultSegmentBytes = 64 << 20
 )
 
-// sizeLimits holds the target size of a parcel, and the most parcels per journal, keys in a key table, buckets in a
-// spill and fingerprints in all filters.
+// sizeLimits holds the limits of compaction. parcelBytes is the target size of a parcel. maxParcels and maxFingerprints
+// apply to a journal, maxKeys to a keyTable, and spillBuckets to a keySpill.
 type sizeLimits struct{ parcelBytes, maxParcels, maxKeys, spillBuckets, maxFingerprints int }
 
 var (
@@ -41,7 +41,7 @@ var (
 		maxFingerprints: 80}
 )
 
-// ErrFull reports that a journal has as many parcels as it may.
+// ErrTooManyParcels reports that a journal has reached its limit on the number of parcels.
 var ErrFull = fmt.Errorf("the shard has reached its limit of %d blocks of compacted messages", defaultLimits.maxParcels)
 
 // Ledger gives access to the tables of a journal and to its delivery loop.
@@ -55,17 +55,18 @@ type Ledger interface {
 // Config is what a Store needs of its journal.
 type Config struct {
 	Ledger Ledger
-	// Read is wal.Store.Read.
+	// Read starts a read from the journal's segments; see wal.Store.Read.
 	Read func(*wal.ReadRequest)
-	// Space returns the journal's free disk space. SuspectBefore returns the sequence before which its partition of a
-	// hidden topic is quarantined, or 0. See port.Disks for both.
+	// FreeSpace returns the journal's free disk space. QuarantinedBefore returns the sequence before which the
+	// journal's partition of a hidden topic is quarantined, or 0. See port.Disks for both.
 	Space         func() port.Space
 	SuspectBefore func(topic uint16) wal.Sequence
-	// Budget returns the I/O rate limiter that compaction shares among the journals of a device.
+	// RateLimiter returns the I/O rate limiter that compaction shares among the journals of a device.
 	Budget func() *throttle.Budget
 	// Now returns the monotonic time of the delivery loop's current turn.
 	Now func() time.Duration
-	// StoresTimes reports whether rows may have the format of feature.TimeIndex. nil means false.
+	// MayStoreTimeBounds reports whether the feature level includes feature.TimeIndex, which lets a parcel's row store
+	// its time bound. nil means false.
 	StoresTimes func() bool
 	// UsesTestLimits is for tests; see tinyLimits.
 	UsesTestLimits bool
@@ -81,13 +82,13 @@ type Store struct {
 	filters      filterCache
 	segmentBytes int64
 
-	// parcelLog is the journal's partition of Topic, or nil until that topic exists. appendedBytes counts the bytes of
-	// all parcels written to it.
+	// parcelLog is the journal's partition of ParcelTopic, or nil until that topic exists. appendedBytes counts the
+	// bytes of all parcels written to it.
 	parcelLog            *logread.Partition
 	parcelLogIncarnation uint64
 	appendedBytes        uint64
-	// firstScratchSeq, unless 0, is the oldest record of parcelLog that the spill of the running pass may still read
-	// back.
+	// firstSpillRecordSeq, unless 0, is the oldest temporary record in parcelLog that the running pass's keySpill may
+	// still read back.
 	firstScratchSeq wal.Sequence
 	// unmarkedLostParcels has the lost parcels whose rows do not record the loss yet, sorted by recordSeq.
 	unmarkedLostParcels []*parcel
@@ -96,8 +97,8 @@ type Store struct {
 	reserveUsedBytes int64
 	reserveUsedAt    time.Duration
 
-	// pendingDeletes has the dropped parcels whose rows are still to be deleted. sweepWaiters are the callbacks of the
-	// Sweep calls that wait for those deletions.
+	// pendingDeletes has the dropped parcels whose rows are still to be deleted. deletionWaiters are the callbacks of
+	// the DeleteDroppedRows calls that wait for those deletions.
 	pendingDeletes []*parcel
 	sweepWaiters   []func(error)
 
@@ -123,12 +124,14 @@ func NewStore(cfg Config) *Store {
 	}
 }
 
-// UseTopic sets the journal's partition of Topic. Call it before Load and the first Check.
+// SetParcelLog sets the journal's partition of ParcelTopic. Call it before LoadParcels and the first
+// Partition.QueuePassIfDue.
 func (s *Store) UseTopic(t *port.Topic, log *logread.Partition) {
 	s.parcelLog, s.parcelLogIncarnation, log.Nested = log, t.Incarnation, true
 }
 
-// Add registers a partition for compaction, and directs its reads before the first segment to its parcels.
+// AddPartition registers a partition for compaction. From then on, reads before the partition's first segment go to its
+// parcels.
 func (s *Store) Add(t *port.Topic, partition uint16, log *logread.Partition, groups Groups) *Partition {
 	p := &Partition{partitionKey: partitionKey{t.ID, partition, t.Incarnation}, store: s, log: log, groups: groups}
 	s.partitions, log.Survivors = append(s.partitions, p), p
@@ -137,8 +140,8 @@ func (s *Store) Add(t *port.Topic, partition uint16, log *logread.Partition, gro
 
 var errMalformedRows = errors.New("the ledger has malformed rows of compacted messages")
 
-// Load reads the partitions' parcels from the ledger when the node becomes leader. Call it after Add has been called
-// for every compacted partition.
+// LoadParcels reads the partitions' parcels from the ledger when the node becomes leader. Call it after AddPartition
+// has been called for every compacted partition.
 func (s *Store) Load() error {
 	parts := make(map[partitionKey]*Partition, len(s.partitions))
 	for _, p := range s.partitions {
@@ -151,7 +154,8 @@ func (s *Store) Load() error {
 			return errMalformedRows
 		}
 		if s.parcelLog == nil {
-			// The metadata does not have Topic yet, so it cannot have a trim that brings this parcel into use either.
+			// Discard the parcel. The metadata does not have ParcelTopic yet, so it cannot have a trim that makes
+			// readers use this parcel either.
 			s.discardParcel(pc)
 			continue
 		}
@@ -177,7 +181,7 @@ func (s *Store) Load() error {
 	return nil
 }
 
-// ForgetDeleted drops the partitions of deleted topics. Call it before adding a topic that may have reused an id.
+// ForgetDeletedTopics drops the partitions of deleted topics. Call it before adding a topic that may have reused an id.
 func (s *Store) ForgetDeleted() {
 	s.partitions = slices.DeleteFunc(s.partitions, func(p *Partition) bool {
 		if p.log.Dropped() {
@@ -201,7 +205,7 @@ func (s *Store) Tick() {
 	}
 }
 
-// Next returns when Tick is due, or 0.
+// NextTickAt returns the monotonic time at which Tick is due, or 0 if no task is waiting.
 func (s *Store) Next() time.Duration {
 	if s.resumeTask == nil {
 		return 0
@@ -209,7 +213,8 @@ func (s *Store) Next() time.Duration {
 	return max(s.resumeAt, 1)
 }
 
-// chargeBytes charges the bytes that the running task has examined to the rate limit, which may delay its next step.
+// chargeRateLimit charges the bytes that the running task has examined to the rate limit, which may delay its next
+// step.
 func (s *Store) chargeBytes(bytes int) {
 	s.resumeAt = max(s.resumeAt, s.cfg.Budget().Spend(s.cfg.Now(), int64(bytes), readBytesPerSecond))
 }
@@ -239,8 +244,9 @@ func (s *Store) endTask() {
 
 func (s *Store) freeRows() int { return s.limits.maxParcels - s.cfg.Ledger.Table(parcelTable).Len() }
 
-// writeParcel commits one write that deletes the rows of old and, unless pc is nil, stores pc with its records. The
-// caller must not modify records until `then` is called. reclaims lets the write use the disk's reserve.
+// writeParcel commits one write that deletes the rows of the parcels in the list old, and stores pc with its records.
+// pc may be nil. The caller must not modify records until `then` is called. If reclaims is set, the write may use the
+// disk's reserve.
 func (s *Store) writeParcel(pc *parcel, records []byte, old []*parcel, reclaims bool, then func(error)) {
 	w := &port.Write{Essential: pc == nil, Reclaims: reclaims}
 	for _, gone := range old {
@@ -265,8 +271,9 @@ func (s *Store) appendRecord(w *port.Write, pc *parcel, rec *wal.Record, then fu
 		Topic: s.parcelLog.Stream.Topic, Partition: s.parcelLog.Stream.Partition, Incarnation: s.parcelLogIncarnation,
 		Record: *rec, SequenceAt: sequenceAt,
 	}}
-	// This record may reuse the sequence of a lost parcel, so the same write marks the oldest lost parcels as lost in
-	// their rows. They are not marked earlier, because restoring the files can still bring them back until then.
+	// In the same write, mark the rows of the oldest lost parcels as lost, because the new record may reuse the
+	// sequence of one of them. They are not marked earlier, because until now restoring the files could still bring
+	// them back.
 	marked := min(len(s.unmarkedLostParcels), maxReplacedPerWrite)
 	for _, lost := range s.unmarkedLostParcels[:marked] {
 		if !lost.dropped {
@@ -292,14 +299,14 @@ func (s *Store) retireParcel(pc *parcel) {
 	s.filters.release(pc)
 }
 
-// discardParcel retires a parcel whose row is still to be deleted.
+// retireAndQueueDeletion takes a parcel out of use, and queues its ledger row for DeleteDroppedRows.
 func (s *Store) discardParcel(pc *parcel) {
 	s.retireParcel(pc)
 	s.pendingDeletes = append(s.pendingDeletes, pc)
 }
 
-// Sweep deletes the rows of dropped parcels, oldest first. It does not wait for tasks. `then` is called once, possibly
-// before it returns.
+// DeleteDroppedRows deletes the ledger rows of dropped parcels, oldest first. It does not wait for the running task.
+// `then` is called once, possibly before DeleteDroppedRows returns.
 func (s *Store) Sweep(then func(error)) {
 	s.sweepWaiters = append(s.sweepWaiters, then)
 	if len(s.sweepWaiters) == 1 {

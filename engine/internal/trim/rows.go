@@ -42,7 +42,8 @@ func ParseKey(key string) Key {
 	return Key{bigEndian.Uint16(b), bigEndian.Uint16(b[2:]), bigEndian.Uint64(b[4:])}
 }
 
-// Load reads a partition's state from the tables. trim is its first sequence according to the metadata.
+// LoadState reads a partition's state from the tables of plans and receipts. The parameter trim is the partition's
+// first sequence according to the metadata.
 func Load(k Key, trim wal.Sequence, plans, receipts *ledger.Table) State {
 	s, key := State{Trim: trim}, k.Bytes()
 	decodeRow(plans, key, &s.From, &s.To, &s.Unconditional, &s.Start)
@@ -50,12 +51,12 @@ func Load(k Key, trim wal.Sequence, plans, receipts *ledger.Table) State {
 	return s
 }
 
-// Put adds the plan's row to c.
+// Put adds a change to c that stores the plan for partition k.
 func (p Plan) Put(c *ledger.Changes, k Key) {
 	c.Put(PlanTable, k.Bytes(), encodeRow(p.From, p.To, p.Unconditional, p.Start))
 }
 
-// Put adds the receipt's row to c.
+// Put adds a change to c that stores the receipt for partition k.
 func (r Receipt) Put(c *ledger.Changes, k Key) {
 	c.Put(ReceiptTable, k.Bytes(), encodeRow(r.Released, r.Prepared, r.Lost))
 }
@@ -67,7 +68,7 @@ func encodeRow(fields ...wal.Sequence) (value []byte) {
 	return value
 }
 
-// decodeRow leaves the fields unchanged if the row is missing or too short.
+// decodeRow reads the row with the given key into fields. It leaves them unchanged if the row is missing or too short.
 func decodeRow(t *ledger.Table, key []byte, fields ...*wal.Sequence) {
 	if value, _ := t.Get(key); len(value) >= 8*len(fields) {
 		for i, f := range fields {

@@ -13,10 +13,10 @@
 //
 // The leader therefore commits a conditional trim in four steps, after the parcels. Each waits for the previous one:
 //
-//  1. The partition's journal records that the parcels are complete (Receipt.Prepared).
+//  1. The partition's journal records that the parcels are complete (Receipt.PreparedTrim).
 //  2. Journal 0 records that the coming trim is conditional (Plan).
-//  3. Journal 0 records the trim in the metadata (State.Trim).
-//  4. The partition's journal releases the segments (Receipt.Released).
+//  3. Journal 0 records the trim in the metadata (State.CommittedTrim).
+//  4. The partition's journal releases the segments (Receipt.ReleasedBefore).
 //
 // # Why no node deletes a message before it holds the replacement
 //
@@ -25,12 +25,12 @@
 //   - A node that has the trim also has its plan, so it never mistakes a conditional trim for an unconditional one.
 //   - A node that has a receipt also has the parcels that were written before it.
 //
-// State.LocalFirst goes beyond the unconditional trims only as far as the node's own receipt. For example, compaction
-// trims a partition from 1 to 40. A follower that has only journal 0 sees the trim and its plan, but no receipt, so it
-// still begins at 1. It deletes the segments when step 4 arrives, which is after the parcels.
+// State.FirstToKeepLocally goes beyond the unconditional trims only as far as the node's own receipt. For example,
+// compaction trims a partition from 1 to 40. A follower that has only journal 0 sees the trim and its plan, but no
+// receipt, so it still begins at 1. It deletes the segments when step 4 arrives, which is after the parcels.
 //
 // A leader may fail between the steps. Its successor completes a trim that reached step 3, provided that it has step 1
-// and hence the parcels. It abandons any other trim and serves the segments; see State.LeaderFirst.
+// and hence the parcels. It abandons any other trim and serves the segments; see State.FirstToKeepAsLeader.
 //
 // # What the caller must check
 //
@@ -44,32 +44,33 @@ package trim
 
 import "github.com/mortarmq/mortarmq/wal"
 
-// Plan marks a partition's latest trim as conditional. It is a row in journal 0, committed before that trim.
+// Plan marks a partition's latest trim as conditional: a node may apply that trim only if it holds the parcels that
+// replace the segments. A plan is a ledger row in journal 0, committed before the trim.
 type Plan struct {
-	// From and To are the values of State.Trim before and after the latest Move. They are equal if that Move did not
-	// raise State.Trim.
+	// PreviousTrim and TargetTrim are the values of State.CommittedTrim before and after the latest Request. They are
+	// equal if that Request did not raise State.CommittedTrim.
 	From, To wal.Sequence
-	// Unconditional is the latest trim that was committed without a plan.
+	// LastUnconditionalTrim is the target sequence of the latest trim that needed no parcels, and so had no plan.
 	Unconditional wal.Sequence
-	// Start is the sequence before which retention and purges have removed everything, parcels included.
+	// LogStart is the sequence before which retention and purges have removed everything, parcels included.
 	Start wal.Sequence
 }
 
 // Receipt records up to which sequence a node holds the parcels of a partition. It is a row in the partition's own
 // journal, and is committed after those parcels.
 type Receipt struct {
-	// Released is the sequence before which the segments may be deleted.
+	// ReleasedBefore is the sequence before which the segments may be deleted.
 	Released wal.Sequence
-	// Prepared, unless 0, is the target sequence of a trim whose parcels are all committed. The trim itself may never
-	// be committed.
+	// PreparedTrim, unless 0, is the target sequence of a trim whose parcels are all committed. The trim itself may
+	// never be committed.
 	Prepared wal.Sequence
-	// Lost, unless 0, is the sequence before which messages were lost together with their parcels.
+	// LostBefore, unless 0, is the sequence before which messages were lost together with their parcels.
 	Lost wal.Sequence
 }
 
 // State is what one node has stored about the beginning of a partition.
 type State struct {
-	// Trim is the latest committed trim: the partition's first sequence according to the metadata, at least 1.
+	// CommittedTrim is the latest committed trim: the partition's first sequence according to the metadata, at least 1.
 	Trim wal.Sequence
 	Plan
 	Receipt
@@ -80,32 +81,33 @@ func (s State) HasPlan() bool { return s.From != 0 }
 
 // unconditionalTrim returns the latest trim that was committed without a plan.
 func (s State) unconditionalTrim() wal.Sequence {
-	// The plan already covers every trim up to From, and the trim to To. Any other trim was committed later, without a
-	// plan. Trim is below From if a catch-up has delivered the plan before the metadata.
+	// The plan accounts for every trim up to PreviousTrim, and for the trim to TargetTrim. Any other trim was committed
+	// later, without a plan. CommittedTrim is below PreviousTrim if a catch-up has delivered the plan before the
+	// metadata.
 	if s.Trim <= s.From || s.Trim == s.To {
 		return s.Unconditional
 	}
 	return s.Trim
 }
 
-// UnconditionalFirst returns the sequence before which segments may be deleted, whether or not this node has any
+// FirstToKeepWithoutParcels returns the sequence before which segments may be deleted, whether or not this node has any
 // parcels.
 func (s State) UnconditionalFirst() wal.Sequence { return max(s.unconditionalTrim(), s.Start, 1) }
 
-// LocalFirst returns the sequence before which this node may delete segments: their messages need no replacement, or
-// its own receipt has released them.
+// FirstToKeepLocally returns the sequence before which this node may delete segments. Their messages either need no
+// parcels, or this node's own Receipt shows that it holds the parcels.
 func (s State) LocalFirst() wal.Sequence { return max(s.UnconditionalFirst(), s.Released) }
 
-// plannedTrimCommitted reports whether the planned trim has reached the metadata (step 3), and no leader has abandoned
+// plannedTrimCommitted reports whether the planned trim has been committed in the metadata, and no leader has abandoned
 // it.
 func (s State) plannedTrimCommitted() bool { return s.Trim == s.To && s.To != s.From }
 
-// LeaderFirst returns the sequence before which a leader may delete segments. Unlike LocalFirst, it includes a
-// committed trim that lacks only step 4.
+// FirstToKeepAsLeader returns the sequence before which a leader may delete segments. Unlike FirstToKeepLocally, it
+// includes a committed trim whose segments the Receipt has not released yet.
 //
-// elected says that a majority has elected this leader, which therefore holds everything that was committed, including
-// the parcels. A node without peers knows that it has the parcels only if it has the receipt of step 1. If it lacks
-// that receipt, the result can be less than Trim, and the node serves the segments that it has kept.
+// The parameter elected is true if a majority has elected this leader, which therefore holds everything that was
+// committed, including the parcels. A node without peers knows that it has the parcels only if Receipt.PreparedTrim
+// says so. Otherwise the result can be less than CommittedTrim, and the node serves the segments that it has kept.
 func (s State) LeaderFirst(elected bool) wal.Sequence {
 	if s.Prepared == s.Trim || (elected && s.plannedTrimCommitted()) {
 		return max(s.LocalFirst(), s.Trim)
@@ -118,25 +120,25 @@ func (s State) LacksParcels(elected bool) bool {
 	return s.plannedTrimCommitted() && s.LeaderFirst(elected) < s.Trim
 }
 
-// IsSettled reports whether the rows and the metadata need no further commit. Otherwise, committing an empty Move
-// completes or abandons the interrupted trim.
+// IsSettled reports whether no trim is half done, so that the plan, the receipt and the metadata need no further
+// commit. Otherwise, committing an empty Request completes or abandons the interrupted trim.
 func (s State) IsSettled(elected bool) bool {
 	first := s.LeaderFirst(elected)
 	return s.Prepared == 0 && first == s.LocalFirst() && first <= s.Trim &&
 		(s.To == s.From || (s.plannedTrimCommitted() && first == s.Trim))
 }
 
-// Move is a request to raise the beginning of a partition. A field that is not above its current value has no effect.
+// Request is a request to trim a partition. A field that is not above its current value has no effect.
 type Move struct {
 	Partition uint16
-	// First is the first sequence that the segments have to keep.
+	// FirstToKeep is the first sequence that the segments have to keep.
 	First wal.Sequence
-	// Start and Lost are the new Plan.Start and Receipt.Lost. Both also raise First.
+	// LogStart and LostBefore are the new values of Plan.LogStart and Receipt.LostBefore. Both also raise FirstToKeep.
 	Start, Lost wal.Sequence
 }
 
-// CommitSteps returns the state after each of the four steps of a move, whose parcels must be committed already. The
-// caller skips a step that changes nothing.
+// StatesAfterCommitSteps returns the state after each of the four steps that commit m; the package comment lists them.
+// The trim's parcels must be committed already. The caller skips a step that changes nothing.
 func (s State) CommitSteps(m Move, elected bool) (steps [4]State) {
 	oldFirst := s.LeaderFirst(elected)
 	first := max(oldFirst, m.First, m.Start, m.Lost)
@@ -145,8 +147,8 @@ func (s State) CommitSteps(m Move, elected bool) (steps [4]State) {
 	needsReceipt := first > max(oldFirst, plan.Start)
 
 	s.Prepared, s.Lost = 0, max(s.Lost, m.Lost)
-	// Step 1 overwrites Prepared. If an earlier trim still lacks its step 4, step 1 must therefore also release the
-	// segments of that trim.
+	// The first step overwrites PreparedTrim. If an earlier trim has not released its segments yet, this step must
+	// therefore release them.
 	if oldFirst > s.LocalFirst() {
 		s.Released = oldFirst
 	}
