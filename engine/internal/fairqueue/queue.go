@@ -23,13 +23,15 @@ const (
 )
 
 const (
-	// The queue becomes Contended when a light item arrives within recentlyBusyDuration of another topic's busy item.
-	// It stays so for contendedDuration, which is long enough to cover a topic with one message every few seconds.
+	// Queue.Contended becomes true when a low-traffic topic publishes within recentlyBusyDuration after another topic
+	// had a backlog. It stays true for contendedDuration, which is long enough to cover a topic with one message every
+	// few seconds.
 	recentlyBusyDuration = time.Second
 	contendedDuration    = 10 * time.Second
 )
 
-// LightBytes returns how much one topic may add to a round of roundBytes and still be light.
+// LightBytesPerTopic returns how many bytes one topic may add to a round and still count as light, which lets its items
+// go first. roundBytes is the size of a full round.
 func LightBytes(roundBytes int) int { return roundBytes / lightTopicDivisor }
 
 // Queue holds items of type T, each of which belongs to a topic and has a size. It does not limit their total.
@@ -37,20 +39,21 @@ type Queue[T any] struct {
 	fullRoundBytes int
 	topics         []topicState[T] // by topic id
 	lightItems     list[T]
-	// busyTopics has the topics with a backlog, in round-robin order. turnStarted is set once the first topic's deficit
-	// has been increased for its current turn.
+	// busyTopics has the topics with a backlog, in round-robin order. turnStarted is set once the first of them has had
+	// its deficitBytes increased for its current turn.
 	busyTopics  container.Deque[uint16]
 	turnStarted bool
 	freeNodes   nodeCache[T]
-	// offeredList is the list whose first item was last returned by Next, Any or Overdue. Pop removes that item.
+	// offeredList is the list whose first item was last returned by Next, NextToRefuse or NextOverdue. Pop removes that
+	// item.
 	offeredList *list[T]
 
 	round roundState
 	// hasOverdueItem is set if the next busy item did not fit a round that had no other busy item. That item must go
 	// first in the next round.
 	hasOverdueItem bool
-	// lightBytesSinceUnpaused counts the bytes of light items that were popped since Next was last called without
-	// paused.
+	// lightBytesSinceUnpaused counts the bytes of light items that were popped since the last call of Next in which the
+	// parameter paused was false.
 	lightBytesSinceUnpaused int
 
 	latestArrival                     time.Duration
@@ -132,8 +135,8 @@ func (q *Queue[T]) ensureTopicState(topic uint16) *topicState[T] {
 	return t
 }
 
-// Next returns the item to append to a round that has gatheredBytes, or nil if all have to wait. The item stays queued
-// unless the next call is Pop.
+// Next returns the item to append next, or nil if all items have to wait. gatheredBytes is the current size of the
+// round. The item stays queued; to remove it, call Pop right away.
 //
 // While paused is set, busy topics wait. Light items continue until they add up to one full round, and then wait too.
 // Without that bound, light items could exceed the limit that caused the pause, and starve the busy topics.
@@ -141,7 +144,7 @@ func (q *Queue[T]) Next(gatheredBytes int, paused bool) *T {
 	if !paused {
 		q.lightBytesSinceUnpaused = 0
 	}
-	// A topic's light items are older than its backlog, so no busy item may pass them.
+	// Serve the light items first. A topic's light items are older than its backlog, so no busy item may pass them.
 	if !q.lightItems.empty() {
 		if q.lightBytesSinceUnpaused >= q.fullRoundBytes {
 			return nil
@@ -159,7 +162,8 @@ func (q *Queue[T]) Next(gatheredBytes int, paused bool) *T {
 	return q.offerFirstItem(backlog)
 }
 
-// Any is like Next for a caller that refuses the items, and so needs no space in a round. The queue must not be empty.
+// NextToRefuse is like Next for a caller that refuses the items, and so needs no space in a round. The queue must not
+// be empty.
 func (q *Queue[T]) Any() *T {
 	if !q.lightItems.empty() {
 		return q.offerFirstItem(&q.lightItems)
@@ -167,8 +171,8 @@ func (q *Queue[T]) Any() *T {
 	return q.offerFirstItem(q.advanceTurn())
 }
 
-// advanceTurn rotates through the busy topics until one has a deficit that covers its first item. It returns that
-// topic's backlog.
+// rotateToEligibleTopic rotates through the busy topics until it finds one whose allowance, deficitBytes, covers its
+// first item. It returns that topic's backlog.
 func (q *Queue[T]) advanceTurn() *list[T] {
 	for {
 		t := &q.topics[*q.busyTopics.Front()]
@@ -189,16 +193,16 @@ func (q *Queue[T]) offerFirstItem(from *list[T]) *T {
 	return &from.first.item
 }
 
-// MissedRound notes that the item from Next did not fit the gathering round.
+// NoteMissedRound notes that the item from Next did not fit the gathering round.
 func (q *Queue[T]) MissedRound() {
 	if q.offeredList != &q.lightItems && !q.round.hasBusyItem {
 		q.hasOverdueItem = true
 	}
 }
 
-// Overdue returns the busy item that must go first in an empty round, or nil if there is none. As with Next, the item
-// stays queued until Pop. Without this rule a large item could starve, because rounds begin with ledger records and
-// light items.
+// NextOverdue returns the busy item that must go first in an empty round, or nil if there is none. As with Next, the
+// item stays queued until Pop. Without this rule a large item could starve, because rounds begin with ledger records
+// and light items.
 //
 // The item overtakes no light item of its own topic. No light item waited when Next returned it, and a topic with a
 // backlog gets no new light items.
@@ -209,7 +213,7 @@ func (q *Queue[T]) Overdue() *T {
 	return q.offerFirstItem(q.advanceTurn())
 }
 
-// Pop removes the item that Next, Any or Overdue has just returned.
+// Pop removes the item that Next, NextToRefuse or NextOverdue has just returned.
 func (q *Queue[T]) Pop() {
 	n := q.offeredList.pop()
 	if q.offeredList == &q.lightItems {

@@ -3,19 +3,20 @@ package fairqueue
 import "time"
 
 const (
-	// windowResizeInterval is how often a Window is resized.
+	// windowResizeInterval is how often a CommitWindow is resized.
 	windowResizeInterval = 100 * time.Millisecond
-	// roundTripSamples is the number of recent intervals from which a Window takes the shortest round trip. Longer
-	// round trips include waits for the CPU or in network queues, and a larger window would only lengthen those waits.
+	// roundTripSampleCount is the number of recent intervals from which a CommitWindow takes the shortest round trip.
+	// Longer round trips include waits for the CPU or in network queues, and a larger window would only lengthen those
+	// waits.
 	roundTripSamples = 30
-	// windowGain multiplies the bytes that commit during one round trip. It is above 1 so that the window grows with
-	// each interval while the window itself limits the commit rate.
+	// roundTripBytesFactor multiplies the bytes that commit during one round trip. It is above 1 so that a window that
+	// is too small, and so limits the commit rate, grows with each interval.
 	windowGain = 2
 )
 
-// Window limits a leader's uncommitted bytes. Rounds commit in order, so a light publish waits for all that was sealed
-// before it. The limit is enough to keep the disks and the network busy: a little more than one round, plus twice the
-// bytes that commit during one network round trip.
+// CommitWindow limits a leader's uncommitted bytes. Rounds commit in order, so even a small publish waits for all bytes
+// that were submitted before it. The limit is enough to keep the disks and the network busy: a little more than one
+// round, plus twice the bytes that commit during one network round trip.
 type Window struct {
 	// The limit is the sum of these two: a little more than one round, and the part that depends on the round trip.
 	diskAllowanceBytes, networkAllowanceBytes int64
@@ -26,15 +27,15 @@ type Window struct {
 	intervalCount  uint
 }
 
-// NewWindow returns a window for rounds of up to roundBytes.
+// NewCommitWindow returns a window for rounds of up to roundBytes.
 func NewWindow(roundBytes int) Window {
 	return Window{diskAllowanceBytes: int64(roundBytes + roundBytes/8)}
 }
 
-// Limit returns the uncommitted bytes at which busy topics pause.
+// LimitBytes returns the uncommitted bytes at which busy topics pause.
 func (w *Window) Limit() int64 { return w.diskAllowanceBytes + w.networkAllowanceBytes }
 
-// Committed counts a committed round, and reports whether Resize is due.
+// RecordCommit counts a committed round, and reports whether Resize is due.
 func (w *Window) Committed(now time.Duration, bytes int) (resize bool) {
 	w.committedBytes += int64(bytes)
 	return now-w.intervalStart >= windowResizeInterval

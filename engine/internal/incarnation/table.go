@@ -40,7 +40,8 @@ func (t Table) Of(id uint16) uint64 {
 	return t.ranges[i].incarnation
 }
 
-// Newest returns the highest incarnation. Of two tables from one metadata log, the later has the higher value.
+// Newest returns the highest incarnation. If two different tables come from the same metadata log, the more recent
+// table returns the higher value.
 func (t Table) Newest() (newest uint64) {
 	for _, r := range t.ranges {
 		newest = max(newest, r.incarnation)
@@ -92,7 +93,7 @@ func (t Table) Diff(other Table) (ids []uint16) {
 
 // Append appends the table's encoding to dst. The encoding takes at most 768 KiB:
 //
-//	runs u16, each: first id u16, last id u16, incarnation u64
+//	range count u16, then for each range: first id u16, last id u16, incarnation u64
 func (t Table) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(t.ranges)))
 	for _, r := range t.ranges {

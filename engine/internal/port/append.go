@@ -10,8 +10,8 @@ import (
 type Append struct {
 	Topic     *Topic
 	Partition uint16
-	// Batch is a validated batch. If it is nil and there is no Import.Gap, nothing is stored and only Committed and
-	// Last are reported.
+	// Batch is a validated batch. If Batch is nil and Import.Gap is 0, the append is only a query: nothing is stored,
+	// and the engine fills in Committed and Last.
 	Batch []byte
 	// Import is set for a topic that is being copied from Kafka. Such an append has no Producer, is not Transactional,
 	// and always waits for a quorum.
@@ -23,8 +23,8 @@ type Append struct {
 	// Producer is zero for a publish without deduplication.
 	Producer EpochProducer
 	// Transactional is set if the batch belongs to the producer's open Kafka transaction. Such a batch always waits for
-	// a quorum. It is refused with protocol.CodeTxUnknown if the producer has no open transaction in the partition. A
-	// batch that is not Transactional gets the same error if the producer does have one.
+	// a quorum. It is refused with protocol.CodeTxUnknown if the producer has no open transaction in the partition.
+	// Conversely, a batch that is not Transactional gets that error if the producer has an open transaction there.
 	Transactional bool
 	// FromZero makes the shard refuse the batch of an unknown producer unless the batch's sequence is 0. That keeps a
 	// later batch from being stored in place of a first batch that was refused.
@@ -35,11 +35,12 @@ type Append struct {
 	First uint64
 	// TimeMs is the record's timestamp or, if Resent, that of the partition's last record.
 	TimeMs uint64
-	// Resent is set if the batch was treated as a duplicate and not stored. Doubt then says what the producer window
-	// could not verify. The caller must check that against the stored records before it reports success.
+	// Resent is set if the batch was treated as a duplicate and not stored. Doubt then lists the checks that the caller
+	// must make in the stored records before it reports success.
 	Resent bool
 	Doubt  producer.Doubt
-	// SkippedLost is set if the producer's previous batches are missing because a backup was restored.
+	// SkippedLost is set if the batch was accepted despite a gap in the producer's sequences, because restoring a
+	// backup lost the missing batches.
 	SkippedLost bool
 	// Committed and Last are the partition's last committed and last assigned sequences.
 	Committed, Last uint64
@@ -59,7 +60,8 @@ type Import struct {
 	// TimeMs is the requested timestamp. The stored one is no later than the present, and no earlier than the previous
 	// record's. 0 means the present for a batch, and the previous record's timestamp for a gap.
 	TimeMs uint64
-	// Gap, unless 0, is the length of a gap record that takes the place of the batch. It is at most wal.MaxGapCount.
+	// Gap, unless 0, is the number of sequences to skip. A record without messages is then stored instead of a batch.
+	// Gap is at most wal.MaxGapCount.
 	Gap uint32
 }
 

@@ -9,14 +9,14 @@ import (
 )
 
 const (
-	// OutboundPause is the number of outstanding pushed bytes above which delivery to a connection pauses.
+	// OutboundPause is a size in bytes. Delivery to a connection pauses while more than this is queued for its socket.
 	OutboundPause = 1 << 20
 	// ZeroCopyMin is the size in bytes from which a message's value is sent in place instead of being copied.
 	ZeroCopyMin = 16 << 10
 )
 
 // Client is the broker's handle on one client connection; the network layer implements it. Any goroutine may call any
-// method. None blocks, and all do nothing once the connection is closed.
+// method. No method blocks, and all do nothing once the connection is closed.
 type Client interface {
 	// ID is unique for the life of the process.
 	ID() uint64
@@ -25,8 +25,8 @@ type Client interface {
 	// Complete sets the response to request req: a whole OK or ERR frame, which is copied. Responses leave in request
 	// order, whatever the order of the calls. Each request is completed exactly once.
 	Complete(req uint64, frame []byte)
-	// CompleteRun completes several consecutive requests, starting at req. frames holds their responses, each of size
-	// bytes.
+	// CompleteRun completes several consecutive requests, starting at req. frames holds their responses back to back.
+	// The parameter size is the length of each response in bytes.
 	CompleteRun(req uint64, frames []byte, size int)
 	// CompleteLast is Complete with an ERR that closes the connection. Later requests get no response.
 	CompleteLast(req uint64, frame []byte)
@@ -35,7 +35,8 @@ type Client interface {
 	// PushOwned is Push without the copy. owner.Release is called once, when the bytes have left or the connection is
 	// gone, and frames stays valid until then.
 	PushOwned(frames []byte, owner Releaser)
-	// PushValue queues one frame in two adjacent pieces: head is copied, and value is treated as in PushOwned.
+	// PushValue queues one frame that consists of head followed by value. head is copied. value is not copied, and must
+	// stay valid until owner.Release is called.
 	PushValue(head, value []byte, owner Releaser)
 	// Flush hands what was queued to the socket. Call it once per batch, not per frame.
 	Flush()
@@ -49,7 +50,7 @@ type Client interface {
 	Shut(code protocol.ErrorCode, op protocol.Op, text string)
 }
 
-// Releaser is memory with a reference count.
+// Releaser is the owner of reference-counted memory. Release gives up one reference.
 type Releaser interface{ Release() }
 
 // FileSender is an optional interface of a Client that can send from a file without copying it to user space.
@@ -60,7 +61,8 @@ type FileSender interface {
 	PushFile(head []byte, fd int, off, n int64, owner Releaser)
 }
 
-// RouteFollower is an optional interface of a Client. Without it, a client cannot use spread topics.
+// RouteFollower is an optional interface of a Client. It tells whether the client can follow a spread topic's route to
+// the right replica group. A Client without this interface cannot use spread topics.
 type RouteFollower interface {
 	// FollowsRoutes reports whether the client set protocol.ConnectFlagRoutes.
 	FollowsRoutes() bool
@@ -74,8 +76,8 @@ type NamedClient interface {
 
 // SilentClient is an optional interface of a Client whose connection times out.
 type SilentClient interface {
-	// AllowSilence keeps the connection open while the client neither sends nor reads for up to d. It never shortens a
-	// timeout.
+	// AllowSilence lets the client go without sending or reading for the duration d before its connection is closed. It
+	// never shortens a timeout.
 	AllowSilence(d time.Duration)
 }
 

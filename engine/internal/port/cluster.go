@@ -11,12 +11,15 @@ import (
 // false has queued nothing.
 type Peers interface {
 	Message(to replica.NodeID, m *replica.Message) bool
-	// Append sends a round, or a probe without a payload. If it returns true, it takes over one reference to owner.
+	// Append sends a round. With a nil payload it sends a probe, which carries only log positions. If it returns true,
+	// it takes over one reference to owner.
 	Append(to replica.NodeID, a *peerwire.Append, payload []byte, owner peerwire.Releaser) bool
-	// Flushed sends a follower's acknowledgement, and Reject its rejection of a round. Both only borrow the frame.
+	// Flushed sends a follower's acknowledgement, and Reject its rejection of a round. Neither keeps the frame after it
+	// returns.
 	Flushed(to replica.NodeID, f *peerwire.Flushed) bool
 	Reject(to replica.NodeID, r *peerwire.Reject) bool
-	// Bulk sends a borrowed frame on the bulk lane. payload and owner are as in Append.
+	// Bulk sends f on the connection for bulk transfers, such as catch-ups. It does not keep f after it returns. If it
+	// returns true, it takes over one reference to owner, which owns payload.
 	Bulk(to replica.NodeID, f peerwire.BulkFrame, payload []byte, owner peerwire.Releaser) bool
 }
 
@@ -31,7 +34,7 @@ type Cluster struct {
 	Self  replica.NodeID
 	Nodes []replica.NodeID // all of them, ascending
 	Peers Peers
-	// Name returns the name by which operators know a node. Any goroutine may call it.
+	// NodeName returns the name by which operators know a node. Any goroutine may call it.
 	Name func(replica.NodeID) string
 }
 

@@ -6,7 +6,8 @@ const minClientsForBatchFlush = 4
 
 // BatchFlusher is a Client whose listener can write to many connections with one system call.
 type BatchFlusher interface {
-	// FlushAll is Flush for each of clients, which may be of any kind and may repeat.
+	// FlushAll has the effect of calling Flush on each of the clients. The list may contain duplicates, and clients of
+	// other listeners.
 	FlushAll(clients []Client)
 }
 

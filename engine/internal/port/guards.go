@@ -7,10 +7,11 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// StaleIDText is the error text, sent with protocol.CodeMutationFenced, for a connection for which IsStale is true.
+// ReusedTopicIDText is the error text for a connection that may know a topic id from before the id was reused. It is
+// sent with protocol.CodeMutationFenced.
 const StaleIDText = "this topic id was reused after the connection was opened: reconnect and look the topic up again"
 
-// IsStale reports whether a connection is older than the deletion of an earlier topic with t's id.
+// ConnPredatesIDReuse reports whether a connection is older than the deletion of an earlier topic with t's id.
 func IsStale(t *Topic, c Client) bool {
 	if t.Incarnation == 0 {
 		return false
@@ -31,11 +32,11 @@ func (t *Topic) RefuseStale(c Client, req uint64, op protocol.Op) bool {
 	return true
 }
 
-// CheckShare returns why a client may not use this replica group's share of the spread topic with route r, or nil. r is
-// nil for a plain topic.
+// CheckPlacementAccess returns an error if the client may not use this replica group's placement of a spread topic. r
+// is the topic's route. For a plain topic r is nil, and the check passes.
 //
-// A share is a local topic that holds part of a spread topic. A client that took it for the whole topic would hash keys
-// wrongly and miss messages, so every request that names a topic, by name or by id, passes this check.
+// A placement is stored as a local topic. A client that mistook it for the whole spread topic would hash keys wrongly
+// and miss messages. This check therefore applies to every request that gives a topic's name or id.
 func CheckShare(r *metadata.Route, client Client) error {
 	if r == nil {
 		return nil
@@ -57,9 +58,9 @@ func CheckShare(r *metadata.Route, client Client) error {
 	return nil
 }
 
-// RefuseShare responds with an error and returns true if t is part of a spread topic and the client may not perform op
-// on it. Besides applying CheckShare, it refuses publishes to a restored replica group that the route does not name
-// yet.
+// RefuseIfPlacementForbids responds with an error and returns true if t is part of a spread topic and the client may
+// not perform op on it. Besides applying CheckPlacementAccess, it refuses publishes if this replica group was restored
+// from a backup and the route still names the original group.
 func (x *Topics) RefuseShare(t *Topic, client Client, req uint64, op protocol.Op) bool {
 	r := t.Route
 	if r == nil {

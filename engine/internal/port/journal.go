@@ -12,48 +12,53 @@ type Placement func(topic, partition uint16) int
 // Log accepts the records that the coordinator and the delivery loops propose for the journals. The shards implement
 // it.
 //
-// A proposed record joins its journal's next round. The proposer sees the record again as an entry of that round once
-// the round commits, in the order of its stream's proposals. If the journal fails, the record never commits and the
-// broker stops serving. proposal is stored as the record's producer sequence, so that the proposer recognizes the
-// record. All byte slices are borrowed until the call returns.
+// A proposed record joins its journal's next round. When that round commits, the proposer receives the record as one of
+// the round's entries. The records of one stream commit in the order in which they were proposed. If the journal fails,
+// the record never commits and the broker stops serving. The parameter proposal is an id that is stored as the record's
+// producer sequence, so that the proposer recognizes the record. All byte slices are borrowed until the call returns.
 type Log interface {
 	ProposeMetadata(proposal uint64, value []byte) error
 	ProposeLedger(journal int, proposal uint64, value []byte) error
-	// ProposeMessage appends a message, whose value is head followed by value, at the partition's next sequence. A
-	// message that cannot be stored comes back through Coordinator.Refused, in proposal order.
+	// ProposeMessage appends a message at the partition's next sequence. The message's value is head followed by value.
+	// A message that cannot be stored comes back through Coordinator.Refused, in proposal order.
 	ProposeMessage(topic, partition uint16, proposal uint64, key, head, value []byte) error
-	// Flush makes the journals process the records that were proposed. Proposing a record does not wake its journal.
+	// Flush makes the journals process the records that were proposed; it does not wait for them to commit. Call it
+	// after proposing, because a proposal alone does not wake its journal.
 	Flush()
 }
 
-// RecordLog is an optional interface of a Log. Without it, dead letters keep only their key and value.
+// RecordLog is an optional interface of a Log, for proposing a message with its flags and timestamp. Without it, dead
+// letters keep only their key and value.
 type RecordLog interface {
 	// ProposeRecord is like ProposeMessage, but takes the message's flags, producer sequence, key and value from rec,
 	// which is borrowed. The message's timestamp is at least that of rec.
 	ProposeRecord(topic, partition uint16, proposal uint64, rec *wal.Record) error
 }
 
-// DeferringLog is an optional interface of a Log. Without it, every ledger record is flushed at once.
+// DeferringLog is an optional interface of a Log, for ledger records that may wait briefly. Without it, every ledger
+// record is flushed at once.
 type DeferringLog interface {
 	// ProposeDeferrable is ProposeLedger for a record that may wait briefly to share the flush of a publish. Any other
 	// proposal to the journal ends the wait.
 	ProposeDeferrable(journal int, proposal uint64, value []byte) error
 }
 
-// JournalLog is an optional interface of a Log. Without it, a delivery loop flushes every journal.
+// JournalLog is an optional interface of a Log, for waking a single journal. Without it, a delivery loop calls
+// Log.Flush, which wakes them all.
 type JournalLog interface {
-	// FlushJournal is Flush for one journal.
+	// FlushJournal makes one journal process the records that were proposed to it.
 	FlushJournal(journal int)
 }
 
-// EarlyLog is an optional interface of a Log. A leader's Log can send a round's OKs as soon as a majority has the
-// round, which may be before its own flush and so before the delivery loops receive the round.
+// EarlyAckLog is an optional interface of a Log. A leader sends a round's OKs as soon as a majority has the round. That
+// may be before the leader's own flush, which the delivery loops must wait for. This interface tells them when that is
+// the case.
 type EarlyLog interface {
 	// AcknowledgedUnflushed reports whether a committed round still waits for this node's flush.
 	AcknowledgedUnflushed(journal int) bool
 }
 
-// WriteLog is an optional interface of a Log. Without it, every Write is refused.
+// WriteLog is an optional interface of a Log, for proposing an atomic Write. Without it, every Write is refused.
 type WriteLog interface {
 	// ProposeWrite queues w, and reports false if the journal has stopped.
 	ProposeWrite(journal int, w *Write) bool

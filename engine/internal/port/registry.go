@@ -17,16 +17,16 @@ type Topic struct {
 	Partitions uint16
 	// Added is how many of the partitions were added after the topic was created.
 	Added uint16
-	// Durability applies to a publish that does not ask for one; never DurabilityTopic.
+	// Durability is the default for publishes that do not request a durability. It is never DurabilityTopic.
 	Durability protocol.Durability
 	// Index is set if the topic has an index by key and message id.
 	Index bool
-	// Incarnation is 0 unless an earlier topic had the same id. idFreedSerial dates that topic's deletion on the
-	// counter that also numbers connections, so IsStale can tell which connections are older.
+	// Incarnation is 0 unless an earlier topic had the same id. idFreedSerial is the value that the connection counter
+	// had when that earlier topic was deleted. Connections with a serial number up to this value predate the deletion.
 	Incarnation   uint64
 	idFreedSerial uint64
 	Settings      metadata.TopicSettings
-	// Route is set if the topic is a share of a spread topic; see CheckShare.
+	// Route is set if the topic is a placement of a spread topic; see CheckPlacementAccess.
 	Route *metadata.Route
 }
 
@@ -54,7 +54,8 @@ type Registry struct {
 	kafkaHome  *kafkahome.State
 }
 
-// KafkaHome returns this replica group's part in a Kafka cluster of several groups; see metadata.State.KafkaHome.
+// KafkaHome returns this replica group's role, home or secondary, in a Kafka cluster of several groups; see
+// metadata.State.KafkaHome.
 func (r *Registry) KafkaHome() *kafkahome.State { return r.kafkaHome }
 
 // Routes returns the routes of all spread topics.
@@ -70,13 +71,14 @@ func (r *Registry) routeTable() metadata.RouteTable {
 	return *r.routes
 }
 
-// Spread reports whether a name belongs to a spread topic, with or without a share in this replica group.
+// Spread reports whether a name belongs to a spread topic, whether or not this replica group holds a placement of it.
 func (r *Registry) Spread(name string) bool { return r.routeTable().Find(name) != nil }
 
 // FeatureLevel returns the finalized feature level.
 func (r *Registry) FeatureLevel() uint16 { return max(r.featureLevel, 1) }
 
-// Origin returns the id of the cluster in which the data began, or zero unless final backups have moved the data here.
+// Origin returns the id of the cluster that first held the data, if the data was moved here by restoring a final
+// backup. Otherwise it returns zero.
 func (r *Registry) Origin() [16]byte { return r.origin }
 
 // Topic finds a topic by its id.
@@ -108,8 +110,8 @@ func (r *Registry) searchName(name string) (bucket uint64, topics []*Topic, i in
 	return bucket, topics, i, found
 }
 
-// setName maps name to t, or removes the name if t is nil. No other goroutine may have r yet. The bucket is copied,
-// because earlier registries share it.
+// setName maps name to t, or removes the name if t is nil. Call it only before r is shared with other goroutines. The
+// bucket is copied, because earlier registries share it.
 func (r *Registry) setName(name string, t *Topic) {
 	bucket, topics, i, found := r.searchName(name)
 	next := append(make([]*Topic, 0, len(topics)+1), topics[:i]...)

@@ -21,7 +21,7 @@ const (
 	maxPooledBatchBytes = 1 << 20
 )
 
-// Texts of refusals that several parts send.
+// These error texts are sent by several parts of the engine.
 const (
 	ShuttingDownText = "the broker is shutting down: reconnect and send again"
 	NotLeaderText    = "this node does not lead the cluster"
@@ -84,8 +84,8 @@ type Queue[E any] interface {
 }
 
 // Submit queues event, which carries b. If the inbox is full or closed, it refuses b's requests instead. If mayInline
-// is set and the batch is small, a sleeping owner of the inbox is not woken. Submit then reports runInline, and the
-// caller must soon run the owner's turn or wake it.
+// is set and the batch is small, Submit does not wake the inbox's sleeping loop, and returns runInline as true. The
+// caller must then soon wake that loop, or run the loop's turn on its own thread.
 func Submit[E any](inbox Queue[E], load *Backlog, event E, b *Batch, mayInline bool) (queued, runInline bool) {
 	code, text := protocol.CodeReadOnlyDegraded, ShuttingDownText
 	switch n, size := load.requests.Add(int64(b.requestCount())), load.bytes.Add(int64(len(b.Data))); {
@@ -115,11 +115,11 @@ func refuseBatch(b *Batch, code protocol.ErrorCode, text string) {
 	}
 }
 
-// Backlog counts the client requests in one inbox, and their bytes. It does not count the inbox's other events, which
+// InboxLoad counts the client requests in one inbox, and their bytes. It does not count the inbox's other events, which
 // their senders limit.
 type Backlog struct{ requests, bytes atomic.Int64 }
 
-// Done subtracts a submitted batch from the backlog and returns it to the pool.
+// ReleaseBatch subtracts a submitted batch from the backlog and returns it to the pool.
 func (x *Backlog) Done(b *Batch) {
 	x.requests.Add(-int64(b.requestCount()))
 	x.bytes.Add(-int64(len(b.Data)))

@@ -3,9 +3,10 @@ package port
 import "github.com/mortarmq/mortarmq/protocol"
 
 // Inboxes gives a Router access to the inboxes of the coordinator and the delivery loops. Any goroutine may call its
-// methods. The methods that take a batch take ownership of it, and report runInline as Submit does.
+// methods. The methods that take a batch take ownership of it. They return runInline as true if they left the recipient
+// asleep; see Submit.
 type Inboxes interface {
-	// Detouring reports whether the coordinator's inbox holds a barrier: an event that the loops must not overtake.
+	// HoldsBarrier reports whether the coordinator's inbox holds a barrier: an event that the loops must not overtake.
 	Detouring() bool
 	ToLoop(journal int, b *Batch) (runInline bool)
 	ToCoordinator(b *Batch, barrier bool) (runInline bool)
@@ -16,16 +17,17 @@ type Inboxes interface {
 //
 // Requests for a delivery loop normally go straight to it. Two rules keep the order that a single inbox would give:
 //
-//   - The coordinator does not overtake the loops. Before it touches delivery it pauses them, which handles what they
-//     have queued. Submit therefore serves the loops first.
-//   - The loops do not overtake the coordinator. While its inbox or this router holds a barrier, such as a
-//     CONTROL_ACK, their requests take a detour through that inbox, where they are a barrier in turn.
+//   - The coordinator does not overtake the loops. Before it changes their state it pauses them, and pausing makes them
+//     handle their queued requests. Submit therefore queues the loops' batches first.
+//   - The loops do not overtake the coordinator. A barrier is a request that must not be overtaken, such as a
+//     CONTROL_ACK. While the coordinator's inbox or this router holds one, the loops' requests go through the
+//     coordinator's inbox, and count as barriers too.
 type Router struct {
 	layout           Layout
 	inboxes          Inboxes
 	loopBatches      []*Batch // by journal
 	coordinatorBatch *Batch
-	hasBarrier       bool // coordinatorBatch is a barrier
+	hasBarrier       bool // later requests must not overtake coordinatorBatch
 	// pendingRequests and pendingBytes count what was added since the last Submit.
 	pendingRequests, pendingBytes int
 }

@@ -10,16 +10,18 @@ import (
 type Owner uint8
 
 const (
-	// Coordinator handles metadata and membership. It also refuses every operation that the table does not list.
+	// OwnerCoordinator is the coordinator, which handles metadata and membership. It also refuses every operation that
+	// requestRoutes does not list.
 	Coordinator Owner = iota
-	// Loop is the delivery loop of the request's partition. If the request names no partition, it is the client's home
-	// loop; see Layout.Home.
+	// OwnerLoop is the delivery loop of the request's partition. If the request names no partition, the loop is chosen
+	// by the client's id; see Layout.HomeLoop.
 	Loop
-	// PausedLoop is the client's home loop while the coordinator has paused all loops.
+	// OwnerPausedLoop is the delivery loop that Layout.HomeLoop chooses. It handles the request while the coordinator
+	// has paused all loops.
 	PausedLoop
-	// Backups is the engine's backup service.
+	// OwnerBackups is the engine's backup service.
 	Backups
-	// Node is the cluster node. A standalone broker leaves the request to the coordinator.
+	// OwnerNode is the cluster node. A standalone broker leaves the request to the coordinator.
 	Node
 )
 
@@ -33,8 +35,9 @@ type requestRoute struct {
 	// mayBeOvertaken reports whether a request changes nothing that the delivery loops depend on, so that later
 	// requests may overtake it.
 	mayBeOvertaken func(payload []byte) bool
-	// followerMayServe reports whether a node that does not lead may serve a request. Except with QUERY and ROUTE, the
-	// request must ask for that explicitly, because clients rely on a follower's refusal to find the leader.
+	// followerMayServe reports whether a node that does not lead may serve a request. A follower may serve any QUERY
+	// or ROUTE. Any other request must explicitly accept a follower, because clients rely on a follower's refusal to
+	// find the leader.
 	followerMayServe func(payload []byte) bool
 }
 
@@ -72,7 +75,7 @@ var requestRoutes = [256]requestRoute{
 // OwnerOf returns the part that handles op.
 func OwnerOf(op protocol.Op) Owner { return requestRoutes[op].owner }
 
-// IsRead reports whether a node that does not lead may serve a request.
+// FollowerMayServe reports whether a node that does not lead may serve a request.
 func IsRead(op protocol.Op, payload []byte) bool {
 	read := requestRoutes[op].followerMayServe
 	return read != nil && read(payload)
@@ -84,10 +87,10 @@ type Layout struct {
 	Place    Placement
 }
 
-// Home returns the loop for a client's requests that name no partition.
+// HomeLoop returns the index of the delivery loop that handles those of a client's requests that name no partition.
 func (l Layout) Home(c Client) int { return int(c.ID() % uint64(l.Journals)) }
 
-// LoopOf returns the loop for a request whose owner is Loop or PausedLoop. Validation is left to that loop.
+// LoopOf returns the loop for a request whose owner is OwnerLoop or OwnerPausedLoop. Validation is left to that loop.
 func (l Layout) LoopOf(c Client, op protocol.Op, payload []byte) int {
 	switch r := &requestRoutes[op]; {
 	case r.partitionOffset == 0:

@@ -32,9 +32,9 @@ func (p RouteView) ReplicaGroups() []protocol.Share {
 	return ShareHolders(p.Routes)
 }
 
-// Spans reports whether other replica groups may hold parts of a topic. That is true of a spread topic, and of every
-// dead-letter topic if any topic is spread. For the name "", it reports whether any topic is spread. It is always false
-// if this group was restored from another group's backup.
+// Spans reports whether other replica groups may hold parts of a topic. That is true of a spread topic. It is also true
+// of every dead-letter topic, as long as at least one spread topic exists. For the name "", it reports whether any
+// topic is spread. It is always false if this group was restored from another group's backup.
 func (p RouteView) Spans(topic string) bool {
 	if p.restoredFromBackup {
 		return false
@@ -57,7 +57,8 @@ func (p RouteView) FirstPartitions() map[uint16]int {
 	return first
 }
 
-// ShareHolders returns the replica groups that hold a share of an active route; see protocol.RouteResult.Groups.
+// PlacementHolders returns the replica groups that hold a placement of an active spread topic; see
+// protocol.RouteResult.Groups.
 func ShareHolders(routes metadata.RouteTable) []protocol.Share {
 	groups := map[string]protocol.Share{}
 	for _, r := range routes {

@@ -14,10 +14,11 @@ type ShardStats struct {
 	Rounds, Records, RoundBytes uint64
 	// HeldRounds counts the rounds that had only ACKs and were held open to share a flush with the next publish.
 	HeldRounds uint64
-	// WrittenOnceBytes counts the bytes of records that became part of a segment without being written a second time.
+	// WrittenOnceBytes counts the bytes of records that needed no writeback, because the file to which they were first
+	// written became a segment.
 	WrittenOnceBytes uint64
-	// Duplicates and Refused count the duplicate and the refused publishes. Evicted counts the producer windows that
-	// were dropped to save memory.
+	// Duplicates and Refused count the duplicate and the refused publishes. Evicted counts how often a producer's
+	// deduplication state for a partition was dropped to save memory.
 	Duplicates, Refused, Evicted uint64
 	// QueuedBytes is the size of the publishes that wait for the shard. PendingBytes is the size of the committed
 	// records that wait for writeback. MemoryBytes is the off-heap memory in use. FreeBytes is the free space on the
@@ -39,7 +40,7 @@ type ShardStats struct {
 // ReplicaStats is a node's progress with one log, as the leader sees it.
 type ReplicaStats struct {
 	Node replica.NodeID
-	// Pace is about how long a sealed round takes to reach the node's disk, or 0 if unknown.
+	// Pace is about how long a round takes from its submission until it is on the node's disk, or 0 if unknown.
 	Pace time.Duration
 	// LagBytes is the size of the rounds that the node has not acknowledged. It is 0 for the leader.
 	LagBytes uint64

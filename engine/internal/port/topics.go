@@ -15,7 +15,7 @@ type Topics struct {
 }
 
 // NewTopics returns a Topics with an empty registry. clusterID returns this replica group's id, and may be called on
-// any goroutine. freedAt returns when a topic id was last freed, on the counter that also numbers connections.
+// any goroutine. freedAt returns the value that the connection counter had when a topic id was last freed.
 func NewTopics(clusterID func() [16]byte, freedAt func(id uint16) uint64) *Topics {
 	x := &Topics{clusterID: clusterID, idFreedSerial: freedAt}
 	x.current.Store(&Registry{})
@@ -72,14 +72,15 @@ func (x *Topics) UpdateRoute(meta *metadata.State, id uint16) {
 	x.current.Store(r)
 }
 
-// UpdateKafkaHome replaces the registry with one that has the replica group's current part in a Kafka cluster.
+// UpdateKafkaHome replaces the registry with one that has the replica group's current role, home or secondary, in a
+// Kafka cluster.
 func (x *Topics) UpdateKafkaHome(meta *metadata.State) {
 	r := new(*x.Registry())
 	r.kafkaHome = meta.KafkaHome()
 	x.current.Store(r)
 }
 
-// Describe builds the Topic with the given id from meta. It returns nil if there is no such topic.
+// BuildTopic builds the Topic with the given id from meta. It returns nil if there is no such topic.
 func (x *Topics) Describe(meta *metadata.State, id uint16) *Topic {
 	t := meta.Topic(id)
 	if t == nil {

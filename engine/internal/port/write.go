@@ -8,24 +8,24 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Write changes the keyed tables of a journal's ledger and appends messages to that journal's partitions. It is stored
-// in one round, so it is atomic across crashes and elections. From its proposal until Done it belongs to the journal,
-// as does the memory that its messages alias.
+// Write is an atomic update of one journal. It changes the key-value tables in the journal's ledger, and appends
+// messages to that journal's partitions. It is stored in one round, so a crash or an election keeps all of it or none.
+// From the proposal until Done is called, the journal owns the Write and the memory that its messages point to.
 type Write struct {
 	// Changes are the changes to the ledger's tables. There must be at least one.
 	Changes  ledger.Changes
 	Messages []WriteMessage
 	Stamps   []Stamp
-	// Essential marks a write that is accepted even on a nearly full disk, as ACKs are. Such a write must be small and
-	// have no messages.
+	// AllowOnFullDisk marks a write that is accepted even on a nearly full disk, as ACKs are. Such a write must be
+	// small and have no messages.
 	Essential bool
-	// Reclaims marks a write by a task that frees more disk space than it uses, such as compaction. Such a write may
-	// use half of the disk's reserve.
+	// ReclaimsSpace marks a write by a task that frees more disk space than it uses, such as compaction. Such a write
+	// may use half of the disk's reserve.
 	Reclaims bool
 	// Done is called on the delivery loop: with nil once the write is committed and applied, or with the reason why
 	// none of it was stored.
 	Done func(*Refusal)
-	// Stalled, if set, is called on the loop when the write cannot commit for now, so that waiting requests can get a
+	// OnStalled, if set, is called on the loop when the write cannot commit for now, so that waiting requests can get a
 	// response. Done may still follow.
 	Stalled func(code protocol.ErrorCode, text string)
 
@@ -33,8 +33,8 @@ type Write struct {
 	onRefused  func(*Write, *Refusal)
 }
 
-// WriteThen proposes w and calls then with the outcome. If propose refuses w, then is called before WriteThen returns.
-// WriteThen overwrites w.Done.
+// ProposeThen proposes w, and reports the outcome to the callback named then. If propose refuses w, the callback runs
+// before ProposeThen returns. ProposeThen overwrites w.Done.
 func WriteThen(propose func(*Write) *Refusal, w *Write, then func(error)) {
 	w.Done = func(r *Refusal) {
 		if r != nil {
@@ -54,35 +54,36 @@ type WriteMessage struct {
 	Topic, Partition uint16
 	Incarnation      uint64
 	Record           wal.Record
-	// SequenceAt, unless 0, is the offset in Changes.Bytes at which the journal writes the record's sequence, as a
+	// SequenceOffset, unless 0, is the offset in Changes.Bytes at which the journal writes the record's sequence, as a
 	// big-endian u64.
 	SequenceAt int
-	// DueAt is like SequenceAt, for the time at which the message is due, in Unix milliseconds.
+	// DueTimeOffset is the offset in Changes.Bytes at which the journal writes the message's due time, in Unix
+	// milliseconds, as a big-endian u64. 0 means that the due time is not written.
 	DueAt int
 	// DueMs, unless 0, is the due time from which Record.DelayMs was computed.
 	DueMs uint64
 }
 
-// Prepare is called by the loop that proposes w. It sets the proposal number and the callback that Refuse calls.
+// SetProposal is called by the loop that proposes w. It sets the proposal number and the callback that Refuse calls.
 func (w *Write) Prepare(proposal uint64, refused func(*Write, *Refusal)) {
 	w.proposalID, w.onRefused = proposal, refused
 }
 
-// Proposal returns the number that the write's ledger record carries as its producer sequence.
+// ProposalID returns the number that the write's ledger record carries as its producer sequence.
 func (w *Write) Proposal() uint64 { return w.proposalID }
 
-// Refuse returns a write that the journal did not store to its proposer. Any goroutine may call it.
+// Refuse tells the write's proposer that the journal did not store it, for the reason r. Any goroutine may call it.
 func (w *Write) Refuse(r *Refusal) { w.onRefused(w, r) }
 
 // Refusal says why a Write was not stored.
 type Refusal struct {
 	Code protocol.ErrorCode
 	Text string
-	// Message is the index of the message whose partition is the cause, or -1.
+	// MessageIndex is the index of the message whose partition is the cause, or -1.
 	Message int
 }
 
-// Refused returns a refusal that no single message caused.
+// NewRefusal returns a refusal that no single message caused.
 func Refused(code protocol.ErrorCode, text string) *Refusal { return &Refusal{code, text, -1} }
 
 // Error returns the text.

@@ -52,10 +52,10 @@ type Window struct {
 	key             Key
 	lastProducerSeq uint64        // highest producer_seq accepted
 	runs            []sequenceRun // oldest first
-	// sendsBatches is set if the producer may send batches. The window then spans protocol.ProducerWindow runs instead
-	// of that many messages.
+	// sendsBatches is set if the producer may send batches. The window's size, protocol.ProducerWindow, then counts
+	// entries of runs instead of messages.
 	sendsBatches bool
-	// lastRestoredProducerSeq is the highest producer_seq that came from a snapshot.
+	// lastSnapshotProducerSeq is the highest producer_seq that came from a snapshot.
 	lastRestoredProducerSeq uint64
 	// previousEpochRuns has the committed runs of the producer's previous epoch. They are kept until the current epoch
 	// has a committed batch, because the current epoch may be rolled back until then.
@@ -77,7 +77,8 @@ const (
 	Fenced                   // from an older epoch of the producer
 )
 
-// The estimated memory use of a window and of a run, and the limit for all windows of a shard, in bytes.
+// bytesPerWindow and bytesPerRun are the estimated memory use of a Window and of a sequenceRun. MaxDedupBytes limits
+// the total for a shard.
 const (
 	bytesPerWindow = 160
 	bytesPerRun    = 24
@@ -92,20 +93,20 @@ type Dedup struct {
 	windows map[Key]*Window
 	// lru.next is the most recently used window, lru.prev the least.
 	lru Window
-	// lastShortened marks how far evict has shortened windows to save memory. That window and all less recently used
-	// ones are already shortened. It is &lru if no window is.
+	// lastShortened is the most recently used of the windows that evict has shortened to save memory. All less recently
+	// used windows are shortened too. It is &lru if no window is shortened.
 	lastShortened *Window
 	usedBytes     int64
 	limitBytes    int64
-	// Committed returns a partition's last committed sequence. If it is nil, everything counts as committed.
+	// LastCommittedSeq returns a partition's last committed sequence. If it is nil, everything counts as committed.
 	Committed func(wal.StreamID) wal.Sequence
-	// Evicted counts windows dropped to stay within the limit.
+	// EvictedWindows counts windows dropped to stay within the limit.
 	Evicted uint64
 	// freeList holds windows of dropped producers for reuse.
 	freeList *Window
 }
 
-// NewDedup returns an empty Dedup that uses about limit bytes at most.
+// NewDedup returns an empty Dedup whose memory use is bounded by limit, an approximate number of bytes.
 func NewDedup(limit int64) *Dedup {
 	d := &Dedup{windows: make(map[Key]*Window), limitBytes: limit}
 	d.lru.prev, d.lru.next, d.lastShortened = &d.lru, &d.lru, &d.lru
@@ -231,7 +232,7 @@ func (d *Dedup) trimWindow(w *Window) {
 		drop++
 	}
 	if d.Committed != nil {
-		// Keep the newest committed run, or a snapshot would omit the producer.
+		// Keep the newest committed run. Without it, a snapshot would omit the producer.
 		for limit := d.Committed(w.key.Stream); drop > 0 && w.runs[drop].seq > limit; drop-- {
 		}
 	}
@@ -300,7 +301,8 @@ func (d *Dedup) dropWindow(w *Window) {
 }
 
 // evict frees memory until the Dedup is within its limit. It shortens windows, least recently used first, and drops
-// them only if that is not enough. It never changes the window keep. committed is as in Dedup.Committed.
+// them only if that is not enough. The parameter keep is a window that must not be changed. committed returns a
+// partition's last committed sequence, and may be nil.
 func (d *Dedup) evict(keep *Window, committed func(wal.StreamID) wal.Sequence) {
 	for d.usedBytes > d.limitBytes {
 		if w := d.lastShortened.prev; w != &d.lru && w != keep {
@@ -317,9 +319,9 @@ func (d *Dedup) evict(keep *Window, committed func(wal.StreamID) wal.Sequence) {
 	}
 }
 
-// shortenWindow keeps only the newest committed run of w and the runs after it; a Kafka producer also keeps the runs of
-// its recent batches. That is enough for the producer to continue. If it resends an earlier message, that message is
-// known to be old and may be treated as stored.
+// shortenWindow saves memory by dropping the entries of w.runs that precede the newest committed one. For a Kafka
+// producer it also keeps the entries of the recent batches. What remains is enough for the producer to continue. If it
+// resends an earlier message, that message is known to be old and may be treated as stored.
 func (d *Dedup) shortenWindow(w *Window, committed func(wal.StreamID) wal.Sequence) {
 	i := len(w.runs) - 1
 	if committed != nil {
@@ -374,7 +376,7 @@ func (d *Dedup) Replay(stream wal.StreamID, r *wal.Record) {
 }
 
 // Snapshot encodes the committed part of every window. committed returns a partition's last committed sequence. The
-// least recently used window comes first, so that Restore rebuilds the same order of use.
+// least recently used window comes first, so that LoadSnapshot rebuilds the same order of use.
 func (d *Dedup) Snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
 	out := dedupsnap.Append(make([]byte, 0, d.usedBytes)) // an estimate of the size
 	var s dedupsnap.Window
@@ -396,7 +398,7 @@ func (d *Dedup) Snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
 	return out
 }
 
-// Restore adds the windows of a snapshot to an empty Dedup. It refuses anything that Snapshot cannot have written.
+// LoadSnapshot adds the windows of a snapshot to an empty Dedup. It refuses anything that Snapshot cannot have written.
 func (d *Dedup) Restore(b []byte) error {
 	return dedupsnap.Decode(b, func(s *dedupsnap.Window) error {
 		key := Key{
@@ -407,7 +409,7 @@ func (d *Dedup) Restore(b []byte) error {
 			return fmt.Errorf("producer deduplication state: %v appears twice", s)
 		}
 		w := d.addWindow(key)
-		w.sendsBatches = true // snapshots do not store this, so keep the larger window
+		w.sendsBatches = true // snapshots omit this flag; true keeps more history
 		for _, r := range s.Runs {
 			w.runs = append(w.runs,
 				sequenceRun{producerSeq: r.ProducerSeq, seq: wal.Sequence(r.Sequence), count: r.Count})

@@ -20,17 +20,17 @@ const (
 	KafkaBit = 1 << 63
 )
 
-// Position is where a Kafka producer says that its batch begins.
+// KafkaPosition is where a Kafka producer says that its batch begins.
 type Position struct {
 	Epoch    uint16
 	Sequence uint32
 }
 
-// CheckEpoch is CheckBatch under Kafka's rules. It also returns the batch's producer_seq.
+// CheckKafkaBatch is CheckBatch under Kafka's rules. It also returns the batch's producer_seq.
 //
 // An unknown producer may start at any sequence, and a new epoch must start at 0. A batch is a Duplicate if it has the
 // epoch, first sequence and count of one of the last five batches. A batch from an older epoch is Fenced, and any other
-// batch that is not the next one is a Gap. The caller must verify a Duplicate as Window.Doubt describes.
+// batch that is not the next one is a Gap. The caller must verify a Duplicate as Window.ChecksForDuplicate describes.
 func (d *Dedup) CheckEpoch(
 	hint *Window, key Key, at Position, count uint64,
 ) (w *Window, v Verdict, seq wal.Sequence, pseq uint64) {
@@ -60,16 +60,16 @@ func (d *Dedup) CheckEpoch(
 // Span is a range of a partition's sequences, both ends included.
 type Span struct{ First, Last uint64 }
 
-// Doubt describes what the caller must verify in the stored records before it accepts a batch as a duplicate. It arises
-// because runs from a snapshot do not show where batches begin. A stored batch of the same length must begin at the
-// duplicate's sequence, and Spans must hold at most Batches batches from that sequence on. If Spans is empty, there is
-// nothing to verify.
+// Doubt describes what the caller must verify in the stored records before it accepts a batch as a duplicate. The
+// checks are needed because a snapshot does not record where batches begin. First, a stored batch of the same length
+// must begin at the duplicate's sequence. Second, the number of batches in Spans, from that sequence on, must not
+// exceed the field Batches. If Spans is empty, there is nothing to verify.
 type Doubt struct {
 	Spans   []Span
 	Batches int
 }
 
-// Doubt returns what remains to be verified about the duplicate that CheckEpoch found at pseq.
+// ChecksForDuplicate returns what remains to be verified about the duplicate that CheckKafkaBatch found at pseq.
 func (w *Window) Doubt(pseq uint64) Doubt {
 	doubt := Doubt{Batches: kafkaRecentBatches}
 	for _, r := range w.recentRuns() {
@@ -93,7 +93,8 @@ func (w *Window) mayHoldSeveralBatches(r sequenceRun) bool {
 	return r.producerSeq <= w.lastRestoredProducerSeq && r.count > 1
 }
 
-// needsRunPerBatch reports whether the producer may be a Kafka producer, whose recent batches need a run each.
+// needsRunPerBatch reports whether the producer may be a Kafka producer, whose recent batches each need their own entry
+// in w.runs.
 func (w *Window) needsRunPerBatch() bool { return w.sendsBatches && w.key.Producer&KafkaBit != 0 }
 
 // appendRun adds a run and merges adjacent ones if it can. It returns the change in the number of runs, 0 or 1.
@@ -111,8 +112,9 @@ func (w *Window) appendRun(next sequenceRun) int64 {
 	return 0
 }
 
-// committedRuns returns the runs that apply if only the sequences up to limit are committed. Until the first batch of
-// the current epoch commits, those are the previous epoch's runs. The last runs returned may extend beyond limit.
+// committedRuns returns the runs that a snapshot should use. limit is the partition's last committed sequence. Until
+// the first batch of the current epoch commits, those are the previous epoch's runs. The last runs returned may extend
+// beyond limit.
 func (w *Window) committedRuns(limit wal.Sequence) []sequenceRun {
 	if w.runs[0].seq > limit {
 		return w.previousEpochRuns
@@ -120,8 +122,8 @@ func (w *Window) committedRuns(limit wal.Sequence) []sequenceRun {
 	return w.runs
 }
 
-// KafkaProducers returns the sorted ids, without KafkaBit, of the producers that have a window in a topic. Some may be
-// native producers.
+// KafkaProducerIDs returns the sorted ids, without KafkaBit, of the producers that have a window in a topic. Some may
+// be native producers.
 func (d *Dedup) KafkaProducers(topic uint16) (ids []int64) {
 	for w := d.lru.next; w != &d.lru; w = w.next {
 		if w.key.Stream.Topic == topic && w.key.Producer&KafkaBit != 0 {

@@ -6,18 +6,19 @@ import (
 )
 
 // Restoring a backup loses the batches that were stored after the backup, so a running Kafka producer seems to skip
-// sequences. Its next batch would be refused, which clients may treat as fatal. The restore therefore adds a mark to
-// each partition: the last sequence in any of its Kafka producers' windows. A producer that has stored nothing after
-// the mark may skip ahead once.
+// sequences. Its next batch would be refused, which clients may treat as fatal. The restore therefore adds a "restore
+// mark" to each partition: the highest sequence that its Kafka producers had stored before the backup. A producer that
+// has stored nothing after the mark may skip ahead once.
 //
 // The mark is stored as a window with the producer id restoreMarkProducerID. It is therefore saved, copied to followers
 // and dropped with its topic like any other window, and a release that does not know about marks ignores it. The mark
 // starts as more recently used than the restored windows, so that they are evicted before it.
 
-// restoreMarkProducerID is the producer id of the mark. No real producer has it.
+// restoreMarkProducerID is the producer id under which a partition's restore mark is stored. No real producer has it.
 const restoreMarkProducerID = 0
 
-// MarkRestored returns a backup's snapshot with a mark in every partition that may have a Kafka producer.
+// AddRestoreMarks returns a copy of a backup's deduplication snapshot, with a restore mark in every partition that may
+// have a Kafka producer. The mark lets those producers skip the batches that the restore loses.
 func MarkRestored(snapshot []byte) ([]byte, error) {
 	ids, err := dedupsnap.DecodeTopicIDs(snapshot)
 	if err != nil {
@@ -51,8 +52,8 @@ func MarkRestored(snapshot []byte) ([]byte, error) {
 	return ids.Wrap(out), nil
 }
 
-// SkipLost reports whether a restore explains the Gap that CheckEpoch found at a position. If so, the batch may be
-// stored with the producer_seq pseq.
+// CheckLostToRestore reports whether the Gap that CheckKafkaBatch found is explained by batches that were lost when a
+// backup was restored. If so, the batch may be stored with the producer_seq pseq.
 func (d *Dedup) SkipLost(w *Window, at Position) (pseq uint64, ok bool) {
 	mark := d.windows[Key{Stream: w.key.Stream, Producer: restoreMarkProducerID}]
 	if mark == nil || w.runs[len(w.runs)-1].lastSequence() > mark.runs[0].seq {

@@ -51,7 +51,7 @@ func (r *DeviceRef) Stats() ring.Stats {
 	return ring.Stats{}
 }
 
-// Waiter lets synchronous code, such as recovery, block on a device.
+// DeviceWaiter lets synchronous code, such as recovery, block on a device.
 type Waiter struct{ Device }
 
 func (w Waiter) WaitOne() error {

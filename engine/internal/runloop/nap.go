@@ -2,22 +2,22 @@ package runloop
 
 import "time"
 
-// Nap models the sleep between the turns of a stepped loop, one that a simulation runs without a goroutine. The sleep
+// SimulatedSleep models the sleep between the turns of a loop that a simulation runs without a goroutine. The sleep
 // ends on any event that would wake a real loop, and also when something is queued without a wake-up.
 type Nap struct {
 	sleeping bool
 	Next     time.Duration // when the loop wants its next turn
 }
 
-// inbox is the part of an mpsc.Queue that a Nap uses.
+// inbox is the part of an mpsc.Queue that a SimulatedSleep uses.
 type inbox interface {
 	Sleep() bool
 	Asleep() bool
 	Awake()
 }
 
-// Ends reports whether the loop is due for a turn, and if so marks its inbox as awake. A turn is always due if the disk
-// has no Ready method, because only a poll can then find its completions.
+// WakeIfDue reports whether the loop is due for a turn, and if so marks its inbox as awake. A turn is always due if the
+// disk has no Ready method, because only a poll can then find its completions.
 func (z *Nap) Ends(now time.Duration, in inbox, disk Device) bool {
 	if z.sleeping && now < z.Next && in.Asleep() {
 		if disk == nil {
@@ -31,7 +31,8 @@ func (z *Nap) Ends(now time.Duration, in inbox, disk Device) bool {
 	return true
 }
 
-// Begin starts a nap after a turn. It returns false instead if the turn made progress or the inbox needs attention.
+// TryBegin starts the sleep after a turn and returns true. It returns false without sleeping if the turn made progress
+// or the inbox needs attention.
 func (z *Nap) Begin(progress bool, next time.Duration, in inbox) bool {
 	z.sleeping, z.Next = !progress && in.Sleep(), next
 	return z.sleeping

@@ -1,5 +1,5 @@
 // Package runloop holds what the engine's loops have in common. A loop owns a disk device and an inbox and works in
-// turns, either on a dedicated thread or stepped by a simulation.
+// turns, either on a dedicated thread or, in a simulation, on the simulator's thread.
 package runloop
 
 import (
@@ -21,11 +21,12 @@ type Env struct {
 	WallMs func() uint64
 	// OpenDevice opens a device for the calling goroutine.
 	OpenDevice func() (Device, error)
-	// Stepped is set in a simulation. The loops then have no goroutines, and their owner runs their turns.
+	// Simulated is set in a simulation. The loops then have no goroutines, and their owner runs their turns.
 	Stepped bool
 }
 
-// Until returns how long to sleep before the instant next. It is negative, for no limit, if next is wal.Never.
+// TimeoutUntil returns the time left until the deadline next, for use as a timeout. If next is wal.Never, the result is
+// negative, which means no timeout.
 func (e *Env) Until(next time.Duration) time.Duration {
 	if next == wal.Never {
 		return -1
@@ -33,14 +34,15 @@ func (e *Env) Until(next time.Duration) time.Duration {
 	return max(next-e.Now(), 0)
 }
 
-// Dedicate locks the calling goroutine to its thread, and labels it with role for profiles. It is for goroutines that
-// sleep in the kernel or own an I/O ring.
+// DedicateThread locks the calling goroutine to its thread, and labels it with role for profiles. It is for goroutines
+// that sleep in the kernel or own an I/O ring.
 func Dedicate(role string) {
 	runtime.LockOSThread()
 	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("role", role)))
 }
 
-// Await waits, during a shutdown, for a loop to close done.
+// AwaitShutdown waits until a loop closes the channel done, or ctx ends. The parameter what names the loop in the
+// error.
 func Await(ctx context.Context, done <-chan struct{}, what string) error {
 	select {
 	case <-done:

@@ -5,21 +5,22 @@ import "sync/atomic"
 // These constants limit the total bytes of the publishes that wait for one shard. A limit is checked before a publish
 // is added, so the last admitted publish may exceed it.
 const (
-	// maxQueuedBytes is the total up to which every topic is admitted. Above it, a topic is refused if it holds more
-	// than its fair share, which is maxQueuedBytes divided by the number of topics with queued publishes.
+	// maxQueuedBytes is the queue size up to which the publishes of every topic are admitted. Above it, a topic is
+	// refused if it holds more than its fair share, which is maxQueuedBytes divided by the number of topics with queued
+	// publishes.
 	maxQueuedBytes = 64 << 20
-	// maxQueuedBytesWithinFairShare is the total up to which topics within their fair share are admitted. It lets a
-	// topic that has just become busy enter a queue that other topics have filled.
+	// maxQueuedBytesWithinFairShare is the queue size up to which topics within their fair share are admitted. It lets
+	// a topic that has just become busy enter a queue that other topics have filled.
 	maxQueuedBytesWithinFairShare = 72 << 20
-	// maxQueuedBytesForLightTopics is the total up to which light topics are admitted: those that hold at most
-	// maxLightTopicBytes. It exceeds the previous limit by more than the largest publish, so busy topics cannot reach
-	// it.
+	// maxQueuedBytesForLightTopics is the queue size up to which light topics are admitted. A topic is light if it has
+	// at most maxLightTopicBytes queued. This limit exceeds maxQueuedBytesWithinFairShare by more than the largest
+	// publish, so other topics cannot fill the queue this far.
 	maxQueuedBytesForLightTopics = 96 << 20
 	maxLightTopicBytes           = 32 << 10
 )
 
-// queueUsage counts the publishes in a shard's inbox and backlog, and decides whether it admits more. Any goroutine may
-// use it.
+// queueUsage counts the publishes in a shard's inbox and backlog, and decides whether the shard accepts more. Any
+// goroutine may use it.
 type queueUsage struct {
 	// totalBytes counts a batch until its last request is handled, because its memory is held until then.
 	totalBytes   atomic.Int64
@@ -59,5 +60,5 @@ func (u *queueUsage) removeSpan(span *topicSpan) {
 	}
 }
 
-// removeBatch subtracts b from the total. The caller must first call removeSpan for each of b's spans.
+// removeBatch subtracts b from totalBytes. The caller must first call removeSpan for each element of b.spans.
 func (u *queueUsage) removeBatch(b *pubBatch) { u.totalBytes.Add(-b.queuedBytes) }

@@ -20,8 +20,8 @@ func (q *publishBacklog) addBatch(b *pubBatch) {
 	}
 }
 
-// appendOverdue appends the span that did not fit an earlier round, if there is one. It is called while the gathering
-// round is empty, so that a large publish cannot starve.
+// appendOverdueSpan appends the publishes that were too large for the space left in an earlier round, if there are any.
+// It is called while the round being filled is still empty, so that a large publish cannot starve.
 func (q *publishBacklog) appendOverdue() {
 	if span := q.Overdue(); span != nil && q.shard.publishRefusal() == nil {
 		q.appendSpan(*span, q.shard.spaceRefusal())
@@ -54,8 +54,9 @@ func (q *publishBacklog) appendPublishes() {
 	q.noteAppendedSince(before)
 }
 
-// busyTopicsMustWait reports whether topics with a backlog must pause. They pause while writeback lags, while publishes
-// are throttled for a follower's catch-up, or while light topics compete with them and the commit window is full.
+// busyTopicsMustWait reports whether topics with a backlog must pause. They pause while writeback lags, and while
+// publishes are throttled for a follower's catch-up. They also pause while too many bytes are uncommitted, but only if
+// low-traffic topics are publishing too.
 func (q *publishBacklog) busyTopicsMustWait() bool {
 	s := q.shard
 	if s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending {
@@ -64,8 +65,8 @@ func (q *publishBacklog) busyTopicsMustWait() bool {
 	return s.repl != nil && (s.repl.mustThrottlePublishes() || (q.Contended() && s.repl.commitWindowFull()))
 }
 
-// noteAppendedSince reports newly appended publishes to the round hold and to the catch-up throttle. before is the size
-// of the gathering round, in bytes, before those publishes.
+// noteAppendedSince records the time of newly appended publishes in gatheringHold, and charges their bytes to the
+// catch-up throttle. The parameter before is the size in bytes that the round had without them.
 func (q *publishBacklog) noteAppendedSince(before int) {
 	s := q.shard
 	_, after := s.journal.Gathered()
@@ -78,8 +79,9 @@ func (q *publishBacklog) noteAppendedSince(before int) {
 	}
 }
 
-// appendSpan appends the requests of the span that the queue has just returned. It returns false if one of the requests
-// has to wait. If full is not nil, new messages are refused with that error.
+// appendSpan appends the publishes in span, which must be the item that the queue has just returned. It returns false
+// if one of the requests has to wait. If the parameter full is not nil, the disk is nearly full, and new messages are
+// refused with that error.
 func (q *publishBacklog) appendSpan(span *topicSpan, full *port.Refusal) bool {
 	for b := span.batch; span.nextRequest < span.endRequest; span.nextRequest++ {
 		if !q.shard.publish(b, &b.requests[span.nextRequest], full) {
@@ -109,8 +111,8 @@ func (q *publishBacklog) refuseAll(f *port.Refusal) {
 	}
 }
 
-// finishSpan removes a span from the queue once all its requests are handled. After a batch's last span, it recycles
-// the batch.
+// finishSpan removes span from the queue once all its requests are handled. If they were the last requests of their
+// batch, it recycles the batch.
 func (q *publishBacklog) finishSpan(span *topicSpan) {
 	s, b := q.shard, span.batch
 	q.Pop()
@@ -120,7 +122,7 @@ func (q *publishBacklog) finishSpan(span *topicSpan) {
 		return
 	}
 	if s.repl != nil {
-		s.repl.progress.hasUnsealedRecords.Store(true) // must precede removeBatch; see Set.Settled
+		s.repl.progress.hasUnsealedRecords.Store(true) // must precede removeBatch; see Set.AllPublishesCommitted
 	}
 	s.queueUsage.removeBatch(b)
 	b.recycle()

@@ -5,9 +5,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Barrier returns a function with which the caller polls for the rounds that exist at the first poll, including the
-// gathering round. Each poll replies whether all those rounds have reached the coordinator and the store. The reply has
-// an error if the node cannot commit.
+// NewCommitPoller returns a function that the caller calls repeatedly to wait for commits. The first call notes the
+// newest round, even one that is still being filled. Each call replies whether all rounds up to that one have reached
+// the coordinator and the store. The reply has an error if the node cannot commit.
 func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
 	var last wal.RoundNumber
 	return func(reply func(bool, error)) {
@@ -26,8 +26,8 @@ func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
 	}
 }
 
-// Producers replies with the deduplication snapshot as of the given ends of the partitions. It fails if topic ids were
-// reused after the metadata's mutationID.
+// SnapshotProducers calls reply with a snapshot of the deduplication state. The snapshot covers each partition up to
+// its sequence in ends. ok is false if a metadata change later than mutationID has released topic ids for reuse.
 func (s *Shard) Producers(ends map[wal.StreamID]wal.Sequence, mutationID uint64, reply func(snapshot []byte, ok bool)) {
 	s.post(func() {
 		ids := dedupsnap.TopicIDs{Incarnations: s.topicRecycler.savedTopicIDs.Incarnations}
@@ -39,16 +39,17 @@ func (s *Shard) Producers(ends map[wal.StreamID]wal.Sequence, mutationID uint64,
 	})
 }
 
-// HoldTrims adds delta to the number of backups for which the stores delay trims and topic deletions.
+// AddTrimHolds adds delta to each store's count of running backups. While that count is positive, the store delays
+// trims and topic deletions.
 func (set Set) HoldTrims(delta int) {
 	for _, s := range set {
 		s.store.post(func() { s.store.heldTrims.activeBackups += delta })
 	}
 }
 
-// ReadHeld queues a read of the segments for a backup. done is called instead of req.Done. It receives the topic's
-// incarnation in the store, and whether the topic is deleted but its files are still held for backups. done returns
-// true if the caller will read again; writeback then starts at once.
+// ReadForBackup queues a read of the segments for a backup. done is called instead of req.Done. Its parameter
+// incarnation is the topic's incarnation in the store. Its parameter held is true if the topic is deleted but its files
+// are kept for backups. done returns true if the caller will read again; writeback then starts at once.
 func (s *Shard) ReadHeld(req *wal.ReadRequest, done func(incarnation uint64, held bool) (again bool)) {
 	l, topic := s.store, req.Stream.Topic
 	req.Done = func(*wal.ReadRequest) {

@@ -12,7 +12,8 @@ import (
 
 // Limits on the publishes that are queued between the event loops and a shard.
 const (
-	// A batch that reaches maxBatchBytes or maxBatchRequests goes to the shard without waiting for the end of the read.
+	// A batch that reaches maxBatchBytes or maxBatchRequests goes to the shard without waiting for the end of the
+	// socket read.
 	maxBatchBytes    = 256 << 10
 	maxBatchRequests = 4096
 	// requestOverheadBytes is the overhead in bytes that a request counts against maxQueuedBytes, in addition to its
@@ -26,8 +27,8 @@ type Batch struct {
 	readAt time.Duration // when its oldest publish was read, or 0
 }
 
-// Backdate records that the next publish was read from its socket at the given earlier time, so that its measured
-// latency starts there.
+// BackdateReadTime records that the next publish was read from its socket at the given earlier time, so that its
+// measured latency starts there.
 func (b *Batch) Backdate(read time.Duration) {
 	if b.readAt == 0 || read < b.readAt {
 		b.readAt = read
@@ -41,8 +42,9 @@ func (b *Batch) ensurePubs() *pubBatch {
 	return b.pubs
 }
 
-// Publish adds a PUB, or a PUB_BATCH whose batch is p.Value, to b. The request must have passed Admit. If own is nil,
-// the key and value are copied. Otherwise they must stay valid until the shard releases own.
+// AddPublish adds a PUB or PUB_BATCH request to b. For a PUB_BATCH, p.Value is the encoded batch. The request must have
+// passed CheckAdmission. If the parameter own is nil, the key and value are copied. Otherwise they must stay valid
+// until the shard releases own.
 func (s *Shard) Publish(
 	b *Batch, c port.Client, req uint64, op protocol.Op, t *port.Topic, partition uint16, p *protocol.Pub,
 	own port.Releaser,
@@ -72,8 +74,8 @@ func (s *Shard) Publish(
 	s.enqueue(b, &r, len(p.Key)+len(p.Value))
 }
 
-// Append adds the request a to b, or refuses the request if the shard accepts no writes. It does not enforce the
-// queue's size limit; callers check that with Congested.
+// AddAppend adds a port.Append to the batch b, or refuses it if the shard accepts no writes. It does not enforce the
+// queue's size limit; callers check that with QueueTooFull.
 func (s *Shard) Append(b *Batch, a *port.Append) {
 	if code, text := s.checkWritable(); code != 0 {
 		refuseAppend(a, code, text, false)
@@ -94,7 +96,8 @@ func (s *Shard) Append(b *Batch, a *port.Append) {
 	s.enqueue(b, &r, len(a.Batch))
 }
 
-// enqueue adds the request r to b, and flushes b if it is full. size is the bytes of the request's key and value.
+// enqueue adds the request r to b, and submits b to the shard if b is full. size is the length of the request's key
+// plus its value.
 func (s *Shard) enqueue(b *Batch, r *pubRequest, size int) {
 	pubs := b.ensurePubs()
 	if b.readAt == 0 {
@@ -106,8 +109,8 @@ func (s *Shard) enqueue(b *Batch, r *pubRequest, size int) {
 	}
 }
 
-// Flush hands b's publishes to the shard. If it reports inline, the shard was not woken, and the caller must call
-// Set.RunInline soon.
+// SubmitBatch hands b's publishes to the shard. If the result inline is true, the shard was not woken, and the caller
+// must call Set.RunInline soon.
 func (s *Shard) Flush(b *Batch) (inline bool) {
 	pubs, read := b.pubs, b.readAt
 	*b = Batch{}
@@ -124,7 +127,7 @@ func (s *Shard) Flush(b *Batch) (inline bool) {
 	return inline
 }
 
-// Congested reports whether the shard's queue is too full for a topic's publish of size bytes.
+// QueueTooFull reports whether the shard's queue is too full for a topic's publish of size bytes.
 func (s *Shard) Congested(topic uint16, size int) bool { return !s.queueUsage.admits(topic, size) }
 
 // QueuedBytes returns the bytes of a topic's publishes that wait for the shard.
@@ -132,7 +135,8 @@ func (s *Shard) QueuedBytes(topic uint16) uint64 {
 	return uint64(s.queueUsage.topicBytes[topic].Load())
 }
 
-// Admit returns why a topic's publish of size bytes may not be queued now, or 0.
+// CheckAdmission returns the error code and text with which a publish of size bytes to the topic must be refused now.
+// The code is 0 if the publish may be queued.
 func (s *Shard) Admit(topic uint16, size int) (protocol.ErrorCode, string) {
 	code, text := s.checkWritable()
 	if code == 0 && s.Congested(topic, size) {
@@ -142,8 +146,8 @@ func (s *Shard) Admit(topic uint16, size int) (protocol.ErrorCode, string) {
 	return code, text
 }
 
-// checkWritable returns why the shard accepts no publishes, or 0. Unlike Admit, it ignores the queue's size limit. It
-// counts each refusal in the statistics.
+// checkWritable returns an error code and text if the shard accepts no publishes, and otherwise the code 0. Unlike
+// CheckAdmission, it ignores the queue's size limit. It counts each refusal in the statistics.
 func (s *Shard) checkWritable() (protocol.ErrorCode, string) {
 	f := s.failure.Load()
 	if f == nil {
@@ -156,7 +160,7 @@ func (s *Shard) checkWritable() (protocol.ErrorCode, string) {
 	return 0, ""
 }
 
-// ReadOnly returns the refusal for publishes while the cluster cannot commit, or nil.
+// ReadOnlyRefusal returns the refusal for publishes while the cluster cannot commit, or nil.
 func (s *Shard) ReadOnly() *port.Refusal {
 	if s.repl == nil {
 		return nil
@@ -167,7 +171,7 @@ func (s *Shard) ReadOnly() *port.Refusal {
 // pubRequest is one publish on its way to its shard. Key and value are in the batch's data or in a zeroCopyPublish.
 type pubRequest struct {
 	client        port.Client
-	appendReq     *port.Append // set by Shard.Append; replaces client, key and value
+	appendReq     *port.Append // set by Shard.AddAppend; replaces client, key and value
 	requestID     uint64
 	producerID    uint64
 	producerSeq   uint64
@@ -204,7 +208,8 @@ type pubBatch struct {
 	unfinishedSpans   int
 }
 
-// topicSpan is a sequence of requests of one topic in a batch. It is the unit that the backlog schedules.
+// topicRequestSpan is a series of consecutive requests in a batch that all go to one topic. It is the unit that the
+// backlog schedules.
 type topicSpan struct {
 	batch *pubBatch
 	// batch.requests[nextRequest:endRequest] are the span's requests that are not handled yet.
@@ -213,9 +218,9 @@ type topicSpan struct {
 	topic                   uint16
 }
 
-// add appends a request that counts as size bytes, and assigns it to a span. A topic's span keeps growing until it
-// exceeds lightBytes, so that the scheduler does not mistake the start of a burst for light traffic. A request above
-// lightBytes gets its own span, because it may need a whole round.
+// add appends a request that counts as size bytes. Consecutive requests for one topic are grouped in one element of
+// b.spans until it exceeds lightBytes, so that the scheduler does not mistake the start of a burst for light traffic. A
+// request above lightBytes gets its own element, because it may need a whole round.
 func (b *pubBatch) add(r *pubRequest, size, lightBytes int) {
 	last := len(b.spans) - 1
 	if last < 0 || b.spans[last].topic != r.topic || max(int(b.spans[last].queuedBytes), size) > lightBytes {

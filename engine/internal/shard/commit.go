@@ -17,7 +17,7 @@ import (
 // The requests' first messages have consecutive sequences, starting at firstSeq.
 type pendingResponse struct {
 	client         port.Client
-	appendReq      *port.Append // set by Shard.Append; replaces client
+	appendReq      *port.Append // set by Shard.AddAppend; replaces client
 	part           *partition
 	firstRequestID uint64
 	firstSeq       wal.Sequence
@@ -27,8 +27,8 @@ type pendingResponse struct {
 	durability     protocol.Durability
 }
 
-// pendingRound is a round that is gathering (being filled) or in flight (sealed, but not yet handed over), with the
-// responses to send when it commits.
+// pendingRound holds the responses to send when a round commits. The round is either gathering (being filled) or in
+// flight (submitted to the disk, but not yet passed to the coordinator and the store).
 type pendingRound struct {
 	number    wal.RoundNumber
 	responses []pendingResponse
@@ -36,7 +36,8 @@ type pendingRound struct {
 	repl      replicaRound // used only in a cluster
 }
 
-// submitRounds submits the gathering round, or a follower's received rounds, as far as the disk accepts them.
+// submitRounds starts the write of the round being filled, if the disk can take it. On a follower it starts the writes
+// of the rounds that were received from the leader.
 func (s *Shard) submitRounds() {
 	if s.repl != nil {
 		s.repl.turn()
@@ -47,8 +48,8 @@ func (s *Shard) submitRounds() {
 	}
 }
 
-// maybeHoldRound decides whether the gathering round, which has records and could be sealed, waits for the next
-// publish.
+// maybeHoldRound decides whether to delay the write of the current round until the next publish joins it, and returns
+// true if so. records is the number of records in that round.
 func (s *Shard) maybeHoldRound(records int) bool {
 	h := &s.gatheringHold
 	began := !h.holding
@@ -60,9 +61,9 @@ func (s *Shard) maybeHoldRound(records int) bool {
 	return h.holding
 }
 
-// submitNextIfLarge submits the gathering round if it is large. It is called when the previous round is flushed, before
-// that round's responses are sent. Otherwise the disk would be idle for a sixth of the time under load. A small round
-// is not submitted here, because its synchronous write would delay those responses.
+// submitNextRoundIfLarge starts the write of the round being filled, if that round is large. It is called when the
+// previous round is flushed, before that round's responses are sent. Otherwise the disk would be idle for a sixth of
+// the time under load. A small round is not submitted here, because its synchronous write would delay those responses.
 func (s *Shard) submitNextIfLarge() {
 	if _, bytes := s.journal.Gathered(); bytes > wal.DefaultInlineRoundBytes {
 		s.submitRounds()
@@ -85,7 +86,8 @@ func (s *Shard) sealGatheringRound() {
 	}
 }
 
-// handleAppendError fails the shard, unless the append only has to wait for the next round, journal space or memory.
+// handleAppendError handles an error from appending to the journal. If the round is full, or journal space or memory is
+// short, the append can be retried later. Any other error stops the shard.
 func (s *Shard) handleAppendError(err error) {
 	if errors.Is(err, wal.ErrRoundFull) || errors.Is(err, wal.ErrJournalFull) || errors.Is(err, wal.ErrNoMemory) {
 		s.requestSpaceOrMemory(err)
@@ -127,7 +129,7 @@ func (s *Shard) recordWriteTime(r *wal.Round) {
 	}
 }
 
-// onRoundFlushed is called in round order when a round has reached the disk. It takes over the reference to r.
+// onRoundFlushed is called in round order when a round has reached the disk. It takes over the caller's reference to r.
 func (s *Shard) onRoundFlushed(r *wal.Round, err error) {
 	s.recordWriteTime(r)
 	if s.repl != nil {
@@ -190,8 +192,8 @@ func (s *Shard) markCommitted(r *wal.Round) {
 	}
 }
 
-// handOverRound hands a committed and flushed round, with its reference, to the coordinator and the store. It reports
-// whether the coordinator must be woken at once, because someone waits for the round.
+// handOverRound passes a committed and flushed round to the coordinator and the store, and takes over the caller's
+// reference to it. It reports whether the coordinator must be woken at once, because someone waits for the round.
 func (s *Shard) handOverRound(r *wal.Round) (urgent bool) {
 	if r.Number > s.journal.Flushed() {
 		invariant.Fail("shard.handover_after_flush", "shard", s.id, "round", r.Number, "flushed", s.journal.Flushed())
@@ -202,7 +204,7 @@ func (s *Shard) handOverRound(r *wal.Round) (urgent bool) {
 	return urgent
 }
 
-// sendToStore hands a committed and flushed round, with its reference, to the store.
+// sendToStore passes a committed and flushed round to the store, which takes over the caller's reference to it.
 func (s *Shard) sendToStore(r *wal.Round) {
 	s.stats.Rounds.Add(1)
 	s.stats.Records.Add(uint64(r.Records()))
@@ -219,8 +221,9 @@ func (s *Shard) sendToStore(r *wal.Round) {
 	s.store.addRound(r)
 }
 
-// scheduleWakeups is called after committed rounds have been handed over. It wakes the coordinator at once if they are
-// urgent. Other wake-ups are batched until wakeAfterHandedOverBytes have been handed over or maxWakeDelay has passed.
+// scheduleWakeups wakes the coordinator and the store, now or later, for committed rounds that were just queued for
+// them. bytes is the size of those rounds. If urgent is set, the coordinator is woken at once. Other wake-ups are
+// batched until wakeAfterHandedOverBytes have been handed over or maxWakeDelay has passed.
 func (s *Shard) scheduleWakeups(bytes int, urgent bool) {
 	switch {
 	case urgent && s.inline.turnRunning.Load():
@@ -252,7 +255,8 @@ func (s *Shard) recycleResponses(pending *pendingRound) {
 	pending.responses = nil
 }
 
-// okResponseBatch gathers the OKs for a client's consecutive requests, because each call locks the client's queue.
+// okResponseBatch gathers the OKs for a client's consecutive requests, so that passing them to the client takes its
+// lock only once.
 type okResponseBatch struct {
 	client                       port.Client
 	firstRequestID, endRequestID uint64 // frames responds to these requests; the end is exclusive
@@ -284,8 +288,8 @@ func (s *Shard) respondLocalDurability(e *pendingRound) {
 	e.responses = rest
 }
 
-// respondOK queues the OKs that the response stands for. They reach the client no later than the next flushClients,
-// unless heldTxnAppends delays them.
+// respondOK queues an OK for each request that a pendingResponse covers. They reach the client no later than the next
+// flushClients, unless heldTxnAppends delays them.
 func (s *Shard) respondOK(a *pendingResponse) {
 	if a.appendReq != nil {
 		if !s.heldTxnAppends.maybeHold(s, a) {
@@ -332,8 +336,8 @@ func reportedDurability(asked protocol.Durability) protocol.Durability {
 	return asked
 }
 
-// markForFlush adds a client to the list that flushClients flushes. It avoids a duplicate entry only if the client is
-// the last one in the list, which is the common case.
+// markClientForFlush adds a client to the list that flushClients flushes. It avoids a duplicate entry only if the
+// client is the last one in the list, which is the common case.
 func (s *Shard) markForFlush(c port.Client) {
 	if n := len(s.clientsToFlush); n > 0 && s.clientsToFlush[n-1] == c {
 		return

@@ -5,9 +5,10 @@
 // Each shard has two loops. The shard's own loop holds the journal, the sequences, the producer windows and, in a
 // cluster, the replicated log. The store loop holds the segments and works off the commit path.
 //
-// The engine calls New for each shard, then Open, Restore, DropDeleted, and Raise or Join. Finally it calls Set.Start.
-// From then on any goroutine may call the other methods. Those methods read atomics or post to a loop's inbox, and
-// never wait for the loop. Callbacks run on the loop and must not block.
+// The engine calls New for each shard, then Open, InitFromRecovery and MarkDeletedTopics, and then either
+// RaiseNextSequence or JoinCluster. Finally it calls Set.Start. From then on any goroutine may call the other methods.
+// Those methods read atomics or post to a loop's inbox, and never wait for the loop. Callbacks run on the loop and must
+// not block.
 package shard
 
 import (
@@ -24,38 +25,39 @@ import (
 // Config is shared by the shards of one engine. Its exported fields are immutable.
 type Config struct {
 	runloop.Env
-	// Pin binds each shard's thread to a CPU.
+	// PinThreads binds each shard's thread to a CPU.
 	Pin bool
-	// Paced is set if a commit interval, a minimum time between inline commits, is configured. The caller passes the
-	// interval itself to Set.RunInline.
+	// HasCommitInterval is set if a minimum time is configured between the commits that event loops run on their own
+	// threads. The caller passes the interval itself to Set.RunInline.
 	Paced bool
-	// SpaceReserve is how many bytes of the disk must stay free when publishes are accepted.
+	// DiskReserveBytes is how many bytes of the disk must stay free when publishes are accepted.
 	SpaceReserve int64
-	// MaxPending is how many committed bytes may wait for writeback before busy topics have to wait.
+	// MaxWritebackLagBytes is how many committed bytes may wait for writeback before busy topics have to wait.
 	MaxPending int64
-	// RoundBytes is the size of a full round.
+	// FullRoundBytes is the size of a full round.
 	RoundBytes int
-	// Epoch is the wal.Epoch that snapshots are saved with.
+	// SnapshotEpoch is the wal.Epoch that snapshots are saved with.
 	Epoch *atomic.Uint32
-	// Budgets limit the background disk I/O of each shard. The slice is indexed by journal.
+	// IOBudgets limit the background disk I/O of each shard. The slice is indexed by journal.
 	Budgets []*throttle.Device
 	// Latency receives the latency statistics of publishes and flushes. It may be nil.
 	Latency *stat.Latency
 
 	Coordinator Coordinator
-	// Failed reports the first failure of a shard's journal or store.
+	// OnFailure is called with the first failure of a shard's journal or store.
 	Failed func(error)
-	// Quarantined reports files of a journal that turned out to be damaged after recovery.
+	// OnQuarantine is called when files of a journal turn out to be damaged after recovery.
 	Quarantined func(journal int, report wal.QuarantineReport)
-	// Dropped reports that a journal no longer holds the topics for which deleted is true.
+	// OnTopicsDropped is called when a journal has dropped its state for some topics. The function deleted returns true
+	// for those topics.
 	Dropped func(journal int, deleted func(topic uint16) bool)
 
 	contention writeContention
 	slowDisk   slowDiskDetector
 }
 
-// Coordinator is what the shards need of the coordinator; package coord documents the methods. None is called for each
-// published message.
+// Coordinator is what the shards need of the coordinator; package coord documents the methods. To keep publishes
+// fast, no method is called for every published message.
 type Coordinator interface {
 	// These methods hand over committed rounds and manage the memory that the rounds occupy.
 	CommitRound(journal int, r *wal.Round) (urgent bool)
@@ -63,7 +65,7 @@ type Coordinator interface {
 	FreeMemory(journal int)
 	Silence(journal int)
 
-	// These methods wake the coordinator and the delivery loops, or run their turns inline.
+	// These methods wake the coordinator and the delivery loops, or do their work on the caller's thread.
 	NudgeJournal(journal int)
 	Nudge()
 	Lend()

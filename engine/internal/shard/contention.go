@@ -5,22 +5,23 @@ import (
 	"time"
 )
 
-// An inline write blocks an event loop that also feeds other shards, so the requests for those shards wait in the
-// loop's sockets. More load does not end inline execution by itself, because a shard whose turns run inline stays
-// asleep. The types in this file detect when it is faster to write on the shards' own threads.
+// An inline write is a journal write that an event loop makes on its own thread while the shard sleeps; see inline.go.
+// It blocks that loop, so the requests for other shards wait in the loop's sockets. More load does not end inline
+// writes by itself, because the shard stays asleep. The types in this file detect when it is faster to write on the
+// shards' own threads.
 
 const (
 	// An inline turn that begins within backToBackWriteGap of the end of the previous one has probably waited for it.
 	backToBackWriteGap = 25 * time.Microsecond
 	// threadWakeupCost is the approximate cost of the thread wake-up that an inline write saves.
 	threadWakeupCost = 25 * time.Microsecond
-	// contentionWindowWrites is about how many writes the average delay covers.
+	// contentionWindowWrites is roughly the number of recent writes over which writeContention averages the delay.
 	contentionWindowWrites = 16
 )
 
-// writeContention estimates how long an inline write delays other shards on average. A write that overlaps another
-// shard's, or has queued behind it, counts with half of its duration. Overlaps are also visible while the shards write
-// on their own threads, so the estimate needs no trial inline writes.
+// writeContention estimates how long an inline write delays other shards on average. A write that overlaps or has
+// waited for another shard's write counts as a delay of half its duration. Any other write counts as no delay. Overlaps
+// are also visible while the shards write on their own threads, so the estimate needs no trial inline writes.
 //
 // All shards share one writeContention. Concurrent updates may lose a sample, which does no harm.
 type writeContention struct {
@@ -31,8 +32,9 @@ type writeContention struct {
 	exceedsWakeupCost atomic.Bool
 }
 
-// recordWrite records a finished write, or the inline turn that made it. It reports whether the write overlapped the
-// previous one or, if it ran inline, was queued behind it.
+// recordWrite records a finished write. For an inline write, began and ended span the whole turn. The result is true if
+// the write overlapped the previous one. For an inline write it is also true if the write began right after the
+// previous one, and so probably waited for it.
 func (c *writeContention) recordWrite(shard int, began, ended time.Duration, inline bool) (collided bool) {
 	gap := began - time.Duration(c.lastWriteEndedNs.Swap(int64(ended)))
 	collided = gap < 0 || (inline && gap < backToBackWriteGap)
@@ -50,8 +52,8 @@ func (c *writeContention) recordWrite(shard int, began, ended time.Duration, inl
 }
 
 const (
-	// After writesToEnterBacklog consecutive inline writes that had to wait, a follower writes on the shard's thread.
-	// It returns to inline writes after writesToExitBacklog consecutive writes that each held only one round.
+	// After waitsToSuspendInline consecutive inline writes that had to wait, a follower writes on the shard's thread.
+	// It returns to inline writes after writesToResumeInline consecutive writes that each held only one round.
 	writesToEnterBacklog = 8
 	writesToExitBacklog  = 32
 )
@@ -75,7 +77,8 @@ func (b *followerBacklogDetector) addInlineWrite(waited bool) {
 	}
 }
 
-// addShardThreadWrite records a write by the shard's thread. several means that it held more than one round.
+// addShardThreadWrite records a write by the shard's thread. The parameter several is true if the write held more than
+// one round.
 func (b *followerBacklogDetector) addShardThreadWrite(several bool) {
 	switch {
 	case b.writesUntilInline == 0:

@@ -7,27 +7,30 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Cut is the starting point for a follower's catch-up: a log position up to which all records are in segments, with the
-// state that the follower needs to continue from there. The zero value means that there is no such position now.
+// CatchupCut is the starting point for a follower's catch-up: a log position up to which all records are in segments,
+// with the state that the follower needs to continue from there. The zero value means that there is no such position
+// now.
 type Cut struct {
 	Point  replica.Point
 	Commit replica.Index
-	// Bytes is the total size of the log's rounds up to Point, on the same scale as the result of Shard.Traffic.
+	// LogBytes is the total size of the log's rounds up to Point, on the same scale as the result of
+	// Shard.LogBytesAndLatency.
 	Bytes int64
-	// Partitions lists, for each partition, the sequence after its last committed record.
+	// NextSequences lists, for each partition, the sequence after its last committed record.
 	Partitions []peerwire.Position
-	// Dropped lists the partitions of deleted topics that still have records in rounds after the cut, each with the
-	// sequence of its first such record. It is filled in only for a cut at a given index.
+	// DeletedPartitionStarts lists the partitions of deleted topics that still have records in rounds after the cut,
+	// each with the sequence of its first such record. It is filled in only if the caller of PinCatchupCut chose the
+	// index.
 	Dropped []peerwire.Position
-	// Damaged are the partitions whose files are damaged here.
+	// DamagedPartitions are the partitions whose files are damaged here.
 	Damaged []wal.StreamID
-	// Windows is the deduplication snapshot.
+	// DedupSnapshot is the deduplication snapshot.
 	Windows      []byte
 	Incarnations incarnation.Table
 }
 
-// Cut calls done with the cut at the given index, or with the newest cut if at is 0. It keeps the later rounds in
-// memory for historyPinDuration.
+// PinCatchupCut calls done with the starting point for a catch-up. The parameter at is the log index of that point, or
+// 0 for the newest possible one. It keeps the later rounds in memory for historyPinDuration.
 func (s *Shard) Cut(at replica.Index, done func(Cut)) { s.post(func() { done(s.repl.pinCut(at)) }) }
 
 // PinHistoryFor keeps the rounds that a follower lacks in memory for historyPinDuration, while the follower is not
@@ -42,7 +45,8 @@ func (s *Shard) PinHistoryFor(peer replica.NodeID) {
 	})
 }
 
-// Throttle limits publishes to limit bytes per second while a follower catches up; 0 lifts the limit.
+// ThrottlePublishes slows publishes down while a follower catches up. limit is in bytes per second; 0 ends the
+// throttling.
 func (s *Shard) Throttle(limit uint64) { s.post(func() { s.repl.throttleBytesPerSecond = limit }) }
 
 // hasUnknownEnds reports whether damaged files hide where a partition's committed records end.
@@ -57,11 +61,12 @@ func (s *Shard) hasUnknownEnds() bool {
 	return false
 }
 
-// pinCut returns the cut at an index, or the newest cut if at is 0, and pins the later rounds in memory.
+// pinCut returns the starting point for a catch-up, and keeps the later rounds in memory. The parameter at is the log
+// index of that point, or 0 for the newest possible one.
 func (r *replication) pinCut(at replica.Index) Cut {
 	s := r.shard
 	if r.receiver != nil || s.topicRecycler.adoptingTable || s.hasUnknownEnds() {
-		return Cut{} // some committed data is missing here
+		return Cut{} // this node lacks some committed data
 	}
 	atGivenIndex := at > 0
 	if !atGivenIndex {
@@ -73,7 +78,7 @@ func (r *replication) pinCut(at replica.Index) Cut {
 			}
 		}
 		if at == 0 && r.history.Len() == 0 && written >= s.lastUnwrittenRound {
-			at = r.firstIndexInMemory() - 1 // all rounds predate the start, and recovery has written them to segments
+			at = r.firstIndexInMemory() - 1 // no round has committed since startup, and the older ones are in segments
 		}
 	}
 	if now, n := s.cfg.Now(), r.history.Len(); at == 0 && n > 0 &&
@@ -108,9 +113,10 @@ func (r *replication) pinCut(at replica.Index) Cut {
 	return c
 }
 
-// droppedPositionsAfter returns Cut.Dropped: the first sequence, in the rounds after index at, of each partition whose
-// topic was deleted. Such a partition has no files left, but a follower that continues from the cut still receives
-// those rounds and must know where its records begin. ok is false if a round that must be searched is not in memory.
+// deletedPartitionStarts finds the partitions of deleted topics that have records in the rounds after the given index,
+// and returns the first such sequence of each. Such a partition has no files left, but a follower that continues from
+// the cut still receives those rounds and must know where its records begin. ok is false if a round that must be
+// searched is not in memory.
 func (r *replication) droppedPositionsAfter(at replica.Index) (list []peerwire.Position, ok bool) {
 	if r.shard.topicsWithoutFiles == (topicSet{}) {
 		return nil, true
@@ -136,8 +142,8 @@ func (r *replication) droppedPositionsAfter(at replica.Index) (list []peerwire.P
 	return list, true
 }
 
-// onTopicDropped prevents cuts until the gathering round is sealed. That round may hold records of the dropped topic,
-// which droppedPositionsAfter would not see.
+// onTopicDropped keeps pinCut from succeeding until the round being filled is sealed. That round may hold records of
+// the dropped topic, which deletedPartitionStarts would not see.
 func (r *replication) onTopicDropped() {
 	if records, _ := r.shard.journal.Gathered(); records > 0 {
 		r.topicDropRoundIndex = r.log.Last().Index + 1

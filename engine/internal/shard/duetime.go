@@ -16,8 +16,8 @@ type dueTimeAssigner struct {
 // the requested due time, or 0 if the publish gave only a delay.
 //
 // The record format rounds a long delay up, so the timestamp is moved back by the excess to keep the due time exact.
-// The timestamp cannot precede lastMs. If that limit applies, the message is due a little later, and so are later
-// messages that request the same due time.
+// The timestamp cannot precede lastMs. If lastMs keeps the timestamp from moving back far enough, the message is due a
+// little later, and so are later messages that request the same due time.
 func (d *dueTimeAssigner) assignTimestampAndDelay(nowMs, lastMs uint64, delayMs uint32,
 	dueMs uint64) (timestampMs uint64, delay uint32) {
 	nowMs = max(nowMs, lastMs)

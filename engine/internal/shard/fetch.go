@@ -10,8 +10,9 @@ import (
 // A newly elected node completes its log by fetching rounds that another node has in memory. This file implements both
 // the requesting side and the serving side.
 
-// RequestRounds asks a peer for the rounds up to upTo that the log lacks. If the log lacks none, RequestRounds calls
-// complete once they are flushed, as AwaitAdopted does. The caller repeats a request that gets no response.
+// RequestRounds asks a peer for the rounds that this log lacks, up to the position upTo. If the log already has them
+// all, it sends no request, and calls the function complete once they are flushed. The caller repeats a request that
+// gets no response.
 func (s *Shard) RequestRounds(from replica.NodeID, id uint32, upTo replica.Point, complete func(replica.End)) {
 	s.post(func() {
 		r := s.repl
@@ -38,13 +39,13 @@ func (s *Shard) ConfirmFetchBase(base replica.Point, done func(has bool)) {
 	})
 }
 
-// AwaitAdopted calls done with the log's end once the fetched rounds up to upTo are flushed here. It calls done earlier
-// if the journal has failed or the disk is full.
+// AwaitFetchedRounds calls done with the log's end once the fetched rounds up to upTo are flushed here. It calls done
+// earlier if the journal has failed or the disk is full.
 func (s *Shard) AwaitAdopted(upTo replica.Point, done func(replica.End)) {
 	s.post(func() { s.repl.awaitFetched(upTo, done) })
 }
 
-// fetchWaiter is a pending AwaitAdopted.
+// fetchWaiter is a pending AwaitFetchedRounds.
 type fetchWaiter struct {
 	upTo replica.Index
 	done func(replica.End)
@@ -55,8 +56,8 @@ func (r *replication) awaitFetched(upTo replica.Point, done func(replica.End)) {
 	r.maybeFinishFetch()
 }
 
-// maybeFinishFetch completes the pending AwaitAdopted once the fetched rounds are flushed. If the journal has failed or
-// the disk is full, it completes the call with a shorter log, and another node has to lead.
+// maybeFinishFetch completes the pending AwaitFetchedRounds once the fetched rounds are flushed. If the journal has
+// failed or the disk is full, it completes the call early, with the log's current end, and another node has to lead.
 func (r *replication) maybeFinishFetch() {
 	a := r.fetchWaiter
 	if r.shard.journal.Err() == nil && !r.awaitsDiskSpace &&
@@ -114,7 +115,7 @@ func (r *replication) serveFetch(req *fetchRequest) {
 		round.Retain()
 		if !r.peers.Bulk(req.peer, &f, round.Payload(), round) {
 			round.Release()
-			rest := *req // Writable resumes the response; failing that, the peer repeats its request
+			rest := *req // OnPeerWritable sends the rest; failing that, the peer repeats its request
 			rest.After = i - 1
 			r.pendingFetch = &rest
 			return

@@ -10,9 +10,9 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// flushLatency estimates the median time that rounds take to reach one node's disk. Each sample moves the estimate up
-// or down by a small fraction, so a single stall has little effect. One goroutine adds samples, and any goroutine may
-// read the result.
+// flushLatencyEstimator estimates the median time that rounds take to reach one node's disk. Each sample moves the
+// estimate up or down by a small fraction, so a single stall has little effect. One goroutine adds samples, and any
+// goroutine may read the result.
 type flushLatency struct {
 	estimateNs       int64 // the running estimate, private to the goroutine that adds samples
 	sampleCount      int
@@ -21,8 +21,8 @@ type flushLatency struct {
 }
 
 const (
-	// A sample moves the estimate by 1/latencyStepDivisor. Following a disk that becomes 20 times slower takes 50
-	// samples.
+	// A sample moves the estimate by 1/latencyStepDivisor. If a disk becomes 20 times slower, the estimate needs 50
+	// samples to catch up.
 	latencyStepDivisor = 16
 	// minLatencySamples is how many samples a usable estimate needs.
 	minLatencySamples = 32
@@ -79,7 +79,7 @@ type catchupTracker struct {
 	passBeganAt, lastPassDuration time.Duration // the start of this pass, and the length of the previous one
 }
 
-// begin starts the first pass, which ends at last.
+// begin starts tracking. The first pass ends when the follower has flushed the round at the index last.
 func (c *catchupTracker) begin(now time.Duration, last replica.Index) {
 	*c = catchupTracker{catchingUp: true, passEndIndex: last, passBeganAt: now, lastPassDuration: math.MaxInt64}
 }
@@ -117,9 +117,9 @@ func (r *replication) replicaStats() []port.ReplicaStats {
 	return list
 }
 
-// sampleLocalWrite records a write as a sample of this node's flush latency. backlog means that the write held several
-// rounds and exceeded the size of a full round. On a leader such a write counts only as a recent sample and not in the
-// estimate, because it takes longer than the followers' single rounds even on an equally fast disk.
+// sampleLocalWrite records a write as a sample of this node's flush latency. The parameter backlog is true if the write
+// held several rounds and exceeded the size of a full round. On a leader such a write counts only as a recent sample
+// and not in the estimate, because it takes longer than the followers' single rounds even on an equally fast disk.
 func (r *replication) sampleLocalWrite(took time.Duration, backlog bool) {
 	if backlog && r.leading {
 		r.flushLatencies[0].recent.add(took)
@@ -129,7 +129,8 @@ func (r *replication) sampleLocalWrite(took time.Duration, backlog bool) {
 }
 
 // sampleFollowerAck records an acknowledgement as a sample of the follower's flush latency, unless the follower is
-// catching up. It uses the time of arrival, because the shard may have been blocked in its own write since.
+// catching up. The sample ends when the acknowledgement arrived, not now, because the shard may have been blocked in
+// its own write in between.
 func (r *replication) sampleFollowerAck(peer replica.NodeID, epoch replica.Epoch, index replica.Index,
 	arrived time.Duration) {
 	i := slices.Index(r.peerIDs, peer)
@@ -194,8 +195,9 @@ func currentFlushLatencies(estimates []flushLatency) []time.Duration {
 	return list
 }
 
-// Resample makes a leader seal a round, even an empty one, to get another sample of its flush latency. It does so only
-// if the last write was slow and one of the two before it was not. A slow disk is thus recognized without traffic.
+// ResampleFlushLatency makes a leader seal a round, even an empty one, to get another sample of its flush latency. It
+// does so only if the last write was slow, but at least one of the two writes before it was fast. That way a slow disk
+// is recognized even when nobody publishes.
 func (s *Shard) Resample() {
 	if newest, fastest, _ := s.repl.flushLatencies[0].recent.get(); newest > slowFlushThreshold &&
 		fastest <= slowFlushThreshold {

@@ -12,7 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// enqueueIncoming adds a peer's round to the backlog for the journal. It may drop the round, which is then sent again.
+// enqueueIncoming adds a peer's round to the backlog for the journal. If the round cannot be queued now it is dropped,
+// and the peer sends it again.
 func (r *replication) enqueueIncoming(pf *peerFrame) {
 	if pf.kind == frameAppend && pf.append.Epoch == r.epoch {
 		r.highestOfferedIndex = max(r.highestOfferedIndex, pf.append.Prev.Index, pf.append.Point.Index)
@@ -21,9 +22,8 @@ func (r *replication) enqueueIncoming(pf *peerFrame) {
 			r.advanceCommit()
 		}
 	}
-	// A leader accepts no rounds. Neither does a node in a catch-up, which ends by reopening the engine. While the
-	// first round waits for disk space, the backlog is kept short, because a long backlog would delay the other shards'
-	// rounds in the transport.
+	// Drop the round if the backlog is full, or if this node leads or is in a catch-up. The backlog's limit is lower
+	// while it waits for disk space, because a long backlog would delay the other shards' rounds in the transport.
 	if r.incomingRounds.Len() >= maxIncomingRounds || r.leading || r.receiver != nil ||
 		(r.awaitsDiskSpace && r.incomingRounds.Len() >= maxIncomingRoundsDiskFull) {
 		pf.releaseAndRecycle()
@@ -43,7 +43,7 @@ func (r *replication) dropIncoming() {
 
 // appendIncoming appends the leader's rounds, and those that this node has fetched, to the journal.
 func (r *replication) appendIncoming() {
-	// Uncouple and advanceCommit are called without defer, because they must not run after a failed assertion panics.
+	// Do not use defer for Uncouple and advanceCommit below: they must not run if a failed assertion panics.
 	fetching := r.fetchWaiter != nil
 	r.shard.journal.Couple() // the rounds that arrived while the disk was busy share one write
 	r.appendFrames()
@@ -172,13 +172,14 @@ func (r *replication) sendFlushedAck() {
 	if f == r.lastAckSent {
 		return
 	}
-	if sent := f; r.peers.Flushed(r.leader, &sent) { // the copy keeps f off the heap: this runs every turn
+	if sent := f; r.peers.Flushed(r.leader, &sent) { // copy f, so that only an actual send allocates
 		r.lastAckSent = f
 	}
 }
 
-// applyPeerRound updates the sequences and producer windows from a round that another node sealed. The round is either
-// committed, or is an earlier leader's round that this new leader will commit. Applying a round twice does no harm.
+// applyPeerRound updates the sequences and producer windows from a round that another node sealed. Normally the round
+// is committed. A new leader also applies the uncommitted rounds of earlier leaders, which it will commit. Applying a
+// round twice does no harm.
 func (s *Shard) applyPeerRound(r *wal.Round) {
 	var rec wal.Record
 	for i := range r.Entries {

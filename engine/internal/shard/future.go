@@ -1,14 +1,14 @@
 package shard
 
-// FuturePartition is a partition whose newest timestamp is in the future. Timestamps never decrease, so every new
+// FutureDatedPartition is a partition whose newest timestamp is in the future. Timestamps never decrease, so every new
 // message gets that timestamp too.
 type FuturePartition struct {
 	Topic, Partition uint16
 	NewestMs         uint64
 }
 
-// FindFuture calls found, on the shard's goroutine, with the partitions whose newest timestamp is after limitMs. It is
-// never called if the shard has closed. Any goroutine may call FindFuture.
+// FindFutureDated calls found, on the shard's goroutine, with the partitions whose newest timestamp is after limitMs.
+// If the shard has closed, found is never called. Any goroutine may call FindFutureDated.
 func (s *Shard) FindFuture(limitMs uint64, found func([]FuturePartition)) {
 	s.post(func() {
 		var list []FuturePartition

@@ -17,8 +17,8 @@ import (
 // after the write that opened its gate.
 type txnProducerEpochs map[uint64]uint16
 
-// check returns why the gates refuse a publish, or 0. A producer with an open transaction may not publish outside it,
-// because an abort would hide that message too.
+// check returns an error code and text if a publish does not match its producer's transaction state, and otherwise the
+// code 0. A producer with an open transaction may not publish outside it, because an abort would hide that message too.
 func (g txnProducerEpochs) check(r *pubRequest) (protocol.ErrorCode, string) {
 	epoch, open := g[r.producerID]
 	switch transactional := r.appendReq != nil && r.appendReq.Transactional; {
@@ -34,7 +34,8 @@ func (g txnProducerEpochs) check(r *pubRequest) (protocol.ErrorCode, string) {
 	return 0, ""
 }
 
-// admitTxnPublish reports whether the partition's gates admit a publish, and sends the refusal if they do not.
+// admitTxnPublish reports whether a publish matches its producer's Kafka transaction state in the partition. If it does
+// not, admitTxnPublish sends the refusal.
 func (s *Shard) admitTxnPublish(p *partition, r *pubRequest) bool {
 	code, text := p.openTxnProducers.check(r)
 	if code != 0 {
@@ -51,8 +52,8 @@ func (s *Shard) partitionOfGate(g *port.Gate) *partition {
 	return s.ensurePartition(g.Topic, g.Partition)
 }
 
-// fillPartitionEnds writes into w's ledger record, for each of w.Stamps, the partition's next sequence if the stamp
-// opens a gate, and otherwise its last sequence.
+// fillPartitionEnds writes a sequence into w's ledger record for each of w.GateChanges. That is the partition's next
+// sequence if the change opens a gate, and its last sequence if the change closes one.
 func (s *Shard) fillPartitionEnds(w *port.Write) {
 	for i := range w.Stamps {
 		st := &w.Stamps[i]
@@ -122,7 +123,7 @@ func (h *heldTxnAppends) maybeHold(s *Shard, a *pendingResponse) bool {
 }
 
 // releaseReady reports the outcomes whose rounds have been handed over. It reports all of them once this node has
-// failed or stopped leading, because it then takes no backup cut and accepts no transaction commit.
+// failed or stopped leading, because the node can then neither start a backup nor commit a transaction.
 func (h *heldTxnAppends) releaseReady(s *Shard) {
 	for h.Len() > 0 && (h.Front().round <= s.lastHandedOverRound || !s.repl.leading || s.failure.Load() != nil) {
 		a := h.Pop()

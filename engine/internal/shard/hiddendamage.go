@@ -10,7 +10,7 @@ import (
 
 // hiddenTopicDamage keeps a quarantined partition of a hidden topic writable when no other node can repair it. The
 // hidden topics hold the compacted and delayed messages of all other topics, so every topic of the shard depends on
-// them. Except for suspectSequenceBound, its methods belong to the store's goroutine.
+// them. Except for damagedBeforeSequence, its methods belong to the store's goroutine.
 type hiddenTopicDamage struct {
 	// quarantined lists the quarantined partitions that belong to a hidden topic, or whose topic is not known yet.
 	quarantined          []wal.StreamID
@@ -25,9 +25,9 @@ func (d *hiddenTopicDamage) addReports(reports ...wal.QuarantineReport) {
 	}
 }
 
-// step calls wal.Store.Contain for each quarantined partition of a hidden topic, so that new records go to new files.
-// It lets a partition accept publishes again once its quarantine has ended. It does nothing while another node may take
-// over as leader.
+// containDamage calls wal.Store.Contain for each quarantined partition of a hidden topic, so that new records go to new
+// files. It lets a partition accept publishes again once its quarantine has ended. In a cluster it acts only once this
+// node has decided to keep leading despite the damage.
 func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
 	if len(d.quarantined) == 0 || (s.repl != nil && !s.repl.leadsDespiteDamage.Load()) {
 		return
@@ -55,7 +55,7 @@ func (d *hiddenTopicDamage) suspectSequenceBound(topic uint16) wal.Sequence {
 	return before
 }
 
-// SuspectBefore implements port.Disks.
+// DamagedBeforeSequence implements port.Disks.
 func (j *journalPort) SuspectBefore(journal int, topic uint16) wal.Sequence {
 	return j.set[journal].store.hiddenTopicDamage.suspectSequenceBound(topic)
 }

@@ -50,15 +50,16 @@ func (r *replication) pointBeforeMemory() replica.Point {
 	return replica.Point{Epoch: replica.Epoch(round.LogPrev()), Index: lowest - 1}
 }
 
-// The rounds that a follower needs after a catch-up are pinned in the history for historyPinDuration. The pin is
-// ignored once the history has grown to pinnedHistoryFactor times its usual limit.
+// The history is the recent committed rounds that stay in memory. The rounds that a follower needs after a catch-up are
+// pinned there for historyPinDuration. The pin is ignored once the history has grown to pinnedHistoryFactor times its
+// usual limit.
 const (
 	historyPinDuration  = 10 * time.Second
 	pinnedHistoryFactor = 3
 )
 
-// assertNextInHistory checks that the round at an index follows the last one that was handed over. A shard that has
-// failed may lack a round of its log; see submitRound.
+// assertNextInHistory checks that i is the index right after the newest round in r.history. A failed shard is exempt,
+// because it may have skipped a round; see submitRound.
 func (r *replication) assertNextInHistory(i replica.Index) {
 	n := replica.Index(r.history.Len())
 	if n > 0 && i != r.historyStart+n && r.shard.failure.Load() == nil {
@@ -87,8 +88,8 @@ func (r *replication) evictOldestRound() {
 	r.historyStart++
 }
 
-// freeMemory releases about an eighth of maxHistoryBytes from the history. It releases pinned rounds too, but no round
-// that the store still holds. A follower that needs those rounds catches up in bulk.
+// shrinkHistory releases about an eighth of maxHistoryBytes from the history. It releases pinned rounds too, but no
+// round that the store still holds. A follower that needs those rounds catches up in bulk.
 func (r *replication) freeMemory() {
 	written := wal.RoundNumber(r.shard.store.lastWrittenRound.Load())
 	targetBytes := r.historyBytes - r.maxHistoryBytes/8

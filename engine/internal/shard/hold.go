@@ -17,13 +17,13 @@ const (
 )
 
 // roundHold lets ACKs share the flushes of publishes. At moderate rates each message would otherwise cost two flushes,
-// its own and its ACK's. So while publishes are frequent, a round with only deferrable ledger records stays open until
-// the next publish joins it.
+// its own and its ACK's. So while publishes are frequent, a round that has only ledger records that may wait (see
+// port.DeferringLog) stays open until the next publish joins it.
 type roundHold struct {
 	// lastPublishAt is when publishes were last appended. averagePublishGap is the moving average of the time between
 	// turns that appended publishes.
 	lastPublishAt, averagePublishGap time.Duration
-	// deferrableRecords counts the records of the gathering round that may wait.
+	// deferrableRecordCount counts the records of the gathering round that may wait.
 	deferrableRecords int
 	// holding is set while the gathering round is held open. prevRoundHadDeferrable is set if the previous round had
 	// deferrable records.
@@ -43,7 +43,7 @@ func (h *roundHold) expectsPublish(now time.Duration) bool {
 	return h.averagePublishGap < frequentPublishGap && now < h.lastPublishAt+maxRoundHold
 }
 
-// release stops the gathering round from waiting.
+// release ends the hold, so that the current round is written without waiting for a publish.
 func (h *roundHold) release() { h.deferrableRecords, h.holding = 0, false }
 
 // onSealed resets the state for the next round.
@@ -52,9 +52,9 @@ func (h *roundHold) onSealed() {
 	h.release()
 }
 
-// deadline returns when the hold on the gathering round expires, or wal.Never. It also returns a deadline if no round
-// is held yet but one probably will be. An inline turn can then begin that hold without waking the shard's goroutine to
-// set a timer.
+// deadline returns the time at which a held round stops waiting for a publish, or wal.Never. It also returns that time
+// if no round is held yet but one probably will be. The shard's timer is then already set, so another thread can begin
+// the hold without waking the shard.
 func (h *roundHold) deadline(now time.Duration) time.Duration {
 	if h.holding || (h.prevRoundHadDeferrable && h.expectsPublish(now)) {
 		return h.lastPublishAt + maxRoundHold

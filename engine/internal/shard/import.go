@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// checkImport checks an append against the state of its topic's import from Kafka. It returns why the append to part is
-// refused, or 0.
+// checkImport checks an append against the state of its topic's import from Kafka. It returns an error code and text if
+// the append is refused, and otherwise the code 0.
 //
 // The state only changes from copying to finished. An outdated a.Topic can therefore refuse an ordinary append
 // needlessly, but can never admit one too early. An imported append is checked against the current registry instead.
@@ -31,8 +31,8 @@ func checkImport(a *port.Append, part *partition, coord Coordinator) (protocol.E
 	return 0, ""
 }
 
-// applyImport gives the record of an imported append its timestamp, and turns it into a gap record if a asks for one.
-// lastMs is the timestamp of the partition's last record.
+// applyImport gives the record of an imported append its timestamp, and, if the append has no batch, turns the record
+// into a gap record, which only skips sequences. lastMs is the timestamp of the partition's last record.
 func applyImport(rec *wal.Record, a *port.Append, nowMs, lastMs uint64) {
 	ms := min(a.Import.TimeMs, nowMs)
 	if a.Batch == nil {

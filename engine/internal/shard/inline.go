@@ -35,12 +35,14 @@ const (
 	slowWriteInlinePause     = 200 * time.Millisecond
 )
 
-// executor is a Device that can run an operation on any thread, see ring.Ring.Execute.
+// inlineExecutor is a Device that can run a disk operation on the calling thread, whichever that is; see
+// ring.Ring.Execute.
 type executor interface {
 	Execute(op *ring.Op)
 }
 
-// inlineDisk is the journal's wal.Disk during inline turns, and holds their state.
+// inlineDisk holds the state of inline turns: turns of the shard that another thread runs while the shard sleeps.
+// During such a turn it also serves as the journal's wal.Disk.
 type inlineDisk struct {
 	// executor runs the operations. It is nil if the device cannot run them on other threads.
 	executor executor
@@ -62,8 +64,8 @@ type inlineDisk struct {
 	turnRunning atomic.Bool
 }
 
-// alarm is a sleeping goroutine's deadline, which other threads can move without a lock. Moving it later needs no
-// wake-up: when the old timer expires, the sleeper reads the new deadline and goes back to sleep.
+// movableAlarm is a sleeping goroutine's deadline, which other threads can move without a lock. Moving it later needs
+// no wake-up: when the old timer expires, the sleeper reads the new deadline and goes back to sleep.
 type alarm struct {
 	deadlineNs  atomic.Int64
 	nextCheckAt atomic.Int64 // the latest time at which the sleeper reads deadlineNs again
@@ -94,8 +96,8 @@ func (d *inlineDisk) Poll() (n int) {
 	return n
 }
 
-// waitForWork sleeps until a disk operation completes, the shard is woken, or the time next arrives. If no disk
-// operation is in flight, other threads may run the shard's turns inline meanwhile.
+// waitForWork sleeps until a disk operation completes, the shard is woken, or the deadline in the parameter next
+// arrives. If no disk operation is in flight, other threads may run the shard's turns inline meanwhile.
 func (s *Shard) waitForWork(next time.Duration) error {
 	due := min(next, s.gatheringHold.deadline(s.cfg.Now()))
 	timeout := s.sleepTimeout(due)
@@ -115,8 +117,9 @@ func (s *Shard) waitForWork(next time.Duration) error {
 	return err
 }
 
-// sleepUntilAlarm waits for a wake-up or for the alarm's deadline, without holding turnMu. It follows a moved deadline
-// without taking that lock, because a publish that arrived while the lock was held could not run inline.
+// sleepUntilAlarm waits for a wake-up or for the alarm's deadline, without holding turnMu. If another thread moves the
+// deadline, it goes back to sleep without taking the lock. Holding the lock even briefly would keep a publish from
+// running inline.
 func (s *Shard) sleepUntilAlarm() error {
 	for {
 		timeout := s.cfg.Until(s.inline.alarm.arm())
@@ -132,7 +135,7 @@ func (s *Shard) sleepUntilAlarm() error {
 func (s *Shard) supportsInlineTurns() bool { return s.inline.executor != nil }
 
 // runInline runs turns on the caller's thread if the shard sleeps and has something queued, and leaves the rest to the
-// shard's goroutine. It reports whether the coordinator must see what was committed at once.
+// shard's goroutine. It returns true if the coordinator must be woken at once for what was committed.
 func (s *Shard) runInline() (urgent bool) {
 	if !s.supportsInlineTurns() {
 		s.inbox.Nudge()
@@ -219,9 +222,9 @@ func (s *Shard) mayWriteInline() bool {
 }
 
 // scheduleJournalStep sets when the shard's goroutine must call Journal.Step after an inline write: at most
-// maxWakeDelay from now. The first write since the last step may postpone an earlier deadline. That deadline was for
-// the journal's mark, which is written only after a pause in the writes. While the journal prepares a new file
-// (growing), the earlier deadline stays.
+// maxWakeDelay from now. An earlier deadline normally stays. Only the first write since the last Journal.Step postpones
+// it, because that deadline was for work that the journal does after a pause in the writes. If growing is set, the
+// journal is preparing a new file, and the deadline is never postponed.
 func (l *inlineDisk) scheduleJournalStep(now time.Duration, growing bool) {
 	if l.wroteSinceJournalStep || growing {
 		l.journalStepAt = min(l.journalStepAt, now+maxWakeDelay)
@@ -239,8 +242,8 @@ func (l *inlineDisk) recordWrite(now, took time.Duration) {
 	}
 }
 
-// RunInline handles, on the caller's thread, work that was queued without a wake-up. control is set if work was also
-// queued for the coordinator or a delivery loop.
+// RunInline handles, on the caller's thread, work that was queued without a wake-up. The parameter control is true if
+// work was also queued for the coordinator or a delivery loop.
 //
 // RunInline sleeps for the rest of the commit interval if the work committed a round, or if contention moved the write
 // to the shard's thread. Requests accumulate in the sockets meanwhile and share the next flush. Holding the round open
@@ -289,7 +292,7 @@ func (set Set) runInline(control bool) {
 	c.Nudge()
 }
 
-// committedRounds returns the number of rounds that all shards have committed.
+// committedRoundCount returns the number of rounds that all shards have committed.
 func (set Set) committedRounds() (n uint64) {
 	for _, s := range set {
 		n += s.stats.Rounds.Load()
@@ -297,8 +300,8 @@ func (set Set) committedRounds() (n uint64) {
 	return n
 }
 
-// queueForInlineTurn queues a small message without waking a sleeping shard, if turns can run inline. It then reports
-// inline, and the caller must call Set.RunInline soon.
+// queueForInlineTurn queues m for the shard. If small is set and the caller may run the shard's turn itself, a sleeping
+// shard is not woken. The result inline is then true, and the caller must call Set.RunInline soon.
 func (s *Shard) queueForInlineTurn(m message, small bool) (ok, inline bool) {
 	// Under contention the shard's thread does the write anyway, so it is woken at once. A follower's acknowledgement
 	// needs no write and can still run inline. With a commit interval, RunInline wakes the shard.

@@ -6,8 +6,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// assertContiguous checks, on a standalone broker, that an entry continues its partition's committed messages. In a
-// cluster the entry may come from a peer, or overlap a catch-up. Control records all have the same sequence.
+// assertContiguous checks, on a standalone broker, that an entry continues its partition's committed messages. The
+// check does not apply in a cluster, where an entry may come from a peer or overlap a catch-up. Records of
+// wal.ControlStream are exempt, because they all have the same sequence.
 func (p *partition) assertContiguous(e *wal.Entry) {
 	if e.First != p.lastCommittedSeq+1 && e.Stream != wal.ControlStream() {
 		invariant.Fail("shard.sequences_contiguous", "stream", e.Stream, "first", e.First,
@@ -15,7 +16,7 @@ func (p *partition) assertContiguous(e *wal.Entry) {
 	}
 }
 
-// assertCommitted checks that the messages confirmed by the response a are committed. There are two exceptions. A
+// assertCommitted checks that the messages that a pending response confirms are committed. There are two exceptions. A
 // duplicate gets its sequence from the producer's window, which may outlive messages that a damaged disk has lost. A
 // deleted topic's partitions no longer track their commits.
 func (s *Shard) assertCommitted(a *pendingResponse) {

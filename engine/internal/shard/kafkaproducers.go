@@ -13,8 +13,8 @@ type sequenceSkipApprover interface {
 	ApproveSkip() bool
 }
 
-// checkKafkaSequence is Dedup.CheckEpoch, except that a producer without transactions may skip the batches that a
-// restore has lost.
+// checkKafkaSequence is Dedup.CheckKafkaBatch, except that a producer without transactions may skip the batches that
+// were lost when a backup was restored.
 func checkKafkaSequence(
 	d *producer.Dedup, hint *producer.Window, key producer.Key, a *port.Append, count uint64,
 ) (w *producer.Window, v producer.Verdict, seq wal.Sequence, pseq uint64) {
@@ -32,7 +32,7 @@ func checkKafkaSequence(
 	return w, v, seq, pseq
 }
 
-// KafkaProducers asks every shard for the ids of a topic's Kafka producers. Each shard sends one list on the returned
+// KafkaProducerIDs asks every shard for the ids of a topic's Kafka producers. Each shard sends one list on the returned
 // channel, unless it stops first.
 func (set Set) KafkaProducers(topic uint16) <-chan []int64 {
 	replies := make(chan []int64, len(set))

@@ -15,9 +15,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// commitLatency estimates the 98th percentile of the time from seal to commit. Any goroutine may read it. A slower
-// round raises the estimate by a quarter and any other lowers it by 0.5%, so it settles where one round in fifty is
-// slower, and follows a change within a few hundred rounds.
+// commitLatencyEstimator estimates the 98th percentile of the time from seal to commit. Any goroutine may read it. A
+// round that takes longer than the estimate raises it by up to a quarter, and any other round lowers it by 0.5%. The
+// estimate therefore settles where one round in fifty takes longer. It adapts to a change within a few hundred rounds.
 type commitLatency struct{ estimateNs atomic.Int64 }
 
 func (l *commitLatency) add(d time.Duration) {
@@ -97,9 +97,9 @@ func (r *replication) becomeLeader(epoch replica.Epoch, opened func(replica.End)
 	return nil
 }
 
-// maybeSealRound submits the gathering round and sends it to the followers at once, so that the disks of all nodes work
-// at the same time. Normally the round waits for this node's previous write. If the local disk is slow, it waits only
-// until the previous round is committed.
+// maybeSealRound starts the write of the round being filled, if it is ready, and sends the round to the followers at
+// once, so that the disks of all nodes work at the same time. Normally the round waits for this node's previous write.
+// If the local disk is slow, it waits only until the previous round is committed.
 func (r *replication) maybeSealRound() {
 	s := r.shard
 	s.journal.SetSlow(s.cfg.slowDisk.isSlow.Load())
@@ -167,7 +167,8 @@ func (r *replication) measureCommit(round *replicaRound) {
 	r.commitWindow.Resize(now, roundTrip)
 }
 
-// commitWindowFull reports whether the sealed rounds that are not committed have reached the window's limit.
+// commitWindowFull reports whether the bytes that are submitted but not yet committed have reached the limit of
+// r.commitWindow.
 func (r *replication) commitWindowFull() bool {
 	rounds, committed := &r.shard.inFlightRounds, r.respondedRoundCount()
 	if committed == rounds.Len() {
@@ -242,8 +243,8 @@ func (r *replication) sendToFollowers() {
 }
 
 // expediteCommit sends a new commit index to follower i, which has already been sent every round. The index travels in
-// a probe, an append without a round, which the follower checks against its log as usual. idle is the result of
-// Log.Next for the follower, and is zero unless the follower has joined.
+// a probe, an append without a round, which the follower checks against its log as usual. The parameter idle is what
+// Log.Next returned for the follower; it is zero if the follower has not joined.
 func (r *replication) expediteCommit(i int, idle replica.Send) {
 	f := &r.followers[i]
 	if idle.Commit <= f.expeditedCommit {

@@ -5,33 +5,34 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// The peer transport calls the methods in this file. The shard keeps bulk frames and takes ownership of payloads, but
-// only borrows other frames. If a method reports inline, the shard was not woken, and the caller must call
+// The peer transport calls the methods in this file. The shard takes ownership of bulk frames and of payloads. It
+// copies all other frames. If a method's result inline is true, the shard was not woken, and the caller must call
 // Set.RunInline soon.
 
-// Round queues a leader's round, or a probe if payload is nil.
+// QueuePeerRound queues a round from the leader. If payload is nil, the frame is a probe, which carries only log
+// positions.
 func (s *Shard) Round(from replica.NodeID, a *peerwire.Append, payload peerwire.Payload) (inline bool) {
 	pf := newFrame(frameAppend, from, payload)
 	pf.append = *a
 	return s.postFrame(pf, len(pf.payloadBytes()) <= maxInlineBytes)
 }
 
-// Flushed queues a follower's acknowledgement.
+// QueueFollowerAck queues a follower's acknowledgement.
 func (s *Shard) Flushed(from replica.NodeID, f *peerwire.Flushed) (inline bool) {
 	pf := newFrame(frameFlushed, from, nil)
 	pf.flushed, pf.arrivedAt = *f, s.cfg.Now()
 	return s.postFrame(pf, true)
 }
 
-// Reject queues a follower's rejection of a round.
+// QueueRejection queues a follower's rejection of a round.
 func (s *Shard) Reject(from replica.NodeID, f *peerwire.Reject) (inline bool) {
 	pf := newFrame(frameReject, from, nil)
 	pf.reject = *f
 	return s.postFrame(pf, true)
 }
 
-// Bulk queues a request for rounds, a round that this node has requested, or a part of a catch-up. Only a request may
-// run inline.
+// QueueBulkFrame queues a frame from a peer's bulk connection. The frame is the peer's request for rounds, or a round
+// that this node has requested, or a part of a catch-up. The result inline can be true only for a request.
 func (s *Shard) Bulk(from replica.NodeID, frame peerwire.BulkFrame, payload peerwire.Payload) (inline bool) {
 	switch f := frame.(type) {
 	case *peerwire.Fetch:
@@ -57,7 +58,8 @@ func (s *Shard) postFrame(pf *peerFrame, small bool) (inline bool) {
 	return inline
 }
 
-// Connected resends the rounds or the acknowledgement that may have been lost with the previous connection to a peer.
+// OnPeerConnected resends the rounds or the acknowledgement that may have been lost with the previous connection to a
+// peer.
 func (s *Shard) Connected(peer replica.NodeID) {
 	s.post(func() {
 		if r := s.repl; r.leading {
@@ -68,8 +70,8 @@ func (s *Shard) Connected(peer replica.NodeID) {
 	})
 }
 
-// Writable resumes sending after a connection to a peer was full. The log lane needs no action here, because every turn
-// sends the rounds that are pending.
+// OnPeerWritable resumes sending after a connection to a peer was full. Only the bulk connection needs that. On the
+// log's connection, every turn sends the rounds that are pending.
 func (s *Shard) Writable(peer replica.NodeID, lane peerwire.Lane) {
 	s.post(func() {
 		if rest := s.repl.pendingFetch; lane == peerwire.Bulk && rest != nil && rest.peer == peer {

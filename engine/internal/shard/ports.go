@@ -7,7 +7,8 @@ import (
 )
 
 // Ports returns the interfaces through which the coordinator uses the journals and the stores. The caller may fill in
-// the set's elements after this call. trimmed is called whenever a trim is requested, before the store carries it out.
+// the set's elements after this call. The callback trimmed is called whenever a trim is requested, before the store
+// carries it out.
 func (set Set) Ports(
 	place port.Placement, trimmed func(id wal.StreamID, incarnation uint64, first wal.Sequence),
 ) (port.Log, port.Store) {

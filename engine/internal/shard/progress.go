@@ -13,26 +13,26 @@ import (
 type sharedProgress struct {
 	mu          sync.Mutex
 	logProgress replica.Progress
-	changed     bool  // logProgress has changed since the last call of Progress
+	changed     bool  // logProgress has changed since the last call of CopyLogProgress
 	sealedBytes int64 // a copy of replication.sealedBytes
 	// writingSince is when the oldest round that is not flushed here was submitted, or 0.
 	writingSince time.Duration
 	// hasUnsealedRecords is set while accepted records are not in a sealed round yet. It is set without mu, and cleared
 	// under it.
 	hasUnsealedRecords atomic.Bool
-	// queuedStaleHeartbeats counts the possibly outdated heartbeats that LeaderCommit has queued and that logProgress
-	// does not reflect yet.
+	// queuedStaleHeartbeats counts the leader's heartbeats that may be outdated and that the shard has yet to process;
+	// see Shard.ApplyLeaderCommit.
 	queuedStaleHeartbeats atomic.Int32
 }
 
 // HasQueuedStaleHeartbeat reports whether the shard has yet to process a heartbeat that may be outdated. Processing it
-// may mark the log as incomplete. Call it before Progress.
+// may mark the log as incomplete. Call this method before CopyLogProgress.
 func (s *Shard) HasQueuedStaleHeartbeat() bool {
 	return s.repl.progress.queuedStaleHeartbeats.Load() > 0
 }
 
-// Progress copies the log's progress to p, reusing its slice, if it has changed since the last call. stalled is when
-// the oldest round that is not flushed here was submitted, or 0.
+// CopyLogProgress copies the log's progress to p if the progress has changed since the last call. It reuses p.Peers.
+// The result stalled is the time at which this node's oldest unfinished write began, or 0 if there is none.
 func (s *Shard) Progress(p *replica.Progress) (changed bool, stalled time.Duration) {
 	g := &s.repl.progress
 	g.mu.Lock()
@@ -46,8 +46,8 @@ func (s *Shard) Progress(p *replica.Progress) (changed bool, stalled time.Durati
 	return changed, g.writingSince
 }
 
-// Traffic returns the bytes of all rounds of the log since the start, and about the 98th percentile of their commit
-// latency.
+// LogBytesAndLatency returns the total size of the rounds that have entered the log since the shard was opened. It also
+// returns an estimate of the 98th percentile of their commit latency.
 func (s *Shard) Traffic() (bytes int64, latency time.Duration) {
 	g := &s.repl.progress
 	g.mu.Lock()
@@ -55,7 +55,7 @@ func (s *Shard) Traffic() (bytes int64, latency time.Duration) {
 	return g.sealedBytes, s.repl.commitLatency.get()
 }
 
-// PeerFlushed returns the highest index that a follower has flushed, or 0 if that is unknown.
+// PeerFlushedIndex returns the highest index that a follower has flushed, or 0 if that is unknown.
 func (s *Shard) PeerFlushed(peer replica.NodeID) replica.Index {
 	g := &s.repl.progress
 	g.mu.Lock()
@@ -68,7 +68,7 @@ func (s *Shard) PeerFlushed(peer replica.NodeID) replica.Index {
 	return 0
 }
 
-// publishProgress copies the log's state to r.progress, where other goroutines read it.
+// exposeProgress copies the log's state to r.progress, where other goroutines read it.
 func (r *replication) publishProgress() {
 	p := &r.scratchProgress
 	r.log.Progress(p)

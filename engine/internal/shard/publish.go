@@ -31,8 +31,8 @@ type proposal struct {
 }
 
 const (
-	// sweepsPerJournalCycle is how many sweeps are requested while the journal's capacity is written once. Sweeps are
-	// less frequent if they have many files to flush; see storeLoop.minSweepBytes.
+	// sweepsPerJournalCycle is how many sweeps are requested in the time that it takes to fill the whole journal once.
+	// Sweeps are less frequent if they have many files to flush; see storeLoop.minSweepBytes.
 	sweepsPerJournalCycle = 4
 	// maxPooledProposalBytes is the largest buffer that a pooled proposal may have, so that the pool does not retain
 	// the memory of a huge message.
@@ -48,7 +48,7 @@ const (
 
 var proposalPool = sync.Pool{New: func() any { return new(proposal) }}
 
-// submitRecord queues a record of the ledger or the metadata log, without waking the shard. value is copied.
+// queueProposedRecord queues a record of the ledger or the metadata log, without waking the shard. value is copied.
 func (s *Shard) submitRecord(stream wal.StreamID, id uint64, value []byte, deferrable bool) error {
 	if f := s.failure.Load(); f != nil {
 		return refusalToError(f)
@@ -59,7 +59,7 @@ func (s *Shard) submitRecord(stream wal.StreamID, id uint64, value []byte, defer
 	return s.postProposal(p)
 }
 
-// submitMessage is like submitRecord, for a message of a system topic. Key, head and value are copied.
+// queueProposedMessage is like queueProposedRecord, for a message of a system topic. Key, head and value are copied.
 func (s *Shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *wal.Record) error {
 	if f := s.failure.Load(); f != nil {
 		return refusalToError(f)
@@ -149,8 +149,9 @@ func (s *Shard) keepWaitingForTrim() bool {
 	return now-s.journalFullSince < journalTrimTimeout
 }
 
-// appendProposedMessage appends a proposed message. It returns false if the message has to wait for the next round. A
-// message that would have to wait longer is refused, because it would block the ledger and metadata records behind it.
+// appendProposedMessage appends a proposed message. It returns false if the message has to wait for the next round. If
+// journal space or memory is short, the message is refused instead of waiting, because it would block the ledger and
+// metadata records behind it.
 func (s *Shard) appendProposedMessage(p *proposal) bool {
 	if s.deletedTopics.has(p.stream.Topic) {
 		s.coord.Refused(p.id, port.DeletedText)
@@ -191,8 +192,9 @@ func (s *Shard) appendProposedMessage(p *proposal) bool {
 	}
 }
 
-// publish handles one PUB or PUB_BATCH. It returns false if the request has to wait for the next round. A non-nil full
-// means that the disk is nearly full: new messages are refused with it, but duplicates still get their OK.
+// publish handles one PUB or PUB_BATCH. It returns false if the request has to wait for the next round. If the
+// parameter full is not nil, the disk is nearly full. New messages are then refused with that error, but duplicates
+// still get their OK.
 func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	if s.deletedTopics.has(r.topic) || r.incarnation != s.topicRecycler.incarnationOf(r.topic) {
 		s.refusePublish(r, protocol.CodeUnknownTopic, port.DeletedText)
@@ -201,7 +203,8 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	}
 	part := s.ensurePartition(r.topic, r.partition)
 	if part.quarantineText != "" {
-		// Another node with an intact copy is about to lead, so the producer gets an error that it retries.
+		// If another node is about to take over, send an error that the producer retries. Otherwise report the
+		// quarantine.
 		if s.repl != nil && !s.repl.leadsDespiteDamage.Load() {
 			s.refusePublish(r, protocol.CodeReadOnlyDegraded, damagedLeaderText)
 		} else {
@@ -249,7 +252,8 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		if v == producer.Duplicate && r.messageCount > 1 && mutant.Is("batch-not-deduplicated") {
 			v, w, key.Producer = producer.Accept, nil, ^uint64(part.lastAppendedSeq)
 		}
-		// On a full disk a gap may come from refusing the producer's earlier messages, so the full disk is reported.
+		// Respond here to a publish that is out of order. The exception is a gap on a full disk: refusing the
+		// producer's earlier messages may have caused it, so that publish gets the disk's error below.
 		if v != producer.Accept && (v != producer.Gap || full == nil) {
 			s.respondOutOfOrder(part, r, v, seq)
 			b.releasePayload(r)

@@ -24,12 +24,12 @@ type catchupReceiver struct {
 	frames        container.Deque[queuedFrame]
 	partsReceived uint32 // number of parts received in this transfer
 	payloadOffset int    // bytes of the first frame's payload that are already handled
-	// awaitsStore is set while the store runs a Skip or an Install. pendingStoreResets counts the store requests that
-	// must finish before the transfer starts.
+	// awaitsStore is set while the store skips a partition ahead or installs a snapshot. pendingStoreRequests counts
+	// the store requests that must finish before the transfer starts.
 	awaitsStore        bool
 	pendingStoreResets int
-	refill             *localRefill  // a local refill that runs before the transfer, or nil
-	splicer            recordSplicer // keeps its fragments from one transfer to the next
+	refill             *localRefill  // copies this node's own intact records first; may be nil
+	splicer            recordSplicer // reassembles damaged records, across transfers
 	// gatheringPayloadBytes is the total size of the payloads whose last record is in the gathering round.
 	// payloadBytesPerRound has the same total for each round that is being written. These bytes are acknowledged to the
 	// source when their round is flushed.
@@ -46,8 +46,8 @@ type catchupReceiver struct {
 	ignoreFullDisk      bool // records do not wait for disk space
 	// sweepRequestedAtRound is the value of lastStoredRound when a sweep was requested to free space.
 	sweepRequestedAtRound wal.RoundNumber
-	// incarnationsMatch is set once the journal has the source's incarnations. purgedTopics is set if it had to drop
-	// topics to adopt them.
+	// incarnationsMatch is set once the journal has the same table of topic incarnations as the sending node.
+	// purgedTopics is set if the journal had to drop topics to adopt that table.
 	incarnationsMatch, purgedTopics bool
 	// hasSealedRound is set once a round of this catch-up is sealed. When recovery finds such a round in the journal,
 	// it knows that the uncommitted rounds before it were discarded.
@@ -69,8 +69,8 @@ var (
 	errBecameLeader  = errors.New("this node has become the leader")
 )
 
-// Behind handles a leader's report that the rounds which this log needs next are no longer in its memory. It calls
-// behind if the log really lacks them.
+// HandleBehindNotice handles a notice that the leader no longer has in memory the rounds that this log needs next. If
+// the log really lacks those rounds, it calls the callback behind.
 func (s *Shard) Behind(b *peerwire.Behind, behind func()) {
 	s.post(func() {
 		// If the log already has b.Base, the leader has missed the last acknowledgement and sends no rounds until it
@@ -82,7 +82,7 @@ func (s *Shard) Behind(b *peerwire.Behind, behind func()) {
 	})
 }
 
-// Positions calls send with the sequence at which each stream would continue in a catch-up. It discards nothing.
+// CatchupPositions calls send with the sequence at which each stream would continue in a catch-up. It discards nothing.
 func (s *Shard) Positions(send func([]peerwire.Position)) {
 	s.post(func() {
 		s.repl.requestedPositions = s.nextStreamPositions()
@@ -90,21 +90,21 @@ func (s *Shard) Positions(send func([]peerwire.Position)) {
 	})
 }
 
-// ReclaimSetAside lets the store free space during a resync. Each old segment that was set aside in dataDir is removed
-// as soon as the resync has replaced it.
+// ReclaimSetAside lets the store free space while the node copies all its data again from a peer. The old segments were
+// moved aside in dataDir, and each is removed as soon as its replacement has arrived.
 func (s *Shard) ReclaimSetAside(dataDir string) {
 	s.store.post(func() { s.store.store.ReclaimSetAside(dataDir) })
 }
 
-// Resume lets the log take rounds again after a catch-up.
+// ResumeLog lets the log take rounds again after a catch-up.
 func (s *Shard) Resume() { s.post(func() { s.repl.log.Resume() }) }
 
 // BeginCatchup discards the uncommitted rounds and accepts the frames of transfer t from now on, replacing any earlier
-// transfer. floor is a committed log position that the caller has persisted; see replica.Log.SetFloor. If small is set,
-// the transfer is accepted even if the disk is nearly full.
+// transfer. floor is a committed log position that the caller has persisted; see replica.Log.SetFloor. If the parameter
+// small is true, the transfer is accepted even if the disk is nearly full.
 //
 // positions is called with the sequence at which each stream continues. If positions is nil, the transfer must start
-// from the last result of Positions. done is called with the outcome.
+// from the last result of CatchupPositions. done is called with the outcome.
 func (s *Shard) BeginCatchup(
 	from replica.NodeID, t peerwire.Transfer, floor replica.Point, small bool,
 	positions func([]peerwire.Position), done func(error),
@@ -148,8 +148,9 @@ func (r *replication) resetReceiver(floor replica.Point) *catchupReceiver {
 	return f
 }
 
-// saveRecoveredRounds has the store copy to separate files the messages of the rounds that recovery found but did not
-// know to be committed. The catch-up is about to discard those rounds.
+// saveRecoveredRounds preserves the messages of rounds that the catch-up is about to discard, by having the store copy
+// them to separate files. It applies to the rounds that recovery found in the journal and that are not known to be
+// committed.
 func (f *catchupReceiver) saveRecoveredRounds() {
 	s, found := f.repl.shard, false
 	var records wal.PendingRecords
@@ -170,7 +171,7 @@ func (f *catchupReceiver) saveRecoveredRounds() {
 // checkRequestedPositions returns an error if a partition may now end before the position in the catch-up request, so
 // that the transfer would leave a gap.
 func (r *replication) checkRequestedPositions() error {
-	if r.requestedPositions == nil { // the reopening may have found damage that moved the ends back
+	if r.requestedPositions == nil { // reopening may have found damage that shortened a partition
 		return errors.New("the engine was reopened after the catch-up request")
 	}
 	now := map[peerwire.Stream]uint64{}
@@ -326,7 +327,7 @@ func (f *catchupReceiver) step() {
 	}
 }
 
-// acknowledge reports further bytes as handled, which opens the source's flow-control window.
+// acknowledge tells the sending node that the given number of additional bytes is handled, so that it may send more.
 func (f *catchupReceiver) acknowledge(bytes int64) {
 	if bytes > 0 {
 		f.ackedBytes += bytes
@@ -361,8 +362,8 @@ func (f *catchupReceiver) handleFrame(fr *queuedFrame) (bool, error) {
 	}
 }
 
-// adoptIncarnations adopts the source's incarnations before the first frame is handled. It returns false without an
-// error if the frame has to wait.
+// adoptIncarnations switches the journal to the sending node's table of topic incarnations, before the first frame is
+// handled. It returns false without an error if the frame has to wait.
 func (f *catchupReceiver) adoptIncarnations(first *queuedFrame) (ok bool, err error) {
 	if _, cancel := first.frame.(*peerwire.CatchupCancel); cancel || f.incarnationsMatch {
 		return true, nil
@@ -412,8 +413,8 @@ func (f *catchupReceiver) handleRecords(frame *peerwire.Records, b []byte) (bool
 	return true, nil
 }
 
-// handleFragment merges the source's damaged copy of a record with other copies, and appends the record once it is
-// complete.
+// handleFragment merges the intact parts of a damaged record from the sending node with those of other copies, and
+// appends the record once it is complete.
 func (f *catchupReceiver) handleFragment(frame *peerwire.Records, b []byte) (bool, error) {
 	id := wal.StreamID{Kind: wal.Messages, Topic: frame.Stream.Topic, Partition: frame.Stream.Partition}
 	fragment, err := wal.DecodeFragment(wal.Sequence(frame.First), b)
@@ -471,7 +472,7 @@ func (f *catchupReceiver) allRecordsStored() bool {
 	return records == 0 && f.payloadBytesPerRound.Len() == 0
 }
 
-// handleSkip advances a partition past records that the source no longer has.
+// handleSkip advances a partition past records that the sending node no longer has.
 func (f *catchupReceiver) handleSkip(frame *peerwire.Skip) (bool, error) {
 	s := f.repl.shard
 	if wal.StreamKind(frame.Stream.Kind) != wal.Messages || frame.Next == 0 {
@@ -579,7 +580,8 @@ func (f *catchupReceiver) sealCatchupRound(p wal.LogPosition) bool {
 	if s.journal.Busy() || s.journal.Err() != nil {
 		return false
 	}
-	// Recovery must know how much of the old log was committed, because these records continue it.
+	// Store the commit index in the round. The catch-up's records continue the committed part of the old log, so
+	// recovery must know where that part ends.
 	commit := f.repl.log.Commit()
 	if f.previousTransferEnd != 0 {
 		commit = min(commit, f.previousTransferEnd)

@@ -66,8 +66,8 @@ func (h recoveryHandler) Purged(topic uint16) bool {
 	return h.shard.topicRecycler.incarnationOf(topic) != 0
 }
 
-// Restore initializes the shard's sequences from rec, the result of Open. Call it once all journals are open. epoch is
-// the highest epoch found in any journal.
+// InitFromRecovery initializes the shard's sequences from rec, the result of Open. Call it once all journals are open.
+// epoch is the highest epoch found in any journal.
 func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 	s.epoch, s.lastHandedOverRound = epoch, rec.Committed
 	if n := len(rec.Unwritten); n > 0 {
@@ -94,14 +94,14 @@ func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 	for _, topic := range rec.Dropped {
 		s.topicsWithoutFiles.add(topic)
 	}
-	s.dedup.Committed = s.committedSequence // until now, everything in the windows counted as committed
+	s.dedup.Committed = s.committedSequence // during recovery, all records counted as committed
 	table := s.coord.RestoreIncarnations(s.id, s.topicRecycler.savedTopicIDs.Incarnations)
 	s.topicRecycler.savedTopicIDs.Incarnations, s.store.incarnations = table, table
 }
 
-// DropDeleted marks as deleted each topic id up to lastTopic that the metadata has deleted, so that its records are
-// ignored. In a cluster such records may still arrive, because a catch-up's metadata snapshot can be newer than the
-// rounds that follow it.
+// MarkDeletedTopics makes the shard ignore the records of the topics that the metadata has deleted. lastTopic is the
+// highest topic id to check. In a cluster such records may still arrive, because a catch-up's metadata snapshot can be
+// newer than the rounds that follow it.
 func (s *Shard) DropDeleted(lastTopic uint16) {
 	s.dedup.DropTopics(s.topicRecycler.isDeleted)
 	for topic := range int(lastTopic) {
@@ -113,8 +113,8 @@ func (s *Shard) DropDeleted(lastTopic uint16) {
 	}
 }
 
-// Raise makes a partition continue at sequence first if its next sequence is lower, and reports whether it did. If keep
-// is set, the partition's existing segments stay until they are trimmed.
+// RaiseNextSequence raises a partition's next sequence to the value of first, and reports whether it had been lower. If
+// keep is set, the partition's existing segments stay until they are trimmed.
 func (s *Shard) Raise(topic, partition uint16, first wal.Sequence, keep bool) (raised bool, err error) {
 	p := s.ensurePartition(topic, partition)
 	if p.lastAppendedSeq+1 >= first {
@@ -130,10 +130,10 @@ func (s *Shard) Raise(topic, partition uint16, first wal.Sequence, keep bool) (r
 	return raised, err
 }
 
-// Join makes a restored shard part of a cluster, at first neither leading nor following. It takes ownership of the
-// rounds in rec.Pending. floor is the persisted position for replica.Log.SetFloor. unfinished means that a catch-up was
-// interrupted, and suspends the log. history bounds the bytes of committed rounds that stay in memory for lagging
-// followers.
+// JoinCluster makes a recovered shard part of a cluster, at first neither leading nor following. It takes ownership of
+// the rounds in rec.Pending. floor is the persisted position for replica.Log.SetFloor. The parameter unfinished is true
+// if a catch-up was interrupted; the log then accepts no rounds until it is resumed. The parameter history limits the
+// bytes of committed rounds that stay in memory for lagging followers.
 func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, unfinished bool, history int64) error {
 	points := make([]replica.Point, len(rec.Pending))
 	for i, r := range rec.Pending {

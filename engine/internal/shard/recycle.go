@@ -11,9 +11,9 @@ import (
 
 // topicIDRecycler lets a shard reuse the ids of deleted topics. It belongs to the shard's goroutine.
 //
-// Records carry only a topic's id, so each journal keeps, in its dedup snapshot, a table of the incarnations that its
-// records belong to. To adopt another table, it purges the ids that differ, saves the table, and only then accepts
-// records under those ids. That happens in three places:
+// Records carry only a topic's id, so each journal keeps a table of the incarnations that its records belong to. The
+// table is saved in the dedup snapshot. To adopt another table, the journal purges the ids whose incarnations differ,
+// saves the table, and only then accepts records under those ids. That happens in three places:
 //
 //   - The leader adopts the metadata's table and appends it to the log as a control record. The coordinator gives out
 //     the ids once that record is committed in every journal.
@@ -48,8 +48,9 @@ func (r *topicIDRecycler) incarnationOf(topic uint16) uint64 {
 	return r.savedTopicIDs.Incarnations.Of(topic)
 }
 
-// tryAdoptTable starts to switch the journal to a table, and reports whether the switch is complete. The caller repeats
-// the call until it returns true. The store must have every record of the old topics before the first call.
+// tryAdoptTable starts to switch the journal to a new table of topic incarnations, and reports whether the switch is
+// complete. The caller repeats the call until it returns true. The store must have every record of the old topics
+// before the first call.
 func (r *topicIDRecycler) tryAdoptTable(table incarnation.Table) bool {
 	if r.adoptingTable || r.savedTopicIDs.Incarnations.Equal(table) {
 		return !r.adoptingTable
@@ -90,13 +91,14 @@ func (r *topicIDRecycler) reopenIDs(ids []uint16) {
 	s.log.Debug("topic ids are ready for reuse in this journal", logevent.IDsRecycled.Attr(), "ids", len(ids))
 }
 
-// startAnnouncement makes the leader begin to adopt a table and replicate it. The shard has already dropped the deleted
-// topics, so rounds after the current one hold none of their records.
+// startAnnouncement makes the leader begin to adopt a new table of topic incarnations and to replicate it. The shard
+// has already dropped the deleted topics, so rounds after the current one hold none of their records.
 func (r *topicIDRecycler) startAnnouncement(table incarnation.Table) {
 	r.tableToAnnounce, r.phase, r.awaitedRound = table, announceDraining, r.newestRoundNumber()
 }
 
-// advanceAnnouncement moves the leader's announcement through as many phases as it can without waiting.
+// advanceAnnouncement continues the work that startAnnouncement began, through as many phases as it can without
+// waiting.
 func (r *topicIDRecycler) advanceAnnouncement() {
 	s := r.shard
 	if r.phase == announceIdle || s.failure.Load() != nil || (s.repl != nil && !s.repl.leading) {
@@ -136,9 +138,9 @@ func (r *topicIDRecycler) awaitedRoundCommitted() bool {
 		(s.inFlightRounds.Len() == 0 || s.inFlightRounds.Front().number > r.awaitedRound)
 }
 
-// mustAdoptTableFirst reports whether the gathering round, which came from another node, must wait until the journal
-// has adopted the incarnation table in the round's control record. If that table is newer than the journal's, it starts
-// the adoption. prev is the log position before the round.
+// mustAdoptTableFirst reports whether the round that was just received from another node must wait before it is
+// written. It must wait if it announces a newer table of topic incarnations, until the journal has adopted that table.
+// This call starts the adoption. prev is the log position before the round.
 func (r *topicIDRecycler) mustAdoptTableFirst(prev replica.Point) bool {
 	s := r.shard
 	data := s.journal.GatheredRecords(wal.ControlStream())
@@ -155,7 +157,8 @@ func (r *topicIDRecycler) mustAdoptTableFirst(prev replica.Point) bool {
 	if r.adoptingTable || table.Newest() <= r.savedTopicIDs.Incarnations.Newest() {
 		return r.adoptingTable
 	}
-	// The old topics' records were all committed when the round was sealed.
+	// The old topics' records were all committed when the round was sealed. Apply the round's commit index, so that
+	// those records reach the store before their topics are purged.
 	commit := replica.Index(s.journal.GatheredPosition().Commit)
 	if !s.repl.log.LearnCommit(prev, commit) {
 		return false // the log will refuse the round

@@ -7,7 +7,8 @@ import (
 
 // localRefill restores records to the partitions under repair from this node's own "kept segments": the damaged files
 // that the store retains during a repair. It copies as far as those files are intact. It runs before a catch-up request
-// is repeated, because the other node may have stopped at damage in its own copy. It belongs to the shard's goroutine.
+// is repeated: the previous transfer may have stopped at records that are damaged on the other node but intact here. It
+// belongs to the shard's goroutine.
 type localRefill struct {
 	receiver *catchupReceiver
 	done     func()
@@ -19,7 +20,8 @@ type localRefill struct {
 	firstSequence    wal.Sequence   // where the refill of partitions[0] began, or 0
 }
 
-// step advances the refill, and reports whether it has ended.
+// advanceCopying copies as many records from the kept segments as it can without waiting, and reports whether the
+// refill has ended.
 func (r *localRefill) step() bool {
 	s := r.receiver.repl.shard
 	for !r.awaitsStore {
@@ -58,7 +60,7 @@ func (r *localRefill) listPartitions() {
 	})
 }
 
-// readKeptRecords asks the store for the records that continue a partition.
+// readKeptRecords asks the store for a partition's next records, from the damaged segments that it has kept.
 func (r *localRefill) readKeptRecords(id wal.StreamID) {
 	s := r.receiver.repl.shard
 	next := s.ensurePartition(id.Topic, id.Partition).lastAppendedSeq + 1

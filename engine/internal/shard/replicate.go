@@ -99,13 +99,13 @@ func (pf *peerFrame) payloadBytes() []byte {
 // replication is a shard's cluster state. It tracks which rounds the log has, which of them each follower needs, and
 // which are committed. Except for the atomics, its state belongs to the shard's goroutine.
 //
-// Rounds stay in Shard.inFlightRounds, in log order, until they are both committed and flushed here. Then the newest
-// are kept in history, so that a follower that was briefly away gets them from memory.
+// Rounds stay in Shard.inFlightRounds, in log order, until they are both committed and flushed here. After that, the
+// most recent ones are kept in the field history, so that a follower that was briefly away gets them from memory.
 type replication struct {
 	shard       *Shard
 	self        replica.NodeID
 	log         *replica.Log
-	fencedEpoch replica.Epoch    // the highest epoch passed to Fence; lower ones are refused
+	fencedEpoch replica.Epoch    // the log refuses epochs below this one
 	receiver    *catchupReceiver // set during a bulk catch-up
 	peers       port.Peers
 	nodeName    func(replica.NodeID) string
@@ -136,12 +136,13 @@ type replication struct {
 	// notLeaderRefusal is the error for publishes while this node does not lead.
 	notLeaderRefusal *port.Refusal
 	// needsOpeningRound is set until a new leader seals the first round of its epoch. needsProbeRound is set while
-	// Probe or Resample waits for a round. Either makes the leader seal a round even if it is empty.
+	// SealProbeRound or ResampleFlushLatency waits for a round. Either makes the leader seal a round even if it is
+	// empty.
 	needsOpeningRound, needsProbeRound bool
 	// loggedSlowDisk is set once the leader has logged that rounds no longer wait for its slow disk.
 	loggedSlowDisk bool
 	heldAcks       heldFollowerAcks
-	// onEpochOpened and onProbed are the callbacks of Lead and Probe.
+	// onEpochOpened and onProbed are the callbacks of Lead and SealProbeRound.
 	onEpochOpened func()
 	onProbed      func(replica.Index)
 
@@ -151,7 +152,7 @@ type replication struct {
 
 	writeTickets container.Deque[uint64] // one for each round being written; 0 for a catch-up round
 	history      container.Deque[historyRound]
-	// maxHistoryBytes bounds history.
+	// maxHistoryBytes limits the total size of the rounds in history.
 	maxHistoryBytes int64
 	historyStart    replica.Index // index of the oldest round in history, if any
 	historyBytes    int64         // total size of the rounds in history
@@ -181,7 +182,7 @@ type replication struct {
 	requestedPositions []peerwire.Position
 	fetchWaiter        *fetchWaiter
 	// fetchMatchIndex is the index up to which this log is known to match the log of the node that it fetches rounds
-	// from. Fence resets it for each new epoch.
+	// from. FenceOlderEpochs resets it for each new epoch.
 	fetchMatchIndex replica.Index
 	followers       []followerState // in the order of peerIDs
 	ackTimers       []ackTimer      // in the order of peerIDs
@@ -208,7 +209,8 @@ func (r *replication) handleFrame(pf *peerFrame) {
 			r.ackTimers[i].onAck(f.Index, pf.arrivedAt, r.sealedAt)
 		}
 		r.sampleFollowerAck(pf.peer, f.Epoch, f.Index, pf.arrivedAt)
-		// After an isolated stall, give the local write a moment to finish first; see heldFollowerAcks.
+		// If the local disk has stalled only once, hold the acknowledgement briefly so that the local write can finish
+		// first; see heldFollowerAcks.
 		if r.shard.cfg.slowDisk.isSlow.Load() && !r.flushLatencies[0].recentSamplesSlow() &&
 			r.heldAcks.maybeHold(pf, r.shard.journal.WritingSince()) {
 			return
@@ -267,8 +269,9 @@ func (r *replication) inSteadyState() bool {
 	return r.receiver == nil && r.fetchWaiter == nil && !r.needsOpeningRound && !r.needsProbeRound
 }
 
-// turn does the replication work that precedes a poll of the disk: a leader seals and sends a round, and any other node
-// appends what it has received. It also publishes the log's progress, because the poll may block in a write that hangs.
+// sealOrAppendRounds does the replication work that precedes a poll of the disk: a leader seals and sends a round, and
+// any other node appends what it has received. It also updates r.progress, because the poll may block in a write that
+// hangs.
 func (r *replication) turn() {
 	defer r.publishProgress()
 	switch {
@@ -313,8 +316,8 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 	}
 	if r.leading {
 		r.shard.submitNextIfLarge() // this may append to f, so entries are looked up again below
-		// Publishes with local durability get no OK while this node cannot commit, because another node may already
-		// lead without this round.
+		// Send the OKs of publishes with local durability, but only while this node can commit. Otherwise another node
+		// may already lead without this round.
 		if at >= 0 && !f.At(at).repl.responded && r.readOnlyRefusal.Load() == nil {
 			r.shard.respondLocalDurability(f.At(at))
 		}
@@ -322,8 +325,8 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 	r.advanceCommit()
 }
 
-// respondedRoundCount returns how many rounds at the front of Shard.inFlightRounds are committed. A slow disk can leave
-// thousands there.
+// respondedRoundCount returns how many rounds at the front of Shard.inFlightRounds are committed. It uses a binary
+// search, because a slow disk can leave thousands of them waiting for their flush.
 func (r *replication) respondedRoundCount() int {
 	f := &r.shard.inFlightRounds
 	return sort.Search(f.Len(), func(i int) bool { return !f.At(i).repl.responded })
@@ -363,7 +366,8 @@ func (r *replication) advanceCommit() {
 			break
 		}
 		r.assertNextInHistory(e.repl.point.Index)
-		// A leader updated its sequences and producer windows when it appended the records, or in becomeLeader.
+		// A follower updates its sequences and deduplication state now. A leader has already done so, when it appended
+		// the records or in becomeLeader.
 		if !r.leading {
 			s.applyPeerRound(e.repl.round)
 		}
@@ -381,7 +385,8 @@ func (r *replication) advanceCommit() {
 		s.flushClients()
 		s.scheduleWakeups(bytes, urgent)
 	}
-	// Once the opening round is committed and flushed here, the coordinator has every round of earlier epochs.
+	// Once the first round of this leader's epoch is committed and flushed here, the coordinator has every round of
+	// earlier epochs.
 	if r.leading && r.onEpochOpened != nil && commit >= r.log.Opening() && r.log.FlushedIndex() >= r.log.Opening() {
 		opened := r.onEpochOpened
 		r.onEpochOpened = nil

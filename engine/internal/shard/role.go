@@ -12,9 +12,9 @@ import (
 // The node's control loop sets a shard's role in the cluster with these methods. They take effect in the order of the
 // calls.
 
-// Fence makes the log refuse epochs below the given one, and calls done with the log's end. If this shard leads in a
-// lower epoch, it steps down and refuses publishes with the error why. If resume is set and the epoch is new, a log
-// that was suspended for a catch-up accepts rounds again.
+// FenceOlderEpochs makes the log refuse epochs below the given one, and calls done with the log's end. If this shard
+// leads in a lower epoch, it steps down and refuses publishes, with the parameter why as the error. If resume is set
+// and the epoch is new, a log that was suspended for a catch-up accepts rounds again.
 func (s *Shard) Fence(epoch replica.Epoch, resume bool, why *port.Refusal, done func(replica.End)) {
 	s.post(func() {
 		r := s.repl
@@ -59,7 +59,8 @@ func (s *Shard) Follow(o replica.FollowLeader, failed func(error)) {
 	})
 }
 
-// Probe makes the leader of epoch seal a round, even an empty one, and calls done with its position.
+// SealProbeRound makes this shard write a round, even an empty one, and calls done with the round's position. It does
+// nothing unless the shard leads in the given epoch.
 func (s *Shard) Probe(epoch replica.Epoch, done func(replica.End)) {
 	s.post(func() {
 		if r := s.repl; r.leading && epoch == r.epoch {
@@ -69,7 +70,7 @@ func (s *Shard) Probe(epoch replica.Epoch, done func(replica.End)) {
 	})
 }
 
-// PeerJoined starts replicating to a follower. o.Ends must include this log.
+// OnPeerJoined starts replicating to a follower. o.Ends must include this log.
 func (s *Shard) PeerJoined(o replica.PeerJoined) {
 	end := o.Ends[s.id]
 	s.post(func() {
@@ -80,10 +81,10 @@ func (s *Shard) PeerJoined(o replica.PeerJoined) {
 	})
 }
 
-// PeerLeft stops replicating to a follower.
+// OnPeerLeft stops replicating to a follower.
 func (s *Shard) PeerLeft(peer replica.NodeID) { s.post(func() { s.repl.log.Left(peer) }) }
 
-// ExpediteCommits makes the leader report each commit to a follower at once, for the time given.
+// ExpediteCommits makes the leader report each commit to a follower at once, for the duration d.
 func (s *Shard) ExpediteCommits(peer replica.NodeID, d time.Duration) {
 	s.post(func() {
 		if i := slices.Index(s.repl.peerIDs, peer); i >= 0 {
@@ -92,8 +93,8 @@ func (s *Shard) ExpediteCommits(peer replica.NodeID, d time.Duration) {
 	})
 }
 
-// LeaderCommit applies the commit index from a leader's heartbeat. doubt means that the heartbeat may be outdated. The
-// log then no longer counts as having every committed round; see replica.Log.Doubt.
+// ApplyLeaderCommit applies the commit index from a leader's heartbeat. The parameter doubt is true if the heartbeat
+// may be outdated. The log then no longer counts as having every committed round; see replica.Log.Doubt.
 func (s *Shard) LeaderCommit(epoch replica.Epoch, index replica.Index, doubt bool) {
 	if doubt {
 		s.repl.progress.queuedStaleHeartbeats.Add(1)
@@ -111,7 +112,8 @@ func (s *Shard) LeaderCommit(epoch replica.Epoch, index replica.Index, doubt boo
 	})
 }
 
-// SetReadOnly refuses publishes with the error why, including those that wait for a commit. nil accepts them again.
+// SetReadOnly makes the shard refuse publishes, including those that wait for a commit. The parameter why is the error
+// to send. If it is nil, publishes are accepted again.
 func (s *Shard) SetReadOnly(why *port.Refusal) {
 	s.repl.readOnlyRefusal.Store(why) // event loops see it at once
 	s.post(func() {
@@ -122,7 +124,8 @@ func (s *Shard) SetReadOnly(why *port.Refusal) {
 	})
 }
 
-// AfterResponses calls done once the earlier calls have taken effect and their responses have reached the connections.
+// AfterResponses calls done once all earlier calls on this shard have taken effect, and the responses that they caused
+// have reached the clients' connections.
 func (s *Shard) AfterResponses(done func()) {
 	s.post(func() {
 		s.flushClients()
@@ -130,9 +133,10 @@ func (s *Shard) AfterResponses(done func()) {
 	})
 }
 
-// SetNoRoom refuses new publishes with the error why, because no majority has free space. nil accepts them again.
+// SetQuorumDiskFull makes the shard refuse new publishes because no majority of the nodes has free disk space. The
+// parameter why is the error to send. If it is nil, publishes are accepted again.
 func (s *Shard) SetNoRoom(why *port.Refusal) { s.repl.quorumDiskFullRefusal.Store(why) }
 
-// KeepLeading records that no other node can take over the damaged partitions, so publishes to them fail instead of
-// being retried. It reports whether this is the first call.
+// KeepLeadingDespiteDamage records that no other node can take over the damaged partitions, so publishes to them fail
+// instead of being retried. It reports whether this is the first call.
 func (s *Shard) KeepLeading() bool { return !s.repl.leadsDespiteDamage.Swap(true) }

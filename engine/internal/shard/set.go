@@ -77,7 +77,7 @@ func (set Set) Close(ctx context.Context) error {
 	return nil
 }
 
-// closeStepped is Close for a simulation, whose loops have no goroutines. It runs each loop's turns until the loop
+// closeSimulated is Close for a simulation, whose loops have no goroutines. It runs each loop's turns until the loop
 // ends, and waits for the loop's disk in between.
 func (set Set) closeStepped() error {
 	for _, s := range set {
@@ -115,8 +115,8 @@ func (set Set) closeStepped() error {
 	return nil
 }
 
-// Step gives one turn to each stepped loop that has work. It reports whether there may be more to do at once, and
-// otherwise when there will be.
+// RunSimulatedTurns runs one turn of each shard and store that has work, in a simulation. progress is true if there may
+// be more to do at once. Otherwise next is the time at which there will be.
 func (set Set) Step(now time.Duration) (progress bool, next time.Duration) {
 	next = wal.Never
 	for _, s := range set {
@@ -147,7 +147,7 @@ func (set Set) Step(now time.Duration) (progress bool, next time.Duration) {
 	return progress, next
 }
 
-// Queued reports whether a stepped loop has something in its inbox.
+// AnyInboxHasWork reports whether any shard or store has something in its inbox. It is for simulations.
 func (set Set) Queued() bool {
 	return slices.ContainsFunc(set, func(s *Shard) bool {
 		l := s.store
@@ -155,9 +155,9 @@ func (set Set) Queued() bool {
 	})
 }
 
-// Settled reports whether every publish that a cluster's shards have accepted is committed. It checks the stages in the
-// order in which a publish passes them (queued, gathering, sealed), so that it cannot miss a publish that advances
-// meanwhile.
+// AllPublishesCommitted reports whether every publish that a cluster's shards have accepted is committed. It checks the
+// stages in the order in which a publish passes them (queued, gathering, sealed), so that it cannot miss a publish that
+// advances meanwhile.
 func (set Set) Settled() bool {
 	for _, s := range set {
 		queued, g := s.queueUsage.totalBytes.Load() > 0, &s.repl.progress

@@ -28,7 +28,7 @@ const (
 	msgPropose                            // one record for the ledger, the metadata log or a system topic
 	msgAtomicWrite                        // a ledger record and messages that must share one round
 	msgTrimJournal                        // the segments are durable up to round, so the journal can be trimmed
-	msgReleaseRunFiles                    // the store no longer needs the run files of the rounds up to round
+	msgReleaseRunFiles                    // the store is done with the run files (see runFileBytes) up to round
 	msgDedupSnapshot                      // the store begins a sweep up to round and needs the producer windows
 	msgRunFunc                            // call fn on the shard's loop
 	msgQuarantine                         // the files of a partition turned out to be damaged
@@ -36,7 +36,7 @@ const (
 	msgClose                              // finish what is queued and stop
 )
 
-// message is an entry in a shard's inbox. Its kind determines which other fields are set.
+// inboxMessage is an entry in a shard's inbox. Its kind determines which other fields are set.
 type message struct {
 	kind      messageKind
 	topic     uint16
@@ -92,8 +92,8 @@ type Shard struct {
 	// started is set once the shard has opened its device.
 	started bool
 	// dir holds the shard's files. journalFileBytes is the size of one journal file, and runFileBytes is the size of
-	// one run file. A run file takes the records of a busy partition and later becomes a segment, so those records are
-	// written only once.
+	// one run file. A "run file" receives the records of a busy partition in place of the journal, and later becomes a
+	// segment. Those records are thus written only once.
 	dir                            string
 	journalFileBytes, runFileBytes int64
 
@@ -115,7 +115,7 @@ type Shard struct {
 	turnMu sync.Mutex
 	inline inlineDisk
 
-	// repl is nil on a standalone broker.
+	// repl is the shard's replication state. It is nil on a standalone broker.
 	repl *replication
 
 	disk               runloop.Device
@@ -134,7 +134,8 @@ type Shard struct {
 	lastHandedOverRound wal.RoundNumber
 	// lastTimedWriteAt is when the last write that recordWriteTime saw was submitted.
 	lastTimedWriteAt time.Duration
-	// lastUnwrittenRound is the newest round that recovery could not write to segments because the disk was full, or 0.
+	// lastUnwrittenAtRecovery is the newest round that recovery could not write to segments because the disk was full,
+	// or 0.
 	lastUnwrittenRound wal.RoundNumber
 	// bytesSinceSweep counts the bytes that were committed since sendToStore last requested a sweep.
 	bytesSinceSweep int64
@@ -238,7 +239,7 @@ func (s *Shard) openDevice() error {
 	return nil
 }
 
-// closeUnstarted closes the journal, if there is one, of a shard that never started. Any goroutine may call it.
+// closeUnstartedJournal closes the journal, if there is one, of a shard that never started. Any goroutine may call it.
 func (s *Shard) closeUnstarted() {
 	if s.journal == nil {
 		return
@@ -267,7 +268,8 @@ func (s *Shard) closeJournalAndDevice() {
 	}
 }
 
-// refuseLateMessages refuses what arrived after the shard's last turn. Connections may outlive the engine.
+// refuseLeftoverInbox closes the inbox, and refuses the publishes that arrived after the shard's last turn. They need a
+// response because their connections may outlive the engine.
 func (s *Shard) refuseLateMessages() {
 	s.inbox.Close()
 	f := s.failure.Load()
@@ -306,9 +308,9 @@ func (s *Shard) loop() {
 	}
 }
 
-// turn does everything that can be done without blocking. progress reports that a disk operation completed, so the
-// caller should run another turn at once. Otherwise next is when the next turn is due, not counting the deadline of a
-// held round. The last turn sets loopEnded.
+// runTurn does everything that can be done without blocking. progress is true if a disk operation completed; the caller
+// should then run another turn at once. Otherwise next is when the next turn is due, not counting gatheringHold's
+// deadline. The last turn sets loopEnded.
 func (s *Shard) turn() (progress bool, next time.Duration) {
 	s.drainInbox()
 	s.topicRecycler.advanceAnnouncement()
@@ -337,8 +339,8 @@ func (s *Shard) turn() (progress bool, next time.Duration) {
 		s.wakeCoordAndStore()
 		if s.repl == nil && s.journal.Err() == nil {
 			// Nothing is in flight, so the deduplication snapshot is valid up to the journal's last round. That
-			// includes the START rounds, which the journal writes by itself. This does not hold after a journal error:
-			// the failed round may be on the disk without being in the producer windows, so the next start must replay
+			// includes the START rounds, which the journal writes by itself. After a journal error this step is
+			// skipped: the failed round may be on the disk without being in the snapshot, so the next start must replay
 			// it.
 			s.lastHandedOverRound = s.journal.NextRound() - 1
 		}
@@ -431,7 +433,8 @@ func (s *Shard) dropTopicState(topics ...uint16) {
 	s.cfg.Dropped(s.id, s.deletedTopics.has)
 }
 
-// rollBackDedup removes uncommitted messages from the producer windows, because other messages may get their sequences.
+// rollBackDedup removes uncommitted messages from the deduplication state, because other messages may get their
+// sequences.
 func (s *Shard) rollBackDedup() {
 	windows := s.newDedup()
 	if err := windows.Restore(s.dedup.Snapshot(s.committedSequence)); err != nil {
@@ -452,8 +455,8 @@ func (s *Shard) committedSequence(id wal.StreamID) wal.Sequence {
 	return s.ensurePartition(id.Topic, id.Partition).lastCommittedSeq
 }
 
-// saveDedupSnapshot has the store save the committed part of the producer windows, labelled with round. The snapshot
-// reflects every committed round. It therefore covers round, because a sweep includes only committed rounds.
+// saveDedupSnapshot has the store save the committed part of the deduplication state. The snapshot is labelled as valid
+// up to the given round, which must be committed. It may reflect later committed rounds too.
 func (s *Shard) saveDedupSnapshot(round wal.RoundNumber) {
 	s.store.saveSnapshot(wal.SnapshotDedup, uint64(round),
 		s.topicRecycler.savedTopicIDs.Wrap(s.dedup.Snapshot(s.committedSequence)))

@@ -11,9 +11,9 @@ import (
 const (
 	// slowFlushThreshold is the duration above which a write makes the disk count as slow.
 	slowFlushThreshold = 20 * time.Millisecond
-	// The disk counts as slow until a fast write ends at least slowDiskRecoveryDelay after the last slow write. After
-	// an isolated slow write, fastWritesToRecover fast writes also end that state, so that a brief pause of the host
-	// costs little.
+	// The disk counts as slow until a fast write ends at least slowDiskRecoveryDelay after the last slow write. After a
+	// single slow write, the disk also recovers once the number of fast writes reaches fastWritesToRecover, so that a
+	// brief pause of the host costs little.
 	slowDiskRecoveryDelay = 10 * time.Second
 	fastWritesToRecover   = 100
 )
@@ -39,7 +39,7 @@ func (d *slowDiskDetector) recordWrite(began, ended time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if slow {
-		if began >= d.lastSlowWriteEndedAt { // overlapping writes saw the same stall
+		if began >= d.lastSlowWriteEndedAt { // a write that overlaps the last slow one is not a new stall
 			d.hadRepeatedSlowWrites = d.lastSlowWriteEndedAt != 0 &&
 				began-d.lastSlowWriteEndedAt < slowDiskRecoveryDelay
 		}
@@ -56,15 +56,15 @@ func (d *slowDiskDetector) recordWrite(began, ended time.Duration) {
 
 // heldFollowerAcks delays followers' acknowledgements until the leader's own write ends, but for at most
 // slowFlushThreshold from the start of that write. Readers see a message only after the leader has flushed it. Without
-// the delay, one stall of a healthy disk would give producers many OKs for messages that are not readable yet. A
-// blocking write would prevent that too, but could block for any length of time.
+// the delay, one stall of a healthy disk would give producers many OKs for messages that are not readable yet. Blocking
+// the shard during its write would prevent that too, but with no bound on the wait.
 type heldFollowerAcks struct {
 	frames       []*peerFrame
 	writeBeganAt time.Duration // when the awaited write began
 }
 
-// maybeHold keeps pf if it has to wait, and reports whether it did. writing is when the oldest unfinished write began,
-// or 0.
+// maybeHold keeps pf if it has to wait, and reports whether it did. The parameter writing is the time at which the
+// oldest unfinished write began, or 0.
 func (a *heldFollowerAcks) maybeHold(pf *peerFrame, writing time.Duration) bool {
 	if len(a.frames) == 0 {
 		if writing == 0 || pf.arrivedAt >= writing+slowFlushThreshold {

@@ -26,9 +26,9 @@ const noSpaceForAcksText = "the broker's disk is full and its journal has no spa
 var diskFullRefusal = port.Refused(protocol.CodeStorageHighWatermark,
 	"the broker's disk is nearly full: free space in its data directory; publishing resumes automatically")
 
-// freeDiskBytesGivenJournal returns how many more bytes of messages fit on the disk, given that this journal holds used
-// bytes. The contents of all journals on the disk count, because they will be copied to segments. A negative result
-// means that the disk is nearly full.
+// freeDiskBytesGivenJournal returns how many more bytes of messages fit on the disk, assuming that the parameter used
+// is the number of bytes in this journal. The contents of all journals on the disk count, because they will be copied
+// to segments. A negative result means that the disk is nearly full.
 func (s *Shard) freeDiskBytesGivenJournal(used int64) int64 {
 	free := s.store.freeBytes.Load()
 	if free < 0 {
@@ -38,8 +38,9 @@ func (s *Shard) freeDiskBytesGivenJournal(used int64) int64 {
 	return free - used - others - s.cfg.SpaceReserve
 }
 
-// minFreeRunFiles is how many run files must fit in the free disk space before the journal uses run files at all. The
-// margin is needed because run files are allocated in advance, and the free space is known only with a delay.
+// minFreeRunFiles is how many run files (see Shard.runFileBytes) must fit in the free disk space before the journal
+// uses any. The margin is needed because run files are allocated in advance, and the free space is known only with a
+// delay.
 const minFreeRunFiles = 16
 
 // journalUsedBytes returns the bytes in the journal that may still have to be copied to segments. A run file counts
@@ -56,7 +57,8 @@ func (s *Shard) freeDiskBytes() int64 {
 
 func (s *Shard) diskNearlyFull() bool { return s.freeDiskBytes() < 0 }
 
-// spaceRefusal returns the refusal for publishes if this node's disk, or a majority's, is nearly full, or nil.
+// spaceRefusal returns the error for publishes while disk space is short, either on this node or on a majority of the
+// nodes. Otherwise it returns nil.
 func (s *Shard) spaceRefusal() *port.Refusal {
 	if s.diskNearlyFull() {
 		return diskFullRefusal
@@ -69,7 +71,7 @@ func (s *Shard) spaceRefusal() *port.Refusal {
 
 // fitsInReserve reports whether a write that will later free space may use the disk's reserve. The write must leave
 // half of the reserve free. It also returns false while writeback lags, so that the write is refused: if it waited in
-// the queue, it would block the essential writes behind it.
+// the queue, it would block the writes behind it that are allowed on a full disk.
 func (s *Shard) fitsInReserve(w *port.Write) bool {
 	size := int64(w.Changes.Len())
 	for i := range w.Messages {
@@ -78,8 +80,9 @@ func (s *Shard) fitsInReserve(w *port.Write) bool {
 	return s.freeDiskBytes() >= size-s.cfg.SpaceReserve/2 && s.store.pendingWritebackBytes.Load() <= s.cfg.MaxPending
 }
 
-// Space implements port.Disks. While a majority's disks are full, this node cannot see how much of the peers' reserve
-// is left. Each journal is then limited to an equal part of the half of the reserve that reclaiming writes may use.
+// FreeSpace implements port.Disks. While a majority's disks are full, this node cannot see how much of the peers'
+// reserve is left. Writes that reclaim space may use half of the reserve, so that half is then divided equally among
+// the journals.
 func (j *journalPort) Space(journal int) port.Space {
 	s := j.set[journal]
 	room, half := min(s.lastFreeDiskBytes(), port.AmpleSpace), s.cfg.SpaceReserve/2
@@ -89,7 +92,7 @@ func (j *journalPort) Space(journal int) port.Space {
 	return port.Space{Room: room, Spare: room + half}
 }
 
-// Budgets implements port.Disks.
+// IOBudgets implements port.Disks.
 func (j *journalPort) Budgets(journal int) *throttle.Device {
 	return j.set[journal].cfg.Budgets[journal]
 }
@@ -104,8 +107,9 @@ func (s *Shard) updateSpaceLimits(now time.Duration) {
 	}
 	free := s.freeDiskBytesGivenJournal(used)
 	s.journal.HoldGrowth(free < s.journalFileBytes)
-	// Run files delay writeback, so they are off while a follower catches up. That follower needs the segments to
-	// extend up to the rounds that are still in memory.
+	// Allow run files (see Shard.runFileBytes) if there is ample space, the feature level permits them, and no follower
+	// is catching up. They delay writeback, and such a follower needs the segments to extend up to the rounds that are
+	// still in memory.
 	s.journal.AllowRunFiles(free >= minFreeRunFiles*s.runFileBytes &&
 		(s.repl == nil || now >= s.repl.historyPinnedUntil) &&
 		(feature.Level(s.coord.Registry().FeatureLevel()) >= feature.WriteOnce.Level || mutant.Is("runs-below-level")))
@@ -114,10 +118,11 @@ func (s *Shard) updateSpaceLimits(now time.Duration) {
 // lastFreeDiskBytes is freeDiskBytes as of the shard's last turn. Any goroutine may call it.
 func (s *Shard) lastFreeDiskBytes() int64 { return s.freeDiskBytesGivenJournal(s.journalBytes.Load()) }
 
-// JournalUsed returns how many bytes of the journal are in use.
+// JournalBytesInUse returns how many bytes of the journal are in use.
 func (s *Shard) JournalUsed() int64 { return s.journalBytes.Load() }
 
-// Room returns how many more bytes of messages fit on the fullest disk. It is negative if that disk is nearly full.
+// MinFreeDiskBytes returns how many more bytes of messages fit on the fullest disk. It is negative if that disk is
+// nearly full.
 func (set Set) Room() int64 {
 	room := int64(math.MaxInt64)
 	for _, s := range set {
@@ -145,14 +150,14 @@ func (set Set) shareDeviceCounters() {
 }
 
 // exceedsFreeDiskSpace reports whether a peer's messages of the given size must wait for disk space. They may use half
-// of the reserve, which covers what a leader seals before it learns that the disk is nearly full. This node needs the
-// other half to start, lead and serve reads.
+// of the disk's reserve. That half is for the rounds that the leader sends before it learns that this disk is nearly
+// full. This node needs the other half to start, lead and serve reads.
 func (r *replication) exceedsFreeDiskSpace(bytes int) bool {
 	return r.shard.freeDiskBytes() < int64(bytes)-r.shard.cfg.SpaceReserve/2
 }
 
-// needsRound reports whether the log would accept a peer's round. The log refuses a round that it already has. It also
-// refuses a leader's rounds while it cannot acknowledge them, for example because it needs a catch-up.
+// wouldAcceptRound reports whether the log would accept a peer's round. The log refuses a round that it already has. It
+// also refuses a leader's rounds while it cannot acknowledge them, for example because it needs a catch-up.
 func (r *replication) needsRound(pf *peerFrame) bool {
 	epoch, _ := r.log.Ack()
 	return (pf.kind == frameFetched || epoch != 0) && !r.log.Has(pf.append.Point)
@@ -179,7 +184,7 @@ func (r *replication) mustWaitForDiskSpace(pf *peerFrame) bool {
 	case !r.needsRound(pf) || !r.exceedsFreeDiskSpace(len(pf.payloadBytes())):
 		return false
 	case pf.kind == frameFetched:
-		return true // this node need not lead: another node with disk space can
+		return true // keep waiting; another node with disk space can lead instead
 	case i <= r.quorumNeedsUpToIndex:
 		return false
 	case !r.awaitsDiskSpace || committed != r.lastSeenLeaderCommit || committed >= r.highestOfferedIndex:
@@ -196,7 +201,8 @@ func (r *replication) mustWaitForDiskSpace(pf *peerFrame) bool {
 	return true
 }
 
-// maybeHoldForSpace reports whether the gathered round of a peer must wait for disk space.
+// maybeHoldForSpace reports whether the round that was just received from a peer must wait for disk space. If so, it
+// sets awaitsDiskSpace.
 func (r *replication) maybeHoldForSpace(pf *peerFrame) bool {
 	if !r.shard.diskNearlyFull() || !r.shard.journal.GatheredMessages() || !r.mustWaitForDiskSpace(pf) {
 		return false

@@ -30,7 +30,7 @@ func (s *Shard) Stats() port.ShardStats {
 	return st
 }
 
-// Health returns two signs of trouble. On a standalone broker, flushing is how long the oldest unfinished write has
+// DiskHealth returns two signs of trouble. On a standalone broker, flushing is how long the oldest unfinished write has
 // taken so far. In a cluster, noRoom is set if publishes are refused because no majority has free disk space.
 func (s *Shard) Health() (flushing time.Duration, noRoom bool) {
 	if since := time.Duration(s.flushingSince.Load()); since != 0 {

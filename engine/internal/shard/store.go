@@ -68,7 +68,7 @@ type storeLoop struct {
 	pendingWritebackBytes atomic.Int64  // bytes committed and not yet written to segments
 	freeBytes             atomic.Int64  // bytes free on the file system, -1 if unknown
 	trashBytes            atomic.Int64  // bytes of removed files that are still to be freed
-	writtenOnceBytes      atomic.Uint64 // bytes of run files that became segments without being copied
+	writtenOnceBytes      atomic.Uint64 // bytes that became part of a segment without writeback
 	scrubStats            atomic.Pointer[wal.ScrubStats]
 	diskUsage             diskUsage
 	pulse                 loopwatch.Pulse
@@ -112,7 +112,8 @@ func newStoreLoop(s *Shard) *storeLoop {
 
 func (l *storeLoop) post(f func()) { l.inbox.Push(storeMessage{kind: storeRunFunc, done: f}) }
 
-// addRound hands over a committed round with one reference, without waking the store; see Shard.scheduleWakeups.
+// addRound queues a committed round and takes over the caller's reference to it. It does not wake the store; see
+// Shard.scheduleWakeups.
 func (l *storeLoop) addRound(r *wal.Round) {
 	l.pendingWritebackBytes.Add(int64(r.Bytes()))
 	if !l.inbox.PushQuietly(storeMessage{kind: storeAddRound, round: r}) {
@@ -125,7 +126,7 @@ func (l *storeLoop) saveSnapshot(kind wal.SnapshotKind, position uint64, data []
 	l.inbox.Push(storeMessage{kind: storeSnapshot, snapshotKind: kind, position: position, epoch: epoch, data: data})
 }
 
-// requestSweep asks for a sweep. Like the two requests below, it is cheap to repeat.
+// requestSweep asks for a sweep. Repeating the call before that sweep begins does nothing.
 func (l *storeLoop) requestSweep() {
 	if l.sweepRequested.CompareAndSwap(false, true) {
 		l.inbox.Push(storeMessage{kind: storeSweep})
@@ -147,8 +148,8 @@ func (l *storeLoop) requestWriteback() {
 	}
 }
 
-// run is the store's goroutine. It calls open and sends the result on opened. After a success it waits until all
-// journals are recovered, and then serves until the store is closed.
+// run is the store's goroutine. It calls the function open and sends its result on the channel opened. After a success
+// it waits until all journals are recovered, and then serves until the store is closed.
 func (l *storeLoop) run(open func() error, opened chan<- error) {
 	runloop.Dedicate("store")
 	defer close(l.done)
@@ -250,7 +251,7 @@ func (l *storeLoop) loop() {
 	}
 }
 
-// turn does all of the store's work that can be done without blocking. Its results are those of Shard.turn.
+// runTurn does all of the store's work that can be done without blocking. Its results are those of Shard.runTurn.
 func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	l.drainInbox()
 	l.resumeTrims()
@@ -271,8 +272,8 @@ func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	}
 	l.failOnStoreError()
 	progress = l.disk.Poll() > 0
-	// The store is not hurrying, so allow a new urgent request. Either the requested sweep has ended, or the request is
-	// still in the inbox, in which case repeating it does no harm.
+	// Allow a new urgent request if no urgent sweep is under way. Either the requested sweep has ended, or the request
+	// is still in the inbox, in which case repeating it does no harm.
 	if l.urgentSweepRequested.Load() && !l.store.Hurries() {
 		l.urgentSweepRequested.Store(false)
 	}

@@ -6,36 +6,37 @@ type TestHooks struct{ shard *Shard }
 // Hooks returns the test hooks of s.
 func Hooks(s *Shard) TestHooks { return TestHooks{s} }
 
-// Sweep requests a sweep.
+// RequestSweep requests a sweep.
 func (h TestHooks) Sweep() { h.shard.store.inbox.Push(storeMessage{kind: storeSweep}) }
 
-// JournalFull notifies the store that publishes wait for space in the journal.
+// ReportJournalFull notifies the store that publishes wait for space in the journal.
 func (h TestHooks) JournalFull() { h.shard.store.requestUrgentSweep() }
 
-// Hurries reports whether the store of a stepped shard is writing back at full speed because of JournalFull.
+// WritebackIsUrgent reports whether the store is writing back at full speed because the journal was full. Call it only
+// in a simulation.
 func (h TestHooks) Hurries() bool { return h.shard.store.store.Hurries() }
 
-// InFlight returns how many rounds of a stepped shard are being written.
+// UnflushedRoundCount returns how many rounds are being written. Call it only in a simulation.
 func (h TestHooks) InFlight() int { return h.shard.journal.InFlight() }
 
-// InlinePaused reports whether slow writes have ever paused inline execution.
+// InlineEverPaused reports whether slow writes have ever paused inline execution.
 func (h TestHooks) InlinePaused() bool {
 	h.shard.turnMu.Lock()
 	defer h.shard.turnMu.Unlock()
 	return h.shard.inline.pausedUntil > 0
 }
 
-// ForgiveStalls clears the slow-disk state, which an overloaded machine could prolong without limit.
+// ClearSlowDisk clears the slow-disk state, which an overloaded machine could prolong without limit.
 func (h TestHooks) ForgiveStalls() { h.shard.cfg.slowDisk.isSlow.Store(false) }
 
-// Contend records as many overlapping writes as it takes to suspend inline writes for a while.
+// SimulateContention records as many overlapping writes as it takes to suspend inline writes for a while.
 func (h TestHooks) Contend() {
 	for shard := range contentionWindowWrites {
 		h.shard.cfg.contention.recordWrite(shard, 0, slowInlineWriteThreshold, false)
 	}
 }
 
-// HeldTrims returns how many partitions have trims that wait for a backup.
+// HeldTrimCount returns how many partitions have trims that wait for a backup.
 func (h TestHooks) HeldTrims() int {
 	n, l := make(chan int), h.shard.store
 	l.post(func() { n <- len(l.heldTrims.trimsByStream) })

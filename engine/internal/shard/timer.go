@@ -8,8 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// waitingPublishes counts publishes and remembers when the oldest was read. Every publish is given the latency of the
-// oldest. That needs only one histogram update for each round, and makes the histograms upper bounds.
+// waitingPublishes counts publishes and remembers when the oldest was read. The statistics count each of these
+// publishes with the latency of the oldest one. That needs only one histogram update for each round, but may overstate
+// latencies.
 type waitingPublishes struct {
 	count        uint32
 	oldestReadAt time.Duration
@@ -41,7 +42,8 @@ func (r *roundTimes) clearWaiting() {
 type publishTimer struct {
 	now   func() time.Duration
 	stats *stat.ShardLatency
-	// These two fields hold the publishes whose OKs are about to be handed to their connections.
+	// memoryDurabilityPublishes and awaitingResponse hold the publishes whose OKs are about to be handed to their
+	// connections.
 	memoryDurabilityPublishes waitingPublishes
 	awaitingResponse          []durablePublishes
 }
@@ -97,7 +99,7 @@ func (t *publishTimer) onLocallyDurable(r *roundTimes) {
 	t.markDurable(r, &r.awaitingLocalFlush, r.sealedAt+r.flushDuration, 0)
 }
 
-// onCommitted notes that r is committed. In a cluster that may precede the local flush.
+// onCommitted notes that r is committed. In a cluster, the commit may come before this node's own flush.
 func (t *publishTimer) onCommitted(r *roundTimes) {
 	waiting := r.awaitingLocalFlush.count + r.awaitingQuorumCommit.count
 	if waiting == 0 {

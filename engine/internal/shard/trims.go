@@ -20,7 +20,7 @@ type heldTrim struct {
 	firstKeptSeq wal.Sequence
 }
 
-// trim removes a partition's segments before first, as soon as no backup needs them.
+// trim removes a partition's segments that precede the sequence first, as soon as no backup needs them.
 func (l *storeLoop) trim(id wal.StreamID, incarnation uint64, first wal.Sequence) {
 	switch was := l.heldTrims.trimsByStream[id]; {
 	// The trim is for another incarnation of this topic id, so it must not touch these segments.
@@ -34,8 +34,8 @@ func (l *storeLoop) trim(id wal.StreamID, incarnation uint64, first wal.Sequence
 	}
 }
 
-// dropTopic removes the files of a deleted topic, as soon as no backup needs them. After a crash, recovery does it.
-// Reusing the id does not wait: it purges the files by itself.
+// dropTopic removes the files of a deleted topic, as soon as no backup needs them. If the broker crashes first,
+// recovery removes them. If the topic's id is reused first, the files are purged then, even during a backup.
 func (l *storeLoop) dropTopic(topic uint16, incarnation uint64) {
 	switch {
 	// The id has been reused since, and the files belong to the new topic.

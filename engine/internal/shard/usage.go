@@ -12,7 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// diskUsageTimeout bounds how long statistics wait for a store and its disk. They are needed most when the disk stalls.
+// diskUsageTimeout bounds how long statistics wait for a store and its disk. They must not hang, because they are
+// needed most when the disk stalls.
 const diskUsageTimeout = 500 * time.Millisecond
 
 // diskUsage asks a store for the sizes of topics, and measures the files that the store knows only by name.
@@ -23,8 +24,9 @@ type diskUsage struct {
 	bytesByTopic map[uint16]int64 // the latest known sizes; empty topics have no entry
 }
 
-// TopicBytes returns wal.Store.TopicBytes for each of the topics. If the store does not respond in time, it returns
-// the latest known sizes. Any goroutine may call it, unless the engine is stepped.
+// TopicBytes returns wal.Store.TopicBytes for each of the topics. If the store does not respond in time, it returns the
+// latest known sizes. Any goroutine may call it. Do not call it in a simulation, where the store has no goroutine to
+// respond.
 func (s *Shard) TopicBytes(ctx context.Context, topics []uint16) []int64 {
 	ctx, cancel := context.WithTimeout(ctx, diskUsageTimeout)
 	defer cancel()

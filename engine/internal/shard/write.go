@@ -11,9 +11,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// writeQueue is a shard's backlog of atomic writes. An atomic write is a ledger record and messages that must share a
-// round. These writes are throttled and refused like publishes. They have their own queue so that they never delay the
-// ledger records of ACKs.
+// atomicWriteQueue is a shard's backlog of atomic writes. An atomic write is a ledger record and messages that must
+// share a round. These writes are throttled and refused like publishes. They have their own queue so that they never
+// delay the ledger records of ACKs.
 type writeQueue struct {
 	container.Deque[*port.Write]
 	// firstMissedLastRound is set if the first write did not fit the last round. It goes first in the next one.
@@ -33,7 +33,7 @@ func (s *Shard) fillRound() {
 	s.appendWrites()
 }
 
-// appendWrites appends or refuses writes until one has to wait.
+// appendAtomicWrites appends or refuses writes until one has to wait.
 func (s *Shard) appendWrites() {
 	for s.writeBacklog.Len() > 0 && !(s.writeBacklog.firstMissedLastRound && mutant.Is("write-split")) {
 		w := *s.writeBacklog.Front()
@@ -48,8 +48,8 @@ func (s *Shard) appendWrites() {
 	}
 }
 
-// appendWrite tries to add w to the gathering round. It returns a refusal, or wait if w must be retried, or neither on
-// success.
+// appendAtomicWrite tries to add w to the gathering round. It returns a refusal if w is refused. The result wait is
+// true if w must be retried later. On success it returns nil and false.
 func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	if r := s.checkWrite(w); r != nil {
 		return r, false
@@ -59,7 +59,7 @@ func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	case w.Essential:
 	case full != nil && w.Reclaims:
 		if !s.fitsInReserve(w) {
-			s.store.requestSweep() // a sweep frees space: until then, journal data is counted twice
+			s.store.requestSweep() // until a sweep, data counts both in the journal and in segments
 			return full, false
 		}
 	case full != nil:
@@ -86,7 +86,7 @@ func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	return nil, true
 }
 
-// checkWrite returns why the shard or one of w's partitions takes no records, or nil.
+// checkAtomicWrite returns why the shard or one of w's partitions takes no records, or nil.
 func (s *Shard) checkWrite(w *port.Write) *port.Refusal {
 	if f := s.publishRefusal(); f != nil {
 		return f
@@ -105,7 +105,7 @@ func (s *Shard) checkWrite(w *port.Write) *port.Refusal {
 	return nil
 }
 
-// checkPartitionWritable returns why a partition takes no records, or 0.
+// checkPartitionWritable returns an error code and text if a partition accepts no records, and otherwise the code 0.
 func (s *Shard) checkPartitionWritable(topic, partition uint16, incarnation uint64) (protocol.ErrorCode, string) {
 	if s.deletedTopics.has(topic) || incarnation != s.topicRecycler.incarnationOf(topic) {
 		return protocol.CodeUnknownTopic, port.DeletedText
