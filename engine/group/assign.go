@@ -14,8 +14,8 @@ const (
 	Circle
 )
 
-// assign returns the target member of each partition. members and previous are as in Assign; only Sticky uses the ids
-// in previous.
+// assign returns the member that should own each partition. members lists the member ids. previous has each partition's
+// current member, as for Assign. Strategies other than Sticky use only the length of previous.
 func (s Strategy) assign(members, previous []uint64) []uint64 {
 	if s == Sticky || len(members) == 0 {
 		return Assign(members, previous)
@@ -37,9 +37,9 @@ func (s Strategy) assign(members, previous []uint64) []uint64 {
 
 // Assign spreads partitions over members so that their counts differ by at most one, and moves as few as possible.
 //
-// members are distinct and ascending. previous has each partition's current target or owner; 0, or an id that is not in
-// members, means none. The result has one member id per partition, and is all 0 if there are no members. It is
-// deterministic.
+// members are distinct and ascending. previous has, for each partition, the member that owns it or is about to. An
+// element that is 0 or is not in members means that the partition has none. The result has one member id per partition,
+// and is all 0 if there are no members. It is deterministic.
 //
 // With n partitions and m members, each member's quota is n/m, and n%m of the members get one more. The larger quotas
 // go first to members that already hold more than n/m. A member above its quota gives up its highest partitions. The

@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// growPartitions adds partitions up to count. They have no owner, so a rebalance assigns them. In a broadcast group
-// every member gets all of them.
+// growPartitions raises the number of partitions to count. The new partitions have no owner, so a rebalance assigns
+// them. In a broadcast group, every member gets all of them.
 func (m *Machine) growPartitions(now time.Duration, count int, fx *Effects) {
 	from := m.partitionCount
 	m.partitionCount = count
@@ -31,7 +31,7 @@ func (m *Machine) growPartitions(now time.Duration, count int, fx *Effects) {
 	}
 }
 
-// broadcastPartitionState returns the state of partition i for this member of a broadcast group.
+// newBroadcastPartitionState returns the state of partition i for this member of a broadcast group.
 func (mb *member) broadcastPartitionState(i int) *partitionState {
 	return &partitionState{partition: uint16(i), owner: mb.id, indexInOwnerPartitions: i, targetOwner: mb.id,
 		ownershipEpoch: uint64(mb.joinEpoch)}

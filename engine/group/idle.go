@@ -11,7 +11,8 @@ type idleClock struct {
 	nextExpireRequestAt time.Duration // the earliest time at which the Expire effect is repeated
 }
 
-// updateIdleClock starts or stops the idle clock after the membership may have changed.
+// updateIdleClock starts measuring idle time if the group has just become unused, and stops if it is used again. Call
+// it whenever the membership may have changed.
 func (m *Machine) updateIdleClock(now time.Duration) {
 	if idle := len(m.members) == 0 && len(m.pendingJoins) == 0 && m.inFlightBatch.uncommittedChangeCount == 0; idle != m.idleClock.groupUnused {
 		m.idleClock = idleClock{groupUnused: idle, unusedSince: now}

@@ -11,7 +11,7 @@ type MemberInfo struct {
 	InstalledEpoch uint32
 }
 
-// PartInfo describes a partition for reports.
+// PartInfo describes the ownership of one partition, for reports.
 type PartInfo struct {
 	Owner          uint64 // 0 if unassigned
 	OwnershipEpoch uint64

@@ -36,18 +36,19 @@ type Machine struct {
 
 	pendingJoins  []joinRequest
 	inFlightBatch changeBatch
-	// wakeAt is a lower bound of the time at which tick next has work. wakeScheduled is false if tick has no work
-	// ahead. wakeAt may be too early, because it is not updated when a deadline moves later. A member's session
-	// deadline moves later with every request, for example.
+	// wakeAt is the earliest time at which a timeout can be due. It is valid only if wakeScheduled is true. wakeAt may
+	// be too early, because it is not updated when a deadline moves later. A member's session deadline moves later with
+	// every request, for example.
 	wakeAt        time.Duration
 	wakeScheduled bool
-	// retryProposalAt is when tick should next call maybePropose, or 0 if it need not. It is set after the log has
-	// refused a batch, and in New to rebalance a recovered group.
+	// retryProposalAt is when handleDueTimeouts should next call maybePropose, or 0 if it need not. It is set after the
+	// metadata log has refused a batch of changes. New also sets it, to rebalance a recovered group.
 	retryProposalAt time.Duration
-	// needsReassign makes the next batch recompute each partition's target owner, even if the members do not change.
+	// needsReassign makes the next batch of changes recompute which member should own each partition, even if the
+	// members do not change.
 	needsReassign bool
 	// unproposedLeaveCount counts the members whose removal is decided but not proposed yet. releasedPartitions are the
-	// partitions that were released since the last batch.
+	// partitions that their owners have given up since the last proposal.
 	unproposedLeaveCount int
 	releasedPartitions   []*partitionState
 	idleClock            idleClock
@@ -58,13 +59,13 @@ type Machine struct {
 type member struct {
 	id        uint64
 	joinEpoch uint32
-	// consumerID is the Event.Consumer of the member's Join or Rejoin. The metadata log does not store it, so it is
-	// unknown while awaitingRejoin is set.
+	// consumerID identifies a consumer of a spread topic across replica groups (see Event.Consumer). The metadata log
+	// does not store it, so it is unknown while awaitingRejoin is set.
 	consumerID uint64
 	// confirmedAssignmentEpoch is the highest assignment epoch that the member has confirmed, or the one that it
 	// started with.
 	confirmedAssignmentEpoch uint32
-	// session is 0 while the member has no connection. Unless it rejoins, it is removed at rejoinDeadline.
+	// sessionID is 0 while the member has no connection. Such a member is removed at rejoinDeadline unless it rejoins.
 	session        uint64
 	rejoinDeadline time.Duration
 	lastHeardAt    time.Duration
@@ -77,8 +78,8 @@ type member struct {
 	pendingLeaveRequests []uint64
 	// ownedPartitions are the partitions that the member owns, in no particular order.
 	ownedPartitions []*partitionState
-	// forcedRevokes holds the REVOKEs that timed out and that the member has still not confirmed, by partition number.
-	// Each value is a copy of the partition's state that exists only to resend the REVOKE.
+	// timedOutRevokes holds the REVOKEs that timed out and that the member has still not confirmed, by partition
+	// number. Each value is a copy of the partition's state that exists only to resend the REVOKE.
 	forcedRevokes map[uint16]*partitionState
 }
 
@@ -93,10 +94,10 @@ type partitionState struct {
 	targetOwner uint64
 	// assignConfirmed means that the owner has confirmed the ASSIGN, so delivery may run.
 	assignConfirmed bool
-	// releasedByOwner means that the owner has given the partition up, timed out or is leaving. The next batch assigns
-	// it under a new ownership epoch, if any member is eligible.
+	// awaitingNewOwner means that the owner has given the partition up, has timed out or is leaving. The next batch of
+	// changes assigns the partition under a new ownership epoch, if any member is eligible.
 	releasedByOwner bool
-	// isForcedRevokeCopy marks a value in member.forcedRevokes. Such a copy does not describe the partition's real
+	// isTimedOutRevokeCopy marks a value in member.timedOutRevokes. Such a copy does not describe the partition's real
 	// ownership. It only carries the REVOKE that the former owner has yet to confirm.
 	isForcedRevokeCopy bool
 	// pendingNotice is the unconfirmed ASSIGN or REVOKE. Its NoticeID is 0 if there is none.
@@ -159,7 +160,8 @@ func New(now time.Duration, opts Options, st State) *Machine {
 			m.setOwner(p, s.Owner)
 		}
 	}
-	// Notices are not persisted, so create one for every owned partition. It is sent when its member rejoins.
+	// Notices are not persisted, so create an ASSIGN or REVOKE notice for every owned partition. Each notice is sent
+	// when the partition's owner rejoins.
 	for p := range m.allPartitions() {
 		if p.owner != 0 {
 			if p.targetOwner != 0 && p.targetOwner != p.owner {
@@ -201,8 +203,8 @@ func (m *Machine) setOwner(p *partitionState, id uint64) {
 	}
 }
 
-// allPartitions yields every partitionState, including those of broadcast members and the copies in
-// member.forcedRevokes.
+// allPartitionStates yields every partitionState, including those of broadcast members and the copies in
+// member.timedOutRevokes.
 func (m *Machine) allPartitions() iter.Seq[*partitionState] {
 	return func(yield func(*partitionState) bool) {
 		for _, p := range m.partitionStates {
@@ -276,7 +278,7 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 	m.updateIdleClock(now)
 }
 
-// stepDeletedGroup rejects the requests that still arrive for a deleted group, and ignores other events.
+// handleEventAfterDeletion rejects the requests that still arrive for a deleted group, and ignores other events.
 func (m *Machine) stepDeletedGroup(ev *Event, fx *Effects) {
 	switch ev.Kind {
 	case Join, Rejoin, Heartbeat, Leave:
@@ -299,8 +301,8 @@ func (m *Machine) wakeNoLaterThan(t time.Duration) {
 	}
 }
 
-// recomputeWakeTime sets wakeAt from the proposal retry, the members and the notices. updateIdleClock adds the idle
-// expiry.
+// recomputeWakeTime sets wakeAt to the earliest of the proposal retry, the members' removal deadlines and the notices'
+// timers. It leaves out the group's idle expiry, which updateIdleClock adds.
 func (m *Machine) recomputeWakeTime() {
 	m.wakeScheduled = false
 	if m.retryProposalAt != 0 && m.inFlightBatch.uncommittedChangeCount == 0 {

@@ -63,16 +63,16 @@ func (m *Machine) handleRejoin(now time.Duration, ev *Event, fx *Effects) {
 	}
 	if mb.awaitingRejoin {
 		mb.awaitingRejoin, mb.consumerID = false, ev.Consumer
-		// Rebalance if the member's absence may have affected the assignment. addPartitionChanges gives nothing to a
-		// member that owns nothing and has not rejoined. On a spread topic, computeTargetOwners needs the consumer ids
-		// of all members.
+		// Rebalance in the two cases where the member's absence may have affected the assignment. First, a member that
+		// owns nothing was passed over until it rejoined. Second, balancing a spread topic needs the consumer ids of
+		// all members, and this member's id was unknown.
 		m.needsReassign = m.needsReassign || len(mb.ownedPartitions) == 0 || m.opts.Share.isSpread()
 		m.maybePropose(fx)
 	}
 }
 
-// requireMember returns the member that sent a request. If that member is unknown, leaving or bound to another session,
-// it responds with an error and returns nil.
+// findSenderOrRefuse returns the member that sent a request. If that member is unknown, leaving or bound to another
+// session, it responds with an error and returns nil.
 func (m *Machine) requireMember(ev *Event, fx *Effects) *member {
 	mb := m.memberByID(ev.Member)
 	if mb == nil || mb.leaving || mb.session != ev.Session {
@@ -152,7 +152,8 @@ func (m *Machine) removeMember(mb *member, code protocol.ErrorCode, text string,
 	mb.leaving = true
 	m.unproposedLeaveCount++
 	m.activeMemberCount--
-	// The member has no session by now, so it was counted as disconnected.
+	// endSession counted the member as disconnected, unless it already was. Leaving members are not counted, so remove
+	// it from that count.
 	m.disconnectedMemberCount--
 }
 

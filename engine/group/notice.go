@@ -55,8 +55,8 @@ func (m *Machine) sendNotice(now time.Duration, p *partitionState, fx *Effects) 
 	}
 }
 
-// resendOrTimeOutNotice resends the partition's notice, or handles its timeout: a REVOKE is forced, and a member that
-// has not confirmed an ASSIGN is removed.
+// resendOrTimeOutNotice resends the partition's unconfirmed notice if its deadline has not passed. Otherwise the notice
+// times out. For a REVOKE, the partition is then taken from its owner. For an ASSIGN, the member is removed.
 func (m *Machine) resendOrTimeOutNotice(now time.Duration, p *partitionState, fx *Effects) {
 	mb := m.memberByID(p.owner)
 	switch {
@@ -77,7 +77,8 @@ func (m *Machine) releasePartition(p *partitionState, fx *Effects) {
 	m.dropNotice(p)
 	mb := m.memberByID(p.owner)
 	if p.isForcedRevokeCopy {
-		// A late confirmation: the partition itself was released when the REVOKE was forced.
+		// The member has confirmed a REVOKE after it timed out. The partition was taken from the member at that time,
+		// so just stop resending the notice.
 		delete(mb.forcedRevokes, p.partition)
 		return
 	}
@@ -90,7 +91,7 @@ func (m *Machine) releasePartition(p *partitionState, fx *Effects) {
 }
 
 // forceRevoke takes a partition from an owner that has not confirmed the REVOKE in time. It puts a copy of the
-// partition's state into member.forcedRevokes, so that the REVOKE is resent until the member confirms it. Otherwise a
+// partition's state into member.timedOutRevokes, so that the REVOKE is resent until the member confirms it. Otherwise a
 // disconnected member would rejoin believing that it still owns the partition.
 func (m *Machine) forceRevoke(now time.Duration, p *partitionState, fx *Effects) {
 	notice, epoch, mb := p.pendingNotice, p.ownershipEpoch, m.memberByID(p.owner)
@@ -135,7 +136,8 @@ func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 	}
 	epoch := n.AssignmentEpoch
 	if n.Kind == protocol.NoticeRevoke {
-		// Whatever the result, the member loses the partition, and the next ownership epoch fences it.
+		// The member loses the partition whether it reports success or an error. The next ownership epoch fences its
+		// later requests.
 		if a.Result == protocol.ControlError && !p.isForcedRevokeCopy {
 			fx.add(Effect{Kind: Overdue, Member: mb.id, Partition: p.partition})
 		}

@@ -7,13 +7,13 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// nextNoticeTime returns when the partition's notice must be resent or times out, whichever is first.
+// nextResendOrTimeout returns when the partition's notice must be resent or times out, whichever is first.
 func (p *partitionState) nextNoticeTime() time.Duration {
 	return min(p.noticeDeadline, p.resendNoticeAt)
 }
 
-// noticeHeap is a min-heap of the partitions with an unconfirmed notice, by nextNoticeTime and then by notice id. Each
-// partition stores its position in noticeHeapIndex.
+// noticeHeap is a min-heap of the partitions with an unconfirmed notice, by nextResendOrTimeout and then by notice id.
+// Each partition stores its position in noticeHeapIndex.
 type noticeHeap container.Heap[*partitionState]
 
 // set inserts p, or restores the heap order after its time has changed.

@@ -23,7 +23,8 @@ func (m *Machine) maybePropose(fx *Effects) {
 		return
 	}
 	changes := m.addMemberChanges(&f)
-	// If only handovers are pending, tryAssignReleasedPartitions completes them without a pass over all partitions.
+	// If the only work is to give released partitions to their new owners, try the cheap way first. Otherwise, or if
+	// that fails, examine all partitions.
 	if len(changes) > 0 || m.needsReassign || !m.tryAssignReleasedPartitions(&f) {
 		m.addPartitionChanges(&f, len(changes) > 0 || m.needsReassign)
 	}
@@ -45,8 +46,8 @@ func (m *Machine) maybePropose(fx *Effects) {
 // addMemberChanges adds the leaving members to the batch, and gives the joining ones their ids. It returns the changes
 // for both, removals first.
 func (m *Machine) addMemberChanges(f *changeBatch) (changes []Change) {
-	// Also look for leaving members if needsReassign is set. After a refused batch, its members are still leaving
-	// although unproposedLeaveCount is 0.
+	// Collect the leaving members. Do so also if needsReassign is set: after the log has refused a batch, that batch's
+	// members are still leaving although unproposedLeaveCount is 0.
 	if m.unproposedLeaveCount > 0 || m.needsReassign {
 		for _, mb := range m.members {
 			if mb.leaving {
@@ -66,8 +67,9 @@ func (m *Machine) addMemberChanges(f *changeBatch) (changes []Change) {
 	return changes
 }
 
-// tryAssignReleasedPartitions adds changes to the batch that give each released partition to its target, under a new
-// ownership epoch. If any of the targets is gone or leaving, it adds nothing and returns false.
+// tryAssignReleasedPartitions completes handovers. For each partition that its owner has given up, it adds a change to
+// f that makes targetOwner the owner, under a new ownership epoch. If any of those new owners is gone or leaving, it
+// adds nothing and returns false.
 func (m *Machine) tryAssignReleasedPartitions(f *changeBatch) bool {
 	for _, p := range m.releasedPartitions {
 		if mb := m.memberByID(p.targetOwner); mb == nil || mb.leaving {
@@ -127,8 +129,9 @@ func (m *Machine) evictDisconnected(fx *Effects) {
 	m.removeMember(first, protocol.CodeUnknownMember, "", false, fx)
 }
 
-// addPartitionChanges adds the partition changes to the batch. It computes new targets if rebalance is set or a
-// partition has no eligible member, and a new ownership epoch for every partition that is unowned or released.
+// addPartitionChanges adds changes of partition ownership to the batch f. It recomputes which member should own each
+// partition if rebalance is set, or if some partition has no eligible member. Every partition that has no owner, or
+// that its owner has given up, gets a new ownership epoch.
 //
 // A joining member gets partitions only in the next batch, after its join is committed and its response is sent.
 // Otherwise a change of leader could leave partitions with a member whose client never learned its id. For the same
@@ -171,8 +174,7 @@ func (m *Machine) addPartitionChanges(f *changeBatch, rebalance bool) {
 		p := m.partitionStates[i]
 		change := PartChange{Partition: p.partition, Member: to}
 		if !isEligible(p.owner) || p.releasedByOwner {
-			// Nobody consumes the partition, so it gets its new owner in this batch. For one that is in use, only the
-			// target changes, and the owner gets a REVOKE after the commit.
+			// Nobody consumes the partition, so it gets its new owner in this batch, under a new ownership epoch.
 			f.lastOwnershipEpoch++
 			change.OwnershipEpoch = f.lastOwnershipEpoch
 		} else if p.targetOwner == to {
@@ -281,8 +283,9 @@ func (m *Machine) deleteMembers(leaves []*member, fx *Effects) {
 	m.members = slices.DeleteFunc(m.members, func(mb *member) bool { return gone[mb.id] })
 }
 
-// sendRevokes sends a REVOKE to each owner that is no longer its partition's target. A REVOKE is never withdrawn, even
-// if the owner becomes the target again, because the owner may have stopped consuming already.
+// sendRevokes sends a REVOKE to the owner of each changed partition that should now belong to another member. A REVOKE
+// is never withdrawn, even if a later rebalance chooses the same owner again, because the owner may have stopped
+// consuming already.
 func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effects) {
 	for _, c := range changes {
 		p := m.partitionStates[c.Partition]
@@ -316,7 +319,7 @@ func (m *Machine) handleBatchRefused(now time.Duration, fx *Effects) {
 		}
 		mb.pendingLeaveRequests = nil
 	}
-	m.inFlightBatch, m.needsReassign = changeBatch{}, true // needsReassign also proposes the removals again
+	m.inFlightBatch, m.needsReassign = changeBatch{}, true // this also retries the removals
 	m.retryProposalAt = now + ProposeRetry
 	m.wakeNoLaterThan(m.retryProposalAt)
 }

@@ -12,7 +12,7 @@ import (
 // members by consumer id. It then starts with the member that would get FirstPartition if the whole topic were assigned
 // round-robin. Replica groups that see the same consumers thereby balance the whole topic without communicating.
 type Share struct {
-	// FirstPartition is the global number of local partition 0.
+	// FirstPartition is the number, within the whole spread topic, of this placement's partition 0.
 	FirstPartition int
 	// TopicPartitions counts the partitions of all placements.
 	TopicPartitions int
@@ -23,8 +23,8 @@ func (s Share) isSpread() bool { return s.TopicPartitions > 0 }
 // SetShare updates the Share after a spread topic has grown, which raises the default member limit.
 func (m *Machine) SetShare(s Share) { m.opts.Share = s }
 
-// computeTargetOwners returns the member that should own each partition. eligible and previous are the arguments of
-// Assign.
+// computeTargetOwners returns the member that should own each partition. eligible lists the ids of the members that may
+// get partitions. previous has each partition's current member, or 0.
 func (m *Machine) computeTargetOwners(eligible, previous []uint64) []uint64 {
 	if !m.opts.Share.isSpread() {
 		return m.opts.Strategy.assign(eligible, previous)

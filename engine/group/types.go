@@ -63,8 +63,8 @@ const MaxWaiting = 1024
 // protocol.CodeGroupAssignmentLimit.
 const MaxBroadcastAssignments = 1 << 16
 
-// The default member limits. A group that assigns partitions may have a member for each, and at least
-// minDefaultMemberLimit.
+// The default member limits. For a group that assigns partitions, the limit is the number of partitions or
+// minDefaultMemberLimit, whichever is larger.
 const (
 	minDefaultMemberLimit = 10
 	broadcastMemberLimit  = 1000
@@ -87,7 +87,8 @@ type Options struct {
 	// with the same NoticeBase repeats the ids of an earlier one.
 	MemberBase uint64
 	NoticeBase uint64
-	// Handover is how long an owner's handlers may keep running after a REVOKE. RevokeTimeout starts after it.
+	// Handover is how long the application's message handlers may keep running after their member is sent a REVOKE.
+	// RevokeTimeout starts when that time is over.
 	Handover time.Duration
 	// IdleExpiry is how long the group may be without members before the machine emits Expire. 0 means that the group
 	// never expires.
@@ -114,7 +115,8 @@ type MemberState struct {
 	JoinEpoch uint32
 }
 
-// PartState is one partition in the metadata log: its owner and the member that should own it. 0 means none.
+// PartState is the ownership of one partition as the metadata log stores it. Owner is the member that has the partition
+// now, and Target is the member that should have it. A member id of 0 means none.
 type PartState struct {
 	Owner          uint64
 	OwnershipEpoch uint64
@@ -135,26 +137,28 @@ const (
 	Heartbeat
 	// Leave removes a member at its own request. It uses Ref, Session and Member.
 	Leave
-	// Touch reports that the client of Member last sent something at the time At, which keeps the member alive.
+	// Touch tells the machine that the client of Member last sent something at the time At. That keeps the member
+	// alive.
 	Touch
-	// SessionClosed reports that the connection of Session has closed.
+	// SessionClosed tells the machine that the connection of Session has closed.
 	SessionClosed
-	// Confirm reports that Session has sent the CONTROL_ACK in Ack. It is harmless if it matches no notice.
+	// Confirm passes the machine a CONTROL_ACK, with which a member confirms an ASSIGN or REVOKE. It uses Session and
+	// Ack. It is harmless if it matches no notice.
 	Confirm
-	// Committed reports that the oldest uncommitted change of the batch in flight is committed.
+	// Committed tells the machine that the next change of its last Propose effect is committed.
 	Committed
-	// Refused reports that the log accepted none of the batch in flight.
+	// Refused tells the machine that the metadata log accepted none of the changes of its last Propose effect.
 	Refused
 	// Configure replaces the settings Strategy, MaxMembers, Handover and IdleExpiry, and restarts the idle time. A
 	// REVOKE in progress keeps its deadline, and a lower MaxMembers removes nobody.
 	Configure
-	// Close reports that the group was deleted. Its members get the error in Code and Text.
+	// Close tells the machine that the group was deleted. The members get the error in Code and Text.
 	Close
 	// Tick makes the machine handle the timeouts that are due; see Machine.Deadline.
 	Tick
-	// Used reports that a group without members was used, which restarts its idle time.
+	// Used tells the machine that the group was used although it has no members. That restarts its idle time.
 	Used
-	// Grow reports that the topic's partition count has risen to Partitions.
+	// Grow tells the machine that the topic's partition count has risen to Partitions.
 	Grow
 )
 
@@ -193,9 +197,9 @@ const (
 	// Answer responds to the request Ref: with the error Code and Text, or with success if Code is 0. After a join,
 	// Member, MembershipEpoch and AssignmentEpoch are those of the member, which is now bound to Session.
 	Answer
-	// Send sends Notice to Session.
+	// Send asks the caller to send the ASSIGN or REVOKE in Notice to the client of Session.
 	Send
-	// Confirmed raises the assignment epoch that Session's member has confirmed to AssignmentEpoch.
+	// Confirmed tells the caller that the member of Session has confirmed a newer assignment epoch, AssignmentEpoch.
 	Confirmed
 	// Install starts delivery of Partition to Session under OwnershipEpoch.
 	Install
@@ -207,10 +211,10 @@ const (
 	// End terminates Session, because its member was removed or has rejoined on another session. Code and Text are the
 	// error for further requests on Session. Code is 0 after a Leave.
 	End
-	// Forget reports that the removal of Member from a broadcast group is committed, so its cursors must be deleted.
+	// Forget asks the caller to delete the cursors of Member, whose removal from a broadcast group is committed.
 	Forget
-	// Overdue reports that Partition moves before Member has finished with it: the REVOKE timed out or was confirmed
-	// with ERROR.
+	// Overdue tells the caller that Partition is being taken from Member before the member has finished with it. Either
+	// the REVOKE timed out, or the member responded to it with ERROR.
 	Overdue
 	// Expire asks for the deletion of a group that has been idle for IdleExpiry. It is repeated until the group is
 	// closed or used.
@@ -255,7 +259,7 @@ const (
 	Joined ChangeKind = iota + 1
 	// Left removes Member and frees what it owns.
 	Left
-	// Assigned sets targets and owners.
+	// Assigned changes which members own, or should own, the partitions in Parts.
 	Assigned
 )
 
@@ -273,7 +277,8 @@ type Change struct {
 	Parts []PartChange
 }
 
-// PartChange makes Member the target of a partition and, unless OwnershipEpoch is 0, also its owner.
+// PartChange records that Member should own Partition. If OwnershipEpoch is not 0, Member becomes the owner at once,
+// under that epoch. If it is 0, the present owner has to give the partition up first.
 type PartChange struct {
 	Partition      uint16
 	Member         uint64

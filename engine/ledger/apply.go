@@ -14,7 +14,8 @@ var (
 	errNoFailure      = errors.New("the message has no failed attempt")
 )
 
-// applyStart applies a START: it discards the cursor's open messages, spans and totals, and positions it after floor.
+// applyStart applies a committed START item, which resets the cursor. It discards the cursor's open messages, spans and
+// totals. The cursor's next message is then floor+1.
 func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 	c.book.clearCursor(c)
 	c.pendingSkipEnd = 0
@@ -36,8 +37,8 @@ func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 	}
 }
 
-// applyDeliver opens the messages of one run of a DELIVER, unless they are open already. On the leader they are already
-// open, because it opened them when it queued the DELIVER.
+// applyDeliver applies one element of a committed DELIVER item: it opens count messages, starting at first. It skips
+// messages that are open already. That is the case on the leader, which opened them when it queued the DELIVER.
 func (r *retryQueues) applyDeliver(first Sequence, count uint32) error {
 	w, last := r.openSet, first+Sequence(count)-1
 	w.nextUncommittedDeliver = max(w.nextUncommittedDeliver, last+1)
@@ -59,7 +60,8 @@ func (r *retryQueues) applyDeliver(first Sequence, count uint32) error {
 		return errTooManyOpen
 	}
 	if !w.clock.timesAreMonotonic {
-		// While replaying, store the messages as one run, which advances w.nextFresh past the loop below.
+		// The book is replaying the log, so store the messages compactly as one range. That advances w.nextFresh past
+		// last, so the loop below does nothing.
 		w.openFreshRun(waiting, leaseRun{count: uint64(last - w.nextFresh + 1)})
 	}
 	for ; w.nextFresh <= last; w.nextFresh++ {
@@ -69,19 +71,19 @@ func (r *retryQueues) applyDeliver(first Sequence, count uint32) error {
 	return nil
 }
 
-// applyFinished finishes the messages of run i of an ACK, FILTER or DROP.
+// applyFinished marks as finished the messages in range number i of a committed ACK, FILTER or DROP item.
 func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 	first, count := it.Run(i)
 	last := first + Sequence(count) - 1
-	// A DROP or FILTER may also cover fresh messages, provided that it leaves no gap before them. An ACK may cover only
-	// messages that the cursor has opened.
+	// Refuse a range that reaches beyond the messages that the cursor has opened. There is one exception: a DROP or
+	// FILTER may do so if it leaves no gap after those messages.
 	if last >= c.openSet.nextFresh && (it.Kind == KindAck || first > c.openSet.nextFresh) {
 		return errNeverDelivered
 	}
 	var n Counts
 	if it.Kind == KindAck && c.keyOrder == nil {
-		// Fast path for ACKs that arrive in order: remove their messages in bulk from the front of the ring and from
-		// the front of the runs.
+		// Fast path for ACKs that arrive in order: remove the acknowledged messages in bulk from the front of the
+		// window, instead of one by one in the loop below.
 		n.Acked = uint64(c.openSet.removeAckedPrefix(first, last)) + c.openSet.removeUnleasedRunPrefix(first, last)
 	}
 	for pos, _ := c.openSet.find(first); pos != c.openSet.tail && c.openSet.seqAt(pos) <= last; pos++ {
@@ -109,7 +111,8 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 		}
 	}
 	if last >= c.openSet.nextFresh {
-		// The rest of the run covers fresh messages, which have no entries. Skip and Pass queue such runs.
+		// The cursor has not reached the remaining messages of the range, so they have no entries to remove. Just count
+		// them and move past them. Cursor.Skip and Cursor.Pass queue such ranges.
 		if passed := uint64(last - c.openSet.nextFresh + 1); it.Kind == KindFilter {
 			n.Skipped += passed
 		} else {
@@ -124,8 +127,8 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 	return nil
 }
 
-// advanceNextFreshTo moves the cursor past the fresh messages before next. If that reaches the end of a pending skip,
-// the skip is complete.
+// advanceNextFreshTo moves the cursor forward so that the sequence next is the first message that it has not reached.
+// If the cursor thereby reaches pendingSkipEnd, the pending skip is complete and is cleared.
 func (c *Cursor) advanceNextFreshTo(next Sequence) {
 	c.openSet.nextFresh, c.openSet.nextUncommittedDeliver, c.lastCommittedSeq = next, next, max(c.lastCommittedSeq, next-1)
 	if next >= c.pendingSkipEnd {
@@ -147,7 +150,7 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 	e := r.openSet.entryAt(pos)
 	override := f.isOverrideOf(e)
 	if f.Failures < e.failedAttempts || (f.Failures == e.failedAttempts && e.state != failing && !override) {
-		return nil // already applied: a snapshot may be newer than the record
+		return nil // already applied, because the loaded snapshot was newer than this record
 	}
 	if e.awaitsRejection() {
 		e.dueAt, e.delivery = 0, 0
@@ -161,11 +164,11 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 		e.dueAt = time.Duration(f.DueMs)
 		return nil
 	case e.state != failing:
-		// This book did not queue the failure, so queueFailure has not set the due time.
+		// The FAIL was not queued on this node, so queueFailure has not set the retry's due time. Set it now.
 		e.dueAt = roundUpDeadline(now + time.Duration(f.DelayMs)*time.Millisecond)
 	}
-	// An operator's override that asks for a retry must not exhaust the message. Without the second condition it would,
-	// if the group's MaxAttempts had been lowered since the original failure.
+	// Stop retrying a message that has no attempt left. The exception is a FAIL with which an operator asked for an
+	// immediate retry. That retry happens even if the group's MaxAttempts has been lowered since the message failed.
 	if r.openSet.opts.outOfAttempts(e) && (!override || f.Reason == ReasonRejected) {
 		r.openSet.setState(pos, exhausted)
 		onExhausted(e)
@@ -175,8 +178,8 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 	return nil
 }
 
-// applyDefer applies one element of a DEFER. After Restore it changes nothing, because Cursor.Defer already deferred
-// the message when it queued the DEFER.
+// applyDefer applies one element of a committed DEFER item, which makes a delayed message wait until it is due. It has
+// an effect only while the log is being replayed. After Book.Restore, Cursor.Defer has already made the change.
 func (w *openSet) applyDefer(f Deferral) error {
 	if f.Sequence >= w.nextFresh {
 		return errNeverDelivered
@@ -192,8 +195,8 @@ func (w *openSet) applyDefer(f Deferral) error {
 	return nil
 }
 
-// applyExhausted applies an EXHAUSTED: it parks the message, which means that the host may now write its dead letter.
-// After Restore, it also passes the message to onExhausted.
+// applyExhausted applies a committed EXHAUSTED item, after which the delivery loop may write the message's dead letter.
+// Unless the log is being replayed, it also passes the message to onExhausted.
 func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*entry)) error {
 	if seq >= w.nextFresh {
 		return errNeverDelivered
@@ -215,7 +218,7 @@ func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*
 }
 
 // restoreAfterReplay does the part of Book.Restore that concerns retries. It converts the recorded wall-clock times to
-// monotonic ones, rebuilds the heaps, and passes exhausted and parked messages to onExhausted.
+// monotonic ones and rebuilds the heaps. It calls onExhausted for each message that is out of attempts.
 func (r *retryQueues) restoreAfterReplay(now time.Duration, wallMs uint64, onExhausted func(*entry)) {
 	r.openSet.nextUncommittedDeliver = r.openSet.nextFresh
 	r.openSet.shrink()

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Book holds the cursors of the partitions of one journal, and its keyed tables.
+// Book is the ledger's in-memory state for one journal: the cursors of all consumer groups on the journal's partitions,
+// and a set of key-value tables.
 type Book struct {
 	// Hosted, if set, reports whether a member is a gateway, which consumes on behalf of other clients. When a
 	// gateway's lease expires, that does not count as a failed attempt.
@@ -20,7 +21,7 @@ type Book struct {
 	cursorListUnsorted    bool           // cursorList is out of order
 	jitterSource          Source
 	capacity              *Room         // limits the open messages; shared with other books
-	cursorsByWakeTime     cursorHeap    // by the time of the next lease expiry, retry or retry review
+	cursorsByWakeTime     cursorHeap    // by when a lease or a failed message next needs attention
 	cursorsByDeferralTime cursorHeap    // by the due time of the next deferred message
 	pendingEventQueues    []*eventQueue // queues with events for the next record, oldest first
 	freeEventQueues       []*eventQueue // empty queues, kept for reuse
@@ -35,17 +36,17 @@ type Book struct {
 	endedLeases []EndedLeases
 }
 
-// clock says how to interpret the times in a book's entries.
+// clock says how to interpret the times that a book stores for its open messages.
 //
-// Leases and retries are timed by the "lease clock", which is the now that the host passes in. The lease clock can
-// stop, for example while the process is paused. Deferred messages are timed by real time, which keeps running.
+// Leases and retries are timed by the "lease clock", which is the now that the delivery loop passes in. The lease clock
+// can stop, for example while the process is paused. Deferred messages are timed by real time, which keeps running.
 type clock struct {
-	timesAreMonotonic bool          // Restore has run, so the times are monotonic instead of wall-clock
+	timesAreMonotonic bool          // Book.Restore has ended replay; times are no longer wall-clock
 	lagBehindRealTime time.Duration // how far the lease clock lags real time; see Book.LeftOut
 }
 
-// dueTime returns when a waiting or deferred message is due, on the lease clock. A deferred message stores its due time
-// in real time, so dueTime converts that.
+// dueTime returns when the waiting or deferred message e may be delivered, as a value that can be compared with now. A
+// deferred message stores its due time in real time, which can be ahead of now, so dueTime subtracts the difference.
 func (k *clock) dueTime(e *entry) time.Duration {
 	if e.state == deferred {
 		return e.dueAt - k.lagBehindRealTime
@@ -70,7 +71,7 @@ func NewBook(source Source, room *Room) *Book {
 // Cursor returns the cursor of k, nil if there is none.
 func (b *Book) Cursor(k Key) *Cursor { return b.cursors[k.packed()] }
 
-// Knows reports whether the book has cursors of a group, even if the group has been deleted.
+// Knows reports whether the book still has any cursor of the given group, even if the group has been deleted.
 func (b *Book) Knows(group uint16) bool { return b.cursorsPerGroup[uint32(group)] > 0 }
 
 // Cursors returns all cursors, sorted by key. The caller borrows the slice until the next change.
@@ -93,8 +94,8 @@ func (b *Book) compactAndSortCursors() {
 	}
 }
 
-// Open creates the cursor of k, which must not exist, and queues its START. The group's first message is the one after
-// floor. The cursor retains the pointer opts.
+// Open creates the cursor of k, which must not exist, and queues the START item that records its creation. The cursor's
+// first message is floor+1. The cursor retains the pointer opts.
 func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 	c := b.insertCursor(k)
 	c.opts, c.openSet.opts = opts, opts
@@ -119,14 +120,14 @@ func (c *Cursor) Configure(opts *Options) {
 func (b *Book) Forget(c *Cursor) {
 	c.pendingStartsAndForgets++
 	q := c.pendingEvents()
-	seek, floor := q.startQueued && !c.startCommitted, q.startAckFloor // a FORGET needs a START before it
+	seek, floor := q.startQueued && !c.startCommitted, q.startAckFloor // keep an uncommitted START: a FORGET needs one
 	q.reset()
 	q.startQueued, q.startAckFloor, q.forgetQueued = seek, floor, true
 }
 
 func (b *Book) insertCursor(k Key) *Cursor {
 	if b.Cursor(k) != nil {
-		panic("ledger: a second cursor for " + k.String()) // a bug in the host, which must check Cursor first
+		panic("ledger: a second cursor for " + k.String()) // a bug in the delivery loop, which must check Cursor first
 	}
 	c := &Cursor{key: k, book: b, opts: &b.defaultOpts, nextLeaseExpiry: never}
 	c.openSet = openSet{nextFresh: 1, group: k.Group, opts: c.opts, clock: &b.clock, capacity: b.capacity,
@@ -177,9 +178,9 @@ func (b *Book) allocEventQueue(c *Cursor) *eventQueue {
 // Pending reports whether any queued events have yet to be written to a record.
 func (b *Book) Pending() bool { return len(b.pendingEventQueues) > 0 }
 
-// OnlyDelivers reports whether the host may postpone the next record until something else is queued. That is the case
-// if nobody waits for the commit of the queued events, and they have fewer than limit runs of deliveries. The events
-// that nobody waits for are deliveries, deferrals, and most skips and SCHEDULEs.
+// OnlyDelivers reports whether the next ledger record can be postponed until more events are queued. Two conditions
+// must hold. First, nothing waits for the commit of the queued events, which is true of deliveries, deferrals, and most
+// FILTER and SCHEDULE items. Second, the number of queued ranges of delivered messages is less than limit.
 func (b *Book) OnlyDelivers(limit int) bool {
 	runs := 0
 	for _, q := range b.pendingEventQueues {
@@ -193,16 +194,16 @@ func (b *Book) OnlyDelivers(limit int) bool {
 	return true
 }
 
-// Deferrable reports whether delaying the commit of the queued events would delay only the responses to ACKs. It
-// returns false if a delivery, a retry, a dead letter or a reset waits for that commit.
+// Deferrable reports whether the queued events can be committed later without holding up anything but the responses to
+// ACKs. It returns false if a delivery, a retry, a dead letter or a reset waits for their commit.
 func (b *Book) Deferrable() bool {
 	return b.capacity.active.waitingCursors.minKey() == never &&
 		!slices.ContainsFunc(b.pendingEventQueues, func(q *eventQueue) bool { return q.cursor.needsPromptCommit(q) })
 }
 
 // AppendRecord appends to dst one record with as many of the queued events as fit into MaxRecord bytes, or nothing if
-// there are none. The host proposes the record, and passes it to Apply once it is committed. Call AppendRecord until
-// Pending is false.
+// there are none. The delivery loop proposes the record, and passes it to Apply once it is committed. Call AppendRecord
+// until Pending is false.
 func (b *Book) AppendRecord(dst []byte, wallMs uint64) []byte {
 	w := recordWriter{buf: append(dst, recordVersion1), recordOffset: len(dst), maxBufBytes: len(dst) + MaxRecord, wallMs: wallMs}
 	taken := 0
@@ -297,7 +298,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keyOrder != nil || len(c.retries.suspectHeap) > 0 {
 			fx.markReady(c)
 			if b.timesAreMonotonic {
-				b.rearmTimers(c, now) // another waiting message or suspect may now be the next to deliver
+				b.rearmTimers(c, now) // the next message to retry may have changed
 			}
 		}
 		c.markReadyIfUnblocked(fx)
@@ -352,9 +353,9 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 	return next
 }
 
-// expiryUsesAttempt reports whether the expiry of holder's lease counts as a failed attempt. It does not count for a
-// detached lease, which no member holds. It does not count for a gateway either: a gateway renews its leases for as
-// long as it runs, so an expiry says nothing about the message.
+// expiryUsesAttempt reports whether a lease that expires counts as a failed attempt. holder is the member that held the
+// lease. The expiry does not count if no member held the lease (see NoMember). It does not count if holder is a gateway
+// either: a gateway renews its leases for as long as it runs, so an expiry says nothing about the message.
 func (b *Book) expiryUsesAttempt(c *Cursor, holder uint64) bool {
 	if c.opts.ByKey && holder == NoMember {
 		return false
@@ -372,9 +373,9 @@ func (b *Book) clearCursor(c *Cursor) {
 	c.keyOrder = nil
 }
 
-// markReadyIfRetryDue reports the cursor as ready if a retry, suspect or review is due, and rearms its timers. The
-// check is needed because the timers cover only future times: a retry that became due since the last Tick would
-// otherwise never be reported.
+// markReadyIfRetryDue adds c to fx.Ready if one of its waiting messages is due, either for delivery or for a review
+// (see Options.Review). It then rearms the cursor's timers. The timers cover only future times, so without this check a
+// retry that is already due would never be reported.
 func (b *Book) markReadyIfRetryDue(c *Cursor, now time.Duration, fx *Effects) {
 	if c.retries.nextDue(now) != nil || c.SuspectDue(now) || c.retries.firstRetryReview().dueAt <= now {
 		fx.markReady(c)
@@ -382,7 +383,8 @@ func (b *Book) markReadyIfRetryDue(c *Cursor, now time.Duration, fx *Effects) {
 	b.rearmTimers(c, now)
 }
 
-// rearmTimers sets a cursor's timers to its next lease expiry, retry or review, and to its next deferred message.
+// rearmTimers recomputes a cursor's two timers. One fires at the next lease expiry, retry or review of a failed message
+// (see Options.Review). The other fires when the next deferred message is due.
 func (b *Book) rearmTimers(c *Cursor, now time.Duration) {
 	wake, delay := c.retries.nextDeadlines(now)
 	b.cursorsByWakeTime.set(c, min(wake, max(c.nextLeaseExpiry, c.noLeaseExpiryBefore)))
@@ -396,13 +398,14 @@ func (b *Book) NextTimer() (at time.Duration, ok bool) {
 	return at, at != never
 }
 
-// LeftOut tells the book that the duration missed has passed in real time without advancing now, for example while the
-// process was paused. Leases and retries are unaffected. Deferred messages wait by real time, so they become due that
-// much earlier.
+// LeftOut tells the book that some real time has passed which the now arguments do not include, for example while the
+// process was paused. missed is the length of that time. Leases and retries are unaffected. Deferred messages wait by
+// real time, so missed is subtracted from their remaining wait.
 func (b *Book) LeftOut(missed time.Duration) { b.lagBehindRealTime += missed }
 
-// NextReal returns when Tick must be called even if the lease clock is stopped. That is when the next deferred message
-// is due, or soon after now if a cursor waits for capacity that is already free.
+// NextReal returns the next deadline for Tick that runs on real time, and so applies even while lease timing is paused
+// (see LeftOut). It is the due time of the next deferred message. If a cursor waits for capacity that is already free,
+// the deadline is instead just after now.
 func (b *Book) NextReal(now time.Duration) (at time.Duration, ok bool) {
 	at = b.nextDeferralTime()
 	if b.capacity.canWakeWaiter() {
@@ -411,7 +414,7 @@ func (b *Book) NextReal(now time.Duration) (at time.Duration, ok bool) {
 	return at, at != never
 }
 
-// nextDeferralTime returns when the next deferred message is due, on the lease clock.
+// nextDeferralTime returns when the next deferred message is due, as a value that can be compared with Tick's now.
 func (b *Book) nextDeferralTime() time.Duration {
 	if at := b.cursorsByDeferralTime.minKey(); at != never {
 		return at - b.lagBehindRealTime
@@ -419,9 +422,10 @@ func (b *Book) nextDeferralTime() time.Duration {
 	return never
 }
 
-// Restore ends recovery. Messages that were in flight become available again, unless their leases were saved. Retries
-// wait for the rest of their recorded delay, measured by the wall clock but never longer than the whole delay.
-// Exhausted and parked messages and restored leases are reported in fx.
+// Restore ends the replay of the log, after which the book can deliver. Messages that were in flight become available
+// again, unless their leases were saved. Retries wait for the rest of their recorded delay, measured by the wall clock
+// but never longer than the whole delay. Restore reports in fx the messages that are out of attempts, and the saved
+// leases that are still valid.
 func (b *Book) Restore(now time.Duration, wallMs uint64, fx *Effects) {
 	b.lagBehindRealTime = 0
 	for _, c := range b.Cursors() {

@@ -7,7 +7,7 @@ import "time"
 // durations, so they are unaffected.
 func (b *Book) FollowClockStep(step, now time.Duration, fx *Effects) {
 	switch {
-	case !b.timesAreMonotonic: // the entries still hold wall-clock times
+	case !b.timesAreMonotonic: // Restore has not run, so due times are still wall-clock times
 	case step > 0:
 		b.LeftOut(step)
 	default:
@@ -18,8 +18,8 @@ func (b *Book) FollowClockStep(step, now time.Duration, fx *Effects) {
 	}
 }
 
-// postponeDeferred adds by to the due time of each deferred message. It caps the result at realNow plus the message's
-// original delay.
+// postponeDeferred makes each deferred message due later. by is the duration to add. No message is postponed beyond
+// realNow plus its original delay.
 func (r *retryQueues) postponeDeferred(by, realNow time.Duration) {
 	r.deferredHeap = r.deferredHeap[:0]
 	for pos, left := r.openSet.head, r.openSet.countByState[deferred]; left > 0; pos++ {

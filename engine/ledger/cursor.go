@@ -16,11 +16,11 @@ type Cursor struct {
 	openSet      openSet
 	retries      retryQueues
 	delayedSpans delayedSpans
-	keyOrder     *keyChains  // nil unless a ByKey cursor has had open messages
+	keyOrder     *keyChains  // for order per key; nil until a message is opened
 	eventQueue   *eventQueue // events for the next record, nil if none
 
-	lastCommittedSeq Sequence // the partition's last committed message, as the host reported it
-	pendingSkipEnd   Sequence // an uncommitted skip covers the fresh messages below this; 0 if none
+	lastCommittedSeq Sequence // the partition's last committed message, as the delivery loop reported it
+	pendingSkipEnd   Sequence // where the cursor continues once a queued skip commits; 0 if none
 
 	finishedSinceStart    Counts // messages finished since the last START
 	finishedByThisProcess Counts // messages finished by this process; never reset
@@ -31,15 +31,15 @@ type Cursor struct {
 	noLeaseExpiryBefore     time.Duration // set by Drain: until then, even overdue leases do not expire
 	startCommitted          bool          // a START is committed
 	removed                 bool          // a FORGET is committed, and the book has removed the cursor
-	openLimitHit            bool          // a fresh message waits because too many are open
-	deferLimitHit           bool          // a fresh message waits because too many are deferred
+	openLimitHit            bool          // delivery has stopped because too many messages are open
+	deferLimitHit           bool          // delivery has stopped because too many messages are deferred
 	pendingStartsAndForgets int           // STARTs and FORGETs that are queued or proposed
 
 	// heapSlots holds the cursor's key and position in each cursorHeap.
 	heapSlots [numHeapKinds]heapSlot
 }
 
-// Counts are numbers of finished messages.
+// Counts holds numbers of finished messages, by the way in which they were finished.
 type Counts struct {
 	Acked   uint64
 	Dropped uint64 // finished without an acknowledgement
@@ -54,8 +54,8 @@ func (n *Counts) add(m Counts) {
 	n.Skipped += m.Skipped
 }
 
-// Stats are a cursor's statistics. Acked + Dropped + Skipped + Unsettled = Last - Start always holds, because both
-// sides count only committed state. A Seek resets all but the counters of this process.
+// Stats are a cursor's statistics. The equation Acked + Dropped + Skipped + Unsettled = Last - Start always holds,
+// because both sides count only committed state. Seek resets every field except Run, Delivered and Retried.
 type Stats struct {
 	// Start is the sequence after which the group began, Floor is the ack floor, and Last is the partition's last
 	// committed sequence.
@@ -63,9 +63,9 @@ type Stats struct {
 	Counts                    // messages finished since Start
 	Run                Counts // messages finished since this process started; never decreases
 	Depth              uint64 // Last - Floor
-	Unsettled          uint64 // Depth minus the finished messages above the floor
+	Unsettled          uint64 // messages up to Last that are not finished
 	InFlight           uint64 // leased, or acknowledged by an ACK that is not committed yet
-	Retrying           uint64 // open, and not in flight, deferred or waiting for an earlier message of its key
+	Retrying           uint64 // available for delivery, or not yet finished after a failure
 	Deferred           uint64 // delayed and not delivered yet
 	Delivered, Retried uint64 // deliveries by this process, and how many of them were retries
 }
@@ -85,14 +85,14 @@ func (c *Cursor) Floor() Sequence {
 	return oldest - 1
 }
 
-// Next returns the first fresh sequence: the lowest that the cursor has not reached.
+// Next returns the lowest sequence that the cursor has not reached yet.
 func (c *Cursor) Next() Sequence { return c.openSet.nextFresh }
 
-// Last returns the last committed sequence that the host reported.
+// Last returns the last committed sequence that the delivery loop reported.
 func (c *Cursor) Last() Sequence { return c.lastCommittedSeq }
 
-// Recorded reports whether the cursor's START is committed and no Seek or Forget is waiting for its commit. While it is
-// false, the cursor delivers nothing and ignores ACKs and NACKs.
+// Recorded reports whether the cursor's starting position is committed in the ledger, and no Seek or Forget is waiting
+// for its commit. While Recorded is false, the cursor delivers nothing and ignores ACKs and NACKs.
 func (c *Cursor) Recorded() bool { return c.startCommitted && c.pendingStartsAndForgets == 0 }
 
 // InFlight is the number of deliveries under a lease or with their ACK not yet committed.
@@ -136,7 +136,8 @@ func (c *Cursor) NotDue(now time.Duration, wallMs uint64) (n uint64) {
 type Range struct{ First, Last Sequence }
 
 // Unsettled returns the ranges of the messages whose ACK or drop is not committed, in order. last is the last sequence
-// of the partition. The whole range of each span is included, even if some messages in it are finished.
+// of the partition. The result may include some finished messages, because it covers each Span from its oldest message
+// to its last.
 func (c *Cursor) Unsettled(last Sequence) (list []Range) {
 	for pos := c.openSet.head; pos != c.openSet.tail; pos++ {
 		if e := c.openSet.entryAt(pos); e.state == done {
@@ -148,7 +149,7 @@ func (c *Cursor) Unsettled(last Sequence) (list []Range) {
 		}
 	}
 	switch n := len(list); {
-	case last < c.openSet.nextFresh: // there are no fresh ones
+	case last < c.openSet.nextFresh: // the cursor has already reached the end of the partition
 	case n > 0 && list[n-1].Last+1 == c.openSet.nextFresh:
 		list[n-1].Last = last
 	default:
@@ -175,22 +176,23 @@ func (c *Cursor) Own(o Owner) {
 	}
 	c.Return()
 	c.openSet.owner = o
-	if c.noLeaseExpiryBefore != 0 { // the drain applied to the previous owner
+	if c.noLeaseExpiryBefore != 0 { // Drain's extension of leases was for the previous owner only
 		c.noLeaseExpiryBefore = 0
 		c.book.cursorsByWakeTime.set(c, 0)
 	}
 }
 
-// Disown removes the partition's owner if epoch is the current ownership epoch. The host must first end the owner's
-// leases, with Return or Lost.
+// Disown removes the partition's owner if epoch is the current ownership epoch. The delivery loop must first end the
+// owner's leases, with Return or Lost.
 func (c *Cursor) Disown(epoch uint64) {
 	if c.openSet.owner.Epoch == epoch {
 		c.openSet.owner = Owner{}
 	}
 }
 
-// Peek returns the next message to deliver and its attempt number: a waiting message that is due, or else the first
-// fresh one. It returns false if there is none, or if the cursor has no owner.
+// Peek returns the next message to deliver and its attempt number, without delivering it. It prefers a waiting message
+// that is due, such as a retry. Otherwise it returns the first message that the cursor has not reached. ok is false if
+// there is nothing to deliver, or if the cursor has no owner.
 func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool) {
 	if !c.Recorded() || c.openSet.owner == (Owner{}) || c.delayedSpans.holdsOldestOfOrderedGroup() {
 		return 0, 0, false
@@ -215,8 +217,8 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 	return 0, 0, false
 }
 
-// markReadyIfUnblocked adds the cursor to fx.Ready if a limit on open messages had blocked a fresh message and no
-// longer does.
+// markReadyIfUnblocked adds the cursor to fx.Ready if it had stopped at a limit on open or deferred messages, and is
+// now below that limit again.
 func (c *Cursor) markReadyIfUnblocked(fx *Effects) {
 	if (c.openLimitHit && c.checkCapacityOrAddWaiter(leased)) || (c.deferLimitHit && c.checkCapacityOrAddWaiter(deferred)) {
 		c.openLimitHit, c.deferLimitHit = false, false
@@ -224,9 +226,9 @@ func (c *Cursor) markReadyIfUnblocked(fx *Effects) {
 	}
 }
 
-// checkCapacityOrAddWaiter reports whether a fresh message may be opened in state s, which is leased or deferred. If
-// the shared Room forbids it and the cursor's own limit does not, it registers the cursor to be woken when capacity is
-// free.
+// checkCapacityOrAddWaiter reports whether the limits allow the cursor to open one more message in state s, which is
+// leased or deferred. If only the limit that all cursors share (Room) is in the way, it also registers the cursor to be
+// woken when capacity becomes free.
 func (c *Cursor) checkCapacityOrAddWaiter(s entryState) bool {
 	q, count, limit := c.book.capacity.quotaFor(s), c.openSet.nonDeferredCount(), c.opts.MaxOpen
 	if s == deferred {
@@ -239,24 +241,24 @@ func (c *Cursor) checkCapacityOrAddWaiter(s entryState) bool {
 	return ok
 }
 
-// Deferrable reports whether the host still has to check seq, which Peek has just returned, for a delivery delay. It is
-// true if the cursor has no record of having delivered or deferred the message. After a restart, it is also true for
-// messages that were in flight, or whose DEFER was lost.
+// Deferrable reports whether the delivery loop still has to check seq, which Peek has just returned, for a delivery
+// delay. It is true if the cursor has no record of having delivered or deferred the message. After a restart, it is
+// also true for messages that were in flight, or whose DEFER was lost.
 func (c *Cursor) Deferrable(seq Sequence) bool {
 	e := c.openSet.openEntry(seq)
 	return e == nil || (e.failedAttempts == 0 && e.delayMs == 0 && e.delivery == 0)
 }
 
 // MayDefer reports whether there is capacity to defer seq, for which Deferrable must be true. If there is none, the
-// host must wait until the cursor appears in Effects.Ready.
+// delivery loop must wait until the cursor appears in Effects.Ready.
 func (c *Cursor) MayDefer(seq Sequence) bool {
 	c.deferLimitHit = seq >= c.openSet.nextFresh && !c.checkCapacityOrAddWaiter(deferred)
 	return !c.deferLimitHit
 }
 
-// Defer makes seq wait for the duration left before it is delivered. MayDefer must have returned true for it. Later
-// messages are delivered in the meantime, except in an ordered group. Defer queues a DEFER, preceded by a placeholder
-// DELIVER if the message is fresh.
+// Defer holds back the delayed message seq. left is the remaining time until it may be delivered. MayDefer must have
+// returned true for seq. Later messages are delivered in the meantime, except in an ordered group. Defer queues a DEFER
+// item. If the message is not open yet, Defer first opens it with a placeholder DELIVER.
 func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duration, wallMs uint64) {
 	ms := uint32(min(max(left.Milliseconds(), 1), maxDelayMs))
 	at := roundUpDeadline(now + c.book.lagBehindRealTime + left)
@@ -290,7 +292,7 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 		if c.opts.isSuspect(e) {
 			c.retries.lastDeliveredSuspect = seq
 		} else if c.retries.lastDeliveredSuspect == seq {
-			c.retries.lastDeliveredSuspect = 0 // no longer a suspect, because the group's settings have changed
+			c.retries.lastDeliveredSuspect = 0 // the group's settings have changed, so it is no suspect message
 		}
 		e.delivery, e.dueAt = delivery, until
 		c.openSet.setState(pos, leased)
@@ -307,9 +309,9 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 	c.pendingEvents().addDeliver(seq, delivery, c.openSet.owner)
 }
 
-// Ack acknowledges a delivery. If progress is set, it renews the delivery's lease instead. If cumulative is set, it
-// applies to every lease of the current owner up to seq whose delivery id is at most delivery. A shared cursor refuses
-// cumulative ACKs.
+// Ack acknowledges a delivery. If progress is set, Ack renews the delivery's lease instead. If cumulative is set, Ack
+// covers every lease of the current owner whose sequence is at most seq and whose delivery id is at most delivery. The
+// cursor of a work queue refuses cumulative ACKs.
 func (c *Cursor) Ack(
 	seq Sequence, delivery DeliveryID, epoch uint64, progress, cumulative bool, now time.Duration,
 ) Verdict {
@@ -411,12 +413,13 @@ func (c *Cursor) checkOwnerEpoch(epoch uint64) Verdict {
 	}
 }
 
-// Drain keeps leases from expiring before until. The host calls it while the owner hands the partition over. The owner
-// then need not renew the leases of messages that it has not started, and those messages become available again without
-// a failed attempt.
+// Drain keeps the cursor's leases from expiring before the time until. The delivery loop calls it while the owner hands
+// the partition over. The owner then need not renew the leases of messages that it has not started, and those messages
+// become available again without a failed attempt.
 func (c *Cursor) Drain(until time.Duration) { c.noLeaseExpiryBefore = until }
 
-// Lost ends every lease of the owner as a failed attempt. The host calls it when the owner's connection is lost.
+// Lost ends every lease of the owner as a failed attempt. The delivery loop calls it when the owner's connection is
+// lost.
 func (c *Cursor) Lost(now time.Duration) {
 	if c.openSet.countByState[leased] == 0 || !c.Recorded() {
 		return
@@ -429,8 +432,8 @@ func (c *Cursor) Lost(now time.Duration) {
 	}
 }
 
-// Return ends every lease of the owner without counting a failed attempt. The host calls it when the member leaves or
-// gives the partition back.
+// Return ends every lease of the owner without counting a failed attempt. The delivery loop calls it when the member
+// leaves or gives the partition back.
 func (c *Cursor) Return() {
 	if c.openSet.countByState[leased] == 0 {
 		return
@@ -444,9 +447,10 @@ func (c *Cursor) Return() {
 	}
 }
 
-// Park is the first step in dead-lettering an exhausted message: it queues the message's EXHAUSTED, whose commit is
-// reported in Effects.Parked. deadLetterEnd is the last sequence of the dead-letter topic before the message is written
-// there. Park returns false if the message is not exhausted or the cursor is not Recorded.
+// Park is the first step in dead-lettering a message that is out of attempts. It queues an EXHAUSTED item for the
+// message. Once that is committed, the message appears in Effects.Parked, and its dead letter may be written.
+// deadLetterEnd is the current last sequence of the dead-letter topic. Park returns false if the message is not waiting
+// for this step, or if Recorded is false.
 func (c *Cursor) Park(seq, deadLetterEnd Sequence) bool {
 	pos, ok := c.openSet.findInState(seq, exhausted)
 	if !ok || !c.Recorded() {
@@ -458,8 +462,9 @@ func (c *Cursor) Park(seq, deadLetterEnd Sequence) bool {
 	return true
 }
 
-// Drop queues the DROP of an exhausted or parked message, which finishes it without an acknowledgement. It returns
-// false if the message is in another state or the cursor is not Recorded.
+// Drop finishes a message that is out of attempts, by queueing a DROP item for it. The message must have been reported
+// in Effects.Exhausted or Effects.Parked. Drop returns false if the message is in another state, or if Recorded is
+// false.
 func (c *Cursor) Drop(seq Sequence) bool {
 	if pos, ok := c.openSet.findInState(seq, exhausted); ok && c.Recorded() {
 		c.openSet.setState(pos, dropping)
@@ -489,14 +494,16 @@ func (c *Cursor) Ended(seq Sequence) bool {
 	}
 }
 
-// Parked reports whether the EXHAUSTED of seq is committed and its DROP is not queued.
+// Parked reports whether seq is between the two steps of dead-lettering: the item that Park queued for it is committed,
+// and Drop has not been called yet.
 func (c *Cursor) Parked(seq Sequence) bool {
 	_, ok := c.openSet.findInState(seq, parked)
 	return ok && c.Recorded()
 }
 
-// Skip queues a DROP for the fresh messages before first, which are no longer stored. No fresh message is delivered
-// until that DROP is committed.
+// Skip moves the cursor past messages that are no longer stored. first is the partition's first stored sequence. Skip
+// queues a DROP item for the messages from Next to first-1. Until that item is committed, only messages that are
+// already open are delivered.
 func (c *Cursor) Skip(first Sequence) {
 	if first <= c.openSet.nextFresh || c.pendingSkipEnd != 0 || !c.Recorded() {
 		return
@@ -510,8 +517,9 @@ func (c *Cursor) Skip(first Sequence) {
 	}
 }
 
-// Discard queues a DROP for an open message that retention has removed. It returns false unless the cursor is Recorded
-// and the message is waiting for a retry, for its delay or for an earlier message of its key.
+// Discard queues a DROP item for an open message that retention has removed. The message must be waiting to be
+// delivered: for a retry, for its delay, or for an earlier message of its key. Discard returns false if it is not, or
+// if Recorded is false.
 func (c *Cursor) Discard(seq Sequence) bool {
 	pos, ok := c.openSet.find(seq)
 	if !ok || !c.Recorded() || !c.openSet.entryAt(pos).state.awaitsDelivery() {
@@ -523,17 +531,18 @@ func (c *Cursor) Discard(seq Sequence) bool {
 	return true
 }
 
-// Expire drops the unfinished messages before first, which are no longer stored. A message stays open if it is in
-// flight, has an uncommitted outcome or is being dead-lettered. The host therefore repeats the call until Expired
-// reports true.
+// Expire drops the unfinished messages that are no longer stored. first is the partition's first stored sequence. A
+// message stays open if it is in flight, has an uncommitted outcome or is being dead-lettered. The delivery loop
+// therefore repeats the call until Expired reports true.
 func (c *Cursor) Expire(first Sequence) {
 	for pos := c.openSet.head; pos != c.openSet.tail && c.openSet.entryAt(pos).seq < first; pos++ {
 		if c.openSet.entryAt(pos).state.awaitsDelivery() {
 			c.Discard(c.openSet.entryAt(pos).seq)
 		}
 	}
-	// Drop the spans that end before first, by firing them with no messages. This leaves out a span that has a pending
-	// SCHEDULE or FIRE, or that reaches first. Such a span is corrected when it next fires.
+	// Also drop each span whose messages all have sequences below first. Calling Fire with no messages does that. Other
+	// spans are corrected at their next Fire: those that extend to first or beyond, and those with an uncommitted
+	// SCHEDULE or FIRE item.
 	for _, s := range c.delayedSpans.spans[:c.delayedSpans.indexAtOrAfter(first)] {
 		if c.Seal(&s.Span) {
 			c.Fire(&s.Span, nil, 0, 0)
@@ -553,8 +562,9 @@ func (c *Cursor) Seek(floor Sequence) {
 	q.startQueued, q.startAckFloor = true, floor
 }
 
-// Truncate reports to a restored cursor that the partition ends at last, earlier than the cursor knew. The cursor is
-// reset to last, or to its floor if that is lower, so acknowledged messages above the floor are delivered again.
+// Truncate tells a cursor, after recovery, that the partition is shorter than the cursor knew. last is the partition's
+// real last sequence. The cursor is reset to last, or to its ack floor if that is lower. Acknowledged messages above
+// the floor are therefore delivered again.
 func (c *Cursor) Truncate(last Sequence) {
 	last = min(last, c.Floor())
 	c.lastCommittedSeq = last
@@ -586,8 +596,8 @@ func (c *Cursor) Burying() bool { return c.openSet.countByState[droppingParked] 
 // useGroupBackoff is a delay argument that stands for the backoff in the group's settings.
 const useGroupBackoff time.Duration = math.MinInt64
 
-// queueFailure ends the lease at pos and queues its FAIL. The delay starts now, but the retry also waits for the
-// commit.
+// queueFailure ends the lease of the message at window position pos, and queues a FAIL item for it. The retry delay
+// counts from now, but the retry is not delivered before that item is committed.
 func (c *Cursor) queueFailure(pos uint64, reason Reason, delay, now time.Duration) {
 	if delay == useGroupBackoff {
 		delay = c.opts.retryDelay(int(c.openSet.entryAt(pos).failedAttempts)+1, c.book.jitterSource)

@@ -1,39 +1,39 @@
 // Package ledger decides which message of a partition a consumer group gets next, and tracks the messages that it has
 // been sent: their leases, acknowledgements, failed attempts and retries.
 //
-// The package is a pure state machine, driven by its caller, the "host" (in the broker, a delivery loop). It reads no
-// clock, file or global. The host passes monotonic time as a time.Duration (now), wall-clock milliseconds where a time
-// is persisted, and a seeded Source for jitter. One goroutine owns a Book.
+// The package is a pure state machine. In the broker, a delivery loop drives it. It reads no clock, file or global. The
+// delivery loop passes monotonic time as a time.Duration (now), wall-clock milliseconds where a time is persisted, and
+// a seeded Source for jitter. A Book holds all cursors of one journal, and one goroutine owns it.
 //
 // # Volatile and committed state
 //
 // A Cursor is the state of one (group, topic, partition); in a broadcast group each member has its own. Its operations
 // (Take, Ack, Nack, Lost, ...) change only volatile state, such as leases, and queue events. AppendRecord drains the
 // queued events of all cursors of a journal into a ledger record. Whatever must survive a crash (a message is finished,
-// an attempt has failed) takes effect in Apply, which the host calls once that record is committed. Only then may it
-// respond to the client. In between, the message is "settling": it is neither delivered again nor finished. The same
-// Apply therefore serves the leader, followers and recovery, and
+// an attempt has failed) takes effect in Apply, which the delivery loop calls once that record is committed. Only then
+// may it respond to the client. In between, the message is "settling": it is neither delivered again nor finished. The
+// same Apply therefore serves the leader, followers and recovery, and
 //
 //	state after a restart = Load(snapshot) + Apply(every later record) + Restore
 //
-// Messages that were in flight are then available again, without having used an attempt, unless the host has saved
-// their leases (SavedLeases). Until Restore, as on a follower, a book only replays records and delivers nothing.
+// Messages that were in flight are then available again, without having used an attempt, unless the delivery loop has
+// saved their leases (SavedLeases). Until Restore, as on a follower, a book only replays records and delivers nothing.
 //
 // # The window
 //
 // A message is "fresh" until the cursor reaches it. It is then "open", whether it is in flight or waiting, until a
-// committed record finishes it or moves it to a span. Each open message has an entry in the cursor's window, a ring
-// sorted by sequence. Fresh messages are appended at its end, a retry reuses its entry, and entries leave at the front.
-// Spans (see below) aside, the ack floor is therefore the first entry's sequence - 1, and everything between two
-// neighbouring entries is finished. A message that finishes out of order leaves a "hole", which is removed later. A
-// window's memory and snapshot are bounded by the number of open messages (Options.MaxOpen, MaxDeferred, Room), not by
-// history.
+// committed record finishes it or moves it to a span (see below). Each open message has an entry in the cursor's
+// window, a ring sorted by sequence. Fresh messages are appended at its end, a retry reuses its entry, and entries
+// leave at the front. If there are no spans, the ack floor is therefore the first entry's sequence - 1, and everything
+// between two neighbouring entries is finished. A message that finishes out of order leaves an entry in the state done,
+// which is removed later. A window's memory and snapshot are bounded by the number of open messages (Options.MaxOpen,
+// MaxDeferred, Room), not by history.
 //
 //	   floor                   next-1        last
 //	done ... | [5] done [9] [10] done | fresh ... | not committed yet
 //
-// As an optimization, the newest messages may be stored as runs of consecutive sequences (runTail). In-order ACKs work
-// on the runs directly; most other operations first expand them into entries.
+// As an optimization, the newest messages may be stored as runs of consecutive sequences (trailingRuns). In-order ACKs
+// work on the runs directly; most other operations first expand them into entries.
 //
 // The cost of a client's request is proportional to the number of messages that it names or changes. At worst, each of
 // them also costs a search of the window (window.find), and runs are expanded once. A request that covers all leases
@@ -88,8 +88,8 @@
 // This package is part of the broker and is not meant for applications, which use package client.
 package ledger
 
-// RecordVersion and SnapshotVersion are the newest formats of feature level 1. NewestRecordVersion and
-// NewestSnapshotVersion are the newest that this package reads and writes.
+// RecordVersion and SnapshotVersion are the newest formats that a broker may write at feature level 1. For the newest
+// formats that this package supports, see NewestRecordVersion and NewestSnapshotVersion.
 const (
 	RecordVersion   = recordVersion3
 	SnapshotVersion = snapshotVersion4

@@ -5,7 +5,7 @@ import "bytes"
 // A consumer may attach an error text to a NACK. The latest text of each open message is a row of ErrorTable:
 //
 //	key    group u16 | topic u16 | partition u16 | seq u64
-//	value  the text; from feature level 6 on, it follows givenUpPrefix if an operator rejected the message
+//	value  the text; from feature level 6 on, it follows operatorRejectedPrefix if an operator rejected the message
 //
 // The row's PUT is in the same record as the message's FAIL. No DELETE item is ever written. Instead, Apply removes the
 // row when the message is finished, when its cursor is reset or removed, or when newer rows fill the table.
@@ -25,8 +25,8 @@ type failureWithText struct {
 	text string
 }
 
-// Explain attaches an error text of at most a few KiB to the failure that Nack or NackAfter has just queued. The
-// cursors of a broadcast group ignore it.
+// Explain attaches an error text of at most a few KiB to the failure that Nack or NackAfter has just queued. It does
+// nothing in a broadcast group.
 func (c *Cursor) Explain(text string) {
 	if q := c.eventQueue; text != "" && c.key.Member == 0 {
 		last := len(q.fails) - 1
@@ -40,7 +40,7 @@ func (c *Cursor) LastError(seq Sequence) []byte {
 	return text
 }
 
-// givenUpPrefix starts the error text of a message that an operator has rejected. It is not valid UTF-8, so no
+// operatorRejectedPrefix starts the error text of a message that an operator has rejected. It is not valid UTF-8, so no
 // consumer's text begins with it.
 const givenUpPrefix = "\xff"
 
@@ -56,7 +56,8 @@ func FailureDetails(c *Cursor, seq Sequence) (text []byte, givenUp bool) {
 	return bytes.CutPrefix(text, []byte(givenUpPrefix))
 }
 
-// putFailuresWithText writes each failure followed by its text, and reports whether all of them fit.
+// putFailuresWithText moves failures from list into the record, each as a FAIL item followed by a PUT of its error
+// text. It reports whether all of them fit.
 func (w *recordWriter) putFailuresWithText(k Key, list *[]failureWithText) bool {
 	const fixed = maxItemHeaderBytes + 4 + failElementBytes + messageRowHeaderBytes
 	n := 0

@@ -6,18 +6,18 @@ import (
 	"fmt"
 )
 
-// FilterRoom returns how many consecutive messages Filter may skip, after Peek has returned seq.
+// FilterRoom returns the largest count that may be passed to Filter for seq, which Peek has just returned.
 func (c *Cursor) FilterRoom(seq Sequence) int {
 	if seq != c.openSet.nextFresh {
 		return 1
 	}
-	return c.openSet.openableFreshCount(c.lastCommittedSeq) // even in an ordered group, as none is delivered
+	return c.openSet.openableFreshCount(c.lastCommittedSeq) // also for an ordered group: nothing is delivered
 }
 
 // Filter skips count messages that the group must not get, for example because of their tags or age. first is the
-// message that Peek or the Waitlist has just returned. Fresh messages get a placeholder DELIVER and then a FILTER, so
-// the cursor continues without waiting for the commit. If a crash loses the FILTER but not the DELIVER, the host
-// examines the messages again.
+// message that Peek or the Waitlist has just returned. Filter queues a FILTER item. Messages that are not open yet are
+// first opened with a placeholder DELIVER, so the cursor continues without waiting for the commit. If a crash loses the
+// FILTER but not the DELIVER, the delivery loop examines the messages again.
 func (c *Cursor) Filter(first Sequence, count int, delivery DeliveryID) {
 	q := c.pendingEvents()
 	q.skips = appendRun(q.skips, seqRun{first, uint32(count)})

@@ -25,7 +25,7 @@ type retryHeap = container.Heap[retryItem]
 type heapKind uint8
 
 const (
-	byWakeTime      heapKind = iota // time of the next lease expiry, retry or retry review, on the lease clock
+	byWakeTime      heapKind = iota // time of the next lease expiry, retry or check of a failed message
 	byDeferralTime                  // due time of the next deferred message, in real time
 	byActiveCount                   // open messages that are not deferred; for cursors that wait for capacity
 	byDeferredCount                 // deferred messages; for cursors that wait for capacity
@@ -62,7 +62,7 @@ func (o *cursorHeap) minKey() time.Duration {
 	return o.items[0].key
 }
 
-// set inserts c or updates its key. If key equals the constant never, it removes c instead.
+// setOrRemove inserts c into the heap or updates its key. If key is the constant never, it removes c instead.
 func (o *cursorHeap) set(c *Cursor, key time.Duration) {
 	p := &c.heapSlots[o.kind]
 	switch {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Inspector reports on the open messages of a cursor in a restored book. It changes no message's state.
+// Inspector reports on the open messages of a cursor, without changing their state. Use it only after Book.Restore.
 type Inspector struct {
 	openSet  *openSet
 	keyOrder *keyChains // may be nil
@@ -27,9 +27,9 @@ func (x Inspector) Leased() iter.Seq[Sequence] {
 	}
 }
 
-// NextDue returns the first open message at or after from that is leased, or that waits only for a consumer or for an
-// earlier message of its key. It skips messages whose delay or backoff has not ended. It examines at most limit
-// messages. If ok is false, seq is the sequence at which to continue the search.
+// NextDue searches for the first open message, starting at the sequence from, whose delay or backoff has ended. Such a
+// message is either leased, or waits only for a consumer or for an earlier message of its key. limit is the most
+// messages that NextDue examines. If ok is false, seq is the sequence at which to continue the search.
 func (x Inspector) NextDue(from Sequence, now time.Duration, limit int) (seq Sequence, ok bool) {
 	w := x.openSet
 	for pos, _ := w.find(from); pos < w.tail; pos++ {

@@ -5,16 +5,16 @@ import "math"
 // MaxKeptParts limits the spans or ranges of a Kept, so that the whole reset fits into one record.
 const MaxKeptParts = 2048
 
-// Kept lists the delayed messages before a cursor's new position that must still be delivered. It has either spans or,
-// if the feature level does not allow spans, ranges of at most MaxDeferred messages in total. Both are ascending and
-// disjoint.
+// Kept lists the delayed messages that must still be delivered although a reset moves the cursor past them; see
+// SeekKeeping. It uses Spans if the feature level allows them. Otherwise it uses Ranges, which may cover at most
+// MaxDeferred messages in total. Both lists are ascending and disjoint.
 type Kept struct {
 	Spans  []Span
 	Ranges []Range
 }
 
-// SeekKeeping is Seek, except that the kept messages stay unfinished. The reset is one record, so it is atomic across a
-// crash.
+// SeekKeeping is like Seek, except that the delayed messages listed in kept stay unfinished and are still delivered.
+// The reset is one record, so it is atomic across a crash.
 //
 // SeekKeeping needs no item kind of its own. It starts the cursor just before the first kept message, and then skips
 // the messages that are not kept. If kept has spans, it writes one ADOPT per span. If kept has ranges, it writes a
@@ -34,8 +34,8 @@ func (c *Cursor) SeekKeeping(floor Sequence, kept Kept) {
 	c.eventQueue.encodedKeptDelayed, c.eventQueue.keptRecordVersion = w.buf[1:], w.buf[0]
 }
 
-// putKeptSpans writes an ADOPT for each span. Each ADOPT advances the cursor to the start of the following span, and
-// the last ADOPT advances it to next.
+// putKeptSpans writes an ADOPT item for each span, which gives that span to the cursor k. Each item also advances the
+// cursor to the start of the following span. The last item advances it to the sequence next.
 func (w *recordWriter) putKeptSpans(k Key, spans []Span, next Sequence) {
 	events := make([]spanEvent, len(spans))
 	for i := len(spans) - 1; i >= 0; i-- {
@@ -45,7 +45,8 @@ func (w *recordWriter) putKeptSpans(k Key, spans []Span, next Sequence) {
 	w.putSpanEvents(k, &events)
 }
 
-// putKeptRanges writes a DELIVER for each range, and a DROP for the gap up to the following range or to next.
+// putKeptRanges writes a DELIVER item for each range, so that its messages stay unfinished. It writes a DROP item for
+// the gap after each range. The last gap ends just before the sequence next.
 func (w *recordWriter) putKeptRanges(k Key, ranges []Range, next Sequence) {
 	for i, r := range ranges {
 		w.putDelivers(k, &[]deliverRun{{seqRun: seqRun{r.First, uint32(r.Last - r.First + 1)}}}, 1, 0)

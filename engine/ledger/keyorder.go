@@ -7,7 +7,7 @@ import (
 )
 
 // With Options.ByKey, a message is delivered only after a committed record has finished every earlier message with the
-// same key. The ledger does not read messages, so the host supplies their keys through two methods:
+// same key. The ledger does not read messages, so the delivery loop supplies their keys through two methods:
 //
 //	Admit  opens a fresh message without delivering it. The message is then either due at once or keyBlocked.
 //	Learn  supplies the key of a message that Restore found open. Until then that message is keyBlocked too.
@@ -25,7 +25,8 @@ type KeyHash uint64
 // NoKey marks a message that is exempt from ordering.
 const NoKey KeyHash = 0
 
-// keyChains keeps, for each key, a doubly linked list (a chain) of its open messages in sequence order.
+// keyChains enforces order per key. For each key, it keeps a "chain": a doubly linked list of the key's open messages,
+// in sequence order.
 type keyChains struct {
 	openSet        *openSet
 	retries        *retryQueues
@@ -35,13 +36,15 @@ type keyChains struct {
 	unknownKeysFrom, unknownKeysEnd Sequence
 }
 
-// keyLink is a message's place in its chain. A neighbour is 0 if there is none.
+// keyLink is a message's place in the linked list of the open messages that have its key. prev and next are 0 if there
+// is no such neighbour.
 type keyLink struct {
 	key        KeyHash
 	prev, next Sequence
 }
 
-// appendToChain adds a message as the newest of its key, and reports whether it is also the oldest.
+// appendToChain adds seq to the end of its key's list of open messages. It reports whether seq is first in that list,
+// and so has no earlier message to wait for.
 func (k *keyChains) appendToChain(seq Sequence, key KeyHash) (first bool) {
 	if key == NoKey {
 		return true
@@ -59,7 +62,8 @@ func (k *keyChains) appendToChain(seq Sequence, key KeyHash) (first bool) {
 	return prev == 0
 }
 
-// removeFromChain unlinks a message. It returns the message that thereby becomes the oldest of its key, or 0.
+// removeFromChain removes seq from its key's list of open messages. If seq was first in that list, it returns the
+// message that is first now. Otherwise it returns 0.
 func (k *keyChains) removeFromChain(seq Sequence) (first Sequence) {
 	l, ok := k.links[seq]
 	if !ok {
@@ -85,13 +89,15 @@ func (k *keyChains) removeFromChain(seq Sequence) (first Sequence) {
 	return 0
 }
 
-// AdmitRoom returns how many consecutive fresh messages Admit may open, after Peek has returned the first of them.
+// AdmitRoom returns how many times in a row Admit may be called. Call it after Peek has returned a message that is not
+// open yet.
 func (c *Cursor) AdmitRoom() int {
 	return min(c.openSet.openableFreshCount(c.lastCommittedSeq), MaxBehind-int(c.openSet.countByState[keyBlocked]))
 }
 
-// Admit opens the next fresh message with a placeholder DELIVER, and reports whether it is deliverable, that is, not
-// blocked by an earlier message of its key.
+// Admit opens the cursor's next message in a group with order per key, without delivering it. key is the hash of that
+// message's key. Admit reports whether the message can be delivered now, which is the case unless an earlier message
+// with the same key is unfinished.
 func (c *Cursor) Admit(key KeyHash, delivery DeliveryID, now time.Duration) (free bool) {
 	if c.keyOrder == nil {
 		c.keyOrder = &keyChains{openSet: &c.openSet, retries: &c.retries}
@@ -112,15 +118,16 @@ func (k *keyChains) tryUnblock(pos uint64, now time.Duration) bool {
 	return true
 }
 
-// finishAndUnblockNext removes a message from its chain. If it was the oldest, the next one is unblocked.
+// finishAndUnblockNext removes the finished message seq from its key's list of open messages. If seq was first in that
+// list, the next message of the key becomes deliverable.
 func (k *keyChains) finishAndUnblockNext(seq Sequence, now time.Duration) {
 	if pos, ok := k.openSet.find(k.removeFromChain(seq)); ok {
 		k.tryUnblock(pos, now)
 	}
 }
 
-// blockUntilKeysKnown blocks the waiting messages of a restored window until the host has supplied their keys. It
-// returns nil if no keys are needed.
+// blockUntilKeysKnown is called after replay, for order per key. Keys are not persisted, so it blocks the waiting
+// messages of w until Cursor.Learn has supplied their keys. It returns nil if no keys are needed.
 func blockUntilKeysKnown(w *openSet, r *retryQueues) *keyChains {
 	if !w.opts.ByKey || w.openCount == 0 || mutant.Is("keys-not-rebuilt") {
 		return nil
@@ -134,8 +141,9 @@ func blockUntilKeysKnown(w *openSet, r *retryQueues) *keyChains {
 	return &keyChains{openSet: w, retries: r, unknownKeysFrom: w.oldestUnfinishedSeq(), unknownKeysEnd: w.nextFresh}
 }
 
-// Unread returns the oldest open message whose key the host has yet to read and supply with Learn. Messages that are
-// being dead-lettered need their key too. Deferred messages do not, because they are exempt from ordering.
+// Unread returns the oldest open message whose key the cursor does not know, as happens after a restart. The delivery
+// loop must read that message and pass its key to Learn. Messages that are being dead-lettered need their key too.
+// Deferred messages do not, because they are exempt from ordering.
 func (c *Cursor) Unread() (seq Sequence, ok bool) { return c.keyOrder.advanceToUnknownKey() }
 
 // advanceToUnknownKey implements Unread, and advances unknownKeysFrom to its result. k may be nil.
@@ -160,7 +168,7 @@ func (c *Cursor) Learn(seq Sequence, key KeyHash, now time.Duration) {
 	}
 }
 
-// learnKey adds a message whose key was unknown to its chain, and reports whether that unblocked it.
+// learnKey records the key of seq, which was unknown until now. It reports whether seq thereby became deliverable.
 func (k *keyChains) learnKey(seq Sequence, key KeyHash, now time.Duration) bool {
 	k.unknownKeysFrom = seq + 1
 	pos, _ := k.openSet.find(seq)
@@ -184,9 +192,9 @@ func (c *Cursor) Behind() int { return int(c.openSet.countByState[keyBlocked]) }
 // Waiting returns how many messages wait only for a consumer or for the time of their retry.
 func (c *Cursor) Waiting() int { return int(c.openSet.countByState[waiting]) }
 
-// FreeRun returns how many consecutive admitted messages TakeRun may deliver at once, starting at seq, which Peek has
-// just returned. The result is at least 1, and otherwise at most limit. If it is more than 1, all those messages are on
-// their first attempt.
+// FreeRun is for groups with order per key. It counts the consecutive open messages, starting at seq, that TakeRun may
+// deliver in one call. Peek must have just returned seq. The count is capped at limit, but is never less than 1. If it
+// is more than 1, all those messages are on their first attempt.
 func (c *Cursor) FreeRun(seq Sequence, limit int) (n int) {
 	for pos, _ := c.openSet.find(seq); pos != c.openSet.tail && n < limit; pos, n = pos+1, n+1 {
 		if e := c.openSet.entryAt(pos); e.seq != seq+Sequence(n) || e.state != waiting || e.failedAttempts > 0 || e.delayMs > 0 {
@@ -196,8 +204,9 @@ func (c *Cursor) FreeRun(seq Sequence, limit int) (n int) {
 	return max(n, 1)
 }
 
-// leaseUnblocked leases n consecutive messages that FreeRun has found deliverable, and queues their DELIVER. It sets no
-// timers, so the caller must deliver the next message with Take, which does.
+// leaseUnblockedMessages leases n consecutive messages that Cursor.FreeRun has found deliverable, and queues their
+// DELIVER item. It sets no timers. The caller must therefore deliver one more message with Cursor.Take, which sets
+// them.
 func (r *retryQueues) leaseUnblocked(q *eventQueue, first Sequence, n int, delivery DeliveryID, until time.Duration) {
 	pos, _ := r.openSet.find(first)
 	for i := range uint64(n) {

@@ -48,7 +48,7 @@ func (w *window) recomputeLeaseBlockBounds(i uint64) {
 	}
 }
 
-// earliestDeadline returns a lower bound of the lease deadlines, or never if nothing is leased.
+// earliestLeaseDeadline returns a lower bound of the lease deadlines, or never if nothing is leased.
 func (w *window) earliestDeadline() time.Duration {
 	w.expandRuns(w.tail)
 	at := never
@@ -60,10 +60,10 @@ func (w *window) earliestDeadline() time.Duration {
 	return at
 }
 
-// leaseIter iterates, in sequence order, over the leased entries before position end whose delivery id and deadline are
-// at most maxDelivery and maxDeadline. It costs one step per result and one per leaseBlock. It recomputes the bounds of
-// each block that it searches, so that later iterators can skip a block without a match. During the iteration the
-// caller may change the entry that next has returned, and nothing else in the window.
+// leaseIter iterates over a window's leased entries in sequence order. It returns only entries before position end
+// whose delivery id is at most maxDelivery and whose deadline is at most maxDeadline. It takes constant time per result
+// and per leaseBlock. It recomputes the bounds of each block that it searches, so that later iterators can skip a block
+// without a match. During the iteration, the caller may change only the entry that was just returned.
 type leaseIter struct {
 	window            *window
 	pos, end          uint64
@@ -73,7 +73,8 @@ type leaseIter struct {
 	blockStartPos     uint64 // position of the current block's slot 0
 }
 
-// iterLeases returns an iterator over the leases before position end, and expands the runs up to there.
+// iterLeases returns an iterator over the leases before position end. It first gives each message before end its own
+// ring entry, if the message is still stored in trailingRuns.
 func (w *window) iterLeases(end uint64, delivery DeliveryID, until time.Duration) leaseIter {
 	if end > w.ringEnd() {
 		w.expandRuns(end - 1)
@@ -81,7 +82,8 @@ func (w *window) iterLeases(end uint64, delivery DeliveryID, until time.Duration
 	return w.iterRingLeases(end, delivery, until)
 }
 
-// iterRingLeases is iterLeases for an end that is at most ringEnd.
+// iterRingLeases is like iterLeases, but covers only messages that already have ring entries. end must therefore be at
+// most ringEndPos.
 func (w *window) iterRingLeases(end uint64, delivery DeliveryID, until time.Duration) leaseIter {
 	return leaseIter{window: w, pos: max(w.head, w.leaseSearchStartPos), end: end, maxDelivery: delivery, maxDeadline: until}
 }

@@ -10,7 +10,7 @@ import (
 // Sequence is a message's position in its partition, from 1.
 type Sequence uint64
 
-// DeliveryID identifies one delivery of one message. The host takes it from a counter that never decreases.
+// DeliveryID identifies one delivery of one message. The delivery loop takes it from a counter that never decreases.
 type DeliveryID uint64
 
 // Key names a cursor.
@@ -21,7 +21,7 @@ type Key struct {
 	Member uint64
 }
 
-// packedKey is a Key in a form without struct padding, so that a map can hash it as one block of memory.
+// cursorMapKey is a Key in a form without struct padding, so that a map can hash it as one block of memory.
 type packedKey [2]uint64
 
 func (k Key) packed() packedKey {
@@ -81,7 +81,7 @@ func (r Reason) String() string {
 type Verdict uint8
 
 const (
-	// Settling means that the event is queued. The host responds to the client once its record is committed.
+	// Settling means that the event is queued. The delivery loop responds to the client once its record is committed.
 	Settling Verdict = iota
 	// Renewed means that the lease was renewed. Nothing is persisted.
 	Renewed
@@ -123,24 +123,24 @@ type Options struct {
 	// JitterPercent is the largest random addition to a delay, in percent of it. MaxDelay caps the sum.
 	JitterPercent int
 	MaxDelay      time.Duration
-	// MaxAge, unless 0, is the age at which the host skips a message. It also caps every retry delay, even one that the
-	// consumer chose, since a message that will be skipped must not block younger ones.
+	// MaxAge, unless 0, is the age at which the delivery loop skips a message. It also caps every retry delay, even one
+	// that the consumer chose, since a message that will be skipped must not block younger ones.
 	MaxAge time.Duration
 	// Ordered holds a message back until the previous one is finished.
 	Ordered bool
-	// Shared lets several members hold leases at once; see Cursor.Select.
+	// Shared makes the group a work queue, in which several members hold leases at once; see Cursor.Select.
 	Shared bool
-	// ByKey, with Shared and without Ordered, orders the messages of each key; see Cursor.Admit.
+	// ByKey turns on order per key; see Cursor.Admit. It requires that Shared is true and Ordered is false.
 	ByKey bool
-	// SuspectsApart makes a cursor that is not shared offer its suspect messages only after Cursor.SelectForSuspects. A
-	// shared cursor always does that. suspects.go explains suspect messages.
+	// SuspectsApart makes Peek hold back suspect messages, which may have crashed a consumer, until
+	// Cursor.SelectForSuspects is called. The cursor of a work queue does so even without this option. See suspects.go.
 	SuspectsApart bool
-	// Review makes the host check, for each failed message that waits for a retry, whether the group still wants it.
-	// That check is a "retry review". An unwanted message can then be skipped at once, instead of blocking others until
-	// its retry is due. See Waitlist.NextReview.
+	// Review makes the delivery loop check, for each failed message that waits for a retry, whether the group still
+	// wants it. That check is a "retry review". An unwanted message can then be skipped at once, instead of blocking
+	// others until its retry is due. See Waitlist.NextReview.
 	Review bool
-	// MaxOpen limits the messages per partition that are open and not deferred. At the limit, fresh ones wait. Each
-	// needs about 50 bytes of memory. Room limits the total over all cursors.
+	// MaxOpen limits a cursor's open messages, not counting deferred ones. At the limit, the cursor opens no further
+	// messages. Each open message needs about 50 bytes of memory. Room limits the total over all cursors.
 	MaxOpen int
 }
 
@@ -212,7 +212,8 @@ func roundUpDeadline(t time.Duration) time.Duration {
 }
 
 // Exhausted is a message that will not be retried, because it used all its attempts or was rejected. It stays open, and
-// counts toward Stats.Depth, until the host calls Drop for it, or Park and later Drop.
+// counts toward Stats.Depth, until the delivery loop finishes it with Cursor.Drop. To dead-letter the message, the
+// delivery loop calls Cursor.Park before that.
 type Exhausted struct {
 	Cursor   *Cursor
 	Sequence Sequence
@@ -220,9 +221,10 @@ type Exhausted struct {
 	Reason   Reason // of the last failure
 }
 
-// Parked is a message whose EXHAUSTED is committed, so the host may now write its dead letter and then call Drop.
-// Letters is the last sequence that the dead-letter topic had when Park was called. If the topic already has the dead
-// letter after that sequence, the host must not write it again.
+// Parked is a message whose dead letter may now be written, because the item that Cursor.Park queued is committed. The
+// delivery loop writes the dead letter and then calls Cursor.Drop. Letters is the last sequence that the dead-letter
+// topic had when Park was called. If the topic already has the dead letter after that sequence, it must not be written
+// again.
 type Parked struct {
 	Cursor   *Cursor
 	Sequence Sequence
@@ -231,7 +233,8 @@ type Parked struct {
 	Reason   Reason // of the last failure
 }
 
-// Effects are what the host has to do after Apply, Tick or Restore. The host calls Reset before it reuses them.
+// Effects are what the delivery loop has to do after Apply, Tick or Restore. The delivery loop calls Reset before it
+// reuses them.
 type Effects struct {
 	// Ready lists cursors that may have gained something to deliver. A cursor may appear more than once.
 	Ready     []*Cursor
@@ -251,7 +254,8 @@ func (fx *Effects) Reset() {
 	fx.RestoredLeases = nil // only Restore has any
 }
 
-// reportExhausted adds a message of c to Parked or Exhausted, according to its state.
+// reportExhausted reports e, a message of c that is out of attempts. It adds the message to fx.Parked if its dead
+// letter may be written now, and otherwise to fx.Exhausted.
 func (fx *Effects) reportExhausted(c *Cursor, e *entry) {
 	if e.state == parked {
 		fx.Parked = append(fx.Parked, Parked{c, e.seq, Sequence(e.delivery), int(e.failedAttempts), e.failureReason})

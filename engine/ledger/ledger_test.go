@@ -19,7 +19,7 @@ var (
 	owner = Owner{Member: 11, Epoch: 4}
 )
 
-// cursorRig is a book with one cursor. It acts as the host, and carries records from the queue to Apply.
+// cursorRig is a book with one cursor. It acts as the caller, and carries records from the queue to Apply.
 type cursorRig struct {
 	t      testing.TB
 	book   *Book
@@ -729,7 +729,7 @@ func TestLedger_ImmediateRetryWaitsOnlyForCommit(t *testing.T) {
 	}
 }
 
-// The host reads its clock, applies committed records, and then calls Tick. During Apply, a retry may therefore be due
+// A caller reads its clock, applies committed records, and then calls Tick. During Apply, a retry may therefore be due
 // that no Tick has seen yet.
 func TestLedger_RetryThatIsDueIsOfferedThoughAnotherFailsMeanwhile(t *testing.T) {
 	b := newCursorRig(t, func(o *Options) { o.Fixed([]time.Duration{second, 10 * second}) })

@@ -23,7 +23,8 @@ func parseMessageKey(text string) (Key, Sequence) {
 
 const messageRowHeaderBytes = 2 + 2 + len(messageKey{}) + 4
 
-// putMessageRowHeader writes a PUT up to its value, which the caller appends.
+// putMessageRowHeader writes the beginning of a PUT item: everything except the value. The caller then appends the
+// value.
 func (w *recordWriter) putMessageRowHeader(table TableID, key messageKey, valueBytes int) {
 	w.buf[w.recordOffset] = max(w.buf[w.recordOffset], recordVersion4)
 	w.buf = binary.BigEndian.AppendUint16(append(w.buf, byte(KindPut), byte(table)), uint16(len(key)))

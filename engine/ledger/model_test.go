@@ -220,7 +220,7 @@ func (w *simulation) deliver(s *cursorModel) {
 		}
 		return
 	}
-	s.idle = false // the host keeps asking until it has nothing
+	s.idle = false // the caller keeps asking until it has nothing
 	if o.owner == (Owner{}) || len(o.pendingSeeks) > 0 {
 		w.fatalf("%v: message %d is offered to %+v while %d moves are under way", s.key, seq, o.owner, len(o.pendingSeeks))
 	}
@@ -367,7 +367,7 @@ func (w *simulation) cumulative(s *cursorModel) {
 	}
 }
 
-// advance moves both clocks forward without a Tick, which the host calls only at the end of its turn.
+// advance moves both clocks forward without a Tick, which the delivery loop calls only at the end of its turn.
 func (w *simulation) advance(d time.Duration) {
 	w.now += d
 	w.wallMs += uint64(d.Milliseconds())

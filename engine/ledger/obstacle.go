@@ -17,12 +17,13 @@ const (
 )
 
 // FindObstacle returns what a cursor with unfinished messages is waiting for. It also returns the message that causes
-// the wait, or 0. known is the message that an earlier call returned with ObstacleKey, or 0; passing it can save a
-// search. A call can cost a pass over the open messages.
+// the wait, or 0. The argument known is a hint that can save a search: pass the message that an earlier call returned
+// with ObstacleKey, or 0. A call can cost a pass over the open messages.
 func FindObstacle(c *Cursor, now time.Duration, known Sequence) (Obstacle, Sequence) {
 	w := &c.openSet
 	fresh := w.nextFresh <= c.lastCommittedSeq
-	// Unknown keys are no obstacle, because the host reads them as soon as a consumer asks for messages.
+	// Report no obstacle if some keys are unknown, because the delivery loop reads those keys as soon as a consumer
+	// asks for messages.
 	if _, unread := c.keyOrder.advanceToUnknownKey(); unread {
 		return ObstacleNone, 0
 	}
@@ -95,19 +96,19 @@ func scanObstacles(c *Cursor, now time.Duration) (first [ObstacleLease + 1]Seque
 			failedKey = e.seq
 		}
 	}
-	if first[ObstacleLease] == 0 && w.runTail.messageCount > 0 { // messages in runs are in flight
+	if first[ObstacleLease] == 0 && w.runTail.messageCount > 0 { // these are all in flight
 		first[ObstacleLease] = w.runTail.firstSeq
 	}
 	return first, failedKey
 }
 
-// blocksOthers reports whether seq is the oldest of several open messages of its key.
+// blocksLaterMessages reports whether seq is the oldest of several open messages of its key.
 func (k *keyChains) blocksOthers(seq Sequence) bool {
 	l := k.links[seq]
 	return l.prev == 0 && l.next != 0
 }
 
-// longestChainHead returns the oldest message of the key that has the most open ones.
+// oldestOfLongestChain returns the oldest message of the key that has the most open ones.
 func (k *keyChains) longestChainHead() (head Sequence) {
 	most := 0
 	for pos, end := k.openSet.head, k.openSet.ringEnd(); pos != end; pos++ {

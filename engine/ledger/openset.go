@@ -2,13 +2,13 @@ package ledger
 
 import "time"
 
-// openSet is a cursor's window with its bookkeeping. Changes of an entry's state go through it, which keeps the counts,
-// the shared Room and the list of ended leases consistent.
+// openSet holds a cursor's open messages: the window that stores them, and its bookkeeping. Every change of a message's
+// state goes through openSet. That keeps the counts, the shared limits (Room) and the list of ended leases consistent.
 type openSet struct {
 	window
 	countByState           [droppingParked + 1]int32 // open entries by state
 	initialAckFloor        Sequence                  // the ack floor at the cursor's last START
-	nextFresh              Sequence                  // the first fresh sequence
+	nextFresh              Sequence                  // the first message that the cursor has not reached
 	nextUncommittedDeliver Sequence                  // after Restore, the first message with no committed DELIVER
 	owner                  Owner                     // the member that new leases are given to
 	group                  uint16
@@ -21,7 +21,7 @@ type openSet struct {
 	hostLeaseCounter Counter        // may be nil; see CountLeasesIn
 }
 
-// add opens a message after all others.
+// appendMessage adds e to the window as the newest open message.
 func (w *openSet) add(e entry) {
 	w.push(e)
 	w.adjustStateCount(e.state, 1)
@@ -37,7 +37,7 @@ func (w *openSet) setState(pos uint64, s entryState) {
 	}
 }
 
-// remove turns the entry at pos into a hole.
+// finishMessage marks the message at pos as finished. Its entry stays in the window until removeFinishedEntries runs.
 func (w *openSet) remove(pos uint64) {
 	w.removeFromStateCount(pos)
 	w.markDone(pos)
@@ -107,13 +107,15 @@ func (w *openSet) nonDeferredCount() int { return w.openCount - int(w.countBySta
 // remainingOpenCapacity returns how many messages may be opened at once. The result is at least 1, because the caller
 // has already checked the capacity for the first message.
 func (w *openSet) remainingOpenCapacity() int {
-	// The Room lets a cursor open messages while its own count is below the free capacity. Each opened message raises
-	// the count and also lowers the free capacity, so only half of the difference between the two is usable.
+	// A cursor may open messages while its own count is below the free capacity that all cursors share (see Room). Each
+	// opened message raises the count by one and also lowers the free capacity by one. Only half of the difference
+	// between the two is therefore usable.
 	active, q := w.nonDeferredCount(), &w.capacity.active
 	return max(1, min(w.opts.MaxOpen-active, max(minOpenPerCursor-active, (q.maxOpenCount-q.openCount-active)/2)))
 }
 
-// openableFreshCount is remainingOpenCapacity, limited to the fresh messages up to last.
+// openableFreshCount returns how many of the messages from nextFresh to the sequence last may be opened at once, within
+// the limits on open messages.
 func (w *openSet) openableFreshCount(last Sequence) int {
 	return int(min(Sequence(w.remainingOpenCapacity()), last-w.nextFresh+1))
 }
@@ -127,20 +129,20 @@ func (w *openSet) openWithoutDelivering(q *eventQueue, s entryState, count int, 
 	}
 }
 
-// renewUpTo extends the leases before position end whose delivery id is at most delivery.
+// renewLeasesUpTo extends the leases before position end whose delivery id is at most delivery.
 func (w *window) renewUpTo(end uint64, delivery DeliveryID, until time.Duration) Verdict {
 	l := w.iterLeases(end, delivery, never)
 	if _, ok := l.next(); !ok {
 		return UnknownDelivery
 	}
-	l = w.iterLeases(end, delivery, until-1) // skips the leases that already last until then
+	l = w.iterLeases(end, delivery, until-1) // skips leases that need no extension
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
 		w.ringEntry(pos).dueAt = until
 	}
 	return Renewed
 }
 
-// ackUpTo acknowledges the leases before position end whose delivery id is at most delivery.
+// ackUpTo acknowledges each lease that lies before window position end and has a delivery id no higher than delivery.
 func (w *openSet) ackUpTo(end uint64, delivery DeliveryID, events func() *eventQueue) Verdict {
 	verdict, l := UnknownDelivery, w.iterRingLeases(min(end, w.ringEnd()), delivery, never)
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
@@ -148,7 +150,7 @@ func (w *openSet) ackUpTo(end uint64, delivery DeliveryID, events func() *eventQ
 		events().addAck(w.ringEntry(pos).seq)
 		verdict = Settling
 	}
-	// Acknowledge the leases that are stored as runs without expanding them.
+	// The newest leases may be stored as ranges in trailingRuns. Acknowledge those in bulk, without creating entries.
 	for t := &w.runTail; w.firstLeaseRunPos() < end && t.leaseRuns.Front().firstDelivery <= delivery; verdict = Settling {
 		pos := w.firstLeaseRunPos()
 		n := t.ackFromFirstLeaseRun(min(end-1-pos, uint64(delivery-t.leaseRuns.Front().firstDelivery)) + 1)
@@ -157,8 +159,8 @@ func (w *openSet) ackUpTo(end uint64, delivery DeliveryID, events func() *eventQ
 	return verdict
 }
 
-// countAndQueueAcks updates the counts for n of the owner's messages that went from leased to acking, and queues their
-// ACK.
+// countAndQueueAcks finishes the bookkeeping for n consecutive messages, starting at first, that have just been
+// acknowledged. It updates the counts per state, notes that their leases have ended, and queues their ACK item.
 func (w *openSet) countAndQueueAcks(q *eventQueue, first Sequence, n int) {
 	w.adjustStateCount(leased, -n)
 	w.adjustStateCount(acking, n)

@@ -10,13 +10,13 @@ import (
 // called an "override". It is recorded as a FAIL that has no delay and repeats the message's current count of failures,
 // so it uses no attempt. Releases before feature level 5 treat such a FAIL as a duplicate and ignore it.
 
-// Overrides lets an operator list the failed messages of a cursor, and retry or reject them at once. The book must be
-// restored.
+// Overrides lets an operator list the failed messages of a cursor, and retry or reject them at once. Use it only after
+// Book.Restore.
 type Overrides struct {
 	openSet          *openSet
 	keyOrder         *keyChains // may be nil
 	pendingEvents    func() *eventQueue
-	cursorRecorded   bool // Cursor.Recorded; if false, the open messages are about to be discarded
+	cursorRecorded   bool // if false, the open messages are about to be discarded
 	hasFreshMessages bool
 }
 
@@ -25,10 +25,10 @@ func OverridesOf(c *Cursor) Overrides {
 	return Overrides{&c.openSet, c.keyOrder, c.pendingEvents, c.Recorded(), c.Next() <= c.Last()}
 }
 
-// Standing says whether a message can be overridden.
+// Standing is a message's state as it concerns an operator who wants to retry or reject the message at once.
 type Standing uint8
 
-// The standings.
+// The values of Standing.
 const (
 	// NotRetrying is a message that has never failed, is finished or is out of attempts.
 	NotRetrying Standing = iota
@@ -47,15 +47,16 @@ func standingOf(e *entry) Standing {
 	case e.state == acking, e.state == failing:
 		return OutcomePending
 	case e.failedAttempts > 0 && e.state.awaitsDelivery():
-		// After Restore, a failed message is keyBlocked until the host has read its key. It can still be overridden: it
-		// has been delivered before, so it is the oldest open message of its key.
+		// This includes a failed message that is keyBlocked, which happens after Restore until its key has been read.
+		// Such a message has been delivered before, so no earlier message of its key is open, and it is safe to retry
+		// or reject.
 		return AwaitsRetry
 	default:
 		return NotRetrying
 	}
 }
 
-// Standing returns the standing of one message.
+// Standing returns the state of the message seq, which says whether it can be passed to Retry or Reject.
 func (o Overrides) Standing(seq Sequence) Standing {
 	if e := o.openSet.openEntry(seq); e != nil && o.cursorRecorded {
 		return standingOf(e)
@@ -63,11 +64,11 @@ func (o Overrides) Standing(seq Sequence) Standing {
 	return NotRetrying
 }
 
-// Failed yields the open messages that have failed, in order. The caller may override them meanwhile.
+// Failed yields the open messages that have failed, in order. The caller may call Retry or Reject during the iteration.
 func (o Overrides) Failed() iter.Seq2[Sequence, Standing] {
 	return func(yield func(Sequence, Standing) bool) {
 		w := o.openSet
-		for pos, end := w.head, w.ringEnd(); pos != end && o.cursorRecorded; pos++ { // runs have no failures
+		for pos, end := w.head, w.ringEnd(); pos != end && o.cursorRecorded; pos++ { // later ones never failed
 			if e := w.ringEntry(pos); (e.failedAttempts > 0 || e.state == failing) && !yield(e.seq, standingOf(e)) {
 				return
 			}
@@ -83,11 +84,11 @@ func (o Overrides) BlocksOthers(seq Sequence) bool {
 	return o.keyOrder != nil && o.keyOrder.blocksOthers(seq)
 }
 
-// Retry queues the override that makes a message due. Its standing must be AwaitsRetry.
+// Retry ends a failed message's wait, so that it is retried at once. Standing must return AwaitsRetry for seq.
 func (o Overrides) Retry(seq Sequence) { o.queueOverride(seq, o.openSet.openEntry(seq).failureReason) }
 
-// Reject queues the override that exhausts a message. Its standing must be AwaitsRetry or WithConsumer. In the latter
-// case the lease ends as a failed attempt.
+// Reject ends all attempts of a message, as if its consumer had rejected it. Standing must return AwaitsRetry or
+// WithConsumer for seq. In the latter case the lease ends as a failed attempt.
 func (o Overrides) Reject(seq Sequence) { o.queueOverride(seq, ReasonRejected) }
 
 func (o Overrides) queueOverride(seq Sequence, reason Reason) {
@@ -108,7 +109,7 @@ func (o Overrides) queueOverride(seq Sequence, reason Reason) {
 	q.fails = append(q.fails, f)
 }
 
-// pendingRejectionMarker is a value of the delivery field of an entry. It marks a message that was waiting for its
+// pendingRejectionMarker is a special value of openMessage.deliveryID. It marks a message that was waiting for its
 // retry when an operator rejected it, until that rejection is committed. The rejection may never commit, so a snapshot
 // that is taken meanwhile must still contain the retry's due time.
 const pendingRejectionMarker = ^DeliveryID(0)
@@ -117,7 +118,8 @@ func (e *entry) awaitsRejection() bool {
 	return e.state == failing && e.delivery == pendingRejectionMarker
 }
 
-// isOverrideOf reports whether f is an operator's override of the retry of e, instead of a new failure.
+// isOverrideOf reports whether f records an operator's request to retry or reject e at once. Unlike a new failure, such
+// a request leaves the number of failed attempts unchanged.
 func (f *Failure) isOverrideOf(e *entry) bool {
 	return f.Failures == e.failedAttempts && f.DelayMs == 0 && (e.state == waiting || e.state == failing) &&
 		!mutant.Is("override-forgotten")

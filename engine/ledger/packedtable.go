@@ -8,7 +8,8 @@ import (
 	"slices"
 )
 
-// The packed tables, which need feature level 6. The host defines their values.
+// The ids of the tables that are stored as a PackedTable. They need feature level 6. The delivery loop defines what
+// their values mean.
 const (
 	// DedupTable holds the ids of the messages that were published with deduplication ("publish once").
 	DedupTable TableID = 12
@@ -61,7 +62,7 @@ func (k *PackedKey) Name() []byte { return k[12:] }
 func (k *PackedKey) topicPrefix() [topicPrefixBytes]byte { return [topicPrefixBytes]byte(k[:]) }
 
 // PackedTable is a keyed table for very many rows of one size. Like a Table it holds only committed state, and a
-// Changes record modifies it. The host limits its size.
+// Changes record modifies it. The delivery loop limits its size.
 //
 // The rows lie side by side in pages, without pointers for the garbage collector to follow. A snapshot shares the
 // pages, which are then copied on write. A new row goes to the end and the last row replaces a deleted one, so the
@@ -78,14 +79,14 @@ type rowPage struct {
 	sharedWithSnapshot bool // a snapshot refers to data
 }
 
-// packedTables are a book's packed tables, from DedupTable on.
+// packedTables holds a book's two packed tables: DedupTable, then CancelTable.
 type packedTables [2]PackedTable
 
 func newPackedTables() packedTables {
 	return packedTables{{rowBytes: packedKeyBytes + DedupValueBytes}, {rowBytes: packedKeyBytes + CancelValueBytes}}
 }
 
-// Packed returns a packed table of the book, or nil if id belongs to a Table.
+// Packed returns the book's PackedTable with the given id. It returns nil unless id is DedupTable or CancelTable.
 func (b *Book) Packed(id TableID) *PackedTable {
 	if id != DedupTable && id != CancelTable {
 		return nil
@@ -188,9 +189,9 @@ func (t *PackedTable) delete(key PackedKey) {
 	}
 }
 
-// shareSnapshotSection returns the snapshot section of the packed tables as a list of byte slices, or nil if there are
-// no rows. It marks the pages as shared, so the slices never change. For each table that has rows, in the order of the
-// ids, the section's body has:
+// zeroCopySnapshotSection returns the snapshot section of the packed tables as a list of byte slices, or nil if there
+// are no rows. It marks the pages as shared, so the slices never change. For each table that has rows, in the order of
+// the ids, the section's body has:
 //
 //	table u8 | rows u32, then for each row: key | value
 func (p *packedTables) shareSnapshotSection() [][]byte {

@@ -2,9 +2,10 @@ package ledger
 
 import "math"
 
-// Pass skips a gap of aborted or compacted messages. The gap begins at the fresh message that Peek has just returned,
-// and ends just before first. Unlike Filter, Pass opens no entries: it queues a FILTER without a DELIVER, which needs
-// feature level 3. No fresh message is delivered until that FILTER is committed.
+// Pass skips a gap of aborted or compacted messages. The gap begins at Next, which Peek has just returned. first is the
+// first sequence after the gap. Unlike Filter, Pass does not open the skipped messages: it queues a FILTER item without
+// a DELIVER, which needs feature level 3. Until that item is committed, only messages that are already open are
+// delivered.
 func (c *Cursor) Pass(first Sequence) {
 	c.CloseSpan()
 	c.pendingSkipEnd = first

@@ -22,15 +22,16 @@ type Progress struct {
 	// Failures counts the committed failed attempts, and Reason is the latest failure's.
 	Failures int
 	Reason   Reason
-	// At is when the lease or the deferral expires or the retry is due, on the book's clock. It is 0 if none applies or
-	// the retry is due at once.
+	// At is the end of the message's lease, delay or retry backoff, as a value that can be compared with now. It is 0
+	// if the message has none of these, or if its retry is due at once.
 	At time.Duration
 	// Behind means that the message waits for an earlier one of its key.
 	Behind bool
 }
 
-// Progress looks up a message in a restored book. It changes no message's state. A message that waits in a span is
-// reported as StageDone; use Scheduled to tell the two apart.
+// Progress returns what the cursor knows of the message seq, without changing its state. Call it only after
+// Book.Restore. A delayed message that waits in a Span is reported as StageDone; use Scheduled to tell it from a
+// finished one.
 func (c *Cursor) Progress(seq Sequence) Progress {
 	e := c.openSet.openEntry(seq)
 	switch {

@@ -38,8 +38,8 @@ type queuedDeferral struct {
 // exhaustedEvent is a queued EXHAUSTED.
 type exhaustedEvent struct{ seq, deadLetterEnd Sequence }
 
-// eventQueue holds a cursor's events until they are written to a record. Their number is bounded, because each concerns
-// an open message, a span or the one pending skip.
+// eventQueue holds a cursor's events until they are written to a ledger record. The queue cannot grow without bound,
+// because each event concerns an open message, a span, or the cursor's single pending skip.
 type eventQueue struct {
 	cursor        *Cursor
 	startQueued   bool
@@ -55,8 +55,8 @@ type eventQueue struct {
 	exhausted     []exhaustedEvent
 	spanEvents    []spanEvent
 	savedLeases   []queuedLeaseRow
-	// encodedKeptDelayed holds the encoded items with which SeekKeeping keeps delayed messages. They must be in the
-	// same record as the START. keptRecordVersion is the record version that they need.
+	// encodedSeekKeepingItems holds the items that SeekKeeping has encoded to keep delayed messages across a reset.
+	// They must be in the same record as the START. seekKeepingRecordVersion is the record version that they need.
 	encodedKeptDelayed []byte
 	keptRecordVersion  byte
 }
@@ -95,7 +95,7 @@ func (q *eventQueue) addDrop(first Sequence, count uint32) {
 	q.drops = appendRun(q.drops, seqRun{first, count})
 }
 
-// appendRun appends r to runs, or extends the last run if r directly follows it.
+// appendOrExtendRun appends the range r to runs. If r directly follows the last range, it extends that range instead.
 func appendRun(runs []seqRun, r seqRun) []seqRun {
 	if n := len(runs); n > 0 && runs[n-1].last()+1 == r.first && uint64(runs[n-1].count)+uint64(r.count) < 1<<32 {
 		runs[n-1].count += r.count
@@ -104,7 +104,8 @@ func appendRun(runs []seqRun, r seqRun) []seqRun {
 	return append(runs, r)
 }
 
-// mergeRuns sorts runs and joins adjacent ones. They are disjoint, because each message is finished only once.
+// sortAndMergeRuns sorts ranges of sequences and joins adjacent ones. The ranges never overlap, because each message is
+// finished only once.
 func mergeRuns(runs []seqRun) []seqRun {
 	byFirst := func(a, b seqRun) int { return cmp.Compare(a.first, b.first) }
 	if slices.IsSortedFunc(runs, byFirst) {

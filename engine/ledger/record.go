@@ -66,8 +66,9 @@ const (
 	deferElementBytes   = 8 + 4 + 8
 )
 
-// Item is one decoded item of a record. A comment that names kinds says which kinds use the field. Run, Delivery,
-// Failure and Deferral read the item's elements directly from the record's bytes.
+// Item is one decoded item of a ledger record. Most fields are used by only some kinds of items, which the field's
+// comment lists. The methods Run, Delivery, Failure and Deferral read the item's elements directly from the record's
+// bytes.
 type Item struct {
 	Kind  Kind
 	Key   Key
@@ -83,7 +84,7 @@ type Item struct {
 	encodedElements []byte
 }
 
-// Run returns element i of an ACK, DROP, FILTER or DELIVER.
+// Run returns the range of consecutive messages in element i of an ACK, DROP, FILTER or DELIVER item.
 func (it *Item) Run(i int) (first Sequence, count uint32) {
 	size := runElementBytes
 	if it.Kind == KindDeliver {
@@ -249,7 +250,8 @@ func (d *Decoder) readBody(it *Item, b []byte) bool {
 // maxSequence is the largest valid sequence. It is low enough that arithmetic on sequences cannot overflow.
 const maxSequence = 1<<63 - 1
 
-// readElements reads a count and that many elements of the given size, and validates them.
+// readElements reads an item's list of elements from b, and validates them. The list is a 32-bit count followed by the
+// elements. size is the length of each element in bytes.
 func (d *Decoder) readElements(it *Item, b []byte, size int) bool {
 	if len(b) < 4 {
 		return d.failItem(it, "ends early")
@@ -328,8 +330,9 @@ type recordWriter struct {
 	wallMs       uint64
 }
 
-// elementsThatFit returns how many elements of size bytes still fit into the record after a header of fixed bytes. If
-// size is 0, it returns 1 if the header fits and 0 if it does not.
+// elementsThatFit returns how many elements of an item still fit into the record. fixed is the length of the item's
+// header and size is the length of one element, both in bytes. If size is 0, the result is 1 if the header fits, and
+// otherwise 0.
 func (w *recordWriter) elementsThatFit(fixed, size int) int {
 	left := w.maxBufBytes - len(w.buf) - fixed
 	if left < 0 {
@@ -416,8 +419,8 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 	return true
 }
 
-// putDelivers writes one DELIVER with up to limit leading runs of list that have the same owner, and removes them from
-// list.
+// putDelivers moves ranges from the front of list into one DELIVER item. It stops at the first range with another
+// owner. limit is the most ranges that it moves.
 func (w *recordWriter) putDelivers(k Key, list *[]deliverRun, limit int, until uint64) {
 	owner, n := (*list)[0].owner, 1
 	for n < len(*list) && n < limit && (*list)[n].owner == owner {
@@ -436,8 +439,8 @@ func (w *recordWriter) putDelivers(k Key, list *[]deliverRun, limit int, until u
 	*list = dropFront(*list, n)
 }
 
-// putRuns moves as many runs as fit from list into one item, and reports whether list is now empty. putFailures and
-// putDeferrals work in the same way.
+// putRuns moves as many ranges of messages as fit from list into one item, and reports whether list is now empty.
+// putFailures and putDeferrals work in the same way.
 func (w *recordWriter) putRuns(kind Kind, k Key, list *[]seqRun) bool {
 	if len(*list) == 0 {
 		return true

@@ -12,7 +12,7 @@ const (
 	KindTrim
 )
 
-// MaxChanges is the size in bytes of the largest Changes record that a host may propose.
+// MaxChanges is the size in bytes of the largest Changes record that a delivery loop may propose.
 const MaxChanges = 4 << 20
 
 // OfTable reports whether items of this kind change a keyed table instead of a cursor.
@@ -25,8 +25,8 @@ type RowChange struct {
 	Keep       int // for a TRIM, the number of newest rows to keep
 }
 
-// Changes builds one ledger record of changes to keyed tables. They are applied together and in order. The zero value
-// is empty. Its methods panic if a table id or a key length is out of range.
+// Changes builds one ledger record that modifies a book's key-value tables. The changes are applied together and in
+// order. The zero value is empty. The methods panic if a table id or a key length is out of range.
 type Changes struct {
 	buf            []byte
 	reservedGrowth [lastTableID]tableGrowth
@@ -100,7 +100,7 @@ func (d *Decoder) readRowChange(it *Item) bool {
 	return ok
 }
 
-// cutKey reads key_len u16 | key.
+// cutRowKey reads key_len u16 | key.
 func cutKey(b []byte) (key, rest []byte, ok bool) {
 	if len(b) < 2 {
 		return nil, nil, false

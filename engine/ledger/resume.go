@@ -2,9 +2,9 @@ package ledger
 
 import "time"
 
-// Resume gives the selected member of a shared cursor a new lease on a message that an earlier leader delivered to that
-// member. Resume refuses if the message is finished, is leased to another member, or is known to wait for an earlier
-// message of its key.
+// Resume lets a member of a work queue keep a message across a change of leader. It gives the member a new lease on
+// seq, which an earlier leader delivered to it. Call Select first to name the member. Resume refuses if the message is
+// finished, is leased to another member, or is known to wait for an earlier message of its key.
 func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now time.Duration) Verdict {
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v

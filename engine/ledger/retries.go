@@ -10,17 +10,17 @@ import (
 // stale item in a heap, which pruneAndPeek and dropStaleItems discard.
 type retryQueues struct {
 	openSet              *openSet
-	waitingHeap          retryHeap // failed, returned, unblocked or fired messages
-	suspectHeap          retryHeap // suspects moved here from waitingHeap, and messages from SetAside
+	waitingHeap          retryHeap // messages to deliver: retries and other available ones
+	suspectHeap          retryHeap // suspect messages, and those passed to Cursor.SetAside
 	deferredHeap         retryHeap // deferred messages, which wait by real time
-	lastDeliveredSuspect Sequence  // the suspect that was delivered last
-	// retryReviewHeap holds the times at which the host checks failed messages; see Options.Review.
+	lastDeliveredSuspect Sequence  // the suspect message that was delivered last
+	// retryReviewHeap holds the times at which the delivery loop checks failed messages; see Options.Review.
 	retryReviewHeap retryHeap
 	// offerSuspectsOnly makes Peek return only suspect messages. SelectForSuspects sets it, and Select clears it.
 	offerSuspectsOnly bool
 }
 
-// waitingCount returns the number of waiting and deferred messages.
+// waitingOrDeferredCount returns the number of waiting and deferred messages.
 func (r *retryQueues) waitingCount() int {
 	return int(r.openSet.countByState[waiting] + r.openSet.countByState[deferred])
 }
@@ -29,7 +29,8 @@ func (r *retryQueues) reset() {
 	r.waitingHeap, r.suspectHeap, r.deferredHeap, r.retryReviewHeap = nil, nil, nil, nil
 }
 
-// nextDue returns the result of nextEntryToOffer if it is due, or nil.
+// nextDueMessage returns the next waiting or deferred message to deliver. It returns nil if there is none, or if that
+// message is not due yet.
 func (r *retryQueues) nextDue(now time.Duration) *entry {
 	if e := r.nextEntryToOffer(); e != nil && r.openSet.clock.dueTime(e) <= now {
 		return e
@@ -57,9 +58,9 @@ func (r *retryQueues) nextEntryToOffer() *entry {
 	return e
 }
 
-// firstWaiting returns the waiting entry that is due first, or nil. It moves any suspects at the front of waitingHeap
-// to suspectHeap. It returns a suspect only if the cursor does not deliver suspects separately, and no other suspect is
-// in flight.
+// earliestWaitingMessage returns the waiting message that is due first, or nil. As a side effect, it moves any suspect
+// messages at the front of waitingHeap to suspectHeap. It returns a suspect message only if the cursor does not deliver
+// those separately, and no other one is in flight.
 func (r *retryQueues) firstWaiting() *entry {
 	e := r.pruneAndPeek(&r.waitingHeap)
 	for ; e != nil && r.openSet.opts.isSuspect(e); e = r.pruneAndPeek(&r.waitingHeap) {
@@ -74,7 +75,8 @@ func (r *retryQueues) firstWaiting() *entry {
 	return e
 }
 
-// pruneAndPeek discards the stale items at the front of h, and returns the entry of the first valid one, or nil.
+// pruneAndPeek returns the message of the first valid item in h, or nil. It first discards the stale items at the front
+// of h, whose messages no longer wait in that heap or have a different due time.
 func (r *retryQueues) pruneAndPeek(h *retryHeap) *entry {
 	for len(*h) > 0 {
 		e := r.openSet.openEntry((*h)[0].seq)
@@ -90,8 +92,8 @@ func (r *retryQueues) pruneAndPeek(h *retryHeap) *entry {
 // enqueue makes the entry at pos wait for its next attempt. Its due time must be set.
 func (r *retryQueues) enqueue(pos uint64) { r.enqueueAs(pos, waiting) }
 
-// enqueueAs is enqueue for state s, which is waiting or deferred. It prunes the heaps once about half of their items
-// are stale, which bounds their size.
+// enqueueInState puts the message at pos into state s, which is waiting or deferred, and adds it to the matching heap.
+// Once about half of the heaps' items are stale, it removes those, which bounds the size of the heaps.
 func (r *retryQueues) enqueueAs(pos uint64, s entryState) {
 	r.openSet.setState(pos, s)
 	e := r.openSet.entryAt(pos)
@@ -123,7 +125,7 @@ func (r *retryQueues) dropStaleItems(h *retryHeap) {
 func (r *retryQueues) dequeue(seq Sequence) uint64 {
 	pos, ok := r.openSet.findOpen(seq)
 	if !ok || !r.openSet.entryAt(pos).state.awaitsDueTime() {
-		panic("ledger: Take of a message that Peek did not return") // a bug in the host; no client can cause it
+		panic("ledger: Take of a message that Peek did not return") // a bug in the caller; no client can cause it
 	}
 	for _, h := range [3]*retryHeap{&r.waitingHeap, &r.suspectHeap, &r.deferredHeap} {
 		if len(*h) > 0 && (*h)[0].seq == seq {
@@ -141,9 +143,10 @@ func (r *retryQueues) enqueueDueNow(seq Sequence) {
 	}
 }
 
-// nextDeadlines returns the cursor's two timer deadlines. wake is the time of the next retry or retry review, on the
-// lease clock. delay is when the next deferred message is due, in real time. A heap whose first message is already due
-// contributes no deadline. A result is never if there is no such deadline.
+// nextDeadlines returns the cursor's two timer deadlines. wake is the time of the next retry, or of the next review of
+// a failed message (see Options.Review). delay is when the next deferred message is due, in real time. Only future
+// times count: a heap whose first message is already due is ignored. Each result is the constant never if there is no
+// such deadline.
 func (r *retryQueues) nextDeadlines(now time.Duration) (wake, delay time.Duration) {
 	wake, delay = never, never
 	var nextRetry, nextDeferred *entry

@@ -5,17 +5,17 @@ import "time"
 // DefaultMaxOpen is the default limit on the open messages of all cursors together.
 const DefaultMaxOpen = 4 << 20
 
-// minOpenPerCursor is how many messages a cursor may have open even if the Room is full, so that other cursors cannot
-// starve it.
+// guaranteedOpenPerCursor is how many messages a cursor may have open even if the limit that all cursors share (Room)
+// is reached. It keeps other cursors from starving this one.
 const minOpenPerCursor = 16
 
-// Room limits the open messages of all cursors of the books that share it, and thereby the ledger's memory. It has two
-// quotas of the same size: one for deferred messages, and one for all others, the "active" ones.
+// Room limits the total number of open messages, and thereby the ledger's memory. The limit covers all cursors of the
+// books that share the Room. A Room has two quotas of the same size: one for deferred messages, and one for all others.
 //
 // A cursor may open a fresh message only while its own count in the quota is below the quota's free capacity, or below
-// minOpenPerCursor. Some capacity therefore always remains for one more cursor, however many cursors are at their
-// limit. (These are the dynamic thresholds of Choudhury and Hahne, IEEE/ACM Transactions on Networking 6(2), 1998, with
-// a factor of 1.)
+// guaranteedOpenPerCursor. Some capacity therefore always remains for one more cursor, however many cursors are at
+// their limit. (These are the dynamic thresholds of Choudhury and Hahne, IEEE/ACM Transactions on Networking 6(2),
+// 1998, with a factor of 1.)
 //
 // A Room belongs to the goroutine of its books.
 type Room struct{ active, deferred openQuota }
@@ -23,10 +23,11 @@ type Room struct{ active, deferred openQuota }
 // openQuota counts and limits one kind of open messages.
 type openQuota struct {
 	maxOpenCount, openCount int
-	waitingCursors          cursorHeap // cursors that have a fresh message and no capacity for it
+	waitingCursors          cursorHeap // cursors that wait for capacity to open their next message
 }
 
-// NewRoom returns a Room for limit messages of each kind. Recovery keeps all open messages, even beyond the limit.
+// NewRoom returns a Room that allows limit deferred messages, and as many other open messages. Recovery keeps all open
+// messages, even beyond the limit.
 func NewRoom(limit int) *Room {
 	return &Room{openQuota{maxOpenCount: limit, waitingCursors: cursorHeap{kind: byActiveCount}},
 		openQuota{maxOpenCount: limit, waitingCursors: cursorHeap{kind: byDeferredCount}}}

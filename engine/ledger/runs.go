@@ -2,7 +2,8 @@ package ledger
 
 import "time"
 
-// FreshRoom returns how many consecutive fresh messages may be taken, after Peek has returned the first of them.
+// FreshRoom returns how many consecutive messages may be delivered at once, starting at Next. Peek must have just
+// returned that first message.
 func (c *Cursor) FreshRoom() int {
 	if c.opts.Ordered {
 		return 1
@@ -10,12 +11,12 @@ func (c *Cursor) FreshRoom() int {
 	return c.openSet.openableFreshCount(c.lastCommittedSeq)
 }
 
-// TakeRun is Take for count messages with consecutive sequences and delivery ids. count is 1, or at most FreshRoom or
-// FreeRun.
+// TakeRun is like Take, for count messages with consecutive sequences and delivery ids. Unless count is 1, it must not
+// exceed the result of FreshRoom (for messages that are not open yet) or of FreeRun (for open ones).
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
 	if first == c.openSet.nextFresh && !c.opts.Shared && (count > 1 || (count == 1 && c.openSet.runTail.messageCount > 0)) {
-		// Store the fresh messages as one run with one lease, which needs no entries. A single message is stored as a
-		// run too if there are runs already, because adding an entry after them would expand them all.
+		// Store the messages in trailingRuns as one range with one lease, instead of as one entry each. Do so even for
+		// a single message if such ranges exist already, because adding an entry would convert all of them to entries.
 		until, q := roundUpDeadline(now+c.opts.Lease), c.pendingEvents()
 		c.openSet.openFreshRun(leased, leaseRun{uint64(count), delivery, until})
 		c.deliveryCount += uint64(count)
@@ -28,7 +29,8 @@ func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now tim
 		return
 	}
 	if first < c.openSet.nextFresh && count > 1 {
-		// Admitted messages have entries already. The last one goes through Take, which sets the timers.
+		// Cursor.Admit has already opened these messages. Lease all but the last in bulk. The last one goes through
+		// Take, which sets the timers.
 		c.retries.leaseUnblocked(c.pendingEvents(), first, count-1, delivery, roundUpDeadline(now+c.opts.Lease))
 		c.deliveryCount += uint64(count - 1)
 		c.Take(first+Sequence(count-1), delivery+DeliveryID(count-1), now)
@@ -39,8 +41,9 @@ func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now tim
 	}
 }
 
-// leaseBlockEntries returns the entries from position pos up to position end or the end of pos's leaseBlock, whichever
-// comes first. It also returns that block, and a mask with the bits of those entries in leasedBits.
+// leaseBlockEntries returns the ring entries from position pos up to position end, but stops at the end of the
+// leaseBlock that contains pos. It also returns that block, and a mask that selects those entries in the block's
+// leasedBits.
 func (w *window) leaseBlockEntries(pos, end uint64) (entries []entry, m *leaseBlock, mask uint64) {
 	slot := pos & uint64(len(w.ring)-1)
 	n := min(end-pos, leaseBlockSize-slot%leaseBlockSize, uint64(len(w.ring))-slot)
@@ -55,7 +58,7 @@ func (w *openSet) ackLeasedPrefix(first Sequence, count int, delivery DeliveryID
 	if !ok || w.opts.Shared {
 		return 0
 	}
-	if start > w.firstLeaseRunPos() { // out of order: runs can only be acknowledged from the front
+	if start > w.firstLeaseRunPos() { // ranges can only be acknowledged from the front, so use entries
 		w.expandRuns(start - 1)
 	}
 

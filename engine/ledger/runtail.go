@@ -6,36 +6,37 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// runTail holds a window's newest messages as runs of consecutive sequences, instead of one entry each. A batch that is
-// delivered, acknowledged and committed in order then costs the same whatever its size. All these messages are on their
-// first attempt. They have positions in the window, but get entries only when window.entryAt or window.iterLeases needs
-// them.
+// trailingRuns holds a window's newest messages as runs, which are ranges of consecutive sequences, instead of as one
+// entry each. A batch that is delivered, acknowledged and committed in order then costs the same whatever its size. All
+// these messages are on their first attempt. They have positions in the window, but get entries only when
+// window.entryAt or window.iterLeases needs them.
 //
-//	head            ringEnd       firstLeaseRunPos             tail
+//	head            ringEndPos    firstLeaseRunPos             tail
 //	| ring entries  | unleased    | lease run | lease run | ... |
 type runTail struct {
 	firstSeq     Sequence
 	messageCount uint64
-	// unleasedPrefixLen counts the leading messages without a lease. Their state is acking, or waiting before Restore.
+	// leadingUnleasedCount is how many messages at the front have no lease. unleasedState is their state: waiting while
+	// the log is being replayed, and acking afterwards.
 	unleasedPrefixLen uint64
 	unleasedState     entryState
 	leaseRuns         container.Deque[leaseRun]
 }
 
-// leaseRun is a run of leased messages that have consecutive delivery ids and the same deadline.
+// leaseRun is a range of consecutive leased messages that have consecutive delivery ids and the same deadline.
 type leaseRun struct {
 	count         uint64
 	firstDelivery DeliveryID
 	deadline      time.Duration
 }
 
-// ringEnd returns the first position without an entry.
+// ringEndPos returns the position just after the last ring entry. Messages from there on are stored in trailingRuns.
 func (w *window) ringEnd() uint64 { return w.tail - w.runTail.messageCount }
 
-// firstLeaseRunPos returns the position of the first lease run.
+// firstLeaseRunPos returns the window position of the first leased message in trailingRuns.
 func (w *window) firstLeaseRunPos() uint64 { return w.ringEnd() + w.runTail.unleasedPrefixLen }
 
-// seqAt returns the sequence at pos without expanding a run.
+// seqAt returns the sequence of the message at pos. Unlike entryAt, it never creates ring entries.
 func (w *window) seqAt(pos uint64) Sequence {
 	if end := w.ringEnd(); pos >= end {
 		return w.runTail.firstSeq + Sequence(pos-end)
@@ -43,7 +44,8 @@ func (w *window) seqAt(pos uint64) Sequence {
 	return w.ringEntry(pos).seq
 }
 
-// expandRuns converts the runs that begin at or before pos into ring entries.
+// expandRunsToEntries moves messages from trailingRuns into the ring, where each gets its own entry. It converts every
+// range that begins at or before position pos.
 func (w *window) expandRuns(pos uint64) {
 	for t := &w.runTail; t.messageCount > 0 && w.ringEnd() <= pos; {
 		r, s, step := leaseRun{count: t.unleasedPrefixLen}, t.unleasedState, DeliveryID(0)
@@ -71,7 +73,8 @@ func (w *window) expandRuns(pos uint64) {
 	}
 }
 
-// openFreshRun opens the next r.count fresh messages as leased or, before Restore, as waiting.
+// openFreshRun opens the cursor's next r.count messages, and stores them as one range in trailingRuns. s is their
+// state: leased, or waiting while the log is being replayed.
 func (w *openSet) openFreshRun(s entryState, r leaseRun) {
 	t := &w.runTail
 	if t.firstSeq+Sequence(t.messageCount) != w.nextFresh { // the new run does not directly follow the existing ones
@@ -88,7 +91,8 @@ func (w *openSet) openFreshRun(s entryState, r leaseRun) {
 	w.adjustStateCount(s, int(r.count))
 }
 
-// ackFromFirstLeaseRun acknowledges up to limit messages of the first lease run, and returns their number.
+// ackFromFirstLeaseRun acknowledges messages from the front of the first element of leaseRuns, and returns their
+// number. limit is the most messages that it acknowledges.
 func (t *runTail) ackFromFirstLeaseRun(limit uint64) uint64 {
 	r := t.leaseRuns.Front()
 	n := min(limit, r.count)
@@ -100,8 +104,8 @@ func (t *runTail) ackFromFirstLeaseRun(limit uint64) uint64 {
 	return n
 }
 
-// removeUnleasedRunPrefix removes the unleased messages from first to last at the front of the runs, and returns their
-// number.
+// removeUnleasedRunPrefix removes messages without a lease from the front of trailingRuns, as long as their sequences
+// are between first and last. It returns how many it removed.
 func (w *openSet) removeUnleasedRunPrefix(first, last Sequence) uint64 {
 	t := &w.runTail
 	if t.unleasedPrefixLen == 0 || t.firstSeq < first || t.firstSeq > last {

@@ -5,26 +5,29 @@ import (
 	"time"
 )
 
-// Leases normally exist only in memory. Before a planned stop or change of leader, the host saves the leases of a
-// ByKey cursor in the ledger, so that messages which are still being processed keep blocking their keys. Restore turns
-// each saved lease into a "detached" one, which no member holds. A member can also detach a lease before it leaves. A
-// detached lease lasts until one of these happens:
+// Leases normally exist only in memory. Before a planned stop or change of leader, the delivery loop saves the leases
+// of a ByKey cursor in the ledger, so that messages which are still being processed keep blocking their keys. Restore
+// turns each saved lease into a "detached" one, which no member holds. A member can also detach a lease before it
+// leaves. A detached lease lasts until one of these happens:
 //
 //   - The member that held it resumes it, or returns and does not resume it.
 //   - Somebody who has its token acknowledges or fails the message.
 //   - It expires. That uses no attempt, since the worker may have had no way to respond.
 
-// NoMember is the holder of a detached lease.
+// NoMember is the member id of a "detached" lease, which stays in force although no member holds it.
 const NoMember = 0
 
-// DetachedOwner is the pseudo-owner on whose behalf the host acknowledges or fails a message with a detached lease.
-// SavedLeases.Claim selects it.
+// DetachedOwner stands in for the owner when a client acknowledges or fails a message whose lease no member holds.
+// SavedLeases.Claim makes it the cursor's owner.
 var DetachedOwner = Owner{Member: NoMember, Epoch: 1}
 
-// LeaseToken is the secret with which a detached lease is claimed. The zero value claims nothing.
+// LeaseToken is the secret that a client presents to finish a message whose lease no member holds; see
+// SavedLeases.Claim. The zero value matches no lease.
 type LeaseToken = [16]byte
 
-// SavedLeases saves and detaches the leases of a ByKey cursor in a restored book.
+// SavedLeases writes a cursor's leases to the ledger, so that they survive a restart or a change of leader. It can also
+// detach a lease, so that the lease outlives its member. It is for groups with order per key, and may be used only
+// after Book.Restore.
 type SavedLeases struct {
 	cursor *Cursor
 	now    time.Duration
@@ -44,7 +47,7 @@ func (s SavedLeases) SaveAll() (n int) {
 	}
 	l := w.iterAllLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
-		if w.leaseHolder(pos) != NoMember { // a detached lease has its row already
+		if w.leaseHolder(pos) != NoMember { // a lease without a member has its row already
 			s.queueLeaseRow(pos, LeaseToken{})
 			n++
 		}
@@ -58,8 +61,9 @@ func (s SavedLeases) Save(seq Sequence) {
 	s.queueLeaseRow(pos, LeaseToken{})
 }
 
-// Detach turns a lease of the selected owner into a detached lease that expires after the duration left. It queues a
-// LeaseTable row with token, which a client must present to claim the lease.
+// Detach takes a lease away from the member that Cursor.Select named, and keeps it in force without any member. left is
+// how long the lease then lasts. Detach queues a LeaseTable row with token, which a client must present to Claim the
+// lease.
 func (s SavedLeases) Detach(
 	seq Sequence, delivery DeliveryID, epoch uint64, left time.Duration, token LeaseToken,
 ) Verdict {
@@ -75,8 +79,9 @@ func (s SavedLeases) Detach(
 	return Settling
 }
 
-// Claim checks that seq has a detached lease with this token. If it has, Claim selects DetachedOwner and returns the
-// lease's delivery id, so that the host can call Ack or Nack.
+// Claim checks that seq has a lease that no member holds, and that token matches that lease. If so, Claim makes
+// DetachedOwner the cursor's owner and returns the lease's delivery id, so that the caller can call Cursor.Ack or
+// Cursor.Nack.
 func (s SavedLeases) Claim(seq Sequence, token LeaseToken) (_ DeliveryID, ok bool) {
 	pos, row, ok := findDetachedLease(s.cursor, seq)
 	if !ok || token == (LeaseToken{}) || subtle.ConstantTimeCompare(token[:], row.token[:]) == 0 {
@@ -86,7 +91,8 @@ func (s SavedLeases) Claim(seq Sequence, token LeaseToken) (_ DeliveryID, ok boo
 	return s.cursor.openSet.entryAt(pos).delivery, true
 }
 
-// Release ends the lease of seq without using an attempt, if it still waits for this member to resume it.
+// Release ends the saved lease of seq without counting a failed attempt. It does so only if the lease was saved for the
+// given member and has not been resumed, and it reports whether it did.
 func (s SavedLeases) Release(seq Sequence, member uint64) bool {
 	pos, ok := findResumableLease(s.cursor, seq, member)
 	if ok {
@@ -104,7 +110,8 @@ func (s SavedLeases) queueLeaseRow(pos uint64, token LeaseToken) {
 	q.savedLeases = append(q.savedLeases, queuedLeaseRow{e.seq, e.delivery, row})
 }
 
-// startDetachedLease puts the entry at pos under a detached lease, in place of any lease that it has.
+// startDetachedLease gives the message at pos a lease that no member holds, replacing any other lease. left is how long
+// the new lease lasts.
 func (s SavedLeases) startDetachedLease(pos uint64, left time.Duration) {
 	c, until := s.cursor, roundUpDeadline(s.now+left)
 	c.openSet.entryAt(pos).dueAt = until
@@ -114,7 +121,8 @@ func (s SavedLeases) startDetachedLease(pos uint64, left time.Duration) {
 	c.book.cursorsByWakeTime.lowerKey(c, until)
 }
 
-// findDetachedLease returns the position and the committed row of seq, if it has a detached lease.
+// findDetachedLease returns the window position and the committed LeaseTable row of seq. ok is false unless seq has a
+// lease that no member holds.
 func findDetachedLease(c *Cursor, seq Sequence) (pos uint64, row leaseRow, ok bool) {
 	pos, ok = c.openSet.findInState(seq, leased)
 	if !ok || c.openSet.leaseHolder(pos) != NoMember {
@@ -124,7 +132,8 @@ func findDetachedLease(c *Cursor, seq Sequence) (pos uint64, row leaseRow, ok bo
 	return pos, row, ok
 }
 
-// findResumableLease returns the position of seq, if it has a detached lease that was saved for the member.
+// findResumableLease returns the window position of seq. ok is false unless the lease of seq was saved for the given
+// member, and no member holds it now.
 func findResumableLease(c *Cursor, seq Sequence, member uint64) (pos uint64, ok bool) {
 	pos, row, ok := findDetachedLease(c, seq)
 	return pos, ok && row.member == member
@@ -138,7 +147,8 @@ type RestoredLease struct {
 	Member   uint64
 }
 
-// restoreLeases turns each saved lease that has not expired into a detached lease for its remaining time.
+// restoreLeases puts each saved lease that has not expired back in force for its remaining time. No member holds such a
+// lease until its former holder resumes it.
 func (b *Book) restoreLeases(now time.Duration, wallMs uint64, fx *Effects) {
 	for key, value := range b.leaseRows().All() {
 		k, seq := parseMessageKey(key)

@@ -64,7 +64,7 @@ func (w *recordWriter) putSavedLeases(c *Cursor, list *[]queuedLeaseRow) bool {
 	return true
 }
 
-// leaseRows is a book's LeaseTable.
+// savedLeaseRows is a book's LeaseTable.
 type leaseRows struct{ *Table }
 
 func (b *Book) leaseRows() leaseRows { return leaseRows{b.Table(LeaseTable)} }
@@ -99,8 +99,8 @@ func (t leaseRows) deleteSuperseded(it *Item) {
 	}
 }
 
-// deleteRange removes a cursor's rows from first up to, but not including, end. It walks the range or the table,
-// whichever is shorter.
+// deleteRange removes the rows of cursor k whose sequences are at least first and less than end. It either looks up
+// each of those sequences or scans the whole table, whichever takes fewer steps.
 func (t leaseRows) deleteRange(k Key, first, end Sequence) {
 	if end-first <= Sequence(t.Len()) {
 		for seq := first; seq < end; seq++ {

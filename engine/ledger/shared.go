@@ -6,11 +6,11 @@ import "iter"
 // selected (see Select) when the message was delivered. The lease holders are kept only in memory, so a shared cursor
 // has the same records and snapshots as any other.
 
-// Select names the member of a shared cursor on whose behalf Peek, Take, Ack, Nack, Lost and Return act. Unlike Own it
-// ends no lease.
+// Select sets the member of a work queue on whose behalf the next calls of Peek, Take, Ack, Nack, Lost and Return act.
+// Unlike Own, it does not end the leases of the previous member.
 func (c *Cursor) Select(o Owner) { c.openSet.owner, c.retries.offerSuspectsOnly = o, false }
 
-// Counter is a number that the host keeps, such as an *atomic.Int64.
+// Counter is a number that the delivery loop keeps, such as an *atomic.Int64.
 type Counter interface{ Add(delta int64) int64 }
 
 // CountLeasesIn adds the current number of leases of c to total, and updates total whenever a lease of c starts or
@@ -42,7 +42,8 @@ func (c *Cursor) Holder(seq Sequence) (member uint64, ok bool) {
 	return 0, false
 }
 
-// Holders yields the member of each lease of a shared cursor, which must not change meanwhile.
+// Holders yields, for each lease of a work queue's cursor, the member that holds it. The cursor must not change during
+// the iteration.
 func (c *Cursor) Holders() iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		l := c.openSet.iterAllLeases()

@@ -46,8 +46,8 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 	return dst
 }
 
-// SplitSnapshot is AppendSnapshot without the cost of copying the packed tables. The snapshot consists of head,
-// followed by the slices in shared. The slices in shared never change, so any goroutine may read them.
+// SplitSnapshot is like AppendSnapshot, but avoids copying the packed tables. The snapshot is the concatenation of the
+// two results: head, then each slice in shared. Those slices never change, so any goroutine may read them.
 func (b *Book) SplitSnapshot(dst []byte, now time.Duration, wallMs uint64) (head []byte, shared [][]byte) {
 	shared = b.packedTables.shareSnapshotSection()
 	all := b.Cursors()
@@ -69,7 +69,7 @@ func (b *Book) SplitSnapshot(dst []byte, now time.Duration, wallMs uint64) (head
 	n := uint32(0)
 	for _, c := range all {
 		if !b.timesAreMonotonic {
-			c.openSet.shrink() // a restored book does this in expireLeases
+			c.openSet.shrink() // free unused memory; after Restore, expireLeases does this
 		}
 		if !c.startCommitted {
 			continue
@@ -108,8 +108,8 @@ func (w *openSet) firstUncommittedDeliver() Sequence {
 	return w.nextFresh
 }
 
-// scanForDeferred reports whether an open message with a committed DELIVER was deferred, even if it is due by now. It
-// clears mayHaveDeferred if the window is empty.
+// anyMessageWasDeferred reports whether any open message with a committed DELIVER was deferred, even if it is due by
+// now. As a side effect, it clears mayHaveDeferred if the window is empty.
 func (w *openSet) scanForDeferred() bool {
 	w.mayHaveDeferred = w.mayHaveDeferred && w.openCount > 0
 	if !w.mayHaveDeferred {
@@ -216,7 +216,8 @@ func (b *Book) Load(data []byte) error {
 	return nil
 }
 
-// loadFromSnapshot reads a cursor's positions and open messages, and its totals into n. It returns the rest of data.
+// loadFromSnapshot reads one cursor's positions and open messages from data into w. It stores the cursor's counts of
+// finished messages in n, and returns the rest of data.
 func (w *openSet) loadFromSnapshot(data []byte, version byte, n *Counts) ([]byte, error) {
 	w.initialAckFloor = Sequence(binary.BigEndian.Uint64(data))
 	w.nextFresh = Sequence(binary.BigEndian.Uint64(data[8:]))
@@ -237,7 +238,7 @@ func (w *openSet) loadFromSnapshot(data []byte, version byte, n *Counts) ([]byte
 		return nil, fmt.Errorf("%d open messages do not fit", open)
 	case n.Acked > uint64(w.nextFresh) || n.Dropped > uint64(w.nextFresh) ||
 		(version < NewestSnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(w.nextFresh-w.initialAckFloor-1)):
-		// Sections add to the totals, so checkCursorTotals verifies the sum for a snapshot that has them.
+		// In the newest version, later sections add to these counts, so checkCursorTotals verifies the sum instead.
 		return nil, fmt.Errorf("%d acknowledged, %d dropped and %d unacknowledged do not add up to %d",
 			n.Acked, n.Dropped, open, w.nextFresh-w.initialAckFloor-1)
 	case n.Buried > n.Dropped:
@@ -301,7 +302,7 @@ func (e *entry) wasDeferred() bool {
 	return e.state != done && e.failedAttempts == 0 && e.delayMs > 0
 }
 
-// appendKey writes a cursor's key in the format of a snapshot's sections:
+// appendCursorKey writes a cursor's key in the format of a snapshot's sections:
 //
 //	group u16 | topic u16 | partition u16 | member u64
 func appendKey(dst []byte, k Key) []byte {
@@ -311,7 +312,7 @@ func appendKey(dst []byte, k Key) []byte {
 	return binary.BigEndian.AppendUint64(dst, k.Member)
 }
 
-// decodeKey is the reverse of appendKey. The caller has checked the length of b.
+// decodeCursorKey is the reverse of appendCursorKey. The caller has checked the length of b.
 func decodeKey(b []byte) Key {
 	be := binary.BigEndian
 	return Key{Group: be.Uint16(b), Topic: be.Uint16(b[2:]), Partition: be.Uint16(b[4:]), Member: be.Uint64(b[6:])}

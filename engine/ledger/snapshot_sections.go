@@ -18,7 +18,7 @@ var snapshotSections = []snapshotSection{
 	{1, (*Book).appendTables, (*Book).loadTables},
 	{2, (*Book).appendSkippedCounts, (*Book).loadSkippedCounts},
 	{4, (*Book).appendSpans, (*Book).loadSpans},
-	{packedSectionTag, nil, (*Book).loadPackedTables}, // SplitSnapshot adds it
+	{packedSectionTag, nil, (*Book).loadPackedTables}, // SplitSnapshot writes this section itself
 }
 
 const sectionHeaderBytes = 1 + 4

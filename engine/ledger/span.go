@@ -18,19 +18,21 @@ const (
 // DueMs returns the due time in Unix milliseconds.
 func (t Turn) DueMs() uint64 { return uint64(t >> spanOffsetBits) }
 
-// Span represents the delayed messages in a range of a partition that a cursor has passed without delivering them. A
-// span does not list its messages. They are defined as the delayed records from Oldest to Last whose Turn is at least
-// Next.
+// Span stands for the delayed messages in one range of a partition's sequences, which a cursor has passed without
+// delivering them. To save memory, a span does not list its messages. A delayed message belongs to the span if its
+// sequence is between Oldest and Last, and its sort key (Turn) is at least Next.
 type Span struct {
 	First, Last Sequence
-	// Oldest is the lowest sequence and Next the lowest Turn among the span's messages. Both are only lower bounds
-	// until the host has read the range.
+	// Oldest is the lowest sequence among the span's messages, and Next is their lowest sort key. Both are only lower
+	// bounds until the delivery loop has read the span's messages from storage.
 	Oldest Sequence
 	Next   Turn
-	// LastDueMs is the latest due time and StoredMs the latest timestamp, in Unix milliseconds.
+	// LastDueMs is the latest due time of the span's messages, and StoredMs is their latest timestamp. Both are in Unix
+	// milliseconds.
 	LastDueMs, StoredMs uint64
 	Count               uint32
-	// Adopted means that the cursor never read the range (see Cursor.Adopt), so Count is only an upper bound.
+	// Adopted means that the cursor took the span over without reading its messages (see Cursor.Adopt). Count is then
+	// only an upper bound.
 	Adopted bool
 }
 
@@ -41,13 +43,14 @@ func NewSpan(first, last Sequence, storedMs, dueMs uint64) Span {
 	return s
 }
 
-// Add extends the span by the messages from first to last, which belong to one record and follow the others.
+// Add extends the span by the messages from first to last. They must belong to one record, and come after the messages
+// that the span already has.
 func (s *Span) Add(first, last Sequence, storedMs, dueMs uint64) {
 	s.merge(&Span{Last: last, Next: s.Turn(first, dueMs), LastDueMs: dueMs, StoredMs: storedMs,
 		Count: uint32(last - first + 1)})
 }
 
-// merge extends the span by part, which continues it.
+// merge adds the messages of the span part to s. They must come after the messages of s.
 func (s *Span) merge(part *Span) {
 	s.Last, s.Next, s.Count = part.Last, min(s.Next, part.Next), s.Count+part.Count
 	s.LastDueMs, s.StoredMs = max(s.LastDueMs, part.LastDueMs), max(s.StoredMs, part.StoredMs)
@@ -66,7 +69,8 @@ func (s *Span) Holds(seq Sequence, dueMs uint64) bool {
 	return s.Oldest <= seq && seq <= s.Last && s.Turn(seq, dueMs) >= s.Next
 }
 
-// From returns a copy of the span that is marked as adopted and excludes the messages before seq.
+// From returns a copy of the span without the messages before seq. The copy has Adopted set, so its Count is only an
+// upper bound.
 func (s Span) From(seq Sequence) Span {
 	s.Adopted = true
 	if seq > s.First {

@@ -10,7 +10,7 @@ import (
 )
 
 // Each deferred message needs an entry in the window of every consumer group. When there are many delayed messages, the
-// host keeps them in spans instead, which need no entries. Three kinds of items change spans:
+// delivery loop keeps them in spans instead, which need no entries. Three kinds of items change spans:
 //
 //	SCHEDULE  moves fresh messages into a span. A DELIVER opens them, and they leave the window at the commit.
 //	FIRE      moves messages from a span back into the window, where they are offered at once.
@@ -19,10 +19,12 @@ import (
 // Spans change only in Apply, so they are the same on every node.
 
 const (
-	// MaxSpans bounds the spans of one cursor and MaxBookSpans those of a book. Adopted spans may exceed both.
+	// MaxSpans limits the spans of one cursor, and MaxBookSpans limits those of a whole book. Cursor.Adopt ignores both
+	// limits.
 	MaxSpans     = 1 << 17
 	MaxBookSpans = 1 << 20
-	// MaxFired limits the messages of one FIRE, and the runs of one SCHEDULE.
+	// MaxFired is the most messages that one call of Cursor.Fire may move out of a span. It also limits the number of
+	// ranges in one SCHEDULE item.
 	MaxFired = 4096
 )
 
@@ -30,7 +32,7 @@ const (
 type spanTotals struct {
 	spanCount              int
 	scheduledSinceSnapshot int        // messages added to spans since the last snapshot
-	firedScratch           []Sequence // reused by openFiredMessages
+	firedScratch           []Sequence // reused by moveMessagesToWindow
 }
 
 // ScheduledSinceSnapshot returns how many messages were added to spans since the last AppendSnapshot. The size of the
@@ -43,15 +45,16 @@ type delayedSpans struct {
 	totals  *spanTotals
 
 	spans          []*spanEntry               // disjoint, by sequence
-	spansByDueTime container.Heap[*spanEntry] // the spans without a pending FIRE
+	spansByDueTime container.Heap[*spanEntry] // omits spans that have an uncommitted FIRE item
 	messageCount   uint64                     // messages in all spans
 	// seqsSkippedByAdopt counts the sequences that ADOPTs have skipped since the cursor's start; see Cursor.Absent.
 	seqsSkippedByAdopt uint64
-	pendingFires       int // FIREs that are queued or proposed
+	pendingFires       int // FIRE items that are not committed yet
 
-	// The growing span, which the exported methods call the open span, is the one that fresh messages are added to.
-	// growingSpanFirst is its First, or 0 if there is none. It must get every delayed message up to growingSpanMaxSeq
-	// that is due at growingSpanMinDueMs or later. That rule lets a span identify its messages without listing them.
+	// The growing span is the one to which the cursor currently adds delayed messages. The exported methods call it the
+	// open span. growingSpanFirst is its first sequence, or 0 if there is no such span. The span must get every delayed
+	// message whose sequence is at most growingSpanMaxSeq and whose due time is at least growingSpanMinDueMs. That rule
+	// lets a span identify its messages without listing them.
 	growingSpanFirst, growingSpanMaxSeq Sequence
 	growingSpanMinDueMs                 uint64
 }
@@ -59,7 +62,7 @@ type delayedSpans struct {
 // spanEntry is a span with its position in delayedSpans.spansByDueTime.
 type spanEntry struct {
 	Span
-	heapIndex int // 1-based; 0 while a FIRE is pending
+	heapIndex int // 1-based; 0 while an uncommitted FIRE item keeps the span out of the heap
 }
 
 func (s *spanEntry) Before(o *spanEntry) bool {
@@ -67,7 +70,7 @@ func (s *spanEntry) Before(o *spanEntry) bool {
 }
 func (s *spanEntry) Moved(index int) { s.heapIndex = index }
 
-// indexAtOrAfter returns the index of the first span that ends at or after seq, or len(t.spans).
+// spanIndexAtOrAfter returns the index of the first span that ends at or after seq, or len(t.spans).
 func (t *delayedSpans) indexAtOrAfter(seq Sequence) int {
 	return sort.Search(len(t.spans), func(i int) bool { return t.spans[i].Last >= seq })
 }
@@ -100,13 +103,15 @@ func (c *Cursor) SpanAt(seq Sequence) (Span, bool) {
 	return Span{}, false
 }
 
-// Scheduled reports whether a delayed message waits in a span. dueMs is from its record.
+// Scheduled reports whether the delayed message seq waits in one of the cursor's spans. dueMs is the due time in the
+// message's record.
 func (c *Cursor) Scheduled(seq Sequence, dueMs uint64) bool {
 	s := c.delayedSpans.spanAt(seq)
 	return s != nil && s.Holds(seq, dueMs)
 }
 
-// Holds reports whether a delayed message is open or waits in a span. dueMs is from its record.
+// Holds reports whether the delayed message seq is open, or waits in one of the cursor's spans. dueMs is the due time
+// in the message's record.
 func (c *Cursor) Holds(seq Sequence, dueMs uint64) bool {
 	return c.openSet.openEntry(seq) != nil || c.Scheduled(seq, dueMs)
 }
@@ -123,8 +128,8 @@ func (c *Cursor) MayHold(first, last Sequence) bool {
 }
 
 // Needs returns the oldest unfinished message that retention must keep in the partition's segments. first is the
-// partition's first stored sequence. Needs ignores deferred messages and messages in spans, because the host can move
-// those to the timer store.
+// partition's first stored sequence. Needs ignores deferred messages and messages in spans, because the delivery loop
+// can move those to the timer store.
 func (c *Cursor) Needs(first Sequence) Sequence {
 	for pos, _ := c.openSet.find(first); pos != c.openSet.tail; pos++ {
 		if e := c.openSet.entryAt(pos); e.state != done && e.state != deferred {
@@ -134,14 +139,15 @@ func (c *Cursor) Needs(first Sequence) Sequence {
 	return c.openSet.nextFresh
 }
 
-// Resident returns how many deferred messages are in the cursor's window, and in all windows that share its Room.
+// Resident counts the deferred messages, which are the delayed ones that have their own entries in memory. own is the
+// count for this cursor, and all is the count for all cursors that share its Room.
 func (c *Cursor) Resident() (own, all int) {
 	return int(c.openSet.countByState[deferred]), c.book.capacity.deferred.openCount
 }
 
-// OpenSpan begins a new span at the next fresh message. Until the span is closed, the host must Schedule every fresh
-// delayed message for which SpanTakes is true. The span takes messages up to the sequence until that are due at
-// minDueMs or later. OpenSpan returns false if the cursor cannot have another span.
+// OpenSpan begins a new span at the cursor's next message. The span takes each delayed message whose sequence is at
+// most until and whose due time is at least minDueMs. SpanTakes checks these conditions. Until the span is closed, the
+// caller must pass every such message to Schedule. OpenSpan returns false if the cursor cannot have another span.
 func (c *Cursor) OpenSpan(until Sequence, minDueMs uint64) bool {
 	return c.delayedSpans.startGrowingSpan(until, minDueMs)
 }
@@ -154,19 +160,20 @@ func (t *delayedSpans) startGrowingSpan(until Sequence, minDueMs uint64) bool {
 	return true
 }
 
-// CloseSpan ends the open span, if there is one.
+// CloseSpan stops adding messages to the span that OpenSpan began, if there is one.
 func (c *Cursor) CloseSpan() { c.delayedSpans.growingSpanFirst = 0 }
 
-// SpanTakes reports whether the next fresh message, which is delayed, belongs to the open span.
+// SpanTakes reports whether the cursor's next message belongs in the span that OpenSpan began. That message must be
+// delayed, and dueMs is its due time.
 func (c *Cursor) SpanTakes(dueMs uint64) bool { return c.delayedSpans.growingSpanAccepts(dueMs) }
 
 func (t *delayedSpans) growingSpanAccepts(dueMs uint64) bool {
 	return t.growingSpanFirst != 0 && t.openSet.nextFresh <= t.growingSpanMaxSeq && dueMs >= t.growingSpanMinDueMs
 }
 
-// Schedule adds up to count fresh messages of one record to the open span. SpanTakes must be true for the first of
-// them, and count must not exceed FreshRoom. Schedule returns how many messages it added. Each of them uses one
-// delivery id, counting up from delivery, for its placeholder DELIVER.
+// Schedule adds the cursor's next messages to the span that OpenSpan began, and returns how many it added. It adds at
+// most count messages, which must belong to one record. SpanTakes must be true for the first of them, and count must
+// not exceed FreshRoom. Each message gets a placeholder DELIVER, whose delivery ids count up from delivery.
 func (c *Cursor) Schedule(count int, delivery DeliveryID, storedMs, dueMs uint64) int {
 	return c.delayedSpans.addFreshToGrowingSpan(c.pendingEvents(), count, delivery, storedMs, dueMs)
 }
@@ -187,8 +194,8 @@ func (t *delayedSpans) addFreshToGrowingSpan(q *eventQueue, count int, delivery 
 	return count
 }
 
-// DueSpan returns element i of the heap of spans by due time. Element 0 is due first, and either 1 or 2 is due second.
-// Spans with a pending FIRE are not in the heap.
+// DueSpan returns element i of a min-heap that orders the cursor's spans by due time. Element 0 is due first, and
+// either element 1 or element 2 is due second. A span is not in the heap between a call of Fire and its commit.
 func (c *Cursor) DueSpan(i int) (Span, bool) {
 	if i >= len(c.delayedSpans.spansByDueTime) {
 		return Span{}, false
@@ -200,7 +207,7 @@ func (c *Cursor) DueSpan(i int) (Span, bool) {
 func (c *Cursor) NewestSpan() Span { return c.delayedSpans.spans[len(c.delayedSpans.spans)-1].Span }
 
 // BlockingSpan returns the span that holds the oldest unfinished message of an ordered group. The group delivers
-// nothing until that message is fired. The result is false if there is no such span.
+// nothing until Fire has moved that message out of the span. The result is false if there is no such span.
 func (c *Cursor) BlockingSpan() (Span, bool) {
 	if !c.delayedSpans.holdsOldestOfOrderedGroup() {
 		return Span{}, false
@@ -220,8 +227,8 @@ func (t *delayedSpans) isGrowing(s *Span) bool {
 	return t.growingSpanFirst == s.First || (t.openSet.countByState[addingToSpan] > 0 && t.spans[len(t.spans)-1].First == s.First)
 }
 
-// Seal closes s if it is the open span, and reports whether no more messages will be added to s. A false result means
-// that a SCHEDULE is still uncommitted. Its commit adds the cursor to Effects.Ready.
+// Seal stops adding messages to the span s, and reports whether its contents are now final. A false result means that
+// an earlier Schedule is not committed yet. The cursor appears in Effects.Ready once it is.
 func (c *Cursor) Seal(s *Span) bool {
 	if c.delayedSpans.growingSpanFirst == s.First {
 		c.CloseSpan()
@@ -247,10 +254,10 @@ func (c *Cursor) FireRoom(now time.Duration) int {
 	return min(MaxFired, c.openSet.remainingOpenCapacity())
 }
 
-// Fire queues a FIRE, which moves the messages in fired from a sealed span into the window. fired is ascending and has
-// at most MaxFired elements. was is the span as the host read it, and Fire returns false if the span has changed since.
-// oldest and next are the span's new Oldest and Next. If oldest is 0, the span ends, and any messages that it still
-// counted are dropped.
+// Fire moves due messages out of a span so that they can be delivered, by queueing a FIRE item. Seal must have returned
+// true for the span. was is the span as the caller read it; Fire returns false if the span has changed since. fired
+// lists the messages in ascending order, and has at most MaxFired elements. oldest and next are the span's new Oldest
+// and Next. If oldest is 0, the span ends, and any messages that it still counted are dropped.
 func (c *Cursor) Fire(was *Span, fired []Sequence, oldest Sequence, next Turn) bool {
 	if !c.Recorded() || !c.delayedSpans.tryMarkFirePending(was) {
 		return false
@@ -260,8 +267,8 @@ func (c *Cursor) Fire(was *Span, fired []Sequence, oldest Sequence, next Turn) b
 	return true
 }
 
-// tryMarkFirePending marks a span as having a pending FIRE. It returns false if it has one already, or differs from
-// was.
+// tryMarkFirePending records that a FIRE item is about to be queued for a span. was is the caller's copy of that span.
+// The result is false if the span has changed since the copy was made, or already has an uncommitted FIRE item.
 func (t *delayedSpans) tryMarkFirePending(was *Span) bool {
 	s := t.spanAt(was.First)
 	if s == nil || s.Span != *was || s.heapIndex == 0 {
@@ -287,9 +294,10 @@ func newFireEvent(s *Span, fired []Sequence, oldest Sequence, next Turn) spanEve
 // Skipping reports whether a Skip, a Pass or an Adopt is waiting for its commit.
 func (c *Cursor) Skipping() bool { return c.pendingSkipEnd != 0 }
 
-// Adopt queues a skip over the fresh messages before first, which retention has removed. kept lists, in order, the
-// spans of the delayed messages among them that are still stored. The cursor takes over those spans. The other skipped
-// messages count toward none of its totals. No fresh message is delivered until the skip is committed.
+// Adopt moves the cursor past messages that retention has removed, but keeps the delayed ones among them that are still
+// stored. first is the partition's first stored sequence. kept lists the spans of those delayed messages, in order, and
+// the cursor takes them over. The other skipped messages count toward none of its totals. Until the change is
+// committed, only messages that are already open are delivered.
 func (c *Cursor) Adopt(kept []Span, first Sequence) {
 	if first <= c.openSet.nextFresh || c.pendingSkipEnd != 0 || !c.Recorded() || len(kept) == 0 {
 		return

@@ -87,9 +87,9 @@ func (t *delayedSpans) appendSpan(added *Span) error {
 	return nil
 }
 
-// applyFire moves the messages of a FIRE from their span into the window, and queues them in r for delivery. If the
-// FIRE ends a span that counted more messages, those are no longer stored, and applyFire returns their number as
-// dropped.
+// applyFire applies a committed FIRE item: it moves the item's messages from their span into the window, and queues
+// them in r for delivery. The item may also end a span that still counted other messages. Those messages are no longer
+// stored, and dropped is their number.
 func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err error) {
 	rest, fired := &it.Timers.Span, it.messageCount()
 	s := t.spanAt(rest.First)
@@ -106,7 +106,8 @@ func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err 
 	}
 	t.messageCount -= uint64(s.Count - rest.Count)
 	if dropped = uint64(s.Count-rest.Count) - fired; s.Adopted {
-		// An adopted span's count was only an upper bound, so the difference is not a loss.
+		// For a span from Cursor.Adopt, Count was only an upper bound. The missing messages may never have existed, so
+		// do not count them as dropped.
 		t.seqsSkippedByAdopt, dropped = t.seqsSkippedByAdopt+dropped, 0
 	}
 	if s.heapIndex == 0 {
@@ -125,7 +126,8 @@ func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err 
 	return dropped, nil
 }
 
-// openFiredMessages puts the messages of a FIRE into the window, to be delivered at once.
+// moveMessagesToWindow opens the messages that a FIRE item takes out of their span, and queues them in r for immediate
+// delivery.
 func (t *delayedSpans) openFiredMessages(it *Item, r *retryQueues) error {
 	missing := t.totals.firedScratch[:0]
 	for i := range it.Len {
@@ -153,8 +155,8 @@ func (t *delayedSpans) openFiredMessages(it *Item, r *retryQueues) error {
 	return nil
 }
 
-// insertHoles inserts a hole for each of seqs, which ascend and are not in the window. It moves every entry above the
-// lowest of them.
+// insertBlankEntries inserts an entry in the state done for each of seqs, for the caller to fill in. seqs must be
+// ascending and not in the window yet. Existing entries move toward the tail, so that the window stays sorted.
 func (w *window) insertHoles(seqs []Sequence) {
 	w.expandRuns(w.tail)
 	w.ensureRingCapacity(len(seqs))

@@ -22,10 +22,11 @@ const (
 // SpanBytes is the size of an encoded span.
 const SpanBytes = 6*8 + 4 + 1
 
-// TimerChange is the body of a SCHEDULE, FIRE or ADOPT, without its runs.
+// TimerChange is the body of an item that changes a span: a SCHEDULE, FIRE or ADOPT. It does not include the item's
+// list of messages, which Item.Run reads.
 type TimerChange struct {
 	Span     Span
-	From, To Sequence // for an ADOPT, the first fresh sequence before and after it
+	From, To Sequence // for an ADOPT, the value of Cursor.Next before and after the item
 }
 
 // spanEvent is a queued SCHEDULE, FIRE or ADOPT.
@@ -125,7 +126,7 @@ func (d *Decoder) readSpanItem(it *Item, b []byte) bool {
 	return (ch.Span.First <= first && last+Sequence(count)-1 <= ch.Span.Last) || d.failItem(it, "messages outside its span")
 }
 
-// messageCount returns the number of messages in the item's runs.
+// messageCount returns the total number of messages in the ranges that the item lists.
 func (it *Item) messageCount() (n uint64) {
 	for i := range it.Len {
 		_, count := it.Run(i)
@@ -136,7 +137,8 @@ func (it *Item) messageCount() (n uint64) {
 
 const spansHeaderBytes = 3*2 + 8 + 8 + 4
 
-// appendSpans writes a snapshot's section of spans. For each cursor that has spans or absent messages, in key order:
+// appendSpans writes a snapshot's section of spans. It writes the following, in key order, for each cursor that has
+// spans or for which Cursor.Absent is not 0:
 //
 //	group u16 | topic u16 | partition u16 | member u64 | absent u64 | spans u32, then the spans by sequence
 func (b *Book) appendSpans(dst []byte) []byte {

@@ -4,10 +4,11 @@ import "time"
 
 // When a consumer is lost, every message that it held counts a failed attempt, although only one of them may have
 // crashed it. A message is a "suspect" if it has one attempt left and its last failure was a lost connection or an
-// expired lease. The host delivers a suspect alone, so that another crash dead-letters only the message that caused it.
+// expired lease. The delivery loop delivers a suspect alone, so that another crash dead-letters only the message that
+// caused it.
 //
 // A shared cursor, or one with Options.SuspectsApart, separates suspects: it offers them only after SelectForSuspects,
-// so the host decides when. Any other cursor offers one suspect at a time among its other messages.
+// so the delivery loop decides when. Any other cursor offers one suspect at a time among its other messages.
 
 func (o *Options) deliversSuspectsSeparately() bool { return o.Shared || o.SuspectsApart }
 
@@ -16,28 +17,31 @@ func (o *Options) isSuspect(e *entry) bool {
 		(e.failureReason == ReasonConnection || e.failureReason == ReasonExpired)
 }
 
-// Suspect reports whether seq, which Peek has just returned, is a suspect.
+// Suspect reports whether seq, which Peek has just returned, is a suspect message: one that may have crashed its
+// consumer, and has one attempt left.
 func (c *Cursor) Suspect(seq Sequence) bool {
 	e := c.openSet.openEntry(seq)
 	return e != nil && c.opts.isSuspect(e)
 }
 
-// suspectInFlight reports whether the last suspect is still leased, or its outcome is not committed yet.
+// suspectInFlight reports whether the most recently delivered suspect message is still leased, or has an ACK or a
+// failure that is not committed yet.
 func (r *retryQueues) suspectInFlight() bool {
 	e := r.openSet.openEntry(r.lastDeliveredSuspect)
 	return e != nil && (e.state == leased || e.state == acking || e.state == failing)
 }
 
-// SelectForSuspects is Select, except that Peek returns only suspects until the next Select.
+// SelectForSuspects is like Select, but makes Peek return only suspect messages until the next Select.
 func (c *Cursor) SelectForSuspects(o Owner) { c.openSet.owner, c.retries.offerSuspectsOnly = o, true }
 
-// SuspectDue reports whether a cursor that separates suspects has one to deliver.
+// SuspectDue reports whether a suspect message is due, which Peek would return after SelectForSuspects.
 func (c *Cursor) SuspectDue(now time.Duration) bool {
 	e := c.retries.firstSuspect()
 	return e != nil && e.dueAt <= now && c.Recorded()
 }
 
-// firstSuspect returns the suspect whose retry comes first, or nil. It is always nil unless suspects are separated.
+// firstSuspect returns the suspect message whose retry comes first, or nil. It always returns nil if the cursor
+// delivers suspect messages together with its other messages.
 func (r *retryQueues) firstSuspect() *entry {
 	w := r.openSet
 	if w.countByState[waiting] == 0 || !w.opts.deliversSuspectsSeparately() {
@@ -49,7 +53,7 @@ func (r *retryQueues) firstSuspect() *entry {
 		}
 		return nil
 	}
-	r.firstWaiting() // moves suspects to suspectHeap
+	r.firstWaiting() // called for its side effect: it moves suspect messages to suspectHeap
 	return r.pruneAndPeek(&r.suspectHeap)
 }
 

@@ -139,8 +139,9 @@ func (t *Table) apply(kind Kind, c *RowChange) {
 	}
 }
 
-// Reserve reserves table space for c before it is proposed, or returns an error that names a table whose limits c could
-// exceed. Deletions free space only once they are applied. Call Release when c has been applied or refused.
+// Reserve reserves table space for the changes in c, before they are proposed. If they could exceed a table's limits,
+// it instead returns an error that names the table. Deletions free space only once they are applied. Call Release when
+// c has been applied or refused.
 func (b *Book) Reserve(c *Changes) error {
 	var it Item
 	for d := NewDecoder(c.buf); d.Next(&it); {

@@ -8,19 +8,19 @@ import (
 )
 
 // maxSetAsideMessages is the size of a cursor's suspectHeap at which SetAside refuses further messages. The limit
-// exists because the host has to read each such message twice.
+// exists because the delivery loop has to read each such message twice.
 const maxSetAsideMessages = 64
 
-// Waitlist lets the host inspect and reorder the messages of a cursor that wait to be delivered. Its methods write
-// nothing to the ledger.
+// Waitlist lets the delivery loop inspect and reorder the messages of a cursor that wait to be delivered. Its methods
+// write nothing to the ledger.
 type Waitlist struct{ retries *retryQueues }
 
 // WaitlistOf returns the waitlist of c.
 func WaitlistOf(c *Cursor) Waitlist { return Waitlist{&c.retries} }
 
-// Resequence reorders the waiting messages that are already due, so that they are delivered in sequence order. The host
-// calls it when the partition gets a new owner. At other times retries are ordered by due time, so that no retry can
-// starve.
+// Resequence reorders the waiting messages that are already due, so that they are delivered in sequence order. The
+// delivery loop calls it when the partition gets a new owner. At other times retries are ordered by due time, so that
+// no retry can starve.
 func (l Waitlist) Resequence(now time.Duration) {
 	w := l.retries.openSet
 	if w.countByState[waiting] == 0 || mutant.Is("returned-first") {
@@ -34,9 +34,10 @@ func (l Waitlist) Resequence(now time.Duration) {
 	}
 }
 
-// SetAside moves seq, which Peek of a shared cursor has just returned, to the queue of suspect messages until its next
-// delivery. The host uses it for a message that is so large that only an idle member can take it. A fresh message is
-// first opened with a placeholder DELIVER. SetAside returns false if that queue is too long.
+// SetAside holds back a message that is so large that only an idle member of a work queue can take it. Peek must have
+// just returned seq. Until its next delivery, the message waits in the same queue as suspect messages, which also go to
+// an idle member. If the message is not open yet, SetAside first opens it with a placeholder DELIVER. It returns false
+// if the queue is too long.
 func (c *Cursor) SetAside(seq Sequence, delivery DeliveryID, now time.Duration) bool {
 	w := &c.openSet
 	if len(c.retries.suspectHeap) >= maxSetAsideMessages {
@@ -53,22 +54,24 @@ func (c *Cursor) SetAside(seq Sequence, delivery DeliveryID, now time.Duration) 
 	return true
 }
 
-// NextIsSetAside reports whether the first message in the queue of suspects was put there by SetAside, and is not a
-// real suspect.
+// NextIsSetAside reports whether the first message in the queue of suspect messages is there only because of its size
+// (see Cursor.SetAside), and not because it may have crashed a consumer.
 func (l Waitlist) NextIsSetAside() bool {
 	e := l.retries.firstSuspect()
 	return e != nil && !l.retries.openSet.opts.isSuspect(e)
 }
 
-// NextReview returns a failed message for which the host has to check whether the group still wants it; see
-// Options.Review. If the cursor is Recorded, the host then calls Cursor.Filter or Cursor.Reviewed.
+// NextReview returns a failed message that is due for a review: the caller has to check whether the group still wants
+// the message (see Options.Review). If Cursor.Recorded is true, the caller then calls Cursor.Filter to skip the
+// message, or Cursor.Reviewed to keep it.
 func (l Waitlist) NextReview(now time.Duration) (seq Sequence, ok bool) {
 	next := l.retries.firstRetryReview()
 	return next.seq, next.dueAt <= now
 }
 
-// Reviewed ends the review that NextReview has just returned. If again is positive, another review follows after that
-// time, provided that the message is still waiting.
+// Reviewed records that the group still wants the failed message that Waitlist.NextReview has just returned. again is
+// the time until NextReview returns the message again, if it is still waiting then. If again is not positive, no
+// further review is scheduled.
 func (c *Cursor) Reviewed(again, now time.Duration) {
 	r := &c.retries
 	if seq := r.retryReviewHeap.Pop().seq; again > 0 {
@@ -77,7 +80,8 @@ func (c *Cursor) Reviewed(again, now time.Duration) {
 	c.book.rearmTimers(c, now)
 }
 
-// firstRetryReview discards stale reviews and returns the earliest remaining one. Its time is never if there is none.
+// firstRetryReview returns the earliest scheduled check of a failed message (see Options.Review). It first discards the
+// checks of messages that no longer wait. If none is left, the result's dueAt is the constant never.
 func (r *retryQueues) firstRetryReview() retryItem {
 	for ; len(r.retryReviewHeap) > 0; r.retryReviewHeap.Pop() {
 		if _, ok := r.openSet.findInState(r.retryReviewHeap[0].seq, waiting); ok {
@@ -87,8 +91,8 @@ func (r *retryQueues) firstRetryReview() retryItem {
 	return retryItem{dueAt: never}
 }
 
-// scheduleRetryReview requests an immediate review of seq. Earlier attempts leave their reviews in the heap, so it is
-// rebuilt when it grows too large.
+// scheduleRetryReview schedules an immediate check of whether the group still wants the failed message seq (see
+// Options.Review). Each attempt of a message adds an item to the heap, so the heap is rebuilt when it grows too large.
 func (r *retryQueues) scheduleRetryReview(seq Sequence) {
 	r.retryReviewHeap.Push(retryItem{0, seq})
 	if len(r.retryReviewHeap) > 4*r.openSet.openCount+leaseBlockSize {
@@ -96,7 +100,8 @@ func (r *retryQueues) scheduleRetryReview(seq Sequence) {
 	}
 }
 
-// resetRetryReviews replaces all reviews by an immediate one for each failed message that waits.
+// resetRetryReviews rebuilds retryReviewHeap. If Options.Review is set, it schedules an immediate check of each failed
+// message that waits for its retry.
 func (r *retryQueues) resetRetryReviews() {
 	r.retryReviewHeap = nil
 	for pos := r.openSet.head; r.openSet.opts.Review && pos != r.openSet.ringEnd(); pos++ {
@@ -117,14 +122,14 @@ func (r *retryQueues) applyNewOptions() {
 }
 
 // NextWaiting returns the first open message at or after from that waits for a consumer, for a retry or for an earlier
-// message of its key. Unlike Peek, it works on a cursor without an owner. The host may Filter the message, but must not
-// deliver it.
+// message of its key. Unlike Peek, it works on a cursor without an owner. The delivery loop may Filter the message, but
+// must not deliver it.
 func (l Waitlist) NextWaiting(from Sequence) (seq Sequence, ok bool) {
 	w := l.retries.openSet
 	if w.countByState[waiting]+w.countByState[keyBlocked] == 0 {
 		return 0, false
 	}
-	for pos, _ := w.find(from); pos < w.ringEnd(); pos++ { // in a restored book, runs are in flight
+	for pos, _ := w.find(from); pos < w.ringEnd(); pos++ { // messages after the ring's end are in flight
 		if e := w.ringEntry(pos); e.state == waiting || e.state == keyBlocked {
 			return e.seq, true
 		}
@@ -132,7 +137,8 @@ func (l Waitlist) NextWaiting(from Sequence) (seq Sequence, ok bool) {
 	return 0, false
 }
 
-// NextDeferred is like NextWaiting, for the deferred message that has been due for the longest time.
+// NextDeferred returns the deferred message that has been due for the longest time. As with NextWaiting, the caller may
+// pass the message to Cursor.Filter, but must not deliver it.
 func (l Waitlist) NextDeferred(now time.Duration) (seq Sequence, ok bool) {
 	if e := l.retries.pruneAndPeek(&l.retries.deferredHeap); e != nil && l.retries.openSet.clock.dueTime(e) <= now {
 		return e.seq, true
@@ -140,13 +146,15 @@ func (l Waitlist) NextDeferred(now time.Duration) (seq Sequence, ok bool) {
 	return 0, false
 }
 
-// Has reports whether an open message waits for a consumer, a retry, its delay or its key. The host may Filter it.
+// Has reports whether seq is open and waits to be delivered, whatever it waits for. The caller may pass such a message
+// to Cursor.Filter.
 func (l Waitlist) Has(seq Sequence) bool {
 	e := l.retries.openSet.openEntry(seq)
 	return e != nil && e.state.awaitsDelivery()
 }
 
-// All yields the messages of a restored book for which Has is true. The host may Filter them meanwhile.
+// All yields the messages for which Has is true. The caller may pass them to Cursor.Filter during the iteration. Use
+// All only after Book.Restore.
 func (l Waitlist) All() iter.Seq[Sequence] {
 	return func(yield func(Sequence) bool) {
 		w := l.retries.openSet
@@ -158,7 +166,7 @@ func (l Waitlist) All() iter.Seq[Sequence] {
 	}
 }
 
-// HasCapacity reports whether a fresh message may be opened in order to Filter it.
+// HasCapacity reports whether the limits on open messages allow Cursor.Filter to open the cursor's next message.
 func (l Waitlist) HasCapacity() bool {
 	w := l.retries.openSet
 	return w.nonDeferredCount() < w.capacity.active.cursorLimit(w.opts.MaxOpen)

@@ -5,56 +5,58 @@ import (
 	"time"
 )
 
-// entryState is the state of an open message.
+// messageState is the state of an open message.
 type entryState uint8
 
 const (
-	done           entryState = iota // finished; the entry is a hole in the window
+	done           entryState = iota // finished; the entry only waits to be removed from the window
 	leased                           // in flight; dueAt is the lease's deadline
 	acking                           // its ACK is queued or proposed
 	failing                          // its FAIL is queued or proposed; dueAt is the time of the retry
 	dropping                         // its DROP or FILTER is queued or proposed
 	waiting                          // in a retry heap until dueAt (0: due at once)
 	deferred                         // not delivered yet; in the deferred heap until its delay ends at dueAt
-	keyBlocked                       // an earlier message of its key is open, or its key is unknown; keeps dueAt
-	addingToSpan                     // delayed; its SCHEDULE is queued or proposed
-	exhausted                        // out of attempts; the host must call Park or Drop
-	parking                          // its EXHAUSTED is queued or proposed; delivery is used as in parked
-	parked                           // its EXHAUSTED is committed; delivery holds the dead-letter topic's end
-	droppingParked                   // parked, and its DROP is queued or proposed
+	keyBlocked                       // waits for an earlier message of its key, or for its key to be read
+	addingToSpan                     // delayed, and being moved into a Span by an uncommitted SCHEDULE
+	exhausted                        // out of attempts; waits for Cursor.Park or Cursor.Drop
+	parking                          // Cursor.Park has queued its EXHAUSTED, which is not committed yet
+	parked                           // its EXHAUSTED is committed, so its dead letter may be written
+	droppingParked                   // dead-lettered; its DROP is queued or proposed
 )
 
-// awaitsDueTime reports whether a message in state s is offered once it is due.
+// awaitsDueTime reports whether a message in state s becomes deliverable as soon as its due time is reached.
 func (s entryState) awaitsDueTime() bool { return s == waiting || s == deferred }
 
 // awaitsDelivery reports whether a message in state s is waiting, deferred or keyBlocked: no consumer has it, and no
 // outcome is pending.
 func (s entryState) awaitsDelivery() bool { return s.awaitsDueTime() || s == keyBlocked }
 
-// entry is an open message. Before Restore, dueAt of a waiting or deferred message is a wall-clock time in
-// milliseconds, which Restore converts to monotonic time.
+// openMessage is a window's entry for one open message. While the log is being replayed, dueAt of a waiting or deferred
+// message is a wall-clock time in milliseconds. Book.Restore converts it to monotonic time. In the three dead-letter
+// states, deliveryID instead holds the deadLetterEnd that was passed to Cursor.Park.
 type entry struct {
 	seq            Sequence
 	delivery       DeliveryID
-	dueAt          time.Duration // the lease's deadline or the due time; see entryState
+	dueAt          time.Duration // the lease's deadline or the due time; see messageState
 	delayMs        uint32        // the full length of the retry backoff or of the deferral
 	failedAttempts uint16        // committed failed attempts
 	state          entryState
 	failureReason  Reason
 }
 
-// window is the ring of open messages, sorted by sequence, with holes for those that finished out of order.
+// window stores a cursor's open messages in a ring buffer, sorted by sequence. A message that finishes out of order
+// keeps its entry, in the state done, until removeFinishedEntries runs.
 type window struct {
 	ring                []entry      // its length is a power of two
 	leaseBlocks         []leaseBlock // one for each leaseBlockSize slots of the ring
-	leaseHolders        []uint64     // the lease holder of each slot; nil unless the cursor is shared
-	head, tail          uint64       // the first position and one past the last; p is in slot p % len(ring)
-	openCount           int          // messages that are not done, including those in runs
+	leaseHolders        []uint64     // the member that leases each slot; only for a work queue
+	head, tail          uint64       // the first position and one past the last; slot = position % len
+	openCount           int          // unfinished messages, including those in trailingRuns
 	leaseSearchStartPos uint64       // no entry before this position is leased
 	runTail             runTail      // the newest messages, which have no entries yet
 }
 
-// entryAt returns the entry at pos. If that message is still part of a run, entryAt first expands the run into entries.
+// entryAt returns the entry at pos. If that message is still stored in trailingRuns, entryAt first creates its entry.
 // That may reallocate the ring. Positions then stay valid, but entry pointers that were obtained earlier must no longer
 // be written through.
 func (w *window) entryAt(pos uint64) *entry {
@@ -64,7 +66,7 @@ func (w *window) entryAt(pos uint64) *entry {
 	return &w.ring[pos&uint64(len(w.ring)-1)]
 }
 
-// ringEntry is like at, for a position before ringEnd. It expands nothing.
+// ringEntry returns the entry at pos, which must be less than ringEndPos. Unlike entryAt, it never creates entries.
 func (w *window) ringEntry(pos uint64) *entry { return &w.ring[pos&uint64(len(w.ring)-1)] }
 
 // ensureRingCapacity grows the ring, if needed, to hold n more entries.
@@ -134,14 +136,14 @@ func (w *window) openEntry(seq Sequence) *entry {
 	return nil
 }
 
-// markDone turns the entry at pos, which must not be in the lease index, into a hole.
+// markDone marks the entry at pos as finished. The entry must not be in the lease index (see unindexLease).
 func (w *window) markDone(pos uint64) {
 	w.ringEntry(pos).state = done
 	w.openCount--
 }
 
-// trimHoles removes the holes at the front, and all holes once they are the majority. It invalidates pointers to
-// entries, and may change their positions.
+// removeFinishedEntries removes the finished entries at the front of the ring. If most of the ring's entries are
+// finished, it removes all of those. It invalidates pointers to entries, and may change their positions.
 func (w *window) trimHoles() {
 	end := w.ringEnd()
 	for w.head != end && w.ringEntry(w.head).state == done {
@@ -183,7 +185,8 @@ func (w *window) resize(n int) {
 	}
 }
 
-// copyEntry copies the entry at position from of src, with its lease and holder, to position pos.
+// copyEntry copies one entry from the window src into w, together with its lease and lease holder. from is the entry's
+// position in src, and pos is its position in w.
 func (w *window) copyEntry(pos uint64, src *window, from uint64) {
 	e := src.ringEntry(from)
 	*w.ringEntry(pos) = *e

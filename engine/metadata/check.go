@@ -101,10 +101,10 @@ func (s *State) CheckCreateGroup(name string, topic uint16, pending, pendingAssi
 	return s.CheckCursors(int(s.topics[topic].Partitions), pendingAssignments)
 }
 
-// FreeGroup returns the id for a new group, or 0 if no id is free. It prefers the next id that was never used, after
-// leaving one for each of the pending groups, which are proposed but not applied yet. If no such id is left, it
-// searches for the id of a deleted group, starting just past the id after and wrapping around. It skips ids for which
-// used returns true, which must include those of pending groups.
+// FreeGroup returns the id for a new group, or 0 if no id is free. pending is the number of groups that are proposed
+// but not applied yet. FreeGroup prefers an id that was never used, and leaves one such id for each pending group. If
+// none is left, it searches for the id of a deleted group. The search starts at the id after+1 and wraps around. It
+// skips ids for which used returns true, and used must return true for the ids of pending groups.
 func (s *State) FreeGroup(pending int, after uint16, used func(id uint16) bool) uint16 {
 	if id := int(s.highestGroupID) + pending + 1; id <= MaxGroupID {
 		return uint16(id)
@@ -117,8 +117,8 @@ func (s *State) FreeGroup(pending int, after uint16, used func(id uint16) bool) 
 	return 0
 }
 
-// CheckCursors checks that n more cursors, in addition to the pending ones, stay within MaxAssignments. The error wraps
-// the code to respond with.
+// CheckCursors checks that n more cursors stay within MaxAssignments. pending is the number of cursors that are
+// proposed but not applied yet. The error wraps the code to respond with.
 func (s *State) CheckCursors(n, pending int) error {
 	if s.cursorCount+pending+n > MaxAssignments {
 		return fmt.Errorf("the broker's groups have %d partitions to assign and can't have %d more: delete groups: %w", s.cursorCount+pending, n, protocol.CodeGroupAssignmentLimit)

@@ -19,8 +19,8 @@ import (
 // settings therefore keeps dormant limits among the Kafka configs. Those brokers then report the limits but delete
 // nothing.
 
-// dormantUnreadConfigKey is the Kafka config under which retention_unread=delete is stored while a topic's retention
-// limits are dormant.
+// retentionUnreadConfigKey is the Kafka config under which the setting retention_unread=delete is stored. It is used
+// only while the topic's cleanup.policy lacks "delete", which switches its retention limits off.
 const dormantUnreadConfigKey = "mortarmq.retention.unread"
 
 // Deletes reports whether the topic's cleanup.policy lets retention remove messages.
@@ -73,7 +73,7 @@ func (j *topicSettingsJSON) retentionLimits() []retentionLimit {
 	}
 }
 
-// valueInConfigs returns the limit that configs set, or 0 for none.
+// valueInConfigs returns the value that the Kafka configs give this retention limit, or 0 if they set no limit.
 func (l retentionLimit) valueInConfigs(configs map[string]string) uint64 {
 	n, err := strconv.ParseInt(configs[l.kafkaKey], 10, 64)
 	if err != nil || n < 0 || n > l.maximum {
@@ -101,9 +101,10 @@ func (j *topicSettingsJSON) normalizeRequested(current KafkaConfigs) error {
 	return nil
 }
 
-// normalizeStored converts decoded settings from their stored form to the form in memory, by moving dormant limits from
-// the Kafka configs to the native keys. Earlier versions could store different values under the two names.
-// normalizeStored resolves that without ever activating a limit that was not in force before.
+// normalizeStored converts decoded settings from their stored form to the form in memory. If cleanup.policy lacks
+// "delete", the retention limits are stored as Kafka configs, so it moves them to the native keys. Earlier versions
+// could store one value for a limit under its Kafka name and another under its native name. normalizeStored resolves
+// that without ever activating a limit that was not in force before.
 func (j *topicSettingsJSON) normalizeStored() error {
 	dormant := !cleanupPolicyDeletes(j.Kafka)
 	for _, l := range j.retentionLimits() {
@@ -126,7 +127,8 @@ func (j *topicSettingsJSON) normalizeStored() error {
 	return nil
 }
 
-// storedForm returns the settings as they are stored. It fails if dormant limits do not fit among the Kafka configs.
+// storedForm returns the settings as they are stored. If cleanup.policy lacks "delete", it moves the retention limits
+// into the Kafka configs. It fails if that makes the configs too long.
 func (s TopicSettings) storedForm() (TopicSettings, error) {
 	if !s.Retention.Limited() || s.Deletes() {
 		return s, nil
@@ -162,8 +164,9 @@ func (s TopicSettings) withoutLimitsPatchedBy(p Patch) TopicSettings {
 	return s
 }
 
-// checkDormantLimits refuses a patch that would activate dormant retention limits by accident. That happens if the
-// patch replaces the Kafka configs and omits cleanup.policy, whose default is "delete".
+// refuseAccidentalRetention refuses a patch that would accidentally activate retention limits which cleanup.policy has
+// switched off. That happens if the patch replaces the Kafka configs and omits cleanup.policy, whose default is
+// "delete".
 func (s TopicSettings) checkDormantLimits(merged TopicSettings, p Patch) error {
 	_, named := merged.Kafka.Map()[ConfigCleanupPolicy]
 	if s.Deletes() || named || !merged.Retention.Limited() || p.NamesRetention() {

@@ -195,8 +195,8 @@ func (r *fieldReader) firstError() error {
 	return r.validationErr
 }
 
-// readCount reads the number of elements that follow, each of which has at least size bytes. It fails if the remaining
-// bytes cannot hold that many, so that a corrupt count causes no large allocation.
+// readCount reads the number of elements that follow. size is the minimum length of one element in bytes. readCount
+// fails if the remaining bytes cannot hold all the elements, so that a corrupt count causes no large allocation.
 func (r *fieldReader) readCount(size int) int {
 	n := r.U32()
 	if !r.Bad && uint64(n)*uint64(size) > uint64(len(r.Rest)) {

@@ -28,8 +28,8 @@ const (
 	ConfigDeleteRetention  = "delete.retention.ms"
 )
 
-// compactionConfigByKey maps the native JSON key of each compaction time to its Kafka config. Requests may use either
-// name.
+// kafkaConfigByCompactionKey maps the native JSON key of each compaction time to its Kafka config. Requests may use
+// either name.
 var compactionConfigByKey = map[string]string{
 	"compact_min_lag_ms":   ConfigMinCompactionLag,
 	"compact_max_lag_ms":   ConfigMaxCompactionLag,
@@ -39,7 +39,7 @@ var compactionConfigByKey = map[string]string{
 // MaxCompactionLagMs is the default and upper bound of CompactionTimes.MaxLagMs, and the default of TombstoneMs.
 const MaxCompactionLagMs = 24 * 3600 * 1000
 
-// CompactionTimes are a topic's effective settings, in milliseconds.
+// CompactionTimes are the timing settings that apply to a topic's compaction, in milliseconds.
 type CompactionTimes struct {
 	// A message is not compacted until it is MinLagMs old. An uncompacted message that is older than MaxLagMs triggers
 	// a compaction pass.
@@ -66,8 +66,8 @@ func (s TopicSettings) CompactionTimes() CompactionTimes {
 	}
 }
 
-// After returns the settings to store when s is requested for a topic whose previous settings are in was. It makes sure
-// that a topic which was ever compacted stays marked as such.
+// After returns the settings to store when a request changes a topic's settings to s. was holds the topic's previous
+// settings. After makes sure that a topic which was ever compacted stays marked as such.
 func (s TopicSettings) After(was TopicSettings) TopicSettings {
 	switch {
 	case s.Compaction == Compacting:
@@ -91,8 +91,8 @@ func (s TopicSettings) After(was TopicSettings) TopicSettings {
 }
 
 // effectiveCleanupPolicy returns the cleanup.policy that agrees with s.Compaction, for a topic that is or was
-// compacted. If limited is set, the topic has retention limits, and the result neither activates them nor makes them
-// dormant.
+// compacted. limited says whether the topic has retention limits. If it has, the returned policy does not switch those
+// limits on or off.
 func (s TopicSettings) effectiveCleanupPolicy(limited bool) string {
 	policy := s.Kafka.Get(ConfigCleanupPolicy)
 	switch compacting := s.Compaction == Compacting; {
@@ -124,8 +124,8 @@ func (s TopicSettings) ReportedKafkaConfigs() map[string]string {
 	return configs
 }
 
-// FollowPolicy returns s with compaction started or stopped according to its cleanup.policy, if a Kafka client has
-// changed that policy from the one in was. An unchanged policy has no effect. A "compact" that was stored before the
+// FollowPolicy returns s with compaction started or stopped, if a Kafka client has changed the topic's cleanup.policy.
+// was holds the previous settings. An unchanged policy has no effect. A policy of "compact" that was stored before the
 // broker supported compaction therefore removes nothing when some other config changes.
 func (s TopicSettings) FollowPolicy(was TopicSettings) TopicSettings {
 	if s.Kafka.Get(ConfigCleanupPolicy) == was.ReportedKafkaConfigs()[ConfigCleanupPolicy] {
@@ -178,8 +178,8 @@ func (c Compaction) toJSON() (j compactionJSON) {
 	return j
 }
 
-// withCompactionTimes returns s with some compaction times replaced by those of source. It replaces the times whose
-// native JSON keys are in named.
+// withCompactionTimes returns s with some compaction times copied from source. It copies each time whose native JSON
+// key appears in the patch named.
 func (s TopicSettings) withCompactionTimes(source TopicSettings, named Patch) TopicSettings {
 	configs := s.Kafka.Map()
 	for key, config := range compactionConfigByKey {
@@ -196,6 +196,6 @@ func (s TopicSettings) withCompactionTimes(source TopicSettings, named Patch) To
 	return s
 }
 
-// ErrCompactedShare refuses compaction for a spread topic.
+// ErrCompactedShare is the error for turning on compaction for a spread topic.
 var ErrCompactedShare = fmt.Errorf("a topic that is spread over replica groups cannot be compacted: %w",
 	protocol.CodeSpreadTopic)

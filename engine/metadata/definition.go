@@ -21,11 +21,12 @@ type Stamp struct {
 	Authority [16]byte
 }
 
-// Follows reports whether the stamp marks its placement as a follower of the definition's authority.
+// Follows reports whether the stamp's placement copies the spread topic's definition from another placement.
 func (s Stamp) Follows() bool { return s.Version != 0 && s.Authority == [16]byte{} }
 
-// Role returns the role of a placement with this stamp, in the replica group with the given cluster id. An authority
-// that was restored from a backup has a new cluster id, so it counts as a follower.
+// Role returns whether a placement with this stamp accepts changes to the definition (the authority), copies them (a
+// follower), or does neither. cluster is the current cluster id of its replica group. An authority that was restored
+// from a backup has a new cluster id, so it counts as a follower.
 func (s Stamp) Role(cluster [16]byte) definition.Role {
 	switch {
 	case s.Version == 0:
@@ -36,15 +37,15 @@ func (s Stamp) Role(cluster [16]byte) definition.Role {
 	return definition.Authority
 }
 
-// DefinitionStamped is the mutation that sets the Stamp of a placement. It also sets Group.DefinedID for the listed
-// groups.
+// DefinitionStamped is the mutation that records which version of a spread topic's definition a placement has applied.
+// It also sets Group.DefinedID for the listed groups.
 type DefinitionStamped struct {
 	Topic  uint16
 	Stamp  Stamp
 	Groups []StampedGroup
 }
 
-// StampedGroup gives a group its Group.DefinedID.
+// StampedGroup pairs a consumer group's local id with its id in the spread topic's definition (Group.DefinedID).
 type StampedGroup struct {
 	Group     uint16
 	DefinedID uint64
@@ -97,9 +98,9 @@ func (s *State) applyDefinitionStamped(m *DefinitionStamped) error {
 	return nil
 }
 
-// markDefinitionChanged records that the mutation being applied changes a placement's settings or groups. If the
-// placement is the authority, it increments the definition's version and returns the new version. Otherwise it returns
-// 0. It does nothing for a plain topic.
+// markDefinitionChanged records that the mutation being applied changes the settings or groups of the placement t. If t
+// is the placement that accepts changes to the definition (see Stamp), it increments the definition's version and
+// returns the new version. Otherwise it returns 0. It does nothing for a plain topic.
 func (s *State) markDefinitionChanged(t *Topic) uint64 {
 	if s.routes.table.Find(t.Name) == nil {
 		return 0
@@ -120,8 +121,8 @@ func (t *Topic) LastRedefined() uint64 { return t.lastRedefinedMutationID }
 func (t *Topic) Groups() []*Group { return t.groups.all() }
 
 // Reserves reports whether g, a group of t, is only a reservation: it exists on this placement but is not in the spread
-// topic's definition yet. Such a group delivers nothing. It only holds a start position until the authority has created
-// the group.
+// topic's definition yet. Such a group delivers nothing. It only holds a start position until the group is added to the
+// definition.
 func (t *Topic) Reserves(g *Group) bool { return t.Stamp.Version != 0 && g.DefinedID == 0 }
 
 // Definition returns the part of a placement's definition that scope selects. If the scope covers a single group, group
@@ -175,7 +176,8 @@ func (s *State) Digest(t *Topic) string {
 	return t.cachedDigest
 }
 
-// encodeStamps encodes the stamps of all placements for a snapshot. The result is empty if no placement has a stamp.
+// encodeDefinitionStamps encodes, for a snapshot, which version of its definition each placement has applied (see
+// Stamp). The result is empty if no placement has applied one.
 func (s *State) encodeStamps() []byte {
 	var b []byte
 	n := uint32(0)
@@ -198,7 +200,7 @@ func (s *State) encodeStamps() []byte {
 	return append(be.AppendUint32(nil, n), b...)
 }
 
-// readStamps is the reverse of encodeStamps.
+// readDefinitionStamps is the reverse of encodeDefinitionStamps.
 func (s *State) readStamps(r *fieldReader) {
 	start := r.Rest
 	for range r.readCount(definitionStampedMinLen) {

@@ -13,14 +13,15 @@ import (
 type Target struct {
 	scope     protocol.DefinitionScope
 	groupName string
-	// stamp is stored after all other changes are applied, and only if the scope is the whole definition.
+	// stamp identifies the definition's version. It is stored after all other changes are applied, and only if scope is
+	// the whole definition.
 	stamp            Stamp
 	settings         TopicSettings
 	groups           []TargetGroup
 	groupIndexByName map[string]int
 }
 
-// TargetGroup is a group of a Target.
+// TargetGroup is a consumer group that a placement must have in order to match a Target.
 type TargetGroup struct {
 	Name           string
 	Settings       GroupSettings
@@ -28,8 +29,9 @@ type TargetGroup struct {
 	startsAtLatest bool
 }
 
-// NewTarget validates the definition d of the request m, and returns it as a Target. authority is the replica group's
-// cluster id if the placement is to become the authority, and otherwise zero. The error wraps the code to respond with.
+// NewTarget validates the definition d of the request m, and returns it as a Target. If the placement is to become the
+// one that accepts changes to the definition (see Stamp), authority is its replica group's cluster id. Otherwise
+// authority is zero. The error wraps the code to respond with.
 func NewTarget(m *protocol.Definition, d *definition.Definition, authority [16]byte) (*Target, error) {
 	w := &Target{scope: m.Scope, groupName: m.Group, stamp: Stamp{d.Version, authority}, groupIndexByName: map[string]int{}}
 	if d.Version == 0 || d.Version > definition.MaxVersion {
@@ -62,8 +64,8 @@ func NewTarget(m *protocol.Definition, d *definition.Definition, authority [16]b
 	return w, nil
 }
 
-// parseDefinitionSettings reads the topic settings of a definition. It skips the validation of Kafka configs that
-// client requests get, because the authority has already accepted these configs.
+// parseDefinitionSettings reads the topic settings of a spread topic's definition. Unlike ParseTopicSettings, it does
+// not validate the Kafka configs, because the placement that first accepted them has already done so.
 func parseDefinitionSettings(b []byte) (TopicSettings, error) {
 	s, err := parseTopicSettings(b, func(*topicSettingsJSON) error { return nil })
 	if s.Compacted() {
@@ -100,7 +102,8 @@ func (p *Step) Redefines() bool {
 // NextStep returns the next changes that the placement t needs in order to match w, or nil if it needs none. Every step
 // leaves a valid state, from which any later target can be reached.
 func (s *State) NextStep(t *Topic, w *Target) *Step {
-	// Make an authority a follower first. As an authority, it would raise the definition's version with each change.
+	// If t is the placement that accepts changes to the definition, first make it one that only copies them. Otherwise
+	// each of the following changes would raise the definition's version.
 	if t.Stamp.Authority != [16]byte{} && t.Stamp != w.stamp {
 		return &Step{Stamp: &DefinitionStamped{Topic: t.ID, Stamp: Stamp{Version: t.Stamp.Version}}}
 	}
@@ -132,7 +135,7 @@ func (s *State) NextStep(t *Topic, w *Target) *Step {
 	}
 	if scopeCoversSettings(w.scope) {
 		settings := w.settings
-		settings.MaxKeyBytes = max(settings.MaxKeyBytes, t.Settings.MaxKeyBytes) // such keys may be stored
+		settings.MaxKeyBytes = max(settings.MaxKeyBytes, t.Settings.MaxKeyBytes) // never lower it: long keys may exist
 		if !slices.Equal(settings.AppendJSON(nil), t.Settings.AppendJSON(nil)) {
 			p.Settings = &settings
 		}
@@ -149,13 +152,14 @@ func (s *State) NextStep(t *Topic, w *Target) *Step {
 	return &Step{Stamp: &stamp}
 }
 
-// canReuseLocalGroup reports whether the local group g can become w and keep its cursors.
+// canReuseLocalGroup reports whether the existing group g can be changed to match w, and so keep its cursors. If not, g
+// must be deleted and created again.
 func (w *TargetGroup) canReuseLocalGroup(t *Topic, g *Group) bool {
 	switch {
 	case g.Settings.Broadcast != w.Settings.Broadcast || g.Settings.Shared != w.Settings.Shared,
 		g.Settings.ByKey() != w.Settings.ByKey():
 		return false
-	case t.Reserves(g): // a group that starts at the first message must not skip any
+	case t.Reserves(g): // g only holds a start position, which must not skip messages that w needs
 		return w.startsAtLatest || g.Policy == protocol.StartEarliest || g.Settings.Broadcast
 	}
 	return g.DefinedID == 0 || g.DefinedID == w.definedID

@@ -5,7 +5,7 @@ import "github.com/mortarmq/mortarmq/internal/feature"
 // WriteFence sets or lifts the fence that makes the broker refuse writes while its data moves to another broker.
 type WriteFence struct{ On bool }
 
-// fencedBit marks a fenced state in the feature level field of a snapshot.
+// writesFencedBit marks a fenced state in the feature level field of a snapshot.
 const fencedBit = 1 << 15
 
 // Type returns TypeWriteFence.
@@ -46,8 +46,8 @@ func (s *State) AppendUnfencedSnapshot(dst []byte) []byte {
 	return dst
 }
 
-// encodeLevelField returns the feature level field of a snapshot. Besides the level, the field carries fencedBit and
-// originBit.
+// encodeFeatureLevelField returns the feature level field of a snapshot. Besides the level, the field carries
+// writesFencedBit and hasOriginBit.
 func (s *State) encodeLevelField() uint16 {
 	field := s.finalizedLevel
 	if s.writesFenced {
@@ -59,7 +59,8 @@ func (s *State) encodeLevelField() uint16 {
 	return field
 }
 
-// readLevelField is the reverse of encodeLevelField. It reports whether the snapshot has an origin.
+// readFeatureLevelField is the reverse of encodeFeatureLevelField. It reports whether the snapshot also stores the id
+// of the cluster that first held the data (see State.Origin).
 func (s *State) readLevelField(r *fieldReader) bool {
 	field := r.U16()
 	s.finalizedLevel, s.writesFenced = field&^(fencedBit|originBit), field&fencedBit != 0

@@ -20,7 +20,7 @@ const (
 	// StrategySticky moves as few partitions as possible while keeping the members' partition counts within one of each
 	// other. It is the default.
 	StrategySticky Strategy = iota
-	// StrategyAveragely gives each member a run of neighbouring partitions.
+	// StrategyAveragely gives each member a contiguous range of partitions.
 	StrategyAveragely
 	// StrategyCircle assigns the partitions round-robin.
 	StrategyCircle
@@ -98,11 +98,11 @@ type GroupSettings struct {
 	// Broadcast gives every member every partition, with a cursor of its own and without retries ("broadcast": true).
 	// It can't be changed later, and excludes the settings for retries and assignment.
 	Broadcast bool
-	// Ordered holds a partition's next message back until the one before is done ("ordered": true). In a shared
-	// group it orders only the messages of each key, and cannot be changed later.
+	// Ordered holds a partition's next message back until the previous one is finished ("ordered": true). In a work
+	// queue it orders only the messages of each key, and cannot be changed later.
 	Ordered bool
-	// MaxAttempts is how many attempts a message gets ("max_attempts": 1 to 65535). If it is 0, Attempts chooses the
-	// default.
+	// MaxAttempts is how many attempts a message gets ("max_attempts": 1 to 65535). If it is 0, the method Attempts
+	// chooses a default.
 	MaxAttempts uint16
 	// Lease is how long a delivery may stay unacknowledged ("lease_ms"). If it is 0, the broker's delivery_lease_ms
 	// applies.
@@ -117,7 +117,8 @@ type GroupSettings struct {
 	// IdleExpiry is how long the group may be without members before it is deleted ("idle_expiry_ms"). If it is 0, the
 	// group never expires.
 	IdleExpiry time.Duration
-	// Shared lets every member lease single messages from any partition ("shared": true). It cannot be changed later.
+	// Shared makes the group a work queue, whose members lease single messages from any partition ("shared": true). It
+	// cannot be changed later.
 	Shared bool
 	// MaxMembers limits the number of members ("max_members"). If it is 0, the default for the kind of group applies.
 	MaxMembers uint16
@@ -126,7 +127,8 @@ type GroupSettings struct {
 	Tags []string
 	// Paused stops new deliveries ("paused": true).
 	Paused bool
-	// MaxAge skips messages that were stored, or became due, longer ago than this; 0: no limit ("max_age_ms").
+	// MaxAge makes the group skip messages that are older than this ("max_age_ms"). A delayed message's age counts from
+	// its due time. 0 means no limit.
 	MaxAge time.Duration
 	// MaxInFlight limits the unacknowledged deliveries of all members of a work queue together ("max_in_flight"). 0
 	// means no limit.
@@ -139,7 +141,7 @@ type GroupSettings struct {
 var ErrLimitedShare = fmt.Errorf("a work queue on a topic that is spread over replica groups cannot have limits: "+
 	"omit max_in_flight and max_rate_per_minute: %w", protocol.CodeGroupExistsMismatch)
 
-// Limited reports whether the group has a limit on its deliveries.
+// Limited reports whether MaxInFlight or MaxRatePerMinute limits the group's deliveries.
 func (s *GroupSettings) Limited() bool { return s.MaxInFlight != 0 || s.MaxRatePerMinute != 0 }
 
 // ByKey reports whether the group has order per key.
@@ -293,7 +295,8 @@ func (s *GroupSettings) fillLimits(j *groupSettingsJSON) error {
 
 func isWholeNumberUpTo(n, limit float64) bool { return 0 <= n && n <= limit && n == math.Trunc(n) }
 
-// optionalDuration converts a setting that is either 0 or between lo and hi.
+// optionalDuration converts the setting key from milliseconds to a duration. It returns an error unless the value is 0
+// or between lo and hi.
 func optionalDuration(key string, ms int64, lo, hi time.Duration) (time.Duration, error) {
 	if ms != 0 && (ms < lo.Milliseconds() || ms > hi.Milliseconds()) {
 		return 0, fmt.Errorf("%s is %d: use %d to %d, or 0 to clear it", key, ms, lo.Milliseconds(), hi.Milliseconds())
@@ -301,7 +304,7 @@ func optionalDuration(key string, ms int64, lo, hi time.Duration) (time.Duration
 	return time.Duration(ms) * time.Millisecond, nil
 }
 
-// checkCombination refuses settings that conflict with each other.
+// checkNoConflicts refuses settings that conflict with each other.
 func (s *GroupSettings) checkCombination() error {
 	if s.Shared && (s.Broadcast || s.Strategy != StrategySticky || s.Handover != 0) {
 		return errors.New("a shared group assigns no partitions: omit broadcast, strategy and handover_ms")

@@ -36,8 +36,8 @@ func normalizeTags(tags []string) ([]string, error) {
 }
 
 // CheckNewTags refuses tags that look like RocketMQ subscription expressions ("*" or "a||b"). Tags are matched exactly,
-// so the group would skip every message. A tag that the group already has, in stored, stays allowed. The error wraps
-// protocol.CodeGroupExistsMismatch.
+// so the group would skip every message. stored lists the tags that the group already has, which stay allowed. The
+// error wraps protocol.CodeGroupExistsMismatch.
 func CheckNewTags(tags, stored []string) error {
 	for _, tag := range tags {
 		var advice string

@@ -93,7 +93,8 @@ const (
 	growthEntryLen       = 2 + 2 + 8 + 2
 )
 
-// appendGrowthPrefix appends the snapshot prefix of grownSnapshotVersion, or nothing if no topic has grown.
+// appendAddedPartitionsPrefix appends the snapshot prefix that records how many partitions were added to each topic. It
+// appends nothing if no topic has gained partitions.
 func (s *State) appendGrowthPrefix(dst []byte) []byte {
 	var list []byte
 	add := func(topic, group uint16, member uint64, added uint16) {
@@ -119,7 +120,8 @@ func (s *State) appendGrowthPrefix(dst []byte) []byte {
 	return append(be.AppendUint32(append(dst, grownSnapshotVersion), uint32(len(list)/growthEntryLen)), list...)
 }
 
-// decodeGrownSnapshot is DecodeSnapshot for grownSnapshotVersion.
+// decodeAddedPartitionsSnapshot decodes a version 6 snapshot: a prefix that lists added partitions, followed by a
+// snapshot of an earlier version.
 func decodeGrownSnapshot(b []byte) (*State, error) {
 	r := newFieldReader(b[1:])
 	list := newFieldReader(r.Take(r.readCount(growthEntryLen) * growthEntryLen))

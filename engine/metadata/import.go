@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// importKey is the JSON key of Import. Only the importer sets it, so errors do not offer it to users.
+// importSettingKey is the JSON key of Import. Only the importer sets it, so errors do not offer it to users.
 const importKey = "import"
 
 // Import is the setting that marks a topic as copied from Kafka with its original offsets. The partitions of such a
@@ -25,12 +25,12 @@ func (i *Import) Imported() bool { return i.State != importwire.NotImported }
 // Copying reports whether the import is still running. Until it is finished, the topic accepts only imported records.
 func (i *Import) Copying() bool { return i.State == importwire.Copying }
 
-// ErrImportedShare refuses to spread an imported topic.
+// ErrImportedShare is the error for turning an imported topic into a spread topic.
 var ErrImportedShare = fmt.Errorf("an imported topic cannot be spread over replica groups: use another topic: %w",
 	protocol.CodeSpreadTopic)
 
-// checkChange returns an error unless to equals i, or only changes the state from copying to finished. The error wraps
-// protocol.CodeInvalidTopic.
+// checkChange checks that the import setting may change from i to the value to. The only change allowed is that of the
+// state from copying to finished. The error wraps protocol.CodeInvalidTopic.
 func (i *Import) checkChange(to Import) error {
 	if to == *i || (i.Copying() && to == Import{importwire.Finished, i.Source}) {
 		return nil

@@ -115,7 +115,8 @@ func compressionLevelRule(levels ...string) configRule {
 	return rule
 }
 
-// oneOfAnyCase accepts the words in any case.
+// oneOfAnyCase returns a validator that accepts each of the given words in upper or lower case, and converts it to
+// lower case.
 func oneOfAnyCase(words ...string) func(string) (string, bool) {
 	return func(v string) (string, bool) {
 		v = strings.ToLower(v)

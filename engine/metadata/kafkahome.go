@@ -87,7 +87,7 @@ func (s *State) applyKafkaHomeChanged(m *KafkaHomeChanged) error {
 	return nil
 }
 
-// appendKafkaHome appends the prefix of a version 7 snapshot, or nothing if there is no kafkahome.State.
+// appendKafkaHomePrefix appends the prefix of a version 7 snapshot, or nothing if there is no kafkahome.State.
 func (s *State) appendKafkaHome(dst []byte) []byte {
 	if s.kafkaHome == nil {
 		return dst
@@ -95,7 +95,8 @@ func (s *State) appendKafkaHome(dst []byte) []byte {
 	return (&KafkaHomeChanged{*s.kafkaHome}).appendFields(append(dst, kafkaHomeSnapshotVersion))
 }
 
-// decodeKafkaHomeSnapshot is DecodeSnapshot for kafkaHomeSnapshotVersion.
+// decodeKafkaHomeSnapshot decodes a version 7 snapshot: a prefix with the kafkahome.State, followed by a snapshot of an
+// earlier version.
 func decodeKafkaHomeSnapshot(b []byte) (*State, error) {
 	r := newFieldReader(b[1:])
 	m := r.readKafkaHomeChanged()

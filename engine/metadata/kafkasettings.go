@@ -67,15 +67,16 @@ func (s *TopicSettings) fillKafkaFromJSON(j *topicSettingsJSON) (err error) {
 	return err
 }
 
-// inheritKafkaSettings returns s with MaxKeyBytes and the Kafka configs copied from current. It leaves each of the two
-// unchanged if the request, whose keys are in named, sets it.
+// inheritKafkaSettings returns s with MaxKeyBytes and the Kafka configs copied from current, unless the request sets
+// them. named holds the settings that the request sets.
 func (s TopicSettings) inheritKafkaSettings(current TopicSettings, named Patch) TopicSettings {
 	if named["max_key_bytes"] == nil {
 		s.MaxKeyBytes = current.MaxKeyBytes
 	}
 	if named["kafka"] == nil {
 		configs := current.Kafka.Map()
-		// An inherited retention config always means "no limit", which would contradict a limit in s.
+		// Do not inherit retention.ms or retention.bytes if s sets that limit. These configs are kept only when they
+		// mean "no limit", so they would contradict s.
 		if s.Retention.Ms > 0 {
 			delete(configs, ConfigRetentionMs)
 		}

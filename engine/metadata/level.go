@@ -2,7 +2,8 @@ package metadata
 
 import "github.com/mortarmq/mortarmq/internal/feature"
 
-// FeatureLevel finalizes a feature level. It is proposed only after every node has persisted that level.
+// FeatureLevel is the mutation that raises the cluster's feature level to Level. It is proposed only after every node
+// has persisted that level.
 type FeatureLevel struct{ Level uint16 }
 
 // Type returns TypeFeatureLevel.

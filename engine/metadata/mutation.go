@@ -117,28 +117,28 @@ type MemberLeft struct {
 	MembershipEpoch uint32
 }
 
-// Assigned changes the owners and target owners of partitions. AssignmentEpoch is the group's current one if the
-// mutation only moves partitions to the targets that they already have. It is one higher if the mutation sets new
-// targets.
+// Assigned is the mutation that changes which members own a group's partitions, or should own them next (see
+// Part.Target). If it only completes handovers that were decided earlier, AssignmentEpoch is the group's current epoch.
+// If it sets new targets, AssignmentEpoch is one higher.
 type Assigned struct {
 	Group           uint16
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
-	// Parts ascend by partition.
+	// Parts is sorted by partition.
 	Parts []AssignedPart
 }
 
-// AssignedPart gives a partition to a member. If OwnershipEpoch is 0, the member only becomes the target, and the
-// present owner keeps the partition until it has given it up. Otherwise the member becomes the owner under that epoch,
-// which is higher than any that the group has used before.
+// AssignedPart gives a partition to a member. If OwnershipEpoch is 0, the member only becomes the intended owner
+// (Part.Target), and the present owner keeps the partition until it has given it up. Otherwise the member becomes the
+// owner under that epoch, which is higher than any that the group has used before.
 type AssignedPart struct {
 	Partition      uint16
 	Member         uint64
 	OwnershipEpoch uint64
 }
 
-// LeaderChanged records that Node is the leader from the leader epoch of this mutation's record on. It is the first
-// mutation of every leader, and of a standalone node after each start.
+// LeaderChanged records that Node has become the leader. The new leader epoch is that of the log record which carries
+// this mutation. LeaderChanged is the first mutation of every leader, and of a standalone node after each start.
 type LeaderChanged struct{ Node uint16 }
 
 // GroupChanged replaces a group's settings.
@@ -156,7 +156,7 @@ type TopicChanged struct {
 // TopicTrimmed removes the oldest messages of some partitions.
 type TopicTrimmed struct {
 	Topic uint16
-	// Parts ascend by partition.
+	// Parts is sorted by partition.
 	Parts []TrimmedPart
 }
 

@@ -2,8 +2,8 @@ package metadata
 
 import "github.com/mortarmq/mortarmq/internal/feature"
 
-// originBit is set in the feature level field of a snapshot that stores an origin (see State.Origin). The origin
-// follows the table of incarnations.
+// hasOriginBit is set in a snapshot's feature level field if the snapshot stores the id of the cluster that first held
+// the data (see State.Origin). In the snapshot, that id follows the table of incarnations.
 const originBit = 1 << 14
 
 // Origin returns the id of the cluster that first held this data, if the data was moved here by restoring a final
@@ -11,8 +11,8 @@ const originBit = 1 << 14
 // move.
 func (s *State) Origin() [16]byte { return s.originClusterID }
 
-// SetOrigin sets the origin of a state that is being restored from a backup. It does nothing if the state's feature
-// level is too low to store an origin.
+// SetOrigin records the id of the cluster that first held the data, while the state is being restored from a backup. It
+// does nothing if the state's feature level is too low to store that id.
 func (s *State) SetOrigin(cluster [16]byte) {
 	if feature.Level(s.finalizedLevel) >= feature.MovedTopicIDs.Level {
 		s.originClusterID = cluster

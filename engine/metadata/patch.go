@@ -59,9 +59,9 @@ func (s *GroupSettings) Merge(p Patch) (GroupSettings, error) {
 	return ParseGroupSettings(merged)
 }
 
-// Inherit returns s with some settings copied from current: those that were added after the first release, and that the
-// request, whose keys are in named, does not set. A program that predates a setting cannot set it. Omitting such a
-// setting must therefore neither reset it nor count as a mismatch.
+// Inherit returns s with some settings copied from current, the group's existing settings. named holds the settings
+// that the request sets. Inherit copies each setting that is not in named and was added after the first release. A
+// program that predates a setting cannot set it, so omitting the setting must neither reset it nor count as a mismatch.
 func (s *GroupSettings) Inherit(current *GroupSettings, named Patch) GroupSettings {
 	out := *s
 	if named["handover_ms"] == nil {

@@ -11,8 +11,9 @@ import (
 // NoShare is the value of Route.Local in a replica group that holds no placement of the topic.
 const NoShare = -1
 
-// Route is a spread topic's route as one replica group stores it. It is immutable. If Local is not NoShare, the replica
-// group has a topic of the same name, which is its placement. Otherwise it has no topic of that name.
+// Route is a spread topic's route as one replica group stores it. It is immutable. If this replica group holds a
+// placement of the spread topic, it stores that placement as a local topic of the same name. If Local is NoShare, it
+// has no topic of that name.
 type Route struct {
 	protocol.TopicRoute
 	// Local is the index in Shares of this replica group's placement, or NoShare. It is stored instead of being derived
@@ -48,8 +49,8 @@ func (t RouteTable) After(topic string) RouteTable {
 type routeState struct {
 	table        RouteTable
 	encodedBytes int // encoded size of the table
-	// retiredIDs holds the ids of the last deleted routes, oldest first, so that a deposed controller cannot bring one
-	// back.
+	// deletedRouteIDs holds the ids of the most recently deleted routes, oldest first. It keeps a controller that has
+	// been replaced from creating one of those routes again.
 	retiredIDs []uint64
 	owner      RouteOwner
 }
@@ -58,8 +59,8 @@ type routeState struct {
 // A backup keeps it.
 type RouteOwner [16]byte
 
-// Copied reports whether the routes were given to a cluster id other than cluster. If so, this replica group is a copy
-// that was restored from the other one's backup.
+// Copied reports whether this replica group is a copy that was restored from another one's backup. cluster is its
+// current cluster id, which in a copy differs from the id that the routes were given to.
 func (o RouteOwner) Copied(cluster [16]byte) bool { return o != RouteOwner{} && o != cluster }
 
 // RouteOwner returns the cluster that the routes were given to.
@@ -94,7 +95,7 @@ func (r *Route) appendStored(dst []byte) []byte {
 	return r.Append(be.AppendUint16(append(dst, byte(r.Local+1)), uint16(r.EncodedLen())))
 }
 
-// storedRouteMinLen is a lower bound of what appendStored adds.
+// storedRouteMinLen is a lower bound of what appendStoredForm adds.
 const storedRouteMinLen = 1 + 2
 
 func (r *fieldReader) readRoute() Route {
@@ -134,7 +135,7 @@ func (r *fieldReader) readRouteChanged() *RouteChanged {
 	return m
 }
 
-// localPartitions returns the partition count of this replica group's placement, or 0 if it has none.
+// localPartitionCount returns the partition count of this replica group's placement, or 0 if it has none.
 func (r *Route) localPartitions() uint16 {
 	if r.Local == NoShare {
 		return 0
@@ -142,7 +143,7 @@ func (r *Route) localPartitions() uint16 {
 	return r.Shares[r.Local].Partitions
 }
 
-// partitionsOf returns the partition count of a local topic, 0 if there is none.
+// partitionCountOfTopic returns the partition count of a local topic, 0 if there is none.
 func (s *State) partitionsOf(name string) uint16 {
 	if t := s.topicsByName[name]; t != nil {
 		return t.Partitions
@@ -183,8 +184,8 @@ func (s *State) applyRouteChanged(epoch uint32, m *RouteChanged) error {
 	return err
 }
 
-// checkPlainTopic returns an error if name is a spread topic. Only a RouteChanged may create or delete the placement of
-// a spread topic.
+// checkNotSpreadTopic returns an error if name is a spread topic. Only a RouteChanged may create or delete the
+// placement of a spread topic.
 func (s *State) checkPlainTopic(name string) error {
 	if s.routes.table.Find(name) != nil {
 		return invalidMutation("topic %q is a spread topic", name)

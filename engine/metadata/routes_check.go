@@ -12,7 +12,7 @@ const (
 	MaxRoutes = 4096
 	// MaxRouteBytes bounds the encoded size of all routes together.
 	MaxRouteBytes = 32 << 20
-	// maxRetiredRoutes is how many ids of deleted routes are remembered.
+	// maxDeletedRouteIDs is how many ids of deleted routes are remembered.
 	maxRetiredRoutes = 1024
 )
 
@@ -32,7 +32,7 @@ func (s *State) PlanRoute(r *protocol.TopicRoute, cluster [16]byte) (*Route, err
 		err = next.refusalError(protocol.CodeRouteConflict, "this replica group has a plain topic of that name; delete it or use another name")
 	case stored == nil:
 	case stored.Equal(r) && s.routes.owner.Copied(cluster):
-		return stored, nil // storing it again records the new owner
+		return stored, nil // the route is unchanged, but storing it again records the new cluster id
 	case stored.Equal(r):
 		return nil, nil
 	default:
@@ -49,7 +49,7 @@ func (s *State) PlanRoute(r *protocol.TopicRoute, cluster [16]byte) (*Route, err
 	return next, nil
 }
 
-// checkSuccessor checks that next may replace r. next.Local must be the index of the placement that has this replica
+// checkReplacement checks that next may replace r. next.Local must be the index of the placement that has this replica
 // group's cluster id, or NoShare.
 func (r *Route) checkSuccessor(next *Route) error {
 	switch {

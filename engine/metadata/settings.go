@@ -87,8 +87,8 @@ var topicSettingKeys = []string{
 // wraps protocol.CodeInvalidTopic.
 func ParseTopicSettings(b []byte) (TopicSettings, error) { return parseRequestedSettings(b, "") }
 
-// parseRequestedSettings is ParseTopicSettings for a topic that already has Kafka configs. Values that are unchanged
-// from current are not validated again.
+// parseRequestedSettings is like ParseTopicSettings, for a topic that already has the Kafka configs in current. It does
+// not validate a config again if the request leaves its value unchanged.
 func parseRequestedSettings(b []byte, current KafkaConfigs) (TopicSettings, error) {
 	s, err := parseTopicSettings(b, func(j *topicSettingsJSON) error { return j.normalizeRequested(current) })
 	if _, tooLong := s.storedForm(); tooLong != nil {
@@ -129,7 +129,9 @@ func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (Topic
 	return s, nil
 }
 
-// Inherit is GroupSettings.Inherit for a topic.
+// Inherit returns s with some settings copied from current, the topic's existing settings. named holds the settings
+// that the request sets. Inherit copies the index, import, compaction, key size and Kafka settings that are not in
+// named. GroupSettings.Inherit explains why.
 func (s TopicSettings) Inherit(current TopicSettings, named Patch) TopicSettings {
 	if named["index"] == nil {
 		s.Index = current.Index
@@ -189,8 +191,8 @@ func (s TopicSettings) AppendJSON(dst []byte) []byte {
 	return append(dst, b...)
 }
 
-// parseObject decodes one JSON object into v, and refuses keys that are not in known. Unlike encoding/json, it compares
-// them case-sensitively.
+// parseStrictJSONObject decodes one JSON object into v, and refuses keys that are not in known. Unlike encoding/json,
+// it compares them case-sensitively.
 func parseObject(b []byte, v any, known ...string) error {
 	var raw map[string]json.RawMessage
 	dec := json.NewDecoder(bytes.NewReader(b))

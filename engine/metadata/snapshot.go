@@ -21,7 +21,7 @@ import (
 //	version 4: version 3 with routes before the trimmed list: a u32 count of (local share u8, route str), sorted by topic; then the
 //	           ids of deleted routes, a u32 count of u64; then the routes' owner, 16 bytes
 //	version 5: version 4 with stamps after the routes: a u32 count of the fields of DefinitionStamped, sorted by topic name
-//	version 6: see grownSnapshotVersion
+//	version 6: see addedPartitionsSnapshotVersion
 //	version 7: see kafkaHomeSnapshotVersion
 //
 // The lowest version that can hold the state is written, so that older brokers can read it. Topics, groups and members
@@ -86,7 +86,7 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 	return append(dst, trimmed...)
 }
 
-// encodeTrimmed encodes the first sequence of each trimmed partition. The result is empty if there is none.
+// encodeTrimmedPartitions encodes the first sequence of each trimmed partition. The result is empty if there is none.
 func (s *State) encodeTrimmed() (b []byte) {
 	n := uint32(0)
 	for _, t := range s.Topics() {
@@ -108,7 +108,7 @@ func (s *State) encodeTrimmed() (b []byte) {
 	return b
 }
 
-// readTrimmed is the reverse of encodeTrimmed.
+// readTrimmedPartitions is the reverse of encodeTrimmedPartitions.
 func (s *State) readTrimmed(r *fieldReader) {
 	n, last := r.readCount(trimmedEntryLen), -1
 	if !r.Bad && n == 0 {

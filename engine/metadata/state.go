@@ -31,8 +31,8 @@ type Topic struct {
 	// Added is how many of the partitions were added after the topic was created.
 	Added uint16
 
-	// lastRedefinedMutationID is the result of LastRedefined. cachedDigest is the result of State.Digest, or "" if that
-	// has to be computed again.
+	// lastDefinitionChangeID is the id of the mutation that last changed a placement's definition; see LastRedefined.
+	// cachedDefinitionDigest is the result of State.Digest, or "" if that has to be computed again.
 	lastRedefinedMutationID uint64
 	cachedDigest            string
 
@@ -42,8 +42,8 @@ type Topic struct {
 	deleted        bool
 }
 
-// First returns the sequence at which a partition begins, or 1 if it was never trimmed. That message may not have been
-// published yet.
+// First returns the lowest sequence of a partition that has not been removed, which is 1 if the partition was never
+// trimmed. The message with that sequence may not have been published yet.
 func (t *Topic) First(partition uint16) uint64 {
 	if int(partition) < len(t.firstSequences) {
 		return max(t.firstSequences[partition], 1)
@@ -64,7 +64,8 @@ type Group struct {
 	CreatedEpoch uint32
 	Name         string
 	Settings     GroupSettings
-	// DefinedID is the group's id in the definition of a spread topic, or 0.
+	// DefinedID identifies the group in a spread topic's definition, and is the same in all placements. It is 0 if the
+	// group is in no definition.
 	DefinedID uint64
 	// Added is how many partitions the topic has gained since the group was created. The start policy, Policy, does not
 	// apply to those partitions.
@@ -72,7 +73,8 @@ type Group struct {
 
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
-	// LastOwnership is the highest ownership epoch given so far, LastMember the highest member id.
+	// LastOwnership is the highest ownership epoch issued so far, and LastMember is the highest member id issued so
+	// far.
 	LastOwnership uint64
 	LastMember    uint64
 	// Members is sorted by id.
@@ -120,7 +122,7 @@ type State struct {
 	lastMutationID      uint64
 	leaderEpoch         uint32
 	leader              uint16
-	finalizedLevel      uint16   // 0 until a feature level is finalized
+	finalizedLevel      uint16   // the feature level; 0 until it is first raised
 	writesFenced        bool     // see WriteFence
 	originClusterID     [16]byte // see Origin
 	highestTopicID      uint16
@@ -200,9 +202,9 @@ func (s *State) Limited() int { return s.trimmableTopicCount }
 // Groups returns the live groups in the order of their ids.
 func (s *State) Groups() []*Group { return s.sortedGroups.all() }
 
-// Apply applies m, whose record has the sequence id and the leader epoch epoch. On an error the state is unchanged. The
-// error wraps protocol.CodeMutationFenced, ErrGap or ErrInvalid. If the record is committed, any of these means that
-// the log cannot be trusted.
+// Apply applies the mutation m. id is the sequence of the log record that carries m, and epoch is that record's leader
+// epoch. On an error the state is unchanged. The error wraps protocol.CodeMutationFenced, ErrGap or ErrInvalid. If the
+// record is committed, any of these means that the log cannot be trusted.
 func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 	switch {
 	case id <= s.lastMutationID:

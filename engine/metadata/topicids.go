@@ -8,8 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
-// From feature level 2 on, topic ids are reused. An id is live while its topic exists, and is then deleted. A
-// TopicIDsReleased mutation releases it with a new incarnation, after which a new topic can make it live again.
+// From feature level 2 on, topic ids are reused. An id goes through three stages. It is "live" while its topic exists.
+// After the topic's deletion, it awaits release. A TopicIDsReleased mutation then "releases" it, which gives it a new
+// incarnation and lets a new topic use it.
 
 // deletedTopicIDs tracks the ids of deleted topics.
 type deletedTopicIDs struct {
@@ -46,23 +47,26 @@ func (s *State) reusesTopicIDs() bool {
 // Incarnations returns the current incarnation of every id.
 func (s *State) Incarnations() incarnation.Table { return s.deletedIDs.incarnations }
 
-// SpareTopicIDs counts the ids of deleted topics: those that await release, and those that are released.
+// SpareTopicIDs counts the ids of deleted topics. released is the number that new topics may use. deleted is the number
+// that still wait for a TopicIDsReleased mutation.
 func (s *State) SpareTopicIDs() (deleted, released int) {
 	return len(s.deletedIDs.awaitingRelease), len(s.deletedIDs.released)
 }
 
-// IncarnationDeleted reports whether the topic with this id and incarnation is known to be deleted. It returns false
-// for the current incarnation of a released id, although that has no topic yet. On a follower, the records of the new
-// topic can arrive before the mutation that creates it.
+// IncarnationDeleted reports whether the topic with this id and incarnation is known to be deleted. If the id is
+// available for reuse and inc is its new incarnation, the result is false although no such topic exists yet. The reason
+// is that on a follower, the records of the new topic can arrive before the mutation that creates it.
 func (s *State) IncarnationDeleted(id uint16, inc uint64) bool {
 	current := s.deletedIDs.incarnations.Of(id)
 	return inc < current || (inc == current && s.TopicDeleted(id) && !s.deletedIDs.isReleased[id])
 }
 
-// sameNameReuseThreshold is how many deleted topics must share a name before that name may get one of their ids back.
+// sameNameReuseThreshold is how many reusable ids must have belonged to topics of one name before a new topic of that
+// name may get one of them; see ReusableTopicID.
 const sameNameReuseThreshold = 1024
 
-// ReusableTopicID returns the oldest released id that usable accepts, or 0.
+// ReusableTopicID returns the id of a deleted topic for a new topic with the given name, or 0 if there is none. It
+// picks the oldest id that TopicIDsReleased has made available and for which usable returns true.
 //
 // Clients detect a recreated topic by its new id, so a topic does not get an id whose last topic had the same name.
 // There is one exception: if no other id is usable and at least sameNameReuseThreshold released ids had that name, the
@@ -108,7 +112,7 @@ func (t *deletedTopicIDs) releaseOldest(mutation uint64, count int) error {
 	return nil
 }
 
-// markReused removes an id from the released ones, if it is among them.
+// markReused removes id from the ids that are available for reuse, if it is among them.
 func (t *deletedTopicIDs) markReused(id uint16) {
 	if !t.isReleased[id] {
 		return
