@@ -29,8 +29,8 @@ func (b *AckBatch) Ack(messages ...*Message) {
 	}
 }
 
-// ackPartition acknowledges messages of one partition. It sends them as ranges, except that the last message gets a
-// plain ACK. The broker may delay the commit of ranges, but never that of a plain ACK.
+// ackPartition acknowledges messages of one partition. All but the last go into ACK_RANGES frames, whose commit the
+// broker may delay. The last message gets an ACK frame of its own, which the broker commits without that delay.
 func (b *AckBatch) ackPartition(part *assignedPartition, messages []*Message) {
 	mb := part.member
 	if mb == nil {

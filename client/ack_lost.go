@@ -14,7 +14,7 @@ const maxLostAcks = maxCreditCount
 // were made after it broke, and the broker has not confirmed them since.
 type lostAcks map[lostAck]struct{}
 
-// add records that the ACKs of count messages from m on may not be committed.
+// add records that the ACKs of count consecutive messages, beginning with m, may not be committed.
 func (l lostAcks) add(m *Message, count int) {
 	for name := range l {
 		if len(l)+count <= maxLostAcks {
@@ -35,7 +35,7 @@ func (l lostAcks) addIfDisconnected(m *Message) {
 	}
 }
 
-// countAbsent returns how many of the count messages starting at m are not in l.
+// countNotLost returns how many of the count messages starting at m are not in l.
 func (l lostAcks) countAbsent(m *Message, count int) (n int) {
 	for i := range count {
 		if _, lost := l[lostAck{m.part.id, m.Sequence + uint64(i)}]; !lost {

@@ -12,14 +12,14 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxMergedAcks is the most messages that merging puts in one ackRequest.
+// maxMergedAcks limits how many consecutive messages bufferAck combines into one ackRequest.
 const maxMergedAcks = 1024
 
 // ackRequest is an ACK or NACK that has no final response yet.
 type ackRequest struct {
 	msg *Message // nil for the request of probeQuorum
-	// The sequence whose lease is renewed, or 0. It is stored because the Sequence of a run may advance before the
-	// response arrives.
+	// renewalSeq is the sequence whose lease is renewed, or 0. msg.Sequence cannot serve, because msg may stand for
+	// several messages, and its Sequence rises when the first of them are split off.
 	renewalSeq      uint64
 	mergedCount     uint16 // how many following messages this request also acknowledges
 	op              protocol.Op
@@ -27,7 +27,7 @@ type ackRequest struct {
 	flags           uint16
 	requestsInFrame uint16          // how many requests share its ACK_RANGES frame; 0 for a plain ACK or NACK
 	isRelease       bool            // a NACK that uses up no attempt
-	wasRefused      bool            // it was refused temporarily; counted in ackStream.retryingCount
+	wasRefused      bool            // it was refused temporarily; counted in ackStream.retryingMessageCount
 	lastRefusal     *protocol.Error // the latest temporary refusal
 	heldTicks       uint64          // ticks from the lease's last renewal until this request
 	waiter          chan error
@@ -36,7 +36,7 @@ type ackRequest struct {
 
 func (a *ackRequest) sequence() uint64 { return cmp.Or(a.renewalSeq, a.msg.Sequence) }
 
-// count returns how many deliveries a ends.
+// deliveryCount returns how many deliveries a ends.
 func (a *ackRequest) count() int { return a.msg.count() + int(a.mergedCount) }
 
 // isContinuedBy reports whether m directly follows a's last message, both in sequence and in delivery id.
@@ -98,8 +98,8 @@ func (s *ackStream) send(a ackRequest) {
 	s.inflight.Push(a)
 }
 
-// bufferAck buffers the ACK of count messages, beginning with m, until the next flush. held is the number of ticks
-// since their lease was renewed. If merge is set, it extends the partition's last buffered request where possible.
+// bufferAck buffers the ACK of count messages, beginning with m, until sendBuffered is called. The argument held is the
+// age of their lease in ticks. If merge is set, the partition's last buffered request is extended where possible.
 func (s *ackStream) bufferAck(m *Message, count int, held uint64, merge bool) {
 	acks := m.part.bufferedAcks
 	if len(acks) == 0 {
@@ -140,7 +140,8 @@ func (s *ackStream) writeFrame(a *ackRequest) {
 	s.out.Commit(c)
 }
 
-// flush sends the buffered ACKs. It is called before any other request is sent, so that no request overtakes them.
+// sendBuffered sends the buffered ACKs. It is called before any other request is sent, so that no request overtakes
+// them.
 func (s *ackStream) flush() {
 	for _, part := range s.partitionsWithAcks {
 		slices.SortFunc(part.bufferedAcks, func(a, b ackRequest) int { return cmp.Compare(a.msg.deliveryID, b.msg.deliveryID) })
@@ -257,7 +258,7 @@ func (s *ackStream) hasPending() bool {
 	return s.inflight.Len()+len(s.partitionsWithAcks)+len(s.retryQueue) > 0
 }
 
-// disconnect fails all pending requests with ErrConnectionLost, and records their ACKs as lost.
+// failPendingRequests fails all pending requests with ErrConnectionLost, and records their ACKs as lost.
 func (s *ackStream) disconnect() {
 	for s.flush(); s.inflight.Len() > 0; {
 		s.retryQueue = append(s.retryQueue, s.inflight.Take())

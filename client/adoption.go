@@ -10,12 +10,12 @@ import (
 	"github.com/mortarmq/mortarmq/client/internal/link"
 )
 
-// An adoption turns a plain topic into the first share of a spread topic. The share keeps the topic's id, partitions
-// and deduplication state. From then on, the broker refuses requests for the topic on connections that do not follow
-// routes. A session treats that refusal like a lost connection. It continues on the first share's client, and resends
-// everything that it had in flight.
+// An adoption turns a plain topic into a spread topic. The existing partitions become its first share, which is the
+// part that one replica group holds. The share keeps the topic's id, partitions and deduplication state. From then on,
+// the broker refuses requests for the topic on connections that do not follow routes. A session treats that refusal
+// like a lost connection. It continues on the first share's client, and resends everything that it had in flight.
 
-// adoption has the route and the client with which a session continues after its topic was adopted.
+// adoption has the route and the client with which a session continues after its plain topic has become a spread topic.
 type adoption struct {
 	route       *Route
 	shareClient *Client // the client of the first share
@@ -26,9 +26,9 @@ func (c *Client) isAdoptionError(err error) bool {
 	return !c.cfg.LocalShares && errors.Is(err, ErrSpreadTopic)
 }
 
-// findAdoption checks whether cause, the error of a session on t, means that the topic was adopted, and returns the
-// adoption if so. If cause means something else, it returns cause. If the session cannot follow the adoption, it
-// returns the reason.
+// findAdoption checks whether the plain topic t has become a spread topic, and returns the adoption if so. cause is the
+// error that ended the session's connection, and is returned unchanged if it means something else. Any other error says
+// why the session cannot continue on the spread topic.
 func (c *Client) findAdoption(ctx context.Context, t Topic, b topicBinding, cause error) (*adoption, error) {
 	if !c.isAdoptionError(cause) {
 		return nil, cause
@@ -36,7 +36,7 @@ func (c *Client) findAdoption(ctx context.Context, t Topic, b topicBinding, caus
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.DialTimeout)
 	defer cancel()
 	a, err := c.lookUpAdoption(ctx, t, b)
-	// Only the end of the caller's own context may match a context error.
+	// Drop the error's type, so that the application does not mistake this internal timeout for its own deadline.
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = errors.New(err.Error())
 	}
@@ -119,7 +119,8 @@ func (s *txSession) Relocate(ctx context.Context, cause error) (*link.Link, erro
 	return a.shareClient.link, nil
 }
 
-// adoptableSet is a sessionSet that is a soleSession until its topic is adopted, and shareSessions afterward.
+// adoptableSet is the sessionSet of a plain topic that may become a spread topic while it is in use. It uses
+// plainSession until then, and spreadSessions afterward.
 type adoptableSet[T any] struct {
 	plain  soleSession[T]
 	shares atomic.Pointer[shareSessions[T]]
@@ -128,8 +129,8 @@ type adoptableSet[T any] struct {
 	stopped bool
 }
 
-// adopt switches the set to shares. It makes the existing session that of the first share, and starts shares. If more
-// is set, the other shares are opened too; see shareSessions.start.
+// adopt switches the set to the sessions of a spread topic. The existing session becomes the session of the first
+// share. If the argument more is true, the other shares are opened too; see shareSessions.start.
 func (s *adoptableSet[T]) adopt(shares *shareSessions[T], more bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

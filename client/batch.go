@@ -10,7 +10,7 @@ import (
 
 // BatchHandler processes a batch of messages. Returning nil acknowledges all of them, except those on which the handler
 // has called Fail. After an error or a panic, all of them are retried in batches of at most half the size, and alone on
-// their last attempt. That keeps one bad message from taking the others to the dead-letter topic. For the same reason,
+// their last attempt. That way, one bad message does not cause the others to be dead-lettered. For the same reason,
 // returning ErrReject dead-letters only a batch of one message; for a larger batch it is an ordinary error.
 //
 // ctx ends under the same conditions as for a Handler. If the handler returns ctx.Err(), or any error after a

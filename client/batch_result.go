@@ -52,15 +52,16 @@ func firstPosition(part *producerPartition) recordPosition {
 
 func (p recordPosition) partition() int { return int(p >> positionIndexBits) }
 
-// resultRun is the outcome of consecutive records that were sent in one frame. It covers the positions from first up to
-// the start of the next resultRun.
+// resultRange is the outcome of consecutive records that were sent in one frame. It covers the positions from first up
+// to the start of the next resultRange.
 type resultRun struct {
 	first  recordPosition
 	result Result
 	err    error
 }
 
-// resultRuns holds a batch's results. They are sorted on the first search, because most callers need only the error.
+// resultRangeList holds a batch's results. They are sorted on the first search, because most callers need only the
+// error.
 type resultRuns struct {
 	list     []resultRun
 	sortOnce sync.Once
@@ -71,7 +72,7 @@ func (r *resultRuns) find(at recordPosition) *resultRun {
 	return &r.list[sort.Search(len(r.list), func(i int) bool { return r.list[i].first > at })-1]
 }
 
-// batchCall collects the results of one SendBatch. The Producer's lock guards it until the last result has arrived.
+// sendBatchCall collects the results of one SendBatch. The Producer's lock guards it until the last result has arrived.
 type batchCall struct {
 	result           BatchResult
 	remainingRecords int // records without a result

@@ -22,8 +22,8 @@ const (
 
 // retrySizer decides how many retried messages may share a batch. Most retries follow a crash or an outage and then
 // succeed, so they are still batched. A batch whose handler failed is split, and a message's last attempt runs alone,
-// so that a bad message takes no other to the dead-letter topic. The workers of one RunBatch share a retrySizer. Its
-// lock may be taken while a member's lock is held.
+// so that a bad message causes no other to be dead-lettered. The workers of one RunBatch share a retrySizer. Its lock
+// may be taken while a member's lock is held.
 type retrySizer struct {
 	mu sync.Mutex
 	// failedBatchSize maps each message that failed in this RunBatch to the number of messages that failed in the same
@@ -68,9 +68,9 @@ func (s *retrySizer) forgetFailures(batch []*Message) {
 	}
 }
 
-// maxSizeForPair returns the size of the largest batch that may contain both messages, or 0 if they must not share one.
-// Messages with different attempt numbers share a batch only if neither has a reduced size limit. That is the case
-// after a single crash, whose retries arrive scattered among new messages.
+// maxBatchSizeForPair returns the size of the largest batch that may contain both messages, or 0 if they must not share
+// one. Messages with different attempt numbers may share a batch only if maxBatchSize restricts neither of them. That
+// lets the retries after a single crash be batched with the new messages among which they arrive.
 func (s *retrySizer) maxSizeForPair(ctx context.Context, a, b *Message) int {
 	most := min(s.maxBatchSize(ctx, a), s.maxBatchSize(ctx, b))
 	if a.Attempt != b.Attempt && most < maxHandlerBatchCount {
@@ -79,8 +79,8 @@ func (s *retrySizer) maxSizeForPair(ctx context.Context, a, b *Message) int {
 	return most
 }
 
-// maxBatchSize returns the size of the largest batch that a message may be in. For a retry it is 1 while the group's
-// attempt limit is being read, and with a broker that does not report it.
+// maxBatchSize returns the size of the largest batch that a message may be in. For a retried message the result is 1 as
+// long as the group's attempt limit is unknown.
 func (s *retrySizer) maxBatchSize(ctx context.Context, m *Message) int {
 	if m.Attempt <= 1 {
 		return maxHandlerBatchCount

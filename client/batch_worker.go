@@ -53,7 +53,7 @@ type batchWorker struct {
 
 	// The current batch. The slices are reused.
 	member      *member
-	claimed     []*Message // single messages and runs; see member_runs.go
+	claimed     []*Message // each is one message, or stands for a whole stored batch
 	messages    []BatchMessage
 	ackResults  chan error // receives the responses to ACKs; nil unless the handler called Acked
 	awaitedAcks int        // how many responses ackResults will receive
@@ -67,7 +67,7 @@ func (w *batchWorker) claimBatch(l *lane) *lane {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	l.inInbox = false
-	if l.part.pendingCallbacks > 0 || mb.sub.closing { // a lane is offered again when the callbacks have returned
+	if l.part.pendingCallbacks > 0 || mb.sub.closing { // offered again after OnAssign or OnRevoke
 		return nil
 	}
 	most := maxHandlerBatchCount
@@ -98,7 +98,8 @@ func (w *batchWorker) claimBatch(l *lane) *lane {
 	if w.claimed[0].Attempt > 1 {
 		w.retrySizer.forgetFailures(w.claimed)
 		if d := &mb.dispatcher; d.inbox.mayWidenWindow && !d.shared && d.laneCount == 1 {
-			// A partition's new owner may begin with retries, and prepareForRuns does not widen the window for those.
+			// Widen the credit window here too. A partition's new owner may get only retries at first, and
+			// prepareRunDelivery does not widen the window for retries.
 			mb.credit.widenWindow()
 		}
 	}
@@ -108,7 +109,8 @@ func (w *batchWorker) claimBatch(l *lane) *lane {
 	return l
 }
 
-// handleBatch runs the handler on the claimed messages, finishes them and gives the lane back.
+// handleBatch runs the handler on the claimed messages, acknowledges or fails them, and lets other workers take
+// messages from l again.
 func (w *batchWorker) handleBatch(l *lane) {
 	mb := w.member
 	scope, outcome := mb.handlerContext(w.handlerCtx, l.part), new(batchOutcome)
@@ -142,7 +144,8 @@ func (w *batchWorker) handleBatch(l *lane) {
 	clear(w.messages) // an idle worker keeps no buffers alive
 }
 
-// decodeClaimed fills w.messages from w.claimed. If a run cannot be decoded, it is left out and its delivery is ended.
+// decodeClaimed fills w.messages from w.claimed. If a stored batch cannot be decoded, it is left out and its delivery
+// is ended.
 func (w *batchWorker) decodeClaimed(outcome *batchOutcome) {
 	count := 0
 	for _, m := range w.claimed {
@@ -202,8 +205,8 @@ func (w *batchWorker) ackAll() {
 
 // ack acknowledges the batch's messages that succeeded. It needs the member's lock.
 //
-// A request with a waiter would get a frame of its own. To send ranges instead, ack buffers the requests without a
-// waiter, flushes them, and then attaches the waiter to the requests in flight.
+// If the handler waits for the ACKs (Batch.Acked), each would normally get a frame of its own. To send them as ranges
+// instead, ack sends the requests without a response channel, and attaches the channel to them afterward.
 func (w *batchWorker) ack(list []*Message) {
 	mb, waiter := w.member, w.ackResults
 	together := waiter != nil && len(list) > 1 && mb.acks.supportsRanges
@@ -293,7 +296,7 @@ func reportAcks(responses <-chan error, n int, err error, to []chan error) {
 // poisonByte fills borrowed memory after its handler has returned, in race builds.
 const poisonByte = 0xDB
 
-// poisonContent overwrites the keys and values of a finished message or run, in race builds.
+// poisonContent overwrites the keys and values of a finished message or stored batch, in race builds.
 func poisonContent(m *Message) {
 	if !poisonBorrowedMemory {
 		return

@@ -27,7 +27,8 @@ type CancelTarget struct {
 	// ID without a position finds a message that was sent with PublishOnce, as long as the broker remembers its id.
 	// Together with a position, ID must match the id of the message at that position, however it was published.
 	ID string
-	// Key and Murmur2 must be what the message was published with, unless its partition is given.
+	// Key and Murmur2 determine the message's partition, so they must be what it was published with. They are ignored
+	// if Sequence or InPartition is set.
 	Key     []byte
 	Murmur2 bool
 	// Partition and Sequence are the message's position, unless Sequence is 0.
@@ -48,8 +49,8 @@ type CancelResult struct {
 // Cancelling a message twice succeeds. The message is not erased: a Reader, Find and Kafka consumers outside share
 // groups still get it.
 //
-// The error is ErrUnknownMessage, ErrMessageInFlight if any group's consumer has the message, or ErrMessageFinished.
-// It needs feature level 6, and the publish grant if m has an ID, or else the admin grant.
+// The error is ErrUnknownMessage, ErrMessageInFlight if any group's consumer has the message, or ErrMessageFinished. It
+// needs feature level 6. If m has an ID, it needs the publish grant; otherwise it needs the admin grant.
 func (c *Client) Cancel(ctx context.Context, topic string, m CancelTarget) (CancelResult, error) {
 	result, err := m.cancel(ctx, c, topic)
 	if isStaleTopicError(err) {

@@ -14,7 +14,7 @@ type Client struct {
 	link    *link.Link      // the link to the replica group that the Client dialed
 	cfg     *link.Config    // the link's configuration
 	ctx     context.Context // the link's context; ends with Close
-	options config          // the options as given, without the defaults that depend on the number of nodes
+	options config          // the options as given to Dial, before the link adds its own defaults
 
 	routes        routeCache
 	replicaGroups replicaGroups

@@ -8,9 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// compressor compresses full drafts on up to GOMAXPROCS goroutines, which exist only while there is work. A draft that
-// is not yet full is compressed by the connection's writer when that sends it. The Producer's lock guards the
-// compressor.
+// compressor compresses full drafts, which are batches that have not been sent yet. It runs on up to GOMAXPROCS
+// goroutines, which exist only while there is work. A draft that is not yet full is compressed by the connection's
+// writer when that sends it. The Producer's lock guards the compressor.
 type compressor struct {
 	mu         *sync.Mutex
 	codec      batch.Codec
@@ -24,7 +24,7 @@ type compressionJob struct {
 	draft *draftBatch
 }
 
-// queueDraft queues d for background compression, unless compression is off or d is already sealed.
+// queueDraft queues d for background compression, unless compression is off or d is already closed to further messages.
 func (c *compressor) queueDraft(part *producerPartition, d *draftBatch) {
 	if c.codec == batch.None || d.sealed {
 		return
@@ -48,7 +48,8 @@ func (c *compressor) runWorker() {
 	c.workers--
 }
 
-// compress seals and compresses d. The caller holds the lock, which compress releases during the compression.
+// compress closes d to further messages and compresses it. The caller holds the lock, which compress releases during
+// the compression.
 func (c *compressor) compress(d *draftBatch) {
 	d.sealed, d.compressing = true, true
 	c.mu.Unlock()

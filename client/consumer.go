@@ -20,7 +20,7 @@ import (
 // On a spread topic the Consumer joins the consumer group in every replica group, with a connection and a credit window
 // for each, and partition numbers are global. The handlers take messages from the replica groups in turn. A replica
 // group that is down does not delay the others, and the Consumer joins it when it is back (see Unreachable). The
-// Consumer also joins the shares that are added later.
+// Consumer also joins in the replica groups that are added to the topic later.
 type Consumer struct {
 	opts        ConsumerOptions
 	members     sessionSet[member]
@@ -135,10 +135,10 @@ func (k *Consumer) Stats() ConsumerStats {
 	return sum
 }
 
-// Limit lowers the number of unfinished messages that the consumer may have in a shared group below
-// ConsumerOptions.SharedCreditCount, until the next call. Limit(0) drains a worker: running handlers continue and their
-// leases are renewed, while new messages go to other members. A message that is already in transit may still arrive;
-// see Message.Release. In other groups Limit has no effect.
+// Limit sets the most unfinished messages that the consumer may have in a shared group, until the next call. It cannot
+// raise that number above ConsumerOptions.SharedCreditCount. Limit(0) drains a worker: running handlers continue and
+// their leases are renewed, while new messages go to other members. A message that is already in transit may still
+// arrive; see Message.Release. In other groups Limit has no effect.
 func (k *Consumer) Limit(n int) { k.slots.update(nil, func() { k.slots.limit = max(n, 0) }) }
 
 // Close stops delivering messages, waits for the handlers of Run, sends the last ACKs and leaves the group. The
@@ -164,8 +164,8 @@ func (k *Consumer) Close(ctx context.Context) error {
 	running := k.inbox.awaitWorkers(ctx)
 	if running != nil {
 		for _, mb := range members {
-			// This must happen on all members first, because the first member that stops waiting cancels the handlers
-			// of all.
+			// NACK on every member before any of them leaves. The first member that leaves cancels the handlers of all
+			// members.
 			mb.nackRunningMessages()
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"sync"
 )
 
-// claimBatchSize is how many messages of a lane a worker takes at once.
+// claimBatchSize is how many queued messages a worker takes at once.
 const claimBatchSize = 32
 
 // Handler processes a message. Returning nil acknowledges it. An error or a panic has it redelivered later, and
@@ -33,8 +33,8 @@ func (k *Consumer) Run(ctx context.Context, h Handler) error {
 	return k.runWorkers(ctx, func(working context.Context) { k.runWorker(ctx, working, h) })
 }
 
-// runWorkers calls work on ConsumerOptions.Concurrency goroutines, and waits for them to return. work must derive the
-// contexts of its handlers from its argument, working.
+// runWorkers calls work on ConsumerOptions.Concurrency goroutines, and waits for them to return. The context that is
+// passed to work must be the parent of its handlers' contexts.
 func (k *Consumer) runWorkers(ctx context.Context, work func(working context.Context)) error {
 	defer wakeOnCancel(ctx, &k.inbox.changed)()
 	working, cancel := context.WithCancel(ctx)
@@ -56,7 +56,8 @@ func (k *Consumer) runWorkers(ctx context.Context, work func(working context.Con
 	return k.Err()
 }
 
-// runWorker is one worker of Run. It ends with ctx; the contexts of handlers derive from working.
+// runWorker is one worker of Run. It returns when ctx ends. The argument working is the parent of the handlers'
+// contexts.
 func (k *Consumer) runWorker(ctx, working context.Context, h Handler) {
 	var batch [claimBatchSize]*Message
 	for {
@@ -69,7 +70,8 @@ func (k *Consumer) runWorker(ctx, working context.Context, h Handler) {
 	}
 }
 
-// handleClaimed runs the handler on messages that were taken from a lane, and gives the lane back.
+// handleClaimed runs the handler on messages that were taken from the queue l, and then lets other workers take
+// messages from l again.
 func (k *Consumer) handleClaimed(ctx, working context.Context, h Handler, l *lane, batch []*Message) {
 	part, mb := l.part, l.part.member
 	scope := mb.handlerContext(working, part)
@@ -151,7 +153,8 @@ func (k *Consumer) feedChannel() {
 		mb, i, stopped := l.part.member, 0, false
 		for ; i < n && !stopped && !l.part.revoking.Load(); i++ {
 			if mb.dispatcher.shared {
-				// Wait first, because a message can no longer be released to the group once it is in the channel.
+				// Wait until the application can take the message. Once it is in the channel, it can no longer be given
+				// back to the consumer group.
 				k.slots.awaitFreeSlot(batch[i], in.stopped)
 			}
 			turn := in.sentCount.Load() + 1

@@ -14,10 +14,10 @@ const (
 	reservationTimeout = 50 * time.Millisecond
 )
 
-// messageSlots counts how many messages of a shared group the application can take, which determines the credit window.
-// A slot is the capacity for one unfinished message. All members of a Consumer share the slots. Each member offers all
-// free slots to its replica group as credit. If a message arrives after another member has filled them, the member
-// releases it to the group.
+// messageSlots counts how many messages of a work queue (a shared group) the application can take. That number
+// determines the credit window. A slot is the capacity for one unfinished message. All members of a Consumer share the
+// slots. Each member offers all free slots to its replica group as credit. If a message arrives after another member
+// has filled them, the member releases it to the group.
 //
 // The lock of messageSlots may be taken while a member's lock is held, but never the other way round.
 type messageSlots struct {
@@ -26,10 +26,10 @@ type messageSlots struct {
 	limit       int // see Consumer.Limit
 	minCapacity int // see clienthook.ReadAhead
 	closed      bool
-	// activeStreams counts the active calls of Run, RunBatch and Messages, each of which can use all slots.
+	// activeReceiveLoops counts the active calls of Run, RunBatch and Messages, each of which can use all slots.
 	// receiveDemand is how many messages the waiting calls of Receive can take.
 	activeStreams, receiveDemand int
-	hadStream                    bool // activeStreams has been above 0
+	hadStream                    bool // activeReceiveLoops has been above 0
 	// usedSlots counts the unfinished messages, plus the handlers that are still running although their delivery has
 	// ended. handedOutCount counts the unfinished messages that the application got through Messages or Receive.
 	usedSlots, handedOutCount int
@@ -58,8 +58,8 @@ func (s *messageSlots) capacity() int {
 	}
 }
 
-// update calls change with the lock held, and then makes the members adjust their credit windows. by is the slotShare
-// of the calling member, which is not notified, or nil.
+// updateAndNotify calls change with the lock held, and then makes the members adjust their credit windows. The argument
+// by is the calling member's account, or nil; that member is not notified.
 func (s *messageSlots) update(by *slotShare, change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -99,14 +99,16 @@ func (s *messageSlots) freeSlot() {
 	}
 }
 
+// addReceiveLoops records that a call of Run, RunBatch or Messages has begun (n is 1) or ended (n is -1).
 func (s *messageSlots) addStream(n int) {
 	s.update(nil, func() { s.activeStreams, s.hadStream = s.activeStreams+n, true })
 }
 
 func (s *messageSlots) setMinCapacity(n int) { s.update(nil, func() { s.minCapacity = n }) }
 
-// addDemand records that a Receive has begun or ended. asked is the change in the number of messages that calls are
-// waiting for, and handed is how many the call has returned. It notifies the members only if the capacity changes.
+// addDemand records that a Receive has begun or ended. The argument asked is the change in the number of messages that
+// calls are waiting for. The argument handed is how many messages the call has returned. It notifies the members only
+// if the capacity changes.
 func (s *messageSlots) addDemand(asked, handed int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -140,7 +142,8 @@ func (s *messageSlots) overCapacity() bool {
 	return s.usedSlots > s.capacity()
 }
 
-// awaitFreeSlot waits until the application has a slot for m, m has ended, or stop is closed.
+// awaitFreeSlot waits until the application can take one more message. It returns early if m's delivery has ended or
+// stop is closed.
 func (s *messageSlots) awaitFreeSlot(m *Message, stop <-chan struct{}) {
 	for m.Active() {
 		s.mu.Lock()
@@ -157,7 +160,7 @@ func (s *messageSlots) awaitFreeSlot(m *Message, stop <-chan struct{}) {
 	}
 }
 
-// slotShare is one member's part in the Consumer's messageSlots. The member's lock guards it.
+// slotAccount tracks how many of the Consumer's messageSlots one member uses. The member's lock guards it.
 type slotShare struct {
 	slots     *messageSlots
 	usedSlots int // the member's unfinished messages
@@ -188,8 +191,8 @@ func (t *slotShare) close() {
 	t.surplusTimer.Stop()
 }
 
-// creditWindow returns the credit window that fills the free slots, and whether the application has stopped taking
-// messages.
+// creditWindow returns how many unfinished messages the member may have: those that it has now, plus the free slots
+// that are not reserved for other members. It also reports whether the application has stopped taking messages.
 func (t *slotShare) creditWindow() (count int, stopped bool) {
 	s := t.slots
 	s.mu.Lock()
@@ -243,7 +246,8 @@ func (t *slotShare) handlerReturned(m *Message) {
 	}
 }
 
-// releaseSurplus gives back the newest messages that have no slot and have not been started.
+// releaseSurplus gives unstarted messages back to the consumer group, newest first, while the Consumer has more
+// messages than the application can take.
 func (mb *member) releaseSurplus() {
 	t, s := mb.slotShare, mb.slots
 	t.surplusTimerSet = false

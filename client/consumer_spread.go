@@ -20,7 +20,7 @@ type spreadConsumer struct {
 	members         *shareSessions[member]
 
 	consumerID    uint64     // lets every replica group sort the consumers in the same order
-	creatingGroup bool       // the group is new and starts at the latest messages; see createAtLatest
+	creatingGroup bool       // the group is new and starts at the latest messages; see createGroupAtLatest
 	callbackMu    sync.Mutex // serializes the members' calls of OnAssign and OnRevoke
 }
 
@@ -51,7 +51,7 @@ func (k *Consumer) openSpread(ctx context.Context, c *Client, route *Route, grou
 	return nil
 }
 
-// join opens the member for a share.
+// joinShare opens the member for a share.
 func (s *spreadConsumer) join(ctx context.Context, share *Client, slot *shareSlot[member]) (*member, error) {
 	opts := s.opts
 	t, route, err := share.lookUpForConsumer(ctx, s.members.route().Topic, &opts)
@@ -75,6 +75,8 @@ func (s *spreadConsumer) join(ctx context.Context, share *Client, slot *shareSlo
 	return mb, nil
 }
 
+// adaptCallbacksToShare makes OnAssign and OnRevoke get global partition numbers, and run one at a time across all
+// shares. The argument first is the global number of the share's partition 0.
 func (s *spreadConsumer) wrapCallbacks(opts *ConsumerOptions, first uint16) {
 	if assign := opts.OnAssign; assign != nil {
 		opts.OnAssign = func(partition uint16) {

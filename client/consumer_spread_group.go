@@ -19,12 +19,12 @@ func (s *spreadConsumer) groupDefinition(route *Route) definedPart {
 	return s.client.definedPart(route, protocol.DefinitionNewGroup, s.group)
 }
 
-// createAtLatest creates the consumer group if it is new and starts at the latest messages. That fixes a start position
-// in every share, so all shares must respond.
+// createGroupAtLatest creates the consumer group if it is new and starts at the latest messages. That fixes a start
+// position in every share, so all shares must respond.
 //
-// The shares that decide whether the group exists are joined last. That is the first share or, for a topic without a
-// definition, the founding shares. A client that finds the group in those can therefore conclude that any share without
-// the group was added after the group was created.
+// Other clients look for the group in the first share. If the topic has no definition, they look in the shares that the
+// topic was created with. The group is created in those shares last. So a client that finds the group there knows that
+// any share without it was added later.
 func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
 	if opts := &s.opts; opts.Start != protocol.StartLatest || opts.Broadcast || opts.ContinueWithoutLeader {
 		return nil
@@ -70,7 +70,8 @@ func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *
 	route := s.members.route()
 	added := slot.index >= foundingShareCount(route) || isDeadLetterTopic(route.Topic)
 	fromOldest = added && (slot.addedLater || !opts.Broadcast)
-	// The wait is bounded so that a later attempt can find the group if the controller has copied it here meanwhile.
+	// Limit the wait for the first share. The controller may copy the group to this share meanwhile, and the next
+	// attempt then finds it here.
 	limit := share.cfg.DialTimeout
 	if opts.ContinueWithoutLeader {
 		limit = min(limit, otherSharesTimeout)
@@ -95,10 +96,10 @@ func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *
 	return fromOldest, err
 }
 
-// inheritSettings handles a share that does not follow the topic's definition. If the share lacks the group, joining
-// would create it there, so inheritSettings copies the group's settings from the founding shares into opts. added says
-// that the share was added after the topic was created. Only then is it an error if no founding share responds, except
-// for a dead-letter topic.
+// inheritGroupSettings handles a share that does not follow the topic's definition. If the share lacks the group,
+// joining would create it there, so inheritGroupSettings copies the group's settings into opts. It reads them from the
+// founding shares, which are those that the topic was created with. It fails for lack of a response from them only if
+// this share was added later (the argument added) and the topic is not a dead-letter topic.
 func (s *spreadConsumer) inheritSettings(ctx context.Context, share *Client, slot *shareSlot[member],
 	opts *ConsumerOptions, added bool,
 ) (err error) {

@@ -17,8 +17,8 @@ const (
 	// deadLetterPollTicks is the number of ticks between attempts to open a dead-letter topic in a replica group that
 	// does not have it yet, or that denies access.
 	deadLetterPollTicks = 2
-	// ownGroupName is the name used for the Client's own replica group if no route names it. It is not a valid name for
-	// a replica group, so it cannot collide with a real one.
+	// ownReplicaGroupName is the name used for the Client's own replica group if no route names it. It is not a valid
+	// name for a replica group, so it cannot collide with a real one.
 	ownGroupName = "(local)"
 )
 
@@ -47,9 +47,9 @@ func isAuthOrAccessError(err error) bool {
 // share. A replica group without the dead-letter topic counts as empty. Adding a replica group can renumber these
 // partitions. The topic id and partition in a dead letter's envelope are local to its replica group; see ShareClient.
 //
-// If the consumer group reads a plain topic in the Client's own replica group, Consumers, Readers and Find log a
-// warning and go on without an unreachable replica group that is known to hold no share of its topics. That does not
-// apply to partitions that are asked for by number.
+// Consumers, Readers and Find can skip an unreachable replica group, with a warning in the log. They do so if the
+// consumer group reads a plain topic in the Client's own replica group, and the unreachable one is known to hold none
+// of the consumer group's topics. A partition that is asked for by number is never skipped.
 func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, error) {
 	if err := protocol.ValidateLookup([]byte(topic)); err != nil {
 		return nil, fmt.Errorf("look up: %w", err)
@@ -78,7 +78,8 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 	return shares, nil
 }
 
-// routeToRead is like runPlainOrGetRoute, but also builds a route for a dead-letter topic once there are spread topics.
+// runPlainOrGetReadRoute is like runPlainOrGetRoute, but also builds a route for a dead-letter topic once there are
+// spread topics.
 func (c *Client) routeToRead(ctx context.Context, topic string, plain func(context.Context) error) (*Route, error) {
 	if !isDeadLetterTopic(topic) {
 		return c.runPlainOrGetRoute(ctx, topic, plain)
@@ -98,8 +99,8 @@ func (c *Client) routeToRead(ctx context.Context, topic string, plain func(conte
 	return &Route{Topic: topic, ID: id.Sum64(), State: protocol.RouteActive, KeyPartitions: uint16(len(shares)), Shares: shares}, nil
 }
 
-// followShares is like followRoute, but also accepts the route that routeToRead builds for a dead-letter topic. For
-// such a route it polls for new replica groups.
+// watchForNewShares is like followRoute, but also accepts the route that runPlainOrGetReadRoute builds for a
+// dead-letter topic. For such a route it polls for new replica groups.
 func (c *Client) followShares(route *Route, changed func(*Route, error)) (stop func()) {
 	if !isDeadLetterTopic(route.Topic) {
 		return c.followRoute(route, changed)

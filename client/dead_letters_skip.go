@@ -11,9 +11,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// skippedShares returns the indexes of the shares of a dead-letter topic that the caller need not wait for. A share is
-// skipped if its replica group does not respond or denies access, and holds no share of any topic that the consumer
-// group reads. The result is empty for other topics.
+// skippableDeadLetterShares returns the indexes of the shares of a dead-letter topic that the caller need not wait for.
+// Such a share meets two conditions. Its replica group is unreachable or denies access, and it holds no part of any
+// topic that the consumer group reads. The result is empty for other topics.
 func (c *Client) skippedShares(ctx context.Context, route *Route) (skipped map[int]bool) {
 	home := route.ShareOf(c.ClusterID())
 	if !isDeadLetterTopic(route.Topic) || len(route.Shares) < 2 || home < 0 {
@@ -65,7 +65,8 @@ func (c *Client) deadLetterSources(ctx context.Context, topic string) (*stat.Let
 	return report.LetterSources, nil
 }
 
-// skipUnrelatedShares marks the slots of the shares that skippedShares returns. Call it before any share is opened.
+// skipUnrelatedShares marks the slots of the shares that skippableDeadLetterShares returns. Call it before any share is
+// opened.
 func (s *shareSessions[T]) skipUnrelatedShares(ctx context.Context) {
 	v := s.view.Load()
 	for i := range s.client.skippedShares(ctx, v.route) {

@@ -12,7 +12,7 @@ import (
 // These constants limit the batches that a Producer forms. A message that exceeds the size limit is sent alone.
 const (
 	maxDraftCount = 1024
-	// maxDraftLen lets a frame fit in one of the outbox's reusable chunks.
+	// maxDraftBytes lets a frame fit in one of the outbox's reusable chunks.
 	maxDraftLen           = link.ChunkSize - protocol.PubBatchHeaderLen - protocol.PubDueLen
 	maxCompressedDraftLen = 128 << 10 // before compression
 )
@@ -23,7 +23,7 @@ type resultTarget struct {
 	future    *Future
 	callback  func(Result, error)
 	batchCall *batchCall
-	tag       uint64 // Record.Tag or, if call is set, the recordPosition of the first record
+	tag       uint64 // Record.Tag or, if batchCall is set, the recordPosition of the first record
 	count     int32
 	size      int32 // what the messages count toward MaxBufferedBytes
 }
@@ -58,11 +58,11 @@ type draftBatch struct {
 	builder    batch.Builder
 	targets    *[]resultTarget
 	needsBatch bool
-	// extendedBy is the SendBatch that added the last message, if that has only a key and a value; see
-	// tryAppendToDraft.
+	// extendableBy is the SendBatch call whose next record tryAppendToDraft may append. It is nil unless the draft's
+	// last message came from that call and has only a key and a value.
 	extendedBy *batchCall
-	// A sealed draft takes no more messages. While compressing is set, a goroutine writes compressed without holding
-	// the lock.
+	// A sealed draft takes no more messages. While compressing is set, a goroutine fills the compressed field without
+	// holding the lock.
 	sealed, compressing bool
 	compressed          []byte
 }

@@ -57,7 +57,8 @@ type FindResult struct {
 	// covered them.
 	Indexed bool
 	Scanned uint64
-	// Stale reports that a node other than a leader with a majority responded, so the newest messages may be missing.
+	// Stale reports that the newest messages may be missing, because the node that responded was not the leader or had
+	// lost its majority.
 	Stale bool
 	// TimerStore reports that delayed messages may be missing, because retention has moved some to the timer store.
 	// Groups still get them.
@@ -171,7 +172,7 @@ func (f *finder) reachedLimit() bool {
 		(f.opts.MaxTime > 0 && !f.startedAt.IsZero() && time.Since(f.startedAt) >= f.opts.MaxTime)
 }
 
-// ceilMs returns the first Unix millisecond that is not before t, at least 1, or 0 for the zero time.
+// ceilUnixMs returns t in Unix milliseconds, rounded up and at least 1. For the zero time it returns 0.
 func ceilMs(t time.Time) uint64 {
 	if t.IsZero() {
 		return 0
@@ -179,7 +180,7 @@ func ceilMs(t time.Time) uint64 {
 	return uint64(max(t.Add(time.Millisecond-1).UnixMilli(), 1))
 }
 
-// runPlain searches a plain topic. It refuses a continuation token from a spread topic.
+// searchPlainTopic searches a plain topic. It refuses a continuation token from a spread topic.
 func (f *finder) runPlain(l *readConn) error {
 	if f.sharePos.Route != 0 {
 		f.argumentErr = errTokenMismatch
@@ -188,7 +189,7 @@ func (f *finder) runPlain(l *readConn) error {
 	return f.run(l)
 }
 
-// run continues the search on a connection.
+// searchOnConn continues the search on a connection.
 func (f *finder) run(l *readConn) error {
 	if !l.Broker.Features.Has(protocol.FeatureQuery) {
 		return fmt.Errorf("%w: %s cannot search", ErrBrokerTooOld, l.Addr)

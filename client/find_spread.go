@@ -5,8 +5,8 @@ import (
 	"errors"
 )
 
-// sharePosition identifies the share that the search of a spread topic has reached. In a continuation token it follows
-// the findPosition.
+// searchShareProgress identifies the share that the search of a spread topic has reached. In a continuation token it
+// follows the findPosition.
 type sharePosition struct {
 	Route uint64 // the route's id; 0 on a plain topic
 	Share uint16

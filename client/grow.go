@@ -65,7 +65,7 @@ func init() {
 	}
 }
 
-// firstPartitionCount finds the partition count that a topic was created with. A lookup succeeds with any count from
+// originalPartitionCount finds the partition count that a topic was created with. A lookup succeeds with any count from
 // the original to the current one, so a binary search finds it. Most topics have never grown, so the search begins just
 // below the current count.
 func firstPartitionCount(ctx context.Context, c *Client, topic string, current uint16) (uint16, error) {
@@ -103,6 +103,7 @@ func (n *partitionCount) applyTo(t Topic) Topic {
 	return t
 }
 
+// raise records count, unless a higher count is already known.
 func (n *partitionCount) raise(count uint16) {
 	for was := n.highest.Load(); was < uint32(count) && !n.highest.CompareAndSwap(was, uint32(count)); {
 		was = n.highest.Load()
@@ -120,8 +121,8 @@ func (n *partitionCount) bindTopic(c *Client, l *link.Conn, t Topic, b *topicBin
 	return err
 }
 
-// pollFrame must be called once per tick of a connection. It returns a PARTITIONS request if one is due, and otherwise
-// nil.
+// pollRequestIfDue must be called once per tick of a connection. It returns a PARTITIONS request if one is due, and
+// otherwise nil.
 func (n *partitionCount) pollFrame(l *link.Conn, topic uint16, b *topicBinding) []byte {
 	if n.pollTicks.Add(1)%partitionPollTicks != 0 || !l.Broker.Features.Has(protocol.FeatureGrowth) {
 		return nil
@@ -129,7 +130,8 @@ func (n *partitionCount) pollFrame(l *link.Conn, topic uint16, b *topicBinding) 
 	return (&protocol.PartitionsQuery{TopicID: uint32(topic), Incarnation: b.incarnation()}).AppendFrame(nil)
 }
 
-// consumeResponse reports whether a frame is the response to pollFrame's request, and records the count if so.
+// tryHandlePollResponse reports whether a frame is the response to pollRequestIfDue's request, and records the count if
+// so.
 func (n *partitionCount) consumeResponse(op protocol.Op, payload []byte) bool {
 	var ok protocol.OKFrame
 	var result protocol.PartitionsResult
@@ -157,8 +159,8 @@ func (s *producerSession) addPartitions() {
 	}
 }
 
-// addCursors lets a Reader of all partitions read those that its topic has gained, from their first message. Only the
-// session's goroutine calls it.
+// addCursors starts to read the partitions that the topic has gained, from their first message. It does nothing unless
+// readsAddedPartitions is set. Only the session's goroutine calls it.
 func (f *fetcher) addCursors() {
 	for id := uint16(len(f.cursors)); id < f.partitionCount.applyTo(f.topic).Partitions && f.followsGrowth; id++ {
 		c := &readCursor{PartitionRange: PartitionRange{Partition: id, Start: 1}, nextSequence: 1}
@@ -195,6 +197,7 @@ func (p *TxProducer) Refresh(ctx context.Context) error {
 	return s.partitionCount.refresh(ctx, s.client, s.topic)
 }
 
+// refresh asks the broker for the partition count of t now, and records it.
 func (n *partitionCount) refresh(ctx context.Context, c *Client, t Topic) error {
 	now, err := c.lookUpLocal(ctx, t.Name)
 	if c.isAdoptionError(err) { // the session detects the adoption with its next request

@@ -9,16 +9,16 @@ import (
 )
 
 // inbox is where the members of a Consumer hand messages to its workers: the goroutines of Run, Messages and Receive.
-// All members offer their lanes to one queue, so the shares of a spread topic are served in turn, like the partitions
-// of a plain topic. The inbox's lock is taken once per batch of messages. It may be taken while a member's lock is
-// held, but never the other way round.
+// It holds lanes, which are queues of one partition's messages. All members use the same inbox, so the shares of a
+// spread topic are served in turn, like the partitions of a plain topic. The inbox's lock is taken once per batch of
+// messages. It may be taken while a member's lock is held, but never the other way round.
 type inbox struct {
 	messageChan chan *Message // see Consumer.Messages
 	sentCount   atomic.Uint64 // how many messages were sent to that channel
 	hungHandler atomic.Pointer[hungHandler]
-	// batchRunners counts the running calls of RunBatch.
+	// activeRunBatchCalls counts the running calls of RunBatch.
 	batchRunners atomic.Int32
-	// mayWidenWindow says that ConsumerOptions.CreditCount was not set, so that RunBatch may choose the window.
+	// mayWidenCreditWindow says that ConsumerOptions.CreditCount was not set, so that RunBatch may choose the window.
 	mayWidenWindow bool
 	workers        sync.WaitGroup
 	stopped        chan struct{} // closed when closing is set
@@ -36,7 +36,7 @@ func newInbox() *inbox {
 	return in
 }
 
-// offer queues a lane that has messages.
+// offerLane queues a lane that has messages.
 func (in *inbox) offer(l *lane) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -72,7 +72,7 @@ func (in *inbox) nextLane(ctx context.Context) *lane {
 	return nil
 }
 
-// idle reports whether no lane is queued.
+// hasNoReadyLanes reports whether no lane is queued.
 func (in *inbox) idle() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -136,8 +136,8 @@ func (in *inbox) stopWithError(cause error) {
 	}
 }
 
-// inChannel reports whether message number turn, counted from 1 in the order of sending, is still in the channel of
-// Consumer.Messages.
+// isStillInChannel reports whether a message is still in the channel of Consumer.Messages. The argument turn is the
+// message's number in the order of sending, from 1.
 func (in *inbox) inChannel(turn uint64) bool {
 	return turn+uint64(len(in.messageChan)) > in.sentCount.Load()
 }
@@ -162,8 +162,8 @@ type hungHandler struct {
 	message *Message
 }
 
-// noteHung records a hung handler. The other members then leave their groups too, because their messages wait for the
-// same workers.
+// recordHungHandler records a hung handler. The other members then leave their groups too, because their messages wait
+// for the same workers.
 func (in *inbox) noteHung(l *lane, m *Message) { in.hungHandler.Store(&hungHandler{l, m}) }
 
 // hasHungHandler reports whether a handler that any member found to be hung is still running.
@@ -172,7 +172,8 @@ func (in *inbox) hasHungHandler() bool {
 	return h != nil && h.lane.runningMessage.Load() == h.message
 }
 
-// wakeOnCancel wakes the goroutines that wait on cond when ctx ends, unless stop was called before.
+// wakeOnCancel arranges to wake the goroutines that wait on cond when ctx ends. Calling the returned function undoes
+// that.
 func wakeOnCancel(ctx context.Context, cond *sync.Cond) (stop func() bool) {
 	return context.AfterFunc(ctx, func() {
 		cond.L.Lock()

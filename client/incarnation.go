@@ -61,8 +61,9 @@ func (b *topicBinding) incarnation() uint64 {
 	return b.knownIncarnation
 }
 
-// bindTopic calls checkTopic, and then records the topic's incarnation in b or checks that it is unchanged. On a
-// session's first connection there is nothing to check unless the broker reuses ids.
+// bindTopic calls checkTopic, and then records the topic's incarnation in b or checks that it is unchanged. The
+// argument first says that this is the session's first connection; nothing is checked then unless the broker reuses
+// topic ids.
 func (c *Client) bindTopic(l *link.Conn, t *Topic, b *topicBinding, first bool) error {
 	reusesIDs := feature.Level(l.Broker.FeatureLevel) >= feature.IDReuse.Level
 	if first && !reusesIDs {

@@ -17,7 +17,7 @@ var errJobsUnsupported = fmt.Errorf("%w: %w", ErrBrokerTooOld, &Error{Code: prot
 	Message: `it cannot deduplicate by id, cancel or list running jobs: upgrade every node, ` +
 		`then run "mortarmq cluster finalize"`})
 
-// jobsRequest returns a request that fails without being sent if the broker lacks protocol.FeatureJobs.
+// requestRequiringFeatureJobs returns a request that fails without being sent if the broker lacks protocol.FeatureJobs.
 func jobsRequest(frame []byte) link.Request {
 	return link.Request{Frame: func(conn *link.Conn) ([]byte, error) {
 		if !conn.Broker.Features.Has(protocol.FeatureJobs) {
@@ -27,10 +27,10 @@ func jobsRequest(frame []byte) link.Request {
 	}}
 }
 
-// jobTopics caches the topic lookups of PublishOnce and Cancel. An entry expires after partitionPollTicks, so these
-// calls start to use added partitions as quickly as a Producer does.
+// topicLookupCache caches the topic lookups of PublishOnce and Cancel. An entry expires after partitionPollTicks, so
+// these calls start to use added partitions as quickly as a Producer does.
 type jobTopics struct {
-	byName sync.Map // values are *cachedLookup[jobTopic]
+	byName sync.Map // values are *cachedLookup[cachedTopic]
 }
 
 func (j *jobTopics) find(ctx context.Context, c *Client, name string) (*jobTopic, error) {
@@ -85,7 +85,7 @@ func (l *cachedLookup[T]) get(ctx context.Context, fetch func() (*T, error)) (*T
 	return v, err
 }
 
-// jobTopic routes ids and keys to the partitions of a plain or spread topic.
+// cachedTopic routes ids and keys to the partitions of a plain or spread topic.
 type jobTopic struct {
 	client *Client
 	topic  Topic
@@ -183,14 +183,14 @@ func (t *jobTopic) withPartition(ctx context.Context, partition uint16, f func(*
 	return nil
 }
 
-// jobShare is the state of PublishOnce and Cancel for a plain topic, or for one share of a spread topic.
+// cachedShare is the state of PublishOnce and Cancel for a plain topic, or for one share of a spread topic.
 type jobShare struct {
 	client           *Client
 	topic            Topic
 	incarnation      uint64
 	idPartitionCount uint16
 	queues           []onceQueue // by partition
-	checkedConns     sync.Map    // the set of connections that have passed checkConn
+	checkedConns     sync.Map    // the set of connections that have passed verifyTopicOnConn
 }
 
 func lookUpJobShare(ctx context.Context, c *Client, name string) (*jobShare, error) {
@@ -226,8 +226,8 @@ func lookUpJobShare(ctx context.Context, c *Client, name string) (*jobShare, err
 	return s, nil
 }
 
-// checkConn verifies, once per connection, that the topic's id still belongs to the same topic. The connection may
-// reach a broker that was restored from a backup.
+// verifyTopicOnConn verifies, once per connection, that the topic's id still belongs to the same topic. The connection
+// may reach a broker that was restored from a backup.
 func (s *jobShare) checkConn(conn *link.Conn) error {
 	if _, ok := s.checkedConns.Load(conn); ok {
 		return nil
@@ -241,7 +241,7 @@ func (s *jobShare) checkConn(conn *link.Conn) error {
 	return nil
 }
 
-// bindJobTopic checks that conn reaches a leader that has protocol.FeatureJobs, and then calls Client.bindTopic.
+// bindTopicAtLeader checks that conn reaches a leader that has protocol.FeatureJobs, and then calls Client.bindTopic.
 func bindJobTopic(c *Client, conn *link.Conn, t *Topic, b *topicBinding) error {
 	stopWatching := c.link.Watch(conn)
 	err := conn.CheckLeader()

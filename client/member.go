@@ -15,9 +15,10 @@ import (
 // member is a Consumer's membership in the consumer group of one replica group: one connection with its credit, leases
 // and ACKs. A plain topic has one member, a spread topic one for each share.
 //
-// A message takes this path: readFrames decodes a frame, deliver queues the message in a lane, and offer puts the lane
-// in the inbox. A worker of the Consumer takes the lane from there, claims a batch of its messages, and passes them to
-// the application. finishMessage sends the ACK, and endDelivery returns the credit.
+// A message takes this path: readFrames decodes a frame, and deliver puts the message in a lane, which is a queue of
+// one partition's messages. offerLaneIfReady puts the lane in the inbox. A worker of the Consumer takes the lane from
+// there, claims a batch of its messages, and passes them to the application. finishMessage sends the ACK, and
+// endDelivery returns the credit.
 //
 // The methods must be called with mu held, unless they take it themselves. The locks of the inbox and of messageSlots
 // may be taken while mu is held.
@@ -53,7 +54,7 @@ type member struct {
 	err                   error      // why the session ended
 	lastErr               error      // the most informative failure to connect
 	sessionEnded          bool       // the session has ended
-	tick                  uint64     // the member's clock: how many ticks (seconds) it has been connected
+	tick                  uint64     // the member's clock; a tick is one second
 	lastUndeliverableText string     // the broker's last report of messages that it cannot deliver
 	fetchingAckFloors     bool       // fetchAckFloors is running
 	partitionsByID        map[uint16]*assignedPartition
@@ -71,7 +72,7 @@ type member struct {
 	arena      messageArena
 }
 
-// consumerShare describes the share of the topic that a member serves. On a plain topic only isOnlyMember is set.
+// memberShareInfo describes the share of the topic that a member serves. On a plain topic only isOnlyMember is set.
 type consumerShare struct {
 	isOnlyMember         bool   // the Consumer has no other member, so this one drains and stops the inbox
 	firstPartition       uint16 // the global number of local partition 0

@@ -64,6 +64,7 @@ func (mb *member) sendAck(a ackRequest) {
 	mb.acks.send(a)
 }
 
+// releaseMessage gives m back to the consumer group without using up an attempt.
 func (mb *member) releaseMessage(m *Message) {
 	mb.sendAck(ackRequest{msg: m, op: protocol.OpNack, isRelease: true})
 	mb.endDelivery(m, false)
@@ -94,33 +95,33 @@ func (mb *member) onAckResponse(op protocol.Op, refusal *protocol.Error) error {
 	return nil
 }
 
-// errUnknownInRange is the result for every message of an ACK_RANGES if the broker had already ended the delivery of
-// any one of them.
+// errUnknownDeliveryInRange is the result for every message of an ACK_RANGES if the broker had already ended the
+// delivery of any one of them.
 var errUnknownInRange = &Error{Code: protocol.CodeUnknownDelivery, RequestOp: protocol.OpAckRanges}
 
-// canBufferAck reports whether the ACK of m may be buffered and sent in a range. The response to a range does not say
-// which delivery had already ended, but leaseTerms.shortenAfterExpiry needs to know that. So a message whose lease was
-// last renewed more than a tick ago gets its own ACK.
+// canBufferAck reports whether the ACK of m may be buffered and sent in an ACK_RANGES frame. A message whose lease was
+// last renewed more than a tick ago gets its own ACK instead. Its lease may have expired, which
+// leaseTerms.shortenAfterExpiry needs to know, and the response to ACK_RANGES does not say which lease has expired.
 func (mb *member) canBufferAck(m *Message) bool {
 	return mb.acks.supportsRanges && mb.tick-m.renewedTick <= 1 && !mb.resumption.awaitsConnection()
 }
 
-// ack acknowledges m for a caller that does not wait for the response.
+// ackWithoutWaiting acknowledges m for a caller that does not wait for the response.
 func (mb *member) ack(m *Message) {
 	if !mb.canBufferAck(m) || mb.sub.leaveSent {
 		mb.sendAck(ackRequest{msg: m, op: protocol.OpAck})
 		return
 	}
 	mb.acks.bufferAck(m, m.count(), mb.tick-m.renewedTick, mb.credit.hasWideWindow())
-	// At any pace other than paceMessage, the ACK waits until its credit is returned. The ACK of a partition's only
-	// unfinished message never waits, because an ordered group may be blocked on it.
+	// Send the ACK promptly at paceSingleMessage, and also if m is the partition's only unfinished message, because an
+	// ordered group may be waiting for it. Otherwise the ACK is sent when its credit is returned.
 	if mb.credit.choosePace(m.part, m.count()) == paceMessage ||
 		(m.extraCount == 0 && m.part.unfinishedHead == m.part.unfinishedTail) {
 		mb.sub.out.RequestFill()
 	}
 }
 
-// onRangesResponse handles the OK of an ACK_RANGES.
+// onAckRangesResponse handles the OK of an ACK_RANGES.
 func (mb *member) onRangesResponse(result []byte) error {
 	var r protocol.AckRangesResult
 	if err := r.Decode(result); err != nil {

@@ -13,7 +13,8 @@ const (
 )
 
 // assignedPartition is a partition that is, or once was, assigned to the member. It is kept for the member's lifetime,
-// so that two handlers never run on the same lane, even if the partition is revoked and assigned again.
+// so that its message queues (lanes) are kept too. Two handlers then never take messages from one queue at once, even
+// if the partition is revoked and assigned again.
 type assignedPartition struct {
 	member           *member
 	id               uint16 // the partition's number in its replica group
@@ -27,7 +28,7 @@ type assignedPartition struct {
 	unfinishedTail   *Message
 	unfinishedIndex  sequenceIndex
 	pendingRevoke    *protocol.Notice // the REVOKE to confirm once the started messages are finished
-	revokeDeadline   uint64           // the value of member.tick at which the REVOKE is confirmed regardless
+	revokeDeadline   uint64           // the tick at which the REVOKE is confirmed in any case
 	revoking         atomic.Bool      // pendingRevoke is set, so no message may be started
 	assignNotified   bool             // OnAssign has been queued, and no OnRevoke after it
 	pendingCallbacks int              // queued or running callbacks; no message is handed out meanwhile
@@ -37,12 +38,12 @@ type assignedPartition struct {
 
 	bufferedAcks []ackRequest // see ackStream
 	unsettled    unsettledSet
-	// expiredAfterTicks has, by sequence, how many ticks a lease had been held when the broker refused its ACK; see
+	// leaseAgeAtRefusal maps a sequence to the age of its lease, in ticks, when the broker refused its ACK; see
 	// onDeliveryExpired.
 	expiredAfterTicks map[uint64]uint64
 	pendingRejects    int // REJECT NACKs without a final response
 
-	observe observer // set only for a message of package mortartest, whose member is nil; see recorded.go
+	observe observer // set only by package mortartest; member is then nil
 }
 
 // onNotice handles ASSIGN and REVOKE.
@@ -87,8 +88,9 @@ func (mb *member) onNotice(n *protocol.Notice) {
 	mb.tryConfirmRevoke(part)
 }
 
-// tryConfirmRevoke confirms a REVOKE once the partition's messages are finished and OnRevoke has returned, or when the
-// time is up. The ACKs of the finished messages precede the confirmation in the stream.
+// tryConfirmRevoke confirms a pending REVOKE if the partition's messages are finished and OnRevoke has returned. After
+// the deadline it confirms the REVOKE in any case. The ACKs of the finished messages precede the confirmation in the
+// stream.
 func (mb *member) tryConfirmRevoke(part *assignedPartition) {
 	if part.pendingRevoke == nil {
 		return
@@ -108,12 +110,12 @@ func (mb *member) tryConfirmRevoke(part *assignedPartition) {
 	mb.sub.confirmNotice(n, part.handover.result())
 }
 
-// hasUnfinishedWork reports whether a handover has work to wait for.
+// hasUnfinishedWork reports whether the partition has unfinished messages or running handlers.
 func (part *assignedPartition) hasUnfinishedWork() bool {
 	return part.unfinishedHead != nil || part.runningHandlers() > 0
 }
 
-// runningHandlers counts the handlers that are processing a message of the partition, even one whose delivery has
+// runningHandlerCount counts the handlers that are processing a message of the partition, even one whose delivery has
 // ended with its connection or its lease.
 func (part *assignedPartition) runningHandlers() (n uint64) {
 	for _, l := range part.lanes {

@@ -34,8 +34,8 @@ func (q *callbackQueue) queueAssign(part *assignedPartition) {
 	q.push(partitionCallback{part: part})
 }
 
-// queueRevoke queues OnRevoke for a partition, if OnAssign was queued for it. If lost is set, it is also set in the
-// partition's OnRevoke calls that are already queued.
+// queueRevoke queues OnRevoke for a partition, if OnAssign was queued for it. The argument lost says that another
+// member may already have the partition. It also applies to the partition's OnRevoke calls that are already queued.
 func (q *callbackQueue) queueRevoke(part *assignedPartition, lost bool) {
 	for i := range q.queue.Len() {
 		if c := q.queue.At(i); lost && c.part == part && c.isRevoke {
@@ -76,7 +76,7 @@ func (q *callbackQueue) end() {
 }
 
 // run makes the queued calls in order, one at a time, until the session has ended and none is left. After each call it
-// calls returned, with the lock held.
+// passes the partition to the function returned, with the lock held.
 func (q *callbackQueue) run(opts *ConsumerOptions, returned func(*assignedPartition)) {
 	defer close(q.done)
 	q.changed.L.Lock()

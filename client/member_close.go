@@ -16,7 +16,7 @@ const (
 	shortLeaveTimeout = 500 * time.Millisecond
 )
 
-// leaveContext returns the context for one step of leaving the group. hasty reports that ctx has already ended.
+// leaveContext returns the context for one step of leaving the group. The result hasty says that ctx has already ended.
 func leaveContext(ctx context.Context) (bounded context.Context, cancel context.CancelFunc, hasty bool) {
 	timeout := leaveTimeout
 	if hasty = ctx.Err() != nil; hasty {
@@ -39,8 +39,8 @@ func (mb *member) markClosingLocked() {
 	mb.changed.Broadcast()
 }
 
-// finishClose leaves the group and ends the session. err is the result of waiting for the handlers, and early says that
-// ctx was done before Close was called.
+// finishClose leaves the group and ends the session. err is the result of waiting for the handlers, and the argument
+// early says that ctx was done before Close was called.
 func (mb *member) finishClose(ctx context.Context, early bool, err error) error {
 	if err == nil {
 		mb.mu.Lock()
@@ -107,7 +107,7 @@ func (mb *member) nackRunningMessages() {
 	}
 }
 
-// nackIfActive NACKs a message or a run, unless it is nil or has ended.
+// nackIfActive NACKs every message that m stands for, unless m is nil or its delivery has ended.
 func (mb *member) nackIfActive(m *Message) {
 	if m == nil || !m.Active() {
 		return

@@ -10,9 +10,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Credit is returned in batches: when creditBatchCount, creditBatchBytes or half of the window is owed, or after
-// creditDelay, whichever comes first. In a shared group it is returned at once, because a handler may be idle for lack
-// of credit.
+// Credit is returned in batches. It is returned as soon as creditReturnMessages, creditReturnBytes or half of the
+// window is owed, and at the latest after creditReturnDelay. In a shared group it is returned at once, because a
+// handler may be idle for lack of credit.
 const (
 	creditBatchCount = 32
 	creditBatchBytes = 1 << 20
@@ -21,25 +21,25 @@ const (
 	// faster than the broker's disk can commit. Without a bound, so many responses would pile up that the broker would
 	// disconnect the consumer.
 	maxAcksInFlight = 16 << 10
-	// runBatchCreditCount replaces defaultCreditCount under RunBatch. This many small messages are about as large as
-	// the default window in bytes.
+	// runBatchCreditCount replaces defaultCreditCount under RunBatch. With small messages, such a window holds about
+	// defaultCreditBytes.
 	runBatchCreditCount = 16 << 10
-	// A consumer that finishes backlogRunBytes within backlogRunGap of becoming idle is assumed to be reading a
-	// backlog.
+	// A consumer is assumed to be reading a backlog if it becomes idle twice within backlogMaxIdleGap, and owes at
+	// least backlogMinOwedBytes of credit; see onIdle.
 	backlogRunBytes = 64 << 10
 	backlogRunGap   = 5 * time.Millisecond
 )
 
 // creditPace selects the thresholds at which the credit of ended messages is returned. With any pace, it is returned at
-// half of the window or after creditDelay.
+// half of the window or after creditReturnDelay.
 type creditPace uint8
 
 const (
-	paceMessage creditPace = iota // at creditBatchCount or creditBatchBytes
-	paceBacklog                   // at a quarter of a wide window or creditBatchBytes, while messages are queued
-	paceRun                       // at a quarter of the window
-	// Used while a backlog is fetched from a follower. There is no earlier threshold, because ACKs are then the
-	// leader's main cost.
+	paceMessage creditPace = iota // at creditReturnMessages or creditReturnBytes
+	paceBacklog                   // at a quarter of the window or creditReturnBytes; see hasBacklog
+	paceRun                       // at a quarter of the window; for a stored batch that is handled as a unit
+	// Used while a backlog is fetched from a follower. Credit is then returned as late as possible, because ACKs are
+	// the leader's main cost.
 	pacePrefetch
 )
 
@@ -58,19 +58,19 @@ type creditAccount struct {
 	windowBytes          int
 	remainingCount       int // what the broker may still send
 	remainingBytes       int
-	toleratedExcessCount int // how far it may exceed that, because it learns of window changes late
+	toleratedExcessCount int // how far the broker may overshoot, as it learns of window changes late
 	toleratedExcessBytes int
 	owedCount            int // credit that is yet to be returned
 	owedBytes            int
 	flushTimer           *time.Timer
 	idleAt               time.Time // when onIdle was last called
 	timerArmed           bool
-	flushDue             bool // fillOutbox is to call flush
-	withheld             bool // credit is withheld because too many ACKs are in flight; see flushWithheld
+	flushDue             bool // fillOutbox is to call returnOwedCredit
+	withheld             bool // credit is withheld because too many ACKs are in flight
 	inflight             container.Deque[pendingCredit]
 	resendWindow         bool // the request of sendWindow was refused temporarily
-	// windowOpen says that a credit window has been set at the broker, in a shared group. resendResize says that the
-	// broker temporarily refused the latest resize.
+	// windowOpen says that a credit window has been set at the broker, in a shared group. mustResendResize says that
+	// the broker temporarily refused the latest resize.
 	windowOpen, resendResize bool
 }
 
@@ -104,8 +104,8 @@ func (a *creditAccount) reset() {
 	a.resetToFullWindow()
 }
 
-// startOnDemand is called after reset if a gateway sizes the window by demand. count and bytes are the window that was
-// sent in the SUB.
+// startDemandSizedWindow is called after reset if a gateway sizes the window by demand. count and bytes are the window
+// that was sent in the SUB.
 func (a *creditAccount) startOnDemand(count, bytes int) {
 	a.windowCount, a.windowBytes, a.toleratedExcessCount = count, bytes, 2*a.opts.CreditCount+protocol.MaxBatchCount
 	a.resetToFullWindow()
@@ -153,7 +153,7 @@ func (a *creditAccount) resetToFullWindow() {
 func (a *creditAccount) hasWideWindow() bool { return a.windowCount > defaultCreditCount }
 
 // choosePace returns how soon to send the ACK and return the credit of count messages of part. A count above 1 means a
-// run.
+// stored batch that is handled as a unit.
 func (a *creditAccount) choosePace(part *assignedPartition, count int) creditPace {
 	switch {
 	case a.prefetcher != nil && len(a.prefetcher.referrals) > 0:
@@ -166,14 +166,15 @@ func (a *creditAccount) choosePace(part *assignedPartition, count int) creditPac
 	return paceMessage
 }
 
-// hasBacklog reports whether the window is wide and more messages of a partition wait for its worker.
+// hasBacklog reports whether the credit window is larger than the default and more messages of a partition wait for its
+// worker.
 func (a *creditAccount) hasBacklog(part *assignedPartition) bool {
 	return a.hasWideWindow() && a.slotShare == nil && len(part.lanes) == 1 && part.lanes[0].queue.Len() > 0
 }
 
 // spend deducts received messages from the remaining credit. It fails if the broker has exceeded the window, so that
-// the consumer's memory stays bounded. The broker may exceed the remaining bytes by one message, and the count of a
-// large window by one batch.
+// the consumer's memory stays bounded. The broker may exceed the byte limit by one message. In a large window it may
+// also exceed the message limit by one batch.
 func (a *creditAccount) spend(count, bytes int) error {
 	a.remainingCount -= count
 	a.remainingBytes -= bytes
@@ -206,9 +207,10 @@ func (a *creditAccount) addOwed(count, bytes int, p creditPace) {
 	}
 }
 
-// onIdle is called when the consumer has finished all its runs, and normally returns the owed credit at once. However,
-// a consumer that is faster than its connection is idle after every frame, and an ACK for each frame would cost the
-// broker a disk flush. So if large runs arrive in quick succession, their credit waits for the thresholds of addOwed.
+// onIdle is called when the consumer has finished all the stored batches that it has received, and normally returns the
+// owed credit at once. However, a consumer that is faster than its connection is idle after every frame, and an ACK for
+// each frame would cost the broker a disk flush. So if large batches arrive in quick succession, their credit waits for
+// the thresholds of addOwed.
 func (a *creditAccount) onIdle() {
 	now := time.Now()
 	if a.owedBytes < backlogRunBytes || now.Sub(a.idleAt) >= backlogRunGap {
@@ -217,8 +219,9 @@ func (a *creditAccount) onIdle() {
 	a.idleAt = now
 }
 
-// flushSoon makes the connection's writer call flush. Sending a CREDIT right now would also send the buffered ACKs,
-// whose ranges can still grow until the writer is free. If the broker does not support ranges, it flushes at once.
+// returnCreditSoon makes the connection's writer call returnOwedCredit once it is free. Sending a CREDIT right now
+// would also send the buffered ACKs, although more could still be merged with them. If the broker does not support
+// ACK_RANGES, the credit is returned at once.
 func (a *creditAccount) flushSoon() {
 	a.flushDue = a.sub.acks.supportsRanges
 	if a.flushDue {
@@ -228,16 +231,16 @@ func (a *creditAccount) flushSoon() {
 	}
 }
 
-// flushWithheld returns the credit that flush withheld, once enough responses have arrived.
+// returnWithheldCredit returns the credit that returnOwedCredit withheld, once enough responses have arrived.
 func (a *creditAccount) flushWithheld() {
 	if a.withheld && a.sub.acks.inflight.Len() <= maxAcksInFlight/2 {
 		a.flush()
 	}
 }
 
-// flush returns the owed credit to the broker. It withholds the credit in two cases, in which more messages would only
-// add to the pending ACKs. One is while a whole window of ACKs is being retried. The other begins when maxAcksInFlight
-// ACKs are in flight, and ends when half of them have responses.
+// returnOwedCredit returns the owed credit to the broker. It withholds the credit in two cases, in which more messages
+// would only add to the pending ACKs. One is while a whole window of ACKs is being retried. The other begins when
+// maxAcksInFlight ACKs are in flight, and ends when half of them have responses.
 func (a *creditAccount) flush() {
 	a.flushDue = false
 	if a.gateway.controlsWindow() {
@@ -287,7 +290,7 @@ func (a *creditAccount) resizeWindow(count int) {
 }
 
 // replaceWindow sets a new, larger window with full credit. The broker may already have sent a whole window of the
-// previous size, so that is allowed on top.
+// previous size, so spend tolerates that amount in addition to the new window.
 func (a *creditAccount) replaceWindow(count, bytes int) {
 	a.toleratedExcessCount, a.toleratedExcessBytes =
 		a.toleratedExcessCount+a.windowCount, a.toleratedExcessBytes+a.windowBytes
@@ -318,7 +321,7 @@ func (a *creditAccount) onResponse(refusal *protocol.Error) {
 	}
 }
 
-// tick repeats refused changes of the window, and returns the credit that is owed.
+// onTick repeats refused changes of the window, and returns the credit that is owed.
 func (a *creditAccount) tick() {
 	if a.resendWindow {
 		a.resendWindow = false
@@ -347,8 +350,8 @@ func (a *creditAccount) send(m *protocol.Credit) {
 // the connection ends the wait.
 const pullWaitMs = 1000
 
-// pull requests messages with ConsumerOptions.Pull. At most one PULL is in flight. Its response, an assignment and
-// returned credit each trigger the next one, and so does every tick as a fallback.
+// sendPullIfNeeded requests messages if ConsumerOptions.Pull is set and credit remains. At most one PULL is in flight.
+// Its response, an assignment and returned credit each trigger the next one, and so does every tick as a fallback.
 func (a *creditAccount) pull() {
 	if !a.opts.Pull || !a.sub.connected || a.sub.closing || a.pullInFlight ||
 		a.remainingCount <= 0 || a.remainingBytes <= 0 {
@@ -362,7 +365,7 @@ func (a *creditAccount) pull() {
 	a.sub.send(m.AppendFrame)
 }
 
-// fillOutbox sends the buffered ACKs, and the credit if flushSoon asked for that. The outbox's writer calls it.
+// fillOutbox sends the buffered ACKs, and the credit if returnCreditSoon asked for that. The outbox's writer calls it.
 func (a *creditAccount) fillOutbox() {
 	a.sub.acks.flush()
 	if a.flushDue {

@@ -7,29 +7,32 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxUnsettled bounds the size of unsettledSet.sequences. Of the sequences that do not fit, only the highest is kept.
+// maxAckBlockers bounds the size of ackBlockerSet.sequences. Of the sequences that do not fit, only the highest is
+// kept.
 const maxUnsettled = 4096
 
-// unsettledSet tracks the messages of a partition that a cumulative ACK must not cover. Those are messages that were
+// ackBlockerSet tracks the messages of a partition that a cumulative ACK must not cover. Those are messages that were
 // delivered but have not succeeded, while later ones may have. A cumulative ACK covers every delivery up to a sequence,
 // so it would silently acknowledge a message that is waiting for another attempt. While the set is not empty, messages
 // are acknowledged individually.
 //
-// The broker does not announce that a message will never be redelivered (its attempts ran out, retention or a reset
-// removed it, or only the response to its ACK was lost), so checkUnsettled asks for the group's ack floor.
+// The broker does not announce that a message will never be redelivered, so maybeFetchAckFloors asks for the group's
+// ack floor to find out. That happens when its attempts run out, when retention or a reset removes it, or when only the
+// response to its ACK was lost.
 type unsettledSet struct {
 	highestDelivered uint64 // the highest sequence delivered
 	sequences        map[uint64]struct{}
 	highestOverflow  uint64 // the highest sequence that did not fit into sequences; 0: none
-	// needsFloor is set if a sequence was added, or a cumulative ACK prevented, since the floor was last requested.
+	// needsAckFloor says that the ack floor is worth requesting again. It is set when a sequence is added, and when a
+	// cumulative ACK could not be used.
 	needsFloor bool
-	// floorValidUpTo is the highest sequence that the requested ack floor may remove. It stays below the sequences that
-	// were added after the request, because a reset of the group may have made the floor outdated for them.
+	// floorValidUpTo is the highest sequence that applyAckFloor may remove from the set. Sequences that were added
+	// after the floor was requested must stay, because the group may have been reset meanwhile.
 	floorValidUpTo uint64
 }
 
-// onDelivered records the delivery of the sequences from first to last. A sequence that arrives out of order is added
-// to the set, because messages with higher sequences may finish before it.
+// onDelivered records that the sequences in the range [first, last] were delivered. A sequence that arrives out of
+// order is added to the set, because messages with higher sequences may finish before it.
 func (u *unsettledSet) onDelivered(first, last uint64) {
 	for sequence := first; sequence <= min(last, u.highestDelivered); sequence++ {
 		u.add(sequence)
@@ -71,7 +74,7 @@ func (u *unsettledSet) applyAckFloor(floor uint64) {
 	}
 }
 
-// checkUnsettled runs every tick. It requests the group's ack floors if unsettled messages are preventing cumulative
+// maybeFetchAckFloors runs every tick. It requests the group's ack floors if an ackBlockerSet is preventing cumulative
 // ACKs on a partition in use. It does nothing in a broadcast group, which has no floors and no retries, or with
 // ACK_RANGES, which replaces cumulative ACKs.
 func (mb *member) checkUnsettled() {
@@ -102,9 +105,9 @@ func (mb *member) fetchAckFloors() {
 	}
 }
 
-// ackHandled acknowledges messages of a partition that were handled one after another. It sends one cumulative ACK if
-// that covers no other message. It sends individual ACKs while a REJECT is pending, because the REJECT may have to be
-// repeated, and a cumulative ACK would acknowledge that message instead of dead-lettering it.
+// ackHandledMessages acknowledges messages of a partition that were handled one after another. It sends one cumulative
+// ACK if that covers no other message. It sends individual ACKs while a REJECT is pending, because the REJECT may have
+// to be repeated, and a cumulative ACK would acknowledge that message instead of dead-lettering it.
 func (mb *member) ackHandled(part *assignedPartition, batch []*Message) {
 	if len(batch) == 0 {
 		return

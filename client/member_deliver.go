@@ -134,6 +134,7 @@ func (mb *member) endOlderDelivery(part *assignedPartition, sequence uint64) {
 	}
 }
 
+// ensurePartition returns the member's state for a partition, and creates it if necessary.
 func (mb *member) ensurePartition(id uint16) *assignedPartition {
 	if mb.cachedPart != nil && mb.cachedPart.id == id { // consecutive messages usually share a partition
 		return mb.cachedPart
@@ -159,8 +160,8 @@ func (mb *member) endAllDeliveries(part *assignedPartition) {
 	part.dropEndedFromLanes()
 }
 
-// endDelivery ends the delivery of m and returns its credit. done says that it will not be redelivered. It is
-// idempotent.
+// endDelivery ends the delivery of m and returns its credit. The argument done says that the message will not be
+// redelivered. It is idempotent.
 func (mb *member) endDelivery(m *Message, done bool) {
 	if m.ended.Load() {
 		return
@@ -172,7 +173,7 @@ func (mb *member) endDelivery(m *Message, done bool) {
 	}
 }
 
-// endWithoutCredit ends the delivery of an active message. The caller returns its credit.
+// endDeliveryWithoutCredit ends the delivery of an active message. The caller returns its credit.
 func (mb *member) endWithoutCredit(m *Message, done bool) {
 	m.ended.Store(true)
 	if mb.opts.CumulativeAcks && (!done || m.part.unsettled.nonEmpty()) {
@@ -189,7 +190,7 @@ func (mb *member) endWithoutCredit(m *Message, done bool) {
 	if mb.resumption.isCarriedOver(m) {
 		delete(mb.resumption.carriedOver, m)
 		if mb.sub.connected {
-			mb.credit.flushSoon() // the freed slot enlarges the credit window
+			mb.credit.flushSoon() // the application can take one more message
 		}
 	}
 }

@@ -15,31 +15,32 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// errDetached is the response to an ACK or NACK while there is no leader.
+// errAckWithoutLeader is the response to an ACK or NACK while there is no leader.
 var errDetached = &Error{Code: protocol.CodeReadOnlyDegraded, RequestOp: protocol.OpAck,
 	Message: "the consumer is reading without a leader, so nothing is recorded; the message will be delivered again"}
 
-// detachedPollInterval is how often a detached member with nothing to read looks for delayed messages that have become
-// due.
+// leaderlessPollInterval is how often an idle member without a leader looks for delayed messages that have become due.
 const detachedPollInterval = 100 * time.Millisecond
 
-// detachment is the state of ConsumerOptions.ContinueWithoutLeader. A detached member reads from an isolated node,
-// which is one that has no contact with a leader. The member becomes detached when such a node tells it the group's
-// position. It stays detached, even across lost connections, until it finds a leader. The methods that the member calls
-// accept a nil receiver.
+// leaderlessMode is the state of ConsumerOptions.ContinueWithoutLeader. In this mode, a member reads from an isolated
+// node, which is one that has no contact with a leader. The member enters the mode when such a node tells it the
+// group's position. It stays in the mode, even across lost connections, until it finds a leader. The methods that the
+// member calls accept a nil receiver.
 type detachment struct {
 	member            *member
 	nodeSelector      *readNodeSelector
 	checkingIsolation atomic.Bool   // see onRefusal
 	capacityFreed     chan struct{} // signals that a delivery has ended
 
-	// backlog is nil unless the member is detached. Only the session's goroutine uses it, and sets it under the lock.
+	// backlog is nil unless the member is reading without a leader. Only the session's goroutine uses it, and sets it
+	// under the lock.
 	backlog *leaderless.Backlog
 	// unfinishedCount and unfinishedBytes measure the unfinished messages. The member's lock guards them.
 	unfinishedCount, unfinishedBytes int
 }
 
-// lookUpForConsumer finds a new member's topic. The route is nil unless the member may continue without a leader.
+// lookUpForConsumer finds a new member's topic. The node selector is nil unless the member may continue without a
+// leader.
 func (c *Client) lookUpForConsumer(
 	ctx context.Context, topic string, opts *ConsumerOptions,
 ) (Topic, *readNodeSelector, error) {
@@ -52,7 +53,7 @@ func (c *Client) lookUpForConsumer(
 	return t, route, err
 }
 
-// newDetachment returns nil if route is nil.
+// newLeaderlessMode returns nil if route is nil.
 func newDetachment(mb *member, route *readNodeSelector) *detachment {
 	if route == nil {
 		return nil
@@ -63,7 +64,7 @@ func newDetachment(mb *member, route *readNodeSelector) *detachment {
 func (d *detachment) isDetached() bool { return d != nil && d.backlog != nil }
 
 // serve reads from l's node until the connection ends, if that node is isolated. If the node is the leader, serve ends
-// the detached state and returns a nil error, and the caller then subscribes as usual.
+// the leaderless mode and returns a nil error, and the caller then subscribes as usual.
 func (d *detachment) serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
 	if d == nil {
 		return false, nil
@@ -100,7 +101,7 @@ func (d *detachment) serve(ctx context.Context, l *link.Conn) (progress bool, er
 	return true, cmp.Or(context.Cause(ctx), err)
 }
 
-// detach gets the group's position from an isolated node, and makes the member detached. A member that had joined the
+// enter gets the group's position from an isolated node, and starts the leaderless mode. A member that had joined the
 // group keeps its partitions. A member that had not joined takes all partitions.
 func (d *detachment) detach(at *readConn) error {
 	mb := d.member
@@ -134,7 +135,7 @@ func (d *detachment) detach(at *readConn) error {
 	return nil
 }
 
-// reattach ends the detached state and its deliveries. The leader redelivers every message for which it has no ACK.
+// exit ends the leaderless mode and its deliveries. The leader redelivers every message for which it has no ACK.
 func (d *detachment) reattach() {
 	if !d.isDetached() {
 		return
@@ -150,7 +151,7 @@ func (d *detachment) reattach() {
 	}
 }
 
-// read fetches and delivers until ctx ends or the connection fails.
+// fetchAndDeliver fetches and delivers until ctx ends or the connection fails.
 func (d *detachment) read(ctx context.Context, at *readConn) error {
 	var skew time.Duration // the node's clock minus ours
 	for ctx.Err() == nil {
@@ -159,8 +160,8 @@ func (d *detachment) read(ctx context.Context, at *readConn) error {
 			_ = ctxtime.Sleep(ctx, detachedPollInterval)
 			continue
 		}
-		// Request about 1 KiB per message of the range. Ranges are often short, and anything fetched beyond one is
-		// wasted.
+		// Request about 1 KiB for each message from r.First to r.Last. These ranges are often short, and anything that
+		// is fetched beyond r.Last is wasted.
 		f, err := at.fetch(r.Partition, r.First, int(min(r.Last-r.First+1, maxFetchBytes>>10)<<10))
 		if err != nil {
 			return err
@@ -199,7 +200,7 @@ func (d *detachment) deliver(partition uint16, messages []batch.Stored) (rest []
 			continue
 		}
 		d.unfinishedCount, d.unfinishedBytes = d.unfinishedCount+1, d.unfinishedBytes+m.Size
-		mb.credit.resetToFullWindow() // no broker grants credit while the member is detached
+		mb.credit.resetToFullWindow() // without a leader, no broker grants credit
 		next := delivery{partition: partition, attempt: 1, ownershipEpoch: mb.ensurePartition(partition).ownershipEpoch}
 		if err := mb.deliver(&next, m); err != nil {
 			return nil, err
@@ -220,8 +221,8 @@ func (d *detachment) onDeliveryEnded(m *Message) {
 	}
 }
 
-// interceptAck fails an ACK or NACK locally while the member is detached, and reports whether it did. It needs the
-// member's lock.
+// interceptAck fails an ACK or NACK locally while the member is reading without a leader, and reports whether it did.
+// It needs the member's lock.
 func (d *detachment) interceptAck(a *ackRequest) bool {
 	if !d.isDetached() {
 		return false

@@ -11,8 +11,8 @@ import (
 const (
 	// messageOverheadBytes is the approximate memory that a message takes in addition to its content.
 	messageOverheadBytes = 320
-	// maxUnreservedFrame is the size of the largest frame that is read without reserving memory. Responses to requests
-	// are no larger.
+	// maxUnreservedFrameBytes is the size of the largest frame that is read without reserving memory. Responses to
+	// requests are no larger.
 	maxUnreservedFrame = 256
 )
 
@@ -44,7 +44,7 @@ func newGatewayState(mb *member) *gatewayState {
 }
 
 // reserveMemory waits for the header of the next frame, and then reserves enough memory to read the frame and copy its
-// messages. Call it without the lock, and pass its result to releaseMemory afterward.
+// messages. Call it without the member's lock, and pass its result to releaseMemory afterward.
 func (h *gatewayState) reserveMemory(ctx context.Context, l *link.Conn) (reserved int, err error) {
 	if h == nil {
 		return 0, nil
@@ -102,8 +102,8 @@ func (h *gatewayState) onDeliveryEnded(m *Message) {
 	}
 }
 
-// controlsWindow reports whether creditWindow determines the size of the credit window. In a shared group the member's
-// slotShare determines it instead.
+// controlsCreditWindow reports whether creditWindow determines the size of the credit window. In a shared group the
+// member's slotAccount determines it instead.
 func (h *gatewayState) controlsWindow() bool {
 	return h != nil && h.credit.slotShare == nil && h.sub.supportsLeases
 }
@@ -134,7 +134,7 @@ func (h *gatewayState) updateWindow() {
 	}
 }
 
-// tick releases the messages that arrived after their Receive had ended.
+// onTick releases the messages that arrived after their Receive had ended.
 func (h *gatewayState) tick() {
 	if h.controlsWindow() && h.slots.currentDemand() == 0 && h.queuedCount() > 0 {
 		h.startReleasing()

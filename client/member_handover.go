@@ -19,14 +19,14 @@ var ErrPartitionRevoked = errors.New("client: the partition was revoked")
 // cancelGraceTicks is how long cancelled handlers have to return after handover_ms has passed. The broker allows 5 s.
 const cancelGraceTicks = 2
 
-// handover tracks the deadline of one REVOKE. It is kept across connections, because the broker's deadline keeps
-// running too.
+// handover tracks the deadline for giving up a partition after a REVOKE. It is kept across connections, because the
+// broker's deadline keeps running too.
 type handover struct {
 	noticeID  uint64
 	startedAt time.Time
 	timeLimit time.Duration // the group's handover_ms; 0: not set, or not known yet
 	expired   bool
-	timedOut  bool // messages were unfinished when it expired
+	timedOut  bool // messages were unfinished when the deadline passed
 }
 
 // result returns the result for the CONTROL_ACK, which tells the broker whether the handover timed out. The partition
@@ -140,7 +140,7 @@ func (c *Client) handoverLimit(ctx context.Context, topic, group string) (time.D
 	return time.Duration(settings.HandoverMs) * time.Millisecond, err
 }
 
-// groupSettings returns the settings that a group has in the Client's replica group, as a JSON object.
+// localGroupSettings returns the settings that a group has in the Client's replica group, as a JSON object.
 func (c *Client) groupSettings(ctx context.Context, topic, group string) ([]byte, error) {
 	m := protocol.Declare{Topic: []byte(topic), Group: []byte(group),
 		Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe}
@@ -173,7 +173,7 @@ type handlerScope struct {
 	cancel      context.CancelCauseFunc
 }
 
-// handlerContext returns the context for a handler of the partition, derived from run.
+// handlerContext returns the context for a handler of the partition. The argument run is its parent context.
 func (mb *member) handlerContext(run context.Context, part *assignedPartition) context.Context {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()

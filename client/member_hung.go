@@ -26,7 +26,7 @@ func (mb *member) detectHungHandler() *Message {
 	return nil
 }
 
-// suspendIfHung leaves the group if a handler of the Consumer hangs, so that other members get the partitions.
+// leaveIfHandlerHung leaves the group if a handler of the Consumer hangs, so that other members get the partitions.
 func (mb *member) suspendIfHung() {
 	m := mb.detectHungHandler()
 	if mb.sub.leaveSent || (m == nil && !mb.dispatcher.inbox.hasHungHandler()) {

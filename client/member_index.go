@@ -10,7 +10,7 @@ type sequenceIndex struct {
 	bySequence map[uint64]*Message
 }
 
-// find returns the message or run that holds a lease on sequence in the list that begins with head, or nil.
+// find searches the list that begins with head, and returns the Message that holds a lease on sequence, or nil.
 func (x *sequenceIndex) find(head *Message, sequence uint64) *Message {
 	if x.bySequence == nil && x.scanSteps >= maxScanSteps {
 		x.bySequence = map[uint64]*Message{}

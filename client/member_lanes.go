@@ -9,8 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// With ConsumerOptions.ParallelKeys a partition has lanesPerHandler lanes for each handler, up to maxLanes. Several per
-// handler keep a slow message from delaying many other keys.
+// With ConsumerOptions.ParallelKeys, a partition's messages are spread by key over several queues, called lanes. There
+// are lanesPerHandler lanes for each handler, up to maxLanes. Having several per handler keeps a slow message from
+// delaying many other keys.
 const (
 	lanesPerHandler = 4
 	maxLanes        = 256
@@ -25,7 +26,7 @@ type lane struct {
 	busy           bool                    // a worker has claimed messages from this lane
 	inInbox        bool                    // the lane has been offered to the inbox, and no worker has taken it yet
 	runningMessage atomic.Pointer[Message] // the message that the worker started last; nil if the lane is not busy
-	runningBatch   []*Message              // the messages that a RunBatch worker has started; current is the first
+	runningBatch   []*Message              // the messages that a RunBatch worker has started
 }
 
 func (o *ConsumerOptions) laneCount() int {
@@ -57,8 +58,9 @@ func (d *dispatcher) laneFor(part *assignedPartition, m *Message) *lane {
 	}
 }
 
-// markBusy marks a lane as busy for a worker that has taken messages from l, and returns that lane. It is l itself,
-// except in a shared group. There l is offered again at once, and the worker holds a spare lane.
+// markBusy records that a worker has taken messages from l, and returns the lane that the worker now holds. Normally
+// that is l, which no other worker may use meanwhile. A shared group has no order to keep, so there l stays available
+// to other workers, and this worker holds an empty spare lane.
 func (d *dispatcher) markBusy(l *lane) *lane {
 	if d.shared {
 		d.offer(l)
@@ -68,7 +70,7 @@ func (d *dispatcher) markBusy(l *lane) *lane {
 	return l
 }
 
-// offer puts a lane in the inbox if a worker could start on it.
+// offerLaneIfReady puts a lane in the inbox if a worker could start on it.
 func (d *dispatcher) offer(l *lane) {
 	if l.busy || l.inInbox || l.part.pendingCallbacks > 0 || l.queue.Len() == 0 {
 		return
@@ -77,9 +79,9 @@ func (d *dispatcher) offer(l *lane) {
 	d.inbox.offer(l)
 }
 
-// isWaiting reports whether m is still queued or in the channel, so that the application has not seen it. The lease of
-// such a message must be renewed indefinitely. Otherwise one slow handler would make a whole window of messages use up
-// their attempts.
+// isUnseenByApplication reports whether m is still queued or in the channel, so that the application has not seen it.
+// The lease of such a message must be renewed indefinitely. Otherwise one slow handler would make a whole window of
+// messages use up their attempts.
 func (d *dispatcher) isWaiting(m *Message) bool {
 	switch stage := m.stage.Load(); stage {
 	case 0:
@@ -91,8 +93,8 @@ func (d *dispatcher) isWaiting(m *Message) bool {
 	}
 }
 
-// claimMessages moves messages from l to batch. It returns the lane that it has marked busy and their number, or nil
-// and 0.
+// claimMessages moves messages from l to batch. It returns the lane that the worker now holds (see markBusy) and the
+// number of messages. If there are none, it returns nil and 0.
 func (mb *member) claimMessages(l *lane, batch []*Message) (*lane, int) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
@@ -120,8 +122,8 @@ func (mb *member) claimMessages(l *lane, batch []*Message) (*lane, int) {
 	return mb.dispatcher.markBusy(l), n
 }
 
-// releaseLane ends a worker's claim on l. rest are the messages that it did not start, which are queued again unless
-// the partition is being revoked.
+// releaseLane ends a worker's claim on l. The argument rest has the messages that the worker did not start. They are
+// queued again, unless the partition is being revoked.
 func (mb *member) releaseLane(l *lane, rest []*Message) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
@@ -141,7 +143,7 @@ func (mb *member) releaseLane(l *lane, rest []*Message) {
 		}
 	}
 	if mb.dispatcher.shared && mb.sub.connected && len(rest) > 0 {
-		mb.credit.flushSoon() // the flush also checks for messages that have no slot
+		mb.credit.flushSoon() // this also checks for messages that the application cannot take
 	}
 	mb.tryConfirmRevoke(l.part)
 	mb.dispatcher.offer(l)
@@ -161,8 +163,8 @@ func (part *assignedPartition) takeSpareLane() *lane {
 	return l
 }
 
-// The values of Message.stage. It is 0 while the message is queued, and n for the nth message that is sent to the
-// channel of Consumer.Messages.
+// These are the special values of Message.processingStage. The stage is 0 while the message is queued, and n for the
+// nth message that is sent to the channel of Consumer.Messages.
 const (
 	stageRunning  = math.MaxUint64 - iota // a handler is processing it, or did so outside a shared group
 	stageHandled                          // in a shared group: its handler has returned

@@ -38,8 +38,9 @@ func (t *leaseTerms) exceedsMaxProcessing(m *Message, tick uint64) bool {
 	return tick-m.startedTick >= t.maxProcessingTicks
 }
 
-// shortenAfterExpiry lowers the assumed length of the lease, after a lease has expired within held ticks. Otherwise
-// every message that takes as long would expire too. It does nothing if the broker reports the length.
+// shortenAfterExpiry lowers the assumed length of the lease after one has expired early. The argument held is the age
+// of that lease in ticks. Without the change, every message that takes as long would expire too. It does nothing if the
+// broker reports the length.
 func (t *leaseTerms) shortenAfterExpiry(held uint64) {
 	shorter := max(held, uint64(minLease/time.Second))
 	if t.reportedByBroker || shorter >= t.lengthTicks {
@@ -88,12 +89,12 @@ func (mb *member) renewAllLeases() {
 // onDeliveryExpired handles a request that the broker refused because it had already ended the delivery. Either the
 // lease expired or the group was reset. Only an expiry is a reason to shorten the assumed lease.
 //
-// If the request was a renewal after at least a third of the lease, expiry is assumed at once. The same holds in a
-// broadcast group, which never redelivers. Otherwise onDeliveryExpired only records how long the lease was held, and
+// Expiry is assumed at once if the request was a renewal and at least a third of the lease had passed. It is also
+// assumed in a broadcast group, which never redelivers. Otherwise onDeliveryExpired only records the lease's age, and
 // deliver shortens the lease if the message comes back as a retry.
 func (mb *member) onDeliveryExpired(a *ackRequest) {
 	m, part, sequence := a.msg, a.msg.part, a.sequence()
-	// The message may have been split off from its run since the renewal was sent.
+	// m stood for several messages, and this one may have been split off since the renewal was sent. Look it up.
 	if a.isRenewal() && m.extraCount > 0 && !(m.Active() && m.holdsLease(sequence)) {
 		m = part.unfinishedIndex.find(part.unfinishedHead, sequence)
 	}
@@ -114,7 +115,7 @@ func (mb *member) onDeliveryExpired(a *ackRequest) {
 	part.expiredAfterTicks[sequence] = a.heldTicks
 }
 
-// maxExpiredLeases bounds the size of assignedPartition.expiredAfterTicks.
+// maxRecordedLeaseAges bounds the size of assignedPartition.leaseAgeAtRefusal.
 const maxExpiredLeases = 256
 
 // renewLeases sends PROGRESS for waiting and running messages, and ends those whose lease has expired.

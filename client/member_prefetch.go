@@ -33,7 +33,7 @@ func (mb *member) onMessageRef(payload []byte) error {
 }
 
 // deliverPrefetched queues the messages of a prefetched record. cost is the credit in bytes that the leader has charged
-// for each message. If whole is set, a batch is queued as one run.
+// for each message. If the argument whole is true, a stored batch is queued as a single Message; see member_runs.go.
 func (mb *member) deliverPrefetched(d delivery, p *prefetchedRecord, cost int, whole bool) error {
 	switch {
 	case p.run == nil:

@@ -10,11 +10,11 @@ import (
 const maxRenewalsInFlight = 32 << 10
 
 // renewalQueue yields lease renewals in the order in which they became due, with at most maxRenewalsInFlight in flight.
-// The protocol renews one message per request, so a run needs a request for each of its messages. The member's lock
-// guards the queue.
+// The protocol renews one message per request, so a Message that stands for a stored batch needs several requests. The
+// member's lock guards the queue.
 type renewalQueue struct {
 	due          container.Deque[*Message]
-	nextSequence uint64 // where to continue in the run at the front of due
+	nextSequence uint64 // the next sequence to renew, if the first Message in due stands for several
 	inflight     int
 }
 
@@ -34,7 +34,7 @@ func (q *renewalQueue) take(tick uint64) (a ackRequest, ok bool) {
 	return a, false
 }
 
-// renewLease renews the leases of m, now or when earlier renewals have their responses.
+// renewLease renews the leases of m. If too many renewals are in flight, it queues them until responses arrive.
 func (mb *member) renewLease(m *Message) {
 	if !m.renewalDue {
 		m.renewalDue = true

@@ -11,9 +11,9 @@ import (
 // Deliveries that are to be resumed are kept equally long, or for the length of their lease if that is longer.
 const resumeTimeoutTicks = 10
 
-// leaseResumption carries the started deliveries of a shared group over to the next leader or the restarted broker, so
-// that no other member gets them, or later messages of their keys, while they are being processed. The member's lock
-// guards it.
+// leaseResumption keeps the leases of a shared group's started messages across a change of leader or a broker restart.
+// Otherwise another member could get those messages, or later ones of their keys, while they are being processed. The
+// member's lock guards it.
 type leaseResumption struct {
 	acks        *ackStream
 	credit      *creditAccount
@@ -90,8 +90,8 @@ func (mb *member) carryOverDeliveries() {
 	timer.Reset(resumeTimeoutTicks * mb.client.cfg.Tick)
 }
 
-// repeatLater parks a request of the lost connection, to be sent again on the next one. The parked copy takes over the
-// waiter.
+// repeatLater keeps a copy of a request of the lost connection, to be sent on the next one. The copy takes over the
+// channel on which the caller waits.
 func (r *leaseResumption) repeatLater(a *ackRequest) {
 	r.parkedAcks = append(r.parkedAcks, ackRequest{
 		msg: a.msg, op: a.op, mergedCount: a.mergedCount, isRelease: a.isRelease, waiter: a.waiter, details: a.details,
@@ -138,7 +138,8 @@ func (r *leaseResumption) abandon() {
 	r.expiryTimer, r.parkedAcks = nil, nil
 }
 
-// failWaiters ends the calls that wait for parked requests. The requests may still be sent.
+// failWaiters returns ErrConnectionLost to the callers that wait for a request in parkedAcks. The requests may still be
+// sent later.
 func (r *leaseResumption) failWaiters() {
 	for i := range r.parkedAcks {
 		r.parkedAcks[i].notify(ErrConnectionLost)
@@ -147,7 +148,7 @@ func (r *leaseResumption) failWaiters() {
 }
 
 // resumeLeases runs after a rejoin. It asks the broker to resume the leases of the carried-over messages, and sends the
-// parked requests. If the broker refuses a lease, that delivery ends.
+// ACKs and NACKs that waited for a connection. If the broker refuses a lease, that delivery ends.
 func (r *leaseResumption) resumeLeases(tick uint64) {
 	if !r.awaitsConnection() {
 		return

@@ -12,8 +12,8 @@ import (
 // as a unit. Other workers split a few messages at a time off the run. That keeps those messages in the CPU's cache
 // until they are acknowledged, and gives the garbage collector fewer objects to scan. Applications never see a run.
 
-// These are the sizes of the smallest batches that are kept as runs. minBorrowedRun applies to RunBatch, which only
-// borrows the pooled memory of a batch. minOwnedRun applies to the other workers, which give that memory to the
+// These are the sizes of the smallest stored batches that are queued as a single Message, called a run. RunBatch has a
+// lower minimum, because it only borrows the batch's pooled memory. The other workers give that memory to the
 // application.
 const (
 	minBorrowedRun = 2
@@ -40,8 +40,8 @@ func (m *Message) holdsLease(sequence uint64) bool {
 	return m.Sequence <= sequence && sequence <= m.lastSequence() && !m.expiredSeqs[sequence]
 }
 
-// expireSequence ends the delivery of the message of m that has the given sequence. If m is a run, its other messages
-// keep their leases. A worker may be reading the run, so the sequence is only marked here, and splitRun ends its
+// expireSequence ends the delivery of the message of m that has the given sequence. If m stands for several messages,
+// the others keep their leases. A worker may be reading m, so the sequence is only marked here, and splitRun ends its
 // delivery later.
 func (mb *member) expireSequence(m *Message, sequence uint64, done bool) {
 	if m.extraCount > 0 && m.Active() {
@@ -56,11 +56,11 @@ func (mb *member) expireSequence(m *Message, sequence uint64, done bool) {
 	mb.endDelivery(m, done)
 }
 
-// splitFront splits the run m, which was taken from the front of lane l, and returns how many messages it has put in
-// batch. If m can fill batch and still have two messages left, it does so and returns to the lane. Otherwise all of m's
-// messages are put back in the lane individually, and the result is 0.
+// splitRunAtLaneFront splits m, which stands for several messages and was taken from the front of l. Normally it fills
+// batch with m's first messages, puts m back in l with the rest, and returns len(batch). If fewer than two messages
+// would remain, or a lease has expired, it puts all of them back in l individually and returns 0.
 func (mb *member) splitFront(l *lane, m *Message, batch []*Message) int {
-	// A run that arrived for RunBatch still uses a pooled buffer.
+	// Take the content out of its pooled buffer, where it still is if it arrived for RunBatch.
 	m.run.Detach()
 	if m.expiredSeqs != nil || m.count() < len(batch)+2 {
 		for _, single := range slices.Backward(mb.splitRun(make([]*Message, 0, claimBatchSize+1), m)) {
@@ -72,9 +72,10 @@ func (mb *member) splitFront(l *lane, m *Message, batch []*Message) int {
 	return len(mb.splitOff(batch[:0], m, len(batch)))
 }
 
-// prepareForRuns returns the size of the smallest batch in delivery d that is kept as a run. It also widens the credit
-// window if RunBatch is running. There are no runs for retries or at a gateway. Nor are there any in a shared group or
-// with ParallelKeys, where each message needs its own slot or lane.
+// prepareRunDelivery returns how many messages a stored batch of delivery d needs to be queued as a run, which is a
+// single Message that stands for all of them. It also widens the credit window if RunBatch is running. There are no
+// runs for retries or at a gateway. Nor are there any in a shared group or with ParallelKeys, where each message needs
+// its own slot or lane.
 func (mb *member) prepareForRuns(d *delivery) (least int) {
 	switch in := mb.dispatcher.inbox; {
 	case mb.dispatcher.shared || mb.dispatcher.laneCount > 1 || d.attempt != 1 || mb.gateway != nil:
@@ -87,9 +88,9 @@ func (mb *member) prepareForRuns(d *delivery) (least int) {
 	return minBorrowedRun
 }
 
-// nextRun returns the next record as a run, or nil if it has fewer than least messages. Unless the run is for RunBatch,
-// nextRun releases the member's lock while it verifies and copies the batch, because the other workers need that lock
-// every few microseconds.
+// nextRun returns the next stored batch as a whole, or nil if its number of messages is below the argument least.
+// Unless the run is for RunBatch, nextRun releases the member's lock while it verifies and copies the batch, because
+// the other workers need that lock every few microseconds.
 func (mb *member) nextRun(s *batch.Scanner, least int) *batch.Run {
 	if s.NextCount() < least {
 		return nil
@@ -106,7 +107,7 @@ func (mb *member) nextRun(s *batch.Scanner, least int) *batch.Run {
 	return run
 }
 
-// deliverRun is deliver for a run.
+// deliverRun is like deliver, but queues a whole stored batch as a single Message.
 func (mb *member) deliverRun(d *delivery, run *batch.Run, cost int) error {
 	part, err := mb.admitDelivery(d, run.Count(), cost)
 	if part == nil {
@@ -118,8 +119,8 @@ func (mb *member) deliverRun(d *delivery, run *batch.Run, cost int) error {
 	return nil
 }
 
-// copyDelivery copies the delivery state of the run's message i, but not its content, into the empty message to, and
-// returns that.
+// copyDelivery copies the delivery state of m's message at index i into the empty Message to, and returns to. It does
+// not copy the content.
 func (m *Message) copyDelivery(i int, to *Message) *Message {
 	to.Topic, to.Partition, to.Sequence, to.Attempt = m.Topic, m.Partition, m.Sequence+uint64(i), m.Attempt
 	to.part, to.deliveryID, to.ownershipEpoch = m.part, m.deliveryID+uint64(i), m.ownershipEpoch
@@ -127,8 +128,8 @@ func (m *Message) copyDelivery(i int, to *Message) *Message {
 	return to
 }
 
-// splitRun appends the individual messages of m to list. If m is a run, they take over its buffer, which then never
-// returns to its pool.
+// splitRun appends the individual messages of m to list. If m stands for several, they take over its buffer, which then
+// never returns to its pool.
 func (mb *member) splitRun(list []*Message, m *Message) []*Message {
 	if m.extraCount == 0 {
 		return append(list, m)
@@ -139,8 +140,9 @@ func (mb *member) splitRun(list []*Message, m *Message) []*Message {
 	return mb.splitOff(list, m, m.count())
 }
 
-// splitOff appends the first n messages of the run m to list, as individual messages. They inherit the run's state,
-// their part of its credit cost, and its place in the list of unfinished messages. m keeps any remaining messages.
+// splitOffFirstMessages appends the first n messages that m stands for to list, as individual messages. They inherit
+// m's state, their part of its credit cost, and its place in the list of unfinished messages. m keeps any remaining
+// messages.
 func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
 	s := m.run.Scanner()
 	first, cost, stage, active := len(list), m.creditBytes, m.stage.Load(), m.Active()
@@ -149,7 +151,7 @@ func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
 		mb.arena.setContent(single, &s.Stored)
 		single.creditBytes = min(uint32(s.Size), cost)
 		if i == int(m.extraCount) {
-			// The last message takes what is left, because a prefetched run is charged by an average message size.
+			// The last message takes what is left, because a prefetched batch is charged by an average message size.
 			single.creditBytes = cost
 		}
 		if stage != 0 || !active {
@@ -187,15 +189,16 @@ func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
 	return list
 }
 
-// dropMalformed ends the delivery of a run whose checksums match but whose messages cannot be decoded. It sends no ACK
-// or NACK, so the leases expire at the broker.
+// dropMalformedRun ends the delivery of a stored batch whose checksums match but whose messages cannot be decoded. It
+// sends no ACK or NACK, so the leases expire at the broker.
 func (mb *member) dropMalformed(m *Message, cause error) {
 	mb.log.Error("corrupt delivery", "partition", m.Partition, "error", cause)
 	m.run, m.connectionLost = nil, false
 	mb.endDelivery(m, false)
 }
 
-// insertUnfinished adds messages to the unfinished ones before next, or at the end if that is nil.
+// insertUnfinished inserts messages into the list of unfinished messages, before the element next. If next is nil, it
+// appends them.
 func (part *assignedPartition) insertUnfinished(next *Message, messages ...*Message) {
 	back := &part.unfinishedTail
 	if next != nil {
@@ -231,5 +234,5 @@ func (part *assignedPartition) removeUnfinished(m *Message) {
 	m.prev, m.next = nil, nil
 }
 
-// idle reports whether the partition has no unfinished messages.
+// hasNoUnfinishedMessages reports whether the partition has no unfinished messages.
 func (part *assignedPartition) idle() bool { return part.unfinishedHead == nil }

@@ -49,7 +49,7 @@ func (r *batchRun) locked(f func(*member)) {
 	f(mb)
 }
 
-// stopCreditTimer keeps creditDelay from passing.
+// stopCreditTimer keeps creditReturnDelay from passing.
 func (r *batchRun) stopCreditTimer() { r.locked(func(mb *member) { mb.credit.timerArmed = true }) }
 
 func (r *batchRun) requireCreditBytes(t *testing.T, want int) {

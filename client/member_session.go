@@ -135,8 +135,8 @@ func (mb *member) subscribe(l *link.Conn) error {
 		mb.resumption.resumeLeases(mb.tick)
 		mb.changed.Broadcast() // Close may wait for a connection
 		if mb.opts.Broadcast && !mb.sub.closing {
-			// A broadcast member has no ack floor with which pruneLostAcks could confirm these ACKs, so they would stay
-			// in the set forever.
+			// Forget the lost ACKs. A broadcast member has no ack floor with which pruneLostAcks could confirm them, so
+			// they would stay in the set forever.
 			clear(mb.acks.lostAcks)
 		}
 		if mb.dispatcher.shared {
@@ -160,8 +160,8 @@ func (mb *member) hasJoined() bool {
 // errLeftGroup ends a connection on which a closing member would join the group only to leave it.
 var errLeftGroup = errors.New("client: the consumer has left its group")
 
-// subRequest returns the SUB to join or rejoin, or nil if the member is closing and not in the group. settings are sent
-// only when joining, because only then can the group be new.
+// buildSubRequest returns the SUB to join or rejoin, or nil if the member is closing and not in the group. settings are
+// sent only when joining, because only then can the group be new.
 func (mb *member) subRequest(settings []byte) *protocol.Sub {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
@@ -223,9 +223,9 @@ func (mb *member) dropMembership() {
 	mb.changed.Broadcast()
 }
 
-// disconnect ends the member's deliveries after its connection has ended. The broker redelivers the messages that were
-// not acknowledged. If resumable returns true, the deliveries that the application has started are kept for the next
-// leader instead. resumable is called with the lock held.
+// onConnectionEnded ends the member's deliveries after its connection has ended. The broker redelivers the messages
+// that were not acknowledged. If the function resumable returns true, the deliveries that the application has started
+// are kept for the next leader instead. resumable is called with the lock held.
 func (mb *member) disconnect(resumable func() bool) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
@@ -290,7 +290,8 @@ func (mb *member) readFrames(ctx context.Context, l *link.Conn) error {
 	}
 }
 
-// onFrame handles one frame from the broker. from owns the payload's buffer. An error ends the connection.
+// onFrame handles one frame from the broker. The argument from is the owner of the payload's buffer. An error ends the
+// connection.
 func (mb *member) onFrame(op protocol.Op, payload []byte, from batch.Owner) error {
 	switch op {
 	case protocol.OpMsg:

@@ -34,7 +34,7 @@ type Message struct {
 	renewalDue     bool // it waits in the renewalQueue
 	connectionLost bool // its connection was lost, and it has not been acknowledged since
 	timeType       batch.TimeType
-	extraCount     uint16 // for a run, the number of messages after the first; see member_runs.go
+	extraCount     uint16 // how many more messages this Message stands for; see member_runs.go
 	memoryCharged  bool   // it counts against the MemoryLimit
 	creditBytes    uint32
 	ended          atomic.Bool
@@ -44,12 +44,12 @@ type Message struct {
 	part           *assignedPartition
 	deliveryID     uint64
 	ownershipEpoch uint64
-	run            *batch.Run      // the content of a run, until it is finished
-	expiredSeqs    map[uint64]bool // the sequences in a run whose delivery the broker has ended
+	run            *batch.Run      // the content, if this Message stands for several
+	expiredSeqs    map[uint64]bool // its sequences whose delivery the broker has ended
 	stage          atomic.Uint64   // how far the application has got with the message; see stageRunning
 	startedTick    uint64          // the tick at which the application got it; the current tick while it is queued
 	renewedTick    uint64          // tick of the last PROGRESS, or of the delivery
-	prev, next     *Message        // in part's list of unfinished messages
+	prev, next     *Message        // in the partition's list of unfinished messages
 }
 
 // Properties decodes the message's headers, tag, id and producer time. Header values belong to the application, like

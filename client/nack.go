@@ -22,9 +22,9 @@ type NackOptions struct {
 	// Error says what went wrong. The first KiB of a message's latest error is shown by Trace and stored with its dead
 	// letter. Brokers below feature level 3 discard it.
 	Error string
-	// Lost is for gateways. It says that the remote worker has disappeared or, with NackRetryNow, that it ran out of
-	// time. Another message of the same worker may be the cause, so the broker delivers this message alone on its last
-	// attempt. Lost cannot be combined with Delay or NackReject.
+	// Lost is for gateways. It says that the remote worker has disappeared. Together with NackRetryNow, it says that
+	// the worker ran out of time. Another message of the same worker may be the cause, so the broker delivers this
+	// message alone on its last attempt. Lost cannot be combined with Delay or NackReject.
 	Lost bool
 }
 
@@ -79,7 +79,7 @@ type nackDetails struct {
 	delayMs    uint32
 	errorText  string
 	workerLost bool
-	detach     *detachedLease // if set, the other fields are not
+	detach     *detachedLease // if set, the other fields are unused
 }
 
 // addTo sets the fields in a frame. d may be nil.

@@ -19,8 +19,8 @@ const (
 )
 
 var (
-	// ErrInvalidOnce refuses a window that is out of range, a message without an id or one of more than 1 MiB, before
-	// anything is sent.
+	// ErrInvalidOnce is returned, before anything is sent, if the window is out of range, or if a message has no id or
+	// is larger than 1 MiB.
 	ErrInvalidOnce = errors.New("client: cannot deduplicate")
 	// ErrIDTableFull reports that a message with a new id was not stored, because the broker holds as many ids as it
 	// can. It also matches protocol.CodeQuotaExceeded.
@@ -238,7 +238,8 @@ func (call *onceCall) publishPartition(ctx context.Context, t *jobTopic, partiti
 	}
 }
 
-// nextChunk returns as many of the first records as fit in a request.
+// nextChunk returns a chunk with the records that indexes lists, from the first one up to as many as fit in one
+// request.
 func (call *onceCall) nextChunk(ctx context.Context, indexes []int) *onceChunk {
 	chunk := &onceChunk{ctx: ctx, opts: &call.opts, done: make(chan struct{})}
 	for _, i := range indexes {

@@ -45,7 +45,7 @@ type onceQueue struct {
 
 	mu      sync.Mutex
 	waiting []*onceChunk
-	sending bool  // a goroutine runs drain
+	sending bool  // a goroutine runs sendWaitingChunks
 	lastErr error // of the latest attempt
 }
 
@@ -103,7 +103,7 @@ func (q *onceQueue) setLastError(err error) {
 	q.lastErr = err
 }
 
-// errAbandoned ends a request when all its chunks have failed or been cancelled.
+// errNoChunksLeft ends a request when all its chunks have failed or been cancelled.
 var errAbandoned = errors.New("no message is left to send")
 
 // onceRequest is the state of one PUB_ONCE request across all its attempts.
@@ -138,7 +138,8 @@ func (r *onceRequest) send() {
 			chunk.finish(result.Outcomes[:len(chunk.messages)], nil)
 			result.Outcomes = result.Outcomes[len(chunk.messages):]
 		case len(r.chunks) > 1 && isPermanentRefusal(err):
-			// The cause may be another caller's message, such as one without a key for a compacted topic.
+			// Send this chunk alone. The refusal may be due to another caller's message, such as one without a key for
+			// a compacted topic.
 			(&onceRequest{queue: r.queue, chunks: []*onceChunk{chunk}, maybeStoredSince: r.maybeStoredSince}).send()
 		case r.maybeStoredSince.IsZero():
 			chunk.finish(nil, err)

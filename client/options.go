@@ -119,14 +119,14 @@ type ProducerOptions struct {
 	// Durability is requested for every publish. The zero value uses the topic's setting, whose default is quorum.
 	Durability Durability
 	// MaxInFlight is how many messages per partition may be in flight before Send blocks, at most
-	// protocol.ProducerWindow (1,024). By default that is the limit, but while the broker accepts batches a partition
-	// may have more, up to 2 MiB. All partitions together may have 32,768. SendBatch waits until its partitions are
-	// below these limits, and may then queue more than can be sent at once.
+	// protocol.ProducerWindow (1,024). The default is 1,024 too, except that a partition may have more messages, up to
+	// 2 MiB, while the broker accepts batches. All partitions together may have 32,768. SendBatch waits until its
+	// partitions are below these limits, and may then queue more than can be sent at once.
 	MaxInFlight int
 	// MaxBufferedBytes bounds the memory of publishes in flight; Send blocks beyond it. The default is 64 MiB. A single
-	// larger message or batch is accepted when nothing else is in flight. While SendFunc callbacks are running the
-	// limit is doubled, and it grows after every 10, 20, 40 ... ms that senders wait for them. On a spread topic it
-	// applies to each replica group.
+	// larger message or batch is accepted when nothing else is in flight. While SendFunc callbacks are running, the
+	// limit is doubled. If senders still have to wait for the callbacks, it is raised further after 10 ms, 20 ms, 40 ms
+	// and so on. On a spread topic it applies to each replica group.
 	MaxBufferedBytes int
 	// DeliveryTimeout is how long a partition or the connection may keep failing before its publishes in flight fail
 	// with ErrDeliveryTimeout. The default is 2 minutes.

@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// maxPrefetchedBytes bounds the memory of the messages that a member has fetched from a follower, but that the
+	// maxPrefetchBufferBytes bounds the memory of the messages that a member has fetched from a follower, but that the
 	// leader has not leased to it yet. The responses in flight may exceed the bound.
 	maxPrefetchedBytes = 16 << 20
-	// maxRunsPerReferral is how many FETCH responses for one partition may be buffered or in flight.
+	// maxResponsesPerReferral is how many FETCH responses for one partition may be buffered or in flight.
 	maxRunsPerReferral = 4
 	// These are the bounds for the size limit of a FETCH. The largest response, including its frame header, fits in a
 	// pooled buffer of 1 MiB.
@@ -44,7 +44,7 @@ type prefetcher struct {
 	takeBuffer        []prefetchedRecord // reused by takeLeased
 }
 
-// referral is the backlog of one partition that the leader has told the member to fetch from a follower.
+// backlogReferral is the backlog of one partition that the leader has told the member to fetch from a follower.
 type referral struct {
 	part           *assignedPartition
 	id             uint32
@@ -59,7 +59,7 @@ type referral struct {
 	maxBytes       int    // the size limit of a FETCH; halved when a response cannot be used whole
 }
 
-// prefetchedRun holds the messages of one PREFETCHED report that the leader has not leased yet.
+// prefetchedRange holds the messages of one PREFETCHED report that the leader has not leased yet.
 type prefetchedRun struct {
 	records       []prefetchedRecord
 	firstSequence uint64
@@ -68,7 +68,7 @@ type prefetchedRun struct {
 	memoryBytes   int
 }
 
-// prefetchedRecord is a batch or, if run is nil, a single message.
+// prefetchedRecord is either a stored batch or, if storedBatch is nil, a single message.
 type prefetchedRecord struct {
 	run    *batch.Run
 	single batch.Stored
@@ -81,7 +81,7 @@ func (p *prefetchedRecord) count() int {
 	return p.run.Count()
 }
 
-// onReferral begins or ends the referral of a partition.
+// onReferral handles the leader's instruction to start or stop fetching a partition's backlog from a follower.
 func (p *prefetcher) onReferral(m *protocol.MsgRef, part *assignedPartition) {
 	p.dropReferrals(func(r *referral) bool { return r.part == part })
 	if m.Kind == protocol.RefBegin {
@@ -111,8 +111,8 @@ func (p *prefetcher) dropReferrals(ended func(*referral) bool) {
 	})
 }
 
-// takeLeased removes the messages that the leader has leased, and returns them with the cost of each. The slice is
-// reused.
+// takeLeased removes the messages that the leader has leased, and returns them with the credit in bytes that each one
+// costs. The slice is reused.
 func (p *prefetcher) takeLeased(m *protocol.MsgRef) (pieces []prefetchedRecord, cost int, err error) {
 	i := slices.IndexFunc(p.referrals, func(r *referral) bool {
 		return r.part.id == m.Partition && r.id == m.Referral && r.runs.Len() > 0 &&
@@ -141,7 +141,7 @@ func (p *prefetcher) takeLeased(m *protocol.MsgRef) (pieces []prefetchedRecord, 
 	return p.takeBuffer, cost, nil
 }
 
-// nextFetch returns the next referral to fetch messages for, and the size limit of that FETCH. It returns nil if there
+// nextFetch returns the partition backlog to fetch from next, and the size limit of that FETCH. It returns nil if there
 // is none. It skips the partitions for which busy returns true. It takes the lock.
 func (p *prefetcher) nextFetch(busy func(*assignedPartition) bool) (r *referral, maxBytes int) {
 	p.mu.Lock()
@@ -157,22 +157,22 @@ func (p *prefetcher) nextFetch(busy func(*assignedPartition) bool) (r *referral,
 			r.pendingFetches++
 			return r, max(min(maxPrefetchedBytes/maxRunsPerReferral/len(p.referrals), r.maxBytes), minPrefetchBytes)
 		case r.runs.Len()+r.pendingFetches == 0:
-			// Other partitions have used up the memory. End this referral, so that the partition does not wait for
-			// them.
+			// Other partitions have used up the memory. Let the leader send this partition's backlog itself, so that
+			// the partition does not wait for them.
 			p.sendPrefetched(r, 0, 0)
 		}
 	}
 	return nil, 0
 }
 
-// reportFetch buffers the result of a fetch and reports it to the leader. If the result is empty or final is set, it
-// ends the referral. It takes the lock.
+// reportFetch buffers the result of a fetch and reports it to the leader. If the result is empty or the argument final
+// is true, it tells the leader to send the rest of the backlog itself. It takes the lock.
 func (p *prefetcher) reportFetch(r *referral, run prefetchedRun, final bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r.pendingFetches--
-	// The referral may have ended meanwhile. Or the previous response was used only in part, so this one does not
-	// continue it.
+	// Discard the result if prefetching has ended for this partition. Also discard it if it would leave a gap, because
+	// the previous response was used only in part.
 	if r.ended || run.firstSequence != r.nextToReport {
 		return
 	}
@@ -190,7 +190,8 @@ func (p *prefetcher) reportFetch(r *referral, run prefetchedRun, final bool) {
 	}
 }
 
-// sendPrefetched reports count fetched messages to the leader. A count of 0 ends the referral.
+// sendPrefetched reports count fetched messages to the leader. A count of 0 tells the leader to send the rest of the
+// backlog itself.
 func (p *prefetcher) sendPrefetched(r *referral, count, cost int) {
 	r.ended = count == 0
 	m := protocol.Prefetched{

@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxPrefetches is how many FETCH requests may be in flight. A follower's shard makes that many reads at once.
+// maxPrefetchesInFlight is how many FETCH requests may be in flight. A follower's shard makes that many reads at once.
 const maxPrefetches = 4
 
 var errFollowerBackoff = errors.New("client: a follower has failed a moment ago")
@@ -132,8 +132,8 @@ func (f *followerFetcher) onRecords(ctx context.Context, payload []byte) error {
 	return err
 }
 
-// endOldestFetch removes the oldest FETCH in flight. If that FETCH brought no records, the referral ends and the leader
-// sends the backlog itself.
+// endOldestFetch removes the oldest FETCH in flight. If that FETCH brought no records, prefetching ends for its
+// partition, and the leader sends the backlog itself.
 func (f *followerFetcher) endOldestFetch() {
 	if p := f.inflight[0]; p.referral != nil {
 		f.prefetcher.reportFetch(p.referral, prefetchedRun{firstSequence: p.fromSequence}, true)
@@ -190,9 +190,9 @@ func (f *followerFetcher) closeConn() {
 }
 
 // decode verifies records and adds their messages to r, from sequence r.firstSequence on and up to about
-// maxDecodedBytes. If owned is set, batches are detached from their pooled buffers. final reports that prefetching
-// cannot continue, so the leader must send the next message itself. After an error, the messages that were already
-// added are still valid.
+// maxDecodedBytes. If the argument owned is true, batches are taken out of their pooled buffers. The result final says
+// that prefetching cannot continue, so the leader must send the next message itself. After an error, the messages that
+// were already added are still valid.
 func (r *prefetchedRun) decode(records []byte, from batch.Owner, owned bool) (final bool, err error) {
 	var blocks blockCopier
 	s := batch.Scanner{Keep: blocks.copyBytes, Owner: from}

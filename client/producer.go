@@ -30,7 +30,7 @@ const maxPublishesInFlight = 32 << 10
 // On a spread topic it has a connection to each replica group, and partition numbers are global. A message with a key
 // waits for its replica group. One without a key avoids those that are down or slow. An accepted message never moves to
 // another replica group, so it is never stored twice. The limits on messages in flight apply to each replica group
-// separately. A Producer continues when its plain topic is adopted as a spread topic.
+// separately. A Producer keeps working if its plain topic is turned into a spread topic.
 type Producer struct {
 	opts           ProducerOptions
 	topic          Topic
@@ -51,11 +51,11 @@ type Producer struct {
 	wakeup             chan struct{}
 	completions        []completion        // results waiting to be delivered by unlockAndDeliver
 	unreportedFailures *unreportedFailures // the failures since the last Flush
-	batchCounter       uint64              // numbers the calls of SendBatch; see partition.lastRoutedBatch
+	batchCounter       uint64              // numbers the SendBatch calls, for lastRoutedBatch
 
 	// State of the result callbacks; see unlockAndDeliver.
 	runningCallbacks int                              // results that are being reported now
-	callbacksIdle    sync.Cond                        // runningCallbacks has dropped to 0
+	callbacksIdle    sync.Cond                        // runningCallbackCount has dropped to 0
 	failureQueued    bool                             // completions includes a failure
 	reportingFailure bool                             // nothing is sent until the failures have been reported
 	deferredMessages container.Deque[deferredMessage] // accepted while reportingFailure is set
@@ -63,7 +63,7 @@ type Producer struct {
 	extraSlots       int                              // messages allowed beyond the limits while callbacks run
 	stallTimerSet    bool                             // stallTimer is running
 	stallTimer       *time.Timer                      // detects callbacks that are blocked by a waiting sender
-	stallCount       int                              // stalls of these callbacks; each raises the limits
+	stallCount       int                              // timeouts of stallTimer; each raises the limits
 }
 
 // NewProducer returns a Producer for an existing topic. The error is ErrUnknownTopic if there is none. If the topic is
@@ -308,11 +308,12 @@ const (
 )
 
 // awaitCapacity waits until a message of size bytes may be accepted, or the Producer is closed. It returns the
-// message's partition. That is part, unless move is set: move chooses the partition again after each wait.
+// message's partition. That is part if the function move is nil. Otherwise move chooses the partition again after each
+// wait.
 //
 // A callback may itself send, for example to retry. No responses are read while callbacks run, so no capacity is freed
-// until they return, and other senders may have taken the capacity that was just freed. While callbacks run, one
-// message beyond the limits is therefore accepted for each message that has completed.
+// until they return, and other senders may have taken the capacity that was just freed. So for each result that is
+// being reported, one message is accepted beyond the limits.
 //
 // A callback can also deadlock with a sender that waits here: the sender may hold a lock that the callback needs, or be
 // the callback itself. So all waiting senders proceed after a timeout, and the limits stay raised until the callbacks
@@ -443,8 +444,8 @@ func (p *Producer) sendDeferred() {
 }
 
 // unlockAndDeliver releases the lock and delivers the queued completions, including those that are added meanwhile.
-// Only one session delivers at a time, so that no two SendFunc callbacks run at once. spare is an unused slice that
-// replaces p.completions. The result is an unused slice that the caller can pass as spare the next time.
+// Only one session delivers at a time, so that no two SendFunc callbacks run at once. To avoid allocations, the caller
+// passes an unused slice, spare, which replaces p.completions. It gets another one back for its next call.
 func (p *Producer) unlockAndDeliver(spare []completion) []completion {
 	if len(p.completions) > 0 {
 		for p.runningCallbacks > 0 {
@@ -479,7 +480,7 @@ func (p *Producer) unlockAndDeliver(spare []completion) []completion {
 	return spare
 }
 
-// wait releases the lock until a response arrives or the session ends.
+// awaitWakeup releases the lock until a response arrives or the session ends.
 func (p *Producer) wait(ctx context.Context) error {
 	ch := p.wakeup
 	p.waiterCount++
@@ -495,7 +496,7 @@ func (p *Producer) wait(ctx context.Context) error {
 	return err
 }
 
-// wakeWaiters wakes all goroutines that are blocked in wait.
+// wakeWaiters wakes all goroutines that are blocked in awaitWakeup.
 func (p *Producer) wakeWaiters() {
 	if p.waiterCount > 0 {
 		close(p.wakeup)

@@ -10,23 +10,23 @@ const (
 	// maxTurnTime is the usual limit on a turn, which is a period in which all keyless messages go to one replica
 	// group. It bounds how many messages go to a replica group that has just stopped responding.
 	maxTurnTime = 10 * time.Millisecond
-	// The turn of a group with bulkBacklogMessages in flight lasts maxBulkTurnTime instead, because larger
-	// commits cost the broker less per message.
+	// A replica group with at least bulkBacklogMessages in flight keeps getting the keyless messages for
+	// maxBulkTurnTime instead, because larger commits cost the broker less per message.
 	bulkBacklogMessages = 256
 	maxBulkTurnTime     = 40 * time.Millisecond
-	// A replica group loses its turn if its cost is more than slowCostFactor times that of another, randomly chosen
-	// one.
+	// A replica group is passed over if its expectedWaitCost is more than slowCostFactor times that of another,
+	// randomly chosen one.
 	slowCostFactor = 2
-	// latencyFloor is the lowest latency that counts in a group's cost, and backlogFloor is added to its backlog. They
-	// keep random variation in small values from changing the cost much.
+	// expectedWaitCost raises a replica group's latency to at least latencyFloor, and adds backlogCostOffset to its
+	// backlog. That keeps random variation in small values from changing the cost much.
 	latencyFloor = 5 * time.Millisecond
 	backlogFloor = 64
-	// maxBacklogLead is how many messages a group's backlog may exceed the shortest backlog by, and still get a turn.
+	// A replica group is passed over if its backlog exceeds the shortest one by more than maxBacklogExcess messages.
 	maxBacklogLead = 16
 	// groupStallTimeout is how long a group may leave all requests without a response before it counts as down.
 	groupStallTimeout = time.Second
-	// probeAfter is how long a slow or refusing group is avoided before one message is sent to test it. The wait
-	// doubles with each refused probe, up to maxProbeAfter.
+	// initialProbeDelay is how long a slow or refusing group is avoided before one message is sent to test it. The wait
+	// doubles with each refused probe, up to maxProbeDelay.
 	probeAfter    = time.Second
 	maxProbeAfter = 32 * time.Second
 )
@@ -36,8 +36,8 @@ var balanceClockStart = time.Now()
 // balanceClock reads only the monotonic clock, which is cheaper than time.Now.
 func balanceClock() time.Duration { return time.Since(balanceClockStart) }
 
-// groupHealth is what a Producer has observed of one replica group: a latency estimate and a circuit breaker. Times are
-// from balanceClock.
+// replicaGroupHealth is what a Producer has observed of one replica group: a latency estimate and a circuit breaker.
+// Times are from balanceClock.
 //
 // The breaker opens when the connection is lost or a publish is refused. It closes when a new connection has reached
 // the leader, or a publish is stored. While it is open, the messages that await a response are retried anyway, and so
@@ -50,7 +50,7 @@ type groupHealth struct {
 	probeWait       time.Duration
 	lastStoredAt    time.Duration
 
-	// To sample the latency, one message at a time is timed from its acceptance to its result.
+	// To measure the latency, one message at a time is timed from its acceptance to its result.
 	resultsUntilSample int // results still to come, up to that of the timed message; 0 if none is timed
 	sampleStart        time.Duration
 	latency            time.Duration // moving average
@@ -141,7 +141,7 @@ func (h *groupHealth) needsProbe(now time.Duration, backlog int) bool {
 	return h.connected && backlog == 0 && now-h.sampledAt >= probeAfter
 }
 
-// cost returns a score that grows with the time that the next message can expect to wait.
+// expectedWaitCost returns a score that grows with the time that the next message can expect to wait.
 func (h *groupHealth) cost(now time.Duration, backlog int) float64 {
 	latency := max(h.latency, latencyFloor)
 	if h.resultsUntilSample > 0 {
@@ -152,10 +152,10 @@ func (h *groupHealth) cost(now time.Duration, backlog int) float64 {
 
 // balancer chooses the replica group for messages without key.
 //
-// The groups take turns, in proportion to their numbers of partitions. The group whose turn it is is compared with a
-// random other group, and loses the turn if it is clearly slower. A turn lasts one round trip, so it covers about as
-// many messages as the group would commit together. That keeps batches large, while a sender that waits for each result
-// still reaches a different group each time.
+// The groups take turns, in proportion to their numbers of partitions. During its turn, a replica group gets all those
+// messages. The next group in line is compared with a random other group, and loses the turn if it is clearly slower. A
+// turn lasts one round trip, so it covers about as many messages as the group would commit together. That keeps batches
+// large, while a sender that waits for each result still reaches a different group each time.
 type balancer struct {
 	current        *producerSession // the session whose turn it is, or nil
 	samplesAtStart uint64           // its count of latency samples when the turn began
@@ -193,7 +193,7 @@ func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration
 	return s
 }
 
-// turnContinues reports whether the current session keeps its turn.
+// turnContinues reports whether messages without a key should keep going to b.current.
 func (b *balancer) turnContinues(now time.Duration) bool {
 	if b.current.backlogCount >= bulkBacklogMessages {
 		return now-b.turnStart < maxBulkTurnTime
@@ -201,9 +201,10 @@ func (b *balancer) turnContinues(now time.Duration) bool {
 	return now-b.turnStart < maxTurnTime && b.current.share.health.sampleCount == b.samplesAtStart
 }
 
-// takeTurn returns the index in candidates of the group whose turn is next. It uses smooth weighted round robin, among
-// the groups with the shortest backlogs only. Without that restriction, a fixed number of senders could queue at one
-// group while another is idle. Ties are broken at random, so that producers do not all begin with the same group.
+// pickByRoundRobin returns the index in candidates of the group whose turn is next. It uses smooth weighted round
+// robin, among the groups with the shortest backlogs only. Without that restriction, a fixed number of senders could
+// queue at one group while another is idle. Ties are broken at random, so that producers do not all begin with the same
+// group.
 func (b *balancer) takeTurn() int {
 	start := rand.IntN(len(b.candidates))
 	shortest := slices.MinFunc(b.candidates,

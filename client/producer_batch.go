@@ -28,7 +28,7 @@ var errNeedsBatches = &Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: `properties and compression need feature level 2: upgrade every node, then run "mortarmq cluster finalize"`}
 
 // batcher is the state of a session's batching, guarded by the Producer's lock. There is no timer: messages gather in
-// drafts only until the connection's writer is free.
+// drafts, which are unsent batches, only until the connection's writer is free.
 type batcher struct {
 	framing          framing
 	supportsDueTimes bool                                // every node accepts PubFlagDue
@@ -41,13 +41,14 @@ type batcher struct {
 // are pending. It is the size of two of the broker's journal writes, so that one can fill while the other is flushed.
 const defaultWindowBytes = 2 << 20
 
-// fillsWindows reports whether count messages with a total of size bytes fill n windows.
+// fillsWindows reports whether count messages, of size bytes in total, reach n times a partition's limit on pending
+// messages or bytes.
 func (b *batcher) fillsWindows(count, size, n int) bool {
 	return count >= n*b.windowMessages ||
 		(b.limitsBytes && count >= n*protocol.ProducerWindow && size >= n*defaultWindowBytes)
 }
 
-// windowFull reports whether part's pending messages fill n windows.
+// windowFull reports whether part's pending messages reach n times the limit for one partition.
 func (b *batcher) windowFull(part *producerPartition, n int) bool {
 	return b.fillsWindows(part.pendingCount, part.pendingBytes, n)
 }
@@ -68,8 +69,9 @@ func (s *producerSession) selectFraming(l *link.Conn) {
 }
 
 // sendsSingly reports whether count messages that do not need a batch are sent as one PUB each. On a connection that
-// supports batches, that is true only for a single message. Even a single message is batched if a window above
-// protocol.ProducerWindow is configured or in use, because a PUB in flight would reduce the window; see canSend.
+// supports batches, only a lone message is sent as a PUB. A PUB in flight limits the partition to
+// protocol.ProducerWindow messages (see canSend), so even a lone message is batched if a larger window is configured or
+// in use.
 func (b *batcher) sendsSingly(part *producerPartition, count int) bool {
 	return b.framing != batchFraming ||
 		(count == 1 && (b.windowMessages <= protocol.ProducerWindow || (b.limitsBytes && part.inflightMessages < protocol.ProducerWindow)))
@@ -170,8 +172,9 @@ func (s *producerSession) scheduleDrafts(part *producerPartition) {
 	s.out.RequestFill()
 }
 
-// sendDrafts sends the drafts of the scheduled partitions. The outbox's writer calls it as its fill function. It
-// returns after compressing one draft, so that the broker can process that draft while the next is being compressed.
+// sendDrafts sends the unsent batches of the partitions in readyPartitions. The connection's writer calls it when it is
+// free. It returns after compressing one draft, so that the broker can process that draft while the next is being
+// compressed.
 func (s *producerSession) sendDrafts() {
 	b := &s.batcher
 	for compressed := false; b.readyParts.Len() > 0 && !compressed && s.inflight.Len() < maxPublishesInFlight; {
@@ -221,7 +224,7 @@ func (s *producerSession) sendDraft(part *producerPartition, d *draftBatch) {
 			from := targets[0]
 			if rest := &targets[0]; rest.count == 1 {
 				targets = targets[1:]
-			} else { // a run of plain records
+			} else { // the target covers several records of a SendBatch
 				from.count, from.size = 1, int32(protocol.PubFrameLen(len(m.Key), len(m.Value)))
 				rest.tag, rest.count, rest.size = rest.tag+1, rest.count-1, rest.size-from.size
 			}

@@ -18,8 +18,8 @@ func isAdmissionRefusal(code protocol.ErrorCode) bool {
 		code == protocol.CodeStorageHighWatermark
 }
 
-// failRefused fails all queued messages of a partition with ErrNotStored. None of them can have been stored: the first
-// was sent only once and was refused, and the broker stores nothing after a gap in the producer sequence.
+// failAllAsNotStored fails all queued messages of a partition with ErrNotStored. None of them can have been stored: the
+// first was sent only once and was refused, and the broker stores nothing after a gap in the producer sequence.
 func (s *producerSession) failRefused(part *producerPartition) {
 	s.failAll(part, fmt.Errorf("publish to %q: %w: %w", s.topic.Name, ErrNotStored, part.failFastErr))
 	part.failFastErr, part.needsNewID = nil, true

@@ -88,7 +88,7 @@ type batchAdmission struct {
 
 	prepared     []outgoingMessage // the records with more than a key and a value, in order
 	totalBytes   int
-	keylessBytes int // the size of the records that go to the sticky partition
+	keylessBytes int // the size of the records that go to keylessPart
 	needsBatch   bool
 	partitions   []*producerPartition // the partitions that get records
 	keylessPart  *producerPartition
@@ -99,7 +99,8 @@ func (m *Record) isKeyValueOnly() bool {
 	return m.Delay == 0 && !m.Redriven && m.DeliverAt.IsZero() && !m.Properties.anySet()
 }
 
-// usesStickyPartition reports whether m goes to the sticky partition.
+// usesStickyPartition reports whether m goes to the one partition that gets all of the batch's keyless records; see
+// stickyPartition.
 func (b *batchAdmission) usesStickyPartition(m *Record) bool {
 	return len(m.Key) == 0 && b.producer.opts.Route == nil
 }
@@ -133,7 +134,7 @@ func (b *batchAdmission) validate() error {
 	return nil
 }
 
-// route chooses the partitions of the records that do not go to the sticky one.
+// route chooses a partition for each record that has a key. With ProducerOptions.Route it does so for every record.
 func (b *batchAdmission) route() error {
 	if b.keylessBytes == b.totalBytes {
 		return nil
@@ -212,8 +213,8 @@ func (b *batchAdmission) accept(ctx context.Context) {
 	}
 }
 
-// startRun queues a record with its own resultTarget. If plain is set, tryAppendToDraft can append the following
-// records.
+// queueWithOwnTarget queues a record with its own resultTarget. The argument plain says that the record has only a key
+// and a value. tryAppendToDraft can then append the following records under the same target.
 func (b *batchAdmission) startRun(ctx context.Context, part *producerPartition, m *Record, plain bool) {
 	var out outgoingMessage
 	if plain {
@@ -242,5 +243,5 @@ func (p *Producer) stickyPartition(size int) *producerPartition {
 }
 
 // stickyLimitBytes is how many bytes of batched records without a key go to one partition before the next partition is
-// chosen. Long runs let the broker write and deliver the records in large pieces.
+// chosen. Staying with one partition lets the broker write and deliver the records in large pieces.
 const stickyLimitBytes = 1 << 20

@@ -44,7 +44,7 @@ type producerSession struct {
 
 	// Guarded by the Producer's lock.
 	ownParts           []*producerPartition
-	nextPartitionIndex int // the index in ownParts for the next message without a key
+	nextPartitionIndex int // the index in ownPartitions for the next message without a key
 	inflight           container.Deque[pendingFrame]
 	backlogCount       int  // accepted messages without a result
 	backlogBytes       int  // the total size of those messages
@@ -122,10 +122,11 @@ func (s *producerSession) advanceRoundRobin() *producerPartition {
 
 // producerPartition is a producer's state for one partition.
 //
-// Normally, messages wait in drafts only until the connection's writer is free. The flag retrying is set when a message
-// is refused with a retriable error, or fails permanently and leaves a gap in the producer sequence. The broker then
-// refuses the later messages in flight too. Those collect in retryQueue, and new messages collect in drafts. Once
-// nothing is in flight and the backoff is over, both queues are sent in order and retrying is cleared.
+// Normally, messages wait in drafts only until the connection's writer is free. The field retrying is set in two cases:
+// a message is refused with a retriable error, or a message fails permanently and leaves a gap in the producer
+// sequence. The broker then refuses the later messages in flight too. Those collect in retryQueue, and new messages
+// collect in drafts. Once nothing is in flight and the backoff is over, both queues are sent in order and retrying is
+// cleared.
 type producerPartition struct {
 	session          *producerSession
 	id               uint16 // its number in its replica group
@@ -141,7 +142,7 @@ type producerPartition struct {
 	nextPosition     recordPosition // for the next record of the SendBatch that is being accepted
 	retryQueue       container.Deque[pendingFrame]
 	drafts           container.Deque[*draftBatch]
-	scheduled        bool // in batcher.readyParts
+	scheduled        bool // in batcher.readyPartitions
 	retrying         bool
 	needsNewID       bool // renumber retryQueue under a new producer id
 	needsBackoff     bool // wait before resending
@@ -210,7 +211,7 @@ func (s *producerSession) holdForRetry(e pendingFrame) {
 	}
 }
 
-// transmit copies e's frame to the outbox and records it as in flight.
+// retransmit copies e's frame to the outbox and records it as in flight.
 func (s *producerSession) transmit(e pendingFrame) {
 	old, frame := e.chunk, e.frame()
 	e.chunk, e.chunkOffset = s.out.Reserve(e.size)
@@ -267,8 +268,8 @@ func (e *pendingFrame) assignSequence() {
 	binary.BigEndian.PutUint64(e.frame()[at+8:], e.seq)
 }
 
-// advancePartition schedules a partition's drafts. If the partition is retrying and has nothing in flight, it resends
-// the retry queue, starts the backoff for that, or fails the messages.
+// resumeSendingOrRetry schedules a partition's drafts. If the partition is retrying and has nothing in flight, it
+// resends the retry queue, starts the backoff for that, or fails the messages.
 func (s *producerSession) advancePartition(part *producerPartition) {
 	s.failUnsendable(part)
 	s.scheduleDrafts(part)
@@ -384,7 +385,8 @@ func (s *producerSession) removePending(part *producerPartition, count, size int
 	}
 }
 
-// complete records the result of from's messages. The next unlockAndDeliver delivers it.
+// queueCompletion records the result of the messages that the target from covers. The next unlockAndDeliver delivers
+// it.
 func (s *producerSession) complete(part *producerPartition, from *resultTarget, r Result, err error) {
 	r.Partition, r.Tag = part.globalID, from.tag
 	s.removePending(part, int(from.count), int(from.size))
@@ -436,8 +438,8 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	s.conn = l // only read by this goroutine
 	written := s.out.Start(l)
 	var before uint64
-	// It checks twice per Keepalive. A PING itself counts as a write, so the PINGs of an idle connection are Keepalive
-	// apart.
+	// Send a PING if nothing was written since the previous check. The check runs twice per Keepalive, and a PING
+	// itself counts as a write, so the PINGs of an idle connection are Keepalive apart.
 	keepalive := newTicker(s.client.cfg.Keepalive/2, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -595,8 +597,8 @@ func (s *producerSession) queueWarning(text string, args ...any) {
 		completion{callback: func(Result, error) { s.client.cfg.Logger.Warn(text, args...) }})
 }
 
-// onFrame handles one frame from the broker. stored says that a message was stored. An error means that the connection
-// is of no further use.
+// onFrame handles one frame from the broker. The result stored says that a message was stored. An error means that the
+// connection is of no further use.
 func (s *producerSession) onFrame(op protocol.Op, payload []byte) (stored bool, err error) {
 	switch op {
 	case protocol.OpOK:

@@ -146,7 +146,7 @@ func (s *producerSession) bindShare(l *link.Conn) error {
 	if err != nil {
 		return err
 	}
-	// The lookups were by name, and another topic could have taken the name meanwhile.
+	// Check the route again. The lookups were by name, and another topic could have taken the name meanwhile.
 	return s.checkRoute(l)
 }
 

@@ -132,6 +132,7 @@ func (r rawProperties) decode() Properties {
 	return p
 }
 
+// optionalTime converts Unix milliseconds to a time. It returns the zero time unless unixMs is positive.
 func optionalTime(unixMs int64) time.Time {
 	if unixMs <= 0 {
 		return time.Time{}

@@ -24,8 +24,8 @@ type PurgeBeforeResult struct {
 	Starts map[uint16]uint64
 }
 
-// PurgeBefore is PurgeTopic for the oldest messages of some partitions. before maps each partition to the sequence of
-// the first message to keep, or to PurgeAll. Other partitions are not changed.
+// PurgeBefore is PurgeTopic for the oldest messages of some partitions. The argument before maps each partition to the
+// sequence of the first message to keep, or to PurgeAll. Other partitions are not changed.
 //
 // A bound at or below the start of its partition removes nothing, so the call can be repeated. If a bound falls inside
 // a batch of delayed messages, that whole batch is kept. If the delayed messages have outlived the topic's retention,
@@ -60,8 +60,8 @@ func (c *Client) PurgeBefore(
 	return PurgeBeforeResult{result.Messages, starts}, nil
 }
 
-// declarePlain sends a kind of DECLARE that works only on plain topics and that older brokers do not support, and
-// decodes the response into result. For a spread topic, the error's message ends with ifSpread.
+// declareOnPlainTopic sends the DECLARE m and decodes the response into result. It is for requests that work only on
+// plain topics, and that older brokers do not support. For a spread topic, the error's message ends with ifSpread.
 func (c *Client) declarePlain(
 	ctx context.Context, m *protocol.Declare, result interface{ Decode([]byte) error }, ifSpread string,
 ) error {

@@ -2,4 +2,5 @@
 
 package client
 
+// poisonBorrowedMemory is false without the race detector; see race_on.go.
 const poisonBorrowedMemory = false

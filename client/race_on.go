@@ -2,4 +2,5 @@
 
 package client
 
+// poisonBorrowedMemory makes RunBatch overwrite keys and values after their handler has returned, to expose later uses.
 const poisonBorrowedMemory = true

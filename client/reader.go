@@ -65,7 +65,7 @@ type StoredMessage struct {
 // down does not delay the others.
 //
 // Without Partitions or StopAtEnd, a partition that is added later is read from its first message. That includes those
-// that a plain topic gains when it is adopted as a spread topic.
+// that a plain topic gains when it is turned into a spread topic.
 //
 // Next and Buffered are for one goroutine at a time; the other methods may be called from any.
 type Reader struct {
@@ -74,7 +74,7 @@ type Reader struct {
 	ranges          []PartitionRange
 	stale           bool
 	pages           <-chan fetchedPage
-	addedSharePages <-chan fetchedPage // from the shares that a plain topic gains after its adoption
+	addedSharePages <-chan fetchedPage // from the shares added after a plain topic became a spread topic
 	done            <-chan struct{}    // closed when no more pages will arrive
 	endCause        func() error       // returns why done was closed
 

@@ -11,11 +11,11 @@ import (
 // Those messages have later timestamps than the lost messages with the same sequences. So a lookup by time shows
 // whether a Reader's positions are still valid. After a restore from a final backup they always are.
 
-// readCheckpoint records what a Reader knows about a partition: it has all messages before nextSequence, and none of
-// them was stored after timeMs.
+// restoreCheckMarker lets a Reader detect that a restore has lost messages of a partition. The Reader has all messages
+// before nextSequence, and none of them was stored after timeMs.
 type readCheckpoint struct{ nextSequence, timeMs uint64 }
 
-// verifyCheckpoints returns ErrRestored unless the cluster at l has the messages that the cursors rely on.
+// checkCursorsAfterRestore returns ErrRestored unless the cluster at l has the messages that the cursors rely on.
 func (f *fetcher) verifyCheckpoints(l *readConn) error {
 	open := slices.DeleteFunc(slices.Clone(f.cursors),
 		func(c *readCursor) bool { return c.nextSequence >= f.endSequence(c.PartitionRange) })

@@ -14,15 +14,16 @@ import (
 )
 
 const (
-	// maxFetches bounds the number of a Reader's requests in flight plus its unread responses. maxReadAheadBytes bounds
-	// their total size, and maxFetchBytes the size of one response.
+	// maxOutstandingFetches bounds the number of a Reader's requests in flight plus its unread responses.
+	// maxReadAheadBytes bounds their total size, and maxFetchBytes the size of one response.
 	maxFetches        = 256
 	maxReadAheadBytes = 16 << 20
 	maxFetchBytes     = 1 << 20
 )
 
-// readCursor is a Reader's position in a partition. It cycles from fetcher.idleCursors to a request in flight, then to
-// a page, and back to idleCursors. Only the goroutine that took it last may use it.
+// readCursor is a Reader's position in a partition. It waits in fetcher.idleCursors, then belongs to a FETCH in flight,
+// then to the fetchedPage of the response, and then returns to idleCursors. Only the goroutine that took it last may
+// use it.
 type readCursor struct {
 	PartitionRange
 	nextSequence uint64
@@ -37,7 +38,7 @@ type fetchedPage struct {
 	client                    *Client // the client that connected to that node
 	records                   []byte
 	nextSequence, endSequence uint64
-	mayHaveGaps               bool // some sequences in the range may have no message
+	mayHaveGaps               bool // some sequences before endSequence may have no message
 }
 
 // fetcher is a Reader's session with one replica group. It requests only as much as it can buffer, so it can keep
@@ -55,7 +56,7 @@ type fetcher struct {
 	readAheadBytes int    // this fetcher's part of maxReadAheadBytes
 	cancel         context.CancelFunc
 	done           chan struct{} // closed when the session has ended
-	// onAdoption is called when a plain topic is adopted as a spread topic. It is nil for a share of a spread topic.
+	// onAdoption is called when the plain topic becomes a spread topic. It is nil for a share of a spread topic.
 	onAdoption func(*Route)
 
 	positioned  chan struct{} // closed when ranges is complete
@@ -71,8 +72,8 @@ type fetcher struct {
 	pages       chan fetchedPage
 	fetchSlots  chan struct{} // one element for each cursor that is in flight or in pages
 
-	// lastErr is why the last attempt to connect failed, and err is why the session ended. Other goroutines may read
-	// them only after the session has ended.
+	// lastConnectErr is why the last attempt to connect failed, and err is why the session ended. Other goroutines may
+	// read them only after the session has ended.
 	lastErr, err error
 }
 
@@ -94,8 +95,8 @@ func newFetcher(c *Client, t Topic, opts ReaderOptions) *fetcher {
 	return f
 }
 
-// open starts the session and waits until the start positions are fixed. first is the global number of partition 0, and
-// ahead is how many bytes the fetcher may read ahead.
+// open starts the session and waits until the start positions are fixed. The argument first is the global number of
+// partition 0, and the argument ahead is how many bytes the fetcher may read ahead.
 func (f *fetcher) open(ctx context.Context, reads *readNodeSelector, first uint16, ahead int) (err error) {
 	if err := checkPartitions(f.opts.Partitions, int(f.topic.Partitions)); err != nil {
 		return err
@@ -129,8 +130,8 @@ func (f *fetcher) endSequence(p PartitionRange) uint64 {
 	return math.MaxUint64
 }
 
-// schedule queues c for its next request and returns true. If c has reached the end of its range, it returns false
-// instead.
+// scheduleNextFetch queues c for its next request and returns true. If c has reached the end of its range, it returns
+// false instead.
 func (f *fetcher) schedule(c *readCursor) bool {
 	more := c.nextSequence < f.endSequence(c.PartitionRange)
 	if more {
@@ -139,7 +140,8 @@ func (f *fetcher) schedule(c *readCursor) bool {
 	return more
 }
 
-// acquireCursor waits for a slot and an idle cursor. It returns nil when ctx ends.
+// acquireCursor waits until another FETCH may be sent, and returns the cursor to send it for. It returns nil when ctx
+// ends.
 func (f *fetcher) acquireCursor(ctx context.Context) *readCursor {
 	select {
 	case f.fetchSlots <- struct{}{}:
@@ -153,7 +155,7 @@ func (f *fetcher) acquireCursor(ctx context.Context) *readCursor {
 	return c
 }
 
-// releaseCursor frees c's slot and schedules it.
+// releaseCursor undoes acquireCursor, and queues c for its next FETCH. It returns false if c has nothing more to read.
 func (f *fetcher) releaseCursor(c *readCursor) bool {
 	<-f.fetchSlots
 	return f.schedule(c)
@@ -266,7 +268,7 @@ func (f *fetcher) resolveCursors(l *readConn, cursors []*readCursor, partitions 
 			}
 			r.Last = max(r.Last, r.Start-1)
 		}
-		if !f.opts.StopAtEnd { // with StopAtEnd, the checkpoint must cover all messages up to Last
+		if !f.opts.StopAtEnd { // a Reader that follows the partition relies only on the messages before Start
 			mark.nextSequence = min(mark.nextSequence, r.Start)
 		}
 		cursors = append(cursors, &readCursor{PartitionRange{partition, r.Start, r.Last}, r.Start, mark})
@@ -290,8 +292,8 @@ func (f *fetcher) decodeResult(result []byte) (r protocol.FetchResult, err error
 	return r, err
 }
 
-// advanceCursor moves c past a response that covers the sequences from first up to next, and hands the response to the
-// application as a page. timeMs is a time after which no message before next was stored.
+// advanceCursor moves c past a response that covers the sequences [first, next), and hands the response to the
+// application. All messages before the sequence next were stored at or before timeMs.
 func (f *fetcher) advanceCursor(c *readCursor, records []byte, first, next, timeMs uint64, gaps bool) {
 	if next <= c.nextSequence {
 		f.releaseCursor(c)
@@ -310,8 +312,8 @@ func (f *fetcher) advanceCursor(c *readCursor, records []byte, first, next, time
 	f.pages <- p
 }
 
-// warnOfRemoval logs a warning if retention removed messages before they were read: the Reader asked for sequence from,
-// but the partition begins at oldest.
+// warnOfRemoval logs a warning if retention removed messages before they were read. The argument from is the sequence
+// that the Reader asked for, and the argument oldest is the partition's first sequence.
 func (f *fetcher) warnOfRemoval(partition uint16, from, oldest uint64) {
 	if oldest > from {
 		f.client.cfg.Logger.Warn("retention removed messages before they were read", "topic", f.topic.Name,

@@ -14,8 +14,8 @@ type spreadReader struct {
 	opts   ReaderOptions
 	shares *shareSessions[fetcher]
 	pages  chan fetchedPage
-	// originalFetcher is the fetcher that read the topic before it was adopted, or nil. The Reader takes that fetcher's
-	// pages directly, so they are not forwarded.
+	// originalFetcher is the fetcher that read the topic before it became a spread topic, or nil. The Reader takes that
+	// fetcher's pages directly, so they are not forwarded.
 	originalFetcher *fetcher
 }
 
@@ -99,9 +99,9 @@ func checkPartitions(partitions []uint16, count int) error {
 	return nil
 }
 
-// localPartitions converts the global partition numbers that lie in a share to the share's local numbers. global must
-// be sorted. wanted reports whether the share has any of them. An empty list means all partitions, both in global and
-// in a wanted result.
+// localPartitions converts the global partition numbers that lie in a share to the share's local numbers. The slice
+// global must be sorted, and is empty for all partitions. The result wanted says whether anything is to be read from
+// the share. If so, an empty local means all of its partitions.
 func localPartitions(global []uint16, route *Route, share int) (local []uint16, wanted bool) {
 	first := uint16(route.FirstPartition(share))
 	from, _ := slices.BinarySearch(global, first)

@@ -17,7 +17,8 @@ const (
 	// the results of later requests queue behind such a FETCH. maxPendingResults bounds how many can queue.
 	fetchWait         = 250 * time.Millisecond
 	maxPendingResults = 8192
-	// rotatingFetchWait replaces fetchWait if there are more than maxFetches partitions, which then have to take turns.
+	// rotatingFetchWait replaces fetchWait if there are more than maxOutstandingFetches partitions, which then have to
+	// take turns.
 	rotatingFetchWait = 50 * time.Millisecond
 )
 

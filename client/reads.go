@@ -33,15 +33,16 @@ const (
 func WithReadPreference(p ReadPreference) Option { return func(c *config) { c.readPreference = p } }
 
 const (
-	// leaderGrace is how long a read searches for the leader before it accepts a node that is neither the leader nor
-	// isolated. It is longer than an election and than link.HintGrace.
+	// leaderSearchTimeout is how long a read searches for the leader before it settles for another node. An isolated
+	// node, which has no contact with a leader, is accepted sooner. It is longer than an election and than
+	// link.HintGrace.
 	leaderGrace = link.HintGrace + time.Second
 	// followerTimeout bounds the attempt to connect to a follower. It is short because the leader can serve instead.
 	// followerRetryDelay is the pause after a failure.
 	followerTimeout    = 2 * time.Second
 	followerRetryDelay = 10 * time.Second
-	// unreachableLeaderInterval is the time between a read's attempts to reach a leader that is up, according to its
-	// follower, but that the client could not reach.
+	// unreachableLeaderRetryInterval is the time between attempts to connect to a leader that the client could not
+	// reach, although a follower is in contact with it.
 	unreachableLeaderInterval = 15 * time.Second
 )
 
@@ -96,7 +97,7 @@ type readNodeSelector struct {
 	client     *Client
 	topic      string
 	preference ReadPreference
-	// isolatedOnly accepts a node other than the leader only if it is isolated.
+	// isolatedOnly accepts a node other than the leader only if that node has no contact with a leader.
 	isolatedOnly bool
 
 	// rejectedNodes were skipped in the search for the leader, which began at searchStart.
@@ -152,9 +153,9 @@ func (r *readNodeSelector) acceptsNonLeader(at *readConn) bool {
 // reset clears the search after a leader was reached.
 func (r *readNodeSelector) reset() { r.rejectedNodes, r.warned = nil, false }
 
-// usePreferredNode calls use with at. If at is the leader and the preference is ReadFollower, it calls use with a
-// connection to a follower instead. If the follower fails, it returns link.ErrReconnect, and the next attempt uses the
-// leader.
+// usePreferredNode calls the function use, normally with the connection at. If that connection is to the leader and the
+// preference is ReadFollower, it passes a connection to a follower instead. If the follower fails, it returns
+// link.ErrReconnect, and the next attempt uses the leader.
 func (r *readNodeSelector) usePreferredNode(ctx context.Context, at *readConn, use func(*readConn) error) error {
 	if r.preference != ReadFollower || at.role != protocol.NodeLeading || len(at.addrs) < 2 ||
 		time.Since(r.followerFailedAt) < followerRetryDelay {
@@ -215,8 +216,8 @@ func (c *Client) openReadConn(ctx context.Context, addr, topic string) (*readCon
 
 // followerAddrs returns the addresses at which to look for a follower: first the other addresses given to Dial, then
 // the advertised ones. Behind forwarded ports or NAT, an advertised address may reach an unrelated broker. So
-// advertised addresses are used only if the leader was reached at its own advertised address. dialed and remote are the
-// leader's address before and after name resolution.
+// advertised addresses are used only if the leader was reached at its own advertised address. The arguments dialed and
+// remote are the leader's address before and after name resolution.
 func followerAddrs(given []string, dialed, remote string, advertised []string) []string {
 	shuffled := func(list []string, known []string) []string {
 		list = slices.DeleteFunc(slices.Clone(list), func(a string) bool { return a == "" || a == dialed || slices.Contains(known, a) })
@@ -233,8 +234,8 @@ func followerAddrs(given []string, dialed, remote string, advertised []string) [
 	return list
 }
 
-// untilLeader calls link.Link.ReconnectWhenLeaderFound for a session that reads from a node other than the leader. It
-// searches less often if that node is a follower, whose leader is up but was not reachable.
+// reconnectWhenLeaderFound calls link.Link.ReconnectWhenLeaderFound for a session that reads from a node other than the
+// leader. It searches less often if that node is a follower, whose leader is up but was not reachable.
 func (c *Client) untilLeader(ctx context.Context, at *readConn) (context.Context, context.CancelCauseFunc) {
 	if at.role == protocol.NodeFollowing {
 		return c.link.ReconnectWhenLeaderFound(ctx, at.Conn, unreachableLeaderInterval)
@@ -242,15 +243,15 @@ func (c *Client) untilLeader(ctx context.Context, at *readConn) (context.Context
 	return c.link.ReconnectWhenLeaderFound(ctx, at.Conn, link.MinLeaderScanInterval)
 }
 
-// withReadConn calls use with a connection to a node that serves reads of a topic. After a broken connection or a
-// refusal that another attempt can overcome, it calls use again, possibly for another node, until ctx ends or
-// link.CallTimeout has passed since the first failure.
+// withReadConn passes the function use a connection to a node that serves reads of a topic. It tries again, possibly on
+// another node, after a broken connection or a temporary refusal. It gives up when ctx ends, or link.CallTimeout after
+// the first failure.
 func (c *Client) withReadConn(ctx context.Context, topic string, use func(*readConn) error) error {
 	route := c.newReadNodeSelector(topic)
 	return route.call(ctx, func(ctx context.Context, at *readConn) error { return route.usePreferredNode(ctx, at, use) })
 }
 
-// lookup is Client.Lookup at the node that the route accepts.
+// lookUpTopic is like Client.Lookup, but asks the node that r selects.
 func (r *readNodeSelector) lookup(ctx context.Context) (t Topic, err error) {
 	err = r.call(ctx, func(_ context.Context, at *readConn) error {
 		t = at.topic
@@ -259,6 +260,8 @@ func (r *readNodeSelector) lookup(ctx context.Context) (t Topic, err error) {
 	return t, err
 }
 
+// callWithRetries passes the function use a connection to an acceptable node, and retries as Client.withReadConn
+// describes.
 func (r *readNodeSelector) call(caller context.Context, use func(context.Context, *readConn) error) error {
 	if err := protocol.ValidateLookup([]byte(r.topic)); err != nil {
 		return fmt.Errorf("look up: %w", err)
@@ -284,7 +287,7 @@ func (r *readNodeSelector) call(caller context.Context, use func(context.Context
 	}
 }
 
-// readCall is the session of readNodeSelector.call.
+// readCall is the link.Session that runs one call of readNodeSelector.callWithRetries.
 type readCall struct {
 	route        *readNodeSelector
 	use          func(context.Context, *readConn) error

@@ -33,7 +33,7 @@ func (l *readConn) sendFetch(partition uint16, from uint64, maxBytes int) error 
 	return err
 }
 
-// fetch is sendFetch that also reads the response. No other request may be in flight.
+// fetch calls sendFetch and reads the response. No other request may be in flight.
 func (l *readConn) fetch(partition uint16, from uint64, maxBytes int) (f fetchResponse, err error) {
 	if err := l.sendFetch(partition, from, maxBytes); err != nil {
 		return f, err

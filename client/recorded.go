@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batch"
 )
 
-// A recorded message is one that package mortartest has made for an application's test. Its partition has no member,
-// and has an observer that records the calls of Ack and similar methods. Real deliveries pay only a nil check for this.
+// A test message is one that package mortartest has made for an application's test. Its partition has no member, and
+// has an observer that records the calls of Ack and similar methods. Real deliveries pay only a nil check for this.
 
 func init() {
 	testhook.Client = testhook.Hooks[Record, Message, NackOptions, Batch]{
@@ -19,7 +19,7 @@ func init() {
 
 type observer = func(testhook.Event, NackOptions)
 
-// newRecordedMessage encodes r as a producer would, so that the handler sees what a broker would deliver.
+// newTestMessage encodes r as a producer would, so that the handler sees what a broker would deliver.
 func newRecordedMessage(r Record, observe observer) (m *Message, end func(), err error) {
 	if err := r.Validate(); err != nil {
 		return nil, nil, err

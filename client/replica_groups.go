@@ -89,8 +89,8 @@ func (c *Client) EachShare(ctx context.Context, r Route, f func(ctx context.Cont
 	return errors.Join(errs...)
 }
 
-// openShare calls open with the share's client until it succeeds, ctx ends, or the broker refuses permanently. If
-// failed is not nil, it is called with the error of each attempt that will be repeated.
+// openShare calls open with the share's client until it succeeds, ctx ends, or the broker refuses permanently. If the
+// function failed is not nil, it is called with the error of each attempt that will be repeated.
 func (c *Client) openShare(ctx context.Context, s Share, open func(context.Context, *Client) error, failed func(error)) error {
 	inner, err := c.ShareClient(s)
 	if err != nil {

@@ -35,7 +35,8 @@ func (c *Client) Retries(
 // retriesFunc sends a RETRIES request to one replica group. The type of the result depends on the action.
 type retriesFunc[R any] func(ctx context.Context, c *Client, t Topic, m protocol.Retries) (R, error)
 
-// requestRetries returns the result of each share of a spread topic, or a nil route and the result of a plain topic.
+// requestRetries sends a RETRIES request with the function ask. For a spread topic it returns the route and one result
+// for each share. For a plain topic it returns a nil route and one result.
 func requestRetries[R any](
 	ctx context.Context, c *Client, topic, group string, m protocol.Retries, ask retriesFunc[R],
 ) (*Route, []R, error) {
@@ -90,7 +91,7 @@ func localRetries(ctx context.Context, c *Client, t Topic, m protocol.Retries) (
 	return r, err
 }
 
-// spreadRetries sends RETRIES on a spread topic. A share that does not have the group yet has no retries.
+// sendRetriesToShares sends RETRIES on a spread topic. A share that does not have the group yet has no retries.
 func spreadRetries[R any](
 	ctx context.Context, c *Client, route *Route, m protocol.Retries, ask retriesFunc[R],
 ) ([]R, error) {

@@ -49,8 +49,8 @@ func (rc *routeCache) get(topic string) *Route {
 }
 
 // store records the result r of a route query, and returns the route that the caller should use. r is nil if the topic
-// has no route. known is the route that was cached when the query began. Unless r is outdated, store calls moved for
-// each of its shares before r becomes visible in the cache.
+// has no route. The argument known is the route that was cached when the query began. Unless r is outdated, store calls
+// the function moved for each of r's shares, before r becomes visible in the cache.
 func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to Share)) *Route {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
@@ -58,7 +58,8 @@ func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to S
 	switch {
 	case e == nil:
 	case r != nil && r.ID == e.route.ID:
-		// This includes an equal epoch, because an outdated route of another topic may have overwritten the addresses.
+		// Apply the addresses even if the epoch is unchanged, because an outdated route of another topic may have
+		// overwritten the addresses.
 		if r.Epoch >= e.route.Epoch {
 			reportShares(e.route, r, moved)
 		}
@@ -82,7 +83,8 @@ func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to S
 	return r
 }
 
-// reportShares calls moved with each share of next, as it was before and as it is now.
+// reportShareChanges calls the function moved for each share of the newer route, with the share's old and new values.
+// For a share that was added, both are the same.
 func reportShares(before, next *Route, moved func(from, to Share)) {
 	for i, to := range next.Shares {
 		from := to
@@ -93,9 +95,9 @@ func reportShares(before, next *Route, moved func(from, to Share)) {
 	}
 }
 
-// followRoute calls changed for each newer epoch of r, one call at a time, on a goroutine of its own. When the topic is
-// deleted, the last call has an error that matches ErrUnknownTopic. r must come from runPlainOrGetRoute. stop does not
-// wait for a call in progress.
+// followRoute calls the function changed for each newer epoch of r, one call at a time, on a goroutine of its own. When
+// the topic is deleted, the last call has an error that matches ErrUnknownTopic. r must come from runPlainOrGetRoute.
+// The returned function ends the calls, but does not wait for a call in progress.
 func (c *Client) followRoute(r *Route, changed func(*Route, error)) (stop func()) {
 	ctx, stop := context.WithCancel(c.ctx)
 	c.link.Go(func() {

@@ -49,8 +49,8 @@ func (c *Client) Routes(ctx context.Context) ([]Route, error) {
 				return nil, err
 			}
 			if !page.More {
-				// A restored copy of a replica group lists its routes for the controller, but an application must not
-				// use them. A query for a single route fails there.
+				// Query one route to check that the list may be used. A restored copy of a replica group lists its
+				// routes for the controller only, and refuses a query for a single route.
 				if len(all) > 0 && !c.cfg.LocalShares {
 					_, err = group.queryRoute(ctx, all[0].Topic)
 				}
@@ -97,9 +97,9 @@ func canBeSpread(topic string) bool { return protocol.ValidateTopic([]byte(topic
 func spreadTopic(r *Route) Topic { return Topic{Name: r.Topic, Partitions: uint16(r.Partitions())} }
 
 // runPlainOrGetRoute runs an operation on a plain topic, or else returns the topic's route. Unless the topic is known
-// to be spread, it calls plain, which must use the topic in c's own replica group. For a plain topic it returns a nil
-// route and the result of plain. For a spread topic it returns the active route, and waits if the topic is still being
-// placed. The context that plain receives may end when plain returns.
+// to be spread, it calls the function plain, which must use the topic in c's own replica group. For a plain topic it
+// returns a nil route and the result of plain. For a spread topic it returns the active route, and waits if the topic
+// is still being placed. The context that plain receives may end when plain returns.
 func (c *Client) runPlainOrGetRoute(ctx context.Context, topic string, plain func(context.Context) error) (*Route, error) {
 	if c.cfg.LocalShares || !canBeSpread(topic) {
 		return nil, plain(ctx)
@@ -136,8 +136,8 @@ func (c *Client) runPlainOrGetRoute(ctx context.Context, topic string, plain fun
 	}
 }
 
-// tryPlain calls plain and reports whether it failed because the topic is spread. While c's own group is slow to
-// respond, the other known groups are asked for the route, and plain is interrupted if one has it.
+// tryPlain calls the function plain and reports whether it failed because the topic is spread. While c's own group is
+// slow to respond, the other known groups are asked for the route, and plain is interrupted if one has it.
 func (c *Client) tryPlain(ctx context.Context, topic string, plain func(context.Context) error) (spread bool, err error) {
 	if others := c.replicaGroups.all(); len(others) > 0 {
 		var cancel context.CancelCauseFunc
@@ -223,9 +223,9 @@ func (c *Client) queryRoutes(ctx context.Context, query protocol.RouteQuery) (pr
 // asked as well.
 const hedgeDelay = 250 * time.Millisecond
 
-// firstResponse calls ask for one replica group after another, and returns the first successful response. It starts the
-// next call after hedgeDelay, or as soon as a call fails. If all groups fail, or the first group denies access, it
-// returns the first group's error.
+// firstResponse calls the function ask for one replica group after another, and returns the first successful response.
+// It starts the next call after hedgeDelay, or as soon as a call fails. If all groups fail, or the first group denies
+// access, it returns the first group's error.
 func firstResponse[T any](ctx context.Context, groups []*Client, ask func(context.Context, *Client) (T, error)) (T, error) {
 	type answer struct {
 		first bool

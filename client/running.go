@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Running is Retries for the action protocol.RetriesRunning, which it sets. Applications use the typed call of package
-// client/admin instead.
+// Running lists the messages that a group's consumers have now. It works like Retries, but sets the action to
+// protocol.RetriesRunning. Applications use the typed call of package client/admin instead.
 func (c *Client) Running(
 	ctx context.Context, topic, group string, m protocol.Retries,
 ) (all protocol.RunningResult, err error) {

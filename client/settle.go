@@ -25,6 +25,8 @@ type detachedLease struct {
 
 func (a *ackRequest) detachesLease() bool { return a.details != nil && a.details.detach != nil }
 
+// detachLease asks the broker to keep m's lease even if this member leaves. The argument left is how long the lease
+// continues, or 0 for the group's lease. The response is added to b.
 func detachLease(b *AckBatch, m *Message, left time.Duration, token protocol.LeaseToken) {
 	mb := m.part.member
 	mb.mu.Lock()
@@ -33,12 +35,14 @@ func detachLease(b *AckBatch, m *Message, left time.Duration, token protocol.Lea
 		return
 	}
 	leftMs := uint32(min((left+time.Millisecond-1)/time.Millisecond, protocol.MaxDetachedLeaseMs))
-	// The request is marked as a release, which is what is sent if the next connection reaches a broker without DETACH.
+	// Also mark the request as a release. If it has to be repeated at a broker without DETACH, the message is then
+	// given back to the group without using up an attempt.
 	a := ackRequest{msg: m, op: protocol.OpNack, isRelease: true, waiter: make(chan error, 1)}
 	a.details = &nackDetails{detach: &detachedLease{leftMs, token}}
 	b.trackResponse(a.waiter, mb.finishLocked(a))
 }
 
+// settleDetachedLease sends a SETTLE request for a lease that detachLease has separated from its member.
 func settleDetached(ctx context.Context, c *Client, topic string, m protocol.Settle) error {
 	if err := validateGroup(topic, m.Group); err != nil {
 		return ErrUnknownGroup // no group can have an invalid name

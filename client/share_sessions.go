@@ -17,13 +17,14 @@ import (
 // otherSharesTimeout is how long opening a spread topic waits for the other replica groups once one has responded.
 const otherSharesTimeout = 2 * time.Second
 
-// sessionSet holds the sessions of a Consumer, Reader or TxProducer. It is a soleSession for a plain topic, and a
+// sessionSet holds the sessions of a Consumer, Reader or TxProducer. It is a singleSessionSet for a plain topic, and a
 // shareSessions for a spread topic.
 type sessionSet[T any] interface {
 	topic() Topic
 	// sessions returns the open sessions in the order of their shares. The caller must not change the slice.
 	sessions() []*T
-	// unreachable returns the sorted names of the replica groups whose session is not open, or is down.
+	// unreachable returns the sorted names of the replica groups that have no working session. The function down says
+	// whether an open session has lost its connection.
 	unreachable(down func(*T) bool) []string
 	// stop ends the set and returns its sessions, which the caller must close. No more are opened afterwards.
 	stop() []*T
@@ -31,7 +32,7 @@ type sessionSet[T any] interface {
 	joinErrors(errs []error) error
 }
 
-// soleSession is the sessionSet of a plain topic.
+// singleSessionSet is the sessionSet of a plain topic.
 type soleSession[T any] struct {
 	initialTopic   Topic
 	partitionCount *partitionCount
@@ -85,7 +86,8 @@ type shareSlot[T any] struct {
 	// that shareSessions.openShareSession wanted no session for the share. Only the goroutine that opens the share uses
 	// these two fields.
 	addedLater, unneeded bool
-	// skipped says that nothing waits for this share, which is opened in the background; see skippedShares.
+	// notAwaited says that nothing waits for this share, which is opened in the background; see
+	// skippableDeadLetterShares.
 	skipped bool
 
 	session      atomic.Pointer[T]
@@ -127,8 +129,8 @@ func (s *shareSessions[T]) sessions() (open []*T) {
 	return open
 }
 
-// openNow opens the shares with an index of at least from, except those that are skipped or already open. It fails
-// unless all of them respond. Call it before start.
+// openNow opens the shares, beginning at the index from. It leaves out those that are already open or have notAwaited
+// set. It fails unless all of them respond. Call it before start.
 func (s *shareSessions[T]) openNow(ctx context.Context, from int) error {
 	v := s.view.Load()
 	return s.client.EachShare(ctx, *v.route, func(ctx context.Context, i int, share *Client) error {
@@ -170,8 +172,8 @@ func (s *shareSessions[T]) tryOpen(ctx context.Context, share *Client, slot *sha
 	return nil
 }
 
-// start watches the open sessions in the background. If more is set, it also opens the remaining shares, and any shares
-// that are added later.
+// start watches the open sessions in the background. If the argument more is true, it also opens the remaining shares,
+// and any shares that are added later.
 func (s *shareSessions[T]) start(more bool) {
 	v := s.view.Load()
 	for _, slot := range v.slots {
@@ -220,8 +222,8 @@ func (s *shareSessions[T]) runShare(slot *shareSlot[T]) {
 	s.cancel(&ShareError{Group: slot.replicaGroup, Err: s.awaitSessionEnd(s.ctx, slot.session.Load())})
 }
 
-// awaitSessions waits until every share has responded. Once grace has passed or ctx has ended, one open share is
-// enough.
+// awaitSessions waits until every share has responded. Once the duration grace has passed or ctx has ended, one open
+// share is enough.
 func (s *shareSessions[T]) awaitSessions(ctx context.Context, grace time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, link.CallTimeout)
 	defer cancel()

@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// declareSpread carries out a DECLARE on a spread topic. A change goes to the authority, which is the first share, and
-// is then copied to the other shares. If the topic has no definition, the change is sent to every share.
+// declareSpread carries out a DECLARE on a spread topic. A change is made in the first share, and is then copied to the
+// other shares. If the topic has no definition, the change is sent to every share.
 func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *protocol.Declare) (Topic, error) {
 	t, deletes := spreadTopic(r), m.Flags&protocol.DeclareFlagDelete != 0
 	switch {

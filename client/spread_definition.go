@@ -20,9 +20,9 @@ func (c *Client) ShareDefinition(ctx context.Context, m protocol.Definition) ([]
 	return c.link.Call(ctx, m.AppendFrame(nil))
 }
 
-// definedPart is one part of a spread topic's definition: its settings, or one of its consumer groups. A change is made
-// in the first share, called the authority, and is then copied to the other shares, called followers. The controller
-// copies it to the shares that the client cannot reach.
+// definitionPart is one part of a spread topic's definition: its settings, or one of its consumer groups. A change is
+// made in the first share, called the authority, and is then copied to the other shares, called followers. The
+// controller copies it to the shares that the client cannot reach.
 type definedPart struct {
 	definition.Part
 	client *Client
@@ -43,9 +43,9 @@ func (c *Client) partChangedBy(r *Route, m *protocol.Declare) definedPart {
 	return c.definedPart(r, protocol.DefinitionGroup, string(m.Group))
 }
 
-// readStatus reports whether the topic has a definition, and whether the consumer group exists. If a follower share
-// lacks the group, its response is ignored, because its copy may be outdated. The response of the first share is always
-// accepted.
+// readStatus reports whether the topic has a definition, and whether the consumer group exists. It uses the first share
+// that responds. However, only share 0 can say that the group does not exist, because the copies in the shares that
+// follow it may be outdated.
 func (p definedPart) readStatus(ctx context.Context) (defined, groupExists bool, err error) {
 	shares := p.client.ensureShareClients(p.Route)
 	if isDeadLetterTopic(p.Route.Topic) || len(shares) == 0 {
@@ -69,8 +69,8 @@ func (p definedPart) authorityError(err error) error {
 		fmt.Errorf("the authority for the settings and consumer groups of %q: %w", p.Route.Topic, err)}
 }
 
-// declare carries out the DECLARE m in the authority, and copies the change to the other shares. send must send m to
-// one share.
+// declare carries out the DECLARE m in the first share, and copies the change to the other shares. The function send
+// must send m to the share that it is given.
 func (p definedPart) declare(ctx context.Context, m *protocol.Declare, groupExists bool, send shareFunc) error {
 	c, r := p.client, p.Route
 	authority, err := c.ShareClient(r.Shares[0])
@@ -82,7 +82,7 @@ func (p definedPart) declare(ctx context.Context, m *protocol.Declare, groupExis
 			if err := send(ctx, i, share); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
 				return err
 			}
-			return nil // an earlier attempt has reserved the group here; the authority checks the settings
+			return nil // an earlier attempt has reserved the group here; the first share checks the settings
 		})
 		if err != nil {
 			return wrapStartLatestError(err)
@@ -115,9 +115,9 @@ func (p definedPart) eachFollower(ctx context.Context, f shareFunc) error {
 	})
 }
 
-// ensureGroup copies the consumer group from the authority to share, if the share lacks it, and reports whether the
-// group exists. It returns definition.ErrIndependent if the share does not follow the topic's definition. before, if
-// not nil, is called before the authority is asked.
+// ensureGroup copies the consumer group from the topic's first share to the given share, if that lacks it, and reports
+// whether the group exists. It returns definition.ErrIndependent if the share does not follow the topic's definition.
+// If the function before is not nil, it is called just before the first share is asked.
 func (p definedPart) ensureGroup(ctx context.Context, share *Client, before func()) (exists bool, err error) {
 	if isDeadLetterTopic(p.Route.Topic) {
 		return false, definition.ErrIndependent

@@ -10,7 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// This file serves topics without a definition (see definedPart): those below feature level 3, and dead-letter topics.
+// This file serves topics without a definition (see definitionPart): those below feature level 3, and dead-letter
+// topics.
 //
 // For those topics, a consumer group exists separately in each replica group. The founding shares are the shares that
 // the topic was created with. In a share that was added after the consumer group was created, the group must start as
@@ -94,7 +95,7 @@ func (c *Client) groupNames(ctx context.Context, topic string) (names []string, 
 	return names, nil
 }
 
-// createInherited creates a group in the local share, at the first message, unless it exists.
+// createInheritedGroup creates a group in the local share, at the first message, unless it exists.
 func (c *Client) createInherited(ctx context.Context, topic, group string, settings []byte) error {
 	_, err := c.declareLocal(ctx, fmt.Sprintf("create group %q of topic", group), &protocol.Declare{
 		Topic: []byte(topic), Group: []byte(group), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagSettings,
@@ -106,9 +107,9 @@ func (c *Client) createInherited(ctx context.Context, topic, group string, setti
 	return err
 }
 
-// inheritGroup creates a consumer group in share i, with the settings that the group has in the founding shares. It
-// does nothing if share i is a founding share or already has the group, or if the first founding share to respond does
-// not have it.
+// inheritGroup creates a consumer group in share i, with the settings that the group has in the founding shares, which
+// are those that the topic was created with. It does nothing if share i is a founding share or already has the group.
+// Nor does it do anything if the first founding share to respond lacks the group.
 func (c *Client) inheritGroup(ctx context.Context, r *Route, i int, share *Client, group string) error {
 	if i < foundingShareCount(r) {
 		return nil
@@ -130,8 +131,8 @@ func (c *Client) inheritGroup(ctx context.Context, r *Route, i int, share *Clien
 	return share.createInherited(ctx, r.Topic, group, settings)
 }
 
-// findGroup returns a consumer group's settings from any founding share that has the group. It returns nil and no error
-// only if no founding share has the group.
+// findGroupSettings returns a consumer group's settings from any of the shares that the topic was created with. It
+// returns nil and no error only if none of them has the group.
 func (c *Client) findGroup(ctx context.Context, r *Route, group string) (settings []byte, err error) {
 	err = c.queryFoundingShares(ctx, r, group, -1, func(response []byte) bool {
 		settings = response
@@ -140,7 +141,7 @@ func (c *Client) findGroup(ctx context.Context, r *Route, group string) (setting
 	return settings, err
 }
 
-// declareSpreadGroup sends the DECLARE of a group to every share through send.
+// declareSpreadGroup sends the DECLARE of a group to every share, by calling the function send.
 func (c *Client) declareSpreadGroup(ctx context.Context, r *Route, m *protocol.Declare, send func(context.Context, int, *Client) error) error {
 	group, founders := string(m.Group), foundingShareCount(r)
 	switch {
@@ -165,7 +166,7 @@ func (c *Client) declareSpreadGroup(ctx context.Context, r *Route, m *protocol.D
 			return send(ctx, i, share)
 		})
 	}
-	for _, founding := range []bool{false, true} { // the founding shares come last, as in createAtLatest
+	for _, founding := range []bool{false, true} { // the founding shares come last, as in createGroupAtLatest
 		if err != nil {
 			break
 		}
@@ -186,9 +187,10 @@ func wrapStartLatestError(err error) error {
 	return fmt.Errorf("a new group that starts at the latest messages must be created in every replica group: %w", err)
 }
 
-// queryFoundingShares requests a consumer group's settings from all founding shares except the one at index except. It
-// passes each response to enough, until that returns true. A share that lacks the group responds with nil settings. If
-// enough never returns true, the error names the shares that did not respond.
+// queryFoundingShares requests a consumer group's settings from the shares that the topic was created with. The
+// argument except is the index of a share to leave out, or -1. Each response is passed to the function enough, until
+// that returns true. A share that lacks the group responds with nil settings. If enough never returns true, the error
+// names the shares that did not respond.
 func (c *Client) queryFoundingShares(
 	ctx context.Context, route *Route, group string, except int, enough func(settings []byte) bool,
 ) error {

@@ -42,8 +42,8 @@ func (s *subscription) leave() {
 	s.leaveSent = true
 }
 
-// send appends the frame that encode makes to the stream. Nothing is sent after LEAVE, because the broker no longer
-// knows the member and would refuse it.
+// send calls encode to append a frame to the outbox. Nothing is sent after LEAVE, because the broker no longer knows
+// the member and would refuse it.
 func (s *subscription) send(encode func(dst []byte) []byte) {
 	if s.leaveSent {
 		return

@@ -33,7 +33,7 @@ func (t *ticker) stop() {
 	<-t.done
 }
 
-// lockedTimer returns a timer that calls f with mu held. Reset starts it.
+// newLockingTimer returns a timer that calls f with mu held. Reset starts it.
 func lockedTimer(mu *sync.Mutex, f func()) *time.Timer {
 	return time.AfterFunc(math.MaxInt64, func() {
 		mu.Lock()

@@ -95,9 +95,9 @@ func (o *TxProducerOptions) route(key []byte, partitions uint16) uint16 {
 // TxChecker.
 //
 // Its methods may be called concurrently, and concurrent calls share a connection and the broker's flushes. They wait
-// for a quorum, and retry through lost connections and elections until their context ends. After that error the outcome
-// is unknown: repeating Commit or Rollback is always safe, and a check resolves a transaction that Prepare may have
-// left behind.
+// for a quorum, and retry through lost connections and elections until their context ends. If the context ends first,
+// the outcome is unknown. Repeating Commit or Rollback is always safe, and a check resolves a transaction that Prepare
+// may have left behind.
 //
 // On a spread topic a transaction stays in the replica group of its partition, and the producer answers the checks of
 // all replica groups. A message without a key avoids those that are not connected; one with a key waits for its own.
@@ -121,7 +121,7 @@ type txRouter interface {
 type plainTxRouter struct {
 	adoptableSet[txSession]
 	opts TxProducerOptions
-	// spread takes over once the topic is adopted.
+	// spread takes over once the topic has become a spread topic.
 	spread atomic.Pointer[spreadTxRouter]
 }
 
@@ -256,7 +256,8 @@ func (p *TxProducer) endTransaction(ctx context.Context, h TxHandle, decision Tx
 	}
 	sequence, err := s.endTransaction(ctx, h, decision)
 	if errors.Is(err, protocol.CodeUnknownPartition) {
-		// This call may have been the first since an adoption, with a handle from another share.
+		// The topic may have just become a spread topic, and the handle may belong to another share. Try that share's
+		// session.
 		if other, _ := p.sessions.sessionOf(ctx, h.Partition); other != nil && other != s {
 			return p.endTransaction(ctx, h, decision)
 		}

@@ -45,13 +45,13 @@ type TxChecker func(ctx context.Context, check TxCheck) (TxDecision, error)
 const (
 	maxConcurrentChecks = 8
 	txCheckTimeout      = 30 * time.Second
-	// These two limits of a checkQueue equal what one shard of the broker may have pending. Checks beyond them are
-	// dropped, and the broker repeats them later.
+	// The two limits of a txCheckQueue equal the number and size of the transactions that one shard of the broker may
+	// have pending. Checks beyond them are dropped, and the broker repeats them later.
 	maxQueuedChecks     = 1 << 16
 	maxQueuedCheckBytes = 64 << 20
 )
 
-// checkQueue holds the checks that wait for a checker, so that the connection is read however slow the checkers are.
+// txCheckQueue holds the checks that wait for a checker, so that the connection is read however slow the checkers are.
 type checkQueue struct {
 	mu           sync.Mutex
 	arrived      sync.Cond

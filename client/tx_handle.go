@@ -20,7 +20,7 @@ type TxHandle struct {
 	ID        protocol.TxID
 }
 
-// txSeparator cannot occur in the name of a topic or group.
+// txHandleSeparator cannot occur in the name of a topic or group.
 const txSeparator = "#"
 
 // String returns TOPIC#PARTITION#GROUP#ID, which ParseTxHandle and the mortarmq tx commands read.

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// maxTxCalls bounds a session's requests in flight; further calls wait.
+	// maxTxCallsInFlight bounds a session's requests in flight; further calls wait.
 	maxTxCalls = 8192
-	// relistenTicks is how many ticks an idle session that answers checks waits before it repeats TX_LISTEN. The repeat
-	// detects a leader that has lost its majority, which still responds to a PING but refuses TX_LISTEN.
+	// txListenRepeatTicks is how many ticks an idle session that answers checks waits before it repeats TX_LISTEN. The
+	// repeat detects a leader that has lost its majority, which still responds to a PING but refuses TX_LISTEN.
 	relistenTicks = 10
 )
 
@@ -31,7 +31,7 @@ type txCall struct {
 	done  chan struct{} // gets one element when result or err is set
 	// abandoned is set when the caller has stopped waiting. txSession.mu guards it.
 	abandoned bool
-	// oneWay marks a request that nobody waits for, and that is not resent on another connection.
+	// fireAndForget marks a request that nobody waits for, and that is not resent on another connection.
 	oneWay bool
 	// sendCount is how many times the request was sent. txSession.mu guards it until done is signalled.
 	sendCount int
@@ -103,10 +103,10 @@ type txSession struct {
 	// On a spread topic: the share's replica group, and the global number of its partition 0.
 	replicaGroup   string
 	firstPartition uint16
-	// connClient opens the session's connections. It equals client until an adoption, and belongs to the session's
-	// goroutine.
+	// connClient opens the session's connections. It equals client, unless a plain topic has become a spread topic;
+	// then it is the first share's client. It belongs to the session's goroutine.
 	connClient *Client
-	// onAdoption is called when a plain topic is adopted as a spread topic. It is nil for a share of a spread topic.
+	// onAdoption is called when the plain topic becomes a spread topic. It is nil for a share of a spread topic.
 	onAdoption func(*Route)
 
 	cancel   context.CancelFunc
@@ -125,7 +125,7 @@ type txSession struct {
 	supportsUndecided bool                     // the connection has protocol.FeatureTxAnswers
 	pendingCalls      container.Deque[*txCall] // calls without a response, in the order of sending
 	idleTicks         int
-	// lastErr is why the last attempt to connect failed, and err is why the session ended.
+	// lastConnectErr is why the last attempt to connect failed, and err is why the session ended.
 	lastErr, err error
 }
 
@@ -222,7 +222,7 @@ func (s *txSession) callWithRetries(ctx context.Context, call *txCall) (txResult
 }
 
 // roundTrip sends call and waits for its response, which it leaves in call. It returns an error only if it has stopped
-// waiting or could not queue the call. last is the refusal of the previous attempt, if any.
+// waiting or could not queue the call. The argument last is the refusal of the previous attempt, if any.
 func (s *txSession) roundTrip(ctx context.Context, call *txCall, last error) error {
 	if err := ctx.Err(); err != nil {
 		return link.WithLastError(err, last)

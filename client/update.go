@@ -38,7 +38,8 @@ func (c *Client) UpdateTopic(ctx context.Context, name string, patch []byte) err
 // The error is ErrUnknownGroup for a missing group, and ErrInvalidGroupSettings for invalid settings.
 func (c *Client) UpdateGroup(ctx context.Context, topic, group string, patch []byte) error {
 	_, err := c.declareGroup(ctx, "update", topic, group, &protocol.Declare{Flags: mergeFlags, Settings: patch})
-	// An invalid name fails with the same code as an old broker's refusal, and must not be reported as one.
+	// Return the error for an invalid name unchanged. It has the same code as an old broker's refusal, so it would be
+	// mistaken for ErrBrokerTooOld.
 	if validateGroup(topic, group) != nil {
 		return err
 	}

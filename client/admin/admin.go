@@ -29,8 +29,8 @@ func New(c *client.Client) *Client { return &Client{c} }
 
 // CreateTopic creates a topic unless it exists. With 0 partitions a new topic gets the broker's default count.
 //
-// The error is client.ErrTopicExistsMismatch if the topic exists with another count or other settings. The count is
-// compared unless it is 0, and the settings if any is set. Invalid settings are client.ErrInvalidTopic.
+// The error is client.ErrTopicExistsMismatch if the topic exists with another count or other settings. A count of 0 is
+// not compared, and neither are the settings if none is set. Invalid settings are client.ErrInvalidTopic.
 func (a *Client) CreateTopic(
 	ctx context.Context, name string, partitions uint16, settings TopicSettings,
 ) (client.Topic, error) {
@@ -73,8 +73,8 @@ func (a *Client) spreadTopicSettings(ctx context.Context, name string) ([]byte, 
 	return text, nil
 }
 
-// UpdateTopic changes the settings that are set, restores the defaults of those in reset, and keeps all others. The
-// change is atomic. The error is client.ErrInvalidTopic if the settings are invalid.
+// UpdateTopic changes the settings that are set, restores the defaults of those that the argument reset names, and
+// keeps all others. The change is atomic. The error is client.ErrInvalidTopic if the settings are invalid.
 func (a *Client) UpdateTopic(ctx context.Context, name string, settings TopicSettings, reset ...Setting) error {
 	patch, err := encodePatch(settings, reset)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 // milliseconds.
 type GroupSettings struct {
 	// MaxAttempts is how often a message is tried before it is dead-lettered, 1 to 65,535. The default is the broker's
-	// delivery_max_attempts, 17 with RetryRocketMQ, and no limit if the group is Ordered and not Shared.
+	// delivery_max_attempts, or 17 with RetryRocketMQ. A group that is Ordered and not Shared has no limit by default.
 	MaxAttempts *int
 	// Retry is the schedule of delays between attempts. The default is RetryExponential.
 	Retry Retry

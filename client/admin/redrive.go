@@ -11,8 +11,8 @@ import (
 
 // RedriveOptions are the options of Redrive. The zero value redrives everything to all groups.
 type RedriveOptions struct {
-	// Filter selects the dead letters. Those of undecided transactions are left out unless its Sequence or Reason asks
-	// for them, because their work may have been rolled back.
+	// Filter selects the dead letters. Dead letters of undecided transactions are left out, because the work that they
+	// belong to may have been rolled back. To include them, select them with Filter.Sequence or Filter.Reason.
 	Filter Filter
 	// Limit, if not 0, is the most dead letters to redrive.
 	Limit uint64
@@ -40,9 +40,9 @@ type RedriveResult struct {
 }
 
 // Redrive republishes a consumer group's dead letters to their original topics and partitions, as new messages with
-// client.Message.Redriven set. If added partitions have moved a message's key, it follows the key; that needs the
-// consume grant on the topic, and OnWarning is told if the partition is uncertain. The dead letters stay in their
-// topic, marked as redriven.
+// client.Message.Redriven set. If a message's key maps to another partition since partitions were added, the message
+// goes to that partition. That needs the consume grant on the topic, and OnWarning is called if the right partition is
+// uncertain. The dead letters stay in their topic, marked as redriven.
 //
 // The broker records the progress, so a call that was interrupted can be repeated. If the program is killed, that may
 // duplicate up to 256 messages. None are lost. Run one redrive per group at a time.

@@ -20,7 +20,7 @@ type WaitingMessage struct {
 	// DueAt is the time of the next attempt. It is zero if the message is due and only lacks a consumer.
 	DueAt time.Time
 	// BlocksOthers reports that later messages of its key, or of its partition in an ordered group, wait for it. After
-	// a restart or a change of leader, that is known for a key only once the group has a consumer.
+	// a restart or a change of leader, messages that block a key are recognized only once the group has a consumer.
 	BlocksOthers bool
 	// Error is the last reason that a consumer gave. It is empty unless the user may read the topic.
 	Error string

@@ -25,7 +25,8 @@ type TopicSettings struct {
 	Compact *bool
 	// CompactMinLag is how long a message is kept before it may be compacted. The default is 0.
 	CompactMinLag *time.Duration
-	// CompactMaxLag is the age of an uncompacted message that starts a compaction. The default and maximum is a day.
+	// CompactMaxLag is how old an uncompacted message may get before a compaction starts. The default and maximum is a
+	// day.
 	CompactMaxLag *time.Duration
 	// CompactTombstone is how long the tombstone of a deleted key is kept. The default is a day.
 	CompactTombstone *time.Duration
