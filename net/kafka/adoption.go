@@ -37,8 +37,9 @@ func (r *linkRequest) checkAdoption(encoded []byte) (kafkahome.TopicUsers, error
 	return r.usersOf(route.Topic)
 }
 
-// validateAdoption decodes the route, and runs those checks for an adoption that the engine does not run itself. If an
-// earlier attempt has already adopted the topic, it returns that attempt's route and adopted is true.
+// validateAdoption decodes the route, and checks that the topic may become a spread topic, apart from what the engine
+// checks itself. If an earlier attempt has already adopted the topic, it returns that attempt's route and adopted is
+// true.
 func (r *linkRequest) validateAdoption(encoded []byte) (route protocol.TopicRoute, adopted bool, err error) {
 	if err := route.Decode(encoded); err != nil {
 		return route, false, fmt.Errorf("%s: %w", err.Error(), protocol.CodeInvalidRoute)
@@ -58,7 +59,7 @@ func (r *linkRequest) validateAdoption(encoded []byte) (route protocol.TopicRout
 	return route, false, nil
 }
 
-// openTransaction returns the id of a transaction that writes to a topic, or "".
+// openTransactionID returns the id of a transaction that writes to a topic, or "".
 func (r *linkRequest) openTransaction(topic string) (id string) {
 	t, ok := r.view.Registry.ByName(topic)
 	if !ok {
@@ -74,9 +75,9 @@ func (r *linkRequest) openTransaction(topic string) (id string) {
 	return id
 }
 
-// usersOf returns the transactional ids, groups and native connections that use a plain topic. The transaction
-// coordinator forgets a transaction's partitions when the transaction ends. The producers are therefore taken from the
-// deduplication state, which also survives restarts and failovers.
+// plainTopicUsers returns the transactional ids, groups and native connections that use a plain topic. It finds the
+// topic's producers in the deduplication state, because the transaction coordinator forgets a transaction's partitions
+// when the transaction ends.
 func (r *linkRequest) usersOf(topic string) (users kafkahome.TopicUsers, err error) {
 	t, ok := r.view.Registry.ByName(topic)
 	if !ok {
@@ -104,7 +105,8 @@ func (r *linkRequest) usersOf(topic string) (users kafkahome.TopicUsers, err err
 	return users, nil
 }
 
-// extendGroups prepares a topic's Kafka groups for its new partitions.
+// prepareGroupsForGrowth commits offset 0 in a growing topic's new partitions, for each Kafka group that reads the
+// topic.
 func (r *linkRequest) extendGroups(e kafkahome.Extension) (kafkahome.Rewound, error) {
 	t, ok := r.view.Registry.ByName(e.Topic)
 	if !ok || t.Route == nil || t.Route.ID != e.Route {

@@ -23,7 +23,8 @@ import (
 
 type configEntry = kmsg.DescribeConfigsResponseResourceConfig
 
-// listConfigEntries merges set into defaults, which it modifies, and returns the configs sorted by name.
+// listConfigEntries returns all configs of the maps defaults and set, sorted by name. A value in set overrides the
+// default. It modifies defaults.
 func listConfigEntries(defaults, set configs) (list []configEntry) {
 	maps.Copy(defaults, set)
 	for _, name := range slices.Sorted(maps.Keys(defaults)) {
@@ -103,7 +104,7 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
 // configChange is one resource of AlterConfigs or IncrementalAlterConfigs.
 type configChange struct {
 	configResource
-	// replace clears the configs before the edits.
+	// replacesAll is set if all existing configs are cleared before the edits are applied.
 	replace bool
 	edits   []configEdit
 	// finishesImport is set if the change also ends the topic's import, after which ordinary producers may write to the
@@ -197,8 +198,9 @@ func (c *conn) alterTopicConfigs(ctx context.Context, ch configChange, validateO
 		return refusal{code: code}
 	}
 	set := configs(t.Settings.AllKafkaConfigs())
-	// The reported configs include a cleanup.policy that native settings only imply. Storing that policy would suspend
-	// retention, so start from them only if the request changes the cleanup.
+	// If the request changes the cleanup, start from the configs that DescribeConfigs reports. Other requests must not:
+	// the reported configs may include a cleanup.policy that was derived from native settings, and storing that policy
+	// would suspend retention.
 	if ch.affectsCleanup() {
 		set = t.Settings.ReportedKafkaConfigs()
 	}
@@ -242,8 +244,8 @@ func (ch *configChange) affectsCleanup() bool {
 	})
 }
 
-// applyCleanupPolicy returns s with the native settings that its cleanup.policy calls for. was has the previous
-// settings. Below feature level 3, the policy is stored but has no effect.
+// applyCleanupPolicy returns s with the native settings that its cleanup.policy calls for. The parameter was holds the
+// topic's previous settings. Below feature level 3, the policy is stored but has no effect.
 func (c *conn) applyCleanupPolicy(was, s metadata.TopicSettings) metadata.TopicSettings {
 	if feature.Level(c.View.Registry.FeatureLevel()) < feature.Compaction.Level {
 		return s
@@ -251,9 +253,9 @@ func (c *conn) applyCleanupPolicy(was, s metadata.TopicSettings) metadata.TopicS
 	return s.FollowPolicy(was)
 }
 
-// configPatch returns the JSON patch that changes a topic's settings from was to s. It omits unchanged native settings,
-// so that it does not undo a concurrent change to them. If the topic begins to delete messages, the patch includes both
-// retention limits.
+// configPatch returns the JSON patch that turns a topic's old settings (was) into its new ones (s). It omits unchanged
+// native settings, so that it does not undo a concurrent change to them. If the topic begins to delete messages, the
+// patch includes both retention limits.
 func configPatch(was, s metadata.TopicSettings) []byte {
 	patch := map[string]any{"kafka": s.Kafka.Map()}
 	startsDeleting := s.Deletes() && !was.Deletes()

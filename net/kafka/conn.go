@@ -32,12 +32,12 @@ type conn struct {
 	api.Call
 	s   *Server
 	tcp *net.TCPConn
-	// netConn is tcp itself, or the TLS connection on top of it. reader buffers the requests. It reads from socket,
-	// through TLS if there is any.
+	// netConn is tcp itself, or the TLS connection on top of it. reader buffers the incoming requests, which it reads
+	// from the socket field, through TLS if the connection uses it.
 	netConn net.Conn
 	reader  *bufio.Reader
 	socket  socket
-	// external says that the client came through Options.ExternalAddr.
+	// viaExternalPort is set if the client connected through Options.ExternalAddr.
 	external bool
 
 	// cancel ends Context. watchdogDeadline is the deadline of the current request; each Produce request in the
@@ -52,8 +52,8 @@ type conn struct {
 	fetcher    fetcher
 	prefetched readAhead
 
-	// ingress is the connection's request queue for engine. hasUnflushed is set while the queue holds requests that
-	// flushIngress has not handed over.
+	// ingress is the connection's queue of requests for the engine in the field engine. hasQueuedRequests is set while
+	// the queue holds requests that flushIngress has not yet handed to the engine.
 	engine       *engine.Engine
 	ingress      *engine.Ingress
 	hasUnflushed bool
@@ -212,7 +212,8 @@ func (c *conn) peekHeader(size int) (h requestHeader, r route, err error) {
 }
 
 // reserveMemory waits until a request of size bytes fits in its memory budget, and reserves the memory. A request
-// larger than smallRequestBytes gets the reservation large. Before login, reserveMemory fails instead of waiting.
+// larger than smallRequestBytes gets the reservation in the parameter large. Before login, reserveMemory fails instead
+// of waiting.
 func (c *conn) reserveMemory(size int, large reservation) (reservation, error) {
 	held := large
 	switch {
@@ -265,7 +266,8 @@ func (c *conn) decodeRequest(h requestHeader, frame []byte) (kmsg.Request, error
 	return req, nil
 }
 
-// reject fails a whole request. It closes the connection only if no response could carry the error.
+// reject responds to a whole request with an error code. If no response can carry the error, it returns an error that
+// closes the connection.
 func (c *conn) reject(h requestHeader, req kmsg.Request, code int16, reason string) error {
 	reason = fmt.Sprintf("%s version %d %s", kmsg.NameForKey(h.key), h.version, reason)
 	resp := api.Reject(req, code, reason)

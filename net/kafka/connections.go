@@ -23,7 +23,7 @@ type Connection struct {
 	BytesIn, BytesOut uint64
 }
 
-// connInfo holds the fields of a conn that Connections reports. The id is set under Server.mu.
+// connInfo holds the fields of a conn that Connections reports. The id is set while Server.mu is held.
 type connInfo struct {
 	id     uint64
 	opened time.Time

@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// growOp is the audit log's name for CreatePartitions.
+// auditOpGrowTopic is the audit log's name for CreatePartitions.
 const growOp = "topic.grow"
 
 func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest) kmsg.Response {

@@ -14,7 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// purgeOp is the audit log's name for DeleteRecords.
+// auditOpPurgeTopic is the audit log's name for DeleteRecords.
 const purgeOp = "topic.purge"
 
 func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest) kmsg.Response {
@@ -79,8 +79,8 @@ func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []prot
 	return bounds, codes
 }
 
-// policyDeletes reports whether the cleanup.policy that DescribeConfigs shows includes "delete". The stored policy may
-// differ from it, for example if a native client has made the topic compacted.
+// policyIncludesDelete reports whether the cleanup.policy that DescribeConfigs shows includes "delete". The stored
+// policy may differ from it, for example if a native client has made the topic compacted.
 func policyDeletes(t *coord.Topic) bool {
 	policy, named := t.Settings.ReportedKafkaConfigs()[cleanupPolicy]
 	return !named || strings.Contains(policy, "delete")

@@ -1,7 +1,7 @@
 package kafka
 
-// minEvictableConns is the number of unauthenticated connections at which a full port begins to evict them. A smaller
-// number is probably ordinary clients that are logging in.
+// minEvictableConns is how many unauthenticated connections there must be before a listener at its connection limit
+// closes one of them. If there are fewer, they are probably ordinary clients that are logging in.
 const minEvictableConns = 16
 
 // evictIfFull makes space for a new connection if the listener is at its connection limit. It closes one connection
@@ -15,7 +15,7 @@ func (s *Server) evictIfFull() {
 	}
 }
 
-// connSlot is a connection's entry in Server.conns, which counts toward the connection limit.
+// connLimitSlot is a connection's entry in Server.conns, which counts toward the connection limit.
 type connSlot struct{ c *conn }
 
 // Close closes the socket and frees the slot at once.

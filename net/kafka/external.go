@@ -15,7 +15,8 @@ import (
 // ErrExternalPort is wrapped in the error that Listen returns if it cannot listen on Options.ExternalAddr.
 var ErrExternalPort = errors.New("opening the external Kafka port")
 
-// externalPort is a second listener, for clients on another network. Only the advertised addresses differ.
+// externalPort is a second listener, for clients on another network. It differs from the main listener only in the
+// broker addresses that its clients are told.
 type externalPort struct {
 	listener  *net.TCPListener // nil if Options.ExternalAddr is empty
 	endpoints atomic.Pointer[[]endpoint]

@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
-// zeroMinVersionSince is the first version of ApiVersions whose clients accept a supported feature with a minimum
+// firstVersionWithZeroMin is the first version of ApiVersions whose clients accept a supported feature with a minimum
 // version of 0.
 const zeroMinVersionSince = 4
 
@@ -35,8 +35,8 @@ func (s *Server) featureLevel() feature.Level {
 // advertiseFeatures adds the supported and the finalized Kafka features to an ApiVersions response. version is the
 // response's version.
 //
-// The feature level serves as the features' epoch. Clients keep the features with the highest epoch, so a lagging
-// follower does not take them back to an old protocol.
+// The broker's feature level is sent as the epoch of the finalized features. Clients keep the features with the highest
+// epoch, so a lagging follower does not take them back to an old protocol.
 func (s *Server) advertiseFeatures(resp *kmsg.ApiVersionsResponse, version int16, level feature.Level) {
 	for _, f := range kafkaFeatures {
 		if _, served := s.routes[int16(f.request)]; !served {

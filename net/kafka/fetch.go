@@ -19,10 +19,10 @@ const (
 	// fetchPollInterval is how often a waiting Fetch tries again while a quota throttles it, the memory budget is
 	// exhausted, or the engine has refused a watch.
 	fetchPollInterval = 10 * time.Millisecond
-	// maxReadBytes bounds one read from the engine, apart from its first record.
+	// maxReadBytes bounds the size of one read from the engine. The read's first record may exceed it.
 	maxReadBytes = 1 << 20
-	// maxGapReads bounds the consecutive reads of one partition that return only aborted or compacted messages, within
-	// one request.
+	// maxEmptyReads bounds the consecutive reads of one partition that return only aborted or compacted messages,
+	// within one request.
 	maxGapReads = 64
 	// readCommitted is the isolation level that hides open and aborted transactions.
 	readCommitted = 1
@@ -43,19 +43,19 @@ type fetcher struct {
 	referrals   referrals
 	follower    followerFetch
 	incremental incrementalFetch
-	// usedFiles is set once a response has had bodies in files.
+	// hasUsedSendfile is set once any response on this connection has had batches to send directly from segment files.
 	usedFiles atomic.Bool
 	responseBuilder
 }
 
 // responseBuilder collects the results of one Fetch response.
 type responseBuilder struct {
-	// outcomes has the result of every partition that the Fetch considers. parts has the read state of those partitions
-	// that are actually read, in the same order.
+	// partitionResults has the result of every partition that the Fetch considers. parts has the read state of those
+	// partitions that are actually read, in the same order.
 	outcomes []*kmsg.FetchResponseTopicPartition
 	parts    []fetchPart
-	// bytes is the size of the batches so far. The response should have between minBytes and maxBytes. reserved is the
-	// memory reservation for the batches.
+	// batchBytes is the total size of the batches added so far. The response should have between minBytes and maxBytes
+	// of them. reservedMemory is their reservation in the memory budget.
 	bytes, minBytes, maxBytes int
 	reserved                  reservation
 	respondNow                bool
@@ -64,7 +64,7 @@ type responseBuilder struct {
 	limitReached bool
 }
 
-// fetchPart is one partition of a Fetch.
+// partitionFetch is the state of reading one partition for a Fetch.
 type fetchPart struct {
 	result  *kmsg.FetchResponseTopicPartition
 	read    engine.Read // From is the next sequence wanted
@@ -80,11 +80,11 @@ type fetchPart struct {
 	// atEnd is set once the partition has been read to its end.
 	atEnd bool
 	watch *watch // nil until the partition needs a watch
-	// gapReads counts the consecutive reads that have returned only aborted or compacted messages.
+	// emptyReadCount counts the consecutive reads that have returned only aborted or compacted messages.
 	gapReads int
 }
 
-// fetchPosition holds a Fetch request's parameters for one partition.
+// partitionFetchParams holds a Fetch request's parameters for one partition.
 type fetchPosition struct {
 	offset                                             int64
 	partition, maxBytes, leaderEpoch, lastFetchedEpoch int32
@@ -97,7 +97,8 @@ func positionOf(p *kmsg.FetchRequestTopicPartition) fetchPosition {
 	}
 }
 
-// readGroup waits for a set of engine requests: reads, or the empty appends of probeEnds.
+// engineWaitGroup waits until the engine has finished a set of requests. These are reads, or the empty appends that
+// probePartitionEnds sends.
 type readGroup struct{ sync.WaitGroup }
 
 func (g *readGroup) ReadDone(*engine.Read)   { g.Done() }
@@ -139,8 +140,8 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	return resp
 }
 
-// mayWait reports whether a Fetch is willing to wait for records. Only such a request may skip a partition whose watch
-// is armed. The watch may not have fired yet for a message that is already acknowledged, and a request that does not
+// mayWait reports whether a Fetch is willing to wait for records. Only such a request may skip reading a partition
+// whose watch has not fired. A watch can fire slightly after a new message is acknowledged, so a request that does not
 // wait would miss that message.
 func mayWait(req *kmsg.FetchRequest) bool { return req.MaxWaitMillis > 0 && req.MinBytes > 0 }
 
@@ -177,7 +178,8 @@ func countPartitions(req *kmsg.FetchRequest) (n int) {
 	return n
 }
 
-// planPartition adds a partition to the plan. t and code come from resolveFetchTopic, and the result goes to out.
+// planPartition adds a partition to those that the Fetch reads, unless the partition has an error. t and code come from
+// resolveFetchTopic. The partition's result is written to out.
 func (c *conn) planPartition(
 	req *kmsg.FetchRequest, t *coord.Topic, code int16, p fetchPosition, out *kmsg.FetchResponseTopicPartition,
 ) {
@@ -213,8 +215,8 @@ func (p *fetchPart) isIdle() bool {
 
 func (p *fetchPart) key() partitionKey { return partitionKeyOf(p.read.Topic, p.read.Partition) }
 
-// measureUnread fills in the high watermark and the other log offsets of the partitions that were not read, so that the
-// consumer can compute its lag.
+// fillUnreadOffsets fills in the high watermark and the other log offsets of the partitions that were not read, so that
+// the consumer can compute its lag.
 func (c *conn) measureUnread() {
 	f := &c.fetcher
 	var unread []*fetchPart
@@ -247,7 +249,7 @@ func (p *fetchPart) setResultOffsets() {
 	p.result.LogStartOffset = int64(r.Result.Oldest) - 1
 }
 
-// readAll performs the reads of some partitions at once, and waits for them.
+// readAllAndWait performs the reads of some partitions at once, and waits for them.
 func (c *conn) readAll(parts []*fetchPart) {
 	c.fetcher.reads.Add(len(parts))
 	for _, p := range parts {
@@ -285,7 +287,7 @@ func (c *conn) readAvailable() bool {
 }
 
 // planReads chooses the partitions to read next and sets the size of each read, so that the results could all fit in
-// the response. left is the space that would remain in the response after those reads.
+// the response. The result named left is the space that would remain in the response after those reads.
 func (f *fetcher) planReads() (parts []*fetchPart, left int) {
 	left = f.maxBytes - f.bytes
 	for i := 0; i < len(f.parts) && left > 0; i++ {
@@ -430,9 +432,9 @@ func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 // isPlaintext reports whether responses are written straight to the socket, which is so without TLS.
 func (c *conn) isPlaintext() bool { return c.netConn == net.Conn(c.tcp) }
 
-// maxBorrowedReads returns the limit on the engine's read buffers that the whole listener holds, up to which this
-// connection may borrow another. It is 0 with TLS, because borrowTimeout is enforced by a write timeout, and a TLS
-// connection cannot continue after one.
+// maxBorrowedReads returns how many of the engine's read buffers the whole listener may hold, if this connection is to
+// borrow another instead of copying it. It returns 0 for a TLS connection. A buffer is taken back from a slow consumer
+// by a write timeout (see borrowTimeout), and a TLS connection cannot continue after one.
 func (c *conn) maxBorrowedReads() int {
 	if !c.isPlaintext() {
 		return 0
@@ -487,7 +489,7 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 }
 
 // copyBorrowed copies the batch bodies that are still in the engine's memory, and releases that memory. It is called
-// before a wait, because the client decides how long that lasts.
+// before a wait, because the client chooses the length of the wait and could otherwise hold that memory for long.
 func (g *responseBuilder) copyBorrowed() {
 	for i := range g.parts {
 		if b := g.parts[i].batches; b != nil {

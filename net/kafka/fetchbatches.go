@@ -13,7 +13,7 @@ import (
 // copied.
 const minBorrowBytes = 32 << 10
 
-// fileRange is an engine.Read.File that a response holds.
+// fileRange is a range of a segment file from which a response sends batches. It is an engine.Read.File.
 type fileRange interface {
 	Verify() bool
 	Release()
@@ -22,12 +22,13 @@ type fileRange interface {
 // batchList holds one partition's batches in a Fetch response, and the buffers and files that contain them.
 type batchList struct {
 	record.Batches
-	buf *[]byte // the pooled buffer that backs Batches.Own
-	// borrowedReads are the engine's read buffers that contain borrowed bodies. borrowCount is the number of such
-	// buffers in the whole listener.
+	buf *[]byte // the pooled buffer that backs Batches.OwnedBytes
+	// borrowedReads are the engine's read buffers that contain borrowed bodies. listenerBorrowCount points to the
+	// number of such buffers that the whole listener holds.
 	borrowedReads []coord.Releaser
 	borrowCount   *atomic.Int32
-	// files are the file ranges that contain bodies. fileEnd is the sequence after the last batch in them.
+	// files are the file ranges that contain bodies. fileEndSequence is the sequence after the last batch in those
+	// ranges.
 	files   []fileRange
 	fileEnd uint64
 }
@@ -51,7 +52,8 @@ func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool
 	return next, err
 }
 
-// addFile encodes the result of a read that has returned a file range; see record.Encoder.AppendFile.
+// addFile appends the batches of a read that has returned a range of a segment file instead of the records; see
+// record.Encoder.AppendFile.
 func (b *batchList) addFile(e *record.Encoder, r *engine.Read, limit int, force bool) (next uint64, ok bool) {
 	b.buf = growBuffer(b.buf, len(r.File.Heads())*record.HeaderLen)
 	b.Own = *b.buf
@@ -64,7 +66,8 @@ func (b *batchList) addFile(e *record.Encoder, r *engine.Read, limit int, force 
 	return next, ok
 }
 
-// addMarker adds a control batch and returns its length; see record.AppendMarker.
+// addAbortMarker adds an ABORT control batch, which moves the consumer past sequence, and returns its length; see
+// record.AppendAbortMarker.
 func (b *batchList) addMarker(sequence uint64, epoch uint32, timeMs int64) int {
 	before := b.Len()
 	b.buf = growBuffer(b.buf, 2*record.HeaderLen)

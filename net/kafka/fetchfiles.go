@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
-// sentFiles has, by partition, the last batches that a connection sent from files, until the consumer fetches past
-// them. It is used with Options.Sendfile.
+// unverifiedSentRanges has, for each partition, the last range of batches that a connection sent directly from segment
+// files. An entry is removed when the consumer fetches past it. It is used with Options.Sendfile.
 //
 // With that option, only the consumer verifies the batches. If it finds a wrong checksum, it fetches them again or
 // disconnects. In both cases the broker then reads them in the ordinary way, which verifies the file and reports the
@@ -21,10 +21,12 @@ type sentRange struct {
 	first, end uint64
 }
 
-// maxSentFiles bounds a sentFiles, which would otherwise keep every partition that a connection has stopped reading.
+// maxSentRanges bounds the entries of a connection's unverifiedSentRanges, which would otherwise keep every partition
+// that the connection has stopped reading.
 const maxSentFiles = 4096
 
-// allowFileReads lets the reads of the current Fetch return file ranges, if the connection can use sendfile.
+// allowFileReads lets the engine answer the current Fetch's reads with ranges of segment files instead of records in
+// memory, if the connection can use sendfile.
 func (c *conn) allowFileReads() {
 	f := &c.fetcher
 	switch {
@@ -82,8 +84,8 @@ func (s sentFiles) recordSent(parts []fetchPart) {
 	}
 }
 
-// verifySentFiles runs when a connection has ended. It reads the batches in sentFiles once more and discards them, so
-// that the engine reports any damage that may have made the consumer disconnect.
+// verifySentFiles runs when a connection has ended. It reads the batches that were last sent from files once more and
+// discards them, so that the engine reports any damage that may have made the consumer disconnect.
 func (c *conn) verifySentFiles() {
 	f := &c.fetcher
 	for key, sent := range f.sentFiles {

@@ -17,12 +17,12 @@ type fetchSession struct {
 	partitions    []*sessionPartition
 	byName        map[partitionName]*sessionPartition
 	lastReadOrder uint64
-	// peakPartitions is the most partitions that the session has had. The cache charges for the peak, because the
-	// session's memory does not shrink.
+	// peakPartitions is the most partitions that the session has had. The session takes cache slots for this peak,
+	// because the session's memory does not shrink.
 	peakPartitions int
 }
 
-// partitionName is how a request names a partition.
+// requestedPartitionKey is how a request names a partition.
 type partitionName struct {
 	topic topicRef
 	index int32
@@ -35,14 +35,15 @@ type sessionPartition struct {
 	reported  logOffsets
 	// readOrder orders the reads. A partition that returns records goes to the back, so that none starves.
 	readOrder uint64
-	// watch is set if the consumer has read the whole partition and knows its log offsets. While the watch stays armed,
-	// there is nothing new to report.
+	// watch is set if the consumer has read the whole partition and knows its log offsets. Until the watch fires, there
+	// is nothing new to report.
 	watch *watch
-	// planned is set while the partition is part of the current request.
+	// inCurrentRequest is set while the current request reads the partition. removedByClient is set once a request has
+	// listed the partition in ForgottenTopics.
 	planned, forgotten bool
 }
 
-// unreportedOffsets is the value of sessionPartition.reported that forces a partition into the next response. No
+// unreportedOffsets is the value of sessionPartition.reportedOffsets that forces a partition into the next response. No
 // successful result has these offsets.
 var unreportedOffsets = logOffsets{-1, -1, -1}
 
@@ -97,8 +98,8 @@ func (s *fetchSession) dropWatches() {
 	}
 }
 
-// takeDue returns, in read order, the partitions that may have changed and are not yet part of the current request. It
-// marks them as planned.
+// takeChangedPartitions returns, in read order, the partitions that may have changed and are not yet part of the
+// current request. It marks them as part of the current request.
 func (s *fetchSession) takeDue() (due []*sessionPartition) {
 	for _, p := range s.partitions {
 		if !p.planned && (p.watch == nil || !p.watch.armed.Load()) {
@@ -110,7 +111,8 @@ func (s *fetchSession) takeDue() (due []*sessionPartition) {
 	return due
 }
 
-// recordOutcome records the outcome for a planned partition, and reports whether the response must include it.
+// recordOutcome records the outcome for a partition of the current request, and reports whether the response must
+// include it.
 func (s *fetchSession) recordOutcome(p *sessionPartition, out *kmsg.FetchResponseTopicPartition, hasRecords bool) bool {
 	before := p.reported
 	p.planned, p.reported = false, offsetsIn(out)

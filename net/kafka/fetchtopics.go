@@ -7,20 +7,20 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// fetchByTopicIDSince is the first version of Fetch that names topics by id.
+// firstFetchWithTopicIDs is the first version of Fetch that names topics by id.
 const fetchByTopicIDSince = 13
 
-// topicDirectory finds topics by their Kafka id, without hashing every topic for each Fetch.
+// topicNameCache finds topics by their Kafka id, without hashing every topic for each Fetch.
 type topicDirectory struct{ latest atomic.Pointer[topicNames] }
 
-// topicNames maps the Kafka topic ids of one registry to topic names.
+// topicNamesByID maps the Kafka topic ids of one registry to topic names.
 type topicNames struct {
 	registry  *coord.Registry
 	clusterID [16]byte
 	byID      map[[16]byte]string
 }
 
-// name returns the name of the topic that has an id in c's view, or "".
+// nameOfID returns the name of the topic with the given Kafka topic id, or "" if c's view has no such topic.
 func (d *topicDirectory) name(c *api.Call, id [16]byte) string {
 	registry, names := c.View.Registry, d.latest.Load()
 	if registry == nil || id == [16]byte{} {

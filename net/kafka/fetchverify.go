@@ -16,8 +16,8 @@ const (
 	// verificationLifetime is how long after its verification a response may be sent from files. Whatever is still
 	// unsent then is copied to memory and verified again.
 	verificationLifetime = 100 * time.Millisecond
-	// slowConsumerFetches is how many fetches avoid file ranges after a response had to be copied, so that a slow
-	// consumer's batches are seldom read twice.
+	// fetchesWithoutSendfile is how many fetches do without sendfile after a consumer was so slow that a response had
+	// to be copied from its files. That consumer's batches are then seldom read twice.
 	slowConsumerFetches = 32
 )
 
@@ -31,11 +31,11 @@ var (
 type fileVerifier struct {
 	// expiry is the time until which the latest verified response may be sent from files.
 	expiry time.Time
-	// fetchesToSkip is how many more fetches must use ordinary reads instead of file ranges.
+	// copyingFetchesLeft is how many more fetches must use ordinary reads instead of file ranges.
 	fetchesToSkip int
 }
 
-// allowFileReads lets the reads of a planned response return file ranges.
+// allowFileReads lets the reads in parts return ranges of segment files, unless the consumer was slow recently.
 func (v *fileVerifier) allowFileReads(parts []fetchPart) {
 	if v.fetchesToSkip > 0 {
 		v.fetchesToSkip--

@@ -24,8 +24,8 @@ func (o logOffsets) bounds() engine.ReadBounds {
 	return engine.ReadBounds{Oldest: uint64(o.logStart + 1), Stable: uint64(o.lastStable), End: uint64(o.highWatermark)}
 }
 
-// watch is a read that waits in the engine until any of a partition's log offsets changes. While the watch is armed,
-// the logOffsets that it holds are still current.
+// partitionWatch is a read that waits in the engine until any of a partition's log offsets changes. The watch is called
+// armed while it waits, and the logOffsets that it holds are then still current.
 type watch struct {
 	read engine.Read
 	wake chan struct{}
@@ -59,7 +59,7 @@ type watchSet struct {
 	wake chan struct{}
 }
 
-// armedAt returns the armed watch at exactly p's position, or nil.
+// armedWatchFor returns the watch that is waiting at exactly p's position, or nil.
 func (s *watchSet) armedAt(p *fetchPart) *watch {
 	if w := s.byPartition[p.key()]; w.coversRead(&p.read) && w.fromSequence == p.read.From {
 		return w
@@ -67,8 +67,8 @@ func (s *watchSet) armedAt(p *fetchPart) *watch {
 	return nil
 }
 
-// arm makes sure that p has an armed watch. If the engine refused the previous watch, arm only returns false, and the
-// next call tries again.
+// arm makes sure that a watch is waiting for changes of p's partition, and reports whether one is. If the engine
+// refused the previous watch, arm returns false without starting another; the next call tries again.
 func (s *watchSet) arm(c *conn, p *fetchPart) bool {
 	if p.watch == nil {
 		p.watch = s.byPartition[p.key()]
@@ -94,8 +94,9 @@ func (s *watchSet) arm(c *conn, p *fetchPart) bool {
 	return true
 }
 
-// armIdle sets a watch on each partition of a response that had nothing to read. A consumer with a backlog in another
-// partition never waits, so it would otherwise get no watches, and each of its requests would read all idle partitions.
+// watchIdlePartitions sets a watch on each partition of a response that had nothing to read. A consumer with a backlog
+// in another partition never waits, so it would otherwise get no watches, and each of its requests would read all idle
+// partitions.
 func (s *watchSet) armIdle(c *conn, parts []fetchPart) {
 	for i := range parts {
 		if p := &parts[i]; p.isIdle() {

@@ -29,9 +29,9 @@ type fetchWriter struct {
 	netConn  net.Conn
 	response *responseBuilder
 	frame    []record.Piece // what is left to send
-	// fileBytesSent is how many bytes of frame[0] have been sent, if that piece is in a file.
+	// fileBytesSent is how many bytes of unsentPieces[0] have been sent, if that piece is in a file.
 	fileBytesSent int
-	// verifier is nil if the consumer has to verify what is sent from files.
+	// fileVerifier is nil with Options.Sendfile, where only the consumer verifies what is sent from files.
 	verifier *fileVerifier
 }
 
@@ -130,8 +130,8 @@ func setTCPCork(socket syscall.RawConn, on int) {
 	_ = socket.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_CORK, on) })
 }
 
-// writeMemory sends the given number of pieces from the start of the frame, with vectored writes. They must all be in
-// memory.
+// writeMemory sends the given number of pieces from the start of unsentPieces, with vectored writes. They must all be
+// in memory.
 func (w *fetchWriter) writeMemory(pieces int) error {
 	buffers := make(net.Buffers, pieces)
 	for i := range buffers {

@@ -24,8 +24,8 @@ const (
 // A follower cannot be sure that an offset is out of range or a topic unknown, and those errors make a consumer give up
 // its position. So the follower redirects the consumer to the leader instead.
 type followerFetch struct {
-	// active is set if the node does not lead, and both the node and the consumer have a rack. sameRack is set if, in
-	// addition, the racks are equal. serving is set if, in addition, the node is in a state to serve consumers.
+	// isRackAware is set if the node does not lead, and both the node and the consumer have a rack. sameRack is set if,
+	// in addition, the racks are equal. serving is set if, in addition, the node is in a state to serve consumers.
 	active, sameRack, serving bool
 }
 
@@ -53,9 +53,9 @@ func (f *followerFetch) resolveTopic(c *conn, name string) (*coord.Topic, int16)
 	return c.Topic(name)
 }
 
-// limitWait returns how long the Fetch may wait, at most left, before it must call limitWait again. It returns 0 once
-// the follower no longer serves consumers, so that the Fetch ends and the consumer's next one is redirected to the
-// leader.
+// limitWait returns how long the Fetch may wait before it must call limitWait again. The parameter left is the Fetch's
+// remaining time. limitWait returns 0 once the follower no longer serves consumers, so that the Fetch ends and the
+// consumer's next one is redirected to the leader.
 func (f *followerFetch) limitWait(c *conn, left time.Duration) time.Duration {
 	if !f.serving {
 		return left
@@ -89,8 +89,9 @@ func (f *followerFetch) finish(c *conn) {
 	}
 }
 
-// catchUp waits up to catchUpWait for the partitions in which the consumer is ahead of this follower. If a partition
-// reaches the consumer's offset in time, catchUp clears its error, so the consumer fetches from this follower again.
+// awaitCatchUp waits up to catchUpWait for the partitions in which the consumer is ahead of this follower. If a
+// partition reaches the consumer's offset in time, awaitCatchUp clears its error, so the consumer fetches from this
+// follower again.
 func (f *followerFetch) catchUp(c *conn) {
 	var ahead []*fetchPart
 	for i := range c.fetcher.parts {

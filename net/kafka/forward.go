@@ -22,8 +22,9 @@ import (
 // Kafka string, and the Kafka request without its size. The response is the Kafka response with its size, or empty if
 // the request exceeds a limit.
 
-// loginPrefix replaces the digest for a caller without a static token. The caller's access.Identity follows as
-// length-prefixed JSON. An older leader sees an unknown digest, and declines.
+// identityPrefix begins a forwarded request whose caller did not log in with a static token. It takes the place of the
+// token's digest, and is followed by the caller's access.Identity as length-prefixed JSON. A leader of an older version
+// takes the prefix for an unknown digest, and declines the request.
 const loginPrefix = "mortarmq kafka identity, form 1\n"
 
 // forwardMode says how a follower treats a request.
@@ -90,8 +91,8 @@ func (c *conn) forwardToLeader(h requestHeader, kind forwardMode, frame []byte) 
 }
 
 // forwardOnce makes one attempt to forward a request to the leader. A read is cancelled when waitCtx ends or the leader
-// changes. A change waits formerLeaderWait longer after a change of leader, so that the former leader can report the
-// outcome. That wait is limited because a leader with a hung disk never responds.
+// changes. A request that makes changes is cancelled only formerLeaderWait after the leader changes, so that the former
+// leader can report the outcome. That wait is limited because a leader with a hung disk never responds.
 func (c *conn) forwardOnce(waitCtx context.Context, kind forwardMode, request []byte) ([]byte, error) {
 	leader, grace := c.View.Leader, time.Duration(0)
 	if kind == forwardedChange {
@@ -111,9 +112,10 @@ func (c *conn) forwardOnce(waitCtx context.Context, kind forwardMode, request []
 	return c.s.opts.Cluster.Forward(ctx, leader, request)
 }
 
-// ServeForwarded serves a request that another node has sent with Cluster.Forward. Any node accepts a rack report, a
-// join probe and a join announcement. Other requests are Kafka requests for the leader. For those, ServeForwarded does
-// nothing and returns false if this node does not lead, does not know the caller, or cannot decode the request.
+// ServeForwarded serves a request that another node has sent with Cluster.Forward. Any node accepts a rack report
+// (racks.go), and the probe and announcement for joining a Kafka cluster (join.go). Other requests are Kafka requests
+// for the leader. For those, ServeForwarded does nothing and returns false if this node does not lead, does not know
+// the caller, or cannot decode the request.
 func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response []byte, served bool) {
 	if report, ok := bytes.CutPrefix(request, []byte(rackReportPrefix)); ok {
 		return nil, s.racks.receive(report, time.Now())
@@ -195,8 +197,8 @@ func reachesMajority(peers []Peer) bool {
 }
 
 const (
-	// leaderWait is how long a follower waits for an election, and for the leader's response to a read. It is below
-	// the 5 s that command-line clients wait for Metadata.
+	// leaderWaitTimeout is how long a follower waits for an election, and for the leader's response to a read. It is
+	// below the 5 s that command-line clients wait for Metadata.
 	leaderWait         = 4 * time.Second
 	leaderPollInterval = 20 * time.Millisecond
 	// formerLeaderWait is how long a follower still waits for the response to a forwarded change after the leader has

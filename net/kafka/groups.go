@@ -14,8 +14,9 @@ func (s *Server) Groups(ctx context.Context, e *engine.Engine, q coord.Query) ([
 	return s.groups.Stats(ctx, e, q)
 }
 
-// CorruptGroups returns two sorted lists of group names: the groups with a stored offset that cannot be decoded, and
-// the groups with such a member or config. It does not block. On a follower both lists are empty.
+// CorruptGroups returns two sorted lists of group names. offsets has the groups with a stored offset that cannot be
+// decoded, and members has those with a stored member or config that cannot be decoded. It does not block. On a
+// follower both lists are empty.
 func (s *Server) CorruptGroups() (offsets, members []string) {
 	found := s.groups.Corruption()
 	return found.Offsets, found.Members

@@ -14,7 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// This file has the broker's side of the tagged field that package importwire defines.
+// This file has the broker's side of importing topics from a Kafka cluster. The importer adds a tagged field to
+// standard Kafka requests; package importwire defines it.
 
 // importTag returns the value of the tagged field importwire.Tag, if tags has it.
 func importTag(tags *kmsg.Tags) (value []byte, found bool) {
@@ -30,7 +31,7 @@ func importEnabled(c *api.Call) error {
 	return level.Require(feature.Import)
 }
 
-// allowsSparseImports reports whether the feature level allows imported batches to have holes.
+// allowsSparseImports reports whether the feature level allows imported batches to have offsets without a message.
 func allowsSparseImports(c *api.Call) bool {
 	return c.View.Registry != nil && feature.Level(c.View.Registry.FeatureLevel()) >= feature.SparseBatches.Level
 }
@@ -101,7 +102,8 @@ func describeNativeGroups(c *api.Call, out *kmsg.DescribeConfigsResponseResource
 	out.UnknownTags.Set(importwire.GroupsTag, names)
 }
 
-// finishImport changes the state in s to finished.
+// finishImport marks the import in a topic's settings as finished. It refuses a topic that was not created by an
+// import.
 func finishImport(s *metadata.TopicSettings) refusal {
 	if !s.Import.Imported() {
 		return refuse(importwire.ErrNotCopying, "the topic was not created by an import, so there is none to finish")
@@ -110,8 +112,8 @@ func finishImport(s *metadata.TopicSettings) refusal {
 	return refusal{}
 }
 
-// readImport sets b.Import from the batch's tagged field, or returns why the entry is refused. The shard checks the
-// offset and the topic's state.
+// decodeImportEntry sets b.Import from the batch's tagged field, or returns why the entry is refused. The shard checks
+// the offset and the topic's state.
 func (b *producedBatch) readImport(c *api.Call) (code int16, text string) {
 	entry, err := importwire.ParseEntry(b.importEntry)
 	b.importEntry = nil

@@ -22,15 +22,15 @@ func isFullFetch(req *kmsg.FetchRequest) bool {
 	return req.SessionEpoch == openingEpoch || req.SessionEpoch == sessionlessEpoch
 }
 
-// incrementalFetch holds the state and logic that a Fetch needs in a fetch session. Partitions with an armed watch are
-// not read, and partitions without a change are left out of the response.
+// incrementalFetch holds the state and logic that a Fetch needs in a fetch session. Partitions whose watch has not
+// fired are not read, and partitions without a change are left out of the response.
 type incrementalFetch struct {
-	// session is nil unless the current request has one. planned[i] is the partition whose result is the fetcher's
-	// outcomes[i].
+	// session is nil unless the current request has one. The result for plannedPartitions[i] is the fetcher's
+	// partitionResults[i].
 	session *cachedSession
 	planned []*sessionPartition
-	// id and nextEpoch are the session id and epoch that the connection's next request has if it continues the latest
-	// session. conditions are those of the latest Fetch in that session.
+	// sessionID and nextEpoch are the values that the connection's next request has if it continues the latest session.
+	// conditions holds the fetchConditions of the latest Fetch in that session.
 	id, nextEpoch int32
 	conditions    fetchConditions
 }
@@ -75,7 +75,8 @@ func (f *incrementalFetch) begin(c *conn, req *kmsg.FetchRequest) (code int16) {
 	return 0
 }
 
-// replaceSession serves a full request. It returns nil if no new session is wanted, or none fits.
+// replaceSession closes the session that a full Fetch names, and opens a new one. It returns nil if the request wants
+// no new session, or the cache has no space for one.
 func replaceSession(cache *sessionCache, caller sessionCaller, req *kmsg.FetchRequest) *cachedSession {
 	if req.SessionID != 0 {
 		cache.close(caller.user, req.SessionID)
@@ -90,7 +91,8 @@ func replaceSession(cache *sessionCache, caller sessionCaller, req *kmsg.FetchRe
 	return s
 }
 
-// continueSession serves an incremental request. As in Kafka, one that leaves no partition closes the session.
+// continueSession takes the session of an incremental Fetch from the cache, and applies the request's changes to it. As
+// in Kafka, a request that removes the last partition closes the session.
 func continueSession(cache *sessionCache, caller sessionCaller, req *kmsg.FetchRequest) (*cachedSession, int16) {
 	s, code := cache.take(caller, req.SessionID, req.SessionEpoch)
 	if code != 0 {
@@ -108,9 +110,9 @@ func continueSession(cache *sessionCache, caller sessionCaller, req *kmsg.FetchR
 	return s, 0
 }
 
-// chargedPartitions returns the number of partitions to charge the session cache for, which is normally partitions. If
-// a topic name is too long for a cache slot, it returns a number above maxSessionPartitions, so that the cache refuses
-// the session.
+// chargedPartitions returns how many partitions a session counts as in the cache. That is normally the parameter
+// partitions. If a topic name is too long for a cache slot, it returns a number above maxSessionPartitions, so that the
+// cache refuses the session.
 func chargedPartitions(req *kmsg.FetchRequest, partitions int) int {
 	for _, t := range req.Topics {
 		if len(t.Topic) > api.MaxTopicLen {
@@ -129,8 +131,8 @@ func (f *incrementalFetch) abandon(cache *sessionCache) {
 	}
 }
 
-// planDue adds the session's partitions that may have changed to the partitions that the Fetch reads. It is called at
-// the start of the Fetch and after each wait.
+// planChangedPartitions adds the session's partitions that may have changed to the partitions that the Fetch reads. It
+// is called at the start of the Fetch and after each wait.
 func (f *incrementalFetch) planDue(c *conn, req *kmsg.FetchRequest) {
 	if f.session == nil {
 		return
@@ -167,7 +169,7 @@ func (f *incrementalFetch) finish(c *conn, resp *kmsg.FetchResponse) {
 	parts := c.fetcher.parts
 	included := make([]kmsg.FetchResponseTopicPartition, 0, len(f.planned)) // never grows: parts point into it
 	for i, p := range f.planned {
-		out, part := c.fetcher.outcomes[i], &fetchPart{} // a refused or redirected partition has no fetchPart
+		out, part := c.fetcher.outcomes[i], &fetchPart{} // a refused or redirected partition has no partitionFetch
 		if len(parts) > 0 && parts[0].result == out {
 			part, parts = &parts[0], parts[1:]
 		}
@@ -186,8 +188,8 @@ func (f *incrementalFetch) finish(c *conn, resp *kmsg.FetchResponse) {
 	f.session, f.planned = nil, nil
 }
 
-// ensureLastTopic returns the last topic of a response, after adding one if that is not ref. As in Kafka, the
-// partitions keep their order, so a topic may appear more than once.
+// ensureLastTopic makes ref the last topic of resp, by appending it if necessary, and returns that entry. As in Kafka,
+// the partitions keep their order, so a topic may appear more than once.
 func ensureLastTopic(resp *kmsg.FetchResponse, ref topicRef) *kmsg.FetchResponseTopic {
 	if n := len(resp.Topics); n == 0 || ref != (topicRef{resp.Topics[n-1].Topic, resp.Topics[n-1].TopicID}) {
 		resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: ref.name, TopicID: ref.id})

@@ -19,9 +19,11 @@ import (
 // a join only after every node has recorded it in its joinFile.
 
 const (
-	// joinPrefix begins a forwarded request that is a membersVersion in JSON.
+	// joinAnnouncementPrefix begins the forwarded request with which a leader announces that its replica group is
+	// joining a Kafka cluster. A memberListVersion in JSON follows.
 	joinPrefix = "mortarmq kafka join\n"
-	// joinProbe is a forwarded request that only tests whether a node has a Kafka listener. Version 0.5.0 declines it.
+	// joinProbeRequest is a forwarded request that only tests whether a node has a Kafka listener. Version 0.5.0
+	// declines it.
 	joinProbe        = "mortarmq kafka probe\n"
 	joinNeedsAllText = "joining a Kafka cluster needs every node, with its Kafka listener"
 	// joinTimeout is how long a leader waits for the other nodes to confirm a probe or an announcement. It is below the
@@ -29,8 +31,8 @@ const (
 	joinTimeout = 3 * time.Second
 )
 
-// announceJoin has every node record the join durably, if the member list c makes this replica group join a Kafka
-// cluster. Otherwise it does nothing. If it returns nil, the leader may commit c.
+// announceJoin makes every node record durably that this replica group is joining a Kafka cluster. It does nothing
+// unless the member list c makes the replica group a new member. If it returns nil, the leader may commit c.
 func (s *Server) announceJoin(ctx context.Context, v *engine.View, c kafkahome.Cluster) error {
 	if s.opts.Cluster == nil || api.Membership(v) != nil {
 		return nil

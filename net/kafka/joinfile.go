@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 )
 
-// membersVersion identifies one version of a Kafka cluster's list of member replica groups.
+// memberListVersion identifies one version of a Kafka cluster's list of member replica groups.
 type membersVersion struct {
 	Cluster uint64 `json:"cluster"`
 	Version uint64 `json:"version"`
@@ -21,7 +21,8 @@ type membersVersion struct {
 
 func versionOf(c *kafkahome.Cluster) membersVersion { return membersVersion{c.ID, c.Version} }
 
-// atLeast reports whether m is version o of the same cluster, or a later one. It is false if either is zero.
+// atLeast reports whether m and o belong to the same cluster, and m is the same version as o or a later one. It is
+// false if either is zero.
 func (m membersVersion) atLeast(o membersVersion) bool {
 	return m.Cluster != 0 && m.Cluster == o.Cluster && m.Version >= o.Version
 }
@@ -33,7 +34,7 @@ type joinFile struct {
 	// dir is empty if the record is only in memory.
 	dir     string
 	writeMu sync.Mutex
-	// version is nil without a record, and zero if the file cannot be read.
+	// version is nil if no join is recorded. It points to the zero value if the file exists but cannot be read.
 	version atomic.Pointer[membersVersion]
 }
 

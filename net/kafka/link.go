@@ -18,8 +18,9 @@ var ErrNotLeading = homelink.ErrNotLeading
 
 var errGroupsUnavailable = fmt.Errorf("the offsets of Kafka groups are unavailable now: %w", protocol.CodeBackpressure)
 
-// ServeLink serves a KAFKA_LINK request. The client port has already checked that the session may make it. The caller
-// passes every error except ErrNotLeading on to the client.
+// ServeLink serves a KAFKA_LINK request, with which the controller and other replica groups reach this listener through
+// the native protocol. The client port has already checked that the session may make it. The caller passes every error
+// except ErrNotLeading on to the client.
 func (s *Server) ServeLink(ctx context.Context, session *access.Session, m protocol.KafkaLink) ([]byte, error) {
 	r := linkRequest{ctx: ctx, s: s, session: session, view: s.opts.Broker.View()}
 	if !r.view.Writable {
@@ -143,9 +144,9 @@ func (r *linkRequest) requireHome() error {
 	return routeConflict("this replica group is not the home of a Kafka cluster")
 }
 
-// recordRestore stores where the partitions of a restored replica group end, unless it has done so since the restore,
-// and returns the stored ends. No message can have been added since the backup: a restored copy accepts none until the
-// routes name it, and the controller changes the routes only after this request.
+// storeRestoredEnds stores where the partitions end in a replica group that was restored from a backup, and returns
+// those ends. Later calls return the ends that the first call stored. They are the ends of the backup, because a
+// restored copy accepts no messages until the controller, after this request, names it in the routes.
 func (r *linkRequest) recordRestore(kafkahome.None) (kafkahome.Restore, error) {
 	extents, err := homelink.Measure(r.ctx, r.view.Engine)
 	if err != nil {

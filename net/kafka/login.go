@@ -42,7 +42,8 @@ type loginState struct {
 	step     loginStep
 	deadline time.Time
 	exchange saslExchange // in progress
-	// needsRenewal is set from the start of a renewal until it succeeds, and by a request after the token has expired.
+	// needsRenewal is set while the client is renewing its login. It is also set when a request arrives after the token
+	// has expired.
 	needsRenewal bool
 	// certificateNames has the names of the client certificate.
 	certificateNames []string
@@ -183,8 +184,8 @@ func (c *conn) saslAuthenticate(req *kmsg.SASLAuthenticateRequest) kmsg.Response
 	return resp
 }
 
-// saslStep passes the client's message to the SASL exchange, and returns the response. If the exchange ends, it logs
-// the connection in or marks the login as rejected.
+// advanceSASLExchange passes the client's message to the SASL exchange, and returns the response. If the exchange ends,
+// it logs the connection in or marks the login as rejected.
 func (c *conn) saslStep(message []byte) ([]byte, error) {
 	response, session, err := c.login.exchange(message)
 	if session != nil && c.Session != nil {

@@ -10,21 +10,21 @@ import (
 
 // Memory budgets of the whole listener, in bytes.
 const (
-	// Requests of up to smallRequestBytes have their own budget, and are charged only once they have fully arrived.
-	// Connections that stall in the middle of a large request therefore cannot hold them up.
+	// Requests of up to smallRequestBytes have their own budget, and reserve memory only once they have fully arrived.
+	// A connection that stalls in the middle of a large request therefore cannot delay small requests.
 	smallRequestBytes = 16 << 10
 	smallBudget       = 32 << 20
 	produceBudget     = 256 << 20
-	// lightBudget is for the Produce requests of connections that have at most lightConnectionBytes in progress, so
-	// that they do not wait behind busy producers. When it is exhausted, requests use the other budgets.
+	// lightProducerBudget is for the Produce requests of connections that have at most lightConnectionBytes in
+	// progress, so that they do not wait behind busy producers. When it is exhausted, requests use the other budgets.
 	lightBudget          = 32 << 20
 	lightConnectionBytes = 64 << 10
 	// Produce requests above hugeRequestBytes have a budget of their own, so that a few stalled ones cannot hold up
 	// requests of ordinary size.
 	hugeRequestBytes = 2 << 20
 	hugeBudget       = 2 * maxProduceBytes
-	// decodedBudget is for requests above smallRequestBytes other than Produce. Each is charged decodedSizeFactor times
-	// its size, because kmsg's structs can be that much larger than their encoding.
+	// decodedRequestBudget is for requests other than Produce that are larger than smallRequestBytes. Each reserves
+	// decodedSizeFactor times its size, because its decoded structs can be that much larger than its encoding.
 	decodedBudget     = 256 << 20
 	decodedSizeFactor = 64
 	// loginBudget is for requests above smallRequestBytes that arrive before login. When it is exhausted, they are
@@ -37,9 +37,9 @@ const (
 
 type memoryBudgets struct {
 	small, light, produce, huge, decoded, login, fetch, readAhead *semaphore.Weighted
-	// inflateTokens has a token for each batch that is being decompressed.
+	// decompressionSlots has a token for each batch that is being decompressed.
 	inflateTokens chan struct{}
-	// borrowedReads counts the reads whose memory responses have borrowed from the engine.
+	// borrowedReadCount is the number of the engine's read buffers that Fetch responses currently hold.
 	borrowedReads atomic.Int32
 }
 
@@ -74,8 +74,8 @@ func (c *reservation) release() {
 }
 
 // inflateBuffers pools the scratch buffers for decompression, each of which grows to the size of a batch. They start
-// large because the frames that the Java client sends do not state their decompressed size. For such frames, the zstd
-// decoder takes its fast path, and the LZ4 decoder avoids a copy, only if the buffer has space for a whole block more.
+// large because the Java client's compressed frames do not state their decompressed size. The zstd and LZ4 decoders are
+// fast on such frames only if the buffer has a whole block of spare space.
 var inflateBuffers = sync.Pool{New: func() any { return new(make([]byte, 0, 1<<20)) }}
 
 // bufferPools[i] holds buffers with a capacity of at least 1<<i. Larger ones are left to the garbage collector.
@@ -93,8 +93,8 @@ func getBuffer(n int) *[]byte {
 	return &b
 }
 
-// growBuffer returns b, which may be nil, or a replacement with capacity for n more bytes. Growing by append would
-// bypass the pools.
+// growBuffer returns a buffer that has b's contents and capacity for n more bytes. That is b itself if it is large
+// enough. b may be nil. Growing by append would bypass the pools.
 func growBuffer(b *[]byte, n int) *[]byte {
 	if b == nil {
 		return getBuffer(n)

@@ -18,7 +18,7 @@ import (
 // Every node serves or forwards the requests in this file. To Kafka clients, the cluster's leader is the controller,
 // the leader of every partition and the coordinator of every group.
 
-// endpoints returns the nodes with the addresses that this connection's client is told to use.
+// advertisedEndpoints returns the nodes with the addresses that this connection's client is told to use.
 func (c *conn) endpoints() []endpoint {
 	nodes, listener := c.s.nodes(), c.s.listener
 	if c.external {
@@ -49,7 +49,7 @@ func (c *conn) leaderEndpoint() endpoint {
 	return endpoint{id: -1, port: -1}
 }
 
-// originID returns the cluster id that Kafka clients see; see api.Origin.
+// kafkaClusterID returns the cluster id that Kafka clients see; see api.KafkaClusterID.
 func (c *conn) originID() [16]byte {
 	return api.Origin(&c.View)
 }
@@ -166,7 +166,7 @@ func (c *conn) describeRequestedTopics(req *kmsg.MetadataRequest,
 	return topics
 }
 
-// codeIfLeading returns code if this node leads and holds its lease, and otherwise the other code.
+// codeIfLeading returns its first argument if this node leads and holds its lease, and its second argument if not.
 func (c *conn) codeIfLeading(code, otherwise int16) int16 {
 	if c.View.Writable {
 		return code

@@ -30,7 +30,7 @@ var (
 type Peer struct {
 	ID        int
 	Connected bool
-	// Current reports that the node has the committed data and keeps up with the leader.
+	// Current is set if the node has the committed data and keeps up with the leader.
 	Current bool
 }
 
@@ -45,7 +45,7 @@ const (
 // A briefly lagging node must stay in the broker list: a former leader lags while it reopens its data, and librdkafka's
 // transactions can hang if their coordinator leaves the list while it is still connected.
 type lagTracker struct {
-	// samples has, by node id, the number of consecutive samples in which a connected node was lagging.
+	// laggingSampleCounts has, by node id, the number of consecutive samples in which a connected node was lagging.
 	samples atomic.Pointer[map[int]int]
 }
 

@@ -21,10 +21,12 @@ const (
 	maxTimestamp   = -3
 )
 
-// maxTimestampSince is the first version of ListOffsets that has maxTimestamp.
+// firstVersionWithMaxTimestamp is the first version of ListOffsets in which a client may ask for the message with the
+// latest timestamp.
 const maxTimestampSince = 7
 
-// pastTheEnd is a sequence from which a read returns only the partition's extent.
+// sequencePastAnyEnd is a sequence beyond the end of every partition. A read from it returns no records, only where the
+// partition begins and ends.
 const pastTheEnd = math.MaxInt64
 
 // localFlushTimeout bounds how long a request waits for this node to flush what it has acknowledged.
@@ -37,7 +39,7 @@ type partitionExtent struct {
 	oldestSequence, lastSequence uint64
 	flushedSequence              uint64 // the last sequence that this node has flushed, stable or not
 	code                         int16
-	// readCommitted limits lastSequence to the last stable sequence.
+	// readCommitted is set if lastSequence must stop before the partition's oldest open transaction.
 	readCommitted bool
 }
 
@@ -50,8 +52,8 @@ func (c *conn) readAndWait(r *engine.Read) {
 	c.awaitReads(&g)
 }
 
-// probeEnds asks the shards where partitions end, and waits for the results. A probe is an append without a batch,
-// which stores nothing and only reports the partition's last sequences.
+// probePartitionEnds asks the shards where partitions end, and waits for the results. A probe is an append without a
+// batch, which stores nothing and only reports the partition's last sequences.
 func (c *conn) probeEnds(probes []engine.Append) {
 	var g readGroup
 	g.Add(len(probes))
@@ -63,9 +65,9 @@ func (c *conn) probeEnds(probes []engine.Append) {
 	g.Wait()
 }
 
-// measureExtents fills in the extents that have no error yet. It asks the shards as well as the delivery loops. A
-// leader may acknowledge a round once its followers have stored it, but its delivery loops get the round only after its
-// own disk has stored it too.
+// measureExtents finds where the given partitions begin and end. It skips those that already have an error. It asks the
+// shards as well as the delivery loops, because the latter can lag: a leader may acknowledge a round once its followers
+// have stored it, but its delivery loops get the round only after its own disk has stored it too.
 func (c *conn) measureExtents(extents []partitionExtent) {
 	var probes []engine.Append
 	var probed []*partitionExtent

@@ -6,7 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/access"
 )
 
-// operationBits returns Kafka's bit field of authorized operations.
+// operationBits returns Kafka's bit field of authorized operations, with a bit for each of ops. It returns 0 unless
+// granted is true.
 func operationBits(granted bool, ops ...kmsg.ACLOperation) (bits int32) {
 	for _, op := range ops {
 		if granted {
@@ -16,7 +17,7 @@ func operationBits(granted bool, ops ...kmsg.ACLOperation) (bits int32) {
 	return bits
 }
 
-// topicOperations translates the caller's grants on a topic.
+// topicOperations returns the caller's grants on a topic as Kafka's bit field of authorized operations.
 func topicOperations(s *access.Session, topic string) int32 {
 	may := func(a access.Action) bool { return s.Allowed(access.Need{Action: a, Topic: topic}) }
 	return operationBits(may(access.Read), kmsg.ACLOperationRead) |
@@ -26,7 +27,8 @@ func topicOperations(s *access.Session, topic string) int32 {
 			kmsg.ACLOperationCreate, kmsg.ACLOperationDelete, kmsg.ACLOperationAlter, kmsg.ACLOperationAlterConfigs)
 }
 
-// clusterOperations translates the caller's grants on the cluster. Every user may describe it and get a producer id.
+// clusterOperations returns the caller's grants on the cluster as Kafka's bit field of authorized operations. Every
+// user may describe the cluster and get a producer id.
 func clusterOperations(s *access.Session) int32 {
 	return operationBits(true, kmsg.ACLOperationDescribe, kmsg.ACLOperationDescribeConfigs, kmsg.ACLOperationIdempotentWrite) |
 		operationBits(s.Allowed(access.Need{Action: access.ManageCluster}),

@@ -53,13 +53,13 @@ type Options struct {
 	// ExpediteCommits, if set, is called when a follower reports that it has consumers. For the duration d, the leader
 	// should then tell that follower of each commit at once. It must not block.
 	ExpediteCommits func(follower int, d time.Duration)
-	// DialMember connects to another replica group of the Kafka cluster, with the link's token. LinkAccess returns a
-	// description of that token and of this broker's logins, which the controller asks for. Without both, this replica
-	// group cannot be a secondary.
+	// DialMember connects to another replica group of the Kafka cluster, and logs in with the token that the replica
+	// groups use among themselves. LinkAccess describes that token and this broker's logins for the controller. A
+	// secondary needs both functions.
 	DialMember func(context.Context, kafkahome.Member) (kafkahome.Conn, error)
 	LinkAccess func() kafkahome.Access
-	// PlainTopicUsers, if set, lists the native connections that have used a topic as a plain topic, without following
-	// routes.
+	// PlainTopicUsers, if set, lists the native connections that have used a topic directly, without looking up a route
+	// as clients of a spread topic do.
 	PlainTopicUsers func(id uint16, name string) []string
 	// TLS, if set, is required of clients unless TLSOptional is set too.
 	TLS         *tls.Config
@@ -73,7 +73,8 @@ type Options struct {
 	VerifiedSendfile bool
 	// DefaultPartitions is for topics that are created without a count. The default is 4.
 	DefaultPartitions int
-	// Queues serves share groups, which are not offered without it. The server closes it.
+	// Queues provides the work queues behind share groups. If it is nil, share groups are not offered. The server
+	// closes it.
 	Queues workqueue.Queues
 	// DefaultLease is the lease of a work queue that sets none. The default is 30 s.
 	DefaultLease time.Duration
@@ -109,7 +110,7 @@ const (
 	maxInflatedBytes      = 128 << 20
 	maxConcurrentInflates = 8
 
-	// maxFetchBytes bounds the records of one Fetch response, apart from an oversized first batch.
+	// maxFetchBytes bounds the records of one Fetch response. The response's first batch may exceed it.
 	maxFetchBytes = 16 << 20
 	maxFetchWait  = time.Minute
 
@@ -120,7 +121,7 @@ const (
 	idleTimeout = 10 * time.Minute
 	// transferTimeout is the time to receive the rest of a request, or to send a response.
 	transferTimeout = 30 * time.Second
-	// workTimeout bounds topic changes and lookups by time. It is below the clients' usual request timeout.
+	// slowOperationTimeout bounds topic changes and lookups by time. It is below the clients' usual request timeout.
 	workTimeout = 25 * time.Second
 	// failedLoginDelay is how long the listener waits before it responds to a failed login.
 	failedLoginDelay = 100 * time.Millisecond
@@ -132,7 +133,7 @@ type endpoint struct {
 	host     string
 }
 
-// prepare fills in the defaults, checks the options and parses Nodes.
+// validateAndParseNodes checks the options, fills in their defaults, and returns the parsed Nodes.
 func (o *Options) prepare() ([]endpoint, error) {
 	if o.Broker == nil || o.Access == nil {
 		return nil, errors.New("kafka: Broker and Access are required")

@@ -57,7 +57,7 @@ func (c *conn) stillLeads() bool {
 	return now.Writable && now.Engine == c.View.Engine
 }
 
-// readErrorCode translates the engine's refusal of a read.
+// readErrorCode converts the engine's error code for a read to Kafka's.
 func readErrorCode(code protocol.ErrorCode) int16 {
 	switch code { //nolint:exhaustive // other errors are temporary, so the client should find the leader and retry
 	case 0:

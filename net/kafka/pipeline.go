@@ -11,7 +11,7 @@ import (
 // pushes the requests. Responses are written by the reading goroutine, or by a writer goroutine that the first request
 // starts.
 type pipeline struct {
-	// slots has a token for each request, and inFlight counts them.
+	// slots has a token for each request in progress, which limits their number. inFlight is used to wait for them all.
 	slots    chan struct{}
 	inFlight sync.WaitGroup
 	// reservedBytes is the total memory that the unfinished requests have reserved.
@@ -19,8 +19,8 @@ type pipeline struct {
 	// hadRefusal is set once any batch on the connection has been refused. It is set before a later batch of the same
 	// partition is appended; see ApproveSkip.
 	hadRefusal atomic.Bool
-	// runningInline is set while the reading goroutine runs the engine inline. That goroutine writes the finished
-	// responses afterwards, so the writer goroutine need not be woken.
+	// runningInline is set while the reading goroutine does the engine's work itself; see flushIngress. That goroutine
+	// writes the finished responses afterwards, so the writer goroutine need not be woken.
 	runningInline atomic.Bool
 	wake, stop    chan struct{}
 
@@ -33,7 +33,8 @@ type pipeline struct {
 	queue container.Deque[*pendingProduce]
 }
 
-// acquirePipelineSlot waits until the connection may have another Produce request in progress. push must follow.
+// acquirePipelineSlot waits until the connection may have another Produce request in progress. The caller must then
+// call pipeline.push.
 func (c *conn) acquirePipelineSlot() {
 	p := &c.pipeline
 	if p.slots == nil {

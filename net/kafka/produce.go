@@ -48,10 +48,11 @@ type pendingProduce struct {
 
 	frame    *[]byte
 	reserved reservation
-	// pendingBatches counts the batches that the engine has not finished, plus one until all batches are submitted.
+	// unfinishedBatchCount counts the batches that the engine has not finished, plus one until all batches are
+	// submitted.
 	pendingBatches atomic.Int32
 	finished       atomic.Bool
-	// mustReconnect closes the connection after the response; see ApproveSkip.
+	// mustReconnect is set if the connection must be closed after the response; see ApproveSkip.
 	mustReconnect atomic.Bool
 	// watchdogDeadline starts when the request is submitted. From then on, acks and the names of its partitions do not
 	// change.
@@ -73,7 +74,7 @@ type producedBatch struct {
 	importEntry []byte
 	// usesAppendTime is set if the batch gets LogAppendTime.
 	usesAppendTime bool
-	// caller is set for a transactional batch.
+	// txnCaller identifies the producer to the transaction coordinator. It is nil unless the batch is transactional.
 	caller *kafkatxn.Caller
 	// errorCode and errorMessage are set if the batch was refused before it reached the engine.
 	errorCode    int16
@@ -118,8 +119,8 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 }
 
 // reserveProduce waits until it can reserve the memory for a Produce request. A connection with at most
-// lightConnectionBytes in progress uses lightBudget, so that it does not wait behind busy connections. The choice is
-// made by connection because the request's topics are not known yet.
+// lightConnectionBytes in progress uses lightProducerBudget, so that it does not wait behind busy connections. The
+// choice is made by connection because the request's topics are not known yet.
 func (c *conn) reserveProduce(size int) (held reservation, err error) {
 	m, inProgress := c.s.memory, &c.pipeline.reservedBytes
 	if inProgress.Load()+int64(size) <= lightConnectionBytes && m.light.TryAcquire(int64(size)) {

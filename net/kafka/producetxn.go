@@ -8,12 +8,13 @@ import (
 
 // A shard stores a transactional batch only if the partition is part of the producer's open transaction. The shard
 // knows a producer only by its id and epoch. So the listener asks the transaction coordinator whether the caller owns
-// that producer, and why the shard has refused a batch.
+// that producer. If the shard refuses a batch, the listener also asks the coordinator for the reason.
 
 const (
-	// abortableProduceSince is the first version of Produce that has TRANSACTION_ABORTABLE.
+	// firstAbortableProduce is the first version of Produce that has TRANSACTION_ABORTABLE.
 	abortableProduceSince = 11
-	// implicitAddSince is the first version of Produce that adds its partitions to the transaction.
+	// firstProduceAddingPartitions is the first version of Produce that adds its partitions to the transaction by
+	// itself, without AddPartitionsToTxn.
 	implicitAddSince = 12
 )
 

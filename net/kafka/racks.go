@@ -29,9 +29,9 @@ const (
 	// the longer rackLifetime, because clients reconnect to a broker whose rack changes.
 	reportLifetime = 2 * time.Second
 	rackLifetime   = 10 * time.Second
-	// consumersLinger is how long after its last Fetch a follower still reports that it has consumers.
+	// consumerActivityWindow is how long after its last Fetch a follower still reports that it has consumers.
 	consumersLinger = time.Second
-	// drainTime is how long a follower delays its shutdown in order to redirect its consumers to the leader.
+	// consumerDrainTime is how long a follower delays its shutdown in order to redirect its consumers to the leader.
 	drainTime = 3 * followerCheckInterval
 )
 
@@ -39,7 +39,7 @@ const (
 type rackReport struct {
 	Node int32  `json:"node"`
 	Rack string `json:"rack"`
-	// Serves is set if the node is a follower that accepts consumers. Consumers is set if it currently has some.
+	// Serves is set if the node is a follower that accepts consumers. Consumers is set if it is currently serving any.
 	Serves    bool `json:"serves"`
 	Consumers bool `json:"consumers"`
 }
@@ -61,7 +61,8 @@ type rackDirectory struct {
 	mu      sync.Mutex
 	reports atomic.Pointer[map[int32]receivedReport]
 
-	// consumersUntil is the time until which this follower counts as having consumers, in nanoseconds since startedAt.
+	// hasConsumersUntil is the time until which this follower counts as having consumers, in nanoseconds since
+	// startedAt.
 	startedAt      time.Time
 	consumersUntil atomic.Int64
 	// lastLeader is the latest leader that this node knew of, or -1.
@@ -127,8 +128,9 @@ func (r *rackDirectory) hasConsumers() bool {
 	return int64(time.Since(r.startedAt)) < r.consumersUntil.Load()
 }
 
-// drain stops this follower from serving consumers before it shuts down. If it has consumers, drain waits drainTime so
-// that they are redirected to the leader. Otherwise franz-go would keep trying to connect to the stopped follower.
+// drain stops this follower from serving consumers before it shuts down. If it has consumers, drain waits
+// consumerDrainTime so that they are redirected to the leader. Otherwise franz-go would keep trying to connect to the
+// stopped follower.
 func (r *rackDirectory) drain(ctx context.Context) {
 	r.draining.Store(true)
 	if r.hasConsumers() {

@@ -20,11 +20,12 @@ type readAhead struct {
 	reserved    reservation
 }
 
-// prefetchedBatches is the result of reading ahead at sequence from. next is the sequence after the batches.
+// prefetchedBatches holds one partition's batches that were read ahead. The field from is the sequence at which the
+// read began, and next is the sequence after the batches.
 type prefetchedBatches struct {
 	batches    *batchList
 	from, next uint64
-	// full is set if no further read of the partition fits in the response.
+	// fillsPartitionLimit is set if no further read of the partition fits in the response.
 	full        bool
 	uncommitted bool
 }
@@ -80,7 +81,8 @@ func (g *responseBuilder) predictNextReads() (next []fetchPart) {
 	return next
 }
 
-// readAhead reads the predicted partitions in the fetcher's parts, and moves the batches to c.prefetched.
+// readAhead reads the partitions that the next Fetch is expected to ask for, which the caller has put in
+// c.fetcher.parts. It moves the batches to c.prefetched.
 func (c *conn) readAhead() {
 	f := &c.fetcher
 	c.readAvailable() // errors are ignored: the next Fetch runs into them again

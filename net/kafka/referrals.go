@@ -14,15 +14,15 @@ const (
 	maxReferrals = 1 << 16
 )
 
-// referrals tracks, for one connection to the leader, the partitions for which the consumer was referred to a follower
-// in its rack.
+// followerReferrals tracks, for one connection to the leader, the partitions for which the consumer was referred to a
+// follower in its rack.
 //
 // The leader cannot see every reason why a referral fails: the client may be unable to reach the follower, or one
 // partition may be unreadable there. So the leader remembers each referral, and serves the consumer itself if it comes
 // back at the same offset.
 type referrals struct{ latest map[partitionKey]referral }
 
-// referral is the history of one partition on one connection.
+// referral records the latest attempt to send one partition's consumer to a follower.
 type referral struct {
 	// sequence is the consumer's position when it was referred to a follower, or 0 while it is with the leader.
 	sequence uint64
@@ -31,8 +31,8 @@ type referral struct {
 	notBefore time.Time
 }
 
-// checkBackoff reports whether a consumer that fetches at a sequence may be referred. If it has returned from a
-// follower without progress, checkBackoff starts a longer backoff.
+// admitReferral reports whether a consumer that fetches at the sequence from may be referred to a follower now. If the
+// consumer has returned from a follower without progress, admitReferral starts a longer backoff.
 func (r *referrals) checkBackoff(key partitionKey, from uint64, now time.Time) bool {
 	last := r.latest[key]
 	if last.sequence != from {
@@ -43,7 +43,7 @@ func (r *referrals) checkBackoff(key partitionKey, from uint64, now time.Time) b
 	return false
 }
 
-// record notes that the consumer was referred.
+// record notes that the consumer was referred to a follower when it was at the sequence from.
 func (r *referrals) record(key partitionKey, from uint64) {
 	last, known := r.latest[key]
 	if r.latest == nil || (!known && len(r.latest) >= maxReferrals) {

@@ -18,7 +18,7 @@ type topicRef struct {
 	id   [16]byte
 }
 
-// firstPositions records where the topics and partitions of one request first appeared.
+// firstAppearances records where the topics and partitions of one request first appeared.
 type firstPositions struct {
 	topics     map[topicRef]int
 	partitions map[partitionRef]int
@@ -38,7 +38,8 @@ func (p *firstPositions) release() {
 	positionPool.Put(p)
 }
 
-// recordFirstPosition returns the position at which key first appeared. If key is new, it records and returns next.
+// recordFirstPosition returns the position at which key first appeared, according to the map seen. If key is new, it
+// stores the parameter next as that position.
 func recordFirstPosition[K comparable](seen map[K]int, key K, next int) int {
 	if at, ok := seen[key]; ok {
 		return at

@@ -43,7 +43,7 @@ func appendTimeOf(e *engine.Engine, b *producedBatch) uint64 {
 	return b.TimeMs
 }
 
-// storedBatch is the range of a record's sequences, and its timestamp.
+// storedBatch holds the first and last sequence of a stored record, and its timestamp.
 type storedBatch struct{ first, last, timeMs uint64 }
 
 // lookUpBatch finds the record that holds a committed sequence. Any goroutine may call it.

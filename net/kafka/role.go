@@ -8,8 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// role says whether a replica group is a member of a Kafka cluster of several replica groups, and in which slot. Slot 0
-// is the home. The zero value is not a member.
+// replicaGroupRole says whether a replica group is a member of a Kafka cluster of several replica groups, and which
+// slot it has. The slot is the member's number, from which its broker ids are derived; the home has slot 0. The zero
+// value is not a member.
 type role struct {
 	isMember bool
 	slot     int32
@@ -19,9 +20,9 @@ func (r role) isSecondary() bool { return r.slot != 0 }
 
 func (r role) brokerID(node int32) int32 { return (&kafkahome.Member{Slot: r.slot}).BrokerID(node) }
 
-// roleCache remembers the replica group's role while the node's data is being reopened or refilled, and so cannot
-// provide it. A secondary that forgot its role would give clients the broker ids of the home. Any goroutine may call
-// its methods.
+// roleCache remembers the replica group's role, which cannot be looked up while the node is reopening its data or
+// copying it from the leader. A secondary that forgot its role would give clients the broker ids of the home. Any
+// goroutine may call its methods.
 type roleCache struct {
 	latest atomic.Pointer[observedRole]
 	join   joinFile

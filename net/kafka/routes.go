@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/transactions"
 )
 
-// route describes how the listener serves one API key. Unlike that of an api.Route, its handler gets the whole
-// connection.
+// route describes how the listener serves one API key. Its handler gets the whole connection, whereas the handler of an
+// api.Route gets only the api.Call.
 type route struct {
 	minVersion, maxVersion int16
 	allowedBeforeLogin     bool

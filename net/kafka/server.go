@@ -53,9 +53,9 @@ type Server struct {
 
 	topicDirectory topicDirectory
 	counters       counters
-	// configMu serializes changes of topic configs, which read the current ones first.
+	// configMu serializes changes of topic configs, because each change first reads the current configs.
 	configMu sync.Mutex
-	// lastWarnSecond is the Unix time, in seconds, of the latest call of warn.
+	// lastWarnSecond is the Unix time, in seconds, of the latest call of warnRateLimited.
 	lastWarnSecond atomic.Int64
 	// sendfileEnabled is set if the options allow sendfile. It is cleared if the kernel or the file system refuses the
 	// call.
@@ -190,7 +190,7 @@ func (s *Server) admitConn(c *conn) bool {
 	return true
 }
 
-// watchTokens closes the connections whose login has been revoked, after each reload of the access rules.
+// closeRevokedLoop closes the connections whose login has been revoked, after each reload of the access rules.
 func (s *Server) watchTokens() {
 	for {
 		reloaded := s.opts.Access.Reloaded()
@@ -207,7 +207,7 @@ func (s *Server) watchTokens() {
 	}
 }
 
-// warn logs a warning that clients can cause, at most once a second.
+// warnRateLimited logs a warning that clients can cause, at most once a second.
 func (s *Server) warn(event logevent.ID, msg string, attrs ...slog.Attr) {
 	if now := time.Now().Unix(); s.lastWarnSecond.Swap(now) != now {
 		s.opts.Logger.LogAttrs(context.Background(), slog.LevelWarn, msg, append(attrs, event.Attr())...)

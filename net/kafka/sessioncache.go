@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// sessionSlots is the capacity of a listener's session cache. Each partition of a session takes one slot, which
-	// stands for less than 1 KiB of memory. Each session takes another slotsPerSession slots for itself.
+	// sessionCacheSlots is the capacity of a listener's session cache. Each partition of a session takes one slot,
+	// which stands for less than 1 KiB of memory. Each session takes another sessionOverheadSlots slots for itself.
 	sessionSlots    = 1 << 17
 	slotsPerSession = 16
 	// maxSessionPartitions bounds the partitions of one session. It is about as many as one request can name.
@@ -104,8 +104,8 @@ func (c *sessionCache) take(by sessionCaller, id, epoch int32) (*cachedSession, 
 
 func epochAfter(epoch int32) int32 { return epoch%math.MaxInt32 + 1 }
 
-// grow reserves enough slots for a taken session to hold the given number of partitions. If it returns false, the
-// session has been removed from the cache.
+// grow reserves enough slots for a session that is in use to hold the given number of partitions. If it returns false,
+// the session has been removed from the cache.
 func (c *sessionCache) grow(s *cachedSession, partitions int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -115,7 +115,7 @@ func (c *sessionCache) grow(s *cachedSession, partitions int) bool {
 	return s.lruElement != nil
 }
 
-// release ends the request that has taken s.
+// release marks s as no longer in use, so that the next request can take it.
 func (c *sessionCache) release(s *cachedSession) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -163,8 +163,8 @@ func (c *sessionCache) reserve(s *cachedSession, partitions int) bool {
 	return true
 }
 
-// evictUntilFree evicts eligible sessions, the least recently used first, until that many slots are free. It reports
-// whether they are.
+// evictUntilFree evicts eligible sessions, the least recently used first, until the given number of slots is free. It
+// reports whether it succeeded.
 func (c *sessionCache) evictUntilFree(slots int, eligible func(*cachedSession) bool) bool {
 	for next := c.lru.Front(); next != nil && c.usedSlots+slots > sessionSlots; {
 		s := next.Value.(*cachedSession)

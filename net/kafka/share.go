@@ -40,9 +40,9 @@ func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
 	})
 }
 
-// PrepareTransfer prepares for a leader transfer by waiting for share consumers to finish their records from work
-// queues with order per key. It returns an error while they still hold some, because a change of leader could then
-// reorder a key's records. It does not block, and must be called repeatedly.
+// PrepareTransfer prepares for a leader transfer. It returns an error while share consumers still hold records from
+// work queues with order per key, because a change of leader could then reorder a key's records. It does not block, so
+// the caller must repeat it until it returns nil.
 func (s *Server) PrepareTransfer() error { return s.shares.PrepareTransfer() }
 
 // PrepareStop is like PrepareTransfer, but for a shutdown: delivery does not resume, and it blocks until share

@@ -14,17 +14,18 @@ import (
 // the five requests of 16 KiB that a Java producer has in flight.
 const maxQueuedBytes = 128 << 10
 
-// socket is the reading side of a connection, underneath TLS if there is any. It hands the queued batches to the engine
-// only when a read would block, so pipelined Produce requests that have already arrived share one disk write. Queued
-// batches stay in their requests' frames, whose memory is already reserved.
+// socketReader is the reading side of a connection, underneath TLS if there is any. It hands the queued batches to the
+// engine only when a read would block, so pipelined Produce requests that have already arrived share one disk write.
+// Queued batches stay in their requests' frames, whose memory is already reserved.
 type socket struct {
 	tcp *net.TCPConn
 	raw syscall.RawConn
-	// flush hands the queued batches to the engine and resets queuedBytes.
+	// submitQueued hands the queued batches to the engine and resets queuedBytes.
 	flush       func()
 	queuedBytes int
-	// drained is set if the last read did not fill its buffer. The next read then flushes at once, without first
-	// checking for more data. That saves a system call for a producer that sends one request at a time.
+	// lastReadWasShort is set if the last read did not fill its buffer. The next read then submits the queued batches
+	// at once, without first checking for more data. That saves a system call for a producer that sends one request at
+	// a time.
 	drained bool
 
 	// readOnce reads once into buf, and leaves the result in n and err. It is a field so that reads do not allocate.
@@ -66,7 +67,8 @@ func (s *socket) readNonblocking(p []byte) (int, error) {
 	return max(s.n, 0), os.NewSyscallError("read", s.err)
 }
 
-// flushIfFull flushes the queued batches if another size bytes would exceed maxQueuedBytes.
+// submitIfFull hands the queued batches to the engine if adding a request of the given size would exceed
+// maxQueuedBytes.
 func (s *socket) flushIfFull(size int) {
 	if s.queuedBytes+size > maxQueuedBytes {
 		s.flush()

@@ -16,10 +16,11 @@ import (
 )
 
 // In a Kafka cluster of several replica groups, a secondary's leader passes forwarded requests on to the home's leader.
-// It uses the same envelope as a follower does; see forward.go. The home's access rules decide what the caller may do.
+// It wraps each request with the caller's identity, as a follower does; see forward.go. The home's access rules decide
+// what the caller may do.
 
 const (
-	// externalPrefix precedes the envelope of a request from a client of the external port, so that the response has
+	// externalClientPrefix precedes a forwarded request from a client of the external port, so that the response has
 	// external addresses. The forwarding node cannot fill them in, because only leaders know the addresses of other
 	// replica groups.
 	externalPrefix = "mortarmq kafka external client\n"
@@ -27,7 +28,7 @@ const (
 	// follower close the client's connection. A real response is either empty or longer than this.
 	disconnectMarker = "\x00"
 	// A node without a leader forwards Metadata to at most maxMembersAsked other replica groups, and waits
-	// otherMemberWait for each.
+	// otherMemberTimeout for each.
 	otherMemberWait = time.Second
 	maxMembersAsked = 2
 )
@@ -40,7 +41,8 @@ var forwardedBySecondaries = map[kmsg.Key]bool{
 	kmsg.FindCoordinator: true, kmsg.ElectLeaders: true, kmsg.AlterPartitionAssignments: true,
 }
 
-// forwardModeOf returns how a node that cannot serve a request treats it.
+// forwardModeOf returns whether and how this node forwards a request with the given API key, if it cannot serve the
+// request itself.
 func (c *conn) forwardModeOf(key kmsg.Key) forwardMode {
 	if !forwardedBySecondaries[key] {
 		return forwardModes[key]
@@ -59,7 +61,7 @@ func (s *Server) acceptsForwarded(key kmsg.Key) bool {
 		(betweenMembers && api.Membership(new(s.opts.Broker.View())) != nil)
 }
 
-// encodeEnvelope wraps a request's frame in the envelope for forwarding, which adds the caller's identity.
+// encodeEnvelope prefixes a request's frame with the caller's identity, so that it can be forwarded.
 func (c *conn) encodeEnvelope(frame []byte) []byte {
 	var request []byte
 	if role, known := c.s.role.currentRole(&c.View); c.external && (role.isMember || !known) {
@@ -68,8 +70,8 @@ func (c *conn) encodeEnvelope(frame []byte) []byte {
 	return append(appendIdentity(request, c.Session.Identity()), frame...)
 }
 
-// relayRequest forwards a request to the leader, or to another replica group if this one cannot serve it. Its results
-// are those of forwardToLeader.
+// relayIfNeeded forwards a request to the leader, or to another replica group if this one cannot serve it. If relayed
+// is false and err is nil, this node must serve the request itself.
 func (c *conn) relayRequest(h requestHeader, frame []byte) (response []byte, relayed bool, err error) {
 	kind := c.forwardModeOf(kmsg.Key(h.key))
 	response, relayed, err = c.forwardToLeader(h, kind, frame)
@@ -142,9 +144,9 @@ func (c *conn) forwardToOtherMembers(s *kafkahome.State, frame []byte) (response
 	return nil, false
 }
 
-// listSecondariesOffsets completes the home's ListOffsets response with the offsets of partitions in secondaries, which
-// it asks over the link. Administer needs that, because its caller is not a Kafka client that would ask each
-// partition's leader. A partition keeps its error if its secondary does not respond.
+// listSecondariesOffsets completes the home's ListOffsets response by asking the secondaries for the offsets of their
+// partitions. Administer needs that, because its caller is not a Kafka client that would ask each partition's leader. A
+// partition keeps its error if its secondary does not respond.
 func (c *conn) listSecondariesOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 	s := api.Membership(&c.View)
 	if !s.IsHome() {

@@ -20,7 +20,8 @@ import (
 // another has listed. The home's leader decides the count. A node that cannot be sure of the count reports the topic as
 // LEADER_NOT_AVAILABLE, without partitions, and clients ask again.
 
-// describeNodes implements homelink.Options.Nodes.
+// describeNodes returns the addresses and state of this replica group's nodes, for its reports to other replica groups.
+// It implements homelink.Options.Nodes.
 func (s *Server) describeNodes(v *engine.View, own *kafkahome.Member) (nodes []homelink.Node) {
 	offline, lagging := s.unavailableNodes(v.Leader)
 	for i, n := range s.nodes() {
@@ -48,7 +49,7 @@ func addressOf(n endpoint, own *kafkahome.Member, l *net.TCPListener) homelink.A
 	return homelink.Address{Host: host, Port: int32(l.Addr().(*net.TCPAddr).Port)}
 }
 
-// describeSpread returns the home's metadata for a spread topic.
+// describeSpreadTopic returns the home's metadata for a spread topic.
 func describeSpread(v *engine.View, t *coord.Topic, layout *homelink.Layout) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, api.IDOf(v, t)

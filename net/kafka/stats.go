@@ -48,7 +48,8 @@ type FetchSessionStats struct {
 type ShareStats struct {
 	// Sessions is the number of open share sessions, and Held is the number of records that they have locked.
 	Sessions, Held int64
-	// These count records.
+	// These count the records that share consumers have acquired, accepted, released or rejected, and those whose lock
+	// has expired.
 	Acquired, Accepted, Released, Rejected, Expired uint64
 	// Refused counts the members and sessions that were refused because a limit was reached.
 	Refused uint64

@@ -14,8 +14,9 @@ const (
 	// indexedReadBytes is the size of one read within a range that the time index has selected. It is large enough for
 	// the records of one index entry.
 	indexedReadBytes = 128 << 10
-	// maxBoundProbes is how many of the time index's upper bounds findLatest tries as the partition's latest timestamp,
-	// before it scans all ranges that could have a later one.
+	// maxUpperBoundTries bounds the guesses that findLatest makes for a partition's latest timestamp. Each guess is an
+	// upper bound from the time index. After the last guess, findLatest scans all ranges that could have a later
+	// timestamp.
 	maxBoundProbes = 3
 )
 
@@ -27,13 +28,13 @@ type timeSearch struct {
 	extent  *partitionExtent
 	encoder *record.Encoder
 	code    int16
-	// scannedMs is the latest timestamp that the last call of searchRanges has read. skippedMs is an upper bound on the
-	// timestamps in the ranges that it skipped.
+	// maxScannedMs is the latest timestamp that the last call of searchRanges has read. maxSkippedMs is an upper bound
+	// on the timestamps in the ranges that it skipped.
 	scannedMs, skippedMs int64
 }
 
-// findTime returns the first message whose timestamp is at least timeMs. If timeMs is maxTimestamp, it returns the
-// first message that has the partition's latest timestamp.
+// findByTimestamp returns the first message whose timestamp is at least timeMs. If timeMs is maxTimestampQuery, it
+// returns the first message that has the partition's latest timestamp.
 func (c *conn) findTime(ctx context.Context, e *partitionExtent, timeMs int64) (found record.Match, code int16) {
 	s := timeSearch{ctx: ctx, c: c, extent: e, encoder: encoderPool.Get().(*record.Encoder)}
 	defer encoderPool.Put(s.encoder)
@@ -83,8 +84,8 @@ func (s *timeSearch) searchRanges(boundMs, timeMs int64) (found record.Match) {
 	return found
 }
 
-// scan reads up to maxBytes from sequence from on, and searches them for a timestamp of at least timeMs. next is the
-// sequence after the records that it read.
+// scan reads up to maxBytes of records, starting at the sequence from, and searches them for a timestamp of at least
+// timeMs. next is the sequence after the records that it read.
 func (s *timeSearch) scan(from uint64, maxBytes int, timeMs int64) (found record.Match, next uint64) {
 	r := engine.Read{From: from, MaxBytes: maxBytes}
 	s.read(&r)

@@ -83,7 +83,8 @@ func (c *conn) declareTopic(ctx context.Context, op string, m *protocol.Declare)
 	return result.Existed, refusal{}
 }
 
-// reportFailedChange translates the engine's error, and audits the change if it may still take effect.
+// reportFailedChange converts the engine's error to a Kafka error. It also writes the change to the audit log if the
+// change may still take effect.
 func (c *conn) reportFailedChange(change access.Change, err error) (r refusal) {
 	refused, ok := errors.AsType[*protocol.Error](err)
 	switch {
@@ -202,8 +203,9 @@ func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestT
 	return cmp.Or(created, t), refusal{}
 }
 
-// partitionCount validates a new topic's partition count, replication factor and replica assignment, and returns the
-// number of partitions. A valid replica assignment has no other effect, because every node stores every partition.
+// newTopicPartitionCount validates a new topic's partition count, replication factor and replica assignment, and
+// returns the number of partitions. A valid replica assignment has no other effect, because every node stores every
+// partition.
 func (c *conn) partitionCount(asked *kmsg.CreateTopicsRequestTopic) (uint16, refusal) {
 	n, assigned := int(asked.NumPartitions), asked.ReplicaAssignment
 	if n == -1 {
@@ -241,7 +243,7 @@ func (c *conn) areDistinctNodes(ids []int32) bool {
 	return named > 0 && named == len(ids)
 }
 
-// autoCreate creates a topic for a Metadata request.
+// autoCreateTopic creates a topic for a Metadata request.
 func (c *conn) autoCreate(ctx context.Context, name string) (*coord.Topic, int16) {
 	_, r := c.createTopic(ctx, &kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: -1, ReplicationFactor: -1}, false)
 	if t, _ := c.Topic(name); t != nil {

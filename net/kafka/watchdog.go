@@ -15,18 +15,18 @@ import (
 
 const (
 	watchdogTick = 250 * time.Millisecond
-	// leaderTicks is the deadline of a request that arrived while this node led. It gives the engine at least 500 ms
-	// after the end of the term to fail the request itself.
+	// leaderTimeoutTicks is the timeout, in watchdog ticks, of a request that arrived while this node led. It gives the
+	// engine at least 500 ms after the node stops leading to fail the request itself.
 	leaderTicks = 3
-	// followerTicks is the deadline of a request that arrived while this node did not lead. It is longer than the wait
-	// of api.Call.AwaitLeader.
+	// followerTimeoutTicks is the timeout, in watchdog ticks, of a request that arrived while this node did not lead.
+	// It is longer than the wait of api.Call.AwaitLeader.
 	followerTicks = 16
-	// probeTicks is how long a read waits on a leader before the watchdog tests the disk.
+	// ticksBeforeDiskProbe is how many watchdog ticks a read waits on a leader before the watchdog tests the disk.
 	probeTicks = 3
 )
 
-// watchdog is a clock that runs only while this node does not lead. It counts ticks rather than time, so a process that
-// was paused does not find its requests overdue.
+// watchdog times out stuck requests. Its clock runs only while this node does not lead. It counts ticks rather than
+// time, so a process that was paused does not find its requests overdue.
 type watchdog struct {
 	ticks atomic.Int64
 	// abandoned lists the connections that were abandoned at the last tick. They stay open until the next tick, so that
@@ -38,8 +38,8 @@ type watchdog struct {
 // the broker.
 type tickDeadline struct{ atomic.Int64 }
 
-// start sets the deadline of a request that begins to wait. leads says whether this node was the leader when the
-// request arrived.
+// startDeadline sets the deadline of a request that begins to wait. leads says whether this node was the leader when
+// the request arrived.
 func (w *watchdog) start(due *tickDeadline, leads bool) {
 	if leads {
 		due.Store(w.ticks.Load() + leaderTicks)
@@ -48,8 +48,7 @@ func (w *watchdog) start(due *tickDeadline, leads bool) {
 	}
 }
 
-// extend moves a request's deadline so that the request may take another d, plus followerTicks, on a node that does not
-// lead.
+// extendDeadline lets a request wait for the duration d from now, plus the usual timeout on a follower.
 func (w *watchdog) extend(due *tickDeadline, d time.Duration) {
 	due.Store(w.ticks.Load() + followerTicks + int64(d/watchdogTick))
 }
@@ -62,8 +61,8 @@ func (d *tickDeadline) reached(now int64) bool {
 	return at != 0 && at <= now
 }
 
-// readAge measures how long a connection has been waiting for a read. It is 0 if no read is in progress, and otherwise
-// one more than the number of watchdog ticks since the read began.
+// readWaitTicks measures how long a connection has been waiting for a read. It is 0 if no read is in progress, and
+// otherwise one more than the number of watchdog ticks since the read began.
 type readAge struct{ atomic.Int64 }
 
 func (a *readAge) start() { a.Store(1) }
@@ -107,8 +106,8 @@ func (s *Server) tickWatchdog() {
 	})
 }
 
-// probeIfReadsHang makes the leader write to the journal when a read has been waiting for probeTicks. A leader detects
-// a hung disk and steps down only if a write hangs, and an idle leader writes nothing.
+// probeIfReadsHang makes the leader write to the journal when a read has been waiting for ticksBeforeDiskProbe. A
+// leader detects a hung disk and steps down only if a write hangs, and an idle leader writes nothing.
 func (s *Server) probeIfReadsHang() {
 	probe := false
 	s.eachConn(func(c *conn) { probe = c.readAge.tick() == probeTicks || probe })

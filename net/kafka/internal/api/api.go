@@ -1,4 +1,4 @@
-// Package api is what the handlers of Kafka requests share: routes, the caller's context and error codes.
+// Package api has the code that the handlers of Kafka requests share: routes, the caller's context and error codes.
 package api
 
 import (
@@ -22,7 +22,7 @@ type Route struct {
 	Serve func(*Call, kmsg.Request) kmsg.Response
 }
 
-// Handle returns the route for a request type.
+// NewRoute returns the route that serves the given versions of the request type R.
 func Handle[R kmsg.Request](minVersion, maxVersion int16, serve func(*Call, R) kmsg.Response) Route {
 	var none R
 	return Route{none.Key(), minVersion, maxVersion, func(c *Call, req kmsg.Request) kmsg.Response { return serve(c, req.(R)) }}
@@ -31,8 +31,8 @@ func Handle[R kmsg.Request](minVersion, maxVersion int16, serve func(*Call, R) k
 // Broker is an *engine.Engine or an *engine.Node.
 type Broker interface{ View() engine.View }
 
-// ErrLoginLapsed is the cause with which Call.Context ends if the client could not renew its token. Share groups
-// distinguish it from a lost connection, which may mean that a record has crashed the client.
+// ErrLoginLapsed is the cause with which Call.Context ends if the client could not renew its token. Share groups treat
+// this differently from a lost connection, because a lost connection may mean that a record has crashed the client.
 var ErrLoginLapsed = errors.New("the login was not renewed")
 
 // Call is the context of one request. It is valid until the handler returns.
@@ -44,16 +44,16 @@ type Call struct {
 	ClientID, Host string
 	Session        *access.Session
 	Broker         Broker
-	// Queues orders the requests for each transactional id. All connections of the listener share it.
+	// TransactionQueues orders the requests for each transactional id. All connections of the listener share it.
 	Queues *TransactionQueues
 	// View is a snapshot of the broker's state, taken when the request arrives.
 	View engine.View
-	// Release returns the request's memory reservation to the listener's budget. A handler calls it before it waits for
-	// other clients' requests, which may need that memory.
+	// ReleaseMemory returns the request's memory reservation to the listener's budget. A handler calls it before it
+	// waits for other clients' requests, which may need that memory.
 	Release func()
 }
 
-// Refresh replaces View with the broker's current one.
+// RefreshView replaces View with the broker's current one.
 func (c *Call) Refresh() { c.View = c.Broker.View() }
 
 // MaxTopicLen is the longest topic name that Kafka allows.
@@ -93,7 +93,7 @@ func (c *Call) Topic(name string) (*coord.Topic, int16) {
 	return nil, ErrUnknownTopicOrPartition
 }
 
-// Enabled returns an error unless the feature level allows Kafka clients to write.
+// RequireKafkaFeature returns an error unless the feature level allows Kafka clients to write.
 func (c *Call) Enabled() error {
 	level := feature.Base
 	if c.View.Registry != nil {
@@ -102,7 +102,7 @@ func (c *Call) Enabled() error {
 	return level.Require(feature.Kafka)
 }
 
-// Coordinator returns 0 if this node can serve a group request, and otherwise the error code.
+// CheckIsCoordinator returns 0 if this node can serve a request as the group coordinator, and otherwise the error code.
 func (c *Call) Coordinator() int16 {
 	switch {
 	case !c.View.Writable, Secondary(&c.View):

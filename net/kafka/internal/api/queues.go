@@ -20,7 +20,7 @@ type TransactionQueues struct {
 	byID map[string][]ticket
 }
 
-// ticket is a request's place in a queue. It receives OK when the earlier requests have left.
+// queueTicket is a request's place in a queue. The channel receives OK when all earlier requests have left the queue.
 type ticket chan kafkatxn.Code
 
 // join appends a request to the queue of id. The caller must call leave afterwards. If first is true, the request may

@@ -7,16 +7,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// These limit the size of a response that Reject builds: how many entries it has, and how many of them carry the error
-// message. Clients treat an entry that is missing from a response as failed.
+// These limit the size of a response that ErrorResponse builds: how many entries it has, and how many of them carry the
+// error message. Clients treat an entry that is missing from a response as failed.
 const (
 	maxRejectedEntries  = 1 << 17
 	maxExplainedEntries = 2048
 )
 
-// Reject builds the response to a request of any type, with the error code set on the whole request and on each of its
-// topics, partitions or other entries. It returns nil if the response has no field for an error, because the client
-// would read such a response as a success.
+// ErrorResponse builds the response to a request of any type, with the error code set on the whole request and on each
+// of its topics, partitions or other entries. It returns nil if the response has no field for an error, because the
+// client would read such a response as a success.
 func Reject(req kmsg.Request, code int16, message string) kmsg.Response {
 	asked := reflect.ValueOf(req).Elem()
 	if moves, ok := req.(*kmsg.AlterReplicaLogDirsRequest); ok { // its response is not grouped by directory
@@ -39,16 +39,16 @@ func Reject(req kmsg.Request, code int16, message string) kmsg.Response {
 	return resp
 }
 
-// rejection fills in an error response by reflection. It relies on kmsg's naming: the fields that identify an entry
-// have the same names in the request and in the response.
+// errorResponseFiller fills in an error response by reflection. It relies on kmsg's naming: the fields that identify an
+// entry have the same names in the request and in the response.
 type rejection struct {
 	code       int16
 	message    *string
 	entryCount int
 }
 
-// fill sets out to the error result for asked. asked is a struct of the request, or a name or number from one of the
-// request's lists.
+// fill writes an error result into the response struct out. The parameter asked is the matching part of the request:
+// either a struct, or a name or number from one of the request's lists.
 func (r *rejection) fill(out, asked reflect.Value) {
 	if d, ok := out.Addr().Interface().(interface{ Default() }); ok {
 		d.Default()
@@ -83,9 +83,9 @@ func (r *rejection) fillList(out, asked reflect.Value) {
 	}
 }
 
-// matchingRequestList returns the list in the request struct asked that corresponds to the response's list called name.
-// It prefers a list of the same name. Otherwise, if the response's entries have an error code, it returns the request's
-// first list that is not empty.
+// matchingRequestList finds the request's list that corresponds to a list in the response. asked is the request struct;
+// name and entry are the name and element type of the response's list. It prefers a list of the same name. Otherwise,
+// if the response's entries have an error code, it returns the request's first list that is not empty.
 func matchingRequestList(asked reflect.Value, name string, entry reflect.Type) reflect.Value {
 	hasEntries := func(v reflect.Value) bool {
 		return v.Kind() == reflect.Slice && v.Len() > 0 && v.Type().Elem().Kind() != reflect.Uint8
@@ -103,7 +103,7 @@ func matchingRequestList(asked reflect.Value, name string, entry reflect.Type) r
 	return reflect.Value{}
 }
 
-// copyScalar copies a name, id or number, and reports whether the types allowed the copy. Both to and from may be
+// copyScalar copies a name, id or number, and reports whether the types allowed the copy. Both arguments may be
 // pointers.
 func copyScalar(to, from reflect.Value) bool {
 	from = reflect.Indirect(from)

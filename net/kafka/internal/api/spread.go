@@ -16,7 +16,7 @@ func Membership(v *engine.View) *kafkahome.State {
 	return v.Registry.KafkaHome()
 }
 
-// Secondary reports whether the replica group is a secondary: it only stores partitions, and the home replica group
+// IsSecondary reports whether the replica group is a secondary: it only stores partitions, and the home replica group
 // does all coordination.
 func Secondary(v *engine.View) bool { return Membership(v).IsSecondary() }
 
@@ -26,7 +26,7 @@ func CoordinatesNothing(v *engine.View) bool {
 	return (v.Engine == nil && v.Leader >= 0) || Secondary(v)
 }
 
-// Visible reports whether Kafka clients can use a local topic.
+// IsTopicVisible reports whether Kafka clients can use a local topic.
 func Visible(r *coord.Registry, t *coord.Topic) bool {
 	switch s := r.KafkaHome(); {
 	case !ValidTopic(t.Name):
@@ -38,7 +38,7 @@ func Visible(r *coord.Registry, t *coord.Topic) bool {
 	}
 }
 
-// Partitions returns how many partitions Kafka clients see in a topic, in all replica groups.
+// TotalPartitionCount returns how many partitions Kafka clients see in a topic, in all replica groups.
 func Partitions(t *coord.Topic) int32 {
 	if t.Route != nil {
 		return int32(t.Route.Partitions())
@@ -46,15 +46,15 @@ func Partitions(t *coord.Topic) int32 {
 	return int32(t.Partitions)
 }
 
-// OwnsPartitionCount reports whether this home has the authority over the partition count of the spread topic t. It
-// does if the first placement of the topic's route names this replica group's cluster id. A home that was restored from
-// a backup has another id until the controller updates the route, and may lack partitions that were added after the
-// backup.
+// OwnsPartitionCount reports whether this replica group, the home, decides how many partitions the spread topic t has.
+// It does if the first placement of the topic's route names this replica group's cluster id. A home that was restored
+// from a backup has another id until the controller updates the route, and may lack partitions that were added after
+// the backup.
 func OwnsPartitionCount(v *engine.View, t *coord.Topic) bool {
 	return t.Route.Shares[0].ClusterID == v.ClusterID
 }
 
-// AwaitsReplacement reports whether the replica group is a restored copy of the home that has not yet replaced the
+// IsPendingRestoredHome reports whether the replica group is a restored copy of the home that has not yet replaced the
 // original. Such a copy cannot be sure of any topic's partition count, because any topic may have been created or
 // turned into a spread topic since the backup.
 func AwaitsReplacement(v *engine.View) bool {
@@ -62,7 +62,8 @@ func AwaitsReplacement(v *engine.View) bool {
 	return s.IsHome() && !s.Includes(v.ClusterID)
 }
 
-// FirstPartition returns the number that Kafka clients have for partition 0 of the local topic t.
+// FirstPartition returns the number by which Kafka clients know the first partition of t that this replica group
+// stores. It is 0 unless t is a spread topic.
 func FirstPartition(t *coord.Topic) int32 {
 	if t.Route != nil {
 		return int32(t.Route.FirstPartition(t.Route.Local))
@@ -71,7 +72,7 @@ func FirstPartition(t *coord.Topic) int32 {
 }
 
 // LocalPartition converts a partition number that Kafka clients use to the partition's number in the local topic t,
-// which may be nil. For a spread topic, the result is valid only if Call.Holds is true.
+// which may be nil. For a spread topic, the result is valid only if Call.HoldsPartition is true.
 func LocalPartition(t *coord.Topic, partition int32) uint16 {
 	if t != nil {
 		partition -= FirstPartition(t)
@@ -79,8 +80,8 @@ func LocalPartition(t *coord.Topic, partition int32) uint16 {
 	return uint16(partition)
 }
 
-// Holds reports whether this replica group stores the given partition of the spread topic t. A copy that was restored
-// from a backup holds no partition until the route names its cluster id.
+// HoldsPartition reports whether this replica group stores the given partition of the spread topic t. A copy that was
+// restored from a backup holds no partition until the route names its cluster id.
 func (c *Call) Holds(t *coord.Topic, partition int32) bool {
 	share, _, ok := t.Route.Locate(int(partition))
 	return ok && share == t.Route.Local && t.Route.Shares[share].ClusterID == c.View.ClusterID
@@ -105,7 +106,8 @@ func (c *Call) EpochBase() uint32 {
 // LeaderEpoch returns the leader epoch as Kafka clients see it.
 func (c *Call) LeaderEpoch() uint32 { return c.View.Epoch + c.EpochBase() }
 
-// spreadTopic does the lookup of Topic for a spread topic, and for every topic name in a secondary.
+// findSpreadTopic finds a spread topic for Call.Topic, or returns the error code. A secondary uses it for every topic
+// name.
 func (c *Call) spreadTopic(name string) (*coord.Topic, int16) {
 	r := c.View.Registry
 	s, route := Membership(&c.View), r.Route(name)
@@ -123,8 +125,8 @@ func (c *Call) spreadTopic(name string) (*coord.Topic, int16) {
 	return nil, ErrLeaderNotAvailable
 }
 
-// IDOf returns the Kafka topic id of a local topic. A secondary knows only the ids that its home has sent it, and
-// returns zero for other topics.
+// LocalTopicID returns the Kafka topic id of a local topic. A secondary knows only the ids that its home has sent it,
+// and returns zero for other topics.
 func IDOf(v *engine.View, t *coord.Topic) [16]byte {
 	switch s := Membership(v); {
 	case !s.IsSecondary():

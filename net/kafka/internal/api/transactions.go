@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// transactionWait bounds a request for a transactional id. It is below the clients' usual request timeout.
+	// txnRequestTimeout bounds how long a request waits for the transaction coordinator. It is below the clients' usual
+	// request timeout.
 	transactionWait = 25 * time.Second
 	// electionWait is how long AwaitLeader waits. It is longer than a failover, but short enough for a client to move
 	// on soon from a node that is cut off.
@@ -20,8 +21,8 @@ const (
 	leadershipPollInterval = 100 * time.Millisecond
 )
 
-// TransactionsEnabled returns an error if this node leads and its feature level has no Kafka transactions. A follower's
-// level may be out of date.
+// RequireTransactionsFeature returns an error if this node leads and its feature level has no Kafka transactions. On a
+// follower it returns nil, because a follower's level may be out of date.
 func (c *Call) TransactionsEnabled() error {
 	if !c.View.Writable {
 		return nil
@@ -73,8 +74,8 @@ func (c *Call) DenyOtherUsersID(id string) int16 {
 	return ErrTransactionalIDAuthorizationFailed
 }
 
-// MayTransact returns 0 if transactions are enabled and the caller has a grant for its transactional id. It does not
-// check whether another user owns the id.
+// AuthorizeTransaction returns 0 if transactions are enabled and the caller has a grant for its transactional id. It
+// does not check whether another user owns the id.
 func (c *Call) MayTransact(caller kafkatxn.Caller) int16 {
 	granted := caller.Admin || c.May(access.Need{Action: access.UseTransactionalID, Group: caller.ID})
 	if !granted || c.TransactionsEnabled() != nil {
@@ -83,7 +84,7 @@ func (c *Call) MayTransact(caller kafkatxn.Caller) int16 {
 	return 0
 }
 
-// Transactions runs f with exclusive access to the transaction coordinator, or returns an error code.
+// WithTxnCoordinator runs f with exclusive access to the transaction coordinator, or returns an error code.
 func (c *Call) Transactions(f func(*kafkatxn.Machine)) int16 {
 	switch {
 	case !c.View.Writable, Secondary(&c.View):
@@ -94,11 +95,11 @@ func (c *Call) Transactions(f func(*kafkatxn.Machine)) int16 {
 	return 0
 }
 
-// Transact sends a request to the transaction coordinator and returns the result. It first waits for the earlier
+// RunTxnRequest sends a request to the transaction coordinator and returns the result. It first waits for the earlier
 // requests with the same transactional id.
 //
 // submit must pass done to the coordinator and return 0, or return an error code. If the coordinator is busy with
-// another change of the id, Transact waits for that change and calls submit again.
+// another change of the id, RunTxnRequest waits for that change and calls submit again.
 func (c *Call) Transact(id string, submit func(done func(kafkatxn.Code)) int16) int16 {
 	deadline, result := time.Now().Add(transactionWait), make(chan kafkatxn.Code, 1)
 	done := func(code kafkatxn.Code) { result <- code }
@@ -150,8 +151,8 @@ func (c *Call) awaitResult(result <-chan kafkatxn.Code, deadline time.Time) int1
 	}
 }
 
-// WithoutFenced translates PRODUCER_FENCED to INVALID_PRODUCER_EPOCH, for the requests and versions that do not define
-// the former. It returns any other code unchanged.
+// DowngradeFencedCode translates PRODUCER_FENCED to INVALID_PRODUCER_EPOCH, for the requests and versions that do not
+// define the former. It returns any other code unchanged.
 func WithoutFenced(code int16) int16 {
 	if code == int16(kafkatxn.Fenced) {
 		return ErrInvalidProducerEpoch

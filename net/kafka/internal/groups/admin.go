@@ -14,8 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
 
-// missingRight checks whether the caller may do action on a whole group. If not, it returns a permission that the
-// caller lacks.
+// missingRight checks whether the caller may perform the given action on a whole group. If not, it returns a permission
+// that the caller lacks.
 //
 // Grants are per topic, so the caller needs one for each of the group's topics. If the group has no topics or does not
 // exist, the caller must be allowed to join it, or be a cluster administrator.
@@ -32,7 +32,8 @@ func missingRight(c *api.Call, action access.Action, group string, topics []stri
 	return need, false
 }
 
-// MayAccess reports whether the caller may do action on a whole group with these topics. A refusal is audited.
+// MayAccess reports whether the caller may perform the given action on a whole group with these topics. A refusal is
+// audited.
 func MayAccess(c *api.Call, action access.Action, group string, topics []string) bool {
 	need, missing := missingRight(c, action, group, topics)
 	return !missing || c.May(need)
@@ -72,7 +73,7 @@ func (co *Coordinator) describeGroups(c *api.Call, req *kmsg.DescribeGroupsReque
 	return resp
 }
 
-// Operations returns the caller's rights on a group as a bit set of Kafka's ACL operations.
+// AuthorizedOperations returns the caller's rights on a group as a bit set of Kafka's ACL operations.
 func Operations(c *api.Call, group string, topics []string) (set int32) {
 	for action, operations := range map[access.Action]int32{
 		access.DescribeGroup: 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDescribeConfigs,
@@ -178,8 +179,8 @@ func (co *Coordinator) summarizeShareGroups(c *api.Call, list []groupSummary) bo
 	return true
 }
 
-// filterOf returns a function that reports whether a name is in a ListGroups filter, ignoring case. An empty filter
-// matches every name.
+// newNameFilter returns a function that reports whether a name is in a ListGroups filter, ignoring case. An empty
+// filter matches every name.
 func filterOf(names []string) func(string) bool {
 	wanted := map[string]bool{}
 	for _, name := range names {

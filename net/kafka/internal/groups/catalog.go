@@ -23,27 +23,27 @@ const (
 // will be once all queued rows have committed, so a response about a group must wait for that group's rows. After a
 // failed write, the catalog is discarded and loaded again.
 //
-// The term's lock guards it.
+// leaderTerm.mu guards the catalog.
 type catalog struct {
 	term    *term
 	queue   rowQueue
 	records map[string]groupRecord
-	// consumers has the groups that have members of the consumer protocol, or had some within emptyGroupLinger.
+	// consumerGroups has the groups that have members of the consumer protocol, or had some within emptyGroupLinger.
 	consumers map[string]*consumerGroup
 	// lastWrite has each group's latest write, at least until it has committed.
 	lastWrite map[string]*rowBatch
-	// corrupt maps each group whose rows could not be loaded to the writes that would delete those rows. Such a group
-	// has no entry in records, and accepts no members, commits or configs until it is deleted.
+	// corruptRowDeletions maps each group whose rows could not be loaded to the writes that would delete those rows.
+	// Such a group has no entry in records, and accepts no members, commits or configs until it is deleted.
 	corrupt map[string][]coord.Row
 	budget  reconcile.Budget
 }
 
-// catalogStore is the ledger table in which a term stores its catalog.
+// catalogStore is the table in the ledger where the catalog of Kafka groups is stored.
 type catalogStore struct {
 	table rowTable
 	// clusterID is stored in each member's row; see memberStore.clusterID.
 	clusterID [16]byte
-	// enabled reports whether the feature level allows writing to the table. It may become true during the term.
+	// enabled reports whether the feature level allows writing to the table. It may become true while this node leads.
 	enabled func() bool
 }
 
@@ -67,7 +67,8 @@ func (g groupRecord) size(group string) int {
 	return n
 }
 
-// durationConfig returns a config whose value is in milliseconds, or standard if it is not set.
+// durationConfig returns the value of a group config that is given in milliseconds. If the config is not set, it
+// returns the parameter standard.
 func (g groupRecord) durationConfig(config string, standard time.Duration) time.Duration {
 	if ms, err := strconv.ParseInt(g.configs[config], 10, 32); err == nil && ms > 0 {
 		return time.Duration(ms) * time.Millisecond
@@ -83,7 +84,8 @@ func (g groupRecord) heartbeatInterval() time.Duration {
 	return g.durationConfig("consumer.heartbeat.interval.ms", min(defaultHeartbeatInterval, g.sessionTimeout()/3))
 }
 
-// usable reports whether the catalog is loaded, none of its writes has failed, and its term has not ended.
+// usable reports whether the catalog is loaded, none of its writes has failed, and this node's leadership has not
+// ended.
 func (k *catalog) usable() bool { return k != nil && !k.queue.failed.Load() && k.term.ctx.Err() == nil }
 
 func (k *catalog) stopTimers() {
@@ -158,7 +160,7 @@ func (k *catalog) member(group, id string) *reconcile.Member {
 	return nil
 }
 
-// stepGroup runs f on a group's state machine, queues the rows that f changes, and rearms the timer.
+// updateGroup runs f on a group's state machine, queues the rows that f changes, and rearms the timer.
 func (k *catalog) stepGroup(g *consumerGroup, f func(now time.Duration)) {
 	g.lastUsed = time.Now()
 	before, _ := g.Epochs()
@@ -200,7 +202,7 @@ func (k *catalog) onTimer(g *consumerGroup) {
 	})
 }
 
-// sweep discards idle state machines, and deletes the consumer groups that have neither members nor offsets.
+// removeIdleGroups discards idle state machines, and deletes the consumer groups that have neither members nor offsets.
 func (k *catalog) sweep(o *offsetStore) {
 	for name, batch := range k.lastWrite {
 		if batch.committed() {
@@ -219,8 +221,8 @@ func (k *catalog) sweep(o *offsetStore) {
 	}
 }
 
-// withCatalog runs f under mu, and returns 0 once the group's rows have committed. If it returns any other code, the
-// caller must ignore f's results, and f's changes may or may not take effect.
+// withCatalog runs f while holding t.mu, and returns 0 once the group's rows have committed. If it returns any other
+// code, the caller must ignore f's results, and f's changes may or may not take effect.
 func (t *term) withCatalog(group string, f func(k *catalog)) int16 {
 	t.loadCatalog()
 	t.mu.Lock()

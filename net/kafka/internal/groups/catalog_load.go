@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
 
-// loadCatalog reads the catalog from its table, unless the current one is usable. Loading can fail, so the caller must
-// check catalog.usable under mu afterwards.
+// loadCatalog reads the catalog from its table, unless a usable catalog is already loaded. Loading can fail, so the
+// caller must check catalog.usable under mu afterwards.
 func (t *term) loadCatalog() {
 	t.catalogLoadMu.Lock()
 	defer t.catalogLoadMu.Unlock()
@@ -58,8 +58,8 @@ func newCatalog(t *term, rows []coord.Row) *catalog {
 	return k
 }
 
-// restoreGroup loads a group's members from its rows. It deletes the members that were stored under another cluster id,
-// as they are in a restored backup.
+// loadGroup loads a group's members from its rows. It deletes the members that were stored under another cluster id, as
+// they are in a restored backup.
 func (k *catalog) restoreGroup(group string, rows []coord.Row) error {
 	record, ok := k.records[group]
 	if !ok {

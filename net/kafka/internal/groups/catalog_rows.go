@@ -45,14 +45,14 @@ const (
 // String returns Kafka's name of the type.
 func (t groupType) String() string { return [...]string{"classic", "consumer", "share"}[t] }
 
-// groupRecord is the value of a group's row. configs is never modified.
+// groupRecord is the value of a group's row in the catalog. The configs map is shared and must not be modified.
 type groupRecord struct {
 	kind    groupType
 	epoch   int32
 	configs map[string]string
 }
 
-// isDefault reports whether the group needs no row.
+// isDefault reports whether the record describes a classic group without configs, for which no row is stored.
 func (g groupRecord) isDefault() bool { return g.kind == classicType && len(g.configs) == 0 }
 
 func (g groupRecord) row(group string) coord.Row {

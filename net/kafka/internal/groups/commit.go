@@ -17,7 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
 
-// authorize returns 0 if the caller may do action on a group's offsets in a topic. Otherwise it returns
+// authorize returns 0 if the caller may perform the given action on a group's offsets in a topic. Otherwise it returns
 // GROUP_AUTHORIZATION_FAILED if the caller may read the topic, and TOPIC_AUTHORIZATION_FAILED if not.
 func authorize(c *api.Call, action access.Action, group, topic string) int16 {
 	switch {
@@ -29,8 +29,8 @@ func authorize(c *api.Call, action access.Action, group, topic string) int16 {
 	return api.ErrTopicAuthorizationFailed
 }
 
-// locatePartition returns the partition of topic with the given index, or an error code. code is the result of the
-// topic's lookup, and is returned unless it is 0.
+// locatePartition returns the partition of topic with the given index, or an error code. The parameter code is the
+// error from looking up the topic. If it is not 0, locatePartition returns it.
 func locatePartition(topic *coord.Topic, code int16, index int32) (partition, int16) {
 	if code != 0 {
 		return partition{}, code

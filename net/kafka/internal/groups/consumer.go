@@ -16,7 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
 
-// maxMemberIDBytes lets a member id and a group id fit into the key of one row.
+// maxMemberIDBytes bounds a member id, so that it fits into a row's key together with the group id.
 const maxMemberIDBytes = 255
 
 // failure is a Kafka error code with an optional message for the client. The zero value means success.
@@ -41,7 +41,7 @@ var failureMessages = map[reconcile.Code]string{
 
 func failureFor(code reconcile.Code) failure { return failure{int16(code), failureMessages[code]} }
 
-// ConsumerRoutes returns the handlers of the consumer protocol, which needs feature.KafkaGroupTypes.
+// ConsumerProtocolRoutes returns the handlers of the consumer protocol, which needs feature.KafkaGroupTypes.
 func (co *Coordinator) ConsumerRoutes() []api.Route {
 	return []api.Route{api.Handle(0, 1, co.consumerHeartbeat), api.Handle(0, 1, co.describeConsumerGroups)}
 }
@@ -146,7 +146,7 @@ func decodeHeartbeat(c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *reco
 }
 
 // resolveSubscription checks the caller's grants for the group's and the subscribed topics, and sets h.Matched to the
-// topics that match the member's pattern. Both are done without holding the term's lock.
+// topics that match the member's pattern. Neither is done while t.mu is held.
 func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h *reconcile.Heartbeat) failure {
 	var names, affected []string
 	code := t.withCatalog(group, func(k *catalog) {

@@ -49,8 +49,8 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 }
 
 // heldTopics returns, by Kafka topic id, the topics in which the members hold partitions. These are normally among the
-// group's own topics. A member may still be giving up a topic that nobody subscribes to, and only then does heldTopics
-// add all topics that the caller may see.
+// group's own topics. If a member is still giving up another topic, the result also includes all topics that the caller
+// may see.
 func (s *groupSummary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
 	source := topicsOf(&c.View)
 	topics := source.byID(s.topics)

@@ -19,11 +19,11 @@ import (
 // then the valid one if it has a member of the consumer protocol, because that member's row is written after the rows
 // of all converted classic members. Otherwise the classic version is the valid one.
 
-// currentTopics returns the current topics, or nil if this node is no longer the coordinator. It is called under the
-// term's lock, so that a group never gets an older set of topics after a newer one.
+// currentTopicsFunc returns the current topics, or nil if this node is no longer the coordinator. It is called under
+// leaderTerm.mu, so that a group never gets an older set of topics after a newer one.
 type currentTopics func() reconcile.Topics
 
-// refreshingTopics returns a currentTopics that first refreshes the view of c.
+// refreshingTopicsFunc returns a currentTopicsFunc that first refreshes the view of c.
 func refreshingTopics(c *api.Call) currentTopics {
 	return func() reconcile.Topics {
 		c.Refresh()
@@ -34,9 +34,9 @@ func refreshingTopics(c *api.Call) currentTopics {
 	}
 }
 
-// withMembers runs f under mu for a member's request, and returns 0 once the group's rows have committed. It first
-// completes or undoes an interrupted conversion, so f finds either all of the group's members in the catalog, or none
-// of them.
+// withResolvedGroup runs f for a member's request while holding t.mu, and returns 0 once the group's rows have
+// committed. It first completes or undoes any interrupted conversion between the classic and the consumer type. So f
+// finds either all of the group's members in the catalog, or none of them.
 func (t *term) withMembers(group string, current currentTopics, f func(*catalog, reconcile.Topics)) int16 {
 	var adopted *classicGroup
 	var code int16
@@ -118,8 +118,8 @@ func (k *catalog) adoptMembers(g *consumerGroup, members []*reconcile.Member) {
 	})
 }
 
-// suspendClassic marks a classic group as converted, and makes its waiting members join again, this time in the
-// catalog. The classic group is kept until deleteConverted, in case the catalog's write fails.
+// markConverted marks a classic group as converted, and makes its waiting members join again, this time in the catalog.
+// The classic group is kept until deleteConverted, in case the catalog's write fails.
 func (k *catalog) suspendClassic(classic *classicGroup) {
 	classic.adoptedBy = k
 	k.term.stepGroup(classic, classic.Interrupt)
@@ -179,9 +179,9 @@ func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (memb
 	return members, failure{}
 }
 
-// restoreClassic starts a classic group with g's members, which then rebalance with their own assignor. It returns
-// false if the members' epochs differ, because a classic group has one generation for all members, or if there are too
-// many groups.
+// convertToClassic starts a classic group with g's members, which then rebalance with their own assignor. It returns
+// false if there are too many groups. It also returns false if the members' epochs differ, because a classic group has
+// one generation for all members.
 func (k *catalog) restoreClassic(g *consumerGroup, topics reconcile.Topics) bool {
 	members := g.Members()
 	s := membership.Snapshot{

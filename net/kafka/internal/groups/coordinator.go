@@ -22,10 +22,10 @@ import (
 const (
 	// maxNameBytes bounds a group id, an instance id, a protocol type and a protocol name.
 	maxNameBytes = 512
-	// watchInterval is how often the coordinator checks that this node still leads. It is short enough for a waiting
-	// request to get NOT_COORDINATOR before the listener closes its connection.
+	// leadershipCheckInterval is how often the coordinator checks that this node still leads. It is short enough for a
+	// waiting request to get NOT_COORDINATOR before the listener closes its connection.
 	watchInterval = 250 * time.Millisecond
-	// memberEpochsSince is the first version of OffsetCommit and OffsetFetch for the consumer protocol.
+	// firstVersionWithMemberEpochs is the first version of OffsetCommit and OffsetFetch for the consumer protocol.
 	memberEpochsSince = 9
 )
 
@@ -44,8 +44,8 @@ const (
 
 // Coordinator serves Kafka groups while this node leads. Its methods are safe for concurrent use.
 type Coordinator struct {
-	// Pulse beats regularly unless one of the locks that all groups share is stuck. The watcher of stalled loops reads
-	// it.
+	// Pulse is a counter that rises regularly unless one of the locks that all groups share is stuck. The watcher of
+	// stalled loops reads it.
 	Pulse loopwatch.Pulse
 
 	view    func() engine.View
@@ -58,7 +58,7 @@ type Coordinator struct {
 
 	remoteExtent RemoteExtent
 
-	// corruption is a copy of the term's list of corrupt groups. Health checks read it, and must not wait for a lock.
+	// corruption is a copy of the current list of corrupt groups. Health checks read it, and must not wait for a lock.
 	corruption atomic.Pointer[Corruption]
 
 	mu     sync.Mutex
@@ -86,7 +86,7 @@ func New(view func() engine.View, log *slog.Logger) *Coordinator {
 	return co
 }
 
-// Routes returns the handlers.
+// Routes returns the handlers for the classic group protocol, for offsets and for the administration of groups.
 func (co *Coordinator) Routes() []api.Route {
 	return []api.Route{
 		api.Handle(0, 9, co.joinGroup), api.Handle(0, 5, co.syncGroup), api.Handle(0, 4, co.heartbeat), api.Handle(0, 5, co.leaveGroup),
@@ -107,10 +107,10 @@ func (co *Coordinator) Close() {
 	co.workers.Wait()
 }
 
-// WriteBarrier makes a leader write a record that changes nothing, which reveals a hung disk. It does not wait for the
+// ProbeDisk makes a leader write a record that changes nothing, which reveals a hung disk. It does not wait for the
 // outcome.
 func (co *Coordinator) WriteBarrier() {
-	if v := co.view(); v.Writable && api.Secondary(&v) { // a secondary has no term
+	if v := co.view(); v.Writable && api.Secondary(&v) { // a secondary has no leaderTerm
 		v.Engine.WriteKafkaRows(barrierRows(), func(error) {})
 	} else if t := co.refreshTerm(); t != nil {
 		t.writeBarrier(func(error) {})
@@ -145,7 +145,7 @@ func (co *Coordinator) watchTerm() {
 	co.Pulse.Beat()
 }
 
-// refreshTerm ends or starts a term if the leadership has changed. It returns the current term, or nil.
+// refreshTerm ends or starts a leaderTerm if the leadership has changed. It returns the current one, or nil.
 func (co *Coordinator) refreshTerm() *term {
 	co.mu.Lock()
 	defer co.mu.Unlock()
@@ -185,8 +185,8 @@ func featureCheck(e *engine.Engine, f feature.Feature) func() bool {
 	return func() bool { return feature.Level(e.View().Registry.FeatureLevel()) >= f.Level }
 }
 
-// topics returns the current topics. It returns nil unless this node is the coordinator, since only then are they
-// certain to be up to date.
+// topics returns the current topics if this node is the coordinator. Otherwise it returns nil, because the topics might
+// be out of date.
 func (co *Coordinator) topics() topicIndex {
 	if v := co.view(); isCoordinator(&v) {
 		return v.Registry
@@ -194,7 +194,8 @@ func (co *Coordinator) topics() topicIndex {
 	return nil
 }
 
-// termForGroup returns the term that serves a request about a group, or the code to refuse it with.
+// termForGroup checks a group's name, and returns the state of all groups in the current leadership. If this node
+// cannot serve the request, it returns an error code.
 func (co *Coordinator) termForGroup(c *api.Call, group string) (*term, int16) {
 	if !validName(group) {
 		return nil, codeInvalidGroupID

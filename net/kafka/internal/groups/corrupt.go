@@ -5,11 +5,11 @@ import (
 	"slices"
 )
 
-// unnamedGroup is the placeholder group for corrupt rows whose key has no valid group name. Deleting this group deletes
-// those rows.
+// corruptRowsGroupName is the placeholder group for corrupt rows whose key has no valid group name. Deleting this group
+// deletes those rows.
 const unnamedGroup = "$corrupt"
 
-// ownerOfRow returns the group that a row of the offsets table or the catalog belongs to, even if the row is malformed.
+// groupOfRow returns the group that a row of the offsets table or the catalog belongs to, even if the row is malformed.
 func ownerOfRow(key string) string {
 	if group, _ := splitCatalogKey(key); validName(group) {
 		return group
@@ -19,7 +19,8 @@ func ownerOfRow(key string) string {
 
 // Corruption has the sorted names of the groups that are stopped because a stored row cannot be decoded.
 type Corruption struct {
-	// Offsets are the groups with a corrupt offset. Members are those with a corrupt type, config or member.
+	// WithCorruptOffsets names the groups with a corrupt offset. WithCorruptMembers names those with a corrupt type,
+	// config or member.
 	Offsets, Members []string
 }
 

@@ -7,18 +7,18 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// ReadersOf returns the sorted groups that have offsets or subscriptions on a topic. It reports false if this node
+// GroupsReading returns the sorted groups that have offsets or subscriptions on a topic. It reports false if this node
 // cannot tell now.
 func (co *Coordinator) ReadersOf(topic string) (groups []string, ok bool) {
 	ok = co.eachReader(topic, func(_ *term, _ *offsetStore, group string) { groups = append(groups, group) })
 	return groups, ok
 }
 
-// Extend prepares the groups that read a topic for the topic's growth to total partitions. It commits offset 0 in each
-// new partition, unless the group already has an offset there. Otherwise a consumer might start at the end of a new
-// partition, and miss what producers have already written.
+// PrepareTopicGrowth prepares the groups that read a topic for the topic's new partitions. The parameter total is the
+// new partition count. It commits offset 0 in each new partition, unless the group already has an offset there.
+// Otherwise a consumer might start at the end of a new partition, and miss what producers have already written.
 //
-// Extend returns how many offsets it added, and reports whether all are committed.
+// PrepareTopicGrowth returns how many offsets it added, and reports whether all are committed.
 func (co *Coordinator) Extend(topic *coord.Topic, total int) (added int, ok bool) {
 	full := false
 	ok = co.eachReader(topic.Name, func(t *term, o *offsetStore, group string) {
@@ -41,7 +41,8 @@ func (co *Coordinator) Extend(topic *coord.Topic, total int) (added int, ok bool
 	return added, ok && !full
 }
 
-// eachReader calls f, within term.withOffsets, for each group that has offsets or subscriptions on a topic.
+// forEachGroupReading calls f, within leaderTerm.withOffsets, for each group that has offsets or subscriptions on a
+// topic.
 func (co *Coordinator) eachReader(topic string, f func(t *term, o *offsetStore, group string)) bool {
 	t, v := co.refreshTerm(), co.view()
 	if t == nil || !isCoordinator(&v) || t.restoreGroups() != 0 {

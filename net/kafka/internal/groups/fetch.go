@@ -11,7 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// offsetFetch ignores repetitions of a group or a partition, so the stored offsets bound the size of the response.
+// offsetFetch serves OffsetFetch. It returns each stored offset only once even if the request repeats a group or a
+// partition, so that a request cannot inflate the response.
 func (co *Coordinator) offsetFetch(c *api.Call, req *kmsg.OffsetFetchRequest) kmsg.Response {
 	resp := kmsg.NewPtrOffsetFetchResponse()
 	if req.Version >= 8 {
@@ -106,7 +107,7 @@ func (co *Coordinator) fetchGroupOffsets(
 func visiblePartitions(c *api.Call, group string, stored map[partition]committedOffset) (list []kmsg.OffsetFetchRequestGroupTopic) {
 	byTopic := map[string][]int32{}
 	for p := range stored {
-		// Extend stores offsets just before their partitions exist.
+		// Skip partitions that do not exist yet. PrepareTopicGrowth stores their offsets just before they are created.
 		if t := p.findTopic(c.View.Registry); t != nil && int32(p.index) < api.Partitions(t) {
 			byTopic[t.Name] = append(byTopic[t.Name], int32(p.index))
 		}

@@ -10,7 +10,7 @@ import (
 )
 
 // groupsView gives access to all that a node knows about the groups. On a follower it has no members. On the leader it
-// may be used only while the term's lock is held.
+// may be used only while leaderTerm.mu is held.
 type groupsView struct {
 	offsets   *offsetStore
 	topics    topicIndex
@@ -45,11 +45,12 @@ type consumerMember struct {
 	reconcile.Profile
 	id, instanceID string
 	epoch          int32
-	// held is the member's assigned partitions and those that it is still giving up. target is its target assignment.
+	// heldPartitions has the member's assigned partitions and those that it is still giving up. targetPartitions has
+	// those that it should own once the rebalance is complete.
 	held, target []reconcile.Partition
 }
 
-// names returns the sorted ids that have members, offsets, a type or configs.
+// names returns the sorted names of the groups that have members, offsets, a type or configs.
 func (all groupsView) names() []string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(all.classic)), maps.Keys(all.offsets.groups))
 	names = slices.AppendSeq(names, maps.Keys(all.records))
@@ -57,7 +58,7 @@ func (all groupsView) names() []string {
 	return slices.Compact(names)
 }
 
-// summarize describes a group. Of a share group it knows only the type.
+// summarize describes a group. For a share group, the summary has only the type.
 func (all groupsView) summarize(name string) groupSummary {
 	s := groupSummary{name: name, state: membership.Empty.String(), topics: all.offsets.topics(name, all.topics)}
 	if stored := all.offsets.groups[name]; stored != nil {

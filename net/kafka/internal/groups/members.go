@@ -17,10 +17,10 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
 
-// consumerProtocol is the protocol type whose metadata lists topics and whose assignments list partitions.
+// consumerProtocolType is the protocol type whose metadata lists topics and whose assignments list partitions.
 const consumerProtocol = "consumer"
 
-// authorizeMember checks that the caller may use a group. It returns the serving term, or an error code.
+// authorizeMember checks that the caller may use a group. It returns the current leaderTerm, or an error code.
 func (co *Coordinator) authorizeMember(c *api.Call, group string) (*term, int16) {
 	if !c.May(access.Need{Action: access.UseGroup, Group: group}) {
 		return nil, api.ErrGroupAuthorizationFailed
@@ -28,8 +28,9 @@ func (co *Coordinator) authorizeMember(c *api.Call, group string) (*term, int16)
 	return co.termForGroup(c, group)
 }
 
-// authorizeMembershipChange returns the serving term for a join or leave, or an error code. A join or leave rebalances
-// the topics of all members, so the caller needs a grant for each of those topics.
+// authorizeMembershipChange checks that the caller may join or leave a group, and returns the current leaderTerm or an
+// error code. A join or leave rebalances the topics of all members, so the caller needs a grant for each of those
+// topics.
 func (co *Coordinator) authorizeMembershipChange(c *api.Call, group string) (*term, int16) {
 	t, code := co.authorizeMember(c, group)
 	if code != 0 || c.Session.Fixed() {

@@ -20,7 +20,7 @@ type rowTable interface {
 	Rows(ctx context.Context) ([]coord.Row, error)
 }
 
-// memberStore stores the members of classic groups, so that the next term continues without a rebalance.
+// memberStore stores the members of classic groups, so that the next leader continues without a rebalance.
 //
 // A group's row may be missing, which only costs a rebalance. But the row must never be older than a response that a
 // member has received. So a response waits for the group's latest write and, if that write fails, for the deletion of
@@ -88,7 +88,7 @@ func (r *memberStore) load(ctx context.Context, restore func(group string, s mem
 	return true
 }
 
-// read returns the rows once the writes of earlier terms have committed or failed.
+// read returns the table's rows once the writes of earlier leaders have committed or failed.
 func (r *memberStore) read(ctx context.Context) ([]coord.Row, error) {
 	if !r.enabled() {
 		return nil, nil
@@ -213,8 +213,8 @@ func (t *term) awaitMembersStored(group string) int16 {
 	return 0
 }
 
-// restoreGroups loads the classic groups that the previous term stored, unless that is already done. It runs before
-// each request. It returns 0, or the code to refuse the request with.
+// loadClassicGroups loads the classic groups that the previous leader stored, unless that is already done. It runs
+// before each request. It returns 0, or the code to refuse the request with.
 func (t *term) restoreGroups() int16 {
 	loaded := t.memberStore.load(t.ctx, func(name string, s membership.Snapshot) {
 		t.mu.Lock()

@@ -91,7 +91,8 @@ func (r *rowReader) bytes() []byte {
 
 func (r *rowReader) text() string { return string(r.bytes()) }
 
-// count reads the length of a list. A length that is 0 or greater than most marks the row as malformed.
+// listLength reads the length of a list. It marks the row as malformed if the length is 0 or exceeds the parameter
+// most.
 func (r *rowReader) count(most uint32) uint32 {
 	n := r.U32()
 	r.Bad = r.Bad || n == 0 || n > most

@@ -15,8 +15,8 @@ import (
 // length. The id of a static classic member can exceed it, because that id begins with the instance id.
 const maxClassicIDBytes = 1024 - 2 - maxNameBytes
 
-// mixedGroup is a consumer group while it serves one request of the classic protocol. It is valid only while the term's
-// lock is held.
+// mixedGroup lets a group of the consumer protocol serve one request from a member that uses the classic protocol. It
+// is valid only while leaderTerm.mu is held.
 type mixedGroup struct {
 	*consumerGroup
 	catalog *catalog
@@ -89,7 +89,7 @@ func (g *mixedGroup) heartbeat(id membership.Identity, generation int32) (code i
 	return code
 }
 
-// classicHeartbeat translates a JoinGroup request into a heartbeat of the consumer protocol. It returns nil if the
+// heartbeatFromJoin translates a JoinGroup request into a heartbeat of the consumer protocol. It returns nil if the
 // request has no subscription that can be decoded, or no valid list of protocols.
 func classicHeartbeat(j *membership.Join, topics reconcile.Topics) *reconcile.Heartbeat {
 	if j.Topics == nil || len(j.Protocols) == 0 || len(j.Protocols) > membership.MaxProtocols {

@@ -13,8 +13,8 @@ import (
 const (
 	// maxMetadataLen bounds the metadata string of a committed offset, in UTF-16 code units as Kafka counts it.
 	maxMetadataLen = 4096
-	// maxOffsetBytes bounds the total size of all groups' offsets. Each row counts as rowOverhead, plus the length of
-	// the group's name, plus the length of its metadata or protocol type.
+	// maxOffsetBytes bounds the total size of all groups' offsets. Each row counts as rowOverheadBytes, plus the length
+	// of the group's name, plus the length of its metadata or protocol type.
 	maxOffsetBytes = 64 << 20
 	rowOverhead    = 96
 	// maxWriteBytes is the size at which a change is split into several ledger records.
@@ -39,13 +39,13 @@ type offsetTable interface {
 // before it responds. A partition's next owner therefore sees the previous owner's last commit, and no client sees an
 // offset that could still be lost.
 //
-// After a failed write, the table's contents are unknown and must be loaded again. The term's lock guards the store.
+// After a failed write, the table's contents are unknown and must be loaded again. leaderTerm.mu guards the store.
 type offsetStore struct {
 	table     offsetTable
 	groups    map[string]*groupOffsets
 	usedBytes int
-	// corrupt has, by group, the rows that cannot be decoded. Until such a group is deleted, it can neither fetch nor
-	// commit offsets, and its offsets do not expire.
+	// corruptRows has, by group, the rows that cannot be decoded. Until such a group is deleted, it can neither fetch
+	// nor commit offsets, and its offsets do not expire.
 	corrupt map[string][]coord.Row
 
 	unsentRows []coord.Row
@@ -104,7 +104,7 @@ func (o *offsetStore) ensureGroup(group string, now time.Time) *groupOffsets {
 	return g
 }
 
-// forGroup returns a group's offsets, including those of deleted topics. The caller only reads them.
+// offsetsOf returns a group's offsets, including those of deleted topics. The caller must not modify the map.
 func (o *offsetStore) forGroup(group string) map[partition]committedOffset {
 	if g := o.groups[group]; g != nil {
 		return g.partitions
@@ -130,7 +130,8 @@ func (o *offsetStore) commit(group, protocolType string, commits map[partition]c
 	for p, c := range commits {
 		growth += o.addedBytes(group, p, c)
 	}
-	// ensureGroup counts a new group's own row. It is checked here only if no offset is, so that the table stays bounded.
+	// Check the space for a new group's own row only if there are no offsets to store. Otherwise commits without
+	// offsets could grow the table without limit. ensureGroup adds that row's size to usedBytes.
 	neededBytes := growth
 	if o.forGroup(group) == nil && len(commits) == 0 {
 		neededBytes = rowSize(group, "")
@@ -166,8 +167,8 @@ func (o *offsetStore) markActive(group, protocolType string) {
 	}
 }
 
-// remove deletes a group's offsets in the partitions for which gone is true. A group without offsets stays until sweep
-// finds it idle.
+// remove deletes a group's offsets in the partitions for which the function gone returns true. A group without offsets
+// stays until removeExpired finds it idle.
 func (o *offsetStore) remove(group string, gone func(partition) bool) {
 	g := o.groups[group]
 	if g == nil {
@@ -196,8 +197,8 @@ func (o *offsetStore) removeGroup(group string) {
 	}
 }
 
-// sweep deletes the offsets of deleted topics, and idle groups without offsets. If expire is set, it also deletes the
-// groups that have been idle for offsetRetention, and returns their names.
+// removeExpired deletes the offsets of deleted topics, and idle groups without offsets. If expire is set, it also
+// deletes the groups that have been idle for offsetRetention, and returns their names.
 func (o *offsetStore) sweep(index topicIndex, inUse func(group string) bool, expire bool) (expired []string) {
 	clock := o.table.WallClock()
 	now := clock.Now()
@@ -220,7 +221,7 @@ func (o *offsetStore) sweep(index topicIndex, inUse func(group string) bool, exp
 	return expired
 }
 
-// flush submits the changes since the last call, and returns lastWriteDone.
+// submitChanges submits the changes since the last call, and returns lastWriteDone.
 func (o *offsetStore) flush() <-chan struct{} {
 	for rows := o.unsentRows; len(rows) > 0; {
 		n := 0

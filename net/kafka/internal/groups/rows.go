@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// The table has one row per group and one per offset. Integers are big-endian.
+// The offsets table has one row per group and one per offset. Integers are big-endian.
 //
 //	         key                                                                    value
 //	group    name_len u16 | name                                                    version u8 | active_ms i64 | protocol type

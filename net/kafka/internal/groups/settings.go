@@ -16,18 +16,18 @@ import (
 // maxRecordBytes bounds a group's name and configs, as groupRecord.size counts them.
 const maxRecordBytes = 16 << 10
 
-// Shares is the coordinator of share groups. The Coordinator holds no lock when it calls these methods, so they may
-// call the Coordinator.
+// ShareCoordinator is the coordinator of share groups. The Coordinator holds no lock when it calls these methods, so
+// they may call the Coordinator.
 type Shares interface {
 	// Summary returns Kafka's name of a group's state, and the group's topics.
 	Summary(c *api.Call, group string) (state string, topics []string, code int16)
 	// Delete checks the caller's grants and that the group has no members, and deletes its work queues.
 	Delete(c *api.Call, group string) int16
-	// Stats is Coordinator.Stats for share groups.
+	// Stats describes the share groups that match q, as Coordinator.Stats does for all groups.
 	Stats(ctx context.Context, e *engine.Engine, q coord.Query) ([]stat.KafkaGroup, error)
 }
 
-// SetShares connects the coordinator of share groups. Call it before the first request.
+// SetShareCoordinator connects the coordinator of share groups. Call it before the first request.
 func (co *Coordinator) SetShares(s Shares) { co.shares = s }
 
 // Settings is what is stored about a group id, whether or not such a group exists.
@@ -49,7 +49,8 @@ func (co *Coordinator) Settings(c *api.Call, group string) (s Settings, code int
 	return s, code
 }
 
-// termForTypedGroup returns the serving term, or an error code. It also requires feature.KafkaGroupTypes.
+// termRequiringGroupTypes is like termForGroup, but returns UNSUPPORTED_VERSION unless feature.KafkaGroupTypes is
+// enabled.
 func (co *Coordinator) termForTypedGroup(c *api.Call, group string) (*term, int16) {
 	t, code := co.termForGroup(c, group)
 	if code == 0 && !t.catalogStore.enabled() {
@@ -78,8 +79,9 @@ func (co *Coordinator) SetConfigs(c *api.Call, group string, configs map[string]
 	return cmp.Or(failed, code)
 }
 
-// ClaimShare turns an unused group id into a share group. It returns 0 once that is committed, or if the id already is
-// a share group. It returns GROUP_ID_NOT_FOUND if the id belongs to a group of another type. It checks no grants.
+// ClaimAsShareGroup turns an unused group id into a share group. It returns 0 once that is committed, or if the id
+// already is a share group. It returns GROUP_ID_NOT_FOUND if the id belongs to a group of another type. It checks no
+// grants.
 func (co *Coordinator) ClaimShare(c *api.Call, group string) int16 {
 	t, code := co.termForTypedGroup(c, group)
 	if code != 0 {
@@ -104,7 +106,7 @@ func (co *Coordinator) ClaimShare(c *api.Call, group string) int16 {
 	return cmp.Or(failed, t.awaitRows(written), code)
 }
 
-// Topics returns the sorted topics in which a group has offsets or subscribers. A share group has none of these.
+// GroupTopics returns the sorted topics in which a group has offsets or subscribers. A share group has none of these.
 func (co *Coordinator) Topics(c *api.Call, group string) (topics []string, code int16) {
 	t, code := co.termForGroup(c, group)
 	if code == 0 {

@@ -11,8 +11,8 @@ import (
 // The home stores the offsets for all partitions of a spread topic, including those in other replica groups. The rows
 // name the home's local topic, and number the partitions across the whole route.
 
-// RemoteExtent returns the first and last sequence that a secondary last reported for a partition of a spread topic.
-// known is false if there is no such report. outdated is true if the secondary has stopped reporting since.
+// RemoteExtentFunc returns the first and last sequence that a secondary last reported for a partition of a spread
+// topic. known is false if there is no such report. outdated is true if the secondary has stopped reporting since.
 type RemoteExtent func(r *protocol.TopicRoute, partition int) (extent coord.PartitionStats, known, outdated bool)
 
 // SetRemoteExtent sets the function that looks up the extents of other replica groups' partitions. Call it before
@@ -92,9 +92,9 @@ func withDefaultEpoch(r *coord.Registry, p partition, o committedOffset) committ
 	return o
 }
 
-// Rewind moves every group's offsets back to where the partitions of a restored secondary end. endOf returns that end,
-// or false for a partition of another replica group. Rewind returns how many offsets were past the end, and reports
-// whether the change is committed.
+// RewindOffsets moves back every committed offset that is past the end of its partition, after a secondary was restored
+// from a backup. endOf returns a restored partition's end, or false for a partition of another replica group.
+// RewindOffsets returns how many offsets it moved, and reports whether the change is committed.
 //
 // The offsets get the lowest leader epoch of the original secondary. OffsetForLeaderEpoch later reports that this
 // epoch ends where the restored partition does. An epoch of the restored copy would not do: those epochs do not exist

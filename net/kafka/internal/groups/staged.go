@@ -6,11 +6,13 @@ import (
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 )
 
-// supersedeWait bounds how long a change of offsets waits for transactions that have staged the same ones.
+// overrideStagedTimeout bounds how long a change of offsets waits for open transactions that are about to commit the
+// same offsets.
 const supersedeWait = 5 * time.Second
 
-// stagedOffsets gives access to the offsets that open transactions have staged. It is engine.Engine.KafkaTransactions,
-// or nil. Callers hold the term's lock, so no offset is staged or committed during a call.
+// stagedOffsets gives access to the staged offsets: those that open transactions will write when they commit. The
+// function is engine.Engine.KafkaTransactions, or nil. Callers hold leaderTerm.mu, so no offset is staged or committed
+// during a call.
 type stagedOffsets func(func(*kafkatxn.Machine)) error
 
 // ifAnyStaged runs f on the transaction coordinator if any transaction has staged offsets.
@@ -38,11 +40,11 @@ func (s stagedOffsets) byGroup(prefix string) map[string][]partition {
 	return groups
 }
 
-// supersede prepares for commits and deletions that the caller is about to make in o. It revises the open transactions
-// that have staged the same offsets, so that they cannot undo the change when they commit.
+// overrideStaged must be called before offsets are committed or deleted in o. It updates the open transactions that
+// have staged offsets for the same partitions, so that they cannot undo the change when they commit.
 //
-// If one of those transactions is busy, supersede returns a channel. The caller must then change nothing, and try again
-// when the channel is closed.
+// If one of those transactions is busy, overrideStaged returns a channel. The caller must then change nothing, and try
+// again when the channel is closed.
 func (s stagedOffsets) supersede(
 	o *offsetStore, group string, commits map[partition]committedOffset, deleted []partition,
 ) (retry <-chan struct{}) {
@@ -72,8 +74,8 @@ func offsetRows(group string, commits map[partition]committedOffset) []kafkatxn.
 	return rows
 }
 
-// changeOffsets runs f within withOffsets. If f returns a channel from supersede, it waits for that and runs f again,
-// for up to supersedeWait.
+// changeOffsets runs f within withOffsets. If f returns a channel from overrideStaged, changeOffsets waits for that
+// channel and runs f again, for up to overrideStagedTimeout.
 func (t *term) changeOffsets(f func(o *offsetStore) (retry <-chan struct{})) int16 {
 	for deadline := time.Now().Add(supersedeWait); t.ctx.Err() == nil && time.Now().Before(deadline); {
 		var retry <-chan struct{}

@@ -37,7 +37,7 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 	return list, nil
 }
 
-// offsetGroupStats is Stats without the share groups.
+// nonShareGroupStats is Stats without the share groups.
 func (co *Coordinator) offsetGroupStats(
 	ctx context.Context, e *engine.Engine, q coord.Query,
 ) ([]stat.KafkaGroup, error) {

@@ -21,12 +21,12 @@ const (
 	emptyGroupLinger = time.Minute
 
 	sweepInterval = time.Minute
-	// expiryGrace is how long after the start of a term no offsets expire. After a long outage every group looks idle,
-	// and its members need time to find the new leader.
+	// offsetExpiryGrace is how long a new leader waits before it lets any offsets expire. After a long outage every
+	// group looks idle, and its members need time to find the new leader.
 	expiryGrace = time.Hour
 )
 
-// term is the state of all groups during one uninterrupted leadership of this node.
+// leaderTerm is the state of all groups during one uninterrupted leadership of this node.
 type term struct {
 	offsetTable offsetTable
 	log         *slog.Logger
@@ -35,7 +35,7 @@ type term struct {
 	memberStore  *memberStore
 	catalogStore catalogStore
 	staged       stagedOffsets
-	// ctx is cancelled, under mu, when the term ends.
+	// ctx is cancelled, under mu, when this node's leadership ends.
 	ctx    context.Context
 	cancel context.CancelFunc
 
@@ -63,8 +63,8 @@ type classicGroup struct {
 	timer         *time.Timer
 	timerDeadline time.Duration // when timer fires
 	lastUsed      time.Time     // when it last had a member or a request
-	// adoptedBy is the catalog that has taken over the members when the group was converted to a consumer group, or
-	// nil.
+	// convertedInto is nil unless the group was converted to a consumer group. It is then the catalog that has taken
+	// over the members.
 	adoptedBy *catalog
 }
 
@@ -78,7 +78,8 @@ func newTerm(t offsetTable, log *slog.Logger) *term {
 	}
 }
 
-// end releases every waiting request with NOT_COORDINATOR. Nothing is written afterwards.
+// end is called when this node stops leading. It fails every waiting request with NOT_COORDINATOR. Nothing is written
+// afterwards.
 func (t *term) end() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -89,7 +90,8 @@ func (t *term) end() {
 	}
 }
 
-// ensureGroup returns a group, which it creates if necessary, or nil at maxGroups. The caller holds mu.
+// ensureGroup returns a classic group, and creates it if necessary. It returns nil if that would exceed maxGroups. The
+// caller holds mu.
 func (t *term) ensureGroup(name string) *classicGroup {
 	g := t.classicGroups[name]
 	if g == nil && len(t.classicGroups) < maxGroups {
@@ -100,7 +102,7 @@ func (t *term) ensureGroup(name string) *classicGroup {
 	return g
 }
 
-// stepGroup runs f on a group's state machine. It then stores changed members, passes on the replies and rearms the
+// updateGroup runs f on a group's state machine. It then stores changed members, passes on the replies and rearms the
 // timer. The caller holds mu.
 func (t *term) stepGroup(g *classicGroup, f func(now time.Duration)) {
 	g.lastUsed = time.Now()
@@ -138,8 +140,8 @@ func (t *term) onTimer(g *classicGroup) {
 	})
 }
 
-// runImmediate runs f on a classic group, for a request that does not wait for other members. For an unknown group, f
-// gets a temporary empty one. The caller holds mu.
+// runOnClassicGroup runs f on a classic group, for a request that does not wait for other members. For an unknown
+// group, f gets a temporary empty one. The caller holds mu.
 func (t *term) runImmediate(name string, f func(g *membership.Group, now time.Duration) membership.Code) (code int16) {
 	g := t.classicGroups[name]
 	if g == nil {
@@ -189,8 +191,8 @@ func errorReply(code int16) membership.Reply {
 	return membership.Reply{Code: membership.Code(code), Generation: -1}
 }
 
-// withOffsets runs f under mu, and returns 0 once every offset that f read or changed is committed. If it returns any
-// other code, the caller must ignore f's results, and f's changes may or may not take effect.
+// withOffsets runs f while holding t.mu, and returns 0 once every offset that f read or changed is committed. If it
+// returns any other code, the caller must ignore f's results, and f's changes may or may not take effect.
 //
 // f may also use the catalog, but withOffsets does not wait for the catalog's rows to commit.
 func (t *term) withOffsets(f func(o *offsetStore)) int16 {
@@ -214,7 +216,8 @@ func (t *term) withOffsets(f func(o *offsetStore)) int16 {
 	return t.unavailableCode()
 }
 
-// unavailableCode returns one of the two codes on which clients look for the coordinator again.
+// unavailableCode returns NOT_COORDINATOR if this node's leadership has ended, and otherwise COORDINATOR_NOT_AVAILABLE.
+// Both make clients look for the coordinator again.
 func (t *term) unavailableCode() int16 {
 	if t.ctx.Err() != nil {
 		return api.ErrNotCoordinator
@@ -274,9 +277,9 @@ func (t *term) loadOffsets() *offsetStore {
 	return o
 }
 
-// sweep deletes expired offsets and the offsets of deleted topics, and discards unused groups. It calls topics under
-// mu, so that the result includes the topic of every offset committed so far. If topics returns nil, the offsets and
-// the catalog are left alone.
+// cleanUpGroups deletes expired offsets and the offsets of deleted topics, and discards unused groups. It calls the
+// function topics while holding mu, so that the result includes the topic of every offset committed so far. If topics
+// returns nil, the offsets and the catalog are left alone.
 func (t *term) sweep(topics func() topicIndex) {
 	if t.restoreGroups() != 0 {
 		return

@@ -41,7 +41,7 @@ func (s topicSource) Find(name string) (reconcile.Topic, bool) {
 	return reconcile.Topic{ID: api.TopicID(s.clusterID, t), Partitions: api.Partitions(t)}, true
 }
 
-// consumerPartition converts p to a reconcile.Partition. The topic of p must be in the registry.
+// toReconcilePartition converts p to a reconcile.Partition. The topic of p must be in the registry.
 func (s topicSource) consumerPartition(p partition) reconcile.Partition {
 	return reconcile.Partition{Topic: api.TopicID(s.clusterID, p.findTopic(s.registry)), Index: int32(p.index)}
 }
@@ -57,7 +57,7 @@ func (s topicSource) byID(names []string) map[[16]byte]*coord.Topic {
 	return topics
 }
 
-// byTopic groups a sorted list of partitions by topic.
+// groupByTopic groups a sorted list of partitions by topic.
 func byTopic(partitions []reconcile.Partition) (topics []kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic) {
 	for i, p := range partitions {
 		if i == 0 || p.Topic != partitions[i-1].Topic {
@@ -78,7 +78,7 @@ type patternCache struct {
 	bytes    int
 }
 
-// match returns the sorted topics whose whole name matches. The caller only reads them.
+// match returns the sorted topics whose whole name matches. The caller must not modify the list.
 func (pc *patternCache) match(registry *coord.Registry, pattern string) ([]string, error) {
 	pc.mu.Lock()
 	names, cached := pc.matches[pattern]

@@ -14,14 +14,14 @@ import (
 )
 
 // A transaction stages rows of the offsets table with the transaction coordinator, which writes them together with the
-// decision to commit. Staging, committing and the check for staged offsets all happen under the term's lock. So once a
+// decision to commit. Staging, committing and the check for staged offsets all happen under leaderTerm.mu. So once a
 // member's generation has been accepted, the partition's next owner either gets UNSTABLE_OFFSET_COMMIT or sees the
 // transaction's outcome.
 
 const codeUnstableOffsetCommit int16 = 88
 
-// abortableCommitSince is the first version of TxnOffsetCommit that defines TRANSACTION_ABORTABLE. implicitBeginSince
-// is the first version that needs no AddOffsetsToTxn before it.
+// firstAbortableCommit is the first version of TxnOffsetCommit that defines TRANSACTION_ABORTABLE.
+// firstCommitBeginningTxn is the first version that needs no AddOffsetsToTxn before it.
 const (
 	abortableCommitSince = 4
 	implicitBeginSince   = 5
@@ -92,7 +92,7 @@ func stageOffsets(
 	})
 }
 
-// admitOffsets returns 0 if the group accepts a transaction's offsets. The caller holds t.mu.
+// admitTxnOffsets returns 0 if the group accepts a transaction's offsets. The caller holds t.mu.
 func admitOffsets(
 	c *api.Call, t *term, o *offsetStore, req *kmsg.TxnOffsetCommitRequest, commits map[partition]committedOffset,
 ) int16 {
@@ -111,8 +111,9 @@ func admitOffsets(
 	return 0
 }
 
-// admitTransactional is Group.Commit with Kafka's two exceptions for transactions: a producer need not name a member,
-// and a member may commit before it has its new assignment.
+// checkTxnCommitter checks that a classic group accepts a transaction's offsets. It differs from membership.Group's
+// check of an ordinary commit in two ways, as in Kafka: a producer need not name a member, and a member may commit
+// before it has its new assignment.
 func admitTransactional(
 	g *membership.Group, now time.Duration, id membership.Identity, generation int32,
 ) membership.Code {
@@ -143,8 +144,9 @@ func (o *offsetStore) addedBytes(group string, p partition, next committedOffset
 	return rowSize(group, next.metadata)
 }
 
-// EndTransaction calls end, which must commit or abort the transaction with the given transactional id. It passes end a
-// callback that applies the transaction's committed offsets to the groups. It returns Kafka's error code.
+// EndTransaction ends the transaction with the given transactional id, and returns Kafka's error code. The function end
+// must commit or abort the transaction. It gets a callback that applies the transaction's committed offsets to the
+// groups.
 func (co *Coordinator) EndTransaction(
 	c *api.Call, id string, end func(m *kafkatxn.Machine, to kafkatxn.OffsetWriteHook, done func(kafkatxn.Code)),
 ) int16 {
@@ -161,7 +163,7 @@ func (co *Coordinator) EndTransaction(
 }
 
 // applyTransactionRows applies, in memory, offset rows that the transaction coordinator is about to write. The
-// coordinator calls stored with the result.
+// coordinator calls the returned function with the write's result.
 func (o *offsetStore) applyTransactionRows(rows []kafkatxn.Row) (stored func(error)) {
 	for _, row := range rows {
 		d, err := decodeRow(coord.Row(row))
@@ -178,8 +180,8 @@ func (o *offsetStore) applyTransactionRows(rows []kafkatxn.Row) (stored func(err
 	return stored
 }
 
-// unstableKeys returns the keys of a group's offsets that undecided transactions have staged. The caller holds the
-// term's lock.
+// stagedOffsetKeys returns the keys of a group's offsets that undecided transactions have staged. The caller holds the
+// lock leaderTerm.mu.
 func unstableKeys(c *api.Call, group string) (keys map[string]bool, code int16) {
 	if c.TransactionsEnabled() != nil {
 		return nil, 0

@@ -45,7 +45,7 @@ func (t *term) subscribedTopics(group string) (topics []string) {
 	return topics
 }
 
-// prepareClassic clears the type of an empty group when a new classic member joins. It refuses a share group.
+// prepareClassicJoin clears the type of an empty group when a new classic member joins. It refuses a share group.
 func (t *term) prepareClassic(group string, j *membership.Join) int16 {
 	if t.typeOf(group) == shareType {
 		return int16(membership.InconsistentProtocol)
@@ -56,28 +56,29 @@ func (t *term) prepareClassic(group string, j *membership.Join) int16 {
 	return 0
 }
 
-// classicMustWait reports whether a classic member cannot start the group yet. That is so while the catalog has another
-// type for the id, or might have one again if a pending write fails.
+// classicJoinMustWait reports whether a classic member cannot start the group yet. That is so while the catalog has
+// another type for the id, or might have one again if a pending write fails.
 func (t *term) classicMustWait(group string) bool {
 	k := t.catalog
 	return t.classicInUse(group) == nil &&
 		(!k.usable() || k.isCorrupt(group) || k.records[group].kind != classicType || !k.lastWrite[group].committed())
 }
 
-// committer is the sender of an offset commit.
+// committer identifies the client that sends an offset commit.
 type committer struct {
 	membership.Identity
 	// epoch is a generation or a member epoch. It is negative for a client that is not a member.
 	epoch         int32
 	transactional bool
-	// classicOnly is set if the request's version predates the consumer protocol.
+	// predatesConsumerProtocol is set if the request's version predates the consumer protocol.
 	classicOnly bool
 	topics      topicSource
 	// fromImporter is set if the sender is an importer, which replaces only its own offsets.
 	fromImporter bool
 }
 
-// admitCommit returns 0 if a group accepts offsets from a sender, and the protocol type to store with them.
+// admitCommit checks whether a group accepts offsets from the given client. If so, code is 0 and protocolType is the
+// protocol type to store with the offsets.
 func (t *term) admitCommit(
 	o *offsetStore, group string, from committer, commits map[partition]committedOffset,
 ) (protocolType string, code int16) {

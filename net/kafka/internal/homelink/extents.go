@@ -21,7 +21,7 @@ const measureInterval = 5 * time.Second
 // Extent has a partition's first and last sequence.
 type Extent [2]uint64
 
-// Measure returns the extents of the local partitions of all spread topics, by route id.
+// MeasureExtents returns the extents of the local partitions of all spread topics, by route id.
 func Measure(ctx context.Context, e *engine.Engine) (map[uint64][]Extent, error) {
 	registry := e.View().Registry
 	spread := &coord.Filter{Keep: func(topic, _ string) bool { return registry.Spread(topic) }}
@@ -83,7 +83,7 @@ func (t *extentTable) reset() {
 	t.byCluster = nil
 }
 
-// Extent returns the first and last sequence that a secondary last reported for a partition of the route r. The
+// ReportedExtent returns the first and last sequence that a secondary last reported for a partition of the route r. The
 // partition is numbered across the whole route. known is false if there is no such report. outdated is true if the
 // secondary has stopped reporting since.
 func (l *Link) Extent(r *protocol.TopicRoute, partition int) (extent coord.PartitionStats, known, outdated bool) {

@@ -11,7 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxForwards bounds the forwarded requests that a node has in progress at each other member. Each takes a connection.
+// maxForwardsPerMember bounds the requests that a node forwards to one other replica group at the same time. Each needs
+// its own connection.
 const maxForwards = 16
 
 // ErrHomeSilent means that the home cannot be reached, and that the request has had no effect there.
@@ -25,8 +26,8 @@ func (l *Link) Forward(
 	return l.pool.call(ctx, to, protocol.KafkaLink{Kind: kind, Body: request})
 }
 
-// ForwardToHome is Forward from a secondary's leader to the home. It gives up once the home has not responded to
-// reports for silenceTimeout, even if the request's own connection still seems to be open.
+// ForwardToHome is like Forward, for a request from a secondary's leader to the home. It gives up once the home has not
+// responded to reports for silenceTimeout, even if the request's own connection still seems to be open.
 func (l *Link) ForwardToHome(
 	ctx context.Context, home kafkahome.Member, kind protocol.KafkaLinkKind, request []byte,
 ) ([]byte, error) {
@@ -49,7 +50,8 @@ func (l *Link) ForwardToHome(
 	return response, err
 }
 
-// connPool holds connections to other members. Each serves one request at a time. It is safe for concurrent use.
+// connPool holds connections to the other replica groups. Each serves one request at a time. It is safe for concurrent
+// use.
 type connPool struct {
 	dial func(context.Context, kafkahome.Member) (kafkahome.Conn, error)
 
@@ -58,7 +60,7 @@ type connPool struct {
 	byName map[string]*memberConns
 }
 
-// memberConns are the connections to one member at one set of addresses.
+// memberConns are the connections to one replica group at one set of addresses.
 type memberConns struct {
 	member kafkahome.Member
 	// slots has a token for each request in progress.

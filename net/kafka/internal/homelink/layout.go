@@ -17,7 +17,7 @@ type Layout struct {
 
 	// homeName is the name of the home replica group.
 	homeName string
-	// partitionByGroup has, by replica group name, the leader and replicas that all partitions of that group share.
+	// partitionTemplates has, by replica group name, the leader and replicas that all partitions of that group share.
 	partitionByGroup map[string]kmsg.MetadataResponseTopicPartition
 }
 
@@ -55,8 +55,8 @@ func (l *Layout) addGroup(m *kafkahome.Member, g *Group, external bool) {
 		if online && n.ID == g.Leader {
 			p.ErrorCode, p.Leader, p.LeaderEpoch = 0, id, int32(g.Epoch)
 		}
-		// The brokers of a silent home stay in the list. This replica group may be the one that is cut off, and its
-		// clients may still be able to reach the home.
+		// List the home's brokers even if the home has stopped reporting. This replica group may be the one that is cut
+		// off, and its clients may still be able to reach the home.
 		if online || (isHome && g.Silent() && addr.Host != "") {
 			broker := kmsg.MetadataResponseBroker{NodeID: id, Host: addr.Host, Port: addr.Port}
 			if n.Rack != "" {
@@ -68,7 +68,8 @@ func (l *Layout) addGroup(m *kafkahome.Member, g *Group, external bool) {
 	l.partitionByGroup[g.Name] = p
 }
 
-// Controller returns the home's leader, or -1.
+// HomeLeaderID returns the broker id of the home's leader, which Kafka clients see as the controller. It is -1 if that
+// leader is unknown.
 func (l *Layout) Controller() int32 {
 	if p, known := l.partitionByGroup[l.homeName]; known {
 		return p.Leader

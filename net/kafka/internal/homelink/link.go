@@ -23,8 +23,8 @@ import (
 
 const (
 	reportInterval = 250 * time.Millisecond
-	// silenceTimeout is how long without a report makes a replica group silent, so that it counts as having no leader.
-	// It is longer than a failover.
+	// silenceTimeout is how long a replica group may go without reporting. After that it is called silent, and counts
+	// as having no leader. The timeout is longer than a failover.
 	silenceTimeout = 3 * time.Second
 	// firstReportWait is how long a new leader waits for reports from the other replica groups. After that it serves
 	// clients without them.
@@ -39,21 +39,23 @@ type Options struct {
 	// Nodes describes the nodes of this replica group. It is called on the group's leader. own is the replica group's
 	// entry in the list of members.
 	Nodes func(v *engine.View, own *kafkahome.Member) []Node
-	// Dial connects to another member with the link's token. If it is nil, no other member can be reached.
+	// Dial connects to another replica group, and logs in with the token that the replica groups use among themselves.
+	// If it is nil, no other replica group can be reached.
 	Dial func(context.Context, kafkahome.Member) (kafkahome.Conn, error)
 	Log  *slog.Logger
 }
 
-// Link is one node's end of the link. Its methods are safe for concurrent use.
+// Link exchanges reports and forwarded requests with the other replica groups of the Kafka cluster. Its methods are
+// safe for concurrent use.
 type Link struct {
 	opts       Options
 	groupTable groupTable
 	extents    extentTable
 	directory  directoryCache
 	pool       *connPool
-	// lastNotLeading is when Run last found that this node was not the leader of a member replica group.
+	// lastNotLeadingAt is when Run last found that this node was not the leader of a member replica group.
 	lastNotLeading atomic.Pointer[time.Time]
-	// lastHomeResponse is when the home last responded to a report, or nil.
+	// lastHomeResponseAt is when the home last responded to a report, or nil.
 	lastHomeResponse atomic.Pointer[time.Time]
 	// lastReportErr is why the last report to the home failed, or nil.
 	lastReportErr atomic.Pointer[error]
@@ -71,7 +73,8 @@ func New(o Options) *Link {
 	return l
 }
 
-// term identifies a period in which this node leads a member replica group and the list of members does not change.
+// leadershipPeriod identifies a period in which this node leads a member replica group and the list of members does not
+// change.
 type term struct {
 	engine         *engine.Engine
 	epoch          uint32
@@ -113,8 +116,8 @@ func (l *Link) Run(ctx context.Context) {
 	stop()
 }
 
-// startReports starts a reporter for each other member if s belongs to a secondary. s may be nil. The returned function
-// stops the reporters and waits for them to exit.
+// startReports starts a reporter for each other replica group if this one is a secondary. s is this replica group's
+// membership, or nil. The returned function stops the reporters and waits for them to exit.
 func (l *Link) startReports(ctx context.Context, s *kafkahome.State) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -136,7 +139,8 @@ func (l *Link) startReports(ctx context.Context, s *kafkahome.State) (stop func(
 	}
 }
 
-// logSilenceChanges logs the replica groups that are in only one of the two lists, and returns silent.
+// logSilenceChanges logs the replica groups that have stopped or resumed reporting. The parameters are the previous and
+// the current list of silent replica groups. It returns the current list.
 func (l *Link) logSilenceChanges(was, silent []string) []string {
 	for _, name := range silent {
 		if slices.Contains(was, name) {
@@ -157,8 +161,8 @@ func (l *Link) logSilenceChanges(was, silent []string) []string {
 	return silent
 }
 
-// Silent returns the names of the other members without a recent report. It returns nil unless this node has been the
-// leader of a member for longer than silenceTimeout.
+// SilentMembers returns the names of the other members without a recent report. It returns nil unless this node has
+// been the leader of a member for longer than silenceTimeout.
 func (l *Link) Silent(v *engine.View) []string {
 	if s := membershipIfLeader(v); s != nil && time.Since(*l.lastNotLeading.Load()) > silenceTimeout {
 		return l.Unheard(v)
@@ -166,7 +170,8 @@ func (l *Link) Silent(v *engine.View) []string {
 	return nil
 }
 
-// Unheard names the other members without a recent report. Unlike Silent, it gives a new leader no grace period.
+// MembersWithoutReport names the other replica groups without a recent report. Unlike SilentMembers, it does so even if
+// this node has only just begun to lead.
 func (l *Link) Unheard(v *engine.View) (names []string) {
 	s := api.Membership(v)
 	if s == nil {

@@ -23,21 +23,22 @@ const (
 	// reportTimeout bounds one report. It is long enough for the connection to give up on a hung leader and find the
 	// new one.
 	reportTimeout = 5 * time.Second
-	// peerReportDelay is how long the home may fail to respond before the secondaries report to each other. It is below
-	// silenceTimeout, so the direct reports arrive before the descriptions that the home relayed expire.
+	// directReportDelay is how long the home may fail to respond before the secondaries report to each other. It is
+	// below silenceTimeout, so the direct reports arrive before the descriptions that the home relayed expire.
 	peerReportDelay = time.Second
 )
 
 // Report is the body of protocol.KafkaLinkReport.
 type Report struct {
 	Group Group `json:"group"`
-	// Directory is the digest of the sender's copy of the home's topic directory.
+	// Directory is the digest of the sender's copy of the home's topic directory, which lists the ids and partition
+	// counts of the spread topics.
 	Directory kafkahome.ID `json:"directory"`
 	// Extents has the extents of the sender's partitions, by route id. It is included once per measureInterval.
 	Extents map[uint64][]Extent `json:"extents,omitempty"`
 }
 
-// Response is the result of a Report.
+// ReportResponse is the result of a Report.
 type Response struct {
 	Groups []Group `json:"groups"`
 	// Directory is the home's topic directory. It is set only if the sender's copy differs.
@@ -47,7 +48,7 @@ type Response struct {
 // ErrNotLeading is the error of a request that only the leader of a member serves.
 var ErrNotLeading = errors.New("this node does not lead")
 
-// Receive stores another member's report, and responds with the descriptions of all replica groups that this node
+// ReceiveReport stores another member's report, and responds with the descriptions of all replica groups that this node
 // knows.
 func (l *Link) Receive(r Report) (Response, error) {
 	v := l.opts.View()

@@ -28,11 +28,11 @@ type Node struct {
 	Lagging bool `json:"lagging,omitempty"`
 }
 
-// Group is the description of a replica group that its leader reports.
+// GroupDescription is the description of a replica group that its leader reports.
 type Group struct {
 	Name      string       `json:"name"`
 	ClusterID kafkahome.ID `json:"cluster_id"`
-	// Epoch includes the member's EpochBase.
+	// Epoch is the leader epoch as Kafka clients see it, which includes the replica group's kafkahome.Member.EpochBase.
 	Epoch  uint32 `json:"epoch"`
 	Leader int32  `json:"leader"`
 	Nodes  []Node `json:"nodes"`
@@ -41,7 +41,8 @@ type Group struct {
 	Age time.Duration `json:"age_ns,omitempty"`
 }
 
-// Silent reports whether the description is older than silenceTimeout, so that its leader can no longer be trusted.
+// IsStale reports whether the description is older than silenceTimeout, so that the leader that it names may no longer
+// lead.
 func (g *Group) Silent() bool { return g.Age > silenceTimeout }
 
 // check returns an error unless g is a valid description of a member of c.

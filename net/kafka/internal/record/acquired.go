@@ -11,15 +11,15 @@ import (
 // its message was stored.
 const unknownEpoch wal.Epoch = math.MaxUint32
 
-// MaxAcquiredLen returns the most bytes that an AcquiredEncoder needs for m.
+// MaxShareFetchLen returns the most bytes that an ShareFetchEncoder needs for m.
 func MaxAcquiredLen(m *batch.Stored) int {
 	return headerLen + batch.MaxMessageOverhead + len(m.Key) + len(m.Value) + len(m.Headers)
 }
 
-// AcquiredEncoder turns the messages that a share consumer has acquired into Kafka batches. The zero value is ready to
-// use.
+// ShareFetchEncoder turns the messages that a share consumer has acquired into Kafka batches. The zero value is ready
+// to use.
 type AcquiredEncoder struct {
-	// AppendTime is set if the topic's message.timestamp.type is currently LogAppendTime.
+	// TopicUsesAppendTime is set if the topic's message.timestamp.type is currently LogAppendTime.
 	AppendTime bool
 	// Codec is the compression for each batch. A batch that would not get smaller is left uncompressed.
 	Codec batch.Codec
@@ -32,7 +32,7 @@ type AcquiredEncoder struct {
 }
 
 // Add adds a message to the current batch and returns dst. If the message cannot be part of that batch, Add first
-// appends the batch to dst and starts a new one. The caller must call Flush after a partition's last message.
+// appends the batch to dst and starts a new one. The caller must call FinishBatch after a partition's last message.
 func (e *AcquiredEncoder) Add(dst []byte, s *batch.Stored) []byte {
 	m, from := s.Message, batchOrigin{epoch: unknownEpoch}
 	switch {
@@ -54,7 +54,7 @@ func (e *AcquiredEncoder) Add(dst []byte, s *batch.Stored) []byte {
 	return dst
 }
 
-// Flush appends the current batch to dst.
+// FinishBatch appends the current batch to dst, and empties the encoder.
 func (e *AcquiredEncoder) Flush(dst []byte) []byte {
 	h, body := e.builder.Body()
 	if h.Count == 0 {

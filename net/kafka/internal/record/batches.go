@@ -5,27 +5,27 @@ import "iter"
 // HeaderLen is the length in bytes of a Kafka batch without its body.
 const HeaderLen = headerLen
 
-// MinBorrowed is the size in bytes of the smallest batch body that Encoder refers to in place. Copying a smaller body
-// is cheaper.
+// MinBorrowedBodyLen is the size in bytes of the smallest batch body that Encoder refers to in place. Copying a smaller
+// body is cheaper.
 const MinBorrowed = 4 << 10
 
 // Batches is the encoded Kafka batches of one partition. The zero value is empty.
 type Batches struct {
-	// Own holds the batches' headers, and the bodies that were copied.
+	// OwnedBytes holds the batches' headers, and the bodies that were copied.
 	Own []byte
 	// Borrowed lists, in order, the bodies that were not copied and remain in the engine's memory or in a file.
 	Borrowed      []Body
 	borrowedBytes int
 }
 
-// Body is a batch body that was not copied. In the response it is inserted before Batches.Own[insertAt].
+// BorrowedBody is a batch body that was not copied. In the response it is inserted before Batches.OwnedBytes[insertAt].
 type Body struct {
 	Piece
 	insertAt int
 }
 
-// Piece is a contiguous part of a response. Its bytes are either in memory, in Data, or they are the InFile bytes at
-// Offset in the file FD.
+// Piece is a contiguous part of a response. Its bytes are either in memory or in a file. Data holds those in memory.
+// For a file, FD is its descriptor, and Offset and FileLen are the position and length of the bytes.
 type Piece struct {
 	Data []byte
 

@@ -2,7 +2,7 @@ package record
 
 import "github.com/mortarmq/mortarmq/internal/batch"
 
-// minCompressedLen is the shortest body that is worth compressing.
+// minLenToCompress is the shortest body that is worth compressing.
 const minCompressedLen = 512
 
 // compressor compresses the bodies of Kafka batches. The zero value is ready to use.

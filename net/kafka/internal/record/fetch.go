@@ -12,7 +12,8 @@ import (
 // Encoder turns stored records into Kafka batches. The zero value is ready to use.
 type Encoder struct {
 	decoder
-	// Borrow lets Append refer to large bodies instead of copying them. The records must then outlive the Batches.
+	// BorrowBodies lets Append refer to large bodies instead of copying them. The records must then outlive the
+	// Batches.
 	Borrow bool
 	// EpochBase is added to the leader epoch of each record.
 	EpochBase uint32
@@ -23,9 +24,9 @@ type Encoder struct {
 	headerScratch []byte
 }
 
-// Append converts the stored records from sequence from on and appends them to out, for as long as out stays within
-// limit bytes. With force, the first record is appended whatever its size. A stored batch is appended whole even if it
-// begins before from.
+// Append converts stored records to Kafka batches and appends them to out. It starts at the sequence from, and stops
+// before out would exceed limit bytes. If force is set, the first record is appended whatever its size. A stored batch
+// is appended whole even if it begins before from.
 //
 // Append returns the sequence after the last message that it appended. After an error, out is unchanged.
 func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, force bool) (next uint64, err error) {
@@ -64,7 +65,7 @@ func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, f
 	return next, nil
 }
 
-// Copies estimates how many bytes Append would copy into Batches.Own for these records.
+// EstimateCopiedBytes estimates how many bytes Append would copy into Batches.OwnedBytes for these records.
 func (e *Encoder) Copies(records []byte) int {
 	n := len(records)
 	for rec := (wal.Record{}); e.Borrow && len(records) > 0; {
@@ -77,8 +78,8 @@ func (e *Encoder) Copies(records []byte) int {
 	return n
 }
 
-// appendStored appends a batch with the body of rec. Its checksum is derived from the stored one, so that the consumer
-// detects a body that has changed since its producer sent it.
+// appendVerbatim appends a Kafka batch that reuses the stored body of rec. Its checksum is derived from the stored one,
+// so that the consumer detects a body that has changed since its producer sent it.
 func (e *Encoder) appendStored(b *Batches, rec *wal.Record, from batchOrigin, h *batch.Header) {
 	head, body := rec.Value[:batch.HeaderLen+h.TagsLen], rec.Value[batch.HeaderLen+h.TagsLen:]
 	b.Own = appendHeader(b.Own, rec.Sequence, from, h, len(body))
@@ -106,12 +107,13 @@ func canSendVerbatim(rec *wal.Record, h *batch.Header) bool {
 	return h.Codec != batch.LZ4 || batch.CheckLZ4(rec.Value[batch.HeaderLen+h.TagsLen:]) == nil
 }
 
-// isPlainBatch reports whether a record is a batch with neither excess headers nor a delay.
+// isBatchNeedingNoRewrite reports whether a record is a batch that needs no headers added for Kafka consumers. A batch
+// needs them if it has a delay, or if it stores more headers than native clients accept.
 func isPlainBatch(rec *wal.Record) bool {
 	return rec.Flags&(wal.FlagBatch|wal.FlagExcessHeaders) == wal.FlagBatch && rec.DelayMs == 0
 }
 
-// batchOrigin is the leader epoch and the append time, which all messages of one Kafka batch must share.
+// epochAndAppendTime is the leader epoch and the append time, which all messages of one Kafka batch must share.
 type batchOrigin struct {
 	epoch wal.Epoch
 	// appendedMs is the batch's LogAppendTime in Unix milliseconds, or 0 if the batch has another timestamp type.
@@ -144,9 +146,9 @@ func (e *Encoder) pendingBytes() int {
 	return 0
 }
 
-// reencode adds the messages of rec to the builder, and appends each batch that it completes to dst. It drops a batch
-// that ends before position, the next sequence that the consumer wants. The sarama client would skip one message for
-// each such batch.
+// reencode adds the messages of rec to the builder, and appends each batch that it completes to dst. The parameter
+// position is the next sequence that the consumer wants. A batch that ends before it is dropped, because the sarama
+// client would skip one message for each such batch.
 func (e *Encoder) reencode(dst []byte, rec *wal.Record, h *batch.Header, position wal.Sequence) ([]byte, error) {
 	var digits [20]byte
 	var due []byte
@@ -176,7 +178,7 @@ func (e *Encoder) reencode(dst []byte, rec *wal.Record, h *batch.Header, positio
 	return dst, err
 }
 
-// flush appends the builder's messages to dst as one batch, and empties the builder.
+// finishBatch appends the builder's messages to dst as one batch, and empties the builder.
 func (e *Encoder) flush(dst []byte) []byte {
 	if h, body := e.builder.Body(); h.Count > 0 {
 		dst = appendBatch(dst, e.firstSequence, e.origin, &h, body)

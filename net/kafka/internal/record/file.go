@@ -5,8 +5,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// AppendFile is like Append, but for records of which only the heads have been read. Their bodies stay in the file fd.
-// If any record cannot be converted without reading its body, AppendFile appends nothing and ok is false.
+// AppendFile is like Append, but for records of which only the first bytes, with the headers, have been read. Their
+// bodies stay in the file fd. If any record cannot be converted without reading its body, AppendFile appends nothing
+// and ok is false.
 func (e *Encoder) AppendFile(out *Batches, fd int, heads []wal.RecordHead, from uint64, limit int, force bool) (
 	next uint64, ok bool,
 ) {
@@ -37,9 +38,9 @@ func (e *Encoder) AppendFile(out *Batches, fd int, heads []wal.RecordHead, from 
 	return next, true
 }
 
-// canSendFromFile reports, from a record's head alone, whether its body can be sent as it is stored. A batch with tags
-// cannot, because the tags are needed to derive the checksum. An LZ4 batch can only if its record has a timestamp flag,
-// which shows that the Kafka listener checked the LZ4 frame before storing it.
+// canSendFromFile reports, from a record's headers alone, whether its body can be sent as it is stored. A batch with
+// tags cannot, because the tags are needed to derive the checksum. An LZ4 batch can only if its record has a timestamp
+// flag, which shows that the Kafka listener checked the LZ4 frame before storing it.
 func canSendFromFile(rec *wal.Record, h *batch.Header) bool {
 	checked := rec.Flags&(wal.FlagCreateTime|wal.FlagAppendTime) != 0
 	return isPlainBatch(rec) && h.TagsLen == 0 && (h.Codec != batch.LZ4 || checked)

@@ -14,7 +14,7 @@ const (
 	attributesOffset = crcEnd
 )
 
-// AppendMarker appends an ABORT control batch at a sequence that holds no visible message. Consumers move their
+// AppendAbortMarker appends an ABORT control batch at a sequence that holds no visible message. Consumers move their
 // position past it and return nothing to the application.
 func AppendMarker(dst []byte, sequence uint64, epoch uint32, timeMs int64) []byte {
 	var b batch.Builder

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// The layout of a Kafka batch's header. lengthEnd and crcEnd are the offsets just after those two fields.
+	// The layout of a Kafka batch's header. lengthFieldEnd and crcEnd are the offsets just after those two fields.
 	headerLen   = 61
 	lengthEnd   = 12
 	magicOffset = 16
@@ -50,38 +50,39 @@ type Producer struct {
 	Sequence int32
 }
 
-// Produced is a batch from a Produce request.
+// ProducedBatch is a batch from a Produce request.
 type Produced struct {
 	// Batch is in the stored format.
 	Batch []byte
 	batch.Header
 	Producer      Producer
 	Transactional bool
-	// AppendTime is set if the batch says that it has LogAppendTime.
+	// HasAppendTime is set if the batch's header has the timestamp type LogAppendTime.
 	AppendTime bool
 	// HasExcessHeaders is set if some message has more headers than native clients accept. The excess is then stored
 	// where only Kafka consumers get it; see package batch.
 	HasExcessHeaders bool
 }
 
-// Compressed reports whether Adopt may have to decompress records.
+// IsCompressed reports whether the Kafka batch in records is compressed.
 func Compressed(records []byte) bool {
 	return len(records) >= headerLen && be.Uint16(records[crcEnd:])&codecMask != 0
 }
 
-// OneBatch reports whether records holds exactly one batch, according to that batch's length field. Adopt refuses
-// anything else.
+// IsSingleBatch reports whether records holds exactly one batch, according to that batch's length field.
+// VerifyAndConvert refuses anything else.
 func OneBatch(records []byte) bool {
 	return len(records) >= lengthEnd && int64(be.Uint32(records[8:])) == int64(len(records)-lengthEnd)
 }
 
-// Adopt verifies the Kafka batch that a producer sent for one partition, and converts it to the stored format. It
-// overwrites the header in records. See batch.Adopt for limits and scratch.
+// VerifyAndConvert verifies the Kafka batch that a producer sent for one partition, and converts it to the stored
+// format. It overwrites the header in records. See batch.Adopt for limits and scratch.
 func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) error {
 	return p.adopt(records, false, limits, scratch)
 }
 
-// AdoptSparse is Adopt for an imported batch, whose offsets may have holes.
+// VerifyAndConvertSparse is like VerifyAndConvert, but for an imported batch, in which some offsets may have no
+// message.
 func (p *Produced) AdoptSparse(records []byte, limits batch.Limits, scratch *[]byte) error {
 	return p.adopt(records, true, limits, scratch)
 }

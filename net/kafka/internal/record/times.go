@@ -53,8 +53,8 @@ func (s timeSource) setTimes(h *batch.Header, latest int64) {
 
 // decoder reads the messages of stored records and determines their Kafka timestamps.
 type decoder struct {
-	// AppendTime is set if the topic's message.timestamp.type is currently LogAppendTime. It applies only to records
-	// without a timestamp flag: native records, and those stored below feature level 3.
+	// TopicUsesAppendTime is set if the topic's message.timestamp.type is currently LogAppendTime. It applies only to
+	// records without a timestamp flag: native records, and those stored below feature level 3.
 	AppendTime     bool
 	inflateScratch []byte
 }
@@ -102,15 +102,16 @@ func (d *decoder) eachMessage(rec *wal.Record, h *batch.Header, visit func(wal.S
 	return err
 }
 
-// Match is a message that was found by its timestamp. Sequence is 0 if there was none.
+// TimeMatch is a message that was found by its timestamp. Sequence is 0 if there was none.
 type Match struct {
 	Sequence uint64
 	TimeMs   int64
 	Epoch    uint32
 }
 
-// Search looks at the messages from sequence from on. It returns the first one whose timestamp is at least timeMs, and
-// the latest timestamp among all of them. It decompresses a batch only if the batch's header is not enough to tell.
+// SearchByTime examines the messages in records, starting at the sequence from. It returns the first one whose
+// timestamp is at least timeMs, and the latest timestamp among all of them. It decompresses a batch only if the batch's
+// header is not enough to tell.
 func (d *decoder) Search(records []byte, from uint64, timeMs int64) (found Match, latest int64, err error) {
 	var rec wal.Record
 	for latest = math.MinInt64; len(records) > 0; {
@@ -138,8 +139,8 @@ func (d *decoder) Search(records []byte, from uint64, timeMs int64) (found Match
 	return found, latest, nil
 }
 
-// Extent returns the first sequence, the last sequence and the broker's timestamp of the first stored record in
-// records.
+// FirstRecordBounds returns the first sequence, the last sequence and the broker's timestamp of the first stored record
+// in records.
 func Extent(records []byte) (first, last, timeMs uint64) {
 	var rec wal.Record
 	wal.PeekRecord(records, &rec)

@@ -16,8 +16,8 @@ import (
 // maxPatternBytes bounds the regular expression of ListTransactions, which is matched against every id.
 const maxPatternBytes = 1024
 
-// kafkaStates lists the transaction states that a ListTransactions filter may name. This broker never reports the last
-// two.
+// transactionStateNames lists the transaction states that a ListTransactions filter may name. This broker never reports
+// the last two.
 var kafkaStates = []string{
 	"Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead",
 }
@@ -92,7 +92,8 @@ func matchesFilter[T cmp.Ordered](filter []T, v T) bool {
 	return found || len(filter) == 0
 }
 
-// describeTransactions ignores repetitions of an id, so the open transactions bound the size of the response.
+// describeTransactions serves DescribeTransactions. It describes a repeated id only once, so that a request cannot
+// inflate the response.
 func describeTransactions(c *api.Call, req *kmsg.DescribeTransactionsRequest) kmsg.Response {
 	resp, seen := kmsg.NewPtrDescribeTransactionsResponse(), map[string]bool{}
 	for _, id := range req.TransactionalIDs {
@@ -190,7 +191,7 @@ func describeProducers(c *api.Call, req *kmsg.DescribeProducersRequest) kmsg.Res
 	return resp
 }
 
-// writeMarkers serves WriteTxnMarkers, which the tool "kafka-transactions abort" sends. Kafka would abort the
+// writeTxnMarkers serves WriteTxnMarkers, which the tool "kafka-transactions abort" sends. Kafka would abort the
 // transaction only in the named partitions. This broker aborts the whole transaction, as if it had timed out.
 func writeMarkers(c *api.Call, req *kmsg.WriteTxnMarkersRequest) kmsg.Response {
 	var writers map[kafkatxn.Partition][]kafkatxn.Writer

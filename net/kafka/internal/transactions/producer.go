@@ -27,7 +27,7 @@ const (
 	codeInvalidRegexp         int16 = 128
 )
 
-// endTxnV2 is the first version of EndTxn that raises the epoch.
+// firstEndTxnRaisingEpoch is the first version of EndTxn that raises the producer's epoch.
 const endTxnV2 = 5
 
 // Routes returns the handlers of the transaction requests. The advertised versions do not depend on the feature level,
@@ -51,8 +51,8 @@ func runRequest(c *api.Call, id string, f func(m *kafkatxn.Machine, done func(ka
 	})
 }
 
-// codeForVersion returns code, except that it replaces PRODUCER_FENCED if version is below since. since is the first
-// version of the request that defines that code.
+// fencedCodeForVersion returns code, but replaces PRODUCER_FENCED if the request's version is too old to define it. The
+// parameter since is the first version that does.
 func codeForVersion(code, version, since int16) int16 {
 	if version < since {
 		return api.WithoutFenced(code)
@@ -90,8 +90,8 @@ func initProducerID(c *api.Call, req *kmsg.InitProducerIDRequest) kmsg.Response 
 	return resp
 }
 
-// locatePartition returns the partition of t with the given index, or an error code. code is the result of the topic's
-// lookup, and is returned unless it is 0.
+// locatePartition returns the partition of t with the given index, or an error code. The parameter code is the error
+// from looking up the topic. If it is not 0, locatePartition returns it.
 func locatePartition(t *coord.Topic, code int16, index int32) (kafkatxn.Partition, int16) {
 	switch {
 	case code != 0:
