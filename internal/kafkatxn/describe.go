@@ -15,7 +15,7 @@ type Description struct {
 	State     State
 	// StartedMs is when the transaction began if it is Ongoing, and otherwise 0.
 	StartedMs uint64
-	// Used is set once a transaction has begun under the id.
+	// HasBegunTxn is set once a transaction has begun under the id.
 	Used bool
 }
 
@@ -42,7 +42,8 @@ func (m *Machine) Describe(id string) (d Description, partitions []Partition, ok
 	return e.describe(), slices.SortedFunc(maps.Keys(e.rangeStarts), comparePartitions), true
 }
 
-// List describes the ids for which keep is true, or all if keep is nil, in no particular order.
+// List describes the transactional ids for which the function keep returns true, in no particular order. If keep is
+// nil, it describes all ids.
 func (m *Machine) List(keep func(Description) bool) (list []Description) {
 	for _, e := range m.entriesByID {
 		if d := e.describe(); e.producer != NoProducer && (keep == nil || keep(d)) {
@@ -52,7 +53,7 @@ func (m *Machine) List(keep func(Description) bool) (list []Description) {
 	return list
 }
 
-// IDsOf returns the sorted transactional ids whose current or previous producer id is in the set.
+// IDsOfProducers returns the sorted transactional ids whose current or previous producer id is in the set.
 func (m *Machine) IDsOf(producers map[int64]bool) (ids []string) {
 	for _, e := range m.entriesByID {
 		if producers[e.producer.ID] || producers[e.previousProducer.ID] {
@@ -63,14 +64,14 @@ func (m *Machine) IDsOf(producers map[int64]bool) (ids []string) {
 	return ids
 }
 
-// Writer describes an open transaction that has added a certain partition.
+// PartitionTxn describes an open transaction that has added a certain partition.
 type Writer struct {
 	Description
-	// First is the Range.First of the transaction in this partition.
+	// First is the lowest sequence that the transaction may have in this partition.
 	First uint64
 }
 
-// Writers returns the open transactions of every partition that has some, sorted by id.
+// OpenTxnsByPartition returns the open transactions of every partition that has some, sorted by id.
 func (m *Machine) Writers() map[Partition][]Writer {
 	writers := map[Partition][]Writer{}
 	ongoing := m.List(func(d Description) bool { return d.State == Ongoing })
@@ -89,5 +90,5 @@ type Totals struct{ Committed, Aborted, TimedOut uint64 }
 // Totals returns the counts so far.
 func (m *Machine) Totals() Totals { return m.totals }
 
-// IDs returns the number of transactional ids.
+// IDCount returns the number of transactional ids.
 func (m *Machine) IDs() int { return len(m.entriesByID) }

@@ -15,7 +15,7 @@ func outcomeOf(commit bool) State {
 
 // End commits or aborts the caller's transaction, and calls done once the transaction has ended in all its partitions.
 // The producer keeps its epoch. A request that repeats the last outcome succeeds, and so does aborting a transaction
-// that has timed out. moving, unless nil, is called just before the transaction's offsets are written.
+// that has timed out. beforeOffsetWrite, unless nil, is called just before the transaction's offsets are written.
 func (m *Machine) End(c Caller, commit bool, moving OffsetWriteHook, done func(Code)) {
 	outcome := outcomeOf(commit)
 	switch e, repeated, code := m.entryForEnd(c); {
@@ -38,8 +38,8 @@ func (m *Machine) End(c Caller, commit bool, moving OffsetWriteHook, done func(C
 
 // EndV2 is End for version 2 of Kafka's transaction protocol. The write that ends the transaction also raises the
 // producer's epoch, so that no delayed request of this transaction can affect the next. done receives the producer id
-// and epoch for the next transaction; freshID is as for Init. An abort succeeds without an open transaction, because
-// the producer may not know whether its first request has arrived.
+// and epoch for the next transaction. freshID is the producer id to use if the epochs are used up. An abort succeeds
+// without an open transaction, because the producer may not know whether its first request has arrived.
 //
 // If the Host does not allow version 2, EndV2 behaves like End. done then receives NoProducer, and the producer keeps
 // its epoch and sequences.
@@ -84,7 +84,7 @@ func (m *Machine) entryForEnd(c Caller) (e *idEntry, repeated bool, code Code) {
 	return e, true, OK
 }
 
-// storeDecision stores the record next, which ends the transaction of e. e must have no change in progress. For a
+// storeDecision stores `next`, the record that ends the transaction of e. e must have no change in progress. For a
 // commit, the same write copies the staged offsets to the table of Kafka groups' offsets.
 func (m *Machine) storeDecision(e *idEntry, c Caller, next idRecord, moving OffsetWriteHook, done func(Code)) {
 	var w Write

@@ -41,16 +41,16 @@ type Outcome struct {
 
 // Write is one atomic change in the first journal.
 type Write struct {
-	// Rows are changes to the table of transactional ids, and Offsets are changes to the table of Kafka groups'
+	// IDRows are changes to the table of transactional ids, and Offsets are changes to the table of Kafka groups'
 	// offsets.
 	Rows, Offsets []Row
-	// Ends is set if Rows record the end of a transaction. The Host then closes that transaction's ranges. Ranges in
-	// the first journal are closed by this write, and the others after it has committed.
+	// EndedTxn is set if IDRows record the end of a transaction. The Host then closes that transaction's ranges. Ranges
+	// in the first journal are closed by this write, and the others after it has committed.
 	Ends *Outcome
-	// Stored is called with nil when the write has committed, or with the reason why none of it was stored.
+	// OnStored is called with nil when the write has committed, or with the reason why none of it was stored.
 	Stored func(error)
-	// Closed is called after a successful Stored if Ends is set, when all its ranges are closed. Closing is retried
-	// until it succeeds.
+	// OnRangesClosed is called once all ranges of EndedTxn are closed. It is called only if EndedTxn is set and the
+	// write has committed. Closing is retried until it succeeds.
 	Closed func()
 }
 
@@ -62,19 +62,19 @@ type Host interface {
 	// Now is monotonic, and stands still while nothing can be committed.
 	Now() time.Duration
 	WallMs() uint64
-	// AgingMs returns the current time, in Unix milliseconds, for deciding whether data with the retention period kept
-	// has expired. It is WallMs minus the clock jumps that would expire such data early.
+	// AgingMs returns the current time, in Unix milliseconds, for deciding whether data has expired. The parameter kept
+	// is the data's retention period. The result is WallMs minus the clock jumps that would expire such data early.
 	AgingMs(kept time.Duration) uint64
 	// AllowsV2 reports whether the feature level allows version 2 of the transaction protocol and of the row format.
 	// Once true, it stays true.
 	AllowsV2() bool
 	// Write stores w after the writes of earlier calls.
 	Write(w Write)
-	// Open opens a range in each of the partitions, which lets the transaction append to them. A range that is already
-	// open is left unchanged. done receives the open ranges of the requested partitions, and an error if any could not
-	// be opened. Ending the transaction closes all its ranges.
+	// OpenRanges opens a range in each of the partitions, which lets the transaction append to them. A range that is
+	// already open is left unchanged. done receives the open ranges of the requested partitions, and an error if any
+	// could not be opened. Ending the transaction closes all its ranges.
 	Open(t Txn, startedMs uint64, partitions []Partition, done func(open []Range, err error))
-	// Close closes the ranges of a transaction whose outcome an earlier leader has stored. It is retried until it
+	// CloseRanges closes the ranges of a transaction whose outcome an earlier leader has stored. It is retried until it
 	// succeeds.
 	Close(o Outcome, done func())
 }

@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// failoverGrace is the least time that a new leader gives an open transaction, unless its timeout is shorter.
+	// failoverGrace is the minimum time that an open transaction has left when a new leader takes over. If the
+	// transaction's whole timeout is shorter, that is the minimum instead.
 	failoverGrace = 10 * time.Second
 	// idExpiryGrace is how long a new leader waits before it expires any id, so that producers can return after a long
 	// outage.
@@ -21,8 +22,8 @@ const (
 
 // Machine coordinates the transactions during one leader's term. Its owner serializes access.
 //
-// Each request calls its done function once, before it returns or from a callback of the Host. done must not call the
-// Machine.
+// Each request method calls its done function once: either before the method returns, or later from a callback of the
+// Host. done must not call the Machine.
 type Machine struct {
 	host        Host
 	entriesByID map[string]*idEntry
@@ -40,10 +41,11 @@ type Machine struct {
 // idEntry is the in-memory state of a transactional id.
 type idEntry struct {
 	id string
-	// idRecord is the committed record, except that txnOpen and lastActivityMs are also set when the transaction opens
-	// its first range, which does not write the record. Its producer is NoProducer until the first write is stored.
+	// idRecord is the committed record, with one exception. Adding a transaction's first partition sets txnOpen and
+	// lastActivityMs only in memory. The record's producer is NoProducer until the first write is stored.
 	idRecord
-	// rangeStarts holds Range.First for the partitions of the open transaction, until they are closed.
+	// rangeStarts maps each partition of the open transaction to the lowest sequence that the transaction may have
+	// there. It is kept until the transaction's ranges are closed.
 	rangeStarts map[Partition]uint64
 	// mayStageOffsets is set once the transaction may stage offsets. It is not stored, so a new leader sets it for
 	// every open transaction.
@@ -51,8 +53,8 @@ type idEntry struct {
 	// deadline is when the open transaction times out, or else when the id expires.
 	deadline time.Duration
 
-	// pendingChanges counts the changes in progress. It exceeds 1 only while a new leader loads the id and closes the
-	// ranges of its earlier transactions.
+	// pendingChangeCount counts the changes in progress. It exceeds 1 only while a new leader loads the id and closes
+	// the ranges of its earlier transactions.
 	pendingChanges int
 	// closingRanges is set from when a transaction's outcome is stored until its ranges are closed.
 	closingRanges bool
@@ -109,8 +111,8 @@ func New(h Host, rows []Row, open []Range) (*Machine, error) {
 	return m, nil
 }
 
-// finishClosing closes the ranges of a transaction whose outcome an earlier leader stored. e is nil if no entry has t's
-// producer id, which happens when the write that aborted t also changed the producer id.
+// closeLeftoverRanges closes the ranges of a transaction whose outcome an earlier leader stored. e is nil if no entry
+// has t's producer id, which happens when the write that aborted t also changed the producer id.
 func (m *Machine) finishClosing(e *idEntry, t Txn) {
 	if e == nil {
 		m.host.Close(Outcome{Txn: t}, func() {})
@@ -179,13 +181,14 @@ func (m *Machine) WhenIdle(id string, wake func()) {
 	}
 }
 
-// storeRecord writes next as the record of e, and then ends the change that the caller has begun on e. w may carry
-// other rows and a Stored function. If next ends the open transaction, done is called only after its ranges are closed.
+// storeRecord writes `next` as the record of e, and then ends the change that the caller has begun on e. w may carry
+// other rows and an OnStored function. If `next` ends the open transaction, done is called only after its ranges are
+// closed.
 func (m *Machine) storeRecord(e *idEntry, next idRecord, w Write, done func(Code)) {
 	m.host.Write(m.addRecordToWrite(w, e, next, done))
 }
 
-// addRecordToWrite returns w extended to store next as the record of e, on which the caller has begun a change. The
+// addRecordToWrite returns w extended to store `next` as the record of e, on which the caller has begun a change. The
 // write's callbacks apply the record, end the change and call done.
 func (m *Machine) addRecordToWrite(w Write, e *idEntry, next idRecord, done func(Code)) Write {
 	next.formatV2 = next.formatV2 || m.host.AllowsV2()
@@ -217,7 +220,7 @@ func (m *Machine) addRecordToWrite(w Write, e *idEntry, next idRecord, done func
 	return w
 }
 
-// applyRecord updates the entry, its deadline and the totals once next is stored.
+// applyRecord updates the entry, its deadline and the totals once the record `next` is stored.
 func (m *Machine) applyRecord(e *idEntry, next idRecord) {
 	m.stagedIndex.remove(e, e.stagedOffsets)
 	switch {
@@ -284,8 +287,8 @@ func (m *Machine) abortAndFence(e *idEntry, done func(Code)) {
 	m.storeRecord(e, next, Write{}, done)
 }
 
-// deletionWrite returns the write that deletes the entries' rows. The caller must have begun a change on each entry,
-// which the write's callback ends.
+// buildDeletionWrite returns the write that deletes the entries' rows. The caller must have begun a change on each
+// entry, which the write's callback ends.
 func (m *Machine) deletionWrite(entries ...*idEntry) (w Write) {
 	for _, e := range entries {
 		w.Rows = append(w.Rows, Row{Key: e.id})

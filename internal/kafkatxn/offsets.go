@@ -15,8 +15,8 @@ import (
 // stagedOffset is a row that is written to the table of the Kafka groups if its transaction commits.
 type stagedOffset struct {
 	Row
-	// stageOrder tells which of two offsets was staged later: it increases with every call of Stage. It is 0 if the
-	// offset was loaded from a record of version 1.
+	// stageOrder tells which of two offsets was staged later: it increases with every call of StageOffsets. It is 0 if
+	// the offset was loaded from a record of version 1.
 	stageOrder uint64
 }
 
@@ -66,9 +66,9 @@ func (m *Machine) AddOffsets(c Caller, done func(Code)) {
 	m.Stage(c, nil, done)
 }
 
-// MayStage returns OK if the caller may stage offsets, and otherwise the error code. The caller must have c.Begins set,
-// or have called AddOffsets in its open transaction. Without either, the request may be a delayed one from an earlier
-// transaction.
+// MayStage returns OK if the caller may stage offsets, and otherwise the error code. The caller must have c.MayBeginTxn
+// set, or have called AddOffsets in its open transaction. Without either, the request may be a delayed one from an
+// earlier transaction.
 func (m *Machine) MayStage(c Caller) Code {
 	e, code := m.callerEntry(c)
 	if code == OK && !e.mayStageOffsets && !c.Begins {
@@ -77,8 +77,9 @@ func (m *Machine) MayStage(c Caller) Code {
 	return code
 }
 
-// Stage adds offsets to the caller's transaction. They are written to the table of the Kafka groups if it commits. The
-// rows' values are retained, not copied. Unless Stage has failed, Unstable reports their keys as soon as it returns.
+// StageOffsets adds offsets to the caller's transaction. They are written to the table of the Kafka groups if it
+// commits. The rows' values are retained, not copied. Unless the call has failed, StagedOffsetKeys reports their keys
+// as soon as the call returns.
 func (m *Machine) Stage(c Caller, offsets []Row, done func(Code)) {
 	e, code := m.callerEntry(c)
 	if code == OK && !e.txnOpen && !c.Begins {
@@ -113,10 +114,10 @@ func (m *Machine) Stage(c Caller, offsets []Row, done func(Code)) {
 	m.storeRecord(e, next, Write{}, done)
 }
 
-// HasStaged reports whether any undecided transaction has staged an offset.
+// HasStagedOffsets reports whether any undecided transaction has staged an offset.
 func (m *Machine) HasStaged() bool { return len(m.stagedIndex.entriesByKey) > 0 }
 
-// Unstable returns the offset keys that begin with prefix and that undecided transactions have staged.
+// StagedOffsetKeys returns the offset keys that begin with prefix and that undecided transactions have staged.
 func (m *Machine) Unstable(prefix string) map[string]bool {
 	keys := map[string]bool{}
 	for key := range m.stagedIndex.entriesByKey {
@@ -127,11 +128,13 @@ func (m *Machine) Unstable(prefix string) map[string]bool {
 	return keys
 }
 
-// Supersede must be called before offsets are changed outside a transaction. An open transaction that has staged one of
-// the same keys would undo the change when it commits. If there is such a transaction, Supersede atomically writes the
-// affected rows and updates the transaction's staged copies. The rows' keys must be distinct, and moving may be nil.
+// SupersedeStagedOffsets must be called before offsets are changed outside a transaction. An open transaction that has
+// staged one of the same keys would undo the change when it commits. If there is such a transaction,
+// SupersedeStagedOffsets atomically writes the affected rows and updates the transaction's staged copies. The rows'
+// keys must be distinct, and beforeOffsetWrite may be nil.
 //
-// If one of those transactions has a change in progress, Supersede does nothing and returns its id, for WhenIdle.
+// If one of those transactions has a change in progress, SupersedeStagedOffsets does nothing and returns that
+// transactional id. The caller can wait for the id with WhenIdle.
 func (m *Machine) Supersede(rows []Row, moving OffsetWriteHook) (busyID string) {
 	var changes []stagedOffset
 	for _, row := range rows {
@@ -156,9 +159,9 @@ type offsetRevision struct {
 	totalBytes    int
 }
 
-// reviseStaged returns a revision for each transaction that staged one of the changed offsets earlier, with a different
-// value. by is the entry whose commit makes the changes, or nil. No entry that has staged one of the changed keys may
-// have a change in progress.
+// reviseStagedOffsets returns a revision for each transaction that staged one of the changed offsets earlier, with a
+// different value. committer is the entry whose commit makes the changes, or nil. No entry that has staged one of the
+// changed keys may have a change in progress.
 func (m *Machine) reviseStaged(changes []stagedOffset, by *idEntry) (revisions []*offsetRevision) {
 	byEntry, total := map[*idEntry]*offsetRevision{}, m.stagedIndex.totalBytes
 	for _, change := range changes {
@@ -170,7 +173,8 @@ func (m *Machine) reviseStaged(changes []stagedOffset, by *idEntry) (revisions [
 				return cmp.Compare(o.Key, key)
 			})
 			old := e.stagedOffsets[i]
-			// Where the order was not stored, the transaction that began first is taken to have staged first.
+			// A record of version 1 has no stageOrder. Of two such offsets, the one whose transaction began first
+			// counts as the earlier.
 			earlier := old.stageOrder < change.stageOrder ||
 				(old.stageOrder == change.stageOrder && e.lastActivityMs < by.lastActivityMs)
 			if !earlier || bytes.Equal(old.Value, change.Value) {
@@ -184,7 +188,7 @@ func (m *Machine) reviseStaged(changes []stagedOffset, by *idEntry) (revisions [
 			growth := len(change.Value) - len(old.Value)
 			if r.totalBytes+growth > MaxStagedBytes || total+growth > MaxTotalStagedBytes {
 				// The new value would exceed a size limit, so drop the staged copy. The commit then has the same
-				// result. The only difference is that Unstable stops reporting the key sooner.
+				// result. The only difference is that StagedOffsetKeys stops reporting the key sooner.
 				r.stagedOffsets[i].Value = nil
 				continue
 			}
@@ -194,7 +198,8 @@ func (m *Machine) reviseStaged(changes []stagedOffset, by *idEntry) (revisions [
 	return revisions
 }
 
-// offsetsWrite returns the write that stores offsets and revisions. The revised entries are busy until it has ended.
+// buildOffsetsWrite returns the write that stores offsets and revisions. The revised entries are busy until it has
+// ended.
 func (m *Machine) offsetsWrite(offsets []stagedOffset, revisions []*offsetRevision, moving OffsetWriteHook) Write {
 	w := Write{Offsets: make([]Row, len(offsets))}
 	for i, o := range offsets {

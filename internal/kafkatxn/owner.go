@@ -29,7 +29,7 @@ func (c *Caller) hasValidOwner(d Description) bool {
 	return c.Users.Granted(d.Owner, d.ID)
 }
 
-// nextOwner returns the owner to store for a request of a caller that MayUse the id.
+// nextOwner returns who owns the transactional id after the caller's request. MayUse must be true for the caller.
 func (c *Caller) nextOwner(d Description) string {
 	if c.Admin && (d.Used || c.hasValidOwner(d)) {
 		return d.Owner

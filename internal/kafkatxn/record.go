@@ -16,16 +16,16 @@ import (
 type idRecord struct {
 	formatV2 bool
 	producer Producer
-	// previousProducer is the producer id and epoch that the current ones replaced, if their holder may still ask for
-	// the current ones. That is so if it requested a new epoch itself, or if its epoch was raised when its transaction
-	// ended. Otherwise the field is NoProducer.
+	// previousProducer is the producer id and epoch that the client had before the current ones. It is kept so that a
+	// client that still uses it can be told the current ones. It is set if the client requested a new epoch itself, or
+	// if the epoch was raised when its transaction ended. Otherwise it is NoProducer.
 	previousProducer Producer
 	// epochRaisedByEnd is set if EndV2 replaced the producer. The last transaction then belongs to previousProducer.
 	epochRaisedByEnd bool
 	txnTimeout       time.Duration
 	// lastActivityMs is when the open transaction began, or else the time of the last change.
 	lastActivityMs uint64
-	// lastEndedTxn is the number of the last transaction that has ended, and lastOutcome is its result. For a new
+	// lastEndedTxnNumber is the number of the last transaction that has ended, and lastOutcome is its result. For a new
 	// producer lastOutcome is Empty, which counts as aborted.
 	lastEndedTxn uint64
 	lastOutcome  State
@@ -52,8 +52,8 @@ var bigEndian = binary.BigEndian
 // currentTxn returns the open transaction, or the next one if none is open.
 func (r *idRecord) currentTxn() Txn { return Txn{r.producer.ID, r.producer.Epoch, r.lastEndedTxn + 1} }
 
-// lastCommitted returns the last transaction that has ended, and whether it committed. The result is valid for as long
-// as that transaction has open ranges, because the record does not change until they are closed.
+// lastTxnAndOutcome returns the last transaction that has ended, and whether it committed. The result is valid for as
+// long as that transaction has open ranges, because the record does not change until they are closed.
 func (r *idRecord) lastCommitted() (Txn, bool) {
 	p := r.producer
 	if r.epochRaisedByEnd {
@@ -163,10 +163,10 @@ func decodeRecord(value []byte) (idRecord, error) {
 	return r, nil
 }
 
-// Restored converts the stored value of a transactional id for a broker that is restored from a backup that was not
-// final. In the new value any open transaction is aborted, and every producer is fenced, even one that got a higher
-// epoch after the backup. committed is the id's last transaction if it committed, and otherwise nil. Its open ranges
-// must be closed as committed, and all other ranges of the id as aborted.
+// FenceRestoredID converts the stored value of a transactional id for a restore from a backup, after which the original
+// broker may have kept running. In the new value any open transaction is aborted, and every producer is fenced, even
+// one that got a higher epoch after the backup. committed is the id's last transaction if it committed, and otherwise
+// nil. Its open ranges must be closed as committed, and all other ranges of the id as aborted.
 func Restored(value []byte) (fenced []byte, committed *Txn, err error) {
 	r, err := decodeRecord(value)
 	if err != nil {
@@ -177,7 +177,7 @@ func Restored(value []byte) (fenced []byte, committed *Txn, err error) {
 	}
 	used := r.txnOpen || r.lastEndedTxn > 0
 	if r = r.withOutcome(Empty, r.lastActivityMs); !used {
-		r.lastEndedTxn = 0 // keep the id unused, or an administrator who has only fenced it would own it
+		r.lastEndedTxn = 0 // stay unused; otherwise an administrator who only fenced the id would own it
 	}
 	r.producer.Epoch, r.previousProducer = reservedEpoch, NoProducer
 	return r.encode(), committed, nil

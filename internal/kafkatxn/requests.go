@@ -10,10 +10,10 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Init assigns the transactional id c.ID to a new producer. It fences the earlier producer, and calls done once that
-// producer's open transaction is aborted. c.Producer is NoProducer, unless a running producer asks for a new epoch.
-// freshID is a random, non-negative producer id, which is used for a new transactional id or when the epochs are used
-// up.
+// InitProducer assigns the transactional id c.ID to a new producer. It fences the earlier producer, and calls done once
+// that producer's open transaction is aborted. c.Producer is NoProducer, unless a running producer asks for a new
+// epoch. freshID is a random, non-negative producer id, which is used for a new transactional id or when the epochs are
+// used up.
 func (m *Machine) Init(c Caller, timeout time.Duration, freshID int64, done func(Producer, Code)) {
 	e, named := m.entriesByID[c.ID], c.Producer != NoProducer
 	switch {
@@ -94,7 +94,8 @@ func withProducer(p Producer, done func(Producer, Code)) func(Code) {
 	}
 }
 
-// Holds returns OK if the caller is its id's current producer, and otherwise the reason. It is never Busy.
+// CheckCurrentProducer returns OK if the caller is the current producer of its transactional id, and otherwise the
+// error code. It never returns Busy.
 func (m *Machine) Holds(c Caller) Code {
 	switch e := m.entriesByID[c.ID]; {
 	case c.ID == "":
@@ -112,7 +113,7 @@ func (m *Machine) Holds(c Caller) Code {
 }
 
 // callerEntry returns the entry of the caller's transactional id. The code is OK only if the caller is the id's current
-// producer (see Holds) and no change of the id is in progress.
+// producer (see CheckCurrentProducer) and no change of the id is in progress.
 func (m *Machine) callerEntry(c Caller) (*idEntry, Code) {
 	e, code := m.entriesByID[c.ID], m.Holds(c)
 	if code == OK && e.pendingChanges > 0 {

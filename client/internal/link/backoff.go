@@ -20,7 +20,7 @@ const (
 func (c *Config) backoff(n int) time.Duration { return backoff(c.BackoffMin, c.BackoffMax, n) }
 
 // ElectionBackoff is the pause before attempt n while a cluster elects a leader. It stays short for the usual length of
-// an election, because a pause that had doubled a few times would outlast the rest of it.
+// an election, because a pause that had doubled a few times would last well beyond the election's end.
 func (c *Config) ElectionBackoff(n int) time.Duration {
 	first, longest := min(c.BackoffMin, electionPause), min(c.BackoffMax, maxElectionPause)
 	if n >= quickElectionRetries {
@@ -40,7 +40,7 @@ const maxRefusalPause = 2 * time.Second
 // RefusalBackoff is the pause before retry n of a request that was refused with code.
 func (c *Config) RefusalBackoff(code protocol.ErrorCode, n int) time.Duration {
 	if IsNoQuorum(code) {
-		return c.ElectionBackoff(n) // a new leader may be opening its epoch
+		return c.ElectionBackoff(n) // a new leader may be about to serve
 	}
 	return c.RetryBackoff(n)
 }

@@ -25,8 +25,8 @@ type Config struct {
 	BackoffMax   time.Duration
 	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
 	TLS          TLSSource // nil for plain TCP
-	SmallBuffers bool      // connections keep only small buffers; see leanBufferSize
-	LocalShares  bool      // the broker shows its shares of spread topics as plain topics
+	SmallBuffers bool      // connections keep only small buffers; see smallBufferSize
+	LocalShares  bool      // the broker shows its placements of spread topics as plain topics
 	ClusterID    [16]byte  // the only cluster id to accept; zero accepts any
 	DefaultPort  string    // the client port that an error suggests if an address turns out to be an admin port
 }
@@ -35,7 +35,7 @@ const (
 	// The default Keepalive for one address, and for several addresses.
 	singleNodeKeepalive = 15 * time.Second
 	clusterKeepalive    = 5 * time.Second
-	// The default Silence is missedKeepalives times Keepalive, but at least minSilence.
+	// The default SilenceTimeout is missedKeepalives times Keepalive, but at least minSilence.
 	missedKeepalives = 3
 	minSilence       = 5 * time.Second
 )

@@ -40,8 +40,8 @@ type Conn struct {
 	renewal                atomic.Pointer[tokenRenewal] // nil unless the login expires and has a token source
 	tokenExpiry            time.Time                    // when CONNECT's token expires; zero if it is not renewed
 	defaultPort            string                       // a copy of Config.DefaultPort
-	// Ready records that the node is serving the session, which ends an outage in the log. The session calls it on the
-	// goroutine that runs Session.Serve.
+	// MarkReady tells the Link that the node is serving the session, so that the Link can log the end of an outage. The
+	// session calls it on the goroutine that runs Session.Serve.
 	Ready func()
 }
 
@@ -78,7 +78,7 @@ func (c *Conn) SilentFor() time.Duration {
 	return time.Since(time.Unix(0, max(c.receivedAt.Load(), c.sentAt.Load())))
 }
 
-// Next returns the next frame. The payload is valid until the next read.
+// NextFrame returns the next frame. The payload is valid until the next read.
 func (c *Conn) Next() (protocol.Op, []byte, error) {
 	for {
 		op, payload, n, err := protocol.ParseFrameV2(c.buf[c.unreadStart:c.unreadEnd])
@@ -95,8 +95,9 @@ func (c *Conn) Next() (protocol.Op, []byte, error) {
 			r := c.renewal.Load()
 			if (r != nil && r.consumeResponse(op, payload)) ||
 				(op == protocol.OpErr && c.leaderCheck.consumeResponse(payload)) {
-				// The response was consumed, but Next cannot go on to the next frame: it must not block after Buffered
-				// has reported true. So it returns a frame that sessions ignore.
+				// The token renewal or the leader check has taken this frame. Return a PING response in its place,
+				// which sessions ignore. Reading another frame could block, although HasBufferedFrame has reported
+				// true.
 				return protocol.OpOK, pingResponse, nil
 			}
 			return op, payload, nil
@@ -107,7 +108,7 @@ func (c *Conn) Next() (protocol.Op, []byte, error) {
 	}
 }
 
-// Buffered reports whether Next can return without reading from the network.
+// HasBufferedFrame reports whether NextFrame can return without reading from the network.
 func (c *Conn) Buffered() bool {
 	total, ok, err := protocol.FrameLen(c.buf[c.unreadStart:c.unreadEnd])
 	return err != nil || (ok && total <= c.unreadEnd-c.unreadStart)
@@ -117,7 +118,7 @@ func (c *Conn) Buffered() bool {
 func (c *Conn) BufferSize() int { return cap(c.buf) }
 
 // SwapBuffer hands the receive buffer, which holds the payload of the latest frame, over to the caller. The connection
-// continues with spare as its buffer. The capacity of spare must be at least BufferSize.
+// continues with the slice `spare` as its buffer. The capacity of spare must be at least BufferSize.
 func (c *Conn) SwapBuffer(spare []byte) []byte {
 	old := c.buf
 	c.buf = spare[:cap(spare)]
@@ -137,7 +138,7 @@ func bufferSizeFor(n int) int {
 // fillBuffer reads more bytes after an incomplete frame.
 func (c *Conn) fillBuffer() error {
 	need := protocol.HeaderSize
-	if total, ok, _ := protocol.FrameLen(c.buf[c.unreadStart:c.unreadEnd]); ok { // Next reports a malformed header
+	if total, ok, _ := protocol.FrameLen(c.buf[c.unreadStart:c.unreadEnd]); ok { // NextFrame reports a malformed header
 		need = total
 	}
 	switch {
@@ -173,7 +174,7 @@ func (c *Conn) fillBuffer() error {
 	return fmt.Errorf("read from %s: %w", c.Addr, err)
 }
 
-// RoundTrip sends a request and calls Await.
+// RoundTrip sends a request and waits for its response, as AwaitResponse does.
 func (c *Conn) RoundTrip(op protocol.Op, frame []byte) ([]byte, error) {
 	if _, err := c.netConn.Write(frame); err != nil {
 		return nil, err
@@ -181,8 +182,8 @@ func (c *Conn) RoundTrip(op protocol.Op, frame []byte) ([]byte, error) {
 	return c.Await(op)
 }
 
-// Await reads frames until the response to op arrives, and returns its result, which is valid until the next read. It
-// drops all other frames, so no other kind of request may be in flight.
+// AwaitResponse reads frames until the response to op arrives, and returns its result, which is valid until the next
+// read. It drops all other frames, so no other kind of request may be in flight.
 func (c *Conn) Await(op protocol.Op) ([]byte, error) {
 	for {
 		got, payload, err := c.Next()
@@ -196,9 +197,10 @@ func (c *Conn) Await(op protocol.Op) ([]byte, error) {
 	}
 }
 
-// MatchResponse reports whether a frame, whose own op is got, is the OK response to op. It returns an ERR for op as an
-// error. An ERR for another request is an error only if its code closes the connection. An ERR that names no request is
-// always an error, because a leader uses one to tell its clients that it is stepping down.
+// MatchResponse reports whether a received frame is the OK response to a request with the given op. The parameters got
+// and payload are the op and the payload of that frame. It returns an ERR for op as an error. An ERR for another
+// request is an error only if its code closes the connection. An ERR that names no request is always an error, because
+// a leader uses one to tell its clients that it is stepping down.
 func MatchResponse(op, got protocol.Op, payload []byte) (result []byte, answered bool, err error) {
 	switch got {
 	case protocol.OpOK:

@@ -18,20 +18,21 @@ const (
 	CallTimeout = time.Minute
 )
 
-// errNoRoutes is returned without sending a request about routes to a broker that supports only protocol version 1.
+// errRoutesUnsupported is returned without sending a request about routes to a broker that supports only protocol
+// version 1.
 var errNoRoutes = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: `spread topics need feature level 2: upgrade every node, then run "mortarmq cluster finalize"`}
 
-// errNoDefinitions is returned without sending DEFINITION to a broker that does not support it.
+// errDefinitionsUnsupported is returned without sending DEFINITION to a broker that does not support it.
 var errNoDefinitions = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: "the broker is too old for the definitions of spread topics; upgrade it"}
 
-// errNoKafkaLink is returned without sending KAFKA_LINK to a broker that does not support it.
+// errKafkaLinkUnsupported is returned without sending KAFKA_LINK to a broker that does not support it.
 var errNoKafkaLink = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: "the broker is too old to form a Kafka cluster with other replica groups; upgrade it"}
 
-// errNoSettle is returned without sending SETTLE to a broker that does not support it. Such a broker has no detached
-// leases, so the delivery is unknown to it.
+// errSettleUnsupported is returned without sending SETTLE to a broker that does not support it. SETTLE finishes a
+// delivery whose lease has outlived its member. Such a broker keeps no such leases, so the delivery is unknown to it.
 var errNoSettle = &protocol.Error{Code: protocol.CodeUnknownDelivery}
 
 // Call sends one idempotent request over the control connection and returns its result. It retries after broken
@@ -41,29 +42,29 @@ func (ln *Link) Call(ctx context.Context, frame []byte) ([]byte, error) {
 	return ln.CallFor(ctx, func(protocol.Features) []byte { return frame })
 }
 
-// CallFor is Call for a request that depends on the features of the broker that gets it.
+// CallWithFeatures is like Call, for a request that depends on the features of the broker that gets it.
 func (ln *Link) CallFor(ctx context.Context, request func(protocol.Features) []byte) ([]byte, error) {
 	frame := func(conn *Conn) ([]byte, error) { return request(conn.Broker.Features), nil }
 	return ln.call(ctx, &ln.controlPool, Request{Frame: frame}, true)
 }
 
-// CallOnce is Call for a request that is not idempotent. It sends it again only after a refusal, and fails if a
-// connection breaks before the response.
+// CallOnce is like Call, for a request that is not idempotent. It sends the request again only after a refusal, and
+// fails if a connection breaks before the response.
 func (ln *Link) CallOnce(ctx context.Context, frame []byte) ([]byte, error) {
 	return ln.call(ctx, &ln.controlPool, Request{Frame: func(*Conn) ([]byte, error) { return frame, nil }}, false)
 }
 
 // Request is a request that may change from one attempt to the next.
 type Request struct {
-	// Frame returns the frame to send on conn. It may first make round trips of its own on conn. If it returns an
+	// BuildFrame returns the frame to send on conn. It may first make round trips of its own on conn. If it returns an
 	// error, the attempt fails.
 	Frame func(conn *Conn) ([]byte, error)
-	// Retry, unless nil, gets the error of each attempt. Returning false ends the call with that error.
+	// ShouldRetry, unless nil, gets the error of each attempt. Returning false ends the call with that error.
 	Retry func(error) bool
 }
 
 // CallPooled is like Call, for frequent requests that wait for a commit. It uses a separate pool of connections, so
-// that concurrent requests can share a disk flush and do not delay a Call.
+// that concurrent requests can be committed together and do not delay a Call.
 func (ln *Link) CallPooled(ctx context.Context, request Request) ([]byte, error) {
 	return ln.call(ctx, &ln.callPool, request, true)
 }
@@ -202,8 +203,8 @@ func (ln *Link) closeIdleConns() {
 // callFailures keeps the most informative failure of a call's attempts.
 type callFailures struct {
 	bestErr error
-	// refusedBy is the address of the node whose refusal was not a redirect, but for example a write fence. A later
-	// redirect to that node is less informative, so add ignores it.
+	// refusedBy is the address of the node that last refused the request for a reason of its own, such as being fenced
+	// after a final backup. A later redirect to that node is less informative, so the method add ignores it.
 	refusedBy string
 }
 

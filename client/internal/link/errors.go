@@ -54,7 +54,8 @@ func IsNoQuorum(code protocol.ErrorCode) bool {
 	}
 }
 
-// leaderOf returns the address in a follower's refusal, "leader=<node_id> <host:port>", or "" if there is none.
+// leaderAddrInError returns the address in a follower's refusal, "leader=<node_id> <host:port>", or "" if there is
+// none.
 func leaderOf(err error) string {
 	var refusal *protocol.Error
 	if !errors.As(err, &refusal) || refusal.Code != protocol.CodeStaleLeaderEpoch {
@@ -90,7 +91,7 @@ func (e *connectError) cause() string {
 	return e.err.Error()
 }
 
-// Unreachable holds the errors of connecting to each of several nodes.
+// UnreachableError holds the errors of connecting to each of several nodes.
 type Unreachable struct{ Problems []error }
 
 func (u *Unreachable) Error() string {
@@ -115,9 +116,9 @@ func (u *Unreachable) Error() string {
 
 func (u *Unreachable) Unwrap() []error { return u.Problems }
 
-// MostInformative returns which of two successive failures to report. That is normally the later one, but a node's
-// refusal is preferred to a later failure to reach a node. If the refusal named the unreachable node as the leader, the
-// result combines both errors.
+// MoreInformativeError returns which of two successive errors to report; the parameter last is the earlier one. That is
+// normally the later one, but a node's refusal is preferred to a later failure to reach a node. If the refusal named
+// the unreachable node as the leader, the result combines both errors.
 func MostInformative(last, later error) error {
 	_, refused := protocol.CodeOf(later)
 	m := (*deadLeaderError)(nil)

@@ -104,9 +104,10 @@ func introductionFrames(cfg *Config, offered protocol.Features) (frames []byte) 
 	return frames
 }
 
-// checkCluster returns an error if conn reaches the wrong cluster. If a cluster id is pinned, every node must report
-// it. Otherwise the nodes at the configured addresses determine the id, which a restore may change, and a node at any
-// other address must report the same id. A version 1 broker reports no id; see unlistedHints.
+// checkCluster returns an error if conn reaches the wrong cluster. If PinClusterID has set an id, every node must
+// report it. Otherwise the nodes at the configured addresses determine the id, since a restore from a backup may change
+// it. A node at any other address must then report the same id. A version 1 broker reports no id; see
+// unconfiguredLeaderHints.
 func (n *Nodes) checkCluster(conn *Conn) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -7,25 +7,26 @@ import (
 )
 
 const (
-	// HintGrace is how long nodes must keep naming a leader at an unconfigured address before the client tries that
-	// address although not all configured nodes name it. It is three default leases, after which followers no longer
-	// name a leader that has died.
+	// LeaderHintGrace applies when only some of the configured nodes name a leader at an unconfigured address. The
+	// client tries that address once they have kept naming it for this long. The time equals three default leader
+	// leases, after which followers no longer name a leader that has died.
 	HintGrace = 3 * time.Second
 	// ClusterSize is the number of nodes in a cluster. A client with this many configured addresses is assumed to know
 	// every node.
 	ClusterSize = 3
 )
 
-// unlistedHints decides when a search may follow a leader hint to an address that the Link was not given.
+// unconfiguredLeaderHints decides when a search may follow a leader hint to an address that the Link was not given.
 //
 // A hint is the leader's address as the cluster knows it. Behind forwarded ports or NAT, that address may reach an
 // unrelated broker, which protocol version 1 cannot detect. So a hint is followed only in two cases, in which the
 // leader is not at one of the given addresses:
 //
 //   - Every given address names it. No node names itself, so none of them is that leader.
-//   - Some given addresses are down or know no leader, and the hint has outlasted HintGrace. Until then one of them may
-//     be the named node, just elected or just dead. This does not apply to a loopback hint when a whole cluster was
-//     given: the likely cause is then a broken port forward, and the hint would reach the client's own machine.
+//   - Some given addresses are down or know no leader, and the hint has outlasted LeaderHintGrace. Until then one of
+//     them may be the named node, just elected or just dead. This does not apply to a loopback hint when a whole
+//     cluster was given: the likely cause is then a broken port forward, and the hint would reach the client's own
+//     machine.
 type unlistedHints struct {
 	thisPass     []leaderHint         // the hints received in the current pass over the nodes
 	firstNamedAt map[string]time.Time // by leader: when it was first named, if every pass since has named it
@@ -37,8 +38,8 @@ type leaderHint struct {
 	at           time.Time
 }
 
-// chooseLeader returns the address of a hinted leader that may be tried, or "". unanimous reports that all given nodes
-// named it. The search calls it when every known address has failed in the current pass.
+// chooseLeader returns the address of a hinted leader that may be tried, or "". unanimous is true if all configured
+// nodes named that leader. The search calls it when every known address has failed in the current pass.
 func (u *unlistedHints) chooseLeader(given, tried []string) (leader string, unanimous bool) {
 	for _, h := range u.thisPass {
 		if slices.Contains(tried, h.leader) {
@@ -59,7 +60,8 @@ func (u *unlistedHints) chooseLeader(given, tried []string) (leader string, unan
 	return "", false
 }
 
-// endPass starts the grace period of new hints, and forgets the hints that no node repeated in this pass.
+// endPass is called after each node has been tried once. It records when each newly hinted leader was first named, and
+// forgets the leaders that no node named in this pass.
 func (u *unlistedHints) endPass() {
 	since := make(map[string]time.Time, len(u.thisPass))
 	for _, h := range u.thisPass {
@@ -74,7 +76,7 @@ func (u *unlistedHints) endPass() {
 
 // isLoopback reports whether addr reaches the machine that dials it.
 func isLoopback(addr string) bool {
-	host, _, _ := net.SplitHostPort(addr) // leaderOf has checked it
+	host, _, _ := net.SplitHostPort(addr) // leaderAddrInError has checked it
 	ip := net.ParseIP(host)
 	return host == "localhost" || ip.IsLoopback() || ip.IsUnspecified()
 }

@@ -7,7 +7,8 @@ import (
 
 func TestUnlistedHints_AreFollowedOnlyWhenNoGivenAddressCanBeTheLeader(t *testing.T) {
 	const far, other, local = "mq2:7188", "mq1:7188", "127.0.0.1:7188"
-	// A round is what each given address names, "" if it is down or knows no leader. Rounds are HintGrace/2 apart.
+	// A round is what each given address names, "" if it is down or knows no leader. Rounds are LeaderHintGrace/2
+	// apart.
 	for name, tt := range map[string]struct {
 		rounds [][]string
 		want   string // after the last round; nothing before

@@ -15,11 +15,11 @@ import (
 const (
 	// MinLeaderScanInterval is the shortest time between two scans for another leader.
 	MinLeaderScanInterval = time.Second
-	// responseTimeout is how long a node may be silent with requests in flight before the other nodes are asked. A
-	// leader responds within its quorum timeout of 2 s, if only with a refusal.
+	// responseTimeout is how long a node may be silent with requests in flight before the client looks for another
+	// leader. A leader responds within its quorum timeout of 2 s, if only with a refusal.
 	responseTimeout = 2500 * time.Millisecond
-	// maxScanGap is the longest time between two scans that still share a nodeSearch. It exceeds the heartbeat interval
-	// of an idle consumer.
+	// maxScanGap is how long after a scan the next one may continue its nodeSearch, instead of starting a new one. It
+	// exceeds the heartbeat interval of an idle consumer.
 	maxScanGap = 5 * time.Second
 )
 
@@ -44,15 +44,15 @@ type leaderScanner struct {
 	lastScanEnd time.Time // when the last scan ended
 }
 
-// Refused tells the Link that the broker refused a session's request with code. It does not block.
+// OnRefused tells the Link that the broker refused a session's request with code. It does not block.
 func (ln *Link) Refused(conn *Conn, code protocol.ErrorCode) {
 	if IsNoQuorum(code) {
 		ln.startLeaderScan(conn, noQuorum)
 	}
 }
 
-// Waiting tells the Link that a session has requests in flight on conn, so that it can look for another leader if the
-// responses are overdue. The session must call it periodically. It does not block.
+// ScanIfOverdue starts to look for another leader if the responses on conn are overdue. A session must call it
+// periodically while it has requests in flight. It does not block.
 func (ln *Link) Waiting(conn *Conn) {
 	if conn.SilentFor() > responseTimeout {
 		ln.startLeaderScan(conn, nodeSilent)
@@ -92,8 +92,8 @@ func (ln *Link) disconnectNode(conn *Conn, why error) {
 	ln.closeIdleConns() // a former leader would still respond to lookups on them
 }
 
-// Watch looks for another leader while the response to one blocking request on conn is overdue. It replaces periodic
-// calls of Waiting. Call stop when the response has arrived.
+// ScanWhileOverdue looks for another leader while the response to one blocking request on conn is overdue. It replaces
+// periodic calls of ScanIfOverdue. Call stop when the response has arrived.
 func (ln *Link) Watch(conn *Conn) (stop func()) {
 	stopped := make(chan struct{})
 	go func() {

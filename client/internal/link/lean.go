@@ -2,12 +2,12 @@ package link
 
 import "github.com/mortarmq/mortarmq/protocol"
 
-// leanBufferSize is the size of the buffers that a connection keeps with Config.SmallBuffers. A larger frame gets a
+// smallBufferSize is the size of the buffers that a connection keeps with Config.SmallBuffers. A larger frame gets a
 // buffer of its own, which is dropped afterward.
 const leanBufferSize = 4 << 10
 
-// NextLen waits for the header of the next frame and returns the frame's length, without allocating a buffer for the
-// frame. It returns 0 for a malformed header; the following call of Next reports the error.
+// NextFrameLen waits for the header of the next frame and returns the frame's length, without allocating a buffer for
+// the frame. It returns 0 for a malformed header; the following call of NextFrame reports the error.
 func (c *Conn) NextLen() (int, error) {
 	for c.unreadEnd-c.unreadStart < protocol.HeaderSize {
 		if err := c.fillBuffer(); err != nil {
@@ -36,7 +36,8 @@ func (o *Outbox) chunkSize() int {
 	return ChunkSize
 }
 
-// dropLargeChunk keeps an idle lean session from holding its last large frame.
+// dropLargeChunk drops the current chunk if it is large and Config.SmallBuffers is set, so that an idle session does
+// not keep the memory of its last large frame.
 func (o *Outbox) dropLargeChunk() {
 	if o.usesLeanBuffers() && o.current != nil && cap(o.current.Buf) > leanBufferSize {
 		o.current = nil

@@ -77,7 +77,8 @@ func (ln *Link) dialAny(ctx context.Context) (*Conn, error) {
 	}
 }
 
-// Go runs f on a goroutine that Wait waits for, unless the Link has stopped. f must return when Context ends.
+// Go runs f on a new goroutine, which Link.Wait waits for. It does nothing if the Link has stopped. f must return when
+// Link.Context ends.
 func (ln *Link) Go(f func()) {
 	ln.mu.Lock()
 	defer ln.mu.Unlock()
@@ -86,7 +87,8 @@ func (ln *Link) Go(f func()) {
 	}
 }
 
-// Disconnect closes the connections of all sessions, whose reads fail with cause, and an idle control connection.
+// Disconnect closes the connections of all sessions, and the idle connections for calls. The sessions' reads fail with
+// the error `cause`.
 func (ln *Link) Disconnect(cause error) {
 	ln.scanner.sessionConns.Range(func(conn, _ any) bool {
 		conn.(*Conn).Abort(cause)

@@ -9,7 +9,7 @@ import (
 // Nodes is what a Link knows of its replica group: a single broker, or the nodes of a cluster.
 type Nodes struct {
 	mu           sync.Mutex
-	addrs        []string // given to New or Readdress; replaced, never changed in place
+	addrs        []string // given to New or ReplaceAddrs; replaced, never changed in place
 	firstIndex   int      // the index in addrs to try first
 	leader       string   // the leader's address, from a redirect or a scan; tried before all others
 	formerLeader string   // a leader that could not be used and is not in addrs; tried after all others
@@ -18,7 +18,7 @@ type Nodes struct {
 	pinned    bool     // clusterID came from a route, and every node must report it
 }
 
-// Given returns the configured addresses, which the caller must not change.
+// ConfiguredAddrs returns the configured addresses, which the caller must not change.
 func (n *Nodes) Given() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -32,8 +32,9 @@ func (n *Nodes) ClusterID() [16]byte {
 	return n.clusterID
 }
 
-// Readdress replaces the configured addresses if cluster is the current cluster id. It forgets the old addresses, which
-// may now belong to someone else: CONNECT sends the token before the cluster id can be checked.
+// ReplaceAddrs replaces the configured addresses, provided that the parameter cluster equals the current cluster id. It
+// forgets the old addresses, which may now belong to someone else: CONNECT sends the token before the cluster id can be
+// checked.
 func (n *Nodes) Readdress(cluster [16]byte, addrs []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -42,7 +43,8 @@ func (n *Nodes) Readdress(cluster [16]byte, addrs []string) {
 	}
 }
 
-// Pin sets the only cluster id to accept, or any if it is zero, and reports whether the id has changed.
+// PinClusterID sets the only cluster id to accept. A zero id accepts any cluster. It reports whether the id has
+// changed.
 func (n *Nodes) Pin(id [16]byte) (changed bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -51,14 +53,15 @@ func (n *Nodes) Pin(id [16]byte) (changed bool) {
 	return changed
 }
 
-// Known returns the addresses of the known nodes in the order in which they are tried. An address may appear twice.
+// KnownAddrs returns the addresses of the known nodes in the order in which they are tried. An address may appear
+// twice.
 func (n *Nodes) Known() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.knownLocked()
 }
 
-// knownLocked is Known for a caller that holds the lock.
+// knownLocked is KnownAddrs for a caller that holds the lock.
 func (n *Nodes) knownLocked() []string {
 	var list []string
 	if n.leader != "" {
@@ -71,7 +74,7 @@ func (n *Nodes) knownLocked() []string {
 	return list
 }
 
-// demote makes the next attempt begin with a node other than addr, if there is one.
+// tryOthersFirst makes the next attempt begin with a node other than addr, if there is one.
 func (n *Nodes) demote(addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -86,7 +89,7 @@ func (n *Nodes) demote(addr string) {
 	}
 }
 
-// Promote records addr as the presumed leader, so that the next attempt goes there.
+// SetPresumedLeader records addr as the presumed leader, so that the next attempt goes there.
 func (n *Nodes) Promote(addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

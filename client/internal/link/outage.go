@@ -16,7 +16,7 @@ type outageLog struct {
 }
 
 const (
-	// LogAfter is how long something must keep failing before that is logged. A failover takes less.
+	// FailureLogDelay is how long something must keep failing before that is logged. A failover takes less.
 	LogAfter = 3 * time.Second
 	// maxReminderInterval is the longest time between two warnings about the same outage.
 	maxReminderInterval = time.Minute

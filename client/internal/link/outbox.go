@@ -29,11 +29,12 @@ func NewChunk(frame []byte) *Chunk {
 	return &Chunk{Buf: append(make([]byte, 0, len(frame)), frame...), refs: 1}
 }
 
-// Written reports whether the writer has taken the byte at off.
+// TakenByWriter reports whether the writer has taken the byte at off.
 func (c *Chunk) Written(off int) bool { return c.takenBytes > off }
 
-// Outbox is a session's stream of outgoing frames. Every method except Init and Start must be called with the session's
-// lock held. Each connection has one writer goroutine, which sends the accumulated frames together in one system call.
+// Outbox is a session's stream of outgoing frames. Every method except Init and StartWriter must be called with the
+// session's lock held. Each connection has one writer goroutine, which sends the accumulated frames together in one
+// system call.
 type Outbox struct {
 	mu           *sync.Mutex // the session's lock
 	cond         sync.Cond   // the writer waits on it
@@ -46,22 +47,24 @@ type Outbox struct {
 	writeCount   uint64 // writes begun
 	writeBuffers net.Buffers
 
-	// fill appends frames that the session has been batching. The writer calls it under the lock after RequestFill.
+	// appendBatchedFrames appends frames that the session has been batching. The writer calls it under the lock after
+	// RequestFill.
 	fill    func()
 	fillDue bool
 
 	leanBuffers atomic.Bool // see Config.SmallBuffers
 }
 
-// Init sets the session's lock and its fill function, which may be nil if RequestFill is never called.
+// Init sets the session's lock, and the function `fill`, which appends the frames that the session has been batching.
+// fill may be nil if RequestFill is never called.
 func (o *Outbox) Init(mu *sync.Mutex, fill func()) {
 	o.mu, o.fill = mu, fill
 	o.cond.L = mu
 }
 
 // Reserve returns a chunk with space for a frame of up to n bytes. The caller must append the frame to Chunk.Buf, where
-// it will begin at offset off. The caller also gets a reference to the chunk. It drops that with Commit or, if it keeps
-// the frame for resending, later with Release.
+// it will begin at offset off. The caller also gets a reference to the chunk. It drops the reference with FinishFrame.
+// If it keeps the frame for resending, it calls Release later instead.
 func (o *Outbox) Reserve(n int) (c *Chunk, off int) {
 	if o.current == nil || cap(o.current.Buf)-len(o.current.Buf) < n {
 		full := o.current
@@ -78,7 +81,8 @@ func (o *Outbox) Reserve(n int) (c *Chunk, off int) {
 	return c, len(c.Buf)
 }
 
-// Commit ends a Reserve for a frame that need not be kept for resending, and wakes the writer.
+// FinishFrame drops the reference to c that Reserve returned, and wakes the writer. Use it after appending a frame that
+// need not be kept for resending.
 func (o *Outbox) Commit(c *Chunk) {
 	c.refs--
 	o.Wake()
@@ -142,7 +146,7 @@ func (o *Outbox) Wake() {
 	}
 }
 
-// RequestFill makes the writer call fill before its next write.
+// RequestFill makes the writer call appendBatchedFrames before its next write.
 func (o *Outbox) RequestFill() {
 	o.fillDue = true
 	o.Wake()
@@ -161,7 +165,7 @@ func (o *Outbox) Reset() {
 	o.writerIdle = false
 }
 
-// writeLoop writes the queued chunks to w until Halt is called or a write fails.
+// writeLoop writes the queued chunks to w until StopWriter is called or a write fails.
 func (o *Outbox) writeLoop(w io.Writer) error {
 	var taken [maxWritev]*Chunk
 	o.mu.Lock()
@@ -221,8 +225,8 @@ func (o *Outbox) writeLoop(w io.Writer) error {
 	}
 }
 
-// Start writes to conn on a new goroutine until Halt or an error. An error closes conn, so that its reader reports it.
-// written is closed when the goroutine has ended.
+// StartWriter writes to conn on a new goroutine until StopWriter or an error. An error closes conn, so that its reader
+// reports it. The returned channel is closed when the goroutine has ended.
 func (o *Outbox) Start(conn *Conn) (written chan struct{}) {
 	o.conn = conn
 	o.leanBuffers.Store(conn.leanBuffers)
@@ -245,7 +249,7 @@ func (o *Outbox) Start(conn *Conn) (written chan struct{}) {
 	return written
 }
 
-// Halt ends the writer after its current write.
+// StopWriter ends the writer after its current write.
 func (o *Outbox) Halt() {
 	o.halted = true
 	o.cond.Broadcast()

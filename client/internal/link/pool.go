@@ -25,7 +25,8 @@ type idleConn struct {
 	expiry *time.Timer // closes conn
 }
 
-// acquire waits for a permit. It returns an idle connection, or nil if the caller has to open one.
+// acquire waits until another call may be in flight. It returns an idle connection, or nil if the caller has to open
+// one.
 func (p *connPool) acquire(ctx context.Context) (*Conn, error) {
 	if p.ctx.Err() != nil {
 		return nil, ErrClosed
@@ -55,7 +56,8 @@ func (p *connPool) popIdle() *Conn {
 	return nil
 }
 
-// release returns a permit and its connection. conn is nil if the connection was closed.
+// release ends a call that acquire admitted, and keeps its connection for reuse. conn is nil if the connection was
+// closed.
 func (p *connPool) release(conn *Conn) {
 	if conn != nil {
 		p.mu.Lock()

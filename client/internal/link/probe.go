@@ -35,7 +35,7 @@ func (c *Conn) CheckLeader() error {
 // reach another node than the session's. Sessions send no DECLARE once their Outbox is running, so any response to a
 // DECLARE belongs to the probe.
 type leaderCheck struct {
-	send  func(frame []byte) // set by Outbox.Start
+	send  func(frame []byte) // set by Outbox.StartWriter
 	reply atomic.Pointer[chan protocol.ErrorCode]
 }
 
@@ -53,7 +53,8 @@ func (q *leaderCheck) confirmLeader(ctx context.Context) bool {
 	return false
 }
 
-// consumeResponse reports whether the payload of an ERR is the response to confirmLeader, and passes it on if so.
+// consumeResponse reports whether the payload of an ERR is the response to confirmLeader, and passes its code to
+// confirmLeader if so.
 func (q *leaderCheck) consumeResponse(payload []byte) bool {
 	reply := q.reply.Load()
 	var refusal protocol.ErrFrame

@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// openWithTokenSource is Open for a Link that gets its tokens from a source. It starts the renewal of a token that
-// expires.
+// openWithTokenSource implements Open for a Link that gets its tokens from a source. It starts the renewal of a token
+// that expires.
 func (ln *Link) openWithTokenSource(ctx context.Context, addr string, timeout time.Duration) (*Conn, error) {
 	tokens := ln.cfg.Tokens
 	token, err := tokens.tokenForConnect(ctx)
@@ -33,7 +33,8 @@ func (ln *Link) openWithTokenSource(ctx context.Context, addr string, timeout ti
 			}
 		}
 		if err != nil && (expired || isExpiredToken(err)) {
-			// AUTH_FAILED would end the sessions, which must survive an outage of the token issuer.
+			// Report TOKEN_EXPIRED, which sessions retry. AUTH_FAILED would end them, but they must survive an outage
+			// of the token issuer.
 			return nil, fmt.Errorf("connect to %s: %w", addr, protocol.CodeTokenExpired)
 		}
 	}
@@ -78,8 +79,8 @@ func decodeReauth(result []byte, err error) reauthResponse {
 }
 
 // tokenRenewal renews the token of one connection before it expires. It writes concurrently with the connection's
-// owner, which is safe because every write consists of whole frames. It does not read: Conn.Next passes the responses
-// to it.
+// owner, which is safe because every write consists of whole frames. It does not read: Conn.NextFrame passes the
+// responses to it.
 type tokenRenewal struct {
 	conn      *Conn
 	cfg       *Config
@@ -142,7 +143,7 @@ func (r *tokenRenewal) sendReauth(ctx context.Context, token string) (expires ti
 	}
 }
 
-// consumeResponse reports whether a frame is the response to REAUTH, and passes it on if so.
+// consumeResponse reports whether a frame is the response to REAUTH, and passes it to sendReauth if so.
 func (r *tokenRenewal) consumeResponse(op protocol.Op, payload []byte) bool {
 	var ok protocol.OKFrame
 	var refusal protocol.ErrFrame

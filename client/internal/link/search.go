@@ -36,7 +36,7 @@ type nodeSearch struct {
 
 func (ln *Link) newSearch() *nodeSearch { return &nodeSearch{nodes: &ln.Nodes, cfg: &ln.cfg} }
 
-// next returns the address of the node to try, or "" at the end of the pass.
+// nextAddr returns the address of the node to try, or "" at the end of the pass.
 func (s *nodeSearch) next() string {
 	s.nodes.mu.Lock()
 	defer s.nodes.mu.Unlock()
@@ -68,8 +68,8 @@ func (s *nodeSearch) attemptTimeout() time.Duration {
 	return min(max(s.cfg.DialTimeout/time.Duration(n), minAttemptTimeout), s.cfg.DialTimeout)
 }
 
-// recordFailure records that the node at addr failed with err, and follows the leader hint in err, if any. opened says
-// that the node had accepted the connection.
+// recordFailure records that the node at addr failed with err, and follows the leader hint in err, if any. The
+// parameter opened is true if the node had accepted the connection.
 func (s *nodeSearch) recordFailure(addr string, opened bool, err error) {
 	s.tried = append(s.tried, addr)
 	s.nodes.demote(addr)
@@ -89,9 +89,9 @@ func (s *nodeSearch) mayHaveNewToken(err error) bool {
 	return s.cfg.Tokens != nil && !connecting && errors.Is(err, protocol.CodeAuthFailed)
 }
 
-// followHint chooses the next node after the node at from has failed and named leader, which may be "". A leader at a
-// known address is tried next. A leader at an unknown address is considered only after all known addresses have failed;
-// see unlistedHints.
+// followHint chooses the next node to try. The parameter from is the address of the node that has just failed, and
+// leader is the address that it named as the leader's, or "". A leader at a known address is tried next. A leader at an
+// unknown address is considered only after all known addresses have failed; see unconfiguredLeaderHints.
 func (s *nodeSearch) followHint(from, leader string) {
 	if s.hintsFollowed >= maxHints {
 		return

@@ -10,19 +10,20 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Session is work that outlives its connections, such as a producer's. Run calls its methods on one goroutine.
+// Session is work that outlives its connections, such as a producer's. RunSession calls its methods on one goroutine.
 type Session interface {
-	// Serve uses conn until it breaks. progress reports useful work, which resets the backoff. After ErrReconnect the
-	// next connection is opened at once.
+	// Serve uses conn until it breaks. It returns progress as true if it did useful work, which resets the backoff.
+	// After ErrReconnect the next connection is opened at once.
 	Serve(ctx context.Context, conn *Conn) (progress bool, err error)
-	// Down reports to the session why it has no connection. It is called after each failed attempt or lost connection,
-	// and once per tick during a pause. Returning an error ends the session.
+	// Down tells the session why it has no connection. It is called after each failed attempt or lost connection, and
+	// once per tick during a pause. Returning an error ends the session.
 	Down(err error) error
 	// Ended is called once, at the end of the session.
 	Ended(err error)
 	// LogAttrs returns the keys and values that identify the session in the log.
 	LogAttrs() []any
-	// Urgent reports that the broker will soon forget the session's state, so pauses must stay short.
+	// Urgent reports whether the broker will soon forget the session's state. The pauses between attempts to reconnect
+	// then stay short.
 	Urgent() bool
 }
 
@@ -37,14 +38,14 @@ func outlastsDenial(s Session, err error) bool {
 // Relocating is a Session that may continue on another Link.
 type Relocating interface {
 	// Relocate is called with the error that Serve returned. It returns the Link on which the session continues. If the
-	// session stays on this Link, it returns nil and the error that Run is to handle.
+	// session stays on this Link, it returns nil and the error that RunSession is to handle.
 	Relocate(ctx context.Context, cause error) (*Link, error)
 }
 
-// urgentPause is the longest pause of an urgent session.
+// maxUrgentPause is the longest pause between attempts to reconnect while Session.Urgent is true.
 const urgentPause = time.Second
 
-// Run keeps s connected until ctx ends or reconnecting cannot help.
+// RunSession keeps s connected until ctx ends or reconnecting cannot help.
 func (ln *Link) Run(ctx context.Context, s Session) {
 	search := ln.newSearch()
 	var outage outageLog
@@ -70,8 +71,8 @@ func (ln *Link) Run(ctx context.Context, s Session) {
 			if progress || time.Since(since) > ln.cfg.BackoffMax {
 				search.recordSuccess()
 			} else if time.Since(since) > minAttemptTimeout {
-				// Restart the grace period of the hints. The node may have been the leader meanwhile, serving a session
-				// that was idle.
+				// The connection lasted a while, so its node may have been the leader of an idle session. Forget when
+				// other leaders were first named, so that LeaderHintGrace starts again.
 				search.unlistedHints.firstNamedAt = nil
 			}
 		}
@@ -121,8 +122,8 @@ func (ln *Link) Run(ctx context.Context, s Session) {
 	}
 }
 
-// waitToReconnect sleeps for pause. The session's own deadlines may pass meanwhile, so it calls Down every tick. An
-// error ends the session.
+// waitToReconnect sleeps for the duration `pause`. The session's own deadlines may pass meanwhile, so it calls Down
+// every tick. An error ends the session.
 func (ln *Link) waitToReconnect(ctx context.Context, s Session, pause time.Duration, cause error) error {
 	for end := time.Now().Add(pause); ; {
 		left := time.Until(end)
@@ -138,7 +139,7 @@ func (ln *Link) waitToReconnect(ctx context.Context, s Session, pause time.Durat
 	}
 }
 
-// Start runs s on a new goroutine until cancel is called or the Link stops. done is closed when s has ended.
+// StartSession runs s on a new goroutine until cancel is called or the Link stops. done is closed when s has ended.
 func (ln *Link) Start(s Session) (cancel context.CancelFunc, done chan struct{}, err error) {
 	ln.mu.Lock()
 	defer ln.mu.Unlock()

@@ -18,7 +18,7 @@ const (
 	sourceTimeout  = 30 * time.Second
 )
 
-// Tokens caches the tokens from an application's token source, and shares them among all connections of a client.
+// TokenCache caches the tokens from an application's token source, and shares them among all connections of a client.
 type Tokens struct {
 	source     func(context.Context) (string, error)
 	sourceLock chan struct{} // a lock of capacity 1, held during a call of source
@@ -35,14 +35,14 @@ type Tokens struct {
 	lastLoggedRefusal string        // the last token for which fallbackToken has logged a refusal
 }
 
-// NewTokens returns the Tokens of a source.
+// NewTokens returns a TokenCache that gets its tokens by calling source.
 func NewTokens(source func(context.Context) (string, error)) *Tokens {
 	return &Tokens{source: source, sourceLock: make(chan struct{}, 1)}
 }
 
-// NewFileTokens returns Tokens that are read from a file. A truncated token still looks like a token, so only the
-// broker can detect that the file was half written. If the broker refuses a new token, the previous one therefore stays
-// in use.
+// NewFileTokens returns a TokenCache whose tokens are read from a file. A truncated token still looks like a token, so
+// only the broker can detect that the file was half written. If the broker refuses a new token, the previous one
+// therefore stays in use.
 func NewFileTokens(path string, read func() string) *Tokens {
 	t := NewTokens(func(context.Context) (string, error) { return read(), nil })
 	t.file = path

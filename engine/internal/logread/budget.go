@@ -3,19 +3,20 @@ package logread
 import "time"
 
 const (
-	// liveTrafficWindow is how long the budget applies after a message was committed.
+	// liveTrafficWindow is how long a FileBudget limits the send rate after a message was committed.
 	liveTrafficWindow = time.Second
-	// Each MiB that is sent uses up an amount of time: readDelayMultiplier times the average delay of a file read. The
-	// bounds on that cost keep the send rate between 64 MiB/s and 1 GiB/s.
+	// The budget is kept in time. Sending one MiB costs readDelayMultiplier times the average delay of a file read.
+	// minCostPerMiB and maxCostPerMiB bound that cost, which keeps the send rate between 64 MiB/s and 1 GiB/s.
 	readDelayMultiplier          = 4
 	minCostPerMiB, maxCostPerMiB = time.Second / 1024, time.Second / 64
 	// For each byte that is committed, catchUpFactor bytes may be sent free of charge, so that readers can catch up
 	// with any publisher. At most maxExemptBytes of this allowance accumulate.
 	catchUpFactor  = 4
 	maxExemptBytes = 16 << 20
-	// budgetBurst is how far senders may get ahead of the budget before they wait. It saves wake-ups.
+	// budgetBurst is the longest wait that a sender may skip. Skipping short waits saves wake-ups.
 	budgetBurst = time.Millisecond
-	// maxBudgetWait keeps fetches and retries timely however many senders there are.
+	// maxBudgetWait is the longest that a sender has to wait. It keeps fetches and retries timely, however many senders
+	// there are.
 	maxBudgetWait = 250 * time.Millisecond
 )
 
@@ -27,7 +28,7 @@ const (
 // That involves no disk access, so it is mostly the time to wake two threads, which also delays new messages.
 //
 // A sender is charged after it has sent. It then waits until its own bytes and all earlier ones are paid for, which
-// gives all senders equal shares.
+// divides the rate equally among the senders.
 type FileBudget struct {
 	liveTrafficUntil, chargedUntil time.Duration
 	avgReadDelay                   time.Duration // a moving average
@@ -40,15 +41,15 @@ func (b *FileBudget) RecordCommit(now time.Duration, bytes int) {
 		now+liveTrafficWindow, min(b.exemptBytes+catchUpFactor*int64(bytes), maxExemptBytes)
 }
 
-// Applies reports whether the rate limit is in force, which it is if a message was committed recently.
+// InForce reports whether the rate limit is in force, which it is if a message was committed recently.
 func (b *FileBudget) Applies(now time.Duration) bool { return now < b.liveTrafficUntil }
 
-// Observe records how long the store took to return a file range.
+// RecordReadDelay records how long the store took to return a file range.
 func (b *FileBudget) Observe(delay time.Duration) {
 	b.avgReadDelay += (min(delay, maxCostPerMiB) - b.avgReadDelay) / 4
 }
 
-// Spend charges bytes, and returns how long their sender has to wait.
+// Spend charges the given number of bytes to the budget, and returns how long their sender has to wait.
 func (b *FileBudget) Spend(now time.Duration, bytes int64) time.Duration {
 	free := min(b.exemptBytes, bytes)
 	b.exemptBytes -= free

@@ -11,22 +11,22 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// These constants limit the cache of an Expander. The newest batch is kept whatever its size.
+// These constants limit the cache of an BatchExpander. The newest batch is kept whatever its size.
 const (
 	maxExpandedBytes   = 16 << 20
 	maxExpandedBatches = 1024
 )
 
-// Message is one message of a record. Its bytes are valid until the Expander's next call, and no longer than the
+// Message is one message of a record. Its bytes are valid until the BatchExpander's next call, and no longer than the
 // record.
 type Message struct {
 	batch.Message
 	ProducerSeq uint64
-	// InRecord reports whether the bytes lie in the record itself rather than in a decompressed copy.
+	// AliasesRecord reports whether the bytes lie in the record itself rather than in a decompressed copy.
 	InRecord bool
 }
 
-// Expander reads single messages out of records, for consumers that cannot take a whole batch. It caches recently
+// BatchExpander reads single messages out of records, for consumers that cannot take a whole batch. It caches recently
 // indexed and decompressed batches. The zero value is ready to use.
 type Expander struct {
 	cache         map[batchKey]*expandedBatch
@@ -37,8 +37,8 @@ type Expander struct {
 	expandedBytes int
 }
 
-// TakeWork returns how many bytes were decompressed or indexed since the last call, so that the caller can bound its
-// turn.
+// TakeExpandedBytes returns how many bytes were decompressed or indexed since the last call, so that the caller can
+// limit the work that it does in one turn of its loop.
 func (x *Expander) TakeWork() (bytes int) {
 	bytes, x.expandedBytes = x.expandedBytes, 0
 	return bytes
@@ -85,7 +85,8 @@ func (e *expandedBatch) bodyOf(rec *wal.Record) []byte {
 	return rec.Value[batch.HeaderLen+e.header.TagsLen:]
 }
 
-// Read sets m to message seq of rec, a record of p that is not sparse. An error matches wal.ErrCorrupt.
+// ReadMessage sets m to the message of rec that has sequence seq. rec is a record of partition p, and must not be a
+// sparse batch. Any error wraps wal.ErrCorrupt.
 func (x *Expander) Read(p *Partition, rec *wal.Record, seq wal.Sequence, m *Message) error {
 	m.ProducerSeq, m.InRecord = rec.ProducerSeq, true
 	if rec.Flags&wal.FlagBatch == 0 {
@@ -174,7 +175,7 @@ func (e *expandedBatch) load(value []byte) (err error) {
 	return nil
 }
 
-// Describe returns the header of a batch record, or the equivalent for a single message. A batch whose header is
+// BatchHeaderOf returns the header of a batch record, or the equivalent for a single message. A batch whose header is
 // unreadable has Count 0.
 func Describe(rec *wal.Record) batch.Header {
 	if rec.Flags&wal.FlagBatch == 0 {
@@ -188,8 +189,8 @@ func Describe(rec *wal.Record) batch.Header {
 	return h
 }
 
-// OnlyGroup returns the name of the consumer group for which a record was redriven. The result is empty if the record
-// is meant for all groups.
+// RedriveTargetGroup returns the name of the consumer group for which a record was redriven. The result is empty if the
+// record is meant for all groups.
 func OnlyGroup(rec *wal.Record) []byte {
 	if both := wal.FlagRedriven | wal.FlagBatch; rec.Flags&both != both {
 		return nil

@@ -27,14 +27,14 @@ const (
 // Sink receives the outcome of a FETCH. A successful fetch calls Send or SendFile at most once, and then Finish. A
 // failed fetch calls only Fail. Sink values must be comparable, and the fetches of one connection must have equal ones.
 type Sink interface {
-	// Send passes records, which stay valid until owner is released.
+	// Send passes encoded records to the sink. They stay valid until the sink releases owner.
 	Send(from wal.StreamID, records []byte, owner interface{ Release() })
-	// SendFile is Send for a range of a file. It is called only if SendsFiles is true.
+	// SendFile is like Send, for records that are still in a segment file. It is called only if SendsFiles is true.
 	SendFile(from wal.StreamID, file *wal.FileRange)
 	Finish(req uint64, result Result)
 	Fail(req uint64, code protocol.ErrorCode, text string)
 	SendsFiles() bool
-	// NeedsHeads reports whether file ranges must have wal.FileRange.Heads.
+	// NeedsHeads reports whether each file range must come with the headers of its records (wal.FileRange.Heads).
 	NeedsHeads() bool
 	// Congested reports whether the connection already has enough to send.
 	Congested() bool
@@ -46,7 +46,7 @@ type Sink interface {
 // copying would, so such a sink is exempt from the FileBudget.
 type fileVerifier interface{ VerifiesFiles() bool }
 
-// Result is the outcome of a FETCH. Its Last is the last sequence that the reader's isolation level allows.
+// Result is the outcome of a FETCH. Its field Last is the last sequence that the reader's isolation level allows.
 type Result struct {
 	protocol.FetchResult
 	Extent
@@ -54,7 +54,8 @@ type Result struct {
 
 // Extent describes a partition regardless of the reader's isolation level.
 type Extent struct {
-	// Dense is the first sequence in the segments. From there on, compaction has removed no messages.
+	// Dense is the first sequence that is still in the partition's segments. Compaction has removed no message at or
+	// after it.
 	Dense uint64
 	// Stable is the last sequence before the oldest open transaction, and End the last one that is stored.
 	Stable, End uint64
@@ -63,14 +64,15 @@ type Extent struct {
 // Fetcher serves FETCH requests: reads without a group, with long polling. It writes nothing to any log.
 type Fetcher struct {
 	Store *Store
-	// Refusal converts the error of a failed read to the code and text for the client.
+	// ErrorToRefusal converts the error of a failed read to the code and text for the client.
 	Refusal func(error) (protocol.ErrorCode, string)
 	// MaxReads bounds the reads in progress; 0 means maxConcurrentReads.
 	MaxReads int
-	// Sent, if set, counts the bytes of the records sent.
+	// SentBytes, if set, counts the bytes of the records sent.
 	Sent *atomic.Uint64
-	// Delivered, if set, is called with the range of sequences that each response covers. It is not called for a range
-	// that begins at or before Partition.LastGap, because that range may have sequences without a message.
+	// OnDelivered, if set, is called with the range of sequences that each response covers. It is not called for a
+	// range that begins at or before Partition.LastGapSequence, because that range may have sequences without a
+	// message.
 	Delivered func(topic, partition uint16, first wal.Sequence, countSent uint32)
 
 	openCount      int
@@ -88,7 +90,7 @@ type fetch struct {
 	iter               Iterator
 	readRequest        wal.ReadRequest // the current position and size limit, also for reads from memory
 	pendingFile        *wal.FileRange  // a file range that waits for the FileBudget before it is sent
-	knownBounds        *Bounds         // the bounds that a Watcher knows; nil for an ordinary fetch
+	knownBounds        *Bounds         // the bounds that the reader last saw; nil unless it is a watch
 	deadline           time.Duration
 	wakeAt             time.Duration
 	heapPosition       int
@@ -100,11 +102,11 @@ type fetch struct {
 func (f *fetch) Before(o *fetch) bool { return f.wakeAt < o.wakeAt }
 func (f *fetch) Moved(place int)      { f.heapPosition = place }
 
-// Open returns the number of fetches in progress.
+// OpenCount returns the number of fetches in progress.
 func (x *Fetcher) Open() int { return x.openCount }
 
-// Start accepts a FETCH request for p. The next Step serves it if records are available. Otherwise it waits for records
-// until deadline.
+// Start accepts a FETCH request for p. The next call of ServeDue serves it if records are available. Otherwise it waits
+// for records until deadline.
 func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, deadline time.Duration) {
 	refusal := ""
 	switch {
@@ -143,7 +145,8 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 	x.timers.Push(f)
 }
 
-// Committed wakes the fetches that wait for new records of p, and the watches whose bounds have changed.
+// WakeAfterCommit wakes the fetches that wait for new records of p, and the watches (see Watcher) for which the bounds
+// of p have changed.
 func (x *Fetcher) Committed(p *Partition) {
 	for _, f := range p.fetches {
 		if f.heapPosition > 0 && f.wakeAt > 0 && f.pendingFile == nil && f.isReady() {
@@ -153,7 +156,7 @@ func (x *Fetcher) Committed(p *Partition) {
 	}
 }
 
-// Step serves the fetches that are due.
+// ServeDue serves the fetches that are due.
 func (x *Fetcher) Step(now time.Duration, wallMs uint64) {
 	x.now, x.wallMs = now, wallMs
 	for len(x.timers) > 0 && x.timers[0].wakeAt <= now {
@@ -161,7 +164,7 @@ func (x *Fetcher) Step(now time.Duration, wallMs uint64) {
 	}
 }
 
-// Next returns when Step is due, or 0 if no fetch is waiting.
+// NextDueAt returns when to call ServeDue next, or 0 if no fetch is waiting.
 func (x *Fetcher) Next() time.Duration {
 	if len(x.timers) == 0 {
 		return 0
@@ -169,7 +172,7 @@ func (x *Fetcher) Next() time.Duration {
 	return max(x.timers[0].wakeAt, 1)
 }
 
-// Refuse fails every open fetch with an error.
+// FailAll fails every open fetch with an error.
 func (x *Fetcher) Refuse(code protocol.ErrorCode, text string) {
 	for len(x.timers) > 0 {
 		x.fail(x.timers.Pop(), code, text)
@@ -201,7 +204,8 @@ func (x *Fetcher) serve(f *fetch) {
 	case r.From > end:
 		x.finish(f, r.From)
 	case f.knownBounds != nil:
-		// The watcher will read these messages in a later turn, so report them as delivered now.
+		// This fetch is a watch, which returns no records. Its sink will read the new messages in a later turn, so
+		// report them as delivered now.
 		x.noteDelivered(f, end+1)
 		x.finish(f, r.From)
 	case f.sink.Congested():
@@ -227,7 +231,7 @@ func (x *Fetcher) retryLater(f *fetch) {
 	switch {
 	case x.now < f.deadline+fetchGracePeriod:
 		x.sleepUntil(f, x.now+fetchRetryDelay)
-	case f.readRequest.ByTime, f.readRequest.Times != nil: // there is no sequence to report
+	case f.readRequest.ByTime, f.readRequest.Times != nil: // a lookup by time has no sequence to report yet
 		x.fail(f, protocol.CodeBackpressure, "the broker is too busy to look up the time; retry")
 	default:
 		x.finish(f, f.readRequest.From)
@@ -301,9 +305,9 @@ func (x *Fetcher) readFailed(f *fetch, err error) {
 	x.fail(f, code, text)
 }
 
-// straddlesTrim reports whether the record that begins at first includes requested messages that a trim has removed. A
-// batch can only be sent whole. The fetch therefore returns no records, only the new start, and the reader asks again
-// from there.
+// recordIncludesTrimmed reports whether the record that begins at sequence first includes messages that the reader
+// requested but that have been removed since. A batch can only be sent whole, so such a fetch returns no records. It
+// returns only the partition's new start, from which the reader asks again.
 func (f *fetch) straddlesTrim(first wal.Sequence) bool {
 	return first < f.readRequest.From && f.requestedFrom < f.readRequest.From
 }

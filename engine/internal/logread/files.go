@@ -5,8 +5,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Files is a read position in records that are sent directly from segment files. It holds the current file range and
-// the one that was read ahead. Both must have their record heads; see wal.FileRange.Heads. The zero value is empty.
+// FileRanges holds the file ranges of a reader whose records are sent directly from segment files: the current range,
+// and the one that was read ahead. Both must come with the headers of their records (wal.FileRange.Heads). The zero
+// value is empty.
 type Files struct {
 	current, readAhead *wal.FileRange
 	headIndex          int // in current.Heads()
@@ -28,7 +29,7 @@ func (f *Files) add(r *wal.FileRange) {
 	f.readAhead = r
 }
 
-// Find returns the range that holds seq, and the heads of its records, starting with the record that holds seq. It
+// Find returns the range that holds seq, and the headers of its records, starting with the record that holds seq. It
 // returns nil if no range holds seq. It releases the ranges that end before seq.
 func (f *Files) Find(seq wal.Sequence) (*wal.FileRange, []wal.RecordHead) {
 	for f.current != nil && f.current.Last < seq {
@@ -43,7 +44,7 @@ func (f *Files) Find(seq wal.Sequence) (*wal.FileRange, []wal.RecordHead) {
 	return f.current, f.current.Heads()[f.headIndex:]
 }
 
-// Drop releases the ranges.
+// ReleaseAll releases the ranges.
 func (f *Files) Drop() {
 	for f.current != nil {
 		f.pop()
@@ -55,7 +56,7 @@ func (f *Files) pop() {
 	*f = Files{current: f.readAhead}
 }
 
-// DescribeHead is Describe for a record that is still in its file.
+// BatchHeaderInFile is like BatchHeaderOf, for a record that is still in its file.
 func DescribeHead(h *wal.RecordHead) batch.Header {
 	n := h.PayloadLen()
 	if h.Flags&wal.FlagBatch == 0 {

@@ -25,9 +25,9 @@ func (p *Partition) NextDelayed(seq wal.Sequence) wal.Sequence {
 	return max(seq, p.First)
 }
 
-// nextInSegments returns where a reader continues after o. The store may have applied a trim that the partition does
-// not know of yet, and the reader then skips ahead. In a compacted partition it must not, because some of the trimmed
-// messages may survive in parcels.
+// nextInSegments returns the sequence at which a reader continues after the read that had outcome o. The store may have
+// removed old segments that p does not know of yet, and the reader then skips them. The reader of a compacted partition
+// does not skip, because some of the removed messages may survive in parcels.
 func (p *Partition) nextInSegments(o *Outcome) wal.Sequence {
 	if p.Survivors != nil {
 		return o.From
@@ -35,9 +35,9 @@ func (p *Partition) nextInSegments(o *Outcome) wal.Sequence {
 	return max(o.From, o.Oldest)
 }
 
-// Gap reports whether seq lies in a gap that is known without a read. If so, it returns Removed or Compacted and the
-// sequence after the gap. Otherwise it returns Record and seq. A message that is reported as removed may still be in
-// memory or in a segment. Delayed messages may remain later in a Removed gap.
+// KnownGapAt reports whether seq lies in a gap that is known without a read. If so, it returns Removed or Compacted and
+// the sequence after the gap. Otherwise it returns Record and seq. A message that is reported as removed may still be
+// in memory or in a segment. Delayed messages may remain later in a Removed gap.
 func (p *Partition) Gap(seq wal.Sequence) (_ Kind, next wal.Sequence) {
 	if p.Survivors == nil {
 		if seq < p.Trimmed && p.NextDelayed(seq) > seq {
@@ -51,13 +51,13 @@ func (p *Partition) Gap(seq wal.Sequence) (_ Kind, next wal.Sequence) {
 	return Record, seq
 }
 
-// Removed reports whether Gap returns Removed.
+// InRemovedGap reports whether seq lies in a known gap that retention or a purge has left.
 func (p *Partition) Removed(seq wal.Sequence) bool {
 	kind, _ := p.Gap(seq)
 	return kind == Removed
 }
 
-// Retained returns the sequence before which retention and purges have left nothing, not even a delayed message.
+// RetainedFrom returns the sequence before which retention and purges have left nothing, not even a delayed message.
 func (p *Partition) Retained() wal.Sequence {
 	if p.Survivors != nil {
 		return max(p.Survivors.Removed(), p.Start)
@@ -65,7 +65,7 @@ func (p *Partition) Retained() wal.Sequence {
 	return p.NextDelayed(0)
 }
 
-// WhyMissing returns Removed or Compacted for a message that is not stored.
+// WhyMissing returns why the message at seq is no longer stored: Removed or Compacted.
 func (p *Partition) WhyMissing(seq wal.Sequence) Kind {
 	if p.Survivors != nil && seq >= p.Retained() {
 		return Compacted
@@ -73,7 +73,7 @@ func (p *Partition) WhyMissing(seq wal.Sequence) Kind {
 	return Removed
 }
 
-// Oldest returns the lowest sequence that can be read.
+// OldestReadable returns the lowest sequence that can be read.
 func (p *Partition) Oldest() wal.Sequence { return p.NextStored(1) }
 
 // logStart returns the start of the log as it is reported to readers. A reader that is positioned before it has lost
@@ -85,18 +85,19 @@ func (p *Partition) logStart() wal.Sequence {
 	return p.Oldest()
 }
 
-// GapAhead reports whether a read from seq to the end may meet a gap. It is always true for a compacted partition,
-// where a gap can appear at any time. It does not take gap records into account, which any imported topic may have.
+// MayHaveGapFrom reports whether a read from seq to the end may meet a gap. It is always true for a compacted
+// partition, where a gap can appear at any time. It ignores gap records, the placeholders for missing sequences that
+// any imported topic may have.
 func (p *Partition) GapAhead(seq wal.Sequence) bool {
 	return seq < p.First || p.Survivors != nil || p.mayHide(seq, p.Last)
 }
 
-// Continues reports whether rec is visible and begins at seq.
+// IsVisibleRecordAt reports whether rec is visible and begins at seq.
 func (p *Partition) Continues(rec *wal.Record, seq wal.Sequence) bool {
 	return rec.Sequence == seq && !p.hides(rec)
 }
 
-// fetchView decides which records of a partition one FETCH may see.
+// fetchVisibility decides which records of a partition one FETCH may see.
 type fetchView struct {
 	part *Partition
 	// readsUncommitted makes open and aborted transactions visible. allowGaps allows missing sequences within a
@@ -112,7 +113,8 @@ func (v fetchView) lastReadable() wal.Sequence {
 	return v.part.Stable()
 }
 
-// allVisible reports whether stored records from first to last can be sent without looking at them.
+// allVisible reports whether the reader may see every record from first to last, so that the records can be sent
+// without checking each one.
 func (v fetchView) allVisible(first, last wal.Sequence) bool {
 	if v.readsUncommitted {
 		return last <= v.lastReadable() && !v.part.mayHaveControl(first, last)

@@ -5,27 +5,30 @@ import "github.com/mortarmq/mortarmq/wal"
 // Transactions describes the open and aborted Kafka transactions of one partition. A record belongs to at most one
 // transaction, so each result holds for all messages of a record.
 type Transactions interface {
-	// FirstOpen returns the lowest sequence that an open transaction may have, or 0 if none is open.
+	// FirstOpenSequence returns the lowest sequence that an open transaction may have, or 0 if none is open.
 	FirstOpen() wal.Sequence
 	// Aborted reports whether an aborted transaction of a producer covers seq.
 	Aborted(producerID uint64, seq wal.Sequence) bool
 	// AnyAborted reports whether an aborted transaction may cover a sequence from first to last.
 	AnyAborted(first, last wal.Sequence) bool
-	// Loaded reports whether Aborted is valid for seq. Some aborted ranges may be on disk, in control records.
+	// AbortsLoaded reports whether the ranges of aborted transactions around seq are in memory. Only then is the result
+	// of Aborted valid for seq.
 	Loaded(seq wal.Sequence) bool
-	// Load makes Loaded true for seq, and calls `then` in a later turn. wal.ErrNoMemory is temporary.
+	// LoadAborts reads the ranges of aborted transactions around seq from disk, and calls `then` in a later turn. If
+	// the error is wal.ErrNoMemory, the caller may try again.
 	Load(seq wal.Sequence, then func(error))
-	// AnyControl reports whether a control record may lie from first to last.
+	// AnyControl reports whether the sequences from first to last may include a control record. That is a record that
+	// the broker wrote for itself, and that no reader sees.
 	AnyControl(first, last wal.Sequence) bool
 }
 
-// visibilityKnown reports whether it is known if the record that holds seq was aborted. If it is not known, the ranges
-// of aborted transactions around seq must first be read from disk.
+// visibilityKnown reports whether the partition can tell from memory if the record that holds seq was aborted.
+// Otherwise the ranges of aborted transactions around seq must first be read from disk.
 func (p *Partition) visibilityKnown(seq wal.Sequence) bool {
 	return p.Transactions == nil || seq < p.First || p.Transactions.Loaded(seq)
 }
 
-// Stable returns the stable end: the last sequence before the oldest open transaction. It never decreases.
+// StableEnd returns the stable end: the last sequence before the oldest open transaction. It never decreases.
 func (p *Partition) Stable() wal.Sequence {
 	if p.Transactions != nil {
 		if open := p.Transactions.FirstOpen(); open != 0 {
@@ -35,8 +38,9 @@ func (p *Partition) Stable() wal.Sequence {
 	return p.Last
 }
 
-// hides reports whether a record, or the head of one, belongs to an aborted transaction or is a control record. It is
-// also true if that is not known, so a reader checks visibilityKnown before it skips the record.
+// hides reports whether readers must not see rec, because it is a control record or belongs to an aborted transaction.
+// Only rec's header is needed. hides also returns true while the aborted ranges around rec are not loaded, so a reader
+// checks visibilityKnown before it skips the record.
 func (p *Partition) hides(rec *wal.Record) bool {
 	return rec.Flags&wal.FlagControl != 0 || (p.Transactions != nil && p.mayBeAborted(rec))
 }
@@ -46,12 +50,12 @@ func (p *Partition) mayBeAborted(rec *wal.Record) bool {
 	return !p.visibilityKnown(last) || p.Transactions.Aborted(rec.ProducerID, last)
 }
 
-// mayHaveControl reports whether a control record may lie in a range.
+// mayHaveControl reports whether the sequences from first to last may include a control record.
 func (p *Partition) mayHaveControl(first, last wal.Sequence) bool {
 	return p.Transactions != nil && p.Transactions.AnyControl(first, last)
 }
 
-// mayHide reports whether hides may be true for a record in a range.
+// mayHide reports whether the sequences from first to last may include a record that readers must not see.
 func (p *Partition) mayHide(first, last wal.Sequence) bool {
 	return p.Transactions != nil && p.Transactions.AnyAborted(first, last)
 }

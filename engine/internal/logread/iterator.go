@@ -7,49 +7,52 @@ package logread
 
 import "github.com/mortarmq/mortarmq/wal"
 
-// Kind says what an Iterator has found at a sequence.
+// SeekResult says what an Iterator has found at a sequence.
 type Kind uint8
 
 const (
-	// Record is a visible message. The Hit has its record.
+	// Record means that a visible message was found. Seek has put its record in the Hit.
 	Record Kind = iota
-	// Pending means that a read is needed: either the record or the ranges of aborted transactions around it are not in
-	// memory. Load reads what is missing.
+	// NeedsLoad means that a read is needed: either the record or the ranges of aborted transactions around it are not
+	// in memory. Load reads what is missing.
 	Pending
 	// End means that the sequence is after the last message.
 	End
-	// Removed is a gap that retention or a purge has left.
+	// Removed means that retention or a purge has removed the message.
 	Removed
-	// Compacted is a gap that compaction has left.
+	// Compacted means that compaction has removed the message.
 	Compacted
-	// Aborted is a gap that is still stored: a record of an aborted transaction, or a control record.
+	// Aborted means that the record is stored but hidden from readers. It belongs to an aborted transaction, or is a
+	// control record, which the broker wrote for itself.
 	Aborted
-	// Undelayed is a record that Options.OnlyDelayed leaves out.
+	// NotDelayed means that the record has no delay, and is skipped because Options.OnlyDelayed is set.
 	Undelayed
 )
 
-// Options configure an Iterator. By default it returns what is in the log, including the survivors of compaction.
+// Options configure an Iterator. By default it returns what is in the log, including the messages that compaction has
+// kept.
 type Options struct {
 	// OnlyDelayed makes the iterator return only delayed records, including those that were copied to the timer store
 	// before their segments were removed.
 	OnlyDelayed bool
-	// Pin retains the round that the iterator is in, so that Hits stay valid across turns for as long as Holds is true.
+	// RetainRound makes the iterator keep the round that it is reading in memory. A Hit then stays valid in later turns
+	// of the loop, for as long as Iterator.Holds is true for its sequence.
 	Pin bool
-	// Sparse makes the iterator return sparse batches as they are stored. The record in a Hit may then have a hole at
-	// the requested sequence.
+	// KeepSparseBatches makes the iterator return sparse batches as they are stored. The record in a Hit may then have
+	// no message at the requested sequence.
 	Sparse bool
 
-	// stopAtHole ends the splitting of a sparse batch at its first hole, because the reader cannot use the messages
-	// after a gap.
+	// stopAtHole is for readers that cannot handle gaps. When a sparse batch is split into ordinary ones, the result
+	// ends before the first sequence that has no message.
 	stopAtHole bool
 }
 
-// Iterator reads a partition, wherever its records are. It never blocks: after Pending, the caller calls Load and
+// Iterator reads a partition, wherever its records are. It never blocks: after NeedsLoad, the caller calls Load and
 // seeks again in the callback.
 //
-// The caller keeps the position and passes it to each call, so it may jump. Every call checks the position against the
-// partition's current bounds, so records that were read before a trim are not returned after it. The caller must also
-// decide where to stop, usually at Partition.Stable.
+// The caller keeps the position and passes it to each call, so it can move to any sequence. Every call checks the
+// position against the partition's current bounds, so buffered records are not returned once they have been removed
+// from the partition. The caller must also decide where to stop, usually at Partition.StableEnd.
 //
 // An Iterator holds at most one chunk and one read. It must be closed, and must not be copied once it is used.
 type Iterator struct {
@@ -59,7 +62,7 @@ type Iterator struct {
 	tailPos tailPosition
 	buf     recordBuffer
 	pending *pendingRead
-	// awaitingAbortedRangesAt is the latest sequence for which Next returned Pending because the ranges of aborted
+	// awaitingAbortedRangesAt is the latest sequence for which Next returned NeedsLoad because the ranges of aborted
 	// transactions were not loaded.
 	awaitingAbortedRangesAt wal.Sequence
 }
@@ -69,7 +72,7 @@ func (s *Store) Iterator(p *Partition, opts Options) Iterator {
 	return Iterator{part: p, store: s, opts: opts}
 }
 
-// Seek says what is at seq, and returns the sequence after that record or gap. It sets hit if a record is stored there.
+// Seek returns what is at seq, and the sequence after that record or gap. It sets hit if a record is stored there.
 func (it *Iterator) Seek(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence) {
 	switch next = it.NextStored(seq); {
 	case next > seq:
@@ -110,7 +113,8 @@ func (it *Iterator) NextStored(seq wal.Sequence) wal.Sequence {
 	return it.part.NextStored(seq)
 }
 
-// Peek sets hit to the records from seq on, if they are in memory. Next says which of them are visible.
+// Peek reports whether the records from seq on are in memory, and sets hit to them if so. They may include hidden
+// records; use Next to find the visible ones.
 func (it *Iterator) Peek(seq wal.Sequence, hit *Hit) bool {
 	switch p := it.part; {
 	case it.Holds(seq):
@@ -126,8 +130,8 @@ func (it *Iterator) Peek(seq wal.Sequence, hit *Hit) bool {
 	return true
 }
 
-// minInPlaceBytes is the least that a fetch sends directly from the memory of one round. If a round has less, the
-// records of several rounds are copied into one buffer.
+// minInPlaceBytes is the smallest size at which a fetch sends records directly from the memory of one round. If the
+// round has fewer bytes for the fetch, the records of several rounds are copied into one buffer.
 const minInPlaceBytes = 16 << 10
 
 // fillFromTail fills the buffer with the records from seq on, and reports whether the tail has them. It takes at most
@@ -161,8 +165,8 @@ func (it *Iterator) Holds(seq wal.Sequence) bool {
 	return it.buf.has(seq) && (seq >= it.part.First || it.buf.fromParcel)
 }
 
-// AwaitsAbortedRanges reports whether Seek returned Pending for seq because the ranges of aborted transactions are not
-// loaded, and not because the record is missing.
+// AwaitsAbortedRanges reports whether Seek returned NeedsLoad for seq because the ranges of aborted transactions are
+// not loaded, and not because the record is missing.
 func (it *Iterator) AwaitsAbortedRanges(seq wal.Sequence) bool {
 	return seq == it.awaitingAbortedRangesAt && !it.part.visibilityKnown(seq)
 }
@@ -199,8 +203,8 @@ func (it *Iterator) loadAbortedRanges(seq wal.Sequence, then func(Outcome)) {
 	it.setPending(r)
 	p.Transactions.Load(seq, func(err error) {
 		if p.visibilityKnown(seq) {
-			// An error does not matter if the ranges are no longer needed, as when a trim has removed seq during the
-			// read.
+			// Ignore any error, because the aborted ranges are either loaded or no longer needed. For example,
+			// retention may have removed seq during the read.
 			err = nil
 		}
 		if it.pending == r {

@@ -20,20 +20,22 @@ type Survivors interface {
 	Read(*wal.ReadRequest)
 }
 
-// Delayed gives access to the delayed messages that were copied to parcels so that they outlive their segments.
+// DelayedParcels gives access to the delayed messages that were copied to parcels so that they outlive their segments.
 type Delayed interface {
-	// ParcelFrom returns the first parcel that ends at or after seq, whether or not its trim is committed.
+	// ParcelFrom returns the first parcel that ends at or after seq, even if the removal of the segments that it
+	// replaces is not committed yet.
 	ParcelFrom(seq wal.Sequence) (Parcel, bool)
 }
 
-// Parcel is the location of a parcel. The kept messages with sequences from First to Last are stored in the record with
-// sequence At of the hidden topic Topic.
+// Parcel is the location of a parcel. The kept messages with sequences from First to Last are stored in one record of
+// the hidden topic Topic. StoredAtSequence is the sequence of that record.
 type Parcel struct {
 	Topic           string
 	At, First, Last wal.Sequence
 }
 
-// Unpack returns the parcel's records, starting at sequence from. They alias c, which must begin with record At.
+// Unpack returns the parcel's records, starting at sequence from. They point into c, which must begin with the record
+// that stores the parcel.
 func (pc Parcel) Unpack(c *wal.Chunk, from wal.Sequence) (*wal.Chunk, error) {
 	records, err := c.Embedded(from)
 	if err == nil && (records == nil || records.Last() != pc.Last || records.First < pc.First) {
@@ -42,13 +44,13 @@ func (pc Parcel) Unpack(c *wal.Chunk, from wal.Sequence) (*wal.Chunk, error) {
 	return records, err
 }
 
-// Damaged returns the error for a parcel that is not where it should be.
+// CorruptionError returns the error for a parcel that is not where it should be.
 func (pc Parcel) Damaged() error {
 	return fmt.Errorf("record %d of topic %s is missing or lacks its messages: %w", pc.At, pc.Topic, wal.ErrCorrupt)
 }
 
 // nextDelayedParcel returns the first parcel of delayed messages that ends at or after seq. It ignores parcels that
-// begin at or after p.First, because their trim is not committed, and may never be.
+// begin at or after p.First, because the removal of the segments that they replace is not committed, and may never be.
 func (p *Partition) nextDelayedParcel(seq wal.Sequence) (Parcel, bool) {
 	if seq >= p.First || p.Delayed == nil {
 		return Parcel{}, false
@@ -57,7 +59,7 @@ func (p *Partition) nextDelayedParcel(seq wal.Sequence) (Parcel, bool) {
 	return pc, ok && pc.First < p.First
 }
 
-// InFiles reports whether the messages from seq on may be sent from their segments' files.
+// CanSendFromFiles reports whether the messages from seq on may be sent from their segments' files.
 func (p *Partition) InFiles(seq wal.Sequence) bool {
 	copied := false
 	if p.Delayed != nil {
@@ -66,8 +68,8 @@ func (p *Partition) InFiles(seq wal.Sequence) bool {
 	return seq >= p.First && !copied
 }
 
-// unpackDelayed returns the records of a successful read that was allowed to use the parcels of delayed messages. If
-// the read was of such a parcel, it returns the records inside the parcel.
+// unpackDelayed returns the records of a successful read that had includeDelayed set. If the read fetched a parcel of
+// delayed messages, it returns the records inside that parcel.
 func (r *pendingRead) unpackDelayed() (*wal.Chunk, error) {
 	at, chunk, direct := r.req.From, r.req.Chunk, r.parcel == Parcel{}
 	found := chunk != nil && chunk.First <= at

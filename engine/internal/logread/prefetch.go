@@ -10,29 +10,30 @@ const (
 	// RetryReadBytes is the size of a read that fetches one message for redelivery. All reads are this small while the
 	// prefetched bytes exceed Store.PrefetchLimit.
 	RetryReadBytes = 64 << 10
-	// maxKeptBytes limits what one Prefetcher retains through Keep. All Prefetchers together retain at most a quarter
-	// of Store.PrefetchLimit in this way.
+	// maxKeptBytes limits what one Prefetcher retains through KeepChunk. All Prefetchers together retain at most a
+	// quarter of Store.PrefetchLimit in this way.
 	maxKeptBytes = 8 << 20
 )
 
-// Receiver is the user of a Prefetcher.
+// PrefetchReceiver is the consumer for which a Prefetcher reads.
 type Receiver interface {
 	// TakesFiles reports whether the messages from seq on may be read as a file range for their first delivery.
 	TakesFiles(seq wal.Sequence) bool
 	// Loaded is called after every read. If o.Next is greater than o.From, the messages in between have been removed.
-	// retry says that the read was for a redelivery.
+	// The parameter retry is true if the read was for a redelivery.
 	Loaded(o Outcome, retry bool)
 }
 
-// Prefetcher is an Iterator for delivery to consumer groups. It reads fresh messages, those not delivered before, in
-// order, and stays one chunk or file range ahead. Retries go back to earlier messages, so they have a buffer of their
-// own. It also reads the parcels of both compacted and delayed messages.
+// Prefetcher is an Iterator for delivery to consumer groups. Messages that were not delivered before are called fresh.
+// The Prefetcher reads them in order, and stays one chunk or file range ahead. Retries go back to earlier messages, so
+// they have a buffer of their own. It also reads the parcels of both compacted and delayed messages.
 type Prefetcher struct {
-	iter Iterator // its buffer has the fresh messages
-	// Files takes the place of the buffers iter.buf and aheadBuf for messages that are sent from files.
+	iter Iterator // its buffer has the messages that await their first delivery
+	// Files holds the current and the next file range while messages are sent directly from segment files. It is then
+	// used instead of iter.buf and aheadBuf.
 	Files              Files
 	aheadBuf, retryBuf recordBuffer
-	keptBufs           []recordBuffer // see Keep
+	keptBufs           []recordBuffer // see KeepChunk
 	keptBytes          int64
 	// emptyReadAheadAt is the sequence at which reading ahead last found nothing. The Prefetcher does not read ahead at
 	// that sequence again.
@@ -40,7 +41,7 @@ type Prefetcher struct {
 
 	receiver     Receiver
 	readTarget   *recordBuffer // the buffer that the read in flight fills
-	onLoadedFunc func(Outcome) // bound once, so that a read allocates nothing
+	onLoadedFunc func(Outcome) // x.onLoaded, stored once so that a read need not allocate it
 }
 
 // Prefetcher returns a prefetching iterator over p.
@@ -48,8 +49,8 @@ func (s *Store) Prefetcher(p *Partition, r Receiver) Prefetcher {
 	return Prefetcher{iter: s.Iterator(p, Options{}), receiver: r}
 }
 
-// Seek is like Iterator.Seek. seq must be committed, and Partition.Gap must have found no gap there. Seek reports
-// adjacent aborted records as one gap. next is meaningful only if the result is a gap.
+// Seek is like Iterator.Seek. seq must be committed, and Partition.KnownGapAt must have found no gap there. Seek
+// reports adjacent aborted records as one gap. next is meaningful only if the result is a gap.
 func (x *Prefetcher) Seek(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence) {
 	p := x.iter.part
 	switch {
@@ -118,8 +119,8 @@ func (x *Prefetcher) Load(seq wal.Sequence, retry bool) {
 	}
 }
 
-// FileSent notes that records were sent from file, one of the ranges in Files. It starts to read the next range, unless
-// that is already there.
+// OnFileSent notes that records were sent from file, one of the ranges in Files. It starts to read the next range,
+// unless that is already there.
 func (x *Prefetcher) FileSent(file *wal.FileRange) {
 	x.ReleaseBefore(file.Last + 1)
 	if x.Files.readAhead == nil {
@@ -192,7 +193,7 @@ func (x *Prefetcher) onLoaded(o Outcome) {
 		x.holdChunk(x.readTarget, &o)
 	}
 	if ahead || o.compactedGap {
-		// Do not report a gap now. The receiver finds it when its position gets there.
+		// Hide any gap from the receiver for now. It finds the gap when its position gets there.
 		o.Next = o.From
 	} else if o.Next > o.From {
 		p.First = max(p.First, o.Next)
@@ -213,8 +214,8 @@ func (x *Prefetcher) release(b *recordBuffer) {
 	}
 }
 
-// Keep retains the fresh chunk that hit is in, if the limits allow, because the receiver will come back to many of its
-// messages. Otherwise they would be read a second time, in small pieces.
+// KeepChunk keeps the current chunk in memory if hit points into it and the memory limits allow. The receiver calls it
+// when it will come back to many of the chunk's messages, which would otherwise be read again in small pieces.
 func (x *Prefetcher) Keep(hit *Hit) {
 	s, c := x.iter.store, x.iter.buf.chunk
 	if n := len(x.keptBufs); c == nil || hit.Owner != Owner(c) || (n > 0 && x.keptBufs[n-1].chunk == c) {
@@ -238,14 +239,15 @@ func (x *Prefetcher) releaseOldestKept() {
 		slices.Delete(x.keptBufs, 0, 1), x.keptBytes-size, x.iter.store.keptBytes-size
 }
 
-// ReleaseKept releases the chunks that Keep has retained, oldest first, and stops at one that ends after last.
+// ReleaseKept releases the chunks that KeepChunk has retained, oldest first, and stops at the first one that ends after
+// the sequence last.
 func (x *Prefetcher) ReleaseKept(last wal.Sequence) {
 	for len(x.keptBufs) > 0 && x.keptBufs[0].last <= last {
 		x.releaseOldestKept()
 	}
 }
 
-// ReleaseBefore releases the fresh chunks that end before seq.
+// ReleaseBefore releases the current chunk and the one that was read ahead, if they end before seq.
 func (x *Prefetcher) ReleaseBefore(seq wal.Sequence) {
 	if b := &x.iter.buf; b.chunk != nil && b.last < seq {
 		x.release(b)
@@ -258,7 +260,7 @@ func (x *Prefetcher) ReleaseBefore(seq wal.Sequence) {
 // ReleaseRetries releases the chunk that was read for a retry.
 func (x *Prefetcher) ReleaseRetries() { x.release(&x.retryBuf) }
 
-// All makes ReleaseKept and ReleaseBefore release every chunk.
+// AllSequences is the argument that makes ReleaseKept and ReleaseBefore release every chunk.
 const All = ^wal.Sequence(0)
 
 // Close releases all buffers and file ranges, and cancels the callback of the read in flight. The Prefetcher may be

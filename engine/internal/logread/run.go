@@ -18,7 +18,7 @@ type Owner interface {
 type Hit struct {
 	// Record covers the sequence that was asked for. A batch may begin before it.
 	Record wal.Record
-	// Data is the encoded record followed by the records that lie next to it in memory.
+	// Data is the encoded record followed by the records that come after it in the same buffer.
 	Data []byte
 	// Size is the length of the encoded record.
 	Size  int
@@ -52,14 +52,14 @@ type recordRun struct {
 	owner       Owner
 	data        []byte
 	first, last wal.Sequence
-	// marks is a sparse index with the position of every recordsPerMark-th record. Lookups extend it as far as they go.
-	// Sequential reads do not need it, but retries do.
+	// sparseIndex has the position of one record in every recordsPerIndexEntry. Each lookup extends it up to the record
+	// that it looks for. Sequential reads do not need it, but retries do.
 	marks []recordMark
 }
 
 const recordsPerMark = 64
 
-// recordMark is the byte offset at which a record begins in a recordRun, and the sequence that it begins with.
+// recordPosition is the byte offset at which a record begins in a recordRun, and the sequence that it begins with.
 type recordMark struct {
 	offset int
 	seq    wal.Sequence
@@ -69,8 +69,8 @@ func (r *recordRun) has(seq wal.Sequence) bool {
 	return r.owner != nil && r.first <= seq && seq <= r.last
 }
 
-// find looks up seq, which must be in the run. It first tries the record that at points to and the next one, and moves
-// at to the record found.
+// find looks up seq, which must be in the run. The parameter `at` is the reader's last position. find tries the record
+// there and the next one first, and then sets `at` to the record that it found.
 func (r *recordRun) find(at *recordMark, seq wal.Sequence, hit *Hit) {
 	if at.seq != 0 && at.seq <= seq {
 		r.decodeAt(at, hit)
@@ -91,7 +91,8 @@ func (r *recordRun) decodeAt(at *recordMark, hit *Hit) {
 	hit.Size = wal.PeekRecord(hit.Data, &hit.Record)
 }
 
-// markBefore returns a mark fewer than recordsPerMark records before seq.
+// positionBefore returns a position from which to scan for seq. It is fewer than recordsPerIndexEntry records before
+// the record that holds seq.
 func (r *recordRun) markBefore(seq wal.Sequence) recordMark {
 	m := recordMark{0, r.first}
 	i := sort.Search(len(r.marks), func(i int) bool { return r.marks[i].seq > seq })
@@ -141,8 +142,9 @@ func (b *recordBuffer) retainRun(r *recordRun) {
 	b.recordRun, b.memoryRef = recordRun{owner: r.owner, data: r.data, first: r.first, last: r.last}, r.owner
 }
 
-// mayHaveControl reports whether the buffer may hold control records that p.Transactions does not know of. Those are
-// gap records, and any control records that remain in the segments of a node that has lost its journal.
+// mayHaveControl reports whether the buffer may hold control records that p.Transactions does not know of. There are
+// two kinds: gap records, which stand for missing sequences, and control records that remain in the segments of a node
+// that has lost its journal.
 func (b *recordBuffer) mayHaveControl(p *Partition) bool {
 	if b.chunk != nil {
 		return b.chunk.HasControl()
@@ -157,7 +159,8 @@ func (b *recordBuffer) release() {
 	}
 }
 
-// find looks up seq if the buffer covers it. In a gap of a parcel it finds the next record.
+// find reports whether the buffer covers seq, and sets hit to its record if so. If the buffer holds a parcel that lacks
+// seq, hit is the next record.
 func (b *recordBuffer) find(seq wal.Sequence, hit *Hit) bool {
 	if !b.has(seq) {
 		return false

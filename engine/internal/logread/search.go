@@ -19,7 +19,7 @@ const (
 	// batch may exceed it.
 	searchBytesPerTurn = 256 << 10
 	// pointReadBytes is the size of a read for a single message, such as a candidate from the key index. Each such read
-	// takes pointReadCostBytes from Search.Budget.
+	// takes pointReadCostBytes from Search.BytesLeft.
 	pointReadBytes     = 64 << 10
 	pointReadCostBytes = 128 << 10
 )
@@ -31,8 +31,8 @@ var (
 	ErrTopicGone   = errors.New("the topic was deleted")
 )
 
-// Search is a walk through the messages of a partition, in order. It ends at To, when its budget is spent, or when
-// Visit stops it.
+// Search is a walk through the messages of a partition, in order. It ends when it has passed To, when BytesLeft is used
+// up, or when Visit stops it.
 type Search struct {
 	Partition *Partition
 	// From is the next sequence to examine. The search advances it, so everything before it was visited or ruled out.
@@ -40,20 +40,21 @@ type Search struct {
 	From, To wal.Sequence
 	// SinceMs and UntilMs, unless 0, bound the records' timestamps. UntilMs is exclusive.
 	SinceMs, UntilMs uint64
-	// Keys, if set, has the hash of a key or id. Messages that the index rules out are not visited.
+	// KeyLookup, if set, has the hash of the message key or message id to look for. The search then skips the messages
+	// that the key index rules out.
 	Keys *wal.KeyLookup
-	// Budget is the bytes that may still be read or decompressed.
+	// BytesLeft is the number of bytes that may still be read or decompressed.
 	Budget int
 	// Visit is called for each message. The message and its record are valid only during the call. If Visit returns
 	// false, the search ends with From at that message.
 	Visit func(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool
-	// Done is called once. From is valid even after an error.
+	// Done is called once, when the search ends. From is valid even after an error.
 	Done func(error)
 
-	// Scanned counts the messages visited without the help of an index.
+	// ScannedCount counts the messages visited without the help of an index.
 	Scanned uint64
-	// Older is set if the partition has a message that is older than SinceMs. Aborted is set if the search has skipped
-	// a record of an aborted transaction or a control record.
+	// HasOlderMessages is set if the partition has a message that is older than SinceMs. SkippedTxnRecords is set if
+	// the search has skipped a record of an aborted transaction or a control record.
 	Older, Aborted bool
 
 	searcher *Searcher
@@ -62,7 +63,7 @@ type Search struct {
 	hit      Hit
 	msg      batch.Message
 	// candidates are the possible matches that the index has returned for the sequences before indexedTo. The sequences
-	// from there up to scanTo have no index, and must be scanned.
+	// from indexedTo up to scanTo have no index, and must be scanned.
 	candidates        []wal.Sequence
 	indexedTo, scanTo wal.Sequence
 }
@@ -73,7 +74,7 @@ func (s *Search) Complete() bool { return s.From > s.To }
 // Searcher runs searches a few at a time, in short turns. It needs no timers.
 type Searcher struct {
 	Store *Store
-	// Examined counts the bytes of messages that searches have looked at.
+	// ExaminedBytes counts the bytes of messages that searches have looked at.
 	Examined atomic.Uint64
 
 	running       []*Search
@@ -94,7 +95,7 @@ func (x *Searcher) Start(s *Search) {
 	}
 }
 
-// Refuse ends all searches with ErrSearchEnded.
+// EndAll ends all searches with ErrSearchEnded.
 func (x *Searcher) Refuse() {
 	for x.waiting.Len() > 0 {
 		x.waiting.Pop().Done(ErrSearchEnded)
@@ -119,7 +120,7 @@ func (s *Search) finish(err error) {
 	s.Done(err)
 }
 
-// yield continues with f in a later turn.
+// yield lets the delivery loop handle other events, and continues the search with f in a later turn.
 func (s *Search) yield(f func()) {
 	resume := func() {
 		if !s.ended {
@@ -132,8 +133,8 @@ func (s *Search) yield(f func()) {
 }
 
 // afterRead returns a callback that passes the outcome of a read to `then`, except in three cases. After an error it
-// ends the search. After a read of aborted ranges it continues with step. If compaction has trimmed the partition
-// during the read, it continues with begin.
+// ends the search. After a read of aborted ranges it calls continueSearch. If compaction has trimmed the partition
+// during the read, it starts again with seekStartAndSearch.
 func (s *Search) afterRead(then func(Outcome)) func(Outcome) {
 	return func(o Outcome) {
 		switch {
@@ -150,7 +151,8 @@ func (s *Search) afterRead(then func(Outcome)) func(Outcome) {
 	}
 }
 
-// begin advances From to the first message stored at or after SinceMs, if that is set, and starts searching.
+// seekStartAndSearch starts the search. If SinceMs is set, it first advances From to the first message stored at or
+// after that time.
 func (s *Search) begin() {
 	p := s.Partition
 	s.From = p.NextStored(s.From)
@@ -174,7 +176,7 @@ func (s *Search) begin() {
 	}))
 }
 
-// step continues the search until it ends, needs a read, or has used up its turn.
+// continueSearch continues the search until it ends, needs a read, or has used up its turn.
 func (s *Search) step() {
 	p, budget := s.Partition, s.Budget
 	for {

@@ -10,12 +10,13 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Most readers never see a sparse batch. Every read of one passes through the Store, which splits it into ordinary
-// batches unless the reader has asked for Options.Sparse. No file range has one, and the tail does not serve one
-// directly.
+// Most readers never see a sparse batch. The Store splits each sparse batch into ordinary batches, unless the reader
+// has set Options.KeepSparseBatches. So that no read bypasses the Store, sparse batches are never sent from a file or
+// served directly from the tail.
 
 const (
-	// maxSplitBytes bounds the work and the memory of splitting for one read. One message may exceed it.
+	// maxSplitBytes bounds the bytes that one read produces by splitting sparse batches. A single message may exceed
+	// it.
 	maxSplitBytes = 512 << 10
 	// minRecompressBytes is the smallest part of a compressed batch that is compressed again after splitting.
 	minRecompressBytes = 1 << 10
@@ -41,8 +42,8 @@ type batchSplitter struct {
 	// maxBytes limits the size of output. remainingBytes is what is left of that limit if the new batches are counted
 	// at their uncompressed size.
 	maxBytes, remainingBytes int
-	// fillHoles adds a gap record for each hole, because readers expect a segment to cover every sequence. stopAtHole
-	// ends the output at a hole instead.
+	// A hole is a sequence without a message. fillHoles adds a placeholder (a gap record) for the holes, because
+	// readers expect a segment to cover every sequence. stopAtHole ends the output at the first hole instead.
 	fillHoles, stopAtHole bool
 }
 
@@ -58,7 +59,7 @@ func hasSparseBatch(c *wal.Chunk) bool {
 }
 
 // split returns a copy of the first records of c in which the sparse batches are replaced by ordinary ones. c is the
-// chunk that r has read. An error matches wal.ErrCorrupt.
+// chunk that r has read. Any error wraps wal.ErrCorrupt.
 func (x *batchSplitter) split(r *pendingRead, c *wal.Chunk) (*wal.Chunk, error) {
 	x.part, x.output, x.nextSeq = r.part, x.output[:0], c.First
 	if !r.req.ByTime {
@@ -131,7 +132,7 @@ func (x *batchSplitter) splitBatch(rec *wal.Record) error {
 }
 
 // finishBatch appends the open batch to the output, if it fits. first is the batch's first sequence. source is the
-// sparse record that its messages came from, and stored is the compression of source.
+// sparse record that its messages came from, and the parameter stored is the codec with which source was compressed.
 func (x *batchSplitter) finishBatch(source *wal.Record, first wal.Sequence, stored batch.Codec) {
 	codec := batch.None
 	if stored != batch.None && x.openBatch.Len() >= minRecompressBytes {
@@ -160,8 +161,8 @@ func (x *batchSplitter) appendRecord(rec *wal.Record) {
 	x.remainingBytes -= size
 }
 
-// PartOf returns a record like source whose value is a new batch. That batch has some of the messages of source,
-// starting at sequence first.
+// SubBatchRecord returns a record like source whose value is a new batch. That batch has some of the messages of
+// source, starting at sequence first.
 func PartOf(source *wal.Record, first wal.Sequence, value []byte) wal.Record {
 	rec := *source
 	rec.Sequence, rec.Value = first, value

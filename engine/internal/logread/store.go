@@ -11,30 +11,33 @@ import (
 // ErrNotReadable reports a read that found nothing. It matches wal.ErrNoMemory, after which readers try again shortly.
 var ErrNotReadable = fmt.Errorf("the records are neither in memory nor in a segment yet: %w", wal.ErrNoMemory)
 
-// Store reads partitions from disk, from their segments or their parcels. Every read ends in Finish.
+// Store reads partitions from disk, from their segments or their parcels. Every completed read is passed to FinishRead.
 type Store struct {
-	// Done must pass a finished read to Finish or Discard. Any goroutine may call it. NewStore sets a default.
+	// OnReadDone is called, on any goroutine, when a read has completed. It must pass the read to FinishRead or
+	// ReleaseRead. NewStore sets a default.
 	Done func(*wal.ReadRequest)
 	// Clock returns the monotonic and the Unix time of the delivery loop's current turn. Only fetches and file ranges
 	// need it.
 	Clock func() (now time.Duration, wallMs uint64)
-	// Timers is the partition that holds the parcels of delayed messages.
+	// TimerStoreStream is the partition that holds the parcels of delayed messages.
 	Timers wal.StreamID
-	// Budget paces everything that is sent from files.
+	// FileSendBudget limits the rate at which records are sent directly from files.
 	Budget FileBudget
-	// PrefetchLimit bounds Prefetched. Above it nothing is read ahead and reads are small.
+	// PrefetchLimit bounds the bytes that Prefetchers hold or are reading. Above the limit, nothing is read ahead and
+	// reads are small.
 	PrefetchLimit int64
 
 	submitRead                 func(*wal.ReadRequest)
 	postToLoop                 func(func()) bool
-	prefetchedBytes, keptBytes int64 // keptBytes is the part of prefetchedBytes that Prefetcher.Keep has added
+	prefetchedBytes, keptBytes int64 // keptBytes is the part of prefetchedBytes that Prefetcher.KeepChunk has added
 	pendingReads               map[*wal.ReadRequest]*pendingRead
 	freeReads                  []*pendingRead
 	splitter                   batchSplitter
 }
 
-// NewStore returns a store. submit is wal.Store.Read. post runs a function on the loop in a later turn, and reports
-// false if there will be none; any goroutine calls it.
+// NewStore returns a store. The parameter submit starts a read, as wal.Store.Read does. The parameter post runs a
+// function in a later turn of the delivery loop, and returns false if the loop has stopped. post must be safe to call
+// from any goroutine.
 func NewStore(submit func(*wal.ReadRequest), post func(func()) bool) *Store {
 	s := &Store{submitRead: submit, postToLoop: post, pendingReads: make(map[*wal.ReadRequest]*pendingRead)}
 	s.Done = func(req *wal.ReadRequest) {
@@ -56,11 +59,12 @@ type pendingRead struct {
 	// includeDelayed allows reading from the parcels of delayed messages. If parcel is set, req reads that parcel.
 	includeDelayed bool
 	parcel         Parcel
-	reservedBytes  int64 // its share of Store.prefetchedBytes
+	reservedBytes  int64 // what this read has added to Store.prefetchedBytes
 	startedAt      time.Duration
 }
 
-// Outcome is the result of a read. Its memory and its file are borrowed for the duration of the callback.
+// Outcome is the result of a read. Its records and its file range are valid only during the callback, unless the
+// callback retains them.
 type Outcome struct {
 	// From is the requested sequence. Next is the first sequence at or after From that may still exist. It is greater
 	// than From if the read has found the messages in between missing.
@@ -68,26 +72,27 @@ type Outcome struct {
 	// Records begins with the record that holds Next. Chunk owns them, unless they are in the tail.
 	Records []byte
 	Chunk   *wal.Chunk
-	// File takes the place of Records if the request allows it.
+	// File is set instead of Records if the records are to be sent directly from a segment file. The request must allow
+	// that.
 	File *wal.FileRange
 	// Oldest is the oldest sequence in the segments, as the store reported it in wal.ReadRequest.Oldest.
 	Oldest wal.Sequence
 	// Err is the error of the read. It is ErrNotReadable if a read by sequence has found no records.
 	Err error
-	// Ranges reports that the read loaded the ranges of aborted transactions, and no records.
+	// LoadedAbortedRanges is set if the read loaded the ranges of aborted transactions, and no records.
 	Ranges bool
-	// TrimmedDuringRead reports that a trim has moved the partition's start beyond From, and that the result comes from
-	// a segment and not from a parcel. Such a result may include aborted or superseded messages, which can no longer be
-	// recognized.
+	// TrimmedDuringRead is set if the read used a segment, and the partition's start has meanwhile moved beyond From.
+	// Such a result must not be trusted: it may include messages that were aborted or compacted away, and those can no
+	// longer be recognized.
 	TrimmedDuringRead bool
 
 	startMoved   bool // Partition.First has changed during the read
 	noRecords    bool // the segments have nothing from From on
 	fromParcel   bool // Chunk comes from a parcel
-	compactedGap bool // compaction has removed any messages between From and Next
+	compactedGap bool // if Next is after From, compaction has removed the messages in between
 }
 
-// Head returns a borrowed chunk that begins with the first record.
+// FirstRecordChunk returns a chunk that begins with the first record of o. The caller must not release it.
 func (o *Outcome) Head(p *Partition) *wal.Chunk {
 	if o.Chunk != nil {
 		return o.Chunk
@@ -108,7 +113,7 @@ func (s *Store) Get(p *Partition, seq wal.Sequence, maxBytes int, then func(Outc
 
 // Read reads from p's segments or parcels, and calls `then` in a later turn. It does not hide open or aborted
 // transactions, so it is meant for callers that look up a known record. Other callers use an Iterator. req.Done, if
-// set, replaces Store.Done.
+// set, replaces Store.OnReadDone.
 func (s *Store) Read(p *Partition, req wal.ReadRequest, then func(Outcome)) {
 	s.startRead(p, req, Options{}, !req.ByTime, then)
 }
@@ -155,16 +160,17 @@ func (s *Store) newRead() (r *pendingRead) {
 	return new(pendingRead)
 }
 
-// Awaits reports whether req is one of the store's reads in flight.
+// IsInFlight reports whether req is one of the store's reads in flight.
 func (s *Store) Awaits(req *wal.ReadRequest) bool { return s.pendingReads[req] != nil }
 
-// InFlight returns the number of reads in flight.
+// InFlightCount returns the number of reads in flight.
 func (s *Store) InFlight() int { return len(s.pendingReads) }
 
-// Prefetched returns the bytes that Prefetchers hold or are reading.
+// PrefetchedBytes returns the bytes that Prefetchers hold or are reading.
 func (s *Store) Prefetched() int64 { return s.prefetchedBytes }
 
-// Finish passes a finished read to its reader, and releases it. It ignores one that the store does not await.
+// FinishRead passes a finished read to its reader, and releases it. A read that is not one of this store's is only
+// released.
 func (s *Store) Finish(req *wal.ReadRequest) {
 	r := s.pendingReads[req]
 	if r == nil {
@@ -210,7 +216,7 @@ func (r *pendingRead) outcome(x *batchSplitter) Outcome {
 	return o
 }
 
-// Discard releases what a finished read holds.
+// ReleaseRead releases what a finished read holds.
 func Discard(req *wal.ReadRequest) {
 	if req.Chunk != nil {
 		req.Chunk.Release()

@@ -11,26 +11,28 @@ import (
 type Partition struct {
 	// First is the oldest stored sequence, 0 if there never was one. Last is the newest committed one.
 	First, Last wal.Sequence
-	// Trimmed is the latest committed trim that this node has applied. It is at most First.
+	// TrimmedBefore is the sequence before which the latest committed trim has removed the partition's segments. It
+	// counts only trims that this node has applied, and is at most First.
 	Trimmed wal.Sequence
-	// Start is the sequence before which retention and purges have removed everything, parcels included.
+	// RemovedBefore is the sequence before which retention and purges have removed everything, parcels included.
 	Start wal.Sequence
-	// Earliest is the log start that is reported to the readers of a compacted partition. It is 0 below feature level
-	// 4.
+	// ReportedLogStart is the log start that is reported to the readers of a compacted partition. It is 0 below feature
+	// level 4.
 	Earliest wal.Sequence
-	// Lost is the sequence before which a compacted partition has lost messages. Reads there fail.
+	// LostBefore is the sequence before which a compacted partition has lost messages. Reads there fail.
 	Lost wal.Sequence
-	// LastGap is the last sequence of the newest gap record or sparse batch that has entered the tail, or 0.
+	// LastGapSequence is the last sequence of the newest record in which messages are missing: a gap record or a sparse
+	// batch. Only records that have entered the Tail count. It is 0 if there was none.
 	LastGap wal.Sequence
-	// LastSparse is the last sequence of the newest sparse batch that has entered the tail, or 0. Records up to there
-	// are read through the Store even if they are in the tail, so that sparse batches get split.
+	// LastSparseSequence is the last sequence of the newest sparse batch that has entered the tail, or 0. Records up to
+	// there are read through the Store even if they are in the tail, so that sparse batches get split.
 	LastSparse wal.Sequence
 	// Transactions is nil while no transaction is open or aborted. Survivors is nil unless the partition is compacted.
 	Transactions Transactions
 	Survivors    Survivors
 	Delayed      Delayed
 	Stream       wal.StreamID
-	// Nested is set if the partition's own records are parcels.
+	// HoldsParcels is set if the partition's own records are parcels.
 	Nested bool
 
 	tailRuns container.Deque[recordRun] // the records in memory, without gaps up to Last
@@ -38,10 +40,10 @@ type Partition struct {
 	dropped  bool
 }
 
-// Drop marks the partition's topic as deleted. Its rounds stay in the tail until they are evicted as usual.
+// MarkTopicDeleted marks the partition's topic as deleted. Its rounds stay in the tail until they are evicted as usual.
 func (p *Partition) Drop() { p.tailRuns, p.dropped = container.Deque[recordRun]{}, true }
 
-// Dropped reports whether the topic was deleted.
+// IsTopicDeleted reports whether the topic was deleted.
 func (p *Partition) Dropped() bool { return p.dropped }
 
 // InTail reports whether a message is in memory.
@@ -49,7 +51,8 @@ func (p *Partition) InTail(seq wal.Sequence) bool {
 	return p.tailRuns.Len() > 0 && p.tailRuns.Front().first <= seq && seq <= p.Last
 }
 
-// servesFromTail reports whether a message has not been trimmed, and can be used where it is in memory.
+// servesFromTail reports whether the message at seq can be read directly from the rounds in memory. It must not have
+// been removed, and must come after all sparse batches.
 func (p *Partition) servesFromTail(seq wal.Sequence) bool {
 	return seq >= p.First && seq > p.LastSparse && p.InTail(seq)
 }
@@ -65,7 +68,7 @@ func (p *Partition) findInTail(pos *tailPosition, seq wal.Sequence, hit *Hit) {
 	p.seekRun(pos, seq).find(&pos.mark, seq, hit)
 }
 
-// seekRun moves pos to the run that has seq.
+// seekRun returns the recordRun of the tail that holds seq, and moves pos to it.
 func (p *Partition) seekRun(pos *tailPosition, seq wal.Sequence) *recordRun {
 	i := int(pos.runNumber - p.tailRuns.Popped())
 	if !p.runHas(i, seq) {
@@ -81,12 +84,13 @@ func (p *Partition) runHas(i int, seq wal.Sequence) bool {
 	return i >= 0 && i < p.tailRuns.Len() && p.tailRuns.At(i).has(seq)
 }
 
-// searchRuns returns the index of the first run that ends at or after seq.
+// searchRuns returns the index in tailRuns of the first recordRun that ends at or after seq.
 func (p *Partition) searchRuns(seq wal.Sequence) int {
 	return sort.Search(p.tailRuns.Len(), func(i int) bool { return p.tailRuns.At(i).last >= seq })
 }
 
-// FirstSince returns the first message in memory that was stored at or after a Unix time in milliseconds, or Last+1.
+// FirstInTailSince returns the first message in memory that was stored at or after a Unix time in milliseconds, or
+// Last+1.
 func (p *Partition) FirstSince(ms uint64) wal.Sequence {
 	var rec wal.Record
 	later := sort.Search(p.tailRuns.Len(), func(i int) bool { // broker time never decreases in a partition
@@ -105,12 +109,12 @@ func (p *Partition) FirstSince(ms uint64) wal.Sequence {
 
 // Tail keeps a journal's newest committed rounds in memory, with one reference on each.
 type Tail struct {
-	// Written is the newest round that is in the segments. Later ones cannot be evicted, because they cannot be read
-	// from anywhere else.
+	// LastRoundInSegments is the newest round that is in the segments. Later ones cannot be evicted, because they
+	// cannot be read from anywhere else.
 	Written wal.RoundNumber
 
 	rounds        container.Deque[tailRound]
-	runPartitions container.Deque[*Partition] // the partition of each run, in the order of the rounds
+	runPartitions container.Deque[*Partition] // the partition of each recordRun, in the order of the rounds
 	bytes         int64
 }
 
@@ -122,11 +126,11 @@ type tailRound struct {
 // Bytes returns the size of the rounds in memory.
 func (t *Tail) Bytes() int64 { return t.bytes }
 
-// Rounds returns the number of rounds in memory.
+// RoundCount returns the number of rounds in memory.
 func (t *Tail) Rounds() int { return t.rounds.Len() }
 
-// Add appends an entry of the newest round to its partition, without the records before from. It returns the records
-// that it added.
+// Add appends the records of e, an entry of the newest round r, to the tail of partition p. It skips the records before
+// the sequence `from`. It returns the records that it added.
 func (t *Tail) Add(p *Partition, r *wal.Round, e *wal.Entry, from wal.Sequence) []byte {
 	if e.Last() < from {
 		return nil

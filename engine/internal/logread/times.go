@@ -4,7 +4,8 @@ import "github.com/mortarmq/mortarmq/wal"
 
 // TimeSeeker is a Sink that can make its FETCH a lookup in the time index, which returns no records.
 type TimeSeeker interface {
-	// SeeksTime returns the lookup, which receives the result, or nil for an ordinary FETCH.
+	// SeeksTime returns the time lookup to perform, or nil for an ordinary FETCH. The Fetcher stores the result in that
+	// lookup.
 	SeeksTime() *wal.TimeLookup
 }
 

@@ -6,7 +6,8 @@ type Bounds struct{ Oldest, Stable, End uint64 }
 // Watcher is a Sink that can make its FETCH a watch. A watch reads no records. It finishes when there are some to
 // read, when the partition's bounds have changed, or at its deadline.
 type Watcher interface {
-	// Watches returns the bounds that the reader knows, or nil for an ordinary FETCH.
+	// Watches returns the partition's bounds as the reader last saw them, which makes the FETCH a watch. It returns nil
+	// for an ordinary FETCH.
 	Watches() *Bounds
 }
 

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// maxTimersPerTurn bounds the checks of one turn, so that deliveries go on during a burst of them.
+	// maxTimersPerTurn bounds the timers that fire in one turn of the delivery loop, so that deliveries continue when
+	// many are due at once.
 	maxTimersPerTurn = 256
 	// congestionDelay is how long a check waits when every producer's connection is congested.
 	congestionDelay = 250 * time.Millisecond
@@ -21,8 +22,8 @@ const (
 type checkTimer struct {
 	dueAt, timeoutAt time.Duration // the next timer event, and the transaction's timeout
 	countedChecks    uint16        // the checks that count toward MaxChecks
-	// lastCheck is the latest check. checksSent counts all checks, including repetitions, and selects the producer that
-	// gets the next one.
+	// lastCheck is the latest check. sentCheckCount counts all checks, including repetitions. The count also selects
+	// the producer that gets the next check.
 	lastCheck  pendingCheck
 	checksSent uint16
 	// needsProducer is set if a check was due while no producer was connected.
@@ -54,9 +55,9 @@ func (tx *transaction) scheduleIn(heap *container.Heap[*transaction], due time.D
 
 func msToDuration[N uint32 | uint64](ms N) time.Duration { return time.Duration(ms) * time.Millisecond }
 
-// startTimers makes tx pending, and schedules its first check and its timeout. For a transaction inherited from an
-// earlier leader, its age by the wall clock counts toward the timeout. Its producers still get time for one check,
-// because the broker may have been down for longer than the timeout.
+// startTimers sets the state of tx to pending, and schedules its first check and its timeout. For a transaction
+// inherited from an earlier leader, its age by the wall clock counts toward the timeout. Its producers still get time
+// for one check, because the broker may have been down for longer than the timeout.
 func (t *Manager) startTimers(tx *transaction, inherited bool) {
 	s, now := &tx.schedule, t.Clock.Now()
 	left := msToDuration(s.TimeoutMs)
@@ -68,7 +69,7 @@ func (t *Manager) startTimers(tx *transaction, inherited bool) {
 	tx.scheduleIn(&t.timers, min(now+msToDuration(s.CheckAfterMs), tx.timeoutAt))
 }
 
-// runTimers sends the checks that are due, and gives up on transactions that are out of checks or time.
+// runTimers sends the checks that are due, and gives up on transactions that have timed out or used up their checks.
 func (t *Manager) runTimers(now time.Duration) {
 	for n := 0; n < maxTimersPerTurn && len(t.timers) > 0 && t.timers[0].dueAt <= now; n++ {
 		tx := t.timers[0]
@@ -122,7 +123,7 @@ func (t *Manager) sendCheck(tx *transaction) time.Duration {
 	return congestionDelay
 }
 
-// makeTimersDue makes the timers of the matching transactions due.
+// makeTimersDue makes the timer of each matching transaction expire now.
 func (t *Manager) makeTimersDue(matches func(*transaction) bool) {
 	for _, tx := range slices.Clone(t.timers) {
 		if matches(tx) {

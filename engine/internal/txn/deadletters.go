@@ -19,7 +19,7 @@ import (
 // manager moves one batch of transactions at a time. The batch's manifest lists its transactions. A move takes three
 // writes:
 //
-//  1. The manager writes the manifest to its own ledger. The transactions are then "parked", and accept no decision.
+//  1. The manager writes the manifest to its own ledger. From then on the transactions accept no decision.
 //  2. The dead-letter topic gets the messages, and that journal's ledger gets a copy of the manifest as a receipt.
 //  3. The manager writes the outcomes to its own ledger, and deletes the pending rows and the manifest.
 //
@@ -32,9 +32,11 @@ import (
 const (
 	// transactionIDHeader names the header in which a dead letter carries its transaction's id.
 	transactionIDHeader = "mortarmq-transaction"
-	// maxBatchTransactions bounds the transactions that are dead-lettered together, and targetWriteBytes their size.
+	// maxBatchTransactions bounds the number of transactions that are dead-lettered together. targetWriteBytes bounds
+	// their size.
 	maxBatchTransactions = 256
-	// topicRetryDelay is how long an overdue transaction waits after its dead-letter topic could not be created.
+	// topicRetryDelay is how long to wait before dead-lettering a transaction again, after its dead-letter topic could
+	// not be created.
 	topicRetryDelay = 30 * time.Second
 )
 
@@ -60,8 +62,8 @@ type deadLetterState struct {
 	batchesDone  uint64
 }
 
-// AdvanceDeadLettering starts the next step of dead-lettering the overdue transactions, if it can. It returns when to
-// call it again, or 0 if no timer is needed.
+// AdvanceDeadLettering starts the next step of dead-lettering the transactions in deadLetterQueue, if it can. It
+// returns when to call it again, or 0 if no timer is needed.
 func (t *Manager) AdvanceDeadLettering(now time.Duration) time.Duration {
 	l := &t.deadLetters
 	switch {
@@ -120,8 +122,8 @@ func (t *Manager) onDeadLetterFailure(tx *transaction, err error) {
 	}
 }
 
-// proposeStep proposes the write of a dead-lettering step to this manager's own journal. It calls then once the write
-// has committed.
+// proposeDeadLetterStep proposes the write of a dead-lettering step to this manager's own journal. It calls `then` once
+// the write has committed.
 func (t *Manager) proposeStep(w *port.Write, then func()) {
 	t.deadLetters.stepInFlight, w.Essential = true, true
 	w.Done = func(refusal *port.Refusal) { t.onStepDone(refusal, then) }
@@ -146,8 +148,9 @@ func (t *Manager) onStepDone(refusal *port.Refusal, then func()) {
 	}
 }
 
-// writeManifest starts a batch with the oldest overdue transactions, and writes its manifest. The batch ends before the
-// first transaction of another producer group, because each group has its own dead-letter topic.
+// writeManifest starts a batch with the oldest transactions in deadLetterQueue, and writes its manifest: the ledger row
+// that lists them. The batch ends before the first transaction of another producer group, because each group has its
+// own dead-letter topic.
 func (t *Manager) writeManifest() {
 	l, group := &t.deadLetters, t.overdue[0].group
 	l.manifest = be.AppendUint64(nil, t.Clock.WallMs())
@@ -174,7 +177,7 @@ func (t *Manager) writeManifest() {
 	})
 }
 
-// restoreParkedBatch resumes dead-lettering the batch whose manifest an earlier leader has stored, if there is one.
+// resumeDeadLetterBatch resumes dead-lettering the batch whose manifest an earlier leader has stored, if there is one.
 func (t *Manager) restoreParkedBatch() error {
 	l := &t.deadLetters
 	manifest, ok := t.Ledger.Table(deadLetterTable).Get(manifestKey)
@@ -199,8 +202,8 @@ func (t *Manager) restoreParkedBatch() error {
 	return nil
 }
 
-// storeDeadLetters has the loop of the dead-letter topic write the batch's dead letters. That loop skips the write if
-// its ledger already has a copy of the batch's manifest.
+// storeDeadLetters asks the delivery loop that owns the dead-letter topic to write the batch's dead letters. That loop
+// skips the write if its ledger already has a copy of the batch's manifest.
 func (t *Manager) storeDeadLetters(letters port.Topic) {
 	l, target := &t.deadLetters, t.allManagers[t.Place(letters.ID, 0)].Ledger
 	key, manifest := []byte{'r', byte(t.journalIndex)}, l.manifest
@@ -233,7 +236,7 @@ func (t *Manager) onDeadLettersStored() {
 	t.Logger.Debug("stored the dead letters of undecided transactions", logevent.TxDeadLetterStored.Attr())
 }
 
-// encodeDeadLetter returns the dead letter of tx as a batch of one.
+// encodeDeadLetter returns the dead letter of tx as a batch of one message.
 func (t *Manager) encodeDeadLetter(tx *transaction, topic port.Topic, endedMs uint64) []byte {
 	m := tx.message()
 	e := deadletter.Envelope{

@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// listIndex orders a journal's transactions by id for TX_LIST. The first listing builds the index. The index is dropped
-// after about as many changes as it has entries, so it costs nothing while nobody lists. Entries hold keys instead of
+// listIndex orders a journal's transactions by id for TX_LIST. The first listing builds the index. Keeping it up to
+// date takes work, so it is dropped again after about as many changes as it has entries. Entries hold keys instead of
 // pointers, so that they do not keep the messages of ended transactions in memory.
 type listIndex struct {
 	entries          []indexEntry // nil until it is built
@@ -53,7 +53,7 @@ func (x *listIndex) entriesAfter(id protocol.TxID, open map[string]*transaction)
 	return x.entries[sort.Search(len(x.entries), func(i int) bool { return x.entries[i].id.Compare(id) > 0 }):]
 }
 
-// pendingPage selects the transactions for a TX_LIST by merging the indexes of all journals.
+// selectListPage selects the transactions for a TX_LIST by merging the indexes of all journals.
 func (t *Manager) pendingPage(m *protocol.TxList) (page []*transaction) {
 	rest := make([][]indexEntry, len(t.allManagers))
 	for i, peer := range t.allManagers {

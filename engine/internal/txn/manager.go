@@ -26,14 +26,14 @@ const (
 	preparing transactionState = iota // its row is queued or being written
 	pending                           // its row is stored, and it waits for a decision
 	ending                            // its outcome is queued or being written; no other decision is taken meanwhile
-	parked                            // it is listed in a stored dead-letter manifest, and can only be dead-lettered
+	parked                            // the decision to dead-letter it is stored, and is final
 )
 
 // transaction is the in-memory state of a transaction that has not ended.
 type transaction struct {
 	pendingRow
 	state   transactionState
-	outcome outcome // valid in the states ending and parked
+	outcome outcome // valid in the states ending and awaitingDeadLetter
 	waiters []waitingRequest
 	checkTimer
 }
@@ -46,7 +46,8 @@ type waitingRequest struct {
 	decision protocol.TxDecision
 }
 
-// Manager runs the transactions of one journal. Call it in the turn of that journal's loop or during a pause.
+// Manager runs the transactions of one journal. Call its methods on that journal's delivery loop, or while all delivery
+// loops are paused.
 type Manager struct {
 	Config
 	Journal
@@ -60,7 +61,7 @@ type Manager struct {
 	// writes queues prepares and commits. Rollbacks have their own queue, because they are accepted on a full disk.
 	writes, rollbacks writeQueue
 	// Every pending transaction is in one of these heaps. Those in timers wait for their next check or their timeout.
-	// Those in overdue have run out of checks or time, and wait to be dead-lettered.
+	// Those in deadLetterQueue have run out of checks or time, and wait to be dead-lettered.
 	timers, overdue container.Heap[*transaction]
 	deadLetters     deadLetterState
 	listIndex       listIndex
@@ -71,7 +72,7 @@ type Manager struct {
 	scratchBuilder           batch.Builder
 }
 
-// Restore builds the state from the tables when the node begins to lead.
+// LoadFromLedger rebuilds the pending transactions from the ledger's tables. It is called when the node begins to lead.
 func (t *Manager) Restore() error {
 	if mutant.Is("tx-forgotten") {
 		return nil
@@ -118,7 +119,7 @@ func (t *Manager) Tick(now time.Duration) time.Duration {
 	return next
 }
 
-// liveTopic returns the topic of a scope unless it was deleted.
+// topicIfExists returns the topic that s names. The result is false if that topic was deleted.
 func (t *Manager) liveTopic(s *producerScope) (port.Topic, bool) {
 	topic, ok := t.Topics.Topic(s.topic)
 	return topic, ok && topic.Incarnation == s.incarnation

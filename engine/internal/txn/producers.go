@@ -44,7 +44,8 @@ type producer struct {
 type pendingCheck struct {
 	producer *producer
 	// number is the number of the latest check of this transaction. firstNumber is the number of the first check of
-	// this transaction that went to the same producer. A response may belong to either check.
+	// this transaction that went to the same producer. A response does not say which check it answers, so it may belong
+	// to either.
 	number, firstNumber uint64
 	sentAt              time.Duration
 }
@@ -73,7 +74,8 @@ func (q *pendingCheck) inProgress(now time.Duration) bool {
 		q.number > p.lastRespondedCheck.Load()+assumedConcurrentChecks
 }
 
-// recordResponse records a TX_END for the transaction as progress of the producer group.
+// recordResponse records that a TX_END has arrived for the checked transaction, which shows that its producer group is
+// still responding.
 func (q *pendingCheck) recordResponse(by port.Client, decision protocol.TxDecision, now time.Duration) {
 	p := q.producer
 	if p == nil {
@@ -124,7 +126,7 @@ func (t *Manager) onListen(r *port.Request, m *protocol.TxListen) {
 // AnswersChecks reports whether a connection has sent TX_LISTEN. Only the coordinator calls it, at any time.
 func (s *Service) AnswersChecks(c port.Client) bool { return len(s.producers.byClient[c.ID()]) > 0 }
 
-// ForgetProducer stops sending checks to a connection that has closed. Call it only while the loops are paused.
+// RemoveProducer stops sending checks to a connection that has closed. Call it only while the loops are paused.
 func (s *Service) ForgetProducer(c port.Client) {
 	p := &s.producers
 	for _, key := range p.byClient[c.ID()] {

@@ -41,7 +41,7 @@ func (t *Manager) refuse(r *port.Request, code protocol.ErrorCode, text string) 
 	t.reply(r.Client, r.Req, protocol.AppendErr(t.scratchFrame[:0], code, r.Op, text))
 }
 
-// requireWritable reports whether the loop can take transaction requests, and refuses the request if not.
+// requireWritable reports whether the ledger can be written, and refuses the request if not.
 func (t *Manager) requireWritable(r *port.Request) bool {
 	refusal := t.Ledger.Unwritable()
 	if refusal != nil {
@@ -103,8 +103,8 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 		t.refuse(r, err.Code, err.Text)
 		return
 	}
-	// The id is unique even if the token is reused. A token can be prepared again only after its outcome was forgotten,
-	// and by then the ledger position in the id has changed.
+	// The id is unique even if the client reuses the token by which it identifies a prepare. A token can be prepared
+	// again only after its outcome was forgotten, and by then the ledger position in the id has changed.
 	epoch, position := t.Ledger.Position()
 	id := protocol.NewTxID(uint32(epoch), uint32(position), m.Token)
 	tx := t.addTransaction(decodeRow(string(t.scratchKey), pendingValue(id, t.Clock.WallMs(), m)))
@@ -112,7 +112,7 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 	t.writes.Push(tx)
 }
 
-// checkPrepare checks a new transaction, whose key is in t.scratchKey, against the rules and limits.
+// validatePrepare checks a new transaction, whose key is in t.scratchKey, against the rules and limits.
 func (t *Manager) checkPrepare(m *protocol.TxPrepare) *port.Refusal {
 	var err error
 	switch {

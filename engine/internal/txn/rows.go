@@ -95,7 +95,7 @@ func validRow(key string, value []byte) bool {
 	return len(key) > keyHeaderLen && len(value) > pendingHeaderLen && checkBatch(value[pendingHeaderLen:]) == nil
 }
 
-// checkBatch checks that b is a valid, uncompressed batch of one message.
+// validateBatch checks that b is a valid, uncompressed batch of one message.
 func checkBatch(b []byte) error {
 	h, err := batch.ParseHeader(b)
 	switch {
@@ -115,7 +115,7 @@ func (r *pendingRow) ageMs(wallMs uint64) uint64 { return wallMs - min(r.prepare
 
 // message decodes the prepared message. It aliases the row.
 func (r *pendingRow) message() (m batch.Message) {
-	h, _ := batch.ParseHeader(r.batch()) // checked by checkBatch
+	h, _ := batch.ParseHeader(r.batch()) // checked by validateBatch
 	batch.NextMessage(r.batch()[batch.HeaderLen+h.TagsLen:], &h, &m)
 	return m
 }

@@ -5,7 +5,7 @@
 // once whenever the broker dies.
 //
 //	preparing ──▶ pending ──▶ ending ──▶ committed or rolled back
-//	                 ▲──refused──┘ └──▶ parked ──▶ dead-lettered
+//	                 ▲──refused──┘ └──▶ awaitingDeadLetter ──▶ dead-lettered
 //
 // Only the leader has this state; it builds it from the tables when it starts to lead. The package has no locks: state
 // that spans journals changes only during a pause, when the coordinator has stopped all loops.
@@ -59,7 +59,8 @@ type Clock interface {
 	WallMs() uint64
 }
 
-// Replies sends frames, which are borrowed, and flushes their connections at the end of the turn.
+// Replies sends frames to clients, and flushes their connections at the end of the loop's turn. It does not keep a
+// frame after the call.
 type Replies interface {
 	Reply(c port.Client, req uint64, frame []byte)
 	Push(c port.Client, frame []byte)
@@ -68,7 +69,7 @@ type Replies interface {
 // Pause lets a Manager request that the coordinator pause all delivery loops. During that pause, the Manager's loop
 // calls Manager.AdvanceDeadLettering.
 type Pause interface {
-	// Exclusive reports whether the loops are paused, and requests a pause if not.
+	// Exclusive reports whether all delivery loops are paused. If they are not, it requests a pause.
 	Exclusive() bool
 	Requested() bool
 }
@@ -86,7 +87,8 @@ func New(cfg Config) *Service {
 		producers: producerTable{make(map[producerScope]*producerGroup), make(map[uint64][]producerScope)}}
 }
 
-// Add returns the manager of the next journal. Add all journals, in order, before anything else is called.
+// AddJournal creates and returns the manager of the next journal. Add all journals, in order, before anything else is
+// called.
 func (s *Service) Add(j Journal) *Manager {
 	t := &Manager{
 		Config: s.cfg, Journal: j, journalIndex: len(s.managers), producers: &s.producers,
@@ -99,7 +101,7 @@ func (s *Service) Add(j Journal) *Manager {
 	return t
 }
 
-// TopicDeleted schedules the rollback of a topic's pending transactions. Call it only while the loops are paused.
+// OnTopicDeleted schedules the rollback of a topic's pending transactions. Call it only while the loops are paused.
 func (s *Service) TopicDeleted(topic uint16) {
 	for _, t := range s.managers {
 		t.makeTimersDue(func(tx *transaction) bool { return tx.topic == topic })

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// targetWriteBytes is the size at which a write takes no more transactions.
+	// targetWriteBytes is the size at which no more transactions are added to a ledger write.
 	targetWriteBytes = 128 << 10
 	// maxInFlightBytes bounds a queue's uncommitted bytes, to leave space in the rounds for publishes.
 	maxInFlightBytes = 512 << 10
@@ -67,7 +67,8 @@ func (t *Manager) newWrite(q *writeQueue) *sharedWrite {
 	return w
 }
 
-// addToWrite adds the next state of tx to w.
+// addToWrite adds to w the change that tx waits for: its pending row, or else its outcome. For a commit it also adds
+// the message.
 func (t *Manager) addToWrite(w *sharedWrite, tx *transaction) {
 	w.transactions, w.bytes = append(w.transactions, tx), w.bytes+tx.size()
 	if tx.state == preparing {

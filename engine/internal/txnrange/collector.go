@@ -8,8 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// rowCollector deletes the rows that no longer hide any message: aborted ranges that are empty or trimmed, the roots of
-// trimmed pages, and the rows of deleted topics. It never deletes an open range. Only a leader has a rowCollector.
+// obsoleteRowCollector deletes the rows that no longer hide any message. Those are the aborted ranges whose messages
+// were removed or that never had any, the references to removed pages (see page.go), and the rows of deleted topics. It
+// never deletes an open range. Only a leader has one.
 type rowCollector struct {
 	index      *rangeIndex
 	ledger     Ledger
@@ -79,8 +80,9 @@ func (c *rowCollector) proposeDeletions(topics *port.Registry) {
 	propose(c.ledger, w)
 }
 
-// isLive reports whether p has messages that can be read, now or later. A node that continues without its peers may
-// have messages of a topic, or of an added partition, that its metadata never received. Those count as readable.
+// hasReadableMessages reports whether p has messages that can be read, now or later. On a node that continues without
+// its peers, the metadata may lack a topic or partition for which the node has messages. Such messages count as
+// readable.
 func (c *rowCollector) isLive(topics *port.Registry, p *Partition) bool {
 	e := c.partitions.Extent(p.ID)
 	if t, ok := topics.Topic(p.ID.Topic); ok {
@@ -89,14 +91,15 @@ func (c *rowCollector) isLive(topics *port.Registry, p *Partition) bool {
 	return e.Orphan
 }
 
-// addDeletions adds to w the deletion of up to limit obsolete ranges of p, and updates the floor and the roots to
-// match. It returns the number of rows changed.
+// addDeletions adds to w the deletion of p's obsolete ranges, at most `limit` of them. It also raises p.LowestReadable
+// and deletes the references to removed pages, if necessary. It returns the number of rows changed.
 func (c *rowCollector) addDeletions(w *port.Write, p *Partition, live bool, limit int) (n int) {
 	start := unboundedSequence
 	if live {
 		start = c.partitions.Extent(p.ID).Start
 	}
-	// Keep the roots while a page is being written, because this deletion would also remove that page's new root.
+	// One row lists all root pages. It is not deleted while a page is being written, because the reference to the new
+	// page would be lost too.
 	pagesTrimmed := len(p.roots) > 0 && lastPageSequence(p.roots) < start && !p.writingPage
 	var trimmedRows []*rangeRow
 	if !live {
@@ -108,7 +111,7 @@ func (c *rowCollector) addDeletions(w *port.Write, p *Partition, live bool, limi
 		trimmedRows = p.abortedUpTo(start - 1)
 	}
 	// The trim is recorded in journal 0, so a follower may apply this deletion of aborted ranges before it applies the
-	// trim. Raising the floor keeps the aborted messages hidden in the meantime.
+	// trim. Raising LowestReadable keeps the aborted messages hidden in the meantime.
 	if live && (pagesTrimmed || len(trimmedRows) > 0) && start > p.Floor && !mutant.Is("kafka-tx-no-floor") {
 		w.Changes.Put(rangeTable, floorKey(p.ID), binary.BigEndian.AppendUint64(nil, uint64(start)))
 		n++

@@ -14,13 +14,14 @@ import (
 )
 
 const (
-	// MaxRanges bounds the ranges in a journal's ledger, because every checkpoint encodes them.
+	// MaxRanges bounds the open and aborted transaction ranges in a journal's ledger, because every checkpoint has to
+	// encode all of them.
 	MaxRanges = 1 << 18
 	// Beyond MaxRanges, a journal has a reserve of MaxRanges/rangeReserveDivisor ranges. Only topics that hold fewer
 	// than MaxRanges/smallTopicDivisor ranges may use the reserve, so that one topic cannot block the others.
 	rangeReserveDivisor = 4
 	smallTopicDivisor   = 16
-	// maxWriteRows bounds the ranges of one write.
+	// maxWriteRows bounds the transaction ranges that one ledger write changes.
 	maxWriteRows = 2048
 	// retryDelay is how long a write that must succeed waits after a refusal.
 	retryDelay = 100 * time.Millisecond
@@ -43,10 +44,12 @@ type Partitions interface {
 	// Extent returns the stored sequences of the partition that now has id's topic id and partition number. It ignores
 	// id's incarnation.
 	Extent(id kafkatxn.Partition) Extent
-	// OpenGates lets the gates' producers append transactional batches. It takes effect before any later append.
+	// OpenGates lets the producer named in each gate append transactional batches to that gate's partition. It takes
+	// effect before any later append.
 	OpenGates(gates []port.Gate)
-	// ReadControl passes the value of a control record to then, possibly before it returns. The value is valid only
-	// during that call. It is nil if the partition has no such record at that sequence.
+	// ReadControl reads the control record at sequence `at`, and passes its value to the callback `then`, possibly
+	// before it returns. The value is valid only during that call. It is nil if the partition has no such record at
+	// that sequence.
 	ReadControl(id kafkatxn.Partition, at wal.Sequence, then func(value []byte, err error))
 	// UsesTestLimits reports whether to use very small limits, with which a test needs only a few aborts to fill pages.
 	UsesTestLimits() bool
@@ -54,22 +57,23 @@ type Partitions interface {
 
 // Extent is the range of sequences that the leader stores for a partition.
 type Extent struct {
-	// Start is the first sequence after all committed trims. Last is the last committed sequence.
+	// Start is the first sequence that no committed trim has removed. Last is the last committed sequence.
 	Start, Last wal.Sequence
-	// Damaged is set if the partition is quarantined, so Last may be too low.
+	// Quarantined is set if the partition is quarantined, so Last may be too low.
 	Damaged bool
-	// Orphan is set if the partition has messages of a topic that this node's metadata never received, and the node
-	// continues without its peers.
+	// MissingFromMetadata is set if the partition has messages of a topic that this node's metadata never received, and
+	// the node continues without its peers.
 	Orphan bool
 }
 
-// journalRanges manages the ranges of one journal. Call it in the turn of that journal's loop or during a pause.
+// journalRanges manages the ranges of one journal. Call its methods on that journal's delivery loop, or while all
+// delivery loops are paused.
 type journalRanges struct {
 	ledger     Ledger
 	partitions Partitions
 	topics     *port.Topics
 	index      *rangeIndex
-	reader     *pageReader // nil until publishRanges
+	reader     *pageReader // nil until startApplyingRanges
 
 	// Only a leader uses these.
 	maxRanges          int
@@ -119,7 +123,7 @@ func (j *journalRanges) rowChanged(key string, value []byte) {
 	}
 }
 
-// publishRanges passes the recovered rows to their partitions, and from then on every change.
+// startApplyingRanges passes the recovered rows to their partitions, and from then on every change.
 func (j *journalRanges) publishRanges() {
 	if j.reader == nil {
 		j.reader = &pageReader{ledger: j.ledger, partitions: j.partitions, limits: defaultLimits}
@@ -134,9 +138,9 @@ func (j *journalRanges) publishRanges() {
 }
 
 // becomeLeader prepares the journal for leading, and returns its open ranges. It truncates the rows that extend past
-// the ends of their partitions. It also reopens the gates (port.Gate) of those rows and of the open ranges. That
-// includes a range whose outcome is already decided, because a gate always stays open until the write that closes its
-// range.
+// the ends of their partitions. It also reopens the gates, the producers' permissions to append, of those rows and of
+// the open ranges. It does so even if a range's outcome is already decided, because a gate always stays open until the
+// write that closes its range.
 func (j *journalRanges) becomeLeader() (open []kafkatxn.Range) {
 	j.collector = &rowCollector{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
 		retries: &j.retries}
@@ -170,8 +174,8 @@ func (j *journalRanges) becomeLeader() (open []kafkatxn.Range) {
 }
 
 // extendsPastEnd reports whether an aborted range reaches beyond the end of its partition, where it would hide the
-// producer's future messages. That happens if the range was aborted during a quarantine or by a restore, or if a repair
-// has shortened the partition.
+// producer's future messages. That has three causes: the abort happened while the partition was quarantined, a restore
+// from a backup aborted the range, or a repair has shortened the partition.
 func (j *journalRanges) extendsPastEnd(r *rangeRow) bool {
 	e := j.partitions.Extent(r.partition)
 	return r.last > e.Last && r.last >= r.first && !e.Damaged
@@ -218,7 +222,7 @@ func propose(l Ledger, w *port.Write) {
 }
 
 // openRanges opens a range for a transaction in each of the partitions ids, which must be distinct. That may take
-// several writes. It appends the ranges to opened, and passes the result to done.
+// several writes. It appends the ranges to the slice `opened`, and passes the result to the callback `done`.
 func (j *journalRanges) openRanges(
 	t kafkatxn.Txn, startedMs uint64, ids []kafkatxn.Partition, opened []kafkatxn.Range,
 	done func([]kafkatxn.Range, error),
@@ -259,8 +263,8 @@ func (j *journalRanges) openRanges(
 	propose(j.ledger, w)
 }
 
-// checkOpen returns why r cannot be opened, or nil. old is the existing row with r's key, if any, and others is the
-// number of ranges that the same write already opens.
+// checkOpen returns why r cannot be opened, or nil. The parameter old is the existing row with r's key, or nil. The
+// parameter others is the number of ranges that the same write already opens.
 func (j *journalRanges) checkOpen(r, old *rangeRow, others int) *port.Refusal {
 	p := j.index.partitions[r.partition]
 	switch {
@@ -272,7 +276,8 @@ func (j *journalRanges) checkOpen(r, old *rangeRow, others int) *port.Refusal {
 	return j.checkCapacity(r.partition.Topic, len(j.index.rows)+j.pendingOpens+others)
 }
 
-// checkCapacity returns why a topic cannot open another range, or nil. held counts the stored and pending ranges.
+// checkCapacity returns why a topic cannot open another range, or nil. The parameter held is the number of the
+// journal's ranges, including those that are being opened.
 func (j *journalRanges) checkCapacity(topic uint16, held int) *port.Refusal {
 	switch {
 	case held < j.maxRanges,
@@ -290,7 +295,7 @@ func (j *journalRanges) checkCapacity(topic uint16, held int) *port.Refusal {
 		"end some, or use fewer partitions in each", j.maxRanges))
 }
 
-// addClosing adds to w the changes that commit or abort a transaction's open ranges, up to maxWriteRows of them.
+// addRangeClosings adds to w the changes that commit or abort a transaction's open ranges, up to maxWriteRows of them.
 func (j *journalRanges) addClosing(w *port.Write, o kafkatxn.Outcome) {
 	rows := j.index.openRows(o.Txn)
 	for _, r := range rows[:min(len(rows), maxWriteRows)] {

@@ -1,9 +1,9 @@
 package txnrange
 
-// pageLimits bounds the size of a journal's pages and of their cache.
+// pageLimits bounds the size of a journal's pages, the records that hold aborted ranges on disk, and of their cache.
 type pageLimits struct {
 	// maxLedgerRanges is how many aborted ranges may stay in the ledger before some are moved to pages.
-	// maxRangesPerPage bounds the ranges of a page, and fanOut bounds its children.
+	// maxRangesPerPage bounds the ranges of a page, and maxChildren bounds the earlier pages that it refers to.
 	maxLedgerRanges, maxRangesPerPage, fanOut int
 	// A pageWindow is widened until it holds targetWindowRanges ranges, or until targetWindowReads pages have been read
 	// for it.

@@ -29,7 +29,8 @@ const (
 	pageSeqBytesFromEnd = 8
 )
 
-// pageRef refers to the page at a sequence. Its span includes the ranges of the page and of all pages below it.
+// pageRef refers to the page that is stored at a sequence. Its span is the interval of sequences that encloses the
+// aborted ranges of that page and of all pages below it in the tree.
 type pageRef struct {
 	span
 	sequence wal.Sequence
@@ -50,9 +51,9 @@ type page struct {
 
 func rootsKey(p kafkatxn.Partition) []byte { return append(floorKey(p), pageKind) }
 
-// newPage returns the next page of a partition, and the roots that do not become its children. If the newest fanOut
-// roots have the same height, they become the page's children. That keeps the number of roots logarithmic in the number
-// of pages.
+// newPage returns the next page of a partition, and the pages that remain roots beside it. A root is a page that no
+// other page refers to. If the newest fanOut roots have the same tree height, they become the new page's children.
+// That keeps the number of roots logarithmic in the number of pages.
 func newPage(roots []pageRef, ranges []pagedRange, fanOut int) (_ page, others []pageRef) {
 	if n := len(roots) - fanOut; n >= 0 && roots[n].height == roots[len(roots)-1].height {
 		return page{roots[n:], ranges}, slices.Clone(roots[:n])
@@ -60,7 +61,8 @@ func newPage(roots []pageRef, ranges []pagedRange, fanOut int) (_ page, others [
 	return page{nil, ranges}, slices.Clone(roots)
 }
 
-// enclosingSpan returns the smallest span that includes all ranges. There must be at least one.
+// enclosingSpan returns the smallest interval of sequences that includes all the ranges. There must be at least one
+// range.
 func enclosingSpan(ranges []pagedRange) span {
 	s := ranges[0].span
 	for _, r := range ranges {

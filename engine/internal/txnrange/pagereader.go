@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// pageReader loads and caches the windows of a journal's partitions, on leaders and followers alike. It reads one page
-// at a time.
+// pageReader reads aborted ranges from the pages of a journal's partitions, and caches them as pageWindows. Leaders and
+// followers both have one. It reads one page at a time.
 type pageReader struct {
 	ledger     Ledger
 	partitions Partitions
@@ -92,8 +92,8 @@ func (x *pageReader) cacheWindow(w *pageWindow) {
 // partitionPages is the part of a partition's aborted ranges that is on disk.
 type partitionPages struct {
 	roots []pageRef
-	// windows has the partition's cached windows, the most recently used one first. It is emptied when the roots
-	// change.
+	// windows has the partition's cached windows, the most recently used one first. It is emptied when rootPages
+	// changes.
 	windows []*pageWindow
 }
 
@@ -103,7 +103,7 @@ func (p *partitionPages) AnyControl(first, last wal.Sequence) bool {
 	return slices.ContainsFunc(p.roots, func(r pageRef) bool { return r.first <= last && first <= r.sequence })
 }
 
-// Loaded reports whether seq can be checked against the aborted ranges without reading a page.
+// AbortsLoaded reports whether seq can be checked against the aborted ranges without reading a page.
 func (p *partitionPages) Loaded(seq wal.Sequence) bool {
 	return seq > lastPageSequence(p.roots) || p.windowOf(seq) != nil ||
 		!slices.ContainsFunc(p.roots, func(r pageRef) bool { return r.contains(seq) })

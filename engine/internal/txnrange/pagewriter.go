@@ -37,7 +37,7 @@ type pageWriter struct {
 	resumeAt      time.Duration
 }
 
-// step starts a write if one is due. It returns when to call it again, or 0.
+// writeIfDue starts to write pages if the ledger holds too many aborted ranges. It returns when to call it again, or 0.
 func (x *pageWriter) step(now time.Duration) time.Duration {
 	if x.writeInFlight || x.index.abortedCount <= x.limits.maxLedgerRanges ||
 		x.topics.FeatureLevel() < feature.AbortedRanges.Level {
@@ -122,9 +122,9 @@ func (x *pageWriter) addPage(w *port.Write, p *Partition, rows []*rangeRow) {
 	}
 }
 
-// truncateRoots adds to w a change that limits the roots of p to the sequences up to last, because the later records
-// are lost. The messages that a lost page covered stay unreadable, but new messages that reuse the lost sequences are
-// not affected.
+// truncateRoots adds to w a change that cuts p's references to its root pages off at the sequence `last`, because the
+// partition's later records are lost. The messages that a lost page covered stay unreadable, but new messages that
+// reuse the lost sequences are not affected.
 func truncateRoots(w *port.Write, p *Partition, last wal.Sequence) {
 	var roots []pageRef
 	for _, r := range p.roots {

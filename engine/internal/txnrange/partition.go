@@ -14,15 +14,16 @@ import (
 // logread.Transactions.
 type Partition struct {
 	ID kafkatxn.Partition
-	// Floor is the lowest sequence that may be read, because the aborted ranges before it were deleted after a trim. It
-	// is 0 if that has not happened.
+	// LowestReadable is the lowest sequence that may be read, or 0 if there is no such limit. The aborted ranges before
+	// it were deleted after a trim, so aborted messages there could no longer be recognized.
 	Floor wal.Sequence
 
 	// Each list of rows is ordered by first sequence. The ranges of one producer do not overlap.
 	openRows          []*rangeRow
 	abortedByProducer map[uint64][]*rangeRow // by the producer id of their records
 	emptyAbortedRows  []*rangeRow            // aborted before anything was appended to the partition
-	// abortedSpans caches the sorted union of the aborted ranges. It is invalid while spansStale is set.
+	// abortedSpans caches the sequences that any aborted range covers, as sorted intervals. It is invalid while
+	// spansStale is set.
 	abortedSpans []span
 	spansStale   bool
 	// abortedCount counts the rows in abortedByProducer. peakAbortedCount is its maximum since shrinkAbortedRows last
@@ -32,20 +33,21 @@ type Partition struct {
 	partitionPages
 	reader *pageReader
 
-	// inCollectorQueue is set while the partition is in the rowCollector's queue. writingPage is set while a write of
-	// one of its pages is in flight.
+	// inCollectorQueue is set while the partition is in the obsoleteRowCollector's queue. writingPage is set while a
+	// write of one of its pages is in flight.
 	inCollectorQueue, writingPage bool
 	// backoffUntil is when the pageWriter may try the partition again.
 	backoffUntil time.Duration
 }
 
+// span is an interval of sequences. It includes both first and last.
 type span struct{ first, last wal.Sequence }
 
 func (s span) contains(seq wal.Sequence) bool { return s.first <= seq && seq <= s.last }
 func (s span) overlaps(o span) bool           { return s.first <= o.last && o.first <= s.last }
 func (s span) extendedBy(o span) span         { return span{min(s.first, o.first), max(s.last, o.last)} }
 
-// FirstOpen returns the lowest sequence that an open transaction may have, or 0 if none is open.
+// FirstOpenSequence returns the lowest sequence that an open transaction may have, or 0 if none is open.
 func (p *Partition) FirstOpen() wal.Sequence {
 	if len(p.openRows) == 0 {
 		return 0
@@ -53,12 +55,13 @@ func (p *Partition) FirstOpen() wal.Sequence {
 	return p.openRows[0].first
 }
 
-// Load reads the pages that are needed to make Loaded true for seq. It calls then with the outcome, in a later turn.
+// LoadAborts reads the pages that are needed to make AbortsLoaded true for seq. It calls `then` with the outcome, in a
+// later turn.
 func (p *Partition) Load(seq wal.Sequence, then func(error)) {
 	p.reader.enqueue(loadRequest{p, seq, then})
 }
 
-// Aborted reports whether an aborted range of a producer covers seq. Loaded must be true for seq.
+// Aborted reports whether an aborted range of a producer covers seq. AbortsLoaded must be true for seq.
 func (p *Partition) Aborted(producerID uint64, seq wal.Sequence) bool {
 	w := p.windowOf(seq)
 	return (w != nil && w.isAborted(producerID, seq)) || p.abortedRowAt(producerID, seq) != nil
@@ -74,7 +77,7 @@ func (p *Partition) abortedRowAt(producerID uint64, seq wal.Sequence) *rangeRow 
 }
 
 // AnyAborted reports whether a record from first to last may be hidden from readers. It can return a false positive
-// only for sequences that pages cover.
+// only for sequences whose aborted ranges have been moved to pages on disk.
 func (p *Partition) AnyAborted(first, last wal.Sequence) bool {
 	return p.AnyControl(first, last) || p.anyAbortedRow(first, last)
 }
@@ -85,8 +88,8 @@ func (p *Partition) anyAbortedRow(first, last wal.Sequence) bool {
 	return i < len(spans) && spans[i].first <= last
 }
 
-// Restricts reports whether transactions limit what the partition's readers see: it has an open range, or an aborted
-// range that hides messages.
+// RestrictsReaders reports whether transactions limit what the partition's readers see: it has an open range, or an
+// aborted range that hides messages.
 func (p *Partition) Restricts() bool {
 	return len(p.openRows) > 0 || len(p.abortedByProducer) > 0 || len(p.roots) > 0
 }
@@ -151,7 +154,8 @@ func (p *Partition) shrinkAbortedRows() {
 	p.abortedByProducer, p.peakAbortedCount = aborted, p.abortedCount
 }
 
-// mergeSpan adds s to abortedSpans. s must not end before the last span does.
+// mergeSpan adds the interval s to abortedSpans, and merges it with the intervals that it touches. s must not end
+// before the last of them does.
 func (p *Partition) mergeSpan(s span) {
 	n := len(p.abortedSpans)
 	for ; n > 0 && p.abortedSpans[n-1].last >= s.first-1; n-- {
@@ -185,8 +189,8 @@ func insertRow(rows []*rangeRow, r *rangeRow) []*rangeRow {
 	return slices.Insert(rows, sort.Search(len(rows), func(i int) bool { return rows[i].first > r.first }), r)
 }
 
-// removeRow returns rows without r. It takes constant time in the two usual cases: r is the first row or, after a
-// merge, the second to last.
+// removeRow returns rows without r. It takes constant time in the two usual cases: when r is the first row, and when r
+// is the second to last row, as it is after two aborted ranges were merged.
 func removeRow(rows []*rangeRow, r *rangeRow) []*rangeRow {
 	i := len(rows) - 2
 	if i < 0 || rows[i] != r {

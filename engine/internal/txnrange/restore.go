@@ -8,10 +8,10 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Fence rewrites the ledger snapshots of a backup's journals so that no transaction continues after a restore. Every
-// transactional id gets a new epoch, because its producer may be in a transaction that began after the backup. Open
-// ranges are aborted unless their commit was already decided. The first leader after the restore sets the ends of those
-// aborted ranges. A snapshot that needs no change is left as it is.
+// FenceRestoredBackup rewrites the ledger snapshots of a backup's journals so that no transaction continues after a
+// restore. Every transactional id gets a new epoch, because its producer may be in a transaction that began after the
+// backup. Open ranges are aborted unless their commit was already decided. The first leader after the restore sets the
+// last sequence of each of those aborted ranges. A snapshot that needs no change is left as it is.
 func Fence(states []wal.ImageState) error {
 	committed := make(map[kafkatxn.Txn]bool)
 	for i := range states {
@@ -37,6 +37,8 @@ func Fence(states []wal.ImageState) error {
 	return nil
 }
 
+// fenceIDs adds to changes a fenced record for every transactional id in book, which is a ledger's decoded state. It
+// adds each id's last transaction to the set `committed` if that transaction has committed.
 func fenceIDs(book *ledger.Book, changes *ledger.Changes, committed map[kafkatxn.Txn]bool) error {
 	for key, value := range book.Table(transactionalIDTable).All() {
 		fenced, last, err := kafkatxn.Restored(value)
@@ -51,6 +53,8 @@ func fenceIDs(book *ledger.Book, changes *ledger.Changes, committed map[kafkatxn
 	return nil
 }
 
+// closeRanges adds to changes the end of every open range in book. It deletes the ranges of the transactions in the set
+// `committed`, and marks the others as aborted.
 func closeRanges(book *ledger.Book, changes *ledger.Changes, committed map[kafkatxn.Txn]bool) error {
 	x := newIndex()
 	for key, value := range book.Table(rangeTable).All() {

@@ -1,6 +1,7 @@
 // Package txnrange is the engine's part of Kafka transactions. A transaction's batches enter their partitions at once.
-// For each of those partitions, a ledger row records the range of sequences in which they may lie: it holds readers
-// back while the transaction is open, is deleted by a commit, and hides the batches after an abort.
+// For each of those partitions, a ledger row records the range of sequences in which the batches may lie. While the
+// transaction is open, readers stop before that range. A commit deletes the row. After an abort the row stays, and
+// hides the batches.
 //
 // Each journal's rows are indexed and written in that journal's delivery loop. The Service runs the
 // kafkatxn.Machine that decides the outcomes. See docs/internals/kafka-transactions.md.
@@ -22,7 +23,7 @@ const (
 	offsetTable          ledger.TableID = 3
 	transactionalIDTable ledger.TableID = 4
 	// rangeTable has a row for each range (the first layout below), and a row for each partition that has a
-	// Partition.Floor (the second layout). page.go describes a third kind of row.
+	// Partition.LowestReadable (the second layout). page.go describes a third kind of row.
 	//
 	//	key    topic u16 | partition u16 | incarnation u64 | producer u64 | epoch u16 | number u64
 	//	value  started_ms u64 | aborted u8 | first u64 | last u64
@@ -42,7 +43,8 @@ const (
 	lastSeqBytesFromEnd  = 8
 )
 
-// unboundedSequence is the last sequence of a range that is open, or was aborted while its partition's end was unknown.
+// unboundedSequence stands for the last sequence of a range whose end is not known. Such a range is still open, or was
+// aborted while its partition's end was unknown.
 const unboundedSequence wal.Sequence = port.UnknownEnd
 
 // rangeRow is the range of one transaction in one partition, as stored in rangeTable.
@@ -119,8 +121,8 @@ func (r rangeRow) addOpening(w *port.Write) {
 	w.Stamps = append(w.Stamps, port.Stamp{Gate: r.gate(), Opens: true, At: w.Changes.Len() - firstSeqBytesFromEnd})
 }
 
-// addClosing adds the commit or abort of r to w. A commit deletes the row. For an abort, the shard sets the range's
-// last sequence to the partition's last sequence when it appends w.
+// addClosing adds the commit or abort of r to w. A commit deletes the row. For an abort, the shard sets the
+// range's last sequence to the partition's last sequence when it appends w.
 func (r rangeRow) addClosing(w *port.Write, commit bool) {
 	stamp := port.Stamp{Gate: r.gate()}
 	if commit {

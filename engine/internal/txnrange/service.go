@@ -20,8 +20,8 @@ type Clock interface {
 	// Read returns three times. real is the monotonic time. now is a monotonic time that stands still while nothing can
 	// be committed. wallMs is the wall clock in Unix milliseconds.
 	Read() (real, now time.Duration, wallMs uint64)
-	// AgingMs returns the time by which to expire data that is retained for keptMs. It is wallMs without the clock
-	// steps that would expire such data early.
+	// AgingMs returns the time by which to expire data that is retained for keptMs. It is wallMs minus any clock jumps
+	// that would expire such data early.
 	AgingMs(wallMs, keptMs uint64) uint64
 }
 
@@ -48,24 +48,24 @@ func New(topics *port.Topics, place port.Placement, clock Clock, log *slog.Logge
 	return s
 }
 
-// Add registers the next journal. Add all journals, in order, before their ledgers are recovered.
+// AddJournal registers the next journal. Add all journals, in order, before their ledgers are recovered.
 func (s *Service) Add(l Ledger, partitions Partitions) {
 	j := &journalRanges{ledger: l, partitions: partitions, topics: s.topics, index: newIndex(), maxRanges: MaxRanges}
 	l.Table(rangeTable).Watch(j.rowChanged)
 	s.journals = append(s.journals, j)
 }
 
-// Follow applies the recovered ranges to readers on a node that does not lead. Call it while the loops are paused,
-// after recovery and before any read.
+// StartFollowing applies the recovered ranges to readers on a node that does not lead. Call it while the loops are
+// paused, after recovery and before any read.
 func (s *Service) Follow() {
 	for _, j := range s.journals {
 		j.publishRanges()
 	}
 }
 
-// Lead starts the transaction coordinator. Call it while the loops are paused, before consumer groups are opened and
-// appends are accepted. It returns an error for each journal whose rows cannot be trusted. If there is any such error,
-// the coordinator is not started.
+// StartLeading starts the transaction coordinator. Call it while the loops are paused, before consumer groups are
+// opened and appends are accepted. It returns an error for each journal whose rows cannot be trusted. If there is any
+// such error, the coordinator is not started.
 func (s *Service) Lead() (errs map[int]error) {
 	s.Follow()
 	errs = make(map[int]error)
@@ -96,8 +96,8 @@ func (s *Service) Lead() (errs map[int]error) {
 	return errs
 }
 
-// Do runs f with exclusive access to the transaction coordinator. It returns an error instead if this node does not
-// lead, or if the feature level is too low. Any goroutine may call it.
+// WithMachine runs f with exclusive access to the transaction coordinator. It returns an error instead if this node
+// does not lead, or if the feature level is too low. Any goroutine may call it.
 func (s *Service) Do(f func(*kafkatxn.Machine)) error {
 	err := s.topics.FeatureLevel().Require(feature.KafkaTransactions)
 	if err != nil {
@@ -130,7 +130,7 @@ func (s *Service) withLock(f func()) {
 	}
 }
 
-// Trimmed notifies the service that a partition was trimmed, so that its obsolete rows can be deleted. Call it while
+// OnTrimmed notifies the service that a partition was trimmed, so that its obsolete rows can be deleted. Call it while
 // the loops are paused.
 func (s *Service) Trimmed(topic, partition uint16) {
 	s.journals[s.place(topic, partition)].onTrimmed(topic, partition)

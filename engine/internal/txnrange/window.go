@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// pageWindow caches the aborted ranges from a partition's pages for one span of sequences. It has every such range that
-// overlaps the span.
+// pageWindow caches the aborted ranges from a partition's pages for one interval of sequences, its span. It has every
+// such range that overlaps that interval.
 type pageWindow struct {
 	span
 	part *Partition
@@ -42,8 +42,8 @@ func (w *pageWindow) isAborted(producerID uint64, seq wal.Sequence) bool {
 	return i > 0 && w.ranges[i-1].producer == producerID && w.ranges[i-1].contains(seq)
 }
 
-// windowSearch builds a pageWindow around seq by walking a partition's pages, oldest first. It narrows the window's
-// span to exclude the ranges of every page that it does not read.
+// windowBuilder builds a pageWindow around seq by walking a partition's pages, oldest first. It narrows the window's
+// interval of sequences to exclude the ranges of every page that it does not read.
 type windowSearch struct {
 	part   *Partition
 	seq    wal.Sequence
@@ -52,13 +52,13 @@ type windowSearch struct {
 	span      span
 	ranges    []pagedRange
 	pagesRead int
-	// stack holds the pages still to visit. The pages stored at sequences up to visitedUpTo have been visited. Those up
-	// to pushedUpTo will have been visited when the stack is empty.
+	// stack holds the pages still to visit. The pages stored at sequences up to visitedUpTo have been visited. Once the
+	// stack is empty, so have the pages up to pushedUpTo.
 	stack                   []pageVisit
 	visitedUpTo, pushedUpTo wal.Sequence
 }
 
-// pageVisit is an entry of a windowSearch's stack. If ranges is nil, it is a page that has not been read. Otherwise it
+// pageVisit is an entry of a windowBuilder's stack. If ranges is nil, it is a page that has not been read. Otherwise it
 // holds the ranges of a page that has been read, which are collected after those of the page's children.
 type pageVisit struct {
 	pageRef
@@ -113,7 +113,8 @@ func (s *windowSearch) addPage(ref pageRef, pg page) {
 	s.push(pg.children)
 }
 
-// excludePage ends the window before the ranges of an unreadable page, and reports whether it still contains seq.
+// excludePage shortens the window so that it ends before the ranges of an unreadable page. It reports whether the
+// window still contains s.seq.
 func (s *windowSearch) excludePage(ref pageRef) bool {
 	s.span.last = min(s.span.last, ref.first-1)
 	return s.span.contains(s.seq)

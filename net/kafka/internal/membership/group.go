@@ -6,33 +6,35 @@ import (
 	"time"
 )
 
-// Group is the state machine of one classic group. It is not safe for concurrent use. Groups that share a Budget must
-// not be used concurrently either.
+// Group is the state machine of one classic group. It is not safe for concurrent use. Groups that share a MemoryBudget
+// must not be used concurrently either.
 type Group struct {
 	state                  State
 	generation             int32
 	protocolType, protocol string
 	leader                 *member
-	// subscriptions has the Topics with which each member entered this generation.
+	// subscriptions has, for each member, the topics that it subscribed to when this generation began.
 	subscriptions [][]string
 
 	members    []*member // in the order of arrival
 	byID       map[string]*member
 	byInstance map[string]*member
-	// pendingIDs maps each member id that was issued with MemberIDRequired, and is not in use yet, to its expiry time.
+	// pendingMemberIDs maps each member id that was issued with MemberIDRequired, and is not in use yet, to its expiry
+	// time.
 	pendingIDs map[string]time.Duration
 
-	// phaseDeadline is when the current rebalance phase times out. The members that have not sent its request,
-	// JoinGroup or later SyncGroup, are then removed.
+	// phaseDeadline is when the current rebalance phase times out. The first phase waits for every member's JoinGroup,
+	// and the second for its SyncGroup. Members that miss the deadline are removed.
 	phaseDeadline time.Duration
-	// initialDelayEnd is when the InitialDelay of the first rebalance ends, or 0 if the group is not waiting for that.
+	// initialDelayEnd is when the InitialRebalanceDelay of the first rebalance ends, or 0 if the group is not in that
+	// delay.
 	initialDelayEnd time.Duration
 	nextTick        time.Duration
 
 	budget        *Budget
 	usedBytes     int
 	replies       []Reply
-	needsSnapshot bool // set until Changed has returned the new state
+	needsSnapshot bool // set until TakeSnapshotIfChanged has returned the new state
 }
 
 // member is a member's latest Join request, with its current Identity, and its progress in the rebalance.
@@ -57,14 +59,14 @@ func New(budget *Budget) *Group {
 	}
 }
 
-// Replies returns the replies that became ready since the last call. Every Ticket gets exactly one.
+// TakeReplies returns the replies that became ready since the last call. Every Ticket gets exactly one.
 func (g *Group) Replies() []Reply {
 	replies := g.replies
 	g.replies = nil
 	return replies
 }
 
-// Deadline returns when to call Tick next. Nothing may turn out to be due at that time, but nothing is due before it.
+// NextTickAt returns when to call Tick next. The time may be earlier than necessary, but is never too late.
 func (g *Group) Deadline() time.Duration { return g.nextTick }
 
 // State returns the group's phase.
@@ -73,7 +75,8 @@ func (g *Group) State() State { return g.state }
 // Unused reports whether the group has no members and expects none, so that it can be discarded.
 func (g *Group) Unused() bool { return len(g.members) == 0 && len(g.pendingIDs) == 0 }
 
-// Discard returns the memory of an Empty group to the budget. The group forgets the member ids that it has issued.
+// ReleaseBudget returns the memory of an Empty group to the MemoryBudget, before the group is discarded. The group
+// forgets the member ids that it has issued.
 func (g *Group) Discard() {
 	clear(g.pendingIDs)
 	g.addBytes(-g.usedBytes)
@@ -130,8 +133,8 @@ func (g *Group) Heartbeat(now time.Duration, id Identity, generation int32) Code
 	return OK
 }
 
-// Commit decides whether an offset commit is allowed. Administrators, and clients that assign partitions themselves,
-// send a negative generation. Their commits are accepted only while the group is empty.
+// CheckOffsetCommit decides whether an offset commit is allowed. Administrators, and clients that assign partitions
+// themselves, send a negative generation. Their commits are accepted only while the group is empty.
 func (g *Group) Commit(now time.Duration, id Identity, generation int32) Code {
 	if generation < 0 && g.state == Empty {
 		return OK
@@ -149,7 +152,7 @@ func (g *Group) Commit(now time.Duration, id Identity, generation int32) Code {
 	return OK
 }
 
-// Leave removes a member. A static one may be named by its instance id alone.
+// Leave removes a member. A static member may be named by its instance id alone.
 func (g *Group) Leave(now time.Duration, id Identity) Code {
 	if g.removePendingID(id.MemberID) {
 		if g.state != Empty {
@@ -202,8 +205,9 @@ func (g *Group) Tick(now time.Duration) (expired []string) {
 	return expired
 }
 
-// blocksPhase reports whether the current rebalance phase is still waiting for m's request, and removes m at its
-// deadline. That is never so for a static member in the join phase: it stays in the group until its session expires.
+// blocksPhase reports whether the current rebalance phase is still waiting for m's request. If so, Tick removes m at
+// the phase's deadline. The result is false for a static member in the join phase, because it stays in the group until
+// its session expires.
 func (g *Group) blocksPhase(m *member) bool {
 	if g.state == PreparingRebalance {
 		return m.joinTicket == 0 && m.InstanceID == ""
@@ -240,7 +244,7 @@ func (g *Group) findInGeneration(id Identity, generation int32) (*member, Code) 
 	return m, code
 }
 
-// removeMembers removes the members for which gone is true and rebalances the rest.
+// removeMembers removes the members for which shouldRemove returns true. If there are any, it starts a rebalance.
 func (g *Group) removeMembers(now time.Duration, gone func(*member) bool) {
 	before := len(g.members)
 	g.members = slices.DeleteFunc(g.members, func(m *member) bool {
@@ -269,7 +273,7 @@ func (g *Group) removePendingID(id string) bool {
 	return issued
 }
 
-// failWaiting replies to m's waiting JoinGroup and SyncGroup with an error code.
+// failMemberRequests replies to m's waiting JoinGroup and SyncGroup with an error code.
 func (g *Group) failWaiting(m *member, code Code) {
 	for _, t := range [...]Ticket{m.joinTicket, m.syncTicket} {
 		if t != 0 {

@@ -23,7 +23,7 @@ func (j *Join) memoryBytes() int {
 	return n
 }
 
-// ValidTimeout reports whether the session timeout is within the limits.
+// ValidSessionTimeout reports whether the session timeout is within the limits.
 func (j *Join) ValidTimeout() bool {
 	return j.SessionTimeout >= MinSessionTimeout && j.SessionTimeout <= MaxSessionTimeout
 }
@@ -91,8 +91,8 @@ func (g *Group) validateJoin(j *Join) (m *member, code Code) {
 	return m, OK
 }
 
-// sharesProtocol reports whether j offers a protocol that all current members support. As in Kafka, that includes the
-// sender itself with the protocols of its previous Join.
+// hasCommonProtocol reports whether j offers a protocol that all current members support. As in Kafka, that includes
+// the sender itself with the protocols of its previous Join.
 func (g *Group) sharesProtocol(j *Join) bool {
 	if j.ProtocolType == "" || len(j.Protocols) > MaxProtocols || (len(g.members) > 0 && j.ProtocolType != g.protocolType) {
 		return false
@@ -156,7 +156,7 @@ func (g *Group) replaceStaticMember(now time.Duration, m *member, j Join) {
 	if m == g.leader {
 		r.SkipAssignment = j.CanSkipAssignment
 		if !r.SkipAssignment {
-			r.Leader, r.Members = oldID, nil // an older client would assign if it knew that it leads
+			r.Leader, r.Members = oldID, nil // an older client that knew it leads would compute assignments
 		}
 	}
 	g.replies = append(g.replies, r)

@@ -156,8 +156,8 @@ func (g *Group) installAssignments(now time.Duration, assignments map[string][]b
 	}
 }
 
-// dropAssignments removes the previous generation's assignments. They are kept for Members to report until the leader's
-// SyncGroup arrives or the sync phase fails.
+// dropAssignments removes the previous generation's assignments. Group.Members goes on reporting them until the
+// leader's SyncGroup arrives or the sync phase fails.
 func (g *Group) dropAssignments() {
 	for _, m := range g.members {
 		g.addBytes(-len(m.assignment))

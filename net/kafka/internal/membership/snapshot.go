@@ -6,7 +6,7 @@ import "time"
 type Snapshot struct {
 	Generation             int32
 	ProtocolType, Protocol string
-	// Rebalancing says that the members have to join again.
+	// Rebalancing is set if the members have to join again.
 	Rebalancing bool
 	// Leader is a member's id, or empty.
 	Leader string
@@ -21,9 +21,10 @@ type StoredMember struct {
 	Assignment []byte
 }
 
-// Changed returns a snapshot if, since the last call, the group has changed in a way that the next coordinator must
-// know of. The caller must store the snapshot before it sends the Replies. Otherwise the next coordinator could
-// continue an older generation, whose partitions have other owners by now, or fence a static member's new process.
+// TakeSnapshotIfChanged returns a snapshot if, since the last call, the group has changed in a way that the next
+// coordinator must know of. The caller must store the snapshot before it sends the group's replies. Otherwise the next
+// coordinator could continue an older generation, whose partitions have other owners by now, or fence a static member's
+// new process.
 //
 // The changes that count are the arrival of the leader's assignment, the restart of a static member, and the group
 // becoming empty. A member that leaves a stable group counts too, so that the next coordinator does not wait for its
@@ -50,7 +51,7 @@ func (g *Group) Snapshot() Snapshot {
 	return s
 }
 
-// Interrupt ends all waiting requests with RebalanceInProgress, so that their members join again.
+// FailWaitingRequests ends all waiting requests with RebalanceInProgress, so that their members join again.
 func (g *Group) Interrupt(now time.Duration) {
 	for _, m := range g.members {
 		if m.hasWaitingRequest() {
@@ -60,13 +61,13 @@ func (g *Group) Interrupt(now time.Duration) {
 	}
 }
 
-// Dissolve removes all members. It is called when they have moved to a group of another type.
+// RemoveAllMembers removes all members. It is called when they have moved to a group of another type.
 func (g *Group) Dissolve(now time.Duration) {
 	g.Interrupt(now)
 	g.removeMembers(now, func(*member) bool { return true })
 }
 
-// Restore loads a snapshot into a new group. Every member's session timeout restarts at now.
+// LoadSnapshot loads a snapshot into a new group. Every member's session timeout restarts at now.
 func (g *Group) Restore(now time.Duration, s Snapshot) {
 	g.state, g.generation, g.protocolType, g.protocol = Stable, s.Generation, s.ProtocolType, s.Protocol
 	for _, stored := range s.Members {

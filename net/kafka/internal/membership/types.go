@@ -1,7 +1,7 @@
 // Package membership is the state machine of one group under Kafka's classic group protocol.
 //
 // It is pure: time and member ids come from the caller. JoinGroup and SyncGroup may have to wait for other members, so
-// the caller collects their responses with Group.Replies. Members compute the assignment themselves, so eager and
+// the caller collects their responses with Group.TakeReplies. Members compute the assignment themselves, so eager and
 // cooperative rebalancing look the same here.
 //
 //	Empty, Stable or CompletingRebalance -- a member joins, leaves, expires or changes its metadata --> PreparingRebalance
@@ -23,7 +23,7 @@ const (
 	MaxMembers = 1000
 	// MaxProtocols is how many protocols (assignors) a member may offer.
 	MaxProtocols = 32
-	// MaxBytes bounds the names, metadata and assignments of a group's members.
+	// MaxGroupBytes bounds the names, metadata and assignments of a group's members.
 	MaxBytes = 32 << 20
 
 	MinSessionTimeout = time.Second
@@ -32,8 +32,8 @@ const (
 	MaxRebalanceTimeout = 24 * time.Hour
 )
 
-// InitialDelay is how long the first rebalance of an empty group waits for more members after each arrival. Members
-// that start together then need only one rebalance.
+// InitialRebalanceDelay is how long the first rebalance of an empty group waits for more members after each arrival.
+// Members that start together then need only one rebalance.
 const InitialDelay = 500 * time.Millisecond
 
 // Never is the deadline of a group that waits for nothing.
@@ -72,10 +72,11 @@ func (s State) String() string {
 	return [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable"}[s]
 }
 
-// Budget is the memory that several groups share, in bytes.
+// MemoryBudget is the memory that several groups share, in bytes.
 type Budget struct{ Used, Limit int }
 
-// Ticket pairs a Join or Sync with its Reply. It is not 0.
+// Ticket is a number that the caller gives to a Join or Sync request, and that the request's Reply repeats. It must not
+// be 0.
 type Ticket uint64
 
 // Identity names a member. InstanceID is empty unless the member is static.
@@ -87,16 +88,17 @@ type Protocol struct {
 	Metadata []byte
 }
 
-// Join is a JoinGroup request. The group keeps its slices.
+// Join is a JoinGroup request. The group keeps references to its slices, so the caller must not modify them.
 type Join struct {
 	Ticket Ticket
 	Identity
-	// NewID is a unique id for the member, used if MemberID is empty.
+	// NewMemberID is a unique id for the member, used if MemberID is empty.
 	NewID string
-	// RequireID is set from version 4 of the request. A new member without an instance id is then only given its id,
-	// and must join again with it, so that retries of its first request do not add members.
+	// RequireMemberID is set from version 4 of the request. A new member without an instance id is then only given its
+	// id, and must join again with it, so that retries of its first request do not add members.
 	RequireID bool
-	// CanSkipAssignment says that the client understands Reply.SkipAssignment (version 9).
+	// CanSkipAssignment is set if the client understands Reply.SkipAssignment, as it does from version 9 of the
+	// request.
 	CanSkipAssignment bool
 
 	ClientID, Host string

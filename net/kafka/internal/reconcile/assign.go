@@ -10,9 +10,10 @@ import (
 
 // The assignors.
 const (
-	// Uniform balances the partitions of all topics together, and moves as few as it can.
+	// UniformAssignor balances the partitions of all topics together, and moves as few as it can.
 	Uniform = "uniform"
-	// Range splits each topic into consecutive ranges. Topics with the same subscribers and size are split alike.
+	// RangeAssignor splits each topic into consecutive ranges. Topics with the same subscribers and the same number of
+	// partitions are split alike.
 	Range = "range"
 )
 
@@ -22,8 +23,8 @@ const maxBalancePasses = 32
 // topicPool is a set of topics that have the same subscribers, and the assignment of their partitions.
 type topicPool struct {
 	topics []Topic
-	// members has the subscribers' indexes in the group's member list, in ascending order. assignments[i] has the
-	// partitions of members[i].
+	// subscriberIndexes has the subscribers' indexes in the group's member list, in ascending order. assignments[i] has
+	// the partitions of the member subscriberIndexes[i].
 	members     []int
 	assignments [][]Partition
 }
@@ -51,7 +52,7 @@ func computeTargets(assignor string, members []*Member, topics map[string]Topic)
 	return targets
 }
 
-// poolsOf groups the subscribed topics into pools. It returns the pools with the fewest subscribers first.
+// groupTopicsIntoPools groups the subscribed topics into pools. It returns the pools with the fewest subscribers first.
 func poolsOf(members []*Member, topics map[string]Topic) (pools []*topicPool) {
 	subscribers := map[string][]int{}
 	for i, m := range members {
@@ -130,8 +131,8 @@ func (p *topicPool) keepCurrentOwners(owners map[Partition]int, load []int) (uno
 			}
 		}
 	}
-	// balance takes partitions from the end of an assignment. Sorting by partition index interleaves the topics, so a
-	// new member gets some partitions of each.
+	// The method balance takes partitions from the end of an assignment. Sorting by partition index interleaves the
+	// topics, so a new member gets some partitions of each.
 	for _, share := range p.assignments {
 		slices.SortFunc(share, func(a, b Partition) int { return cmp.Or(cmp.Compare(a.Index, b.Index), a.Compare(b)) })
 	}

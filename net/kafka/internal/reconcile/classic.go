@@ -7,10 +7,10 @@ import (
 )
 
 // A member of the classic protocol reports the partitions that it owns only in JoinGroup, so it moves towards its
-// target only when it joins. The response to its heartbeat tells it when to join again. Its generation is its member
-// epoch, and no member is the leader.
+// target assignment only when it joins. The response to its heartbeat tells it when to join again. Its generation is
+// its member epoch, and no member is the leader.
 
-// Classic describes a member of the classic protocol. It is never modified.
+// ClassicSettings describes a member of the classic protocol. It is never modified.
 type Classic struct {
 	SessionTimeout time.Duration
 	// Protocols are the names of the member's own assignors. They are used only once the group is classic again.
@@ -24,8 +24,9 @@ func (c *Classic) equal(d *Classic) bool {
 	return c.SessionTimeout == d.SessionTimeout && slices.Equal(c.Protocols, d.Protocols)
 }
 
-// Adopt adds a member of a classic group that is being converted, and takes ownership of m. It does nothing if the
-// group already has that member id or instance id. The member loses any partition that another member holds.
+// AdoptClassicMember adds a member of a classic group that is being converted, and takes ownership of m. It does
+// nothing if the group already has that member id or instance id. The member loses any partition that another member
+// holds.
 func (g *Group) Adopt(now time.Duration, m *Member) {
 	if g.members[m.ID] != nil || g.Static(m.InstanceID) != nil {
 		return
@@ -36,7 +37,7 @@ func (g *Group) Adopt(now time.Duration, m *Member) {
 	g.markChanged(m)
 }
 
-// OnlyClassic reports whether no member uses the consumer protocol.
+// AllMembersClassic reports whether no member uses the consumer protocol.
 func (g *Group) OnlyClassic() bool {
 	for _, m := range g.members {
 		if m.Classic == nil {
@@ -61,8 +62,8 @@ func (g *Group) CommonProtocol(protocols []string) string {
 	return common[0]
 }
 
-// ClassicJoin serves a JoinGroup request, which the caller has translated to h with Classic, Names and Owned set. isNew
-// is true if the caller has just generated the member id.
+// ClassicJoin serves a JoinGroup request, which the caller has translated to h with Classic, SubscribedTopics and
+// OwnedPartitions set. isNew is true if the caller has just generated the member id.
 func (g *Group) ClassicJoin(now time.Duration, h *Heartbeat, isNew bool, c Conditions) Reply {
 	m, code := g.findMember(h.MemberID, h.InstanceID)
 	switch {

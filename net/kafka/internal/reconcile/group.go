@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Group is the state machine of one consumer group. It is not safe for concurrent use. Groups that share a Budget must
-// not be used concurrently either.
+// Group is the state machine of one consumer group. It is not safe for concurrent use. Groups that share a MemoryBudget
+// must not be used concurrently either.
 type Group struct {
 	// epoch rises with every change that needs a new target assignment. targetEpoch is the epoch for which the current
 	// target was computed.
@@ -21,11 +21,11 @@ type Group struct {
 	// heldPartitions is the set of partitions that are in some member's Assigned or Revoking.
 	heldPartitions map[Partition]bool
 
-	// topics has the subscribed topics that were found in topicSource. topicSource is nil if they have to be looked up
-	// again.
+	// topics caches the subscribed topics that exist. topicSource is the set of topics in which they were looked up, or
+	// nil if they have to be looked up again.
 	topics      map[string]Topic
 	topicSource Topics
-	// justRestored is set if the members were loaded from storage, and no heartbeat has computed the target since.
+	// justLoaded is set if the members were loaded from storage, and no heartbeat has computed the target since.
 	justRestored bool
 
 	budget     *Budget
@@ -43,8 +43,8 @@ func New(budget *Budget, epoch int32) *Group {
 	}
 }
 
-// Restore adds a stored member, which the group keeps, and starts its timeouts again. It reports false if another
-// member holds one of its partitions. The group is then unusable.
+// LoadMember adds a member that was read from storage, and restarts its timeouts. The group takes ownership of m. The
+// result is false if another member holds one of its partitions. The group is then unusable.
 func (g *Group) Restore(now, sessionTimeout time.Duration, m *Member) bool {
 	m.target, m.atTarget = Sorted(m.Assigned), true
 	for _, p := range append(Sorted(m.Revoking), m.target...) {
@@ -60,8 +60,8 @@ func (g *Group) Restore(now, sessionTimeout time.Duration, m *Member) bool {
 	return true
 }
 
-// Changes returns the members that have changed since the last call. The caller must store the group's epoch first, and
-// then the changes in order. The group can be restored even if only a prefix of the list was stored.
+// TakeChanges returns the members that have changed since the last call. The caller must store the group's epoch first,
+// and then the changes in order. The group can be restored even if only a prefix of the list was stored.
 func (g *Group) Changes() (list []Change) {
 	for _, id := range slices.Compact(g.changedIDs) {
 		list = append(list, Change{id, g.members[id]})
@@ -70,16 +70,16 @@ func (g *Group) Changes() (list []Change) {
 	return list
 }
 
-// Epochs returns the epoch of the group and that of its target.
+// Epochs returns the group's epoch, and the epoch for which its target assignment was computed.
 func (g *Group) Epochs() (group, target int32) { return g.epoch, g.targetEpoch }
 
 // Len returns the number of members.
 func (g *Group) Len() int { return len(g.members) }
 
-// Member returns a member, or nil. The caller only reads it.
+// Member returns a member, or nil. The caller must not modify it.
 func (g *Group) Member(id string) *Member { return g.members[id] }
 
-// Static returns the member that has an instance id, or nil.
+// StaticMember returns the member that has an instance id, or nil.
 func (g *Group) Static(instanceID string) *Member {
 	if instanceID == "" {
 		return nil
@@ -92,7 +92,8 @@ func (g *Group) Static(instanceID string) *Member {
 	return nil
 }
 
-// Members returns the members in an order that the restart of a static member does not change.
+// Members returns the members sorted by instance id, or by member id if they have none. A static member thus keeps its
+// place when it restarts.
 func (g *Group) Members() []*Member {
 	return slices.SortedFunc(maps.Values(g.members), func(a, b *Member) int {
 		return cmp.Or(cmp.Compare(cmp.Or(a.InstanceID, a.ID), cmp.Or(b.InstanceID, b.ID)), cmp.Compare(a.ID, b.ID))
@@ -114,7 +115,7 @@ func (g *Group) Topics() []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// Assignor returns the assignor that most members ask for. Uniform wins a tie.
+// Assignor returns the assignor that most members ask for. UniformAssignor wins a tie.
 func (g *Group) Assignor() string {
 	votes := map[string]int{}
 	for _, m := range g.members {
@@ -142,7 +143,7 @@ func (g *Group) State() State {
 	return Stable
 }
 
-// Deadline returns when to call Tick next. Nothing may turn out to be due at that time, but nothing is due before it.
+// NextTickAt returns when to call Tick next. The time may be earlier than necessary, but is never too late.
 func (g *Group) Deadline() time.Duration { return g.nextTick }
 
 // Tick removes the members that have missed their session timeout or their rebalance timeout, and returns their ids.
@@ -159,7 +160,7 @@ func (g *Group) Tick(now time.Duration) (expired []string) {
 	return expired
 }
 
-// Remove removes a member on an administrator's request. A static one may be named by its instance id alone.
+// Remove removes a member on an administrator's request. A static member may be named by its instance id alone.
 func (g *Group) Remove(memberID, instanceID string) Code {
 	if m := g.Static(instanceID); m != nil && memberID == "" {
 		memberID = m.ID
@@ -195,7 +196,7 @@ func (g *Group) remove(m *Member) {
 	}
 }
 
-// extendSession starts a member's session again.
+// extendSession restarts a member's session timeout.
 func (g *Group) extendSession(now time.Duration, m *Member, sessionTimeout time.Duration) {
 	if m.Classic != nil {
 		sessionTimeout = m.Classic.SessionTimeout

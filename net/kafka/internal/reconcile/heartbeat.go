@@ -46,8 +46,8 @@ func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
 }
 
 // join admits a new member, an existing member that joins again, or the new process of a static member. The previous
-// process of a static member must have left with AwayEpoch. The classic protocol cannot leave in that way, so if either
-// process uses it, the new one always takes over.
+// process of a static member must have left with TemporaryLeaveEpoch. The classic protocol cannot leave in that way, so
+// if either process uses it, the new one always takes over.
 func (g *Group) join(h *Heartbeat, c Conditions) (*Member, Code) {
 	m, static, profile := g.members[h.MemberID], g.Static(h.InstanceID), Profile{}.updatedBy(h)
 	switch {
@@ -79,7 +79,8 @@ func (g *Group) join(h *Heartbeat, c Conditions) (*Member, Code) {
 	return m, code
 }
 
-// leave removes a member. A static member that leaves with AwayEpoch stays, and keeps its assigned partitions.
+// leave removes a member. A static member that leaves with TemporaryLeaveEpoch stays, and keeps its assigned
+// partitions.
 func (g *Group) leave(m *Member, epoch int32) {
 	if epoch != AwayEpoch || m.InstanceID == "" {
 		g.remove(m)
@@ -93,7 +94,7 @@ func (g *Group) leave(m *Member, epoch int32) {
 	g.markChanged(m)
 }
 
-// updateProfile replaces a member's profile with next, and looks up the subscribed topics in c.Topics. It raises the
+// updateProfile replaces a member's profile with `next`, and looks up the subscribed topics in c.Topics. It raises the
 // group's epoch if a new target is needed. If the group would exceed its limits, it changes nothing and returns
 // GroupFull.
 func (g *Group) updateProfile(m *Member, next Profile, c Conditions, isNew bool) Code {
@@ -161,8 +162,8 @@ func (g *Group) resolveTopics(source Topics) (topics map[string]Topic, bytes int
 	return topics, bytes, partitions <= MaxPartitions && bytes <= MaxBytes && g.budget.Fits(bytes-g.usedBytes)
 }
 
-// updateTarget computes the target if it is out of date. A restored group keeps its epoch unless a partition has to
-// move.
+// updateTarget computes the target assignment if it is out of date. A group that was just loaded from storage keeps its
+// epoch, unless a partition has to move.
 func (g *Group) updateTarget(now time.Duration) {
 	if !g.justRestored && (g.targetEpoch == g.epoch || now < g.nextTargetAt) {
 		return
@@ -189,8 +190,8 @@ func (g *Group) reconcileMember(now time.Duration, m *Member, h *Heartbeat) {
 		return
 	}
 	if !m.atTarget {
-		// If the member never started to use the revoked partitions, what it owns does not change and it will not
-		// report again. So the report in this heartbeat is checked against them as well.
+		// Revoke the partitions that are not in the target, and release them at once if this heartbeat shows that the
+		// member does not own them. A member that never started to use them would not report its partitions again.
 		g.revokePartitions(now, m)
 		if !g.releaseRevoked(m, h) {
 			return

@@ -29,7 +29,8 @@ type Profile struct {
 	Client
 	Rack, Assignor, Pattern string
 	RebalanceTimeout        time.Duration
-	// The member subscribes to the topics in Names, and through Pattern to those in Matched.
+	// The member subscribes to the topics in SubscribedTopics by name, and to those in MatchedTopics through
+	// TopicPattern.
 	Names, Matched []string
 	// Classic is nil for a member of the consumer protocol.
 	Classic *Classic
@@ -91,7 +92,8 @@ func (m *Member) memoryBytes() int {
 // Target returns the sorted partitions that the member is meant to get. The slice is never modified.
 func (m *Member) Target() []Partition { return m.target }
 
-// Sorted returns the partitions of Member.Assigned, Member.Revoking or both in order. The result is not nil.
+// SortedPartitions returns the partitions of the given sets, such as Member.Assigned, as one sorted list. The result is
+// not nil.
 func Sorted(sets ...map[Partition]int32) []Partition {
 	list := []Partition{}
 	for _, held := range sets {

@@ -4,7 +4,7 @@
 // partitions that are not in its target. It then gets the target's epoch, and each of its new partitions once no other
 // member holds it.
 //
-// The package is pure: time and topics come from the caller. The caller must store Group.Changes, in their order,
+// The package is pure: time and topics come from the caller. The caller must store Group.TakeChanges, in their order,
 // before it sends any later reply.
 package reconcile
 
@@ -20,8 +20,8 @@ const (
 	MaxMembers = 1000
 	// MaxPartitions bounds the partitions of all subscribed topics.
 	MaxPartitions = 100_000
-	// MaxMemberBytes bounds the estimated memory of one member, which includes the names of its topics. MaxBytes bounds
-	// the estimated memory of the whole group.
+	// MaxMemberBytes bounds the estimated memory of one member, which includes the names of its topics. MaxGroupBytes
+	// bounds the estimated memory of the whole group.
 	MaxMemberBytes = 1 << 20
 	MaxBytes       = 32 << 20
 )
@@ -34,14 +34,15 @@ const (
 	partitionBytes = 128
 )
 
-// A group larger than largeGroupBytes computes its target at most once per largeTargetInterval, so that many members
-// that join together cause only a few computations.
+// A group larger than largeGroupBytes computes its target at most once per largeGroupTargetInterval, so that many
+// members that join together cause only a few computations.
 const (
 	largeGroupBytes     = 2 << 20
 	largeTargetInterval = time.Second
 )
 
-// The epochs with which a member joins and leaves. A static member leaves with AwayEpoch to keep its partitions.
+// The epochs with which a member joins and leaves. A static member leaves with TemporaryLeaveEpoch to keep its
+// partitions.
 const (
 	JoinEpoch  int32 = 0
 	LeaveEpoch int32 = -1
@@ -71,7 +72,8 @@ const (
 // State is Kafka's name for the phase of a group.
 type State string
 
-// A group is Assigning until a heartbeat computes its target, and Reconciling until all members have reached it.
+// A group is Assigning until a heartbeat computes its target assignment, and Reconciling until all members have reached
+// it.
 const (
 	Empty       State = "Empty"
 	Assigning   State = "Assigning"
@@ -79,13 +81,13 @@ const (
 	Stable      State = "Stable"
 )
 
-// Budget is the memory that several groups share, in bytes.
+// MemoryBudget is the memory that several groups share, in bytes.
 type Budget struct{ Used, Limit int }
 
 // Fits reports whether n more bytes may be used.
 func (b *Budget) Fits(n int) bool { return n <= 0 || b.Used+n <= b.Limit }
 
-// Partition names its topic by Kafka's topic id.
+// Partition identifies a partition by Kafka's topic id and its index in the topic.
 type Partition struct {
 	Topic [16]byte
 	Index int32
@@ -111,7 +113,8 @@ type Topics interface {
 	Find(name string) (Topic, bool)
 }
 
-// Conditions holds what a heartbeat depends on besides the request: the current topics and the group's session timeout.
+// HeartbeatContext holds what a heartbeat depends on besides the request: the current topics and the group's session
+// timeout.
 type Conditions struct {
 	Topics Topics
 	// SessionTimeout does not apply to classic members, which have their own.
@@ -122,21 +125,21 @@ type Conditions struct {
 type Client struct{ ClientID, Host, User string }
 
 // Heartbeat is a member's request. A field that is nil, an empty string or a zero duration keeps its previous value.
-// The group keeps the slices.
+// The group keeps references to the slices, so the caller must not modify them.
 type Heartbeat struct {
 	MemberID, InstanceID string
 	Epoch                int32
 	Client
 	Rack, Assignor   string
 	RebalanceTimeout time.Duration
-	// Names is sorted and has no duplicates.
+	// SubscribedTopics is sorted and has no duplicates.
 	Names   []string
 	Pattern *string
-	// Matched has the sorted topics that match the pattern MatchedBy and that the user may consume. It is ignored if
-	// MatchedBy is not the member's current pattern.
+	// MatchedTopics has the sorted topics that match MatchedPattern and that the user may consume. It is ignored if
+	// MatchedPattern is not the member's current pattern.
 	Matched   []string
 	MatchedBy string
-	// Owned has the partitions that the member is using.
+	// OwnedPartitions has the partitions that the member is using.
 	Owned map[Partition]bool
 	// Classic is set only for Group.ClassicJoin.
 	Classic *Classic

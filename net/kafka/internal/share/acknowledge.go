@@ -20,7 +20,8 @@ type sessionRequest struct {
 	session *session
 }
 
-// resolveTopic finds a topic that the caller may consume. If only the grant is missing, the topic is returned as well.
+// resolveTopic finds a topic that the caller may consume. If the topic exists but the caller has no grant for it, it
+// returns both the topic and the refusal.
 func (x *sessionRequest) resolveTopic(id [16]byte) (*coord.Topic, refusal) {
 	name := x.co.opts.TopicName(x.call, id)
 	if name == "" {
@@ -44,8 +45,8 @@ func (x *sessionRequest) lockDurationMs() int32 {
 	return int32(shortest / time.Millisecond)
 }
 
-// pendingAck is the state of one partition's acknowledgements. Either they were refused, or wait is set and waits for
-// their commit.
+// pendingAck is the state of one partition's acknowledgements. Either they were refused, or they were submitted and
+// waitForCommit is set.
 type pendingAck struct {
 	refused refusal
 	wait    func(context.Context) error

@@ -27,7 +27,7 @@ type groupSnapshot struct {
 	queues  []coord.GroupStats
 	// topics is the sorted list of the topics on which the group has a work queue or a subscribed member.
 	topics []string
-	// graceLeft is how much longer the members of a previous leader may still reconnect; see gracePeriod.
+	// graceLeft is how much longer the members of a previous leader may still reconnect; see memberGracePeriod.
 	graceLeft time.Duration
 }
 
@@ -68,8 +68,8 @@ func (co *Coordinator) withGroupSnapshot(c *api.Call, group string, f func(queue
 	return f(q, &s)
 }
 
-// checkEmpty returns a refusal if the group has members, or is in its grace period and so may have some. It also
-// refuses if the group's work queue on one of the topics has workers of any protocol.
+// checkEmpty returns a refusal if the group has members, or if members of the previous leader may still reconnect. It
+// also refuses if the group's work queue on one of the topics has workers of any protocol.
 func (s *groupSnapshot) checkEmpty(topics []string) refusal {
 	if len(s.members) > 0 {
 		return refuse(codeNonEmptyGroup, "the group has %d members: stop them first", len(s.members))
@@ -87,8 +87,8 @@ func (s *groupSnapshot) checkEmpty(topics []string) refusal {
 	return refusal{}
 }
 
-// state returns Kafka's name for the group's state. A group in its grace period is reported as Stable, because tools
-// delete the groups that are Empty.
+// state returns Kafka's name for the group's state. A group whose members may still reconnect after a change of leader
+// is reported as Stable, because tools delete the groups that are Empty.
 func (s *groupSnapshot) state() string {
 	if len(s.members) == 0 && s.graceLeft == 0 {
 		return "Empty"
@@ -176,7 +176,7 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 	return resp
 }
 
-// describedBytes estimates the encoded size of the members' subscriptions and assignments.
+// descriptionSize estimates the encoded size of the members' subscriptions and assignments.
 func (s *groupSnapshot) describedBytes() (n int) {
 	const indexBytes = 4
 	for _, m := range s.members {

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// minSampledBytes is the estimated size of a response below which no codec is sampled, because that costs a read of
-	// the log.
+	// minSampledBytes is the estimated size of a response below which the codecSampler takes no sample, because a
+	// sample costs a read of the log.
 	minSampledBytes = 4 << 10
 	// maxSampleInterval is the largest number of responses between two samples.
 	maxSampleInterval = 64
@@ -26,8 +26,8 @@ type codecSampler struct {
 	interval, responsesToSkip int
 }
 
-// observe is called with the records of each response. If a sample is due, it reads the codec of one record's batch and
-// updates c.codec.
+// sampleIfDue is called with the records of each response. If a sample is due, it reads the codec of one record's batch
+// and updates c.codec.
 func (c *codecSampler) observe(e *engine.Engine, t *coord.Topic, records []workqueue.Record) {
 	r := &records[len(records)/2]
 	if len(records)*record.MaxAcquiredLen(&r.Stored) < minSampledBytes {
@@ -44,7 +44,7 @@ func (c *codecSampler) observe(e *engine.Engine, t *coord.Topic, records []workq
 	c.responsesToSkip = c.interval - 1
 }
 
-// readSignal is closed when its read has finished.
+// readDoneSignal is closed when its read has finished.
 type readSignal chan struct{}
 
 func (s readSignal) ReadDone(*engine.Read) { close(s) }

@@ -21,7 +21,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
 )
 
-// The configs of the resource type GROUP. Package groups reads the last two.
+// The names of the configs that Kafka's resource type GROUP has. The two that begin with "consumer." are used by
+// package groups.
 const (
 	offsetReset               = "share.auto.offset.reset"
 	lockDuration              = "share.record.lock.duration.ms"
@@ -36,8 +37,8 @@ const (
 	maxTimeoutMs = 3_600_000
 )
 
-// configRule has a config's default and, for a number, its range. The default of lockDuration is empty, which stands
-// for Options.DefaultLease.
+// configRule has a config's default and, for a number, its range. The default of configLockDuration is empty, which
+// stands for Options.DefaultLease.
 type configRule struct {
 	defaultValue string
 	min, max     int64
@@ -146,8 +147,8 @@ func (c configs) withEdits(edits []ConfigEdit) (configs, refusal) {
 }
 
 // queuePatch returns a JSON patch that applies the lock duration and the delivery limit in c to a work queue, or nil if
-// there is nothing to apply. It includes a setting only if it differs from was, or if the edits set it. Other settings
-// are left alone, because a native client may have changed them.
+// there is nothing to apply. It includes a setting only if its value differs from that in the previous configs, or if
+// the edits set it. Other settings are left alone, because a native client may have changed them.
 func (c configs) queuePatch(was configs, edits []ConfigEdit) []byte {
 	patch := map[string]*int64{}
 	for name, setting := range map[string]string{lockDuration: "lease_ms", deliveryLimit: "max_attempts"} {
@@ -165,7 +166,7 @@ func (c configs) queuePatch(was configs, edits []ConfigEdit) []byte {
 	return text
 }
 
-// snapshotAnyGroup is snapshotGroup for a group of any type.
+// snapshotAnyGroup is like snapshotGroup, for a group of any type.
 func (co *Coordinator) snapshotAnyGroup(t *term, q queueAdmin) (groupSnapshot, refusal) {
 	others, code := co.opts.Groups.Topics(q.call, q.group)
 	if code != 0 {
@@ -219,7 +220,7 @@ func (co *Coordinator) DescribeConfigs(c *api.Call, out *kmsg.DescribeConfigsRes
 	}
 }
 
-// ConfigChange changes a group's configs. Replace clears them before the edits.
+// ConfigChange changes a group's configs. If Replace is set, all configs are cleared before the edits are applied.
 type ConfigChange struct {
 	Group                 string
 	Edits                 []ConfigEdit

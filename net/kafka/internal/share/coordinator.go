@@ -2,7 +2,7 @@
 //
 // Heartbeats only tell a member its topics' partitions and create missing work queues. Records move in share sessions,
 // each of which has a worker in the queue of every topic that it fetches. Members and sessions live in the leader's
-// memory and end with its term; clients then start new ones. Package groups stores a group's type and configs.
+// memory and end with its leadership; clients then start new ones. Package groups stores a group's type and configs.
 package share
 
 import (
@@ -38,10 +38,11 @@ const (
 	// partitions, so they can be large.
 	maxDescribedBytes = 16 << 20
 
-	// workTimeout bounds how long one request waits for its commits. It is below the clients' usual request timeout.
+	// commitWaitTimeout bounds how long one request waits for its commits. It is below the clients' usual request
+	// timeout.
 	workTimeout = 25 * time.Second
-	// watchInterval is how often Run checks the leadership and the members' timeouts. It bounds how long a request
-	// keeps waiting on a node that no longer leads.
+	// leadershipCheckInterval is how often Run checks the leadership and the members' timeouts. It bounds how long a
+	// request keeps waiting on a node that no longer leads.
 	watchInterval = 250 * time.Millisecond
 )
 
@@ -69,8 +70,8 @@ func refuse(code int16, format string, args ...any) refusal {
 	return refusal{code, new(fmt.Sprintf(format, args...))}
 }
 
-// Counters holds the totals of all share groups. Sessions and Held are gauges of the open sessions and the locked
-// records. Refused counts the members and sessions that were refused at a limit. The other fields count records.
+// Counters holds the totals of all share groups. Sessions and LockedRecords are gauges: they hold the current
+// numbers. RefusedAtLimit counts the members and sessions that were refused at a limit. The other fields count records.
 type Counters struct {
 	Sessions, Held                                           atomic.Int64
 	Acquired, Accepted, Released, Rejected, Expired, Refused atomic.Uint64
@@ -91,8 +92,8 @@ type Options struct {
 // Coordinator serves share groups while this node leads. Its methods are safe for concurrent use.
 type Coordinator struct {
 	Counters Counters
-	// Pulse beats regularly unless one of the locks that all share groups need is stuck. The watcher of stalled loops
-	// reads it.
+	// Pulse is a counter that rises regularly, unless one of the locks that all share groups need is stuck. The watcher
+	// of stalled loops reads it.
 	Pulse loopwatch.Pulse
 
 	opts       Options
@@ -103,7 +104,7 @@ type Coordinator struct {
 	term *term // nil unless this node leads
 }
 
-// term is the state of all share groups during one uninterrupted leadership.
+// leaderTerm is the state of all share groups during one uninterrupted leadership.
 type term struct {
 	engine   *engine.Engine
 	epoch    uint32
@@ -169,7 +170,8 @@ func (co *Coordinator) refreshTerm() *term {
 	return co.term
 }
 
-// termForGroup returns the term that serves a request about a group.
+// termForGroup validates the group's name, and returns the current leaderTerm. It refuses the request if this node
+// cannot coordinate share groups.
 func (co *Coordinator) termForGroup(c *api.Call, group string) (*term, refusal) {
 	if err := protocol.ValidateGroup([]byte(group)); err != nil {
 		return nil, refuse(codeInvalidGroupID, "a share group is named like a work queue: %v", err)
@@ -202,7 +204,8 @@ func (co *Coordinator) claimGroup(q queueAdmin) (configs, refusal) {
 	return s.Configs, refusal{code: code}
 }
 
-// groupLocks serializes the changes of a group that take several commits. Groups share a fixed number of mutexes.
+// groupLocks serializes the changes of a group that take several commits. Each group is hashed to one of a fixed number
+// of mutexes.
 type groupLocks struct {
 	seed    maphash.Seed
 	stripes [64]sync.Mutex

@@ -21,9 +21,11 @@ const (
 	// which usually begins only when the fetch arrives.
 	minFetchWait = 2 * time.Millisecond
 	maxFetchWait = 20 * time.Second
-	// errorWait slows down clients that repeat a refused fetch at once.
+	// errorResponseDelay is how long the response to a failed fetch may be delayed. It slows down clients that repeat
+	// such a fetch at once.
 	errorWait = 100 * time.Millisecond
-	// maxHoldingWait is the longest time that a fetch waits for records while its client holds unacknowledged ones.
+	// maxWaitWhileHolding is the longest time that a fetch waits for records while its client holds unacknowledged
+	// ones.
 	maxHoldingWait = 500 * time.Millisecond
 )
 
@@ -125,7 +127,7 @@ func (f *fetchRequest) serve() (r refusal) {
 	return r
 }
 
-// updatePartitions adds the request's partitions to the session, and removes the forgotten ones.
+// updatePartitions adds the request's partitions to the session, and removes those that the request lists as forgotten.
 func (f *fetchRequest) updatePartitions() refusal {
 	s := f.session
 	for _, asked := range f.req.Topics {
@@ -233,7 +235,8 @@ func (f *fetchRequest) waitTime() time.Duration {
 }
 
 // joinQueue checks that the topic still exists and that the caller may consume it. It then joins the topic's work
-// queue, once the session has all the topic's partitions and unless a recall is in the way.
+// queue, once the session has all the topic's partitions. It does not join while a workerRecall keeps workers out
+// before a leader transfer or a stop.
 func (f *fetchRequest) joinQueue(to *sessionTopic) refusal {
 	topic, r := f.resolveTopic(to.id)
 	if r.code != 0 {
@@ -268,7 +271,7 @@ func (f *fetchRequest) joinQueue(to *sessionTopic) refusal {
 	if errors.Is(err, workqueue.ErrLimit) && f.req.ShareSessionEpoch == firstEpoch {
 		return refuse(codeSessionLimitReached, "%v", err)
 	} else if err != nil {
-		to.leaveQueue(workqueue.Returned) // otherwise a recall would wait for this topic forever
+		to.leaveQueue(workqueue.Returned) // unregister, or a workerRecall would wait for this topic forever
 		return f.retriableError(new(err.Error()))
 	}
 	to.worker, to.locks = worker, newRecordLocks(worker, &f.co.Counters)

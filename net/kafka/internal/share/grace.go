@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// gracePeriod accounts for members that a new leader has not seen yet. Kafka stores a group's members, so after a
+// memberGracePeriod accounts for members that a new leader has not seen yet. Kafka stores a group's members, so after a
 // change of leader they remain members until their sessions time out. This broker does not store them. It assumes
-// instead that every group from before the term may have members, for one session timeout.
+// instead that every group that existed before this node became leader may have members, for one session timeout.
 type gracePeriod struct {
 	startedAt time.Time
-	// created has the names of the existing groups that were created in this term.
+	// newGroups has the names of the existing groups that were created since this node became leader.
 	created sync.Map
 }
 

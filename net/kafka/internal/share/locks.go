@@ -82,7 +82,8 @@ func (l *recordLocks) len() int {
 	return l.held.len
 }
 
-// beginUpdate locks the mutex. The function that it returns updates the gauge Counters.Held and unlocks the mutex.
+// beginUpdate locks the mutex. The function that it returns updates the gauge Counters.LockedRecords and unlocks the
+// mutex.
 func (l *recordLocks) beginUpdate() (done func()) {
 	l.mu.Lock()
 	before := l.held.len
@@ -100,14 +101,14 @@ func (l *recordLocks) armTimer(deadline time.Duration) {
 	}
 }
 
-// acquire locks records for d.
+// acquire locks the records for lockTimeout.
 func (l *recordLocks) acquire(records []workqueue.Record, d time.Duration) {
 	defer l.beginUpdate()()
 	deadline := time.Since(l.startedAt) + d
 	for i := range records {
 		r := &records[i]
 		at := position{int64(r.Partition), offsetOf(r)}
-		if ended := l.held.put(at, recordLock{r.Delivery, deadline}); ended != nil { // redelivered, as after a reset
+		if ended := l.held.put(at, recordLock{r.Delivery, deadline}); ended != nil { // the record was delivered again
 			l.worker.Settle([]workqueue.Verdict{{Delivery: ended, Outcome: workqueue.Returned}})
 		}
 	}
@@ -120,9 +121,9 @@ func offsetOf(r *workqueue.Record) int64 { return int64(r.Sequence) - 1 }
 var errNotHeld = refuse(codeInvalidRecordState, "the member does not hold every acknowledged record: "+
 	"a lock has expired, or a record was acknowledged before")
 
-// acknowledge applies a partition's acknowledgements, which have passed checkRanges. A renewed lock lasts for d. The
-// returned function waits for the commit. If the member does not hold every offset, acknowledge applies nothing and
-// returns nil.
+// acknowledge applies a partition's acknowledgements, which have passed checkRanges. A renewed lock lasts for
+// lockTimeout. The returned function waits for the commit. If the member does not hold every offset, acknowledge
+// applies nothing and returns nil.
 func (l *recordLocks) acknowledge(partition int32, ranges []ackRange, d time.Duration) (wait func(context.Context) error) {
 	defer l.beginUpdate()()
 	verdicts := make([]workqueue.Verdict, 0, min(ranges[0].last-ranges[0].first, int64(l.held.len))+1)
@@ -157,7 +158,7 @@ func (l *recordLocks) acknowledge(partition int32, ranges []ackRange, d time.Dur
 	return l.worker.Settle(verdicts)
 }
 
-// expire reports the records whose locks have timed out as failed. It also drops the locks of deliveries that the
+// expireLocks reports the records whose locks have timed out as failed. It also drops the locks of deliveries that the
 // broker has ended.
 func (l *recordLocks) expire() {
 	defer l.beginUpdate()()

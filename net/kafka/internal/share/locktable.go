@@ -7,11 +7,11 @@ import (
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 )
 
-// locksPerPage is small, so that a page with only one lock takes no more memory than the gateway charges for one
-// receipt.
+// locksPerPage is the number of consecutive offsets in a lockPage. It is small, so that a page with only one lock takes
+// no more memory than the gateway accounts for one unacknowledged delivery.
 const locksPerPage = 16
 
-// position identifies a record within a topic. Its offset is never negative.
+// recordPosition identifies a record within a topic. Its offset is never negative.
 type position struct{ partition, offset int64 }
 
 func (p position) pageStart() position {
@@ -70,7 +70,7 @@ func (t *lockTable) put(at position, k recordLock) (replaced workqueue.Delivery)
 	return replaced
 }
 
-// remove deletes a lock, which must exist. It may be called while iterating over all.
+// remove deletes a lock, which must exist. It may be called during an iteration with lockTable.all.
 func (t *lockTable) remove(at position) {
 	p := t.page(at)
 	p.locks[at.offset%locksPerPage] = recordLock{}

@@ -36,8 +36,8 @@ func (co *Coordinator) describeOffsets(c *api.Call, req *kmsg.DescribeShareGroup
 	return resp
 }
 
-// offsetsOf describes a group's offsets in the partitions of asked. If asked is nil, it describes all partitions that
-// the caller may see.
+// offsetsOf describes a group's offsets in the requested partitions. If the list is nil, it describes all partitions
+// that the caller may see.
 func (co *Coordinator) offsetsOf(c *api.Call, group string, asked []requestedOffsets) (out []describedOffsets, r refusal) {
 	t, r := co.termForGroup(c, group)
 	if r.code != 0 {

@@ -17,17 +17,18 @@ import (
 )
 
 const (
-	// newQueueBackoff is the retry delay of a work queue that a share group creates. It is short because Kafka's users
-	// expect a released record to be delivered again at once.
+	// newQueueRetryDelay is the retry delay of a work queue that a share group creates. It is short because Kafka's
+	// users expect a released record to be delivered again at once.
 	newQueueBackoff = 10 * time.Millisecond
 	// consoleGroup is the default group of Kafka's console consumer. Its work queues are deleted after being idle for
-	// consoleExpiry. A work queue holds back retention, so one that somebody used only to look at a topic must not
-	// stay.
+	// consoleQueueIdleExpiry. Otherwise a queue that somebody created only to look at a topic would hold back that
+	// topic's retention forever.
 	consoleGroup  = "console-share-consumer"
 	consoleExpiry = time.Hour
 )
 
-// queueAdmin changes the work queues of one share group for one request. It audits changes, but checks no grants.
+// queueAdmin changes the work queues of one share group for one request. It records its changes in the audit log, but
+// checks no grants.
 type queueAdmin struct {
 	ctx   context.Context
 	call  *api.Call

@@ -12,32 +12,32 @@ import (
 )
 
 const (
-	// recallLifetime is how long a recall stays active after the latest call of PrepareTransfer. It covers the pauses
-	// between the retries of a leader transfer.
+	// recallLifetime is how long a workerRecall stays active after the latest call of PrepareLeaderTransfer. It covers
+	// the pauses between the retries of a leader transfer.
 	recallLifetime = 6 * time.Second
-	// recallPruneInterval is how often a recall prompts the sessions to leave their queues.
+	// recallPruneInterval is how often a workerRecall prompts the sessions to leave their queues.
 	recallPruneInterval = 20 * time.Millisecond
-	// maxRenewingWait is how long a recall waits for a client that renews its locks, since renewed locks may never
-	// expire. It is below the default timeout of 'mortarmq leader transfer'.
+	// maxWaitForRenewer is how long a workerRecall waits for a client that renews its locks, since renewed locks may
+	// never expire. It is below the default timeout of 'mortarmq leader transfer'.
 	maxRenewingWait = 8 * time.Second
-	// maxStopWait is how long a recall waits for any client when the node is stopping.
+	// maxStopWait is how long a workerRecall waits for any client when the node is stopping.
 	maxStopWait = 5 * time.Second
-	// slowRecallThreshold marks a worker as slow if it takes at least this long to leave its queue after a recall.
+	// A worker counts as slow if it takes at least slowRecallThreshold to leave its queue after it was told to.
 	slowRecallThreshold = time.Second
 )
 
-// recall takes the workers out of the work queues with order per key, before a planned leader transfer or a stop. Each
-// worker is a sessionTopic. A recalled worker gets no more records, and leaves its queue when it holds none.
+// workerRecall takes the workers out of the work queues with order per key, before a planned leader transfer or a stop.
+// Each worker is a sessionTopic. A recalled worker gets no more records, and leaves its queue when it holds none.
 //
 // The recall is needed because a share consumer's locks cannot move to the next leader, as native leases do. Kafka's
 // clients keep processing a former leader's records but drop their acknowledgements, so the next leader could not learn
-// when a key is free. A worker that takes too long is overdue, and is removed with its locks detached: each lock blocks
-// its key until it expires, and the record is then delivered again.
+// when a key is free. A worker that takes too long is overdue, and is removed from its queue while its locks stay in
+// force. Each lock blocks its key until it expires, and the record is then delivered again.
 //
-// A recall has two rounds, so that one long job does not stop all queues. In the first round, a worker that has left
-// may join again. The final round begins when every worker has left once or is overdue, and lets no worker join. It is
-// short, because slow workers get only one record at a time after they have left in the first round. A stop has only
-// the final round.
+// A recall has two phases, so that one long job does not stop all queues. In the first phase, a worker that has left
+// may join again. The final phase begins when every worker has left once or is overdue, and lets no worker join. It is
+// short, because slow workers get only one record at a time after they have left in the first phase. A stop has only
+// the final phase.
 type recall struct {
 	log *slog.Logger
 
@@ -50,13 +50,14 @@ type recall struct {
 // recallEntry is the recall state of a worker that is in a queue with order per key, or is joining one.
 type recallEntry struct {
 	session *session
-	// recalledAt is when the worker was told to leave. It is zero if the worker has joined since the round began.
+	// recalledAt is when the worker was told to leave. It is zero if the worker has joined since the current phase
+	// began.
 	recalledAt time.Time
 	overdue    bool
 }
 
-// PrepareTransfer starts or extends a recall. It returns an error while share consumers still hold records with order
-// per key, and nil once the recall is complete. It does not block.
+// PrepareLeaderTransfer makes share consumers leave the work queues that have order per key; see workerRecall. It
+// returns an error while any of them still holds records of such a queue, and nil once none does. It does not block.
 func (co *Coordinator) PrepareTransfer() error {
 	if t := co.refreshTerm(); t != nil {
 		return t.recall.startOrExtend()
@@ -64,7 +65,8 @@ func (co *Coordinator) PrepareTransfer() error {
 	return nil
 }
 
-// PrepareStop recalls the records with order per key permanently, and waits until that is complete or ctx ends.
+// PrepareStop makes share consumers permanently leave the work queues that have order per key. It waits until they have
+// left or ctx ends.
 func (co *Coordinator) PrepareStop(ctx context.Context) {
 	if t := co.refreshTerm(); t != nil {
 		t.recall.beginStop()
@@ -113,7 +115,8 @@ func (r *recall) startOrExtend() error {
 	return nil
 }
 
-// advanceRound begins the final round if the first is over. It returns a session that the recall waits for, or nil.
+// advancePhase begins the recall's final phase if the first is over. It returns a session that the recall waits for, or
+// nil.
 func (r *recall) advanceRound(now time.Time) *session {
 	if s := r.checkOverdue(now); s != nil || r.finalRound {
 		return s
@@ -127,8 +130,9 @@ func (r *recall) advanceRound(now time.Time) *session {
 	return r.checkOverdue(now)
 }
 
-// checkOverdue marks the workers that are overdue. It returns a session that the current round still waits for, or nil.
-// The first round does not wait for an overdue worker. The final round waits until that worker has been evicted.
+// markOverdueWorkers marks the workers that are overdue. It returns a session that the current phase still waits for,
+// or nil. The first phase does not wait for an overdue worker. The final phase waits until that worker has been
+// evicted.
 func (r *recall) checkOverdue(now time.Time) (s *session) {
 	for f, o := range r.entries {
 		if o.recalledAt.IsZero() {
@@ -176,7 +180,8 @@ func (r *recall) recordLimit(f *sessionTopic) int {
 	return workqueue.MaxHeld
 }
 
-// tryRegister adds a worker that is about to join a queue with order per key. It returns false during the final round.
+// tryRegister adds a worker that is about to join a queue with order per key. It returns false during a recall's final
+// phase.
 func (r *recall) tryRegister(f *sessionTopic, s *session) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -24,7 +24,8 @@ var (
 	errNoSession      = refusal{code: codeSessionNotFound}
 )
 
-// session is a share session. It ends at its client's request, with the connection that opened it, or with the term.
+// session is a share session. It ends when its client closes it, when the connection that opened it ends, or when this
+// node stops leading.
 type session struct {
 	key    sessionKey
 	term   *term
@@ -39,7 +40,7 @@ type session struct {
 	topics    []*sessionTopic
 }
 
-// sessionTable has a term's sessions. The zero value is empty.
+// sessionTable has the sessions of one leaderTerm. The zero value is empty.
 type sessionTable struct {
 	byKey      sync.Map
 	userQuotas connlimit.Shares
@@ -62,8 +63,8 @@ func (co *Coordinator) identifySession(c *api.Call, group, member *string) (t *t
 	case member == nil || !validID(*member):
 		return nil, key, errInvalidMemberID
 	}
-	// A client's later fetches name no partitions that could carry an error. Only SHARE_SESSION_NOT_FOUND makes it stop
-	// using a former leader.
+	// A node that does not lead responds with SHARE_SESSION_NOT_FOUND, the only error that makes a client stop using
+	// it. An error for each partition would not work, because a session's later fetches name no partitions.
 	if t, r = co.termForGroup(c, *group); r.code == api.ErrNotCoordinator {
 		r = errNoSession
 	}
@@ -104,7 +105,7 @@ func (co *Coordinator) openSession(c *api.Call, t *term, key sessionKey) (*sessi
 	return s, refusal{}
 }
 
-// resume locks an existing session for a request with the given epoch.
+// lockExisting locks an existing session for a request with the given epoch.
 func (t *sessionTable) resume(key sessionKey, epoch int32) (*session, refusal) {
 	s := t.find(key)
 	if s == nil {
@@ -175,8 +176,9 @@ func (s *session) findTopic(id [16]byte) *sessionTopic {
 	return nil
 }
 
-// pruneTopics leaves each work queue from which the client holds no records, if the session has no partition of the
-// topic or the worker is recalled. It also leaves the queues from which a recall evicts an overdue worker.
+// leaveUnneededQueues leaves a topic's work queue once the client holds none of its records, in two cases: the session
+// has no partition of the topic, or a workerRecall has told the worker to leave. It also leaves a queue whose records
+// the client still holds, if the recall has stopped waiting for them.
 func (s *session) pruneTopics() {
 	s.topics = slices.DeleteFunc(s.topics, func(f *sessionTopic) bool {
 		unused := !slices.Contains(f.inSession, true) && f.heldCount() == 0
@@ -189,8 +191,8 @@ func (s *session) pruneTopics() {
 	})
 }
 
-// pruneSoon makes the session run pruneTopics soon. It interrupts a waiting fetch, which prunes before it responds. If
-// no request is in progress, it prunes on a new goroutine.
+// pruneSoon makes the session run leaveUnneededQueues soon. It interrupts a waiting fetch, which makes that call before
+// it responds. If no request is in progress, pruneSoon makes the call on a new goroutine.
 func (s *session) pruneSoon() {
 	s.interruptFetch()
 	if s.mu.TryLock() {

@@ -20,13 +20,14 @@ const settingsRefreshInterval = time.Second
 type sessionTopic struct {
 	id    [16]byte
 	topic *coord.Topic
-	// inSession is indexed by partition, and is true for the partitions that the client has added to the session.
+	// partitionInSession is indexed by partition, and is true for the partitions that the client has added to the
+	// session.
 	inSession []bool
 
 	// recall is nil unless the work queue has order per key.
 	recall *recall
-	// renewsLocks is set once the client has renewed a lock. slowToRecall is set if leaving for a recall took at least
-	// slowRecallThreshold. Neither needs the session's mutex.
+	// renewsLocks is set once the client has renewed a lock. slowToRecall is set if the worker took at least
+	// slowRecallThreshold to leave its queue during a workerRecall. Neither needs the session's mutex.
 	renewsLocks, slowToRecall atomic.Bool
 	// worker and locks are nil unless the session is in the topic's work queue.
 	worker workqueue.Worker
@@ -62,7 +63,8 @@ func (f *sessionTopic) heldCount() int {
 	return f.locks.len()
 }
 
-// leaveQueue ends the membership in the work queue. The records that the client holds get the outcome.
+// leaveQueue ends the membership in the work queue. The records that the client still holds are ended with the given
+// outcome.
 func (f *sessionTopic) leaveQueue(outcome workqueue.Outcome) {
 	if f.worker != nil {
 		f.locks.dropAll(outcome)
@@ -75,7 +77,7 @@ func (f *sessionTopic) leaveQueue(outcome workqueue.Outcome) {
 	}
 }
 
-// recordLimit returns how many records a fetch may get. A recall lowers it.
+// recordLimit returns how many records a fetch may get. The limit is lower during a workerRecall.
 func (f *sessionTopic) recordLimit() int {
 	if f.recall == nil {
 		return workqueue.MaxHeld
@@ -198,8 +200,8 @@ type responseBudget struct {
 	hasRecords     bool
 }
 
-// trimToBudget keeps the records that fit in left, and deducts them from it. The others go back to the queue, as do
-// records of partitions outside the session. It returns an upper bound on the encoded size of the kept records.
+// trimToBudget keeps the records that fit in the budget, and deducts them from it. The others go back to the queue, as
+// do records of partitions outside the session. It returns an upper bound on the encoded size of the kept records.
 func (h *topicRecords) trimToBudget(left *responseBudget) (size int) {
 	count, total := len(h.records), 0
 	h.keepOnly(func(r *workqueue.Record) bool {

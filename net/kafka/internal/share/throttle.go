@@ -12,7 +12,7 @@ import (
 // attempts are throttled: the batch size halves with each further attempt, and the last attempt is sent alone. Only the
 // bad record then becomes a dead letter.
 
-// lastAttemptWait is how long a record's last attempt is held back while the client has other records. A client can
+// lastAttemptWait is how long a record's last attempt is held back while the client holds other records. A client can
 // fetch again before its application has seen the previous response, and a failure would then hit the records of both
 // responses. The wait is limited so that one long job does not hold up a consumer that runs several at once.
 const lastAttemptWait = time.Second
@@ -27,7 +27,7 @@ type retryLimiter struct {
 	batchSize int
 }
 
-// halvings returns how many times the batch size is halved for a record in the given attempt.
+// halvingCount returns how many times the batch size is halved for a record in the given attempt.
 func (l *retryLimiter) halvings(attempt uint16) int {
 	const leastFullAttempts = 2
 	if l.maxAttempts <= leastFullAttempts {
@@ -36,8 +36,8 @@ func (l *retryLimiter) halvings(attempt uint16) int {
 	return max(int(attempt)-max((l.maxAttempts+1)/2, leastFullAttempts), 0)
 }
 
-// planBatch decides how to throttle the received records. Only records in the returned attempt may be sent, and at most
-// size of them. Both results are 0 if no throttling is needed.
+// planBatch decides how to throttle the received records. Only records in the returned attempt may be sent, and the
+// result `size` is how many of them. Both results are 0 if no throttling is needed.
 func (l *retryLimiter) planBatch(records []workqueue.Record) (attempt uint16, size int) {
 	for i := range records {
 		attempt = max(attempt, records[i].Attempt)
@@ -58,7 +58,8 @@ func (l *retryLimiter) planBatch(records []workqueue.Record) (attempt uint16, si
 // Receiving a full batch each time, only to return most of it, would take quadratic time.
 func (l *retryLimiter) nextFetchLimit() int { return cmp.Or(l.batchSize, workqueue.MaxHeld) }
 
-// holdsRecentRecords reports whether a client holds records of a topic that sent some within lastAttemptWait.
+// holdsRecentRecords reports whether the client holds records of any topic from which it received records within the
+// last lastAttemptWait.
 func holdsRecentRecords(feeds []*sessionTopic) bool {
 	return slices.ContainsFunc(feeds, func(f *sessionTopic) bool {
 		return f.heldCount() > 0 && time.Since(f.lastSentAt) < lastAttemptWait
@@ -68,8 +69,8 @@ func holdsRecentRecords(feeds []*sessionTopic) bool {
 // throttleRetries applies throttling to a response. If some topic has throttled records, only one batch of them is
 // kept, and all other records go back to their queues.
 //
-// If that batch is a last attempt and busy is set, it goes back as well. The response is then empty, and withheld is
-// true.
+// If that batch is a last attempt and the client still holds recently sent records (holdsRecent), the batch goes back
+// as well. The response is then empty, and withheld is true.
 func throttleRetries(all []*topicRecords, busy bool) (withheld bool) {
 	for _, chosen := range all {
 		if len(chosen.records) == 0 {
