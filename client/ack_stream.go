@@ -121,7 +121,7 @@ func (s *ackStream) writeFrame(a *ackRequest) {
 		ack := protocol.Ack{SubscriptionID: s.subID, TopicID: s.topicID, Partition: m.part.id, Sequence: sequence,
 			DeliveryID: deliveryID, OwnershipEpoch: m.ownershipEpoch, Flags: a.flags}
 		c.Buf = ack.AppendFrame(c.Buf)
-		s.out.Commit(c)
+		s.out.FinishFrame(c)
 		return
 	}
 	nack := protocol.Nack{SubscriptionID: s.subID, TopicID: s.topicID, Partition: m.part.id,
@@ -137,7 +137,7 @@ func (s *ackStream) writeFrame(a *ackRequest) {
 	}
 	c, _ := s.out.Reserve(nack.FrameLen())
 	c.Buf = nack.AppendFrame(c.Buf)
-	s.out.Commit(c)
+	s.out.FinishFrame(c)
 }
 
 // sendBuffered sends the buffered ACKs. It is called before any other request is sent, so that no request overtakes
@@ -176,7 +176,7 @@ func (s *ackStream) sendRanges(acks []ackRequest) (n int) {
 		OwnershipEpoch: first.ownershipEpoch, Runs: runs}
 	c, _ := s.out.Reserve(frame.FrameLen())
 	c.Buf = frame.AppendFrame(c.Buf)
-	s.out.Commit(c)
+	s.out.FinishFrame(c)
 	for _, a := range acks[:n] {
 		a.requestsInFrame = uint16(n)
 		s.inflight.Push(a)

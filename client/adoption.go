@@ -23,7 +23,7 @@ type adoption struct {
 
 // isAdoptionError reports whether err means that the topic of one of c's sessions is no longer plain.
 func (c *Client) isAdoptionError(err error) bool {
-	return !c.cfg.LocalShares && errors.Is(err, ErrSpreadTopic)
+	return !c.cfg.PlacementsAsTopics && errors.Is(err, ErrSpreadTopic)
 }
 
 // findAdoption checks whether the plain topic t has become a spread topic, and returns the adoption if so. cause is the

@@ -100,7 +100,7 @@ func (m CancelTarget) cancel(ctx context.Context, c *Client, topic string) (Canc
 			TopicID: uint32(share.topic.ID), Incarnation: share.incarnation,
 			Partition: local, Sequence: m.Sequence, ID: []byte(m.ID),
 		}
-		payload, err := share.client.link.CallPooled(ctx, link.Request{Frame: func(conn *link.Conn) ([]byte, error) {
+		payload, err := share.client.link.CallPooled(ctx, link.Request{BuildFrame: func(conn *link.Conn) ([]byte, error) {
 			return request.AppendFrame(nil), share.checkConn(conn)
 		}})
 		if err != nil {

@@ -19,7 +19,7 @@ import (
 
 // quick makes the consumer's second shorter. A test that keeps a message for a while needs MaxProcessing forever then: five
 // minutes are over soon.
-func quick(d time.Duration) Option { return func(c *config) { c.link.Tick = d } }
+func quick(d time.Duration) Option { return func(c *config) { c.link.TickInterval = d } }
 
 const forever = 10000 * time.Hour
 

@@ -57,7 +57,7 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 	if !isDeadLetterTopic(topic) {
 		return nil, fmt.Errorf("%q is not a dead-letter topic: %w", topic, ErrInvalidTopic)
 	}
-	if c.cfg.LocalShares {
+	if c.cfg.PlacementsAsTopics {
 		return nil, nil
 	}
 	result, err := firstResponse(ctx, c.routeSources(topic),
@@ -73,7 +73,7 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 	shares := result.Groups
 	c.replicaGroups.updateAddrs(shares...)
 	if own := c.ClusterID(); !slices.ContainsFunc(shares, func(s Share) bool { return s.ClusterID == own }) {
-		shares = append(shares, Share{Group: ownGroupName, ClusterID: own, Addrs: slices.Clone(c.link.Nodes.Given()), Partitions: 1})
+		shares = append(shares, Share{Group: ownGroupName, ClusterID: own, Addrs: slices.Clone(c.link.Nodes.ConfiguredAddrs()), Partitions: 1})
 	}
 	return shares, nil
 }
@@ -107,7 +107,7 @@ func (c *Client) followShares(route *Route, changed func(*Route, error)) (stop f
 	}
 	ctx, cancel := context.WithCancel(c.ctx)
 	c.link.Go(func() {
-		for ctxtime.Sleep(ctx, routePollTicks*c.cfg.Tick) == nil {
+		for ctxtime.Sleep(ctx, routePollTicks*c.cfg.TickInterval) == nil {
 			shares, _ := c.DeadLetterShares(ctx, route.Topic) // after an error the known groups stay
 			shares = slices.DeleteFunc(shares, func(s Share) bool {
 				return slices.ContainsFunc(route.Shares, func(known Share) bool { return known.Group == s.Group || known.ClusterID == s.ClusterID })

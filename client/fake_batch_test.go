@@ -165,13 +165,13 @@ func (g *writeGate) during(tb testing.TB, b *fakeBroker, mu *sync.Mutex, o *link
 	}
 	var sent uint64
 	await("the writer is idle", func() bool {
-		sent = o.Stats().Writes
+		sent = o.Stats().WriteCount
 		return o.Stats().Idle && g.TryLock()
 	})
 	defer g.Unlock()
 	mu.Lock()
 	o.Send(protocol.AppendPing(nil))
 	mu.Unlock()
-	await("the writer is blocked", func() bool { return o.Stats().Writes > sent })
+	await("the writer is blocked", func() bool { return o.Stats().WriteCount > sent })
 	f()
 }

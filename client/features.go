@@ -11,7 +11,7 @@ import (
 
 // Features returns what the broker, or the leader of a cluster, offered when the Client connected to it.
 func (c *Client) Features(ctx context.Context) (features protocol.Features, err error) {
-	_, err = c.link.CallFor(ctx, func(offered protocol.Features) []byte {
+	_, err = c.link.CallWithFeatures(ctx, func(offered protocol.Features) []byte {
 		features = offered
 		return link.LeaderProbe
 	})

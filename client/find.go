@@ -191,7 +191,7 @@ func (f *finder) runPlain(l *readConn) error {
 
 // searchOnConn continues the search on a connection.
 func (f *finder) run(l *readConn) error {
-	if !l.Broker.Features.Has(protocol.FeatureQuery) {
+	if !l.BrokerInfo.Features.Has(protocol.FeatureQuery) {
 		return fmt.Errorf("%w: %s cannot search", ErrBrokerTooOld, l.Addr)
 	}
 	f.argumentErr = f.bindTopic(l)
@@ -260,7 +260,7 @@ func (f *finder) sendQuery(l *readConn) (r protocol.QueryResult, err error) {
 	var frame protocol.Records
 	var result []byte
 	for answered := false; !answered; {
-		op, payload, err := l.Next()
+		op, payload, err := l.NextFrame()
 		if err == nil && op == protocol.OpRecords {
 			err = frame.Decode(bytes.Clone(payload))
 		} else if err == nil {

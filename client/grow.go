@@ -124,7 +124,7 @@ func (n *partitionCount) bindTopic(c *Client, l *link.Conn, t Topic, b *topicBin
 // pollRequestIfDue must be called once per tick of a connection. It returns a PARTITIONS request if one is due, and
 // otherwise nil.
 func (n *partitionCount) pollFrame(l *link.Conn, topic uint16, b *topicBinding) []byte {
-	if n.pollTicks.Add(1)%partitionPollTicks != 0 || !l.Broker.Features.Has(protocol.FeatureGrowth) {
+	if n.pollTicks.Add(1)%partitionPollTicks != 0 || !l.BrokerInfo.Features.Has(protocol.FeatureGrowth) {
 		return nil
 	}
 	return (&protocol.PartitionsQuery{TopicID: uint32(topic), Incarnation: b.incarnation()}).AppendFrame(nil)
@@ -145,8 +145,8 @@ func (n *partitionCount) consumeResponse(op protocol.Op, payload []byte) bool {
 
 // supportsGrowth reports whether topics at l's node may have more partitions than they were created with.
 func supportsGrowth(l *link.Conn) bool {
-	return l.Broker.Features.Has(protocol.FeatureGrowth) &&
-		feature.Level(l.Broker.FeatureLevel) >= feature.AddedPartitions.Level
+	return l.BrokerInfo.Features.Has(protocol.FeatureGrowth) &&
+		feature.Level(l.BrokerInfo.FeatureLevel) >= feature.AddedPartitions.Level
 }
 
 // addPartitions lets the Producer use the partitions that its topic has gained. The caller holds the lock. The shares

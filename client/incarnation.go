@@ -65,7 +65,7 @@ func (b *topicBinding) incarnation() uint64 {
 // argument first says that this is the session's first connection; nothing is checked then unless the broker reuses
 // topic ids.
 func (c *Client) bindTopic(l *link.Conn, t *Topic, b *topicBinding, first bool) error {
-	reusesIDs := feature.Level(l.Broker.FeatureLevel) >= feature.IDReuse.Level
+	reusesIDs := feature.Level(l.BrokerInfo.FeatureLevel) >= feature.IDReuse.Level
 	if first && !reusesIDs {
 		return nil
 	}
@@ -131,9 +131,9 @@ func (c *Client) checkTopic(l *link.Conn, t *Topic) error {
 
 // lookUpOnConn sends a DECLARE with flags for a session's topic and returns the result.
 func (c *Client) lookUpOnConn(l *link.Conn, t *Topic, flags uint16) ([]byte, error) {
-	defer func(was time.Duration) { l.Silence = was }(l.Silence)
-	l.Silence = min(l.Silence, c.cfg.DialTimeout)
-	defer c.link.Watch(l)()
+	defer func(was time.Duration) { l.ReadTimeout = was }(l.ReadTimeout)
+	l.ReadTimeout = min(l.ReadTimeout, c.cfg.DialTimeout)
+	defer c.link.ScanWhileOverdue(l)()
 	m := protocol.Declare{Topic: []byte(t.Name), Flags: flags}
 	result, err := l.RoundTrip(protocol.OpDeclare, m.AppendFrame(nil))
 	if errors.Is(err, ErrUnknownTopic) {

@@ -19,8 +19,8 @@ var errJobsUnsupported = fmt.Errorf("%w: %w", ErrBrokerTooOld, &Error{Code: prot
 
 // requestRequiringFeatureJobs returns a request that fails without being sent if the broker lacks protocol.FeatureJobs.
 func jobsRequest(frame []byte) link.Request {
-	return link.Request{Frame: func(conn *link.Conn) ([]byte, error) {
-		if !conn.Broker.Features.Has(protocol.FeatureJobs) {
+	return link.Request{BuildFrame: func(conn *link.Conn) ([]byte, error) {
+		if !conn.BrokerInfo.Features.Has(protocol.FeatureJobs) {
 			return nil, errJobsUnsupported
 		}
 		return frame, nil
@@ -45,7 +45,7 @@ func (j *jobTopics) find(ctx context.Context, c *Client, name string) (*jobTopic
 			expire()
 			return nil, err
 		}
-		time.AfterFunc(partitionPollTicks*c.cfg.Tick, expire)
+		time.AfterFunc(partitionPollTicks*c.cfg.TickInterval, expire)
 		return t, nil
 	})
 }
@@ -200,7 +200,7 @@ func lookUpJobShare(ctx context.Context, c *Client, name string) (*jobShare, err
 	}
 	s := &jobShare{client: c}
 	// Check the count at the leader, because the lookup may have reached a follower that lags.
-	payload, err := c.link.CallPooled(ctx, link.Request{Frame: func(conn *link.Conn) ([]byte, error) {
+	payload, err := c.link.CallPooled(ctx, link.Request{BuildFrame: func(conn *link.Conn) ([]byte, error) {
 		var binding topicBinding
 		if err := bindJobTopic(c, conn, &topic, &binding); err != nil {
 			return nil, err
@@ -243,13 +243,13 @@ func (s *jobShare) checkConn(conn *link.Conn) error {
 
 // bindTopicAtLeader checks that conn reaches a leader that has protocol.FeatureJobs, and then calls Client.bindTopic.
 func bindJobTopic(c *Client, conn *link.Conn, t *Topic, b *topicBinding) error {
-	stopWatching := c.link.Watch(conn)
+	stopWatching := c.link.ScanWhileOverdue(conn)
 	err := conn.CheckLeader()
 	stopWatching()
 	if err != nil {
 		return err
 	}
-	if !conn.Broker.Features.Has(protocol.FeatureJobs) {
+	if !conn.BrokerInfo.Features.Has(protocol.FeatureJobs) {
 		return errJobsUnsupported
 	}
 	return c.bindTopic(conn, t, b, false)

@@ -107,7 +107,7 @@ func (mb *member) open(ctx context.Context, reads *readNodeSelector) (err error)
 	mb.sub.out.Init(&mb.mu, mb.credit.fillOutbox)
 	mb.credit.init(&mb.mu, &mb.sub, &mb.opts)
 	mb.credit.gateway, mb.credit.resumption = mb.gateway, &mb.resumption
-	mb.cancel, mb.done, err = mb.client.link.Start(mb)
+	mb.cancel, mb.done, err = mb.client.link.StartSession(mb)
 	if err != nil {
 		return err
 	}

@@ -70,7 +70,7 @@ func (d *detachment) serve(ctx context.Context, l *link.Conn) (progress bool, er
 		return false, nil
 	}
 	mb, at := d.member, &readConn{Conn: l}
-	if l.Broker.Features.Has(protocol.FeatureFollowerReads) {
+	if l.BrokerInfo.Features.Has(protocol.FeatureFollowerReads) {
 		at, err = d.nodeSelector.tryNode(l)
 	} else if d.isDetached() {
 		err = l.CheckLeader()
@@ -92,7 +92,7 @@ func (d *detachment) serve(ctx context.Context, l *link.Conn) (progress bool, er
 		}
 	}
 	mb.markJoined()
-	l.Ready()
+	l.MarkReady()
 	ctx, stop := mb.client.untilLeader(ctx, at)
 	defer stop(nil)
 	ping := func() { _, _ = l.Write(protocol.AppendPing(nil)) } // a failed write shows up in the next fetch
@@ -238,7 +238,7 @@ func (d *detachment) interceptAck(a *ackRequest) bool {
 // closes the connection only if so. Closing it at once would make every short loss of the quorum use up an attempt of
 // the messages in flight.
 func (d *detachment) onRefusal(l *link.Conn, refusal *Error) {
-	if d == nil || !link.IsNoQuorum(refusal.Code) || !l.Broker.Features.Has(protocol.FeatureFollowerReads) ||
+	if d == nil || !link.IsNoQuorum(refusal.Code) || !l.BrokerInfo.Features.Has(protocol.FeatureFollowerReads) ||
 		d.checkingIsolation.Swap(true) {
 		return
 	}

@@ -49,7 +49,7 @@ func (h *gatewayState) reserveMemory(ctx context.Context, l *link.Conn) (reserve
 	if h == nil {
 		return 0, nil
 	}
-	n, err := l.NextLen()
+	n, err := l.NextFrameLen()
 	if err != nil || n <= maxUnreservedFrame {
 		return 0, err
 	}

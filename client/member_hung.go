@@ -42,7 +42,7 @@ func (mb *member) suspendIfHung() {
 
 // awaitHandlers waits until no handler is running, or the session has to end.
 func (mb *member) awaitHandlers(ctx context.Context) {
-	for ctxtime.Sleep(ctx, mb.client.cfg.Tick) == nil {
+	for ctxtime.Sleep(ctx, mb.client.cfg.TickInterval) == nil {
 		mb.mu.Lock()
 		idle := !mb.sub.closing && !mb.dispatcher.inbox.hasHungHandler()
 		for _, part := range mb.partitionsByID {

@@ -63,7 +63,7 @@ func (mb *member) onLease(lease time.Duration) {
 	if lease >= minLease {
 		return
 	}
-	interval := time.Duration(float64(mb.client.cfg.Tick) * lease.Seconds() / 4)
+	interval := time.Duration(float64(mb.client.cfg.TickInterval) * lease.Seconds() / 4)
 	var timer *time.Timer
 	timer = lockedTimer(&mb.mu, func() {
 		if mb.lease.fastRenewTimer == timer {

@@ -40,7 +40,7 @@ func (mb *member) shouldResume(l *link.Conn, cause error) bool {
 		return false
 	case mb.gateway != nil:
 		// Only a cluster has FeatureTransfer. The gateway of a standalone broker ends together with the broker.
-		return l.Broker.Features.Has(protocol.FeatureTransfer) && !mb.sub.closing
+		return l.BrokerInfo.Features.Has(protocol.FeatureTransfer) && !mb.sub.closing
 	default:
 		return link.IsRedirect(cause)
 	}
@@ -83,11 +83,11 @@ func (mb *member) carryOverDeliveries() {
 			r.abandon()
 		default:
 			r.failWaiters()
-			timer.Reset(resumeTimeoutTicks * mb.client.cfg.Tick)
+			timer.Reset(resumeTimeoutTicks * mb.client.cfg.TickInterval)
 		}
 	})
 	r.expiryTimer = timer
-	timer.Reset(resumeTimeoutTicks * mb.client.cfg.Tick)
+	timer.Reset(resumeTimeoutTicks * mb.client.cfg.TickInterval)
 }
 
 // repeatLater keeps a copy of a request of the lost connection, to be sent on the next one. The copy takes over the

@@ -26,12 +26,12 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 		return false, err
 	}
 	mb.markJoined()
-	l.Ready()
+	l.MarkReady()
 	mb.conn = l // only read by this goroutine
-	written := mb.sub.out.Start(l)
-	ticker := newTicker(mb.client.cfg.Tick, func() {
+	written := mb.sub.out.StartWriter(l)
+	ticker := newTicker(mb.client.cfg.TickInterval, func() {
 		if mb.onTick() {
-			mb.client.link.Waiting(l)
+			mb.client.link.ScanIfOverdue(l)
 		}
 		if query := mb.partitionCount.pollFrame(l, mb.topic.ID, &mb.binding); query != nil {
 			mb.mu.Lock()
@@ -55,9 +55,9 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 // subscribe sends SUB and applies the response.
 func (mb *member) subscribe(l *link.Conn) error {
 	settings := mb.opts.GroupSettings
-	batched := l.Broker.Features.Has(protocol.FeatureDeliver)
-	leases := batched && l.Broker.Features.Has(protocol.FeatureLeases)
-	resumes := leases && l.Broker.Features.Has(protocol.FeatureResume)
+	batched := l.BrokerInfo.Features.Has(protocol.FeatureDeliver)
+	leases := batched && l.BrokerInfo.Features.Has(protocol.FeatureLeases)
+	resumes := leases && l.BrokerInfo.Features.Has(protocol.FeatureResume)
 	for {
 		m := mb.subRequest(settings)
 		if m == nil {
@@ -80,17 +80,17 @@ func (mb *member) subscribe(l *link.Conn) error {
 		}
 		if batched && mb.gateway != nil {
 			m.Flags |= protocol.SubFlagPlain // so that the memory for a frame can be estimated from its length
-		} else if batched && l.Broker.Features.Has(protocol.FeatureFollowerReads) &&
+		} else if batched && l.BrokerInfo.Features.Has(protocol.FeatureFollowerReads) &&
 			mb.client.options.readPreference != ReadLeader {
 			m.Flags |= protocol.SubFlagRefs
-			if l.Broker.Features.Has(protocol.FeatureNackDetails) {
+			if l.BrokerInfo.Features.Has(protocol.FeatureNackDetails) {
 				m.Flags |= protocol.SubFlagRefsSkipRedriven
 			}
 		}
 		if _, err := l.Write(m.AppendFrame(nil)); err != nil {
 			return fmt.Errorf("subscribe: %w", err)
 		}
-		result, err := l.Await(protocol.OpSub)
+		result, err := l.AwaitResponse(protocol.OpSub)
 		if err != nil {
 			if mb.trySwitchToShared(err) {
 				continue
@@ -117,8 +117,8 @@ func (mb *member) subscribe(l *link.Conn) error {
 		}
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
-		mb.acks.supportsRanges, mb.acks.supportsDetails = batched, l.Broker.Features.Has(protocol.FeatureNackDetails)
-		mb.acks.supportsDetach = leases && l.Broker.Features.Has(protocol.FeatureSettle)
+		mb.acks.supportsRanges, mb.acks.supportsDetails = batched, l.BrokerInfo.Features.Has(protocol.FeatureNackDetails)
+		mb.acks.supportsDetach = leases && l.BrokerInfo.Features.Has(protocol.FeatureSettle)
 		if mb.lease.reportedByBroker && !leases { // as can happen during a rolling upgrade
 			mb.lease.setLength(mb.opts.Lease)
 		}
@@ -230,7 +230,7 @@ func (mb *member) disconnect(resumable func() bool) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	mb.sub.connected = false
-	mb.sub.out.Halt()
+	mb.sub.out.StopWriter()
 	mb.resumption.carriedOver, mb.resumption.pendingResumes = nil, 0
 	if resumable() {
 		mb.carryOverDeliveries()
@@ -267,17 +267,17 @@ func (mb *member) readFrames(ctx context.Context, l *link.Conn) error {
 		if err != nil {
 			return err
 		}
-		op, payload, err := l.Next()
+		op, payload, err := l.NextFrame()
 		if err != nil {
 			mb.gateway.releaseMemory(reserved)
 			return err
 		}
 		mb.mu.Lock()
 		for {
-			if err = mb.onFrame(op, payload, l); err != nil || !l.Buffered() {
+			if err = mb.onFrame(op, payload, l); err != nil || !l.HasBufferedFrame() {
 				break
 			}
-			if op, payload, err = l.Next(); err != nil {
+			if op, payload, err = l.NextFrame(); err != nil {
 				break
 			}
 		}
@@ -362,7 +362,7 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 				return refusal
 			}
 		}
-		mb.client.link.Refused(mb.conn, refusal.Code)
+		mb.client.link.OnRefused(mb.conn, refusal.Code)
 		mb.detachment.onRefusal(mb.conn, refusal)
 	}
 	switch op {
@@ -410,7 +410,7 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 // joined for the first time, any refusal that is not retriable counts as permanent.
 func (mb *member) Down(err error) error {
 	mb.mu.Lock()
-	mb.lastErr = link.MostInformative(mb.lastErr, err)
+	mb.lastErr = link.MoreInformativeError(mb.lastErr, err)
 	mb.mu.Unlock()
 	code, refused := protocol.CodeOf(err)
 	if !refused || link.IsFatal(err) || link.IsRedirect(err) { // another node may accept it

@@ -122,7 +122,7 @@ type onceRequest struct {
 func (r *onceRequest) send() {
 	c := r.queue.share.client
 	var result protocol.PubOnceResult
-	payload, err := c.link.CallPooled(c.ctx, link.Request{Frame: r.buildFrame, Retry: r.onAttemptFailed})
+	payload, err := c.link.CallPooled(c.ctx, link.Request{BuildFrame: r.buildFrame, ShouldRetry: r.onAttemptFailed})
 	if err == nil {
 		err = result.Decode(payload)
 	}
@@ -179,7 +179,7 @@ func (r *onceRequest) onAttemptFailed(err error) bool {
 	if share := r.queue.share; code == protocol.CodeStorageHighWatermark && !errors.Is(r.lastErr, code) {
 		share.client.cfg.Logger.Warn("publish refused", "topic", share.topic.Name, "error", err)
 	}
-	r.sentAt, r.lastErr = time.Time{}, link.MostInformative(r.lastErr, err)
+	r.sentAt, r.lastErr = time.Time{}, link.MoreInformativeError(r.lastErr, err)
 	r.queue.setLastError(r.lastErr)
 	r.dropEndedChunks(err)
 	return len(r.chunks) > 0

@@ -44,7 +44,7 @@ type pendingFetch struct {
 // run fetches until ctx ends.
 func (f *followerFetcher) run(ctx context.Context) {
 	defer f.closeConn()
-	idle := time.NewTicker(f.client.cfg.Tick)
+	idle := time.NewTicker(f.client.cfg.TickInterval)
 	defer idle.Stop()
 	for ctx.Err() == nil {
 		err := f.sendFetches(ctx)
@@ -93,7 +93,7 @@ func (f *followerFetcher) sendFetches(ctx context.Context) error {
 
 // receive handles the next frame.
 func (f *followerFetcher) receive(ctx context.Context) error {
-	op, payload, err := f.conn.Next()
+	op, payload, err := f.conn.NextFrame()
 	if err != nil {
 		return err
 	}
@@ -176,7 +176,7 @@ func (f *followerFetcher) connect(ctx context.Context) error {
 			return err
 		}
 	}
-	at.Silence = followerTimeout
+	at.ReadTimeout = followerTimeout
 	f.conn, f.stopCloseOnCancel = at, context.AfterFunc(ctx, at.Close)
 	return nil
 }

@@ -55,10 +55,10 @@ func (b *batcher) windowFull(part *producerPartition, n int) bool {
 
 // selectFraming sets the framing for a new connection.
 func (s *producerSession) selectFraming(l *link.Conn) {
-	s.batcher.supportsDueTimes = feature.Level(l.Broker.FeatureLevel) >= feature.DueTimes.Level
+	s.batcher.supportsDueTimes = feature.Level(l.BrokerInfo.FeatureLevel) >= feature.DueTimes.Level
 	s.batcher.limitsBytes = false
 	switch b := &s.batcher; {
-	case l.Broker.Features.Has(protocol.FeaturePublishBatch):
+	case l.BrokerInfo.Features.Has(protocol.FeaturePublishBatch):
 		b.framing, b.windowMessages, b.limitsBytes = batchFraming, cmp.Or(s.opts.BatchWindow, maxPublishesInFlight), s.opts.BatchWindow == 0
 	case l.V2:
 		b.framing, b.windowMessages = singlesByDefault, s.opts.MaxInFlight

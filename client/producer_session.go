@@ -72,7 +72,7 @@ func (p *Producer) addSession(c *Client, local Topic, share *producerShare) (err
 			producerID: id,
 			nextSeq:    1}
 	}
-	s.cancel, s.done, err = c.link.Start(s)
+	s.cancel, s.done, err = c.link.StartSession(s)
 	if err == nil {
 		p.sessions, p.parts = append(p.sessions, s), append(p.parts, s.ownParts...)
 	}
@@ -415,12 +415,12 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 		return false, err
 	}
 	if s.everConnected || s.share != nil {
-		l.Ready()
+		l.MarkReady()
 	}
 	s.everConnected = true
 	s.mu.Lock()
 	for i := range s.inflight.Len() {
-		if e := s.inflight.At(i); e.chunk.Written(e.chunkOffset) { // otherwise it was never sent
+		if e := s.inflight.At(i); e.chunk.TakenByWriter(e.chunkOffset) { // otherwise it was never sent
 			e.sentBefore = true
 		}
 	}
@@ -436,22 +436,22 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	s.unlockAndDeliver(nil)
 
 	s.conn = l // only read by this goroutine
-	written := s.out.Start(l)
+	written := s.out.StartWriter(l)
 	var before uint64
 	// Send a PING if nothing was written since the previous check. The check runs twice per Keepalive, and a PING
 	// itself counts as a write, so the PINGs of an idle connection are Keepalive apart.
 	keepalive := newTicker(s.client.cfg.Keepalive/2, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.out.Stats().Writes == before {
+		if s.out.Stats().WriteCount == before {
 			s.ping()
 		}
-		before = s.out.Stats().Writes
+		before = s.out.Stats().WriteCount
 	})
 	var oldest oldestInFlight
-	watch := newTicker(s.client.cfg.Tick, func() {
+	watch := newTicker(s.client.cfg.TickInterval, func() {
 		if s.awaitsResponse() {
-			s.client.link.Waiting(l)
+			s.client.link.ScanIfOverdue(l)
 		}
 		if s.share != nil {
 			s.wakeSenders()
@@ -469,7 +469,7 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	keepalive.stop()
 	l.Close()
 	s.mu.Lock()
-	s.out.Halt()
+	s.out.StopWriter()
 	s.batcher.framing = noConnection
 	if s.share != nil {
 		s.share.health.onDisconnect()
@@ -554,14 +554,14 @@ func (s *producerSession) resendPending() {
 func (s *producerSession) ping() {
 	c, _ := s.out.Reserve(protocol.HeaderSize)
 	c.Buf = protocol.AppendPing(c.Buf)
-	s.out.Commit(c)
+	s.out.FinishFrame(c)
 }
 
 // readResponses handles responses until the connection breaks. The lock is taken per batch of received frames.
 func (s *producerSession) readResponses(l *link.Conn) (progress bool, err error) {
 	var done []completion
 	for {
-		op, payload, err := l.Next()
+		op, payload, err := l.NextFrame()
 		if err != nil {
 			return progress, err
 		}
@@ -571,10 +571,10 @@ func (s *producerSession) readResponses(l *link.Conn) (progress bool, err error)
 			if ok, err = s.onFrame(op, payload); ok {
 				progress = true
 			}
-			if err != nil || !l.Buffered() {
+			if err != nil || !l.HasBufferedFrame() {
 				break
 			}
-			if op, payload, err = l.Next(); err != nil {
+			if op, payload, err = l.NextFrame(); err != nil {
 				break
 			}
 		}
@@ -582,7 +582,7 @@ func (s *producerSession) readResponses(l *link.Conn) (progress bool, err error)
 		s.wakeWaiters()
 		done = s.unlockAndDeliver(done)
 		if progress {
-			l.Ready()
+			l.MarkReady()
 		}
 		if err != nil {
 			return progress, err
@@ -661,7 +661,7 @@ func (s *producerSession) onRefused(refusal *protocol.Error) error {
 	if link.IsRedirect(refusal) {
 		return refusal // all pending messages are resent to the leader
 	}
-	s.client.link.Refused(s.conn, code)
+	s.client.link.OnRefused(s.conn, code)
 	if !isPublishOp(refusal.RequestOp) {
 		if code.Closes() {
 			return refusal
@@ -735,7 +735,7 @@ func (s *producerSession) recordFailure(part *producerPartition, cause error) {
 		part.failingSince = time.Now()
 	}
 	part.lastErr = cause
-	if !s.failureLogged && time.Since(part.failingSince) > link.LogAfter {
+	if !s.failureLogged && time.Since(part.failingSince) > link.FailureLogDelay {
 		s.failureLogged = true
 		s.queueWarning("publishes are failing, retrying", "topic", s.topic.Name, "for",
 			time.Since(part.failingSince).Round(time.Second), "cause", cause)

@@ -123,8 +123,8 @@ func (p *Producer) balancedPartition(size int) *producerPartition {
 // bindShare checks that l reaches the leader of the session's share. On the first connection it also looks up the
 // share's topic id. No message is sent to a replica group that fails this check.
 func (s *producerSession) bindShare(l *link.Conn) error {
-	defer func(was time.Duration) { l.Silence = was }(l.Silence)
-	l.Silence = min(l.Silence, s.client.cfg.DialTimeout)
+	defer func(was time.Duration) { l.ReadTimeout = was }(l.ReadTimeout)
+	l.ReadTimeout = min(l.ReadTimeout, s.client.cfg.DialTimeout)
 	if err := l.CheckLeader(); err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func (s *producerSession) checkRoute(l *link.Conn) error {
 	if len(answer.Routes) == 1 {
 		r := &answer.Routes[0]
 		if r.ID == s.newestRoute.Load().ID && r.State == protocol.RouteActive &&
-			r.ShareOf(l.Broker.ClusterID) == s.share.index {
+			r.ShareOf(l.BrokerInfo.ClusterID) == s.share.index {
 			return nil
 		}
 	}

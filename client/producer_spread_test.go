@@ -16,7 +16,7 @@ import (
 )
 
 // quickPolls shortens the time between two polls of a route.
-func quickPolls(c *config) { c.link.Tick = 5 * time.Millisecond }
+func quickPolls(c *config) { c.link.TickInterval = 5 * time.Millisecond }
 
 // spreadProducerOn returns a producer that is connected to every share.
 func spreadProducerOn(t *testing.T, groups fakeGroups, opts ProducerOptions) *Producer {

@@ -1165,7 +1165,7 @@ func TestProducer_ForgetsWhatItGivesUpWithoutAConnection(t *testing.T) {
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if n := p.sessions[0].out.Stats().Queued; n > 1 {
+		if n := p.sessions[0].out.Stats().QueuedChunks; n > 1 {
 			t.Errorf("%d buffers wait for a connection, and nobody for what is in them", n)
 		}
 	})

@@ -17,7 +17,7 @@ func TestRoute_RetiredAddressesAreForgotten(t *testing.T) {
 			t.Fatal(err)
 		}
 		inner, _ := c.ShareClient(old)
-		inner.link.Nodes.Promote(old.Addrs[0])
+		inner.link.Nodes.SetPresumedLeader(old.Addrs[0])
 		groups.change(func(r *Route) {
 			r.Shares[1].Addrs = next.Addrs
 			if restored {
@@ -28,7 +28,7 @@ func TestRoute_RetiredAddressesAreForgotten(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, _ = c.ShareClient(old) // as the cached route of another topic does
-		got := inner.link.Nodes.Known()
+		got := inner.link.Nodes.KnownAddrs()
 		if !slices.Equal(got, next.Addrs) {
 			t.Errorf("restored %v: the client tries %v, want %v", restored, got, next.Addrs)
 		}

@@ -102,7 +102,7 @@ func (f *fetcher) open(ctx context.Context, reads *readNodeSelector, first uint1
 		return err
 	}
 	f.nodeSelector, f.firstPartition, f.readAheadBytes = reads, first, ahead
-	f.cancel, f.done, err = f.client.link.Start(f)
+	f.cancel, f.done, err = f.client.link.StartSession(f)
 	if err != nil {
 		return err
 	}
@@ -162,14 +162,14 @@ func (f *fetcher) releaseCursor(c *readCursor) bool {
 }
 
 func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
-	if !l.Broker.Features.Has(protocol.FeatureFetch) {
+	if !l.BrokerInfo.Features.Has(protocol.FeatureFetch) {
 		if err := l.CheckLeader(); err != nil {
 			return false, err // during an upgrade the leader may be newer
 		}
 		return false, fmt.Errorf("%w: %s cannot read without a group", ErrBrokerTooOld, l.Addr)
 	}
 	at := &readConn{Conn: l}
-	if l.Broker.Features.Has(protocol.FeatureFollowerReads) {
+	if l.BrokerInfo.Features.Has(protocol.FeatureFollowerReads) {
 		if at, err = f.nodeSelector.tryNode(l); err != nil {
 			return false, err
 		}
@@ -183,9 +183,9 @@ func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 		defer stop(nil)
 	}
 	err = f.nodeSelector.usePreferredNode(ctx, at, func(from *readConn) (err error) {
-		from.Ready = l.Ready
+		from.MarkReady = l.MarkReady
 		s := newFetchStream(f, from.Conn)
-		s.acceptedRole, s.supportsGaps = from.role, from.Broker.Features.Has(protocol.FeatureGaps)
+		s.acceptedRole, s.supportsGaps = from.role, from.BrokerInfo.Features.Has(protocol.FeatureGaps)
 		f.nodeAddr = from.Addr
 		progress, err = s.run(ctx)
 		return err
@@ -213,11 +213,11 @@ func (f *fetcher) prepareCursors(l *readConn) (err error) {
 		return err
 	}
 	if f.ranges != nil {
-		if l.Broker.ClusterID != f.clusterID {
+		if l.BrokerInfo.ClusterID != f.clusterID {
 			err = f.verifyCheckpoints(l)
 		}
 		if err == nil {
-			f.clusterID = l.Broker.ClusterID
+			f.clusterID = l.BrokerInfo.ClusterID
 		}
 		return err
 	}
@@ -231,7 +231,7 @@ func (f *fetcher) prepareCursors(l *readConn) (err error) {
 		f.ranges = append(f.ranges, c.PartitionRange)
 		f.schedule(c)
 	}
-	f.cursors, f.stale, f.clusterID = cursors, l.role != protocol.NodeLeading, l.Broker.ClusterID
+	f.cursors, f.stale, f.clusterID = cursors, l.role != protocol.NodeLeading, l.BrokerInfo.ClusterID
 	close(f.positioned)
 	return nil
 }
@@ -278,7 +278,7 @@ func (f *fetcher) resolveCursors(l *readConn, cursors []*readCursor, partitions 
 
 // awaitResult returns the result of the oldest FETCH on l, and drops its records.
 func (f *fetcher) awaitResult(l *readConn) (protocol.FetchResult, error) {
-	result, err := l.Await(protocol.OpFetch)
+	result, err := l.AwaitResponse(protocol.OpFetch)
 	if err != nil {
 		return protocol.FetchResult{}, err
 	}
@@ -322,7 +322,7 @@ func (f *fetcher) warnOfRemoval(partition uint16, from, oldest uint64) {
 }
 
 func (f *fetcher) Down(err error) error {
-	f.lastErr = link.MostInformative(f.lastErr, err)
+	f.lastErr = link.MoreInformativeError(f.lastErr, err)
 	var refusal *Error
 	switch {
 	case errors.Is(err, ErrUnknownTopic), errors.Is(err, ErrBrokerTooOld), errors.Is(err, ErrRestored):

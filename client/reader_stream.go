@@ -53,10 +53,10 @@ func (s *fetchStream) run(ctx context.Context) (progress bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var writer sync.WaitGroup
 	writer.Go(func() { s.sendFetches(ctx) })
-	watch := newTicker(s.client.cfg.Tick, s.keepAlive)
+	watch := newTicker(s.client.cfg.TickInterval, s.keepAlive)
 	for err = s.receive(); err == nil; err = s.receive() {
 		progress = true
-		s.conn.Ready()
+		s.conn.MarkReady()
 	}
 	cancel()
 	s.conn.Close()
@@ -114,7 +114,7 @@ func (s *fetchStream) keepAlive() {
 	}
 	switch {
 	case len(s.awaitingResult) > 0:
-		s.client.link.Waiting(s.conn)
+		s.client.link.ScanIfOverdue(s.conn)
 	case s.conn.SilentFor() >= s.client.cfg.Keepalive:
 		s.write(protocol.AppendPing(nil))
 	}
@@ -122,7 +122,7 @@ func (s *fetchStream) keepAlive() {
 
 // receive handles one frame.
 func (s *fetchStream) receive() error {
-	op, payload, err := s.conn.Next()
+	op, payload, err := s.conn.NextFrame()
 	if err != nil {
 		return err
 	}

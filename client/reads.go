@@ -35,8 +35,8 @@ func WithReadPreference(p ReadPreference) Option { return func(c *config) { c.re
 const (
 	// leaderSearchTimeout is how long a read searches for the leader before it settles for another node. An isolated
 	// node, which has no contact with a leader, is accepted sooner. It is longer than an election and than
-	// link.HintGrace.
-	leaderGrace = link.HintGrace + time.Second
+	// link.LeaderHintGrace.
+	leaderGrace = link.LeaderHintGrace + time.Second
 	// followerTimeout bounds the attempt to connect to a follower. It is short because the leader can serve instead.
 	// followerRetryDelay is the pause after a failure.
 	followerTimeout    = 2 * time.Second
@@ -64,9 +64,9 @@ func (l *readConn) hasSameTopic(t *Topic, b *topicBinding) bool {
 // locateTopic looks up a topic and the node's role. No other request may be in flight on l. A broker without follower
 // reads responds only if it leads.
 func (c *Client) locateTopic(l *link.Conn, name string) (*readConn, error) {
-	defer func(was time.Duration) { l.Silence = was }(l.Silence)
-	l.Silence = min(l.Silence, c.cfg.DialTimeout)
-	defer c.link.Watch(l)()
+	defer func(was time.Duration) { l.ReadTimeout = was }(l.ReadTimeout)
+	l.ReadTimeout = min(l.ReadTimeout, c.cfg.DialTimeout)
+	defer c.link.ScanWhileOverdue(l)()
 	ask := func(flags uint16, into interface{ Decode([]byte) error }) error {
 		result, err := l.RoundTrip(protocol.OpDeclare, (&protocol.Declare{Topic: []byte(name), Flags: flags}).AppendFrame(nil))
 		if err == nil {
@@ -77,14 +77,14 @@ func (c *Client) locateTopic(l *link.Conn, name string) (*readConn, error) {
 		}
 		return nil
 	}
-	if l.Broker.Features.Has(protocol.FeatureFollowerReads) {
+	if l.BrokerInfo.Features.Has(protocol.FeatureFollowerReads) {
 		var r protocol.LocateResult
 		err := ask(protocol.DeclareFlagLocate, &r)
 		return &readConn{l, Topic{ID: uint16(r.TopicID), Name: name, Partitions: r.Partitions}, topicBinding{true, r.Incarnation}, r.Role, r.Addrs}, err
 	}
 	var t protocol.DeclareResult
 	var inc protocol.IncarnationResult
-	reusesIDs := feature.Level(l.Broker.FeatureLevel) >= feature.IDReuse.Level
+	reusesIDs := feature.Level(l.BrokerInfo.FeatureLevel) >= feature.IDReuse.Level
 	err := ask(protocol.DeclareFlagLookup, &t)
 	if err == nil && reusesIDs {
 		err = ask(protocol.DeclareFlagIncarnation, &inc)
@@ -179,10 +179,10 @@ func (r *readNodeSelector) usePreferredNode(ctx context.Context, at *readConn, u
 // openFollower connects to a healthy follower of the leader, chosen at random.
 func (c *Client) openFollower(ctx context.Context, leader *readConn) (*readConn, error) {
 	var problems []error
-	for _, addr := range followerAddrs(c.link.Nodes.Given(), leader.Addr, leader.RemoteAddr(), leader.addrs) {
+	for _, addr := range followerAddrs(c.link.Nodes.ConfiguredAddrs(), leader.Addr, leader.RemoteAddr(), leader.addrs) {
 		at, err := c.openReadConn(ctx, addr, leader.topic.Name)
 		if err == nil {
-			if at.role == protocol.NodeFollowing && at.Broker.ClusterID == leader.Broker.ClusterID &&
+			if at.role == protocol.NodeFollowing && at.BrokerInfo.ClusterID == leader.BrokerInfo.ClusterID &&
 				at.hasSameTopic(&leader.topic, &leader.binding) {
 				return at, nil
 			}
@@ -194,7 +194,7 @@ func (c *Client) openFollower(ctx context.Context, leader *readConn) (*readConn,
 		}
 		problems = append(problems, err)
 	}
-	return nil, &link.Unreachable{Problems: problems}
+	return nil, &link.UnreachableError{Problems: problems}
 }
 
 // openReadConn connects to one node, in whatever role, and looks the topic up there.
@@ -274,7 +274,7 @@ func (r *readNodeSelector) call(caller context.Context, use func(context.Context
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)()
 	s := &readCall{route: r, use: use}
-	c.link.Run(ctx, s)
+	c.link.RunSession(ctx, s)
 	switch {
 	case s.done:
 		return nil
@@ -312,7 +312,7 @@ func (s *readCall) Down(err error) error {
 	if s.done || errors.Is(err, ErrBrokerTooOld) || (refused && !link.IsFatal(err) && !link.IsRedirect(err) && !code.Retriable()) {
 		return err
 	}
-	s.lastErr = link.MostInformative(s.lastErr, err)
+	s.lastErr = link.MoreInformativeError(s.lastErr, err)
 	if s.giveUpAt.IsZero() {
 		s.giveUpAt = time.Now().Add(link.CallTimeout)
 	} else if time.Now().After(s.giveUpAt) {

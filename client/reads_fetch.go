@@ -39,7 +39,7 @@ func (l *readConn) fetch(partition uint16, from uint64, maxBytes int) (f fetchRe
 		return f, err
 	}
 	for {
-		op, payload, err := l.Next()
+		op, payload, err := l.NextFrame()
 		if err == nil && op == protocol.OpRecords {
 			err = f.decode(payload, from)
 		}

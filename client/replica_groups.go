@@ -26,7 +26,7 @@ func (e *ShareError) Unwrap() error { return e.Err }
 // that report another cluster id, unless clusterID is zero. It is for tools: a Producer on such a Client hashes keys
 // over the local partitions only.
 func WithLocalShares(clusterID [16]byte) Option {
-	return func(c *config) { c.link.LocalShares, c.link.ClusterID = true, clusterID }
+	return func(c *config) { c.link.PlacementsAsTopics, c.link.ClusterID = true, clusterID }
 }
 
 // ClusterID returns the id that the Client's own replica group last reported. It is zero if the group has none.
@@ -57,7 +57,7 @@ func (c *Client) ShareClient(s Share) (*Client, error) {
 		return inner, nil
 	}
 	cfg := c.options
-	cfg.link.LocalShares, cfg.link.ClusterID = true, s.ClusterID
+	cfg.link.PlacementsAsTopics, cfg.link.ClusterID = true, s.ClusterID
 	cfg.link.Logger = cfg.link.Logger.With("replica_group", s.Group)
 	inner := newClient(c.ctx, cfg, addrs)
 	inner.isShareClient = true
@@ -126,7 +126,7 @@ func shareMayRecover(err error) bool {
 // can then be asked for routes. The result is empty after Close, and with WithLocalShares.
 func (c *Client) ensureShareClients(r *Route) []*Client {
 	var clients []*Client
-	for i := 0; i < len(r.Shares) && !c.cfg.LocalShares; i++ {
+	for i := 0; i < len(r.Shares) && !c.cfg.PlacementsAsTopics; i++ {
 		if inner, err := c.ShareClient(r.Shares[i]); err == nil {
 			clients = append(clients, inner)
 		}
@@ -156,7 +156,7 @@ func (g *replicaGroups) updateAddrs(shares ...Share) {
 			continue // ShareClient reports it
 		}
 		for _, inner := range g.all() {
-			inner.link.Nodes.Readdress(s.ClusterID, addrs)
+			inner.link.Nodes.ReplaceAddrs(s.ClusterID, addrs)
 		}
 	}
 }
@@ -179,12 +179,12 @@ func (g *replicaGroups) switchCluster(from, to Share) {
 		return
 	}
 	if addrs, err := parseAddrs(strings.Join(to.Addrs, ",")); err == nil {
-		inner.link.Nodes.Readdress(from.ClusterID, addrs) // before its sessions reconnect
+		inner.link.Nodes.ReplaceAddrs(from.ClusterID, addrs) // before its sessions reconnect
 	}
 	if g.byID[to.ClusterID] == nil {
 		g.byID[to.ClusterID] = inner
 	}
-	if !inner.link.Nodes.Pin(to.ClusterID) {
+	if !inner.link.Nodes.PinClusterID(to.ClusterID) {
 		return
 	}
 	inner.link.Disconnect(fmt.Errorf("replica group %q has a new cluster id", to.Group))

@@ -34,7 +34,7 @@ func TestProducer_LeavesAConnectionThatHasGoneSilent(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newFakeBroker(t)
 		topic := b.addTopic("orders", 1)
-		c := dialFake(t, b, func(c *config) { c.link.Silence = 30 * time.Millisecond })
+		c := dialFake(t, b, func(c *config) { c.link.SilenceTimeout = 30 * time.Millisecond })
 		p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{})
 		if err != nil {
 			t.Fatal(err)
@@ -105,7 +105,7 @@ func TestClient_SurvivesABrokerThatSendsNonsense(t *testing.T) {
 			b := newFakeBroker(t)
 			topic := b.addTopic("orders", 2)
 			b.fill(topic, 5)
-			c := dialFake(t, b, func(c *config) { c.link.Silence = 50 * time.Millisecond }) // ends the wait for a swallowed answer
+			c := dialFake(t, b, func(c *config) { c.link.SilenceTimeout = 50 * time.Millisecond }) // ends the wait for a swallowed answer
 			p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{})
 			if err != nil {
 				t.Fatal(err)

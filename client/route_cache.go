@@ -156,7 +156,7 @@ func (c *Client) unwatchRoute(e *routeEntry) {
 func (c *Client) pollRoute(ctx context.Context, topic string, refresh <-chan struct{}) {
 	for turn := rand.IntN(protocol.MaxShares); ; turn++ {
 		select {
-		case <-time.After((routePollTicks - 1) * c.cfg.Tick):
+		case <-time.After((routePollTicks - 1) * c.cfg.TickInterval):
 		case <-refresh:
 		case <-ctx.Done():
 			return
@@ -170,7 +170,7 @@ func (c *Client) pollRoute(ctx context.Context, topic string, refresh <-chan str
 		if _, err := c.fetchRoute(ctx, topic, slices.Concat(shares[at:], shares[:at], []*Client{c})); err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("route refresh failed; keeping the previous route", "topic", topic, "error", err)
 		}
-		if ctxtime.Sleep(ctx, c.cfg.Tick) != nil {
+		if ctxtime.Sleep(ctx, c.cfg.TickInterval) != nil {
 			return
 		}
 	}

@@ -208,7 +208,7 @@ func (s *shareSessions[T]) applyRoute(route *Route, err error) {
 func (s *shareSessions[T]) runShare(slot *shareSlot[T]) {
 	for slot.session.Load() == nil {
 		polls := slot.topicMissing.Load() || slot.denied.Load()
-		if slot.unneeded || (polls && ctxtime.Sleep(s.ctx, deadLetterPollTicks*s.client.cfg.Tick) != nil) {
+		if slot.unneeded || (polls && ctxtime.Sleep(s.ctx, deadLetterPollTicks*s.client.cfg.TickInterval) != nil) {
 			return
 		}
 		err := s.client.openShare(s.ctx, s.route().Shares[slot.index], func(ctx context.Context, share *Client) error {

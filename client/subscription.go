@@ -51,7 +51,7 @@ func (s *subscription) send(encode func(dst []byte) []byte) {
 	s.acks.flush()
 	c, _ := s.out.Reserve(maxMemberFrameBytes)
 	c.Buf = encode(c.Buf)
-	s.out.Commit(c) // a member never resends a frame, so it keeps no reference
+	s.out.FinishFrame(c) // a member never resends a frame, so it keeps no reference
 }
 
 func (s *subscription) confirmNotice(n *protocol.Notice, result protocol.ControlResult) {

@@ -143,7 +143,7 @@ func (c *Client) traceLocal(ctx context.Context, t Topic, m *protocol.Trace, fir
 	if err := checkPartitions([]uint16{m.Partition}, int(t.Partitions)); err != nil {
 		return r, err
 	}
-	result, err := c.link.CallFor(ctx, func(offered protocol.Features) []byte {
+	result, err := c.link.CallWithFeatures(ctx, func(offered protocol.Features) []byte {
 		m.Cause, m.Errors = offered.Has(protocol.FeatureGaps), offered.Has(protocol.FeatureNackDetails)
 		return m.AppendFrame(nil)
 	})

@@ -146,7 +146,7 @@ func (s *txSession) open(ctx context.Context, check TxChecker) (err error) {
 	if check != nil {
 		s.checks = newCheckQueue()
 	}
-	s.cancel, s.done, err = s.client.link.Start(s)
+	s.cancel, s.done, err = s.client.link.StartSession(s)
 	if err != nil {
 		return err
 	}
@@ -325,9 +325,9 @@ func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err e
 	}
 	s.mu.Lock()
 	s.out.Reset()
-	written := s.out.Start(l)
+	written := s.out.StartWriter(l)
 	s.dropAbandonedCalls()
-	s.connected, s.supportsUndecided = true, l.Broker.Features.Has(protocol.FeatureTxAnswers)
+	s.connected, s.supportsUndecided = true, l.BrokerInfo.Features.Has(protocol.FeatureTxAnswers)
 	for i := range s.pendingCalls.Len() {
 		s.write(*s.pendingCalls.At(i))
 	}
@@ -335,19 +335,19 @@ func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err e
 		s.listenForChecks()
 	}
 	s.mu.Unlock()
-	watch := newTicker(s.client.cfg.Tick, func() { s.keepAlive(l) })
+	watch := newTicker(s.client.cfg.TickInterval, func() { s.keepAlive(l) })
 	for err == nil {
 		var served bool
 		if served, err = s.receive(l); served {
 			progress = true
-			l.Ready()
+			l.MarkReady()
 		}
 	}
 	l.Close()
 	watch.stop()
 	s.mu.Lock()
 	s.connected = false
-	s.out.Halt()
+	s.out.StopWriter()
 	s.mu.Unlock()
 	<-written
 	return progress, err
@@ -355,7 +355,7 @@ func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err e
 
 // bindTopic checks that a new connection supports transactions, and reaches the same topic as before.
 func (s *txSession) bindTopic(l *link.Conn) error {
-	if !l.Broker.Features.Has(protocol.FeatureTransactions) {
+	if !l.BrokerInfo.Features.Has(protocol.FeatureTransactions) {
 		if err := l.CheckLeader(); err != nil {
 			return err // during an upgrade the leader may be newer
 		}
@@ -394,13 +394,13 @@ func (s *txSession) keepAlive(l *link.Conn) {
 	}
 	s.mu.Unlock()
 	if owed {
-		s.connClient.link.Waiting(l)
+		s.connClient.link.ScanIfOverdue(l)
 	}
 }
 
 // receive handles one frame, and reports whether it was the broker's OK to a call.
 func (s *txSession) receive(l *link.Conn) (served bool, err error) {
-	op, payload, err := l.Next()
+	op, payload, err := l.NextFrame()
 	if err != nil || s.partitionCount.consumeResponse(op, payload) {
 		return false, err
 	}
@@ -425,7 +425,7 @@ func (s *txSession) receive(l *link.Conn) (served bool, err error) {
 	s.lastErr, s.idleTicks = nil, 0
 	s.mu.Unlock()
 	if refused {
-		s.connClient.link.Refused(l, refusal.Code)
+		s.connClient.link.OnRefused(l, refusal.Code)
 		s.finishCall(call, txResult{}, err)
 		return false, nil
 	}
@@ -451,7 +451,7 @@ func (s *txSession) decodeResult(op protocol.Op, payload []byte) (r txResult, er
 func (s *txSession) Down(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.lastErr = link.MostInformative(s.lastErr, err)
+	s.lastErr = link.MoreInformativeError(s.lastErr, err)
 	s.dropAbandonedCalls()
 	var refusal *Error
 	switch {

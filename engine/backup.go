@@ -155,7 +155,7 @@ func (b *backupServer) reserveCutSlot() (uint64, *cutLease) {
 				logevent.BackupAbandoned.Attr())
 		}
 	})}
-	b.engine.shards.HoldTrims(1)
+	b.engine.shards.AddTrimHolds(1)
 	return id, b.leasesByCutID[id]
 }
 
@@ -187,7 +187,7 @@ func (b *backupServer) releaseCut(id uint64) bool {
 func (b *backupServer) dropCutLocked(id uint64) {
 	b.leasesByCutID[id].expiryTimer.Stop()
 	delete(b.leasesByCutID, id)
-	b.engine.shards.HoldTrims(-1)
+	b.engine.shards.AddTrimHolds(-1)
 }
 
 // awaitReply calls start and waits for it to call reply. It returns an error if the coordinator stops or ctx ends

@@ -90,7 +90,7 @@ func (e *Engine) checkNoQuarantine() error {
 	for id := range *quarantined {
 		switch t, ok := e.coord.Registry().Topic(id.Topic); {
 		case !ok:
-		case delivery.IsHidden(t.Name):
+		case delivery.IsHiddenTopic(t.Name):
 			hidden = fmt.Errorf("topic %q partition %d %w: %w", t.Name, id.Partition, errHiddenQuarantine,
 				protocol.CodeBackupSourceDamaged)
 		default:
@@ -125,7 +125,7 @@ func (e *Engine) topicStillExists(t *coord.Topic) bool {
 // awaitShardCommits waits until the records that a shard has accepted so far have reached the coordinator and the
 // store.
 func (e *Engine) awaitCommit(ctx context.Context, s *shard.Shard) error {
-	ask := s.Barrier()
+	ask := s.NewCommitPoller()
 	_, err := pollReply(ctx, e, func(reply func(struct{}, error)) {
 		ask(func(passed bool, err error) {
 			if err == nil && !passed {
@@ -143,7 +143,7 @@ func (e *Engine) dedupSnapshotAt(
 	ctx context.Context, s *shard.Shard, ends map[wal.StreamID]wal.Sequence, mutationID uint64,
 ) ([]byte, error) {
 	return awaitReply(ctx, e, func(reply func([]byte, error)) {
-		s.Producers(ends, mutationID, func(snapshot []byte, ok bool) {
+		s.SnapshotProducers(ends, mutationID, func(snapshot []byte, ok bool) {
 			if !ok {
 				reply(nil, errTopicsChanged)
 				return
@@ -193,7 +193,7 @@ type backupRecordReader struct {
 func (r *backupRecordReader) readNextChunk(reply func(full bool, err error)) {
 	req := &wal.ReadRequest{Stream: partitionStream(r.partition.Topic.ID, r.partition.Partition), From: r.nextSeq,
 		MaxBytes: segmentReadBytes}
-	r.engine.shardOf(r.partition.Topic.ID, r.partition.Partition).ReadHeld(req,
+	r.engine.shardOf(r.partition.Topic.ID, r.partition.Partition).ReadForBackup(req,
 		func(incarnation uint64, held bool) (again bool) {
 			full, err := r.appendChunk(req, incarnation, held)
 			reply(full, err)

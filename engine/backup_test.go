@@ -56,7 +56,7 @@ func backupEngine(t *testing.T) (e *Engine, p *peer, topic uint16) {
 	return e, p, topic
 }
 
-func waitingTrims(e *Engine) int { return shard.Hooks(e.shards[0]).HeldTrims() }
+func waitingTrims(e *Engine) int { return shard.Hooks(e.shards[0]).HeldTrimCount() }
 
 func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 	_, p, topic := backupEngine(t)
@@ -93,7 +93,7 @@ func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 	e, p, _ := backupEngine(t)
 	e.backups.leaseDuration = time.Hour // only the backup's end may release the files
-	if e.shards.Room() < 2*heldTrimsRoom {
+	if e.shards.MinFreeDiskBytes() < 2*heldTrimsRoom {
 		t.Skip("trims are not held on a nearly full disk")
 	}
 	dir, purged := t.TempDir(), false

@@ -98,7 +98,7 @@ func (n *Node) onBehindFrame(from replica.NodeID, b *peerwire.Behind) {
 	if from != leader || b.Epoch != epoch || s == nil || n.logs.copyOrZero(b.Log).catchup != nil {
 		return
 	}
-	s.Behind(b, func() {
+	s.HandleBehindNotice(b, func() {
 		n.runOnLoop(func() {
 			if n.stateMachine.State().Promised != epoch {
 				return // a newer epoch has begun, which cancels this notice
@@ -184,7 +184,7 @@ func (n *Node) persistFloorAndDiscard(log int, c *catchupReceiver) {
 func (n *Node) forwardHeldFrames(log int, c *catchupReceiver) {
 	n.beginReceiving(log, c, nil)
 	for _, h := range c.heldFrames {
-		n.shard(log).Bulk(c.request.Leader, h.frame, h.payload)
+		n.shard(log).QueueBulkFrame(c.request.Leader, h.frame, h.payload)
 	}
 	c.heldFrames = nil
 }
@@ -203,7 +203,7 @@ func (n *Node) onLowSpaceTrialFrame(log int, c *catchupReceiver, f heldFrame) {
 	if _, last := f.frame.(*peerwire.CatchupDone); !last {
 		return
 	}
-	if n.shards().Room() < 2*c.trialReceivedBytes-n.opts.Engine.spaceReserveBytes() {
+	if n.shards().MinFreeDiskBytes() < 2*c.trialReceivedBytes-n.opts.Engine.spaceReserveBytes() {
 		return // something else has filled the disk
 	}
 	c.lowSpaceTrial, c.trialSucceeded = false, true
@@ -317,7 +317,7 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 		return
 	}
 	if s := n.shard(log); s != nil {
-		s.Positions(positions)
+		s.CatchupPositions(positions)
 	}
 }
 
@@ -362,7 +362,7 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 		}
 		n.logs.getOrCreate(log).catchupUnfinished = false
 		if s := n.shard(log); s != nil {
-			s.Resume()
+			s.ResumeLog()
 			n.engine.Load().coord.CatchupEnded(log)
 		}
 		n.stateMachine.CaughtUp(n.now(), log) // a fetch that needed this catch-up continues
@@ -411,7 +411,7 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 // reclaimDamagedDataSpace lets the stores delete segments that were set aside as damaged, as the catch-up replaces
 // them. It acts only on a non-voter that is short of disk space, so that the resync does not need space for two copies.
 func (n *Node) reclaimDamagedDataSpace(now time.Duration, c *catchupReceiver) {
-	if now < c.nextSpaceReclaimAt || n.stateMachine.Standing() == replica.Voter || n.shards().Room() > n.opts.Engine.spaceReserveBytes() {
+	if now < c.nextSpaceReclaimAt || n.stateMachine.Standing() == replica.Voter || n.shards().MinFreeDiskBytes() > n.opts.Engine.spaceReserveBytes() {
 		return
 	}
 	// Ask the stores again every second, because a reopened engine would not remember the request.
@@ -465,7 +465,7 @@ func (n *Node) receiveCatchupFrame(ev *nodeEvent) {
 	case c.lowSpaceTrial && !refused:
 		n.onLowSpaceTrialFrame(int(t.Log), c, heldFrame{ev.frame, ev.payload})
 	case c.stage == catchupReceiving && !c.lowSpaceTrial:
-		n.shard(int(t.Log)).Bulk(ev.from, ev.frame, ev.payload)
+		n.shard(int(t.Log)).QueueBulkFrame(ev.from, ev.frame, ev.payload)
 	case refused && (c.stage == catchupRequesting || c.lowSpaceTrial):
 		n.scheduleCatchupRetry(int(t.Log), c, fmt.Errorf("the leader ended the transfer: %s", cancel.Reason))
 		return

@@ -110,7 +110,7 @@ func (t *clusterTime) logLongRoundTrips() {
 			t.loggedRoundTrips[p.ID] = p.RoundTrip
 			t.log.Warn("the round trip to a node is too long for the lease settings, so an election may never finish; "+
 				"stop all nodes, raise lease_heartbeat_ms above the round trip, and lease_ms by the same factor",
-				logevent.RoundTripTooLong.Attr(), "peer", t.cluster.Name(replica.NodeID(p.ID)),
+				logevent.RoundTripTooLong.Attr(), "peer", t.cluster.NodeName(replica.NodeID(p.ID)),
 				"round_trip", p.RoundTrip.Round(time.Millisecond), "limit", t.maxRoundTrip)
 		case p.RoundTrip != 0 && p.RoundTrip < t.maxRoundTrip/2:
 			delete(t.loggedRoundTrips, p.ID)

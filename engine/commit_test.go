@@ -19,7 +19,7 @@ type busyClient struct {
 
 func (c busyClient) note(req uint64) {
 	for _, s := range c.e.shards {
-		c.busy[req] = c.busy[req] || shard.Hooks(s).InFlight() > 0
+		c.busy[req] = c.busy[req] || shard.Hooks(s).UnflushedRoundCount() > 0
 	}
 }
 

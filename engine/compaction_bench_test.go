@@ -46,7 +46,7 @@ func compactionCPU(b *testing.B, keys int) (all, update time.Duration) {
 		}
 	}
 	cpu := func() time.Duration {
-		shard.Hooks(e.shards[0]).Sweep()
+		shard.Hooks(e.shards[0]).RequestSweep()
 		await.True(b, "writeback ends", func() bool { return e.shardOf(k.id, 0).Stats().PendingBytes == 0 })
 		var usage unix.Rusage
 		if err := unix.Getrusage(unix.RUSAGE_SELF, &usage); err != nil {

@@ -147,7 +147,7 @@ func cutAtValue(file, value []byte) []byte { return file[:bytes.Index(file, valu
 func awaitQuarantineEnd(t *testing.T, e *Engine, dir string) {
 	t.Helper()
 	await.Until(t, "the quarantine ends", func() error {
-		shard.Hooks(e.shards[0]).Sweep()
+		shard.Hooks(e.shards[0]).RequestSweep()
 		reports, _ := filepath.Glob(filepath.Join(dir, "quarantine-*"))
 		if _, state := e.Healthy(); state != "serving" || len(reports) > 0 {
 			return fmt.Errorf("%s; reports: %v", state, reports)
@@ -280,8 +280,8 @@ func TestEngine_CompactsOnAFullDisk(t *testing.T) {
 
 	f.free.Store(defaultSpaceReserveBytes/2 - 1)
 	await.True(t, "the disk is full", func() bool {
-		shard.Hooks(e.shards[0]).Sweep()
-		return e.shards.Room() < -defaultSpaceReserveBytes/2
+		shard.Hooks(e.shards[0]).RequestSweep()
+		return e.shards.MinFreeDiskBytes() < -defaultSpaceReserveBytes/2
 	})
 	ack := protocol.Ack{
 		SubscriptionID: m.SubscriptionID, TopicID: k.id, Sequence: m.Sequence, DeliveryID: m.DeliveryID,
@@ -298,7 +298,7 @@ func TestEngine_CompactsOnAFullDisk(t *testing.T) {
 	f.free.Store(defaultSpaceReserveBytes - 1)
 	k.awaitSurvivors(keys)
 	await.True(t, "the space is freed", func() bool {
-		shard.Hooks(e.shards[0]).Sweep()
+		shard.Hooks(e.shards[0]).RequestSweep()
 		return stored(t, o) < 100<<10
 	})
 	if err := readKeyed(e, "t", keys); err != nil {
@@ -333,7 +333,7 @@ func TestNode_CompactsOnFullDisksAndRepairsADamagedParcel(t *testing.T) {
 	c.eventually("all disks are full", func() bool {
 		for _, n := range c.nodes {
 			if e := n.Engine(); e != nil {
-				shard.Hooks(e.shards[0]).Sweep() // an idle store with ample space does not look it up again
+				shard.Hooks(e.shards[0]).RequestSweep() // an idle store with ample space does not look it up again
 			}
 		}
 		st := c.nodes[c.leader()].Status()

@@ -38,7 +38,7 @@ func TestEngine_CompactionFreesTheDisk(t *testing.T) {
 	settlesWithin := func(most int64) {
 		t.Helper()
 		await.True(t, fmt.Sprint("at most ", most, " bytes are stored"), func() bool {
-			shard.Hooks(e.shards[0]).Sweep()
+			shard.Hooks(e.shards[0]).RequestSweep()
 			return stored(t, o) <= most
 		})
 	}

@@ -9,7 +9,7 @@ import (
 type Device = runloop.Device
 
 // deviceWaiter returns a Waiter with which synchronous code can wait for the operations that it submits to d.
-func deviceWaiter(d Device) runloop.Waiter { return runloop.Waiter{Device: d} }
+func deviceWaiter(d Device) runloop.DeviceWaiter { return runloop.DeviceWaiter{Device: d} }
 
 // runDiskOpAndWait submits an operation and waits for it.
 func runDiskOpAndWait(d Device, op ring.Op) (*ring.Op, error) {

@@ -75,7 +75,7 @@ type Engine struct {
 
 	stopCoord       context.CancelFunc
 	coordStarted    bool // used only in simulations (Options.Stepped)
-	coordSleepState runloop.Nap
+	coordSleepState runloop.SimulatedSleep
 	coordDone       chan struct{}
 
 	mu      sync.Mutex
@@ -134,7 +134,7 @@ func Open(opts Options) (*Engine, error) {
 		Replica:                 reads,
 		Sleeper:                 sleeper,
 		LoopSleepers:            loopSleepers,
-		LoopStarted:             func(int) { runloop.Dedicate("delivery") },
+		LoopStarted:             func(int) { runloop.DedicateThread("delivery") },
 		NodeID:                  opts.cluster.nodeID(),
 		Standby:                 opts.cluster != nil,
 		Alone:                   opts.cluster != nil && opts.cluster.Alone(),
@@ -157,11 +157,11 @@ func Open(opts Options) (*Engine, error) {
 	}, log, store, e.shardIndex, journals)
 	e.backgroundIOBudgets = opts.deviceBudgets(journals)
 	cfg := &shard.Config{
-		Env: runloop.Env{Log: e.log, Now: e.now, WallMs: e.wallMs, OpenDevice: e.openDevice, Stepped: opts.Stepped},
-		Pin: opts.PinShards, SpaceReserve: opts.spaceReserveBytes(), MaxPending: opts.maxStorePendingBytes(), Epoch: &e.epoch,
-		Coordinator: e.coord, Failed: e.recordFailure, Quarantined: e.onDamageFound, Dropped: e.liftQuarantine,
-		Latency: opts.Latency, Paced: opts.CommitInterval > 0, Budgets: e.backgroundIOBudgets,
-		RoundBytes: cmp.Or(opts.MaxRoundBytes, wal.DefaultMaxRoundBytes),
+		Env:        runloop.Env{Log: e.log, Now: e.now, WallMs: e.wallMs, OpenDevice: e.openDevice, Simulated: opts.Stepped},
+		PinThreads: opts.PinShards, DiskReserveBytes: opts.spaceReserveBytes(), MaxWritebackLagBytes: opts.maxStorePendingBytes(), SnapshotEpoch: &e.epoch,
+		Coordinator: e.coord, OnFailure: e.recordFailure, OnQuarantine: e.onDamageFound, OnTopicsDropped: e.liftQuarantine,
+		Latency: opts.Latency, HasCommitInterval: opts.CommitInterval > 0, IOBudgets: e.backgroundIOBudgets,
+		FullRoundBytes: cmp.Or(opts.MaxRoundBytes, wal.DefaultMaxRoundBytes),
 	}
 	for i := range journals {
 		e.pools = append(e.pools, opts.newPool(journals))
@@ -199,7 +199,7 @@ func (e *Engine) start() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	e.stopCoord = cancel
 	go func() {
-		runloop.Dedicate("coordinator")
+		runloop.DedicateThread("coordinator")
 		defer close(e.coordDone)
 		if err := e.coord.Run(ctx); err != nil && !errors.Is(err, context.Canceled) {
 			e.recordFailure(fmt.Errorf("coordinator: %w", err))
@@ -225,7 +225,7 @@ func (e *Engine) Close(ctx context.Context) error {
 		defer e.timekeeper.stop(ctx)
 	}
 	e.stopCoord()
-	if err := runloop.Await(ctx, e.coordDone, "the coordinator"); err != nil {
+	if err := runloop.AwaitShutdown(ctx, e.coordDone, "the coordinator"); err != nil {
 		return err
 	}
 	if err := e.closeSleepers(); err != nil {

@@ -45,7 +45,7 @@ func TestEngine_StartsOnAFullDisk(t *testing.T) {
 		topic := p.declare("t", 1).TopicID
 		// The engine learns of this kind of full disk from its first failed segment write.
 		await.True(t, "the engine notices the full disk", func() bool {
-			return e.shards.Room() < 0
+			return e.shards.MinFreeDiskBytes() < 0
 		})
 		if _, err := p.publishN(topic, messages, 1); code(err) != protocol.CodeStorageHighWatermark {
 			t.Fatalf("start %d: a publish on a full disk: %v, want 0x4004", start, err)

@@ -38,16 +38,16 @@ type futureTimestampScanner struct {
 }
 
 // futurePartitionsByTopic has the partitions with future timestamps, by topic name.
-type futurePartitionsByTopic map[string][]shard.FuturePartition
+type futurePartitionsByTopic map[string][]shard.FutureDatedPartition
 
 // startScan asks every shard for its partitions with timestamps in the future. The results are recorded asynchronously.
 func (f *futureTimestampScanner) startScan(e *Engine) {
 	limitMs := e.wallMs() + uint64(futureTimestampTolerance.Milliseconds())
 	for i, s := range e.shards {
-		s.FindFuture(limitMs, func(found []shard.FuturePartition) {
+		s.FindFutureDated(limitMs, func(found []shard.FutureDatedPartition) {
 			topics := futurePartitionsByTopic{}
 			for _, p := range found {
-				if t, ok := e.coord.Registry().Topic(p.Topic); ok && !delivery.IsHidden(t.Name) {
+				if t, ok := e.coord.Registry().Topic(p.Topic); ok && !delivery.IsHiddenTopic(t.Name) {
 					topics[t.Name] = append(topics[t.Name], p)
 				}
 			}
@@ -78,7 +78,7 @@ func (f *futureTimestampScanner) replaceShardTimestamps(shard int, topics future
 func (f futurePartitionsByTopic) summarize(topic string) (ids []uint16, newest time.Time) {
 	var newestMs uint64
 	for _, p := range f[topic] {
-		ids, newestMs = append(ids, p.Partition), max(newestMs, p.NewestMs)
+		ids, newestMs = append(ids, p.Partition), max(newestMs, p.NewestTimestampMs)
 	}
 	slices.Sort(ids)
 	return ids, time.UnixMilli(int64(newestMs)).UTC()

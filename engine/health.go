@@ -22,7 +22,7 @@ func (e *Engine) Health() Health {
 	defer e.mu.Unlock()
 	var stalled, majorityFull bool
 	for _, s := range e.shards {
-		flushing, full := s.Health()
+		flushing, full := s.DiskHealth()
 		stalled, majorityFull = stalled || flushing > diskStallTimeout, majorityFull || full
 	}
 	switch {
@@ -40,7 +40,7 @@ func (e *Engine) Health() Health {
 		return Health{Restriction: fmt.Sprintf("except %d quarantined partitions", len(e.quarantined)), Quarantined: true}
 	case e.coord.Fenced():
 		return Health{Restriction: "but writes are fenced by a final backup"}
-	case e.shards.Room() < 0:
+	case e.shards.MinFreeDiskBytes() < 0:
 		return Health{Restriction: "but publishes are refused: the disk is nearly full"}
 	case majorityFull:
 		return Health{Restriction: "but publishes are refused: no majority of the nodes has free space"}

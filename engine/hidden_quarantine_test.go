@@ -26,7 +26,7 @@ func storeDelayed(t *testing.T, e *Engine, name string) {
 	await.True(t, "the message is copied", func() bool { return timerStored(t, e, name) == 1 })
 	original := filepath.Join(e.opts.DataDir, "topics", fmt.Sprint(k.id), "0", fmt.Sprintf("%020d.mqs", 1))
 	await.True(t, "the trim has put the copy to use", func() bool {
-		shard.Hooks(e.shards[0]).Sweep()
+		shard.Hooks(e.shards[0]).RequestSweep()
 		_, err := os.Stat(original)
 		return os.IsNotExist(err)
 	})

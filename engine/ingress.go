@@ -59,12 +59,12 @@ func (in *Ingress) publish(
 	var i int
 	if code == 0 {
 		i = in.engine.shardIndex(p.TopicID, partition)
-		code, text = in.engine.shards[i].Admit(p.TopicID, len(p.Key)+len(p.Value))
+		code, text = in.engine.shards[i].CheckAdmission(p.TopicID, len(p.Key)+len(p.Value))
 	}
 	switch named := incarnation != protocol.UnknownIncarnation; {
 	case topic == nil:
 	case named && incarnation != topic.Incarnation:
-		code, text = protocol.CodeUnknownTopic, port.DeletedText
+		code, text = protocol.CodeUnknownTopic, port.TopicDeletedText
 	case !named && topic.RefuseStale(c, req, op), topic.Route != nil && in.engine.coord.RefuseShare(topic, c, req, op):
 		if own != nil {
 			own.Release()
@@ -75,7 +75,7 @@ func (in *Ingress) publish(
 		in.refuse(c, req, op, own, code, text)
 		return
 	}
-	in.engine.shards[i].Publish(in.batchForNextPublish(i), c, req, op, topic, partition, p, own)
+	in.engine.shards[i].AddPublish(in.batchForNextPublish(i), c, req, op, topic, partition, p, own)
 }
 
 // Backdate tells the Ingress how long the next publish or Append has already waited in its listener. That time is added
@@ -104,7 +104,7 @@ func (in *Ingress) resolvePartition(p *protocol.Pub) (topic *coord.Topic, partit
 	if !ok && !registry.Deleted(p.TopicID) {
 		// A node that cannot commit may be cut off from its peers, and a new leader may have created the topic. Return
 		// the read-only error instead of claiming that the topic does not exist.
-		if f := in.engine.shards[0].ReadOnly(); f != nil {
+		if f := in.engine.shards[0].ReadOnlyRefusal(); f != nil {
 			return nil, 0, f.Code, f.Text
 		}
 	}
@@ -124,7 +124,7 @@ func (in *Ingress) resolvePartition(p *protocol.Pub) (topic *coord.Topic, partit
 		return topic, 0, protocol.CodeBackpressure, port.ImportingText
 	}
 	if p.DelayMs > 0 && topic.Settings.Compacted() {
-		return topic, 0, protocol.CodeInvalidTopic, port.NoDelaysText
+		return topic, 0, protocol.CodeInvalidTopic, port.CompactedNoDelayText
 	}
 	partition = p.Partition
 	if partition == protocol.AnyPartition {
@@ -144,7 +144,7 @@ func (in *Ingress) resolvePartition(p *protocol.Pub) (topic *coord.Topic, partit
 		}
 	}
 	if partition >= topic.Partitions {
-		if f := in.engine.shards[0].ReadOnly(); f != nil { // a new leader may have added the partition
+		if f := in.engine.shards[0].ReadOnlyRefusal(); f != nil { // a new leader may have added the partition
 			return topic, 0, f.Code, f.Text
 		}
 		return topic, 0, protocol.CodeUnknownPartition, "the partition does not exist: DECLARE returns the topic's partition count"
@@ -165,7 +165,7 @@ func (in *Ingress) refuse(c coord.Client, req uint64, op protocol.Op, own coord.
 // Request handles any request other than a publish, and copies its payload. The component that handles op decodes it,
 // and closes the connection if it is malformed.
 func (in *Ingress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
-	if port.OwnerOf(op) == port.Backups {
+	if port.OwnerOf(op) == port.OwnerBackups {
 		in.engine.backups.handleRequest(c, req, payload)
 		return
 	}
@@ -186,7 +186,7 @@ func (in *Ingress) Interrupt(c coord.Client) {
 func (in *Ingress) Flush() (lend bool) {
 	in.nextPublishReadAt = 0
 	for i, s := range in.engine.shards {
-		in.hasInlineShardWork = s.Flush(&in.batches[i]) || in.hasInlineShardWork
+		in.hasInlineShardWork = s.SubmitBatch(&in.batches[i]) || in.hasInlineShardWork
 	}
 	in.flushCoordRequests()
 	return in.hasInlineShardWork || in.hasInlineCoordWork

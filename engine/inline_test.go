@@ -67,7 +67,7 @@ func TestLend_ASinglePublishIsWrittenInline(t *testing.T) {
 	topic := p.declare("orders", 1).TopicID
 	seq := uint64(0)
 	repeatUntil(t, "publishes find the shard asleep", func() bool {
-		shard.Hooks(e.shards[0]).ForgiveStalls()
+		shard.Hooks(e.shards[0]).ClearSlowDisk()
 		seq++
 		p.publishOne(topic, 1, seq)
 		return executed.Load() >= 20
@@ -94,10 +94,10 @@ func TestLend_ASlowDiskPausesInlineWrites(t *testing.T) {
 	seq := uint64(0)
 	s := e.shards[0]
 	repeatUntil(t, "slow writes stop the lending", func() bool {
-		shard.Hooks(e.shards[0]).ForgiveStalls()
+		shard.Hooks(e.shards[0]).ClearSlowDisk()
 		seq++
 		p.publishOne(topic, 1, seq)
-		return shard.Hooks(s).InlinePaused()
+		return shard.Hooks(s).InlineEverPaused()
 	})
 	if n := executed.Load(); n > 8 {
 		t.Errorf("%d slow writes were made on lent threads", n)
@@ -105,7 +105,7 @@ func TestLend_ASlowDiskPausesInlineWrites(t *testing.T) {
 	delay.Store(0)
 	n := executed.Load()
 	repeatUntil(t, "it goes on when the disk is quick again", func() bool {
-		shard.Hooks(e.shards[0]).ForgiveStalls()
+		shard.Hooks(e.shards[0]).ClearSlowDisk()
 		seq++
 		p.publishOne(topic, 1, seq)
 		return executed.Load() > n
@@ -196,7 +196,7 @@ func TestLend_ContendingShardsWriteOnTheirOwnThreads(t *testing.T) {
 		seq, before := uint64(1), executed.Load()
 		for range 20 {
 			seq++
-			hooks.Contend()
+			hooks.SimulateContention()
 			p.publishOne(topic, 1, seq)
 		}
 		// The turn of the first publish may have ended late, and overwritten the first estimate.
@@ -205,7 +205,7 @@ func TestLend_ContendingShardsWriteOnTheirOwnThreads(t *testing.T) {
 		}
 		repeatUntil(t, "inline writes resume", func() bool {
 			seq++
-			hooks.ForgiveStalls()
+			hooks.ClearSlowDisk()
 			p.publishOne(topic, 1, seq)
 			return executed.Load() > before+1
 		})

@@ -18,7 +18,7 @@ func TestCommitInterval_SpacesInlineCommits(t *testing.T) {
 	topic := p.declare("orders", 1).TopicID
 	seq, inline := uint64(0), 0
 	repeatUntil(t, "inline commits", func() bool {
-		shard.Hooks(e.shards[0]).ForgiveStalls()
+		shard.Hooks(e.shards[0]).ClearSlowDisk()
 		seq++
 		began, before := time.Now(), executed.Load()
 		p.publishOne(topic, 1, seq)

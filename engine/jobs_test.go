@@ -52,7 +52,7 @@ func (p *peer) cancelWhenReadable(e *Engine, topic uint16, id string, want error
 	p.t.Helper()
 	var err error
 	await.True(p.t, "the message can be read", func() bool {
-		shard.Hooks(e.shards[0]).Sweep()
+		shard.Hooks(e.shards[0]).RequestSweep()
 		_, err = p.c.answer(p.t, p.postCancel(topic, id, 0))
 		return !errors.Is(err, protocol.CodeBackpressure)
 	})
@@ -147,7 +147,7 @@ func TestCancel_ReachesADelayedMessageWhoseSegmentIsGone(t *testing.T) {
 	}
 	p.wantResponse(p.postCancel(topic, "1", 0), nil)
 	await.True(t, "the first messages move to the timer store", func() bool {
-		shard.Hooks(e.shards[0]).Sweep()
+		shard.Hooks(e.shards[0]).RequestSweep()
 		return timerStored(t, e, "t") > 2
 	})
 	p.cancelWhenReadable(e, topic, "2", nil)
@@ -194,7 +194,7 @@ func TestPubOnce_CompactionKeepsIDsAndItsSurvivorsCanBeCancelled(t *testing.T) {
 		req := p.send(protocol.Pub{TopicID: topic, Key: []byte("other"), Value: make([]byte, 50<<10)})
 		flush(p.in)
 		p.wantResponse(req, nil)
-		shard.Hooks(e.shards[0]).Sweep()
+		shard.Hooks(e.shards[0]).RequestSweep()
 		var traced protocol.TraceResult
 		trace := protocol.Trace{TopicID: uint32(topic), Sequence: 1, Cause: true}
 		b, err := p.c.answer(t, p.post(trace.AppendFrame(nil)))
@@ -219,7 +219,7 @@ func TestPubOnce_AFullDiskStillReportsDuplicatesAndCancels(t *testing.T) {
 	p.wantOnce(topic, a, protocol.OnceStored, 1)
 	f.set(fullDisk)
 	await.True(t, "publishes are refused", func() bool {
-		shard.Hooks(e.shards[0]).Sweep()
+		shard.Hooks(e.shards[0]).RequestSweep()
 		_, err := p.publishN(filler, 0, 1)
 		return errors.Is(err, protocol.CodeStorageHighWatermark)
 	})

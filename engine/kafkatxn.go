@@ -16,7 +16,7 @@ func (e *Engine) KafkaTransactions(f func(*kafkatxn.Machine)) error {
 
 // KafkaProducers returns a set that has the id of every Kafka producer that the topic's deduplication state remembers.
 func (e *Engine) KafkaProducers(ctx context.Context, topic uint16) (map[int64]bool, error) {
-	producers, replies := map[int64]bool{}, e.shards.KafkaProducers(topic)
+	producers, replies := map[int64]bool{}, e.shards.KafkaProducerIDs(topic)
 	for range e.shards {
 		select {
 		case ids := <-replies:
@@ -36,4 +36,6 @@ func (e *Engine) KafkaTxStats() coord.KafkaTxStats { return e.coord.KafkaTxStats
 // FenceKafkaTransactions edits the shard states that were read from a backup, so that the restored broker has no open
 // Kafka transaction and rejects all earlier transactional producers. Use it unless the backup is final, because
 // otherwise the original broker may have accepted more writes after the backup.
-func FenceKafkaTransactions(states []wal.ImageState) error { return txnrange.Fence(states) }
+func FenceKafkaTransactions(states []wal.ImageState) error {
+	return txnrange.FenceRestoredBackup(states)
+}

@@ -333,7 +333,7 @@ func TestKafkaTxn_RetentionStopsAtTheStableEnd(t *testing.T) {
 	}
 	first := func(partition int) uint64 {
 		for _, s := range b.e.shards {
-			shard.Hooks(s).Sweep()
+			shard.Hooks(s).RequestSweep()
 		}
 		time.Sleep(b.o.RetentionEvery)
 		s, err := b.e.Stats(t.Context(), coord.Everything)

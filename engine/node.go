@@ -156,7 +156,7 @@ type Node struct {
 	diskFailed         bool // the disk has failed; only a restart clears this
 	progressBuffer     replica.Progress
 	spareEventBuffer   []nodeEvent
-	steppedSleepState  runloop.Nap // used only in simulations (Options.Stepped)
+	steppedSleepState  runloop.SimulatedSleep // used only in simulations (Options.Stepped)
 	fatalErr           error
 }
 
@@ -255,7 +255,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 		return nil, fmt.Errorf("DefaultShards is %d: use 0 to %d", o.DefaultShards, maxShards)
 	}
 	n := &Node{opts: o, log: o.Engine.Logger, loopDone: make(chan struct{})}
-	n.cluster = port.Cluster{Self: o.Self, Peers: o.Peers, Name: o.Name}
+	n.cluster = port.Cluster{Self: o.Self, Peers: o.Peers, NodeName: o.Name}
 	for _, info := range o.Nodes {
 		n.cluster.Nodes = append(n.cluster.Nodes, info.ID)
 	}
@@ -281,7 +281,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 }
 
 func (n *Node) run(ready chan<- error) {
-	runloop.Dedicate("node")
+	runloop.DedicateThread("node")
 	defer close(n.loopDone)
 	if err := n.initialize(); err != nil {
 		ready <- err
@@ -389,7 +389,7 @@ func (n *Node) pollLogsAndDisks() {
 	stalled := false
 	for i, s := range e.shards {
 		n.logs.getOrCreate(i).staleHeartbeatQueued = s.HasQueuedStaleHeartbeat()
-		changed, since := s.Progress(&n.progressBuffer)
+		changed, since := s.CopyLogProgress(&n.progressBuffer)
 		if changed {
 			n.stateMachine.Progress(n.now(), i, &n.progressBuffer)
 			n.diverged = n.diverged || n.progressBuffer.Diverged
@@ -406,7 +406,7 @@ func (n *Node) pollLogsAndDisks() {
 		n.startRepair(e)
 	}
 	n.diskMonitor.compareSpeeds(n.now(), e.shards, n.servingEngine.Load() != nil)
-	n.diskMonitor.updateSpace(n.now(), e.shards.Room())
+	n.diskMonitor.updateSpace(n.now(), e.shards.MinFreeDiskBytes())
 	n.diskMonitor.sendTrimsToFullPeers(n.now(), e.coord)
 	if stalled != n.diskStalled {
 		n.diskStalled = stalled
@@ -533,12 +533,12 @@ func (n *Node) executeOutput(o replica.Output) {
 	case replica.PeerJoined:
 		for i, s := range n.shards() {
 			if i < len(o.Ends) {
-				s.PeerJoined(o)
+				s.OnPeerJoined(o)
 			}
 		}
 	case replica.PeerLeft:
 		for _, s := range n.shards() {
-			s.PeerLeft(o.Peer)
+			s.OnPeerLeft(o.Peer)
 		}
 	case replica.FollowLeader:
 		n.followLeader(o)
@@ -582,7 +582,7 @@ func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
 	n.lastHeartbeatAt = now
 	for i, c := range o.Commits {
 		if s := n.shard(i); s != nil {
-			s.LeaderCommit(o.Epoch, c, now < n.heartbeatsStaleUntil)
+			s.ApplyLeaderCommit(o.Epoch, c, now < n.heartbeatsStaleUntil)
 			n.logs.getOrCreate(i).commitLag.onHeartbeat(now, c)
 		}
 	}

@@ -48,7 +48,7 @@ func (h *leaderAddress) String() string { return fmt.Sprintf("leader=%s %s", h.n
 // notLeaderRefusal returns the refusal of a node that does not lead. It names the leader if that is known.
 func notLeaderRefusal(h *leaderAddress) *port.Refusal {
 	if h == nil || h.addr == "" {
-		return port.Refused(protocol.CodeStaleLeaderEpoch, port.NoLeaderText)
+		return port.NewRefusal(protocol.CodeStaleLeaderEpoch, port.NoLeaderText)
 	}
-	return port.Refused(protocol.CodeStaleLeaderEpoch, h.String())
+	return port.NewRefusal(protocol.CodeStaleLeaderEpoch, h.String())
 }

@@ -37,10 +37,10 @@ func (s *shutdownState) hasBegun() bool { return s.handingOver || s.closing }
 // or nil.
 func (s *shutdownState) shouldResign(now time.Duration, serving *Engine) bool {
 	if s.closing {
-		return !s.loopEnded && (serving == nil || now >= s.closeDeadline || serving.shards.Settled())
+		return !s.loopEnded && (serving == nil || now >= s.closeDeadline || serving.shards.AllPublishesCommitted())
 	}
 	return s.handingOver && serving != nil && now >= s.earliestResign &&
-		(now >= s.resignDeadline || serving.shards.Settled())
+		(now >= s.resignDeadline || serving.shards.AllPublishesCommitted())
 }
 
 // onResigned stops the control loop of a closing node. If an engine is still being opened, the loop keeps running until
@@ -55,7 +55,7 @@ func (n *Node) Close(ctx context.Context) error {
 	}
 	defer n.clusterTime.stop(ctx)
 	n.inbox.Push(nodeEvent{kind: nodeClose})
-	if err := runloop.Await(ctx, n.loopDone, "the control loop"); err != nil {
+	if err := runloop.AwaitShutdown(ctx, n.loopDone, "the control loop"); err != nil {
 		return err
 	}
 	return n.fatalErr

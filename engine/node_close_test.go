@@ -101,18 +101,18 @@ func TestNode_PublishesThatGatherBehindASlowWriteAreNotSettled(t *testing.T) {
 	})
 	_, err := p.publish(numbered(topic, 2, large))
 	// On a busy machine the write may have taken so long by now that the node has stepped down.
-	steppedDown := func() bool { return err != nil || n.servingEngine.Load() != e || e.shards[0].ReadOnly() != nil }
+	steppedDown := func() bool { return err != nil || n.servingEngine.Load() != e || e.shards[0].ReadOnlyRefusal() != nil }
 	c.eventually("the followers have committed everything", func() bool {
-		return e.shards.Settled() || steppedDown()
+		return e.shards.AllPublishesCommitted() || steppedDown()
 	})
 	next := numbered(topic, 3, 100)
 	req := p.c.request()
-	shard.Hooks(e.shards[0]).ForgiveStalls()
+	shard.Hooks(e.shards[0]).ClearSlowDisk()
 	p.in.Publish(p.c, req, &next)
 	flush(p.in)
 	c.eventually("the publish is taken", func() bool { return e.shards[0].Stats().QueuedBytes == 0 || steppedDown() })
 	for range 5 {
-		if e.shards.Settled() && !steppedDown() {
+		if e.shards.AllPublishesCommitted() && !steppedDown() {
 			// If an earlier write has stalled meanwhile, the followers commit this round too.
 			if _, err := p.result(req); err != nil {
 				t.Fatalf("settled while a publish waits for its round: %v", err)

@@ -70,7 +70,7 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 	selfSlow, fastest := false, m.cluster.Self
 	for log, s := range shards {
 		if !m.localSpace.Full {
-			s.Resample()
+			s.ResampleFlushLatency()
 		}
 		ids, latencies := s.FlushLatencies()
 		wasSlow := make([]bool, len(ids))
@@ -81,7 +81,7 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 			if slow == wasSlow[i] {
 				continue
 			}
-			names := m.cluster.Names(ids)
+			names := m.cluster.NodeNames(ids)
 			attrs := []any{"slow_node", names[i], "log", log, "takes", latencies[i], "nodes", names, "take", latencies}
 			if slow {
 				m.reportedSlowDisks[logOnNode{log, ids[i]}] = true
@@ -155,21 +155,21 @@ func (m *diskMonitor) refuseIfMajorityFull(o replica.SetRoom, shards shard.Set) 
 	m.fullPeers = o.Full
 	var f *port.Refusal
 	if !o.Room {
-		f = port.Refused(protocol.CodeStorageHighWatermark, fmt.Sprintf(
+		f = port.NewRefusal(protocol.CodeStorageHighWatermark, fmt.Sprintf(
 			"no majority of the nodes has free space: free space in the data directories of these nodes: %s; "+
 				"publishing resumes automatically",
-			strings.Join(m.cluster.Names(o.Full), ", ")))
+			strings.Join(m.cluster.NodeNames(o.Full), ", ")))
 	}
-	switch _, was := shards[0].Health(); {
+	switch _, was := shards[0].DiskHealth(); {
 	case f != nil && !was:
 		m.log.Warn("publishes are refused: no majority of the nodes has free space", logevent.MajorityDiskFull.Attr(),
-			"full", m.cluster.Names(o.Full))
+			"full", m.cluster.NodeNames(o.Full))
 	case f == nil && was:
 		m.log.Info("publishes are accepted again: a majority of the nodes has free space",
 			logevent.MajorityDiskRecovered.Attr())
 	}
 	for _, s := range shards {
-		s.SetNoRoom(f)
+		s.SetQuorumDiskFull(f)
 	}
 }
 

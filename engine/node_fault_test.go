@@ -489,7 +489,7 @@ func TestNode_AFailedLeaderCatchesUpWhenItIsRestarted(t *testing.T) {
 		return nil
 	})
 	c.eventually("a flush has failed", func() bool {
-		shard.Hooks(c.nodes[hurt].Engine().shards[0]).Sweep()
+		shard.Hooks(c.nodes[hurt].Engine().shards[0]).RequestSweep()
 		return c.nodes[hurt].Status().Failed
 	})
 	f[hurt].set(nil)

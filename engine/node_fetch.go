@@ -105,7 +105,7 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 	switch frame := ev.frame.(type) {
 	case *peerwire.Fetched:
 		n.stateMachine.Fetching(now, f.request.Epoch)
-		s.Bulk(ev.from, frame, ev.payload)
+		s.QueueBulkFrame(ev.from, frame, ev.payload)
 		ev.payload = nil
 	case *peerwire.FetchEnd:
 		if !frame.OK {
@@ -113,7 +113,7 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 			return
 		}
 		f.retryAt = 0
-		s.AwaitAdopted(f.request.Upto, n.fetchDoneCallback(f))
+		s.AwaitFetchedRounds(f.request.Upto, n.fetchDoneCallback(f))
 	case *peerwire.Behind:
 		f.retryAt = 0
 		n.onFetchBehind(s, f, frame.Base, frame.Committed)

@@ -107,12 +107,12 @@ func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payloa
 	if i.node.nomineeHeldRequests.tryHold(c, req, op, payload) {
 		return
 	}
-	if port.OwnerOf(op) == port.Node {
+	if port.OwnerOf(op) == port.OwnerNode {
 		i.node.requestTransfer(c, req, payload)
 		return
 	}
 	e := i.node.servingEngine.Load()
-	if e == nil && port.IsRead(op, payload) {
+	if e == nil && port.FollowerMayServe(op, payload) {
 		e = i.node.engineForReads()
 	}
 	if in := i.switchEngine(e); in != nil {

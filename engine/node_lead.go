@@ -46,7 +46,7 @@ func (n *Node) fenceLogs(epoch replica.Epoch) {
 		}
 		// A log that is being rebuilt must not accept live rounds in the new epoch.
 		resume := l.catchup == nil && !l.catchupUnfinished && !l.repairing
-		s.Fence(epoch, resume, notLeaderRefusal(n.leaderHint()), func(end replica.End) {
+		s.FenceOlderEpochs(epoch, resume, notLeaderRefusal(n.leaderHint()), func(end replica.End) {
 			n.inbox.Push(nodeEvent{kind: nodeLogFenced, requestID: requestID, logNumber: i, logEnd: end})
 		})
 	}
@@ -164,7 +164,7 @@ func (n *Node) stopServing(o replica.StopServing) {
 		publish = "this node is no longer the leader: retry with the same producer_seq"
 		other = "this node is no longer the leader: try again"
 	}
-	f := port.Refused(protocol.CodeReadOnlyDegraded, publish)
+	f := port.NewRefusal(protocol.CodeReadOnlyDegraded, publish)
 	if h := n.leaderTransfer.redirectAddress.Load(); h != nil && o.Why == replica.SteppedDown {
 		f = notLeaderRefusal(h)
 	}
@@ -184,7 +184,7 @@ func (n *Node) setQuorum(o replica.SetQuorum) {
 	st.Quorum = o.State
 	n.status.Store(&st)
 	if e := n.servingEngine.Load(); e != nil && o.State == replica.ReadOnly {
-		e.refuseWrites(port.Refused(o.Code, noMajorityText+retryAdvice))
+		e.refuseWrites(port.NewRefusal(o.Code, noMajorityText+retryAdvice))
 	}
 }
 
@@ -192,7 +192,7 @@ func (n *Node) probeLogs(epoch replica.Epoch) {
 	e := n.engine.Load()
 	requestID := n.probeReplies.beginRequest(epoch, len(e.shards))
 	for i, s := range e.shards {
-		s.Probe(epoch, func(end replica.End) {
+		s.SealProbeRound(epoch, func(end replica.End) {
 			n.inbox.Push(nodeEvent{kind: nodeLogProbed, requestID: requestID, logNumber: i, logEnd: end})
 		})
 	}

@@ -162,7 +162,7 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 		publishLimitByLog:   map[int]uint64{},
 	}
 	if e := n.engine.Load(); e != nil {
-		n.diskMonitor.updateSpace(n.now(), e.shards.Room())
+		n.diskMonitor.updateSpace(n.now(), e.shards.MinFreeDiskBytes())
 	}
 	for log, l := range n.logs {
 		if !l.catchupUnfinished {

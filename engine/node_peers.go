@@ -20,7 +20,7 @@ func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 		n.inbox.Push(nodeEvent{kind: nodeConnected, from: from})
 	case peerwire.Log:
 		for _, s := range n.shards() {
-			s.Connected(from)
+			s.OnPeerConnected(from)
 		}
 	case peerwire.Bulk, peerwire.Lanes: // lost bulk requests are repeated after a timeout
 	}
@@ -43,7 +43,7 @@ func (n *Node) Writable(to replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Log, peerwire.Bulk:
 		for _, s := range n.shards() {
-			s.Writable(to, lane)
+			s.OnPeerWritable(to, lane)
 		}
 	case peerwire.Control, peerwire.Lanes: // control messages are repeated anyway
 	}
@@ -65,21 +65,21 @@ func (n *Node) Append(from replica.NodeID, a *peerwire.Append, payload peerwire.
 		if payload != nil {
 			payload.Release()
 		}
-	case shards[a.Log].Round(from, a, payload):
+	case shards[a.Log].QueuePeerRound(from, a, payload):
 		shards.RunInline(false, 0)
 	}
 }
 
 // Flushed handles a follower's report that it has flushed a log's rounds. It does not keep f.
 func (n *Node) Flushed(from replica.NodeID, f *peerwire.Flushed) {
-	if shards := n.shards(); int(f.Log) < len(shards) && shards[f.Log].Flushed(from, f) {
+	if shards := n.shards(); int(f.Log) < len(shards) && shards[f.Log].QueueFollowerAck(from, f) {
 		shards.RunInline(false, 0)
 	}
 }
 
 // Reject handles a follower's refusal of an APPEND frame. It does not keep r.
 func (n *Node) Reject(from replica.NodeID, r *peerwire.Reject) {
-	if shards := n.shards(); int(r.Log) < len(shards) && shards[r.Log].Reject(from, r) {
+	if shards := n.shards(); int(r.Log) < len(shards) && shards[r.Log].QueueRejection(from, r) {
 		shards.RunInline(false, 0)
 	}
 }
@@ -87,7 +87,7 @@ func (n *Node) Reject(from replica.NodeID, r *peerwire.Reject) {
 // Bulk handles a frame from the connection for long transfers, such as catch-ups. It takes ownership of f and payload.
 func (n *Node) Bulk(from replica.NodeID, f peerwire.BulkFrame, payload peerwire.Payload) {
 	if fetch, ok := f.(*peerwire.Fetch); ok {
-		if shards := n.shards(); int(fetch.Log) < len(shards) && shards[fetch.Log].Bulk(from, f, nil) {
+		if shards := n.shards(); int(fetch.Log) < len(shards) && shards[fetch.Log].QueueBulkFrame(from, f, nil) {
 			shards.RunInline(false, 0)
 		}
 		return

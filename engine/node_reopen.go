@@ -167,7 +167,7 @@ func (n *Node) onEngineReopened(e *Engine, err error) {
 	// they already do.
 	promised := n.stateMachine.State().Promised
 	for _, s := range e.shards {
-		s.Fence(promised, false, notLeaderRefusal(n.leaderAddr.Load()), func(replica.End) {})
+		s.FenceOlderEpochs(promised, false, notLeaderRefusal(n.leaderAddr.Load()), func(replica.End) {})
 	}
 	for log := range e.shards {
 		n.cancelUnstartedCatchup(log)

@@ -63,7 +63,7 @@ func (n *Node) maybeBecomeSuspect() {
 		n.takeoverPossibleAt = n.now()
 		return
 	case metadata && leader != n.opts.Self &&
-		n.engine.Load().shards[0].JournalUsed() > n.opts.Engine.maxJournalBytes()/2:
+		n.engine.Load().shards[0].JournalBytesInUse() > n.opts.Engine.maxJournalBytes()/2:
 		// Start the repair now. Without metadata there are no checkpoints, so the journal would fill up.
 	case leader == n.opts.Self && !n.stateMachine.Needed() && n.now() < n.catchupSource.peerSuspectKnownAt:
 		// A peer has just requested a repair, and heartbeats may not show yet that it is suspect.
@@ -76,7 +76,7 @@ func (n *Node) maybeBecomeSuspect() {
 		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.takeoverPossibleAt > damagedLeaderTakeoverWait {
 			n.followerReads.leadsWithDamagedFiles = true
 			for log, l := range n.logs {
-				if l.damaged && e.shards[log].KeepLeading() {
+				if l.damaged && e.shards[log].KeepLeadingDespiteDamage() {
 					n.log.Error("files are damaged and no other node can take over; continuing to lead without them",
 						logevent.LeadingDamaged.Attr(), "log", log)
 				}

@@ -70,7 +70,7 @@ type catchupSender struct {
 	passTargets     []peerwire.Position
 	passTargetIndex int
 	// passEndCut is the point of the log up to which this pass sends records.
-	cut shard.Cut
+	cut shard.CatchupCut
 	// damagedRangesVerified is set once verifyDamagedRanges has found the needed records readable, or did not have to
 	// check them.
 	damagedRangesVerified bool
@@ -150,14 +150,14 @@ func (src *catchupSource) onRequest(from replica.NodeID, c *peerwire.Catchup, le
 			return
 		}
 		s.shards, s.coord, s.peerNextSequences = e.shards, e.coord, map[wal.StreamID]uint64{}
-		_, s.initialCommitLatency = s.shards[s.log].Traffic()
+		_, s.initialCommitLatency = s.shards[s.log].LogBytesAndLatency()
 		if i := slices.IndexFunc(src.senders, earlier); i >= 0 && src.senders[i].awaitsLiveStreamJoin {
 			s.flowControl = src.senders[i].flowControl.Again()
 		}
 		src.senders = append(src.senders, s)
 		src.endTransfers(earlier)
 		src.log.Info("sending bulk catch-up data to a follower", logevent.CatchupSending.Attr(),
-			"peer", src.cluster.Name(from), "log", s.log)
+			"peer", src.cluster.NodeName(from), "log", s.log)
 	}
 	for _, p := range c.Positions {
 		s.peerNextSequences[streamID(p.Stream)] = p.Next
@@ -183,7 +183,7 @@ func (src *catchupSource) onAck(from replica.NodeID, f *peerwire.CatchupAck) {
 	}
 	if err := s.flowControl.Acked(f.Bytes); err != nil {
 		src.log.Error("follower acknowledged catch-up data that was not sent", logevent.CatchupInvalidAck.Attr(),
-			"peer", src.cluster.Name(from), "err", err)
+			"peer", src.cluster.NodeName(from), "err", err)
 		s.cancelTransfer("invalid acknowledgements")
 		return
 	}
@@ -286,7 +286,7 @@ func (s *catchupSender) startFirstPass() {
 // segments.
 func (s *catchupSender) takeCut() {
 	s.awaitsEngineReply = true
-	s.shards[s.log].Cut(0, func(c shard.Cut) {
+	s.shards[s.log].PinCatchupCut(0, func(c shard.CatchupCut) {
 		s.continueOnLoop(func() {
 			if c.Point.Index == 0 {
 				s.nextStepAt = s.source.now() + catchupSendPause // there is no cut yet; wait for writeback
@@ -296,7 +296,7 @@ func (s *catchupSender) takeCut() {
 				s.cancelTransfer("topic ids were reused during the transfer")
 				return
 			}
-			s.cut, s.passTargets, s.passTargetIndex = c, c.Partitions, 0
+			s.cut, s.passTargets, s.passTargetIndex = c, c.NextSequences, 0
 		})
 	})
 }
@@ -349,9 +349,9 @@ func (s *catchupSender) adjustRates(now time.Duration) {
 	if s.sentMessages == 0 || !s.hasCut() {
 		return
 	}
-	published, latency := s.shards[s.log].Traffic()
+	published, latency := s.shards[s.log].LogBytesAndLatency()
 	slowsCommits := latency > s.initialCommitLatency*3/2+time.Millisecond/2
-	s.flowControl.Progress(now, s.remainingBytes()+uint64(max(published-s.cut.Bytes, 0)), uint64(published), slowsCommits)
+	s.flowControl.Progress(now, s.remainingBytes()+uint64(max(published-s.cut.LogBytes, 0)), uint64(published), slowsCommits)
 	s.source.updatePublishLimit(s.log)
 }
 
@@ -375,7 +375,7 @@ func (src *catchupSource) updatePublishLimit(log int) {
 	}
 	src.publishLimitByLog[log] = limit
 	if e := src.engine.Load(); e != nil {
-		e.shards[log].Throttle(limit)
+		e.shards[log].ThrottlePublishes(limit)
 	}
 }
 
@@ -431,7 +431,7 @@ func (s *catchupSender) sendPendingFrames(now time.Duration) bool {
 		if len(s.sendQueue) == 0 {
 			if _, last := p.frame.(*peerwire.CatchupDone); last {
 				s.source.log.Info("finished sending catch-up data to a follower", logevent.CatchupSent.Attr(),
-					"peer", s.source.cluster.Name(s.peer), "log", s.log, "point", s.cut.Point)
+					"peer", s.source.cluster.NodeName(s.peer), "log", s.log, "point", s.cut.Point)
 				s.beginLiveStreamJoinWait()
 				return false
 			}
@@ -456,7 +456,7 @@ func (s *catchupSender) beginLiveStreamJoinWait() {
 // hasJoinedLiveStream reports whether the follower has rejoined live replication, by flushing the round at which the
 // transfer ended.
 func (s *catchupSender) hasJoinedLiveStream() bool {
-	return s.shards[s.log].PeerFlushed(s.peer) >= s.cut.Point.Index
+	return s.shards[s.log].PeerFlushedIndex(s.peer) >= s.cut.Point.Index
 }
 
 const (
@@ -491,7 +491,7 @@ func (s *catchupSender) verifyDamagedRanges() {
 	}
 	for _, p := range s.passTargets {
 		id := streamID(p.Stream)
-		if !slices.Contains(s.cut.Damaged, id) && !s.peerNeedsFullRebuild(id) {
+		if !slices.Contains(s.cut.DamagedPartitions, id) && !s.peerNeedsFullRebuild(id) {
 			continue
 		}
 		key := verifiedRangeKey{to, id}
@@ -509,7 +509,7 @@ func (s *catchupSender) verifyDamagedRanges() {
 			switch {
 			case errors.Is(err, wal.ErrCorrupt):
 				s.reportCorruptRecords(err)
-				s.cut = shard.Cut{}
+				s.cut = shard.CatchupCut{}
 			case err != nil:
 				s.onReadFailed(id, err)
 			case chunk == nil:
@@ -548,7 +548,7 @@ func (src *catchupSource) keepsDamagedFiles(peer replica.NodeID) bool {
 func (s *catchupSender) reportCorruptRecords(err error) {
 	s.source.corruptReadRetryAt[s.catchupTarget] = s.source.now() + corruptReadRetryInterval
 	s.source.log.Error("a peer needs messages that are damaged on this node; they must come from another copy",
-		logevent.CatchupSourceDamaged.Attr(), "peer", s.source.cluster.Name(s.peer), "log", s.log, "err", err)
+		logevent.CatchupSourceDamaged.Attr(), "peer", s.source.cluster.NodeName(s.peer), "log", s.log, "err", err)
 }
 
 // catchupTarget identifies the receiver of a catch-up: a node and one of its logs.
@@ -709,16 +709,16 @@ func (s *catchupSender) cancelTransfer(reason string) {
 func (s *catchupSender) finishPass() {
 	s.awaitsEngineReply = true
 	point := s.cut.Point
-	s.shards[s.log].Cut(point.Index, func(c shard.Cut) {
+	s.shards[s.log].PinCatchupCut(point.Index, func(c shard.CatchupCut) {
 		s.continueOnLoop(func() {
 			// The snapshots must match the records sent, so start another pass if this one's end point is no longer
 			// usable.
 			if c.Point != point || !s.incarnations.Equal(c.Incarnations) || s.needsAnotherPass() {
-				s.cut = shard.Cut{}
+				s.cut = shard.CatchupCut{}
 				return
 			}
-			s.cut.Windows, s.cut.Commit = c.Windows, c.Commit
-			for _, p := range c.Dropped {
+			s.cut.DedupSnapshot, s.cut.Commit = c.DedupSnapshot, c.Commit
+			for _, p := range c.DeletedPartitionStarts {
 				if max(s.peerNextSequences[streamID(p.Stream)], 1) < p.Next {
 					s.queueFrame(&peerwire.Skip{Part: s.allocatePart(), Stream: p.Stream, Next: p.Next}, nil)
 				}
@@ -732,9 +732,9 @@ func (s *catchupSender) finishPass() {
 // beyond this pass's end point by more than the leader keeps in memory. It is useful after the first pass, and after
 // any pass that shrank this backlog by more than a quarter. The call updates backlogBytesAfterPass.
 func (s *catchupSender) needsAnotherPass() bool {
-	published, _ := s.shards[s.log].Traffic()
+	published, _ := s.shards[s.log].LogBytesAndLatency()
 	was := s.bytesAfterCut
-	s.bytesAfterCut = published - s.cut.Bytes
+	s.bytesAfterCut = published - s.cut.LogBytes
 	return s.bytesAfterCut > s.source.historyBytes && (was == 0 || s.bytesAfterCut < was-was/4)
 }
 
@@ -752,7 +752,7 @@ func (s *catchupSender) sendSnapshots() {
 				s.queueSnapshot(peerwire.SnapshotMetadata, sn.MutationID, sn.Metadata)
 			}
 			s.queueSnapshot(peerwire.SnapshotCursors, sn.LedgerPosition, sn.Cursors)
-			s.queueSnapshot(peerwire.SnapshotWindows, uint64(s.cut.Point.Index), s.cut.Windows)
+			s.queueSnapshot(peerwire.SnapshotWindows, uint64(s.cut.Point.Index), s.cut.DedupSnapshot)
 			s.queueFrame(&peerwire.CatchupDone{Part: s.allocatePart(), Point: s.cut.Point, Commit: s.cut.Commit}, nil)
 		})
 	})

@@ -160,7 +160,7 @@ func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 	var next time.Time
 	c.eventually("it has everything else", func() bool {
 		if e := c.nodes[small].Engine(); e != nil && time.Now().After(next) {
-			f[small].free.Store(smallReserve/2 + e.shards[0].JournalUsed()) // a slow majority may have had it take some of it
+			f[small].free.Store(smallReserve/2 + e.shards[0].JournalBytesInUse()) // a slow majority may have had it take some of it
 			tries()
 			next = time.Now().Add(5 * time.Second)
 		}
@@ -288,7 +288,7 @@ func TestNode_RetentionMakesRoomOnAFollowerThatIsFull(t *testing.T) {
 	})
 	c.eventually("the follower has removed it, too, although it has no room for what comes before that in the log", func() bool {
 		if e := c.nodes[small].Engine(); e != nil {
-			shard.Hooks(e.shards[0]).Sweep() // or it takes two half minutes
+			shard.Hooks(e.shards[0]).RequestSweep() // or it takes two half minutes
 		}
 		time.Sleep(50 * time.Millisecond)
 		return stored() < many*bytes/4

@@ -83,13 +83,13 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 	_, epoch := n.stateMachine.Leader()
 	switch {
 	case !slices.Contains(n.cluster.Nodes, to):
-		refuseTransfer(c, req, port.Refused(protocol.CodeTransferRefused, fmt.Sprintf("there is no node %d: the cluster has the nodes %v", nodeID, n.cluster.Names(n.cluster.Nodes))))
+		refuseTransfer(c, req, port.NewRefusal(protocol.CodeTransferRefused, fmt.Sprintf("there is no node %d: the cluster has the nodes %v", nodeID, n.cluster.NodeNames(n.cluster.Nodes))))
 	case n.servingEngine.Load() == nil || n.shutdown.hasBegun():
 		refuseTransfer(c, req, notLeaderRefusal(n.leaderHint()))
 	case !n.stateMachine.Serving(n.now()):
-		refuseTransfer(c, req, port.Refused(protocol.CodeReadOnlyDegraded, noMajorityText+": try again later"))
+		refuseTransfer(c, req, port.NewRefusal(protocol.CodeReadOnlyDegraded, noMajorityText+": try again later"))
 	case t.target != 0:
-		refuseTransfer(c, req, port.Refused(protocol.CodeBackpressure,
+		refuseTransfer(c, req, port.NewRefusal(protocol.CodeBackpressure,
 			"a transfer to node "+n.nameOf(t.target)+" is in progress: try again"))
 	case to == n.opts.Self:
 		confirmTransfer(c, req, protocol.TransferResult{Epoch: uint32(epoch)})
@@ -139,7 +139,7 @@ func (n *Node) stepTransfer() (urgent bool) {
 
 // isDrained reports whether the draining engine has nothing more to commit.
 func (t *leaderTransfer) isDrained() bool {
-	return len(t.leasesSaved) > 0 && t.drainingEngine.shards.Settled()
+	return len(t.leasesSaved) > 0 && t.drainingEngine.shards.AllPublishesCommitted()
 }
 
 func (t *leaderTransfer) pollPreparation(n *Node, now time.Duration) {
@@ -148,7 +148,7 @@ func (t *leaderTransfer) pollPreparation(n *Node, now time.Duration) {
 		t.preparing, t.deadline = false, now+nomineeTimeout
 		n.stateMachine.Nominate(now, t.target)
 	case now >= t.deadline:
-		n.abortTransfer(port.Refused(protocol.CodeBackpressure, err.Error()+": try again, or stop that consumer"))
+		n.abortTransfer(port.NewRefusal(protocol.CodeBackpressure, err.Error()+": try again, or stop that consumer"))
 	}
 }
 
@@ -176,7 +176,7 @@ func (n *Node) abortTransfer(why *port.Refusal) {
 }
 
 func (n *Node) nomineeNotReadyRefusal(why error) *port.Refusal {
-	return port.Refused(protocol.CodeTransferRefused, fmt.Sprintf("node %s %v; node %s remains the leader: see 'mortarmq cluster status'",
+	return port.NewRefusal(protocol.CodeTransferRefused, fmt.Sprintf("node %s %v; node %s remains the leader: see 'mortarmq cluster status'",
 		n.nameOf(n.leaderTransfer.target), why, n.nameOf(n.opts.Self)))
 }
 

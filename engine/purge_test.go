@@ -85,7 +85,7 @@ func TestEngine_PurgeEmptiesTheTimerStoreAndFreesTheDisk(t *testing.T) {
 		t.Errorf("%d delayed messages are back after a restart", n)
 	}
 	await.True(t, "no segment is left", func() bool {
-		shard.Hooks(e.shards[0]).Sweep()
+		shard.Hooks(e.shards[0]).RequestSweep()
 		return stored(t, o) == 0
 	})
 	if _, err := newPeer(t, e).publishN(topic, 0, 1); err != nil {

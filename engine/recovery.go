@@ -82,7 +82,7 @@ func (e *Engine) recoverShards() (err error) {
 				e.coord.SetBounds(id.Topic, id.Partition, r.FirstSequences[id], last)
 			}
 		}
-		e.shards[i].Restore(epoch, r)
+		e.shards[i].InitFromRecovery(epoch, r)
 		for _, q := range r.Quarantined {
 			e.coord.SetDamaged(q.Stream.Topic, q.Stream.Partition)
 		}
@@ -94,7 +94,7 @@ func (e *Engine) recoverShards() (err error) {
 		return err
 	}
 	for _, s := range e.shards {
-		s.DropDeleted(e.coord.LastTopic())
+		s.MarkDeletedTopics(e.coord.LastTopic())
 	}
 	if c := e.opts.cluster; c != nil {
 		e.coord.SetUnapplied(recoveries[0].Pending, c.catchupUnfinished)
@@ -110,7 +110,7 @@ func (e *Engine) recoverShards() (err error) {
 	}
 	if c := e.opts.cluster; c != nil {
 		for i, r := range recoveries {
-			if err := e.shards[i].Join(c.Cluster, r, c.catchupFloors[i], c.catchupUnfinished[i], c.historyBytes); err != nil {
+			if err := e.shards[i].JoinCluster(c.Cluster, r, c.catchupFloors[i], c.catchupUnfinished[i], c.historyBytes); err != nil {
 				return err
 			}
 		}
@@ -153,7 +153,7 @@ func (e *Engine) advanceToTrimPoints() error {
 	}
 	var errs []error
 	e.coord.EachTrimmed(func(topic, partition uint16, first wal.Sequence) {
-		raised, err := e.shardOf(topic, partition).Raise(topic, partition, first, e.coord.Salvageable(topic, partition))
+		raised, err := e.shardOf(topic, partition).RaiseNextSequence(topic, partition, first, e.coord.Salvageable(topic, partition))
 		if raised {
 			e.coord.SetBounds(topic, partition, first, first-1)
 		}

@@ -66,7 +66,7 @@ func TestReplication_PublishesWaitForAFollower(t *testing.T) {
 	c := newTrio(t, nil)
 	topic := c.declare("orders", 1)
 	leader := c.nodes[c.leader()]
-	limit := leader.shard(0).Throttle
+	limit := leader.shard(0).ThrottlePublishes
 	limit(1)
 	p := newNodePeer(t, leader)
 	m := protocol.Pub{TopicID: topic.TopicID, ProducerID: 1, ProducerSeq: 1, Value: make([]byte, 64<<10)}

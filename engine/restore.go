@@ -97,7 +97,7 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 // broker may have accepted more writes after the backup.
 func MarkRestoredProducers(states []wal.ImageState) error {
 	for i := range states {
-		marked, err := producer.MarkRestored(states[i].Producers)
+		marked, err := producer.AddRestoreMarks(states[i].Producers)
 		if err != nil {
 			return fmt.Errorf("shard %d: %w", i, err)
 		}

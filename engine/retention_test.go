@@ -67,7 +67,7 @@ func TestEngine_EnforcesRetentionBytes(t *testing.T) {
 
 	set(`{"retention_bytes":1048576,"retention_unread":"delete"}`)
 	await.True(t, "what is beyond the limit goes", func() bool {
-		shard.Hooks(e.shards[0]).Sweep()
+		shard.Hooks(e.shards[0]).RequestSweep()
 		return stored(t, o) < 3*kept
 	})
 	publish(100)

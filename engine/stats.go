@@ -42,7 +42,7 @@ func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
 	e.mu.Lock()
 	s.Quarantined = slices.Clone(e.quarantined)
 	e.mu.Unlock()
-	s.Full = e.shards.Room() < 0
+	s.Full = e.shards.MinFreeDiskBytes() < 0
 	s.Backend, s.Reason = e.Backend()
 	for i := range e.shards {
 		st := e.shardStats(i)

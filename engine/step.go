@@ -19,18 +19,18 @@ func (e *Engine) Step() (progress bool, next time.Duration) {
 	if e.timekeeper != nil {
 		e.timekeeper.tickIfDue(now, e)
 	}
-	progress, next = e.shards.Step(now)
+	progress, next = e.shards.RunSimulatedTurns(now)
 	if e.coordStarted {
-		if in := e.coord.Inbox(); e.coordSleepState.Ends(now, in, nil) {
+		if in := e.coord.Inbox(); e.coordSleepState.WakeIfDue(now, in, nil) {
 			after := e.coord.Turn()
 			if after < 0 || after > coord.MaxRest {
 				after = coord.MaxRest
 			}
-			progress = !e.coordSleepState.Begin(false, now+after, in) || progress
+			progress = !e.coordSleepState.TryBegin(false, now+after, in) || progress
 		}
-		next = min(next, e.coordSleepState.Next)
+		next = min(next, e.coordSleepState.NextTurnAt)
 	}
-	return progress || e.shards.Queued(), next // a later turn may have posted to a shard or store
+	return progress || e.shards.AnyInboxHasWork(), next // a later turn may have posted to a shard or store
 }
 
 // closeStepped closes a simulated engine (Options.Stepped), for both Close and abortOpen.
@@ -49,11 +49,11 @@ func (e *Engine) closeStepped() error {
 // Step drives a simulated node (Options.Stepped). It gives a turn to the control loop and then to the engine. The
 // results are as for Engine.Step.
 func (n *Node) Step() (progress bool, next time.Duration) {
-	if n.steppedSleepState.Ends(n.now(), n.inbox, n.disk) {
+	if n.steppedSleepState.WakeIfDue(n.now(), n.inbox, n.disk) {
 		more, at := n.runTurn()
-		progress = !n.steppedSleepState.Begin(more, at, n.inbox)
+		progress = !n.steppedSleepState.TryBegin(more, at, n.inbox)
 	}
-	next = n.steppedSleepState.Next
+	next = n.steppedSleepState.NextTurnAt
 	if e := n.engine.Load(); e != nil {
 		more, at := e.Step()
 		progress = progress || more

@@ -15,11 +15,11 @@ func TestStoreLoop_IsNotifiedOfAFullJournalAfterEachSweep(t *testing.T) {
 	defer mustClose(t, w.e)
 	l := shard.Hooks(w.e.shards[0])
 	for i := range 5 { // there is nothing to free but at first
-		l.JournalFull()
-		if !w.runUntil(time.Second, l.Hurries) {
+		l.ReportJournalFull()
+		if !w.runUntil(time.Second, l.WritebackIsUrgent) {
 			t.Fatalf("the store has not heard that the journal is full, for the time %d", i+1)
 		}
-		if !w.runUntil(time.Minute, func() bool { return !l.Hurries() }) {
+		if !w.runUntil(time.Minute, func() bool { return !l.WritebackIsUrgent() }) {
 			t.Fatal("no sweep ends")
 		}
 	}

@@ -47,7 +47,7 @@ func TestEngine_ALongDelayDoesNotHoldBackRetention(t *testing.T) {
 	sweepUntil := func(what string, holds func() bool) {
 		t.Helper()
 		await.True(t, what, func() bool {
-			shard.Hooks(e.shards[0]).Sweep()
+			shard.Hooks(e.shards[0]).RequestSweep()
 			return holds()
 		})
 	}
@@ -132,7 +132,7 @@ func TestEngine_DeletingATopicFreesItsDelayedMessages(t *testing.T) {
 	await.True(t, "the messages are copied", func() bool { return timerStored(t, e, "t") >= 30 })
 	p.remove("t")
 	await.True(t, "no segment is left", func() bool {
-		shard.Hooks(e.shards[0]).Sweep()
+		shard.Hooks(e.shards[0]).RequestSweep()
 		return stored(t, o) == 0
 	})
 }

@@ -26,7 +26,7 @@ func TestTrims_AFollowerAppliesThemAfterACatchup(t *testing.T) {
 			leader.publish(0, 10)
 			segments := func(id replica.NodeID) int {
 				if e := c.nodes[id].Engine(); e != nil {
-					shard.Hooks(e.shardOf(1, 0)).Sweep()
+					shard.Hooks(e.shardOf(1, 0)).RequestSweep()
 				}
 				return len(c.topicFiles(id, "../1/0/*.mqs")) + len(c.topicFiles(id, "kept-*"))
 			}

@@ -90,7 +90,7 @@ func (x trimmedTopic) wantKeys(want int) {
 // segmentBytes starts a sweep, and returns the size of the segments in the partition's shard.
 func (x trimmedTopic) segmentBytes() int64 {
 	i := len(x.e.shards) - 1
-	shard.Hooks(x.e.shards[i]).Sweep()
+	shard.Hooks(x.e.shards[i]).RequestSweep()
 	return stored(x.t, Options{DataDir: x.e.shardDir(i)})
 }
 

@@ -47,7 +47,7 @@ func nearly(got, want uint64) bool { return max(got, want)-min(got, want) <= wan
 
 func sweepAll(e *Engine) {
 	for _, s := range e.shards {
-		shard.Hooks(s).Sweep()
+		shard.Hooks(s).RequestSweep()
 	}
 	time.Sleep(20 * time.Millisecond)
 }

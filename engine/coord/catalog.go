@@ -262,7 +262,7 @@ func (c *catalog) deleteTopic(d *declaration, t *metadata.Topic) error {
 		delete(c.changes.deleting, t.ID)
 		if err == nil {
 			c.members.removeTopic(t.ID)
-			c.loops.pausedControl().TopicDeleted(t.ID)
+			c.loops.pausedControl().OnTopicDeleted(t.ID)
 			c.retention.forgetTopic(t.ID)
 			c.compaction.quarantineCleanup.begin(c.status.now)
 			c.heldDeliveries.forgetTopic(t.ID)

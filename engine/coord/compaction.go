@@ -104,7 +104,7 @@ func (c *compaction) checkSettings(d *declaration, t *metadata.Topic, s *metadat
 		return fmt.Errorf("retention is removing messages of topic %.64q: try again: %w",
 			t.Name, protocol.CodeBackpressure)
 	}
-	return c.loops.ensurePaused().Compaction().CheckDelays(t)
+	return c.loops.ensurePaused().Compaction().CheckNoDelayedMessages(t)
 }
 
 // tick runs the compaction check and the cleanup of quarantined hidden topics, each if it is due. It returns when one
@@ -120,7 +120,7 @@ func (c *compaction) tick() (next time.Duration, due bool) {
 // cleanUpQuarantinedTopics works toward ending the quarantine of the hidden topics, which store parcels. It moves their
 // intact parcels out of the quarantined files, and trims those files. It reports whether any hidden topic exists.
 func (c *compaction) cleanUpQuarantined() (exists bool) {
-	for _, name := range []string{compact.Topic, delivery.TimerTopic} {
+	for _, name := range []string{compact.ParcelTopic, delivery.TimerTopic} {
 		t := c.meta.TopicByName(name)
 		if t == nil {
 			continue
@@ -130,11 +130,11 @@ func (c *compaction) cleanUpQuarantined() (exists bool) {
 		switch {
 		case !c.loops.service.HasTrimmableQuarantine(t.ID) || c.retention.trimsInFlight[t.ID] > 0 ||
 			c.status.checkWritable() != nil:
-		case name == compact.Topic:
+		case name == compact.ParcelTopic:
 			loops := c.loops.ensurePaused().Compaction()
-			loops.UseTopic(t.ID)
-			loops.ForgetDeleted()
-			c.retention.proposeTrim(t, loops.Reclaim())
+			loops.UseParcelTopic(t.ID)
+			loops.ForgetDeletedTopics()
+			c.retention.proposeTrim(t, loops.ParcelTopicTrimTargets())
 		default:
 			c.retention.proposeTrim(t, c.loops.ensurePaused().ReclaimParcels())
 		}
@@ -165,7 +165,7 @@ func (c *compaction) checkAllTopics() {
 			c.logIgnoredPolicy(t)
 		}
 	}
-	parcelTopic := c.meta.TopicByName(compact.Topic)
+	parcelTopic := c.meta.TopicByName(compact.ParcelTopic)
 	switch {
 	case parcelTopic != nil:
 	case len(compacted) == 0:
@@ -177,8 +177,8 @@ func (c *compaction) checkAllTopics() {
 		return
 	}
 	loops := c.loops.ensurePaused().Compaction()
-	loops.UseTopic(parcelTopic.ID)
-	loops.ForgetDeleted()
+	loops.UseParcelTopic(parcelTopic.ID)
+	loops.ForgetDeletedTopics()
 	stalls := map[uint16]CompactionStall{}
 	for _, t := range compacted {
 		if stall := c.startDuePasses(t, loops.Partitions(t.ID)); stall.Partitions > 0 {
@@ -187,7 +187,7 @@ func (c *compaction) checkAllTopics() {
 	}
 	c.publishStalls(stalls)
 	if c.retention.trimsInFlight[parcelTopic.ID] == 0 {
-		c.retention.proposeTrim(parcelTopic, loops.Reclaim())
+		c.retention.proposeTrim(parcelTopic, loops.ParcelTopicTrimTargets())
 	}
 }
 
@@ -196,7 +196,7 @@ func (c *compaction) createParcelTopic(waiting []*metadata.Topic) {
 		return
 	}
 	c.creatingParcelTopic = true
-	c.ensureTopic(compact.Topic, uint16(c.journalCount), func(_ uint16, err error) {
+	c.ensureTopic(compact.ParcelTopic, uint16(c.journalCount), func(_ uint16, err error) {
 		c.creatingParcelTopic = false
 		if err == nil {
 			c.nextCheckAt = 0
@@ -220,13 +220,13 @@ func (c *compaction) startDuePasses(t *metadata.Topic, parts []*compact.Partitio
 		var s compact.Stall
 		if t.Settings.Compaction == metadata.Compacting {
 			if mayStartPass {
-				p.Check(policy, func() { c.postToCoordinator(func() { c.commitPassTrim(t, uint16(i), p) }) })
+				p.QueuePassIfDue(policy, func() { c.postToCoordinator(func() { c.commitPassTrim(t, uint16(i), p) }) })
 			}
-			s = p.Stall()
+			s = p.CheckStall()
 		} else {
-			p.Stop()
+			p.StopCompacting()
 		}
-		if damage := p.Damage(); damage.Cause != 0 {
+		if damage := p.DamageStall(); damage.Cause != 0 {
 			s = damage
 		}
 		if s.Cause != 0 {
@@ -248,29 +248,29 @@ func (c *compaction) policyOf(t *metadata.Topic) compact.Policy {
 		return now - min(ms, now)
 	}
 	return compact.Policy{
-		NowMs: c.opts.WallMs(), HorizonMs: ago(max(times.MinLagMs, uint64(c.checkInterval().Milliseconds()))),
-		OverdueMs: ago(times.MaxLagMs), ReportOverdue: times.MaxLagMs < metadata.MaxCompactionLagMs,
-		TombstonesMs: ago(times.TombstoneMs), SegmentBytes: uint64(c.opts.SegmentBytes), Interval: c.checkInterval(),
-		Sparse: feature.Level(c.meta.FeatureLevel()) >= feature.SparseBatches.Level,
+		NowMs: c.opts.WallMs(), TooNewAfterMs: ago(max(times.MinLagMs, uint64(c.checkInterval().Milliseconds()))),
+		OverdueBeforeMs: ago(times.MaxLagMs), ReportOverdue: times.MaxLagMs < metadata.MaxCompactionLagMs,
+		TombstoneCutoffMs: ago(times.TombstoneMs), SegmentBytes: uint64(c.opts.SegmentBytes), CheckInterval: c.checkInterval(),
+		AllowSparseBatches: feature.Level(c.meta.FeatureLevel()) >= feature.SparseBatches.Level,
 	}
 }
 
 func (c *compaction) explainStall(s compact.Stall) (reason, group string) {
 	switch s.Cause {
-	case compact.Group:
-		if g := c.meta.Group(s.Group); g != nil {
+	case compact.CauseUnfinishedGroup:
+		if g := c.meta.Group(s.GroupID); g != nil {
 			group = g.Name
 		}
 		return "a consumer group has not finished its messages", group
-	case compact.Transaction:
+	case compact.CauseOpenTransaction:
 		return "a transaction is open", ""
-	case compact.Delay:
+	case compact.CauseDelayedMessage:
 		return "a delayed message is not due", ""
-	case compact.Clock:
+	case compact.CauseFutureTimestamps:
 		return "its messages have timestamps in the future", ""
-	case compact.Failed:
+	case compact.CauseFailure:
 		return s.Err.Error(), ""
-	case compact.Slow:
+	case compact.CauseSlowPasses:
 	}
 	return "messages arrive faster than they are compacted", ""
 }
@@ -289,7 +289,7 @@ func (c *compaction) commitPassTrim(t *metadata.Topic, partition uint16, p *comp
 		return
 	}
 	c.retention.trimsInFlight[t.ID]++
-	c.retention.trimWriter.commitMoves(t, []trim.Move{{Partition: partition, First: first}}, func(err error) {
+	c.retention.trimWriter.commitMoves(t, []trim.Request{{Partition: partition, FirstToKeep: first}}, func(err error) {
 		c.loops.ensurePaused()
 		p.EndPass(err)
 		c.retention.endTrim(t.ID)
@@ -331,7 +331,7 @@ func (c *compaction) statsOf(t *metadata.Topic, parts compact.Stats) *Compaction
 	}
 	return &CompactionStats{
 		Active: t.Settings.Compaction == metadata.Compacting, Times: t.Settings.CompactionTimes(),
-		Survivors: parts.Survivors, SurvivorBytes: parts.SurvivorBytes, UncompactedBytes: parts.UncompactedBytes,
-		Passes: parts.Passes, Discarded: parts.Discarded, Stall: c.stalls[t.ID],
+		Survivors: parts.SurvivorCount, SurvivorBytes: parts.SurvivorBytes, UncompactedBytes: parts.UncompactedBytes,
+		Passes: parts.PassCount, Discarded: parts.DiscardedMessages, Stall: c.stalls[t.ID],
 	}
 }

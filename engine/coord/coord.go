@@ -214,11 +214,11 @@ type Coordinator struct {
 func New(opts Options, log Log, store Store, place Placement, journals int) *Coordinator {
 	opts.setDefaults()
 	c := &Coordinator{
-		opts: opts, layout: port.Layout{Journals: journals, Place: place}, store: store,
+		opts: opts, layout: port.Layout{JournalCount: journals, JournalOf: place}, store: store,
 		mailbox: &mailbox{queue: mpsc.New[event](opts.Sleeper.Wake)},
 		clock: &delivery.Clock{
-			Monotonic: opts.Now, WallMs: opts.WallMs, Aging: opts.AgingMs, Logger: opts.Logger,
-			FollowSteps: opts.FollowClockSteps,
+			Monotonic: opts.Now, WallMs: opts.WallMs, AgeReferenceFunc: opts.AgingMs, Logger: opts.Logger,
+			FollowWallClockJumps: opts.FollowClockSteps,
 		},
 		journalFullQueued: make([]atomic.Bool, journals),
 		status:            &status{standby: opts.Standby, resyncing: make([]bool, journals)},
@@ -233,7 +233,7 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 // newParts creates the coordinator's components in dependency order, so that each refers only to earlier ones. The few
 // references to later components, such as membership.expireGroup, are set afterwards.
 func (c *Coordinator) newParts(journals Log) {
-	opts, status, meta, loops, place, post := &c.opts, c.status, c.meta, c.pauser, c.layout.Place, c.mailbox.postFunc
+	opts, status, meta, loops, place, post := &c.opts, c.status, c.meta, c.pauser, c.layout.JournalOf, c.mailbox.postFunc
 	changes := &topicChanges{byName: changeQueue[string]{}, deleting: map[uint16]bool{}}
 	shares := &shareRules{opts: opts, meta: meta, definitionInFlight: map[uint16]bool{}}
 	c.sessions = &sessions{opts: opts, byID: map[uint64]*session{}, parked: map[uint64]requester{}}
@@ -244,17 +244,17 @@ func (c *Coordinator) newParts(journals Log) {
 	c.features = &featureGate{opts: opts, status: status, meta: meta, log: log}
 	recycler, _ := c.store.(Recycler)
 	c.ids = &topicIDs{opts: opts, status: status, meta: meta, log: log, journalOf: place, recycler: recycler,
-		journalIncarnations: make([]incarnation.Table, c.layout.Journals), reserved: map[uint16]bool{}}
+		journalIncarnations: make([]incarnation.Table, c.layout.JournalCount), reserved: map[uint16]bool{}}
 
 	c.trims = &localTrims{opts: opts, status: status, meta: meta, store: c.store, loops: loops, ids: c.ids,
-		journalOf: place, journals: make([]followedJournal, c.layout.Journals), logStarts: map[trim.Key]uint64{}}
+		journalOf: place, journals: make([]followedJournal, c.layout.JournalCount), logStarts: map[trim.Key]uint64{}}
 	c.trims.salvage = newParcelSalvage(c.trims)
 	c.losses = &lossReport{trims: c.trims}
 	c.trimWriter = &trimWriter{status: status, meta: meta, log: log, loops: loops, changes: changes,
 		localTrims: c.trims, losses: c.losses, postToCoordinator: post, jobQueues: map[*metadata.Topic][]*trimJob{}}
 	c.retention = &retention{opts: opts, status: status, meta: meta, trimWriter: c.trimWriter, store: c.store,
 		loops: loops, changes: changes, ids: c.ids, shares: shares, postToCoordinator: post,
-		journalCount: c.layout.Journals, scannedLimits: map[uint16]metadata.Retention{},
+		journalCount: c.layout.JournalCount, scannedLimits: map[uint16]metadata.Retention{},
 		trimsInFlight: map[uint16]int{}, groupHolds: retentionHolds{opts: opts, status: status, meta: meta},
 		unconfirmedTrims: unconfirmedTrims{opts: opts, status: status, meta: meta, journalOf: place,
 			byTopic: map[uint16][]unconfirmedTrim{}}}
@@ -285,7 +285,7 @@ func (c *Coordinator) newParts(journals Log) {
 	c.compaction = &compaction{opts: opts, status: status, meta: meta, topics: c.topics, loops: loops,
 		changes: changes, features: c.features, retention: c.retention, postToCoordinator: post,
 		ignoredPolicyLogged: map[string]bool{}, ensureTopic: c.catalog.ensureSystemTopic,
-		journalCount: c.layout.Journals}
+		journalCount: c.layout.JournalCount}
 	c.catalog.compaction, c.stats.compaction = c.compaction, c.compaction
 	c.loopHost = &loopHost{opts: opts, status: status, meta: meta, mailbox: c.mailbox, loops: loops, ids: c.ids,
 		heldDeliveries: c.heldDeliveries, catalog: c.catalog}
@@ -293,20 +293,20 @@ func (c *Coordinator) newParts(journals Log) {
 
 func (c *Coordinator) createLoops(log Log) {
 	o := &c.opts
-	sleepers := make([]Sleeper, c.layout.Journals)
+	sleepers := make([]Sleeper, c.layout.JournalCount)
 	for j := range sleepers {
 		if sleepers[j] = o.Sleeper; o.LoopSleepers != nil {
 			sleepers[j] = o.LoopSleepers[j]
 		}
 	}
 	c.loops = delivery.New(delivery.Config{
-		Host: c.loopHost, Topics: c.topics, Log: log, Store: c.store, Clock: c.clock, Logger: o.Logger,
-		Place: c.layout.Place, Sleepers: sleepers, Lease: o.DeliveryLease, MaxAttempts: o.DeliveryMaxAttempts,
-		DrainTime: drainTimeout + drainLeaseMargin, PollMaxWait: o.PollMaxWait, MaxOpen: o.MaxOpen,
-		TailBytes: o.TailBytes, Seed: o.Seed, Replicated: !o.isOnlyCopy(), Replica: o.Replica,
-		TinyTimers: o.TinyTimers,
+		Host: c.loopHost, Topics: c.topics, Journals: log, Store: c.store, Clock: c.clock, Logger: o.Logger,
+		JournalOf: c.layout.JournalOf, Sleepers: sleepers, DefaultLease: o.DeliveryLease, DefaultMaxAttempts: o.DeliveryMaxAttempts,
+		RevocationGraceTime: drainTimeout + drainLeaseMargin, PollMaxWait: o.PollMaxWait, MaxOpenMessages: o.MaxOpen,
+		TailCacheBytes: o.TailBytes, Seed: o.Seed, Replicated: !o.isOnlyCopy(), Replica: o.Replica,
+		UsesTestLimits: o.TinyTimers,
 	})
-	c.loops.TimeDeliveries(o.Latency)
+	c.loops.MeasureDeliveryLatency(o.Latency)
 	c.pauser.service, c.pauser.control = c.loops, c.loops
 	c.mailbox.loops, c.inboxes = c.loops.Loops(), inboxes{c.mailbox.queue}
 	for _, l := range c.loops.Loops() {

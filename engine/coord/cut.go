@@ -75,8 +75,8 @@ func (c *Coordinator) takeCut() (*Cut, error) {
 		Epoch: uint32(c.status.epoch), FeatureLevel: c.meta.FeatureLevel(), Fenced: c.meta.Fenced(),
 		MutationID: c.meta.MutationID(), Metadata: c.meta.AppendUnfencedSnapshot(nil), LastTopic: c.meta.LastTopic(),
 	}
-	for journal := range c.layout.Journals {
-		cursors, position, ok := loops.Snapshot(journal)
+	for journal := range c.layout.JournalCount {
+		cursors, position, ok := loops.SnapshotCursors(journal)
 		if !ok {
 			return nil, fmt.Errorf("the delivery ledger of shard %d is inconsistent: see the broker's log: %w",
 				journal, protocol.CodeBackupSourceDamaged)
@@ -84,10 +84,10 @@ func (c *Coordinator) takeCut() (*Cut, error) {
 		cut.Ledgers = append(cut.Ledgers, CutLedger{position, cursors})
 	}
 	for _, t := range c.meta.Topics() {
-		topic := c.topics.Describe(c.meta, t.ID)
+		topic := c.topics.BuildTopic(c.meta, t.ID)
 		cut.Topics = append(cut.Topics, topic)
 		for i := range t.Partitions {
-			oldest, last := loops.Extent(t.ID, i)
+			oldest, last := loops.PartitionBounds(t.ID, i)
 			first := uint64(max(oldest, 1))
 			if next := max(uint64(last)+1, first); next > 1 {
 				cut.Partitions = append(cut.Partitions, CutPartition{topic, i, first, next})

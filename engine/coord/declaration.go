@@ -60,7 +60,7 @@ func (d *declaration) parse(m *protocol.Declare) (err error) {
 // dead-letter topic.
 func (d *declaration) validateName() error {
 	switch {
-	case d.onInternalDone == nil && delivery.IsHidden(d.name):
+	case d.onInternalDone == nil && delivery.IsHiddenTopic(d.name):
 		return protocol.ValidateTopic([]byte(d.name))
 	case d.hasFlag(protocol.DeclareFlagLookup) || d.group != nil || d.onInternalDone != nil:
 		return protocol.ValidateLookup([]byte(d.name))

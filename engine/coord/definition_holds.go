@@ -151,7 +151,7 @@ func (h *heldDeliveries) confirmTopic(t *metadata.Topic) {
 	}
 	h.confirmedTopics[t.ID] = true
 	for _, g := range h.members.groupsOfTopic(t.ID) {
-		h.loops.pausedControl().GroupConfigured(g.id)
+		h.loops.pausedControl().OnGroupConfigured(g.id)
 	}
 }
 

@@ -26,13 +26,13 @@ func (c *Coordinator) handleEvent(ev *event) {
 	case evJournalFull:
 		c.onJournalFull(ev.journal, ev.reason)
 	case evReadDone:
-		c.pauser.ensurePaused().ReadDone(ev.read)
+		c.pauser.ensurePaused().HandleFinishedRead(ev.read)
 	case evClosed:
 		c.handleClosed(ev.client)
 	case evInterrupt:
-		c.pauser.ensurePaused().Interrupt(ev.client)
+		c.pauser.ensurePaused().InterruptPulls(ev.client)
 	case evRefused:
-		c.pauser.ensurePaused().Refused(ev.proposalID, ev.reason)
+		c.pauser.ensurePaused().OnDeadLetterRefused(ev.proposalID, ev.reason)
 	case evCall:
 		ev.callback()
 	}
@@ -41,7 +41,7 @@ func (c *Coordinator) handleEvent(ev *event) {
 // applyRoundAsLeader applies a committed round on the leader. The delivery loop gets the round before its metadata is
 // applied, because the round may have messages of a topic followed by that topic's deletion.
 func (c *Coordinator) handleRound(journal int, r *wal.Round) {
-	c.pauser.ensurePaused().Round(journal, r)
+	c.pauser.ensurePaused().ApplyRound(journal, r)
 	for i := range r.Entries {
 		if e := &r.Entries[i]; e.Stream.Kind == wal.Metadata {
 			if err := c.metaLog.applyCommitted(r, e); err != nil {
@@ -58,7 +58,7 @@ func (c *Coordinator) handleBatch(b *Batch) {
 	for i := range b.Requests {
 		r := &b.Requests[i]
 		switch payload := b.Payload(r); {
-		case !c.status.deposed && port.IsRead(r.Op, payload):
+		case !c.status.deposed && port.FollowerMayServe(r.Op, payload):
 			if err := c.readHandler.handle(r, payload); err != nil {
 				c.sessions.refuse(requesterOf(r), err)
 			}
@@ -76,9 +76,9 @@ func (c *Coordinator) handleBatch(b *Batch) {
 		}
 	}
 	for i := range b.Reads {
-		c.pauser.ensurePaused().Read(&b.Reads[i])
+		c.pauser.ensurePaused().StartFetch(&b.Reads[i])
 	}
-	c.mailbox.backlog.Done(b)
+	c.mailbox.backlog.ReleaseBatch(b)
 }
 
 // handleRequest serves a request on the leader, or returns the error to respond with. payload is valid only during the
@@ -107,13 +107,13 @@ func (c *Coordinator) handleRequest(r *Request, payload []byte) error {
 			})
 		})
 	case protocol.OpRetries:
-		c.pauser.ensurePaused().Retries(r, payload)
+		c.pauser.ensurePaused().ServeRetriesRequest(r, payload)
 	case protocol.OpTransfer: // a cluster node handles this request before it gets here
 		c.sessions.respondErr(from, protocol.CodeTransferRefused,
 			"this is a standalone broker, so there is no other node to transfer the leadership to")
 	default:
-		if owner := port.OwnerOf(r.Op); owner == port.Loop || owner == port.PausedLoop {
-			c.pauser.ensurePaused().Request(r, payload)
+		if owner := port.OwnerOf(r.Op); owner == port.OwnerLoop || owner == port.OwnerPausedLoop {
+			c.pauser.ensurePaused().HandleRequest(r, payload)
 			break
 		}
 		c.sessions.respondErr(from, protocol.CodeInternal, "diagnostic: coord-op")
@@ -131,8 +131,8 @@ func (c *Coordinator) handleClosed(client Client) {
 	if len(ss.subs) > 0 {
 		c.pauser.ensurePaused().ForgetClient(client)
 	}
-	if c.loops.Transactions().AnswersChecks(client) {
-		c.pauser.ensurePaused().Transactions().ForgetProducer(client)
+	if c.loops.NativeTransactions().AnswersChecks(client) {
+		c.pauser.ensurePaused().NativeTransactions().RemoveProducer(client)
 	}
 	c.members.disconnect(ss)
 	c.sessions.remove(client)

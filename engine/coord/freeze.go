@@ -27,7 +27,7 @@ func (c *Coordinator) freeze(text string) {
 	if text == "" {
 		return
 	}
-	c.pauser.pausedControl().RefuseWaiting(protocol.CodeReadOnlyDegraded, text)
+	c.pauser.pausedControl().RefuseCommitWaiters(protocol.CodeReadOnlyDegraded, text)
 	c.refuseWaitingRequests(c.status.checkWritable())
 }
 
@@ -71,6 +71,6 @@ func (c *Coordinator) failLog(reason string) {
 	c.status.logFailure = reason
 	c.publishStatus()
 	c.metaLog.failPending(c.status.checkWritable())
-	c.pauser.pausedControl().Failed(protocol.CodeReadOnlyDegraded, journalFailedText)
+	c.pauser.pausedControl().OnJournalsFailed(protocol.CodeReadOnlyDegraded, journalFailedText)
 	c.members.failStarts()
 }

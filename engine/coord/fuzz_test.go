@@ -173,7 +173,7 @@ func TestSeedScripts_SucceedWithEveryOperation(t *testing.T) {
 	for i := range 256 {
 		op := protocol.Op(i)
 		owner := port.OwnerOf(op)
-		if (owner == port.Loop || owner == port.PausedLoop || slices.Contains(scriptOps, op)) && !used[op] {
+		if (owner == port.OwnerLoop || owner == port.OwnerPausedLoop || slices.Contains(scriptOps, op)) && !used[op] {
 			t.Errorf("no seed script sends %v", op)
 		}
 	}

@@ -153,7 +153,7 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 			return errDeletedTopic(topic) // the group is about to be deleted with its topic
 		}
 		c.members.hostGroup(c.meta.Group(id))
-		c.loops.pausedControl().GroupCreated(id, topic, m.Policy)
+		c.loops.pausedControl().OnGroupCreated(id, topic, m.Policy)
 		c.members.markStarting(id)
 		return nil
 	}

@@ -105,7 +105,7 @@ func (m *membership) growTopic(t *metadata.Topic) {
 		}
 	}
 	for _, h := range m.groupsOfTopic(t.ID) {
-		m.loops.ensurePaused().GroupGrown(h.id)
+		m.loops.ensurePaused().OnPartitionsAdded(h.id)
 		m.step(h, &group.Event{Kind: group.Grow, Partitions: int(t.Partitions)})
 	}
 }

@@ -30,7 +30,7 @@ func (c *Coordinator) Submit(b *Batch) (runInline bool) {
 // NudgeJournal: at once if urgent is true, and otherwise within a few milliseconds.
 func (c *Coordinator) CommitRound(journal int, r *wal.Round) (urgent bool) {
 	isMetadata := func(e wal.Entry) bool { return e.Stream.Kind == wal.Metadata }
-	if !c.mailbox.Detouring() && !slices.ContainsFunc(r.Entries, isMetadata) {
+	if !c.mailbox.HoldsBarrier() && !slices.ContainsFunc(r.Entries, isMetadata) {
 		return c.loops.Loops()[journal].CommitRound(r)
 	}
 	if !c.mailbox.postBarrier(event{kind: evRound, journal: journal, round: r}) {
@@ -41,11 +41,11 @@ func (c *Coordinator) CommitRound(journal int, r *wal.Round) (urgent bool) {
 
 // Interrupt ends a client's waiting PULLs, because another request arrived after them. Submit earlier requests first.
 func (c *Coordinator) Interrupt(client Client) {
-	if c.mailbox.Detouring() {
+	if c.mailbox.HoldsBarrier() {
 		c.mailbox.postBarrier(event{kind: evInterrupt, client: client})
 		return
 	}
-	c.loops.Home(client).Interrupt(client)
+	c.loops.HomeLoopOf(client).InterruptPulls(client)
 }
 
 // Nudge wakes the coordinator and each delivery loop that has input waiting. Call it after queuing input that did not
@@ -60,13 +60,15 @@ func (c *Coordinator) Nudge() {
 func (c *Coordinator) NudgeJournal(journal int) { c.loops.Loops()[journal].Inbox().Nudge() }
 
 // Written tells a journal's delivery loop that the journal's rounds up to number n have been written to their segments.
-func (c *Coordinator) Written(journal int, n wal.RoundNumber) { c.loops.Loops()[journal].Written(n) }
+func (c *Coordinator) Written(journal int, n wal.RoundNumber) {
+	c.loops.Loops()[journal].OnRoundsWrittenBack(n)
+}
 
 // FreeMemory asks a journal's delivery loop to release memory, because an append to the journal could not allocate any.
 func (c *Coordinator) FreeMemory(journal int) { c.loops.Loops()[journal].FreeMemory() }
 
 // Writable tells the coordinator that a client's unsent bytes have fallen below OutboundPause, so delivery may resume.
-func (c *Coordinator) Writable(client Client) { c.loops.Home(client).Writable(client) }
+func (c *Coordinator) Writable(client Client) { c.loops.HomeLoopOf(client).OnClientWritable(client) }
 
 // ReadDone hands the result of a finished disk read to the coordinator.
 func (c *Coordinator) ReadDone(req *wal.ReadRequest) { c.mailbox.readDone(req) }
@@ -81,7 +83,7 @@ func (c *Coordinator) Closed(client Client) {
 // closed.
 func (c *Coordinator) Stopping() {
 	c.stopping.Store(true)
-	c.loops.Stopping()
+	c.loops.BeginShutdown()
 }
 
 // SaveLeases calls delivery.Service.SaveLeases, and returns a buffered channel that receives its outcome.

@@ -28,7 +28,7 @@ func (d segmentDeletion) applyCommitted(s trim.State) {
 	if !l.ids.incarnationMatches(d.topic.ID, d.partition) {
 		d.fail("coord.trim_matches_incarnation", s)
 	}
-	if l.opts.isOnlyCopy() && d.first > s.Start && l.salvage.lostBefore[l.partitionKey(d.topic, d.partition)] != 0 {
+	if l.opts.isOnlyCopy() && d.first > s.LogStart && l.salvage.lostBefore[l.partitionKey(d.topic, d.partition)] != 0 {
 		d.fail("coord.trim_spares_salvage", s)
 	}
 	d.assertDeletableBefore(d.first, s)
@@ -55,7 +55,7 @@ func (d segmentDeletion) applyReported(from wal.Sequence) {
 func (d segmentDeletion) applyReportedHidden(removedBefore map[trim.Key]wal.Sequence) {
 	l := d.trims
 	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(d.topic.ID, d.partition), d.topic.Name) {
-		if row.At < d.first && row.Last >= removedBefore[parcelOwner(row)] && l.topicOf(parcelOwner(row)) != nil {
+		if row.RecordSeq < d.first && row.Last >= removedBefore[parcelOwner(row)] && l.topicOf(parcelOwner(row)) != nil {
 			d.fail("coord.trim_spares_replacements", row)
 		}
 	}
@@ -67,15 +67,15 @@ func (d segmentDeletion) applyReportedHidden(removedBefore map[trim.Key]wal.Sequ
 func (d segmentDeletion) assertDeletableBefore(end wal.Sequence, s trim.State) {
 	l := d.trims
 	isFollower, journal := l.status.standby, &l.journals[l.journalOf(d.topic.ID, d.partition)]
-	hasNoPlan := s.Trim > s.From && s.Trim != s.To
-	leaderCompletesTrim := !isFollower && (s.Prepared == s.Trim || !l.opts.isOnlyCopy())
+	hasNoPlan := s.CommittedTrim > s.PreviousTrim && s.CommittedTrim != s.TargetTrim
+	leaderCompletesTrim := !isFollower && (s.PreparedTrim == s.CommittedTrim || !l.opts.isOnlyCopy())
 	switch {
 	case isFollower && l.metadataAheadOfPlans:
 		d.fail("coord.trim_after_plan", s)
-	case end <= max(s.Start, s.Unconditional), hasNoPlan && end <= s.Trim: // the messages need no parcels
-	case end > s.Trim && (isFollower || end > s.Released):
+	case end <= max(s.LogStart, s.LastUnconditionalTrim), hasNoPlan && end <= s.CommittedTrim: // the messages need no parcels
+	case end > s.CommittedTrim && (isFollower || end > s.ReleasedBefore):
 		d.fail("coord.trim_is_committed", s)
-	case end > s.Released && !leaderCompletesTrim:
+	case end > s.ReleasedBefore && !leaderCompletesTrim:
 		d.fail("coord.trim_has_receipt", s)
 	case isFollower && (journal.catchingUp || !journal.parcelsComplete):
 		d.fail("coord.follower_holds_replacements", s)

@@ -17,12 +17,12 @@ import (
 // newCompactedFollower returns a follower whose topic 1 is compacted up to sequence 40. The parcel with its messages 1
 // to 39 is record 5 of partition 1 of topic 2. The store's list of trims starts empty.
 func newCompactedFollower(t *testing.T) (*localTrims, *stubStore) {
-	h := trimHistory{state: trim.State{Trim: 1}}
+	h := trimHistory{state: trim.State{CommittedTrim: 1}}
 	h.mutate(&metadata.FeatureLevel{Level: uint16(feature.LogStart.Level)})
 	h.mutate(&metadata.TopicCreated{Topic: 1, Partitions: 1, Name: "t"})
 	h.mutate(&metadata.TopicChanged{Topic: 1, Settings: metadata.TopicSettings{Compaction: metadata.Compacting}})
-	h.mutate(&metadata.TopicCreated{Topic: 2, Partitions: 2, Name: compact.Topic})
-	h.move(trim.Move{First: 40})
+	h.mutate(&metadata.TopicCreated{Topic: 2, Partitions: 2, Name: compact.ParcelTopic})
+	h.move(trim.Request{FirstToKeep: 40})
 	h.put(1, func(c *ledger.Changes, _ trim.Key) {
 		const parcelTable, lastAt, weightAt, recordAt = 7, 8, 24, 52
 		be, value := binary.BigEndian, make([]byte, recordAt+8)
@@ -45,7 +45,7 @@ func TestInvariants_AnUnsafeTrimStopsTheNode(t *testing.T) {
 		breakState change
 	}{
 		{"coord.trim_is_committed", func(d *segmentDeletion, _ *trim.State) { d.first++ }},
-		{"coord.trim_has_receipt", func(_ *segmentDeletion, s *trim.State) { s.Receipt = trim.Receipt{Prepared: 40} }},
+		{"coord.trim_has_receipt", func(_ *segmentDeletion, s *trim.State) { s.Receipt = trim.Receipt{PreparedTrim: 40} }},
 		{"coord.trim_has_receipt", func(d *segmentDeletion, s *trim.State) {
 			leadAlone(d.trims)
 			s.Receipt = trim.Receipt{}
@@ -101,8 +101,8 @@ func TestInvariants_NoStoredStateStopsTheNode(t *testing.T) {
 	deletions := 0
 	for combination := range 1 << (fields*fieldBits + flags) {
 		var s trim.State
-		for _, field := range [fields]*wal.Sequence{&s.Trim, &s.From, &s.To, &s.Unconditional, &s.Start, &s.Released,
-			&s.Prepared} {
+		for _, field := range [fields]*wal.Sequence{&s.CommittedTrim, &s.PreviousTrim, &s.TargetTrim, &s.LastUnconditionalTrim, &s.LogStart, &s.ReleasedBefore,
+			&s.PreparedTrim} {
 			*field = wal.Sequence(combination%(1<<fieldBits) + 1)
 			combination >>= fieldBits
 		}

@@ -81,6 +81,6 @@ func (c *catalog) adoptTopic(r protocol.TopicRoute, dryRun bool, done func(error
 func (m *membership) endUnroutedSubs(t *metadata.Topic) {
 	route := m.meta.Routes().Find(t.Name)
 	m.endSubsFailing(t, protocol.CodeSpreadTopic, func(s *subscription) error {
-		return port.CheckShare(route, s.client)
+		return port.CheckPlacementAccess(route, s.client)
 	})
 }

@@ -65,7 +65,7 @@ func (t Table) Write(rows []Row, done func(error)) {
 			}
 			finish(nil)
 		},
-		Stalled: func(code protocol.ErrorCode, text string) { finish(fmt.Errorf("%s: %w", text, code)) },
+		OnStalled: func(code protocol.ErrorCode, text string) { finish(fmt.Errorf("%s: %w", text, code)) },
 	}
 	for _, r := range rows {
 		if r.Value == nil {
@@ -74,9 +74,9 @@ func (t Table) Write(rows []Row, done func(error)) {
 			w.Changes.Put(t.id, []byte(r.Key), r.Value)
 		}
 	}
-	w.Essential = w.Changes.Len() <= maxEssentialWriteBytes
+	w.AllowOnFullDisk = w.Changes.Len() <= maxEssentialWriteBytes
 	write := func() {
-		if err := t.loop.Write(w); err != nil {
+		if err := t.loop.ProposeTableWrite(w); err != nil {
 			finish(err)
 		}
 	}

@@ -32,5 +32,5 @@ func (c *Coordinator) KafkaTxStats() KafkaTxStats {
 // writes are ordered with those of WriteKafkaRows. If the node has not begun to lead, or the feature level is too low,
 // f is not run and the error wraps a protocol.ErrorCode.
 func (c *Coordinator) KafkaTransactions(f func(*kafkatxn.Machine)) error {
-	return c.loops.KafkaTransactions().Do(f)
+	return c.loops.KafkaTransactions().WithMachine(f)
 }

@@ -26,14 +26,14 @@ func (h *loopHost) JournalIncarnation(journal int, topic uint16) uint64 {
 	return h.ids.journalIncarnations[journal].Of(topic)
 }
 
-func (h *loopHost) RequestPause()                    { h.mailbox.queue.Push(event{kind: evPauseRequested}) }
-func (h *loopHost) ReadDone(req *wal.ReadRequest)    { h.mailbox.readDone(req) }
-func (h *loopHost) ReportFailure(text string)        { h.troubleText.Store(&text) }
-func (h *loopHost) Meta() *metadata.State            { return h.meta }
-func (h *loopHost) Writable() error                  { return h.status.checkWritable() }
-func (h *loopHost) Withholds(g *metadata.Group) bool { return h.heldDeliveries.holdsGroup(g) }
+func (h *loopHost) RequestPause()                          { h.mailbox.queue.Push(event{kind: evPauseRequested}) }
+func (h *loopHost) QueueFinishedRead(req *wal.ReadRequest) { h.mailbox.readDone(req) }
+func (h *loopHost) ReportFailure(text string)              { h.troubleText.Store(&text) }
+func (h *loopHost) Meta() *metadata.State                  { return h.meta }
+func (h *loopHost) CheckWritable() error                   { return h.status.checkWritable() }
+func (h *loopHost) Withholds(g *metadata.Group) bool       { return h.heldDeliveries.holdsGroup(g) }
 
-func (h *loopHost) CannotFollow(journal int, err error) {
+func (h *loopHost) ReportFollowerFailure(journal int, err error) {
 	h.ReportFailure("this node failed to apply committed records and cannot become leader: see its log")
 	h.opts.Logger.Error("failed to apply committed records; this node cannot become leader until it is resynced",
 		logevent.FollowerApplyFailed.Attr(), "journal", journal, "err", err)

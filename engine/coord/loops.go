@@ -23,22 +23,22 @@ const (
 type deliveryControl interface {
 	OpenSub(s *delivery.Subscription)
 	CloseSub(s *delivery.Subscription, graceful bool)
-	Own(s *delivery.Subscription, partition uint16, ownershipEpoch uint64)
-	Drain(group uint16, member uint64, partition uint16, ownershipEpoch uint64)
-	Disown(group uint16, member uint64, partition uint16, ownershipEpoch uint64, graceful bool)
-	GroupCreated(group, topic uint16, policy protocol.StartPolicy)
-	GroupStarted(group uint16) bool
-	GroupConfigured(group uint16)
-	GroupDeleted(group uint16)
+	AssignPartition(s *delivery.Subscription, partition uint16, ownershipEpoch uint64)
+	BeginRevocation(group uint16, member uint64, partition uint16, ownershipEpoch uint64)
+	RevokePartition(group uint16, member uint64, partition uint16, ownershipEpoch uint64, graceful bool)
+	OnGroupCreated(group, topic uint16, policy protocol.StartPolicy)
+	GroupStartCommitted(group uint16) bool
+	OnGroupConfigured(group uint16)
+	OnGroupDeleted(group uint16)
 	KnowsGroup(group uint16) bool
-	MemberJoined(group uint16, member uint64, policy protocol.StartPolicy)
-	MemberStarted(group uint16, member uint64) bool
-	MemberGone(group uint16, member uint64)
-	TopicDeleted(topic uint16)
-	Reset(group uint16, to protocol.Reset, done func([]protocol.ResetPosition, error))
-	RefuseWaiting(code protocol.ErrorCode, text string)
-	Failed(code protocol.ErrorCode, text string)
-	Recovered()
+	OnBroadcastMemberJoined(group uint16, member uint64, policy protocol.StartPolicy)
+	MemberStartCommitted(group uint16, member uint64) bool
+	OnBroadcastMemberGone(group uint16, member uint64)
+	OnTopicDeleted(topic uint16)
+	ResetGroup(group uint16, to protocol.Reset, done func([]protocol.ResetPosition, error))
+	RefuseCommitWaiters(code protocol.ErrorCode, text string)
+	OnJournalsFailed(code protocol.ErrorCode, text string)
+	FinishRecovery()
 	GroupStats(g *delivery.GroupStats)
 }
 
@@ -89,11 +89,11 @@ func (c *Coordinator) runPausedWork() {
 func (c *Coordinator) publishStatus() {
 	s := c.status
 	st := delivery.State{
-		Epoch: s.epoch, Standby: s.standby, Detached: s.deposed || s.standbyErr != nil,
-		Quarantined: s.quarantineReason != "", Frozen: s.frozenReason,
+		Epoch: s.epoch, IsFollower: s.standby, IgnoresRounds: s.deposed || s.standbyErr != nil,
+		MetadataQuarantined: s.quarantineReason != "", FrozenReason: s.frozenReason,
 	}
 	if s.logFailure != "" {
-		st.Failed = journalFailedText
+		st.FailureReason = journalFailedText
 	}
 	c.pauser.ensurePaused().SetState(st)
 }

@@ -123,7 +123,7 @@ func TestLoops_TheMessagePathDoesNotWakeTheCoordinator(t *testing.T) {
 		t.Errorf("%d fetches found their records", n)
 	}
 	w.queue(heartbeat(1, firstMember, 1, 1, protocol.MemberActive), declare("t", 0, protocol.DeclareFlagLookup))
-	detoured := w.c.mailbox.Detouring()
+	detoured := w.c.mailbox.HoldsBarrier()
 	w.c.runOwnTurn()
 	if detoured || w.c.Queued() {
 		t.Error("a heartbeat or a lookup disturbed the loops")
@@ -173,7 +173,7 @@ func TestLoops_KeepAConnectionsOrderWithTheCoordinator(t *testing.T) {
 		w.advance(0)
 		w.want(name+": the ACK before LEAVE", w.cl.answers[before], "OK ACK")
 		w.want(name+": the ACK after LEAVE", w.cl.answers[after], "ERR 0x0026")
-		if w.c.mailbox.Detouring() {
+		if w.c.mailbox.HoldsBarrier() {
 			t.Errorf("%s: the detour did not end", name)
 		}
 	}

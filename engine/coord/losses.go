@@ -57,23 +57,23 @@ func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 	clear(l.salvage.lostBefore)
 	l.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
 		k := l.partitionKey(t, partition)
-		lostBefore := max(s.Lost, missing[k])
-		oldest, last := loops.Extent(t.ID, partition)
-		lacksParcels := s.LacksParcels(l.hasOtherCopies()) && !delivery.IsHidden(t.Name)
-		parcelsUnreadable := s.Prepared > s.Trim && !l.hasOtherCopies() && !l.canServeParcels(t, partition)
+		lostBefore := max(s.LostBefore, missing[k])
+		oldest, last := loops.PartitionBounds(t.ID, partition)
+		lacksParcels := s.LacksParcels(l.hasOtherCopies()) && !delivery.IsHiddenTopic(t.Name)
+		parcelsUnreadable := s.PreparedTrim > s.CommittedTrim && !l.hasOtherCopies() && !l.canServeParcels(t, partition)
 		if oldest > l.firstToKeep(t, partition, s) && (parcelsUnreadable || (lacksParcels && t.Settings.Compacted())) {
 			holes[k], lostBefore = oldest, max(lostBefore, oldest)
 		}
-		if lostBefore > s.Start && !l.hasOtherCopies() && !delivery.IsHidden(t.Name) {
+		if lostBefore > s.LogStart && !l.hasOtherCopies() && !delivery.IsHiddenTopic(t.Name) {
 			l.salvage.recordLoss(t, partition, lostBefore)
-			if !t.Settings.Compacted() && lostBefore > s.Lost { // the timer store's rows do not record a loss
+			if !t.Settings.Compacted() && lostBefore > s.LostBefore { // the timer store's rows do not record a loss
 				holes[k] = lostBefore
 			}
 		}
-		if lacksParcels && last+1 < s.Trim {
-			lostBefore = max(lostBefore, s.Trim)
+		if lacksParcels && last+1 < s.CommittedTrim {
+			lostBefore = max(lostBefore, s.CommittedTrim)
 		}
-		if lostBefore > s.Start {
+		if lostBefore > s.LogStart {
 			all = append(all, Loss{t.Name, partition, uint64(lostBefore)})
 			l.opts.Logger.Error("messages are lost: this node has neither their segments nor their compacted or delayed copies",
 				logevent.MessagesLost.Attr(), "topic", t.Name, "partition", partition, "before", uint64(lostBefore))
@@ -91,6 +91,6 @@ func (r *lossReport) dropRemoved() {
 	r.trims.salvage.releaseFiles()
 	r.published.Store(new(slices.DeleteFunc(slices.Clone(r.list()), func(loss Loss) bool {
 		t := r.trims.meta.TopicByName(loss.Topic)
-		return t == nil || uint64(r.trims.correctedState(t, loss.Partition).Start) >= loss.Before
+		return t == nil || uint64(r.trims.correctedState(t, loss.Partition).LogStart) >= loss.Before
 	})))
 }

@@ -18,7 +18,7 @@ import (
 type mailbox struct {
 	queue          *mpsc.Queue[event]
 	loops          []*delivery.Loop
-	backlog        port.Backlog
+	backlog        port.InboxLoad
 	queuedBarriers atomic.Int64 // how many queued events later input must not overtake
 }
 
@@ -65,11 +65,11 @@ func (m *mailbox) postFunc(f func()) { m.postBarrier(event{kind: evCall, callbac
 
 func (m *mailbox) readDone(req *wal.ReadRequest) {
 	if !m.postBarrier(event{kind: evReadDone, read: req}) {
-		delivery.Discard(req)
+		delivery.ReleaseUnhandledRead(req)
 	}
 }
 
-func (m *mailbox) Detouring() bool { return m.queuedBarriers.Load() > 0 }
+func (m *mailbox) HoldsBarrier() bool { return m.queuedBarriers.Load() > 0 }
 
 func (m *mailbox) ToLoop(journal int, b *Batch) bool { return m.loops[journal].Submit(b) }
 

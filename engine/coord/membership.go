@@ -109,7 +109,7 @@ func (m *membership) applySettings(g *metadata.Group) {
 		Kind: group.Configure, Strategy: assignmentStrategy(g.Settings.Strategy), MaxMembers: m.maxMembers(&g.Settings),
 		Handover: g.Settings.Handover, IdleExpiry: m.idleExpiry(g),
 	})
-	m.loops.pausedControl().GroupConfigured(g.ID)
+	m.loops.pausedControl().OnGroupConfigured(g.ID)
 	for _, handle := range slices.Sorted(maps.Keys(h.subs)) {
 		m.loops.ensurePaused().SendLeaseTime(&h.subs[handle].Subscription)
 	}
@@ -143,7 +143,7 @@ func (m *membership) removeGroup(id uint16) {
 	if h.heapIndex >= 0 {
 		heap.Remove(&m.deadlines, h.heapIndex)
 	}
-	m.loops.pausedControl().GroupDeleted(id)
+	m.loops.pausedControl().OnGroupDeleted(id)
 }
 
 func (m *membership) closeTopic(t *metadata.Topic) {
@@ -235,18 +235,18 @@ func (m *membership) applyEffect(h *groupHost, e *group.Effect, fx *group.Effect
 		}
 	case group.Install:
 		if s != nil {
-			m.loops.pausedControl().Own(&s.Subscription, e.Partition, e.OwnershipEpoch)
+			m.loops.pausedControl().AssignPartition(&s.Subscription, e.Partition, e.OwnershipEpoch)
 		}
 	case group.Drain:
-		m.loops.pausedControl().Drain(h.id, e.Member, e.Partition, e.OwnershipEpoch)
+		m.loops.pausedControl().BeginRevocation(h.id, e.Member, e.Partition, e.OwnershipEpoch)
 	case group.Remove:
-		m.loops.pausedControl().Disown(h.id, e.Member, e.Partition, e.OwnershipEpoch, e.Graceful)
+		m.loops.pausedControl().RevokePartition(h.id, e.Member, e.Partition, e.OwnershipEpoch, e.Graceful)
 	case group.End:
 		if s != nil {
 			m.endSub(s, e.Code, e.Text, e.Graceful)
 		}
 	case group.Forget:
-		m.loops.pausedControl().MemberGone(h.id, e.Member)
+		m.loops.pausedControl().OnBroadcastMemberGone(h.id, e.Member)
 	case group.Overdue:
 		m.onHandoverTimeout(h, e)
 	case group.Expire:
@@ -338,7 +338,7 @@ func (m *membership) tick() (next time.Duration, due bool) {
 		}
 		for _, s := range h.subs {
 			if s.Member != 0 {
-				at := s.LastOp() + s.ExtraSilence() // the session timeout counts from here
+				at := s.LastActiveAt() + s.ExtraSilence() // the session timeout counts from here
 				h.machine.Step(m.status.now, &group.Event{Kind: group.Touch, Member: s.Member, At: at}, nil)
 			}
 		}

@@ -47,7 +47,7 @@ func (m *membership) startMemberCursors(h *groupHost, ch *group.Change, batch ui
 		if s := m.subsByHandle[ch.Session]; s != nil {
 			policy = s.startPolicy
 		}
-		m.loops.pausedControl().MemberJoined(h.id, ch.Member, policy)
+		m.loops.pausedControl().OnBroadcastMemberJoined(h.id, ch.Member, policy)
 	}
 	m.startingMembers = append(m.startingMembers, startingMember{h, ch.Member, batch})
 }
@@ -64,7 +64,7 @@ func (m *membership) completeCommittedStarts() {
 		for _, id := range order {
 			switch {
 			case !m.startingGroups.inFlight(id):
-			case m.loops.pausedControl().GroupStarted(id):
+			case m.loops.pausedControl().GroupStartCommitted(id):
 				m.finishGroupStart(id, nil)
 			default:
 				kept = append(kept, id)
@@ -82,7 +82,7 @@ func (m *membership) admitStartedMembers() {
 	for _, a := range all {
 		switch {
 		case a.host.proposalBatch != a.proposalBatch:
-		case m.loops.pausedControl().MemberStarted(a.host.id, a.member):
+		case m.loops.pausedControl().MemberStartCommitted(a.host.id, a.member):
 			m.step(a.host, &group.Event{Kind: group.Committed})
 		default:
 			m.startingMembers = append(m.startingMembers, a)

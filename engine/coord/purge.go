@@ -74,19 +74,19 @@ func (p *purger) resolveBounds(d *declaration, t *metadata.Topic) {
 		if err != nil {
 			resume(err)
 		} else {
-			p.postToCoordinator(func() { p.loops.ensurePaused().AlignBounds(t.ID, d.purgeBounds, resume) })
+			p.postToCoordinator(func() { p.loops.ensurePaused().AlignPurgeBounds(t.ID, d.purgeBounds, resume) })
 		}
 	}
 	if d.purgeBounds != nil {
-		if !p.loops.ensurePaused().AwaitAcknowledged(align) {
-			p.loops.ensurePaused().AlignBounds(t.ID, d.purgeBounds, resume)
+		if !p.loops.ensurePaused().AwaitAcknowledgedPublishes(align) {
+			p.loops.ensurePaused().AlignPurgeBounds(t.ID, d.purgeBounds, resume)
 		}
 		return
 	}
 	for i := range t.Partitions {
 		d.purgeBounds = append(d.purgeBounds, protocol.PurgeBound{Partition: i, Before: protocol.PurgeAll})
 	}
-	if !p.loops.ensurePaused().AwaitAcknowledged(resume) {
+	if !p.loops.ensurePaused().AwaitAcknowledgedPublishes(resume) {
 		p.commitPurge(d, t, nil)
 	}
 }
@@ -106,7 +106,7 @@ func (p *purger) commitPurge(d *declaration, t *metadata.Topic, err error) {
 		p.retention.recheckHolds(d.name)
 		p.finishPurge(d, t, messages, err)
 	}
-	p.loops.ensurePaused().DropParcels(t, d.purgeBounds, func(err error) {
+	p.loops.ensurePaused().DropPurgedParcels(t, d.purgeBounds, func(err error) {
 		p.postToCoordinator(func() {
 			if err != nil {
 				done(fmt.Errorf("deleting the topic's compacted or delayed messages failed (%s); try again: %w",
@@ -128,7 +128,7 @@ func (p *purger) finishPurge(d *declaration, t *metadata.Topic, messages uint64,
 	case d.hasFlag(protocol.DeclareFlagBounds):
 		result := protocol.BoundedPurgeResult{Messages: messages, Starts: d.purgeBounds}
 		for i, b := range d.purgeBounds {
-			result.Starts[i].Before = max(b.Before, uint64(p.loops.ensurePaused().Retained(t, b.Partition)))
+			result.Starts[i].Before = max(b.Before, uint64(p.loops.ensurePaused().FirstRetainedSeq(t, b.Partition)))
 		}
 		d.sessions.respond(from, result.AppendOK(d.sessions.frameBuffer()))
 	default:

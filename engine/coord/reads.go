@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// readHandler handles the reads that any healthy node serves; see port.IsRead. They open no session and write nothing.
+// readHandler handles the reads that any healthy node serves; see port.FollowerMayServe. They open no session and write nothing.
 type readHandler struct {
 	opts     *Options
 	status   *status
@@ -22,7 +22,7 @@ type readHandler struct {
 	ids      *topicIDs
 }
 
-var errUnknownOnThisNode = fmt.Errorf("%s: %w", delivery.UnknownHereText, protocol.CodeCatchupRequired)
+var errUnknownOnThisNode = fmt.Errorf("%s: %w", delivery.TopicUnknownHereText, protocol.CodeCatchupRequired)
 
 // handle serves a read, or returns the error to respond with.
 func (r *readHandler) handle(req *Request, payload []byte) error {
@@ -34,7 +34,7 @@ func (r *readHandler) handle(req *Request, payload []byte) error {
 	case protocol.OpSub:
 		return r.handleFollowerSub(from, payload)
 	default:
-		r.loops.ensurePaused().Request(req, payload)
+		r.loops.ensurePaused().HandleRequest(req, payload)
 		return nil
 	}
 }
@@ -46,7 +46,7 @@ func (r *readHandler) role() (protocol.NodeRole, error) {
 	case !r.status.standby && r.status.frozenReason == "":
 		return protocol.NodeLeading, r.status.checkReadable()
 	case !readable || r.status.standbyErr != nil || r.status.quarantineReason != "":
-		return 0, fmt.Errorf("%s: %w", delivery.NotReadableText, protocol.CodeCatchupRequired)
+		return 0, fmt.Errorf("%s: %w", delivery.NodeNotReadableText, protocol.CodeCatchupRequired)
 	default:
 		return max(role, protocol.NodeFollowing), nil
 	}
@@ -61,12 +61,12 @@ func (r *readHandler) handleLocate(from requester, payload []byte) error {
 	}
 	name := string(m.Topic)
 	role, err := r.role()
-	err = cmp.Or(protocol.ValidateLookup(m.Topic), err, port.CheckShare(r.meta.Routes().Find(name), from.client))
+	err = cmp.Or(protocol.ValidateLookup(m.Topic), err, port.CheckPlacementAccess(r.meta.Routes().Find(name), from.client))
 	t := r.meta.TopicByName(name)
 	switch {
 	case err != nil:
 		return err
-	case delivery.IsHidden(name):
+	case delivery.IsHiddenTopic(name):
 		return protocol.ValidateTopic(m.Topic)
 	case t == nil && role != protocol.NodeLeading:
 		return errUnknownOnThisNode
@@ -102,10 +102,10 @@ func (r *readHandler) handleFollowerSub(from requester, payload []byte) error {
 	if !ok {
 		return errUnknownOnThisNode
 	}
-	if port.IsStale(t, from.client) {
-		return fmt.Errorf("%s: %w", port.StaleIDText, protocol.CodeMutationFenced)
+	if port.ConnPredatesIDReuse(t, from.client) {
+		return fmt.Errorf("%s: %w", port.ReusedTopicIDText, protocol.CodeMutationFenced)
 	}
-	if err := port.CheckShare(t.Route, from.client); err != nil {
+	if err := port.CheckPlacementAccess(t.Route, from.client); err != nil {
 		return err
 	}
 	for p := range t.Partitions {
@@ -166,7 +166,7 @@ func (r *readHandler) handleRouteQuery(from requester, payload []byte) error {
 	case m.List:
 		result = routePage(r.meta.Routes().After(m.Topic))
 	case isDeadLetterTopic(m.Topic):
-		result.Groups, err = port.ShareHolders(r.meta.Routes()), r.checkNotRestoredCopy(nil)
+		result.Groups, err = port.PlacementHolders(r.meta.Routes()), r.checkNotRestoredCopy(nil)
 	case route != nil:
 		result.Routes, err = []protocol.TopicRoute{route.TopicRoute}, r.checkNotRestoredCopy(route)
 	case role != protocol.NodeLeading:

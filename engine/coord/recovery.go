@@ -48,22 +48,22 @@ func (c *Coordinator) ReplayMetadata(r *wal.Record) error {
 // RestoreLedger initializes a journal's ledger from a cursor snapshot that includes the records up to position. It does
 // not keep the snapshot's memory.
 func (c *Coordinator) RestoreLedger(journal int, position uint64, snapshot []byte) error {
-	return c.pauser.ensurePaused().Restore(journal, position, snapshot)
+	return c.pauser.ensurePaused().LoadCursorCheckpoint(journal, position, snapshot)
 }
 
 // ReplayLedger applies one record of a journal's ledger. It does not keep r.
 func (c *Coordinator) ReplayLedger(journal int, r *wal.Record) error {
-	return c.pauser.ensurePaused().Replay(journal, r)
+	return c.pauser.ensurePaused().ReplayLedgerRecord(journal, r)
 }
 
 // SetBounds tells the coordinator the first and last committed sequence that recovery found in a partition.
 func (c *Coordinator) SetBounds(topic, partition uint16, first, last wal.Sequence) {
-	c.pauser.ensurePaused().Bounds(topic, partition, first, last)
+	c.pauser.ensurePaused().SetRecoveredBounds(topic, partition, first, last)
 }
 
 // SetDamaged tells the coordinator that a partition is quarantined, so its end is uncertain. Call it after SetBounds.
 func (c *Coordinator) SetDamaged(topic, partition uint16) {
-	c.pauser.ensurePaused().Damaged(topic, partition)
+	c.pauser.ensurePaused().QuarantinePartition(topic, partition)
 }
 
 // CheckIDs verifies that the metadata is not older than the data, and returns wal.ErrCorrupt if it is. The metadata
@@ -114,7 +114,7 @@ func (c *Coordinator) Epoch(e wal.Epoch) {
 // RestoreTail takes over a reference to a committed round that recovery could not write to its segments because the
 // disk is full. Consumers get its messages from memory. Call it between Recovered and Run, in journal order.
 func (c *Coordinator) RestoreTail(journal int, r *wal.Round) {
-	c.pauser.ensurePaused().RestoreTail(journal, r)
+	c.pauser.ensurePaused().AddRecoveredRoundToTail(journal, r)
 	r.Release()
 }
 
@@ -133,12 +133,12 @@ func (c *Coordinator) Recovered() error {
 	for _, g := range c.meta.Groups() {
 		c.members.hostGroup(g)
 	}
-	c.pauser.pausedControl().Recovered()
+	c.pauser.pausedControl().FinishRecovery()
 	c.trims.forEachTrimmed(func(t *metadata.Topic, partition uint16, _ trim.State) {
-		c.pauser.ensurePaused().Expire(t.ID, partition)
+		c.pauser.ensurePaused().DropRemovedMessages(t.ID, partition)
 	})
 	for _, g := range c.meta.Groups() {
-		if !c.pauser.pausedControl().GroupStarted(g.ID) {
+		if !c.pauser.pausedControl().GroupStartCommitted(g.ID) {
 			c.members.markStarting(g.ID)
 		}
 	}

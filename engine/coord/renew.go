@@ -12,7 +12,7 @@ func (c *Coordinator) Renew(journal int, kind wal.SnapshotKind) {
 		switch s := c.status; {
 		case s.deposed || s.resyncing[journal] || s.quarantineReason != "" || s.standbyErr != nil:
 		case kind == wal.SnapshotCursors:
-			c.pauser.ensurePaused().RenewLedger(journal)
+			c.pauser.ensurePaused().RetireDamagedLedgerFiles(journal)
 		default:
 			c.store.SaveSnapshot(0, kind, c.meta.MutationID(), c.meta.AppendSnapshot(nil))
 			if s.isLeader() { // if the log refuses the no-op, the next mutation starts the new file

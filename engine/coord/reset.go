@@ -21,7 +21,7 @@ func (c *groupCatalog) handleReset(from requester, m *protocol.Declare) error {
 			}
 		})
 	}
-	if c.loops.ensurePaused().AwaitAcknowledged(resume) {
+	if c.loops.ensurePaused().AwaitAcknowledgedPublishes(resume) {
 		return nil
 	}
 	return c.reset(from, request)
@@ -57,7 +57,7 @@ func (c *groupCatalog) reset(from requester, m *protocol.Declare) error {
 	}
 	result := protocol.ResetResult{DeclareResult: existingTopicResult(t),
 		Counted: m.Reset.Options&protocol.ResetCountDelayed != 0}
-	c.loops.pausedControl().Reset(g.ID, m.Reset, func(positions []protocol.ResetPosition, err error) {
+	c.loops.pausedControl().ResetGroup(g.ID, m.Reset, func(positions []protocol.ResetPosition, err error) {
 		if err != nil {
 			c.sessions.refuse(from, err)
 			return

@@ -131,7 +131,7 @@ func (r *retention) publishHolds() {
 
 // scanStores asks every store which segments exceed a topic's limits.
 func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
-	needed := r.loops.ensurePaused().Needed(t, limits.Unread)
+	needed := r.loops.ensurePaused().OldestNeededSeqs(t, limits.Unread)
 	if needed == nil {
 		return
 	}
@@ -145,7 +145,7 @@ func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
 		request.RollMs = now -
 			min(max(limits.Ms/rollsPerRetention, uint64(r.opts.RetentionEvery.Milliseconds()/3)), now)
 	}
-	if r.loops.ensurePaused().TimersEnabled() {
+	if r.loops.ensurePaused().TimerStoreEnabled() {
 		request.CopyAfterMs = uint64(max(r.opts.RetentionEvery.Milliseconds(), 1))
 	}
 	if expired := r.loops.ensurePaused().ExpireParcels(t, &request); !r.changes.byName.inFlight(t.Name) {
@@ -178,7 +178,7 @@ func (r *retention) onScanDone(e *wal.Expiry) {
 		for n < len(rest) && rest[n].Partition == rest[0].Partition {
 			n++
 		}
-		r.groupHolds.addHeldSegments(r.loops.ensurePaused().Holders(e.Topic, rest[0].Partition), rest[:n])
+		r.groupHolds.addHeldSegments(r.loops.ensurePaused().OldestNeededByGroup(e.Topic, rest[0].Partition), rest[:n])
 		rest = rest[n:]
 	}
 	if r.pendingScans == 0 {
@@ -213,14 +213,14 @@ func (r *retention) startTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.
 	if !r.mayTrim(t, limits) {
 		return
 	}
-	if e.KeepDelayed && e.CopyAfterMs == 0 && r.loops.ensurePaused().TimersEnabled() {
+	if e.KeepDelayed && e.CopyAfterMs == 0 && r.loops.ensurePaused().TimerStoreEnabled() {
 		// Discard the scan's result, because the timer store was enabled during the scan. That changes the meaning of
 		// Expiry.Needed.
 		return
 	}
 	id, incarnation := t.ID, r.ids.incarnation(t.ID)
 	r.trimsInFlight[id]++
-	r.loops.ensurePaused().KeepDelayed(e, func(found []wal.Beginning) {
+	r.loops.ensurePaused().PreserveDelayedBeforeTrim(e, func(found []wal.Beginning) {
 		r.postToCoordinator(func() {
 			r.endTrim(id)
 			if t := r.meta.Topic(id); r.ids.incarnation(id) == incarnation && r.mayTrim(t, limits) {
@@ -274,7 +274,7 @@ func (r *retention) mayTrim(t *metadata.Topic, limits metadata.Retention) bool {
 func (r *retention) withoutUnsafeTrims(
 	t *metadata.Topic, limits metadata.Retention, found []wal.Beginning,
 ) []wal.Beginning {
-	needed := r.loops.ensurePaused().Needed(t, limits.Unread)
+	needed := r.loops.ensurePaused().OldestNeededSeqs(t, limits.Unread)
 	return slices.DeleteFunc(found, func(b wal.Beginning) bool {
 		return needed == nil || (needed[b.Partition] != 0 && b.First > needed[b.Partition])
 	})

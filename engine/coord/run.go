@@ -9,7 +9,7 @@ import (
 )
 
 // MaxRest is the longest that Run sleeps at a time while a timer is pending.
-const MaxRest = delivery.MaxRest
+const MaxRest = delivery.MaxSleep
 
 // maxInboxDrainsPerTurn bounds how often one turn drains the inboxes, which may fill again while it runs.
 const maxDrainsPerTurn = 8
@@ -27,7 +27,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	}
 	for {
 		next, due := c.runTurn()
-		c.clock.Rest(&c.nextTurnScheduled, due)
+		c.clock.PromiseNextRead(&c.nextTurnScheduled, due)
 		c.metaLog.flush()
 		if ctx.Err() != nil {
 			stopLoops()
@@ -88,7 +88,7 @@ func (c *Coordinator) Begin() {
 	if c.status.standby {
 		c.topics.Load(c.meta)
 		c.trims.watchRows(c.loopHost.RequestPause)
-		c.pauser.ensurePaused().KafkaTransactions().Follow()
+		c.pauser.ensurePaused().KafkaTransactions().StartFollowing()
 		return
 	}
 	c.proposeLeaderChange()
@@ -132,7 +132,7 @@ func (c *Coordinator) Inbox() interface {
 // Streaming reports whether consumers are receiving messages at a high rate. While they are, a delivery loop or event
 // loop should not run another component's turn on its own thread, because deliveries would wait for that turn's disk
 // writes. Any goroutine may call it.
-func (c *Coordinator) Streaming() bool { return c.loops.Streaming() }
+func (c *Coordinator) Streaming() bool { return c.loops.SendingInBulk() }
 
 func (c *Coordinator) readClocks() { c.status.monotonicNow, c.status.now, _ = c.clock.Read() }
 
@@ -159,7 +159,7 @@ func (c *Coordinator) runTurn() (next time.Duration, due bool) {
 func (c *Coordinator) runOwnTurn() (next time.Duration, due bool) {
 	defer c.sessions.flush()
 	defer c.resumeLoops()
-	c.loops.HostPulse.Beat()
+	c.loops.CoordinatorPulse.Beat()
 	c.readClocks()
 	c.handleQueuedEvents()
 	if !c.status.isLeader() {
@@ -190,13 +190,13 @@ func (c *Coordinator) handleQueuedEvents() {
 	for range maxDrainsPerTurn {
 		c.events, c.pauser.pausedAndDrained = c.mailbox.queue.Drain(c.events), false
 		for i := range c.events {
-			c.loops.HostPulse.Beat()
+			c.loops.CoordinatorPulse.Beat()
 			c.handleEvent(&c.events[i])
 			if c.events[i].barrier {
 				c.mailbox.queuedBarriers.Add(-1)
 			}
 		}
-		if !c.loops.Paused() || !c.mailbox.Detouring() {
+		if !c.loops.Paused() || !c.mailbox.HoldsBarrier() {
 			return
 		}
 	}

@@ -68,7 +68,7 @@ func (c *Coordinator) Salvageable(topic, partition uint16) bool {
 // parcelTopicOf returns the name of the hidden topic that has a topic's parcels.
 func parcelTopicOf(t *metadata.Topic) string {
 	if t.Settings.Compacted() {
-		return compact.Topic
+		return compact.ParcelTopic
 	}
 	return delivery.TimerTopic
 }
@@ -78,7 +78,7 @@ func parcelTopicOf(t *metadata.Topic) string {
 // pendingLast has each stream's last sequence in the rounds that are not applied yet.
 func (v *parcelSalvage) salvageJournal(journal int, pendingLast map[wal.StreamID]wal.Sequence) {
 	l := v.trims
-	lost := map[trim.Key][]compact.Row{}
+	lost := map[trim.Key][]compact.ParcelRow{}
 	for _, row := range l.loops.ensurePaused().MissingParcels(journal) {
 		t := l.topicOf(parcelOwner(row))
 		if t == nil {
@@ -86,7 +86,7 @@ func (v *parcelSalvage) salvageJournal(journal int, pendingLast map[wal.StreamID
 		}
 		id, known := v.hiddenStream(journal, parcelTopicOf(t))
 		s := l.correctedState(t, row.Partition)
-		if known && row.At > pendingLast[id] && s.Start <= row.Last && row.Last < s.LeaderFirst(false) {
+		if known && row.RecordSeq > pendingLast[id] && s.LogStart <= row.Last && row.Last < s.FirstToKeepAsLeader(false) {
 			lost[parcelOwner(row)] = append(lost[parcelOwner(row)], row)
 		}
 	}
@@ -94,7 +94,7 @@ func (v *parcelSalvage) salvageJournal(journal int, pendingLast map[wal.StreamID
 	// call below moves each partition's first sequence past such segments, so that tryServeFromSegments does not go
 	// back to them.
 	if len(lost) > 0 {
-		l.loops.ensurePaused().KafkaTransactions().Follow()
+		l.loops.ensurePaused().KafkaTransactions().StartFollowing()
 	}
 	for k, rows := range lost {
 		if !v.tryRewind(k, rows) {
@@ -120,25 +120,25 @@ func (v *parcelSalvage) hiddenStream(journal int, hidden string) (wal.StreamID, 
 // tryServeFromSegments moves a partition's start back to before its lost parcels, and reports whether that was
 // possible. The segments must reach back that far. They must also have the messages of the intact parcels after the new
 // start, because readers stop using those parcels.
-func (v *parcelSalvage) tryRewind(k trim.Key, lost []compact.Row) bool {
+func (v *parcelSalvage) tryRewind(k trim.Key, lost []compact.ParcelRow) bool {
 	l, t := v.trims, v.trims.topicOf(k)
 	s := l.correctedState(t, k.Partition)
 	needed, isLost := lost[0].First, map[wal.Sequence]bool{}
 	for _, row := range lost {
 		needed, isLost[row.First] = min(needed, row.First), true
 	}
-	oldest, last := l.loops.ensurePaused().Extent(t.ID, k.Partition)
-	first := max(oldest, s.UnconditionalFirst(), s.Lost)
+	oldest, last := l.loops.ensurePaused().PartitionBounds(t.ID, k.Partition)
+	first := max(oldest, s.FirstToKeepWithoutParcels(), s.LostBefore)
 	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(t.ID, k.Partition), parcelTopicOf(t)) {
 		switch {
-		case parcelOwner(row) != k || isLost[row.First] || row.Last >= s.LeaderFirst(false):
+		case parcelOwner(row) != k || isLost[row.First] || row.Last >= s.FirstToKeepAsLeader(false):
 		case row.Last < needed:
 			first = max(first, row.Last+1)
 		case row.Last > last:
 			return false
 		}
 	}
-	if first > max(needed, s.Start) || first > last {
+	if first > max(needed, s.LogStart) || first > last {
 		return false
 	}
 	v.rewinds[k] = receiptRewind{l.storedState(t, k.Partition).Receipt, first}
@@ -150,7 +150,7 @@ func (v *parcelSalvage) tryRewind(k trim.Key, lost []compact.Row) bool {
 func (v *parcelSalvage) effectiveReceipt(k trim.Key, stored trim.Receipt) trim.Receipt {
 	if r, ok := v.rewinds[k]; ok && r.stored == stored {
 		// Setting PreparedTrim makes the trim look interrupted, so the leader commits a new receipt.
-		return trim.Receipt{Released: r.first, Prepared: r.first, Lost: stored.Lost}
+		return trim.Receipt{ReleasedBefore: r.first, PreparedTrim: r.first, LostBefore: stored.LostBefore}
 	}
 	delete(v.rewinds, k)
 	return stored
@@ -190,7 +190,7 @@ func (v *parcelSalvage) awaitsPurge(t *metadata.Topic, partition uint16) bool {
 // hidden topic must do so if it stores the parcels of a partition that has lost messages.
 func (v *parcelSalvage) keepsFiles(t *metadata.Topic, partition uint16) bool {
 	l := v.trims
-	if !delivery.IsHidden(t.Name) {
+	if !delivery.IsHiddenTopic(t.Name) {
 		return v.lostBefore[l.partitionKey(t, partition)] != 0
 	}
 	return slices.ContainsFunc(slices.Collect(maps.Keys(v.lostBefore)), func(k trim.Key) bool {
@@ -205,7 +205,7 @@ func (v *parcelSalvage) releaseFiles() {
 	l, before := v.trims, len(v.lostBefore)
 	maps.DeleteFunc(v.lostBefore, func(k trim.Key, end wal.Sequence) bool {
 		t := l.topicOf(k)
-		return t == nil || l.correctedState(t, k.Partition).Start >= end
+		return t == nil || l.correctedState(t, k.Partition).LogStart >= end
 	})
 	if len(v.lostBefore) < before && l.status.isLeader() {
 		l.reapplyAll()

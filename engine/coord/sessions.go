@@ -165,7 +165,7 @@ func (ss *session) addSub(s *subscription) bool {
 	default:
 		// The table is full, so reuse the id of an ended subscription. Its client either knows that it has ended or
 		// will never ask about it.
-		if free = slices.IndexFunc(ss.subs, func(old *subscription) bool { return old.Ended != 0 }); free < 0 {
+		if free = slices.IndexFunc(ss.subs, func(old *subscription) bool { return old.EndedCode != 0 }); free < 0 {
 			return false
 		}
 	}

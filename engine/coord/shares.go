@@ -25,9 +25,9 @@ type GroupCreator interface {
 }
 
 // checkAccess returns an error if the named topic is a spread topic that the client may not use here; see
-// port.CheckShare.
+// port.CheckPlacementAccess.
 func (s *shareRules) checkAccess(name string, client Client) error {
-	return port.CheckShare(s.meta.Routes().Find(name), client)
+	return port.CheckPlacementAccess(s.meta.Routes().Find(name), client)
 }
 
 // checkDeclaration returns an error if a DECLARE would delete a spread topic. It also returns one if the DECLARE names
@@ -41,13 +41,13 @@ func (s *shareRules) checkDeclaration(d *declaration) error {
 		return fmt.Errorf("topic %.64q is spread over replica groups: delete it with mortarctl: %w",
 			d.name, protocol.CodeSpreadTopic)
 	}
-	return port.CheckShare(r, d.client())
+	return port.CheckPlacementAccess(r, d.client())
 }
 
 // RefuseShare responds with an error, and returns true, if t is a placement of a spread topic and the client may not
 // use it for op. Any goroutine may call it.
 func (c *Coordinator) RefuseShare(t *Topic, client Client, req uint64, op protocol.Op) bool {
-	return c.topics.RefuseShare(t, client, req, op)
+	return c.topics.RefuseIfPlacementForbids(t, client, req, op)
 }
 
 func (s *shareRules) role(t *metadata.Topic) definition.Role {

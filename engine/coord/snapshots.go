@@ -24,7 +24,7 @@ func (c *Coordinator) Snapshot(journal int, done func(Snapshots, error)) {
 }
 
 func (c *Coordinator) takeSnapshots(journal int) (Snapshots, error) {
-	cursors, position, ok := c.pauser.ensurePaused().Snapshot(journal)
+	cursors, position, ok := c.pauser.ensurePaused().SnapshotCursors(journal)
 	if !ok || c.status.quarantineReason != "" || c.status.standbyErr != nil {
 		return Snapshots{}, errNoSnapshots
 	}

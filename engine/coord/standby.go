@@ -33,7 +33,7 @@ func (c *Coordinator) Depose(text string) { c.mailbox.postFunc(func() { c.stepDo
 func (c *Coordinator) Silence(journal int) {
 	c.mailbox.postFunc(func() {
 		c.status.resyncing[journal] = true
-		c.pauser.ensurePaused().Silence(journal)
+		c.pauser.ensurePaused().BeginJournalCopy(journal)
 	})
 }
 
@@ -47,7 +47,7 @@ func (c *Coordinator) becomeLeader(e wal.Epoch) error {
 	if slices.Contains(c.status.resyncing, true) {
 		return errResyncing
 	}
-	if err := errors.Join(c.status.standbyErr, c.pauser.ensurePaused().Err()); err != nil {
+	if err := errors.Join(c.status.standbyErr, c.pauser.ensurePaused().LedgerErrors()); err != nil {
 		return err
 	}
 	c.status.standby = false
@@ -101,12 +101,12 @@ func (c *Coordinator) followRound(journal int, r *wal.Round) {
 			c.status.standbyErr = c.followMetadata(&rec)
 			if c.status.standbyErr != nil {
 				c.publishStatus()
-				c.loopHost.CannotFollow(journal, c.status.standbyErr)
+				c.loopHost.ReportFollowerFailure(journal, c.status.standbyErr)
 				return
 			}
 		}
 	}
-	c.pauser.ensurePaused().Round(journal, r)
+	c.pauser.ensurePaused().ApplyRound(journal, r)
 	c.metaLog.snapshotIfDue()
 }
 
@@ -140,7 +140,7 @@ func (c *Coordinator) followMetadata(rec *wal.Record) error {
 func (c *Coordinator) followDeletion(topic uint16) {
 	for journal, table := range c.ids.journalIncarnations {
 		if table.Of(topic) <= c.ids.incarnation(topic) {
-			c.pauser.ensurePaused().TopicDropped(journal, topic)
+			c.pauser.ensurePaused().ForgetTopicInJournal(journal, topic)
 		}
 	}
 	c.store.DropTopic(topic)

@@ -32,8 +32,8 @@ func (b *statsBuilder) build(q Query) *Stats {
 	defer func() {
 		// Collect these last, because they need the delivery loops paused. The loops can then keep running while topic
 		// and group names are filtered.
-		s.E2E = Quantiles(b.loops.ensurePaused().EndToEnd())
-		s.Transactions = TxStats(b.loops.ensurePaused().Transactions().Stats())
+		s.E2E = Quantiles(b.loops.ensurePaused().PublishToAckLatency())
+		s.Transactions = TxStats(b.loops.ensurePaused().NativeTransactions().Stats())
 		s.KafkaTransactions = KafkaTxStats(b.loops.ensurePaused().KafkaTransactions().Stats())
 		s.Jobs = JobStats(b.loops.ensurePaused().JobStats())
 	}()
@@ -45,7 +45,7 @@ func (b *statsBuilder) build(q Query) *Stats {
 		s.MetadataState, s.MetadataReason = "read_only", reason
 	}
 	for _, t := range b.candidateTopics(&q) {
-		if !delivery.IsHidden(t.Name) && q.selects(t.Name, "") {
+		if !delivery.IsHiddenTopic(t.Name) && q.selects(t.Name, "") {
 			if len(s.Topics) == 0 {
 				b.loops.ensurePaused().CountParcels(b.meta, b.status.monotonicNow)
 			}
@@ -237,7 +237,7 @@ func (b *statsBuilder) addDeliveryStats(g *GroupStats, q *Query) {
 		n.Members[i].ID, memberAt[m.ID] = m.ID, i
 	}
 	if b.status.standby {
-		b.loops.ensurePaused().StandbyStats(&n)
+		b.loops.ensurePaused().FollowerGroupStats(&n)
 	} else {
 		b.loops.pausedControl().GroupStats(&n)
 	}
@@ -245,7 +245,7 @@ func (b *statsBuilder) addDeliveryStats(g *GroupStats, q *Query) {
 		n.ClearLag()
 	}
 	if q.Unsettled {
-		b.loops.ensurePaused().Unsettled(&n)
+		b.loops.ensurePaused().AddUnfinishedRanges(&n)
 	}
 	g.Lag, g.InFlight, g.Waiting, g.Delayed, g.Due = n.Lag, n.InFlight, n.Waiting, n.Delayed, n.Due
 	g.Published, g.Acknowledged, g.Dropped, g.DLQ, g.Retries = n.Published, n.Acknowledged, n.Dropped, n.DLQ, n.Retries

@@ -212,11 +212,11 @@ func (l *stubLog) ProposeRecord(topic, partition uint16, _ uint64, rec *wal.Reco
 
 func (l *stubLog) ProposeWrite(journal int, w *port.Write) bool {
 	for _, m := range w.Messages {
-		if seq := l.messages.add(m.Topic, m.Partition, m.Record); m.SequenceAt != 0 {
-			binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(seq))
+		if seq := l.messages.add(m.Topic, m.Partition, m.Record); m.SequenceOffset != 0 {
+			binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceOffset:], uint64(seq))
 		}
 	}
-	return l.ProposeLedger(journal, w.Proposal(), w.Changes.Bytes()) == nil
+	return l.ProposeLedger(journal, w.ProposalID(), w.Changes.Bytes()) == nil
 }
 
 func (l *stubLog) ProposeLedger(_ int, proposal uint64, value []byte) error {
@@ -260,43 +260,43 @@ func (d *stubDelivery) say(format string, args ...any) {
 }
 
 func (d *stubDelivery) OpenSub(s *delivery.Subscription) {
-	d.say("open %d g%d t%d stream=%t window=%d/%d", s.ID, s.Group, s.Topic, s.Stream, s.WindowCount, s.WindowBytes)
+	d.say("open %d g%d t%d stream=%t window=%d/%d", s.ID, s.Group, s.Topic, s.PushesWithoutPull, s.WindowMessages, s.WindowBytes)
 }
 func (d *stubDelivery) CloseSub(s *delivery.Subscription, graceful bool) {
-	d.say("close %d graceful=%t ended=0x%04X", s.ID, graceful, uint16(s.Ended))
+	d.say("close %d graceful=%t ended=0x%04X", s.ID, graceful, uint16(s.EndedCode))
 }
-func (d *stubDelivery) Own(s *delivery.Subscription, p uint16, e uint64) {
+func (d *stubDelivery) AssignPartition(s *delivery.Subscription, p uint16, e uint64) {
 	d.say("own %d p%d e%d", s.ID, p, e)
 }
-func (d *stubDelivery) Drain(g uint16, _ uint64, p uint16, e uint64) {
+func (d *stubDelivery) BeginRevocation(g uint16, _ uint64, p uint16, e uint64) {
 	d.say("drain g%d p%d e%d", g, p, e)
 }
-func (d *stubDelivery) Disown(g uint16, _ uint64, p uint16, e uint64, graceful bool) {
+func (d *stubDelivery) RevokePartition(g uint16, _ uint64, p uint16, e uint64, graceful bool) {
 	d.say("disown g%d p%d e%d graceful=%t", g, p, e, graceful)
 }
-func (d *stubDelivery) GroupCreated(g, t uint16, p protocol.StartPolicy) {
+func (d *stubDelivery) OnGroupCreated(g, t uint16, p protocol.StartPolicy) {
 	d.say("group+ g%d t%d policy=%d", g, t, p)
 }
-func (d *stubDelivery) MemberJoined(g uint16, m uint64, p protocol.StartPolicy) {
+func (d *stubDelivery) OnBroadcastMemberJoined(g uint16, m uint64, p protocol.StartPolicy) {
 	d.say("member+ g%d m%x policy=%d", g, m, p)
 }
-func (d *stubDelivery) MemberStarted(uint16, uint64) bool { return !d.starting }
-func (d *stubDelivery) MemberGone(g uint16, m uint64)     { d.say("member- g%d m%x", g, m) }
-func (d *stubDelivery) GroupStarted(uint16) bool          { return !d.starting }
-func (d *stubDelivery) GroupDeleted(g uint16)             { d.say("group- g%d", g) }
-func (d *stubDelivery) TopicDeleted(t uint16)             { d.say("topic- t%d", t) }
-func (d *stubDelivery) GroupConfigured(g uint16)          { d.say("group= g%d", g) }
-func (d *stubDelivery) Reset(g uint16, _ protocol.Reset, done func([]protocol.ResetPosition, error)) {
+func (d *stubDelivery) MemberStartCommitted(uint16, uint64) bool { return !d.starting }
+func (d *stubDelivery) OnBroadcastMemberGone(g uint16, m uint64) { d.say("member- g%d m%x", g, m) }
+func (d *stubDelivery) GroupStartCommitted(uint16) bool          { return !d.starting }
+func (d *stubDelivery) OnGroupDeleted(g uint16)                  { d.say("group- g%d", g) }
+func (d *stubDelivery) OnTopicDeleted(t uint16)                  { d.say("topic- t%d", t) }
+func (d *stubDelivery) OnGroupConfigured(g uint16)               { d.say("group= g%d", g) }
+func (d *stubDelivery) ResetGroup(g uint16, _ protocol.Reset, done func([]protocol.ResetPosition, error)) {
 	d.say("reset g%d", g)
 	done([]protocol.ResetPosition{{Partition: 0, From: 1, To: 2}}, nil)
 }
-func (d *stubDelivery) RefuseWaiting(code protocol.ErrorCode, _ string) {
+func (d *stubDelivery) RefuseCommitWaiters(code protocol.ErrorCode, _ string) {
 	d.say("refuse 0x%04X", uint16(code))
 }
-func (d *stubDelivery) Failed(code protocol.ErrorCode, _ string) {
+func (d *stubDelivery) OnJournalsFailed(code protocol.ErrorCode, _ string) {
 	d.say("failed 0x%04X", uint16(code))
 }
-func (d *stubDelivery) Recovered()                        { d.say("recovered") }
+func (d *stubDelivery) FinishRecovery()                   { d.say("recovered") }
 func (d *stubDelivery) GroupStats(g *delivery.GroupStats) { g.Parts[0].Lag, g.Lag = 7, 7 }
 func (d *stubDelivery) take() (calls string) {
 	calls, d.calls = strings.Join(d.calls, "; "), nil

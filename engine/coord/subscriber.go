@@ -53,7 +53,7 @@ func (b *subscribeHandler) handle(from requester, payload []byte) error {
 	}
 	if t, ok := b.topics.Registry().Topic(m.TopicID); ok &&
 		(t.RefuseStale(from.client, from.requestID, from.op) ||
-			b.topics.RefuseShare(t, from.client, from.requestID, from.op)) {
+			b.topics.RefuseIfPlacementForbids(t, from.client, from.requestID, from.op)) {
 		return nil
 	}
 	if err := b.checkTopic(m.TopicID); err != nil {
@@ -84,7 +84,7 @@ func (b *subscribeHandler) checkTopic(id uint16) error {
 	switch t := b.meta.Topic(id); {
 	case b.meta.TopicDeleted(id):
 		return errDeletedTopic(id)
-	case t == nil || delivery.IsHidden(t.Name):
+	case t == nil || delivery.IsHiddenTopic(t.Name):
 		return b.status.notFoundError(fmt.Errorf("topic id %d does not exist: "+
 			"create the topic first (mortarmq topics create NAME): %w", id, protocol.CodeUnknownTopic))
 	case b.changes.deleting[id]:
@@ -101,14 +101,14 @@ func (b *subscribeHandler) newSub(from requester, m *protocol.Sub) *subscription
 		rejoinMember: m.MemberID, consumerID: m.ConsumerID, startPolicy: m.StartPolicy,
 		Subscription: delivery.Subscription{
 			Client: from.client, Topic: m.TopicID,
-			Stream: m.Flags&protocol.SubFlagStream != 0, Batches: m.Flags&protocol.SubFlagBatches != 0,
-			Plain: m.Flags&protocol.SubFlagPlain != 0, Refs: m.Flags&protocol.SubFlagRefs != 0,
-			Leases: m.Flags&protocol.SubFlagLeases != 0, Proxy: m.Flags&protocol.SubFlagProxy != 0,
-			Hosted: m.Flags&protocol.SubFlagHosted != 0, Resume: m.Flags&protocol.SubFlagResume != 0,
-			Silent:           m.Flags&protocol.SubFlagSilent != 0,
-			RefsSkipRedriven: m.Flags&protocol.SubFlagRefsSkipRedriven != 0,
-			WindowCount:      cmp.Or(uint32(m.CreditCount), uint32(credit)),
-			WindowBytes:      min(cmp.Or(uint64(m.CreditBytes), uint64(credit)*creditBytesPerMessage), maxWindowBytes),
+			PushesWithoutPull: m.Flags&protocol.SubFlagStream != 0, AcceptsBatches: m.Flags&protocol.SubFlagBatches != 0,
+			UncompressedOnly: m.Flags&protocol.SubFlagPlain != 0, AcceptsReferrals: m.Flags&protocol.SubFlagRefs != 0,
+			WantsLeaseFrames: m.Flags&protocol.SubFlagLeases != 0, IsProxy: m.Flags&protocol.SubFlagProxy != 0,
+			HostedByGateway: m.Flags&protocol.SubFlagHosted != 0, ResumesLeases: m.Flags&protocol.SubFlagResume != 0,
+			MaySkipHeartbeats:     m.Flags&protocol.SubFlagSilent != 0,
+			ReferralsSkipRedriven: m.Flags&protocol.SubFlagRefsSkipRedriven != 0,
+			WindowMessages:        cmp.Or(uint32(m.CreditCount), uint32(credit)),
+			WindowBytes:           min(cmp.Or(uint64(m.CreditBytes), uint64(credit)*creditBytesPerMessage), maxWindowBytes),
 		},
 	}
 }

@@ -43,7 +43,7 @@ func (m *membership) touchSub(client Client, id uint16) *subscription {
 	if s == nil || !s.open {
 		return nil // the client guessed the id before its SUB had a response
 	}
-	s.Touch(m.status.now)
+	s.RecordActivity(m.status.now)
 	return s
 }
 
@@ -117,7 +117,7 @@ func (m *membership) respond(e *group.Effect) {
 		}
 	case s != nil:
 		s.Member, s.MembershipEpoch, s.AssignmentEpoch, s.open = e.Member, e.MembershipEpoch, e.AssignmentEpoch, true
-		s.Touch(m.status.now)
+		s.RecordActivity(m.status.now)
 		m.loops.pausedControl().OpenSub(&s.Subscription)
 		result := protocol.SubResult{SubscriptionID: s.ID, MemberID: s.Member,
 			MembershipEpoch: s.MembershipEpoch, AssignmentEpoch: s.AssignmentEpoch}
@@ -137,8 +137,8 @@ func (m *membership) handleHeartbeat(from requester, payload []byte) error {
 	case s == nil:
 		m.sessions.respondErr(from, protocol.CodeUnknownMember,
 			fmt.Sprintf("the connection has no subscription %d: SUB first", hb.SubscriptionID))
-	case s.Ended != 0:
-		m.sessions.respondErr(from, s.Ended, s.EndedText)
+	case s.EndedCode != 0:
+		m.sessions.respondErr(from, s.EndedCode, s.EndedText)
 	case hb.MemberID != s.Member:
 		m.sessions.respondErr(from, protocol.CodeUnknownMember,
 			fmt.Sprintf("subscription %d does not belong to member %d", hb.SubscriptionID, hb.MemberID))
@@ -165,7 +165,7 @@ func (m *membership) handleControlAck(from requester, payload []byte) error {
 	if h := m.groupsByID[ack.GroupID]; h != nil {
 		// Find the subscription by the notice's id, because the connection may have several members in the group.
 		if s := m.subsByHandle[h.machine.Noticed(ack.NoticeID)]; s != nil && s.client == from.client {
-			s.Touch(m.status.now)
+			s.RecordActivity(m.status.now)
 			m.step(h, &group.Event{Kind: group.Confirm, Session: s.handle, Ack: ack})
 		}
 	}
@@ -194,10 +194,10 @@ func (m *membership) refuseJoiner(handle uint64, err error) {
 // they can rejoin.
 func (m *membership) disconnect(ss *session) {
 	for _, s := range ss.subs {
-		if s == nil || s.Ended != 0 {
+		if s == nil || s.EndedCode != 0 {
 			continue
 		}
-		s.abandoned, s.Ended, s.EndedText = true, protocol.CodeUnknownMember, "the connection closed"
+		s.abandoned, s.EndedCode, s.EndedText = true, protocol.CodeUnknownMember, "the connection closed"
 		if s.open {
 			m.loops.pausedControl().CloseSub(&s.Subscription, false)
 		}
@@ -216,9 +216,9 @@ func (m *membership) notifySessionClosed(s *subscription) {
 // the member left at its own request.
 func (m *membership) endSub(s *subscription, code protocol.ErrorCode, text string, graceful bool) {
 	m.loops.ensurePaused()
-	s.Ended, s.EndedText = code, text
+	s.EndedCode, s.EndedText = code, text
 	if code == 0 {
-		s.Ended, s.EndedText = protocol.CodeUnknownMember, "the member has left the group: SUB again"
+		s.EndedCode, s.EndedText = protocol.CodeUnknownMember, "the member has left the group: SUB again"
 	}
 	if s.open {
 		m.loops.pausedControl().CloseSub(&s.Subscription, graceful)
@@ -253,7 +253,7 @@ func (m *membership) detachSub(s *subscription) {
 // checkKeySizeLimit returns an error if the topic allows keys that are too long to be delivered to s. A MSG frame
 // cannot carry a key above protocol.MaxKeyLen, so such a topic accepts only subscriptions that receive whole batches.
 func checkKeyLimit(t *metadata.Topic, s *subscription) error {
-	if s.Batches || t.Settings.KeyLimit() <= protocol.MaxKeyLen {
+	if s.AcceptsBatches || t.Settings.KeyLimit() <= protocol.MaxKeyLen {
 		return nil
 	}
 	return fmt.Errorf("topic %.64q allows keys of %d bytes (max_key_bytes), which protocol version 1 cannot deliver: "+

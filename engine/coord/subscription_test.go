@@ -201,7 +201,7 @@ func TestSub_AConnectionHasAMaximum(t *testing.T) {
 		b.c.sessions.open(c).addSub(&subscription{client: c})
 	}
 	b.want("one more", b.do(c, sub("g", 1)), "ERR 0x4002")
-	b.c.sessions.open(c).subs[7].Ended = protocol.CodeUnknownMember
+	b.c.sessions.open(c).subs[7].EndedCode = protocol.CodeUnknownMember
 	b.want("in place of an ended one", b.do(c, sub("g", 1)), "OK SUB sub=8")
 }
 
@@ -276,7 +276,7 @@ func TestSession_SilentMemberIsRemovedAnyOperationKeepsIt(t *testing.T) {
 	b.advance(2 * time.Second)
 	b.want("delivery", b.d.take(), "disown g1 p0 e1 graceful=false; close 1 graceful=false ended=0x0026")
 	b.want("next op", b.do(c, heartbeat(1, firstMember, 1, 1, protocol.MemberActive)), "ERR 0x0026 the member sent nothing")
-	if s := b.c.members.touchSub(c, 1); s == nil || s.Ended != protocol.CodeUnknownMember {
+	if s := b.c.members.touchSub(c, 1); s == nil || s.EndedCode != protocol.CodeUnknownMember {
 		t.Errorf("delivery finds %+v", s)
 	}
 }

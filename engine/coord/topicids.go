@@ -160,7 +160,7 @@ func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) 
 		changed := c.ids.journalIncarnations[journal].Diff(table)
 		c.ids.journalIncarnations[journal] = table
 		for _, id := range changed {
-			c.pauser.ensurePaused().TopicDropped(journal, id)
+			c.pauser.ensurePaused().ForgetTopicInJournal(journal, id)
 			// On a follower the metadata may be ahead of this journal, and may already have deleted the id's new topic.
 			if inc := table.Of(id); c.IncarnationDeleted(id, inc) {
 				c.ids.recycler.DropIncarnation(journal, id, inc)

@@ -75,7 +75,7 @@ func (l *localTrims) storedState(t *metadata.Topic, partition uint16) trim.State
 	if len(loops) > 1 {
 		partitionLoop = loops[l.journalOf(t.ID, partition)]
 	}
-	return trim.Load(l.partitionKey(t, partition), wal.Sequence(t.First(partition)),
+	return trim.LoadState(l.partitionKey(t, partition), wal.Sequence(t.First(partition)),
 		loops[0].Table(trim.PlanTable), partitionLoop.Table(trim.ReceiptTable))
 }
 
@@ -84,16 +84,16 @@ func (l *localTrims) storedState(t *metadata.Topic, partition uint16) trim.State
 func (l *localTrims) correctedState(t *metadata.Topic, partition uint16) trim.State {
 	s := l.storedState(t, partition)
 	s.Receipt = l.salvage.effectiveReceipt(l.partitionKey(t, partition), s.Receipt)
-	if plan := l.assumedPlans[l.partitionKey(t, partition)]; s.From < plan.To {
+	if plan := l.assumedPlans[l.partitionKey(t, partition)]; s.PreviousTrim < plan.TargetTrim {
 		s.Plan = plan
 	}
 	if mutant.Is("trim-on-other-journal") {
-		s.Unconditional = s.Trim
+		s.LastUnconditionalTrim = s.CommittedTrim
 	}
 	// Undo the release of segments if it belongs to a trim that the metadata lacks, no peer can supply that metadata,
 	// and the parcels cannot be read without it.
-	if s.Released > s.Trim && !l.hasOtherCopies() && !l.canServeParcels(t, partition) {
-		s.Released, s.Prepared = s.Trim, s.Released // as if that trim had never been committed
+	if s.ReleasedBefore > s.CommittedTrim && !l.hasOtherCopies() && !l.canServeParcels(t, partition) {
+		s.ReleasedBefore, s.PreparedTrim = s.CommittedTrim, s.ReleasedBefore // as if that trim had never been committed
 	}
 	return s
 }
@@ -101,12 +101,12 @@ func (l *localTrims) correctedState(t *metadata.Topic, partition uint16) trim.St
 // canServeParcels reports whether the metadata has the hidden topic and the settings that are needed to read a
 // partition's parcels. They can be missing if the metadata lags behind the partition's journal.
 func (l *localTrims) canServeParcels(t *metadata.Topic, partition uint16) bool {
-	if t.Settings.Compacted() || t.Name == compact.Topic {
-		return l.meta.TopicByName(compact.Topic) != nil
+	if t.Settings.Compacted() || t.Name == compact.ParcelTopic {
+		return l.meta.TopicByName(compact.ParcelTopic) != nil
 	}
 	// The topic is not compacted according to the metadata. If it has a compaction parcel anyway, the metadata has
 	// missed the change that turned compaction on.
-	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(t.ID, partition), compact.Topic) {
+	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(t.ID, partition), compact.ParcelTopic) {
 		if parcelOwner(row) == l.partitionKey(t, partition) {
 			return false
 		}
@@ -115,7 +115,7 @@ func (l *localTrims) canServeParcels(t *metadata.Topic, partition uint16) bool {
 }
 
 // parcelOwner returns the partition whose messages a parcel holds.
-func parcelOwner(row compact.Row) trim.Key {
+func parcelOwner(row compact.ParcelRow) trim.Key {
 	return trim.Key{Topic: row.Topic, Partition: row.Partition, Incarnation: row.Incarnation}
 }
 
@@ -127,7 +127,7 @@ func (l *localTrims) forEachTrimmed(visit func(*metadata.Topic, uint16, trim.Sta
 	}
 	for _, t := range l.meta.Topics() {
 		for i := range t.Partitions {
-			if s := l.correctedState(t, i); s != (trim.State{Trim: 1}) && l.ids.incarnationMatches(t.ID, i) {
+			if s := l.correctedState(t, i); s != (trim.State{CommittedTrim: 1}) && l.ids.incarnationMatches(t.ID, i) {
 				visit(t, i, s)
 			}
 		}
@@ -141,13 +141,13 @@ func (l *localTrims) hasOtherCopies() bool { return !l.opts.isOnlyCopy() }
 func (l *localTrims) firstToKeep(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
 	switch {
 	case !l.status.standby:
-		return s.LeaderFirst(l.hasOtherCopies())
-	case s.Released > s.UnconditionalFirst() && l.hasAllParcels(l.journalOf(t.ID, partition)):
+		return s.FirstToKeepAsLeader(l.hasOtherCopies())
+	case s.ReleasedBefore > s.FirstToKeepWithoutParcels() && l.hasAllParcels(l.journalOf(t.ID, partition)):
 		// Do not go beyond the metadata's trim. Metadata that lacks a trim may also lack the hidden topic of its
 		// parcels.
-		return max(s.UnconditionalFirst(), min(s.Released, s.Trim))
+		return max(s.FirstToKeepWithoutParcels(), min(s.ReleasedBefore, s.CommittedTrim))
 	}
-	return s.UnconditionalFirst()
+	return s.FirstToKeepWithoutParcels()
 }
 
 // hasAllParcels reports whether a follower has the record of every parcel in a journal. If one is missing after the
@@ -179,20 +179,20 @@ func (l *localTrims) publishStart(t *metadata.Topic, partition uint16, s trim.St
 
 // publishLogStart tells readers how far a partition's messages were removed by retention and purges, or were lost.
 func (l *localTrims) publishLogStart(t *metadata.Topic, partition uint16, s trim.State) {
-	start := delivery.Start{Removed: s.Start, Lost: s.Lost}
+	start := delivery.StartPositions{RemovedBefore: s.LogStart, LostBefore: s.LostBefore}
 	switch {
 	case feature.Level(l.meta.FeatureLevel()) < feature.LogStart.Level:
 		// Leave start.Earliest unset below this feature level, because a leader at level 3 would not keep it up to
 		// date.
 	case t.Settings.Compacted():
-		start.Earliest = s.Start
+		start.ReportedStart = s.LogStart
 		l.logStartsMu.Lock()
-		l.logStarts[l.partitionKey(t, partition)] = uint64(s.Start)
+		l.logStarts[l.partitionKey(t, partition)] = uint64(s.LogStart)
 		l.logStartsMu.Unlock()
 	// Do not use the trim.Receipt here, because compaction does not move the log start. If compaction has just been
 	// turned on, the receipt of its first pass can reach a follower before the setting does.
 	default:
-		start.Earliest = s.UnconditionalFirst()
+		start.ReportedStart = s.FirstToKeepWithoutParcels()
 	}
 	l.loops.ensurePaused().RaiseLogStart(t.ID, partition, start)
 }
@@ -208,7 +208,7 @@ func (l *localTrims) removeSegments(t *metadata.Topic, partition uint16, s trim.
 	// parcels are lost. On a node without peers, that is so if the partition has a known loss. It is also so until the
 	// node leads, because only then does it know all its losses.
 	if !l.hasOtherCopies() && (l.status.standby || l.salvage.keepsFiles(t, partition)) {
-		first = s.Start
+		first = s.LogStart
 	}
 	if first > 1 {
 		segmentDeletion{l, t, partition, first}.applyCommitted(s)
@@ -223,7 +223,7 @@ func (l *localTrims) applyTrim(t *metadata.Topic, partition uint16) {
 	}
 	l.removeSegments(t, partition, l.correctedState(t, partition))
 	if !l.status.standby {
-		l.loops.ensurePaused().Expire(t.ID, partition)
+		l.loops.ensurePaused().DropRemovedMessages(t.ID, partition)
 	}
 }
 
@@ -362,15 +362,15 @@ func (l *localTrims) onPlansCaughtUp() {
 // EachTrimmed after the last replay.
 func (c *Coordinator) EachTrimmed(do func(topic, partition uint16, first wal.Sequence)) {
 	c.trims.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
-		first := s.LocalFirst()
-		if c.trims.metadataAheadOfPlans && (t.Settings.Compacted() || delivery.IsHidden(t.Name)) {
-			first = max(s.Unconditional, s.Start, s.Released)
+		first := s.FirstToKeepLocally()
+		if c.trims.metadataAheadOfPlans && (t.Settings.Compacted() || delivery.IsHiddenTopic(t.Name)) {
+			first = max(s.LastUnconditionalTrim, s.LogStart, s.ReleasedBefore)
 		}
-		_, last := c.pauser.ensurePaused().Extent(t.ID, partition)
+		_, last := c.pauser.ensurePaused().PartitionBounds(t.ID, partition)
 		if last == 0 && t.Settings.Compacted() && !c.status.standby && s.LacksParcels(false) {
 			// The partition has neither segments nor pending rounds, so nothing before the trim can be served.
 			// lossReport reports the loss.
-			first = s.Trim
+			first = s.CommittedTrim
 		}
 		if first > 1 {
 			do(t.ID, partition, first)

@@ -42,7 +42,7 @@ type trimWriter struct {
 // trimJob commits the trims of several partitions of one topic together. Its requests are sorted by partition.
 type trimJob struct {
 	topic *metadata.Topic
-	moves []trim.Move
+	moves []trim.Request
 	steps [][4]trim.State // for each request: the state after each of its four commit steps
 	done  func(error)
 }
@@ -52,16 +52,16 @@ func (w *trimWriter) becomeLeader() {
 	w.localTrims.stopWatchingRows()
 	w.unrecordedLosses, w.featureLevel = w.losses.findLosses(), w.meta.FeatureLevel()
 	w.localTrims.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
-		s.Lost = max(s.Lost, w.unrecordedLosses[w.localTrims.partitionKey(t, partition)])
+		s.LostBefore = max(s.LostBefore, w.unrecordedLosses[w.localTrims.partitionKey(t, partition)])
 		w.localTrims.publishStart(t, partition, s)
 	})
 }
 
 // commitTrimRequests commits and applies trims of t, which must be sorted by partition. done is called once, possibly
 // before commitTrimRequests returns. After an error, some of the trims may still have taken effect.
-func (w *trimWriter) commitMoves(t *metadata.Topic, moves []trim.Move, done func(error)) {
-	needsPlan := func(m trim.Move) bool {
-		return m.Start < m.First || w.localTrims.correctedState(t, m.Partition).HasPlan()
+func (w *trimWriter) commitMoves(t *metadata.Topic, moves []trim.Request, done func(error)) {
+	needsPlan := func(m trim.Request) bool {
+		return m.LogStart < m.FirstToKeep || w.localTrims.correctedState(t, m.Partition).HasPlan()
 	}
 	switch {
 	case len(moves) == 0:
@@ -84,10 +84,10 @@ func (w *trimWriter) commitMoves(t *metadata.Topic, moves []trim.Move, done func
 // requestForRemoval returns the trim request with which retention or a purge removes the messages before the sequence
 // first. If the timer store has parcels before that sequence, the log start advances only to the oldest of them,
 // because their delayed messages remain.
-func (w *trimWriter) removalMove(t *metadata.Topic, partition uint16, first wal.Sequence) trim.Move {
-	m := trim.Move{Partition: partition, First: first}
-	if !delivery.IsHidden(t.Name) { // a hidden topic's records may have been moved, not discarded
-		m.Start = w.loops.ensurePaused().RangesWithoutParcels(t.ID, partition, first)[0].To
+func (w *trimWriter) removalMove(t *metadata.Topic, partition uint16, first wal.Sequence) trim.Request {
+	m := trim.Request{Partition: partition, FirstToKeep: first}
+	if !delivery.IsHiddenTopic(t.Name) { // a hidden topic's records may have been moved, not discarded
+		m.LogStart = w.loops.ensurePaused().RangesWithoutParcels(t.ID, partition, first)[0].To
 	}
 	return m
 }
@@ -96,20 +96,20 @@ func (w *trimWriter) removalMove(t *metadata.Topic, partition uint16, first wal.
 // of each partition; entries that would remove nothing are skipped. The trims are first announced to the delivery
 // loops, so that no new group starts among the messages that are being removed.
 func (w *trimWriter) commitRemoval(t *metadata.Topic, found []wal.Beginning, done func(error)) {
-	var moves []trim.Move
+	var moves []trim.Request
 	for _, b := range found {
 		s := w.localTrims.correctedState(t, b.Partition)
-		startMatters := t.Settings.Compacted() || (s.Lost > s.Start && !delivery.IsHidden(t.Name))
-		if b.First > w.localTrims.firstToKeep(t, b.Partition, s) || (startMatters && b.First > max(s.Start, 1)) {
+		startMatters := t.Settings.Compacted() || (s.LostBefore > s.LogStart && !delivery.IsHiddenTopic(t.Name))
+		if b.First > w.localTrims.firstToKeep(t, b.Partition, s) || (startMatters && b.First > max(s.LogStart, 1)) {
 			moves = append(moves, w.removalMove(t, b.Partition, b.First))
 			w.loops.ensurePaused().AnnounceTrim(t.ID, b.Partition, b.First)
 		}
 	}
-	slices.SortFunc(moves, func(a, b trim.Move) int { return cmp.Compare(a.Partition, b.Partition) })
+	slices.SortFunc(moves, func(a, b trim.Request) int { return cmp.Compare(a.Partition, b.Partition) })
 	w.commitMoves(t, moves, func(err error) {
 		for _, m := range moves {
 			if err != nil && w.topicExists(t) {
-				w.loops.ensurePaused().CancelTrim(t.ID, m.Partition, m.First)
+				w.loops.ensurePaused().CancelTrim(t.ID, m.Partition, m.FirstToKeep)
 			}
 		}
 		done(err)
@@ -120,10 +120,10 @@ func (w *trimWriter) commitRemoval(t *metadata.Topic, found []wal.Beginning, don
 // now the log started where the segments do. Compaction trims segments without moving the log start, so that has to be
 // stored separately.
 func (w *trimWriter) recordLogStarts(t *metadata.Topic) {
-	var moves []trim.Move
+	var moves []trim.Request
 	for i := range t.Partitions {
 		if first := w.localTrims.firstToKeep(t, i, w.localTrims.correctedState(t, i)); first > 1 {
-			moves = append(moves, trim.Move{Partition: i, Start: first})
+			moves = append(moves, trim.Request{Partition: i, LogStart: first})
 		}
 	}
 	// An error is ignored. Readers then merely see a gap at the beginning of the log.
@@ -144,10 +144,10 @@ func (w *trimWriter) checkCanPropose(t *metadata.Topic) error {
 
 // commitUnconditional commits trims that do not depend on parcels. They need only one mutation of the metadata, and no
 // trim.Plan or trim.Receipt.
-func (w *trimWriter) commitUnconditional(t *metadata.Topic, moves []trim.Move, done func(error)) {
+func (w *trimWriter) commitUnconditional(t *metadata.Topic, moves []trim.Request, done func(error)) {
 	m := &metadata.TopicTrimmed{Topic: t.ID}
 	for _, move := range moves {
-		m.Parts = append(m.Parts, metadata.TrimmedPart{Partition: move.Partition, First: uint64(move.First)})
+		m.Parts = append(m.Parts, metadata.TrimmedPart{Partition: move.Partition, First: uint64(move.FirstToKeep)})
 	}
 	err := w.checkCanPropose(t)
 	if err == nil {
@@ -172,9 +172,9 @@ func (w *trimWriter) enqueueJob(job *trimJob) {
 
 func (w *trimWriter) startJob(job *trimJob) {
 	for _, m := range job.moves {
-		m.Lost = w.unrecordedLosses[w.localTrims.partitionKey(job.topic, m.Partition)]
+		m.LostBefore = w.unrecordedLosses[w.localTrims.partitionKey(job.topic, m.Partition)]
 		job.steps = append(job.steps,
-			w.localTrims.correctedState(job.topic, m.Partition).CommitSteps(m, w.localTrims.hasOtherCopies()))
+			w.localTrims.correctedState(job.topic, m.Partition).StatesAfterCommitSteps(m, w.localTrims.hasOtherCopies()))
 	}
 	w.commitStep(job, 0, nil)
 }
@@ -199,8 +199,8 @@ func (w *trimWriter) commitStep(job *trimJob, n int, err error) {
 			s.Receipt.Put(&writes[w.localTrims.journalOf(t.ID, m.Partition)].Changes, key)
 		case s.Plan != current.Plan:
 			s.Plan.Put(&writes[0].Changes, key)
-		case s.Trim > current.Trim:
-			mutation.Parts = append(mutation.Parts, metadata.TrimmedPart{Partition: m.Partition, First: uint64(s.Trim)})
+		case s.CommittedTrim > current.CommittedTrim:
+			mutation.Parts = append(mutation.Parts, metadata.TrimmedPart{Partition: m.Partition, First: uint64(s.CommittedTrim)})
 		}
 	}
 	next := func(err error) { w.commitStep(job, n+1, err) }
@@ -228,7 +228,7 @@ func (w *trimWriter) commitWrites(writes []port.Write, done func(error)) {
 			continue
 		}
 		outstanding++
-		write.Essential = true
+		write.AllowOnFullDisk = true
 		write.Done = func(r *port.Refusal) {
 			var err error
 			if r != nil {
@@ -236,7 +236,7 @@ func (w *trimWriter) commitWrites(writes []port.Write, done func(error)) {
 			}
 			w.postToCoordinator(func() { onWriteDone(err) })
 		}
-		if err := loop.Write(write); err != nil {
+		if err := loop.ProposeTableWrite(write); err != nil {
 			onWriteDone(err)
 		}
 	}
@@ -285,11 +285,11 @@ func (w *trimWriter) tick() (next time.Duration, due bool) {
 // cleanUpInterruptedTrims completes or abandons interrupted trims, records newly found losses, and deletes the trim
 // rows of deleted topics.
 func (w *trimWriter) settleInterrupted() {
-	moves := map[*metadata.Topic][]trim.Move{}
+	moves := map[*metadata.Topic][]trim.Request{}
 	w.localTrims.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
 		if w.unrecordedLosses[w.localTrims.partitionKey(t, partition)] != 0 ||
 			!s.IsSettled(w.localTrims.hasOtherCopies()) {
-			moves[t] = append(moves[t], trim.Move{Partition: partition})
+			moves[t] = append(moves[t], trim.Request{Partition: partition})
 		}
 	})
 	for _, t := range w.meta.Topics() {

@@ -62,12 +62,12 @@ func (r followerTrim) listRemoved() []Beginning {
 	}
 	var conditional, plain []Beginning
 	r.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
-		key, first, hidden := r.partitionKey(t, partition), s.LocalFirst(), delivery.IsHidden(t.Name)
+		key, first, hidden := r.partitionKey(t, partition), s.FirstToKeepLocally(), delivery.IsHiddenTopic(t.Name)
 		ranges := r.loops.ensurePaused().RangesWithoutParcels(t.ID, partition, first)
 		if mutant.Is("trim-ahead-of-parcels") {
 			ranges[0].To = first
 		} else if t.Settings.Compacted() {
-			ranges[0].To = s.Start
+			ranges[0].To = s.LogStart
 		}
 		for i, removed := range ranges {
 			if removed.From < removed.To && (i > 0 || hidden || t.Settings.Compacted()) {
@@ -115,7 +115,7 @@ func (r followerTrim) applyRemoved(list []Beginning) {
 	for _, v := range r.decodeRemoved(list) {
 		switch t := r.topicOf(v.Key); {
 		case t == nil:
-		case delivery.IsHidden(t.Name):
+		case delivery.IsHiddenTopic(t.Name):
 			hidden = append(hidden, v)
 		case v.From == 1:
 			removedBefore[v.Key] = v.To
@@ -136,11 +136,11 @@ func (r followerTrim) trimHiddenTopic(v removedRange, removedBefore map[trim.Key
 	if !r.ids.incarnationMatches(v.Topic, v.Partition) || !r.hasAllParcels(r.journalOf(v.Topic, v.Partition)) {
 		return
 	}
-	_, last := r.loops.ensurePaused().Extent(v.Topic, v.Partition)
+	_, last := r.loops.ensurePaused().PartitionBounds(v.Topic, v.Partition)
 	first := min(v.To, last+1)
 	for row := range r.loops.ensurePaused().ParcelRows(r.journalOf(v.Topic, v.Partition), r.meta.Topic(v.Topic).Name) {
 		if row.Last >= removedBefore[parcelOwner(row)] && !r.meta.IncarnationDeleted(row.Topic, row.Incarnation) {
-			first = min(first, row.At)
+			first = min(first, row.RecordSeq)
 		}
 	}
 	if first > 1 {

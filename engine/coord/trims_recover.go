@@ -20,12 +20,12 @@ func (l *localTrims) assumePlans() {
 	loops := l.loops.ensurePaused()
 	copiedBefore := map[trim.Key]wal.Sequence{}
 	for journal := range l.journals {
-		onlyInSegments := map[compact.Row]bool{} // lost parcels whose messages the segments still have
+		onlyInSegments := map[compact.ParcelRow]bool{} // lost parcels whose messages the segments still have
 		for _, row := range loops.MissingParcels(journal) {
-			oldest, _ := loops.Extent(row.Topic, row.Partition)
+			oldest, _ := loops.PartitionBounds(row.Topic, row.Partition)
 			onlyInSegments[row] = oldest > 0 && oldest <= row.First
 		}
-		for _, hidden := range []string{compact.Topic, delivery.TimerTopic} {
+		for _, hidden := range []string{compact.ParcelTopic, delivery.TimerTopic} {
 			for row := range loops.ParcelRows(journal, hidden) {
 				k := parcelOwner(row)
 				if t := l.topicOf(k); t != nil && uint64(row.Last) < t.First(k.Partition) && !onlyInSegments[row] {
@@ -38,16 +38,16 @@ func (l *localTrims) assumePlans() {
 	hasTimerTopic := l.meta.TopicByName(delivery.TimerTopic) != nil
 	l.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
 		k := l.partitionKey(t, partition)
-		oldest, last := loops.Extent(t.ID, partition)
+		oldest, last := loops.PartitionBounds(t.ID, partition)
 		hasSegments := last >= max(oldest, 1)
 		// Only a partition in journal 0 can have lost every trace of its parcels. In any other journal, the
 		// trim.Receipt that records them would have survived.
 		mayHaveTimerParcels := hasTimerTopic && t.Settings.Retention.Limited() && l.journalOf(t.ID, partition) == 0 &&
 			hasSegments
-		mayBeConditional := s.HasPlan() || t.Settings.Compacted() || delivery.IsHidden(t.Name) || mayHaveTimerParcels
-		safeFirst := max(s.Unconditional, s.Start, copiedBefore[k], oldest, 1) // a receipt may allow more
-		if mayBeConditional && s.UnconditionalFirst() == s.Trim && safeFirst < s.Trim {
-			l.assumedPlans[k] = trim.Plan{From: safeFirst, To: s.Trim, Unconditional: safeFirst, Start: s.Start}
+		mayBeConditional := s.HasPlan() || t.Settings.Compacted() || delivery.IsHiddenTopic(t.Name) || mayHaveTimerParcels
+		safeFirst := max(s.LastUnconditionalTrim, s.LogStart, copiedBefore[k], oldest, 1) // a receipt may allow more
+		if mayBeConditional && s.FirstToKeepWithoutParcels() == s.CommittedTrim && safeFirst < s.CommittedTrim {
+			l.assumedPlans[k] = trim.Plan{PreviousTrim: safeFirst, TargetTrim: s.CommittedTrim, LastUnconditionalTrim: safeFirst, LogStart: s.LogStart}
 		}
 	})
 }

@@ -39,16 +39,16 @@ func (h *trimHistory) put(journal int, row func(*ledger.Changes, trim.Key)) {
 	h.rounds[journal] = append(h.rounds[journal], trimRound{wal.StreamID{Kind: wal.Ledger}, c.Bytes(), h.state})
 }
 
-func (h *trimHistory) move(m trim.Move) {
-	for _, s := range h.state.CommitSteps(m, true) {
+func (h *trimHistory) move(m trim.Request) {
+	for _, s := range h.state.StatesAfterCommitSteps(m, true) {
 		was := h.state
 		switch h.state = s; {
 		case s.Receipt != was.Receipt:
 			h.put(1, s.Receipt.Put)
 		case s.Plan != was.Plan:
 			h.put(0, s.Plan.Put)
-		case s.Trim != was.Trim:
-			h.mutate(&metadata.TopicTrimmed{Topic: 1, Parts: []metadata.TrimmedPart{{First: uint64(s.Trim)}}})
+		case s.CommittedTrim != was.CommittedTrim:
+			h.mutate(&metadata.TopicTrimmed{Topic: 1, Parts: []metadata.TrimmedPart{{First: uint64(s.CommittedTrim)}}})
 		}
 	}
 }
@@ -73,8 +73,8 @@ func (h *trimHistory) follow(t *testing.T, pool *ring.Pool, order uint) (*Coordi
 		run := wal.TestRun{Stream: r.stream, Records: records}
 		c.CommitRound(journal, wal.NewTestRound(pool, 1, wal.RoundNumber(applied[journal]), run))
 		c.Turn()
-		want := max(known[0].Start, min(known[0].Trim, known[1].Released), 1)
-		if first, _ := c.pauser.ensurePaused().Extent(1, 0); first != want {
+		want := max(known[0].LogStart, min(known[0].CommittedTrim, known[1].ReleasedBefore), 1)
+		if first, _ := c.pauser.ensurePaused().PartitionBounds(1, 0); first != want {
 			t.Fatalf("order %b, after %v rounds: the segments begin at %d, want %d", order, applied, first, want)
 		}
 		c.resumeLoops()
@@ -83,14 +83,14 @@ func (h *trimHistory) follow(t *testing.T, pool *ring.Pool, order uint) (*Coordi
 }
 
 func TestTrims_ANewLeaderHasTheSameStartInEveryOrderOfTheJournals(t *testing.T) {
-	h := trimHistory{state: trim.State{Trim: 1}}
+	h := trimHistory{state: trim.State{CommittedTrim: 1}}
 	h.mutate(&metadata.FeatureLevel{Level: uint16(feature.LogStart.Level)})
 	h.mutate(&metadata.TopicCreated{Topic: 1, Partitions: 1, Name: "t"})
 	h.mutate(&metadata.TopicChanged{Topic: 1, Settings: metadata.TopicSettings{Compaction: metadata.Compacting}})
-	h.mutate(&metadata.TopicCreated{Topic: 2, Partitions: 2, Name: compact.Topic})
-	h.move(trim.Move{First: 40})
-	h.move(trim.Move{Start: 10})
-	h.move(trim.Move{First: 80})
+	h.mutate(&metadata.TopicCreated{Topic: 2, Partitions: 2, Name: compact.ParcelTopic})
+	h.move(trim.Request{FirstToKeep: 40})
+	h.move(trim.Request{LogStart: 10})
+	h.move(trim.Request{FirstToKeep: 80})
 
 	pool := ring.NewPool(16 << 20)
 	for order := range uint(1) << (len(h.rounds[0]) + len(h.rounds[1])) {
@@ -104,7 +104,7 @@ func TestTrims_ANewLeaderHasTheSameStartInEveryOrderOfTheJournals(t *testing.T) 
 		if err := c.becomeLeader(2); err != nil {
 			t.Fatal(err)
 		}
-		got := fmt.Sprint(c.pauser.ensurePaused().Retained(c.meta.Topic(1), 0), c.LogStart(&Topic{ID: 1}, 0), c.Losses())
+		got := fmt.Sprint(c.pauser.ensurePaused().FirstRetainedSeq(c.meta.Topic(1), 0), c.LogStart(&Topic{ID: 1}, 0), c.Losses())
 		if want := "10 10 []"; got != want {
 			t.Fatalf("order %b: the starts for readers and producers, and the losses, are %s, want %s", order, got, want)
 		}

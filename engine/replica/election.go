@@ -31,7 +31,7 @@ type election struct {
 }
 
 // incompleteLogWaitLeaseMultiple is how long a voter with an incomplete log waits before it campaigns, as a multiple of
-// Config.Lease. The wait lets the other nodes campaign first.
+// Config.DefaultLease. The wait lets the other nodes campaign first.
 const incompleteLogWaitLeases = 3
 
 // canCampaign reports whether this node may start an election. A suspect may, but wins only if all nodes promise and no

@@ -42,7 +42,7 @@ var ErrNomineeUnfit = errors.New("is unfit to lead")
 
 const (
 	// unfitDelayLeaseMultiple is how long an unfit node that could win an election waits for a fit node to campaign
-	// instead, as a multiple of Config.Lease.
+	// instead, as a multiple of Config.DefaultLease.
 	unfitCampaignDelayLeases = 3
 	// The pause between two handovers by unfit leaders doubles from minUnfitBackoff to maxUnfitBackoff. It grows
 	// because the workload may be what makes each leader unfit, in which case handovers do not help. The pause is reset

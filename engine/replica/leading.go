@@ -171,7 +171,7 @@ const (
 	// Config.QuorumTimeout.
 	stepDownAfterQuorumTimeouts = 5
 	// stallPauseLeaseMultiple is how long a leader that stepped down because commits stalled stays out of elections, as
-	// a multiple of Config.Lease.
+	// a multiple of Config.DefaultLease.
 	noCampaignAfterStallLeases = 5
 )
 

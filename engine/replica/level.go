@@ -64,7 +64,7 @@ type LevelReport struct {
 	// Persisted is the level on its disk and Supported the highest that its binary knows. Both are 0 if it has not
 	// been heard from.
 	Persisted, Supported uint16
-	// Reachable is set if a message from the node has arrived within the last Config.Lease. Only a leader hears from
+	// Reachable is set if a message from the node has arrived within the last Config.DefaultLease. Only a leader hears from
 	// every node.
 	Reachable bool
 }

@@ -15,7 +15,7 @@ type Description struct {
 	State     State
 	// StartedMs is when the transaction began if it is Ongoing, and otherwise 0.
 	StartedMs uint64
-	// HasBegunTxn is set once a transaction has begun under the id.
+	// Used is set once a transaction has begun under the id.
 	Used bool
 }
 
@@ -53,7 +53,7 @@ func (m *Machine) List(keep func(Description) bool) (list []Description) {
 	return list
 }
 
-// IDsOfProducers returns the sorted transactional ids whose current or previous producer id is in the set.
+// IDsOf returns the sorted transactional ids whose current or previous producer id is in the set.
 func (m *Machine) IDsOf(producers map[int64]bool) (ids []string) {
 	for _, e := range m.entriesByID {
 		if producers[e.producer.ID] || producers[e.previousProducer.ID] {
@@ -64,14 +64,14 @@ func (m *Machine) IDsOf(producers map[int64]bool) (ids []string) {
 	return ids
 }
 
-// PartitionTxn describes an open transaction that has added a certain partition.
+// Writer describes an open transaction that has added a certain partition.
 type Writer struct {
 	Description
 	// First is the lowest sequence that the transaction may have in this partition.
 	First uint64
 }
 
-// OpenTxnsByPartition returns the open transactions of every partition that has some, sorted by id.
+// Writers returns the open transactions of every partition that has some, sorted by id.
 func (m *Machine) Writers() map[Partition][]Writer {
 	writers := map[Partition][]Writer{}
 	ongoing := m.List(func(d Description) bool { return d.State == Ongoing })
@@ -90,5 +90,5 @@ type Totals struct{ Committed, Aborted, TimedOut uint64 }
 // Totals returns the counts so far.
 func (m *Machine) Totals() Totals { return m.totals }
 
-// IDCount returns the number of transactional ids.
+// IDs returns the number of transactional ids.
 func (m *Machine) IDs() int { return len(m.entriesByID) }

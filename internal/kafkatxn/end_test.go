@@ -104,7 +104,7 @@ func TestEndV2_ARestoreKeepsTheOutcomeAndFences(t *testing.T) {
 	withV2(t, func(r *rig, old Caller, commit bool) {
 		c := old
 		r.expect(OK, r.endV2(&c, commit))
-		fenced, committed, err := Restored(r.table["a"])
+		fenced, committed, err := FenceRestoredID(r.table["a"])
 		if err != nil || (committed != nil) != commit || (commit && !r.closed[rangeKey{*committed, partitions(1)[0]}]) {
 			r.Fatalf("committed %v, of %v: %v", committed, r.closed, err)
 		}

@@ -43,15 +43,15 @@ type Outcome struct {
 type Write struct {
 	// IDRows are changes to the table of transactional ids, and Offsets are changes to the table of Kafka groups'
 	// offsets.
-	Rows, Offsets []Row
+	IDRows, Offsets []Row
 	// EndedTxn is set if IDRows record the end of a transaction. The Host then closes that transaction's ranges. Ranges
 	// in the first journal are closed by this write, and the others after it has committed.
-	Ends *Outcome
+	EndedTxn *Outcome
 	// OnStored is called with nil when the write has committed, or with the reason why none of it was stored.
-	Stored func(error)
+	OnStored func(error)
 	// OnRangesClosed is called once all ranges of EndedTxn are closed. It is called only if EndedTxn is set and the
 	// write has committed. Closing is retried until it succeeds.
-	Closed func()
+	OnRangesClosed func()
 }
 
 // Host is what the Machine needs from the broker. Its methods never block, and never run a callback before they return.
@@ -73,8 +73,8 @@ type Host interface {
 	// OpenRanges opens a range in each of the partitions, which lets the transaction append to them. A range that is
 	// already open is left unchanged. done receives the open ranges of the requested partitions, and an error if any
 	// could not be opened. Ending the transaction closes all its ranges.
-	Open(t Txn, startedMs uint64, partitions []Partition, done func(open []Range, err error))
+	OpenRanges(t Txn, startedMs uint64, partitions []Partition, done func(open []Range, err error))
 	// CloseRanges closes the ranges of a transaction whose outcome an earlier leader has stored. It is retried until it
 	// succeeds.
-	Close(o Outcome, done func())
+	CloseRanges(o Outcome, done func())
 }

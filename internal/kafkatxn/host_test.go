@@ -60,22 +60,22 @@ func (r *rig) AllowsV2() bool { return r.v2 }
 func (r *rig) Write(w Write) {
 	r.queue = append(r.queue, func(refusal error) {
 		if refusal != nil {
-			w.Stored(refusal)
+			w.OnStored(refusal)
 			return
 		}
 		r.writes++
-		for _, row := range w.Rows {
+		for _, row := range w.IDRows {
 			if !r.v2 && row.Value != nil && row.Value[0] != 1 {
 				r.Fatalf("%s is written in version %d before the feature level allows it", row.Key, row.Value[0])
 			}
 		}
-		put(r.table, w.Rows)
+		put(r.table, w.IDRows)
 		put(r.offsets, w.Offsets)
-		if w.Ends != nil {
-			r.closeRanges(*w.Ends, func(p Partition) bool { return p.Partition%2 == 0 })
-			r.Close(*w.Ends, w.Closed)
+		if w.EndedTxn != nil {
+			r.closeRanges(*w.EndedTxn, func(p Partition) bool { return p.Partition%2 == 0 })
+			r.CloseRanges(*w.EndedTxn, w.OnRangesClosed)
 		}
-		w.Stored(nil)
+		w.OnStored(nil)
 	})
 }
 
@@ -88,7 +88,7 @@ func put(table map[string][]byte, rows []Row) {
 }
 
 // Open applies a refusal to the second journal only.
-func (r *rig) Open(t Txn, startedMs uint64, partitions []Partition, done func([]Range, error)) {
+func (r *rig) OpenRanges(t Txn, startedMs uint64, partitions []Partition, done func([]Range, error)) {
 	r.queue = append(r.queue, func(refusal error) {
 		var open []Range
 		var err error
@@ -109,7 +109,7 @@ func (r *rig) Open(t Txn, startedMs uint64, partitions []Partition, done func([]
 	})
 }
 
-func (r *rig) Close(o Outcome, done func()) {
+func (r *rig) CloseRanges(o Outcome, done func()) {
 	r.queue = append(r.queue, func(error) {
 		r.closeRanges(o, func(Partition) bool { return true })
 		done()

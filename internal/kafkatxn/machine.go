@@ -115,13 +115,13 @@ func New(h Host, rows []Row, open []Range) (*Machine, error) {
 // has t's producer id, which happens when the write that aborted t also changed the producer id.
 func (m *Machine) finishClosing(e *idEntry, t Txn) {
 	if e == nil {
-		m.host.Close(Outcome{Txn: t}, func() {})
+		m.host.CloseRanges(Outcome{Txn: t}, func() {})
 		return
 	}
 	last, committed := e.lastCommitted()
 	e.pendingChanges++
 	e.closingRanges = true
-	m.host.Close(Outcome{t, committed && t == last}, func() { m.endChange(e) })
+	m.host.CloseRanges(Outcome{t, committed && t == last}, func() { m.endChange(e) })
 }
 
 func (e *idEntry) addRange(r Range) {
@@ -196,13 +196,13 @@ func (m *Machine) addRecordToWrite(w Write, e *idEntry, next idRecord, done func
 		m.endChange(e)
 		done(code)
 	}
-	w.Rows = append(w.Rows, Row{e.id, next.encode()})
-	ends, previousStored := next.lastEndedTxn != e.lastEndedTxn, w.Stored
+	w.IDRows = append(w.IDRows, Row{e.id, next.encode()})
+	ends, previousStored := next.lastEndedTxn != e.lastEndedTxn, w.OnStored
 	if ends {
-		w.Ends, w.Closed = &Outcome{e.currentTxn(), next.lastOutcome == CompleteCommit}, func() { finish(OK) }
+		w.EndedTxn, w.OnRangesClosed = &Outcome{e.currentTxn(), next.lastOutcome == CompleteCommit}, func() { finish(OK) }
 	}
 	m.stagedIndex.add(e, next.stagedOffsets)
-	w.Stored = func(err error) {
+	w.OnStored = func(err error) {
 		if previousStored != nil {
 			previousStored(err)
 		}
@@ -291,9 +291,9 @@ func (m *Machine) abortAndFence(e *idEntry, done func(Code)) {
 // entry, which the write's callback ends.
 func (m *Machine) deletionWrite(entries ...*idEntry) (w Write) {
 	for _, e := range entries {
-		w.Rows = append(w.Rows, Row{Key: e.id})
+		w.IDRows = append(w.IDRows, Row{Key: e.id})
 	}
-	w.Stored = func(err error) {
+	w.OnStored = func(err error) {
 		for _, e := range entries {
 			if err == nil {
 				e.producer = NoProducer

@@ -493,7 +493,7 @@ func TestRestored_FencesEveryEpochAndKeepsACommit(t *testing.T) {
 	r.expect(OK, r.add(b, 0))
 	r.expect(OK, r.end(b, true))
 	for id, want := range map[string]*Txn{"a": nil, "b": {b.Producer.ID, 0, 1}} {
-		fenced, committed, err := Restored(r.table[id])
+		fenced, committed, err := FenceRestoredID(r.table[id])
 		if err != nil || !reflect.DeepEqual(committed, want) {
 			t.Fatalf("%s: committed %v, want %v: %v", id, committed, want, err)
 		}

@@ -15,7 +15,7 @@ import (
 // stagedOffset is a row that is written to the table of the Kafka groups if its transaction commits.
 type stagedOffset struct {
 	Row
-	// stageOrder tells which of two offsets was staged later: it increases with every call of StageOffsets. It is 0 if
+	// stageOrder tells which of two offsets was staged later: it increases with every call of Stage. It is 0 if
 	// the offset was loaded from a record of version 1.
 	stageOrder uint64
 }
@@ -66,7 +66,7 @@ func (m *Machine) AddOffsets(c Caller, done func(Code)) {
 	m.Stage(c, nil, done)
 }
 
-// MayStage returns OK if the caller may stage offsets, and otherwise the error code. The caller must have c.MayBeginTxn
+// MayStage returns OK if the caller may stage offsets, and otherwise the error code. The caller must have c.Begins
 // set, or have called AddOffsets in its open transaction. Without either, the request may be a delayed one from an
 // earlier transaction.
 func (m *Machine) MayStage(c Caller) Code {
@@ -77,8 +77,8 @@ func (m *Machine) MayStage(c Caller) Code {
 	return code
 }
 
-// StageOffsets adds offsets to the caller's transaction. They are written to the table of the Kafka groups if it
-// commits. The rows' values are retained, not copied. Unless the call has failed, StagedOffsetKeys reports their keys
+// Stage adds offsets to the caller's transaction. They are written to the table of the Kafka groups if it
+// commits. The rows' values are retained, not copied. Unless the call has failed, Unstable reports their keys
 // as soon as the call returns.
 func (m *Machine) Stage(c Caller, offsets []Row, done func(Code)) {
 	e, code := m.callerEntry(c)
@@ -114,10 +114,10 @@ func (m *Machine) Stage(c Caller, offsets []Row, done func(Code)) {
 	m.storeRecord(e, next, Write{}, done)
 }
 
-// HasStagedOffsets reports whether any undecided transaction has staged an offset.
+// HasStaged reports whether any undecided transaction has staged an offset.
 func (m *Machine) HasStaged() bool { return len(m.stagedIndex.entriesByKey) > 0 }
 
-// StagedOffsetKeys returns the offset keys that begin with prefix and that undecided transactions have staged.
+// Unstable returns the offset keys that begin with prefix and that undecided transactions have staged.
 func (m *Machine) Unstable(prefix string) map[string]bool {
 	keys := map[string]bool{}
 	for key := range m.stagedIndex.entriesByKey {
@@ -128,12 +128,12 @@ func (m *Machine) Unstable(prefix string) map[string]bool {
 	return keys
 }
 
-// SupersedeStagedOffsets must be called before offsets are changed outside a transaction. An open transaction that has
+// Supersede must be called before offsets are changed outside a transaction. An open transaction that has
 // staged one of the same keys would undo the change when it commits. If there is such a transaction,
-// SupersedeStagedOffsets atomically writes the affected rows and updates the transaction's staged copies. The rows'
+// Supersede atomically writes the affected rows and updates the transaction's staged copies. The rows'
 // keys must be distinct, and beforeOffsetWrite may be nil.
 //
-// If one of those transactions has a change in progress, SupersedeStagedOffsets does nothing and returns that
+// If one of those transactions has a change in progress, Supersede does nothing and returns that
 // transactional id. The caller can wait for the id with WhenIdle.
 func (m *Machine) Supersede(rows []Row, moving OffsetWriteHook) (busyID string) {
 	var changes []stagedOffset
@@ -188,7 +188,7 @@ func (m *Machine) reviseStaged(changes []stagedOffset, by *idEntry) (revisions [
 			growth := len(change.Value) - len(old.Value)
 			if r.totalBytes+growth > MaxStagedBytes || total+growth > MaxTotalStagedBytes {
 				// The new value would exceed a size limit, so drop the staged copy. The commit then has the same
-				// result. The only difference is that StagedOffsetKeys stops reporting the key sooner.
+				// result. The only difference is that Unstable stops reporting the key sooner.
 				r.stagedOffsets[i].Value = nil
 				continue
 			}
@@ -206,7 +206,7 @@ func (m *Machine) offsetsWrite(offsets []stagedOffset, revisions []*offsetRevisi
 		w.Offsets[i] = o.Row
 	}
 	if moving != nil {
-		w.Stored = moving(w.Offsets)
+		w.OnStored = moving(w.Offsets)
 	}
 	for _, r := range revisions {
 		next := r.entry.idRecord

@@ -167,7 +167,7 @@ func decodeRecord(value []byte) (idRecord, error) {
 // broker may have kept running. In the new value any open transaction is aborted, and every producer is fenced, even
 // one that got a higher epoch after the backup. committed is the id's last transaction if it committed, and otherwise
 // nil. Its open ranges must be closed as committed, and all other ranges of the id as aborted.
-func Restored(value []byte) (fenced []byte, committed *Txn, err error) {
+func FenceRestoredID(value []byte) (fenced []byte, committed *Txn, err error) {
 	r, err := decodeRecord(value)
 	if err != nil {
 		return nil, nil, fmt.Errorf("restoring a transactional id: %w", err)

@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// InitProducer assigns the transactional id c.ID to a new producer. It fences the earlier producer, and calls done once
+// Init assigns the transactional id c.ID to a new producer. It fences the earlier producer, and calls done once
 // that producer's open transaction is aborted. c.Producer is NoProducer, unless a running producer asks for a new
 // epoch. freshID is a random, non-negative producer id, which is used for a new transactional id or when the epochs are
 // used up.
@@ -94,7 +94,7 @@ func withProducer(p Producer, done func(Producer, Code)) func(Code) {
 	}
 }
 
-// CheckCurrentProducer returns OK if the caller is the current producer of its transactional id, and otherwise the
+// Holds returns OK if the caller is the current producer of its transactional id, and otherwise the
 // error code. It never returns Busy.
 func (m *Machine) Holds(c Caller) Code {
 	switch e := m.entriesByID[c.ID]; {
@@ -113,7 +113,7 @@ func (m *Machine) Holds(c Caller) Code {
 }
 
 // callerEntry returns the entry of the caller's transactional id. The code is OK only if the caller is the id's current
-// producer (see CheckCurrentProducer) and no change of the id is in progress.
+// producer (see Holds) and no change of the id is in progress.
 func (m *Machine) callerEntry(c Caller) (*idEntry, Code) {
 	e, code := m.entriesByID[c.ID], m.Holds(c)
 	if code == OK && e.pendingChanges > 0 {
@@ -151,7 +151,7 @@ func (m *Machine) AddPartitions(c Caller, partitions []Partition, done func(Code
 	}
 	m.beginChange(e)
 	startedMs := m.txnStartMs(e)
-	m.host.Open(e.currentTxn(), startedMs, missing, func(open []Range, err error) {
+	m.host.OpenRanges(e.currentTxn(), startedMs, missing, func(open []Range, err error) {
 		for _, r := range open {
 			e.addRange(r)
 		}

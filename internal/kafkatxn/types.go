@@ -86,7 +86,7 @@ type Caller struct {
 	Admin bool
 	// Users is used to check that an id's owner still has the right to it. If it is nil, every owner does.
 	Users Users
-	// MayBeginTxn lets StageOffsets begin a transaction if none is open, as version 2 of Kafka's transaction protocol
+	// Begins lets Stage begin a transaction if none is open, as version 2 of Kafka's transaction protocol
 	// does.
 	Begins bool
 }

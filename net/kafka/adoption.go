@@ -94,7 +94,7 @@ func (r *linkRequest) usersOf(topic string) (users kafkahome.TopicUsers, err err
 		return users, fmt.Errorf("the Kafka transactions are unavailable now: %s: %w",
 			err.Error(), protocol.CodeBackpressure)
 	}
-	groups, ok := r.s.groups.ReadersOf(topic)
+	groups, ok := r.s.groups.GroupsReading(topic)
 	if !ok {
 		return users, errGroupsUnavailable
 	}
@@ -112,7 +112,7 @@ func (r *linkRequest) extendGroups(e kafkahome.Extension) (kafkahome.Rewound, er
 	if !ok || t.Route == nil || t.Route.ID != e.Route {
 		return kafkahome.Rewound{}, routeConflict("the home has no spread topic %.64q with route id %d", e.Topic, e.Route)
 	}
-	added, ok := r.s.groups.Extend(t, int(e.Partitions))
+	added, ok := r.s.groups.PrepareTopicGrowth(t, int(e.Partitions))
 	if !ok {
 		return kafkahome.Rewound{}, errGroupsUnavailable
 	}

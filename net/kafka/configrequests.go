@@ -189,7 +189,7 @@ func (c *conn) alterTopicConfigs(ctx context.Context, ch configChange, validateO
 	}
 	c.s.configMu.Lock()
 	defer c.s.configMu.Unlock()
-	c.Refresh()
+	c.RefreshView()
 	if r := c.checkManageTopic(ch.name); r.code != 0 {
 		return r
 	}

@@ -64,7 +64,7 @@ func newConn(s *Server, tcp *net.TCPConn) *conn {
 	c.Call = api.Call{Host: tcp.RemoteAddr().(*net.TCPAddr).IP.String(), Broker: s.opts.Broker}
 	c.Context, c.cancel = context.WithCancelCause(s.ctx)
 	c.socket.init(tcp, c.flushIngress)
-	c.Queues = &s.transactionQueues
+	c.TransactionQueues = &s.transactionQueues
 	c.login.deadline = time.Now().Add(s.opts.LoginTimeout)
 	return c
 }
@@ -149,7 +149,7 @@ func (c *conn) serveNextRequest() error {
 	if err != nil {
 		return err
 	}
-	c.Release = held.release
+	c.ReleaseMemory = held.release
 	defer held.release()
 	frame := make([]byte, size) // not pooled, so that handlers may keep parts of it
 	if _, err := io.ReadFull(c.reader, frame); err != nil {
@@ -251,8 +251,8 @@ func (c *conn) beginRequest(h requestHeader, frame []byte, flexible bool) wireRe
 	}
 	body.flexible = flexible
 	body.skipTags()
-	c.Key = h.key
-	c.Refresh()
+	c.APIKey = h.key
+	c.RefreshView()
 	return body
 }
 
@@ -270,7 +270,7 @@ func (c *conn) decodeRequest(h requestHeader, frame []byte) (kmsg.Request, error
 // closes the connection.
 func (c *conn) reject(h requestHeader, req kmsg.Request, code int16, reason string) error {
 	reason = fmt.Sprintf("%s version %d %s", kmsg.NameForKey(h.key), h.version, reason)
-	resp := api.Reject(req, code, reason)
+	resp := api.ErrorResponse(req, code, reason)
 	if produce, ok := req.(*kmsg.ProduceRequest); resp == nil || (ok && produce.Acks == 0) {
 		return badRequest("%s", reason)
 	}

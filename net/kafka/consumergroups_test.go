@@ -253,7 +253,7 @@ func TestGroupTypes_ExcludeEachOther(t *testing.T) {
 	connect.ProtocolType = "connect"
 	claim := func(want error) {
 		t.Helper()
-		got := kerr.ErrorForCode(b.kafka.groups.ClaimShare(&api.Call{View: b.View()}, "billing"))
+		got := kerr.ErrorForCode(b.kafka.groups.ClaimAsShareGroup(&api.Call{View: b.View()}, "billing"))
 		if !errors.Is(got, want) {
 			t.Fatalf("as a share group: got %v, want %v", got, want)
 		}

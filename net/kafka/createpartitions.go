@@ -86,7 +86,7 @@ func (c *conn) growTopic(ctx context.Context, topic string, partitions uint16, v
 	}
 	var result protocol.GrowResult
 	payload, err := c.View.Engine.DeclareRaw(ctx, &m)
-	c.Refresh()
+	c.RefreshView()
 	if err == nil {
 		err = result.Decode(payload)
 	}

@@ -395,7 +395,7 @@ func (c *conn) skipGap(p *fetchPart) {
 // addBatches encodes as much of p's read as fits in the response.
 func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 	f, r := &c.fetcher, &p.read
-	encoder.AppendTime, encoder.EpochBase = usesAppendTime(r.Topic), c.EpochBase()
+	encoder.TopicUsesAppendTime, encoder.EpochBase = usesAppendTime(r.Topic), c.EpochBase()
 	if p.batches == nil {
 		p.batches = &batchList{borrowCount: &c.s.memory.borrowedReads}
 	}

@@ -38,12 +38,12 @@ type batchList struct {
 func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool, maxBorrowed int) (
 	next uint64, err error,
 ) {
-	e.Borrow = int(b.borrowCount.Add(1)) <= maxBorrowed && len(r.Records) >= minBorrowBytes
-	b.buf = growBuffer(b.buf, e.Copies(r.Records))
-	b.Own = *b.buf
+	e.BorrowBodies = int(b.borrowCount.Add(1)) <= maxBorrowed && len(r.Records) >= minBorrowBytes
+	b.buf = growBuffer(b.buf, e.EstimateCopiedBytes(r.Records))
+	b.OwnedBytes = *b.buf
 	before := len(b.Borrowed)
 	next, err = e.Append(&b.Batches, r.Records, r.From, limit, force)
-	*b.buf = b.Own
+	*b.buf = b.OwnedBytes
 	if len(b.Borrowed) > before {
 		b.borrowedReads = append(b.borrowedReads, r.Keep())
 	} else {
@@ -56,9 +56,9 @@ func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool
 // record.Encoder.AppendFile.
 func (b *batchList) addFile(e *record.Encoder, r *engine.Read, limit int, force bool) (next uint64, ok bool) {
 	b.buf = growBuffer(b.buf, len(r.File.Heads())*record.HeaderLen)
-	b.Own = *b.buf
+	b.OwnedBytes = *b.buf
 	next, ok = e.AppendFile(&b.Batches, r.File.FD, r.File.Heads(), r.From, limit, force)
-	*b.buf = b.Own
+	*b.buf = b.OwnedBytes
 	if next > r.From {
 		r.File.Retain()
 		b.files, b.fileEnd = append(b.files, r.File), next
@@ -71,8 +71,8 @@ func (b *batchList) addFile(e *record.Encoder, r *engine.Read, limit int, force 
 func (b *batchList) addMarker(sequence uint64, epoch uint32, timeMs int64) int {
 	before := b.Len()
 	b.buf = growBuffer(b.buf, 2*record.HeaderLen)
-	*b.buf = record.AppendMarker(*b.buf, sequence, epoch, timeMs)
-	b.Own = *b.buf
+	*b.buf = record.AppendAbortMarker(*b.buf, sequence, epoch, timeMs)
+	b.OwnedBytes = *b.buf
 	return b.Len() - before
 }
 

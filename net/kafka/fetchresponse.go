@@ -60,7 +60,7 @@ func encodeFetch(buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts [
 			}
 			e.length(b.Len())
 			if len(b.Borrowed) == 0 && b.Len() < minZeroCopyBytes {
-				e.b = append(e.b, b.Own...)
+				e.b = append(e.b, b.OwnedBytes...)
 			} else {
 				frame = slices.AppendSeq(append(frame, record.Piece{Data: e.b[start:]}), b.Pieces())
 				start, external = len(e.b), external+b.Len()

@@ -30,7 +30,7 @@ func TestEncodeFetch_AgreesWithKmsgInEveryVersion(t *testing.T) {
 	for _, topic := range resp.Topics {
 		for i := range topic.Partitions {
 			if p := &topic.Partitions[i]; len(p.RecordBatches) > 0 {
-				list := &batchList{Batches: record.Batches{Own: p.RecordBatches}}
+				list := &batchList{Batches: record.Batches{OwnedBytes: p.RecordBatches}}
 				gathered = append(gathered, fetchPart{result: p, batches: list})
 			}
 		}

@@ -31,14 +31,14 @@ func (d *topicDirectory) name(c *api.Call, id [16]byte) string {
 		if names.registry == registry && names.clusterID == c.View.ClusterID {
 			return name
 		}
-		if t, ok := registry.ByName(name); ok && api.IDOf(&c.View, t) == id {
+		if t, ok := registry.ByName(name); ok && api.LocalTopicID(&c.View, t) == id {
 			return name
 		}
 	}
 	names = &topicNames{registry, c.View.ClusterID, map[[16]byte]string{}}
 	for _, t := range registry.Topics() {
 		if api.ValidTopic(t.Name) {
-			names.byID[api.IDOf(&c.View, t)] = t.Name
+			names.byID[api.LocalTopicID(&c.View, t)] = t.Name
 		}
 	}
 	d.latest.Store(names)
@@ -53,7 +53,7 @@ func (c *conn) resolveFetchTopic(version int16, asked topicRef) (*coord.Topic, i
 	switch name := c.s.topicDirectory.name(&c.Call, asked.id); {
 	case name != "":
 		return c.fetcher.follower.resolveTopic(c, name)
-	case !c.View.Writable, api.Secondary(&c.View):
+	case !c.View.Writable, api.IsSecondary(&c.View):
 		return nil, api.ErrNotLeaderOrFollower
 	case c.View.Registry.Quarantined():
 		return nil, api.ErrKafkaStorageError

@@ -77,7 +77,7 @@ func (g *responseBuilder) discardBatches(p *fetchPart) {
 
 // copyVerified reads a batch body from its file into memory, and verifies its checksum.
 func copyVerified(p *record.Piece) ([]byte, error) {
-	body := make([]byte, p.InFile)
+	body := make([]byte, p.FileLen)
 	for done := 0; done < len(body); {
 		switch n, err := unix.Pread(p.FD, body[done:], p.Offset+int64(done)); {
 		case errors.Is(err, unix.EINTR):

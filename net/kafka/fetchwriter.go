@@ -124,7 +124,7 @@ func (w *fetchWriter) writeUntil(deadline time.Time) error {
 	return err
 }
 
-func inFile(p record.Piece) bool { return p.InFile > 0 }
+func inFile(p record.Piece) bool { return p.FileLen > 0 }
 
 func setTCPCork(socket syscall.RawConn, on int) {
 	_ = socket.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_CORK, on) })
@@ -154,7 +154,7 @@ func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
 	var n int
 	var err error
 	if err := socket.Write(func(fd uintptr) bool {
-		n, err = unix.Sendfile(int(fd), p.FD, new(p.Offset+int64(w.fileBytesSent)), p.InFile-w.fileBytesSent)
+		n, err = unix.Sendfile(int(fd), p.FD, new(p.Offset+int64(w.fileBytesSent)), p.FileLen-w.fileBytesSent)
 		return !errors.Is(err, unix.EAGAIN)
 	}); err != nil {
 		return err
@@ -163,7 +163,7 @@ func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
 	case n > 0:
 		w.s.counters.sendfileBytes.Add(uint64(n))
 		w.fileBytesSent += n
-		if w.fileBytesSent == p.InFile {
+		if w.fileBytesSent == p.FileLen {
 			w.frame, w.fileBytesSent = w.frame[1:], 0
 		}
 		return nil

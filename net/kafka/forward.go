@@ -79,7 +79,7 @@ func (c *conn) forwardToLeader(h requestHeader, kind forwardMode, frame []byte) 
 		}
 		// Wait for an election only if this node is connected to a majority, and so can take part in it.
 		waited := reachesMajority(cluster.Peers()) && ctxtime.Sleep(waitCtx, leaderPollInterval) == nil
-		c.Refresh()
+		c.RefreshView()
 		if !waited {
 			break
 		}

@@ -19,5 +19,5 @@ func (s *Server) Groups(ctx context.Context, e *engine.Engine, q coord.Query) ([
 // follower both lists are empty.
 func (s *Server) CorruptGroups() (offsets, members []string) {
 	found := s.groups.Corruption()
-	return found.Offsets, found.Members
+	return found.WithCorruptOffsets, found.WithCorruptMembers
 }

@@ -38,7 +38,7 @@ func (s *Server) ServeLink(ctx context.Context, session *access.Session, m proto
 	case protocol.KafkaLinkRewind:
 		return kafkahome.Serve(m.Body, r.rewindOffsets)
 	case protocol.KafkaLinkReport:
-		return kafkahome.Serve(m.Body, s.link.Receive)
+		return kafkahome.Serve(m.Body, s.link.ReceiveReport)
 	default:
 		return r.serveForwarded(m.Body)
 	}
@@ -73,7 +73,7 @@ func (r *linkRequest) serveForwarded(request []byte) ([]byte, error) {
 func (r *linkRequest) status(q kafkahome.StatusRequest) (kafkahome.Status, error) {
 	o, registry := &r.s.opts, r.view.Registry
 	status := kafkahome.Status{FeatureLevel: registry.FeatureLevel(), Listeners: r.describeListeners()}
-	status.Silent = r.s.link.Unheard(&r.view)
+	status.Silent = r.s.link.MembersWithoutReport(&r.view)
 	if o.LinkAccess != nil {
 		status.Access = o.LinkAccess()
 	}
@@ -148,7 +148,7 @@ func (r *linkRequest) requireHome() error {
 // those ends. Later calls return the ends that the first call stored. They are the ends of the backup, because a
 // restored copy accepts no messages until the controller, after this request, names it in the routes.
 func (r *linkRequest) recordRestore(kafkahome.None) (kafkahome.Restore, error) {
-	extents, err := homelink.Measure(r.ctx, r.view.Engine)
+	extents, err := homelink.MeasureExtents(r.ctx, r.view.Engine)
 	if err != nil {
 		return kafkahome.Restore{}, err
 	}
@@ -177,7 +177,7 @@ func (r *linkRequest) rewindOffsets(req kafkahome.Rewind) (kafkahome.Rewound, er
 	if req.Extension != nil {
 		return r.extendGroups(*req.Extension)
 	}
-	moved, ok := r.s.groups.Rewind(func(route *protocol.TopicRoute, partition int) (int64, bool) {
+	moved, ok := r.s.groups.RewindOffsets(func(route *protocol.TopicRoute, partition int) (int64, bool) {
 		share, local, ok := route.Locate(partition)
 		return req.Restore.End(route.ID, int(local)), ok && route.Shares[share].Group == req.Group
 	})
@@ -204,7 +204,7 @@ type Membership struct {
 func (s *Server) Membership() (m Membership) {
 	v := s.opts.Broker.View()
 	if state := api.Membership(&v); state != nil {
-		m.Self, m.Silent = state.Self, s.link.Silent(&v)
+		m.Self, m.Silent = state.Self, s.link.SilentMembers(&v)
 		for _, member := range state.Cluster.Members {
 			m.Members = append(m.Members, member.Group)
 		}

@@ -51,7 +51,7 @@ func (c *conn) leaderEndpoint() endpoint {
 
 // kafkaClusterID returns the cluster id that Kafka clients see; see api.KafkaClusterID.
 func (c *conn) originID() [16]byte {
-	return api.Origin(&c.View)
+	return api.KafkaClusterID(&c.View)
 }
 
 func (c *conn) clusterID() string {
@@ -61,7 +61,7 @@ func (c *conn) clusterID() string {
 
 // topicUUID returns a topic's Kafka id, which no later topic reuses. It is zero until the cluster has an id.
 func (c *conn) topicUUID(t *coord.Topic) [16]byte {
-	return api.IDOf(&c.View, t)
+	return api.LocalTopicID(&c.View, t)
 }
 
 // visibleTopics returns the topics that the caller may know of.
@@ -70,7 +70,7 @@ func (c *conn) visibleTopics() []*coord.Topic {
 		return nil
 	}
 	return slices.DeleteFunc(c.View.Registry.Topics(), func(t *coord.Topic) bool {
-		return !api.Visible(c.View.Registry, t) || !c.SeesTopic(t.Name)
+		return !api.IsTopicVisible(c.View.Registry, t) || !c.SeesTopic(t.Name)
 	})
 }
 
@@ -107,11 +107,11 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	resp := kmsg.NewPtrMetadataResponse()
 	resp.ClusterID, resp.ControllerID = new(c.clusterID()), c.leaderEndpoint().id
 	where := c.snapshotBrokers()
-	if api.Secondary(&c.View) {
+	if api.IsSecondary(&c.View) {
 		newFallbackMetadata(&c.Call, where.layout).metadata(req, resp)
 		return resp
 	}
-	if api.AwaitsReplacement(&c.View) {
+	if api.IsPendingRestoredHome(&c.View) {
 		c.s.warn(logevent.KafkaHomeRestored, "this restored home gives Kafka clients no partitions: "+
 			`if it replaces the original, run "mortarctl groups update --restored"`)
 	}
@@ -184,7 +184,7 @@ func (c *conn) describeTopicByName(ctx context.Context, name string, create bool
 		code = api.ErrTopicAuthorizationFailed
 	case !api.ValidTopic(name):
 		code = api.ErrInvalidTopic
-	case code == api.ErrUnknownTopicOrPartition && api.AwaitsReplacement(&c.View):
+	case code == api.ErrUnknownTopicOrPartition && api.IsPendingRestoredHome(&c.View):
 		code = api.ErrLeaderNotAvailable
 	case code == api.ErrUnknownTopicOrPartition && create && c.May(access.Need{Action: access.ManageTopic, Topic: name}):
 		t, code = c.autoCreate(ctx, name)
@@ -202,7 +202,7 @@ func (c *conn) describeTopic(t *coord.Topic, where brokerSnapshot) kmsg.Metadata
 	}
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, c.topicUUID(t)
-	mayBeAdopted := (!c.View.Writable && api.Membership(&c.View) != nil) || api.AwaitsReplacement(&c.View)
+	mayBeAdopted := (!c.View.Writable && api.Membership(&c.View) != nil) || api.IsPendingRestoredHome(&c.View)
 	if mayBeAdopted {
 		out.ErrorCode = api.ErrLeaderNotAvailable
 		return out
@@ -247,8 +247,8 @@ func (c *conn) coordinatorFor(kind int8, key string) kmsg.FindCoordinatorRespons
 	out := kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: -1, Port: -1}
 	role, known := c.s.role.currentRole(&c.View)
 	switch n := c.leaderEndpoint(); {
-	case kind == transactionCoordinator && c.TransactionsEnabled() != nil:
-		out.ErrorCode, out.ErrorMessage = api.ErrTransactionalIDAuthorizationFailed, new(c.TransactionsEnabled().Error())
+	case kind == transactionCoordinator && c.RequireTransactionsFeature() != nil:
+		out.ErrorCode, out.ErrorMessage = api.ErrTransactionalIDAuthorizationFailed, new(c.RequireTransactionsFeature().Error())
 	case kind != groupCoordinator && kind != transactionCoordinator:
 		out.ErrorCode = api.ErrInvalidRequest
 	case n.id < 0, !known, role.isSecondary(): // a secondary gets here only if it cannot reach its home
@@ -274,8 +274,8 @@ func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest) kmsg.Response {
 	}
 	resp.ClusterID, resp.ControllerID = c.clusterID(), c.leaderEndpoint().id
 	where := c.snapshotBrokers()
-	if api.Secondary(&c.View) {
-		resp.ControllerID, resp.Brokers = where.layout.Controller(), clusterBrokers(where.layout.Brokers)
+	if api.IsSecondary(&c.View) {
+		resp.ControllerID, resp.Brokers = where.layout.HomeLeaderID(), clusterBrokers(where.layout.Brokers)
 		return resp
 	}
 	for _, n := range where.brokers {

@@ -17,19 +17,19 @@ const (
 // unsupportedRoutes serves the requests for features that MortarMQ lacks or configures in another way. They are
 // advertised so that tools show the reason for the refusal. The responses reveal nothing, so they need no grant.
 var unsupportedRoutes = []api.Route{
-	api.Handle(0, 0, func(*api.Call, *kmsg.ListPartitionReassignmentsRequest) kmsg.Response {
+	api.NewRoute(0, 0, func(*api.Call, *kmsg.ListPartitionReassignmentsRequest) kmsg.Response {
 		return kmsg.NewPtrListPartitionReassignmentsResponse() // every node has every partition
 	}),
 	alwaysRefuse(kmsg.DescribeACLs, 3, api.ErrSecurityDisabled, noACLsText),
 	alwaysRefuse(kmsg.CreateACLs, 3, api.ErrSecurityDisabled, noACLsText),
 	alwaysRefuse(kmsg.DeleteACLs, 3, api.ErrSecurityDisabled, noACLsText),
 	alwaysRefuse(kmsg.AlterClientQuotas, 1, api.ErrPolicyViolation, editQuotasText),
-	api.Handle(0, 0, refusePasswordChanges),
+	api.NewRoute(0, 0, refusePasswordChanges),
 }
 
 func alwaysRefuse(key kmsg.Key, maxVersion, code int16, reason string) api.Route {
-	return api.Route{Key: int16(key), Max: maxVersion, Serve: func(_ *api.Call, req kmsg.Request) kmsg.Response {
-		if resp := api.Reject(req, code, reason); resp != nil {
+	return api.Route{Key: int16(key), MaxVersion: maxVersion, Serve: func(_ *api.Call, req kmsg.Request) kmsg.Response {
+		if resp := api.ErrorResponse(req, code, reason); resp != nil {
 			return resp
 		}
 		return req.ResponseKind() // the request has no entries to refuse
@@ -66,7 +66,7 @@ func refuseUnlessClusterAdmin(c *api.Call, req kmsg.Request) kmsg.Response {
 	if c.May(access.Need{Action: access.ManageCluster}) {
 		return nil
 	}
-	if resp := api.Reject(req, api.ErrClusterAuthorizationFailed, needsAdminText); resp != nil {
+	if resp := api.ErrorResponse(req, api.ErrClusterAuthorizationFailed, needsAdminText); resp != nil {
 		return resp
 	}
 	return req.ResponseKind() // the request has no entries to refuse

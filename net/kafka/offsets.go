@@ -150,18 +150,18 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 	return resp
 }
 
-func (c *conn) findOffset(ctx context.Context, e *partitionExtent, timestamp int64) (record.Match, int16) {
+func (c *conn) findOffset(ctx context.Context, e *partitionExtent, timestamp int64) (record.TimeMatch, int16) {
 	switch {
 	case e.code != 0:
-		return record.Match{}, e.code
+		return record.TimeMatch{}, e.code
 	case timestamp == latestOffset:
-		return record.Match{Sequence: e.lastSequence + 1, TimeMs: -1, Epoch: c.View.Epoch}, 0
+		return record.TimeMatch{Sequence: e.lastSequence + 1, TimeMs: -1, Epoch: c.View.Epoch}, 0
 	case timestamp == earliestOffset:
-		return record.Match{Sequence: e.oldestSequence, TimeMs: -1, Epoch: c.View.Epoch}, 0
+		return record.TimeMatch{Sequence: e.oldestSequence, TimeMs: -1, Epoch: c.View.Epoch}, 0
 	}
 	found, code := c.findTime(ctx, e, timestamp)
 	if found.Sequence > e.lastSequence && e.readCommitted {
-		return record.Match{}, code
+		return record.TimeMatch{}, code
 	}
 	return found, code
 }

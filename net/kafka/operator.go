@@ -23,8 +23,8 @@ func (s *Server) Administer(ctx context.Context, session *access.Session, req km
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	c := &conn{s: s, cancel: func(error) { cancel() }}
-	c.Context, c.Broker, c.Session, c.Key, c.Release = ctx, s.opts.Broker, session, req.Key(), func() {}
-	c.Refresh()
+	c.Context, c.Broker, c.Session, c.APIKey, c.ReleaseMemory = ctx, s.opts.Broker, session, req.Key(), func() {}
+	c.RefreshView()
 	resp := s.routes[req.Key()].serve(c, req)
 	if resp == nil {
 		return nil, fmt.Errorf("kafka: %s was interrupted or exceeds a limit", key.Name())

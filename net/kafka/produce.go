@@ -105,7 +105,7 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 			r.acks, r.batches = 0, nil
 			return err
 		}
-		c.Refresh()
+		c.RefreshView()
 	}
 	c.s.watchdog.start(&r.watchdogDeadline, c.View.Writable)
 	r.admittedAt = time.Now()
@@ -239,7 +239,7 @@ func (r *pendingProduce) checkTopic(name string) (t *coord.Topic, code int16, te
 	case code != 0:
 		return nil, code, ""
 	}
-	if err := r.c.Enabled(); err != nil {
+	if err := r.c.RequireKafkaFeature(); err != nil {
 		return nil, api.ErrPolicyViolation, err.Error()
 	}
 	return t, 0, ""
@@ -268,12 +268,12 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 	records := b.records
 	b.sentBytes, b.records = len(records), nil
 	if text := t.Settings.Kafka.Get(maxMessageBytes); text != "" && !b.imported {
-		if limit, err := strconv.Atoi(text); err == nil && b.sentBytes > limit && record.OneBatch(records) {
+		if limit, err := strconv.Atoi(text); err == nil && b.sentBytes > limit && record.IsSingleBatch(records) {
 			return tooLarge("the batch has %d bytes, and the topic's %s is %d", b.sentBytes, maxMessageBytes, limit)
 		}
 	}
 	var scratch *[]byte
-	if record.Compressed(records) {
+	if record.IsCompressed(records) {
 		if *inflatable <= 0 {
 			return tooLarge("the request exceeds %d bytes when decompressed", maxInflatedBytes)
 		}
@@ -282,21 +282,21 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 		scratch = inflateBuffers.Get().(*[]byte)
 		defer inflateBuffers.Put(scratch)
 	}
-	var p record.Produced
+	var p record.ProducedBatch
 	flagged := feature.Level(c.View.Registry.FeatureLevel()) >= feature.KafkaRecords.Level
 	limits := batch.Limits{KeyLen: t.Settings.KeyLimit(), RawLen: *inflatable, ExcessHeaders: flagged}
 	var err error
 	if b.imported && allowsSparseImports(&c.Call) {
-		err = p.AdoptSparse(records, limits, scratch)
+		err = p.VerifyAndConvertSparse(records, limits, scratch)
 	} else {
-		err = p.Adopt(records, limits, scratch)
+		err = p.VerifyAndConvert(records, limits, scratch)
 	}
 	if *inflatable -= p.RawLen; err != nil {
 		return err
 	}
 	b.messageCount, b.rawLen = p.Count, p.RawLen
 	if b.imported {
-		b.Batch, b.usesAppendTime, b.Flags = p.Batch, p.AppendTime, p.Flags(p.AppendTime)
+		b.Batch, b.usesAppendTime, b.Flags = p.Batch, p.HasAppendTime, p.Flags(p.HasAppendTime)
 		if feature.Level(c.View.Registry.FeatureLevel()) >= feature.ImportedTimes.Level {
 			b.Flags = p.ImportedFlags(int64(b.Import.TimeMs), scratch)
 		}

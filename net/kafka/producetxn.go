@@ -29,15 +29,15 @@ func (r *pendingProduce) checkTransactional(b *producedBatch) (code int16, text 
 	}
 	if r.transactionalID == "" {
 		return api.ErrTransactionalIDAuthorizationFailed, "a transactional batch needs a transactional id"
-	} else if err := c.TransactionsEnabled(); err != nil {
+	} else if err := c.RequireTransactionsFeature(); err != nil {
 		return api.ErrTransactionalIDAuthorizationFailed, err.Error()
 	}
 	caller := c.TransactionCaller(r.transactionalID, int64(b.Producer.ID&^engine.KafkaProducerBit), int16(b.Producer.Epoch))
-	if code = c.MayTransact(caller); code != 0 {
+	if code = c.AuthorizeTransaction(caller); code != 0 {
 		return code, ""
 	}
 	var state kafkatxn.Code
-	if c.Transactions(func(m *kafkatxn.Machine) { state = m.MayAppend(caller, b.txnPartition()) }) != 0 {
+	if c.WithTxnCoordinator(func(m *kafkatxn.Machine) { state = m.MayAppend(caller, b.txnPartition()) }) != 0 {
 		return api.ErrNotEnoughReplicas, ""
 	}
 	b.caller, b.FromZero = &caller, r.version >= implicitAddSince
@@ -45,7 +45,7 @@ func (r *pendingProduce) checkTransactional(b *producedBatch) (code int16, text 
 		return c.DenyOtherUsersID(caller.ID), ""
 	}
 	if state != kafkatxn.InvalidState && state != kafkatxn.Busy {
-		return api.WithoutFenced(int16(state)), ""
+		return api.DowngradeFencedCode(int16(state)), ""
 	}
 	if r.version >= implicitAddSince {
 		r.partitionsToAdd = append(r.partitionsToAdd, b.txnPartition())
@@ -62,8 +62,8 @@ func (b *producedBatch) txnPartition() kafkatxn.Partition {
 func (r *pendingProduce) addPartitions(caller kafkatxn.Caller) (code int16, text string) {
 	c := r.c
 	c.flushIngress()
-	code = c.Transact(caller.ID, func(done func(kafkatxn.Code)) int16 {
-		return c.Transactions(func(m *kafkatxn.Machine) { m.AddPartitions(caller, r.partitionsToAdd, done) })
+	code = c.RunTxnRequest(caller.ID, func(done func(kafkatxn.Code)) int16 {
+		return c.WithTxnCoordinator(func(m *kafkatxn.Machine) { m.AddPartitions(caller, r.partitionsToAdd, done) })
 	})
 	switch code {
 	case api.ErrNotCoordinator:
@@ -73,7 +73,7 @@ func (r *pendingProduce) addPartitions(caller kafkatxn.Caller) (code int16, text
 	case api.ErrPolicyViolation:
 		return code, "open transactions have too many partitions; see docs/reference/limits.md"
 	}
-	return api.WithoutFenced(code), ""
+	return api.DowngradeFencedCode(code), ""
 }
 
 // transactionStateError returns the code for a batch that does not match the state of its producer's transaction.
@@ -92,5 +92,5 @@ func (r *pendingProduce) transactionStateError(b *producedBatch) (code int16, te
 		}
 		return code, "the partition has not been added to an open transaction"
 	}
-	return api.WithoutFenced(int16(reason)), ""
+	return api.DowngradeFencedCode(int16(reason)), ""
 }

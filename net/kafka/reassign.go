@@ -22,7 +22,7 @@ const (
 // checkPartitionExists refuses a partition that does not exist.
 func (c *conn) checkPartitionExists(topic string, partition int32) refusal {
 	t, code := c.Topic(topic)
-	if code == 0 && (partition < 0 || partition >= api.Partitions(t)) {
+	if code == 0 && (partition < 0 || partition >= api.TotalPartitionCount(t)) {
 		code = api.ErrUnknownTopicOrPartition
 	}
 	return refusal{code: code}

@@ -67,6 +67,6 @@ func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence ui
 	case len(r.Records) == 0:
 		return storedBatch{}, api.ErrRequestTimedOut
 	}
-	first, last, timeMs := record.Extent(r.Records)
+	first, last, timeMs := record.FirstRecordBounds(r.Records)
 	return storedBatch{first, last, timeMs}, 0
 }

@@ -42,7 +42,7 @@ func (s *Server) mountRoutes(routes []api.Route) { s.mountFeatureRoutes(feature.
 func (s *Server) mountFeatureRoutes(f feature.Feature, routes []api.Route) {
 	for _, r := range routes {
 		s.routes[r.Key] = route{
-			minVersion: r.Min, maxVersion: r.Max, featureLevel: f.Level,
+			minVersion: r.MinVersion, maxVersion: r.MaxVersion, featureLevel: f.Level,
 			serve: func(c *conn, req kmsg.Request) kmsg.Response { return r.Serve(&c.Call, req) },
 		}
 	}
@@ -76,7 +76,7 @@ func (s *Server) addRoutes() {
 	addRoute(s, 0, 1, (*conn).alterReassignments)
 	addRoute(s, 0, 2, (*conn).electLeaders)
 	s.mountRoutes(s.groups.Routes())
-	s.mountFeatureRoutes(feature.KafkaGroupTypes, s.groups.ConsumerRoutes())
+	s.mountFeatureRoutes(feature.KafkaGroupTypes, s.groups.ConsumerProtocolRoutes())
 	s.mountRoutes(transactions.Routes(s.groups))
 	s.mountRoutes(unsupportedRoutes)
 }

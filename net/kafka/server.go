@@ -86,7 +86,7 @@ func Listen(o Options) (*Server, error) {
 	s.role.join.open(o.DataDir)
 	view := s.refreshRole // the link polls it
 	s.link = homelink.New(homelink.Options{View: view, Nodes: s.describeNodes, Dial: o.DialMember, Log: o.Logger})
-	s.groups.SetRemoteExtent(s.link.Extent)
+	s.groups.SetRemoteExtent(s.link.ReportedExtent)
 	s.running.Go(func() { s.link.Run(s.ctx) })
 	s.addRoutes()
 	s.startShareGroups()

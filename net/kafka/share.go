@@ -12,10 +12,10 @@ import (
 // routes of share groups.
 func (s *Server) startShareGroups() {
 	s.shares = share.New(s.ctx, share.Options{
-		View: s.opts.Broker.View, Groups: s.groups, Queues: s.opts.Queues, TopicName: s.topicDirectory.name,
+		EngineView: s.opts.Broker.View, Groups: s.groups, Queues: s.opts.Queues, TopicName: s.topicDirectory.name,
 		DefaultLease: s.opts.DefaultLease, Logger: s.opts.Logger,
 	})
-	s.groups.SetShares(s.shares)
+	s.groups.SetShareCoordinator(s.shares)
 	if s.opts.Queues != nil {
 		s.running.Go(func() {
 			s.shares.Run()
@@ -43,7 +43,7 @@ func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
 // PrepareTransfer prepares for a leader transfer. It returns an error while share consumers still hold records from
 // work queues with order per key, because a change of leader could then reorder a key's records. It does not block, so
 // the caller must repeat it until it returns nil.
-func (s *Server) PrepareTransfer() error { return s.shares.PrepareTransfer() }
+func (s *Server) PrepareTransfer() error { return s.shares.PrepareLeaderTransfer() }
 
 // PrepareStop is like PrepareTransfer, but for a shutdown: delivery does not resume, and it blocks until share
 // consumers hold no such records or ctx ends. The client port must still be running, because share groups acknowledge

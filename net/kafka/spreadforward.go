@@ -111,15 +111,15 @@ func (c *conn) forwardToHome(kind forwardMode, frame []byte) (response []byte, r
 	ctx, cancel := context.WithTimeout(c.Context, workTimeout+leaderWait)
 	defer cancel()
 	response, err = c.s.link.ForwardToHome(ctx, *s.Cluster.Home(), linkKind, c.encodeEnvelope(frame))
-	switch c.Refresh(); {
+	switch c.RefreshView(); {
 	case err == nil:
 		c.s.counters.sentToHome.Add(1)
 		return response, true, nil
 	case !errors.Is(err, homelink.ErrHomeSilent):
 		c.s.warn(logevent.KafkaForwardFailed, "the home did not serve a Kafka request",
-			slog.String("request", kmsg.NameForKey(c.Key)), slog.String("user", c.Session.User()), slog.Any("error", err))
+			slog.String("request", kmsg.NameForKey(c.APIKey)), slog.String("user", c.Session.User()), slog.Any("error", err))
 		return nil, false, errHomeUnavailable
-	case !c.View.Writable || api.Origin(&c.View) == [16]byte{}: // a zero origin means that the home has never responded
+	case !c.View.Writable || api.KafkaClusterID(&c.View) == [16]byte{}: // a zero origin means that the home has never responded
 		return nil, false, errDataIncomplete
 	}
 	return nil, false, nil

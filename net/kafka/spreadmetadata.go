@@ -52,7 +52,7 @@ func addressOf(n endpoint, own *kafkahome.Member, l *net.TCPListener) homelink.A
 // describeSpreadTopic returns the home's metadata for a spread topic.
 func describeSpread(v *engine.View, t *coord.Topic, layout *homelink.Layout) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
-	out.Topic, out.TopicID = &t.Name, api.IDOf(v, t)
+	out.Topic, out.TopicID = &t.Name, api.LocalTopicID(v, t)
 	if v.Writable && api.OwnsPartitionCount(v, t) {
 		out.Partitions = layout.Partitions(&t.Route.TopicRoute)
 	} else {
@@ -75,7 +75,7 @@ func newFallbackMetadata(call *api.Call, layout homelink.Layout) *fallbackMetada
 
 // metadata fills in the brokers and topics of a Metadata response. The caller has already set the cluster id.
 func (s *fallbackMetadata) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
-	resp.ControllerID, resp.Brokers = s.layout.Controller(), s.layout.Brokers
+	resp.ControllerID, resp.Brokers = s.layout.HomeLeaderID(), s.layout.Brokers
 	routes := s.call.View.Registry.Routes()
 	if req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0) {
 		for _, r := range routes {

@@ -81,9 +81,9 @@ func (s *Server) Stats() Stats {
 		SentToLeader: n.sentToLeader.Load(), ServesRack: s.racks.servesConsumers(new(s.opts.Broker.View())),
 		SentToHome: n.sentToHome.Load(), FetchSessions: s.fetchSessions.currentStats(time.Now()),
 		Share: ShareStats{
-			Sessions: share.Sessions.Load(), Held: share.Held.Load(), Acquired: share.Acquired.Load(),
+			Sessions: share.Sessions.Load(), Held: share.LockedRecords.Load(), Acquired: share.Acquired.Load(),
 			Accepted: share.Accepted.Load(), Released: share.Released.Load(), Rejected: share.Rejected.Load(),
-			Expired: share.Expired.Load(), Refused: share.Refused.Load(),
+			Expired: share.Expired.Load(), Refused: share.RefusedAtLimit.Load(),
 		},
 	}
 }

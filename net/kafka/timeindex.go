@@ -35,10 +35,10 @@ type timeSearch struct {
 
 // findByTimestamp returns the first message whose timestamp is at least timeMs. If timeMs is maxTimestampQuery, it
 // returns the first message that has the partition's latest timestamp.
-func (c *conn) findTime(ctx context.Context, e *partitionExtent, timeMs int64) (found record.Match, code int16) {
+func (c *conn) findTime(ctx context.Context, e *partitionExtent, timeMs int64) (found record.TimeMatch, code int16) {
 	s := timeSearch{ctx: ctx, c: c, extent: e, encoder: encoderPool.Get().(*record.Encoder)}
 	defer encoderPool.Put(s.encoder)
-	s.encoder.AppendTime = usesAppendTime(e.topic)
+	s.encoder.TopicUsesAppendTime = usesAppendTime(e.topic)
 	if timeMs == maxTimestamp {
 		found = s.findLatest()
 	} else {
@@ -49,7 +49,7 @@ func (c *conn) findTime(ctx context.Context, e *partitionExtent, timeMs int64) (
 
 // findLatest returns the first message with the latest timestamp. That timestamp is normally the time index's highest
 // upper bound. If the message with that bound has been purged, findLatest tries the next lower bound.
-func (s *timeSearch) findLatest() record.Match {
+func (s *timeSearch) findLatest() record.TimeMatch {
 	found := s.searchRanges(math.MaxInt64, math.MaxInt64)
 	for probes := 0; found.Sequence == 0 && s.code == 0; probes++ {
 		if probes >= maxBoundProbes { // scan every range that may have a later timestamp than the latest seen
@@ -66,11 +66,11 @@ func (s *timeSearch) findLatest() record.Match {
 
 // searchRanges returns the first message with a timestamp of at least timeMs. It scans only the ranges that, according
 // to the time index, may have a timestamp of at least boundMs.
-func (s *timeSearch) searchRanges(boundMs, timeMs int64) (found record.Match) {
+func (s *timeSearch) searchRanges(boundMs, timeMs int64) (found record.TimeMatch) {
 	s.scannedMs, s.skippedMs = math.MinInt64, math.MinInt64
 	end := max(s.extent.lastSequence, s.extent.flushedSequence) + 1
 	for from := s.extent.oldestSequence; from < end && found.Sequence == 0 && s.code == 0; {
-		q := engine.TimeLookup{AtLeastMs: boundMs, AppendTime: s.encoder.AppendTime}
+		q := engine.TimeLookup{AtLeastMs: boundMs, AppendTime: s.encoder.TopicUsesAppendTime}
 		s.read(&engine.Read{From: from, Times: &q})
 		s.skippedMs = max(s.skippedMs, q.SkippedMs)
 		readBytes, scanTo := indexedReadBytes, uint64(q.ScanTo)
@@ -86,11 +86,11 @@ func (s *timeSearch) searchRanges(boundMs, timeMs int64) (found record.Match) {
 
 // scan reads up to maxBytes of records, starting at the sequence from, and searches them for a timestamp of at least
 // timeMs. next is the sequence after the records that it read.
-func (s *timeSearch) scan(from uint64, maxBytes int, timeMs int64) (found record.Match, next uint64) {
+func (s *timeSearch) scan(from uint64, maxBytes int, timeMs int64) (found record.TimeMatch, next uint64) {
 	r := engine.Read{From: from, MaxBytes: maxBytes}
 	s.read(&r)
 	defer r.Release()
-	found, latestMs, err := s.encoder.Search(r.Records, from, timeMs)
+	found, latestMs, err := s.encoder.SearchByTime(r.Records, from, timeMs)
 	if err != nil {
 		s.code = api.ErrKafkaStorageError
 	}

@@ -49,10 +49,10 @@ func (c *conn) checkManageTopic(name string) refusal {
 	switch {
 	case !c.May(access.Need{Action: access.ManageTopic, Topic: name}):
 		return refuse(api.ErrTopicAuthorizationFailed, "the token has no admin grant for this topic")
-	case !c.View.Writable, api.Secondary(&c.View):
+	case !c.View.Writable, api.IsSecondary(&c.View):
 		return refusal{code: api.ErrNotController}
 	}
-	if err := c.Enabled(); err != nil {
+	if err := c.RequireKafkaFeature(); err != nil {
 		return refuse(api.ErrPolicyViolation, "%v", err)
 	}
 	return refusal{}
@@ -69,7 +69,7 @@ func (c *conn) declareTopic(ctx context.Context, op string, m *protocol.Declare)
 		declare = c.View.Engine.DeclareInShare
 	}
 	result, err := declare(ctx, m)
-	c.Refresh()
+	c.RefreshView()
 	change := access.Change{Op: op, Topic: string(m.Topic), Detail: string(m.Settings)}
 	if m.Partitions > 0 {
 		change.Detail = fmt.Sprintf("partitions=%d %s", m.Partitions, m.Settings)

@@ -25,7 +25,7 @@ func (c *conn) describeClientQuotas(req *kmsg.DescribeClientQuotasRequest) kmsg.
 	}
 	entityType := func(f kmsg.DescribeClientQuotasRequestComponent) string { return f.EntityType }
 	if len(duplicateKeys(req.Components, entityType)) > 0 {
-		return api.Reject(req, api.ErrInvalidRequest, "the filter names an entity type more than once")
+		return api.ErrorResponse(req, api.ErrInvalidRequest, "the filter names an entity type more than once")
 	}
 	resp := kmsg.NewPtrDescribeClientQuotasResponse()
 	resp.Entries = []kmsg.DescribeClientQuotasResponseEntry{}

@@ -112,7 +112,7 @@ func (s *Server) probeIfReadsHang() {
 	probe := false
 	s.eachConn(func(c *conn) { probe = c.readAge.tick() == probeTicks || probe })
 	if probe {
-		go s.groups.WriteBarrier()
+		go s.groups.ProbeDisk()
 	}
 }
 

@@ -28,8 +28,8 @@ type Conn struct {
 	netConn                net.Conn
 	Addr                   string
 	V2                     bool                   // the connection uses protocol version 2
-	Broker                 protocol.ConnectResult // the broker's response to CONNECT; zero on protocol version 1
-	Silence                time.Duration          // the timeout of each read
+	BrokerInfo             protocol.ConnectResult // the broker's response to CONNECT; zero on protocol version 1
+	ReadTimeout            time.Duration          // the timeout of each read
 	buf                    []byte
 	leanBuffers            bool         // a copy of Config.SmallBuffers
 	unreadStart, unreadEnd int          // the unread bytes in buf
@@ -42,7 +42,7 @@ type Conn struct {
 	defaultPort            string                       // a copy of Config.DefaultPort
 	// MarkReady tells the Link that the node is serving the session, so that the Link can log the end of an outage. The
 	// session calls it on the goroutine that runs Session.Serve.
-	Ready func()
+	MarkReady func()
 }
 
 // Write writes directly to the connection.
@@ -79,7 +79,7 @@ func (c *Conn) SilentFor() time.Duration {
 }
 
 // NextFrame returns the next frame. The payload is valid until the next read.
-func (c *Conn) Next() (protocol.Op, []byte, error) {
+func (c *Conn) NextFrame() (protocol.Op, []byte, error) {
 	for {
 		op, payload, n, err := protocol.ParseFrameV2(c.buf[c.unreadStart:c.unreadEnd])
 		if err != nil {
@@ -109,7 +109,7 @@ func (c *Conn) Next() (protocol.Op, []byte, error) {
 }
 
 // HasBufferedFrame reports whether NextFrame can return without reading from the network.
-func (c *Conn) Buffered() bool {
+func (c *Conn) HasBufferedFrame() bool {
 	total, ok, err := protocol.FrameLen(c.buf[c.unreadStart:c.unreadEnd])
 	return err != nil || (ok && total <= c.unreadEnd-c.unreadStart)
 }
@@ -152,7 +152,7 @@ func (c *Conn) fillBuffer() error {
 		c.unreadEnd = copy(c.buf, c.buf[c.unreadStart:c.unreadEnd])
 		c.unreadStart = 0
 	}
-	if err := c.netConn.SetReadDeadline(time.Now().Add(c.Silence)); err != nil {
+	if err := c.netConn.SetReadDeadline(time.Now().Add(c.ReadTimeout)); err != nil {
 		return err
 	}
 	// Bytes that are read beyond the end of a large frame must be copied later, so the read stops soon after that end.
@@ -163,7 +163,7 @@ func (c *Conn) fillBuffer() error {
 		return nil
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return fmt.Errorf("read from %s: the broker sent nothing for %v: %w", c.Addr, c.Silence, os.ErrDeadlineExceeded)
+		return fmt.Errorf("read from %s: the broker sent nothing for %v: %w", c.Addr, c.ReadTimeout, os.ErrDeadlineExceeded)
 	}
 	if err == nil {
 		return nil
@@ -179,14 +179,14 @@ func (c *Conn) RoundTrip(op protocol.Op, frame []byte) ([]byte, error) {
 	if _, err := c.netConn.Write(frame); err != nil {
 		return nil, err
 	}
-	return c.Await(op)
+	return c.AwaitResponse(op)
 }
 
 // AwaitResponse reads frames until the response to op arrives, and returns its result, which is valid until the next
 // read. It drops all other frames, so no other kind of request may be in flight.
-func (c *Conn) Await(op protocol.Op) ([]byte, error) {
+func (c *Conn) AwaitResponse(op protocol.Op) ([]byte, error) {
 	for {
-		got, payload, err := c.Next()
+		got, payload, err := c.NextFrame()
 		if err != nil {
 			return nil, err
 		}

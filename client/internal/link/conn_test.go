@@ -13,9 +13,9 @@ import (
 func TestConn_SaysHowLongTheBrokerWasSilent(t *testing.T) {
 	here, there := net.Pipe()
 	defer func() { _ = there.Close() }()
-	conn := &Conn{netConn: here, Addr: "broker:1", Silence: 20 * time.Millisecond, buf: make([]byte, readBufferSize)}
+	conn := &Conn{netConn: here, Addr: "broker:1", ReadTimeout: 20 * time.Millisecond, buf: make([]byte, readBufferSize)}
 	defer conn.Close()
-	_, _, err := conn.Next()
+	_, _, err := conn.NextFrame()
 	if err == nil || !strings.Contains(err.Error(), "broker:1: the broker sent nothing for 20ms") {
 		t.Errorf("a silent broker: %v", err)
 	}
@@ -23,7 +23,7 @@ func TestConn_SaysHowLongTheBrokerWasSilent(t *testing.T) {
 
 func TestConn_ExchangeKeepsThePayloadAndTheFramesAfterIt(t *testing.T) {
 	here, there := net.Pipe()
-	conn := &Conn{netConn: here, Silence: time.Minute, buf: make([]byte, readBufferSize)}
+	conn := &Conn{netConn: here, ReadTimeout: time.Minute, buf: make([]byte, readBufferSize)}
 	defer conn.Close()
 	sizes := []int{200 << 10, 10, 300 << 10, 256<<10 - 100, 1}
 	var stream []byte
@@ -37,7 +37,7 @@ func TestConn_ExchangeKeepsThePayloadAndTheFramesAfterIt(t *testing.T) {
 	}()
 	var payloads [][]byte
 	for range sizes {
-		_, payload, err := conn.Next()
+		_, payload, err := conn.NextFrame()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -39,28 +39,28 @@ var errNoSettle = &protocol.Error{Code: protocol.CodeUnknownDelivery}
 // connections, redirects and retriable refusals until ctx ends or CallTimeout has passed. Other calls may use the
 // connection between two attempts.
 func (ln *Link) Call(ctx context.Context, frame []byte) ([]byte, error) {
-	return ln.CallFor(ctx, func(protocol.Features) []byte { return frame })
+	return ln.CallWithFeatures(ctx, func(protocol.Features) []byte { return frame })
 }
 
 // CallWithFeatures is like Call, for a request that depends on the features of the broker that gets it.
-func (ln *Link) CallFor(ctx context.Context, request func(protocol.Features) []byte) ([]byte, error) {
-	frame := func(conn *Conn) ([]byte, error) { return request(conn.Broker.Features), nil }
-	return ln.call(ctx, &ln.controlPool, Request{Frame: frame}, true)
+func (ln *Link) CallWithFeatures(ctx context.Context, request func(protocol.Features) []byte) ([]byte, error) {
+	frame := func(conn *Conn) ([]byte, error) { return request(conn.BrokerInfo.Features), nil }
+	return ln.call(ctx, &ln.controlPool, Request{BuildFrame: frame}, true)
 }
 
 // CallOnce is like Call, for a request that is not idempotent. It sends the request again only after a refusal, and
 // fails if a connection breaks before the response.
 func (ln *Link) CallOnce(ctx context.Context, frame []byte) ([]byte, error) {
-	return ln.call(ctx, &ln.controlPool, Request{Frame: func(*Conn) ([]byte, error) { return frame, nil }}, false)
+	return ln.call(ctx, &ln.controlPool, Request{BuildFrame: func(*Conn) ([]byte, error) { return frame, nil }}, false)
 }
 
 // Request is a request that may change from one attempt to the next.
 type Request struct {
 	// BuildFrame returns the frame to send on conn. It may first make round trips of its own on conn. If it returns an
 	// error, the attempt fails.
-	Frame func(conn *Conn) ([]byte, error)
+	BuildFrame func(conn *Conn) ([]byte, error)
 	// ShouldRetry, unless nil, gets the error of each attempt. Returning false ends the call with that error.
-	Retry func(error) bool
+	ShouldRetry func(error) bool
 }
 
 // CallPooled is like Call, for frequent requests that wait for a commit. It uses a separate pool of connections, so
@@ -88,7 +88,7 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 		reused, sent := conn != nil, false
 		result, addr, err := ln.tryCall(ctx, &conn, search, func(conn *Conn) ([]byte, error) {
 			sent = true
-			return request.Frame(conn)
+			return request.BuildFrame(conn)
 		})
 		result = bytes.Clone(result) // it points into the connection's buffer, which the next call reuses
 		closed := conn == nil
@@ -105,7 +105,7 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 		code, refused := protocol.CodeOf(err)
 		failures.add(addr, err)
 		switch {
-		case request.Retry != nil && !request.Retry(err):
+		case request.ShouldRetry != nil && !request.ShouldRetry(err):
 			return nil, err
 		case !refused && sent && !idempotent:
 			return nil, err
@@ -172,7 +172,7 @@ func (ln *Link) tryCall(
 // sendIfSupported sends a request and waits for its result. If the broker does not support the request's op, it returns
 // an error without sending, because the broker would close the connection.
 func (ln *Link) sendIfSupported(conn *Conn, frame []byte) ([]byte, error) {
-	op, offered := protocol.Op(frame[protocol.LengthSize]), conn.Broker.Features
+	op, offered := protocol.Op(frame[protocol.LengthSize]), conn.BrokerInfo.Features
 	switch {
 	case !conn.V2 && (op == protocol.OpRoute || op == protocol.OpSetRoute):
 		return nil, errNoRoutes
@@ -183,7 +183,7 @@ func (ln *Link) sendIfSupported(conn *Conn, frame []byte) ([]byte, error) {
 	case op == protocol.OpSettle && !offered.Has(protocol.FeatureSettle):
 		return nil, errNoSettle
 	}
-	defer ln.Watch(conn)()
+	defer ln.ScanWhileOverdue(conn)()
 	return conn.RoundTrip(op, frame)
 }
 
@@ -191,7 +191,7 @@ func (ln *Link) sendIfSupported(conn *Conn, frame []byte) ([]byte, error) {
 // one.
 func (ln *Link) NeedsNewConnection(refusal *protocol.Error) bool {
 	return refusal.Code.Closes() || IsFatal(refusal) || IsRedirect(refusal) ||
-		(IsNoQuorum(refusal.Code) && len(ln.Nodes.Known()) > 1)
+		(IsNoQuorum(refusal.Code) && len(ln.Nodes.KnownAddrs()) > 1)
 }
 
 // closeIdleConns closes the connections for calls, except those in use.
@@ -212,7 +212,7 @@ func (f *callFailures) add(addr string, err error) {
 	if f.refusedBy != "" && leaderOf(err) == f.refusedBy {
 		return
 	}
-	f.bestErr = MostInformative(f.bestErr, err)
+	f.bestErr = MoreInformativeError(f.bestErr, err)
 	if code, refused := protocol.CodeOf(err); refused && code != protocol.CodeStaleLeaderEpoch {
 		f.refusedBy = addr
 	} else if refused || addr == f.refusedBy {

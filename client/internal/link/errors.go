@@ -92,9 +92,9 @@ func (e *connectError) cause() string {
 }
 
 // UnreachableError holds the errors of connecting to each of several nodes.
-type Unreachable struct{ Problems []error }
+type UnreachableError struct{ Problems []error }
 
-func (u *Unreachable) Error() string {
+func (u *UnreachableError) Error() string {
 	var addrs []string
 	var cause string
 	for _, err := range u.Problems {
@@ -114,12 +114,12 @@ func (u *Unreachable) Error() string {
 	return b.String()
 }
 
-func (u *Unreachable) Unwrap() []error { return u.Problems }
+func (u *UnreachableError) Unwrap() []error { return u.Problems }
 
 // MoreInformativeError returns which of two successive errors to report; the parameter last is the earlier one. That is
 // normally the later one, but a node's refusal is preferred to a later failure to reach a node. If the refusal named
 // the unreachable node as the leader, the result combines both errors.
-func MostInformative(last, later error) error {
+func MoreInformativeError(last, later error) error {
 	_, refused := protocol.CodeOf(later)
 	m := (*deadLeaderError)(nil)
 	if refused && errors.As(last, &m) && m.refusal.Error() == later.Error() {

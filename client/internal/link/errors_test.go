@@ -27,7 +27,7 @@ func TestMostInformative_PrefersWhatANodeSays(t *testing.T) {
 	} {
 		var last error
 		for _, err := range c.failures {
-			last = MostInformative(last, err)
+			last = MoreInformativeError(last, err)
 		}
 		for _, err := range c.want {
 			if !errors.Is(last, err) {
@@ -70,7 +70,7 @@ func TestUnreachable_GivesACommonCauseOnce(t *testing.T) {
 		denied:               "could not connect to any node (a, b): wrong token",
 		errors.New("closed"): "could not connect to any node: connect to a: wrong token; connect to b: closed",
 	} {
-		err := &Unreachable{Problems: []error{&connectError{"a", denied}, &connectError{"b", second}}}
+		err := &UnreachableError{Problems: []error{&connectError{"a", denied}, &connectError{"b", second}}}
 		if err.Error() != want || !errors.Is(err, second) {
 			t.Errorf("got %q, want %q", err, want)
 		}

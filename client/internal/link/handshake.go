@@ -64,29 +64,29 @@ func connect(
 	if err != nil {
 		return nil, err
 	}
-	conn := &Conn{netConn: nc, Addr: addr, Silence: timeout, leanBuffers: cfg.SmallBuffers, defaultPort: cfg.DefaultPort}
+	conn := &Conn{netConn: nc, Addr: addr, ReadTimeout: timeout, leanBuffers: cfg.SmallBuffers, defaultPort: cfg.DefaultPort}
 	defer context.AfterFunc(ctx, conn.Close)()
 	request := protocol.Connect{Version: version, Token: token}
-	if cfg.LocalShares && version == protocol.WireVersion2 {
+	if cfg.PlacementsAsTopics && version == protocol.WireVersion2 {
 		request.Flags = protocol.ConnectFlagRoutes
 	}
 	result, err := conn.RoundTrip(protocol.OpConnect, request.AppendFrame(nil))
 	// A version 1 server that ignores the version, such as an application's mock, sends an empty result.
 	conn.V2 = version == protocol.WireVersion2 && len(result) > 0
 	if conn.V2 && err == nil {
-		err = conn.Broker.Decode(result)
+		err = conn.BrokerInfo.Decode(result)
 	}
-	if err == nil && cfg.Tokens != nil && conn.Broker.Features.Has(protocol.FeatureReauth) {
+	if err == nil && cfg.Tokens != nil && conn.BrokerInfo.Features.Has(protocol.FeatureReauth) {
 		err = conn.announceRenewal()
 	}
-	if frames := introductionFrames(cfg, conn.Broker.Features); err == nil && len(frames) > 0 {
+	if frames := introductionFrames(cfg, conn.BrokerInfo.Features); err == nil && len(frames) > 0 {
 		_, err = nc.Write(frames)
 	}
 	if err != nil {
 		conn.Close()
 		return nil, err
 	}
-	conn.Silence = cfg.Silence
+	conn.ReadTimeout = cfg.SilenceTimeout
 	return conn, nil
 }
 
@@ -112,7 +112,7 @@ func (n *Nodes) checkCluster(conn *Conn) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var none [16]byte
-	switch id := conn.Broker.ClusterID; {
+	switch id := conn.BrokerInfo.ClusterID; {
 	case n.pinned:
 		if id != n.clusterID {
 			return fmt.Errorf("the node belongs to another cluster (id %x, expected %x): "+

@@ -10,7 +10,7 @@ const (
 	// LeaderHintGrace applies when only some of the configured nodes name a leader at an unconfigured address. The
 	// client tries that address once they have kept naming it for this long. The time equals three default leader
 	// leases, after which followers no longer name a leader that has died.
-	HintGrace = 3 * time.Second
+	LeaderHintGrace = 3 * time.Second
 	// ClusterSize is the number of nodes in a cluster. A client with this many configured addresses is assumed to know
 	// every node.
 	ClusterSize = 3
@@ -53,7 +53,7 @@ func (u *unlistedHints) chooseLeader(given, tried []string) (leader string, unan
 			return h.leader, true
 		}
 		since, held := u.firstNamedAt[h.leader]
-		if held && h.at.Sub(since) >= HintGrace && (len(given) < ClusterSize || !isLoopback(h.leader)) {
+		if held && h.at.Sub(since) >= LeaderHintGrace && (len(given) < ClusterSize || !isLoopback(h.leader)) {
 			return h.leader, false
 		}
 	}

@@ -40,7 +40,7 @@ func TestUnlistedHints_AreFollowedOnlyWhenNoGivenAddressCanBeTheLeader(t *testin
 				t.Errorf("%s, round %d: chose %q, want %q", name, i, got, want)
 			}
 			u.endPass()
-			now = now.Add(HintGrace / 2)
+			now = now.Add(LeaderHintGrace / 2)
 		}
 	}
 }

@@ -45,7 +45,7 @@ type leaderScanner struct {
 }
 
 // OnRefused tells the Link that the broker refused a session's request with code. It does not block.
-func (ln *Link) Refused(conn *Conn, code protocol.ErrorCode) {
+func (ln *Link) OnRefused(conn *Conn, code protocol.ErrorCode) {
 	if IsNoQuorum(code) {
 		ln.startLeaderScan(conn, noQuorum)
 	}
@@ -53,7 +53,7 @@ func (ln *Link) Refused(conn *Conn, code protocol.ErrorCode) {
 
 // ScanIfOverdue starts to look for another leader if the responses on conn are overdue. A session must call it
 // periodically while it has requests in flight. It does not block.
-func (ln *Link) Waiting(conn *Conn) {
+func (ln *Link) ScanIfOverdue(conn *Conn) {
 	if conn.SilentFor() > responseTimeout {
 		ln.startLeaderScan(conn, nodeSilent)
 	}
@@ -71,7 +71,7 @@ func (ln *Link) startLeaderScan(conn *Conn, why scanReason) {
 	ln.Go(func() {
 		defer ln.scanner.scanning.Store(false)
 		if leader := ln.findOtherLeader(conn, why); leader != "" {
-			ln.Nodes.Promote(leader)
+			ln.Nodes.SetPresumedLeader(leader)
 			err := fmt.Errorf("the node at %s is no longer the leader; reconnecting to %s", conn.Addr, leader)
 			ln.disconnectNode(conn, err)
 		}
@@ -94,7 +94,7 @@ func (ln *Link) disconnectNode(conn *Conn, why error) {
 
 // ScanWhileOverdue looks for another leader while the response to one blocking request on conn is overdue. It replaces
 // periodic calls of ScanIfOverdue. Call stop when the response has arrived.
-func (ln *Link) Watch(conn *Conn) (stop func()) {
+func (ln *Link) ScanWhileOverdue(conn *Conn) (stop func()) {
 	stopped := make(chan struct{})
 	go func() {
 		timer := time.NewTimer(responseTimeout)
@@ -126,7 +126,7 @@ func (ln *Link) findOtherLeader(conn *Conn, why scanReason) string {
 		ln.scanner.lastScanEnd = time.Now()
 	}()
 	// A lone address may be a load balancer, so a new connection to it may reach another node.
-	if !slices.Equal(ln.Nodes.Given(), []string{conn.Addr}) {
+	if !slices.Equal(ln.Nodes.ConfiguredAddrs(), []string{conn.Addr}) {
 		search.tried = append(search.tried, conn.Addr)
 	}
 	for addr := search.next(); addr != "" && ln.ctx.Err() == nil; addr = search.next() {
@@ -151,7 +151,7 @@ func (ln *Link) probeLeader(addr string, timeout time.Duration) (remote string, 
 	defer conn.Close()
 	stop := context.AfterFunc(ln.ctx, conn.Close)
 	defer stop()
-	conn.Silence = timeout
+	conn.ReadTimeout = timeout
 	return conn.RemoteAddr(), conn.CheckLeader()
 }
 
@@ -167,7 +167,7 @@ func (ln *Link) ReconnectWhenLeaderFound(
 			for addr := search.next(); addr != "" && ctx.Err() == nil; addr = search.next() {
 				_, err := ln.probeLeader(addr, search.attemptTimeout())
 				if err == nil {
-					ln.Nodes.Promote(addr)
+					ln.Nodes.SetPresumedLeader(addr)
 					cancel(ErrReconnect)
 					conn.Abort(ErrReconnect)
 					return

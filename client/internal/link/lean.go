@@ -8,7 +8,7 @@ const leanBufferSize = 4 << 10
 
 // NextFrameLen waits for the header of the next frame and returns the frame's length, without allocating a buffer for
 // the frame. It returns 0 for a malformed header; the following call of NextFrame reports the error.
-func (c *Conn) NextLen() (int, error) {
+func (c *Conn) NextFrameLen() (int, error) {
 	for c.unreadEnd-c.unreadStart < protocol.HeaderSize {
 		if err := c.fillBuffer(); err != nil {
 			return 0, err

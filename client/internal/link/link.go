@@ -33,7 +33,7 @@ func New(ctx context.Context, cfg Config, addrs []string) *Link {
 	ln := &Link{cfg: cfg}
 	ln.cfg.fillDefaults(len(addrs))
 	ln.Nodes.addrs = addrs
-	ln.Nodes.Pin(cfg.ClusterID)
+	ln.Nodes.PinClusterID(cfg.ClusterID)
 	ln.ctx, ln.cancel = context.WithCancel(ctx)
 	ln.controlPool = connPool{ctx: ln.ctx, permits: make(chan struct{}, 1)}
 	ln.callPool = connPool{ctx: ln.ctx, permits: make(chan struct{}, poolSize)}
@@ -73,7 +73,7 @@ func (ln *Link) dialAny(ctx context.Context) (*Conn, error) {
 	case 1:
 		return nil, problems[0]
 	default:
-		return nil, &Unreachable{problems}
+		return nil, &UnreachableError{problems}
 	}
 }
 

@@ -19,7 +19,7 @@ type Nodes struct {
 }
 
 // ConfiguredAddrs returns the configured addresses, which the caller must not change.
-func (n *Nodes) Given() []string {
+func (n *Nodes) ConfiguredAddrs() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.addrs
@@ -35,7 +35,7 @@ func (n *Nodes) ClusterID() [16]byte {
 // ReplaceAddrs replaces the configured addresses, provided that the parameter cluster equals the current cluster id. It
 // forgets the old addresses, which may now belong to someone else: CONNECT sends the token before the cluster id can be
 // checked.
-func (n *Nodes) Readdress(cluster [16]byte, addrs []string) {
+func (n *Nodes) ReplaceAddrs(cluster [16]byte, addrs []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if cluster == n.clusterID && !slices.Equal(addrs, n.addrs) {
@@ -45,7 +45,7 @@ func (n *Nodes) Readdress(cluster [16]byte, addrs []string) {
 
 // PinClusterID sets the only cluster id to accept. A zero id accepts any cluster. It reports whether the id has
 // changed.
-func (n *Nodes) Pin(id [16]byte) (changed bool) {
+func (n *Nodes) PinClusterID(id [16]byte) (changed bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	changed = id != n.clusterID
@@ -55,7 +55,7 @@ func (n *Nodes) Pin(id [16]byte) (changed bool) {
 
 // KnownAddrs returns the addresses of the known nodes in the order in which they are tried. An address may appear
 // twice.
-func (n *Nodes) Known() []string {
+func (n *Nodes) KnownAddrs() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.knownLocked()
@@ -90,7 +90,7 @@ func (n *Nodes) demote(addr string) {
 }
 
 // SetPresumedLeader records addr as the presumed leader, so that the next attempt goes there.
-func (n *Nodes) Promote(addr string) {
+func (n *Nodes) SetPresumedLeader(addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.leader = addr

@@ -17,14 +17,14 @@ type outageLog struct {
 
 const (
 	// FailureLogDelay is how long something must keep failing before that is logged. A failover takes less.
-	LogAfter = 3 * time.Second
+	FailureLogDelay = 3 * time.Second
 	// maxReminderInterval is the longest time between two warnings about the same outage.
 	maxReminderInterval = time.Minute
 )
 
 // onDisconnect notes the loss of a connection that served the session.
 func (o *outageLog) onDisconnect(ctx context.Context, log *slog.Logger, s Session, addr string, err error) {
-	*o = outageLog{startedAt: time.Now(), logged: true, nextLogAfter: LogAfter}
+	*o = outageLog{startedAt: time.Now(), logged: true, nextLogAfter: FailureLogDelay}
 	text := "connection lost, reconnecting"
 	if IsRedirect(err) {
 		text = "the node is no longer the leader, searching for the new one"
@@ -35,7 +35,7 @@ func (o *outageLog) onDisconnect(ctx context.Context, log *slog.Logger, s Sessio
 // onFailedAttempt notes a failed attempt, which may be the session's first.
 func (o *outageLog) onFailedAttempt(ctx context.Context, log *slog.Logger, s Session, err error) {
 	if o.startedAt.IsZero() {
-		*o = outageLog{startedAt: time.Now(), nextLogAfter: LogAfter}
+		*o = outageLog{startedAt: time.Now(), nextLogAfter: FailureLogDelay}
 	}
 	lasts := time.Since(o.startedAt)
 	if lasts < o.nextLogAfter {

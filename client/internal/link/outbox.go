@@ -30,7 +30,7 @@ func NewChunk(frame []byte) *Chunk {
 }
 
 // TakenByWriter reports whether the writer has taken the byte at off.
-func (c *Chunk) Written(off int) bool { return c.takenBytes > off }
+func (c *Chunk) TakenByWriter(off int) bool { return c.takenBytes > off }
 
 // Outbox is a session's stream of outgoing frames. Every method except Init and StartWriter must be called with the
 // session's lock held. Each connection has one writer goroutine, which sends the accumulated frames together in one
@@ -83,7 +83,7 @@ func (o *Outbox) Reserve(n int) (c *Chunk, off int) {
 
 // FinishFrame drops the reference to c that Reserve returned, and wakes the writer. Use it after appending a frame that
 // need not be kept for resending.
-func (o *Outbox) Commit(c *Chunk) {
+func (o *Outbox) FinishFrame(c *Chunk) {
 	c.refs--
 	o.Wake()
 }
@@ -92,19 +92,19 @@ func (o *Outbox) Commit(c *Chunk) {
 func (o *Outbox) Send(frame []byte) {
 	c, _ := o.Reserve(len(frame))
 	c.Buf = append(c.Buf, frame...)
-	o.Commit(c)
+	o.FinishFrame(c)
 }
 
 // Stats describes the writer.
 func (o *Outbox) Stats() OutboxStats {
-	return OutboxStats{Writes: o.writeCount, Queued: len(o.queue), Idle: o.writerIdle}
+	return OutboxStats{WriteCount: o.writeCount, QueuedChunks: len(o.queue), Idle: o.writerIdle}
 }
 
 // OutboxStats is the result of Outbox.Stats.
 type OutboxStats struct {
-	Writes uint64 // begun so far
-	Queued int    // chunks with unwritten bytes
-	Idle   bool   // the writer waits for frames
+	WriteCount   uint64 // begun so far
+	QueuedChunks int    // chunks with unwritten bytes
+	Idle         bool   // the writer waits for frames
 }
 
 func (o *Outbox) allocChunk(n int) *Chunk {
@@ -227,7 +227,7 @@ func (o *Outbox) writeLoop(w io.Writer) error {
 
 // StartWriter writes to conn on a new goroutine until StopWriter or an error. An error closes conn, so that its reader
 // reports it. The returned channel is closed when the goroutine has ended.
-func (o *Outbox) Start(conn *Conn) (written chan struct{}) {
+func (o *Outbox) StartWriter(conn *Conn) (written chan struct{}) {
 	o.conn = conn
 	o.leanBuffers.Store(conn.leanBuffers)
 	written = make(chan struct{})
@@ -250,7 +250,7 @@ func (o *Outbox) Start(conn *Conn) (written chan struct{}) {
 }
 
 // StopWriter ends the writer after its current write.
-func (o *Outbox) Halt() {
+func (o *Outbox) StopWriter() {
 	o.halted = true
 	o.cond.Broadcast()
 }

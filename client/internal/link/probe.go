@@ -23,7 +23,7 @@ var (
 func (c *Conn) CheckLeader() error {
 	_, err := c.netConn.Write(LeaderProbe)
 	if err == nil {
-		_, err = c.Await(protocol.OpDeclare)
+		_, err = c.AwaitResponse(protocol.OpDeclare)
 	}
 	if code, refused := protocol.CodeOf(err); refused && code == protocol.CodeUnknownTopic {
 		return nil

@@ -16,10 +16,10 @@ import (
 
 // serveLogins is a node whose tokens are their own expiry times. It stores the latest one that it accepts in ends.
 func serveLogins(nc net.Conn, ends *atomic.Int64) {
-	conn := &Conn{netConn: nc, buf: make([]byte, readBufferSize), Silence: 24 * time.Hour}
+	conn := &Conn{netConn: nc, buf: make([]byte, readBufferSize), ReadTimeout: 24 * time.Hour}
 	defer conn.Close()
 	var expires time.Time
-	for op, payload, err := conn.Next(); err == nil; op, payload, err = conn.Next() {
+	for op, payload, err := conn.NextFrame(); err == nil; op, payload, err = conn.NextFrame() {
 		var connect protocol.Connect
 		var reauth protocol.Reauth
 		if op == protocol.OpConnect && connect.Decode(payload) == nil {
@@ -46,7 +46,7 @@ func TestTokenSource_IsSharedAndItsOutageIsNotFatal(t *testing.T) {
 		var calls, ends atomic.Int64
 		var mode atomic.Value
 		cfg, down := DefaultConfig(), errors.New("down")
-		cfg.Logger, cfg.Silence = slog.New(slog.DiscardHandler), 24*time.Hour
+		cfg.Logger, cfg.SilenceTimeout = slog.New(slog.DiscardHandler), 24*time.Hour
 		cfg.Tokens = NewTokens(func(context.Context) (string, error) {
 			switch calls.Add(1); mode.Load() {
 			case "down":
@@ -70,7 +70,7 @@ func TestTokenSource_IsSharedAndItsOutageIsNotFatal(t *testing.T) {
 			}
 			if err == nil {
 				t.Cleanup(conn.Close)
-				go conn.Await(protocol.OpPub)
+				go conn.AwaitResponse(protocol.OpPub)
 			}
 		}
 		open("stale", protocol.CodeAuthFailed) // at the start it is a mistake, not an outage

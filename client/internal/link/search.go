@@ -61,7 +61,7 @@ func (s *nodeSearch) nextOrRestart() string {
 // attemptTimeout returns the timeout for one attempt to connect. Until the search has backed off, the dial timeout is
 // divided among the nodes, so that an unresponsive node causes little delay.
 func (s *nodeSearch) attemptTimeout() time.Duration {
-	n := len(s.nodes.Known())
+	n := len(s.nodes.KnownAddrs())
 	if n == 1 || s.backoffCount > 0 || s.electionPauses > quickElectionRetries {
 		return s.cfg.DialTimeout
 	}
@@ -96,20 +96,20 @@ func (s *nodeSearch) followHint(from, leader string) {
 	if s.hintsFollowed >= maxHints {
 		return
 	}
-	if leader != "" && !slices.Contains(s.nodes.Known(), leader) {
+	if leader != "" && !slices.Contains(s.nodes.KnownAddrs(), leader) {
 		s.unlistedHints.thisPass = append(s.unlistedHints.thisPass, leaderHint{from, leader, time.Now()})
 		leader = ""
 	}
 	if s.next() == "" {
 		var unanimous bool
-		if leader, unanimous = s.unlistedHints.chooseLeader(s.nodes.Given(), s.tried); leader != "" && !unanimous {
+		if leader, unanimous = s.unlistedHints.chooseLeader(s.nodes.ConfiguredAddrs(), s.tried); leader != "" && !unanimous {
 			s.cfg.Logger.Warn("no configured address reaches the leader; "+
 				"trying the address that the cluster advertises", "leader", leader)
 		}
 	}
 	if leader != "" && !slices.Contains(s.tried, leader) {
 		s.hintsFollowed++
-		s.nodes.Promote(leader)
+		s.nodes.SetPresumedLeader(leader)
 	}
 }
 

@@ -13,11 +13,11 @@ func TestSearch_RestartsWhenOthersLeaveNothingToTry(t *testing.T) {
 	s := &nodeSearch{nodes: n, cfg: &cfg}
 	s.recordFailure("a:1", true, io.EOF)
 	s.recordFailure("b:1", true, io.EOF)
-	n.Promote("c:1")
+	n.SetPresumedLeader("c:1")
 	if addr := s.nextOrRestart(); addr != "c:1" {
 		t.Fatalf("%q is tried, the leader is c:1", addr)
 	}
-	n.Promote("b:1") // by the other search
+	n.SetPresumedLeader("b:1") // by the other search
 	if addr := s.nextOrRestart(); addr != "b:1" {
 		t.Errorf("%q is tried, the leader is b:1", addr)
 	}

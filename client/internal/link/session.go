@@ -46,7 +46,7 @@ type Relocating interface {
 const urgentPause = time.Second
 
 // RunSession keeps s connected until ctx ends or reconnecting cannot help.
-func (ln *Link) Run(ctx context.Context, s Session) {
+func (ln *Link) RunSession(ctx context.Context, s Session) {
 	search := ln.newSearch()
 	var outage outageLog
 	for {
@@ -55,7 +55,7 @@ func (ln *Link) Run(ctx context.Context, s Session) {
 		opened, worked := err == nil, false
 		if opened {
 			since := time.Now()
-			conn.Ready = func() {
+			conn.MarkReady = func() {
 				if !worked {
 					worked = true
 					outage.onConnect(ctx, ln.cfg.Logger, s, addr)
@@ -79,7 +79,7 @@ func (ln *Link) Run(ctx context.Context, s Session) {
 		if r, ok := s.(Relocating); ok && opened {
 			var next *Link
 			if next, err = r.Relocate(ctx, err); next != nil {
-				next.Run(ctx, s)
+				next.RunSession(ctx, s)
 				return
 			}
 		}
@@ -127,10 +127,10 @@ func (ln *Link) Run(ctx context.Context, s Session) {
 func (ln *Link) waitToReconnect(ctx context.Context, s Session, pause time.Duration, cause error) error {
 	for end := time.Now().Add(pause); ; {
 		left := time.Until(end)
-		if ctxtime.Sleep(ctx, min(left, ln.cfg.Tick)) != nil {
+		if ctxtime.Sleep(ctx, min(left, ln.cfg.TickInterval)) != nil {
 			return ErrClosed
 		}
-		if left <= ln.cfg.Tick {
+		if left <= ln.cfg.TickInterval {
 			return nil
 		}
 		if err := s.Down(cause); err != nil {
@@ -140,7 +140,7 @@ func (ln *Link) waitToReconnect(ctx context.Context, s Session, pause time.Durat
 }
 
 // StartSession runs s on a new goroutine until cancel is called or the Link stops. done is closed when s has ended.
-func (ln *Link) Start(s Session) (cancel context.CancelFunc, done chan struct{}, err error) {
+func (ln *Link) StartSession(s Session) (cancel context.CancelFunc, done chan struct{}, err error) {
 	ln.mu.Lock()
 	defer ln.mu.Unlock()
 	if ln.closed {
@@ -153,7 +153,7 @@ func (ln *Link) Start(s Session) (cancel context.CancelFunc, done chan struct{},
 		defer ln.wg.Done()
 		defer close(done)
 		defer cancel()
-		ln.Run(ctx, s)
+		ln.RunSession(ctx, s)
 	}()
 	return cancel, done, nil
 }

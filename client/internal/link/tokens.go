@@ -19,7 +19,7 @@ const (
 )
 
 // TokenCache caches the tokens from an application's token source, and shares them among all connections of a client.
-type Tokens struct {
+type TokenCache struct {
 	source     func(context.Context) (string, error)
 	sourceLock chan struct{} // a lock of capacity 1, held during a call of source
 	file       string        // the file that source reads, or ""
@@ -36,14 +36,14 @@ type Tokens struct {
 }
 
 // NewTokens returns a TokenCache that gets its tokens by calling source.
-func NewTokens(source func(context.Context) (string, error)) *Tokens {
-	return &Tokens{source: source, sourceLock: make(chan struct{}, 1)}
+func NewTokens(source func(context.Context) (string, error)) *TokenCache {
+	return &TokenCache{source: source, sourceLock: make(chan struct{}, 1)}
 }
 
 // NewFileTokens returns a TokenCache whose tokens are read from a file. A truncated token still looks like a token, so
 // only the broker can detect that the file was half written. If the broker refuses a new token, the previous one
 // therefore stays in use.
-func NewFileTokens(path string, read func() string) *Tokens {
+func NewFileTokens(path string, read func() string) *TokenCache {
 	t := NewTokens(func(context.Context) (string, error) { return read(), nil })
 	t.file = path
 	return t
@@ -51,7 +51,7 @@ func NewFileTokens(path string, read func() string) *Tokens {
 
 // tokenForConnect returns the token for a new connection. While the latest token is known to be valid, it does not call
 // the source.
-func (t *Tokens) tokenForConnect(ctx context.Context) (string, error) {
+func (t *TokenCache) tokenForConnect(ctx context.Context) (string, error) {
 	t.mu.Lock()
 	latest, expires := t.latestToken, t.expires
 	t.mu.Unlock()
@@ -66,7 +66,7 @@ func (t *Tokens) tokenForConnect(ctx context.Context) (string, error) {
 }
 
 // refresh calls the source, unless its last result is still cached.
-func (t *Tokens) refresh(ctx context.Context) (string, error) {
+func (t *TokenCache) refresh(ctx context.Context) (string, error) {
 	select {
 	case t.sourceLock <- struct{}{}:
 		defer func() { <-t.sourceLock }()
@@ -93,7 +93,7 @@ func (t *Tokens) refresh(ctx context.Context) (string, error) {
 	return token, err
 }
 
-func (t *Tokens) callSource(ctx context.Context) (string, error) {
+func (t *TokenCache) callSource(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	switch token, err := t.source(ctx); {
@@ -110,13 +110,13 @@ func (t *Tokens) callSource(ctx context.Context) (string, error) {
 }
 
 // backOff delays the next call of the source, and doubles the pause. The caller holds mu.
-func (t *Tokens) backOff() {
+func (t *TokenCache) backOff() {
 	t.cachedUntil = time.Now().Add(t.retryPause)
 	t.retryPause = min(max(2*t.retryPause, minRenewalPause), maxSourcePause)
 }
 
 // onAccepted notes that a node has accepted a token. expires is zero for a static token.
-func (t *Tokens) onAccepted(token string, expires time.Time) {
+func (t *TokenCache) onAccepted(token string, expires time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.lastAccepted != t.latestToken {
@@ -129,7 +129,7 @@ func (t *Tokens) onAccepted(token string, expires time.Time) {
 }
 
 // onRefused records that a node has refused a token. It reports whether a node has ever accepted any token.
-func (t *Tokens) onRefused(token string) (loggedIn bool) {
+func (t *TokenCache) onRefused(token string) (loggedIn bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if token == t.latestToken && !t.rejected {
@@ -144,7 +144,7 @@ func (t *Tokens) onRefused(token string) (loggedIn bool) {
 
 // fallbackToken returns the last accepted token, to be tried instead of a refused token from a file. It returns "" if
 // there is no such token.
-func (t *Tokens) fallbackToken(refused string, log *slog.Logger) string {
+func (t *TokenCache) fallbackToken(refused string, log *slog.Logger) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.file == "" || refused == t.lastAccepted {

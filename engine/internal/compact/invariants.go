@@ -51,13 +51,13 @@ func (s *Store) assertUnusedBefore(first wal.Sequence) {
 		return
 	}
 	for row := range Rows(s.cfg.Ledger) {
-		if row.At >= first {
+		if row.RecordSeq >= first {
 			continue
 		}
 		for _, p := range s.partitions {
 			if p.partitionKey == (partitionKey{row.Topic, row.Partition, row.Incarnation}) &&
-				p.log.Start <= row.Last && row.Last < p.log.First {
-				invariant.Fail("compact.trim_spares_replacements", "stream", p.log.Stream, "record", row.At,
+				p.log.RemovedBefore <= row.Last && row.Last < p.log.First {
+				invariant.Fail("compact.trim_spares_replacements", "stream", p.log.Stream, "record", row.RecordSeq,
 					"first", first)
 			}
 		}

@@ -23,7 +23,7 @@ const (
 
 // unpackedSize returns the size in bytes of a record if all its messages were stored singly and uncompressed.
 func unpackedSize(rec *wal.Record) int {
-	h := logread.Describe(rec)
+	h := logread.BatchHeaderOf(rec)
 	return h.RawLen + h.Count*splitOverheadBytes
 }
 
@@ -179,7 +179,7 @@ func (k *survivorPacker) finishBatch(source *wal.Record) {
 		return
 	}
 	k.encodeBuf = k.openBatch.Finish(k.encodeBuf[:0], k.openBatchCodec())
-	rec := logread.PartOf(source, k.openBatchFirst, k.encodeBuf)
+	rec := logread.SubBatchRecord(source, k.openBatchFirst, k.encodeBuf)
 	k.appendRecord(&rec, k.openBatchHasTombstone)
 	k.openBatch.Reset()
 	k.openBatchHasTombstone = false
@@ -196,7 +196,7 @@ func (k *survivorPacker) appendRecord(rec *wal.Record, tombstone bool) {
 	wal.PutRecord(d.records[d.bytes:], rec)
 	d.last, d.newestMs = rec.Last(), rec.TimestampMs
 	d.messages, d.bytes, d.unpackedBytes =
-		d.messages+logread.Describe(rec).Count, d.bytes+size, d.unpackedBytes+unpacked
+		d.messages+logread.BatchHeaderOf(rec).Count, d.bytes+size, d.unpackedBytes+unpacked
 	if tombstone {
 		d.tombstonesSinceMs = k.tombstonesSinceMs
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 // ParcelTopic is the system topic that holds parcels. It has one partition for each journal, and clients cannot see it.
-const Topic = port.CompactedTopic
+const ParcelTopic = port.CompactedTopic
 
 // parcelTable has a row for each parcel:
 //

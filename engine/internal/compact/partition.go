@@ -9,10 +9,10 @@ import (
 )
 
 // GroupProgress tells compaction how far the consumer groups have consumed a partition.
-type Groups interface {
+type GroupProgress interface {
 	// OldestUnfinished returns the sequence of the oldest message that some group has not finished, and that group's
 	// id. If all messages are finished, it returns a sequence after the partition's end, and the id 0.
-	Unfinished() (seq wal.Sequence, group uint16)
+	OldestUnfinished() (seq wal.Sequence, group uint16)
 }
 
 // Partition holds the parcels and the compaction state of one partition. It implements logread.Survivors.
@@ -20,7 +20,7 @@ type Partition struct {
 	partitionKey
 	store  *Store
 	log    *logread.Partition
-	groups Groups
+	groups GroupProgress
 	// parcels are sorted by sequence. Readers do not use those at or after log.First, because the trim that would
 	// replace their segments is not committed, and may never be.
 	parcels       []*parcel
@@ -43,7 +43,7 @@ func (p *Partition) retainedParcels() []*parcel {
 
 // countParcelsBeforeStart counts the parcels in use that end before the log start.
 func (p *Partition) countParcelsBeforeStart() int {
-	return p.searchParcels(min(p.log.Start, p.log.First))
+	return p.searchParcels(min(p.log.RemovedBefore, p.log.First))
 }
 
 // searchParcels returns the index of the first parcel that ends at or after seq.
@@ -84,11 +84,11 @@ func (p *Partition) Next(seq wal.Sequence) wal.Sequence {
 func (p *Partition) CorrectTimeLookup(ms uint64, found wal.Sequence) wal.Sequence {
 	switch pc := p.parcelSince(ms); {
 	case pc == nil:
-		return max(found, p.log.First, p.log.Start)
+		return max(found, p.log.First, p.log.RemovedBefore)
 	case pc.first <= found && found <= pc.last:
-		return max(found, p.log.Start)
+		return max(found, p.log.RemovedBefore)
 	default:
-		return max(pc.first, p.log.Start)
+		return max(pc.first, p.log.RemovedBefore)
 	}
 }
 
@@ -98,7 +98,7 @@ func (p *Partition) Removed() wal.Sequence { return p.removedBefore }
 
 // OnTrimCommitted tells the partition that a trim has been committed, after which its segments begin at the sequence
 // first. Call it before the first sequence of the logread.Partition is raised.
-func (p *Partition) TrimCommitted(first wal.Sequence) {
+func (p *Partition) OnTrimCommitted(first wal.Sequence) {
 	switch ps := p.pass; {
 	case first <= p.log.First:
 	case ps != nil && ps.stage == stageProposed && ps.end == first:
@@ -122,7 +122,7 @@ func (p *Partition) TrimCommitted(first wal.Sequence) {
 // DropAllParcels drops all parcels and abandons the pass. The caller must then wait for Store.DeleteDroppedRows to
 // succeed before it trims the partition. Otherwise the trim would make readers use the dropped parcels whose rows still
 // exist. No pass may start between DropAllParcels and that trim.
-func (p *Partition) Clear() {
+func (p *Partition) DropAllParcels() {
 	p.abandonPass()
 	p.dropParcels(0, len(p.parcels))
 	p.removedBefore = p.log.First
@@ -130,7 +130,7 @@ func (p *Partition) Clear() {
 
 // IsCommittingTrim reports whether the trim of a pass is being committed. DropAllParcels must not be called while it is
 // true.
-func (p *Partition) Trimming() bool { return p.pass != nil && p.pass.stage == stageProposed }
+func (p *Partition) IsCommittingTrim() bool { return p.pass != nil && p.pass.stage == stageProposed }
 
 // abandonPass ends the pass, if there is one. It drops the parcels that readers do not use because their trim was never
 // committed. Only DropAllParcels may call it while a write is in flight.
@@ -171,7 +171,7 @@ func (p *Partition) replaceParcels(old []*parcel, pc *parcel) {
 }
 
 // DropParcelsBeforeLogStart queues a task that drops the parcels before the log start, if there are any.
-func (p *Partition) DropBeforeStart() {
+func (p *Partition) DropParcelsBeforeLogStart() {
 	if p.dropQueued || p.countParcelsBeforeStart() == 0 {
 		return
 	}
@@ -180,7 +180,7 @@ func (p *Partition) DropBeforeStart() {
 		p.dropQueued = false
 		p.dropParcels(0, p.countParcelsBeforeStart())
 		// If deleting the rows fails, the next call of ReclaimParcelLog retries it.
-		p.store.Sweep(func(error) { p.store.endTask() })
+		p.store.DeleteDroppedRows(func(error) { p.store.endTask() })
 	})
 }
 
@@ -195,9 +195,9 @@ func (p *Partition) ExpiredBefore(e *wal.Expiry) wal.Sequence {
 
 // CountSurvivorsBefore counts the survivors from the log start up to seq. The count is an estimate if either bound lies
 // inside a parcel.
-func (p *Partition) SurvivorsBefore(seq wal.Sequence) (n uint64) {
+func (p *Partition) CountSurvivorsBefore(seq wal.Sequence) (n uint64) {
 	for _, pc := range p.retainedParcels() {
-		n += pc.countBetween(p.log.Start, seq)
+		n += pc.countBetween(p.log.RemovedBefore, seq)
 	}
 	return n
 }
@@ -209,7 +209,7 @@ func (p *Partition) SurvivorsBefore(seq wal.Sequence) (n uint64) {
 func (p *Partition) countExpired(beforeMs uint64, bytes int64, waitsForGroups bool) (n int) {
 	needed := p.log.First
 	if waitsForGroups {
-		needed, _ = p.groups.Unfinished()
+		needed, _ = p.groups.OldestUnfinished()
 	}
 	total := p.committedBytes + p.Stats().SurvivorBytes
 	n = p.countParcelsBeforeStart()
@@ -227,26 +227,26 @@ func (p *Partition) countExpired(beforeMs uint64, bytes int64, waitsForGroups bo
 type Stats struct {
 	// SurvivorCount and SurvivorBytes are the number of messages and bytes in parcels. UncompactedBytes estimates the
 	// size of the messages that are still in segments.
-	Survivors, SurvivorBytes, UncompactedBytes uint64
+	SurvivorCount, SurvivorBytes, UncompactedBytes uint64
 	// PassCount counts the completed passes, and DiscardedMessages the messages that compaction has removed. Both count
 	// from when this node became leader.
-	Passes, Discarded uint64
+	PassCount, DiscardedMessages uint64
 }
 
 // Add adds t to s.
 func (s *Stats) Add(t Stats) {
-	s.Survivors += t.Survivors
+	s.SurvivorCount += t.SurvivorCount
 	s.SurvivorBytes += t.SurvivorBytes
 	s.UncompactedBytes += t.UncompactedBytes
-	s.Passes += t.Passes
-	s.Discarded += t.Discarded
+	s.PassCount += t.PassCount
+	s.DiscardedMessages += t.DiscardedMessages
 }
 
 // Stats returns the partition's compaction statistics.
 func (p *Partition) Stats() Stats {
-	s := Stats{UncompactedBytes: p.uncompactedBytes(), Passes: p.completedPasses, Discarded: p.discardedMessages}
+	s := Stats{UncompactedBytes: p.uncompactedBytes(), PassCount: p.completedPasses, DiscardedMessages: p.discardedMessages}
 	for _, pc := range p.retainedParcels() {
-		s.Survivors += pc.countBetween(p.log.Start, p.log.First)
+		s.SurvivorCount += pc.countBetween(p.log.RemovedBefore, p.log.First)
 		s.SurvivorBytes += uint64(pc.bytes)
 	}
 	return s

@@ -83,7 +83,7 @@ type pass struct {
 // the operation has failed, the pass was stopped or abandoned, or the topic was deleted. Otherwise it calls `then`.
 func (ps *pass) continueOrFinish(then func()) func(error) {
 	return func(err error) {
-		if err != nil || ps.stopRequested || ps.stage == stageEnded || ps.part.log.Dropped() {
+		if err != nil || ps.stopRequested || ps.stage == stageEnded || ps.part.log.IsTopicDeleted() {
 			ps.finish(err)
 		} else {
 			then()
@@ -115,9 +115,9 @@ func (ps *pass) finish(err error) {
 // begin starts the pass as a task of the store. It first deletes the rows of dropped parcels, because new parcels may
 // get the same row keys.
 func (ps *pass) begin() {
-	ps.store.passIterator = ps.store.reader.Iterator(ps.part.log, logread.Options{Pin: true, Sparse: true})
-	ps.packer.allowSparse = ps.part.policy.Sparse
-	ps.store.Sweep(ps.continueOrFinish(ps.sampleBacklog))
+	ps.store.passIterator = ps.store.reader.Iterator(ps.part.log, logread.Options{RetainRound: true, KeepSparseBatches: true})
+	ps.packer.allowSparse = ps.part.policy.AllowSparseBatches
+	ps.store.DeleteDroppedRows(ps.continueOrFinish(ps.sampleBacklog))
 }
 
 // sampleBacklog reads the age and the size of the oldest uncompacted messages.
@@ -241,7 +241,7 @@ func (ps *pass) filterParcel(pc *parcel, records []byte, replaced func(*message)
 		k.tombstonesSinceMs = p.policy.NowMs
 	}
 	keep := func(m *message) bool {
-		return !replaced(m) && m.seq >= p.log.Start && (!m.tombstone || !expired || m.seq == p.log.Last)
+		return !replaced(m) && m.seq >= p.log.RemovedBefore && (!m.tombstone || !expired || m.seq == p.log.Last)
 	}
 	var rec wal.Record
 	for it := wal.Records(records); it.Next(&rec); {
@@ -292,7 +292,7 @@ func (ps *pass) canMerge(a, b *parcel) bool {
 // their retention time.
 func (ps *pass) similarTombstoneAge(a, b *parcel) bool {
 	policy := &ps.part.policy
-	grain := max((policy.NowMs-min(policy.TombstonesMs, policy.NowMs))/8, 1)
+	grain := max((policy.NowMs-min(policy.TombstoneCutoffMs, policy.NowMs))/8, 1)
 	return a.tombstonesSinceMs == 0 || b.tombstonesSinceMs == 0 ||
 		a.tombstonesSinceMs/grain == b.tombstonesSinceMs/grain
 }
@@ -372,7 +372,7 @@ func (ps *pass) writeDrafts(keep int, then func()) {
 	case len(k.drafts) <= keep:
 		then()
 	case ps.store.freeRows() <= 0:
-		ps.finish(ErrFull)
+		ps.finish(ErrTooManyParcels)
 	default:
 		d := k.drafts[0]
 		k.drafts, ps.copiedMessages = slices.Delete(k.drafts, 0, 1), ps.copiedMessages+uint64(d.messages)
@@ -405,7 +405,7 @@ func (ps *pass) walkRange(visit func(rec *wal.Record, aborted bool) error, then 
 		}
 		kind, _ := ps.store.passIterator.Seek(ps.nextSeq, &hit)
 		switch {
-		case kind == logread.Pending:
+		case kind == logread.NeedsLoad:
 			ps.loadNext(again)
 			return
 		case kind != logread.Record && kind != logread.Aborted:
@@ -421,7 +421,7 @@ func (ps *pass) walkRange(visit func(rec *wal.Record, aborted bool) error, then 
 				ps.finish(err)
 				return
 			}
-			size = max(size, logread.Describe(&rec).RawLen)
+			size = max(size, logread.BatchHeaderOf(&rec).RawLen)
 		}
 		ps.store.chargeBytes(size)
 		work += size

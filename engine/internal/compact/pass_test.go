@@ -109,7 +109,7 @@ func TestPass_KeepsTheStateThroughCrashesAndFullDisks(t *testing.T) {
 			r.refuses = func() bool { return rng.IntN(300) == 0 }
 			for range 25 {
 				r.publish(rng.IntN(1<<rng.IntN(11)), func(int) int { return rng.IntN(keys) ^ -(rng.IntN(5) / 4) })
-				r.setRoom([]int64{-1, 50 << 10, 400 << 10, port.AmpleSpace}[rng.IntN(4)], 128<<10)
+				r.setRoom([]int64{-1, 50 << 10, 400 << 10, port.AssumedFreeBytes}[rng.IntN(4)], 128<<10)
 				r.now += time.Duration(rng.IntN(rigTombstoneMs)) * time.Millisecond
 				for r.check(); r.turn(); {
 					if n := rng.IntN(1000); n == 0 {
@@ -122,14 +122,14 @@ func TestPass_KeepsTheStateThroughCrashesAndFullDisks(t *testing.T) {
 					t.Fatal(r.part.lastErr)
 				}
 				r.verify()
-				if r.space.Room < -1 {
+				if r.space.BytesForMessages < -1 {
 					borrowed++
 				}
 			}
-			r.setRoom(port.AmpleSpace, 0)
+			r.setRoom(port.AssumedFreeBytes, 0)
 			r.compact()
 			r.verify()
-			r.part.Clear()
+			r.part.DropAllParcels()
 			if r.store.filters.freeFingerprints != tinyLimits.maxFingerprints {
 				t.Errorf("without parcels, %d filter entries are free", r.store.filters.freeFingerprints)
 			}
@@ -172,8 +172,8 @@ func TestPass_OnAFullDisk(t *testing.T) {
 		r.setRoom(-1, reserve)
 		r.check()
 		r.settle()
-		if r.written > 0 || !errors.Is(r.part.Stall().Err, errNoSpace) {
-			t.Errorf("wrote %d bytes, and reports %+v", r.written, r.part.Stall())
+		if r.written > 0 || !errors.Is(r.part.CheckStall().Err, errNoSpace) {
+			t.Errorf("wrote %d bytes, and reports %+v", r.written, r.part.CheckStall())
 		}
 	})
 	t.Run("of other nodes", func(t *testing.T) {
@@ -181,7 +181,7 @@ func TestPass_OnAFullDisk(t *testing.T) {
 		r.publish(messages, func(i int) int { return i / 5 })
 		for term := 1; term <= 2; term++ {
 			for range 10 {
-				r.space = port.Space{Room: -1, Spare: reserve / 2, PeersFull: true}
+				r.space = port.DiskSpace{BytesForMessages: -1, BytesForReclaiming: reserve / 2, PeersFull: true}
 				r.check()
 				r.settle()
 			}
@@ -204,7 +204,7 @@ func TestTidy_MovesAParcelThatKeepsGarbageOnAFullDisk(t *testing.T) {
 	r.tidy()
 	r.settle()
 	r.tidy()
-	if r.logs[rigStore].First <= garbageEnd || r.space.Room == -1 {
+	if r.logs[rigStore].First <= garbageEnd || r.space.BytesForMessages == -1 {
 		t.Errorf("the store begins at %d, with garbage up to %d and %+v", r.logs[rigStore].First, garbageEnd, r.space)
 	}
 	r.verify()
@@ -224,7 +224,7 @@ func TestStore_NeverReadsTheRecordThatReusesALostOnesSequence(t *testing.T) {
 		t.Fatal("the sequence was not reused")
 	}
 	for range 2 {
-		reported := r.part.Damage().Cause == Failed
+		reported := r.part.DamageStall().Cause == CauseFailure
 		if _, err := r.fetch(1); !reported || !errors.Is(err, wal.ErrCorrupt) {
 			t.Errorf("reported: %v; a read: %v", reported, err)
 		}
@@ -237,10 +237,10 @@ func TestPartition_DropsWhatPrecedesItsStart(t *testing.T) {
 	r.publish(1000, ascending)
 	r.compact()
 	r.setRoom(-1, 0)
-	r.logs[rigTopic].Start = 501
-	r.part.DropBeforeStart()
+	r.logs[rigTopic].RemovedBefore = 501
+	r.part.DropParcelsBeforeLogStart()
 	r.settle()
-	first, n := r.part.parcels[0], r.part.SurvivorsBefore(601)
+	first, n := r.part.parcels[0], r.part.CountSurvivorsBefore(601)
 	if first.first > 501 || first.last < 501 || n != 100 || RowCount(r) != len(r.part.parcels) {
 		t.Errorf("%d rows begin with %+v; %d survivors", RowCount(r), first, n)
 	}

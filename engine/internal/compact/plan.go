@@ -23,30 +23,32 @@ var errNoSpace = errors.New("the disk is nearly full, and no pass that fits woul
 	"free space in the data directory, or purge a topic")
 
 // spaceBudget is the free disk space, which limits what a pass or a parcelMover may write.
-type spaceBudget port.Space
+type spaceBudget port.DiskSpace
 
 // currentBudget returns the disk space that may be used now. Each disk keeps a reserve for writes that free space. If
 // the other nodes' disks are full, the leader cannot see how much of their reserve is left. It then subtracts its own
 // recent writes to the reserve.
 func (s *Store) currentBudget() spaceBudget {
-	b := spaceBudget(s.cfg.Space())
+	b := spaceBudget(s.cfg.FreeSpace())
 	if s.cfg.Now() >= s.reserveUsedAt+reserveRecoveryTime {
 		s.reserveUsedBytes = 0
 	}
 	if b.PeersFull {
-		b.Spare -= s.reserveUsedBytes
+		b.BytesForReclaiming -= s.reserveUsedBytes
 	}
 	return b
 }
 
 // maxWriteBytes returns the most that one task may write if it uses the disk's reserve. It leaves a margin for rows,
 // padding and acknowledgements.
-func (b spaceBudget) maxWriteBytes() int64 { return max(b.Spare-b.Spare/8, 0) }
+func (b spaceBudget) maxWriteBytes() int64 {
+	return max(b.BytesForReclaiming-b.BytesForReclaiming/8, 0)
+}
 
 // allowsWrite reports whether a task may write `written` bytes in order to free `freed` bytes. It may if the write
 // takes at most half of the free space. It also may if it frees more than it writes and stays within maxWriteBytes.
 func (b spaceBudget) allows(written, freed int64) bool {
-	return 2*written <= b.Room || (written < freed && written <= b.maxWriteBytes())
+	return 2*written <= b.BytesForMessages || (written < freed && written <= b.maxWriteBytes())
 }
 
 // spacePlan shortens a pass when disk space is short. It measures what the pass would write, without writing anything,

@@ -10,7 +10,7 @@ func (p *Partition) Purge(then func(error)) {
 		return
 	}
 	p.abandonPass()
-	p.store.Sweep(func(err error) {
+	p.store.DeleteDroppedRows(func(err error) {
 		switch {
 		case err != nil:
 			then(err)

@@ -27,14 +27,14 @@ func TestPurge_HidesOnlyWhatIsCommitted(t *testing.T) {
 		r.verify()
 
 		log := &r.logs[rigTopic]
-		oldest := log.Oldest()
+		oldest := log.OldestReadable()
 		r.part.Purge(func(err error) { result = err })
-		if log.Oldest() != oldest {
-			t.Errorf("before the commit, the oldest message is %d, want %d", log.Oldest(), oldest)
+		if log.OldestReadable() != oldest {
+			t.Errorf("before the commit, the oldest message is %d, want %d", log.OldestReadable(), oldest)
 		}
 		r.settle()
-		if result != nil || log.Oldest() != log.First || RowCount(r) != 0 {
-			t.Errorf("after the purge: error %v, oldest message %d, %d rows", result, log.Oldest(), RowCount(r))
+		if result != nil || log.OldestReadable() != log.First || RowCount(r) != 0 {
+			t.Errorf("after the purge: error %v, oldest message %d, %d rows", result, log.OldestReadable(), RowCount(r))
 		}
 	}
 }

@@ -73,7 +73,7 @@ func requestedRecords(c *wal.Chunk, pc *parcel, req *wal.ReadRequest) (*wal.Chun
 }
 
 func (pc *parcel) location() logread.Parcel {
-	return logread.Parcel{Topic: Topic, At: pc.recordSeq, First: pc.first, Last: pc.last}
+	return logread.Parcel{Topic: ParcelTopic, StoredAtSequence: pc.recordSeq, First: pc.first, Last: pc.last}
 }
 
 // matchesChunk reports whether the first record of c is this parcel, judging by its size and its first sequence.
@@ -93,7 +93,7 @@ func (s *Store) readParcel(pc *parcel, then func(*wal.Chunk, error)) {
 	place := pc.location()
 	done := func(c *wal.Chunk, err error) {
 		if err == nil && !pc.matchesChunk(c) {
-			c, err = nil, place.Damaged()
+			c, err = nil, place.CorruptionError()
 		}
 		if err == nil || errors.Is(err, wal.ErrCorrupt) {
 			pc.damaged = err != nil
@@ -101,17 +101,17 @@ func (s *Store) readParcel(pc *parcel, then func(*wal.Chunk, error)) {
 		then(c, err)
 	}
 	if pc.isLost() {
-		done(nil, place.Damaged())
+		done(nil, place.CorruptionError())
 		return
 	}
-	s.reader.Get(s.parcelLog, place.At, 1, func(o logread.Outcome) {
+	s.reader.Get(s.parcelLog, place.StoredAtSequence, 1, func(o logread.Outcome) {
 		switch {
-		case o.Err == nil && o.Next == place.At:
-			done(o.Head(s.parcelLog), nil)
-		case pc.recordSeq != place.At: // a parcelMover has moved the parcel during the read
+		case o.Err == nil && o.Next == place.StoredAtSequence:
+			done(o.FirstRecordChunk(s.parcelLog), nil)
+		case pc.recordSeq != place.StoredAtSequence: // a parcelMover has moved the parcel during the read
 			s.readParcel(pc, then)
 		default:
-			done(nil, cmp.Or(readError(s.parcelLog, &o), place.Damaged()))
+			done(nil, cmp.Or(readError(s.parcelLog, &o), place.CorruptionError()))
 		}
 	})
 }

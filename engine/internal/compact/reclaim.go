@@ -18,8 +18,8 @@ const maxMovedPerTask = 4096
 //
 // It also starts a parcelMover, so that a later call can trim further, in three cases: more than half of the bytes from
 // the oldest parcel on are garbage; the disk is full and there is any garbage; or the oldest records are quarantined.
-func (s *Store) Reclaim() wal.Beginning {
-	s.Sweep(func(error) {}) // the next call retries a failure
+func (s *Store) ReclaimParcelLog() wal.Beginning {
+	s.DeleteDroppedRows(func(error) {}) // the next call retries a failure
 	found := wal.Beginning{Partition: s.parcelLog.Stream.Partition,
 		First: cmp.Or(s.firstScratchSeq, s.parcelLog.Last+1)}
 	for _, pc := range s.pendingDeletes {
@@ -29,8 +29,8 @@ func (s *Store) Reclaim() wal.Beginning {
 	for pc := range s.storedParcels() {
 		found.First, oldest, live = min(found.First, pc.recordSeq), min(oldest, pc.byteOffset), live+uint64(pc.bytes)
 	}
-	span, suspectBefore := s.appendedBytes-oldest, s.cfg.SuspectBefore(s.parcelLog.Stream.Topic)
-	if !s.moverQueued && (span > 2*live || (span > live && s.currentBudget().Room < 0) || found.First < suspectBefore) {
+	span, suspectBefore := s.appendedBytes-oldest, s.cfg.QuarantinedBefore(s.parcelLog.Stream.Topic)
+	if !s.moverQueued && (span > 2*live || (span > live && s.currentBudget().BytesForMessages < 0) || found.First < suspectBefore) {
 		s.moverQueued = true
 		s.enqueueTask((&parcelMover{store: s, suspectBefore: suspectBefore}).begin)
 	}
@@ -82,7 +82,7 @@ func (m *parcelMover) begin() {
 		}
 		written += int64(pc.bytes) + writeOverheadBytes
 		freed := int64(end-m.parcels[0].byteOffset) / s.segmentBytes * s.segmentBytes
-		if space.allows(written, freed) && (i < wanted || (space.Room < 0 && freed-written > bestGain)) {
+		if space.allows(written, freed) && (i < wanted || (space.BytesForMessages < 0 && freed-written > bestGain)) {
 			m.movesLeft, m.freesSpace, bestGain = i+1, written < freed, freed-written
 		}
 	}

@@ -34,7 +34,7 @@ type rig struct {
 	posted  []func()
 	now     time.Duration
 	// space shrinks with every write. refuses, if set, can fail one.
-	space   port.Space
+	space   port.DiskSpace
 	refuses func() bool
 	// read and written count bytes, and spills the scratch records.
 	read, written, spills int
@@ -44,7 +44,7 @@ type rig struct {
 
 func newRig(t *testing.T, l sizeLimits) *rig {
 	r := &rig{t: t, limits: l, book: ledger.NewBook(nil, nil), now: time.Hour, want: map[string]string{}}
-	r.setRoom(port.AmpleSpace, 0)
+	r.setRoom(port.AssumedFreeBytes, 0)
 	for i := range r.logs {
 		r.logs[i].Stream = wal.StreamID{Kind: wal.Messages, Topic: uint16(i)}
 		r.logs[i].First, r.records[i] = 1, map[wal.Sequence][]byte{}
@@ -53,26 +53,28 @@ func newRig(t *testing.T, l sizeLimits) *rig {
 	return r
 }
 
-func (r *rig) setRoom(room, reserve int64) { r.space = port.Space{Room: room, Spare: room + reserve/2} }
+func (r *rig) setRoom(room, reserve int64) {
+	r.space = port.DiskSpace{BytesForMessages: room, BytesForReclaiming: room + reserve/2}
+}
 
 // restart forgets everything that is not stored.
 func (r *rig) restart() {
 	budget := &throttle.Budget{}
 	r.store = NewStore(Config{
-		Budget: func() *throttle.Budget { return budget },
-		Ledger: r, Read: r.serve, Now: func() time.Duration { return r.now },
-		Space: func() port.Space { return r.space }, SuspectBefore: func(uint16) wal.Sequence { return 0 },
+		RateLimiter: func() *throttle.Budget { return budget },
+		Ledger:      r, Read: r.serve, Now: func() time.Duration { return r.now },
+		FreeSpace: func() port.DiskSpace { return r.space }, QuarantinedBefore: func(uint16) wal.Sequence { return 0 },
 	})
 	r.store.limits, r.store.filters.freeFingerprints, r.posted = r.limits, r.limits.maxFingerprints, nil
-	r.store.UseTopic(&port.Topic{ID: rigStore}, &r.logs[rigStore])
-	r.part = r.store.Add(&port.Topic{ID: rigTopic}, 0, &r.logs[rigTopic], r)
-	if err := r.store.Load(); err != nil {
+	r.store.SetParcelLog(&port.Topic{ID: rigStore}, &r.logs[rigStore])
+	r.part = r.store.AddPartition(&port.Topic{ID: rigTopic}, 0, &r.logs[rigTopic], r)
+	if err := r.store.LoadParcels(); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *rig) Unfinished() (wal.Sequence, uint16)    { return r.logs[rigTopic].Last + 1, 0 }
-func (r *rig) Table(id ledger.TableID) *ledger.Table { return r.book.Table(id) }
+func (r *rig) OldestUnfinished() (wal.Sequence, uint16) { return r.logs[rigTopic].Last + 1, 0 }
+func (r *rig) Table(id ledger.TableID) *ledger.Table    { return r.book.Table(id) }
 
 func (r *rig) Do(f func()) bool {
 	r.posted = append(r.posted, f)
@@ -81,27 +83,27 @@ func (r *rig) Do(f func()) bool {
 
 func (r *rig) Propose(w *port.Write) *port.Refusal {
 	if r.refuses != nil && r.refuses() {
-		return port.Refused(protocol.CodeInternal, "planted")
+		return port.NewRefusal(protocol.CodeInternal, "planted")
 	}
 	for i := range w.Messages {
 		m := &w.Messages[i]
 		size := int64(len(m.Record.Value))
-		if ps := r.part.pass; r.space.Room < 0 && !w.Reclaims && ps != nil && ps.end == ps.first {
-			return port.Refused(protocol.CodeStorageHighWatermark, "") // a pass for tombstones has no plan
+		if ps := r.part.pass; r.space.BytesForMessages < 0 && !w.ReclaimsSpace && ps != nil && ps.end == ps.first {
+			return port.NewRefusal(protocol.CodeStorageHighWatermark, "") // a pass for tombstones has no plan
 		}
-		if r.space.Room < 0 && (!w.Reclaims || size > r.space.Spare) {
+		if r.space.BytesForMessages < 0 && (!w.ReclaimsSpace || size > r.space.BytesForReclaiming) {
 			r.t.Fatalf("a write of %d bytes exceeds %+v", size, r.space)
 		}
 		if string(m.Record.Key) == scratchKey {
 			r.spills++
 		}
-		r.space.Room, r.space.Spare, r.written = r.space.Room-size, r.space.Spare-size, r.written+int(size)
+		r.space.BytesForMessages, r.space.BytesForReclaiming, r.written = r.space.BytesForMessages-size, r.space.BytesForReclaiming-size, r.written+int(size)
 	}
 	r.Do(func() {
 		for i := range w.Messages {
 			m := &w.Messages[i]
 			r.append(rigStore, &m.Record)
-			bigEndian.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(m.Record.Sequence))
+			bigEndian.PutUint64(w.Changes.Bytes()[m.SequenceOffset:], uint64(m.Record.Sequence))
 		}
 		if err := r.book.Apply(w.Changes.Bytes(), 0, new(ledger.Effects)); err != nil {
 			r.t.Fatal(err)
@@ -156,7 +158,7 @@ func (r *rig) turn() bool {
 		f()
 		return true
 	}
-	next := r.store.Next()
+	next := r.store.NextTickAt()
 	r.now = max(r.now, next)
 	r.store.Tick()
 	return next != 0
@@ -167,16 +169,18 @@ func (r *rig) settle() {
 	}
 }
 
-func (r *rig) tidy() { r.logs[rigStore].First = max(r.logs[rigStore].First, r.store.Reclaim().First) }
+func (r *rig) tidy() {
+	r.logs[rigStore].First = max(r.logs[rigStore].First, r.store.ReclaimParcelLog().First)
+}
 
 // check starts a pass if one is due. Every message is overdue.
 func (r *rig) check() {
 	ms := uint64(r.now.Milliseconds())
-	r.part.Check(Policy{
-		NowMs: ms, HorizonMs: ms, OverdueMs: ms, TombstonesMs: ms - rigTombstoneMs, SegmentBytes: rigSegment,
+	r.part.QueuePassIfDue(Policy{
+		NowMs: ms, TooNewAfterMs: ms, OverdueBeforeMs: ms, TombstoneCutoffMs: ms - rigTombstoneMs, SegmentBytes: rigSegment,
 	}, func() {
 		first := r.part.BeginTrim()
-		r.part.TrimCommitted(first)
+		r.part.OnTrimCommitted(first)
 		r.logs[rigTopic].First = first
 		r.part.EndPass(nil)
 	})

@@ -7,34 +7,34 @@ import (
 )
 
 // ParcelRow describes a stored parcel to other packages, which use it for statistics and to check trims.
-type Row struct {
+type ParcelRow struct {
 	Topic, Partition uint16
 	Incarnation      uint64
 	// First and Last are the sequences of the parcel's first and last message. Readers use the parcel once the
 	// partition's segments are trimmed beyond Last.
-	First, Last     wal.Sequence
-	Messages, Bytes int
+	First, Last         wal.Sequence
+	MessageCount, Bytes int
 	// RecordSeq is the sequence of the parcel's record in the journal's partition of ParcelTopic.
-	At wal.Sequence
+	RecordSeq wal.Sequence
 }
 
 // RowCount returns the number of parcels in a journal.
 func RowCount(l Ledger) int { return l.Table(parcelTable).Len() }
 
 // Rows yields the stored parcels of a journal. It reads only the ledger, so it also works on a follower.
-func Rows(l Ledger) iter.Seq[Row] { return rows(l, false) }
+func Rows(l Ledger) iter.Seq[ParcelRow] { return rows(l, false) }
 
 // LostRows yields the parcels whose rows record that they are lost.
-func LostRows(l Ledger) iter.Seq[Row] { return rows(l, true) }
+func LostRows(l Ledger) iter.Seq[ParcelRow] { return rows(l, true) }
 
-func rows(l Ledger, lost bool) iter.Seq[Row] {
-	return func(yield func(Row) bool) {
+func rows(l Ledger, lost bool) iter.Seq[ParcelRow] {
+	return func(yield func(ParcelRow) bool) {
 		for key, value := range l.Table(parcelTable).All() {
 			pc, ok := decodeParcel([]byte(key), value)
 			if !ok || pc.isLost() != lost {
 				continue
 			}
-			if !yield(Row{pc.topic, pc.partition, pc.incarnation, pc.first, pc.last, pc.messages, pc.bytes,
+			if !yield(ParcelRow{pc.topic, pc.partition, pc.incarnation, pc.first, pc.last, pc.messages, pc.bytes,
 				pc.recordSeq}) {
 				return
 			}

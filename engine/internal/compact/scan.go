@@ -45,7 +45,7 @@ type rangeScan struct {
 
 func startScan(ps *pass, limit wal.Sequence) {
 	s := ps.store
-	sc := &rangeScan{pass: ps, endLimit: limit, freeBytes: s.currentBudget().Room / 2}
+	sc := &rangeScan{pass: ps, endLimit: limit, freeBytes: s.currentBudget().BytesForMessages / 2}
 	sequences := int(sc.furthestEnd(ps.first) - ps.first)
 	ps.survivors = newSurvivorSet(ps.first, min(sequences, s.limits.maxKeys+min(s.limits.maxKeys, batch.MaxCount)))
 	sc.spillLimitBytes = max(sc.freeBytes, 0)
@@ -79,7 +79,7 @@ func (sc *rangeScan) visitRecord(rec *wal.Record, aborted bool) error {
 	if rec.DelayMs > 0 && rec.TimestampMs+uint64(rec.DelayMs) > p.policy.NowMs && !aborted {
 		p.blockedByDelay = true
 	}
-	if p.blockedByDelay || rec.Last() >= ps.end || rec.TimestampMs > p.policy.HorizonMs || !sc.admitRecord() {
+	if p.blockedByDelay || rec.Last() >= ps.end || rec.TimestampMs > p.policy.TooNewAfterMs || !sc.admitRecord() {
 		ps.end = ps.nextSeq
 		return nil
 	}
@@ -92,7 +92,7 @@ func (sc *rangeScan) visitRecord(rec *wal.Record, aborted bool) error {
 	}
 	// Aborted records are dropped. So is a dead letter that was redriven for one consumer group: that group has
 	// finished it, and it must not supersede the message that other readers see for its key.
-	if aborted || len(logread.OnlyGroup(rec)) > 0 {
+	if aborted || len(logread.RedriveTargetGroup(rec)) > 0 {
 		return nil
 	}
 	if err := ps.packer.openRecord(rec); err != nil {
@@ -187,7 +187,7 @@ func (sc *rangeScan) fitsOnDisk() bool {
 			unpackedBytes += int64(c.unpackedBytes)
 		}
 	}
-	return unpackedBytes <= min(sc.freeBytes, sc.pass.store.currentBudget().Room/2)
+	return unpackedBytes <= min(sc.freeBytes, sc.pass.store.currentBudget().BytesForMessages/2)
 }
 
 // matchSpilledKeys adds the keys of the marked candidate parcels to the keySpill, and finds their superseded messages.

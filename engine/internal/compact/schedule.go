@@ -34,22 +34,22 @@ type Policy struct {
 	NowMs uint64
 	// Messages that were stored after TooNewAfterMs are not compacted yet. An uncompacted message that was stored
 	// before OverdueBeforeMs makes a pass due.
-	HorizonMs, OverdueMs uint64
+	TooNewAfterMs, OverdueBeforeMs uint64
 	// ReportOverdue is set if OverdueBeforeMs comes from the topic's own setting and not from a default. Only then are
 	// overdue messages reported as a stall.
 	ReportOverdue bool
 	// A tombstone is dropped if the older messages of its key were removed before TombstoneCutoffMs.
-	TombstonesMs uint64
+	TombstoneCutoffMs uint64
 	// SegmentBytes is the size of a segment. A pass is due by size only if it can compact more bytes than that.
 	SegmentBytes uint64
 	// CheckInterval is the time between two calls of Partition.QueuePassIfDue.
-	Interval time.Duration
+	CheckInterval time.Duration
 	// AllowSparseBatches is set if the feature level allows sparse batches.
-	Sparse bool
+	AllowSparseBatches bool
 }
 
 // nextCheckMs returns the expected Unix time of the next check. Unless that check is late, this time is in the future.
-func (p *Policy) nextCheckMs() uint64 { return p.NowMs + uint64(p.Interval.Milliseconds()) }
+func (p *Policy) nextCheckMs() uint64 { return p.NowMs + uint64(p.CheckInterval.Milliseconds()) }
 
 // backlog tracks the size and age of a partition's uncompacted messages, which decide when a pass is due.
 type backlog struct {
@@ -89,7 +89,7 @@ type backlog struct {
 }
 
 // AddCommittedBytes adds newly committed records to the backlog. wallMs is the Unix time of their commit.
-func (b *backlog) Committed(bytes int, wallMs uint64) {
+func (b *backlog) AddCommittedBytes(bytes int, wallMs uint64) {
 	b.committedBytes, b.newestMs = b.committedBytes+uint64(bytes), wallMs
 }
 
@@ -117,20 +117,20 @@ func (p *Partition) uncompactedBytes() uint64 {
 // firstBlockedSequence returns the first sequence that a pass must not compact, because a consumer group has not
 // finished it or an open transaction may include it.
 func (p *Partition) passLimit() wal.Sequence {
-	unfinished, _ := p.groups.Unfinished()
-	return min(unfinished, p.log.Stable()+1)
+	unfinished, _ := p.groups.OldestUnfinished()
+	return min(unfinished, p.log.StableEnd()+1)
 }
 
 // dueBySize reports whether enough data has built up to be worth a pass, which may have to read every parcel. It counts
 // the messages before the sequence end that are old enough to compact. They must take more space than the existing
 // parcels, and more than one segment.
 func (p *Partition) dueBySize(end wal.Sequence) bool {
-	if end <= p.firstUncompacted() || p.oldestMs > p.policy.HorizonMs {
+	if end <= p.firstUncompacted() || p.oldestMs > p.policy.TooNewAfterMs {
 		return false
 	}
 	share := float64(end-p.firstUncompacted()) / float64(p.uncompactedMessages())
-	if p.newestMs > p.policy.HorizonMs {
-		share = min(share, float64(p.policy.HorizonMs-p.oldestMs)/float64(p.newestMs-p.oldestMs))
+	if p.newestMs > p.policy.TooNewAfterMs {
+		share = min(share, float64(p.policy.TooNewAfterMs-p.oldestMs)/float64(p.newestMs-p.oldestMs))
 	}
 	return uint64(share*float64(p.uncompactedBytes())) > max(p.Stats().SurvivorBytes, p.policy.SegmentBytes)
 }
@@ -138,7 +138,7 @@ func (p *Partition) dueBySize(end wal.Sequence) bool {
 // dueWhenIdle reports whether the last pass left a segment partly compacted and the partition has since become idle.
 // One more pass, up to the end of the partition, lets that last segment be deleted.
 func (p *Partition) dueWhenIdle(end wal.Sequence) bool {
-	return p.endedMidSegment && end > p.log.Last && p.newestMs <= p.policy.HorizonMs &&
+	return p.endedMidSegment && end > p.log.Last && p.newestMs <= p.policy.TooNewAfterMs &&
 		p.Stats().SurvivorBytes <= 2*(p.uncompactedBytes()+p.policy.SegmentBytes)
 }
 
@@ -159,18 +159,18 @@ func (p *Partition) worthRereading(end wal.Sequence) bool {
 // dueByFullDisk reports whether the disk is full and a pass up to the sequence end may free space.
 func (p *Partition) dueByFullDisk(end wal.Sequence) bool {
 	space := p.store.currentBudget()
-	return space.Room < 0 &&
+	return space.BytesForMessages < 0 &&
 		p.uncompactedBytes()+p.compactedSegmentBytes > p.policy.SegmentBytes/fullDiskSegmentDivisor &&
-		max(p.oldestMs, p.newestMs) <= p.policy.HorizonMs &&
+		max(p.oldestMs, p.newestMs) <= p.policy.TooNewAfterMs &&
 		(end != p.noSpaceEnd || space.maxWriteBytes() > 2*p.noSpaceBudgetBytes)
 }
 
 func (p *Partition) dueByAge() bool {
-	return p.uncompactedMessages() > 0 && p.oldestMs <= min(p.policy.OverdueMs, p.policy.HorizonMs)
+	return p.uncompactedMessages() > 0 && p.oldestMs <= min(p.policy.OverdueBeforeMs, p.policy.TooNewAfterMs)
 }
 
 func (p *Partition) hasExpiredTombstones(pc *parcel) bool {
-	return pc.tombstonesSinceMs != 0 && pc.tombstonesSinceMs < p.policy.TombstonesMs
+	return pc.tombstonesSinceMs != 0 && pc.tombstonesSinceMs < p.policy.TombstoneCutoffMs
 }
 
 // passDue reports whether a pass should start. Expired tombstones count only once every group has finished the parcels,
@@ -183,9 +183,9 @@ func (p *Partition) passDue() bool {
 
 // QueuePassIfDue queues a compaction pass if one may be due. Once the pass has copied its survivors, it calls ready,
 // and the caller must then call BeginTrim. No other trim of the partition may be in progress.
-func (p *Partition) Check(policy Policy, ready func()) {
+func (p *Partition) QueuePassIfDue(policy Policy, ready func()) {
 	p.policy, p.store.segmentBytes = policy, cmp.Or(int64(policy.SegmentBytes), defaultSegmentBytes)
-	p.DropBeforeStart()
+	p.DropParcelsBeforeLogStart()
 	if p.pass != nil {
 		return
 	}
@@ -204,8 +204,8 @@ func (p *Partition) Check(policy Policy, ready func()) {
 
 // StopCompacting stops the running pass and clears its errors. Call it instead of QueuePassIfDue once compaction has
 // been turned off.
-func (p *Partition) Stop() {
-	p.DropBeforeStart()
+func (p *Partition) StopCompacting() {
+	p.DropParcelsBeforeLogStart()
 	if p.pass != nil {
 		p.pass.stopRequested = true
 	} else {
@@ -217,7 +217,7 @@ func (p *Partition) Stop() {
 // BeginTrim returns the sequence to which the pass lets the partition be trimmed, or 0 if the pass was abandoned. If
 // the result is not 0, the caller must propose that trim, call OnTrimCommitted if it commits, and finally call EndPass.
 func (p *Partition) BeginTrim() wal.Sequence {
-	if p.pass == nil || p.pass.stage != stageCopied || p.log.Dropped() {
+	if p.pass == nil || p.pass.stage != stageCopied || p.log.IsTopicDeleted() {
 		return 0
 	}
 	p.pass.stage = stageProposed
@@ -233,7 +233,7 @@ func (p *Partition) EndPass(err error) {
 
 func (p *Partition) recordOutcome(err error) {
 	switch p.lastErr = err; {
-	case errors.Is(err, ErrFull):
+	case errors.Is(err, ErrTooManyParcels):
 		p.checksToSkip = checksAfterParcelLimit
 	case err != nil:
 		p.checksToSkip = checksAfterFailure
@@ -241,31 +241,31 @@ func (p *Partition) recordOutcome(err error) {
 }
 
 // StallCause says why a partition is not being compacted.
-type Cause uint8
+type StallCause uint8
 
 // The values of StallCause.
 const (
-	Slow        Cause = iota + 1 // passes do not keep up
-	Group                        // a consumer group has not finished its messages
-	Transaction                  // a transaction is open
-	Delay                        // a delayed message is not due
-	Clock                        // messages were stored while the clock was ahead
-	Failed                       // the last pass has failed
+	CauseSlowPasses       StallCause = iota + 1 // passes do not keep up
+	CauseUnfinishedGroup                        // a consumer group has not finished its messages
+	CauseOpenTransaction                        // a transaction is open
+	CauseDelayedMessage                         // a delayed message is not due
+	CauseFutureTimestamps                       // messages were stored while the clock was ahead
+	CauseFailure                                // the last pass has failed
 )
 
 // Stall describes a partition whose compaction is lagging or has failed.
 type Stall struct {
-	Cause Cause
-	Group uint16 // set if Cause is CauseUnfinishedGroup
-	Err   error  // set if Cause is CauseFailure
+	Cause   StallCause
+	GroupID uint16 // set if Cause is CauseUnfinishedGroup
+	Err     error  // set if Cause is CauseFailure
 }
 
 // DamageStall returns a Stall that describes the first parcel known to be damaged or lost, or the zero value if there
 // is none. Unlike CheckStall, it also applies after compaction has been turned off.
-func (p *Partition) Damage() Stall {
+func (p *Partition) DamageStall() Stall {
 	for _, pc := range p.retainedParcels() {
 		if pc.damaged {
-			return Stall{Cause: Failed, Err: fmt.Errorf("compacted messages %d to %d of partition %d are damaged or "+
+			return Stall{Cause: CauseFailure, Err: fmt.Errorf("compacted messages %d to %d of partition %d are damaged or "+
 				"lost: restore the files, or purge or delete the topic", pc.first, pc.last, p.partition)}
 		}
 	}
@@ -274,7 +274,7 @@ func (p *Partition) Damage() Stall {
 
 // CheckStall returns why compaction is lagging or has failed, or the zero value if it keeps up. It also tracks how long
 // a pass has been due, so it must be called at every check.
-func (p *Partition) Stall() Stall {
+func (p *Partition) CheckStall() Stall {
 	policy := &p.policy
 	due := p.dueBySize(p.log.Last+1) || (policy.ReportOverdue && p.dueByAge())
 	if !due || p.firstUncompacted() > p.lastSeqWhenDue {
@@ -283,19 +283,19 @@ func (p *Partition) Stall() Stall {
 	if due && p.lastSeqWhenDue == 0 {
 		p.lastSeqWhenDue = p.log.Last
 	}
-	switch unfinished, group := p.groups.Unfinished(); {
+	switch unfinished, group := p.groups.OldestUnfinished(); {
 	case p.lastErr != nil:
-		return Stall{Cause: Failed, Err: p.lastErr}
+		return Stall{Cause: CauseFailure, Err: p.lastErr}
 	case p.oldestMs > policy.nextCheckMs() && p.uncompactedBytes() > policy.SegmentBytes:
-		return Stall{Cause: Clock}
-	case !due || p.dueSinceMs+checksUntilLagging*uint64(policy.Interval.Milliseconds()) > policy.HorizonMs:
+		return Stall{Cause: CauseFutureTimestamps}
+	case !due || p.dueSinceMs+checksUntilLagging*uint64(policy.CheckInterval.Milliseconds()) > policy.TooNewAfterMs:
 		return Stall{}
-	case p.log.Stable() < p.lastSeqWhenDue:
-		return Stall{Cause: Transaction}
+	case p.log.StableEnd() < p.lastSeqWhenDue:
+		return Stall{Cause: CauseOpenTransaction}
 	case p.blockedByDelay:
-		return Stall{Cause: Delay}
+		return Stall{Cause: CauseDelayedMessage}
 	case unfinished <= p.lastSeqWhenDue:
-		return Stall{Cause: Group, Group: group}
+		return Stall{Cause: CauseUnfinishedGroup, GroupID: group}
 	}
-	return Stall{Cause: Slow}
+	return Stall{Cause: CauseSlowPasses}
 }

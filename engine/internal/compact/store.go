@@ -42,7 +42,7 @@ var (
 )
 
 // ErrTooManyParcels reports that a journal has reached its limit on the number of parcels.
-var ErrFull = fmt.Errorf("the shard has reached its limit of %d blocks of compacted messages", defaultLimits.maxParcels)
+var ErrTooManyParcels = fmt.Errorf("the shard has reached its limit of %d blocks of compacted messages", defaultLimits.maxParcels)
 
 // Ledger gives access to the tables of a journal and to its delivery loop.
 type Ledger interface {
@@ -59,15 +59,15 @@ type Config struct {
 	Read func(*wal.ReadRequest)
 	// FreeSpace returns the journal's free disk space. QuarantinedBefore returns the sequence before which the
 	// journal's partition of a hidden topic is quarantined, or 0. See port.Disks for both.
-	Space         func() port.Space
-	SuspectBefore func(topic uint16) wal.Sequence
+	FreeSpace         func() port.DiskSpace
+	QuarantinedBefore func(topic uint16) wal.Sequence
 	// RateLimiter returns the I/O rate limiter that compaction shares among the journals of a device.
-	Budget func() *throttle.Budget
+	RateLimiter func() *throttle.Budget
 	// Now returns the monotonic time of the delivery loop's current turn.
 	Now func() time.Duration
 	// MayStoreTimeBounds reports whether the feature level includes feature.TimeIndex, which lets a parcel's row store
 	// its time bound. nil means false.
-	StoresTimes func() bool
+	MayStoreTimeBounds func() bool
 	// UsesTestLimits is for tests; see tinyLimits.
 	UsesTestLimits bool
 }
@@ -126,13 +126,13 @@ func NewStore(cfg Config) *Store {
 
 // SetParcelLog sets the journal's partition of ParcelTopic. Call it before LoadParcels and the first
 // Partition.QueuePassIfDue.
-func (s *Store) UseTopic(t *port.Topic, log *logread.Partition) {
-	s.parcelLog, s.parcelLogIncarnation, log.Nested = log, t.Incarnation, true
+func (s *Store) SetParcelLog(t *port.Topic, log *logread.Partition) {
+	s.parcelLog, s.parcelLogIncarnation, log.HoldsParcels = log, t.Incarnation, true
 }
 
 // AddPartition registers a partition for compaction. From then on, reads before the partition's first segment go to its
 // parcels.
-func (s *Store) Add(t *port.Topic, partition uint16, log *logread.Partition, groups Groups) *Partition {
+func (s *Store) AddPartition(t *port.Topic, partition uint16, log *logread.Partition, groups GroupProgress) *Partition {
 	p := &Partition{partitionKey: partitionKey{t.ID, partition, t.Incarnation}, store: s, log: log, groups: groups}
 	s.partitions, log.Survivors = append(s.partitions, p), p
 	return p
@@ -142,7 +142,7 @@ var errMalformedRows = errors.New("the ledger has malformed rows of compacted me
 
 // LoadParcels reads the partitions' parcels from the ledger when the node becomes leader. Call it after AddPartition
 // has been called for every compacted partition.
-func (s *Store) Load() error {
+func (s *Store) LoadParcels() error {
 	parts := make(map[partitionKey]*Partition, len(s.partitions))
 	for _, p := range s.partitions {
 		parts[p.partitionKey] = p
@@ -182,12 +182,12 @@ func (s *Store) Load() error {
 }
 
 // ForgetDeletedTopics drops the partitions of deleted topics. Call it before adding a topic that may have reused an id.
-func (s *Store) ForgetDeleted() {
+func (s *Store) ForgetDeletedTopics() {
 	s.partitions = slices.DeleteFunc(s.partitions, func(p *Partition) bool {
-		if p.log.Dropped() {
-			p.Clear()
+		if p.log.IsTopicDeleted() {
+			p.DropAllParcels()
 		}
-		return p.log.Dropped()
+		return p.log.IsTopicDeleted()
 	})
 }
 
@@ -206,7 +206,7 @@ func (s *Store) Tick() {
 }
 
 // NextTickAt returns the monotonic time at which Tick is due, or 0 if no task is waiting.
-func (s *Store) Next() time.Duration {
+func (s *Store) NextTickAt() time.Duration {
 	if s.resumeTask == nil {
 		return 0
 	}
@@ -216,7 +216,7 @@ func (s *Store) Next() time.Duration {
 // chargeRateLimit charges the bytes that the running task has examined to the rate limit, which may delay its next
 // step.
 func (s *Store) chargeBytes(bytes int) {
-	s.resumeAt = max(s.resumeAt, s.cfg.Budget().Spend(s.cfg.Now(), int64(bytes), readBytesPerSecond))
+	s.resumeAt = max(s.resumeAt, s.cfg.RateLimiter().Spend(s.cfg.Now(), int64(bytes), readBytesPerSecond))
 }
 
 // continueLater continues the running task with f in a later turn, when the rate limit allows.
@@ -248,15 +248,15 @@ func (s *Store) freeRows() int { return s.limits.maxParcels - s.cfg.Ledger.Table
 // pc may be nil. The caller must not modify records until `then` is called. If reclaims is set, the write may use the
 // disk's reserve.
 func (s *Store) writeParcel(pc *parcel, records []byte, old []*parcel, reclaims bool, then func(error)) {
-	w := &port.Write{Essential: pc == nil, Reclaims: reclaims}
+	w := &port.Write{AllowOnFullDisk: pc == nil, ReclaimsSpace: reclaims}
 	for _, gone := range old {
 		w.Changes.Delete(parcelTable, gone.rowKey())
 	}
 	if pc == nil {
-		port.WriteThen(s.cfg.Ledger.Propose, w, then)
+		port.ProposeThen(s.cfg.Ledger.Propose, w, then)
 		return
 	}
-	pc.times, pc.rowHasTimes = timeBoundOf(records), s.cfg.StoresTimes != nil && s.cfg.StoresTimes()
+	pc.times, pc.rowHasTimes = timeBoundOf(records), s.cfg.MayStoreTimeBounds != nil && s.cfg.MayStoreTimeBounds()
 	row := *pc
 	row.byteOffset = s.appendedBytes
 	w.Changes.Put(parcelTable, pc.rowKey(), row.rowValue())
@@ -269,7 +269,7 @@ func (s *Store) appendRecord(w *port.Write, pc *parcel, rec *wal.Record, then fu
 	sequenceAt := w.Changes.Len() - 8
 	w.Messages = []port.WriteMessage{{
 		Topic: s.parcelLog.Stream.Topic, Partition: s.parcelLog.Stream.Partition, Incarnation: s.parcelLogIncarnation,
-		Record: *rec, SequenceAt: sequenceAt,
+		Record: *rec, SequenceOffset: sequenceAt,
 	}}
 	// In the same write, mark the rows of the oldest lost parcels as lost, because the new record may reuse the
 	// sequence of one of them. They are not marked earlier, because until now restoring the files could still bring
@@ -280,13 +280,13 @@ func (s *Store) appendRecord(w *port.Write, pc *parcel, rec *wal.Record, then fu
 			w.Changes.Put(parcelTable, lost.rowKey(), lost.rowValue())
 		}
 	}
-	port.WriteThen(s.cfg.Ledger.Propose, w, func(err error) {
+	port.ProposeThen(s.cfg.Ledger.Propose, w, func(err error) {
 		if err == nil {
 			pc.recordSeq, pc.byteOffset =
 				wal.Sequence(bigEndian.Uint64(w.Changes.Bytes()[sequenceAt:])), s.appendedBytes
 			s.appendedBytes, s.unmarkedLostParcels = s.appendedBytes+uint64(pc.bytes), s.unmarkedLostParcels[marked:]
 		}
-		if err == nil && w.Reclaims {
+		if err == nil && w.ReclaimsSpace {
 			s.reserveUsedBytes, s.reserveUsedAt = s.reserveUsedBytes+int64(pc.bytes), s.cfg.Now()
 		}
 		then(err)
@@ -307,7 +307,7 @@ func (s *Store) discardParcel(pc *parcel) {
 
 // DeleteDroppedRows deletes the ledger rows of dropped parcels, oldest first. It does not wait for the running task.
 // `then` is called once, possibly before DeleteDroppedRows returns.
-func (s *Store) Sweep(then func(error)) {
+func (s *Store) DeleteDroppedRows(then func(error)) {
 	s.sweepWaiters = append(s.sweepWaiters, then)
 	if len(s.sweepWaiters) == 1 {
 		s.sweepNext(nil)

@@ -10,7 +10,7 @@ import (
 func TestTimeLookup_ReadsOnlyParcelsWhoseRowsLackTimes(t *testing.T) {
 	for _, storesTimes := range []bool{false, true} {
 		r := newRig(t, scaledLimits)
-		r.store.cfg.StoresTimes = func() bool { return storesTimes }
+		r.store.cfg.MayStoreTimeBounds = func() bool { return storesTimes }
 		publishedMs := r.now.Milliseconds()
 		r.publish(1000, ascending)
 		r.compact()

@@ -56,7 +56,7 @@ func steadyConsumer(t *testing.T, groups uint16) *batchClient {
 		r.addGroup(rigGroup+1+i, protocol.StartEarliest)
 	}
 	r.subscribe(rigGroup, true, func(s *Subscription) {
-		c.fakeClient, s.Client, s.Batches = s.Client.(*fakeClient), c, true
+		c.fakeClient, s.Client, s.AcceptsBatches = s.Client.(*fakeClient), c, true
 	})
 	r.advanceTime(time.Second)
 	r.commit()

@@ -58,7 +58,7 @@ func (x *ageSweeper) tick() {
 			return
 		case x.groups.readerOf(w.rd.cur.Key()) != w.rd, w.rd.group.maxAgeMs == 0:
 			w.rd.hasAgeSweep = false
-		case x.state.Frozen == "" && x.state.Failed == "" && w.skipOldMessages(&budget):
+		case x.state.FrozenReason == "" && x.state.FailureReason == "" && w.skipOldMessages(&budget):
 			pause := ageSweepStepInterval
 			if budget <= 0 {
 				pause = 1 // continue in the next turn, after the other readers
@@ -138,7 +138,7 @@ func (w *ageSweep) mayAdvanceCursor() bool {
 func (w *ageSweep) skipOpenIfTooOld(seq ledger.Sequence, young *youngMessage, budget *int) bool {
 	rd, d := w.rd, w.rd.loop
 	switch kind, _ := w.seekRecord(seq, young, budget); {
-	case kind == logread.Pending:
+	case kind == logread.NeedsLoad:
 		return false
 	case kind == logread.Removed:
 		rd.cur.Discard(seq)
@@ -161,7 +161,7 @@ func (w *ageSweep) advancePastFresh(seq ledger.Sequence, budget *int) bool {
 	kind, end := w.seekRecord(seq, &w.youngFresh, budget)
 	rec := &d.currentRecord.Record
 	switch {
-	case kind == logread.Pending:
+	case kind == logread.NeedsLoad:
 		return false
 	case kind == logread.Removed:
 		w.needsAnotherStep = true
@@ -189,16 +189,16 @@ func (w *ageSweep) advancePastFresh(seq ledger.Sequence, budget *int) bool {
 // seekRecord sets Loop.currentRecord to the record of seq, or returns the kind and the end of the gap that contains
 // seq. It returns Pending if the walk has to stop, because a disk read is needed, the budget is used up, or the message
 // is known to be too young.
-func (w *ageSweep) seekRecord(seq ledger.Sequence, young *youngMessage, budget *int) (logread.Kind, wal.Sequence) {
+func (w *ageSweep) seekRecord(seq ledger.Sequence, young *youngMessage, budget *int) (logread.SeekResult, wal.Sequence) {
 	if *budget <= 0 || (seq == young.seq && !w.tooOld(young.ageFromMs)) {
-		return logread.Pending, 0
+		return logread.NeedsLoad, 0
 	}
 	*budget -= skipBudgetBytes
-	kind, end := w.rd.part.Gap(wal.Sequence(seq))
+	kind, end := w.rd.part.KnownGapAt(wal.Sequence(seq))
 	if kind != logread.Removed && kind != logread.Compacted {
 		kind, end = w.rd.seek(seq, &w.rd.loop.currentRecord)
 	}
-	w.needsAnotherStep = w.needsAnotherStep || kind == logread.Pending
+	w.needsAnotherStep = w.needsAnotherStep || kind == logread.NeedsLoad
 	return kind, end
 }
 

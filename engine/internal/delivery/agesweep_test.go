@@ -21,7 +21,7 @@ func (r *rig) wantBacklog(due, skipped uint64, needed wal.Sequence) {
 	r.t.Helper()
 	g := GroupStats{ID: jobsGroup, TopicID: rigTopic}
 	r.s.GroupStats(&g)
-	if from := r.s.Holders(rigTopic, 0)[jobsGroup]; g.Due != due || g.Skipped != skipped || from != needed {
+	if from := r.s.OldestNeededByGroup(rigTopic, 0)[jobsGroup]; g.Due != due || g.Skipped != skipped || from != needed {
 		r.t.Fatalf("%d due, %d skipped and needed from %d; want %d, %d and %d",
 			g.Due, g.Skipped, from, due, skipped, needed)
 	}
@@ -88,12 +88,12 @@ func TestMaxAge_ALeaderWithoutAQuorumHoldsBackWhatMayBeTooOld(t *testing.T) {
 	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true, MaxAge: time.Second})
 	r.publishN(0, 1, 1)
 	lastConfirmed := r.wallMs
-	r.opts.Clock.Aging = func(time.Duration) uint64 { return lastConfirmed }
+	r.opts.Clock.AgeReferenceFunc = func(time.Duration) uint64 { return lastConfirmed }
 	r.freeze("no quorum")
 	r.advanceTime(1500 * time.Millisecond)
 	w := r.workers(1, 16)[0]
 	w.want(0)
-	r.opts.Clock.Aging = nil
+	r.opts.Clock.AgeReferenceFunc = nil
 	r.freeze("")
 	r.passTime(2 * ageInDoubtPollInterval)
 	w.want(0)

@@ -18,21 +18,21 @@ func commitBarrier(tables *tableWriter, then func(error)) {
 			f(err)
 		}
 	}
-	w := &port.Write{Essential: true, Stalled: func(code protocol.ErrorCode, text string) {
-		finish(port.Refused(code, text))
+	w := &port.Write{AllowOnFullDisk: true, OnStalled: func(code protocol.ErrorCode, text string) {
+		finish(port.NewRefusal(code, text))
 	}}
 	w.Changes.Delete(parcelTable, make([]byte, parcelKeyLen))
-	port.WriteThen(tables.Propose, w, finish)
+	port.ProposeThen(tables.Propose, w, finish)
 }
 
 // AwaitAcknowledgedPublishes reports whether some loop has not yet received messages that were acknowledged to their
 // publishers. If so, it calls done once they have arrived, during this pause or later on a loop. An error passed to
 // done wraps a protocol.ErrorCode. At feature level 1, done is called without waiting, because commitBarrier is not
 // supported.
-func (s *Service) AwaitAcknowledged(done func(error)) (waits bool) {
+func (s *Service) AwaitAcknowledgedPublishes(done func(error)) (waits bool) {
 	var lagging []*Loop
 	for journal, d := range s.loops {
-		if log, ok := d.tables.proposer.(port.EarlyLog); ok && log.AcknowledgedUnflushed(journal) {
+		if log, ok := d.tables.proposer.(port.EarlyAckLog); ok && log.AcknowledgedUnflushed(journal) {
 			lagging = append(lagging, d)
 		}
 	}

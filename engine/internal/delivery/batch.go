@@ -63,7 +63,7 @@ func newFrameOffer(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence,
 	if p != nil && p.maxBytes > 0 {
 		o.ledgerAndPullLimit.bytes = p.maxBytes - min(p.sentBytes, p.maxBytes)
 	}
-	if con.sub.Stream && con.workQueue == nil && k.windowCount >= protocol.MinOverdraftWindow {
+	if con.sub.PushesWithoutPull && con.workQueue == nil && k.windowCount >= protocol.MinOverdraftWindow {
 		o.maxOverdraftBatchBytes = k.windowBytes
 	}
 	return o
@@ -89,13 +89,13 @@ func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (
 	}
 	records, length, since := hit.Data, 0, dueMs(&hit.Record)
 	for {
-		h := logread.Describe(&hit.Record)
-		if !o.allowsRecord(sent, &h, con.sub.Plain) {
+		h := logread.BatchHeaderOf(&hit.Record)
+		if !o.allowsRecord(sent, &h, con.sub.UncompressedOnly) {
 			break
 		}
 		sent, length = sent.plus(h.Count, h.RawLen), length+hit.Size
 		if !hit.Advance() || isDelayedOrRedriven(&hit.Record) || length+hit.Size > maxFrameBytes ||
-			!rd.part.Continues(&hit.Record, wal.Sequence(o.seq)+wal.Sequence(sent.count)) {
+			!rd.part.IsVisibleRecordAt(&hit.Record, wal.Sequence(o.seq)+wal.Sequence(sent.count)) {
 			break
 		}
 	}
@@ -119,7 +119,7 @@ func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (
 	for next := rec.Sequence; d.builder.Add(&d.message.Message); {
 		sent = sent.plus(1, d.message.Size)
 		if next++; next > stored.Last() || sent.bytes >= maxFrameBytes ||
-			d.expander.Read(&rd.part.Partition, stored, next, &d.message) != nil {
+			d.expander.ReadMessage(&rd.part.Partition, stored, next, &d.message) != nil {
 			break
 		}
 		if total := sent.plus(1, d.message.Size); !total.fitsWithin(o.ledgerAndPullLimit) ||
@@ -150,7 +150,7 @@ func (d *Loop) leaseBatch(con *consumer, rd *groupReader, o *frameOffer, count u
 		DeliveryID: d.leaseMessages(rd, o.seq, count, o.attempt, since), Attempt: o.attempt,
 		OwnershipEpoch: rd.ownershipEpoch,
 	}
-	if len(rd.part.readers) >= minReadersForPiggyback && con.sub.Stream && con.workQueue == nil {
+	if len(rd.part.readers) >= minReadersForPiggyback && con.sub.PushesWithoutPull && con.workQueue == nil {
 		con.deliveryCadence.noteDelivery(d.monotonicNow)
 	}
 	d.frameHeader = m.AppendHeader(d.frameHeader[:0], length)

@@ -78,7 +78,7 @@ func (x *canceller) handle(r *Request, payload []byte) error {
 	case refusal != nil:
 		x.replies.refuseRead(r, refusal)
 	case len(x.queue) >= maxWaitingJobRequests:
-		x.finish(q, port.Refused(protocol.CodeBackpressure, "too many cancellations are in progress: retry"))
+		x.finish(q, port.NewRefusal(protocol.CodeBackpressure, "too many cancellations are in progress: retry"))
 	default:
 		x.queue = append(x.queue, q)
 	}
@@ -133,7 +133,7 @@ func (x *canceller) startRead(q *cancelRequest) {
 		}
 	}
 	if q.Sequence == 0 || wal.Sequence(q.Sequence) > q.part.Last {
-		x.finish(q, port.Refused(protocol.CodeUnknownMessage, ""))
+		x.finish(q, port.NewRefusal(protocol.CodeUnknownMessage, ""))
 		return
 	}
 	q.stage = cancelReading
@@ -142,9 +142,9 @@ func (x *canceller) startRead(q *cancelRequest) {
 		x.activeReads--
 		switch {
 		case err != nil:
-			x.finish(q, port.Refused(searchRefusal(err, x.replica)))
+			x.finish(q, port.NewRefusal(searchRefusal(err, x.replica)))
 		case q.message.storedAtMs == 0, len(q.ID) > 0 && !bytes.Equal(q.ID, q.message.id):
-			x.finish(q, port.Refused(protocol.CodeUnknownMessage, ""))
+			x.finish(q, port.NewRefusal(protocol.CodeUnknownMessage, ""))
 		default:
 			q.stage = cancelReadDone
 		}
@@ -159,7 +159,7 @@ func (x *canceller) markOrRespond(q *cancelRequest, w *cancelWrite) {
 	row, id := x.marks.keyOf(q.part, seq), idKey(q.topic, q.Partition, q.message.id)
 	switch state := x.marks.stateOf(q.part, seq); {
 	case !x.parts.has(q.part):
-		x.finish(q, port.Refused(protocol.CodeUnknownTopic, port.DeletedText))
+		x.finish(q, port.NewRefusal(protocol.CodeUnknownTopic, port.TopicDeletedText))
 		return
 	case state == marked:
 		x.finish(q, nil)
@@ -185,7 +185,7 @@ func (x *canceller) markOrRespond(q *cancelRequest, w *cancelWrite) {
 func (x *canceller) addRow(w *cancelWrite, row ledger.PackedKey) *port.Refusal {
 	if x.marks.Get(row) == nil {
 		if x.marks.Len()+w.newRowCount >= maxCancelRows {
-			return port.Refused(protocol.CodeQuotaExceeded, fmt.Sprintf(
+			return port.NewRefusal(protocol.CodeQuotaExceeded, fmt.Sprintf(
 				"this shard has cancelled messages in %d ranges of %d sequences, which is the limit: "+
 					"shorten the retention of their topics, or purge old messages", maxCancelRows, marksPerRow))
 		}
@@ -201,10 +201,10 @@ func (x *canceller) propose(w *cancelWrite) {
 		w.set(&x.marks.lockedTable, row, x.marks.proposedRows[row])
 	}
 	// Like an ACK, a cancellation is accepted on a nearly full disk, because it may let retention free space.
-	w.Essential = true
-	w.Stalled = func(code protocol.ErrorCode, text string) {
+	w.AllowOnFullDisk = true
+	w.OnStalled = func(code protocol.ErrorCode, text string) {
 		for _, q := range w.requests {
-			x.finish(q, port.Refused(code, text))
+			x.finish(q, port.NewRefusal(code, text))
 		}
 	}
 	x.writeInFlight = true

@@ -140,6 +140,6 @@ func (x *cancelMarks) countUnmarked(p *partition, seq ledger.Sequence, limit uin
 // others.
 func (x *cancelMarks) rowExpired(key *ledger.PackedKey, value []byte) bool {
 	p := x.partitionOf(key)
-	return p != nil && firstSeqOfRow(key) < ledgerSeq(p.Trimmed) &&
-		lastMarkedSeq(key, value) < ledgerSeq(min(p.Trimmed, p.Retained()))
+	return p != nil && firstSeqOfRow(key) < ledgerSeq(p.TrimmedBefore) &&
+		lastMarkedSeq(key, value) < ledgerSeq(min(p.TrimmedBefore, p.RetainedFrom()))
 }

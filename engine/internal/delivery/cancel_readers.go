@@ -38,7 +38,7 @@ func (rd *groupReader) needsLeaderLease() bool {
 // it schedules a wake-up to check again.
 func (rd *groupReader) holdWithoutLeaderLease() bool {
 	d := rd.loop
-	if d.s.state.Frozen == "" && !d.s.cfg.Replica.leaseHasEnded() {
+	if d.s.state.FrozenReason == "" && !d.s.cfg.Replica.leaseHasEnded() {
 		return false
 	}
 	d.delays.wakeAfter(rd, quorumPollInterval)
@@ -54,14 +54,14 @@ func checkCancel(p *partition, seq ledger.Sequence, m *storedMessage) *port.Refu
 		done := rd.hasFinished(seq, m)
 		switch standing := ledger.OverridesOf(rd.cur).Standing(seq); {
 		case standing == ledger.WithConsumer:
-			return port.Refused(protocol.CodeMessageInFlight,
+			return port.NewRefusal(protocol.CodeMessageInFlight,
 				"a consumer has the message and may be running it, so it was not cancelled")
 		case standing == ledger.OutcomePending:
-			retry = port.Refused(protocol.CodeBackpressure, "the outcome of an attempt is being stored: retry")
+			retry = port.NewRefusal(protocol.CodeBackpressure, "the outcome of an attempt is being stored: retry")
 		case !rd.cur.Recorded():
-			retry = port.Refused(protocol.CodeBackpressure, "a group of the topic is being created or reset: retry")
+			retry = port.NewRefusal(protocol.CodeBackpressure, "a group of the topic is being created or reset: retry")
 		case !done && rd.mayRunEarlierAttempt(seq) && !m.isFarFromDue(rd.loop.wallMs):
-			retry = port.Refused(protocol.CodeBackpressure, "the leader has just changed or restarted, "+
+			retry = port.NewRefusal(protocol.CodeBackpressure, "the leader has just changed or restarted, "+
 				"and a consumer may still be running the message: retry in a few seconds")
 		}
 		if rd.group.temporary {
@@ -73,7 +73,7 @@ func checkCancel(p *partition, seq ledger.Sequence, m *storedMessage) *port.Refu
 		}
 	}
 	if retry == nil && groups > 0 && finished == groups {
-		return port.Refused(protocol.CodeMessageFinished, "")
+		return port.NewRefusal(protocol.CodeMessageFinished, "")
 	}
 	return retry
 }

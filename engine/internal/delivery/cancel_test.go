@@ -30,7 +30,7 @@ func TestCancel_NoGroupGetsTheMessageAndItsIDIsFree(t *testing.T) {
 
 	w := r.workers(1, 16)[0]
 	w.finish(r.wantJobs(w.fakeClient, 2, 4, 5)...)
-	r.s.Reset(jobsGroup, protocol.Reset{Partition: protocol.AnyPartition}, func([]protocol.ResetPosition, error) {})
+	r.s.ResetGroup(jobsGroup, protocol.Reset{Partition: protocol.AnyPartition}, func([]protocol.ResetPosition, error) {})
 	r.cancel("b", 0, protocol.CodeBackpressure)
 	r.wantJobs(w.fakeClient, 2, 4, 5)
 	r.addGroup(jobsGroup+1, protocol.StartEarliest)
@@ -48,7 +48,7 @@ func TestCancel_ARefusalChangesNothing(t *testing.T) {
 	req := r.askCancel("a", 0)
 	w := r.workers(1, 16)[0]
 	w.want(0) // it is withheld until the write ends
-	r.writes.refuseFirst(port.Refused(protocol.CodeReadOnlyDegraded, ""))
+	r.writes.refuseFirst(port.NewRefusal(protocol.CodeReadOnlyDegraded, ""))
 	job := r.wantJobs(w.fakeClient, 1)[0]
 	r.app.wantResponse(req, protocol.CodeReadOnlyDegraded)
 
@@ -121,7 +121,7 @@ func TestCancel_ALeaderWithoutAQuorumHoldsBackWhatAnotherMayCancel(t *testing.T)
 	r := newOnceRig(t, plainQueue)
 	w := r.workers(1, 16)[0]
 	r.publishOnce("a", time.Second, storedAs(1))
-	r.s.SetState(State{Epoch: r.epoch, Frozen: "no quorum"})
+	r.s.SetState(State{Epoch: r.epoch, FrozenReason: "no quorum"})
 	r.pass(2 * time.Second)
 	r.wantJobs(w.fakeClient)
 	r.s.SetState(State{Epoch: r.epoch})
@@ -146,7 +146,7 @@ func TestCancel_WithoutAQuorumOnlyGroupsThatReadAPlainLogContinue(t *testing.T) 
 		} else {
 			r.publishN(0, 1, 1)
 		}
-		r.s.SetState(State{Epoch: r.epoch, Frozen: "no quorum"})
+		r.s.SetState(State{Epoch: r.epoch, FrozenReason: "no quorum"})
 		var member *fakeClient
 		if c.shared {
 			member = r.workers(1, 16)[0].fakeClient

@@ -40,7 +40,7 @@ func (d *Loop) checkpoint(l *ledgerLog) {
 }
 
 func (l *ledgerLog) mayCheckpoint(st *State) bool {
-	return l.err == nil && !st.Quarantined && !l.copyInProgress
+	return l.err == nil && !st.MetadataQuarantined && !l.copyInProgress
 }
 
 // lastEncodedBytes returns the size of the last checkpoint without the ledger's packed tables (ledger.PackedTable),

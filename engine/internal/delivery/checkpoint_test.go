@@ -17,7 +17,7 @@ func TestDelivery_LedgerIsBoundedByUnfinishedMessages(t *testing.T) {
 	if testsize.Short(t) {
 		batches, leaveOpen, checkpoints = 100, 2000, 0
 	}
-	r := newRig(t, 1, func(o *Config) { o.TailBytes = 4 << 20 })
+	r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 4 << 20 })
 	cl, s := r.subscribe(rigGroup, true, nil)
 	cl.counting = true
 	value := []byte("value")

@@ -12,7 +12,7 @@ import (
 // These constants limit how much time may pass between two turns of a loop.
 const (
 	// MaxSleep is the longest that a loop or the coordinator sleeps while it has a timer pending.
-	MaxRest = time.Second
+	MaxSleep = time.Second
 	// maxTurnLateness is how much the gap between two turns may exceed MaxSleep. A longer gap means that the process or
 	// the whole machine was suspended.
 	maxTurnLateness = time.Second
@@ -25,13 +25,13 @@ type Clock struct {
 	Monotonic func() time.Duration
 	WallMs    func() uint64
 	// AgeReferenceFunc returns the time, in Unix milliseconds, that counts as "now" when the age of data is measured.
-	// Its parameter is how long the data is retained; see coord.Options.AgingMs. If the function is nil, ages are
+	// Its parameter is how long the data is retained; see coord.Options.AgeReferenceMs. If the function is nil, ages are
 	// measured against WallMs.
-	Aging  func(kept time.Duration) uint64
-	Logger *slog.Logger
+	AgeReferenceFunc func(kept time.Duration) uint64
+	Logger           *slog.Logger
 	// FollowWallClockJumps keeps delayed messages due at their time of day when the wall clock jumps; see
 	// coord.Options.FollowClockSteps.
-	FollowSteps bool
+	FollowWallClockJumps bool
 
 	periodicReaders        atomic.Int32 // the number of goroutines that will call Read again within MaxSleep
 	mu                     sync.Mutex
@@ -48,8 +48,8 @@ func (c *Clock) Read() (real, now time.Duration, wallMs uint64) {
 	step, lost := real-c.monotonicNow, time.Duration(0)
 	// Treat a long gap as a suspension of the process, provided that some goroutine had promised to read the clock
 	// sooner.
-	if step > MaxRest+maxTurnLateness && c.periodicReaders.Load() > 0 {
-		lost = step - MaxRest
+	if step > MaxSleep+maxTurnLateness && c.periodicReaders.Load() > 0 {
+		lost = step - MaxSleep
 	}
 	if !c.frozen {
 		c.leaseNow += step - lost
@@ -68,17 +68,17 @@ func (c *Clock) Read() (real, now time.Duration, wallMs uint64) {
 
 // AgeReferenceMs returns the time that counts as "now" when the age of data is measured. It is never later than wallMs,
 // the wall clock. keptMs is how long the data is retained.
-func (c *Clock) AgingMs(wallMs, keptMs uint64) uint64 {
-	if c.Aging == nil {
+func (c *Clock) AgeReferenceMs(wallMs, keptMs uint64) uint64 {
+	if c.AgeReferenceFunc == nil {
 		return wallMs
 	}
-	return min(wallMs, c.Aging(time.Duration(keptMs)*time.Millisecond))
+	return min(wallMs, c.AgeReferenceFunc(time.Duration(keptMs)*time.Millisecond))
 }
 
 // PromiseNextRead records whether the caller will call Read again within MaxSleep. Read needs to know this to tell a
 // suspended process from an idle one. The parameter will is the new promise. The parameter promised points to the
 // caller's previous promise, and is updated.
-func (c *Clock) Rest(promised *bool, will bool) {
+func (c *Clock) PromiseNextRead(promised *bool, will bool) {
 	switch {
 	case will && !*promised:
 		c.periodicReaders.Add(1)

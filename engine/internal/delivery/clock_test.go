@@ -63,12 +63,12 @@ func TestClock_ExcludesProcessPauses(t *testing.T) {
 		step, want time.Duration
 	}{
 		{true, 1900 * time.Millisecond, 1900 * time.Millisecond}, // a busy machine
-		{true, 20 * time.Second, MaxRest},
+		{true, 20 * time.Second, MaxSleep},
 		{true, time.Millisecond, time.Millisecond},
 		{false, 20 * time.Second, 20 * time.Second}, // nothing was due
 	} {
 		before := c.leaseNow
-		c.Rest(&resting, s.resting)
+		c.PromiseNextRead(&resting, s.resting)
 		now += s.step
 		c.Read()
 		if got := c.leaseNow - before; got != s.want || c.monotonicNow != now {

@@ -27,7 +27,7 @@ func (s *stepDetector) readAndDetectStep(c *Clock, t *turnTime) (step time.Durat
 	for retries := 0; ; retries++ {
 		t.monotonicNow, t.leaseNow, t.wallMs = c.Read()
 		step = time.Duration(t.wallMs)*time.Millisecond - t.monotonicNow - s.wallClockOffset
-		if !c.FollowSteps || step.Abs() <= maxClockJitter || mutant.Is("delay-ignores-step") {
+		if !c.FollowWallClockJumps || step.Abs() <= maxClockJitter || mutant.Is("delay-ignores-step") {
 			return 0
 		}
 		// Accept the jump if the clocks were read quickly enough, and otherwise read them again. A thread that was

@@ -16,21 +16,21 @@ import (
 )
 
 // IsHiddenTopic reports whether a topic is one of those in which the broker keeps parcels. Clients cannot see them.
-func IsHidden(topic string) bool { return topic == TimerTopic || topic == compact.Topic }
+func IsHiddenTopic(topic string) bool { return topic == TimerTopic || topic == compact.ParcelTopic }
 
 const leaderOnlyText = "only the leader serves a compacted topic: use the leader"
 
 func newCompactor(d *Loop) *compact.Store {
-	cfg, disks := &d.s.cfg, port.DisksOf(d.s.cfg.Log)
+	cfg, disks := &d.s.cfg, port.DisksOf(d.s.cfg.Journals)
 	// The shards do not exist yet when this runs, so the budget is looked up on first use.
-	budget := sync.OnceValue(func() *throttle.Budget { return &disks.Budgets(d.journal).Compaction })
+	budget := sync.OnceValue(func() *throttle.Budget { return &disks.IOBudgets(d.journal).Compaction })
 	return compact.NewStore(compact.Config{
-		Ledger: &d.tables, UsesTestLimits: cfg.TinyTimers, Budget: budget,
-		Read:          d.s.submitRead,
-		StoresTimes:   func() bool { return d.topics.FeatureLevel() >= feature.TimeIndex.Level },
-		Now:           func() time.Duration { return d.monotonicNow },
-		Space:         func() port.Space { return disks.Space(d.journal) },
-		SuspectBefore: func(topic uint16) wal.Sequence { return disks.SuspectBefore(d.journal, topic) },
+		Ledger: &d.tables, UsesTestLimits: cfg.UsesTestLimits, RateLimiter: budget,
+		Read:               d.s.submitRead,
+		MayStoreTimeBounds: func() bool { return d.topics.FeatureLevel() >= feature.TimeIndex.Level },
+		Now:                func() time.Duration { return d.monotonicNow },
+		FreeSpace:          func() port.DiskSpace { return disks.FreeSpace(d.journal) },
+		QuarantinedBefore:  func(topic uint16) wal.Sequence { return disks.DamagedBeforeSequence(d.journal, topic) },
 	})
 }
 
@@ -38,7 +38,7 @@ func newCompactor(d *Loop) *compact.Store {
 // does not show that yet. The partition's first sequence can rise early in two ways: through a catch-up, or through
 // txnPartitions.ApplyRanges. A read would then miss the messages that compaction has kept.
 func (d *Loop) compactedAheadOfMetadata(p *partition, incarnation uint64) bool {
-	if p.First <= max(p.Trimmed, 1) {
+	if p.First <= max(p.TrimmedBefore, 1) {
 		return false
 	}
 	for row := range compact.Rows(&d.tables) {
@@ -49,10 +49,10 @@ func (d *Loop) compactedAheadOfMetadata(p *partition, incarnation uint64) bool {
 	return false
 }
 
-// compactionGroupsView implements compact.Groups.
+// compactionGroupsView implements compact.GroupProgress.
 type partitionGroups struct{ *partition }
 
-func (g partitionGroups) Unfinished() (seq wal.Sequence, group uint16) {
+func (g partitionGroups) OldestUnfinished() (seq wal.Sequence, group uint16) {
 	seq = g.Last + 1
 	for _, rd := range g.readers {
 		next := wal.Sequence(rd.cur.Floor()) + 1
@@ -81,26 +81,26 @@ func (s *Service) Compaction() Compaction { return Compaction{s} }
 // loadParcels loads the parcels of all compacted topics from the ledgers when the node becomes the leader.
 func (c Compaction) loadParcels(meta *metadata.State) {
 	for _, t := range meta.Topics() {
-		if t.Name == compact.Topic {
-			c.UseTopic(t.ID)
+		if t.Name == compact.ParcelTopic {
+			c.UseParcelTopic(t.ID)
 		} else if t.Settings.Compacted() {
 			c.Partitions(t.ID)
 		}
 	}
 	for _, d := range c.s.loops {
-		if err := d.compactor.Load(); err != nil {
+		if err := d.compactor.LoadParcels(); err != nil {
 			d.failLedger(d.ledger, fmt.Errorf("journal %d: %w", d.journal, err))
 		}
 	}
 }
 
-// UseParcelTopic tells each loop's compactor which partition of the hidden topic compact.Topic holds its parcels. id is
+// UseParcelTopic tells each loop's compactor which partition of the hidden topic compact.ParcelTopic holds its parcels. id is
 // the id of that topic.
-func (c Compaction) UseTopic(id uint16) {
+func (c Compaction) UseParcelTopic(id uint16) {
 	t, _ := c.s.cfg.Topics.Topic(id)
 	for i := range t.Partitions {
 		p := c.s.partition(id, i)
-		c.s.loops[p.journal].compactor.UseTopic(&t, &p.Partition)
+		c.s.loops[p.journal].compactor.SetParcelLog(&t, &p.Partition)
 	}
 }
 
@@ -112,7 +112,7 @@ func (c Compaction) Partitions(topic uint16) []*compact.Partition {
 	for i := range t.Partitions {
 		p := c.s.partition(topic, i)
 		if p.compacted == nil {
-			p.compacted = c.s.loops[p.journal].compactor.Add(&t, i, &p.Partition, partitionGroups{p})
+			p.compacted = c.s.loops[p.journal].compactor.AddPartition(&t, i, &p.Partition, partitionGroups{p})
 		}
 		list[i] = p.compacted
 	}
@@ -120,18 +120,18 @@ func (c Compaction) Partitions(topic uint16) []*compact.Partition {
 }
 
 // ForgetDeletedTopics drops the parcels of deleted topics.
-func (c Compaction) ForgetDeleted() {
+func (c Compaction) ForgetDeletedTopics() {
 	for _, d := range c.s.loops {
-		d.compactor.ForgetDeleted()
+		d.compactor.ForgetDeletedTopics()
 	}
 }
 
-// ParcelTopicTrimTargets returns the sequences to which the partitions of compact.Topic may be trimmed. Call
+// ParcelTopicTrimTargets returns the sequences to which the partitions of compact.ParcelTopic may be trimmed. Call
 // UseParcelTopic first.
-func (c Compaction) Reclaim() (found []wal.Beginning) {
+func (c Compaction) ParcelTopicTrimTargets() (found []wal.Beginning) {
 	for _, d := range c.s.loops {
 		if d.ledger.err == nil {
-			found = append(found, d.compactor.Reclaim())
+			found = append(found, d.compactor.ReclaimParcelLog())
 		}
 	}
 	return found
@@ -143,7 +143,7 @@ func (c Compaction) Reclaim() (found []wal.Beginning) {
 // It can miss a delayed message that no cursor has reached, because the summary is approximate and does not survive a
 // restart. That is safe, because a compaction pass reads each record itself, and ends before the first one that is not
 // due.
-func (c Compaction) CheckDelays(t *metadata.Topic) error {
+func (c Compaction) CheckNoDelayedMessages(t *metadata.Topic) error {
 	for i := range t.Partitions {
 		p := c.s.knownPartition(t.ID, i)
 		if p == nil {
@@ -170,7 +170,7 @@ func (c Compaction) purge(t *metadata.Topic, bounds []protocol.PurgeBound, done 
 	finish := doneAfterNCalls(len(bounds)+len(c.s.loops)+1, done)
 	for _, b := range bounds {
 		p, before := c.s.knownPartition(t.ID, b.Partition), wal.Sequence(b.Before)
-		if p != nil && p.compacted != nil && before >= p.First && before > max(p.Start, 1) {
+		if p != nil && p.compacted != nil && before >= p.First && before > max(p.RemovedBefore, 1) {
 			p.compacted.Purge(func(err error) {
 				partitionGroups{p}.Expire()
 				finish(err)
@@ -180,7 +180,7 @@ func (c Compaction) purge(t *metadata.Topic, bounds []protocol.PurgeBound, done 
 		}
 	}
 	for _, d := range c.s.loops {
-		d.compactor.Sweep(finish)
+		d.compactor.DeleteDroppedRows(finish)
 	}
 	return finish
 }
@@ -198,19 +198,19 @@ func (c Compaction) prepareTrim(e *wal.Expiry, done func([]wal.Beginning)) {
 			}
 		}
 		p := c.s.partition(e.Topic, b.Partition)
-		if unfinished, _ := (partitionGroups{p}).Unfinished(); b.First <= p.First || (e.KeepDelayed &&
+		if unfinished, _ := (partitionGroups{p}).OldestUnfinished(); b.First <= p.First || (e.KeepDelayed &&
 			unfinished < b.First) {
 			continue
 		}
 		if p.compacted != nil {
-			if p.compacted.Trimming() {
+			if p.compacted.IsCommittingTrim() {
 				continue
 			}
-			p.compacted.Clear()
+			p.compacted.DropAllParcels()
 		}
 		found = append(found, b)
 	}
-	c.s.loopOf(e.Topic, e.Found[0].Partition).compactor.Sweep(func(err error) {
+	c.s.loopOf(e.Topic, e.Found[0].Partition).compactor.DeleteDroppedRows(func(err error) {
 		if err != nil {
 			found = nil // the parcels may still exist, so newer messages must not be removed before them
 		}

@@ -12,12 +12,12 @@ func TestFetch_AFollowerRefusesAPartitionThatIsCompactedAheadOfItsMetadata(t *te
 	replica := new(Replica)
 	replica.SetRole(protocol.NodeFollowing, true)
 	r := newRig(t, 2, func(c *Config) { c.Replica = replica })
-	r.s.state.Standby = true
+	r.s.state.IsFollower = true
 
 	const compactedParcels ledger.TableID = 7
 	var row ledger.Changes // of message 1 of partition 0, with weight 1, in record 1
 	row.Put(compactedParcels, []byte{1: rigTopic, 11: 1}, []byte{15: 1, 27: 1, 59: 1})
-	if err := r.s.Replay(0, &wal.Record{Sequence: r.d.ledger.lastApplied + 1, Value: row.Bytes()}); err != nil {
+	if err := r.s.ReplayLedgerRecord(0, &wal.Record{Sequence: r.d.ledger.lastApplied + 1, Value: row.Bytes()}); err != nil {
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {
@@ -31,5 +31,5 @@ func TestFetch_AFollowerRefusesAPartitionThatIsCompactedAheadOfItsMetadata(t *te
 			t.Errorf("%+v: the refusal is %v", tc, refusal)
 		}
 	}
-	r.s.state.Standby = false
+	r.s.state.IsFollower = false
 }

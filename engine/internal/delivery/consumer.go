@@ -68,7 +68,7 @@ type consumer struct {
 
 // acceptsMessages reports whether the subscription is open, not congested, and either streaming or waiting in a PULL.
 func (con *consumer) acceptsMessages() bool {
-	return con.sub != nil && !con.congested && (con.sub.Stream || con.pulls[0] != nil)
+	return con.sub != nil && !con.congested && (con.sub.PushesWithoutPull || con.pulls[0] != nil)
 }
 
 // nextReader returns the reader to serve next. That is normally the first ready reader. If none is ready, and every

@@ -6,7 +6,7 @@ import "github.com/mortarmq/mortarmq/engine/internal/port"
 // its damaged records were trimmed; see wal.Store.Contain. It does not require a pause.
 func (s *Service) HasTrimmableQuarantine(topic uint16) bool {
 	for journal := range s.loops {
-		if port.DisksOf(s.cfg.Log).SuspectBefore(journal, topic) != 0 {
+		if port.DisksOf(s.cfg.Journals).DamagedBeforeSequence(journal, topic) != 0 {
 			return true
 		}
 	}

@@ -118,7 +118,7 @@ type deadLetterWriter struct {
 	reads             *logread.Store
 	replies           *responder
 	pause             *pauseRequest
-	expander          *logread.Expander
+	expander          *logread.BatchExpander
 	builder           *batch.Builder
 
 	unfinishedLetterCount int // the total number of entries in all groupReader.deadLetterWriter

@@ -74,23 +74,23 @@ func newDeadLetterRun(t *testing.T, seed uint64) *deadLetterRun {
 		set.MaxAttempts = 0
 	}
 	w.rig = newRig(t, 2, func(o *Config) {
-		o.TailBytes, o.Seed, o.Lease = int64(w.rnd.IntN(2)*8<<10+1), seed+1, 5*time.Second
+		o.TailCacheBytes, o.Seed, o.DefaultLease = int64(w.rnd.IntN(2)*8<<10+1), seed+1, 5*time.Second
 	})
 	w.meta.Group(rigGroup).Settings = set
-	w.s.GroupConfigured(rigGroup)
+	w.s.OnGroupConfigured(rigGroup)
 	w.max = set.Attempts(5)
 	w.connect()
 	return w
 }
 
 func (w *deadLetterRun) connect() {
-	w.cl, w.sub = w.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 65535, maxCreditBytes })
+	w.cl, w.sub = w.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 65535, maxCreditBytes })
 	w.got, w.pending, w.rejects = nil, map[uint64]messageName{}, map[uint64]messageName{}
 }
 
 func (w *deadLetterRun) disconnect(graceful bool) {
 	w.check()
-	w.sub.Ended = protocol.CodeUnknownMember
+	w.sub.EndedCode = protocol.CodeUnknownMember
 	w.s.CloseSub(w.sub, graceful)
 	w.s.ForgetClient(w.cl)
 	w.turn()
@@ -134,7 +134,7 @@ func (w *deadLetterRun) reportRefusals() {
 	refused := w.journal.refused
 	w.journal.refused = nil
 	for _, id := range refused {
-		w.s.Refused(id, "refused by the test")
+		w.s.OnDeadLetterRefused(id, "refused by the test")
 	}
 }
 

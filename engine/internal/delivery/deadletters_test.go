@@ -120,7 +120,7 @@ func TestLetters_RejectGetsItsResponseOnceTheDeadLetterIsStored(t *testing.T) {
 }
 
 func TestLetters_MessageNoLongerInMemoryIsReadFromDisk(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
+	r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 1 })
 	r.publish(0, values(3)...)
 	r.d.onRoundsWritten(r.journal.number)
 	cl, _ := r.subscribe(rigGroup, true, nil)
@@ -137,7 +137,7 @@ func TestLetters_MessageNoLongerInMemoryIsReadFromDisk(t *testing.T) {
 }
 
 func TestLetters_UnreadableMessageIsKeptAndTriedAgain(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
+	r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 1 })
 	r.publish(0, values(1)...)
 	r.d.onRoundsWritten(r.journal.number)
 	cl, _ := r.subscribe(rigGroup, true, nil)
@@ -309,7 +309,7 @@ func TestLetters_SearchFindsDeadLettersInTheTail(t *testing.T) {
 	cl := r.crashBeforeDrop()
 	for topic, stored := range r.store.letters {
 		round := wal.NewTestRound(r.pool, r.epoch, 1, wal.TestRun{Stream: wal.StreamID{Kind: wal.Messages, Topic: topic}, Records: stored})
-		r.s.RestoreTail(0, round)
+		r.s.AddRecoveredRoundToTail(0, round)
 		round.Release()
 	}
 	cl.nack(&cl.want(1)[0], protocol.NackReject)
@@ -381,7 +381,7 @@ func TestLetters_TopicCanBeDeletedOnlyWithoutWritesInProgress(t *testing.T) {
 	}
 	r.apply(&metadata.TopicDeleted{Topic: old.ID})
 	r.publishTopics()
-	r.s.TopicDeleted(old.ID)
+	r.s.OnTopicDeleted(old.ID)
 	cl.nack(&got[1], protocol.NackReject)
 	r.turn()
 	r.commit()
@@ -413,7 +413,7 @@ func (g *groupDelivery) reader0() *groupReader {
 func (r *rig) addReader(topic uint16) uint16 {
 	id := r.meta.LastGroup() + 1
 	r.apply(&metadata.GroupCreated{Group: id, Topic: topic, Name: fmt.Sprint("g", id)})
-	r.s.GroupCreated(id, topic, protocol.StartEarliest)
+	r.s.OnGroupCreated(id, topic, protocol.StartEarliest)
 	r.turn()
 	r.commit()
 	return id
@@ -421,7 +421,7 @@ func (r *rig) addReader(topic uint16) uint16 {
 
 func TestLetters_WorkIsBounded(t *testing.T) {
 	r := newRig(t, 1, nil)
-	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount = 5000; s.WindowBytes = 64 << 20 })
+	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages = 5000; s.WindowBytes = 64 << 20 })
 	for range 40 {
 		r.publish(0, values(50)...)
 	}
@@ -462,7 +462,7 @@ func TestLetters_DeletedGroupLeavesNothing(t *testing.T) {
 	r.round()
 	r.turn()
 	r.s.CloseSub(s, true)
-	r.s.GroupDeleted(rigGroup)
+	r.s.OnGroupDeleted(rigGroup)
 	r.turn()
 	r.commit()
 	for _, q := range reqs {
@@ -498,14 +498,14 @@ func (r *rig) restartIntoSearch() (letters uint16) {
 func (r *rig) deleteTopic(id uint16) {
 	r.apply(&metadata.TopicDeleted{Topic: id})
 	r.publishTopics()
-	r.s.TopicDeleted(id)
+	r.s.OnTopicDeleted(id)
 	delete(r.store.letters, id)
 }
 
 func TestLetters_SearchEndsWithItsGroup(t *testing.T) {
 	r := newRig(t, 1, nil)
 	letters := r.restartIntoSearch()
-	r.s.GroupDeleted(rigGroup)
+	r.s.OnGroupDeleted(rigGroup)
 	r.deleteTopic(letters)
 	r.completeReads()
 	for range 100 {
@@ -546,7 +546,7 @@ func TestLetters_SearchEndsWithItsTopic(t *testing.T) {
 }
 
 func TestDelivery_ChangedSettingsApplyToMessagesInFlight(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.MaxAttempts = 3 })
+	r := newRig(t, 1, func(o *Config) { o.DefaultMaxAttempts = 3 })
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(1)...)
 	m := cl.want(1)[0]
@@ -555,7 +555,7 @@ func TestDelivery_ChangedSettingsApplyToMessagesInFlight(t *testing.T) {
 	r.commit()
 	m = cl.want(1)[0]
 	r.meta.Group(rigGroup).Settings.MaxAttempts = 2
-	r.s.GroupConfigured(rigGroup)
+	r.s.OnGroupConfigured(rigGroup)
 	cl.nack(&m, protocol.NackRetryNow)
 	r.turn()
 	r.commit()
@@ -566,7 +566,7 @@ func TestDelivery_ChangedSettingsApplyToMessagesInFlight(t *testing.T) {
 func TestDelivery_RetriesFollowTheGroupSchedule(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.meta.Group(rigGroup).Settings = metadata.GroupSettings{Retry: metadata.RetryList, Delays: []time.Duration{5 * time.Second, 10 * time.Second}, MaxAttempts: 3}
-	r.s.GroupConfigured(rigGroup)
+	r.s.OnGroupConfigured(rigGroup)
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(1)...)
 	for _, delay := range []time.Duration{5 * time.Second, 10 * time.Second} {
@@ -589,7 +589,7 @@ func TestDelivery_RetriesFollowTheGroupSchedule(t *testing.T) {
 func TestDelivery_OrderedGroupContinuesAfterADeadLetter(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.meta.Group(rigGroup).Settings = metadata.GroupSettings{Ordered: true, MaxAttempts: 2}
-	r.s.GroupConfigured(rigGroup)
+	r.s.OnGroupConfigured(rigGroup)
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(3)...)
 	for attempt := uint16(1); attempt <= 2; attempt++ {
@@ -639,7 +639,7 @@ func TestLetters_WritesRefusedTogetherFailAllTheirNACKs(t *testing.T) {
 func TestLetters_GroupsTakeTurns(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.addGroup(2, protocol.StartEarliest)
-	wide := func(s *Subscription) { s.WindowCount, s.WindowBytes = 5000, 64<<20 }
+	wide := func(s *Subscription) { s.WindowMessages, s.WindowBytes = 5000, 64<<20 }
 	one, _ := r.subscribe(rigGroup, true, wide)
 	two, _ := r.subscribe(2, true, wide)
 	for range 20 {
@@ -675,7 +675,7 @@ func TestLetters_ProposedBytesAreBounded(t *testing.T) {
 	const messages = 30
 	r := newRig(t, 1, nil)
 	r.publishN(0, messages, 1<<20)
-	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = messages, 64<<20 })
+	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages, s.WindowBytes = messages, 64<<20 })
 	for _, m := range cl.want(messages) {
 		cl.nack(&m, protocol.NackReject)
 	}

@@ -21,7 +21,7 @@ import (
 // EXHAUSTED ledger entry must be committed, and the caller must have counted the dead letter in operationsInFlight.
 func (x *deadLetterWriter) readAndPropose(l *deadLetter) {
 	l.state = deadLetterReading
-	if p, seq := l.rd.part, wal.Sequence(l.seq); p.Removed(seq) {
+	if p, seq := l.rd.part, wal.Sequence(l.seq); p.InRemovedGap(seq) {
 		x.onMessageRead(l, logread.Outcome{})
 	} else {
 		x.reads.Get(&p.Partition, seq, logread.RetryReadBytes, func(o logread.Outcome) { x.onMessageRead(l, o) })
@@ -32,7 +32,7 @@ func (x *deadLetterWriter) readAndPropose(l *deadLetter) {
 func (x *deadLetterWriter) onMessageRead(l *deadLetter, o logread.Outcome) {
 	switch topic, partition, sequence := l.logAttrs(); {
 	case l.state == deadLetterFinished:
-	case l.rd.part.Removed(wal.Sequence(l.seq)), o.Next > o.From:
+	case l.rd.part.InRemovedGap(wal.Sequence(l.seq)), o.Next > o.From:
 		x.log.Warn("retention or compaction removed a message before it could be dead-lettered",
 			logevent.DeadLetterSourceRemoved.Attr(), topic, partition, sequence)
 		l.rd.cur.Drop(l.seq)
@@ -67,7 +67,7 @@ func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 		x.finish(l, 0) // the topic was deleted, or the cursor moved
 		return
 	}
-	if err := x.expander.Read(&p.Partition, rec, wal.Sequence(l.seq), m); err != nil {
+	if err := x.expander.ReadMessage(&p.Partition, rec, wal.Sequence(l.seq), m); err != nil {
 		x.onMessageRead(l, logread.Outcome{Err: err})
 		return
 	}
@@ -137,7 +137,7 @@ func (x *deadLetterWriter) proposeRecord(id uint64, target uint16, source Topic,
 
 // decodeLetterKey returns the key of the dead letter in rec, a record of the dead-letter topic p.
 func (x *deadLetterWriter) decodeLetterKey(p *partition, rec *wal.Record) (key deadLetterKey, ok bool) {
-	if x.expander.Read(&p.Partition, rec, rec.Sequence, &x.scratchMessage) != nil {
+	if x.expander.ReadMessage(&p.Partition, rec, rec.Sequence, &x.scratchMessage) != nil {
 		return key, false
 	}
 	var e deadletter.Envelope
@@ -156,7 +156,7 @@ func (x *deadLetterWriter) onCommitted(key deadLetterKey) {
 }
 
 // OnDeadLetterRefused tells the service that a proposed dead letter was not stored.
-func (s *Service) Refused(proposal uint64, reason string) {
+func (s *Service) OnDeadLetterRefused(proposal uint64, reason string) {
 	x := &s.loops[proposal%uint64(len(s.loops))].deadLetters
 	for _, l := range x.proposedLetters {
 		if l.proposalID == proposal {

@@ -251,11 +251,11 @@ func TestDelivery_AnOverdueMessageThatIsReturnedComesAtOnce(t *testing.T) {
 
 // If other groups' delayed messages leave no space to defer more, a group still gets the messages without a delay.
 func TestDelivery_DelaysOfOtherGroupsDoNotBlockUndelayedMessages(t *testing.T) {
-	r := newRig(t, 25, func(o *Config) { o.MaxOpen = 4000 })
+	r := newRig(t, 25, func(o *Config) { o.MaxOpenMessages = 4000 })
 	r.addGroup(2, protocol.StartEarliest)
 	cl, s := r.subscribe(rigGroup, true, nil)
 	for i := range uint16(24) { // it has partition 0 only
-		r.s.Disown(rigGroup, s.Member, i+1, s.Client.ID()*100+uint64(i+1), true)
+		r.s.RevokePartition(rigGroup, s.Member, i+1, s.Client.ID()*100+uint64(i+1), true)
 	}
 	for range 300 {
 		r.publishDelayed(0, "in a week", 7*24*time.Hour)
@@ -289,7 +289,7 @@ func TestDelivery_DelaysOfOtherGroupsDoNotBlockUndelayedMessages(t *testing.T) {
 
 // A message may be due in 40 days. A deleted group that had no space to defer it must not stay in memory until then.
 func TestDelivery_DeletedGroupsLeaveNoDelayTimers(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.MaxOpen = 100 })
+	r := newRig(t, 1, func(o *Config) { o.MaxOpenMessages = 100 })
 	r.subscribe(rigGroup, true, nil)
 	for range 200 {
 		r.publishDelayed(0, "in 30 days", 30*24*time.Hour)
@@ -302,7 +302,7 @@ func TestDelivery_DeletedGroupsLeaveNoDelayTimers(t *testing.T) {
 		r.advanceTime(time.Second)
 		r.commit()
 		r.s.CloseSub(s, true)
-		r.s.GroupDeleted(id + 2)
+		r.s.OnGroupDeleted(id + 2)
 	}
 	r.advanceTime(time.Hour)
 	if n := len(r.d.readerWakeups); n > 1 {

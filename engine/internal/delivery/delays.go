@@ -108,7 +108,7 @@ func (t *delayScheduler) correctWallClockRounding(left time.Duration) time.Durat
 
 // TimerStoreEnabled reports whether the feature level allows delayed messages to be kept in spans (ledger.Span) and
 // parcels. Any goroutine may call it.
-func (s *Service) TimersEnabled() bool {
+func (s *Service) TimerStoreEnabled() bool {
 	return s.cfg.Topics.FeatureLevel() >= feature.TimerStore.Level
 }
 
@@ -154,7 +154,7 @@ func (t *delayScheduler) addDelayedToSpan(rd *groupReader, seq ledger.Sequence, 
 		count = cur.Schedule(count, ledger.DeliveryID(t.deliveryIDs.take(uint32(count))), rec.TimestampMs, due)
 		cost += count * spanAddBudgetBytes
 		if room -= count; room == 0 || !hit.Advance() || rec.DelayMs == 0 ||
-			!rd.part.Continues(rec, wal.Sequence(cur.Next())) {
+			!rd.part.IsVisibleRecordAt(rec, wal.Sequence(cur.Next())) {
 			return cost
 		}
 	}
@@ -310,7 +310,7 @@ const dropRemovedRetryInterval = 50 * time.Millisecond
 // cannot be dropped while it is in flight or in an uncommitted ledger record, so the call is repeated on a timer until
 // no removed message is left.
 func (t *delayScheduler) dropRemovedMessages(rd *groupReader) {
-	oldest := ledgerSeq(rd.part.Retained())
+	oldest := ledgerSeq(rd.part.RetainedFrom())
 	rd.cur.Expire(oldest)
 	rd.adoptParcels()
 	if !rd.inReadersToExpire && !rd.cur.Expired(oldest) {

@@ -23,9 +23,9 @@ type parcelJournal struct {
 func (j parcelJournal) ProposeWrite(_ int, w *port.Write) bool {
 	for _, m := range w.Messages {
 		j.letterTopic, j.letters = m.Topic, append(j.letters, wal.Record{Value: slices.Clone(m.Record.Value)})
-		binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(len(j.store.letters[m.Topic])+len(j.letters)))
+		binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceOffset:], uint64(len(j.store.letters[m.Topic])+len(j.letters)))
 	}
-	j.proposals = append(j.proposals, wal.Record{ProducerSeq: w.Proposal(), Value: slices.Clone(w.Changes.Bytes())})
+	j.proposals = append(j.proposals, wal.Record{ProducerSeq: w.ProposalID(), Value: slices.Clone(w.Changes.Bytes())})
 	return true
 }
 
@@ -48,7 +48,7 @@ type expectedGroup struct {
 
 func newTimerRig(t testing.TB) *timerRig {
 	r := &timerRig{rig: newRig(t, 1, func(c *Config) {
-		c.Log, c.TinyTimers, c.TailBytes = parcelJournal{c.Log.(*fakeJournal), c.Store.(*fakeStore)}, true, 8<<10
+		c.Journals, c.UsesTestLimits, c.TailCacheBytes = parcelJournal{c.Journals.(*fakeJournal), c.Store.(*fakeStore)}, true, 8<<10
 	})}
 	r.trackGroup(rigGroup, false)
 	return r
@@ -62,13 +62,13 @@ func (r *timerRig) trackGroup(id uint16, ordered bool) {
 }
 
 func (r *timerRig) connect(g *expectedGroup) {
-	g.client, _ = r.subscribe(g.id, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 60_000, 64<<20 })
+	g.client, _ = r.subscribe(g.id, true, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 60_000, 64<<20 })
 }
 
 func (r *timerRig) join(ordered bool) {
 	id := uint16(len(r.groups) + 1)
 	r.apply(&metadata.GroupCreated{Group: id, Topic: rigTopic, Name: fmt.Sprint("g", id), Settings: metadata.GroupSettings{Ordered: ordered}})
-	r.s.GroupCreated(id, rigTopic, protocol.StartEarliest)
+	r.s.OnGroupCreated(id, rigTopic, protocol.StartEarliest)
 	r.trackGroup(id, ordered)
 }
 
@@ -169,7 +169,7 @@ func (r *timerRig) runRetention(abandon bool) {
 	for _, b := range r.s.ReclaimParcels() {
 		clear(r.store.letters[r.d.timerStore.timerTopicPartition.topic][:b.First-1])
 	}
-	needed := r.s.Needed(topic, false)
+	needed := r.s.OldestNeededSeqs(topic, false)
 	if needed == nil || needed[0] <= p.effectiveFirst() {
 		return
 	}
@@ -179,7 +179,7 @@ func (r *timerRig) runRetention(abandon bool) {
 	}
 	e.Found, e.Delayed = []wal.Beginning{{First: needed[0]}}, []wal.DelayedRange{all}
 	var found []wal.Beginning
-	r.s.KeepDelayed(e, func(b []wal.Beginning) { found = b })
+	r.s.PreserveDelayedBeforeTrim(e, func(b []wal.Beginning) { found = b })
 	r.settle()
 	if len(found) != 1 || found[0].First != needed[0] {
 		r.t.Fatalf("the trim to %d has become %v", needed[0], found)
@@ -187,7 +187,7 @@ func (r *timerRig) runRetention(abandon bool) {
 	if !abandon {
 		r.store.oldest = found[0].First
 		r.s.SetFirstSequence(rigTopic, 0, found[0].First)
-		r.s.Expire(rigTopic, 0)
+		r.s.DropRemovedMessages(rigTopic, 0)
 	}
 }
 
@@ -276,7 +276,7 @@ func TestTimers_AGroupThatBecomesOrderedWaitsForItsSpans(t *testing.T) {
 	}
 	r.settle()
 	r.apply(&metadata.GroupChanged{Group: rigGroup, Settings: metadata.GroupSettings{Ordered: true}})
-	r.s.GroupConfigured(rigGroup)
+	r.s.OnGroupConfigured(rigGroup)
 	r.groups[0].ordered = true
 	r.publish(0)
 	for range 11 {

@@ -98,16 +98,16 @@ func TestDelivery_RequestsAreCheckedByTheirEpochs(t *testing.T) {
 	}
 
 	// The partition moves to another member: its epoch is not ours.
-	r.s.Disown(rigGroup, 0, 1, 101, true)
+	r.s.RevokePartition(rigGroup, 0, 1, 101, true)
 	_, s2 := r.subscribe(rigGroup, false, nil)
-	r.s.Disown(rigGroup, 0, 0, 200, true)
-	r.s.Own(s, 0, 300)
+	r.s.RevokePartition(rigGroup, 0, 0, 200, true)
+	r.s.AssignPartition(s, 0, 300)
 	_ = s2
 	cl.wantResponse(pull(func(p *protocol.Pull) { p.OwnershipEpochs = []uint64{201} }), protocol.CodeNotOwner)
 	cl.wantResponse(pull(func(p *protocol.Pull) { p.OwnershipEpochs = []uint64{100} }), protocol.CodeStaleGeneration)
 	cl.wantResponse(cl.ack(&m, 0), protocol.CodeStaleOwner)
 
-	s.Ended, s.EndedText = protocol.CodeUnknownMember, "removed"
+	s.EndedCode, s.EndedText = protocol.CodeUnknownMember, "removed"
 	cl.wantResponse(cl.ack(&m, 0), protocol.CodeUnknownMember)
 	bad := cl.send(protocol.OpAck, make([]byte, protocol.HeaderSize+3))
 	cl.wantResponse(bad, protocol.CodeMalformedPayload)
@@ -195,15 +195,15 @@ func TestDelivery_FollowerKeepsMessagesOfTopicsNotYetInItsMetadata(t *testing.T)
 	if r.d.parts.get(later, 0) != nil {
 		t.Error("a node that leads keeps messages of a topic that does not exist")
 	}
-	r.s.state.Standby = true
+	r.s.state.IsFollower = true
 	round(later)
 	round(deleted)
 	if err := r.meta.Apply(3, 1, &metadata.TopicCreated{Topic: later, Partitions: 1, Name: "later"}); err != nil {
 		t.Fatal(err)
 	}
-	r.s.state.Standby = false
+	r.s.state.IsFollower = false
 	r.publishTopics()
-	r.s.Recovered()
+	r.s.FinishRecovery()
 	if p := r.d.parts.get(later, 0); p == nil || p.First != 1 || p.Last != 1 || p.holdsDeadLetters {
 		t.Errorf("the partition of a topic that was heard of later is %+v", p)
 	}
@@ -259,7 +259,7 @@ func TestDelivery_PullWaits(t *testing.T) {
 	})
 	t.Run("until the subscription ends", func(t *testing.T) {
 		req := cl.pull(s, wait)
-		s.Ended, s.EndedText = protocol.CodeUnknownMember, "removed"
+		s.EndedCode, s.EndedText = protocol.CodeUnknownMember, "removed"
 		r.s.CloseSub(s, true)
 		cl.wantResponse(req, protocol.CodeUnknownMember)
 		if len(r.d.pullTimers.heap) != 0 || cl.pulls.Load() != 0 {
@@ -271,7 +271,7 @@ func TestDelivery_PullWaits(t *testing.T) {
 
 func TestDelivery_CreditCountsDownAndIsClamped(t *testing.T) {
 	r := newRig(t, 1, nil)
-	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 3, 1000 })
+	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 3, 1000 })
 	for range 6 {
 		r.publish(0, make([]byte, 100))
 	}
@@ -308,7 +308,7 @@ func TestDelivery_CreditCountsDownAndIsClamped(t *testing.T) {
 
 func TestDelivery_PullWithoutCreditIsRefused(t *testing.T) {
 	r := newRig(t, 1, nil)
-	cl, s := r.subscribe(rigGroup, false, func(s *Subscription) { s.WindowCount, s.WindowBytes = 2, 250 })
+	cl, s := r.subscribe(rigGroup, false, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 2, 250 })
 	r.publishN(0, 3, 100)
 	req := cl.pull(s, func(p *protocol.Pull) { p.WaitMs = 1000 })
 	r.turn()
@@ -326,7 +326,7 @@ func TestDelivery_MessageLargerThanTheWindowIsNamedAndNotLost(t *testing.T) {
 	for _, stream := range []bool{true, false} {
 		t.Run(fmt.Sprintf("stream=%v", stream), func(t *testing.T) {
 			r := newRig(t, 2, nil)
-			cl, s := r.subscribe(rigGroup, stream, func(s *Subscription) { s.WindowCount, s.WindowBytes = 100, 1000 })
+			cl, s := r.subscribe(rigGroup, stream, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 100, 1000 })
 			pull := func() uint64 {
 				if stream {
 					r.turn()
@@ -383,7 +383,7 @@ func TestDelivery_MessageLargerThanTheWindowIsNamedAndNotLost(t *testing.T) {
 func TestDelivery_ReaderThatDoesNotReadIsPausedAndOthersAreNot(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.addGroup(2, protocol.StartEarliest)
-	window := func(s *Subscription) { s.WindowCount, s.WindowBytes = 65535, maxCreditBytes }
+	window := func(s *Subscription) { s.WindowMessages, s.WindowBytes = 65535, maxCreditBytes }
 	stuck, _ := r.subscribe(rigGroup, true, window)
 	stuck.stuck = true
 	good, _ := r.subscribe(2, true, window)
@@ -413,7 +413,7 @@ func TestDelivery_ReaderThatDoesNotReadIsPausedAndOthersAreNot(t *testing.T) {
 
 func TestDelivery_ConnectionThatDrainsMeanwhileIsNotPaused(t *testing.T) {
 	r := newRig(t, 2, nil)
-	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount = 0 })
+	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages = 0 })
 	r.publish(0, values(20)...)
 	r.publish(1, values(20)...)
 	cl.outstanding, cl.drains = port.OutboundPause-10, true // Writable never comes: it was never above
@@ -426,7 +426,7 @@ func TestDelivery_ConnectionThatDrainsMeanwhileIsNotPaused(t *testing.T) {
 }
 
 func TestDelivery_LargeValuesAreNotCopiedAndKeepTheirRound(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
+	r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 1 })
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	cl.stuck = true
 	before := r.pool.InUse()
@@ -454,7 +454,7 @@ func TestDelivery_LostConnectionIsAFailedAttemptAndLeavingIsNot(t *testing.T) {
 		cl, s := r.subscribe(rigGroup, true, nil)
 		r.publish(0, values(1)...)
 		cl.want(1)
-		s.Ended = protocol.CodeUnknownMember
+		s.EndedCode = protocol.CodeUnknownMember
 		r.s.CloseSub(s, graceful)
 		r.s.CloseSub(s, graceful) // harmless
 		r.turn()
@@ -481,8 +481,8 @@ func TestDelivery_ConnectionsLostWhileTheBrokerStopsUseUpNoAttempt(t *testing.T)
 	cl, s := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(1)...)
 	cl.want(1)
-	r.s.Stopping()
-	s.Ended = protocol.CodeUnknownMember
+	r.s.BeginShutdown()
+	s.EndedCode = protocol.CodeUnknownMember
 	r.s.CloseSub(s, false)
 	r.turn()
 	next, _ := r.subscribe(rigGroup, true, nil)
@@ -492,7 +492,7 @@ func TestDelivery_ConnectionsLostWhileTheBrokerStopsUseUpNoAttempt(t *testing.T)
 }
 
 func TestDelivery_ExpiredLeaseRedeliversOnceTheFailureIsCommitted(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.Lease = 10 * time.Second })
+	r := newRig(t, 1, func(o *Config) { o.DefaultLease = 10 * time.Second })
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(2)...)
 	ms := cl.want(2)
@@ -636,16 +636,16 @@ func TestDelivery_RefusedProposalIsKept(t *testing.T) {
 }
 
 func TestDelivery_TailKeepsWhatIsNotWritten(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.TailBytes = 64 << 10 })
+	r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 64 << 10 })
 	var last *wal.Round
 	for range 100 {
 		last = r.publish(0, make([]byte, 3000))
 	}
-	if n := r.d.tail.Rounds(); n != 100 {
+	if n := r.d.tail.RoundCount(); n != 100 {
 		t.Fatalf("%d rounds are kept, want all 100", n)
 	}
 	r.d.onRoundsWritten(last.Number - 50)
-	if n := r.d.tail.Rounds(); n != 50 {
+	if n := r.d.tail.RoundCount(); n != 50 {
 		t.Fatalf("%d rounds are kept, want 50", n)
 	}
 	r.d.onRoundsWritten(last.Number)
@@ -653,7 +653,7 @@ func TestDelivery_TailKeepsWhatIsNotWritten(t *testing.T) {
 		t.Fatalf("%d bytes are kept", r.d.tail.Bytes())
 	}
 	p := r.d.parts.get(rigTopic, 0)
-	oldest := wal.Sequence(101 - r.d.tail.Rounds())
+	oldest := wal.Sequence(101 - r.d.tail.RoundCount())
 	if !p.InTail(oldest) || p.InTail(oldest-1) || p.InTail(1) || !p.InTail(100) {
 		t.Fatal("the partition's runs are not those of the rounds")
 	}
@@ -668,11 +668,11 @@ func (r *rig) publishToDisk(partition uint16, n, size int) {
 }
 
 func TestDelivery_ColdMessagesComeFromDiskAndThenFromTheTail(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.TailBytes = 32 << 10 })
+	r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 32 << 10 })
 	const n = 2000
 	r.publishToDisk(0, n, 1000)
 	tail := r.d.tail.Bytes()
-	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 65535, maxCreditBytes })
+	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 65535, maxCreditBytes })
 	for r.completeReads() > 0 {
 		if len(r.store.reads) > 1 {
 			t.Fatalf("%d reads of one partition are under way", len(r.store.reads))
@@ -690,8 +690,8 @@ func TestDelivery_ColdMessagesComeFromDiskAndThenFromTheTail(t *testing.T) {
 	if r.d.tail.Bytes() != tail {
 		t.Fatal("the reader far behind has changed the tail")
 	}
-	if r.d.reads.Prefetched() != 0 {
-		t.Fatalf("%d bytes of chunks are kept", r.d.reads.Prefetched())
+	if r.d.reads.PrefetchedBytes() != 0 {
+		t.Fatalf("%d bytes of chunks are kept", r.d.reads.PrefetchedBytes())
 	}
 	// One is delivered again, from disk.
 	r.commit()
@@ -702,13 +702,13 @@ func TestDelivery_ColdMessagesComeFromDiskAndThenFromTheTail(t *testing.T) {
 	if m := cl.want(1)[0]; m.Sequence != 11 || m.Attempt != 2 {
 		t.Fatalf("redelivered %d, attempt %d", m.Sequence, m.Attempt)
 	}
-	if r.d.reads.Prefetched() != 0 || r.d.reads.InFlight() != 0 {
+	if r.d.reads.PrefetchedBytes() != 0 || r.d.reads.InFlightCount() != 0 {
 		t.Fatal("a chunk is kept")
 	}
 }
 
 func TestDelivery_PullWithoutWaitGetsColdMessages(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
+	r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 1 })
 	r.publishToDisk(0, 5, 100)
 	cl, s := r.subscribe(rigGroup, false, nil)
 	req := cl.pull(s, func(p *protocol.Pull) { p.MinBytes = 1000 })
@@ -736,7 +736,7 @@ func (c *fakeClient) wantEmptyPullFromStuckDisk(r *rig, cl *fakeClient, s *Subsc
 }
 
 func TestDelivery_FailedReadIsTriedAgain(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
+	r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 1 })
 	r.publishToDisk(0, 5, 100)
 	for _, fault := range []error{wal.ErrNoMemory, errors.New("input/output error")} {
 		r.store.err = fault
@@ -749,16 +749,16 @@ func TestDelivery_FailedReadIsTriedAgain(t *testing.T) {
 		r.advanceTime(2 * time.Second)
 		r.completeReads()
 		cl.want(5)
-		s.Ended = protocol.CodeUnknownMember
+		s.EndedCode = protocol.CodeUnknownMember
 		r.s.CloseSub(s, true)
 	}
 }
 
 // An unreadable retry does not block other messages, because its sector may be bad permanently.
 func TestDelivery_ARetryThatCannotBeReadLetsOthersPass(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
+	r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 1 })
 	r.publishToDisk(0, 5, wal.DefaultReadBytes) // each is read alone
-	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 3, 64<<20 })
+	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 3, 64<<20 })
 	r.completeReads()
 	ms := cl.want(3)
 	r.commit()
@@ -797,7 +797,7 @@ func TestDelivery_ReadFaultIsReportedToConsumers(t *testing.T) {
 	} {
 		for _, stream := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%v/stream=%v", fault.err, stream), func(t *testing.T) {
-				r := newRig(t, 2, func(o *Config) { o.TailBytes = 1 })
+				r := newRig(t, 2, func(o *Config) { o.TailCacheBytes = 1 })
 				r.publishToDisk(0, 5, 100)
 				r.store.err = fault.err
 				cl, s := r.subscribe(rigGroup, stream, nil)
@@ -845,23 +845,23 @@ func TestDelivery_ReadFaultIsReportedToConsumers(t *testing.T) {
 }
 
 func TestDelivery_AbandonedReadReleasesItsMemory(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
+	r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 1 })
 	r.publishToDisk(0, 5, 100)
 	before := r.pool.InUse()
 	_, s := r.subscribe(rigGroup, true, nil)
 	if len(r.store.reads) != 1 {
 		t.Fatal("no read")
 	}
-	s.Ended = protocol.CodeUnknownMember
+	s.EndedCode = protocol.CodeUnknownMember
 	r.s.CloseSub(s, true)
 	r.completeReads()
-	if r.pool.InUse() != before || r.d.reads.Prefetched() != 0 || r.d.reads.InFlight() != 0 {
+	if r.pool.InUse() != before || r.d.reads.PrefetchedBytes() != 0 || r.d.reads.InFlightCount() != 0 {
 		t.Fatal("memory is kept")
 	}
 }
 
 func TestDelivery_MessagesThatAreGoneAreSkippedAndCounted(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
+	r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 1 })
 	r.publishToDisk(0, 10, 100)
 	r.store.oldest = 8
 	cl, _ := r.subscribe(rigGroup, true, nil)
@@ -941,7 +941,7 @@ func TestDelivery_NothingIsDeliveredBeforeTheCursorIsCommitted(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.publish(0, values(1)...)
 	r.apply(&metadata.GroupCreated{Group: 2, Topic: rigTopic, Name: "g2"})
-	r.s.GroupCreated(2, rigTopic, protocol.StartEarliest)
+	r.s.OnGroupCreated(2, rigTopic, protocol.StartEarliest)
 	cl, _ := r.subscribe(2, true, nil)
 	cl.want(0)
 	r.commit()
@@ -955,10 +955,10 @@ func TestDelivery_DeletedGroupAndTopicLeaveNothingBehind(t *testing.T) {
 	m := cl.want(3)[0]
 	r.commit()
 	req := cl.ack(&m, 0)
-	s.Ended, s.EndedText = protocol.CodeUnknownTopic, "deleted"
+	s.EndedCode, s.EndedText = protocol.CodeUnknownTopic, "deleted"
 	r.s.CloseSub(s, true)
-	r.s.GroupDeleted(rigGroup)
-	r.s.TopicDeleted(rigTopic)
+	r.s.OnGroupDeleted(rigGroup)
+	r.s.OnTopicDeleted(rigTopic)
 	r.publishTopics(&metadata.TopicDeleted{Topic: rigTopic})
 	r.turn()
 	r.commit()
@@ -996,13 +996,13 @@ func TestDelivery_QuarantinedMetadataLeavesTheCursorsAlone(t *testing.T) {
 	r.meta = metadata.NewState()
 	committed := r.journal.committed
 	r.start()
-	r.s.state.Quarantined = true
+	r.s.state.MetadataQuarantined = true
 	for i := range committed {
-		if err := r.s.Replay(0, &committed[i]); err != nil {
+		if err := r.s.ReplayLedgerRecord(0, &committed[i]); err != nil {
 			t.Fatal(err)
 		}
 	}
-	r.s.Recovered()
+	r.s.FinishRecovery()
 	r.turn()
 	if len(r.journal.proposals) != 0 || len(r.d.ledger.book.Cursors()) != 1 {
 		t.Fatal("the cursors were touched")
@@ -1011,10 +1011,10 @@ func TestDelivery_QuarantinedMetadataLeavesTheCursorsAlone(t *testing.T) {
 
 func TestDelivery_DamagedLedgerRecordsAreErrors(t *testing.T) {
 	r := newRig(t, 1, nil)
-	if err := r.s.Replay(0, &wal.Record{Sequence: 1000, Value: []byte{9}}); err == nil {
+	if err := r.s.ReplayLedgerRecord(0, &wal.Record{Sequence: 1000, Value: []byte{9}}); err == nil {
 		t.Fatal("a damaged record is accepted")
 	}
-	if err := r.s.Restore(0, 5, []byte{9}); err == nil {
+	if err := r.s.LoadCursorCheckpoint(0, 5, []byte{9}); err == nil {
 		t.Fatal("a damaged checkpoint is accepted")
 	}
 	cl, _ := r.subscribe(rigGroup, true, nil)
@@ -1038,10 +1038,10 @@ func TestDelivery_DrainedPartitionDeliversNothingNewButTakesAcks(t *testing.T) {
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(1)...)
 	m := cl.want(1)[0]
-	r.s.Drain(rigGroup, 0, 0, 99) // somebody else's
+	r.s.BeginRevocation(rigGroup, 0, 0, 99) // somebody else's
 	r.publish(0, values(1)...)
 	cl.want(1)
-	r.s.Drain(rigGroup, 0, 0, 100)
+	r.s.BeginRevocation(rigGroup, 0, 0, 100)
 	r.publish(0, values(1)...)
 	cl.want(0)
 	r.commit()
@@ -1049,7 +1049,7 @@ func TestDelivery_DrainedPartitionDeliversNothingNewButTakesAcks(t *testing.T) {
 	r.turn()
 	r.commit()
 	cl.wantResponse(req, nil)
-	r.s.Disown(rigGroup, 0, 0, 100, true)
+	r.s.RevokePartition(rigGroup, 0, 0, 100, true)
 	next, _ := r.subscribe(rigGroup, true, nil)
 	if ms := next.want(2); ms[0].Sequence != 2 || ms[0].Attempt != 1 {
 		t.Fatalf("the next owner got %+v", ms[0])
@@ -1059,15 +1059,15 @@ func TestDelivery_DrainedPartitionDeliversNothingNewButTakesAcks(t *testing.T) {
 // A member that gives up a partition does not renew the messages that it has not started. They must not fail, however
 // short the lease is.
 func TestDelivery_LeasesDoNotExpireWhileAPartitionIsRevoked(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.Lease = 3 * time.Second })
+	r := newRig(t, 1, func(o *Config) { o.DefaultLease = 3 * time.Second })
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(2)...)
 	cl.want(2)
 	r.commit()
 	r.advanceTime(2 * time.Second)
-	r.s.Drain(rigGroup, 0, 0, 100)
+	r.s.BeginRevocation(rigGroup, 0, 0, 100)
 	r.advanceTime(drainTime - time.Second)
-	r.s.Disown(rigGroup, 0, 0, 100, true)
+	r.s.RevokePartition(rigGroup, 0, 0, 100, true)
 	next, _ := r.subscribe(rigGroup, true, nil)
 	for _, m := range next.want(2) {
 		if m.Attempt != 1 {
@@ -1075,7 +1075,7 @@ func TestDelivery_LeasesDoNotExpireWhileAPartitionIsRevoked(t *testing.T) {
 		}
 	}
 	r.commit()
-	r.s.Drain(rigGroup, 0, 0, 200)
+	r.s.BeginRevocation(rigGroup, 0, 0, 200)
 	r.advanceTime(drainTime + time.Second) // it was never confirmed
 	if len(r.journal.proposals) != 1 {
 		t.Errorf("%d records are proposed, want one with the failures", len(r.journal.proposals))
@@ -1100,7 +1100,7 @@ func TestDelivery_PartitionsAndConsumersTakeTurns(t *testing.T) {
 	// No consumer gets more than its turn before the other one.
 	budget := consumerTurnBytes
 	_, s := r.subscribe(2, false, nil)
-	s.Stream = true
+	s.PushesWithoutPull = true
 	why, _ := r.d.sendAvailable(s.consumer, nil, &budget)
 	if why != stopEmpty && why != stopTurnEnded {
 		t.Fatalf("stopped by %d", why)
@@ -1113,7 +1113,7 @@ func TestDelivery_PartitionsAndConsumersTakeTurns(t *testing.T) {
 
 func TestDelivery_LargePullGoesOnOverManyTurns(t *testing.T) {
 	r := newRig(t, 1, nil)
-	cl, s := r.subscribe(rigGroup, false, func(s *Subscription) { s.WindowCount, s.WindowBytes = 65535, maxCreditBytes })
+	cl, s := r.subscribe(rigGroup, false, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 65535, maxCreditBytes })
 	for range 300 {
 		r.publish(0, make([]byte, 10_000))
 	}
@@ -1132,7 +1132,7 @@ func TestDelivery_LargePullGoesOnOverManyTurns(t *testing.T) {
 
 func TestDelivery_PullOfAConnectionThatDoesNotReadIsAnsweredInTime(t *testing.T) {
 	r := newRig(t, 1, nil)
-	cl, s := r.subscribe(rigGroup, false, func(s *Subscription) { s.WindowCount, s.WindowBytes = 65535, maxCreditBytes })
+	cl, s := r.subscribe(rigGroup, false, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 65535, maxCreditBytes })
 	cl.stuck = true
 	for range 300 {
 		r.publish(0, make([]byte, 10_000))
@@ -1158,7 +1158,7 @@ func TestDelivery_PullOfAConnectionThatDoesNotReadIsAnsweredInTime(t *testing.T)
 func TestDelivery_GroupsHaveTheirOwnMaximumOfAttempts(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.apply(&metadata.GroupCreated{Group: 2, Topic: rigTopic, Name: "other", Settings: metadata.GroupSettings{MaxAttempts: 1}})
-	r.s.GroupCreated(2, rigTopic, protocol.StartEarliest)
+	r.s.OnGroupCreated(2, rigTopic, protocol.StartEarliest)
 	r.turn()
 	r.commit()
 	cl, _ := r.subscribe(2, true, nil)
@@ -1173,7 +1173,7 @@ func TestDelivery_GroupsHaveTheirOwnMaximumOfAttempts(t *testing.T) {
 
 func TestDelivery_StatsAddUp(t *testing.T) {
 	r := newRig(t, 2, nil)
-	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount = 6 })
+	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages = 6 })
 	r.publish(0, values(5)...)
 	r.publish(1, values(5)...)
 	ms := cl.want(6)
@@ -1209,9 +1209,9 @@ func TestDelivery_StatsAddUp(t *testing.T) {
 	next.ack(&m, 0)
 	r.turn()
 	r.commit()
-	s.Ended = protocol.CodeUnknownMember
+	s.EndedCode = protocol.CodeUnknownMember
 	r.s.CloseSub(s, true)
-	r.s.GroupDeleted(rigGroup)
+	r.s.OnGroupDeleted(rigGroup)
 	ts = TopicStats{ID: rigTopic, Parts: make([]PartitionStats, 2)}
 	r.s.TopicStats(&ts)
 	if ts.Delivered != 1 {
@@ -1229,18 +1229,18 @@ func TestDelivery_LatencyIsSampledOverAMinute(t *testing.T) {
 	r.wallMs += 40
 	r.turn()
 	r.commit()
-	if q := r.s.EndToEnd(); q.Count == 0 || q.P50Ms < 39 || q.P50Ms > 42 {
+	if q := r.s.PublishToAckLatency(); q.Count == 0 || q.P50Ms < 39 || q.P50Ms > 42 {
 		t.Fatalf("latency %+v", q)
 	}
 	r.advanceTime(2 * time.Minute)
-	if q := r.s.EndToEnd(); q.Count != 0 {
+	if q := r.s.PublishToAckLatency(); q.Count != 0 {
 		t.Fatalf("latency after two minutes %+v", q)
 	}
 }
 
 func TestDelivery_DeliverAndAckDoNotAllocate(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 << 20 })
-	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 65535, maxCreditBytes })
+	r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 1 << 20 })
+	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 65535, maxCreditBytes })
 	const n = 500
 	cl.counting = true
 	rd := r.s.groups[rigGroup].readerSets[0].readers[0]
@@ -1290,13 +1290,13 @@ func TestDelivery_DeliverAndAckDoNotAllocate(t *testing.T) {
 func TestDelivery_GroupStartsWhenItsStartIsCommitted(t *testing.T) {
 	r := newRig(t, 2, nil)
 	r.apply(&metadata.GroupCreated{Group: 9, Topic: rigTopic, Policy: protocol.StartLatest, Name: "g9"})
-	r.s.GroupCreated(9, rigTopic, protocol.StartLatest)
+	r.s.OnGroupCreated(9, rigTopic, protocol.StartLatest)
 	r.turn()
-	if r.s.GroupStarted(9) {
+	if r.s.GroupStartCommitted(9) {
 		t.Fatal("started before the record is committed")
 	}
 	r.commit()
-	if !r.s.GroupStarted(9) {
+	if !r.s.GroupStartCommitted(9) {
 		t.Fatal("not started")
 	}
 }

@@ -29,10 +29,10 @@ type firstArrivalInTurn struct {
 
 // MeasureDeliveryLatency makes the loops record the latency from commit to delivery in l, which may be nil. Call it
 // before the loops start.
-func (s *Service) TimeDeliveries(l *stat.Latency) {
+func (s *Service) MeasureDeliveryLatency(l *stat.Latency) {
 	for _, d := range s.loops {
 		d.deliveryTimer = deliveryTimer{now: s.cfg.Clock.Monotonic, commitToDeliveryTimes: &l.Shard(d.journal).Delivery}
-		d.fetcher.Delivered = d.deliveryTimer.onSent
+		d.fetcher.OnDelivered = d.deliveryTimer.onSent
 	}
 }
 

@@ -42,7 +42,7 @@ func TestDue_LeavesOutWhatWasAcknowledgedAfterADelayedMessage(t *testing.T) {
 
 	follower := New(r.opts)
 	for i := range r.journal.committed {
-		if err := follower.Replay(0, &r.journal.committed[i]); err != nil {
+		if err := follower.ReplayLedgerRecord(0, &r.journal.committed[i]); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -50,7 +50,7 @@ func TestDue_LeavesOutWhatWasAcknowledgedAfterADelayedMessage(t *testing.T) {
 	for want := range uint64(2) {
 		follower.loops[0].wallMs = r.wallMs
 		wantDue(t, r.s.GroupStats, want)
-		wantDue(t, follower.StandbyStats, want)
+		wantDue(t, follower.FollowerGroupStats, want)
 		r.advanceTime(61 * time.Second)
 	}
 }

@@ -13,8 +13,8 @@ import (
 // OnJournalsFailed tells the service that the journals have failed permanently. Like RefuseCommitWaiters, it responds
 // with an error to every request that waits for a commit. Committed messages are still delivered, so that consumers can
 // keep working. No further ledger record is proposed, so a message that fails is not retried.
-func (s *Service) Failed(code protocol.ErrorCode, text string) {
-	s.RefuseWaiting(code, text)
+func (s *Service) OnJournalsFailed(code protocol.ErrorCode, text string) {
+	s.RefuseCommitWaiters(code, text)
 	for _, d := range s.loops {
 		l := d.ledger
 		// A retry time that never comes keeps any further record from being proposed.
@@ -27,9 +27,9 @@ func (s *Service) Failed(code protocol.ErrorCode, text string) {
 
 // RefuseCommitWaiters responds with an error to every request that waits for a commit. Records that are already
 // proposed may still commit, but cause no second response.
-func (s *Service) RefuseWaiting(code protocol.ErrorCode, text string) {
+func (s *Service) RefuseCommitWaiters(code protocol.ErrorCode, text string) {
 	for _, d := range s.loops {
-		d.fetcher.Refuse(code, text)
+		d.fetcher.FailAll(code, text)
 		d.refuseLedgerWaiters(d.ledger, code, text)
 	}
 	s.refuseMultiStepRequests(code, text)

@@ -9,14 +9,14 @@ import (
 
 func TestDelivery_FailedJournalRefusesWaitersAndKeepsDelivering(t *testing.T) {
 	r := newRig(t, 1, nil)
-	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount = 2 })
+	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages = 2 })
 	r.publish(0, values(4)...)
 	ms := cl.want(2)
 	r.commit()
 	ack, nack := cl.ack(&ms[0], 0), cl.nack(&ms[1], protocol.NackRetryNow)
 	r.turn()
 	proposed := len(r.journal.proposals)
-	r.s.Failed(protocol.CodeReadOnlyDegraded, "the journal has failed")
+	r.s.OnJournalsFailed(protocol.CodeReadOnlyDegraded, "the journal has failed")
 	cl.wantResponse(ack, protocol.CodeReadOnlyDegraded)
 	cl.wantResponse(nack, protocol.CodeReadOnlyDegraded)
 	r.advanceTime(time.Hour) // every lease expires, but no failure can be committed

@@ -13,9 +13,9 @@ import (
 // Error texts for reads that a follower refuses. They are sent with CodeCatchupRequired, which makes the client try
 // another node.
 const (
-	NotReadableText = "this node serves no reads while it catches up or is repaired: use another node"
-	UnknownHereText = "this node does not know the topic, but it is not the leader and may be behind: retry, or use the leader"
-	leaderLostText  = "this node has lost its leader, so its data may be outdated: use another node"
+	NodeNotReadableText  = "this node serves no reads while it catches up or is repaired: use another node"
+	TopicUnknownHereText = "this node does not know the topic, but it is not the leader and may be behind: retry, or use the leader"
+	leaderLostText       = "this node has lost its leader, so its data may be outdated: use another node"
 
 	partitionUnknownHereText = "this node does not know the partition, but it may be behind: retry, or use the leader"
 )
@@ -35,10 +35,10 @@ func (d *Loop) startFetch(sink logread.Sink, client Client, req uint64, m *proto
 	if refusal != nil {
 		return refusal
 	}
-	atEnd := m.Start != protocol.FetchFromSequence || wal.Sequence(max(m.Position, 1)) > p.Stable()
-	if frozen := d.s.state.Frozen; frozen != "" && atEnd && m.Accept == protocol.NodeLeading {
+	atEnd := m.Start != protocol.FetchFromSequence || wal.Sequence(max(m.Position, 1)) > p.StableEnd()
+	if frozen := d.s.state.FrozenReason; frozen != "" && atEnd && m.Accept == protocol.NodeLeading {
 		// Without a quorum, this node cannot know where the partition ends.
-		return port.Refused(protocol.CodeReadOnlyDegraded, frozen)
+		return port.NewRefusal(protocol.CodeReadOnlyDegraded, frozen)
 	}
 	wait := min(time.Duration(m.WaitMs)*time.Millisecond, d.s.cfg.PollMaxWait)
 	d.fetcher.Start(sink, req, m, &p.Partition, d.monotonicNow+wait)
@@ -54,49 +54,49 @@ func (d *Loop) readablePartition(
 	role, _ := d.s.cfg.Replica.Role()
 	t, ok := d.topics.Registry().Topic(uint16(topic))
 	unnamed := incarnation == protocol.UnknownIncarnation
-	ok = ok && !IsHidden(t.Name) && topic <= math.MaxUint16 && (unnamed || incarnation == t.Incarnation)
+	ok = ok && !IsHiddenTopic(t.Name) && topic <= math.MaxUint16 && (unnamed || incarnation == t.Incarnation)
 	switch {
 	case !d.servesReads():
-		return nil, port.Refused(protocol.CodeCatchupRequired, NotReadableText)
+		return nil, port.NewRefusal(protocol.CodeCatchupRequired, NodeNotReadableText)
 	case role == protocol.NodeIsolated && accept == protocol.NodeFollowing:
-		return nil, port.Refused(protocol.CodeCatchupRequired, leaderLostText)
-	case st.Quarantined:
-		return nil, port.Refused(protocol.CodeMetadataQuarantined, "")
-	case st.Standby && (!ok || d.host.JournalIncarnation(d.journal, t.ID) != t.Incarnation):
+		return nil, port.NewRefusal(protocol.CodeCatchupRequired, leaderLostText)
+	case st.MetadataQuarantined:
+		return nil, port.NewRefusal(protocol.CodeMetadataQuarantined, "")
+	case st.IsFollower && (!ok || d.host.JournalIncarnation(d.journal, t.ID) != t.Incarnation):
 		// A follower's journals advance independently, so its metadata may be ahead of or behind this journal.
-		return nil, port.Refused(protocol.CodeCatchupRequired, UnknownHereText)
-	case st.Standby && t.Settings.Compacted():
+		return nil, port.NewRefusal(protocol.CodeCatchupRequired, TopicUnknownHereText)
+	case st.IsFollower && t.Settings.Compacted():
 		// On a follower, the trims, parcels and segments of a compacted topic advance separately, and may not match.
-		return nil, port.Refused(protocol.CodeCatchupRequired, leaderOnlyText)
-	case !ok && st.Frozen != "":
+		return nil, port.NewRefusal(protocol.CodeCatchupRequired, leaderOnlyText)
+	case !ok && st.FrozenReason != "":
 		// Without a quorum, this node cannot rule out that a newer leader has created the topic.
-		return nil, port.Refused(protocol.CodeReadOnlyDegraded, st.Frozen)
+		return nil, port.NewRefusal(protocol.CodeReadOnlyDegraded, st.FrozenReason)
 	case !ok:
-		return nil, port.Refused(protocol.CodeUnknownTopic, "the topic was deleted or never existed; look it up again")
-	case unnamed && port.IsStale(t, client):
-		return nil, port.Refused(protocol.CodeMutationFenced, port.StaleIDText)
+		return nil, port.NewRefusal(protocol.CodeUnknownTopic, "the topic was deleted or never existed; look it up again")
+	case unnamed && port.ConnPredatesIDReuse(t, client):
+		return nil, port.NewRefusal(protocol.CodeMutationFenced, port.ReusedTopicIDText)
 	}
 	// client is nil for a read from the Kafka listener, which translates the partition numbers of spread topics itself.
-	if err := port.CheckShare(t.Route, client); err != nil && client != nil {
+	if err := port.CheckPlacementAccess(t.Route, client); err != nil && client != nil {
 		code, _ := protocol.CodeOf(err)
-		return nil, port.Refused(code, port.ErrorText(err, code))
+		return nil, port.NewRefusal(code, port.ErrorText(err, code))
 	}
 	// A follower or a leader without a quorum may not know of a partition that was added recently.
 	switch {
 	case id < t.Partitions:
-	case st.Standby:
-		return nil, port.Refused(protocol.CodeCatchupRequired, partitionUnknownHereText)
-	case st.Frozen != "":
-		return nil, port.Refused(protocol.CodeReadOnlyDegraded, st.Frozen)
+	case st.IsFollower:
+		return nil, port.NewRefusal(protocol.CodeCatchupRequired, partitionUnknownHereText)
+	case st.FrozenReason != "":
+		return nil, port.NewRefusal(protocol.CodeReadOnlyDegraded, st.FrozenReason)
 	default:
-		return nil, port.Refused(protocol.CodeUnknownPartition, "")
+		return nil, port.NewRefusal(protocol.CodeUnknownPartition, "")
 	}
 	p := d.partition(t.ID, id)
 	if p.damaged {
-		return nil, port.Refused(d.s.cfg.Replica.quarantineCode(), faultText(p, p.effectiveFirst(), wal.ErrCorrupt))
+		return nil, port.NewRefusal(d.s.cfg.Replica.quarantineCode(), faultText(p, p.effectiveFirst(), wal.ErrCorrupt))
 	}
-	if st.Standby && d.compactedAheadOfMetadata(p, t.Incarnation) {
-		return nil, port.Refused(protocol.CodeCatchupRequired, leaderOnlyText)
+	if st.IsFollower && d.compactedAheadOfMetadata(p, t.Incarnation) {
+		return nil, port.NewRefusal(protocol.CodeCatchupRequired, leaderOnlyText)
 	}
 	return p, nil
 }
@@ -109,7 +109,7 @@ func (d *Loop) servesReads() bool {
 		return true
 	}
 	_, readable := d.s.cfg.Replica.Role()
-	return readable && !st.Detached && !st.Quarantined && !d.ledger.copyInProgress && d.ledger.err == nil
+	return readable && !st.IgnoresRounds && !st.MetadataQuarantined && !d.ledger.copyInProgress && d.ledger.err == nil
 }
 
 // tickAsFollower replaces tick while another node leads. It returns when the next turn is due, on the lease clock.
@@ -117,16 +117,16 @@ func (d *Loop) tickStandby() (next time.Duration, due bool) {
 	if !d.servesReads() {
 		d.refuseReads()
 	}
-	d.fetcher.Step(d.monotonicNow, d.wallMs)
-	next = d.fetcher.Next()
+	d.fetcher.ServeDue(d.monotonicNow, d.wallMs)
+	next = d.fetcher.NextDueAt()
 	return next - d.monotonicNow + d.leaseNow, next != 0
 }
 
 // refuseReads fails the fetches and searches in progress. Their connections stay open when the engine closes, so the
 // clients would otherwise wait forever.
 func (d *Loop) refuseReads() {
-	d.fetcher.Refuse(protocol.CodeCatchupRequired, NotReadableText)
-	d.searches.Refuse()
+	d.fetcher.FailAll(protocol.CodeCatchupRequired, NodeNotReadableText)
+	d.searches.EndAll()
 	d.flush()
 }
 
@@ -137,8 +137,8 @@ const maxFollowerFetchReads = 4
 // configureFetcher limits the fetcher's disk reads and counts its bytes while the node is a follower, and removes both
 // settings otherwise.
 func (d *Loop) configureFetcher() {
-	d.fetcher.MaxReads, d.fetcher.Sent = 0, nil
-	if replica := d.s.cfg.Replica; replica != nil && d.s.state.Standby {
-		d.fetcher.MaxReads, d.fetcher.Sent = maxFollowerFetchReads, &replica.FetchedBytes
+	d.fetcher.MaxReads, d.fetcher.SentBytes = 0, nil
+	if replica := d.s.cfg.Replica; replica != nil && d.s.state.IsFollower {
+		d.fetcher.MaxReads, d.fetcher.SentBytes = maxFollowerFetchReads, &replica.FetchedBytes
 	}
 }

@@ -63,7 +63,7 @@ func (f *tagFilter) matchesOf(p *partition, first wal.Sequence, entries []byte) 
 // countInRecord counts the consecutive messages of a record that match the filter, beginning at seq. If the parameter
 // want is false, it counts those that do not match instead. The result is at most limit.
 func (f *tagFilter) countInRecord(p *partition, rec *wal.Record, seq wal.Sequence, want bool, limit int) int {
-	h := logread.Describe(rec)
+	h := logread.BatchHeaderOf(rec)
 	numbers, entries := batch.TagSection(rec.Value, &h)
 	if numbers == nil {
 		// A record without tags does not match. A damaged batch counts as matching, because the attempt to send it
@@ -94,7 +94,7 @@ func (f *tagFilter) countConsecutive(p *partition, hit *logread.Hit, seq wal.Seq
 		if n >= min(limit, enough) || seq+wal.Sequence(n) <= rec.Last() || len(rest) == 0 {
 			return n
 		}
-		if rest = rest[wal.PeekRecord(rest, &rec):]; rec.DelayMs > 0 || !p.Continues(&rec, seq+wal.Sequence(n)) {
+		if rest = rest[wal.PeekRecord(rest, &rec):]; rec.DelayMs > 0 || !p.IsVisibleRecordAt(&rec, seq+wal.Sequence(n)) {
 			return n
 		}
 	}

@@ -10,9 +10,9 @@ import (
 // freeze reports that nothing can be committed, or, with an empty text, that it can again.
 func (r *rig) freeze(text string) {
 	r.d.readClock()
-	r.s.SetState(State{Epoch: r.epoch, Frozen: text})
+	r.s.SetState(State{Epoch: r.epoch, FrozenReason: text})
 	if text != "" {
-		r.s.RefuseWaiting(protocol.CodeReadOnlyDegraded, text)
+		r.s.RefuseCommitWaiters(protocol.CodeReadOnlyDegraded, text)
 	}
 	r.step()
 }
@@ -62,7 +62,7 @@ func TestFreeze_RefusesNACKsThatWaitForADeadLetter(t *testing.T) {
 }
 
 func TestFreeze_FailedReadsAreTriedAgain(t *testing.T) {
-	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
+	r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 1 })
 	r.publish(0, values(1)...)
 	r.d.onRoundsWritten(r.journal.number)
 	r.freeze("no quorum")

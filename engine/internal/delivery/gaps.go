@@ -12,8 +12,8 @@ const maxGapSkippedPerMessage = 4096
 // onStableEndMoved wakes the cursors and fetches that wait for p's stable end. Call it after new messages, and after
 // any change of p.Transactions.
 func (d *Loop) onStableEndMoved(p *partition) {
-	d.fetcher.Committed(&p.Partition)
-	stable := ledgerSeq(p.Stable())
+	d.fetcher.WakeAfterCommit(&p.Partition)
+	stable := ledgerSeq(p.StableEnd())
 	for _, rd := range p.readers {
 		if rd.cur.Committed(stable) {
 			d.wakeReader(rd)

@@ -12,10 +12,10 @@ import (
 // abortedRange is a partition's transactions with one that is aborted and one that may be open.
 type abortedRange struct{ first, last, open wal.Sequence }
 
-func (a *abortedRange) Loaded(wal.Sequence) bool          { return true }
-func (a *abortedRange) Load(wal.Sequence, func(error))    { panic("all ranges are loaded") }
-func (a *abortedRange) AnyControl(_, _ wal.Sequence) bool { return false }
-func (a *abortedRange) FirstOpen() wal.Sequence           { return a.open }
+func (a *abortedRange) AbortsLoaded(wal.Sequence) bool       { return true }
+func (a *abortedRange) LoadAborts(wal.Sequence, func(error)) { panic("all ranges are loaded") }
+func (a *abortedRange) AnyControl(_, _ wal.Sequence) bool    { return false }
+func (a *abortedRange) FirstOpenSequence() wal.Sequence      { return a.open }
 
 func (a *abortedRange) Aborted(_ uint64, seq wal.Sequence) bool { return a.AnyAborted(seq, seq) }
 

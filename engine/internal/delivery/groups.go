@@ -115,7 +115,7 @@ func (t groupTable) readerOf(k ledger.Key) *groupReader {
 }
 
 // OnGroupCreated opens a new group for delivery, once the metadata log has committed it.
-func (s *Service) GroupCreated(group, topic uint16, policy protocol.StartPolicy) {
+func (s *Service) OnGroupCreated(group, topic uint16, policy protocol.StartPolicy) {
 	if s.groups[group] != nil {
 		return
 	}
@@ -189,10 +189,10 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 	} else {
 		floor := p.firstStartAtOrAfter(0) - 1
 		if policy == protocol.StartLatest {
-			floor = p.Stable()
+			floor = p.StableEnd()
 		}
 		rd.cur = rd.loop.ledger.book.Open(k, g.opts, ledgerSeq(floor))
-		rd.cur.Committed(ledgerSeq(p.Stable()))
+		rd.cur.Committed(ledgerSeq(p.StableEnd()))
 	}
 	set.readers = append(set.readers, rd)
 	p.addReader(rd)
@@ -219,7 +219,7 @@ func (s *Service) closeReaderSet(set *readerSet) {
 // ledgerOptions converts a group's settings to cursor options, with the broker's defaults for those that are unset.
 func (s *Service) ledgerOptions(gs *metadata.GroupSettings) ledger.Options {
 	o := ledger.DefaultOptions()
-	o.Lease, o.MaxAttempts = s.cfg.Lease, min(gs.Attempts(s.cfg.MaxAttempts), ledger.MaxAttempts)
+	o.Lease, o.MaxAttempts = s.cfg.DefaultLease, min(gs.Attempts(s.cfg.DefaultMaxAttempts), ledger.MaxAttempts)
 	o.Shared, o.Ordered, o.ByKey, o.MaxAge = gs.Shared, gs.ByPartition(), gs.ByKey(), gs.MaxAge
 	o.SuspectsApart = true
 	o.Review = (o.Ordered || o.ByKey) && (gs.MaxAge > 0 || len(gs.Tags) > 0) && !mutant.Is("expired-holds-key")
@@ -233,7 +233,7 @@ func (s *Service) ledgerOptions(gs *metadata.GroupSettings) ledger.Options {
 }
 
 // OnGroupConfigured applies a group's new settings, once they are committed.
-func (s *Service) GroupConfigured(group uint16) {
+func (s *Service) OnGroupConfigured(group uint16) {
 	g, m := s.groups[group], s.cfg.Host.Meta().Group(group)
 	if g == nil || m == nil {
 		return
@@ -270,14 +270,14 @@ func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 
 // GroupStartCommitted reports whether the group's start position in each partition is committed. For a broadcast group,
 // see MemberStartCommitted.
-func (s *Service) GroupStarted(group uint16) bool {
+func (s *Service) GroupStartCommitted(group uint16) bool {
 	g := s.groups[group]
 	// g is nil if openGroup could not open the group, which it has logged. There is nothing to wait for then.
 	return g == nil || g.broadcast || g.readerSets[0].hasStarted()
 }
 
 // OnGroupDeleted stops a group's deliveries and removes its cursors, once its deletion is committed.
-func (s *Service) GroupDeleted(group uint16) {
+func (s *Service) OnGroupDeleted(group uint16) {
 	g := s.groups[group]
 	if g == nil {
 		return
@@ -296,14 +296,14 @@ func (s *Service) KnowsGroup(group uint16) bool {
 }
 
 // OnBroadcastMemberJoined starts the cursors of a new member of a broadcast group.
-func (s *Service) MemberJoined(group uint16, member uint64, policy protocol.StartPolicy) {
+func (s *Service) OnBroadcastMemberJoined(group uint16, member uint64, policy protocol.StartPolicy) {
 	if g := s.groups[group]; g != nil && g.readerSetOf(member) == nil {
 		s.openReaderSet(g, member, policy, 0)
 	}
 }
 
 // MemberStartCommitted reports whether the start position of a broadcast group's member is committed in each partition.
-func (s *Service) MemberStarted(group uint16, member uint64) bool {
+func (s *Service) MemberStartCommitted(group uint16, member uint64) bool {
 	g := s.groups[group]
 	if g == nil {
 		return true
@@ -313,7 +313,7 @@ func (s *Service) MemberStarted(group uint16, member uint64) bool {
 }
 
 // OnBroadcastMemberGone forgets the cursors of a member of a broadcast group.
-func (s *Service) MemberGone(group uint16, member uint64) {
+func (s *Service) OnBroadcastMemberGone(group uint16, member uint64) {
 	g := s.groups[group]
 	if g == nil || !g.broadcast {
 		return

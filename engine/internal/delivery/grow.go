@@ -4,7 +4,7 @@ import "github.com/mortarmq/mortarmq/protocol"
 
 // OnPartitionsAdded tells the service that partitions were added to a group's topic. The group reads them from their
 // first message.
-func (s *Service) GroupGrown(group uint16) {
+func (s *Service) OnPartitionsAdded(group uint16) {
 	g := s.groups[group]
 	if g == nil {
 		return

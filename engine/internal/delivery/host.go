@@ -23,18 +23,18 @@ type Host interface {
 	// RequestPause asks the coordinator to pause the loops and call Service.RunPauseRequests.
 	RequestPause()
 	// QueueFinishedRead asks the coordinator to pause the loops and call Service.HandleFinishedRead.
-	ReadDone(*wal.ReadRequest)
+	QueueFinishedRead(*wal.ReadRequest)
 	// ReportFailure and ReportFollowerFailure report failures that only an operator can repair. ReportFailure means
 	// that delivery has stopped on a journal. ReportFollowerFailure means that a follower cannot apply a journal's
 	// ledger record.
 	ReportFailure(text string)
-	CannotFollow(journal int, err error)
+	ReportFollowerFailure(journal int, err error)
 
 	// The following methods are called only during a pause.
 
 	Meta() *metadata.State
 	// CheckWritable returns nil if records can be committed, and otherwise the reason why they cannot.
-	Writable() error
+	CheckWritable() error
 	// EnsureTopic creates one of the broker's own topics unless it exists. done is called once, during this pause or a
 	// later one.
 	EnsureTopic(name string, partitions uint16, done func(topic uint16, err error))

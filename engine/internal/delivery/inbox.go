@@ -15,7 +15,7 @@ import (
 type loopInbox struct {
 	inbox         *mpsc.Queue[event]
 	drainedEvents []event
-	backlog       port.Backlog
+	backlog       port.InboxLoad
 	// freeMemoryQueued is set while an evFreeMemory is in the inbox.
 	freeMemoryQueued atomic.Bool
 }
@@ -85,7 +85,7 @@ func (d *Loop) CommitRound(r *wal.Round) (urgent bool) {
 func (d *Loop) Do(f func()) bool { return d.inbox.Push(event{kind: evRunFunc, funcToRun: f}) }
 
 // OnRoundsWrittenBack tells the loop that the rounds up to n have been written back to their segments.
-func (d *Loop) Written(n wal.RoundNumber) {
+func (d *Loop) OnRoundsWrittenBack(n wal.RoundNumber) {
 	d.inbox.Push(event{kind: evRoundsWritten, writtenRoundNumber: n})
 }
 
@@ -97,20 +97,20 @@ func (d *Loop) FreeMemory() {
 }
 
 // OnClientWritable tells the loop that a client's unsent data has fallen below port.OutboundPause.
-func (d *Loop) Writable(c Client) { d.inbox.Push(event{kind: evWritable, client: c}) }
+func (d *Loop) OnClientWritable(c Client) { d.inbox.Push(event{kind: evWritable, client: c}) }
 
 // InterruptPulls ends a client's waiting PULLs. It must be called on the loop that Service.HomeLoopOf returns for the
 // client, so that it cannot overtake PULLs that are still in that loop's inbox.
-func (d *Loop) Interrupt(c Client) { d.inbox.Push(event{kind: evInterruptPulls, client: c}) }
+func (d *Loop) InterruptPulls(c Client) { d.inbox.Push(event{kind: evInterruptPulls, client: c}) }
 
 func (d *Loop) queueFinishedRead(req *wal.ReadRequest) {
 	if !d.inbox.Push(event{kind: evReadDone, read: req}) {
-		Discard(req)
+		ReleaseUnhandledRead(req)
 	}
 }
 
 // ReleaseUnhandledRead releases the memory or file range of a finished read that no loop will handle.
-func Discard(req *wal.ReadRequest) { logread.Discard(req) }
+func ReleaseUnhandledRead(req *wal.ReadRequest) { logread.ReleaseRead(req) }
 
 // drainInbox handles the queued events.
 func (d *Loop) drainInbox() {
@@ -155,8 +155,8 @@ func (d *Loop) drainInbox() {
 // applyRound applies a committed round, which is borrowed.
 func (d *Loop) applyRound(r *wal.Round) {
 	switch st := &d.s.state; {
-	case st.Detached:
-	case st.Standby:
+	case st.IgnoresRounds:
+	case st.IsFollower:
 		d.applyFollowerRound(r)
 	default:
 		d.applyLedgerEntries(r)
@@ -165,28 +165,30 @@ func (d *Loop) applyRound(r *wal.Round) {
 }
 
 func (d *Loop) onRoundsWritten(n wal.RoundNumber) {
-	d.tail.Written = max(d.tail.Written, n)
+	d.tail.LastRoundInSegments = max(d.tail.LastRoundInSegments, n)
 	d.trimTail()
 }
 
 // ApplyRound applies a committed round that came through the coordinator instead of the loop's inbox. r is borrowed.
-func (s *Service) Round(journal int, r *wal.Round) { s.loops[journal].applyRound(r) }
+func (s *Service) ApplyRound(journal int, r *wal.Round) { s.loops[journal].applyRound(r) }
 
 // HandleRequest handles a request that came through the coordinator. payload is borrowed.
-func (s *Service) Request(r *Request, payload []byte) {
+func (s *Service) HandleRequest(r *Request, payload []byte) {
 	s.loops[s.layout.LoopOf(r.Client, r.Op, payload)].handleRequest(r, payload)
 }
 
 // StartFetch starts a fetch that came through the coordinator.
-func (s *Service) Read(r *port.Read) { s.loopOf(uint16(r.Fetch.TopicID), r.Fetch.Partition).onRead(r) }
+func (s *Service) StartFetch(r *port.Read) {
+	s.loopOf(uint16(r.Fetch.TopicID), r.Fetch.Partition).onRead(r)
+}
 
 // InterruptPulls ends a client's waiting PULLs, for an interruption that came through the coordinator.
-func (s *Service) Interrupt(c Client) { s.Home(c).interruptPulls(c) }
+func (s *Service) InterruptPulls(c Client) { s.HomeLoopOf(c).interruptPulls(c) }
 
 // HandleFinishedRead handles a finished disk read that came through the coordinator.
-func (s *Service) ReadDone(req *wal.ReadRequest) {
+func (s *Service) HandleFinishedRead(req *wal.ReadRequest) {
 	for _, d := range s.loops {
-		if d.reads.Awaits(req) {
+		if d.reads.IsInFlight(req) {
 			d.onReadDone(req)
 			return
 		}

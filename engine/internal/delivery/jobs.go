@@ -63,9 +63,9 @@ func (j *jobRequests) tick(now time.Duration) (next time.Duration) {
 }
 
 // refuseQueued responds with an error to the requests that have not joined a write yet. Requests that are part of a
-// write in flight get their error through Write.Stalled.
+// write in flight get their error through Write.OnStalled.
 func (j *jobRequests) refuseQueued(code protocol.ErrorCode, text string) {
-	refusal := port.Refused(code, text)
+	refusal := port.NewRefusal(code, text)
 	j.publisher.refuseQueued(refusal)
 	j.canceller.refuseQueued(refusal)
 }
@@ -91,11 +91,11 @@ func (g *jobGate) resolvePartition(r *Request, f feature.Feature, topic uint32, 
 	// Refuse the request if the leader lease has expired, because a newer leader may have changed the tables. A
 	// repeated request is served from the tables alone, so no commit would reveal that.
 	if g.replica.leaseHasEnded() {
-		return nil, nil, port.Refused(protocol.CodeReadOnlyDegraded, "the leader's lease has expired: retry")
+		return nil, nil, port.NewRefusal(protocol.CodeReadOnlyDegraded, "the leader's lease has expired: retry")
 	}
 	if err := g.topics.FeatureLevel().Require(f); err != nil {
 		const code = protocol.CodeFeatureNotEnabled
-		return nil, nil, port.Refused(code, port.ErrorText(err, code))
+		return nil, nil, port.NewRefusal(code, port.ErrorText(err, code))
 	}
 	p, refusal := g.findPartition(r.Client, topic, incarnation, id, protocol.NodeLeading)
 	if refusal != nil {
@@ -103,9 +103,9 @@ func (g *jobGate) resolvePartition(r *Request, f feature.Feature, topic uint32, 
 	}
 	switch t, ok := g.topics.Registry().Topic(p.topic); {
 	case !ok:
-		return nil, nil, port.Refused(protocol.CodeUnknownTopic, port.DeletedText)
+		return nil, nil, port.NewRefusal(protocol.CodeUnknownTopic, port.TopicDeletedText)
 	case t.Name[0] == '$':
-		return nil, nil, port.Refused(protocol.CodeInvalidTopic,
+		return nil, nil, port.NewRefusal(protocol.CodeInvalidTopic,
 			"topic names that begin with '$' are reserved for the broker: use another topic")
 	default:
 		return p, t, nil

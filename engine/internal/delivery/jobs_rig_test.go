@@ -29,9 +29,9 @@ func newOnceRig(t *testing.T, settings metadata.GroupSettings) *onceRig {
 	r.level = feature.PublishOnce.Level
 	r.publishTopics()
 	r.apply(&metadata.GroupDeleted{Group: rigGroup})
-	r.s.GroupDeleted(rigGroup)
+	r.s.OnGroupDeleted(rigGroup)
 	r.apply(&metadata.GroupCreated{Group: jobsGroup, Topic: rigTopic, Name: "jobs", Settings: settings})
-	r.s.GroupCreated(jobsGroup, rigTopic, protocol.StartEarliest)
+	r.s.OnGroupCreated(jobsGroup, rigTopic, protocol.StartEarliest)
 	r.settle(0)
 	return r
 }
@@ -44,8 +44,8 @@ func (r *onceRig) commitWrites() {
 		for _, m := range w.Messages {
 			rec := m.Record
 			rec.Sequence, rec.TimestampMs = wal.Sequence(len(r.store.records[0])+1), r.wallMs
-			binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(rec.Sequence))
-			binary.BigEndian.PutUint64(w.Changes.Bytes()[m.DueAt:], dueMs(&rec))
+			binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceOffset:], uint64(rec.Sequence))
+			binary.BigEndian.PutUint64(w.Changes.Bytes()[m.DueTimeOffset:], dueMs(&rec))
 			r.store.records[0] = append(r.store.records[0], rec)
 		}
 		if len(w.Messages) > 0 {

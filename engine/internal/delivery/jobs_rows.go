@@ -116,7 +116,7 @@ func (x *rowSweeper) isObsolete(key *ledger.PackedKey, value []byte) bool {
 // deleteCandidates proposes the deletion of the candidate rows. It checks each row again, because a request may have
 // rewritten the row since the sweep examined it. Only the sweeper deletes rows, so all candidates still exist.
 func (x *rowSweeper) deleteCandidates() {
-	w := &rowWrite{Write: port.Write{Essential: true}}
+	w := &rowWrite{Write: port.Write{AllowOnFullDisk: true}}
 	for i := range x.deletionCandidates {
 		if key := &x.deletionCandidates[i]; !x.table.lockedRows[*key] && x.isObsolete(key, x.table.Get(*key)) {
 			w.set(x.table, *key, nil)

@@ -24,7 +24,7 @@ const (
 type keyReader struct {
 	clock       *turnTime
 	deliveryIDs *deliveryIDs
-	expander    *logread.Expander
+	expander    *logread.BatchExpander
 	message     logread.Message
 }
 
@@ -34,7 +34,7 @@ func (k *keyReader) keyOf(p *partition, rec *wal.Record, seq ledger.Sequence) (l
 	if rec.DelayMs > 0 {
 		return ledger.NoKey, nil
 	}
-	err := k.expander.Read(&p.Partition, rec, wal.Sequence(seq), &k.message)
+	err := k.expander.ReadMessage(&p.Partition, rec, wal.Sequence(seq), &k.message)
 	if err != nil || len(k.message.Key) == 0 {
 		return ledger.NoKey, err
 	}
@@ -57,7 +57,7 @@ func (k *keyReader) admitMessages(rd *groupReader, hit *logread.Hit, want int) (
 				break
 			}
 			rest = rest[wal.PeekRecord(rest, &rec):]
-			if isDelayedOrRedriven(&rec) || !rd.part.Continues(&rec, wal.Sequence(cur.Next())) {
+			if isDelayedOrRedriven(&rec) || !rd.part.IsVisibleRecordAt(&rec, wal.Sequence(cur.Next())) {
 				break
 			}
 		}
@@ -76,13 +76,13 @@ func (k *keyReader) admitMessages(rd *groupReader, hit *logread.Hit, want int) (
 // reports false if the partition cannot be read.
 func (d *Loop) admitNewMessages(con *consumer, rd *groupReader, budget *int) bool {
 	n, err := d.keyReader.admitMessages(rd, &d.currentRecord, int(con.credit.availableCount))
-	*budget -= n*admitBudgetBytes + d.expander.TakeWork()
+	*budget -= n*admitBudgetBytes + d.expander.TakeExpandedBytes()
 	if err != nil && n == 0 {
 		d.reportUnreadable(rd, wal.Sequence(rd.cur.Next()), err)
 		return false
 	}
 	if rd.cur.Behind() > 0 {
-		rd.prefetcher.Keep(&d.currentRecord)
+		rd.prefetcher.KeepChunk(&d.currentRecord)
 	}
 	// Also make the due delayed messages deliverable. sendFromPartition does that when the cursor has nothing to send,
 	// which may never happen while new messages keep being admitted.
@@ -101,10 +101,10 @@ func (d *Loop) recoverKeys(rd *groupReader, budget *int) stopReason {
 		// Read the message only if it is still in the segments. A removed message needs no key: a delayed one is not
 		// ordered, and any other is dropped instead of sent.
 		kind := logread.Removed
-		if !rd.part.Removed(at) && rd.part.NextStored(at) == at {
+		if !rd.part.InRemovedGap(at) && rd.part.NextStored(at) == at {
 			kind, _ = rd.seek(seq, &d.currentRecord)
 		}
-		if kind == logread.Pending {
+		if kind == logread.NeedsLoad {
 			return stopAwaitsDiskRead
 		}
 		if kind == logread.Record {
@@ -115,7 +115,7 @@ func (d *Loop) recoverKeys(rd *groupReader, budget *int) stopReason {
 			}
 		}
 		rd.cur.Learn(seq, key, d.leaseNow)
-		*budget -= admitBudgetBytes + d.expander.TakeWork()
+		*budget -= admitBudgetBytes + d.expander.TakeExpandedBytes()
 	}
 	return stopNone
 }

@@ -10,12 +10,12 @@ import (
 // SubFlagLeases and the time differs from the last one sent. The loops must be paused.
 func (s *Service) SendLeaseTime(sub *Subscription) {
 	con := sub.consumer
-	if !sub.Leases || con == nil || con.sub == nil || con.group == nil ||
+	if !sub.WantsLeaseFrames || con == nil || con.sub == nil || con.group == nil ||
 		con.reportedLeaseTime == con.group.opts.Lease {
 		return
 	}
 	con.reportedLeaseTime = con.group.opts.Lease
-	d := s.Home(sub.Client)
+	d := s.HomeLoopOf(sub.Client)
 	m := protocol.Lease{SubscriptionID: sub.ID,
 		LeaseMs: uint32(min(max(con.reportedLeaseTime.Milliseconds(), 1), math.MaxUint32))}
 	d.frame = m.AppendFrame(d.frame[:0])
@@ -26,7 +26,7 @@ func (s *Service) SendLeaseTime(sub *Subscription) {
 // refuseWithoutLeasesFlag refuses a request if its subscription lacks SubFlagLeases, and reports whether it refused.
 // The parameter field names the part of the request that needs the flag.
 func (d *Loop) refuseUnlessNegotiated(r *Request, con *consumer, field string) bool {
-	if con.sub.Leases {
+	if con.sub.WantsLeaseFrames {
 		return false
 	}
 	text := r.Op.String() + " with " + field + " needs a SUB with the LEASES flag"

@@ -143,7 +143,7 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 			return
 		}
 		d.unflushed.ownJournal = true
-		if err := l.submit(d.s.cfg.Log); err != nil {
+		if err := l.submit(d.s.cfg.Journals); err != nil {
 			// The ledger no longer queues these events, so recordToPropose must be kept and retried.
 			// Service.OnJournalsFailed handles a permanent failure of the journal.
 			if !l.refusalLogged {

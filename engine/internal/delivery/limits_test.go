@@ -115,7 +115,7 @@ func TestSilence_ASilentMemberGetsNoJobUntilItIsHeard(t *testing.T) {
 	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true, Lease: 2 * time.Minute})
 	workers := r.workers(2, 2)
 	silent, other := workers[0], workers[1]
-	silent.sub.Silent = true
+	silent.sub.MaySkipHeartbeats = true
 	r.reconfigure(metadata.GroupSettings{Shared: true, Lease: time.Hour})
 	if got := defaultSilenceLimit + silent.sub.ExtraSilence(); got != maxSilenceLimit || other.sub.ExtraSilence() != 0 {
 		t.Errorf("it may be silent for %v, and the other member for %v more", got, other.sub.ExtraSilence())
@@ -125,7 +125,7 @@ func TestSilence_ASilentMemberGetsNoJobUntilItIsHeard(t *testing.T) {
 	r.passTime(time.Second)
 	silent.want(0)
 	other.want(2)
-	silent.sub.Touch(r.d.leaseNow)
+	silent.sub.RecordActivity(r.d.leaseNow)
 	r.advanceTime(silencePollInterval)
 	silent.wantAttempt(1)
 }

@@ -51,7 +51,7 @@ type Loop struct {
 	jobs          jobRequests
 	latency       latencyWindow
 	deliveryTimer deliveryTimer
-	// parcelUsages has the usage of the two hidden topics: compact.Topic at index 0 and TimerTopic at index 1.
+	// parcelUsages has the usage of the two hidden topics: compact.ParcelTopic at index 0 and TimerTopic at index 1.
 	parcelUsages [2]parcelUsage
 
 	parts           partitionTable
@@ -100,7 +100,7 @@ type topicSource struct {
 
 // scratch is memory that is reused from message to message.
 type scratch struct {
-	expander       logread.Expander
+	expander       logread.BatchExpander
 	builder        batch.Builder
 	bufferedFrames *sendBuffer
 	frameHeader    []byte
@@ -136,10 +136,10 @@ func newLoop(s *Service, journal int) *Loop {
 	cfg, n := &s.cfg, len(s.cfg.Sleepers)
 	// MaxOpenMessages is divided among the loops, but each loop's part has a minimum, so that a single partition can
 	// still reach ledger.MaxDeferred.
-	room := ledger.NewRoom(max(cfg.MaxOpen/n, min(cfg.MaxOpen, 2*ledger.MaxDeferred)))
+	room := ledger.NewRoom(max(cfg.MaxOpenMessages/n, min(cfg.MaxOpenMessages, 2*ledger.MaxDeferred)))
 	d := &Loop{
 		s: s, host: cfg.Host, topics: cfg.Topics, log: cfg.Logger, journal: journal,
-		tailBudgetBytes:  cfg.TailBytes / int64(n),
+		tailBudgetBytes:  cfg.TailCacheBytes / int64(n),
 		ledger:           newLedgerLog(journal, cfg.Seed, room),
 		pause:            pauseRequest{paused: &s.paused, requestPause: cfg.Host.RequestPause},
 		deliveryIDIssuer: deliveryIDs{lastBlockEnd: &s.lastDeliveryIDBlockEnd, state: &s.state},
@@ -148,37 +148,37 @@ func newLoop(s *Service, journal int) *Loop {
 	d.reads = newReads(d)
 	d.scans = scanner{parts: &d.parts, reads: d.reads}
 	d.tables = tableWriter{
-		ledger: d.ledger, state: &s.state, topics: cfg.Topics, proposer: cfg.Log, unflushed: &d.unflushed, runOnLoop: d.Do,
+		ledger: d.ledger, state: &s.state, topics: cfg.Topics, proposer: cfg.Journals, unflushed: &d.unflushed, runOnLoop: d.Do,
 		refusalCallback: d.tables.onRefusal,
 	}
 	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
 	d.deadLetters = deadLetterWriter{
 		journal: journal, journalCount: n, log: d.log, clock: &d.turnTime, topics: topics, partition: s.partition,
-		groups: s.groups, ledger: d.ledger, proposer: cfg.Log, unflushedJournals: &d.unflushed, reads: d.reads,
+		groups: s.groups, ledger: d.ledger, proposer: cfg.Journals, unflushedJournals: &d.unflushed, reads: d.reads,
 		replies: &d.responder, pause: &d.pause, expander: &d.expander, builder: &d.builder,
 		proposedLetters: make(map[deadLetterKey]*deadLetter), lastProposalID: uint64(journal),
 	}
 	d.keyReader = keyReader{clock: &d.turnTime, deliveryIDs: &d.deliveryIDIssuer, expander: &d.expander}
 	d.leaseKeeper = leaseKeeper{d}
 	limits := defaultTimerLimits
-	if cfg.TinyTimers {
+	if cfg.UsesTestLimits {
 		limits = tinyTimerLimits
 	}
 	d.delays = delayScheduler{
 		limits: limits, clock: &d.turnTime, groups: s.groups, deliveryIDs: &d.deliveryIDIssuer, scans: &d.scans,
 		readerWakeups: &d.readerWakeups,
-		spansEnabled:  s.TimersEnabled, resumeReader: (*groupReader).onSpanRead,
+		spansEnabled:  s.TimerStoreEnabled, resumeReader: (*groupReader).onSpanRead,
 		indexes: dueIndexes{keyBudget: max(limits.dueIndexKeyBudget/n, limits.dueIndexKeyBudget/4)},
 	}
 	d.ageSweeper = ageSweeper{clock: &d.turnTime, groups: s.groups, state: &s.state}
 	d.dueSampler.loop = d
 	d.timerStore = timerStore{
 		journal: journal, maxParcelBytes: limits.maxParcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
-		journalOf: cfg.Place, parts: &d.parts, partition: d.partition, tables: &d.tables, reads: d.reads,
+		journalOf: cfg.JournalOf, parts: &d.parts, partition: d.partition, tables: &d.tables, reads: d.reads,
 		scans: &d.scans,
 	}
-	d.txns = s.txns.Add(txn.Journal{Ledger: &d.tables, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pause})
-	d.fetcher.Store, d.fetcher.Refusal = d.reads, d.s.cfg.Replica.readRefusal
+	d.txns = s.txns.AddJournal(txn.Journal{Ledger: &d.tables, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pause})
+	d.fetcher.Store, d.fetcher.ErrorToRefusal = d.reads, d.s.cfg.Replica.readRefusal
 	d.searches.Store = logread.NewStore(s.submitRead, d.Do)
 	d.piggyback.replies = &d.responder
 	d.compactor = newCompactor(d)
@@ -190,15 +190,15 @@ func newLoop(s *Service, journal int) *Loop {
 func (d *Loop) Run(ctx context.Context) {
 	sleeper, clock, resting := d.s.cfg.Sleepers[d.journal], d.s.cfg.Clock, false
 	defer context.AfterFunc(ctx, sleeper.Wake)()
-	defer clock.Rest(&resting, false)
+	defer clock.PromiseNextRead(&resting, false)
 	d.driving.Lock()
 	defer d.driving.Unlock()
 	for ctx.Err() == nil {
 		d.wakeAt = d.Step()
-		clock.Rest(&resting, d.wakeAt != wal.Never)
+		clock.PromiseNextRead(&resting, d.wakeAt != wal.Never)
 		timeout := time.Duration(-1)
 		if resting {
-			timeout = min(max(d.wakeAt-clock.Monotonic(), 0), MaxRest)
+			timeout = min(max(d.wakeAt-clock.Monotonic(), 0), MaxSleep)
 		}
 		if timeout == 0 || !d.inbox.Sleep() {
 			continue
@@ -222,10 +222,10 @@ func (d *Loop) Step() time.Duration {
 	d.s.pauseLock.RUnlock()
 	// The journals are flushed after pauseLock is released. A flush may write to the disk on this thread, and a pause
 	// must not wait for the disk.
-	if one, ok := d.s.cfg.Log.(port.JournalLog); ok && proposed == (unflushedJournals{ownJournal: true}) {
+	if one, ok := d.s.cfg.Journals.(port.JournalLog); ok && proposed == (unflushedJournals{ownJournal: true}) {
 		one.FlushJournal(d.journal)
 	} else if proposed != (unflushedJournals{}) {
-		d.s.cfg.Log.Flush()
+		d.s.cfg.Journals.Flush()
 	}
 	return next
 }
@@ -254,7 +254,7 @@ func (d *Loop) Lend() {
 }
 
 // StallWatchInfo returns what package loopwatch needs to detect that this loop has stalled. Any goroutine may call it.
-func (d *Loop) Watched() loopwatch.Loop {
+func (d *Loop) StallWatchInfo() loopwatch.Loop {
 	return loopwatch.Loop{
 		Name: fmt.Sprintf("delivery loop %d", d.journal), Pulse: &d.pulse, Wake: d.inbox.Rouse,
 		Frame: "delivery.(*Loop)",
@@ -267,7 +267,7 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
 	at, due := time.Duration(0), false
 	if d.s.state.serving() {
 		at = d.tick(d.leaseNow)
-		if due = at != 0 && at != wal.Never; d.s.state.Frozen != "" {
+		if due = at != 0 && at != wal.Never; d.s.state.FrozenReason != "" {
 			at, due = d.nextDueWhileFrozen()
 		}
 	} else {
@@ -279,7 +279,7 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
 	}
 	d.flush()
 	d.deliveryTimer.endTurn()
-	d.hasConsumersOrFetches.Store(len(d.s.subscriptionsByClient) > 0 || d.fetcher.Open() > 0)
+	d.hasConsumersOrFetches.Store(len(d.s.subscriptionsByClient) > 0 || d.fetcher.OpenCount() > 0)
 	proposed, d.unflushed = d.unflushed, unflushedJournals{}
 	if !due {
 		return wal.Never, proposed
@@ -292,7 +292,7 @@ func (d *Loop) readClock() {
 	step := d.clockSteps.readAndDetectStep(d.s.cfg.Clock, &d.turnTime)
 	// Tell the ledger how long the lease clock was stopped, because message delays keep running meanwhile. Only a
 	// leader needs this. A follower computes the delays from the wall clock when it becomes the leader.
-	if missed := d.monotonicNow - d.leaseNow - behind; missed > 0 && !d.s.state.Standby {
+	if missed := d.monotonicNow - d.leaseNow - behind; missed > 0 && !d.s.state.IsFollower {
 		d.ledger.book.LeftOut(missed)
 	}
 	if step != 0 {
@@ -327,7 +327,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	}
 	d.retriesReviewedThisTurn = false
 	d.piggyback.flushExpired(d.monotonicNow)
-	d.fetcher.Step(d.monotonicNow, d.wallMs)
+	d.fetcher.ServeDue(d.monotonicNow, d.wallMs)
 	next = earliest(next, d.deadLetters.tick(now))
 	next = earliest(next, d.txns.Tick(now))
 	next = earliest(next, d.s.kafkaTxns.Tick(d.journal, now))
@@ -362,11 +362,11 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 // PULLs, fetches and read retries. The result is converted to the lease clock. It is 0 if no such timer is pending.
 func (d *Loop) nextRealTimeDeadline() time.Duration {
 	_, pull := d.pullTimers.earliestDeadline()
-	pull = earliest(pull, earliest(d.compactor.Next(), d.piggyback.nextDeadline()))
+	pull = earliest(pull, earliest(d.compactor.NextTickAt(), d.piggyback.nextDeadline()))
 	pull = earliest(pull, earliest(d.suspectDrainTimers.nextDeadline(), d.ageSweeper.visitTimers.nextDeadline()))
 	pull = earliest(pull, earliest(d.queueTimers.nextDeadline(), d.dueSampler.nextDeadline()))
 	at := earliest(earliest(d.readerWakeups.nextDeadline(), d.creditReserveTimers.nextDeadline()),
-		earliest(d.fetcher.Next(), pull))
+		earliest(d.fetcher.NextDueAt(), pull))
 	if at = earliest(at, earliest(d.delays.nextDeadline(), d.fileIdleTimers.nextDeadline())); at == 0 {
 		return 0
 	}

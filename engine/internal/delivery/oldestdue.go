@@ -165,9 +165,9 @@ func (x *dueSampler) examineNextRecord(search *dueSearch) bool {
 	}
 	kind, next := x.iterator.Seek(wal.Sequence(seq), &x.hit)
 	switch rec := &x.hit.Record; {
-	case kind == logread.Pending:
+	case kind == logread.NeedsLoad:
 		return x.startDiskRead(search)
-	case kind != logread.Record, rd.group.redrivenForOther(logread.OnlyGroup(rec)):
+	case kind != logread.Record, rd.group.redrivenForOther(logread.RedriveTargetGroup(rec)):
 	case !rd.hasDeliverableJob(seq):
 		next = wal.Sequence(seq + 1)
 	default:
@@ -199,7 +199,7 @@ func (x *dueSampler) startDiskRead(search *dueSearch) bool {
 
 // hasDeliverableJob reports whether message seq is neither cancelled nor known to be removed or compacted.
 func (rd *groupReader) hasDeliverableJob(seq ledger.Sequence) bool {
-	kind, _ := rd.part.Gap(wal.Sequence(seq))
+	kind, _ := rd.part.KnownGapAt(wal.Sequence(seq))
 	return kind == logread.Record && rd.cancelMarkOf(seq) != marked
 }
 

@@ -32,7 +32,7 @@ type retriesRequest struct {
 }
 
 // ServeRetriesRequest serves a RETRIES request. payload is borrowed.
-func (s *Service) Retries(r *Request, payload []byte) {
+func (s *Service) ServeRetriesRequest(r *Request, payload []byte) {
 	q := &retriesRequest{s: s, request: *r, changedLoops: map[*Loop]bool{}}
 	if err := q.Decode(payload); err != nil {
 		s.loops[0].refuseMalformed(r, err)
@@ -63,8 +63,8 @@ func (s *Service) Retries(r *Request, payload []byte) {
 func (q *retriesRequest) selectReaders() ([]*groupReader, *port.Refusal) {
 	s, partition := q.s, q.Partition
 	// Without a quorum, a newer leader may have changed the cursors.
-	if s.state.Frozen != "" {
-		return nil, port.Refused(protocol.CodeReadOnlyDegraded, s.state.Frozen)
+	if s.state.FrozenReason != "" {
+		return nil, port.NewRefusal(protocol.CodeReadOnlyDegraded, s.state.FrozenReason)
 	}
 	if q.Has(protocol.RetriesAllPartitions) {
 		partition = 0
@@ -76,12 +76,12 @@ func (q *retriesRequest) selectReaders() ([]*groupReader, *port.Refusal) {
 	}
 	m := s.cfg.Host.Meta().GroupByName(string(q.Group), p.topic)
 	if m == nil || s.groups[m.ID] == nil {
-		return nil, port.Refused(protocol.CodeUnknownGroup,
+		return nil, port.NewRefusal(protocol.CodeUnknownGroup,
 			"the topic has no such group; Kafka groups that commit offsets have no retries")
 	}
 	g := s.groups[m.ID]
 	if g.broadcast {
-		return nil, port.Refused(protocol.CodeGroupExistsMismatch,
+		return nil, port.NewRefusal(protocol.CodeGroupExistsMismatch,
 			"each member of a broadcast group has its own retries and no dead letters: restart the member instead")
 	}
 	readers := g.readerSets[0].readers
@@ -97,7 +97,7 @@ func (q *retriesRequest) selectReaders() ([]*groupReader, *port.Refusal) {
 // checkOverridable returns why the readers' retries cannot be overridden now, or nil.
 func (q *retriesRequest) checkOverridable(readers []*groupReader) *port.Refusal {
 	if err := q.s.cfg.Topics.FeatureLevel().Require(feature.RetryNow); err != nil {
-		return port.Refused(protocol.CodeFeatureNotEnabled, port.ErrorText(err, protocol.CodeFeatureNotEnabled))
+		return port.NewRefusal(protocol.CodeFeatureNotEnabled, port.ErrorText(err, protocol.CodeFeatureNotEnabled))
 	}
 	for _, rd := range readers {
 		if refusal := rd.loop.tables.Unwritable(); refusal != nil {
@@ -106,12 +106,12 @@ func (q *retriesRequest) checkOverridable(readers []*groupReader) *port.Refusal 
 	}
 	switch rd := readers[0]; {
 	case q.Action == protocol.RetriesDeadLetter && rd.part.holdsDeadLetters:
-		return port.Refused(protocol.CodeDLQPathOverflow, "the group reads a dead-letter topic, "+
+		return port.NewRefusal(protocol.CodeDLQPathOverflow, "the group reads a dead-letter topic, "+
 			"whose messages cannot be dead-lettered again: reset the group to skip them")
 	case rd.group.disconnected.mayResume(rd.loop.monotonicNow):
 		// Refuse until the members have resumed their leases. Before that, a message that a worker is running looks
 		// like one that waits.
-		return port.Refused(protocol.CodeBackpressure,
+		return port.NewRefusal(protocol.CodeBackpressure,
 			"the leader has changed, and the group's members are still reporting their jobs: retry in a few seconds")
 	}
 	return nil
@@ -191,12 +191,12 @@ func (q *retriesRequest) overrideOne(rd *groupReader) *port.Refusal {
 	seq := ledger.Sequence(q.Sequence)
 	switch q.effectiveStanding(ledger.OverridesOf(rd.cur).Standing(seq), rd, seq) {
 	case ledger.NotRetrying:
-		return port.Refused(protocol.CodeMessageNotRetrying, explainNotRetrying(rd, seq))
+		return port.NewRefusal(protocol.CodeMessageNotRetrying, explainNotRetrying(rd, seq))
 	case ledger.OutcomePending:
-		return port.Refused(protocol.CodeBackpressure, "the outcome of the message's attempt is being stored: retry")
+		return port.NewRefusal(protocol.CodeBackpressure, "the outcome of the message's attempt is being stored: retry")
 	case ledger.WithConsumer:
 		if !q.Has(protocol.RetriesForce) && !mutant.Is("override-takes-job") {
-			return port.Refused(protocol.CodeMessageInFlight, explainInFlight(rd, seq))
+			return port.NewRefusal(protocol.CodeMessageInFlight, explainInFlight(rd, seq))
 		}
 		q.result.Taken = q.Has(protocol.RetriesForce)
 	case ledger.AwaitsRetry:

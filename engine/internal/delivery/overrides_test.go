@@ -53,7 +53,7 @@ func (r *operatorRig) ask(action protocol.RetriesAction, seq uint64, flags uint8
 	}
 	c := r.operator
 	c.req++
-	r.s.Retries(&Request{Client: c, Req: c.req, Op: protocol.OpRetries}, m.AppendFrame(nil)[protocol.HeaderSize:])
+	r.s.ServeRetriesRequest(&Request{Client: c, Req: c.req, Op: protocol.OpRetries}, m.AppendFrame(nil)[protocol.HeaderSize:])
 	r.turn()
 	return c.req
 }
@@ -232,7 +232,7 @@ func TestRetries_RefusesWhatItCannotDoSafely(t *testing.T) {
 	r.settle(time.Second)
 
 	req := r.ask(protocol.RetriesRetry, 0, allWaiting)
-	r.s.RefuseWaiting(protocol.CodeQuorumLost, "")
+	r.s.RefuseCommitWaiters(protocol.CodeQuorumLost, "")
 	r.operator.wantResponse(req, protocol.CodeQuorumLost)
 	r.settle(0)
 

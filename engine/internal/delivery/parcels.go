@@ -106,14 +106,14 @@ func (p *partition) parcelsBetween(from, to wal.Sequence) []*parcel {
 	return list[:sort.Search(len(list), func(i int) bool { return list[i].span.First >= ledgerSeq(to) })]
 }
 
-// ParcelFrom implements logread.Delayed.
+// ParcelFrom implements logread.DelayedParcels.
 func (p *partition) ParcelFrom(seq wal.Sequence) (logread.Parcel, bool) {
-	list := p.parcelsBetween(seq, logread.All)
+	list := p.parcelsBetween(seq, logread.AllSequences)
 	if len(list) == 0 {
 		return logread.Parcel{}, false
 	}
 	first, last := wal.Sequence(list[0].span.First), wal.Sequence(list[0].span.Last)
-	return logread.Parcel{Topic: TimerTopic, At: list[0].recordSeq, First: first, Last: last}, true
+	return logread.Parcel{Topic: TimerTopic, StoredAtSequence: list[0].recordSeq, First: first, Last: last}, true
 }
 
 // mayHaveMessages reports whether parcels may hold messages of p at or after the given sequence and time. A follower
@@ -122,7 +122,7 @@ func (ts *timerStore) mayHaveMessages(p *partition, from wal.Sequence, sinceMs u
 	if from >= p.First || p.compacted != nil {
 		return false
 	}
-	if ts.tables.state.Standby {
+	if ts.tables.state.IsFollower {
 		return ts.tables.Table(parcelTable).Len() > 0
 	}
 	list := p.parcelsBetween(from, p.First)

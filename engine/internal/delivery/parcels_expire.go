@@ -23,7 +23,7 @@ func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.
 	for i := range t.Partitions {
 		p := s.knownPartition(t.ID, i)
 		if p != nil && p.compacted != nil {
-			if start := p.compacted.ExpiredBefore(e); start > p.Start {
+			if start := p.compacted.ExpiredBefore(e); start > p.RemovedBefore {
 				starts = append(starts, wal.Beginning{Partition: i, First: start})
 			}
 		}
@@ -38,7 +38,7 @@ func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.
 			return !e.KeepDelayed || (pc.span.LastDueMs < cutoffMs && !p.parcelNeeded(pc))
 		})
 		if dropped {
-			s.Expire(t.ID, i)
+			s.DropRemovedMessages(t.ID, i)
 		}
 	}
 	return starts
@@ -87,7 +87,7 @@ func (ts *timerStore) collectGarbage() wal.Sequence {
 				if err != nil {
 					live = nil
 				}
-				suspectBefore := port.DisksOf(ts.tables.proposer).SuspectBefore(ts.journal, ts.timerTopicPartition.topic)
+				suspectBefore := port.DisksOf(ts.tables.proposer).DamagedBeforeSequence(ts.journal, ts.timerTopicPartition.topic)
 				ts.moveParcels(parcelsToMove(live, ts.timerTopicPartition.Last, suspectBefore))
 			})
 		})

@@ -18,7 +18,7 @@ const (
 
 // ParcelSpaceUsage says what fraction of a hidden topic's partition is used by the parcels of one ordinary topic. The
 // hidden topic has one partition in each journal.
-type ParcelShare struct {
+type ParcelSpaceUsage struct {
 	// Topic is the id of the hidden topic.
 	Topic   uint16
 	Journal int
@@ -42,7 +42,7 @@ type topicUsage struct{ messages, parcelBytes uint64 }
 // must be paused.
 func (s *Service) CountParcels(meta *metadata.State, now time.Duration) {
 	for _, d := range s.loops {
-		if t := meta.TopicByName(compact.Topic); t != nil {
+		if t := meta.TopicByName(compact.ParcelTopic); t != nil {
 			d.parcelUsages[0].refresh(t.ID, compact.RowCount(&d.tables), compact.Rows(&d.tables), d, now)
 		}
 		if t := meta.TopicByName(TimerTopic); t != nil {
@@ -52,14 +52,14 @@ func (s *Service) CountParcels(meta *metadata.State, now time.Duration) {
 }
 
 // timerStoreRows yields the parcels of the timer store. Their rows do not record a size, so each gets the same weight.
-func timerRows(d *Loop) iter.Seq[compact.Row] {
-	return func(yield func(compact.Row) bool) {
+func timerRows(d *Loop) iter.Seq[compact.ParcelRow] {
+	return func(yield func(compact.ParcelRow) bool) {
 		for key, value := range d.Table(parcelTable).All() {
 			pc, ok := decodeParcel(key, value)
-			row := compact.Row{
+			row := compact.ParcelRow{
 				Topic: pc.topic, Partition: pc.partition, Incarnation: pc.incarnation,
 				First: wal.Sequence(pc.span.First),
-				Last:  wal.Sequence(pc.span.Last), Messages: int(pc.span.Count), Bytes: 1, At: pc.recordSeq,
+				Last:  wal.Sequence(pc.span.Last), MessageCount: int(pc.span.Count), Bytes: 1, RecordSeq: pc.recordSeq,
 			}
 			if ok && !yield(row) {
 				return
@@ -68,7 +68,7 @@ func timerRows(d *Loop) iter.Seq[compact.Row] {
 	}
 }
 
-func (c *parcelUsage) refresh(hidden uint16, count int, rows iter.Seq[compact.Row], d *Loop, now time.Duration) {
+func (c *parcelUsage) refresh(hidden uint16, count int, rows iter.Seq[compact.ParcelRow], d *Loop, now time.Duration) {
 	if count > maxUncachedUsageParcels && now < c.validUntil {
 		return
 	}
@@ -85,7 +85,7 @@ func (c *parcelUsage) refresh(hidden uint16, count int, rows iter.Seq[compact.Ro
 		h.parcelBytes += uint64(row.Bytes)
 		// Count a parcel's messages only if they have all left the segments. Otherwise they would be counted twice.
 		if p := d.parts.get(row.Topic, row.Partition); p != nil && row.Last < p.First {
-			h.messages += uint64(row.Messages)
+			h.messages += uint64(row.MessageCount)
 		}
 		c.byTopic[row.Topic] = h
 	}
@@ -99,7 +99,7 @@ func (s *Service) addParcelUsage(t *TopicStats) {
 			if h := c.byTopic[t.ID]; h.parcelBytes > 0 {
 				t.Messages += h.messages
 				t.Parcels = append(t.Parcels,
-					ParcelShare{c.hiddenTopic, d.journal, float64(h.parcelBytes) / float64(c.totalParcelBytes)})
+					ParcelSpaceUsage{c.hiddenTopic, d.journal, float64(h.parcelBytes) / float64(c.totalParcelBytes)})
 			}
 		}
 	}

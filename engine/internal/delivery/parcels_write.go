@@ -85,7 +85,7 @@ func (ts *timerStore) useTimerTopic(id uint16) {
 	for i := range t.Partitions {
 		if ts.journalOf(id, i) == ts.journal {
 			ts.timerTopicPartition, ts.timerTopicIncarnation = ts.partition(id, i), t.Incarnation
-			ts.reads.Timers, ts.timerTopicPartition.Nested = ts.timerTopicPartition.Stream, true
+			ts.reads.TimerStoreStream, ts.timerTopicPartition.HoldsParcels = ts.timerTopicPartition.Stream, true
 			return
 		}
 	}
@@ -112,11 +112,11 @@ func (ts *timerStore) deleteUnusedRows(then func(error)) {
 		then(nil)
 		return
 	}
-	w := &port.Write{Essential: true}
+	w := &port.Write{AllowOnFullDisk: true}
 	for _, key := range ts.unusedRowKeys[:n] {
 		w.Changes.Delete(parcelTable, []byte(key))
 	}
-	port.WriteThen(ts.tables.Propose, w, func(err error) {
+	port.ProposeThen(ts.tables.Propose, w, func(err error) {
 		if err != nil {
 			then(err)
 			return
@@ -134,14 +134,14 @@ func (ts *timerStore) writeParcel(pc *parcel, records []byte, reclaims bool, the
 		then(errNoTimerTopic)
 		return
 	}
-	w := &port.Write{Reclaims: reclaims && !port.DisksOf(ts.tables.proposer).Space(ts.journal).PeersFull}
+	w := &port.Write{ReclaimsSpace: reclaims && !port.DisksOf(ts.tables.proposer).FreeSpace(ts.journal).PeersFull}
 	w.Changes.Put(parcelTable, key, pc.value())
 	w.Messages = []port.WriteMessage{{
 		Topic: ts.timerTopicPartition.topic, Partition: ts.timerTopicPartition.id,
 		Incarnation: ts.timerTopicIncarnation,
-		Record:      wal.Record{Value: records}, SequenceAt: w.Changes.Len() - 8,
+		Record:      wal.Record{Value: records}, SequenceOffset: w.Changes.Len() - 8,
 	}}
-	port.WriteThen(ts.tables.Propose, w, func(err error) {
+	port.ProposeThen(ts.tables.Propose, w, func(err error) {
 		if err == nil {
 			value, _ := ts.tables.Table(parcelTable).Get(key)
 			stored, _ := decodeParcel(string(key), value)
@@ -171,7 +171,7 @@ type parcelCopyJob struct {
 // PreserveDelayedBeforeTrim prepares the trims that retention proposes in e.Found. It copies the delayed messages that
 // must outlive those trims into parcels. done receives the trims that are then safe, which may be fewer or shorter than
 // the proposed ones. done is called during this pause or later on a loop.
-func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
+func (s *Service) PreserveDelayedBeforeTrim(e *wal.Expiry, done func([]wal.Beginning)) {
 	t, _ := s.cfg.Topics.Topic(e.Topic)
 	if t.Settings.Compacted() {
 		s.Compaction().prepareTrim(e, done)

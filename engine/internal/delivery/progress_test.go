@@ -16,7 +16,7 @@ func (r *rig) members(n int, credit uint16) []worker {
 	if n > 0 {
 		return r.workers(n, credit)
 	}
-	c, sub := r.subscribe(jobsGroup, true, func(s *Subscription) { s.WindowCount = uint32(credit) })
+	c, sub := r.subscribe(jobsGroup, true, func(s *Subscription) { s.WindowMessages = uint32(credit) })
 	return []worker{{c, sub}}
 }
 
@@ -129,7 +129,7 @@ func TestProgress_AProxyGetsOtherMessagesBetweenSuspects(t *testing.T) {
 	r := suspectsRig(t, 1, 10)
 	r.advanceTime(2 * time.Second)
 	r.publishN(0, 1, 1)
-	w, _ := r.subscribeShared(func(s *Subscription) { s.Proxy = true })
+	w, _ := r.subscribeShared(func(s *Subscription) { s.IsProxy = true })
 	if got := w.want(4); got[0].Attempt != 2 || got[1].Attempt != 1 {
 		t.Errorf("got %+v", got)
 	}
@@ -188,7 +188,7 @@ func (r *rig) settle(d time.Duration) {
 
 func (r *rig) reconfigure(settings metadata.GroupSettings) {
 	r.apply(&metadata.GroupChanged{Group: jobsGroup, Settings: settings})
-	r.s.GroupConfigured(jobsGroup)
+	r.s.OnGroupConfigured(jobsGroup)
 }
 
 func orderedWithRetries(shared bool) metadata.GroupSettings {
@@ -284,7 +284,7 @@ func BenchmarkShared_DeliverAck(b *testing.B) {
 	r := newRig(b, 1, nil)
 	settings := metadata.GroupSettings{Shared: true}
 	r.apply(&metadata.GroupCreated{Group: jobsGroup, Topic: rigTopic, Name: "jobs", Settings: settings})
-	r.s.GroupCreated(jobsGroup, rigTopic, protocol.StartEarliest)
+	r.s.OnGroupCreated(jobsGroup, rigTopic, protocol.StartEarliest)
 	r.turn()
 	r.commit()
 	workers := r.workers(16, 1)

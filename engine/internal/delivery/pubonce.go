@@ -64,7 +64,7 @@ func (x *oncePublisher) handle(r *Request, payload []byte) error {
 	q.sizeBytes = len(payload) + len(q.Messages)*onceOverheadBytes
 	if refusal := x.validateRequest(q); refusal != nil {
 		x.replies.refuseRead(r, refusal)
-	} else if !x.topics.RefuseShare(q.topic, r.Client, r.Req, r.Op) {
+	} else if !x.topics.RefuseIfPlacementForbids(q.topic, r.Client, r.Req, r.Op) {
 		x.queue = append(x.queue, q)
 		x.queuedBytes += q.sizeBytes
 	}
@@ -78,14 +78,14 @@ func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 	case refusal != nil:
 		return refusal
 	case topic.Settings.Import.Copying():
-		return port.Refused(protocol.CodeBackpressure, port.ImportingText)
+		return port.NewRefusal(protocol.CodeBackpressure, port.ImportingText)
 	case len(x.queue) >= maxWaitingJobRequests || x.queuedBytes >= maxQueuedOnceBytes:
-		return port.Refused(protocol.CodeBackpressure, "the broker's queue is full: back off and retry")
+		return port.NewRefusal(protocol.CodeBackpressure, "the broker's queue is full: back off and retry")
 	}
 	q.topic, q.keys = topic, make([]ledger.PackedKey, len(q.Messages))
 	for i, m := range q.Messages {
 		if m.DelayMs > 0 && topic.Settings.Compacted() {
-			return port.Refused(protocol.CodeInvalidTopic, port.NoDelaysText)
+			return port.NewRefusal(protocol.CodeInvalidTopic, port.CompactedNoDelayText)
 		}
 		id, err := soleMessageID(m.Batch)
 		if err != nil {
@@ -93,7 +93,7 @@ func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 			if !ok {
 				code = protocol.CodeBadBatch
 			}
-			return port.Refused(code, fmt.Sprintf("message %d of %d: %v", i+1, len(q.Messages), err))
+			return port.NewRefusal(code, fmt.Sprintf("message %d of %d: %v", i+1, len(q.Messages), err))
 		}
 		q.keys[i] = idKey(topic, q.Partition, id)
 	}
@@ -165,7 +165,7 @@ func (x *oncePublisher) start(q *onceRequest) {
 	}
 	x.queuedBytes -= q.sizeBytes
 	x.writingBytes += q.sizeBytes
-	w.Stalled = func(code protocol.ErrorCode, text string) { x.respond(&q.request, nil, port.Refused(code, text)) }
+	w.OnStalled = func(code protocol.ErrorCode, text string) { x.respond(&q.request, nil, port.NewRefusal(code, text)) }
 	w.propose(x.tables, func(refusal *port.Refusal) { x.finish(q, refusal) })
 }
 
@@ -198,7 +198,7 @@ func (x *oncePublisher) addMessage(w *rowWrite, q *onceRequest, i int) {
 		Topic: q.topic.ID, Partition: q.Partition, Incarnation: q.topic.Incarnation,
 		// The record has no producer id, so it does not disturb the producers' sequences.
 		Record: wal.Record{Flags: wal.FlagBatch, DelayMs: m.DelayMs, Value: m.Batch}, DueMs: m.DueMs,
-		SequenceAt: valueAt, DueAt: valueAt + idRowDueOffset,
+		SequenceOffset: valueAt, DueTimeOffset: valueAt + idRowDueOffset,
 	})
 }
 

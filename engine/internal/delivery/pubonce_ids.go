@@ -78,7 +78,7 @@ func (x *dedupIDs) rowExpired(key *ledger.PackedKey, value []byte) bool {
 	}
 	end := row.dueMs + uint64(row.windowMs)
 	// Comparing with wallMs first avoids the call of AgeReferenceMs for most rows.
-	return end < x.clock.wallMs && end < x.agingClock.AgingMs(x.clock.wallMs, uint64(row.windowMs))
+	return end < x.clock.wallMs && end < x.agingClock.AgeReferenceMs(x.clock.wallMs, uint64(row.windowMs))
 }
 
 // freeID adds a change to w that marks an id as cancelled, so that it can be published again. It does nothing unless

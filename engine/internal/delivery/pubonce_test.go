@@ -22,12 +22,12 @@ func TestPubOnce_ARepeatWaitsForTheFirstWrite(t *testing.T) {
 	r.wantOutcomes(repeat, storedAs(3), duplicateOf(2))
 
 	first, repeat = r.ask(onceRequestOf(0, "d")), r.ask(onceRequestOf(0, "d"))
-	r.writes.refuseFirst(port.Refused(protocol.CodeStorageHighWatermark, ""))
+	r.writes.refuseFirst(port.NewRefusal(protocol.CodeStorageHighWatermark, ""))
 	r.wantOutcomes(repeat, storedAs(4))
 	r.app.wantResponse(first, protocol.CodeStorageHighWatermark)
 
 	first, repeat = r.ask(onceRequestOf(0, "e")), r.ask(onceRequestOf(0, "e"))
-	r.s.RefuseWaiting(protocol.CodeReadOnlyDegraded, "no quorum")
+	r.s.RefuseCommitWaiters(protocol.CodeReadOnlyDegraded, "no quorum")
 	r.publishOnce("e", 0, duplicateOf(5)) // the stalled write commits after all
 	r.app.wantResponse(first, protocol.CodeReadOnlyDegraded)
 	r.app.wantResponse(repeat, protocol.CodeReadOnlyDegraded)
@@ -46,10 +46,10 @@ func TestPubOnce_HoldsAnIDUntilAWindowAfterItIsDue(t *testing.T) {
 	r.publishOnce("a", 0, storedAs(2))
 
 	agedUntil := r.wallMs // as after a step of the clock
-	r.opts.Clock.Aging = func(time.Duration) uint64 { return agedUntil }
+	r.opts.Clock.AgeReferenceFunc = func(time.Duration) uint64 { return agedUntil }
 	r.pass(time.Hour)
 	r.publishOnce("a", 0, duplicateOf(2))
-	r.opts.Clock.Aging = nil
+	r.opts.Clock.AgeReferenceFunc = nil
 	r.pass(rowSweepInterval)
 	if r.d.jobs.hasRows() || r.d.jobs.tick(r.now) != 0 {
 		t.Error("an expired id has left a row or a timer")

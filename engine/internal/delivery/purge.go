@@ -32,7 +32,7 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 			if err := s.checkCompactedBound(p, before); err != nil {
 				return nil, 0, err
 			}
-			messages += p.compacted.SurvivorsBefore(before)
+			messages += p.compacted.CountSurvivorsBefore(before)
 		}
 		for _, pc := range p.parcelsBetween(0, p.First) {
 			if uint64(pc.span.Last) < b.Before {
@@ -49,7 +49,7 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 // feature level allows it. At a lower level an earlier release may still open the data, and would serve the purged
 // messages again.
 func (s *Service) checkCompactedBound(p *partition, before wal.Sequence) error {
-	if before >= p.First || before <= p.compacted.Next(max(p.Start, 1)) {
+	if before >= p.First || before <= p.compacted.Next(max(p.RemovedBefore, 1)) {
 		return nil
 	}
 	if err := s.cfg.Topics.FeatureLevel().Require(feature.LogStart); err != nil {
@@ -61,12 +61,12 @@ func (s *Service) checkCompactedBound(p *partition, before wal.Sequence) error {
 
 // FirstRetainedSeq returns the first sequence of a partition that retention and purges have not removed. It ignores
 // older delayed messages that survive in parcels.
-func (s *Service) Retained(t *metadata.Topic, partition uint16) wal.Sequence {
+func (s *Service) FirstRetainedSeq(t *metadata.Topic, partition uint16) wal.Sequence {
 	switch p := s.knownPartition(t.ID, partition); {
 	case p == nil:
 		return 1
 	case t.Settings.Compacted():
-		return max(p.Start, p.Earliest, 1)
+		return max(p.RemovedBefore, p.ReportedLogStart, 1)
 	default:
 		return max(p.First, 1)
 	}
@@ -74,12 +74,12 @@ func (s *Service) Retained(t *metadata.Topic, partition uint16) wal.Sequence {
 
 // firstUnpurgeableSeq returns the first sequence that no purge may remove. A purge stops at the stable end, so that it
 // never removes messages of an open Kafka transaction.
-func (p *partition) firstUnpurgeableSeq() wal.Sequence { return p.Stable() + 1 }
+func (p *partition) firstUnpurgeableSeq() wal.Sequence { return p.StableEnd() + 1 }
 
 // DropPurgedParcels is the first step of a purge that PlanPurge has just planned. It deletes the parcels that lie
 // wholly below the bounds. It also deletes parcels left over from an abandoned trim, which would look valid after the
 // purge. done is called once, during this pause or later on a loop, when the deletions are committed or have failed.
-func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) {
+func (s *Service) DropPurgedParcels(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) {
 	done = s.Compaction().purge(t, bounds, done)
 	for _, b := range bounds {
 		p, before := s.knownPartition(t.ID, b.Partition), wal.Sequence(b.Before)
@@ -94,7 +94,7 @@ func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, d
 		}
 		goes := func(pc *parcel) bool { return pc.span.Last < ledgerSeq(before) || pc.span.First >= ledgerSeq(p.First) }
 		if s.loops[p.journal].timerStore.dropParcels(p, goes) {
-			s.Expire(t.ID, p.id)
+			s.DropRemovedMessages(t.ID, p.id)
 		}
 	}
 	finish := doneAfterNCalls(len(s.loops), done)

@@ -15,7 +15,7 @@ import (
 //
 // A bound inside a delayed batch moves back to the batch's first message. Retention may later copy that whole batch
 // into a parcel, and the parcel must not contain messages from before the partition's start.
-func (s *Service) AlignBounds(topic uint16, bounds []protocol.PurgeBound, done func(error)) {
+func (s *Service) AlignPurgeBounds(topic uint16, bounds []protocol.PurgeBound, done func(error)) {
 	finish := doneAfterNCalls(len(bounds), done)
 	for i := range bounds {
 		b, d := &bounds[i], s.loopOf(topic, bounds[i].Partition)

@@ -15,11 +15,11 @@ func (r *timerRig) purge(meanwhile func()) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	r.s.DropParcels(topic, bounds, func(error) {})
+	r.s.DropPurgedParcels(topic, bounds, func(error) {})
 	meanwhile()
 	r.store.oldest = parts[0].First
 	r.s.SetFirstSequence(rigTopic, 0, r.store.oldest)
-	r.s.Expire(rigTopic, 0)
+	r.s.DropRemovedMessages(rigTopic, 0)
 }
 
 func (r *timerRig) wantLag(want uint64) {
@@ -52,7 +52,7 @@ func TestPurge_KeepsOnlyTheDelayedMessagesPublishedMeanwhile(t *testing.T) {
 		}
 		r.commit()
 		r.purge(func() {
-			r.s.GroupConfigured(rigGroup) // resumes it
+			r.s.OnGroupConfigured(rigGroup) // resumes it
 			r.publish(24 * time.Hour)
 			r.publish(24 * time.Hour)
 			r.completeReads()

@@ -29,7 +29,7 @@ type SearchStats struct{ Queries, Traces, ScannedMessages, ExaminedBytes uint64 
 // SearchStats returns the loop's counters. Any goroutine may call it.
 func (d *Loop) SearchStats() SearchStats {
 	x := &d.searches
-	return SearchStats{x.queries.Load(), x.traces.Load(), x.scannedMessages.Load(), x.Examined.Load()}
+	return SearchStats{x.queries.Load(), x.traces.Load(), x.scannedMessages.Load(), x.ExaminedBytes.Load()}
 }
 
 // query is a QUERY in progress.
@@ -59,8 +59,8 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 		q.Limit = protocol.MaxQueryMessages
 	}
 	q.search = logread.Search{
-		Partition: &p.Partition, From: wal.Sequence(q.From), To: p.Stable(), SinceMs: q.SinceMs, UntilMs: q.UntilMs,
-		Budget: queryBudgetBytes, Visit: q.collectIfMatches, Done: q.respond,
+		Partition: &p.Partition, From: wal.Sequence(q.From), To: p.StableEnd(), SinceMs: q.SinceMs, UntilMs: q.UntilMs,
+		BytesLeft: queryBudgetBytes, Visit: q.collectIfMatches, Done: q.respond,
 	}
 	if q.To != 0 {
 		q.search.To = min(q.search.To, wal.Sequence(q.To))
@@ -70,9 +70,9 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	}
 	if t, _ := d.topics.Topic(p.topic); t.Index {
 		q.flags |= protocol.QueryFlagIndexed
-		q.search.Keys = (&wal.KeyLookup{Hash: wal.HashKey(q.Term)})
+		q.search.KeyLookup = (&wal.KeyLookup{Hash: wal.HashKey(q.Term)})
 		if q.By == protocol.QueryByID {
-			q.search.Keys.Hash = wal.HashID(q.Term)
+			q.search.KeyLookup.Hash = wal.HashID(q.Term)
 		}
 	}
 	d.searches.Start(&q.search)
@@ -87,7 +87,7 @@ func (q *query) partitionOrRefuse() *partition {
 			"the connection has unread data; read it before the next QUERY")
 		return nil
 	}
-	if st := &d.s.state; st.Standby || st.Frozen != "" {
+	if st := &d.s.state; st.IsFollower || st.FrozenReason != "" {
 		q.flags |= protocol.QueryFlagStale
 	}
 	p, refusal := d.readablePartition(r.Client, q.TopicID, q.Incarnation, q.Partition, protocol.NodeIsolated)
@@ -131,7 +131,7 @@ func (q *query) collectIfMatches(rec *wal.Record, seq wal.Sequence, m *batch.Mes
 // respond ends the query. The node or the topic may have changed meanwhile, so the request is checked again.
 func (q *query) respond(err error) {
 	d, r, s := q.d, &q.request, &q.search
-	d.searches.scannedMessages.Add(s.Scanned)
+	d.searches.scannedMessages.Add(s.ScannedCount)
 	if errors.Is(err, wal.ErrNoMemory) {
 		d.freeMemory()
 	}
@@ -148,7 +148,7 @@ func (q *query) respond(err error) {
 		d.frame = m.AppendHeader(d.frame[:0], len(q.matchedRecords))
 		r.Client.PushValue(d.frame, q.matchedRecords, gcOwned{})
 	}
-	result := protocol.QueryResult{Flags: q.flags, Next: uint64(s.From), To: uint64(s.To), Scanned: s.Scanned}
+	result := protocol.QueryResult{Flags: q.flags, Next: uint64(s.From), To: uint64(s.To), Scanned: s.ScannedCount}
 	d.frame = result.AppendOK(d.frame[:0])
 	r.Client.Complete(r.Req, d.frame)
 	d.flushLater(r.Client)

@@ -34,14 +34,14 @@ func (w *deliveryRun) connect() {
 		w.disconnect(w.rnd.IntN(2) == 0)
 	}
 	cl, s := w.subscribe(rigGroup, stream, func(s *Subscription) {
-		s.WindowCount, s.WindowBytes = uint32(1+w.rnd.IntN(40)), uint64(500+w.rnd.IntN(50_000))
+		s.WindowMessages, s.WindowBytes = uint32(1+w.rnd.IntN(40)), uint64(500+w.rnd.IntN(50_000))
 	})
 	w.clients = append(w.clients, &runClient{fakeClient: cl, sub: s, pending: map[uint64]protocol.Msg{}})
 }
 
 func (w *deliveryRun) disconnect(graceful bool) {
 	c := w.clients[0]
-	c.sub.Ended = protocol.CodeUnknownMember
+	c.sub.EndedCode = protocol.CodeUnknownMember
 	w.s.CloseSub(c.sub, graceful)
 	c.unstick()
 	w.s.ForgetClient(c)
@@ -170,7 +170,7 @@ func (w *deliveryRun) crash() {
 func (w *deliveryRun) drain() {
 	w.connect()
 	c := w.clients[0]
-	c.sub.Stream = true
+	c.sub.PushesWithoutPull = true
 	for range 300 {
 		w.step++
 		c.credit(c.sub, protocol.CreditSet, 65535, maxCreditBytes)
@@ -198,7 +198,7 @@ func (w *deliveryRun) drain() {
 
 func TestDelivery_RandomTrafficLosesNothingAndRepeatsNothingAcknowledged(t *testing.T) {
 	for seed := range uint64(150) {
-		r := newRig(t, 3, func(o *Config) { o.TailBytes = 16 << 10; o.MaxAttempts = 1000; o.Seed = seed + 1 })
+		r := newRig(t, 3, func(o *Config) { o.TailCacheBytes = 16 << 10; o.DefaultMaxAttempts = 1000; o.Seed = seed + 1 })
 		w := &deliveryRun{rig: r, seed: seed, rnd: rand.New(rand.NewPCG(seed, 3)), acked: map[[2]uint64]bool{}, attempt: map[[2]uint64]uint16{}}
 		w.run(600)
 		for len(w.clients) > 0 {

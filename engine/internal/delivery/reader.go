@@ -99,9 +99,9 @@ type latencySample struct {
 func ledgerSeq(s wal.Sequence) ledger.Sequence { return ledger.Sequence(s) }
 
 // seek sets hit to the record of seq, or starts to read it; see logread.Prefetcher.Seek.
-func (rd *groupReader) seek(seq ledger.Sequence, hit *logread.Hit) (logread.Kind, wal.Sequence) {
+func (rd *groupReader) seek(seq ledger.Sequence, hit *logread.Hit) (logread.SeekResult, wal.Sequence) {
 	kind, next := rd.prefetcher.Seek(wal.Sequence(seq), hit)
-	if kind == logread.Pending && !rd.backingOff {
+	if kind == logread.NeedsLoad && !rd.backingOff {
 		rd.prefetcher.Load(wal.Sequence(seq), seq != rd.cur.Next())
 	}
 	return kind, next
@@ -113,7 +113,7 @@ func (rd *groupReader) releaseColdReads() {
 	rd.files.firstRequestableSeq = 0
 }
 
-// Loaded implements logread.Receiver.
+// Loaded implements logread.PrefetchReceiver.
 func (rd *groupReader) Loaded(o logread.Outcome, retry bool) {
 	d := rd.loop
 	if o.Err != nil {
@@ -123,7 +123,7 @@ func (rd *groupReader) Loaded(o logread.Outcome, retry bool) {
 	if len(o.Records) > 0 {
 		d.loadMeter.attributeToBacklog(rd, len(o.Records))
 	}
-	if o.Chunk != nil || o.File != nil || o.Ranges {
+	if o.Chunk != nil || o.File != nil || o.LoadedAbortedRanges {
 		rd.clearFault()
 		rd.faultReported = false
 	}
@@ -195,7 +195,7 @@ func (d *Loop) reportUnreadable(rd *groupReader, from wal.Sequence, err error) {
 			slog.Uint64("sequence", uint64(from)), slog.Any("err", err))
 	}
 	rd.setFault(faultText(rd.part, from, err))
-	if rd.owner != nil && !rd.faultReported && rd.owner.sub.Stream { // a streaming consumer is notified once per fault
+	if rd.owner != nil && !rd.faultReported && rd.owner.sub.PushesWithoutPull { // a streaming consumer is notified once per fault
 		rd.faultReported = true
 		d.pushErr(rd.owner, protocol.CodeInternal, rd.readFaultText)
 	}

@@ -106,7 +106,7 @@ func TestReaders_ATrimOvertakesAKeptChunk(t *testing.T) {
 	r.d.onRoundsWritten(r.journal.number)
 	settings := metadata.GroupSettings{Shared: true, Ordered: true}
 	r.apply(&metadata.GroupCreated{Group: jobsGroup, Topic: rigTopic, Name: "jobs", Settings: settings})
-	r.s.GroupCreated(jobsGroup, rigTopic, protocol.StartEarliest)
+	r.s.OnGroupCreated(jobsGroup, rigTopic, protocol.StartEarliest)
 	r.settle()
 	w := r.workers(1, 4)[0]
 	r.settle()
@@ -152,8 +152,8 @@ func (reader tableReader) check(t *testing.T, trim, place, aborts string) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	r.s.Close()
-	if r.pool.InUse() != 0 || r.d.reads.Prefetched() != 0 {
-		t.Errorf("%d bytes are still in use, and %d count as prefetched", r.pool.InUse(), r.d.reads.Prefetched())
+	if r.pool.InUse() != 0 || r.d.reads.PrefetchedBytes() != 0 {
+		t.Errorf("%d bytes are still in use, and %d count as prefetched", r.pool.InUse(), r.d.reads.PrefetchedBytes())
 	}
 }
 
@@ -187,7 +187,7 @@ type sourceRig struct {
 
 func newSourceRig(t *testing.T, aborts string) *sourceRig {
 	r := &sourceRig{rig: newRig(t, 1, func(c *Config) {
-		c.Log, c.TinyTimers = parcelJournal{c.Log.(*fakeJournal), c.Store.(*fakeStore)}, true
+		c.Journals, c.UsesTestLimits = parcelJournal{c.Journals.(*fakeJournal), c.Store.(*fakeStore)}, true
 	})}
 	paged := &pagedRange{abortedRange: abortedRange{first: firstAborted, last: lastAborted}, loop: r.d}
 	r.p, r.aborted = r.d.partition(rigTopic, 0), &paged.abortedRange
@@ -228,7 +228,7 @@ func (r *sourceRig) prepareTrim(trim string) (commit func()) {
 		r.settle()
 		return r.commitPass
 	case toTimers:
-		r.s.KeepDelayed(&wal.Expiry{
+		r.s.PreserveDelayedBeforeTrim(&wal.Expiry{
 			Topic: rigTopic, Found: []wal.Beginning{{First: tableCut}},
 			Delayed: []wal.DelayedRange{{First: 1, Next: tableCut}},
 		}, func([]wal.Beginning) {})
@@ -236,7 +236,7 @@ func (r *sourceRig) prepareTrim(trim string) (commit func()) {
 	}
 	return func() {
 		if r.p.compacted != nil {
-			r.p.compacted.Clear()
+			r.p.compacted.DropAllParcels()
 		}
 		r.trim(tableCut)
 	}
@@ -251,9 +251,9 @@ func (r *sourceRig) trim(first wal.Sequence) {
 // startPass begins to compact the messages up to last.
 func (r *sourceRig) startPass(last wal.Sequence) {
 	r.s.groups[rigGroup].temporary = true // so that the pass does not wait for it
-	r.EnsureTopic(compact.Topic, 1, func(id uint16, _ error) { r.s.Compaction().UseTopic(id) })
-	policy := compact.Policy{NowMs: r.wallMs, OverdueMs: r.wallMs, HorizonMs: r.store.records[0][last-1].TimestampMs}
-	r.s.Compaction().Partitions(rigTopic)[0].Check(policy, func() {})
+	r.EnsureTopic(compact.ParcelTopic, 1, func(id uint16, _ error) { r.s.Compaction().UseParcelTopic(id) })
+	policy := compact.Policy{NowMs: r.wallMs, OverdueBeforeMs: r.wallMs, TooNewAfterMs: r.store.records[0][last-1].TimestampMs}
+	r.s.Compaction().Partitions(rigTopic)[0].QueuePassIfDue(policy, func() {})
 }
 
 func (r *sourceRig) commitPass() {
@@ -320,7 +320,7 @@ func (r *sourceRig) deadLetters() func() []wal.Sequence {
 func (r *sourceRig) search() func() []wal.Sequence {
 	var got []wal.Sequence
 	r.d.searches.Start(&logread.Search{
-		Partition: &r.p.Partition, To: tableLast, Budget: queryBudgetBytes, Done: r.succeeds(),
+		Partition: &r.p.Partition, To: tableLast, BytesLeft: queryBudgetBytes, Done: r.succeeds(),
 		Visit: func(_ *wal.Record, seq wal.Sequence, _ *batch.Message) bool { got = append(got, seq); return true },
 	})
 	return func() []wal.Sequence { return got }

@@ -21,7 +21,7 @@ const (
 // stores, which do neither.
 func newReads(d *Loop) *logread.Store {
 	s := logread.NewStore(d.s.submitRead, d.Do)
-	s.Done, s.Clock = d.queueFinishedRead, func() (time.Duration, uint64) { return d.monotonicNow, d.wallMs }
+	s.OnReadDone, s.Clock = d.queueFinishedRead, func() (time.Duration, uint64) { return d.monotonicNow, d.wallMs }
 	s.PrefetchLimit = int64(max(prefetchBudgetBytes/len(d.s.cfg.Sleepers), minPrefetchBudgetBytes))
 	return s
 }
@@ -39,7 +39,7 @@ func (d *Loop) onReadDone(req *wal.ReadRequest) {
 			owner.FreeMemory()
 		}
 	}
-	d.reads.Finish(req)
+	d.reads.FinishRead(req)
 }
 
 // readRefusal returns the response to a request whose read has failed. r may be nil.

@@ -23,7 +23,7 @@ func TestDelivery_PullsWithoutEnoughCreditAreCheapHoweverManyPartitionsWait(t *t
 	for p := range uint16(partitions) {
 		r.publish(p, make([]byte, 100))
 	}
-	cl, s := r.subscribe(rigGroup, false, func(s *Subscription) { s.WindowCount, s.WindowBytes = 100, 99 })
+	cl, s := r.subscribe(rigGroup, false, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 100, 99 })
 	for range pulls {
 		req := cl.pull(s, nil)
 		r.turn()
@@ -73,7 +73,7 @@ func TestDelivery_SmallMessagesOfOtherPartitionsPassALargeOne(t *testing.T) {
 	r.publish(0, make([]byte, 500))
 	r.publish(1, make([]byte, 1000))
 	r.publish(2, make([]byte, 10), make([]byte, 10))
-	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 10, 100 })
+	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 10, 100 })
 	for _, m := range cl.want(2) {
 		if m.Partition != 2 {
 			t.Fatalf("a message of partition %d came", m.Partition)
@@ -92,7 +92,7 @@ func TestDelivery_SmallMessagesOfOtherPartitionsPassALargeOne(t *testing.T) {
 		t.Fatalf("got %+v, pushed %+v", m, cl.errs)
 	}
 	// One that is taken away meanwhile is not waited for.
-	r.s.Disown(rigGroup, 0, 1, s.consumer.readers[slices.IndexFunc(s.consumer.readers, func(rd *groupReader) bool { return rd.part.id == 1 })].ownershipEpoch, true)
+	r.s.RevokePartition(rigGroup, 0, 1, s.consumer.readers[slices.IndexFunc(s.consumer.readers, func(rd *groupReader) bool { return rd.part.id == 1 })].ownershipEpoch, true)
 	if n := len(s.consumer.creditWaiters); n != 0 {
 		t.Fatalf("%d partitions wait for credit", n)
 	}
@@ -107,7 +107,7 @@ func TestDelivery_ALargeMessageGetsItsTurn(t *testing.T) {
 	}
 	r.publish(1, make([]byte, 600))
 	r.publish(2, make([]byte, 900))
-	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 1000, window })
+	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 1000, window })
 	passed := map[uint16]int{}
 	var got []protocol.Msg
 	for n := 0; len(passed) < 2; {
@@ -136,7 +136,7 @@ func TestDelivery_CreditReservationTimesOutIfNoCreditReturns(t *testing.T) {
 		r.publish(0, make([]byte, small))
 	}
 	r.publish(1, make([]byte, window))
-	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 1000, window })
+	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages, s.WindowBytes = 1000, window })
 	got := 0
 	for {
 		msgs := cl.take()
@@ -164,7 +164,7 @@ func TestDelivery_CreditReservationTimesOutIfNoCreditReturns(t *testing.T) {
 }
 
 func TestDelivery_PullWaitsForSmallMessagesOnDiskBesideALargeOne(t *testing.T) {
-	r := newRig(t, 2, func(o *Config) { o.TailBytes = 1 })
+	r := newRig(t, 2, func(o *Config) { o.TailCacheBytes = 1 })
 	r.publishToDisk(1, 3, 10)
 	r.publish(0, make([]byte, 500))
 	for name, credit := range map[string]struct{ window, used uint64 }{"beyond the window": {100, 0}, "beyond the credit": {600, 200}} {
@@ -178,7 +178,7 @@ func TestDelivery_PullWaitsForSmallMessagesOnDiskBesideALargeOne(t *testing.T) {
 		r.completeReads()
 		cl.wantResponse(req, nil)
 		cl.want(3)
-		s.Ended = protocol.CodeUnknownMember
+		s.EndedCode = protocol.CodeUnknownMember
 		r.s.CloseSub(s, true)
 		r.turn()
 		r.commit()
@@ -211,7 +211,7 @@ func TestReset_ConcurrentResetsAreLimited(t *testing.T) {
 	r := newRig(t, 2, nil)
 	answered := map[string]int{}
 	for range maxResets + 10 {
-		r.s.Reset(rigGroup, protocol.Reset{Partition: protocol.AnyPartition}, func(_ []protocol.ResetPosition, err error) {
+		r.s.ResetGroup(rigGroup, protocol.Reset{Partition: protocol.AnyPartition}, func(_ []protocol.ResetPosition, err error) {
 			code, _ := protocol.CodeOf(err)
 			answered[code.Error()]++
 		})

@@ -20,7 +20,7 @@ import (
 // continues with every round until the node leads.
 
 // LoadCursorCheckpoint loads a journal's cursor checkpoint, which is borrowed.
-func (s *Service) Restore(journal int, position uint64, snapshot []byte) error {
+func (s *Service) LoadCursorCheckpoint(journal int, position uint64, snapshot []byte) error {
 	l := s.loops[journal].ledger
 	if err := l.book.Load(snapshot); err != nil {
 		return fmt.Errorf("cursor checkpoint of journal %d at ledger record %d: %w", journal, position, err)
@@ -32,7 +32,7 @@ func (s *Service) Restore(journal int, position uint64, snapshot []byte) error {
 
 // ReplayLedgerRecord applies one record of a journal's ledger, which is borrowed. A loop may call it for its own
 // journal.
-func (s *Service) Replay(journal int, r *wal.Record) error {
+func (s *Service) ReplayLedgerRecord(journal int, r *wal.Record) error {
 	l := s.loops[journal].ledger
 	if r.Sequence <= l.lastApplied {
 		return nil // already applied, or included in the checkpoint
@@ -48,7 +48,7 @@ func (s *Service) Replay(journal int, r *wal.Record) error {
 }
 
 // SetRecoveredBounds records the first and the last committed sequence that recovery found in a partition.
-func (s *Service) Bounds(topic, id uint16, first, last wal.Sequence) {
+func (s *Service) SetRecoveredBounds(topic, id uint16, first, last wal.Sequence) {
 	d := s.loopOf(topic, id)
 	d.parts.add(&partition{topic: topic, id: id, journal: d.journal,
 		Partition: logread.Partition{First: first, Last: last}})
@@ -56,9 +56,9 @@ func (s *Service) Bounds(topic, id uint16, first, last wal.Sequence) {
 
 // QuarantinePartition records that a partition is quarantined. If the partition has records, call SetRecoveredBounds
 // first.
-func (s *Service) Damaged(topic, id uint16) {
+func (s *Service) QuarantinePartition(topic, id uint16) {
 	if s.knownPartition(topic, id) == nil {
-		s.Bounds(topic, id, 0, 0)
+		s.SetRecoveredBounds(topic, id, 0, 0)
 	}
 	s.knownPartition(topic, id).damaged = true
 }
@@ -66,7 +66,7 @@ func (s *Service) Damaged(topic, id uint16) {
 // KeepOrphanPartitions makes FinishRecovery keep partitions even if the metadata lacks their topics. It applies to the
 // partitions that satisfy the function matches and may have messages. It returns, by topic id, how many partitions a
 // topic must have to include the kept ones.
-func (s *Service) KeepOrphans(matches func(topic, partition uint16) bool) map[uint16]uint16 {
+func (s *Service) KeepOrphanPartitions(matches func(topic, partition uint16) bool) map[uint16]uint16 {
 	counts := map[uint16]uint16{}
 	for _, d := range s.loops {
 		for _, parts := range d.parts {
@@ -95,8 +95,8 @@ func (s *Service) Cursors() iter.Seq[*ledger.Cursor] {
 
 // FinishRecovery ends recovery, once the metadata is complete. Partitions and cursors that the metadata does not have
 // are forgotten, and groups without cursors start according to their policy.
-func (s *Service) Recovered() {
-	if s.state.Quarantined {
+func (s *Service) FinishRecovery() {
+	if s.state.MetadataQuarantined {
 		return // the set of groups is unknown, so no cursor may be removed or created
 	}
 	for _, d := range s.loops {
@@ -127,7 +127,7 @@ func (s *Service) Recovered() {
 			d.jobs.canceller.unmarkLostMessages()
 			d.jobs.ids.expireLostIDs(&d.parts)
 		}
-		if err := d.txns.Restore(); err != nil {
+		if err := d.txns.LoadFromLedger(); err != nil {
 			d.failLedger(l, fmt.Errorf("journal %d: %w", d.journal, err))
 		}
 	}
@@ -135,7 +135,7 @@ func (s *Service) Recovered() {
 		for rd := range g.readers() {
 			rd.loop.checkCursorEnd(rd)
 			rd.lastSeqOfEarlierLeader = ledgerSeq(rd.part.Last)
-			rd.cur.Committed(ledgerSeq(rd.part.Stable()))
+			rd.cur.Committed(ledgerSeq(rd.part.StableEnd()))
 		}
 	}
 	// Cursors has a fixed order, unlike the map s.groups, so the resulting ledger records are deterministic.
@@ -202,9 +202,9 @@ func (d *Loop) applyFollowerRound(r *wal.Round) {
 		}
 		for data := r.Data(e); len(data) > 0; {
 			data = data[wal.PeekRecord(data, &rec):]
-			l.err = d.s.Replay(d.journal, &rec)
+			l.err = d.s.ReplayLedgerRecord(d.journal, &rec)
 			if l.err != nil {
-				d.host.CannotFollow(d.journal, l.err)
+				d.host.ReportFollowerFailure(d.journal, l.err)
 				return
 			}
 		}
@@ -213,7 +213,7 @@ func (d *Loop) applyFollowerRound(r *wal.Round) {
 }
 
 // LedgerErrors returns the errors of all ledgers that can no longer be trusted, or nil if there are none.
-func (s *Service) Err() (err error) {
+func (s *Service) LedgerErrors() (err error) {
 	for _, d := range s.loops {
 		err = errors.Join(err, d.ledger.err)
 	}
@@ -222,11 +222,11 @@ func (s *Service) Err() (err error) {
 
 // BeginJournalCopy tells the service that a journal is being copied from another node. From then on, the journal's
 // rounds are ignored and its cursors are not saved.
-func (s *Service) Silence(journal int) { s.loops[journal].ledger.copyInProgress = true }
+func (s *Service) BeginJournalCopy(journal int) { s.loops[journal].ledger.copyInProgress = true }
 
 // SnapshotCursors returns a snapshot of a journal's cursors, and the sequence of the last ledger record that it
 // includes. ok is false if the journal's ledger has failed or is being copied from another node.
-func (s *Service) Snapshot(journal int) (cursors []byte, position uint64, ok bool) {
+func (s *Service) SnapshotCursors(journal int) (cursors []byte, position uint64, ok bool) {
 	d := s.loops[journal]
 	if d.ledger.copyInProgress || d.ledger.err != nil {
 		return nil, 0, false

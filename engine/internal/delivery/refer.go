@@ -89,9 +89,9 @@ func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledg
 func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence) bool {
 	g, f := rd.group, rd.referral
 	if !d.referralsEnabled() || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.effectiveFirst() ||
-		!d.mayReferToFollower(con, g) || g.workQueue != nil || d.s.state.Frozen != "" || (f != nil && d.monotonicNow < f.cooldownUntil) ||
+		!d.mayReferToFollower(con, g) || g.workQueue != nil || d.s.state.FrozenReason != "" || (f != nil && d.monotonicNow < f.cooldownUntil) ||
 		!d.loadMeter.otherTrafficReaches(d.monotonicNow, con, d.s.cfg.Replica.OffloadBytes) ||
-		rd.part.GapAhead(wal.Sequence(seq)) {
+		rd.part.MayHaveGapFrom(wal.Sequence(seq)) {
 		return false
 	}
 	if t, ok := d.topics.Registry().Topic(rd.part.topic); !ok || t.Settings.Import.Imported() {

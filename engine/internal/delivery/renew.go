@@ -9,11 +9,11 @@ import (
 // RetireDamagedLedgerFiles saves a checkpoint of a journal's cursors, so that the ledger's damaged files are no longer
 // needed. On a leader it also appends a ledger record that changes nothing, so that even an idle ledger moves to a new
 // file. The loops must be paused.
-func (s *Service) RenewLedger(journal int) {
+func (s *Service) RetireDamagedLedgerFiles(journal int) {
 	d := s.loops[journal]
 	d.checkpoint(d.ledger)
-	w := &port.Write{Essential: true, Done: func(*port.Refusal) {}}
+	w := &port.Write{AllowOnFullDisk: true, Done: func(*port.Refusal) {}}
 	w.Changes.Trim(parcelTable, math.MaxInt32) // this deletes nothing, because no table has that many rows
 	// A refusal can be ignored, because any later ledger record also begins a new file.
-	_ = d.Write(w)
+	_ = d.ProposeTableWrite(w)
 }

@@ -13,7 +13,7 @@ import (
 func (d *Loop) handleRequests(b *port.Batch) {
 	for i := range b.Requests {
 		r := &b.Requests[i]
-		if payload := b.Payload(r); d.s.state.serving() || port.IsRead(r.Op, payload) {
+		if payload := b.Payload(r); d.s.state.serving() || port.FollowerMayServe(r.Op, payload) {
 			d.handleRequest(r, payload)
 		} else {
 			d.respondErr(r.Client, r.Req, r.Op, protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
@@ -22,7 +22,7 @@ func (d *Loop) handleRequests(b *port.Batch) {
 	for i := range b.Reads {
 		d.onRead(&b.Reads[i])
 	}
-	d.backlog.Done(b)
+	d.backlog.ReleaseBatch(b)
 }
 
 // needsCommit reports whether requests with op need a commit.
@@ -32,8 +32,8 @@ func needsCommit(op protocol.Op) bool {
 
 // handleRequest handles one request. payload is borrowed.
 func (d *Loop) handleRequest(r *Request, payload []byte) {
-	if st := &d.s.state; (st.Failed != "" || st.Frozen != "") && needsCommit(r.Op) {
-		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeReadOnlyDegraded, cmp.Or(st.Failed, st.Frozen))
+	if st := &d.s.state; (st.FailureReason != "" || st.FrozenReason != "") && needsCommit(r.Op) {
+		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeReadOnlyDegraded, cmp.Or(st.FailureReason, st.FrozenReason))
 		return
 	}
 	var err error
@@ -45,7 +45,7 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 	case protocol.OpAckRanges:
 		if err = d.ackRanges.Decode(payload); err == nil {
 			d.onAckRanges(r)
-			if s := d.s.subscription(r.Client, d.ackRanges.SubscriptionID); s != nil && !s.Stream {
+			if s := d.s.subscription(r.Client, d.ackRanges.SubscriptionID); s != nil && !s.PushesWithoutPull {
 				// Do not let this ACK wait for other writes. Responses keep their order, so a late response would hold
 				// up the consumer's next PULL.
 				d.ledger.clientAwaitsResponse = true
@@ -101,12 +101,12 @@ func (d *Loop) consumerOrRefuse(r *Request, id uint16) *consumer {
 	switch {
 	case s == nil:
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, "")
-	case s.Ended != 0:
-		d.respondErr(r.Client, r.Req, r.Op, s.Ended, s.EndedText)
+	case s.EndedCode != 0:
+		d.respondErr(r.Client, r.Req, r.Op, s.EndedCode, s.EndedText)
 	case s.consumer == nil || s.consumer.sub == nil:
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, "")
 	default:
-		s.Touch(d.leaseNow)
+		s.RecordActivity(d.leaseNow)
 		return s.consumer
 	}
 	return nil

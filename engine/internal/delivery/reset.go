@@ -33,7 +33,7 @@ type groupReset struct {
 
 // ResetGroup moves a group's cursors, unless the request is a dry run. done is called once, during this pause or a
 // later one, when the moves are committed or the reset has failed. An error passed to done wraps a protocol.ErrorCode.
-func (s *Service) Reset(group uint16, to protocol.Reset, done func([]protocol.ResetPosition, error)) {
+func (s *Service) ResetGroup(group uint16, to protocol.Reset, done func([]protocol.ResetPosition, error)) {
 	g := s.groups[group]
 	switch {
 	case g == nil:
@@ -88,16 +88,16 @@ func (s *Service) findNewAckFloors(rs *groupReset) {
 		switch rs.request.To {
 		case protocol.ResetEarliest:
 		case protocol.ResetLatest:
-			floor = p.Stable()
+			floor = p.StableEnd()
 		case protocol.ResetSequence:
-			floor = min(max(wal.Sequence(max(rs.request.Value, 1)-1), lowest), p.Stable())
+			floor = min(max(wal.Sequence(max(rs.request.Value, 1)-1), lowest), p.StableEnd())
 		case protocol.ResetTime:
 			rs.pendingReads++
-			req := wal.ReadRequest{MaxBytes: 1, ByTime: true, TimeMs: rs.request.Value, Done: s.cfg.Host.ReadDone}
+			req := wal.ReadRequest{MaxBytes: 1, ByTime: true, TimeMs: rs.request.Value, Done: s.cfg.Host.QueueFinishedRead}
 			s.loops[p.journal].reads.Read(&p.Partition, req, func(o logread.Outcome) { s.onTimeFound(rs, i, o) })
 			// Also look up the time in the tail, in case the segments have no message that late. This is done now
 			// because the rounds may have left the tail by the time the read returns.
-			floor = p.FirstSince(rs.request.Value) - 1
+			floor = p.FirstInTailSince(rs.request.Value) - 1
 		}
 		rs.positions[i].To = uint64(floor)
 	}
@@ -110,7 +110,7 @@ func (s *Service) findNewAckFloors(rs *groupReset) {
 		if rs.request.To == protocol.ResetTime {
 			first = rd.part.startForTime(rs.request.Value, first)
 		}
-		rs.positions[i].To = uint64(rd.part.firstStartAtOrAfter(min(first, rd.part.Stable()+1)) - 1)
+		rs.positions[i].To = uint64(rd.part.firstStartAtOrAfter(min(first, rd.part.StableEnd()+1)) - 1)
 	}
 	if rs.err == nil {
 		rs.delayScan = s.startResetScan(rs)
@@ -150,8 +150,8 @@ func (s *Service) applyReset(rs *groupReset) {
 		rs.done(nil, rs.err)
 	case rs.request.Options&protocol.ResetDryRun != 0:
 		rs.done(rs.positions, nil)
-	case s.cfg.Host.Writable() != nil:
-		rs.done(nil, s.cfg.Host.Writable())
+	case s.cfg.Host.CheckWritable() != nil:
+		rs.done(nil, s.cfg.Host.CheckWritable())
 	default:
 		s.moveCursors(rs, kept)
 	}

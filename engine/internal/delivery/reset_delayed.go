@@ -89,7 +89,7 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 		if p.first > p.last {
 			continue
 		}
-		if s.TimersEnabled() {
+		if s.TimerStoreEnabled() {
 			p.spanAlignment = rd.loop.delays.limits.spanAlignment
 			for p.spanAlignment < ledger.MaxSpanWidth && (p.last-p.first)/p.spanAlignment > ledger.MaxKeptParts/4 {
 				p.spanAlignment *= 2

@@ -23,7 +23,7 @@ func (r *timerRig) resetCounting(to protocol.Reset) (got protocol.ResetPosition,
 	r.t.Helper()
 	answered := false
 	to.Options |= protocol.ResetCountDelayed
-	r.s.Reset(rigGroup, to, func(p []protocol.ResetPosition, e error) {
+	r.s.ResetGroup(rigGroup, to, func(p []protocol.ResetPosition, e error) {
 		if answered, err = true, e; e == nil {
 			got = p[0]
 		}
@@ -111,7 +111,7 @@ func TestReset_ReplayKeepsDelayedMessages(t *testing.T) {
 				if history == "restarted" || history == "checkpointed" {
 					r.crash()
 				}
-				r.s.GroupConfigured(rigGroup) // resumes it
+				r.s.OnGroupConfigured(rigGroup) // resumes it
 				r.turn()
 				r.completeReads()
 				r.consume()
@@ -132,7 +132,7 @@ func TestReset_ToASequenceKeepsWhatBecameDueWithoutAConsumer(t *testing.T) {
 	if kept := r.replay(protocol.Reset{To: protocol.ResetSequence, Value: 9}, 0); kept != 4 {
 		t.Fatalf("%d messages are kept, want 4", kept)
 	}
-	r.s.GroupConfigured(rigGroup)
+	r.s.OnGroupConfigured(rigGroup)
 	r.drain()
 }
 
@@ -158,7 +158,7 @@ func TestReset_CountsTheDelayedMessagesThatItDrops(t *testing.T) {
 			}
 		}
 		clear(r.groups[0].expected)
-		r.s.GroupConfigured(rigGroup)
+		r.s.OnGroupConfigured(rigGroup)
 		r.drain()
 	}
 }

@@ -14,7 +14,7 @@ import (
 func (r *rig) resetTo(to protocol.Reset) (got []protocol.ResetPosition, err error) {
 	r.t.Helper()
 	answered := 0
-	r.s.Reset(rigGroup, to, func(p []protocol.ResetPosition, e error) { got, err, answered = p, e, answered+1 })
+	r.s.ResetGroup(rigGroup, to, func(p []protocol.ResetPosition, e error) { got, err, answered = p, e, answered+1 })
 	if len(r.journal.proposals) > 0 || r.d.ledger.book.Pending() {
 		if answered > 0 {
 			r.t.Fatal("answered before it was committed")
@@ -60,7 +60,7 @@ func TestReset_DeliveryContinuesAtTheRequestedPosition(t *testing.T) {
 			[]protocol.ResetPosition{{Partition: 0, From: 2, To: 6}}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, 2, func(o *Config) { o.Lease = time.Hour })
+			r := newRig(t, 2, func(o *Config) { o.DefaultLease = time.Hour })
 			cl, s := r.subscribe(rigGroup, true, nil)
 			r.publish(1, values(1)...)
 			r.publish(0, values(2)...)
@@ -124,7 +124,7 @@ func TestReset_Refusals(t *testing.T) {
 	r := newRig(t, 1, nil)
 	var err error
 	done := func(_ []protocol.ResetPosition, e error) { err = e }
-	r.s.Reset(99, protocol.Reset{}, done)
+	r.s.ResetGroup(99, protocol.Reset{}, done)
 	if !errors.Is(err, protocol.CodeInternal) {
 		t.Error(err)
 	}
@@ -137,8 +137,8 @@ func TestReset_Refusals(t *testing.T) {
 		t.Error(err)
 	}
 	r.store.err = nil
-	r.s.Reset(rigGroup, protocol.Reset{}, done)
-	r.s.GroupDeleted(rigGroup)
+	r.s.ResetGroup(rigGroup, protocol.Reset{}, done)
+	r.s.OnGroupDeleted(rigGroup)
 	r.turn()
 	r.commit()
 	if !errors.Is(err, protocol.CodeUnknownGroup) || len(r.s.committingResets) > 0 {
@@ -149,12 +149,12 @@ func TestReset_Refusals(t *testing.T) {
 // The lookup by time returns after the topic was deleted and the memory of its messages released.
 func TestReset_ToATimeOfATopicThatIsDeletedMeanwhile(t *testing.T) {
 	for name, broken := range map[string]error{"it finds nothing": nil, "its files are gone": errors.New("no such partition")} {
-		r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
+		r := newRig(t, 1, func(o *Config) { o.TailCacheBytes = 1 })
 		r.publish(0, values(5)...)
 		var err error
-		r.s.Reset(rigGroup, protocol.Reset{To: protocol.ResetTime, Value: r.wallMs + 1}, func(_ []protocol.ResetPosition, e error) { err = e })
-		r.s.GroupDeleted(rigGroup)
-		r.s.TopicDeleted(rigTopic)
+		r.s.ResetGroup(rigGroup, protocol.Reset{To: protocol.ResetTime, Value: r.wallMs + 1}, func(_ []protocol.ResetPosition, e error) { err = e })
+		r.s.OnGroupDeleted(rigGroup)
+		r.s.OnTopicDeleted(rigTopic)
 		r.d.onRoundsWritten(r.journal.number)
 		if n := r.pool.InUse(); n != 0 {
 			t.Fatalf("%d bytes are still in use", n)
@@ -175,8 +175,8 @@ func TestReset_ToATimeOfATopicThatIsDeletedMeanwhile(t *testing.T) {
 func TestReset_FailedJournalEndsItWithAnError(t *testing.T) {
 	r := newRig(t, 1, nil)
 	var err error
-	r.s.Reset(rigGroup, protocol.Reset{}, func(_ []protocol.ResetPosition, e error) { err = e })
-	r.s.Failed(protocol.CodeReadOnlyDegraded, "the disk is on fire")
+	r.s.ResetGroup(rigGroup, protocol.Reset{}, func(_ []protocol.ResetPosition, e error) { err = e })
+	r.s.OnJournalsFailed(protocol.CodeReadOnlyDegraded, "the disk is on fire")
 	if !errors.Is(err, protocol.CodeReadOnlyDegraded) {
 		t.Fatal(err)
 	}
@@ -224,7 +224,7 @@ func TestReset_FindsATimeWhoseRoundLeavesTheTailDuringTheRead(t *testing.T) {
 	r.publish(0, values(2)...)
 	r.store.until = 2 // when the store looks
 	var got []protocol.ResetPosition
-	r.s.Reset(rigGroup, protocol.Reset{To: protocol.ResetTime, Value: r.wallMs, Options: protocol.ResetDryRun}, func(p []protocol.ResetPosition, _ error) { got = p })
+	r.s.ResetGroup(rigGroup, protocol.Reset{To: protocol.ResetTime, Value: r.wallMs, Options: protocol.ResetDryRun}, func(p []protocol.ResetPosition, _ error) { got = p })
 	r.d.tailBudgetBytes = 0
 	r.d.onRoundsWritten(r.journal.number)
 	r.completeReads()

@@ -65,7 +65,7 @@ func (x *responder) refuseMalformed(r *Request, err error) {
 func (x *responder) respondNow(a *pendingResponse, code protocol.ErrorCode, text string) {
 	switch {
 	case a.onOutcome != nil && code != 0:
-		a.onOutcome(port.Refused(code, text))
+		a.onOutcome(port.NewRefusal(code, text))
 	case a.onOutcome != nil:
 		a.onOutcome(nil)
 	case code != 0:

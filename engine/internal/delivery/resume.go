@@ -148,5 +148,5 @@ func (rd *groupReader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdic
 // ledger.Book.Hosted.
 func (t groupTable) isHostedMember(group uint16, member uint64) bool {
 	g := t[group]
-	return g != nil && g.members[member] != nil && g.members[member].sub.Hosted
+	return g != nil && g.members[member] != nil && g.members[member].sub.HostedByGateway
 }

@@ -16,14 +16,14 @@ func isTemporaryGroup(group string) bool { return strings.HasPrefix(group, proto
 // OldestNeededSeqs returns, for each partition, the oldest sequence that retention must keep, or 0 if it need keep
 // none. It returns nil if that is unknown because a cursor is being created or reset. If the parameter unread is true,
 // retention may remove unread messages, so the groups are ignored. Messages after the stable end are always needed.
-func (s *Service) Needed(t *metadata.Topic, unread bool) []wal.Sequence {
+func (s *Service) OldestNeededSeqs(t *metadata.Topic, unread bool) []wal.Sequence {
 	list := make([]wal.Sequence, t.Partitions)
 	for i := range list {
 		p := s.knownPartition(t.ID, uint16(i))
 		if p == nil {
 			continue
 		}
-		if stable := p.Stable(); stable < p.Last {
+		if stable := p.StableEnd(); stable < p.Last {
 			list[i] = stable + 1
 		}
 		for _, rd := range p.readers {
@@ -44,7 +44,7 @@ func (s *Service) Needed(t *metadata.Topic, unread bool) []wal.Sequence {
 // oldestNeededSeq returns the oldest message that has to stay in the partition for a reader. Delayed messages do not
 // count if they can be copied into parcels.
 func (s *Service) oldestNeeded(rd *groupReader) wal.Sequence {
-	if !s.TimersEnabled() || rd.part.compacted != nil {
+	if !s.TimerStoreEnabled() || rd.part.compacted != nil {
 		return wal.Sequence(rd.cur.Floor()) + 1
 	}
 	rd.adoptParcels()
@@ -59,10 +59,10 @@ func (s *Service) oldestNeeded(rd *groupReader) wal.Sequence {
 func (s *Service) SetFirstSequence(topic, partition uint16, first wal.Sequence) {
 	if p := s.partition(topic, partition); p != nil {
 		if p.compacted != nil {
-			p.compacted.TrimCommitted(first)
+			p.compacted.OnTrimCommitted(first)
 		}
-		p.First, p.Trimmed = max(p.First, first), max(p.Trimmed, first)
-		s.kafkaTxns.Trimmed(topic, partition)
+		p.First, p.TrimmedBefore = max(p.First, first), max(p.TrimmedBefore, first)
+		s.kafkaTxns.OnTrimmed(topic, partition)
 	}
 }
 
@@ -82,7 +82,7 @@ func (s *Service) CancelTrim(topic, partition uint16, first wal.Sequence) {
 }
 
 // DropRemovedMessages drops the groups' unfinished messages that a partition no longer has.
-func (s *Service) Expire(topic, partition uint16) {
+func (s *Service) DropRemovedMessages(topic, partition uint16) {
 	p := s.knownPartition(topic, partition)
 	if p == nil {
 		return
@@ -93,13 +93,13 @@ func (s *Service) Expire(topic, partition uint16) {
 }
 
 // OldestNeededByGroup returns, by group, the oldest message of a partition that the group needs.
-func (s *Service) Holders(topic, partition uint16) map[uint16]wal.Sequence {
+func (s *Service) OldestNeededByGroup(topic, partition uint16) map[uint16]wal.Sequence {
 	needed := make(map[uint16]wal.Sequence)
 	if p := s.knownPartition(topic, partition); p != nil {
 		for _, rd := range p.readers { // a broadcast group has a reader for each member
 			from, id := s.oldestNeeded(rd), rd.group.id
 			if rd.group.temporary || rd.group.tracksRedrive ||
-				(from > p.Stable() && p.Stable() < p.Last) { // an open Kafka transaction holds these messages
+				(from > p.StableEnd() && p.StableEnd() < p.Last) { // an open Kafka transaction holds these messages
 				continue
 			}
 			if needed[id] == 0 || from < needed[id] {

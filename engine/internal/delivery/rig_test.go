@@ -121,8 +121,8 @@ func newRig(t testing.TB, partitions uint16, adjust func(*Config)) *rig {
 		meta: metadata.NewState(), level: keyedTablesFeatureLevel,
 	}
 	r.opts = Config{
-		Host: r, Log: r.journal, Store: r.store, Logger: slog.New(slog.DiscardHandler), Place: func(uint16, uint16) int { return 0 }, Sleepers: []port.Sleeper{r},
-		Lease: 30 * time.Second, MaxAttempts: 5, DrainTime: drainTime, PollMaxWait: 5 * time.Second, MaxOpen: ledger.DefaultMaxOpen, TailBytes: 64 << 20, Seed: 1,
+		Host: r, Journals: r.journal, Store: r.store, Logger: slog.New(slog.DiscardHandler), JournalOf: func(uint16, uint16) int { return 0 }, Sleepers: []port.Sleeper{r},
+		DefaultLease: 30 * time.Second, DefaultMaxAttempts: 5, RevocationGraceTime: drainTime, PollMaxWait: 5 * time.Second, MaxOpenMessages: ledger.DefaultMaxOpen, TailCacheBytes: 64 << 20, Seed: 1,
 	}
 	r.opts.Topics = port.NewTopics(func() (id [16]byte) { return id }, func(uint16) uint64 { return 0 })
 	if adjust != nil {
@@ -137,7 +137,7 @@ func newRig(t testing.TB, partitions uint16, adjust func(*Config)) *rig {
 		}
 	}
 	r.start()
-	r.s.Recovered()
+	r.s.FinishRecovery()
 	r.turn()
 	r.commit()
 	return r
@@ -172,15 +172,15 @@ func (r *rig) publishTopics(changes ...metadata.Mutation) {
 
 // The rig is the service's Host and Sleeper.
 
-func (*rig) JournalIncarnation(int, uint16) uint64 { return 0 }
-func (r *rig) RequestPause()                       {}
-func (r *rig) ReadDone(*wal.ReadRequest)           { panic("the fake store answers by itself") }
-func (r *rig) ReportFailure(text string)           { r.trouble = text }
-func (r *rig) CannotFollow(_ int, err error)       { r.t.Error(err) }
-func (r *rig) Meta() *metadata.State               { return r.meta }
-func (r *rig) Writable() error                     { return nil }
-func (r *rig) Wake()                               {}
-func (r *rig) Sleep(time.Duration)                 {}
+func (*rig) JournalIncarnation(int, uint16) uint64    { return 0 }
+func (r *rig) RequestPause()                          {}
+func (r *rig) QueueFinishedRead(*wal.ReadRequest)     { panic("the fake store answers by itself") }
+func (r *rig) ReportFailure(text string)              { r.trouble = text }
+func (r *rig) ReportFollowerFailure(_ int, err error) { r.t.Error(err) }
+func (r *rig) Meta() *metadata.State                  { return r.meta }
+func (r *rig) CheckWritable() error                   { return nil }
+func (r *rig) Wake()                                  {}
+func (r *rig) Sleep(time.Duration)                    {}
 
 // EnsureTopic creates dead-letter topics at once.
 func (r *rig) EnsureTopic(name string, partitions uint16, done func(uint16, error)) {
@@ -206,23 +206,23 @@ func (r *rig) restart() {
 	old := r.d
 	r.start()
 	if n := len(r.store.snapshots); n > 0 {
-		if err := r.s.Restore(0, r.store.position, r.store.snapshots[n-1]); err != nil {
+		if err := r.s.LoadCursorCheckpoint(0, r.store.position, r.store.snapshots[n-1]); err != nil {
 			r.t.Fatal(err)
 		}
 	}
 	for i := range r.journal.committed {
-		if err := r.s.Replay(0, &r.journal.committed[i]); err != nil {
+		if err := r.s.ReplayLedgerRecord(0, &r.journal.committed[i]); err != nil {
 			r.t.Fatal(err)
 		}
 	}
 	for _, parts := range old.parts {
 		for _, p := range parts {
 			if p != nil && p.Last > 0 {
-				r.s.Bounds(p.topic, p.id, max(p.First, 1), p.Last)
+				r.s.SetRecoveredBounds(p.topic, p.id, max(p.First, 1), p.Last)
 			}
 		}
 	}
-	r.s.Recovered()
+	r.s.FinishRecovery()
 }
 
 // step takes one turn and returns after how long the next is due; -1: never.
@@ -249,7 +249,7 @@ func (r *rig) commit() {
 		refused := j.refused
 		j.refused = nil
 		for _, id := range refused {
-			r.s.Refused(id, j.refuse)
+			r.s.OnDeadLetterRefused(id, j.refuse)
 		}
 		if len(j.proposals)+len(j.letters) > 0 {
 			r.round()
@@ -333,7 +333,7 @@ func (r *rig) completeReads() int {
 
 func (r *rig) complete(req *wal.ReadRequest) {
 	r.serve(req)
-	if r.d.reads.Awaits(req) {
+	if r.d.reads.IsInFlight(req) {
 		r.d.onReadDone(req)
 	} else {
 		req.Done(req)
@@ -375,13 +375,13 @@ func (r *rig) serve(req *wal.ReadRequest) {
 func (r *rig) subscribe(group uint16, stream bool, adjust func(*Subscription)) (*fakeClient, *Subscription) {
 	r.lastClientID++
 	cl := &fakeClient{rig: r, id: r.lastClientID, responses: map[uint64][]byte{}}
-	s := &Subscription{Client: cl, ID: 1, Group: group, Topic: rigTopic, Member: rigMember, Stream: stream, WindowCount: 256, WindowBytes: 2 << 20}
+	s := &Subscription{Client: cl, ID: 1, Group: group, Topic: rigTopic, Member: rigMember, PushesWithoutPull: stream, WindowMessages: 256, WindowBytes: 2 << 20}
 	if adjust != nil {
 		adjust(s)
 	}
 	r.s.OpenSub(s)
 	for i := range s.consumer.readerSet.readers {
-		r.s.Own(s, uint16(i), r.lastClientID*100+uint64(i))
+		r.s.AssignPartition(s, uint16(i), r.lastClientID*100+uint64(i))
 	}
 	r.turn()
 	return cl, s
@@ -397,7 +397,7 @@ func (r *rig) apply(m metadata.Mutation) {
 // addGroup makes another group on the topic.
 func (r *rig) addGroup(id uint16, policy protocol.StartPolicy) {
 	r.apply(&metadata.GroupCreated{Group: id, Topic: rigTopic, Policy: policy, Name: fmt.Sprint("g", id)})
-	r.s.GroupCreated(id, rigTopic, policy)
+	r.s.OnGroupCreated(id, rigTopic, policy)
 	r.turn()
 	r.commit()
 }

@@ -33,7 +33,7 @@ func newBusyRig(t *testing.T, level feature.Level) *busyRig {
 	r.publishKey("a")
 	r.publishKey("a")
 	w := r.workers(1, 1)[0]
-	w.sub.Leases = true
+	w.sub.WantsLeaseFrames = true
 	r.apply(&metadata.MemberJoined{Group: jobsGroup, Member: w.sub.Member, MembershipEpoch: 1})
 	return &busyRig{r, w, w.wantAttempt(1)}
 }
@@ -41,7 +41,7 @@ func newBusyRig(t *testing.T, level feature.Level) *busyRig {
 func (r *busyRig) stop() {
 	r.t.Helper()
 	saved := false
-	r.s.Stopping()
+	r.s.BeginShutdown()
 	r.s.SaveLeases(func(err error) { saved = err == nil })
 	r.settle(0)
 	if !saved {
@@ -123,7 +123,7 @@ func TestSavedLease_IsResumedOnlyByItsMember(t *testing.T) {
 	r.restart()
 	r.settle(jobLease / 2)
 	for _, w := range []worker{other, r.busy} {
-		w.sub.Resume = true
+		w.sub.ResumesLeases = true
 		r.s.OpenSub(w.sub)
 	}
 	r.sendSettle(protocol.Settle{}, protocol.CodeUnknownDelivery)
@@ -148,7 +148,7 @@ func TestSavedLease_EndsWithItsGroup(t *testing.T) {
 	r.stop()
 	r.wantRows(1)
 	r.restart()
-	r.s.GroupDeleted(jobsGroup)
+	r.s.OnGroupDeleted(jobsGroup)
 	r.settle(0)
 	r.wantRows(0)
 }

@@ -81,7 +81,7 @@ func (q *scanner) step(s *delayedScan) {
 				s.iterator.Close()
 			case o.Err != nil:
 				q.end(s, o.Err)
-			case o.Ranges:
+			case o.LoadedAbortedRanges:
 				q.step(s)
 			default:
 				s.next = o.Next
@@ -110,7 +110,7 @@ func (q *scanner) visitInMemory(s *delayedScan, limit int) bool {
 func (s *delayedScan) visitRecords(hit *logread.Hit) bool {
 	for s.next <= s.last {
 		kind, next := s.iterator.Next(s.next, hit)
-		if kind == logread.Pending || kind == logread.End {
+		if kind == logread.NeedsLoad || kind == logread.End {
 			return true
 		}
 		if kind == logread.Record && !s.visit(&hit.Record) {

@@ -94,7 +94,7 @@ func (d *Loop) serveConsumer(con *consumer) int {
 	budget := consumerTurnBytes
 	for {
 		p := con.pulls[0]
-		if p == nil && !con.sub.Stream {
+		if p == nil && !con.sub.PushesWithoutPull {
 			break
 		}
 		why, big := d.sendAvailable(con, p, &budget)
@@ -275,7 +275,7 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			d.releaseReadBuffers(rd)
 			return stopEmpty
 		}
-		if kind, end := rd.part.Gap(wal.Sequence(seq)); kind == logread.Removed {
+		if kind, end := rd.part.KnownGapAt(wal.Sequence(seq)); kind == logread.Removed {
 			if !d.dropRemovedMessage(rd, seq, end) {
 				return stopEmpty
 			}
@@ -308,7 +308,7 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			}
 			continue
 		}
-		if kind, end := rd.seek(seq, &d.currentRecord); kind == logread.Pending {
+		if kind, end := rd.seek(seq, &d.currentRecord); kind == logread.NeedsLoad {
 			return stopAwaitsDiskRead
 		} else if kind != logread.Record {
 			*budget -= rd.skipGap(seq, end)
@@ -349,7 +349,7 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			continue
 		}
 		sent, why := d.sendNext(con, rd, p, seq, attempt, share)
-		*budget -= d.expander.TakeWork()
+		*budget -= d.expander.TakeExpandedBytes()
 		if why != stopNone {
 			rd.creditWaitSeq = seq
 			return why
@@ -370,7 +370,7 @@ func (d *Loop) trySendByReferenceOrFile(con *consumer, rd *groupReader, p *pull,
 ) {
 	// Let the consumer fetch the message from a follower, unless it is cancelled. A cancelled message is read and
 	// skipped as usual.
-	if con.sub.Refs && rd.cancelMarkOf(seq) == unmarked {
+	if con.sub.AcceptsReferrals && rd.cancelMarkOf(seq) == unmarked {
 		if sent, why, referred := d.sendByReference(con, rd, p, seq); referred {
 			return sent, why, true
 		}
@@ -416,7 +416,7 @@ func (d *Loop) releaseReadBuffers(rd *groupReader) {
 	if !rd.hasSuspectListed {
 		rd.prefetcher.ReleaseRetries()
 	}
-	finished := logread.All
+	finished := logread.AllSequences
 	if rd.cur.Behind() > 0 {
 		finished = wal.Sequence(rd.cur.Floor())
 	}
@@ -457,7 +457,7 @@ func (d *Loop) remainingDelay(rd *groupReader, seq ledger.Sequence) time.Duratio
 // limits the number of messages in the frame. If no frame can be sent, it returns the reason.
 func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16, most uint32) (creditAmount, stopReason) {
 	var o frameOffer
-	if con.sub.Batches {
+	if con.sub.AcceptsBatches {
 		o = newFrameOffer(con, rd, p, seq, attempt)
 		o.ledgerAndPullLimit.count = min(o.ledgerAndPullLimit.count, most, rd.group.countNoOlderThan(&d.currentRecord.Record, seq))
 		if rd.group.filter != nil {
@@ -473,11 +473,11 @@ func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 			return creditAmount{}, stopTooFewBytes
 		}
 	}
-	if err := d.expander.Read(&rd.part.Partition, &d.currentRecord.Record, wal.Sequence(seq), &d.message); err != nil {
+	if err := d.expander.ReadMessage(&rd.part.Partition, &d.currentRecord.Record, wal.Sequence(seq), &d.message); err != nil {
 		d.reportUnreadable(rd, wal.Sequence(seq), err)
 		return creditAmount{}, stopAwaitsDiskRead
 	}
-	if !con.sub.Batches {
+	if !con.sub.AcceptsBatches {
 		d.message.Size = len(d.message.Key) + len(d.message.Value)
 	}
 	switch size := uint64(d.message.Size); {
@@ -485,7 +485,7 @@ func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 		return creditAmount{}, stopTooFewBytes
 	case p != nil && p.sentMsgs > 0 && p.maxBytes > 0 && p.sentBytes+size > p.maxBytes:
 		return creditAmount{}, stopPullLimit
-	case con.sub.Batches:
+	case con.sub.AcceptsBatches:
 		return d.sendPartialBatch(con, rd, &o), stopNone
 	default:
 		d.sendMsg(con, rd, seq, attempt)
@@ -522,7 +522,7 @@ func (d *Loop) sendMsg(con *consumer, rd *groupReader, seq ledger.Sequence, atte
 	if rec.Flags&wal.FlagRedriven != 0 {
 		m.Flags = protocol.MsgFlagRedriven
 	}
-	if !d.message.InRecord {
+	if !d.message.AliasesRecord {
 		owner = nil
 	}
 	d.frameHeader = m.AppendHeader(d.frameHeader[:0], len(d.message.Value))
@@ -586,7 +586,7 @@ func (rd *groupReader) oversizeMessage() (ledger.Sequence, bool) {
 // does so once for each message and credit window.
 func (d *Loop) pushOversizeError(con *consumer, rd *groupReader) {
 	seq, ok := rd.oversizeMessage()
-	if !ok || !con.sub.Stream || (rd.oversizeSeq == wal.Sequence(seq) && rd.creditSetsAtOversize == con.credit.setRequestCount) {
+	if !ok || !con.sub.PushesWithoutPull || (rd.oversizeSeq == wal.Sequence(seq) && rd.creditSetsAtOversize == con.credit.setRequestCount) {
 		return
 	}
 	rd.oversizeSeq, rd.creditSetsAtOversize = wal.Sequence(seq), con.credit.setRequestCount

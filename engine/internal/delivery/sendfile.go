@@ -43,11 +43,11 @@ type fileBacklog struct {
 // up an attempt.
 func (rd *groupReader) TakesFiles(seq wal.Sequence) bool {
 	con, g := rd.owner, rd.group
-	if con == nil || con.sub == nil || seq < rd.files.firstRequestableSeq || !rd.part.InFiles(seq) {
+	if con == nil || con.sub == nil || seq < rd.files.firstRequestableSeq || !rd.part.CanSendFromFiles(seq) {
 		return false
 	}
 	sender, ok := con.sub.Client.(port.FileSender)
-	return ok && sender.SendsFiles() && con.sub.Batches && !g.needsRecordsInMemory() && !g.opts.Ordered &&
+	return ok && sender.SendsFiles() && con.sub.AcceptsBatches && !g.needsRecordsInMemory() && !g.opts.Ordered &&
 		g.opts.MaxAttempts != 1
 }
 
@@ -67,7 +67,7 @@ func (d *Loop) releaseIdleFiles() {
 		if f := &rd.files; !rd.prefetcher.Files.Empty() && d.monotonicNow < f.usedAt+fileIdleTimeout {
 			d.fileIdleTimers.add(f.usedAt+fileIdleTimeout, rd)
 		} else {
-			rd.prefetcher.Files.Drop()
+			rd.prefetcher.Files.ReleaseAll()
 			f.hasIdleTimer = false
 		}
 	}
@@ -89,10 +89,10 @@ func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 		return creditAmount{}, stopAwaitsDiskRead, true
 	}
 	first := &heads[0]
-	if rd.TakesFiles(first.Sequence) && rd.part.Continues(&first.Record, wal.Sequence(seq)) &&
+	if rd.TakesFiles(first.Sequence) && rd.part.IsVisibleRecordAt(&first.Record, wal.Sequence(seq)) &&
 		!isDelayedOrRedriven(&first.Record) && rd.cancelMarkOf(seq) == unmarked {
 		o := newFrameOffer(con, rd, p, seq, attempt)
-		if sent, length := o.countRecordsThatFit(rd.part, heads, con.sub.Plain); sent.count > 0 {
+		if sent, length := o.countRecordsThatFit(rd.part, heads, con.sub.UncompressedOnly); sent.count > 0 {
 			head := d.leaseBatch(con, rd, &o, sent.count, dueMs(&first.Record), length)
 			d.pushFile(con, rd, head, file, first.Offset, length)
 			return sent, stopNone, true
@@ -103,7 +103,7 @@ func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 		}
 	}
 	rd.files.firstRequestableSeq = file.Last + 1 + fileRangeBackoffFactor*(file.Last+1-file.First)
-	rd.prefetcher.Files.Drop()
+	rd.prefetcher.Files.ReleaseAll()
 	return creditAmount{}, stopNone, false
 }
 
@@ -112,9 +112,9 @@ func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 func (o *frameOffer) countRecordsThatFit(p *partition, heads []wal.RecordHead, plain bool) (sent creditAmount, length int) {
 	for i := range heads {
 		head := &heads[i]
-		h := logread.DescribeHead(head)
+		h := logread.BatchHeaderInFile(head)
 		if (i > 0 && (isDelayedOrRedriven(&head.Record) || length+head.Size > fileFrameBytes ||
-			!p.Continues(&head.Record, heads[i-1].Last()+1))) || !o.allowsRecord(sent, &h, plain) {
+			!p.IsVisibleRecordAt(&head.Record, heads[i-1].Last()+1))) || !o.allowsRecord(sent, &h, plain) {
 			break
 		}
 		sent, length = sent.plus(h.Count, h.RawLen), length+head.Size
@@ -129,7 +129,7 @@ func (o *frameOffer) countRecordsThatFit(p *partition, heads []wal.RecordHead, p
 // size could exceed the whole credit window, and the batch would then wait forever without being read. An ordinary read
 // verifies it instead.
 func (o *frameOffer) creditNeeded(head *wal.RecordHead) int {
-	switch h := logread.DescribeHead(head); {
+	switch h := logread.BatchHeaderInFile(head); {
 	case h.Count > 1 && o.maxOverdraftBatchBytes > 0 && o.credit.bytes == 0:
 		return 1 // the batch may overdraw the credit, so one byte is enough
 	case h.Count == 1 && uint64(h.RawLen) > o.credit.bytes && (h.Codec == batch.None || h.TagsLen == 0):
@@ -150,8 +150,8 @@ func (d *Loop) pushFile(con *consumer, rd *groupReader, head []byte, file *wal.F
 	d.loadMeter.attributeToBacklog(rd, length)
 
 	rd.files.usedAt = d.monotonicNow
-	rd.prefetcher.FileSent(file)
-	if wait := d.reads.Budget.Spend(d.monotonicNow, int64(length)); wait > 0 {
+	rd.prefetcher.OnFileSent(file)
+	if wait := d.reads.FileSendBudget.Spend(d.monotonicNow, int64(length)); wait > 0 {
 		d.backOffReader(rd, wait)
 	}
 }

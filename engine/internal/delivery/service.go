@@ -36,35 +36,35 @@ import (
 
 // Config configures a Service. Every field but Replicated, Replica and UsesTestLimits is required.
 type Config struct {
-	Host   Host
-	Topics *port.Topics
-	Log    port.Log
-	Store  port.Store
-	Clock  *Clock
-	Logger *slog.Logger
-	Place  port.Placement
+	Host      Host
+	Topics    *port.Topics
+	Journals  port.Log
+	Store     port.Store
+	Clock     *Clock
+	Logger    *slog.Logger
+	JournalOf port.Placement
 	// Sleepers has, for each journal, the object with which its loop sleeps and is woken. Loops that are run by calling
 	// Step instead of Run may share one.
 	Sleepers []port.Sleeper
 
 	// DefaultLease and DefaultMaxAttempts apply to groups without settings of their own.
-	Lease       time.Duration
-	MaxAttempts int
+	DefaultLease       time.Duration
+	DefaultMaxAttempts int
 	// RevocationGraceTime is extra time for consumers that are losing a partition. Their leases stay valid for the
 	// group's handover time plus this duration.
-	DrainTime   time.Duration
-	PollMaxWait time.Duration
+	RevocationGraceTime time.Duration
+	PollMaxWait         time.Duration
 	// MaxOpenMessages limits the unfinished messages that all cursors track individually. TailCacheBytes limits the
 	// memory of recent rounds. Both are divided among the loops; see newLoop.
-	MaxOpen   int
-	TailBytes int64
-	Seed      uint64
+	MaxOpenMessages int
+	TailCacheBytes  int64
+	Seed            uint64
 	// Replicated is set in a cluster, where other nodes have the messages that are missing here.
 	Replicated bool
 	// Replica is nil on a standalone broker.
 	Replica *Replica
 	// UsesTestLimits selects very small limits, so that tests reach them with few messages; see tinyDelayLimits.
-	TinyTimers bool
+	UsesTestLimits bool
 }
 
 // State is what the loops need to know about the node.
@@ -72,21 +72,21 @@ type State struct {
 	Epoch wal.Epoch
 	// IsFollower is set while another node leads. The loops then apply committed rounds and serve only reads.
 	// IgnoresRounds is set if this node has lost its leadership or can no longer apply the leader's rounds.
-	Standby, Detached bool
+	IsFollower, IgnoresRounds bool
 	// MetadataQuarantined is set if the metadata cannot be trusted.
-	Quarantined bool
+	MetadataQuarantined bool
 	// FrozenReason says why nothing can be committed for the moment, for example because there is no quorum.
 	// FailureReason says why nothing can ever be committed again. Each is empty if it does not apply.
-	Frozen, Failed string
+	FrozenReason, FailureReason string
 }
 
-func (st *State) serving() bool { return !st.Standby && !st.Detached }
+func (st *State) serving() bool { return !st.IsFollower && !st.IgnoresRounds }
 
 // Service holds the delivery loops of a broker and the state that they share.
 type Service struct {
 	// CoordinatorPulse shows the coordinator's progress to the watcher of stalled loops. Pause updates it while the
 	// coordinator waits for the loops and handles their inboxes.
-	HostPulse loopwatch.Pulse
+	CoordinatorPulse loopwatch.Pulse
 
 	cfg    Config
 	layout port.Layout
@@ -120,16 +120,16 @@ type Service struct {
 // New returns a service without any state. The caller must then run recovery; see recovery.go.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, groups: make(groupTable), subscriptionsByClient: make(map[uint64][]*Subscription)}
-	s.layout = port.Layout{Journals: len(cfg.Sleepers), Place: cfg.Place}
+	s.layout = port.Layout{JournalCount: len(cfg.Sleepers), JournalOf: cfg.JournalOf}
 	s.txns = txn.New(txn.Config{
-		Topics: cfg.Topics, EnsureTopic: cfg.Host.EnsureTopic, Place: cfg.Place, Logger: cfg.Logger,
+		Topics: cfg.Topics, EnsureTopic: cfg.Host.EnsureTopic, JournalOf: cfg.JournalOf, Logger: cfg.Logger,
 		Replicated: cfg.Replicated,
 	})
-	s.kafkaTxns = txnrange.New(cfg.Topics, cfg.Place, cfg.Clock, cfg.Logger)
+	s.kafkaTxns = txnrange.New(cfg.Topics, cfg.JournalOf, cfg.Clock, cfg.Logger)
 	for journal := range cfg.Sleepers {
 		d := newLoop(s, journal)
 		s.loops = append(s.loops, d)
-		s.kafkaTxns.Add(&d.tables, txnPartitions{d})
+		s.kafkaTxns.AddJournal(&d.tables, txnPartitions{d})
 	}
 	return s
 }
@@ -138,24 +138,24 @@ func New(cfg Config) *Service {
 func (s *Service) Loops() []*Loop { return s.loops }
 
 // NativeTransactions returns the broker's transactional messages. Any goroutine may call it.
-func (s *Service) Transactions() *txn.Service { return s.txns }
+func (s *Service) NativeTransactions() *txn.Service { return s.txns }
 
 // HomeLoopOf returns the loop for a client's requests that name no partition. Any goroutine may call it.
-func (s *Service) Home(c Client) *Loop { return s.loops[s.layout.Home(c)] }
+func (s *Service) HomeLoopOf(c Client) *Loop { return s.loops[s.layout.HomeLoop(c)] }
 
 func (s *Service) loopOf(topic, partition uint16) *Loop {
-	return s.loops[s.cfg.Place(topic, partition)]
+	return s.loops[s.cfg.JournalOf(topic, partition)]
 }
 
 // Pause stops the loops. It waits for their current turns to end, and then handles the events in their inboxes. It does
 // not wait for a disk. Only the coordinator calls it, and may call it again before Resume.
 func (s *Service) Pause() {
 	if !s.paused {
-		s.HostPulse.WaitFor(s.pauseLock.Lock)
+		s.CoordinatorPulse.WaitFor(s.pauseLock.Lock)
 		s.paused = true
 	}
 	for _, d := range s.loops {
-		s.HostPulse.Beat()
+		s.CoordinatorPulse.Beat()
 		d.drainInbox()
 	}
 }
@@ -210,12 +210,12 @@ func (s *Service) SetState(st State) {
 	for _, d := range s.loops {
 		d.configureFetcher()
 	}
-	s.cfg.Clock.setFrozen(st.Frozen != "")
+	s.cfg.Clock.setFrozen(st.FrozenReason != "")
 }
 
 // BeginShutdown tells the service that the broker is shutting down and is about to close its connections. Messages in
 // flight on those connections then do not count as failed attempts. Any goroutine may call it.
-func (s *Service) Stopping() { s.stopping.Store(true) }
+func (s *Service) BeginShutdown() { s.stopping.Store(true) }
 
 const (
 	// A turn that sends at least bulkSendMinBytes makes SendingInBulk report true for bulkSendDuration.
@@ -224,6 +224,6 @@ const (
 )
 
 // SendingInBulk reports whether a loop has just sent a large amount of data to consumers. Any goroutine may call it.
-func (s *Service) Streaming() bool {
+func (s *Service) SendingInBulk() bool {
 	return s.cfg.Clock.Monotonic() < time.Duration(s.streamingUntil.Load())
 }

@@ -28,7 +28,7 @@ func (sub *Subscription) ExtraSilence() time.Duration { return sub.extraSilence 
 // group's lease time, so that the session outlasts the lease of the member's last job. The total is at most
 // maxSilenceLimit. The loops must be paused.
 func (sub *Subscription) allowSilence(g *groupDelivery) {
-	if !sub.Silent {
+	if !sub.MaySkipHeartbeats {
 		return
 	}
 	sub.extraSilence = min(g.opts.Lease, maxSilenceLimit-defaultSilenceLimit)
@@ -40,7 +40,7 @@ func (sub *Subscription) allowSilence(g *groupDelivery) {
 // skipIfSilent reports whether a member of a work queue has been silent too long to get a job. If so, it removes the
 // member from the wait list and sets a timer that queues the member again. The caller must hold con.mu.
 func (con *consumer) skipIfSilent(d *Loop) bool {
-	if !con.sub.Silent || d.leaseNow < con.sub.LastOp()+defaultSilenceLimit {
+	if !con.sub.MaySkipHeartbeats || d.leaseNow < con.sub.LastActiveAt()+defaultSilenceLimit {
 		return false
 	}
 	con.workQueue.stopWaitingAndCheckReady(con)

@@ -55,7 +55,7 @@ func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
 }
 
 // countHeldByOpenTxn counts the messages that an open Kafka transaction holds back.
-func (rd *groupReader) countHeldByOpenTxn() uint64 { return uint64(rd.part.Last - rd.part.Stable()) }
+func (rd *groupReader) countHeldByOpenTxn() uint64 { return uint64(rd.part.Last - rd.part.StableEnd()) }
 
 // stallFinder explains why the partitions of one group are not moving. The loops must be paused.
 type stallFinder struct {
@@ -107,7 +107,7 @@ func (s *Service) groupStallReason(g *groupDelivery) stat.StallReason {
 		return stat.StallUnconfirmed
 	case g.paused:
 		return stat.StallPaused
-	case s.state.Frozen != "" || s.state.Failed != "":
+	case s.state.FrozenReason != "" || s.state.FailureReason != "":
 		return stat.StallReadOnly
 	case len(g.members) == 0:
 		return stat.StallNoMembers

@@ -96,14 +96,14 @@ func (withholdingHost) Withholds(*metadata.Group) bool { return true }
 func TestStall_AWithheldGroupIsUnconfirmed(t *testing.T) {
 	r := newJobsRig(t, 2, metadata.GroupSettings{Shared: true})
 	r.s.cfg.Host = withholdingHost{r}
-	r.s.GroupConfigured(jobsGroup)
+	r.s.OnGroupConfigured(jobsGroup)
 	w := r.workers(1, 1)[0]
 	r.publishN(0, 1, 1)
 	w.want(0)
 	r.wantStall(stat.StallUnconfirmed, 1)
 
 	r.s.cfg.Host = r
-	r.s.GroupConfigured(jobsGroup)
+	r.s.OnGroupConfigured(jobsGroup)
 	r.turn()
 	w.want(1)
 	r.wantStall("", 0)
@@ -142,11 +142,11 @@ func TestStall_APartitionIsRebalancingUntilItHasANewOwner(t *testing.T) {
 	w := r.members(0, 1)[0]
 	r.publishN(1, 2, 1)
 	epoch := w.want(1)[0].OwnershipEpoch
-	r.s.Drain(jobsGroup, rigMember, 1, epoch)
+	r.s.BeginRevocation(jobsGroup, rigMember, 1, epoch)
 	r.wantLastingStall(stat.StallRebalancing, 2)
-	r.s.Disown(jobsGroup, rigMember, 1, epoch, true)
+	r.s.RevokePartition(jobsGroup, rigMember, 1, epoch, true)
 	r.wantStall(stat.StallRebalancing, 2)
-	r.s.Own(w.sub, 1, epoch+1)
+	r.s.AssignPartition(w.sub, 1, epoch+1)
 	r.wantStall(stat.StallNoCredit, 2)
 }
 

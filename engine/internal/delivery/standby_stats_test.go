@@ -12,7 +12,7 @@ import (
 // A follower reports the same statistics of a group as the leader, as far as they are committed.
 func TestStandbyStats_MatchThoseOfTheLeader(t *testing.T) {
 	r := newRig(t, 2, nil)
-	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount = 6 })
+	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages = 6 })
 	r.publish(0, values(5)...)
 	r.publish(1, values(5)...)
 	ms := cl.want(6)
@@ -28,7 +28,7 @@ func TestStandbyStats_MatchThoseOfTheLeader(t *testing.T) {
 		take(&g)
 		return g
 	}
-	led, stoodBy := picture(r.s.GroupStats), picture(r.s.StandbyStats)
+	led, stoodBy := picture(r.s.GroupStats), picture(r.s.FollowerGroupStats)
 	if led.Acknowledged != 3 || led.Published != 10 || led.InFlight == 0 {
 		t.Fatalf("%+v", led)
 	}
@@ -37,7 +37,7 @@ func TestStandbyStats_MatchThoseOfTheLeader(t *testing.T) {
 	}
 	// A follower does not report new messages to its cursors.
 	r.d.parts.get(rigTopic, 0).Last += 7
-	late := picture(r.s.StandbyStats)
+	late := picture(r.s.FollowerGroupStats)
 	if late.Published != led.Published+7 || late.Waiting != led.Waiting+7 || late.Parts[0].Lag != led.Parts[0].Lag+7 {
 		t.Errorf("with seven messages more: %+v, before: %+v", late, stoodBy)
 	}
@@ -49,7 +49,7 @@ func TestStandbyStats_MatchThoseOfTheLeader(t *testing.T) {
 // A redrive acknowledges dead letters in any order, so only the ranges show which ones remain.
 func TestStats_NameTheMessagesThatAreNotDone(t *testing.T) {
 	r := newRig(t, 2, nil)
-	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount = 5 })
+	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowMessages = 5 })
 	r.publish(0, values(8)...)
 	ms := cl.want(5)
 	r.commit()
@@ -58,10 +58,10 @@ func TestStats_NameTheMessagesThatAreNotDone(t *testing.T) {
 	}
 	r.turn()
 	r.commit()
-	for name, take := range map[string]func(*GroupStats){"leading": r.s.GroupStats, "standing by": r.s.StandbyStats} {
+	for name, take := range map[string]func(*GroupStats){"leading": r.s.GroupStats, "standing by": r.s.FollowerGroupStats} {
 		g := GroupStats{ID: rigGroup, TopicID: rigTopic, Parts: make([]GroupPartitionStats, 2)}
 		take(&g)
-		r.s.Unsettled(&g)
+		r.s.AddUnfinishedRanges(&g)
 		if p := g.Parts[0]; p.AckFloor != 1 || p.LastSeq != 8 || !slices.Equal(p.Unsettled, []ledger.Range{{First: 2, Last: 2}, {First: 5, Last: 8}}) {
 			t.Errorf("%s: %+v", name, p)
 		}

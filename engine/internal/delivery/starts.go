@@ -15,19 +15,19 @@ const maxReportedRanges = 8
 // StartPositions holds the start positions of a partition. RemovedBefore is the sequence before which retention and
 // purges have removed everything. ReportedStart is the start that is reported to readers of a compacted partition.
 // LostBefore is the sequence before which a compacted partition has lost messages.
-type Start struct{ Removed, Earliest, Lost wal.Sequence }
+type StartPositions struct{ RemovedBefore, ReportedStart, LostBefore wal.Sequence }
 
 // RaiseLogStart raises the start of a partition. Call it after SetFirstSequence.
-func (s *Service) RaiseLogStart(topic, partition uint16, to Start) {
+func (s *Service) RaiseLogStart(topic, partition uint16, to StartPositions) {
 	p := s.partition(topic, partition)
 	if p == nil {
 		return
 	}
-	p.Start, p.Earliest, p.Lost = max(p.Start, to.Removed), max(p.Earliest, to.Earliest), max(p.Lost, to.Lost)
+	p.RemovedBefore, p.ReportedLogStart, p.LostBefore = max(p.RemovedBefore, to.RemovedBefore), max(p.ReportedLogStart, to.ReportedStart), max(p.LostBefore, to.LostBefore)
 	if p.compacted != nil {
-		p.compacted.DropBeforeStart()
+		p.compacted.DropParcelsBeforeLogStart()
 	}
-	s.loopOf(topic, partition).fetcher.Committed(&p.Partition)
+	s.loopOf(topic, partition).fetcher.WakeAfterCommit(&p.Partition)
 }
 
 // Range is the sequences from From up to, but excluding, To.
@@ -50,7 +50,7 @@ func (s *Service) RangesWithoutParcels(topic, partition uint16, first wal.Sequen
 
 // ParcelRows yields the ledger rows that describe one journal's parcels in the named hidden topic. It also works on a
 // follower.
-func (s *Service) ParcelRows(journal int, hidden string) iter.Seq[compact.Row] {
+func (s *Service) ParcelRows(journal int, hidden string) iter.Seq[compact.ParcelRow] {
 	if hidden == TimerTopic {
 		return timerRows(s.loops[journal])
 	}
@@ -59,11 +59,11 @@ func (s *Service) ParcelRows(journal int, hidden string) iter.Seq[compact.Row] {
 
 // MissingParcels returns the rows of a journal's parcels whose records this node does not have. On a follower, all
 // parcels in a quarantined partition count as missing, because the end of that partition is uncertain.
-func (s *Service) MissingParcels(journal int) (missing []compact.Row) {
-	for _, hidden := range []string{compact.Topic, TimerTopic} {
+func (s *Service) MissingParcels(journal int) (missing []compact.ParcelRow) {
+	for _, hidden := range []string{compact.ParcelTopic, TimerTopic} {
 		p := s.loops[journal].hiddenPartition(hidden)
 		for row := range s.ParcelRows(journal, hidden) {
-			if p == nil || (p.damaged && s.state.Standby) || (!p.damaged && row.At > p.Last) {
+			if p == nil || (p.damaged && s.state.IsFollower) || (!p.damaged && row.RecordSeq > p.Last) {
 				missing = append(missing, row)
 			}
 		}
@@ -73,7 +73,7 @@ func (s *Service) MissingParcels(journal int) (missing []compact.Row) {
 
 // LostParcels returns the rows that MissingParcels returns, and also the compaction parcels that were found to be
 // missing at an earlier start of the broker.
-func (s *Service) LostParcels(journal int) []compact.Row {
+func (s *Service) LostParcels(journal int) []compact.ParcelRow {
 	return slices.AppendSeq(s.MissingParcels(journal), compact.LostRows(&s.loops[journal].tables))
 }
 

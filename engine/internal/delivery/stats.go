@@ -37,7 +37,7 @@ type (
 		ID                                               uint16
 		Produced, ProducedBytes, Delivered, Dropped, DLQ uint64
 		Messages                                         uint64
-		Parcels                                          []ParcelShare
+		Parcels                                          []ParcelSpaceUsage
 		Timers                                           TimerStats
 		Compaction                                       compact.Stats
 		Parts                                            []PartitionStats
@@ -87,7 +87,7 @@ func (l *latencyWindow) rotate(now time.Duration) {
 }
 
 // PublishToAckLatency returns the time from a publish to its durable ACK over the last minute.
-func (s *Service) EndToEnd() Quantiles {
+func (s *Service) PublishToAckLatency() Quantiles {
 	var h *hdrhistogram.Histogram
 	for _, d := range s.loops {
 		switch d.latency.rotate(d.leaseNow); {
@@ -157,7 +157,7 @@ func (s *Service) fillPartitionEnds(g *GroupStats) {
 
 // AddUnfinishedRanges adds each partition's ranges of unfinished messages to g. Call it after GroupStats or
 // FollowerGroupStats.
-func (s *Service) Unsettled(g *GroupStats) {
+func (s *Service) AddUnfinishedRanges(g *GroupStats) {
 	for i := range g.Parts {
 		part := uint16(i)
 		if cur := s.loopOf(g.TopicID, part).ledger.book.Cursor(ledger.Key{Group: g.ID, Topic: g.TopicID,
@@ -169,7 +169,7 @@ func (s *Service) Unsettled(g *GroupStats) {
 
 // FollowerGroupStats fills in the counters of g on a follower. A follower has no readers, so it takes the cursors from
 // the ledgers.
-func (s *Service) StandbyStats(g *GroupStats) {
+func (s *Service) FollowerGroupStats(g *GroupStats) {
 	s.fillPartitionEnds(g)
 	members := []uint64{0}
 	if g.Broadcast {
@@ -263,7 +263,7 @@ func (s *Service) TopicStats(t *TopicStats) {
 		}
 		t.Parts[i].FirstSeq, t.Parts[i].LastSeq = uint64(p.First), uint64(p.Last)
 		if p.compacted != nil && p.First > 0 {
-			t.Parts[i].FirstSeq = uint64(p.Oldest())
+			t.Parts[i].FirstSeq = uint64(p.OldestReadable())
 			t.Compaction.Add(p.compacted.Stats())
 		}
 		if first := max(p.First, 1); p.Last >= first {

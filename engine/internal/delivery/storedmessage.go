@@ -43,14 +43,14 @@ func (d *Loop) messageFinder() messageFinder { return messageFinder{&d.searches,
 
 // find reads message seq into m. seq must not exceed p.Last. It calls done on the loop, possibly before it returns.
 func (f messageFinder) find(p *partition, seq wal.Sequence, m *storedMessage, done func(error)) {
-	search := &logread.Search{Partition: &p.Partition, From: seq, To: seq, Budget: traceBudgetBytes}
+	search := &logread.Search{Partition: &p.Partition, From: seq, To: seq, BytesLeft: traceBudgetBytes}
 	search.Visit = func(rec *wal.Record, _ wal.Sequence, found *batch.Message) bool {
 		m.set(rec.TimestampMs, rec.DelayMs, found.Headers)
-		m.redrivenForGroup = bytes.Clone(logread.OnlyGroup(rec))
+		m.redrivenForGroup = bytes.Clone(logread.RedriveTargetGroup(rec))
 		return true
 	}
 	search.Done = func(err error) {
-		if search.Aborted {
+		if search.SkippedTxnRecords {
 			m.unreadableCause = protocol.TraceAborted
 		} else if m.storedAtMs == 0 && p.WhyMissing(seq) == logread.Compacted {
 			m.unreadableCause = protocol.TraceCompacted

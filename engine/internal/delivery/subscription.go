@@ -17,28 +17,28 @@ type Subscription struct {
 	Member           uint64
 	// With PushesWithoutPull, messages are sent whenever there is credit, and the consumer is called "streaming". With
 	// AcceptsBatches, they are sent in MSG_BATCH frames. With UncompressedOnly, those batches are never compressed.
-	Stream, Batches, Plain bool
+	PushesWithoutPull, AcceptsBatches, UncompressedOnly bool
 	// AcceptsReferrals says that the leader may ask the client to fetch a backlog from a follower; see refer.go.
-	Refs bool
+	AcceptsReferrals bool
 	// ReferralsSkipRedriven says that the client does not take redriven messages from a follower during a referral, and
 	// lets the leader send them.
-	RefsSkipRedriven bool
+	ReferralsSkipRedriven bool
 	// These are flags of the SUB request. WantsLeaseFrames asks for LEASE frames. IsProxy says that the member passes
 	// messages on to workers that fail independently, so it may get a suspect message along with others.
 	// HostedByGateway says that a gateway holds the membership. ResumesLeases says that the member has leases from an
 	// earlier leader.
-	Leases, Proxy, Hosted, Resume bool
+	WantsLeaseFrames, IsProxy, HostedByGateway, ResumesLeases bool
 	// MaySkipHeartbeats says that the member may send no heartbeats while it runs a job; see protocol.SubFlagSilent.
-	Silent bool
+	MaySkipHeartbeats bool
 	// WindowMessages and WindowBytes are the initial credit window.
-	WindowCount uint32
-	WindowBytes uint64
+	WindowMessages uint32
+	WindowBytes    uint64
 	// MembershipEpoch and AssignmentEpoch are those of the member's last join and last confirmed assignment. Requests
 	// with older ones get CodeStaleGeneration.
 	MembershipEpoch, AssignmentEpoch uint32
 	// EndedCode is 0 while the subscription is open. Afterwards, every request for it fails with EndedCode and
 	// EndedText.
-	Ended     protocol.ErrorCode
+	EndedCode protocol.ErrorCode
 	EndedText string
 
 	lastRequestAt atomic.Int64
@@ -48,14 +48,14 @@ type Subscription struct {
 
 // RecordActivity records that the member was alive at the time now. Any goroutine may call RecordActivity and
 // LastActiveAt.
-func (sub *Subscription) Touch(now time.Duration) {
-	if now > sub.LastOp() {
+func (sub *Subscription) RecordActivity(now time.Duration) {
+	if now > sub.LastActiveAt() {
 		sub.lastRequestAt.Store(int64(now))
 	}
 }
 
 // LastActiveAt returns when the client last sent a request for the subscription.
-func (sub *Subscription) LastOp() time.Duration { return time.Duration(sub.lastRequestAt.Load()) }
+func (sub *Subscription) LastActiveAt() time.Duration { return time.Duration(sub.lastRequestAt.Load()) }
 
 // subscription returns the subscription that a request names, or nil.
 func (s *Service) subscription(c Client, id uint16) *Subscription {
@@ -81,14 +81,14 @@ func (s *Service) OpenSub(sub *Subscription) {
 	subs = append(subs, make([]*Subscription, max(int(sub.ID)-len(subs), 0))...)
 	subs[sub.ID-1], s.subscriptionsByClient[sub.Client.ID()] = sub, subs
 	g := s.groups[sub.Group]
-	sub.consumer = &consumer{sub: sub, group: g, credit: newCredit(sub.WindowCount, sub.WindowBytes),
+	sub.consumer = &consumer{sub: sub, group: g, credit: newCredit(sub.WindowMessages, sub.WindowBytes),
 		maxWindowsAheadOfStarved: 1}
 	sub.consumer.suspects = &suspectScheduler{memberCount: 1}
 	if g == nil {
 		return
 	}
-	g.members[sub.Member], sub.consumer.isProxy = sub.consumer, sub.Proxy
-	if !sub.Resume {
+	g.members[sub.Member], sub.consumer.isProxy = sub.consumer, sub.IsProxy
+	if !sub.ResumesLeases {
 		g.disconnected.markResumed(sub.Member)
 	}
 	sub.consumer.readerSet = g.readerSetOf(sub.Member)
@@ -107,14 +107,14 @@ func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 		return
 	}
 	for p := con.pulls[0]; p != nil; p = con.pulls[0] {
-		s.Home(sub.Client).finishPull(p, sub.Ended, sub.EndedText)
+		s.HomeLoopOf(sub.Client).finishPull(p, sub.EndedCode, sub.EndedText)
 	}
 	for len(con.readers) > 0 {
 		rd := con.readers[len(con.readers)-1]
 		rd.loop.detachOwner(rd, graceful)
 	}
 	if con.workQueue != nil {
-		s.leaveWorkQueue(con, graceful || sub.Hosted)
+		s.leaveWorkQueue(con, graceful || sub.HostedByGateway)
 	}
 	con.sub = nil
 	for _, d := range s.loops {
@@ -127,7 +127,7 @@ func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 }
 
 // AssignPartition makes sub the owner of a partition, under the given ownership epoch, and starts its deliveries.
-func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64) {
+func (s *Service) AssignPartition(sub *Subscription, partition uint16, ownershipEpoch uint64) {
 	con := sub.consumer
 	if con == nil || con.sub == nil || con.readerSet == nil || int(partition) >= len(con.readerSet.readers) {
 		return
@@ -150,11 +150,11 @@ func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64
 
 // BeginRevocation stops new deliveries of a partition that is being revoked; what is in flight may still be
 // acknowledged.
-func (s *Service) Drain(group uint16, member uint64, partition uint16, ownershipEpoch uint64) {
+func (s *Service) BeginRevocation(group uint16, member uint64, partition uint16, ownershipEpoch uint64) {
 	if rd := s.groups.reader(group, member, partition); rd != nil && rd.owner != nil &&
 		rd.ownershipEpoch == ownershipEpoch {
 		rd.draining = true
-		rd.cur.Drain(rd.loop.leaseNow + rd.group.handoverTimeout + s.cfg.DrainTime)
+		rd.cur.Drain(rd.loop.leaseNow + rd.group.handoverTimeout + s.cfg.RevocationGraceTime)
 		rd.owner.removeFromQueues(rd)
 		rd.owner.suspects.setSuspectReady(rd, false)
 		rd.loop.enqueueConsumer(rd.owner) // the owner's other partitions may have been waiting for this one
@@ -163,7 +163,7 @@ func (s *Service) Drain(group uint16, member uint64, partition uint16, ownership
 
 // RevokePartition ends an ownership. Messages in flight become available again. Unless graceful is set they count as
 // failed attempts, with the exceptions in detachOwner.
-func (s *Service) Disown(group uint16, member uint64, partition uint16, ownershipEpoch uint64, graceful bool) {
+func (s *Service) RevokePartition(group uint16, member uint64, partition uint16, ownershipEpoch uint64, graceful bool) {
 	if rd := s.groups.reader(group, member, partition); rd != nil && rd.owner != nil &&
 		rd.ownershipEpoch == ownershipEpoch {
 		rd.loop.detachOwner(rd, graceful)
@@ -179,7 +179,7 @@ func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	if con == nil {
 		return
 	}
-	if graceful || con.sub.Hosted || rd.group.broadcast || d.s.disconnectCostsNoAttempt(rd) {
+	if graceful || con.sub.HostedByGateway || rd.group.broadcast || d.s.disconnectCostsNoAttempt(rd) {
 		rd.cur.Return()
 	} else {
 		rd.cur.Lost(d.leaseNow)

@@ -110,7 +110,7 @@ func TestSuspects_AResumedOneStaysAlone(t *testing.T) {
 
 func TestSuspects_AProxyIsNotIsolated(t *testing.T) {
 	r := suspectsRig(t, 1, 2)
-	w, _ := r.subscribeShared(func(s *Subscription) { s.Proxy = true })
+	w, _ := r.subscribeShared(func(s *Subscription) { s.IsProxy = true })
 	r.advanceTime(2 * time.Second)
 	r.publishN(0, 1, 1)
 	w.want(3)
@@ -145,7 +145,7 @@ func TestSuspects_TheOwnerOfSeveralPartitionsGetsOneAtATime(t *testing.T) {
 func (r *rig) subscribeShared(adjust func(*Subscription)) (*fakeClient, *Subscription) {
 	r.lastClientID++
 	c := &fakeClient{rig: r, id: r.lastClientID, responses: map[uint64][]byte{}}
-	sub := &Subscription{Client: c, ID: 1, Group: jobsGroup, Topic: rigTopic, Member: r.lastClientID, Stream: true}
+	sub := &Subscription{Client: c, ID: 1, Group: jobsGroup, Topic: rigTopic, Member: r.lastClientID, PushesWithoutPull: true}
 	adjust(sub)
 	r.s.OpenSub(sub)
 	c.credit(sub, protocol.CreditSet, 4, 1000)
@@ -160,7 +160,7 @@ func releaseOf(m *protocol.Msg) []byte {
 
 func TestShared_ResizingKeepsWhatIsOutstandingAndReleasingCostsNoAttempt(t *testing.T) {
 	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true, MaxAttempts: 1})
-	c, sub := r.subscribeShared(func(s *Subscription) { s.Leases = true })
+	c, sub := r.subscribeShared(func(s *Subscription) { s.WantsLeaseFrames = true })
 	r.publishN(0, 3, 1)
 	held := c.want(3)
 	c.credit(sub, protocol.CreditResize, 1, 0)
@@ -194,7 +194,7 @@ func TestShared_AConnectionLostWithoutAQuorumCostsNoAttempt(t *testing.T) {
 	w[0].want(1)
 	state := r.s.state
 	frozen := state
-	frozen.Frozen = "no quorum"
+	frozen.FrozenReason = "no quorum"
 	r.s.SetState(frozen)
 	r.s.CloseSub(w[0].sub, false)
 	r.s.SetState(state)

@@ -47,7 +47,7 @@ func (d *Loop) addTail(r *wal.Round) {
 
 // AddRecoveredRoundToTail adds to the tail the messages of a round that was committed before this start and is not in
 // the segments yet.
-func (s *Service) RestoreTail(journal int, r *wal.Round) {
+func (s *Service) AddRecoveredRoundToTail(journal int, r *wal.Round) {
 	s.loops[journal].appendRoundToTail(r, false, func(*partition) {})
 }
 
@@ -80,10 +80,10 @@ func (d *Loop) appendRoundToTail(r *wal.Round, fresh bool, added func(*partition
 // each dead letter among them finishes its original message.
 func (d *Loop) noteAddedRecords(p *partition, data []byte, fresh bool) {
 	if fresh {
-		d.reads.Budget.RecordCommit(d.monotonicNow, len(data))
+		d.reads.FileSendBudget.RecordCommit(d.monotonicNow, len(data))
 	}
 	if p.compacted != nil {
-		p.compacted.Committed(len(data), d.wallMs)
+		p.compacted.AddCommittedBytes(len(data), d.wallMs)
 	}
 	var rec wal.Record
 	for len(data) > 0 {
@@ -93,10 +93,10 @@ func (d *Loop) noteAddedRecords(p *partition, data []byte, fresh bool) {
 			}
 		}
 		if rec.IsGap() && !mutant.Is("gap-served-from-tail") {
-			p.LastGap = rec.Last()
+			p.LastGapSequence = rec.Last()
 		}
 		if rec.IsSparse() {
-			p.LastGap, p.LastSparse = rec.Last(), rec.Last()
+			p.LastGapSequence, p.LastSparseSequence = rec.Last(), rec.Last()
 		}
 		if !fresh || rec.Flags&wal.FlagControl != 0 {
 			continue
@@ -104,10 +104,10 @@ func (d *Loop) noteAddedRecords(p *partition, data []byte, fresh bool) {
 		if rec.Flags&wal.FlagRedriven != 0 {
 			d.skipRedrivenOnArrival(p, &rec)
 		}
-		h := logread.Describe(&rec)
+		h := logread.BatchHeaderOf(&rec)
 		p.producedMessages += uint64(h.Count)
 		p.producedBytes += uint64(h.PayloadLen)
-		if p.holdsDeadLetters && !d.s.state.Standby {
+		if p.holdsDeadLetters && !d.s.state.IsFollower {
 			p.lastDeadLetterSeq.Store(uint64(p.Last))
 			d.onDeadLetterCommitted(p, &rec)
 		}
@@ -146,10 +146,10 @@ func (d *Loop) trimTail() {
 // take it now. That data is read again later.
 func (d *Loop) freeMemory() {
 	t, dropped := &d.tail, false
-	for n := t.Rounds()/8 + 1; n > 0 && t.Evict(); n-- {
+	for n := t.RoundCount()/8 + 1; n > 0 && t.Evict(); n-- {
 		dropped = true
 	}
-	if dropped || d.reads.Prefetched() == 0 {
+	if dropped || d.reads.PrefetchedBytes() == 0 {
 		return
 	}
 	for _, parts := range d.parts {
@@ -158,11 +158,11 @@ func (d *Loop) freeMemory() {
 				continue
 			}
 			for _, rd := range p.readers {
-				rd.prefetcher.ReleaseKept(logread.All)
+				rd.prefetcher.ReleaseKept(logread.AllSequences)
 				rd.withOwnerLocked(func() {
 					if rd.creditWaitIndex != 0 || (rd.inReadyList && rd.group.workQueue != nil) || (rd.owner != nil &&
 						(!rd.owner.acceptsMessages() || rd.owner.credit.availableCount == 0)) {
-						rd.prefetcher.ReleaseBefore(logread.All)
+						rd.prefetcher.ReleaseBefore(logread.AllSequences)
 						rd.prefetcher.ReleaseRetries()
 					}
 				})
@@ -198,7 +198,7 @@ func (t partitionTable) forget(topic uint16) (dropped []*partition) {
 	}
 	for _, p := range t[topic] {
 		if p != nil {
-			p.Drop()
+			p.MarkTopicDeleted()
 			dropped = append(dropped, p)
 		}
 	}
@@ -239,7 +239,7 @@ func (d *Loop) partition(topic, id uint16) *partition {
 	p := d.parts.get(topic, id)
 	if p == nil {
 		t, ok := d.topics.Topic(topic)
-		if (!ok || id >= t.Partitions) && !d.s.state.Standby {
+		if (!ok || id >= t.Partitions) && !d.s.state.IsFollower {
 			return nil
 		}
 		p = &partition{topic: topic, id: id, journal: d.journal, holdsDeadLetters: ok && isDeadLetterTopic(t.Name)}
@@ -257,18 +257,18 @@ func (s *Service) partition(topic, id uint16) *partition {
 
 // ForgetTopicInJournal forgets a topic's partitions in one journal. Their rounds stay in the tail until they are
 // evicted.
-func (s *Service) TopicDropped(journal int, topic uint16) {
+func (s *Service) ForgetTopicInJournal(journal int, topic uint16) {
 	d := s.loops[journal]
 	for _, p := range d.parts.forget(topic) {
-		d.fetcher.Committed(&p.Partition)
+		d.fetcher.WakeAfterCommit(&p.Partition)
 	}
 }
 
 // OnTopicDeleted forgets a topic's partitions in every journal, and its transactional messages. The topic's groups must
 // have been deleted already.
-func (s *Service) TopicDeleted(topic uint16) {
+func (s *Service) OnTopicDeleted(topic uint16) {
 	for journal := range s.loops {
-		s.TopicDropped(journal, topic)
+		s.ForgetTopicInJournal(journal, topic)
 	}
-	s.txns.TopicDeleted(topic)
+	s.txns.OnTopicDeleted(topic)
 }

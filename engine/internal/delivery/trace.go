@@ -83,8 +83,8 @@ func (t *trace) resolvePartition() bool {
 	switch st := &t.s.state; {
 	case !st.serving():
 		t.refuse(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
-	case st.Frozen != "": // without a quorum, a newer leader may have changed the cursors
-		t.refuse(protocol.CodeReadOnlyDegraded, st.Frozen)
+	case st.FrozenReason != "": // without a quorum, a newer leader may have changed the cursors
+		t.refuse(protocol.CodeReadOnlyDegraded, st.FrozenReason)
 	default:
 		d := t.s.loopOf(uint16(t.TopicID), t.Partition)
 		p, refusal := d.readablePartition(t.request.Client, t.TopicID, t.Incarnation, t.Partition, protocol.NodeLeading)
@@ -218,7 +218,7 @@ func (t *trace) addAddresses() {
 	addrs := map[member]string{}
 	for _, subs := range t.s.subscriptionsByClient {
 		for _, sub := range subs {
-			if sub == nil || sub.Ended != 0 || sub.Topic != t.part.topic {
+			if sub == nil || sub.EndedCode != 0 || sub.Topic != t.part.topic {
 				continue
 			}
 			client, ok := sub.Client.(interface{ Addr() string })
@@ -262,7 +262,7 @@ func (t *trace) findDeadLetters(i int) {
 func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) {
 	var letters uint64
 	source, _ := t.s.cfg.Topics.Topic(t.part.topic)
-	s := &logread.Search{Partition: &p.Partition, To: p.Last, Budget: t.remainingReadBytes}
+	s := &logread.Search{Partition: &p.Partition, To: p.Last, BytesLeft: t.remainingReadBytes}
 	if at := t.result.StoredAtMs; at > deadLetterSkewMs {
 		s.SinceMs = at - deadLetterSkewMs
 	}
@@ -285,10 +285,10 @@ func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) 
 		return false
 	}
 	s.Done = func(err error) {
-		switch t.remainingReadBytes = s.Budget; {
+		switch t.remainingReadBytes = s.BytesLeft; {
 		case row.DeadLetter != 0:
 			row.possibleOutcomes = []protocol.TraceState{protocol.TraceDeadLettered}
-		case err == nil && s.Complete() && (s.Older || letters >= row.cursorDeadLetterCount):
+		case err == nil && s.Complete() && (s.HasOlderMessages || letters >= row.cursorDeadLetterCount):
 			row.ruleOut(protocol.TraceDeadLettered)
 		}
 		t.inLaterPause(then)

@@ -17,7 +17,7 @@ func (s *Service) KafkaTransactions() *txnrange.Service { return s.kafkaTxns }
 // leadKafkaTransactions starts the coordinator of Kafka transactions. If a journal's transaction ranges cannot be
 // loaded, delivery stops there, since it could expose aborted messages.
 func (s *Service) leadKafkaTransactions() {
-	errs := s.kafkaTxns.Lead()
+	errs := s.kafkaTxns.StartLeading()
 	for _, d := range s.loops {
 		if err := errs[d.journal]; err != nil {
 			d.failLedger(d.ledger, fmt.Errorf("journal %d: %w", d.journal, err))
@@ -39,27 +39,27 @@ func (x txnPartitions) ApplyRanges(rows *txnrange.Partition) {
 		return
 	}
 	p.Transactions = nil
-	if rows.Restricts() {
+	if rows.RestrictsReaders() {
 		p.Transactions = rows
 	}
-	p.First = max(p.First, rows.Floor)
+	p.First = max(p.First, rows.LowestReadable)
 	d.onStableEndMoved(p)
 }
 
 func (x txnPartitions) Extent(id kafkatxn.Partition) txnrange.Extent {
 	if p := x.d.parts.get(id.Topic, id.Partition); p != nil {
-		return txnrange.Extent{Start: p.Trimmed, Last: p.Last, Damaged: p.damaged, Orphan: p.keptAsOrphan}
+		return txnrange.Extent{Start: p.TrimmedBefore, Last: p.Last, Quarantined: p.damaged, MissingFromMetadata: p.keptAsOrphan}
 	}
 	return txnrange.Extent{}
 }
 
 func (x txnPartitions) OpenGates(gates []port.Gate) {
-	if log, ok := x.d.s.cfg.Log.(port.GateLog); ok {
+	if log, ok := x.d.s.cfg.Journals.(port.GateLog); ok {
 		log.OpenGates(x.d.journal, gates)
 	}
 }
 
-func (x txnPartitions) UsesTestLimits() bool { return x.d.s.cfg.TinyTimers }
+func (x txnPartitions) UsesTestLimits() bool { return x.d.s.cfg.UsesTestLimits }
 
 func (x txnPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
 	d := x.d

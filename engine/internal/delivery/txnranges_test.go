@@ -16,10 +16,10 @@ type pagedRange struct {
 	err    error
 }
 
-func (p *pagedRange) Loaded(seq wal.Sequence) bool      { return seq == p.loaded }
-func (p *pagedRange) AnyControl(_, _ wal.Sequence) bool { return true }
+func (p *pagedRange) AbortsLoaded(seq wal.Sequence) bool { return seq == p.loaded }
+func (p *pagedRange) AnyControl(_, _ wal.Sequence) bool  { return true }
 
-func (p *pagedRange) Load(seq wal.Sequence, then func(error)) {
+func (p *pagedRange) LoadAborts(seq wal.Sequence, then func(error)) {
 	p.loop.Do(func() {
 		if p.err == nil {
 			p.loaded = seq

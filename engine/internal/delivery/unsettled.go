@@ -17,14 +17,14 @@ func (s *Service) UnsettledRanges(group uint16, member uint64, t Topic) (all []p
 		if cur == nil || p == nil || !cur.Recorded() {
 			continue
 		}
-		list := cur.Unsettled(ledgerSeq(p.Stable()))
+		list := cur.Unsettled(ledgerSeq(p.StableEnd()))
 		if len(list) > each {
 			list[each-1].Last = list[len(list)-1].Last
 			list = list[:each]
 		}
 		for _, r := range list {
 			if first, last := max(r.First, ledgerSeq(p.effectiveFirst())), min(r.Last,
-				ledgerSeq(p.Stable())); first <= last {
+				ledgerSeq(p.StableEnd())); first <= last {
 				all = append(all, protocol.UnsettledRange{Partition: id, First: uint64(first), Last: uint64(last)})
 			}
 		}

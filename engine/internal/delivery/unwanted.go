@@ -21,7 +21,7 @@ func isDelayedOrRedriven(rec *wal.Record) bool {
 }
 
 // redrivenForOther reports whether a message was redriven for a group other than g. The parameter only is the name of
-// the group that the message was redriven for, as logread.OnlyGroup returns it, or empty if the message is for all
+// the group that the message was redriven for, as logread.RedriveTargetGroup returns it, or empty if the message is for all
 // groups.
 func (g *groupDelivery) redrivenForOther(only []byte) bool {
 	return len(only) > 0 && string(only) != g.name && !mutant.Is("redrive-reaches-all")
@@ -30,7 +30,7 @@ func (g *groupDelivery) redrivenForOther(only []byte) bool {
 // tooOld reports whether a message that became deliverable at dueMs is beyond the group's maximum age.
 func (g *groupDelivery) tooOld(dueMs, wallMs uint64, clock *Clock) bool {
 	// Comparing with wallMs first avoids the call of AgeReferenceMs for young messages.
-	return g.maxAgeMs > 0 && dueMs+g.maxAgeMs < wallMs && dueMs+g.maxAgeMs < clock.AgingMs(wallMs, g.maxAgeMs)
+	return g.maxAgeMs > 0 && dueMs+g.maxAgeMs < wallMs && dueMs+g.maxAgeMs < clock.AgeReferenceMs(wallMs, g.maxAgeMs)
 }
 
 // needsRecordsInMemory reports whether the group has to examine each record before it is sent, for its tag, age or key.
@@ -61,7 +61,7 @@ func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
 	if mutant.Is("age-ignores-delay") {
 		since = rec.TimestampMs
 	}
-	if !g.tooOld(since, d.wallMs, d.s.cfg.Clock) && !g.redrivenForOther(logread.OnlyGroup(rec)) {
+	if !g.tooOld(since, d.wallMs, d.s.cfg.Clock) && !g.redrivenForOther(logread.RedriveTargetGroup(rec)) {
 		return 0
 	}
 	n := min(rd.cur.FilterRoom(seq), int(ledgerSeq(rec.Last())-seq+1))
@@ -77,7 +77,7 @@ const ageInDoubtPollInterval = 100 * time.Millisecond
 // wall clock, but not by that clock. It is neither delivered nor skipped until the quorum is back.
 func (rd *groupReader) holdIfAgeInDoubt(rec *wal.Record) bool {
 	d := rd.loop
-	if d.s.state.Frozen == "" || dueMs(rec)+rd.group.maxAgeMs >= d.wallMs {
+	if d.s.state.FrozenReason == "" || dueMs(rec)+rd.group.maxAgeMs >= d.wallMs {
 		return false
 	}
 	d.delays.wakeAfter(rd, ageInDoubtPollInterval)
@@ -93,12 +93,12 @@ func (d *Loop) skipUnwantedRetries(rd *groupReader, budget *int) stopReason {
 		if *budget -= unsentMessageBudgetBytes; *budget <= 0 {
 			return stopTurnEnded
 		}
-		kind, _ := rd.part.Gap(wal.Sequence(seq))
+		kind, _ := rd.part.KnownGapAt(wal.Sequence(seq))
 		if kind != logread.Removed && kind != logread.Compacted {
 			kind, _ = rd.seek(seq, &d.currentRecord)
 		}
 		switch d.retriesReviewedThisTurn = true; {
-		case kind == logread.Pending:
+		case kind == logread.NeedsLoad:
 			return stopAwaitsDiskRead
 		case kind == logread.Removed:
 			rd.cur.Discard(seq)
@@ -135,13 +135,13 @@ func (rd *groupReader) abandonRetryReview(seq wal.Sequence) bool {
 // the feature level allows redriving a message for a single group, the client must also have promised to leave redriven
 // messages to the leader.
 func (d *Loop) mayReferToFollower(con *consumer, g *groupDelivery) bool {
-	return !g.needsRecordsInMemory() && (con.sub.RefsSkipRedriven || d.topics.FeatureLevel() < feature.RedriveToGroup.Level)
+	return !g.needsRecordsInMemory() && (con.sub.ReferralsSkipRedriven || d.topics.FeatureLevel() < feature.RedriveToGroup.Level)
 }
 
 // skipRedrivenOnArrival handles a newly committed record that was redriven for one group. Every other group whose
 // cursor is exactly at that record skips it at once. A group without members would otherwise report the record as lag.
 func (d *Loop) skipRedrivenOnArrival(p *partition, rec *wal.Record) {
-	only, seq := logread.OnlyGroup(rec), ledgerSeq(rec.Sequence)
+	only, seq := logread.RedriveTargetGroup(rec), ledgerSeq(rec.Sequence)
 	if rec.DelayMs > 0 || !d.s.state.serving() || d.ledger.err != nil {
 		return
 	}

@@ -285,7 +285,7 @@ func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason
 
 // reportFaultOnce notifies one streaming member of a work queue, once per fault, that a partition cannot be read.
 func (d *Loop) reportFaultOnce(con *consumer, rd *groupReader) {
-	if rd.readFaultText != "" && !rd.faultReported && con.sub.Stream {
+	if rd.readFaultText != "" && !rd.faultReported && con.sub.PushesWithoutPull {
 		rd.faultReported = true
 		d.pushErr(con, protocol.CodeInternal, rd.readFaultText)
 	}

@@ -16,7 +16,7 @@ const jobsGroup = 2
 func newJobsRig(t *testing.T, partitions uint16, settings metadata.GroupSettings) *rig {
 	r := newRig(t, partitions, nil)
 	r.apply(&metadata.GroupCreated{Group: jobsGroup, Topic: rigTopic, Name: "jobs", Settings: settings})
-	r.s.GroupCreated(jobsGroup, rigTopic, protocol.StartEarliest)
+	r.s.OnGroupCreated(jobsGroup, rigTopic, protocol.StartEarliest)
 	r.turn()
 	r.commit()
 	return r
@@ -32,7 +32,7 @@ func (r *rig) workers(n int, credit uint16) (all []worker) {
 	for range n {
 		r.lastClientID++
 		w := worker{fakeClient: &fakeClient{rig: r, id: r.lastClientID, responses: map[uint64][]byte{}}}
-		w.sub = &Subscription{Client: w.fakeClient, ID: 1, Group: jobsGroup, Topic: rigTopic, Member: r.lastClientID, Stream: true}
+		w.sub = &Subscription{Client: w.fakeClient, ID: 1, Group: jobsGroup, Topic: rigTopic, Member: r.lastClientID, PushesWithoutPull: true}
 		r.s.OpenSub(w.sub)
 		w.credit(w.sub, protocol.CreditSet, credit, 1000)
 		all = append(all, w)
@@ -158,7 +158,7 @@ func TestPause_StopsDeliveriesButNotAcknowledgements(t *testing.T) {
 	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true})
 	pause := func(paused bool) {
 		r.apply(&metadata.GroupChanged{Group: jobsGroup, Settings: metadata.GroupSettings{Shared: true, Paused: paused}})
-		r.s.GroupConfigured(jobsGroup)
+		r.s.OnGroupConfigured(jobsGroup)
 		r.turn()
 	}
 	w := r.workers(1, 10)[0]

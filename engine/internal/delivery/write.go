@@ -22,7 +22,7 @@ func (d *Loop) Table(id ledger.TableID) *ledger.Table { return d.tables.Table(id
 // ProposeTableWrite proposes w, an atomic change of the ledger's tables that may also publish messages. Call it in the
 // loop's turn or during a pause. The writes of a loop commit in order, except for those that are refused. If it returns
 // an error, that error is a *port.Refusal, and w.Done is not called.
-func (d *Loop) Write(w *port.Write) error {
+func (d *Loop) ProposeTableWrite(w *port.Write) error {
 	if r := d.tables.Propose(w); r != nil {
 		return r
 	}
@@ -56,16 +56,16 @@ func (x *tableWriter) Propose(w *port.Write) *port.Refusal {
 	l := x.ledger
 	if n := w.Changes.Len(); n == 0 || n > ledger.MaxChanges {
 		text := fmt.Sprintf("a ledger write of %d bytes is outside 1..%d", n, ledger.MaxChanges)
-		return port.Refused(protocol.CodeInternal, text)
+		return port.NewRefusal(protocol.CodeInternal, text)
 	}
 	if err := l.book.Reserve(&w.Changes); err != nil {
-		return port.Refused(protocol.CodeQuotaExceeded, err.Error())
+		return port.NewRefusal(protocol.CodeQuotaExceeded, err.Error())
 	}
 	l.lastProposalID++
-	w.Prepare(l.lastProposalID, x.refusalCallback)
+	w.SetProposal(l.lastProposalID, x.refusalCallback)
 	if log, ok := x.proposer.(port.WriteLog); !ok || !log.ProposeWrite(l.journal, w) {
 		l.book.Release(&w.Changes)
-		return port.Refused(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
+		return port.NewRefusal(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
 	}
 	x.proposedWrites, x.unflushed.ownJournal = append(x.proposedWrites, w), true
 	return nil
@@ -74,15 +74,15 @@ func (x *tableWriter) Propose(w *port.Write) *port.Refusal {
 func (x *tableWriter) Unwritable() *port.Refusal {
 	switch st := x.state; {
 	case !st.serving():
-		return port.Refused(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
-	case st.Failed != "" || st.Frozen != "":
-		return port.Refused(protocol.CodeReadOnlyDegraded, cmp.Or(st.Failed, st.Frozen))
-	case st.Quarantined:
-		return port.Refused(protocol.CodeMetadataQuarantined, "")
+		return port.NewRefusal(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
+	case st.FailureReason != "" || st.FrozenReason != "":
+		return port.NewRefusal(protocol.CodeReadOnlyDegraded, cmp.Or(st.FailureReason, st.FrozenReason))
+	case st.MetadataQuarantined:
+		return port.NewRefusal(protocol.CodeMetadataQuarantined, "")
 	case x.ledger.err != nil:
-		return port.Refused(protocol.CodeInternal, "")
+		return port.NewRefusal(protocol.CodeInternal, "")
 	case x.topics.FeatureLevel() < keyedTablesFeatureLevel:
-		return port.Refused(protocol.CodeFeatureNotEnabled, "")
+		return port.NewRefusal(protocol.CodeFeatureNotEnabled, "")
 	}
 	return nil
 }
@@ -90,7 +90,7 @@ func (x *tableWriter) Unwritable() *port.Refusal {
 // onCommitted finishes the write with the given proposal id, if there is one, after its ledger record was applied. That
 // write need not be the first in proposedWrites, because the refusals of earlier writes may still be in the inbox.
 func (x *tableWriter) onCommitted(proposal uint64) {
-	if i := slices.IndexFunc(x.proposedWrites, func(w *port.Write) bool { return w.Proposal() == proposal }); i >= 0 {
+	if i := slices.IndexFunc(x.proposedWrites, func(w *port.Write) bool { return w.ProposalID() == proposal }); i >= 0 {
 		x.finishWrite(i, nil)
 	}
 }
@@ -110,8 +110,8 @@ func (x *tableWriter) finishWrite(i int, r *port.Refusal) {
 // notifyStalled notifies the writes in flight that they cannot commit for now.
 func (x *tableWriter) notifyStalled(code protocol.ErrorCode, text string) {
 	for _, w := range x.proposedWrites {
-		if w.Stalled != nil {
-			w.Stalled(code, text)
+		if w.OnStalled != nil {
+			w.OnStalled(code, text)
 		}
 	}
 }

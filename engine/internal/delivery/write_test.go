@@ -18,7 +18,7 @@ type writeJournal struct {
 
 func newWriteRig(t testing.TB) (*rig, *writeJournal) {
 	j := new(writeJournal)
-	r := newRig(t, 1, func(c *Config) { j.fakeJournal, c.Log = c.Log.(*fakeJournal), j })
+	r := newRig(t, 1, func(c *Config) { j.fakeJournal, c.Journals = c.Journals.(*fakeJournal), j })
 	return r, j
 }
 
@@ -30,7 +30,7 @@ func (j *writeJournal) ProposeWrite(_ int, w *port.Write) bool {
 // accept proposes the ledger records of the queued writes.
 func (j *writeJournal) accept() {
 	for _, w := range j.queued {
-		j.proposals = append(j.proposals, wal.Record{ProducerSeq: w.Proposal(), Value: slices.Clone(w.Changes.Bytes())})
+		j.proposals = append(j.proposals, wal.Record{ProducerSeq: w.ProposalID(), Value: slices.Clone(w.Changes.Bytes())})
 	}
 	j.queued = nil
 }
@@ -44,7 +44,7 @@ func TestWrite_EndsOnceAndSurvivesARestart(t *testing.T) {
 	r, j := newWriteRig(t)
 	var events []string
 	put := func(key string) error {
-		w := &port.Write{Stalled: func(protocol.ErrorCode, string) { events = append(events, key+" stalled") }}
+		w := &port.Write{OnStalled: func(protocol.ErrorCode, string) { events = append(events, key+" stalled") }}
 		w.Done = func(refusal *port.Refusal) {
 			if _, stored := r.d.Table(3).Get([]byte(key)); stored != (refusal == nil) {
 				t.Errorf("%s: stored is %t, refusal is %v", key, stored, refusal)
@@ -52,18 +52,18 @@ func TestWrite_EndsOnceAndSurvivesARestart(t *testing.T) {
 			events = append(events, key+" done")
 		}
 		w.Changes.Put(3, []byte(key), []byte("v"))
-		return r.d.Write(w)
+		return r.d.ProposeTableWrite(w)
 	}
 	if err := errors.Join(put("refused"), put("kept")); err != nil {
 		t.Fatal(err)
 	}
-	r.s.SetState(State{Frozen: "no quorum"})
-	r.s.RefuseWaiting(protocol.CodeReadOnlyDegraded, "no quorum")
+	r.s.SetState(State{FrozenReason: "no quorum"})
+	r.s.RefuseCommitWaiters(protocol.CodeReadOnlyDegraded, "no quorum")
 	if err := put("frozen"); !errors.Is(err, protocol.CodeReadOnlyDegraded) {
 		t.Errorf("a write without a quorum: error %v", err)
 	}
 	r.s.SetState(State{})
-	j.refuseFirst(port.Refused(protocol.CodeStorageHighWatermark, ""))
+	j.refuseFirst(port.NewRefusal(protocol.CodeStorageHighWatermark, ""))
 	j.accept()
 	r.commit() // the round overtakes the refusal
 	if want := []string{"refused stalled", "kept stalled", "kept done", "refused done"}; !slices.Equal(events, want) {

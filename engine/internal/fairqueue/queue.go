@@ -32,7 +32,7 @@ const (
 
 // LightBytesPerTopic returns how many bytes one topic may add to a round and still count as light, which lets its items
 // go first. roundBytes is the size of a full round.
-func LightBytes(roundBytes int) int { return roundBytes / lightTopicDivisor }
+func LightBytesPerTopic(roundBytes int) int { return roundBytes / lightTopicDivisor }
 
 // Queue holds items of type T, each of which belongs to a topic and has a size. It does not limit their total.
 type Queue[T any] struct {
@@ -101,7 +101,7 @@ func (q *Queue[T]) Push(now time.Duration, topic uint16, item T, bytes int) {
 	q.latestArrival = max(q.latestArrival, now)
 	t, n := q.ensureTopicState(topic), q.freeNodes.get(item, bytes)
 	idle := t.backlog.empty() || mutant.Is("publish-overtakes-backlog")
-	if idle && t.bytesInRound+bytes <= LightBytes(q.fullRoundBytes) &&
+	if idle && t.bytesInRound+bytes <= LightBytesPerTopic(q.fullRoundBytes) &&
 		q.round.lightBytes+bytes <= q.fullRoundBytes/lightShareDivisor {
 		t.bytesInRound += bytes
 		q.round.lightBytes += bytes
@@ -164,7 +164,7 @@ func (q *Queue[T]) Next(gatheredBytes int, paused bool) *T {
 
 // NextToRefuse is like Next for a caller that refuses the items, and so needs no space in a round. The queue must not
 // be empty.
-func (q *Queue[T]) Any() *T {
+func (q *Queue[T]) NextToRefuse() *T {
 	if !q.lightItems.empty() {
 		return q.offerFirstItem(&q.lightItems)
 	}
@@ -194,7 +194,7 @@ func (q *Queue[T]) offerFirstItem(from *list[T]) *T {
 }
 
 // NoteMissedRound notes that the item from Next did not fit the gathering round.
-func (q *Queue[T]) MissedRound() {
+func (q *Queue[T]) NoteMissedRound() {
 	if q.offeredList != &q.lightItems && !q.round.hasBusyItem {
 		q.hasOverdueItem = true
 	}
@@ -206,7 +206,7 @@ func (q *Queue[T]) MissedRound() {
 //
 // The item overtakes no light item of its own topic. No light item waited when Next returned it, and a topic with a
 // backlog gets no new light items.
-func (q *Queue[T]) Overdue() *T {
+func (q *Queue[T]) NextOverdue() *T {
 	if !q.hasOverdueItem {
 		return nil
 	}

@@ -46,7 +46,7 @@ func (m *model) take(it *item) bool {
 		return false
 	}
 	if m.gathered > 0 && m.gathered+it.bytes > roundBytes {
-		m.q.MissedRound()
+		m.q.NoteMissedRound()
 		return false
 	}
 	if it.number != m.left[it.topic] {
@@ -61,7 +61,7 @@ func (m *model) take(it *item) bool {
 }
 
 func (m *model) fill() {
-	if m.gathered == 0 && !m.take(m.q.Overdue()) {
+	if m.gathered == 0 && !m.take(m.q.NextOverdue()) {
 		m.gathered = 100 // a ledger record
 	}
 	for m.take(m.q.Next(m.gathered, m.paused)) {
@@ -92,7 +92,7 @@ func TestQueue_LightItemIsInOneOfTheNextTwoRounds(t *testing.T) {
 			if rng.IntN(2) == 0 {
 				m.fill()
 			}
-			m.push(0, 1, 1+rng.IntN(LightBytes(roundBytes)))
+			m.push(0, 1, 1+rng.IntN(LightBytesPerTopic(roundBytes)))
 			for rounds := 0; m.waiting(0) > 0; rounds++ {
 				if rounds == 2 {
 					t.Fatalf("seed %d: a light item has missed two rounds", seed)
@@ -118,7 +118,7 @@ func TestQueue_BusyTopicsShareBytesEvenly(t *testing.T) {
 			m.push(uint16(topic), 2+2*roundBytes/bytes-m.waiting(uint16(topic)), bytes)
 		}
 		for light := range uint16(8) { // they take their whole share
-			m.push(100+light, 1, LightBytes(roundBytes))
+			m.push(100+light, 1, LightBytesPerTopic(roundBytes))
 		}
 		m.seal()
 	}
@@ -203,13 +203,13 @@ func TestQueue_AllocatesNothingInSteadyState(t *testing.T) {
 
 func TestWindow_GrowsWithTheRoundTripButNotWithQueueing(t *testing.T) {
 	const diskRate = 2e9 // bytes per second
-	w, now := NewWindow(roundBytes), time.Duration(0)
+	w, now := NewCommitWindow(roundBytes), time.Duration(0)
 	// run commits as fast as the window allows, and returns the final rate.
 	run := func(roundTrip time.Duration) (rate float64) {
 		for i := range 2 * roundTripSamples {
-			rate = min(diskRate, float64(w.Limit())/(roundTrip.Seconds()+roundBytes/diskRate))
+			rate = min(diskRate, float64(w.LimitBytes())/(roundTrip.Seconds()+roundBytes/diskRate))
 			now += windowResizeInterval
-			if w.Committed(now, int(rate*windowResizeInterval.Seconds())) {
+			if w.RecordCommit(now, int(rate*windowResizeInterval.Seconds())) {
 				w.Resize(now, roundTrip+time.Duration(i%10)*time.Millisecond)
 			}
 		}
@@ -217,8 +217,8 @@ func TestWindow_GrowsWithTheRoundTripButNotWithQueueing(t *testing.T) {
 	}
 	for _, roundTrip := range []time.Duration{50 * time.Microsecond, 20 * time.Millisecond, 2 * time.Millisecond} {
 		most := 2*roundBytes + int64(windowGain*diskRate*roundTrip.Seconds())
-		if rate := run(roundTrip); rate != diskRate || w.Limit() > most {
-			t.Errorf("with a round trip of %v, the window of %d bytes allows %.0f bytes/s", roundTrip, w.Limit(), rate)
+		if rate := run(roundTrip); rate != diskRate || w.LimitBytes() > most {
+			t.Errorf("with a round trip of %v, the window of %d bytes allows %.0f bytes/s", roundTrip, w.LimitBytes(), rate)
 		}
 	}
 }

@@ -17,7 +17,7 @@ const (
 // CommitWindow limits a leader's uncommitted bytes. Rounds commit in order, so even a small publish waits for all bytes
 // that were submitted before it. The limit is enough to keep the disks and the network busy: a little more than one
 // round, plus twice the bytes that commit during one network round trip.
-type Window struct {
+type CommitWindow struct {
 	// The limit is the sum of these two: a little more than one round, and the part that depends on the round trip.
 	diskAllowanceBytes, networkAllowanceBytes int64
 	// committedBytes counts the bytes that have committed since intervalStart.
@@ -28,22 +28,22 @@ type Window struct {
 }
 
 // NewCommitWindow returns a window for rounds of up to roundBytes.
-func NewWindow(roundBytes int) Window {
-	return Window{diskAllowanceBytes: int64(roundBytes + roundBytes/8)}
+func NewCommitWindow(roundBytes int) CommitWindow {
+	return CommitWindow{diskAllowanceBytes: int64(roundBytes + roundBytes/8)}
 }
 
 // LimitBytes returns the uncommitted bytes at which busy topics pause.
-func (w *Window) Limit() int64 { return w.diskAllowanceBytes + w.networkAllowanceBytes }
+func (w *CommitWindow) LimitBytes() int64 { return w.diskAllowanceBytes + w.networkAllowanceBytes }
 
 // RecordCommit counts a committed round, and reports whether Resize is due.
-func (w *Window) Committed(now time.Duration, bytes int) (resize bool) {
+func (w *CommitWindow) RecordCommit(now time.Duration, bytes int) (resize bool) {
 	w.committedBytes += int64(bytes)
 	return now-w.intervalStart >= windowResizeInterval
 }
 
 // Resize recomputes the limit from the commit rate of the current interval, and starts a new interval. roundTrip is the
 // latest round-trip time to the follower that completes the quorum, or 0 if it is unknown.
-func (w *Window) Resize(now, roundTrip time.Duration) {
+func (w *CommitWindow) Resize(now, roundTrip time.Duration) {
 	w.roundTrips[w.intervalCount%roundTripSamples] = roundTrip
 	w.intervalCount++
 	for _, earlier := range w.roundTrips {

@@ -42,10 +42,10 @@ func (b *FileBudget) RecordCommit(now time.Duration, bytes int) {
 }
 
 // InForce reports whether the rate limit is in force, which it is if a message was committed recently.
-func (b *FileBudget) Applies(now time.Duration) bool { return now < b.liveTrafficUntil }
+func (b *FileBudget) InForce(now time.Duration) bool { return now < b.liveTrafficUntil }
 
 // RecordReadDelay records how long the store took to return a file range.
-func (b *FileBudget) Observe(delay time.Duration) {
+func (b *FileBudget) RecordReadDelay(delay time.Duration) {
 	b.avgReadDelay += (min(delay, maxCostPerMiB) - b.avgReadDelay) / 4
 }
 
@@ -53,7 +53,7 @@ func (b *FileBudget) Observe(delay time.Duration) {
 func (b *FileBudget) Spend(now time.Duration, bytes int64) time.Duration {
 	free := min(b.exemptBytes, bytes)
 	b.exemptBytes -= free
-	if !b.Applies(now) || free == bytes {
+	if !b.InForce(now) || free == bytes {
 		return 0
 	}
 	cost := min(max(readDelayMultiplier*b.avgReadDelay, minCostPerMiB), maxCostPerMiB)

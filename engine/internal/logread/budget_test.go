@@ -14,7 +14,7 @@ func spendFor(senders int, delay time.Duration, published int64) []int {
 	var last time.Duration
 	frames, readyAt := make([]int, senders), make([]time.Duration, senders)
 	for now := last; now < time.Second; last, now = now, slices.Min(readyAt) {
-		b.Observe(delay)
+		b.RecordReadDelay(delay)
 		if published >= 0 {
 			b.RecordCommit(now, int(published*int64(now-last)/int64(time.Second)))
 		}

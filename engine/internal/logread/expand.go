@@ -23,12 +23,12 @@ type Message struct {
 	batch.Message
 	ProducerSeq uint64
 	// AliasesRecord reports whether the bytes lie in the record itself rather than in a decompressed copy.
-	InRecord bool
+	AliasesRecord bool
 }
 
 // BatchExpander reads single messages out of records, for consumers that cannot take a whole batch. It caches recently
 // indexed and decompressed batches. The zero value is ready to use.
-type Expander struct {
+type BatchExpander struct {
 	cache         map[batchKey]*expandedBatch
 	evictionOrder container.Deque[*expandedBatch]
 	lastUsed      *expandedBatch
@@ -39,7 +39,7 @@ type Expander struct {
 
 // TakeExpandedBytes returns how many bytes were decompressed or indexed since the last call, so that the caller can
 // limit the work that it does in one turn of its loop.
-func (x *Expander) TakeWork() (bytes int) {
+func (x *BatchExpander) TakeExpandedBytes() (bytes int) {
 	bytes, x.expandedBytes = x.expandedBytes, 0
 	return bytes
 }
@@ -87,8 +87,8 @@ func (e *expandedBatch) bodyOf(rec *wal.Record) []byte {
 
 // ReadMessage sets m to the message of rec that has sequence seq. rec is a record of partition p, and must not be a
 // sparse batch. Any error wraps wal.ErrCorrupt.
-func (x *Expander) Read(p *Partition, rec *wal.Record, seq wal.Sequence, m *Message) error {
-	m.ProducerSeq, m.InRecord = rec.ProducerSeq, true
+func (x *BatchExpander) ReadMessage(p *Partition, rec *wal.Record, seq wal.Sequence, m *Message) error {
+	m.ProducerSeq, m.AliasesRecord = rec.ProducerSeq, true
 	if rec.Flags&wal.FlagBatch == 0 {
 		m.Message = batch.Message{Key: rec.Key, Value: rec.Value, Size: len(rec.Key) + len(rec.Value)}
 		return nil
@@ -98,7 +98,7 @@ func (x *Expander) Read(p *Partition, rec *wal.Record, seq wal.Sequence, m *Mess
 		return fmt.Errorf("%w: batch at sequence %d: %w", wal.ErrCorrupt, rec.Sequence, err)
 	}
 	body, index := e.bodyOf(rec), seq-rec.Sequence
-	m.InRecord = e.body == nil
+	m.AliasesRecord = e.body == nil
 	if rec.ProducerID != 0 {
 		m.ProducerSeq += uint64(index)
 	}
@@ -106,7 +106,7 @@ func (x *Expander) Read(p *Partition, rec *wal.Record, seq wal.Sequence, m *Mess
 	return nil
 }
 
-func (x *Expander) expand(p *Partition, rec *wal.Record) (*expandedBatch, error) {
+func (x *BatchExpander) expand(p *Partition, rec *wal.Record) (*expandedBatch, error) {
 	key := batchKeyOf(p, rec)
 	if x.lastUsed == nil || x.lastUsed.key != key {
 		x.lastUsed = x.cache[key]
@@ -135,7 +135,7 @@ func (x *Expander) expand(p *Partition, rec *wal.Record) (*expandedBatch, error)
 	return e, nil
 }
 
-func (x *Expander) evict() {
+func (x *BatchExpander) evict() {
 	e := x.evictionOrder.Pop()
 	x.cachedBytes -= e.size()
 	delete(x.cache, e.key)
@@ -177,7 +177,7 @@ func (e *expandedBatch) load(value []byte) (err error) {
 
 // BatchHeaderOf returns the header of a batch record, or the equivalent for a single message. A batch whose header is
 // unreadable has Count 0.
-func Describe(rec *wal.Record) batch.Header {
+func BatchHeaderOf(rec *wal.Record) batch.Header {
 	if rec.Flags&wal.FlagBatch == 0 {
 		n := len(rec.Key) + len(rec.Value)
 		return batch.Header{Count: 1, RawLen: n, PayloadLen: n}
@@ -191,7 +191,7 @@ func Describe(rec *wal.Record) batch.Header {
 
 // RedriveTargetGroup returns the name of the consumer group for which a record was redriven. The result is empty if the
 // record is meant for all groups.
-func OnlyGroup(rec *wal.Record) []byte {
+func RedriveTargetGroup(rec *wal.Record) []byte {
 	if both := wal.FlagRedriven | wal.FlagBatch; rec.Flags&both != both {
 		return nil
 	}

@@ -65,15 +65,15 @@ type Extent struct {
 type Fetcher struct {
 	Store *Store
 	// ErrorToRefusal converts the error of a failed read to the code and text for the client.
-	Refusal func(error) (protocol.ErrorCode, string)
+	ErrorToRefusal func(error) (protocol.ErrorCode, string)
 	// MaxReads bounds the reads in progress; 0 means maxConcurrentReads.
 	MaxReads int
 	// SentBytes, if set, counts the bytes of the records sent.
-	Sent *atomic.Uint64
+	SentBytes *atomic.Uint64
 	// OnDelivered, if set, is called with the range of sequences that each response covers. It is not called for a
 	// range that begins at or before Partition.LastGapSequence, because that range may have sequences without a
 	// message.
-	Delivered func(topic, partition uint16, first wal.Sequence, countSent uint32)
+	OnDelivered func(topic, partition uint16, first wal.Sequence, countSent uint32)
 
 	openCount      int
 	timers         container.Heap[*fetch] // every open fetch that has no read in progress
@@ -103,7 +103,7 @@ func (f *fetch) Before(o *fetch) bool { return f.wakeAt < o.wakeAt }
 func (f *fetch) Moved(place int)      { f.heapPosition = place }
 
 // OpenCount returns the number of fetches in progress.
-func (x *Fetcher) Open() int { return x.openCount }
+func (x *Fetcher) OpenCount() int { return x.openCount }
 
 // Start accepts a FETCH request for p. The next call of ServeDue serves it if records are available. Otherwise it waits
 // for records until deadline.
@@ -121,7 +121,7 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 	}
 	v := fetchView{part: p, readsUncommitted: sink.ReadsUncommitted(), allowGaps: m.Gaps}
 	_, sparse := sink.(SparseSink)
-	opts := Options{Sparse: sparse, stopAtHole: !m.Gaps}
+	opts := Options{KeepSparseBatches: sparse, stopAtHole: !m.Gaps}
 	f := &fetch{fetchView: v, sink: sink, requestID: req, deadline: deadline, iter: x.Store.Iterator(p, opts)}
 	f.readRequest.MaxBytes = int(min(max(m.MaxBytes, 1), wal.MaxReadBytes))
 	switch m.Start {
@@ -147,7 +147,7 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 
 // WakeAfterCommit wakes the fetches that wait for new records of p, and the watches (see Watcher) for which the bounds
 // of p have changed.
-func (x *Fetcher) Committed(p *Partition) {
+func (x *Fetcher) WakeAfterCommit(p *Partition) {
 	for _, f := range p.fetches {
 		if f.heapPosition > 0 && f.wakeAt > 0 && f.pendingFile == nil && f.isReady() {
 			f.wakeAt = 0
@@ -157,7 +157,7 @@ func (x *Fetcher) Committed(p *Partition) {
 }
 
 // ServeDue serves the fetches that are due.
-func (x *Fetcher) Step(now time.Duration, wallMs uint64) {
+func (x *Fetcher) ServeDue(now time.Duration, wallMs uint64) {
 	x.now, x.wallMs = now, wallMs
 	for len(x.timers) > 0 && x.timers[0].wakeAt <= now {
 		x.serve(x.timers.Pop())
@@ -165,7 +165,7 @@ func (x *Fetcher) Step(now time.Duration, wallMs uint64) {
 }
 
 // NextDueAt returns when to call ServeDue next, or 0 if no fetch is waiting.
-func (x *Fetcher) Next() time.Duration {
+func (x *Fetcher) NextDueAt() time.Duration {
 	if len(x.timers) == 0 {
 		return 0
 	}
@@ -173,7 +173,7 @@ func (x *Fetcher) Next() time.Duration {
 }
 
 // FailAll fails every open fetch with an error.
-func (x *Fetcher) Refuse(code protocol.ErrorCode, text string) {
+func (x *Fetcher) FailAll(code protocol.ErrorCode, text string) {
 	for len(x.timers) > 0 {
 		x.fail(x.timers.Pop(), code, text)
 	}
@@ -244,7 +244,7 @@ func (x *Fetcher) trackRead(f *fetch) func(Outcome) {
 	return func(o Outcome) {
 		x.fetchesReading = slices.DeleteFunc(x.fetchesReading, func(other *fetch) bool { return other == f })
 		switch {
-		case !o.Ranges:
+		case !o.LoadedAbortedRanges:
 			x.now, x.wallMs = x.Store.Clock()
 			x.onLoaded(f, &o)
 		case o.startMoved || f.part.dropped:
@@ -276,7 +276,7 @@ func (x *Fetcher) onLoaded(f *fetch, o *Outcome) {
 		f.pendingFile = file
 		if r.Verifiable {
 			x.sendFile(f)
-		} else if wait := x.Store.Budget.Spend(x.now, file.Length); wait > 0 {
+		} else if wait := x.Store.FileSendBudget.Spend(x.now, file.Length); wait > 0 {
 			x.sleepUntil(f, x.now+wait)
 		} else {
 			x.sendFile(f)
@@ -285,7 +285,7 @@ func (x *Fetcher) onLoaded(f *fetch, o *Outcome) {
 		r.From = o.Next
 		x.respond(f)
 	case o.Chunk == nil: // the requested time is after everything in the segments
-		r.ByTime, r.From = false, min(max(p.FirstSince(r.TimeMs), p.First), f.lastReadable()+1)
+		r.ByTime, r.From = false, min(max(p.FirstInTailSince(r.TimeMs), p.First), f.lastReadable()+1)
 		x.serve(f)
 	case !o.fromParcel && o.Chunk.First < p.First: // the requested time is before the partition's start
 		r.ByTime, r.From = false, p.First
@@ -301,7 +301,7 @@ func (x *Fetcher) readFailed(f *fetch, err error) {
 		x.retryLater(f)
 		return
 	}
-	code, text := x.Refusal(err)
+	code, text := x.ErrorToRefusal(err)
 	x.fail(f, code, text)
 }
 
@@ -350,14 +350,14 @@ func (x *Fetcher) sendFile(f *fetch) {
 }
 
 func (x *Fetcher) countSent(sent int) {
-	if x.Sent != nil {
-		x.Sent.Add(uint64(sent))
+	if x.SentBytes != nil {
+		x.SentBytes.Add(uint64(sent))
 	}
 }
 
 func (x *Fetcher) noteDelivered(f *fetch, next wal.Sequence) {
-	if p, from := f.part, f.readRequest.From; x.Delivered != nil && next > from && from > p.LastGap {
-		x.Delivered(p.Stream.Topic, p.Stream.Partition, from, uint32(next-from))
+	if p, from := f.part, f.readRequest.From; x.OnDelivered != nil && next > from && from > p.LastGapSequence {
+		x.OnDelivered(p.Stream.Topic, p.Stream.Partition, from, uint32(next-from))
 	}
 }
 

@@ -29,15 +29,15 @@ func TestFetcher_RefuseAnswersEveryFetchOnce(t *testing.T) {
 	for req, p := range []*Partition{onDisk, empty, empty} {
 		x.Start(conn, uint64(req), &protocol.Fetch{Position: 1}, p, time.Minute)
 	}
-	x.Step(1, 0)
-	x.Refuse(protocol.CodeReadOnlyDegraded, "")
-	x.Refuse(protocol.CodeReadOnlyDegraded, "")
-	if len(reads) != 1 || !x.Store.Awaits(reads[0]) {
+	x.ServeDue(1, 0)
+	x.FailAll(protocol.CodeReadOnlyDegraded, "")
+	x.FailAll(protocol.CodeReadOnlyDegraded, "")
+	if len(reads) != 1 || !x.Store.IsInFlight(reads[0]) {
 		t.Fatalf("%d reads", len(reads))
 	}
-	x.Store.Finish(reads[0])
+	x.Store.FinishRead(reads[0])
 	want := []protocol.ErrorCode{protocol.CodeBackpressure, protocol.CodeReadOnlyDegraded, protocol.CodeReadOnlyDegraded}
-	if !slices.Equal(conn.codes, want) || x.Open() != 0 || x.Next() != 0 {
-		t.Errorf("responses %v, %d still open", conn.codes, x.Open())
+	if !slices.Equal(conn.codes, want) || x.OpenCount() != 0 || x.NextDueAt() != 0 {
+		t.Errorf("responses %v, %d still open", conn.codes, x.OpenCount())
 	}
 }

@@ -8,16 +8,16 @@ import (
 // FileRanges holds the file ranges of a reader whose records are sent directly from segment files: the current range,
 // and the one that was read ahead. Both must come with the headers of their records (wal.FileRange.Heads). The zero
 // value is empty.
-type Files struct {
+type FileRanges struct {
 	current, readAhead *wal.FileRange
 	headIndex          int // in current.Heads()
 }
 
 // Empty reports whether there is no range.
-func (f *Files) Empty() bool { return f.current == nil }
+func (f *FileRanges) Empty() bool { return f.current == nil }
 
 // add retains r. It becomes the current range if there is none, and otherwise replaces the range that was read ahead.
-func (f *Files) add(r *wal.FileRange) {
+func (f *FileRanges) add(r *wal.FileRange) {
 	r.Retain()
 	if f.current == nil {
 		f.current = r
@@ -31,7 +31,7 @@ func (f *Files) add(r *wal.FileRange) {
 
 // Find returns the range that holds seq, and the headers of its records, starting with the record that holds seq. It
 // returns nil if no range holds seq. It releases the ranges that end before seq.
-func (f *Files) Find(seq wal.Sequence) (*wal.FileRange, []wal.RecordHead) {
+func (f *FileRanges) Find(seq wal.Sequence) (*wal.FileRange, []wal.RecordHead) {
 	for f.current != nil && f.current.Last < seq {
 		f.pop()
 	}
@@ -45,19 +45,19 @@ func (f *Files) Find(seq wal.Sequence) (*wal.FileRange, []wal.RecordHead) {
 }
 
 // ReleaseAll releases the ranges.
-func (f *Files) Drop() {
+func (f *FileRanges) ReleaseAll() {
 	for f.current != nil {
 		f.pop()
 	}
 }
 
-func (f *Files) pop() {
+func (f *FileRanges) pop() {
 	f.current.Release()
-	*f = Files{current: f.readAhead}
+	*f = FileRanges{current: f.readAhead}
 }
 
 // BatchHeaderInFile is like BatchHeaderOf, for a record that is still in its file.
-func DescribeHead(h *wal.RecordHead) batch.Header {
+func BatchHeaderInFile(h *wal.RecordHead) batch.Header {
 	n := h.PayloadLen()
 	if h.Flags&wal.FlagBatch == 0 {
 		return batch.Header{Count: 1, RawLen: n, PayloadLen: n}

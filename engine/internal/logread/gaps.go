@@ -9,7 +9,7 @@ import "github.com/mortarmq/mortarmq/wal"
 // NextStored returns the lowest sequence from seq on that the partition may have.
 func (p *Partition) NextStored(seq wal.Sequence) wal.Sequence {
 	if seq < p.First && p.Survivors != nil {
-		if seq = max(seq, p.Start, 1); seq < p.Lost || seq >= p.First {
+		if seq = max(seq, p.RemovedBefore, 1); seq < p.LostBefore || seq >= p.First {
 			return seq
 		}
 		return p.Survivors.Next(seq)
@@ -38,12 +38,12 @@ func (p *Partition) nextInSegments(o *Outcome) wal.Sequence {
 // KnownGapAt reports whether seq lies in a gap that is known without a read. If so, it returns Removed or Compacted and
 // the sequence after the gap. Otherwise it returns Record and seq. A message that is reported as removed may still be
 // in memory or in a segment. Delayed messages may remain later in a Removed gap.
-func (p *Partition) Gap(seq wal.Sequence) (_ Kind, next wal.Sequence) {
+func (p *Partition) KnownGapAt(seq wal.Sequence) (_ SeekResult, next wal.Sequence) {
 	if p.Survivors == nil {
-		if seq < p.Trimmed && p.NextDelayed(seq) > seq {
-			return Removed, p.Trimmed
+		if seq < p.TrimmedBefore && p.NextDelayed(seq) > seq {
+			return Removed, p.TrimmedBefore
 		}
-	} else if next = p.Retained(); seq < next {
+	} else if next = p.RetainedFrom(); seq < next {
 		return Removed, next
 	} else if next = p.NextStored(seq); seq < next {
 		return Compacted, next
@@ -52,48 +52,48 @@ func (p *Partition) Gap(seq wal.Sequence) (_ Kind, next wal.Sequence) {
 }
 
 // InRemovedGap reports whether seq lies in a known gap that retention or a purge has left.
-func (p *Partition) Removed(seq wal.Sequence) bool {
-	kind, _ := p.Gap(seq)
+func (p *Partition) InRemovedGap(seq wal.Sequence) bool {
+	kind, _ := p.KnownGapAt(seq)
 	return kind == Removed
 }
 
 // RetainedFrom returns the sequence before which retention and purges have left nothing, not even a delayed message.
-func (p *Partition) Retained() wal.Sequence {
+func (p *Partition) RetainedFrom() wal.Sequence {
 	if p.Survivors != nil {
-		return max(p.Survivors.Removed(), p.Start)
+		return max(p.Survivors.Removed(), p.RemovedBefore)
 	}
 	return p.NextDelayed(0)
 }
 
 // WhyMissing returns why the message at seq is no longer stored: Removed or Compacted.
-func (p *Partition) WhyMissing(seq wal.Sequence) Kind {
-	if p.Survivors != nil && seq >= p.Retained() {
+func (p *Partition) WhyMissing(seq wal.Sequence) SeekResult {
+	if p.Survivors != nil && seq >= p.RetainedFrom() {
 		return Compacted
 	}
 	return Removed
 }
 
 // OldestReadable returns the lowest sequence that can be read.
-func (p *Partition) Oldest() wal.Sequence { return p.NextStored(1) }
+func (p *Partition) OldestReadable() wal.Sequence { return p.NextStored(1) }
 
 // logStart returns the start of the log as it is reported to readers. A reader that is positioned before it has lost
 // messages to retention or a purge. Compaction does not count as such a loss.
 func (p *Partition) logStart() wal.Sequence {
 	if p.Survivors != nil {
-		return max(p.Earliest, 1)
+		return max(p.ReportedLogStart, 1)
 	}
-	return p.Oldest()
+	return p.OldestReadable()
 }
 
 // MayHaveGapFrom reports whether a read from seq to the end may meet a gap. It is always true for a compacted
 // partition, where a gap can appear at any time. It ignores gap records, the placeholders for missing sequences that
 // any imported topic may have.
-func (p *Partition) GapAhead(seq wal.Sequence) bool {
+func (p *Partition) MayHaveGapFrom(seq wal.Sequence) bool {
 	return seq < p.First || p.Survivors != nil || p.mayHide(seq, p.Last)
 }
 
 // IsVisibleRecordAt reports whether rec is visible and begins at seq.
-func (p *Partition) Continues(rec *wal.Record, seq wal.Sequence) bool {
+func (p *Partition) IsVisibleRecordAt(rec *wal.Record, seq wal.Sequence) bool {
 	return rec.Sequence == seq && !p.hides(rec)
 }
 
@@ -110,7 +110,7 @@ func (v fetchView) lastReadable() wal.Sequence {
 	if v.readsUncommitted {
 		return v.part.Last
 	}
-	return v.part.Stable()
+	return v.part.StableEnd()
 }
 
 // allVisible reports whether the reader may see every record from first to last, so that the records can be sent

@@ -15,10 +15,10 @@ type openAndAborted struct {
 	aborted []wal.Sequence
 }
 
-func (x *openAndAborted) Loaded(wal.Sequence) bool                { return true }
-func (x *openAndAborted) Load(wal.Sequence, func(error))          { panic("all ranges are loaded") }
+func (x *openAndAborted) AbortsLoaded(wal.Sequence) bool          { return true }
+func (x *openAndAborted) LoadAborts(wal.Sequence, func(error))    { panic("all ranges are loaded") }
 func (x *openAndAborted) AnyControl(_, _ wal.Sequence) bool       { return false }
-func (x *openAndAborted) FirstOpen() wal.Sequence                 { return x.open }
+func (x *openAndAborted) FirstOpenSequence() wal.Sequence         { return x.open }
 func (x *openAndAborted) Aborted(_ uint64, seq wal.Sequence) bool { return x.AnyAborted(seq, seq) }
 
 func (x *openAndAborted) AnyAborted(first, last wal.Sequence) bool {
@@ -76,7 +76,7 @@ func TestFetcher_HidesAbortedRecordsAndStopsAtTheStableEnd(t *testing.T) {
 	} {
 		conn := &collector{uncommitted: c.uncommitted}
 		x.Start(conn, 0, &protocol.Fetch{Position: c.from, MaxBytes: 1 << 20, Gaps: c.gaps}, p, 0)
-		x.Step(1, 0)
+		x.ServeDue(1, 0)
 		r := conn.result
 		if !slices.Equal(conn.got, c.want) || r.Start != c.start || r.Next != c.next || r.Last != c.last || r.Oldest != 1 {
 			t.Errorf("%s: got %v and %+v", c.name, conn.got, *r)
@@ -85,10 +85,10 @@ func TestFetcher_HidesAbortedRecordsAndStopsAtTheStableEnd(t *testing.T) {
 
 	waiting := new(collector)
 	x.Start(waiting, 0, &protocol.Fetch{Start: protocol.FetchFromEnd, MaxBytes: 1 << 20}, p, 100)
-	x.Step(1, 0)
+	x.ServeDue(1, 0)
 	txns.open = 0
-	x.Committed(p)
-	x.Step(2, 0)
+	x.WakeAfterCommit(p)
+	x.ServeDue(2, 0)
 	if !slices.Equal(waiting.got, []wal.Sequence{8, 9}) {
 		t.Errorf("after the commit, a waiting fetch got %v", waiting.got)
 	}

@@ -6,17 +6,17 @@ import "github.com/mortarmq/mortarmq/wal"
 // transaction, so each result holds for all messages of a record.
 type Transactions interface {
 	// FirstOpenSequence returns the lowest sequence that an open transaction may have, or 0 if none is open.
-	FirstOpen() wal.Sequence
+	FirstOpenSequence() wal.Sequence
 	// Aborted reports whether an aborted transaction of a producer covers seq.
 	Aborted(producerID uint64, seq wal.Sequence) bool
 	// AnyAborted reports whether an aborted transaction may cover a sequence from first to last.
 	AnyAborted(first, last wal.Sequence) bool
 	// AbortsLoaded reports whether the ranges of aborted transactions around seq are in memory. Only then is the result
 	// of Aborted valid for seq.
-	Loaded(seq wal.Sequence) bool
+	AbortsLoaded(seq wal.Sequence) bool
 	// LoadAborts reads the ranges of aborted transactions around seq from disk, and calls `then` in a later turn. If
 	// the error is wal.ErrNoMemory, the caller may try again.
-	Load(seq wal.Sequence, then func(error))
+	LoadAborts(seq wal.Sequence, then func(error))
 	// AnyControl reports whether the sequences from first to last may include a control record. That is a record that
 	// the broker wrote for itself, and that no reader sees.
 	AnyControl(first, last wal.Sequence) bool
@@ -25,13 +25,13 @@ type Transactions interface {
 // visibilityKnown reports whether the partition can tell from memory if the record that holds seq was aborted.
 // Otherwise the ranges of aborted transactions around seq must first be read from disk.
 func (p *Partition) visibilityKnown(seq wal.Sequence) bool {
-	return p.Transactions == nil || seq < p.First || p.Transactions.Loaded(seq)
+	return p.Transactions == nil || seq < p.First || p.Transactions.AbortsLoaded(seq)
 }
 
 // StableEnd returns the stable end: the last sequence before the oldest open transaction. It never decreases.
-func (p *Partition) Stable() wal.Sequence {
+func (p *Partition) StableEnd() wal.Sequence {
 	if p.Transactions != nil {
-		if open := p.Transactions.FirstOpen(); open != 0 {
+		if open := p.Transactions.FirstOpenSequence(); open != 0 {
 			return min(p.Last, open-1)
 		}
 	}

@@ -8,14 +8,14 @@ package logread
 import "github.com/mortarmq/mortarmq/wal"
 
 // SeekResult says what an Iterator has found at a sequence.
-type Kind uint8
+type SeekResult uint8
 
 const (
 	// Record means that a visible message was found. Seek has put its record in the Hit.
-	Record Kind = iota
+	Record SeekResult = iota
 	// NeedsLoad means that a read is needed: either the record or the ranges of aborted transactions around it are not
 	// in memory. Load reads what is missing.
-	Pending
+	NeedsLoad
 	// End means that the sequence is after the last message.
 	End
 	// Removed means that retention or a purge has removed the message.
@@ -26,7 +26,7 @@ const (
 	// control record, which the broker wrote for itself.
 	Aborted
 	// NotDelayed means that the record has no delay, and is skipped because Options.OnlyDelayed is set.
-	Undelayed
+	NotDelayed
 )
 
 // Options configure an Iterator. By default it returns what is in the log, including the messages that compaction has
@@ -37,10 +37,10 @@ type Options struct {
 	OnlyDelayed bool
 	// RetainRound makes the iterator keep the round that it is reading in memory. A Hit then stays valid in later turns
 	// of the loop, for as long as Iterator.Holds is true for its sequence.
-	Pin bool
+	RetainRound bool
 	// KeepSparseBatches makes the iterator return sparse batches as they are stored. The record in a Hit may then have
 	// no message at the requested sequence.
-	Sparse bool
+	KeepSparseBatches bool
 
 	// stopAtHole is for readers that cannot handle gaps. When a sparse batch is split into ordinary ones, the result
 	// ends before the first sequence that has no message.
@@ -73,31 +73,31 @@ func (s *Store) Iterator(p *Partition, opts Options) Iterator {
 }
 
 // Seek returns what is at seq, and the sequence after that record or gap. It sets hit if a record is stored there.
-func (it *Iterator) Seek(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence) {
+func (it *Iterator) Seek(seq wal.Sequence, hit *Hit) (_ SeekResult, next wal.Sequence) {
 	switch next = it.NextStored(seq); {
 	case next > seq:
 		return it.part.WhyMissing(seq), next
 	case seq > it.part.Last:
 		return End, seq
 	case !it.Peek(seq, hit):
-		return Pending, seq
+		return NeedsLoad, seq
 	}
 	return it.Next(seq, hit)
 }
 
 // Next is a faster form of Seek that looks only at the records in hit. seq must be the sequence that was just looked
 // up, or the one that the previous call returned. Next returns End after the last record in hit.
-func (it *Iterator) Next(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence) {
+func (it *Iterator) Next(seq wal.Sequence, hit *Hit) (_ SeekResult, next wal.Sequence) {
 	switch p, rec := it.part, &hit.Record; {
 	case rec.Last() < seq && !hit.Advance():
 		return End, seq
 	case rec.Sequence > seq:
 		return p.WhyMissing(seq), rec.Sequence
 	case it.opts.OnlyDelayed && rec.DelayMs == 0:
-		return Undelayed, rec.Last() + 1
+		return NotDelayed, rec.Last() + 1
 	case !p.visibilityKnown(seq):
 		it.awaitingAbortedRangesAt = seq
-		return Pending, seq
+		return NeedsLoad, seq
 	case p.hides(rec):
 		return Aborted, rec.Last() + 1
 	default:
@@ -120,7 +120,7 @@ func (it *Iterator) Peek(seq wal.Sequence, hit *Hit) bool {
 	case it.Holds(seq):
 	case !p.servesFromTail(seq):
 		return false
-	case it.opts.Pin:
+	case it.opts.RetainRound:
 		it.buf.retainRun(p.seekRun(&it.tailPos, seq))
 	default:
 		p.findInTail(&it.tailPos, seq, hit)
@@ -201,7 +201,7 @@ func (it *Iterator) loadRecords(req wal.ReadRequest, then func(Outcome)) {
 func (it *Iterator) loadAbortedRanges(seq wal.Sequence, then func(Outcome)) {
 	p, r := it.part, &pendingRead{firstWhenStarted: it.part.First}
 	it.setPending(r)
-	p.Transactions.Load(seq, func(err error) {
+	p.Transactions.LoadAborts(seq, func(err error) {
 		if p.visibilityKnown(seq) {
 			// Ignore any error, because the aborted ranges are either loaded or no longer needed. For example,
 			// retention may have removed seq during the read.
@@ -209,7 +209,7 @@ func (it *Iterator) loadAbortedRanges(seq wal.Sequence, then func(Outcome)) {
 		}
 		if it.pending == r {
 			it.pending = nil
-			then(Outcome{From: seq, Next: seq, Err: err, Ranges: true, startMoved: p.First != r.firstWhenStarted})
+			then(Outcome{From: seq, Next: seq, Err: err, LoadedAbortedRanges: true, startMoved: p.First != r.firstWhenStarted})
 		}
 	})
 }

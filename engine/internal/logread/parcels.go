@@ -21,7 +21,7 @@ type Survivors interface {
 }
 
 // DelayedParcels gives access to the delayed messages that were copied to parcels so that they outlive their segments.
-type Delayed interface {
+type DelayedParcels interface {
 	// ParcelFrom returns the first parcel that ends at or after seq, even if the removal of the segments that it
 	// replaces is not committed yet.
 	ParcelFrom(seq wal.Sequence) (Parcel, bool)
@@ -30,8 +30,8 @@ type Delayed interface {
 // Parcel is the location of a parcel. The kept messages with sequences from First to Last are stored in one record of
 // the hidden topic Topic. StoredAtSequence is the sequence of that record.
 type Parcel struct {
-	Topic           string
-	At, First, Last wal.Sequence
+	Topic                         string
+	StoredAtSequence, First, Last wal.Sequence
 }
 
 // Unpack returns the parcel's records, starting at sequence from. They point into c, which must begin with the record
@@ -39,14 +39,14 @@ type Parcel struct {
 func (pc Parcel) Unpack(c *wal.Chunk, from wal.Sequence) (*wal.Chunk, error) {
 	records, err := c.Embedded(from)
 	if err == nil && (records == nil || records.Last() != pc.Last || records.First < pc.First) {
-		return nil, pc.Damaged()
+		return nil, pc.CorruptionError()
 	}
 	return records, err
 }
 
 // CorruptionError returns the error for a parcel that is not where it should be.
-func (pc Parcel) Damaged() error {
-	return fmt.Errorf("record %d of topic %s is missing or lacks its messages: %w", pc.At, pc.Topic, wal.ErrCorrupt)
+func (pc Parcel) CorruptionError() error {
+	return fmt.Errorf("record %d of topic %s is missing or lacks its messages: %w", pc.StoredAtSequence, pc.Topic, wal.ErrCorrupt)
 }
 
 // nextDelayedParcel returns the first parcel of delayed messages that ends at or after seq. It ignores parcels that
@@ -60,7 +60,7 @@ func (p *Partition) nextDelayedParcel(seq wal.Sequence) (Parcel, bool) {
 }
 
 // CanSendFromFiles reports whether the messages from seq on may be sent from their segments' files.
-func (p *Partition) InFiles(seq wal.Sequence) bool {
+func (p *Partition) CanSendFromFiles(seq wal.Sequence) bool {
 	copied := false
 	if p.Delayed != nil {
 		_, copied = p.Delayed.ParcelFrom(0)
@@ -79,7 +79,7 @@ func (r *pendingRead) unpackDelayed() (*wal.Chunk, error) {
 	case found:
 		return r.parcel.Unpack(chunk, r.from)
 	case r.parcel == now && (chunk != nil || at < r.req.Oldest):
-		return nil, now.Damaged()
+		return nil, now.CorruptionError()
 	default:
 		// The records were trimmed or moved during the read, or are not in a segment yet. This error makes the reader
 		// try again.

@@ -16,7 +16,7 @@ const (
 )
 
 // PrefetchReceiver is the consumer for which a Prefetcher reads.
-type Receiver interface {
+type PrefetchReceiver interface {
 	// TakesFiles reports whether the messages from seq on may be read as a file range for their first delivery.
 	TakesFiles(seq wal.Sequence) bool
 	// Loaded is called after every read. If o.Next is greater than o.From, the messages in between have been removed.
@@ -31,7 +31,7 @@ type Prefetcher struct {
 	iter Iterator // its buffer has the messages that await their first delivery
 	// Files holds the current and the next file range while messages are sent directly from segment files. It is then
 	// used instead of iter.buf and aheadBuf.
-	Files              Files
+	Files              FileRanges
 	aheadBuf, retryBuf recordBuffer
 	keptBufs           []recordBuffer // see KeepChunk
 	keptBytes          int64
@@ -39,32 +39,32 @@ type Prefetcher struct {
 	// that sequence again.
 	emptyReadAheadAt wal.Sequence
 
-	receiver     Receiver
+	receiver     PrefetchReceiver
 	readTarget   *recordBuffer // the buffer that the read in flight fills
 	onLoadedFunc func(Outcome) // x.onLoaded, stored once so that a read need not allocate it
 }
 
 // Prefetcher returns a prefetching iterator over p.
-func (s *Store) Prefetcher(p *Partition, r Receiver) Prefetcher {
+func (s *Store) Prefetcher(p *Partition, r PrefetchReceiver) Prefetcher {
 	return Prefetcher{iter: s.Iterator(p, Options{}), receiver: r}
 }
 
 // Seek is like Iterator.Seek. seq must be committed, and Partition.KnownGapAt must have found no gap there. Seek
 // reports adjacent aborted records as one gap. next is meaningful only if the result is a gap.
-func (x *Prefetcher) Seek(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence) {
+func (x *Prefetcher) Seek(seq wal.Sequence, hit *Hit) (_ SeekResult, next wal.Sequence) {
 	p := x.iter.part
 	switch {
 	case !p.visibilityKnown(seq):
-		return Pending, seq
+		return NeedsLoad, seq
 	case p.servesFromTail(seq):
 		x.ReleaseBefore(seq)
 		p.findInTail(&x.iter.tailPos, seq, hit)
 	case !x.find(seq, hit):
-		return Pending, seq
+		return NeedsLoad, seq
 	case hit.Record.Sequence > seq && p.Survivors == nil:
 		// seq is missing from a parcel of delayed messages. Request a read, whose Outcome tells the receiver which
 		// messages were removed.
-		return Pending, seq
+		return NeedsLoad, seq
 	case hit.Record.Sequence > seq:
 		return Compacted, hit.Record.Sequence
 	}
@@ -121,7 +121,7 @@ func (x *Prefetcher) Load(seq wal.Sequence, retry bool) {
 
 // OnFileSent notes that records were sent from file, one of the ranges in Files. It starts to read the next range,
 // unless that is already there.
-func (x *Prefetcher) FileSent(file *wal.FileRange) {
+func (x *Prefetcher) OnFileSent(file *wal.FileRange) {
 	x.ReleaseBefore(file.Last + 1)
 	if x.Files.readAhead == nil {
 		x.readAhead(file.Last + 1)
@@ -159,7 +159,7 @@ func (x *Prefetcher) startRead(seq wal.Sequence, into *recordBuffer, size int) {
 		}
 	}
 	reserved := int64(max(size, req.DiskBytes))
-	if now, _ := s.Clock(); files && req.DiskBytes > 0 && !x.Files.Empty() && !s.Budget.Applies(now) {
+	if now, _ := s.Clock(); files && req.DiskBytes > 0 && !x.Files.Empty() && !s.FileSendBudget.InForce(now) {
 		// The reader is streaming file ranges, so ask for the largest one. If the store has to read the records into
 		// memory instead, it applies a lower limit.
 		req.DiskBytes = wal.MaxRangeBytes
@@ -178,7 +178,7 @@ func (x *Prefetcher) onLoaded(o Outcome) {
 	switch x.iter.pending = nil; {
 	case o.File != nil:
 		if !ahead {
-			x.Files.Drop()
+			x.Files.ReleaseAll()
 		}
 		x.Files.add(o.File)
 	case o.TrimmedDuringRead && p.Survivors != nil:
@@ -216,7 +216,7 @@ func (x *Prefetcher) release(b *recordBuffer) {
 
 // KeepChunk keeps the current chunk in memory if hit points into it and the memory limits allow. The receiver calls it
 // when it will come back to many of the chunk's messages, which would otherwise be read again in small pieces.
-func (x *Prefetcher) Keep(hit *Hit) {
+func (x *Prefetcher) KeepChunk(hit *Hit) {
 	s, c := x.iter.store, x.iter.buf.chunk
 	if n := len(x.keptBufs); c == nil || hit.Owner != Owner(c) || (n > 0 && x.keptBufs[n-1].chunk == c) {
 		return
@@ -261,15 +261,15 @@ func (x *Prefetcher) ReleaseBefore(seq wal.Sequence) {
 func (x *Prefetcher) ReleaseRetries() { x.release(&x.retryBuf) }
 
 // AllSequences is the argument that makes ReleaseKept and ReleaseBefore release every chunk.
-const All = ^wal.Sequence(0)
+const AllSequences = ^wal.Sequence(0)
 
 // Close releases all buffers and file ranges, and cancels the callback of the read in flight. The Prefetcher may be
 // used again.
 func (x *Prefetcher) Close() {
-	x.ReleaseBefore(All)
+	x.ReleaseBefore(AllSequences)
 	x.ReleaseRetries()
-	x.ReleaseKept(All)
-	x.Files.Drop()
+	x.ReleaseKept(AllSequences)
+	x.Files.ReleaseAll()
 	x.iter.Close()
 	x.emptyReadAheadAt = 0
 }

@@ -149,7 +149,7 @@ func (b *recordBuffer) mayHaveControl(p *Partition) bool {
 	if b.chunk != nil {
 		return b.chunk.HasControl()
 	}
-	return b.first <= p.LastGap
+	return b.first <= p.LastGapSequence
 }
 
 func (b *recordBuffer) release() {

@@ -51,15 +51,15 @@ func TestRun_FindsEveryMessage(t *testing.T) {
 }
 
 func TestExpander_StaysWithinItsBounds(t *testing.T) {
-	var x Expander
+	var x BatchExpander
 	var p Partition
 	var m Message
 	for first := wal.Sequence(1); first < 400; first += 10 {
 		rec := batchOf(first, 10, 100<<10, batch.Snappy)
-		if err := x.Read(&p, &rec, first+7, &m); err != nil || m.TimeMs != int64(first+7) || m.InRecord {
+		if err := x.ReadMessage(&p, &rec, first+7, &m); err != nil || m.TimeMs != int64(first+7) || m.AliasesRecord {
 			t.Fatalf("message %d: time %d, %v", first+7, m.TimeMs, err)
 		}
-		if work := x.TakeWork(); work != x.lastUsed.header.RawLen {
+		if work := x.TakeExpandedBytes(); work != x.lastUsed.header.RawLen {
 			t.Fatalf("%d bytes of work for one batch", work)
 		}
 		if x.cachedBytes > maxExpandedBytes+x.lastUsed.size() || len(x.cache) != x.evictionOrder.Len() {

@@ -42,9 +42,9 @@ type Search struct {
 	SinceMs, UntilMs uint64
 	// KeyLookup, if set, has the hash of the message key or message id to look for. The search then skips the messages
 	// that the key index rules out.
-	Keys *wal.KeyLookup
+	KeyLookup *wal.KeyLookup
 	// BytesLeft is the number of bytes that may still be read or decompressed.
-	Budget int
+	BytesLeft int
 	// Visit is called for each message. The message and its record are valid only during the call. If Visit returns
 	// false, the search ends with From at that message.
 	Visit func(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool
@@ -52,10 +52,10 @@ type Search struct {
 	Done func(error)
 
 	// ScannedCount counts the messages visited without the help of an index.
-	Scanned uint64
+	ScannedCount uint64
 	// HasOlderMessages is set if the partition has a message that is older than SinceMs. SkippedTxnRecords is set if
 	// the search has skipped a record of an aborted transaction or a control record.
-	Older, Aborted bool
+	HasOlderMessages, SkippedTxnRecords bool
 
 	searcher *Searcher
 	ended    bool
@@ -75,7 +75,7 @@ func (s *Search) Complete() bool { return s.From > s.To }
 type Searcher struct {
 	Store *Store
 	// ExaminedBytes counts the bytes of messages that searches have looked at.
-	Examined atomic.Uint64
+	ExaminedBytes atomic.Uint64
 
 	running       []*Search
 	waiting       container.Deque[*Search]
@@ -96,7 +96,7 @@ func (x *Searcher) Start(s *Search) {
 }
 
 // EndAll ends all searches with ErrSearchEnded.
-func (x *Searcher) Refuse() {
+func (x *Searcher) EndAll() {
 	for x.waiting.Len() > 0 {
 		x.waiting.Pop().Done(ErrSearchEnded)
 	}
@@ -140,7 +140,7 @@ func (s *Search) afterRead(then func(Outcome)) func(Outcome) {
 		switch {
 		case o.Err != nil && !o.noRecords:
 			s.finish(o.Err)
-		case o.Ranges:
+		case o.LoadedAbortedRanges:
 			s.step()
 		case o.startMoved && s.Partition.Survivors != nil:
 			s.iter.Close()
@@ -162,7 +162,7 @@ func (s *Search) begin() {
 	}
 	// Look in the tail before the read starts. A record that is not in a segment yet would be missed by the read, and
 	// could have left the tail by the time the read ends.
-	first := p.FirstSince(s.SinceMs)
+	first := p.FirstInTailSince(s.SinceMs)
 	req := wal.ReadRequest{ByTime: true, TimeMs: s.SinceMs, MaxBytes: pointReadBytes}
 	s.iter.loadRecords(req, s.afterRead(func(o Outcome) {
 		if o.Chunk != nil {
@@ -171,27 +171,27 @@ func (s *Search) begin() {
 		if !o.fromParcel { // all messages in parcels are older
 			first = max(first, p.First)
 		}
-		s.From, s.Older = max(s.From, first), first > p.Oldest()
+		s.From, s.HasOlderMessages = max(s.From, first), first > p.OldestReadable()
 		s.step()
 	}))
 }
 
 // continueSearch continues the search until it ends, needs a read, or has used up its turn.
 func (s *Search) step() {
-	p, budget := s.Partition, s.Budget
+	p, budget := s.Partition, s.BytesLeft
 	for {
 		s.skipExcluded()
 		switch {
 		case p.dropped:
 			s.finish(ErrTopicGone)
 			return
-		case s.Complete() || s.Budget <= 0:
+		case s.Complete() || s.BytesLeft <= 0:
 			s.finish(nil)
 			return
-		case budget-s.Budget >= searchBytesPerTurn:
+		case budget-s.BytesLeft >= searchBytesPerTurn:
 			s.yield(s.step)
 			return
-		case s.Keys != nil && s.From >= max(s.scanTo, p.First):
+		case s.KeyLookup != nil && s.From >= max(s.scanTo, p.First):
 			// Messages before p.First are in parcels, which have no key index.
 			s.queryIndex()
 			return
@@ -205,12 +205,12 @@ func (s *Search) step() {
 		case End:
 			s.finish(ErrNotReadable)
 			return
-		case Pending:
+		case NeedsLoad:
 			s.load()
 			return
 		case Aborted:
 			s.spendBudget(s.hit.Size)
-			s.From, s.Aborted = next, true
+			s.From, s.SkippedTxnRecords = next, true
 		default:
 			s.From = next
 		}
@@ -234,11 +234,11 @@ func (s *Search) skipExcluded() {
 }
 
 func (s *Search) queryIndex() {
-	q := s.Keys
+	q := s.KeyLookup
 	q.UntilMs = s.UntilMs
 	s.iter.loadRecords(wal.ReadRequest{From: s.From, Keys: q}, s.afterRead(func(Outcome) {
 		s.candidates, s.indexedTo, s.scanTo = q.Candidates, q.Next, q.ScanTo
-		s.Budget -= q.Cost
+		s.BytesLeft -= q.Cost
 		if q.Past {
 			s.To = min(s.To, q.Next-1)
 		}
@@ -258,7 +258,7 @@ func (s *Search) load() {
 			return
 		}
 		if req.MaxBytes != 0 {
-			s.Budget = max(s.Budget-pointReadCostBytes, 1) // leave enough to examine what was read
+			s.BytesLeft = max(s.BytesLeft-pointReadCostBytes, 1) // leave enough to examine what was read
 		}
 		s.step()
 	}))
@@ -298,8 +298,8 @@ func (s *Search) visitRecord() (more bool, err error) {
 }
 
 func (s *Search) spendBudget(bytes int) {
-	s.Budget -= bytes
-	s.searcher.Examined.Add(uint64(bytes))
+	s.BytesLeft -= bytes
+	s.searcher.ExaminedBytes.Add(uint64(bytes))
 }
 
 func (s *Search) visitMessage() bool {
@@ -307,7 +307,7 @@ func (s *Search) visitMessage() bool {
 		return false
 	}
 	if s.From >= s.indexedTo {
-		s.Scanned++
+		s.ScannedCount++
 	}
 	s.From++
 	return true

@@ -22,7 +22,7 @@ func TestSearcher_BoundsItsQueueAndEndsEverySearchOnce(t *testing.T) {
 	}
 	ends := map[error]int{}
 	for range maxRunningSearches + maxWaitingSearches + 1 {
-		x.Start(&Search{Partition: &Partition{First: 1, Last: 9}, To: 9, Budget: 1, Done: func(err error) { ends[err]++ }})
+		x.Start(&Search{Partition: &Partition{First: 1, Last: 9}, To: 9, BytesLeft: 1, Done: func(err error) { ends[err]++ }})
 	}
 	if len(reads) != maxRunningSearches || ends[ErrSearchBusy] != 1 {
 		t.Fatalf("%d reads, ends %v", len(reads), ends)
@@ -38,7 +38,7 @@ func TestSearcher_BoundsItsQueueAndEndsEverySearchOnce(t *testing.T) {
 		t.Fatalf("%d reads after two searches have ended", len(reads))
 	}
 
-	x.Refuse()
+	x.EndAll()
 	for _, r := range reads[2:] {
 		r.Done(r)
 	}

@@ -30,7 +30,7 @@ type SparseSink interface{ TakesSparse() }
 type batchSplitter struct {
 	// expander caches decompressed batches. A read often ends inside a batch, and the next read then need not
 	// decompress that batch again.
-	expander  Expander
+	expander  BatchExpander
 	openBatch batch.Builder
 	encodeBuf []byte
 
@@ -148,7 +148,7 @@ func (x *batchSplitter) finishBatch(source *wal.Record, first wal.Sequence, stor
 			Value: wal.GapValue(uint32(first - x.nextSeq)),
 		})
 	}
-	part := PartOf(source, first, x.encodeBuf)
+	part := SubBatchRecord(source, first, x.encodeBuf)
 	x.appendRecord(&part)
 	x.remainingBytes -= x.openBatch.Len() - len(x.encodeBuf)
 }
@@ -163,7 +163,7 @@ func (x *batchSplitter) appendRecord(rec *wal.Record) {
 
 // SubBatchRecord returns a record like source whose value is a new batch. That batch has some of the messages of
 // source, starting at sequence first.
-func PartOf(source *wal.Record, first wal.Sequence, value []byte) wal.Record {
+func SubBatchRecord(source *wal.Record, first wal.Sequence, value []byte) wal.Record {
 	rec := *source
 	rec.Sequence, rec.Value = first, value
 	if rec.ProducerSeq != 0 {
@@ -176,7 +176,7 @@ func PartOf(source *wal.Record, first wal.Sequence, value []byte) wal.Record {
 // served from memory, because the records may not be in a segment yet.
 func (p *Partition) readsSparseTail(req *wal.ReadRequest) bool {
 	bySequence := !req.ByTime && req.Keys == nil && req.Times == nil
-	return bySequence && req.From <= p.LastSparse && req.From >= p.First && p.InTail(req.From)
+	return bySequence && req.From <= p.LastSparseSequence && req.From >= p.First && p.InTail(req.From)
 }
 
 // copyTail serves a request for which readsSparseTail is true, by copying the records from the tail.

@@ -75,7 +75,7 @@ func TestSplitter_WorkFollowsWhatIsRead(t *testing.T) {
 			}
 			got, r.from = append(got, part...), c.Last()+1
 		}
-		if inflated := x.expander.TakeWork(); !slices.Equal(got, want) || inflated != header.RawLen {
+		if inflated := x.expander.TakeExpandedBytes(); !slices.Equal(got, want) || inflated != header.RawLen {
 			t.Errorf("reads of %d bytes got %d of %d messages, and decompressed %d bytes for %d",
 				r.req.MaxBytes, len(got), len(want), inflated, header.RawLen)
 		}
@@ -87,11 +87,11 @@ func TestExpander_TellsEncodingsOfTheSameMessagesApart(t *testing.T) {
 	var b batch.Builder
 	b.AddPlain(nil, []byte(valueAt(1)))
 	b.AddPlain(nil, []byte(valueAt(2)))
-	var x Expander
+	var x BatchExpander
 	for _, codec := range []batch.Codec{batch.None, batch.Zstd} {
 		var m Message
 		rec := wal.Record{Flags: wal.FlagBatch, Sequence: 1, Value: b.Finish(nil, codec)}
-		if err := x.Read(nil, &rec, 2, &m); err != nil || string(m.Value) != valueAt(2) {
+		if err := x.ReadMessage(nil, &rec, 2, &m); err != nil || string(m.Value) != valueAt(2) {
 			t.Errorf("%v: got %q, %v", codec, m.Value, err)
 		}
 	}

@@ -15,14 +15,14 @@ var ErrNotReadable = fmt.Errorf("the records are neither in memory nor in a segm
 type Store struct {
 	// OnReadDone is called, on any goroutine, when a read has completed. It must pass the read to FinishRead or
 	// ReleaseRead. NewStore sets a default.
-	Done func(*wal.ReadRequest)
+	OnReadDone func(*wal.ReadRequest)
 	// Clock returns the monotonic and the Unix time of the delivery loop's current turn. Only fetches and file ranges
 	// need it.
 	Clock func() (now time.Duration, wallMs uint64)
 	// TimerStoreStream is the partition that holds the parcels of delayed messages.
-	Timers wal.StreamID
+	TimerStoreStream wal.StreamID
 	// FileSendBudget limits the rate at which records are sent directly from files.
-	Budget FileBudget
+	FileSendBudget FileBudget
 	// PrefetchLimit bounds the bytes that Prefetchers hold or are reading. Above the limit, nothing is read ahead and
 	// reads are small.
 	PrefetchLimit int64
@@ -40,9 +40,9 @@ type Store struct {
 // from any goroutine.
 func NewStore(submit func(*wal.ReadRequest), post func(func()) bool) *Store {
 	s := &Store{submitRead: submit, postToLoop: post, pendingReads: make(map[*wal.ReadRequest]*pendingRead)}
-	s.Done = func(req *wal.ReadRequest) {
-		if !post(func() { s.Finish(req) }) {
-			Discard(req)
+	s.OnReadDone = func(req *wal.ReadRequest) {
+		if !post(func() { s.FinishRead(req) }) {
+			ReleaseRead(req)
 		}
 	}
 	return s
@@ -80,7 +80,7 @@ type Outcome struct {
 	// Err is the error of the read. It is ErrNotReadable if a read by sequence has found no records.
 	Err error
 	// LoadedAbortedRanges is set if the read loaded the ranges of aborted transactions, and no records.
-	Ranges bool
+	LoadedAbortedRanges bool
 	// TrimmedDuringRead is set if the read used a segment, and the partition's start has meanwhile moved beyond From.
 	// Such a result must not be trusted: it may include messages that were aborted or compacted away, and those can no
 	// longer be recognized.
@@ -93,7 +93,7 @@ type Outcome struct {
 }
 
 // FirstRecordChunk returns a chunk that begins with the first record of o. The caller must not release it.
-func (o *Outcome) Head(p *Partition) *wal.Chunk {
+func (o *Outcome) FirstRecordChunk(p *Partition) *wal.Chunk {
 	if o.Chunk != nil {
 		return o.Chunk
 	}
@@ -102,7 +102,7 @@ func (o *Outcome) Head(p *Partition) *wal.Chunk {
 
 // Get reads the records from seq on, like Read. If they are in the tail, however, it calls `then` before it returns.
 func (s *Store) Get(p *Partition, seq wal.Sequence, maxBytes int, then func(Outcome)) {
-	if seq <= p.LastSparse || !p.InTail(seq) {
+	if seq <= p.LastSparseSequence || !p.InTail(seq) {
 		s.Read(p, wal.ReadRequest{From: seq, MaxBytes: maxBytes}, then)
 		return
 	}
@@ -123,9 +123,9 @@ func (s *Store) startRead(p *Partition, req wal.ReadRequest, opts Options, delay
 	r := s.newRead()
 	*r = pendingRead{req: req, onDone: then, part: p, opts: opts, from: req.From, firstWhenStarted: p.First,
 		includeDelayed: delayed}
-	r.req.Stream, r.req.Nested = p.Stream, p.Nested
+	r.req.Stream, r.req.Nested = p.Stream, p.HoldsParcels
 	if pc, ok := p.nextDelayedParcel(req.From); ok && delayed {
-		r.parcel, r.req = pc, wal.ReadRequest{Stream: s.Timers, From: pc.At, MaxBytes: 1, Nested: true, Done: req.Done}
+		r.parcel, r.req = pc, wal.ReadRequest{Stream: s.TimerStoreStream, From: pc.StoredAtSequence, MaxBytes: 1, Nested: true, Done: req.Done}
 	}
 	if r.req.After != nil {
 		r.req.After.Retain()
@@ -134,7 +134,7 @@ func (s *Store) startRead(p *Partition, req wal.ReadRequest, opts Options, delay
 		r.startedAt, _ = s.Clock()
 	}
 	if r.req.Done == nil {
-		r.req.Done = s.Done
+		r.req.Done = s.OnReadDone
 	}
 	switch s.pendingReads[&r.req] = r; {
 	case p.readsSparseTail(&req):
@@ -142,9 +142,9 @@ func (s *Store) startRead(p *Partition, req wal.ReadRequest, opts Options, delay
 		r.req.Done(&r.req)
 	case p.Survivors == nil:
 		s.submitRead(&r.req)
-	case max(req.From, p.Start, 1) < p.Lost:
+	case max(req.From, p.RemovedBefore, 1) < p.LostBefore:
 		r.req.Err = fmt.Errorf("messages of %v before sequence %d are lost: restore a backup, or purge them: %w",
-			p.Stream, p.Lost, wal.ErrCorrupt)
+			p.Stream, p.LostBefore, wal.ErrCorrupt)
 		r.req.Done(&r.req)
 	default:
 		p.Survivors.Read(&r.req)
@@ -161,32 +161,32 @@ func (s *Store) newRead() (r *pendingRead) {
 }
 
 // IsInFlight reports whether req is one of the store's reads in flight.
-func (s *Store) Awaits(req *wal.ReadRequest) bool { return s.pendingReads[req] != nil }
+func (s *Store) IsInFlight(req *wal.ReadRequest) bool { return s.pendingReads[req] != nil }
 
 // InFlightCount returns the number of reads in flight.
-func (s *Store) InFlight() int { return len(s.pendingReads) }
+func (s *Store) InFlightCount() int { return len(s.pendingReads) }
 
 // PrefetchedBytes returns the bytes that Prefetchers hold or are reading.
-func (s *Store) Prefetched() int64 { return s.prefetchedBytes }
+func (s *Store) PrefetchedBytes() int64 { return s.prefetchedBytes }
 
 // FinishRead passes a finished read to its reader, and releases it. A read that is not one of this store's is only
 // released.
-func (s *Store) Finish(req *wal.ReadRequest) {
+func (s *Store) FinishRead(req *wal.ReadRequest) {
 	r := s.pendingReads[req]
 	if r == nil {
-		Discard(req)
+		ReleaseRead(req)
 		return
 	}
 	delete(s.pendingReads, req)
 	s.prefetchedBytes -= r.reservedBytes
 	if req.File != nil {
 		now, _ := s.Clock()
-		s.Budget.Observe(now - r.startedAt)
+		s.FileSendBudget.RecordReadDelay(now - r.startedAt)
 	}
 	if r.onDone != nil {
 		r.onDone(r.outcome(&s.splitter))
 	}
-	Discard(req)
+	ReleaseRead(req)
 	*r = pendingRead{}
 	s.freeReads = append(s.freeReads, r)
 }
@@ -199,7 +199,7 @@ func (r *pendingRead) outcome(x *batchSplitter) Outcome {
 	if o.Err == nil && r.includeDelayed {
 		chunk, o.Err = r.unpackDelayed()
 	}
-	if o.Err == nil && chunk != nil && !r.opts.Sparse && hasSparseBatch(chunk) {
+	if o.Err == nil && chunk != nil && !r.opts.KeepSparseBatches && hasSparseBatch(chunk) {
 		chunk, o.Err = x.split(r, chunk)
 	}
 	switch bySequence := !req.ByTime && req.Keys == nil && req.Times == nil; {
@@ -217,7 +217,7 @@ func (r *pendingRead) outcome(x *batchSplitter) Outcome {
 }
 
 // ReleaseRead releases what a finished read holds.
-func Discard(req *wal.ReadRequest) {
+func ReleaseRead(req *wal.ReadRequest) {
 	if req.Chunk != nil {
 		req.Chunk.Release()
 	}

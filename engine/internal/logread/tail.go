@@ -13,27 +13,27 @@ type Partition struct {
 	First, Last wal.Sequence
 	// TrimmedBefore is the sequence before which the latest committed trim has removed the partition's segments. It
 	// counts only trims that this node has applied, and is at most First.
-	Trimmed wal.Sequence
+	TrimmedBefore wal.Sequence
 	// RemovedBefore is the sequence before which retention and purges have removed everything, parcels included.
-	Start wal.Sequence
+	RemovedBefore wal.Sequence
 	// ReportedLogStart is the log start that is reported to the readers of a compacted partition. It is 0 below feature
 	// level 4.
-	Earliest wal.Sequence
+	ReportedLogStart wal.Sequence
 	// LostBefore is the sequence before which a compacted partition has lost messages. Reads there fail.
-	Lost wal.Sequence
+	LostBefore wal.Sequence
 	// LastGapSequence is the last sequence of the newest record in which messages are missing: a gap record or a sparse
 	// batch. Only records that have entered the Tail count. It is 0 if there was none.
-	LastGap wal.Sequence
+	LastGapSequence wal.Sequence
 	// LastSparseSequence is the last sequence of the newest sparse batch that has entered the tail, or 0. Records up to
 	// there are read through the Store even if they are in the tail, so that sparse batches get split.
-	LastSparse wal.Sequence
+	LastSparseSequence wal.Sequence
 	// Transactions is nil while no transaction is open or aborted. Survivors is nil unless the partition is compacted.
 	Transactions Transactions
 	Survivors    Survivors
-	Delayed      Delayed
+	Delayed      DelayedParcels
 	Stream       wal.StreamID
 	// HoldsParcels is set if the partition's own records are parcels.
-	Nested bool
+	HoldsParcels bool
 
 	tailRuns container.Deque[recordRun] // the records in memory, without gaps up to Last
 	fetches  []*fetch
@@ -41,10 +41,10 @@ type Partition struct {
 }
 
 // MarkTopicDeleted marks the partition's topic as deleted. Its rounds stay in the tail until they are evicted as usual.
-func (p *Partition) Drop() { p.tailRuns, p.dropped = container.Deque[recordRun]{}, true }
+func (p *Partition) MarkTopicDeleted() { p.tailRuns, p.dropped = container.Deque[recordRun]{}, true }
 
 // IsTopicDeleted reports whether the topic was deleted.
-func (p *Partition) Dropped() bool { return p.dropped }
+func (p *Partition) IsTopicDeleted() bool { return p.dropped }
 
 // InTail reports whether a message is in memory.
 func (p *Partition) InTail(seq wal.Sequence) bool {
@@ -54,7 +54,7 @@ func (p *Partition) InTail(seq wal.Sequence) bool {
 // servesFromTail reports whether the message at seq can be read directly from the rounds in memory. It must not have
 // been removed, and must come after all sparse batches.
 func (p *Partition) servesFromTail(seq wal.Sequence) bool {
-	return seq >= p.First && seq > p.LastSparse && p.InTail(seq)
+	return seq >= p.First && seq > p.LastSparseSequence && p.InTail(seq)
 }
 
 // tailPosition remembers where a reader last was in the tail, which speeds up its next lookup. The zero value is valid.
@@ -91,7 +91,7 @@ func (p *Partition) searchRuns(seq wal.Sequence) int {
 
 // FirstInTailSince returns the first message in memory that was stored at or after a Unix time in milliseconds, or
 // Last+1.
-func (p *Partition) FirstSince(ms uint64) wal.Sequence {
+func (p *Partition) FirstInTailSince(ms uint64) wal.Sequence {
 	var rec wal.Record
 	later := sort.Search(p.tailRuns.Len(), func(i int) bool { // broker time never decreases in a partition
 		wal.PeekRecord(p.tailRuns.At(i).data, &rec)
@@ -111,7 +111,7 @@ func (p *Partition) FirstSince(ms uint64) wal.Sequence {
 type Tail struct {
 	// LastRoundInSegments is the newest round that is in the segments. Later ones cannot be evicted, because they
 	// cannot be read from anywhere else.
-	Written wal.RoundNumber
+	LastRoundInSegments wal.RoundNumber
 
 	rounds        container.Deque[tailRound]
 	runPartitions container.Deque[*Partition] // the partition of each recordRun, in the order of the rounds
@@ -127,7 +127,7 @@ type tailRound struct {
 func (t *Tail) Bytes() int64 { return t.bytes }
 
 // RoundCount returns the number of rounds in memory.
-func (t *Tail) Rounds() int { return t.rounds.Len() }
+func (t *Tail) RoundCount() int { return t.rounds.Len() }
 
 // Add appends the records of e, an entry of the newest round r, to the tail of partition p. It skips the records before
 // the sequence `from`. It returns the records that it added.
@@ -158,7 +158,7 @@ func (t *Tail) Add(p *Partition, r *wal.Round, e *wal.Entry, from wal.Sequence) 
 
 // Evict releases the oldest round if it is in the segments, and reports whether it did.
 func (t *Tail) Evict() bool {
-	if t.rounds.Len() == 0 || t.rounds.Front().round.Number > t.Written {
+	if t.rounds.Len() == 0 || t.rounds.Front().round.Number > t.LastRoundInSegments {
 		return false
 	}
 	t.releaseOldestRound()

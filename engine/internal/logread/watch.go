@@ -22,6 +22,6 @@ func (f *fetch) isReady() bool {
 
 func (f *fetch) bounds() Bounds {
 	p := f.part
-	return Bounds{Oldest: uint64(min(p.logStart(), f.readRequest.From)), Stable: uint64(p.Stable()),
+	return Bounds{Oldest: uint64(min(p.logStart(), f.readRequest.From)), Stable: uint64(p.StableEnd()),
 		End: uint64(p.Last)}
 }

@@ -79,8 +79,8 @@ type AppendSink interface{ Appended(*Append) }
 
 // Texts of refusals that both the shards and their callers send.
 const (
-	DeletedText = "the topic was deleted: DECLARE it again for a new id"
-	FencedText  = "writes are fenced by a final backup: use the broker that was restored from it, " +
+	TopicDeletedText = "the topic was deleted: DECLARE it again for a new id"
+	FencedText       = "writes are fenced by a final backup: use the broker that was restored from it, " +
 		`or run "mortarmq backup unfence"`
 	ImportingText = "the topic is still being imported from Kafka, so nothing was stored: " +
 		`retry after "mortarmq import kafka finish"`

@@ -35,16 +35,16 @@ type Cluster struct {
 	Nodes []replica.NodeID // all of them, ascending
 	Peers Peers
 	// NodeName returns the name by which operators know a node. Any goroutine may call it.
-	Name func(replica.NodeID) string
+	NodeName func(replica.NodeID) string
 }
 
 // Alone reports whether the node has no peers.
 func (c *Cluster) Alone() bool { return len(c.Nodes) == 1 }
 
-func (c *Cluster) Names(ids []replica.NodeID) []string {
+func (c *Cluster) NodeNames(ids []replica.NodeID) []string {
 	list := make([]string, len(ids))
 	for i, id := range ids {
-		list[i] = c.Name(id)
+		list[i] = c.NodeName(id)
 	}
 	return list
 }

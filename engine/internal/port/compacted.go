@@ -2,4 +2,4 @@ package port
 
 // CompactedNoDelayText is the error text for a delayed message to a compacted topic. Such a message would hold back the
 // compaction of its partition.
-const NoDelaysText = "a compacted topic takes no delayed messages: publish without a delay, or to another topic"
+const CompactedNoDelayText = "a compacted topic takes no delayed messages: publish without a delay, or to another topic"

@@ -13,11 +13,11 @@ const (
 )
 
 // DiskSpace says how many more bytes a journal may write to its disk.
-type Space struct {
+type DiskSpace struct {
 	// BytesForMessages is the free space for messages. It is negative while publishes are refused.
-	Room int64
+	BytesForMessages int64
 	// BytesForReclaiming is the free space for writes that later free more than they use; see Write.ReclaimsSpace.
-	Spare int64
+	BytesForReclaiming int64
 	// PeersFull is set if no majority of the nodes has free space. BytesForReclaiming is then an estimate, which does
 	// not shrink as the peers' disks fill further.
 	PeersFull bool
@@ -25,17 +25,17 @@ type Space struct {
 
 // Disks is an optional interface of a Log that describes the journals' disks. Any goroutine may call its methods.
 type Disks interface {
-	Space(journal int) Space
+	FreeSpace(journal int) DiskSpace
 	// IOBudgets returns the I/O budgets of the journal's device.
-	Budgets(journal int) *throttle.Device
+	IOBudgets(journal int) *throttle.Device
 	// DamagedBeforeSequence returns the sequence before which the journal's partition of a hidden topic may be damaged.
 	// The result is nonzero only if that partition is quarantined and no other node will repair it. Trimming the
 	// records before the returned sequence ends the quarantine; see wal.Store.Contain.
-	SuspectBefore(journal int, topic uint16) wal.Sequence
+	DamagedBeforeSequence(journal int, topic uint16) wal.Sequence
 }
 
 // AssumedFreeBytes is the number of free bytes that is reported for a disk whose free space is unknown.
-const AmpleSpace = 1 << 60
+const AssumedFreeBytes = 1 << 60
 
 // DisksOf returns log as a Disks. If log does not implement that interface, it returns disks that are never damaged or
 // full.
@@ -48,6 +48,8 @@ func DisksOf(log Log) Disks {
 
 type unlimitedDisks struct{}
 
-func (unlimitedDisks) Space(int) Space                        { return Space{Room: AmpleSpace, Spare: AmpleSpace} }
-func (unlimitedDisks) Budgets(int) *throttle.Device           { return &throttle.Device{} }
-func (unlimitedDisks) SuspectBefore(int, uint16) wal.Sequence { return 0 }
+func (unlimitedDisks) FreeSpace(int) DiskSpace {
+	return DiskSpace{BytesForMessages: AssumedFreeBytes, BytesForReclaiming: AssumedFreeBytes}
+}
+func (unlimitedDisks) IOBudgets(int) *throttle.Device                 { return &throttle.Device{} }
+func (unlimitedDisks) DamagedBeforeSequence(int, uint16) wal.Sequence { return 0 }

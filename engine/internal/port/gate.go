@@ -14,18 +14,18 @@ type Gate struct {
 
 // GateChange opens or closes a Kafka transaction's Gate. It takes effect when the Write that contains it is appended.
 // Opening can be refused for the same reasons as a message for the partition. Closing is never refused.
-type Stamp struct {
+type GateChange struct {
 	Gate
 	Opens bool
 	// SequenceOffset, unless 0, is the offset in Changes.Bytes at which the journal writes a sequence, as a big-endian
 	// u64. When a gate opens, the journal writes the partition's next sequence. When a gate closes, it writes the
 	// partition's last sequence, or UnknownPartitionEnd. If the topic is deleted, it writes 0.
-	At int
+	SequenceOffset int
 }
 
 // UnknownPartitionEnd is written in place of a partition's last sequence if damaged files hide that sequence when a
 // gate closes; see GateChange.
-const UnknownEnd = math.MaxUint64
+const UnknownPartitionEnd = math.MaxUint64
 
 // GateLog is an optional interface of a Log. It lets a new leader reopen the Gates of open Kafka transactions. Without
 // it, all gates start closed.

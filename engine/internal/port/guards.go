@@ -9,10 +9,10 @@ import (
 
 // ReusedTopicIDText is the error text for a connection that may know a topic id from before the id was reused. It is
 // sent with protocol.CodeMutationFenced.
-const StaleIDText = "this topic id was reused after the connection was opened: reconnect and look the topic up again"
+const ReusedTopicIDText = "this topic id was reused after the connection was opened: reconnect and look the topic up again"
 
 // ConnPredatesIDReuse reports whether a connection is older than the deletion of an earlier topic with t's id.
-func IsStale(t *Topic, c Client) bool {
+func ConnPredatesIDReuse(t *Topic, c Client) bool {
 	if t.Incarnation == 0 {
 		return false
 	}
@@ -24,10 +24,10 @@ func IsStale(t *Topic, c Client) bool {
 // older than that topic's deletion, RefuseStale responds with an error, closes the connection and returns true. Clients
 // look their topics up again when they reconnect.
 func (t *Topic) RefuseStale(c Client, req uint64, op protocol.Op) bool {
-	if !IsStale(t, c) {
+	if !ConnPredatesIDReuse(t, c) {
 		return false
 	}
-	c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMutationFenced, op, StaleIDText))
+	c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMutationFenced, op, ReusedTopicIDText))
 	c.Flush()
 	return true
 }
@@ -37,7 +37,7 @@ func (t *Topic) RefuseStale(c Client, req uint64, op protocol.Op) bool {
 //
 // A placement is stored as a local topic. A client that mistook it for the whole spread topic would hash keys wrongly
 // and miss messages. This check therefore applies to every request that gives a topic's name or id.
-func CheckShare(r *metadata.Route, client Client) error {
+func CheckPlacementAccess(r *metadata.Route, client Client) error {
 	if r == nil {
 		return nil
 	}
@@ -61,12 +61,12 @@ func CheckShare(r *metadata.Route, client Client) error {
 // RefuseIfPlacementForbids responds with an error and returns true if t is part of a spread topic and the client may
 // not perform op on it. Besides applying CheckPlacementAccess, it refuses publishes if this replica group was restored
 // from a backup and the route still names the original group.
-func (x *Topics) RefuseShare(t *Topic, client Client, req uint64, op protocol.Op) bool {
+func (x *Topics) RefuseIfPlacementForbids(t *Topic, client Client, req uint64, op protocol.Op) bool {
 	r := t.Route
 	if r == nil {
 		return false
 	}
-	err := CheckShare(r, client)
+	err := CheckPlacementAccess(r, client)
 	publishes := op == protocol.OpPub || op == protocol.OpPubBatch || op == protocol.OpTxPrepare ||
 		op == protocol.OpPubOnce
 	if err == nil && publishes && r.Shares[r.Local].ClusterID != x.clusterID() {

@@ -53,7 +53,7 @@ type JournalLog interface {
 // EarlyAckLog is an optional interface of a Log. A leader sends a round's OKs as soon as a majority has the round. That
 // may be before the leader's own flush, which the delivery loops must wait for. This interface tells them when that is
 // the case.
-type EarlyLog interface {
+type EarlyAckLog interface {
 	// AcknowledgedUnflushed reports whether a committed round still waits for this node's flush.
 	AcknowledgedUnflushed(journal int) bool
 }

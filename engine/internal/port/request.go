@@ -86,7 +86,7 @@ type Queue[E any] interface {
 // Submit queues event, which carries b. If the inbox is full or closed, it refuses b's requests instead. If mayInline
 // is set and the batch is small, Submit does not wake the inbox's sleeping loop, and returns runInline as true. The
 // caller must then soon wake that loop, or run the loop's turn on its own thread.
-func Submit[E any](inbox Queue[E], load *Backlog, event E, b *Batch, mayInline bool) (queued, runInline bool) {
+func Submit[E any](inbox Queue[E], load *InboxLoad, event E, b *Batch, mayInline bool) (queued, runInline bool) {
 	code, text := protocol.CodeReadOnlyDegraded, ShuttingDownText
 	switch n, size := load.requests.Add(int64(b.requestCount())), load.bytes.Add(int64(len(b.Data))); {
 	case n > MaxQueuedRequests || size > MaxQueuedBytes:
@@ -98,7 +98,7 @@ func Submit[E any](inbox Queue[E], load *Backlog, event E, b *Batch, mayInline b
 	}
 	if !queued {
 		refuseBatch(b, code, text)
-		load.Done(b)
+		load.ReleaseBatch(b)
 	}
 	return queued, runInline
 }
@@ -117,10 +117,10 @@ func refuseBatch(b *Batch, code protocol.ErrorCode, text string) {
 
 // InboxLoad counts the client requests in one inbox, and their bytes. It does not count the inbox's other events, which
 // their senders limit.
-type Backlog struct{ requests, bytes atomic.Int64 }
+type InboxLoad struct{ requests, bytes atomic.Int64 }
 
 // ReleaseBatch subtracts a submitted batch from the backlog and returns it to the pool.
-func (x *Backlog) Done(b *Batch) {
+func (x *InboxLoad) ReleaseBatch(b *Batch) {
 	x.requests.Add(-int64(b.requestCount()))
 	x.bytes.Add(-int64(len(b.Data)))
 	PutBatch(b)

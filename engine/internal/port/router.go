@@ -7,7 +7,7 @@ import "github.com/mortarmq/mortarmq/protocol"
 // asleep; see Submit.
 type Inboxes interface {
 	// HoldsBarrier reports whether the coordinator's inbox holds a barrier: an event that the loops must not overtake.
-	Detouring() bool
+	HoldsBarrier() bool
 	ToLoop(journal int, b *Batch) (runInline bool)
 	ToCoordinator(b *Batch, barrier bool) (runInline bool)
 }
@@ -34,7 +34,7 @@ type Router struct {
 
 // NewRouter returns an empty router.
 func NewRouter(layout Layout, inboxes Inboxes) *Router {
-	return &Router{layout: layout, inboxes: inboxes, loopBatches: make([]*Batch, layout.Journals)}
+	return &Router{layout: layout, inboxes: inboxes, loopBatches: make([]*Batch, layout.JournalCount)}
 }
 
 // Add puts a request into the batch for its inbox, and copies its payload.
@@ -42,7 +42,7 @@ func (x *Router) Add(c Client, req uint64, op protocol.Op, payload []byte) {
 	to := &x.coordinatorBatch
 	switch r := &requestRoutes[op]; {
 	case x.refreshBarrier():
-	case r.owner == Loop:
+	case r.owner == OwnerLoop:
 		to = &x.loopBatches[x.layout.LoopOf(c, op, payload)]
 	default:
 		x.hasBarrier = r.mayBeOvertaken == nil || !r.mayBeOvertaken(payload)
@@ -55,7 +55,7 @@ func (x *Router) Add(c Client, req uint64, op protocol.Op, payload []byte) {
 func (x *Router) AddRead(r Read) {
 	to := &x.coordinatorBatch
 	if !x.refreshBarrier() {
-		to = &x.loopBatches[x.layout.Place(uint16(r.Fetch.TopicID), r.Fetch.Partition)]
+		to = &x.loopBatches[x.layout.JournalOf(uint16(r.Fetch.TopicID), r.Fetch.Partition)]
 	}
 	b := x.batchForRequest(to)
 	b.Reads = append(b.Reads, r)
@@ -64,7 +64,7 @@ func (x *Router) AddRead(r Read) {
 // refreshBarrier updates hasBarrier from the coordinator's inbox and returns it. It runs for every request, because a
 // request must follow each barrier that was queued before it arrived.
 func (x *Router) refreshBarrier() bool {
-	x.hasBarrier = x.hasBarrier || x.inboxes.Detouring()
+	x.hasBarrier = x.hasBarrier || x.inboxes.HoldsBarrier()
 	return x.hasBarrier
 }
 

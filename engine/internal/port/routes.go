@@ -12,17 +12,17 @@ type Owner uint8
 const (
 	// OwnerCoordinator is the coordinator, which handles metadata and membership. It also refuses every operation that
 	// requestRoutes does not list.
-	Coordinator Owner = iota
+	OwnerCoordinator Owner = iota
 	// OwnerLoop is the delivery loop of the request's partition. If the request names no partition, the loop is chosen
 	// by the client's id; see Layout.HomeLoop.
-	Loop
+	OwnerLoop
 	// OwnerPausedLoop is the delivery loop that Layout.HomeLoop chooses. It handles the request while the coordinator
 	// has paused all loops.
-	PausedLoop
+	OwnerPausedLoop
 	// OwnerBackups is the engine's backup service.
-	Backups
+	OwnerBackups
 	// OwnerNode is the cluster node. A standalone broker leaves the request to the coordinator.
-	Node
+	OwnerNode
 )
 
 // requestRoute says where the requests of one operation are handled. Publishes have no entry, because the listeners
@@ -44,61 +44,61 @@ type requestRoute struct {
 // requestRoutes is the routing table, indexed by operation. Its predicates return false for a malformed request, and
 // the request's owner then reports the error.
 var requestRoutes = [256]requestRoute{
-	protocol.OpAck:        {owner: Loop, topicOffset: 2, partitionOffset: 4},
-	protocol.OpNack:       {owner: Loop, topicOffset: 2, partitionOffset: 4},
-	protocol.OpAckRanges:  {owner: Loop, topicOffset: 4, partitionOffset: 6},
-	protocol.OpPrefetched: {owner: Loop, topicOffset: 4, partitionOffset: 6},
-	protocol.OpFetch:      {owner: Loop, topicOffset: 2, partitionOffset: 12, followerMayServe: acceptsFollower},
-	protocol.OpQuery:      {owner: Loop, topicOffset: 2, partitionOffset: 12, followerMayServe: matchAnyPayload},
-	protocol.OpTxPrepare:  {owner: Loop, topicOffset: 2, partitionOffset: 12},
-	protocol.OpTxEnd:      {owner: Loop, topicOffset: 2, partitionOffset: 12},
-	protocol.OpSettle:     {owner: Loop, topicOffset: 2, partitionOffset: 12},
-	protocol.OpPubOnce:    {owner: Loop, topicOffset: 2, partitionOffset: 12},
-	protocol.OpCancel:     {owner: Loop, topicOffset: 2, partitionOffset: 12},
-	protocol.OpCredit:     {owner: Loop},
-	protocol.OpPull:       {owner: Loop},
-	protocol.OpTxListen:   {owner: PausedLoop},
-	protocol.OpTxList:     {owner: PausedLoop},
-	protocol.OpDeclare:    {owner: Coordinator, mayBeOvertaken: isLookup, followerMayServe: isLocate},
-	protocol.OpSub:        {owner: Coordinator, followerMayServe: isFollowerSub},
-	protocol.OpHeartbeat:  {owner: Coordinator, mayBeOvertaken: isActiveHeartbeat},
-	protocol.OpControlAck: {owner: Coordinator},
-	protocol.OpDefinition: {owner: Coordinator, mayBeOvertaken: isDefinitionRead},
-	protocol.OpRoute:      {owner: Coordinator, mayBeOvertaken: matchAnyPayload, followerMayServe: matchAnyPayload},
-	protocol.OpSetRoute:   {owner: Coordinator},
-	protocol.OpTrace:      {owner: Coordinator},
-	protocol.OpRetries:    {owner: Coordinator},
-	protocol.OpBackup:     {owner: Backups},
-	protocol.OpTransfer:   {owner: Node},
+	protocol.OpAck:        {owner: OwnerLoop, topicOffset: 2, partitionOffset: 4},
+	protocol.OpNack:       {owner: OwnerLoop, topicOffset: 2, partitionOffset: 4},
+	protocol.OpAckRanges:  {owner: OwnerLoop, topicOffset: 4, partitionOffset: 6},
+	protocol.OpPrefetched: {owner: OwnerLoop, topicOffset: 4, partitionOffset: 6},
+	protocol.OpFetch:      {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12, followerMayServe: acceptsFollower},
+	protocol.OpQuery:      {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12, followerMayServe: matchAnyPayload},
+	protocol.OpTxPrepare:  {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12},
+	protocol.OpTxEnd:      {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12},
+	protocol.OpSettle:     {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12},
+	protocol.OpPubOnce:    {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12},
+	protocol.OpCancel:     {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12},
+	protocol.OpCredit:     {owner: OwnerLoop},
+	protocol.OpPull:       {owner: OwnerLoop},
+	protocol.OpTxListen:   {owner: OwnerPausedLoop},
+	protocol.OpTxList:     {owner: OwnerPausedLoop},
+	protocol.OpDeclare:    {owner: OwnerCoordinator, mayBeOvertaken: isLookup, followerMayServe: isLocate},
+	protocol.OpSub:        {owner: OwnerCoordinator, followerMayServe: isFollowerSub},
+	protocol.OpHeartbeat:  {owner: OwnerCoordinator, mayBeOvertaken: isActiveHeartbeat},
+	protocol.OpControlAck: {owner: OwnerCoordinator},
+	protocol.OpDefinition: {owner: OwnerCoordinator, mayBeOvertaken: isDefinitionRead},
+	protocol.OpRoute:      {owner: OwnerCoordinator, mayBeOvertaken: matchAnyPayload, followerMayServe: matchAnyPayload},
+	protocol.OpSetRoute:   {owner: OwnerCoordinator},
+	protocol.OpTrace:      {owner: OwnerCoordinator},
+	protocol.OpRetries:    {owner: OwnerCoordinator},
+	protocol.OpBackup:     {owner: OwnerBackups},
+	protocol.OpTransfer:   {owner: OwnerNode},
 }
 
 // OwnerOf returns the part that handles op.
 func OwnerOf(op protocol.Op) Owner { return requestRoutes[op].owner }
 
 // FollowerMayServe reports whether a node that does not lead may serve a request.
-func IsRead(op protocol.Op, payload []byte) bool {
+func FollowerMayServe(op protocol.Op, payload []byte) bool {
 	read := requestRoutes[op].followerMayServe
 	return read != nil && read(payload)
 }
 
 // Layout says which delivery loop serves what. There is one loop for each journal.
 type Layout struct {
-	Journals int
-	Place    Placement
+	JournalCount int
+	JournalOf    Placement
 }
 
 // HomeLoop returns the index of the delivery loop that handles those of a client's requests that name no partition.
-func (l Layout) Home(c Client) int { return int(c.ID() % uint64(l.Journals)) }
+func (l Layout) HomeLoop(c Client) int { return int(c.ID() % uint64(l.JournalCount)) }
 
 // LoopOf returns the loop for a request whose owner is OwnerLoop or OwnerPausedLoop. Validation is left to that loop.
 func (l Layout) LoopOf(c Client, op protocol.Op, payload []byte) int {
 	switch r := &requestRoutes[op]; {
 	case r.partitionOffset == 0:
-		return l.Home(c)
-	case l.Journals == 1 || len(payload) < r.partitionOffset+2:
+		return l.HomeLoop(c)
+	case l.JournalCount == 1 || len(payload) < r.partitionOffset+2:
 		return 0
 	default:
-		return l.Place(binary.BigEndian.Uint16(payload[r.topicOffset:]),
+		return l.JournalOf(binary.BigEndian.Uint16(payload[r.topicOffset:]),
 			binary.BigEndian.Uint16(payload[r.partitionOffset:]))
 	}
 }

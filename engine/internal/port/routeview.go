@@ -29,7 +29,7 @@ func (p RouteView) ReplicaGroups() []protocol.Share {
 	if p.restoredFromBackup {
 		return nil
 	}
-	return ShareHolders(p.Routes)
+	return PlacementHolders(p.Routes)
 }
 
 // Spans reports whether other replica groups may hold parts of a topic. That is true of a spread topic. It is also true
@@ -59,7 +59,7 @@ func (p RouteView) FirstPartitions() map[uint16]int {
 
 // PlacementHolders returns the replica groups that hold a placement of an active spread topic; see
 // protocol.RouteResult.Groups.
-func ShareHolders(routes metadata.RouteTable) []protocol.Share {
+func PlacementHolders(routes metadata.RouteTable) []protocol.Share {
 	groups := map[string]protocol.Share{}
 	for _, r := range routes {
 		for _, s := range r.Shares {

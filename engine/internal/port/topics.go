@@ -50,7 +50,7 @@ func (x *Topics) Load(meta *metadata.State) {
 		if *page == nil {
 			*page = new([topicsPerPage]*Topic)
 		}
-		(*page)[t.ID%topicsPerPage] = x.Describe(meta, t.ID)
+		(*page)[t.ID%topicsPerPage] = x.BuildTopic(meta, t.ID)
 		r.setName(t.Name, (*page)[t.ID%topicsPerPage])
 	}
 	x.current.Store(r)
@@ -58,7 +58,7 @@ func (x *Topics) Load(meta *metadata.State) {
 
 // Update replaces the registry with one that reflects the creation, change or deletion of one topic.
 func (x *Topics) Update(meta *metadata.State, id uint16) {
-	x.current.Store(x.Registry().withTopic(id, x.Describe(meta, id)))
+	x.current.Store(x.Registry().withTopic(id, x.BuildTopic(meta, id)))
 }
 
 // UpdateRoute replaces the registry with one that has meta's routes. id is the local topic of the route that changed,
@@ -67,7 +67,7 @@ func (x *Topics) UpdateRoute(meta *metadata.State, id uint16) {
 	r := new(*x.Registry())
 	r.routes, r.routeOwner = new(meta.Routes()), meta.RouteOwner()
 	if id != 0 {
-		r = r.withTopic(id, x.Describe(meta, id))
+		r = r.withTopic(id, x.BuildTopic(meta, id))
 	}
 	x.current.Store(r)
 }
@@ -81,7 +81,7 @@ func (x *Topics) UpdateKafkaHome(meta *metadata.State) {
 }
 
 // BuildTopic builds the Topic with the given id from meta. It returns nil if there is no such topic.
-func (x *Topics) Describe(meta *metadata.State, id uint16) *Topic {
+func (x *Topics) BuildTopic(meta *metadata.State, id uint16) *Topic {
 	t := meta.Topic(id)
 	if t == nil {
 		return nil

@@ -10,7 +10,7 @@ import (
 
 func TestDedup_RemembersAWindowOfBatchesWhateverTheirSize(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
-	d, key := NewDedup(MaxBytes), Key{streamOf(1, 0), 7}
+	d, key := NewDedup(MaxDedupBytes), Key{streamOf(1, 0), 7}
 	var sent []sequenceRun
 	next := sequenceRun{producerSeq: 1, seq: 1}
 	for i := range 5 * protocol.ProducerWindow {
@@ -26,8 +26,8 @@ func TestDedup_RemembersAWindowOfBatchesWhateverTheirSize(t *testing.T) {
 		next.producerSeq, next.seq = next.lastProducerSeq()+1, next.seq+wal.Sequence(next.count)+1 // another producer's message comes between
 		if i%1500 == 0 {
 			snapshot := d.Snapshot(func(wal.StreamID) wal.Sequence { return next.seq })
-			d = NewDedup(MaxBytes)
-			if err := d.Restore(snapshot); err != nil {
+			d = NewDedup(MaxDedupBytes)
+			if err := d.LoadSnapshot(snapshot); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -45,10 +45,10 @@ func TestDedup_RemembersAWindowOfBatchesWhateverTheirSize(t *testing.T) {
 }
 
 func TestDedup_ALargeBatchDoesNotExpireAnUncommittedMessage(t *testing.T) {
-	d, key := NewDedup(MaxBytes), Key{streamOf(1, 0), 7}
+	d, key := NewDedup(MaxDedupBytes), Key{streamOf(1, 0), 7}
 	d.RecordBatch(d.Record(nil, key, 1, 1), key, 2, 5000, 2)
 	for committed, want := range []Verdict{Duplicate, Expired} {
-		d.Committed = func(wal.StreamID) wal.Sequence { return wal.Sequence(committed) }
+		d.LastCommittedSeq = func(wal.StreamID) wal.Sequence { return wal.Sequence(committed) }
 		if _, v, _ := d.Check(nil, key, 1); v != want {
 			t.Errorf("commit point %d: verdict %d, want %d", committed, v, want)
 		}

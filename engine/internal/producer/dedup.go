@@ -82,7 +82,7 @@ const (
 const (
 	bytesPerWindow = 160
 	bytesPerRun    = 24
-	MaxBytes       = 32 << 20
+	MaxDedupBytes  = 32 << 20
 	// smallRunCapacity is the capacity up to which a slice of runs is not worth shrinking. A larger slice is
 	// reallocated when it is mostly empty, because the memory estimate counts only a slice's length.
 	smallRunCapacity = 16
@@ -99,9 +99,9 @@ type Dedup struct {
 	usedBytes     int64
 	limitBytes    int64
 	// LastCommittedSeq returns a partition's last committed sequence. If it is nil, everything counts as committed.
-	Committed func(wal.StreamID) wal.Sequence
+	LastCommittedSeq func(wal.StreamID) wal.Sequence
 	// EvictedWindows counts windows dropped to stay within the limit.
-	Evicted uint64
+	EvictedWindows uint64
 	// freeList holds windows of dropped producers for reuse.
 	freeList *Window
 }
@@ -121,7 +121,7 @@ func (d *Dedup) Check(hint *Window, key Key, pseq uint64) (*Window, Verdict, wal
 	// Only a committed message is reported as Expired, because clients take that verdict to mean that it is stored. One
 	// large batch can push a message out of the window before the message is committed.
 	if v == Duplicate && w.lastProducerSeq-pseq >= protocol.ProducerWindow &&
-		(d.Committed == nil || seq <= d.Committed(key.Stream)) {
+		(d.LastCommittedSeq == nil || seq <= d.LastCommittedSeq(key.Stream)) {
 		return w, Expired, 0
 	}
 	return w, v, seq
@@ -176,12 +176,12 @@ func (w *Window) check(first, last uint64) (Verdict, wal.Sequence) {
 // Record notes that the message with the producer's next producer_seq, pseq, will be stored at seq. It returns the
 // producer's window, which it creates if w is nil.
 func (d *Dedup) Record(w *Window, key Key, pseq uint64, seq wal.Sequence) *Window {
-	return d.recordRun(w, key, sequenceRun{pseq, seq, 1}, false, d.Committed)
+	return d.recordRun(w, key, sequenceRun{pseq, seq, 1}, false, d.LastCommittedSeq)
 }
 
 // RecordBatch is Record for a batch of count messages.
 func (d *Dedup) RecordBatch(w *Window, key Key, pseq, count uint64, seq wal.Sequence) *Window {
-	return d.recordRun(w, key, sequenceRun{pseq, seq, count}, true, d.Committed)
+	return d.recordRun(w, key, sequenceRun{pseq, seq, count}, true, d.LastCommittedSeq)
 }
 
 func (d *Dedup) recordRun(w *Window, key Key, next sequenceRun, batch bool,
@@ -231,9 +231,9 @@ func (d *Dedup) trimWindow(w *Window) {
 	for drop < len(w.runs)-1 && w.runs[drop].lastProducerSeq() <= floor {
 		drop++
 	}
-	if d.Committed != nil {
+	if d.LastCommittedSeq != nil {
 		// Keep the newest committed run. Without it, a snapshot would omit the producer.
-		for limit := d.Committed(w.key.Stream); drop > 0 && w.runs[drop].seq > limit; drop-- {
+		for limit := d.LastCommittedSeq(w.key.Stream); drop > 0 && w.runs[drop].seq > limit; drop-- {
 		}
 	}
 	w.runs = w.runs[:copy(w.runs, w.runs[drop:])]
@@ -315,7 +315,7 @@ func (d *Dedup) evict(keep *Window, committed func(wal.StreamID) wal.Sequence) {
 			return
 		}
 		d.dropWindow(w)
-		d.Evicted++
+		d.EvictedWindows++
 	}
 }
 
@@ -399,7 +399,7 @@ func (d *Dedup) Snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
 }
 
 // LoadSnapshot adds the windows of a snapshot to an empty Dedup. It refuses anything that Snapshot cannot have written.
-func (d *Dedup) Restore(b []byte) error {
+func (d *Dedup) LoadSnapshot(b []byte) error {
 	return dedupsnap.Decode(b, func(s *dedupsnap.Window) error {
 		key := Key{
 			Stream:   wal.StreamID{Kind: wal.Messages, Topic: s.Topic, Partition: s.Partition},

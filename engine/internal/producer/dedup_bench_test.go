@@ -12,7 +12,7 @@ import (
 func BenchmarkDedup_Publish(b *testing.B) {
 	for _, producers := range []int{1, 16, 1000} {
 		b.Run(fmt.Sprint(producers, " producers"), func(b *testing.B) {
-			d := NewDedup(MaxBytes)
+			d := NewDedup(MaxDedupBytes)
 			stream := wal.StreamID{Topic: 1}
 			next := make([]uint64, producers)
 			seq, at := wal.Sequence(0), 0
@@ -36,7 +36,7 @@ func BenchmarkDedup_Publish(b *testing.B) {
 
 // BenchmarkDedup_Duplicate looks up a publish in the middle of a full window of single runs: the most that a lookup costs.
 func BenchmarkDedup_Duplicate(b *testing.B) {
-	d := NewDedup(MaxBytes)
+	d := NewDedup(MaxDedupBytes)
 	key := Key{wal.StreamID{Topic: 1}, 1}
 	var w *Window
 	const sent = 2000

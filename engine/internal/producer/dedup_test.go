@@ -19,7 +19,7 @@ func streamOf(topic, partition uint16) wal.StreamID {
 func TestDedup_AgreesWithAMap(t *testing.T) {
 	for seed := range uint64(50) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
-		d := NewDedup(MaxBytes)
+		d := NewDedup(MaxDedupBytes)
 		type producer struct {
 			key    Key
 			last   uint64
@@ -82,7 +82,7 @@ func TestDedup_AgreesWithAMap(t *testing.T) {
 }
 
 func TestDedup_RunsAreMergedAndTrimmed(t *testing.T) {
-	d := NewDedup(MaxBytes)
+	d := NewDedup(MaxDedupBytes)
 	key := Key{Stream: streamOf(1, 0), Producer: 7}
 	var w *Window
 	for i := uint64(1); i <= 10_000; i++ {
@@ -101,8 +101,8 @@ func TestDedup_RunsAreMergedAndTrimmed(t *testing.T) {
 
 // A whole window is sent at once, behind a message of somebody else's, and nothing of it is committed when a snapshot is taken.
 func TestDedup_ASnapshotKnowsEachProducerThatHasStoredSomething(t *testing.T) {
-	d := NewDedup(MaxBytes)
-	d.Committed = func(wal.StreamID) wal.Sequence { return 10 }
+	d := NewDedup(MaxDedupBytes)
+	d.LastCommittedSeq = func(wal.StreamID) wal.Sequence { return 10 }
 	key := Key{Stream: streamOf(1, 0), Producer: 7}
 	var w *Window
 	for i := uint64(1); i <= 10; i++ {
@@ -111,8 +111,8 @@ func TestDedup_ASnapshotKnowsEachProducerThatHasStoredSomething(t *testing.T) {
 	for i := uint64(11); i <= 10+protocol.ProducerWindow; i++ {
 		w = d.Record(w, key, i, wal.Sequence(i+1))
 	}
-	left := NewDedup(MaxBytes)
-	if err := left.Restore(d.Snapshot(d.Committed)); err != nil {
+	left := NewDedup(MaxDedupBytes)
+	if err := left.LoadSnapshot(d.Snapshot(d.LastCommittedSeq)); err != nil {
 		t.Fatal(err)
 	}
 	if _, v, _ := left.Check(nil, key, 11); v != Accept {
@@ -161,8 +161,8 @@ func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 			t.Fatalf("windows hold %d bytes, the limit is %d", d.usedBytes, d.limitBytes)
 		}
 	}
-	if d.Evicted > 0 {
-		t.Errorf("%d windows were dropped", d.Evicted)
+	if d.EvictedWindows > 0 {
+		t.Errorf("%d windows were dropped", d.EvictedWindows)
 	}
 	held := int64(0)
 	for w := d.lru.next; w != &d.lru; w = w.next {
@@ -182,7 +182,7 @@ func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 // What is cut off a window is answered as stored before, so it has to be committed; and a snapshot has to say what was.
 func TestDedup_CutsNothingThatIsNotCommitted(t *testing.T) {
 	d := NewDedup(3 * (bytesPerWindow + 12*bytesPerRun))
-	d.Committed = func(wal.StreamID) wal.Sequence { return 140 }
+	d.LastCommittedSeq = func(wal.StreamID) wal.Sequence { return 140 }
 	key := func(producer uint64) Key { return Key{Stream: streamOf(1, 0), Producer: producer} }
 	var w *Window
 	for pseq := uint64(1); pseq <= 10; pseq++ { // 1 to 4 are committed
@@ -201,8 +201,8 @@ func TestDedup_CutsNothingThatIsNotCommitted(t *testing.T) {
 			t.Errorf("message %d again: verdict %d, want %d", pseq, v, want)
 		}
 	}
-	restored := NewDedup(MaxBytes)
-	if err := restored.Restore(d.Snapshot(d.Committed)); err != nil {
+	restored := NewDedup(MaxDedupBytes)
+	if err := restored.LoadSnapshot(d.Snapshot(d.LastCommittedSeq)); err != nil {
 		t.Fatal(err)
 	}
 	if _, v, _ := restored.Check(nil, key(1), 5); v != Accept {
@@ -234,7 +234,7 @@ func TestDedup_ReplayCountsAsUse(t *testing.T) {
 // TestDedup_SnapshotLeavesOutWhatIsNotCommitted guards against a window that reports as stored a message lost in a
 // crash.
 func TestDedup_SnapshotLeavesOutWhatIsNotCommitted(t *testing.T) {
-	d := NewDedup(MaxBytes)
+	d := NewDedup(MaxDedupBytes)
 	a := Key{Stream: streamOf(1, 0), Producer: 1}
 	b := Key{Stream: streamOf(1, 1), Producer: 2}
 	var wa, wb *Window
@@ -248,8 +248,8 @@ func TestDedup_SnapshotLeavesOutWhatIsNotCommitted(t *testing.T) {
 		}
 		return 0
 	})
-	r := NewDedup(MaxBytes)
-	if err := r.Restore(snap); err != nil {
+	r := NewDedup(MaxDedupBytes)
+	if err := r.LoadSnapshot(snap); err != nil {
 		t.Fatal(err)
 	}
 	if w := r.windows[a]; w == nil || w.lastProducerSeq != 6 {
@@ -269,7 +269,7 @@ func TestDedup_SnapshotLeavesOutWhatIsNotCommitted(t *testing.T) {
 func TestDedup_RestorePlusReplayEqualsTheOriginal(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
-		d := NewDedup(MaxBytes)
+		d := NewDedup(MaxDedupBytes)
 		stream := streamOf(3, 0)
 		var log []wal.Record
 		var snap []byte
@@ -288,8 +288,8 @@ func TestDedup_RestorePlusReplayEqualsTheOriginal(t *testing.T) {
 				snap = d.Snapshot(func(wal.StreamID) wal.Sequence { return wal.Sequence(i) })
 			}
 		}
-		r := NewDedup(MaxBytes)
-		if err := r.Restore(snap); err != nil {
+		r := NewDedup(MaxDedupBytes)
+		if err := r.LoadSnapshot(snap); err != nil {
 			t.Fatal(err)
 		}
 		for i := 2000; i < len(log); i++ { // overlapping the snapshot
@@ -307,7 +307,7 @@ func TestDedup_RestorePlusReplayEqualsTheOriginal(t *testing.T) {
 }
 
 func FuzzDedupRestore(f *testing.F) {
-	d := NewDedup(MaxBytes)
+	d := NewDedup(MaxDedupBytes)
 	key := Key{Stream: streamOf(1, 0), Producer: 1}
 	d.Record(nil, key, 1, 1)
 	all := func(wal.StreamID) wal.Sequence { return 1 << 62 }
@@ -315,24 +315,24 @@ func FuzzDedupRestore(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte{1, 0, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r := NewDedup(MaxBytes)
-		if r.Restore(b) != nil {
+		r := NewDedup(MaxDedupBytes)
+		if r.LoadSnapshot(b) != nil {
 			return
 		}
-		if again := NewDedup(MaxBytes); again.Restore(r.Snapshot(func(wal.StreamID) wal.Sequence { return ^wal.Sequence(0) })) != nil {
+		if again := NewDedup(MaxDedupBytes); again.LoadSnapshot(r.Snapshot(func(wal.StreamID) wal.Sequence { return ^wal.Sequence(0) })) != nil {
 			t.Fatal("a restored snapshot does not restore again")
 		}
 	})
 }
 
 func TestDedup_SnapshotIsStable(t *testing.T) {
-	d := NewDedup(MaxBytes)
+	d := NewDedup(MaxDedupBytes)
 	for i := uint64(1); i <= 100; i++ {
 		d.Record(nil, Key{Stream: streamOf(1, 0), Producer: i}, 1, wal.Sequence(i))
 	}
 	all := func(wal.StreamID) wal.Sequence { return 1 << 62 }
-	r := NewDedup(MaxBytes)
-	if err := r.Restore(d.Snapshot(all)); err != nil {
+	r := NewDedup(MaxDedupBytes)
+	if err := r.LoadSnapshot(d.Snapshot(all)); err != nil {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(d.Snapshot(all), r.Snapshot(all)) {
@@ -341,7 +341,7 @@ func TestDedup_SnapshotIsStable(t *testing.T) {
 }
 
 func TestDedup_SteadyStateDoesNotAllocate(t *testing.T) {
-	d := NewDedup(MaxBytes)
+	d := NewDedup(MaxDedupBytes)
 	key := Key{Stream: streamOf(1, 0), Producer: 1}
 	pseq := uint64(0)
 	step := func() {

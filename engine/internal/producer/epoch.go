@@ -21,7 +21,7 @@ const (
 )
 
 // KafkaPosition is where a Kafka producer says that its batch begins.
-type Position struct {
+type KafkaPosition struct {
 	Epoch    uint16
 	Sequence uint32
 }
@@ -31,8 +31,8 @@ type Position struct {
 // An unknown producer may start at any sequence, and a new epoch must start at 0. A batch is a Duplicate if it has the
 // epoch, first sequence and count of one of the last five batches. A batch from an older epoch is Fenced, and any other
 // batch that is not the next one is a Gap. The caller must verify a Duplicate as Window.ChecksForDuplicate describes.
-func (d *Dedup) CheckEpoch(
-	hint *Window, key Key, at Position, count uint64,
+func (d *Dedup) CheckKafkaBatch(
+	hint *Window, key Key, at KafkaPosition, count uint64,
 ) (w *Window, v Verdict, seq wal.Sequence, pseq uint64) {
 	base, first := uint64(at.Epoch)<<epochShift+1, uint64(at.Sequence)
 	if w = d.findAndMarkUsed(hint, key); w == nil {
@@ -70,7 +70,7 @@ type Doubt struct {
 }
 
 // ChecksForDuplicate returns what remains to be verified about the duplicate that CheckKafkaBatch found at pseq.
-func (w *Window) Doubt(pseq uint64) Doubt {
+func (w *Window) ChecksForDuplicate(pseq uint64) Doubt {
 	doubt := Doubt{Batches: kafkaRecentBatches}
 	for _, r := range w.recentRuns() {
 		switch {
@@ -124,7 +124,7 @@ func (w *Window) committedRuns(limit wal.Sequence) []sequenceRun {
 
 // KafkaProducerIDs returns the sorted ids, without KafkaBit, of the producers that have a window in a topic. Some may
 // be native producers.
-func (d *Dedup) KafkaProducers(topic uint16) (ids []int64) {
+func (d *Dedup) KafkaProducerIDs(topic uint16) (ids []int64) {
 	for w := d.lru.next; w != &d.lru; w = w.next {
 		if w.key.Stream.Topic == topic && w.key.Producer&KafkaBit != 0 {
 			ids = append(ids, int64(w.key.Producer&^KafkaBit))

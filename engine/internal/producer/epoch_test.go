@@ -13,19 +13,19 @@ func TestCheckEpoch_KeepsFiveBatchesUnderMemoryPressure(t *testing.T) {
 	key := Key{Stream: wal.StreamID{Kind: wal.Messages}, Producer: KafkaBit}
 	const count = 10_000
 	for i := range uint32(8) {
-		w, v, _, pseq := d.CheckEpoch(nil, key, Position{Epoch: 3, Sequence: i * count}, count)
+		w, v, _, pseq := d.CheckKafkaBatch(nil, key, KafkaPosition{Epoch: 3, Sequence: i * count}, count)
 		if v != Accept {
 			t.Fatalf("batch %d: verdict %d", i, v)
 		}
 		d.RecordBatch(w, key, pseq, count, wal.Sequence(1+2*i*count))
 	}
 	d.Record(nil, Key{Producer: 2}, 1, 1<<20)
-	restored := NewDedup(MaxBytes)
-	if err := restored.Restore(d.Snapshot(func(wal.StreamID) wal.Sequence { return 1 << 30 })); err != nil {
+	restored := NewDedup(MaxDedupBytes)
+	if err := restored.LoadSnapshot(d.Snapshot(func(wal.StreamID) wal.Sequence { return 1 << 30 })); err != nil {
 		t.Fatal(err)
 	}
 	for i := range uint32(8) {
-		_, v, seq, _ := restored.CheckEpoch(nil, key, Position{Epoch: 3, Sequence: i * count}, count)
+		_, v, seq, _ := restored.CheckKafkaBatch(nil, key, KafkaPosition{Epoch: 3, Sequence: i * count}, count)
 		if (i < 3 && v != Gap) || (i >= 3 && (v != Duplicate || seq != wal.Sequence(1+2*i*count))) {
 			t.Errorf("resend of batch %d: verdict %d at sequence %d", i, v, seq)
 		}
@@ -33,29 +33,29 @@ func TestCheckEpoch_KeepsFiveBatchesUnderMemoryPressure(t *testing.T) {
 }
 
 func TestCheckEpoch_FollowerLearnsEpochsFromRecords(t *testing.T) {
-	leader, follower, key := NewDedup(MaxBytes), NewDedup(MaxBytes), Key{Producer: KafkaBit}
-	for i, at := range []Position{{0, 7}, {0, 8}, {2, 0}} {
-		w, _, _, pseq := leader.CheckEpoch(nil, key, at, 1)
+	leader, follower, key := NewDedup(MaxDedupBytes), NewDedup(MaxDedupBytes), Key{Producer: KafkaBit}
+	for i, at := range []KafkaPosition{{0, 7}, {0, 8}, {2, 0}} {
+		w, _, _, pseq := leader.CheckKafkaBatch(nil, key, at, 1)
 		leader.RecordBatch(w, key, pseq, 1, wal.Sequence(i+1))
 		follower.Replay(key.Stream, &wal.Record{Sequence: wal.Sequence(i + 1), ProducerID: KafkaBit, ProducerSeq: pseq})
 	}
-	for at, want := range map[Position]Verdict{
+	for at, want := range map[KafkaPosition]Verdict{
 		{0, 9}: Fenced, {2, 0}: Duplicate, {2, 1}: Accept, {2, 2}: Gap, {2, 1<<31 - 1}: Gap, {3, 1}: Gap,
 	} {
-		if _, v, _, _ := follower.CheckEpoch(nil, key, at, 1); v != want {
+		if _, v, _, _ := follower.CheckKafkaBatch(nil, key, at, 1); v != want {
 			t.Errorf("%+v: verdict %d, want %d", at, v, want)
 		}
 	}
 }
 
 type storedBatch struct {
-	at    Position
+	at    KafkaPosition
 	count uint64
 	seq   wal.Sequence
 }
 
 // kafkaVerdict states Kafka's rules over all the batches that a producer has stored.
-func kafkaVerdict(log []storedBatch, at Position, count uint64) (Verdict, wal.Sequence) {
+func kafkaVerdict(log []storedBatch, at KafkaPosition, count uint64) (Verdict, wal.Sequence) {
 	if len(log) == 0 {
 		return Accept, 0
 	}
@@ -69,7 +69,7 @@ func kafkaVerdict(log []storedBatch, at Position, count uint64) (Verdict, wal.Se
 	case at.Epoch < last.at.Epoch:
 		return Fenced, 0
 	case at.Epoch > last.at.Epoch && at.Sequence == 0,
-		at == Position{last.at.Epoch, (last.at.Sequence + uint32(last.count)) % (1 << 31)}:
+		at == KafkaPosition{last.at.Epoch, (last.at.Sequence + uint32(last.count)) % (1 << 31)}:
 		return Accept, 0
 	}
 	return Gap, 0
@@ -89,10 +89,10 @@ func TestCheckEpoch_FollowsKafkaThroughRollbacksAndFailovers(t *testing.T) {
 		random, key := rand.New(rand.NewPCG(seed, 0)), Key{wal.StreamID{Kind: wal.Messages}, KafkaBit | 7}
 		var log []storedBatch
 		var end, committed wal.Sequence
-		d := NewDedup(MaxBytes)
+		d := NewDedup(MaxDedupBytes)
 		for step := range 200 {
-			d.Committed = func(wal.StreamID) wal.Sequence { return committed }
-			at, count := Position{Sequence: kafkaSequenceMask - random.Uint32N(10)}, 1+random.Uint64N(3)
+			d.LastCommittedSeq = func(wal.StreamID) wal.Sequence { return committed }
+			at, count := KafkaPosition{Sequence: kafkaSequenceMask - random.Uint32N(10)}, 1+random.Uint64N(3)
 			if n := len(log); n > 0 {
 				at = log[n-1].at
 				at.Sequence = (at.Sequence + uint32(log[n-1].count)) & kafkaSequenceMask
@@ -100,11 +100,11 @@ func TestCheckEpoch_FollowsKafkaThroughRollbacksAndFailovers(t *testing.T) {
 					at = log[max(n-1-random.IntN(8), 0)].at
 					at.Sequence = (at.Sequence + random.Uint32N(4)/3) & kafkaSequenceMask
 				} else if random.IntN(15) == 0 {
-					at = Position{at.Epoch + 1, random.Uint32N(2)}
+					at = KafkaPosition{at.Epoch + 1, random.Uint32N(2)}
 				}
 			}
-			w, v, seq, pseq := d.CheckEpoch(nil, key, at, count)
-			if v == Duplicate && !confirms(log, w.Doubt(pseq), seq, count) {
+			w, v, seq, pseq := d.CheckKafkaBatch(nil, key, at, count)
+			if v == Duplicate && !confirms(log, w.ChecksForDuplicate(pseq), seq, count) {
 				v, seq = Gap, 0
 			}
 			if want, wantSeq := kafkaVerdict(log, at, count); v != want || seq != wantSeq {
@@ -119,10 +119,10 @@ func TestCheckEpoch_FollowsKafkaThroughRollbacksAndFailovers(t *testing.T) {
 				committed = end
 			}
 			if random.IntN(20) == 0 {
-				snapshot := d.Snapshot(d.Committed)
-				d, end = NewDedup(MaxBytes), committed
+				snapshot := d.Snapshot(d.LastCommittedSeq)
+				d, end = NewDedup(MaxDedupBytes), committed
 				log = slices.DeleteFunc(log, func(b storedBatch) bool { return b.seq > committed })
-				if err := d.Restore(snapshot); err != nil {
+				if err := d.LoadSnapshot(snapshot); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -131,17 +131,17 @@ func TestCheckEpoch_FollowsKafkaThroughRollbacksAndFailovers(t *testing.T) {
 }
 
 func TestReplay_FollowsAProducerThatStartedOverAfterEviction(t *testing.T) {
-	d, key := NewDedup(MaxBytes), Key{Producer: KafkaBit}
+	d, key := NewDedup(MaxDedupBytes), Key{Producer: KafkaBit}
 	for i, pseq := range []uint64{1, 2, 3, 1} {
 		d.Replay(key.Stream, &wal.Record{Sequence: wal.Sequence(i + 1), ProducerID: key.Producer, ProducerSeq: pseq})
 	}
-	if _, v, _, _ := d.CheckEpoch(nil, key, Position{Sequence: 1}, 1); v != Accept {
+	if _, v, _, _ := d.CheckKafkaBatch(nil, key, KafkaPosition{Sequence: 1}, 1); v != Accept {
 		t.Errorf("the producer's next batch got verdict %d", v)
 	}
 }
 
 func TestCheckBatch_NativeResendMaySpanBatchesThatAreKeptApart(t *testing.T) {
-	d, key := NewDedup(MaxBytes), Key{Producer: KafkaBit}
+	d, key := NewDedup(MaxDedupBytes), Key{Producer: KafkaBit}
 	var w *Window
 	for i := range uint64(20) {
 		w = d.RecordBatch(w, key, 1+2*i, 2, wal.Sequence(101+2*i))
@@ -152,12 +152,12 @@ func TestCheckBatch_NativeResendMaySpanBatchesThatAreKeptApart(t *testing.T) {
 }
 
 func TestCheckEpoch_AnEpochPerTransactionNeedsConstantMemory(t *testing.T) {
-	d, key := NewDedup(MaxBytes), Key{Producer: KafkaBit}
+	d, key := NewDedup(MaxDedupBytes), Key{Producer: KafkaBit}
 	var last wal.Sequence
-	d.Committed = func(wal.StreamID) wal.Sequence { return last }
+	d.LastCommittedSeq = func(wal.StreamID) wal.Sequence { return last }
 	for epoch := range uint16(1<<15 - 1) {
 		for sequence := range uint32(1 + epoch%3) {
-			w, v, _, pseq := d.CheckEpoch(nil, key, Position{epoch, sequence}, 1)
+			w, v, _, pseq := d.CheckKafkaBatch(nil, key, KafkaPosition{epoch, sequence}, 1)
 			d.RecordBatch(w, key, pseq, 1, last+1)
 			if last++; v != Accept || d.usedBytes > bytesPerWindow+4*bytesPerRun {
 				t.Fatalf("epoch %d, sequence %d: verdict %d with %d bytes", epoch, sequence, v, d.usedBytes)

@@ -19,7 +19,7 @@ const restoreMarkProducerID = 0
 
 // AddRestoreMarks returns a copy of a backup's deduplication snapshot, with a restore mark in every partition that may
 // have a Kafka producer. The mark lets those producers skip the batches that the restore loses.
-func MarkRestored(snapshot []byte) ([]byte, error) {
+func AddRestoreMarks(snapshot []byte) ([]byte, error) {
 	ids, err := dedupsnap.DecodeTopicIDs(snapshot)
 	if err != nil {
 		return nil, err
@@ -54,7 +54,7 @@ func MarkRestored(snapshot []byte) ([]byte, error) {
 
 // CheckLostToRestore reports whether the Gap that CheckKafkaBatch found is explained by batches that were lost when a
 // backup was restored. If so, the batch may be stored with the producer_seq pseq.
-func (d *Dedup) SkipLost(w *Window, at Position) (pseq uint64, ok bool) {
+func (d *Dedup) CheckLostToRestore(w *Window, at KafkaPosition) (pseq uint64, ok bool) {
 	mark := d.windows[Key{Stream: w.key.Stream, Producer: restoreMarkProducerID}]
 	if mark == nil || w.runs[len(w.runs)-1].lastSequence() > mark.runs[0].seq {
 		return 0, false

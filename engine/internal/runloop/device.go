@@ -52,9 +52,9 @@ func (r *DeviceRef) Stats() ring.Stats {
 }
 
 // DeviceWaiter lets synchronous code, such as recovery, block on a device.
-type Waiter struct{ Device }
+type DeviceWaiter struct{ Device }
 
-func (w Waiter) WaitOne() error {
+func (w DeviceWaiter) WaitOne() error {
 	for {
 		n, err := w.Wait(-1)
 		if n > 0 || err != nil {

@@ -4,9 +4,9 @@ import "time"
 
 // SimulatedSleep models the sleep between the turns of a loop that a simulation runs without a goroutine. The sleep
 // ends on any event that would wake a real loop, and also when something is queued without a wake-up.
-type Nap struct {
-	sleeping bool
-	Next     time.Duration // when the loop wants its next turn
+type SimulatedSleep struct {
+	sleeping   bool
+	NextTurnAt time.Duration // when the loop wants its next turn
 }
 
 // inbox is the part of an mpsc.Queue that a SimulatedSleep uses.
@@ -18,8 +18,8 @@ type inbox interface {
 
 // WakeIfDue reports whether the loop is due for a turn, and if so marks its inbox as awake. A turn is always due if the
 // disk has no Ready method, because only a poll can then find its completions.
-func (z *Nap) Ends(now time.Duration, in inbox, disk Device) bool {
-	if z.sleeping && now < z.Next && in.Asleep() {
+func (z *SimulatedSleep) WakeIfDue(now time.Duration, in inbox, disk Device) bool {
+	if z.sleeping && now < z.NextTurnAt && in.Asleep() {
 		if disk == nil {
 			return false
 		}
@@ -33,7 +33,7 @@ func (z *Nap) Ends(now time.Duration, in inbox, disk Device) bool {
 
 // TryBegin starts the sleep after a turn and returns true. It returns false without sleeping if the turn made progress
 // or the inbox needs attention.
-func (z *Nap) Begin(progress bool, next time.Duration, in inbox) bool {
-	z.sleeping, z.Next = !progress && in.Sleep(), next
+func (z *SimulatedSleep) TryBegin(progress bool, next time.Duration, in inbox) bool {
+	z.sleeping, z.NextTurnAt = !progress && in.Sleep(), next
 	return z.sleeping
 }

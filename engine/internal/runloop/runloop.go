@@ -22,12 +22,12 @@ type Env struct {
 	// OpenDevice opens a device for the calling goroutine.
 	OpenDevice func() (Device, error)
 	// Simulated is set in a simulation. The loops then have no goroutines, and their owner runs their turns.
-	Stepped bool
+	Simulated bool
 }
 
 // TimeoutUntil returns the time left until the deadline next, for use as a timeout. If next is wal.Never, the result is
 // negative, which means no timeout.
-func (e *Env) Until(next time.Duration) time.Duration {
+func (e *Env) TimeoutUntil(next time.Duration) time.Duration {
 	if next == wal.Never {
 		return -1
 	}
@@ -36,14 +36,14 @@ func (e *Env) Until(next time.Duration) time.Duration {
 
 // DedicateThread locks the calling goroutine to its thread, and labels it with role for profiles. It is for goroutines
 // that sleep in the kernel or own an I/O ring.
-func Dedicate(role string) {
+func DedicateThread(role string) {
 	runtime.LockOSThread()
 	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("role", role)))
 }
 
 // AwaitShutdown waits until a loop closes the channel done, or ctx ends. The parameter what names the loop in the
 // error.
-func Await(ctx context.Context, done <-chan struct{}, what string) error {
+func AwaitShutdown(ctx context.Context, done <-chan struct{}, what string) error {
 	select {
 	case <-done:
 		return nil

@@ -23,7 +23,7 @@ func (q *publishBacklog) addBatch(b *pubBatch) {
 // appendOverdueSpan appends the publishes that were too large for the space left in an earlier round, if there are any.
 // It is called while the round being filled is still empty, so that a large publish cannot starve.
 func (q *publishBacklog) appendOverdue() {
-	if span := q.Overdue(); span != nil && q.shard.publishRefusal() == nil {
+	if span := q.NextOverdue(); span != nil && q.shard.publishRefusal() == nil {
 		q.appendSpan(*span, q.shard.spaceRefusal())
 		q.noteAppendedSince(0)
 	}
@@ -59,7 +59,7 @@ func (q *publishBacklog) appendPublishes() {
 // low-traffic topics are publishing too.
 func (q *publishBacklog) busyTopicsMustWait() bool {
 	s := q.shard
-	if s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending {
+	if s.store.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes {
 		return true
 	}
 	return s.repl != nil && (s.repl.mustThrottlePublishes() || (q.Contended() && s.repl.commitWindowFull()))
@@ -96,13 +96,13 @@ func (q *publishBacklog) appendSpan(span *topicSpan, full *port.Refusal) bool {
 // for a partition's end, still succeed because they store nothing.
 func (q *publishBacklog) refuseNewMessages(full *port.Refusal) {
 	for !q.Empty() {
-		q.appendSpan(*q.Any(), full)
+		q.appendSpan(*q.NextToRefuse(), full)
 	}
 }
 
 func (q *publishBacklog) refuseAll(f *port.Refusal) {
 	for !q.Empty() {
-		span := *q.Any()
+		span := *q.NextToRefuse()
 		for b := span.batch; span.nextRequest < span.endRequest; span.nextRequest++ {
 			q.shard.refusePublish(&b.requests[span.nextRequest], f.Code, f.Text)
 			b.releasePayload(&b.requests[span.nextRequest])

@@ -8,7 +8,7 @@ import (
 // NewCommitPoller returns a function that the caller calls repeatedly to wait for commits. The first call notes the
 // newest round, even one that is still being filled. Each call replies whether all rounds up to that one have reached
 // the coordinator and the store. The reply has an error if the node cannot commit.
-func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
+func (s *Shard) NewCommitPoller() func(reply func(passed bool, err error)) {
 	var last wal.RoundNumber
 	return func(reply func(bool, error)) {
 		s.post(func() {
@@ -28,7 +28,7 @@ func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
 
 // SnapshotProducers calls reply with a snapshot of the deduplication state. The snapshot covers each partition up to
 // its sequence in ends. ok is false if a metadata change later than mutationID has released topic ids for reuse.
-func (s *Shard) Producers(ends map[wal.StreamID]wal.Sequence, mutationID uint64, reply func(snapshot []byte, ok bool)) {
+func (s *Shard) SnapshotProducers(ends map[wal.StreamID]wal.Sequence, mutationID uint64, reply func(snapshot []byte, ok bool)) {
 	s.post(func() {
 		ids := dedupsnap.TopicIDs{Incarnations: s.topicRecycler.savedTopicIDs.Incarnations}
 		if ids.Incarnations.Newest() > mutationID {
@@ -41,7 +41,7 @@ func (s *Shard) Producers(ends map[wal.StreamID]wal.Sequence, mutationID uint64,
 
 // AddTrimHolds adds delta to each store's count of running backups. While that count is positive, the store delays
 // trims and topic deletions.
-func (set Set) HoldTrims(delta int) {
+func (set Set) AddTrimHolds(delta int) {
 	for _, s := range set {
 		s.store.post(func() { s.store.heldTrims.activeBackups += delta })
 	}
@@ -50,7 +50,7 @@ func (set Set) HoldTrims(delta int) {
 // ReadForBackup queues a read of the segments for a backup. done is called instead of req.Done. Its parameter
 // incarnation is the topic's incarnation in the store. Its parameter held is true if the topic is deleted but its files
 // are kept for backups. done returns true if the caller will read again; writeback then starts at once.
-func (s *Shard) ReadHeld(req *wal.ReadRequest, done func(incarnation uint64, held bool) (again bool)) {
+func (s *Shard) ReadForBackup(req *wal.ReadRequest, done func(incarnation uint64, held bool) (again bool)) {
 	l, topic := s.store, req.Stream.Topic
 	req.Done = func(*wal.ReadRequest) {
 		if _, held := l.heldTrims.deletedTopicIncarnations[topic]; done(l.incarnations.Of(topic), held) {

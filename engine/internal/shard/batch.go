@@ -27,7 +27,7 @@ type Batch struct {
 	readAt time.Duration // when its oldest publish was read, or 0
 }
 
-// BackdateReadTime records that the next publish was read from its socket at the given earlier time, so that its
+// Backdate records that the next publish was read from its socket at the given earlier time, so that its
 // measured latency starts there.
 func (b *Batch) Backdate(read time.Duration) {
 	if b.readAt == 0 || read < b.readAt {
@@ -45,7 +45,7 @@ func (b *Batch) ensurePubs() *pubBatch {
 // AddPublish adds a PUB or PUB_BATCH request to b. For a PUB_BATCH, p.Value is the encoded batch. The request must have
 // passed CheckAdmission. If the parameter own is nil, the key and value are copied. Otherwise they must stay valid
 // until the shard releases own.
-func (s *Shard) Publish(
+func (s *Shard) AddPublish(
 	b *Batch, c port.Client, req uint64, op protocol.Op, t *port.Topic, partition uint16, p *protocol.Pub,
 	own port.Releaser,
 ) {
@@ -76,7 +76,7 @@ func (s *Shard) Publish(
 
 // AddAppend adds a port.Append to the batch b, or refuses it if the shard accepts no writes. It does not enforce the
 // queue's size limit; callers check that with QueueTooFull.
-func (s *Shard) Append(b *Batch, a *port.Append) {
+func (s *Shard) AddAppend(b *Batch, a *port.Append) {
 	if code, text := s.checkWritable(); code != 0 {
 		refuseAppend(a, code, text, false)
 		return
@@ -103,15 +103,15 @@ func (s *Shard) enqueue(b *Batch, r *pubRequest, size int) {
 	if b.readAt == 0 {
 		b.readAt = s.cfg.Now()
 	}
-	pubs.add(r, requestOverheadBytes+size, fairqueue.LightBytes(s.cfg.RoundBytes))
+	pubs.add(r, requestOverheadBytes+size, fairqueue.LightBytesPerTopic(s.cfg.FullRoundBytes))
 	if pubs.queuedBytes >= maxBatchBytes || len(pubs.requests) >= maxBatchRequests {
-		s.Flush(b) // a full batch never runs inline, so the result can be ignored
+		s.SubmitBatch(b) // a full batch never runs inline, so the result can be ignored
 	}
 }
 
 // SubmitBatch hands b's publishes to the shard. If the result inline is true, the shard was not woken, and the caller
 // must call Set.RunInline soon.
-func (s *Shard) Flush(b *Batch) (inline bool) {
+func (s *Shard) SubmitBatch(b *Batch) (inline bool) {
 	pubs, read := b.pubs, b.readAt
 	*b = Batch{}
 	if pubs == nil {
@@ -128,7 +128,7 @@ func (s *Shard) Flush(b *Batch) (inline bool) {
 }
 
 // QueueTooFull reports whether the shard's queue is too full for a topic's publish of size bytes.
-func (s *Shard) Congested(topic uint16, size int) bool { return !s.queueUsage.admits(topic, size) }
+func (s *Shard) QueueTooFull(topic uint16, size int) bool { return !s.queueUsage.admits(topic, size) }
 
 // QueuedBytes returns the bytes of a topic's publishes that wait for the shard.
 func (s *Shard) QueuedBytes(topic uint16) uint64 {
@@ -137,10 +137,10 @@ func (s *Shard) QueuedBytes(topic uint16) uint64 {
 
 // CheckAdmission returns the error code and text with which a publish of size bytes to the topic must be refused now.
 // The code is 0 if the publish may be queued.
-func (s *Shard) Admit(topic uint16, size int) (protocol.ErrorCode, string) {
+func (s *Shard) CheckAdmission(topic uint16, size int) (protocol.ErrorCode, string) {
 	code, text := s.checkWritable()
-	if code == 0 && s.Congested(topic, size) {
-		s.stats.Refused.Add(1)
+	if code == 0 && s.QueueTooFull(topic, size) {
+		s.stats.RefusedPublishes.Add(1)
 		return protocol.CodeBackpressure, "the broker's queue is full: back off and retry"
 	}
 	return code, text
@@ -151,17 +151,17 @@ func (s *Shard) Admit(topic uint16, size int) (protocol.ErrorCode, string) {
 func (s *Shard) checkWritable() (protocol.ErrorCode, string) {
 	f := s.failure.Load()
 	if f == nil {
-		f = s.ReadOnly()
+		f = s.ReadOnlyRefusal()
 	}
 	if f != nil {
-		s.stats.Refused.Add(1)
+		s.stats.RefusedPublishes.Add(1)
 		return f.Code, f.Text
 	}
 	return 0, ""
 }
 
 // ReadOnlyRefusal returns the refusal for publishes while the cluster cannot commit, or nil.
-func (s *Shard) ReadOnly() *port.Refusal {
+func (s *Shard) ReadOnlyRefusal() *port.Refusal {
 	if s.repl == nil {
 		return nil
 	}

@@ -55,7 +55,7 @@ func (s *Shard) maybeHoldRound(records int) bool {
 	began := !h.holding
 	h.holding = h.deferrableRecords == records && len(s.gatheringRound.responses) == 0 && !s.mustPoll() &&
 		h.expectsPublish(s.cfg.Now())
-	if h.holding && began && s.stats.Held.Add(1) == 1 {
+	if h.holding && began && s.stats.HeldRounds.Add(1) == 1 {
 		s.log.Debug("ACKs have begun to share the flushes of publishes", logevent.RoundHeld.Attr())
 	}
 	return h.holding
@@ -206,10 +206,10 @@ func (s *Shard) handOverRound(r *wal.Round) (urgent bool) {
 
 // sendToStore passes a committed and flushed round to the store, which takes over the caller's reference to it.
 func (s *Shard) sendToStore(r *wal.Round) {
-	s.stats.Rounds.Add(1)
-	s.stats.Records.Add(uint64(r.Records()))
+	s.stats.CommittedRounds.Add(1)
+	s.stats.CommittedRecords.Add(uint64(r.Records()))
 	s.stats.RoundBytes.Add(uint64(r.Bytes()))
-	s.stats.Evicted.Store(s.dedup.Evicted)
+	s.stats.EvictedWindows.Store(s.dedup.EvictedWindows)
 	s.journal.SetCommitted(r.Number)
 	s.lastHandedOverRound = r.Number
 	s.bytesSinceSweep += int64(r.Bytes())
@@ -358,10 +358,10 @@ func (s *Shard) flushClients() {
 // stopWrites refuses all further writes and reports whether err is the first failure. Any goroutine may call it.
 func (s *Shard) stopWrites(err error) bool {
 	text := "the broker's disk failed; writes are refused until it is restarted: see its log"
-	if !s.failure.CompareAndSwap(nil, port.Refused(protocol.CodeReadOnlyDegraded, text)) {
+	if !s.failure.CompareAndSwap(nil, port.NewRefusal(protocol.CodeReadOnlyDegraded, text)) {
 		return false
 	}
-	s.cfg.Failed(err)
+	s.cfg.OnFailure(err)
 	return true
 }
 

@@ -26,31 +26,31 @@ import (
 type Config struct {
 	runloop.Env
 	// PinThreads binds each shard's thread to a CPU.
-	Pin bool
+	PinThreads bool
 	// HasCommitInterval is set if a minimum time is configured between the commits that event loops run on their own
 	// threads. The caller passes the interval itself to Set.RunInline.
-	Paced bool
+	HasCommitInterval bool
 	// DiskReserveBytes is how many bytes of the disk must stay free when publishes are accepted.
-	SpaceReserve int64
+	DiskReserveBytes int64
 	// MaxWritebackLagBytes is how many committed bytes may wait for writeback before busy topics have to wait.
-	MaxPending int64
+	MaxWritebackLagBytes int64
 	// FullRoundBytes is the size of a full round.
-	RoundBytes int
+	FullRoundBytes int
 	// SnapshotEpoch is the wal.Epoch that snapshots are saved with.
-	Epoch *atomic.Uint32
+	SnapshotEpoch *atomic.Uint32
 	// IOBudgets limit the background disk I/O of each shard. The slice is indexed by journal.
-	Budgets []*throttle.Device
+	IOBudgets []*throttle.Device
 	// Latency receives the latency statistics of publishes and flushes. It may be nil.
 	Latency *stat.Latency
 
 	Coordinator Coordinator
 	// OnFailure is called with the first failure of a shard's journal or store.
-	Failed func(error)
+	OnFailure func(error)
 	// OnQuarantine is called when files of a journal turn out to be damaged after recovery.
-	Quarantined func(journal int, report wal.QuarantineReport)
+	OnQuarantine func(journal int, report wal.QuarantineReport)
 	// OnTopicsDropped is called when a journal has dropped its state for some topics. The function deleted returns true
 	// for those topics.
-	Dropped func(journal int, deleted func(topic uint16) bool)
+	OnTopicsDropped func(journal int, deleted func(topic uint16) bool)
 
 	contention writeContention
 	slowDisk   slowDiskDetector

@@ -10,34 +10,36 @@ import (
 // CatchupCut is the starting point for a follower's catch-up: a log position up to which all records are in segments,
 // with the state that the follower needs to continue from there. The zero value means that there is no such position
 // now.
-type Cut struct {
+type CatchupCut struct {
 	Point  replica.Point
 	Commit replica.Index
 	// LogBytes is the total size of the log's rounds up to Point, on the same scale as the result of
 	// Shard.LogBytesAndLatency.
-	Bytes int64
+	LogBytes int64
 	// NextSequences lists, for each partition, the sequence after its last committed record.
-	Partitions []peerwire.Position
+	NextSequences []peerwire.Position
 	// DeletedPartitionStarts lists the partitions of deleted topics that still have records in rounds after the cut,
 	// each with the sequence of its first such record. It is filled in only if the caller of PinCatchupCut chose the
 	// index.
-	Dropped []peerwire.Position
+	DeletedPartitionStarts []peerwire.Position
 	// DamagedPartitions are the partitions whose files are damaged here.
-	Damaged []wal.StreamID
+	DamagedPartitions []wal.StreamID
 	// DedupSnapshot is the deduplication snapshot.
-	Windows      []byte
-	Incarnations incarnation.Table
+	DedupSnapshot []byte
+	Incarnations  incarnation.Table
 }
 
 // PinCatchupCut calls done with the starting point for a catch-up. The parameter at is the log index of that point, or
 // 0 for the newest possible one. It keeps the later rounds in memory for historyPinDuration.
-func (s *Shard) Cut(at replica.Index, done func(Cut)) { s.post(func() { done(s.repl.pinCut(at)) }) }
+func (s *Shard) PinCatchupCut(at replica.Index, done func(CatchupCut)) {
+	s.post(func() { done(s.repl.pinCut(at)) })
+}
 
 // PinHistoryFor keeps the rounds that a follower lacks in memory for historyPinDuration, while the follower is not
 // accepting rounds.
 func (s *Shard) PinHistoryFor(peer replica.NodeID) {
 	s.post(func() {
-		r, lacks, now := s.repl, s.PeerFlushed(peer)+1, s.cfg.Now()
+		r, lacks, now := s.repl, s.PeerFlushedIndex(peer)+1, s.cfg.Now()
 		if now < r.historyPinnedUntil {
 			lacks = min(lacks, r.historyPinnedFrom)
 		}
@@ -47,7 +49,9 @@ func (s *Shard) PinHistoryFor(peer replica.NodeID) {
 
 // ThrottlePublishes slows publishes down while a follower catches up. limit is in bytes per second; 0 ends the
 // throttling.
-func (s *Shard) Throttle(limit uint64) { s.post(func() { s.repl.throttleBytesPerSecond = limit }) }
+func (s *Shard) ThrottlePublishes(limit uint64) {
+	s.post(func() { s.repl.throttleBytesPerSecond = limit })
+}
 
 // hasUnknownEnds reports whether damaged files hide where a partition's committed records end.
 func (s *Shard) hasUnknownEnds() bool {
@@ -63,10 +67,10 @@ func (s *Shard) hasUnknownEnds() bool {
 
 // pinCut returns the starting point for a catch-up, and keeps the later rounds in memory. The parameter at is the log
 // index of that point, or 0 for the newest possible one.
-func (r *replication) pinCut(at replica.Index) Cut {
+func (r *replication) pinCut(at replica.Index) CatchupCut {
 	s := r.shard
 	if r.receiver != nil || s.topicRecycler.adoptingTable || s.hasUnknownEnds() {
-		return Cut{} // this node lacks some committed data
+		return CatchupCut{} // this node lacks some committed data
 	}
 	atGivenIndex := at > 0
 	if !atGivenIndex {
@@ -89,27 +93,27 @@ func (r *replication) pinCut(at replica.Index) Cut {
 	// The follower continues with the rounds after the cut, so all of those must be sealed and in memory.
 	e, ok := r.log.EpochAt(at)
 	if at == 0 || !ok || at+1 < r.firstIndexInMemory() || r.log.Last().Index < r.topicDropRoundIndex {
-		return Cut{}
+		return CatchupCut{}
 	}
 	r.historyPinnedFrom, r.historyPinnedUntil = at+1, s.cfg.Now()+historyPinDuration
-	c := Cut{Point: replica.Point{Epoch: e, Index: at}, Bytes: r.logBytesUpTo(at), Commit: r.log.Commit()}
+	c := CatchupCut{Point: replica.Point{Epoch: e, Index: at}, LogBytes: r.logBytesUpTo(at), Commit: r.log.Commit()}
 	for _, parts := range s.partitionsByTopic {
 		for _, p := range parts {
 			if p != nil && p.lastCommittedSeq > 0 {
-				c.Partitions = append(c.Partitions, positionOf(p.stream, p.lastCommittedSeq+1))
+				c.NextSequences = append(c.NextSequences, positionOf(p.stream, p.lastCommittedSeq+1))
 				if p.quarantineText != "" {
-					c.Damaged = append(c.Damaged, p.stream)
+					c.DamagedPartitions = append(c.DamagedPartitions, p.stream)
 				}
 			}
 		}
 	}
 	if atGivenIndex {
-		c.Dropped, ok = r.droppedPositionsAfter(at)
+		c.DeletedPartitionStarts, ok = r.droppedPositionsAfter(at)
 		if !ok {
-			return Cut{}
+			return CatchupCut{}
 		}
 	}
-	c.Windows, c.Incarnations = s.dedup.Snapshot(s.committedSequence), s.topicRecycler.savedTopicIDs.Incarnations
+	c.DedupSnapshot, c.Incarnations = s.dedup.Snapshot(s.committedSequence), s.topicRecycler.savedTopicIDs.Incarnations
 	return c
 }
 

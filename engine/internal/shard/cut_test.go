@@ -65,7 +65,7 @@ func TestCut_ListsDroppedPartitionsWithRecordsInLaterRounds(t *testing.T) {
 		}
 		r.history.Push(historyRound{round: &wal.Round{Entries: entries}})
 	}
-	if c := r.pinCut(39); c.Point.Index == 0 || len(c.Dropped) > 0 {
+	if c := r.pinCut(39); c.Point.Index == 0 || len(c.DeletedPartitionStarts) > 0 {
 		t.Errorf("before anything is deleted the cut is %+v", c)
 	}
 	s.topicsWithoutFiles.add(dropped)
@@ -80,7 +80,7 @@ func TestCut_ListsDroppedPartitionsWithRecordsInLaterRounds(t *testing.T) {
 		{39, []peerwire.Position{want(dropped, 0, 26), want(dropped, 2, 41)}},
 		{40, nil},
 	} {
-		if c := r.pinCut(tt.at); c.Point.Index == 0 || !slices.Equal(c.Dropped, tt.want) {
+		if c := r.pinCut(tt.at); c.Point.Index == 0 || !slices.Equal(c.DeletedPartitionStarts, tt.want) {
 			t.Errorf("the cut at %d is %+v", tt.at, c)
 		}
 	}

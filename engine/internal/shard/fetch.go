@@ -41,7 +41,7 @@ func (s *Shard) ConfirmFetchBase(base replica.Point, done func(has bool)) {
 
 // AwaitFetchedRounds calls done with the log's end once the fetched rounds up to upTo are flushed here. It calls done
 // earlier if the journal has failed or the disk is full.
-func (s *Shard) AwaitAdopted(upTo replica.Point, done func(replica.End)) {
+func (s *Shard) AwaitFetchedRounds(upTo replica.Point, done func(replica.End)) {
 	s.post(func() { s.repl.awaitFetched(upTo, done) })
 }
 

@@ -198,7 +198,7 @@ func currentFlushLatencies(estimates []flushLatency) []time.Duration {
 // ResampleFlushLatency makes a leader seal a round, even an empty one, to get another sample of its flush latency. It
 // does so only if the last write was slow, but at least one of the two writes before it was fast. That way a slow disk
 // is recognized even when nobody publishes.
-func (s *Shard) Resample() {
+func (s *Shard) ResampleFlushLatency() {
 	if newest, fastest, _ := s.repl.flushLatencies[0].recent.get(); newest > slowFlushThreshold &&
 		fastest <= slowFlushThreshold {
 		s.post(func() { s.repl.needsProbeRound = s.repl.leading })

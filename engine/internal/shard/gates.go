@@ -55,21 +55,21 @@ func (s *Shard) partitionOfGate(g *port.Gate) *partition {
 // fillPartitionEnds writes a sequence into w's ledger record for each of w.GateChanges. That is the partition's next
 // sequence if the change opens a gate, and its last sequence if the change closes one.
 func (s *Shard) fillPartitionEnds(w *port.Write) {
-	for i := range w.Stamps {
-		st := &w.Stamps[i]
+	for i := range w.GateChanges {
+		st := &w.GateChanges[i]
 		var seq wal.Sequence
 		switch p := s.partitionOfGate(&st.Gate); {
-		case st.At == 0:
+		case st.SequenceOffset == 0:
 			continue
 		case p == nil:
 		case st.Opens:
 			seq = p.lastAppendedSeq + 1
 		case p.endUnknown:
-			seq = port.UnknownEnd
+			seq = port.UnknownPartitionEnd
 		default:
 			seq = p.lastAppendedSeq
 		}
-		binary.BigEndian.PutUint64(w.Changes.Bytes()[st.At:], uint64(seq))
+		binary.BigEndian.PutUint64(w.Changes.Bytes()[st.SequenceOffset:], uint64(seq))
 	}
 }
 

@@ -43,7 +43,7 @@ func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
 		}
 		if !quarantined {
 			s.post(func() { s.ensurePartition(id.Topic, id.Partition).quarantineText = "" })
-			s.cfg.Dropped(s.id, func(topic uint16) bool { return topic == id.Topic })
+			s.cfg.OnTopicsDropped(s.id, func(topic uint16) bool { return topic == id.Topic })
 		}
 		return !quarantined
 	})
@@ -56,6 +56,6 @@ func (d *hiddenTopicDamage) suspectSequenceBound(topic uint16) wal.Sequence {
 }
 
 // DamagedBeforeSequence implements port.Disks.
-func (j *journalPort) SuspectBefore(journal int, topic uint16) wal.Sequence {
+func (j *journalPort) DamagedBeforeSequence(journal int, topic uint16) wal.Sequence {
 	return j.set[journal].store.hiddenTopicDamage.suspectSequenceBound(topic)
 }

@@ -122,7 +122,7 @@ func (s *Shard) waitForWork(next time.Duration) error {
 // running inline.
 func (s *Shard) sleepUntilAlarm() error {
 	for {
-		timeout := s.cfg.Until(s.inline.alarm.arm())
+		timeout := s.cfg.TimeoutUntil(s.inline.alarm.arm())
 		if timeout == 0 {
 			return nil
 		}
@@ -250,7 +250,7 @@ func (l *inlineDisk) recordWrite(now, took time.Duration) {
 // instead would wake a thread for each request.
 func (set Set) RunInline(control bool, interval time.Duration) {
 	cfg := set[0].cfg
-	if interval == 0 || cfg.Stepped || cfg.Coordinator.Streaming() {
+	if interval == 0 || cfg.Simulated || cfg.Coordinator.Streaming() {
 		set.runInline(control)
 		return
 	}
@@ -295,7 +295,7 @@ func (set Set) runInline(control bool) {
 // committedRoundCount returns the number of rounds that all shards have committed.
 func (set Set) committedRounds() (n uint64) {
 	for _, s := range set {
-		n += s.stats.Rounds.Load()
+		n += s.stats.CommittedRounds.Load()
 	}
 	return n
 }
@@ -305,7 +305,7 @@ func (set Set) committedRounds() (n uint64) {
 func (s *Shard) queueForInlineTurn(m message, small bool) (ok, inline bool) {
 	// Under contention the shard's thread does the write anyway, so it is woken at once. A follower's acknowledgement
 	// needs no write and can still run inline. With a commit interval, RunInline wakes the shard.
-	wake := s.cfg.contention.exceedsWakeupCost.Load() && !s.cfg.Paced &&
+	wake := s.cfg.contention.exceedsWakeupCost.Load() && !s.cfg.HasCommitInterval &&
 		(m.frame == nil || m.frame.kind != frameFlushed)
 	if small && s.supportsInlineTurns() && !wake {
 		return s.inbox.Offer(m)

@@ -18,13 +18,13 @@ type sequenceSkipApprover interface {
 func checkKafkaSequence(
 	d *producer.Dedup, hint *producer.Window, key producer.Key, a *port.Append, count uint64,
 ) (w *producer.Window, v producer.Verdict, seq wal.Sequence, pseq uint64) {
-	at := producer.Position{Epoch: a.Producer.Epoch, Sequence: a.Producer.Sequence}
-	w, v, seq, pseq = d.CheckEpoch(hint, key, at, count)
+	at := producer.KafkaPosition{Epoch: a.Producer.Epoch, Sequence: a.Producer.Sequence}
+	w, v, seq, pseq = d.CheckKafkaBatch(hint, key, at, count)
 	if v != producer.Gap || a.Transactional {
 		return w, v, seq, pseq
 	}
 	if sink, ok := a.Sink.(sequenceSkipApprover); ok {
-		if next, ok := d.SkipLost(w, at); ok && sink.ApproveSkip() {
+		if next, ok := d.CheckLostToRestore(w, at); ok && sink.ApproveSkip() {
 			a.SkippedLost = true
 			return w, producer.Accept, 0, next
 		}
@@ -34,10 +34,10 @@ func checkKafkaSequence(
 
 // KafkaProducerIDs asks every shard for the ids of a topic's Kafka producers. Each shard sends one list on the returned
 // channel, unless it stops first.
-func (set Set) KafkaProducers(topic uint16) <-chan []int64 {
+func (set Set) KafkaProducerIDs(topic uint16) <-chan []int64 {
 	replies := make(chan []int64, len(set))
 	for _, s := range set {
-		s.post(func() { replies <- s.dedup.KafkaProducers(topic) })
+		s.post(func() { replies <- s.dedup.KafkaProducerIDs(topic) })
 	}
 	return replies
 }

@@ -15,10 +15,10 @@ func (approvingSink) ApproveSkip() bool { return true }
 
 func TestKafkaSequence_ATransactionNeverSkipsWhatARestoreLost(t *testing.T) {
 	key := producer.Key{Stream: wal.StreamID{Kind: wal.Messages, Topic: 1}, Producer: producer.KafkaBit}
-	original, restored := producer.NewDedup(producer.MaxBytes), producer.NewDedup(producer.MaxBytes)
+	original, restored := producer.NewDedup(producer.MaxDedupBytes), producer.NewDedup(producer.MaxDedupBytes)
 	original.RecordBatch(nil, key, 1, 1, 1)
-	snapshot, err := producer.MarkRestored(original.Snapshot(func(wal.StreamID) wal.Sequence { return 1 }))
-	if err := errors.Join(err, restored.Restore(snapshot)); err != nil {
+	snapshot, err := producer.AddRestoreMarks(original.Snapshot(func(wal.StreamID) wal.Sequence { return 1 }))
+	if err := errors.Join(err, restored.LoadSnapshot(snapshot)); err != nil {
 		t.Fatal(err)
 	}
 	for transactional, want := range map[bool]producer.Verdict{false: producer.Accept, true: producer.Gap} {

@@ -157,7 +157,7 @@ func (r *replication) mustThrottlePublishes() bool {
 func (r *replication) measureCommit(round *replicaRound) {
 	now := r.shard.cfg.Now()
 	r.commitLatency.add(now - round.sealedAt)
-	if !r.commitWindow.Committed(now, round.round.Bytes()) {
+	if !r.commitWindow.RecordCommit(now, round.round.Bytes()) {
 		return
 	}
 	var roundTrip time.Duration
@@ -175,7 +175,7 @@ func (r *replication) commitWindowFull() bool {
 		return false
 	}
 	oldest := &rounds.At(committed).repl
-	return r.sealedBytes-oldest.cumulativeBytes+int64(oldest.round.Bytes()) >= r.commitWindow.Limit()
+	return r.sealedBytes-oldest.cumulativeBytes+int64(oldest.round.Bytes()) >= r.commitWindow.LimitBytes()
 }
 
 // submitRound submits the gathering round, which already carries its log position p, to the disk. It adds the round to

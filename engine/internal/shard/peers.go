@@ -11,21 +11,21 @@ import (
 
 // QueuePeerRound queues a round from the leader. If payload is nil, the frame is a probe, which carries only log
 // positions.
-func (s *Shard) Round(from replica.NodeID, a *peerwire.Append, payload peerwire.Payload) (inline bool) {
+func (s *Shard) QueuePeerRound(from replica.NodeID, a *peerwire.Append, payload peerwire.Payload) (inline bool) {
 	pf := newFrame(frameAppend, from, payload)
 	pf.append = *a
 	return s.postFrame(pf, len(pf.payloadBytes()) <= maxInlineBytes)
 }
 
 // QueueFollowerAck queues a follower's acknowledgement.
-func (s *Shard) Flushed(from replica.NodeID, f *peerwire.Flushed) (inline bool) {
+func (s *Shard) QueueFollowerAck(from replica.NodeID, f *peerwire.Flushed) (inline bool) {
 	pf := newFrame(frameFlushed, from, nil)
 	pf.flushed, pf.arrivedAt = *f, s.cfg.Now()
 	return s.postFrame(pf, true)
 }
 
 // QueueRejection queues a follower's rejection of a round.
-func (s *Shard) Reject(from replica.NodeID, f *peerwire.Reject) (inline bool) {
+func (s *Shard) QueueRejection(from replica.NodeID, f *peerwire.Reject) (inline bool) {
 	pf := newFrame(frameReject, from, nil)
 	pf.reject = *f
 	return s.postFrame(pf, true)
@@ -33,7 +33,7 @@ func (s *Shard) Reject(from replica.NodeID, f *peerwire.Reject) (inline bool) {
 
 // QueueBulkFrame queues a frame from a peer's bulk connection. The frame is the peer's request for rounds, or a round
 // that this node has requested, or a part of a catch-up. The result inline can be true only for a request.
-func (s *Shard) Bulk(from replica.NodeID, frame peerwire.BulkFrame, payload peerwire.Payload) (inline bool) {
+func (s *Shard) QueueBulkFrame(from replica.NodeID, frame peerwire.BulkFrame, payload peerwire.Payload) (inline bool) {
 	switch f := frame.(type) {
 	case *peerwire.Fetch:
 		_, inline = s.queueForInlineTurn(
@@ -60,7 +60,7 @@ func (s *Shard) postFrame(pf *peerFrame, small bool) (inline bool) {
 
 // OnPeerConnected resends the rounds or the acknowledgement that may have been lost with the previous connection to a
 // peer.
-func (s *Shard) Connected(peer replica.NodeID) {
+func (s *Shard) OnPeerConnected(peer replica.NodeID) {
 	s.post(func() {
 		if r := s.repl; r.leading {
 			r.log.Resend(peer)
@@ -72,7 +72,7 @@ func (s *Shard) Connected(peer replica.NodeID) {
 
 // OnPeerWritable resumes sending after a connection to a peer was full. Only the bulk connection needs that. On the
 // log's connection, every turn sends the rounds that are pending.
-func (s *Shard) Writable(peer replica.NodeID, lane peerwire.Lane) {
+func (s *Shard) OnPeerWritable(peer replica.NodeID, lane peerwire.Lane) {
 	s.post(func() {
 		if rest := s.repl.pendingFetch; lane == peerwire.Bulk && rest != nil && rest.peer == peer {
 			s.repl.serveFetch(rest)

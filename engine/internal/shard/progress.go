@@ -33,7 +33,7 @@ func (s *Shard) HasQueuedStaleHeartbeat() bool {
 
 // CopyLogProgress copies the log's progress to p if the progress has changed since the last call. It reuses p.Peers.
 // The result stalled is the time at which this node's oldest unfinished write began, or 0 if there is none.
-func (s *Shard) Progress(p *replica.Progress) (changed bool, stalled time.Duration) {
+func (s *Shard) CopyLogProgress(p *replica.Progress) (changed bool, stalled time.Duration) {
 	g := &s.repl.progress
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -48,7 +48,7 @@ func (s *Shard) Progress(p *replica.Progress) (changed bool, stalled time.Durati
 
 // LogBytesAndLatency returns the total size of the rounds that have entered the log since the shard was opened. It also
 // returns an estimate of the 98th percentile of their commit latency.
-func (s *Shard) Traffic() (bytes int64, latency time.Duration) {
+func (s *Shard) LogBytesAndLatency() (bytes int64, latency time.Duration) {
 	g := &s.repl.progress
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -56,7 +56,7 @@ func (s *Shard) Traffic() (bytes int64, latency time.Duration) {
 }
 
 // PeerFlushedIndex returns the highest index that a follower has flushed, or 0 if that is unknown.
-func (s *Shard) PeerFlushed(peer replica.NodeID) replica.Index {
+func (s *Shard) PeerFlushedIndex(peer replica.NodeID) replica.Index {
 	g := &s.repl.progress
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -154,7 +154,7 @@ func (s *Shard) keepWaitingForTrim() bool {
 // metadata records behind it.
 func (s *Shard) appendProposedMessage(p *proposal) bool {
 	if s.deletedTopics.has(p.stream.Topic) {
-		s.coord.Refused(p.id, port.DeletedText)
+		s.coord.Refused(p.id, port.TopicDeletedText)
 		return true
 	}
 	part := s.ensurePartition(p.stream.Topic, p.stream.Partition)
@@ -197,7 +197,7 @@ func (s *Shard) appendProposedMessage(p *proposal) bool {
 // still get their OK.
 func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	if s.deletedTopics.has(r.topic) || r.incarnation != s.topicRecycler.incarnationOf(r.topic) {
-		s.refusePublish(r, protocol.CodeUnknownTopic, port.DeletedText)
+		s.refusePublish(r, protocol.CodeUnknownTopic, port.TopicDeletedText)
 		b.releasePayload(r)
 		return true
 	}
@@ -242,7 +242,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 			}
 			r.appendReq.Resent = v == producer.Duplicate
 			if r.appendReq.Resent {
-				r.appendReq.Doubt, r.appendReq.TimeMs = w.Doubt(r.producerSeq), part.lastTimestampMs
+				r.appendReq.Doubt, r.appendReq.TimeMs = w.ChecksForDuplicate(r.producerSeq), part.lastTimestampMs
 			}
 		case r.op == protocol.OpPubBatch:
 			w, v, seq = s.dedup.CheckBatch(part.cachedProducerWindow, key, r.producerSeq, uint64(r.messageCount))
@@ -299,7 +299,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 			return true
 		}
 		if errors.Is(err, wal.ErrRoundFull) {
-			s.publishBacklog.MissedRound()
+			s.publishBacklog.NoteMissedRound()
 		}
 		s.handleAppendError(err)
 		return false
@@ -349,7 +349,7 @@ func (s *Shard) respondOutOfOrder(part *partition, r *pubRequest, v producer.Ver
 	switch v {
 	case producer.Accept:
 	case producer.Duplicate:
-		s.stats.Duplicates.Add(1)
+		s.stats.DuplicatePublishes.Add(1)
 		a := pendingResponse{
 			client: r.client, appendReq: r.appendReq, part: part, firstRequestID: r.requestID, op: r.op, firstSeq: seq,
 			requestCount: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability,
@@ -385,7 +385,7 @@ func (s *Shard) respondOutOfOrder(part *partition, r *pubRequest, v producer.Ver
 }
 
 func (s *Shard) refusePublish(r *pubRequest, code protocol.ErrorCode, text string) {
-	s.stats.Refused.Add(1)
+	s.stats.RefusedPublishes.Add(1)
 	if r.appendReq != nil {
 		refuseAppend(r.appendReq, code, text, false)
 		return

@@ -71,7 +71,7 @@ var (
 
 // HandleBehindNotice handles a notice that the leader no longer has in memory the rounds that this log needs next. If
 // the log really lacks those rounds, it calls the callback behind.
-func (s *Shard) Behind(b *peerwire.Behind, behind func()) {
+func (s *Shard) HandleBehindNotice(b *peerwire.Behind, behind func()) {
 	s.post(func() {
 		// If the log already has b.Base, the leader has missed the last acknowledgement and sends no rounds until it
 		// gets one. Forgetting lastAckSent makes this node send the acknowledgement again.
@@ -83,7 +83,7 @@ func (s *Shard) Behind(b *peerwire.Behind, behind func()) {
 }
 
 // CatchupPositions calls send with the sequence at which each stream would continue in a catch-up. It discards nothing.
-func (s *Shard) Positions(send func([]peerwire.Position)) {
+func (s *Shard) CatchupPositions(send func([]peerwire.Position)) {
 	s.post(func() {
 		s.repl.requestedPositions = s.nextStreamPositions()
 		send(s.repl.requestedPositions)
@@ -97,7 +97,7 @@ func (s *Shard) ReclaimSetAside(dataDir string) {
 }
 
 // ResumeLog lets the log take rounds again after a catch-up.
-func (s *Shard) Resume() { s.post(func() { s.repl.log.Resume() }) }
+func (s *Shard) ResumeLog() { s.post(func() { s.repl.log.Resume() }) }
 
 // BeginCatchup discards the uncommitted rounds and accepts the frames of transfer t from now on, replacing any earlier
 // transfer. floor is a committed log position that the caller has persisted; see replica.Log.SetFloor. If the parameter
@@ -447,7 +447,7 @@ func (f *catchupReceiver) appendRecords(id wal.StreamID, b []byte) (bool, error)
 				errTransferOrder, rec.Sequence, id, p.lastAppendedSeq+1)
 		case rec.Sequence == p.lastAppendedSeq+1:
 			f.awaitsDiskSpace = !f.ignoreFullDisk && f.repl.exceedsFreeDiskSpace(n)
-			if f.awaitsDiskSpace || s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending {
+			if f.awaitsDiskSpace || s.store.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes {
 				return false, nil
 			}
 			if err := s.journal.Append(id, &rec); err != nil {
@@ -545,7 +545,7 @@ func (f *catchupReceiver) handleSnapshot(frame *peerwire.Snapshot, payload peerw
 		s.ledgerSeq = max(s.ledgerSeq, wal.Sequence(frame.Position))
 	default:
 		windows := s.newDedup()
-		if err := windows.Restore(have); err != nil {
+		if err := windows.LoadSnapshot(have); err != nil {
 			return false, fmt.Errorf("producer deduplication state from the leader: %w", err)
 		}
 		s.dedup = windows

@@ -21,7 +21,7 @@ func (s *Shard) Open(o wal.OpenOptions, h wal.Handler) (rec *wal.Recovery, err e
 		s.journal, rec, err = s.store.open(o, recoveryHandler{s, h})
 		return err
 	}
-	if s.cfg.Stepped {
+	if s.cfg.Simulated {
 		err = open()
 	} else {
 		opened := make(chan error, 1)
@@ -45,7 +45,7 @@ func (h recoveryHandler) Snapshot(kind wal.SnapshotKind, position uint64, data [
 	if err != nil {
 		return err
 	}
-	return h.shard.dedup.Restore(data)
+	return h.shard.dedup.LoadSnapshot(data)
 }
 
 func (h recoveryHandler) Record(id wal.StreamID, r *wal.Record, fromJournal bool) error {
@@ -68,7 +68,7 @@ func (h recoveryHandler) Purged(topic uint16) bool {
 
 // InitFromRecovery initializes the shard's sequences from rec, the result of Open. Call it once all journals are open.
 // epoch is the highest epoch found in any journal.
-func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
+func (s *Shard) InitFromRecovery(epoch wal.Epoch, rec *wal.Recovery) {
 	s.epoch, s.lastHandedOverRound = epoch, rec.Committed
 	if n := len(rec.Unwritten); n > 0 {
 		s.lastUnwrittenRound = rec.Unwritten[n-1].Number
@@ -94,7 +94,7 @@ func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 	for _, topic := range rec.Dropped {
 		s.topicsWithoutFiles.add(topic)
 	}
-	s.dedup.Committed = s.committedSequence // during recovery, all records counted as committed
+	s.dedup.LastCommittedSeq = s.committedSequence // during recovery, all records counted as committed
 	table := s.coord.RestoreIncarnations(s.id, s.topicRecycler.savedTopicIDs.Incarnations)
 	s.topicRecycler.savedTopicIDs.Incarnations, s.store.incarnations = table, table
 }
@@ -102,7 +102,7 @@ func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 // MarkDeletedTopics makes the shard ignore the records of the topics that the metadata has deleted. lastTopic is the
 // highest topic id to check. In a cluster such records may still arrive, because a catch-up's metadata snapshot can be
 // newer than the rounds that follow it.
-func (s *Shard) DropDeleted(lastTopic uint16) {
+func (s *Shard) MarkDeletedTopics(lastTopic uint16) {
 	s.dedup.DropTopics(s.topicRecycler.isDeleted)
 	for topic := range int(lastTopic) {
 		if id := uint16(topic + 1); s.topicRecycler.isDeleted(id) {
@@ -115,7 +115,7 @@ func (s *Shard) DropDeleted(lastTopic uint16) {
 
 // RaiseNextSequence raises a partition's next sequence to the value of first, and reports whether it had been lower. If
 // keep is set, the partition's existing segments stay until they are trimmed.
-func (s *Shard) Raise(topic, partition uint16, first wal.Sequence, keep bool) (raised bool, err error) {
+func (s *Shard) RaiseNextSequence(topic, partition uint16, first wal.Sequence, keep bool) (raised bool, err error) {
 	p := s.ensurePartition(topic, partition)
 	if p.lastAppendedSeq+1 >= first {
 		return false, nil
@@ -134,7 +134,7 @@ func (s *Shard) Raise(topic, partition uint16, first wal.Sequence, keep bool) (r
 // the rounds in rec.Pending. floor is the persisted position for replica.Log.SetFloor. The parameter unfinished is true
 // if a catch-up was interrupted; the log then accepts no rounds until it is resumed. The parameter history limits the
 // bytes of committed rounds that stay in memory for lagging followers.
-func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, unfinished bool, history int64) error {
+func (s *Shard) JoinCluster(c *port.Cluster, rec *wal.Recovery, floor replica.Point, unfinished bool, history int64) error {
 	points := make([]replica.Point, len(rec.Pending))
 	for i, r := range rec.Pending {
 		p, _ := r.Log()
@@ -149,9 +149,9 @@ func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, un
 		log.Suspend()
 	}
 	r := &replication{
-		shard: s, self: c.Self, log: log, peers: c.Peers, nodeName: c.Name, logger: s.log,
-		notLeaderRefusal: port.Refused(protocol.CodeStaleLeaderEpoch, port.NoLeaderText), maxHistoryBytes: history,
-		commitWindow: fairqueue.NewWindow(s.cfg.RoundBytes),
+		shard: s, self: c.Self, log: log, peers: c.Peers, nodeName: c.NodeName, logger: s.log,
+		notLeaderRefusal: port.NewRefusal(protocol.CodeStaleLeaderEpoch, port.NoLeaderText), maxHistoryBytes: history,
+		commitWindow: fairqueue.NewCommitWindow(s.cfg.FullRoundBytes),
 	}
 	r.leadsDespiteDamage.Store(c.Alone())
 	r.peerIDs = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })

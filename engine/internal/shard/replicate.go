@@ -113,7 +113,7 @@ type replication struct {
 	logger      *slog.Logger
 
 	commitLatency commitLatency
-	commitWindow  fairqueue.Window
+	commitWindow  fairqueue.CommitWindow
 	// quorumPeer is the follower whose acknowledgement last advanced the commit index.
 	quorumPeer replica.NodeID
 	// flushLatencies has one estimate for each node: this node's first, then the peers' in the order of peerIDs. The

@@ -15,7 +15,7 @@ import (
 // FenceOlderEpochs makes the log refuse epochs below the given one, and calls done with the log's end. If this shard
 // leads in a lower epoch, it steps down and refuses publishes, with the parameter why as the error. If resume is set
 // and the epoch is new, a log that was suspended for a catch-up accepts rounds again.
-func (s *Shard) Fence(epoch replica.Epoch, resume bool, why *port.Refusal, done func(replica.End)) {
+func (s *Shard) FenceOlderEpochs(epoch replica.Epoch, resume bool, why *port.Refusal, done func(replica.End)) {
 	s.post(func() {
 		r := s.repl
 		if epoch > r.fencedEpoch {
@@ -61,7 +61,7 @@ func (s *Shard) Follow(o replica.FollowLeader, failed func(error)) {
 
 // SealProbeRound makes this shard write a round, even an empty one, and calls done with the round's position. It does
 // nothing unless the shard leads in the given epoch.
-func (s *Shard) Probe(epoch replica.Epoch, done func(replica.End)) {
+func (s *Shard) SealProbeRound(epoch replica.Epoch, done func(replica.End)) {
 	s.post(func() {
 		if r := s.repl; r.leading && epoch == r.epoch {
 			r.needsProbeRound = true
@@ -71,7 +71,7 @@ func (s *Shard) Probe(epoch replica.Epoch, done func(replica.End)) {
 }
 
 // OnPeerJoined starts replicating to a follower. o.Ends must include this log.
-func (s *Shard) PeerJoined(o replica.PeerJoined) {
+func (s *Shard) OnPeerJoined(o replica.PeerJoined) {
 	end := o.Ends[s.id]
 	s.post(func() {
 		r := s.repl
@@ -82,7 +82,7 @@ func (s *Shard) PeerJoined(o replica.PeerJoined) {
 }
 
 // OnPeerLeft stops replicating to a follower.
-func (s *Shard) PeerLeft(peer replica.NodeID) { s.post(func() { s.repl.log.Left(peer) }) }
+func (s *Shard) OnPeerLeft(peer replica.NodeID) { s.post(func() { s.repl.log.Left(peer) }) }
 
 // ExpediteCommits makes the leader report each commit to a follower at once, for the duration d.
 func (s *Shard) ExpediteCommits(peer replica.NodeID, d time.Duration) {
@@ -95,7 +95,7 @@ func (s *Shard) ExpediteCommits(peer replica.NodeID, d time.Duration) {
 
 // ApplyLeaderCommit applies the commit index from a leader's heartbeat. The parameter doubt is true if the heartbeat
 // may be outdated. The log then no longer counts as having every committed round; see replica.Log.Doubt.
-func (s *Shard) LeaderCommit(epoch replica.Epoch, index replica.Index, doubt bool) {
+func (s *Shard) ApplyLeaderCommit(epoch replica.Epoch, index replica.Index, doubt bool) {
 	if doubt {
 		s.repl.progress.queuedStaleHeartbeats.Add(1)
 	}
@@ -135,8 +135,8 @@ func (s *Shard) AfterResponses(done func()) {
 
 // SetQuorumDiskFull makes the shard refuse new publishes because no majority of the nodes has free disk space. The
 // parameter why is the error to send. If it is nil, publishes are accepted again.
-func (s *Shard) SetNoRoom(why *port.Refusal) { s.repl.quorumDiskFullRefusal.Store(why) }
+func (s *Shard) SetQuorumDiskFull(why *port.Refusal) { s.repl.quorumDiskFullRefusal.Store(why) }
 
 // KeepLeadingDespiteDamage records that no other node can take over the damaged partitions, so publishes to them fail
 // instead of being retried. It reports whether this is the first call.
-func (s *Shard) KeepLeading() bool { return !s.repl.leadsDespiteDamage.Swap(true) }
+func (s *Shard) KeepLeadingDespiteDamage() bool { return !s.repl.leadsDespiteDamage.Swap(true) }

@@ -34,7 +34,7 @@ func (set Set) Start() error {
 }
 
 func (s *Shard) start() error {
-	if s.cfg.Stepped {
+	if s.cfg.Simulated {
 		return s.openDevice()
 	}
 	ready := make(chan error, 1)
@@ -45,7 +45,7 @@ func (s *Shard) start() error {
 // Close commits what the shards have queued. Then the stores write everything back, sweep and checkpoint. It also
 // releases a set whose recovery or start has failed.
 func (set Set) Close(ctx context.Context) error {
-	if set[0].cfg.Stepped {
+	if set[0].cfg.Simulated {
 		return set.closeStepped()
 	}
 	for _, s := range set {
@@ -56,7 +56,7 @@ func (set Set) Close(ctx context.Context) error {
 			s.closeUnstarted()
 			continue
 		}
-		if err := runloop.Await(ctx, s.done, fmt.Sprintf("shard %d", s.id)); err != nil {
+		if err := runloop.AwaitShutdown(ctx, s.done, fmt.Sprintf("shard %d", s.id)); err != nil {
 			return err
 		}
 		s.refuseLateMessages()
@@ -69,7 +69,7 @@ func (set Set) Close(ctx context.Context) error {
 		if s.store.store == nil {
 			continue
 		}
-		if err := runloop.Await(ctx, s.store.done, fmt.Sprintf("the store of shard %d", s.id)); err != nil {
+		if err := runloop.AwaitShutdown(ctx, s.store.done, fmt.Sprintf("the store of shard %d", s.id)); err != nil {
 			return err
 		}
 		s.store.inbox.Close()
@@ -104,7 +104,7 @@ func (set Set) closeStepped() error {
 		l.inbox.Push(storeMessage{kind: storeClose})
 		for !l.loopEnded {
 			if progress, next := l.turn(); !progress && !l.loopEnded && l.inbox.Empty() {
-				if _, err := l.disk.Wait(l.cfg.Until(next)); err != nil {
+				if _, err := l.disk.Wait(l.cfg.TimeoutUntil(next)); err != nil {
 					return err
 				}
 			}
@@ -117,38 +117,38 @@ func (set Set) closeStepped() error {
 
 // RunSimulatedTurns runs one turn of each shard and store that has work, in a simulation. progress is true if there may
 // be more to do at once. Otherwise next is the time at which there will be.
-func (set Set) Step(now time.Duration) (progress bool, next time.Duration) {
+func (set Set) RunSimulatedTurns(now time.Duration) (progress bool, next time.Duration) {
 	next = wal.Never
 	for _, s := range set {
 		if s.loopEnded || !s.started {
 			continue
 		}
-		if s.steppedSleep.Ends(now, s.inbox, s.disk) {
+		if s.steppedSleep.WakeIfDue(now, s.inbox, s.disk) {
 			more, at := s.turn()
 			at = min(at, s.gatheringHold.deadline(now))
 			if s.mustPoll() {
 				at = min(at, now+pollInterval)
 			}
-			progress = !s.steppedSleep.Begin(more, at, s.inbox) || progress
+			progress = !s.steppedSleep.TryBegin(more, at, s.inbox) || progress
 		}
-		next = min(next, s.steppedSleep.Next)
+		next = min(next, s.steppedSleep.NextTurnAt)
 	}
 	for _, s := range set {
 		l := s.store
 		if l.loopEnded || l.store == nil {
 			continue
 		}
-		if l.steppedSleep.Ends(now, l.inbox, l.disk) {
+		if l.steppedSleep.WakeIfDue(now, l.inbox, l.disk) {
 			more, at := l.turn()
-			progress = !l.steppedSleep.Begin(more, at, l.inbox) || progress
+			progress = !l.steppedSleep.TryBegin(more, at, l.inbox) || progress
 		}
-		next = min(next, l.steppedSleep.Next)
+		next = min(next, l.steppedSleep.NextTurnAt)
 	}
 	return progress, next
 }
 
 // AnyInboxHasWork reports whether any shard or store has something in its inbox. It is for simulations.
-func (set Set) Queued() bool {
+func (set Set) AnyInboxHasWork() bool {
 	return slices.ContainsFunc(set, func(s *Shard) bool {
 		l := s.store
 		return (!s.loopEnded && !s.inbox.Empty()) || (!l.loopEnded && l.store != nil && !l.inbox.Empty())
@@ -158,7 +158,7 @@ func (set Set) Queued() bool {
 // AllPublishesCommitted reports whether every publish that a cluster's shards have accepted is committed. It checks the
 // stages in the order in which a publish passes them (queued, gathering, sealed), so that it cannot miss a publish that
 // advances meanwhile.
-func (set Set) Settled() bool {
+func (set Set) AllPublishesCommitted() bool {
 	for _, s := range set {
 		queued, g := s.queueUsage.totalBytes.Load() > 0, &s.repl.progress
 		g.mu.Lock()

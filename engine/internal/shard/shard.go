@@ -73,7 +73,7 @@ type partition struct {
 // or until this node decides to keep leading.
 const damagedLeaderText = "the partition's files are damaged on this node and another node is taking over: retry"
 
-var fencedRefusal = port.Refused(protocol.CodeReadOnlyDegraded, port.FencedText)
+var fencedRefusal = port.NewRefusal(protocol.CodeReadOnlyDegraded, port.FencedText)
 
 const quarantinedText = "this partition's files are damaged and quarantined: " +
 	"see the report beside them in the broker's data directory"
@@ -155,7 +155,7 @@ type Shard struct {
 	hasAckedUnflushedRound atomic.Bool                   // a round has had its OKs but is not flushed here
 	gatheringHold          roundHold                     // decides whether gatheringRound waits for a publish
 	heldTxnAppends         heldTxnAppends                // Kafka transactional appends whose OKs are delayed
-	steppedSleep           runloop.Nap                   // the sleep between turns when a simulation steps the loop
+	steppedSleep           runloop.SimulatedSleep        // the sleep between turns when a simulation steps the loop
 	publishTimer           publishTimer
 
 	freeResponseLists  [][]pendingResponse // emptied slices for reuse
@@ -170,11 +170,11 @@ type Shard struct {
 func New(id int, cfg *Config) *Shard {
 	s := &Shard{
 		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
-		done: make(chan struct{}), deviceJournalBytes: new(atomic.Int64), dedup: producer.NewDedup(producer.MaxBytes),
+		done: make(chan struct{}), deviceJournalBytes: new(atomic.Int64), dedup: producer.NewDedup(producer.MaxDedupBytes),
 		gatheringHold: newRoundHold(), publishTimer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
 		queueUsage: new(queueUsage),
 	}
-	s.publishBacklog = publishBacklog{fairqueue.New[*topicSpan](cfg.RoundBytes), s}
+	s.publishBacklog = publishBacklog{fairqueue.New[*topicSpan](cfg.FullRoundBytes), s}
 	s.topicRecycler.shard, s.store = s, newStoreLoop(s)
 	s.deletedTopics.add(wal.ControlStream().Topic) // it has no partitions
 	s.inbox = mpsc.New[message](s.deviceRef.Wake)
@@ -204,11 +204,11 @@ func (s *Shard) ensurePartition(topic, index uint16) *partition {
 
 // run is the shard's goroutine. It sends the result of its start on ready.
 func (s *Shard) run(ready chan<- error) {
-	runloop.Dedicate("shard")
+	runloop.DedicateThread("shard")
 	defer close(s.done)
 	s.turnMu.Lock()
 	defer s.turnMu.Unlock()
-	if s.cfg.Pin {
+	if s.cfg.PinThreads {
 		if err := ring.PinThread(s.id); err != nil {
 			ready <- fmt.Errorf("shard %d: %w; turn pin_shards off", s.id, err)
 			return
@@ -259,7 +259,7 @@ func (s *Shard) closeJournalAndDevice() {
 	if s.repl != nil {
 		s.repl.releaseRounds()
 	}
-	if err := s.journal.Close(runloop.Waiter{Device: d}); err != nil && s.failure.Load() == nil {
+	if err := s.journal.Close(runloop.DeviceWaiter{Device: d}); err != nil && s.failure.Load() == nil {
 		s.log.Error("failed to close the journal", logevent.IOCloseFailed.Attr(), "err", err)
 	}
 	s.deviceRef.Clear()
@@ -277,7 +277,7 @@ func (s *Shard) refuseLateMessages() {
 		f = s.repl.clusterPublishRefusal()
 	}
 	if f == nil {
-		f = port.Refused(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
+		f = port.NewRefusal(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
 	}
 	for _, m := range s.inbox.Drain(nil) {
 		switch {
@@ -352,7 +352,7 @@ func (s *Shard) turn() (progress bool, next time.Duration) {
 
 // sleepTimeout returns how long the shard may sleep.
 func (s *Shard) sleepTimeout(next time.Duration) time.Duration {
-	d := s.cfg.Until(next)
+	d := s.cfg.TimeoutUntil(next)
 	if s.mustPoll() && (d < 0 || d > pollInterval) {
 		d = pollInterval
 	}
@@ -430,14 +430,14 @@ func (s *Shard) dropTopicState(topics ...uint16) {
 		s.repl.onTopicDropped()
 	}
 	s.dedup.DropTopics(s.deletedTopics.has)
-	s.cfg.Dropped(s.id, s.deletedTopics.has)
+	s.cfg.OnTopicsDropped(s.id, s.deletedTopics.has)
 }
 
 // rollBackDedup removes uncommitted messages from the deduplication state, because other messages may get their
 // sequences.
 func (s *Shard) rollBackDedup() {
 	windows := s.newDedup()
-	if err := windows.Restore(s.dedup.Snapshot(s.committedSequence)); err != nil {
+	if err := windows.LoadSnapshot(s.dedup.Snapshot(s.committedSequence)); err != nil {
 		s.fail(err)
 		return
 	}
@@ -445,8 +445,8 @@ func (s *Shard) rollBackDedup() {
 }
 
 func (s *Shard) newDedup() *producer.Dedup {
-	d := producer.NewDedup(producer.MaxBytes)
-	d.Committed = s.committedSequence
+	d := producer.NewDedup(producer.MaxDedupBytes)
+	d.LastCommittedSeq = s.committedSequence
 	return d
 }
 

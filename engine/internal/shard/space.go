@@ -23,7 +23,7 @@ import (
 const noSpaceForAcksText = "the broker's disk is full and its journal has no space for acknowledgements: " +
 	"free space in its data directory, then retry"
 
-var diskFullRefusal = port.Refused(protocol.CodeStorageHighWatermark,
+var diskFullRefusal = port.NewRefusal(protocol.CodeStorageHighWatermark,
 	"the broker's disk is nearly full: free space in its data directory; publishing resumes automatically")
 
 // freeDiskBytesGivenJournal returns how many more bytes of messages fit on the disk, assuming that the parameter used
@@ -35,7 +35,7 @@ func (s *Shard) freeDiskBytesGivenJournal(used int64) int64 {
 		return math.MaxInt64 // unknown
 	}
 	others := s.deviceJournalBytes.Load() - s.journalBytes.Load()
-	return free - used - others - s.cfg.SpaceReserve
+	return free - used - others - s.cfg.DiskReserveBytes
 }
 
 // minFreeRunFiles is how many run files (see Shard.runFileBytes) must fit in the free disk space before the journal
@@ -77,24 +77,24 @@ func (s *Shard) fitsInReserve(w *port.Write) bool {
 	for i := range w.Messages {
 		size += int64(len(w.Messages[i].Record.Value))
 	}
-	return s.freeDiskBytes() >= size-s.cfg.SpaceReserve/2 && s.store.pendingWritebackBytes.Load() <= s.cfg.MaxPending
+	return s.freeDiskBytes() >= size-s.cfg.DiskReserveBytes/2 && s.store.pendingWritebackBytes.Load() <= s.cfg.MaxWritebackLagBytes
 }
 
 // FreeSpace implements port.Disks. While a majority's disks are full, this node cannot see how much of the peers'
 // reserve is left. Writes that reclaim space may use half of the reserve, so that half is then divided equally among
 // the journals.
-func (j *journalPort) Space(journal int) port.Space {
+func (j *journalPort) FreeSpace(journal int) port.DiskSpace {
 	s := j.set[journal]
-	room, half := min(s.lastFreeDiskBytes(), port.AmpleSpace), s.cfg.SpaceReserve/2
+	room, half := min(s.lastFreeDiskBytes(), port.AssumedFreeBytes), s.cfg.DiskReserveBytes/2
 	if s.repl != nil && s.repl.quorumDiskFullRefusal.Load() != nil {
-		return port.Space{Room: min(room, -1), Spare: min(room+half, half/int64(len(j.set))), PeersFull: true}
+		return port.DiskSpace{BytesForMessages: min(room, -1), BytesForReclaiming: min(room+half, half/int64(len(j.set))), PeersFull: true}
 	}
-	return port.Space{Room: room, Spare: room + half}
+	return port.DiskSpace{BytesForMessages: room, BytesForReclaiming: room + half}
 }
 
 // IOBudgets implements port.Disks.
-func (j *journalPort) Budgets(journal int) *throttle.Device {
-	return j.set[journal].cfg.Budgets[journal]
+func (j *journalPort) IOBudgets(journal int) *throttle.Device {
+	return j.set[journal].cfg.IOBudgets[journal]
 }
 
 // updateSpaceLimits shares the journal's size with other goroutines, and keeps the journal and its run files from
@@ -119,11 +119,11 @@ func (s *Shard) updateSpaceLimits(now time.Duration) {
 func (s *Shard) lastFreeDiskBytes() int64 { return s.freeDiskBytesGivenJournal(s.journalBytes.Load()) }
 
 // JournalBytesInUse returns how many bytes of the journal are in use.
-func (s *Shard) JournalUsed() int64 { return s.journalBytes.Load() }
+func (s *Shard) JournalBytesInUse() int64 { return s.journalBytes.Load() }
 
 // MinFreeDiskBytes returns how many more bytes of messages fit on the fullest disk. It is negative if that disk is
 // nearly full.
-func (set Set) Room() int64 {
+func (set Set) MinFreeDiskBytes() int64 {
 	room := int64(math.MaxInt64)
 	for _, s := range set {
 		room = min(room, s.lastFreeDiskBytes())
@@ -136,7 +136,7 @@ func (set Set) shareDeviceCounters() {
 	devices := map[uint64]*atomic.Int64{}
 	for _, s := range set {
 		var st unix.Stat_t
-		if !s.cfg.Stepped { // a simulation has one disk
+		if !s.cfg.Simulated { // a simulation has one disk
 			if err := unix.Stat(s.dir, &st); err != nil {
 				s.log.Warn("cannot identify the shard's device", logevent.ShardDeviceUnknown.Attr(), "err", err)
 				continue
@@ -153,7 +153,7 @@ func (set Set) shareDeviceCounters() {
 // of the disk's reserve. That half is for the rounds that the leader sends before it learns that this disk is nearly
 // full. This node needs the other half to start, lead and serve reads.
 func (r *replication) exceedsFreeDiskSpace(bytes int) bool {
-	return r.shard.freeDiskBytes() < int64(bytes)-r.shard.cfg.SpaceReserve/2
+	return r.shard.freeDiskBytes() < int64(bytes)-r.shard.cfg.DiskReserveBytes/2
 }
 
 // wouldAcceptRound reports whether the log would accept a peer's round. The log refuses a round that it already has. It

@@ -94,7 +94,7 @@ type storeLoop struct {
 	// closing is set when the store must write everything back and checkpoint. loopEnded is set once it has done so, or
 	// has failed while closing.
 	closing, loopEnded bool
-	steppedSleep       runloop.Nap // the sleep between turns when a simulation steps the loop
+	steppedSleep       runloop.SimulatedSleep // the sleep between turns when a simulation steps the loop
 }
 
 func newStoreLoop(s *Shard) *storeLoop {
@@ -122,7 +122,7 @@ func (l *storeLoop) addRound(r *wal.Round) {
 }
 
 func (l *storeLoop) saveSnapshot(kind wal.SnapshotKind, position uint64, data []byte) {
-	epoch := wal.Epoch(l.cfg.Epoch.Load())
+	epoch := wal.Epoch(l.cfg.SnapshotEpoch.Load())
 	l.inbox.Push(storeMessage{kind: storeSnapshot, snapshotKind: kind, position: position, epoch: epoch, data: data})
 }
 
@@ -151,7 +151,7 @@ func (l *storeLoop) requestWriteback() {
 // run is the store's goroutine. It calls the function open and sends its result on the channel opened. After a success
 // it waits until all journals are recovered, and then serves until the store is closed.
 func (l *storeLoop) run(open func() error, opened chan<- error) {
-	runloop.Dedicate("store")
+	runloop.DedicateThread("store")
 	defer close(l.done)
 	err := open()
 	opened <- err
@@ -175,7 +175,7 @@ func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) (*wal.Journal, *wal.R
 	if o.Store.PaceRemovals {
 		o.Journal.Discard = func(path string) { l.post(func() { l.store.Discard(path) }) }
 	}
-	journal, store, recovery, err := wal.Open(o, runloop.Waiter{Device: d}, h)
+	journal, store, recovery, err := wal.Open(o, runloop.DeviceWaiter{Device: d}, h)
 	if err != nil {
 		l.closeDevice()
 		return nil, nil, err
@@ -224,7 +224,7 @@ func (l *storeLoop) registerCallbacks() {
 			sh.inbox.Push(message{kind: msgQuarantine, topic: id.Topic, partition: id.Partition})
 		}
 		l.hiddenTopicDamage.addReports(r)
-		l.cfg.Quarantined(sh.id, r)
+		l.cfg.OnQuarantine(sh.id, r)
 	})
 	l.store.OnSweepStart(func(n wal.RoundNumber) {
 		l.sweepRequested.Store(false)
@@ -239,11 +239,11 @@ func (l *storeLoop) loop() {
 		if l.loopEnded {
 			return
 		}
-		if progress || l.cfg.Until(next) == 0 || !l.inbox.Sleep() {
+		if progress || l.cfg.TimeoutUntil(next) == 0 || !l.inbox.Sleep() {
 			ring.Yield() // let the threads of the commit path run first
 			continue
 		}
-		if _, err := d.Wait(l.cfg.Until(next)); err != nil {
+		if _, err := d.Wait(l.cfg.TimeoutUntil(next)); err != nil {
 			l.fail(fmt.Errorf("waiting for the disk: %w", err))
 			time.Sleep(10 * time.Millisecond)
 		}

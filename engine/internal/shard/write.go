@@ -56,15 +56,15 @@ func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	}
 	full := s.spaceRefusal()
 	switch {
-	case w.Essential:
-	case full != nil && w.Reclaims:
+	case w.AllowOnFullDisk:
+	case full != nil && w.ReclaimsSpace:
 		if !s.fitsInReserve(w) {
 			s.store.requestSweep() // until a sweep, data counts both in the journal and in segments
 			return full, false
 		}
 	case full != nil:
 		return full, false
-	case s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending, s.repl != nil && s.repl.mustThrottlePublishes():
+	case s.store.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes, s.repl != nil && s.repl.mustThrottlePublishes():
 		return nil, true
 	}
 	_, before := s.journal.Gathered()
@@ -76,7 +76,7 @@ func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 		}
 		return nil, false
 	case errors.Is(err, wal.ErrRecordTooLarge):
-		return port.Refused(protocol.CodeInternal, err.Error()), false
+		return port.NewRefusal(protocol.CodeInternal, err.Error()), false
 	}
 	s.writeBacklog.firstMissedLastRound = errors.Is(err, wal.ErrRoundFull)
 	s.handleAppendError(err)
@@ -94,12 +94,12 @@ func (s *Shard) checkWrite(w *port.Write) *port.Refusal {
 	for i := range w.Messages {
 		m := &w.Messages[i]
 		if code, text := s.checkPartitionWritable(m.Topic, m.Partition, m.Incarnation); code != 0 {
-			return &port.Refusal{Code: code, Text: text, Message: i}
+			return &port.Refusal{Code: code, Text: text, MessageIndex: i}
 		}
 	}
-	for _, st := range w.Stamps {
+	for _, st := range w.GateChanges {
 		if code, text := s.checkPartitionWritable(st.Topic, st.Partition, st.Incarnation); code != 0 && st.Opens {
-			return port.Refused(code, text)
+			return port.NewRefusal(code, text)
 		}
 	}
 	return nil
@@ -108,7 +108,7 @@ func (s *Shard) checkWrite(w *port.Write) *port.Refusal {
 // checkPartitionWritable returns an error code and text if a partition accepts no records, and otherwise the code 0.
 func (s *Shard) checkPartitionWritable(topic, partition uint16, incarnation uint64) (protocol.ErrorCode, string) {
 	if s.deletedTopics.has(topic) || incarnation != s.topicRecycler.incarnationOf(topic) {
-		return protocol.CodeUnknownTopic, port.DeletedText
+		return protocol.CodeUnknownTopic, port.TopicDeletedText
 	}
 	switch text := s.ensurePartition(topic, partition).quarantineText; {
 	case text == "", s.store.hiddenTopicDamage.suspectSequenceBound(topic) != 0:
@@ -130,30 +130,30 @@ func (s *Shard) appendWriteRecords(w *port.Write) error {
 		rec.TimestampMs, rec.DelayMs =
 			part.dueTimes.assignTimestampAndDelay(nowMs, part.lastTimestampMs, rec.DelayMs, m.DueMs)
 		part.lastAppendedSeq, part.lastTimestampMs = rec.Last(), rec.TimestampMs
-		if m.DueAt != 0 {
+		if m.DueTimeOffset != 0 {
 			// The timestamp is in the future if the clock was set back. Delivery does not wait for a future timestamp,
 			// so the due time counts from the present in that case.
 			dueMs := min(rec.TimestampMs, nowMs) + uint64(wal.RoundDelay(rec.DelayMs))
-			binary.BigEndian.PutUint64(value[m.DueAt:], dueMs)
+			binary.BigEndian.PutUint64(value[m.DueTimeOffset:], dueMs)
 		}
-		if m.SequenceAt != 0 {
-			binary.BigEndian.PutUint64(value[m.SequenceAt:], uint64(rec.Sequence))
+		if m.SequenceOffset != 0 {
+			binary.BigEndian.PutUint64(value[m.SequenceOffset:], uint64(rec.Sequence))
 		}
 		list = append(list, wal.Append{Stream: part.stream, Record: rec})
 	}
 	s.fillPartitionEnds(w)
 	list = append(list, wal.Append{Stream: wal.StreamID{Kind: wal.Ledger}, Record: wal.Record{
-		Sequence: s.ledgerSeq + 1, ProducerSeq: w.Proposal(), TimestampMs: nowMs, LeaderEpoch: s.epoch, Value: value,
+		Sequence: s.ledgerSeq + 1, ProducerSeq: w.ProposalID(), TimestampMs: nowMs, LeaderEpoch: s.epoch, Value: value,
 	}})
 	if n := len(w.Messages); mutant.Is("write-split") && n > 0 && s.journal.AppendAll(list[:n], false) == nil {
 		w.Messages = nil
 		return wal.ErrRoundFull
 	}
-	err := s.journal.AppendAll(list, w.Essential)
+	err := s.journal.AppendAll(list, w.AllowOnFullDisk)
 	if err == nil {
 		s.ledgerSeq++
-		for i := range w.Stamps {
-			s.setTxnGate(&w.Stamps[i].Gate, w.Stamps[i].Opens)
+		for i := range w.GateChanges {
+			s.setTxnGate(&w.GateChanges[i].Gate, w.GateChanges[i].Opens)
 		}
 	} else {
 		for i := range w.Messages {

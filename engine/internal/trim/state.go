@@ -49,58 +49,64 @@ import "github.com/mortarmq/mortarmq/wal"
 type Plan struct {
 	// PreviousTrim and TargetTrim are the values of State.CommittedTrim before and after the latest Request. They are
 	// equal if that Request did not raise State.CommittedTrim.
-	From, To wal.Sequence
+	PreviousTrim, TargetTrim wal.Sequence
 	// LastUnconditionalTrim is the target sequence of the latest trim that needed no parcels, and so had no plan.
-	Unconditional wal.Sequence
+	LastUnconditionalTrim wal.Sequence
 	// LogStart is the sequence before which retention and purges have removed everything, parcels included.
-	Start wal.Sequence
+	LogStart wal.Sequence
 }
 
 // Receipt records up to which sequence a node holds the parcels of a partition. It is a row in the partition's own
 // journal, and is committed after those parcels.
 type Receipt struct {
 	// ReleasedBefore is the sequence before which the segments may be deleted.
-	Released wal.Sequence
+	ReleasedBefore wal.Sequence
 	// PreparedTrim, unless 0, is the target sequence of a trim whose parcels are all committed. The trim itself may
 	// never be committed.
-	Prepared wal.Sequence
+	PreparedTrim wal.Sequence
 	// LostBefore, unless 0, is the sequence before which messages were lost together with their parcels.
-	Lost wal.Sequence
+	LostBefore wal.Sequence
 }
 
 // State is what one node has stored about the beginning of a partition.
 type State struct {
 	// CommittedTrim is the latest committed trim: the partition's first sequence according to the metadata, at least 1.
-	Trim wal.Sequence
+	CommittedTrim wal.Sequence
 	Plan
 	Receipt
 }
 
 // HasPlan reports whether the partition has a plan.
-func (s State) HasPlan() bool { return s.From != 0 }
+func (s State) HasPlan() bool { return s.PreviousTrim != 0 }
 
 // unconditionalTrim returns the latest trim that was committed without a plan.
 func (s State) unconditionalTrim() wal.Sequence {
 	// The plan accounts for every trim up to PreviousTrim, and for the trim to TargetTrim. Any other trim was committed
 	// later, without a plan. CommittedTrim is below PreviousTrim if a catch-up has delivered the plan before the
 	// metadata.
-	if s.Trim <= s.From || s.Trim == s.To {
-		return s.Unconditional
+	if s.CommittedTrim <= s.PreviousTrim || s.CommittedTrim == s.TargetTrim {
+		return s.LastUnconditionalTrim
 	}
-	return s.Trim
+	return s.CommittedTrim
 }
 
 // FirstToKeepWithoutParcels returns the sequence before which segments may be deleted, whether or not this node has any
 // parcels.
-func (s State) UnconditionalFirst() wal.Sequence { return max(s.unconditionalTrim(), s.Start, 1) }
+func (s State) FirstToKeepWithoutParcels() wal.Sequence {
+	return max(s.unconditionalTrim(), s.LogStart, 1)
+}
 
 // FirstToKeepLocally returns the sequence before which this node may delete segments. Their messages either need no
 // parcels, or this node's own Receipt shows that it holds the parcels.
-func (s State) LocalFirst() wal.Sequence { return max(s.UnconditionalFirst(), s.Released) }
+func (s State) FirstToKeepLocally() wal.Sequence {
+	return max(s.FirstToKeepWithoutParcels(), s.ReleasedBefore)
+}
 
 // plannedTrimCommitted reports whether the planned trim has been committed in the metadata, and no leader has abandoned
 // it.
-func (s State) plannedTrimCommitted() bool { return s.Trim == s.To && s.To != s.From }
+func (s State) plannedTrimCommitted() bool {
+	return s.CommittedTrim == s.TargetTrim && s.TargetTrim != s.PreviousTrim
+}
 
 // FirstToKeepAsLeader returns the sequence before which a leader may delete segments. Unlike FirstToKeepLocally, it
 // includes a committed trim whose segments the Receipt has not released yet.
@@ -108,60 +114,60 @@ func (s State) plannedTrimCommitted() bool { return s.Trim == s.To && s.To != s.
 // The parameter elected is true if a majority has elected this leader, which therefore holds everything that was
 // committed, including the parcels. A node without peers knows that it has the parcels only if Receipt.PreparedTrim
 // says so. Otherwise the result can be less than CommittedTrim, and the node serves the segments that it has kept.
-func (s State) LeaderFirst(elected bool) wal.Sequence {
-	if s.Prepared == s.Trim || (elected && s.plannedTrimCommitted()) {
-		return max(s.LocalFirst(), s.Trim)
+func (s State) FirstToKeepAsLeader(elected bool) wal.Sequence {
+	if s.PreparedTrim == s.CommittedTrim || (elected && s.plannedTrimCommitted()) {
+		return max(s.FirstToKeepLocally(), s.CommittedTrim)
 	}
-	return s.LocalFirst()
+	return s.FirstToKeepLocally()
 }
 
 // LacksParcels reports whether a leader has the latest trim without its parcels, and has yet to abandon that trim.
 func (s State) LacksParcels(elected bool) bool {
-	return s.plannedTrimCommitted() && s.LeaderFirst(elected) < s.Trim
+	return s.plannedTrimCommitted() && s.FirstToKeepAsLeader(elected) < s.CommittedTrim
 }
 
 // IsSettled reports whether no trim is half done, so that the plan, the receipt and the metadata need no further
 // commit. Otherwise, committing an empty Request completes or abandons the interrupted trim.
 func (s State) IsSettled(elected bool) bool {
-	first := s.LeaderFirst(elected)
-	return s.Prepared == 0 && first == s.LocalFirst() && first <= s.Trim &&
-		(s.To == s.From || (s.plannedTrimCommitted() && first == s.Trim))
+	first := s.FirstToKeepAsLeader(elected)
+	return s.PreparedTrim == 0 && first == s.FirstToKeepLocally() && first <= s.CommittedTrim &&
+		(s.TargetTrim == s.PreviousTrim || (s.plannedTrimCommitted() && first == s.CommittedTrim))
 }
 
 // Request is a request to trim a partition. A field that is not above its current value has no effect.
-type Move struct {
+type Request struct {
 	Partition uint16
 	// FirstToKeep is the first sequence that the segments have to keep.
-	First wal.Sequence
+	FirstToKeep wal.Sequence
 	// LogStart and LostBefore are the new values of Plan.LogStart and Receipt.LostBefore. Both also raise FirstToKeep.
-	Start, Lost wal.Sequence
+	LogStart, LostBefore wal.Sequence
 }
 
 // StatesAfterCommitSteps returns the state after each of the four steps that commit m; the package comment lists them.
 // The trim's parcels must be committed already. The caller skips a step that changes nothing.
-func (s State) CommitSteps(m Move, elected bool) (steps [4]State) {
-	oldFirst := s.LeaderFirst(elected)
-	first := max(oldFirst, m.First, m.Start, m.Lost)
-	plan := Plan{From: s.Trim, To: max(s.Trim, first), Unconditional: s.unconditionalTrim(),
-		Start: max(s.Start, m.Start)}
-	needsReceipt := first > max(oldFirst, plan.Start)
+func (s State) StatesAfterCommitSteps(m Request, elected bool) (steps [4]State) {
+	oldFirst := s.FirstToKeepAsLeader(elected)
+	first := max(oldFirst, m.FirstToKeep, m.LogStart, m.LostBefore)
+	plan := Plan{PreviousTrim: s.CommittedTrim, TargetTrim: max(s.CommittedTrim, first), LastUnconditionalTrim: s.unconditionalTrim(),
+		LogStart: max(s.LogStart, m.LogStart)}
+	needsReceipt := first > max(oldFirst, plan.LogStart)
 
-	s.Prepared, s.Lost = 0, max(s.Lost, m.Lost)
+	s.PreparedTrim, s.LostBefore = 0, max(s.LostBefore, m.LostBefore)
 	// The first step overwrites PreparedTrim. If an earlier trim has not released its segments yet, this step must
 	// therefore release them.
-	if oldFirst > s.LocalFirst() {
-		s.Released = oldFirst
+	if oldFirst > s.FirstToKeepLocally() {
+		s.ReleasedBefore = oldFirst
 	}
 	if needsReceipt {
-		s.Prepared = first
+		s.PreparedTrim = first
 	}
 	steps[0] = s
 	s.Plan = plan
 	steps[1] = s
-	s.Trim = plan.To
+	s.CommittedTrim = plan.TargetTrim
 	steps[2] = s
 	if needsReceipt {
-		s.Released, s.Prepared = first, 0
+		s.ReleasedBefore, s.PreparedTrim = first, 0
 	}
 	steps[3] = s
 	return steps

@@ -125,7 +125,7 @@ func (t *Manager) onDeadLetterFailure(tx *transaction, err error) {
 // proposeDeadLetterStep proposes the write of a dead-lettering step to this manager's own journal. It calls `then` once
 // the write has committed.
 func (t *Manager) proposeStep(w *port.Write, then func()) {
-	t.deadLetters.stepInFlight, w.Essential = true, true
+	t.deadLetters.stepInFlight, w.AllowOnFullDisk = true, true
 	w.Done = func(refusal *port.Refusal) { t.onStepDone(refusal, then) }
 	if refusal := t.Ledger.Propose(w); refusal != nil {
 		w.Done(refusal)
@@ -162,7 +162,7 @@ func (t *Manager) writeManifest() {
 		l.manifest = append(be.AppendUint16(be.AppendUint16(l.manifest, tx.countedChecks), uint16(len(tx.key))),
 			tx.key...)
 	}
-	w := &port.Write{Stalled: func(code protocol.ErrorCode, text string) {
+	w := &port.Write{OnStalled: func(code protocol.ErrorCode, text string) {
 		for _, tx := range l.batch {
 			t.refuseWaiters(tx, code, text)
 		}
@@ -205,7 +205,7 @@ func (t *Manager) restoreParkedBatch() error {
 // storeDeadLetters asks the delivery loop that owns the dead-letter topic to write the batch's dead letters. That loop
 // skips the write if its ledger already has a copy of the batch's manifest.
 func (t *Manager) storeDeadLetters(letters port.Topic) {
-	l, target := &t.deadLetters, t.allManagers[t.Place(letters.ID, 0)].Ledger
+	l, target := &t.deadLetters, t.allManagers[t.JournalOf(letters.ID, 0)].Ledger
 	key, manifest := []byte{'r', byte(t.journalIndex)}, l.manifest
 	w := new(port.Write)
 	w.Changes.Put(deadLetterTable, key, manifest)

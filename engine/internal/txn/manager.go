@@ -73,7 +73,7 @@ type Manager struct {
 }
 
 // LoadFromLedger rebuilds the pending transactions from the ledger's tables. It is called when the node begins to lead.
-func (t *Manager) Restore() error {
+func (t *Manager) LoadFromLedger() error {
 	if mutant.Is("tx-forgotten") {
 		return nil
 	}

@@ -127,7 +127,7 @@ func (t *Manager) onListen(r *port.Request, m *protocol.TxListen) {
 func (s *Service) AnswersChecks(c port.Client) bool { return len(s.producers.byClient[c.ID()]) > 0 }
 
 // RemoveProducer stops sending checks to a connection that has closed. Call it only while the loops are paused.
-func (s *Service) ForgetProducer(c port.Client) {
+func (s *Service) RemoveProducer(c port.Client) {
 	p := &s.producers
 	for _, key := range p.byClient[c.ID()] {
 		g := p.byScope[key]

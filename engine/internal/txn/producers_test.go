@@ -56,7 +56,7 @@ func TestTx_OnlyAnUndecidedOrSilentProducerUsesUpChecks(t *testing.T) {
 		if len(short.checks) != 1 || short.checks[0].Checks != 1 {
 			t.Fatalf("after producers that left without answering: %+v", short.checks)
 		}
-		x.txns.ForgetProducer(short)
+		x.txns.RemoveProducer(short)
 	}
 	x.listenAndAnswer()
 	for range txSchedule.MaxChecks {

@@ -61,7 +61,7 @@ func (t *Manager) requireTopic(r *port.Request, id uint32, incarnation uint64, p
 		t.refuse(r, protocol.CodeUnknownTopic,
 			"the topic was deleted or never existed; deleting a topic rolls back its pending transactions")
 	case incarnation == protocol.UnknownIncarnation && topic.RefuseStale(r.Client, r.Req, r.Op):
-	case t.Topics.RefuseShare(&topic, r.Client, r.Req, r.Op):
+	case t.Topics.RefuseIfPlacementForbids(&topic, r.Client, r.Req, r.Op):
 	case topic.Name[0] == '$':
 		t.refuse(r, protocol.CodeInvalidTopic,
 			"topic names that begin with '$' are reserved for the broker: use another topic")
@@ -83,7 +83,7 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 		return
 	}
 	if m.DelayMs > 0 && topic.Settings.Compacted() {
-		t.refuse(r, protocol.CodeInvalidTopic, port.NoDelaysText)
+		t.refuse(r, protocol.CodeInvalidTopic, port.CompactedNoDelayText)
 		return
 	}
 	w := waitingRequest{client: r.Client, req: r.Req}

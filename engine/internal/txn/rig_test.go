@@ -89,21 +89,21 @@ func (x *rig) crash() {
 	x.j.queued = nil
 	x.epoch++
 	x.s = delivery.New(delivery.Config{
-		Host: x, Topics: x.topics, Log: x.j, Store: x.j, Logger: log, Sleepers: []port.Sleeper{x},
+		Host: x, Topics: x.topics, Journals: x.j, Store: x.j, Logger: log, Sleepers: []port.Sleeper{x},
 		Clock: &delivery.Clock{
 			Monotonic: func() time.Duration { return x.now }, WallMs: func() uint64 { return x.wallMs }, Logger: log,
 		},
-		Place: func(uint16, uint16) int { return 0 }, MaxOpen: ledger.DefaultMaxOpen, TailBytes: 64 << 20,
+		JournalOf: func(uint16, uint16) int { return 0 }, MaxOpenMessages: ledger.DefaultMaxOpen, TailCacheBytes: 64 << 20,
 	})
-	x.txns = x.s.Transactions()
+	x.txns = x.s.NativeTransactions()
 	x.paused(func() {
 		x.s.SetState(delivery.State{Epoch: x.epoch})
 		for i := range x.j.records {
-			if err := x.s.Replay(0, &x.j.records[i]); err != nil {
+			if err := x.s.ReplayLedgerRecord(0, &x.j.records[i]); err != nil {
 				x.t.Fatal(err)
 			}
 		}
-		x.s.Recovered()
+		x.s.FinishRecovery()
 	})
 }
 
@@ -139,12 +139,12 @@ func (x *rig) commit() {
 	for _, w := range j.queued {
 		for _, m := range w.Messages {
 			j.messages = append(j.messages, m)
-			if m.SequenceAt != 0 {
-				binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(len(j.messages)))
+			if m.SequenceOffset != 0 {
+				binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceOffset:], uint64(len(j.messages)))
 			}
 		}
 		j.records = append(j.records, wal.Record{
-			Sequence: wal.Sequence(len(j.records) + 1), LeaderEpoch: x.epoch, ProducerSeq: w.Proposal(),
+			Sequence: wal.Sequence(len(j.records) + 1), LeaderEpoch: x.epoch, ProducerSeq: w.ProposalID(),
 			Value: slices.Clone(w.Changes.Bytes()),
 		})
 	}
@@ -173,15 +173,15 @@ func (x *rig) settle() {
 
 // The rig is the service's Host and Sleeper.
 
-func (*rig) JournalIncarnation(int, uint16) uint64 { return 0 }
-func (x *rig) RequestPause()                       { x.wantsPause = true }
-func (x *rig) ReadDone(*wal.ReadRequest)           { x.t.Error("something was read") }
-func (x *rig) ReportFailure(text string)           { x.t.Error(text) }
-func (x *rig) CannotFollow(_ int, err error)       { x.t.Error(err) }
-func (x *rig) Meta() *metadata.State               { return x.meta }
-func (*rig) Writable() error                       { return nil }
-func (*rig) Wake()                                 {}
-func (*rig) Sleep(time.Duration)                   {}
+func (*rig) JournalIncarnation(int, uint16) uint64    { return 0 }
+func (x *rig) RequestPause()                          { x.wantsPause = true }
+func (x *rig) QueueFinishedRead(*wal.ReadRequest)     { x.t.Error("something was read") }
+func (x *rig) ReportFailure(text string)              { x.t.Error(text) }
+func (x *rig) ReportFollowerFailure(_ int, err error) { x.t.Error(err) }
+func (x *rig) Meta() *metadata.State                  { return x.meta }
+func (*rig) CheckWritable() error                     { return nil }
+func (*rig) Wake()                                    {}
+func (*rig) Sleep(time.Duration)                      {}
 
 func (x *rig) EnsureTopic(name string, partitions uint16, done func(uint16, error)) {
 	if x.noTopics != nil {
@@ -233,7 +233,7 @@ func (c *conn) ask(m interface{ AppendFrame([]byte) []byte }) uint64 {
 	frame := m.AppendFrame(nil)
 	c.req++
 	r := &port.Request{Client: c, Req: c.req, Op: protocol.Op(frame[protocol.LengthSize])}
-	c.rig.paused(func() { c.rig.s.Request(r, frame[protocol.HeaderSize:]) })
+	c.rig.paused(func() { c.rig.s.HandleRequest(r, frame[protocol.HeaderSize:]) })
 	return c.req
 }
 

@@ -26,7 +26,7 @@ type Config struct {
 	// EnsureTopic creates a topic unless it exists. Call it only while the loops are paused. It calls done once, during
 	// the same pause or a later one.
 	EnsureTopic func(name string, partitions uint16, done func(topic uint16, err error))
-	Place       port.Placement
+	JournalOf   port.Placement
 	Logger      *slog.Logger
 	Replicated  bool // the broker is part of a cluster, so a newer leader may exist
 }
@@ -89,7 +89,7 @@ func New(cfg Config) *Service {
 
 // AddJournal creates and returns the manager of the next journal. Add all journals, in order, before anything else is
 // called.
-func (s *Service) Add(j Journal) *Manager {
+func (s *Service) AddJournal(j Journal) *Manager {
 	t := &Manager{
 		Config: s.cfg, Journal: j, journalIndex: len(s.managers), producers: &s.producers,
 		openByKey: make(map[string]*transaction), rollbacks: writeQueue{essential: true},
@@ -102,7 +102,7 @@ func (s *Service) Add(j Journal) *Manager {
 }
 
 // OnTopicDeleted schedules the rollback of a topic's pending transactions. Call it only while the loops are paused.
-func (s *Service) TopicDeleted(topic uint16) {
+func (s *Service) OnTopicDeleted(topic uint16) {
 	for _, t := range s.managers {
 		t.makeTimersDue(func(tx *transaction) bool { return tx.topic == topic })
 	}

@@ -85,13 +85,13 @@ func TestTx_ARefusedCommitLeavesItPendingAndSparesTheOthers(t *testing.T) {
 	first, second := x.prepare(1), x.prepare(2)
 	spared, refused := x.end(first, protocol.TxCommit), x.end(second, protocol.TxCommit)
 	x.turn()
-	x.j.refuseFirst(&port.Refusal{Code: protocol.CodeInternal, Text: "quarantined", Message: 1})
+	x.j.refuseFirst(&port.Refusal{Code: protocol.CodeInternal, Text: "quarantined", MessageIndex: 1})
 	x.settle()
 	x.wantAnswer(spared, nil)
 	x.wantAnswer(refused, protocol.CodeInternal)
 	rollback := x.end(second, protocol.TxRollback)
 	x.turn()
-	if !x.j.queued[0].Essential {
+	if !x.j.queued[0].AllowOnFullDisk {
 		t.Error("a rollback would be refused on a full disk")
 	}
 	x.settle()
@@ -176,7 +176,7 @@ func TestTx_ChecksWaitForAProducerAndGoToEachInTurn(t *testing.T) {
 	for _, c := range []*conn{gone, hung, live} {
 		c.listen()
 	}
-	x.txns.ForgetProducer(gone)
+	x.txns.RemoveProducer(gone)
 	x.turn()
 	x.pass(2 * time.Second)
 	if len(gone.checks) != 0 || len(hung.checks) != 1 || len(live.checks) != 1 || live.checks[0].ID != id {
@@ -238,7 +238,7 @@ func TestTx_DeletingTheTopicRollsBack(t *testing.T) {
 	x := newRig(t)
 	x.prepare(1)
 	x.apply(&metadata.TopicDeleted{Topic: rigTopic})
-	x.paused(func() { x.s.TopicDeleted(rigTopic) })
+	x.paused(func() { x.s.OnTopicDeleted(rigTopic) })
 	x.settle()
 	if stats := x.txns.Stats(); stats.Pending != 0 || stats.RolledBack != 1 {
 		t.Errorf("stats %+v", stats)
@@ -252,7 +252,7 @@ func TestTx_WaitersAreAnsweredWhenTheQuorumIsLost(t *testing.T) {
 	inFlight := x.end(id, protocol.TxCommit)
 	x.turn()
 	queued := x.ask(txPrepare(2, nil))
-	x.paused(func() { x.s.RefuseWaiting(protocol.CodeReadOnlyDegraded, "no quorum") })
+	x.paused(func() { x.s.RefuseCommitWaiters(protocol.CodeReadOnlyDegraded, "no quorum") })
 	x.wantAnswer(inFlight, protocol.CodeReadOnlyDegraded)
 	x.wantAnswer(queued, protocol.CodeReadOnlyDegraded)
 	x.settle() // the quorum is back, and the commit counts after all

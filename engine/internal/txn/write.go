@@ -57,9 +57,9 @@ func (t *Manager) newWrite(q *writeQueue) *sharedWrite {
 		q.spareWrites[last], q.spareWrites = nil, q.spareWrites[:last]
 		return w
 	}
-	w := &sharedWrite{Write: port.Write{Essential: q.essential}}
+	w := &sharedWrite{Write: port.Write{AllowOnFullDisk: q.essential}}
 	w.Done = func(refusal *port.Refusal) { t.onWriteDone(q, w, refusal) }
-	w.Stalled = func(code protocol.ErrorCode, text string) {
+	w.OnStalled = func(code protocol.ErrorCode, text string) {
 		for _, tx := range w.transactions {
 			t.refuseWaiters(tx, code, text)
 		}
@@ -82,7 +82,7 @@ func (t *Manager) addToWrite(w *sharedWrite, tx *transaction) {
 	// The record has no producer id, so it does not disturb the partition's deduplication windows.
 	record := wal.Record{Flags: wal.FlagBatch, DelayMs: tx.delayMs, Value: tx.batch()}
 	w.Messages = append(w.Messages, port.WriteMessage{
-		Topic: tx.topic, Partition: tx.partition, Incarnation: tx.incarnation, Record: record, SequenceAt: sequenceAt,
+		Topic: tx.topic, Partition: tx.partition, Incarnation: tx.incarnation, Record: record, SequenceOffset: sequenceAt,
 	})
 }
 
@@ -97,7 +97,7 @@ func (t *Manager) onWriteDone(q *writeQueue, w *sharedWrite, refusal *port.Refus
 		switch {
 		case refusal == nil:
 			t.onStored(tx)
-		case refusal.Message < 0 || (commits && message == refusal.Message):
+		case refusal.MessageIndex < 0 || (commits && message == refusal.MessageIndex):
 			t.revertToStoredState(tx, refusal)
 		default:
 			q.Push(tx) // retry: another transaction's partition caused the refusal
@@ -143,7 +143,7 @@ func (t *Manager) revertToStoredState(tx *transaction, refusal *port.Refusal) {
 	tx.scheduleIn(&t.timers, max(tx.dueAt, t.Clock.Now()+retryDelay))
 }
 
-// RefuseQueued refuses the requests whose transactions are queued for a write. Write.Stalled does the same for writes
+// RefuseQueued refuses the requests whose transactions are queued for a write. Write.OnStalled does the same for writes
 // in flight.
 func (t *Manager) RefuseQueued(code protocol.ErrorCode, text string) {
 	for _, q := range []*writeQueue{&t.writes, &t.rollbacks} {

@@ -55,7 +55,7 @@ func (c *rowCollector) step() {
 }
 
 func (c *rowCollector) proposeDeletions(topics *port.Registry) {
-	w, rowsLeft := &port.Write{Essential: true}, maxWriteRows
+	w, rowsLeft := &port.Write{AllowOnFullDisk: true}, maxWriteRows
 	var changed []*Partition
 	for c.queue.Len() > 0 && rowsLeft > 0 {
 		p, before := c.queue.Pop(), w.Changes.Len()
@@ -88,7 +88,7 @@ func (c *rowCollector) isLive(topics *port.Registry, p *Partition) bool {
 	if t, ok := topics.Topic(p.ID.Topic); ok {
 		return t.Incarnation == p.ID.Incarnation && (p.ID.Partition < t.Partitions || e.Last > 0)
 	}
-	return e.Orphan
+	return e.MissingFromMetadata
 }
 
 // addDeletions adds to w the deletion of p's obsolete ranges, at most `limit` of them. It also raises p.LowestReadable
@@ -103,7 +103,7 @@ func (c *rowCollector) addDeletions(w *port.Write, p *Partition, live bool, limi
 	pagesTrimmed := len(p.roots) > 0 && lastPageSequence(p.roots) < start && !p.writingPage
 	var trimmedRows []*rangeRow
 	if !live {
-		if trimmedRows = p.abortedUpTo(unboundedSequence); p.Floor != 0 {
+		if trimmedRows = p.abortedUpTo(unboundedSequence); p.LowestReadable != 0 {
 			w.Changes.Delete(rangeTable, floorKey(p.ID))
 			n++
 		}
@@ -112,7 +112,7 @@ func (c *rowCollector) addDeletions(w *port.Write, p *Partition, live bool, limi
 	}
 	// The trim is recorded in journal 0, so a follower may apply this deletion of aborted ranges before it applies the
 	// trim. Raising LowestReadable keeps the aborted messages hidden in the meantime.
-	if live && (pagesTrimmed || len(trimmedRows) > 0) && start > p.Floor && !mutant.Is("kafka-tx-no-floor") {
+	if live && (pagesTrimmed || len(trimmedRows) > 0) && start > p.LowestReadable && !mutant.Is("kafka-tx-no-floor") {
 		w.Changes.Put(rangeTable, floorKey(p.ID), binary.BigEndian.AppendUint64(nil, uint64(start)))
 		n++
 	}

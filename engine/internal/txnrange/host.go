@@ -26,7 +26,7 @@ func (h machineHost) WallMs() uint64 {
 }
 
 func (h machineHost) AgingMs(kept time.Duration) uint64 {
-	return h.service.clock.AgingMs(h.WallMs(), uint64(kept.Milliseconds()))
+	return h.service.clock.AgeReferenceMs(h.WallMs(), uint64(kept.Milliseconds()))
 }
 
 func (h machineHost) AllowsV2() bool {
@@ -34,29 +34,29 @@ func (h machineHost) AllowsV2() bool {
 }
 
 func (h machineHost) Write(change kafkatxn.Write) {
-	first, w := h.service.journals[0], &port.Write{Essential: true}
-	addRows(&w.Changes, transactionalIDTable, change.Rows)
+	first, w := h.service.journals[0], &port.Write{AllowOnFullDisk: true}
+	addRows(&w.Changes, transactionalIDTable, change.IDRows)
 	addRows(&w.Changes, offsetTable, change.Offsets)
 	w.Done = func(refusal *port.Refusal) {
 		h.service.withLock(func() {
 			if refusal != nil {
-				change.Stored(refusal)
+				change.OnStored(refusal)
 				return
 			}
-			change.Stored(nil)
-			if change.Ends != nil {
-				h.Close(*change.Ends, change.Closed)
+			change.OnStored(nil)
+			if change.EndedTxn != nil {
+				h.CloseRanges(*change.EndedTxn, change.OnRangesClosed)
 			}
 		})
 	}
-	if change.Ends != nil && mutant.Is("kafka-tx-closed-early") {
+	if change.EndedTxn != nil && mutant.Is("kafka-tx-closed-early") {
 		for _, j := range h.service.journals[1:] {
-			j.ledger.Do(func() { j.closeRanges(*change.Ends, func() {}) })
+			j.ledger.Do(func() { j.closeRanges(*change.EndedTxn, func() {}) })
 		}
 	}
 	first.ledger.Do(func() {
-		if change.Ends != nil {
-			first.addClosing(w, *change.Ends)
+		if change.EndedTxn != nil {
+			first.addClosing(w, *change.EndedTxn)
 		}
 		propose(first.ledger, w)
 	})
@@ -72,7 +72,7 @@ func addRows(c *ledger.Changes, table ledger.TableID, rows []kafkatxn.Row) {
 	}
 }
 
-func (h machineHost) Open(
+func (h machineHost) OpenRanges(
 	t kafkatxn.Txn, startedMs uint64, partitions []kafkatxn.Partition, done func([]kafkatxn.Range, error),
 ) {
 	byJournal := make([][]kafkatxn.Partition, len(h.service.journals))
@@ -101,7 +101,7 @@ func (h machineHost) Open(
 	}
 }
 
-func (h machineHost) Close(o kafkatxn.Outcome, done func()) {
+func (h machineHost) CloseRanges(o kafkatxn.Outcome, done func()) {
 	waiting := len(h.service.journals)
 	finish := func() {
 		h.service.withLock(func() {

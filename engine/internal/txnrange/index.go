@@ -83,9 +83,9 @@ func (x *rangeIndex) apply(key string, value []byte) *Partition {
 	case isRoots:
 		p.partitionPages = partitionPages{roots: roots}
 	case isFloor && value == nil:
-		p.Floor = 0
+		p.LowestReadable = 0
 	case isFloor:
-		p.Floor = wal.Sequence(binary.BigEndian.Uint64(value))
+		p.LowestReadable = wal.Sequence(binary.BigEndian.Uint64(value))
 	}
 	x.abortedCount += p.abortedCount
 	if p.hasNoRows() {

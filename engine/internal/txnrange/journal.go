@@ -60,10 +60,10 @@ type Extent struct {
 	// Start is the first sequence that no committed trim has removed. Last is the last committed sequence.
 	Start, Last wal.Sequence
 	// Quarantined is set if the partition is quarantined, so Last may be too low.
-	Damaged bool
+	Quarantined bool
 	// MissingFromMetadata is set if the partition has messages of a topic that this node's metadata never received, and
 	// the node continues without its peers.
-	Orphan bool
+	MissingFromMetadata bool
 }
 
 // journalRanges manages the ranges of one journal. Call its methods on that journal's delivery loop, or while all
@@ -178,7 +178,7 @@ func (j *journalRanges) becomeLeader() (open []kafkatxn.Range) {
 // from a backup aborted the range, or a repair has shortened the partition.
 func (j *journalRanges) extendsPastEnd(r *rangeRow) bool {
 	e := j.partitions.Extent(r.partition)
-	return r.last > e.Last && r.last >= r.first && !e.Damaged
+	return r.last > e.Last && r.last >= r.first && !e.Quarantined
 }
 
 // truncatePageRefs truncates the references to pages that were lost when a repair shortened their partition.
@@ -187,7 +187,7 @@ func (j *journalRanges) truncatePageRefs() {
 		if !partitionExists(j.topics.Registry(), p.ID) {
 			continue
 		}
-		if e := j.partitions.Extent(p.ID); lastPageSequence(p.roots) > e.Last && !e.Damaged {
+		if e := j.partitions.Extent(p.ID); lastPageSequence(p.roots) > e.Last && !e.Quarantined {
 			j.pendingTruncations++
 			j.proposeTruncation(func(w *port.Write) { truncateRoots(w, p, e.Last) })
 		}
@@ -197,7 +197,7 @@ func (j *journalRanges) truncatePageRefs() {
 // proposeTruncation proposes, in a later turn, a change that truncates a row to the end of its partition. It retries
 // until the change commits.
 func (j *journalRanges) proposeTruncation(change func(*port.Write)) {
-	w := &port.Write{Essential: true}
+	w := &port.Write{AllowOnFullDisk: true}
 	change(w)
 	w.Done = func(refusal *port.Refusal) {
 		if refusal != nil {
@@ -269,9 +269,9 @@ func (j *journalRanges) checkOpen(r, old *rangeRow, others int) *port.Refusal {
 	p := j.index.partitions[r.partition]
 	switch {
 	case !partitionExists(j.topics.Registry(), r.partition):
-		return port.Refused(protocol.CodeUnknownTopic, port.DeletedText)
+		return port.NewRefusal(protocol.CodeUnknownTopic, port.TopicDeletedText)
 	case old != nil || j.pendingTruncations > 0 || (p != nil && p.hasOpenRange(r.txn.Producer)):
-		return port.Refused(protocol.CodeBackpressure, "an earlier transaction is still being closed: retry")
+		return port.NewRefusal(protocol.CodeBackpressure, "an earlier transaction is still being closed: retry")
 	}
 	return j.checkCapacity(r.partition.Topic, len(j.index.rows)+j.pendingOpens+others)
 }
@@ -285,13 +285,13 @@ func (j *journalRanges) checkCapacity(topic uint16, held int) *port.Refusal {
 			j.index.rangesByTopic[topic] < j.maxRanges/smallTopicDivisor:
 		return nil
 	case j.topics.FeatureLevel() < feature.AbortedRanges.Level:
-		return port.Refused(protocol.CodeTxLimit, fmt.Sprintf("the shard has %d open or aborted transaction ranges, "+
+		return port.NewRefusal(protocol.CodeTxLimit, fmt.Sprintf("the shard has %d open or aborted transaction ranges, "+
 			"which is the limit: run \"mortarmq cluster finalize\", or purge the topics with aborted transactions",
 			j.maxRanges))
 	case j.index.abortedCount > j.writer.limits.maxLedgerRanges:
-		return port.Refused(protocol.CodeBackpressure, "aborted transactions are being moved to disk: retry")
+		return port.NewRefusal(protocol.CodeBackpressure, "aborted transactions are being moved to disk: retry")
 	}
-	return port.Refused(protocol.CodeTxLimit, fmt.Sprintf("open transactions fill the shard's %d ranges: "+
+	return port.NewRefusal(protocol.CodeTxLimit, fmt.Sprintf("open transactions fill the shard's %d ranges: "+
 		"end some, or use fewer partitions in each", j.maxRanges))
 }
 
@@ -325,7 +325,7 @@ func (j *journalRanges) closeRanges(o kafkatxn.Outcome, done func()) {
 		done()
 		return
 	}
-	w := &port.Write{Essential: true}
+	w := &port.Write{AllowOnFullDisk: true}
 	j.addClosing(w, o)
 	w.Done = func(refusal *port.Refusal) {
 		if refusal != nil {

@@ -88,15 +88,15 @@ func (x *rig) abortEach(n int64) {
 func (x *rig) ask(id int64, seq wal.Sequence, then func(aborted bool, err error)) {
 	p := x.rows()
 	answer := func(err error) {
-		if err == nil && !p.Loaded(seq) {
+		if err == nil && !p.AbortsLoaded(seq) {
 			x.t.Fatalf("sequence %d is not loaded", seq)
 		}
 		then(p.Aborted(uint64(id)|producer.KafkaBit, seq), err)
 	}
-	if p.Loaded(seq) {
+	if p.AbortsLoaded(seq) {
 		answer(nil)
 	} else {
-		p.Load(seq, answer)
+		p.LoadAborts(seq, answer)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestPages_AgreeWithAListOfRanges(t *testing.T) {
 			case n < 680 && len(ended) > 0:
 				m := ended[len(ended)-1-rng.IntN(1+rng.IntN(len(ended)))]
 				x.ask(m.txn.Producer, m.seq, func(aborted bool, err error) {
-					if m.seq < x.rows().Floor {
+					if m.seq < x.rows().LowestReadable {
 						return
 					}
 					if answers++; err != nil || aborted == commits[m.txn] || (aborted && !x.rows().AnyAborted(m.seq, m.seq)) {
@@ -207,11 +207,11 @@ func TestPages_OnAFullDiskTheRowsStayAndAbortsWork(t *testing.T) {
 	x.mustBegin(txn, testPartition)
 	x.extent.Last++
 	x.atLevel(feature.AbortedRanges)
-	if !x.turn(port.Refused(protocol.CodeStorageHighWatermark, "")) {
+	if !x.turn(port.NewRefusal(protocol.CodeStorageHighWatermark, "")) {
 		t.Fatal("no page was tried")
 	}
 	x.closeRanges(kafkatxn.Outcome{Txn: txn}, func() {})
-	if slices.ContainsFunc(x.queued, func(w *port.Write) bool { return !w.Essential }) {
+	if slices.ContainsFunc(x.queued, func(w *port.Write) bool { return !w.AllowOnFullDisk }) {
 		t.Error("the abort needs free space")
 	}
 	x.settle()
@@ -247,7 +247,7 @@ func TestPages_TheRootsGoWithTheLastPageOrTheTopic(t *testing.T) {
 		t.Error("a stored page is forgotten")
 	}
 	x.trim(5)
-	if x.rows().Restricts() || x.rows().Floor != 5 {
+	if x.rows().RestrictsReaders() || x.rows().LowestReadable != 5 {
 		t.Errorf("after the trim: %+v", x.rows())
 	}
 	x.abortEach(3)
@@ -262,7 +262,7 @@ func TestPages_TheRootsGoWithTheLastPageOrTheTopic(t *testing.T) {
 func TestCollector_KeepsTheRangesOfMessagesThatTheMetadataLacks(t *testing.T) {
 	x := newRig(t, nil, Extent{}).atLevel(feature.AbortedRanges)
 	x.abortEach(4) // a page and a row
-	x.extent.Orphan = true
+	x.extent.MissingFromMetadata = true
 	x.topics.Load(metadata.NewState())
 	x.settle()
 	x.want(0, 1, true, nil)

@@ -36,7 +36,7 @@ func (x *pageReader) enqueue(l loadRequest) {
 }
 
 func (x *pageReader) startLoad() {
-	if l := x.loads.Front(); l.part.Loaded(l.seq) {
+	if l := x.loads.Front(); l.part.AbortsLoaded(l.seq) {
 		x.finishLoad(nil)
 	} else {
 		x.readNextPage(&windowSearch{part: l.part, seq: l.seq, limits: &x.limits, span: span{1, unboundedSequence}})
@@ -104,7 +104,7 @@ func (p *partitionPages) AnyControl(first, last wal.Sequence) bool {
 }
 
 // AbortsLoaded reports whether seq can be checked against the aborted ranges without reading a page.
-func (p *partitionPages) Loaded(seq wal.Sequence) bool {
+func (p *partitionPages) AbortsLoaded(seq wal.Sequence) bool {
 	return seq > lastPageSequence(p.roots) || p.windowOf(seq) != nil ||
 		!slices.ContainsFunc(p.roots, func(r pageRef) bool { return r.contains(seq) })
 }

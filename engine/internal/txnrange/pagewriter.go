@@ -57,7 +57,7 @@ func (x *pageWriter) step(now time.Duration) time.Duration {
 func (x *pageWriter) fullestPartitions(now time.Duration) []*Partition {
 	list := slices.DeleteFunc(x.index.sortedPartitions(), func(p *Partition) bool {
 		return p.abortedCount == 0 || now < p.backoffUntil || !partitionExists(x.topics.Registry(), p.ID) ||
-			x.partitions.Extent(p.ID).Damaged
+			x.partitions.Extent(p.ID).Quarantined
 	})
 	slices.SortStableFunc(list, func(p, q *Partition) int { return cmp.Compare(q.abortedCount, p.abortedCount) })
 	if i := slices.IndexFunc(list, func(p *Partition) bool { return 2*p.abortedCount < list[0].abortedCount }); i >= 0 {
@@ -94,8 +94,8 @@ func (x *pageWriter) writePages(now time.Duration) {
 		}
 		if refusal == nil {
 			x.resumeAt = 0
-		} else if refusal.Message >= 0 {
-			paged[refusal.Message].backoffUntil = now + refusalBackoff
+		} else if refusal.MessageIndex >= 0 {
+			paged[refusal.MessageIndex].backoffUntil = now + refusalBackoff
 		}
 	}
 	propose(x.ledger, w)
@@ -114,8 +114,8 @@ func (x *pageWriter) addPage(w *port.Write, p *Partition, rows []*rangeRow) {
 	w.Changes.Put(rangeTable, rootsKey(p.ID), appendRefs(nil, append(roots, pg.ref(0))))
 	w.Messages = append(w.Messages, port.WriteMessage{
 		Topic: p.ID.Topic, Partition: p.ID.Partition, Incarnation: p.ID.Incarnation,
-		Record:     wal.Record{Flags: wal.FlagControl, Value: pg.encode()},
-		SequenceAt: w.Changes.Len() - pageSeqBytesFromEnd,
+		Record:         wal.Record{Flags: wal.FlagControl, Value: pg.encode()},
+		SequenceOffset: w.Changes.Len() - pageSeqBytesFromEnd,
 	})
 	for _, r := range rows {
 		w.Changes.Delete(rangeTable, r.key())

@@ -16,7 +16,7 @@ type Partition struct {
 	ID kafkatxn.Partition
 	// LowestReadable is the lowest sequence that may be read, or 0 if there is no such limit. The aborted ranges before
 	// it were deleted after a trim, so aborted messages there could no longer be recognized.
-	Floor wal.Sequence
+	LowestReadable wal.Sequence
 
 	// Each list of rows is ordered by first sequence. The ranges of one producer do not overlap.
 	openRows          []*rangeRow
@@ -48,7 +48,7 @@ func (s span) overlaps(o span) bool           { return s.first <= o.last && o.fi
 func (s span) extendedBy(o span) span         { return span{min(s.first, o.first), max(s.last, o.last)} }
 
 // FirstOpenSequence returns the lowest sequence that an open transaction may have, or 0 if none is open.
-func (p *Partition) FirstOpen() wal.Sequence {
+func (p *Partition) FirstOpenSequence() wal.Sequence {
 	if len(p.openRows) == 0 {
 		return 0
 	}
@@ -57,7 +57,7 @@ func (p *Partition) FirstOpen() wal.Sequence {
 
 // LoadAborts reads the pages that are needed to make AbortsLoaded true for seq. It calls `then` with the outcome, in a
 // later turn.
-func (p *Partition) Load(seq wal.Sequence, then func(error)) {
+func (p *Partition) LoadAborts(seq wal.Sequence, then func(error)) {
 	p.reader.enqueue(loadRequest{p, seq, then})
 }
 
@@ -90,12 +90,12 @@ func (p *Partition) anyAbortedRow(first, last wal.Sequence) bool {
 
 // RestrictsReaders reports whether transactions limit what the partition's readers see: it has an open range, or an
 // aborted range that hides messages.
-func (p *Partition) Restricts() bool {
+func (p *Partition) RestrictsReaders() bool {
 	return len(p.openRows) > 0 || len(p.abortedByProducer) > 0 || len(p.roots) > 0
 }
 
 func (p *Partition) hasNoRows() bool {
-	return !p.Restricts() && len(p.emptyAbortedRows) == 0 && p.Floor == 0
+	return !p.RestrictsReaders() && len(p.emptyAbortedRows) == 0 && p.LowestReadable == 0
 }
 
 func (p *Partition) hasOpenRange(producer int64) bool {

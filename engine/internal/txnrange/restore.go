@@ -12,7 +12,7 @@ import (
 // restore. Every transactional id gets a new epoch, because its producer may be in a transaction that began after the
 // backup. Open ranges are aborted unless their commit was already decided. The first leader after the restore sets the
 // last sequence of each of those aborted ranges. A snapshot that needs no change is left as it is.
-func Fence(states []wal.ImageState) error {
+func FenceRestoredBackup(states []wal.ImageState) error {
 	committed := make(map[kafkatxn.Txn]bool)
 	for i := range states {
 		snapshot := &states[i].Cursors
@@ -41,7 +41,7 @@ func Fence(states []wal.ImageState) error {
 // adds each id's last transaction to the set `committed` if that transaction has committed.
 func fenceIDs(book *ledger.Book, changes *ledger.Changes, committed map[kafkatxn.Txn]bool) error {
 	for key, value := range book.Table(transactionalIDTable).All() {
-		fenced, last, err := kafkatxn.Restored(value)
+		fenced, last, err := kafkatxn.FenceRestoredID(value)
 		if err != nil {
 			return fmt.Errorf("transactional id %q: %w", key, err)
 		}

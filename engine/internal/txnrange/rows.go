@@ -45,7 +45,7 @@ const (
 
 // unboundedSequence stands for the last sequence of a range whose end is not known. Such a range is still open, or was
 // aborted while its partition's end was unknown.
-const unboundedSequence wal.Sequence = port.UnknownEnd
+const unboundedSequence wal.Sequence = port.UnknownPartitionEnd
 
 // rangeRow is the range of one transaction in one partition, as stored in rangeTable.
 type rangeRow struct {
@@ -118,19 +118,19 @@ func (r *rangeRow) asRange() kafkatxn.Range {
 func (r rangeRow) addOpening(w *port.Write) {
 	r.last = unboundedSequence
 	w.Changes.Put(rangeTable, r.key(), r.value())
-	w.Stamps = append(w.Stamps, port.Stamp{Gate: r.gate(), Opens: true, At: w.Changes.Len() - firstSeqBytesFromEnd})
+	w.GateChanges = append(w.GateChanges, port.GateChange{Gate: r.gate(), Opens: true, SequenceOffset: w.Changes.Len() - firstSeqBytesFromEnd})
 }
 
 // addClosing adds the commit or abort of r to w. A commit deletes the row. For an abort, the shard sets the
 // range's last sequence to the partition's last sequence when it appends w.
 func (r rangeRow) addClosing(w *port.Write, commit bool) {
-	stamp := port.Stamp{Gate: r.gate()}
+	stamp := port.GateChange{Gate: r.gate()}
 	if commit {
 		w.Changes.Delete(rangeTable, r.key())
 	} else {
 		r.aborted = true
 		w.Changes.Put(rangeTable, r.key(), r.value())
-		stamp.At = w.Changes.Len() - lastSeqBytesFromEnd
+		stamp.SequenceOffset = w.Changes.Len() - lastSeqBytesFromEnd
 	}
-	w.Stamps = append(w.Stamps, stamp)
+	w.GateChanges = append(w.GateChanges, stamp)
 }

@@ -22,7 +22,7 @@ type Clock interface {
 	Read() (real, now time.Duration, wallMs uint64)
 	// AgingMs returns the time by which to expire data that is retained for keptMs. It is wallMs minus any clock jumps
 	// that would expire such data early.
-	AgingMs(wallMs, keptMs uint64) uint64
+	AgeReferenceMs(wallMs, keptMs uint64) uint64
 }
 
 // Service manages a broker's Kafka transactions: the ranges of all journals and, on a leader, the transaction
@@ -49,7 +49,7 @@ func New(topics *port.Topics, place port.Placement, clock Clock, log *slog.Logge
 }
 
 // AddJournal registers the next journal. Add all journals, in order, before their ledgers are recovered.
-func (s *Service) Add(l Ledger, partitions Partitions) {
+func (s *Service) AddJournal(l Ledger, partitions Partitions) {
 	j := &journalRanges{ledger: l, partitions: partitions, topics: s.topics, index: newIndex(), maxRanges: MaxRanges}
 	l.Table(rangeTable).Watch(j.rowChanged)
 	s.journals = append(s.journals, j)
@@ -57,7 +57,7 @@ func (s *Service) Add(l Ledger, partitions Partitions) {
 
 // StartFollowing applies the recovered ranges to readers on a node that does not lead. Call it while the loops are
 // paused, after recovery and before any read.
-func (s *Service) Follow() {
+func (s *Service) StartFollowing() {
 	for _, j := range s.journals {
 		j.publishRanges()
 	}
@@ -66,8 +66,8 @@ func (s *Service) Follow() {
 // StartLeading starts the transaction coordinator. Call it while the loops are paused, before consumer groups are
 // opened and appends are accepted. It returns an error for each journal whose rows cannot be trusted. If there is any
 // such error, the coordinator is not started.
-func (s *Service) Lead() (errs map[int]error) {
-	s.Follow()
+func (s *Service) StartLeading() (errs map[int]error) {
+	s.StartFollowing()
 	errs = make(map[int]error)
 	for i, j := range s.journals {
 		if j.index.decodeErr != nil {
@@ -98,14 +98,14 @@ func (s *Service) Lead() (errs map[int]error) {
 
 // WithMachine runs f with exclusive access to the transaction coordinator. It returns an error instead if this node
 // does not lead, or if the feature level is too low. Any goroutine may call it.
-func (s *Service) Do(f func(*kafkatxn.Machine)) error {
+func (s *Service) WithMachine(f func(*kafkatxn.Machine)) error {
 	err := s.topics.FeatureLevel().Require(feature.KafkaTransactions)
 	if err != nil {
 		return err
 	}
 	s.withLock(func() {
 		if s.machine == nil {
-			err = port.Refused(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
+			err = port.NewRefusal(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
 			return
 		}
 		f(s.machine)
@@ -132,7 +132,7 @@ func (s *Service) withLock(f func()) {
 
 // OnTrimmed notifies the service that a partition was trimmed, so that its obsolete rows can be deleted. Call it while
 // the loops are paused.
-func (s *Service) Trimmed(topic, partition uint16) {
+func (s *Service) OnTrimmed(topic, partition uint16) {
 	s.journals[s.place(topic, partition)].onTrimmed(topic, partition)
 }
 

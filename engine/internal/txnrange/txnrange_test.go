@@ -86,7 +86,7 @@ func newRig(t *testing.T, snapshot []byte, extent Extent) *rig {
 	topics := port.NewTopics(nil, func(uint16) uint64 { return 0 })
 	topics.Load(meta)
 	s := New(topics, nil, nil, nil)
-	s.Add(x, x)
+	s.AddJournal(x, x)
 	x.journalRanges = s.journals[0]
 	if snapshot != nil {
 		if err := x.book.Load(snapshot); err != nil {
@@ -140,17 +140,17 @@ func (x *rig) store(w *port.Write) {
 	for _, m := range w.Messages {
 		x.extent.Last++
 		x.control[x.extent.Last] = m.Record.Value
-		binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(x.extent.Last))
+		binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceOffset:], uint64(x.extent.Last))
 	}
-	for _, st := range w.Stamps {
+	for _, st := range w.GateChanges {
 		seq := x.extent.Last
 		if st.Opens {
 			seq++
-		} else if x.extent.Damaged {
-			seq = port.UnknownEnd
+		} else if x.extent.Quarantined {
+			seq = port.UnknownPartitionEnd
 		}
-		if st.At != 0 {
-			binary.BigEndian.PutUint64(w.Changes.Bytes()[st.At:], uint64(seq))
+		if st.SequenceOffset != 0 {
+			binary.BigEndian.PutUint64(w.Changes.Bytes()[st.SequenceOffset:], uint64(seq))
 		}
 	}
 	if err := x.book.Apply(w.Changes.Bytes(), 0, new(ledger.Effects)); err != nil {
@@ -229,8 +229,8 @@ func TestJournal_AgreesWithAListOfRanges(t *testing.T) {
 			}
 			x.extent.Last += wal.Sequence(rng.IntN(3))
 			aborted = slices.DeleteFunc(aborted, func(r rangeRow) bool {
-				if r.last < x.extent.Start && x.rows().Floor <= r.last {
-					t.Fatalf("seed %d: the floor %d does not cover the trimmed %+v", seed, x.rows().Floor, r)
+				if r.last < x.extent.Start && x.rows().LowestReadable <= r.last {
+					t.Fatalf("seed %d: the floor %d does not cover the trimmed %+v", seed, x.rows().LowestReadable, r)
 				}
 				return r.last < x.extent.Start
 			})
@@ -246,8 +246,8 @@ func compare(t *testing.T, rng *rand.Rand, x *rig, open map[int64]rangeRow, abor
 			firstOpen = r.first
 		}
 	}
-	if n := int(x.index.rangeCount.Load()); p.FirstOpen() != firstOpen || n != len(open)+len(aborted) {
-		t.Fatalf("%d ranges, open from %d; want %d, from %d", n, p.FirstOpen(), len(open)+len(aborted), firstOpen)
+	if n := int(x.index.rangeCount.Load()); p.FirstOpenSequence() != firstOpen || n != len(open)+len(aborted) {
+		t.Fatalf("%d ranges, open from %d; want %d, from %d", n, p.FirstOpenSequence(), len(open)+len(aborted), firstOpen)
 	}
 	for range 20 {
 		id, first := rng.Int64N(4), 1+wal.Sequence(rng.Uint64N(uint64(x.extent.Last)+1))
@@ -308,7 +308,7 @@ func TestJournal_RefusedWritesAreRepeatedAfterAPause(t *testing.T) {
 	x.mustBegin(txn, testPartition)
 	x.closeRanges(kafkatxn.Outcome{Txn: txn}, func() { closed = true })
 	for _, what := range []string{"the abort", "the deletion of its empty range"} {
-		if !x.turn(port.Refused(protocol.CodeReadOnlyDegraded, "")) || x.turn(nil) {
+		if !x.turn(port.NewRefusal(protocol.CodeReadOnlyDegraded, "")) || x.turn(nil) {
 			t.Fatalf("%s is not tried exactly once", what)
 		}
 		x.now = x.tick(x.now)
@@ -324,7 +324,7 @@ func TestJournal_RefusedWritesAreRepeatedAfterAPause(t *testing.T) {
 func TestJournal_ARangeWithoutAnEndGetsOneBeforeAnotherOpens(t *testing.T) {
 	x, old, next := newRig(t, nil, Extent{}), kafkatxn.Txn{Producer: 1}, kafkatxn.Txn{Producer: 1, Number: 1}
 	x.mustBegin(old, testPartition)
-	x.extent.Damaged = true
+	x.extent.Quarantined = true
 	x.end(old, false)
 	if x = x.restart(); x.turn(nil) {
 		t.Fatal("a range of a quarantined partition was changed")
@@ -333,7 +333,7 @@ func TestJournal_ARangeWithoutAnEndGetsOneBeforeAnotherOpens(t *testing.T) {
 	if x = x.restart(); len(x.gates) != 1 {
 		t.Errorf("gates %+v do not keep the producer's other batches out", x.gates)
 	}
-	x.turn(port.Refused(protocol.CodeReadOnlyDegraded, ""))
+	x.turn(port.NewRefusal(protocol.CodeReadOnlyDegraded, ""))
 	if _, err := x.begin(next, testPartition); !errors.Is(err, protocol.CodeBackpressure) {
 		t.Fatalf("before the range has its end: %v", err)
 	}

@@ -16,14 +16,14 @@ import (
 
 // Route serves a range of versions of one API key.
 type Route struct {
-	Key, Min, Max int16
+	Key, MinVersion, MaxVersion int16
 	// Serve runs on the connection's goroutine, one request at a time, and may block. If it returns nil, the listener
 	// rejects the request as exceeding a limit, or closes the connection if Call.Context has ended.
 	Serve func(*Call, kmsg.Request) kmsg.Response
 }
 
 // NewRoute returns the route that serves the given versions of the request type R.
-func Handle[R kmsg.Request](minVersion, maxVersion int16, serve func(*Call, R) kmsg.Response) Route {
+func NewRoute[R kmsg.Request](minVersion, maxVersion int16, serve func(*Call, R) kmsg.Response) Route {
 	var none R
 	return Route{none.Key(), minVersion, maxVersion, func(c *Call, req kmsg.Request) kmsg.Response { return serve(c, req.(R)) }}
 }
@@ -39,22 +39,22 @@ var ErrLoginLapsed = errors.New("the login was not renewed")
 type Call struct {
 	// Context ends when the listener stops or abandons the connection.
 	Context context.Context
-	Key     int16
+	APIKey  int16
 	// ClientID is the client id from the request's header. Host is the client's IP address.
 	ClientID, Host string
 	Session        *access.Session
 	Broker         Broker
 	// TransactionQueues orders the requests for each transactional id. All connections of the listener share it.
-	Queues *TransactionQueues
+	TransactionQueues *TransactionQueues
 	// View is a snapshot of the broker's state, taken when the request arrives.
 	View engine.View
 	// ReleaseMemory returns the request's memory reservation to the listener's budget. A handler calls it before it
 	// waits for other clients' requests, which may need that memory.
-	Release func()
+	ReleaseMemory func()
 }
 
 // RefreshView replaces View with the broker's current one.
-func (c *Call) Refresh() { c.View = c.Broker.View() }
+func (c *Call) RefreshView() { c.View = c.Broker.View() }
 
 // MaxTopicLen is the longest topic name that Kafka allows.
 const MaxTopicLen = 249
@@ -94,7 +94,7 @@ func (c *Call) Topic(name string) (*coord.Topic, int16) {
 }
 
 // RequireKafkaFeature returns an error unless the feature level allows Kafka clients to write.
-func (c *Call) Enabled() error {
+func (c *Call) RequireKafkaFeature() error {
 	level := feature.Base
 	if c.View.Registry != nil {
 		level = feature.Level(c.View.Registry.FeatureLevel())
@@ -103,11 +103,11 @@ func (c *Call) Enabled() error {
 }
 
 // CheckIsCoordinator returns 0 if this node can serve a request as the group coordinator, and otherwise the error code.
-func (c *Call) Coordinator() int16 {
+func (c *Call) CheckIsCoordinator() int16 {
 	switch {
-	case !c.View.Writable, Secondary(&c.View):
+	case !c.View.Writable, IsSecondary(&c.View):
 		return ErrNotCoordinator
-	case c.Enabled() != nil:
+	case c.RequireKafkaFeature() != nil:
 		return ErrCoordinatorNotAvailable
 	}
 	return 0
@@ -115,7 +115,7 @@ func (c *Call) Coordinator() int16 {
 
 // May reports whether the caller has the permission that need describes. It records a refusal in the audit log.
 func (c *Call) May(need access.Need) bool {
-	return c.Session.Allowed(need) || c.Session.Check(kmsg.NameForKey(c.Key), need) == nil
+	return c.Session.Allowed(need) || c.Session.Check(kmsg.NameForKey(c.APIKey), need) == nil
 }
 
 // MayDescribe reports whether the caller has any right on a topic.

@@ -17,8 +17,8 @@ func TestTransact_ARepeatedRequestDoesNotOvertakeAnEarlierOne(t *testing.T) {
 		var submitted []string
 		finish := map[string]func(kafkatxn.Code){}
 		send := func(ctx context.Context, id, name string) {
-			c := &Call{Context: ctx, Queues: &queues}
-			go c.Transact(id, func(done func(kafkatxn.Code)) int16 {
+			c := &Call{Context: ctx, TransactionQueues: &queues}
+			go c.RunTxnRequest(id, func(done func(kafkatxn.Code)) int16 {
 				mu.Lock()
 				defer mu.Unlock()
 				submitted, finish[name] = append(submitted, name), done

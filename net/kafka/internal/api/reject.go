@@ -17,7 +17,7 @@ const (
 // ErrorResponse builds the response to a request of any type, with the error code set on the whole request and on each
 // of its topics, partitions or other entries. It returns nil if the response has no field for an error, because the
 // client would read such a response as a success.
-func Reject(req kmsg.Request, code int16, message string) kmsg.Response {
+func ErrorResponse(req kmsg.Request, code int16, message string) kmsg.Response {
 	asked := reflect.ValueOf(req).Elem()
 	if moves, ok := req.(*kmsg.AlterReplicaLogDirsRequest); ok { // its response is not grouped by directory
 		var all kmsg.AlterReplicaLogDirsRequestDir

@@ -18,16 +18,16 @@ func Membership(v *engine.View) *kafkahome.State {
 
 // IsSecondary reports whether the replica group is a secondary: it only stores partitions, and the home replica group
 // does all coordination.
-func Secondary(v *engine.View) bool { return Membership(v).IsSecondary() }
+func IsSecondary(v *engine.View) bool { return Membership(v).IsSecondary() }
 
 // CoordinatesNothing reports whether this node knows that another node coordinates all groups and transactions. That is
 // so on a follower that knows its leader, and on every node of a secondary.
 func CoordinatesNothing(v *engine.View) bool {
-	return (v.Engine == nil && v.Leader >= 0) || Secondary(v)
+	return (v.Engine == nil && v.Leader >= 0) || IsSecondary(v)
 }
 
 // IsTopicVisible reports whether Kafka clients can use a local topic.
-func Visible(r *coord.Registry, t *coord.Topic) bool {
+func IsTopicVisible(r *coord.Registry, t *coord.Topic) bool {
 	switch s := r.KafkaHome(); {
 	case !ValidTopic(t.Name):
 		return false
@@ -39,7 +39,7 @@ func Visible(r *coord.Registry, t *coord.Topic) bool {
 }
 
 // TotalPartitionCount returns how many partitions Kafka clients see in a topic, in all replica groups.
-func Partitions(t *coord.Topic) int32 {
+func TotalPartitionCount(t *coord.Topic) int32 {
 	if t.Route != nil {
 		return int32(t.Route.Partitions())
 	}
@@ -57,7 +57,7 @@ func OwnsPartitionCount(v *engine.View, t *coord.Topic) bool {
 // IsPendingRestoredHome reports whether the replica group is a restored copy of the home that has not yet replaced the
 // original. Such a copy cannot be sure of any topic's partition count, because any topic may have been created or
 // turned into a spread topic since the backup.
-func AwaitsReplacement(v *engine.View) bool {
+func IsPendingRestoredHome(v *engine.View) bool {
 	s := Membership(v)
 	return s.IsHome() && !s.Includes(v.ClusterID)
 }
@@ -82,7 +82,7 @@ func LocalPartition(t *coord.Topic, partition int32) uint16 {
 
 // HoldsPartition reports whether this replica group stores the given partition of the spread topic t. A copy that was
 // restored from a backup holds no partition until the route names its cluster id.
-func (c *Call) Holds(t *coord.Topic, partition int32) bool {
+func (c *Call) HoldsPartition(t *coord.Topic, partition int32) bool {
 	share, _, ok := t.Route.Locate(int(partition))
 	return ok && share == t.Route.Local && t.Route.Shares[share].ClusterID == c.View.ClusterID
 }
@@ -115,7 +115,7 @@ func (c *Call) spreadTopic(name string) (*coord.Topic, int16) {
 	switch {
 	case route != nil && (s == nil || !s.Cluster.Serves(&route.TopicRoute)):
 		return nil, ErrInvalidTopic // Kafka clients do not retry after this code
-	case stored && Visible(r, t) && (s.IsHome() || s.Includes(c.View.ClusterID)):
+	case stored && IsTopicVisible(r, t) && (s.IsHome() || s.Includes(c.View.ClusterID)):
 		return t, 0
 	case s.IsSecondary(): // only the home may report a topic as unknown
 		return nil, ErrNotLeaderOrFollower
@@ -127,10 +127,10 @@ func (c *Call) spreadTopic(name string) (*coord.Topic, int16) {
 
 // LocalTopicID returns the Kafka topic id of a local topic. A secondary knows only the ids that its home has sent it,
 // and returns zero for other topics.
-func IDOf(v *engine.View, t *coord.Topic) [16]byte {
+func LocalTopicID(v *engine.View, t *coord.Topic) [16]byte {
 	switch s := Membership(v); {
 	case !s.IsSecondary():
-		return TopicID(Origin(v), t)
+		return DeriveTopicID(KafkaClusterID(v), t)
 	case t.Route == nil:
 		return [16]byte{}
 	default:

@@ -23,7 +23,7 @@ const (
 
 // RequireTransactionsFeature returns an error if this node leads and its feature level has no Kafka transactions. On a
 // follower it returns nil, because a follower's level may be out of date.
-func (c *Call) TransactionsEnabled() error {
+func (c *Call) RequireTransactionsFeature() error {
 	if !c.View.Writable {
 		return nil
 	}
@@ -33,7 +33,7 @@ func (c *Call) TransactionsEnabled() error {
 // AwaitLeader waits up to electionWait until a leader is known. franz-go fails a transaction as soon as one
 // FindCoordinator request fails, so that request should not fail during an election.
 func (c *Call) AwaitLeader() {
-	for deadline := time.Now().Add(electionWait); c.View.Leader < 0 && time.Now().Before(deadline); c.Refresh() {
+	for deadline := time.Now().Add(electionWait); c.View.Leader < 0 && time.Now().Before(deadline); c.RefreshView() {
 		select {
 		case <-time.After(leadershipPollInterval):
 		case <-c.Context.Done():
@@ -69,25 +69,25 @@ func (u sessionUsers) Admin(user string) bool {
 // user. It returns the error code for the response.
 func (c *Call) DenyOtherUsersID(id string) int16 {
 	var owner string
-	c.Transactions(func(m *kafkatxn.Machine) { owner = m.Owner(id) })
-	c.Session.DenyOwnedID(kmsg.NameForKey(c.Key), id, owner)
+	c.WithTxnCoordinator(func(m *kafkatxn.Machine) { owner = m.Owner(id) })
+	c.Session.DenyOwnedID(kmsg.NameForKey(c.APIKey), id, owner)
 	return ErrTransactionalIDAuthorizationFailed
 }
 
 // AuthorizeTransaction returns 0 if transactions are enabled and the caller has a grant for its transactional id. It
 // does not check whether another user owns the id.
-func (c *Call) MayTransact(caller kafkatxn.Caller) int16 {
+func (c *Call) AuthorizeTransaction(caller kafkatxn.Caller) int16 {
 	granted := caller.Admin || c.May(access.Need{Action: access.UseTransactionalID, Group: caller.ID})
-	if !granted || c.TransactionsEnabled() != nil {
+	if !granted || c.RequireTransactionsFeature() != nil {
 		return ErrTransactionalIDAuthorizationFailed // clients report this error without retrying
 	}
 	return 0
 }
 
 // WithTxnCoordinator runs f with exclusive access to the transaction coordinator, or returns an error code.
-func (c *Call) Transactions(f func(*kafkatxn.Machine)) int16 {
+func (c *Call) WithTxnCoordinator(f func(*kafkatxn.Machine)) int16 {
 	switch {
-	case !c.View.Writable, Secondary(&c.View):
+	case !c.View.Writable, IsSecondary(&c.View):
 		return ErrNotCoordinator
 	case c.View.Engine.KafkaTransactions(f) != nil:
 		return ErrCoordinatorNotAvailable
@@ -100,11 +100,11 @@ func (c *Call) Transactions(f func(*kafkatxn.Machine)) int16 {
 //
 // submit must pass done to the coordinator and return 0, or return an error code. If the coordinator is busy with
 // another change of the id, RunTxnRequest waits for that change and calls submit again.
-func (c *Call) Transact(id string, submit func(done func(kafkatxn.Code)) int16) int16 {
+func (c *Call) RunTxnRequest(id string, submit func(done func(kafkatxn.Code)) int16) int16 {
 	deadline, result := time.Now().Add(transactionWait), make(chan kafkatxn.Code, 1)
 	done := func(code kafkatxn.Code) { result <- code }
-	turn, first := c.Queues.join(id)
-	defer c.Queues.leave(id, turn)
+	turn, first := c.TransactionQueues.join(id)
+	defer c.TransactionQueues.leave(id, turn)
 	if !first {
 		if code := c.awaitResult(turn, deadline); code != 0 {
 			return code
@@ -119,7 +119,7 @@ func (c *Call) Transact(id string, submit func(done func(kafkatxn.Code)) int16) 
 		} else if code != int16(kafkatxn.Busy) {
 			return code
 		}
-		code := c.Transactions(func(m *kafkatxn.Machine) { m.WhenIdle(id, func() { done(kafkatxn.OK) }) })
+		code := c.WithTxnCoordinator(func(m *kafkatxn.Machine) { m.WhenIdle(id, func() { done(kafkatxn.OK) }) })
 		if code == 0 {
 			code = c.awaitResult(result, deadline)
 		}
@@ -153,7 +153,7 @@ func (c *Call) awaitResult(result <-chan kafkatxn.Code, deadline time.Time) int1
 
 // DowngradeFencedCode translates PRODUCER_FENCED to INVALID_PRODUCER_EPOCH, for the requests and versions that do not
 // define the former. It returns any other code unchanged.
-func WithoutFenced(code int16) int16 {
+func DowngradeFencedCode(code int16) int16 {
 	if code == int16(kafkatxn.Fenced) {
 		return ErrInvalidProducerEpoch
 	}

@@ -65,7 +65,7 @@ func (co *Coordinator) describeGroups(c *api.Call, req *kmsg.DescribeGroupsReque
 		if code == 0 {
 			s.describe(&out)
 			if req.IncludeAuthorizedOperations {
-				out.AuthorizedOperations = Operations(c, name, s.topics)
+				out.AuthorizedOperations = AuthorizedOperations(c, name, s.topics)
 			}
 		}
 		resp.Groups = append(resp.Groups, out)
@@ -74,7 +74,7 @@ func (co *Coordinator) describeGroups(c *api.Call, req *kmsg.DescribeGroupsReque
 }
 
 // AuthorizedOperations returns the caller's rights on a group as a bit set of Kafka's ACL operations.
-func Operations(c *api.Call, group string, topics []string) (set int32) {
+func AuthorizedOperations(c *api.Call, group string, topics []string) (set int32) {
 	for action, operations := range map[access.Action]int32{
 		access.DescribeGroup: 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDescribeConfigs,
 		access.Join:          1 << kmsg.ACLOperationRead,

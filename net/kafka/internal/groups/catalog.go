@@ -35,7 +35,7 @@ type catalog struct {
 	// corruptRowDeletions maps each group whose rows could not be loaded to the writes that would delete those rows.
 	// Such a group has no entry in records, and accepts no members, commits or configs until it is deleted.
 	corrupt map[string][]coord.Row
-	budget  reconcile.Budget
+	budget  reconcile.MemoryBudget
 }
 
 // catalogStore is the table in the ledger where the catalog of Kafka groups is stored.
@@ -167,7 +167,7 @@ func (k *catalog) stepGroup(g *consumerGroup, f func(now time.Duration)) {
 	f(g.lastUsed.Sub(k.term.startedAt))
 	epoch, _ := g.Epochs()
 	var rows []coord.Row
-	for _, change := range g.Changes() {
+	for _, change := range g.TakeChanges() {
 		rows = append(rows, memberRow(k.term.catalogStore.clusterID, g.name, change))
 	}
 	if len(rows) > 0 || epoch != before {
@@ -181,7 +181,7 @@ func (k *catalog) stepGroup(g *consumerGroup, f func(now time.Duration)) {
 }
 
 func (k *catalog) armTimer(g *consumerGroup) {
-	if at := g.Deadline(); at < g.timerDeadline {
+	if at := g.NextTickAt(); at < g.timerDeadline {
 		g.stopTimer()
 		g.timerDeadline, g.timer = at, time.AfterFunc(at-time.Since(k.term.startedAt), func() { k.onTimer(g) })
 	}

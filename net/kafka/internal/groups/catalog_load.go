@@ -36,7 +36,7 @@ func newCatalog(t *term, rows []coord.Row) *catalog {
 	k := &catalog{
 		term: t, queue: rowQueue{ctx: t.ctx, table: t.catalogStore.table}, records: decodeGroupRecords(rows),
 		consumers: map[string]*consumerGroup{}, lastWrite: map[string]*rowBatch{}, corrupt: map[string][]coord.Row{},
-		budget: reconcile.Budget{Limit: maxCatalogBytes},
+		budget: reconcile.MemoryBudget{Limit: maxCatalogBytes},
 	}
 	byGroup := map[string][]coord.Row{}
 	for _, row := range rows {
@@ -77,7 +77,7 @@ func (k *catalog) restoreGroup(group string, rows []coord.Row) error {
 			return malformedRowError(row)
 		case cluster != k.term.catalogStore.clusterID:
 			foreign = append(foreign, coord.Row{Key: row.Key})
-		case !k.ensureGroup(group).Restore(time.Since(k.term.startedAt), record.sessionTimeout(), m):
+		case !k.ensureGroup(group).LoadMember(time.Since(k.term.startedAt), record.sessionTimeout(), m):
 			return fmt.Errorf("member %q holds a partition of another member", id)
 		}
 	}

@@ -69,7 +69,7 @@ func (g groupRecord) row(group string) coord.Row {
 
 // memberTextFields returns pointers to a member's text fields, in the order in which its row stores them.
 func memberTextFields(m *reconcile.Member, assignor *string) []*string {
-	return []*string{&m.InstanceID, &m.ClientID, &m.Host, &m.User, &m.Rack, assignor, &m.Pattern}
+	return []*string{&m.InstanceID, &m.ClientID, &m.Host, &m.User, &m.Rack, assignor, &m.TopicPattern}
 }
 
 func encodeAssignor(m *reconcile.Member) string {
@@ -87,7 +87,7 @@ func decodeAssignor(m *reconcile.Member, text string) (ok bool) {
 		return true
 	}
 	ms, err := strconv.ParseUint(lines[1], 10, 32)
-	m.Classic = &reconcile.Classic{SessionTimeout: time.Duration(ms) * time.Millisecond, Protocols: lines[2:]}
+	m.Classic = &reconcile.ClassicSettings{SessionTimeout: time.Duration(ms) * time.Millisecond, Protocols: lines[2:]}
 	return err == nil
 }
 
@@ -102,7 +102,7 @@ func memberRow(cluster [16]byte, group string, change reconcile.Change) coord.Ro
 	for _, text := range memberTextFields(m, new(encodeAssignor(m))) {
 		b = appendText(b, *text)
 	}
-	for _, names := range [][]string{m.Names, m.Matched} {
+	for _, names := range [][]string{m.SubscribedTopics, m.MatchedTopics} {
 		b = be.AppendUint32(b, uint32(len(names)))
 		for _, name := range names {
 			b = appendText(b, name)
@@ -113,7 +113,7 @@ func memberRow(cluster [16]byte, group string, change reconcile.Change) coord.Ro
 }
 
 func appendHeldPartitions(b []byte, held map[reconcile.Partition]int32) []byte {
-	topics := byTopic(reconcile.Sorted(held))
+	topics := byTopic(reconcile.SortedPartitions(held))
 	b = be.AppendUint32(b, uint32(len(topics)))
 	for _, t := range topics {
 		b = be.AppendUint32(append(b, t.TopicID[:]...), uint32(len(t.Partitions)))
@@ -172,7 +172,7 @@ func decodeMember(id string, value []byte) (cluster [16]byte, m *reconcile.Membe
 	for _, text := range memberTextFields(m, &assignor) {
 		*text = r.text()
 	}
-	for _, names := range []*[]string{&m.Names, &m.Matched} {
+	for _, names := range []*[]string{&m.SubscribedTopics, &m.MatchedTopics} {
 		for range r.listItems {
 			*names = append(*names, r.text())
 		}

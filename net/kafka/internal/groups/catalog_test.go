@@ -26,7 +26,9 @@ type catalogRig struct {
 
 func (r catalogRig) Write(rows []coord.Row, done func(error))      { r.stored.WriteKafkaRows(rows, done) }
 func (r catalogRig) Rows(ctx context.Context) ([]coord.Row, error) { return r.stored.KafkaRows(ctx) }
-func (catalogRig) Find(string) (reconcile.Topic, bool)             { return reconcile.Topic{Partitions: 1}, true }
+func (catalogRig) Find(string) (reconcile.Topic, bool) {
+	return reconcile.Topic{PartitionCount: 1}, true
+}
 
 func withCatalogRig(t *testing.T, f func(r catalogRig)) {
 	withRig(t, func(base *rig) {
@@ -45,7 +47,7 @@ func (r catalogRig) newLeader() {
 func (r catalogRig) beat(group, id string, epoch int32) int {
 	var reply reconcile.Reply
 	var f failure
-	h := &reconcile.Heartbeat{MemberID: id, Epoch: epoch, Names: []string{"orders"}, RebalanceTimeout: time.Minute}
+	h := &reconcile.Heartbeat{MemberID: id, Epoch: epoch, SubscribedTopics: []string{"orders"}, RebalanceTimeout: time.Minute}
 	if code := r.withCatalog(group, func(k *catalog) { reply, f = k.heartbeat(group, h, r) }); code != 0 {
 		return -int(code)
 	}
@@ -154,8 +156,8 @@ func TestCatalog_ACorruptRowStopsOnlyItsGroup(t *testing.T) {
 var sampleMember = reconcile.Change{ID: "m", Member: &reconcile.Member{
 	ID: "m", InstanceID: "i", Epoch: 5, PreviousEpoch: 4,
 	Profile: reconcile.Profile{
-		Client: reconcile.Client{ClientID: "c", Host: "h", User: "u"}, Rack: "r", Assignor: "a", Pattern: "p",
-		RebalanceTimeout: time.Minute, Names: []string{"n"}, Matched: []string{"t"},
+		Client: reconcile.Client{ClientID: "c", Host: "h", User: "u"}, Rack: "r", Assignor: "a", TopicPattern: "p",
+		RebalanceTimeout: time.Minute, SubscribedTopics: []string{"n"}, MatchedTopics: []string{"t"},
 	},
 	Assigned: map[reconcile.Partition]int32{{Topic: [16]byte{8}, Index: 1}: 2},
 	Revoking: map[reconcile.Partition]int32{{Topic: [16]byte{9}, Index: 6}: 3},

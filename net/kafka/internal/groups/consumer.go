@@ -42,8 +42,8 @@ var failureMessages = map[reconcile.Code]string{
 func failureFor(code reconcile.Code) failure { return failure{int16(code), failureMessages[code]} }
 
 // ConsumerProtocolRoutes returns the handlers of the consumer protocol, which needs feature.KafkaGroupTypes.
-func (co *Coordinator) ConsumerRoutes() []api.Route {
-	return []api.Route{api.Handle(0, 1, co.consumerHeartbeat), api.Handle(0, 1, co.describeConsumerGroups)}
+func (co *Coordinator) ConsumerProtocolRoutes() []api.Route {
+	return []api.Route{api.NewRoute(0, 1, co.consumerHeartbeat), api.NewRoute(0, 1, co.describeConsumerGroups)}
 }
 
 func (co *Coordinator) consumerHeartbeat(c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) kmsg.Response {
@@ -107,13 +107,13 @@ func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) failure {
 		return invalidName("group.instance.id", maxNameBytes)
 	case req.RackID != nil && !validName(*req.RackID):
 		return invalidName("client.rack", maxNameBytes)
-	case req.MemberEpoch < reconcile.AwayEpoch:
+	case req.MemberEpoch < reconcile.TemporaryLeaveEpoch:
 		return newFailure(api.ErrInvalidRequest, "member epoch %d is invalid", req.MemberEpoch)
 	case joins && (req.RebalanceTimeoutMillis < 0 || req.Topics == nil || len(req.Topics) > 0 ||
 		(req.SubscribedTopicNames == nil && req.SubscribedTopicRegex == nil)):
 		return newFailure(api.ErrInvalidRequest,
 			"a join needs a rebalance timeout, a subscription and an empty assignment")
-	case req.ServerAssignor != nil && assignor != reconcile.Uniform && assignor != reconcile.Range:
+	case req.ServerAssignor != nil && assignor != reconcile.UniformAssignor && assignor != reconcile.RangeAssignor:
 		return newFailure(codeUnsupportedAssignor,
 			"group.remote.assignor is %.64q, but must be uniform or range", assignor)
 	}
@@ -124,7 +124,7 @@ func decodeHeartbeat(c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *reco
 	h := &reconcile.Heartbeat{
 		MemberID: req.MemberID, InstanceID: stringOrEmpty(req.InstanceID), Epoch: req.MemberEpoch,
 		Client: reconcile.Client{ClientID: c.ClientID, Host: c.Host, User: c.Session.User()},
-		Rack:   stringOrEmpty(req.RackID), Assignor: stringOrEmpty(req.ServerAssignor), Pattern: req.SubscribedTopicRegex,
+		Rack:   stringOrEmpty(req.RackID), Assignor: stringOrEmpty(req.ServerAssignor), TopicPattern: req.SubscribedTopicRegex,
 	}
 	if h.MemberID == "" {
 		h.MemberID = rand.Text()
@@ -133,13 +133,13 @@ func decodeHeartbeat(c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *reco
 		h.RebalanceTimeout = min(max(timeout, membership.MinSessionTimeout), membership.MaxRebalanceTimeout)
 	}
 	slices.Sort(req.SubscribedTopicNames)
-	h.Names = slices.Clone(slices.Compact(req.SubscribedTopicNames))
+	h.SubscribedTopics = slices.Clone(slices.Compact(req.SubscribedTopicNames))
 	if req.Topics != nil {
-		h.Owned = map[reconcile.Partition]bool{}
+		h.OwnedPartitions = map[reconcile.Partition]bool{}
 	}
 	for _, t := range req.Topics {
 		for _, index := range t.Partitions {
-			h.Owned[reconcile.Partition{Topic: t.TopicID, Index: index}] = true
+			h.OwnedPartitions[reconcile.Partition{Topic: t.TopicID, Index: index}] = true
 		}
 	}
 	return h
@@ -153,7 +153,7 @@ func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h
 		m := k.member(group, h.MemberID)
 		continues := m != nil && h.Epoch != reconcile.JoinEpoch
 		if continues {
-			names, h.MatchedBy = m.Names, m.Pattern
+			names, h.MatchedPattern = m.SubscribedTopics, m.TopicPattern
 		}
 		if !c.Session.Fixed() && (!continues || m.User != h.User) {
 			affected = t.subscribedTopics(group) // a join affects them all; see authorizeMembershipChange
@@ -165,8 +165,8 @@ func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h
 	if code != 0 || h.Epoch < 0 {
 		return failure{code: code}
 	}
-	if h.Names != nil {
-		names = h.Names
+	if h.SubscribedTopics != nil {
+		names = h.SubscribedTopics
 	}
 	for _, name := range names {
 		if code := authorize(c, access.Join, group, name); code != 0 {
@@ -177,19 +177,19 @@ func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h
 				"topic %q is spread over several clusters; use a MortarMQ client", name)
 		}
 	}
-	if h.Pattern != nil {
-		h.MatchedBy = *h.Pattern
+	if h.TopicPattern != nil {
+		h.MatchedPattern = *h.TopicPattern
 	}
-	if h.MatchedBy == "" {
+	if h.MatchedPattern == "" {
 		return failure{}
 	}
-	matched, err := co.patterns.match(c.View.Registry, h.MatchedBy)
+	matched, err := co.patterns.match(c.View.Registry, h.MatchedPattern)
 	if err != nil {
 		return newFailure(codeInvalidRegularExpression, "the subscription's pattern is invalid: %v", err)
 	}
 	for _, name := range matched {
 		if c.Session.Allowed(access.Need{Action: access.Join, Topic: name, Group: group}) {
-			h.Matched = append(h.Matched, name)
+			h.MatchedTopics = append(h.MatchedTopics, name)
 		}
 	}
 	return failure{}
@@ -219,7 +219,7 @@ func (k *catalog) heartbeat(
 	if len(adopted) > 0 {
 		k.adoptMembers(g, adopted)
 	}
-	conditions := reconcile.Conditions{Topics: topics, SessionTimeout: k.records[group].sessionTimeout()}
+	conditions := reconcile.HeartbeatContext{Topics: topics, SessionTimeout: k.records[group].sessionTimeout()}
 	k.stepGroup(g, func(now time.Duration) { reply = g.Heartbeat(now, h, conditions) })
 	switch {
 	case converts && reply.Code == reconcile.OK:

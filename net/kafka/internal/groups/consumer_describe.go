@@ -39,7 +39,7 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 		default:
 			s.describeConsumers(&out, s.heldTopics(c))
 			if req.IncludeAuthorizedOperations {
-				out.AuthorizedOperations = Operations(c, name, s.topics)
+				out.AuthorizedOperations = AuthorizedOperations(c, name, s.topics)
 			}
 		}
 		out.Group, out.ErrorCode, out.ErrorMessage = name, f.code, nilIfEmpty(f.message)
@@ -59,7 +59,7 @@ func (s *groupSummary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
 		func(m consumerMember) bool { return slices.ContainsFunc(m.held, unknown) }) {
 		for _, t := range source.registry.Topics() {
 			if c.SeesTopic(t.Name) {
-				topics[api.TopicID(source.clusterID, t)] = t
+				topics[api.DeriveTopicID(source.clusterID, t)] = t
 			}
 		}
 	}
@@ -76,7 +76,7 @@ func (s *groupSummary) describeConsumers(out *kmsg.ConsumerGroupDescribeResponse
 		out.Members = append(out.Members, kmsg.ConsumerGroupDescribeResponseGroupMember{
 			MemberID: m.id, InstanceID: nilIfEmpty(m.instanceID), RackID: nilIfEmpty(m.Rack), MemberEpoch: m.epoch,
 			ClientID: m.ClientID, ClientHost: "/" + m.Host, MemberType: memberType,
-			SubscribedTopics: m.Names, SubscribedTopicRegex: &m.Pattern,
+			SubscribedTopics: m.SubscribedTopics, SubscribedTopicRegex: &m.TopicPattern,
 			Assignment: namedAssignment(m.held, topics), TargetAssignment: namedAssignment(m.target, topics),
 		})
 	}

@@ -26,7 +26,7 @@ type currentTopics func() reconcile.Topics
 // refreshingTopicsFunc returns a currentTopicsFunc that first refreshes the view of c.
 func refreshingTopics(c *api.Call) currentTopics {
 	return func() reconcile.Topics {
-		c.Refresh()
+		c.RefreshView()
 		if !isCoordinator(&c.View) {
 			return nil
 		}
@@ -73,7 +73,7 @@ func (t *term) deleteConverted(g *classicGroup) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.classicGroups[g.name] == g && g.adoptedBy != nil {
-		t.stepGroup(g, g.Dissolve)
+		t.stepGroup(g, g.RemoveAllMembers)
 		t.discardGroup(g)
 	}
 }
@@ -85,10 +85,10 @@ func (k *catalog) resolveGroupType(group string, topics reconcile.Topics) {
 	switch {
 	case g == nil, classic != nil && classic.adoptedBy == k:
 	case classic == nil:
-		if g.OnlyClassic() && k.restoreClassic(g, topics) {
+		if g.AllMembersClassic() && k.restoreClassic(g, topics) {
 			k.removeAllMembers(g)
 		}
-	case g.OnlyClassic():
+	case g.AllMembersClassic():
 		k.removeAllMembers(g)
 	default:
 		members, f := convertClassicMembers(classic, topics)
@@ -113,7 +113,7 @@ func (k *catalog) removeAllMembers(g *consumerGroup) {
 func (k *catalog) adoptMembers(g *consumerGroup, members []*reconcile.Member) {
 	k.stepGroup(g, func(now time.Duration) {
 		for _, m := range members {
-			g.Adopt(now, m)
+			g.AdoptClassicMember(now, m)
 		}
 	})
 }
@@ -122,7 +122,7 @@ func (k *catalog) adoptMembers(g *consumerGroup, members []*reconcile.Member) {
 // The classic group is kept until deleteConverted, in case the catalog's write fails.
 func (k *catalog) suspendClassic(classic *classicGroup) {
 	classic.adoptedBy = k
-	k.term.stepGroup(classic, classic.Interrupt)
+	k.term.stepGroup(classic, classic.FailWaitingRequests)
 }
 
 // convertClassicMembers translates the members of a classic group into members of a consumer group. It leaves out
@@ -147,7 +147,7 @@ func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (memb
 			return nil, newFailure(codeGroupIDNotFound, "group %q has a classic member whose instance id is too long; "+
 				"see docs/reference/limits.md", classic.name)
 		}
-		if !assigned && len(h.Owned) == 0 {
+		if !assigned && len(h.OwnedPartitions) == 0 {
 			continue
 		}
 		given := map[reconcile.Partition]bool{}
@@ -157,11 +157,11 @@ func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (memb
 		m := &reconcile.Member{
 			ID: h.MemberID, InstanceID: h.InstanceID, Epoch: s.Generation, PreviousEpoch: s.Generation,
 			Profile: reconcile.Profile{
-				Client: h.Client, RebalanceTimeout: h.RebalanceTimeout, Names: h.Names, Classic: h.Classic,
+				Client: h.Client, RebalanceTimeout: h.RebalanceTimeout, SubscribedTopics: h.SubscribedTopics, Classic: h.Classic,
 			},
 			Assigned: map[reconcile.Partition]int32{},
 		}
-		for p := range h.Owned {
+		for p := range h.OwnedPartitions {
 			m.Assigned[p] = s.Generation
 		}
 		for p := range given {
@@ -198,18 +198,18 @@ func (k *catalog) restoreClassic(g *consumerGroup, topics reconcile.Topics) bool
 	for _, m := range members {
 		j := membership.Join{
 			Identity: membership.Identity{MemberID: m.ID, InstanceID: m.InstanceID}, ProtocolType: consumerProtocol,
-			ClientID: m.ClientID, Host: m.Host, User: m.User, Topics: m.Names,
+			ClientID: m.ClientID, Host: m.Host, User: m.User, Topics: m.SubscribedTopics,
 			SessionTimeout: m.Classic.SessionTimeout, RebalanceTimeout: m.RebalanceTimeout,
 		}
-		metadata := (&kmsg.ConsumerMemberMetadata{Topics: m.Names}).AppendTo(nil)
+		metadata := (&kmsg.ConsumerMemberMetadata{Topics: m.SubscribedTopics}).AppendTo(nil)
 		for _, name := range m.Classic.Protocols {
 			j.Protocols = append(j.Protocols, membership.Protocol{Name: name, Metadata: metadata})
 		}
-		held := encodeAssignment(reconcile.Sorted(m.Assigned, m.Revoking), m.Names, topics)
+		held := encodeAssignment(reconcile.SortedPartitions(m.Assigned, m.Revoking), m.SubscribedTopics, topics)
 		s.Members = append(s.Members, membership.StoredMember{Join: j, Assignment: held})
 	}
 	classic.adoptedBy = nil
 	k.term.memberStore.store(g.name, &s)
-	k.term.stepGroup(classic, func(now time.Duration) { classic.Restore(now, s) })
+	k.term.stepGroup(classic, func(now time.Duration) { classic.LoadSnapshot(now, s) })
 	return true
 }

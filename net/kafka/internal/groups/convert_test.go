@@ -19,7 +19,7 @@ import (
 type twoPartitions struct{}
 
 func (twoPartitions) Find(string) (reconcile.Topic, bool) {
-	return reconcile.Topic{Partitions: 2}, true
+	return reconcile.Topic{PartitionCount: 2}, true
 }
 
 func sameTopics() reconcile.Topics { return twoPartitions{} }
@@ -37,7 +37,7 @@ func withConversionRig(t *testing.T, userData []byte, f func(r *conversionRig)) 
 		r := &conversionRig{catalogRig: base, classicRows: catalogRig{stored: &fakeTable{rows: map[string][]byte{}}}}
 		r.changeLeader()
 		j := r.classicJoin()
-		j.NewID = "classic"
+		j.NewMemberID = "classic"
 		joined := r.runAndAwaitReply("g", true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
 			j.Ticket = ticket
 			g.Join(now, j)
@@ -88,7 +88,7 @@ func (r *conversionRig) rejoin() int {
 func (r *conversionRig) consumerBeat(epoch int32) int {
 	var reply reconcile.Reply
 	var f failure
-	h := &reconcile.Heartbeat{MemberID: "new", Epoch: epoch, Names: []string{"orders"}, RebalanceTimeout: time.Minute}
+	h := &reconcile.Heartbeat{MemberID: "new", Epoch: epoch, SubscribedTopics: []string{"orders"}, RebalanceTimeout: time.Minute}
 	code := r.withMembers("g", sameTopics, func(k *catalog, topics reconcile.Topics) {
 		reply, f = k.heartbeat("g", h, topics)
 	})

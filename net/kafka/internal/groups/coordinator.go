@@ -53,10 +53,10 @@ type Coordinator struct {
 	stop    chan struct{}
 	workers sync.WaitGroup
 
-	shares   Shares // nil if share groups are not served
+	shares   ShareCoordinator // nil if share groups are not served
 	patterns patternCache
 
-	remoteExtent RemoteExtent
+	remoteExtent RemoteExtentFunc
 
 	// corruption is a copy of the current list of corrupt groups. Health checks read it, and must not wait for a lock.
 	corruption atomic.Pointer[Corruption]
@@ -89,9 +89,9 @@ func New(view func() engine.View, log *slog.Logger) *Coordinator {
 // Routes returns the handlers for the classic group protocol, for offsets and for the administration of groups.
 func (co *Coordinator) Routes() []api.Route {
 	return []api.Route{
-		api.Handle(0, 9, co.joinGroup), api.Handle(0, 5, co.syncGroup), api.Handle(0, 4, co.heartbeat), api.Handle(0, 5, co.leaveGroup),
-		api.Handle(1, 9, co.offsetCommit), api.Handle(1, 9, co.offsetFetch), api.Handle(0, 0, co.offsetDelete),
-		api.Handle(0, 5, co.describeGroups), api.Handle(0, 5, co.listGroups), api.Handle(0, 2, co.deleteGroups),
+		api.NewRoute(0, 9, co.joinGroup), api.NewRoute(0, 5, co.syncGroup), api.NewRoute(0, 4, co.heartbeat), api.NewRoute(0, 5, co.leaveGroup),
+		api.NewRoute(1, 9, co.offsetCommit), api.NewRoute(1, 9, co.offsetFetch), api.NewRoute(0, 0, co.offsetDelete),
+		api.NewRoute(0, 5, co.describeGroups), api.NewRoute(0, 5, co.listGroups), api.NewRoute(0, 2, co.deleteGroups),
 	}
 }
 
@@ -109,8 +109,8 @@ func (co *Coordinator) Close() {
 
 // ProbeDisk makes a leader write a record that changes nothing, which reveals a hung disk. It does not wait for the
 // outcome.
-func (co *Coordinator) WriteBarrier() {
-	if v := co.view(); v.Writable && api.Secondary(&v) { // a secondary has no leaderTerm
+func (co *Coordinator) ProbeDisk() {
+	if v := co.view(); v.Writable && api.IsSecondary(&v) { // a secondary has no leaderTerm
 		v.Engine.WriteKafkaRows(barrierRows(), func(error) {})
 	} else if t := co.refreshTerm(); t != nil {
 		t.writeBarrier(func(error) {})
@@ -177,7 +177,7 @@ func (co *Coordinator) refreshTerm() *term {
 }
 
 func isCoordinator(v *engine.View) bool {
-	return v.Engine != nil && v.Writable && v.Registry != nil && !v.Registry.Quarantined() && !api.Secondary(v) &&
+	return v.Engine != nil && v.Writable && v.Registry != nil && !v.Registry.Quarantined() && !api.IsSecondary(v) &&
 		feature.Level(v.Registry.FeatureLevel()) >= feature.Kafka.Level
 }
 
@@ -204,7 +204,7 @@ func (co *Coordinator) termForGroup(c *api.Call, group string) (*term, int16) {
 }
 
 func (co *Coordinator) servingTerm(c *api.Call) (*term, int16) {
-	if code := c.Coordinator(); code != 0 {
+	if code := c.CheckIsCoordinator(); code != 0 {
 		return nil, code
 	}
 	if t := co.refreshTerm(); t != nil {

@@ -21,7 +21,7 @@ func ownerOfRow(key string) string {
 type Corruption struct {
 	// WithCorruptOffsets names the groups with a corrupt offset. WithCorruptMembers names those with a corrupt type,
 	// config or member.
-	Offsets, Members []string
+	WithCorruptOffsets, WithCorruptMembers []string
 }
 
 // Corruption returns the corrupt groups that the leader has found. It does not block. On a follower the result is
@@ -38,10 +38,10 @@ func (co *Coordinator) Corruption() Corruption {
 func (t *term) corruption() *Corruption {
 	var c Corruption
 	if t.offsets != nil {
-		c.Offsets = slices.Sorted(maps.Keys(t.offsets.corrupt))
+		c.WithCorruptOffsets = slices.Sorted(maps.Keys(t.offsets.corrupt))
 	}
 	if t.catalog != nil {
-		c.Members = slices.Sorted(maps.Keys(t.catalog.corrupt))
+		c.WithCorruptMembers = slices.Sorted(maps.Keys(t.catalog.corrupt))
 	}
 	return &c
 }

@@ -9,7 +9,7 @@ import (
 
 // GroupsReading returns the sorted groups that have offsets or subscriptions on a topic. It reports false if this node
 // cannot tell now.
-func (co *Coordinator) ReadersOf(topic string) (groups []string, ok bool) {
+func (co *Coordinator) GroupsReading(topic string) (groups []string, ok bool) {
 	ok = co.eachReader(topic, func(_ *term, _ *offsetStore, group string) { groups = append(groups, group) })
 	return groups, ok
 }
@@ -19,11 +19,11 @@ func (co *Coordinator) ReadersOf(topic string) (groups []string, ok bool) {
 // Otherwise a consumer might start at the end of a new partition, and miss what producers have already written.
 //
 // PrepareTopicGrowth returns how many offsets it added, and reports whether all are committed.
-func (co *Coordinator) Extend(topic *coord.Topic, total int) (added int, ok bool) {
+func (co *Coordinator) PrepareTopicGrowth(topic *coord.Topic, total int) (added int, ok bool) {
 	full := false
 	ok = co.eachReader(topic.Name, func(t *term, o *offsetStore, group string) {
 		starts := map[partition]committedOffset{}
-		for index := api.Partitions(topic); int(index) < total; index++ {
+		for index := api.TotalPartitionCount(topic); int(index) < total; index++ {
 			p, _ := partitionOf(topic, index)
 			if _, committed := o.forGroup(group)[p]; !committed {
 				starts[p] = committedOffset{nextOffset: 0, leaderEpoch: noOffset.leaderEpoch}

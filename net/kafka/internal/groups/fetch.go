@@ -108,7 +108,7 @@ func visiblePartitions(c *api.Call, group string, stored map[partition]committed
 	byTopic := map[string][]int32{}
 	for p := range stored {
 		// Skip partitions that do not exist yet. PrepareTopicGrowth stores their offsets just before they are created.
-		if t := p.findTopic(c.View.Registry); t != nil && int32(p.index) < api.Partitions(t) {
+		if t := p.findTopic(c.View.Registry); t != nil && int32(p.index) < api.TotalPartitionCount(t) {
 			byTopic[t.Name] = append(byTopic[t.Name], int32(p.index))
 		}
 	}

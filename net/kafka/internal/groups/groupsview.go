@@ -66,7 +66,7 @@ func (all groupsView) summarize(name string) groupSummary {
 	}
 	if record := all.records[name]; record.kind != classicType {
 		s.exists, s.kind, s.protocolType = true, record.kind, record.kind.String()
-		s.generation, s.targetEpoch, s.protocol = record.epoch, record.epoch, reconcile.Uniform
+		s.generation, s.targetEpoch, s.protocol = record.epoch, record.epoch, reconcile.UniformAssignor
 	}
 	if g := all.consumers[name]; g != nil {
 		s.generation, s.targetEpoch = g.Epochs()
@@ -88,7 +88,7 @@ func (all groupsView) consumerMembers(name string) (list []consumerMember) {
 		for _, m := range g.Members() {
 			list = append(list, consumerMember{
 				Profile: m.Profile, id: m.ID, instanceID: m.InstanceID, epoch: m.Epoch,
-				held: reconcile.Sorted(m.Assigned, m.Revoking), target: m.Target(),
+				held: reconcile.SortedPartitions(m.Assigned, m.Revoking), target: m.Target(),
 			})
 		}
 	}

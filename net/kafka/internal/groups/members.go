@@ -65,7 +65,7 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 		return errorReply(code)
 	}
 	j := membership.Join{
-		Identity: identity(req.MemberID, req.InstanceID), RequireID: req.Version >= 4, CanSkipAssignment: req.Version >= 9,
+		Identity: identity(req.MemberID, req.InstanceID), RequireMemberID: req.Version >= 4, CanSkipAssignment: req.Version >= 9,
 		ClientID: c.ClientID, Host: c.Host, User: c.Session.User(), ProtocolType: req.ProtocolType,
 		SessionTimeout: time.Duration(req.SessionTimeoutMillis) * time.Millisecond, RebalanceTimeout: time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond,
 	}
@@ -77,7 +77,7 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 	}
 	// As in Kafka, an invalid session timeout is refused before the group is created. A request without a protocol type
 	// is refused only later, and leaves an empty group behind.
-	if !j.ValidTimeout() {
+	if !j.ValidSessionTimeout() {
 		return errorReply(int16(membership.InvalidSessionTimeout))
 	}
 	invalid := func(p kmsg.JoinGroupRequestProtocol) bool { return !validName(p.Name) }
@@ -97,7 +97,7 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 		}
 	}
 	if j.MemberID == "" {
-		j.NewID = newMemberID(j.InstanceID, c.ClientID)
+		j.NewMemberID = newMemberID(j.InstanceID, c.ClientID)
 	}
 	var mixed *membership.Reply
 	failed := t.withMembers(req.Group, refreshingTopics(c), func(k *catalog, topics reconcile.Topics) {
@@ -112,7 +112,7 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 	} else if mixed != nil {
 		return *mixed
 	}
-	c.Release()
+	c.ReleaseMemory()
 	return t.runAndAwaitReply(req.Group, j.MemberID == "",
 		func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
 			j.Ticket = ticket
@@ -167,7 +167,7 @@ func (co *Coordinator) syncGroup(c *api.Call, req *kmsg.SyncGroupRequest) kmsg.R
 	for _, a := range req.GroupAssignment {
 		s.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
 	}
-	c.Release()
+	c.ReleaseMemory()
 	r := t.sync(req.Group, refreshingTopics(c), &s)
 	resp.ErrorCode, resp.ProtocolType, resp.Protocol, resp.MemberAssignment =
 		int16(r.Code), nilIfEmpty(r.ProtocolType), nilIfEmpty(r.Protocol), r.Assignment
@@ -245,7 +245,7 @@ func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg
 // leave removes a member of either protocol, because admin clients send LeaveGroup for both. It waits until the changed
 // rows are stored, and returns the result for the member in code. failed is not 0 if the rows could not be stored.
 //
-// The next leader may still restore a classic member that left during a rebalance; see membership.Group.Changed.
+// The next leader may still restore a classic member that left during a rebalance; see membership.Group.TakeSnapshotIfChanged.
 func (t *term) leave(group string, id membership.Identity) (code, failed int16) {
 	failed = t.withCatalog(group, func(k *catalog) {
 		code = t.runImmediate(group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })

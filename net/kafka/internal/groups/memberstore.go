@@ -220,7 +220,7 @@ func (t *term) restoreGroups() int16 {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		if g := t.ensureGroup(name); g != nil {
-			g.Restore(time.Since(t.startedAt), s)
+			g.LoadSnapshot(time.Since(t.startedAt), s)
 			t.stepGroup(g, func(time.Duration) {}) // starts its timer
 		}
 	})

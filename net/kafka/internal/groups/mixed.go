@@ -35,7 +35,7 @@ func (k *catalog) mixedGroupFor(group string, topics reconcile.Topics) *mixedGro
 func (g *mixedGroup) join(j membership.Join) membership.Reply {
 	isNew := j.MemberID == ""
 	if isNew {
-		j.MemberID = j.NewID
+		j.MemberID = j.NewMemberID
 	}
 	h := classicHeartbeat(&j, g.topics)
 	switch {
@@ -45,12 +45,12 @@ func (g *mixedGroup) join(j membership.Join) membership.Reply {
 		return errorReply(int16(membership.UnknownMember))
 	case len(j.MemberID) > maxClassicIDBytes:
 		return errorReply(api.ErrInvalidRequest)
-	case isNew && j.InstanceID == "" && j.RequireID:
+	case isNew && j.InstanceID == "" && j.RequireMemberID:
 		return membership.Reply{Code: membership.MemberIDRequired, MemberID: j.MemberID, Generation: -1}
 	}
 	var r reconcile.Reply
 	g.catalog.stepGroup(g.consumerGroup, func(now time.Duration) {
-		r = g.ClassicJoin(now, h, isNew, reconcile.Conditions{Topics: g.topics})
+		r = g.ClassicJoin(now, h, isNew, reconcile.HeartbeatContext{Topics: g.topics})
 	})
 	if r.Code != reconcile.OK {
 		return errorReply(int16(r.Code))
@@ -77,13 +77,13 @@ func (g *mixedGroup) sync(s *membership.Sync) membership.Reply {
 		return errorReply(int16(membership.InconsistentProtocol))
 	}
 	return membership.Reply{
-		ProtocolType: consumerProtocol, Protocol: protocol, Assignment: encodeAssignment(assigned, m.Names, g.topics),
+		ProtocolType: consumerProtocol, Protocol: protocol, Assignment: encodeAssignment(assigned, m.SubscribedTopics, g.topics),
 	}
 }
 
 func (g *mixedGroup) heartbeat(id membership.Identity, generation int32) (code int16) {
 	g.catalog.stepGroup(g.consumerGroup, func(now time.Duration) {
-		conditions := reconcile.Conditions{Topics: g.topics}
+		conditions := reconcile.HeartbeatContext{Topics: g.topics}
 		code = int16(g.ClassicHeartbeat(now, id.MemberID, id.InstanceID, generation, conditions))
 	})
 	return code
@@ -96,10 +96,10 @@ func classicHeartbeat(j *membership.Join, topics reconcile.Topics) *reconcile.He
 		return nil
 	}
 	h := &reconcile.Heartbeat{
-		MemberID: j.MemberID, InstanceID: j.InstanceID, Names: j.Topics, Owned: map[reconcile.Partition]bool{},
+		MemberID: j.MemberID, InstanceID: j.InstanceID, SubscribedTopics: j.Topics, OwnedPartitions: map[reconcile.Partition]bool{},
 		Client:           reconcile.Client{ClientID: j.ClientID, Host: j.Host, User: j.User},
 		RebalanceTimeout: min(max(j.RebalanceTimeout, membership.MinSessionTimeout), membership.MaxRebalanceTimeout),
-		Classic:          &reconcile.Classic{SessionTimeout: j.SessionTimeout},
+		Classic:          &reconcile.ClassicSettings{SessionTimeout: j.SessionTimeout},
 	}
 	for _, p := range j.Protocols {
 		h.Classic.Protocols = append(h.Classic.Protocols, p.Name)
@@ -110,7 +110,7 @@ func classicHeartbeat(j *membership.Join, topics reconcile.Topics) *reconcile.He
 			continue
 		}
 		for _, t := range m.OwnedPartitions {
-			addPartitions(h.Owned, topics, t.Topic, t.Partitions)
+			addPartitions(h.OwnedPartitions, topics, t.Topic, t.Partitions)
 		}
 	}
 	return h
@@ -120,7 +120,7 @@ func classicHeartbeat(j *membership.Join, topics reconcile.Topics) *reconcile.He
 func addPartitions(set map[reconcile.Partition]bool, topics reconcile.Topics, name string, indexes []int32) {
 	t, _ := topics.Find(name)
 	for _, index := range indexes {
-		if index >= 0 && index < t.Partitions {
+		if index >= 0 && index < t.PartitionCount {
 			set[reconcile.Partition{Topic: t.ID, Index: index}] = true
 		}
 	}

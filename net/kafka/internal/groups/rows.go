@@ -32,7 +32,7 @@ type partition struct {
 }
 
 func partitionOf(t *coord.Topic, index int32) (p partition, exists bool) {
-	return partition{t.Incarnation, t.ID, uint16(index)}, index >= 0 && index < api.Partitions(t)
+	return partition{t.Incarnation, t.ID, uint16(index)}, index >= 0 && index < api.TotalPartitionCount(t)
 }
 
 // topicIndex is the part of coord.Registry that offsets need.

@@ -18,7 +18,7 @@ const maxRecordBytes = 16 << 10
 
 // ShareCoordinator is the coordinator of share groups. The Coordinator holds no lock when it calls these methods, so
 // they may call the Coordinator.
-type Shares interface {
+type ShareCoordinator interface {
 	// Summary returns Kafka's name of a group's state, and the group's topics.
 	Summary(c *api.Call, group string) (state string, topics []string, code int16)
 	// Delete checks the caller's grants and that the group has no members, and deletes its work queues.
@@ -28,11 +28,11 @@ type Shares interface {
 }
 
 // SetShareCoordinator connects the coordinator of share groups. Call it before the first request.
-func (co *Coordinator) SetShares(s Shares) { co.shares = s }
+func (co *Coordinator) SetShareCoordinator(s ShareCoordinator) { co.shares = s }
 
 // Settings is what is stored about a group id, whether or not such a group exists.
 type Settings struct {
-	Share bool
+	IsShareGroup bool
 	// Configs is shared and must not be modified.
 	Configs map[string]string
 }
@@ -82,7 +82,7 @@ func (co *Coordinator) SetConfigs(c *api.Call, group string, configs map[string]
 // ClaimAsShareGroup turns an unused group id into a share group. It returns 0 once that is committed, or if the id
 // already is a share group. It returns GROUP_ID_NOT_FOUND if the id belongs to a group of another type. It checks no
 // grants.
-func (co *Coordinator) ClaimShare(c *api.Call, group string) int16 {
+func (co *Coordinator) ClaimAsShareGroup(c *api.Call, group string) int16 {
 	t, code := co.termForTypedGroup(c, group)
 	if code != 0 {
 		return code
@@ -107,7 +107,7 @@ func (co *Coordinator) ClaimShare(c *api.Call, group string) int16 {
 }
 
 // GroupTopics returns the sorted topics in which a group has offsets or subscribers. A share group has none of these.
-func (co *Coordinator) Topics(c *api.Call, group string) (topics []string, code int16) {
+func (co *Coordinator) GroupTopics(c *api.Call, group string) (topics []string, code int16) {
 	t, code := co.termForGroup(c, group)
 	if code == 0 {
 		code = t.withOffsets(func(o *offsetStore) { topics = t.viewGroups(o, c.View.Registry).summarize(group).topics })

@@ -13,11 +13,11 @@ import (
 
 // RemoteExtentFunc returns the first and last sequence that a secondary last reported for a partition of a spread
 // topic. known is false if there is no such report. outdated is true if the secondary has stopped reporting since.
-type RemoteExtent func(r *protocol.TopicRoute, partition int) (extent coord.PartitionStats, known, outdated bool)
+type RemoteExtentFunc func(r *protocol.TopicRoute, partition int) (extent coord.PartitionStats, known, outdated bool)
 
 // SetRemoteExtent sets the function that looks up the extents of other replica groups' partitions. Call it before
 // Stats.
-func (co *Coordinator) SetRemoteExtent(f RemoteExtent) { co.remoteExtent = f }
+func (co *Coordinator) SetRemoteExtent(f RemoteExtentFunc) { co.remoteExtent = f }
 
 // partitionCount returns how many partitions Kafka groups see in a topic.
 func partitionCount(t *coord.TopicStats) int {
@@ -43,7 +43,7 @@ type partitionBounds struct {
 
 // boundsOf returns the first and end offsets of a partition. committed is the group's offset in it. A secondary's
 // report may be older than that commit, so the end is raised to committed if necessary.
-func boundsOf(t *coord.TopicStats, index int, committed int64, remote RemoteExtent) partitionBounds {
+func boundsOf(t *coord.TopicStats, index int, committed int64, remote RemoteExtentFunc) partitionBounds {
 	if index < len(t.Parts) {
 		s := partitionBounds{first: int64(t.Parts[index].FirstSeq) - 1, end: int64(t.Parts[index].LastSeq)}
 		if t.LogStarts != nil { // as in Kafka, lag counts the offsets that compaction has removed
@@ -99,7 +99,7 @@ func withDefaultEpoch(r *coord.Registry, p partition, o committedOffset) committ
 // The offsets get the lowest leader epoch of the original secondary. OffsetForLeaderEpoch later reports that this
 // epoch ends where the restored partition does. An epoch of the restored copy would not do: those epochs do not exist
 // until the copy has replaced the original, and a consumer that knew one would ignore every leader until then.
-func (co *Coordinator) Rewind(endOf func(r *protocol.TopicRoute, partition int) (int64, bool)) (moved int, ok bool) {
+func (co *Coordinator) RewindOffsets(endOf func(r *protocol.TopicRoute, partition int) (int64, bool)) (moved int, ok bool) {
 	t, v := co.refreshTerm(), co.view()
 	if t == nil || !isCoordinator(&v) {
 		return 0, false

@@ -26,7 +26,7 @@ func (r *rig) startStaging(group string) {
 	m, err := kafkatxn.New(h, nil, nil)
 	expect(r, err, nil)
 	m.Init(c, time.Hour, 1, func(p kafkatxn.Producer, _ kafkatxn.Code) { c.Producer = p })
-	h.last.Stored(nil)
+	h.last.OnStored(nil)
 	m.Stage(c, offsetRows(group, map[partition]committedOffset{first: {nextOffset: 5}}), func(code kafkatxn.Code) {
 		r.Fatalf("staging ended with code %d", code)
 	})

@@ -43,7 +43,7 @@ func (co *Coordinator) offsetGroupStats(
 ) ([]stat.KafkaGroup, error) {
 	view := co.view()
 	index := view.Registry
-	if index == nil || api.Secondary(&view) {
+	if index == nil || api.IsSecondary(&view) {
 		return nil, nil
 	}
 	t := co.refreshTerm()
@@ -126,7 +126,7 @@ func collectReports(ctx context.Context, t *term, e *engine.Engine, index topicI
 	return reports, nil
 }
 
-func (r *groupReport) stats(topics map[string]*coord.TopicStats, source topicSource, remote RemoteExtent) stat.KafkaGroup {
+func (r *groupReport) stats(topics map[string]*coord.TopicStats, source topicSource, remote RemoteExtentFunc) stat.KafkaGroup {
 	g := stat.KafkaGroup{
 		Group: r.name, State: "rebalancing", ProtocolType: r.protocolType, Protocol: r.protocol, Generation: r.generation,
 		Type: r.kind.String(), Members: []stat.KafkaMember{}, Topics: []stat.KafkaTopic{},

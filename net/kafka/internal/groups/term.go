@@ -48,7 +48,7 @@ type term struct {
 	// that no rebalance can come between the two.
 	mu            loopwatch.Mutex
 	classicGroups map[string]*classicGroup
-	budget        membership.Budget
+	budget        membership.MemoryBudget
 	replyChannels map[membership.Ticket]chan<- membership.Reply
 	lastTicket    membership.Ticket
 	offsets       *offsetStore // nil until first needed
@@ -73,7 +73,7 @@ func newTerm(t offsetTable, log *slog.Logger) *term {
 	return &term{
 		offsetTable: t, log: log, startedAt: time.Now(), ctx: ctx, cancel: cancel,
 		catalogStore:  catalogStore{enabled: func() bool { return false }},
-		classicGroups: map[string]*classicGroup{}, budget: membership.Budget{Limit: maxMemberBytes},
+		classicGroups: map[string]*classicGroup{}, budget: membership.MemoryBudget{Limit: maxMemberBytes},
 		replyChannels: map[membership.Ticket]chan<- membership.Reply{},
 	}
 }
@@ -108,14 +108,14 @@ func (t *term) stepGroup(g *classicGroup, f func(now time.Duration)) {
 	g.lastUsed = time.Now()
 	now, generation := g.lastUsed.Sub(t.startedAt), g.Generation()
 	f(now)
-	if s, changed := g.Changed(); changed && t.ctx.Err() == nil {
+	if s, changed := g.TakeSnapshotIfChanged(); changed && t.ctx.Err() == nil {
 		t.memberStore.store(g.name, &s)
 	}
-	for _, r := range g.Replies() {
+	for _, r := range g.TakeReplies() {
 		t.replyChannels[r.Ticket] <- r
 		delete(t.replyChannels, r.Ticket)
 	}
-	if at := g.Deadline(); at < g.timerDeadline {
+	if at := g.NextTickAt(); at < g.timerDeadline {
 		g.timerDeadline = at
 		g.timer.Reset(at - now)
 	}
@@ -314,6 +314,6 @@ func (t *term) sweep(topics func() topicIndex) {
 // discardGroup discards a group without members. The caller holds mu.
 func (t *term) discardGroup(g *classicGroup) {
 	g.timer.Stop()
-	g.Discard()
+	g.ReleaseBudget()
 	delete(t.classicGroups, g.name)
 }

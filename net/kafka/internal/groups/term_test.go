@@ -137,7 +137,7 @@ func (r *rig) pass(d time.Duration, each func()) {
 func (r *rig) join(group string) membership.Reply {
 	return r.runAndAwaitReply(group, true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
 		g.Join(now, membership.Join{
-			Ticket: ticket, NewID: fmt.Sprint(ticket), ProtocolType: consumerProtocol, Protocols: []membership.Protocol{{Name: "range"}},
+			Ticket: ticket, NewMemberID: fmt.Sprint(ticket), ProtocolType: consumerProtocol, Protocols: []membership.Protocol{{Name: "range"}},
 			SessionTimeout: membership.MaxSessionTimeout, RebalanceTimeout: time.Hour,
 		})
 	})
@@ -288,7 +288,7 @@ func TestOffsets_OfOtherProtocolTypesStayWhileThereAreMembers(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.runAndAwaitReply("g", true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
 			g.Join(now, membership.Join{
-				Ticket: ticket, NewID: "m", ProtocolType: "connect", Protocols: []membership.Protocol{{Name: "default"}},
+				Ticket: ticket, NewMemberID: "m", ProtocolType: "connect", Protocols: []membership.Protocol{{Name: "default"}},
 				SessionTimeout: time.Minute,
 			})
 		})
@@ -343,10 +343,10 @@ func TestOffsets_ACorruptRowStopsOnlyItsGroupUntilThatIsDeleted(t *testing.T) {
 			expect(r, r.set("other", 2), 0)
 			expect(r, r.get("other"), 2)
 			r.pass(offsetRetention+2*time.Hour, func() {})
-			expect(r, fmt.Sprint(r.corruption().Offsets), "["+owner+"]")
+			expect(r, fmt.Sprint(r.corruption().WithCorruptOffsets), "["+owner+"]")
 			expect(r, string(r.table.rows[key]), string([]byte{rowVersion + 1}))
 			r.withOffsets(func(o *offsetStore) { o.removeGroup(owner) })
-			expect(r, len(r.table.rows)+r.offsets.usedBytes+len(r.corruption().Offsets), 0)
+			expect(r, len(r.table.rows)+r.offsets.usedBytes+len(r.corruption().WithCorruptOffsets), 0)
 		})
 	}
 }

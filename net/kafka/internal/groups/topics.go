@@ -30,20 +30,20 @@ type topicSource struct {
 	clusterID [16]byte
 }
 
-func topicsOf(v *engine.View) topicSource { return topicSource{v.Registry, api.Origin(v)} }
+func topicsOf(v *engine.View) topicSource { return topicSource{v.Registry, api.KafkaClusterID(v)} }
 
 // Find returns a topic that Kafka clients can read.
 func (s topicSource) Find(name string) (reconcile.Topic, bool) {
 	t, ok := s.registry.ByName(name)
-	if !ok || !api.Visible(s.registry, t) {
+	if !ok || !api.IsTopicVisible(s.registry, t) {
 		return reconcile.Topic{}, false
 	}
-	return reconcile.Topic{ID: api.TopicID(s.clusterID, t), Partitions: api.Partitions(t)}, true
+	return reconcile.Topic{ID: api.DeriveTopicID(s.clusterID, t), PartitionCount: api.TotalPartitionCount(t)}, true
 }
 
 // toReconcilePartition converts p to a reconcile.Partition. The topic of p must be in the registry.
 func (s topicSource) consumerPartition(p partition) reconcile.Partition {
-	return reconcile.Partition{Topic: api.TopicID(s.clusterID, p.findTopic(s.registry)), Index: int32(p.index)}
+	return reconcile.Partition{Topic: api.DeriveTopicID(s.clusterID, p.findTopic(s.registry)), Index: int32(p.index)}
 }
 
 // byID looks up the named topics, and returns those that exist by their Kafka topic id.
@@ -51,7 +51,7 @@ func (s topicSource) byID(names []string) map[[16]byte]*coord.Topic {
 	topics := map[[16]byte]*coord.Topic{}
 	for _, name := range names {
 		if t, ok := s.registry.ByName(name); ok {
-			topics[api.TopicID(s.clusterID, t)] = t
+			topics[api.DeriveTopicID(s.clusterID, t)] = t
 		}
 	}
 	return topics
@@ -94,7 +94,7 @@ func (pc *patternCache) match(registry *coord.Registry, pattern string) ([]strin
 	names = nil
 	size := rowOverhead + len(pattern)
 	for _, t := range registry.Topics() {
-		if api.Visible(registry, t) && re.MatchString(t.Name) {
+		if api.IsTopicVisible(registry, t) && re.MatchString(t.Name) {
 			names, size = append(names, t.Name), size+rowOverhead
 		}
 	}

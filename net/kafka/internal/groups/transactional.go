@@ -32,7 +32,7 @@ func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitReq
 	resp, commits := kmsg.NewPtrTxnOffsetCommitResponse(), map[partition]committedOffset{}
 	caller := c.TransactionCaller(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
 	caller.Begins = req.Version >= implicitBeginSince
-	forbidden := c.MayTransact(caller)
+	forbidden := c.AuthorizeTransaction(caller)
 	t, refused := co.termForGroup(c, req.Group)
 	var located []*kmsg.TxnOffsetCommitResponseTopicPartition
 	for _, rt := range req.Topics {
@@ -56,7 +56,7 @@ func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitReq
 	if len(located) == 0 {
 		return resp
 	}
-	code := c.Transact(caller.ID, func(done func(kafkatxn.Code)) (code int16) {
+	code := c.RunTxnRequest(caller.ID, func(done func(kafkatxn.Code)) (code int16) {
 		failed := t.withOffsets(func(o *offsetStore) { code = stageOffsets(c, t, o, caller, req, commits, done) })
 		return cmp.Or(failed, code)
 	})
@@ -64,7 +64,7 @@ func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitReq
 		code = api.ErrTransactionAbortable
 	}
 	for _, out := range located {
-		out.ErrorCode = cmp.Or(api.WithoutFenced(code), out.ErrorCode)
+		out.ErrorCode = cmp.Or(api.DowngradeFencedCode(code), out.ErrorCode)
 	}
 	return resp
 }
@@ -75,14 +75,14 @@ func stageOffsets(
 	commits map[partition]committedOffset, done func(kafkatxn.Code),
 ) int16 {
 	var allowed kafkatxn.Code
-	if code := c.Transactions(func(m *kafkatxn.Machine) { allowed = m.MayStage(caller) }); code != 0 {
+	if code := c.WithTxnCoordinator(func(m *kafkatxn.Machine) { allowed = m.MayStage(caller) }); code != 0 {
 		return code
 	} else if allowed != kafkatxn.OK {
 		done(allowed)
 		return 0
 	}
 	refused := admitOffsets(c, t, o, req, commits)
-	return c.Transactions(func(m *kafkatxn.Machine) {
+	return c.WithTxnCoordinator(func(m *kafkatxn.Machine) {
 		if refused == 0 {
 			m.Stage(caller, offsetRows(req.Group, commits), done)
 			return
@@ -120,7 +120,7 @@ func admitTransactional(
 	if generation < 0 && id == (membership.Identity{}) {
 		return membership.OK
 	}
-	if code := g.Commit(now, id, generation); code != membership.RebalanceInProgress {
+	if code := g.CheckOffsetCommit(now, id, generation); code != membership.RebalanceInProgress {
 		return code
 	}
 	return membership.OK
@@ -154,9 +154,9 @@ func (co *Coordinator) EndTransaction(
 	if code != 0 {
 		return code
 	}
-	return c.Transact(id, func(done func(kafkatxn.Code)) (code int16) {
+	return c.RunTxnRequest(id, func(done func(kafkatxn.Code)) (code int16) {
 		failed := t.withOffsets(func(o *offsetStore) {
-			code = c.Transactions(func(m *kafkatxn.Machine) { end(m, o.applyTransactionRows, done) })
+			code = c.WithTxnCoordinator(func(m *kafkatxn.Machine) { end(m, o.applyTransactionRows, done) })
 		})
 		return cmp.Or(failed, code)
 	})
@@ -183,9 +183,9 @@ func (o *offsetStore) applyTransactionRows(rows []kafkatxn.Row) (stored func(err
 // stagedOffsetKeys returns the keys of a group's offsets that undecided transactions have staged. The caller holds the
 // lock leaderTerm.mu.
 func unstableKeys(c *api.Call, group string) (keys map[string]bool, code int16) {
-	if c.TransactionsEnabled() != nil {
+	if c.RequireTransactionsFeature() != nil {
 		return nil, 0
 	}
-	code = c.Transactions(func(m *kafkatxn.Machine) { keys = m.Unstable(groupKey(group)) })
+	code = c.WithTxnCoordinator(func(m *kafkatxn.Machine) { keys = m.Unstable(groupKey(group)) })
 	return keys, code
 }

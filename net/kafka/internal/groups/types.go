@@ -96,7 +96,7 @@ func (t *term) admitCommit(
 		if protocolType, _ = g.Protocol(); from.transactional {
 			return admitTransactional(g, now, from.Identity, from.epoch)
 		}
-		return g.Commit(now, from.Identity, from.epoch)
+		return g.CheckOffsetCommit(now, from.Identity, from.epoch)
 	})
 	return protocolType, code
 }
@@ -132,7 +132,7 @@ func (k *catalog) hasClassicInstance(group, instanceID string) bool {
 	if g == nil {
 		return false
 	}
-	m := g.Static(instanceID)
+	m := g.StaticMember(instanceID)
 	return m != nil && m.Classic != nil
 }
 

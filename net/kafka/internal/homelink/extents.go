@@ -22,7 +22,7 @@ const measureInterval = 5 * time.Second
 type Extent [2]uint64
 
 // MeasureExtents returns the extents of the local partitions of all spread topics, by route id.
-func Measure(ctx context.Context, e *engine.Engine) (map[uint64][]Extent, error) {
+func MeasureExtents(ctx context.Context, e *engine.Engine) (map[uint64][]Extent, error) {
 	registry := e.View().Registry
 	spread := &coord.Filter{Keep: func(topic, _ string) bool { return registry.Spread(topic) }}
 	stats, err := e.Stats(ctx, coord.Query{Topics: true, Filter: spread})
@@ -46,7 +46,7 @@ func Measure(ctx context.Context, e *engine.Engine) (map[uint64][]Extent, error)
 func (r *reporter) measureLoop(ctx context.Context) {
 	for {
 		if e := r.link.opts.View().Engine; e != nil {
-			if extents, err := Measure(ctx, e); err == nil {
+			if extents, err := MeasureExtents(ctx, e); err == nil {
 				r.unsentExtents.Store(&extents)
 			}
 		}
@@ -86,7 +86,7 @@ func (t *extentTable) reset() {
 // ReportedExtent returns the first and last sequence that a secondary last reported for a partition of the route r. The
 // partition is numbered across the whole route. known is false if there is no such report. outdated is true if the
 // secondary has stopped reporting since.
-func (l *Link) Extent(r *protocol.TopicRoute, partition int) (extent coord.PartitionStats, known, outdated bool) {
+func (l *Link) ReportedExtent(r *protocol.TopicRoute, partition int) (extent coord.PartitionStats, known, outdated bool) {
 	share, local, ok := r.Locate(partition)
 	if !ok {
 		return extent, false, false

@@ -14,16 +14,16 @@ func TestExtent_IsOutdatedOnceItsSecondaryIsSilent(t *testing.T) {
 	l := New(Options{})
 	want := func(when string, wantKnown, wantOutdated bool) {
 		t.Helper()
-		if _, known, outdated := l.Extent(route, 0); known != wantKnown || outdated != wantOutdated {
+		if _, known, outdated := l.ReportedExtent(route, 0); known != wantKnown || outdated != wantOutdated {
 			t.Errorf("%s: known is %v, and outdated %v", when, known, outdated)
 		}
 	}
 	want("before a report", false, false)
 	cluster := &kafkahome.Cluster{Members: []kafkahome.Member{{ClusterID: id}}}
 	l.extents.store(id, map[uint64][]Extent{7: {{1, 500}}}, cluster)
-	l.groupTable.merge(Group{Name: "g2", ClusterID: id}, time.Now().Add(-time.Hour))
+	l.groupTable.merge(GroupDescription{Name: "g2", ClusterID: id}, time.Now().Add(-time.Hour))
 	want("long after a report", true, true)
-	l.groupTable.merge(Group{Name: "g2", ClusterID: id}, time.Now().Add(time.Hour))
+	l.groupTable.merge(GroupDescription{Name: "g2", ClusterID: id}, time.Now().Add(time.Hour))
 	want("while it reports", true, false)
 	l.extents.reset()
 	want("on a former leader", false, false)

@@ -27,7 +27,7 @@ var leaderlessPartition = kmsg.MetadataResponseTopicPartition{ErrorCode: api.Err
 
 // newLayout builds the layout from the descriptions of the members of c. It uses the nodes' external addresses if
 // external is set, and otherwise their internal ones.
-func newLayout(c *kafkahome.Cluster, groups []Group, external bool) Layout {
+func newLayout(c *kafkahome.Cluster, groups []GroupDescription, external bool) Layout {
 	l := Layout{homeName: c.Home().Group, partitionByGroup: map[string]kmsg.MetadataResponseTopicPartition{}}
 	for _, g := range groups {
 		l.addGroup(c.Member(g.Name), &g, external)
@@ -37,7 +37,7 @@ func newLayout(c *kafkahome.Cluster, groups []Group, external bool) Layout {
 }
 
 // addGroup adds the brokers and the leader of one replica group.
-func (l *Layout) addGroup(m *kafkahome.Member, g *Group, external bool) {
+func (l *Layout) addGroup(m *kafkahome.Member, g *GroupDescription, external bool) {
 	p, isHome := leaderlessPartition, m.Slot == 0
 	for _, n := range g.Nodes {
 		id, addr := m.BrokerID(n.ID), n.Internal
@@ -45,7 +45,7 @@ func (l *Layout) addGroup(m *kafkahome.Member, g *Group, external bool) {
 			addr = n.External
 		}
 		p.Replicas = append(p.Replicas, id)
-		online := addr.Host != "" && !n.Offline && !g.Silent()
+		online := addr.Host != "" && !n.Offline && !g.IsStale()
 		switch {
 		case !online:
 			p.OfflineReplicas = append(p.OfflineReplicas, id)
@@ -57,7 +57,7 @@ func (l *Layout) addGroup(m *kafkahome.Member, g *Group, external bool) {
 		}
 		// List the home's brokers even if the home has stopped reporting. This replica group may be the one that is cut
 		// off, and its clients may still be able to reach the home.
-		if online || (isHome && g.Silent() && addr.Host != "") {
+		if online || (isHome && g.IsStale() && addr.Host != "") {
 			broker := kmsg.MetadataResponseBroker{NodeID: id, Host: addr.Host, Port: addr.Port}
 			if n.Rack != "" {
 				broker.Rack = &n.Rack
@@ -70,7 +70,7 @@ func (l *Layout) addGroup(m *kafkahome.Member, g *Group, external bool) {
 
 // HomeLeaderID returns the broker id of the home's leader, which Kafka clients see as the controller. It is -1 if that
 // leader is unknown.
-func (l *Layout) Controller() int32 {
+func (l *Layout) HomeLeaderID() int32 {
 	if p, known := l.partitionByGroup[l.homeName]; known {
 		return p.Leader
 	}

@@ -103,7 +103,7 @@ func (l *Link) Run(ctx context.Context) {
 		s := membershipIfLeader(&v)
 		if s != nil {
 			next = term{v.Engine, v.Epoch, s.Cluster.Version}
-			silent = l.logSilenceChanges(silent, l.Silent(&v))
+			silent = l.logSilenceChanges(silent, l.SilentMembers(&v))
 		} else {
 			l.lastNotLeading.Store(new(time.Now()))
 			l.extents.reset()
@@ -163,23 +163,23 @@ func (l *Link) logSilenceChanges(was, silent []string) []string {
 
 // SilentMembers returns the names of the other members without a recent report. It returns nil unless this node has
 // been the leader of a member for longer than silenceTimeout.
-func (l *Link) Silent(v *engine.View) []string {
+func (l *Link) SilentMembers(v *engine.View) []string {
 	if s := membershipIfLeader(v); s != nil && time.Since(*l.lastNotLeading.Load()) > silenceTimeout {
-		return l.Unheard(v)
+		return l.MembersWithoutReport(v)
 	}
 	return nil
 }
 
 // MembersWithoutReport names the other replica groups without a recent report. Unlike SilentMembers, it does so even if
 // this node has only just begun to lead.
-func (l *Link) Unheard(v *engine.View) (names []string) {
+func (l *Link) MembersWithoutReport(v *engine.View) (names []string) {
 	s := api.Membership(v)
 	if s == nil {
 		return nil
 	}
 	heard := l.groupTable.list(&s.Cluster, time.Now())
 	for _, m := range s.Cluster.Members {
-		live := slices.ContainsFunc(heard, func(g Group) bool { return g.Name == m.Group && !g.Silent() })
+		live := slices.ContainsFunc(heard, func(g GroupDescription) bool { return g.Name == m.Group && !g.IsStale() })
 		if m.Slot == 0 {
 			live = l.heardHomeWithin(silenceTimeout) // forwarding needs direct contact
 		}
@@ -210,20 +210,20 @@ func (l *Link) Layout(ctx context.Context, v *engine.View, external bool) Layout
 	if s == nil {
 		return Layout{}
 	}
-	for l.isNewLeader() && len(l.Unheard(v)) > 0 && ctxtime.Sleep(ctx, pollInterval) == nil {
+	for l.isNewLeader() && len(l.MembersWithoutReport(v)) > 0 && ctxtime.Sleep(ctx, pollInterval) == nil {
 	}
 	return newLayout(&s.Cluster, l.knownGroups(v, s), external)
 }
 
 // knownGroups returns the latest description of each member that this leader knows of, including its own replica group.
-func (l *Link) knownGroups(v *engine.View, s *kafkahome.State) []Group {
+func (l *Link) knownGroups(v *engine.View, s *kafkahome.State) []GroupDescription {
 	return append(l.groupTable.list(&s.Cluster, time.Now()), l.describeOwnGroup(v, s))
 }
 
 // describeOwnGroup returns this leader's description of its replica group.
-func (l *Link) describeOwnGroup(v *engine.View, s *kafkahome.State) Group {
+func (l *Link) describeOwnGroup(v *engine.View, s *kafkahome.State) GroupDescription {
 	own := s.Own()
-	g := Group{Name: own.Group, ClusterID: own.ClusterID, Epoch: v.Epoch + own.EpochBase(), Leader: int32(v.Leader)}
+	g := GroupDescription{Name: own.Group, ClusterID: own.ClusterID, Epoch: v.Epoch + own.EpochBase(), Leader: int32(v.Leader)}
 	g.Nodes = l.opts.Nodes(v, own)
 	if len(g.Nodes) == 1 {
 		g.Leader = g.Nodes[0].ID // View.Leader is 0 on a standalone broker, whatever its node_id

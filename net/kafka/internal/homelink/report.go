@@ -30,7 +30,7 @@ const (
 
 // Report is the body of protocol.KafkaLinkReport.
 type Report struct {
-	Group Group `json:"group"`
+	Group GroupDescription `json:"group"`
 	// Directory is the digest of the sender's copy of the home's topic directory, which lists the ids and partition
 	// counts of the spread topics.
 	Directory kafkahome.ID `json:"directory"`
@@ -39,8 +39,8 @@ type Report struct {
 }
 
 // ReportResponse is the result of a Report.
-type Response struct {
-	Groups []Group `json:"groups"`
+type ReportResponse struct {
+	Groups []GroupDescription `json:"groups"`
 	// Directory is the home's topic directory. It is set only if the sender's copy differs.
 	Directory *kafkahome.Directory `json:"directory,omitempty"`
 }
@@ -50,13 +50,13 @@ var ErrNotLeading = errors.New("this node does not lead")
 
 // ReceiveReport stores another member's report, and responds with the descriptions of all replica groups that this node
 // knows.
-func (l *Link) Receive(r Report) (Response, error) {
+func (l *Link) ReceiveReport(r Report) (ReportResponse, error) {
 	v := l.opts.View()
 	s := membershipIfLeader(&v)
 	var err error
 	switch {
 	case !v.Writable:
-		return Response{}, ErrNotLeading
+		return ReportResponse{}, ErrNotLeading
 	case s == nil:
 		err = errors.New("this replica group is not a member of a Kafka cluster")
 	case r.Group.Name == s.Self:
@@ -65,10 +65,10 @@ func (l *Link) Receive(r Report) (Response, error) {
 		err = r.Group.check(&s.Cluster)
 	}
 	if err != nil {
-		return Response{}, fmt.Errorf("report of replica group %.64q: %w: %w", r.Group.Name, err, protocol.CodeRouteConflict)
+		return ReportResponse{}, fmt.Errorf("report of replica group %.64q: %w: %w", r.Group.Name, err, protocol.CodeRouteConflict)
 	}
 	l.groupTable.merge(r.Group, time.Now())
-	response := Response{Groups: l.knownGroups(&v, s)}
+	response := ReportResponse{Groups: l.knownGroups(&v, s)}
 	if !s.IsHome() {
 		return response, nil
 	}
@@ -142,7 +142,7 @@ func (r *reporter) sendReport(ctx context.Context) error {
 	if extents := r.unsentExtents.Swap(nil); extents != nil {
 		report.Extents = *extents
 	}
-	response, err := kafkahome.Call[Response](ctx, r.conn, protocol.KafkaLinkReport, report)
+	response, err := kafkahome.Call[ReportResponse](ctx, r.conn, protocol.KafkaLinkReport, report)
 	if errors.Is(err, protocol.CodeAccessDenied) {
 		r.disconnect() // the connection logged in with a token that has been replaced since
 	}
@@ -201,10 +201,10 @@ func (c *directoryCache) forView(v *engine.View) *cachedDirectory {
 }
 
 func homeDirectory(v *engine.View) kafkahome.Directory {
-	d := kafkahome.Directory{ClusterID: api.Origin(v)}
+	d := kafkahome.Directory{ClusterID: api.KafkaClusterID(v)}
 	for _, route := range v.Registry.Routes() {
-		if t, ok := v.Registry.ByName(route.Topic); ok && api.Visible(v.Registry, t) && api.OwnsPartitionCount(v, t) {
-			d.Topics = append(d.Topics, kafkahome.Topic{Route: route.ID, ID: api.IDOf(v, t), Partitions: route.Partitions()})
+		if t, ok := v.Registry.ByName(route.Topic); ok && api.IsTopicVisible(v.Registry, t) && api.OwnsPartitionCount(v, t) {
+			d.Topics = append(d.Topics, kafkahome.Topic{Route: route.ID, ID: api.LocalTopicID(v, t), Partitions: route.Partitions()})
 		}
 	}
 	slices.SortFunc(d.Topics, func(a, b kafkahome.Topic) int { return cmp.Compare(a.Route, b.Route) })

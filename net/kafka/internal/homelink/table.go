@@ -29,7 +29,7 @@ type Node struct {
 }
 
 // GroupDescription is the description of a replica group that its leader reports.
-type Group struct {
+type GroupDescription struct {
 	Name      string       `json:"name"`
 	ClusterID kafkahome.ID `json:"cluster_id"`
 	// Epoch is the leader epoch as Kafka clients see it, which includes the replica group's kafkahome.Member.EpochBase.
@@ -43,10 +43,10 @@ type Group struct {
 
 // IsStale reports whether the description is older than silenceTimeout, so that the leader that it names may no longer
 // lead.
-func (g *Group) Silent() bool { return g.Age > silenceTimeout }
+func (g *GroupDescription) IsStale() bool { return g.Age > silenceTimeout }
 
 // check returns an error unless g is a valid description of a member of c.
-func (g *Group) check(c *kafkahome.Cluster) error {
+func (g *GroupDescription) check(c *kafkahome.Cluster) error {
 	badID := func(n Node) bool { return n.ID < 0 || n.ID >= kafkahome.BrokersPerSlot }
 	switch m := c.Member(g.Name); {
 	case m == nil || m.ClusterID != g.ClusterID:
@@ -64,21 +64,21 @@ type groupTable struct {
 }
 
 type groupEntry struct {
-	Group
+	GroupDescription
 	// reportedAt is when the group's leader made the description, by this node's clock.
 	reportedAt time.Time
 }
 
 // merge stores a description unless the table has a more recent one. A former leader's report may arrive after its
 // successor's, so the description with the higher epoch wins unless it is older than silenceTimeout.
-func (t *groupTable) merge(g Group, now time.Time) {
+func (t *groupTable) merge(g GroupDescription, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := now.Add(-g.Age)
 	was, known := t.groups[g.Name]
 	switch {
 	case !known, was.ClusterID != g.ClusterID:
-	case g.Epoch > was.Epoch && !g.Silent():
+	case g.Epoch > was.Epoch && !g.IsStale():
 	case g.Epoch < was.Epoch && now.Sub(was.reportedAt) <= silenceTimeout, !at.After(was.reportedAt):
 		return
 	}
@@ -96,13 +96,13 @@ func (t *groupTable) isSilent(name string, now time.Time) bool {
 }
 
 // list returns the stored descriptions of the members of c in slot order, each with its current Age.
-func (t *groupTable) list(c *kafkahome.Cluster, now time.Time) (groups []Group) {
+func (t *groupTable) list(c *kafkahome.Cluster, now time.Time) (groups []GroupDescription) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, m := range c.Members {
 		if e, ok := t.groups[m.Group]; ok && e.ClusterID == m.ClusterID {
 			e.Age = max(now.Sub(e.reportedAt), 0)
-			groups = append(groups, e.Group)
+			groups = append(groups, e.GroupDescription)
 		}
 	}
 	return groups

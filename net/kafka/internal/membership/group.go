@@ -31,7 +31,7 @@ type Group struct {
 	initialDelayEnd time.Duration
 	nextTick        time.Duration
 
-	budget        *Budget
+	budget        *MemoryBudget
 	usedBytes     int
 	replies       []Reply
 	needsSnapshot bool // set until TakeSnapshotIfChanged has returned the new state
@@ -52,7 +52,7 @@ type member struct {
 func (m *member) hasWaitingRequest() bool { return m.joinTicket != 0 || m.syncTicket != 0 }
 
 // New returns an empty group.
-func New(budget *Budget) *Group {
+func New(budget *MemoryBudget) *Group {
 	return &Group{
 		byID: map[string]*member{}, byInstance: map[string]*member{}, pendingIDs: map[string]time.Duration{},
 		phaseDeadline: Never, nextTick: Never, budget: budget,
@@ -60,14 +60,14 @@ func New(budget *Budget) *Group {
 }
 
 // TakeReplies returns the replies that became ready since the last call. Every Ticket gets exactly one.
-func (g *Group) Replies() []Reply {
+func (g *Group) TakeReplies() []Reply {
 	replies := g.replies
 	g.replies = nil
 	return replies
 }
 
 // NextTickAt returns when to call Tick next. The time may be earlier than necessary, but is never too late.
-func (g *Group) Deadline() time.Duration { return g.nextTick }
+func (g *Group) NextTickAt() time.Duration { return g.nextTick }
 
 // State returns the group's phase.
 func (g *Group) State() State { return g.state }
@@ -77,7 +77,7 @@ func (g *Group) Unused() bool { return len(g.members) == 0 && len(g.pendingIDs) 
 
 // ReleaseBudget returns the memory of an Empty group to the MemoryBudget, before the group is discarded. The group
 // forgets the member ids that it has issued.
-func (g *Group) Discard() {
+func (g *Group) ReleaseBudget() {
 	clear(g.pendingIDs)
 	g.addBytes(-g.usedBytes)
 }
@@ -135,7 +135,7 @@ func (g *Group) Heartbeat(now time.Duration, id Identity, generation int32) Code
 
 // CheckOffsetCommit decides whether an offset commit is allowed. Administrators, and clients that assign partitions
 // themselves, send a negative generation. Their commits are accepted only while the group is empty.
-func (g *Group) Commit(now time.Duration, id Identity, generation int32) Code {
+func (g *Group) CheckOffsetCommit(now time.Duration, id Identity, generation int32) Code {
 	if generation < 0 && g.state == Empty {
 		return OK
 	}
@@ -289,7 +289,7 @@ func (g *Group) replyWithError(t Ticket, memberID string, code Code) {
 
 // canGrowBy reports whether the group's memory may grow by n bytes.
 func (g *Group) canGrowBy(n int) bool {
-	return n <= 0 || (g.usedBytes+n <= MaxBytes && g.budget.Used+n <= g.budget.Limit)
+	return n <= 0 || (g.usedBytes+n <= MaxGroupBytes && g.budget.Used+n <= g.budget.Limit)
 }
 
 func (g *Group) addBytes(n int) {

@@ -22,13 +22,13 @@ type script struct {
 }
 
 func newScript(t *testing.T) *script {
-	return &script{T: t, Group: New(&Budget{Limit: 2 * MaxBytes}), replies: map[Ticket]Reply{}}
+	return &script{T: t, Group: New(&MemoryBudget{Limit: 2 * MaxGroupBytes}), replies: map[Ticket]Reply{}}
 }
 
 func (s *script) join(id Identity, edits ...func(*Join)) Ticket {
 	s.last++
 	j := Join{
-		Ticket: s.last, Identity: id, NewID: fmt.Sprint("m", s.last), ProtocolType: "consumer", Protocols: []Protocol{{Name: "range"}},
+		Ticket: s.last, Identity: id, NewMemberID: fmt.Sprint("m", s.last), ProtocolType: "consumer", Protocols: []Protocol{{Name: "range"}},
 		Topics: []string{"orders"}, SessionTimeout: session, RebalanceTimeout: rebalance,
 	}
 	for _, edit := range edits {
@@ -61,8 +61,8 @@ func (s *script) sync(id Identity) Ticket {
 // pass lets time pass while the given members send heartbeats.
 func (s *script) pass(d time.Duration, alive ...Identity) {
 	for end := s.now + d; s.now < end; {
-		s.now += InitialDelay
-		if s.Group.Deadline() <= s.now {
+		s.now += InitialRebalanceDelay
+		if s.Group.NextTickAt() <= s.now {
 			s.Tick(s.now)
 		}
 		for _, id := range alive {
@@ -72,7 +72,7 @@ func (s *script) pass(d time.Duration, alive ...Identity) {
 }
 
 func (s *script) answered(t Ticket) bool {
-	for _, r := range s.Replies() {
+	for _, r := range s.TakeReplies() {
 		s.replies[r.Ticket] = r
 	}
 	_, ok := s.replies[t]
@@ -101,7 +101,7 @@ func (s *script) stable(instances ...string) (ids []Identity) {
 	for _, instance := range instances {
 		tickets = append(tickets, s.join(Identity{InstanceID: instance}))
 	}
-	s.pass(InitialDelay)
+	s.pass(InitialRebalanceDelay)
 	for i, t := range tickets {
 		ids = append(ids, Identity{s.reply(t, OK).MemberID, instances[i]})
 		s.expect(string(s.reply(s.sync(ids[i]), OK).Assignment), ids[i].MemberID)
@@ -111,10 +111,10 @@ func (s *script) stable(instances ...string) (ids []Identity) {
 
 func TestGroup_MembersThatStartTogetherShareOneRebalance(t *testing.T) {
 	s := newScript(t)
-	id := s.reply(s.join(Identity{}, func(j *Join) { j.RequireID = true }), MemberIDRequired).MemberID
+	id := s.reply(s.join(Identity{}, func(j *Join) { j.RequireMemberID = true }), MemberIDRequired).MemberID
 	a, b := s.join(Identity{MemberID: id}), s.join(Identity{})
 	s.expect(s.answered(a), false)
-	s.pass(InitialDelay)
+	s.pass(InitialRebalanceDelay)
 	leader, follower := s.reply(a, OK), s.reply(b, OK)
 	s.expect(leader.Generation, int32(1))
 	s.expect(follower.Leader, id)
@@ -129,18 +129,18 @@ func TestGroup_MembersThatStartTogetherShareOneRebalance(t *testing.T) {
 
 func TestGroup_GenerationsFenceCommits(t *testing.T) {
 	s := newScript(t)
-	s.expect(s.Commit(s.now, Identity{}, -1), OK)
-	s.expect(s.Commit(s.now, Identity{MemberID: "from-the-last-leader"}, 4), UnknownMember)
+	s.expect(s.CheckOffsetCommit(s.now, Identity{}, -1), OK)
+	s.expect(s.CheckOffsetCommit(s.now, Identity{MemberID: "from-the-last-leader"}, 4), UnknownMember)
 	a := s.stable("")[0]
-	s.expect(s.Commit(s.now, Identity{}, -1), UnknownMember)
+	s.expect(s.CheckOffsetCommit(s.now, Identity{}, -1), UnknownMember)
 	s.join(Identity{})
 	s.expect(s.Heartbeat(s.now, a, 1), RebalanceInProgress)
-	s.expect(s.Commit(s.now, a, 1), OK)
+	s.expect(s.CheckOffsetCommit(s.now, a, 1), OK)
 	s.join(a)
-	s.expect(s.Commit(s.now, a, 1), IllegalGeneration)
-	s.expect(s.Commit(s.now, a, 2), RebalanceInProgress)
+	s.expect(s.CheckOffsetCommit(s.now, a, 1), IllegalGeneration)
+	s.expect(s.CheckOffsetCommit(s.now, a, 2), RebalanceInProgress)
 	s.sync(a)
-	s.expect(s.Commit(s.now, a, 2), OK)
+	s.expect(s.CheckOffsetCommit(s.now, a, 2), OK)
 }
 
 func TestGroup_FollowerStartsARebalanceOnlyWithNewMetadata(t *testing.T) {
@@ -157,9 +157,9 @@ func TestGroup_TimeoutsRemoveMembers(t *testing.T) {
 	t.Run("session", func(t *testing.T) {
 		s := newScript(t)
 		ids := s.stable("", "")
-		s.pass(session-InitialDelay, ids[1])
+		s.pass(session-InitialRebalanceDelay, ids[1])
 		s.expect(s.State(), Stable)
-		s.pass(InitialDelay, ids[1])
+		s.pass(InitialRebalanceDelay, ids[1])
 		s.expect(s.Heartbeat(s.now, ids[0], 1), UnknownMember)
 		s.expect(s.reply(s.join(ids[1]), OK).Leader, ids[1].MemberID)
 	})
@@ -167,9 +167,9 @@ func TestGroup_TimeoutsRemoveMembers(t *testing.T) {
 		s := newScript(t)
 		ids := s.stable("", "", "absent")
 		waiting := s.join(ids[0])
-		s.pass(rebalance-InitialDelay, ids[1:]...)
+		s.pass(rebalance-InitialRebalanceDelay, ids[1:]...)
 		s.expect(s.answered(waiting), false)
-		s.pass(InitialDelay, ids[1:]...)
+		s.pass(InitialRebalanceDelay, ids[1:]...)
 		members := s.reply(waiting, OK).Members
 		s.expect(len(members), 2)
 		s.expect(members[1].Identity, ids[2])
@@ -192,7 +192,7 @@ func TestGroup_StaticMemberRestartsWithoutARebalance(t *testing.T) {
 	r := s.reply(s.join(Identity{InstanceID: "b"}), OK)
 	s.expect(string(s.reply(s.sync(Identity{r.MemberID, "b"}), OK).Assignment), ids[1].MemberID)
 	s.expect(s.Heartbeat(s.now, ids[1], 1), FencedInstance)
-	s.expect(s.Commit(s.now, ids[1], 1), FencedInstance)
+	s.expect(s.CheckOffsetCommit(s.now, ids[1], 1), FencedInstance)
 
 	r = s.reply(s.join(Identity{InstanceID: "a"}), OK)
 	s.expect(r.Leader, ids[0].MemberID)
@@ -233,7 +233,7 @@ func TestGroup_ChoosesTheCommonProtocolThatMostPrefer(t *testing.T) {
 	s.join(Identity{}, offering("sticky", "range"))
 	s.join(Identity{}, offering("other", "sticky", "range"))
 	s.reply(s.join(Identity{}, offering("own")), InconsistentProtocol)
-	s.pass(InitialDelay)
+	s.pass(InitialRebalanceDelay)
 	s.expect(s.reply(first, OK).Protocol, "sticky")
 }
 
@@ -248,7 +248,7 @@ func TestGroup_RefusesJoinsWithoutDisturbingTheMembers(t *testing.T) {
 		"other type":         {func(j *Join) { j.ProtocolType = "connect" }, InconsistentProtocol},
 		"no protocols":       {offering(), InconsistentProtocol},
 		"too many protocols": {offering(slices.Repeat([]string{"range"}, MaxProtocols+1)...), InconsistentProtocol},
-		"too much metadata":  {func(j *Join) { j.Protocols[0].Metadata = make([]byte, MaxBytes) }, GroupFull},
+		"too much metadata":  {func(j *Join) { j.Protocols[0].Metadata = make([]byte, MaxGroupBytes) }, GroupFull},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScript(t)
@@ -262,7 +262,7 @@ func TestGroup_RefusesJoinsWithoutDisturbingTheMembers(t *testing.T) {
 func TestGroup_MemberLimitCountsIssuedIDs(t *testing.T) {
 	s := newScript(t)
 	s.stable(append(make([]string, MaxMembers-2), "static")...)
-	id := s.reply(s.join(Identity{}, func(j *Join) { j.RequireID = true }), MemberIDRequired).MemberID
+	id := s.reply(s.join(Identity{}, func(j *Join) { j.RequireMemberID = true }), MemberIDRequired).MemberID
 	s.reply(s.join(Identity{}), GroupFull)
 	s.reply(s.join(Identity{InstanceID: "static"}), OK)
 	s.join(Identity{MemberID: id})

@@ -24,7 +24,7 @@ func (j *Join) memoryBytes() int {
 }
 
 // ValidSessionTimeout reports whether the session timeout is within the limits.
-func (j *Join) ValidTimeout() bool {
+func (j *Join) ValidSessionTimeout() bool {
 	return j.SessionTimeout >= MinSessionTimeout && j.SessionTimeout <= MaxSessionTimeout
 }
 
@@ -49,11 +49,11 @@ func (g *Group) Join(now time.Duration, j Join) {
 		g.replaceStaticMember(now, m, j)
 	case m != nil:
 		g.rejoin(now, m, j)
-	case j.Identity == Identity{} && j.RequireID:
-		g.pendingIDs[j.NewID] = now + j.SessionTimeout
+	case j.Identity == Identity{} && j.RequireMemberID:
+		g.pendingIDs[j.NewMemberID] = now + j.SessionTimeout
 		g.scheduleTick(now + j.SessionTimeout)
 		g.addBytes(memberOverhead)
-		g.replyWithError(j.Ticket, j.NewID, MemberIDRequired)
+		g.replyWithError(j.Ticket, j.NewMemberID, MemberIDRequired)
 	default:
 		g.addMember(now, j)
 	}
@@ -62,7 +62,7 @@ func (g *Group) Join(now time.Duration, j Join) {
 // validateJoin checks a JoinGroup request. It returns the existing member that the request is for, or nil for a new
 // member.
 func (g *Group) validateJoin(j *Join) (m *member, code Code) {
-	if !j.ValidTimeout() {
+	if !j.ValidSessionTimeout() {
 		return nil, InvalidSessionTimeout
 	}
 	if !g.sharesProtocol(j) {
@@ -110,7 +110,7 @@ func (g *Group) supportedByAll(protocol string) bool {
 func (g *Group) addMember(now time.Duration, j Join) {
 	m := &member{Join: j, joinTicket: j.Ticket}
 	if !g.removePendingID(j.MemberID) {
-		m.MemberID = j.NewID
+		m.MemberID = j.NewMemberID
 	}
 	g.members, g.byID[m.MemberID] = append(g.members, m), m
 	if m.InstanceID != "" {
@@ -119,7 +119,7 @@ func (g *Group) addMember(now time.Duration, j Join) {
 	g.addBytes(m.memoryBytes())
 	g.protocolType = j.ProtocolType
 	if g.state == Empty || g.initialDelayEnd != 0 {
-		g.initialDelayEnd = now + InitialDelay
+		g.initialDelayEnd = now + InitialRebalanceDelay
 		g.scheduleTick(g.initialDelayEnd)
 	}
 	g.rebalance(now)
@@ -144,7 +144,7 @@ func (g *Group) replaceStaticMember(now time.Duration, m *member, j Join) {
 	oldID, sameTopics := m.MemberID, slices.Equal(m.Topics, j.Topics)
 	g.failWaiting(m, FencedInstance)
 	delete(g.byID, oldID)
-	j.MemberID, g.byID[j.NewID], g.needsSnapshot = j.NewID, m, true
+	j.MemberID, g.byID[j.NewMemberID], g.needsSnapshot = j.NewMemberID, m, true
 	g.updateMember(m, j)
 	// Only a stable group can avoid the rebalance. In CompletingRebalance, the leader is computing an assignment for
 	// the old member id.

@@ -80,7 +80,7 @@ func (m *model) act(p *process) {
 		}
 		t := m.ticket(p, false)
 		m.group.Join(m.now, Join{
-			Ticket: t, Identity: p.id, NewID: fmt.Sprint("m", t), RequireID: p.modern, CanSkipAssignment: p.modern,
+			Ticket: t, Identity: p.id, NewMemberID: fmt.Sprint("m", t), RequireMemberID: p.modern, CanSkipAssignment: p.modern,
 			ProtocolType: "consumer", Protocols: protocols, SessionTimeout: session, RebalanceTimeout: 2 * session,
 		})
 	case p.mustSync && !p.mustJoin:
@@ -88,7 +88,7 @@ func (m *model) act(p *process) {
 	case m.rand.IntN(2) == 0:
 		m.react(p, m.group.Heartbeat(m.now, p.id, p.generation))
 	default:
-		code := m.group.Commit(m.now, p.id, p.generation)
+		code := m.group.CheckOffsetCommit(m.now, p.id, p.generation)
 		if code == OK && p.generation < m.newest {
 			m.Fatalf("%v committed in generation %d after generation %d began", p.id, p.generation, m.newest)
 		}
@@ -188,8 +188,8 @@ func (m *model) synced(p *process, r Reply) {
 
 func (m *model) pass(d time.Duration) {
 	for end := m.now + d; ; {
-		m.now = max(m.now, min(m.group.Deadline(), end))
-		if m.group.Deadline() > m.now {
+		m.now = max(m.now, min(m.group.NextTickAt(), end))
+		if m.group.NextTickAt() > m.now {
 			return
 		}
 		overdue := m.group.phaseDeadline <= m.now
@@ -200,8 +200,8 @@ func (m *model) pass(d time.Duration) {
 				}
 			}
 		}
-		if m.group.Deadline() <= m.now {
-			m.Fatalf("Tick at %v left the deadline at %v", m.now, m.group.Deadline())
+		if m.group.NextTickAt() <= m.now {
+			m.Fatalf("Tick at %v left the deadline at %v", m.now, m.group.NextTickAt())
 		}
 		m.settle()
 	}
@@ -227,7 +227,7 @@ func (m *model) fault(p *process) {
 
 // settle delivers the replies and checks the group's own bookkeeping.
 func (m *model) settle() {
-	for _, r := range m.group.Replies() {
+	for _, r := range m.group.TakeReplies() {
 		m.receive(r)
 	}
 	m.processes = slices.DeleteFunc(m.processes, func(p *process) bool { return p.terminated })
@@ -271,7 +271,7 @@ func (m *model) converge() {
 	}
 	m.processes = nil
 	m.pass(2 * session)
-	if !m.group.Unused() || m.group.budget.Used != 0 || m.group.Deadline() != Never {
+	if !m.group.Unused() || m.group.budget.Used != 0 || m.group.NextTickAt() != Never {
 		m.Fatalf("after all sessions ended the group is %+v", m.group)
 	}
 }
@@ -281,7 +281,7 @@ func TestModel_GroupStaysSafeAndConverges(t *testing.T) {
 	for seed := *modelFirst; seed < *modelFirst+*modelSeeds; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			m := &model{
-				T: t, rand: rand.New(rand.NewPCG(seed, 0)), group: New(&Budget{Limit: MaxBytes}), faults: true,
+				T: t, rand: rand.New(rand.NewPCG(seed, 0)), group: New(&MemoryBudget{Limit: MaxGroupBytes}), faults: true,
 				open: map[Ticket]*process{}, protocols: map[int32]string{}, seen: seen,
 			}
 			for range *modelSteps {

@@ -29,7 +29,7 @@ type StoredMember struct {
 // The changes that count are the arrival of the leader's assignment, the restart of a static member, and the group
 // becoming empty. A member that leaves a stable group counts too, so that the next coordinator does not wait for its
 // session to expire.
-func (g *Group) Changed() (s Snapshot, changed bool) {
+func (g *Group) TakeSnapshotIfChanged() (s Snapshot, changed bool) {
 	if !g.needsSnapshot {
 		return s, false
 	}
@@ -52,7 +52,7 @@ func (g *Group) Snapshot() Snapshot {
 }
 
 // FailWaitingRequests ends all waiting requests with RebalanceInProgress, so that their members join again.
-func (g *Group) Interrupt(now time.Duration) {
+func (g *Group) FailWaitingRequests(now time.Duration) {
 	for _, m := range g.members {
 		if m.hasWaitingRequest() {
 			g.failWaiting(m, RebalanceInProgress)
@@ -62,13 +62,13 @@ func (g *Group) Interrupt(now time.Duration) {
 }
 
 // RemoveAllMembers removes all members. It is called when they have moved to a group of another type.
-func (g *Group) Dissolve(now time.Duration) {
-	g.Interrupt(now)
+func (g *Group) RemoveAllMembers(now time.Duration) {
+	g.FailWaitingRequests(now)
 	g.removeMembers(now, func(*member) bool { return true })
 }
 
 // LoadSnapshot loads a snapshot into a new group. Every member's session timeout restarts at now.
-func (g *Group) Restore(now time.Duration, s Snapshot) {
+func (g *Group) LoadSnapshot(now time.Duration, s Snapshot) {
 	g.state, g.generation, g.protocolType, g.protocol = Stable, s.Generation, s.ProtocolType, s.Protocol
 	for _, stored := range s.Members {
 		m := &member{Join: stored.Join, assignment: stored.Assignment, synced: true}

@@ -24,7 +24,7 @@ const (
 	// MaxProtocols is how many protocols (assignors) a member may offer.
 	MaxProtocols = 32
 	// MaxGroupBytes bounds the names, metadata and assignments of a group's members.
-	MaxBytes = 32 << 20
+	MaxGroupBytes = 32 << 20
 
 	MinSessionTimeout = time.Second
 	MaxSessionTimeout = 30 * time.Minute
@@ -34,7 +34,7 @@ const (
 
 // InitialRebalanceDelay is how long the first rebalance of an empty group waits for more members after each arrival.
 // Members that start together then need only one rebalance.
-const InitialDelay = 500 * time.Millisecond
+const InitialRebalanceDelay = 500 * time.Millisecond
 
 // Never is the deadline of a group that waits for nothing.
 const Never = time.Duration(math.MaxInt64)
@@ -73,7 +73,7 @@ func (s State) String() string {
 }
 
 // MemoryBudget is the memory that several groups share, in bytes.
-type Budget struct{ Used, Limit int }
+type MemoryBudget struct{ Used, Limit int }
 
 // Ticket is a number that the caller gives to a Join or Sync request, and that the request's Reply repeats. It must not
 // be 0.
@@ -93,10 +93,10 @@ type Join struct {
 	Ticket Ticket
 	Identity
 	// NewMemberID is a unique id for the member, used if MemberID is empty.
-	NewID string
+	NewMemberID string
 	// RequireMemberID is set from version 4 of the request. A new member without an instance id is then only given its
 	// id, and must join again with it, so that retries of its first request do not add members.
-	RequireID bool
+	RequireMemberID bool
 	// CanSkipAssignment is set if the client understands Reply.SkipAssignment, as it does from version 9 of the
 	// request.
 	CanSkipAssignment bool

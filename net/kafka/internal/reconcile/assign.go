@@ -11,10 +11,10 @@ import (
 // The assignors.
 const (
 	// UniformAssignor balances the partitions of all topics together, and moves as few as it can.
-	Uniform = "uniform"
+	UniformAssignor = "uniform"
 	// RangeAssignor splits each topic into consecutive ranges. Topics with the same subscribers and the same number of
 	// partitions are split alike.
-	Range = "range"
+	RangeAssignor = "range"
 )
 
 // maxBalancePasses bounds the work of balancing overlapping subscriptions. Equal subscriptions need one pass.
@@ -33,7 +33,7 @@ type topicPool struct {
 // leader can compute it again.
 func computeTargets(assignor string, members []*Member, topics map[string]Topic) [][]Partition {
 	pools := poolsOf(members, topics)
-	if assignor == Range {
+	if assignor == RangeAssignor {
 		for _, p := range pools {
 			p.splitRanges()
 		}
@@ -82,8 +82,8 @@ func poolsOf(members []*Member, topics map[string]Topic) (pools []*topicPool) {
 func (p *topicPool) splitRanges() {
 	n := int32(len(p.members))
 	for _, t := range p.topics {
-		for i, next := int32(0), int32(0); next < t.Partitions; i++ {
-			for range (t.Partitions + n - 1 - i) / n {
+		for i, next := int32(0), int32(0); next < t.PartitionCount; i++ {
+			for range (t.PartitionCount + n - 1 - i) / n {
 				p.assignments[i] = append(p.assignments[i], Partition{t.ID, next})
 				next++
 			}
@@ -121,7 +121,7 @@ func assignUniformly(members []*Member, pools []*topicPool) {
 // returns the remaining partitions.
 func (p *topicPool) keepCurrentOwners(owners map[Partition]int, load []int) (unowned []Partition) {
 	for _, t := range p.topics {
-		for index := range t.Partitions {
+		for index := range t.PartitionCount {
 			partition := Partition{t.ID, index}
 			owner, owned := owners[partition]
 			if i, subscribes := slices.BinarySearch(p.members, owner); owned && subscribes {

@@ -11,13 +11,13 @@ import (
 // its member epoch, and no member is the leader.
 
 // ClassicSettings describes a member of the classic protocol. It is never modified.
-type Classic struct {
+type ClassicSettings struct {
 	SessionTimeout time.Duration
 	// Protocols are the names of the member's own assignors. They are used only once the group is classic again.
 	Protocols []string
 }
 
-func (c *Classic) equal(d *Classic) bool {
+func (c *ClassicSettings) equal(d *ClassicSettings) bool {
 	if c == nil || d == nil {
 		return c == d
 	}
@@ -27,18 +27,18 @@ func (c *Classic) equal(d *Classic) bool {
 // AdoptClassicMember adds a member of a classic group that is being converted, and takes ownership of m. It does
 // nothing if the group already has that member id or instance id. The member loses any partition that another member
 // holds.
-func (g *Group) Adopt(now time.Duration, m *Member) {
-	if g.members[m.ID] != nil || g.Static(m.InstanceID) != nil {
+func (g *Group) AdoptClassicMember(now time.Duration, m *Member) {
+	if g.members[m.ID] != nil || g.StaticMember(m.InstanceID) != nil {
 		return
 	}
 	maps.DeleteFunc(m.Assigned, func(p Partition, _ int32) bool { return g.heldPartitions[p] })
-	g.Restore(now, m.Classic.SessionTimeout, m)
+	g.LoadMember(now, m.Classic.SessionTimeout, m)
 	g.epoch, g.topicSource = max(g.epoch, g.targetEpoch+1, m.Epoch+1), nil
 	g.markChanged(m)
 }
 
 // AllMembersClassic reports whether no member uses the consumer protocol.
-func (g *Group) OnlyClassic() bool {
+func (g *Group) AllMembersClassic() bool {
 	for _, m := range g.members {
 		if m.Classic == nil {
 			return false
@@ -64,7 +64,7 @@ func (g *Group) CommonProtocol(protocols []string) string {
 
 // ClassicJoin serves a JoinGroup request, which the caller has translated to h with Classic, SubscribedTopics and
 // OwnedPartitions set. isNew is true if the caller has just generated the member id.
-func (g *Group) ClassicJoin(now time.Duration, h *Heartbeat, isNew bool, c Conditions) Reply {
+func (g *Group) ClassicJoin(now time.Duration, h *Heartbeat, isNew bool, c HeartbeatContext) Reply {
 	m, code := g.findMember(h.MemberID, h.InstanceID)
 	switch {
 	case g.CommonProtocol(h.Classic.Protocols) == "":
@@ -94,11 +94,11 @@ func (g *Group) ClassicSync(now time.Duration, memberID, instanceID string, gene
 		return nil, code
 	}
 	g.extendSession(now, m, 0)
-	return Sorted(m.Assigned), OK
+	return SortedPartitions(m.Assigned), OK
 }
 
 // ClassicHeartbeat extends a member's session, and returns RebalanceInProgress if it has to join again.
-func (g *Group) ClassicHeartbeat(now time.Duration, memberID, instanceID string, generation int32, c Conditions) Code {
+func (g *Group) ClassicHeartbeat(now time.Duration, memberID, instanceID string, generation int32, c HeartbeatContext) Code {
 	m, code := g.findClassic(memberID, instanceID, generation)
 	if code == OK {
 		code = g.updateProfile(m, m.Profile, c, false)

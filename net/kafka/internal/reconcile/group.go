@@ -28,14 +28,14 @@ type Group struct {
 	// justLoaded is set if the members were loaded from storage, and no heartbeat has computed the target since.
 	justRestored bool
 
-	budget     *Budget
+	budget     *MemoryBudget
 	usedBytes  int
 	nextTick   time.Duration
 	changedIDs []string
 }
 
 // New returns an empty group that continues from an epoch, which is 0 for a new group.
-func New(budget *Budget, epoch int32) *Group {
+func New(budget *MemoryBudget, epoch int32) *Group {
 	epoch = max(epoch, 1) // as in Kafka, the empty assignment has epoch 1
 	return &Group{
 		epoch: epoch, targetEpoch: epoch, members: map[string]*Member{}, heldPartitions: map[Partition]bool{},
@@ -45,9 +45,9 @@ func New(budget *Budget, epoch int32) *Group {
 
 // LoadMember adds a member that was read from storage, and restarts its timeouts. The group takes ownership of m. The
 // result is false if another member holds one of its partitions. The group is then unusable.
-func (g *Group) Restore(now, sessionTimeout time.Duration, m *Member) bool {
-	m.target, m.atTarget = Sorted(m.Assigned), true
-	for _, p := range append(Sorted(m.Revoking), m.target...) {
+func (g *Group) LoadMember(now, sessionTimeout time.Duration, m *Member) bool {
+	m.target, m.atTarget = SortedPartitions(m.Assigned), true
+	for _, p := range append(SortedPartitions(m.Revoking), m.target...) {
 		if g.heldPartitions[p] {
 			return false
 		}
@@ -62,7 +62,7 @@ func (g *Group) Restore(now, sessionTimeout time.Duration, m *Member) bool {
 
 // TakeChanges returns the members that have changed since the last call. The caller must store the group's epoch first,
 // and then the changes in order. The group can be restored even if only a prefix of the list was stored.
-func (g *Group) Changes() (list []Change) {
+func (g *Group) TakeChanges() (list []Change) {
 	for _, id := range slices.Compact(g.changedIDs) {
 		list = append(list, Change{id, g.members[id]})
 	}
@@ -80,7 +80,7 @@ func (g *Group) Len() int { return len(g.members) }
 func (g *Group) Member(id string) *Member { return g.members[id] }
 
 // StaticMember returns the member that has an instance id, or nil.
-func (g *Group) Static(instanceID string) *Member {
+func (g *Group) StaticMember(instanceID string) *Member {
 	if instanceID == "" {
 		return nil
 	}
@@ -121,10 +121,10 @@ func (g *Group) Assignor() string {
 	for _, m := range g.members {
 		votes[m.Assignor]++
 	}
-	if votes[Range] > votes[Uniform] {
-		return Range
+	if votes[RangeAssignor] > votes[UniformAssignor] {
+		return RangeAssignor
 	}
-	return Uniform
+	return UniformAssignor
 }
 
 // State returns the group's phase.
@@ -144,7 +144,7 @@ func (g *Group) State() State {
 }
 
 // NextTickAt returns when to call Tick next. The time may be earlier than necessary, but is never too late.
-func (g *Group) Deadline() time.Duration { return g.nextTick }
+func (g *Group) NextTickAt() time.Duration { return g.nextTick }
 
 // Tick removes the members that have missed their session timeout or their rebalance timeout, and returns their ids.
 func (g *Group) Tick(now time.Duration) (expired []string) {
@@ -162,7 +162,7 @@ func (g *Group) Tick(now time.Duration) (expired []string) {
 
 // Remove removes a member on an administrator's request. A static member may be named by its instance id alone.
 func (g *Group) Remove(memberID, instanceID string) Code {
-	if m := g.Static(instanceID); m != nil && memberID == "" {
+	if m := g.StaticMember(instanceID); m != nil && memberID == "" {
 		memberID = m.ID
 	}
 	m, code := g.findMember(memberID, instanceID)
@@ -176,7 +176,7 @@ func (g *Group) findMember(memberID, instanceID string) (*Member, Code) {
 	switch m := g.members[memberID]; {
 	case m != nil && (instanceID == "" || instanceID == m.InstanceID):
 		return m, OK
-	case g.Static(instanceID) != nil:
+	case g.StaticMember(instanceID) != nil:
 		return nil, FencedInstance
 	}
 	return nil, UnknownMember

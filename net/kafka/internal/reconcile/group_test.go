@@ -18,7 +18,7 @@ func topicsOf(counts ...int32) *fakeTopics {
 }
 
 func joining(id string, names ...string) *Heartbeat {
-	return &Heartbeat{MemberID: id, Names: names, RebalanceTimeout: 10 * time.Second, Owned: map[Partition]bool{}}
+	return &Heartbeat{MemberID: id, SubscribedTopics: names, RebalanceTimeout: 10 * time.Second, OwnedPartitions: map[Partition]bool{}}
 }
 
 func TestAssign(t *testing.T) {
@@ -27,16 +27,16 @@ func TestAssign(t *testing.T) {
 		counts         []int32
 		before, want   string
 	}{
-		{"small topics are spread", Uniform, []int32{1, 1, 1, 1}, "|", "a0 c0|b0 d0"},
-		{"a new member gets some of each topic", Uniform, []int32{2, 2}, "a0 a1 b0 b1|", "a0 b0|a1 b1"},
-		{"only the surplus moves", Uniform, []int32{6}, "a0 a3 a4|a1 a2 a5|", "a0 a3|a1 a2|a4 a5"},
-		{"a leaver's partitions are divided", Uniform, []int32{6}, "a4 a5|a0 a1", "a2 a4 a5|a0 a1 a3"},
-		{"equal numbers stay together", Range, []int32{3, 3}, "a2|b0", "a0 a1 b0 b1|a2 b2"},
-		{"more members than partitions", Range, []int32{2}, "||", "a0|a1|"},
+		{"small topics are spread", UniformAssignor, []int32{1, 1, 1, 1}, "|", "a0 c0|b0 d0"},
+		{"a new member gets some of each topic", UniformAssignor, []int32{2, 2}, "a0 a1 b0 b1|", "a0 b0|a1 b1"},
+		{"only the surplus moves", UniformAssignor, []int32{6}, "a0 a3 a4|a1 a2 a5|", "a0 a3|a1 a2|a4 a5"},
+		{"a leaver's partitions are divided", UniformAssignor, []int32{6}, "a4 a5|a0 a1", "a2 a4 a5|a0 a1 a3"},
+		{"equal numbers stay together", RangeAssignor, []int32{3, 3}, "a2|b0", "a0 a1 b0 b1|a2 b2"},
+		{"more members than partitions", RangeAssignor, []int32{2}, "||", "a0|a1|"},
 	} {
 		var members []*Member
 		for held := range strings.SplitSeq(c.before, "|") {
-			m := &Member{Profile: Profile{Names: topicNames}, Assigned: map[Partition]int32{}}
+			m := &Member{Profile: Profile{SubscribedTopics: topicNames}, Assigned: map[Partition]int32{}}
 			for _, p := range strings.Fields(held) {
 				m.Assigned[Partition{[16]byte{p[0]}, int32(p[1] - '0')}] = 1
 			}
@@ -57,7 +57,7 @@ func TestAssign(t *testing.T) {
 }
 
 func TestGroup_RemovesAMemberThatDoesNotRevokeInTime(t *testing.T) {
-	g, c := New(&Budget{Limit: MaxBytes}, 0), Conditions{Topics: topicsOf(2), SessionTimeout: session}
+	g, c := New(&MemoryBudget{Limit: MaxGroupBytes}, 0), HeartbeatContext{Topics: topicsOf(2), SessionTimeout: session}
 	slow := &Heartbeat{MemberID: "slow", Epoch: g.Heartbeat(0, joining("slow", "a"), c).Epoch}
 	g.Heartbeat(0, joining("next", "a"), c)
 	for now := time.Second; now <= 10*time.Second; now += time.Second {
@@ -72,12 +72,12 @@ func TestGroup_RemovesAMemberThatDoesNotRevokeInTime(t *testing.T) {
 
 // Java reports an assignment when it has finished applying it, by which time it may have been sent the next.
 func TestGroup_TakesBackAPartitionThatTheMemberHasNotReportedYet(t *testing.T) {
-	g, c := New(&Budget{Limit: MaxBytes}, 0), Conditions{Topics: topicsOf(1), SessionTimeout: session}
+	g, c := New(&MemoryBudget{Limit: MaxGroupBytes}, 0), HeartbeatContext{Topics: topicsOf(1), SessionTimeout: session}
 	first := g.Heartbeat(0, joining("slow", "a"), c)
 	c.Topics = topicsOf(2)
 	second := g.Heartbeat(0, &Heartbeat{MemberID: "slow", Epoch: first.Epoch}, c)
 	g.Heartbeat(0, joining("next", "a"), c)
-	report := &Heartbeat{MemberID: "slow", Epoch: second.Epoch, Owned: map[Partition]bool{first.Assignment[0]: true}}
+	report := &Heartbeat{MemberID: "slow", Epoch: second.Epoch, OwnedPartitions: map[Partition]bool{first.Assignment[0]: true}}
 	for _, attempt := range []string{"at first", "after a lost reply"} {
 		if r := g.Heartbeat(0, report, c); len(second.Assignment) != 2 || len(r.Assignment) != 1 {
 			t.Errorf("%s: the assignment %v was followed by %+v", attempt, second.Assignment, r)
@@ -87,7 +87,7 @@ func TestGroup_TakesBackAPartitionThatTheMemberHasNotReportedYet(t *testing.T) {
 
 func TestGroup_JoinsOfALargeGroupShareOneTarget(t *testing.T) {
 	const partitions = largeGroupBytes / partitionBytes
-	g, c := New(&Budget{Limit: MaxBytes}, 0), Conditions{Topics: topicsOf(partitions), SessionTimeout: session}
+	g, c := New(&MemoryBudget{Limit: MaxGroupBytes}, 0), HeartbeatContext{Topics: topicsOf(partitions), SessionTimeout: session}
 	first := &Heartbeat{MemberID: "first", Epoch: g.Heartbeat(0, joining("first", "a"), c).Epoch}
 	for _, id := range []string{"x", "y", "z"} {
 		if r := g.Heartbeat(0, joining(id, "a"), c); r.Epoch != first.Epoch || g.State() != Assigning {
@@ -106,22 +106,22 @@ func TestGroup_ARequestBeyondALimitChangesNothing(t *testing.T) {
 		members, budget int
 		topic, next     string
 	}{
-		{"members", MaxMembers, MaxBytes, "a", "a"},
-		{"partitions", 1, MaxBytes, "a", "b"},
-		{"a member's bytes", 1, MaxBytes, "a", long + long},
-		{"the group's bytes", MaxBytes / MaxMemberBytes, 2 * MaxBytes, long, long},
+		{"members", MaxMembers, MaxGroupBytes, "a", "a"},
+		{"partitions", 1, MaxGroupBytes, "a", "b"},
+		{"a member's bytes", 1, MaxGroupBytes, "a", long + long},
+		{"the group's bytes", MaxGroupBytes / MaxMemberBytes, 2 * MaxGroupBytes, long, long},
 		{"the shared budget", 1, 2 * memberOverhead, "a", "a"},
 	} {
-		budget := &Budget{Limit: limit.budget}
-		g, c := New(budget, 0), Conditions{Topics: topicsOf(1, MaxPartitions), SessionTimeout: session}
+		budget := &MemoryBudget{Limit: limit.budget}
+		g, c := New(budget, 0), HeartbeatContext{Topics: topicsOf(1, MaxPartitions), SessionTimeout: session}
 		for i := range limit.members {
 			g.Heartbeat(0, joining(fmt.Sprint(i), limit.topic), c)
 		}
-		g.Changes()
+		g.TakeChanges()
 		used, epoch := budget.Used, g.epoch
 		r := g.Heartbeat(0, joining("next", limit.next), c)
 		if r.Code != GroupFull || g.Len() != limit.members || budget.Used != used || g.epoch != epoch ||
-			g.Changes() != nil {
+			g.TakeChanges() != nil {
 			t.Errorf("%s: code %d, %d members, %d more bytes", limit.name, r.Code, g.Len(), budget.Used-used)
 		}
 	}
@@ -131,12 +131,12 @@ func TestGroup_ARequestBeyondALimitChangesNothing(t *testing.T) {
 func BenchmarkAssign_AtTheLimits(b *testing.B) {
 	topics, members := *topicsOf(MaxPartitions), make([]*Member, MaxMembers)
 	for i := range members {
-		members[i] = &Member{Profile: Profile{Names: topicNames}, Assigned: map[Partition]int32{}}
+		members[i] = &Member{Profile: Profile{SubscribedTopics: topicNames}, Assigned: map[Partition]int32{}}
 	}
 	for i := range int32(MaxPartitions) {
 		members[0].Assigned[Partition{topics["a"].ID, i}] = 1
 	}
 	for b.Loop() {
-		computeTargets(Uniform, members, topics)
+		computeTargets(UniformAssignor, members, topics)
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // Heartbeat serves a member's request. A refused request changes nothing.
-func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
+func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c HeartbeatContext) Reply {
 	m, code := g.findMember(h.MemberID, h.InstanceID)
 	switch {
 	case h.Epoch == JoinEpoch:
@@ -29,9 +29,9 @@ func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
 	}
 	// This must precede reconcileMember, which may change the assignment. The partitions that a member reports can
 	// confirm only an assignment that it has already been sent.
-	if h.Owned != nil {
-		m.assignmentConfirmed = h.Epoch == m.Epoch && len(h.Owned) == len(m.Assigned) &&
-			countOwned(m.Assigned, h.Owned) == len(m.Assigned)
+	if h.OwnedPartitions != nil {
+		m.assignmentConfirmed = h.Epoch == m.Epoch && len(h.OwnedPartitions) == len(m.Assigned) &&
+			countOwned(m.Assigned, h.OwnedPartitions) == len(m.Assigned)
 	}
 	g.updateTarget(now)
 	g.reconcileMember(now, m, h)
@@ -40,7 +40,7 @@ func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
 	// The assignment is repeated until the member reports it, in case a reply is lost.
 	reply := Reply{Epoch: m.Epoch}
 	if !m.assignmentConfirmed || h.isFullRequest() || h.Epoch == JoinEpoch {
-		reply.Assignment = Sorted(m.Assigned)
+		reply.Assignment = SortedPartitions(m.Assigned)
 	}
 	return reply
 }
@@ -48,10 +48,10 @@ func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
 // join admits a new member, an existing member that joins again, or the new process of a static member. The previous
 // process of a static member must have left with TemporaryLeaveEpoch. The classic protocol cannot leave in that way, so
 // if either process uses it, the new one always takes over.
-func (g *Group) join(h *Heartbeat, c Conditions) (*Member, Code) {
-	m, static, profile := g.members[h.MemberID], g.Static(h.InstanceID), Profile{}.updatedBy(h)
+func (g *Group) join(h *Heartbeat, c HeartbeatContext) (*Member, Code) {
+	m, static, profile := g.members[h.MemberID], g.StaticMember(h.InstanceID), Profile{}.updatedBy(h)
 	switch {
-	case static != nil && static != m && static.Epoch != AwayEpoch && static.Classic == nil && h.Classic == nil:
+	case static != nil && static != m && static.Epoch != TemporaryLeaveEpoch && static.Classic == nil && h.Classic == nil:
 		return nil, UnreleasedInstance
 	case m != nil && m.InstanceID != h.InstanceID:
 		return nil, FencedInstance
@@ -82,12 +82,12 @@ func (g *Group) join(h *Heartbeat, c Conditions) (*Member, Code) {
 // leave removes a member. A static member that leaves with TemporaryLeaveEpoch stays, and keeps its assigned
 // partitions.
 func (g *Group) leave(m *Member, epoch int32) {
-	if epoch != AwayEpoch || m.InstanceID == "" {
+	if epoch != TemporaryLeaveEpoch || m.InstanceID == "" {
 		g.remove(m)
 		return
 	}
 	g.freePartitions(m.Revoking)
-	m.Epoch, m.Revoking = AwayEpoch, nil
+	m.Epoch, m.Revoking = TemporaryLeaveEpoch, nil
 	for p := range m.Assigned {
 		m.Assigned[p] = JoinEpoch // the member's next process holds them from its first epoch
 	}
@@ -97,7 +97,7 @@ func (g *Group) leave(m *Member, epoch int32) {
 // updateProfile replaces a member's profile with `next`, and looks up the subscribed topics in c.Topics. It raises the
 // group's epoch if a new target is needed. If the group would exceed its limits, it changes nothing and returns
 // GroupFull.
-func (g *Group) updateProfile(m *Member, next Profile, c Conditions, isNew bool) Code {
+func (g *Group) updateProfile(m *Member, next Profile, c HeartbeatContext, isNew bool) Code {
 	edited := isNew || !m.equal(&next)
 	if !edited && c.Topics == g.topicSource {
 		return OK
@@ -110,9 +110,9 @@ func (g *Group) updateProfile(m *Member, next Profile, c Conditions, isNew bool)
 	// All members with the same user and pattern get the new list of matched topics at once. Otherwise the first one to
 	// send a heartbeat would be assigned all partitions of a new topic.
 	for _, peer := range members {
-		if peer.Pattern == m.Pattern && peer.User == m.User && !slices.Equal(peer.Matched, m.Matched) {
+		if peer.TopicPattern == m.TopicPattern && peer.User == m.User && !slices.Equal(peer.MatchedTopics, m.MatchedTopics) {
 			before[peer] = peer.Profile
-			peer.Matched, outdated = m.Matched, true
+			peer.MatchedTopics, outdated = m.MatchedTopics, true
 		}
 	}
 	topics, bytes, fits := g.resolveTopics(c.Topics)
@@ -150,7 +150,7 @@ func (g *Group) resolveTopics(source Topics) (topics map[string]Topic, bytes int
 	for _, name := range g.Topics() {
 		if t, ok := source.Find(name); ok {
 			topics[name], subscribed[t.ID] = t, true
-			partitions += int(t.Partitions)
+			partitions += int(t.PartitionCount)
 		}
 	}
 	bytes += partitions * partitionBytes
@@ -159,7 +159,7 @@ func (g *Group) resolveTopics(source Topics) (topics map[string]Topic, bytes int
 			bytes += partitionBytes
 		}
 	}
-	return topics, bytes, partitions <= MaxPartitions && bytes <= MaxBytes && g.budget.Fits(bytes-g.usedBytes)
+	return topics, bytes, partitions <= MaxPartitions && bytes <= MaxGroupBytes && g.budget.Fits(bytes-g.usedBytes)
 }
 
 // updateTarget computes the target assignment if it is out of date. A group that was just loaded from storage keeps its
@@ -207,7 +207,7 @@ func (g *Group) reconcileMember(now time.Duration, m *Member, h *Heartbeat) {
 // releaseRevoked frees a member's revoked partitions once the heartbeat h shows that the member owns none of them. It
 // returns true if the member has nothing left to give up.
 func (g *Group) releaseRevoked(m *Member, h *Heartbeat) bool {
-	if len(m.Revoking) > 0 && (h.Epoch == JoinEpoch || (h.Owned != nil && countOwned(m.Revoking, h.Owned) == 0)) {
+	if len(m.Revoking) > 0 && (h.Epoch == JoinEpoch || (h.OwnedPartitions != nil && countOwned(m.Revoking, h.OwnedPartitions) == 0)) {
 		g.freePartitions(m.Revoking)
 		m.Revoking = nil
 		g.markChanged(m)

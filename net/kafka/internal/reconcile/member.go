@@ -27,13 +27,13 @@ type Member struct {
 // Profile holds the settings and the subscription that a member has sent. Its slices are sorted and never modified.
 type Profile struct {
 	Client
-	Rack, Assignor, Pattern string
-	RebalanceTimeout        time.Duration
+	Rack, Assignor, TopicPattern string
+	RebalanceTimeout             time.Duration
 	// The member subscribes to the topics in SubscribedTopics by name, and to those in MatchedTopics through
 	// TopicPattern.
-	Names, Matched []string
+	SubscribedTopics, MatchedTopics []string
 	// Classic is nil for a member of the consumer protocol.
-	Classic *Classic
+	Classic *ClassicSettings
 }
 
 // updatedBy returns the profile with a heartbeat's changes.
@@ -41,20 +41,20 @@ func (p Profile) updatedBy(h *Heartbeat) Profile {
 	p.Client, p.Rack, p.Assignor = h.Client, cmp.Or(h.Rack, p.Rack), cmp.Or(h.Assignor, p.Assignor)
 	p.RebalanceTimeout = cmp.Or(h.RebalanceTimeout, p.RebalanceTimeout)
 	p.Classic = h.Classic
-	if h.Names != nil {
-		p.Names = h.Names
+	if h.SubscribedTopics != nil {
+		p.SubscribedTopics = h.SubscribedTopics
 	}
-	if h.Pattern != nil {
-		p.Pattern = *h.Pattern
+	if h.TopicPattern != nil {
+		p.TopicPattern = *h.TopicPattern
 	}
-	if h.MatchedBy == p.Pattern {
-		p.Matched = h.Matched
+	if h.MatchedPattern == p.TopicPattern {
+		p.MatchedTopics = h.MatchedTopics
 	}
 	return p
 }
 
 func (p *Profile) sameSubscription(q *Profile) bool {
-	return p.Pattern == q.Pattern && slices.Equal(p.Names, q.Names) && slices.Equal(p.Matched, q.Matched)
+	return p.TopicPattern == q.TopicPattern && slices.Equal(p.SubscribedTopics, q.SubscribedTopics) && slices.Equal(p.MatchedTopics, q.MatchedTopics)
 }
 
 func (p *Profile) equal(q *Profile) bool {
@@ -65,23 +65,23 @@ func (p *Profile) equal(q *Profile) bool {
 // topics returns the sorted names of the subscribed topics.
 func (p *Profile) topics() []string {
 	switch {
-	case len(p.Matched) == 0:
-		return p.Names
-	case len(p.Names) == 0:
-		return p.Matched
+	case len(p.MatchedTopics) == 0:
+		return p.SubscribedTopics
+	case len(p.SubscribedTopics) == 0:
+		return p.MatchedTopics
 	}
-	all := slices.Concat(p.Names, p.Matched)
+	all := slices.Concat(p.SubscribedTopics, p.MatchedTopics)
 	slices.Sort(all)
 	return slices.Compact(all)
 }
 
 func (m *Member) memoryBytes() int {
-	n := memberOverhead + len(m.InstanceID) + len(m.ClientID) + len(m.Host) + len(m.User) + len(m.Rack) + len(m.Pattern)
+	n := memberOverhead + len(m.InstanceID) + len(m.ClientID) + len(m.Host) + len(m.User) + len(m.Rack) + len(m.TopicPattern)
 	var protocols []string
 	if m.Classic != nil {
 		protocols = m.Classic.Protocols
 	}
-	for _, names := range [][]string{m.Names, m.Matched, protocols} {
+	for _, names := range [][]string{m.SubscribedTopics, m.MatchedTopics, protocols} {
 		for _, name := range names {
 			n += nameOverhead + len(name)
 		}
@@ -94,7 +94,7 @@ func (m *Member) Target() []Partition { return m.target }
 
 // SortedPartitions returns the partitions of the given sets, such as Member.Assigned, as one sorted list. The result is
 // not nil.
-func Sorted(sets ...map[Partition]int32) []Partition {
+func SortedPartitions(sets ...map[Partition]int32) []Partition {
 	list := []Partition{}
 	for _, held := range sets {
 		list = slices.AppendSeq(list, maps.Keys(held))
@@ -117,12 +117,12 @@ func (m *Member) acceptsEpoch(h *Heartbeat) bool {
 	if h.Epoch == m.Epoch {
 		return true
 	}
-	for p := range h.Owned {
+	for p := range h.OwnedPartitions {
 		if _, held := m.heldSince(p); !held {
 			return false
 		}
 	}
-	return h.Epoch == m.PreviousEpoch && m.Epoch != AwayEpoch
+	return h.Epoch == m.PreviousEpoch && m.Epoch != TemporaryLeaveEpoch
 }
 
 // MayCommit returns OK if the member may commit offsets for the partitions with the given epoch. An earlier epoch is

@@ -38,7 +38,7 @@ func (p *process) startOver() { p.epoch, p.told, p.using = JoinEpoch, nil, map[P
 type model struct {
 	*rand.Rand
 	group      *Group
-	budget     *Budget
+	budget     *MemoryBudget
 	now        time.Duration
 	topics     *fakeTopics
 	processes  []*process
@@ -65,7 +65,7 @@ func storedCopy(m *Member) *Member {
 
 // store writes the changes. A crash keeps a prefix of them and restarts the group.
 func (m *model) store(crash bool) {
-	changes := m.group.Changes()
+	changes := m.group.TakeChanges()
 	if crash {
 		changes = changes[:m.IntN(len(changes)+1)]
 	}
@@ -85,10 +85,10 @@ func (m *model) store(crash bool) {
 }
 
 func (m *model) restart() {
-	m.budget = &Budget{Limit: MaxBytes}
+	m.budget = &MemoryBudget{Limit: MaxGroupBytes}
 	m.group = New(m.budget, m.epoch)
 	for id, member := range m.stored {
-		m.require(m.group.Restore(m.now, session, storedCopy(member)), "%s is stored with another's partition", id)
+		m.require(m.group.LoadMember(m.now, session, storedCopy(member)), "%s is stored with another's partition", id)
 	}
 }
 
@@ -101,13 +101,13 @@ func (m *model) matched(pattern string) []string {
 
 func (m *model) send(h *Heartbeat, crash bool) Reply {
 	defer m.store(crash)
-	return m.group.Heartbeat(m.now, h, Conditions{m.topics, session})
+	return m.group.Heartbeat(m.now, h, HeartbeatContext{m.topics, session})
 }
 
 // classicStep sends a heartbeat, or a join and a sync.
 func (m *model) classicStep(p *process, lose, crash bool) {
 	defer m.store(crash)
-	c := Conditions{Topics: m.topics}
+	c := HeartbeatContext{Topics: m.topics}
 	if !p.sendAll && p.epoch != JoinEpoch {
 		code := m.group.ClassicHeartbeat(m.now, p.id, p.instance, p.epoch, c)
 		m.require(code != IllegalGeneration, "the generation of %s changed without a join", p.id)
@@ -121,8 +121,8 @@ func (m *model) classicStep(p *process, lose, crash bool) {
 		p.told, p.using = nil, map[Partition]bool{}
 	}
 	r := m.group.ClassicJoin(m.now, &Heartbeat{
-		MemberID: p.id, InstanceID: p.instance, Names: p.names, Owned: maps.Clone(p.using),
-		RebalanceTimeout: time.Minute, Classic: &Classic{session, []string{"range"}},
+		MemberID: p.id, InstanceID: p.instance, SubscribedTopics: p.names, OwnedPartitions: maps.Clone(p.using),
+		RebalanceTimeout: time.Minute, Classic: &ClassicSettings{session, []string{"range"}},
 	}, p.epoch == JoinEpoch, c)
 	switch {
 	case lose || crash:
@@ -142,14 +142,14 @@ func (m *model) heartbeat(p *process, lose, crash bool) {
 		m.classicStep(p, lose, crash)
 		return
 	}
-	h := &Heartbeat{MemberID: p.id, Epoch: p.epoch, Matched: m.matched(p.pattern), MatchedBy: p.pattern}
+	h := &Heartbeat{MemberID: p.id, Epoch: p.epoch, MatchedTopics: m.matched(p.pattern), MatchedPattern: p.pattern}
 	p.sendAll = p.sendAll || p.epoch == JoinEpoch
 	if p.sendAll {
 		h.InstanceID, h.Assignor, h.RebalanceTimeout = p.instance, p.assignor, time.Minute
-		h.Names, h.Pattern = p.names, new(p.pattern)
+		h.SubscribedTopics, h.TopicPattern = p.names, new(p.pattern)
 	}
 	if p.sendAll || p.sendOwned {
-		h.Owned = maps.Clone(p.using)
+		h.OwnedPartitions = maps.Clone(p.using)
 	}
 	r := m.send(h, crash)
 	m.require(r.Code != FencedEpoch, "%s was fenced, though it only missed replies", p.id)
@@ -180,7 +180,7 @@ func (p *process) finishRevoking() {
 // pass advances the clock. A process that has timed out no longer counts as an owner, since its commits are refused.
 func (m *model) pass(d time.Duration, crash bool) {
 	m.now += d
-	due := m.group.Deadline() <= m.now
+	due := m.group.NextTickAt() <= m.now
 	expired := m.group.Tick(m.now)
 	m.require(due || len(expired) == 0, "%v expired before the group's deadline", expired)
 	m.store(crash)
@@ -193,7 +193,7 @@ func (m *model) pass(d time.Duration, crash bool) {
 
 func (m *model) subscribe(p *process) {
 	p.names = slices.DeleteFunc(slices.Clone(topicNames), func(string) bool { return m.IntN(3) == 0 })
-	p.pattern, p.assignor = []string{"", "", "b", "d"}[m.IntN(4)], []string{"", Uniform, Range}[m.IntN(3)]
+	p.pattern, p.assignor = []string{"", "", "b", "d"}[m.IntN(4)], []string{"", UniformAssignor, RangeAssignor}[m.IntN(3)]
 	p.sendAll = true
 	if p.classic {
 		p.pattern = ""
@@ -219,7 +219,7 @@ func (m *model) changeTopic() {
 	if !exists {
 		copy(t.ID[:], fmt.Sprint(m.serial))
 	}
-	t.Partitions += 1 + m.Int32N(4)
+	t.PartitionCount += 1 + m.Int32N(4)
 	if next[name] = t; exists && m.IntN(3) == 0 {
 		delete(next, name)
 	}
@@ -292,11 +292,11 @@ func (m *model) converge() {
 		subscribers := slices.DeleteFunc(slices.Clone(m.processes), func(p *process) bool {
 			return !slices.Contains(p.names, name) && !slices.Contains(m.matched(p.pattern), name)
 		})
-		for i := int32(0); i < t.Partitions && len(subscribers) > 0; i++ {
+		for i := int32(0); i < t.PartitionCount && len(subscribers) > 0; i++ {
 			owner := owners[Partition{t.ID, i}]
 			m.require(slices.Contains(subscribers, owner), "no subscriber has %s/%d", name, i)
 			for _, p := range subscribers {
-				m.require(owner == nil || m.group.Assignor() == Range || len(owner.using) <= len(p.using)+1,
+				m.require(owner == nil || m.group.Assignor() == RangeAssignor || len(owner.using) <= len(p.using)+1,
 					"%s/%d should move to %s", name, i, p.id)
 			}
 			subscribed++

@@ -23,7 +23,7 @@ const (
 	// MaxMemberBytes bounds the estimated memory of one member, which includes the names of its topics. MaxGroupBytes
 	// bounds the estimated memory of the whole group.
 	MaxMemberBytes = 1 << 20
-	MaxBytes       = 32 << 20
+	MaxGroupBytes  = 32 << 20
 )
 
 // The bytes that a member, a name and a partition count towards the limits, in addition to the length of their strings.
@@ -44,9 +44,9 @@ const (
 // The epochs with which a member joins and leaves. A static member leaves with TemporaryLeaveEpoch to keep its
 // partitions.
 const (
-	JoinEpoch  int32 = 0
-	LeaveEpoch int32 = -1
-	AwayEpoch  int32 = -2
+	JoinEpoch           int32 = 0
+	LeaveEpoch          int32 = -1
+	TemporaryLeaveEpoch int32 = -2
 )
 
 // Never is the deadline of a group without members.
@@ -82,10 +82,10 @@ const (
 )
 
 // MemoryBudget is the memory that several groups share, in bytes.
-type Budget struct{ Used, Limit int }
+type MemoryBudget struct{ Used, Limit int }
 
 // Fits reports whether n more bytes may be used.
-func (b *Budget) Fits(n int) bool { return n <= 0 || b.Used+n <= b.Limit }
+func (b *MemoryBudget) Fits(n int) bool { return n <= 0 || b.Used+n <= b.Limit }
 
 // Partition identifies a partition by Kafka's topic id and its index in the topic.
 type Partition struct {
@@ -103,8 +103,8 @@ func (p Partition) Compare(q Partition) int {
 
 // Topic is a topic that can be assigned.
 type Topic struct {
-	ID         [16]byte
-	Partitions int32
+	ID             [16]byte
+	PartitionCount int32
 }
 
 // Topics is an immutable set of topics. Its dynamic type must be comparable, because a group looks up its topics again
@@ -115,7 +115,7 @@ type Topics interface {
 
 // HeartbeatContext holds what a heartbeat depends on besides the request: the current topics and the group's session
 // timeout.
-type Conditions struct {
+type HeartbeatContext struct {
 	Topics Topics
 	// SessionTimeout does not apply to classic members, which have their own.
 	SessionTimeout time.Duration
@@ -133,22 +133,22 @@ type Heartbeat struct {
 	Rack, Assignor   string
 	RebalanceTimeout time.Duration
 	// SubscribedTopics is sorted and has no duplicates.
-	Names   []string
-	Pattern *string
+	SubscribedTopics []string
+	TopicPattern     *string
 	// MatchedTopics has the sorted topics that match MatchedPattern and that the user may consume. It is ignored if
 	// MatchedPattern is not the member's current pattern.
-	Matched   []string
-	MatchedBy string
+	MatchedTopics  []string
+	MatchedPattern string
 	// OwnedPartitions has the partitions that the member is using.
-	Owned map[Partition]bool
+	OwnedPartitions map[Partition]bool
 	// Classic is set only for Group.ClassicJoin.
-	Classic *Classic
+	Classic *ClassicSettings
 }
 
 // isFullRequest reports whether the request has all its fields set. A client sends such a request after an error or a
 // timeout.
 func (h *Heartbeat) isFullRequest() bool {
-	return h.RebalanceTimeout != 0 && (h.Names != nil || h.Pattern != nil) && h.Owned != nil
+	return h.RebalanceTimeout != 0 && (h.SubscribedTopics != nil || h.TopicPattern != nil) && h.OwnedPartitions != nil
 }
 
 // Reply responds to a Heartbeat.

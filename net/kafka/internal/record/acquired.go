@@ -12,15 +12,15 @@ import (
 const unknownEpoch wal.Epoch = math.MaxUint32
 
 // MaxShareFetchLen returns the most bytes that an ShareFetchEncoder needs for m.
-func MaxAcquiredLen(m *batch.Stored) int {
+func MaxShareFetchLen(m *batch.Stored) int {
 	return headerLen + batch.MaxMessageOverhead + len(m.Key) + len(m.Value) + len(m.Headers)
 }
 
 // ShareFetchEncoder turns the messages that a share consumer has acquired into Kafka batches. The zero value is ready
 // to use.
-type AcquiredEncoder struct {
+type ShareFetchEncoder struct {
 	// TopicUsesAppendTime is set if the topic's message.timestamp.type is currently LogAppendTime.
-	AppendTime bool
+	TopicUsesAppendTime bool
 	// Codec is the compression for each batch. A batch that would not get smaller is left uncompressed.
 	Codec batch.Codec
 
@@ -33,13 +33,13 @@ type AcquiredEncoder struct {
 
 // Add adds a message to the current batch and returns dst. If the message cannot be part of that batch, Add first
 // appends the batch to dst and starts a new one. The caller must call FinishBatch after a partition's last message.
-func (e *AcquiredEncoder) Add(dst []byte, s *batch.Stored) []byte {
+func (e *ShareFetchEncoder) Add(dst []byte, s *batch.Stored) []byte {
 	m, from := s.Message, batchOrigin{epoch: unknownEpoch}
 	switch {
 	case s.TimeType == batch.CreateTime:
 	case s.TimeType == batch.ImportedTime:
 		from.appendedMs = uint64(m.TimeMs)
-	case s.TimeType == batch.AppendTime || e.AppendTime:
+	case s.TimeType == batch.AppendTime || e.TopicUsesAppendTime:
 		m.TimeMs, from.appendedMs = s.StoredAtMs, uint64(s.StoredAtMs)
 	case m.TimeMs == 0:
 		m.TimeMs = s.StoredAtMs
@@ -48,14 +48,14 @@ func (e *AcquiredEncoder) Add(dst []byte, s *batch.Stored) []byte {
 	seq := wal.Sequence(s.Sequence)
 	if n := e.builder.Count(); n == 0 || seq != e.firstSequence+wal.Sequence(n) || from != e.origin ||
 		!e.builder.Add(&m) {
-		dst, e.firstSequence, e.origin = e.Flush(dst), seq, from
+		dst, e.firstSequence, e.origin = e.FinishBatch(dst), seq, from
 		e.builder.Add(&m) // any stored message fits in an empty builder
 	}
 	return dst
 }
 
 // FinishBatch appends the current batch to dst, and empties the encoder.
-func (e *AcquiredEncoder) Flush(dst []byte) []byte {
+func (e *ShareFetchEncoder) FinishBatch(dst []byte) []byte {
 	h, body := e.builder.Body()
 	if h.Count == 0 {
 		return dst

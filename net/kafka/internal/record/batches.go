@@ -7,19 +7,19 @@ const HeaderLen = headerLen
 
 // MinBorrowedBodyLen is the size in bytes of the smallest batch body that Encoder refers to in place. Copying a smaller
 // body is cheaper.
-const MinBorrowed = 4 << 10
+const MinBorrowedBodyLen = 4 << 10
 
 // Batches is the encoded Kafka batches of one partition. The zero value is empty.
 type Batches struct {
 	// OwnedBytes holds the batches' headers, and the bodies that were copied.
-	Own []byte
+	OwnedBytes []byte
 	// Borrowed lists, in order, the bodies that were not copied and remain in the engine's memory or in a file.
-	Borrowed      []Body
+	Borrowed      []BorrowedBody
 	borrowedBytes int
 }
 
 // BorrowedBody is a batch body that was not copied. In the response it is inserted before Batches.OwnedBytes[insertAt].
-type Body struct {
+type BorrowedBody struct {
 	Piece
 	insertAt int
 }
@@ -29,35 +29,35 @@ type Body struct {
 type Piece struct {
 	Data []byte
 
-	InFile, FD int
-	Offset     int64
+	FileLen, FD int
+	Offset      int64
 	// Checksum is the CRC-32C that the bytes in the file should have.
 	Checksum uint32
 }
 
 // Len returns the length in bytes.
-func (p *Piece) Len() int { return len(p.Data) + p.InFile }
+func (p *Piece) Len() int { return len(p.Data) + p.FileLen }
 
 // Len returns the length in bytes of all batches.
-func (b *Batches) Len() int { return len(b.Own) + b.borrowedBytes }
+func (b *Batches) Len() int { return len(b.OwnedBytes) + b.borrowedBytes }
 
 // Pieces yields the batches' bytes in order.
 func (b *Batches) Pieces() iter.Seq[Piece] {
 	return func(yield func(Piece) bool) {
 		start := 0
 		for _, body := range b.Borrowed {
-			if !yield(Piece{Data: b.Own[start:body.insertAt]}) || !yield(body.Piece) {
+			if !yield(Piece{Data: b.OwnedBytes[start:body.insertAt]}) || !yield(body.Piece) {
 				return
 			}
 			start = body.insertAt
 		}
-		if start < len(b.Own) {
-			yield(Piece{Data: b.Own[start:]})
+		if start < len(b.OwnedBytes) {
+			yield(Piece{Data: b.OwnedBytes[start:]})
 		}
 	}
 }
 
 func (b *Batches) borrow(body Piece) {
-	b.Borrowed = append(b.Borrowed, Body{body, len(b.Own)})
+	b.Borrowed = append(b.Borrowed, BorrowedBody{body, len(b.OwnedBytes)})
 	b.borrowedBytes += body.Len()
 }

@@ -105,7 +105,7 @@ func TestAppendFile_GivesTheBytesOfTheCopyingEncoder(t *testing.T) {
 	for round := range 600 {
 		records, _ := randomRecords(rng)
 		force, limit := rng.IntN(2) == 0, rng.IntN(2*len(records))
-		e := Encoder{decoder: decoder{AppendTime: rng.IntN(4) == 0}}
+		e := Encoder{decoder: decoder{TopicUsesAppendTime: rng.IntN(4) == 0}}
 		want, wantNext := copyingAppend(&e, records, 1, limit, force)
 		var out Batches
 		next, ok := e.AppendFile(&out, 0, headsOf(records), 1, limit, force)
@@ -114,7 +114,7 @@ func TestAppendFile_GivesTheBytesOfTheCopyingEncoder(t *testing.T) {
 		}
 		var got []byte
 		for piece := range out.Pieces() {
-			got = append(append(got, piece.Data...), records[piece.Offset:][:piece.InFile]...)
+			got = append(append(got, piece.Data...), records[piece.Offset:][:piece.FileLen]...)
 		}
 		if accepted += len(out.Borrowed); next != wantNext || !bytes.Equal(got, want) {
 			t.Fatalf("round %d: %d bytes up to %d, want %d up to %d", round, len(got), next, len(want), wantNext)
@@ -133,9 +133,9 @@ func TestAppend_GivesTheBytesOfTheCopyingEncoder(t *testing.T) {
 		if rng.IntN(2) == 0 {
 			limit = rng.IntN(len(records))
 		}
-		e := Encoder{decoder: decoder{AppendTime: rng.IntN(4) == 0}}
+		e := Encoder{decoder: decoder{TopicUsesAppendTime: rng.IntN(4) == 0}}
 		want, wantNext := copyingAppend(&e, records, from, limit, force)
-		for _, e.Borrow = range []bool{false, true} {
+		for _, e.BorrowBodies = range []bool{false, true} {
 			var out Batches
 			next, err := e.Append(&out, records, from, limit, force)
 			var got []byte
@@ -144,9 +144,9 @@ func TestAppend_GivesTheBytesOfTheCopyingEncoder(t *testing.T) {
 			}
 			if err != nil || next != wantNext || out.Len() != len(want) || !bytes.Equal(got, want) {
 				t.Fatalf("round %d, borrowing %v: %d bytes up to %d, want %d up to %d (error: %v)",
-					round, e.Borrow, len(got), next, len(want), wantNext, err)
+					round, e.BorrowBodies, len(got), next, len(want), wantNext, err)
 			}
-			if borrowed += len(out.Borrowed); !e.Borrow && len(out.Borrowed) > 0 {
+			if borrowed += len(out.Borrowed); !e.BorrowBodies && len(out.Borrowed) > 0 {
 				t.Fatalf("round %d borrowed without permission", round)
 			}
 		}
@@ -170,7 +170,7 @@ func TestAppend_ADamagedBodyKeepsAWrongChecksum(t *testing.T) {
 		}
 		var copied, borrowed, inFile Batches
 		_, copyErr := new(Encoder).Append(&copied, records, 1, math.MaxInt, true)
-		_, borrowErr := (&Encoder{Borrow: true}).Append(&borrowed, records, 1, math.MaxInt, true)
+		_, borrowErr := (&Encoder{BorrowBodies: true}).Append(&borrowed, records, 1, math.MaxInt, true)
 		_, ok := new(Encoder).AppendFile(&inFile, 0, headsOf(records), 1, math.MaxInt, true)
 		if copyErr != nil || borrowErr != nil || !ok {
 			t.Fatal(copyErr, borrowErr, ok)
@@ -178,7 +178,7 @@ func TestAppend_ADamagedBodyKeepsAWrongChecksum(t *testing.T) {
 		for name, out := range map[string]*Batches{"copied": &copied, "borrowed": &borrowed, "in its file": &inFile} {
 			var got []byte
 			for piece := range out.Pieces() {
-				got = append(append(got, piece.Data...), records[piece.Offset:][:piece.InFile]...)
+				got = append(append(got, piece.Data...), records[piece.Offset:][:piece.FileLen]...)
 			}
 			if valid := be.Uint32(got[magicOffset+1:]) == crc32.Checksum(got[crcEnd:], castagnoli); valid == damaged {
 				t.Errorf("body %s, damaged %t: the checksum is valid: %t", name, damaged, valid)

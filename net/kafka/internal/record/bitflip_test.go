@@ -36,10 +36,10 @@ func TestAdopt_ABitFlippedAfterVerificationGetsNoValidChecksum(t *testing.T) {
 
 // Recent records are fetched from memory, without a check. The consumer must be able to detect the change.
 func TestAppend_ABitFlippedInMemoryGetsNoValidChecksum(t *testing.T) {
-	for _, valueLen := range []int{10, MinBorrowed} {
+	for _, valueLen := range []int{10, MinBorrowedBodyLen} {
 		h, body := oneMessage(valueLen)
-		var p Produced
-		if err := p.Adopt(appendBatch(nil, 1, batchOrigin{}, &h, body), limits, nil); err != nil {
+		var p ProducedBatch
+		if err := p.VerifyAndConvert(appendBatch(nil, 1, batchOrigin{}, &h, body), limits, nil); err != nil {
 			t.Fatal(err)
 		}
 		p.Batch[len(p.Batch)-2] ^= 1
@@ -50,7 +50,7 @@ func TestAppend_ABitFlippedInMemoryGetsNoValidChecksum(t *testing.T) {
 			if _, err := new(Encoder).Append(&fetched, records, 1, 0, true); err != nil {
 				continue // the broker has noticed
 			}
-			if err := new(Produced).Adopt(fetched.Own, limits, nil); !errors.Is(err, ErrCorrupt) {
+			if err := new(ProducedBatch).VerifyAndConvert(fetched.OwnedBytes, limits, nil); !errors.Is(err, ErrCorrupt) {
 				t.Errorf("a value of %d bytes with a delay of %d ms: the consumer gets %v", valueLen, delayMs, err)
 			}
 		}

@@ -14,7 +14,7 @@ type Encoder struct {
 	decoder
 	// BorrowBodies lets Append refer to large bodies instead of copying them. The records must then outlive the
 	// Batches.
-	Borrow bool
+	BorrowBodies bool
 	// EpochBase is added to the leader epoch of each record.
 	EpochBase uint32
 	// builder collects the messages that have to be encoded again. They begin at firstSequence.
@@ -50,27 +50,27 @@ func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, f
 		}
 		if verbatim {
 			source.setTimes(&h, latest)
-			b.Own = e.flush(b.Own)
+			b.OwnedBytes = e.flush(b.OwnedBytes)
 			e.appendStored(&b, &rec, e.originOf(&rec, &h, source), &h)
 		} else {
-			b.Own, err = e.reencode(b.Own, &rec, &h, wal.Sequence(from))
+			b.OwnedBytes, err = e.reencode(b.OwnedBytes, &rec, &h, wal.Sequence(from))
 			if err != nil {
 				return from, err
 			}
 		}
 		next = uint64(rec.Last()) + 1
 	}
-	b.Own = e.flush(b.Own)
+	b.OwnedBytes = e.flush(b.OwnedBytes)
 	*out = b
 	return next, nil
 }
 
 // EstimateCopiedBytes estimates how many bytes Append would copy into Batches.OwnedBytes for these records.
-func (e *Encoder) Copies(records []byte) int {
+func (e *Encoder) EstimateCopiedBytes(records []byte) int {
 	n := len(records)
-	for rec := (wal.Record{}); e.Borrow && len(records) > 0; {
+	for rec := (wal.Record{}); e.BorrowBodies && len(records) > 0; {
 		size := wal.PeekRecord(records, &rec)
-		if rec.Flags&wal.FlagBatch == 0 || size < MinBorrowed+wal.RecordHeaderLen+batch.HeaderLen {
+		if rec.Flags&wal.FlagBatch == 0 || size < MinBorrowedBodyLen+wal.RecordHeaderLen+batch.HeaderLen {
 			break // assume that the remaining records are copied too
 		}
 		n, records = n-size+headerLen, records[size:]
@@ -82,12 +82,12 @@ func (e *Encoder) Copies(records []byte) int {
 // so that the consumer detects a body that has changed since its producer sent it.
 func (e *Encoder) appendStored(b *Batches, rec *wal.Record, from batchOrigin, h *batch.Header) {
 	head, body := rec.Value[:batch.HeaderLen+h.TagsLen], rec.Value[batch.HeaderLen+h.TagsLen:]
-	b.Own = appendHeader(b.Own, rec.Sequence, from, h, len(body))
-	deriveChecksum(b.Own, head, len(body))
-	if e.Borrow && len(body) >= MinBorrowed {
+	b.OwnedBytes = appendHeader(b.OwnedBytes, rec.Sequence, from, h, len(body))
+	deriveChecksum(b.OwnedBytes, head, len(body))
+	if e.BorrowBodies && len(body) >= MinBorrowedBodyLen {
 		b.borrow(Piece{Data: body})
 	} else {
-		b.Own = append(b.Own, body...)
+		b.OwnedBytes = append(b.OwnedBytes, body...)
 	}
 }
 

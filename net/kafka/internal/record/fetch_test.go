@@ -14,8 +14,8 @@ import (
 // Earlier releases stored any LZ4 that their decoder read.
 func TestAppend_DecompressesLZ4ThatKafkaConsumersCannotRead(t *testing.T) {
 	h, body := sample(3)
-	var p Produced
-	if err := p.Adopt(appendBatch(nil, 1, batchOrigin{}, &h, body), limits, nil); err != nil {
+	var p ProducedBatch
+	if err := p.VerifyAndConvert(appendBatch(nil, 1, batchOrigin{}, &h, body), limits, nil); err != nil {
 		t.Fatal(err)
 	}
 	value := bytes.NewBuffer(bytes.Clone(p.Batch[:batch.HeaderLen]))
@@ -29,8 +29,8 @@ func TestAppend_DecompressesLZ4ThatKafkaConsumersCannotRead(t *testing.T) {
 	be.PutUint32(old[crcAt:], crc32.Update(crc32.Checksum(old[:crcAt], castagnoli), castagnoli, old[batch.HeaderLen:]))
 	var got Batches
 	_, err := new(Encoder).Append(&got, stored(1, old), 1, 0, true)
-	if err != nil || !bytes.Equal(got.Own, appendBatch(nil, 1, batchOrigin{}, &h, body)) {
-		t.Errorf("got %x, %v", got.Own, err)
+	if err != nil || !bytes.Equal(got.OwnedBytes, appendBatch(nil, 1, batchOrigin{}, &h, body)) {
+		t.Errorf("got %x, %v", got.OwnedBytes, err)
 	}
 }
 
@@ -41,8 +41,8 @@ func TestAppend_LeavesOutThePartOfASplitBatchThatEndsBeforeThePosition(t *testin
 	for value := make([]byte, 300); b.AddPlain(nil, value); {
 	}
 	h, body := b.Body()
-	var p Produced
-	if err := p.Adopt(appendBatch(nil, 1, batchOrigin{}, &h, body), batch.Limits{RawLen: batch.MaxRawLen}, nil); err != nil {
+	var p ProducedBatch
+	if err := p.VerifyAndConvert(appendBatch(nil, 1, batchOrigin{}, &h, body), batch.Limits{RawLen: batch.MaxRawLen}, nil); err != nil {
 		t.Fatal(err)
 	}
 	records := make([]byte, wal.RecordSize(0, len(p.Batch)))
@@ -52,7 +52,7 @@ func TestAppend_LeavesOutThePartOfASplitBatchThatEndsBeforeThePosition(t *testin
 	if _, err := new(Encoder).Append(&got, records, from, 0, true); err != nil {
 		t.Fatal(err)
 	}
-	before, count := be.Uint64(got.Own), uint64(be.Uint32(got.Own[headerLen-4:]))
+	before, count := be.Uint64(got.OwnedBytes), uint64(be.Uint32(got.OwnedBytes[headerLen-4:]))
 	if before == 0 || before+count != from {
 		t.Errorf("the first batch has the sequences %d to %d, want the part with %d", before+1, before+count, from)
 	}

@@ -26,10 +26,10 @@ func (e *Encoder) AppendFile(out *Batches, fd int, heads []wal.RecordHead, from 
 			break
 		}
 		source.setTimes(&h, latest)
-		b.Own = appendHeader(b.Own, rec.Sequence, e.originOf(rec, &h, source), &h, bodyLen)
-		deriveChecksum(b.Own, rec.Value[:batch.HeaderLen], bodyLen)
+		b.OwnedBytes = appendHeader(b.OwnedBytes, rec.Sequence, e.originOf(rec, &h, source), &h, bodyLen)
+		deriveChecksum(b.OwnedBytes, rec.Value[:batch.HeaderLen], bodyLen)
 		b.borrow(Piece{
-			FD: fd, Offset: head.Offset + wal.RecordHeaderLen + batch.HeaderLen, InFile: bodyLen,
+			FD: fd, Offset: head.Offset + wal.RecordHeaderLen + batch.HeaderLen, FileLen: bodyLen,
 			Checksum: batch.Rechecksum(nil, rec.Value[:batch.HeaderLen], bodyLen),
 		})
 		next = uint64(rec.Last()) + 1

@@ -51,44 +51,44 @@ type Producer struct {
 }
 
 // ProducedBatch is a batch from a Produce request.
-type Produced struct {
+type ProducedBatch struct {
 	// Batch is in the stored format.
 	Batch []byte
 	batch.Header
 	Producer      Producer
 	Transactional bool
 	// HasAppendTime is set if the batch's header has the timestamp type LogAppendTime.
-	AppendTime bool
+	HasAppendTime bool
 	// HasExcessHeaders is set if some message has more headers than native clients accept. The excess is then stored
 	// where only Kafka consumers get it; see package batch.
 	HasExcessHeaders bool
 }
 
 // IsCompressed reports whether the Kafka batch in records is compressed.
-func Compressed(records []byte) bool {
+func IsCompressed(records []byte) bool {
 	return len(records) >= headerLen && be.Uint16(records[crcEnd:])&codecMask != 0
 }
 
 // IsSingleBatch reports whether records holds exactly one batch, according to that batch's length field.
 // VerifyAndConvert refuses anything else.
-func OneBatch(records []byte) bool {
+func IsSingleBatch(records []byte) bool {
 	return len(records) >= lengthEnd && int64(be.Uint32(records[8:])) == int64(len(records)-lengthEnd)
 }
 
 // VerifyAndConvert verifies the Kafka batch that a producer sent for one partition, and converts it to the stored
 // format. It overwrites the header in records. See batch.Adopt for limits and scratch.
-func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) error {
+func (p *ProducedBatch) VerifyAndConvert(records []byte, limits batch.Limits, scratch *[]byte) error {
 	return p.adopt(records, false, limits, scratch)
 }
 
 // VerifyAndConvertSparse is like VerifyAndConvert, but for an imported batch, in which some offsets may have no
 // message.
-func (p *Produced) AdoptSparse(records []byte, limits batch.Limits, scratch *[]byte) error {
+func (p *ProducedBatch) VerifyAndConvertSparse(records []byte, limits batch.Limits, scratch *[]byte) error {
 	return p.adopt(records, true, limits, scratch)
 }
 
-func (p *Produced) adopt(records []byte, sparse bool, limits batch.Limits, scratch *[]byte) (err error) {
-	*p = Produced{}
+func (p *ProducedBatch) adopt(records []byte, sparse bool, limits batch.Limits, scratch *[]byte) (err error) {
+	*p = ProducedBatch{}
 	// An incomplete batch is not ErrCorrupt: the request arrived whole, so sending it again would not help.
 	if len(records) <= magicOffset {
 		return fmt.Errorf("%w: %d bytes are too few for its header", ErrUnsupported, len(records))
@@ -107,7 +107,7 @@ func (p *Produced) adopt(records []byte, sparse bool, limits batch.Limits, scrat
 	}
 	attributes, lastDelta, count := be.Uint16(records[crcEnd:]), int32(be.Uint32(records[23:])), int32(be.Uint32(records[57:]))
 	p.Producer = Producer{int64(be.Uint64(records[43:])), int16(be.Uint16(records[51:])), int32(be.Uint32(records[53:]))}
-	p.Transactional, p.AppendTime = attributes&transactionalBit != 0, attributes&logAppendTimeBit != 0
+	p.Transactional, p.HasAppendTime = attributes&transactionalBit != 0, attributes&logAppendTimeBit != 0
 	switch from := p.Producer; {
 	case attributes&controlBit != 0:
 		return fmt.Errorf("%w: producers may not write control batches", ErrUnsupported)

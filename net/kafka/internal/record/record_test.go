@@ -52,8 +52,8 @@ func FuzzAdopt(f *testing.F) {
 			be.PutUint32(data[8:], uint32(len(data)-lengthEnd))
 			be.PutUint32(data[magicOffset+1:], crc32.Checksum(data[crcEnd:], castagnoli))
 		}
-		var p, again Produced
-		if p.Adopt(data, limits, new([]byte)) != nil {
+		var p, again ProducedBatch
+		if p.VerifyAndConvert(data, limits, new([]byte)) != nil {
 			return
 		}
 		if h, err := batch.ValidateStored(p.Batch, nil); err != nil || h != p.Header || (h.Codec != batch.None && h.RawLen > limits.RawLen) {
@@ -62,11 +62,11 @@ func FuzzAdopt(f *testing.F) {
 		var e Encoder
 		var out Batches
 		next, err := e.Append(&out, stored(1, p.Batch), 1, 0, true)
-		fetched := out.Own
+		fetched := out.OwnedBytes
 		if err != nil || next != uint64(p.Count)+1 {
 			t.Fatalf("fetching %d messages ended at %d: %v", p.Count, next, err)
 		}
-		if err := again.Adopt(fetched, limits, new([]byte)); err != nil || again.Count != p.Count || again.PayloadLen != p.PayloadLen {
+		if err := again.VerifyAndConvert(fetched, limits, new([]byte)); err != nil || again.Count != p.Count || again.PayloadLen != p.PayloadLen {
 			t.Fatalf("%+v came back as %+v: %v", p.Header, again.Header, err)
 		}
 	})
@@ -76,8 +76,8 @@ func TestSearch_UsesTheBrokersTimeWhereThereIsNoOther(t *testing.T) {
 	var records []byte
 	for i, times := range [][]int64{{100, 300, 200}, {0, 400, 0}, {0, 0, 0}, {900, 600, 700}} {
 		h, body := sample(times...)
-		var p Produced
-		if err := p.Adopt(appendBatch(nil, 1, batchOrigin{}, &h, body), limits, nil); err != nil {
+		var p ProducedBatch
+		if err := p.VerifyAndConvert(appendBatch(nil, 1, batchOrigin{}, &h, body), limits, nil); err != nil {
 			t.Fatal(err)
 		}
 		records = append(records, stored(wal.Sequence(1+3*i), p.Batch)...)
@@ -85,17 +85,17 @@ func TestSearch_UsesTheBrokersTimeWhereThereIsNoOther(t *testing.T) {
 	for _, tc := range []struct {
 		from   uint64
 		timeMs int64
-		want   Match
+		want   TimeMatch
 		latest int64
 	}{
-		{1, 150, Match{2, 300, 0}, 900},
-		{3, 150, Match{3, 200, 0}, 900},
-		{1, 450, Match{4, 500, 0}, 900},
-		{7, 450, Match{7, 500, 0}, 900},
-		{11, 650, Match{12, 700, 0}, 700},
-		{1, 901, Match{}, 900},
+		{1, 150, TimeMatch{2, 300, 0}, 900},
+		{3, 150, TimeMatch{3, 200, 0}, 900},
+		{1, 450, TimeMatch{4, 500, 0}, 900},
+		{7, 450, TimeMatch{7, 500, 0}, 900},
+		{11, 650, TimeMatch{12, 700, 0}, 700},
+		{1, 901, TimeMatch{}, 900},
 	} {
-		if got, latest, err := new(Encoder).Search(records, tc.from, tc.timeMs); got != tc.want || latest != tc.latest || err != nil {
+		if got, latest, err := new(Encoder).SearchByTime(records, tc.from, tc.timeMs); got != tc.want || latest != tc.latest || err != nil {
 			t.Errorf("%+v: got %+v and %d, %v", tc, got, latest, err)
 		}
 	}

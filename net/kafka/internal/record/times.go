@@ -55,8 +55,8 @@ func (s timeSource) setTimes(h *batch.Header, latest int64) {
 type decoder struct {
 	// TopicUsesAppendTime is set if the topic's message.timestamp.type is currently LogAppendTime. It applies only to
 	// records without a timestamp flag: native records, and those stored below feature level 3.
-	AppendTime     bool
-	inflateScratch []byte
+	TopicUsesAppendTime bool
+	inflateScratch      []byte
 }
 
 func (d *decoder) timeSourceOf(rec *wal.Record, h *batch.Header) timeSource {
@@ -65,7 +65,7 @@ func (d *decoder) timeSourceOf(rec *wal.Record, h *batch.Header) timeSource {
 		return importedTime
 	case rec.Flags&wal.FlagCreateTime != 0:
 		return producerTime
-	case rec.Flags&wal.FlagAppendTime != 0 || d.AppendTime:
+	case rec.Flags&wal.FlagAppendTime != 0 || d.TopicUsesAppendTime:
 		return appendTime
 	case h.BaseTimeMs != 0:
 		return producerTime
@@ -103,7 +103,7 @@ func (d *decoder) eachMessage(rec *wal.Record, h *batch.Header, visit func(wal.S
 }
 
 // TimeMatch is a message that was found by its timestamp. Sequence is 0 if there was none.
-type Match struct {
+type TimeMatch struct {
 	Sequence uint64
 	TimeMs   int64
 	Epoch    uint32
@@ -112,7 +112,7 @@ type Match struct {
 // SearchByTime examines the messages in records, starting at the sequence from. It returns the first one whose
 // timestamp is at least timeMs, and the latest timestamp among all of them. It decompresses a batch only if the batch's
 // header is not enough to tell.
-func (d *decoder) Search(records []byte, from uint64, timeMs int64) (found Match, latest int64, err error) {
+func (d *decoder) SearchByTime(records []byte, from uint64, timeMs int64) (found TimeMatch, latest int64, err error) {
 	var rec wal.Record
 	for latest = math.MinInt64; len(records) > 0; {
 		records = records[wal.PeekRecord(records, &rec):]
@@ -128,7 +128,7 @@ func (d *decoder) Search(records []byte, from uint64, timeMs int64) (found Match
 		err = d.eachMessage(&rec, &h, func(seq wal.Sequence, m batch.Message) {
 			if uint64(seq) >= from {
 				if latest = max(latest, m.TimeMs); m.TimeMs >= timeMs && found.Sequence == 0 {
-					found = Match{uint64(seq), m.TimeMs, uint32(rec.LeaderEpoch)}
+					found = TimeMatch{uint64(seq), m.TimeMs, uint32(rec.LeaderEpoch)}
 				}
 			}
 		})
@@ -141,14 +141,14 @@ func (d *decoder) Search(records []byte, from uint64, timeMs int64) (found Match
 
 // FirstRecordBounds returns the first sequence, the last sequence and the broker's timestamp of the first stored record
 // in records.
-func Extent(records []byte) (first, last, timeMs uint64) {
+func FirstRecordBounds(records []byte) (first, last, timeMs uint64) {
 	var rec wal.Record
 	wal.PeekRecord(records, &rec)
 	return uint64(rec.Sequence), uint64(rec.Last()), rec.TimestampMs
 }
 
 // Flags returns the record flags that say where the batch's timestamps come from and whether it has excess headers.
-func (p *Produced) Flags(appendTime bool) uint16 {
+func (p *ProducedBatch) Flags(appendTime bool) uint16 {
 	flags := wal.FlagCreateTime
 	if appendTime {
 		flags = wal.FlagAppendTime
@@ -164,9 +164,9 @@ func (p *Produced) Flags(appendTime bool) uint16 {
 // The timestamp of the stored record may differ from timeMs, because record timestamps never decrease and are never in
 // the future. The original LogAppendTime is therefore preserved exactly only if every message in the batch carries it.
 // ImportedFlags checks that, and then adds importedTimeFlags. See batch.Inflate for scratch.
-func (p *Produced) ImportedFlags(timeMs int64, scratch *[]byte) uint16 {
-	flags := p.Flags(p.AppendTime)
-	if !p.AppendTime || timeMs <= 0 || p.MaxTimeMs != timeMs {
+func (p *ProducedBatch) ImportedFlags(timeMs int64, scratch *[]byte) uint16 {
+	flags := p.Flags(p.HasAppendTime)
+	if !p.HasAppendTime || timeMs <= 0 || p.MaxTimeMs != timeMs {
 		return flags
 	}
 	body, err := batch.Inflate(p.Batch, scratch)

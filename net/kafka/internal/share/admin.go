@@ -36,7 +36,7 @@ func (co *Coordinator) snapshotGroup(t *term, q queueAdmin) (s groupSnapshot, r 
 	if code != 0 {
 		return s, refusal{code: code}
 	}
-	s.exists, s.configs = stored.Share, stored.Configs
+	s.exists, s.configs = stored.IsShareGroup, stored.Configs
 	s.epoch, s.members = t.members.list(q.group)
 	if s.exists {
 		s.graceLeft = t.grace.remaining(q.group, s.configs.duration(sessionTimeout))
@@ -100,7 +100,7 @@ func notFound(group string) refusal {
 	return refuse(codeGroupIDNotFound, "there is no share group %q", group)
 }
 
-// Summary implements groups.Shares.
+// Summary implements groups.ShareCoordinator.
 func (co *Coordinator) Summary(c *api.Call, group string) (state string, topics []string, code int16) {
 	r := co.withGroupSnapshot(c, group, func(_ queueAdmin, s *groupSnapshot) refusal {
 		state, topics = s.state(), s.topics
@@ -109,7 +109,7 @@ func (co *Coordinator) Summary(c *api.Call, group string) (state string, topics 
 	return state, topics, r.code
 }
 
-// Delete implements groups.Shares.
+// Delete implements groups.ShareCoordinator.
 func (co *Coordinator) Delete(c *api.Call, group string) int16 {
 	defer co.groupLocks.lock(group)()
 	return co.withGroupSnapshot(c, group, func(q queueAdmin, s *groupSnapshot) refusal {
@@ -162,7 +162,7 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 			bytesLeft -= size
 			s.describe(&out)
 			if req.IncludeAuthorizedOperations {
-				out.AuthorizedOperations = groups.Operations(c, group, s.topics)
+				out.AuthorizedOperations = groups.AuthorizedOperations(c, group, s.topics)
 			}
 			return refusal{}
 		}
@@ -211,7 +211,7 @@ func (s *groupSnapshot) describe(out *kmsg.ShareGroupDescribeResponseGroup) {
 	}
 }
 
-// Stats implements groups.Shares. It leaves out positions and lag, which the work queues report.
+// Stats implements groups.ShareCoordinator. It leaves out positions and lag, which the work queues report.
 func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Query) ([]stat.KafkaGroup, error) {
 	names, err := co.opts.Groups.ShareGroups(ctx, e)
 	names = slices.DeleteFunc(names, func(name string) bool { return q.Group != "" && name != q.Group })

@@ -30,7 +30,7 @@ type codecSampler struct {
 // and updates c.codec.
 func (c *codecSampler) observe(e *engine.Engine, t *coord.Topic, records []workqueue.Record) {
 	r := &records[len(records)/2]
-	if len(records)*record.MaxAcquiredLen(&r.Stored) < minSampledBytes {
+	if len(records)*record.MaxShareFetchLen(&r.Stored) < minSampledBytes {
 		return
 	}
 	if c.responsesToSkip > 0 {

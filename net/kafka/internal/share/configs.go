@@ -168,7 +168,7 @@ func (c configs) queuePatch(was configs, edits []ConfigEdit) []byte {
 
 // snapshotAnyGroup is like snapshotGroup, for a group of any type.
 func (co *Coordinator) snapshotAnyGroup(t *term, q queueAdmin) (groupSnapshot, refusal) {
-	others, code := co.opts.Groups.Topics(q.call, q.group)
+	others, code := co.opts.Groups.GroupTopics(q.call, q.group)
 	if code != 0 {
 		return groupSnapshot{}, refusal{code: code}
 	}

@@ -73,15 +73,15 @@ func refuse(code int16, format string, args ...any) refusal {
 // Counters holds the totals of all share groups. Sessions and LockedRecords are gauges: they hold the current
 // numbers. RefusedAtLimit counts the members and sessions that were refused at a limit. The other fields count records.
 type Counters struct {
-	Sessions, Held                                           atomic.Int64
-	Acquired, Accepted, Released, Rejected, Expired, Refused atomic.Uint64
+	Sessions, LockedRecords                                         atomic.Int64
+	Acquired, Accepted, Released, Rejected, Expired, RefusedAtLimit atomic.Uint64
 }
 
 // Options configure a Coordinator.
 type Options struct {
-	View   func() engine.View
-	Groups *groups.Coordinator
-	Queues workqueue.Queues
+	EngineView func() engine.View
+	Groups     *groups.Coordinator
+	Queues     workqueue.Queues
 	// TopicName returns the name of the topic that has a Kafka id, or "".
 	TopicName func(c *api.Call, id [16]byte) string
 	// DefaultLease is the lease of a work queue whose settings do not have one.
@@ -126,8 +126,8 @@ func New(ctx context.Context, o Options) *Coordinator {
 // Routes returns the handlers of all requests but ShareFetch; see Fetch.
 func (co *Coordinator) Routes() []api.Route {
 	return []api.Route{
-		api.Handle(1, 1, co.heartbeat), api.Handle(1, 2, co.acknowledge), api.Handle(1, 1, co.describe),
-		api.Handle(0, 1, co.describeOffsets), api.Handle(0, 0, co.alterOffsets), api.Handle(0, 0, co.deleteOffsets),
+		api.NewRoute(1, 1, co.heartbeat), api.NewRoute(1, 2, co.acknowledge), api.NewRoute(1, 1, co.describe),
+		api.NewRoute(0, 1, co.describeOffsets), api.NewRoute(0, 0, co.alterOffsets), api.NewRoute(0, 0, co.deleteOffsets),
 	}
 }
 
@@ -156,8 +156,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 func (co *Coordinator) refreshTerm() *term {
 	co.mu.Lock()
 	defer co.mu.Unlock()
-	v := co.opts.View()
-	leads := v.Writable && !v.Registry.Quarantined() && !api.Secondary(&v) && co.ctx.Err() == nil
+	v := co.opts.EngineView()
+	leads := v.Writable && !v.Registry.Quarantined() && !api.IsSecondary(&v) && co.ctx.Err() == nil
 	if t := co.term; t != nil && (!leads || t.engine != v.Engine || t.epoch != v.Epoch) {
 		t.cancel()
 		co.term = nil
@@ -193,8 +193,8 @@ func (co *Coordinator) servingTerm(c *api.Call) (*term, refusal) {
 // claimGroup makes an unused id a share group, and returns the group's configs. The caller holds the group's lock.
 func (co *Coordinator) claimGroup(q queueAdmin) (configs, refusal) {
 	s, code := co.opts.Groups.Settings(q.call, q.group)
-	if code == 0 && !s.Share {
-		if code = co.opts.Groups.ClaimShare(q.call, q.group); code == 0 {
+	if code == 0 && !s.IsShareGroup {
+		if code = co.opts.Groups.ClaimAsShareGroup(q.call, q.group); code == 0 {
 			q.term.grace.groupCreated(q.group)
 		}
 	}

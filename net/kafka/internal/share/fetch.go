@@ -57,7 +57,7 @@ func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve f
 		f.redirectToLeader()
 	}
 	if r.code == codeSessionLimitReached {
-		co.Counters.Refused.Add(1)
+		co.Counters.RefusedAtLimit.Add(1)
 		sleep(c.Context, min(f.maxWait(), errorWait))
 	}
 	resp.ErrorCode, resp.ErrorMessage = r.code, r.message

@@ -52,7 +52,9 @@ func topicFor(c *api.Call, action access.Action, name, group string) (*coord.Top
 	return t, refusal{code: code}
 }
 
-func topicID(c *api.Call, t *coord.Topic) [16]byte { return api.TopicID(api.Origin(&c.View), t) }
+func topicID(c *api.Call, t *coord.Topic) [16]byte {
+	return api.DeriveTopicID(api.KafkaClusterID(&c.View), t)
+}
 
 func checkHeartbeat(c *api.Call, req *kmsg.ShareGroupHeartbeatRequest) refusal {
 	topics := req.SubscribedTopicNames
@@ -81,7 +83,7 @@ func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.ShareGroupHeartbeatReque
 	}
 	resp.ErrorCode, resp.ErrorMessage = r.code, r.message
 	if r.code == codeGroupMaxSizeReached {
-		co.Counters.Refused.Add(1)
+		co.Counters.RefusedAtLimit.Add(1)
 	}
 	return resp
 }

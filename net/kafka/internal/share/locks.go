@@ -88,7 +88,7 @@ func (l *recordLocks) beginUpdate() (done func()) {
 	l.mu.Lock()
 	before := l.held.len
 	return func() {
-		l.counters.Held.Add(int64(l.held.len - before))
+		l.counters.LockedRecords.Add(int64(l.held.len - before))
 		l.mu.Unlock()
 	}
 }

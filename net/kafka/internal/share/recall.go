@@ -58,7 +58,7 @@ type recallEntry struct {
 
 // PrepareLeaderTransfer makes share consumers leave the work queues that have order per key; see workerRecall. It
 // returns an error while any of them still holds records of such a queue, and nil once none does. It does not block.
-func (co *Coordinator) PrepareTransfer() error {
+func (co *Coordinator) PrepareLeaderTransfer() error {
 	if t := co.refreshTerm(); t != nil {
 		return t.recall.startOrExtend()
 	}

@@ -63,7 +63,7 @@ func (b *responseBuilder) failTopic(f *sessionTopic, r refusal) {
 	}
 }
 
-var encoders = sync.Pool{New: func() any { return new(record.AcquiredEncoder) }}
+var encoders = sync.Pool{New: func() any { return new(record.ShareFetchEncoder) }}
 
 // addRecords encodes a topic's records into buf and adds them to the response. It returns the unused rest of buf.
 func (b *responseBuilder) addRecords(buf []byte, h *topicRecords) []byte {
@@ -74,9 +74,9 @@ func (b *responseBuilder) addRecords(buf []byte, h *topicRecords) []byte {
 	slices.SortFunc(sorted, func(a, b *workqueue.Record) int {
 		return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Sequence, b.Sequence))
 	})
-	e := encoders.Get().(*record.AcquiredEncoder)
+	e := encoders.Get().(*record.ShareFetchEncoder)
 	defer encoders.Put(e)
-	e.AppendTime = h.topic.Settings.Kafka.Get(metadata.ConfigTimestampType) == "LogAppendTime"
+	e.TopicUsesAppendTime = h.topic.Settings.Kafka.Get(metadata.ConfigTimestampType) == "LogAppendTime"
 	e.Codec = h.compression.codec
 	for len(sorted) > 0 {
 		index := sorted[0].Partition
@@ -84,7 +84,7 @@ func (b *responseBuilder) addRecords(buf []byte, h *topicRecords) []byte {
 		for ; len(sorted) > 0 && sorted[0].Partition == index; sorted = sorted[1:] {
 			buf, p.AcquiredRecords = e.Add(buf, &sorted[0].Stored), appendAcquired(p.AcquiredRecords, sorted[0])
 		}
-		p.Records = e.Flush(buf)
+		p.Records = e.FinishBatch(buf)
 		buf = p.Records[len(p.Records):]
 	}
 	h.worker.DropContent(h.records)

@@ -205,7 +205,7 @@ type responseBudget struct {
 func (h *topicRecords) trimToBudget(left *responseBudget) (size int) {
 	count, total := len(h.records), 0
 	h.keepOnly(func(r *workqueue.Record) bool {
-		n := record.MaxAcquiredLen(&r.Stored)
+		n := record.MaxShareFetchLen(&r.Stored)
 		total += n
 		stray := int(r.Partition) >= len(h.inSession) // the partition was added during this fetch
 		if stray || left.records == 0 || (left.hasRecords && n > left.bytes) || !r.Delivery.Active() {

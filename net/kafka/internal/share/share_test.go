@@ -70,7 +70,7 @@ func TestLocks_ExpireUnlessRenewed(t *testing.T) {
 		w.expect(t, settled{testDelivery(2): workqueue.Expired})
 		time.Sleep(2 * time.Second)
 		w.expect(t, settled{testDelivery(1): workqueue.Expired})
-		if l.acknowledge(0, []ackRange{{1, 1, []int8{ackAccept}}}, time.Minute) != nil || l.counters.Held.Load() != 0 {
+		if l.acknowledge(0, []ackRange{{1, 1, []int8{ackAccept}}}, time.Minute) != nil || l.counters.LockedRecords.Load() != 0 {
 			t.Error("an expired record is still held")
 		}
 	})

@@ -25,10 +25,10 @@ var kafkaStates = []string{
 // readTransactions runs f on the coordinator's state, or returns an error code. Below the feature level for
 // transactions it skips f and returns 0.
 func readTransactions(c *api.Call, f func(*kafkatxn.Machine)) int16 {
-	if c.TransactionsEnabled() != nil {
+	if c.RequireTransactionsFeature() != nil {
 		return 0
 	}
-	return c.Transactions(f)
+	return c.WithTxnCoordinator(f)
 }
 
 func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Response {
@@ -110,9 +110,9 @@ func describeTransaction(c *api.Call, id string) kmsg.DescribeTransactionsRespon
 	var partitions []kafkatxn.Partition
 	var found bool
 	caller := c.TransactionCaller(id, -1, -1)
-	code := c.MayTransact(caller)
+	code := c.AuthorizeTransaction(caller)
 	if code == 0 {
-		code = c.Transactions(func(m *kafkatxn.Machine) { d, partitions, found = m.Describe(id) })
+		code = c.WithTxnCoordinator(func(m *kafkatxn.Machine) { d, partitions, found = m.Describe(id) })
 	}
 	out := kmsg.DescribeTransactionsResponseTransactionState{TransactionalID: id}
 	switch {
@@ -244,5 +244,5 @@ func abortTransaction(c *api.Call, id string, p kafkatxn.Producer) int16 {
 	case api.ErrNotCoordinator, api.ErrCoordinatorNotAvailable:
 		return api.ErrNotLeaderOrFollower
 	}
-	return api.WithoutFenced(code)
+	return api.DowngradeFencedCode(code)
 }

@@ -34,20 +34,20 @@ const endTxnV2 = 5
 // because a client that learns of transaction.version 2 on a new connection uses it on its older connections too.
 func Routes(offsets *groups.Coordinator) []api.Route {
 	return []api.Route{
-		api.Handle(0, 5, initProducerID), api.Handle(0, 3, addPartitions), api.Handle(0, 4, addOffsets),
-		api.Handle(0, 5, offsets.TxnOffsetCommit),
-		api.Handle(0, endTxnV2, func(c *api.Call, req *kmsg.EndTxnRequest) kmsg.Response {
+		api.NewRoute(0, 5, initProducerID), api.NewRoute(0, 3, addPartitions), api.NewRoute(0, 4, addOffsets),
+		api.NewRoute(0, 5, offsets.TxnOffsetCommit),
+		api.NewRoute(0, endTxnV2, func(c *api.Call, req *kmsg.EndTxnRequest) kmsg.Response {
 			return endTxn(c, req, offsets)
 		}),
-		api.Handle(0, 2, listTransactions), api.Handle(0, 0, describeTransactions), api.Handle(0, 0, describeProducers),
-		api.Handle(1, 1, writeMarkers),
+		api.NewRoute(0, 2, listTransactions), api.NewRoute(0, 0, describeTransactions), api.NewRoute(0, 0, describeProducers),
+		api.NewRoute(1, 1, writeMarkers),
 	}
 }
 
 // runRequest submits a request to the transaction coordinator and waits for its result.
 func runRequest(c *api.Call, id string, f func(m *kafkatxn.Machine, done func(kafkatxn.Code))) int16 {
-	return c.Transact(id, func(done func(kafkatxn.Code)) int16 {
-		return c.Transactions(func(m *kafkatxn.Machine) { f(m, done) })
+	return c.RunTxnRequest(id, func(done func(kafkatxn.Code)) int16 {
+		return c.WithTxnCoordinator(func(m *kafkatxn.Machine) { f(m, done) })
 	})
 }
 
@@ -55,7 +55,7 @@ func runRequest(c *api.Call, id string, f func(m *kafkatxn.Machine, done func(ka
 // parameter since is the first version that does.
 func codeForVersion(code, version, since int16) int16 {
 	if version < since {
-		return api.WithoutFenced(code)
+		return api.DowngradeFencedCode(code)
 	}
 	return code
 }
@@ -71,7 +71,7 @@ func initProducerID(c *api.Call, req *kmsg.InitProducerIDRequest) kmsg.Response 
 	caller := c.TransactionCaller(*req.TransactionalID, req.ProducerID, req.ProducerEpoch)
 	timeout := time.Duration(req.TransactionTimeoutMillis) * time.Millisecond
 	var given kafkatxn.Producer // valid only if code is 0
-	code := c.MayTransact(caller)
+	code := c.AuthorizeTransaction(caller)
 	if code == 0 && (!utf8.ValidString(caller.ID) || strings.ContainsFunc(caller.ID, unicode.IsControl)) {
 		code = api.ErrInvalidRequest
 	}
@@ -96,7 +96,7 @@ func locatePartition(t *coord.Topic, code int16, index int32) (kafkatxn.Partitio
 	switch {
 	case code != 0:
 		return kafkatxn.Partition{}, code
-	case index < 0 || index >= api.Partitions(t):
+	case index < 0 || index >= api.TotalPartitionCount(t):
 		return kafkatxn.Partition{}, api.ErrUnknownTopicOrPartition
 	}
 	return kafkatxn.Partition{Topic: t.ID, Partition: uint16(index), Incarnation: t.Incarnation}, 0
@@ -111,7 +111,7 @@ func locatePartition(t *coord.Topic, code int16, index int32) (kafkatxn.Partitio
 func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Response {
 	resp := kmsg.NewPtrAddPartitionsToTxnResponse()
 	caller := c.TransactionCaller(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
-	refused := cmp.Or(c.MayTransact(caller), c.Coordinator())
+	refused := cmp.Or(c.AuthorizeTransaction(caller), c.CheckIsCoordinator())
 	var partitions []kafkatxn.Partition
 	var result int16
 	spread := false
@@ -155,7 +155,7 @@ func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Respon
 
 func addOffsets(c *api.Call, req *kmsg.AddOffsetsToTxnRequest) kmsg.Response {
 	caller := c.TransactionCaller(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
-	code := c.MayTransact(caller)
+	code := c.AuthorizeTransaction(caller)
 	if code == 0 && !c.May(access.Need{Action: access.UseGroup, Group: req.Group}) {
 		code = api.ErrGroupAuthorizationFailed
 	}
@@ -167,7 +167,7 @@ func addOffsets(c *api.Call, req *kmsg.AddOffsetsToTxnRequest) kmsg.Response {
 
 func endTxn(c *api.Call, req *kmsg.EndTxnRequest, offsets *groups.Coordinator) kmsg.Response {
 	caller := c.TransactionCaller(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
-	code := c.MayTransact(caller)
+	code := c.AuthorizeTransaction(caller)
 	next := kafkatxn.NoProducer // valid only if code is 0
 	if code == 0 {
 		end := func(m *kafkatxn.Machine, to kafkatxn.OffsetWriteHook, done func(kafkatxn.Code)) {
