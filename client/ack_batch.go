@@ -13,18 +13,18 @@ import (
 //
 // The zero value is ready to use. An AckBatch must not be used concurrently.
 type AckBatch struct {
-	pending []chan error
-	err     error
+	pendingResponses []chan error
+	firstSendErr     error
 }
 
 // Ack sends the ACKs of messages. It is fastest if they are sorted by partition and sequence.
 func (b *AckBatch) Ack(messages ...*Message) {
 	for len(messages) > 0 {
 		n := 1
-		for n < len(messages) && messages[n].part == messages[0].part {
+		for n < len(messages) && messages[n].assignedPartition == messages[0].assignedPartition {
 			n++
 		}
-		b.ackPartition(messages[0].part, messages[:n])
+		b.ackPartition(messages[0].assignedPartition, messages[:n])
 		messages = messages[n:]
 	}
 }
@@ -35,43 +35,43 @@ func (b *AckBatch) ackPartition(part *assignedPartition, messages []*Message) {
 	mb := part.member
 	if mb == nil {
 		for _, m := range messages {
-			b.err = cmp.Or(b.err, m.recordAck(nil))
+			b.firstSendErr = cmp.Or(b.firstSendErr, m.recordAck(nil))
 		}
 		return
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	// A frame has only one result, so other callers' ACKs must not share a frame with these.
-	mb.acks.flush()
+	mb.acks.sendBuffered()
 	for i, m := range messages {
 		if i == len(messages)-1 || !m.Active() || !mb.canBufferAck(m) || mb.sub.leaveSent ||
-			mb.detachment.isDetached() {
+			mb.leaderlessMode.isActive() {
 			waiter := make(chan error, 1)
 			b.trackResponse(waiter, mb.finishLocked(ackRequest{msg: m, op: protocol.OpAck, waiter: waiter}))
 			continue
 		}
-		mb.acks.bufferAck(m, 1, mb.tick-m.renewedTick, true)
+		mb.acks.bufferAck(m, 1, mb.connectedTicks-m.renewedTick, true)
 		if last := &part.bufferedAcks[len(part.bufferedAcks)-1]; last.waiter == nil {
 			last.waiter = make(chan error, 1)
 			b.trackResponse(last.waiter, nil)
 		}
 		mb.endDelivery(m, true)
 	}
-	mb.acks.flush()
+	mb.acks.sendBuffered()
 	mb.tryConfirmRevoke(part)
 }
 
 // Nack reports that a message failed, like Message.NackWith.
 func (b *AckBatch) Nack(m *Message, opts NackOptions) {
 	waiter := make(chan error, 1)
-	b.trackResponse(waiter, m.part.member.nack(m, opts, waiter))
+	b.trackResponse(waiter, m.assignedPartition.member.nack(m, opts, waiter))
 }
 
 // trackResponse makes Wait wait for a request's response. If sending the request failed, it records err instead.
 func (b *AckBatch) trackResponse(waiter chan error, err error) {
-	b.err = cmp.Or(b.err, err)
+	b.firstSendErr = cmp.Or(b.firstSendErr, err)
 	if err == nil {
-		b.pending = append(b.pending, waiter)
+		b.pendingResponses = append(b.pendingResponses, waiter)
 	}
 }
 
@@ -79,7 +79,7 @@ func (b *AckBatch) trackResponse(waiter chan error, err error) {
 // Otherwise it returns one of the errors, as AckSync would, and any of the messages may be delivered again.
 // The batch is empty afterwards.
 func (b *AckBatch) Wait(ctx context.Context) error {
-	pending, first := b.pending, b.err
+	pending, first := b.pendingResponses, b.firstSendErr
 	*b = AckBatch{}
 	for _, waiter := range pending {
 		if err := awaitResponse(ctx, waiter, nil); !errors.Is(err, protocol.CodeDLQUnavailable) {

@@ -23,7 +23,7 @@ func (l lostAcks) add(m *Message, count int) {
 		delete(l, name)
 	}
 	for i := range count {
-		l[lostAck{m.part.id, m.Sequence + uint64(i)}] = struct{}{}
+		l[lostAck{m.assignedPartition.id, m.Sequence + uint64(i)}] = struct{}{}
 	}
 }
 
@@ -36,9 +36,9 @@ func (l lostAcks) addIfDisconnected(m *Message) {
 }
 
 // countNotLost returns how many of the count messages starting at m are not in l.
-func (l lostAcks) countAbsent(m *Message, count int) (n int) {
+func (l lostAcks) countNotLost(m *Message, count int) (n int) {
 	for i := range count {
-		if _, lost := l[lostAck{m.part.id, m.Sequence + uint64(i)}]; !lost {
+		if _, lost := l[lostAck{m.assignedPartition.id, m.Sequence + uint64(i)}]; !lost {
 			n++
 		}
 	}

@@ -20,28 +20,28 @@ type ackRequest struct {
 	msg *Message // nil for the request of probeQuorum
 	// renewalSeq is the sequence whose lease is renewed, or 0. msg.Sequence cannot serve, because msg may stand for
 	// several messages, and its Sequence rises when the first of them are split off.
-	renewalSeq      uint64
-	mergedCount     uint16 // how many following messages this request also acknowledges
-	op              protocol.Op
-	reason          protocol.NackReason
-	flags           uint16
-	requestsInFrame uint16          // how many requests share its ACK_RANGES frame; 0 for a plain ACK or NACK
-	isRelease       bool            // a NACK that uses up no attempt
-	wasRefused      bool            // it was refused temporarily; counted in ackStream.retryingMessageCount
-	lastRefusal     *protocol.Error // the latest temporary refusal
-	heldTicks       uint64          // ticks from the lease's last renewal until this request
-	waiter          chan error
-	details         *nackDetails // nil if there are none
+	renewalSeq            uint64
+	mergedCount           uint16 // how many following messages this request also acknowledges
+	op                    protocol.Op
+	reason                protocol.NackReason
+	flags                 uint16
+	requestsInFrame       uint16          // how many requests share its ACK_RANGES frame; 0 for a plain ACK or NACK
+	isRelease             bool            // a NACK that uses up no attempt
+	wasRefusedTemporarily bool            // it was refused temporarily; counted in ackStream.retryingMessageCount
+	lastRefusal           *protocol.Error // the latest temporary refusal
+	leaseAgeTicks         uint64          // ticks from the lease's last renewal until this request
+	waiter                chan error
+	details               *nackDetails // nil if there are none
 }
 
 func (a *ackRequest) sequence() uint64 { return cmp.Or(a.renewalSeq, a.msg.Sequence) }
 
 // deliveryCount returns how many deliveries a ends.
-func (a *ackRequest) count() int { return a.msg.count() + int(a.mergedCount) }
+func (a *ackRequest) deliveryCount() int { return a.msg.count() + int(a.mergedCount) }
 
 // isContinuedBy reports whether m directly follows a's last message, both in sequence and in delivery id.
 func (a *ackRequest) isContinuedBy(m *Message) bool {
-	return m.Sequence == a.msg.Sequence+uint64(a.count()) && m.leasedWith(a.msg)
+	return m.Sequence == a.msg.Sequence+uint64(a.deliveryCount()) && m.leasedWith(a.msg)
 }
 
 func (a *ackRequest) endsDelivery() bool {
@@ -55,7 +55,7 @@ func (a *ackRequest) preventsRedelivery() bool {
 	return a.endsDelivery() && (a.op == protocol.OpAck || a.reason == protocol.NackReject)
 }
 
-func (a *ackRequest) notify(err error) {
+func (a *ackRequest) notifyWaiter(err error) {
 	if a.waiter != nil {
 		a.waiter <- err // buffered
 	}
@@ -72,25 +72,25 @@ func (a *ackRequest) requestOp() protocol.Op {
 // wait for the response is buffered, until the connection's writer is free or another request is sent. The member's
 // lock guards the stream.
 type ackStream struct {
-	log                             *slog.Logger
-	out                             *link.Outbox
-	subID, topicID                  uint16
-	supportsRanges, supportsDetails bool // the connection has FeatureDeliver and FeatureNackDetails
-	supportsDetach                  bool // the connection has FeatureSettle
+	log                                 *slog.Logger
+	outbox                              *link.Outbox
+	subID, topicID                      uint16
+	supportsRanges, supportsNackDetails bool // the connection has FeatureDeliver and FeatureNackDetails
+	supportsLeaseDetach                 bool // the connection has FeatureSettle
 
-	partitionsWithAcks []*assignedPartition        // the partitions with buffered ACKs
-	runScratch         []protocol.AckRun           // scratch space for sendRanges
-	inflight           container.Deque[ackRequest] // in the order sent
-	retryQueue         []ackRequest                // refused temporarily; sent again at the next tick
-	retryingCount      int                         // pending messages whose request was refused temporarily
-	lostAcks           lostAcks
+	partitionsWithAcks   []*assignedPartition        // the partitions with buffered ACKs
+	rangeScratch         []protocol.AckRun           // scratch space for sendRanges
+	inflight             container.Deque[ackRequest] // in the order sent
+	retryQueue           []ackRequest                // refused temporarily; sent again at the next tick
+	retryingMessageCount int                         // pending messages whose request was refused temporarily
+	lostAcks             lostAcks
 }
 
 // send sends a request in a frame of its own and queues it for its response.
 func (s *ackStream) send(a ackRequest) {
-	s.flush()
+	s.sendBuffered()
 	a.requestsInFrame = 0
-	if a.count() > 1 && a.op == protocol.OpAck && a.flags == 0 {
+	if a.deliveryCount() > 1 && a.op == protocol.OpAck && a.flags == 0 {
 		s.sendRanges([]ackRequest{a})
 		return
 	}
@@ -101,15 +101,15 @@ func (s *ackStream) send(a ackRequest) {
 // bufferAck buffers the ACK of count messages, beginning with m, until sendBuffered is called. The argument held is the
 // age of their lease in ticks. If merge is set, the partition's last buffered request is extended where possible.
 func (s *ackStream) bufferAck(m *Message, count int, held uint64, merge bool) {
-	acks := m.part.bufferedAcks
+	acks := m.assignedPartition.bufferedAcks
 	if len(acks) == 0 {
-		s.partitionsWithAcks = append(s.partitionsWithAcks, m.part)
-	} else if last := &acks[len(acks)-1]; merge && last.isContinuedBy(m) && last.count()+count <= maxMergedAcks {
-		last.mergedCount, last.heldTicks = last.mergedCount+uint16(count), max(last.heldTicks, held)
+		s.partitionsWithAcks = append(s.partitionsWithAcks, m.assignedPartition)
+	} else if last := &acks[len(acks)-1]; merge && last.isContinuedBy(m) && last.deliveryCount()+count <= maxMergedAcks {
+		last.mergedCount, last.leaseAgeTicks = last.mergedCount+uint16(count), max(last.leaseAgeTicks, held)
 		return
 	}
-	m.part.bufferedAcks = append(acks, ackRequest{msg: m, op: protocol.OpAck, mergedCount: uint16(count - m.count()),
-		heldTicks: held})
+	m.assignedPartition.bufferedAcks = append(acks, ackRequest{msg: m, op: protocol.OpAck, mergedCount: uint16(count - m.count()),
+		leaseAgeTicks: held})
 }
 
 // writeFrame appends the frame for a.
@@ -117,32 +117,32 @@ func (s *ackStream) writeFrame(a *ackRequest) {
 	m, sequence := a.msg, a.sequence()
 	deliveryID := m.deliveryIDOf(sequence)
 	if a.op == protocol.OpAck {
-		c, _ := s.out.Reserve(protocol.AckFrameLen)
-		ack := protocol.Ack{SubscriptionID: s.subID, TopicID: s.topicID, Partition: m.part.id, Sequence: sequence,
+		c, _ := s.outbox.Reserve(protocol.AckFrameLen)
+		ack := protocol.Ack{SubscriptionID: s.subID, TopicID: s.topicID, Partition: m.assignedPartition.id, Sequence: sequence,
 			DeliveryID: deliveryID, OwnershipEpoch: m.ownershipEpoch, Flags: a.flags}
 		c.Buf = ack.AppendFrame(c.Buf)
-		s.out.FinishFrame(c)
+		s.outbox.FinishFrame(c)
 		return
 	}
-	nack := protocol.Nack{SubscriptionID: s.subID, TopicID: s.topicID, Partition: m.part.id,
+	nack := protocol.Nack{SubscriptionID: s.subID, TopicID: s.topicID, Partition: m.assignedPartition.id,
 		Sequence: sequence, DeliveryID: deliveryID, OwnershipEpoch: m.ownershipEpoch, Reason: a.reason}
 	if a.isRelease {
 		nack.Flags = protocol.NackFlagRelease
 	}
-	if s.supportsDetails {
+	if s.supportsNackDetails {
 		a.details.addTo(&nack)
 	}
-	if s.supportsDetach && a.detachesLease() {
-		nack.Flags, nack.LeaseMs, nack.Token = protocol.NackFlagDetach, a.details.detach.leftMs, a.details.detach.token
+	if s.supportsLeaseDetach && a.detachesLease() {
+		nack.Flags, nack.LeaseMs, nack.Token = protocol.NackFlagDetach, a.details.leaseToDetach.remainingMs, a.details.leaseToDetach.token
 	}
-	c, _ := s.out.Reserve(nack.FrameLen())
+	c, _ := s.outbox.Reserve(nack.FrameLen())
 	c.Buf = nack.AppendFrame(c.Buf)
-	s.out.FinishFrame(c)
+	s.outbox.FinishFrame(c)
 }
 
 // sendBuffered sends the buffered ACKs. It is called before any other request is sent, so that no request overtakes
 // them.
-func (s *ackStream) flush() {
+func (s *ackStream) sendBuffered() {
 	for _, part := range s.partitionsWithAcks {
 		slices.SortFunc(part.bufferedAcks, func(a, b ackRequest) int { return cmp.Compare(a.msg.deliveryID, b.msg.deliveryID) })
 		for rest := part.bufferedAcks; len(rest) > 0; {
@@ -156,9 +156,9 @@ func (s *ackStream) flush() {
 
 // sendRanges sends as many leading ACKs of a partition as fit in one frame, and returns their number.
 func (s *ackStream) sendRanges(acks []ackRequest) (n int) {
-	first, runs := acks[0].msg, s.runScratch[:0]
+	first, runs := acks[0].msg, s.rangeScratch[:0]
 	for total := 0; n < len(acks); n++ {
-		m, count := acks[n].msg, acks[n].count()
+		m, count := acks[n].msg, acks[n].deliveryCount()
 		if total += count; total > protocol.MaxBatchCount || m.ownershipEpoch != first.ownershipEpoch {
 			break
 		}
@@ -170,13 +170,13 @@ func (s *ackStream) sendRanges(acks []ackRequest) (n int) {
 			break
 		}
 	}
-	s.runScratch = runs
+	s.rangeScratch = runs
 	// ACK_RANGES is used even for one message, because it tells the broker that the commit may be delayed.
-	frame := protocol.AckRanges{SubscriptionID: s.subID, TopicID: uint32(s.topicID), Partition: first.part.id,
+	frame := protocol.AckRanges{SubscriptionID: s.subID, TopicID: uint32(s.topicID), Partition: first.assignedPartition.id,
 		OwnershipEpoch: first.ownershipEpoch, Runs: runs}
-	c, _ := s.out.Reserve(frame.FrameLen())
+	c, _ := s.outbox.Reserve(frame.FrameLen())
 	c.Buf = frame.AppendFrame(c.Buf)
-	s.out.FinishFrame(c)
+	s.outbox.FinishFrame(c)
 	for _, a := range acks[:n] {
 		a.requestsInFrame = uint16(n)
 		s.inflight.Push(a)
@@ -187,55 +187,55 @@ func (s *ackStream) sendRanges(acks []ackRequest) (n int) {
 // applyResponse applies the broker's response to a request.
 func (s *ackStream) applyResponse(a *ackRequest, refusal *protocol.Error) {
 	if len(s.lostAcks) > 0 && a.endsDelivery() && (refusal == nil || refusal.Code == protocol.CodeDLQUnavailable) {
-		for i := range a.count() {
-			delete(s.lostAcks, lostAck{a.msg.part.id, a.msg.Sequence + uint64(i)})
+		for i := range a.deliveryCount() {
+			delete(s.lostAcks, lostAck{a.msg.assignedPartition.id, a.msg.Sequence + uint64(i)})
 		}
 	}
 	switch {
 	case a.msg == nil: // from probeQuorum; onResponse has handled a refusal
 	case refusal == nil:
-		delete(a.msg.part.expiredAfterTicks, a.msg.Sequence)
-		a.notify(nil)
+		delete(a.msg.assignedPartition.leaseAgeAtRefusal, a.msg.Sequence)
+		a.notifyWaiter(nil)
 	case refusal.Code == protocol.CodeDLQUnavailable:
 		// The decision to dead-letter the message is committed. The broker keeps trying to write the dead letter.
 		s.log.Warn("dead-letter write failed; the broker will retry",
 			"partition", a.msg.Partition, "sequence", a.msg.Sequence, "error", refusal)
-		a.notify(refusal)
+		a.notifyWaiter(refusal)
 	case refusal.Code.Retriable() && a.flags&protocol.AckFlagProgress == 0:
-		if !a.wasRefused {
-			a.wasRefused = true
-			s.retryingCount += a.count()
+		if !a.wasRefusedTemporarily {
+			a.wasRefusedTemporarily = true
+			s.retryingMessageCount += a.deliveryCount()
 		}
 		a.lastRefusal = refusal
 		s.retryQueue = append(s.retryQueue, *a) // the credit window limits the length of this queue
 		return
 	default:
 		s.log.Debug("delivery not ended", "partition", a.msg.Partition, "sequence", a.msg.Sequence, "error", refusal)
-		if a.wasRefused { // a cluster that has lost its majority may still commit what it refuses
+		if a.wasRefusedTemporarily { // a cluster that has lost its majority may still commit what it refuses
 			const text = "an earlier attempt got a temporary error and may still have been committed"
-			a.notify(fmt.Errorf("%s: %w", text, refusal))
+			a.notifyWaiter(fmt.Errorf("%s: %w", text, refusal))
 		} else {
-			a.notify(refusal)
+			a.notifyWaiter(refusal)
 		}
 	}
-	if a.wasRefused {
-		s.retryingCount -= a.count()
+	if a.wasRefusedTemporarily {
+		s.retryingMessageCount -= a.deliveryCount()
 	}
 	if a.reason == protocol.NackReject {
-		a.msg.part.pendingRejects--
+		a.msg.assignedPartition.pendingRejectCount--
 	}
 }
 
 // unconfirmedError returns an error that says how many ACKs may not be committed and why, or nil if there are none.
 func (s *ackStream) unconfirmedError() error {
-	s.flush()
+	s.sendBuffered()
 	n, cause := len(s.lostAcks), ErrConnectionLost
 	if s.inflight.Len() > 0 {
 		cause = fmt.Errorf("timed out waiting for a response: %w", context.DeadlineExceeded)
 	}
 	count := func(a *ackRequest) {
 		if a.preventsRedelivery() {
-			n += s.lostAcks.countAbsent(a.msg, a.count())
+			n += s.lostAcks.countNotLost(a.msg, a.deliveryCount())
 		}
 		if a.lastRefusal != nil {
 			cause = a.lastRefusal
@@ -259,15 +259,15 @@ func (s *ackStream) hasPending() bool {
 }
 
 // failPendingRequests fails all pending requests with ErrConnectionLost, and records their ACKs as lost.
-func (s *ackStream) disconnect() {
-	for s.flush(); s.inflight.Len() > 0; {
+func (s *ackStream) failPendingRequests() {
+	for s.sendBuffered(); s.inflight.Len() > 0; {
 		s.retryQueue = append(s.retryQueue, s.inflight.Take())
 	}
 	for _, a := range s.retryQueue {
 		if a.preventsRedelivery() {
-			s.lostAcks.add(a.msg, a.count())
+			s.lostAcks.add(a.msg, a.deliveryCount())
 		}
-		a.notify(ErrConnectionLost)
+		a.notifyWaiter(ErrConnectionLost)
 	}
-	s.retryQueue, s.retryingCount = nil, 0
+	s.retryQueue, s.retryingMessageCount = nil, 0
 }

@@ -122,8 +122,8 @@ func (s *txSession) Relocate(ctx context.Context, cause error) (*link.Link, erro
 // adoptableSet is the sessionSet of a plain topic that may become a spread topic while it is in use. It uses
 // plainSession until then, and spreadSessions afterward.
 type adoptableSet[T any] struct {
-	plain  soleSession[T]
-	shares atomic.Pointer[shareSessions[T]]
+	plainSession   singleSessionSet[T]
+	spreadSessions atomic.Pointer[shareSessions[T]]
 
 	mu      sync.Mutex // serializes adopt and stop
 	stopped bool
@@ -138,36 +138,36 @@ func (s *adoptableSet[T]) adopt(shares *shareSessions[T], more bool) {
 		shares.cancel(ErrClosed)
 		return
 	}
-	slots := shares.view.Load().slots
-	slots[0].session.Store(s.plain.sessionList[0])
+	slots := shares.currentView.Load().slots
+	slots[0].session.Store(s.plainSession.sessionList[0])
 	close(slots[0].opened)
 	for _, slot := range slots[1:] {
 		slot.addedLater = true
 	}
 	shares.start(more)
-	s.shares.Store(shares)
+	s.spreadSessions.Store(shares)
 }
 
-func (s *adoptableSet[T]) current() sessionSet[T] {
-	if shares := s.shares.Load(); shares != nil {
+func (s *adoptableSet[T]) activeSet() sessionSet[T] {
+	if shares := s.spreadSessions.Load(); shares != nil {
 		return shares
 	}
-	return &s.plain
+	return &s.plainSession
 }
 
-func (s *adoptableSet[T]) topic() Topic { return s.current().topic() }
+func (s *adoptableSet[T]) topic() Topic { return s.activeSet().topic() }
 
-func (s *adoptableSet[T]) sessions() []*T { return s.current().sessions() }
+func (s *adoptableSet[T]) sessions() []*T { return s.activeSet().sessions() }
 
 func (s *adoptableSet[T]) unreachable(down func(*T) bool) []string {
-	return s.current().unreachable(down)
+	return s.activeSet().unreachable(down)
 }
 
-func (s *adoptableSet[T]) joinErrors(errs []error) error { return s.current().joinErrors(errs) }
+func (s *adoptableSet[T]) joinErrors(errs []error) error { return s.activeSet().joinErrors(errs) }
 
 func (s *adoptableSet[T]) stop() []*T {
 	s.mu.Lock()
 	s.stopped = true
 	s.mu.Unlock()
-	return s.current().stop()
+	return s.activeSet().stop()
 }

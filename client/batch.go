@@ -70,17 +70,17 @@ func (m *BatchMessage) StoredAt() time.Time { return optionalTime(m.storedAtMs) 
 // goroutine may call Fail, on any copy of the message, until the handler returns.
 func (m *BatchMessage) Fail(err error) {
 	if err != nil {
-		m.outcome.fail(int(m.index), err)
+		m.outcome.recordFailure(int(m.index), err)
 	}
 }
 
-func (m *BatchMessage) setStored(s *batch.Stored) {
+func (m *BatchMessage) fillFromStored(s *batch.Stored) {
 	m.Sequence, m.ProducerID, m.ProducerSeq = s.Sequence, s.ProducerID, s.ProducerSeq
 	m.Key, m.Value = nilIfEmpty(s.Key), nilIfEmpty(s.Value)
 	m.Redriven, m.storedAtMs, m.properties = s.Redriven, s.StoredAtMs, rawPropertiesOf(&s.Message)
 }
 
-func (m *BatchMessage) setMessage(s *Message) {
+func (m *BatchMessage) fillFromMessage(s *Message) {
 	*m = BatchMessage{
 		Sequence: s.Sequence, Key: s.Key, Value: s.Value, ProducerID: s.ProducerID, ProducerSeq: s.ProducerSeq,
 		Redriven: s.Redriven, storedAtMs: s.storedAtMs,
@@ -105,7 +105,7 @@ type batchOutcome struct {
 	ackWaiters    []chan error
 }
 
-func (v *batchOutcome) fail(index int, err error) {
+func (v *batchOutcome) recordFailure(index int, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.errorsByIndex == nil {

@@ -10,11 +10,11 @@ import (
 
 // BatchResult has the outcome of each record of a SendBatch. It may be kept.
 type BatchResult struct {
-	count     int
-	positions []recordPosition // the position of each record; nil if all records went to one partition
-	first     recordPosition   // the position of record 0, if positions is nil
-	tags      []uint64         // the Record.Tag of each record; nil if all are 0
-	runs      *resultRuns
+	count               int
+	positions           []recordPosition // the position of each record; nil if all records went to one partition
+	firstRecordPosition recordPosition   // the position of record 0, if positions is nil
+	tags                []uint64         // the Record.Tag of each record; nil if all are 0
+	resultRanges        *resultRangeList
 }
 
 // Len returns the number of records.
@@ -25,11 +25,11 @@ func (r BatchResult) At(i int) (Result, error) {
 	if i < 0 || i >= r.count {
 		panic(fmt.Sprintf("client: index %d is out of range for a batch of %d records", i, r.count))
 	}
-	at := r.first + recordPosition(i)
+	at := r.firstRecordPosition + recordPosition(i)
 	if r.positions != nil {
 		at = r.positions[i]
 	}
-	run := r.runs.find(at)
+	run := r.resultRanges.find(at)
 	result := run.result
 	if result.Sequence != 0 {
 		result.Sequence += uint64(at - run.first)
@@ -46,7 +46,7 @@ type recordPosition uint64
 
 const positionIndexBits = 48
 
-func firstPosition(part *producerPartition) recordPosition {
+func firstRecordPositionOf(part *producerPartition) recordPosition {
 	return recordPosition(part.globalID) << positionIndexBits
 }
 
@@ -54,7 +54,7 @@ func (p recordPosition) partition() int { return int(p >> positionIndexBits) }
 
 // resultRange is the outcome of consecutive records that were sent in one frame. It covers the positions from first up
 // to the start of the next resultRange.
-type resultRun struct {
+type resultRange struct {
 	first  recordPosition
 	result Result
 	err    error
@@ -62,18 +62,18 @@ type resultRun struct {
 
 // resultRangeList holds a batch's results. They are sorted on the first search, because most callers need only the
 // error.
-type resultRuns struct {
-	list     []resultRun
+type resultRangeList struct {
+	list     []resultRange
 	sortOnce sync.Once
 }
 
-func (r *resultRuns) find(at recordPosition) *resultRun {
-	r.sortOnce.Do(func() { slices.SortFunc(r.list, func(a, b resultRun) int { return cmp.Compare(a.first, b.first) }) })
+func (r *resultRangeList) find(at recordPosition) *resultRange {
+	r.sortOnce.Do(func() { slices.SortFunc(r.list, func(a, b resultRange) int { return cmp.Compare(a.first, b.first) }) })
 	return &r.list[sort.Search(len(r.list), func(i int) bool { return r.list[i].first > at })-1]
 }
 
 // sendBatchCall collects the results of one SendBatch. The Producer's lock guards it until the last result has arrived.
-type batchCall struct {
+type sendBatchCall struct {
 	result           BatchResult
 	remainingRecords int // records without a result
 	failedRecords    int
@@ -81,9 +81,9 @@ type batchCall struct {
 }
 
 // addResults records the outcome of count records, and reports whether every record now has its result.
-func (c *batchCall) addResults(first recordPosition, count int, r Result, err error) bool {
+func (c *sendBatchCall) addResults(first recordPosition, count int, r Result, err error) bool {
 	r.Tag = 0
-	c.result.runs.list = append(c.result.runs.list, resultRun{first, r, err})
+	c.result.resultRanges.list = append(c.result.resultRanges.list, resultRange{first, r, err})
 	if err != nil {
 		c.failedRecords += count
 	}
@@ -93,7 +93,7 @@ func (c *batchCall) addResults(first recordPosition, count int, r Result, err er
 
 // finish passes the batch's result to the application's callback. Its arguments are ignored; they exist so that it can
 // serve as completion.callback.
-func (c *batchCall) finish(Result, error) {
+func (c *sendBatchCall) finish(Result, error) {
 	var err error
 	for i := 0; c.failedRecords > 0 && err == nil; i++ {
 		if _, err = c.result.At(i); err != nil {

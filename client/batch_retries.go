@@ -71,9 +71,9 @@ func (s *retrySizer) forgetFailures(batch []*Message) {
 // maxBatchSizeForPair returns the size of the largest batch that may contain both messages, or 0 if they must not share
 // one. Messages with different attempt numbers may share a batch only if maxBatchSize restricts neither of them. That
 // lets the retries after a single crash be batched with the new messages among which they arrive.
-func (s *retrySizer) maxSizeForPair(ctx context.Context, a, b *Message) int {
+func (s *retrySizer) maxBatchSizeForPair(ctx context.Context, a, b *Message) int {
 	most := min(s.maxBatchSize(ctx, a), s.maxBatchSize(ctx, b))
-	if a.Attempt != b.Attempt && most < maxHandlerBatchCount {
+	if a.Attempt != b.Attempt && most < maxHandlerBatchMessages {
 		return 0
 	}
 	return most
@@ -83,11 +83,11 @@ func (s *retrySizer) maxSizeForPair(ctx context.Context, a, b *Message) int {
 // long as the group's attempt limit is unknown.
 func (s *retrySizer) maxBatchSize(ctx context.Context, m *Message) int {
 	if m.Attempt <= 1 {
-		return maxHandlerBatchCount
+		return maxHandlerBatchMessages
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	mb := m.part.member
+	mb := m.assignedPartition.member
 	if time.Since(s.attemptLimits[mb].requestedAt) > attemptLimitTTL {
 		s.attemptLimits[mb] = attemptLimit{requestedAt: time.Now()}
 		go s.fetchAttemptLimit(ctx, mb, mb.topic.Name)
@@ -103,9 +103,9 @@ func retryBatchSize(attempt, maxAttempts, failedIn int) int {
 	case left <= 0:
 		return 1
 	case failedIn > 0:
-		return min((failedIn+1)/2, maxHandlerBatchCount/2, 1<<min(retrySizeBitsPerAttempt*left, 16))
+		return min((failedIn+1)/2, maxHandlerBatchMessages/2, 1<<min(retrySizeBitsPerAttempt*left, 16))
 	default:
-		return max(maxHandlerBatchCount>>(attempt-2), 1)
+		return max(maxHandlerBatchMessages>>(attempt-2), 1)
 	}
 }
 

@@ -12,8 +12,8 @@ import (
 // A worker of RunBatch stops adding messages to a batch at either of these limits. It never splits a stored batch, so
 // the last one that it adds may exceed them.
 const (
-	maxHandlerBatchCount = 1024
-	maxHandlerBatchBytes = 1 << 20
+	maxHandlerBatchMessages = 1024
+	maxHandlerBatchBytes    = 1 << 20
 )
 
 // RunBatch is Run with a handler that takes many messages at a time and borrows their memory. It costs far less per
@@ -31,8 +31,8 @@ func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 	if h == nil {
 		return errors.New("client: RunBatch needs a handler")
 	}
-	k.inbox.batchRunners.Add(1)
-	defer k.inbox.batchRunners.Add(-1)
+	k.inbox.activeRunBatchCalls.Add(1)
+	defer k.inbox.activeRunBatchCalls.Add(-1)
 	retries := newRetrySizer()
 	return k.runWorkers(ctx, func(working context.Context) {
 		w := batchWorker{runCtx: ctx, handlerCtx: working, handler: h, retrySizer: retries}
@@ -52,12 +52,12 @@ type batchWorker struct {
 	retrySizer         *retrySizer
 
 	// The current batch. The slices are reused.
-	member      *member
-	claimed     []*Message // each is one message, or stands for a whole stored batch
-	messages    []BatchMessage
-	ackResults  chan error // receives the responses to ACKs; nil unless the handler called Acked
-	awaitedAcks int        // how many responses ackResults will receive
-	sendErr     error      // why an ACK was not sent
+	member          *member
+	claimed         []*Message // each is one message, or stands for a whole stored batch
+	messages        []BatchMessage
+	ackResults      chan error // receives the responses to ACKs; nil unless the handler called Acked
+	awaitedAckCount int        // how many responses ackResults will receive
+	ackSendErr      error      // why an ACK was not sent
 }
 
 // claimBatch moves the next messages of l to w.claimed. It returns the lane that it has marked busy, or nil if no
@@ -67,27 +67,27 @@ func (w *batchWorker) claimBatch(l *lane) *lane {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	l.inInbox = false
-	if l.part.pendingCallbacks > 0 || mb.sub.closing { // offered again after OnAssign or OnRevoke
+	if l.part.pendingCallbackCount > 0 || mb.sub.closing { // offered again after OnAssign or OnRevoke
 		return nil
 	}
-	most := maxHandlerBatchCount
-	if mb.dispatcher.shared {
+	most := maxHandlerBatchMessages
+	if mb.dispatcher.isSharedGroup {
 		most = min(most, max(mb.opts.SharedCreditCount/mb.opts.Concurrency, 1))
 	}
 	w.claimed = w.claimed[:0]
 	for count, size := 0, 0; count < most && size < maxHandlerBatchBytes && l.queue.Len() > 0; {
 		m := *l.queue.Front()
 		if count > 0 && (m.Attempt > 1 || w.claimed[0].Attempt > 1) {
-			if most = min(most, w.retrySizer.maxSizeForPair(w.runCtx, w.claimed[0], m)); count >= most {
+			if most = min(most, w.retrySizer.maxBatchSizeForPair(w.runCtx, w.claimed[0], m)); count >= most {
 				break
 			}
 		}
 		l.queue.Take()
 		if m.Active() && m.expiredSeqs != nil {
-			mb.splitFront(l, m, nil)
+			mb.splitRunAtLaneFront(l, m, nil)
 			continue
 		}
-		if !m.Active() || !m.stage.CompareAndSwap(0, stageRunning) {
+		if !m.Active() || !m.processingStage.CompareAndSwap(0, stageRunning) {
 			continue
 		}
 		w.claimed, count, size = append(w.claimed, m), count+m.count(), size+int(m.creditBytes)
@@ -97,7 +97,7 @@ func (w *batchWorker) claimBatch(l *lane) *lane {
 	}
 	if w.claimed[0].Attempt > 1 {
 		w.retrySizer.forgetFailures(w.claimed)
-		if d := &mb.dispatcher; d.inbox.mayWidenWindow && !d.shared && d.laneCount == 1 {
+		if d := &mb.dispatcher; d.inbox.mayWidenCreditWindow && !d.isSharedGroup && d.lanesPerPartition == 1 {
 			// Widen the credit window here too. A partition's new owner may get only retries at first, and
 			// prepareRunDelivery does not widen the window for retries.
 			mb.credit.widenWindow()
@@ -120,13 +120,13 @@ func (w *batchWorker) handleBatch(l *lane) {
 		b := &Batch{mb.topic.Name, w.claimed[0].Partition, slices.Clip(w.messages), outcome}
 		err = callHandler(scope, w.handler, b)
 	}
-	if mb.slotShare != nil {
+	if mb.slotAccount != nil {
 		for _, m := range w.claimed {
-			mb.slotShare.handlerReturned(m)
+			mb.slotAccount.handlerReturned(m)
 		}
 	}
 	failed, acked := outcome.take()
-	w.ackResults, w.awaitedAcks, w.sendErr = nil, 0, nil
+	w.ackResults, w.awaitedAckCount, w.ackSendErr = nil, 0, nil
 	if len(acked) > 0 {
 		w.ackResults = make(chan error, len(w.messages))
 	}
@@ -137,7 +137,7 @@ func (w *batchWorker) handleBatch(l *lane) {
 		rest = w.finishIndividually(scope, err, failed)
 	}
 	if len(acked) > 0 {
-		go reportAcks(w.ackResults, w.awaitedAcks, w.sendErr, acked)
+		go reportAcks(w.ackResults, w.awaitedAckCount, w.ackSendErr, acked)
 	}
 	mb.releaseLane(l, rest)
 	clear(w.claimed)
@@ -155,17 +155,17 @@ func (w *batchWorker) decodeClaimed(outcome *batchOutcome) {
 	n := 0
 	for _, m := range w.claimed {
 		first := n
-		if m.run == nil {
-			w.messages[n].setMessage(m)
+		if m.storedBatch == nil {
+			w.messages[n].fillFromMessage(m)
 			n++
 		} else {
-			s := m.run.Scanner()
+			s := m.storedBatch.Scanner()
 			for ; s.Next(); n++ {
-				w.messages[n].setStored(&s.Stored)
+				w.messages[n].fillFromStored(&s.Stored)
 			}
 			if s.Err() != nil {
 				w.member.mu.Lock()
-				w.member.dropMalformed(m, s.Err())
+				w.member.dropMalformedRun(m, s.Err())
 				w.member.mu.Unlock()
 				n = first
 			}
@@ -193,12 +193,12 @@ func (w *batchWorker) ackAll() {
 	w.ack(list)
 	for _, m := range list {
 		poisonContent(m)
-		if m.run != nil {
-			m.run.Release()
-			m.run, runs = nil, true
+		if m.storedBatch != nil {
+			m.storedBatch.Release()
+			m.storedBatch, runs = nil, true
 		}
 	}
-	if runs && mb.sub.connected && w.claimed[0].part.idle() && mb.dispatcher.inbox.idle() {
+	if runs && mb.sub.connected && w.claimed[0].assignedPartition.hasNoUnfinishedMessages() && mb.dispatcher.inbox.hasNoReadyLanes() {
 		mb.credit.onIdle()
 	}
 }
@@ -211,20 +211,20 @@ func (w *batchWorker) ack(list []*Message) {
 	mb, waiter := w.member, w.ackResults
 	together := waiter != nil && len(list) > 1 && mb.acks.supportsRanges
 	if together {
-		mb.acks.flush() // send the ACKs of other batches first
+		mb.acks.sendBuffered() // send the ACKs of other batches first
 		waiter = nil
 	}
 	first := mb.acks.inflight.Len()
 	for _, m := range list {
 		if err := mb.finishLocked(ackRequest{msg: m, op: protocol.OpAck, waiter: waiter}); err != nil {
-			w.sendErr = err
+			w.ackSendErr = err
 		} else {
-			w.awaitedAcks++
+			w.awaitedAckCount++
 		}
 	}
 	if together {
-		mb.acks.flush()
-		w.awaitedAcks = mb.acks.inflight.Len() - first // merged ACKs have one response
+		mb.acks.sendBuffered()
+		w.awaitedAckCount = mb.acks.inflight.Len() - first // merged ACKs have one response
 		for i := first; i < mb.acks.inflight.Len(); i++ {
 			mb.acks.inflight.At(i).waiter = w.ackResults
 		}
@@ -258,7 +258,7 @@ func (w *batchWorker) finishIndividually(scope context.Context, err error, faile
 			succeeded = append(succeeded, m)
 			continue
 		case isInterruption(w.runCtx, scope, cause):
-			m.stage.Store(0)
+			m.processingStage.Store(0)
 			rest = append(rest, m)
 			continue
 		case failed[i] != nil || len(singles) == 1:
@@ -309,8 +309,8 @@ func poisonContent(m *Message) {
 		}
 	}
 	fill(m.Key, m.Value)
-	if m.run != nil {
-		for s := m.run.Scanner(); s.Next(); {
+	if m.storedBatch != nil {
+		for s := m.storedBatch.Scanner(); s.Next(); {
 			fill(s.Key, s.Value)
 		}
 	}

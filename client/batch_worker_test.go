@@ -42,7 +42,7 @@ func startBatchRun(t *testing.T, opts ConsumerOptions) *batchRun {
 			}
 		})
 	}()
-	await.True(t, "RunBatch has started", func() bool { return r.inbox.batchRunners.Load() == 1 })
+	await.True(t, "RunBatch has started", func() bool { return r.inbox.activeRunBatchCalls.Load() == 1 })
 	return r
 }
 
@@ -224,23 +224,23 @@ func TestRunBatch_WithoutTheAttemptLimitAFailedBatchIsRetriedOneByOne(t *testing
 func TestRunBatch_WhatItGivesBackOrLeavesReachesMessagesIntact(t *testing.T) {
 	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
-	r.deliver(runFrame(1, maxHandlerBatchCount, 1), runFrame(maxHandlerBatchCount+1, 3, 1))
-	b := r.next(t, 1, maxHandlerBatchCount)
+	r.deliver(runFrame(1, maxHandlerBatchMessages, 1), runFrame(maxHandlerBatchMessages+1, 3, 1))
+	b := r.next(t, 1, maxHandlerBatchMessages)
 	await.True(t, "both runs have arrived", func() bool {
 		r.sole().mu.Lock()
 		defer r.sole().mu.Unlock()
 		return r.sole().ensurePartition(0).unfinishedTail.Sequence > 1
 	})
 	r.cancel()
-	b.Messages[maxHandlerBatchCount-1].Fail(context.Canceled)
+	b.Messages[maxHandlerBatchMessages-1].Fail(context.Canceled)
 	r.results <- nil
 	<-r.done
 	for i, m := range receive(t, r.Consumer, 4) {
-		if want := maxHandlerBatchCount + i; string(m.Value) != fmt.Sprint(want) || m.Attempt != 1 || m.Ack() != nil {
+		if want := maxHandlerBatchMessages + i; string(m.Value) != fmt.Sprint(want) || m.Attempt != 1 || m.Ack() != nil {
 			t.Errorf("got %q, want %d", m.Value, want)
 		}
 	}
-	r.requireOutcome(t, sequences(1, maxHandlerBatchCount+3), nil)
+	r.requireOutcome(t, sequences(1, maxHandlerBatchMessages+3), nil)
 }
 
 func TestRunBatch_RenewsEveryLeaseAndEndsOnlyTheMessageThatIsRedelivered(t *testing.T) {
@@ -279,8 +279,8 @@ func TestRunBatch_ADamagedBatchNeverReachesTheHandler(t *testing.T) {
 		mb := r.sole()
 		mb.mu.Lock()
 		err := mb.onFrame(protocol.OpMsgBatch, frame.AppendFrame(nil)[protocol.HeaderSize:], nil)
-		if err == nil || !strings.Contains(err.Error(), "checksum") || !mb.ensurePartition(0).idle() {
-			t.Errorf("%s: error %v, queued: %t", name, err, !mb.ensurePartition(0).idle())
+		if err == nil || !strings.Contains(err.Error(), "checksum") || !mb.ensurePartition(0).hasNoUnfinishedMessages() {
+			t.Errorf("%s: error %v, queued: %t", name, err, !mb.ensurePartition(0).hasNoUnfinishedMessages())
 		}
 		mb.mu.Unlock()
 	}
@@ -435,7 +435,7 @@ func TestInbox_ACancelledWaiterPassesItsWakeUpOn(t *testing.T) {
 			synctest.Wait()
 		}
 		first.cancelled.Store(true)
-		in.offer(new(lane))
+		in.offerLane(new(lane))
 		synctest.Wait()
 		if len(got) != 2 {
 			t.Error("the second waiter still sleeps although a lane is ready")

@@ -54,7 +54,7 @@ type CancelResult struct {
 func (c *Client) Cancel(ctx context.Context, topic string, m CancelTarget) (CancelResult, error) {
 	result, err := m.cancel(ctx, c, topic)
 	if isStaleTopicError(err) {
-		c.jobTopics.forget(topic)
+		c.topicLookups.forget(topic)
 		result, err = m.cancel(ctx, c, topic)
 	}
 	if err != nil {
@@ -84,7 +84,7 @@ func (m CancelTarget) cancel(ctx context.Context, c *Client, topic string) (Canc
 	if err := m.Validate(); err != nil {
 		return CancelResult{}, err
 	}
-	t, err := c.jobTopics.find(ctx, c, topic)
+	t, err := c.topicLookups.find(ctx, c, topic)
 	if err != nil {
 		return CancelResult{}, err
 	}
@@ -95,13 +95,13 @@ func (m CancelTarget) cancel(ctx context.Context, c *Client, topic string) (Canc
 		return CancelResult{}, err
 	}
 	var result protocol.CancelResult
-	err = t.withPartition(ctx, m.Partition, func(share *jobShare, local uint16) error {
+	err = t.withPartition(ctx, m.Partition, func(share *cachedShare, local uint16) error {
 		request := protocol.Cancel{
 			TopicID: uint32(share.topic.ID), Incarnation: share.incarnation,
 			Partition: local, Sequence: m.Sequence, ID: []byte(m.ID),
 		}
 		payload, err := share.client.link.CallPooled(ctx, link.Request{BuildFrame: func(conn *link.Conn) ([]byte, error) {
-			return request.AppendFrame(nil), share.checkConn(conn)
+			return request.AppendFrame(nil), share.verifyTopicOnConn(conn)
 		}})
 		if err != nil {
 			return err

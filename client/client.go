@@ -18,7 +18,7 @@ type Client struct {
 
 	routes        routeCache
 	replicaGroups replicaGroups
-	jobTopics     jobTopics
+	topicLookups  topicLookupCache
 	isShareClient bool // it came from ShareClient, so only its parent closes it
 }
 

@@ -22,14 +22,14 @@ import (
 // group that is down does not delay the others, and the Consumer joins it when it is back (see Unreachable). The
 // Consumer also joins in the replica groups that are added to the topic later.
 type Consumer struct {
-	opts        ConsumerOptions
-	members     sessionSet[member]
-	inbox       *inbox
-	slots       *messageSlots
-	channelOnce sync.Once // starts the worker of Messages
+	opts             ConsumerOptions
+	members          sessionSet[member]
+	inbox            *inbox
+	slots            *messageSlots
+	startChannelOnce sync.Once // starts the worker of Messages
 
-	handlersCtx     context.Context // cancelled once the results of handlers are ignored
-	abandonHandlers context.CancelFunc
+	handlersCtx       context.Context // cancelled once the results of handlers are ignored
+	cancelHandlersCtx context.CancelFunc
 }
 
 // NewConsumer joins a consumer group, creating it if necessary, and returns when the broker has accepted the member.
@@ -47,7 +47,7 @@ func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts Cons
 	}
 	var t Topic
 	var reads *readNodeSelector
-	route, err := c.routeToRead(ctx, topic, func(ctx context.Context) (err error) {
+	route, err := c.runPlainOrGetReadRoute(ctx, topic, func(ctx context.Context) (err error) {
 		t, reads, err = c.lookUpForConsumer(ctx, topic, &opts)
 		return err
 	})
@@ -55,14 +55,14 @@ func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts Cons
 		return nil, fmt.Errorf("consumer: %w", err)
 	}
 	k := &Consumer{opts: opts, inbox: newInbox(), slots: newSlots(opts.SharedCreditCount)}
-	k.inbox.mayWidenWindow = widens
-	k.handlersCtx, k.abandonHandlers = context.WithCancel(context.Background())
+	k.inbox.mayWidenCreditWindow = widens
+	k.handlersCtx, k.cancelHandlersCtx = context.WithCancel(context.Background())
 	if route != nil {
 		err = k.openSpread(ctx, c, route, group)
 	} else {
 		mb := newMember(c, t, group, &opts, k.slots, k.inbox)
-		mb.share.isOnlyMember, k.members = true, newSoleSession(t, &mb.partitionCount, mb)
-		context.AfterFunc(mb.handlersCtx, k.abandonHandlers)
+		mb.shareInfo.isOnlyMember, k.members = true, newSingleSessionSet(t, &mb.partitionCount, mb)
+		context.AfterFunc(mb.handlersCtx, k.cancelHandlersCtx)
 		err = mb.open(ctx, reads)
 	}
 	switch {
@@ -139,7 +139,9 @@ func (k *Consumer) Stats() ConsumerStats {
 // raise that number above ConsumerOptions.SharedCreditCount. Limit(0) drains a worker: running handlers continue and
 // their leases are renewed, while new messages go to other members. A message that is already in transit may still
 // arrive; see Message.Release. In other groups Limit has no effect.
-func (k *Consumer) Limit(n int) { k.slots.update(nil, func() { k.slots.limit = max(n, 0) }) }
+func (k *Consumer) Limit(n int) {
+	k.slots.updateAndNotify(nil, func() { k.slots.applicationLimit = max(n, 0) })
+}
 
 // Close stops delivering messages, waits for the handlers of Run, sends the last ACKs and leaves the group. The
 // consumer's partitions move to other members at once, and messages that were not started are delivered there without
@@ -155,7 +157,7 @@ func (k *Consumer) Limit(n int) { k.slots.update(nil, func() { k.slots.limit = m
 // Do not call Close from a handler, OnAssign or OnRevoke: it waits for them.
 func (k *Consumer) Close(ctx context.Context) error {
 	early := ctx.Err() != nil
-	k.slots.update(nil, func() { k.slots.closed = true })
+	k.slots.updateAndNotify(nil, func() { k.slots.closed = true })
 	k.inbox.stop(nil)
 	members := k.members.stop()
 	for _, mb := range members {
@@ -176,7 +178,7 @@ func (k *Consumer) Close(ctx context.Context) error {
 		leaving.Go(func() { problems[i] = mb.finishClose(ctx, early, running) })
 	}
 	leaving.Wait()
-	k.abandonHandlers()
+	k.cancelHandlersCtx()
 	if running != nil && len(problems) > 0 { // every member reports the same error
 		return problems[0]
 	}

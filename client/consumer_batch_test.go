@@ -38,7 +38,7 @@ func (g *gatedConsumer) push(t *testing.T, m *protocol.MsgBatch) []*Message {
 }
 
 func (g *gatedConsumer) ackAll(t *testing.T, messages []*Message) {
-	g.gate.during(t, g.broker, &g.sole().mu, &g.sole().sub.out, func() {
+	g.gate.during(t, g.broker, &g.sole().mu, &g.sole().sub.outbox, func() {
 		for _, m := range messages {
 			if err := m.Ack(); err != nil {
 				t.Error(err)
@@ -77,13 +77,13 @@ func TestAckRanges_AreSplitByPartitionAndPrecedeLaterRequests(t *testing.T) {
 	t.Parallel()
 	k := newGatedConsumer(t, ConsumerOptions{})
 	x, y := k.push(t, msgBatch(0, 3)), k.push(t, msgBatch(1, 2))
-	k.gate.during(t, k.broker, &k.sole().mu, &k.sole().sub.out, func() {
+	k.gate.during(t, k.broker, &k.sole().mu, &k.sole().sub.outbox, func() {
 		k.sole().mu.Lock()
 		defer k.sole().mu.Unlock()
 		for _, m := range []*Message{x[0], y[0], x[2], y[1]} {
-			k.sole().ack(m)
+			k.sole().ackWithoutWaiting(m)
 		}
-		k.sole().sub.heartbeat(protocol.MemberActive)
+		k.sole().sub.sendHeartbeat(protocol.MemberActive)
 	})
 	eventually(t, k.broker, "the heartbeat has arrived", func() bool { return len(k.broker.beats) > 0 })
 	k.broker.inspect(func() {
@@ -113,7 +113,7 @@ func TestAckRanges_LostWithTheConnectionAreReported(t *testing.T) {
 	t.Parallel()
 	k := newGatedConsumer(t, ConsumerOptions{})
 	messages := k.push(t, msgBatch(0, 10))
-	k.gate.during(t, k.broker, &k.sole().mu, &k.sole().sub.out, func() {
+	k.gate.during(t, k.broker, &k.sole().mu, &k.sole().sub.outbox, func() {
 		for _, m := range messages[:9] {
 			_ = m.Ack()
 		}

@@ -40,8 +40,8 @@ func (k *Consumer) runWorkers(ctx context.Context, work func(working context.Con
 	working, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(k.handlersCtx, cancel)()
-	k.slots.addStream(1)
-	context.AfterFunc(working, func() { k.slots.addStream(-1) })
+	k.slots.addReceiveLoops(1)
+	context.AfterFunc(working, func() { k.slots.addReceiveLoops(-1) })
 	var wg sync.WaitGroup
 	for range k.opts.Concurrency {
 		if !k.inbox.addWorker() {
@@ -78,26 +78,26 @@ func (k *Consumer) handleClaimed(ctx, working context.Context, h Handler, l *lan
 	i, acked := 0, 0
 	for ; i < len(batch) && ctx.Err() == nil && !part.revoking.Load() && !mb.stopping.Load(); i++ {
 		m := batch[i]
-		if !m.Active() || !m.stage.CompareAndSwap(0, stageRunning) {
+		if !m.Active() || !m.processingStage.CompareAndSwap(0, stageRunning) {
 			continue
 		}
 		l.runningMessage.Store(m)
 		err := callHandler(scope, h, m)
-		if mb.slotShare != nil {
-			mb.slotShare.handlerReturned(m)
+		if mb.slotAccount != nil {
+			mb.slotAccount.handlerReturned(m)
 		}
 		if err == nil && k.opts.CumulativeAcks {
 			continue
 		}
 		if isInterruption(ctx, scope, err) {
-			m.stage.Store(0)
+			m.processingStage.Store(0)
 			break
 		}
-		mb.ackHandled(part, batch[acked:i])
+		mb.ackHandledMessages(part, batch[acked:i])
 		acked = i + 1
 		mb.ackOrNack(m, err)
 	}
-	mb.ackHandled(part, batch[acked:i])
+	mb.ackHandledMessages(part, batch[acked:i])
 	mb.releaseLane(l, batch[i:])
 }
 
@@ -125,12 +125,12 @@ func callHandler[T any](ctx context.Context, h func(context.Context, T) error, m
 // returns ErrDeliveryEnded.
 func (k *Consumer) Messages() <-chan *Message {
 	in := k.inbox
-	k.channelOnce.Do(func() {
+	k.startChannelOnce.Do(func() {
 		if !in.addWorker() {
 			close(in.messageChan)
 			return
 		}
-		k.slots.addStream(1)
+		k.slots.addReceiveLoops(1)
 		go func() {
 			defer in.workers.Done()
 			defer close(in.messageChan)
@@ -152,17 +152,17 @@ func (k *Consumer) feedChannel() {
 		}
 		mb, i, stopped := l.part.member, 0, false
 		for ; i < n && !stopped && !l.part.revoking.Load(); i++ {
-			if mb.dispatcher.shared {
+			if mb.dispatcher.isSharedGroup {
 				// Wait until the application can take the message. Once it is in the channel, it can no longer be given
 				// back to the consumer group.
 				k.slots.awaitFreeSlot(batch[i], in.stopped)
 			}
 			turn := in.sentCount.Load() + 1
-			if !batch[i].Active() || !batch[i].stage.CompareAndSwap(0, turn) {
+			if !batch[i].Active() || !batch[i].processingStage.CompareAndSwap(0, turn) {
 				continue
 			}
-			if mb.dispatcher.shared {
-				k.slots.countHandedOut()
+			if mb.dispatcher.isSharedGroup {
+				k.slots.incrementHandedOut()
 			}
 			select {
 			case in.messageChan <- batch[i]:
@@ -215,13 +215,13 @@ func (k *Consumer) Receive(ctx context.Context, into []*Message) (n int, err err
 		}
 		mb, rest := l.part.member, into[:taken]
 		for ; len(rest) > 0 && !l.part.revoking.Load(); rest = rest[1:] {
-			if m := rest[0]; m.Active() && m.stage.CompareAndSwap(0, stageReceived) {
+			if m := rest[0]; m.Active() && m.processingStage.CompareAndSwap(0, stageReturnedByReceive) {
 				into[n] = m
 				n++
 			}
 		}
 		mb.releaseLane(l, rest)
-		if mb.dispatcher.shared {
+		if mb.dispatcher.isSharedGroup {
 			handed = n
 		}
 		clear(into[n:taken])

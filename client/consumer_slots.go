@@ -21,29 +21,29 @@ const (
 //
 // The lock of messageSlots may be taken while a member's lock is held, but never the other way round.
 type messageSlots struct {
-	mu          sync.Mutex
-	maxSlots    int // ConsumerOptions.SharedCreditCount
-	limit       int // see Consumer.Limit
-	minCapacity int // see clienthook.ReadAhead
-	closed      bool
+	mu               sync.Mutex
+	maxSlots         int // ConsumerOptions.SharedCreditCount
+	applicationLimit int // see Consumer.Limit
+	minCapacity      int // see clienthook.ReadAhead
+	closed           bool
 	// activeReceiveLoops counts the active calls of Run, RunBatch and Messages, each of which can use all slots.
 	// receiveDemand is how many messages the waiting calls of Receive can take.
-	activeStreams, receiveDemand int
-	hadStream                    bool // activeReceiveLoops has been above 0
+	activeReceiveLoops, receiveDemand int
+	hadReceiveLoop                    bool // activeReceiveLoops has been above 0
 	// usedSlots counts the unfinished messages, plus the handlers that are still running although their delivery has
 	// ended. handedOutCount counts the unfinished messages that the application got through Messages or Receive.
 	usedSlots, handedOutCount int
 	slotFreed                 chan struct{} // signals that usedSlots has decreased
 
-	slotShares []*slotShare
+	accounts []*slotAccount
 	// reservations lists the members that have had to release a message, oldest first. They get the next free slots.
 	// Otherwise the replica group with the lowest latency would fill every free slot for as long as it has a backlog.
-	reservations     []*slotShare
+	reservations     []*slotAccount
 	reservationTimer *time.Timer // expires the oldest reservation; nil unless it is running
 }
 
 func newSlots(most int) *messageSlots {
-	return &messageSlots{maxSlots: most, limit: math.MaxInt, slotFreed: make(chan struct{}, 1)}
+	return &messageSlots{maxSlots: most, applicationLimit: math.MaxInt, slotFreed: make(chan struct{}, 1)}
 }
 
 // capacity is how many slots there are. It needs s.mu.
@@ -51,30 +51,30 @@ func (s *messageSlots) capacity() int {
 	switch {
 	case s.closed:
 		return 0
-	case s.activeStreams > 0:
-		return min(s.maxSlots, s.limit)
+	case s.activeReceiveLoops > 0:
+		return min(s.maxSlots, s.applicationLimit)
 	default:
-		return min(s.maxSlots, s.limit, max(s.receiveDemand+s.handedOutCount, s.minCapacity))
+		return min(s.maxSlots, s.applicationLimit, max(s.receiveDemand+s.handedOutCount, s.minCapacity))
 	}
 }
 
 // updateAndNotify calls change with the lock held, and then makes the members adjust their credit windows. The argument
 // by is the calling member's account, or nil; that member is not notified.
-func (s *messageSlots) update(by *slotShare, change func()) {
+func (s *messageSlots) updateAndNotify(by *slotAccount, change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change()
-	s.notifyShares(by)
+	s.notifyMembers(by)
 }
 
-func (s *messageSlots) notifyShares(by *slotShare) {
-	for _, share := range s.slotShares {
+func (s *messageSlots) notifyMembers(by *slotAccount) {
+	for _, share := range s.accounts {
 		if share != by {
 			share.windowTimer.Reset(0)
 		}
 	}
 	if len(s.reservations) > 0 && s.reservationTimer == nil && s.usedSlots < s.capacity() {
-		s.reservationTimer = time.AfterFunc(reservationTimeout, func() { s.update(nil, s.expireReservation) })
+		s.reservationTimer = time.AfterFunc(reservationTimeout, func() { s.updateAndNotify(nil, s.expireReservation) })
 	}
 }
 
@@ -85,7 +85,7 @@ func (s *messageSlots) expireReservation() {
 	}
 }
 
-func (s *messageSlots) cancelReservation(share *slotShare) {
+func (s *messageSlots) cancelReservation(share *slotAccount) {
 	if at := slices.Index(s.reservations, share); at >= 0 {
 		s.reservations = slices.Delete(s.reservations, at, at+1)
 	}
@@ -100,11 +100,11 @@ func (s *messageSlots) freeSlot() {
 }
 
 // addReceiveLoops records that a call of Run, RunBatch or Messages has begun (n is 1) or ended (n is -1).
-func (s *messageSlots) addStream(n int) {
-	s.update(nil, func() { s.activeStreams, s.hadStream = s.activeStreams+n, true })
+func (s *messageSlots) addReceiveLoops(n int) {
+	s.updateAndNotify(nil, func() { s.activeReceiveLoops, s.hadReceiveLoop = s.activeReceiveLoops+n, true })
 }
 
-func (s *messageSlots) setMinCapacity(n int) { s.update(nil, func() { s.minCapacity = n }) }
+func (s *messageSlots) setMinCapacity(n int) { s.updateAndNotify(nil, func() { s.minCapacity = n }) }
 
 // addDemand records that a Receive has begun or ended. The argument asked is the change in the number of messages that
 // calls are waiting for. The argument handed is how many messages the call has returned. It notifies the members only
@@ -115,11 +115,11 @@ func (s *messageSlots) addDemand(asked, handed int) {
 	before := s.capacity()
 	s.receiveDemand, s.handedOutCount = s.receiveDemand+asked, s.handedOutCount+handed
 	if s.capacity() != before {
-		s.notifyShares(nil)
+		s.notifyMembers(nil)
 	}
 }
 
-func (s *messageSlots) countHandedOut() {
+func (s *messageSlots) incrementHandedOut() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.handedOutCount++
@@ -129,7 +129,7 @@ func (s *messageSlots) countHandedOut() {
 func (s *messageSlots) currentDemand() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.activeStreams > 0 {
+	if s.activeReceiveLoops > 0 {
 		return maxCreditCount
 	}
 	return s.receiveDemand
@@ -161,7 +161,7 @@ func (s *messageSlots) awaitFreeSlot(m *Message, stop <-chan struct{}) {
 }
 
 // slotAccount tracks how many of the Consumer's messageSlots one member uses. The member's lock guards it.
-type slotShare struct {
+type slotAccount struct {
 	slots     *messageSlots
 	usedSlots int // the member's unfinished messages
 	// windowTimer updates the credit window. surplusTimer releases the messages that have no slot.
@@ -169,22 +169,22 @@ type slotShare struct {
 	surplusTimerSet           bool
 }
 
-func newSlotShare(mb *member) *slotShare {
-	t := &slotShare{slots: mb.slots}
-	t.surplusTimer = lockedTimer(&mb.mu, mb.releaseSurplus)
-	t.windowTimer = lockedTimer(&mb.mu, func() {
+func newSlotAccount(mb *member) *slotAccount {
+	t := &slotAccount{slots: mb.slots}
+	t.surplusTimer = newLockingTimer(&mb.mu, mb.releaseSurplus)
+	t.windowTimer = newLockingTimer(&mb.mu, func() {
 		if mb.sub.connected {
-			mb.credit.flushSoon()
+			mb.credit.returnCreditSoon()
 		}
 	})
-	t.slots.update(t, func() { t.slots.slotShares = append(t.slots.slotShares, t) })
+	t.slots.updateAndNotify(t, func() { t.slots.accounts = append(t.slots.accounts, t) })
 	return t
 }
 
-func (t *slotShare) close() {
+func (t *slotAccount) close() {
 	s := t.slots
-	s.update(t, func() {
-		s.slotShares = slices.DeleteFunc(s.slotShares, func(other *slotShare) bool { return other == t })
+	s.updateAndNotify(t, func() {
+		s.accounts = slices.DeleteFunc(s.accounts, func(other *slotAccount) bool { return other == t })
 		s.cancelReservation(t)
 	})
 	t.windowTimer.Stop()
@@ -193,7 +193,7 @@ func (t *slotShare) close() {
 
 // creditWindow returns how many unfinished messages the member may have: those that it has now, plus the free slots
 // that are not reserved for other members. It also reports whether the application has stopped taking messages.
-func (t *slotShare) creditWindow() (count int, stopped bool) {
+func (t *slotAccount) creditWindow() (count int, stopped bool) {
 	s := t.slots
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -202,13 +202,13 @@ func (t *slotShare) creditWindow() (count int, stopped bool) {
 		reserved = len(s.reservations)
 	}
 	t.startSurplusTimer()
-	stopped = s.closed || s.limit == 0 || (s.hadStream && s.capacity() == 0)
+	stopped = s.closed || s.applicationLimit == 0 || (s.hadReceiveLoop && s.capacity() == 0)
 	return max(s.capacity()-(s.usedSlots-t.usedSlots)-reserved, 0), stopped
 }
 
 // startSurplusTimer starts the timer that releases surplus messages after surplusReleaseDelay, if there are more
 // messages than slots. The caller holds messageSlots.mu.
-func (t *slotShare) startSurplusTimer() {
+func (t *slotAccount) startSurplusTimer() {
 	if !t.surplusTimerSet && t.usedSlots > 0 && t.slots.usedSlots > t.slots.capacity() {
 		t.surplusTimerSet = true
 		t.surplusTimer.Reset(surplusReleaseDelay)
@@ -216,9 +216,9 @@ func (t *slotShare) startSurplusTimer() {
 }
 
 // takeSlot takes a slot for a new message, even if none is free.
-func (t *slotShare) takeSlot() {
+func (t *slotAccount) takeSlot() {
 	t.usedSlots++
-	t.slots.update(t, func() {
+	t.slots.updateAndNotify(t, func() {
 		t.slots.usedSlots++
 		t.slots.cancelReservation(t)
 		t.startSurplusTimer()
@@ -226,13 +226,13 @@ func (t *slotShare) takeSlot() {
 }
 
 // onDeliveryEnded frees a message's slot, unless its handler is still running: see handlerReturned.
-func (t *slotShare) onDeliveryEnded(m *Message) {
+func (t *slotAccount) onDeliveryEnded(m *Message) {
 	t.usedSlots--
-	if !m.stage.CompareAndSwap(0, stageSkipped) && m.stage.CompareAndSwap(stageRunning, stageOrphaned) {
+	if !m.processingStage.CompareAndSwap(0, stageEndedUnstarted) && m.processingStage.CompareAndSwap(stageRunning, stageEndedWhileRunning) {
 		return
 	}
-	t.slots.update(t, func() {
-		if stage := m.stage.Load(); stage != 0 && stage <= stageReceived {
+	t.slots.updateAndNotify(t, func() {
+		if stage := m.processingStage.Load(); stage != 0 && stage <= stageReturnedByReceive {
 			t.slots.handedOutCount--
 		}
 		t.slots.freeSlot()
@@ -240,16 +240,16 @@ func (t *slotShare) onDeliveryEnded(m *Message) {
 }
 
 // handlerReturned frees m's slot if its delivery ended while the handler ran. It does not need the member's lock.
-func (t *slotShare) handlerReturned(m *Message) {
-	if m.stage.Swap(stageHandled) == stageOrphaned {
-		t.slots.update(nil, t.slots.freeSlot)
+func (t *slotAccount) handlerReturned(m *Message) {
+	if m.processingStage.Swap(stageHandled) == stageEndedWhileRunning {
+		t.slots.updateAndNotify(nil, t.slots.freeSlot)
 	}
 }
 
 // releaseSurplus gives unstarted messages back to the consumer group, newest first, while the Consumer has more
 // messages than the application can take.
 func (mb *member) releaseSurplus() {
-	t, s := mb.slotShare, mb.slots
+	t, s := mb.slotAccount, mb.slots
 	t.surplusTimerSet = false
 	if !mb.sub.supportsLeases || mb.sub.leaveSent {
 		return
@@ -257,9 +257,9 @@ func (mb *member) releaseSurplus() {
 	for _, part := range mb.partitionsByID {
 		for m := part.unfinishedTail; m != nil && s.overCapacity(); {
 			previous := m.prev
-			if m.stage.CompareAndSwap(0, stageSkipped) {
+			if m.processingStage.CompareAndSwap(0, stageEndedUnstarted) {
 				mb.releaseMessage(m)
-				s.update(t, t.reserveSlot)
+				s.updateAndNotify(t, t.reserveSlot)
 			}
 			m = previous
 		}
@@ -267,8 +267,8 @@ func (mb *member) releaseSurplus() {
 	}
 }
 
-func (t *slotShare) reserveSlot() {
-	if s := t.slots; len(s.slotShares) > 1 && !slices.Contains(s.reservations, t) {
+func (t *slotAccount) reserveSlot() {
+	if s := t.slots; len(s.accounts) > 1 && !slices.Contains(s.reservations, t) {
 		s.reservations = append(s.reservations, t)
 	}
 }

@@ -11,13 +11,13 @@ import (
 
 // spreadConsumer opens a member for each share of a spread topic, and connects it to the Consumer's inbox and slots.
 type spreadConsumer struct {
-	client          *Client // the application's Client, which follows routes
-	group           string
-	opts            ConsumerOptions
-	inbox           *inbox
-	slots           *messageSlots
-	abandonHandlers context.CancelFunc // cancels the handlers
-	members         *shareSessions[member]
+	client            *Client // the application's Client, which follows routes
+	group             string
+	opts              ConsumerOptions
+	inbox             *inbox
+	slots             *messageSlots
+	cancelHandlersCtx context.CancelFunc // cancels the handlers
+	members           *shareSessions[member]
 
 	consumerID    uint64     // lets every replica group sort the consumers in the same order
 	creatingGroup bool       // the group is new and starts at the latest messages; see createGroupAtLatest
@@ -27,14 +27,14 @@ type spreadConsumer struct {
 // openSpread joins the group in the shares of route. After an error the Consumer is closed.
 func (k *Consumer) openSpread(ctx context.Context, c *Client, route *Route, group string) error {
 	s := &spreadConsumer{
-		client: c, group: group, opts: k.opts, inbox: k.inbox, slots: k.slots, abandonHandlers: k.abandonHandlers,
+		client: c, group: group, opts: k.opts, inbox: k.inbox, slots: k.slots, cancelHandlersCtx: k.cancelHandlersCtx,
 		consumerID: 1 + rand.Uint64N(math.MaxUint64),
 	}
-	s.members = newShareSessions(c, route, s.join, awaitMemberEnd)
+	s.members = newShareSessions(c, route, s.joinShare, awaitMemberEnd)
 	k.members = s.members
 	s.members.tolerateDenials = true
 	s.members.skipUnrelatedShares(ctx)
-	err := s.createAtLatest(ctx)
+	err := s.createGroupAtLatest(ctx)
 	if err == nil {
 		grace := otherSharesTimeout
 		if k.opts.Broadcast { // a broadcast member may never get messages that were published before it joined
@@ -52,7 +52,7 @@ func (k *Consumer) openSpread(ctx context.Context, c *Client, route *Route, grou
 }
 
 // joinShare opens the member for a share.
-func (s *spreadConsumer) join(ctx context.Context, share *Client, slot *shareSlot[member]) (*member, error) {
+func (s *spreadConsumer) joinShare(ctx context.Context, share *Client, slot *shareSlot[member]) (*member, error) {
 	opts := s.opts
 	t, route, err := share.lookUpForConsumer(ctx, s.members.route().Topic, &opts)
 	if err != nil {
@@ -62,22 +62,22 @@ func (s *spreadConsumer) join(ctx context.Context, share *Client, slot *shareSlo
 	if err != nil {
 		return nil, err
 	}
-	s.wrapCallbacks(&opts, slot.firstPartition)
+	s.adaptCallbacksToShare(&opts, slot.firstPartition)
 	// The member is discarded if open fails, so it uses a private inbox until then. No handler sees its messages.
 	mb := newMember(share, t, s.group, &opts, s.slots, newInbox())
-	mb.share = consumerShare{firstPartition: slot.firstPartition, consumerID: s.consumerID, startAtOldest: fromOldest}
-	mb.share.isForeignDeadLetters = s.client.isForeignDeadLetterShare(s.members.route(), slot.index)
+	mb.shareInfo = memberShareInfo{firstPartition: slot.firstPartition, consumerID: s.consumerID, startAtOldest: fromOldest}
+	mb.shareInfo.isForeignDeadLetterShare = s.client.isForeignDeadLetterShare(s.members.route(), slot.index)
 	if err := mb.open(ctx, route); err != nil {
 		return nil, err
 	}
-	context.AfterFunc(mb.handlersCtx, s.abandonHandlers)
+	context.AfterFunc(mb.handlersCtx, s.cancelHandlersCtx)
 	mb.switchInbox(s.inbox)
 	return mb, nil
 }
 
 // adaptCallbacksToShare makes OnAssign and OnRevoke get global partition numbers, and run one at a time across all
 // shares. The argument first is the global number of the share's partition 0.
-func (s *spreadConsumer) wrapCallbacks(opts *ConsumerOptions, first uint16) {
+func (s *spreadConsumer) adaptCallbacksToShare(opts *ConsumerOptions, first uint16) {
 	if assign := opts.OnAssign; assign != nil {
 		opts.OnAssign = func(partition uint16) {
 			s.callbackMu.Lock()
@@ -112,7 +112,7 @@ func (s *spreadConsumer) onMembersEnded() {
 	if !s.inbox.stop(err) {
 		return
 	}
-	s.abandonHandlers()
+	s.cancelHandlersCtx()
 	for _, mb := range s.members.stop() {
 		mb.cancel()
 	}

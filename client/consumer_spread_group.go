@@ -15,8 +15,8 @@ import (
 // members in other shares must wait for that.
 var errGroupNotDefined = errors.New("the topic's first share does not have the consumer group yet")
 
-func (s *spreadConsumer) groupDefinition(route *Route) definedPart {
-	return s.client.definedPart(route, protocol.DefinitionNewGroup, s.group)
+func (s *spreadConsumer) groupDefinition(route *Route) definitionPart {
+	return s.client.definitionPart(route, protocol.DefinitionNewGroup, s.group)
 }
 
 // createGroupAtLatest creates the consumer group if it is new and starts at the latest messages. That fixes a start
@@ -25,7 +25,7 @@ func (s *spreadConsumer) groupDefinition(route *Route) definedPart {
 // Other clients look for the group in the first share. If the topic has no definition, they look in the shares that the
 // topic was created with. The group is created in those shares last. So a client that finds the group there knows that
 // any share without it was added later.
-func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
+func (s *spreadConsumer) createGroupAtLatest(ctx context.Context) error {
 	if opts := &s.opts; opts.Start != protocol.StartLatest || opts.Broadcast || opts.ContinueWithoutLeader {
 		return nil
 	}
@@ -33,7 +33,7 @@ func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
 	defined, exists, err := part.readStatus(ctx)
 	if err == nil && !defined {
 		var settings []byte
-		settings, err = s.client.findGroup(ctx, s.members.routeWithoutSkipped(), s.group)
+		settings, err = s.client.findGroupSettings(ctx, s.members.routeWithoutSkipped(), s.group)
 		exists, deciding = settings != nil, foundingShareCount(s.members.route())
 	}
 	if exists {
@@ -49,7 +49,7 @@ func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
 	}
 	// So far the other shares have only reserved the group. Copy the first share's definition of it to them.
 	if err == nil && defined {
-		err = part.eachFollower(ctx, func(ctx context.Context, _ int, share *Client) error {
+		err = part.forEachFollowerShare(ctx, func(ctx context.Context, _ int, share *Client) error {
 			if _, err := part.ensureGroup(ctx, share, nil); !errors.Is(err, definition.ErrIndependent) {
 				return err
 			}
@@ -80,14 +80,14 @@ func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *
 	defer cancel()
 	exists, err := s.groupDefinition(route).ensureGroup(bounded, share, func() {
 		select {
-		case <-s.members.view.Load().slots[0].opened: // the first share's member has joined, which creates a new group
+		case <-s.members.currentView.Load().slots[0].opened: // the first share's member has joined, which creates a new group
 		case <-time.After(otherSharesTimeout / 2):
 		case <-bounded.Done():
 		}
 	})
 	switch {
 	case errors.Is(err, definition.ErrIndependent):
-		return fromOldest, s.inheritSettings(ctx, share, slot, opts, added)
+		return fromOldest, s.inheritGroupSettings(ctx, share, slot, opts, added)
 	case link.ContextErr(bounded) != nil && ctx.Err() == nil && opts.ContinueWithoutLeader:
 		return fromOldest, nil
 	case err == nil && !exists && slot.index > 0:
@@ -100,7 +100,7 @@ func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *
 // joining would create it there, so inheritGroupSettings copies the group's settings into opts. It reads them from the
 // founding shares, which are those that the topic was created with. It fails for lack of a response from them only if
 // this share was added later (the argument added) and the topic is not a dead-letter topic.
-func (s *spreadConsumer) inheritSettings(ctx context.Context, share *Client, slot *shareSlot[member],
+func (s *spreadConsumer) inheritGroupSettings(ctx context.Context, share *Client, slot *shareSlot[member],
 	opts *ConsumerOptions, added bool,
 ) (err error) {
 	route := s.members.route()
@@ -109,7 +109,7 @@ func (s *spreadConsumer) inheritSettings(ctx context.Context, share *Client, slo
 	if !opts.ContinueWithoutLeader {
 		bounded = ctx
 	}
-	_, err = share.groupSettings(bounded, route.Topic, s.group)
+	_, err = share.localGroupSettings(bounded, route.Topic, s.group)
 	switch {
 	case bounded.Err() != nil && ctx.Err() == nil: // no leader: the member continues without one
 		return nil

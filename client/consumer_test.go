@@ -847,8 +847,8 @@ func TestConsumer_FindsOutThatTheLeaseIsShorter(t *testing.T) {
 				receive(t, k, 1)
 				k.sole().mu.Lock()
 				defer k.sole().mu.Unlock()
-				if k.sole().lease.lengthTicks < tt.least || k.sole().lease.lengthTicks >= 30 {
-					t.Errorf("the lease counts as one of %d s", k.sole().lease.lengthTicks)
+				if k.sole().leaseTerms.lengthTicks < tt.least || k.sole().leaseTerms.lengthTicks >= 30 {
+					t.Errorf("the lease counts as one of %d s", k.sole().leaseTerms.lengthTicks)
 				}
 			})
 		})
@@ -869,8 +869,8 @@ func TestConsumer_FindsOutThatTheLeaseOfABroadcastGroupIsShorter(t *testing.T) {
 	}
 	k.sole().mu.Lock()
 	defer k.sole().mu.Unlock()
-	if k.sole().lease.lengthTicks >= 30 {
-		t.Errorf("the lease counts as one of %d s", k.sole().lease.lengthTicks)
+	if k.sole().leaseTerms.lengthTicks >= 30 {
+		t.Errorf("the lease counts as one of %d s", k.sole().leaseTerms.lengthTicks)
 	}
 }
 
@@ -893,8 +893,8 @@ func TestConsumer_ARefusedAckSaysNothingAboutTheLease(t *testing.T) {
 	eventually(t, b, "PROGRESS was refused", func() bool { return !messages[1].Active() })
 	k.sole().mu.Lock()
 	defer k.sole().mu.Unlock()
-	if k.sole().lease.lengthTicks != 30 {
-		t.Errorf("the lease counts as one of %d s", k.sole().lease.lengthTicks)
+	if k.sole().leaseTerms.lengthTicks != 30 {
+		t.Errorf("the lease counts as one of %d s", k.sole().leaseTerms.lengthTicks)
 	}
 }
 

@@ -6,8 +6,8 @@ import (
 )
 
 func TestUnsettled_RecoversFromOverflow(t *testing.T) {
-	const last = maxUnsettled + 10
-	var u unsettledSet
+	const last = maxAckBlockers + 10
+	var u ackBlockerSet
 	for seq := range uint64(last) {
 		u.onDeliveryEnded(seq+1, false)
 	}
@@ -23,7 +23,7 @@ func TestUnsettled_RecoversFromOverflow(t *testing.T) {
 }
 
 func TestUnsettled_IgnoresAFloorFromBeforeAReset(t *testing.T) {
-	u := unsettledSet{highestDelivered: 100, floorValidUpTo: math.MaxUint64}
+	u := ackBlockerSet{highestDelivered: 100, floorValidUpTo: math.MaxUint64}
 	u.onDelivered(5, 5)
 	u.applyAckFloor(100)
 	if !u.nonEmpty() {

@@ -19,10 +19,10 @@ const (
 	deadLetterPollTicks = 2
 	// ownReplicaGroupName is the name used for the Client's own replica group if no route names it. It is not a valid
 	// name for a replica group, so it cannot collide with a real one.
-	ownGroupName = "(local)"
+	ownReplicaGroupName = "(local)"
 )
 
-var errNoDeadLetters = fmt.Errorf("no replica group has this dead-letter topic: %w", ErrUnknownTopic)
+var errNoDeadLetterTopic = fmt.Errorf("no replica group has this dead-letter topic: %w", ErrUnknownTopic)
 
 func isDeadLetterTopic(name string) bool { return strings.HasPrefix(name, deadLetterPrefix) }
 
@@ -73,14 +73,14 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 	shares := result.Groups
 	c.replicaGroups.updateAddrs(shares...)
 	if own := c.ClusterID(); !slices.ContainsFunc(shares, func(s Share) bool { return s.ClusterID == own }) {
-		shares = append(shares, Share{Group: ownGroupName, ClusterID: own, Addrs: slices.Clone(c.link.Nodes.ConfiguredAddrs()), Partitions: 1})
+		shares = append(shares, Share{Group: ownReplicaGroupName, ClusterID: own, Addrs: slices.Clone(c.link.Nodes.ConfiguredAddrs()), Partitions: 1})
 	}
 	return shares, nil
 }
 
 // runPlainOrGetReadRoute is like runPlainOrGetRoute, but also builds a route for a dead-letter topic once there are
 // spread topics.
-func (c *Client) routeToRead(ctx context.Context, topic string, plain func(context.Context) error) (*Route, error) {
+func (c *Client) runPlainOrGetReadRoute(ctx context.Context, topic string, plain func(context.Context) error) (*Route, error) {
 	if !isDeadLetterTopic(topic) {
 		return c.runPlainOrGetRoute(ctx, topic, plain)
 	}
@@ -101,7 +101,7 @@ func (c *Client) routeToRead(ctx context.Context, topic string, plain func(conte
 
 // watchForNewShares is like followRoute, but also accepts the route that runPlainOrGetReadRoute builds for a
 // dead-letter topic. For such a route it polls for new replica groups.
-func (c *Client) followShares(route *Route, changed func(*Route, error)) (stop func()) {
+func (c *Client) watchForNewShares(route *Route, changed func(*Route, error)) (stop func()) {
 	if !isDeadLetterTopic(route.Topic) {
 		return c.followRoute(route, changed)
 	}

@@ -14,7 +14,7 @@ import (
 // skippableDeadLetterShares returns the indexes of the shares of a dead-letter topic that the caller need not wait for.
 // Such a share meets two conditions. Its replica group is unreachable or denies access, and it holds no part of any
 // topic that the consumer group reads. The result is empty for other topics.
-func (c *Client) skippedShares(ctx context.Context, route *Route) (skipped map[int]bool) {
+func (c *Client) skippableDeadLetterShares(ctx context.Context, route *Route) (skipped map[int]bool) {
 	home := route.ShareOf(c.ClusterID())
 	if !isDeadLetterTopic(route.Topic) || len(route.Shares) < 2 || home < 0 {
 		return nil
@@ -68,16 +68,16 @@ func (c *Client) deadLetterSources(ctx context.Context, topic string) (*stat.Let
 // skipUnrelatedShares marks the slots of the shares that skippableDeadLetterShares returns. Call it before any share is
 // opened.
 func (s *shareSessions[T]) skipUnrelatedShares(ctx context.Context) {
-	v := s.view.Load()
-	for i := range s.client.skippedShares(ctx, v.route) {
-		v.slots[i].skipped, v.slots[i].addedLater = true, true
+	v := s.currentView.Load()
+	for i := range s.client.skippableDeadLetterShares(ctx, v.route) {
+		v.slots[i].notAwaited, v.slots[i].addedLater = true, true
 	}
 }
 
 // routeWithoutSkipped returns a copy of the route without the skipped shares. Partition numbers computed from it are
 // not valid.
 func (s *shareSessions[T]) routeWithoutSkipped() *Route {
-	v := s.view.Load()
+	v := s.currentView.Load()
 	route := *v.route
 	route.Shares = slices.DeleteFunc(slices.Clone(route.Shares), func(share Share) bool { return s.isSkipped(share.Group) })
 	route.KeyPartitions -= uint16(len(v.route.Shares) - len(route.Shares)) // each share has one partition
@@ -85,5 +85,5 @@ func (s *shareSessions[T]) routeWithoutSkipped() *Route {
 }
 
 func (s *shareSessions[T]) isSkipped(group string) bool {
-	return slices.ContainsFunc(s.view.Load().slots, func(slot *shareSlot[T]) bool { return slot.skipped && slot.replicaGroup == group })
+	return slices.ContainsFunc(s.currentView.Load().slots, func(slot *shareSlot[T]) bool { return slot.notAwaited && slot.replicaGroup == group })
 }

@@ -11,10 +11,10 @@ import (
 
 // These constants limit the batches that a Producer forms. A message that exceeds the size limit is sent alone.
 const (
-	maxDraftCount = 1024
+	maxDraftMessages = 1024
 	// maxDraftBytes lets a frame fit in one of the outbox's reusable chunks.
-	maxDraftLen           = link.ChunkSize - protocol.PubBatchHeaderLen - protocol.PubDueLen
-	maxCompressedDraftLen = 128 << 10 // before compression
+	maxDraftBytes             = link.ChunkSize - protocol.PubBatchHeaderLen - protocol.PubDueLen
+	maxCompressibleDraftBytes = 128 << 10 // before compression
 )
 
 // resultTarget is the future, callback or SendBatch call that receives the result of one message, or of consecutive
@@ -22,7 +22,7 @@ const (
 type resultTarget struct {
 	future    *Future
 	callback  func(Result, error)
-	batchCall *batchCall
+	batchCall *sendBatchCall
 	tag       uint64 // Record.Tag or, if batchCall is set, the recordPosition of the first record
 	count     int32
 	size      int32 // what the messages count toward MaxBufferedBytes
@@ -55,12 +55,12 @@ func (m *outgoingMessage) clone() outgoingMessage {
 // each.
 type draftBatch struct {
 	pubOptions
-	builder    batch.Builder
-	targets    *[]resultTarget
-	needsBatch bool
+	builder       batch.Builder
+	resultTargets *[]resultTarget
+	needsBatch    bool
 	// extendableBy is the SendBatch call whose next record tryAppendToDraft may append. It is nil unless the draft's
 	// last message came from that call and has only a key and a value.
-	extendedBy *batchCall
+	extendableBy *sendBatchCall
 	// A sealed draft takes no more messages. While compressing is set, a goroutine fills the compressed field without
 	// holding the lock.
 	sealed, compressing bool
@@ -75,7 +75,7 @@ var (
 
 func newDraft(options pubOptions) *draftBatch {
 	d := draftPool.Get().(*draftBatch)
-	d.pubOptions, d.targets = options, targetListPool.Get().(*[]resultTarget)
+	d.pubOptions, d.resultTargets = options, targetListPool.Get().(*[]resultTarget)
 	return d
 }
 
@@ -84,16 +84,16 @@ func (d *draftBatch) add(m *outgoingMessage) bool {
 	if !d.builder.Add(&m.Message) {
 		return false
 	}
-	*d.targets = append(*d.targets, m.resultTarget)
-	d.needsBatch, d.extendedBy = d.needsBatch || m.needsBatch, nil
+	*d.resultTargets = append(*d.resultTargets, m.resultTarget)
+	d.needsBatch, d.extendableBy = d.needsBatch || m.needsBatch, nil
 	return true
 }
 
 // recycle returns d to the pool, unless it is oversized. The caller has taken over d.targets.
 func (d *draftBatch) recycle() {
-	if d.builder.Len() <= maxCompressedDraftLen {
+	if d.builder.Len() <= maxCompressibleDraftBytes {
 		d.builder.Reset()
-		d.targets, d.extendedBy, d.needsBatch, d.sealed = nil, nil, false, false
+		d.resultTargets, d.extendableBy, d.needsBatch, d.sealed = nil, nil, false, false
 		draftPool.Put(d)
 	}
 }

@@ -78,7 +78,7 @@ func (c *Client) Find(ctx context.Context, topic string, opts FindOptions) (Find
 	f, err := newFinder(topic, opts)
 	var route *Route
 	if err == nil {
-		route, err = c.routeToRead(ctx, topic, func(ctx context.Context) error { return c.withReadConn(ctx, topic, f.runPlain) })
+		route, err = c.runPlainOrGetReadRoute(ctx, topic, func(ctx context.Context) error { return c.withReadConn(ctx, topic, f.searchPlainTopic) })
 	}
 	if route != nil {
 		err = f.searchShares(ctx, c, route)
@@ -106,7 +106,7 @@ type finder struct {
 	opts           FindOptions
 	query          protocol.Query
 	position       findPosition // TopicID is 0 until the topic is known
-	sharePos       sharePosition
+	shareProgress  searchShareProgress
 	firstPartition uint16 // the global number of the share's partition 0
 	startedAt      time.Time
 	resultBytes    int
@@ -121,7 +121,7 @@ func invalidSearch(format string, args ...any) error {
 
 func newFinder(topic string, opts FindOptions) (*finder, error) {
 	opts.Partitions, opts.Limit = slices.Compact(slices.Sorted(slices.Values(opts.Partitions))), cmp.Or(opts.Limit, DefaultFindLimit)
-	f := &finder{opts: opts, query: protocol.Query{Term: opts.Key, SinceMs: ceilMs(opts.Since), UntilMs: ceilMs(opts.Until)}}
+	f := &finder{opts: opts, query: protocol.Query{Term: opts.Key, SinceMs: ceilUnixMs(opts.Since), UntilMs: ceilUnixMs(opts.Until)}}
 	if opts.ID != "" {
 		f.query.By, f.query.Term = protocol.QueryByID, []byte(opts.ID)
 	}
@@ -153,15 +153,15 @@ func (f *finder) decodeToken(text string) bool {
 	if n == len(token) {
 		return f.position.TopicID != 0
 	}
-	more, _ := binary.Decode(token[n:], binary.BigEndian, &f.sharePos)
-	return n+more == len(token) && f.sharePos.Route != 0
+	more, _ := binary.Decode(token[n:], binary.BigEndian, &f.shareProgress)
+	return n+more == len(token) && f.shareProgress.Route != 0
 }
 
 // setContinueToken stores the current position in the result as a continuation token.
 func (f *finder) setContinueToken() {
 	token, _ := binary.Append(nil, binary.BigEndian, f.position) // both have a fixed size
-	if f.sharePos.Route != 0 {
-		token, _ = binary.Append(token, binary.BigEndian, f.sharePos)
+	if f.shareProgress.Route != 0 {
+		token, _ = binary.Append(token, binary.BigEndian, f.shareProgress)
 	}
 	f.result.Continue = base64.RawURLEncoding.EncodeToString(token)
 }
@@ -173,7 +173,7 @@ func (f *finder) reachedLimit() bool {
 }
 
 // ceilUnixMs returns t in Unix milliseconds, rounded up and at least 1. For the zero time it returns 0.
-func ceilMs(t time.Time) uint64 {
+func ceilUnixMs(t time.Time) uint64 {
 	if t.IsZero() {
 		return 0
 	}
@@ -181,16 +181,16 @@ func ceilMs(t time.Time) uint64 {
 }
 
 // searchPlainTopic searches a plain topic. It refuses a continuation token from a spread topic.
-func (f *finder) runPlain(l *readConn) error {
-	if f.sharePos.Route != 0 {
+func (f *finder) searchPlainTopic(l *readConn) error {
+	if f.shareProgress.Route != 0 {
 		f.argumentErr = errTokenMismatch
 		return nil
 	}
-	return f.run(l)
+	return f.searchOnConn(l)
 }
 
 // searchOnConn continues the search on a connection.
-func (f *finder) run(l *readConn) error {
+func (f *finder) searchOnConn(l *readConn) error {
 	if !l.BrokerInfo.Features.Has(protocol.FeatureQuery) {
 		return fmt.Errorf("%w: %s cannot search", ErrBrokerTooOld, l.Addr)
 	}

@@ -7,7 +7,7 @@ import (
 
 // searchShareProgress identifies the share that the search of a spread topic has reached. In a continuation token it
 // follows the findPosition.
-type sharePosition struct {
+type searchShareProgress struct {
 	Route uint64 // the route's id; 0 on a plain topic
 	Share uint16
 }
@@ -18,16 +18,16 @@ func (f *finder) searchShares(ctx context.Context, c *Client, route *Route) erro
 	if err := checkPartitions(global, route.Partitions()); err != nil {
 		return err
 	}
-	if f.opts.Continue != "" && (f.sharePos.Route != route.ID || int(f.sharePos.Share) >= len(route.Shares)) {
+	if f.opts.Continue != "" && (f.shareProgress.Route != route.ID || int(f.shareProgress.Share) >= len(route.Shares)) {
 		return errTokenMismatch
 	}
 	var skipped map[int]bool
 	if len(global) == 0 {
-		skipped = c.skippedShares(ctx, route)
+		skipped = c.skippableDeadLetterShares(ctx, route)
 	}
 	searched := f.opts.Continue != "" || len(global) > 0
-	for f.sharePos.Route = route.ID; int(f.sharePos.Share) < len(route.Shares); f.sharePos.Share, f.position = f.sharePos.Share+1, (findPosition{}) {
-		i, wanted := int(f.sharePos.Share), false
+	for f.shareProgress.Route = route.ID; int(f.shareProgress.Share) < len(route.Shares); f.shareProgress.Share, f.position = f.shareProgress.Share+1, (findPosition{}) {
+		i, wanted := int(f.shareProgress.Share), false
 		f.opts.Partitions, wanted = localPartitions(global, route, i)
 		if !wanted || skipped[i] {
 			continue
@@ -39,7 +39,7 @@ func (f *finder) searchShares(ctx context.Context, c *Client, route *Route) erro
 		f.firstPartition = uint16(route.FirstPartition(i))
 		share, err := c.ShareClient(route.Shares[i])
 		if err == nil {
-			err = share.withReadConn(ctx, route.Topic, f.run)
+			err = share.withReadConn(ctx, route.Topic, f.searchOnConn)
 		}
 		switch {
 		case errors.Is(err, ErrUnknownTopic) && isDeadLetterTopic(route.Topic):
@@ -52,7 +52,7 @@ func (f *finder) searchShares(ctx context.Context, c *Client, route *Route) erro
 		searched = true
 	}
 	if !searched {
-		return errNoDeadLetters
+		return errNoDeadLetterTopic
 	}
 	return nil
 }

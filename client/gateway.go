@@ -28,7 +28,7 @@ func (m *Message) DropContent() { dropContents([]*Message{m}) }
 // dropContents is DropContent for several messages. There must be at least one, and all must belong to the same member.
 func dropContents(messages []*Message) {
 	var h *gatewayState
-	if part := messages[0].part; part != nil && part.member != nil {
+	if part := messages[0].assignedPartition; part != nil && part.member != nil {
 		part.member.mu.Lock()
 		defer part.member.mu.Unlock()
 		h = part.member.gateway

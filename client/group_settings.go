@@ -13,13 +13,13 @@ import (
 func (c *Client) GroupSettings(ctx context.Context, topic, group string) (settings []byte, err error) {
 	var route *Route
 	if err = validateGroup(topic, group); err == nil {
-		route, err = c.routeToRead(ctx, topic, func(ctx context.Context) (err error) {
-			settings, err = c.groupSettings(ctx, topic, group)
+		route, err = c.runPlainOrGetReadRoute(ctx, topic, func(ctx context.Context) (err error) {
+			settings, err = c.localGroupSettings(ctx, topic, group)
 			return err
 		})
 	}
 	if route != nil {
-		if settings, err = c.findGroup(ctx, route, group); settings == nil && err == nil {
+		if settings, err = c.findGroupSettings(ctx, route, group); settings == nil && err == nil {
 			err = ErrUnknownGroup
 		}
 	}

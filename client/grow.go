@@ -50,7 +50,7 @@ func (c *Client) GrowTopic(ctx context.Context, topic string, partitions uint16,
 	var result protocol.GrowResult
 	err := protocol.ValidateDelete(request.Topic)
 	if err == nil {
-		err = c.declarePlain(ctx, &request, &result, "it grows by shares: add one with mortarctl")
+		err = c.declareOnPlainTopic(ctx, &request, &result, "it grows by shares: add one with mortarctl")
 	}
 	if err != nil {
 		return 0, fmt.Errorf("add partitions to %q: %w", topic, err)
@@ -61,14 +61,14 @@ func (c *Client) GrowTopic(ctx context.Context, topic string, partitions uint16,
 func init() {
 	clienthook.Murmur2 = murmur2Partition
 	clienthook.FirstPartitionCount = func(ctx context.Context, c any, topic string, current uint16) (uint16, error) {
-		return firstPartitionCount(ctx, c.(*Client), topic, current)
+		return originalPartitionCount(ctx, c.(*Client), topic, current)
 	}
 }
 
 // originalPartitionCount finds the partition count that a topic was created with. A lookup succeeds with any count from
 // the original to the current one, so a binary search finds it. Most topics have never grown, so the search begins just
 // below the current count.
-func firstPartitionCount(ctx context.Context, c *Client, topic string, current uint16) (uint16, error) {
+func originalPartitionCount(ctx context.Context, c *Client, topic string, current uint16) (uint16, error) {
 	if features, err := c.Features(ctx); err != nil || !features.Has(protocol.FeatureGrowth) {
 		return current, err
 	}
@@ -94,7 +94,7 @@ const partitionPollTicks = 10
 // keeps the count that it was opened with. The methods are safe for concurrent use.
 type partitionCount struct {
 	highest   atomic.Uint32
-	pollTicks atomic.Uint32
+	tickCount atomic.Uint32
 }
 
 // applyTo returns t with the latest partition count.
@@ -123,8 +123,8 @@ func (n *partitionCount) bindTopic(c *Client, l *link.Conn, t Topic, b *topicBin
 
 // pollRequestIfDue must be called once per tick of a connection. It returns a PARTITIONS request if one is due, and
 // otherwise nil.
-func (n *partitionCount) pollFrame(l *link.Conn, topic uint16, b *topicBinding) []byte {
-	if n.pollTicks.Add(1)%partitionPollTicks != 0 || !l.BrokerInfo.Features.Has(protocol.FeatureGrowth) {
+func (n *partitionCount) pollRequestIfDue(l *link.Conn, topic uint16, b *topicBinding) []byte {
+	if n.tickCount.Add(1)%partitionPollTicks != 0 || !l.BrokerInfo.Features.Has(protocol.FeatureGrowth) {
 		return nil
 	}
 	return (&protocol.PartitionsQuery{TopicID: uint32(topic), Incarnation: b.incarnation()}).AppendFrame(nil)
@@ -132,7 +132,7 @@ func (n *partitionCount) pollFrame(l *link.Conn, topic uint16, b *topicBinding) 
 
 // tryHandlePollResponse reports whether a frame is the response to pollRequestIfDue's request, and records the count if
 // so.
-func (n *partitionCount) consumeResponse(op protocol.Op, payload []byte) bool {
+func (n *partitionCount) tryHandlePollResponse(op protocol.Op, payload []byte) bool {
 	var ok protocol.OKFrame
 	var result protocol.PartitionsResult
 	if op != protocol.OpOK || ok.Decode(payload) != nil || ok.RequestOp != protocol.OpPartitions ||
@@ -152,21 +152,21 @@ func supportsGrowth(l *link.Conn) bool {
 // addPartitions lets the Producer use the partitions that its topic has gained. The caller holds the lock. The shares
 // of a spread topic never grow.
 func (s *producerSession) addPartitions() {
-	for id := uint16(len(s.ownParts)); id < s.partitionCount.applyTo(s.localTopic).Partitions && s.share == nil; id++ {
+	for id := uint16(len(s.ownPartitions)); id < s.partitionCount.applyTo(s.localTopic).Partitions && s.share == nil; id++ {
 		part := &producerPartition{session: s, id: id, globalID: id, producerID: s.newProducerID(), nextSeq: 1}
-		s.ownParts, s.parts = append(s.ownParts, part), append(s.parts, part)
-		s.routableCount.raise(id + 1)
+		s.ownPartitions, s.allPartitions = append(s.ownPartitions, part), append(s.allPartitions, part)
+		s.routablePartitionCount.raise(id + 1)
 	}
 }
 
 // addCursors starts to read the partitions that the topic has gained, from their first message. It does nothing unless
 // readsAddedPartitions is set. Only the session's goroutine calls it.
 func (f *fetcher) addCursors() {
-	for id := uint16(len(f.cursors)); id < f.partitionCount.applyTo(f.topic).Partitions && f.followsGrowth; id++ {
+	for id := uint16(len(f.cursors)); id < f.partitionCount.applyTo(f.topic).Partitions && f.readsAddedPartitions; id++ {
 		c := &readCursor{PartitionRange: PartitionRange{Partition: id, Start: 1}, nextSequence: 1}
 		f.cursors = append(f.cursors, c)
 		f.cursorCount.Add(1)
-		f.schedule(c)
+		f.scheduleNextFetch(c)
 	}
 }
 
@@ -193,7 +193,7 @@ func (p *TxProducer) Refresh(ctx context.Context) error {
 	if !plain || r.spread.Load() != nil {
 		return nil
 	}
-	s := r.plain.sessionList[0]
+	s := r.plainSession.sessionList[0]
 	return s.partitionCount.refresh(ctx, s.client, s.topic)
 }
 

@@ -66,7 +66,7 @@ func (k *busyConsumer) revoke() {
 	eventually(k.t, k.b, "the handover has begun", func() bool {
 		k.sole().mu.Lock()
 		defer k.sole().mu.Unlock()
-		return k.sole().partitionsByID[0].pendingRevoke != nil && !k.sole().handovers.fetchingLimit
+		return k.sole().partitionsByID[0].pendingRevoke != nil && !k.sole().handovers.fetchingTimeLimit
 	})
 }
 

@@ -17,11 +17,11 @@ type inbox struct {
 	sentCount   atomic.Uint64 // how many messages were sent to that channel
 	hungHandler atomic.Pointer[hungHandler]
 	// activeRunBatchCalls counts the running calls of RunBatch.
-	batchRunners atomic.Int32
+	activeRunBatchCalls atomic.Int32
 	// mayWidenCreditWindow says that ConsumerOptions.CreditCount was not set, so that RunBatch may choose the window.
-	mayWidenWindow bool
-	workers        sync.WaitGroup
-	stopped        chan struct{} // closed when closing is set
+	mayWidenCreditWindow bool
+	workers              sync.WaitGroup
+	stopped              chan struct{} // closed when closing is set
 
 	mu         sync.Mutex
 	changed    sync.Cond
@@ -37,7 +37,7 @@ func newInbox() *inbox {
 }
 
 // offerLane queues a lane that has messages.
-func (in *inbox) offer(l *lane) {
+func (in *inbox) offerLane(l *lane) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.readyLanes.Push(l)
@@ -73,7 +73,7 @@ func (in *inbox) nextLane(ctx context.Context) *lane {
 }
 
 // hasNoReadyLanes reports whether no lane is queued.
-func (in *inbox) idle() bool {
+func (in *inbox) hasNoReadyLanes() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return in.readyLanes.Len() == 0
@@ -84,7 +84,7 @@ func (in *inbox) moveLanes(to *inbox) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for in.readyLanes.Len() > 0 {
-		to.offer(in.readyLanes.Take())
+		to.offerLane(in.readyLanes.Take())
 	}
 }
 
@@ -138,7 +138,7 @@ func (in *inbox) stopWithError(cause error) {
 
 // isStillInChannel reports whether a message is still in the channel of Consumer.Messages. The argument turn is the
 // message's number in the order of sending, from 1.
-func (in *inbox) inChannel(turn uint64) bool {
+func (in *inbox) isStillInChannel(turn uint64) bool {
 	return turn+uint64(len(in.messageChan)) > in.sentCount.Load()
 }
 
@@ -164,7 +164,7 @@ type hungHandler struct {
 
 // recordHungHandler records a hung handler. The other members then leave their groups too, because their messages wait
 // for the same workers.
-func (in *inbox) noteHung(l *lane, m *Message) { in.hungHandler.Store(&hungHandler{l, m}) }
+func (in *inbox) recordHungHandler(l *lane, m *Message) { in.hungHandler.Store(&hungHandler{l, m}) }
 
 // hasHungHandler reports whether a handler that any member found to be hung is still running.
 func (in *inbox) hasHungHandler() bool {

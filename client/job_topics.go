@@ -18,7 +18,7 @@ var errJobsUnsupported = fmt.Errorf("%w: %w", ErrBrokerTooOld, &Error{Code: prot
 		`then run "mortarmq cluster finalize"`})
 
 // requestRequiringFeatureJobs returns a request that fails without being sent if the broker lacks protocol.FeatureJobs.
-func jobsRequest(frame []byte) link.Request {
+func requestRequiringFeatureJobs(frame []byte) link.Request {
 	return link.Request{BuildFrame: func(conn *link.Conn) ([]byte, error) {
 		if !conn.BrokerInfo.Features.Has(protocol.FeatureJobs) {
 			return nil, errJobsUnsupported
@@ -29,18 +29,18 @@ func jobsRequest(frame []byte) link.Request {
 
 // topicLookupCache caches the topic lookups of PublishOnce and Cancel. An entry expires after partitionPollTicks, so
 // these calls start to use added partitions as quickly as a Producer does.
-type jobTopics struct {
+type topicLookupCache struct {
 	byName sync.Map // values are *cachedLookup[cachedTopic]
 }
 
-func (j *jobTopics) find(ctx context.Context, c *Client, name string) (*jobTopic, error) {
+func (j *topicLookupCache) find(ctx context.Context, c *Client, name string) (*cachedTopic, error) {
 	entry, found := j.byName.Load(name)
 	if !found {
-		entry, _ = j.byName.LoadOrStore(name, newLookup[jobTopic]())
+		entry, _ = j.byName.LoadOrStore(name, newLookup[cachedTopic]())
 	}
-	return entry.(*cachedLookup[jobTopic]).get(ctx, func() (*jobTopic, error) {
+	return entry.(*cachedLookup[cachedTopic]).get(ctx, func() (*cachedTopic, error) {
 		expire := func() { j.byName.CompareAndDelete(name, entry) }
-		t, err := lookUpJobTopic(ctx, c, name)
+		t, err := lookUpTopicForCache(ctx, c, name)
 		if err != nil {
 			expire()
 			return nil, err
@@ -50,7 +50,7 @@ func (j *jobTopics) find(ctx context.Context, c *Client, name string) (*jobTopic
 	})
 }
 
-func (j *jobTopics) forget(name string) { j.byName.Delete(name) }
+func (j *topicLookupCache) forget(name string) { j.byName.Delete(name) }
 
 // isStaleTopicError reports whether err may mean that a cached topic has been recreated or adopted.
 func isStaleTopicError(err error) bool {
@@ -86,21 +86,21 @@ func (l *cachedLookup[T]) get(ctx context.Context, fetch func() (*T, error)) (*T
 }
 
 // cachedTopic routes ids and keys to the partitions of a plain or spread topic.
-type jobTopic struct {
+type cachedTopic struct {
 	client *Client
 	topic  Topic
 	// Keys and ids are hashed over these counts. idPartitionCount never changes during a topic's life.
 	keyPartitionCount, idPartitionCount uint16
 
-	plainShare *jobShare // nil on a spread topic
+	plainShare *cachedShare // nil on a spread topic
 	route      *Route
-	shares     []*cachedLookup[jobShare] // fetched on first use, because a replica group may be down
+	shares     []*cachedLookup[cachedShare] // fetched on first use, because a replica group may be down
 }
 
-func lookUpJobTopic(ctx context.Context, c *Client, name string) (t *jobTopic, err error) {
-	t = &jobTopic{client: c}
+func lookUpTopicForCache(ctx context.Context, c *Client, name string) (t *cachedTopic, err error) {
+	t = &cachedTopic{client: c}
 	t.route, err = c.runPlainOrGetRoute(ctx, name, func(ctx context.Context) (err error) {
-		t.plainShare, err = lookUpJobShare(ctx, c, name)
+		t.plainShare, err = lookUpShareForCache(ctx, c, name)
 		return err
 	})
 	if err != nil {
@@ -114,10 +114,10 @@ func lookUpJobTopic(ctx context.Context, c *Client, name string) (t *jobTopic, e
 	t.topic, t.keyPartitionCount, t.idPartitionCount =
 		spreadTopic(t.route), t.route.KeyPartitions, t.route.KeyPartitions
 	for range t.route.Shares {
-		t.shares = append(t.shares, newLookup[jobShare]())
+		t.shares = append(t.shares, newLookup[cachedShare]())
 	}
 	if t.keyPartitionCount == t.route.Shares[0].Partitions { // it may have grown as a plain topic, before its adoption
-		err = t.withPartition(ctx, 0, func(first *jobShare, _ uint16) error {
+		err = t.withPartition(ctx, 0, func(first *cachedShare, _ uint16) error {
 			t.idPartitionCount = first.idPartitionCount
 			return nil
 		})
@@ -127,14 +127,14 @@ func lookUpJobTopic(ctx context.Context, c *Client, name string) (t *jobTopic, e
 
 // routingPartitionCount returns the number of partitions over which a message with this key is routed. The key may be
 // empty.
-func (t *jobTopic) routingPartitionCount(key []byte) uint16 {
+func (t *cachedTopic) routingPartitionCount(key []byte) uint16 {
 	if len(key) == 0 {
 		return t.idPartitionCount
 	}
 	return t.keyPartitionCount
 }
 
-func (t *jobTopic) partitionOf(key []byte, id string, murmur2 bool) uint16 {
+func (t *cachedTopic) partitionOf(key []byte, id string, murmur2 bool) uint16 {
 	switch {
 	case len(key) == 0:
 		return protocol.Route([]byte(id), t.idPartitionCount)
@@ -146,12 +146,12 @@ func (t *jobTopic) partitionOf(key []byte, id string, murmur2 bool) uint16 {
 }
 
 // ensurePartition returns t if it has the partition. Otherwise it looks the topic up again, because it may have grown.
-func (t *jobTopic) ensurePartition(ctx context.Context, partition uint16) (*jobTopic, error) {
+func (t *cachedTopic) ensurePartition(ctx context.Context, partition uint16) (*cachedTopic, error) {
 	if partition < t.topic.Partitions {
 		return t, nil
 	}
-	t.client.jobTopics.forget(t.topic.Name)
-	fresh, err := t.client.jobTopics.find(ctx, t.client, t.topic.Name)
+	t.client.topicLookups.forget(t.topic.Name)
+	fresh, err := t.client.topicLookups.find(ctx, t.client, t.topic.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +160,7 @@ func (t *jobTopic) ensurePartition(ctx context.Context, partition uint16) (*jobT
 
 // withPartition calls f with the share that holds a partition of t, and with the partition's local number in that
 // share.
-func (t *jobTopic) withPartition(ctx context.Context, partition uint16, f func(*jobShare, uint16) error) error {
+func (t *cachedTopic) withPartition(ctx context.Context, partition uint16, f func(*cachedShare, uint16) error) error {
 	if t.route == nil {
 		return f(t.plainShare, partition)
 	}
@@ -170,7 +170,7 @@ func (t *jobTopic) withPartition(ctx context.Context, partition uint16, f func(*
 	if err != nil {
 		return err
 	}
-	share, err := t.shares[i].get(ctx, func() (*jobShare, error) { return lookUpJobShare(ctx, inner, t.topic.Name) })
+	share, err := t.shares[i].get(ctx, func() (*cachedShare, error) { return lookUpShareForCache(ctx, inner, t.topic.Name) })
 	if err == nil && share.topic.Partitions != placed.Partitions {
 		err = &topicReplacedError{fmt.Sprintf("spread topic %q was recreated", t.topic.Name)}
 	}
@@ -184,25 +184,25 @@ func (t *jobTopic) withPartition(ctx context.Context, partition uint16, f func(*
 }
 
 // cachedShare is the state of PublishOnce and Cancel for a plain topic, or for one share of a spread topic.
-type jobShare struct {
+type cachedShare struct {
 	client           *Client
 	topic            Topic
 	incarnation      uint64
 	idPartitionCount uint16
-	queues           []onceQueue // by partition
+	onceQueues       []onceQueue // by partition
 	checkedConns     sync.Map    // the set of connections that have passed verifyTopicOnConn
 }
 
-func lookUpJobShare(ctx context.Context, c *Client, name string) (*jobShare, error) {
+func lookUpShareForCache(ctx context.Context, c *Client, name string) (*cachedShare, error) {
 	topic, err := c.lookUpLocal(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	s := &jobShare{client: c}
+	s := &cachedShare{client: c}
 	// Check the count at the leader, because the lookup may have reached a follower that lags.
 	payload, err := c.link.CallPooled(ctx, link.Request{BuildFrame: func(conn *link.Conn) ([]byte, error) {
 		var binding topicBinding
-		if err := bindJobTopic(c, conn, &topic, &binding); err != nil {
+		if err := bindTopicAtLeader(c, conn, &topic, &binding); err != nil {
 			return nil, err
 		}
 		s.topic, s.incarnation = topic, binding.incarnation()
@@ -219,22 +219,22 @@ func lookUpJobShare(ctx context.Context, c *Client, name string) (*jobShare, err
 	if count.Partitions == 0 || count.Partitions > topic.Partitions {
 		return nil, fmt.Errorf("the broker spreads ids over %d of %d partitions", count.Partitions, topic.Partitions)
 	}
-	s.idPartitionCount, s.queues = count.Partitions, make([]onceQueue, topic.Partitions)
-	for i := range s.queues {
-		s.queues[i] = onceQueue{share: s, partition: uint16(i)}
+	s.idPartitionCount, s.onceQueues = count.Partitions, make([]onceQueue, topic.Partitions)
+	for i := range s.onceQueues {
+		s.onceQueues[i] = onceQueue{share: s, partition: uint16(i)}
 	}
 	return s, nil
 }
 
 // verifyTopicOnConn verifies, once per connection, that the topic's id still belongs to the same topic. The connection
 // may reach a broker that was restored from a backup.
-func (s *jobShare) checkConn(conn *link.Conn) error {
+func (s *cachedShare) verifyTopicOnConn(conn *link.Conn) error {
 	if _, ok := s.checkedConns.Load(conn); ok {
 		return nil
 	}
 	topic, binding := s.topic, topicBinding{known: s.incarnation != protocol.UnknownIncarnation,
 		knownIncarnation: s.incarnation}
-	if err := bindJobTopic(s.client, conn, &topic, &binding); err != nil {
+	if err := bindTopicAtLeader(s.client, conn, &topic, &binding); err != nil {
 		return err
 	}
 	s.checkedConns.Store(conn, nil)
@@ -242,7 +242,7 @@ func (s *jobShare) checkConn(conn *link.Conn) error {
 }
 
 // bindTopicAtLeader checks that conn reaches a leader that has protocol.FeatureJobs, and then calls Client.bindTopic.
-func bindJobTopic(c *Client, conn *link.Conn, t *Topic, b *topicBinding) error {
+func bindTopicAtLeader(c *Client, conn *link.Conn, t *Topic, b *topicBinding) error {
 	stopWatching := c.link.ScanWhileOverdue(conn)
 	err := conn.CheckLeader()
 	stopWatching()

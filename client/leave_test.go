@@ -44,7 +44,7 @@ func TestConsumer_SendsNothingAfterLeave(t *testing.T) {
 		go func() { ended <- k.Close(testContext(t)) }()
 		conn := <-left
 		b.inspect(func() { // what was on its way when LEAVE came
-			for seq := uint64(51); seq <= 50+creditBatchCount; seq++ {
+			for seq := uint64(51); seq <= 50+creditReturnMessages; seq++ {
 				conn.push(conn.message(&protocol.Pub{Value: []byte("late")}, 0, seq, 1).AppendFrame(nil))
 			}
 		})
@@ -274,7 +274,7 @@ func waitTicks(k *Consumer, n uint64) {
 	until := uint64(0)
 	for {
 		k.sole().mu.Lock()
-		now, live := k.sole().tick, k.sole().sub.connected
+		now, live := k.sole().connectedTicks, k.sole().sub.connected
 		k.sole().mu.Unlock()
 		if until == 0 {
 			until = now + n
@@ -305,14 +305,14 @@ func TestCredit_IsHeldBackBehindManyUnansweredAcks(t *testing.T) {
 		k.sole().mu.Lock()
 		defer k.sole().mu.Unlock()
 		for range messages {
-			k.sole().credit.addOwed(1, 1, paceMessage)
+			k.sole().credit.addOwed(1, 1, paceSingleMessage)
 		}
 	}
 	unanswered := func(n int) {
 		k.sole().mu.Lock()
 		defer k.sole().mu.Unlock()
 		for k.sole().acks.inflight.Len() < n {
-			k.sole().acks.inflight.Push(ackRequest{msg: &Message{part: &assignedPartition{}}, op: protocol.OpAck})
+			k.sole().acks.inflight.Push(ackRequest{msg: &Message{assignedPartition: &assignedPartition{}}, op: protocol.OpAck})
 		}
 	}
 	answer := func(n int) {
@@ -326,20 +326,20 @@ func TestCredit_IsHeldBackBehindManyUnansweredAcks(t *testing.T) {
 	}
 
 	unanswered(maxAcksInFlight - 1)
-	owe(creditBatchCount)
+	owe(creditReturnMessages)
 	eventually(t, b, "credit flows below the limit", func() bool { return len(b.credits) == 1 })
 	unanswered(maxAcksInFlight)
-	owe(3 * creditBatchCount)
+	owe(3 * creditReturnMessages)
 	k.sole().onTick()
 	answer(maxAcksInFlight/2 - 1)
 	k.sole().onTick()
-	if n := credits(); n != creditBatchCount || !held(k) {
+	if n := credits(); n != creditReturnMessages || !held(k) {
 		t.Fatalf("%d messages of credit were sent behind %d unanswered ACKs, held back: %v", n, maxAcksInFlight, held(k))
 	}
 	answer(1)
 	eventually(t, b, "credit flows again", func() bool { return len(b.credits) == 2 })
-	if n := credits(); n != 4*creditBatchCount || held(k) {
-		t.Errorf("%d messages of credit were returned, of %d; held back: %v", n, 4*creditBatchCount, held(k))
+	if n := credits(); n != 4*creditReturnMessages || held(k) {
+		t.Errorf("%d messages of credit were returned, of %d; held back: %v", n, 4*creditReturnMessages, held(k))
 	}
 	answer(maxAcksInFlight / 2)
 }

@@ -23,48 +23,48 @@ import (
 // The methods must be called with mu held, unless they take it themselves. The locks of the inbox and of messageSlots
 // may be taken while mu is held.
 type member struct {
-	client    *Client // the client of the member's replica group
-	log       *slog.Logger
-	opts      ConsumerOptions
-	topic     Topic
-	group     string
-	share     consumerShare
-	slots     *messageSlots
-	slotShare *slotShare // nil unless the group is shared
+	client      *Client // the client of the member's replica group
+	log         *slog.Logger
+	opts        ConsumerOptions
+	topic       Topic
+	group       string
+	shareInfo   memberShareInfo
+	slots       *messageSlots
+	slotAccount *slotAccount // nil unless the group is shared
 
-	gateway    *gatewayState // nil without WithGateway
-	detachment *detachment   // nil without ContinueWithoutLeader
+	gateway        *gatewayState   // nil without WithGateway
+	leaderlessMode *leaderlessMode // nil without ContinueWithoutLeader
 	// Nil until the leader tells the member to fetch a backlog from a follower. The session's goroutine sets it under
 	// mu.
 	prefetcher *prefetcher
 
-	cancel          context.CancelFunc
-	done            chan struct{} // closed when the session has ended
-	joined          chan struct{} // closed by the first successful SUB, or when the session ends
-	markJoined      func()
-	conn            *link.Conn   // owned by the session's goroutine
-	binding         topicBinding // owned by the session's goroutine
-	partitionCount  partitionCount
-	handlersCtx     context.Context // cancelled once the results of handlers are ignored
-	abandonHandlers context.CancelFunc
-	stopping        atomic.Bool // a copy of sub.closing that is read without the lock
+	cancel            context.CancelFunc
+	done              chan struct{} // closed when the session has ended
+	joined            chan struct{} // closed by the first successful SUB, or when the session ends
+	markJoined        func()
+	conn              *link.Conn   // owned by the session's goroutine
+	binding           topicBinding // owned by the session's goroutine
+	partitionCount    partitionCount
+	handlersCtx       context.Context // cancelled once the results of handlers are ignored
+	cancelHandlersCtx context.CancelFunc
+	stopping          atomic.Bool // a copy of sub.closing that is read without the lock
 
 	mu                    sync.Mutex // guards everything below
 	changed               sync.Cond  // Close waits on it for responses and connections
 	err                   error      // why the session ended
-	lastErr               error      // the most informative failure to connect
+	lastConnectErr        error      // the most informative failure to connect
 	sessionEnded          bool       // the session has ended
-	tick                  uint64     // the member's clock; a tick is one second
+	connectedTicks        uint64     // the member's clock; a tick is one second
 	lastUndeliverableText string     // the broker's last report of messages that it cannot deliver
 	fetchingAckFloors     bool       // fetchAckFloors is running
 	partitionsByID        map[uint16]*assignedPartition
-	cachedPart            *assignedPartition // the latest result of ensurePartition
+	lastUsedPartition     *assignedPartition // the latest result of ensurePartition
 
 	sub        subscription
 	acks       ackStream
 	credit     creditAccount
 	dispatcher dispatcher
-	lease      leaseTerms
+	leaseTerms leaseTerms
 	renewals   renewalQueue
 	resumption leaseResumption
 	handovers  handoverTracker
@@ -73,12 +73,12 @@ type member struct {
 }
 
 // memberShareInfo describes the share of the topic that a member serves. On a plain topic only isOnlyMember is set.
-type consumerShare struct {
-	isOnlyMember         bool   // the Consumer has no other member, so this one drains and stops the inbox
-	firstPartition       uint16 // the global number of local partition 0
-	consumerID           uint64
-	startAtOldest        bool // the first SUB starts at the oldest message, whatever ConsumerOptions.Start says
-	isForeignDeadLetters bool // the result of Client.isForeignDeadLetterShare
+type memberShareInfo struct {
+	isOnlyMember             bool   // the Consumer has no other member, so this one drains and stops the inbox
+	firstPartition           uint16 // the global number of local partition 0
+	consumerID               uint64
+	startAtOldest            bool // the first SUB starts at the oldest message, whatever ConsumerOptions.Start says
+	isForeignDeadLetterShare bool // the result of Client.isForeignDeadLetterShare
 }
 
 func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *messageSlots, inbox *inbox) *member {
@@ -87,24 +87,24 @@ func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *m
 		client: c, log: log, opts: *opts, topic: t, group: group, slots: slots,
 		joined: make(chan struct{}), partitionsByID: map[uint16]*assignedPartition{},
 		handovers:  handoverTracker{log: log},
-		lease:      leaseTerms{log: log, maxProcessingTicks: uint64(opts.MaxProcessing / time.Second)},
-		dispatcher: dispatcher{inbox: inbox, laneCount: opts.laneCount(), seed: maphash.MakeSeed()},
+		leaseTerms: leaseTerms{log: log, maxProcessingTicks: uint64(opts.MaxProcessing / time.Second)},
+		dispatcher: dispatcher{inbox: inbox, lanesPerPartition: opts.laneCount(), keyHashSeed: maphash.MakeSeed()},
 		callbacks:  callbackQueue{accepting: opts.OnAssign != nil || opts.OnRevoke != nil, done: make(chan struct{})},
 	}
-	mb.acks = ackStream{log: log, out: &mb.sub.out, topicID: t.ID, lostAcks: lostAcks{}}
+	mb.acks = ackStream{log: log, outbox: &mb.sub.outbox, topicID: t.ID, lostAcks: lostAcks{}}
 	mb.sub.acks, mb.changed.L, mb.callbacks.changed.L = &mb.acks, &mb.mu, &mb.mu
 	mb.gateway = newGatewayState(mb)
 	mb.resumption = leaseResumption{acks: &mb.acks, credit: &mb.credit, send: mb.sendAck, endDelivery: mb.endDelivery}
-	mb.lease.setLength(opts.Lease)
+	mb.leaseTerms.setLength(opts.Lease)
 	mb.markJoined = sync.OnceFunc(func() { close(mb.joined) })
-	mb.handlersCtx, mb.abandonHandlers = context.WithCancel(context.Background())
+	mb.handlersCtx, mb.cancelHandlersCtx = context.WithCancel(context.Background())
 	return mb
 }
 
 // open starts the session and waits until the broker has accepted the member. reads comes from lookUpForConsumer.
 func (mb *member) open(ctx context.Context, reads *readNodeSelector) (err error) {
-	mb.detachment = newDetachment(mb, reads)
-	mb.sub.out.Init(&mb.mu, mb.credit.fillOutbox)
+	mb.leaderlessMode = newLeaderlessMode(mb, reads)
+	mb.sub.outbox.Init(&mb.mu, mb.credit.fillOutbox)
 	mb.credit.init(&mb.mu, &mb.sub, &mb.opts)
 	mb.credit.gateway, mb.credit.resumption = mb.gateway, &mb.resumption
 	mb.cancel, mb.done, err = mb.client.link.StartSession(mb)
@@ -114,7 +114,7 @@ func (mb *member) open(ctx context.Context, reads *readNodeSelector) (err error)
 	go mb.callbacks.run(&mb.opts, func(part *assignedPartition) {
 		mb.tryConfirmRevoke(part)
 		for _, l := range part.lanes {
-			mb.dispatcher.offer(l)
+			mb.dispatcher.offerLaneIfReady(l)
 		}
 	})
 	select {
@@ -128,7 +128,7 @@ func (mb *member) open(ctx context.Context, reads *readNodeSelector) (err error)
 		<-mb.done
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
-		return link.WithLastError(ctx.Err(), mb.lastErr)
+		return link.WithLastError(ctx.Err(), mb.lastConnectErr)
 	}
 }
 
@@ -150,22 +150,22 @@ type memberStatus struct {
 func (mb *member) status() memberStatus {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	return memberStatus{mb.dispatcher.shared, mb.detachment.isDetached(), mb.sub.connected, mb.handovers.stats, mb.err}
+	return memberStatus{mb.dispatcher.isSharedGroup, mb.leaderlessMode.isActive(), mb.sub.connected, mb.handovers.stats, mb.err}
 }
 
 // ownedPartitionIDs returns the global numbers of the member's partitions, in order.
 func (mb *member) ownedPartitionIDs() (ids []uint16) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if mb.dispatcher.shared && mb.sub.memberID != 0 {
+	if mb.dispatcher.isSharedGroup && mb.sub.memberID != 0 {
 		for id := range mb.partitionCount.applyTo(mb.topic).Partitions {
-			ids = append(ids, mb.share.firstPartition+id)
+			ids = append(ids, mb.shareInfo.firstPartition+id)
 		}
 		return ids
 	}
 	for id, part := range mb.partitionsByID {
 		if part.owned && part.pendingRevoke == nil {
-			ids = append(ids, mb.share.firstPartition+id)
+			ids = append(ids, mb.shareInfo.firstPartition+id)
 		}
 	}
 	slices.Sort(ids)

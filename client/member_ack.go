@@ -36,31 +36,31 @@ func (mb *member) finishLocked(a ackRequest) error {
 		return ErrDeliveryEnded
 	}
 	if a.reason == protocol.NackReject {
-		m.part.pendingRejects++
+		m.assignedPartition.pendingRejectCount++
 	}
 	if a.op == protocol.OpAck && a.waiter == nil {
-		mb.ack(m)
+		mb.ackWithoutWaiting(m)
 	} else {
 		mb.sendAck(a)
 	}
 	mb.endDelivery(m, a.preventsRedelivery() || mb.opts.Broadcast)
-	mb.tryConfirmRevoke(m.part)
+	mb.tryConfirmRevoke(m.assignedPartition)
 	return nil
 }
 
 // sendAck sends an ACK or NACK in a frame of its own and queues it for its response.
 func (mb *member) sendAck(a ackRequest) {
-	if mb.detachment.interceptAck(&a) || mb.resumption.tryPark(&a) {
+	if mb.leaderlessMode.interceptAck(&a) || mb.resumption.tryPark(&a) {
 		return
 	}
 	if mb.sub.leaveSent {
-		a.notify(ErrConnectionLost) // like the requests in flight when the connection closes
+		a.notifyWaiter(ErrConnectionLost) // like the requests in flight when the connection closes
 		return
 	}
 	if a.isRenewal() {
 		mb.renewals.inflight++
 	}
-	a.heldTicks = mb.tick - a.msg.renewedTick
+	a.leaseAgeTicks = mb.connectedTicks - a.msg.renewedTick
 	mb.acks.send(a)
 }
 
@@ -91,44 +91,44 @@ func (mb *member) onAckResponse(op protocol.Op, refusal *protocol.Error) error {
 	if mb.sub.closing && mb.acks.inflight.Len() == 0 {
 		mb.changed.Broadcast()
 	}
-	mb.credit.flushWithheld()
+	mb.credit.returnWithheldCredit()
 	return nil
 }
 
 // errUnknownDeliveryInRange is the result for every message of an ACK_RANGES if the broker had already ended the
 // delivery of any one of them.
-var errUnknownInRange = &Error{Code: protocol.CodeUnknownDelivery, RequestOp: protocol.OpAckRanges}
+var errUnknownDeliveryInRange = &Error{Code: protocol.CodeUnknownDelivery, RequestOp: protocol.OpAckRanges}
 
 // canBufferAck reports whether the ACK of m may be buffered and sent in an ACK_RANGES frame. A message whose lease was
 // last renewed more than a tick ago gets its own ACK instead. Its lease may have expired, which
 // leaseTerms.shortenAfterExpiry needs to know, and the response to ACK_RANGES does not say which lease has expired.
 func (mb *member) canBufferAck(m *Message) bool {
-	return mb.acks.supportsRanges && mb.tick-m.renewedTick <= 1 && !mb.resumption.awaitsConnection()
+	return mb.acks.supportsRanges && mb.connectedTicks-m.renewedTick <= 1 && !mb.resumption.awaitsConnection()
 }
 
 // ackWithoutWaiting acknowledges m for a caller that does not wait for the response.
-func (mb *member) ack(m *Message) {
+func (mb *member) ackWithoutWaiting(m *Message) {
 	if !mb.canBufferAck(m) || mb.sub.leaveSent {
 		mb.sendAck(ackRequest{msg: m, op: protocol.OpAck})
 		return
 	}
-	mb.acks.bufferAck(m, m.count(), mb.tick-m.renewedTick, mb.credit.hasWideWindow())
+	mb.acks.bufferAck(m, m.count(), mb.connectedTicks-m.renewedTick, mb.credit.hasWideWindow())
 	// Send the ACK promptly at paceSingleMessage, and also if m is the partition's only unfinished message, because an
 	// ordered group may be waiting for it. Otherwise the ACK is sent when its credit is returned.
-	if mb.credit.choosePace(m.part, m.count()) == paceMessage ||
-		(m.extraCount == 0 && m.part.unfinishedHead == m.part.unfinishedTail) {
-		mb.sub.out.RequestFill()
+	if mb.credit.choosePace(m.assignedPartition, m.count()) == paceSingleMessage ||
+		(m.extraMessageCount == 0 && m.assignedPartition.unfinishedHead == m.assignedPartition.unfinishedTail) {
+		mb.sub.outbox.RequestFill()
 	}
 }
 
 // onAckRangesResponse handles the OK of an ACK_RANGES.
-func (mb *member) onRangesResponse(result []byte) error {
+func (mb *member) onAckRangesResponse(result []byte) error {
 	var r protocol.AckRangesResult
 	if err := r.Decode(result); err != nil {
 		return err
 	}
 	if r.Unknown > 0 {
-		return mb.onAckResponse(protocol.OpAckRanges, errUnknownInRange)
+		return mb.onAckResponse(protocol.OpAckRanges, errUnknownDeliveryInRange)
 	}
 	return mb.onAckResponse(protocol.OpAckRanges, nil)
 }

@@ -8,42 +8,42 @@ import (
 
 // Timeouts of the membership, in ticks of a second.
 const (
-	heartbeatTicks     = 3
-	revokeTimeoutTicks = 4 // the time to confirm a REVOKE; without handover_ms, the broker waits only 5 s
+	heartbeatIntervalTicks = 3
+	revokeTimeoutTicks     = 4 // the time to confirm a REVOKE; without handover_ms, the broker waits only 5 s
 )
 
 // assignedPartition is a partition that is, or once was, assigned to the member. It is kept for the member's lifetime,
 // so that its message queues (lanes) are kept too. Two handlers then never take messages from one queue at once, even
 // if the partition is revoked and assigned again.
 type assignedPartition struct {
-	member           *member
-	id               uint16 // the partition's number in its replica group
-	globalID         uint16 // the number that the application sees
-	owned            bool
-	ownershipEpoch   uint64   // the ownership epoch of the current assignment
-	revokedEpoch     uint64   // the last epoch that was revoked
-	lanes            []*lane  // the messages that wait for a worker
-	spareLanes       []*lane  // see takeSpareLane
-	unfinishedHead   *Message // the unfinished messages, in the order of delivery
-	unfinishedTail   *Message
-	unfinishedIndex  sequenceIndex
-	pendingRevoke    *protocol.Notice // the REVOKE to confirm once the started messages are finished
-	revokeDeadline   uint64           // the tick at which the REVOKE is confirmed in any case
-	revoking         atomic.Bool      // pendingRevoke is set, so no message may be started
-	assignNotified   bool             // OnAssign has been queued, and no OnRevoke after it
-	pendingCallbacks int              // queued or running callbacks; no message is handed out meanwhile
+	member               *member
+	id                   uint16 // the partition's number in its replica group
+	globalID             uint16 // the number that the application sees
+	owned                bool
+	ownershipEpoch       uint64   // the ownership epoch of the current assignment
+	revokedEpoch         uint64   // the last epoch that was revoked
+	lanes                []*lane  // the messages that wait for a worker
+	spareLanes           []*lane  // see takeSpareLane
+	unfinishedHead       *Message // the unfinished messages, in the order of delivery
+	unfinishedTail       *Message
+	unfinishedIndex      sequenceIndex
+	pendingRevoke        *protocol.Notice // the REVOKE to confirm once the started messages are finished
+	revokeDeadlineTick   uint64           // the tick at which the REVOKE is confirmed in any case
+	revoking             atomic.Bool      // pendingRevoke is set, so no message may be started
+	onAssignQueued       bool             // OnAssign has been queued, and no OnRevoke after it
+	pendingCallbackCount int              // queued or running callbacks; no message is handed out meanwhile
 
 	handover      handover
 	handlerScopes []handlerScope
 
-	bufferedAcks []ackRequest // see ackStream
-	unsettled    unsettledSet
+	bufferedAcks          []ackRequest // see ackStream
+	cumulativeAckBlockers ackBlockerSet
 	// leaseAgeAtRefusal maps a sequence to the age of its lease, in ticks, when the broker refused its ACK; see
 	// onDeliveryExpired.
-	expiredAfterTicks map[uint64]uint64
-	pendingRejects    int // REJECT NACKs without a final response
+	leaseAgeAtRefusal  map[uint64]uint64
+	pendingRejectCount int // REJECT NACKs without a final response
 
-	observe observer // set only by package mortartest; member is then nil
+	testObserver testEventObserver // set only by package mortartest; member is then nil
 }
 
 // onNotice handles ASSIGN and REVOKE.
@@ -63,22 +63,22 @@ func (mb *member) onNotice(n *protocol.Notice) {
 		if !part.owned || n.OwnershipEpoch > part.ownershipEpoch {
 			mb.endAllDeliveries(part)
 			part.owned, part.ownershipEpoch = true, n.OwnershipEpoch
-			part.setRevoke(nil)
-			part.unsettled = unsettledSet{} // ACKs of the new epoch do not affect deliveries of an older one
+			part.setPendingRevoke(nil)
+			part.cumulativeAckBlockers = ackBlockerSet{} // ACKs of the new epoch do not affect deliveries of an older one
 			mb.callbacks.queueAssign(part)
 		}
-		if !part.assignNotified && part.pendingRevoke == nil {
+		if !part.onAssignQueued && part.pendingRevoke == nil {
 			mb.callbacks.queueAssign(part) // the partition was being moved to another member, but has come back
 		}
 		mb.sub.confirmNotice(n, protocol.ControlOK)
-		mb.credit.pull()
+		mb.credit.sendPullIfNeeded()
 		return
 	}
 	if part.pendingRevoke != nil && part.pendingRevoke.NoticeID == n.NoticeID {
 		return // the broker repeated the REVOKE that is already in progress
 	}
 	revoke := *n
-	part.setRevoke(&revoke)
+	part.setPendingRevoke(&revoke)
 	for i := range part.lanes {
 		for queue := &part.lanes[i].queue; queue.Len() > 0; { // no handler has started on the queued messages
 			mb.endDelivery(queue.Take(), false)
@@ -95,29 +95,29 @@ func (mb *member) tryConfirmRevoke(part *assignedPartition) {
 	if part.pendingRevoke == nil {
 		return
 	}
-	late := mb.handovers.enforceDeadline(part, mb.tick)
+	late := mb.handovers.enforceDeadline(part, mb.connectedTicks)
 	if part.hasUnfinishedWork() && !late {
 		return
 	}
 	mb.callbacks.queueRevoke(part, late)
-	if part.pendingCallbacks > 0 && !late {
+	if part.pendingCallbackCount > 0 && !late {
 		return
 	}
 	n := part.pendingRevoke
 	mb.endAllDeliveries(part)
-	part.setRevoke(nil)
+	part.setPendingRevoke(nil)
 	part.owned, part.revokedEpoch = false, part.ownershipEpoch
 	mb.sub.confirmNotice(n, part.handover.result())
 }
 
 // hasUnfinishedWork reports whether the partition has unfinished messages or running handlers.
 func (part *assignedPartition) hasUnfinishedWork() bool {
-	return part.unfinishedHead != nil || part.runningHandlers() > 0
+	return part.unfinishedHead != nil || part.runningHandlerCount() > 0
 }
 
 // runningHandlerCount counts the handlers that are processing a message of the partition, even one whose delivery has
 // ended with its connection or its lease.
-func (part *assignedPartition) runningHandlers() (n uint64) {
+func (part *assignedPartition) runningHandlerCount() (n uint64) {
 	for _, l := range part.lanes {
 		if l.runningMessage.Load() != nil {
 			n++
@@ -126,7 +126,7 @@ func (part *assignedPartition) runningHandlers() (n uint64) {
 	return n
 }
 
-func (part *assignedPartition) setRevoke(n *protocol.Notice) {
+func (part *assignedPartition) setPendingRevoke(n *protocol.Notice) {
 	part.pendingRevoke = n
 	part.revoking.Store(n != nil)
 }
@@ -135,9 +135,9 @@ func (part *assignedPartition) setRevoke(n *protocol.Notice) {
 func (mb *member) onTick() (waits bool) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	mb.tick++
-	if mb.tick%heartbeatTicks == 0 && !mb.sub.leaveSent { // also while closing, which may take long
-		mb.sub.heartbeat(protocol.MemberActive)
+	mb.connectedTicks++
+	if mb.connectedTicks%heartbeatIntervalTicks == 0 && !mb.sub.leaveSent { // also while closing, which may take long
+		mb.sub.sendHeartbeat(protocol.MemberActive)
 		mb.sub.probeQuorum()
 	}
 	if !mb.sub.leaveSent { // after LEAVE, Close reports these ACKs as unconfirmed instead
@@ -150,15 +150,15 @@ func (mb *member) onTick() (waits bool) {
 	if mb.sub.closing {
 		mb.changed.Broadcast() // LEAVE may have to be sent again
 	}
-	mb.credit.tick() // also returns the credit that was withheld while ACKs were being retried
-	mb.credit.pull()
+	mb.credit.onTick() // also returns the credit that was withheld while ACKs were being retried
+	mb.credit.sendPullIfNeeded()
 	for _, part := range mb.partitionsByID {
 		part.unfinishedIndex = sequenceIndex{}
 		mb.renewLeases(part)
 		mb.tryConfirmRevoke(part)
 	}
-	mb.gateway.tick()
-	mb.checkUnsettled()
-	mb.suspendIfHung()
-	return mb.sub.pendingHeartbeats > 0 || mb.acks.inflight.Len() > 0
+	mb.gateway.onTick()
+	mb.maybeFetchAckFloors()
+	mb.leaveIfHandlerHung()
+	return mb.sub.pendingHeartbeatCount > 0 || mb.acks.inflight.Len() > 0
 }

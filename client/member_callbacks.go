@@ -9,9 +9,9 @@ import (
 
 // partitionCallback is a queued call of OnAssign or OnRevoke.
 type partitionCallback struct {
-	part     *assignedPartition
-	isRevoke bool
-	lost     bool
+	part          *assignedPartition
+	isRevoke      bool
+	ownershipLost bool
 }
 
 // callbackQueue calls OnAssign and OnRevoke for a member, in order. The member's lock, which is changed.L, guards it.
@@ -30,7 +30,7 @@ func (q *callbackQueue) queueAssign(part *assignedPartition) {
 		return
 	}
 	q.queueRevoke(part, true) // ends an earlier assignment, if there was one
-	part.assignNotified = true
+	part.onAssignQueued = true
 	q.push(partitionCallback{part: part})
 }
 
@@ -39,12 +39,12 @@ func (q *callbackQueue) queueAssign(part *assignedPartition) {
 func (q *callbackQueue) queueRevoke(part *assignedPartition, lost bool) {
 	for i := range q.queue.Len() {
 		if c := q.queue.At(i); lost && c.part == part && c.isRevoke {
-			c.lost = true
+			c.ownershipLost = true
 		}
 	}
-	if part.assignNotified {
-		part.assignNotified = false
-		q.push(partitionCallback{part: part, isRevoke: true, lost: lost})
+	if part.onAssignQueued {
+		part.onAssignQueued = false
+		q.push(partitionCallback{part: part, isRevoke: true, ownershipLost: lost})
 	}
 }
 
@@ -56,7 +56,7 @@ func (q *callbackQueue) queueRevokeAll(parts map[uint16]*assignedPartition, lost
 }
 
 func (q *callbackQueue) push(c partitionCallback) {
-	c.part.pendingCallbacks++
+	c.part.pendingCallbackCount++
 	q.pendingCount++
 	q.queue.Push(c)
 	q.changed.Broadcast()
@@ -90,12 +90,12 @@ func (q *callbackQueue) run(opts *ConsumerOptions, returned func(*assignedPartit
 		q.changed.L.Unlock()
 		switch {
 		case c.isRevoke && opts.OnRevoke != nil:
-			opts.OnRevoke(c.part.id, c.lost)
+			opts.OnRevoke(c.part.id, c.ownershipLost)
 		case !c.isRevoke && opts.OnAssign != nil:
 			opts.OnAssign(c.part.id)
 		}
 		q.changed.L.Lock()
-		c.part.pendingCallbacks--
+		c.part.pendingCallbackCount--
 		q.pendingCount--
 		returned(c.part)
 		q.changed.Broadcast()

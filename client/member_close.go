@@ -51,7 +51,7 @@ func (mb *member) finishClose(ctx context.Context, early bool, err error) error 
 	bounded, cancel, hasty := leaveContext(ctx)
 	if hasty {
 		mb.nackRunningMessages()
-		mb.abandonHandlers()
+		mb.cancelHandlersCtx()
 	}
 	mb.awaitAcks(bounded)
 	if err == nil {
@@ -127,7 +127,7 @@ func (mb *member) awaitAcks(ctx context.Context) {
 	defer wakeOnCancel(ctx, &mb.changed)()
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	mb.acks.flush()
+	mb.acks.sendBuffered()
 	for mb.sub.connected && mb.acks.hasPending() && ctx.Err() == nil {
 		mb.changed.Wait()
 	}
@@ -164,7 +164,7 @@ func (mb *member) leave(ctx context.Context) error {
 	defer mb.mu.Unlock()
 	for mb.sub.memberID != 0 && !mb.sessionEnded && ctx.Err() == nil {
 		if mb.sub.connected && !mb.sub.leaveSent { // LEAVE is sent again if the connection breaks before the response
-			mb.sub.leave()
+			mb.sub.sendLeave()
 		}
 		mb.changed.Wait()
 	}

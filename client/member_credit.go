@@ -14,9 +14,9 @@ import (
 // window is owed, and at the latest after creditReturnDelay. In a shared group it is returned at once, because a
 // handler may be idle for lack of credit.
 const (
-	creditBatchCount = 32
-	creditBatchBytes = 1 << 20
-	creditDelay      = 20 * time.Millisecond
+	creditReturnMessages = 32
+	creditReturnBytes    = 1 << 20
+	creditReturnDelay    = 20 * time.Millisecond
 	// maxAcksInFlight is how many ACKs and NACKs may be in flight before credit is withheld. A consumer can acknowledge
 	// faster than the broker's disk can commit. Without a bound, so many responses would pile up that the broker would
 	// disconnect the consumer.
@@ -26,8 +26,8 @@ const (
 	runBatchCreditCount = 16 << 10
 	// A consumer is assumed to be reading a backlog if it becomes idle twice within backlogMaxIdleGap, and owes at
 	// least backlogMinOwedBytes of credit; see onIdle.
-	backlogRunBytes = 64 << 10
-	backlogRunGap   = 5 * time.Millisecond
+	backlogMinOwedBytes = 64 << 10
+	backlogMaxIdleGap   = 5 * time.Millisecond
 )
 
 // creditPace selects the thresholds at which the credit of ended messages is returned. With any pace, it is returned at
@@ -35,9 +35,9 @@ const (
 type creditPace uint8
 
 const (
-	paceMessage creditPace = iota // at creditReturnMessages or creditReturnBytes
-	paceBacklog                   // at a quarter of the window or creditReturnBytes; see hasBacklog
-	paceRun                       // at a quarter of the window; for a stored batch that is handled as a unit
+	paceSingleMessage creditPace = iota // at creditReturnMessages or creditReturnBytes
+	paceBacklog                         // at a quarter of the window or creditReturnBytes; see hasBacklog
+	paceWholeBatch                      // at a quarter of the window; for a stored batch that is handled as a unit
 	// Used while a backlog is fetched from a follower. Credit is then returned as late as possible, because ACKs are
 	// the leader's main cost.
 	pacePrefetch
@@ -46,12 +46,12 @@ const (
 // creditAccount is a member's side of flow control. It tracks how much the broker may still send, and how much credit
 // for finished messages has not been returned yet. The member's lock guards it.
 type creditAccount struct {
-	sub        *subscription
-	opts       *ConsumerOptions
-	slotShare  *slotShare    // nil unless the group is shared
-	prefetcher *prefetcher   // nil until the leader refers the member to a follower for a backlog
-	gateway    *gatewayState // nil without WithGateway
-	resumption *leaseResumption
+	sub         *subscription
+	opts        *ConsumerOptions
+	slotAccount *slotAccount  // nil unless the group is shared
+	prefetcher  *prefetcher   // nil until the leader refers the member to a follower for a backlog
+	gateway     *gatewayState // nil without WithGateway
+	resumption  *leaseResumption
 
 	pullInFlight         bool
 	windowCount          int
@@ -62,16 +62,16 @@ type creditAccount struct {
 	toleratedExcessBytes int
 	owedCount            int // credit that is yet to be returned
 	owedBytes            int
-	flushTimer           *time.Timer
+	creditReturnTimer    *time.Timer
 	idleAt               time.Time // when onIdle was last called
 	timerArmed           bool
-	flushDue             bool // fillOutbox is to call returnOwedCredit
+	creditReturnDue      bool // fillOutbox is to call returnOwedCredit
 	withheld             bool // credit is withheld because too many ACKs are in flight
 	inflight             container.Deque[pendingCredit]
-	resendWindow         bool // the request of sendWindow was refused temporarily
+	mustResendWindow     bool // the request of sendWindow was refused temporarily
 	// windowOpen says that a credit window has been set at the broker, in a shared group. mustResendResize says that
 	// the broker temporarily refused the latest resize.
-	windowOpen, resendResize bool
+	windowOpen, mustResendResize bool
 }
 
 // pendingCredit is a CREDIT in flight.
@@ -82,10 +82,10 @@ type pendingCredit struct {
 
 func (a *creditAccount) init(mu *sync.Mutex, sub *subscription, opts *ConsumerOptions) {
 	*a = creditAccount{sub: sub, opts: opts, windowCount: opts.CreditCount, windowBytes: opts.CreditBytes}
-	a.flushTimer = lockedTimer(mu, func() {
+	a.creditReturnTimer = newLockingTimer(mu, func() {
 		a.timerArmed = false
 		if sub.connected && a.owedCount > 0 {
-			a.flushSoon()
+			a.returnCreditSoon()
 		}
 	})
 }
@@ -93,11 +93,11 @@ func (a *creditAccount) init(mu *sync.Mutex, sub *subscription, opts *ConsumerOp
 // reset starts a full window for a new subscription, with no credit owed. In a shared group the window starts empty.
 func (a *creditAccount) reset() {
 	a.toleratedExcessCount, a.toleratedExcessBytes, a.inflight = 0, 0, container.Deque[pendingCredit]{}
-	a.resendResize, a.pullInFlight = false, false
+	a.mustResendResize, a.pullInFlight = false, false
 	if a.gateway != nil {
 		a.windowCount = a.opts.CreditCount
 	}
-	if a.slotShare != nil {
+	if a.slotAccount != nil {
 		a.windowCount, a.windowOpen = 0, false
 		a.toleratedExcessCount = 2 * a.opts.SharedCreditCount // sent before the broker sees a smaller window
 	}
@@ -106,10 +106,10 @@ func (a *creditAccount) reset() {
 
 // startDemandSizedWindow is called after reset if a gateway sizes the window by demand. count and bytes are the window
 // that was sent in the SUB.
-func (a *creditAccount) startOnDemand(count, bytes int) {
+func (a *creditAccount) startDemandSizedWindow(count, bytes int) {
 	a.windowCount, a.windowBytes, a.toleratedExcessCount = count, bytes, 2*a.opts.CreditCount+protocol.MaxBatchCount
 	a.resetToFullWindow()
-	a.flush()
+	a.returnOwedCredit()
 }
 
 // fitWindowToSlots makes the window in a shared group match the free slots, and reports whether credit is to be
@@ -119,10 +119,10 @@ func (a *creditAccount) startOnDemand(count, bytes int) {
 // credit is returned to it while no slot is free, and its window is set to 0 when the application stops taking
 // messages.
 func (a *creditAccount) fitWindowToSlots() bool {
-	if a.resumption.pendingResumes > 0 {
+	if a.resumption.pendingResumeCount > 0 {
 		return false
 	}
-	count, stopped := a.slotShare.creditWindow()
+	count, stopped := a.slotAccount.creditWindow()
 	count = max(count-len(a.resumption.carriedOver), 0)
 	switch {
 	case !a.windowOpen && count > 0:
@@ -133,7 +133,7 @@ func (a *creditAccount) fitWindowToSlots() bool {
 		a.resetToFullWindow()
 		a.sendWindow()
 	case !a.windowOpen:
-	case a.sub.supportsLeases && (count != a.windowCount || a.resendResize):
+	case a.sub.supportsLeases && (count != a.windowCount || a.mustResendResize):
 		a.resizeWindow(count)
 	case !a.sub.supportsLeases && stopped:
 		a.windowOpen, a.windowCount = false, 0
@@ -146,7 +146,7 @@ func (a *creditAccount) fitWindowToSlots() bool {
 func (a *creditAccount) resetToFullWindow() {
 	a.remainingCount, a.remainingBytes = a.windowCount, a.windowBytes
 	a.owedCount, a.owedBytes = 0, 0
-	a.withheld, a.resendWindow, a.flushDue = false, false, false
+	a.withheld, a.mustResendWindow, a.creditReturnDue = false, false, false
 }
 
 // hasWideWindow reports whether the window is larger than the default. The member then delays ACKs to gain throughput.
@@ -159,17 +159,17 @@ func (a *creditAccount) choosePace(part *assignedPartition, count int) creditPac
 	case a.prefetcher != nil && len(a.prefetcher.referrals) > 0:
 		return pacePrefetch
 	case count > 1:
-		return paceRun
+		return paceWholeBatch
 	case a.hasBacklog(part):
 		return paceBacklog
 	}
-	return paceMessage
+	return paceSingleMessage
 }
 
 // hasBacklog reports whether the credit window is larger than the default and more messages of a partition wait for its
 // worker.
 func (a *creditAccount) hasBacklog(part *assignedPartition) bool {
-	return a.hasWideWindow() && a.slotShare == nil && len(part.lanes) == 1 && part.lanes[0].queue.Len() > 0
+	return a.hasWideWindow() && a.slotAccount == nil && len(part.lanes) == 1 && part.lanes[0].queue.Len() > 0
 }
 
 // spend deducts received messages from the remaining credit. It fails if the broker has exceeded the window, so that
@@ -196,14 +196,14 @@ func (a *creditAccount) addOwed(count, bytes int, p creditPace) {
 	a.owedCount += count
 	a.owedBytes += bytes
 	switch {
-	case a.slotShare != nil, a.gateway != nil, 2*a.owedCount >= a.windowCount, 2*a.owedBytes >= a.windowBytes,
-		p == paceMessage && a.owedCount >= creditBatchCount,
-		(p == paceMessage || p == paceBacklog) && a.owedBytes >= creditBatchBytes,
-		(p == paceBacklog || p == paceRun) && (4*a.owedCount >= a.windowCount || 4*a.owedBytes >= a.windowBytes):
-		a.flushSoon()
+	case a.slotAccount != nil, a.gateway != nil, 2*a.owedCount >= a.windowCount, 2*a.owedBytes >= a.windowBytes,
+		p == paceSingleMessage && a.owedCount >= creditReturnMessages,
+		(p == paceSingleMessage || p == paceBacklog) && a.owedBytes >= creditReturnBytes,
+		(p == paceBacklog || p == paceWholeBatch) && (4*a.owedCount >= a.windowCount || 4*a.owedBytes >= a.windowBytes):
+		a.returnCreditSoon()
 	case !a.timerArmed:
 		a.timerArmed = true
-		a.flushTimer.Reset(creditDelay)
+		a.creditReturnTimer.Reset(creditReturnDelay)
 	}
 }
 
@@ -213,8 +213,8 @@ func (a *creditAccount) addOwed(count, bytes int, p creditPace) {
 // the thresholds of addOwed.
 func (a *creditAccount) onIdle() {
 	now := time.Now()
-	if a.owedBytes < backlogRunBytes || now.Sub(a.idleAt) >= backlogRunGap {
-		a.flushSoon()
+	if a.owedBytes < backlogMinOwedBytes || now.Sub(a.idleAt) >= backlogMaxIdleGap {
+		a.returnCreditSoon()
 	}
 	a.idleAt = now
 }
@@ -222,33 +222,33 @@ func (a *creditAccount) onIdle() {
 // returnCreditSoon makes the connection's writer call returnOwedCredit once it is free. Sending a CREDIT right now
 // would also send the buffered ACKs, although more could still be merged with them. If the broker does not support
 // ACK_RANGES, the credit is returned at once.
-func (a *creditAccount) flushSoon() {
-	a.flushDue = a.sub.acks.supportsRanges
-	if a.flushDue {
-		a.sub.out.RequestFill()
+func (a *creditAccount) returnCreditSoon() {
+	a.creditReturnDue = a.sub.acks.supportsRanges
+	if a.creditReturnDue {
+		a.sub.outbox.RequestFill()
 	} else {
-		a.flush()
+		a.returnOwedCredit()
 	}
 }
 
 // returnWithheldCredit returns the credit that returnOwedCredit withheld, once enough responses have arrived.
-func (a *creditAccount) flushWithheld() {
+func (a *creditAccount) returnWithheldCredit() {
 	if a.withheld && a.sub.acks.inflight.Len() <= maxAcksInFlight/2 {
-		a.flush()
+		a.returnOwedCredit()
 	}
 }
 
 // returnOwedCredit returns the owed credit to the broker. It withholds the credit in two cases, in which more messages
 // would only add to the pending ACKs. One is while a whole window of ACKs is being retried. The other begins when
 // maxAcksInFlight ACKs are in flight, and ends when half of them have responses.
-func (a *creditAccount) flush() {
-	a.flushDue = false
-	if a.gateway.controlsWindow() {
+func (a *creditAccount) returnOwedCredit() {
+	a.creditReturnDue = false
+	if a.gateway.controlsCreditWindow() {
 		if count := a.gateway.creditWindow(); count != a.windowCount {
 			a.resizeWindow(count)
 		}
 	}
-	if (a.slotShare != nil && !a.fitWindowToSlots()) || a.sub.acks.retryingCount >= a.windowCount {
+	if (a.slotAccount != nil && !a.fitWindowToSlots()) || a.sub.acks.retryingMessageCount >= a.windowCount {
 		return
 	}
 	limit := maxAcksInFlight
@@ -268,7 +268,7 @@ func (a *creditAccount) flush() {
 		a.remainingBytes = min(a.remainingBytes+int(m.Bytes), a.windowBytes)
 		a.send(&m)
 	}
-	a.pull()
+	a.sendPullIfNeeded()
 }
 
 // widenWindow raises the window to runBatchCreditCount messages, for RunBatch.
@@ -285,7 +285,7 @@ func (a *creditAccount) widenWindow() {
 // resizeWindow changes the window's message count. Messages that are delivered but not yet credited still count against
 // the new window. The broker must have protocol.FeatureLeases.
 func (a *creditAccount) resizeWindow(count int) {
-	a.remainingCount, a.windowCount, a.resendResize = a.remainingCount+count-a.windowCount, count, false
+	a.remainingCount, a.windowCount, a.mustResendResize = a.remainingCount+count-a.windowCount, count, false
 	a.send(&protocol.Credit{Mode: protocol.CreditResize, Count: uint16(count)})
 }
 
@@ -312,9 +312,9 @@ func (a *creditAccount) onResponse(refusal *protocol.Error) {
 	switch {
 	case refusal == nil || !refusal.Code.Retriable():
 	case c.mode == protocol.CreditSet:
-		a.resendWindow = true
+		a.mustResendWindow = true
 	case c.mode == protocol.CreditResize:
-		a.resendResize = true
+		a.mustResendResize = true
 	default:
 		a.owedCount, a.owedBytes = a.owedCount+c.count, a.owedBytes+c.bytes
 		a.remainingCount, a.remainingBytes = a.remainingCount-c.count, a.remainingBytes-c.bytes
@@ -322,15 +322,15 @@ func (a *creditAccount) onResponse(refusal *protocol.Error) {
 }
 
 // onTick repeats refused changes of the window, and returns the credit that is owed.
-func (a *creditAccount) tick() {
-	if a.resendWindow {
-		a.resendWindow = false
+func (a *creditAccount) onTick() {
+	if a.mustResendWindow {
+		a.mustResendWindow = false
 		a.sendWindow()
 	}
-	if a.resendResize && a.slotShare == nil { // in a shared group, fitWindowToSlots does this
+	if a.mustResendResize && a.slotAccount == nil { // in a shared group, fitWindowToSlots does this
 		a.resizeWindow(a.windowCount)
 	}
-	a.flush()
+	a.returnOwedCredit()
 }
 
 func (a *creditAccount) sendWindow() {
@@ -352,7 +352,7 @@ const pullWaitMs = 1000
 
 // sendPullIfNeeded requests messages if ConsumerOptions.Pull is set and credit remains. At most one PULL is in flight.
 // Its response, an assignment and returned credit each trigger the next one, and so does every tick as a fallback.
-func (a *creditAccount) pull() {
+func (a *creditAccount) sendPullIfNeeded() {
 	if !a.opts.Pull || !a.sub.connected || a.sub.closing || a.pullInFlight ||
 		a.remainingCount <= 0 || a.remainingBytes <= 0 {
 		return
@@ -367,8 +367,8 @@ func (a *creditAccount) pull() {
 
 // fillOutbox sends the buffered ACKs, and the credit if returnCreditSoon asked for that. The outbox's writer calls it.
 func (a *creditAccount) fillOutbox() {
-	a.sub.acks.flush()
-	if a.flushDue {
-		a.flush()
+	a.sub.acks.sendBuffered()
+	if a.creditReturnDue {
+		a.returnOwedCredit()
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // maxAckBlockers bounds the size of ackBlockerSet.sequences. Of the sequences that do not fit, only the highest is
 // kept.
-const maxUnsettled = 4096
+const maxAckBlockers = 4096
 
 // ackBlockerSet tracks the messages of a partition that a cumulative ACK must not cover. Those are messages that were
 // delivered but have not succeeded, while later ones may have. A cumulative ACK covers every delivery up to a sequence,
@@ -19,13 +19,13 @@ const maxUnsettled = 4096
 // The broker does not announce that a message will never be redelivered, so maybeFetchAckFloors asks for the group's
 // ack floor to find out. That happens when its attempts run out, when retention or a reset removes it, or when only the
 // response to its ACK was lost.
-type unsettledSet struct {
+type ackBlockerSet struct {
 	highestDelivered uint64 // the highest sequence delivered
 	sequences        map[uint64]struct{}
 	highestOverflow  uint64 // the highest sequence that did not fit into sequences; 0: none
 	// needsAckFloor says that the ack floor is worth requesting again. It is set when a sequence is added, and when a
 	// cumulative ACK could not be used.
-	needsFloor bool
+	needsAckFloor bool
 	// floorValidUpTo is the highest sequence that applyAckFloor may remove from the set. Sequences that were added
 	// after the floor was requested must stay, because the group may have been reset meanwhile.
 	floorValidUpTo uint64
@@ -33,7 +33,7 @@ type unsettledSet struct {
 
 // onDelivered records that the sequences in the range [first, last] were delivered. A sequence that arrives out of
 // order is added to the set, because messages with higher sequences may finish before it.
-func (u *unsettledSet) onDelivered(first, last uint64) {
+func (u *ackBlockerSet) onDelivered(first, last uint64) {
 	for sequence := first; sequence <= min(last, u.highestDelivered); sequence++ {
 		u.add(sequence)
 	}
@@ -41,7 +41,7 @@ func (u *unsettledSet) onDelivered(first, last uint64) {
 }
 
 // onDeliveryEnded records the end of a delivery.
-func (u *unsettledSet) onDeliveryEnded(sequence uint64, done bool) {
+func (u *ackBlockerSet) onDeliveryEnded(sequence uint64, done bool) {
 	if !done {
 		u.add(sequence)
 		return
@@ -51,9 +51,9 @@ func (u *unsettledSet) onDeliveryEnded(sequence uint64, done bool) {
 	}
 }
 
-func (u *unsettledSet) add(sequence uint64) {
-	u.needsFloor, u.floorValidUpTo = true, min(u.floorValidUpTo, sequence-1)
-	if len(u.sequences) >= maxUnsettled {
+func (u *ackBlockerSet) add(sequence uint64) {
+	u.needsAckFloor, u.floorValidUpTo = true, min(u.floorValidUpTo, sequence-1)
+	if len(u.sequences) >= maxAckBlockers {
 		u.highestOverflow = max(u.highestOverflow, sequence)
 		return
 	}
@@ -63,10 +63,10 @@ func (u *unsettledSet) add(sequence uint64) {
 	u.sequences[sequence] = struct{}{}
 }
 
-func (u *unsettledSet) nonEmpty() bool { return u.highestOverflow != 0 || len(u.sequences) > 0 }
+func (u *ackBlockerSet) nonEmpty() bool { return u.highestOverflow != 0 || len(u.sequences) > 0 }
 
 // applyAckFloor forgets the messages up to the group's ack floor.
-func (u *unsettledSet) applyAckFloor(floor uint64) {
+func (u *ackBlockerSet) applyAckFloor(floor uint64) {
 	floor = min(floor, u.floorValidUpTo)
 	maps.DeleteFunc(u.sequences, func(sequence uint64, _ struct{}) bool { return sequence <= floor })
 	if u.highestOverflow <= floor {
@@ -77,15 +77,15 @@ func (u *unsettledSet) applyAckFloor(floor uint64) {
 // maybeFetchAckFloors runs every tick. It requests the group's ack floors if an ackBlockerSet is preventing cumulative
 // ACKs on a partition in use. It does nothing in a broadcast group, which has no floors and no retries, or with
 // ACK_RANGES, which replaces cumulative ACKs.
-func (mb *member) checkUnsettled() {
+func (mb *member) maybeFetchAckFloors() {
 	if !mb.opts.CumulativeAcks || mb.opts.Broadcast || mb.acks.supportsRanges || mb.fetchingAckFloors ||
 		mb.sub.closing {
 		return
 	}
 	for _, part := range mb.partitionsByID {
-		u := &part.unsettled
-		mb.fetchingAckFloors = mb.fetchingAckFloors || (part.owned && u.needsFloor && u.nonEmpty())
-		u.needsFloor, u.floorValidUpTo = false, math.MaxUint64
+		u := &part.cumulativeAckBlockers
+		mb.fetchingAckFloors = mb.fetchingAckFloors || (part.owned && u.needsAckFloor && u.nonEmpty())
+		u.needsAckFloor, u.floorValidUpTo = false, math.MaxUint64
 	}
 	if mb.fetchingAckFloors {
 		go mb.fetchAckFloors()
@@ -100,7 +100,7 @@ func (mb *member) fetchAckFloors() {
 	mb.fetchingAckFloors = false
 	for _, f := range floors {
 		if part := mb.partitionsByID[f.Partition]; part != nil {
-			part.unsettled.applyAckFloor(f.From)
+			part.cumulativeAckBlockers.applyAckFloor(f.From)
 		}
 	}
 }
@@ -108,7 +108,7 @@ func (mb *member) fetchAckFloors() {
 // ackHandledMessages acknowledges messages of a partition that were handled one after another. It sends one cumulative
 // ACK if that covers no other message. It sends individual ACKs while a REJECT is pending, because the REJECT may have
 // to be repeated, and a cumulative ACK would acknowledge that message instead of dead-lettering it.
-func (mb *member) ackHandled(part *assignedPartition, batch []*Message) {
+func (mb *member) ackHandledMessages(part *assignedPartition, batch []*Message) {
 	if len(batch) == 0 {
 		return
 	}
@@ -121,19 +121,19 @@ func (mb *member) ackHandled(part *assignedPartition, batch []*Message) {
 	for _, m := range batch {
 		if m.Active() {
 			last = m
-		} else if m.stage.Load() >= stageHandled {
+		} else if m.processingStage.Load() >= stageHandled {
 			mb.acks.lostAcks.addIfDisconnected(m)
 		}
 	}
-	singly := mb.dispatcher.shared || part.unsettled.nonEmpty() || part.pendingRejects > 0 || mb.canBufferAck(batch[0])
+	singly := mb.dispatcher.isSharedGroup || part.cumulativeAckBlockers.nonEmpty() || part.pendingRejectCount > 0 || mb.canBufferAck(batch[0])
 	if singly {
-		part.unsettled.needsFloor = true
+		part.cumulativeAckBlockers.needsAckFloor = true
 	} else if last != nil {
 		mb.sendAck(ackRequest{msg: last, op: protocol.OpAck, flags: protocol.AckFlagCumulative})
 	}
 	for _, m := range batch {
 		if singly && m.Active() {
-			mb.ack(m)
+			mb.ackWithoutWaiting(m)
 		}
 		mb.endDelivery(m, true)
 	}
@@ -153,9 +153,9 @@ func (mb *member) tryAckAsRange(part *assignedPartition, batch []*Message) bool 
 		}
 		cost += int(m.creditBytes)
 	}
-	mb.acks.bufferAck(first, len(batch), mb.tick-first.renewedTick, true)
+	mb.acks.bufferAck(first, len(batch), mb.connectedTicks-first.renewedTick, true)
 	for _, m := range batch {
-		mb.endWithoutCredit(m, true)
+		mb.endDeliveryWithoutCredit(m, true)
 	}
 	mb.credit.addOwed(len(batch), cost, mb.credit.choosePace(part, 1))
 	return true

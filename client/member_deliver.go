@@ -32,7 +32,7 @@ func (mb *member) onBatch(b *protocol.MsgBatch, from batch.Owner) error {
 	}
 	s.Reset(b.Records)
 	defer s.Close()
-	n, least := uint32(0), mb.prepareForRuns(&d)
+	n, least := uint32(0), mb.prepareRunDelivery(&d)
 	for n < b.Count {
 		run := mb.nextRun(&s, least)
 		var err error
@@ -69,9 +69,9 @@ func (mb *member) deliver(d *delivery, m *batch.Stored) error {
 	}
 	if d.attempt > 1 {
 		mb.endOlderDelivery(part, m.Sequence)
-		if held, ok := part.expiredAfterTicks[m.Sequence]; ok {
-			delete(part.expiredAfterTicks, m.Sequence)
-			mb.lease.shortenAfterExpiry(held)
+		if held, ok := part.leaseAgeAtRefusal[m.Sequence]; ok {
+			delete(part.leaseAgeAtRefusal, m.Sequence)
+			mb.leaseTerms.shortenAfterExpiry(held)
 		}
 	}
 	if mb.gateway != nil {
@@ -111,44 +111,44 @@ func (mb *member) admitDelivery(d *delivery, count, cost int) (*assignedPartitio
 // enqueue makes msg an unfinished message of part and offers it to the workers.
 func (mb *member) enqueue(part *assignedPartition, d *delivery, msg *Message, cost int) {
 	msg.Topic, msg.Partition, msg.Attempt = mb.topic.Name, part.globalID, d.attempt
-	msg.part = part
+	msg.assignedPartition = part
 	msg.deliveryID, msg.ownershipEpoch = d.id, d.ownershipEpoch
-	msg.creditBytes, msg.startedTick, msg.renewedTick = uint32(cost), mb.tick, mb.tick
+	msg.creditBytes, msg.startedTick, msg.renewedTick = uint32(cost), mb.connectedTicks, mb.connectedTicks
 	part.insertUnfinished(nil, msg)
-	if mb.slotShare != nil {
-		mb.slotShare.takeSlot()
+	if mb.slotAccount != nil {
+		mb.slotAccount.takeSlot()
 	}
 	l := mb.dispatcher.laneFor(part, msg)
 	l.queue.Push(msg)
 	if mb.opts.CumulativeAcks {
-		part.unsettled.onDelivered(msg.Sequence, msg.lastSequence())
+		part.cumulativeAckBlockers.onDelivered(msg.Sequence, msg.lastSequence())
 	}
-	mb.dispatcher.offer(l)
+	mb.dispatcher.offerLaneIfReady(l)
 }
 
 // endOlderDelivery ends the older delivery of a redelivered message, whose lease has expired at the broker.
 func (mb *member) endOlderDelivery(part *assignedPartition, sequence uint64) {
 	if m := part.unfinishedIndex.find(part.unfinishedHead, sequence); m != nil {
 		mb.expireSequence(m, sequence, false)
-		mb.lease.shortenAfterExpiry(mb.tick - m.renewedTick)
+		mb.leaseTerms.shortenAfterExpiry(mb.connectedTicks - m.renewedTick)
 	}
 }
 
 // ensurePartition returns the member's state for a partition, and creates it if necessary.
 func (mb *member) ensurePartition(id uint16) *assignedPartition {
-	if mb.cachedPart != nil && mb.cachedPart.id == id { // consecutive messages usually share a partition
-		return mb.cachedPart
+	if mb.lastUsedPartition != nil && mb.lastUsedPartition.id == id { // consecutive messages usually share a partition
+		return mb.lastUsedPartition
 	}
 	part := mb.partitionsByID[id]
 	if part == nil {
-		part = &assignedPartition{member: mb, id: id, globalID: mb.share.firstPartition + id}
-		for range mb.dispatcher.laneCount {
+		part = &assignedPartition{member: mb, id: id, globalID: mb.shareInfo.firstPartition + id}
+		for range mb.dispatcher.lanesPerPartition {
 			part.lanes = append(part.lanes, &lane{part: part})
 		}
 		mb.partitionsByID[id] = part
 		mb.partitionCount.raise(id + 1)
 	}
-	mb.cachedPart = part
+	mb.lastUsedPartition = part
 	return part
 }
 
@@ -167,30 +167,30 @@ func (mb *member) endDelivery(m *Message, done bool) {
 		return
 	}
 	carried := mb.resumption.isCarriedOver(m)
-	mb.endWithoutCredit(m, done)
+	mb.endDeliveryWithoutCredit(m, done)
 	if mb.sub.connected && !carried {
-		mb.credit.addOwed(m.count(), int(m.creditBytes), mb.credit.choosePace(m.part, m.count()))
+		mb.credit.addOwed(m.count(), int(m.creditBytes), mb.credit.choosePace(m.assignedPartition, m.count()))
 	}
 }
 
 // endDeliveryWithoutCredit ends the delivery of an active message. The caller returns its credit.
-func (mb *member) endWithoutCredit(m *Message, done bool) {
+func (mb *member) endDeliveryWithoutCredit(m *Message, done bool) {
 	m.ended.Store(true)
-	if mb.opts.CumulativeAcks && (!done || m.part.unsettled.nonEmpty()) {
+	if mb.opts.CumulativeAcks && (!done || m.assignedPartition.cumulativeAckBlockers.nonEmpty()) {
 		for i := range m.count() {
-			m.part.unsettled.onDeliveryEnded(m.Sequence+uint64(i), done)
+			m.assignedPartition.cumulativeAckBlockers.onDeliveryEnded(m.Sequence+uint64(i), done)
 		}
 	}
-	m.part.removeUnfinished(m)
-	if mb.slotShare != nil {
-		mb.slotShare.onDeliveryEnded(m)
+	m.assignedPartition.removeUnfinished(m)
+	if mb.slotAccount != nil {
+		mb.slotAccount.onDeliveryEnded(m)
 	}
-	mb.detachment.onDeliveryEnded(m)
+	mb.leaderlessMode.onDeliveryEnded(m)
 	mb.gateway.onDeliveryEnded(m)
 	if mb.resumption.isCarriedOver(m) {
 		delete(mb.resumption.carriedOver, m)
 		if mb.sub.connected {
-			mb.credit.flushSoon() // the application can take one more message
+			mb.credit.returnCreditSoon() // the application can take one more message
 		}
 	}
 }

@@ -16,17 +16,17 @@ import (
 )
 
 // errAckWithoutLeader is the response to an ACK or NACK while there is no leader.
-var errDetached = &Error{Code: protocol.CodeReadOnlyDegraded, RequestOp: protocol.OpAck,
+var errAckWithoutLeader = &Error{Code: protocol.CodeReadOnlyDegraded, RequestOp: protocol.OpAck,
 	Message: "the consumer is reading without a leader, so nothing is recorded; the message will be delivered again"}
 
 // leaderlessPollInterval is how often an idle member without a leader looks for delayed messages that have become due.
-const detachedPollInterval = 100 * time.Millisecond
+const leaderlessPollInterval = 100 * time.Millisecond
 
 // leaderlessMode is the state of ConsumerOptions.ContinueWithoutLeader. In this mode, a member reads from an isolated
 // node, which is one that has no contact with a leader. The member enters the mode when such a node tells it the
 // group's position. It stays in the mode, even across lost connections, until it finds a leader. The methods that the
 // member calls accept a nil receiver.
-type detachment struct {
+type leaderlessMode struct {
 	member            *member
 	nodeSelector      *readNodeSelector
 	checkingIsolation atomic.Bool   // see onRefusal
@@ -49,63 +49,63 @@ func (c *Client) lookUpForConsumer(
 		return t, nil, err
 	}
 	route := &readNodeSelector{client: c, topic: topic, isolatedOnly: true}
-	t, err := route.lookup(ctx)
+	t, err := route.lookUpTopic(ctx)
 	return t, route, err
 }
 
 // newLeaderlessMode returns nil if route is nil.
-func newDetachment(mb *member, route *readNodeSelector) *detachment {
+func newLeaderlessMode(mb *member, route *readNodeSelector) *leaderlessMode {
 	if route == nil {
 		return nil
 	}
-	return &detachment{member: mb, nodeSelector: route, capacityFreed: make(chan struct{}, 1)}
+	return &leaderlessMode{member: mb, nodeSelector: route, capacityFreed: make(chan struct{}, 1)}
 }
 
-func (d *detachment) isDetached() bool { return d != nil && d.backlog != nil }
+func (d *leaderlessMode) isActive() bool { return d != nil && d.backlog != nil }
 
 // serve reads from l's node until the connection ends, if that node is isolated. If the node is the leader, serve ends
 // the leaderless mode and returns a nil error, and the caller then subscribes as usual.
-func (d *detachment) serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
+func (d *leaderlessMode) serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
 	if d == nil {
 		return false, nil
 	}
 	mb, at := d.member, &readConn{Conn: l}
 	if l.BrokerInfo.Features.Has(protocol.FeatureFollowerReads) {
 		at, err = d.nodeSelector.tryNode(l)
-	} else if d.isDetached() {
+	} else if d.isActive() {
 		err = l.CheckLeader()
 	}
 	switch {
 	case err != nil:
 		return false, err
 	case at.role == protocol.NodeLeading:
-		d.reattach()
+		d.exit()
 		return false, nil
 	case !at.hasSameTopic(&mb.topic, &mb.binding):
 		return false, fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current",
 			l.Addr, mb.topic.Name)
 	}
 	mb.binding = at.binding
-	if !d.isDetached() {
-		if err := d.detach(at); err != nil {
+	if !d.isActive() {
+		if err := d.enter(at); err != nil {
 			return false, err
 		}
 	}
 	mb.markJoined()
 	l.MarkReady()
-	ctx, stop := mb.client.untilLeader(ctx, at)
+	ctx, stop := mb.client.reconnectWhenLeaderFound(ctx, at)
 	defer stop(nil)
 	ping := func() { _, _ = l.Write(protocol.AppendPing(nil)) } // a failed write shows up in the next fetch
 	defer newTicker(mb.client.cfg.Keepalive, ping).stop()
-	err = d.read(ctx, at)
+	err = d.fetchAndDeliver(ctx, at)
 	return true, cmp.Or(context.Cause(ctx), err)
 }
 
 // enter gets the group's position from an isolated node, and starts the leaderless mode. A member that had joined the
 // group keeps its partitions. A member that had not joined takes all partitions.
-func (d *detachment) detach(at *readConn) error {
+func (d *leaderlessMode) enter(at *readConn) error {
 	mb := d.member
-	m := mb.subRequest(nil)
+	m := mb.buildSubRequest(nil)
 	if m == nil {
 		return errLeftGroup
 	}
@@ -136,12 +136,12 @@ func (d *detachment) detach(at *readConn) error {
 }
 
 // exit ends the leaderless mode and its deliveries. The leader redelivers every message for which it has no ACK.
-func (d *detachment) reattach() {
-	if !d.isDetached() {
+func (d *leaderlessMode) exit() {
+	if !d.isActive() {
 		return
 	}
 	mb := d.member
-	mb.disconnect(func() bool { return false })
+	mb.onConnectionEnded(func() bool { return false })
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	d.backlog = nil
@@ -152,12 +152,12 @@ func (d *detachment) reattach() {
 }
 
 // fetchAndDeliver fetches and delivers until ctx ends or the connection fails.
-func (d *detachment) read(ctx context.Context, at *readConn) error {
+func (d *leaderlessMode) fetchAndDeliver(ctx context.Context, at *readConn) error {
 	var skew time.Duration // the node's clock minus ours
 	for ctx.Err() == nil {
 		r, ok := d.backlog.Next(uint64(time.Now().Add(skew).UnixMilli()))
 		if !ok {
-			_ = ctxtime.Sleep(ctx, detachedPollInterval)
+			_ = ctxtime.Sleep(ctx, leaderlessPollInterval)
 			continue
 		}
 		// Request about 1 KiB for each message from r.First to r.Last. These ranges are often short, and anything that
@@ -185,7 +185,7 @@ func (d *detachment) read(ctx context.Context, at *readConn) error {
 }
 
 // deliver hands out as many messages as the credit window allows, and returns the rest.
-func (d *detachment) deliver(partition uint16, messages []batch.Stored) (rest []batch.Stored, err error) {
+func (d *leaderlessMode) deliver(partition uint16, messages []batch.Stored) (rest []batch.Stored, err error) {
 	mb := d.member
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
@@ -210,8 +210,8 @@ func (d *detachment) deliver(partition uint16, messages []batch.Stored) (rest []
 }
 
 // onDeliveryEnded frees a message's part of the window. It needs the member's lock.
-func (d *detachment) onDeliveryEnded(m *Message) {
-	if !d.isDetached() {
+func (d *leaderlessMode) onDeliveryEnded(m *Message) {
+	if !d.isActive() {
 		return
 	}
 	d.unfinishedCount, d.unfinishedBytes = d.unfinishedCount-1, d.unfinishedBytes-int(m.creditBytes)
@@ -223,21 +223,21 @@ func (d *detachment) onDeliveryEnded(m *Message) {
 
 // interceptAck fails an ACK or NACK locally while the member is reading without a leader, and reports whether it did.
 // It needs the member's lock.
-func (d *detachment) interceptAck(a *ackRequest) bool {
-	if !d.isDetached() {
+func (d *leaderlessMode) interceptAck(a *ackRequest) bool {
+	if !d.isActive() {
 		return false
 	}
 	if a.preventsRedelivery() {
-		d.member.acks.lostAcks.add(a.msg, a.count())
+		d.member.acks.lostAcks.add(a.msg, a.deliveryCount())
 	}
-	a.notify(errDetached)
+	a.notifyWaiter(errAckWithoutLeader)
 	return true
 }
 
 // onRefusal handles a refusal for lack of a quorum. It checks in the background whether the node is isolated, and
 // closes the connection only if so. Closing it at once would make every short loss of the quorum use up an attempt of
 // the messages in flight.
-func (d *detachment) onRefusal(l *link.Conn, refusal *Error) {
+func (d *leaderlessMode) onRefusal(l *link.Conn, refusal *Error) {
 	if d == nil || !link.IsNoQuorum(refusal.Code) || !l.BrokerInfo.Features.Has(protocol.FeatureFollowerReads) ||
 		d.checkingIsolation.Swap(true) {
 		return

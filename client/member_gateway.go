@@ -13,17 +13,17 @@ const (
 	messageOverheadBytes = 320
 	// maxUnreservedFrameBytes is the size of the largest frame that is read without reserving memory. Responses to
 	// requests are no larger.
-	maxUnreservedFrame = 256
+	maxUnreservedFrameBytes = 256
 )
 
 // gatewayState is the state of a member whose Client has WithGateway. The member's lock guards it. The methods that the
 // member calls unconditionally accept a nil receiver.
 type gatewayState struct {
-	sub     *subscription
-	credit  *creditAccount
-	slots   *messageSlots
-	parts   map[uint16]*assignedPartition
-	release func(*Message)
+	sub            *subscription
+	credit         *creditAccount
+	slots          *messageSlots
+	partitionsByID map[uint16]*assignedPartition
+	releaseMessage func(*Message)
 
 	memoryLimit     MemoryLimit
 	unreportedBytes int // the change in memory use that reportMemory has yet to add to memoryLimit
@@ -38,7 +38,7 @@ func newGatewayState(mb *member) *gatewayState {
 		return nil
 	}
 	return &gatewayState{
-		sub: &mb.sub, credit: &mb.credit, slots: mb.slots, parts: mb.partitionsByID, release: mb.releaseMessage,
+		sub: &mb.sub, credit: &mb.credit, slots: mb.slots, partitionsByID: mb.partitionsByID, releaseMessage: mb.releaseMessage,
 		memoryLimit: mb.client.options.gatewayMemory,
 	}
 }
@@ -50,7 +50,7 @@ func (h *gatewayState) reserveMemory(ctx context.Context, l *link.Conn) (reserve
 		return 0, nil
 	}
 	n, err := l.NextFrameLen()
-	if err != nil || n <= maxUnreservedFrame {
+	if err != nil || n <= maxUnreservedFrameBytes {
 		return 0, err
 	}
 	return 2 * n, h.memoryLimit.Wait(ctx, 2*n)
@@ -104,8 +104,8 @@ func (h *gatewayState) onDeliveryEnded(m *Message) {
 
 // controlsCreditWindow reports whether creditWindow determines the size of the credit window. In a shared group the
 // member's slotAccount determines it instead.
-func (h *gatewayState) controlsWindow() bool {
-	return h != nil && h.credit.slotShare == nil && h.sub.supportsLeases
+func (h *gatewayState) controlsCreditWindow() bool {
+	return h != nil && h.credit.slotAccount == nil && h.sub.supportsLeases
 }
 
 // creditWindow returns the size of the credit window: the messages that the application holds, plus those that it is
@@ -119,7 +119,7 @@ func (h *gatewayState) creditWindow() int {
 }
 
 func (h *gatewayState) queuedCount() (n int) {
-	for _, part := range h.parts {
+	for _, part := range h.partitionsByID {
 		for _, l := range part.lanes {
 			n += l.queue.Len()
 		}
@@ -129,14 +129,14 @@ func (h *gatewayState) queuedCount() (n int) {
 
 // updateWindow brings the credit window up to date.
 func (h *gatewayState) updateWindow() {
-	if h.controlsWindow() && h.sub.connected {
-		h.credit.flushSoon()
+	if h.controlsCreditWindow() && h.sub.connected {
+		h.credit.returnCreditSoon()
 	}
 }
 
 // onTick releases the messages that arrived after their Receive had ended.
-func (h *gatewayState) tick() {
-	if h.controlsWindow() && h.slots.currentDemand() == 0 && h.queuedCount() > 0 {
+func (h *gatewayState) onTick() {
+	if h.controlsCreditWindow() && h.slots.currentDemand() == 0 && h.queuedCount() > 0 {
 		h.startReleasing()
 	}
 }
@@ -144,9 +144,9 @@ func (h *gatewayState) tick() {
 // startReleasing releases all queued messages to the group. It is also called whenever one message is released, because
 // the queued messages must not overtake that one.
 func (h *gatewayState) startReleasing() {
-	if h.controlsWindow() && !h.releasingQueued {
+	if h.controlsCreditWindow() && !h.releasingQueued {
 		h.releasingQueued = true
-		h.credit.flush()
+		h.credit.returnOwedCredit()
 		h.afterFrames()
 	}
 }
@@ -158,17 +158,17 @@ func (h *gatewayState) afterFrames() {
 	if h == nil || !h.releasingQueued {
 		return
 	}
-	for _, part := range h.parts {
+	for _, part := range h.partitionsByID {
 		for _, l := range part.lanes {
 			for l.queue.Len() > 0 {
 				if m := l.queue.Take(); m.Active() {
-					h.release(m)
+					h.releaseMessage(m)
 				}
 			}
 		}
 	}
-	if !h.sub.acks.hasPending() && h.credit.inflight.Len() == 0 && !h.credit.resendResize {
+	if !h.sub.acks.hasPending() && h.credit.inflight.Len() == 0 && !h.credit.mustResendResize {
 		h.releasingQueued = false
-		h.credit.flushSoon()
+		h.credit.returnCreditSoon()
 	}
 }

@@ -22,17 +22,17 @@ const cancelGraceTicks = 2
 // handover tracks the deadline for giving up a partition after a REVOKE. It is kept across connections, because the
 // broker's deadline keeps running too.
 type handover struct {
-	noticeID  uint64
-	startedAt time.Time
-	timeLimit time.Duration // the group's handover_ms; 0: not set, or not known yet
-	expired   bool
-	timedOut  bool // messages were unfinished when the deadline passed
+	noticeID           uint64
+	startedAt          time.Time
+	timeLimit          time.Duration // the group's handover_ms; 0: not set, or not known yet
+	deadlinePassed     bool
+	leftWorkUnfinished bool // messages were unfinished when the deadline passed
 }
 
 // result returns the result for the CONTROL_ACK, which tells the broker whether the handover timed out. The partition
 // moves either way.
 func (h *handover) result() protocol.ControlResult {
-	if h.timedOut {
+	if h.leftWorkUnfinished {
 		return protocol.ControlError
 	}
 	return protocol.ControlOK
@@ -40,31 +40,31 @@ func (h *handover) result() protocol.ControlResult {
 
 // handoverTracker enforces the deadlines of a member's handovers. The member's lock guards it.
 type handoverTracker struct {
-	log           *slog.Logger
-	stats         ConsumerStats
-	fetchingLimit bool // fetchHandoverLimit is running
+	log               *slog.Logger
+	stats             ConsumerStats
+	fetchingTimeLimit bool // fetchHandoverLimit is running
 }
 
 // enforceDeadline cancels the partition's handlers once their time is up, and reports whether to confirm the REVOKE
 // now.
 func (hs *handoverTracker) enforceDeadline(part *assignedPartition, tick uint64) (late bool) {
 	switch h := &part.handover; {
-	case h.expired:
+	case h.deadlinePassed:
 	case h.timeLimit > 0 && time.Since(h.startedAt) < h.timeLimit:
 		return false
 	case h.timeLimit > 0:
-		part.revokeDeadline = tick + cancelGraceTicks
+		part.revokeDeadlineTick = tick + cancelGraceTicks
 		hs.expire(part)
-	case tick >= part.revokeDeadline:
+	case tick >= part.revokeDeadlineTick:
 		hs.expire(part)
 	}
-	return tick >= part.revokeDeadline
+	return tick >= part.revokeDeadlineTick
 }
 
 func (hs *handoverTracker) expire(part *assignedPartition) {
 	h := &part.handover
-	h.expired, h.timedOut = true, part.hasUnfinishedWork()
-	if !h.timedOut {
+	h.deadlinePassed, h.leftWorkUnfinished = true, part.hasUnfinishedWork()
+	if !h.leftWorkUnfinished {
 		return
 	}
 	hs.stats.HandoverTimeouts++
@@ -77,7 +77,7 @@ func (hs *handoverTracker) expire(part *assignedPartition) {
 // cancelHandlers cancels the handlers that are running on the partition and returns their number.
 func (hs *handoverTracker) cancelHandlers(part *assignedPartition) (n uint64) {
 	part.dropEndedScopes()
-	if n = part.runningHandlers(); n == 0 || len(part.handlerScopes) == 0 {
+	if n = part.runningHandlerCount(); n == 0 || len(part.handlerScopes) == 0 {
 		return 0
 	}
 	for _, s := range part.handlerScopes {
@@ -91,12 +91,12 @@ func (hs *handoverTracker) cancelHandlers(part *assignedPartition) (n uint64) {
 // beginHandover sets the deadline for part.pendingRevoke. handover_ms can change at any time, so it is fetched whenever
 // there is work to wait for.
 func (mb *member) beginHandover(part *assignedPartition) {
-	part.revokeDeadline = mb.tick + revokeTimeoutTicks
+	part.revokeDeadlineTick = mb.connectedTicks + revokeTimeoutTicks
 	if id := part.pendingRevoke.NoticeID; part.handover.noticeID != id {
 		part.handover = handover{noticeID: id, startedAt: time.Now()}
 	}
-	if part.hasUnfinishedWork() && part.handover.timeLimit == 0 && !mb.handovers.fetchingLimit {
-		mb.handovers.fetchingLimit = true
+	if part.hasUnfinishedWork() && part.handover.timeLimit == 0 && !mb.handovers.fetchingTimeLimit {
+		mb.handovers.fetchingTimeLimit = true
 		go mb.fetchHandoverLimit()
 	}
 }
@@ -107,7 +107,7 @@ func (mb *member) fetchHandoverLimit() {
 	limit, err := mb.client.handoverLimit(mb.handlersCtx, mb.topic.Name, mb.group)
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	mb.handovers.fetchingLimit = false
+	mb.handovers.fetchingTimeLimit = false
 	if err != nil {
 		if !mb.sub.closing && !errors.Is(err, ErrClosed) {
 			mb.log.Warn("cannot read the group's handover_ms; using the default",
@@ -126,7 +126,7 @@ func (mb *member) fetchHandoverLimit() {
 // that predates the setting closes the connection on this request. On the member's own connection, that would fail
 // every message in flight.
 func (c *Client) handoverLimit(ctx context.Context, topic, group string) (time.Duration, error) {
-	described, err := c.groupSettings(ctx, topic, group)
+	described, err := c.localGroupSettings(ctx, topic, group)
 	if errors.Is(err, protocol.CodeMalformedPayload) {
 		return 0, nil
 	}
@@ -141,7 +141,7 @@ func (c *Client) handoverLimit(ctx context.Context, topic, group string) (time.D
 }
 
 // localGroupSettings returns the settings that a group has in the Client's replica group, as a JSON object.
-func (c *Client) groupSettings(ctx context.Context, topic, group string) ([]byte, error) {
+func (c *Client) localGroupSettings(ctx context.Context, topic, group string) ([]byte, error) {
 	m := protocol.Declare{Topic: []byte(topic), Group: []byte(group),
 		Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe}
 	result, err := c.link.Call(ctx, m.AppendFrame(nil))

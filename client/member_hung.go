@@ -14,11 +14,11 @@ func (mb *member) detectHungHandler() *Message {
 	if mb.opts.Broadcast {
 		return nil
 	}
-	limit := mb.lease.lengthTicks + 2*max(mb.lease.maxProcessingTicks, 1)
+	limit := mb.leaseTerms.lengthTicks + 2*max(mb.leaseTerms.maxProcessingTicks, 1)
 	for _, part := range mb.partitionsByID {
 		for i := range part.lanes {
-			if m := part.lanes[i].runningMessage.Load(); m != nil && mb.tick-m.startedTick >= limit {
-				mb.dispatcher.inbox.noteHung(part.lanes[i], m)
+			if m := part.lanes[i].runningMessage.Load(); m != nil && mb.connectedTicks-m.startedTick >= limit {
+				mb.dispatcher.inbox.recordHungHandler(part.lanes[i], m)
 				return m
 			}
 		}
@@ -27,16 +27,16 @@ func (mb *member) detectHungHandler() *Message {
 }
 
 // leaveIfHandlerHung leaves the group if a handler of the Consumer hangs, so that other members get the partitions.
-func (mb *member) suspendIfHung() {
+func (mb *member) leaveIfHandlerHung() {
 	m := mb.detectHungHandler()
 	if mb.sub.leaveSent || (m == nil && !mb.dispatcher.inbox.hasHungHandler()) {
 		return
 	}
 	if m != nil {
 		mb.log.Error("a handler is stuck; leaving the group until it returns", "partition", m.Partition,
-			"sequence", m.Sequence, "attempt", m.Attempt, "for", time.Duration(mb.tick-m.startedTick)*time.Second)
+			"sequence", m.Sequence, "attempt", m.Attempt, "for", time.Duration(mb.connectedTicks-m.startedTick)*time.Second)
 	}
-	mb.sub.leave()
+	mb.sub.sendLeave()
 	mb.sub.leftForHungHandler = true
 }
 
@@ -46,7 +46,7 @@ func (mb *member) awaitHandlers(ctx context.Context) {
 		mb.mu.Lock()
 		idle := !mb.sub.closing && !mb.dispatcher.inbox.hasHungHandler()
 		for _, part := range mb.partitionsByID {
-			idle = idle && part.runningHandlers() == 0
+			idle = idle && part.runningHandlerCount() == 0
 		}
 		mb.mu.Unlock()
 		if idle {

@@ -38,23 +38,23 @@ func (o *ConsumerOptions) laneCount() int {
 
 // dispatcher sorts a member's messages into lanes and offers those to the workers. The member's lock guards it.
 type dispatcher struct {
-	inbox     *inbox
-	shared    bool // see Consumer.Shared
-	laneCount int  // per partition
-	seed      maphash.Seed
+	inbox             *inbox
+	isSharedGroup     bool // see Consumer.Shared
+	lanesPerPartition int  // per partition
+	keyHashSeed       maphash.Seed
 }
 
 // laneFor returns the lane for a message. Messages without a key have no order to keep.
 func (d *dispatcher) laneFor(part *assignedPartition, m *Message) *lane {
 	switch {
-	case d.laneCount == 1:
+	case d.lanesPerPartition == 1:
 		return part.lanes[0]
 	case len(m.Key) == 0:
 		return part.lanes[m.Sequence%uint64(len(part.lanes))]
 	default:
 		// This must differ from the hash that chose the partition, because the keys of one partition are not evenly
 		// spread by that hash.
-		return part.lanes[maphash.Bytes(d.seed, m.Key)%uint64(len(part.lanes))]
+		return part.lanes[maphash.Bytes(d.keyHashSeed, m.Key)%uint64(len(part.lanes))]
 	}
 }
 
@@ -62,8 +62,8 @@ func (d *dispatcher) laneFor(part *assignedPartition, m *Message) *lane {
 // that is l, which no other worker may use meanwhile. A shared group has no order to keep, so there l stays available
 // to other workers, and this worker holds an empty spare lane.
 func (d *dispatcher) markBusy(l *lane) *lane {
-	if d.shared {
-		d.offer(l)
+	if d.isSharedGroup {
+		d.offerLaneIfReady(l)
 		l = l.part.takeSpareLane()
 	}
 	l.busy = true
@@ -71,25 +71,25 @@ func (d *dispatcher) markBusy(l *lane) *lane {
 }
 
 // offerLaneIfReady puts a lane in the inbox if a worker could start on it.
-func (d *dispatcher) offer(l *lane) {
-	if l.busy || l.inInbox || l.part.pendingCallbacks > 0 || l.queue.Len() == 0 {
+func (d *dispatcher) offerLaneIfReady(l *lane) {
+	if l.busy || l.inInbox || l.part.pendingCallbackCount > 0 || l.queue.Len() == 0 {
 		return
 	}
 	l.inInbox = true
-	d.inbox.offer(l)
+	d.inbox.offerLane(l)
 }
 
 // isUnseenByApplication reports whether m is still queued or in the channel, so that the application has not seen it.
 // The lease of such a message must be renewed indefinitely. Otherwise one slow handler would make a whole window of
 // messages use up their attempts.
-func (d *dispatcher) isWaiting(m *Message) bool {
-	switch stage := m.stage.Load(); stage {
+func (d *dispatcher) isUnseenByApplication(m *Message) bool {
+	switch stage := m.processingStage.Load(); stage {
 	case 0:
 		return true
-	case stageRunning, stageHandled, stageOrphaned, stageSkipped, stageReceived:
+	case stageRunning, stageHandled, stageEndedWhileRunning, stageEndedUnstarted, stageReturnedByReceive:
 		return false
 	default:
-		return d.inbox.inChannel(stage)
+		return d.inbox.isStillInChannel(stage)
 	}
 }
 
@@ -99,18 +99,18 @@ func (mb *member) claimMessages(l *lane, batch []*Message) (*lane, int) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	l.inInbox = false
-	if l.part.pendingCallbacks > 0 {
+	if l.part.pendingCallbackCount > 0 {
 		return nil, 0 // it is offered again when the callbacks have returned
 	}
-	if mb.dispatcher.shared && mb.opts.Concurrency > 1 {
+	if mb.dispatcher.isSharedGroup && mb.opts.Concurrency > 1 {
 		batch = batch[:1] // leave the other messages to the other workers
 	}
 	n := 0
 	for n < len(batch) && l.queue.Len() > 0 {
 		switch m := l.queue.Take(); {
 		case !m.Active():
-		case m.extraCount > 0:
-			n += mb.splitFront(l, m, batch[n:])
+		case m.extraMessageCount > 0:
+			n += mb.splitRunAtLaneFront(l, m, batch[n:])
 		default:
 			batch[n] = m
 			n++
@@ -129,7 +129,7 @@ func (mb *member) releaseLane(l *lane, rest []*Message) {
 	defer mb.mu.Unlock()
 	l.busy, l.runningBatch = false, nil
 	l.runningMessage.Store(nil)
-	if mb.dispatcher.shared {
+	if mb.dispatcher.isSharedGroup {
 		l.part.spareLanes = append(l.part.spareLanes, l)
 		l = l.part.lanes[0]
 	}
@@ -142,11 +142,11 @@ func (mb *member) releaseLane(l *lane, rest []*Message) {
 			l.queue.PushFront(m)
 		}
 	}
-	if mb.dispatcher.shared && mb.sub.connected && len(rest) > 0 {
-		mb.credit.flushSoon() // this also checks for messages that the application cannot take
+	if mb.dispatcher.isSharedGroup && mb.sub.connected && len(rest) > 0 {
+		mb.credit.returnCreditSoon() // this also checks for messages that the application cannot take
 	}
 	mb.tryConfirmRevoke(l.part)
-	mb.dispatcher.offer(l)
+	mb.dispatcher.offerLaneIfReady(l)
 }
 
 // takeSpareLane returns a lane of the partition that no worker holds, and creates one if necessary. In a shared group
@@ -166,9 +166,9 @@ func (part *assignedPartition) takeSpareLane() *lane {
 // These are the special values of Message.processingStage. The stage is 0 while the message is queued, and n for the
 // nth message that is sent to the channel of Consumer.Messages.
 const (
-	stageRunning  = math.MaxUint64 - iota // a handler is processing it, or did so outside a shared group
-	stageHandled                          // in a shared group: its handler has returned
-	stageOrphaned                         // in a shared group: its delivery has ended, but its handler has not
-	stageSkipped                          // in a shared group: its delivery ended before anybody took it
-	stageReceived                         // Receive has returned it
+	stageRunning           = math.MaxUint64 - iota // a handler is processing it, or did so outside a shared group
+	stageHandled                                   // in a shared group: its handler has returned
+	stageEndedWhileRunning                         // in a shared group: its delivery has ended, but its handler has not
+	stageEndedUnstarted                            // in a shared group: its delivery ended before anybody took it
+	stageReturnedByReceive                         // Receive has returned it
 )

@@ -57,21 +57,21 @@ func (t *leaseTerms) shortenAfterExpiry(held uint64) {
 
 // onLease applies a LEASE. Unfinished messages have deadlines from the previous lease, so they are renewed at once.
 func (mb *member) onLease(lease time.Duration) {
-	mb.lease.setLength(min(lease, cmp.Or(mb.opts.Lease, lease)))
+	mb.leaseTerms.setLength(min(lease, cmp.Or(mb.opts.Lease, lease)))
 	mb.renewAllLeases()
-	mb.lease.fastRenewTimer = nil
+	mb.leaseTerms.fastRenewTimer = nil
 	if lease >= minLease {
 		return
 	}
 	interval := time.Duration(float64(mb.client.cfg.TickInterval) * lease.Seconds() / 4)
 	var timer *time.Timer
-	timer = lockedTimer(&mb.mu, func() {
-		if mb.lease.fastRenewTimer == timer {
+	timer = newLockingTimer(&mb.mu, func() {
+		if mb.leaseTerms.fastRenewTimer == timer {
 			mb.renewAllLeases()
 			timer.Reset(interval)
 		}
 	})
-	mb.lease.fastRenewTimer = timer
+	mb.leaseTerms.fastRenewTimer = timer
 	timer.Reset(interval)
 }
 
@@ -79,7 +79,7 @@ func (mb *member) onLease(lease time.Duration) {
 func (mb *member) renewAllLeases() {
 	for _, part := range mb.partitionsByID {
 		for m := part.unfinishedHead; m != nil; m = m.next {
-			if mb.dispatcher.isWaiting(m) || !mb.lease.exceedsMaxProcessing(m, mb.tick) {
+			if mb.dispatcher.isUnseenByApplication(m) || !mb.leaseTerms.exceedsMaxProcessing(m, mb.connectedTicks) {
 				mb.renewLease(m)
 			}
 		}
@@ -93,48 +93,48 @@ func (mb *member) renewAllLeases() {
 // assumed in a broadcast group, which never redelivers. Otherwise onDeliveryExpired only records the lease's age, and
 // deliver shortens the lease if the message comes back as a retry.
 func (mb *member) onDeliveryExpired(a *ackRequest) {
-	m, part, sequence := a.msg, a.msg.part, a.sequence()
+	m, part, sequence := a.msg, a.msg.assignedPartition, a.sequence()
 	// m stood for several messages, and this one may have been split off since the renewal was sent. Look it up.
-	if a.isRenewal() && m.extraCount > 0 && !(m.Active() && m.holdsLease(sequence)) {
+	if a.isRenewal() && m.extraMessageCount > 0 && !(m.Active() && m.holdsLease(sequence)) {
 		m = part.unfinishedIndex.find(part.unfinishedHead, sequence)
 	}
 	if m != nil && m.leasedWith(a.msg) {
 		mb.expireSequence(m, sequence, mb.opts.Broadcast) // a broadcast group never redelivers it
 	}
-	if (a.flags&protocol.AckFlagProgress != 0 && a.heldTicks >= mb.lease.lengthTicks/3) ||
-		(mb.opts.Broadcast && !a.wasRefused) {
-		mb.lease.shortenAfterExpiry(a.heldTicks)
+	if (a.flags&protocol.AckFlagProgress != 0 && a.leaseAgeTicks >= mb.leaseTerms.lengthTicks/3) ||
+		(mb.opts.Broadcast && !a.wasRefusedTemporarily) {
+		mb.leaseTerms.shortenAfterExpiry(a.leaseAgeTicks)
 		return
 	}
-	if a.wasRefused { // the earlier attempt may have been committed
+	if a.wasRefusedTemporarily { // the earlier attempt may have been committed
 		return
 	}
-	if part.expiredAfterTicks == nil || len(part.expiredAfterTicks) >= maxExpiredLeases {
-		part.expiredAfterTicks = map[uint64]uint64{}
+	if part.leaseAgeAtRefusal == nil || len(part.leaseAgeAtRefusal) >= maxRecordedLeaseAges {
+		part.leaseAgeAtRefusal = map[uint64]uint64{}
 	}
-	part.expiredAfterTicks[sequence] = a.heldTicks
+	part.leaseAgeAtRefusal[sequence] = a.leaseAgeTicks
 }
 
 // maxRecordedLeaseAges bounds the size of assignedPartition.leaseAgeAtRefusal.
-const maxExpiredLeases = 256
+const maxRecordedLeaseAges = 256
 
 // renewLeases sends PROGRESS for waiting and running messages, and ends those whose lease has expired.
 func (mb *member) renewLeases(part *assignedPartition) {
 	for m := part.unfinishedHead; m != nil; {
 		next := m.next
-		waits := mb.dispatcher.isWaiting(m)
+		waits := mb.dispatcher.isUnseenByApplication(m)
 		if waits {
-			m.startedTick = mb.tick
+			m.startedTick = mb.connectedTicks
 		}
-		switch idle := mb.tick - m.renewedTick; {
-		case idle >= mb.lease.lengthTicks:
+		switch idle := mb.connectedTicks - m.renewedTick; {
+		case idle >= mb.leaseTerms.lengthTicks:
 			if !waits {
 				mb.log.Warn("processing exceeded ConsumerOptions.MaxProcessing; the broker will redeliver the message",
 					"partition", m.Partition, "sequence", m.Sequence,
 					"attempt", m.Attempt)
 			}
 			mb.endDelivery(m, mb.opts.Broadcast)
-		case idle >= mb.lease.renewAfterTicks && (waits || !mb.lease.exceedsMaxProcessing(m, mb.tick)):
+		case idle >= mb.leaseTerms.renewAfterTicks && (waits || !mb.leaseTerms.exceedsMaxProcessing(m, mb.connectedTicks)):
 			mb.renewLease(m)
 		}
 		m = next

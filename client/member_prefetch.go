@@ -21,8 +21,8 @@ func (mb *member) onMessageRef(payload []byte) error {
 	}
 	pieces, cost, err := mb.prefetcher.takeLeased(&m)
 	d := delivery{partition: m.Partition, attempt: 1, id: m.DeliveryID, ownershipEpoch: m.OwnershipEpoch}
-	least := mb.prepareForRuns(&d)
-	mb.prefetcher.copyOnArrival.Store(least != minBorrowedRun)
+	least := mb.prepareRunDelivery(&d)
+	mb.prefetcher.copyOnArrival.Store(least != minRunLenForRunBatch)
 	for i := 0; err == nil && i < len(pieces); i++ {
 		count := pieces[i].count()
 		err = mb.deliverPrefetched(d, &pieces[i], cost, count >= least)
@@ -36,14 +36,14 @@ func (mb *member) onMessageRef(payload []byte) error {
 // for each message. If the argument whole is true, a stored batch is queued as a single Message; see member_runs.go.
 func (mb *member) deliverPrefetched(d delivery, p *prefetchedRecord, cost int, whole bool) error {
 	switch {
-	case p.run == nil:
+	case p.storedBatch == nil:
 		p.single.Size = cost
 		return mb.deliver(&d, &p.single)
 	case whole:
-		return mb.deliverRun(&d, p.run, cost*p.count())
+		return mb.deliverRun(&d, p.storedBatch, cost*p.count())
 	}
-	p.run.Detach()
-	s := p.run.Scanner()
+	p.storedBatch.Detach()
+	s := p.storedBatch.Scanner()
 	for ; s.Next(); d.id++ {
 		s.Size = cost
 		if err := mb.deliver(&d, &s.Stored); err != nil {
@@ -59,14 +59,14 @@ func (mb *member) startPrefetching() {
 	mb.credit.prefetcher = mb.prefetcher
 	f := &followerFetcher{client: mb.client, log: mb.log, topic: mb.topic, binding: &mb.binding, leaderAddr: mb.conn.Addr,
 		prefetcher: mb.prefetcher}
-	mb.prefetcher.done.Go(func() { f.run(ctx) })
+	mb.prefetcher.fetcherGoroutine.Go(func() { f.run(ctx) })
 }
 
 // stopPrefetching stops the prefetcher after a connection has ended. It must be called without the lock.
 func (mb *member) stopPrefetching() {
 	if p := mb.prefetcher; p != nil {
 		p.cancel()
-		p.done.Wait()
+		p.fetcherGoroutine.Wait()
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
 		mb.prefetcher, mb.credit.prefetcher = nil, nil

@@ -44,7 +44,7 @@ func (mb *member) renewLease(m *Message) {
 }
 
 func (mb *member) sendRenewals() {
-	for a, ok := mb.renewals.take(mb.tick); ok; a, ok = mb.renewals.take(mb.tick) {
+	for a, ok := mb.renewals.take(mb.connectedTicks); ok; a, ok = mb.renewals.take(mb.connectedTicks) {
 		mb.sendAck(a)
 	}
 }

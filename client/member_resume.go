@@ -20,13 +20,13 @@ type leaseResumption struct {
 	send        func(ackRequest)
 	endDelivery func(m *Message, done bool)
 
-	supported bool // the latest connection has protocol.FeatureResume
+	brokerSupportsResume bool // the latest connection has protocol.FeatureResume
 	// carriedOver holds the unfinished messages from earlier connections. They occupy slots, but do not count against
 	// the new connection's credit.
-	carriedOver    map[*Message]struct{}
-	parkedAcks     []ackRequest // ACKs and NACKs that wait for a connection
-	expiryTimer    *time.Timer  // nil unless deliveries wait for a connection
-	pendingResumes int          // requests to resume that have no response yet
+	carriedOver        map[*Message]struct{}
+	parkedAcks         []ackRequest // ACKs and NACKs that wait for a connection
+	expiryTimer        *time.Timer  // nil unless deliveries wait for a connection
+	pendingResumeCount int          // requests to resume that have no response yet
 }
 
 // shouldResume reports whether to keep the started deliveries after connection l has ended with cause.
@@ -36,7 +36,7 @@ type leaseResumption struct {
 // attempt, so a gateway in a cluster keeps them whatever the cause, unless it is closing.
 func (mb *member) shouldResume(l *link.Conn, cause error) bool {
 	switch {
-	case !mb.resumption.supported || mb.slotShare == nil || mb.sub.memberID == 0 || mb.sub.leaveSent:
+	case !mb.resumption.brokerSupportsResume || mb.slotAccount == nil || mb.sub.memberID == 0 || mb.sub.leaveSent:
 		return false
 	case mb.gateway != nil:
 		// Only a cluster has FeatureTransfer. The gateway of a standalone broker ends together with the broker.
@@ -54,12 +54,12 @@ func (mb *member) carryOverDeliveries() {
 	for _, part := range mb.partitionsByID {
 		for m := part.unfinishedHead; m != nil; m = m.next {
 			m.renewalDue = false
-			if !mb.dispatcher.isWaiting(m) {
+			if !mb.dispatcher.isUnseenByApplication(m) {
 				r.carriedOver[m] = struct{}{}
 			}
 		}
 	}
-	mb.acks.flush()
+	mb.acks.sendBuffered()
 	for i := range mb.acks.retryQueue {
 		if a := &mb.acks.retryQueue[i]; a.detachesLease() {
 			r.repeatLater(a)
@@ -75,11 +75,11 @@ func (mb *member) carryOverDeliveries() {
 	}
 	var timer *time.Timer
 	var waited uint64 // in ticks
-	timer = lockedTimer(&mb.mu, func() {
+	timer = newLockingTimer(&mb.mu, func() {
 		waited += resumeTimeoutTicks
 		switch {
 		case r.expiryTimer != timer:
-		case waited >= mb.lease.lengthTicks:
+		case waited >= mb.leaseTerms.lengthTicks:
 			r.abandon()
 		default:
 			r.failWaiters()
@@ -116,7 +116,7 @@ func (r *leaseResumption) tryPark(a *ackRequest) bool {
 		return false
 	}
 	if a.preventsRedelivery() {
-		r.acks.lostAcks.add(a.msg, a.count()) // it counts as lost until the broker confirms it
+		r.acks.lostAcks.add(a.msg, a.deliveryCount()) // it counts as lost until the broker confirms it
 	}
 	if a.endsDelivery() {
 		r.parkedAcks = append(r.parkedAcks, *a)
@@ -142,7 +142,7 @@ func (r *leaseResumption) abandon() {
 // sent later.
 func (r *leaseResumption) failWaiters() {
 	for i := range r.parkedAcks {
-		r.parkedAcks[i].notify(ErrConnectionLost)
+		r.parkedAcks[i].notifyWaiter(ErrConnectionLost)
 		r.parkedAcks[i].waiter = nil
 	}
 }
@@ -161,7 +161,7 @@ func (r *leaseResumption) resumeLeases(tick uint64) {
 		r.requestLease(m, m.Sequence)
 	}
 	for _, a := range parked {
-		for i := range a.count() {
+		for i := range a.deliveryCount() {
 			r.requestLease(a.msg, a.msg.Sequence+uint64(i))
 		}
 		r.send(a)
@@ -170,7 +170,7 @@ func (r *leaseResumption) resumeLeases(tick uint64) {
 
 func (r *leaseResumption) requestLease(m *Message, sequence uint64) {
 	const flags = protocol.AckFlagProgress | protocol.AckFlagResume
-	r.pendingResumes++
+	r.pendingResumeCount++
 	r.send(ackRequest{msg: m, renewalSeq: sequence, op: protocol.OpAck, flags: flags})
 }
 
@@ -180,8 +180,8 @@ func (r *leaseResumption) onResponse(a *ackRequest, refusal *protocol.Error) {
 	if refusal != nil {
 		r.endDelivery(a.msg, false)
 	}
-	r.pendingResumes--
-	if r.pendingResumes == 0 {
+	r.pendingResumeCount--
+	if r.pendingResumeCount == 0 {
 		r.credit.sendWindow()
 		r.credit.fitWindowToSlots()
 	}

@@ -16,15 +16,15 @@ import (
 // lower minimum, because it only borrows the batch's pooled memory. The other workers give that memory to the
 // application.
 const (
-	minBorrowedRun = 2
-	minOwnedRun    = claimBatchSize + 1
+	minRunLenForRunBatch     = 2
+	minRunLenForOtherWorkers = claimBatchSize + 1
 )
 
 // count returns how many messages m stands for.
-func (m *Message) count() int { return 1 + int(m.extraCount) }
+func (m *Message) count() int { return 1 + int(m.extraMessageCount) }
 
 // lastSequence returns the sequence of m's last message.
-func (m *Message) lastSequence() uint64 { return m.Sequence + uint64(m.extraCount) }
+func (m *Message) lastSequence() uint64 { return m.Sequence + uint64(m.extraMessageCount) }
 
 // deliveryIDOf returns the delivery id of a message that was leased together with m.
 func (m *Message) deliveryIDOf(sequence uint64) uint64 { return m.deliveryID + sequence - m.Sequence }
@@ -44,7 +44,7 @@ func (m *Message) holdsLease(sequence uint64) bool {
 // the others keep their leases. A worker may be reading m, so the sequence is only marked here, and splitRun ends its
 // delivery later.
 func (mb *member) expireSequence(m *Message, sequence uint64, done bool) {
-	if m.extraCount > 0 && m.Active() {
+	if m.extraMessageCount > 0 && m.Active() {
 		if m.expiredSeqs == nil {
 			m.expiredSeqs = map[uint64]bool{}
 		}
@@ -59,9 +59,9 @@ func (mb *member) expireSequence(m *Message, sequence uint64, done bool) {
 // splitRunAtLaneFront splits m, which stands for several messages and was taken from the front of l. Normally it fills
 // batch with m's first messages, puts m back in l with the rest, and returns len(batch). If fewer than two messages
 // would remain, or a lease has expired, it puts all of them back in l individually and returns 0.
-func (mb *member) splitFront(l *lane, m *Message, batch []*Message) int {
+func (mb *member) splitRunAtLaneFront(l *lane, m *Message, batch []*Message) int {
 	// Take the content out of its pooled buffer, where it still is if it arrived for RunBatch.
-	m.run.Detach()
+	m.storedBatch.Detach()
 	if m.expiredSeqs != nil || m.count() < len(batch)+2 {
 		for _, single := range slices.Backward(mb.splitRun(make([]*Message, 0, claimBatchSize+1), m)) {
 			l.queue.PushFront(single)
@@ -69,23 +69,23 @@ func (mb *member) splitFront(l *lane, m *Message, batch []*Message) int {
 		return 0
 	}
 	l.queue.PushFront(m)
-	return len(mb.splitOff(batch[:0], m, len(batch)))
+	return len(mb.splitOffFirstMessages(batch[:0], m, len(batch)))
 }
 
 // prepareRunDelivery returns how many messages a stored batch of delivery d needs to be queued as a run, which is a
 // single Message that stands for all of them. It also widens the credit window if RunBatch is running. There are no
 // runs for retries or at a gateway. Nor are there any in a shared group or with ParallelKeys, where each message needs
 // its own slot or lane.
-func (mb *member) prepareForRuns(d *delivery) (least int) {
+func (mb *member) prepareRunDelivery(d *delivery) (least int) {
 	switch in := mb.dispatcher.inbox; {
-	case mb.dispatcher.shared || mb.dispatcher.laneCount > 1 || d.attempt != 1 || mb.gateway != nil:
+	case mb.dispatcher.isSharedGroup || mb.dispatcher.lanesPerPartition > 1 || d.attempt != 1 || mb.gateway != nil:
 		return math.MaxInt
-	case in.batchRunners.Load() == 0:
-		return minOwnedRun
-	case in.mayWidenWindow:
+	case in.activeRunBatchCalls.Load() == 0:
+		return minRunLenForOtherWorkers
+	case in.mayWidenCreditWindow:
 		mb.credit.widenWindow()
 	}
-	return minBorrowedRun
+	return minRunLenForRunBatch
 }
 
 // nextRun returns the next stored batch as a whole, or nil if its number of messages is below the argument least.
@@ -95,7 +95,7 @@ func (mb *member) nextRun(s *batch.Scanner, least int) *batch.Run {
 	if s.NextCount() < least {
 		return nil
 	}
-	if least == minBorrowedRun {
+	if least == minRunLenForRunBatch {
 		return s.NextRun()
 	}
 	mb.mu.Unlock()
@@ -114,7 +114,7 @@ func (mb *member) deliverRun(d *delivery, run *batch.Run, cost int) error {
 		run.Release()
 		return err
 	}
-	m := &Message{Sequence: run.Sequence(), run: run, extraCount: uint16(run.Count() - 1)}
+	m := &Message{Sequence: run.Sequence(), storedBatch: run, extraMessageCount: uint16(run.Count() - 1)}
 	mb.enqueue(part, d, m, cost)
 	return nil
 }
@@ -123,7 +123,7 @@ func (mb *member) deliverRun(d *delivery, run *batch.Run, cost int) error {
 // not copy the content.
 func (m *Message) copyDelivery(i int, to *Message) *Message {
 	to.Topic, to.Partition, to.Sequence, to.Attempt = m.Topic, m.Partition, m.Sequence+uint64(i), m.Attempt
-	to.part, to.deliveryID, to.ownershipEpoch = m.part, m.deliveryID+uint64(i), m.ownershipEpoch
+	to.assignedPartition, to.deliveryID, to.ownershipEpoch = m.assignedPartition, m.deliveryID+uint64(i), m.ownershipEpoch
 	to.startedTick, to.renewedTick, to.connectionLost = m.startedTick, m.renewedTick, m.connectionLost
 	return to
 }
@@ -131,54 +131,54 @@ func (m *Message) copyDelivery(i int, to *Message) *Message {
 // splitRun appends the individual messages of m to list. If m stands for several, they take over its buffer, which then
 // never returns to its pool.
 func (mb *member) splitRun(list []*Message, m *Message) []*Message {
-	if m.extraCount == 0 {
+	if m.extraMessageCount == 0 {
 		return append(list, m)
 	}
-	if m.run == nil { // it was malformed
+	if m.storedBatch == nil { // it was malformed
 		return list
 	}
-	return mb.splitOff(list, m, m.count())
+	return mb.splitOffFirstMessages(list, m, m.count())
 }
 
 // splitOffFirstMessages appends the first n messages that m stands for to list, as individual messages. They inherit
 // m's state, their part of its credit cost, and its place in the list of unfinished messages. m keeps any remaining
 // messages.
-func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
-	s := m.run.Scanner()
-	first, cost, stage, active := len(list), m.creditBytes, m.stage.Load(), m.Active()
+func (mb *member) splitOffFirstMessages(list []*Message, m *Message, n int) []*Message {
+	s := m.storedBatch.Scanner()
+	first, cost, stage, active := len(list), m.creditBytes, m.processingStage.Load(), m.Active()
 	for i := 0; i < n && s.Next(); i++ {
 		single := m.copyDelivery(i, allocFromBlock(&mb.arena.messages))
 		mb.arena.setContent(single, &s.Stored)
 		single.creditBytes = min(uint32(s.Size), cost)
-		if i == int(m.extraCount) {
+		if i == int(m.extraMessageCount) {
 			// The last message takes what is left, because a prefetched batch is charged by an average message size.
 			single.creditBytes = cost
 		}
 		if stage != 0 || !active {
-			single.stage.Store(stage)
+			single.processingStage.Store(stage)
 			single.ended.Store(!active)
 		}
 		list, cost = append(list, single), cost-single.creditBytes
 	}
 	if s.Err() != nil {
-		mb.dropMalformed(m, s.Err())
+		mb.dropMalformedRun(m, s.Err())
 		clear(list[first:])
 		return list[:first]
 	}
 	if !active {
-		m.run = nil
+		m.storedBatch = nil
 		return list
 	}
 	singles := list[first:]
-	m.part.insertUnfinished(m, singles...)
+	m.assignedPartition.insertUnfinished(m, singles...)
 	if n < m.count() {
-		m.run.Advance(&s)
+		m.storedBatch.Advance(&s)
 		m.Sequence, m.deliveryID = m.Sequence+uint64(n), m.deliveryID+uint64(n)
-		m.extraCount, m.creditBytes = m.extraCount-uint16(n), cost
+		m.extraMessageCount, m.creditBytes = m.extraMessageCount-uint16(n), cost
 	} else {
-		m.run = nil
+		m.storedBatch = nil
 		m.ended.Store(true)
-		m.part.removeUnfinished(m)
+		m.assignedPartition.removeUnfinished(m)
 	}
 	for sequence := range m.expiredSeqs {
 		mb.endDelivery(singles[sequence-m.Sequence], mb.opts.Broadcast)
@@ -191,9 +191,9 @@ func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
 
 // dropMalformedRun ends the delivery of a stored batch whose checksums match but whose messages cannot be decoded. It
 // sends no ACK or NACK, so the leases expire at the broker.
-func (mb *member) dropMalformed(m *Message, cause error) {
+func (mb *member) dropMalformedRun(m *Message, cause error) {
 	mb.log.Error("corrupt delivery", "partition", m.Partition, "error", cause)
-	m.run, m.connectionLost = nil, false
+	m.storedBatch, m.connectionLost = nil, false
 	mb.endDelivery(m, false)
 }
 
@@ -235,4 +235,4 @@ func (part *assignedPartition) removeUnfinished(m *Message) {
 }
 
 // hasNoUnfinishedMessages reports whether the partition has no unfinished messages.
-func (part *assignedPartition) idle() bool { return part.unfinishedHead == nil }
+func (part *assignedPartition) hasNoUnfinishedMessages() bool { return part.unfinishedHead == nil }

@@ -94,9 +94,9 @@ func TestRuns_AreSplitOnDemandAndTheirValuesOutliveTheBuffers(t *testing.T) {
 
 func TestBacklog_ReturnsCreditByTheSizeOfTheWindow(t *testing.T) {
 	t.Parallel()
-	const large = creditBatchBytes / 40
+	const large = creditReturnBytes / 40
 	for name, c := range map[string]struct{ window, size, want int }{
-		"default":        {0, 1, creditBatchCount},
+		"default":        {0, 1, creditReturnMessages},
 		"wide":           {400, 1, 100},
 		"large messages": {400, large, 40},
 	} {
@@ -110,8 +110,8 @@ func TestBacklog_ReturnsCreditByTheSizeOfTheWindow(t *testing.T) {
 		}
 		r.locked(func(mb *member) {
 			for i, m := range messages {
-				if err := mb.finishLocked(ackRequest{msg: m, op: protocol.OpAck}); mb.credit.flushDue != (i+1 == c.want) {
-					t.Fatalf("%s: after %d messages, credit is due: %t (%v)", name, i+1, mb.credit.flushDue, err)
+				if err := mb.finishLocked(ackRequest{msg: m, op: protocol.OpAck}); mb.credit.creditReturnDue != (i+1 == c.want) {
+					t.Fatalf("%s: after %d messages, credit is due: %t (%v)", name, i+1, mb.credit.creditReturnDue, err)
 				}
 			}
 		})
@@ -156,7 +156,7 @@ func TestMergedAcks_SkipUnfinishedMessagesAndAreRepeatedOrReportedWhole(t *testi
 	r.deliver(runFrame(1, 100, 1))
 	r.ackAll(t, slices.Delete(r.take(t, 1, 50), 20, 21))
 	r.await(t, "two requests are refused", func(mb *member) bool {
-		return len(mb.acks.retryQueue) == 2 && mb.acks.retryingCount == 49
+		return len(mb.acks.retryQueue) == 2 && mb.acks.retryingMessageCount == 49
 	})
 	r.renewAndWait(t)
 	r.requireAcked(t, slices.Delete(sequences(1, 50), 20, 21), 49)
@@ -179,7 +179,7 @@ func TestRenewals_ARefusalFindsItsMessageAfterTheRunWasSplit(t *testing.T) {
 		r.deliver(runFrame(1, 100, 1))
 		r.awaitArrival(t, 1)
 		var messages []*Message
-		r.gate.during(t, r.broker, &r.sole().mu, &r.sole().sub.out, func() {
+		r.gate.during(t, r.broker, &r.sole().mu, &r.sole().sub.outbox, func() {
 			r.sole().onTick()
 			messages = r.take(t, 1, claimBatchSize)
 		})

@@ -13,7 +13,7 @@ import (
 
 // Serve implements link.Session. It joins or rejoins the group, then handles frames until the connection ends.
 func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
-	if progress, err := mb.detachment.serve(ctx, l); err != nil {
+	if progress, err := mb.leaderlessMode.serve(ctx, l); err != nil {
 		return progress, err
 	}
 	if err := mb.partitionCount.bindTopic(mb.client, l, mb.topic, &mb.binding, !mb.hasJoined()); err != nil {
@@ -28,12 +28,12 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	mb.markJoined()
 	l.MarkReady()
 	mb.conn = l // only read by this goroutine
-	written := mb.sub.out.StartWriter(l)
+	written := mb.sub.outbox.StartWriter(l)
 	ticker := newTicker(mb.client.cfg.TickInterval, func() {
 		if mb.onTick() {
 			mb.client.link.ScanIfOverdue(l)
 		}
-		if query := mb.partitionCount.pollFrame(l, mb.topic.ID, &mb.binding); query != nil {
+		if query := mb.partitionCount.pollRequestIfDue(l, mb.topic.ID, &mb.binding); query != nil {
 			mb.mu.Lock()
 			mb.sub.send(func(dst []byte) []byte { return append(dst, query...) })
 			mb.mu.Unlock()
@@ -43,7 +43,7 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	ticker.stop()
 	l.Close()
 	mb.stopPrefetching()
-	mb.disconnect(func() bool { return mb.shouldResume(l, err) })
+	mb.onConnectionEnded(func() bool { return mb.shouldResume(l, err) })
 	<-written
 	if errors.Is(err, link.ErrReconnect) {
 		mb.abandonMembership()
@@ -59,7 +59,7 @@ func (mb *member) subscribe(l *link.Conn) error {
 	leases := batched && l.BrokerInfo.Features.Has(protocol.FeatureLeases)
 	resumes := leases && l.BrokerInfo.Features.Has(protocol.FeatureResume)
 	for {
-		m := mb.subRequest(settings)
+		m := mb.buildSubRequest(settings)
 		if m == nil {
 			return errLeftGroup
 		}
@@ -117,32 +117,32 @@ func (mb *member) subscribe(l *link.Conn) error {
 		}
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
-		mb.acks.supportsRanges, mb.acks.supportsDetails = batched, l.BrokerInfo.Features.Has(protocol.FeatureNackDetails)
-		mb.acks.supportsDetach = leases && l.BrokerInfo.Features.Has(protocol.FeatureSettle)
-		if mb.lease.reportedByBroker && !leases { // as can happen during a rolling upgrade
-			mb.lease.setLength(mb.opts.Lease)
+		mb.acks.supportsRanges, mb.acks.supportsNackDetails = batched, l.BrokerInfo.Features.Has(protocol.FeatureNackDetails)
+		mb.acks.supportsLeaseDetach = leases && l.BrokerInfo.Features.Has(protocol.FeatureSettle)
+		if mb.leaseTerms.reportedByBroker && !leases { // as can happen during a rolling upgrade
+			mb.leaseTerms.setLength(mb.opts.Lease)
 		}
-		mb.lease.reportedByBroker = leases
-		mb.resumption.supported = resumes
+		mb.leaseTerms.reportedByBroker = leases
+		mb.resumption.brokerSupportsResume = resumes
 		if !resumes {
 			mb.resumption.abandon()
 		}
 		mb.sub.onJoined(&r, leases)
 		mb.credit.reset()
-		if mb.gateway.controlsWindow() {
-			mb.credit.startOnDemand(int(m.CreditCount), int(m.CreditBytes))
+		if mb.gateway.controlsCreditWindow() {
+			mb.credit.startDemandSizedWindow(int(m.CreditCount), int(m.CreditBytes))
 		}
-		mb.resumption.resumeLeases(mb.tick)
+		mb.resumption.resumeLeases(mb.connectedTicks)
 		mb.changed.Broadcast() // Close may wait for a connection
 		if mb.opts.Broadcast && !mb.sub.closing {
 			// Forget the lost ACKs. A broadcast member has no ack floor with which pruneLostAcks could confirm them, so
 			// they would stay in the set forever.
 			clear(mb.acks.lostAcks)
 		}
-		if mb.dispatcher.shared {
+		if mb.dispatcher.isSharedGroup {
 			mb.credit.fitWindowToSlots() // a shared group sends nothing until it has a window
 		}
-		mb.credit.pull() // after a rejoin there is something to pull at once
+		mb.credit.sendPullIfNeeded() // after a rejoin there is something to pull at once
 		return nil
 	}
 }
@@ -162,7 +162,7 @@ var errLeftGroup = errors.New("client: the consumer has left its group")
 
 // buildSubRequest returns the SUB to join or rejoin, or nil if the member is closing and not in the group. settings are
 // sent only when joining, because only then can the group be new.
-func (mb *member) subRequest(settings []byte) *protocol.Sub {
+func (mb *member) buildSubRequest(settings []byte) *protocol.Sub {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	if mb.sub.closing && mb.sub.memberID == 0 {
@@ -172,11 +172,11 @@ func (mb *member) subRequest(settings []byte) *protocol.Sub {
 		StartPolicy: mb.opts.Start, CreditCount: uint16(mb.credit.windowCount),
 		CreditBytes: uint32(mb.credit.windowBytes),
 	}
-	if mb.share.startAtOldest && !mb.hasJoined() {
+	if mb.shareInfo.startAtOldest && !mb.hasJoined() {
 		m.StartPolicy = protocol.StartEarliest
 	}
-	if mb.share.consumerID != 0 {
-		m.Flags, m.ConsumerID = m.Flags|protocol.SubFlagConsumerID, mb.share.consumerID
+	if mb.shareInfo.consumerID != 0 {
+		m.Flags, m.ConsumerID = m.Flags|protocol.SubFlagConsumerID, mb.shareInfo.consumerID
 	}
 	if mb.gateway != nil {
 		m.Flags, m.CreditCount = m.Flags|protocol.SubFlagHosted, uint16(mb.opts.CreditCount)
@@ -190,7 +190,7 @@ func (mb *member) subRequest(settings []byte) *protocol.Sub {
 	if mb.opts.Broadcast {
 		m.Flags |= protocol.SubFlagBroadcast
 	}
-	if mb.dispatcher.shared {
+	if mb.dispatcher.isSharedGroup {
 		m.Flags |= protocol.SubFlagShared | protocol.SubFlagBatches
 	}
 	switch {
@@ -226,12 +226,12 @@ func (mb *member) dropMembership() {
 // onConnectionEnded ends the member's deliveries after its connection has ended. The broker redelivers the messages
 // that were not acknowledged. If the function resumable returns true, the deliveries that the application has started
 // are kept for the next leader instead. resumable is called with the lock held.
-func (mb *member) disconnect(resumable func() bool) {
+func (mb *member) onConnectionEnded(resumable func() bool) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	mb.sub.connected = false
-	mb.sub.out.StopWriter()
-	mb.resumption.carriedOver, mb.resumption.pendingResumes = nil, 0
+	mb.sub.outbox.StopWriter()
+	mb.resumption.carriedOver, mb.resumption.pendingResumeCount = nil, 0
 	if resumable() {
 		mb.carryOverDeliveries()
 	}
@@ -248,15 +248,15 @@ func (mb *member) disconnect(resumable func() bool) {
 			m = next
 		}
 		part.dropEndedFromLanes()
-		part.setRevoke(nil)
-		part.pendingRejects, part.expiredAfterTicks = 0, nil
+		part.setPendingRevoke(nil)
+		part.pendingRejectCount, part.leaseAgeAtRefusal = 0, nil
 	}
-	if mb.share.isOnlyMember {
+	if mb.shareInfo.isOnlyMember {
 		mb.dispatcher.inbox.drainChannel()
 	}
 	mb.cancelOrphanedHandlers()
-	mb.acks.disconnect()
-	mb.renewals, mb.lease.fastRenewTimer = renewalQueue{}, nil
+	mb.acks.failPendingRequests()
+	mb.renewals, mb.leaseTerms.fastRenewTimer = renewalQueue{}, nil
 	mb.changed.Broadcast()
 }
 
@@ -328,9 +328,9 @@ func (mb *member) onFrame(op protocol.Op, payload []byte, from batch.Owner) erro
 			return err
 		}
 		if ok.RequestOp == protocol.OpAckRanges {
-			return mb.onRangesResponse(ok.Result)
+			return mb.onAckRangesResponse(ok.Result)
 		}
-		if mb.partitionCount.consumeResponse(op, payload) {
+		if mb.partitionCount.tryHandlePollResponse(op, payload) {
 			return nil
 		}
 		return mb.onResponse(ok.RequestOp, nil)
@@ -363,7 +363,7 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 			}
 		}
 		mb.client.link.OnRefused(mb.conn, refusal.Code)
-		mb.detachment.onRefusal(mb.conn, refusal)
+		mb.leaderlessMode.onRefusal(mb.conn, refusal)
 	}
 	switch op {
 	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges:
@@ -380,19 +380,19 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 	case protocol.OpCredit:
 		mb.credit.onResponse(refusal)
 	case protocol.OpHeartbeat:
-		mb.sub.pendingHeartbeats--
-		if mb.sub.pendingHeartbeats == 0 && mb.sub.leftForHungHandler { // this was the response to LEAVE
+		mb.sub.pendingHeartbeatCount--
+		if mb.sub.pendingHeartbeatCount == 0 && mb.sub.leftForHungHandler { // this was the response to LEAVE
 			return link.ErrReconnect
 		}
 		leaveRefused := mb.sub.closing && mb.sub.leaveSent && refusal != nil
 		if leaveRefused && mb.client.link.NeedsNewConnection(refusal) {
 			return refusal // LEAVE is not committed, so it is sent again to the next leader
 		}
-		if leaveRefused && refusal.Code == protocol.CodeBackpressure && mb.sub.pendingHeartbeats <= 0 {
+		if leaveRefused && refusal.Code == protocol.CodeBackpressure && mb.sub.pendingHeartbeatCount <= 0 {
 			mb.sub.leaveSent = false // the broker has not seen it: the next tick sends it again
 			return nil
 		}
-		if mb.sub.closing && mb.sub.pendingHeartbeats <= 0 { // LEAVE is always the last heartbeat
+		if mb.sub.closing && mb.sub.pendingHeartbeatCount <= 0 { // LEAVE is always the last heartbeat
 			if mb.sub.leaveSent {
 				mb.sub.memberID = 0 // this was the response to LEAVE
 			}
@@ -410,7 +410,7 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 // joined for the first time, any refusal that is not retriable counts as permanent.
 func (mb *member) Down(err error) error {
 	mb.mu.Lock()
-	mb.lastErr = link.MoreInformativeError(mb.lastErr, err)
+	mb.lastConnectErr = link.MoreInformativeError(mb.lastConnectErr, err)
 	mb.mu.Unlock()
 	code, refused := protocol.CodeOf(err)
 	if !refused || link.IsFatal(err) || link.IsRedirect(err) { // another node may accept it
@@ -445,20 +445,20 @@ func (mb *member) Ended(err error) {
 	if !errors.Is(err, ErrClosed) {
 		mb.err = err
 	}
-	if mb.share.isOnlyMember {
+	if mb.shareInfo.isOnlyMember {
 		mb.dispatcher.inbox.stopWithError(mb.err) // before OnRevoke or a cancelled handler can ask for Consumer.Err
 	}
 	mb.markClosingLocked()
 	mb.resumption.abandon()
 	mb.callbacks.queueRevokeAll(mb.partitionsByID, true)
-	if mb.slotShare != nil {
-		mb.slotShare.close()
+	if mb.slotAccount != nil {
+		mb.slotAccount.close()
 	}
 	mb.sessionEnded = true
 	mb.callbacks.end()
 	mb.mu.Unlock()
-	mb.abandonHandlers()
-	mb.credit.flushTimer.Stop()
+	mb.cancelHandlersCtx()
+	mb.credit.creditReturnTimer.Stop()
 	mb.markJoined()
 }
 
@@ -483,29 +483,29 @@ func (mb *member) raiseByteWindow(cause error) {
 func (mb *member) trySwitchToShared(refusal error) bool {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if mb.dispatcher.shared || mb.hasJoined() || !errors.Is(refusal, protocol.CodeSharedGroup) {
+	if mb.dispatcher.isSharedGroup || mb.hasJoined() || !errors.Is(refusal, protocol.CodeSharedGroup) {
 		return false
 	}
-	mb.dispatcher.shared, mb.dispatcher.laneCount, mb.slotShare = true, 1, newSlotShare(mb)
-	mb.credit.slotShare = mb.slotShare
+	mb.dispatcher.isSharedGroup, mb.dispatcher.lanesPerPartition, mb.slotAccount = true, 1, newSlotAccount(mb)
+	mb.credit.slotAccount = mb.slotAccount
 	return true
 }
 
 // OutlastsDenial implements link.DenialTolerant.
 func (mb *member) OutlastsDenial(err error) bool {
-	return mb.share.isForeignDeadLetters && mb.hasJoined() && isAuthOrAccessError(err)
+	return mb.shareInfo.isForeignDeadLetterShare && mb.hasJoined() && isAuthOrAccessError(err)
 }
 
 func (mb *member) onPullResponse(refusal *protocol.Error) {
 	mb.credit.pullInFlight = false
 	switch {
 	case refusal == nil:
-		mb.credit.pull()
+		mb.credit.sendPullIfNeeded()
 	case refusal.Code == protocol.CodeNoCredit && mb.credit.inflight.Len() > 0:
-		mb.credit.pull() // credit was returned while this PULL was in flight, so nothing else would ask again
+		mb.credit.sendPullIfNeeded() // credit was returned while this PULL was in flight, so nothing else would ask again
 	case refusal.Code == protocol.CodeMessageExceedsCredit:
 		mb.raiseByteWindow(refusal)
-		mb.credit.pull()
+		mb.credit.sendPullIfNeeded()
 	case refusal.Code == protocol.CodeInternal:
 		mb.logUndeliverable(refusal) // the next tick asks again
 	default: // no credit, or a stale view of the group: credit, a NOTICE or the next tick will ask again

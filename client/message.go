@@ -31,25 +31,25 @@ type Message struct {
 	Redriven bool
 
 	// The small fields come first and share words, because allocating this struct is much of a delivery's cost.
-	renewalDue     bool // it waits in the renewalQueue
-	connectionLost bool // its connection was lost, and it has not been acknowledged since
-	timeType       batch.TimeType
-	extraCount     uint16 // how many more messages this Message stands for; see member_runs.go
-	memoryCharged  bool   // it counts against the MemoryLimit
-	creditBytes    uint32
-	ended          atomic.Bool
+	renewalDue        bool // it waits in the renewalQueue
+	connectionLost    bool // its connection was lost, and it has not been acknowledged since
+	timeType          batch.TimeType
+	extraMessageCount uint16 // how many more messages this Message stands for; see member_runs.go
+	memoryCharged     bool   // it counts against the MemoryLimit
+	creditBytes       uint32
+	ended             atomic.Bool
 
-	properties     *rawProperties // nil if there are none
-	storedAtMs     int64
-	part           *assignedPartition
-	deliveryID     uint64
-	ownershipEpoch uint64
-	run            *batch.Run      // the content, if this Message stands for several
-	expiredSeqs    map[uint64]bool // its sequences whose delivery the broker has ended
-	stage          atomic.Uint64   // how far the application has got with the message; see stageRunning
-	startedTick    uint64          // the tick at which the application got it; the current tick while it is queued
-	renewedTick    uint64          // tick of the last PROGRESS, or of the delivery
-	prev, next     *Message        // in the partition's list of unfinished messages
+	properties        *rawProperties // nil if there are none
+	storedAtMs        int64
+	assignedPartition *assignedPartition
+	deliveryID        uint64
+	ownershipEpoch    uint64
+	storedBatch       *batch.Run      // the content, if this Message stands for several
+	expiredSeqs       map[uint64]bool // its sequences whose delivery the broker has ended
+	processingStage   atomic.Uint64   // how far the application has got with the message; see stageRunning
+	startedTick       uint64          // the tick at which the application got it; the current tick while it is queued
+	renewedTick       uint64          // tick of the last PROGRESS, or of the delivery
+	prev, next        *Message        // in the partition's list of unfinished messages
 }
 
 // Properties decodes the message's headers, tag, id and producer time. Header values belong to the application, like
@@ -68,7 +68,7 @@ func (m *Message) StoredAt() time.Time { return optionalTime(m.storedAtMs) }
 // others; if the connection breaks first, the message is redelivered. ErrDeliveryEnded means that the message will be
 // redelivered anyway, or was already finished.
 func (m *Message) Ack() error {
-	return m.part.member.finishMessage(ackRequest{msg: m, op: protocol.OpAck})
+	return m.assignedPartition.member.finishMessage(ackRequest{msg: m, op: protocol.OpAck})
 }
 
 // AckSync acknowledges the message and waits until the broker has committed the ACK. ErrUnknownDelivery means that the
@@ -76,7 +76,7 @@ func (m *Message) Ack() error {
 // same ACK may be what ended it.
 func (m *Message) AckSync(ctx context.Context) error {
 	response := make(chan error, 1)
-	return awaitResponse(ctx, response, m.part.member.finishMessage(ackRequest{msg: m, op: protocol.OpAck, waiter: response}))
+	return awaitResponse(ctx, response, m.assignedPartition.member.finishMessage(ackRequest{msg: m, op: protocol.OpAck, waiter: response}))
 }
 
 // awaitResponse waits for the response to an ACK or NACK, unless sending it has failed with err.
@@ -101,7 +101,7 @@ func (m *Message) Nack(reason NackReason) error {
 // Progress renews the lease of a slow message. The library does that by itself for up to ConsumerOptions.MaxProcessing;
 // calling Progress restarts that period.
 func (m *Message) Progress() error {
-	mb := m.part.member
+	mb := m.assignedPartition.member
 	if mb == nil {
 		return m.recordProgress()
 	}
@@ -110,7 +110,7 @@ func (m *Message) Progress() error {
 	if m.ended.Load() {
 		return ErrDeliveryEnded
 	}
-	m.startedTick = mb.tick
+	m.startedTick = mb.connectedTicks
 	mb.renewLease(m)
 	return nil
 }
@@ -119,12 +119,12 @@ func (m *Message) Progress() error {
 // partition is revoked or the connection is lost. It is best to stop working on the message then.
 func (m *Message) Active() bool { return !m.ended.Load() }
 
-var errNoRelease = fmt.Errorf("%w: it cannot take a message back without using up an attempt", ErrBrokerTooOld)
+var errReleaseUnsupported = fmt.Errorf("%w: it cannot take a message back without using up an attempt", ErrBrokerTooOld)
 
 // Release gives back a message on which no work was started. It is available to the group again at once, without using
 // up an attempt. After ErrBrokerTooOld the consumer still has the message, and Close gives it back in the same way.
 func (m *Message) Release() error {
-	mb := m.part.member
+	mb := m.assignedPartition.member
 	if mb == nil {
 		return m.recordRelease()
 	}
@@ -134,10 +134,10 @@ func (m *Message) Release() error {
 	case m.ended.Load() || mb.sub.leaveSent:
 		return ErrDeliveryEnded
 	case !mb.sub.supportsLeases:
-		return errNoRelease
+		return errReleaseUnsupported
 	}
 	mb.releaseMessage(m)
-	mb.tryConfirmRevoke(m.part)
+	mb.tryConfirmRevoke(m.assignedPartition)
 	return nil
 }
 

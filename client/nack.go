@@ -28,17 +28,19 @@ type NackOptions struct {
 	Lost bool
 }
 
-var errNoNackDelay = fmt.Errorf("%w: it takes no delay with a NACK", ErrBrokerTooOld)
+var errNackDelayUnsupported = fmt.Errorf("%w: it takes no delay with a NACK", ErrBrokerTooOld)
 
 // NackWith is like Nack, but can also pass a delay or an error text. It returns ErrBrokerTooOld if the broker does not
 // support a delay; the message is then still unfinished.
-func (m *Message) NackWith(opts NackOptions) error { return m.part.member.nack(m, opts, nil) }
+func (m *Message) NackWith(opts NackOptions) error {
+	return m.assignedPartition.member.nack(m, opts, nil)
+}
 
 // NackSync is NackWith, and waits until the broker has committed the failure and, after the last attempt, the dead
 // letter. ErrUnknownDelivery means that the broker had already ended the delivery.
 func (m *Message) NackSync(ctx context.Context, opts NackOptions) error {
 	response := make(chan error, 1)
-	return awaitResponse(ctx, response, m.part.member.nack(m, opts, response))
+	return awaitResponse(ctx, response, m.assignedPartition.member.nack(m, opts, response))
 }
 
 // RetryAfter returns an error that a Handler can return to have its message retried after delay, instead of after the
@@ -76,10 +78,10 @@ func (e *retryAfterError) Error() string {
 
 // nackDetails are the optional fields of a NACK. They do not change once the NACK has been sent or queued.
 type nackDetails struct {
-	delayMs    uint32
-	errorText  string
-	workerLost bool
-	detach     *detachedLease // if set, the other fields are unused
+	delayMs       uint32
+	errorText     string
+	workerLost    bool
+	leaseToDetach *detachedLease // if set, the other fields are unused
 }
 
 // addTo sets the fields in a frame. d may be nil.
@@ -120,11 +122,11 @@ func (mb *member) nack(m *Message, opts NackOptions, waiter chan error) error {
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if opts.Delay > 0 && !mb.acks.supportsDetails && !m.ended.Load() && !mb.detachment.isDetached() {
-		return errNoNackDelay
+	if opts.Delay > 0 && !mb.acks.supportsNackDetails && !m.ended.Load() && !mb.leaderlessMode.isActive() {
+		return errNackDelayUnsupported
 	}
 	if opts.Lost {
-		a.details.workerLost = mb.resumption.supported
+		a.details.workerLost = mb.resumption.brokerSupportsResume
 	}
 	return mb.finishLocked(a)
 }

@@ -180,7 +180,7 @@ func (call *onceCall) run(ctx context.Context, c *Client, topic string) (err err
 	if len(pending) == 0 {
 		return nil
 	}
-	c.jobTopics.forget(topic)
+	c.topicLookups.forget(topic)
 	if time.Since(start) < resendPeriod(call.opts.Window) {
 		_ = call.publish(ctx, c, topic, pending) // if nothing is sent, the records keep their errors
 	}
@@ -189,7 +189,7 @@ func (call *onceCall) run(ctx context.Context, c *Client, topic string) (err err
 
 // publish sends the records with the given indexes, to all their partitions at once.
 func (call *onceCall) publish(ctx context.Context, c *Client, topic string, indexes []int) error {
-	t, err := c.jobTopics.find(ctx, c, topic)
+	t, err := c.topicLookups.find(ctx, c, topic)
 	if err != nil {
 		return err
 	}
@@ -215,10 +215,10 @@ func (call *onceCall) publish(ctx context.Context, c *Client, topic string, inde
 
 // publishPartition sends the records with the given indexes to one partition, one request at a time. If a request
 // fails, the remaining records fail with the same error.
-func (call *onceCall) publishPartition(ctx context.Context, t *jobTopic, partition uint16, indexes []int) {
-	err := t.withPartition(ctx, partition, func(share *jobShare, local uint16) error {
+func (call *onceCall) publishPartition(ctx context.Context, t *cachedTopic, partition uint16, indexes []int) {
+	err := t.withPartition(ctx, partition, func(share *cachedShare, local uint16) error {
 		for len(indexes) > 0 {
-			outcomes, err := share.queues[local].publish(call.nextChunk(ctx, indexes))
+			outcomes, err := share.onceQueues[local].publish(call.nextChunk(ctx, indexes))
 			if err != nil {
 				return err
 			}

@@ -40,7 +40,7 @@ func (c *onceChunk) finish(outcomes []protocol.OnceOutcome, err error) {
 // onceQueue keeps at most one PUB_ONCE in flight for a partition. The chunks that arrive meanwhile are combined into
 // the next request.
 type onceQueue struct {
-	share     *jobShare
+	share     *cachedShare
 	partition uint16
 
 	mu      sync.Mutex
@@ -104,14 +104,14 @@ func (q *onceQueue) setLastError(err error) {
 }
 
 // errNoChunksLeft ends a request when all its chunks have failed or been cancelled.
-var errAbandoned = errors.New("no message is left to send")
+var errNoChunksLeft = errors.New("no message is left to send")
 
 // onceRequest is the state of one PUB_ONCE request across all its attempts.
 type onceRequest struct {
-	queue  *onceQueue
-	chunks []*onceChunk // the chunks that have no result yet
-	count  int          // the messages in the latest attempt
-	sentAt time.Time    // when the attempt in flight was sent, or zero
+	queue        *onceQueue
+	chunks       []*onceChunk // the chunks that have no result yet
+	messageCount int          // the messages in the latest attempt
+	sentAt       time.Time    // when the attempt in flight was sent, or zero
 	// maybeStoredSince is the send time of the first attempt that may have stored the messages, or zero if no attempt
 	// can have stored them.
 	maybeStoredSince time.Time
@@ -126,8 +126,8 @@ func (r *onceRequest) send() {
 	if err == nil {
 		err = result.Decode(payload)
 	}
-	if err == nil && len(result.Outcomes) != r.count {
-		err = fmt.Errorf("the broker sent %d results for %d messages", len(result.Outcomes), r.count)
+	if err == nil && len(result.Outcomes) != r.messageCount {
+		err = fmt.Errorf("the broker sent %d results for %d messages", len(result.Outcomes), r.messageCount)
 	}
 	if err == nil {
 		r.queue.setLastError(nil)
@@ -156,18 +156,18 @@ func isPermanentRefusal(err error) bool {
 
 func (r *onceRequest) buildFrame(conn *link.Conn) ([]byte, error) {
 	share := r.queue.share
-	if err := share.checkConn(conn); err != nil {
+	if err := share.verifyTopicOnConn(conn); err != nil {
 		return nil, err
 	}
 	r.dropEndedChunks(nil)
 	if len(r.chunks) == 0 {
-		return nil, errAbandoned
+		return nil, errNoChunksLeft
 	}
 	m := protocol.PubOnce{TopicID: uint32(share.topic.ID), Incarnation: share.incarnation, Partition: r.queue.partition}
 	for _, chunk := range r.chunks {
 		m.Messages = append(m.Messages, chunk.messages...)
 	}
-	r.count, r.sentAt = len(m.Messages), time.Now()
+	r.messageCount, r.sentAt = len(m.Messages), time.Now()
 	return m.AppendFrame(nil), nil
 }
 

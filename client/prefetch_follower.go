@@ -14,7 +14,7 @@ import (
 )
 
 // maxPrefetchesInFlight is how many FETCH requests may be in flight. A follower's shard makes that many reads at once.
-const maxPrefetches = 4
+const maxPrefetchesInFlight = 4
 
 var errFollowerBackoff = errors.New("client: a follower has failed a moment ago")
 
@@ -37,7 +37,7 @@ type followerFetcher struct {
 
 // pendingFetch is a FETCH without a response.
 type pendingFetch struct {
-	referral     *referral // nil once the records have arrived
+	referral     *backlogReferral // nil once the records have arrived
 	fromSequence uint64
 }
 
@@ -75,7 +75,7 @@ func (f *followerFetcher) pendingIndex(partition uint16) int {
 
 // sendFetches sends as many fetches as the limits allow.
 func (f *followerFetcher) sendFetches(ctx context.Context) error {
-	for len(f.inflight) < maxPrefetches {
+	for len(f.inflight) < maxPrefetchesInFlight {
 		r, maxBytes := f.prefetcher.nextFetch(func(part *assignedPartition) bool { return f.pendingIndex(part.id) >= 0 })
 		if r == nil {
 			break
@@ -120,7 +120,7 @@ func (f *followerFetcher) onRecords(ctx context.Context, payload []byte) error {
 	if err != nil {
 		return err
 	}
-	r, run, final := f.inflight[i].referral, prefetchedRun{firstSequence: f.inflight[i].fromSequence}, false
+	r, run, final := f.inflight[i].referral, prefetchedRange{firstSequence: f.inflight[i].fromSequence}, false
 	f.inflight[i].referral = nil
 	if run.firstSequence == r.nextToReport {
 		r.nextToFetch = next
@@ -136,7 +136,7 @@ func (f *followerFetcher) onRecords(ctx context.Context, payload []byte) error {
 // partition, and the leader sends the backlog itself.
 func (f *followerFetcher) endOldestFetch() {
 	if p := f.inflight[0]; p.referral != nil {
-		f.prefetcher.reportFetch(p.referral, prefetchedRun{firstSequence: p.fromSequence}, true)
+		f.prefetcher.reportFetch(p.referral, prefetchedRange{firstSequence: p.fromSequence}, true)
 	}
 	f.inflight = slices.Delete(f.inflight, 0, 1)
 }
@@ -193,34 +193,34 @@ func (f *followerFetcher) closeConn() {
 // maxDecodedBytes. If the argument owned is true, batches are taken out of their pooled buffers. The result final says
 // that prefetching cannot continue, so the leader must send the next message itself. After an error, the messages that
 // were already added are still valid.
-func (r *prefetchedRun) decode(records []byte, from batch.Owner, owned bool) (final bool, err error) {
+func (r *prefetchedRange) decode(records []byte, from batch.Owner, owned bool) (final bool, err error) {
 	var blocks blockCopier
 	s := batch.Scanner{Keep: blocks.copyBytes, Owner: from}
 	defer s.Close()
 	total := 0
 	for s.Reset(records); r.memoryBytes < maxDecodedBytes; {
-		p := prefetchedRecord{run: s.NextRun()}
-		if (p.run == nil && !s.Next()) || r.count+p.count() > protocol.MaxBatchCount {
+		p := prefetchedRecord{storedBatch: s.NextRun()}
+		if (p.storedBatch == nil && !s.Next()) || r.count+p.count() > protocol.MaxBatchCount {
 			break
 		}
 		if r.count == 0 && s.Sequence < r.firstSequence {
 			if r.firstSequence-s.Sequence >= uint64(p.count()) {
 				continue
 			}
-			p.run.SplitFront(int(r.firstSequence - s.Sequence)).Release() // the first batch begins too early
+			p.storedBatch.SplitFront(int(r.firstSequence - s.Sequence)).Release() // the first batch begins too early
 		} else if s.Sequence != r.firstSequence+uint64(r.count) {
 			return true, nil
 		}
 		if needsLeader(&s.Stored) {
 			return true, nil
 		}
-		if p.run == nil {
+		if p.storedBatch == nil {
 			p.single, total = s.Stored, total+s.Size
-		} else if total += p.run.Size(); owned {
-			p.run.Detach()
+		} else if total += p.storedBatch.Size(); owned {
+			p.storedBatch.Detach()
 		}
 		r.records, r.count = append(r.records, p), r.count+p.count()
-		r.messageCost, r.memoryBytes = (total+r.count-1)/r.count, total+len(r.records)*decodedOverheadBytes
+		r.creditBytesPerMessage, r.memoryBytes = (total+r.count-1)/r.count, total+len(r.records)*decodedOverheadBytes
 	}
 	return s.Err() != nil, s.Err()
 }

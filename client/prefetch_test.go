@@ -84,7 +84,7 @@ func TestPrefetch_PipelinesFetchesUpToItsLimit(t *testing.T) {
 	eventually(t, r.broker, "three fetches are in flight", func() bool { return len(r.fetches) == 3 })
 
 	r = refer(t, startReceiving(t, ConsumerOptions{}), 1)
-	for i := range uint64(maxRunsPerReferral) {
+	for i := range uint64(maxResponsesPerReferral) {
 		r.respond(1+10*i, recordsFrame(storedRun(1+10*i, 10)), fetchDone)
 	}
 	r.requireReports(10, 10, 10, 10)

@@ -32,11 +32,11 @@ const maxPublishesInFlight = 32 << 10
 // another replica group, so it is never stored twice. The limits on messages in flight apply to each replica group
 // separately. A Producer keeps working if its plain topic is turned into a spread topic.
 type Producer struct {
-	opts           ProducerOptions
-	topic          Topic
-	publishFlags   uint16
-	partitionCount partitionCount // the latest known count of a plain topic
-	routableCount  partitionCount // the partitions in use; catches up with partitionCount in addPartitions
+	opts                   ProducerOptions
+	topic                  Topic
+	publishFlags           uint16
+	partitionCount         partitionCount // the latest known count of a plain topic
+	routablePartitionCount partitionCount // the partitions in use; catches up with partitionCount in addPartitions
 	// newestRoute is nil on a plain topic.
 	newestRoute atomic.Pointer[Route]
 
@@ -45,7 +45,7 @@ type Producer struct {
 	closed             bool            // new messages are refused
 	err                error           // why the Producer ended; nil after Close
 	sessions           []*producerSession
-	parts              []*producerPartition // of all sessions
+	allPartitions      []*producerPartition // of all sessions
 	pendingCount       int                  // all messages without a response
 	waiterCount        int                  // goroutines that wait for capacity (or in Flush)
 	wakeup             chan struct{}
@@ -54,16 +54,16 @@ type Producer struct {
 	batchCounter       uint64              // numbers the SendBatch calls, for lastRoutedBatch
 
 	// State of the result callbacks; see unlockAndDeliver.
-	runningCallbacks int                              // results that are being reported now
-	callbacksIdle    sync.Cond                        // runningCallbackCount has dropped to 0
-	failureQueued    bool                             // completions includes a failure
-	reportingFailure bool                             // nothing is sent until the failures have been reported
-	deferredMessages container.Deque[deferredMessage] // accepted while reportingFailure is set
-	callbackRound    int                              // counts the groups of completions that have been delivered
-	extraSlots       int                              // messages allowed beyond the limits while callbacks run
-	stallTimerSet    bool                             // stallTimer is running
-	stallTimer       *time.Timer                      // detects callbacks that are blocked by a waiting sender
-	stallCount       int                              // timeouts of stallTimer; each raises the limits
+	runningCallbackCount  int                              // results that are being reported now
+	callbacksIdle         sync.Cond                        // runningCallbackCount has dropped to 0
+	failureQueued         bool                             // completions includes a failure
+	reportingFailure      bool                             // nothing is sent until the failures have been reported
+	deferredMessages      container.Deque[deferredMessage] // accepted while reportingFailure is set
+	callbackGeneration    int                              // counts the groups of completions that have been delivered
+	extraMessageAllowance int                              // messages allowed beyond the limits while callbacks run
+	stallTimerSet         bool                             // stallTimer is running
+	stallTimer            *time.Timer                      // detects callbacks that are blocked by a waiting sender
+	callbackStallCount    int                              // timeouts of stallTimer; each raises the limits
 }
 
 // NewProducer returns a Producer for an existing topic. The error is ErrUnknownTopic if there is none. If the topic is
@@ -118,7 +118,7 @@ func (p *Producer) Topic() Topic {
 	if r := p.newestRoute.Load(); r != nil {
 		return spreadTopic(r)
 	}
-	return p.routableCount.applyTo(p.topic)
+	return p.routablePartitionCount.applyTo(p.topic)
 }
 
 // sendWaiterPool has the waiters of Send. They can be reused because the application never sees them.
@@ -321,22 +321,22 @@ const (
 func (p *Producer) awaitCapacity(
 	ctx context.Context, part *producerPartition, size int, move func(*Producer, int) *producerPartition,
 ) (*producerPartition, error) {
-	if p.extraSlots > 0 && part.session.backlogBytes+size <= 2*p.opts.MaxBufferedBytes && p.atCapacity(part, size) {
-		p.extraSlots--
+	if p.extraMessageAllowance > 0 && part.session.backlogBytes+size <= 2*p.opts.MaxBufferedBytes && p.atCapacity(part, size) {
+		p.extraMessageAllowance--
 		return part, nil
 	}
-	for stalls := p.stallCount; !p.closed && p.atCapacity(part, size) && p.stallCount <= stalls; {
-		if p.runningCallbacks > 0 && !p.stallTimerSet {
+	for stalls := p.callbackStallCount; !p.closed && p.atCapacity(part, size) && p.callbackStallCount <= stalls; {
+		if p.runningCallbackCount > 0 && !p.stallTimerSet {
 			p.startStallTimer()
 		}
-		if err := p.wait(ctx); err != nil {
+		if err := p.awaitWakeup(ctx); err != nil {
 			err = link.WithLastError(err, p.oldestFailure())
 			return nil, fmt.Errorf("publish to %q: too many messages in flight: %w", p.topic.Name, err)
 		}
 		if move != nil {
 			part = move(p, size)
 		}
-		stalls = min(stalls, p.stallCount)
+		stalls = min(stalls, p.callbackStallCount)
 	}
 	return part, nil
 }
@@ -344,15 +344,15 @@ func (p *Producer) awaitCapacity(
 // startStallTimer starts a timer that releases the waiting senders if the current callbacks are still running by then.
 func (p *Producer) startStallTimer() {
 	p.stallTimerSet = true
-	calls := p.callbackRound
-	p.stallTimer = time.AfterFunc(min(callbackStallTimeout<<min(p.stallCount, 16), maxStallTimeout), func() {
+	calls := p.callbackGeneration
+	p.stallTimer = time.AfterFunc(min(callbackStallTimeout<<min(p.callbackStallCount, 16), maxStallTimeout), func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.stallTimerSet = false
 		switch {
-		case p.runningCallbacks == 0 || p.waiterCount == 0: // the next sender that waits restarts the timer
-		case calls == p.callbackRound:
-			p.stallCount++
+		case p.runningCallbackCount == 0 || p.waiterCount == 0: // the next sender that waits restarts the timer
+		case calls == p.callbackGeneration:
+			p.callbackStallCount++
 			p.wakeWaiters()
 		default:
 			p.startStallTimer()
@@ -362,10 +362,10 @@ func (p *Producer) startStallTimer() {
 
 // onCallbacksDone restores the normal limits once the callbacks have returned.
 func (p *Producer) onCallbacksDone() {
-	p.runningCallbacks, p.extraSlots = 0, 0
+	p.runningCallbackCount, p.extraMessageAllowance = 0, 0
 	p.callbacksIdle.Broadcast()
-	if p.stallCount > 0 {
-		p.stallCount = 0
+	if p.callbackStallCount > 0 {
+		p.callbackStallCount = 0
 		if p.stallTimerSet && p.stallTimer.Stop() {
 			p.startStallTimer() // restart with the initial timeout
 		}
@@ -374,15 +374,15 @@ func (p *Producer) onCallbacksDone() {
 
 // atCapacity reports whether a message of size bytes has to wait for responses to earlier ones.
 func (p *Producer) atCapacity(part *producerPartition, size int) bool {
-	s, times := part.session, 1<<min(p.stallCount, 16)
+	s, times := part.session, 1<<min(p.callbackStallCount, 16)
 	return s.batcher.windowFull(part, times) || s.backlogCount >= times*maxPublishesInFlight ||
-		(s.backlogCount > 0 && s.backlogBytes+size > (1+p.stallCount)*p.opts.MaxBufferedBytes)
+		(s.backlogCount > 0 && s.backlogBytes+size > (1+p.callbackStallCount)*p.opts.MaxBufferedBytes)
 }
 
 // oldestFailure returns the latest error of the partition that has been failing for longest, or nil if none is failing.
 func (p *Producer) oldestFailure() error {
 	var worst *producerPartition
-	for _, part := range p.parts {
+	for _, part := range p.allPartitions {
 		if part.lastErr != nil && (worst == nil || part.failingSince.Before(worst.failingSince)) {
 			worst = part
 		}
@@ -400,22 +400,22 @@ func (p *Producer) canBalance(key []byte) bool {
 
 // choosePartition picks the partition of a message.
 func (p *Producer) choosePartition(key []byte, size int) (*producerPartition, error) {
-	partitions := uint16(len(p.parts))
+	partitions := uint16(len(p.allPartitions))
 	if p.spread != nil && len(key) > 0 {
 		partitions = p.spread.keyPartitions
 	}
 	if p.opts.Route != nil {
 		id := p.opts.Route(key, partitions)
-		if int(id) >= len(p.parts) {
-			return nil, fmt.Errorf("publish to %q: Route chose partition %d of %d", p.topic.Name, id, len(p.parts))
+		if int(id) >= len(p.allPartitions) {
+			return nil, fmt.Errorf("publish to %q: Route chose partition %d of %d", p.topic.Name, id, len(p.allPartitions))
 		}
-		return p.parts[id], nil
+		return p.allPartitions[id], nil
 	}
 	if len(key) > 0 && p.opts.Murmur2 {
-		return p.parts[murmur2Partition(key, partitions)], nil
+		return p.allPartitions[murmur2Partition(key, partitions)], nil
 	}
 	if len(key) > 0 {
-		return p.parts[protocol.Route(key, partitions)], nil
+		return p.allPartitions[protocol.Route(key, partitions)], nil
 	}
 	if p.spread != nil {
 		return p.balancedPartition(size), nil
@@ -430,7 +430,7 @@ func (p *Producer) sendDeferred() {
 	for n := p.deferredMessages.Len(); n > 0; n-- {
 		d := p.deferredMessages.Take()
 		if err := cmp.Or(d.ctx.Err(), d.part.session.endErr); err != nil {
-			d.part.session.complete(d.part, &d.resultTarget, Result{},
+			d.part.session.queueCompletion(d.part, &d.resultTarget, Result{},
 				fmt.Errorf("publish to %q: %w before it was sent", p.topic.Name, err))
 			continue
 		}
@@ -448,7 +448,7 @@ func (p *Producer) sendDeferred() {
 // passes an unused slice, spare, which replaces p.completions. It gets another one back for its next call.
 func (p *Producer) unlockAndDeliver(spare []completion) []completion {
 	if len(p.completions) > 0 {
-		for p.runningCallbacks > 0 {
+		for p.runningCallbackCount > 0 {
 			p.callbacksIdle.Wait()
 		}
 	}
@@ -456,10 +456,10 @@ func (p *Producer) unlockAndDeliver(spare []completion) []completion {
 		done := p.completions
 		p.completions, p.failureQueued = spare[:0], false
 		for i := range done {
-			p.runningCallbacks += done[i].count()
+			p.runningCallbackCount += done[i].count()
 		}
-		p.extraSlots = p.runningCallbacks
-		p.callbackRound++
+		p.extraMessageAllowance = p.runningCallbackCount
+		p.callbackGeneration++
 		p.mu.Unlock()
 		for i := range done {
 			done[i].deliver()
@@ -481,7 +481,7 @@ func (p *Producer) unlockAndDeliver(spare []completion) []completion {
 }
 
 // awaitWakeup releases the lock until a response arrives or the session ends.
-func (p *Producer) wait(ctx context.Context) error {
+func (p *Producer) awaitWakeup(ctx context.Context) error {
 	ch := p.wakeup
 	p.waiterCount++
 	p.mu.Unlock()
@@ -520,10 +520,10 @@ func (p *Producer) Flush(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before := p.unreportedFailures // another Flush may return first and replace p.unreportedFailures
-	for p.pendingCount+p.runningCallbacks > 0 {
-		if err := p.wait(ctx); err != nil {
+	for p.pendingCount+p.runningCallbackCount > 0 {
+		if err := p.awaitWakeup(ctx); err != nil {
 			return fmt.Errorf("flush %q: %d messages are still in flight: %w", p.topic.Name,
-				p.pendingCount+p.runningCallbacks, link.WithLastError(err, p.oldestFailure()))
+				p.pendingCount+p.runningCallbackCount, link.WithLastError(err, p.oldestFailure()))
 		}
 	}
 	now := p.unreportedFailures

@@ -19,16 +19,16 @@ const (
 	slowCostFactor = 2
 	// expectedWaitCost raises a replica group's latency to at least latencyFloor, and adds backlogCostOffset to its
 	// backlog. That keeps random variation in small values from changing the cost much.
-	latencyFloor = 5 * time.Millisecond
-	backlogFloor = 64
+	latencyFloor      = 5 * time.Millisecond
+	backlogCostOffset = 64
 	// A replica group is passed over if its backlog exceeds the shortest one by more than maxBacklogExcess messages.
-	maxBacklogLead = 16
+	maxBacklogExcess = 16
 	// groupStallTimeout is how long a group may leave all requests without a response before it counts as down.
 	groupStallTimeout = time.Second
 	// initialProbeDelay is how long a slow or refusing group is avoided before one message is sent to test it. The wait
 	// doubles with each refused probe, up to maxProbeDelay.
-	probeAfter    = time.Second
-	maxProbeAfter = 32 * time.Second
+	initialProbeDelay = time.Second
+	maxProbeDelay     = 32 * time.Second
 )
 
 var balanceClockStart = time.Now()
@@ -42,7 +42,7 @@ func balanceClock() time.Duration { return time.Since(balanceClockStart) }
 // The breaker opens when the connection is lost or a publish is refused. It closes when a new connection has reached
 // the leader, or a publish is stored. While it is open, the messages that await a response are retried anyway, and so
 // test the group. A new message is sent as a probe only if there are no such messages.
-type groupHealth struct {
+type replicaGroupHealth struct {
 	connected       bool
 	refusing        bool
 	breakerOpenedAt time.Duration // when the breaker last opened
@@ -60,29 +60,29 @@ type groupHealth struct {
 	currentWeight int // for the balancer's weighted round robin
 }
 
-func (h *groupHealth) breakerClosed() bool { return h.connected && !h.refusing }
+func (h *replicaGroupHealth) breakerClosed() bool { return h.connected && !h.refusing }
 
-func (h *groupHealth) onConnect() {
+func (h *replicaGroupHealth) onConnect() {
 	h.connected, h.refusing, h.lastStoredAt = true, false, balanceClock()
 }
 
-func (h *groupHealth) onDisconnect() {
+func (h *replicaGroupHealth) onDisconnect() {
 	if h.breakerClosed() {
 		h.breakerOpenedAt = h.downSince(balanceClock())
 	}
 	h.connected = false
 }
 
-func (h *groupHealth) onStored() { h.refusing, h.lastStoredAt = false, balanceClock() }
+func (h *replicaGroupHealth) onStored() { h.refusing, h.lastStoredAt = false, balanceClock() }
 
 // onRefused records a refused publish, and reports whether the group had been accepting them until now.
-func (h *groupHealth) onRefused() (opened bool) {
+func (h *replicaGroupHealth) onRefused() (opened bool) {
 	now := balanceClock()
 	switch opened = !h.refusing; {
 	case opened:
-		h.refusing, h.breakerOpenedAt, h.probeWait = true, now, probeAfter
+		h.refusing, h.breakerOpenedAt, h.probeWait = true, now, initialProbeDelay
 	case now >= h.nextProbeAt:
-		h.probeWait = min(2*h.probeWait, maxProbeAfter)
+		h.probeWait = min(2*h.probeWait, maxProbeDelay)
 	}
 	h.nextProbeAt = now + h.probeWait
 	return opened
@@ -90,14 +90,14 @@ func (h *groupHealth) onRefused() (opened bool) {
 
 // onAccepted is called for each new message, and starts to time it unless another is being timed. backlog is the
 // session's number of pending messages, including this one.
-func (h *groupHealth) onAccepted(backlog int) {
+func (h *replicaGroupHealth) onAccepted(backlog int) {
 	if h.resultsUntilSample == 0 {
 		h.resultsUntilSample, h.sampleStart = backlog, balanceClock()
 	}
 }
 
 // onCompleted is called for the results of n messages.
-func (h *groupHealth) onCompleted(n int) {
+func (h *replicaGroupHealth) onCompleted(n int) {
 	if h.resultsUntilSample == 0 {
 		return
 	}
@@ -106,7 +106,7 @@ func (h *groupHealth) onCompleted(n int) {
 		return
 	}
 	now := balanceClock()
-	if sample := now - h.sampleStart; h.sampleCount == 0 || h.sampleStart-h.sampledAt >= probeAfter {
+	if sample := now - h.sampleStart; h.sampleCount == 0 || h.sampleStart-h.sampledAt >= initialProbeDelay {
 		h.latency = sample // the average is out of date
 	} else {
 		h.latency += (sample - h.latency) / 4
@@ -116,13 +116,13 @@ func (h *groupHealth) onCompleted(n int) {
 }
 
 // isHealthy reports whether the breaker is closed and the group has not stalled.
-func (h *groupHealth) isHealthy(now time.Duration) bool {
+func (h *replicaGroupHealth) isHealthy(now time.Duration) bool {
 	return h.breakerClosed() && (h.resultsUntilSample == 0 ||
 		now-max(h.sampleStart, h.lastStoredAt) <= groupStallTimeout)
 }
 
 // downSince returns when the group stopped working, or now if it works.
-func (h *groupHealth) downSince(now time.Duration) time.Duration {
+func (h *replicaGroupHealth) downSince(now time.Duration) time.Duration {
 	switch {
 	case h.isHealthy(now):
 		return now
@@ -134,20 +134,20 @@ func (h *groupHealth) downSince(now time.Duration) time.Duration {
 }
 
 // needsProbe reports whether the group has been avoided for long enough that one message should be sent to test it.
-func (h *groupHealth) needsProbe(now time.Duration, backlog int) bool {
+func (h *replicaGroupHealth) needsProbe(now time.Duration, backlog int) bool {
 	if h.refusing {
 		return h.connected && backlog == 0 && now >= h.nextProbeAt
 	}
-	return h.connected && backlog == 0 && now-h.sampledAt >= probeAfter
+	return h.connected && backlog == 0 && now-h.sampledAt >= initialProbeDelay
 }
 
 // expectedWaitCost returns a score that grows with the time that the next message can expect to wait.
-func (h *groupHealth) cost(now time.Duration, backlog int) float64 {
+func (h *replicaGroupHealth) expectedWaitCost(now time.Duration, backlog int) float64 {
 	latency := max(h.latency, latencyFloor)
 	if h.resultsUntilSample > 0 {
 		latency = max(latency, now-h.sampleStart)
 	}
-	return float64(latency) * float64(backlog+backlogFloor)
+	return float64(latency) * float64(backlog+backlogCostOffset)
 }
 
 // balancer chooses the replica group for messages without key.
@@ -157,10 +157,10 @@ func (h *groupHealth) cost(now time.Duration, backlog int) float64 {
 // turn lasts one round trip, so it covers about as many messages as the group would commit together. That keeps batches
 // large, while a sender that waits for each result still reaches a different group each time.
 type balancer struct {
-	current        *producerSession // the session whose turn it is, or nil
-	samplesAtStart uint64           // its count of latency samples when the turn began
-	turnStart      time.Duration
-	candidates     []*producerSession // scratch space for pick
+	current                *producerSession // the session whose turn it is, or nil
+	sampleCountAtTurnStart uint64           // its count of latency samples when the turn began
+	turnStart              time.Duration
+	candidates             []*producerSession // scratch space for pick
 }
 
 // pick returns the session for a keyless message of size bytes. It returns a session without capacity only if no
@@ -178,18 +178,18 @@ func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration
 	if len(b.candidates) == 0 {
 		return fallbackSession(sessions, now)
 	}
-	turn := b.takeTurn()
+	turn := b.pickByRoundRobin()
 	s := b.candidates[turn]
 	if others := len(b.candidates) - 1; others > 0 {
 		rival := b.candidates[(turn+1+rand.IntN(others))%len(b.candidates)]
-		if rival.share.health.breakerClosed() && s.cost(now) > slowCostFactor*rival.cost(now) {
+		if rival.share.health.breakerClosed() && s.expectedWaitCost(now) > slowCostFactor*rival.expectedWaitCost(now) {
 			if s.share.health.needsProbe(now, s.backlogCount) {
 				return s // this message is a probe, so it does not start a turn
 			}
 			s = rival
 		}
 	}
-	b.current, b.samplesAtStart, b.turnStart = s, s.share.health.sampleCount, now
+	b.current, b.sampleCountAtTurnStart, b.turnStart = s, s.share.health.sampleCount, now
 	return s
 }
 
@@ -198,14 +198,14 @@ func (b *balancer) turnContinues(now time.Duration) bool {
 	if b.current.backlogCount >= bulkBacklogMessages {
 		return now-b.turnStart < maxBulkTurnTime
 	}
-	return now-b.turnStart < maxTurnTime && b.current.share.health.sampleCount == b.samplesAtStart
+	return now-b.turnStart < maxTurnTime && b.current.share.health.sampleCount == b.sampleCountAtTurnStart
 }
 
 // pickByRoundRobin returns the index in candidates of the group whose turn is next. It uses smooth weighted round
 // robin, among the groups with the shortest backlogs only. Without that restriction, a fixed number of senders could
 // queue at one group while another is idle. Ties are broken at random, so that producers do not all begin with the same
 // group.
-func (b *balancer) takeTurn() int {
+func (b *balancer) pickByRoundRobin() int {
 	start := rand.IntN(len(b.candidates))
 	shortest := slices.MinFunc(b.candidates,
 		func(x, y *producerSession) int { return x.backlogCount - y.backlogCount }).backlogCount
@@ -213,11 +213,11 @@ func (b *balancer) takeTurn() int {
 	for n := range b.candidates {
 		i := (start + n) % len(b.candidates)
 		s := b.candidates[i]
-		if s.backlogCount > shortest+maxBacklogLead {
+		if s.backlogCount > shortest+maxBacklogExcess {
 			continue
 		}
-		total += len(s.ownParts)
-		s.share.health.currentWeight += len(s.ownParts)
+		total += len(s.ownPartitions)
+		s.share.health.currentWeight += len(s.ownPartitions)
 		if best < 0 || s.share.health.currentWeight > b.candidates[best].share.health.currentWeight {
 			best = i
 		}
@@ -232,20 +232,20 @@ func fallbackSession(sessions []*producerSession, now time.Duration) *producerSe
 	best := sessions[0]
 	for _, s := range sessions[1:] {
 		since, bestSince := s.share.health.downSince(now), best.share.health.downSince(now)
-		if s.endErr == nil && (best.endErr != nil || since > bestSince || (since == bestSince && s.cost(now) < best.cost(now))) {
+		if s.endErr == nil && (best.endErr != nil || since > bestSince || (since == bestSince && s.expectedWaitCost(now) < best.expectedWaitCost(now))) {
 			best = s
 		}
 	}
 	return best
 }
 
-func (s *producerSession) cost(now time.Duration) float64 {
-	return s.share.health.cost(now, s.backlogCount)
+func (s *producerSession) expectedWaitCost(now time.Duration) float64 {
+	return s.share.health.expectedWaitCost(now, s.backlogCount)
 }
 
 // hasCapacity reports whether some partition of the session is within the limits for a message of size bytes.
 func (s *producerSession) hasCapacity(size int) bool {
-	n := len(s.ownParts)
+	n := len(s.ownPartitions)
 	return s.backlogCount == 0 || (s.backlogCount < maxPublishesInFlight &&
 		!s.batcher.fillsWindows(s.backlogCount, s.backlogBytes, n) &&
 		s.backlogBytes+size <= s.opts.MaxBufferedBytes)

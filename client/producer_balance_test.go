@@ -13,9 +13,9 @@ const balanceNow = time.Hour
 func idleSessions(partitions ...int) (sessions []*producerSession) {
 	p := &Producer{opts: ProducerOptions{MaxBufferedBytes: 1 << 20}}
 	for _, n := range partitions {
-		sessions = append(sessions, &producerSession{Producer: p, ownParts: make([]*producerPartition, n),
+		sessions = append(sessions, &producerSession{Producer: p, ownPartitions: make([]*producerPartition, n),
 			batcher: batcher{windowMessages: 1024},
-			share:   &producerShare{health: groupHealth{connected: true, latency: time.Millisecond, sampledAt: balanceNow, lastStoredAt: balanceNow}}})
+			share:   &producerShare{health: replicaGroupHealth{connected: true, latency: time.Millisecond, sampledAt: balanceNow, lastStoredAt: balanceNow}}})
 	}
 	return sessions
 }
@@ -23,22 +23,24 @@ func idleSessions(partitions ...int) (sessions []*producerSession) {
 func TestBalancer_SharesTurns(t *testing.T) {
 	const long = balanceNow - time.Minute
 	for name, test := range map[string]struct {
-		second func(*producerSession, *groupHealth)
+		second func(*producerSession, *replicaGroupHealth)
 		want   []int
 	}{
-		"by partitions":   {func(*producerSession, *groupHealth) {}, []int{10, 30}},
-		"slightly slower": {func(_ *producerSession, h *groupHealth) { h.latency = 9 * time.Millisecond }, []int{10, 30}},
-		"slow":            {func(_ *producerSession, h *groupHealth) { h.latency = 50 * time.Millisecond }, []int{40, 0}},
-		"backlog": {func(s *producerSession, _ *groupHealth) { s.backlogCount = maxBacklogLead + 1 },
+		"by partitions":   {func(*producerSession, *replicaGroupHealth) {}, []int{10, 30}},
+		"slightly slower": {func(_ *producerSession, h *replicaGroupHealth) { h.latency = 9 * time.Millisecond }, []int{10, 30}},
+		"slow":            {func(_ *producerSession, h *replicaGroupHealth) { h.latency = 50 * time.Millisecond }, []int{40, 0}},
+		"backlog": {func(s *producerSession, _ *replicaGroupHealth) { s.backlogCount = maxBacklogExcess + 1 },
 			[]int{40, 0}},
-		"full": {func(s *producerSession, _ *groupHealth) { s.backlogCount, s.backlogBytes = 1, 1<<20 },
+		"full": {func(s *producerSession, _ *replicaGroupHealth) { s.backlogCount, s.backlogBytes = 1, 1<<20 },
 			[]int{40, 0}},
-		"overdue": {func(_ *producerSession, h *groupHealth) {
+		"overdue": {func(_ *producerSession, h *replicaGroupHealth) {
 			h.resultsUntilSample, h.sampleStart = 1, balanceNow-50*time.Millisecond
 		}, []int{40, 0}},
-		"disconnected":     {func(_ *producerSession, h *groupHealth) { h.connected, h.sampledAt = false, long }, []int{40, 0}},
-		"refusing":         {func(_ *producerSession, h *groupHealth) { h.refusing, h.nextProbeAt = true, balanceNow+1 }, []int{40, 0}},
-		"retrying its own": {func(s *producerSession, h *groupHealth) { h.refusing, h.nextProbeAt, s.backlogCount = true, long, 1 }, []int{40, 0}},
+		"disconnected": {func(_ *producerSession, h *replicaGroupHealth) { h.connected, h.sampledAt = false, long }, []int{40, 0}},
+		"refusing":     {func(_ *producerSession, h *replicaGroupHealth) { h.refusing, h.nextProbeAt = true, balanceNow+1 }, []int{40, 0}},
+		"retrying its own": {func(s *producerSession, h *replicaGroupHealth) {
+			h.refusing, h.nextProbeAt, s.backlogCount = true, long, 1
+		}, []int{40, 0}},
 	} {
 		sessions, got := idleSessions(1, 3), make([]int, 2)
 		test.second(sessions[1], &sessions[1].share.health)
@@ -55,8 +57,8 @@ func TestBalancer_SharesTurns(t *testing.T) {
 }
 
 func TestBalancer_ProbesWithOneMessage(t *testing.T) {
-	for name, h := range map[string]groupHealth{
-		"slow":     {connected: true, latency: time.Second, sampledAt: balanceNow - probeAfter},
+	for name, h := range map[string]replicaGroupHealth{
+		"slow":     {connected: true, latency: time.Second, sampledAt: balanceNow - initialProbeDelay},
 		"refusing": {connected: true, refusing: true, nextProbeAt: balanceNow},
 	} {
 		sessions := idleSessions(1, 1)
@@ -95,7 +97,7 @@ func TestBalancer_KeepsARunTogetherWithoutAllocating(t *testing.T) {
 func TestBalancer_WaitsForAFullGroupRatherThanUseAStalledOne(t *testing.T) {
 	sessions := idleSessions(1, 1)
 	sessions[0].backlogCount, sessions[0].share.health = 1,
-		groupHealth{connected: true, resultsUntilSample: 1, sampleStart: balanceNow - 2*groupStallTimeout}
+		replicaGroupHealth{connected: true, resultsUntilSample: 1, sampleStart: balanceNow - 2*groupStallTimeout}
 	sessions[1].backlogCount = 1024
 	if new(balancer).pick(sessions, 100, balanceNow) != sessions[1] {
 		t.Error("the stalled group was chosen")

@@ -33,8 +33,8 @@ type batcher struct {
 	framing          framing
 	supportsDueTimes bool                                // every node accepts PubFlagDue
 	windowMessages   int                                 // messages in flight per partition
-	limitsBytes      bool                                // defaultWindowBytes also limits each partition
-	readyParts       container.Deque[*producerPartition] // the partitions with a draft that can be sent
+	hasByteLimit     bool                                // defaultWindowBytes also limits each partition
+	readyPartitions  container.Deque[*producerPartition] // the partitions with a draft that can be sent
 }
 
 // defaultWindowBytes is a partition's default window in bytes. It applies only once protocol.ProducerWindow messages
@@ -45,7 +45,7 @@ const defaultWindowBytes = 2 << 20
 // messages or bytes.
 func (b *batcher) fillsWindows(count, size, n int) bool {
 	return count >= n*b.windowMessages ||
-		(b.limitsBytes && count >= n*protocol.ProducerWindow && size >= n*defaultWindowBytes)
+		(b.hasByteLimit && count >= n*protocol.ProducerWindow && size >= n*defaultWindowBytes)
 }
 
 // windowFull reports whether part's pending messages reach n times the limit for one partition.
@@ -56,10 +56,10 @@ func (b *batcher) windowFull(part *producerPartition, n int) bool {
 // selectFraming sets the framing for a new connection.
 func (s *producerSession) selectFraming(l *link.Conn) {
 	s.batcher.supportsDueTimes = feature.Level(l.BrokerInfo.FeatureLevel) >= feature.DueTimes.Level
-	s.batcher.limitsBytes = false
+	s.batcher.hasByteLimit = false
 	switch b := &s.batcher; {
 	case l.BrokerInfo.Features.Has(protocol.FeaturePublishBatch):
-		b.framing, b.windowMessages, b.limitsBytes = batchFraming, cmp.Or(s.opts.BatchWindow, maxPublishesInFlight), s.opts.BatchWindow == 0
+		b.framing, b.windowMessages, b.hasByteLimit = batchFraming, cmp.Or(s.opts.BatchWindow, maxPublishesInFlight), s.opts.BatchWindow == 0
 	case l.V2:
 		b.framing, b.windowMessages = singlesByDefault, s.opts.MaxInFlight
 	default:
@@ -74,7 +74,7 @@ func (s *producerSession) selectFraming(l *link.Conn) {
 // in use.
 func (b *batcher) sendsSingly(part *producerPartition, count int) bool {
 	return b.framing != batchFraming ||
-		(count == 1 && (b.windowMessages <= protocol.ProducerWindow || (b.limitsBytes && part.inflightMessages < protocol.ProducerWindow)))
+		(count == 1 && (b.windowMessages <= protocol.ProducerWindow || (b.hasByteLimit && part.inflightMessages < protocol.ProducerWindow)))
 }
 
 // canSend reports whether count more messages of part may be sent now. Everything in flight must fit in the broker's
@@ -99,10 +99,10 @@ func (s *producerSession) accept(part *producerPartition, m *outgoingMessage) {
 			return
 		}
 		s.compressor.queueDraft(part, d)
-	} else if alone := b.framing != batchFraming || m.size > maxDraftLen/2; alone && !m.needsBatch &&
+	} else if alone := b.framing != batchFraming || m.size > maxDraftBytes/2; alone && !m.needsBatch &&
 		b.sendsSingly(part, 1) && b.canSend(part, 1) && s.inflight.Len() < maxPublishesInFlight {
 		s.sendSingle(part, &m.Message, m.pubOptions, m.resultTarget) // saves the copy into a draft
-		s.out.Wake()
+		s.outbox.Wake()
 		return
 	}
 	d := newDraft(m.pubOptions)
@@ -116,15 +116,15 @@ func (s *producerSession) accept(part *producerPartition, m *outgoingMessage) {
 // tryAppendToDraft is the fast path of SendBatch for a record with only a key and a value. If part's last draft ends
 // with such a record of the same call and has space, it appends m under the same resultTarget. It reports whether it
 // did.
-func (s *producerSession) tryAppendToDraft(part *producerPartition, call *batchCall, m *Record) bool {
+func (s *producerSession) tryAppendToDraft(part *producerPartition, call *sendBatchCall, m *Record) bool {
 	if part.drafts.Len() == 0 {
 		return false
 	}
 	d, size := *part.drafts.Back(), protocol.PubFrameLen(len(m.Key), len(m.Value))
-	if d.extendedBy != call || !s.fitsDraft(d, size) || !d.builder.AddPlain(m.encodedKeyValue()) {
+	if d.extendableBy != call || !s.fitsDraft(d, size) || !d.builder.AddPlain(m.encodedKeyValue()) {
 		return false
 	}
-	run := &(*d.targets)[len(*d.targets)-1]
+	run := &(*d.resultTargets)[len(*d.resultTargets)-1]
 	run.count++
 	run.size += int32(size)
 	s.addPending(part, size)
@@ -133,11 +133,11 @@ func (s *producerSession) tryAppendToDraft(part *producerPartition, call *batchC
 
 // fitsDraft reports whether d has space for a message of size bytes.
 func (s *producerSession) fitsDraft(d *draftBatch, size int) bool {
-	limit := maxDraftLen
+	limit := maxDraftBytes
 	if s.opts.Compression != CompressionNone {
-		limit = maxCompressedDraftLen
+		limit = maxCompressibleDraftBytes
 	}
-	return d.builder.Count() < min(maxDraftCount, s.batcher.windowMessages) && d.builder.Len()+size <= limit
+	return d.builder.Count() < min(maxDraftMessages, s.batcher.windowMessages) && d.builder.Len()+size <= limit
 }
 
 // canJoinDraft reports whether m may be added to d. If the broker might refuse batches, messages that need a batch are
@@ -165,11 +165,11 @@ func (s *producerSession) scheduleDrafts(part *producerPartition) {
 	if s.batcher.sendableDraft(part) == nil {
 		return
 	}
-	if !part.scheduled {
-		part.scheduled = true
-		s.batcher.readyParts.Push(part)
+	if !part.inReadyQueue {
+		part.inReadyQueue = true
+		s.batcher.readyPartitions.Push(part)
 	}
-	s.out.RequestFill()
+	s.outbox.RequestFill()
 }
 
 // sendDrafts sends the unsent batches of the partitions in readyPartitions. The connection's writer calls it when it is
@@ -177,9 +177,9 @@ func (s *producerSession) scheduleDrafts(part *producerPartition) {
 // compressed.
 func (s *producerSession) sendDrafts() {
 	b := &s.batcher
-	for compressed := false; b.readyParts.Len() > 0 && !compressed && s.inflight.Len() < maxPublishesInFlight; {
-		part := b.readyParts.Take()
-		part.scheduled = false
+	for compressed := false; b.readyPartitions.Len() > 0 && !compressed && s.inflight.Len() < maxPublishesInFlight; {
+		part := b.readyPartitions.Take()
+		part.inReadyQueue = false
 		d := b.sendableDraft(part)
 		if compressed = d != nil && !d.sealed && s.opts.Compression != CompressionNone; compressed {
 			s.compressor.compress(d)
@@ -210,8 +210,8 @@ func (s *producerSession) sendPartitionDrafts(part *producerPartition) {
 
 // resumeDrafts has the writer continue with the scheduled drafts, unless too many frames are in flight.
 func (s *producerSession) resumeDrafts() {
-	if s.batcher.readyParts.Len() > 0 && s.inflight.Len() < maxPublishesInFlight {
-		s.out.RequestFill()
+	if s.batcher.readyPartitions.Len() > 0 && s.inflight.Len() < maxPublishesInFlight {
+		s.outbox.RequestFill()
 	}
 }
 
@@ -219,7 +219,7 @@ func (s *producerSession) resumeDrafts() {
 func (s *producerSession) sendDraft(part *producerPartition, d *draftBatch) {
 	defer d.recycle()
 	if !d.needsBatch && s.batcher.sendsSingly(part, d.builder.Count()) {
-		targets := *d.targets
+		targets := *d.resultTargets
 		for _, m := range d.builder.Messages() {
 			from := targets[0]
 			if rest := &targets[0]; rest.count == 1 {
@@ -230,7 +230,7 @@ func (s *producerSession) sendDraft(part *producerPartition, d *draftBatch) {
 			}
 			s.sendSingle(part, &m, d.pubOptions, from)
 		}
-		recycleTargets(d.targets)
+		recycleTargets(d.resultTargets)
 		return
 	}
 	size := d.builder.Len()
@@ -241,8 +241,8 @@ func (s *producerSession) sendDraft(part *producerPartition, d *draftBatch) {
 	pub := protocol.PubBatch{TopicID: uint32(s.localTopic.ID), Incarnation: s.binding.incarnation(), Partition: part.id,
 		Flags: flags, DelayMs: d.delayMs, DueMs: d.dueMs}
 	e := pendingFrame{part: part, size: protocol.PubBatchHeaderLen + extra + size, count: d.builder.Count(),
-		batchTargets: d.targets}
-	e.chunk, e.chunkOffset = s.out.Reserve(e.size)
+		batchTargets: d.resultTargets}
+	e.chunk, e.chunkOffset = s.outbox.Reserve(e.size)
 	if head := pub.AppendHeader(e.chunk.Buf, size); d.sealed {
 		e.chunk.Buf = append(head, d.compressed...)
 	} else {
@@ -259,7 +259,7 @@ func (s *producerSession) sendSingle(part *producerPartition, m *batch.Message, 
 		Key: m.Key, Value: m.Value,
 	}
 	e := pendingFrame{part: part, size: int(from.size) + extra, count: 1, singleTarget: from}
-	e.chunk, e.chunkOffset = s.out.Reserve(e.size)
+	e.chunk, e.chunkOffset = s.outbox.Reserve(e.size)
 	e.chunk.Buf = pub.AppendFrame(e.chunk.Buf)
 	e.assignSequence()
 	s.pushInflight(e)
@@ -268,8 +268,8 @@ func (s *producerSession) sendSingle(part *producerPartition, m *batch.Message, 
 // failDraft fails the messages of part's first draft. The draft is not recycled, because a goroutine may still be
 // compressing it.
 func (s *producerSession) failDraft(part *producerPartition, err error) {
-	for _, from := range *part.drafts.Take().targets {
-		s.complete(part, &from, Result{}, err)
+	for _, from := range *part.drafts.Take().resultTargets {
+		s.queueCompletion(part, &from, Result{}, err)
 	}
 }
 
@@ -287,7 +287,7 @@ func (s *producerSession) failUnsendable(part *producerPartition) {
 func (s *producerSession) failSentBatches(addr string) {
 	err := fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, &Error{Code: protocol.CodeFeatureNotEnabled,
 		Message: "its batch cannot be resent to " + addr + ", which supports only protocol version 1"})
-	for _, part := range s.ownParts {
+	for _, part := range s.ownPartitions {
 		for n := part.retryQueue.Len(); n > 0; n-- {
 			if e := part.retryQueue.Take(); e.batchTargets != nil {
 				s.finishFrame(&e, Result{}, err)

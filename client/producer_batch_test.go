@@ -36,7 +36,7 @@ func newGatedProducer(t *testing.T, b *fakeBroker, opts ProducerOptions) *gatedP
 func (g *gatedProducer) together(t *testing.T, records ...Record) (results []Result, errs []error) {
 	ctx := testContext(t)
 	var futures []*Future
-	g.gate.during(t, g.broker, &g.mu, &g.sessions[0].out, func() {
+	g.gate.during(t, g.broker, &g.mu, &g.sessions[0].outbox, func() {
 		for _, r := range records {
 			futures = append(futures, g.SendAsync(ctx, r))
 		}
@@ -257,7 +257,7 @@ func TestProperties_InvalidOnesAreNotSent(t *testing.T) {
 func TestBatching_AllocatesNothingPerMessage(t *testing.T) {
 	p, ctx := newGatedProducer(t, newBatchBroker(t), ProducerOptions{}), testContext(t)
 	r := Record{Key: []byte("k"), Value: make([]byte, 100)}
-	p.gate.during(t, p.broker, &p.mu, &p.sessions[0].out, func() {
+	p.gate.during(t, p.broker, &p.mu, &p.sessions[0].outbox, func() {
 		if n := testing.AllocsPerRun(1000, func() { _ = p.SendFunc(ctx, r, nil) }); n != 0 {
 			t.Errorf("%v allocations per message", n)
 		}

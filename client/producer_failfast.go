@@ -20,9 +20,9 @@ func isAdmissionRefusal(code protocol.ErrorCode) bool {
 
 // failAllAsNotStored fails all queued messages of a partition with ErrNotStored. None of them can have been stored: the
 // first was sent only once and was refused, and the broker stores nothing after a gap in the producer sequence.
-func (s *producerSession) failRefused(part *producerPartition) {
+func (s *producerSession) failAllAsNotStored(part *producerPartition) {
 	s.failAll(part, fmt.Errorf("publish to %q: %w: %w", s.topic.Name, ErrNotStored, part.failFastErr))
-	part.failFastErr, part.needsNewID = nil, true
+	part.failFastErr, part.needsNewProducerID = nil, true
 	s.resend(part)
 	s.clearFailures(part)
 }

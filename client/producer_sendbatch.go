@@ -63,7 +63,7 @@ func (p *Producer) SendBatchFunc(ctx context.Context, records []Record, done fun
 		done(BatchResult{}, nil)
 		return nil
 	}
-	b := batchAdmission{producer: p, records: records, call: &batchCall{remainingRecords: len(records), onDone: done}}
+	b := batchAdmission{producer: p, records: records, call: &sendBatchCall{remainingRecords: len(records), onDone: done}}
 	if err := b.validate(); err != nil {
 		return err
 	}
@@ -84,14 +84,14 @@ func (p *Producer) SendBatchFunc(ctx context.Context, records []Record, done fun
 type batchAdmission struct {
 	producer *Producer
 	records  []Record
-	call     *batchCall
+	call     *sendBatchCall
 
-	prepared     []outgoingMessage // the records with more than a key and a value, in order
-	totalBytes   int
-	keylessBytes int // the size of the records that go to keylessPart
-	needsBatch   bool
-	partitions   []*producerPartition // the partitions that get records
-	keylessPart  *producerPartition
+	preparedMessages []outgoingMessage // the records with more than a key and a value, in order
+	totalBytes       int
+	keylessBytes     int // the size of the records that go to keylessPart
+	needsBatch       bool
+	partitions       []*producerPartition // the partitions that get records
+	keylessPart      *producerPartition
 }
 
 // isKeyValueOnly reports whether m has only a key and a value.
@@ -117,7 +117,7 @@ func (b *batchAdmission) validate() error {
 			if err := b.producer.prepareMessage(m, &out, new([]byte)); err != nil {
 				return fmt.Errorf("publish to %q: record %d of the batch: %w", b.producer.topic.Name, i, err)
 			}
-			b.prepared = append(b.prepared, out)
+			b.preparedMessages = append(b.preparedMessages, out)
 			size, b.needsBatch = int(out.size), b.needsBatch || out.needsBatch
 		}
 		b.totalBytes += size
@@ -141,7 +141,7 @@ func (b *batchAdmission) route() error {
 	}
 	positions := make([]recordPosition, len(b.records))
 	b.call.result.positions = positions
-	b.partitions = make([]*producerPartition, 0, min(len(b.records), len(b.producer.parts))+1)
+	b.partitions = make([]*producerPartition, 0, min(len(b.records), len(b.producer.allPartitions))+1)
 	b.producer.batchCounter++
 	for i := range b.records {
 		m := &b.records[i]
@@ -152,7 +152,7 @@ func (b *batchAdmission) route() error {
 		if err != nil {
 			return err
 		}
-		if positions[i] = firstPosition(part); part.lastRoutedBatch != b.producer.batchCounter {
+		if positions[i] = firstRecordPositionOf(part); part.lastRoutedBatch != b.producer.batchCounter {
 			part.lastRoutedBatch = b.producer.batchCounter
 			b.partitions = append(b.partitions, part)
 		}
@@ -190,24 +190,24 @@ func (b *batchAdmission) awaitCapacity(ctx context.Context) (err error) {
 func (b *batchAdmission) accept(ctx context.Context) {
 	p, result := b.producer, &b.call.result
 	for _, part := range b.partitions {
-		part.nextPosition = firstPosition(part)
+		part.nextPosition = firstRecordPositionOf(part)
 	}
-	result.runs = &resultRuns{list: make([]resultRun, 0, len(b.partitions)+b.totalBytes/maxDraftLen+1)}
+	result.resultRanges = &resultRangeList{list: make([]resultRange, 0, len(b.partitions)+b.totalBytes/maxDraftBytes+1)}
 	if b.keylessPart != nil {
 		b.keylessPart.session.stickyBytes += b.keylessBytes
-		result.first = firstPosition(b.keylessPart)
+		result.firstRecordPosition = firstRecordPositionOf(b.keylessPart)
 	}
 	for i := range b.records {
 		m, part := &b.records[i], b.keylessPart
 		if result.positions != nil {
 			if !b.usesStickyPartition(m) {
-				part = p.parts[result.positions[i].partition()]
+				part = p.allPartitions[result.positions[i].partition()]
 			}
 			result.positions[i] = part.nextPosition
 		}
-		if plain := len(b.prepared) == 0 || m.isKeyValueOnly(); !plain ||
+		if plain := len(b.preparedMessages) == 0 || m.isKeyValueOnly(); !plain ||
 			!part.session.tryAppendToDraft(part, b.call, m) {
-			b.startRun(ctx, part, m, plain)
+			b.queueWithOwnTarget(ctx, part, m, plain)
 		}
 		part.nextPosition++
 	}
@@ -215,17 +215,17 @@ func (b *batchAdmission) accept(ctx context.Context) {
 
 // queueWithOwnTarget queues a record with its own resultTarget. The argument plain says that the record has only a key
 // and a value. tryAppendToDraft can then append the following records under the same target.
-func (b *batchAdmission) startRun(ctx context.Context, part *producerPartition, m *Record, plain bool) {
+func (b *batchAdmission) queueWithOwnTarget(ctx context.Context, part *producerPartition, m *Record, plain bool) {
 	var out outgoingMessage
 	if plain {
 		_ = b.producer.prepareMessage(m, &out, nil) // validate has already checked the record
 	} else {
-		out, b.prepared = b.prepared[0], b.prepared[1:]
+		out, b.preparedMessages = b.preparedMessages[0], b.preparedMessages[1:]
 	}
 	out.batchCall, out.tag = b.call, uint64(part.nextPosition)
 	b.producer.acceptOrDefer(ctx, part, &out)
 	if plain && !b.producer.reportingFailure && part.drafts.Len() > 0 {
-		(*part.drafts.Back()).extendedBy = b.call
+		(*part.drafts.Back()).extendableBy = b.call
 	}
 }
 

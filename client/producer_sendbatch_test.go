@@ -87,7 +87,7 @@ func TestSendBatch_StoresOnceInOrderAndReportsEveryPlaceUnderFaults(t *testing.T
 			for i := range want {
 				requireStored(t, b, topic, i, want[i])
 			}
-			if s := p.sessions[0]; s.backlogBytes != 0 || s.ownParts[0].pendingBytes != 0 || s.ownParts[0].inflightSingles != 0 {
+			if s := p.sessions[0]; s.backlogBytes != 0 || s.ownPartitions[0].pendingBytes != 0 || s.ownPartitions[0].inflightSingles != 0 {
 				t.Errorf("%d bytes are still counted", s.backlogBytes)
 			}
 		})
@@ -200,9 +200,9 @@ func TestSendBatch_SendsNoMoreFramesThanAConnectionMayHaveInFlight(t *testing.T)
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		inflight = s.inflight.Len()
-		return inflight > 0 && s.out.Stats().Idle
+		return inflight > 0 && s.outbox.Stats().Idle
 	})
-	if inflight < maxPublishesInFlight || inflight >= maxPublishesInFlight+maxDraftCount {
+	if inflight < maxPublishesInFlight || inflight >= maxPublishesInFlight+maxDraftMessages {
 		t.Errorf("%d frames are in flight", inflight)
 	}
 }
@@ -210,7 +210,7 @@ func TestSendBatch_SendsNoMoreFramesThanAConnectionMayHaveInFlight(t *testing.T)
 func TestSendBatch_AllocatesNothingPerMessage(t *testing.T) {
 	p, ctx := newGatedProducer(t, newBatchBroker(t), ProducerOptions{}), testContext(t)
 	records := slices.Repeat([]Record{{Key: []byte("k"), Value: make([]byte, 10)}}, 1000)
-	p.gate.during(t, p.broker, &p.mu, &p.sessions[0].out, func() {
+	p.gate.during(t, p.broker, &p.mu, &p.sessions[0].outbox, func() {
 		if n := testing.AllocsPerRun(10, func() { _ = p.SendBatchFunc(ctx, records, nil) }); n > 100 {
 			t.Errorf("%v allocations for %d messages", n, len(records))
 		}
@@ -262,7 +262,7 @@ func TestWindow_NarrowsWhileASingleMessageCouldLeaveTheDeduplicationWindow(t *te
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s := p.sessions[0]; s.batcher.sendableDraft(s.ownParts[0]) != nil || s.ownParts[0].inflightMessages != 1 {
-		t.Errorf("%d messages are in flight, and more may follow", s.ownParts[0].inflightMessages)
+	if s := p.sessions[0]; s.batcher.sendableDraft(s.ownPartitions[0]) != nil || s.ownPartitions[0].inflightMessages != 1 {
+		t.Errorf("%d messages are in flight, and more may follow", s.ownPartitions[0].inflightMessages)
 	}
 }

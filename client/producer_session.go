@@ -43,13 +43,13 @@ type producerSession struct {
 	binding       topicBinding // changes only while no writer runs
 
 	// Guarded by the Producer's lock.
-	ownParts           []*producerPartition
+	ownPartitions      []*producerPartition
 	nextPartitionIndex int // the index in ownPartitions for the next message without a key
 	inflight           container.Deque[pendingFrame]
 	backlogCount       int  // accepted messages without a result
 	backlogBytes       int  // the total size of those messages
 	failureLogged      bool // the warning that publishes are failing has been logged
-	out                link.Outbox
+	outbox             link.Outbox
 	batcher            batcher
 	endErr             error // why the session ended
 
@@ -61,20 +61,20 @@ type producerSession struct {
 // addSession starts a session for the next local.Partitions partitions of the topic. The caller holds the lock.
 func (p *Producer) addSession(c *Client, local Topic, share *producerShare) (err error) {
 	s := &producerSession{Producer: p, client: c, share: share, localTopic: local,
-		ownParts: make([]*producerPartition, local.Partitions)}
-	s.out.Init(&p.mu, s.sendDrafts)
+		ownPartitions: make([]*producerPartition, local.Partitions)}
+	s.outbox.Init(&p.mu, s.sendDrafts)
 	s.batcher.windowMessages = p.opts.MaxInFlight
 	s.compressor = compressor{mu: &p.mu, codec: batch.Codec(p.opts.Compression), onFinished: s.scheduleDrafts}
-	s.nextPartitionIndex = rand.IntN(len(s.ownParts)) // a random start balances short-lived producers
+	s.nextPartitionIndex = rand.IntN(len(s.ownPartitions)) // a random start balances short-lived producers
 	id := p.newProducerID()
-	for i := range s.ownParts {
-		s.ownParts[i] = &producerPartition{session: s, id: uint16(i), globalID: uint16(len(p.parts) + i),
+	for i := range s.ownPartitions {
+		s.ownPartitions[i] = &producerPartition{session: s, id: uint16(i), globalID: uint16(len(p.allPartitions) + i),
 			producerID: id,
 			nextSeq:    1}
 	}
 	s.cancel, s.done, err = c.link.StartSession(s)
 	if err == nil {
-		p.sessions, p.parts = append(p.sessions, s), append(p.parts, s.ownParts...)
+		p.sessions, p.allPartitions = append(p.sessions, s), append(p.allPartitions, s.ownPartitions...)
 	}
 	return err
 }
@@ -93,7 +93,7 @@ const avoidPartitionFor = 10 * time.Second
 func (s *producerSession) nextPartition() *producerPartition {
 	first := s.advanceRoundRobin()
 	var full *producerPartition // the first healthy partition whose window is full
-	for part, n := first, 1; n <= len(s.ownParts); part, n = s.advanceRoundRobin(), n+1 {
+	for part, n := first, 1; n <= len(s.ownPartitions); part, n = s.advanceRoundRobin(), n+1 {
 		switch {
 		case part.shouldAvoid():
 		case !s.batcher.windowFull(part, 1):
@@ -112,9 +112,9 @@ func (part *producerPartition) shouldAvoid() bool {
 
 // advanceRoundRobin returns the partition whose turn it is.
 func (s *producerSession) advanceRoundRobin() *producerPartition {
-	part := s.ownParts[s.nextPartitionIndex]
+	part := s.ownPartitions[s.nextPartitionIndex]
 	s.nextPartitionIndex++
-	if s.nextPartitionIndex == len(s.ownParts) {
+	if s.nextPartitionIndex == len(s.ownPartitions) {
 		s.nextPartitionIndex = 0
 	}
 	return part
@@ -128,32 +128,32 @@ func (s *producerSession) advanceRoundRobin() *producerPartition {
 // collect in drafts. Once nothing is in flight and the backoff is over, both queues are sent in order and retrying is
 // cleared.
 type producerPartition struct {
-	session          *producerSession
-	id               uint16 // its number in its replica group
-	globalID         uint16 // its number in the topic
-	producerID       uint64
-	nextSeq          uint64         // the next message's sequence
-	pendingCount     int            // messages in flight, in retryQueue and in drafts
-	pendingBytes     int            // the size of those messages
-	inflightMessages int            // messages in flight
-	inflightFrames   int            // PUB and PUB_BATCH frames in flight
-	inflightSingles  int            // PUB frames in flight
-	lastRoutedBatch  uint64         // the number of the last SendBatch call that routed a record here
-	nextPosition     recordPosition // for the next record of the SendBatch that is being accepted
-	retryQueue       container.Deque[pendingFrame]
-	drafts           container.Deque[*draftBatch]
-	scheduled        bool // in batcher.readyPartitions
-	retrying         bool
-	needsNewID       bool // renumber retryQueue under a new producer id
-	needsBackoff     bool // wait before resending
-	probing          bool // only the first frame of retryQueue was resent; the rest await its result
-	retryTimerSet    bool // the backoff timer is running
-	idResets         int
-	backoffCount     int
-	failingSince     time.Time // the time of the first failure since the last final response
-	internalErrorAt  time.Time // when the broker last refused a message with CodeInternal
-	lastErr          error
-	failFastErr      error // with FailFast: the refusal that fails the queued messages once nothing is in flight
+	session              *producerSession
+	id                   uint16 // its number in its replica group
+	globalID             uint16 // its number in the topic
+	producerID           uint64
+	nextSeq              uint64         // the next message's sequence
+	pendingCount         int            // messages in flight, in retryQueue and in drafts
+	pendingBytes         int            // the size of those messages
+	inflightMessages     int            // messages in flight
+	inflightFrames       int            // PUB and PUB_BATCH frames in flight
+	inflightSingles      int            // PUB frames in flight
+	lastRoutedBatch      uint64         // the number of the last SendBatch call that routed a record here
+	nextPosition         recordPosition // for the next record of the SendBatch that is being accepted
+	retryQueue           container.Deque[pendingFrame]
+	drafts               container.Deque[*draftBatch]
+	inReadyQueue         bool // in batcher.readyPartitions
+	retrying             bool
+	needsNewProducerID   bool // renumber retryQueue under a new producer id
+	needsBackoff         bool // wait before resending
+	probing              bool // only the first frame of retryQueue was resent; the rest await its result
+	retryTimerSet        bool // the backoff timer is running
+	producerIDResetCount int
+	backoffCount         int
+	failingSince         time.Time // the time of the first failure since the last final response
+	internalErrorAt      time.Time // when the broker last refused a message with CodeInternal
+	lastErr              error
+	failFastErr          error // with FailFast: the refusal that fails the queued messages once nothing is in flight
 }
 
 // pendingFrame is a PUB or PUB_BATCH that has no final response yet.
@@ -201,7 +201,7 @@ func (s *producerSession) popInflight() pendingFrame {
 // not keep alive a chunk whose other messages have completed.
 func (s *producerSession) holdForRetry(e pendingFrame) {
 	own := link.NewChunk(e.frame())
-	s.out.Release(e.chunk)
+	s.outbox.Release(e.chunk)
 	e.chunk, e.chunkOffset = own, 0
 	e.sentBefore = true
 	if held := &e.part.retryQueue; held.Len() > 0 && e.seq < held.Front().seq {
@@ -212,35 +212,35 @@ func (s *producerSession) holdForRetry(e pendingFrame) {
 }
 
 // retransmit copies e's frame to the outbox and records it as in flight.
-func (s *producerSession) transmit(e pendingFrame) {
+func (s *producerSession) retransmit(e pendingFrame) {
 	old, frame := e.chunk, e.frame()
-	e.chunk, e.chunkOffset = s.out.Reserve(e.size)
+	e.chunk, e.chunkOffset = s.outbox.Reserve(e.size)
 	e.chunk.Buf = append(e.chunk.Buf, frame...)
-	s.out.Release(old)
+	s.outbox.Release(old)
 	s.pushInflight(e)
 }
 
 // resend sends a partition's retry queue. After two failures it sends only the first frame, as a probe, because the
 // broker may keep refusing for hours. A queue that needs a new producer id is always sent whole.
 func (s *producerSession) resend(part *producerPartition) {
-	part.probing = part.backoffCount > 1 && part.retryQueue.Len() > 1 && !part.needsNewID
+	part.probing = part.backoffCount > 1 && part.retryQueue.Len() > 1 && !part.needsNewProducerID
 	if part.probing {
 		part.needsBackoff = false
-		s.transmit(part.retryQueue.Take())
-		s.out.Wake()
+		s.retransmit(part.retryQueue.Take())
+		s.outbox.Wake()
 		return
 	}
-	if part.needsNewID {
+	if part.needsNewProducerID {
 		part.producerID = s.newProducerID()
 		part.nextSeq = 1
 		s.renumber(&part.retryQueue)
 	}
-	part.needsNewID, part.needsBackoff, part.retrying = false, false, false
+	part.needsNewProducerID, part.needsBackoff, part.retrying = false, false, false
 	for part.retryQueue.Len() > 0 {
-		s.transmit(part.retryQueue.Take())
+		s.retransmit(part.retryQueue.Take())
 	}
 	s.scheduleDrafts(part)
-	s.out.Wake()
+	s.outbox.Wake()
 }
 
 // renumber gives the frames in queue the current producer id and new sequences.
@@ -270,14 +270,14 @@ func (e *pendingFrame) assignSequence() {
 
 // resumeSendingOrRetry schedules a partition's drafts. If the partition is retrying and has nothing in flight, it
 // resends the retry queue, starts the backoff for that, or fails the messages.
-func (s *producerSession) advancePartition(part *producerPartition) {
+func (s *producerSession) resumeSendingOrRetry(part *producerPartition) {
 	s.failUnsendable(part)
 	s.scheduleDrafts(part)
 	if !part.retrying || part.inflightMessages > 0 || part.retryTimerSet {
 		return
 	}
 	if part.failFastErr != nil {
-		s.failRefused(part)
+		s.failAllAsNotStored(part)
 		return
 	}
 	if !part.needsBackoff {
@@ -307,7 +307,7 @@ func (s *producerSession) advancePartition(part *producerPartition) {
 func (s *producerSession) timeOutPartition(part *producerPartition, cause error) {
 	s.failAll(part, fmt.Errorf("publish to %q, partition %d: %w: %w", s.topic.Name, part.globalID, ErrDeliveryTimeout,
 		cause))
-	part.needsNewID = !s.opts.Plain
+	part.needsNewProducerID = !s.opts.Plain
 	part.backoffCount, part.failingSince, part.lastErr, part.failFastErr = 0, time.Time{}, nil, nil
 	s.failureLogged = false // no recovery needs to be logged, because the senders get the errors
 	s.resend(part)
@@ -326,9 +326,9 @@ func (s *producerSession) failAll(part *producerPartition, err error) {
 
 // finishFrame ends the messages of e. r is the result of the first.
 func (s *producerSession) finishFrame(e *pendingFrame, r Result, err error) {
-	s.out.Release(e.chunk)
+	s.outbox.Release(e.chunk)
 	if e.batchTargets == nil {
-		s.complete(e.part, &e.singleTarget, r, err)
+		s.queueCompletion(e.part, &e.singleTarget, r, err)
 		return
 	}
 	if err == nil && s.tryCompleteAsBatch(e, r) {
@@ -336,7 +336,7 @@ func (s *producerSession) finishFrame(e *pendingFrame, r Result, err error) {
 	}
 	for i := range *e.batchTargets {
 		from := &(*e.batchTargets)[i]
-		s.complete(e.part, from, r, err)
+		s.queueCompletion(e.part, from, r, err)
 		if r.Sequence != 0 {
 			r.Sequence += uint64(from.count)
 		}
@@ -387,7 +387,7 @@ func (s *producerSession) removePending(part *producerPartition, count, size int
 
 // queueCompletion records the result of the messages that the target from covers. The next unlockAndDeliver delivers
 // it.
-func (s *producerSession) complete(part *producerPartition, from *resultTarget, r Result, err error) {
+func (s *producerSession) queueCompletion(part *producerPartition, from *resultTarget, r Result, err error) {
 	r.Partition, r.Tag = part.globalID, from.tag
 	s.removePending(part, int(from.count), int(from.size))
 	f, failed := from.callback, err != nil
@@ -424,7 +424,7 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 			e.sentBefore = true
 		}
 	}
-	s.out.Reset()
+	s.outbox.Reset()
 	s.addPartitions()
 	s.selectFraming(l)
 	if s.share != nil {
@@ -436,17 +436,17 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	s.unlockAndDeliver(nil)
 
 	s.conn = l // only read by this goroutine
-	written := s.out.StartWriter(l)
+	written := s.outbox.StartWriter(l)
 	var before uint64
 	// Send a PING if nothing was written since the previous check. The check runs twice per Keepalive, and a PING
 	// itself counts as a write, so the PINGs of an idle connection are Keepalive apart.
 	keepalive := newTicker(s.client.cfg.Keepalive/2, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.out.Stats().WriteCount == before {
+		if s.outbox.Stats().WriteCount == before {
 			s.ping()
 		}
-		before = s.out.Stats().WriteCount
+		before = s.outbox.Stats().WriteCount
 	})
 	var oldest oldestInFlight
 	watch := newTicker(s.client.cfg.TickInterval, func() {
@@ -455,9 +455,9 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 		}
 		if s.share != nil {
 			s.wakeSenders()
-		} else if query := s.partitionCount.pollFrame(l, s.localTopic.ID, &s.binding); query != nil {
+		} else if query := s.partitionCount.pollRequestIfDue(l, s.localTopic.ID, &s.binding); query != nil {
 			s.mu.Lock()
-			s.out.Send(query)
+			s.outbox.Send(query)
 			s.mu.Unlock()
 		}
 		if err := s.checkResponseTimeout(&oldest, l.Addr); err != nil {
@@ -469,7 +469,7 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	keepalive.stop()
 	l.Close()
 	s.mu.Lock()
-	s.out.StopWriter()
+	s.outbox.StopWriter()
 	s.batcher.framing = noConnection
 	if s.share != nil {
 		s.share.health.onDisconnect()
@@ -544,17 +544,17 @@ func (s *producerSession) resendPending() {
 			s.holdForRetry(e)
 			continue
 		}
-		s.transmit(e)
+		s.retransmit(e)
 	}
-	for _, part := range s.ownParts {
-		s.advancePartition(part)
+	for _, part := range s.ownPartitions {
+		s.resumeSendingOrRetry(part)
 	}
 }
 
 func (s *producerSession) ping() {
-	c, _ := s.out.Reserve(protocol.HeaderSize)
+	c, _ := s.outbox.Reserve(protocol.HeaderSize)
 	c.Buf = protocol.AppendPing(c.Buf)
-	s.out.FinishFrame(c)
+	s.outbox.FinishFrame(c)
 }
 
 // readResponses handles responses until the connection breaks. The lock is taken per batch of received frames.
@@ -607,7 +607,7 @@ func (s *producerSession) onFrame(op protocol.Op, payload []byte) (stored bool, 
 			return false, err
 		}
 		if !isPublishOp(ok.RequestOp) {
-			if s.share == nil && s.partitionCount.consumeResponse(op, payload) {
+			if s.share == nil && s.partitionCount.tryHandlePollResponse(op, payload) {
 				s.addPartitions()
 			}
 			return false, nil
@@ -643,15 +643,15 @@ func (s *producerSession) onStored(result []byte) error {
 	if s.share != nil {
 		s.share.health.onStored()
 	}
-	if part.backoffCount != 0 || part.idResets != 0 || part.lastErr != nil {
+	if part.backoffCount != 0 || part.producerIDResetCount != 0 || part.lastErr != nil {
 		s.clearFailures(part)
-		part.idResets = 0
+		part.producerIDResetCount = 0
 	}
 	s.finishFrame(&e, Result{
 		Sequence: r.Sequence, Durability: r.Durability, LeaderEpoch: r.LeaderEpoch, CommitSeq: r.CommitSeq,
 		Deduplicated: r.Flags&protocol.ResultFlagDeduplicated != 0,
 	}, nil)
-	s.advancePartition(part)
+	s.resumeSendingOrRetry(part)
 	return nil
 }
 
@@ -700,13 +700,13 @@ func (s *producerSession) onRefused(refusal *protocol.Error) error {
 	case code == protocol.CodeBatchOverlap: // renumbering could store messages twice
 		s.clearFailures(part)
 		s.finishFrame(&e, Result{}, fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, refusal))
-	case (code == protocol.CodeSeqGap || code == protocol.CodeSeqExpired) && part.idResets < maxProducerIDResets &&
+	case (code == protocol.CodeSeqGap || code == protocol.CodeSeqExpired) && part.producerIDResetCount < maxProducerIDResets &&
 		!s.opts.Plain:
 		// No earlier message is pending, so the gap means that the broker has forgotten this producer.
 		s.queueWarning("the broker has no deduplication state for this producer; switching to a new producer id",
 			"topic", s.topic.Name, "partition", part.globalID, "cause", refusal)
-		part.idResets++
-		part.retrying, part.needsNewID = true, true
+		part.producerIDResetCount++
+		part.retrying, part.needsNewProducerID = true, true
 		s.holdForRetry(e)
 	default:
 		// It is unknown whether this sequence was used, so the later messages are renumbered.
@@ -720,10 +720,10 @@ func (s *producerSession) onRefused(refusal *protocol.Error) error {
 		}
 		s.finishFrame(&e, Result{}, err)
 		if !s.opts.Plain {
-			part.retrying, part.needsNewID = true, true
+			part.retrying, part.needsNewProducerID = true, true
 		}
 	}
-	s.advancePartition(part)
+	s.resumeSendingOrRetry(part)
 	if code.Closes() {
 		return refusal
 	}
@@ -770,7 +770,7 @@ func (s *producerSession) Down(cause error) error {
 	}
 	if s.backlogCount > 0 {
 		stuck := false
-		for _, part := range s.ownParts {
+		for _, part := range s.ownPartitions {
 			if part.pendingCount == 0 {
 				continue
 			}
@@ -788,7 +788,7 @@ func (s *producerSession) Down(cause error) error {
 // failTimedOut fails the pending messages of partitions that have exceeded DeliveryTimeout. There must be no
 // connection.
 func (s *producerSession) failTimedOut(cause error) {
-	s.out.Reset() // there is no writer, and the next connection begins with a new stream
+	s.outbox.Reset() // there is no writer, and the next connection begins with a new stream
 	now := time.Now()
 	for n := s.inflight.Len(); n > 0; n-- {
 		e := s.popInflight()
@@ -798,7 +798,7 @@ func (s *producerSession) failTimedOut(cause error) {
 		}
 		s.holdForRetry(e)
 	}
-	for _, part := range s.ownParts {
+	for _, part := range s.ownPartitions {
 		if part.pendingCount > 0 && now.Sub(part.failingSince) > s.opts.DeliveryTimeout {
 			s.timeOutPartition(part, cause)
 		}
@@ -825,7 +825,7 @@ func (s *producerSession) Ended(err error) {
 		e := s.popInflight()
 		s.holdForRetry(e) // through the retry queue, so that failures are reported in order
 	}
-	for _, part := range s.ownParts {
+	for _, part := range s.ownPartitions {
 		s.failAll(part, err)
 	}
 	s.wakeWaiters()

@@ -22,10 +22,10 @@ type spreadProducer struct {
 
 // producerShare is the state that a session needs only on a spread topic. It is guarded by the Producer's lock.
 type producerShare struct {
-	replicaGroup string
-	index        int   // in Route.Shares
-	lastErr      error // of the last failed connection
-	health       groupHealth
+	replicaGroup   string
+	index          int   // in Route.Shares
+	lastConnectErr error // of the last failed connection
+	health         replicaGroupHealth
 }
 
 // wrapError adds the replica group to err. It accepts a nil receiver.
@@ -94,11 +94,11 @@ func (p *Producer) awaitShares(ctx context.Context) error {
 		if p.closed {
 			return cmp.Or(p.err, ErrClosed)
 		}
-		if err := p.wait(ctx); err != nil {
+		if err := p.awaitWakeup(ctx); err != nil {
 			var causes []error
 			for _, s := range p.sessions {
-				if s.share.lastErr != nil {
-					causes = append(causes, s.share.wrapError(s.share.lastErr))
+				if s.share.lastConnectErr != nil {
+					causes = append(causes, s.share.wrapError(s.share.lastConnectErr))
 				}
 			}
 			return fmt.Errorf("no replica group is available: %w", link.WithLastError(err, errors.Join(causes...)))
@@ -107,10 +107,10 @@ func (p *Producer) awaitShares(ctx context.Context) error {
 	grace, cancel := context.WithTimeout(ctx, hedgeDelay)
 	defer cancel()
 	connecting := func(s *producerSession) bool {
-		return !s.share.health.connected && s.share.lastErr == nil && s.endErr == nil
+		return !s.share.health.connected && s.share.lastConnectErr == nil && s.endErr == nil
 	}
 	for grace.Err() == nil && slices.ContainsFunc(p.sessions, connecting) {
-		_ = p.wait(grace) // its only error is the end of the grace period
+		_ = p.awaitWakeup(grace) // its only error is the end of the grace period
 	}
 	return nil
 }
@@ -177,7 +177,7 @@ func (s *producerSession) checkRoute(l *link.Conn) error {
 // onShareDown records why the session has no connection. It also requests a refresh of the route, because the replica
 // group may have moved or the topic may have been deleted.
 func (s *producerSession) onShareDown(cause error) {
-	s.share.lastErr = cause
+	s.share.lastConnectErr = cause
 	s.spread.client.refreshRoute(s.topic.Name)
 	s.wakeWaiters()
 }

@@ -271,7 +271,7 @@ func TestSpreadProducer_ChecksClusterIDAndFollowsARestoredGroup(t *testing.T) {
 	await.True(t, "the node is refused", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return strings.Contains(fmt.Sprint(p.sessions[1].share.lastErr), "another cluster")
+		return strings.Contains(fmt.Sprint(p.sessions[1].share.lastConnectErr), "another cluster")
 	})
 	f := p.SendAsync(ctx, Record{Key: keyOf(1, 2), Value: []byte("a")})
 	groups.change(func(r *Route) {

@@ -757,7 +757,7 @@ func TestProducer_ALockMayBeHeldAroundSendFuncAndTakenInItsFunction(t *testing.T
 					told++
 					p.mu.Lock()
 					defer p.mu.Unlock()
-					if sent := p.parts[0].inflightMessages; sent > 4 {
+					if sent := p.allPartitions[0].inflightMessages; sent > 4 {
 						t.Errorf("%d messages are sent and unanswered", sent)
 					}
 				})
@@ -798,7 +798,7 @@ func TestProducer_FunctionsPublishWhileOthersUseTheRoom(t *testing.T) {
 			if err == nil && left > 1 {
 				err = next(left - 1)
 				p.mu.Lock()
-				if p.stallCount > 0 {
+				if p.callbackStallCount > 0 {
 					stalls++
 				}
 				p.mu.Unlock()
@@ -1165,7 +1165,7 @@ func TestProducer_ForgetsWhatItGivesUpWithoutAConnection(t *testing.T) {
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if n := p.sessions[0].out.Stats().QueuedChunks; n > 1 {
+		if n := p.sessions[0].outbox.Stats().QueuedChunks; n > 1 {
 			t.Errorf("%d buffers wait for a connection, and nobody for what is in them", n)
 		}
 	})

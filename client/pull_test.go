@@ -133,7 +133,7 @@ func TestPull_IsRepeatedWhenCreditCrossesItsRefusal(t *testing.T) {
 	k := newTestConsumer(t, dialFake(t, b, quick(time.Hour)), ConsumerOptions{Pull: true})
 	eventually(t, b, "a PULL waits", func() bool { return pulls == 1 && len(b.control) == 1 })
 	k.sole().mu.Lock()
-	k.sole().credit.addOwed(1, 1, paceMessage)
+	k.sole().credit.addOwed(1, 1, paceSingleMessage)
 	k.sole().mu.Unlock()
 	eventually(t, b, "the PULL is repeated without a tick", func() bool { return pulls == 2 })
 }

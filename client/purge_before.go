@@ -48,7 +48,7 @@ func (c *Client) PurgeBefore(
 			protocol.AnyPartition, protocol.CodeUnknownPartition)
 	}
 	if err == nil {
-		err = c.declarePlain(ctx, &request, &result, "it can only be purged whole")
+		err = c.declareOnPlainTopic(ctx, &request, &result, "it can only be purged whole")
 	}
 	if err != nil {
 		return PurgeBeforeResult{}, fmt.Errorf("purge topic %q: %w", topic, err)
@@ -62,7 +62,7 @@ func (c *Client) PurgeBefore(
 
 // declareOnPlainTopic sends the DECLARE m and decodes the response into result. It is for requests that work only on
 // plain topics, and that older brokers do not support. For a spread topic, the error's message ends with ifSpread.
-func (c *Client) declarePlain(
+func (c *Client) declareOnPlainTopic(
 	ctx context.Context, m *protocol.Declare, result interface{ Decode([]byte) error }, ifSpread string,
 ) error {
 	payload, err := c.link.Call(ctx, m.AppendFrame(nil))

@@ -69,19 +69,19 @@ type StoredMessage struct {
 //
 // Next and Buffered are for one goroutine at a time; the other methods may be called from any.
 type Reader struct {
-	topicName       string
-	fetchers        sessionSet[fetcher]
-	ranges          []PartitionRange
-	stale           bool
-	pages           <-chan fetchedPage
-	addedSharePages <-chan fetchedPage // from the shares added after a plain topic became a spread topic
-	done            <-chan struct{}    // closed when no more pages will arrive
-	endCause        func() error       // returns why done was closed
+	topicName        string
+	fetchers         sessionSet[fetcher]
+	ranges           []PartitionRange
+	rangesMayBeStale bool
+	pages            <-chan fetchedPage
+	addedSharePages  <-chan fetchedPage // from the shares added after a plain topic became a spread topic
+	done             <-chan struct{}    // closed when no more pages will arrive
+	endCause         func() error       // returns why done was closed
 
-	page           fetchedPage // what is left of the response being read
-	scanner        batch.Scanner
-	openPartitions int // partitions that may still have messages
-	err            error
+	page                     fetchedPage // what is left of the response being read
+	scanner                  batch.Scanner
+	unfinishedPartitionCount int // partitions that may still have messages
+	err                      error
 }
 
 // NewReader opens a Reader and fixes its start positions: with Latest, it gets every message published after NewReader
@@ -103,8 +103,8 @@ func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions
 	}
 	var t Topic
 	reads := c.newReadNodeSelector(topic)
-	route, err := c.routeToRead(ctx, topic, func(ctx context.Context) (err error) {
-		t, err = reads.lookup(ctx)
+	route, err := c.runPlainOrGetReadRoute(ctx, topic, func(ctx context.Context) (err error) {
+		t, err = reads.lookUpTopic(ctx)
 		return err
 	})
 	if err != nil {
@@ -120,7 +120,7 @@ func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions
 func (c *Client) newPlainReader(ctx context.Context, t Topic, reads *readNodeSelector,
 	opts ReaderOptions) (*Reader, error) {
 	f := newFetcher(c, t, opts)
-	set := &adoptableSet[fetcher]{plain: newSoleSession(t, &f.partitionCount, f)}
+	set := &adoptableSet[fetcher]{plainSession: newSingleSessionSet(t, &f.partitionCount, f)}
 	spread := &spreadReader{opts: opts, pages: make(chan fetchedPage), originalFetcher: f}
 	f.onAdoption = func(route *Route) {
 		spread.shares = newShareSessions(c, route, spread.openFetcher, spread.forwardPages)
@@ -132,7 +132,7 @@ func (c *Client) newPlainReader(ctx context.Context, t Topic, reads *readNodeSel
 	}
 	r := readerOf(set, f.pages, f.done, func() error {
 		// If another share fails, f is closed too, so the set's error is the real cause.
-		if shares := set.shares.Load(); shares != nil {
+		if shares := set.spreadSessions.Load(); shares != nil {
 			return cmp.Or(shares.err(), f.err)
 		}
 		return f.err
@@ -146,10 +146,10 @@ func readerOf(fetchers sessionSet[fetcher], pages <-chan fetchedPage, done <-cha
 	cause func() error) *Reader {
 	r := &Reader{topicName: fetchers.topic().Name, fetchers: fetchers, pages: pages, done: done, endCause: cause}
 	for _, f := range fetchers.sessions() {
-		r.stale = r.stale || f.stale
+		r.rangesMayBeStale = r.rangesMayBeStale || f.rangesMayBeStale
 		for _, p := range f.ranges {
 			if p.Start < f.endSequence(p) {
-				r.openPartitions++
+				r.unfinishedPartitionCount++
 			}
 			p.Partition += f.firstPartition
 			r.ranges = append(r.ranges, p)
@@ -166,7 +166,7 @@ func (r *Reader) Ranges() []PartitionRange { return slices.Clone(r.ranges) }
 
 // Stale reports that no leader was reachable when NewReader fixed the positions, so Ranges and StopAtEnd may miss the
 // newest messages.
-func (r *Reader) Stale() bool { return r.stale }
+func (r *Reader) Stale() bool { return r.rangesMayBeStale }
 
 // BrokerTime estimates the broker's clock from its latest response, for comparison with StoredAt. On a spread topic it
 // is the clock of the first replica group that is read.
@@ -222,7 +222,7 @@ var errMissingRecord = errors.New("missing from the broker's response")
 
 // nextPage waits for the next response and lets the fetcher request the one after it.
 func (r *Reader) nextPage(ctx context.Context) error {
-	if r.openPartitions == 0 && r.err == nil {
+	if r.unfinishedPartitionCount == 0 && r.err == nil {
 		r.err = io.EOF
 	}
 	if err := cmp.Or(r.err, ctx.Err()); err != nil {
@@ -239,7 +239,7 @@ func (r *Reader) nextPage(ctx context.Context) error {
 	}
 	r.scanner.Reset(r.page.records)
 	if !r.page.fetcher.releaseCursor(r.page.cursor) {
-		r.openPartitions--
+		r.unfinishedPartitionCount--
 	}
 	return nil
 }

@@ -13,17 +13,17 @@ import (
 
 // restoreCheckMarker lets a Reader detect that a restore has lost messages of a partition. The Reader has all messages
 // before nextSequence, and none of them was stored after timeMs.
-type readCheckpoint struct{ nextSequence, timeMs uint64 }
+type restoreCheckMarker struct{ nextSequence, timeMs uint64 }
 
 // checkCursorsAfterRestore returns ErrRestored unless the cluster at l has the messages that the cursors rely on.
-func (f *fetcher) verifyCheckpoints(l *readConn) error {
+func (f *fetcher) checkCursorsAfterRestore(l *readConn) error {
 	open := slices.DeleteFunc(slices.Clone(f.cursors),
 		func(c *readCursor) bool { return c.nextSequence >= f.endSequence(c.PartitionRange) })
 	m := protocol.Fetch{TopicID: uint32(f.topic.ID), Incarnation: f.binding.incarnation(), Start: protocol.FetchFromTime, MaxBytes: 1, Accept: l.role}
-	for cursors := range slices.Chunk(open, maxFetches) {
+	for cursors := range slices.Chunk(open, maxOutstandingFetches) {
 		var frames []byte
 		for _, c := range cursors {
-			m.Partition, m.Position = c.Partition, c.checkpoint.timeMs+1
+			m.Partition, m.Position = c.Partition, c.restoreMarker.timeMs+1
 			frames = m.AppendFrame(frames)
 		}
 		if _, err := l.Write(frames); err != nil {
@@ -34,7 +34,7 @@ func (f *fetcher) verifyCheckpoints(l *readConn) error {
 			switch {
 			case err != nil:
 				return err
-			case r.Start >= c.checkpoint.nextSequence:
+			case r.Start >= c.restoreMarker.nextSequence:
 			case l.role != protocol.NodeLeading:
 				return fmt.Errorf("%s belongs to another cluster than before and lacks messages, and no leader is reachable to tell whether they are lost", l.Addr)
 			default:

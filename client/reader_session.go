@@ -16,9 +16,9 @@ import (
 const (
 	// maxOutstandingFetches bounds the number of a Reader's requests in flight plus its unread responses.
 	// maxReadAheadBytes bounds their total size, and maxFetchBytes the size of one response.
-	maxFetches        = 256
-	maxReadAheadBytes = 16 << 20
-	maxFetchBytes     = 1 << 20
+	maxOutstandingFetches = 256
+	maxReadAheadBytes     = 16 << 20
+	maxFetchBytes         = 1 << 20
 )
 
 // readCursor is a Reader's position in a partition. It waits in fetcher.idleCursors, then belongs to a FETCH in flight,
@@ -26,8 +26,8 @@ const (
 // use it.
 type readCursor struct {
 	PartitionRange
-	nextSequence uint64
-	checkpoint   readCheckpoint
+	nextSequence  uint64
+	restoreMarker restoreCheckMarker
 }
 
 // fetchedPage is one FETCH response. It holds the messages from nextSequence up to, but not including, endSequence.
@@ -45,28 +45,28 @@ type fetchedPage struct {
 // reading its connection however slow the application is. Sends on its channels never block, except the send on
 // fetchSlots.
 type fetcher struct {
-	client         *Client
-	topic          Topic
-	binding        topicBinding
-	partitionCount partitionCount
-	followsGrowth  bool // it also reads the partitions that are added later
-	opts           ReaderOptions
-	nodeSelector   *readNodeSelector
-	firstPartition uint16 // the global number of partition 0
-	readAheadBytes int    // this fetcher's part of maxReadAheadBytes
-	cancel         context.CancelFunc
-	done           chan struct{} // closed when the session has ended
+	client               *Client
+	topic                Topic
+	binding              topicBinding
+	partitionCount       partitionCount
+	readsAddedPartitions bool // it also reads the partitions that are added later
+	opts                 ReaderOptions
+	nodeSelector         *readNodeSelector
+	firstPartition       uint16 // the global number of partition 0
+	readAheadBytes       int    // this fetcher's part of maxReadAheadBytes
+	cancel               context.CancelFunc
+	done                 chan struct{} // closed when the session has ended
 	// onAdoption is called when the plain topic becomes a spread topic. It is nil for a share of a spread topic.
 	onAdoption func(*Route)
 
-	positioned  chan struct{} // closed when ranges is complete
-	ranges      []PartitionRange
-	stale       bool          // ranges did not come from a leader
-	cursors     []*readCursor // only the session's goroutine changes them
-	nodeAddr    string        // the address of the current connection
-	clusterID   [16]byte      // the cluster in which the cursors are known to be valid
-	cursorCount atomic.Int32  // how many partitions it reads
-	clockSkew   atomic.Int64  // the broker's clock minus ours
+	startPositionsKnown chan struct{} // closed when ranges is complete
+	ranges              []PartitionRange
+	rangesMayBeStale    bool          // ranges did not come from a leader
+	cursors             []*readCursor // only the session's goroutine changes them
+	nodeAddr            string        // the address of the current connection
+	clusterID           [16]byte      // the cluster in which the cursors are known to be valid
+	cursorCount         atomic.Int32  // how many partitions it reads
+	clockSkew           atomic.Int64  // the broker's clock minus ours
 
 	idleCursors cursorQueue
 	pages       chan fetchedPage
@@ -78,17 +78,17 @@ type fetcher struct {
 }
 
 func newFetcher(c *Client, t Topic, opts ReaderOptions) *fetcher {
-	f := &fetcher{client: c, topic: t, opts: opts, positioned: make(chan struct{})}
+	f := &fetcher{client: c, topic: t, opts: opts, startPositionsKnown: make(chan struct{})}
 	if len(opts.Partitions) == 0 {
-		f.followsGrowth = !opts.StopAtEnd
+		f.readsAddedPartitions = !opts.StopAtEnd
 		for p := range t.Partitions {
 			f.opts.Partitions = append(f.opts.Partitions, p)
 		}
 	}
-	n := min(len(f.opts.Partitions), maxFetches)
+	n := min(len(f.opts.Partitions), maxOutstandingFetches)
 	f.cursorCount.Store(int32(len(f.opts.Partitions)))
-	if f.followsGrowth {
-		n = maxFetches
+	if f.readsAddedPartitions {
+		n = maxOutstandingFetches
 	}
 	f.idleCursors.pushed, f.pages, f.fetchSlots =
 		make(chan struct{}, 1), make(chan fetchedPage, n), make(chan struct{}, n)
@@ -107,7 +107,7 @@ func (f *fetcher) open(ctx context.Context, reads *readNodeSelector, first uint1
 		return err
 	}
 	select {
-	case <-f.positioned:
+	case <-f.startPositionsKnown:
 		return nil
 	case <-f.done:
 		return f.err
@@ -132,7 +132,7 @@ func (f *fetcher) endSequence(p PartitionRange) uint64 {
 
 // scheduleNextFetch queues c for its next request and returns true. If c has reached the end of its range, it returns
 // false instead.
-func (f *fetcher) schedule(c *readCursor) bool {
+func (f *fetcher) scheduleNextFetch(c *readCursor) bool {
 	more := c.nextSequence < f.endSequence(c.PartitionRange)
 	if more {
 		f.idleCursors.push(c)
@@ -158,7 +158,7 @@ func (f *fetcher) acquireCursor(ctx context.Context) *readCursor {
 // releaseCursor undoes acquireCursor, and queues c for its next FETCH. It returns false if c has nothing more to read.
 func (f *fetcher) releaseCursor(c *readCursor) bool {
 	<-f.fetchSlots
-	return f.schedule(c)
+	return f.scheduleNextFetch(c)
 }
 
 func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
@@ -179,7 +179,7 @@ func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	}
 	f.addCursors()
 	if at.role != protocol.NodeLeading {
-		_, stop := f.client.untilLeader(ctx, at)
+		_, stop := f.client.reconnectWhenLeaderFound(ctx, at)
 		defer stop(nil)
 	}
 	err = f.nodeSelector.usePreferredNode(ctx, at, func(from *readConn) (err error) {
@@ -214,7 +214,7 @@ func (f *fetcher) prepareCursors(l *readConn) (err error) {
 	}
 	if f.ranges != nil {
 		if l.BrokerInfo.ClusterID != f.clusterID {
-			err = f.verifyCheckpoints(l)
+			err = f.checkCursorsAfterRestore(l)
 		}
 		if err == nil {
 			f.clusterID = l.BrokerInfo.ClusterID
@@ -222,17 +222,17 @@ func (f *fetcher) prepareCursors(l *readConn) (err error) {
 		return err
 	}
 	var cursors []*readCursor
-	for partitions := range slices.Chunk(f.opts.Partitions, maxFetches) {
+	for partitions := range slices.Chunk(f.opts.Partitions, maxOutstandingFetches) {
 		if cursors, err = f.resolveCursors(l, cursors, partitions); err != nil {
 			return err
 		}
 	}
 	for _, c := range cursors {
 		f.ranges = append(f.ranges, c.PartitionRange)
-		f.schedule(c)
+		f.scheduleNextFetch(c)
 	}
-	f.cursors, f.stale, f.clusterID = cursors, l.role != protocol.NodeLeading, l.BrokerInfo.ClusterID
-	close(f.positioned)
+	f.cursors, f.rangesMayBeStale, f.clusterID = cursors, l.role != protocol.NodeLeading, l.BrokerInfo.ClusterID
+	close(f.startPositionsKnown)
 	return nil
 }
 
@@ -257,7 +257,7 @@ func (f *fetcher) resolveCursors(l *readConn, cursors []*readCursor, partitions 
 		if err != nil {
 			return nil, err
 		}
-		mark := readCheckpoint{r.Last + 1, r.NowMs}
+		mark := restoreCheckMarker{r.Last + 1, r.NowMs}
 		if want, ok := f.opts.rangeOf(f.firstPartition + partition); ok {
 			from, r.Last = AtSequence(want.Start), min(r.Last, want.Last)
 		}
@@ -306,8 +306,8 @@ func (f *fetcher) advanceCursor(c *readCursor, records []byte, first, next, time
 		nextSequence: max(first, c.nextSequence),
 		endSequence:  min(next, f.endSequence(c.PartitionRange)), mayHaveGaps: gaps}
 	c.nextSequence = next
-	if next > c.checkpoint.nextSequence {
-		c.checkpoint = readCheckpoint{next, timeMs}
+	if next > c.restoreMarker.nextSequence {
+		c.restoreMarker = restoreCheckMarker{next, timeMs}
 	}
 	f.pages <- p
 }

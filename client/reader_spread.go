@@ -30,7 +30,7 @@ func (c *Client) newSpreadReader(ctx context.Context, route *Route, opts ReaderO
 	}
 	err := s.shares.openNow(ctx, 0)
 	if err == nil && len(opts.Partitions) == 0 && len(s.shares.sessions()) == 0 {
-		err = errNoDeadLetters
+		err = errNoDeadLetterTopic
 	}
 	if err != nil {
 		s.close()
@@ -38,7 +38,7 @@ func (c *Client) newSpreadReader(ctx context.Context, route *Route, opts ReaderO
 	}
 	r := readerOf(s.shares, s.pages, s.shares.ctx.Done(), s.shares.err)
 	if !opts.StopAtEnd {
-		r.openPartitions++ // more shares may come
+		r.unfinishedPartitionCount++ // more shares may come
 	}
 	s.shares.start(!opts.StopAtEnd)
 	context.AfterFunc(s.shares.ctx, s.close)
@@ -56,7 +56,7 @@ func (s *spreadReader) openFetcher(ctx context.Context, share *Client, slot *sha
 		opts.From = Earliest()
 	}
 	reads := share.newReadNodeSelector(route.Topic)
-	t, err := reads.lookup(ctx)
+	t, err := reads.lookUpTopic(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -75,8 +75,8 @@ func (s *fetchStream) sendFetches(ctx context.Context) {
 	var frames []byte
 	for c := s.acquireCursor(ctx); c != nil; c = s.acquireCursor(ctx) {
 		width := int(s.cursorCount.Load())
-		m.MaxBytes = uint32(min(s.readAheadBytes/min(width, maxFetches), maxFetchBytes))
-		if width > maxFetches {
+		m.MaxBytes = uint32(min(s.readAheadBytes/min(width, maxOutstandingFetches), maxFetchBytes))
+		if width > maxOutstandingFetches {
 			m.WaitMs = uint16(rotatingFetchWait.Milliseconds())
 		}
 		m.Partition, m.Position = c.Partition, c.nextSequence
@@ -109,7 +109,7 @@ func (s *fetchStream) write(frames []byte) {
 // keepAlive runs every tick. It polls the partition count when that is due, and tells the link if responses are
 // outstanding. If the connection is idle because the application is not reading, it sends a PING.
 func (s *fetchStream) keepAlive() {
-	if query := s.partitionCount.pollFrame(s.conn, s.topic.ID, &s.binding); query != nil {
+	if query := s.partitionCount.pollRequestIfDue(s.conn, s.topic.ID, &s.binding); query != nil {
 		s.write(query)
 	}
 	switch {
@@ -129,7 +129,7 @@ func (s *fetchStream) receive() error {
 	if op == protocol.OpRecords {
 		return s.onRecords(payload)
 	}
-	if s.partitionCount.consumeResponse(op, payload) {
+	if s.partitionCount.tryHandlePollResponse(op, payload) {
 		s.addCursors()
 		return nil
 	}

@@ -17,11 +17,11 @@ func awaitingResponse(t *testing.T, log io.Writer) (*Reader, *fetchStream) {
 	c := dialFake(t, b, WithLogger(slog.New(slog.NewTextHandler(log, nil))))
 	f := newFetcher(c, Topic{Name: "t"}, ReaderOptions{Partitions: []uint16{0}, StopAtEnd: true})
 	f.nodeAddr = b.addr()
-	f.schedule(&readCursor{PartitionRange: PartitionRange{Start: 1, Last: 5}, nextSequence: 1})
+	f.scheduleNextFetch(&readCursor{PartitionRange: PartitionRange{Start: 1, Last: 5}, nextSequence: 1})
 	s := newFetchStream(f, nil)
 	s.openRequests[0] = &fetchRequest{cursor: f.acquireCursor(t.Context())}
 	s.awaitingResult <- s.openRequests[0]
-	return &Reader{pages: f.pages, openPartitions: 1}, s
+	return &Reader{pages: f.pages, unfinishedPartitionCount: 1}, s
 }
 
 func TestReader_OvertakenByRetentionWarnsAndEnds(t *testing.T) {

@@ -36,14 +36,14 @@ const (
 	// leaderSearchTimeout is how long a read searches for the leader before it settles for another node. An isolated
 	// node, which has no contact with a leader, is accepted sooner. It is longer than an election and than
 	// link.LeaderHintGrace.
-	leaderGrace = link.LeaderHintGrace + time.Second
+	leaderSearchTimeout = link.LeaderHintGrace + time.Second
 	// followerTimeout bounds the attempt to connect to a follower. It is short because the leader can serve instead.
 	// followerRetryDelay is the pause after a failure.
 	followerTimeout    = 2 * time.Second
 	followerRetryDelay = 10 * time.Second
 	// unreachableLeaderRetryInterval is the time between attempts to connect to a leader that the client could not
 	// reach, although a follower is in contact with it.
-	unreachableLeaderInterval = 15 * time.Second
+	unreachableLeaderRetryInterval = 15 * time.Second
 )
 
 // readConn is a connection to a node that serves reads of a topic.
@@ -101,9 +101,9 @@ type readNodeSelector struct {
 	isolatedOnly bool
 
 	// rejectedNodes were skipped in the search for the leader, which began at searchStart.
-	rejectedNodes []string
-	searchStart   time.Time
-	warned        bool
+	rejectedNodes    []string
+	searchStart      time.Time
+	warnedOfNoLeader bool
 	// followerFailedAt is when reading from a follower last failed.
 	followerFailedAt time.Time
 }
@@ -132,8 +132,8 @@ func (r *readNodeSelector) tryNode(l *link.Conn) (*readConn, error) {
 	}
 	if at.role == protocol.NodeLeading {
 		r.reset()
-	} else if !r.warned && !r.isolatedOnly {
-		r.warned = true
+	} else if !r.warnedOfNoLeader && !r.isolatedOnly {
+		r.warnedOfNoLeader = true
 		r.client.cfg.Logger.Warn("no leader is reachable; reading from a node that may lack the newest messages", "topic", r.topic, "node", l.Addr)
 	}
 	return at, nil
@@ -146,12 +146,12 @@ func (r *readNodeSelector) acceptsNonLeader(at *readConn) bool {
 	case at.role == protocol.NodeIsolated:
 		return true
 	default:
-		return !r.isolatedOnly && (r.preference == ReadFollower || time.Since(r.searchStart) >= leaderGrace)
+		return !r.isolatedOnly && (r.preference == ReadFollower || time.Since(r.searchStart) >= leaderSearchTimeout)
 	}
 }
 
 // reset clears the search after a leader was reached.
-func (r *readNodeSelector) reset() { r.rejectedNodes, r.warned = nil, false }
+func (r *readNodeSelector) reset() { r.rejectedNodes, r.warnedOfNoLeader = nil, false }
 
 // usePreferredNode calls the function use, normally with the connection at. If that connection is to the leader and the
 // preference is ReadFollower, it passes a connection to a follower instead. If the follower fails, it returns
@@ -236,9 +236,9 @@ func followerAddrs(given []string, dialed, remote string, advertised []string) [
 
 // reconnectWhenLeaderFound calls link.Link.ReconnectWhenLeaderFound for a session that reads from a node other than the
 // leader. It searches less often if that node is a follower, whose leader is up but was not reachable.
-func (c *Client) untilLeader(ctx context.Context, at *readConn) (context.Context, context.CancelCauseFunc) {
+func (c *Client) reconnectWhenLeaderFound(ctx context.Context, at *readConn) (context.Context, context.CancelCauseFunc) {
 	if at.role == protocol.NodeFollowing {
-		return c.link.ReconnectWhenLeaderFound(ctx, at.Conn, unreachableLeaderInterval)
+		return c.link.ReconnectWhenLeaderFound(ctx, at.Conn, unreachableLeaderRetryInterval)
 	}
 	return c.link.ReconnectWhenLeaderFound(ctx, at.Conn, link.MinLeaderScanInterval)
 }
@@ -248,12 +248,12 @@ func (c *Client) untilLeader(ctx context.Context, at *readConn) (context.Context
 // the first failure.
 func (c *Client) withReadConn(ctx context.Context, topic string, use func(*readConn) error) error {
 	route := c.newReadNodeSelector(topic)
-	return route.call(ctx, func(ctx context.Context, at *readConn) error { return route.usePreferredNode(ctx, at, use) })
+	return route.callWithRetries(ctx, func(ctx context.Context, at *readConn) error { return route.usePreferredNode(ctx, at, use) })
 }
 
 // lookUpTopic is like Client.Lookup, but asks the node that r selects.
-func (r *readNodeSelector) lookup(ctx context.Context) (t Topic, err error) {
-	err = r.call(ctx, func(_ context.Context, at *readConn) error {
+func (r *readNodeSelector) lookUpTopic(ctx context.Context) (t Topic, err error) {
+	err = r.callWithRetries(ctx, func(_ context.Context, at *readConn) error {
 		t = at.topic
 		return nil
 	})
@@ -262,7 +262,7 @@ func (r *readNodeSelector) lookup(ctx context.Context) (t Topic, err error) {
 
 // callWithRetries passes the function use a connection to an acceptable node, and retries as Client.withReadConn
 // describes.
-func (r *readNodeSelector) call(caller context.Context, use func(context.Context, *readConn) error) error {
+func (r *readNodeSelector) callWithRetries(caller context.Context, use func(context.Context, *readConn) error) error {
 	if err := protocol.ValidateLookup([]byte(r.topic)); err != nil {
 		return fmt.Errorf("look up: %w", err)
 	}
@@ -273,10 +273,10 @@ func (r *readNodeSelector) call(caller context.Context, use func(context.Context
 	ctx, cancel := context.WithCancel(caller)
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)()
-	s := &readCall{route: r, use: use}
+	s := &readCall{nodeSelector: r, useConn: use}
 	c.link.RunSession(ctx, s)
 	switch {
-	case s.done:
+	case s.succeeded:
 		return nil
 	case c.ctx.Err() != nil:
 		return ErrClosed
@@ -289,9 +289,9 @@ func (r *readNodeSelector) call(caller context.Context, use func(context.Context
 
 // readCall is the link.Session that runs one call of readNodeSelector.callWithRetries.
 type readCall struct {
-	route        *readNodeSelector
-	use          func(context.Context, *readConn) error
-	done         bool
+	nodeSelector *readNodeSelector
+	useConn      func(context.Context, *readConn) error
+	succeeded    bool
 	giveUpAt     time.Time
 	lastErr, err error
 }
@@ -299,17 +299,17 @@ type readCall struct {
 var errReadDone = errors.New("client: the read is done")
 
 func (s *readCall) Serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
-	at, err := s.route.tryNode(l)
+	at, err := s.nodeSelector.tryNode(l)
 	if err == nil {
-		err = s.use(ctx, at)
+		err = s.useConn(ctx, at)
 	}
-	s.done = err == nil
+	s.succeeded = err == nil
 	return false, cmp.Or(err, errReadDone)
 }
 
 func (s *readCall) Down(err error) error {
 	code, refused := protocol.CodeOf(err)
-	if s.done || errors.Is(err, ErrBrokerTooOld) || (refused && !link.IsFatal(err) && !link.IsRedirect(err) && !code.Retriable()) {
+	if s.succeeded || errors.Is(err, ErrBrokerTooOld) || (refused && !link.IsFatal(err) && !link.IsRedirect(err) && !code.Retriable()) {
 		return err
 	}
 	s.lastErr = link.MoreInformativeError(s.lastErr, err)
@@ -322,5 +322,5 @@ func (s *readCall) Down(err error) error {
 }
 
 func (s *readCall) Ended(err error) { s.err = err }
-func (s *readCall) LogAttrs() []any { return []any{"topic", s.route.topic} }
+func (s *readCall) LogAttrs() []any { return []any{"topic", s.nodeSelector.topic} }
 func (s *readCall) Urgent() bool    { return true }

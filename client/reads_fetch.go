@@ -82,16 +82,16 @@ func (f *fetchResponse) decode(payload []byte, from uint64) error {
 }
 
 // blockCopier copies small slices into shared blocks, so that keeping one message keeps little else alive.
-type blockCopier struct{ free []byte }
+type blockCopier struct{ blockRemainder []byte }
 
 func (c *blockCopier) copyBytes(b []byte) []byte {
 	if len(b) > valueBlockBytes/4 {
 		return bytes.Clone(b)[:len(b):len(b)]
 	}
-	if len(c.free) < len(b) {
-		c.free = make([]byte, valueBlockBytes)
+	if len(c.blockRemainder) < len(b) {
+		c.blockRemainder = make([]byte, valueBlockBytes)
 	}
-	own := c.free[:len(b):len(b)]
-	c.free = c.free[copy(own, b):]
+	own := c.blockRemainder[:len(b):len(b)]
+	c.blockRemainder = c.blockRemainder[copy(own, b):]
 	return own
 }

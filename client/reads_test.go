@@ -31,7 +31,7 @@ func TestFollowerAddrs_UseAdvertisedOnesOnlyWhereTheLeadersOwnWorks(t *testing.T
 }
 
 func TestReadRoute_SettlesOnlyAfterLookingForTheLeader(t *testing.T) {
-	passed, soon, long := []string{"a:1"}, time.Now().Add(time.Hour), time.Now().Add(-leaderGrace)
+	passed, soon, long := []string{"a:1"}, time.Now().Add(time.Hour), time.Now().Add(-leaderSearchTimeout)
 	for _, c := range []struct {
 		name  string
 		route readNodeSelector

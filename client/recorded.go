@@ -13,14 +13,14 @@ import (
 
 func init() {
 	testhook.Client = testhook.Hooks[Record, Message, NackOptions, Batch]{
-		NewMessage: newRecordedMessage, NewBatch: newRecordedBatch,
+		NewMessage: newTestMessage, NewBatch: newTestBatch,
 	}
 }
 
-type observer = func(testhook.Event, NackOptions)
+type testEventObserver = func(testhook.Event, NackOptions)
 
 // newTestMessage encodes r as a producer would, so that the handler sees what a broker would deliver.
-func newRecordedMessage(r Record, observe observer) (m *Message, end func(), err error) {
+func newTestMessage(r Record, observe testEventObserver) (m *Message, end func(), err error) {
 	if err := r.Validate(); err != nil {
 		return nil, nil, err
 	}
@@ -30,16 +30,16 @@ func newRecordedMessage(r Record, observe observer) (m *Message, end func(), err
 	if err := r.Properties.encode(&stored.Message, new([]byte)); err != nil {
 		return nil, nil, err
 	}
-	m = &Message{Topic: "test", Attempt: 1, part: &assignedPartition{observe: observe}}
+	m = &Message{Topic: "test", Attempt: 1, assignedPartition: &assignedPartition{testObserver: observe}}
 	new(messageArena).setContent(m, &stored)
 	return m, func() { m.ended.Store(true) }, nil
 }
 
-func newRecordedBatch(messages []*Message) (*Batch, func() (map[int]error, []chan error)) {
+func newTestBatch(messages []*Message) (*Batch, func() (map[int]error, []chan error)) {
 	b := &Batch{Topic: messages[0].Topic, Messages: make([]BatchMessage, len(messages)), outcome: new(batchOutcome)}
 	for i, m := range messages {
 		view := &b.Messages[i]
-		view.setMessage(m)
+		view.fillFromMessage(m)
 		view.Attempt, view.index, view.outcome = m.Attempt, int32(i), b.outcome
 	}
 	return b, b.outcome.take
@@ -60,7 +60,7 @@ func (m *Message) recordEvent(event testhook.Event, opts NackOptions, waiter cha
 	if !m.ended.CompareAndSwap(false, event != testhook.Progress) {
 		return ErrDeliveryEnded
 	}
-	m.part.observe(event, opts)
+	m.assignedPartition.testObserver(event, opts)
 	if waiter != nil {
 		waiter <- nil
 	}

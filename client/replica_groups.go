@@ -52,7 +52,7 @@ func (c *Client) ShareClient(s Share) (*Client, error) {
 	if g.closed {
 		return nil, ErrClosed
 	}
-	if inner := g.byID[s.ClusterID]; inner != nil {
+	if inner := g.clientsByClusterID[s.ClusterID]; inner != nil {
 		// Do not apply s.Addrs, which may be outdated. Only the brokers' responses change the addresses.
 		return inner, nil
 	}
@@ -61,10 +61,10 @@ func (c *Client) ShareClient(s Share) (*Client, error) {
 	cfg.link.Logger = cfg.link.Logger.With("replica_group", s.Group)
 	inner := newClient(c.ctx, cfg, addrs)
 	inner.isShareClient = true
-	if g.byID == nil {
-		g.byID = map[[16]byte]*Client{}
+	if g.clientsByClusterID == nil {
+		g.clientsByClusterID = map[[16]byte]*Client{}
 	}
-	g.byID[s.ClusterID], g.clients = inner, append(g.clients, inner)
+	g.clientsByClusterID[s.ClusterID], g.clients = inner, append(g.clients, inner)
 	return inner, nil
 }
 
@@ -136,10 +136,10 @@ func (c *Client) ensureShareClients(r *Route) []*Client {
 
 // replicaGroups holds the share clients of a Client: one for each replica group that it knows.
 type replicaGroups struct {
-	mu      sync.Mutex
-	closed  bool
-	byID    map[[16]byte]*Client // by cluster id; a restored group is also listed under its former ids
-	clients []*Client            // only appended to
+	mu                 sync.Mutex
+	closed             bool
+	clientsByClusterID map[[16]byte]*Client // by cluster id; a restored group is also listed under its former ids
+	clients            []*Client            // only appended to
 }
 
 func (g *replicaGroups) all() []*Client {
@@ -174,15 +174,15 @@ func (g *replicaGroups) onShareMoved(from, to Share) {
 func (g *replicaGroups) switchCluster(from, to Share) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	inner := g.byID[from.ClusterID]
+	inner := g.clientsByClusterID[from.ClusterID]
 	if inner == nil {
 		return
 	}
 	if addrs, err := parseAddrs(strings.Join(to.Addrs, ",")); err == nil {
 		inner.link.Nodes.ReplaceAddrs(from.ClusterID, addrs) // before its sessions reconnect
 	}
-	if g.byID[to.ClusterID] == nil {
-		g.byID[to.ClusterID] = inner
+	if g.clientsByClusterID[to.ClusterID] == nil {
+		g.clientsByClusterID[to.ClusterID] = inner
 	}
 	if !inner.link.Nodes.PinClusterID(to.ClusterID) {
 		return

@@ -28,7 +28,7 @@ func (c *Client) Retries(
 	if m.Action == protocol.RetriesRunning {
 		return r, errors.New("client: use Running to list the messages in flight")
 	}
-	route, results, err := requestRetries(ctx, c, topic, group, m, localRetries)
+	route, results, err := requestRetries(ctx, c, topic, group, m, sendRetriesLocally)
 	return mergeRetries(route, results, int(m.Limit)), err
 }
 
@@ -56,7 +56,7 @@ func requestRetries[R any](
 	case err != nil:
 		return nil, nil, err
 	case route != nil:
-		results, err := spreadRetries(ctx, c, route, m, ask)
+		results, err := sendRetriesToShares(ctx, c, route, m, ask)
 		return route, results, err
 	}
 	r, err := ask(ctx, c, t, m)
@@ -79,7 +79,7 @@ func noSuchPartition(topic string, partition uint16, partitions int) error {
 		Message: fmt.Sprintf("topic %q has no partition %d: its partitions are 0 to %d", topic, partition, partitions-1)}
 }
 
-func localRetries(ctx context.Context, c *Client, t Topic, m protocol.Retries) (r protocol.RetriesResult, err error) {
+func sendRetriesLocally(ctx context.Context, c *Client, t Topic, m protocol.Retries) (r protocol.RetriesResult, err error) {
 	m.TopicID = uint32(t.ID)
 	result, err := c.link.Call(ctx, m.AppendFrame(nil))
 	if errors.Is(err, protocol.CodeUnknownOp) {
@@ -92,7 +92,7 @@ func localRetries(ctx context.Context, c *Client, t Topic, m protocol.Retries) (
 }
 
 // sendRetriesToShares sends RETRIES on a spread topic. A share that does not have the group yet has no retries.
-func spreadRetries[R any](
+func sendRetriesToShares[R any](
 	ctx context.Context, c *Client, route *Route, m protocol.Retries, ask retriesFunc[R],
 ) ([]R, error) {
 	home, local, inside := route.Locate(int(m.Partition))

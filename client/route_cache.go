@@ -61,7 +61,7 @@ func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to S
 		// Apply the addresses even if the epoch is unchanged, because an outdated route of another topic may have
 		// overwritten the addresses.
 		if r.Epoch >= e.route.Epoch {
-			reportShares(e.route, r, moved)
+			reportShareChanges(e.route, r, moved)
 		}
 		if r.Epoch > e.route.Epoch {
 			e.set(r)
@@ -74,7 +74,7 @@ func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to S
 		delete(rc.entries, topic)
 	}
 	if r != nil {
-		reportShares(r, r, moved)
+		reportShareChanges(r, r, moved)
 		if rc.entries == nil {
 			rc.entries = map[string]*routeEntry{}
 		}
@@ -85,7 +85,7 @@ func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to S
 
 // reportShareChanges calls the function moved for each share of the newer route, with the share's old and new values.
 // For a share that was added, both are the same.
-func reportShares(before, next *Route, moved func(from, to Share)) {
+func reportShareChanges(before, next *Route, moved func(from, to Share)) {
 	for i, to := range next.Shares {
 		from := to
 		if i < len(before.Shares) {

@@ -12,7 +12,7 @@ func (c *Client) Running(
 	ctx context.Context, topic, group string, m protocol.Retries,
 ) (all protocol.RunningResult, err error) {
 	m.Action = protocol.RetriesRunning
-	route, results, err := requestRetries(ctx, c, topic, group, m, localRunning)
+	route, results, err := requestRetries(ctx, c, topic, group, m, listRunningLocally)
 	for i, r := range results {
 		all.Messages += r.Messages
 		all.More = all.More || r.More
@@ -27,9 +27,9 @@ func (c *Client) Running(
 	return all, err
 }
 
-func localRunning(ctx context.Context, c *Client, t Topic, m protocol.Retries) (r protocol.RunningResult, err error) {
+func listRunningLocally(ctx context.Context, c *Client, t Topic, m protocol.Retries) (r protocol.RunningResult, err error) {
 	m.TopicID = uint32(t.ID)
-	result, err := c.link.CallPooled(ctx, jobsRequest(m.AppendFrame(nil)))
+	result, err := c.link.CallPooled(ctx, requestRequiringFeatureJobs(m.AppendFrame(nil)))
 	if err == nil {
 		err = r.Decode(result)
 	}

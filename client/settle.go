@@ -13,37 +13,37 @@ func init() {
 		detachLease(batch.(*AckBatch), message.(*Message), left, token)
 	}
 	clienthook.Settle = func(ctx context.Context, c any, topic string, m protocol.Settle) error {
-		return settleDetached(ctx, c.(*Client), topic, m)
+		return settleDetachedLease(ctx, c.(*Client), topic, m)
 	}
 }
 
 // detachedLease has the fields of a NACK with the flag DETACH, which lets a lease outlive the member that holds it.
 type detachedLease struct {
-	leftMs uint32
-	token  protocol.LeaseToken
+	remainingMs uint32
+	token       protocol.LeaseToken
 }
 
-func (a *ackRequest) detachesLease() bool { return a.details != nil && a.details.detach != nil }
+func (a *ackRequest) detachesLease() bool { return a.details != nil && a.details.leaseToDetach != nil }
 
 // detachLease asks the broker to keep m's lease even if this member leaves. The argument left is how long the lease
 // continues, or 0 for the group's lease. The response is added to b.
 func detachLease(b *AckBatch, m *Message, left time.Duration, token protocol.LeaseToken) {
-	mb := m.part.member
+	mb := m.assignedPartition.member
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if !mb.dispatcher.shared || !mb.acks.supportsDetach || !m.Active() {
+	if !mb.dispatcher.isSharedGroup || !mb.acks.supportsLeaseDetach || !m.Active() {
 		return
 	}
 	leftMs := uint32(min((left+time.Millisecond-1)/time.Millisecond, protocol.MaxDetachedLeaseMs))
 	// Also mark the request as a release. If it has to be repeated at a broker without DETACH, the message is then
 	// given back to the group without using up an attempt.
 	a := ackRequest{msg: m, op: protocol.OpNack, isRelease: true, waiter: make(chan error, 1)}
-	a.details = &nackDetails{detach: &detachedLease{leftMs, token}}
+	a.details = &nackDetails{leaseToDetach: &detachedLease{leftMs, token}}
 	b.trackResponse(a.waiter, mb.finishLocked(a))
 }
 
 // settleDetachedLease sends a SETTLE request for a lease that detachLease has separated from its member.
-func settleDetached(ctx context.Context, c *Client, topic string, m protocol.Settle) error {
+func settleDetachedLease(ctx context.Context, c *Client, topic string, m protocol.Settle) error {
 	if err := validateGroup(topic, m.Group); err != nil {
 		return ErrUnknownGroup // no group can have an invalid name
 	}

@@ -33,21 +33,21 @@ type sessionSet[T any] interface {
 }
 
 // singleSessionSet is the sessionSet of a plain topic.
-type soleSession[T any] struct {
+type singleSessionSet[T any] struct {
 	initialTopic   Topic
 	partitionCount *partitionCount
 	sessionList    []*T // of length 1
 }
 
-func newSoleSession[T any](t Topic, grown *partitionCount, session *T) soleSession[T] {
-	return soleSession[T]{t, grown, []*T{session}}
+func newSingleSessionSet[T any](t Topic, grown *partitionCount, session *T) singleSessionSet[T] {
+	return singleSessionSet[T]{t, grown, []*T{session}}
 }
 
-func (s soleSession[T]) topic() Topic                     { return s.partitionCount.applyTo(s.initialTopic) }
-func (s soleSession[T]) sessions() []*T                   { return s.sessionList }
-func (soleSession[T]) unreachable(func(*T) bool) []string { return nil }
-func (s soleSession[T]) stop() []*T                       { return s.sessionList }
-func (soleSession[T]) joinErrors(errs []error) error      { return errs[0] }
+func (s singleSessionSet[T]) topic() Topic                     { return s.partitionCount.applyTo(s.initialTopic) }
+func (s singleSessionSet[T]) sessions() []*T                   { return s.sessionList }
+func (singleSessionSet[T]) unreachable(func(*T) bool) []string { return nil }
+func (s singleSessionSet[T]) stop() []*T                       { return s.sessionList }
+func (singleSessionSet[T]) joinErrors(errs []error) error      { return errs[0] }
 
 // shareSessions is the sessionSet of a spread topic, with one session for each share. It opens the sessions of
 // unreachable shares and of new shares in the background. Each session reconnects by itself. When one session ends
@@ -67,8 +67,8 @@ type shareSessions[T any] struct {
 	shareGoroutines sync.WaitGroup
 	changed         chan struct{} // signals that tryOpen has updated a slot
 
-	mu   sync.Mutex // serializes applyRoute and stop
-	view atomic.Pointer[shareView[T]]
+	mu          sync.Mutex // serializes applyRoute and stop
+	currentView atomic.Pointer[shareView[T]]
 }
 
 // shareView is a route with a slot for each share. It is immutable.
@@ -88,12 +88,12 @@ type shareSlot[T any] struct {
 	addedLater, unneeded bool
 	// notAwaited says that nothing waits for this share, which is opened in the background; see
 	// skippableDeadLetterShares.
-	skipped bool
+	notAwaited bool
 
-	session      atomic.Pointer[T]
-	opened       chan struct{} // closed when session is set
-	topicMissing atomic.Bool   // the replica group has no such dead-letter topic yet
-	denied       atomic.Bool   // the latest attempt was denied; see shareSessions.tolerateDenials
+	session                atomic.Pointer[T]
+	opened                 chan struct{} // closed when session is set
+	deadLetterTopicMissing atomic.Bool   // the replica group has no such dead-letter topic yet
+	denied                 atomic.Bool   // the latest attempt was denied; see shareSessions.tolerateDenials
 }
 
 func newShareSessions[T any](c *Client, route *Route, open func(context.Context, *Client, *shareSlot[T]) (*T, error),
@@ -101,7 +101,7 @@ func newShareSessions[T any](c *Client, route *Route, open func(context.Context,
 ) *shareSessions[T] {
 	s := &shareSessions[T]{client: c, openShareSession: open, awaitSessionEnd: serve, changed: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
-	s.view.Store(new(shareView[T]).withRoute(route, false))
+	s.currentView.Store(new(shareView[T]).withRoute(route, false))
 	return s
 }
 
@@ -116,12 +116,12 @@ func (v *shareView[T]) withRoute(route *Route, late bool) *shareView[T] {
 	return &shareView[T]{route, slots}
 }
 
-func (s *shareSessions[T]) route() *Route { return s.view.Load().route }
+func (s *shareSessions[T]) route() *Route { return s.currentView.Load().route }
 
 func (s *shareSessions[T]) topic() Topic { return spreadTopic(s.route()) }
 
 func (s *shareSessions[T]) sessions() (open []*T) {
-	for _, slot := range s.view.Load().slots {
+	for _, slot := range s.currentView.Load().slots {
 		if session := slot.session.Load(); session != nil {
 			open = append(open, session)
 		}
@@ -132,9 +132,9 @@ func (s *shareSessions[T]) sessions() (open []*T) {
 // openNow opens the shares, beginning at the index from. It leaves out those that are already open or have notAwaited
 // set. It fails unless all of them respond. Call it before start.
 func (s *shareSessions[T]) openNow(ctx context.Context, from int) error {
-	v := s.view.Load()
+	v := s.currentView.Load()
 	return s.client.EachShare(ctx, *v.route, func(ctx context.Context, i int, share *Client) error {
-		if i < from || v.slots[i].skipped || v.slots[i].session.Load() != nil {
+		if i < from || v.slots[i].notAwaited || v.slots[i].session.Load() != nil {
 			return nil
 		}
 		return s.tryOpen(ctx, share, v.slots[i])
@@ -144,7 +144,7 @@ func (s *shareSessions[T]) openNow(ctx context.Context, from int) error {
 // tryOpen makes one attempt to open a share. A dead-letter topic that does not exist yet is no error.
 func (s *shareSessions[T]) tryOpen(ctx context.Context, share *Client, slot *shareSlot[T]) error {
 	session, err := s.openShareSession(ctx, share, slot)
-	denied := (s.tolerateDenials || slot.skipped) && isAuthOrAccessError(err) &&
+	denied := (s.tolerateDenials || slot.notAwaited) && isAuthOrAccessError(err) &&
 		s.client.isForeignDeadLetterShare(s.route(), slot.index)
 	if !slot.denied.Swap(denied) && denied {
 		s.client.cfg.Logger.Warn("continuing without a replica group that denies access",
@@ -152,16 +152,16 @@ func (s *shareSessions[T]) tryOpen(ctx context.Context, share *Client, slot *sha
 	}
 	switch {
 	case denied:
-		slot.topicMissing.Store(false)
+		slot.deadLetterTopicMissing.Store(false)
 	case errors.Is(err, ErrUnknownTopic) && isDeadLetterTopic(s.route().Topic):
 		slot.addedLater = true
-		slot.topicMissing.Store(true)
+		slot.deadLetterTopicMissing.Store(true)
 	case err != nil:
 		return err
 	case session == nil:
 		slot.unneeded = true
 	default:
-		slot.topicMissing.Store(false)
+		slot.deadLetterTopicMissing.Store(false)
 		slot.session.Store(session)
 		close(slot.opened)
 	}
@@ -175,14 +175,14 @@ func (s *shareSessions[T]) tryOpen(ctx context.Context, share *Client, slot *sha
 // start watches the open sessions in the background. If the argument more is true, it also opens the remaining shares,
 // and any shares that are added later.
 func (s *shareSessions[T]) start(more bool) {
-	v := s.view.Load()
+	v := s.currentView.Load()
 	for _, slot := range v.slots {
 		if more || slot.session.Load() != nil {
 			s.shareGoroutines.Go(func() { s.runShare(slot) })
 		}
 	}
 	if more {
-		context.AfterFunc(s.ctx, s.client.followShares(v.route, s.applyRoute))
+		context.AfterFunc(s.ctx, s.client.watchForNewShares(v.route, s.applyRoute))
 	}
 }
 
@@ -193,12 +193,12 @@ func (s *shareSessions[T]) applyRoute(route *Route, err error) {
 	if err != nil {
 		s.cancel(err)
 	}
-	old := s.view.Load()
+	old := s.currentView.Load()
 	if s.ctx.Err() != nil || route.Epoch <= old.route.Epoch {
 		return
 	}
 	v := old.withRoute(route, true)
-	s.view.Store(v)
+	s.currentView.Store(v)
 	for _, slot := range v.slots[len(old.slots):] {
 		s.shareGoroutines.Go(func() { s.runShare(slot) })
 	}
@@ -207,7 +207,7 @@ func (s *shareSessions[T]) applyRoute(route *Route, err error) {
 // runShare opens a share if necessary and serves its session.
 func (s *shareSessions[T]) runShare(slot *shareSlot[T]) {
 	for slot.session.Load() == nil {
-		polls := slot.topicMissing.Load() || slot.denied.Load()
+		polls := slot.deadLetterTopicMissing.Load() || slot.denied.Load()
 		if slot.unneeded || (polls && ctxtime.Sleep(s.ctx, deadLetterPollTicks*s.client.cfg.TickInterval) != nil) {
 			return
 		}
@@ -237,7 +237,7 @@ func (s *shareSessions[T]) awaitSessions(ctx context.Context, grace time.Duratio
 			return fmt.Errorf("replica groups %s deny access, and no other has this dead-letter topic: %w",
 				strings.Join(denied, ", "), ErrUnknownTopic)
 		case len(missing) == 0 && open == 0:
-			return errNoDeadLetters
+			return errNoDeadLetterTopic
 		case len(missing) == 0:
 			return nil
 		case open > 0 && (timer == nil || ctx.Err() != nil):
@@ -259,13 +259,13 @@ func (s *shareSessions[T]) awaitSessions(ctx context.Context, grace time.Duratio
 
 // countSessions counts the open sessions, and names the replica groups that have not responded or that deny the client.
 func (s *shareSessions[T]) countSessions() (open int, missing, denied []string) {
-	for _, slot := range s.view.Load().slots {
+	for _, slot := range s.currentView.Load().slots {
 		switch {
 		case slot.session.Load() != nil:
 			open++
 		case slot.denied.Load():
 			denied = append(denied, slot.replicaGroup)
-		case !slot.topicMissing.Load():
+		case !slot.deadLetterTopicMissing.Load():
 			missing = append(missing, slot.replicaGroup)
 		}
 	}
@@ -291,7 +291,7 @@ func (s *shareSessions[T]) stop() []*T {
 func (s *shareSessions[T]) unreachable(down func(*T) bool) []string {
 	_, groups, denied := s.countSessions()
 	groups = append(groups, denied...)
-	for _, slot := range s.view.Load().slots {
+	for _, slot := range s.currentView.Load().slots {
 		if session := slot.session.Load(); session != nil && down(session) {
 			groups = append(groups, slot.replicaGroup)
 		}
@@ -302,7 +302,7 @@ func (s *shareSessions[T]) unreachable(down func(*T) bool) []string {
 
 func (s *shareSessions[T]) joinErrors(errs []error) error {
 	var named []error
-	for _, slot := range s.view.Load().slots {
+	for _, slot := range s.currentView.Load().slots {
 		if slot.session.Load() == nil {
 			continue
 		}

@@ -91,7 +91,7 @@ func (c *Client) resetSpread(ctx context.Context, r *Route, group string, target
 		if only >= 0 && only != i {
 			return nil
 		}
-		_, err = c.definedPart(r, protocol.DefinitionNewGroup, group).ensureGroup(ctx, share, nil)
+		_, err = c.definitionPart(r, protocol.DefinitionNewGroup, group).ensureGroup(ctx, share, nil)
 		if errors.Is(err, definition.ErrIndependent) {
 			err = c.inheritGroup(ctx, r, i, share, group)
 		}

@@ -23,30 +23,30 @@ func (c *Client) ShareDefinition(ctx context.Context, m protocol.Definition) ([]
 // definitionPart is one part of a spread topic's definition: its settings, or one of its consumer groups. A change is
 // made in the first share, called the authority, and is then copied to the other shares, called followers. The
 // controller copies it to the shares that the client cannot reach.
-type definedPart struct {
+type definitionPart struct {
 	definition.Part
 	client *Client
 }
 
-func (c *Client) definedPart(r *Route, scope protocol.DefinitionScope, group string) definedPart {
-	return definedPart{definition.Part{Route: r, Scope: scope, Group: group}, c}
+func (c *Client) definitionPart(r *Route, scope protocol.DefinitionScope, group string) definitionPart {
+	return definitionPart{definition.Part{Route: r, Scope: scope, Group: group}, c}
 }
 
 // partChangedBy returns the part that a DECLARE changes.
-func (c *Client) partChangedBy(r *Route, m *protocol.Declare) definedPart {
+func (c *Client) partChangedBy(r *Route, m *protocol.Declare) definitionPart {
 	switch {
 	case m.Flags&protocol.DeclareFlagGroup == 0:
-		return c.definedPart(r, protocol.DefinitionSettings, "")
+		return c.definitionPart(r, protocol.DefinitionSettings, "")
 	case m.Flags&(protocol.DeclareFlagUpdate|protocol.DeclareFlagDelete) == 0:
-		return c.definedPart(r, protocol.DefinitionNewGroup, string(m.Group))
+		return c.definitionPart(r, protocol.DefinitionNewGroup, string(m.Group))
 	}
-	return c.definedPart(r, protocol.DefinitionGroup, string(m.Group))
+	return c.definitionPart(r, protocol.DefinitionGroup, string(m.Group))
 }
 
 // readStatus reports whether the topic has a definition, and whether the consumer group exists. It uses the first share
 // that responds. However, only share 0 can say that the group does not exist, because the copies in the shares that
 // follow it may be outdated.
-func (p definedPart) readStatus(ctx context.Context) (defined, groupExists bool, err error) {
+func (p definitionPart) readStatus(ctx context.Context) (defined, groupExists bool, err error) {
 	shares := p.client.ensureShareClients(p.Route)
 	if isDeadLetterTopic(p.Route.Topic) || len(shares) == 0 {
 		return false, false, nil
@@ -64,21 +64,21 @@ func (p definedPart) readStatus(ctx context.Context) (defined, groupExists bool,
 	return found.Status.Role != definition.Independent, len(found.Definition.Groups) > 0, nil
 }
 
-func (p definedPart) authorityError(err error) error {
+func (p definitionPart) authorityError(err error) error {
 	return &ShareError{p.Route.Shares[0].Group,
 		fmt.Errorf("the authority for the settings and consumer groups of %q: %w", p.Route.Topic, err)}
 }
 
 // declare carries out the DECLARE m in the first share, and copies the change to the other shares. The function send
 // must send m to the share that it is given.
-func (p definedPart) declare(ctx context.Context, m *protocol.Declare, groupExists bool, send shareFunc) error {
+func (p definitionPart) declare(ctx context.Context, m *protocol.Declare, groupExists bool, send shareFunc) error {
 	c, r := p.client, p.Route
 	authority, err := c.ShareClient(r.Shares[0])
 	if err != nil {
 		return err
 	}
 	if p.Scope == protocol.DefinitionNewGroup && m.StartPolicy == protocol.StartLatest && !groupExists {
-		err := p.eachFollower(ctx, func(ctx context.Context, i int, share *Client) error {
+		err := p.forEachFollowerShare(ctx, func(ctx context.Context, i int, share *Client) error {
 			if err := send(ctx, i, share); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
 				return err
 			}
@@ -91,7 +91,7 @@ func (p definedPart) declare(ctx context.Context, m *protocol.Declare, groupExis
 	if err := send(ctx, 0, authority); err != nil {
 		return &ShareError{r.Shares[0].Group, err}
 	}
-	err = p.eachFollower(ctx, func(ctx context.Context, i int, share *Client) error {
+	err = p.forEachFollowerShare(ctx, func(ctx context.Context, i int, share *Client) error {
 		if _, err := p.Carry(ctx, authority, share); !errors.Is(err, definition.ErrIndependent) {
 			return err
 		}
@@ -106,7 +106,7 @@ func (p definedPart) declare(ctx context.Context, m *protocol.Declare, groupExis
 // shareFunc is what EachShare calls.
 type shareFunc = func(ctx context.Context, i int, share *Client) error
 
-func (p definedPart) eachFollower(ctx context.Context, f shareFunc) error {
+func (p definitionPart) forEachFollowerShare(ctx context.Context, f shareFunc) error {
 	return p.client.EachShare(ctx, *p.Route, func(ctx context.Context, i int, share *Client) error {
 		if i == 0 {
 			return nil
@@ -118,11 +118,11 @@ func (p definedPart) eachFollower(ctx context.Context, f shareFunc) error {
 // ensureGroup copies the consumer group from the topic's first share to the given share, if that lacks it, and reports
 // whether the group exists. It returns definition.ErrIndependent if the share does not follow the topic's definition.
 // If the function before is not nil, it is called just before the first share is asked.
-func (p definedPart) ensureGroup(ctx context.Context, share *Client, before func()) (exists bool, err error) {
+func (p definitionPart) ensureGroup(ctx context.Context, share *Client, before func()) (exists bool, err error) {
 	if isDeadLetterTopic(p.Route.Topic) {
 		return false, definition.ErrIndependent
 	}
-	local, err := p.client.definedPart(p.Route, protocol.DefinitionGroup, p.Group).Read(ctx, share)
+	local, err := p.client.definitionPart(p.Route, protocol.DefinitionGroup, p.Group).Read(ctx, share)
 	switch {
 	case err != nil:
 		return false, err

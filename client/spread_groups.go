@@ -63,9 +63,9 @@ func (c *Client) copyGroups(ctx context.Context, topic string, from []Share) err
 		if _, found := slices.BinarySearch(present, group); found {
 			continue
 		}
-		settings, err := list.source.groupSettings(ctx, topic, group)
+		settings, err := list.source.localGroupSettings(ctx, topic, group)
 		if err == nil {
-			err = c.createInherited(ctx, topic, group, settings)
+			err = c.createInheritedGroup(ctx, topic, group, settings)
 		}
 		if err != nil && !errors.Is(err, ErrUnknownGroup) { // an unknown group was deleted after it was listed
 			return err
@@ -96,7 +96,7 @@ func (c *Client) groupNames(ctx context.Context, topic string) (names []string, 
 }
 
 // createInheritedGroup creates a group in the local share, at the first message, unless it exists.
-func (c *Client) createInherited(ctx context.Context, topic, group string, settings []byte) error {
+func (c *Client) createInheritedGroup(ctx context.Context, topic, group string, settings []byte) error {
 	_, err := c.declareLocal(ctx, fmt.Sprintf("create group %q of topic", group), &protocol.Declare{
 		Topic: []byte(topic), Group: []byte(group), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagSettings,
 		StartPolicy: protocol.StartEarliest, Settings: settings,
@@ -114,7 +114,7 @@ func (c *Client) inheritGroup(ctx context.Context, r *Route, i int, share *Clien
 	if i < foundingShareCount(r) {
 		return nil
 	}
-	if _, err := share.groupSettings(ctx, r.Topic, group); !errors.Is(err, ErrUnknownGroup) {
+	if _, err := share.localGroupSettings(ctx, r.Topic, group); !errors.Is(err, ErrUnknownGroup) {
 		return err
 	}
 	var settings []byte
@@ -128,12 +128,12 @@ func (c *Client) inheritGroup(ctx context.Context, r *Route, i int, share *Clien
 	case settings == nil:
 		return nil
 	}
-	return share.createInherited(ctx, r.Topic, group, settings)
+	return share.createInheritedGroup(ctx, r.Topic, group, settings)
 }
 
 // findGroupSettings returns a consumer group's settings from any of the shares that the topic was created with. It
 // returns nil and no error only if none of them has the group.
-func (c *Client) findGroup(ctx context.Context, r *Route, group string) (settings []byte, err error) {
+func (c *Client) findGroupSettings(ctx context.Context, r *Route, group string) (settings []byte, err error) {
 	err = c.queryFoundingShares(ctx, r, group, -1, func(response []byte) bool {
 		settings = response
 		return settings != nil
@@ -155,11 +155,11 @@ func (c *Client) declareSpreadGroup(ctx context.Context, r *Route, m *protocol.D
 			return send(ctx, i, share)
 		})
 	}
-	settings, err := c.findGroup(ctx, r, group)
+	settings, err := c.findGroupSettings(ctx, r, group)
 	if settings != nil {
 		return c.EachShare(ctx, *r, func(ctx context.Context, i int, share *Client) error {
 			if i >= founders {
-				if err := share.createInherited(ctx, r.Topic, group, settings); err != nil {
+				if err := share.createInheritedGroup(ctx, r.Topic, group, settings); err != nil {
 					return err
 				}
 			}
@@ -204,7 +204,7 @@ func (c *Client) queryFoundingShares(
 			if i == except || i >= foundingShareCount(route) {
 				return nil
 			}
-			settings, err := share.groupSettings(ctx, route.Topic, group)
+			settings, err := share.localGroupSettings(ctx, route.Topic, group)
 			switch {
 			case err == nil, errors.Is(err, ErrUnknownGroup), errors.Is(err, ErrUnknownTopic) && isDeadLetterTopic(route.Topic):
 				responses <- settings

@@ -10,19 +10,19 @@ const maxMemberFrameBytes = 512
 
 // subscription holds a member's ids and epochs at the broker, and its stream of requests. The member's lock guards it.
 type subscription struct {
-	out  link.Outbox
-	acks *ackStream // writes to out
+	outbox link.Outbox
+	acks   *ackStream // writes to out
 
 	id                               uint16
 	memberID                         uint64 // 0 while the member is not in the group
 	membershipEpoch, assignmentEpoch uint32
 
-	connected          bool
-	supportsLeases     bool // the connection has protocol.FeatureLeases
-	closing            bool // the member wants no more messages
-	leaveSent          bool // nothing may follow LEAVE on this connection
-	leftForHungHandler bool // LEAVE was sent because a handler hangs
-	pendingHeartbeats  int  // heartbeats in flight, including LEAVE
+	connected             bool
+	supportsLeases        bool // the connection has protocol.FeatureLeases
+	closing               bool // the member wants no more messages
+	leaveSent             bool // nothing may follow LEAVE on this connection
+	leftForHungHandler    bool // LEAVE was sent because a handler hangs
+	pendingHeartbeatCount int  // heartbeats in flight, including LEAVE
 }
 
 // onJoined resets the subscription for a new connection, on which SUB has succeeded.
@@ -30,15 +30,15 @@ func (s *subscription) onJoined(r *protocol.SubResult, leases bool) {
 	if s.acks.hasPending() {
 		panic("client: an ACK has outlived its connection")
 	}
-	s.out.Reset()
+	s.outbox.Reset()
 	s.id, s.acks.subID, s.memberID = r.SubscriptionID, r.SubscriptionID, r.MemberID
 	s.membershipEpoch, s.assignmentEpoch = r.MembershipEpoch, r.AssignmentEpoch
-	s.connected, s.supportsLeases, s.leaveSent, s.leftForHungHandler, s.pendingHeartbeats =
+	s.connected, s.supportsLeases, s.leaveSent, s.leftForHungHandler, s.pendingHeartbeatCount =
 		true, leases, false, false, 0
 }
 
-func (s *subscription) leave() {
-	s.heartbeat(protocol.MemberLeave)
+func (s *subscription) sendLeave() {
+	s.sendHeartbeat(protocol.MemberLeave)
 	s.leaveSent = true
 }
 
@@ -48,10 +48,10 @@ func (s *subscription) send(encode func(dst []byte) []byte) {
 	if s.leaveSent {
 		return
 	}
-	s.acks.flush()
-	c, _ := s.out.Reserve(maxMemberFrameBytes)
+	s.acks.sendBuffered()
+	c, _ := s.outbox.Reserve(maxMemberFrameBytes)
 	c.Buf = encode(c.Buf)
-	s.out.FinishFrame(c) // a member never resends a frame, so it keeps no reference
+	s.outbox.FinishFrame(c) // a member never resends a frame, so it keeps no reference
 }
 
 func (s *subscription) confirmNotice(n *protocol.Notice, result protocol.ControlResult) {
@@ -60,10 +60,10 @@ func (s *subscription) confirmNotice(n *protocol.Notice, result protocol.Control
 	s.send(m.AppendFrame)
 }
 
-func (s *subscription) heartbeat(state protocol.MemberState) {
+func (s *subscription) sendHeartbeat(state protocol.MemberState) {
 	m := protocol.Heartbeat{SubscriptionID: s.id, MemberID: s.memberID, MembershipEpoch: s.membershipEpoch,
 		AssignmentEpoch: s.assignmentEpoch, State: state}
-	s.pendingHeartbeats++
+	s.pendingHeartbeatCount++
 	s.send(m.AppendFrame)
 }
 

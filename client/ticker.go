@@ -34,7 +34,7 @@ func (t *ticker) stop() {
 }
 
 // newLockingTimer returns a timer that calls f with mu held. Reset starts it.
-func lockedTimer(mu *sync.Mutex, f func()) *time.Timer {
+func newLockingTimer(mu *sync.Mutex, f func()) *time.Timer {
 	return time.AfterFunc(math.MaxInt64, func() {
 		mu.Lock()
 		defer mu.Unlock()

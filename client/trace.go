@@ -109,7 +109,7 @@ func (c *Client) trace(ctx context.Context, topic string, m *protocol.Trace) (r 
 		return r, invalidSearch("the group's name has %d bytes; the limit is %d", len(m.Group), protocol.MaxGroupLen)
 	}
 	var t Topic
-	route, err := c.routeToRead(ctx, topic, func(ctx context.Context) (err error) {
+	route, err := c.runPlainOrGetReadRoute(ctx, topic, func(ctx context.Context) (err error) {
 		t, err = c.lookUpLocal(ctx, topic)
 		return err
 	})

@@ -55,7 +55,7 @@ type TxProducerOptions struct {
 	Murmur2 bool
 }
 
-func (o *TxProducerOptions) checkSchedule() (protocol.TxSchedule, error) {
+func (o *TxProducerOptions) buildCheckSchedule() (protocol.TxSchedule, error) {
 	var problems []error
 	ms := func(name string, d, fallback time.Duration) uint32 {
 		n := cmp.Or(d, fallback).Milliseconds()
@@ -127,7 +127,7 @@ type plainTxRouter struct {
 
 func newPlainTxRouter(s *txSession, opts *TxProducerOptions) *plainTxRouter {
 	r := &plainTxRouter{opts: *opts}
-	r.plain = newSoleSession(s.topic, &s.partitionCount, s)
+	r.plainSession = newSingleSessionSet(s.topic, &s.partitionCount, s)
 	s.onAdoption = func(route *Route) {
 		spread := s.client.newSpreadTxRouter(route, s.groupName, opts, s.checkSchedule)
 		r.adopt(spread.shareSessions, true)
@@ -141,14 +141,14 @@ func (r *plainTxRouter) choosePartition(key []byte) uint16 {
 	if spread := r.spread.Load(); spread != nil {
 		return spread.choosePartition(key)
 	}
-	return r.opts.route(key, r.plain.topic().Partitions)
+	return r.opts.route(key, r.plainSession.topic().Partitions)
 }
 
 func (r *plainTxRouter) sessionOf(ctx context.Context, partition uint16) (*txSession, error) {
 	if spread := r.spread.Load(); spread != nil {
 		return spread.sessionOf(ctx, partition)
 	}
-	return r.plain.sessionList[0], nil
+	return r.plainSession.sessionList[0], nil
 }
 
 func (r *plainTxRouter) wrapError(s *txSession, err error) error {
@@ -169,7 +169,7 @@ func (c *Client) NewTxProducer(ctx context.Context, topic, group string, opts Tx
 }
 
 func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *TxProducerOptions) (*TxProducer, error) {
-	schedule, err := opts.checkSchedule()
+	schedule, err := opts.buildCheckSchedule()
 	err = errors.Join(err, protocol.ValidateTopic([]byte(topic)), protocol.ValidateGroup([]byte(group)))
 	if err != nil {
 		return nil, err
@@ -247,7 +247,7 @@ func (p *TxProducer) Rollback(ctx context.Context, h TxHandle) error {
 }
 
 func (p *TxProducer) endTransaction(ctx context.Context, h TxHandle, decision TxDecision) (uint64, error) {
-	if err := h.belongsTo(p.topic, p.group); err != nil {
+	if err := h.checkTopicAndGroup(p.topic, p.group); err != nil {
 		return 0, err
 	}
 	s, err := p.sessions.sessionOf(ctx, h.Partition)
@@ -280,6 +280,6 @@ func closeTxSessions(set sessionSet[txSession]) {
 	}
 	for _, s := range sessions {
 		<-s.done
-		s.checkers.Wait()
+		s.checkerGoroutines.Wait()
 	}
 }

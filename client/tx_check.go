@@ -52,7 +52,7 @@ const (
 )
 
 // txCheckQueue holds the checks that wait for a checker, so that the connection is read however slow the checkers are.
-type checkQueue struct {
+type txCheckQueue struct {
 	mu           sync.Mutex
 	arrived      sync.Cond
 	waiting      container.Deque[protocol.TxCheck]
@@ -61,15 +61,15 @@ type checkQueue struct {
 	closed       bool
 }
 
-func newCheckQueue() *checkQueue {
-	q := &checkQueue{activeIDs: make(map[protocol.TxID]bool)}
+func newTxCheckQueue() *txCheckQueue {
+	q := &txCheckQueue{activeIDs: make(map[protocol.TxID]bool)}
 	q.arrived.L = &q.mu
 	return q
 }
 
 // push queues the check in the payload of a TX_CHECK, unless the check is already active or the queue is full. It
 // copies the payload.
-func (q *checkQueue) push(payload []byte) error {
+func (q *txCheckQueue) push(payload []byte) error {
 	var m protocol.TxCheck
 	if err := m.Decode(bytes.Clone(payload)); err != nil {
 		return err
@@ -86,7 +86,7 @@ func (q *checkQueue) push(payload []byte) error {
 }
 
 // pop waits for a check. It reports false once the queue is closed.
-func (q *checkQueue) pop() (protocol.TxCheck, bool) {
+func (q *txCheckQueue) pop() (protocol.TxCheck, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for q.waiting.Len() == 0 && !q.closed {
@@ -100,13 +100,13 @@ func (q *checkQueue) pop() (protocol.TxCheck, bool) {
 	return m, true
 }
 
-func (q *checkQueue) markDone(id protocol.TxID) {
+func (q *txCheckQueue) markDone(id protocol.TxID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	delete(q.activeIDs, id)
 }
 
-func (q *checkQueue) close() {
+func (q *txCheckQueue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true
@@ -116,13 +116,13 @@ func (q *checkQueue) close() {
 // startCheckers answers checks until the session ends.
 func (s *txSession) startCheckers(check TxChecker) {
 	ctx, cancel := context.WithCancel(context.Background())
-	s.checkers.Go(func() {
+	s.checkerGoroutines.Go(func() {
 		<-s.done
 		cancel()
 		s.checks.close()
 	})
 	for range maxConcurrentChecks {
-		s.checkers.Go(func() {
+		s.checkerGoroutines.Go(func() {
 			for m, ok := s.checks.pop(); ok; m, ok = s.checks.pop() {
 				h := TxHandle{Topic: s.topic.Name, Partition: s.firstPartition + m.Partition, Group: s.groupName, ID: m.ID}
 				decision, err := runChecker(ctx, check, h, &m)

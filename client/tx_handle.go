@@ -21,14 +21,14 @@ type TxHandle struct {
 }
 
 // txHandleSeparator cannot occur in the name of a topic or group.
-const txSeparator = "#"
+const txHandleSeparator = "#"
 
 // String returns TOPIC#PARTITION#GROUP#ID, which ParseTxHandle and the mortarmq tx commands read.
 func (h TxHandle) String() string {
-	return h.Topic + txSeparator + strconv.Itoa(int(h.Partition)) + txSeparator + h.Group + txSeparator + h.ID.String()
+	return h.Topic + txHandleSeparator + strconv.Itoa(int(h.Partition)) + txHandleSeparator + h.Group + txHandleSeparator + h.ID.String()
 }
 
-func (h TxHandle) belongsTo(topic, group string) error {
+func (h TxHandle) checkTopicAndGroup(topic, group string) error {
 	if h.Topic != topic || h.Group != group {
 		return fmt.Errorf("this producer is for topic %q and producer group %q", topic, group)
 	}
@@ -37,7 +37,7 @@ func (h TxHandle) belongsTo(topic, group string) error {
 
 // ParseTxHandle is the inverse of TxHandle.String.
 func ParseTxHandle(s string) (TxHandle, error) {
-	parts := strings.SplitN(s, txSeparator, 5)
+	parts := strings.SplitN(s, txHandleSeparator, 5)
 	if len(parts) != 4 {
 		return TxHandle{}, fmt.Errorf("transaction handle %.100q does not have the form TOPIC#PARTITION#GROUP#ID", s)
 	}
@@ -89,7 +89,7 @@ func (c *Client) listTxs(ctx context.Context, topicID uint32, group string, yiel
 		var page protocol.TxListResult
 		payload, err := c.link.Call(ctx, request.AppendFrame(nil))
 		if errors.Is(err, protocol.CodeUnknownOp) {
-			return errNoTransactions
+			return errTransactionsUnsupported
 		}
 		if err == nil {
 			err = page.Decode(payload)

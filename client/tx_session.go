@@ -16,13 +16,13 @@ import (
 
 const (
 	// maxTxCallsInFlight bounds a session's requests in flight; further calls wait.
-	maxTxCalls = 8192
+	maxTxCallsInFlight = 8192
 	// txListenRepeatTicks is how many ticks an idle session that answers checks waits before it repeats TX_LISTEN. The
 	// repeat detects a leader that has lost its majority, which still responds to a PING but refuses TX_LISTEN.
-	relistenTicks = 10
+	txListenRepeatTicks = 10
 )
 
-var errNoTransactions = fmt.Errorf("%w: it has no transactional messages", ErrBrokerTooOld)
+var errTransactionsUnsupported = fmt.Errorf("%w: it has no transactional messages", ErrBrokerTooOld)
 
 // txCall is a request in flight. Every request is idempotent, so it is simply sent again on the next connection.
 type txCall struct {
@@ -32,7 +32,7 @@ type txCall struct {
 	// abandoned is set when the caller has stopped waiting. txSession.mu guards it.
 	abandoned bool
 	// fireAndForget marks a request that nobody waits for, and that is not resent on another connection.
-	oneWay bool
+	fireAndForget bool
 	// sendCount is how many times the request was sent. txSession.mu guards it until done is signalled.
 	sendCount int
 	result    txResult
@@ -99,7 +99,7 @@ type txSession struct {
 	group          []byte
 	groupName      string
 	checkSchedule  protocol.TxSchedule
-	checks         *checkQueue // nil unless the producer answers checks
+	checks         *txCheckQueue // nil unless the producer answers checks
 	// On a spread topic: the share's replica group, and the global number of its partition 0.
 	replicaGroup   string
 	firstPartition uint16
@@ -109,9 +109,9 @@ type txSession struct {
 	// onAdoption is called when the plain topic becomes a spread topic. It is nil for a share of a spread topic.
 	onAdoption func(*Route)
 
-	cancel   context.CancelFunc
-	done     chan struct{} // closed when the session has ended
-	checkers sync.WaitGroup
+	cancel            context.CancelFunc
+	done              chan struct{} // closed when the session has ended
+	checkerGoroutines sync.WaitGroup
 
 	// ready is closed when the first connection is ready for requests. incarnation is set before that.
 	ready       chan struct{}
@@ -119,12 +119,12 @@ type txSession struct {
 	incarnation uint64
 	callSlots   chan struct{} // one element for each application call in pendingCalls
 
-	mu                sync.Mutex
-	out               link.Outbox
-	connected         bool
-	supportsUndecided bool                     // the connection has protocol.FeatureTxAnswers
-	pendingCalls      container.Deque[*txCall] // calls without a response, in the order of sending
-	idleTicks         int
+	mu                      sync.Mutex
+	outbox                  link.Outbox
+	connected               bool
+	supportsUndecidedReport bool                     // the connection has protocol.FeatureTxAnswers
+	pendingCalls            container.Deque[*txCall] // calls without a response, in the order of sending
+	idleTicks               int
 	// lastConnectErr is why the last attempt to connect failed, and err is why the session ended.
 	lastErr, err error
 }
@@ -132,9 +132,9 @@ type txSession struct {
 func newTxSession(c *Client, t Topic, group string, schedule protocol.TxSchedule) *txSession {
 	s := &txSession{
 		client: c, connClient: c, topic: t, group: []byte(group), groupName: group, checkSchedule: schedule,
-		ready: make(chan struct{}), callSlots: make(chan struct{}, maxTxCalls),
+		ready: make(chan struct{}), callSlots: make(chan struct{}, maxTxCallsInFlight),
 	}
-	s.out.Init(&s.mu, nil)
+	s.outbox.Init(&s.mu, nil)
 	return s
 }
 
@@ -144,7 +144,7 @@ func (s *txSession) open(ctx context.Context, check TxChecker) (err error) {
 		return errors.New("the broker says that the topic has no partitions")
 	}
 	if check != nil {
-		s.checks = newCheckQueue()
+		s.checks = newTxCheckQueue()
 	}
 	s.cancel, s.done, err = s.client.link.StartSession(s)
 	if err != nil {
@@ -270,7 +270,7 @@ func (s *txSession) send(call *txCall) {
 
 func (s *txSession) write(call *txCall) {
 	call.sendCount++
-	s.out.Send(call.frame)
+	s.outbox.Send(call.frame)
 }
 
 func (s *txSession) isConnected() bool {
@@ -281,8 +281,8 @@ func (s *txSession) isConnected() bool {
 
 func (s *txSession) listenForChecks() {
 	m := protocol.TxListen{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Group: s.group,
-		Answers: s.supportsUndecided}
-	s.send(&txCall{op: protocol.OpTxListen, frame: m.AppendFrame(nil), oneWay: true})
+		Answers: s.supportsUndecidedReport}
+	s.send(&txCall{op: protocol.OpTxListen, frame: m.AppendFrame(nil), fireAndForget: true})
 }
 
 // reportUndecided tells the broker that a check ended without a decision, if the broker supports that. Such a broker
@@ -290,18 +290,18 @@ func (s *txSession) listenForChecks() {
 func (s *txSession) reportUndecided(check *protocol.TxCheck) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.connected && s.supportsUndecided {
+	if s.connected && s.supportsUndecidedReport {
 		m := protocol.TxEnd{
 			TopicID: check.TopicID, Incarnation: s.incarnation, Partition: check.Partition, ID: check.ID,
 			Group: s.group,
 		}
-		s.send(&txCall{op: protocol.OpTxEnd, frame: m.AppendFrame(nil), oneWay: true})
+		s.send(&txCall{op: protocol.OpTxEnd, frame: m.AppendFrame(nil), fireAndForget: true})
 	}
 }
 
 // finishCall hands a response to a call that was removed from pendingCalls.
 func (s *txSession) finishCall(call *txCall, result txResult, err error) {
-	if !call.oneWay {
+	if !call.fireAndForget {
 		<-s.callSlots
 		call.result, call.err = result, err
 		call.done <- struct{}{}
@@ -311,7 +311,7 @@ func (s *txSession) finishCall(call *txCall, result txResult, err error) {
 // dropAbandonedCalls forgets, between connections, the calls that nobody waits for. The lock is held.
 func (s *txSession) dropAbandonedCalls() {
 	for range s.pendingCalls.Len() {
-		if call := s.pendingCalls.Take(); call.abandoned || call.oneWay {
+		if call := s.pendingCalls.Take(); call.abandoned || call.fireAndForget {
 			s.finishCall(call, txResult{}, nil)
 		} else {
 			s.pendingCalls.Push(call)
@@ -324,10 +324,10 @@ func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err e
 		return false, err
 	}
 	s.mu.Lock()
-	s.out.Reset()
-	written := s.out.StartWriter(l)
+	s.outbox.Reset()
+	written := s.outbox.StartWriter(l)
 	s.dropAbandonedCalls()
-	s.connected, s.supportsUndecided = true, l.BrokerInfo.Features.Has(protocol.FeatureTxAnswers)
+	s.connected, s.supportsUndecidedReport = true, l.BrokerInfo.Features.Has(protocol.FeatureTxAnswers)
 	for i := range s.pendingCalls.Len() {
 		s.write(*s.pendingCalls.At(i))
 	}
@@ -347,7 +347,7 @@ func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err e
 	watch.stop()
 	s.mu.Lock()
 	s.connected = false
-	s.out.StopWriter()
+	s.outbox.StopWriter()
 	s.mu.Unlock()
 	<-written
 	return progress, err
@@ -360,7 +360,7 @@ func (s *txSession) bindTopic(l *link.Conn) error {
 			return err // during an upgrade the leader may be newer
 		}
 		if !l.V2 {
-			return errNoTransactions
+			return errTransactionsUnsupported
 		}
 		return fmt.Errorf("transactions need feature level 2; upgrade every node, "+
 			"then run \"mortarmq cluster finalize\": %w", protocol.CodeFeatureNotEnabled)
@@ -380,17 +380,17 @@ func (s *txSession) bindTopic(l *link.Conn) error {
 
 func (s *txSession) keepAlive(l *link.Conn) {
 	s.mu.Lock()
-	if query := s.partitionCount.pollFrame(l, s.topic.ID, &s.binding); query != nil {
-		s.out.Send(query)
+	if query := s.partitionCount.pollRequestIfDue(l, s.topic.ID, &s.binding); query != nil {
+		s.outbox.Send(query)
 	}
 	s.idleTicks++
 	owed := s.pendingCalls.Len() > 0
 	switch {
 	case owed:
-	case s.checks != nil && s.idleTicks >= relistenTicks:
+	case s.checks != nil && s.idleTicks >= txListenRepeatTicks:
 		s.listenForChecks()
 	case l.SilentFor() >= s.client.cfg.Keepalive:
-		s.out.Send(protocol.AppendPing(nil))
+		s.outbox.Send(protocol.AppendPing(nil))
 	}
 	s.mu.Unlock()
 	if owed {
@@ -401,7 +401,7 @@ func (s *txSession) keepAlive(l *link.Conn) {
 // receive handles one frame, and reports whether it was the broker's OK to a call.
 func (s *txSession) receive(l *link.Conn) (served bool, err error) {
 	op, payload, err := l.NextFrame()
-	if err != nil || s.partitionCount.consumeResponse(op, payload) {
+	if err != nil || s.partitionCount.tryHandlePollResponse(op, payload) {
 		return false, err
 	}
 	if op == protocol.OpTxCheck && s.checks != nil {

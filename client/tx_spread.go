@@ -81,7 +81,7 @@ func awaitTxSessionEnd(ctx context.Context, s *txSession) error {
 // choosePartition returns the global partition for a message. For a message without a key, it avoids the replica groups
 // that are not connected.
 func (r *spreadTxRouter) choosePartition(key []byte) uint16 {
-	v := r.view.Load()
+	v := r.currentView.Load()
 	if len(key) > 0 {
 		return r.opts.route(key, v.route.KeyPartitions)
 	}
@@ -111,7 +111,7 @@ func (r *spreadTxRouter) sessionOf(ctx context.Context, partition uint16) (*txSe
 			r.applyRoute(&route, nil)
 		}
 	}
-	v := r.view.Load()
+	v := r.currentView.Load()
 	i, _, ok := v.route.Locate(int(partition))
 	if !ok {
 		return nil, checkPartitions([]uint16{partition}, v.route.Partitions())

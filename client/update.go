@@ -12,7 +12,7 @@ import (
 // ErrBrokerTooOld reports that the broker predates the request. Nothing was changed.
 var ErrBrokerTooOld = errors.New("the broker is too old for this request")
 
-const mergeFlags = protocol.DeclareFlagSettings | protocol.DeclareFlagUpdate | protocol.DeclareFlagMerge
+const mergeSettingsFlags = protocol.DeclareFlagSettings | protocol.DeclareFlagUpdate | protocol.DeclareFlagMerge
 
 // UpdateTopic changes the settings that patch names and keeps all others. patch is a JSON object such as
 // {"retention_ms":86400000}, in which null restores a default. Package client/admin has typed settings. The broker
@@ -28,7 +28,7 @@ func (c *Client) UpdateTopic(ctx context.Context, name string, patch []byte) err
 	if err != nil {
 		return fmt.Errorf("update %q: %w", name, err)
 	}
-	_, err = c.declare(ctx, "update", &protocol.Declare{Topic: []byte(name), Flags: mergeFlags, Settings: patch})
+	_, err = c.declare(ctx, "update", &protocol.Declare{Topic: []byte(name), Flags: mergeSettingsFlags, Settings: patch})
 	return translateMergeError(err, fmt.Sprintf("topic %q", name), `SetTopic or "mortarmq topics set"`)
 }
 
@@ -37,7 +37,7 @@ func (c *Client) UpdateTopic(ctx context.Context, name string, patch []byte) err
 //
 // The error is ErrUnknownGroup for a missing group, and ErrInvalidGroupSettings for invalid settings.
 func (c *Client) UpdateGroup(ctx context.Context, topic, group string, patch []byte) error {
-	_, err := c.declareGroup(ctx, "update", topic, group, &protocol.Declare{Flags: mergeFlags, Settings: patch})
+	_, err := c.declareGroup(ctx, "update", topic, group, &protocol.Declare{Flags: mergeSettingsFlags, Settings: patch})
 	// Return the error for an invalid name unchanged. It has the same code as an old broker's refusal, so it would be
 	// mistaken for ErrBrokerTooOld.
 	if validateGroup(topic, group) != nil {

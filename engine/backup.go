@@ -31,7 +31,7 @@ const (
 	backupPollInterval = 5 * time.Millisecond
 )
 
-var errCutGone = fmt.Errorf("the cut has expired or the leader has changed: %w", protocol.CodeBackupCutGone)
+var errBackupCutGone = fmt.Errorf("the cut has expired or the leader has changed: %w", protocol.CodeBackupCutGone)
 
 // backupServer serves BACKUP requests. Each request runs on its own goroutine, which sends calls to the coordinator,
 // the shards and the stores, and waits for their replies.
@@ -41,19 +41,19 @@ type backupServer struct {
 	activeRequests atomic.Int32
 
 	mu            sync.Mutex
-	leasesByCutID map[uint64]*cutLease
+	leasesByCutID map[uint64]*backupCutLease
 }
 
 // backupCutLease keeps a backup's cut, and the segments that the cut needs, for as long as the client keeps sending
 // requests.
-type cutLease struct {
+type backupCutLease struct {
 	cut         *backupCut // nil while the cut is being taken
 	lastUsed    time.Time
 	expiryTimer *time.Timer
 }
 
 func newBackupServer(e *Engine) *backupServer {
-	return &backupServer{engine: e, leaseDuration: backupCutLeaseDuration, leasesByCutID: map[uint64]*cutLease{}}
+	return &backupServer{engine: e, leaseDuration: backupCutLeaseDuration, leasesByCutID: map[uint64]*backupCutLease{}}
 }
 
 // handleRequest decodes a BACKUP request and starts a goroutine that serves it. It runs on an event loop, and does not
@@ -106,7 +106,7 @@ func (b *backupServer) executeAction(ctx context.Context, m *protocol.Backup) ([
 		cut := b.renewCutLease(m.Cut)
 		switch {
 		case cut == nil:
-			return nil, errCutGone
+			return nil, errBackupCutGone
 		case m.Action == protocol.BackupState:
 			return cut.readManifestOrSnapshot(m.Item, m.Position)
 		}
@@ -122,7 +122,7 @@ func (b *backupServer) beginBackup(ctx context.Context) ([]byte, error) {
 	if lease == nil {
 		return nil, fmt.Errorf("%d backups are in progress, which is the limit: try again later: %w", maxBackupCuts, protocol.CodeBackpressure)
 	}
-	cut, err := b.engine.takeCut(ctx)
+	cut, err := b.engine.takeBackupCut(ctx)
 	if err != nil {
 		b.releaseCut(id)
 		return nil, err
@@ -135,7 +135,7 @@ func (b *backupServer) beginBackup(ctx context.Context) ([]byte, error) {
 
 // reserveCutSlot reserves one of the maxBackupCuts slots, evicting an idle cut if necessary. Segments are not trimmed
 // until the slot is released. It returns the cut's id and lease, or a nil lease if no slot is free.
-func (b *backupServer) reserveCutSlot() (uint64, *cutLease) {
+func (b *backupServer) reserveCutSlot() (uint64, *backupCutLease) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for id, lease := range b.leasesByCutID {
@@ -149,7 +149,7 @@ func (b *backupServer) reserveCutSlot() (uint64, *cutLease) {
 	}
 	// The id is random. With a counter, a client's id could name a different cut on the next leader.
 	id := rand.Uint64()
-	b.leasesByCutID[id] = &cutLease{expiryTimer: time.AfterFunc(b.leaseDuration, func() {
+	b.leasesByCutID[id] = &backupCutLease{expiryTimer: time.AfterFunc(b.leaseDuration, func() {
 		if b.releaseCut(id) {
 			b.engine.log.Warn("backup client stopped sending requests; releasing its cut",
 				logevent.BackupAbandoned.Attr())

@@ -26,10 +26,10 @@ type backupCut struct {
 }
 
 // takeBackupCut returns a cut with everything that was acknowledged before the call, at any durability.
-func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
+func (e *Engine) takeBackupCut(ctx context.Context) (*backupCut, error) {
 	fenced := e.coord.Fenced()
 	for _, s := range e.shards {
-		if err := e.awaitCommit(ctx, s); err != nil {
+		if err := e.awaitShardCommits(ctx, s); err != nil {
 			return nil, err
 		}
 	}
@@ -70,14 +70,14 @@ func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 	}
 	for _, p := range cut.Partitions {
 		if !e.topicStillExists(p.Topic) { // the deleted topic's deduplication state may be missing from the snapshots
-			return nil, errTopicsChanged
+			return nil, errTopicDeletedDuringCut
 		}
 	}
 	c.manifestAndSnapshots[0], err = json.Marshal(&m)
 	return c, err
 }
 
-var errTopicsChanged = fmt.Errorf("a topic was deleted while the cut was taken: try again: %w", protocol.CodeBackpressure)
+var errTopicDeletedDuringCut = fmt.Errorf("a topic was deleted while the cut was taken: try again: %w", protocol.CodeBackpressure)
 
 // checkNoQuarantine returns an error if any partition is quarantined. Such a broker cannot be backed up, because the
 // last sequence of that partition may be unknown.
@@ -91,7 +91,7 @@ func (e *Engine) checkNoQuarantine() error {
 		switch t, ok := e.coord.Registry().Topic(id.Topic); {
 		case !ok:
 		case delivery.IsHiddenTopic(t.Name):
-			hidden = fmt.Errorf("topic %q partition %d %w: %w", t.Name, id.Partition, errHiddenQuarantine,
+			hidden = fmt.Errorf("topic %q partition %d %w: %w", t.Name, id.Partition, errHiddenTopicQuarantined,
 				protocol.CodeBackupSourceDamaged)
 		default:
 			return fmt.Errorf("topic %q partition %d is quarantined: repair or delete it first: %w",
@@ -101,7 +101,7 @@ func (e *Engine) checkNoQuarantine() error {
 	return hidden
 }
 
-var errHiddenQuarantine = errors.New("is quarantined: it holds messages of other topics, so purge or delete the " +
+var errHiddenTopicQuarantined = errors.New("is quarantined: it holds messages of other topics, so purge or delete the " +
 	"damaged ones, which the broker's log names; if you have just done that, try again in a minute")
 
 // hiddenQuarantineWait is how long a backup waits for the quarantine of a hidden topic to end. A hidden topic stores
@@ -111,7 +111,7 @@ const hiddenQuarantineWait = backupTimeout / 2
 func (e *Engine) awaitHiddenQuarantines(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, hiddenQuarantineWait)
 	defer cancel()
-	for errors.Is(e.checkNoQuarantine(), errHiddenQuarantine) && ctx.Err() == nil {
+	for errors.Is(e.checkNoQuarantine(), errHiddenTopicQuarantined) && ctx.Err() == nil {
 		time.Sleep(backupPollInterval)
 	}
 }
@@ -124,7 +124,7 @@ func (e *Engine) topicStillExists(t *coord.Topic) bool {
 
 // awaitShardCommits waits until the records that a shard has accepted so far have reached the coordinator and the
 // store.
-func (e *Engine) awaitCommit(ctx context.Context, s *shard.Shard) error {
+func (e *Engine) awaitShardCommits(ctx context.Context, s *shard.Shard) error {
 	ask := s.NewCommitPoller()
 	_, err := pollReply(ctx, e, func(reply func(struct{}, error)) {
 		ask(func(passed bool, err error) {
@@ -145,7 +145,7 @@ func (e *Engine) dedupSnapshotAt(
 	return awaitReply(ctx, e, func(reply func([]byte, error)) {
 		s.SnapshotProducers(ends, mutationID, func(snapshot []byte, ok bool) {
 			if !ok {
-				reply(nil, errTopicsChanged)
+				reply(nil, errTopicDeletedDuringCut)
 				return
 			}
 			reply(snapshot, nil)

@@ -8,7 +8,7 @@ import (
 )
 
 // ioBudgetsByShard returns each shard's I/O budgets for background work. Shards on the same file system share one set.
-func (o *Options) deviceBudgets(shards int) []*throttle.Device {
+func (o *Options) ioBudgetsByShard(shards int) []*throttle.Device {
 	budgets, byDevice := make([]*throttle.Device, shards), map[uint64]*throttle.Device{}
 	for i := range budgets {
 		var st unix.Stat_t

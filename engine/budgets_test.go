@@ -14,7 +14,7 @@ func TestBudgets_AreSharedByTheShardsOfADevice(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())
 	mustSucceed(t, os.Mkdir(volume.Dir(o.DataDir, 1), 0o750), os.Symlink("/proc", volume.Dir(o.DataDir, 2)))
-	if b := o.deviceBudgets(4); b[0] != b[1] || b[0] == b[2] || b[0] != b[3] {
+	if b := o.ioBudgetsByShard(4); b[0] != b[1] || b[0] == b[2] || b[0] != b[3] {
 		t.Errorf("got %v, want only the third to differ", b)
 	}
 }

@@ -21,17 +21,17 @@ import (
 type catchupReceiver struct {
 	request replica.StartCatchup
 	// electionFetch is set if this node has won an election and needs the catch-up in order to lead.
-	electionFetch *roundFetch
+	electionFetch *electionRoundFetch
 	transfer      peerwire.Transfer
 	stage         catchupStage
 	// mustReachRound is a committed point that the log must reach before it counts as complete.
-	completionFloor replica.Point
+	mustReachRound replica.Point
 	// heldFrames are the frames that arrived before the shard was ready to accept them.
-	heldFrames []heldFrame
+	heldFrames []heldCatchupFrame
 	// A nearly full disk allows only a trial transfer, whose frames are kept in memory and written only if all of them
 	// arrive; see onLowSpaceTrialFrame. isLowSpaceTrial is set while a trial is being received, and
 	// trialTransferComplete once all of it has arrived.
-	lowSpaceTrial, trialSucceeded bool
+	isLowSpaceTrial, trialTransferComplete bool
 	// nextTrialAt is the earliest time for another trial transfer.
 	nextTrialAt time.Duration
 	// trialReceivedBytes counts the payload bytes of the current trial transfer.
@@ -52,7 +52,7 @@ type catchupReceiver struct {
 	suspectConfirmDeadline time.Duration
 }
 
-type heldFrame struct {
+type heldCatchupFrame struct {
 	frame   peerwire.BulkFrame
 	payload peerwire.Payload
 }
@@ -95,7 +95,7 @@ func (n *Node) onBehindFrame(from replica.NodeID, b *peerwire.Behind) {
 	leader, epoch := n.stateMachine.Leader()
 	log := int(b.Log)
 	s := n.shard(log)
-	if from != leader || b.Epoch != epoch || s == nil || n.logs.copyOrZero(b.Log).catchup != nil {
+	if from != leader || b.Epoch != epoch || s == nil || n.logStates.copyOrZero(b.Log).catchup != nil {
 		return
 	}
 	s.HandleBehindNotice(b, func() {
@@ -103,27 +103,27 @@ func (n *Node) onBehindFrame(from replica.NodeID, b *peerwire.Behind) {
 			if n.stateMachine.State().Promised != epoch {
 				return // a newer epoch has begun, which cancels this notice
 			}
-			n.logs.getOrCreate(log).nextCatchupFloor = b.Committed
+			n.logStates.getOrCreate(log).nextCatchupFloor = b.Committed
 			n.stateMachine.Behind(n.now(), log)
 		})
 	})
 }
 
 func (n *Node) raiseCatchupFloor(log int, p replica.Point) {
-	if n.logs.getOrCreate(log).catchupFloor.Less(p) {
-		n.logs.getOrCreate(log).catchupFloor = p
+	if n.logStates.getOrCreate(log).catchupFloor.Less(p) {
+		n.logStates.getOrCreate(log).catchupFloor = p
 	}
 }
 
 // ensureCatchup returns a log's catch-up, creating it if necessary, and raises its mustReachRound to at least floor.
 func (n *Node) ensureCatchup(log int, floor replica.Point) *catchupReceiver {
-	c := n.logs.getOrCreate(log).catchup
+	c := n.logStates.getOrCreate(log).catchup
 	if c == nil {
 		c = &catchupReceiver{}
-		n.logs.getOrCreate(log).catchup = c
+		n.logStates.getOrCreate(log).catchup = c
 	}
-	if c.completionFloor.Less(floor) {
-		c.completionFloor = floor
+	if c.mustReachRound.Less(floor) {
+		c.mustReachRound = floor
 	}
 	return c
 }
@@ -135,8 +135,8 @@ func (n *Node) startCatchup(o replica.StartCatchup) {
 			"log", o.Log)
 		return
 	}
-	c := n.ensureCatchup(o.Log, n.logs.getOrCreate(o.Log).nextCatchupFloor)
-	n.logs.getOrCreate(o.Log).nextCatchupFloor = replica.Point{}
+	c := n.ensureCatchup(o.Log, n.logStates.getOrCreate(o.Log).nextCatchupFloor)
+	n.logStates.getOrCreate(o.Log).nextCatchupFloor = replica.Point{}
 	c.request, c.suspectConfirmDeadline = o, n.now()+suspectAnnounceTimeout
 	n.log.Info("replica is too far behind; catching up in bulk", logevent.CatchupStarted.Attr(), "log", o.Log,
 		"leader", n.nameOf(o.Leader), "epoch", o.Epoch)
@@ -146,14 +146,14 @@ func (n *Node) startCatchup(o replica.StartCatchup) {
 // cancelUnstartedCatchup cancels a log's catch-up if no rounds have been discarded for it yet. It is called when a new
 // epoch begins, the engine is reopened or an election's fetch ends.
 func (n *Node) cancelUnstartedCatchup(log int) {
-	c := n.logs.getOrCreate(log).catchup
+	c := n.logStates.getOrCreate(log).catchup
 	if c == nil || c.stage != catchupRequesting {
 		return
 	}
 	n.stateMachine.CallOff(log)
 	if !n.stateMachine.Catching(log) { // no earlier catch-up has discarded anything either
 		c.releaseHeldFrames()
-		n.logs.getOrCreate(log).catchup = nil
+		n.logStates.getOrCreate(log).catchup = nil
 	}
 }
 
@@ -164,9 +164,9 @@ func (n *Node) persistFloorAndDiscard(log int, c *catchupReceiver) {
 	if c.electionFetch == nil {
 		n.stateMachine.GivesUp(log)
 	}
-	n.raiseCatchupFloor(log, c.completionFloor)
+	n.raiseCatchupFloor(log, c.mustReachRound)
 	from := c.request.Leader
-	n.persistCatchup(log, c, func() {
+	n.saveCatchupProgress(log, c, func() {
 		c.stage = catchupReceiving
 		switch {
 		case n.shard(log) == nil:
@@ -182,7 +182,7 @@ func (n *Node) persistFloorAndDiscard(log int, c *catchupReceiver) {
 
 // forwardHeldFrames passes the held frames to the shard.
 func (n *Node) forwardHeldFrames(log int, c *catchupReceiver) {
-	n.beginReceiving(log, c, nil)
+	n.beginReceivingCatchup(log, c, nil)
 	for _, h := range c.heldFrames {
 		n.shard(log).QueueBulkFrame(c.request.Leader, h.frame, h.payload)
 	}
@@ -195,7 +195,7 @@ func (n *Node) forwardHeldFrames(log int, c *catchupReceiver) {
 // The frames in memory are not acknowledged, so the source stops after one flow-control window. Only a transfer that is
 // small enough for the disk can therefore complete. It may even free space, because its metadata snapshot shows which
 // topics have been deleted.
-func (n *Node) onLowSpaceTrialFrame(log int, c *catchupReceiver, f heldFrame) {
+func (n *Node) onLowSpaceTrialFrame(log int, c *catchupReceiver, f heldCatchupFrame) {
 	c.heldFrames = append(c.heldFrames, f)
 	if f.payload != nil {
 		c.trialReceivedBytes += int64(len(f.payload.Bytes()))
@@ -206,7 +206,7 @@ func (n *Node) onLowSpaceTrialFrame(log int, c *catchupReceiver, f heldFrame) {
 	if n.shards().MinFreeDiskBytes() < 2*c.trialReceivedBytes-n.opts.Engine.spaceReserveBytes() {
 		return // something else has filled the disk
 	}
-	c.lowSpaceTrial, c.trialSucceeded = false, true
+	c.isLowSpaceTrial, c.trialTransferComplete = false, true
 	n.log.Info("disk nearly full; continuing catch-up because the backlog is small",
 		logevent.FullDiskSmallCatchup.Attr(), "log", log, "bytes", c.trialReceivedBytes)
 	if c.stage == catchupReceiving {
@@ -219,7 +219,7 @@ func (n *Node) onLowSpaceTrialFrame(log int, c *catchupReceiver, f heldFrame) {
 // saveCatchupProgress saves the catch-up's progress file, which records the log's floor and that its rounds will be
 // discarded. Once the file is durable, it calls the callback. The save is retried while disk space or file descriptors
 // are exhausted. Any other error counts as a disk failure.
-func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
+func (n *Node) saveCatchupProgress(log int, c *catchupReceiver, then func()) {
 	c.afterProgressSaved = nil
 	failed := func(err error) {
 		err = fmt.Errorf("saving catch-up progress: %w", err)
@@ -244,7 +244,7 @@ func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
 			return
 		}
 	}
-	floor := n.logs.getOrCreate(log).catchupFloor
+	floor := n.logStates.getOrCreate(log).catchupFloor
 	c.progressFile.Save(wal.CatchupState{
 		Leader: uint16(c.request.Leader), Epoch: wal.Epoch(c.request.Epoch), BegunMs: n.wallMs(),
 		Target: wal.LogPoint{Epoch: wal.Epoch(floor.Epoch), Index: wal.LogIndex(floor.Index)},
@@ -253,7 +253,7 @@ func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
 			failed(err)
 			return
 		}
-		n.logs.getOrCreate(log).catchupUnfinished = true
+		n.logStates.getOrCreate(log).catchupUnfinished = true
 		then()
 	})
 }
@@ -269,25 +269,25 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 	if c.stage == catchupSavingProgress {
 		return // the held frames are processed first, once the save completes
 	}
-	if l := n.logs.getOrCreate(log); l.repairing && !l.catchupUnfinished && n.stateMachine.Unannounced() &&
+	if l := n.logStates.getOrCreate(log); l.repairing && !l.catchupUnfinished && n.stateMachine.Unannounced() &&
 		n.now() < c.suspectConfirmDeadline {
 		// Delay a repair's first request until the leader knows that this node is suspect. While serving the request,
 		// the leader may find damage in its own files. If it still took this node for a voter, it would become suspect
 		// too, and two suspects leave no quorum.
-		c.transfer, c.requestRetryAt = peerwire.Transfer{}, n.now()+pollInterval
+		c.transfer, c.requestRetryAt = peerwire.Transfer{}, n.now()+logPollInterval
 		return
 	}
-	if c.lowSpaceTrial { // the last trial did not complete
+	if c.isLowSpaceTrial { // the last trial did not complete
 		c.transfer = peerwire.Transfer{}
 		c.releaseHeldFrames()
 	}
-	c.trialSucceeded, c.trialReceivedBytes = false, 0
+	c.trialTransferComplete, c.trialReceivedBytes = false, 0
 	// On a nearly full disk, make this a trial transfer, which is written only if all of it fits in memory. A repair
 	// that has not begun writing is exempt, because it frees space as it replaces files.
-	c.lowSpaceTrial = n.diskMonitor.localSpace.Full &&
-		(c.stage == catchupReceiving || !n.logs.getOrCreate(log).repairing)
-	if c.lowSpaceTrial && n.now() < c.nextTrialAt {
-		c.lowSpaceTrial = false
+	c.isLowSpaceTrial = n.diskMonitor.localSpace.Full &&
+		(c.stage == catchupReceiving || !n.logStates.getOrCreate(log).repairing)
+	if c.isLowSpaceTrial && n.now() < c.nextTrialAt {
+		c.isLowSpaceTrial = false
 		c.requestRetryAt = n.now() + catchupRetryInterval
 		return
 	}
@@ -301,7 +301,7 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 	// Decide whether to ask for fragments, the intact parts of records that are damaged on the source. Ask only if the
 	// log has already discarded rounds and no election waits for this catch-up. Otherwise the arrival of a fragment
 	// would make an intact log discard rounds, or would extend the election's timeout.
-	repair := n.logs.getOrCreate(log).catchupUnfinished && c.electionFetch == nil && !c.lowSpaceTrial
+	repair := n.logStates.getOrCreate(log).catchupUnfinished && c.electionFetch == nil && !c.isLowSpaceTrial
 	positions := func(list []peerwire.Position) {
 		for {
 			k := min(len(list), peerwire.MaxPositions)
@@ -312,8 +312,8 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 			}
 		}
 	}
-	if c.stage == catchupReceiving && !c.lowSpaceTrial {
-		n.beginReceiving(log, c, positions)
+	if c.stage == catchupReceiving && !c.isLowSpaceTrial {
+		n.beginReceivingCatchup(log, c, positions)
 		return
 	}
 	if s := n.shard(log); s != nil {
@@ -322,10 +322,10 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 }
 
 // beginReceivingCatchup makes the shard accept the transfer's frames; see shard.Shard.BeginCatchup.
-func (n *Node) beginReceiving(log int, c *catchupReceiver, positions func([]peerwire.Position)) {
+func (n *Node) beginReceivingCatchup(log int, c *catchupReceiver, positions func([]peerwire.Position)) {
 	transfer := c.transfer
 	if s := n.shard(log); s != nil {
-		s.BeginCatchup(c.request.Leader, transfer, n.logs.getOrCreate(log).catchupFloor, c.trialSucceeded, positions,
+		s.BeginCatchup(c.request.Leader, transfer, n.logStates.getOrCreate(log).catchupFloor, c.trialTransferComplete, positions,
 			func(err error) {
 				n.runOnLoop(func() { n.onCatchupReceived(log, transfer, err) })
 			})
@@ -335,7 +335,7 @@ func (n *Node) beginReceiving(log int, c *catchupReceiver, positions func([]peer
 // onCatchupReceived handles the shard's result for a transfer. On success it reopens the engine to load the received
 // state, and only then marks the catch-up as finished.
 func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error) {
-	c := n.logs.getOrCreate(log).catchup
+	c := n.logStates.getOrCreate(log).catchup
 	if c == nil || c.transfer != transfer {
 		return
 	}
@@ -343,8 +343,8 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 		n.scheduleCatchupRetry(log, c, err)
 		return
 	}
-	n.logs.getOrCreate(log).catchup = nil
-	n.logs.getOrCreate(log).repairing = false
+	n.logStates.getOrCreate(log).catchup = nil
+	n.logStates.getOrCreate(log).repairing = false
 	if err := c.progressFile.Close(deviceWaiter(n.disk)); err != nil {
 		n.log.Warn("closing the catch-up progress file failed", logevent.CatchupCloseFailed.Attr(), "log", log,
 			"err", err)
@@ -360,7 +360,7 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 			n.log.Warn("removing the progress file of a finished catch-up failed", logevent.CatchupCleanupFailed.Attr(),
 				"log", log, "err", err)
 		}
-		n.logs.getOrCreate(log).catchupUnfinished = false
+		n.logStates.getOrCreate(log).catchupUnfinished = false
 		if s := n.shard(log); s != nil {
 			s.ResumeLog()
 			n.engine.Load().coord.CatchupEnded(log)
@@ -378,13 +378,13 @@ func (n *Node) scheduleCatchupRetry(log int, c *catchupReceiver, err error) {
 
 // advanceCatchups repeats the catch-up requests that got no response, and advances the transfers that this node is
 // sending. It returns when to call it again.
-func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
+func (n *Node) advanceCatchups(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	for log := range len(n.shards()) {
-		c := n.logs.getOrCreate(log).catchup
+		c := n.logStates.getOrCreate(log).catchup
 		if c != nil && c.afterProgressSaved != nil {
 			if now >= c.saveRetryAt {
-				n.persistCatchup(log, c, c.afterProgressSaved)
+				n.saveCatchupProgress(log, c, c.afterProgressSaved)
 			}
 			next = min(next, now+catchupSaveRetryInterval)
 		}
@@ -394,8 +394,8 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 		n.reclaimDamagedDataSpace(now, c)
 		switch {
 		case now < c.requestRetryAt:
-		case c.stage == catchupRequesting && n.logs.getOrCreate(log).catchupUnfinished && c.electionFetch == nil &&
-			!c.lowSpaceTrial:
+		case c.stage == catchupRequesting && n.logStates.getOrCreate(log).catchupUnfinished && c.electionFetch == nil &&
+			!c.isLowSpaceTrial:
 			// The source sends nothing, but an earlier catch-up has already discarded this log's rounds, so nothing is
 			// lost by starting without data. Starting lets the shard refill its damaged partitions from their old
 			// segments, which may have records that the source cannot send.
@@ -405,7 +405,7 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 		}
 		next = min(next, c.requestRetryAt)
 	}
-	return min(next, n.catchupSource.step(now))
+	return min(next, n.catchupSource.advanceTransfers(now))
 }
 
 // reclaimDamagedDataSpace lets the stores delete segments that were set aside as damaged, as the catch-up replaces
@@ -427,7 +427,7 @@ func (n *Node) dispatchCatchupFrame(ev *nodeEvent) {
 		// This node may be the source if it has led, or if it has voted for the requester. A newly elected node catches
 		// up from its voters.
 		legitimate := n.ledEpoch != 0 || n.stateMachine.State().Candidate == ev.from
-		n.catchupSource.onRequest(ev.from, f, legitimate, !n.logs.copyOrZero(f.Log).catchupUnfinished)
+		n.catchupSource.onCatchupRequest(ev.from, f, legitimate, !n.logStates.copyOrZero(f.Log).catchupUnfinished)
 	case *peerwire.CatchupAck:
 		n.catchupSource.onAck(ev.from, f)
 	case *peerwire.Records, *peerwire.Skip, *peerwire.Snapshot, *peerwire.CatchupDone, *peerwire.CatchupCancel:
@@ -440,13 +440,13 @@ func (n *Node) dispatchCatchupFrame(ev *nodeEvent) {
 // ev.payload if it has taken over the duty to release the payload.
 func (n *Node) receiveCatchupFrame(ev *nodeEvent) {
 	t := ev.frame.Of()
-	c := n.logs.copyOrZero(t.Log).catchup
+	c := n.logStates.copyOrZero(t.Log).catchup
 	if c == nil || c.transfer != t || c.request.Leader != ev.from || n.shard(int(t.Log)) == nil {
 		return
 	}
 	c.lastFrameAt = n.now()
 	c.requestRetryAt = c.lastFrameAt + catchupRetryInterval
-	if _, last := ev.frame.(*peerwire.CatchupDone); last && !c.lowSpaceTrial {
+	if _, last := ev.frame.(*peerwire.CatchupDone); last && !c.isLowSpaceTrial {
 		c.requestRetryAt = c.lastFrameAt + catchupWriteTimeout
 	}
 	cancel, refused := ev.frame.(*peerwire.CatchupCancel)
@@ -462,15 +462,15 @@ func (n *Node) receiveCatchupFrame(ev *nodeEvent) {
 		n.stateMachine.Fetching(c.lastFrameAt, c.electionFetch.request.Epoch) // extends the election's timeout
 	}
 	switch {
-	case c.lowSpaceTrial && !refused:
-		n.onLowSpaceTrialFrame(int(t.Log), c, heldFrame{ev.frame, ev.payload})
-	case c.stage == catchupReceiving && !c.lowSpaceTrial:
+	case c.isLowSpaceTrial && !refused:
+		n.onLowSpaceTrialFrame(int(t.Log), c, heldCatchupFrame{ev.frame, ev.payload})
+	case c.stage == catchupReceiving && !c.isLowSpaceTrial:
 		n.shard(int(t.Log)).QueueBulkFrame(ev.from, ev.frame, ev.payload)
-	case refused && (c.stage == catchupRequesting || c.lowSpaceTrial):
+	case refused && (c.stage == catchupRequesting || c.isLowSpaceTrial):
 		n.scheduleCatchupRetry(int(t.Log), c, fmt.Errorf("the leader ended the transfer: %s", cancel.Reason))
 		return
 	default:
-		c.heldFrames = append(c.heldFrames, heldFrame{ev.frame, ev.payload})
+		c.heldFrames = append(c.heldFrames, heldCatchupFrame{ev.frame, ev.payload})
 		if c.stage == catchupRequesting {
 			n.persistFloorAndDiscard(int(t.Log), c)
 		}

@@ -42,9 +42,9 @@ type timeStore interface {
 }
 
 // simulatedTimeStore is the timeStore of a simulated engine. It keeps nothing if its ClockStore is nil.
-type steppedTimeStore struct{ backing ClockStore }
+type simulatedTimeStore struct{ backing ClockStore }
 
-func (s steppedTimeStore) load() *wallclock.Record {
+func (s simulatedTimeStore) load() *wallclock.Record {
 	if s.backing == nil {
 		return nil
 	}
@@ -52,7 +52,7 @@ func (s steppedTimeStore) load() *wallclock.Record {
 	return r
 }
 
-func (s steppedTimeStore) save(r *wallclock.Record) {
+func (s simulatedTimeStore) save(r *wallclock.Record) {
 	if s.backing == nil {
 		return
 	}

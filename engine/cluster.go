@@ -39,7 +39,7 @@ type clusterOptions struct {
 	// raiseFeatureLevel starts persisting the newest feature level on every node.
 	raiseFeatureLevel func() error
 	// checkNodesSupportNewestLevel returns an error if some node cannot persist the newest feature level now.
-	checkNodeLevels func() error
+	checkNodesSupportNewestLevel func() error
 	// clock and replicaReads are owned by the node, so that they survive the reopening of its engine.
 	clock        *wallclock.Clock
 	replicaReads *delivery.Replica

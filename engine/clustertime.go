@@ -66,14 +66,14 @@ func (n *Node) AcceptClock(dryRun bool) (step time.Duration, err error) {
 
 // onTurn sends the clock reports that are due. In a simulation it also updates the clock. It runs in every turn of the
 // control loop. e may be nil.
-func (t *clusterTime) step(now time.Duration, e *Engine, hasLeader bool) {
+func (t *clusterTime) onTurn(now time.Duration, e *Engine, hasLeader bool) {
 	t.hasLeader.Store(hasLeader)
 	if !t.latestStatus.Load().Confirmed && (t.clock.IsConfirmed() || (hasLeader && t.clock.MarkInUse())) {
 		// The time has just been confirmed or put to use, so messages may soon be stamped with it. Save it early: after
 		// a crash, the node can detect a jump of its clock only by comparing with the saved time.
 		t.tickSoon()
 	}
-	if t.stepped {
+	if t.simulated {
 		t.tickIfDue(now, e)
 	}
 	if now < t.nextReportAt {
@@ -82,14 +82,14 @@ func (t *clusterTime) step(now time.Duration, e *Engine, hasLeader bool) {
 	t.nextReportAt = now + wallclock.Interval
 	for _, id := range t.cluster.Nodes {
 		if id != t.cluster.Self {
-			t.sendReport(id)
+			t.sendClockReport(id)
 		}
 	}
 	t.logLongRoundTrips()
 }
 
 // sendClockReport sends this node's clock readings to one peer. Any goroutine may call it.
-func (t *clusterTime) sendReport(to replica.NodeID) {
+func (t *clusterTime) sendClockReport(to replica.NodeID) {
 	if t.peers != nil {
 		t.peers.Clock(to, peerwire.Clock(t.clock.Report(uint16(to))))
 	}
@@ -97,9 +97,9 @@ func (t *clusterTime) sendReport(to replica.NodeID) {
 
 // receiveClockReport passes a peer's clock report to the clock, and sends one back if the peer needs it at once. Any
 // goroutine may call it.
-func (t *clusterTime) receiveReport(from replica.NodeID, c peerwire.Clock) {
+func (t *clusterTime) receiveClockReport(from replica.NodeID, c peerwire.Clock) {
 	if t.clock.Receive(uint16(from), wallclock.Report(c)) {
-		t.sendReport(from)
+		t.sendClockReport(from)
 	}
 }
 

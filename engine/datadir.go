@@ -19,14 +19,14 @@ import (
 // Checks of the data directory that run once per process, before recovery.
 
 // prepareStandaloneDataDir checks the data directory of a standalone broker, or creates it, and reads its layout.
-func (e *Engine) openStandalone() (err error) {
+func (e *Engine) prepareStandaloneDataDir() (err error) {
 	o := &e.opts
-	if err := o.checkVersions(); err != nil {
+	if err := o.checkFileFormatVersions(); err != nil {
 		return err
 	}
 	// Verify that the shard directories belong together before calling openLayout, which would otherwise write a new
 	// layout file into a wrong directory. The argument 0 means that the number of shards is not known yet.
-	if err := e.withVolumeChecker(func(v volumeChecker) error { return v.check(0) }); err != nil {
+	if err := e.withShardDirChecker(func(v shardDirChecker) error { return v.check(0) }); err != nil {
 		return err
 	}
 	e.layout, err = openLayout(o.DataDir, o.Shards, o.maxFeatureLevel())
@@ -36,7 +36,7 @@ func (e *Engine) openStandalone() (err error) {
 	if err := o.checkFeatureLevel(filepath.Join(o.DataDir, layoutFile), e.layout.featureLevel()); err != nil {
 		return err
 	}
-	if err := e.withVolumeChecker(func(v volumeChecker) error { return v.check(e.layout.Journals) }); err != nil {
+	if err := e.withShardDirChecker(func(v shardDirChecker) error { return v.check(e.layout.Journals) }); err != nil {
 		return err
 	}
 	o.disableCopyOnWrite(e.log)
@@ -65,7 +65,7 @@ func (o *Options) dataFiles(patterns ...string) (paths []string) {
 // checkFileFormatVersions returns an error if the data directory holds an intact file that a newer release wrote, or an
 // unfinished restore. It checks all shards before any is recovered, for two reasons. Recovery modifies the directory.
 // And a node that found damage in one file would set all its data aside, including the newer files.
-func (o *Options) checkVersions() error {
+func (o *Options) checkFileFormatVersions() error {
 	if err := o.checkRestoreComplete(); err != nil {
 		return err
 	}

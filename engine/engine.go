@@ -56,9 +56,9 @@ type Engine struct {
 	ioBackend       string
 	ioBackendReason string
 
-	pools  []*ring.Pool
-	shards shard.Set
-	coord  *coord.Coordinator
+	shardBufferPools []*ring.Pool
+	shards           shard.Set
+	coord            *coord.Coordinator
 	// clock is the broker's time. timekeeper maintains it on a standalone broker; in a cluster the node does.
 	clock      *wallclock.Clock
 	timekeeper *timekeeper
@@ -67,7 +67,7 @@ type Engine struct {
 	// backups serves the clients' BACKUP requests.
 	backups *backupServer
 	// layout is the content of a standalone broker's layout.json. After Open it belongs to the coordinator's goroutine.
-	layout   layout
+	layout   dataDirLayout
 	identity brokerIdentity
 	// loopSleepers are what idle loops block on: first the coordinator's, then one for each delivery loop. The slice is
 	// nil with Options.Stepped.
@@ -88,7 +88,7 @@ type Engine struct {
 	// goroutines can see the engine.
 	dedupRecoveryErr error
 	// quarantineReports lists the streams that are not served because their files are damaged.
-	quarantined []wal.QuarantineReport
+	quarantineReports []wal.QuarantineReport
 	// quarantinedPartitions is the set of partitions in quarantineReports, for readers that do not hold mu. It may be
 	// nil. The map is replaced, never modified.
 	quarantinedPartitions atomic.Pointer[map[wal.StreamID]struct{}]
@@ -110,7 +110,7 @@ func Open(opts Options) (*Engine, error) {
 	if c := opts.cluster; c != nil {
 		journals, e.clock, reads = c.logCount, c.clock, c.replicaReads // the cluster has agreed on the number
 	} else {
-		if err := e.openStandalone(); err != nil {
+		if err := e.prepareStandaloneDataDir(); err != nil {
 			return nil, err
 		}
 		journals = e.layout.Journals
@@ -125,7 +125,7 @@ func Open(opts Options) (*Engine, error) {
 	log, store := e.shards.Ports(e.shardIndex, e.partitionStarts.raiseFirstSequence)
 	e.coord = coord.New(coord.Options{
 		RaiseLevel:              e.raiseFeatureLevel,
-		CheckLevel:              e.checkNodeLevels,
+		CheckLevel:              e.checkNodesSupportNewestLevel,
 		ClusterID:               func() [16]byte { return e.identity.connectResult().ClusterID },
 		TopicIDs:                int(opts.TopicIDs),
 		TinyTimers:              opts.TinyTimers,
@@ -155,7 +155,7 @@ func Open(opts Options) (*Engine, error) {
 		WallMs:                  e.wallMs,
 		FollowClockSteps:        opts.cluster == nil,
 	}, log, store, e.shardIndex, journals)
-	e.backgroundIOBudgets = opts.deviceBudgets(journals)
+	e.backgroundIOBudgets = opts.ioBudgetsByShard(journals)
 	cfg := &shard.Config{
 		Env:        runloop.Env{Log: e.log, Now: e.now, WallMs: e.wallMs, OpenDevice: e.openDevice, Simulated: opts.Stepped},
 		PinThreads: opts.PinShards, DiskReserveBytes: opts.spaceReserveBytes(), MaxWritebackLagBytes: opts.maxStorePendingBytes(), SnapshotEpoch: &e.epoch,
@@ -164,10 +164,10 @@ func Open(opts Options) (*Engine, error) {
 		FullRoundBytes: cmp.Or(opts.MaxRoundBytes, wal.DefaultMaxRoundBytes),
 	}
 	for i := range journals {
-		e.pools = append(e.pools, opts.newPool(journals))
+		e.shardBufferPools = append(e.shardBufferPools, opts.newPool(journals))
 		e.shards[i] = shard.New(i, cfg)
 	}
-	if err := e.withVolumeChecker(func(v volumeChecker) error {
+	if err := e.withShardDirChecker(func(v shardDirChecker) error {
 		return v.checkRecoverAndStamp(journals, e.recoverShards)
 	}); err != nil {
 		e.abortOpen()
@@ -234,14 +234,14 @@ func (e *Engine) Close(ctx context.Context) error {
 	if err := e.shards.Close(ctx); err != nil {
 		return err
 	}
-	e.retirePools()
+	e.freePooledBuffers()
 	return e.Err()
 }
 
 // freePooledBuffers frees the buffers that the pools keep for reuse. Otherwise a cluster node would leak them each time
 // it reopens its engine. Rounds that connections still hold are freed when they are released.
-func (e *Engine) retirePools() {
-	for _, p := range e.pools {
+func (e *Engine) freePooledBuffers() {
+	for _, p := range e.shardBufferPools {
 		p.Retire()
 	}
 }
@@ -254,7 +254,7 @@ func (e *Engine) abortOpen() {
 	}
 	_ = e.shards.Close(context.Background()) // fails only if the context ends
 	_ = e.closeSleepers()                    // no loop has used them
-	e.retirePools()
+	e.freePooledBuffers()
 }
 
 // recordFailure records the first failure for the health check, and makes the coordinator refuse requests that need a

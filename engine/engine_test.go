@@ -440,12 +440,12 @@ func TestEngine_CloseReleasesMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if e.pools[0].Mapped() == 0 {
+	if e.shardBufferPools[0].Mapped() == 0 {
 		t.Fatal("no memory was used")
 	}
 	mustClose(t, e)
-	if n := e.pools[0].Mapped(); n != 0 {
-		t.Errorf("%d bytes are still mapped after the end, %d of them in use", n, e.pools[0].InUse())
+	if n := e.shardBufferPools[0].Mapped(); n != 0 {
+		t.Errorf("%d bytes are still mapped after the end, %d of them in use", n, e.shardBufferPools[0].InUse())
 	}
 }
 

@@ -726,7 +726,7 @@ func TestEngine_RoundsKeptForConsumersLeaveRoomForNewOnes(t *testing.T) {
 	}
 	publish(1)
 	for size := ring.MaxSlab; size >= ring.MinSlab; size /= 2 {
-		for s := e.pools[0].Get(size); s != nil; s = e.pools[0].Get(size) {
+		for s := e.shardBufferPools[0].Get(size); s != nil; s = e.shardBufferPools[0].Get(size) {
 			defer s.Release()
 		}
 	}

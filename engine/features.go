@@ -31,7 +31,7 @@ func (o *Options) checkFeatureLevel(path string, level uint16) error {
 // localFeatureEnabledFunc returns a function that reports whether feature f may be used in this node's local files,
 // which are never sent to other nodes. The function works during recovery too, because it needs only the persisted
 // feature level and not the committed one. Any goroutine may call the function.
-func (e *Engine) localFormatGate(f feature.Feature) func() bool {
+func (e *Engine) localFeatureEnabledFunc(f feature.Feature) func() bool {
 	atOpen := e.layout.featureLevel()
 	if c := e.opts.cluster; c != nil {
 		atOpen = c.persistedFeatureLevel
@@ -54,9 +54,9 @@ func (e *Engine) raiseFeatureLevel() (uint16, error) {
 
 // checkNodesSupportNewestLevel returns the highest feature level that this broker supports, and an error if some node
 // of the cluster cannot persist it now. It implements coord.Options.CheckLevel.
-func (e *Engine) checkNodeLevels() (uint16, error) {
+func (e *Engine) checkNodesSupportNewestLevel() (uint16, error) {
 	if c := e.opts.cluster; c != nil {
-		return e.opts.maxFeatureLevel(), c.checkNodeLevels()
+		return e.opts.maxFeatureLevel(), c.checkNodesSupportNewestLevel()
 	}
 	return e.opts.maxFeatureLevel(), nil
 }
@@ -85,9 +85,9 @@ type featureLevelReports struct {
 // publishFeatureLevels copies the state machine's feature levels and cluster id to where other goroutines read them. It
 // runs in every turn of the control loop.
 func (n *Node) publishFeatureLevels() {
-	if now, was := n.stateMachine.Levels(n.now()), n.featureLevels.Load(); was == nil || now != *was {
+	if now, was := n.stateMachine.Levels(n.now()), n.nodeFeatureLevels.Load(); was == nil || now != *was {
 		changed := now // the copy avoids a heap allocation in the turns without a change
-		n.featureLevels.Store(&changed)
+		n.nodeFeatureLevels.Store(&changed)
 	}
 	level, cluster := n.stateMachine.ClusterLevel(), n.stateMachine.State().Cluster
 	if e := n.engine.Load(); e != nil {
@@ -101,14 +101,14 @@ func (n *Node) publishFeatureLevels() {
 // FeatureLevels returns the feature levels that each node last reported, starting with this node's. Any goroutine may
 // call it.
 func (n *Node) FeatureLevels() []replica.LevelReport {
-	reports := *n.featureLevels.Load()
+	reports := *n.nodeFeatureLevels.Load()
 	return reports[:len(n.cluster.Nodes)]
 }
 
 // raiseFeatureLevel starts persisting the newest level on every node, or returns an error that names the node which
 // prevents that. Any goroutine may call it.
 func (n *Node) raiseFeatureLevel() error {
-	if err := n.checkNodeLevels(); err != nil {
+	if err := n.checkNodesSupportNewestLevel(); err != nil {
 		return err
 	}
 	n.runOnLoop(func() { n.stateMachine.RaiseLevel(n.now()) })
@@ -117,7 +117,7 @@ func (n *Node) raiseFeatureLevel() error {
 
 // checkNodesSupportNewestLevel returns an error if some node cannot persist the newest level now, because it is
 // unreachable or its binary is too old.
-func (n *Node) checkNodeLevels() error {
+func (n *Node) checkNodesSupportNewestLevel() error {
 	target := n.opts.Engine.maxFeatureLevel()
 	reports := n.FeatureLevels()
 	for _, r := range reports {

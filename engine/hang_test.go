@@ -50,7 +50,7 @@ func TestEngine_AFlushThatHangsTakesNoMoreMemory(t *testing.T) {
 	var m runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&m)
-	if used := int64(m.HeapAlloc) + e.pools[0].InUse(); used > 2*maxQueuedBytes+o.MemoryBytes {
+	if used := int64(m.HeapAlloc) + e.shardBufferPools[0].InUse(); used > 2*maxQueuedBytes+o.MemoryBytes {
 		t.Errorf("%d MiB of memory are in use", used>>20)
 	}
 	close(goOn)

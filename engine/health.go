@@ -30,14 +30,14 @@ func (e *Engine) Health() Health {
 		return Health{Failure: "closing"}
 	case e.failure != nil:
 		return Health{Failure: fmt.Sprintf("read only: %v", e.failure)}
-	case e.coord.Registry().Quarantined(), slices.ContainsFunc(e.quarantined, isMetadataReport):
-		return Health{Failure: metadataQuarantineText(e.coord.Registry().QuarantineReason(), e.quarantined)}
+	case e.coord.Registry().Quarantined(), slices.ContainsFunc(e.quarantineReports, isMetadataQuarantine):
+		return Health{Failure: metadataQuarantineText(e.coord.Registry().QuarantineReason(), e.quarantineReports)}
 	case e.coord.Trouble() != "":
 		return Health{Failure: e.coord.Trouble()}
 	case stalled:
 		return Health{Failure: "a disk write has stalled: publishes are waiting for it"}
-	case len(e.quarantined) > 0:
-		return Health{Restriction: fmt.Sprintf("except %d quarantined partitions", len(e.quarantined)), Quarantined: true}
+	case len(e.quarantineReports) > 0:
+		return Health{Restriction: fmt.Sprintf("except %d quarantined partitions", len(e.quarantineReports)), Quarantined: true}
 	case e.coord.Fenced():
 		return Health{Restriction: "but writes are fenced by a final backup"}
 	case e.shards.MinFreeDiskBytes() < 0:

@@ -12,8 +12,8 @@ import (
 // maxRequestBatchBytes and maxBatchRequests bound a batch of requests other than publishes. A full batch is submitted
 // at once, without waiting for Flush.
 const (
-	maxBatchBytes    = 256 << 10
-	maxBatchRequests = 4096
+	maxRequestBatchBytes = 256 << 10
+	maxBatchRequests     = 4096
 )
 
 // Ingress is the entry point for the requests of one event loop. It makes the checks that need no shard state, and
@@ -24,7 +24,7 @@ type Ingress struct {
 	batches []shard.Batch // by shard
 	router  *port.Router
 	// roundRobinCounter assigns messages that have neither key nor producer to the partitions, round-robin.
-	nextPartition uint32
+	roundRobinCounter uint32
 	// hasInlineShardWork and hasInlineCoordWork are set when Flush has queued a batch for a shard, or for the
 	// coordinator, without waking its thread. Lend then runs that work on the caller's thread.
 	hasInlineShardWork, hasInlineCoordWork bool
@@ -135,8 +135,8 @@ func (in *Ingress) resolvePartition(p *protocol.Pub) (topic *coord.Topic, partit
 			partition = uint16(p.ProducerID % uint64(topic.Partitions))
 		default:
 			for range min(topic.Partitions, 16) { // skip quarantined partitions; the next publish continues the search
-				partition = uint16(in.nextPartition % uint32(topic.Partitions))
-				in.nextPartition++
+				partition = uint16(in.roundRobinCounter % uint32(topic.Partitions))
+				in.roundRobinCounter++
 				if !in.engine.isQuarantined(p.TopicID, partition) {
 					break
 				}
@@ -207,7 +207,7 @@ func (in *Ingress) flushCoordRequests() {
 }
 
 func (in *Ingress) flushCoordRequestsIfFull() {
-	if requests, bytes := in.router.Pending(); requests >= maxBatchRequests || bytes >= maxBatchBytes {
+	if requests, bytes := in.router.Pending(); requests >= maxBatchRequests || bytes >= maxRequestBatchBytes {
 		in.flushCoordRequests()
 	}
 }

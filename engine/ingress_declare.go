@@ -23,20 +23,20 @@ func (e *Engine) Declare(ctx context.Context, m *protocol.Declare) (result proto
 // DeclareRaw is like Declare, but accepts any flags in m. It returns the result undecoded, because the result's type
 // depends on the flags.
 func (e *Engine) DeclareRaw(ctx context.Context, m *protocol.Declare) ([]byte, error) {
-	return e.declareAs(ctx, &declareClient{done: make(chan struct{})}, m)
+	return e.declareWithClient(ctx, &declareClient{done: make(chan struct{})}, m)
 }
 
 // DeclareInShare is like Declare, but the request may also concern this replica group's placement ("share") of a spread
 // topic.
 func (e *Engine) DeclareInShare(ctx context.Context, m *protocol.Declare) (result protocol.DeclareResult, err error) {
-	payload, err := e.declareAs(ctx, &declareClient{done: make(chan struct{}), followsRoutes: true}, m)
+	payload, err := e.declareWithClient(ctx, &declareClient{done: make(chan struct{}), followsRoutes: true}, m)
 	if err == nil {
 		err = result.Decode(payload)
 	}
 	return result, err
 }
 
-func (e *Engine) declareAs(ctx context.Context, d *declareClient, m *protocol.Declare) ([]byte, error) {
+func (e *Engine) declareWithClient(ctx context.Context, d *declareClient, m *protocol.Declare) ([]byte, error) {
 	in := e.NewIngress()
 	in.Request(d, 0, protocol.OpDeclare, m.AppendFrame(nil)[protocol.HeaderSize:])
 	if in.Flush() {

@@ -20,7 +20,7 @@ import (
 // A data directory never switches between standalone and cluster use. If a standalone directory joined a cluster, the
 // nodes would start with different data. If a node's directory ran standalone, it would return to the cluster with
 // records that conflict with those of its peers.
-type layout struct {
+type dataDirLayout struct {
 	Format   int `json:"format"`
 	Journals int `json:"journals"`
 	// Level is the feature level, which can only be raised. Format 1 has none and means the base level.
@@ -30,21 +30,21 @@ type layout struct {
 	ClusterID []byte `json:"cluster_id,omitempty"`
 }
 
-func newLayout(journals int, level uint16) layout {
+func newLayout(journals int, level uint16) dataDirLayout {
 	if level <= uint16(feature.Base) {
-		return layout{Format: 1, Journals: journals}
+		return dataDirLayout{Format: 1, Journals: journals}
 	}
 	id := make([]byte, 16)
 	rand.Read(id)
-	return layout{Format: layoutFormat, Journals: journals, Level: level, ClusterID: id}
+	return dataDirLayout{Format: layoutFormat, Journals: journals, Level: level, ClusterID: id}
 }
 
-func (l layout) clusterID() (id [16]byte) {
+func (l dataDirLayout) clusterID() (id [16]byte) {
 	copy(id[:], l.ClusterID)
 	return id
 }
 
-func (l layout) featureLevel() uint16 { return max(l.Level, uint16(feature.Base)) }
+func (l dataDirLayout) featureLevel() uint16 { return max(l.Level, uint16(feature.Base)) }
 
 const (
 	layoutFile   = "layout.json"
@@ -55,13 +55,13 @@ const (
 // openLayout reads the layout file of dir. If there is none, it creates dir and the file. The parameter want is the
 // configured number of journals, and 0 accepts whatever number the directory has. A new directory starts at the given
 // feature level.
-func openLayout(dir string, want int, level uint16) (layout, error) {
+func openLayout(dir string, want int, level uint16) (dataDirLayout, error) {
 	path := filepath.Join(dir, layoutFile)
 	state := filepath.Join(dir, wal.ReplicaStateName)
 	if b, err := os.ReadFile(state); err == nil && wal.InCluster(b) {
-		return layout{}, fmt.Errorf("the data directory belongs to a cluster node (see %s): start it with its original peers setting, or use another directory", state)
+		return dataDirLayout{}, fmt.Errorf("the data directory belongs to a cluster node (see %s): start it with its original peers setting, or use another directory", state)
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return layout{}, fmt.Errorf("checking whether the data directory belongs to a cluster: %w", err)
+		return dataDirLayout{}, fmt.Errorf("checking whether the data directory belongs to a cluster: %w", err)
 	}
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -70,34 +70,34 @@ func openLayout(dir string, want int, level uint16) (layout, error) {
 		}
 		found := countUsedShards(dir)
 		if found > 0 && want > 0 && want != found {
-			return layout{}, fmt.Errorf("%s is missing, and the directory holds the data of %d shards, not %d: "+
+			return dataDirLayout{}, fmt.Errorf("%s is missing, and the directory holds the data of %d shards, not %d: "+
 				"restore the file, or mount every shard and set shards to their number", path, found, want)
 		}
 		l := newLayout(max(want, found, 1), level)
 		return l, writeLayout(dir, l)
 	}
 	if err != nil {
-		return layout{}, fmt.Errorf("reading the data directory's layout: %w", err)
+		return dataDirLayout{}, fmt.Errorf("reading the data directory's layout: %w", err)
 	}
-	var l layout
+	var l dataDirLayout
 	if err = json.Unmarshal(b, &l); err == nil && l.Format < 1 {
 		err = errors.New("it names no format")
 	}
 	if err != nil {
-		return layout{}, fmt.Errorf("%s is damaged (%w): it records the number of journals; restore it from a backup, or write {\"format\":1,\"journals\":N} where N is one more than the number of shard-* directories in %s", path, err, dir)
+		return dataDirLayout{}, fmt.Errorf("%s is damaged (%w): it records the number of journals; restore it from a backup, or write {\"format\":1,\"journals\":N} where N is one more than the number of shard-* directories in %s", path, err, dir)
 	}
 	if l.Format > layoutFormat {
-		return layout{}, fmt.Errorf("%s has format %d, this broker reads formats up to %d: upgrade mortard; the data was not changed", path, l.Format, layoutFormat)
+		return dataDirLayout{}, fmt.Errorf("%s has format %d, this broker reads formats up to %d: upgrade mortard; the data was not changed", path, l.Format, layoutFormat)
 	}
 	if l.Journals < 1 || l.Journals > maxShards {
-		return layout{}, fmt.Errorf("%s specifies %d journals, but the valid range is 1 to %d: restore it from a backup", path, l.Journals, maxShards)
+		return dataDirLayout{}, fmt.Errorf("%s specifies %d journals, but the valid range is 1 to %d: restore it from a backup", path, l.Journals, maxShards)
 	}
 	if shardHasData(dir, l.Journals) { // the file has no checksum, so check it against the directories
-		return layout{}, fmt.Errorf("%s specifies %d journals, but the directory holds the data of %d shards: correct "+
+		return dataDirLayout{}, fmt.Errorf("%s specifies %d journals, but the directory holds the data of %d shards: correct "+
 			"the number, or move away the shard directories that do not belong", path, l.Journals, countUsedShards(dir))
 	}
 	if want != 0 && want != l.Journals {
-		return layout{}, fmt.Errorf("shards is %d but %s was created with %d journals: the number cannot change; omit shards or set it to %d", want, dir, l.Journals, l.Journals)
+		return dataDirLayout{}, fmt.Errorf("shards is %d but %s was created with %d journals: the number cannot change; omit shards or set it to %d", want, dir, l.Journals, l.Journals)
 	}
 	return l, nil
 }
@@ -155,7 +155,7 @@ func pathExists(d Device, path string) (bool, error) {
 }
 
 // writeLayout writes the layout file of dir atomically and durably.
-func writeLayout(dir string, l layout) error {
+func writeLayout(dir string, l dataDirLayout) error {
 	path := filepath.Join(dir, layoutFile)
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return fmt.Errorf("creating the data directory: %w", err)

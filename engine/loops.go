@@ -45,5 +45,5 @@ func (n *Node) SetLoopStalled(stalled bool) { n.fitness.setUnfitReason(reasonSta
 // has accepted may never get a response. The result does not depend on the control loop, which may be the stalled one.
 // Any goroutine may call it.
 func (n *Node) Sidelined() bool {
-	return n.fitness.unfitReasons()&reasonStalledLoop != 0 && int64(n.now()) >= n.leaseEnd.Load()
+	return n.fitness.unfitReasons()&reasonStalledLoop != 0 && int64(n.now()) >= n.leaderLeaseEnd.Load()
 }

@@ -13,7 +13,7 @@ func TestEngine_PublishesUseMemoryThatIsAlreadyFaultedIn(t *testing.T) {
 	opts.MemoryBytes, opts.TailBytes = 384<<20, 128<<20
 	e := mustOpen(t, opts)
 	defer mustClose(t, e)
-	pool := e.pools[0]
+	pool := e.shardBufferPools[0]
 	if pool.Mapped() < poolSpareBytes {
 		t.Fatalf("%d bytes mapped after Open, want a reserve of %d", pool.Mapped(), poolSpareBytes)
 	}

@@ -78,7 +78,7 @@ const resignTimeout = time.Second
 // next staleHeartbeatIntervals intervals. If its own process kept running during the silence, only the network can have
 // delayed them, and the distrust lasts at most heartbeatBurstWindow.
 const (
-	heartbeatsUntilSilence  = 5
+	heartbeatGapIntervals   = 5
 	staleHeartbeatIntervals = 3
 	heartbeatBurstWindow    = 300 * time.Millisecond
 )
@@ -108,13 +108,13 @@ type Node struct {
 	engine              atomic.Pointer[Engine]        // nil while none is open
 	servingEngine       atomic.Pointer[Engine]        // the engine that accepts clients' requests, or nil
 	leaderAddr          atomic.Pointer[leaderAddress] // nil if unknown
-	status              atomic.Pointer[NodeStatus]
+	latestStatus        atomic.Pointer[NodeStatus]
 	deviceWaker         runloop.DeviceRef
 	identity            brokerIdentity
 	lastTurnAt          atomic.Int64 // when the control loop last ran
-	leaseEnd            atomic.Int64 // when the leader lease expires, unless the control loop renews it
+	leaderLeaseEnd      atomic.Int64 // when the leader lease expires, unless the control loop renews it
 	clusterTime         *clusterTime
-	featureLevels       featureLevelReports
+	nodeFeatureLevels   featureLevelReports
 	featureLevelAtStart uint16
 	followerReads       followerReadState
 	nomineeHeldRequests nomineeHeldRequests
@@ -140,24 +140,24 @@ type Node struct {
 	// restarts. The engine still follows and acknowledges rounds. It cannot request a catch-up, because its partitions'
 	// next sequences count messages that were never committed.
 	deposedUntilRestart bool
-	fenceReplies        logReplies
-	logOpenReplies      logReplies
-	probeReplies        logReplies
-	logs                logStates
+	fenceReplies        logReplyCollector
+	openingRoundReplies logReplyCollector
+	probeReplies        logReplyCollector
+	logStates           logStates
 	// lastHeartbeatAt is when the leader's last heartbeat was handled. Heartbeats that arrive before
 	// heartbeatsStaleUntil may carry outdated commit indexes. resumedFromFreezeAt is when the control loop last resumed
 	// after being frozen.
 	lastHeartbeatAt, heartbeatsStaleUntil, resumedFromFreezeAt time.Duration
 	// diverged is set if this node and the leader have committed different rounds.
-	diverged           bool
-	takeoverPossibleAt time.Duration // when it last seemed that a peer could replace this damaged leader
-	lastBulkTransferID uint32
-	diskStalled        bool
-	diskFailed         bool // the disk has failed; only a restart clears this
-	progressBuffer     replica.Progress
-	spareEventBuffer   []nodeEvent
-	steppedSleepState  runloop.SimulatedSleep // used only in simulations (Options.Stepped)
-	fatalErr           error
+	diverged               bool
+	takeoverLastPossibleAt time.Duration // when it last seemed that a peer could replace this damaged leader
+	lastBulkTransferID     uint32
+	diskStalled            bool
+	diskFailed             bool // the disk has failed; only a restart clears this
+	progressBuffer         replica.Progress
+	spareEventBuffer       []nodeEvent
+	steppedSleepState      runloop.SimulatedSleep // used only in simulations (Options.Stepped)
+	fatalErr               error
 }
 
 // NodeStatus describes a node for operators.
@@ -200,20 +200,20 @@ type NodeStatus struct {
 type nodeEventKind uint8
 
 const (
-	nodeMessage nodeEventKind = iota
-	nodeConnected
-	nodeDisconnected
-	nodeLogFenced
-	nodeLogOpened
-	nodeLogProbed
-	nodeLeadResult
-	nodeFetchDone
-	nodeBulkFrame
-	nodeDiskFailed
-	nodeRunFunc
-	nodeReopened
-	nodeHandOver
-	nodeClose
+	nodeEventPeerMessage nodeEventKind = iota
+	nodeEventPeerConnected
+	nodeEventPeerDisconnected
+	nodeEventLogFenced
+	nodeEventOpeningRoundCommitted
+	nodeEventProbeRoundSealed
+	nodeEventLeadResult
+	nodeEventFetchDone
+	nodeEventBulkFrame
+	nodeEventDiskFailed
+	nodeEventRunFunc
+	nodeEventEngineReopened
+	nodeEventHandOver
+	nodeEventClose
 )
 
 type nodeEvent struct {
@@ -233,7 +233,7 @@ type nodeEvent struct {
 }
 
 // runOnLoop runs f on the control loop.
-func (n *Node) runOnLoop(f func()) { n.inbox.Push(nodeEvent{kind: nodeRunFunc, run: f}) }
+func (n *Node) runOnLoop(f func()) { n.inbox.Push(nodeEvent{kind: nodeEventRunFunc, run: f}) }
 
 // OpenNode reads the node's persisted replication state, opens its engine if it already belongs to a cluster, and
 // starts its control loop. o.Peers must be ready to send. Once OpenNode returns, the transport may deliver frames to
@@ -265,8 +265,8 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	n.log = n.log.With("node", o.Name(o.Self))
 	n.clusterTime = newClusterTime(&n.opts, &n.cluster, n.log)
 	n.inbox = mpsc.New[nodeEvent](n.deviceWaker.Wake)
-	n.reopener = engineReopener{log: n.log, stepped: o.Engine.Stepped, deliverResult: n.deliverReopenResult}
-	n.status.Store(&NodeStatus{Role: "starting"})
+	n.reopener = engineReopener{log: n.log, simulated: o.Engine.Stepped, deliverResult: n.deliverReopenResult}
+	n.latestStatus.Store(&NodeStatus{Role: "starting"})
 	if o.Engine.Stepped {
 		return n, n.initialize()
 	}
@@ -304,7 +304,9 @@ func (n *Node) run(ready chan<- error) {
 }
 
 // reportDiskFailure notifies the control loop that a disk has failed. Any goroutine may call it.
-func (n *Node) reportDiskFailure(err error) { n.inbox.Push(nodeEvent{kind: nodeDiskFailed, err: err}) }
+func (n *Node) reportDiskFailure(err error) {
+	n.inbox.Push(nodeEvent{kind: nodeEventDiskFailed, err: err})
+}
 
 // now returns the time that leader leases are measured in. It is monotonic, and keeps running while the machine is
 // suspended.
@@ -330,7 +332,7 @@ func (n *Node) runTurn() (progress bool, next time.Duration) {
 		n.executeOutputs()
 	}
 	n.spareEventBuffer = events
-	n.clusterTime.step(n.now(), n.engine.Load(), n.status.Load().LeaderName != "")
+	n.clusterTime.onTurn(n.now(), n.engine.Load(), n.latestStatus.Load().LeaderName != "")
 	n.pollLogsAndDisks()
 	n.fitness.setUnfitReason(reasonWrongClock, n.clusterTime.latestStatus.Load().Wrong)
 	n.fitness.reportIfChanged(n.now(), n.stateMachine)
@@ -339,19 +341,19 @@ func (n *Node) runTurn() (progress bool, next time.Duration) {
 		n.stateMachine.Tick(now)
 	}
 	n.executeOutputs()
-	next = min(n.stepCatchups(n.now()), n.stepFetches(n.now()))
+	next = min(n.advanceCatchups(n.now()), n.advanceElectionFetches(n.now()))
 	progress = n.disk.Poll() > 0
 	n.executeOutputs()
-	if n.stepTransfer() {
+	if n.advanceLeaderTransfer() {
 		next = 0
 	}
 	n.publishStatus()
-	n.stepShutdown()
+	n.advanceShutdown()
 	n.lastTurnAt.Store(int64(n.now()))
 	// The shards do not notify the node of their progress or of stalled flushes, so take a turn at least every
 	// logPollInterval.
 	now := n.now()
-	return progress || len(events) > 0, max(min(next, n.stateMachine.Deadline(), now+pollInterval), now+minControlLoopPause)
+	return progress || len(events) > 0, max(min(next, n.stateMachine.Deadline(), now+logPollInterval), now+minControlLoopPause)
 }
 
 // recordResumeAfterFreeze notes the time if this is the first turn after the control loop was frozen.
@@ -371,7 +373,7 @@ func (n *Node) isFrozen() bool {
 const minControlLoopPause = time.Millisecond
 
 // logPollInterval is the longest time between two polls of the logs.
-const pollInterval = 50 * time.Millisecond
+const logPollInterval = 50 * time.Millisecond
 
 // pollLogsAndDisks reports the progress of the logs and the state of the disks to the state machine.
 func (n *Node) pollLogsAndDisks() {
@@ -388,21 +390,21 @@ func (n *Node) pollLogsAndDisks() {
 	}
 	stalled := false
 	for i, s := range e.shards {
-		n.logs.getOrCreate(i).staleHeartbeatQueued = s.HasQueuedStaleHeartbeat()
+		n.logStates.getOrCreate(i).staleHeartbeatQueued = s.HasQueuedStaleHeartbeat()
 		changed, since := s.CopyLogProgress(&n.progressBuffer)
 		if changed {
 			n.stateMachine.Progress(n.now(), i, &n.progressBuffer)
 			n.diverged = n.diverged || n.progressBuffer.Diverged
-			n.logs.getOrCreate(i).mayLackCommittedRounds = !n.progressBuffer.Complete
-			n.logs.getOrCreate(i).commitLag.localCommit = n.progressBuffer.Commit
+			n.logStates.getOrCreate(i).mayLackCommittedRounds = !n.progressBuffer.Complete
+			n.logStates.getOrCreate(i).commitLag.localCommit = n.progressBuffer.Commit
 		}
 		// Right after a freeze, a flush may look slow only because the whole process was suspended.
 		stalled = stalled || (since != 0 && e.now()-since > diskStallTimeout && n.now()-n.resumedFromFreezeAt > diskStallTimeout)
 	}
-	if n.logs.any((*logState).isDamaged) {
+	if n.logStates.any((*logState).isDamaged) {
 		n.maybeBecomeSuspect()
 	}
-	if n.logs.any((*logState).isRepairing) {
+	if n.logStates.any((*logState).isRepairing) {
 		n.startRepair(e)
 	}
 	n.diskMonitor.compareSpeeds(n.now(), e.shards, n.servingEngine.Load() != nil)
@@ -421,21 +423,21 @@ func (n *Node) pollLogsAndDisks() {
 func (n *Node) handleEvent(ev *nodeEvent) {
 	now := n.now()
 	switch ev.kind {
-	case nodeMessage:
+	case nodeEventPeerMessage:
 		n.stateMachine.Receive(now, ev.from, *ev.message)
-	case nodeConnected:
+	case nodeEventPeerConnected:
 		n.stateMachine.Connected(now, ev.from)
-	case nodeDisconnected:
+	case nodeEventPeerDisconnected:
 		n.stateMachine.Disconnected(now, ev.from)
-	case nodeLogFenced:
+	case nodeEventLogFenced:
 		if n.fenceReplies.recordReply(ev.requestID, ev.logNumber, ev.logEnd) {
 			n.onAllLogsFenced()
 		}
-	case nodeLogOpened:
-		if n.logOpenReplies.recordReply(ev.requestID, ev.logNumber, ev.logEnd) {
-			n.onAllLogsOpened()
+	case nodeEventOpeningRoundCommitted:
+		if n.openingRoundReplies.recordReply(ev.requestID, ev.logNumber, ev.logEnd) {
+			n.onOpeningRoundsCommitted()
 		}
-	case nodeLogProbed:
+	case nodeEventProbeRoundSealed:
 		if n.probeReplies.recordReply(ev.requestID, ev.logNumber, ev.logEnd) {
 			lasts := make([]replica.Index, len(n.probeReplies.logEnds))
 			for i := range lasts {
@@ -443,7 +445,7 @@ func (n *Node) handleEvent(ev *nodeEvent) {
 			}
 			n.stateMachine.Probed(now, n.probeReplies.epoch, lasts)
 		}
-	case nodeLeadResult:
+	case nodeEventLeadResult:
 		if ev.epoch != n.stateMachine.State().Promised {
 			return // the result is for an epoch that has ended
 		}
@@ -454,22 +456,22 @@ func (n *Node) handleEvent(ev *nodeEvent) {
 			return
 		}
 		n.stateMachine.Opened(now, ev.epoch)
-	case nodeFetchDone:
+	case nodeEventFetchDone:
 		n.onFetchDone(ev)
-	case nodeBulkFrame:
+	case nodeEventBulkFrame:
 		n.dispatchBulkFrame(ev)
-	case nodeDiskFailed:
+	case nodeEventDiskFailed:
 		n.diskFailed = true
 		n.log.Error("disk failed; this node neither leads nor votes until it is restarted",
 			logevent.NodeDiskFailed.Attr(), "err", ev.err)
 		n.stateMachine.DiskFailed(now)
-	case nodeRunFunc:
+	case nodeEventRunFunc:
 		ev.run()
-	case nodeReopened:
+	case nodeEventEngineReopened:
 		n.onEngineReopened(ev.engine, ev.err)
-	case nodeHandOver:
+	case nodeEventHandOver:
 		n.shutdown.beginHandOver(now)
-	case nodeClose:
+	case nodeEventClose:
 		n.shutdown.beginClose(now)
 	}
 }
@@ -512,7 +514,7 @@ func (n *Node) executeOutput(o replica.Output) {
 	case replica.SendMessage:
 		n.opts.Peers.Message(o.To, &o.Message)
 	case replica.Persist:
-		n.stateFile.Save(toReplicaState(o.State), func(err error) {
+		n.stateFile.Save(replicaStateToFile(o.State), func(err error) {
 			if err != nil {
 				n.reportDiskFailure(fmt.Errorf("persisting this node's vote: %w", err))
 				return
@@ -551,9 +553,9 @@ func (n *Node) executeOutput(o replica.Output) {
 	case replica.StopServing:
 		n.stopServing(o)
 	case replica.ProbeLogs:
-		n.probeLogs(o.Epoch)
+		n.writeProbeRounds(o.Epoch)
 	case replica.SetQuorum:
-		n.setQuorum(o)
+		n.applyQuorumState(o)
 	case replica.SetRoom:
 		n.diskMonitor.refuseIfMajorityFull(o, n.engine.Load().shards)
 	case replica.StartCatchup:
@@ -563,7 +565,7 @@ func (n *Node) executeOutput(o replica.Output) {
 			n.startCatchup(o)
 		}
 	case replica.Event:
-		n.logEvent(o)
+		n.logReplicaEvent(o)
 	}
 }
 
@@ -572,7 +574,7 @@ func (n *Node) executeOutput(o replica.Output) {
 // commit indexes of later heartbeats.
 func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
 	now, beat := n.now(), cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
-	if now-n.lastHeartbeatAt > heartbeatsUntilSilence*beat {
+	if now-n.lastHeartbeatAt > heartbeatGapIntervals*beat {
 		staleFor := staleHeartbeatIntervals * beat
 		if n.resumedFromFreezeAt <= n.lastHeartbeatAt {
 			staleFor = min(staleFor, heartbeatBurstWindow) // this process kept running during the gap
@@ -583,7 +585,7 @@ func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
 	for i, c := range o.Commits {
 		if s := n.shard(i); s != nil {
 			s.ApplyLeaderCommit(o.Epoch, c, now < n.heartbeatsStaleUntil)
-			n.logs.getOrCreate(i).commitLag.onHeartbeat(now, c)
+			n.logStates.getOrCreate(i).commitLag.onHeartbeat(now, c)
 		}
 	}
 }
@@ -599,7 +601,7 @@ func (n *Node) followerMayStillLag(was *NodeStatus) bool {
 	recovering := was.LeaderName == "" || was.Epoch != epoch || was.Behind || was.Refilling || was.Stalled ||
 		n.isFrozen()
 	silent := n.now()-n.lastHeartbeatAt > maxHeartbeatAgeIntervals*cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
-	return recovering && (silent || n.logs.any((*logState).hasStaleHeartbeat))
+	return recovering && (silent || n.logStates.any((*logState).hasStaleHeartbeat))
 }
 
 // shards returns the engine's shards, or none while there is no engine. Any goroutine may call it.
@@ -624,26 +626,26 @@ func (n *Node) publishStatus() {
 	leader, epoch := n.stateMachine.Leader()
 	st := NodeStatus{
 		Epoch: epoch, Role: n.stateMachine.Role(), Standing: n.stateMachine.Standing(), Cluster: n.stateMachine.State().Cluster,
-		Quorum: n.status.Load().Quorum, FullDisks: n.diskMonitor.fullDisks(),
+		Quorum: n.latestStatus.Load().Quorum, FullDisks: n.diskMonitor.fullDisks(),
 		Reopening: n.reopener.inProgress, Stalled: n.diskStalled, Diverged: n.diverged,
 		Serving: n.servingEngine.Load() != nil && n.stateMachine.Serving(n.now()),
-		Behind:  n.reopener.inProgress || n.logs.any((*logState).isIncomplete) || n.now() < n.heartbeatsStaleUntil,
+		Behind:  n.reopener.inProgress || n.logStates.any((*logState).isIncomplete) || n.now() < n.heartbeatsStaleUntil,
 		Failed:  n.diskFailed || n.fatalErr != nil || n.stateMachine.Failed(),
 		Unfit:   n.fitness.reportedUnfitness,
 	}
 	if h := n.nodeAddrs[leader]; h != nil {
 		st.LeaderName, st.LeaderAddr = h.name, h.addr
 	}
-	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logs.any((*logState).isRebuilding))
-	n.leaseEnd.Store(int64(n.stateMachine.LeaseEnd()))
-	n.publishReadRole(&st)
-	was := n.status.Load()
+	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logStates.any((*logState).isRebuilding))
+	n.leaderLeaseEnd.Store(int64(n.stateMachine.LeaseEnd()))
+	n.updateReadRole(&st)
+	was := n.latestStatus.Load()
 	st.Behind = st.Behind || n.followerMayStillLag(was) // after updateReadRole, so that reads continue
 	if st == *was {
 		return
 	}
 	changed := st // the copy keeps st off the heap: this runs every turn
-	n.status.Store(&changed)
+	n.latestStatus.Store(&changed)
 	if st.Cluster != was.Cluster && was.Cluster != (replica.ClusterID{}) && n.opts.Rejoin != nil {
 		n.opts.Rejoin()
 	}
@@ -651,7 +653,7 @@ func (n *Node) publishStatus() {
 
 // Status returns the node's current status. Any goroutine may call it.
 func (n *Node) Status() NodeStatus {
-	st := *n.status.Load()
+	st := *n.latestStatus.Load()
 	st.Frozen = n.isFrozen()
 	return st
 }
@@ -663,5 +665,5 @@ func (n *Node) Engine() *Engine { return n.engine.Load() }
 // goroutine may call it.
 func (n *Node) Identity() (cluster replica.ClusterID, logs int) {
 	logs = len(n.shards())
-	return n.status.Load().Cluster, logs
+	return n.latestStatus.Load().Cluster, logs
 }

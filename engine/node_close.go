@@ -54,7 +54,7 @@ func (n *Node) Close(ctx context.Context) error {
 		return n.closeStepped()
 	}
 	defer n.clusterTime.stop(ctx)
-	n.inbox.Push(nodeEvent{kind: nodeClose})
+	n.inbox.Push(nodeEvent{kind: nodeEventClose})
 	if err := runloop.AwaitShutdown(ctx, n.loopDone, "the control loop"); err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (n *Node) Close(ctx context.Context) error {
 
 // advanceShutdown advances a hand-over or a close. The node resigns once its accepted requests have committed, or at
 // the deadline.
-func (n *Node) stepShutdown() {
+func (n *Node) advanceShutdown() {
 	if !n.shutdown.hasBegun() || !n.shutdown.shouldResign(n.now(), n.servingEngine.Load()) {
 		return
 	}
@@ -74,13 +74,13 @@ func (n *Node) stepShutdown() {
 
 // HandOver makes the node resign once everything that it has accepted is committed, so that another node leads while
 // this one disconnects its clients. It does not wait, and Close must follow. Any goroutine may call it.
-func (n *Node) HandOver() { n.inbox.Push(nodeEvent{kind: nodeHandOver}) }
+func (n *Node) HandOver() { n.inbox.Push(nodeEvent{kind: nodeEventHandOver}) }
 
 // closeResources closes what the control loop owns.
 func (n *Node) closeResources() {
 	n.servingEngine.Store(nil)
 	e := n.engine.Swap(nil)
-	for _, l := range n.logs {
+	for _, l := range n.logStates {
 		if l.catchup != nil {
 			l.catchup.releaseHeldFrames()
 		}

@@ -42,9 +42,9 @@ type diskMonitor struct {
 	cluster           *port.Cluster
 	spaceReserveBytes int64 // Options.SpaceReserve, or its default
 
-	localSpace  replica.Space    // of this node's disk, as last reported to the state machine
-	fullPeers   []replica.NodeID // on a leader, the nodes whose disks are full
-	trimsSentAt time.Duration
+	localSpace         replica.Space    // of this node's disk, as last reported to the state machine
+	peersWithFullDisks []replica.NodeID // on a leader, the nodes whose disks are full
+	trimsSentAt        time.Duration
 
 	reportedSlowDisks  map[logOnNode]bool // the disks that were logged as slow and have not recovered
 	speedsComparedAt   time.Duration
@@ -152,7 +152,7 @@ func (m *diskMonitor) updateSpace(now time.Duration, freeBytes int64) {
 // refuseIfMajorityFull makes the shards refuse publishes if no majority of the nodes has disk space, and accept them
 // again otherwise.
 func (m *diskMonitor) refuseIfMajorityFull(o replica.SetRoom, shards shard.Set) {
-	m.fullPeers = o.Full
+	m.peersWithFullDisks = o.Full
 	var f *port.Refusal
 	if !o.Room {
 		f = port.NewRefusal(protocol.CodeStorageHighWatermark, fmt.Sprintf(
@@ -175,12 +175,12 @@ func (m *diskMonitor) refuseIfMajorityFull(o replica.SetRoom, shards shard.Set) 
 
 // sendTrimsToFullPeers tells followers with full disks what retention has removed.
 func (m *diskMonitor) sendTrimsToFullPeers(now time.Duration, c *coord.Coordinator) {
-	if len(m.fullPeers) == 0 || now < m.trimsSentAt+sendTrimsEvery || !m.stateMachine.Serving(now) {
+	if len(m.peersWithFullDisks) == 0 || now < m.trimsSentAt+sendTrimsEvery || !m.stateMachine.Serving(now) {
 		return
 	}
 	m.trimsSentAt = now
 	_, epoch := m.stateMachine.Leader()
-	peers := slices.Clone(m.fullPeers)
+	peers := slices.Clone(m.peersWithFullDisks)
 	c.Beginnings(func(list []coord.Beginning) {
 		for part := range slices.Chunk(list, peerwire.MaxBeginnings) {
 			f := &peerwire.Trimmed{Epoch: epoch, Parts: make([]peerwire.Beginning, len(part))}
@@ -212,7 +212,7 @@ func (m *diskMonitor) fullDisks() (full FullDisks) {
 	leader, _ := m.stateMachine.Leader()
 	i := 0
 	for _, id := range m.cluster.Nodes {
-		if (id == m.cluster.Self && m.localSpace.Full) || (leader == m.cluster.Self && slices.Contains(m.fullPeers, id)) {
+		if (id == m.cluster.Self && m.localSpace.Full) || (leader == m.cluster.Self && slices.Contains(m.peersWithFullDisks, id)) {
 			full[i] = id
 			i++
 		}

@@ -10,7 +10,7 @@ import (
 )
 
 // replicaEventLevelsAndIDs gives each event of the replication state machine its log level and stable id.
-var replicaEventLogging = map[replica.EventKind]struct {
+var replicaEventLevelsAndIDs = map[replica.EventKind]struct {
 	level slog.Level
 	id    logevent.ID
 }{
@@ -42,11 +42,11 @@ var replicaEventLogging = map[replica.EventKind]struct {
 }
 
 // logReplicaEvent logs an event of the replication state machine.
-func (n *Node) logEvent(o replica.Event) {
+func (n *Node) logReplicaEvent(o replica.Event) {
 	if n.logElectionAfterRestore(o) {
 		return
 	}
-	event := replicaEventLogging[o.What]
+	event := replicaEventLevelsAndIDs[o.What]
 	if o.What == replica.EventSteppedDown && o.Code == 0 { // a requested transfer or a shutdown
 		event.level = slog.LevelInfo
 	}

@@ -21,7 +21,7 @@ import (
 
 // electionRoundFetch tracks the missing rounds that an elected node fetches for one log. It belongs to the control
 // loop.
-type roundFetch struct {
+type electionRoundFetch struct {
 	request replica.FetchLog
 	// transferID identifies the current request, and firstTransferID the first one. retryAt is when to repeat the
 	// request, or 0 if no frame is awaited.
@@ -46,8 +46,8 @@ var (
 )
 
 func (n *Node) startFetch(o replica.FetchLog) {
-	f := &roundFetch{request: o, lastFrameAt: n.now(), firstTransferID: n.lastBulkTransferID + 1}
-	n.logs.getOrCreate(o.Log).electionFetch = f
+	f := &electionRoundFetch{request: o, lastFrameAt: n.now(), firstTransferID: n.lastBulkTransferID + 1}
+	n.logStates.getOrCreate(o.Log).electionFetch = f
 	switch {
 	case !n.stateMachine.Catching(o.Log):
 		n.requestRounds(f)
@@ -56,12 +56,12 @@ func (n *Node) startFetch(o replica.FetchLog) {
 	default:
 		// Continue the log's unfinished catch-up. Such a log may lack data from before its last round, so fetching only
 		// the later rounds could not complete it.
-		n.fetchByCatchup(f, n.logs.getOrCreate(o.Log).catchupFloor)
+		n.fetchByCatchup(f, n.logStates.getOrCreate(o.Log).catchupFloor)
 	}
 }
 
 // requestRounds sends a FETCH for the rounds after the last one that this log and the peer's log have in common.
-func (n *Node) requestRounds(f *roundFetch) {
+func (n *Node) requestRounds(f *electionRoundFetch) {
 	n.lastBulkTransferID++
 	f.transferID, f.retryAt, f.reopeningSince = n.lastBulkTransferID, n.now()+fetchRetryInterval, 0
 	if s := n.shard(f.request.Log); s != nil {
@@ -70,16 +70,16 @@ func (n *Node) requestRounds(f *roundFetch) {
 }
 
 // fetchDoneCallback returns the callback with which a shard reports that everything fetched is on this node's disk.
-func (n *Node) fetchDoneCallback(f *roundFetch) func(replica.End) {
+func (n *Node) fetchDoneCallback(f *electionRoundFetch) func(replica.End) {
 	log, id := f.request.Log, f.transferID
 	return func(end replica.End) {
-		n.inbox.Push(nodeEvent{kind: nodeFetchDone, logNumber: log, transferID: id, logEnd: end})
+		n.inbox.Push(nodeEvent{kind: nodeEventFetchDone, logNumber: log, transferID: id, logEnd: end})
 	}
 }
 
 // findFetch returns the fetch that a frame belongs to, or nil if it is no longer wanted.
-func (n *Node) findFetch(from replica.NodeID, t peerwire.Transfer) *roundFetch {
-	f := n.logs.copyOrZero(t.Log).electionFetch
+func (n *Node) findFetch(from replica.NodeID, t peerwire.Transfer) *electionRoundFetch {
+	f := n.logStates.copyOrZero(t.Log).electionFetch
 	if f == nil || f.transferID != t.ID || f.request.From != from || !n.stateMachine.Fetches(f.request.Epoch) {
 		return nil
 	}
@@ -93,7 +93,7 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 	if _, ok := ev.frame.(*peerwire.Fetched); ok {
 		// A large round may arrive after the request was repeated under a new id. Accept it anyway: the log decides
 		// whether it still needs the round.
-		if f := n.logs.copyOrZero(t.Log).electionFetch; f != nil && f.firstTransferID <= t.ID && t.ID < f.transferID {
+		if f := n.logStates.copyOrZero(t.Log).electionFetch; f != nil && f.firstTransferID <= t.ID && t.ID < f.transferID {
 			t.ID = f.transferID
 		}
 	}
@@ -124,12 +124,12 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 // onFetchBehind handles a BEHIND response to FETCH. The parameter base is the round just before the oldest one in the
 // peer's memory. If this log has that round, the fetch continues from there. Otherwise the log needs a catch-up that
 // reaches the round in the parameter committed. With a single log or a full disk, the election fails instead.
-func (n *Node) onFetchBehind(s *shard.Shard, f *roundFetch, base, committed replica.Point) {
+func (n *Node) onFetchBehind(s *shard.Shard, f *electionRoundFetch, base, committed replica.Point) {
 	log, id := f.request.Log, f.transferID
 	s.ConfirmFetchBase(base, func(has bool) {
 		n.runOnLoop(func() {
 			switch {
-			case n.logs.getOrCreate(log).electionFetch != f || f.transferID != id ||
+			case n.logStates.getOrCreate(log).electionFetch != f || f.transferID != id ||
 				!n.stateMachine.Fetches(f.request.Epoch):
 			case has:
 				n.requestRounds(f)
@@ -145,7 +145,7 @@ func (n *Node) onFetchBehind(s *shard.Shard, f *roundFetch, base, committed repl
 
 // fetchByCatchup starts a catch-up from the fetch's peer. The parameter floor is the committed round that the log must
 // reach again. It must not precede any committed round that the log may discard.
-func (n *Node) fetchByCatchup(f *roundFetch, floor replica.Point) {
+func (n *Node) fetchByCatchup(f *electionRoundFetch, floor replica.Point) {
 	log := f.request.Log
 	c := n.ensureCatchup(log, floor)
 	c.electionFetch, c.request = f, replica.StartCatchup{Leader: f.request.From, Epoch: f.request.Epoch, Log: log}
@@ -155,14 +155,14 @@ func (n *Node) fetchByCatchup(f *roundFetch, floor replica.Point) {
 }
 
 func (n *Node) onFetchDone(ev *nodeEvent) {
-	if f := n.logs.getOrCreate(ev.logNumber).electionFetch; f != nil && f.transferID == ev.transferID {
-		n.logs.getOrCreate(ev.logNumber).electionFetch = nil
+	if f := n.logStates.getOrCreate(ev.logNumber).electionFetch; f != nil && f.transferID == ev.transferID {
+		n.logStates.getOrCreate(ev.logNumber).electionFetch = nil
 		n.stateMachine.Fetched(n.now(), f.request.Epoch, ev.logNumber, ev.logEnd)
 	}
 }
 
 // failFetch logs why a fetch has failed, ends the fetch, and abandons the election that needed it.
-func (n *Node) failFetch(f *roundFetch, err error) {
+func (n *Node) failFetch(f *electionRoundFetch, err error) {
 	n.log.Warn("cannot fetch the rounds that this node needs to lead", logevent.FetchError.Attr(),
 		"peer", n.nameOf(f.request.From), "log", f.request.Log, "err", err)
 	n.stateMachine.FetchFailed(n.now(), f.request.Epoch, f.request.Log)
@@ -171,10 +171,10 @@ func (n *Node) failFetch(f *roundFetch, err error) {
 
 // dropFetch ends a fetch. If the fetch's catch-up has already discarded rounds, that catch-up continues with the next
 // leader as its source.
-func (n *Node) dropFetch(f *roundFetch) {
+func (n *Node) dropFetch(f *electionRoundFetch) {
 	log := f.request.Log
-	n.logs.getOrCreate(log).electionFetch = nil
-	if c := n.logs.getOrCreate(log).catchup; c != nil && c.electionFetch == f {
+	n.logStates.getOrCreate(log).electionFetch = nil
+	if c := n.logStates.getOrCreate(log).catchup; c != nil && c.electionFetch == f {
 		c.electionFetch = nil
 		if c.stage == catchupRequesting {
 			n.cancelUnstartedCatchup(log)
@@ -186,10 +186,10 @@ func (n *Node) dropFetch(f *roundFetch) {
 }
 
 // advanceElectionFetches repeats requests that got no response, and returns when to call it again.
-func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
+func (n *Node) advanceElectionFetches(now time.Duration) (next time.Duration) {
 	next = now + fetchTimeout
 	for log := range int(n.stateMachine.State().Logs) {
-		f := n.logs.getOrCreate(log).electionFetch
+		f := n.logStates.getOrCreate(log).electionFetch
 		switch {
 		case f == nil:
 		case !n.stateMachine.Fetches(f.request.Epoch):
@@ -220,14 +220,14 @@ func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 func (n *Node) resumeFetchesAndCatchups() {
 	now := n.now()
 	for log := range len(n.shards()) {
-		if c := n.logs.getOrCreate(log).catchup; c != nil && c.requestRetryAt != 0 {
+		if c := n.logStates.getOrCreate(log).catchup; c != nil && c.requestRetryAt != 0 {
 			c.requestRetryAt = now
 			if c.stage != catchupSavingProgress {
 				// The new engine does not accept the rest of the old transfer. Forget the transfer's id, so that its
 				// remaining frames are ignored and do not postpone the next request.
 				c.transfer = peerwire.Transfer{}
 			}
-		} else if f := n.logs.getOrCreate(log).electionFetch; f != nil && (c == nil || c.electionFetch != f) {
+		} else if f := n.logStates.getOrCreate(log).electionFetch; f != nil && (c == nil || c.electionFetch != f) {
 			f.lastFrameAt = now
 			n.requestRounds(f)
 		}

@@ -253,7 +253,7 @@ func TestNode_TwoVotersWithDifferentUnfinishedLogsElectALeader(t *testing.T) {
 				c.start(id)
 				c.eventually("rounds are discarded", func() bool {
 					n, unfinished := c.nodes[id], make(chan bool)
-					n.runOnLoop(func() { unfinished <- n.logs.any((*logState).hasUnfinishedCatchup) })
+					n.runOnLoop(func() { unfinished <- n.logStates.any((*logState).hasUnfinishedCatchup) })
 					return <-unfinished
 				})
 			}
@@ -313,7 +313,7 @@ func (c *trio) publishMany(topic uint16, from, behind uint64) {
 func TestNode_CancelDoesNotEndAnOutgoingTransferWithTheSameID(t *testing.T) {
 	const peer = replica.NodeID(2)
 	transfer := peerwire.Transfer{Log: 0, ID: 7}
-	n := &Node{logs: logStates{{catchup: &catchupReceiver{transfer: transfer, request: replica.StartCatchup{Leader: peer}}}}}
+	n := &Node{logStates: logStates{{catchup: &catchupReceiver{transfer: transfer, request: replica.StartCatchup{Leader: peer}}}}}
 	n.catchupSource.senders = []*catchupSender{{source: &n.catchupSource, catchupTarget: catchupTarget{peer: peer}, transfer: transfer}}
 	n.dispatchCatchupFrame(&nodeEvent{from: peer, frame: &peerwire.CatchupCancel{Transfer: transfer, Reason: "it leads no more"}})
 	if len(n.catchupSource.senders) != 1 || n.catchupSource.senders[0].ended {

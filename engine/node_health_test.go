@@ -16,8 +16,8 @@ func TestNode_DoubtsHeartbeatsAsLongAsTheyMayBeOld(t *testing.T) {
 		beat, runs time.Duration // runs: how often the control loop does
 		want       time.Duration
 	}{
-		{"an election", time.Second, pollInterval, heartbeatBurstWindow},
-		{"an election, with the default", 0, pollInterval, staleHeartbeatIntervals * replica.DefaultHeartbeat},
+		{"an election", time.Second, logPollInterval, heartbeatBurstWindow},
+		{"an election, with the default", 0, logPollInterval, staleHeartbeatIntervals * replica.DefaultHeartbeat},
 		{"frozen", time.Second, silence, staleHeartbeatIntervals * time.Second},
 		{"frozen, with the default", 0, silence, staleHeartbeatIntervals * replica.DefaultHeartbeat},
 	} {

@@ -25,7 +25,7 @@ type NodeIngress = *nodeIngress
 func (n *Node) NewIngress() *nodeIngress { return &nodeIngress{node: n} }
 
 // servingEngineIngress returns the Ingress of the serving engine, or nil if the node does not serve.
-func (i *nodeIngress) servingIngress() *Ingress {
+func (i *nodeIngress) servingEngineIngress() *Ingress {
 	if i.node.Sidelined() {
 		return i.switchEngine(nil)
 	}
@@ -62,7 +62,7 @@ func (i *nodeIngress) refuseNotLeader(c coord.Client, req uint64, op protocol.Op
 
 // Publish takes a PUB, see Ingress.Publish.
 func (i *nodeIngress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
-	if in := i.servingIngress(); in != nil {
+	if in := i.servingEngineIngress(); in != nil {
 		in.Publish(c, req, p)
 		return
 	}
@@ -71,7 +71,7 @@ func (i *nodeIngress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
 
 // PublishOwned takes a PUB, see Ingress.PublishOwned.
 func (i *nodeIngress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser) {
-	if in := i.servingIngress(); in != nil {
+	if in := i.servingEngineIngress(); in != nil {
 		in.PublishOwned(c, req, p, own)
 		return
 	}
@@ -81,7 +81,7 @@ func (i *nodeIngress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, 
 
 // PublishBatch takes a PUB_BATCH, see Ingress.PublishBatch.
 func (i *nodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser) {
-	if in := i.servingIngress(); in != nil {
+	if in := i.servingEngineIngress(); in != nil {
 		in.PublishBatch(c, req, p, own)
 		return
 	}
@@ -93,7 +93,7 @@ func (i *nodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBa
 
 // Backdate records how long the next publish has already waited in its listener; see Ingress.Backdate.
 func (i *nodeIngress) Backdate(waited time.Duration) {
-	if in := i.servingIngress(); in != nil {
+	if in := i.servingEngineIngress(); in != nil {
 		in.Backdate(waited)
 	}
 }
@@ -124,7 +124,7 @@ func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payloa
 
 // Interrupt ends c's waiting PULLs, see Ingress.Interrupt.
 func (i *nodeIngress) Interrupt(c coord.Client) {
-	if in := i.servingIngress(); in != nil {
+	if in := i.servingEngineIngress(); in != nil {
 		in.Interrupt(c)
 	}
 }

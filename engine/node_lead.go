@@ -12,27 +12,27 @@ import (
 
 // logReplyCollector collects one reply from every log to a request of the control loop. Each request gets a new
 // requestID, because an epoch may have several requests, and a late reply to an earlier one must not count.
-type logReplies struct {
-	requestID      uint64
-	epoch          replica.Epoch
-	logEnds        []replica.End
-	pendingReplies int
+type logReplyCollector struct {
+	requestID         uint64
+	epoch             replica.Epoch
+	logEnds           []replica.End
+	pendingReplyCount int
 }
 
 // beginRequest discards the earlier replies and returns the id of the new request.
-func (g *logReplies) beginRequest(epoch replica.Epoch, logs int) uint64 {
-	*g = logReplies{requestID: g.requestID + 1, epoch: epoch, logEnds: make([]replica.End, logs), pendingReplies: logs}
+func (g *logReplyCollector) beginRequest(epoch replica.Epoch, logs int) uint64 {
+	*g = logReplyCollector{requestID: g.requestID + 1, epoch: epoch, logEnds: make([]replica.End, logs), pendingReplyCount: logs}
 	return g.requestID
 }
 
 // recordReply stores a log's reply and reports whether it was the last one.
-func (g *logReplies) recordReply(requestID uint64, log int, end replica.End) bool {
-	if requestID != g.requestID || g.pendingReplies == 0 {
+func (g *logReplyCollector) recordReply(requestID uint64, log int, end replica.End) bool {
+	if requestID != g.requestID || g.pendingReplyCount == 0 {
 		return false
 	}
 	g.logEnds[log] = end
-	g.pendingReplies--
-	return g.pendingReplies == 0
+	g.pendingReplyCount--
+	return g.pendingReplyCount == 0
 }
 
 // fenceLogs makes every log refuse rounds from epochs below the given one, and report where it ends.
@@ -40,14 +40,14 @@ func (n *Node) fenceLogs(epoch replica.Epoch) {
 	e := n.engine.Load()
 	requestID := n.fenceReplies.beginRequest(epoch, len(e.shards))
 	for i, s := range e.shards {
-		l := n.logs.getOrCreate(i)
+		l := n.logStates.getOrCreate(i)
 		if l.catchup != nil && l.catchup.request.Epoch < epoch {
 			n.cancelUnstartedCatchup(i)
 		}
 		// A log that is being rebuilt must not accept live rounds in the new epoch.
 		resume := l.catchup == nil && !l.catchupUnfinished && !l.repairing
 		s.FenceOlderEpochs(epoch, resume, notLeaderRefusal(n.leaderHint()), func(end replica.End) {
-			n.inbox.Push(nodeEvent{kind: nodeLogFenced, requestID: requestID, logNumber: i, logEnd: end})
+			n.inbox.Push(nodeEvent{kind: nodeEventLogFenced, requestID: requestID, logNumber: i, logEnd: end})
 		})
 	}
 }
@@ -67,7 +67,7 @@ func (n *Node) knownLeader() *leaderAddress {
 // onAllLogsFenced reports the logs' ends to the state machine, and replaces an engine that led an earlier epoch.
 func (n *Node) onAllLogsFenced() {
 	for log, end := range n.fenceReplies.logEnds {
-		n.logs.getOrCreate(log).fencedEnd = end.Last
+		n.logStates.getOrCreate(log).endAtLastFence = end.Last
 	}
 	n.stateMachine.Fenced(n.now(), n.fenceReplies.epoch, n.fenceReplies.logEnds)
 	if n.ledEpoch != 0 && n.fenceReplies.epoch > n.ledEpoch {
@@ -90,26 +90,26 @@ func (n *Node) startLeading(epoch replica.Epoch) {
 	e := n.engine.Load()
 	n.ledEpoch = epoch
 	n.leaderAddr.Store(n.nodeAddrs[n.opts.Self])
-	requestID := n.logOpenReplies.beginRequest(epoch, len(e.shards))
+	requestID := n.openingRoundReplies.beginRequest(epoch, len(e.shards))
 	for i, s := range e.shards {
 		s.Lead(epoch, func(end replica.End) {
-			n.inbox.Push(nodeEvent{kind: nodeLogOpened, requestID: requestID, logNumber: i, logEnd: end})
+			n.inbox.Push(nodeEvent{kind: nodeEventOpeningRoundCommitted, requestID: requestID, logNumber: i, logEnd: end})
 		}, func(err error) {
-			n.inbox.Push(nodeEvent{kind: nodeLeadResult, epoch: epoch, err: fmt.Errorf("log %d: %w", i, err)})
+			n.inbox.Push(nodeEvent{kind: nodeEventLeadResult, epoch: epoch, err: fmt.Errorf("log %d: %w", i, err)})
 		})
 	}
 }
 
 // onOpeningRoundsCommitted tells the coordinator to start leading. It is called when every log has committed the first
 // round of the new epoch, so the coordinator has received all rounds of earlier epochs.
-func (n *Node) onAllLogsOpened() {
-	e, epoch := n.engine.Load(), n.logOpenReplies.epoch
+func (n *Node) onOpeningRoundsCommitted() {
+	e, epoch := n.engine.Load(), n.openingRoundReplies.epoch
 	if e == nil || epoch != n.ledEpoch {
 		return
 	}
 	e.epoch.Store(uint32(epoch))
 	e.coord.Lead(wal.Epoch(epoch), func(err error) {
-		n.inbox.Push(nodeEvent{kind: nodeLeadResult, epoch: epoch, err: err})
+		n.inbox.Push(nodeEvent{kind: nodeEventLeadResult, epoch: epoch, err: err})
 	})
 }
 
@@ -136,7 +136,7 @@ func (n *Node) startServing() {
 	if e == nil {
 		return
 	}
-	e.refuseWrites(nil)
+	e.setWriteRefusal(nil)
 	e.coord.Freeze("")
 	n.servingEngine.Store(e)
 }
@@ -148,7 +148,7 @@ const (
 )
 
 func (n *Node) stopServing(o replica.StopServing) {
-	n.leaseEnd.Store(0)
+	n.leaderLeaseEnd.Store(0)
 	e := n.engine.Load()
 	if o.Why == replica.SteppedDown {
 		// The node's clients will be disconnected, which must not count as a failed attempt for the messages in flight.
@@ -168,32 +168,32 @@ func (n *Node) stopServing(o replica.StopServing) {
 	if h := n.leaderTransfer.redirectAddress.Load(); h != nil && o.Why == replica.SteppedDown {
 		f = notLeaderRefusal(h)
 	}
-	e.refuseWrites(f)
+	e.setWriteRefusal(f)
 	e.coord.Freeze(other)
 	n.refusalWatchdog.startGracePeriod(n.now(), e.shards)
 }
 
-func (e *Engine) refuseWrites(f *port.Refusal) {
+func (e *Engine) setWriteRefusal(f *port.Refusal) {
 	for _, s := range e.shards {
 		s.SetReadOnly(f)
 	}
 }
 
-func (n *Node) setQuorum(o replica.SetQuorum) {
-	st := *n.status.Load()
+func (n *Node) applyQuorumState(o replica.SetQuorum) {
+	st := *n.latestStatus.Load()
 	st.Quorum = o.State
-	n.status.Store(&st)
+	n.latestStatus.Store(&st)
 	if e := n.servingEngine.Load(); e != nil && o.State == replica.ReadOnly {
-		e.refuseWrites(port.NewRefusal(o.Code, noMajorityText+retryAdvice))
+		e.setWriteRefusal(port.NewRefusal(o.Code, noMajorityText+retryAdvice))
 	}
 }
 
-func (n *Node) probeLogs(epoch replica.Epoch) {
+func (n *Node) writeProbeRounds(epoch replica.Epoch) {
 	e := n.engine.Load()
 	requestID := n.probeReplies.beginRequest(epoch, len(e.shards))
 	for i, s := range e.shards {
 		s.SealProbeRound(epoch, func(end replica.End) {
-			n.inbox.Push(nodeEvent{kind: nodeLogProbed, requestID: requestID, logNumber: i, logEnd: end})
+			n.inbox.Push(nodeEvent{kind: nodeEventProbeRoundSealed, requestID: requestID, logNumber: i, logEnd: end})
 		})
 	}
 }

@@ -9,16 +9,16 @@ import (
 // logState is what a node's control loop knows about one log. It outlives a reopening of the engine.
 type logState struct {
 	// endAtLastFence is where the log ended when it was last told to refuse older epochs; see Node.fenceLogs.
-	fencedEnd replica.Point
+	endAtLastFence replica.Point
 	// mayLackCommittedRounds is set if the log may lack committed rounds; see replica.Progress.Complete.
 	mayLackCommittedRounds bool
 	// staleHeartbeatQueued is set if the shard's inbox holds a possibly outdated heartbeat. Once the shard processes
 	// it, the log may stop counting as up to date; see shard.Shard.HasQueuedStaleHeartbeat.
 	staleHeartbeatQueued bool
 	// commitLag tracks how far the log lags behind the leader's while this node is a follower.
-	commitLag commitLag
+	commitLag commitLagTracker
 	// electionFetch is set while a newly elected node fetches missing rounds.
-	electionFetch *roundFetch
+	electionFetch *electionRoundFetch
 
 	// catchup is set while the log catches up in bulk.
 	catchup *catchupReceiver

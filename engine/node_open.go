@@ -20,7 +20,7 @@ import (
 // initialize checks the data directory, opens the control loop's device and the state file, and creates the state
 // machine. It also opens the engine if the node belongs to a cluster.
 func (n *Node) initialize() error {
-	if err := n.opts.Engine.checkVersions(); err != nil {
+	if err := n.opts.Engine.checkFileFormatVersions(); err != nil {
 		return err
 	}
 	dev := &Engine{opts: n.opts.Engine, log: n.log}
@@ -30,7 +30,7 @@ func (n *Node) initialize() error {
 	}
 	n.disk = d
 	n.deviceWaker.Set(d)
-	if err := n.newVolumeChecker(d).check(0); err != nil {
+	if err := n.newShardDirChecker(d).check(0); err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
 	if err := checkClusterDataDir(d, n.opts.Engine.DataDir); err != nil {
@@ -49,7 +49,7 @@ func (n *Node) initialize() error {
 	}
 	if err == nil {
 		n.featureLevelAtStart = state.Level
-		err = n.openEngineAndStateMachine(toPersistent(state))
+		err = n.openEngineAndStateMachine(replicaStateFromFile(state))
 	}
 	if err == nil && n.cluster.Alone() && state != n.stateFile.State() {
 		// Save the state only after the engine has opened, so that a node which fails to open can still rejoin its
@@ -86,7 +86,7 @@ func (n *Node) prepareSingleNodeState() (wal.ReplicaState, error) {
 		// A learner has not copied everything yet.
 		return s, errSurvivorIncomplete
 	}
-	if err := n.readCatchupFloors(int(s.Logs)); err != nil || n.logs.any((*logState).hasUnfinishedCatchup) {
+	if err := n.readCatchupFloors(int(s.Logs)); err != nil || n.logStates.any((*logState).hasUnfinishedCatchup) {
 		return s, errors.Join(err, errSurvivorIncomplete)
 	}
 	if s.Suspect && (s.Alone || !n.freshlyRestored()) {
@@ -135,7 +135,7 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 		n.markLogsIncomplete(int(state.Logs))
 		n.engine.Store(e)
 		if !n.cluster.Alone() {
-			state = toPersistent(n.stateFile.State()) // the journals may have been found damaged
+			state = replicaStateFromFile(n.stateFile.State()) // the journals may have been found damaged
 		}
 	}
 	m, err := replica.New(replica.Config{
@@ -164,7 +164,7 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 	if e := n.engine.Load(); e != nil {
 		n.diskMonitor.updateSpace(n.now(), e.shards.MinFreeDiskBytes())
 	}
-	for log, l := range n.logs {
+	for log, l := range n.logStates {
 		if !l.catchupUnfinished {
 			continue
 		}
@@ -226,7 +226,7 @@ func (n *Node) tryOpenEngine(logs int, known logStartState) (*Engine, error) {
 	o.cluster = &clusterOptions{
 		Cluster: &n.cluster, logCount: logs,
 		markSuspect: n.markSuspect, onDiskFailure: n.reportDiskFailure, random: n.opts.Random,
-		raiseFeatureLevel: n.raiseFeatureLevel, checkNodeLevels: n.checkNodeLevels,
+		raiseFeatureLevel: n.raiseFeatureLevel, checkNodesSupportNewestLevel: n.checkNodesSupportNewestLevel,
 		clock: n.clusterTime.clock, replicaReads: &n.followerReads.replicaReads,
 		onLogDamaged: func(log int) { n.runOnLoop(func() { n.onLogDamaged(log) }) },
 		historyBytes: n.opts.historyBytes(), logStartState: known,
@@ -247,7 +247,7 @@ func (n *Node) setDamagedDataAside(reason error) error {
 	return n.withDevice(func(d Device) error {
 		// Keep the stamp files, which identify the shard directories (see package volume). The directories then still
 		// match each other if the move is interrupted.
-		set, err := n.newVolumeChecker(d).readStamps(0)
+		set, err := n.newShardDirChecker(d).readStamps(0)
 		if err != nil {
 			return err
 		}
@@ -257,8 +257,8 @@ func (n *Node) setDamagedDataAside(reason error) error {
 	})
 }
 
-func (n *Node) newVolumeChecker(d Device) volumeChecker {
-	return volumeChecker{&n.opts.Engine, n.log, d, !n.cluster.Alone()}
+func (n *Node) newShardDirChecker(d Device) shardDirChecker {
+	return shardDirChecker{&n.opts.Engine, n.log, d, !n.cluster.Alone()}
 }
 
 // withDevice opens a new Device, runs f with it, and closes it.
@@ -282,7 +282,7 @@ func (n *Node) readCatchupFloors(logs int) error {
 		}
 		damaged = errors.Join(damaged, err)
 		if found {
-			l := n.logs.getOrCreate(log)
+			l := n.logStates.getOrCreate(log)
 			l.catchupFloor = replica.Point{Epoch: replica.Epoch(st.Target.Epoch), Index: replica.Index(st.Target.Index)}
 			l.catchupUnfinished = true
 		}
@@ -294,7 +294,7 @@ func (n *Node) readCatchupFloors(logs int) error {
 func (n *Node) copyLogStartState(logs int, openedBefore bool) logStartState {
 	k := logStartState{make([]replica.Point, logs), make([]bool, logs), openedBefore}
 	for log := range logs {
-		l := n.logs.getOrCreate(log)
+		l := n.logStates.getOrCreate(log)
 		k.catchupFloors[log], k.catchupUnfinished[log] = l.catchupFloor, l.catchupUnfinished
 	}
 	return k
@@ -303,7 +303,7 @@ func (n *Node) copyLogStartState(logs int, openedBefore bool) logStartState {
 // markLogsIncomplete marks newly opened logs as incomplete until the leader reports what was committed meanwhile.
 func (n *Node) markLogsIncomplete(logs int) {
 	for log := range logs {
-		n.logs.getOrCreate(log).mayLackCommittedRounds = true
+		n.logStates.getOrCreate(log).mayLackCommittedRounds = true
 	}
 }
 
@@ -333,7 +333,7 @@ func closeAndLogIfSlow(e *Engine, logAfter time.Duration) error {
 	return e.Close(context.Background())
 }
 
-func toPersistent(s wal.ReplicaState) replica.Persistent {
+func replicaStateFromFile(s wal.ReplicaState) replica.Persistent {
 	return replica.Persistent{
 		Cluster: s.Cluster, Forming: s.Forming, Logs: s.Logs, Promised: replica.Epoch(s.Promised),
 		Candidate: replica.NodeID(s.Candidate), Learner: s.Learner, Suspect: s.Suspect, Diverged: s.Diverged,
@@ -341,7 +341,7 @@ func toPersistent(s wal.ReplicaState) replica.Persistent {
 	}
 }
 
-func toReplicaState(p replica.Persistent) wal.ReplicaState {
+func replicaStateToFile(p replica.Persistent) wal.ReplicaState {
 	return wal.ReplicaState{
 		Cluster: p.Cluster, Forming: p.Forming, Logs: p.Logs, Promised: wal.Epoch(p.Promised),
 		Candidate: uint16(p.Candidate), Learner: p.Learner, Suspect: p.Suspect, Diverged: p.Diverged, Level: p.Level,

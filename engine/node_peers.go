@@ -16,8 +16,8 @@ func (n *Node) Speaks(replica.NodeID, uint8) {}
 func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
-		n.clusterTime.sendReport(from) // before any message, so that a node knows the time before it can be elected
-		n.inbox.Push(nodeEvent{kind: nodeConnected, from: from})
+		n.clusterTime.sendClockReport(from) // before any message, so that a node knows the time before it can be elected
+		n.inbox.Push(nodeEvent{kind: nodeEventPeerConnected, from: from})
 	case peerwire.Log:
 		for _, s := range n.shards() {
 			s.OnPeerConnected(from)
@@ -31,7 +31,7 @@ func (n *Node) Disconnected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
 		n.clusterTime.clock.Disconnected(uint16(from))
-		n.inbox.Push(nodeEvent{kind: nodeDisconnected, from: from})
+		n.inbox.Push(nodeEvent{kind: nodeEventPeerDisconnected, from: from})
 	case peerwire.Bulk:
 		n.runOnLoop(func() { n.catchupSource.endTransfers(func(s *catchupSender) bool { return s.peer == from }) })
 	case peerwire.Log, peerwire.Lanes: // what was in flight is resent
@@ -51,11 +51,13 @@ func (n *Node) Writable(to replica.NodeID, lane peerwire.Lane) {
 
 // Message takes a message from another node's replica.Node, and takes ownership of m.
 func (n *Node) Message(from replica.NodeID, m *replica.Message) {
-	n.inbox.Push(nodeEvent{kind: nodeMessage, from: from, message: m})
+	n.inbox.Push(nodeEvent{kind: nodeEventPeerMessage, from: from, message: m})
 }
 
 // Clock handles a peer's report of its clock readings.
-func (n *Node) Clock(from replica.NodeID, c peerwire.Clock) { n.clusterTime.receiveReport(from, c) }
+func (n *Node) Clock(from replica.NodeID, c peerwire.Clock) {
+	n.clusterTime.receiveClockReport(from, c)
+}
 
 // Append handles an APPEND frame, which carries a round from the leader. A nil payload means a probe, which only checks
 // how far the logs match. The node takes ownership of payload, but does not keep the pointer a.
@@ -92,7 +94,7 @@ func (n *Node) Bulk(from replica.NodeID, f peerwire.BulkFrame, payload peerwire.
 		}
 		return
 	}
-	if !n.inbox.Push(nodeEvent{kind: nodeBulkFrame, from: from, frame: f, payload: payload}) && payload != nil {
+	if !n.inbox.Push(nodeEvent{kind: nodeEventBulkFrame, from: from, frame: f, payload: payload}) && payload != nil {
 		payload.Release()
 	}
 }

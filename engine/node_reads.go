@@ -15,7 +15,7 @@ const DefaultOffloadBytes = 8 << 20
 
 // A node counts as isolated after isolationLeaseMultiple lease periods without a working leader. An election takes
 // less.
-const leasesUntilIsolated = 3
+const isolationLeaseMultiple = 3
 
 // maxInSyncLag is the longest time by which a follower's data may lag behind the leader's if View.Follower is to offer
 // it for reads. Two heartbeat intervals are allowed in addition, because the lag is measured by heartbeats.
@@ -43,9 +43,9 @@ func (r *followerReadState) init(o *NodeOptions, now time.Duration) {
 
 // updateReadRole decides from st whether the node is leading, following or isolated, and whether it may serve reads. It
 // publishes the result to the delivery loops and the event loops.
-func (n *Node) publishReadRole(st *NodeStatus) {
+func (n *Node) updateReadRole(st *NodeStatus) {
 	if r := &n.followerReads.replicaReads; r.HoldsLease.Load() == nil && !n.cluster.Alone() {
-		holdsLease := func() bool { return int64(n.now()) < n.leaseEnd.Load() }
+		holdsLease := func() bool { return int64(n.now()) < n.leaderLeaseEnd.Load() }
 		r.HoldsLease.Store(&holdsLease)
 	}
 	role, now := protocol.NodeFollowing, n.now()
@@ -53,25 +53,25 @@ func (n *Node) publishReadRole(st *NodeStatus) {
 	case st.Serving:
 		role, n.followerReads.lastLeadingAt = protocol.NodeLeading, now
 	case now-max(n.followerReads.lastLeadingAt, n.lastHeartbeatAt) >
-		leasesUntilIsolated*cmp.Or(n.opts.Lease, replica.DefaultLease):
+		isolationLeaseMultiple*cmp.Or(n.opts.Lease, replica.DefaultLease):
 		role = protocol.NodeIsolated
 	}
 	intact := st.Standing == replica.Voter && !st.Diverged && !st.Failed && !st.Stalled && !n.deposedUntilRestart &&
-		!n.logs.any((*logState).isRebuilding)
+		!n.logStates.any((*logState).isRebuilding)
 	// An isolated node cannot catch up, so it serves the data that it has.
 	current := !st.Behind || role == protocol.NodeIsolated
 	n.followerReads.replicaReads.Replaceable.Store(!n.cluster.Alone() && !n.followerReads.leadsWithDamagedFiles)
 	n.followerReads.replicaReads.SetRole(role, n.engine.Load() != nil && (st.Serving || (intact && current)))
 
 	oldest := now - maxInSyncLag - 2*cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
-	lagsOrDamaged := n.logs.any(func(l *logState) bool { return l.commitLag.completeAsOf < oldest || l.damaged })
+	lagsOrDamaged := n.logStates.any(func(l *logState) bool { return l.commitLag.completeAsOf < oldest || l.damaged })
 	n.followerReads.inSync.Store(role == protocol.NodeFollowing && intact && !st.Behind && !lagsOrDamaged &&
 		!st.FullDisks.Has(n.opts.Self) && st.Unfit&reasonStalledLoop == 0)
 }
 
 // commitLagTracker measures how old a follower's copy of a log is. It notes the leader's commit index from a heartbeat,
 // and when the log has reached that index, the copy is complete as of that heartbeat's arrival.
-type commitLag struct {
+type commitLagTracker struct {
 	// localCommit is the log's own commit index. The log has everything that the leader had committed at the time
 	// completeAsOf.
 	localCommit  replica.Index
@@ -82,7 +82,7 @@ type commitLag struct {
 	targetReceivedAt time.Duration
 }
 
-func (l *commitLag) onHeartbeat(now time.Duration, leaderCommit replica.Index) {
+func (l *commitLagTracker) onHeartbeat(now time.Duration, leaderCommit replica.Index) {
 	if l.localCommit >= l.targetCommit {
 		l.completeAsOf, l.targetCommit, l.targetReceivedAt = l.targetReceivedAt, leaderCommit, now
 	}

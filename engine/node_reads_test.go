@@ -83,7 +83,7 @@ func TestCommitLag_IsTheAgeOfTheFollowersData(t *testing.T) {
 	const beat = 100 * time.Millisecond
 	// The leader commits one round per heartbeat, and the follower trails by some of them.
 	for _, trailing := range []replica.Index{0, 1, 5, 30} {
-		var lag commitLag
+		var lag commitLagTracker
 		delay := time.Duration(trailing) * beat
 		for i := replica.Index(100); i < 300; i++ {
 			now := time.Duration(i) * beat

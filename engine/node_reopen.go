@@ -22,8 +22,8 @@ const (
 // engineReopener opens a node's engine off the control loop, retries while the disk is full, and holds the work that
 // needs the engine meanwhile. It belongs to the control loop.
 type engineReopener struct {
-	log     *slog.Logger
-	stepped bool
+	log       *slog.Logger
+	simulated bool
 	// deliverResult passes the result of an attempt to the control loop, which calls finishAttempt.
 	deliverResult func(*Engine, error)
 
@@ -47,7 +47,7 @@ func (r *engineReopener) begin(now time.Duration, open func() (*Engine, error)) 
 
 func (r *engineReopener) startAttempt() {
 	open := r.openEngine
-	if r.stepped {
+	if r.simulated {
 		r.deliverResult(open())
 		return
 	}
@@ -145,7 +145,7 @@ func (n *Node) checkStateFileExists(d Device) error {
 
 // deliverReopenResult passes the result of opening the engine to the control loop. Any goroutine may call it.
 func (n *Node) deliverReopenResult(e *Engine, err error) {
-	if !n.inbox.Push(nodeEvent{kind: nodeReopened, engine: e, err: err}) {
+	if !n.inbox.Push(nodeEvent{kind: nodeEventEngineReopened, engine: e, err: err}) {
 		_ = n.closeEngine(e) // the node has ended meanwhile
 	}
 }

@@ -39,11 +39,11 @@ func (n *Node) markSuspect(reason error) error {
 
 // onLogDamaged records that a log has corrupt files, which are no longer served.
 func (n *Node) onLogDamaged(log int) {
-	l := n.logs.getOrCreate(log)
+	l := n.logStates.getOrCreate(log)
 	if l.repairing || l.damaged {
 		return
 	}
-	l.damaged, n.takeoverPossibleAt = true, n.now()
+	l.damaged, n.takeoverLastPossibleAt = true, n.now()
 	n.maybeBecomeSuspect()
 }
 
@@ -60,22 +60,22 @@ func (n *Node) maybeBecomeSuspect() {
 	}
 	switch leader, epoch := n.stateMachine.Leader(); {
 	case leader == 0 || n.stateMachine.Fetches(epoch):
-		n.takeoverPossibleAt = n.now()
+		n.takeoverLastPossibleAt = n.now()
 		return
 	case metadata && leader != n.opts.Self &&
 		n.engine.Load().shards[0].JournalBytesInUse() > n.opts.Engine.maxJournalBytes()/2:
 		// Start the repair now. Without metadata there are no checkpoints, so the journal would fill up.
 	case leader == n.opts.Self && !n.stateMachine.Needed() && n.now() < n.catchupSource.peerSuspectKnownAt:
 		// A peer has just requested a repair, and heartbeats may not show yet that it is suspect.
-		n.takeoverPossibleAt = n.now()
+		n.takeoverLastPossibleAt = n.now()
 		return
 	case n.stateMachine.Needed():
 		if n.stateMachine.Relieve(n.now()) || leader != n.opts.Self || n.catchupSource.hasProgressingFollower() {
-			n.takeoverPossibleAt = n.now()
+			n.takeoverLastPossibleAt = n.now()
 		}
-		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.takeoverPossibleAt > damagedLeaderTakeoverWait {
+		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.takeoverLastPossibleAt > damagedLeaderTakeoverWait {
 			n.followerReads.leadsWithDamagedFiles = true
-			for log, l := range n.logs {
+			for log, l := range n.logStates {
 				if l.damaged && e.shards[log].KeepLeadingDespiteDamage() {
 					n.log.Error("files are damaged and no other node can take over; continuing to lead without them",
 						logevent.LeadingDamaged.Attr(), "log", log)
@@ -84,7 +84,7 @@ func (n *Node) maybeBecomeSuspect() {
 		}
 		return
 	}
-	for log, l := range n.logs {
+	for log, l := range n.logStates {
 		if !l.damaged {
 			continue
 		}
@@ -107,7 +107,7 @@ func (n *Node) metadataDamaged() bool {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return slices.ContainsFunc(e.quarantined, isMetadataReport)
+	return slices.ContainsFunc(e.quarantineReports, isMetadataQuarantine)
 }
 
 // startRepair starts rebuilding damaged files once there is a leader to get them from.
@@ -121,8 +121,8 @@ func (n *Node) startRepair(e *Engine) {
 		return
 	}
 	for log := range e.shards {
-		if l := n.logs.getOrCreate(log); l.repairing && l.catchup == nil {
-			l.nextCatchupFloor = l.fencedEnd
+		if l := n.logStates.getOrCreate(log); l.repairing && l.catchup == nil {
+			l.nextCatchupFloor = l.endAtLastFence
 			n.stateMachine.Behind(n.now(), log)
 		}
 	}

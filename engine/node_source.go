@@ -67,10 +67,10 @@ type catchupSender struct {
 
 	// passEndPositions lists the sequence that each stream must reach in this pass. currentPositionIndex is the entry
 	// being sent.
-	passTargets     []peerwire.Position
-	passTargetIndex int
+	passEndPositions     []peerwire.Position
+	currentPositionIndex int
 	// passEndCut is the point of the log up to which this pass sends records.
-	cut shard.CatchupCut
+	passEndCut shard.CatchupCut
 	// damagedRangesVerified is set once verifyDamagedRanges has found the needed records readable, or did not have to
 	// check them.
 	damagedRangesVerified bool
@@ -86,7 +86,7 @@ type catchupSender struct {
 	// lastPartNumber is the part number of the newest frame. While unsentChunk is set, the newest frame is the one that
 	// will carry that chunk.
 	lastPartNumber uint32
-	nextStepAt     time.Duration // nothing is sent before this time; an acknowledgement clears it
+	pausedUntil    time.Duration // nothing is sent before this time; an acknowledgement clears it
 	// damagePauseUntil is the end of the pause that follows a corrupt record. Acknowledgements do not shorten this
 	// pause. The sender must stay silent until the receiver times out and repeats its request, because only then does
 	// the receiver refill the partition from its own files.
@@ -94,14 +94,14 @@ type catchupSender struct {
 	ended            bool
 	// backlogBytesAfterPass is how many bytes were published after the last pass's end point, measured when that pass
 	// finished.
-	bytesAfterCut int64
+	backlogBytesAfterPass int64
 	// awaitsLiveStreamJoin is set once everything has been sent. The limit on publishers stays in force until the
 	// follower has rejoined live replication, or until joinDeadline.
 	awaitsLiveStreamJoin bool
 	joinDeadline         time.Duration
 	// initialCommitLatency is the commit latency when the transfer began.
 	initialCommitLatency, rateAdjustedAt time.Duration
-	sentMessages, sentBytes              uint64
+	sentMessageCount, sentBytes          uint64
 }
 
 // queuedFrame is a frame that waits until flow control and the connection to the peer allow it to be sent.
@@ -131,7 +131,7 @@ const maxCatchupSenders = 2 * maxShards
 // onCatchupRequest handles one CATCHUP frame, and starts sending after the request's last frame. The parameter
 // legitimate is true if this node has led or has voted for the requester. The parameter complete is true if this node's
 // log has no unfinished catch-up of its own. A new transfer is refused unless both are true.
-func (src *catchupSource) onRequest(from replica.NodeID, c *peerwire.Catchup, legitimate, complete bool) {
+func (src *catchupSource) onCatchupRequest(from replica.NodeID, c *peerwire.Catchup, legitimate, complete bool) {
 	s := src.findSender(from, c.Transfer)
 	if s == nil {
 		e := src.engine.Load()
@@ -164,7 +164,7 @@ func (src *catchupSource) onRequest(from replica.NodeID, c *peerwire.Catchup, le
 		// Next is 0 if the peer requests the repair of a damaged partition. A peer with an old release may send that
 		// request before its heartbeat responses show that it is suspect. Record when they will have shown it, because
 		// a damaged leader waits until then before it decides whether to become suspect too.
-		if p.Next == 0 && !src.keepsDamagedFiles(from) {
+		if p.Next == 0 && !src.peerKeepsDamagedFiles(from) {
 			src.peerSuspectKnownAt = src.now() + suspectAnnounceTimeout
 		}
 	}
@@ -187,14 +187,14 @@ func (src *catchupSource) onAck(from replica.NodeID, f *peerwire.CatchupAck) {
 		s.cancelTransfer("invalid acknowledgements")
 		return
 	}
-	s.nextStepAt = 0
+	s.pausedUntil = 0
 }
 
 // advanceTransfers advances all transfers and returns when to call it again.
-func (src *catchupSource) step(now time.Duration) time.Duration {
+func (src *catchupSource) advanceTransfers(now time.Duration) time.Duration {
 	next := wal.Never
 	for _, s := range slices.Clone(src.senders) {
-		next = min(next, s.step(now))
+		next = min(next, s.advanceTransfer(now))
 	}
 	return next
 }
@@ -264,7 +264,7 @@ func (s *catchupSender) queueFrame(f peerwire.BulkFrame, payload []byte) {
 	s.sendQueue = append(s.sendQueue, queuedFrame{f, payload})
 }
 
-func (s *catchupSender) hasCut() bool { return s.cut.Point.Index != 0 }
+func (s *catchupSender) hasCut() bool { return s.passEndCut.Point.Index != 0 }
 
 // startFirstPass checks that the coordinator can supply the snapshots that end a transfer, and then takes the first
 // cut. If the coordinator cannot, it cancels the transfer before sending data, because the first frame would make the
@@ -277,32 +277,32 @@ func (s *catchupSender) startFirstPass() {
 				s.cancelTransfer(err.Error())
 				return
 			}
-			s.takeCut()
+			s.requestPassEndCut()
 		})
 	})
 }
 
 // requestPassEndCut begins a pass by asking the shard for the newest point of the log up to which everything is in
 // segments.
-func (s *catchupSender) takeCut() {
+func (s *catchupSender) requestPassEndCut() {
 	s.awaitsEngineReply = true
 	s.shards[s.log].PinCatchupCut(0, func(c shard.CatchupCut) {
 		s.continueOnLoop(func() {
 			if c.Point.Index == 0 {
-				s.nextStepAt = s.source.now() + catchupSendPause // there is no cut yet; wait for writeback
+				s.pausedUntil = s.source.now() + catchupSendPause // there is no cut yet; wait for writeback
 				return
 			}
 			if s.incarnations != nil && !s.incarnations.Equal(c.Incarnations) {
 				s.cancelTransfer("topic ids were reused during the transfer")
 				return
 			}
-			s.cut, s.passTargets, s.passTargetIndex = c, c.NextSequences, 0
+			s.passEndCut, s.passEndPositions, s.currentPositionIndex = c, c.NextSequences, 0
 		})
 	})
 }
 
 // advanceTransfer sends what it can of the transfer, and returns when to call it again.
-func (s *catchupSender) step(now time.Duration) (next time.Duration) {
+func (s *catchupSender) advanceTransfer(now time.Duration) (next time.Duration) {
 	if s.awaitsLiveStreamJoin {
 		if now >= s.joinDeadline || s.hasJoinedLiveStream() {
 			s.endTransfer()
@@ -311,16 +311,16 @@ func (s *catchupSender) step(now time.Duration) (next time.Duration) {
 		return now + rateAdjustInterval
 	}
 	for !s.awaitsEngineReply && !s.ended {
-		if until := max(s.nextStepAt, s.damagePauseUntil); until > now {
+		if until := max(s.pausedUntil, s.damagePauseUntil); until > now {
 			return until
 		}
-		s.nextStepAt = 0
+		s.pausedUntil = 0
 		if now-s.rateAdjustedAt >= rateAdjustInterval {
 			s.rateAdjustedAt = now
 			s.adjustRates(now)
 		}
 		if !s.sendPendingFrames(now) {
-			return s.nextStepAt
+			return s.pausedUntil
 		}
 		switch {
 		case s.ended:
@@ -329,12 +329,12 @@ func (s *catchupSender) step(now time.Duration) (next time.Duration) {
 		case s.blockedByDamage:
 			s.blockedByDamage, s.damagePauseUntil = false, now+corruptReadRetryInterval
 		case !s.hasCut():
-			s.takeCut()
+			s.requestPassEndCut()
 		case !s.damagedRangesVerified:
 			s.verifyDamagedRanges()
 		case s.incarnations == nil:
 			s.sendIncarnations()
-		case s.passTargetIndex < len(s.passTargets):
+		case s.currentPositionIndex < len(s.passEndPositions):
 			s.readNextRecords()
 		default:
 			s.finishPass()
@@ -346,12 +346,12 @@ func (s *catchupSender) step(now time.Duration) (next time.Duration) {
 // adjustRates adapts the transfer's send rate to the follower's progress, and throttles publishers if even the highest
 // rate does not let the follower catch up.
 func (s *catchupSender) adjustRates(now time.Duration) {
-	if s.sentMessages == 0 || !s.hasCut() {
+	if s.sentMessageCount == 0 || !s.hasCut() {
 		return
 	}
 	published, latency := s.shards[s.log].LogBytesAndLatency()
 	slowsCommits := latency > s.initialCommitLatency*3/2+time.Millisecond/2
-	s.flowControl.Progress(now, s.remainingBytes()+uint64(max(published-s.cut.LogBytes, 0)), uint64(published), slowsCommits)
+	s.flowControl.Progress(now, s.remainingBytes()+uint64(max(published-s.passEndCut.LogBytes, 0)), uint64(published), slowsCommits)
 	s.source.updatePublishLimit(s.log)
 }
 
@@ -381,17 +381,17 @@ func (src *catchupSource) updatePublishLimit(log int) {
 
 // remainingBytes estimates the bytes that are still to be sent in the current pass.
 func (s *catchupSender) remainingBytes() uint64 {
-	if s.sentMessages == 0 {
+	if s.sentMessageCount == 0 {
 		return 0
 	}
 	records := uint64(0)
-	for _, p := range s.passTargets[min(s.passTargetIndex, len(s.passTargets)):] {
+	for _, p := range s.passEndPositions[min(s.currentPositionIndex, len(s.passEndPositions)):] {
 		if have := max(s.peerNextSequences[streamID(p.Stream)], 1); have < p.Next {
 			records += p.Next - have
 		}
 	}
 	// Use floating point, because a compressed message may average less than one byte.
-	return uint64(float64(records) * float64(s.sentBytes) / float64(s.sentMessages))
+	return uint64(float64(records) * float64(s.sentBytes) / float64(s.sentMessageCount))
 }
 
 // sendPendingFrames sends unsentChunk and the frames in sendQueue. It returns false if the sender must pause, and
@@ -400,30 +400,30 @@ func (s *catchupSender) sendPendingFrames(now time.Duration) bool {
 	for s.unsentChunk != nil || len(s.sendQueue) > 0 {
 		room, wait := s.flowControl.Room(now)
 		if room <= 0 {
-			s.nextStepAt = now + wait
+			s.pausedUntil = now + wait
 			if wait == 0 {
-				s.nextStepAt = now + catchupSendPause // an acknowledgement ends the pause
+				s.pausedUntil = now + catchupSendPause // an acknowledgement ends the pause
 			}
 			return false
 		}
 		if c := s.unsentChunk; c != nil {
 			f := &peerwire.Records{
 				Part:   peerwire.Part{Transfer: s.transfer, Number: s.lastPartNumber},
-				Stream: s.passTargets[s.passTargetIndex].Stream, First: uint64(c.First), Count: uint32(c.Count),
+				Stream: s.passEndPositions[s.currentPositionIndex].Stream, First: uint64(c.First), Count: uint32(c.Count),
 			}
 			if !s.source.cluster.Peers.Bulk(s.peer, f, c.Bytes(), c) {
-				s.nextStepAt = now + catchupSendPause/10
+				s.pausedUntil = now + catchupSendPause/10
 				return false
 			}
 			s.flowControl.Sent(len(c.Bytes()))
-			s.sentMessages, s.sentBytes = s.sentMessages+uint64(c.Count), s.sentBytes+uint64(len(c.Bytes()))
+			s.sentMessageCount, s.sentBytes = s.sentMessageCount+uint64(c.Count), s.sentBytes+uint64(len(c.Bytes()))
 			s.peerNextSequences[c.Stream] = uint64(c.Last()) + 1
 			s.unsentChunk = nil
 			continue
 		}
 		p := s.sendQueue[0]
 		if !s.source.cluster.Peers.Bulk(s.peer, p.frame, p.payload, nil) {
-			s.nextStepAt = now + catchupSendPause/10
+			s.pausedUntil = now + catchupSendPause/10
 			return false
 		}
 		s.flowControl.Sent(len(p.payload))
@@ -431,7 +431,7 @@ func (s *catchupSender) sendPendingFrames(now time.Duration) bool {
 		if len(s.sendQueue) == 0 {
 			if _, last := p.frame.(*peerwire.CatchupDone); last {
 				s.source.log.Info("finished sending catch-up data to a follower", logevent.CatchupSent.Attr(),
-					"peer", s.source.cluster.NodeName(s.peer), "log", s.log, "point", s.cut.Point)
+					"peer", s.source.cluster.NodeName(s.peer), "log", s.log, "point", s.passEndCut.Point)
 				s.beginLiveStreamJoinWait()
 				return false
 			}
@@ -445,7 +445,7 @@ func (s *catchupSender) sendPendingFrames(now time.Duration) bool {
 // the rounds that the follower will need.
 func (s *catchupSender) beginLiveStreamJoinWait() {
 	s.awaitsLiveStreamJoin, s.joinDeadline = true, s.source.now()+liveStreamJoinTimeout
-	s.nextStepAt = s.joinDeadline
+	s.pausedUntil = s.joinDeadline
 	for i, other := range s.shards {
 		if i != s.log {
 			other.PinHistoryFor(s.peer)
@@ -456,7 +456,7 @@ func (s *catchupSender) beginLiveStreamJoinWait() {
 // hasJoinedLiveStream reports whether the follower has rejoined live replication, by flushing the round at which the
 // transfer ended.
 func (s *catchupSender) hasJoinedLiveStream() bool {
-	return s.shards[s.log].PeerFlushedIndex(s.peer) >= s.cut.Point.Index
+	return s.shards[s.log].PeerFlushedIndex(s.peer) >= s.passEndCut.Point.Index
 }
 
 const (
@@ -477,21 +477,21 @@ const (
 // may have the records that this node cannot read.
 func (s *catchupSender) verifyDamagedRanges() {
 	rebuilds := func(p peerwire.Position) bool { return s.peerNeedsFullRebuild(streamID(p.Stream)) }
-	deletes := !s.source.keepsDamagedFiles(s.peer) && slices.ContainsFunc(s.passTargets, rebuilds) &&
+	deletes := !s.source.peerKeepsDamagedFiles(s.peer) && slices.ContainsFunc(s.passEndPositions, rebuilds) &&
 		!mutant.Is("discard-before-repair")
 	if (s.source.otherPeerInSync(s.peer) && !deletes) ||
-		(s.source.canRepairFromAllCopies(s.peer) && s.source.keepsDamagedFiles(s.peer)) {
+		(s.source.canRepairFromAllCopies(s.peer) && s.source.peerKeepsDamagedFiles(s.peer)) {
 		s.damagedRangesVerified = true
 		return
 	}
 	to := s.catchupTarget
 	if until := s.source.corruptReadRetryAt[to]; s.source.now() < until {
-		s.nextStepAt = until
+		s.pausedUntil = until
 		return
 	}
-	for _, p := range s.passTargets {
+	for _, p := range s.passEndPositions {
 		id := streamID(p.Stream)
-		if !slices.Contains(s.cut.DamagedPartitions, id) && !s.peerNeedsFullRebuild(id) {
+		if !slices.Contains(s.passEndCut.DamagedPartitions, id) && !s.peerNeedsFullRebuild(id) {
 			continue
 		}
 		key := verifiedRangeKey{to, id}
@@ -509,7 +509,7 @@ func (s *catchupSender) verifyDamagedRanges() {
 			switch {
 			case errors.Is(err, wal.ErrCorrupt):
 				s.reportCorruptRecords(err)
-				s.cut = shard.CatchupCut{}
+				s.passEndCut = shard.CatchupCut{}
 			case err != nil:
 				s.onReadFailed(id, err)
 			case chunk == nil:
@@ -517,7 +517,7 @@ func (s *catchupSender) verifyDamagedRanges() {
 			default:
 				s.source.verifiedRanges[key] = sequenceRange{verified.from, uint64(chunk.Last()) + 1}
 				chunk.Release()
-				s.nextStepAt = s.source.now() + damagedRangeReadPause
+				s.pausedUntil = s.source.now() + damagedRangeReadPause
 			}
 		})
 		return
@@ -534,12 +534,12 @@ func (s *catchupSender) peerNeedsFullRebuild(id wal.StreamID) bool {
 // minLevelKeepingDamagedFiles tells old releases from new ones. A release that supports at least this feature level
 // keeps a damaged partition's files during the repair, whatever the cluster's current level is. An older release
 // deletes them.
-const levelKeepingDamagedFiles = 4
+const minLevelKeepingDamagedFiles = 4
 
-func (src *catchupSource) keepsDamagedFiles(peer replica.NodeID) bool {
+func (src *catchupSource) peerKeepsDamagedFiles(peer replica.NodeID) bool {
 	levels := src.featureLevelReports(src.now())
 	return slices.ContainsFunc(levels[:], func(r replica.LevelReport) bool {
-		return r.Node == peer && r.Supported >= levelKeepingDamagedFiles
+		return r.Node == peer && r.Supported >= minLevelKeepingDamagedFiles
 	})
 }
 
@@ -568,7 +568,7 @@ type sequenceRange struct{ from, next uint64 }
 // sendIncarnations queues the transfer's first frame, the table of topic incarnations. It tells the receiver which
 // topic each reused id stands for in the records that follow. An empty table is not sent.
 func (s *catchupSender) sendIncarnations() {
-	s.incarnations = new(s.cut.Incarnations)
+	s.incarnations = new(s.passEndCut.Incarnations)
 	if !s.incarnations.Empty() {
 		s.queueSnapshot(peerwire.SnapshotIncarnations, 0, s.incarnations.Append(nil))
 	}
@@ -577,11 +577,11 @@ func (s *catchupSender) sendIncarnations() {
 // readNextRecords starts reading the next records that the receiver lacks in the current partition. If it lacks none,
 // the pass moves to the next partition.
 func (s *catchupSender) readNextRecords() {
-	p := s.passTargets[s.passTargetIndex]
+	p := s.passEndPositions[s.currentPositionIndex]
 	id := streamID(p.Stream)
 	from := max(s.peerNextSequences[id], 1)
 	if from >= p.Next {
-		s.passTargetIndex++
+		s.currentPositionIndex++
 		return
 	}
 	s.awaitsEngineReply = true
@@ -615,7 +615,7 @@ func (s *catchupSender) readPartition(id wal.StreamID, from uint64, then func(ch
 func (s *catchupSender) onRecordsRead(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk, err error) {
 	switch {
 	case errors.Is(err, wal.ErrCorrupt) && (s.peerNeedsFullRebuild(id) || oldest > from) &&
-		s.source.keepsDamagedFiles(s.peer):
+		s.source.peerKeepsDamagedFiles(s.peer):
 		// Send a SKIP although these records are unreadable here. It starts the follower's repair of the partition,
 		// which can then use the follower's own copy of them.
 		s.queueSkip(id, max(from, oldest))
@@ -626,14 +626,14 @@ func (s *catchupSender) onRecordsRead(id wal.StreamID, from, oldest uint64, chun
 	case chunk == nil && oldest > from: // the earlier records are trimmed
 		s.queueSkip(id, oldest)
 	case chunk == nil:
-		s.passTargetIndex++ // the rest is in memory, and comes with the live stream
+		s.currentPositionIndex++ // the rest is in memory, and comes with the live stream
 	default:
 		if first := uint64(chunk.First); first > from {
 			s.queueSkip(id, first)
 			chunk.Release() // it is read again after the skip
 			return
 		}
-		s.allocatePart()
+		s.nextPartHeader()
 		s.unsentChunk = chunk
 	}
 }
@@ -652,11 +652,11 @@ func (s *catchupSender) readFragment(id wal.StreamID, from uint64, damage error)
 }
 
 func (s *catchupSender) sendFragment(id wal.StreamID, from uint64, f *wal.Fragment, damage error) {
-	stream := s.passTargets[s.passTargetIndex].Stream
+	stream := s.passEndPositions[s.currentPositionIndex].Stream
 	if record := f.Record(); record != nil {
 		var rec wal.Record
 		wal.PeekRecord(record, &rec)
-		s.queueFrame(&peerwire.Records{Part: s.allocatePart(), Stream: stream, First: from,
+		s.queueFrame(&peerwire.Records{Part: s.nextPartHeader(), Stream: stream, First: from,
 			Count: uint32(rec.Count())}, record)
 		s.peerNextSequences[id] = uint64(rec.Last()) + 1
 		return
@@ -672,13 +672,13 @@ func (s *catchupSender) sendFragment(id wal.StreamID, from uint64, f *wal.Fragme
 		s.queueSkip(id, from)
 	default:
 		stream.Kind = peerwire.FragmentStream
-		s.queueFrame(&peerwire.Records{Part: s.allocatePart(), Stream: stream, First: from, Count: 1}, f.Encode())
+		s.queueFrame(&peerwire.Records{Part: s.nextPartHeader(), Stream: stream, First: from, Count: 1}, f.Encode())
 	}
 }
 
 // queueSkip queues a SKIP frame, which makes the follower's partition continue at the sequence next.
 func (s *catchupSender) queueSkip(id wal.StreamID, next uint64) {
-	s.queueFrame(&peerwire.Skip{Part: s.allocatePart(), Stream: s.passTargets[s.passTargetIndex].Stream,
+	s.queueFrame(&peerwire.Skip{Part: s.nextPartHeader(), Stream: s.passEndPositions[s.currentPositionIndex].Stream,
 		Next: next}, nil)
 	s.peerNextSequences[id] = next
 }
@@ -689,12 +689,12 @@ func (s *catchupSender) onReadFailed(id wal.StreamID, err error) {
 	}
 	s.source.log.Warn("cannot read the data that a follower needs", logevent.CatchupReadFailed.Attr(), "stream", id,
 		"err", err)
-	s.nextStepAt = s.source.now() + catchupSendPause
+	s.pausedUntil = s.source.now() + catchupSendPause
 }
 
 // nextPartHeader returns the header of the transfer's next frame, with a new part number. Frames must be sent in the
 // order of their numbers.
-func (s *catchupSender) allocatePart() peerwire.Part {
+func (s *catchupSender) nextPartHeader() peerwire.Part {
 	s.lastPartNumber++
 	return peerwire.Part{Transfer: s.transfer, Number: s.lastPartNumber}
 }
@@ -708,19 +708,19 @@ func (s *catchupSender) cancelTransfer(reason string) {
 // another pass.
 func (s *catchupSender) finishPass() {
 	s.awaitsEngineReply = true
-	point := s.cut.Point
+	point := s.passEndCut.Point
 	s.shards[s.log].PinCatchupCut(point.Index, func(c shard.CatchupCut) {
 		s.continueOnLoop(func() {
 			// The snapshots must match the records sent, so start another pass if this one's end point is no longer
 			// usable.
 			if c.Point != point || !s.incarnations.Equal(c.Incarnations) || s.needsAnotherPass() {
-				s.cut = shard.CatchupCut{}
+				s.passEndCut = shard.CatchupCut{}
 				return
 			}
-			s.cut.DedupSnapshot, s.cut.Commit = c.DedupSnapshot, c.Commit
+			s.passEndCut.DedupSnapshot, s.passEndCut.Commit = c.DedupSnapshot, c.Commit
 			for _, p := range c.DeletedPartitionStarts {
 				if max(s.peerNextSequences[streamID(p.Stream)], 1) < p.Next {
-					s.queueFrame(&peerwire.Skip{Part: s.allocatePart(), Stream: p.Stream, Next: p.Next}, nil)
+					s.queueFrame(&peerwire.Skip{Part: s.nextPartHeader(), Stream: p.Stream, Next: p.Next}, nil)
 				}
 			}
 			s.sendSnapshots()
@@ -733,9 +733,9 @@ func (s *catchupSender) finishPass() {
 // any pass that shrank this backlog by more than a quarter. The call updates backlogBytesAfterPass.
 func (s *catchupSender) needsAnotherPass() bool {
 	published, _ := s.shards[s.log].LogBytesAndLatency()
-	was := s.bytesAfterCut
-	s.bytesAfterCut = published - s.cut.LogBytes
-	return s.bytesAfterCut > s.source.historyBytes && (was == 0 || s.bytesAfterCut < was-was/4)
+	was := s.backlogBytesAfterPass
+	s.backlogBytesAfterPass = published - s.passEndCut.LogBytes
+	return s.backlogBytesAfterPass > s.source.historyBytes && (was == 0 || s.backlogBytesAfterPass < was-was/4)
 }
 
 // sendSnapshots queues the snapshots of the metadata, the cursors and the deduplication state, and then CATCHUP_DONE.
@@ -752,8 +752,8 @@ func (s *catchupSender) sendSnapshots() {
 				s.queueSnapshot(peerwire.SnapshotMetadata, sn.MutationID, sn.Metadata)
 			}
 			s.queueSnapshot(peerwire.SnapshotCursors, sn.LedgerPosition, sn.Cursors)
-			s.queueSnapshot(peerwire.SnapshotWindows, uint64(s.cut.Point.Index), s.cut.DedupSnapshot)
-			s.queueFrame(&peerwire.CatchupDone{Part: s.allocatePart(), Point: s.cut.Point, Commit: s.cut.Commit}, nil)
+			s.queueSnapshot(peerwire.SnapshotWindows, uint64(s.passEndCut.Point.Index), s.passEndCut.DedupSnapshot)
+			s.queueFrame(&peerwire.CatchupDone{Part: s.nextPartHeader(), Point: s.passEndCut.Point, Commit: s.passEndCut.Commit}, nil)
 		})
 	})
 }
@@ -763,7 +763,7 @@ func (s *catchupSender) queueSnapshot(what uint8, position uint64, b []byte) {
 	total := uint64(len(b))
 	for off := 0; off == 0 || off < len(b); off += snapshotFrameBytes {
 		s.queueFrame(&peerwire.Snapshot{
-			Part: s.allocatePart(), What: what, Epoch: *s.source.ledEpoch, Position: position, Offset: uint64(off),
+			Part: s.nextPartHeader(), What: what, Epoch: *s.source.ledEpoch, Position: position, Offset: uint64(off),
 			Total: total,
 		}, b[off:min(off+snapshotFrameBytes, len(b))])
 	}

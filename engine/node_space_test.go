@@ -93,7 +93,7 @@ func TestNode_FollowerKeepsItsSpaceReserve(t *testing.T) {
 	c.awaitFullDisks(small, small)
 	c.eventually("it hears that it is far behind", func() bool {
 		behind := make(chan bool, 1)
-		c.nodes[small].runOnLoop(func() { behind <- c.nodes[small].logs.getOrCreate(0).catchup != nil })
+		c.nodes[small].runOnLoop(func() { behind <- c.nodes[small].logStates.getOrCreate(0).catchup != nil })
 		return <-behind
 	})
 	time.Sleep(300 * time.Millisecond) // for what it may do about that
@@ -136,7 +136,7 @@ func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 	tries := func() {
 		n := c.nodes[small] // the callback may run after the cleanup has emptied the map
 		n.runOnLoop(func() {
-			if catching := n.logs.getOrCreate(0).catchup; catching != nil {
+			if catching := n.logStates.getOrCreate(0).catchup; catching != nil {
 				catching.nextTrialAt, catching.requestRetryAt = 0, 1 // not only once a minute
 			}
 		})
@@ -144,7 +144,7 @@ func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 	c.eventually("it finds out that it lacks more than it has room for", func() bool {
 		tried := make(chan bool, 1)
 		c.nodes[small].runOnLoop(func() {
-			catching := c.nodes[small].logs.getOrCreate(0).catchup
+			catching := c.nodes[small].logStates.getOrCreate(0).catchup
 			tried <- catching != nil && catching.trialReceivedBytes > peerwire.FlowWindow/2
 		})
 		return <-tried

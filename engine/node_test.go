@@ -617,7 +617,7 @@ func (n *Node) catchingNow() []int {
 	answer := make(chan []int, 1)
 	n.runOnLoop(func() {
 		var logs []int
-		for log, l := range n.logs {
+		for log, l := range n.logStates {
 			if l.catchup != nil {
 				logs = append(logs, log)
 			}
@@ -700,7 +700,7 @@ func TestNode_DamagedJournalIsRebuiltFromPeers(t *testing.T) {
 
 // An epoch may have several requests, and a reply to an earlier one must not stand in for another log's.
 func TestGather_IgnoresRepliesToEarlierRequests(t *testing.T) {
-	var g logReplies
+	var g logReplyCollector
 	old := g.beginRequest(5, 2)
 	g.recordReply(old, 0, replica.End{Commit: 1})
 	asked := g.beginRequest(5, 2)

@@ -39,7 +39,7 @@ type leaderTransfer struct {
 	deadline  time.Duration
 	// awaitingPrepareTransfer is set while the transfer waits for NodeOptions.PrepareTransfer to succeed. The target's
 	// nomination is withdrawn meanwhile.
-	preparing bool
+	awaitingPrepareTransfer bool
 	// drainingEngine is the engine that has stopped accepting requests and is committing the accepted ones, or nil.
 	drainingEngine *Engine
 	// leasesSaved gets a value when drainingEngine has saved its consumers' message leases, or has failed to.
@@ -73,7 +73,7 @@ func (n *Node) requestTransfer(c coord.Client, req uint64, payload []byte) {
 		c.Flush()
 		return
 	}
-	if !n.inbox.Push(nodeEvent{kind: nodeRunFunc, run: func() { n.beginTransfer(c, req, m.NodeID) }}) {
+	if !n.inbox.Push(nodeEvent{kind: nodeEventRunFunc, run: func() { n.beginTransfer(c, req, m.NodeID) }}) {
 		refuseTransfer(c, req, notLeaderRefusal(nil))
 	}
 }
@@ -101,7 +101,7 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 
 // advanceLeaderTransfer advances a leadership transfer in which this node is the leader or the target. It reports
 // whether it must be called again without delay.
-func (n *Node) stepTransfer() (urgent bool) {
+func (n *Node) advanceLeaderTransfer() (urgent bool) {
 	t, now := &n.leaderTransfer, n.now()
 	n.followerReads.replicaReads.TakingOver.Store(n.stateMachine.Nomination().TakingOver(now))
 	n.nomineeHeldRequests.setHolding(n, n.stateMachine.Nominated(now) && n.servingEngine.Load() == nil)
@@ -115,10 +115,10 @@ func (n *Node) stepTransfer() (urgent bool) {
 	switch _, epoch := n.stateMachine.Leader(); {
 	case epoch != t.epoch || !n.stateMachine.Serving(now) || n.shutdown.hasBegun():
 		n.abortTransfer(notLeaderRefusal(nil))
-	case t.preparing:
+	case t.awaitingPrepareTransfer:
 		t.pollPreparation(n, now)
 	case t.drainingEngine == nil && err == nil && n.opts.PrepareTransfer != nil && n.opts.PrepareTransfer() != nil:
-		t.preparing, t.deadline = true, now+prepareTransferTimeout
+		t.awaitingPrepareTransfer, t.deadline = true, now+prepareTransferTimeout
 		n.stateMachine.Nominate(now, 0) // withdraw the nomination, or the target would hold client requests meanwhile
 	case t.drainingEngine == nil && err == nil:
 		n.redirectTo(n.nodeAddrs[t.target])
@@ -145,7 +145,7 @@ func (t *leaderTransfer) isDrained() bool {
 func (t *leaderTransfer) pollPreparation(n *Node, now time.Duration) {
 	switch err := n.opts.PrepareTransfer(); {
 	case err == nil:
-		t.preparing, t.deadline = false, now+nomineeTimeout
+		t.awaitingPrepareTransfer, t.deadline = false, now+nomineeTimeout
 		n.stateMachine.Nominate(now, t.target)
 	case now >= t.deadline:
 		n.abortTransfer(port.NewRefusal(protocol.CodeBackpressure, err.Error()+": try again, or stop that consumer"))
@@ -172,7 +172,7 @@ func (n *Node) abortTransfer(why *port.Refusal) {
 	n.redirectTo(nil)
 	n.stateMachine.Nominate(n.now(), 0)
 	refuseTransfer(t.client, t.requestID, why)
-	t.target, t.client, t.drainingEngine, t.preparing = 0, nil, nil, false
+	t.target, t.client, t.drainingEngine, t.awaitingPrepareTransfer = 0, nil, nil, false
 }
 
 func (n *Node) nomineeNotReadyRefusal(why error) *port.Refusal {

@@ -10,8 +10,8 @@ import (
 func (e *Engine) addQuarantined(r ...wal.QuarantineReport) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.quarantined = append(e.quarantined, r...)
-	e.publishQuarantined()
+	e.quarantineReports = append(e.quarantineReports, r...)
+	e.rebuildQuarantinedPartitionSet()
 }
 
 // onDamageFound quarantines a stream in which a running store has found damage. For a partition, a cluster node is
@@ -27,19 +27,19 @@ func (e *Engine) onDamageFound(journal int, r wal.QuarantineReport) {
 func (e *Engine) liftQuarantine(journal int, deleted func(topic uint16) bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.quarantined = slices.DeleteFunc(e.quarantined, func(q wal.QuarantineReport) bool {
+	e.quarantineReports = slices.DeleteFunc(e.quarantineReports, func(q wal.QuarantineReport) bool {
 		return q.Stream.Kind == wal.Messages && deleted(q.Stream.Topic) &&
 			e.shardIndex(q.Stream.Topic, q.Stream.Partition) == journal
 	})
-	e.publishQuarantined()
+	e.rebuildQuarantinedPartitionSet()
 }
 
 // rebuildQuarantinedPartitionSet replaces the set of quarantined partitions that the event loops read. The caller holds
 // mu.
-func (e *Engine) publishQuarantined() {
+func (e *Engine) rebuildQuarantinedPartitionSet() {
 	unserved := map[wal.StreamID]struct{}{}
-	for i := range e.quarantined {
-		if id := e.quarantined[i].Stream; id.Kind == wal.Messages {
+	for i := range e.quarantineReports {
+		if id := e.quarantineReports[i].Stream; id.Kind == wal.Messages {
 			unserved[id] = struct{}{}
 		}
 	}
@@ -65,9 +65,9 @@ func (e *Engine) checkRepairable() error {
 	if e.dedupRecoveryErr != nil {
 		return fmt.Errorf("%w: producer deduplication state: %w", wal.ErrCorrupt, e.dedupRecoveryErr)
 	}
-	i := slices.IndexFunc(e.quarantined, isMetadataReport)
-	if i < 0 || !slices.ContainsFunc(e.quarantined, func(q wal.QuarantineReport) bool { return !isMetadataReport(q) }) {
+	i := slices.IndexFunc(e.quarantineReports, isMetadataQuarantine)
+	if i < 0 || !slices.ContainsFunc(e.quarantineReports, func(q wal.QuarantineReport) bool { return !isMetadataQuarantine(q) }) {
 		return nil
 	}
-	return fmt.Errorf("%w: the metadata and partitions are quarantined: %s", wal.ErrCorrupt, e.quarantined[i].Cause)
+	return fmt.Errorf("%w: the metadata and partitions are quarantined: %s", wal.ErrCorrupt, e.quarantineReports[i].Cause)
 }

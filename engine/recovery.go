@@ -62,7 +62,7 @@ func (e *Engine) recoverShards() (err error) {
 		}
 		recoveries = append(recoveries, r)
 		epoch = max(epoch, r.Epoch)
-		e.reportRecovery(i, r)
+		e.logRecoveryAndQuarantine(i, r)
 	}
 	if c := e.opts.cluster; c != nil {
 		if err := e.checkRepairable(); err != nil && !c.Alone() {
@@ -179,7 +179,7 @@ func (e *Engine) restoreUnwrittenRounds(recoveries []*wal.Recovery) {
 }
 
 // logRecoveryAndQuarantine logs what a journal's recovery found, and records what is quarantined.
-func (e *Engine) reportRecovery(journal int, r *wal.Recovery) {
+func (e *Engine) logRecoveryAndQuarantine(journal int, r *wal.Recovery) {
 	log := e.log.With("journal", journal)
 	log.Info("recovered", logevent.JournalRecovered.Attr(), "epoch", r.Epoch, "rounds", r.Rounds, "bytes", r.Bytes,
 		"took", r.Duration)
@@ -214,13 +214,13 @@ func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
 			Dir: filepath.Join(dir, journalDir, fmt.Sprint(i)), ID: i,
 			MaxRoundBytes: e.opts.MaxRoundBytes, MaxInFlight: e.opts.JournalQueueDepth,
 			FileBytes: e.opts.JournalFileBytes, MinFiles: e.opts.JournalMinFiles, MaxFiles: e.opts.JournalMaxFiles,
-			Pool: e.pools[i], Logger: e.log.With("journal", i),
+			Pool: e.shardBufferPools[i], Logger: e.log.With("journal", i),
 		},
 		Store: wal.StoreOptions{
 			Dir: dir, Journal: i, SegmentMaxBytes: e.opts.SegmentMaxBytes,
 			WriteOutMost: e.opts.MemoryBytes / 4,
 			SweepMost:    e.opts.maxJournalBytes() / 2,
-			Pool:         e.pools[i], Logger: e.log.With("journal", i), Wall: e.wallMs,
+			Pool:         e.shardBufferPools[i], Logger: e.log.With("journal", i), Wall: e.wallMs,
 			MaxOpenFiles: e.openFilesPerStore(),
 			ScrubBytes:   e.opts.ScrubBytes, ScrubAfter: e.opts.ScrubAfter, ScrubEvery: e.opts.ScrubEvery,
 			Budgets:  e.backgroundIOBudgets[i],
@@ -231,9 +231,9 @@ func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
 	if total := e.opts.MaxOpenFiles; total != 0 {
 		o.Store.FileLimit = max(total/len(e.shards), minOpenFiles)
 	}
-	o.Store.IndexTimes = e.localFormatGate(feature.TimeIndex)
+	o.Store.IndexTimes = e.localFeatureEnabledFunc(feature.TimeIndex)
 	o.Store.PaceRemovals = e.opts.OpenDevice == nil // a simulated device may not support paced removal
-	e.opts.configureWriteOnce(&o)
+	e.opts.configureRunFiles(&o)
 	if e.opts.OpenDevice == nil || e.opts.FileLender != nil {
 		o.Store.MaxFileRanges, o.Store.Lender = maxSendfileDescriptors, e.opts.FileLender
 	}

@@ -8,13 +8,13 @@ import (
 const (
 	// maxRunFileWindowBytes bounds a window: the rounds that stay in memory until their run files are finished. A run
 	// file receives a busy partition's records in place of the journal, and later becomes a segment.
-	maxWriteOnceWindowBytes = 128 << 20
+	maxRunFileWindowBytes = 128 << 20
 	// busyPartitionBytes is how much a partition must receive in one window to count as busy. A busy partition's
 	// records are written once, to a run file that later becomes its segment.
 	busyPartitionBytes = 8 << 20
 	// minBusyBytesPerRound is how many bytes a busy partition must have per round, on average. Above it, the extra
 	// write to a run file in each round costs less than writing the records twice.
-	writeOnceMinRunBytes = 128 << 10
+	minBusyBytesPerRound = 128 << 10
 	// minBusyPartitionPercent is the percentage of a window's bytes that must belong to busy partitions for run files
 	// to be used. The remaining bytes are written to segments in one burst, which this keeps small.
 	minBusyPartitionPercent = 75
@@ -26,10 +26,10 @@ const (
 // the open file limit is too small. Run files let large records be written once, instead of to both journal and
 // segment. Their descriptors are subtracted from the store's limit. See
 // docs/internals/storage.md#writing-large-runs-once.
-func (o *Options) configureWriteOnce(open *wal.OpenOptions) {
+func (o *Options) configureRunFiles(open *wal.OpenOptions) {
 	r := wal.RunOptions{
-		WindowBytes: min(o.MemoryBytes/4, maxWriteOnceWindowBytes),
-		BusyBytes:   busyPartitionBytes, RunBytes: writeOnceMinRunBytes, BusyPercent: minBusyPartitionPercent,
+		WindowBytes: min(o.MemoryBytes/4, maxRunFileWindowBytes),
+		BusyBytes:   busyPartitionBytes, RunBytes: minBusyBytesPerRound, BusyPercent: minBusyPartitionPercent,
 	}
 	if o.TinyRuns {
 		r = wal.RunOptions{WindowBytes: 256 << 10, BusyBytes: 256, RunBytes: 1}

@@ -40,13 +40,13 @@ func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
 	}
 	s := &Stats{Uptime: e.now(), Failure: e.Err(), Coord: c}
 	e.mu.Lock()
-	s.Quarantined = slices.Clone(e.quarantined)
+	s.Quarantined = slices.Clone(e.quarantineReports)
 	e.mu.Unlock()
 	s.Full = e.shards.MinFreeDiskBytes() < 0
 	s.Backend, s.Reason = e.Backend()
 	for i := range e.shards {
 		st := e.shardStats(i)
-		st.MemoryBytes, st.Searches = e.pools[i].InUse(), e.coord.SearchStats(i)
+		st.MemoryBytes, st.Searches = e.shardBufferPools[i].InUse(), e.coord.SearchStats(i)
 		s.Shards = append(s.Shards, st)
 		for k := range c.Topics {
 			c.Topics[k].QueuedBytes += e.shards[i].QueuedBytes(c.Topics[k].ID)
@@ -85,4 +85,4 @@ func metadataQuarantineText(reason string, reports []wal.QuarantineReport) strin
 		"with a report", reason)
 }
 
-func isMetadataReport(q wal.QuarantineReport) bool { return q.Stream.Kind == wal.Metadata }
+func isMetadataQuarantine(q wal.QuarantineReport) bool { return q.Stream.Kind == wal.Metadata }

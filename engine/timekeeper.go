@@ -53,14 +53,14 @@ func (e *Engine) AcceptClock(dryRun bool) (step time.Duration, err error) {
 // timekeeper maintains the broker's time for the life of a process. It periodically updates the clock, logs changes of
 // its status, and saves it. In a simulated engine it has no goroutine, and its owner calls tickIfDue instead.
 type timekeeper struct {
-	clock        *wallclock.Clock
-	log          *slog.Logger
-	store        timeStore
-	futureTopics futureTimestampScanner
-	latestStatus atomic.Pointer[wallclock.Status]
+	clock            *wallclock.Clock
+	log              *slog.Logger
+	store            timeStore
+	futureTimestamps futureTimestampScanner
+	latestStatus     atomic.Pointer[wallclock.Status]
 	// clustered is set if the broker has peers.
 	clustered bool
-	stepped   bool
+	simulated bool
 	// hasLeader is set by a node's control loop.
 	hasLeader atomic.Bool
 	// earlyTickRequests holds a request for an early tick.
@@ -69,7 +69,7 @@ type timekeeper struct {
 	// Owned by the goroutine that ticks.
 	nextTickAt, nextFutureTopicScanAt, nextSaveAt time.Duration
 	lastSavedStatus                               wallclock.Status // at the last save
-	loggedClockSteps                              time.Duration    // the sum of the clock jumps that have been logged
+	loggedClockJumpTotal                          time.Duration    // the sum of the clock jumps that have been logged
 
 	cancel context.CancelFunc // nil until start
 	done   chan struct{}
@@ -94,7 +94,7 @@ func clockSource(c Clock) wallclock.Source {
 }
 
 func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *timekeeper {
-	k := &timekeeper{log: log, futureTopics: futureTimestampScanner{log: log}, stepped: o.Stepped,
+	k := &timekeeper{log: log, futureTimestamps: futureTimestampScanner{log: log}, simulated: o.Stepped,
 		earlyTickRequests: make(chan struct{}, 1)}
 	source, bootID := wallclock.System()
 	if o.Clock != nil {
@@ -106,7 +106,7 @@ func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *tim
 		if ok {
 			bootID = to.BootID()
 		}
-		k.store = steppedTimeStore{to}
+		k.store = simulatedTimeStore{to}
 	}
 	last := k.store.load()
 	if last == nil && o.Clock == nil { // file times are meaningless for an injected clock
@@ -114,7 +114,7 @@ func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *tim
 	}
 	if last != nil {
 		for _, s := range last.Steps {
-			k.loggedClockSteps += s.Size // an earlier process has logged these
+			k.loggedClockJumpTotal += s.Size // an earlier process has logged these
 		}
 	}
 	k.clock = newClock(source, bootID, last)
@@ -124,7 +124,7 @@ func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *tim
 
 // start starts the goroutine that updates and saves the time. The callback engine returns the open engine, or nil.
 func (k *timekeeper) start(engine func() *Engine) {
-	if k.stepped {
+	if k.simulated {
 		return
 	}
 	began := time.Now()
@@ -191,7 +191,7 @@ func (k *timekeeper) acceptHostClock(dryRun bool) (time.Duration, error) {
 
 // tickSoon brings the next tick forward. Any goroutine may call it, except in a simulation.
 func (k *timekeeper) tickSoon() {
-	if k.stepped {
+	if k.simulated {
 		k.nextTickAt = 0
 		return
 	}
@@ -220,15 +220,15 @@ func (k *timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
 	if k.clustered && !st.Confirmed && (now < peerClockTimeout || st.Paused) {
 		return st // do not warn yet: the peers may still correct the time, or confirm how long this node was down
 	}
-	if step := st.Stepped - k.loggedClockSteps; step > 0 {
+	if step := st.Stepped - k.loggedClockJumpTotal; step > 0 {
 		k.log.Warn("the time has advanced by a long stop or a clock step; "+
 			"that does not count toward the age of data for one retention period",
 			logevent.ClockStepped.Attr(), "by", step.Round(time.Second))
 	}
-	k.loggedClockSteps = st.Stepped
+	k.loggedClockJumpTotal = st.Stepped
 	if e != nil && now >= k.nextFutureTopicScanAt {
 		k.nextFutureTopicScanAt = now + futureTimestampScanInterval
-		k.futureTopics.startScan(e)
+		k.futureTimestamps.startScan(e)
 	}
 	return st
 }
@@ -256,6 +256,6 @@ func (k *timekeeper) logChanges(was, st *wallclock.Status) {
 
 func (k *timekeeper) status() ClockStatus {
 	st := ClockStatus{Status: *k.latestStatus.Load()}
-	st.Future, st.FuturePartitions = k.futureTopics.affectedTopics()
+	st.Future, st.FuturePartitions = k.futureTimestamps.affectedTopics()
 	return st
 }

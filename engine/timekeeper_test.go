@@ -107,7 +107,7 @@ func TestEngine_ReportsTimestampsInTheFutureUntilTheTopicIsRecreated(t *testing.
 	})
 	newPeer(t, e).remove("orders")
 	awaitRetention(t, e, "orders")
-	e.timekeeper.futureTopics.startScan(e)
+	e.timekeeper.futureTimestamps.startScan(e)
 	await.True(t, "the report ends", func() bool { return len(e.ClockStatus().Future) == 0 })
 }
 

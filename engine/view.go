@@ -54,7 +54,7 @@ func (n *Node) View() View {
 	v.Refilling, v.FeatureLevel, v.Clock = st.Refilling, id.FeatureLevel, n.clusterTime.clock
 	if v.Engine != nil {
 		v.Registry = v.Engine.coord.Registry()
-		leased := !st.Frozen || int64(n.now()) < n.leaseEnd.Load() // a long lease outlasts a short pause
+		leased := !st.Frozen || int64(n.now()) < n.leaderLeaseEnd.Load() // a long lease outlasts a short pause
 		v.Writable = st.Serving && leased && v.Registry.FeatureLevel() >= id.FeatureLevel
 	} else if e := n.engine.Load(); e != nil {
 		v.Registry = e.coord.Registry()

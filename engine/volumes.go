@@ -16,7 +16,7 @@ import (
 
 // shardDirChecker verifies at startup that the shard directories belong together, and renews the stamp files that
 // identify them; see package volume.
-type volumeChecker struct {
+type shardDirChecker struct {
 	opts *Options
 	log  *slog.Logger
 	disk Device
@@ -25,7 +25,7 @@ type volumeChecker struct {
 }
 
 // withShardDirChecker runs f with a shardDirChecker that has a newly opened Device, and closes the device afterwards.
-func (e *Engine) withVolumeChecker(f func(volumeChecker) error) error {
+func (e *Engine) withShardDirChecker(f func(shardDirChecker) error) error {
 	runtime.LockOSThread() // a ring belongs to one thread
 	defer runtime.UnlockOSThread()
 	d, err := e.openDevice()
@@ -33,31 +33,31 @@ func (e *Engine) withVolumeChecker(f func(volumeChecker) error) error {
 		return err
 	}
 	c := e.opts.cluster
-	return errors.Join(f(volumeChecker{&e.opts, e.log, d, c != nil && !c.Alone()}), d.Close())
+	return errors.Join(f(shardDirChecker{&e.opts, e.log, d, c != nil && !c.Alone()}), d.Close())
 }
 
-func (v volumeChecker) readStamps(shards int) (*volume.Set, error) {
+func (v shardDirChecker) readStamps(shards int) (*volume.Set, error) {
 	return volume.Read(deviceFS{v.disk, v.opts.Heap, v.opts.Stepped}, v.opts.DataDir, shards)
 }
 
-func (v volumeChecker) readAndCheckStamps(shards int) (*volume.Set, error) {
+func (v shardDirChecker) readAndCheckStamps(shards int) (*volume.Set, error) {
 	set, err := v.readStamps(shards)
 	if err != nil {
 		return nil, err
 	}
-	return set, set.Check(volume.Policy{Resyncs: v.hasPeers, Served: v.hasRecords})
+	return set, set.Check(volume.Policy{Resyncs: v.hasPeers, Served: v.firstShardHasRecords})
 }
 
 // check returns an error if the shard directories do not belong together. It writes nothing. The parameter shards is
 // the number of shards, or 0 if that is not known yet.
-func (v volumeChecker) check(shards int) error {
+func (v shardDirChecker) check(shards int) error {
 	_, err := v.readAndCheckStamps(shards)
 	return err
 }
 
 // checkRecoverAndStamp checks the directories, runs recovery, and then renews the stamp files that identify the
 // directories.
-func (v volumeChecker) checkRecoverAndStamp(shards int, recovery func() error) error {
+func (v shardDirChecker) checkRecoverAndStamp(shards int, recovery func() error) error {
 	set, err := v.readAndCheckStamps(shards)
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (v volumeChecker) checkRecoverAndStamp(shards int, recovery func() error) e
 	return nil
 }
 
-func (v volumeChecker) randomSource() func() uint64 {
+func (v shardDirChecker) randomSource() func() uint64 {
 	if v.opts.Stepped {
 		return rand.New(rand.NewPCG(v.opts.Seed, 0)).Uint64
 	}
@@ -95,7 +95,7 @@ func (v volumeChecker) randomSource() func() uint64 {
 
 // firstShardHasRecords reports whether the first shard has stored any record or snapshot. If it has, all shards have
 // been opened before, because the broker stores nothing until then.
-func (v volumeChecker) hasRecords() bool {
+func (v shardDirChecker) firstShardHasRecords() bool {
 	errFound := errors.New("found")
 	for _, path := range v.opts.dataFiles(filepath.Join("metadata", "mm*"), "journal/0/*.mmj") {
 		err := wal.Inspect(path, func(f wal.Finding) error {

@@ -263,7 +263,7 @@ func (d stampedDisk) create(path string) {
 
 func (d stampedDisk) start(seed uint64) error {
 	o := &Options{DataDir: "/data", Stepped: true, Seed: seed}
-	v := volumeChecker{opts: o, log: slog.New(slog.NewTextHandler(d.log, nil)), disk: simDevice{d.NewQueue()}}
+	v := shardDirChecker{opts: o, log: slog.New(slog.NewTextHandler(d.log, nil)), disk: simDevice{d.NewQueue()}}
 	return v.checkRecoverAndStamp(2, func() error {
 		for i := range 2 {
 			for _, file := range []string{"%s/ledger/%d/delivery.mql", "%s/journal/%d/mark"} {

@@ -11,8 +11,8 @@ import (
 // expiring messages early: for messages that are retained for a day, each jump is ignored for a day. It serves a
 // coordinator that reads the wall clock directly. An engine sets Options.AgingMs instead.
 type AgeClock struct {
-	now    func() time.Duration
-	wallMs func() uint64
+	monotonicNow func() time.Duration
+	wallMs       func() uint64
 
 	mu         sync.Mutex
 	wallOffset time.Duration // the wall clock minus the monotonic one, at the last reading
@@ -22,7 +22,7 @@ type AgeClock struct {
 // NewAgeClock returns a clock that reads two functions: now returns the monotonic time, and wall returns the Unix time
 // in milliseconds. Both must be safe to call from any goroutine.
 func NewAgeClock(now func() time.Duration, wall func() uint64) *AgeClock {
-	return &AgeClock{now: now, wallMs: wall, wallOffset: time.Duration(wall())*time.Millisecond - now()}
+	return &AgeClock{monotonicNow: now, wallMs: wall, wallOffset: time.Duration(wall())*time.Millisecond - now()}
 }
 
 // Ms returns the current time in Unix milliseconds, for computing the age of data. The parameter kept is how long that
@@ -31,7 +31,7 @@ func NewAgeClock(now func() time.Duration, wall func() uint64) *AgeClock {
 func (a *AgeClock) Ms(kept time.Duration) uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	now, wall := a.now(), time.Duration(a.wallMs())*time.Millisecond
+	now, wall := a.monotonicNow(), time.Duration(a.wallMs())*time.Millisecond
 	if step := wall - now - a.wallOffset; step.Abs() > wallclock.Tolerance {
 		a.clockJumps = a.clockJumps.With(now, step)
 	}

@@ -223,8 +223,8 @@ func (r *broadcastFuzzer) end() {
 		}
 	}
 	d := r.c.loops
-	if n := len(slices.Collect(d.Cursors())); n != 2*members || r.c.members.reservedCursors != 0 || len(r.c.members.startingMembers) != 0 {
-		r.fail("%d cursors for %d members, %d reserved", n, members, r.c.members.reservedCursors)
+	if n := len(slices.Collect(d.Cursors())); n != 2*members || r.c.members.reservedCursorCount != 0 || len(r.c.members.startingMembers) != 0 {
+		r.fail("%d cursors for %d members, %d reserved", n, members, r.c.members.reservedCursorCount)
 	}
 	for _, g := range r.c.stats.build(Everything).Groups {
 		if g.Published != g.Acknowledged+g.Dropped+g.InFlight+g.Waiting || g.DLQ != 0 || g.Waiting != 0 || g.InFlight != 0 {

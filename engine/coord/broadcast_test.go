@@ -36,7 +36,7 @@ func TestBroadcast_KindsDoNotMixInOneGroup(t *testing.T) {
 	b.want("another lease", b.do(c, subWith("later", `{"broadcast":true,"lease_ms":6000}`)), "ERR 0x2002")
 	b.want("reset", b.do(c, (&protocol.Declare{Topic: []byte("t"), Group: []byte("later"), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagReset,
 		Reset: protocol.Reset{Partition: protocol.AnyPartition, Options: protocol.ResetForce}}).AppendFrame(nil)), "OK RESET") // by the stub
-	if n := b.c.members.reservedCursors; n != 0 {
+	if n := b.c.members.reservedCursorCount; n != 0 {
 		t.Errorf("%d cursors are reserved for nobody", n)
 	}
 }
@@ -90,8 +90,8 @@ func TestBroadcast_MemberThatIsNotLetInLeavesNothing(t *testing.T) {
 			end(b)
 		}
 		b.want(name, c.answers[req], "ERR 0x2003")
-		if n := len(b.c.members.startingMembers) + len(b.c.members.subsByHandle) + len(b.c.sessions.parked) +
-			b.c.members.reservedCursors; n != 0 {
+		if n := len(b.c.members.startingMembers) + len(b.c.members.subsByHandle) + len(b.c.sessions.parkedRequests) +
+			b.c.members.reservedCursorCount; n != 0 {
 			t.Errorf("%s: something is left", name)
 		}
 	}

@@ -25,7 +25,7 @@ type catalog struct {
 	changes        *topicChanges
 	features       *featureGate
 	ids            *topicIDs
-	shares         *shareRules
+	spreadRules    *spreadTopicRules
 	retention      *retention
 	members        *membership
 	heldDeliveries *heldDeliveries
@@ -37,8 +37,8 @@ type catalog struct {
 
 	// pendingPartitionCount and pendingRouteUsage measure the partitions and routes that uncommitted proposals will
 	// add. They already count toward the metadata's limits.
-	pendingPartitions int
-	pendingRoutes     metadata.RouteUsage
+	pendingPartitionCount int
+	pendingRouteUsage     metadata.RouteUsage
 }
 
 func (c *catalog) handleDeclare(from requester, payload []byte) error {
@@ -47,16 +47,16 @@ func (c *catalog) handleDeclare(from requester, payload []byte) error {
 	case err != nil:
 		return err
 	case m.Flags == protocol.DeclareFlagFinalize|protocol.DeclareFlagDryRun:
-		return c.previewFinalize(from)
+		return c.handleFinalizePreview(from)
 	case m.Flags&protocol.DeclareFlagFinalize != 0:
-		return c.handleFinalize(from)
+		return c.handleFinalizeLevel(from)
 	case m.Flags&protocol.DeclareFlagIncarnation != 0:
-		return c.handleIncarnation(from, string(m.Topic))
+		return c.handleIncarnationQuery(from, string(m.Topic))
 	case m.Flags&protocol.DeclareFlagReset != 0:
 		return c.groups.handleReset(from, &m)
 	}
-	d := &declaration{sessions: c.sessions, name: string(m.Topic), partitions: m.Partitions, flags: m.Flags}
-	d.parkedRef, d.purgeBounds = c.sessions.park(from), m.Bounds
+	d := &declareRequest{sessions: c.sessions, name: string(m.Topic), partitions: m.Partitions, flags: m.Flags}
+	d.parkedRequestKey, d.purgeBounds = c.sessions.park(from), m.Bounds
 	err := d.parse(&m)
 	if err == nil {
 		err = c.declare(d)
@@ -65,7 +65,7 @@ func (c *catalog) handleDeclare(from requester, payload []byte) error {
 	return nil
 }
 
-func (c *catalog) handleFinalize(from requester) error {
+func (c *catalog) handleFinalizeLevel(from requester) error {
 	if err := c.features.finalize(); err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (c *catalog) handleFinalize(from requester) error {
 	return nil
 }
 
-func (c *catalog) previewFinalize(from requester) error {
+func (c *catalog) handleFinalizePreview(from requester) error {
 	result, err := c.features.previewFinalize()
 	if err == nil {
 		c.sessions.respond(from, result.AppendOK(c.sessions.frameBuffer()))
@@ -82,8 +82,8 @@ func (c *catalog) previewFinalize(from requester) error {
 	return err
 }
 
-func (c *catalog) handleIncarnation(from requester, name string) error {
-	if err := cmp.Or(c.status.checkReadable(), c.shares.checkAccess(name, from.client)); err != nil {
+func (c *catalog) handleIncarnationQuery(from requester, name string) error {
+	if err := cmp.Or(c.status.checkReadable(), c.spreadRules.checkAccess(name, from.client)); err != nil {
 		return err
 	}
 	t := c.meta.TopicByName(name)
@@ -98,25 +98,25 @@ func (c *catalog) handleIncarnation(from requester, name string) error {
 // ensureSystemTopic creates one of the broker's own topics, whose names start with '$', unless it exists with that
 // partition count. done is called once, possibly before ensureSystemTopic returns. An error wraps a protocol.ErrorCode.
 func (c *catalog) ensureSystemTopic(name string, partitions uint16, done func(topic uint16, err error)) {
-	d := &declaration{sessions: c.sessions, name: name, partitions: partitions, onInternalDone: done}
+	d := &declareRequest{sessions: c.sessions, name: name, partitions: partitions, onBrokerRequestDone: done}
 	d.respondIfError(c.declare(d))
 }
 
 // declare carries out a DECLARE or SET_ROUTE request. If another change of the topic is in flight, any request except a
 // lookup waits until that change has ended.
-func (c *catalog) declare(d *declaration) error {
+func (c *catalog) declare(d *declareRequest) error {
 	if err := cmp.Or(c.status.checkReadable(), d.validateName()); err != nil {
 		return err
 	}
 	lookup := d.hasFlag(protocol.DeclareFlagLookup)
 	if !lookup && c.changes.byName.deferIfInFlight(d.name, func(error) {
-		if d.isAwaited() {
+		if d.needsResponse() {
 			d.respondIfError(c.declare(d))
 		}
 	}) {
 		return nil
 	}
-	if err := c.shares.checkDeclaration(d); err != nil {
+	if err := c.spreadRules.checkDeclaration(d); err != nil {
 		return err
 	}
 	switch t := c.meta.TopicByName(d.name); {
@@ -145,9 +145,9 @@ func (c *catalog) declare(d *declaration) error {
 	return nil
 }
 
-func (c *catalog) createTopic(d *declaration) error {
+func (c *catalog) createTopic(d *declareRequest) error {
 	if len(c.orphans.partitionCounts) > 0 {
-		if err := c.orphans.adopt(); err != nil {
+		if err := c.orphans.proposeRecreation(); err != nil {
 			return err
 		}
 		return c.declare(d) // start again, because a recreated orphan topic may have taken the name
@@ -156,10 +156,10 @@ func (c *catalog) createTopic(d *declaration) error {
 		d.partitions = uint16(c.opts.PartitionDefaultCount)
 	}
 	check := c.meta.CheckCreateTopic
-	if d.onInternalDone != nil {
+	if d.onBrokerRequestDone != nil {
 		check = c.meta.CheckCreateSystemTopic
 	}
-	err := check(d.name, d.partitions, c.ids.pendingCreations, c.pendingPartitions)
+	err := check(d.name, d.partitions, c.ids.pendingCreationCount, c.pendingPartitionCount)
 	if err == nil && d.settings != nil && d.settings.Retention != (metadata.Retention{}) {
 		err = c.retention.checkSupported()
 	}
@@ -180,22 +180,22 @@ func (c *catalog) createTopic(d *declaration) error {
 	}
 	err = c.proposeChange(d, m, func(err error) {
 		c.ids.unreserve(id)
-		c.pendingPartitions -= int(m.Partitions)
+		c.pendingPartitionCount -= int(m.Partitions)
 		d.respond(c.meta.Topic(id), false, err)
 	})
 	if err == nil {
 		c.ids.reserve(id)
-		c.pendingPartitions += int(m.Partitions)
+		c.pendingPartitionCount += int(m.Partitions)
 	}
 	return err
 }
 
 // updateTopicSettings updates the settings of t, which is nil if the topic does not exist.
-func (c *catalog) updateTopicSettings(d *declaration, t *metadata.Topic) error {
+func (c *catalog) updateTopicSettings(d *declareRequest, t *metadata.Topic) error {
 	if t == nil {
 		return c.status.notFoundError(errUnknownTopic(d.name))
 	}
-	settings, err := c.updatedSettings(d, t)
+	settings, err := c.settingsAfterUpdate(d, t)
 	if err == nil {
 		err = cmp.Or(t.CheckSameTopic(d.partitions, nil), t.CheckChange(settings),
 			c.features.checkTopicSettings(&settings))
@@ -206,12 +206,12 @@ func (c *catalog) updateTopicSettings(d *declaration, t *metadata.Topic) error {
 	if err == nil {
 		err = c.retention.checkSupported() // a release without retention cannot read this mutation
 	}
-	if err == nil && c.shares.isFollower(t) {
+	if err == nil && c.spreadRules.copiesDefinition(t) {
 		if bytes.Equal(settings.AppendJSON(nil), t.Settings.AppendJSON(nil)) {
 			d.respond(t, true, nil)
 			return nil
 		}
-		err = c.shares.checkChange(t)
+		err = c.spreadRules.checkClientMayChange(t)
 	}
 	if err != nil {
 		return err
@@ -222,13 +222,13 @@ func (c *catalog) updateTopicSettings(d *declaration, t *metadata.Topic) error {
 			c.retention.trimWriter.recordLogStarts(t)
 		}
 		c.retention.checkSoon()
-		c.members.enforceKeyLimit(t)
+		c.members.enforceKeySizeLimit(t)
 		d.respond(t, true, err)
 	})
 }
 
 // settingsAfterUpdate returns the settings that t has after the UPDATE d.
-func (c *catalog) updatedSettings(d *declaration, t *metadata.Topic) (metadata.TopicSettings, error) {
+func (c *catalog) settingsAfterUpdate(d *declareRequest, t *metadata.Topic) (metadata.TopicSettings, error) {
 	if !d.hasFlag(protocol.DeclareFlagMerge) {
 		return d.settings.Inherit(t.Settings, d.patch), nil
 	}
@@ -249,7 +249,7 @@ func (c *catalog) updatedSettings(d *declaration, t *metadata.Topic) (metadata.T
 }
 
 // deleteTopic deletes t. Deleting a topic that does not exist (nil) succeeds.
-func (c *catalog) deleteTopic(d *declaration, t *metadata.Topic) error {
+func (c *catalog) deleteTopic(d *declareRequest, t *metadata.Topic) error {
 	if t == nil {
 		d.respond(nil, false, c.status.notFoundError(nil))
 		return nil
@@ -261,40 +261,40 @@ func (c *catalog) deleteTopic(d *declaration, t *metadata.Topic) error {
 	err := c.proposeChange(d, &metadata.TopicDeleted{Topic: t.ID}, func(err error) {
 		delete(c.changes.deleting, t.ID)
 		if err == nil {
-			c.members.removeTopic(t.ID)
-			c.loops.pausedControl().OnTopicDeleted(t.ID)
+			c.members.removeGroupsOfTopic(t.ID)
+			c.loops.pauseAndGetControl().OnTopicDeleted(t.ID)
 			c.retention.forgetTopic(t.ID)
 			c.compaction.quarantineCleanup.begin(c.status.now)
 			c.heldDeliveries.forgetTopic(t.ID)
 			c.store.DropTopic(t.ID)
-			c.retention.recheckHolds(t.Name)
+			c.retention.recheckIfHeldBack(t.Name)
 		}
 		d.respond(t, true, err)
 	})
 	if err == nil {
 		c.changes.deleting[t.ID] = true
-		c.members.closeTopic(t) // no change of the topic's groups may follow the deletion in the log
+		c.members.endTopicSubscriptions(t) // no change of the topic's groups may follow the deletion in the log
 	}
 	return err
 }
 
 // proposeChange proposes the mutation m of the topic that d names; see metaLog.propose. Later requests for the topic
 // wait until done has run. For a SET_ROUTE, m is wrapped in a mutation that also stores the route, and may be nil.
-func (c *catalog) proposeChange(d *declaration, m metadata.Mutation, done func(error)) error {
+func (c *catalog) proposeChange(d *declareRequest, m metadata.Mutation, done func(error)) error {
 	var added metadata.RouteUsage
 	if d.route != nil {
 		m, added = &metadata.RouteChanged{Route: *d.route.planned, Owner: c.opts.ClusterID(), Share: m},
 			d.route.addedUsage
 	}
 	err := c.log.propose(m, func(err error) {
-		c.pendingRoutes.Routes -= added.Routes
-		c.pendingRoutes.Bytes -= added.Bytes
+		c.pendingRouteUsage.Routes -= added.Routes
+		c.pendingRouteUsage.Bytes -= added.Bytes
 		done(err)
-		c.changes.finish(d.name)
+		c.changes.endAndResumeWaiters(d.name)
 	})
 	if err == nil {
-		c.pendingRoutes.Routes += added.Routes
-		c.pendingRoutes.Bytes += added.Bytes
+		c.pendingRouteUsage.Routes += added.Routes
+		c.pendingRouteUsage.Bytes += added.Bytes
 		c.changes.byName.begin(d.name)
 	}
 	return err

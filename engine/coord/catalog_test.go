@@ -69,7 +69,7 @@ func TestDeclare_ExistingMissingAndMismatchedTopics(t *testing.T) {
 	if local, _ := b.c.Registry().Topic(3); local.Durability != protocol.DurabilityLocal {
 		t.Errorf("topic s has durability %v", local.Durability)
 	}
-	if len(b.c.catalog.changes.byName) != 0 || b.c.ids.pendingCreations != 0 || b.c.catalog.pendingPartitions != 0 || len(b.c.catalog.changes.deleting) != 0 {
+	if len(b.c.catalog.changes.byName) != 0 || b.c.ids.pendingCreationCount != 0 || b.c.catalog.pendingPartitionCount != 0 || len(b.c.catalog.changes.deleting) != 0 {
 		t.Errorf("something of the changes is left: %+v", b.c.topics)
 	}
 	b.want("dropped", b.d.take(), "topic- t1")

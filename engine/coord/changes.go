@@ -31,7 +31,7 @@ func (q changeQueue[K]) end(key K) []func(error) {
 
 // resumeWaiters calls the waiting requests in order with err, the outcome of the change that they waited for. If one of
 // them begins another change, the remaining ones go back to waiting.
-func (q changeQueue[K]) resume(key K, waiting []func(error), err error) {
+func (q changeQueue[K]) resumeWaiters(key K, waiting []func(error), err error) {
 	for i, next := range waiting {
 		if later, busy := q[key]; busy {
 			q[key] = append(waiting[i:], later...)
@@ -50,4 +50,6 @@ type topicChanges struct {
 }
 
 // endAndResumeWaiters ends the change of a topic and resumes the requests that waited for it.
-func (t *topicChanges) finish(name string) { t.byName.resume(name, t.byName.end(name), nil) }
+func (t *topicChanges) endAndResumeWaiters(name string) {
+	t.byName.resumeWaiters(name, t.byName.end(name), nil)
+}

@@ -16,7 +16,7 @@ import (
 )
 
 // compactionChecksPerRetentionCheck is how many compaction checks run in each Options.RetentionEvery interval.
-const compactionChecksPerRetention = 3
+const compactionChecksPerRetentionCheck = 3
 
 // CompactionStats describes a compacted topic. Only the leader fills in the counts.
 type CompactionStats struct {
@@ -55,15 +55,15 @@ type compaction struct {
 	features          *featureGate
 	retention         *retention
 	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
-	// ensureTopic creates a system topic unless it exists.
-	ensureTopic  func(name string, partitions uint16, done func(topic uint16, err error))
-	journalCount int
+	// ensureSystemTopic creates a system topic unless it exists.
+	ensureSystemTopic func(name string, partitions uint16, done func(topic uint16, err error))
+	journalCount      int
 
 	nextCheckAt time.Duration // when the next check is due
 	// registryWithoutCompaction is the snapshot of the topics in which the last check found nothing to compact. No
 	// check runs until a change of the topics replaces that snapshot.
-	idleRegistry        *port.Registry
-	creatingParcelTopic bool
+	registryWithoutCompaction *port.Registry
+	creatingParcelTopic       bool
 	// stalls has the stalled topics of the last check, by topic id. publishedStalls is a copy that other goroutines may
 	// read.
 	stalls          map[uint16]CompactionStall
@@ -83,11 +83,11 @@ func (c *Coordinator) CompactionStalls() []CompactionStall {
 }
 
 func (c *compaction) checkInterval() time.Duration {
-	return max(c.opts.RetentionEvery/compactionChecksPerRetention, time.Millisecond)
+	return max(c.opts.RetentionEvery/compactionChecksPerRetentionCheck, time.Millisecond)
 }
 
 // checkSettings returns why a topic may not get the settings s, or nil. t is nil if the topic is new.
-func (c *compaction) checkSettings(d *declaration, t *metadata.Topic, s *metadata.TopicSettings) error {
+func (c *compaction) checkSettings(d *declareRequest, t *metadata.Topic, s *metadata.TopicSettings) error {
 	if !s.Compacted() || (t != nil && t.Settings.Compacted()) {
 		return nil
 	}
@@ -100,7 +100,7 @@ func (c *compaction) checkSettings(d *declaration, t *metadata.Topic, s *metadat
 		return fmt.Errorf("a dead-letter topic cannot be compacted: %w", protocol.CodeInvalidTopic)
 	case t == nil:
 		return nil
-	case c.retention.trimsInFlight[t.ID] > 0:
+	case c.retention.inFlightTrimCounts[t.ID] > 0:
 		return fmt.Errorf("retention is removing messages of topic %.64q: try again: %w",
 			t.Name, protocol.CodeBackpressure)
 	}
@@ -110,8 +110,8 @@ func (c *compaction) checkSettings(d *declaration, t *metadata.Topic, s *metadat
 // tick runs the compaction check and the cleanup of quarantined hidden topics, each if it is due. It returns when one
 // of them is due next.
 func (c *compaction) tick() (next time.Duration, due bool) {
-	next, due = c.tickChecks()
-	if at, tidying := c.quarantineCleanup.tick(c.status.now, c.cleanUpQuarantined); tidying && (!due || at < next) {
+	next, due = c.runCheckIfDue()
+	if at, tidying := c.quarantineCleanup.tick(c.status.now, c.cleanUpQuarantinedTopics); tidying && (!due || at < next) {
 		return at, true
 	}
 	return next, due
@@ -119,7 +119,7 @@ func (c *compaction) tick() (next time.Duration, due bool) {
 
 // cleanUpQuarantinedTopics works toward ending the quarantine of the hidden topics, which store parcels. It moves their
 // intact parcels out of the quarantined files, and trims those files. It reports whether any hidden topic exists.
-func (c *compaction) cleanUpQuarantined() (exists bool) {
+func (c *compaction) cleanUpQuarantinedTopics() (exists bool) {
 	for _, name := range []string{compact.ParcelTopic, delivery.TimerTopic} {
 		t := c.meta.TopicByName(name)
 		if t == nil {
@@ -128,7 +128,7 @@ func (c *compaction) cleanUpQuarantined() (exists bool) {
 		// Keep checking even if the topic needs no cleanup now: it may soon have a quarantine that a trim can end.
 		exists = true
 		switch {
-		case !c.loops.service.HasTrimmableQuarantine(t.ID) || c.retention.trimsInFlight[t.ID] > 0 ||
+		case !c.loops.service.HasTrimmableQuarantine(t.ID) || c.retention.inFlightTrimCounts[t.ID] > 0 ||
 			c.status.checkWritable() != nil:
 		case name == compact.ParcelTopic:
 			loops := c.loops.ensurePaused().Compaction()
@@ -142,8 +142,8 @@ func (c *compaction) cleanUpQuarantined() (exists bool) {
 	return exists
 }
 
-func (c *compaction) tickChecks() (next time.Duration, due bool) {
-	if c.idleRegistry == c.topics.Registry() || c.features.level() < feature.Compaction.Level ||
+func (c *compaction) runCheckIfDue() (next time.Duration, due bool) {
+	if c.registryWithoutCompaction == c.topics.Registry() || c.features.finalizedLevel() < feature.Compaction.Level ||
 		c.status.checkWritable() != nil {
 		return 0, false
 	}
@@ -151,7 +151,7 @@ func (c *compaction) tickChecks() (next time.Duration, due bool) {
 		c.nextCheckAt = now + c.checkInterval()
 		c.checkAllTopics()
 	}
-	return c.nextCheckAt, c.idleRegistry != c.topics.Registry()
+	return c.nextCheckAt, c.registryWithoutCompaction != c.topics.Registry()
 }
 
 // checkAllTopics starts the compaction passes that are due, publishes the stalls, and trims compact.ParcelTopic. If a
@@ -162,14 +162,14 @@ func (c *compaction) checkAllTopics() {
 		if t.Settings.Compacted() {
 			compacted = append(compacted, t)
 		} else if t.Settings.PolicyCompacts() {
-			c.logIgnoredPolicy(t)
+			c.logIgnoredCleanupPolicy(t)
 		}
 	}
 	parcelTopic := c.meta.TopicByName(compact.ParcelTopic)
 	switch {
 	case parcelTopic != nil:
 	case len(compacted) == 0:
-		c.idleRegistry = c.topics.Registry()
+		c.registryWithoutCompaction = c.topics.Registry()
 		c.publishStalls(nil)
 		return
 	default:
@@ -186,7 +186,7 @@ func (c *compaction) checkAllTopics() {
 		}
 	}
 	c.publishStalls(stalls)
-	if c.retention.trimsInFlight[parcelTopic.ID] == 0 {
+	if c.retention.inFlightTrimCounts[parcelTopic.ID] == 0 {
 		c.retention.proposeTrim(parcelTopic, loops.ParcelTopicTrimTargets())
 	}
 }
@@ -196,7 +196,7 @@ func (c *compaction) createParcelTopic(waiting []*metadata.Topic) {
 		return
 	}
 	c.creatingParcelTopic = true
-	c.ensureTopic(compact.ParcelTopic, uint16(c.journalCount), func(_ uint16, err error) {
+	c.ensureSystemTopic(compact.ParcelTopic, uint16(c.journalCount), func(_ uint16, err error) {
 		c.creatingParcelTopic = false
 		if err == nil {
 			c.nextCheckAt = 0
@@ -215,7 +215,7 @@ func (c *compaction) createParcelTopic(waiting []*metadata.Topic) {
 // purged or trimmed. It returns a summary of the partitions that are stalled.
 func (c *compaction) startDuePasses(t *metadata.Topic, parts []*compact.Partition) CompactionStall {
 	stall, policy := CompactionStall{Topic: t.Name}, c.policyOf(t)
-	mayStartPass := c.retention.trimsInFlight[t.ID] == 0 && !c.changes.byName.inFlight(t.Name)
+	mayStartPass := c.retention.inFlightTrimCounts[t.ID] == 0 && !c.changes.byName.inFlight(t.Name)
 	for i, p := range parts {
 		var s compact.Stall
 		if t.Settings.Compaction == metadata.Compacting {
@@ -288,8 +288,8 @@ func (c *compaction) commitPassTrim(t *metadata.Topic, partition uint16, p *comp
 		p.EndPass(nil)
 		return
 	}
-	c.retention.trimsInFlight[t.ID]++
-	c.retention.trimWriter.commitMoves(t, []trim.Request{{Partition: partition, FirstToKeep: first}}, func(err error) {
+	c.retention.inFlightTrimCounts[t.ID]++
+	c.retention.trimWriter.commitTrimRequests(t, []trim.Request{{Partition: partition, FirstToKeep: first}}, func(err error) {
 		c.loops.ensurePaused()
 		p.EndPass(err)
 		c.retention.endTrim(t.ID)
@@ -316,7 +316,7 @@ func (c *compaction) publishStalls(stalls map[uint16]CompactionStall) {
 	c.publishedStalls.Store(&all)
 }
 
-func (c *compaction) logIgnoredPolicy(t *metadata.Topic) {
+func (c *compaction) logIgnoredCleanupPolicy(t *metadata.Topic) {
 	if !c.ignoredPolicyLogged[t.Name] {
 		c.ignoredPolicyLogged[t.Name] = true
 		c.opts.Logger.Warn("the topic's cleanup.policy has no effect; to compact it, run mortarmq topics update --compact",

@@ -107,7 +107,7 @@ type Options struct {
 }
 
 // hasNoPeers reports whether this node runs without peers, so that no other node has its data.
-func (o *Options) isOnlyCopy() bool { return !o.Standby || o.Alone }
+func (o *Options) hasNoPeers() bool { return !o.Standby || o.Alone }
 
 func (o *Options) setDefaults() {
 	setDefault(&o.TopicIDs, metadata.MaxTopicID)
@@ -181,7 +181,7 @@ type Coordinator struct {
 	// turnMu is held by whoever runs a turn. That is normally Run's goroutine. While that goroutine sleeps, it can be a
 	// caller of Lend. turnMu guards every field below that is not atomic.
 	turnMu              sync.Mutex
-	asleep              bool // Run's goroutine sleeps, until wakeAt at the latest
+	runGoroutineAsleep  bool // Run's goroutine sleeps, until wakeAt at the latest
 	wakeAt              time.Duration
 	nextTurnScheduled   bool    // Run will start the next turn within MaxRest
 	loopsHaveGoroutines bool    // each delivery loop runs on a goroutine of its own
@@ -235,48 +235,48 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 func (c *Coordinator) newParts(journals Log) {
 	opts, status, meta, loops, place, post := &c.opts, c.status, c.meta, c.pauser, c.layout.JournalOf, c.mailbox.postFunc
 	changes := &topicChanges{byName: changeQueue[string]{}, deleting: map[uint16]bool{}}
-	shares := &shareRules{opts: opts, meta: meta, definitionInFlight: map[uint16]bool{}}
-	c.sessions = &sessions{opts: opts, byID: map[uint64]*session{}, parked: map[uint64]requester{}}
+	shares := &spreadTopicRules{opts: opts, meta: meta, topicsBeingRedefined: map[uint16]bool{}}
+	c.sessions = &sessions{opts: opts, byID: map[uint64]*session{}, parkedRequests: map[uint64]requester{}}
 	log := &metaLog{opts: opts, status: status, meta: meta, log: journals, store: c.store,
 		deletionSerials: map[uint16]uint64{}, startSerial: serial.Next()}
-	c.topics = port.NewTopics(opts.ClusterID, log.freedAtSerial)
+	c.topics = port.NewTopics(opts.ClusterID, log.lastDeletionSerial)
 	c.metaLog, log.topics = log, c.topics
 	c.features = &featureGate{opts: opts, status: status, meta: meta, log: log}
 	recycler, _ := c.store.(Recycler)
 	c.ids = &topicIDs{opts: opts, status: status, meta: meta, log: log, journalOf: place, recycler: recycler,
-		journalIncarnations: make([]incarnation.Table, c.layout.JournalCount), reserved: map[uint16]bool{}}
+		journalIncarnations: make([]incarnation.Table, c.layout.JournalCount), reservedIDs: map[uint16]bool{}}
 
 	c.trims = &localTrims{opts: opts, status: status, meta: meta, store: c.store, loops: loops, ids: c.ids,
-		journalOf: place, journals: make([]followedJournal, c.layout.JournalCount), logStarts: map[trim.Key]uint64{}}
+		journalOf: place, journals: make([]journalTrimState, c.layout.JournalCount), logStarts: map[trim.Key]uint64{}}
 	c.trims.salvage = newParcelSalvage(c.trims)
 	c.losses = &lossReport{trims: c.trims}
 	c.trimWriter = &trimWriter{status: status, meta: meta, log: log, loops: loops, changes: changes,
 		localTrims: c.trims, losses: c.losses, postToCoordinator: post, jobQueues: map[*metadata.Topic][]*trimJob{}}
 	c.retention = &retention{opts: opts, status: status, meta: meta, trimWriter: c.trimWriter, store: c.store,
-		loops: loops, changes: changes, ids: c.ids, shares: shares, postToCoordinator: post,
-		journalCount: c.layout.JournalCount, scannedLimits: map[uint16]metadata.Retention{},
-		trimsInFlight: map[uint16]int{}, groupHolds: retentionHolds{opts: opts, status: status, meta: meta},
+		loops: loops, changes: changes, ids: c.ids, spreadRules: shares, postToCoordinator: post,
+		journalCount: c.layout.JournalCount, limitsBeingScanned: map[uint16]metadata.Retention{},
+		inFlightTrimCounts: map[uint16]int{}, groupHolds: retentionHolds{opts: opts, status: status, meta: meta},
 		unconfirmedTrims: unconfirmedTrims{opts: opts, status: status, meta: meta, journalOf: place,
 			byTopic: map[uint16][]unconfirmedTrim{}}}
 	c.members = &membership{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
-		groupsByID: map[uint16]*groupHost{}, groupsByTopic: map[uint16]map[uint16]*groupHost{},
+		groupsByID: map[uint16]*groupRunner{}, groupsByTopic: map[uint16]map[uint16]*groupRunner{},
 		subsByHandle: map[uint64]*subscription{}, startingGroups: changeQueue[uint16]{}}
 	c.heldDeliveries = &heldDeliveries{status: status, meta: meta, loops: loops, members: c.members,
 		confirmedTopics: map[uint16]bool{}}
 	groups := &groupCatalog{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
-		topicChanges: changes, features: c.features, shares: shares, retention: c.retention, members: c.members,
+		topicChanges: changes, features: c.features, spreadRules: shares, retention: c.retention, members: c.members,
 		postToCoordinator: post, changes: changeQueue[groupKey]{}, pendingReusedIDs: map[uint16]bool{}}
-	c.members.expireGroup, c.members.failLog = groups.expireIdle, c.failLog
+	c.members.expireGroup, c.members.markLogFailed = groups.deleteIdleGroup, c.markLogFailed
 
 	c.subscribeHandler = &subscribeHandler{opts: opts, status: status, meta: meta, topics: c.topics, changes: changes,
 		members: c.members, groups: groups}
 	c.catalog = &catalog{opts: opts, status: status, meta: meta, log: log, store: c.store, loops: loops,
-		sessions: c.sessions, changes: changes, features: c.features, ids: c.ids, shares: shares,
+		sessions: c.sessions, changes: changes, features: c.features, ids: c.ids, spreadRules: shares,
 		retention: c.retention, members: c.members, heldDeliveries: c.heldDeliveries, groups: groups}
 	c.catalog.purger = &purger{status: status, meta: meta, loops: loops, changes: changes, retention: c.retention,
 		postToCoordinator: post}
 	c.definitions = &definitionHandler{opts: opts, status: status, meta: meta, log: log, sessions: c.sessions,
-		changes: changes, features: c.features, shares: shares, retention: c.retention, members: c.members,
+		changes: changes, features: c.features, spreadRules: shares, retention: c.retention, members: c.members,
 		heldDeliveries: c.heldDeliveries, groups: groups}
 	c.readHandler = &readHandler{opts: opts, status: status, meta: meta, topics: c.topics, loops: loops,
 		sessions: c.sessions, changes: changes, ids: c.ids}
@@ -284,7 +284,7 @@ func (c *Coordinator) newParts(journals Log) {
 		changes: changes, retention: c.retention, members: c.members, definitions: c.definitions}
 	c.compaction = &compaction{opts: opts, status: status, meta: meta, topics: c.topics, loops: loops,
 		changes: changes, features: c.features, retention: c.retention, postToCoordinator: post,
-		ignoredPolicyLogged: map[string]bool{}, ensureTopic: c.catalog.ensureSystemTopic,
+		ignoredPolicyLogged: map[string]bool{}, ensureSystemTopic: c.catalog.ensureSystemTopic,
 		journalCount: c.layout.JournalCount}
 	c.catalog.compaction, c.stats.compaction = c.compaction, c.compaction
 	c.loopHost = &loopHost{opts: opts, status: status, meta: meta, mailbox: c.mailbox, loops: loops, ids: c.ids,
@@ -302,8 +302,8 @@ func (c *Coordinator) createLoops(log Log) {
 	c.loops = delivery.New(delivery.Config{
 		Host: c.loopHost, Topics: c.topics, Journals: log, Store: c.store, Clock: c.clock, Logger: o.Logger,
 		JournalOf: c.layout.JournalOf, Sleepers: sleepers, DefaultLease: o.DeliveryLease, DefaultMaxAttempts: o.DeliveryMaxAttempts,
-		RevocationGraceTime: drainTimeout + drainLeaseMargin, PollMaxWait: o.PollMaxWait, MaxOpenMessages: o.MaxOpen,
-		TailCacheBytes: o.TailBytes, Seed: o.Seed, Replicated: !o.isOnlyCopy(), Replica: o.Replica,
+		RevocationGraceTime: partitionDrainTimeout + drainLeaseMargin, PollMaxWait: o.PollMaxWait, MaxOpenMessages: o.MaxOpen,
+		TailCacheBytes: o.TailBytes, Seed: o.Seed, Replicated: !o.hasNoPeers(), Replica: o.Replica,
 		UsesTestLimits: o.TinyTimers,
 	})
 	c.loops.MeasureDeliveryLatency(o.Latency)
@@ -312,7 +312,7 @@ func (c *Coordinator) createLoops(log Log) {
 	for _, l := range c.loops.Loops() {
 		c.inboxes = append(c.inboxes, l.Inbox())
 	}
-	c.publishStatus()
+	c.copyStatusToLoops()
 }
 
 // Registry returns the current snapshot of the topics. Any goroutine may call it.
@@ -320,7 +320,7 @@ func (c *Coordinator) Registry() *Registry { return c.topics.Registry() }
 
 // Trouble returns why this node cannot deliver or lead until it is restarted, or "". Any goroutine may call it.
 func (c *Coordinator) Trouble() string {
-	if text := c.loopHost.troubleText.Load(); text != nil {
+	if text := c.loopHost.failureReason.Load(); text != nil {
 		return *text
 	}
 	return ""

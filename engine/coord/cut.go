@@ -47,7 +47,7 @@ func (c *Coordinator) Cut(done func(*Cut, error)) {
 		err := c.status.checkLeader()
 		switch {
 		case err != nil:
-		case c.opts.isOnlyCopy():
+		case c.opts.hasNoPeers():
 			done(c.takeCut())
 		default:
 			// Commit a no-op first. That proves that this node still leads, so no newer leader has acknowledged

@@ -11,12 +11,12 @@ import (
 
 // declareRequest is a decoded DECLARE or SET_ROUTE, or the broker's own request for a topic. It does not point into the
 // request's buffer, so it may be kept across turns.
-type declaration struct {
+type declareRequest struct {
 	// A client's request waits in sessions.parkedRequests under the key parkedRequestKey. A request that the broker
 	// makes itself has onBrokerRequestDone instead, which receives the result.
-	sessions       *sessions
-	parkedRef      uint64
-	onInternalDone func(topic uint16, err error)
+	sessions            *sessions
+	parkedRequestKey    uint64
+	onBrokerRequestDone func(topic uint16, err error)
 
 	name        string
 	partitions  uint16
@@ -29,10 +29,10 @@ type declaration struct {
 }
 
 // hasFlag reports whether any of the flags is set.
-func (d *declaration) hasFlag(flags uint16) bool { return d.flags&flags != 0 }
+func (d *declareRequest) hasFlag(flags uint16) bool { return d.flags&flags != 0 }
 
 // parse reads the group and the settings of a DECLARE.
-func (d *declaration) parse(m *protocol.Declare) (err error) {
+func (d *declareRequest) parse(m *protocol.Declare) (err error) {
 	merge, complete := d.hasFlag(protocol.DeclareFlagMerge), d.hasFlag(protocol.DeclareFlagSettings)
 	if d.hasFlag(protocol.DeclareFlagGroup) {
 		d.group = &groupSpec{name: string(m.Group), startPolicy: m.StartPolicy}
@@ -58,11 +58,11 @@ func (d *declaration) parse(m *protocol.Declare) (err error) {
 // validateName checks the topic name. Clients may never name a hidden topic, which stores parcels. They may name
 // another system topic in lookups and in requests about groups. They may also update, purge, grow or delete a
 // dead-letter topic.
-func (d *declaration) validateName() error {
+func (d *declareRequest) validateName() error {
 	switch {
-	case d.onInternalDone == nil && delivery.IsHiddenTopic(d.name):
+	case d.onBrokerRequestDone == nil && delivery.IsHiddenTopic(d.name):
 		return protocol.ValidateTopic([]byte(d.name))
-	case d.hasFlag(protocol.DeclareFlagLookup) || d.group != nil || d.onInternalDone != nil:
+	case d.hasFlag(protocol.DeclareFlagLookup) || d.group != nil || d.onBrokerRequestDone != nil:
 		return protocol.ValidateLookup([]byte(d.name))
 	case d.hasFlag(protocol.DeclareFlagDelete | protocol.DeclareFlagUpdate | protocol.DeclareFlagPurge |
 		protocol.DeclareFlagGrow):
@@ -73,24 +73,26 @@ func (d *declaration) validateName() error {
 
 // client returns the client that sent the request. It returns nil if the broker made the request itself, or if the
 // request already has a response.
-func (d *declaration) client() Client { return d.sessions.parked[d.parkedRef].client }
+func (d *declareRequest) client() Client { return d.sessions.parkedRequests[d.parkedRequestKey].client }
 
 // needsResponse reports whether the request still needs a response. It may already have been refused, for example by
 // Coordinator.Freeze.
-func (d *declaration) isAwaited() bool { return d.onInternalDone != nil || d.client() != nil }
+func (d *declareRequest) needsResponse() bool {
+	return d.onBrokerRequestDone != nil || d.client() != nil
+}
 
 // respond sends the result, unless the request already has a response. The result is err if that is not nil, and
 // otherwise describes t, which may be nil.
-func (d *declaration) respond(t *metadata.Topic, existed bool, err error) {
+func (d *declareRequest) respond(t *metadata.Topic, existed bool, err error) {
 	var result protocol.DeclareResult
 	if t != nil {
 		result = protocol.DeclareResult{TopicID: t.ID, Partitions: t.Partitions, Existed: existed}
 	}
-	if d.onInternalDone != nil {
-		d.onInternalDone(result.TopicID, err)
+	if d.onBrokerRequestDone != nil {
+		d.onBrokerRequestDone(result.TopicID, err)
 		return
 	}
-	switch from, ok := d.sessions.unpark(d.parkedRef); {
+	switch from, ok := d.sessions.unpark(d.parkedRequestKey); {
 	case !ok:
 	case err != nil:
 		d.sessions.refuse(from, err)
@@ -102,15 +104,15 @@ func (d *declaration) respond(t *metadata.Topic, existed bool, err error) {
 }
 
 // respondIfError responds with err unless it is nil.
-func (d *declaration) respondIfError(err error) {
+func (d *declareRequest) respondIfError(err error) {
 	if err != nil {
 		d.respond(nil, false, err)
 	}
 }
 
 // respondWithSettings responds with the settings of t or of one of its groups.
-func (d *declaration) respondWithSettings(t *metadata.Topic, settings []byte) {
-	if from, ok := d.sessions.unpark(d.parkedRef); ok {
+func (d *declareRequest) respondWithSettings(t *metadata.Topic, settings []byte) {
+	if from, ok := d.sessions.unpark(d.parkedRequestKey); ok {
 		result := protocol.DescribeResult{DeclareResult: existingTopicResult(t), Settings: settings}
 		d.sessions.respond(from, result.AppendOK(d.sessions.frameBuffer()))
 	}

@@ -39,27 +39,27 @@ type unconfirmedTrims struct {
 	lastTrimNumber uint64                       // the number of the newest trim
 	// overdueTopicCount is the number of topics whose oldest trim was overdue at the last retention check; see
 	// trimOverdueAfter.
-	overdueTopics atomic.Int64
-	nextLogAt     time.Duration
+	overdueTopicCount atomic.Int64
+	nextLogAt         time.Duration
 }
 
 // unconfirmedTrim is one store's list of expired segments, with the retention limits that they exceeded.
 type unconfirmedTrim struct {
-	number    uint64
-	heldSince time.Duration
-	journal   int
-	expiry    *wal.Expiry
-	limits    metadata.Retention
+	number     uint64
+	heldSince  time.Duration
+	journal    int
+	scanResult *wal.Expiry
+	limits     metadata.Retention
 }
 
-func (h *unconfirmedTrims) isWaiting(topic uint16) bool { return len(h.byTopic[topic]) > 0 }
+func (h *unconfirmedTrims) hasWaitingTrims(topic uint16) bool { return len(h.byTopic[topic]) > 0 }
 
 func (h *unconfirmedTrims) dropTopic(topic uint16) { delete(h.byTopic, topic) }
 
 // holdUntilConfirmed keeps the expired segments that a store has found until they are confirmed. It ignores them if an
 // earlier result of the same journal is still waiting. Otherwise frequent retention checks could replace every result
 // before its confirmation arrived.
-func (h *unconfirmedTrims) holdTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.Retention) {
+func (h *unconfirmedTrims) holdUntilConfirmed(t *metadata.Topic, e *wal.Expiry, limits metadata.Retention) {
 	journal := h.journalOf(t.ID, e.Found[0].Partition)
 	moves := func(b wal.Beginning) bool { return uint64(b.First) > t.First(b.Partition) }
 	held := func(x unconfirmedTrim) bool { return x.journal == journal }
@@ -99,7 +99,7 @@ func (h *unconfirmedTrims) reportOverdue() {
 		overdue = slices.Sorted(maps.Keys(h.byTopic))
 		overdue = slices.DeleteFunc(overdue, func(id uint16) bool { return h.overdueWait(id) == 0 })
 	}
-	h.overdueTopics.Store(int64(len(overdue)))
+	h.overdueTopicCount.Store(int64(len(overdue)))
 	if len(overdue) == 0 || h.status.monotonicNow < h.nextLogAt {
 		return
 	}
@@ -112,7 +112,7 @@ func (h *unconfirmedTrims) reportOverdue() {
 // UnconfirmedShares returns the number of spread topics whose retention has waited too long for their definition to be
 // confirmed. Only the leader knows it. Any goroutine may call it.
 func (c *Coordinator) UnconfirmedShares() int {
-	return int(c.retention.unconfirmedTrims.overdueTopics.Load())
+	return int(c.retention.unconfirmedTrims.overdueTopicCount.Load())
 }
 
 // heldDeliveries holds back the deliveries of a spread topic while the local copy of its definition may differ from the
@@ -139,19 +139,19 @@ func (h *heldDeliveries) awaitsConfirmation(t *metadata.Topic) bool {
 }
 
 // withholdsGroup reports whether a group's deliveries are held back.
-func (h *heldDeliveries) holdsGroup(g *metadata.Group) bool {
+func (h *heldDeliveries) withholdsGroup(g *metadata.Group) bool {
 	t := h.meta.Topic(g.Topic)
 	return t != nil && (t.Reserves(g) || h.awaitsConfirmation(t))
 }
 
 // releaseTopic lets the groups of a topic deliver without waiting for the end of the grace period.
-func (h *heldDeliveries) confirmTopic(t *metadata.Topic) {
+func (h *heldDeliveries) releaseTopic(t *metadata.Topic) {
 	if h.graceEnded || h.confirmedTopics[t.ID] {
 		return
 	}
 	h.confirmedTopics[t.ID] = true
 	for _, g := range h.members.groupsOfTopic(t.ID) {
-		h.loops.pausedControl().OnGroupConfigured(g.id)
+		h.loops.pauseAndGetControl().OnGroupConfigured(g.id)
 	}
 }
 
@@ -172,7 +172,7 @@ func (h *heldDeliveries) tick() (next time.Duration, due bool) {
 			if first {
 				return h.graceDeadline, true
 			}
-			h.confirmTopic(t)
+			h.releaseTopic(t)
 		}
 	}
 	h.graceEnded, h.confirmedTopics = true, nil

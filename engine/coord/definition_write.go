@@ -16,28 +16,28 @@ const maxDefinitionSteps = 4
 // definitionWrite changes the local settings and groups of a spread topic, one step at a time, until they match a
 // target. Other changes of the topic wait or are refused until the write ends.
 type definitionWrite struct {
-	parkedRef uint64 // the request's key in sessions.parkedRequests
-	topic     *metadata.Topic
-	target    *metadata.Target
+	parkedRequestKey uint64 // the request's key in sessions.parkedRequests
+	topic            *metadata.Topic
+	target           *metadata.Target
 	// isWholeDefinition is set if the target is the whole definition. Such a write also confirms the topic's
 	// unconfirmedTrims whose numbers are at most confirmedTrimNumber.
-	isWhole             bool
+	isWholeDefinition   bool
 	confirmedTrimNumber uint64
 	// newGroupName is the name of the group that the write creates, if its scope is protocol.DefinitionNewGroup.
-	newGroup string
+	newGroupName string
 
-	stepCount        int
-	pendingProposals int // the current step's proposals that have not completed
-	changed          bool
-	err              error
+	stepCount            int
+	pendingProposalCount int // the current step's proposals that have not completed
+	definitionChanged    bool
+	err                  error
 }
 
 // recordProposalResult records the result of proposing one mutation. It counts the proposal as pending if err is nil,
 // and otherwise keeps the first error.
-func (w *definitionWrite) countProposal(err error) {
+func (w *definitionWrite) recordProposalResult(err error) {
 	w.err = cmp.Or(w.err, err)
 	if err == nil {
-		w.pendingProposals++
+		w.pendingProposalCount++
 	}
 }
 
@@ -55,42 +55,42 @@ func (d *definitionHandler) proposeNextStep(w *definitionWrite) {
 	}
 	done := func(err error) {
 		w.err = cmp.Or(w.err, err)
-		w.pendingProposals--
-		if w.pendingProposals == 0 {
+		w.pendingProposalCount--
+		if w.pendingProposalCount == 0 {
 			d.proposeNextStep(w)
 		}
 	}
-	w.changed = w.changed || step.Redefines()
-	w.pendingProposals++
+	w.definitionChanged = w.definitionChanged || step.Redefines()
+	w.pendingProposalCount++
 	defer done(nil)
 	for _, g := range step.Delete {
-		w.countProposal(d.groups.delete(g, done))
+		w.recordProposalResult(d.groups.delete(g, done))
 	}
 	for _, g := range step.Replace {
 		// The group is replaced by a new one of the same name, which its members may want. They are therefore told to
 		// subscribe again, and not that the group was deleted.
 		why := fmt.Errorf("group %.64q was created again: SUB again: %w", g.Name, protocol.CodeUnknownMember)
-		w.countProposal(d.groups.deleteWithReason(g, why, done))
+		w.recordProposalResult(d.groups.deleteWithReason(g, why, done))
 	}
 	for _, g := range step.Create {
 		spec := groupSpec{name: g.Name, startPolicy: protocol.StartEarliest, settings: &g.Settings}
-		w.countProposal(d.groups.create(t.ID, &spec, done))
+		w.recordProposalResult(d.groups.create(t.ID, &spec, done))
 	}
 	for _, g := range step.Change {
-		w.countProposal(d.groups.changeSettings(d.meta.GroupByName(g.Name, t.ID), &g.Settings, done))
+		w.recordProposalResult(d.groups.changeSettings(d.meta.GroupByName(g.Name, t.ID), &g.Settings, done))
 	}
 	if step.Settings != nil {
-		w.countProposal(d.log.propose(&metadata.TopicChanged{Topic: t.ID, Settings: *step.Settings}, func(err error) {
+		w.recordProposalResult(d.log.propose(&metadata.TopicChanged{Topic: t.ID, Settings: *step.Settings}, func(err error) {
 			if err == nil {
 				d.retention.unconfirmedTrims.dropTopic(t.ID)
 				d.retention.checkSoon()
-				d.members.enforceKeyLimit(t)
+				d.members.enforceKeySizeLimit(t)
 			}
 			done(err)
 		}))
 	}
 	if m := step.Stamp; m != nil {
-		w.countProposal(d.log.propose(m, func(err error) {
+		w.recordProposalResult(d.log.propose(m, func(err error) {
 			if err == nil {
 				for _, g := range m.Groups { // these groups have joined the definition, and may now deliver
 					d.members.applySettings(d.meta.Group(g.Group))
@@ -103,20 +103,20 @@ func (d *definitionHandler) proposeNextStep(w *definitionWrite) {
 
 func (d *definitionHandler) endWrite(w *definitionWrite) {
 	t := w.topic
-	delete(d.shares.definitionInFlight, t.ID)
-	if from, ok := d.sessions.unpark(w.parkedRef); ok {
+	delete(d.spreadRules.topicsBeingRedefined, t.ID)
+	if from, ok := d.sessions.unpark(w.parkedRequestKey); ok {
 		err := w.err
 		if err == nil {
-			d.shares.recordCreator(from.client, t, w.newGroup)
-			err = d.respond(from, definition.Result{Changed: w.changed})
+			d.spreadRules.grantCreatorRights(from.client, t, w.newGroupName)
+			err = d.respond(from, definition.Result{Changed: w.definitionChanged})
 		}
 		if err != nil {
 			d.sessions.refuse(from, err)
 		}
 	}
-	d.changes.finish(t.Name)
-	if w.isWhole && w.err == nil {
-		d.heldDeliveries.confirmTopic(t)
+	d.changes.endAndResumeWaiters(t.Name)
+	if w.isWholeDefinition && w.err == nil {
+		d.heldDeliveries.releaseTopic(t)
 		d.retention.startConfirmedTrims(t, w.confirmedTrimNumber)
 	}
 }

@@ -25,7 +25,7 @@ type definitionHandler struct {
 	sessions       *sessions
 	changes        *topicChanges
 	features       *featureGate
-	shares         *shareRules
+	spreadRules    *spreadTopicRules
 	retention      *retention
 	members        *membership
 	heldDeliveries *heldDeliveries
@@ -55,11 +55,11 @@ func (d *definitionHandler) handle(from requester, payload []byte) error {
 			m.Topic, protocol.CodeUnknownTopic)
 	case len(m.Write) > 0:
 		return d.startWrite(from, &m, t, route)
-	case d.shares.definitionInFlight[t.ID] && m.Scope == protocol.DefinitionWhole:
+	case d.spreadRules.topicsBeingRedefined[t.ID] && m.Scope == protocol.DefinitionWhole:
 		return errDefinitionInProgress(t) // the reader must not see a partly applied write
 	}
 	if m.Scope == protocol.DefinitionNewGroup {
-		d.shares.recordCreator(from.client, t, m.Group)
+		d.spreadRules.grantCreatorRights(from.client, t, m.Group)
 	}
 	return d.respond(from, definition.Copy{
 		Status: d.statusOf(t, route), Ticket: d.currentTicket(t), Definition: d.meta.Definition(t, m.Scope, m.Group),
@@ -68,9 +68,9 @@ func (d *definitionHandler) handle(from requester, payload []byte) error {
 
 func (d *definitionHandler) statusOf(t *metadata.Topic, route *metadata.Route) definition.Status {
 	return definition.Status{
-		Topic: t.Name, Route: route.ID, Role: d.shares.role(t), Version: t.Stamp.Version, Digest: d.meta.Digest(t),
-		Storable: d.features.level() >= feature.SpreadDefinitions.Level,
-		Waiting:  d.retention.unconfirmedTrims.isWaiting(t.ID) || d.heldDeliveries.awaitsConfirmation(t),
+		Topic: t.Name, Route: route.ID, Role: d.spreadRules.definitionRole(t), Version: t.Stamp.Version, Digest: d.meta.Digest(t),
+		Storable: d.features.finalizedLevel() >= feature.SpreadDefinitions.Level,
+		Waiting:  d.retention.unconfirmedTrims.hasWaitingTrims(t.ID) || d.heldDeliveries.awaitsConfirmation(t),
 	}
 }
 
@@ -117,9 +117,9 @@ func (d *definitionHandler) startWrite(
 	switch cluster := d.opts.ClusterID(); {
 	case w.Route != r.ID:
 		return fmt.Errorf("the definition belongs to another topic named %.64q: %w", t.Name, protocol.CodeStaleRoute)
-	case w.Appoint != (whole && r.Local == 0), !whole && (r.Local == 0 || !d.shares.isFollower(t)):
+	case w.Appoint != (whole && r.Local == 0), !whole && (r.Local == 0 || !d.spreadRules.copiesDefinition(t)):
 		return fmt.Errorf("share %d of topic %.64q is %s and does not take this definition: %w",
-			r.Local, t.Name, d.shares.role(t), protocol.CodeRouteConflict)
+			r.Local, t.Name, d.spreadRules.definitionRole(t), protocol.CodeRouteConflict)
 	case w.Appoint && r.Shares[0].ClusterID != cluster:
 		return fmt.Errorf("the route of topic %.64q does not name this cluster yet: %w",
 			t.Name, protocol.CodeRouteConflict)
@@ -138,13 +138,13 @@ func (d *definitionHandler) startWrite(
 		return fmt.Errorf("topic %.64q has version %d of its definition, which is newer than %d: %w",
 			t.Name, t.Stamp.Version, w.Definition.Version, protocol.CodeStaleRoute)
 	}
-	op := &definitionWrite{parkedRef: d.sessions.park(from), topic: t, target: target, isWhole: whole,
+	op := &definitionWrite{parkedRequestKey: d.sessions.park(from), topic: t, target: target, isWholeDefinition: whole,
 		confirmedTrimNumber: w.Ticket.Trim}
 	if m.Scope == protocol.DefinitionNewGroup {
-		op.newGroup = m.Group
+		op.newGroupName = m.Group
 	}
 	d.changes.byName.begin(t.Name)
-	d.shares.definitionInFlight[t.ID] = true
+	d.spreadRules.topicsBeingRedefined[t.ID] = true
 	d.proposeNextStep(op)
 	return nil
 }

@@ -10,37 +10,37 @@ import (
 // handleEvent dispatches one event from the mailbox.
 func (c *Coordinator) handleEvent(ev *event) {
 	switch ev.kind {
-	case evBatch:
+	case evRequestBatch:
 		c.handleBatch(ev.batch)
-	case evRound:
+	case evCommittedRound:
 		switch {
 		case c.status.deposed:
 			ev.round.Release()
 		case c.status.standby:
-			c.followRound(ev.journal, ev.round)
+			c.applyRoundAsFollower(ev.journal, ev.round)
 		default:
-			c.handleRound(ev.journal, ev.round)
+			c.applyRoundAsLeader(ev.journal, ev.round)
 		}
 	case evPauseRequested:
-		c.runPausedWork()
+		c.runWorkNeedingPause()
 	case evJournalFull:
 		c.onJournalFull(ev.journal, ev.reason)
 	case evReadDone:
 		c.pauser.ensurePaused().HandleFinishedRead(ev.read)
-	case evClosed:
-		c.handleClosed(ev.client)
-	case evInterrupt:
+	case evClientClosed:
+		c.handleClientClosed(ev.client)
+	case evInterruptPulls:
 		c.pauser.ensurePaused().InterruptPulls(ev.client)
-	case evRefused:
+	case evProposalRefused:
 		c.pauser.ensurePaused().OnDeadLetterRefused(ev.proposalID, ev.reason)
-	case evCall:
+	case evCallback:
 		ev.callback()
 	}
 }
 
 // applyRoundAsLeader applies a committed round on the leader. The delivery loop gets the round before its metadata is
 // applied, because the round may have messages of a topic followed by that topic's deletion.
-func (c *Coordinator) handleRound(journal int, r *wal.Round) {
+func (c *Coordinator) applyRoundAsLeader(journal int, r *wal.Round) {
 	c.pauser.ensurePaused().ApplyRound(journal, r)
 	for i := range r.Entries {
 		if e := &r.Entries[i]; e.Stream.Kind == wal.Metadata {
@@ -50,7 +50,7 @@ func (c *Coordinator) handleRound(journal int, r *wal.Round) {
 			}
 		}
 	}
-	c.runPausedWork()
+	c.runWorkNeedingPause()
 	r.Release()
 }
 
@@ -70,8 +70,8 @@ func (c *Coordinator) handleBatch(b *Batch) {
 			}
 			if c.status.frozenReason != "" {
 				// Nothing can commit now, so refuse the request if it has begun to wait for a commit.
-				c.sessions.refuseParked(c.sessions.lastParkedRef, c.status.checkWritable())
-				c.members.refuseJoiner(c.subscribeHandler.lastHandle, c.status.checkWritable())
+				c.sessions.refuseParked(c.sessions.lastParkedKey, c.status.checkWritable())
+				c.members.refuseWaitingSub(c.subscribeHandler.lastSubHandle, c.status.checkWritable())
 			}
 		}
 	}
@@ -123,7 +123,7 @@ func (c *Coordinator) handleRequest(r *Request, payload []byte) error {
 	return nil
 }
 
-func (c *Coordinator) handleClosed(client Client) {
+func (c *Coordinator) handleClientClosed(client Client) {
 	ss := c.sessions.lookup(client)
 	if ss == nil {
 		return

@@ -40,7 +40,7 @@ func TestDeclare_ReturnsTheResultTypeOfItsFlags(t *testing.T) {
 // deliver puts the real delivery in the stub's place.
 func (b *bench) deliver() {
 	b.c.pauser.control = b.c.loops
-	b.c.pauser.pausedControl().FinishRecovery()
+	b.c.pauser.pauseAndGetControl().FinishRecovery()
 }
 
 // publish commits n messages to partition 0 of a topic, as a shard would.

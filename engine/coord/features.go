@@ -35,16 +35,16 @@ func (c *Coordinator) LevelPersisted(level uint16) {
 }
 
 // finalizedLevel returns the finalized feature level. Nothing that needs a higher level may be proposed.
-func (f *featureGate) level() feature.Level { return feature.Level(f.meta.FeatureLevel()) }
+func (f *featureGate) finalizedLevel() feature.Level { return feature.Level(f.meta.FeatureLevel()) }
 
 // require returns an error unless the finalized level includes a feature. The error is retriable if that level is about
 // to be committed, as it is just after a new broker starts.
 func (f *featureGate) require(need feature.Feature) error {
-	if f.level() < need.Level && feature.Level(f.persistedLevel.Load()) >= need.Level {
+	if f.finalizedLevel() < need.Level && feature.Level(f.persistedLevel.Load()) >= need.Level {
 		return fmt.Errorf("feature level %d is still being committed; try again: %w",
 			need.Level, protocol.CodeBackpressure)
 	}
-	return f.level().Require(need)
+	return f.finalizedLevel().Require(need)
 }
 
 // checkTopicSettings returns an error if s uses a feature that the finalized feature level lacks. s may be nil.
@@ -88,7 +88,7 @@ func (f *featureGate) checkGroupSettings(s *metadata.GroupSettings) error {
 
 // proposePersistedLevel proposes to finalize the feature level that all nodes have persisted, if that is higher than
 // the current one. A refused proposal is repeated in a later turn.
-func (f *featureGate) proposeLevel() {
+func (f *featureGate) proposePersistedLevel() {
 	level := uint16(f.persistedLevel.Load())
 	if level <= f.meta.FeatureLevel() || f.proposalInFlight {
 		return

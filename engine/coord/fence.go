@@ -20,15 +20,15 @@ type writeFence struct {
 	enabled atomic.Bool
 	// explicitFreezeReason is the text of the last call of Freeze. If it is not empty, the coordinator is frozen even
 	// without the fence.
-	freezeText string
+	explicitFreezeReason string
 }
 
 // frozenReason returns why the coordinator is frozen, or "".
 func (f *writeFence) frozenReason() string {
 	if f.enabled.Load() {
-		return cmp.Or(f.freezeText, FencedText)
+		return cmp.Or(f.explicitFreezeReason, FencedText)
 	}
-	return f.freezeText
+	return f.explicitFreezeReason
 }
 
 // Fenced reports whether publishes must be refused. Any goroutine may call it.
@@ -66,5 +66,5 @@ func (c *Coordinator) applyFence() {
 	} else {
 		c.opts.Logger.Info("the write fence was lifted", logevent.WritesUnfenced.Attr())
 	}
-	c.freeze(c.fence.freezeText)
+	c.freeze(c.fence.explicitFreezeReason)
 }

@@ -20,14 +20,14 @@ func (c *Coordinator) Freeze(text string) { c.mailbox.postFunc(func() { c.freeze
 // order and those requests would block later ones on their connections. A refused change may still commit later, and
 // then takes effect.
 func (c *Coordinator) freeze(text string) {
-	c.fence.freezeText = text
+	c.fence.explicitFreezeReason = text
 	text = c.fence.frozenReason()
 	c.status.frozenReason = text
-	c.publishStatus()
+	c.copyStatusToLoops()
 	if text == "" {
 		return
 	}
-	c.pauser.pausedControl().RefuseCommitWaiters(protocol.CodeReadOnlyDegraded, text)
+	c.pauser.pauseAndGetControl().RefuseCommitWaiters(protocol.CodeReadOnlyDegraded, text)
 	c.refuseWaitingRequests(c.status.checkWritable())
 }
 
@@ -52,25 +52,27 @@ func (c *Coordinator) onJournalFull(journal int, text string) {
 
 // refuseWaitingRequests refuses the requests that wait for a change of the metadata.
 func (c *Coordinator) refuseWaitingRequests(err error) {
-	for _, ref := range slices.Sorted(maps.Keys(c.sessions.parked)) {
+	for _, ref := range slices.Sorted(maps.Keys(c.sessions.parkedRequests)) {
 		c.sessions.refuseParked(ref, err)
 	}
 	for _, handle := range slices.Sorted(maps.Keys(c.members.subsByHandle)) {
-		c.members.refuseJoiner(handle, err)
+		c.members.refuseWaitingSub(handle, err)
 	}
 }
 
 // LogFailed tells the coordinator that a journal has failed, so nothing more will commit. Requests that wait for a
 // metadata change fail with protocol.CodeMetadataReadOnly.
-func (c *Coordinator) LogFailed(reason string) { c.mailbox.postFunc(func() { c.failLog(reason) }) }
+func (c *Coordinator) LogFailed(reason string) {
+	c.mailbox.postFunc(func() { c.markLogFailed(reason) })
+}
 
-func (c *Coordinator) failLog(reason string) {
+func (c *Coordinator) markLogFailed(reason string) {
 	if c.status.logFailure != "" {
 		return
 	}
 	c.status.logFailure = reason
-	c.publishStatus()
+	c.copyStatusToLoops()
 	c.metaLog.failPending(c.status.checkWritable())
-	c.pauser.pausedControl().OnJournalsFailed(protocol.CodeReadOnlyDegraded, journalFailedText)
-	c.members.failStarts()
+	c.pauser.pauseAndGetControl().OnJournalsFailed(protocol.CodeReadOnlyDegraded, journalFailedText)
+	c.members.failStartPositionWaiters()
 }

@@ -32,7 +32,7 @@ func TestFreeze_AnswersWhoWaitsForTheMetadata(t *testing.T) {
 			t.Errorf("group %d has %d members that nobody knows of", id, n)
 		}
 	}
-	if n := len(b.c.sessions.parked) + len(b.c.members.subsByHandle); n != 0 {
+	if n := len(b.c.sessions.parkedRequests) + len(b.c.members.subsByHandle); n != 0 {
 		t.Errorf("%d requests or subscriptions are left", n)
 	}
 }

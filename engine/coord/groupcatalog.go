@@ -22,7 +22,7 @@ type groupCatalog struct {
 	sessions          *sessions
 	topicChanges      *topicChanges
 	features          *featureGate
-	shares            *shareRules
+	spreadRules       *spreadTopicRules
 	retention         *retention
 	members           *membership
 	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
@@ -30,9 +30,9 @@ type groupCatalog struct {
 	changes changeQueue[groupKey]
 	// pendingCreationCount counts the groups whose creation is in flight. pendingReusedIDs holds the ids of those
 	// groups that reuse the id of a deleted group. lastReusedID is where the search for the next reusable id begins.
-	pendingCreations int
-	pendingReusedIDs map[uint16]bool
-	lastReusedID     uint16
+	pendingCreationCount int
+	pendingReusedIDs     map[uint16]bool
+	lastReusedID         uint16
 }
 
 type groupKey struct {
@@ -42,7 +42,7 @@ type groupKey struct {
 
 // declare carries out the DECLARE of a group. If another change of the group is in flight, it waits until that has
 // ended. It responds to the request unless it returns an error.
-func (c *groupCatalog) declare(d *declaration) error {
+func (c *groupCatalog) declare(d *declareRequest) error {
 	t := c.meta.TopicByName(d.name)
 	if t == nil || c.topicChanges.deleting[t.ID] {
 		return c.status.notFoundError(errUnknownTopic(d.name))
@@ -51,7 +51,7 @@ func (c *groupCatalog) declare(d *declaration) error {
 		return err
 	}
 	if c.changes.deferIfInFlight(groupKey{d.group.name, t.ID}, func(err error) {
-		if err == nil && d.isAwaited() {
+		if err == nil && d.needsResponse() {
 			err = c.declare(d)
 		}
 		d.respondIfError(err)
@@ -64,7 +64,7 @@ func (c *groupCatalog) declare(d *declaration) error {
 	case d.hasFlag(protocol.DeclareFlagDelete) && g == nil:
 		done(c.status.notFoundError(nil))
 	case d.hasFlag(protocol.DeclareFlagDelete):
-		if err := c.shares.checkGroupDeletion(t, g); err != nil {
+		if err := c.spreadRules.checkGroupDeletion(t, g); err != nil {
 			return err
 		}
 		return c.delete(g, done)
@@ -79,8 +79,8 @@ func (c *groupCatalog) declare(d *declaration) error {
 		d.respondWithSettings(t, g.Settings.AppendJSON(nil))
 	default:
 		if !d.hasFlag(protocol.DeclareFlagLookup) {
-			c.members.markUsed(g.ID)
-			c.shares.recordCreator(d.client(), t, g.Name)
+			c.members.resetIdleTime(g.ID)
+			c.spreadRules.grantCreatorRights(d.client(), t, g.Name)
 		}
 		done(c.checkSameSettings(d.group, g))
 	}
@@ -105,7 +105,7 @@ func (c *groupCatalog) createAndStart(topic uint16, spec *groupSpec, done func(e
 			done(err)
 			return
 		}
-		c.members.whenStarted(g.ID, func(err error) {
+		c.members.afterStartPositionsCommit(g.ID, func(err error) {
 			if errors.Is(err, protocol.CodeUnknownGroup) || errors.Is(err, protocol.CodeUnknownTopic) {
 				err = nil // the group was created successfully, and has been deleted since
 			}
@@ -116,7 +116,7 @@ func (c *groupCatalog) createAndStart(topic uint16, spec *groupSpec, done func(e
 
 // createForClient creates a group, after the checks that only a client's request needs.
 func (c *groupCatalog) createForClient(topic uint16, spec *groupSpec, done func(error)) error {
-	if err := c.shares.checkNewGroup(c.meta.Topic(topic), spec.startPolicy); err != nil {
+	if err := c.spreadRules.checkNewGroup(c.meta.Topic(topic), spec.startPolicy); err != nil {
 		return err
 	}
 	if spec.settings != nil {
@@ -129,7 +129,7 @@ func (c *groupCatalog) createForClient(topic uint16, spec *groupSpec, done func(
 }
 
 func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) error {
-	if err := c.meta.CheckCreateGroup(spec.name, topic, c.pendingCreations, c.members.reservedCursors); err != nil {
+	if err := c.meta.CheckCreateGroup(spec.name, topic, c.pendingCreationCount, c.members.reservedCursorCount); err != nil {
 		return err
 	}
 	id, err := c.nextID()
@@ -137,11 +137,11 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 		return err
 	}
 	m := &metadata.GroupCreated{Group: id, Topic: topic, Policy: spec.startPolicy, Name: spec.name}
-	m.Settings.Broadcast, m.Settings.Shared = spec.broadcast, spec.shared
+	m.Settings.Broadcast, m.Settings.Shared = spec.broadcast, spec.wantsWorkQueue
 	if spec.settings != nil {
 		m.Settings = *spec.settings
 	}
-	if err := cmp.Or(c.features.checkGroupSettings(&m.Settings), c.checkLimits(topic, &m.Settings)); err != nil {
+	if err := cmp.Or(c.features.checkGroupSettings(&m.Settings), c.checkQueueLimitsAllowed(topic, &m.Settings)); err != nil {
 		return err
 	}
 	cursors := int(c.meta.Topic(topic).Partitions)
@@ -152,31 +152,31 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 		if c.topicChanges.deleting[topic] {
 			return errDeletedTopic(topic) // the group is about to be deleted with its topic
 		}
-		c.members.hostGroup(c.meta.Group(id))
-		c.loops.pausedControl().OnGroupCreated(id, topic, m.Policy)
-		c.members.markStarting(id)
+		c.members.createGroupRunner(c.meta.Group(id))
+		c.loops.pauseAndGetControl().OnGroupCreated(id, topic, m.Policy)
+		c.members.awaitStartPositions(id)
 		return nil
 	}
 	err = c.proposeChange(groupKey{spec.name, topic}, m, created, func(err error) {
-		c.pendingCreations--
+		c.pendingCreationCount--
 		delete(c.pendingReusedIDs, id)
-		c.members.reservedCursors -= cursors
+		c.members.reservedCursorCount -= cursors
 		done(err)
 	})
 	if err != nil {
 		return err
 	}
-	c.pendingCreations++
+	c.pendingCreationCount++
 	if id <= c.meta.LastGroup() {
 		c.pendingReusedIDs[id], c.lastReusedID = true, id
 	}
-	c.members.reservedCursors += cursors
+	c.members.reservedCursorCount += cursors
 	return nil
 }
 
 // checkQueueLimitsAllowed refuses limits on a group's in-flight messages or rate if its topic is a spread topic. Each
 // replica group would enforce the limit separately, so the total would exceed it.
-func (c *groupCatalog) checkLimits(topic uint16, s *metadata.GroupSettings) error {
+func (c *groupCatalog) checkQueueLimitsAllowed(topic uint16, s *metadata.GroupSettings) error {
 	if s.Limited() && c.meta.Routes().Find(c.meta.Topic(topic).Name) != nil {
 		return metadata.ErrLimitedShare
 	}
@@ -189,8 +189,8 @@ func (c *groupCatalog) nextID() (uint16, error) {
 		// same group ids every time would repeat member ids too.
 		c.lastReusedID = uint16(c.meta.MutationID())
 	}
-	id := c.meta.FreeGroup(c.pendingCreations-len(c.pendingReusedIDs), c.lastReusedID, func(id uint16) bool {
-		return c.pendingReusedIDs[id] || c.loops.pausedControl().KnowsGroup(id)
+	id := c.meta.FreeGroup(c.pendingCreationCount-len(c.pendingReusedIDs), c.lastReusedID, func(id uint16) bool {
+		return c.pendingReusedIDs[id] || c.loops.pauseAndGetControl().KnowsGroup(id)
 	})
 	if id == 0 {
 		return 0, fmt.Errorf("all group ids are in use and deleted groups are still being cleaned up: try again: %w",
@@ -201,18 +201,18 @@ func (c *groupCatalog) nextID() (uint16, error) {
 
 // update carries out a client's UPDATE of a group's settings. Clients may not change a spread topic whose definition is
 // copied from another replica group. There, only an update that changes nothing succeeds, and it calls done at once.
-func (c *groupCatalog) update(d *declaration, t *metadata.Topic, g *metadata.Group, done func(error)) (err error) {
+func (c *groupCatalog) update(d *declareRequest, t *metadata.Topic, g *metadata.Group, done func(error)) (err error) {
 	var s metadata.GroupSettings
 	if !d.hasFlag(protocol.DeclareFlagMerge) {
 		s = d.group.settings.Inherit(&g.Settings, d.group.patch)
 	} else if s, err = g.Settings.Merge(d.group.patch); err != nil {
 		return err
 	}
-	if c.shares.isFollower(t) && s.Equal(&g.Settings) {
+	if c.spreadRules.copiesDefinition(t) && s.Equal(&g.Settings) {
 		done(nil)
 		return nil
 	}
-	err = cmp.Or(g.CheckSetGroup(&s), metadata.CheckNewTags(s.Tags, g.Settings.Tags), c.shares.checkChange(t))
+	err = cmp.Or(g.CheckSetGroup(&s), metadata.CheckNewTags(s.Tags, g.Settings.Tags), c.spreadRules.checkClientMayChange(t))
 	if err != nil {
 		return err
 	}
@@ -220,7 +220,7 @@ func (c *groupCatalog) update(d *declaration, t *metadata.Topic, g *metadata.Gro
 }
 
 func (c *groupCatalog) changeSettings(g *metadata.Group, s *metadata.GroupSettings, done func(error)) error {
-	if err := cmp.Or(g.CheckSetGroup(s), c.features.checkGroupSettings(s), c.checkLimits(g.Topic, s)); err != nil {
+	if err := cmp.Or(g.CheckSetGroup(s), c.features.checkGroupSettings(s), c.checkQueueLimitsAllowed(g.Topic, s)); err != nil {
 		return err
 	}
 	return c.proposeChange(groupKey{g.Name, g.Topic}, &metadata.GroupChanged{Group: g.ID, Settings: *s}, func() error {
@@ -239,24 +239,24 @@ func (c *groupCatalog) delete(g *metadata.Group, done func(error)) error {
 func (c *groupCatalog) deleteWithReason(g *metadata.Group, why error, done func(error)) error {
 	err := c.proposeChange(groupKey{g.Name, g.Topic}, &metadata.GroupDeleted{Group: g.ID}, func() error {
 		c.members.removeGroup(g.ID)
-		c.retention.recheckHolds(c.meta.Topic(g.Topic).Name)
+		c.retention.recheckIfHeldBack(c.meta.Topic(g.Topic).Name)
 		return nil
 	}, done)
 	if err == nil {
-		c.members.closeGroup(g.ID, why)
+		c.members.endGroupSubscriptions(g.ID, why)
 	}
 	return err
 }
 
 // deleteIdleGroup deletes a group that has been idle for its idle_expiry_ms. If that is not possible now, it does
 // nothing, and the group's state machine asks again later.
-func (c *groupCatalog) expireIdle(id uint16, idle time.Duration) {
+func (c *groupCatalog) deleteIdleGroup(id uint16, idle time.Duration) {
 	g := c.meta.Group(id)
 	t := c.meta.Topic(g.Topic)
 	// Do not delete the group yet if it has a change in flight, which may remove its expiry setting. Nor delete it
 	// while its start positions are uncommitted, because its first member may be waiting to join.
 	if c.changes.inFlight(groupKey{g.Name, t.ID}) || c.members.startingGroups.inFlight(id) ||
-		c.shares.checkGroupDeletion(t, g) != nil {
+		c.spreadRules.checkGroupDeletion(t, g) != nil {
 		return
 	}
 	_ = c.delete(g, func(err error) { // a metadata log that refuses writes is reported elsewhere
@@ -278,7 +278,7 @@ func (c *groupCatalog) proposeChange(
 			err = committed()
 		}
 		done(err)
-		c.changes.resume(key, waiting, err)
+		c.changes.resumeWaiters(key, waiting, err)
 	})
 	if err == nil {
 		c.changes.begin(key)

@@ -52,7 +52,7 @@ func TestDeclareGroup_CreatesFindsChangesAndDeletes(t *testing.T) {
 		b.want(step.what+", delivery", b.d.take(), step.delivery)
 	}
 	b.want("no topic", b.do(c, declareGroup("x", "g", "", 0)), "ERR 0x0008")
-	if n := len(b.c.catalog.groups.changes) + b.c.catalog.groups.pendingCreations + b.c.members.reservedCursors; n != 0 {
+	if n := len(b.c.catalog.groups.changes) + b.c.catalog.groups.pendingCreationCount + b.c.members.reservedCursorCount; n != 0 {
 		t.Errorf("%d changes are left over", n)
 	}
 }

@@ -15,15 +15,15 @@ type groupSpec struct {
 	patch       metadata.Patch          // the settings that the request names
 	// broadcast is set if the request is for a broadcast group. It must match the existing group, even if the request
 	// has no settings. wantsWorkQueue is set if a SUB has the SHARED flag.
-	broadcast, shared bool
+	broadcast, wantsWorkQueue bool
 }
 
 // groupSpecOf reads what a SUB says about its group. BROADCAST and SHARED are settings that have flags of their own.
 func groupSpecOf(m *protocol.Sub) (*groupSpec, error) {
 	w := &groupSpec{name: string(m.Group), startPolicy: m.StartPolicy}
-	w.broadcast, w.shared = m.Flags&protocol.SubFlagBroadcast != 0, m.Flags&protocol.SubFlagShared != 0
+	w.broadcast, w.wantsWorkQueue = m.Flags&protocol.SubFlagBroadcast != 0, m.Flags&protocol.SubFlagShared != 0
 	if m.Flags&protocol.SubFlagSettings == 0 {
-		return w, (&metadata.GroupSettings{Broadcast: w.broadcast, Shared: w.shared}).Validate()
+		return w, (&metadata.GroupSettings{Broadcast: w.broadcast, Shared: w.wantsWorkQueue}).Validate()
 	}
 	return w, w.parseSettings(m.Settings)
 }
@@ -38,20 +38,20 @@ func (w *groupSpec) parseSettings(b []byte) error {
 	if err != nil {
 		return err
 	}
-	s.Broadcast, s.Shared = s.Broadcast || w.broadcast, s.Shared || w.shared
+	s.Broadcast, s.Shared = s.Broadcast || w.broadcast, s.Shared || w.wantsWorkQueue
 	w.settings, w.broadcast = &s, s.Broadcast
 	return s.Validate()
 }
 
 // checkWorkQueueFlag checks that a SUB has the SHARED flag if and only if its group is a work queue. g is nil for a new
 // group.
-func (w *groupSpec) checkShared(g *metadata.Group) error {
-	shared := w.shared || (w.settings != nil && w.settings.Shared)
+func (w *groupSpec) checkWorkQueueFlag(g *metadata.Group) error {
+	shared := w.wantsWorkQueue || (w.settings != nil && w.settings.Shared)
 	if g != nil {
 		shared = g.Settings.Shared
 	}
 	switch {
-	case shared == w.shared:
+	case shared == w.wantsWorkQueue:
 		return nil
 	case shared:
 		return fmt.Errorf("group %.64q is a shared group, which needs protocol version 2 and the SHARED flag: "+

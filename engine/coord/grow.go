@@ -22,11 +22,11 @@ type FixedCountClient interface {
 
 // growTopic adds partitions to t, which is nil if the topic does not exist. No data moves: the shard of a partition
 // depends only on the topic's id and its own number.
-func (c *catalog) growTopic(d *declaration, t *metadata.Topic) error {
+func (c *catalog) growTopic(d *declareRequest, t *metadata.Topic) error {
 	if t == nil {
 		return c.status.notFoundError(errUnknownTopic(d.name))
 	}
-	cursors, err := c.meta.CheckGrowth(t, d.partitions, c.pendingPartitions, c.members.reservedCursors)
+	cursors, err := c.meta.CheckGrowth(t, d.partitions, c.pendingPartitionCount, c.members.reservedCursorCount)
 	if err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (c *catalog) growTopic(d *declaration, t *metadata.Topic) error {
 	result.Partitions = d.partitions
 	respond := func(err error) {
 		d.respondIfError(err)
-		if from, awaited := c.sessions.unpark(d.parkedRef); awaited {
+		if from, awaited := c.sessions.unpark(d.parkedRequestKey); awaited {
 			c.sessions.respond(from, result.AppendOK(c.sessions.frameBuffer()))
 		}
 	}
@@ -46,8 +46,8 @@ func (c *catalog) growTopic(d *declaration, t *metadata.Topic) error {
 		return nil
 	}
 	err = c.proposeChange(d, &metadata.TopicGrown{Topic: t.ID, Partitions: d.partitions}, func(err error) {
-		c.pendingPartitions -= int(result.Added)
-		c.members.reservedCursors -= cursors
+		c.pendingPartitionCount -= int(result.Added)
+		c.members.reservedCursorCount -= cursors
 		if err == nil {
 			c.opts.Logger.Info("partitions added; keys are now spread over all of them",
 				logevent.PartitionsAdded.Attr(), "topic", t.Name, "partitions", t.Partitions, "added", result.Added)
@@ -56,15 +56,15 @@ func (c *catalog) growTopic(d *declaration, t *metadata.Topic) error {
 		respond(err)
 	})
 	if err == nil {
-		c.pendingPartitions += int(result.Added)
-		c.members.reservedCursors += cursors
+		c.pendingPartitionCount += int(result.Added)
+		c.members.reservedCursorCount += cursors
 	}
 	return err
 }
 
 // checkGrowth returns why partitions may not be added to t, or nil. The reason can be the feature level, a large
 // broadcast group or an outdated client.
-func (c *catalog) checkGrowth(d *declaration, t *metadata.Topic) error {
+func (c *catalog) checkGrowth(d *declareRequest, t *metadata.Topic) error {
 	if err := c.features.require(feature.AddedPartitions); err != nil {
 		return err
 	}
@@ -97,15 +97,15 @@ func (m *membership) growTopic(t *metadata.Topic) {
 		}
 		switch old, ok := s.client.(FixedCountClient); {
 		case !ok || !old.AssumesFixedCount():
-		case s.open:
+		case s.established:
 			m.endSub(s, protocol.CodeUnknownMember, text, true)
 			m.notifySessionClosed(s)
 		default:
-			m.refuseJoiner(handle, fmt.Errorf("%s: %w", text, protocol.CodeOutdatedClient))
+			m.refuseWaitingSub(handle, fmt.Errorf("%s: %w", text, protocol.CodeOutdatedClient))
 		}
 	}
 	for _, h := range m.groupsOfTopic(t.ID) {
 		m.loops.ensurePaused().OnPartitionsAdded(h.id)
-		m.step(h, &group.Event{Kind: group.Grow, Partitions: int(t.Partitions)})
+		m.deliverGroupEvent(h, &group.Event{Kind: group.Grow, Partitions: int(t.Partitions)})
 	}
 }

@@ -33,7 +33,7 @@ func (c *Coordinator) CommitRound(journal int, r *wal.Round) (urgent bool) {
 	if !c.mailbox.HoldsBarrier() && !slices.ContainsFunc(r.Entries, isMetadata) {
 		return c.loops.Loops()[journal].CommitRound(r)
 	}
-	if !c.mailbox.postBarrier(event{kind: evRound, journal: journal, round: r}) {
+	if !c.mailbox.postBarrier(event{kind: evCommittedRound, journal: journal, round: r}) {
 		r.Release()
 	}
 	return true
@@ -42,7 +42,7 @@ func (c *Coordinator) CommitRound(journal int, r *wal.Round) (urgent bool) {
 // Interrupt ends a client's waiting PULLs, because another request arrived after them. Submit earlier requests first.
 func (c *Coordinator) Interrupt(client Client) {
 	if c.mailbox.HoldsBarrier() {
-		c.mailbox.postBarrier(event{kind: evInterrupt, client: client})
+		c.mailbox.postBarrier(event{kind: evInterruptPulls, client: client})
 		return
 	}
 	c.loops.HomeLoopOf(client).InterruptPulls(client)
@@ -71,11 +71,11 @@ func (c *Coordinator) FreeMemory(journal int) { c.loops.Loops()[journal].FreeMem
 func (c *Coordinator) Writable(client Client) { c.loops.HomeLoopOf(client).OnClientWritable(client) }
 
 // ReadDone hands the result of a finished disk read to the coordinator.
-func (c *Coordinator) ReadDone(req *wal.ReadRequest) { c.mailbox.readDone(req) }
+func (c *Coordinator) ReadDone(req *wal.ReadRequest) { c.mailbox.postReadResult(req) }
 
 // Closed tells the coordinator that a connection has closed. No request of that client may be submitted afterwards.
 func (c *Coordinator) Closed(client Client) {
-	c.mailbox.queue.Push(event{kind: evClosed, client: client})
+	c.mailbox.queue.Push(event{kind: evClientClosed, client: client})
 }
 
 // Stopping tells the coordinator that the broker is about to close all connections. Their unacknowledged messages will
@@ -95,7 +95,7 @@ func (c *Coordinator) SaveLeases() <-chan error {
 
 // Refused tells the coordinator that a message which a delivery loop proposed was not stored, and never will be.
 func (c *Coordinator) Refused(proposal uint64, reason string) {
-	c.mailbox.postBarrier(event{kind: evRefused, proposalID: proposal, reason: reason})
+	c.mailbox.postBarrier(event{kind: evProposalRefused, proposalID: proposal, reason: reason})
 }
 
 // Stats returns a snapshot of the state that q asks for.
@@ -106,7 +106,7 @@ func (c *Coordinator) Stats(ctx context.Context, q Query) (*Stats, error) {
 			result <- c.stats.build(q)
 		}
 	}
-	if !c.mailbox.queue.Push(event{kind: evCall, callback: build}) { // later input may overtake this event
+	if !c.mailbox.queue.Push(event{kind: evCallback, callback: build}) { // later input may overtake this event
 		return nil, ErrClosed
 	}
 	select {

@@ -18,48 +18,48 @@ type segmentDeletion struct {
 	topic     *metadata.Topic
 	partition uint16
 	// firstKept is the first sequence that the segments keep.
-	first wal.Sequence
+	firstKept wal.Sequence
 }
 
 // deleteForCommittedTrim deletes segments for a trim that is committed in this node's own journals. s is the
 // partition's trim state.
-func (d segmentDeletion) applyCommitted(s trim.State) {
+func (d segmentDeletion) deleteForCommittedTrim(s trim.State) {
 	l := d.trims
 	if !l.ids.incarnationMatches(d.topic.ID, d.partition) {
-		d.fail("coord.trim_matches_incarnation", s)
+		d.failInvariant("coord.trim_matches_incarnation", s)
 	}
-	if l.opts.isOnlyCopy() && d.first > s.LogStart && l.salvage.lostBefore[l.partitionKey(d.topic, d.partition)] != 0 {
-		d.fail("coord.trim_spares_salvage", s)
+	if l.opts.hasNoPeers() && d.firstKept > s.LogStart && l.salvage.lostBefore[l.partitionKey(d.topic, d.partition)] != 0 {
+		d.failInvariant("coord.trim_spares_salvage", s)
 	}
-	d.assertDeletableBefore(d.first, s)
-	l.store.Trim(d.topic.ID, d.partition, d.first)
+	d.assertDeletableBefore(d.firstKept, s)
+	l.store.Trim(d.topic.ID, d.partition, d.firstKept)
 }
 
 // deleteOnLeaderReport deletes a follower's segments because the leader has reported that it removed the messages in
 // [from, d.firstKept). Only a prefix of a partition can be deleted, so any earlier messages go too. The node stops
 // unless its own journals allow deleting those earlier messages.
-func (d segmentDeletion) applyReported(from wal.Sequence) {
+func (d segmentDeletion) deleteOnLeaderReport(from wal.Sequence) {
 	l := d.trims
 	if from > 1 {
-		d.assertDeletableBefore(from, l.correctedState(d.topic, d.partition))
+		d.assertDeletableBefore(from, l.stateCorrectedForLosses(d.topic, d.partition))
 	}
 	if !l.status.standby {
-		d.fail("coord.only_follower_trims_early", from)
+		d.failInvariant("coord.only_follower_trims_early", from)
 	}
-	l.store.Trim(d.topic.ID, d.partition, d.first)
+	l.store.Trim(d.topic.ID, d.partition, d.firstKept)
 }
 
 // deleteParcelsOnLeaderReport is deleteOnLeaderReport for a hidden topic, whose records are parcels. It checks that
 // none of the deleted parcels is still needed. removedBefore has, for each partition that owns parcels, the sequence
 // before which the leader has removed all messages.
-func (d segmentDeletion) applyReportedHidden(removedBefore map[trim.Key]wal.Sequence) {
+func (d segmentDeletion) deleteParcelsOnLeaderReport(removedBefore map[trim.Key]wal.Sequence) {
 	l := d.trims
 	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(d.topic.ID, d.partition), d.topic.Name) {
-		if row.RecordSeq < d.first && row.Last >= removedBefore[parcelOwner(row)] && l.topicOf(parcelOwner(row)) != nil {
-			d.fail("coord.trim_spares_replacements", row)
+		if row.RecordSeq < d.firstKept && row.Last >= removedBefore[parcelOwner(row)] && l.topicOf(parcelOwner(row)) != nil {
+			d.failInvariant("coord.trim_spares_replacements", row)
 		}
 	}
-	d.applyReported(1)
+	d.deleteOnLeaderReport(1)
 }
 
 // assertDeletableBefore stops the node unless the segments before sequence end may be deleted. Their messages must
@@ -68,20 +68,20 @@ func (d segmentDeletion) assertDeletableBefore(end wal.Sequence, s trim.State) {
 	l := d.trims
 	isFollower, journal := l.status.standby, &l.journals[l.journalOf(d.topic.ID, d.partition)]
 	hasNoPlan := s.CommittedTrim > s.PreviousTrim && s.CommittedTrim != s.TargetTrim
-	leaderCompletesTrim := !isFollower && (s.PreparedTrim == s.CommittedTrim || !l.opts.isOnlyCopy())
+	leaderCompletesTrim := !isFollower && (s.PreparedTrim == s.CommittedTrim || !l.opts.hasNoPeers())
 	switch {
 	case isFollower && l.metadataAheadOfPlans:
-		d.fail("coord.trim_after_plan", s)
+		d.failInvariant("coord.trim_after_plan", s)
 	case end <= max(s.LogStart, s.LastUnconditionalTrim), hasNoPlan && end <= s.CommittedTrim: // the messages need no parcels
 	case end > s.CommittedTrim && (isFollower || end > s.ReleasedBefore):
-		d.fail("coord.trim_is_committed", s)
+		d.failInvariant("coord.trim_is_committed", s)
 	case end > s.ReleasedBefore && !leaderCompletesTrim:
-		d.fail("coord.trim_has_receipt", s)
-	case isFollower && (journal.catchingUp || !journal.parcelsComplete):
-		d.fail("coord.follower_holds_replacements", s)
+		d.failInvariant("coord.trim_has_receipt", s)
+	case isFollower && (journal.catchingUp || !journal.hasAllParcelRecords):
+		d.failInvariant("coord.follower_holds_replacements", s)
 	}
 }
 
-func (d segmentDeletion) fail(name string, basis any) {
-	invariant.Fail(name, "topic", d.topic.ID, "partition", d.partition, "first", d.first, "basis", basis)
+func (d segmentDeletion) failInvariant(name string, basis any) {
+	invariant.Fail(name, "topic", d.topic.ID, "partition", d.partition, "first", d.firstKept, "basis", basis)
 }

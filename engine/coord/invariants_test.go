@@ -44,7 +44,7 @@ func TestInvariants_AnUnsafeTrimStopsTheNode(t *testing.T) {
 		name       string
 		breakState change
 	}{
-		{"coord.trim_is_committed", func(d *segmentDeletion, _ *trim.State) { d.first++ }},
+		{"coord.trim_is_committed", func(d *segmentDeletion, _ *trim.State) { d.firstKept++ }},
 		{"coord.trim_has_receipt", func(_ *segmentDeletion, s *trim.State) { s.Receipt = trim.Receipt{PreparedTrim: 40} }},
 		{"coord.trim_has_receipt", func(d *segmentDeletion, s *trim.State) {
 			leadAlone(d.trims)
@@ -64,10 +64,10 @@ func TestInvariants_AnUnsafeTrimStopsTheNode(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			l, store := newCompactedFollower(t)
-			d, s := segmentDeletion{l, l.meta.Topic(1), 0, 40}, l.correctedState(l.meta.Topic(1), 0)
-			d.applyCommitted(s)
+			d, s := segmentDeletion{l, l.meta.Topic(1), 0, 40}, l.stateCorrectedForLosses(l.meta.Topic(1), 0)
+			d.deleteForCommittedTrim(s)
 			tc.breakState(&d, &s)
-			invarianttest.Want(t, tc.name, func() { d.applyCommitted(s) })
+			invarianttest.Want(t, tc.name, func() { d.deleteForCommittedTrim(s) })
 			l.status.standby = true
 			if len(store.trimmed) != 1 {
 				t.Errorf("the store got the trims %q, want only the safe one", store.trimmed)
@@ -79,16 +79,16 @@ func TestInvariants_AnUnsafeTrimStopsTheNode(t *testing.T) {
 func TestInvariants_AnUnsafeFollowerTrimStopsTheNode(t *testing.T) {
 	l, store := newCompactedFollower(t)
 	messages, parcels := segmentDeletion{l, l.meta.Topic(1), 0, 60}, segmentDeletion{l, l.meta.Topic(2), 1, 6}
-	invarianttest.Want(t, "coord.trim_is_committed", func() { messages.applyReported(41) })
+	invarianttest.Want(t, "coord.trim_is_committed", func() { messages.deleteOnLeaderReport(41) })
 	invarianttest.Want(t, "coord.trim_spares_replacements", func() {
-		parcels.applyReportedHidden(map[trim.Key]wal.Sequence{{Topic: 1}: 39})
+		parcels.deleteParcelsOnLeaderReport(map[trim.Key]wal.Sequence{{Topic: 1}: 39})
 	})
 	l.status.standby = false
-	invarianttest.Want(t, "coord.only_follower_trims_early", func() { messages.applyReported(1) })
+	invarianttest.Want(t, "coord.only_follower_trims_early", func() { messages.deleteOnLeaderReport(1) })
 	l.status.standby = true
 
-	messages.applyReported(40)
-	parcels.applyReportedHidden(map[trim.Key]wal.Sequence{{Topic: 1}: 40})
+	messages.deleteOnLeaderReport(40)
+	parcels.deleteParcelsOnLeaderReport(map[trim.Key]wal.Sequence{{Topic: 1}: 40})
 	if len(store.trimmed) != 2 {
 		t.Errorf("the store got the trims %q, want only the two safe ones", store.trimmed)
 	}
@@ -107,7 +107,7 @@ func TestInvariants_NoStoredStateStopsTheNode(t *testing.T) {
 			combination >>= fieldBits
 		}
 		j := &l.journals[1]
-		for i, flag := range [flags]*bool{&l.status.standby, &l.opts.Alone, &l.metadataAheadOfPlans, &j.parcelsComplete,
+		for i, flag := range [flags]*bool{&l.status.standby, &l.opts.Alone, &l.metadataAheadOfPlans, &j.hasAllParcelRecords,
 			&j.catchingUp} {
 			*flag = combination>>i&1 == 1
 		}

@@ -26,12 +26,12 @@ func (c *Coordinator) ChangeKafkaHome(edit KafkaHomeEdit, done func(error)) {
 // AdoptTopic turns a plain topic of the home replica group into a spread topic with the route r. r must be valid, and
 // have that topic as its only placement. done is called as for ChangeKafkaHome.
 func (c *Coordinator) AdoptTopic(r protocol.TopicRoute, done func(error)) {
-	c.mailbox.postFunc(func() { c.catalog.adoptTopic(r, false, done) })
+	c.mailbox.postFunc(func() { c.catalog.convertToSpreadTopic(r, false, done) })
 }
 
 // CheckAdoption runs the checks of AdoptTopic, and changes nothing.
 func (c *Coordinator) CheckAdoption(r protocol.TopicRoute, done func(error)) {
-	c.mailbox.postFunc(func() { c.catalog.adoptTopic(r, true, done) })
+	c.mailbox.postFunc(func() { c.catalog.convertToSpreadTopic(r, true, done) })
 }
 
 func (c *catalog) changeKafkaHome(edit KafkaHomeEdit, done func(error)) {
@@ -49,7 +49,7 @@ func (c *catalog) changeKafkaHome(edit KafkaHomeEdit, done func(error)) {
 	}
 	err = c.log.propose(m, func(err error) {
 		done(err)
-		c.changes.finish(kafkaHomeKey)
+		c.changes.endAndResumeWaiters(kafkaHomeKey)
 	})
 	if err != nil {
 		done(err)
@@ -58,13 +58,13 @@ func (c *catalog) changeKafkaHome(edit KafkaHomeEdit, done func(error)) {
 	c.changes.byName.begin(kafkaHomeKey)
 }
 
-func (c *catalog) adoptTopic(r protocol.TopicRoute, dryRun bool, done func(error)) {
-	d := &declaration{
+func (c *catalog) convertToSpreadTopic(r protocol.TopicRoute, dryRun bool, done func(error)) {
+	d := &declareRequest{
 		sessions: c.sessions, name: r.Topic, settings: new(metadata.TopicSettings),
-		route: &routeChange{requested: r, adoptsTopic: true, dryRun: dryRun},
-		onInternalDone: func(_ uint16, err error) {
+		route: &routeChange{requested: r, convertsPlainTopic: true, dryRun: dryRun},
+		onBrokerRequestDone: func(_ uint16, err error) {
 			if t := c.meta.TopicByName(r.Topic); err == nil && t != nil && !dryRun {
-				c.members.endUnroutedSubs(t)
+				c.members.endRouteUnawareSubs(t)
 			}
 			done(err)
 		},
@@ -78,9 +78,9 @@ func (c *catalog) adoptTopic(r protocol.TopicRoute, dryRun bool, done func(error
 
 // endRouteUnawareSubs runs after t has become a spread topic. It ends the subscriptions whose clients do not follow
 // routes, because those clients would mistake the local partitions for the whole topic.
-func (m *membership) endUnroutedSubs(t *metadata.Topic) {
+func (m *membership) endRouteUnawareSubs(t *metadata.Topic) {
 	route := m.meta.Routes().Find(t.Name)
-	m.endSubsFailing(t, protocol.CodeSpreadTopic, func(s *subscription) error {
+	m.endSubsFailingCheck(t, protocol.CodeSpreadTopic, func(s *subscription) error {
 		return port.CheckPlacementAccess(route, s.client)
 	})
 }

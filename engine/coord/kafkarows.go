@@ -19,7 +19,7 @@ const (
 )
 
 // maxFullDiskWriteBytes is the size of the largest write that is still accepted on a nearly full disk.
-const maxEssentialWriteBytes = 256 << 10
+const maxFullDiskWriteBytes = 256 << 10
 
 // Row is a row of a Table. Value is never modified. In a write, a nil Value deletes the row.
 type Row struct {
@@ -74,7 +74,7 @@ func (t Table) Write(rows []Row, done func(error)) {
 			w.Changes.Put(t.id, []byte(r.Key), r.Value)
 		}
 	}
-	w.AllowOnFullDisk = w.Changes.Len() <= maxEssentialWriteBytes
+	w.AllowOnFullDisk = w.Changes.Len() <= maxFullDiskWriteBytes
 	write := func() {
 		if err := t.loop.ProposeTableWrite(w); err != nil {
 			finish(err)

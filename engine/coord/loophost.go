@@ -19,7 +19,7 @@ type loopHost struct {
 	heldDeliveries *heldDeliveries
 	catalog        *catalog
 
-	troubleText atomic.Pointer[string] // see Coordinator.Trouble
+	failureReason atomic.Pointer[string] // see Coordinator.Trouble
 }
 
 func (h *loopHost) JournalIncarnation(journal int, topic uint16) uint64 {
@@ -27,11 +27,11 @@ func (h *loopHost) JournalIncarnation(journal int, topic uint16) uint64 {
 }
 
 func (h *loopHost) RequestPause()                          { h.mailbox.queue.Push(event{kind: evPauseRequested}) }
-func (h *loopHost) QueueFinishedRead(req *wal.ReadRequest) { h.mailbox.readDone(req) }
-func (h *loopHost) ReportFailure(text string)              { h.troubleText.Store(&text) }
+func (h *loopHost) QueueFinishedRead(req *wal.ReadRequest) { h.mailbox.postReadResult(req) }
+func (h *loopHost) ReportFailure(text string)              { h.failureReason.Store(&text) }
 func (h *loopHost) Meta() *metadata.State                  { return h.meta }
 func (h *loopHost) CheckWritable() error                   { return h.status.checkWritable() }
-func (h *loopHost) Withholds(g *metadata.Group) bool       { return h.heldDeliveries.holdsGroup(g) }
+func (h *loopHost) Withholds(g *metadata.Group) bool       { return h.heldDeliveries.withholdsGroup(g) }
 
 func (h *loopHost) ReportFollowerFailure(journal int, err error) {
 	h.ReportFailure("this node failed to apply committed records and cannot become leader: see its log")

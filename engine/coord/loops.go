@@ -14,8 +14,8 @@ import (
 // time. The member's leases last drainLeaseMargin longer, so that a delivery loop does not expire them just before the
 // coordinator takes the partition away.
 const (
-	drainTimeout     = group.RevokeTimeout
-	drainLeaseMargin = time.Second
+	partitionDrainTimeout = group.RevokeTimeout
+	drainLeaseMargin      = time.Second
 )
 
 // deliveryControl has the methods of delivery.Service through which the coordinator applies changes of topics, groups
@@ -62,7 +62,7 @@ func (p *loopPauser) ensurePaused() *delivery.Service {
 }
 
 // pauseAndGetControl pauses the loops like ensurePaused, and returns the part of their service that tests can replace.
-func (p *loopPauser) pausedControl() deliveryControl {
+func (p *loopPauser) pauseAndGetControl() deliveryControl {
 	p.ensurePaused()
 	return p.control
 }
@@ -71,22 +71,22 @@ func (p *loopPauser) pausedControl() deliveryControl {
 func (c *Coordinator) resumeLoops() {
 	c.pauser.pausedAndDrained = false
 	if c.loops.Paused() {
-		c.loops.Resume(c.members.hasPendingStarts())
+		c.loops.Resume(c.members.awaitsAnyStartPositions())
 	}
 }
 
 // runWorkNeedingPause pauses the delivery loops and does three kinds of work. It runs the requests for which the loops
 // asked for a pause. It resumes the groups and members whose start positions have been committed. On a follower, it
 // applies the trims whose ledger rows have changed.
-func (c *Coordinator) runPausedWork() {
+func (c *Coordinator) runWorkNeedingPause() {
 	c.pauser.ensurePaused().RunPauseRequests()
-	c.members.completeCommittedStarts()
-	c.trims.applyChangedRows()
+	c.members.resumeStartPositionWaiters()
+	c.trims.applyChangedTrimRows()
 }
 
 // copyStatusToLoops copies the coordinator's status to the delivery loops. Call it after changing any of the status
 // fields that it copies.
-func (c *Coordinator) publishStatus() {
+func (c *Coordinator) copyStatusToLoops() {
 	s := c.status
 	st := delivery.State{
 		Epoch: s.epoch, IsFollower: s.standby, IgnoresRounds: s.deposed || s.standbyErr != nil,

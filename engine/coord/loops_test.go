@@ -124,7 +124,7 @@ func TestLoops_TheMessagePathDoesNotWakeTheCoordinator(t *testing.T) {
 	}
 	w.queue(heartbeat(1, firstMember, 1, 1, protocol.MemberActive), declare("t", 0, protocol.DeclareFlagLookup))
 	detoured := w.c.mailbox.HoldsBarrier()
-	w.c.runOwnTurn()
+	w.c.runCoordinatorTurn()
 	if detoured || w.c.Queued() {
 		t.Error("a heartbeat or a lookup disturbed the loops")
 	}
@@ -163,7 +163,7 @@ func TestLoops_APullEndsAfterTheMessagesOfAllLoops(t *testing.T) {
 }
 
 func TestLoops_KeepAConnectionsOrderWithTheCoordinator(t *testing.T) {
-	for name, ahead := range map[string]func(*twoLoops){"the loops run first": (*twoLoops).loopsOnly, "the coordinator runs first": func(w *twoLoops) { w.c.runOwnTurn() }} {
+	for name, ahead := range map[string]func(*twoLoops){"the loops run first": (*twoLoops).loopsOnly, "the coordinator runs first": func(w *twoLoops) { w.c.runCoordinatorTurn() }} {
 		w := newTwoLoops(t, protocol.SubFlagStream, 0)
 		ms := w.stream(0, 1)
 		before := w.queue(acked(&ms[1]))

@@ -48,23 +48,23 @@ func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 		for _, row := range loops.LostParcels(journal) {
 			k := parcelOwner(row)
 			if t := l.topicOf(k); t != nil &&
-				row.Last < l.firstToKeep(t, k.Partition, l.correctedState(t, k.Partition)) {
+				row.Last < l.firstToKeep(t, k.Partition, l.stateCorrectedForLosses(t, k.Partition)) {
 				missing[k] = max(missing[k], row.Last+1)
 			}
 		}
 	}
 	var all []Loss
 	clear(l.salvage.lostBefore)
-	l.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
+	l.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, s trim.State) {
 		k := l.partitionKey(t, partition)
 		lostBefore := max(s.LostBefore, missing[k])
 		oldest, last := loops.PartitionBounds(t.ID, partition)
-		lacksParcels := s.LacksParcels(l.hasOtherCopies()) && !delivery.IsHiddenTopic(t.Name)
-		parcelsUnreadable := s.PreparedTrim > s.CommittedTrim && !l.hasOtherCopies() && !l.canServeParcels(t, partition)
+		lacksParcels := s.LacksParcels(l.hasPeers()) && !delivery.IsHiddenTopic(t.Name)
+		parcelsUnreadable := s.PreparedTrim > s.CommittedTrim && !l.hasPeers() && !l.canServeParcels(t, partition)
 		if oldest > l.firstToKeep(t, partition, s) && (parcelsUnreadable || (lacksParcels && t.Settings.Compacted())) {
 			holes[k], lostBefore = oldest, max(lostBefore, oldest)
 		}
-		if lostBefore > s.LogStart && !l.hasOtherCopies() && !delivery.IsHiddenTopic(t.Name) {
+		if lostBefore > s.LogStart && !l.hasPeers() && !delivery.IsHiddenTopic(t.Name) {
 			l.salvage.recordLoss(t, partition, lostBefore)
 			if !t.Settings.Compacted() && lostBefore > s.LostBefore { // the timer store's rows do not record a loss
 				holes[k] = lostBefore
@@ -84,13 +84,13 @@ func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 }
 
 // forgetRemovedLosses forgets the losses whose messages have since been purged, have expired or were deleted.
-func (r *lossReport) dropRemoved() {
+func (r *lossReport) forgetRemovedLosses() {
 	if len(r.list()) == 0 {
 		return
 	}
-	r.trims.salvage.releaseFiles()
+	r.trims.salvage.releaseKeptFiles()
 	r.published.Store(new(slices.DeleteFunc(slices.Clone(r.list()), func(loss Loss) bool {
 		t := r.trims.meta.TopicByName(loss.Topic)
-		return t == nil || uint64(r.trims.correctedState(t, loss.Partition).LogStart) >= loss.Before
+		return t == nil || uint64(r.trims.stateCorrectedForLosses(t, loss.Partition).LogStart) >= loss.Before
 	})))
 }

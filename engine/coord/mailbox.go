@@ -16,30 +16,30 @@ import (
 // through it instead, which preserves their order. A barrier is an event that later input must not overtake, such as a
 // CONTROL_ACK, a round with metadata or a call of Depose. port.Router gives the rules.
 type mailbox struct {
-	queue          *mpsc.Queue[event]
-	loops          []*delivery.Loop
-	backlog        port.InboxLoad
-	queuedBarriers atomic.Int64 // how many queued events later input must not overtake
+	queue              *mpsc.Queue[event]
+	loops              []*delivery.Loop
+	backlog            port.InboxLoad
+	queuedBarrierCount atomic.Int64 // how many queued events later input must not overtake
 }
 
 type eventKind uint8
 
 const (
-	evBatch eventKind = iota
-	evRound
+	evRequestBatch eventKind = iota
+	evCommittedRound
 	evPauseRequested
 	evJournalFull
 	evReadDone
-	evClosed
-	evInterrupt
-	evRefused
-	evCall // calls event.callback; for events that are rare enough to afford a closure
+	evClientClosed
+	evInterruptPulls
+	evProposalRefused
+	evCallback // calls event.callback; for events that are rare enough to afford a closure
 )
 
 // event is one item of the inbox.
 type event struct {
 	kind       eventKind
-	barrier    bool // the event is counted in mailbox.queuedBarrierCount
+	isBarrier  bool // the event is counted in mailbox.queuedBarrierCount
 	journal    int
 	batch      *Batch
 	round      *wal.Round
@@ -55,21 +55,21 @@ var ErrClosed = errors.New("the coordinator has stopped")
 
 // postBarrier queues an event that later input must not overtake. It reports false if the coordinator has ended.
 func (m *mailbox) postBarrier(ev event) bool {
-	m.queuedBarriers.Add(1)
-	ev.barrier = true
+	m.queuedBarrierCount.Add(1)
+	ev.isBarrier = true
 	return m.queue.Push(ev)
 }
 
 // postFunc queues f to run on the coordinator's goroutine. Input that arrives later does not overtake it.
-func (m *mailbox) postFunc(f func()) { m.postBarrier(event{kind: evCall, callback: f}) }
+func (m *mailbox) postFunc(f func()) { m.postBarrier(event{kind: evCallback, callback: f}) }
 
-func (m *mailbox) readDone(req *wal.ReadRequest) {
+func (m *mailbox) postReadResult(req *wal.ReadRequest) {
 	if !m.postBarrier(event{kind: evReadDone, read: req}) {
 		delivery.ReleaseUnhandledRead(req)
 	}
 }
 
-func (m *mailbox) HoldsBarrier() bool { return m.queuedBarriers.Load() > 0 }
+func (m *mailbox) HoldsBarrier() bool { return m.queuedBarrierCount.Load() > 0 }
 
 func (m *mailbox) ToLoop(journal int, b *Batch) bool { return m.loops[journal].Submit(b) }
 
@@ -78,11 +78,11 @@ func (m *mailbox) ToLoop(journal int, b *Batch) bool { return m.loops[journal].S
 // delivery loops to pause.
 func (m *mailbox) ToCoordinator(b *Batch, barrier bool) bool {
 	if barrier {
-		m.queuedBarriers.Add(1)
+		m.queuedBarrierCount.Add(1)
 	}
-	queued, runInline := port.Submit(m.queue, &m.backlog, event{kind: evBatch, batch: b, barrier: barrier}, b, !barrier)
+	queued, runInline := port.Submit(m.queue, &m.backlog, event{kind: evRequestBatch, batch: b, isBarrier: barrier}, b, !barrier)
 	if barrier && !queued {
-		m.queuedBarriers.Add(-1)
+		m.queuedBarrierCount.Add(-1)
 	}
 	return runInline
 }

@@ -26,26 +26,26 @@ type membership struct {
 	loops    *loopPauser
 	sessions *sessions
 	// expireGroup requests the deletion of an idle group. markLogFailed marks the metadata log as permanently unusable.
-	expireGroup func(group uint16, idle time.Duration)
-	failLog     func(reason string)
+	expireGroup   func(group uint16, idle time.Duration)
+	markLogFailed func(reason string)
 
-	groupsByID    map[uint16]*groupHost
-	groupsByTopic map[uint16]map[uint16]*groupHost // by topic and id
-	subsByHandle  map[uint64]*subscription         // live subscriptions, and those whose SUB waits
+	groupsByID    map[uint16]*groupRunner
+	groupsByTopic map[uint16]map[uint16]*groupRunner // by topic and id
+	subsByHandle  map[uint64]*subscription           // live subscriptions, and those whose SUB waits
 	deadlines     deadlineHeap
 	// startingGroups holds the new groups whose start positions are not committed yet. startingGroupOrder lists their
 	// ids in order of creation. It may also have ids that have since left startingGroups.
-	startingGroups  changeQueue[uint16]
-	startOrder      []uint16
-	startingMembers []startingMember
+	startingGroups     changeQueue[uint16]
+	startingGroupOrder []uint16
+	startingMembers    []startingMember
 	// reservedCursorCount counts the cursors that uncommitted changes will add, such as new groups and joining
 	// broadcast members. They already count toward the broker's limit on cursors.
-	reservedCursors int
-	effectsPool     []group.Effects // effect lists for deliverGroupEvent to reuse
+	reservedCursorCount int
+	effectsPool         []group.Effects // effect lists for deliverGroupEvent to reuse
 }
 
 // groupRunner holds the state machine of one group.
-type groupHost struct {
+type groupRunner struct {
 	id        uint16
 	topic     uint16
 	broadcast bool
@@ -55,11 +55,11 @@ type groupHost struct {
 	heapIndex int                      // index in membership.deadlines; -1 without a deadline
 	// proposalBatchNumber identifies the state machine's current batch of proposed changes. The outcome of a batch with
 	// another number is stale, and is ignored.
-	proposalBatch uint64
+	proposalBatchNumber uint64
 	// handoverTimeoutCount counts the partition handovers that have timed out. nextHandoverLogAt is the earliest time
 	// at which the next one is logged.
-	handoverTimeouts  uint64
-	nextHandoverLogAt time.Duration
+	handoverTimeoutCount uint64
+	nextHandoverLogAt    time.Duration
 }
 
 const (
@@ -75,7 +75,7 @@ const (
 )
 
 // createGroupRunner creates the state machine of a group from the group's committed metadata.
-func (m *membership) hostGroup(g *metadata.Group) {
+func (m *membership) createGroupRunner(g *metadata.Group) {
 	st := group.State{
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
 		LastOwnership: g.LastOwnership, LastMember: g.LastMember,
@@ -88,48 +88,48 @@ func (m *membership) hostGroup(g *metadata.Group) {
 		st.Parts[i] = group.PartState{Owner: p.Owner, OwnershipEpoch: p.OwnershipEpoch, Target: p.Target}
 	}
 	s := &g.Settings
-	h := &groupHost{id: g.ID, topic: g.Topic, broadcast: s.Broadcast, subs: map[uint64]*subscription{}, heapIndex: -1}
+	h := &groupRunner{id: g.ID, topic: g.Topic, broadcast: s.Broadcast, subs: map[uint64]*subscription{}, heapIndex: -1}
 	h.machine = group.New(m.status.now, group.Options{
 		Group: g.ID, Topic: g.Topic, MaxMembers: m.maxMembers(s), Strategy: assignmentStrategy(s.Strategy),
 		MemberBase: uint64(g.ID) << memberIDGroupShift, NoticeBase: uint64(m.status.epoch) << noticeIDEpochShift,
 		Broadcast: s.Broadcast, Shared: s.Shared, Handover: s.Handover, IdleExpiry: m.idleExpiry(g),
-		Share: m.shareOf(g.Topic),
+		Share: m.spreadPositionOf(g.Topic),
 	}, st)
 	if m.groupsByTopic[h.topic] == nil {
-		m.groupsByTopic[h.topic] = make(map[uint16]*groupHost)
+		m.groupsByTopic[h.topic] = make(map[uint16]*groupRunner)
 	}
 	m.groupsByID[h.id], m.groupsByTopic[h.topic][h.id] = h, h
-	m.reschedule(h)
+	m.updateDeadline(h)
 }
 
 // applySettings applies a group's committed settings.
 func (m *membership) applySettings(g *metadata.Group) {
 	h := m.groupsByID[g.ID]
-	m.step(h, &group.Event{
+	m.deliverGroupEvent(h, &group.Event{
 		Kind: group.Configure, Strategy: assignmentStrategy(g.Settings.Strategy), MaxMembers: m.maxMembers(&g.Settings),
 		Handover: g.Settings.Handover, IdleExpiry: m.idleExpiry(g),
 	})
-	m.loops.pausedControl().OnGroupConfigured(g.ID)
+	m.loops.pauseAndGetControl().OnGroupConfigured(g.ID)
 	for _, handle := range slices.Sorted(maps.Keys(h.subs)) {
 		m.loops.ensurePaused().SendLeaseTime(&h.subs[handle].Subscription)
 	}
 }
 
 // resetIdleTime restarts a group's idle time.
-func (m *membership) markUsed(id uint16) {
+func (m *membership) resetIdleTime(id uint16) {
 	if h := m.groupsByID[id]; h != nil {
-		m.step(h, &group.Event{Kind: group.Used})
+		m.deliverGroupEvent(h, &group.Event{Kind: group.Used})
 	}
 }
 
 // endGroupSubscriptions ends the subscriptions of a group whose deletion has been proposed, including those that are
 // still joining. The parameter why is the error for their clients, and wraps a protocol.ErrorCode.
-func (m *membership) closeGroup(id uint16, why error) {
+func (m *membership) endGroupSubscriptions(id uint16, why error) {
 	code, _ := protocol.CodeOf(why)
 	if m.startingGroups.inFlight(id) {
 		m.finishGroupStart(id, why)
 	}
-	m.step(m.groupsByID[id], &group.Event{Kind: group.Close, Code: code, Text: port.ErrorText(why, code)})
+	m.deliverGroupEvent(m.groupsByID[id], &group.Event{Kind: group.Close, Code: code, Text: port.ErrorText(why, code)})
 }
 
 // removeGroup forgets a group whose deletion is committed.
@@ -143,30 +143,30 @@ func (m *membership) removeGroup(id uint16) {
 	if h.heapIndex >= 0 {
 		heap.Remove(&m.deadlines, h.heapIndex)
 	}
-	m.loops.pausedControl().OnGroupDeleted(id)
+	m.loops.pauseAndGetControl().OnGroupDeleted(id)
 }
 
-func (m *membership) closeTopic(t *metadata.Topic) {
+func (m *membership) endTopicSubscriptions(t *metadata.Topic) {
 	for _, h := range m.groupsOfTopic(t.ID) {
-		m.closeGroup(h.id, fmt.Errorf("topic %s was deleted: %w", t.Name, protocol.CodeUnknownTopic))
+		m.endGroupSubscriptions(h.id, fmt.Errorf("topic %s was deleted: %w", t.Name, protocol.CodeUnknownTopic))
 	}
 }
 
-func (m *membership) removeTopic(topic uint16) {
+func (m *membership) removeGroupsOfTopic(topic uint16) {
 	for _, h := range m.groupsOfTopic(topic) {
 		m.removeGroup(h.id)
 	}
 }
 
 // groupsOfTopic returns a topic's groups, sorted by id.
-func (m *membership) groupsOfTopic(topic uint16) []*groupHost {
+func (m *membership) groupsOfTopic(topic uint16) []*groupRunner {
 	return slices.SortedFunc(maps.Values(m.groupsByTopic[topic]),
-		func(a, b *groupHost) int { return int(a.id) - int(b.id) })
+		func(a, b *groupRunner) int { return int(a.id) - int(b.id) })
 }
 
 // spreadPositionOf returns where a topic's partitions lie among all partitions of its spread topic. It returns the zero
 // value for a plain topic.
-func (m *membership) shareOf(topic uint16) group.Share {
+func (m *membership) spreadPositionOf(topic uint16) group.Share {
 	if t := m.meta.Topic(topic); t != nil {
 		if r := m.meta.Routes().Find(t.Name); r != nil {
 			return group.Share{FirstPartition: r.FirstPartition(r.Local), TopicPartitions: r.Partitions()}
@@ -201,7 +201,7 @@ func assignmentStrategy(s metadata.Strategy) group.Strategy {
 }
 
 // deliverGroupEvent passes one event to a group's state machine, and carries out the resulting effects.
-func (m *membership) step(h *groupHost, ev *group.Event) {
+func (m *membership) deliverGroupEvent(h *groupRunner, ev *group.Event) {
 	var fx group.Effects
 	if n := len(m.effectsPool); n > 0 {
 		fx, m.effectsPool = m.effectsPool[n-1], m.effectsPool[:n-1]
@@ -212,10 +212,10 @@ func (m *membership) step(h *groupHost, ev *group.Event) {
 	}
 	fx.Reset()
 	m.effectsPool = append(m.effectsPool, fx)
-	m.reschedule(h)
+	m.updateDeadline(h)
 }
 
-func (m *membership) applyEffect(h *groupHost, e *group.Effect, fx *group.Effects) {
+func (m *membership) applyEffect(h *groupRunner, e *group.Effect, fx *group.Effects) {
 	s := m.subsByHandle[e.Session]
 	switch e.Kind {
 	case group.Propose:
@@ -223,7 +223,7 @@ func (m *membership) applyEffect(h *groupHost, e *group.Effect, fx *group.Effect
 			h.machine.Step(m.status.now, &group.Event{Kind: group.Refused}, fx)
 		}
 	case group.Answer:
-		m.respond(e)
+		m.sendMachineResponse(e)
 	case group.Send:
 		if s != nil {
 			m.sessions.push(s.client, e.Notice.AppendFrame(m.sessions.frameBuffer()))
@@ -235,18 +235,18 @@ func (m *membership) applyEffect(h *groupHost, e *group.Effect, fx *group.Effect
 		}
 	case group.Install:
 		if s != nil {
-			m.loops.pausedControl().AssignPartition(&s.Subscription, e.Partition, e.OwnershipEpoch)
+			m.loops.pauseAndGetControl().AssignPartition(&s.Subscription, e.Partition, e.OwnershipEpoch)
 		}
 	case group.Drain:
-		m.loops.pausedControl().BeginRevocation(h.id, e.Member, e.Partition, e.OwnershipEpoch)
+		m.loops.pauseAndGetControl().BeginRevocation(h.id, e.Member, e.Partition, e.OwnershipEpoch)
 	case group.Remove:
-		m.loops.pausedControl().RevokePartition(h.id, e.Member, e.Partition, e.OwnershipEpoch, e.Graceful)
+		m.loops.pauseAndGetControl().RevokePartition(h.id, e.Member, e.Partition, e.OwnershipEpoch, e.Graceful)
 	case group.End:
 		if s != nil {
 			m.endSub(s, e.Code, e.Text, e.Graceful)
 		}
 	case group.Forget:
-		m.loops.pausedControl().OnBroadcastMemberGone(h.id, e.Member)
+		m.loops.pauseAndGetControl().OnBroadcastMemberGone(h.id, e.Member)
 	case group.Overdue:
 		m.onHandoverTimeout(h, e)
 	case group.Expire:
@@ -254,21 +254,21 @@ func (m *membership) applyEffect(h *groupHost, e *group.Effect, fx *group.Effect
 	}
 }
 
-func (m *membership) onHandoverTimeout(h *groupHost, e *group.Effect) {
-	h.handoverTimeouts++
+func (m *membership) onHandoverTimeout(h *groupRunner, e *group.Effect) {
+	h.handoverTimeoutCount++
 	if m.status.monotonicNow < h.nextHandoverLogAt {
 		return
 	}
 	h.nextHandoverLogAt = m.status.monotonicNow + handoverLogInterval
 	m.opts.Logger.Warn("partition handover timed out; its unfinished messages are redelivered to the new owner",
 		logevent.HandoverTimedOut.Attr(), "group", m.meta.Group(h.id).Name, "topic", m.meta.Topic(h.topic).Name,
-		"partition", e.Partition, "member", e.Member, "total", h.handoverTimeouts)
+		"partition", e.Partition, "member", e.Member, "total", h.handoverTimeoutCount)
 }
 
 // proposeChanges appends a batch of a machine's changes to the metadata log. It reports false if the log refuses them.
-func (m *membership) proposeChanges(h *groupHost, changes []group.Change) bool {
-	h.proposalBatch++
-	batch := h.proposalBatch
+func (m *membership) proposeChanges(h *groupRunner, changes []group.Change) bool {
+	h.proposalBatchNumber++
+	batch := h.proposalBatchNumber
 	for i := range changes {
 		ch := &changes[i]
 		if mutant.Is("notice-before-commit") {
@@ -277,19 +277,19 @@ func (m *membership) proposeChanges(h *groupHost, changes []group.Change) bool {
 		err := m.log.propose(mutationOf(h.id, ch), func(err error) {
 			switch {
 			case err != nil:
-				m.refuseBatch(h, batch)
-			case h.proposalBatch != batch || mutant.Is("notice-before-commit"):
+				m.reportBatchRefused(h, batch)
+			case h.proposalBatchNumber != batch || mutant.Is("notice-before-commit"):
 			case h.broadcast && ch.Kind == group.Joined:
 				m.startMemberCursors(h, ch, batch)
 			default:
-				m.step(h, &group.Event{Kind: group.Committed})
+				m.deliverGroupEvent(h, &group.Event{Kind: group.Committed})
 			}
 		})
 		if err != nil {
-			h.proposalBatch++ // ignore the outcome of what was already proposed
+			h.proposalBatchNumber++ // ignore the outcome of what was already proposed
 			if i > 0 {
 				// The state machine cannot recover from a batch of which the log has accepted only a part.
-				m.failLog("it accepted only part of a group membership change: " + err.Error())
+				m.markLogFailed("it accepted only part of a group membership change: " + err.Error())
 			}
 			return false
 		}
@@ -299,10 +299,10 @@ func (m *membership) proposeChanges(h *groupHost, changes []group.Change) bool {
 
 // reportBatchRefused tells a group's state machine that a batch of its proposed changes will not commit. It does
 // nothing if that batch is no longer the current one.
-func (m *membership) refuseBatch(h *groupHost, batch uint64) {
-	if h.proposalBatch == batch {
-		h.proposalBatch++
-		m.step(h, &group.Event{Kind: group.Refused})
+func (m *membership) reportBatchRefused(h *groupRunner, batch uint64) {
+	if h.proposalBatchNumber == batch {
+		h.proposalBatchNumber++
+		m.deliverGroupEvent(h, &group.Event{Kind: group.Refused})
 	}
 }
 
@@ -342,13 +342,13 @@ func (m *membership) tick() (next time.Duration, due bool) {
 				h.machine.Step(m.status.now, &group.Event{Kind: group.Touch, Member: s.Member, At: at}, nil)
 			}
 		}
-		m.step(h, &group.Event{Kind: group.Tick})
+		m.deliverGroupEvent(h, &group.Event{Kind: group.Tick})
 	}
 	return 0, false
 }
 
 // updateDeadline updates a group's place in the deadline heap to match its state machine's next deadline.
-func (m *membership) reschedule(h *groupHost) {
+func (m *membership) updateDeadline(h *groupRunner) {
 	switch at, ok := h.machine.Deadline(); {
 	case m.groupsByID[h.id] != h:
 	case !ok && h.heapIndex >= 0:
@@ -364,7 +364,7 @@ func (m *membership) reschedule(h *groupHost) {
 }
 
 // deadlineHeap is a heap.Interface that orders groups by deadline, then by id.
-type deadlineHeap []*groupHost
+type deadlineHeap []*groupRunner
 
 func (x deadlineHeap) Len() int { return len(x) }
 
@@ -378,7 +378,7 @@ func (x deadlineHeap) Swap(i, j int) {
 }
 
 func (x *deadlineHeap) Push(v any) {
-	h := v.(*groupHost)
+	h := v.(*groupRunner)
 	h.heapIndex = len(*x)
 	*x = append(*x, h)
 }

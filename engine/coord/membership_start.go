@@ -11,20 +11,20 @@ import (
 
 // startingMember is a member of a broadcast group whose join is committed, but whose start positions are not yet.
 type startingMember struct {
-	host          *groupHost
-	member        uint64
-	proposalBatch uint64
+	runner              *groupRunner
+	memberID            uint64
+	proposalBatchNumber uint64
 }
 
 // awaitStartPositions makes requests for a group wait until the start positions of its cursors are committed.
-func (m *membership) markStarting(id uint16) {
+func (m *membership) awaitStartPositions(id uint16) {
 	m.startingGroups.begin(id)
-	m.startOrder = append(m.startOrder, id)
+	m.startingGroupOrder = append(m.startingGroupOrder, id)
 }
 
 // afterStartPositionsCommit calls f with nil once a group's start positions are committed, which may be at once. If
 // they will never be committed, it calls f with the reason.
-func (m *membership) whenStarted(id uint16, f func(error)) {
+func (m *membership) afterStartPositionsCommit(id uint16, f func(error)) {
 	if !m.startingGroups.deferIfInFlight(id, f) {
 		f(nil)
 	}
@@ -32,7 +32,7 @@ func (m *membership) whenStarted(id uint16, f func(error)) {
 
 func (m *membership) finishGroupStart(id uint16, err error) {
 	waiting := m.startingGroups.end(id)
-	m.markUsed(id) // no member could join until now, so the idle time starts here
+	m.resetIdleTime(id) // no member could join until now, so the idle time starts here
 	for _, f := range waiting {
 		f(err)
 	}
@@ -41,36 +41,38 @@ func (m *membership) finishGroupStart(id uint16, err error) {
 // startMemberCursors creates the cursors of a broadcast member whose join is committed. It must not run before that
 // commit. The cursors may be in another journal than the join, so they could survive a crash that loses the join. The
 // next member would then get the same id, and inherit cursors that are about to be dropped.
-func (m *membership) startMemberCursors(h *groupHost, ch *group.Change, batch uint64) {
+func (m *membership) startMemberCursors(h *groupRunner, ch *group.Change, batch uint64) {
 	if h.broadcast && ch.Kind == group.Joined {
 		policy := protocol.StartEarliest
 		if s := m.subsByHandle[ch.Session]; s != nil {
 			policy = s.startPolicy
 		}
-		m.loops.pausedControl().OnBroadcastMemberJoined(h.id, ch.Member, policy)
+		m.loops.pauseAndGetControl().OnBroadcastMemberJoined(h.id, ch.Member, policy)
 	}
 	m.startingMembers = append(m.startingMembers, startingMember{h, ch.Member, batch})
 }
 
-func (m *membership) hasPendingStarts() bool { return len(m.startingGroups)+len(m.startingMembers) > 0 }
+func (m *membership) awaitsAnyStartPositions() bool {
+	return len(m.startingGroups)+len(m.startingMembers) > 0
+}
 
 // resumeStartPositionWaiters resumes the requests of the new groups and broadcast members whose start positions have
 // been committed.
-func (m *membership) completeCommittedStarts() {
+func (m *membership) resumeStartPositionWaiters() {
 	if len(m.startingGroups) > 0 {
-		order := m.startOrder
-		m.startOrder = nil
+		order := m.startingGroupOrder
+		m.startingGroupOrder = nil
 		kept := order[:0]
 		for _, id := range order {
 			switch {
 			case !m.startingGroups.inFlight(id):
-			case m.loops.pausedControl().GroupStartCommitted(id):
+			case m.loops.pauseAndGetControl().GroupStartCommitted(id):
 				m.finishGroupStart(id, nil)
 			default:
 				kept = append(kept, id)
 			}
 		}
-		m.startOrder = append(kept, m.startOrder...)
+		m.startingGroupOrder = append(kept, m.startingGroupOrder...)
 	}
 	m.admitStartedMembers()
 }
@@ -81,9 +83,9 @@ func (m *membership) admitStartedMembers() {
 	m.startingMembers = nil
 	for _, a := range all {
 		switch {
-		case a.host.proposalBatch != a.proposalBatch:
-		case m.loops.pausedControl().MemberStartCommitted(a.host.id, a.member):
-			m.step(a.host, &group.Event{Kind: group.Committed})
+		case a.runner.proposalBatchNumber != a.proposalBatchNumber:
+		case m.loops.pauseAndGetControl().MemberStartCommitted(a.runner.id, a.memberID):
+			m.deliverGroupEvent(a.runner, &group.Event{Kind: group.Committed})
 		default:
 			m.startingMembers = append(m.startingMembers, a)
 		}
@@ -92,13 +94,13 @@ func (m *membership) admitStartedMembers() {
 
 // failStartPositionWaiters fails the requests of all groups and members that wait for their start positions to commit.
 // It is called after the log has failed.
-func (m *membership) failStarts() {
+func (m *membership) failStartPositionWaiters() {
 	for id := range m.startingGroups {
 		m.finishGroupStart(id, m.status.checkWritable())
 	}
 	all := m.startingMembers
 	m.startingMembers = nil
 	for _, a := range all {
-		m.refuseBatch(a.host, a.proposalBatch)
+		m.reportBatchRefused(a.runner, a.proposalBatchNumber)
 	}
 }

@@ -21,11 +21,11 @@ type metaLog struct {
 	store  Store
 	topics *port.Topics
 
-	lastProposalID uint64
-	pending        []proposal // in log order
-	needsFlush     bool       // the journals have not been woken for the last proposal
-	readOnlyReason string     // why the log refused the last proposal, or ""
-	encodeBuffer   []byte     // reused for each mutation
+	lastProposalID   uint64
+	pending          []proposal // in log order
+	journalsNeedWake bool       // the journals have not been woken for the last proposal
+	readOnlyReason   string     // why the log refused the last proposal, or ""
+	encodeBuffer     []byte     // reused for each mutation
 	// recordsSinceSnapshot and bytesSinceSnapshot measure the log after its last snapshot.
 	recordsSinceSnapshot int
 	bytesSinceSnapshot   int64
@@ -49,7 +49,7 @@ func (l *metaLog) propose(m metadata.Mutation, done func(error)) error {
 		return err
 	}
 	l.encodeBuffer = metadata.AppendMutation(l.encodeBuffer[:0], m)
-	l.needsFlush = true
+	l.journalsNeedWake = true
 	if err := l.log.ProposeMetadata(l.lastProposalID+1, l.encodeBuffer); err != nil {
 		if l.readOnlyReason == "" {
 			l.opts.Logger.Error("the metadata log refused a write", logevent.MetadataWriteRefused.Attr(),
@@ -75,9 +75,9 @@ func (l *metaLog) checkCanPropose(m metadata.Mutation) error {
 }
 
 // wakeJournals wakes the journals if a mutation was proposed since they were last woken.
-func (l *metaLog) flush() {
-	if l.needsFlush {
-		l.needsFlush = false
+func (l *metaLog) wakeJournals() {
+	if l.journalsNeedWake {
+		l.journalsNeedWake = false
 		l.log.Flush()
 	}
 }
@@ -160,7 +160,9 @@ func (l *metaLog) updateRegistry(m metadata.Mutation) {
 
 // lastDeletionSerial returns the serial number of a topic id's last deletion, or startSerial if this coordinator has
 // seen none.
-func (l *metaLog) freedAtSerial(id uint16) uint64 { return max(l.deletionSerials[id], l.startSerial) }
+func (l *metaLog) lastDeletionSerial(id uint16) uint64 {
+	return max(l.deletionSerials[id], l.startSerial)
+}
 
 func (l *metaLog) snapshotIfDue() {
 	if l.status.resyncing[0] || (l.recordsSinceSnapshot < l.opts.MetadataSnapshotRecords &&
@@ -172,7 +174,7 @@ func (l *metaLog) snapshotIfDue() {
 }
 
 // loadSnapshot replaces the metadata with a snapshot.
-func (l *metaLog) restore(position uint64, snapshot []byte) error {
+func (l *metaLog) loadSnapshot(position uint64, snapshot []byte) error {
 	s, err := metadata.DecodeSnapshot(snapshot)
 	if err != nil {
 		return err

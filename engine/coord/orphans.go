@@ -18,12 +18,12 @@ type orphanTopics struct {
 	partitionCounts map[uint16]uint16
 	// awaitingIDReuse has the partition counts of the orphans whose id was released for reuse. They must wait, because
 	// no topic may be created with such an id until every journal has committed the id's new incarnation.
-	withReusedID map[uint16]uint16
+	awaitingIDReuse map[uint16]uint16
 }
 
 // findOrphans lists the orphaned topics when the node becomes leader.
 func findOrphans(c *catalog) orphanTopics {
-	if !c.opts.isOnlyCopy() {
+	if !c.opts.hasNoPeers() {
 		return orphanTopics{}
 	}
 	fresh := func(topic, _ uint16) bool { return c.opts.Alone && topic > c.meta.LastTopic() }
@@ -36,22 +36,22 @@ func findOrphans(c *catalog) orphanTopics {
 
 // recreateWithReusedIDs proposes the creation of the orphans in awaitingIDReuse. Call it once their ids have become
 // usable.
-func (o orphanTopics) adoptReused() {
-	maps.Copy(o.partitionCounts, o.withReusedID)
-	clear(o.withReusedID)
-	_ = o.adopt() // after a failure, the next creation of a topic tries again
+func (o orphanTopics) recreateWithReusedIDs() {
+	maps.Copy(o.partitionCounts, o.awaitingIDReuse)
+	clear(o.awaitingIDReuse)
+	_ = o.proposeRecreation() // after a failure, the next creation of a topic tries again
 }
 
 // proposeRecreation proposes the creation of the orphans. It must succeed before any other topic is proposed.
-func (o orphanTopics) adopt() error {
+func (o orphanTopics) proposeRecreation() error {
 	for _, id := range slices.Sorted(maps.Keys(o.partitionCounts)) {
 		c := o.catalog
 		m := &metadata.TopicCreated{Topic: id, Partitions: o.partitionCounts[id], Name: fmt.Sprint("recovered-", id)}
 		for n := 2; c.meta.TopicByName(m.Name) != nil || c.changes.byName.inFlight(m.Name); n++ {
 			m.Name = fmt.Sprintf("recovered-%d-%d", id, n)
 		}
-		err := c.proposeChange(&declaration{name: m.Name}, m, func(err error) {
-			delete(c.ids.reserved, id)
+		err := c.proposeChange(&declareRequest{name: m.Name}, m, func(err error) {
+			delete(c.ids.reservedIDs, id)
 			if err != nil {
 				o.partitionCounts[id] = m.Partitions
 				return
@@ -63,7 +63,7 @@ func (o orphanTopics) adopt() error {
 			return err
 		}
 		delete(o.partitionCounts, id)
-		c.ids.lastOrphanID, c.ids.reserved[id] = max(c.ids.lastOrphanID, id), true
+		c.ids.lastOrphanID, c.ids.reservedIDs[id] = max(c.ids.lastOrphanID, id), true
 	}
 	return nil
 }

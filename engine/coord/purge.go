@@ -24,7 +24,7 @@ type purger struct {
 
 // purge starts the purge of t, which is nil if the topic does not exist. It responds to the request, now or later,
 // unless it returns an error.
-func (p *purger) purge(d *declaration, t *metadata.Topic) error {
+func (p *purger) purge(d *declareRequest, t *metadata.Topic) error {
 	if t == nil {
 		return p.status.notFoundError(errUnknownTopic(d.name))
 	}
@@ -37,7 +37,7 @@ func (p *purger) purge(d *declaration, t *metadata.Topic) error {
 }
 
 // whenNotTrimming calls f when no trim of the topic is in progress. For a dry run it calls f at once.
-func (p *purger) whenNotTrimming(d *declaration, t *metadata.Topic, f func()) {
+func (p *purger) whenNotTrimming(d *declareRequest, t *metadata.Topic, f func()) {
 	if d.hasFlag(protocol.DeclareFlagDryRun) {
 		f()
 	} else {
@@ -46,7 +46,7 @@ func (p *purger) whenNotTrimming(d *declaration, t *metadata.Topic, f func()) {
 }
 
 // checkRequest returns why the request is refused, or nil.
-func (p *purger) checkRequest(d *declaration, t *metadata.Topic) error {
+func (p *purger) checkRequest(d *declareRequest, t *metadata.Topic) error {
 	if n := len(d.purgeBounds); n > 0 {
 		if p.meta.Routes().Find(t.Name) != nil {
 			return fmt.Errorf("topic %.64q is spread over replica groups, so it can only be purged whole: %w",
@@ -66,7 +66,7 @@ func (p *purger) checkRequest(d *declaration, t *metadata.Topic) error {
 // resolveBounds prepares the bounds of a purge, and then continues with commitPurge. It first waits until the delivery
 // loops have received every message whose publish was acknowledged. It then moves each bound that lies inside a delayed
 // batch back to the start of that batch. A request without bounds purges every partition completely.
-func (p *purger) resolveBounds(d *declaration, t *metadata.Topic) {
+func (p *purger) resolveBounds(d *declareRequest, t *metadata.Topic) {
 	resume := func(err error) {
 		p.postToCoordinator(func() { p.whenNotTrimming(d, t, func() { p.commitPurge(d, t, err) }) })
 	}
@@ -92,8 +92,8 @@ func (p *purger) resolveBounds(d *declaration, t *metadata.Topic) {
 }
 
 // commitPurge plans the purge and commits it, unless err is set or the request has been refused meanwhile.
-func (p *purger) commitPurge(d *declaration, t *metadata.Topic, err error) {
-	if err = cmp.Or(err, p.status.checkLeader()); err != nil || !d.isAwaited() {
+func (p *purger) commitPurge(d *declareRequest, t *metadata.Topic, err error) {
+	if err = cmp.Or(err, p.status.checkLeader()); err != nil || !d.needsResponse() {
 		p.finishPurge(d, t, 0, err)
 		return
 	}
@@ -103,7 +103,7 @@ func (p *purger) commitPurge(d *declaration, t *metadata.Topic, err error) {
 		return
 	}
 	done := func(err error) {
-		p.retention.recheckHolds(d.name)
+		p.retention.recheckIfHeldBack(d.name)
 		p.finishPurge(d, t, messages, err)
 	}
 	p.loops.ensurePaused().DropPurgedParcels(t, d.purgeBounds, func(err error) {
@@ -119,10 +119,10 @@ func (p *purger) commitPurge(d *declaration, t *metadata.Topic, err error) {
 }
 
 // finishPurge responds, and lets the topic's next change begin.
-func (p *purger) finishPurge(d *declaration, t *metadata.Topic, messages uint64, err error) {
-	defer p.changes.finish(d.name)
+func (p *purger) finishPurge(d *declareRequest, t *metadata.Topic, messages uint64, err error) {
+	defer p.changes.endAndResumeWaiters(d.name)
 	d.respondIfError(err)
-	from, awaited := d.sessions.unpark(d.parkedRef)
+	from, awaited := d.sessions.unpark(d.parkedRequestKey)
 	switch {
 	case !awaited:
 	case d.hasFlag(protocol.DeclareFlagBounds):

@@ -59,7 +59,7 @@ func (x *traffic) subscribe(c *trafficClient) {
 
 func (x *traffic) heartbeat(c *trafficClient) {
 	id := uint16(x.rng.IntN(4))
-	s := x.c.members.touchSub(c.stubClient, id)
+	s := x.c.members.findAndTouchSub(c.stubClient, id)
 	if s == nil {
 		x.ask(c, heartbeat(id, 1, 1, 1, protocol.MemberActive))
 		return
@@ -158,11 +158,11 @@ func (x *traffic) settle() {
 		x.closeClient(c.stubClient)
 	}
 	x.advance(11 * time.Second)
-	if n := len(x.c.members.subsByHandle) + len(x.c.sessions.parked) + len(x.c.sessions.byID) +
+	if n := len(x.c.members.subsByHandle) + len(x.c.sessions.parkedRequests) + len(x.c.sessions.byID) +
 		len(x.c.catalog.changes.byName) + len(x.c.catalog.changes.deleting) + len(x.c.catalog.groups.changes) +
 		len(x.c.members.startingGroups) +
-		x.c.catalog.groups.pendingCreations + x.c.members.reservedCursors +
-		x.c.ids.pendingCreations + x.c.catalog.pendingPartitions + len(x.c.metaLog.pending); n != 0 {
+		x.c.catalog.groups.pendingCreationCount + x.c.members.reservedCursorCount +
+		x.c.ids.pendingCreationCount + x.c.catalog.pendingPartitionCount + len(x.c.metaLog.pending); n != 0 {
 		x.t.Fatalf("%d things are left over", n)
 	}
 	for _, g := range x.c.meta.Groups() {

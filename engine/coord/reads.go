@@ -41,7 +41,7 @@ func (r *readHandler) handle(req *Request, payload []byte) error {
 
 // nodeRole returns this node's role, or the reason why it serves no reads. It prefers the coordinator's own status to
 // Options.Replica, which may not show yet that the coordinator has become leader or is frozen.
-func (r *readHandler) role() (protocol.NodeRole, error) {
+func (r *readHandler) nodeRole() (protocol.NodeRole, error) {
 	switch role, readable := r.opts.Replica.Role(); {
 	case !r.status.standby && r.status.frozenReason == "":
 		return protocol.NodeLeading, r.status.checkReadable()
@@ -60,7 +60,7 @@ func (r *readHandler) handleLocate(from requester, payload []byte) error {
 		return err
 	}
 	name := string(m.Topic)
-	role, err := r.role()
+	role, err := r.nodeRole()
 	err = cmp.Or(protocol.ValidateLookup(m.Topic), err, port.CheckPlacementAccess(r.meta.Routes().Find(name), from.client))
 	t := r.meta.TopicByName(name)
 	switch {
@@ -91,7 +91,7 @@ func (r *readHandler) handleFollowerSub(from requester, payload []byte) error {
 	if err := m.Decode(payload); err != nil {
 		return err
 	}
-	switch role, err := r.role(); {
+	switch role, err := r.nodeRole(); {
 	case err != nil:
 		return err
 	case role != protocol.NodeIsolated:
@@ -157,7 +157,7 @@ func (r *readHandler) handleRouteQuery(from requester, payload []byte) error {
 	if err := m.Decode(payload); err != nil {
 		return err
 	}
-	role, err := r.role()
+	role, err := r.nodeRole()
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ func (c *Coordinator) Quarantine(reason string) {
 		return
 	}
 	c.status.quarantineReason = reason
-	c.publishStatus()
+	c.copyStatusToLoops()
 	c.opts.Logger.Error("metadata is quarantined and no longer served", logevent.MetadataUnavailable.Attr(),
 		"reason", reason)
 	c.topics.Quarantine(reason)
@@ -26,7 +26,7 @@ func (c *Coordinator) Quarantine(reason string) {
 // RestoreMetadata loads the metadata from a snapshot that includes the mutations up to position. It does not keep the
 // snapshot's memory. An error quarantines the metadata.
 func (c *Coordinator) RestoreMetadata(position uint64, snapshot []byte) error {
-	err := c.metaLog.restore(position, snapshot)
+	err := c.metaLog.loadSnapshot(position, snapshot)
 	if err != nil {
 		c.Quarantine(err.Error())
 	}
@@ -108,7 +108,7 @@ func (c *Coordinator) TopicDeleted(id uint16) bool {
 // Epoch sets the leader epoch in which the broker starts.
 func (c *Coordinator) Epoch(e wal.Epoch) {
 	c.status.epoch = e
-	c.publishStatus()
+	c.copyStatusToLoops()
 }
 
 // RestoreTail takes over a reference to a committed round that recovery could not write to its segments because the
@@ -131,15 +131,15 @@ func (c *Coordinator) Recovered() error {
 	c.catalog.orphans = findOrphans(c.catalog)
 	c.trimWriter.becomeLeader()
 	for _, g := range c.meta.Groups() {
-		c.members.hostGroup(g)
+		c.members.createGroupRunner(g)
 	}
-	c.pauser.pausedControl().FinishRecovery()
-	c.trims.forEachTrimmed(func(t *metadata.Topic, partition uint16, _ trim.State) {
+	c.pauser.pauseAndGetControl().FinishRecovery()
+	c.trims.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, _ trim.State) {
 		c.pauser.ensurePaused().DropRemovedMessages(t.ID, partition)
 	})
 	for _, g := range c.meta.Groups() {
-		if !c.pauser.pausedControl().GroupStartCommitted(g.ID) {
-			c.members.markStarting(g.ID)
+		if !c.pauser.pauseAndGetControl().GroupStartCommitted(g.ID) {
+			c.members.awaitStartPositions(g.ID)
 		}
 	}
 	c.applyFence()

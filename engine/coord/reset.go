@@ -34,7 +34,7 @@ func (c *groupCatalog) reset(from requester, m *protocol.Declare) error {
 		allowed = c.status.checkWritable
 	}
 	name := string(m.Topic)
-	if err := cmp.Or(allowed(), protocol.ValidateLookup(m.Topic), c.shares.checkAccess(name, from.client)); err != nil {
+	if err := cmp.Or(allowed(), protocol.ValidateLookup(m.Topic), c.spreadRules.checkAccess(name, from.client)); err != nil {
 		return err
 	}
 	t := c.meta.TopicByName(name)
@@ -53,17 +53,17 @@ func (c *groupCatalog) reset(from requester, m *protocol.Declare) error {
 			n, protocol.CodeGroupExistsMismatch)
 	}
 	if moves {
-		c.members.markUsed(g.ID)
+		c.members.resetIdleTime(g.ID)
 	}
 	result := protocol.ResetResult{DeclareResult: existingTopicResult(t),
 		Counted: m.Reset.Options&protocol.ResetCountDelayed != 0}
-	c.loops.pausedControl().ResetGroup(g.ID, m.Reset, func(positions []protocol.ResetPosition, err error) {
+	c.loops.pauseAndGetControl().ResetGroup(g.ID, m.Reset, func(positions []protocol.ResetPosition, err error) {
 		if err != nil {
 			c.sessions.refuse(from, err)
 			return
 		}
 		if moves {
-			c.retention.recheckHolds(name)
+			c.retention.recheckIfHeldBack(name)
 		}
 		result.Positions = positions
 		c.sessions.respond(from, result.AppendOK(c.sessions.frameBuffer()))

@@ -21,7 +21,7 @@ const (
 	// Only whole segments can be removed, so a partition with little traffic must start a new segment from time to
 	// time. It does so segmentRollsPerRetentionTime times within its retention time, but at most three times within
 	// Options.RetentionEvery.
-	rollsPerRetention = 8
+	segmentRollsPerRetentionTime = 8
 )
 
 // retention removes old messages. The leader asks its stores which segments exceed a topic's limits, and proposes a
@@ -37,16 +37,16 @@ type retention struct {
 	loops             *loopPauser
 	changes           *topicChanges
 	ids               *topicIDs
-	shares            *shareRules
+	spreadRules       *spreadTopicRules
 	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
 	journalCount      int
 
-	nextCheckAt      time.Duration                 // when the next check is due
-	pendingScans     int                           // calls of Store.Expire that have not completed
-	scannedLimits    map[uint16]metadata.Retention // by topic: the limits of the scans in progress
-	trimsInFlight    map[uint16]int                // by topic: trims that are being prepared or committed
-	groupHolds       retentionHolds
-	unconfirmedTrims unconfirmedTrims
+	nextCheckAt        time.Duration                 // when the next check is due
+	pendingScanCount   int                           // calls of Store.Expire that have not completed
+	limitsBeingScanned map[uint16]metadata.Retention // by topic: the limits of the scans in progress
+	inFlightTrimCounts map[uint16]int                // by topic: trims that are being prepared or committed
+	groupHolds         retentionHolds
+	unconfirmedTrims   unconfirmedTrims
 
 	trimWaiters map[uint16]func() // by topic: the callback that whenNotTrimming has postponed
 }
@@ -72,7 +72,7 @@ func (r *retention) checkSoon() { r.nextCheckAt = 0 }
 
 // recheckIfHeldBack schedules a retention check at once if consumer groups were holding back the topic's retention.
 // Call it after a deletion, purge or reset, since the groups may then no longer need the expired messages.
-func (r *retention) recheckHolds(topic string) {
+func (r *retention) recheckIfHeldBack(topic string) {
 	if len(r.groupHolds.byTopic[topic]) > 0 {
 		r.checkSoon()
 	}
@@ -80,7 +80,7 @@ func (r *retention) recheckHolds(topic string) {
 
 // forgetTopic drops the state of a deleted topic, so that a check in progress cannot trim the next topic with its id.
 func (r *retention) forgetTopic(topic uint16) {
-	delete(r.scannedLimits, topic)
+	delete(r.limitsBeingScanned, topic)
 	r.unconfirmedTrims.dropTopic(topic)
 	r.trimWriter.onTopicDeleted()
 }
@@ -90,7 +90,7 @@ func (r *retention) tick() (next time.Duration, due bool) {
 	now := r.status.now
 	switch {
 	case r.meta.Limited() == 0 && r.meta.TopicByName(delivery.TimerTopic) == nil:
-		r.publishHolds()
+		r.reportRetentionBlockers()
 		return 0, false
 	case r.status.checkWritable() != nil:
 		return 0, false
@@ -98,7 +98,7 @@ func (r *retention) tick() (next time.Duration, due bool) {
 		return now + r.opts.RetentionEvery, true
 	case now >= r.nextCheckAt:
 		r.nextCheckAt = now + r.opts.RetentionEvery
-		if r.pendingScans == 0 {
+		if r.pendingScanCount == 0 {
 			r.startCheck()
 		}
 	}
@@ -109,22 +109,22 @@ func (r *retention) tick() (next time.Duration, due bool) {
 func (r *retention) startCheck() {
 	for _, t := range r.meta.Topics() {
 		limits := r.limitsOf(t)
-		if limits.Limited() && t.Settings.Deletes() && r.trimsInFlight[t.ID] == 0 && !r.changes.deleting[t.ID] {
+		if limits.Limited() && t.Settings.Deletes() && r.inFlightTrimCounts[t.ID] == 0 && !r.changes.deleting[t.ID] {
 			r.scanStores(t, limits)
 		}
 	}
 	// Trim the timer store's hidden topic, so that it keeps only the parcels that are still needed.
-	if t := r.meta.TopicByName(delivery.TimerTopic); t != nil && r.trimsInFlight[t.ID] == 0 {
+	if t := r.meta.TopicByName(delivery.TimerTopic); t != nil && r.inFlightTrimCounts[t.ID] == 0 {
 		r.proposeTrim(t, r.loops.ensurePaused().ReclaimParcels())
 	}
-	if r.pendingScans == 0 {
-		r.publishHolds()
+	if r.pendingScanCount == 0 {
+		r.reportRetentionBlockers()
 	}
 }
 
 // reportRetentionBlockers ends a check. It reports the overdue trims and the consumer groups that keep expired messages
 // from being removed.
-func (r *retention) publishHolds() {
+func (r *retention) reportRetentionBlockers() {
 	r.unconfirmedTrims.reportOverdue()
 	r.groupHolds.publish()
 }
@@ -135,7 +135,7 @@ func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
 	if needed == nil {
 		return
 	}
-	r.scannedLimits[t.ID] = limits
+	r.limitsBeingScanned[t.ID] = limits
 	now := r.opts.AgingMs(time.Duration(limits.Ms) * time.Millisecond)
 	request := wal.Expiry{Topic: t.ID, Bytes: int64(limits.Bytes), Needed: needed, NowMs: now,
 		KeepDelayed: !limits.Unread}
@@ -143,7 +143,7 @@ func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
 	if limits.Ms > 0 && limits.Ms < now {
 		request.BeforeMs = now - limits.Ms
 		request.RollMs = now -
-			min(max(limits.Ms/rollsPerRetention, uint64(r.opts.RetentionEvery.Milliseconds()/3)), now)
+			min(max(limits.Ms/segmentRollsPerRetentionTime, uint64(r.opts.RetentionEvery.Milliseconds()/3)), now)
 	}
 	if r.loops.ensurePaused().TimerStoreEnabled() {
 		request.CopyAfterMs = uint64(max(r.opts.RetentionEvery.Milliseconds(), 1))
@@ -153,7 +153,7 @@ func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
 	}
 	for journal := range r.journalCount {
 		e := request
-		r.pendingScans++
+		r.pendingScanCount++
 		r.store.Expire(journal, &e)
 	}
 }
@@ -162,13 +162,13 @@ func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
 // trim the rest. In a spread topic whose definition is copied from another replica group, the trim first waits until
 // that copy is confirmed; see unconfirmedTrims.
 func (r *retention) onScanDone(e *wal.Expiry) {
-	r.pendingScans--
-	t, limits := r.meta.Topic(e.Topic), r.scannedLimits[e.Topic]
+	r.pendingScanCount--
+	t, limits := r.meta.Topic(e.Topic), r.limitsBeingScanned[e.Topic]
 	if t != nil {
 		exempt := func(partition uint16) bool {
 			// After a lost journal, a store may have added partitions that the metadata lacks.
 			return partition >= t.Partitions ||
-				(e.KeepDelayed && r.trimWriter.localTrims.salvage.awaitsPurge(t, partition))
+				(e.KeepDelayed && r.trimWriter.localTrims.salvage.lossNeedsPurge(t, partition))
 		}
 		e.Found = slices.DeleteFunc(e.Found, func(b wal.Beginning) bool { return exempt(b.Partition) })
 		e.Delayed = slices.DeleteFunc(e.Delayed, func(d wal.DelayedRange) bool { return exempt(d.Partition) })
@@ -181,14 +181,14 @@ func (r *retention) onScanDone(e *wal.Expiry) {
 		r.groupHolds.addHeldSegments(r.loops.ensurePaused().OldestNeededByGroup(e.Topic, rest[0].Partition), rest[:n])
 		rest = rest[n:]
 	}
-	if r.pendingScans == 0 {
-		clear(r.scannedLimits)
-		r.publishHolds()
+	if r.pendingScanCount == 0 {
+		clear(r.limitsBeingScanned)
+		r.reportRetentionBlockers()
 	}
 	switch {
 	case len(e.Found) == 0 || !r.mayTrim(t, limits):
-	case r.shares.isFollower(t):
-		r.unconfirmedTrims.holdTrim(t, e, limits)
+	case r.spreadRules.copiesDefinition(t):
+		r.unconfirmedTrims.holdUntilConfirmed(t, e, limits)
 	default:
 		r.startTrim(t, e, limits)
 	}
@@ -197,14 +197,14 @@ func (r *retention) onScanDone(e *wal.Expiry) {
 // startConfirmedTrims starts those unconfirmedTrims of t whose numbers are at most upTo, unless the topic is being
 // trimmed already.
 func (r *retention) startConfirmedTrims(t *metadata.Topic, upTo uint64) {
-	if !r.unconfirmedTrims.isWaiting(t.ID) || r.trimsInFlight[t.ID] > 0 {
+	if !r.unconfirmedTrims.hasWaitingTrims(t.ID) || r.inFlightTrimCounts[t.ID] > 0 {
 		return
 	}
 	if r.unconfirmedTrims.overdueWait(t.ID) > 0 {
 		r.checkSoon() // more messages have probably expired during the long wait
 	}
 	for _, h := range r.unconfirmedTrims.takeUpTo(t.ID, upTo) {
-		r.startTrim(t, h.expiry, h.limits)
+		r.startTrim(t, h.scanResult, h.limits)
 	}
 }
 
@@ -219,7 +219,7 @@ func (r *retention) startTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.
 		return
 	}
 	id, incarnation := t.ID, r.ids.incarnation(t.ID)
-	r.trimsInFlight[id]++
+	r.inFlightTrimCounts[id]++
 	r.loops.ensurePaused().PreserveDelayedBeforeTrim(e, func(found []wal.Beginning) {
 		r.postToCoordinator(func() {
 			r.endTrim(id)
@@ -233,7 +233,7 @@ func (r *retention) startTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.
 // proposeTrim commits a trim of t. The list found has the new first sequence of each partition; entries that would
 // remove nothing are skipped. If the commit fails, the next check finds the same trims again.
 func (r *retention) proposeTrim(t *metadata.Topic, found []wal.Beginning) {
-	r.trimsInFlight[t.ID]++
+	r.inFlightTrimCounts[t.ID]++
 	r.trimWriter.commitRemoval(t, found, func(error) { r.endTrim(t.ID) })
 }
 
@@ -241,7 +241,7 @@ func (r *retention) proposeTrim(t *metadata.Topic, found []wal.Beginning) {
 // must have begun a change of the topic in topicChanges. That change guarantees that there is only one caller at a
 // time, and that no new trim starts, except that of a compaction pass that is already running.
 func (r *retention) whenNotTrimming(topic uint16, f func()) {
-	if r.trimsInFlight[topic] == 0 {
+	if r.inFlightTrimCounts[topic] == 0 {
 		f()
 		return
 	}
@@ -252,9 +252,9 @@ func (r *retention) whenNotTrimming(topic uint16, f func()) {
 }
 
 func (r *retention) endTrim(topic uint16) {
-	r.trimsInFlight[topic]--
-	if r.trimsInFlight[topic] == 0 {
-		delete(r.trimsInFlight, topic)
+	r.inFlightTrimCounts[topic]--
+	if r.inFlightTrimCounts[topic] == 0 {
+		delete(r.inFlightTrimCounts, topic)
 		if f := r.trimWaiters[topic]; f != nil {
 			delete(r.trimWaiters, topic)
 			// Check again in that later turn, because a compaction pass may have started its trim by then.

@@ -13,7 +13,7 @@ import (
 type routeChange struct {
 	requested protocol.TopicRoute
 	// convertsPlainTopic allows an existing plain topic to become the local placement of the route's spread topic.
-	adoptsTopic bool
+	convertsPlainTopic bool
 	// dryRun runs only the checks of such a conversion, and changes nothing.
 	dryRun bool
 	// planned is the route to store, or nil if nothing changes. addedUsage is what it adds to the metadata. planRoute
@@ -35,14 +35,14 @@ func (c *catalog) handleSetRoute(from requester, payload []byte) error {
 	if err != nil {
 		return err
 	}
-	d := &declaration{sessions: c.sessions, parkedRef: c.sessions.park(from), name: m.Route.Topic, settings: &settings}
+	d := &declareRequest{sessions: c.sessions, parkedRequestKey: c.sessions.park(from), name: m.Route.Topic, settings: &settings}
 	d.route = &routeChange{requested: m.Route}
 	d.respondIfError(c.declare(d))
 	return nil
 }
 
 // setRoute carries out a SET_ROUTE. t is the local topic of that name, or nil.
-func (c *catalog) setRoute(d *declaration, t *metadata.Topic) error {
+func (c *catalog) setRoute(d *declareRequest, t *metadata.Topic) error {
 	if err := c.planRoute(d.route); err != nil {
 		return err
 	}
@@ -78,12 +78,12 @@ func (c *catalog) planRoute(change *routeChange) error {
 		return fmt.Errorf("the cluster id is not known yet; try again: %w", protocol.CodeBackpressure)
 	}
 	plan := c.meta.PlanRoute
-	if change.adoptsTopic {
+	if change.convertsPlainTopic {
 		plan = c.meta.PlanAdoption
 	}
 	change.planned, err = plan(&change.requested, cluster)
 	if change.planned != nil {
-		change.addedUsage, err = c.meta.CheckRouteRoom(change.planned, c.pendingRoutes)
+		change.addedUsage, err = c.meta.CheckRouteRoom(change.planned, c.pendingRouteUsage)
 	}
 	return err
 }

@@ -57,8 +57,8 @@ func TestSetRoute_AndAPlainTopicTakeTurnsForAName(t *testing.T) {
 		b.commit()
 		b.want("the first", client.answers[first], "OK")
 		b.want("the second", client.answers[second], c.want)
-		if b.c.catalog.pendingRoutes != (metadata.RouteUsage{}) {
-			t.Errorf("%+v still count as proposed", b.c.catalog.pendingRoutes)
+		if b.c.catalog.pendingRouteUsage != (metadata.RouteUsage{}) {
+			t.Errorf("%+v still count as proposed", b.c.catalog.pendingRouteUsage)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 const MaxRest = delivery.MaxSleep
 
 // maxInboxDrainsPerTurn bounds how often one turn drains the inboxes, which may fill again while it runs.
-const maxDrainsPerTurn = 8
+const maxInboxDrainsPerTurn = 8
 
 // Run is the coordinator's goroutine. When ctx is done it handles what is queued, refuses what comes later and returns
 // nil. It returns an error only if the coordinator cannot continue.
@@ -28,7 +28,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	for {
 		next, due := c.runTurn()
 		c.clock.PromiseNextRead(&c.nextTurnScheduled, due)
-		c.metaLog.flush()
+		c.metaLog.wakeJournals()
 		if ctx.Err() != nil {
 			stopLoops()
 			c.End()
@@ -43,11 +43,11 @@ func (c *Coordinator) Run(ctx context.Context) error {
 			timeout = min(max(next-c.status.now-(c.opts.Now()-c.status.monotonicNow), 0), MaxRest)
 			c.wakeAt = next
 		}
-		c.asleep = true
+		c.runGoroutineAsleep = true
 		c.turnMu.Unlock()
 		c.opts.Sleeper.Sleep(timeout)
 		c.turnMu.Lock()
-		c.asleep = false
+		c.runGoroutineAsleep = false
 		inbox.Awake()
 	}
 }
@@ -67,9 +67,9 @@ func (c *Coordinator) Lend() {
 func (c *Coordinator) tryInlineTurn() {
 	dueEarlier := false
 	if c.turnMu.TryLock() {
-		if c.asleep {
+		if c.runGoroutineAsleep {
 			next, due := c.runTurn()
-			c.metaLog.needsFlush = false
+			c.metaLog.journalsNeedWake = false
 			dueEarlier = due && next < c.wakeAt
 		}
 		c.turnMu.Unlock()
@@ -87,7 +87,7 @@ func (c *Coordinator) Begin() {
 	c.trims.reapplyAll()
 	if c.status.standby {
 		c.topics.Load(c.meta)
-		c.trims.watchRows(c.loopHost.RequestPause)
+		c.trims.watchTrimRows(c.loopHost.RequestPause)
 		c.pauser.ensurePaused().KafkaTransactions().StartFollowing()
 		return
 	}
@@ -98,7 +98,7 @@ func (c *Coordinator) Begin() {
 // duration if there is none.
 func (c *Coordinator) Turn() (next time.Duration) {
 	at, due := c.runTurn()
-	c.metaLog.flush()
+	c.metaLog.wakeJournals()
 	if !due || at == wal.Never {
 		return -1
 	}
@@ -111,7 +111,7 @@ func (c *Coordinator) End() {
 		in.Close()
 	}
 	c.runTurn()
-	c.metaLog.flush()
+	c.metaLog.wakeJournals()
 	c.pauser.ensurePaused().Close()
 	c.resumeLoops()
 }
@@ -139,8 +139,8 @@ func (c *Coordinator) readClocks() { c.status.monotonicNow, c.status.now, _ = c.
 // runTurn handles everything that is queued or due, and returns when something is due next. If the delivery loops have
 // no goroutines of their own, it also runs their turns, in journal order.
 func (c *Coordinator) runTurn() (next time.Duration, due bool) {
-	for range maxDrainsPerTurn {
-		if next, due = c.runOwnTurn(); c.loopsHaveGoroutines {
+	for range maxInboxDrainsPerTurn {
+		if next, due = c.runCoordinatorTurn(); c.loopsHaveGoroutines {
 			break
 		}
 		for _, l := range c.loops.Loops() {
@@ -156,7 +156,7 @@ func (c *Coordinator) runTurn() (next time.Duration, due bool) {
 }
 
 // runCoordinatorTurn handles the coordinator's own events and timers, and returns when the next timer is due.
-func (c *Coordinator) runOwnTurn() (next time.Duration, due bool) {
+func (c *Coordinator) runCoordinatorTurn() (next time.Duration, due bool) {
 	defer c.sessions.flush()
 	defer c.resumeLoops()
 	c.loops.CoordinatorPulse.Beat()
@@ -165,7 +165,7 @@ func (c *Coordinator) runOwnTurn() (next time.Duration, due bool) {
 	if !c.status.isLeader() {
 		return c.trims.tick()
 	}
-	c.features.proposeLevel()
+	c.features.proposePersistedLevel()
 	c.ids.recycleIDs()
 	next, due = c.members.tick()
 	if at, settling := c.trimWriter.tick(); settling && (!due || at < next) {
@@ -187,13 +187,13 @@ func (c *Coordinator) runOwnTurn() (next time.Duration, due bool) {
 // a barrier (see mailbox), because input for the loops is then being diverted here. Leaving that input for the next
 // turn would cause another pause, and the pauses would repeat for as long as the load lasts.
 func (c *Coordinator) handleQueuedEvents() {
-	for range maxDrainsPerTurn {
+	for range maxInboxDrainsPerTurn {
 		c.events, c.pauser.pausedAndDrained = c.mailbox.queue.Drain(c.events), false
 		for i := range c.events {
 			c.loops.CoordinatorPulse.Beat()
 			c.handleEvent(&c.events[i])
-			if c.events[i].barrier {
-				c.mailbox.queuedBarriers.Add(-1)
+			if c.events[i].isBarrier {
+				c.mailbox.queuedBarrierCount.Add(-1)
 			}
 		}
 		if !c.loops.Paused() || !c.mailbox.HoldsBarrier() {

@@ -17,34 +17,34 @@ type parcelSalvage struct {
 	trims *localTrims
 	// rewinds has the partitions whose start was moved back, so that they serve the lost parcels' messages from their
 	// segments again. An entry stays until a new trim.Receipt has recorded that start.
-	rewinds map[trim.Key]receiptRewind
+	rewinds map[trim.Key]startRewind
 	// lostBefore has, for each partition with lost messages, the sequence after the last of them. The partition and the
 	// hidden topic with its parcels keep their files until the partition's log start reaches that sequence.
 	lostBefore map[trim.Key]wal.Sequence
 	// lossesWithoutExpiry marks the partitions that lost delayed messages of which the timer store has no record.
 	// Nothing says when those messages would have expired, so retention must not clear such a loss.
-	undatedLosses map[trim.Key]bool
+	lossesWithoutExpiry map[trim.Key]bool
 }
 
 func newParcelSalvage(l *localTrims) parcelSalvage {
 	return parcelSalvage{
-		trims: l, rewinds: map[trim.Key]receiptRewind{}, lostBefore: map[trim.Key]wal.Sequence{},
-		undatedLosses: map[trim.Key]bool{},
+		trims: l, rewinds: map[trim.Key]startRewind{}, lostBefore: map[trim.Key]wal.Sequence{},
+		lossesWithoutExpiry: map[trim.Key]bool{},
 	}
 }
 
 // startRewind moves a partition's start back to the sequence in its field first, which is earlier than the partition's
 // stored trim.Receipt says.
-type receiptRewind struct {
-	stored trim.Receipt
-	first  wal.Sequence
+type startRewind struct {
+	storedReceipt trim.Receipt
+	first         wal.Sequence
 }
 
 // FindLostParcels looks for lost parcels on a node without peers, and serves their messages from the segments again
 // where it can. It returns true if that is impossible for some parcel. Call it after the last replay and after
 // SetJournalLost. pending has the rounds of all journals that are not applied yet; they are not kept.
 func (c *Coordinator) FindLostParcels(pending []*wal.Round) bool {
-	if c.trims.hasOtherCopies() || c.status.quarantineReason != "" {
+	if c.trims.hasPeers() || c.status.quarantineReason != "" {
 		return false
 	}
 	pendingLast := map[wal.StreamID]wal.Sequence{}
@@ -62,7 +62,7 @@ func (c *Coordinator) FindLostParcels(pending []*wal.Round) bool {
 // Salvageable reports whether a partition's files may hold messages whose parcels are lost. Call it after
 // FindLostParcels.
 func (c *Coordinator) Salvageable(topic, partition uint16) bool {
-	return c.trims.salvage.keepsFiles(c.meta.Topic(topic), partition)
+	return c.trims.salvage.mustKeepFiles(c.meta.Topic(topic), partition)
 }
 
 // parcelTopicOf returns the name of the hidden topic that has a topic's parcels.
@@ -84,8 +84,8 @@ func (v *parcelSalvage) salvageJournal(journal int, pendingLast map[wal.StreamID
 		if t == nil {
 			continue
 		}
-		id, known := v.hiddenStream(journal, parcelTopicOf(t))
-		s := l.correctedState(t, row.Partition)
+		id, known := v.hiddenTopicStream(journal, parcelTopicOf(t))
+		s := l.stateCorrectedForLosses(t, row.Partition)
 		if known && row.RecordSeq > pendingLast[id] && s.LogStart <= row.Last && row.Last < s.FirstToKeepAsLeader(false) {
 			lost[parcelOwner(row)] = append(lost[parcelOwner(row)], row)
 		}
@@ -97,7 +97,7 @@ func (v *parcelSalvage) salvageJournal(journal int, pendingLast map[wal.StreamID
 		l.loops.ensurePaused().KafkaTransactions().StartFollowing()
 	}
 	for k, rows := range lost {
-		if !v.tryRewind(k, rows) {
+		if !v.tryServeFromSegments(k, rows) {
 			for _, row := range rows {
 				v.lostBefore[k] = max(v.lostBefore[k], row.Last+1)
 			}
@@ -106,7 +106,7 @@ func (v *parcelSalvage) salvageJournal(journal int, pendingLast map[wal.StreamID
 }
 
 // hiddenTopicStream returns a journal's partition of a hidden topic.
-func (v *parcelSalvage) hiddenStream(journal int, hidden string) (wal.StreamID, bool) {
+func (v *parcelSalvage) hiddenTopicStream(journal int, hidden string) (wal.StreamID, bool) {
 	if t := v.trims.meta.TopicByName(hidden); t != nil {
 		for i := range t.Partitions {
 			if v.trims.journalOf(t.ID, i) == journal {
@@ -120,9 +120,9 @@ func (v *parcelSalvage) hiddenStream(journal int, hidden string) (wal.StreamID, 
 // tryServeFromSegments moves a partition's start back to before its lost parcels, and reports whether that was
 // possible. The segments must reach back that far. They must also have the messages of the intact parcels after the new
 // start, because readers stop using those parcels.
-func (v *parcelSalvage) tryRewind(k trim.Key, lost []compact.ParcelRow) bool {
+func (v *parcelSalvage) tryServeFromSegments(k trim.Key, lost []compact.ParcelRow) bool {
 	l, t := v.trims, v.trims.topicOf(k)
-	s := l.correctedState(t, k.Partition)
+	s := l.stateCorrectedForLosses(t, k.Partition)
 	needed, isLost := lost[0].First, map[wal.Sequence]bool{}
 	for _, row := range lost {
 		needed, isLost[row.First] = min(needed, row.First), true
@@ -141,14 +141,14 @@ func (v *parcelSalvage) tryRewind(k trim.Key, lost []compact.ParcelRow) bool {
 	if first > max(needed, s.LogStart) || first > last {
 		return false
 	}
-	v.rewinds[k] = receiptRewind{l.storedState(t, k.Partition).Receipt, first}
+	v.rewinds[k] = startRewind{l.storedState(t, k.Partition).Receipt, first}
 	return true
 }
 
 // effectiveReceipt returns the trim receipt to use for a partition. That is the stored one, unless the partition's
 // start was moved back; see parcelSalvage.rewinds. Such a rewind is dropped once the stored receipt has changed.
 func (v *parcelSalvage) effectiveReceipt(k trim.Key, stored trim.Receipt) trim.Receipt {
-	if r, ok := v.rewinds[k]; ok && r.stored == stored {
+	if r, ok := v.rewinds[k]; ok && r.storedReceipt == stored {
 		// Setting PreparedTrim makes the trim look interrupted, so the leader commits a new receipt.
 		return trim.Receipt{ReleasedBefore: r.first, PreparedTrim: r.first, LostBefore: stored.LostBefore}
 	}
@@ -161,7 +161,7 @@ func (v *parcelSalvage) effectiveReceipt(k trim.Key, stored trim.Receipt) trim.R
 func (v *parcelSalvage) recordLoss(t *metadata.Topic, partition uint16, end wal.Sequence) {
 	k := v.trims.partitionKey(t, partition)
 	v.lostBefore[k] = end
-	v.undatedLosses[k] = !t.Settings.Compacted() && !v.hasTimerParcelBefore(k, end)
+	v.lossesWithoutExpiry[k] = !t.Settings.Compacted() && !v.hasTimerParcelBefore(k, end)
 }
 
 // hasTimerParcelBefore reports whether the timer store lists a parcel of partition k whose last sequence is less than
@@ -181,14 +181,14 @@ func (v *parcelSalvage) hasTimerParcelBefore(k trim.Key, end wal.Sequence) bool 
 
 // lossNeedsPurge reports whether a partition has lost messages whose expiry time is unknown. Retention that spares
 // delayed messages must not trim such a partition, because that would clear the loss.
-func (v *parcelSalvage) awaitsPurge(t *metadata.Topic, partition uint16) bool {
+func (v *parcelSalvage) lossNeedsPurge(t *metadata.Topic, partition uint16) bool {
 	k := v.trims.partitionKey(t, partition)
-	return v.lostBefore[k] != 0 && v.undatedLosses[k]
+	return v.lostBefore[k] != 0 && v.lossesWithoutExpiry[k]
 }
 
 // mustKeepFiles reports whether a partition must keep its files because they may hold lost messages. A partition of a
 // hidden topic must do so if it stores the parcels of a partition that has lost messages.
-func (v *parcelSalvage) keepsFiles(t *metadata.Topic, partition uint16) bool {
+func (v *parcelSalvage) mustKeepFiles(t *metadata.Topic, partition uint16) bool {
 	l := v.trims
 	if !delivery.IsHiddenTopic(t.Name) {
 		return v.lostBefore[l.partitionKey(t, partition)] != 0
@@ -201,11 +201,11 @@ func (v *parcelSalvage) keepsFiles(t *metadata.Topic, partition uint16) bool {
 }
 
 // releaseKeptFiles stops keeping files for lost messages that have since been purged, have expired or were deleted.
-func (v *parcelSalvage) releaseFiles() {
+func (v *parcelSalvage) releaseKeptFiles() {
 	l, before := v.trims, len(v.lostBefore)
 	maps.DeleteFunc(v.lostBefore, func(k trim.Key, end wal.Sequence) bool {
 		t := l.topicOf(k)
-		return t == nil || l.correctedState(t, k.Partition).LogStart >= end
+		return t == nil || l.stateCorrectedForLosses(t, k.Partition).LogStart >= end
 	})
 	if len(v.lostBefore) < before && l.status.isLeader() {
 		l.reapplyAll()

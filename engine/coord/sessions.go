@@ -12,13 +12,13 @@ import (
 type sessions struct {
 	opts *Options
 
-	byID      map[uint64]*session
-	lastUsed  *session // caches the result of the last lookup
-	unflushed []*session
+	byID          map[uint64]*session
+	cachedSession *session // caches the result of the last lookup
+	unflushed     []*session
 	// parkedRequests holds the requests that wait for their response, under the key that park returned.
-	parked        map[uint64]requester
-	lastParkedRef uint64
-	frameScratch  []byte // reused for each response; see frameBuffer
+	parkedRequests map[uint64]requester
+	lastParkedKey  uint64
+	frameScratch   []byte // reused for each response; see frameBuffer
 }
 
 // session is the state of one connection.
@@ -45,47 +45,47 @@ func (s *sessions) open(client Client) *session {
 	if ss := s.lookup(client); ss != nil {
 		return ss
 	}
-	s.lastUsed = &session{client: client}
-	s.byID[client.ID()] = s.lastUsed
-	return s.lastUsed
+	s.cachedSession = &session{client: client}
+	s.byID[client.ID()] = s.cachedSession
+	return s.cachedSession
 }
 
 // lookup returns a client's session, or nil.
 func (s *sessions) lookup(client Client) *session {
-	if s.lastUsed != nil && s.lastUsed.client == client {
-		return s.lastUsed
+	if s.cachedSession != nil && s.cachedSession.client == client {
+		return s.cachedSession
 	}
 	ss := s.byID[client.ID()]
 	if ss != nil {
-		s.lastUsed = ss
+		s.cachedSession = ss
 	}
 	return ss
 }
 
 func (s *sessions) remove(client Client) {
 	delete(s.byID, client.ID())
-	s.lastUsed = nil
+	s.cachedSession = nil
 }
 
 // park stores a request whose response may come in a later turn, and returns the key with which unpark retrieves it.
 func (s *sessions) park(from requester) uint64 {
-	s.lastParkedRef++
-	s.parked[s.lastParkedRef] = from
-	return s.lastParkedRef
+	s.lastParkedKey++
+	s.parkedRequests[s.lastParkedKey] = from
+	return s.lastParkedKey
 }
 
 // unpark removes and returns a parked request. It reports false if the request already has a response, for example
 // because Coordinator.Freeze has refused it.
 func (s *sessions) unpark(ref uint64) (requester, bool) {
-	from, ok := s.parked[ref]
-	delete(s.parked, ref)
+	from, ok := s.parkedRequests[ref]
+	delete(s.parkedRequests, ref)
 	return from, ok
 }
 
 // refuseParked refuses a parked request, unless it is a SUB; see membership.refuseWaitingSub.
 func (s *sessions) refuseParked(ref uint64, err error) {
-	if from, ok := s.parked[ref]; ok && from.sub == nil {
-		delete(s.parked, ref)
+	if from, ok := s.parkedRequests[ref]; ok && from.sub == nil {
+		delete(s.parkedRequests, ref)
 		s.refuse(from, err)
 	}
 }

@@ -137,7 +137,7 @@ func TestHandover_WaitsForTheSettingAndCostsNoAttempts(t *testing.T) {
 	a.publish(2)
 	a.confirm(a.read("g"))
 	second := a.read("g")
-	a.advance(3*time.Second + drainTimeout - time.Millisecond)
+	a.advance(3*time.Second + partitionDrainTimeout - time.Millisecond)
 	if len(second.pushed) != 0 {
 		t.Fatalf("the partition moved early: %+v", second.pushed)
 	}

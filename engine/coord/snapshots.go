@@ -18,7 +18,7 @@ var errNoSnapshots = errors.New("cannot send a snapshot: the metadata or the led
 // Snapshot takes snapshots of the metadata and of a journal's cursors, and passes them to done on the coordinator's
 // goroutine. They include all rounds that were passed to CommitRound before the call.
 func (c *Coordinator) Snapshot(journal int, done func(Snapshots, error)) {
-	if !c.mailbox.postBarrier(event{kind: evCall, callback: func() { done(c.takeSnapshots(journal)) }}) {
+	if !c.mailbox.postBarrier(event{kind: evCallback, callback: func() { done(c.takeSnapshots(journal)) }}) {
 		done(Snapshots{}, ErrClosed)
 	}
 }

@@ -51,13 +51,13 @@ func (c *Coordinator) becomeLeader(e wal.Epoch) error {
 		return err
 	}
 	c.status.standby = false
-	c.publishStatus()
+	c.copyStatusToLoops()
 	if err := c.Recovered(); err != nil {
 		return err
 	}
 	c.trims.reapplyAll() // the node may have postponed some trims while it was a follower
 	c.proposeLeaderChange()
-	_ = c.catalog.orphans.adopt() // after a failure, the next creation of a topic tries again
+	_ = c.catalog.orphans.proposeRecreation() // after a failure, the next creation of a topic tries again
 	return nil
 }
 
@@ -67,7 +67,7 @@ func (c *Coordinator) proposeLeaderChange() {
 	if err != nil && c.status.quarantineReason == "" {
 		c.opts.Logger.Error("failed to record the leader epoch", logevent.EpochWriteFailed.Attr(), "err", err)
 	}
-	c.features.proposeLevel()
+	c.features.proposePersistedLevel()
 }
 
 func (c *Coordinator) stepDown(text string) {
@@ -76,8 +76,8 @@ func (c *Coordinator) stepDown(text string) {
 	}
 	c.status.deposed = true
 	c.Stopping()
-	c.publishStatus()
-	c.failLog(text)
+	c.copyStatusToLoops()
+	c.markLogFailed(text)
 	for _, id := range slices.Sorted(maps.Keys(c.sessions.byID)) {
 		c.sessions.byID[id].client.Shut(protocol.CodeStaleLeaderEpoch, 0, text)
 	}
@@ -85,7 +85,7 @@ func (c *Coordinator) stepDown(text string) {
 
 // applyRoundAsFollower applies a committed round on standby. A record that cannot be applied keeps this node from
 // leading.
-func (c *Coordinator) followRound(journal int, r *wal.Round) {
+func (c *Coordinator) applyRoundAsFollower(journal int, r *wal.Round) {
 	defer r.Release()
 	if c.status.standbyErr != nil || c.status.resyncing[journal] {
 		return
@@ -98,9 +98,9 @@ func (c *Coordinator) followRound(journal int, r *wal.Round) {
 		}
 		for data := r.Data(e); len(data) > 0; {
 			data = data[wal.PeekRecord(data, &rec):]
-			c.status.standbyErr = c.followMetadata(&rec)
+			c.status.standbyErr = c.applyMetadataAsFollower(&rec)
 			if c.status.standbyErr != nil {
-				c.publishStatus()
+				c.copyStatusToLoops()
 				c.loopHost.ReportFollowerFailure(journal, c.status.standbyErr)
 				return
 			}
@@ -111,7 +111,7 @@ func (c *Coordinator) followRound(journal int, r *wal.Round) {
 }
 
 // applyMetadataAsFollower applies a record of the metadata log and removes the files that it makes obsolete.
-func (c *Coordinator) followMetadata(rec *wal.Record) error {
+func (c *Coordinator) applyMetadataAsFollower(rec *wal.Record) error {
 	if uint64(rec.Sequence) >= c.meta.MutationID() {
 		c.trims.onPlansCaughtUp()
 	}
@@ -127,7 +127,7 @@ func (c *Coordinator) followMetadata(rec *wal.Record) error {
 		}
 		switch m := m.(type) {
 		case *metadata.TopicDeleted:
-			c.followDeletion(m.Topic)
+			c.dropTopicAsFollower(m.Topic)
 		case *metadata.TopicTrimmed:
 			c.trims.applyMutation(m)
 		}
@@ -137,7 +137,7 @@ func (c *Coordinator) followMetadata(rec *wal.Record) error {
 
 // dropTopicAsFollower drops a deleted topic on a follower. It leaves out the delivery loops whose journals are ahead of
 // the metadata and already use the id for a newer topic.
-func (c *Coordinator) followDeletion(topic uint16) {
+func (c *Coordinator) dropTopicAsFollower(topic uint16) {
 	for journal, table := range c.ids.journalIncarnations {
 		if table.Of(topic) <= c.ids.incarnation(topic) {
 			c.pauser.ensurePaused().ForgetTopicInJournal(journal, topic)

@@ -131,9 +131,9 @@ func (b *statsBuilder) topicStats(t *metadata.Topic) TopicStats {
 }
 
 // groupStats describes a group on the leader.
-func (b *statsBuilder) groupStats(g *metadata.Group, h *groupHost, q *Query) GroupStats {
+func (b *statsBuilder) groupStats(g *metadata.Group, h *groupRunner, q *Query) GroupStats {
 	gs := b.newGroupStats(g)
-	gs.HandoverTimeouts, gs.Idle = h.handoverTimeouts, h.machine.Idle(b.status.now)
+	gs.HandoverTimeouts, gs.Idle = h.handoverTimeoutCount, h.machine.Idle(b.status.now)
 	gs.MembershipEpoch, gs.AssignmentEpoch = h.machine.Epochs()
 	for i, p := range h.machine.Parts() {
 		gs.Parts[i] = GroupPartitionStats{Member: p.Owner, OwnershipEpoch: p.OwnershipEpoch, Installed: p.Installed}
@@ -239,7 +239,7 @@ func (b *statsBuilder) addDeliveryStats(g *GroupStats, q *Query) {
 	if b.status.standby {
 		b.loops.ensurePaused().FollowerGroupStats(&n)
 	} else {
-		b.loops.pausedControl().GroupStats(&n)
+		b.loops.pauseAndGetControl().GroupStats(&n)
 	}
 	if protocol.TracksRedrive(g.Topic, g.Name) {
 		n.ClearLag()

@@ -38,7 +38,7 @@ type subscribeHandler struct {
 	members *membership
 	groups  *groupCatalog
 
-	lastHandle uint64
+	lastSubHandle uint64
 }
 
 // handle starts to serve a SUB. If it returns an error, the caller must send that to the client. Otherwise the response
@@ -71,7 +71,7 @@ func (b *subscribeHandler) handle(from requester, payload []byte) error {
 		return err
 	}
 	if err = b.joinGroup(s, spec); err != nil {
-		b.members.dropSub(s)
+		b.members.removeSubAndFreeID(s)
 	}
 	return err
 }
@@ -94,11 +94,11 @@ func (b *subscribeHandler) checkTopic(id uint16) error {
 }
 
 func (b *subscribeHandler) newSub(from requester, m *protocol.Sub) *subscription {
-	b.lastHandle++
+	b.lastSubHandle++
 	credit := b.opts.CreditInitialCount
 	return &subscription{
-		client: from.client, requestID: from.requestID, handle: b.lastHandle,
-		rejoinMember: m.MemberID, consumerID: m.ConsumerID, startPolicy: m.StartPolicy,
+		client: from.client, requestID: from.requestID, handle: b.lastSubHandle,
+		rejoinMemberID: m.MemberID, consumerID: m.ConsumerID, startPolicy: m.StartPolicy,
 		Subscription: delivery.Subscription{
 			Client: from.client, Topic: m.TopicID,
 			PushesWithoutPull: m.Flags&protocol.SubFlagStream != 0, AcceptsBatches: m.Flags&protocol.SubFlagBatches != 0,
@@ -119,7 +119,7 @@ func (b *subscribeHandler) joinGroup(s *subscription, spec *groupSpec) error {
 	if err := b.checkTopic(s.Topic); err != nil {
 		return err
 	}
-	if err := checkKeyLimit(b.meta.Topic(s.Topic), s); err != nil {
+	if err := checkKeySizeLimit(b.meta.Topic(s.Topic), s); err != nil {
 		return err
 	}
 	retry := func(err error) {
@@ -138,27 +138,27 @@ func (b *subscribeHandler) joinGroup(s *subscription, spec *groupSpec) error {
 	}
 	g := b.meta.GroupByName(spec.name, s.Topic)
 	if g == nil {
-		if err := spec.checkShared(nil); err != nil {
+		if err := spec.checkWorkQueueFlag(nil); err != nil {
 			return err
 		}
-		if s.rejoinMember != 0 {
+		if s.rejoinMemberID != 0 {
 			return b.status.notFoundError(errNoGroupToRejoin)
 		}
 		return b.groups.createForClient(s.Topic, spec, retry)
 	}
-	if err := cmp.Or(g.CheckSameKind(spec.broadcast), spec.checkShared(g),
+	if err := cmp.Or(g.CheckSameKind(spec.broadcast), spec.checkWorkQueueFlag(g),
 		b.groups.checkSameSettings(spec, g)); err != nil {
 		return err
 	}
-	if spec.broadcast && s.rejoinMember == 0 {
+	if spec.broadcast && s.rejoinMemberID == 0 {
 		if err := b.members.reserveCursors(s, len(g.Parts)); err != nil {
 			return err
 		}
 	}
-	b.members.whenStarted(g.ID, func(err error) {
+	b.members.afterStartPositionsCommit(g.ID, func(err error) {
 		switch {
 		case s.abandoned:
-			b.members.freeCursors(s)
+			b.members.releaseReservedCursors(s)
 		case err != nil:
 			b.members.refuseSub(s, err)
 		default:

@@ -17,15 +17,15 @@ type subscription struct {
 	// The delivery loops also read the embedded Subscription once the SUB has succeeded. From then on the coordinator
 	// may change it only while they are paused.
 	delivery.Subscription
-	client          Client
-	handle          uint64               // identifies the subscription to the group's machine; never reused
-	requestID       uint64               // the id of the SUB request, until that has a response
-	rejoinMember    uint64               // the member id to resume with REJOIN, or 0
-	consumerID      uint64               // protocol.Sub.ConsumerID
-	startPolicy     protocol.StartPolicy // where a member of a broadcast group starts
-	reservedCursors int                  // its part of membership.reservedCursorCount
-	open            bool                 // the SUB has succeeded, and the delivery loops know of it
-	abandoned       bool                 // its connection has closed, or its SUB was refused while it waited
+	client              Client
+	handle              uint64               // identifies the subscription to the group's machine; never reused
+	requestID           uint64               // the id of the SUB request, until that has a response
+	rejoinMemberID      uint64               // the member id to resume with REJOIN, or 0
+	consumerID          uint64               // protocol.Sub.ConsumerID
+	startPolicy         protocol.StartPolicy // where a member of a broadcast group starts
+	reservedCursorCount int                  // its part of membership.reservedCursorCount
+	established         bool                 // the SUB has succeeded, and the delivery loops know of it
+	abandoned           bool                 // its connection has closed, or its SUB was refused while it waited
 }
 
 func (s *subscription) requester() requester {
@@ -34,13 +34,13 @@ func (s *subscription) requester() requester {
 
 // findAndTouchSub returns the established subscription with the given id, or nil. It records activity on the
 // subscription, which postpones the member's session timeout. The subscription may have ended.
-func (m *membership) touchSub(client Client, id uint16) *subscription {
+func (m *membership) findAndTouchSub(client Client, id uint16) *subscription {
 	ss := m.sessions.lookup(client)
 	if ss == nil || id == 0 || int(id) > len(ss.subs) {
 		return nil
 	}
 	s := ss.subs[id-1]
-	if s == nil || !s.open {
+	if s == nil || !s.established {
 		return nil // the client guessed the id before its SUB had a response
 	}
 	s.RecordActivity(m.status.now)
@@ -60,17 +60,17 @@ func (m *membership) addSub(s *subscription) error {
 // reserveCursors reserves n cursors against the broker's limit for a subscription that is joining a broadcast group.
 // releaseReservedCursors releases them when the join ends.
 func (m *membership) reserveCursors(s *subscription, n int) error {
-	if err := m.meta.CheckCursors(n, m.reservedCursors); err != nil {
+	if err := m.meta.CheckCursors(n, m.reservedCursorCount); err != nil {
 		return err
 	}
-	s.reservedCursors = n
-	m.reservedCursors += n
+	s.reservedCursorCount = n
+	m.reservedCursorCount += n
 	return nil
 }
 
-func (m *membership) freeCursors(s *subscription) {
-	m.reservedCursors -= s.reservedCursors
-	s.reservedCursors = 0
+func (m *membership) releaseReservedCursors(s *subscription) {
+	m.reservedCursorCount -= s.reservedCursorCount
+	s.reservedCursorCount = 0
 }
 
 // join asks a group's state machine to admit a subscription as a member.
@@ -84,29 +84,29 @@ func (m *membership) join(s *subscription, id uint16) {
 	}
 	s.Group = id
 	h.subs[s.handle] = s
-	h.machine.SetShare(m.shareOf(h.topic))
+	h.machine.SetShare(m.spreadPositionOf(h.topic))
 	ev := group.Event{Kind: group.Join, Session: s.handle, Consumer: s.consumerID, Ref: m.sessions.park(s.requester())}
-	if s.rejoinMember != 0 {
-		ev.Kind, ev.Member = group.Rejoin, s.rejoinMember
+	if s.rejoinMemberID != 0 {
+		ev.Kind, ev.Member = group.Rejoin, s.rejoinMemberID
 	}
-	m.step(h, &ev)
+	m.deliverGroupEvent(h, &ev)
 }
 
 // sendMachineResponse sends the response that a group's state machine has produced for a SUB or HEARTBEAT.
-func (m *membership) respond(e *group.Effect) {
+func (m *membership) sendMachineResponse(e *group.Effect) {
 	from, ok := m.sessions.unpark(e.Ref)
 	if !ok {
 		return
 	}
 	s := from.sub
 	if s != nil {
-		m.freeCursors(s)
+		m.releaseReservedCursors(s)
 	}
 	switch {
 	case s != nil && s.abandoned:
 	case e.Code != 0:
 		if s != nil {
-			m.dropSub(s)
+			m.removeSubAndFreeID(s)
 		}
 		if err := m.status.checkWritable(); e.Code == protocol.CodeMetadataReadOnly && err != nil {
 			m.sessions.refuse(from, err) // this error includes the reason
@@ -116,9 +116,9 @@ func (m *membership) respond(e *group.Effect) {
 			m.sessions.respondErr(from, e.Code, e.Text)
 		}
 	case s != nil:
-		s.Member, s.MembershipEpoch, s.AssignmentEpoch, s.open = e.Member, e.MembershipEpoch, e.AssignmentEpoch, true
+		s.Member, s.MembershipEpoch, s.AssignmentEpoch, s.established = e.Member, e.MembershipEpoch, e.AssignmentEpoch, true
 		s.RecordActivity(m.status.now)
-		m.loops.pausedControl().OpenSub(&s.Subscription)
+		m.loops.pauseAndGetControl().OpenSub(&s.Subscription)
 		result := protocol.SubResult{SubscriptionID: s.ID, MemberID: s.Member,
 			MembershipEpoch: s.MembershipEpoch, AssignmentEpoch: s.AssignmentEpoch}
 		m.sessions.respond(from, result.AppendOK(m.sessions.frameBuffer()))
@@ -133,7 +133,7 @@ func (m *membership) handleHeartbeat(from requester, payload []byte) error {
 	if err := hb.Decode(payload); err != nil {
 		return err
 	}
-	switch s := m.touchSub(from.client, hb.SubscriptionID); {
+	switch s := m.findAndTouchSub(from.client, hb.SubscriptionID); {
 	case s == nil:
 		m.sessions.respondErr(from, protocol.CodeUnknownMember,
 			fmt.Sprintf("the connection has no subscription %d: SUB first", hb.SubscriptionID))
@@ -148,7 +148,7 @@ func (m *membership) handleHeartbeat(from requester, payload []byte) error {
 		if hb.State == protocol.MemberLeave {
 			ev.Kind = group.Leave
 		}
-		m.step(m.groupsByID[s.Group], &ev)
+		m.deliverGroupEvent(m.groupsByID[s.Group], &ev)
 	}
 	return nil
 }
@@ -166,7 +166,7 @@ func (m *membership) handleControlAck(from requester, payload []byte) error {
 		// Find the subscription by the notice's id, because the connection may have several members in the group.
 		if s := m.subsByHandle[h.machine.Noticed(ack.NoticeID)]; s != nil && s.client == from.client {
 			s.RecordActivity(m.status.now)
-			m.step(h, &group.Event{Kind: group.Confirm, Session: s.handle, Ack: ack})
+			m.deliverGroupEvent(h, &group.Event{Kind: group.Confirm, Session: s.handle, Ack: ack})
 		}
 	}
 	return nil
@@ -174,18 +174,18 @@ func (m *membership) handleControlAck(from requester, payload []byte) error {
 
 // refuseSub refuses a SUB that has not been passed to its group's state machine yet.
 func (m *membership) refuseSub(s *subscription, err error) {
-	m.freeCursors(s)
-	m.dropSub(s)
+	m.releaseReservedCursors(s)
+	m.removeSubAndFreeID(s)
 	m.sessions.refuse(s.requester(), err)
 }
 
 // refuseWaitingSub refuses a SUB that is still waiting for a commit. Its join may commit anyway. The next leader then
 // has a member that owns no partition and never connects.
-func (m *membership) refuseJoiner(handle uint64, err error) {
-	if s := m.subsByHandle[handle]; s != nil && !s.open {
+func (m *membership) refuseWaitingSub(handle uint64, err error) {
+	if s := m.subsByHandle[handle]; s != nil && !s.established {
 		s.abandoned = true
 		m.notifySessionClosed(s)
-		m.dropSub(s)
+		m.removeSubAndFreeID(s)
 		m.sessions.refuse(s.requester(), err)
 	}
 }
@@ -198,17 +198,17 @@ func (m *membership) disconnect(ss *session) {
 			continue
 		}
 		s.abandoned, s.EndedCode, s.EndedText = true, protocol.CodeUnknownMember, "the connection closed"
-		if s.open {
-			m.loops.pausedControl().CloseSub(&s.Subscription, false)
+		if s.established {
+			m.loops.pauseAndGetControl().CloseSub(&s.Subscription, false)
 		}
-		m.detachSub(s)
+		m.removeSubFromGroup(s)
 		m.notifySessionClosed(s)
 	}
 }
 
 func (m *membership) notifySessionClosed(s *subscription) {
 	if h := m.groupsByID[s.Group]; h != nil {
-		m.step(h, &group.Event{Kind: group.SessionClosed, Session: s.handle})
+		m.deliverGroupEvent(h, &group.Event{Kind: group.SessionClosed, Session: s.handle})
 	}
 }
 
@@ -220,20 +220,20 @@ func (m *membership) endSub(s *subscription, code protocol.ErrorCode, text strin
 	if code == 0 {
 		s.EndedCode, s.EndedText = protocol.CodeUnknownMember, "the member has left the group: SUB again"
 	}
-	if s.open {
-		m.loops.pausedControl().CloseSub(&s.Subscription, graceful)
+	if s.established {
+		m.loops.pauseAndGetControl().CloseSub(&s.Subscription, graceful)
 	}
 	if code == 0 {
-		m.dropSub(s)
+		m.removeSubAndFreeID(s)
 	} else {
-		m.detachSub(s)
+		m.removeSubFromGroup(s)
 	}
 }
 
 // removeSubAndFreeID removes a subscription from its group, and frees its id on the connection.
-func (m *membership) dropSub(s *subscription) {
-	m.detachSub(s)
-	if s.open {
+func (m *membership) removeSubAndFreeID(s *subscription) {
+	m.removeSubFromGroup(s)
+	if s.established {
 		m.loops.ensurePaused().ForgetSub(&s.Subscription)
 	}
 	if ss := m.sessions.lookup(s.client); ss != nil && int(s.ID) <= len(ss.subs) && ss.subs[s.ID-1] == s {
@@ -243,7 +243,7 @@ func (m *membership) dropSub(s *subscription) {
 
 // removeSubFromGroup removes a subscription from its group. It keeps the subscription's id on the connection, so that
 // later requests with that id learn why it ended.
-func (m *membership) detachSub(s *subscription) {
+func (m *membership) removeSubFromGroup(s *subscription) {
 	delete(m.subsByHandle, s.handle)
 	if h := m.groupsByID[s.Group]; h != nil {
 		delete(h.subs, s.handle)
@@ -252,7 +252,7 @@ func (m *membership) detachSub(s *subscription) {
 
 // checkKeySizeLimit returns an error if the topic allows keys that are too long to be delivered to s. A MSG frame
 // cannot carry a key above protocol.MaxKeyLen, so such a topic accepts only subscriptions that receive whole batches.
-func checkKeyLimit(t *metadata.Topic, s *subscription) error {
+func checkKeySizeLimit(t *metadata.Topic, s *subscription) error {
 	if s.AcceptsBatches || t.Settings.KeyLimit() <= protocol.MaxKeyLen {
 		return nil
 	}
@@ -262,20 +262,20 @@ func checkKeyLimit(t *metadata.Topic, s *subscription) error {
 
 // enforceKeySizeLimit ends the subscriptions to t that fail checkKeySizeLimit. It must run in the same pause of the
 // delivery loops as the change of the settings, so that no long key reaches a loop first.
-func (m *membership) enforceKeyLimit(t *metadata.Topic) {
-	m.endSubsFailing(t, protocol.CodeKeysTooLong, func(s *subscription) error { return checkKeyLimit(t, s) })
+func (m *membership) enforceKeySizeLimit(t *metadata.Topic) {
+	m.endSubsFailingCheck(t, protocol.CodeKeysTooLong, func(s *subscription) error { return checkKeySizeLimit(t, s) })
 }
 
 // endSubsFailingCheck calls check for each subscription to t, and ends those for which it returns an error. Each such
 // error must wrap the given error code.
-func (m *membership) endSubsFailing(t *metadata.Topic, code protocol.ErrorCode, check func(*subscription) error) {
+func (m *membership) endSubsFailingCheck(t *metadata.Topic, code protocol.ErrorCode, check func(*subscription) error) {
 	for _, handle := range slices.Sorted(maps.Keys(m.subsByHandle)) {
 		s := m.subsByHandle[handle]
 		if s == nil || s.Topic != t.ID {
 			continue
 		}
-		if err := check(s); err != nil && !s.open {
-			m.refuseJoiner(handle, err)
+		if err := check(s); err != nil && !s.established {
+			m.refuseWaitingSub(handle, err)
 		} else if err != nil {
 			m.endSub(s, code, port.ErrorText(err, code), true)
 			m.notifySessionClosed(s)

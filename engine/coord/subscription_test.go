@@ -37,7 +37,7 @@ func TestSub_JoinsAndReceivesItsPartitions(t *testing.T) {
 	b.confirm(c)
 	b.want("delivery", b.d.take(), "own 1 p0 e1; own 1 p1 e2")
 	b.want("heartbeat", b.do(c, heartbeat(1, firstMember, 1, 1, protocol.MemberActive)), "OK HEARTBEAT")
-	s := b.c.members.touchSub(c, 1)
+	s := b.c.members.findAndTouchSub(c, 1)
 	if s.Member != firstMember || s.MembershipEpoch != 1 || s.AssignmentEpoch != 1 {
 		t.Fatalf("subscription %+v", s)
 	}
@@ -80,8 +80,8 @@ func TestSub_Refusals(t *testing.T) {
 		b.do(c, frame)
 		b.want(what, c.last, "ERR 0x0003 ")
 	}
-	if len(b.c.members.subsByHandle) != 0 || len(b.c.sessions.parked) != 0 {
-		t.Errorf("%d subscriptions and %d requests are left", len(b.c.members.subsByHandle), len(b.c.sessions.parked))
+	if len(b.c.members.subsByHandle) != 0 || len(b.c.sessions.parkedRequests) != 0 {
+		t.Errorf("%d subscriptions and %d requests are left", len(b.c.members.subsByHandle), len(b.c.sessions.parkedRequests))
 	}
 }
 
@@ -160,10 +160,10 @@ func TestSub_ClosedWhileWaitingLeavesNothing(t *testing.T) {
 	b.c.runTurn()
 	b.commit()
 	b.advance(5 * time.Second)
-	if len(b.c.members.subsByHandle) != 0 || len(b.c.sessions.parked) != 0 || len(b.c.sessions.byID) != 0 ||
+	if len(b.c.members.subsByHandle) != 0 || len(b.c.sessions.parkedRequests) != 0 || len(b.c.sessions.byID) != 0 ||
 		len(b.c.members.groupsByID[1].subs) != 0 {
 		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.members.subsByHandle),
-			len(b.c.sessions.parked), len(b.c.sessions.byID))
+			len(b.c.sessions.parkedRequests), len(b.c.sessions.byID))
 	}
 	if n := len(b.c.meta.Group(1).Members); n != 0 {
 		t.Errorf("%d members are left", n)
@@ -180,9 +180,9 @@ func TestSub_ChurnLeaksNothing(t *testing.T) {
 		b.closeClient(c)
 	}
 	b.advance(4 * time.Second)
-	if len(b.c.members.subsByHandle)+len(b.c.sessions.parked)+len(b.c.sessions.byID)+len(b.c.members.groupsByID[1].subs)+len(b.c.meta.Group(1).Members) != 0 {
+	if len(b.c.members.subsByHandle)+len(b.c.sessions.parkedRequests)+len(b.c.sessions.byID)+len(b.c.members.groupsByID[1].subs)+len(b.c.meta.Group(1).Members) != 0 {
 		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.members.subsByHandle),
-			len(b.c.sessions.parked), len(b.c.sessions.byID))
+			len(b.c.sessions.parkedRequests), len(b.c.sessions.byID))
 	}
 }
 
@@ -267,7 +267,7 @@ func TestSession_SilentMemberIsRemovedAnyOperationKeepsIt(t *testing.T) {
 	b.do(c, sub("g", 1))
 	b.confirm(c)
 	b.advance(9 * time.Second)
-	b.c.members.touchSub(c, 1) // what delivery does for each PULL, ACK, NACK and CREDIT
+	b.c.members.findAndTouchSub(c, 1) // what delivery does for each PULL, ACK, NACK and CREDIT
 	b.advance(9 * time.Second)
 	if len(b.c.meta.Group(1).Members) != 1 {
 		t.Fatal("a member that sends operations was removed")
@@ -276,7 +276,7 @@ func TestSession_SilentMemberIsRemovedAnyOperationKeepsIt(t *testing.T) {
 	b.advance(2 * time.Second)
 	b.want("delivery", b.d.take(), "disown g1 p0 e1 graceful=false; close 1 graceful=false ended=0x0026")
 	b.want("next op", b.do(c, heartbeat(1, firstMember, 1, 1, protocol.MemberActive)), "ERR 0x0026 the member sent nothing")
-	if s := b.c.members.touchSub(c, 1); s == nil || s.EndedCode != protocol.CodeUnknownMember {
+	if s := b.c.members.findAndTouchSub(c, 1); s == nil || s.EndedCode != protocol.CodeUnknownMember {
 		t.Errorf("delivery finds %+v", s)
 	}
 }
@@ -285,13 +285,13 @@ func TestNotice_IsRepeatedAndItsSilenceRemovesTheMember(t *testing.T) {
 	b, c := withTopic(t, 1)
 	b.do(c, sub("g", 1))
 	for range 3 {
-		b.c.members.touchSub(c, 1)
+		b.c.members.findAndTouchSub(c, 1)
 		b.advance(3 * time.Second)
 	}
 	if len(c.pushed) != 10 || c.pushed[9] != c.pushed[0] {
 		t.Errorf("%d notices", len(c.pushed))
 	}
-	b.c.members.touchSub(c, 1)
+	b.c.members.findAndTouchSub(c, 1)
 	b.advance(time.Second)
 	b.want("next op", b.do(c, heartbeat(1, firstMember, 1, 0, protocol.MemberActive)), "ERR 0x0026 the member did not confirm")
 }

@@ -35,13 +35,13 @@ type topicIDs struct {
 	// announcedIncarnation is the newest incarnation that was sent to the journals. committedIncarnation is the newest
 	// one that all journals have committed.
 	announcedIncarnation, committedIncarnation uint64
-	pendingJournals                            int  // journals that have not committed the last announcement
-	announcementCurrent                        bool // the metadata's current table was announced, or need not be
+	pendingJournalCount                        int  // journals that have not committed the last announcement
+	tableAnnounced                             bool // the metadata's current table was announced, or need not be
 	releaseInFlight                            bool // a TopicIDsReleased mutation is in flight
 	ranOutOfIDs                                bool // a request found no id
 	// pendingCreationCount counts the topics whose creation is in flight, and reservedIDs holds their ids.
-	pendingCreations int
-	reserved         map[uint16]bool
+	pendingCreationCount int
+	reservedIDs          map[uint16]bool
 	// lastOrphanID is the highest topic id that orphanTopics.proposeRecreation has proposed.
 	lastOrphanID uint16
 }
@@ -51,13 +51,13 @@ const idReserveDivisor = 16
 
 // nextID picks the id for a new topic. The error wraps a response code.
 func (a *topicIDs) nextID(name string) (uint16, error) {
-	if fresh := int(max(a.meta.LastTopic(), a.lastOrphanID)) + a.pendingCreations + 1; fresh <= a.opts.TopicIDs {
+	if fresh := int(max(a.meta.LastTopic(), a.lastOrphanID)) + a.pendingCreationCount + 1; fresh <= a.opts.TopicIDs {
 		return uint16(fresh), nil
 	}
 	if err := feature.Level(a.meta.FeatureLevel()).Require(feature.IDReuse); err != nil {
 		return 0, fmt.Errorf("all %d topic ids have been used: %w", a.opts.TopicIDs, err)
 	}
-	usable := func(id uint16) bool { return !a.reserved[id] && a.incarnation(id) <= a.committedIncarnation }
+	usable := func(id uint16) bool { return !a.reservedIDs[id] && a.incarnation(id) <= a.committedIncarnation }
 	if id := a.meta.ReusableTopicID(name, usable); id != 0 {
 		return id, nil
 	}
@@ -66,33 +66,33 @@ func (a *topicIDs) nextID(name string) (uint16, error) {
 		return 0, fmt.Errorf("none of the %d topic ids is free for this name: delete another topic: %w",
 			a.opts.TopicIDs, protocol.CodeQuotaExceeded)
 	}
-	a.ranOutOfIDs = a.pendingJournals == 0 && !a.releaseInFlight
+	a.ranOutOfIDs = a.pendingJournalCount == 0 && !a.releaseInFlight
 	return 0, fmt.Errorf("the ids of deleted topics are being prepared for reuse; try again: %w",
 		protocol.CodeBackpressure)
 }
 
 func (a *topicIDs) reserve(id uint16) {
-	a.pendingCreations++
-	a.reserved[id] = true
+	a.pendingCreationCount++
+	a.reservedIDs[id] = true
 }
 
 func (a *topicIDs) unreserve(id uint16) {
-	a.pendingCreations--
-	delete(a.reserved, id)
+	a.pendingCreationCount--
+	delete(a.reservedIDs, id)
 }
 
 // recycleIDs releases the ids of deleted topics for reuse when few ids are left, and announces their new incarnations
 // to the journals. It runs in every turn of a leader.
 func (a *topicIDs) recycleIDs() {
-	if a.recycler == nil || a.releaseInFlight || a.pendingJournals > 0 || a.status.quarantineReason != "" {
+	if a.recycler == nil || a.releaseInFlight || a.pendingJournalCount > 0 || a.status.quarantineReason != "" {
 		return
 	}
-	if !a.announcementCurrent {
-		a.announcementCurrent = true
+	if !a.tableAnnounced {
+		a.tableAnnounced = true
 		// Send the table of incarnations to the journals. A new leader always does so again, because its predecessor
 		// may not have finished.
 		if table := a.meta.Incarnations(); table.Newest() > a.announcedIncarnation {
-			a.announcedIncarnation, a.pendingJournals = table.Newest(), len(a.journalIncarnations)
+			a.announcedIncarnation, a.pendingJournalCount = table.Newest(), len(a.journalIncarnations)
 			a.recycler.Announce(table)
 			return
 		}
@@ -109,7 +109,7 @@ func (a *topicIDs) recycleIDs() {
 	a.releaseInFlight = a.log.propose(m, func(err error) {
 		a.releaseInFlight = false
 		if err == nil {
-			a.ranOutOfIDs, a.announcementCurrent = false, false
+			a.ranOutOfIDs, a.tableAnnounced = false, false
 			a.opts.Logger.Info("released ids of deleted topics for reuse", logevent.IDsReleased.Attr(), "ids", m.Count)
 		}
 	}) == nil
@@ -119,7 +119,7 @@ func (a *topicIDs) restoreIncarnations(journal int, table incarnation.Table) inc
 	// On a node without peers, a topic is created only after all journals have adopted its incarnation. If a journal
 	// lacks the incarnation of an existing topic, it has therefore lost its table, and the metadata can supply the
 	// entry.
-	if a.opts.isOnlyCopy() && a.status.quarantineReason == "" {
+	if a.opts.hasNoPeers() && a.status.quarantineReason == "" {
 		lost := map[uint16]uint64{}
 		for _, t := range a.meta.Topics() {
 			if inc := a.incarnation(t.ID); inc > table.Of(t.ID) {
@@ -144,10 +144,10 @@ func (a *topicIDs) incarnationMatches(topic, partition uint16) bool {
 // Recycler.Announce. Any goroutine may call it.
 func (c *Coordinator) IncarnationsCommitted() {
 	c.mailbox.postFunc(func() {
-		c.ids.pendingJournals--
-		if c.ids.pendingJournals == 0 {
+		c.ids.pendingJournalCount--
+		if c.ids.pendingJournalCount == 0 {
 			c.ids.committedIncarnation = c.ids.announcedIncarnation
-			c.catalog.orphans.adoptReused()
+			c.catalog.orphans.recreateWithReusedIDs()
 		}
 	})
 }
@@ -181,7 +181,7 @@ func (c *Coordinator) RestoreIncarnations(journal int, table incarnation.Table) 
 
 // IncarnationDeleted reports whether the topic that had this incarnation of an id is known to be deleted.
 func (c *Coordinator) IncarnationDeleted(id uint16, inc uint64) bool {
-	if c.status.quarantineReason != "" || (c.opts.isOnlyCopy() && c.meta.Topic(id) != nil) {
+	if c.status.quarantineReason != "" || (c.opts.hasNoPeers() && c.meta.Topic(id) != nil) {
 		return false
 	}
 	return c.meta.IncarnationDeleted(id, inc)

@@ -28,7 +28,7 @@ type localTrims struct {
 	ids       *topicIDs
 	journalOf Placement
 
-	journals []followedJournal
+	journals []journalTrimState
 	// retryAt is when a follower retries the trims that wait for parcels, or 0.
 	retryAt time.Duration
 	// metadataAheadOfPlans is set while the metadata's snapshot may contain trims whose trim.Plan rows have not arrived
@@ -36,22 +36,22 @@ type localTrims struct {
 	// those parcels.
 	metadataAheadOfPlans bool
 	// reconstructedPlans stands in for the trim plans that were lost with journal 0, until new ones are committed.
-	assumedPlans map[trim.Key]trim.Plan
-	salvage      parcelSalvage
+	reconstructedPlans map[trim.Key]trim.Plan
+	salvage            parcelSalvage
 
 	logStartsMu sync.RWMutex
 	logStarts   map[trim.Key]uint64 // see Coordinator.LogStart
 }
 
 // journalTrimState is what a follower tracks about one journal in order to apply trims.
-type followedJournal struct {
+type journalTrimState struct {
 	// changedPartitions lists the partitions whose trim.Plan or trim.Receipt has changed. The journal's delivery loop
 	// appends to it.
 	changedPartitions []trim.Key
 	// hasAllParcelRecords is set once this node has the record of every parcel that the ledger lists. It never becomes
 	// false again, because only the snapshot of a catch-up can list a parcel before its record has arrived.
 	// checkedSinceLastRetry prevents another search for missing records before the next retry.
-	parcelsComplete, parcelsChecked bool
+	hasAllParcelRecords, checkedSinceLastRetry bool
 	// catchingUp is set until the journal's catch-up ends. Meanwhile any record may be missing.
 	catchingUp bool
 }
@@ -81,10 +81,10 @@ func (l *localTrims) storedState(t *metadata.Topic, partition uint16) trim.State
 
 // stateCorrectedForLosses returns a partition's stored trim state, adjusted for any trim plans, parcels and metadata
 // that this node has lost.
-func (l *localTrims) correctedState(t *metadata.Topic, partition uint16) trim.State {
+func (l *localTrims) stateCorrectedForLosses(t *metadata.Topic, partition uint16) trim.State {
 	s := l.storedState(t, partition)
 	s.Receipt = l.salvage.effectiveReceipt(l.partitionKey(t, partition), s.Receipt)
-	if plan := l.assumedPlans[l.partitionKey(t, partition)]; s.PreviousTrim < plan.TargetTrim {
+	if plan := l.reconstructedPlans[l.partitionKey(t, partition)]; s.PreviousTrim < plan.TargetTrim {
 		s.Plan = plan
 	}
 	if mutant.Is("trim-on-other-journal") {
@@ -92,7 +92,7 @@ func (l *localTrims) correctedState(t *metadata.Topic, partition uint16) trim.St
 	}
 	// Undo the release of segments if it belongs to a trim that the metadata lacks, no peer can supply that metadata,
 	// and the parcels cannot be read without it.
-	if s.ReleasedBefore > s.CommittedTrim && !l.hasOtherCopies() && !l.canServeParcels(t, partition) {
+	if s.ReleasedBefore > s.CommittedTrim && !l.hasPeers() && !l.canServeParcels(t, partition) {
 		s.ReleasedBefore, s.PreparedTrim = s.CommittedTrim, s.ReleasedBefore // as if that trim had never been committed
 	}
 	return s
@@ -121,13 +121,13 @@ func parcelOwner(row compact.ParcelRow) trim.Key {
 
 // forEachTrimmedPartition visits each partition that has any trim state. It skips a partition whose journal is at
 // another incarnation of the topic id than the metadata. It visits none while the metadata is quarantined.
-func (l *localTrims) forEachTrimmed(visit func(*metadata.Topic, uint16, trim.State)) {
+func (l *localTrims) forEachTrimmedPartition(visit func(*metadata.Topic, uint16, trim.State)) {
 	if l.status.quarantineReason != "" {
 		return
 	}
 	for _, t := range l.meta.Topics() {
 		for i := range t.Partitions {
-			if s := l.correctedState(t, i); s != (trim.State{CommittedTrim: 1}) && l.ids.incarnationMatches(t.ID, i) {
+			if s := l.stateCorrectedForLosses(t, i); s != (trim.State{CommittedTrim: 1}) && l.ids.incarnationMatches(t.ID, i) {
 				visit(t, i, s)
 			}
 		}
@@ -135,13 +135,13 @@ func (l *localTrims) forEachTrimmed(visit func(*metadata.Topic, uint16, trim.Sta
 }
 
 // hasPeers reports whether this node has peers. If so, it can lead only when a majority elects it.
-func (l *localTrims) hasOtherCopies() bool { return !l.opts.isOnlyCopy() }
+func (l *localTrims) hasPeers() bool { return !l.opts.hasNoPeers() }
 
 // firstToKeep returns the sequence before which this node needs no segments.
 func (l *localTrims) firstToKeep(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
 	switch {
 	case !l.status.standby:
-		return s.FirstToKeepAsLeader(l.hasOtherCopies())
+		return s.FirstToKeepAsLeader(l.hasPeers())
 	case s.ReleasedBefore > s.FirstToKeepWithoutParcels() && l.hasAllParcels(l.journalOf(t.ID, partition)):
 		// Do not go beyond the metadata's trim. Metadata that lacks a trim may also lack the hidden topic of its
 		// parcels.
@@ -157,18 +157,18 @@ func (l *localTrims) hasAllParcels(journal int) bool {
 	if j.catchingUp {
 		return false
 	}
-	if !j.parcelsComplete && !j.parcelsChecked {
-		j.parcelsChecked, j.parcelsComplete = true, len(l.loops.ensurePaused().MissingParcels(journal)) == 0
+	if !j.hasAllParcelRecords && !j.checkedSinceLastRetry {
+		j.checkedSinceLastRetry, j.hasAllParcelRecords = true, len(l.loops.ensurePaused().MissingParcels(journal)) == 0
 	}
-	if !j.parcelsComplete && l.retryAt == 0 {
+	if !j.hasAllParcelRecords && l.retryAt == 0 {
 		l.retryAt = l.status.now + trimRetryInterval
 	}
-	return j.parcelsComplete
+	return j.hasAllParcelRecords
 }
 
 // publishFirstSequence tells readers where a partition's segments and its log begin. It returns the first sequence that
 // the segments must keep.
-func (l *localTrims) publishStart(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
+func (l *localTrims) publishFirstSequence(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
 	first := l.firstToKeep(t, partition, s)
 	if first > 1 {
 		l.loops.ensurePaused().SetFirstSequence(t.ID, partition, first)
@@ -203,15 +203,15 @@ func (l *localTrims) removeSegments(t *metadata.Topic, partition uint16, s trim.
 	if l.metadataAheadOfPlans && l.status.standby {
 		return
 	}
-	first := l.publishStart(t, partition, s)
+	first := l.publishFirstSequence(t, partition, s)
 	// Delete only what retention and purges have removed if the segments may hold the last copy of messages whose
 	// parcels are lost. On a node without peers, that is so if the partition has a known loss. It is also so until the
 	// node leads, because only then does it know all its losses.
-	if !l.hasOtherCopies() && (l.status.standby || l.salvage.keepsFiles(t, partition)) {
+	if !l.hasPeers() && (l.status.standby || l.salvage.mustKeepFiles(t, partition)) {
 		first = s.LogStart
 	}
 	if first > 1 {
-		segmentDeletion{l, t, partition, first}.applyCommitted(s)
+		segmentDeletion{l, t, partition, first}.deleteForCommittedTrim(s)
 	}
 }
 
@@ -221,7 +221,7 @@ func (l *localTrims) applyTrim(t *metadata.Topic, partition uint16) {
 	if !l.ids.incarnationMatches(t.ID, partition) {
 		return
 	}
-	l.removeSegments(t, partition, l.correctedState(t, partition))
+	l.removeSegments(t, partition, l.stateCorrectedForLosses(t, partition))
 	if !l.status.standby {
 		l.loops.ensurePaused().DropRemovedMessages(t.ID, partition)
 	}
@@ -242,11 +242,11 @@ func (l *localTrims) applyMutation(m *metadata.TopicTrimmed) {
 
 // reapplyAll applies every committed trim again. That completes the trims that were postponed, and those that were
 // interrupted before the store had deleted all their segments.
-func (l *localTrims) reapplyAll() { l.forEachTrimmed(l.removeSegments) }
+func (l *localTrims) reapplyAll() { l.forEachTrimmedPartition(l.removeSegments) }
 
 // watchTrimRows makes a follower's delivery loops call wake when a trim.Plan or trim.Receipt row changes. The
 // coordinator must then call applyChangedTrimRows.
-func (l *localTrims) watchRows(wake func()) {
+func (l *localTrims) watchTrimRows(wake func()) {
 	for i, loop := range l.loops.ensurePaused().Loops() {
 		j := &l.journals[i]
 		changed := func(key string, _ []byte) {
@@ -261,7 +261,7 @@ func (l *localTrims) watchRows(wake func()) {
 }
 
 // stopWatchingTrimRows undoes watchTrimRows when the node becomes leader.
-func (l *localTrims) stopWatchingRows() {
+func (l *localTrims) stopWatchingTrimRows() {
 	for i, loop := range l.loops.ensurePaused().Loops() {
 		l.journals[i].changedPartitions = nil
 		loop.Table(trim.PlanTable).Watch(nil)
@@ -271,7 +271,7 @@ func (l *localTrims) stopWatchingRows() {
 }
 
 // applyChangedTrimRows applies, on a follower, the trims of the partitions whose trim.Plan or trim.Receipt has changed.
-func (l *localTrims) applyChangedRows() {
+func (l *localTrims) applyChangedTrimRows() {
 	l.loops.ensurePaused()
 	for i := range l.journals {
 		changed := l.journals[i].changedPartitions
@@ -291,7 +291,7 @@ func (l *localTrims) tick() (next time.Duration, due bool) {
 	if l.retryAt != 0 && l.status.now >= l.retryAt {
 		l.retryAt = 0
 		for i := range l.journals {
-			l.journals[i].parcelsChecked = false
+			l.journals[i].checkedSinceLastRetry = false
 		}
 		l.reapplyAll()
 	}
@@ -361,7 +361,7 @@ func (l *localTrims) onPlansCaughtUp() {
 // first is the sequence at which the partition now begins; lower sequences must not be assigned to new messages. Call
 // EachTrimmed after the last replay.
 func (c *Coordinator) EachTrimmed(do func(topic, partition uint16, first wal.Sequence)) {
-	c.trims.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
+	c.trims.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, s trim.State) {
 		first := s.FirstToKeepLocally()
 		if c.trims.metadataAheadOfPlans && (t.Settings.Compacted() || delivery.IsHiddenTopic(t.Name)) {
 			first = max(s.LastUnconditionalTrim, s.LogStart, s.ReleasedBefore)

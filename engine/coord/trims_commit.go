@@ -34,48 +34,48 @@ type trimWriter struct {
 	unrecordedLosses map[trim.Key]wal.Sequence
 	// noCleanupNeeded is false while a trim may have been interrupted between its steps, or a deleted topic may still
 	// have trim rows in the ledgers. cleanUpInterruptedTrims then runs at nextCleanupAt.
-	allSettled   bool
-	nextSettleAt time.Duration
-	featureLevel uint16 // the feature level at the last tick
+	noCleanupNeeded bool
+	nextCleanupAt   time.Duration
+	featureLevel    uint16 // the feature level at the last tick
 }
 
 // trimJob commits the trims of several partitions of one topic together. Its requests are sorted by partition.
 type trimJob struct {
-	topic *metadata.Topic
-	moves []trim.Request
-	steps [][4]trim.State // for each request: the state after each of its four commit steps
-	done  func(error)
+	topic            *metadata.Topic
+	requests         []trim.Request
+	statesAfterSteps [][4]trim.State // for each request: the state after each of its four commit steps
+	done             func(error)
 }
 
 // becomeLeader looks for lost messages, then tells readers where each partition begins and what it has lost.
 func (w *trimWriter) becomeLeader() {
-	w.localTrims.stopWatchingRows()
+	w.localTrims.stopWatchingTrimRows()
 	w.unrecordedLosses, w.featureLevel = w.losses.findLosses(), w.meta.FeatureLevel()
-	w.localTrims.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
+	w.localTrims.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, s trim.State) {
 		s.LostBefore = max(s.LostBefore, w.unrecordedLosses[w.localTrims.partitionKey(t, partition)])
-		w.localTrims.publishStart(t, partition, s)
+		w.localTrims.publishFirstSequence(t, partition, s)
 	})
 }
 
 // commitTrimRequests commits and applies trims of t, which must be sorted by partition. done is called once, possibly
 // before commitTrimRequests returns. After an error, some of the trims may still have taken effect.
-func (w *trimWriter) commitMoves(t *metadata.Topic, moves []trim.Request, done func(error)) {
+func (w *trimWriter) commitTrimRequests(t *metadata.Topic, moves []trim.Request, done func(error)) {
 	needsPlan := func(m trim.Request) bool {
-		return m.LogStart < m.FirstToKeep || w.localTrims.correctedState(t, m.Partition).HasPlan()
+		return m.LogStart < m.FirstToKeep || w.localTrims.stateCorrectedForLosses(t, m.Partition).HasPlan()
 	}
 	switch {
 	case len(moves) == 0:
 		done(nil)
 	case len(moves) > maxTrimsPerCommit:
-		w.commitMoves(t, moves[:maxTrimsPerCommit], func(err error) {
+		w.commitTrimRequests(t, moves[:maxTrimsPerCommit], func(err error) {
 			if err != nil {
 				done(err)
 				return
 			}
-			w.postToCoordinator(func() { w.commitMoves(t, moves[maxTrimsPerCommit:], done) })
+			w.postToCoordinator(func() { w.commitTrimRequests(t, moves[maxTrimsPerCommit:], done) })
 		})
 	case t.Settings.Compacted() || len(w.jobQueues[t]) > 0 || slices.ContainsFunc(moves, needsPlan):
-		w.enqueueJob(&trimJob{topic: t, moves: moves, done: done})
+		w.enqueueJob(&trimJob{topic: t, requests: moves, done: done})
 	default:
 		w.commitUnconditional(t, moves, done)
 	}
@@ -84,7 +84,7 @@ func (w *trimWriter) commitMoves(t *metadata.Topic, moves []trim.Request, done f
 // requestForRemoval returns the trim request with which retention or a purge removes the messages before the sequence
 // first. If the timer store has parcels before that sequence, the log start advances only to the oldest of them,
 // because their delayed messages remain.
-func (w *trimWriter) removalMove(t *metadata.Topic, partition uint16, first wal.Sequence) trim.Request {
+func (w *trimWriter) requestForRemoval(t *metadata.Topic, partition uint16, first wal.Sequence) trim.Request {
 	m := trim.Request{Partition: partition, FirstToKeep: first}
 	if !delivery.IsHiddenTopic(t.Name) { // a hidden topic's records may have been moved, not discarded
 		m.LogStart = w.loops.ensurePaused().RangesWithoutParcels(t.ID, partition, first)[0].To
@@ -98,15 +98,15 @@ func (w *trimWriter) removalMove(t *metadata.Topic, partition uint16, first wal.
 func (w *trimWriter) commitRemoval(t *metadata.Topic, found []wal.Beginning, done func(error)) {
 	var moves []trim.Request
 	for _, b := range found {
-		s := w.localTrims.correctedState(t, b.Partition)
+		s := w.localTrims.stateCorrectedForLosses(t, b.Partition)
 		startMatters := t.Settings.Compacted() || (s.LostBefore > s.LogStart && !delivery.IsHiddenTopic(t.Name))
 		if b.First > w.localTrims.firstToKeep(t, b.Partition, s) || (startMatters && b.First > max(s.LogStart, 1)) {
-			moves = append(moves, w.removalMove(t, b.Partition, b.First))
+			moves = append(moves, w.requestForRemoval(t, b.Partition, b.First))
 			w.loops.ensurePaused().AnnounceTrim(t.ID, b.Partition, b.First)
 		}
 	}
 	slices.SortFunc(moves, func(a, b trim.Request) int { return cmp.Compare(a.Partition, b.Partition) })
-	w.commitMoves(t, moves, func(err error) {
+	w.commitTrimRequests(t, moves, func(err error) {
 		for _, m := range moves {
 			if err != nil && w.topicExists(t) {
 				w.loops.ensurePaused().CancelTrim(t.ID, m.Partition, m.FirstToKeep)
@@ -122,12 +122,12 @@ func (w *trimWriter) commitRemoval(t *metadata.Topic, found []wal.Beginning, don
 func (w *trimWriter) recordLogStarts(t *metadata.Topic) {
 	var moves []trim.Request
 	for i := range t.Partitions {
-		if first := w.localTrims.firstToKeep(t, i, w.localTrims.correctedState(t, i)); first > 1 {
+		if first := w.localTrims.firstToKeep(t, i, w.localTrims.stateCorrectedForLosses(t, i)); first > 1 {
 			moves = append(moves, trim.Request{Partition: i, LogStart: first})
 		}
 	}
 	// An error is ignored. Readers then merely see a gap at the beginning of the log.
-	w.commitMoves(t, moves, func(error) {})
+	w.commitTrimRequests(t, moves, func(error) {})
 }
 
 func (w *trimWriter) topicExists(t *metadata.Topic) bool {
@@ -171,10 +171,10 @@ func (w *trimWriter) enqueueJob(job *trimJob) {
 }
 
 func (w *trimWriter) startJob(job *trimJob) {
-	for _, m := range job.moves {
+	for _, m := range job.requests {
 		m.LostBefore = w.unrecordedLosses[w.localTrims.partitionKey(job.topic, m.Partition)]
-		job.steps = append(job.steps,
-			w.localTrims.correctedState(job.topic, m.Partition).StatesAfterCommitSteps(m, w.localTrims.hasOtherCopies()))
+		job.statesAfterSteps = append(job.statesAfterSteps,
+			w.localTrims.stateCorrectedForLosses(job.topic, m.Partition).StatesAfterCommitSteps(m, w.localTrims.hasPeers()))
 	}
 	w.commitStep(job, 0, nil)
 }
@@ -183,7 +183,7 @@ func (w *trimWriter) startJob(job *trimJob) {
 // step. err is the outcome of the previous step.
 func (w *trimWriter) commitStep(job *trimJob, n int, err error) {
 	t := job.topic
-	if err != nil || n == len(job.steps[0]) {
+	if err != nil || n == len(job.statesAfterSteps[0]) {
 		w.finishJob(job, err)
 		return
 	}
@@ -192,9 +192,9 @@ func (w *trimWriter) commitStep(job *trimJob, n int, err error) {
 		return
 	}
 	writes, mutation := make([]port.Write, len(w.localTrims.journals)), &metadata.TopicTrimmed{Topic: t.ID}
-	for i, m := range job.moves {
+	for i, m := range job.requests {
 		switch key, current, s := w.localTrims.partitionKey(t, m.Partition),
-			w.localTrims.correctedState(t, m.Partition), job.steps[i][n]; {
+			w.localTrims.stateCorrectedForLosses(t, m.Partition), job.statesAfterSteps[i][n]; {
 		case s.Receipt != current.Receipt:
 			s.Receipt.Put(&writes[w.localTrims.journalOf(t.ID, m.Partition)].Changes, key)
 		case s.Plan != current.Plan:
@@ -246,7 +246,7 @@ func (w *trimWriter) commitWrites(writes []port.Write, done func(error)) {
 // finishJob applies whatever the job has committed, and starts the topic's next one.
 func (w *trimWriter) finishJob(job *trimJob, err error) {
 	t := job.topic
-	for _, m := range job.moves {
+	for _, m := range job.requests {
 		if w.meta.Topic(t.ID) == t && w.status.checkLeader() == nil {
 			w.localTrims.applyTrim(t, m.Partition)
 		}
@@ -254,8 +254,8 @@ func (w *trimWriter) finishJob(job *trimJob, err error) {
 			delete(w.unrecordedLosses, w.localTrims.partitionKey(t, m.Partition))
 		}
 	}
-	w.allSettled = w.allSettled && err == nil
-	w.losses.dropRemoved()
+	w.noCleanupNeeded = w.noCleanupNeeded && err == nil
+	w.losses.forgetRemovedLosses()
 	job.done(err)
 	w.jobQueues[t] = w.jobQueues[t][1:]
 	if len(w.jobQueues[t]) == 0 {
@@ -270,31 +270,31 @@ func (w *trimWriter) finishJob(job *trimJob, err error) {
 func (w *trimWriter) tick() (next time.Duration, due bool) {
 	if level := w.meta.FeatureLevel(); level != w.featureLevel {
 		w.featureLevel = level
-		w.localTrims.forEachTrimmed(w.localTrims.publishLogStart)
+		w.localTrims.forEachTrimmedPartition(w.localTrims.publishLogStart)
 	}
-	if w.allSettled || w.status.checkWritable() != nil {
+	if w.noCleanupNeeded || w.status.checkWritable() != nil {
 		return 0, false
 	}
-	if w.status.now >= w.nextSettleAt {
-		w.allSettled, w.nextSettleAt = true, w.status.now+trimRetryInterval
-		w.settleInterrupted()
+	if w.status.now >= w.nextCleanupAt {
+		w.noCleanupNeeded, w.nextCleanupAt = true, w.status.now+trimRetryInterval
+		w.cleanUpInterruptedTrims()
 	}
-	return w.nextSettleAt, !w.allSettled
+	return w.nextCleanupAt, !w.noCleanupNeeded
 }
 
 // cleanUpInterruptedTrims completes or abandons interrupted trims, records newly found losses, and deletes the trim
 // rows of deleted topics.
-func (w *trimWriter) settleInterrupted() {
+func (w *trimWriter) cleanUpInterruptedTrims() {
 	moves := map[*metadata.Topic][]trim.Request{}
-	w.localTrims.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
+	w.localTrims.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, s trim.State) {
 		if w.unrecordedLosses[w.localTrims.partitionKey(t, partition)] != 0 ||
-			!s.IsSettled(w.localTrims.hasOtherCopies()) {
+			!s.IsSettled(w.localTrims.hasPeers()) {
 			moves[t] = append(moves[t], trim.Request{Partition: partition})
 		}
 	})
 	for _, t := range w.meta.Topics() {
 		for batch := range slices.Chunk(moves[t], maxTrimsPerCommit) {
-			w.enqueueJob(&trimJob{topic: t, moves: batch, done: func(error) {}})
+			w.enqueueJob(&trimJob{topic: t, requests: batch, done: func(error) {}})
 		}
 	}
 	w.deleteStaleRows()
@@ -310,7 +310,7 @@ func (w *trimWriter) deleteStaleRows() {
 				switch k := trim.ParseKey(row); {
 				case w.localTrims.topicOf(k) != nil:
 				case deleted == maxTrimsPerCommit:
-					w.allSettled = false
+					w.noCleanupNeeded = false
 				default:
 					deleted++
 					writes[journal].Changes.Delete(table, []byte(row))
@@ -319,12 +319,12 @@ func (w *trimWriter) deleteStaleRows() {
 			}
 		}
 	}
-	w.commitWrites(writes, func(err error) { w.allSettled = w.allSettled && err == nil })
+	w.commitWrites(writes, func(err error) { w.noCleanupNeeded = w.noCleanupNeeded && err == nil })
 }
 
 // onTopicDeleted forgets the losses of a deleted topic. If the topic may have trim rows in the ledgers, it also
 // schedules their deletion.
 func (w *trimWriter) onTopicDeleted() {
-	w.losses.dropRemoved()
-	w.allSettled = w.allSettled && w.loops.ensurePaused().Loops()[0].Table(trim.PlanTable).Len() == 0
+	w.losses.forgetRemovedLosses()
+	w.noCleanupNeeded = w.noCleanupNeeded && w.loops.ensurePaused().Loops()[0].Table(trim.PlanTable).Len() == 0
 }

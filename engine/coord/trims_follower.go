@@ -28,7 +28,7 @@ type removedRange struct {
 	delivery.Range
 }
 
-const removedRangeEntries = 4
+const entriesPerRemovedRange = 4
 
 // appendTo appends the four entries that encode v. The peer protocol does not allow a First of 0, so the incarnation is
 // stored plus 1, and the unused First of the second entry is 1.
@@ -40,28 +40,28 @@ func (v removedRange) appendTo(list []Beginning) []Beginning {
 // fullDiskTrimmer frees disk space on a follower whose disk is full, by applying trims that the leader reports
 // directly. The follower cannot wait for those trims to arrive in its log, because they may come after messages for
 // which it has no space.
-type followerTrim struct{ *localTrims }
+type fullDiskTrimmer struct{ *localTrims }
 
 // Beginnings lists the ranges that retention and purges have removed; see Beginning. It passes the list to the function
 // do, which runs on the coordinator's goroutine and may keep the list.
 func (c *Coordinator) Beginnings(do func([]Beginning)) {
-	c.mailbox.postFunc(func() { do(followerTrim{c.trims}.listRemoved()) })
+	c.mailbox.postFunc(func() { do(fullDiskTrimmer{c.trims}.encodeRemovedRanges()) })
 }
 
 // Relieve frees a follower's disk space by deleting the ranges in list, which comes from Beginnings on the leader. The
 // follower keeps the segments whose parcels it lacks. Relieve takes ownership of list.
 func (c *Coordinator) Relieve(list []Beginning) {
-	c.mailbox.postFunc(func() { followerTrim{c.trims}.applyRemoved(list) })
+	c.mailbox.postFunc(func() { fullDiskTrimmer{c.trims}.deleteRemovedRanges(list) })
 }
 
 // encodeRemovedRanges encodes the ranges that the leader has removed, as described at Beginning. It returns nil on a
 // follower.
-func (r followerTrim) listRemoved() []Beginning {
+func (r fullDiskTrimmer) encodeRemovedRanges() []Beginning {
 	if !r.status.isLeader() {
 		return nil
 	}
 	var conditional, plain []Beginning
-	r.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
+	r.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, s trim.State) {
 		key, first, hidden := r.partitionKey(t, partition), s.FirstToKeepLocally(), delivery.IsHiddenTopic(t.Name)
 		ranges := r.loops.ensurePaused().RangesWithoutParcels(t.ID, partition, first)
 		if mutant.Is("trim-ahead-of-parcels") {
@@ -88,8 +88,8 @@ func (r followerTrim) listRemoved() []Beginning {
 // decodeRemovedRanges is the reverse of encodeRemovedRanges. For a compacted topic it uses only the ranges that are
 // encoded as four entries. It ignores that topic's single entries, because a leader of an earlier release also reports
 // compaction's trims in those.
-func (r followerTrim) decodeRemoved(list []Beginning) (found []removedRange) {
-	for ; len(list) >= removedRangeEntries && list[0].Topic == 0; list = list[removedRangeEntries:] {
+func (r fullDiskTrimmer) decodeRemovedRanges(list []Beginning) (found []removedRange) {
+	for ; len(list) >= entriesPerRemovedRange && list[0].Topic == 0; list = list[entriesPerRemovedRange:] {
 		key := trim.Key{Topic: list[0].Partition, Partition: list[1].Partition, Incarnation: uint64(list[0].First - 1)}
 		found = append(found, removedRange{key, delivery.Range{From: list[2].First, To: list[3].First}})
 	}
@@ -106,23 +106,23 @@ func (r followerTrim) decodeRemoved(list []Beginning) (found []removedRange) {
 }
 
 // deleteRemovedRanges deletes a follower's segments in the ranges that the leader has removed.
-func (r followerTrim) applyRemoved(list []Beginning) {
+func (r fullDiskTrimmer) deleteRemovedRanges(list []Beginning) {
 	if !r.status.standby || r.status.quarantineReason != "" {
 		return
 	}
 	var hidden []removedRange
 	removedBefore := map[trim.Key]wal.Sequence{}
-	for _, v := range r.decodeRemoved(list) {
+	for _, v := range r.decodeRemovedRanges(list) {
 		switch t := r.topicOf(v.Key); {
 		case t == nil:
 		case delivery.IsHiddenTopic(t.Name):
 			hidden = append(hidden, v)
 		case v.From == 1:
 			removedBefore[v.Key] = v.To
-			segmentDeletion{r.localTrims, t, v.Partition, v.To}.applyReported(v.From)
+			segmentDeletion{r.localTrims, t, v.Partition, v.To}.deleteOnLeaderReport(v.From)
 		// Only a prefix can be deleted, so this node must hold the parcels for everything before the range.
-		case !r.metadataAheadOfPlans && v.From <= r.firstToKeep(t, v.Partition, r.correctedState(t, v.Partition)):
-			segmentDeletion{r.localTrims, t, v.Partition, v.To}.applyReported(v.From)
+		case !r.metadataAheadOfPlans && v.From <= r.firstToKeep(t, v.Partition, r.stateCorrectedForLosses(t, v.Partition)):
+			segmentDeletion{r.localTrims, t, v.Partition, v.To}.deleteOnLeaderReport(v.From)
 		}
 	}
 	for _, v := range hidden {
@@ -132,7 +132,7 @@ func (r followerTrim) applyRemoved(list []Beginning) {
 
 // trimHiddenTopic deletes the oldest records of a hidden topic, up to the first parcel that this node still needs. A
 // parcel is not needed if its topic was deleted, or if it ends before its partition's entry in removedBefore.
-func (r followerTrim) trimHiddenTopic(v removedRange, removedBefore map[trim.Key]wal.Sequence) {
+func (r fullDiskTrimmer) trimHiddenTopic(v removedRange, removedBefore map[trim.Key]wal.Sequence) {
 	if !r.ids.incarnationMatches(v.Topic, v.Partition) || !r.hasAllParcels(r.journalOf(v.Topic, v.Partition)) {
 		return
 	}
@@ -144,6 +144,6 @@ func (r followerTrim) trimHiddenTopic(v removedRange, removedBefore map[trim.Key
 		}
 	}
 	if first > 1 {
-		segmentDeletion{r.localTrims, r.meta.Topic(v.Topic), v.Partition, first}.applyReportedHidden(removedBefore)
+		segmentDeletion{r.localTrims, r.meta.Topic(v.Topic), v.Partition, first}.deleteParcelsOnLeaderReport(removedBefore)
 	}
 }

@@ -11,12 +11,12 @@ import (
 // SetJournalLost tells the coordinator that recovery found journal 0 missing. Call it after SetBounds. The files of the
 // metadata and of the ledger are flushed separately, so the node may now have a trim without its trim.Plan and its
 // parcels.
-func (c *Coordinator) SetJournalLost() { c.trims.assumePlans() }
+func (c *Coordinator) SetJournalLost() { c.trims.reconstructLostPlans() }
 
 // reconstructLostPlans creates a trim.Plan for each trim whose plan may have been lost. Without a plan the trim would
 // not wait for parcels, and could delete the only copy of messages. With the reconstructed plan, it deletes segments
 // only as far as parcels replace them or they are already gone.
-func (l *localTrims) assumePlans() {
+func (l *localTrims) reconstructLostPlans() {
 	loops := l.loops.ensurePaused()
 	copiedBefore := map[trim.Key]wal.Sequence{}
 	for journal := range l.journals {
@@ -34,9 +34,9 @@ func (l *localTrims) assumePlans() {
 			}
 		}
 	}
-	l.assumedPlans = map[trim.Key]trim.Plan{}
+	l.reconstructedPlans = map[trim.Key]trim.Plan{}
 	hasTimerTopic := l.meta.TopicByName(delivery.TimerTopic) != nil
-	l.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
+	l.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, s trim.State) {
 		k := l.partitionKey(t, partition)
 		oldest, last := loops.PartitionBounds(t.ID, partition)
 		hasSegments := last >= max(oldest, 1)
@@ -47,7 +47,7 @@ func (l *localTrims) assumePlans() {
 		mayBeConditional := s.HasPlan() || t.Settings.Compacted() || delivery.IsHiddenTopic(t.Name) || mayHaveTimerParcels
 		safeFirst := max(s.LastUnconditionalTrim, s.LogStart, copiedBefore[k], oldest, 1) // a receipt may allow more
 		if mayBeConditional && s.FirstToKeepWithoutParcels() == s.CommittedTrim && safeFirst < s.CommittedTrim {
-			l.assumedPlans[k] = trim.Plan{PreviousTrim: safeFirst, TargetTrim: s.CommittedTrim, LastUnconditionalTrim: safeFirst, LogStart: s.LogStart}
+			l.reconstructedPlans[k] = trim.Plan{PreviousTrim: safeFirst, TargetTrim: s.CommittedTrim, LastUnconditionalTrim: safeFirst, LogStart: s.LogStart}
 		}
 	})
 }

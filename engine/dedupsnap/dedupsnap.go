@@ -29,9 +29,9 @@ import (
 )
 
 const (
-	baseVersion     = 1
-	windowHeaderLen = 16
-	encodedRunLen   = 24
+	baseVersion           = 1
+	windowHeaderLen       = 16
+	encodedSequenceRunLen = 24
 )
 
 // Window is the deduplication state of one producer in one partition.
@@ -86,7 +86,7 @@ func Decode(data []byte, visit func(w *Window) error) error {
 		w.ProducerID = binary.BigEndian.Uint64(data[4:])
 		n := uint64(binary.BigEndian.Uint32(data[12:]))
 		data = data[windowHeaderLen:]
-		if n == 0 || n > uint64(len(data))/encodedRunLen {
+		if n == 0 || n > uint64(len(data))/encodedSequenceRunLen {
 			return fmt.Errorf("producer deduplication state: %d runs of %v do not fit in the snapshot", n, &w)
 		}
 		w.Runs = w.Runs[:0]
@@ -96,7 +96,7 @@ func Decode(data []byte, visit func(w *Window) error) error {
 				return fmt.Errorf("producer deduplication state: the runs of %v are not contiguous", &w)
 			}
 			w.Runs = append(w.Runs, r)
-			data = data[encodedRunLen:]
+			data = data[encodedSequenceRunLen:]
 		}
 		if err := visit(&w); err != nil {
 			return err

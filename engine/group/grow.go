@@ -16,7 +16,7 @@ func (m *Machine) growPartitions(now time.Duration, count int, fx *Effects) {
 	case m.opts.Broadcast:
 		for _, mb := range m.members {
 			for i := from; i < count && !mb.leaving; i++ {
-				p := mb.broadcastPartitionState(i)
+				p := mb.newBroadcastPartitionState(i)
 				mb.ownedPartitions = append(mb.ownedPartitions, p)
 				m.setPendingNotice(now, p, protocol.NoticeAssign)
 				m.sendNotice(now, p, fx)
@@ -32,7 +32,7 @@ func (m *Machine) growPartitions(now time.Duration, count int, fx *Effects) {
 }
 
 // newBroadcastPartitionState returns the state of partition i for this member of a broadcast group.
-func (mb *member) broadcastPartitionState(i int) *partitionState {
+func (mb *member) newBroadcastPartitionState(i int) *partitionState {
 	return &partitionState{partition: uint16(i), owner: mb.id, indexInOwnerPartitions: i, targetOwner: mb.id,
 		ownershipEpoch: uint64(mb.joinEpoch)}
 }

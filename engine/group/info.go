@@ -28,7 +28,7 @@ func (m *Machine) Members() []MemberInfo {
 	all := make([]MemberInfo, 0, len(m.members))
 	for _, mb := range m.members {
 		if !mb.leaving {
-			all = append(all, MemberInfo{ID: mb.id, Connected: mb.session != 0, JoinEpoch: mb.joinEpoch,
+			all = append(all, MemberInfo{ID: mb.id, Connected: mb.sessionID != 0, JoinEpoch: mb.joinEpoch,
 				InstalledEpoch: mb.confirmedAssignmentEpoch})
 		}
 	}

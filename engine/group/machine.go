@@ -66,7 +66,7 @@ type member struct {
 	// started with.
 	confirmedAssignmentEpoch uint32
 	// sessionID is 0 while the member has no connection. Such a member is removed at rejoinDeadline unless it rejoins.
-	session        uint64
+	sessionID      uint64
 	rejoinDeadline time.Duration
 	lastHeardAt    time.Duration
 	// awaitingRejoin means that the member was loaded from the metadata log and has not rejoined since. The log does
@@ -80,7 +80,7 @@ type member struct {
 	ownedPartitions []*partitionState
 	// timedOutRevokes holds the REVOKEs that timed out and that the member has still not confirmed, by partition
 	// number. Each value is a copy of the partition's state that exists only to resend the REVOKE.
-	forcedRevokes map[uint16]*partitionState
+	timedOutRevokes map[uint16]*partitionState
 }
 
 // partitionState is the ownership of one partition. A broadcast group has one for each pair of member and partition.
@@ -96,10 +96,10 @@ type partitionState struct {
 	assignConfirmed bool
 	// awaitingNewOwner means that the owner has given the partition up, has timed out or is leaving. The next batch of
 	// changes assigns the partition under a new ownership epoch, if any member is eligible.
-	releasedByOwner bool
+	awaitingNewOwner bool
 	// isTimedOutRevokeCopy marks a value in member.timedOutRevokes. Such a copy does not describe the partition's real
 	// ownership. It only carries the REVOKE that the former owner has yet to confirm.
-	isForcedRevokeCopy bool
+	isTimedOutRevokeCopy bool
 	// pendingNotice is the unconfirmed ASSIGN or REVOKE. Its NoticeID is 0 if there is none.
 	pendingNotice   protocol.Notice
 	noticeDeadline  time.Duration
@@ -110,7 +110,7 @@ type partitionState struct {
 // joinRequest is a Join that is not committed yet.
 type joinRequest struct {
 	requestRef uint64
-	session    uint64 // 0 if the connection has closed meanwhile
+	sessionID  uint64 // 0 if the connection has closed meanwhile
 	memberID   uint64
 	consumerID uint64
 }
@@ -162,7 +162,7 @@ func New(now time.Duration, opts Options, st State) *Machine {
 	}
 	// Notices are not persisted, so create an ASSIGN or REVOKE notice for every owned partition. Each notice is sent
 	// when the partition's owner rejoins.
-	for p := range m.allPartitions() {
+	for p := range m.allPartitionStates() {
 		if p.owner != 0 {
 			if p.targetOwner != 0 && p.targetOwner != p.owner {
 				m.setPendingNotice(now, p, protocol.NoticeRevoke)
@@ -185,7 +185,7 @@ func New(now time.Duration, opts Options, st State) *Machine {
 func (m *Machine) assignAllPartitionsTo(mb *member) {
 	mb.ownedPartitions = make([]*partitionState, m.partitionCount)
 	for i := range mb.ownedPartitions {
-		mb.ownedPartitions[i] = mb.broadcastPartitionState(i)
+		mb.ownedPartitions[i] = mb.newBroadcastPartitionState(i)
 	}
 }
 
@@ -205,7 +205,7 @@ func (m *Machine) setOwner(p *partitionState, id uint64) {
 
 // allPartitionStates yields every partitionState, including those of broadcast members and the copies in
 // member.timedOutRevokes.
-func (m *Machine) allPartitions() iter.Seq[*partitionState] {
+func (m *Machine) allPartitionStates() iter.Seq[*partitionState] {
 	return func(yield func(*partitionState) bool) {
 		for _, p := range m.partitionStates {
 			if !yield(p) {
@@ -220,8 +220,8 @@ func (m *Machine) allPartitions() iter.Seq[*partitionState] {
 					}
 				}
 			}
-			for _, number := range slices.Sorted(maps.Keys(mb.forcedRevokes)) {
-				if !yield(mb.forcedRevokes[number]) {
+			for _, number := range slices.Sorted(maps.Keys(mb.timedOutRevokes)) {
+				if !yield(mb.timedOutRevokes[number]) {
 					return
 				}
 			}
@@ -238,7 +238,7 @@ func (mb *member) sortedPartitions() []*partitionState {
 // carried out.
 func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 	if m.groupDeleted {
-		m.stepDeletedGroup(ev, fx)
+		m.handleEventAfterDeletion(ev, fx)
 		return
 	}
 	switch ev.Kind {
@@ -269,7 +269,7 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 	case Close:
 		m.closeDeletedGroup(ev, fx)
 	case Tick:
-		m.tick(now, fx)
+		m.handleDueTimeouts(now, fx)
 	case Used:
 		m.idleClock.unusedSince = now
 	case Grow:
@@ -279,7 +279,7 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 }
 
 // handleEventAfterDeletion rejects the requests that still arrive for a deleted group, and ignores other events.
-func (m *Machine) stepDeletedGroup(ev *Event, fx *Effects) {
+func (m *Machine) handleEventAfterDeletion(ev *Event, fx *Effects) {
 	switch ev.Kind {
 	case Join, Rejoin, Heartbeat, Leave:
 		fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Code: protocol.CodeUnknownGroup,
@@ -314,26 +314,26 @@ func (m *Machine) recomputeWakeTime() {
 		}
 	}
 	if len(m.noticeTimers) > 0 {
-		m.wakeNoLaterThan(m.noticeTimers[0].nextNoticeTime())
+		m.wakeNoLaterThan(m.noticeTimers[0].nextResendOrTimeout())
 	}
 }
 
 // removalDeadline returns when the member is removed unless it sends something or rejoins.
 func (mb *member) removalDeadline() time.Duration {
-	if mb.session == 0 {
+	if mb.sessionID == 0 {
 		return mb.rejoinDeadline
 	}
 	return mb.lastHeardAt + SessionTimeout
 }
 
-func (m *Machine) tick(now time.Duration, fx *Effects) {
+func (m *Machine) handleDueTimeouts(now time.Duration, fx *Effects) {
 	for _, mb := range m.members {
 		if !mb.leaving && mb.removalDeadline() <= now {
 			m.removeMember(mb, protocol.CodeUnknownMember,
 				"the member sent nothing for 10 s (or had no connection for 3 s) and was removed: SUB again", false, fx)
 		}
 	}
-	for len(m.noticeTimers) > 0 && m.noticeTimers[0].nextNoticeTime() <= now {
+	for len(m.noticeTimers) > 0 && m.noticeTimers[0].nextResendOrTimeout() <= now {
 		m.resendOrTimeOutNotice(now, m.noticeTimers[0], fx)
 	}
 	if m.retryProposalAt <= now {
@@ -353,7 +353,7 @@ func (m *Machine) closeDeletedGroup(ev *Event, fx *Effects) {
 		}
 	}
 	for _, j := range slices.Concat(m.inFlightBatch.joins, m.pendingJoins) {
-		fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Code: ev.Code, Text: ev.Text})
+		fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.sessionID, Code: ev.Code, Text: ev.Text})
 	}
 	*m = Machine{opts: m.opts, groupDeleted: true}
 }

@@ -15,7 +15,7 @@ func (m *Machine) handleJoin(ev *Event, fx *Effects) {
 			Text: fmt.Sprintf("%d members are joining the group already: back off and SUB again", MaxWaiting)})
 		return
 	}
-	m.pendingJoins = append(m.pendingJoins, joinRequest{requestRef: ev.Ref, session: ev.Session, consumerID: ev.Consumer})
+	m.pendingJoins = append(m.pendingJoins, joinRequest{requestRef: ev.Ref, sessionID: ev.Session, consumerID: ev.Consumer})
 	m.maybePropose(fx)
 }
 
@@ -28,7 +28,7 @@ func (m *Machine) handleRejoin(now time.Duration, ev *Event, fx *Effects) {
 			Text: "the member is not in the group any more: SUB without REJOIN"})
 		return
 	}
-	if mb.session != 0 {
+	if mb.sessionID != 0 {
 		// The client came back before its old connection was found dead.
 		m.stopDelivery(mb, false, fx)
 		m.endSession(mb, protocol.CodeUnknownMember, "the member rejoined on another connection", false, fx)
@@ -38,8 +38,8 @@ func (m *Machine) handleRejoin(now time.Duration, ev *Event, fx *Effects) {
 	fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Member: mb.id, MembershipEpoch: mb.joinEpoch,
 		AssignmentEpoch: mb.confirmedAssignmentEpoch})
 	// Tell the member which partitions it has lost before telling it which ones it still owns.
-	for _, number := range slices.Sorted(maps.Keys(mb.forcedRevokes)) {
-		m.sendNotice(now, mb.forcedRevokes[number], fx)
+	for _, number := range slices.Sorted(maps.Keys(mb.timedOutRevokes)) {
+		m.sendNotice(now, mb.timedOutRevokes[number], fx)
 	}
 	for _, p := range mb.sortedPartitions() {
 		if p.pendingNotice.NoticeID != 0 {
@@ -53,10 +53,10 @@ func (m *Machine) handleRejoin(now time.Duration, ev *Event, fx *Effects) {
 			m.sendNotice(now, p, fx)
 		}
 		if p.assignConfirmed {
-			fx.add(Effect{Kind: Install, Session: mb.session, Member: mb.id, Partition: p.partition,
+			fx.add(Effect{Kind: Install, Session: mb.sessionID, Member: mb.id, Partition: p.partition,
 				OwnershipEpoch: p.ownershipEpoch})
 			if p.pendingNotice.Kind == protocol.NoticeRevoke && p.pendingNotice.NoticeID != 0 {
-				fx.add(Effect{Kind: Drain, Session: mb.session, Member: mb.id, Partition: p.partition,
+				fx.add(Effect{Kind: Drain, Session: mb.sessionID, Member: mb.id, Partition: p.partition,
 					OwnershipEpoch: p.ownershipEpoch})
 			}
 		}
@@ -73,9 +73,9 @@ func (m *Machine) handleRejoin(now time.Duration, ev *Event, fx *Effects) {
 
 // findSenderOrRefuse returns the member that sent a request. If that member is unknown, leaving or bound to another
 // session, it responds with an error and returns nil.
-func (m *Machine) requireMember(ev *Event, fx *Effects) *member {
+func (m *Machine) findSenderOrRefuse(ev *Event, fx *Effects) *member {
 	mb := m.memberByID(ev.Member)
-	if mb == nil || mb.leaving || mb.session != ev.Session {
+	if mb == nil || mb.leaving || mb.sessionID != ev.Session {
 		fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Code: protocol.CodeUnknownMember,
 			Text: "the member is not in the group any more: SUB again"})
 		return nil
@@ -84,7 +84,7 @@ func (m *Machine) requireMember(ev *Event, fx *Effects) *member {
 }
 
 func (m *Machine) handleHeartbeat(now time.Duration, ev *Event, fx *Effects) {
-	mb := m.requireMember(ev, fx)
+	mb := m.findSenderOrRefuse(ev, fx)
 	if mb == nil {
 		return
 	}
@@ -103,7 +103,7 @@ func (m *Machine) handleHeartbeat(now time.Duration, ev *Event, fx *Effects) {
 }
 
 func (m *Machine) handleLeave(ev *Event, fx *Effects) {
-	mb := m.requireMember(ev, fx)
+	mb := m.findSenderOrRefuse(ev, fx)
 	if mb == nil {
 		return
 	}
@@ -122,13 +122,13 @@ func (m *Machine) handleSessionClosed(now time.Duration, session uint64) {
 		return
 	}
 	for i := range m.inFlightBatch.joins {
-		if m.inFlightBatch.joins[i].session == session {
-			m.inFlightBatch.joins[i].session = 0
+		if m.inFlightBatch.joins[i].sessionID == session {
+			m.inFlightBatch.joins[i].sessionID = 0
 		}
 	}
 	for i := range m.pendingJoins {
-		if m.pendingJoins[i].session == session {
-			m.pendingJoins[i].session = 0
+		if m.pendingJoins[i].sessionID == session {
+			m.pendingJoins[i].sessionID = 0
 		}
 	}
 }
@@ -143,9 +143,9 @@ func (m *Machine) removeMember(mb *member, code protocol.ErrorCode, text string,
 	m.stopDelivery(mb, graceful, fx)
 	for _, p := range mb.ownedPartitions {
 		m.dropNotice(p)
-		p.assignConfirmed, p.releasedByOwner = false, true
+		p.assignConfirmed, p.awaitingNewOwner = false, true
 	}
-	for _, p := range mb.forcedRevokes {
+	for _, p := range mb.timedOutRevokes {
 		m.dropNotice(p)
 	}
 	m.endSession(mb, code, text, graceful, fx)
@@ -160,11 +160,11 @@ func (m *Machine) removeMember(mb *member, code protocol.ErrorCode, text string,
 // bindSession sets the session of a member that is not leaving, and updates disconnectedMemberCount. A session of 0
 // marks the member as disconnected.
 func (m *Machine) bindSession(mb *member, session uint64) {
-	if mb.session != 0 {
-		delete(m.memberBySession, mb.session)
+	if mb.sessionID != 0 {
+		delete(m.memberBySession, mb.sessionID)
 		m.disconnectedMemberCount++
 	}
-	mb.session = session
+	mb.sessionID = session
 	if session != 0 {
 		m.memberBySession[session] = mb
 		m.disconnectedMemberCount--
@@ -174,21 +174,21 @@ func (m *Machine) bindSession(mb *member, session uint64) {
 // stopDelivery ends the delivery of a member's partitions. It does nothing for a member without a session, whose
 // delivery ended with its connection.
 func (m *Machine) stopDelivery(mb *member, graceful bool, fx *Effects) {
-	if mb.session == 0 {
+	if mb.sessionID == 0 {
 		return
 	}
 	for _, p := range mb.sortedPartitions() {
 		if p.assignConfirmed {
-			fx.add(Effect{Kind: Remove, Session: mb.session, Member: mb.id, Partition: p.partition,
+			fx.add(Effect{Kind: Remove, Session: mb.sessionID, Member: mb.id, Partition: p.partition,
 				OwnershipEpoch: p.ownershipEpoch, Graceful: graceful})
 		}
 	}
 }
 
 func (m *Machine) endSession(mb *member, code protocol.ErrorCode, text string, graceful bool, fx *Effects) {
-	if mb.session == 0 {
+	if mb.sessionID == 0 {
 		return
 	}
-	fx.add(Effect{Kind: End, Session: mb.session, Member: mb.id, Code: code, Text: text, Graceful: graceful})
+	fx.add(Effect{Kind: End, Session: mb.sessionID, Member: mb.id, Code: code, Text: text, Graceful: graceful})
 	m.bindSession(mb, 0)
 }

@@ -320,7 +320,7 @@ func (m *model) checkMoves(changes []Change) {
 		promised := p.Target
 		if !slices.Contains(live, promised) {
 			promised = p.Owner
-			if m.m.partitionStates[i].releasedByOwner || !slices.Contains(live, promised) {
+			if m.m.partitionStates[i].awaitingNewOwner || !slices.Contains(live, promised) {
 				continue
 			}
 		}
@@ -504,7 +504,7 @@ func (m *model) restart() {
 		c.open = false
 	}
 	for _, mb := range m.m.members {
-		for partition := range mb.forcedRevokes {
+		for partition := range mb.timedOutRevokes {
 			delete(m.believedOwned[mb.id], partition)
 		}
 	}
@@ -652,12 +652,12 @@ func (m *model) checkIndexes() {
 	for _, mb := range x.members {
 		if !mb.leaving {
 			staying++
-			if mb.session == 0 {
+			if mb.sessionID == 0 {
 				lost++
 			}
 		}
-		if mb.session != 0 && x.memberBySession[mb.session] != mb {
-			m.fail("session %d does not find member %d", mb.session, mb.id)
+		if mb.sessionID != 0 && x.memberBySession[mb.sessionID] != mb {
+			m.fail("session %d does not find member %d", mb.sessionID, mb.id)
 		}
 		for i, p := range mb.ownedPartitions {
 			if owned++; p.owner != mb.id || p.indexInOwnerPartitions != i {
@@ -669,8 +669,8 @@ func (m *model) checkIndexes() {
 		m.fail("%d members stay, %d have no connection; the machine counts %d and %d", staying, lost, x.activeMemberCount, x.disconnectedMemberCount)
 	}
 	noticed := 0
-	for p := range x.allPartitions() {
-		if p.owner != 0 && !p.isForcedRevokeCopy {
+	for p := range x.allPartitionStates() {
+		if p.owner != 0 && !p.isTimedOutRevokeCopy {
 			owned--
 		}
 		if (p.pendingNotice.NoticeID != 0) != (p.noticeHeapIndex != 0) || (p.noticeHeapIndex != 0 && (x.noticeTimers[p.noticeHeapIndex-1] != p || x.partitionByNoticeID[p.pendingNotice.NoticeID] != p)) {
@@ -702,7 +702,7 @@ func nothingDueBefore(m *Machine, at time.Duration, some bool) bool {
 			return false
 		}
 	}
-	for p := range m.allPartitions() {
+	for p := range m.allPartitionStates() {
 		if p.pendingNotice.NoticeID != 0 && early(min(p.noticeDeadline, p.resendNoticeAt)) {
 			return false
 		}

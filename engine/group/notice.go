@@ -22,8 +22,8 @@ func (m *Machine) setPendingNotice(now time.Duration, p *partitionState, kind pr
 		p.noticeDeadline = now + m.opts.Handover + RevokeTimeout
 	}
 	p.resendNoticeAt = now + NoticeRepeat
-	m.noticeTimers.set(p)
-	m.wakeNoLaterThan(p.nextNoticeTime())
+	m.noticeTimers.insertOrUpdate(p)
+	m.wakeNoLaterThan(p.nextResendOrTimeout())
 }
 
 // Noticed returns the session of the member that an unconfirmed notice is addressed to. It returns 0 if there is no
@@ -31,7 +31,7 @@ func (m *Machine) setPendingNotice(now time.Duration, p *partitionState, kind pr
 func (m *Machine) Noticed(id uint64) (session uint64) {
 	if p := m.partitionByNoticeID[id]; p != nil {
 		if mb := m.memberByID(p.owner); mb != nil {
-			session = mb.session
+			session = mb.sessionID
 		}
 	}
 	return session
@@ -48,10 +48,10 @@ func (m *Machine) dropNotice(p *partitionState) {
 // sendNotice sends the partition's notice if its owner has a connection, and in any case schedules the next resend.
 func (m *Machine) sendNotice(now time.Duration, p *partitionState, fx *Effects) {
 	p.resendNoticeAt = now + NoticeRepeat
-	m.noticeTimers.set(p)
-	m.wakeNoLaterThan(p.nextNoticeTime())
-	if mb := m.memberByID(p.owner); mb != nil && mb.session != 0 {
-		fx.add(Effect{Kind: Send, Session: mb.session, Member: mb.id, Notice: p.pendingNotice})
+	m.noticeTimers.insertOrUpdate(p)
+	m.wakeNoLaterThan(p.nextResendOrTimeout())
+	if mb := m.memberByID(p.owner); mb != nil && mb.sessionID != 0 {
+		fx.add(Effect{Kind: Send, Session: mb.sessionID, Member: mb.id, Notice: p.pendingNotice})
 	}
 }
 
@@ -76,17 +76,17 @@ func (m *Machine) resendOrTimeOutNotice(now time.Duration, p *partitionState, fx
 func (m *Machine) releasePartition(p *partitionState, fx *Effects) {
 	m.dropNotice(p)
 	mb := m.memberByID(p.owner)
-	if p.isForcedRevokeCopy {
+	if p.isTimedOutRevokeCopy {
 		// The member has confirmed a REVOKE after it timed out. The partition was taken from the member at that time,
 		// so just stop resending the notice.
-		delete(mb.forcedRevokes, p.partition)
+		delete(mb.timedOutRevokes, p.partition)
 		return
 	}
-	if mb != nil && mb.session != 0 && p.assignConfirmed {
-		fx.add(Effect{Kind: Remove, Session: mb.session, Member: mb.id, Partition: p.partition,
+	if mb != nil && mb.sessionID != 0 && p.assignConfirmed {
+		fx.add(Effect{Kind: Remove, Session: mb.sessionID, Member: mb.id, Partition: p.partition,
 			OwnershipEpoch: p.ownershipEpoch, Graceful: true})
 	}
-	p.assignConfirmed, p.releasedByOwner = false, true
+	p.assignConfirmed, p.awaitingNewOwner = false, true
 	m.releasedPartitions = append(m.releasedPartitions, p)
 }
 
@@ -100,17 +100,17 @@ func (m *Machine) forceRevoke(now time.Duration, p *partitionState, fx *Effects)
 		return
 	}
 	fx.add(Effect{Kind: Overdue, Member: mb.id, Partition: p.partition})
-	if mb.forcedRevokes == nil {
-		mb.forcedRevokes = make(map[uint16]*partitionState)
+	if mb.timedOutRevokes == nil {
+		mb.timedOutRevokes = make(map[uint16]*partitionState)
 	}
-	if old := mb.forcedRevokes[p.partition]; old != nil {
+	if old := mb.timedOutRevokes[p.partition]; old != nil {
 		m.dropNotice(old)
 	}
-	q := &partitionState{partition: p.partition, owner: mb.id, ownershipEpoch: epoch, isForcedRevokeCopy: true,
+	q := &partitionState{partition: p.partition, owner: mb.id, ownershipEpoch: epoch, isTimedOutRevokeCopy: true,
 		pendingNotice: notice, noticeDeadline: noDeadline, resendNoticeAt: now + NoticeRepeat}
-	mb.forcedRevokes[p.partition] = q
+	mb.timedOutRevokes[p.partition] = q
 	m.partitionByNoticeID[notice.NoticeID] = q
-	m.noticeTimers.set(q)
+	m.noticeTimers.insertOrUpdate(q)
 }
 
 // noDeadline is later than every deadline.
@@ -138,7 +138,7 @@ func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 	if n.Kind == protocol.NoticeRevoke {
 		// The member loses the partition whether it reports success or an error. The next ownership epoch fences its
 		// later requests.
-		if a.Result == protocol.ControlError && !p.isForcedRevokeCopy {
+		if a.Result == protocol.ControlError && !p.isTimedOutRevokeCopy {
 			fx.add(Effect{Kind: Overdue, Member: mb.id, Partition: p.partition})
 		}
 		m.raiseConfirmedEpoch(mb, epoch, fx)
@@ -152,7 +152,7 @@ func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 		m.raiseConfirmedEpoch(mb, epoch, fx)
 		if !p.assignConfirmed {
 			p.assignConfirmed = true
-			fx.add(Effect{Kind: Install, Session: mb.session, Member: mb.id, Partition: p.partition,
+			fx.add(Effect{Kind: Install, Session: mb.sessionID, Member: mb.id, Partition: p.partition,
 				OwnershipEpoch: p.ownershipEpoch})
 		}
 	case protocol.ControlError:
@@ -171,6 +171,6 @@ func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 func (m *Machine) raiseConfirmedEpoch(mb *member, epoch uint32, fx *Effects) {
 	if epoch > mb.confirmedAssignmentEpoch {
 		mb.confirmedAssignmentEpoch = epoch
-		fx.add(Effect{Kind: Confirmed, Session: mb.session, Member: mb.id, AssignmentEpoch: epoch})
+		fx.add(Effect{Kind: Confirmed, Session: mb.sessionID, Member: mb.id, AssignmentEpoch: epoch})
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // nextResendOrTimeout returns when the partition's notice must be resent or times out, whichever is first.
-func (p *partitionState) nextNoticeTime() time.Duration {
+func (p *partitionState) nextResendOrTimeout() time.Duration {
 	return min(p.noticeDeadline, p.resendNoticeAt)
 }
 
@@ -17,7 +17,7 @@ func (p *partitionState) nextNoticeTime() time.Duration {
 type noticeHeap container.Heap[*partitionState]
 
 // set inserts p, or restores the heap order after its time has changed.
-func (h *noticeHeap) set(p *partitionState) {
+func (h *noticeHeap) insertOrUpdate(p *partitionState) {
 	if heap := (*container.Heap[*partitionState])(h); p.noticeHeapIndex == 0 {
 		heap.Push(p)
 	} else {
@@ -30,7 +30,7 @@ func (h *noticeHeap) remove(p *partitionState) {
 }
 
 func (p *partitionState) Before(o *partitionState) bool {
-	return cmp.Or(cmp.Compare(p.nextNoticeTime(), o.nextNoticeTime()),
+	return cmp.Or(cmp.Compare(p.nextResendOrTimeout(), o.nextResendOrTimeout()),
 		cmp.Compare(p.pendingNotice.NoticeID, o.pendingNotice.NoticeID)) < 0
 }
 

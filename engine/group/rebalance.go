@@ -61,7 +61,7 @@ func (m *Machine) addMemberChanges(f *changeBatch) (changes []Change) {
 		f.membershipEpoch++
 		f.lastMemberID++
 		f.joins[i].memberID = f.lastMemberID
-		changes = append(changes, Change{Kind: Joined, Member: f.lastMemberID, Session: f.joins[i].session,
+		changes = append(changes, Change{Kind: Joined, Member: f.lastMemberID, Session: f.joins[i].sessionID,
 			MembershipEpoch: f.membershipEpoch})
 	}
 	return changes
@@ -78,7 +78,7 @@ func (m *Machine) tryAssignReleasedPartitions(f *changeBatch) bool {
 	}
 	slices.SortFunc(m.releasedPartitions, func(a, b *partitionState) int { return cmp.Compare(a.partition, b.partition) })
 	for _, p := range m.releasedPartitions {
-		if p.releasedByOwner {
+		if p.awaitingNewOwner {
 			f.lastOwnershipEpoch++
 			f.partitionChanges = append(f.partitionChanges,
 				PartChange{Partition: p.partition, Member: p.targetOwner, OwnershipEpoch: f.lastOwnershipEpoch})
@@ -91,7 +91,7 @@ func (m *Machine) tryAssignReleasedPartitions(f *changeBatch) bool {
 // evicts disconnected members, provided that this frees enough capacity.
 func (m *Machine) admitJoins(f *changeBatch, fx *Effects) {
 	for _, j := range m.pendingJoins {
-		if j.session == 0 {
+		if j.sessionID == 0 {
 			// The connection has closed, so nobody receives this response, but every request must get exactly one.
 			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Code: protocol.CodeUnknownMember, Text: "the connection closed"})
 			continue
@@ -103,12 +103,12 @@ func (m *Machine) admitJoins(f *changeBatch, fx *Effects) {
 		}
 		members := m.activeMemberCount + len(f.joins)
 		if m.opts.Broadcast && (members+1)*m.partitionCount > MaxBroadcastAssignments {
-			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Code: protocol.CodeGroupAssignmentLimit,
+			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.sessionID, Code: protocol.CodeGroupAssignmentLimit,
 				Text: fmt.Sprintf("the broadcast group is at its assignment limit with %d members of %d partitions each: stop a member first", members, m.partitionCount)})
 			continue
 		}
 		if members >= m.memberLimit() {
-			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Code: protocol.CodeGroupMemberLimit,
+			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.sessionID, Code: protocol.CodeGroupMemberLimit,
 				Text: fmt.Sprintf("the group has reached its limit of %d members: stop one, or raise max_members (mortarmq groups update)", m.memberLimit())})
 			continue
 		}
@@ -122,7 +122,7 @@ func (m *Machine) admitJoins(f *changeBatch, fx *Effects) {
 func (m *Machine) evictDisconnected(fx *Effects) {
 	var first *member
 	for _, mb := range m.members {
-		if !mb.leaving && mb.session == 0 && (first == nil || mb.rejoinDeadline < first.rejoinDeadline) {
+		if !mb.leaving && mb.sessionID == 0 && (first == nil || mb.rejoinDeadline < first.rejoinDeadline) {
 			first = mb
 		}
 	}
@@ -160,7 +160,7 @@ func (m *Machine) addPartitionChanges(f *changeBatch, rebalance bool) {
 		switch {
 		case isEligible(p.targetOwner):
 			target[i] = p.targetOwner
-		case isEligible(p.owner) && !p.releasedByOwner:
+		case isEligible(p.owner) && !p.awaitingNewOwner:
 			target[i] = p.owner
 		default:
 			rebalance = true
@@ -173,7 +173,7 @@ func (m *Machine) addPartitionChanges(f *changeBatch, rebalance bool) {
 	for i, to := range target {
 		p := m.partitionStates[i]
 		change := PartChange{Partition: p.partition, Member: to}
-		if !isEligible(p.owner) || p.releasedByOwner {
+		if !isEligible(p.owner) || p.awaitingNewOwner {
 			// Nobody consumes the partition, so it gets its new owner in this batch, under a new ownership epoch.
 			f.lastOwnershipEpoch++
 			change.OwnershipEpoch = f.lastOwnershipEpoch
@@ -216,10 +216,10 @@ func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
 		p.targetOwner = c.Member
 		if c.OwnershipEpoch != 0 {
 			m.setOwner(p, c.Member)
-			p.ownershipEpoch, p.assignConfirmed, p.releasedByOwner = c.OwnershipEpoch, false, false
+			p.ownershipEpoch, p.assignConfirmed, p.awaitingNewOwner = c.OwnershipEpoch, false, false
 			if m.memberByID(c.Member).leaving {
 				// Its removal was decided while the batch was in flight.
-				p.releasedByOwner = true
+				p.awaitingNewOwner = true
 				continue
 			}
 			m.setPendingNotice(now, p, protocol.NoticeAssign)
@@ -238,11 +238,11 @@ func (m *Machine) addMember(now time.Duration, j joinRequest, joinEpoch, assignm
 	m.members = append(m.members, mb)
 	m.activeMemberCount++
 	m.disconnectedMemberCount++
-	m.bindSession(mb, j.session)
+	m.bindSession(mb, j.sessionID)
 	m.wakeNoLaterThan(mb.removalDeadline())
-	fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Member: mb.id, MembershipEpoch: joinEpoch,
+	fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.sessionID, Member: mb.id, MembershipEpoch: joinEpoch,
 		AssignmentEpoch: assignmentEpoch})
-	if j.session == 0 { // the connection has closed, so no client will ever learn this member's id
+	if j.sessionID == 0 { // the connection has closed, so no client will ever learn this member's id
 		m.removeMember(mb, protocol.CodeUnknownMember, "", true, fx)
 		return
 	}
@@ -274,7 +274,7 @@ func (m *Machine) deleteMembers(leaves []*member, fx *Effects) {
 	for _, p := range m.partitionStates {
 		if gone[p.owner] {
 			m.setOwner(p, 0)
-			p.releasedByOwner = false
+			p.awaitingNewOwner = false
 		}
 		if gone[p.targetOwner] {
 			p.targetOwner = 0
@@ -289,15 +289,15 @@ func (m *Machine) deleteMembers(leaves []*member, fx *Effects) {
 func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effects) {
 	for _, c := range changes {
 		p := m.partitionStates[c.Partition]
-		if p.owner == 0 || p.releasedByOwner || p.targetOwner == 0 || p.targetOwner == p.owner {
+		if p.owner == 0 || p.awaitingNewOwner || p.targetOwner == 0 || p.targetOwner == p.owner {
 			continue
 		}
 		if p.pendingNotice.NoticeID != 0 && p.pendingNotice.Kind == protocol.NoticeRevoke {
 			continue
 		}
 		m.setPendingNotice(now, p, protocol.NoticeRevoke)
-		if mb := m.memberByID(p.owner); p.assignConfirmed && mb != nil && mb.session != 0 {
-			fx.add(Effect{Kind: Drain, Session: mb.session, Member: mb.id, Partition: p.partition,
+		if mb := m.memberByID(p.owner); p.assignConfirmed && mb != nil && mb.sessionID != 0 {
+			fx.add(Effect{Kind: Drain, Session: mb.sessionID, Member: mb.id, Partition: p.partition,
 				OwnershipEpoch: p.ownershipEpoch})
 		}
 		m.sendNotice(now, p, fx)
@@ -311,7 +311,7 @@ func (m *Machine) handleBatchRefused(now time.Duration, fx *Effects) {
 		return
 	}
 	for _, j := range m.inFlightBatch.joins {
-		fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Code: protocol.CodeMetadataReadOnly})
+		fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.sessionID, Code: protocol.CodeMetadataReadOnly})
 	}
 	for _, mb := range m.inFlightBatch.leavingMembers {
 		for _, ref := range mb.pendingLeaveRequests {

@@ -7,11 +7,11 @@ import (
 
 // Errors for a record that contradicts the records before it.
 var (
-	errNoStart        = errors.New("its START is missing")
-	errSequenceGap    = errors.New("it skips messages that were never delivered or dropped")
-	errNeverDelivered = errors.New("the message was never delivered")
-	errTooManyOpen    = errors.New("more open messages than the ledger allows")
-	errNoFailure      = errors.New("the message has no failed attempt")
+	errNoStart                 = errors.New("its START is missing")
+	errSequenceGap             = errors.New("it skips messages that were never delivered or dropped")
+	errNeverDelivered          = errors.New("the message was never delivered")
+	errTooManyOpen             = errors.New("more open messages than the ledger allows")
+	errExhaustedWithoutFailure = errors.New("the message has no failed attempt")
 )
 
 // applyStart applies a committed START item, which resets the cursor. It discards the cursor's open messages, spans and
@@ -20,8 +20,8 @@ func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 	c.book.clearCursor(c)
 	c.pendingSkipEnd = 0
 	c.nextLeaseExpiry = never
-	c.book.cursorsByWakeTime.set(c, never)
-	c.book.cursorsByDeferralTime.set(c, never)
+	c.book.cursorsByWakeTime.setOrRemove(c, never)
+	c.book.cursorsByDeferralTime.setOrRemove(c, never)
 	c.openSet.initialAckFloor, c.openSet.nextFresh, c.openSet.nextUncommittedDeliver = floor, floor+1, floor+1
 	c.lastCommittedSeq = max(c.lastCommittedSeq, floor)
 	if !c.book.timesAreMonotonic {
@@ -65,7 +65,7 @@ func (r *retryQueues) applyDeliver(first Sequence, count uint32) error {
 		w.openFreshRun(waiting, leaseRun{count: uint64(last - w.nextFresh + 1)})
 	}
 	for ; w.nextFresh <= last; w.nextFresh++ {
-		w.add(entry{seq: w.nextFresh, state: waiting})
+		w.appendMessage(openMessage{seq: w.nextFresh, state: waiting})
 		r.enqueueDueNow(w.nextFresh)
 	}
 	return nil
@@ -96,13 +96,13 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 			n.Acked++
 		case it.Kind == KindFilter:
 			n.Skipped++
-		case e.state == parked || e.state == droppingParked:
+		case e.state == awaitingDeadLetter || e.state == droppingDeadLettered:
 			n.Buried++
 			n.Dropped++
 		default:
 			n.Dropped++
 		}
-		c.openSet.remove(pos)
+		c.openSet.finishMessage(pos)
 		if e.failedAttempts > 0 {
 			c.book.errorTexts().deleteText(c.key, e.seq)
 		}
@@ -138,7 +138,7 @@ func (c *Cursor) advanceNextFreshTo(next Sequence) {
 
 // applyFailure counts a failed attempt. The message then waits for its retry, or is passed to onExhausted if it has no
 // attempt left.
-func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted func(*entry)) error {
+func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted func(*openMessage)) error {
 	if f.Sequence >= r.openSet.nextFresh {
 		return errNeverDelivered
 	}
@@ -153,7 +153,7 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 		return nil // already applied, because the loaded snapshot was newer than this record
 	}
 	if e.awaitsRejection() {
-		e.dueAt, e.delivery = 0, 0
+		e.dueAt, e.deliveryID = 0, 0
 	}
 	e.failedAttempts, e.failureReason, e.delayMs = f.Failures, f.Reason, f.DelayMs
 	switch {
@@ -197,7 +197,7 @@ func (w *openSet) applyDefer(f Deferral) error {
 
 // applyExhausted applies a committed EXHAUSTED item, after which the delivery loop may write the message's dead letter.
 // Unless the log is being replayed, it also passes the message to onExhausted.
-func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*entry)) error {
+func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*openMessage)) error {
 	if seq >= w.nextFresh {
 		return errNeverDelivered
 	}
@@ -207,10 +207,10 @@ func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*
 	}
 	e := w.entryAt(pos)
 	if e.failedAttempts == 0 {
-		return errNoFailure
+		return errExhaustedWithoutFailure
 	}
-	w.setState(pos, parked)
-	e.delivery = DeliveryID(deadLetterEnd)
+	w.setState(pos, awaitingDeadLetter)
+	e.deliveryID = DeliveryID(deadLetterEnd)
 	if w.clock.timesAreMonotonic {
 		onExhausted(e)
 	}
@@ -219,7 +219,7 @@ func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*
 
 // restoreAfterReplay does the part of Book.Restore that concerns retries. It converts the recorded wall-clock times to
 // monotonic ones and rebuilds the heaps. It calls onExhausted for each message that is out of attempts.
-func (r *retryQueues) restoreAfterReplay(now time.Duration, wallMs uint64, onExhausted func(*entry)) {
+func (r *retryQueues) restoreAfterReplay(now time.Duration, wallMs uint64, onExhausted func(*openMessage)) {
 	r.openSet.nextUncommittedDeliver = r.openSet.nextFresh
 	r.openSet.shrink()
 	r.reset()
@@ -245,10 +245,10 @@ func (r *retryQueues) restoreAfterReplay(now time.Duration, wallMs uint64, onExh
 				}
 				r.openSet.setState(p, waiting)
 			}
-			r.enqueueAs(p, e.state)
-		case parked:
+			r.enqueueInState(p, e.state)
+		case awaitingDeadLetter:
 			onExhausted(e)
-		case done, leased, acking, failing, dropping, keyBlocked, addingToSpan, exhausted, parking, droppingParked:
+		case done, leased, acking, failing, dropping, keyBlocked, addingToSpan, exhausted, preparingDeadLetter, droppingDeadLettered:
 			// A done entry is already finished, and the other states cannot occur before Restore.
 		}
 	}

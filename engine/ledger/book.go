@@ -14,13 +14,13 @@ type Book struct {
 	Hosted func(group uint16, member uint64) bool
 
 	clock
-	cursors               map[packedKey]*Cursor
+	cursors               map[cursorMapKey]*Cursor
 	cursorsPerGroup       map[uint32]int // by group id, widened because Go maps are faster with 32-bit keys
 	cursorList            []*Cursor      // for iteration; sorted by key after compactAndSortCursors
 	removedCursorsInList  int            // removed cursors that are still in cursorList
 	cursorListUnsorted    bool           // cursorList is out of order
 	jitterSource          Source
-	capacity              *Room         // limits the open messages; shared with other books
+	openLimits            *Room         // limits the open messages; shared with other books
 	cursorsByWakeTime     cursorHeap    // by when a lease or a failed message next needs attention
 	cursorsByDeferralTime cursorHeap    // by the due time of the next deferred message
 	pendingEventQueues    []*eventQueue // queues with events for the next record, oldest first
@@ -47,7 +47,7 @@ type clock struct {
 
 // dueTime returns when the waiting or deferred message e may be delivered, as a value that can be compared with now. A
 // deferred message stores its due time in real time, which can be ahead of now, so dueTime subtracts the difference.
-func (k *clock) dueTime(e *entry) time.Duration {
+func (k *clock) dueTime(e *openMessage) time.Duration {
 	if e.state == deferred {
 		return e.dueAt - k.lagBehindRealTime
 	}
@@ -62,14 +62,14 @@ func NewBook(source Source, room *Room) *Book {
 		room = NewRoom(DefaultMaxOpen)
 	}
 	return &Book{
-		cursors: make(map[packedKey]*Cursor), cursorsPerGroup: make(map[uint32]int),
-		jitterSource: source, capacity: room, defaultOpts: DefaultOptions(),
+		cursors: make(map[cursorMapKey]*Cursor), cursorsPerGroup: make(map[uint32]int),
+		jitterSource: source, openLimits: room, defaultOpts: DefaultOptions(),
 		cursorsByDeferralTime: cursorHeap{kind: byDeferralTime}, packedTables: newPackedTables(),
 	}
 }
 
 // Cursor returns the cursor of k, nil if there is none.
-func (b *Book) Cursor(k Key) *Cursor { return b.cursors[k.packed()] }
+func (b *Book) Cursor(k Key) *Cursor { return b.cursors[k.mapKey()] }
 
 // Knows reports whether the book still has any cursor of the given group, even if the group has been deleted.
 func (b *Book) Knows(group uint16) bool { return b.cursorsPerGroup[uint32(group)] > 0 }
@@ -111,7 +111,7 @@ func (c *Cursor) Configure(opts *Options) {
 	c.opts, c.openSet.opts = opts, opts
 	if c.book.timesAreMonotonic {
 		c.retries.applyNewOptions()
-		c.book.cursorsByWakeTime.set(c, 0) // the next Tick recomputes the cursor's timers
+		c.book.cursorsByWakeTime.setOrRemove(c, 0) // the next Tick recomputes the cursor's timers
 	}
 }
 
@@ -130,10 +130,10 @@ func (b *Book) insertCursor(k Key) *Cursor {
 		panic("ledger: a second cursor for " + k.String()) // a bug in the delivery loop, which must check Cursor first
 	}
 	c := &Cursor{key: k, book: b, opts: &b.defaultOpts, nextLeaseExpiry: never}
-	c.openSet = openSet{nextFresh: 1, group: k.Group, opts: c.opts, clock: &b.clock, capacity: b.capacity,
+	c.openSet = openSet{nextFresh: 1, groupID: k.Group, opts: c.opts, clock: &b.clock, openLimits: b.openLimits,
 		endedLeases: &b.endedLeases}
-	c.retries, c.delayedSpans = retryQueues{openSet: &c.openSet}, delayedSpans{openSet: &c.openSet, totals: &b.spanTotals}
-	b.cursors[k.packed()] = c
+	c.retries, c.delayedSpans = retryQueues{openSet: &c.openSet}, delayedSpans{openSet: &c.openSet, bookTotals: &b.spanTotals}
+	b.cursors[k.mapKey()] = c
 	b.cursorsPerGroup[uint32(k.Group)]++
 	if n := len(b.cursorList); n > 0 && b.cursorList[n-1].key.Compare(k) >= 0 {
 		b.cursorListUnsorted = true
@@ -145,14 +145,14 @@ func (b *Book) insertCursor(k Key) *Cursor {
 func (b *Book) removeCursor(c *Cursor) {
 	b.clearCursor(c)
 	c.removed = true
-	for _, o := range []*cursorHeap{&b.cursorsByWakeTime, &b.cursorsByDeferralTime, &b.capacity.active.waitingCursors,
-		&b.capacity.deferred.waitingCursors} {
-		o.set(c, never)
+	for _, o := range []*cursorHeap{&b.cursorsByWakeTime, &b.cursorsByDeferralTime, &b.openLimits.nonDeferredQuota.waitingCursors,
+		&b.openLimits.deferredQuota.waitingCursors} {
+		o.setOrRemove(c, never)
 	}
 	if c.eventQueue != nil {
 		c.eventQueue.reset() // AppendRecord removes it from pendingEventQueues
 	}
-	delete(b.cursors, c.key.packed())
+	delete(b.cursors, c.key.mapKey())
 	b.cursorsPerGroup[uint32(c.key.Group)]--
 	if b.cursorsPerGroup[uint32(c.key.Group)] == 0 {
 		delete(b.cursorsPerGroup, uint32(c.key.Group))
@@ -184,10 +184,10 @@ func (b *Book) Pending() bool { return len(b.pendingEventQueues) > 0 }
 func (b *Book) OnlyDelivers(limit int) bool {
 	runs := 0
 	for _, q := range b.pendingEventQueues {
-		if len(q.acks) > 0 || q.cursor.needsPromptCommit(q) {
+		if len(q.ackedRuns) > 0 || q.cursor.needsPromptCommit(q) {
 			return false
 		}
-		if runs += len(q.delivers); runs >= limit {
+		if runs += len(q.deliveryRuns); runs >= limit {
 			return false
 		}
 	}
@@ -197,7 +197,7 @@ func (b *Book) OnlyDelivers(limit int) bool {
 // Deferrable reports whether the queued events can be committed later without holding up anything but the responses to
 // ACKs. It returns false if a delivery, a retry, a dead letter or a reset waits for their commit.
 func (b *Book) Deferrable() bool {
-	return b.capacity.active.waitingCursors.minKey() == never &&
+	return b.openLimits.nonDeferredQuota.waitingCursors.minKey() == never &&
 		!slices.ContainsFunc(b.pendingEventQueues, func(q *eventQueue) bool { return q.cursor.needsPromptCommit(q) })
 }
 
@@ -205,7 +205,7 @@ func (b *Book) Deferrable() bool {
 // there are none. The delivery loop proposes the record, and passes it to Apply once it is committed. Call AppendRecord
 // until Pending is false.
 func (b *Book) AppendRecord(dst []byte, wallMs uint64) []byte {
-	w := recordWriter{buf: append(dst, recordVersion1), recordOffset: len(dst), maxBufBytes: len(dst) + MaxRecord, wallMs: wallMs}
+	w := recordWriter{buf: append(dst, recordVersion1), recordOffset: len(dst), maxBufBytes: len(dst) + MaxRecord, nowUnixMs: wallMs}
 	taken := 0
 	for _, q := range b.pendingEventQueues {
 		if !w.drainQueue(q) {
@@ -242,7 +242,7 @@ func (b *Book) Apply(value []byte, now time.Duration, fx *Effects) error {
 		}
 	}
 	if b.timesAreMonotonic {
-		b.capacity.wakeWaiters(fx)
+		b.openLimits.wakeWaiters(fx)
 	}
 	return nil
 }
@@ -253,7 +253,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 		return nil
 	}
 	if it.Kind == KindPut && it.Row.Table == LeaseTable {
-		b.leaseRows().add(it.Row.Key, it.Row.Value)
+		b.savedLeaseRows().add(it.Row.Key, it.Row.Value)
 		return nil
 	}
 	if it.Kind.OfTable() {
@@ -278,8 +278,8 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 	default:
 		return errNoStart
 	}
-	b.leaseRows().deleteSuperseded(it)
-	onExhausted := func(e *entry) { fx.reportExhausted(c, e) }
+	b.savedLeaseRows().deleteSuperseded(it)
+	onExhausted := func(e *openMessage) { fx.reportExhausted(c, e) }
 	switch it.Kind {
 	case KindDeliver:
 		for i := range it.Len {
@@ -294,7 +294,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 				return err
 			}
 		}
-		c.openSet.trimHoles()
+		c.openSet.removeFinishedEntries()
 		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keyOrder != nil || len(c.retries.suspectHeap) > 0 {
 			fx.markReady(c)
 			if b.timesAreMonotonic {
@@ -342,7 +342,7 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 	}
 	// A cursor that was woken earlier may not have used the free capacity, for example because it has no consumer. Wake
 	// the next ones.
-	b.capacity.wakeWaiters(fx)
+	b.openLimits.wakeWaiters(fx)
 	next := b.cursorsByWakeTime.minKey()
 	if at, ok := b.NextReal(now); ok {
 		next = min(next, at)
@@ -366,7 +366,7 @@ func (b *Book) expiryUsesAttempt(c *Cursor, holder uint64) bool {
 // clearCursor discards a cursor's open messages, their error texts and saved leases, and its spans.
 func (b *Book) clearCursor(c *Cursor) {
 	b.errorTexts().deleteCursorTexts(c.key, &c.openSet.window)
-	b.leaseRows().deleteRange(c.key, c.openSet.oldestUnfinishedSeq(), c.openSet.nextFresh)
+	b.savedLeaseRows().deleteRange(c.key, c.openSet.oldestUnfinishedSeq(), c.openSet.nextFresh)
 	c.openSet.removeAll()
 	c.retries.reset()
 	c.delayedSpans.reset()
@@ -377,7 +377,7 @@ func (b *Book) clearCursor(c *Cursor) {
 // (see Options.Review). It then rearms the cursor's timers. The timers cover only future times, so without this check a
 // retry that is already due would never be reported.
 func (b *Book) markReadyIfRetryDue(c *Cursor, now time.Duration, fx *Effects) {
-	if c.retries.nextDue(now) != nil || c.SuspectDue(now) || c.retries.firstRetryReview().dueAt <= now {
+	if c.retries.nextDueMessage(now) != nil || c.SuspectDue(now) || c.retries.firstRetryReview().dueAt <= now {
 		fx.markReady(c)
 	}
 	b.rearmTimers(c, now)
@@ -387,8 +387,8 @@ func (b *Book) markReadyIfRetryDue(c *Cursor, now time.Duration, fx *Effects) {
 // (see Options.Review). The other fires when the next deferred message is due.
 func (b *Book) rearmTimers(c *Cursor, now time.Duration) {
 	wake, delay := c.retries.nextDeadlines(now)
-	b.cursorsByWakeTime.set(c, min(wake, max(c.nextLeaseExpiry, c.noLeaseExpiryBefore)))
-	b.cursorsByDeferralTime.set(c, delay)
+	b.cursorsByWakeTime.setOrRemove(c, min(wake, max(c.nextLeaseExpiry, c.noLeaseExpiryBefore)))
+	b.cursorsByDeferralTime.setOrRemove(c, delay)
 }
 
 // NextTimer returns when Tick next has to check a lease, a retry or a retry review (see Options.Review). The time may
@@ -408,7 +408,7 @@ func (b *Book) LeftOut(missed time.Duration) { b.lagBehindRealTime += missed }
 // the deadline is instead just after now.
 func (b *Book) NextReal(now time.Duration) (at time.Duration, ok bool) {
 	at = b.nextDeferralTime()
-	if b.capacity.canWakeWaiter() {
+	if b.openLimits.canWakeWaiter() {
 		at = min(at, now+deadlineQuantum)
 	}
 	return at, at != never
@@ -429,7 +429,7 @@ func (b *Book) nextDeferralTime() time.Duration {
 func (b *Book) Restore(now time.Duration, wallMs uint64, fx *Effects) {
 	b.lagBehindRealTime = 0
 	for _, c := range b.Cursors() {
-		c.retries.restoreAfterReplay(now, wallMs, func(e *entry) { fx.reportExhausted(c, e) })
+		c.retries.restoreAfterReplay(now, wallMs, func(e *openMessage) { fx.reportExhausted(c, e) })
 		c.keyOrder = blockUntilKeysKnown(&c.openSet, &c.retries)
 		b.markReadyIfRetryDue(c, now, fx)
 	}

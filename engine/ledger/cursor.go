@@ -178,7 +178,7 @@ func (c *Cursor) Own(o Owner) {
 	c.openSet.owner = o
 	if c.noLeaseExpiryBefore != 0 { // Drain's extension of leases was for the previous owner only
 		c.noLeaseExpiryBefore = 0
-		c.book.cursorsByWakeTime.set(c, 0)
+		c.book.cursorsByWakeTime.setOrRemove(c, 0)
 	}
 }
 
@@ -203,7 +203,7 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 		}
 		return 0, 0, false
 	}
-	if e := c.retries.nextDue(now); e != nil {
+	if e := c.retries.nextDueMessage(now); e != nil {
 		return e.seq, e.failedAttempts + 1, true
 	}
 	if c.openSet.nextFresh > c.lastCommittedSeq || c.pendingSkipEnd != 0 || (c.opts.Ordered && c.openSet.openCount > 0) ||
@@ -229,8 +229,8 @@ func (c *Cursor) markReadyIfUnblocked(fx *Effects) {
 // checkCapacityOrAddWaiter reports whether the limits allow the cursor to open one more message in state s, which is
 // leased or deferred. If only the limit that all cursors share (Room) is in the way, it also registers the cursor to be
 // woken when capacity becomes free.
-func (c *Cursor) checkCapacityOrAddWaiter(s entryState) bool {
-	q, count, limit := c.book.capacity.quotaFor(s), c.openSet.nonDeferredCount(), c.opts.MaxOpen
+func (c *Cursor) checkCapacityOrAddWaiter(s messageState) bool {
+	q, count, limit := c.book.openLimits.quotaFor(s), c.openSet.nonDeferredCount(), c.opts.MaxOpen
 	if s == deferred {
 		count, limit = int(c.openSet.countByState[deferred]), MaxDeferred
 	}
@@ -246,7 +246,7 @@ func (c *Cursor) checkCapacityOrAddWaiter(s entryState) bool {
 // also true for messages that were in flight, or whose DEFER was lost.
 func (c *Cursor) Deferrable(seq Sequence) bool {
 	e := c.openSet.openEntry(seq)
-	return e == nil || (e.failedAttempts == 0 && e.delayMs == 0 && e.delivery == 0)
+	return e == nil || (e.failedAttempts == 0 && e.delayMs == 0 && e.deliveryID == 0)
 }
 
 // MayDefer reports whether there is capacity to defer seq, for which Deferrable must be true. If there is none, the
@@ -269,8 +269,8 @@ func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duratio
 	}
 	e := c.openSet.entryAt(pos)
 	e.dueAt, e.delayMs, c.openSet.mayHaveDeferred = at, ms, true
-	c.retries.enqueueAs(pos, deferred)
-	c.pendingEvents().defers = append(c.pendingEvents().defers, queuedDeferral{seq, ms, wallMs + uint64(ms)})
+	c.retries.enqueueInState(pos, deferred)
+	c.pendingEvents().deferrals = append(c.pendingEvents().deferrals, queuedDeferral{seq, ms, wallMs + uint64(ms)})
 	c.book.rearmTimers(c, now)
 }
 
@@ -280,7 +280,7 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 	var pos uint64
 	if seq == c.openSet.nextFresh {
 		c.openSet.nextFresh++
-		c.openSet.add(entry{seq: seq, delivery: delivery, dueAt: until, state: leased})
+		c.openSet.appendMessage(openMessage{seq: seq, deliveryID: delivery, dueAt: until, state: leased})
 		pos = c.openSet.tail - 1
 		c.openSet.indexLease(pos)
 	} else {
@@ -294,7 +294,7 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 		} else if c.retries.lastDeliveredSuspect == seq {
 			c.retries.lastDeliveredSuspect = 0 // the group's settings have changed, so it is no suspect message
 		}
-		e.delivery, e.dueAt = delivery, until
+		e.deliveryID, e.dueAt = delivery, until
 		c.openSet.setState(pos, leased)
 		c.book.rearmTimers(c, now)
 	}
@@ -327,7 +327,7 @@ func (c *Cursor) Ack(
 			end++
 		}
 		if progress {
-			return c.openSet.renewUpTo(end, delivery, roundUpDeadline(now+c.opts.Lease))
+			return c.openSet.renewLeasesUpTo(end, delivery, roundUpDeadline(now+c.opts.Lease))
 		}
 		return c.openSet.ackUpTo(end, delivery, c.pendingEvents)
 	}
@@ -344,7 +344,7 @@ func (c *Cursor) Ack(
 	c.pendingEvents().addAck(seq)
 	if c.keyOrder != nil && mutant.Is("key-released-early") {
 		c.keyOrder.finishAndUnblockNext(seq, now)
-		c.book.cursorsByWakeTime.set(c, 0)
+		c.book.cursorsByWakeTime.setOrRemove(c, 0)
 	}
 	return Settling
 }
@@ -456,9 +456,9 @@ func (c *Cursor) Park(seq, deadLetterEnd Sequence) bool {
 	if !ok || !c.Recorded() {
 		return false
 	}
-	c.openSet.setState(pos, parking)
-	c.openSet.entryAt(pos).delivery = DeliveryID(deadLetterEnd)
-	c.pendingEvents().exhausted = append(c.pendingEvents().exhausted, exhaustedEvent{seq, deadLetterEnd})
+	c.openSet.setState(pos, preparingDeadLetter)
+	c.openSet.entryAt(pos).deliveryID = DeliveryID(deadLetterEnd)
+	c.pendingEvents().exhaustedEvents = append(c.pendingEvents().exhaustedEvents, exhaustedEvent{seq, deadLetterEnd})
 	return true
 }
 
@@ -468,8 +468,8 @@ func (c *Cursor) Park(seq, deadLetterEnd Sequence) bool {
 func (c *Cursor) Drop(seq Sequence) bool {
 	if pos, ok := c.openSet.findInState(seq, exhausted); ok && c.Recorded() {
 		c.openSet.setState(pos, dropping)
-	} else if pos, ok = c.openSet.findInState(seq, parked); ok && c.Recorded() {
-		c.openSet.setState(pos, droppingParked)
+	} else if pos, ok = c.openSet.findInState(seq, awaitingDeadLetter); ok && c.Recorded() {
+		c.openSet.setState(pos, droppingDeadLettered)
 	} else {
 		return false
 	}
@@ -485,7 +485,7 @@ func (c *Cursor) Ended(seq Sequence) bool {
 		return true
 	}
 	switch e.state {
-	case done, dropping, exhausted, parking, parked, droppingParked:
+	case done, dropping, exhausted, preparingDeadLetter, awaitingDeadLetter, droppingDeadLettered:
 		return true
 	case leased, acking, failing, waiting, deferred, keyBlocked, addingToSpan:
 		return false
@@ -497,7 +497,7 @@ func (c *Cursor) Ended(seq Sequence) bool {
 // Parked reports whether seq is between the two steps of dead-lettering: the item that Park queued for it is committed,
 // and Drop has not been called yet.
 func (c *Cursor) Parked(seq Sequence) bool {
-	_, ok := c.openSet.findInState(seq, parked)
+	_, ok := c.openSet.findInState(seq, awaitingDeadLetter)
 	return ok && c.Recorded()
 }
 
@@ -527,7 +527,7 @@ func (c *Cursor) Discard(seq Sequence) bool {
 	}
 	c.openSet.setState(pos, dropping)
 	c.pendingEvents().addDrop(seq, 1)
-	c.book.cursorsByWakeTime.set(c, 0) // the cursor's timer may have been set for this message
+	c.book.cursorsByWakeTime.setOrRemove(c, 0) // the cursor's timer may have been set for this message
 	return true
 }
 
@@ -543,7 +543,7 @@ func (c *Cursor) Expire(first Sequence) {
 	// Also drop each span whose messages all have sequences below first. Calling Fire with no messages does that. Other
 	// spans are corrected at their next Fire: those that extend to first or beyond, and those with an uncommitted
 	// SCHEDULE or FIRE item.
-	for _, s := range c.delayedSpans.spans[:c.delayedSpans.indexAtOrAfter(first)] {
+	for _, s := range c.delayedSpans.spans[:c.delayedSpans.spanIndexAtOrAfter(first)] {
 		if c.Seal(&s.Span) {
 			c.Fire(&s.Span, nil, 0, 0)
 		}
@@ -585,13 +585,13 @@ func (c *Cursor) Postpone(seq Sequence, until, now time.Duration) bool {
 		until += c.book.lagBehindRealTime
 	}
 	e.dueAt = roundUpDeadline(until)
-	c.retries.enqueueAs(pos, e.state)
+	c.retries.enqueueInState(pos, e.state)
 	c.book.rearmTimers(c, now)
 	return true
 }
 
 // Burying reports whether any dead-lettered message has a DROP that is not committed yet.
-func (c *Cursor) Burying() bool { return c.openSet.countByState[droppingParked] > 0 }
+func (c *Cursor) Burying() bool { return c.openSet.countByState[droppingDeadLettered] > 0 }
 
 // useGroupBackoff is a delay argument that stands for the backoff in the group's settings.
 const useGroupBackoff time.Duration = math.MinInt64
@@ -611,8 +611,8 @@ func (c *Cursor) queueFailure(pos uint64, reason Reason, delay, now time.Duratio
 	if delay == 0 {
 		e.dueAt = 0
 	}
-	e.delivery = 0
-	c.pendingEvents().fails = append(c.pendingEvents().fails, failure{
+	e.deliveryID = 0
+	c.pendingEvents().failures = append(c.pendingEvents().failures, failure{
 		seq: e.seq, failedAttempts: min(e.failedAttempts+1, maxFailedAttempts), reason: reason, delayMs: uint32(delay.Milliseconds()),
 	})
 }
@@ -633,9 +633,9 @@ func (c *Cursor) expireLeases(now time.Duration) {
 			c.openSet.entryAt(pos).dueAt = 0
 			c.retries.enqueue(pos)
 		}
-		c.nextLeaseExpiry = c.openSet.earliestDeadline()
+		c.nextLeaseExpiry = c.openSet.earliestLeaseDeadline()
 	}
-	if c.retries.waitingCount() == 0 {
+	if c.retries.waitingOrDeferredCount() == 0 {
 		c.retries.reset()
 	}
 	if c.openSet.openCount == 0 {

@@ -29,8 +29,8 @@ type failureWithText struct {
 // nothing in a broadcast group.
 func (c *Cursor) Explain(text string) {
 	if q := c.eventQueue; text != "" && c.key.Member == 0 {
-		last := len(q.fails) - 1
-		q.failsWithText, q.fails = append(q.failsWithText, failureWithText{q.fails[last], text}), q.fails[:last]
+		last := len(q.failures) - 1
+		q.failuresWithText, q.failures = append(q.failuresWithText, failureWithText{q.failures[last], text}), q.failures[:last]
 	}
 }
 
@@ -42,18 +42,20 @@ func (c *Cursor) LastError(seq Sequence) []byte {
 
 // operatorRejectedPrefix starts the error text of a message that an operator has rejected. It is not valid UTF-8, so no
 // consumer's text begins with it.
-const givenUpPrefix = "\xff"
+const operatorRejectedPrefix = "\xff"
 
 // MarkGivenUp records that an operator, not a consumer, has rejected seq. Call it right after Overrides.Reject. The
 // message keeps its last error text.
-func MarkGivenUp(c *Cursor, seq Sequence) { c.Explain(givenUpPrefix + string(c.LastError(seq))) }
+func MarkGivenUp(c *Cursor, seq Sequence) {
+	c.Explain(operatorRejectedPrefix + string(c.LastError(seq)))
+}
 
 // FailureDetails returns the same text as Cursor.LastError, and whether an operator has rejected the message (see
 // MarkGivenUp).
 func FailureDetails(c *Cursor, seq Sequence) (text []byte, givenUp bool) {
 	key := messageKeyOf(c.key, seq)
 	text, _ = c.book.Table(ErrorTable).Get(key[:])
-	return bytes.CutPrefix(text, []byte(givenUpPrefix))
+	return bytes.CutPrefix(text, []byte(operatorRejectedPrefix))
 }
 
 // putFailuresWithText moves failures from list into the record, each as a FAIL item followed by a PUT of its error

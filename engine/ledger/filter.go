@@ -20,14 +20,14 @@ func (c *Cursor) FilterRoom(seq Sequence) int {
 // FILTER but not the DELIVER, the delivery loop examines the messages again.
 func (c *Cursor) Filter(first Sequence, count int, delivery DeliveryID) {
 	q := c.pendingEvents()
-	q.skips = appendRun(q.skips, seqRun{first, uint32(count)})
+	q.filteredRuns = appendOrExtendRun(q.filteredRuns, seqRun{first, uint32(count)})
 	if first != c.openSet.nextFresh {
 		pos, blocked := c.openSet.findInState(first, keyBlocked)
 		if !blocked {
 			pos = c.retries.dequeue(first)
 		}
 		c.openSet.setState(pos, dropping)
-		c.book.cursorsByWakeTime.set(c, 0) // the next retry may need a timer
+		c.book.cursorsByWakeTime.setOrRemove(c, 0) // the next retry may need a timer
 		return
 	}
 	c.openSet.openWithoutDelivering(q, dropping, count, delivery)
@@ -43,7 +43,7 @@ func (b *Book) appendSkippedCounts(dst []byte) []byte {
 		if c.finishedSinceStart.Skipped == 0 {
 			continue
 		}
-		dst = binary.BigEndian.AppendUint64(appendKey(dst, c.key), c.finishedSinceStart.Skipped)
+		dst = binary.BigEndian.AppendUint64(appendCursorKey(dst, c.key), c.finishedSinceStart.Skipped)
 	}
 	return dst
 }
@@ -54,7 +54,7 @@ func (b *Book) loadSkippedCounts(data []byte) error {
 	}
 	be := binary.BigEndian
 	for previous := (*Cursor)(nil); len(data) > 0; data = data[skippedCountRowBytes:] {
-		k := decodeKey(data)
+		k := decodeCursorKey(data)
 		c, skipped := b.Cursor(k), be.Uint64(data[14:])
 		if c == nil || (previous != nil && previous.key.Compare(k) >= 0) || skipped == 0 ||
 			skipped > uint64(c.openSet.nextFresh) {

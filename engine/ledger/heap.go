@@ -25,10 +25,10 @@ type retryHeap = container.Heap[retryItem]
 type heapKind uint8
 
 const (
-	byWakeTime      heapKind = iota // time of the next lease expiry, retry or check of a failed message
-	byDeferralTime                  // due time of the next deferred message, in real time
-	byActiveCount                   // open messages that are not deferred; for cursors that wait for capacity
-	byDeferredCount                 // deferred messages; for cursors that wait for capacity
+	byWakeTime         heapKind = iota // time of the next lease expiry, retry or check of a failed message
+	byDeferralTime                     // due time of the next deferred message, in real time
+	byNonDeferredCount                 // open messages that are not deferred; for cursors that wait for capacity
+	byDeferredCount                    // deferred messages; for cursors that wait for capacity
 	numHeapKinds
 )
 
@@ -63,7 +63,7 @@ func (o *cursorHeap) minKey() time.Duration {
 }
 
 // setOrRemove inserts c into the heap or updates its key. If key is the constant never, it removes c instead.
-func (o *cursorHeap) set(c *Cursor, key time.Duration) {
+func (o *cursorHeap) setOrRemove(c *Cursor, key time.Duration) {
 	p := &c.heapSlots[o.kind]
 	switch {
 	case key == never && p.index == 0, key == p.key && p.index > 0:
@@ -82,6 +82,6 @@ func (o *cursorHeap) set(c *Cursor, key time.Duration) {
 // lowerKey inserts c or lowers its key. Unlike set, it leaves a smaller key unchanged.
 func (o *cursorHeap) lowerKey(c *Cursor, key time.Duration) {
 	if p := c.heapSlots[o.kind]; p.index == 0 || key < p.key {
-		o.set(c, key)
+		o.setOrRemove(c, key)
 	}
 }

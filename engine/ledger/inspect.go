@@ -53,8 +53,8 @@ func (x Inspector) FailedKeyHead() Sequence {
 	if w.countByState[keyBlocked] == 0 {
 		return 0
 	}
-	for pos, end := w.head, w.ringEnd(); pos != end; pos++ {
-		if e := w.ringEntry(pos); e.state != done && e.failedAttempts > 0 && x.keyOrder.blocksOthers(e.seq) {
+	for pos, end := w.head, w.ringEndPos(); pos != end; pos++ {
+		if e := w.ringEntry(pos); e.state != done && e.failedAttempts > 0 && x.keyOrder.blocksLaterMessages(e.seq) {
 			return e.seq
 		}
 	}

@@ -31,7 +31,7 @@ func (c *Cursor) SeekKeeping(floor Sequence, kept Kept) {
 		w.putKeptRanges(c.key, kept.Ranges, floor+1)
 	}
 	c.Seek(start)
-	c.eventQueue.encodedKeptDelayed, c.eventQueue.keptRecordVersion = w.buf[1:], w.buf[0]
+	c.eventQueue.encodedSeekKeepingItems, c.eventQueue.seekKeepingRecordVersion = w.buf[1:], w.buf[0]
 }
 
 // putKeptSpans writes an ADOPT item for each span, which gives that span to the cursor k. Each item also advances the

@@ -207,16 +207,16 @@ func (c *Cursor) FreeRun(seq Sequence, limit int) (n int) {
 // leaseUnblockedMessages leases n consecutive messages that Cursor.FreeRun has found deliverable, and queues their
 // DELIVER item. It sets no timers. The caller must therefore deliver one more message with Cursor.Take, which sets
 // them.
-func (r *retryQueues) leaseUnblocked(q *eventQueue, first Sequence, n int, delivery DeliveryID, until time.Duration) {
+func (r *retryQueues) leaseUnblockedMessages(q *eventQueue, first Sequence, n int, delivery DeliveryID, until time.Duration) {
 	pos, _ := r.openSet.find(first)
 	for i := range uint64(n) {
 		e := r.openSet.entryAt(pos + i)
 		if len(r.waitingHeap) > 0 && r.waitingHeap[0].seq == e.seq {
 			r.waitingHeap.Pop()
 		}
-		e.delivery, e.dueAt = delivery+DeliveryID(i), until
+		e.deliveryID, e.dueAt = delivery+DeliveryID(i), until
 		r.openSet.setState(pos+i, leased)
 		r.openSet.setLeaseHolder(pos+i, r.openSet.owner.Member)
-		q.addDeliver(e.seq, e.delivery, r.openSet.owner)
+		q.addDeliver(e.seq, e.deliveryID, r.openSet.owner)
 	}
 }

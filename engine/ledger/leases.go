@@ -24,9 +24,9 @@ func (w *window) indexLease(pos uint64) {
 	slot := pos & uint64(len(w.ring)-1)
 	e, m := &w.ring[slot], &w.leaseBlocks[slot/leaseBlockSize]
 	if m.leasedBits == 0 {
-		m.minDelivery, m.minDeadline = e.delivery, e.dueAt
+		m.minDelivery, m.minDeadline = e.deliveryID, e.dueAt
 	} else {
-		m.minDelivery, m.minDeadline = min(m.minDelivery, e.delivery), min(m.minDeadline, e.dueAt)
+		m.minDelivery, m.minDeadline = min(m.minDelivery, e.deliveryID), min(m.minDeadline, e.dueAt)
 	}
 	m.leasedBits |= 1 << (slot % leaseBlockSize)
 	w.leaseSearchStartPos = min(w.leaseSearchStartPos, pos)
@@ -44,13 +44,13 @@ func (w *window) recomputeLeaseBlockBounds(i uint64) {
 	m.minDelivery, m.minDeadline = math.MaxUint64, never
 	for set := m.leasedBits; set != 0; set &= set - 1 {
 		e := &w.ring[i*leaseBlockSize+uint64(bits.TrailingZeros64(set))]
-		m.minDelivery, m.minDeadline = min(m.minDelivery, e.delivery), min(m.minDeadline, e.dueAt)
+		m.minDelivery, m.minDeadline = min(m.minDelivery, e.deliveryID), min(m.minDeadline, e.dueAt)
 	}
 }
 
 // earliestLeaseDeadline returns a lower bound of the lease deadlines, or never if nothing is leased.
-func (w *window) earliestDeadline() time.Duration {
-	w.expandRuns(w.tail)
+func (w *window) earliestLeaseDeadline() time.Duration {
+	w.expandRunsToEntries(w.tail)
 	at := never
 	for i := range w.leaseBlocks {
 		if m := &w.leaseBlocks[i]; m.leasedBits != 0 {
@@ -76,8 +76,8 @@ type leaseIter struct {
 // iterLeases returns an iterator over the leases before position end. It first gives each message before end its own
 // ring entry, if the message is still stored in trailingRuns.
 func (w *window) iterLeases(end uint64, delivery DeliveryID, until time.Duration) leaseIter {
-	if end > w.ringEnd() {
-		w.expandRuns(end - 1)
+	if end > w.ringEndPos() {
+		w.expandRunsToEntries(end - 1)
 	}
 	return w.iterRingLeases(end, delivery, until)
 }
@@ -97,7 +97,7 @@ func (l *leaseIter) next() (pos uint64, ok bool) {
 		for l.uncheckedSlotBits != 0 {
 			pos := l.blockStartPos + uint64(bits.TrailingZeros64(l.uncheckedSlotBits))
 			l.uncheckedSlotBits &= l.uncheckedSlotBits - 1
-			if e := w.ringEntry(pos); e.delivery <= l.maxDelivery && e.dueAt <= l.maxDeadline {
+			if e := w.ringEntry(pos); e.deliveryID <= l.maxDelivery && e.dueAt <= l.maxDeadline {
 				return pos, true
 			}
 		}

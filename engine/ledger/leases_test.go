@@ -83,7 +83,7 @@ func TestLeases_IteratorMatchesLinearScan(t *testing.T) {
 		w.head = rnd.Uint64N(1000)
 		w.tail = w.head
 		for range rnd.IntN(len(w.ring) + 1) {
-			w.push(entry{seq: Sequence(w.tail), delivery: DeliveryID(rnd.IntN(100)), dueAt: time.Duration(rnd.IntN(100)), state: entryState(rnd.IntN(2))})
+			w.push(openMessage{seq: Sequence(w.tail), deliveryID: DeliveryID(rnd.IntN(100)), dueAt: time.Duration(rnd.IntN(100)), state: messageState(rnd.IntN(2))})
 			if p := w.tail - 1; w.entryAt(p).state == leased {
 				w.indexLease(p)
 			}
@@ -111,7 +111,7 @@ func TestLeases_IteratorMatchesLinearScan(t *testing.T) {
 // scanLeases finds, by a linear scan, what leaseIter must return.
 func scanLeases(w *window, end uint64, delivery DeliveryID, until time.Duration) (all []uint64) {
 	for p := w.head; p < end; p++ {
-		if e := w.entryAt(p); e.state == leased && e.delivery <= delivery && e.dueAt <= until {
+		if e := w.entryAt(p); e.state == leased && e.deliveryID <= delivery && e.dueAt <= until {
 			all = append(all, p)
 		}
 	}
@@ -126,7 +126,7 @@ func TestLeases_IndexSurvivesResizeAndCompaction(t *testing.T) {
 		lease := func(p uint64) {
 			id++
 			e := w.entryAt(p)
-			e.delivery, e.dueAt, e.state = id, time.Duration(rnd.IntN(1000)), leased
+			e.deliveryID, e.dueAt, e.state = id, time.Duration(rnd.IntN(1000)), leased
 			w.indexLease(p)
 		}
 		for step := range 3000 {
@@ -138,7 +138,7 @@ func TestLeases_IndexSurvivesResizeAndCompaction(t *testing.T) {
 			case k < 8:
 				for range 1 + rnd.IntN(40) {
 					seq += Sequence(1 + rnd.IntN(2)*rnd.IntN(3))
-					w.push(entry{seq: seq, state: waiting})
+					w.push(openMessage{seq: seq, state: waiting})
 					if rnd.IntN(3) == 0 {
 						lease(w.tail - 1)
 					}
@@ -155,7 +155,7 @@ func TestLeases_IndexSurvivesResizeAndCompaction(t *testing.T) {
 						w.markDone(p)
 					}
 				}
-				w.trimHoles()
+				w.removeFinishedEntries()
 			case k < 16:
 				w.shrink()
 			case k < 17:
@@ -194,13 +194,13 @@ func TestLeases_IndexSurvivesResizeAndCompaction(t *testing.T) {
 func TestLeases_UnleasedPrefixIsScannedOnlyOnce(t *testing.T) {
 	var w window
 	for seq := range Sequence(100_000) {
-		w.push(entry{seq: seq + 1, state: waiting})
+		w.push(openMessage{seq: seq + 1, state: waiting})
 	}
 	for p := range uint64(5000) {
 		w.markDone(p)
 	}
-	w.trimHoles()
-	w.push(entry{seq: 100_001, delivery: 1, state: leased})
+	w.removeFinishedEntries()
+	w.push(openMessage{seq: 100_001, deliveryID: 1, state: leased})
 	w.indexLease(w.tail - 1)
 	for range 2 {
 		l := w.iterAllLeases()

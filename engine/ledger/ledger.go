@@ -22,10 +22,10 @@ type Key struct {
 }
 
 // cursorMapKey is a Key in a form without struct padding, so that a map can hash it as one block of memory.
-type packedKey [2]uint64
+type cursorMapKey [2]uint64
 
-func (k Key) packed() packedKey {
-	return packedKey{uint64(k.Group)<<32 | uint64(k.Topic)<<16 | uint64(k.Partition), k.Member}
+func (k Key) mapKey() cursorMapKey {
+	return cursorMapKey{uint64(k.Group)<<32 | uint64(k.Topic)<<16 | uint64(k.Partition), k.Member}
 }
 
 func (k Key) String() string {
@@ -202,7 +202,7 @@ func (o *Options) retryDelay(failures int, src Source) time.Duration {
 }
 
 // outOfAttempts reports whether e was rejected or has used all its attempts.
-func (o *Options) outOfAttempts(e *entry) bool {
+func (o *Options) outOfAttempts(e *openMessage) bool {
 	return e.failureReason == ReasonRejected || (o.MaxAttempts > 0 && int(e.failedAttempts) >= o.MaxAttempts)
 }
 
@@ -256,9 +256,9 @@ func (fx *Effects) Reset() {
 
 // reportExhausted reports e, a message of c that is out of attempts. It adds the message to fx.Parked if its dead
 // letter may be written now, and otherwise to fx.Exhausted.
-func (fx *Effects) reportExhausted(c *Cursor, e *entry) {
-	if e.state == parked {
-		fx.Parked = append(fx.Parked, Parked{c, e.seq, Sequence(e.delivery), int(e.failedAttempts), e.failureReason})
+func (fx *Effects) reportExhausted(c *Cursor, e *openMessage) {
+	if e.state == awaitingDeadLetter {
+		fx.Parked = append(fx.Parked, Parked{c, e.seq, Sequence(e.deliveryID), int(e.failedAttempts), e.failureReason})
 	} else {
 		fx.Exhausted = append(fx.Exhausted, Exhausted{c, e.seq, int(e.failedAttempts), e.failureReason})
 	}

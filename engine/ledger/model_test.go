@@ -190,7 +190,7 @@ func (w *simulation) mayOpen(s *cursorModel) bool {
 	for _, s := range w.models {
 		handed += s.o.activeCount()
 	}
-	return s.o.activeCount() < min(s.opts.MaxOpen, max(minOpenPerCursor, w.roomLimit-handed))
+	return s.o.activeCount() < min(s.opts.MaxOpen, max(guaranteedOpenPerCursor, w.roomLimit-handed))
 }
 
 // mayDefer reports whether, according to the oracles, a cursor may defer a fresh message.
@@ -199,7 +199,7 @@ func (w *simulation) mayDefer(s *cursorModel) bool {
 	for _, s := range w.models {
 		late += s.o.count[sDeferred]
 	}
-	return s.o.count[sDeferred] < max(minOpenPerCursor, w.roomLimit-late)
+	return s.o.count[sDeferred] < max(guaranteedOpenPerCursor, w.roomLimit-late)
 }
 
 func (w *simulation) deliver(s *cursorModel) {
@@ -594,7 +594,7 @@ func wouldOffer(c *Cursor, now time.Duration) bool {
 		return true
 	}
 	return c.openSet.nextFresh <= c.lastCommittedSeq && c.pendingSkipEnd == 0 && (!c.opts.Ordered || c.openSet.openCount == 0) &&
-		c.openSet.nonDeferredCount() < min(c.opts.MaxOpen, c.book.capacity.active.cursorLimit(c.opts.MaxOpen))
+		c.openSet.nonDeferredCount() < min(c.opts.MaxOpen, c.book.openLimits.nonDeferredQuota.cursorLimit(c.opts.MaxOpen))
 }
 
 func (w *simulation) checkNumbers(s *cursorModel) {
@@ -638,12 +638,12 @@ func (w *simulation) checkNumbers(s *cursorModel) {
 }
 
 // stateOfStatus is the state that an entry must have for each status of the oracle.
-var stateOfStatus = [...]entryState{sLeased: leased, sAcking: acking, sFailing: failing, sWaiting: waiting, sDeferred: deferred, sExhausted: exhausted,
-	sParking: parking, sParked: parked, sDropping: dropping, sDroppingParked: droppingParked}
+var stateOfStatus = [...]messageState{sLeased: leased, sAcking: acking, sFailing: failing, sWaiting: waiting, sDeferred: deferred, sExhausted: exhausted,
+	sParking: preparingDeadLetter, sParked: awaitingDeadLetter, sDropping: dropping, sDroppingParked: droppingDeadLettered}
 
 func (w *simulation) checkWindow(s *cursorModel) {
 	c, win := s.c, &s.c.openSet
-	var counts [droppingParked + 1]int32
+	var counts [droppingDeadLettered + 1]int32
 	retries := map[retryItem]bool{}
 	for _, h := range []retryHeap{c.retries.waitingHeap, c.retries.suspectHeap, c.retries.deferredHeap} {
 		for i, r := range h {
@@ -669,8 +669,8 @@ func (w *simulation) checkWindow(s *cursorModel) {
 			slot := p & uint64(len(win.ring)-1)
 			m := &win.leaseBlocks[slot/leaseBlockSize]
 			marked[slot/leaseBlockSize] |= 1 << (slot % leaseBlockSize)
-			if m.minDelivery > e.delivery || m.minDeadline > e.dueAt || (c.Recorded() && c.nextLeaseExpiry > e.dueAt) {
-				w.fatalf("%v: message %d has delivery %d until %v, its mark says %+v, the cursor %v", s.key, e.seq, e.delivery, e.dueAt, m, c.nextLeaseExpiry)
+			if m.minDelivery > e.deliveryID || m.minDeadline > e.dueAt || (c.Recorded() && c.nextLeaseExpiry > e.dueAt) {
+				w.fatalf("%v: message %d has delivery %d until %v, its mark says %+v, the cursor %v", s.key, e.seq, e.deliveryID, e.dueAt, m, c.nextLeaseExpiry)
 			}
 		}
 	}
@@ -682,7 +682,7 @@ func (w *simulation) checkWindow(s *cursorModel) {
 	if counts[done] = 0; counts != c.openSet.countByState || len(c.retries.waitingHeap)+len(c.retries.suspectHeap)+len(c.retries.deferredHeap) > 2*int(c.openSet.countByState[waiting]+c.openSet.countByState[deferred])+int(c.openSet.countByState[leased])+2*leaseBlockSize {
 		w.fatalf("%v: counts %v, found %v, %d in the heap", s.key, c.openSet.countByState, counts, len(c.retries.waitingHeap))
 	}
-	for _, o := range []*cursorHeap{&w.book.cursorsByWakeTime, &w.book.cursorsByDeferralTime, &w.room.active.waitingCursors, &w.room.deferred.waitingCursors} {
+	for _, o := range []*cursorHeap{&w.book.cursorsByWakeTime, &w.book.cursorsByDeferralTime, &w.room.nonDeferredQuota.waitingCursors, &w.room.deferredQuota.waitingCursors} {
 		if p := c.heapSlots[o.kind]; p.index > 0 && (o.items[p.index-1].cursor != c || (p.index > 1 && o.items[p.index-1].Before(o.items[p.index/2-1]))) {
 			w.fatalf("%v: the order %d is none at %d", s.key, o.kind, p.index)
 		}

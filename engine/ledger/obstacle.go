@@ -43,8 +43,8 @@ func FindObstacle(c *Cursor, now time.Duration, known Sequence) (Obstacle, Seque
 	case first[ObstacleDeadLetter] != 0 && first[ObstacleLease] == 0 && first[ObstacleRetry] == 0:
 		return ObstacleDeadLetter, first[ObstacleDeadLetter]
 	case fresh && c.keyOrder.blocksNewMessages():
-		if !c.keyOrder.blocksOthers(known) {
-			known = c.keyOrder.longestChainHead()
+		if !c.keyOrder.blocksLaterMessages(known) {
+			known = c.keyOrder.oldestOfLongestChain()
 		}
 		return ObstacleKey, known
 	case fresh && c.openLimitHit:
@@ -62,7 +62,7 @@ func FindObstacle(c *Cursor, now time.Duration, known Sequence) (Obstacle, Seque
 }
 
 // obstacleOf returns what one open message waits for.
-func obstacleOf(w *openSet, e *entry, now time.Duration) Obstacle {
+func obstacleOf(w *openSet, e *openMessage, now time.Duration) Obstacle {
 	if e.state.awaitsDueTime() && w.clock.dueTime(e) <= now {
 		return ObstacleNone
 	}
@@ -73,7 +73,7 @@ func obstacleOf(w *openSet, e *entry, now time.Duration) Obstacle {
 		return ObstacleDelay
 	case keyBlocked:
 		return ObstacleKey
-	case exhausted, parking, parked, droppingParked:
+	case exhausted, preparingDeadLetter, awaitingDeadLetter, droppingDeadLettered:
 		return ObstacleDeadLetter
 	default:
 		return ObstacleLease
@@ -84,7 +84,7 @@ func obstacleOf(w *openSet, e *entry, now time.Duration) Obstacle {
 // that blocks later messages of its key. The scan stops at the first message that is ready for delivery.
 func scanObstacles(c *Cursor, now time.Duration) (first [ObstacleLease + 1]Sequence, failedKey Sequence) {
 	w := &c.openSet
-	for pos, end := w.head, w.ringEnd(); pos != end && first[ObstacleNone] == 0; pos++ {
+	for pos, end := w.head, w.ringEndPos(); pos != end && first[ObstacleNone] == 0; pos++ {
 		e := w.ringEntry(pos)
 		if e.state == done || e.state == keyBlocked {
 			continue
@@ -92,28 +92,28 @@ func scanObstacles(c *Cursor, now time.Duration) (first [ObstacleLease + 1]Seque
 		if o := obstacleOf(w, e, now); first[o] == 0 {
 			first[o] = e.seq
 		}
-		if failedKey == 0 && e.failedAttempts > 0 && c.Behind() > 0 && c.keyOrder.blocksOthers(e.seq) {
+		if failedKey == 0 && e.failedAttempts > 0 && c.Behind() > 0 && c.keyOrder.blocksLaterMessages(e.seq) {
 			failedKey = e.seq
 		}
 	}
-	if first[ObstacleLease] == 0 && w.runTail.messageCount > 0 { // these are all in flight
-		first[ObstacleLease] = w.runTail.firstSeq
+	if first[ObstacleLease] == 0 && w.trailingRuns.messageCount > 0 { // these are all in flight
+		first[ObstacleLease] = w.trailingRuns.firstSeq
 	}
 	return first, failedKey
 }
 
 // blocksLaterMessages reports whether seq is the oldest of several open messages of its key.
-func (k *keyChains) blocksOthers(seq Sequence) bool {
+func (k *keyChains) blocksLaterMessages(seq Sequence) bool {
 	l := k.links[seq]
 	return l.prev == 0 && l.next != 0
 }
 
 // oldestOfLongestChain returns the oldest message of the key that has the most open ones.
-func (k *keyChains) longestChainHead() (head Sequence) {
+func (k *keyChains) oldestOfLongestChain() (head Sequence) {
 	most := 0
-	for pos, end := k.openSet.head, k.openSet.ringEnd(); pos != end; pos++ {
+	for pos, end := k.openSet.head, k.openSet.ringEndPos(); pos != end; pos++ {
 		e := k.openSet.ringEntry(pos)
-		if e.state == done || e.state == keyBlocked || !k.blocksOthers(e.seq) {
+		if e.state == done || e.state == keyBlocked || !k.blocksLaterMessages(e.seq) {
 			continue
 		}
 		n := 0

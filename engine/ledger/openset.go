@@ -6,29 +6,29 @@ import "time"
 // state goes through openSet. That keeps the counts, the shared limits (Room) and the list of ended leases consistent.
 type openSet struct {
 	window
-	countByState           [droppingParked + 1]int32 // open entries by state
-	initialAckFloor        Sequence                  // the ack floor at the cursor's last START
-	nextFresh              Sequence                  // the first message that the cursor has not reached
-	nextUncommittedDeliver Sequence                  // after Restore, the first message with no committed DELIVER
-	owner                  Owner                     // the member that new leases are given to
-	group                  uint16
+	countByState           [droppingDeadLettered + 1]int32 // open entries by state
+	initialAckFloor        Sequence                        // the ack floor at the cursor's last START
+	nextFresh              Sequence                        // the first message that the cursor has not reached
+	nextUncommittedDeliver Sequence                        // after Restore, the first message with no committed DELIVER
+	owner                  Owner                           // the member that new leases are given to
+	groupID                uint16
 	mayHaveDeferred        bool // an open message may have been deferred, even if it is due by now
 
-	opts             *Options
-	clock            *clock
-	capacity         *Room          // the book's limit on open messages
-	endedLeases      *[]EndedLeases // points to Book.endedLeases
-	hostLeaseCounter Counter        // may be nil; see CountLeasesIn
+	opts                 *Options
+	clock                *clock
+	openLimits           *Room          // the book's limit on open messages
+	endedLeases          *[]EndedLeases // points to Book.endedLeases
+	externalLeaseCounter Counter        // may be nil; see CountLeasesIn
 }
 
 // appendMessage adds e to the window as the newest open message.
-func (w *openSet) add(e entry) {
+func (w *openSet) appendMessage(e openMessage) {
 	w.push(e)
 	w.adjustStateCount(e.state, 1)
 }
 
 // setState moves the entry at pos to state s. For leased, its delivery id and deadline must be set first.
-func (w *openSet) setState(pos uint64, s entryState) {
+func (w *openSet) setState(pos uint64, s messageState) {
 	w.removeFromStateCount(pos)
 	w.ringEntry(pos).state = s
 	w.adjustStateCount(s, 1)
@@ -38,17 +38,17 @@ func (w *openSet) setState(pos uint64, s entryState) {
 }
 
 // finishMessage marks the message at pos as finished. Its entry stays in the window until removeFinishedEntries runs.
-func (w *openSet) remove(pos uint64) {
+func (w *openSet) finishMessage(pos uint64) {
 	w.removeFromStateCount(pos)
 	w.markDone(pos)
 }
 
 // adjustStateCount adds n, which may be negative, to the number of messages in state s, here and in the Room.
-func (w *openSet) adjustStateCount(s entryState, n int) {
-	w.capacity.quotaFor(s).openCount += n
+func (w *openSet) adjustStateCount(s messageState, n int) {
+	w.openLimits.quotaFor(s).openCount += n
 	w.countByState[s] += int32(n)
-	if w.hostLeaseCounter != nil && s == leased {
-		w.hostLeaseCounter.Add(int64(n))
+	if w.externalLeaseCounter != nil && s == leased {
+		w.externalLeaseCounter.Add(int64(n))
 	}
 	if w.countByState[s] < 0 {
 		panic("ledger: more messages left a state than had entered it")
@@ -75,14 +75,14 @@ func (w *openSet) removeAll() {
 	}
 	for s, n := range w.countByState {
 		if n != 0 {
-			w.adjustStateCount(entryState(s), -int(n))
+			w.adjustStateCount(messageState(s), -int(n))
 		}
 	}
 	w.window = window{}
 }
 
 // findInState returns the position of seq if it is in state s.
-func (w *openSet) findInState(seq Sequence, s entryState) (pos uint64, ok bool) {
+func (w *openSet) findInState(seq Sequence, s messageState) (pos uint64, ok bool) {
 	pos, ok = w.find(seq)
 	return pos, ok && w.entryAt(pos).state == s
 }
@@ -90,7 +90,7 @@ func (w *openSet) findInState(seq Sequence, s entryState) (pos uint64, ok bool) 
 // findOwnedLease returns the position of seq if it is leased to the current owner under the given delivery id.
 func (w *openSet) findOwnedLease(seq Sequence, delivery DeliveryID) (pos uint64, ok bool) {
 	pos, ok = w.find(seq)
-	return pos, ok && w.entryAt(pos).state == leased && w.ringEntry(pos).delivery == delivery && w.heldByOwner(pos)
+	return pos, ok && w.entryAt(pos).state == leased && w.ringEntry(pos).deliveryID == delivery && w.heldByOwner(pos)
 }
 
 // oldestUnfinishedSeq returns the lowest sequence that is open or fresh.
@@ -110,8 +110,8 @@ func (w *openSet) remainingOpenCapacity() int {
 	// A cursor may open messages while its own count is below the free capacity that all cursors share (see Room). Each
 	// opened message raises the count by one and also lowers the free capacity by one. Only half of the difference
 	// between the two is therefore usable.
-	active, q := w.nonDeferredCount(), &w.capacity.active
-	return max(1, min(w.opts.MaxOpen-active, max(minOpenPerCursor-active, (q.maxOpenCount-q.openCount-active)/2)))
+	active, q := w.nonDeferredCount(), &w.openLimits.nonDeferredQuota
+	return max(1, min(w.opts.MaxOpen-active, max(guaranteedOpenPerCursor-active, (q.maxOpenCount-q.openCount-active)/2)))
 }
 
 // openableFreshCount returns how many of the messages from nextFresh to the sequence last may be opened at once, within
@@ -121,16 +121,16 @@ func (w *openSet) openableFreshCount(last Sequence) int {
 }
 
 // openWithoutDelivering opens count fresh messages in state s, and queues a placeholder DELIVER for them on q.
-func (w *openSet) openWithoutDelivering(q *eventQueue, s entryState, count int, delivery DeliveryID) {
+func (w *openSet) openWithoutDelivering(q *eventQueue, s messageState, count int, delivery DeliveryID) {
 	for i := range DeliveryID(count) {
-		w.add(entry{seq: w.nextFresh, state: s})
+		w.appendMessage(openMessage{seq: w.nextFresh, state: s})
 		q.addDeliver(w.nextFresh, delivery+i, w.owner)
 		w.nextFresh++
 	}
 }
 
 // renewLeasesUpTo extends the leases before position end whose delivery id is at most delivery.
-func (w *window) renewUpTo(end uint64, delivery DeliveryID, until time.Duration) Verdict {
+func (w *window) renewLeasesUpTo(end uint64, delivery DeliveryID, until time.Duration) Verdict {
 	l := w.iterLeases(end, delivery, never)
 	if _, ok := l.next(); !ok {
 		return UnknownDelivery
@@ -144,14 +144,14 @@ func (w *window) renewUpTo(end uint64, delivery DeliveryID, until time.Duration)
 
 // ackUpTo acknowledges each lease that lies before window position end and has a delivery id no higher than delivery.
 func (w *openSet) ackUpTo(end uint64, delivery DeliveryID, events func() *eventQueue) Verdict {
-	verdict, l := UnknownDelivery, w.iterRingLeases(min(end, w.ringEnd()), delivery, never)
+	verdict, l := UnknownDelivery, w.iterRingLeases(min(end, w.ringEndPos()), delivery, never)
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
 		w.setState(pos, acking)
 		events().addAck(w.ringEntry(pos).seq)
 		verdict = Settling
 	}
 	// The newest leases may be stored as ranges in trailingRuns. Acknowledge those in bulk, without creating entries.
-	for t := &w.runTail; w.firstLeaseRunPos() < end && t.leaseRuns.Front().firstDelivery <= delivery; verdict = Settling {
+	for t := &w.trailingRuns; w.firstLeaseRunPos() < end && t.leaseRuns.Front().firstDelivery <= delivery; verdict = Settling {
 		pos := w.firstLeaseRunPos()
 		n := t.ackFromFirstLeaseRun(min(end-1-pos, uint64(delivery-t.leaseRuns.Front().firstDelivery)) + 1)
 		w.countAndQueueAcks(events(), w.seqAt(pos), int(n))
@@ -165,5 +165,5 @@ func (w *openSet) countAndQueueAcks(q *eventQueue, first Sequence, n int) {
 	w.adjustStateCount(leased, -n)
 	w.adjustStateCount(acking, n)
 	w.noteEndedLeases(w.owner.Member, n)
-	q.acks = appendRun(q.acks, seqRun{first, uint32(n)})
+	q.ackedRuns = appendOrExtendRun(q.ackedRuns, seqRun{first, uint32(n)})
 }

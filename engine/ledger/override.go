@@ -13,11 +13,11 @@ import (
 // Overrides lets an operator list the failed messages of a cursor, and retry or reject them at once. Use it only after
 // Book.Restore.
 type Overrides struct {
-	openSet          *openSet
-	keyOrder         *keyChains // may be nil
-	pendingEvents    func() *eventQueue
-	cursorRecorded   bool // if false, the open messages are about to be discarded
-	hasFreshMessages bool
+	openSet              *openSet
+	keyOrder             *keyChains // may be nil
+	pendingEvents        func() *eventQueue
+	cursorStartCommitted bool // if false, the open messages are about to be discarded
+	hasFreshMessages     bool
 }
 
 // OverridesOf returns the Overrides for c. The result is valid until something other than its own methods changes c.
@@ -40,7 +40,7 @@ const (
 	OutcomePending
 )
 
-func standingOf(e *entry) Standing {
+func overrideStandingOf(e *openMessage) Standing {
 	switch {
 	case e.state == leased:
 		return WithConsumer
@@ -58,8 +58,8 @@ func standingOf(e *entry) Standing {
 
 // Standing returns the state of the message seq, which says whether it can be passed to Retry or Reject.
 func (o Overrides) Standing(seq Sequence) Standing {
-	if e := o.openSet.openEntry(seq); e != nil && o.cursorRecorded {
-		return standingOf(e)
+	if e := o.openSet.openEntry(seq); e != nil && o.cursorStartCommitted {
+		return overrideStandingOf(e)
 	}
 	return NotRetrying
 }
@@ -68,8 +68,8 @@ func (o Overrides) Standing(seq Sequence) Standing {
 func (o Overrides) Failed() iter.Seq2[Sequence, Standing] {
 	return func(yield func(Sequence, Standing) bool) {
 		w := o.openSet
-		for pos, end := w.head, w.ringEnd(); pos != end && o.cursorRecorded; pos++ { // later ones never failed
-			if e := w.ringEntry(pos); (e.failedAttempts > 0 || e.state == failing) && !yield(e.seq, standingOf(e)) {
+		for pos, end := w.head, w.ringEndPos(); pos != end && o.cursorStartCommitted; pos++ { // later ones never failed
+			if e := w.ringEntry(pos); (e.failedAttempts > 0 || e.state == failing) && !yield(e.seq, overrideStandingOf(e)) {
 				return
 			}
 		}
@@ -81,7 +81,7 @@ func (o Overrides) BlocksOthers(seq Sequence) bool {
 	if o.openSet.opts.Ordered {
 		return o.openSet.openCount > 1 || o.hasFreshMessages
 	}
-	return o.keyOrder != nil && o.keyOrder.blocksOthers(seq)
+	return o.keyOrder != nil && o.keyOrder.blocksLaterMessages(seq)
 }
 
 // Retry ends a failed message's wait, so that it is retried at once. Standing must return AwaitsRetry for seq.
@@ -101,12 +101,12 @@ func (o Overrides) queueOverride(seq Sequence, reason Reason) {
 	keepsDueTime := e.state != leased && reason == ReasonRejected
 	o.openSet.setState(pos, failing)
 	if keepsDueTime {
-		e.delivery = pendingRejectionMarker
+		e.deliveryID = pendingRejectionMarker
 	} else {
-		e.dueAt, e.delivery = 0, 0
+		e.dueAt, e.deliveryID = 0, 0
 	}
 	q := o.pendingEvents()
-	q.fails = append(q.fails, f)
+	q.failures = append(q.failures, f)
 }
 
 // pendingRejectionMarker is a special value of openMessage.deliveryID. It marks a message that was waiting for its
@@ -114,13 +114,13 @@ func (o Overrides) queueOverride(seq Sequence, reason Reason) {
 // that is taken meanwhile must still contain the retry's due time.
 const pendingRejectionMarker = ^DeliveryID(0)
 
-func (e *entry) awaitsRejection() bool {
-	return e.state == failing && e.delivery == pendingRejectionMarker
+func (e *openMessage) awaitsRejection() bool {
+	return e.state == failing && e.deliveryID == pendingRejectionMarker
 }
 
 // isOverrideOf reports whether f records an operator's request to retry or reject e at once. Unlike a new failure, such
 // a request leaves the number of failed attempts unchanged.
-func (f *Failure) isOverrideOf(e *entry) bool {
+func (f *Failure) isOverrideOf(e *openMessage) bool {
 	return f.Failures == e.failedAttempts && f.DelayMs == 0 && (e.state == waiting || e.state == failing) &&
 		!mutant.Is("override-forgotten")
 }

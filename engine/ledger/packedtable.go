@@ -24,8 +24,8 @@ const (
 )
 
 const (
-	packedKeyBytes   = 2 + 8 + 2 + 16
-	topicPrefixBytes = 2 + 8
+	packedRowKeyBytes = 2 + 8 + 2 + 16
+	topicPrefixBytes  = 2 + 8
 	// rowsPerPage is small, because the first change of a page after a snapshot copies it.
 	rowsPerPage = 64
 	// packedSectionTag is the tag of the snapshot section that holds the packed tables. It is the last section.
@@ -37,7 +37,7 @@ var errPackedRow = errors.New("a packed table takes only a PUT or DELETE with it
 // PackedKey is the key of a row in a PackedTable:
 //
 //	topic u16 | incarnation u64 | partition u16 | name, 16 bytes
-type PackedKey [packedKeyBytes]byte
+type PackedKey [packedRowKeyBytes]byte
 
 // NewPackedKey returns the key of a partition's row.
 func NewPackedKey(topic uint16, incarnation uint64, partition uint16, name [16]byte) (k PackedKey) {
@@ -83,7 +83,7 @@ type rowPage struct {
 type packedTables [2]PackedTable
 
 func newPackedTables() packedTables {
-	return packedTables{{rowBytes: packedKeyBytes + DedupValueBytes}, {rowBytes: packedKeyBytes + CancelValueBytes}}
+	return packedTables{{rowBytes: packedRowKeyBytes + DedupValueBytes}, {rowBytes: packedRowKeyBytes + CancelValueBytes}}
 }
 
 // Packed returns the book's PackedTable with the given id. It returns nil unless id is DedupTable or CancelTable.
@@ -112,14 +112,14 @@ func (t *PackedTable) Get(key PackedKey) []byte {
 	if !ok {
 		return nil
 	}
-	return t.row(int(i))[packedKeyBytes:]
+	return t.row(int(i))[packedRowKeyBytes:]
 }
 
 // At returns row i, which the caller borrows until the table changes. A deletion only ever moves a row to a lower
 // index. A walk from the last row to the first therefore misses no row, even if the table changes meanwhile.
 func (t *PackedTable) At(i int) (key *PackedKey, value []byte) {
 	row := t.row(i)
-	return (*PackedKey)(row), row[packedKeyBytes:]
+	return (*PackedKey)(row), row[packedRowKeyBytes:]
 }
 
 func (t *PackedTable) row(i int) []byte {
@@ -135,7 +135,7 @@ func (t *PackedTable) writableRow(i int) []byte {
 
 func (t *PackedTable) apply(kind Kind, c *RowChange) error {
 	switch {
-	case len(c.Key) != packedKeyBytes:
+	case len(c.Key) != packedRowKeyBytes:
 		return errPackedRow
 	case kind == KindDelete:
 		t.delete(PackedKey(c.Key))
@@ -162,7 +162,7 @@ func (t *PackedTable) put(key PackedKey, value []byte) {
 	}
 	row := t.writableRow(int(i))
 	copy(row, key[:])
-	copy(row[packedKeyBytes:], value)
+	copy(row[packedRowKeyBytes:], value)
 }
 
 func (t *PackedTable) delete(key PackedKey) {
@@ -194,7 +194,7 @@ func (t *PackedTable) delete(key PackedKey) {
 // the ids, the section's body has:
 //
 //	table u8 | rows u32, then for each row: key | value
-func (p *packedTables) shareSnapshotSection() [][]byte {
+func (p *packedTables) zeroCopySnapshotSection() [][]byte {
 	pages := len(p[0].pages) + len(p[1].pages)
 	if pages == 0 {
 		return nil
@@ -230,7 +230,7 @@ func (b *Book) loadPackedTables(data []byte) error {
 		previous, data = id, data[5:]
 		for i := range rows {
 			if len(data) >= t.rowBytes {
-				t.put(PackedKey(data), data[packedKeyBytes:t.rowBytes])
+				t.put(PackedKey(data), data[packedRowKeyBytes:t.rowBytes])
 			}
 			if t.Len() != int(i)+1 {
 				return fmt.Errorf("row %d of table %d is truncated or repeats a key", i+1, id)

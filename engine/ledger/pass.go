@@ -12,7 +12,7 @@ func (c *Cursor) Pass(first Sequence) {
 	q := c.pendingEvents()
 	for from := c.openSet.nextFresh; from < first; {
 		n := min(first-from, math.MaxUint32)
-		q.skips = appendRun(q.skips, seqRun{from, uint32(n)})
+		q.filteredRuns = appendOrExtendRun(q.filteredRuns, seqRun{from, uint32(n)})
 		from += n
 	}
 }

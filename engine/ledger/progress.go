@@ -52,7 +52,7 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 		if e.state == failing || e.failedAttempts > 0 {
 			p.Stage, p.At = StageRetrying, e.dueAt
 		}
-	case exhausted, parking, parked, droppingParked:
+	case exhausted, preparingDeadLetter, awaitingDeadLetter, droppingDeadLettered:
 		p.Stage = StageExhausted
 	case dropping:
 		p.Stage = StageDropping

@@ -61,7 +61,7 @@ const (
 	itemHeaderBytes     = 1 + 3*2 // without the member
 	maxItemHeaderBytes  = itemHeaderBytes + 8
 	deliverElementBytes = 8 + 4 + 8
-	runElementBytes     = 8 + 4
+	encodedSeqRunBytes  = 8 + 4
 	failElementBytes    = 8 + 2 + 1 + 4 + 8
 	deferElementBytes   = 8 + 4 + 8
 )
@@ -86,7 +86,7 @@ type Item struct {
 
 // Run returns the range of consecutive messages in element i of an ACK, DROP, FILTER or DELIVER item.
 func (it *Item) Run(i int) (first Sequence, count uint32) {
-	size := runElementBytes
+	size := encodedSeqRunBytes
 	if it.Kind == KindDeliver {
 		size = deliverElementBytes
 	}
@@ -158,7 +158,7 @@ func NewDecoder(value []byte) Decoder {
 // Err returns the decoding error, or nil if there was none.
 func (d *Decoder) Err() error { return d.err }
 
-func (d *Decoder) failItem(it *Item, what string) bool {
+func (d *Decoder) setItemError(it *Item, what string) bool {
 	d.err = fmt.Errorf("%w: %s item of %s: %s", ErrRecord, it.Kind, it.Key, what)
 	return false
 }
@@ -184,11 +184,11 @@ func (d *Decoder) Next(it *Item) bool {
 	if d.version >= recordVersion2 && it.Kind&memberKindFlag != 0 {
 		it.Kind &^= memberKindFlag
 		if len(b) < 8 {
-			return d.failItem(it, "ends within its header")
+			return d.setItemError(it, "ends within its header")
 		}
 		it.Key.Member = binary.BigEndian.Uint64(b)
 		if it.Key.Member == 0 {
-			return d.failItem(it, "is of member 0")
+			return d.setItemError(it, "is of member 0")
 		}
 		b = b[8:]
 	}
@@ -200,35 +200,35 @@ func (d *Decoder) readBody(it *Item, b []byte) bool {
 	switch it.Kind {
 	case KindStart:
 		if len(b) < 8 {
-			return d.failItem(it, "ends early")
+			return d.setItemError(it, "ends early")
 		}
 		it.Floor = Sequence(binary.BigEndian.Uint64(b))
 		if it.Floor > maxSequence {
-			return d.failItem(it, "floor out of range")
+			return d.setItemError(it, "floor out of range")
 		}
 		d.unread = b[8:]
 		return true
 	case KindDeliver:
 		if len(b) < 24 {
-			return d.failItem(it, "ends early")
+			return d.setItemError(it, "ends early")
 		}
 		it.Owner = Owner{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}
 		it.LeaseUntilMs = binary.BigEndian.Uint64(b[16:])
 		return d.readElements(it, b[24:], deliverElementBytes)
 	case KindAck, KindDrop:
-		return d.readElements(it, b, runElementBytes)
+		return d.readElements(it, b, encodedSeqRunBytes)
 	case KindSchedule, KindFire, KindAdopt:
 		return d.readSpanItem(it, b)
 	case KindFilter:
 		if d.version < recordVersion4 {
-			return d.failItem(it, "is of a newer format version than its record")
+			return d.setItemError(it, "is of a newer format version than its record")
 		}
-		return d.readElements(it, b, runElementBytes)
+		return d.readElements(it, b, encodedSeqRunBytes)
 	case KindFail:
 		return d.readElements(it, b, failElementBytes)
 	case KindExhausted:
 		if len(b) < 16 {
-			return d.failItem(it, "ends early")
+			return d.setItemError(it, "ends early")
 		}
 		it.Seq = Sequence(binary.BigEndian.Uint64(b))
 		it.Letters = Sequence(binary.BigEndian.Uint64(b[8:]))
@@ -239,11 +239,11 @@ func (d *Decoder) readBody(it *Item, b []byte) bool {
 		return true
 	case KindDefer:
 		if d.version < recordVersion3 {
-			return d.failItem(it, "is of a newer format version than its record")
+			return d.setItemError(it, "is of a newer format version than its record")
 		}
 		return d.readElements(it, b, deferElementBytes)
 	default:
-		return d.failItem(it, "unknown kind")
+		return d.setItemError(it, "unknown kind")
 	}
 }
 
@@ -254,15 +254,15 @@ const maxSequence = 1<<63 - 1
 // elements. size is the length of each element in bytes.
 func (d *Decoder) readElements(it *Item, b []byte, size int) bool {
 	if len(b) < 4 {
-		return d.failItem(it, "ends early")
+		return d.setItemError(it, "ends early")
 	}
 	n := uint64(binary.BigEndian.Uint32(b))
 	b = b[4:]
 	if n == 0 {
-		return d.failItem(it, "has no elements")
+		return d.setItemError(it, "has no elements")
 	}
 	if n*uint64(size) > uint64(len(b)) {
-		return d.failItem(it, "ends early")
+		return d.setItemError(it, "ends early")
 	}
 	it.Len = int(n)
 	it.encodedElements, d.unread = b[:it.Len*size], b[it.Len*size:]
@@ -277,11 +277,11 @@ func (d *Decoder) readElements(it *Item, b []byte, size int) bool {
 	for i := range it.Len {
 		first, count := it.Run(i)
 		if first == 0 || count == 0 || first > maxSequence {
-			return d.failItem(it, "run out of range")
+			return d.setItemError(it, "run out of range")
 		}
 		if it.Kind != KindDeliver {
 			if first <= prev {
-				return d.failItem(it, "runs out of order")
+				return d.setItemError(it, "runs out of order")
 			}
 			prev = first + Sequence(count) - 1
 		}
@@ -295,11 +295,11 @@ func (d *Decoder) checkFailures(it *Item) bool {
 		f := it.Failure(i)
 		switch {
 		case f.Sequence <= prev || f.Sequence > maxSequence:
-			return d.failItem(it, "sequences out of order")
+			return d.setItemError(it, "sequences out of order")
 		case f.Failures == 0 || f.Failures > maxFailedAttempts:
-			return d.failItem(it, "failures out of range")
+			return d.setItemError(it, "failures out of range")
 		case f.Reason < ReasonNack || f.Reason > ReasonRejected:
-			return d.failItem(it, "unknown reason")
+			return d.setItemError(it, "unknown reason")
 		}
 		prev = f.Sequence
 	}
@@ -311,10 +311,10 @@ func (d *Decoder) checkDeferrals(it *Item) bool {
 	for i := range it.Len {
 		f := it.Deferral(i)
 		if f.Sequence <= prev || f.Sequence > maxSequence {
-			return d.failItem(it, "sequences out of order")
+			return d.setItemError(it, "sequences out of order")
 		}
 		if f.DelayMs == 0 || f.DueMs > maxSequence {
-			return d.failItem(it, "delay out of range")
+			return d.setItemError(it, "delay out of range")
 		}
 		prev = f.Sequence
 	}
@@ -327,7 +327,7 @@ type recordWriter struct {
 	buf          []byte
 	recordOffset int
 	maxBufBytes  int
-	wallMs       uint64
+	nowUnixMs    uint64
 }
 
 // elementsThatFit returns how many elements of an item still fit into the record. fixed is the length of the item's
@@ -366,47 +366,47 @@ func (w *recordWriter) putUint32(v uint32) { w.buf = binary.BigEndian.AppendUint
 func (w *recordWriter) drainQueue(q *eventQueue) bool {
 	k, opts := q.cursor.key, q.cursor.opts
 	if q.startQueued {
-		if w.elementsThatFit(maxItemHeaderBytes+8+len(q.encodedKeptDelayed), 0) == 0 {
+		if w.elementsThatFit(maxItemHeaderBytes+8+len(q.encodedSeekKeepingItems), 0) == 0 {
 			return false
 		}
 		w.putHeader(KindStart, k)
 		w.putUint64(uint64(q.startAckFloor))
-		w.buf = append(w.buf, q.encodedKeptDelayed...)
-		w.buf[w.recordOffset] = max(w.buf[w.recordOffset], q.keptRecordVersion)
+		w.buf = append(w.buf, q.encodedSeekKeepingItems...)
+		w.buf[w.recordOffset] = max(w.buf[w.recordOffset], q.seekKeepingRecordVersion)
 		q.startQueued = false
 	}
-	for len(q.delivers) > 0 {
+	for len(q.deliveryRuns) > 0 {
 		n := w.elementsThatFit(maxItemHeaderBytes+28, deliverElementBytes)
 		if n == 0 {
 			return false
 		}
-		w.putDelivers(k, &q.delivers, n, w.wallMs+uint64(opts.Lease.Milliseconds()))
+		w.putDelivers(k, &q.deliveryRuns, n, w.nowUnixMs+uint64(opts.Lease.Milliseconds()))
 	}
-	if !w.putDeferrals(q.cursor, &q.defers) || !w.putSpanEvents(k, &q.spanEvents) {
+	if !w.putDeferrals(q.cursor, &q.deferrals) || !w.putSpanEvents(k, &q.spanEvents) {
 		return false
 	}
-	q.acks = mergeRuns(q.acks)
-	if !w.putRuns(KindAck, k, &q.acks) {
+	q.ackedRuns = sortAndMergeRuns(q.ackedRuns)
+	if !w.putRuns(KindAck, k, &q.ackedRuns) {
 		return false
 	}
-	q.skips = mergeRuns(q.skips)
-	if !w.putRuns(KindFilter, k, &q.skips) {
+	q.filteredRuns = sortAndMergeRuns(q.filteredRuns)
+	if !w.putRuns(KindFilter, k, &q.filteredRuns) {
 		return false
 	}
-	if !w.putFailures(k, &q.fails) || !w.putFailuresWithText(k, &q.failsWithText) {
+	if !w.putFailures(k, &q.failures) || !w.putFailuresWithText(k, &q.failuresWithText) {
 		return false
 	}
-	for len(q.exhausted) > 0 {
+	for len(q.exhaustedEvents) > 0 {
 		if w.elementsThatFit(maxItemHeaderBytes+16, 0) == 0 {
 			return false
 		}
 		w.putHeader(KindExhausted, k)
-		w.putUint64(uint64(q.exhausted[0].seq))
-		w.putUint64(uint64(q.exhausted[0].deadLetterEnd))
-		q.exhausted = dropFront(q.exhausted, 1)
+		w.putUint64(uint64(q.exhaustedEvents[0].seq))
+		w.putUint64(uint64(q.exhaustedEvents[0].deadLetterEnd))
+		q.exhaustedEvents = dropFront(q.exhaustedEvents, 1)
 	}
-	q.drops = mergeRuns(q.drops)
-	if !w.putRuns(KindDrop, k, &q.drops) || !w.putSavedLeases(q.cursor, &q.savedLeases) {
+	q.droppedRuns = sortAndMergeRuns(q.droppedRuns)
+	if !w.putRuns(KindDrop, k, &q.droppedRuns) || !w.putSavedLeases(q.cursor, &q.savedLeases) {
 		return false
 	}
 	if q.forgetQueued {
@@ -445,7 +445,7 @@ func (w *recordWriter) putRuns(kind Kind, k Key, list *[]seqRun) bool {
 	if len(*list) == 0 {
 		return true
 	}
-	n := min(len(*list), w.elementsThatFit(maxItemHeaderBytes+4, runElementBytes))
+	n := min(len(*list), w.elementsThatFit(maxItemHeaderBytes+4, encodedSeqRunBytes))
 	if n == 0 {
 		return false
 	}
@@ -478,7 +478,7 @@ func (w *recordWriter) putFailures(k Key, list *[]failure) bool {
 		w.buf = binary.BigEndian.AppendUint16(w.buf, f.failedAttempts)
 		w.buf = append(w.buf, byte(f.reason))
 		w.putUint32(f.delayMs)
-		w.putUint64(w.wallMs + uint64(f.delayMs))
+		w.putUint64(w.nowUnixMs + uint64(f.delayMs))
 	}
 	*list = dropFront(*list, n)
 	return len(*list) == 0

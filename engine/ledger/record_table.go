@@ -86,7 +86,7 @@ func (d *Decoder) readRowChange(it *Item) bool {
 		case KindPut:
 			r.Key, r.Value, b, ok = cutRow(b)
 		case KindDelete:
-			r.Key, b, ok = cutKey(b)
+			r.Key, b, ok = cutRowKey(b)
 		default:
 			if ok = len(b) >= 4; ok {
 				r.Keep, b = int(binary.BigEndian.Uint32(b)), b[4:]
@@ -101,7 +101,7 @@ func (d *Decoder) readRowChange(it *Item) bool {
 }
 
 // cutRowKey reads key_len u16 | key.
-func cutKey(b []byte) (key, rest []byte, ok bool) {
+func cutRowKey(b []byte) (key, rest []byte, ok bool) {
 	if len(b) < 2 {
 		return nil, nil, false
 	}
@@ -114,7 +114,7 @@ func cutKey(b []byte) (key, rest []byte, ok bool) {
 
 // cutRow reads key_len u16 | key | value_len u32 | value.
 func cutRow(b []byte) (key, value, rest []byte, ok bool) {
-	if key, b, ok = cutKey(b); ok {
+	if key, b, ok = cutRowKey(b); ok {
 		value, rest, ok = cutLengthPrefixed(b)
 	}
 	return key, value, rest, ok

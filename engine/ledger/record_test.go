@@ -26,8 +26,8 @@ func bookWithEveryKind(member uint64) *Book {
 	q.addAck(15)
 	q.addAck(16)
 	q.addAck(12)
-	q.fails = append(q.fails, failure{14, 2, ReasonExpired, 2500}, failure{13, 1, ReasonConnection, 1000})
-	q.exhausted = append(q.exhausted, exhaustedEvent{17, 99})
+	q.failures = append(q.failures, failure{14, 2, ReasonExpired, 2500}, failure{13, 1, ReasonConnection, 1000})
+	q.exhaustedEvents = append(q.exhaustedEvents, exhaustedEvent{17, 99})
 	q.addDrop(18, 2)
 	q.forgetQueued = true
 	return b
@@ -63,7 +63,7 @@ func TestRecord_BytesAreFrozen(t *testing.T) {
 // bookWithDeferrals is bookWithEveryKind with deferred messages.
 func bookWithDeferrals(member uint64) *Book {
 	b := bookWithEveryKind(member)
-	b.pendingEventQueues[0].defers = []queuedDeferral{{10, 3_456_000_000, 0x0000_0190_0000_0000 + 3_456_000_000}, {12, 1, 0x0000_0190_0000_0000 + 1}}
+	b.pendingEventQueues[0].deferrals = []queuedDeferral{{10, 3_456_000_000, 0x0000_0190_0000_0000 + 3_456_000_000}, {12, 1, 0x0000_0190_0000_0000 + 1}}
 	return b
 }
 

@@ -21,7 +21,7 @@ type retryQueues struct {
 }
 
 // waitingOrDeferredCount returns the number of waiting and deferred messages.
-func (r *retryQueues) waitingCount() int {
+func (r *retryQueues) waitingOrDeferredCount() int {
 	return int(r.openSet.countByState[waiting] + r.openSet.countByState[deferred])
 }
 
@@ -31,7 +31,7 @@ func (r *retryQueues) reset() {
 
 // nextDueMessage returns the next waiting or deferred message to deliver. It returns nil if there is none, or if that
 // message is not due yet.
-func (r *retryQueues) nextDue(now time.Duration) *entry {
+func (r *retryQueues) nextDueMessage(now time.Duration) *openMessage {
 	if e := r.nextEntryToOffer(); e != nil && r.openSet.clock.dueTime(e) <= now {
 		return e
 	}
@@ -40,9 +40,9 @@ func (r *retryQueues) nextDue(now time.Duration) *entry {
 
 // nextEntryToOffer returns the entry to offer next, due or not, or nil. In an ordered group only the oldest open
 // message qualifies.
-func (r *retryQueues) nextEntryToOffer() *entry {
+func (r *retryQueues) nextEntryToOffer() *openMessage {
 	w := r.openSet
-	if r.waitingCount() == 0 {
+	if r.waitingOrDeferredCount() == 0 {
 		return nil
 	}
 	if w.opts.Ordered {
@@ -51,7 +51,7 @@ func (r *retryQueues) nextEntryToOffer() *entry {
 		}
 		return nil
 	}
-	e, l := r.firstWaiting(), r.pruneAndPeek(&r.deferredHeap)
+	e, l := r.earliestWaitingMessage(), r.pruneAndPeek(&r.deferredHeap)
 	if e == nil || (l != nil && (retryItem{w.clock.dueTime(l), l.seq}).Before(retryItem{e.dueAt, e.seq})) {
 		return l
 	}
@@ -61,7 +61,7 @@ func (r *retryQueues) nextEntryToOffer() *entry {
 // earliestWaitingMessage returns the waiting message that is due first, or nil. As a side effect, it moves any suspect
 // messages at the front of waitingHeap to suspectHeap. It returns a suspect message only if the cursor does not deliver
 // those separately, and no other one is in flight.
-func (r *retryQueues) firstWaiting() *entry {
+func (r *retryQueues) earliestWaitingMessage() *openMessage {
 	e := r.pruneAndPeek(&r.waitingHeap)
 	for ; e != nil && r.openSet.opts.isSuspect(e); e = r.pruneAndPeek(&r.waitingHeap) {
 		r.suspectHeap.Push(r.waitingHeap[0])
@@ -77,7 +77,7 @@ func (r *retryQueues) firstWaiting() *entry {
 
 // pruneAndPeek returns the message of the first valid item in h, or nil. It first discards the stale items at the front
 // of h, whose messages no longer wait in that heap or have a different due time.
-func (r *retryQueues) pruneAndPeek(h *retryHeap) *entry {
+func (r *retryQueues) pruneAndPeek(h *retryHeap) *openMessage {
 	for len(*h) > 0 {
 		e := r.openSet.openEntry((*h)[0].seq)
 		if e != nil && e.state.awaitsDueTime() && e.dueAt == (*h)[0].dueAt &&
@@ -90,11 +90,11 @@ func (r *retryQueues) pruneAndPeek(h *retryHeap) *entry {
 }
 
 // enqueue makes the entry at pos wait for its next attempt. Its due time must be set.
-func (r *retryQueues) enqueue(pos uint64) { r.enqueueAs(pos, waiting) }
+func (r *retryQueues) enqueue(pos uint64) { r.enqueueInState(pos, waiting) }
 
 // enqueueInState puts the message at pos into state s, which is waiting or deferred, and adds it to the matching heap.
 // Once about half of the heaps' items are stale, it removes those, which bounds the size of the heaps.
-func (r *retryQueues) enqueueAs(pos uint64, s entryState) {
+func (r *retryQueues) enqueueInState(pos uint64, s messageState) {
 	r.openSet.setState(pos, s)
 	e := r.openSet.entryAt(pos)
 	h := &r.waitingHeap
@@ -105,7 +105,7 @@ func (r *retryQueues) enqueueAs(pos uint64, s entryState) {
 		r.scheduleRetryReview(e.seq)
 	}
 	h.Push(retryItem{e.dueAt, e.seq})
-	if len(r.waitingHeap)+len(r.suspectHeap)+len(r.deferredHeap) >= 2*r.waitingCount()+leaseBlockSize {
+	if len(r.waitingHeap)+len(r.suspectHeap)+len(r.deferredHeap) >= 2*r.waitingOrDeferredCount()+leaseBlockSize {
 		r.dropStaleItems(&r.waitingHeap)
 		r.dropStaleItems(&r.suspectHeap)
 		r.dropStaleItems(&r.deferredHeap)
@@ -149,10 +149,10 @@ func (r *retryQueues) enqueueDueNow(seq Sequence) {
 // such deadline.
 func (r *retryQueues) nextDeadlines(now time.Duration) (wake, delay time.Duration) {
 	wake, delay = never, never
-	var nextRetry, nextDeferred *entry
+	var nextRetry, nextDeferred *openMessage
 	switch e := r.nextEntryToOffer(); {
 	case !r.openSet.opts.Ordered && e != nil:
-		nextRetry, nextDeferred = r.firstWaiting(), r.pruneAndPeek(&r.deferredHeap)
+		nextRetry, nextDeferred = r.earliestWaitingMessage(), r.pruneAndPeek(&r.deferredHeap)
 	case e != nil && e.state == deferred:
 		nextDeferred = e
 	default:

@@ -67,7 +67,7 @@ func (h *roomRig) ack(c *Cursor, n Sequence) {
 
 func TestRoom_SaturatedCursorsCannotStarveAnother(t *testing.T) {
 	h := newRoomRig(t, 8, 1000)
-	for i, want := range []int{500, 250, 125, 63, 31, minOpenPerCursor, minOpenPerCursor, minOpenPerCursor} {
+	for i, want := range []int{500, 250, 125, 63, 31, guaranteedOpenPerCursor, guaranteedOpenPerCursor, guaranteedOpenPerCursor} {
 		if n := h.takeAll(h.cursors[i]); n != want {
 			t.Errorf("cursor %d of %d gets %d messages, want %d", i+1, len(h.cursors), n, want)
 		}
@@ -77,7 +77,7 @@ func TestRoom_SaturatedCursorsCannotStarveAnother(t *testing.T) {
 func TestRoom_FreedCapacityWakesWaitingCursors(t *testing.T) {
 	h := newRoomRig(t, 3, 100)
 	a, b, c := h.cursors[0], h.cursors[1], h.cursors[2]
-	for i, want := range []int{50, 25, minOpenPerCursor} {
+	for i, want := range []int{50, 25, guaranteedOpenPerCursor} {
 		if n := h.takeAll(h.cursors[i]); n != want {
 			t.Fatalf("cursor %d gets %d messages, want %d", i+1, n, want)
 		}
@@ -178,7 +178,7 @@ func TestRoom_RemovedCursorsLeaveTheWaiterHeap(t *testing.T) {
 		h.book.Forget(c)
 		h.commit()
 	}
-	if n := len(h.room.active.waitingCursors.items); n > 1 {
+	if n := len(h.room.nonDeferredQuota.waitingCursors.items); n > 1 {
 		t.Errorf("%d cursors that are gone are kept", n)
 	}
 }

@@ -14,7 +14,7 @@ func (c *Cursor) FreshRoom() int {
 // TakeRun is like Take, for count messages with consecutive sequences and delivery ids. Unless count is 1, it must not
 // exceed the result of FreshRoom (for messages that are not open yet) or of FreeRun (for open ones).
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
-	if first == c.openSet.nextFresh && !c.opts.Shared && (count > 1 || (count == 1 && c.openSet.runTail.messageCount > 0)) {
+	if first == c.openSet.nextFresh && !c.opts.Shared && (count > 1 || (count == 1 && c.openSet.trailingRuns.messageCount > 0)) {
 		// Store the messages in trailingRuns as one range with one lease, instead of as one entry each. Do so even for
 		// a single message if such ranges exist already, because adding an entry would convert all of them to entries.
 		until, q := roundUpDeadline(now+c.opts.Lease), c.pendingEvents()
@@ -25,13 +25,13 @@ func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now tim
 			c.book.cursorsByWakeTime.lowerKey(c, until)
 		}
 		q.addDeliver(first, delivery, c.openSet.owner)
-		q.delivers[len(q.delivers)-1].count += uint32(count - 1)
+		q.deliveryRuns[len(q.deliveryRuns)-1].count += uint32(count - 1)
 		return
 	}
 	if first < c.openSet.nextFresh && count > 1 {
 		// Cursor.Admit has already opened these messages. Lease all but the last in bulk. The last one goes through
 		// Take, which sets the timers.
-		c.retries.leaseUnblocked(c.pendingEvents(), first, count-1, delivery, roundUpDeadline(now+c.opts.Lease))
+		c.retries.leaseUnblockedMessages(c.pendingEvents(), first, count-1, delivery, roundUpDeadline(now+c.opts.Lease))
 		c.deliveryCount += uint64(count - 1)
 		c.Take(first+Sequence(count-1), delivery+DeliveryID(count-1), now)
 		return
@@ -44,7 +44,7 @@ func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now tim
 // leaseBlockEntries returns the ring entries from position pos up to position end, but stops at the end of the
 // leaseBlock that contains pos. It also returns that block, and a mask that selects those entries in the block's
 // leasedBits.
-func (w *window) leaseBlockEntries(pos, end uint64) (entries []entry, m *leaseBlock, mask uint64) {
+func (w *window) leaseBlockEntries(pos, end uint64) (entries []openMessage, m *leaseBlock, mask uint64) {
 	slot := pos & uint64(len(w.ring)-1)
 	n := min(end-pos, leaseBlockSize-slot%leaseBlockSize, uint64(len(w.ring))-slot)
 	return w.ring[slot : slot+n], &w.leaseBlocks[slot/leaseBlockSize], (1<<n - 1) << (slot % leaseBlockSize)
@@ -59,15 +59,15 @@ func (w *openSet) ackLeasedPrefix(first Sequence, count int, delivery DeliveryID
 		return 0
 	}
 	if start > w.firstLeaseRunPos() { // ranges can only be acknowledged from the front, so use entries
-		w.expandRuns(start - 1)
+		w.expandRunsToEntries(start - 1)
 	}
 
-	for end := min(start+uint64(count), w.ringEnd()); start+uint64(n) < end; {
+	for end := min(start+uint64(count), w.ringEndPos()); start+uint64(n) < end; {
 		entries, m, _ := w.leaseBlockEntries(start+uint64(n), end)
 		i := 0
 		for ; i < len(entries); i++ {
 			e := &entries[i]
-			if e.state != leased || e.seq != first+Sequence(n+i) || e.delivery != delivery+DeliveryID(n+i) {
+			if e.state != leased || e.seq != first+Sequence(n+i) || e.deliveryID != delivery+DeliveryID(n+i) {
 				end = 0
 				break
 			}
@@ -77,7 +77,7 @@ func (w *openSet) ackLeasedPrefix(first Sequence, count int, delivery DeliveryID
 		m.leasedBits &^= mask
 		n += i
 	}
-	for t := &w.runTail; n < count && t.leaseRuns.Len() > 0; n += int(t.ackFromFirstLeaseRun(uint64(count - n))) {
+	for t := &w.trailingRuns; n < count && t.leaseRuns.Len() > 0; n += int(t.ackFromFirstLeaseRun(uint64(count - n))) {
 		if w.seqAt(w.firstLeaseRunPos()) != first+Sequence(n) || t.leaseRuns.Front().firstDelivery != delivery+DeliveryID(n) {
 			break
 		}
@@ -89,7 +89,7 @@ func (w *openSet) ackLeasedPrefix(first Sequence, count int, delivery DeliveryID
 // last. It returns how many it removed. It stops at a message that has ever failed, because the caller may have to
 // delete that message's error text.
 func (w *openSet) removeAckedPrefix(first, last Sequence) int {
-	start, end := w.head, w.ringEnd()
+	start, end := w.head, w.ringEndPos()
 	if start == end || w.ringEntry(start).seq < first {
 		return 0
 	}

@@ -62,7 +62,7 @@ func TestRuns_MatchTakingAndAcknowledgingOneByOne(t *testing.T) {
 					b.advance(pause)
 				}
 			}
-			if bulk.c.Stats() != single.c.Stats() || bulk.book.capacity.active.openCount != single.book.capacity.active.openCount ||
+			if bulk.c.Stats() != single.c.Stats() || bulk.book.openLimits.nonDeferredQuota.openCount != single.book.openLimits.nonDeferredQuota.openCount ||
 				!slices.Equal(bulk.book.TakeEnded(), single.book.TakeEnded()) ||
 				!slices.Equal(leasedSequences(bulk.c), leasedSequences(single.c)) {
 				t.Fatalf("seed %d, step %d: %+v, want %+v", seed, step, bulk.c.Stats(), single.c.Stats())

@@ -12,16 +12,16 @@ import (
 )
 
 // openEntries lists a cursor's open messages. It expands a copy, so that the cursor keeps its runs.
-func openEntries(c *Cursor) (list []entry) {
+func openEntries(c *Cursor) (list []openMessage) {
 	w := c.openSet.window
-	w.ring, w.leaseBlocks, w.runTail.leaseRuns = slices.Clone(w.ring), slices.Clone(w.leaseBlocks), container.Deque[leaseRun]{}
-	for i := range c.openSet.runTail.leaseRuns.Len() {
-		w.runTail.leaseRuns.Push(*c.openSet.runTail.leaseRuns.At(i))
+	w.ring, w.leaseBlocks, w.trailingRuns.leaseRuns = slices.Clone(w.ring), slices.Clone(w.leaseBlocks), container.Deque[leaseRun]{}
+	for i := range c.openSet.trailingRuns.leaseRuns.Len() {
+		w.trailingRuns.leaseRuns.Push(*c.openSet.trailingRuns.leaseRuns.At(i))
 	}
 	for pos := w.head; pos != w.tail; pos++ {
 		e := *w.entryAt(pos)
 		if e.state == acking {
-			e.delivery, e.dueAt = 0, 0 // a lease that has ended is never read
+			e.deliveryID, e.dueAt = 0, 0 // a lease that has ended is never read
 		}
 		if e.state != done {
 			list = append(list, e)
@@ -132,7 +132,7 @@ func (w *pairedRigs) follow(i int, record []byte) {
 			w.t.Fatal(err)
 		}
 		if win := &w.followers[i].Cursor(key).openSet; i == 1 {
-			win.expandRuns(win.tail)
+			win.expandRunsToEntries(win.tail)
 		}
 	}
 }
@@ -187,7 +187,7 @@ func (w *pairedRigs) delay() {
 func (w *pairedRigs) compare() {
 	w.compareCall("totals", func(b *cursorRig) any {
 		defer b.fx.Reset()
-		return []any{b.c.Stats(), b.c.openSet.countByState, b.book.capacity.Open(), b.book.TakeEnded(), len(b.fx.Exhausted)}
+		return []any{b.c.Stats(), b.c.openSet.countByState, b.book.openLimits.Open(), b.book.TakeEnded(), len(b.fx.Exhausted)}
 	})
 	for _, c := range [][2]*Cursor{{w.bulk.c, w.single.c}, {w.followers[0].Cursor(key), w.followers[1].Cursor(key)}} {
 		if got, want := openEntries(c[0]), openEntries(c[1]); !slices.Equal(got, want) || c[0].Stats() != c[1].Stats() {

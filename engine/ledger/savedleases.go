@@ -88,7 +88,7 @@ func (s SavedLeases) Claim(seq Sequence, token LeaseToken) (_ DeliveryID, ok boo
 		return 0, false
 	}
 	s.cursor.Select(DetachedOwner)
-	return s.cursor.openSet.entryAt(pos).delivery, true
+	return s.cursor.openSet.entryAt(pos).deliveryID, true
 }
 
 // Release ends the saved lease of seq without counting a failed attempt. It does so only if the lease was saved for the
@@ -107,7 +107,7 @@ func (s SavedLeases) queueLeaseRow(pos uint64, token LeaseToken) {
 	e := w.entryAt(pos)
 	leftMs := uint32(min(max((e.dueAt-s.now).Milliseconds(), 0), maxDelayMs))
 	row := leaseRow{member: w.leaseHolder(pos), deadlineUnixMs: s.wallMs + uint64(leftMs), remainingMs: leftMs, token: token}
-	q.savedLeases = append(q.savedLeases, queuedLeaseRow{e.seq, e.delivery, row})
+	q.savedLeases = append(q.savedLeases, queuedLeaseRow{e.seq, e.deliveryID, row})
 }
 
 // startDetachedLease gives the message at pos a lease that no member holds, replacing any other lease. left is how long
@@ -128,7 +128,7 @@ func findDetachedLease(c *Cursor, seq Sequence) (pos uint64, row leaseRow, ok bo
 	if !ok || c.openSet.leaseHolder(pos) != NoMember {
 		return 0, row, false
 	}
-	row, ok = c.book.leaseRows().find(c.key, seq)
+	row, ok = c.book.savedLeaseRows().find(c.key, seq)
 	return pos, row, ok
 }
 
@@ -150,7 +150,7 @@ type RestoredLease struct {
 // restoreLeases puts each saved lease that has not expired back in force for its remaining time. No member holds such a
 // lease until its former holder resumes it.
 func (b *Book) restoreLeases(now time.Duration, wallMs uint64, fx *Effects) {
-	for key, value := range b.leaseRows().All() {
+	for key, value := range b.savedLeaseRows().All() {
 		k, seq := parseMessageKey(key)
 		row, ok := decodeLeaseRow(value)
 		c := b.Cursor(k)

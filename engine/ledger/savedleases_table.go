@@ -55,7 +55,7 @@ func (w *recordWriter) putSavedLeases(c *Cursor, list *[]queuedLeaseRow) bool {
 			*list = dropFront(*list, i)
 			return false
 		}
-		if e := c.openSet.openEntry(s.seq); e != nil && e.state == leased && e.delivery == s.delivery {
+		if e := c.openSet.openEntry(s.seq); e != nil && e.state == leased && e.deliveryID == s.delivery {
 			w.putMessageRowHeader(LeaseTable, messageKeyOf(c.key, s.seq), leaseRowBytes)
 			w.buf = s.row.appendTo(w.buf)
 		}
@@ -65,18 +65,18 @@ func (w *recordWriter) putSavedLeases(c *Cursor, list *[]queuedLeaseRow) bool {
 }
 
 // savedLeaseRows is a book's LeaseTable.
-type leaseRows struct{ *Table }
+type savedLeaseRows struct{ *Table }
 
-func (b *Book) leaseRows() leaseRows { return leaseRows{b.Table(LeaseTable)} }
+func (b *Book) savedLeaseRows() savedLeaseRows { return savedLeaseRows{b.Table(LeaseTable)} }
 
-func (t leaseRows) find(k Key, seq Sequence) (_ leaseRow, ok bool) {
+func (t savedLeaseRows) find(k Key, seq Sequence) (_ leaseRow, ok bool) {
 	key := messageKeyOf(k, seq)
 	value, _ := t.Get(key[:])
 	return decodeLeaseRow(value)
 }
 
 // add stores a row. If the table then exceeds maxLeaseRows, it removes the oldest row.
-func (t leaseRows) add(key, value []byte) {
+func (t savedLeaseRows) add(key, value []byte) {
 	t.put(key, value)
 	if t.Len() > maxLeaseRows {
 		t.remove(t.oldest)
@@ -84,7 +84,7 @@ func (t leaseRows) add(key, value []byte) {
 }
 
 // deleteSuperseded removes the rows of the messages that an item delivers, fails or finishes.
-func (t leaseRows) deleteSuperseded(it *Item) {
+func (t savedLeaseRows) deleteSuperseded(it *Item) {
 	for i := 0; i < it.Len && t.Len() > 0; i++ {
 		switch it.Kind {
 		case KindDeliver, KindAck, KindDrop, KindFilter:
@@ -101,7 +101,7 @@ func (t leaseRows) deleteSuperseded(it *Item) {
 
 // deleteRange removes the rows of cursor k whose sequences are at least first and less than end. It either looks up
 // each of those sequences or scans the whole table, whichever takes fewer steps.
-func (t leaseRows) deleteRange(k Key, first, end Sequence) {
+func (t savedLeaseRows) deleteRange(k Key, first, end Sequence) {
 	if end-first <= Sequence(t.Len()) {
 		for seq := first; seq < end; seq++ {
 			key := messageKeyOf(k, seq)

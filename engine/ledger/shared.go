@@ -17,10 +17,10 @@ type Counter interface{ Add(delta int64) int64 }
 // ends. The cursors of several books may share a total. A nil total ends the updates.
 func CountLeasesIn(c *Cursor, total Counter) {
 	w := &c.openSet
-	if total != nil && total != w.hostLeaseCounter {
+	if total != nil && total != w.externalLeaseCounter {
 		total.Add(int64(w.countByState[leased]))
 	}
-	w.hostLeaseCounter = total
+	w.externalLeaseCounter = total
 }
 
 // heldByOwner reports whether the lease at pos belongs to the current owner.

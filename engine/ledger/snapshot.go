@@ -25,9 +25,9 @@ import (
 const NewestSnapshotVersion = 5
 
 const (
-	snapshotVersion4    = 4 // the first version with deferred messages
-	snapshotCursorBytes = 6 + 6*8 + 4
-	snapshotEntryBytes  = 8 + 2 + 1 + 1 + 4 + 8 + 8
+	snapshotVersion4          = 4 // the first version with deferred messages
+	snapshotCursorHeaderBytes = 6 + 6*8 + 4
+	snapshotEntryBytes        = 8 + 2 + 1 + 1 + 4 + 8 + 8
 )
 
 // AppendSnapshot appends the state that results from the records committed so far. A message whose DELIVER is not
@@ -49,13 +49,13 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 // SplitSnapshot is like AppendSnapshot, but avoids copying the packed tables. The snapshot is the concatenation of the
 // two results: head, then each slice in shared. Those slices never change, so any goroutine may read them.
 func (b *Book) SplitSnapshot(dst []byte, now time.Duration, wallMs uint64) (head []byte, shared [][]byte) {
-	shared = b.packedTables.shareSnapshotSection()
+	shared = b.packedTables.zeroCopySnapshotSection()
 	all := b.Cursors()
 	version := byte(2)
 	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.key.Member != 0 }) {
 		version = 3
 	}
-	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.startCommitted && c.openSet.scanForDeferred() }) {
+	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.startCommitted && c.openSet.anyMessageWasDeferred() }) {
 		version = snapshotVersion4
 	}
 	sectionData := b.appendSections(make([]byte, 0, b.snapshotSectionSizeHint))
@@ -110,7 +110,7 @@ func (w *openSet) firstUncommittedDeliver() Sequence {
 
 // anyMessageWasDeferred reports whether any open message with a committed DELIVER was deferred, even if it is due by
 // now. As a side effect, it clears mayHaveDeferred if the window is empty.
-func (w *openSet) scanForDeferred() bool {
+func (w *openSet) anyMessageWasDeferred() bool {
 	w.mayHaveDeferred = w.mayHaveDeferred && w.openCount > 0
 	if !w.mayHaveDeferred {
 		return false
@@ -125,7 +125,7 @@ func (w *openSet) scanForDeferred() bool {
 }
 
 // appendToSnapshot appends the entry in the snapshot format, with its due time converted to the wall clock.
-func (e *entry) appendToSnapshot(dst []byte, k *clock, now time.Duration, wallMs uint64) []byte {
+func (e *openMessage) appendToSnapshot(dst []byte, k *clock, now time.Duration, wallMs uint64) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(e.seq))
 	dst = binary.BigEndian.AppendUint16(dst, e.failedAttempts)
 	var (
@@ -146,8 +146,8 @@ func (e *entry) appendToSnapshot(dst []byte, k *clock, now time.Duration, wallMs
 	}
 	if e.failedAttempts > 0 {
 		reason = byte(e.failureReason)
-		if e.state == parked || e.state == droppingParked {
-			isParked, deadLetterEnd = 1, uint64(e.delivery)
+		if e.state == awaitingDeadLetter || e.state == droppingDeadLettered {
+			isParked, deadLetterEnd = 1, uint64(e.deliveryID)
 		}
 	}
 	dst = append(dst, reason, isParked)
@@ -162,7 +162,7 @@ func (b *Book) Load(data []byte) error {
 		return fmt.Errorf("%w: snapshot of %d bytes", ErrRecord, len(data))
 	}
 	version := data[0]
-	size := snapshotCursorBytes
+	size := snapshotCursorHeaderBytes
 	switch version {
 	case 1:
 		size -= 16
@@ -246,7 +246,7 @@ func (w *openSet) loadFromSnapshot(data []byte, version byte, n *Counts) ([]byte
 	}
 	prev := w.initialAckFloor
 	for range open {
-		e, deadLetterEnd, err := decodeEntry(data, version)
+		e, deadLetterEnd, err := decodeSnapshotEntry(data, version)
 		if err != nil {
 			return nil, err
 		}
@@ -254,17 +254,17 @@ func (w *openSet) loadFromSnapshot(data []byte, version byte, n *Counts) ([]byte
 			return nil, fmt.Errorf("sequence %d out of order", e.seq)
 		}
 		prev = e.seq
-		if e.state == parked {
-			e.delivery = DeliveryID(deadLetterEnd)
+		if e.state == awaitingDeadLetter {
+			e.deliveryID = DeliveryID(deadLetterEnd)
 		}
-		w.add(e)
+		w.appendMessage(e)
 		data = data[snapshotEntryBytes:]
 	}
 	return data, nil
 }
 
-func decodeEntry(b []byte, version byte) (e entry, deadLetterEnd uint64, err error) {
-	e = entry{
+func decodeSnapshotEntry(b []byte, version byte) (e openMessage, deadLetterEnd uint64, err error) {
+	e = openMessage{
 		seq:            Sequence(binary.BigEndian.Uint64(b)),
 		failedAttempts: binary.BigEndian.Uint16(b[8:]),
 		failureReason:  Reason(b[10]),
@@ -285,7 +285,7 @@ func decodeEntry(b []byte, version byte) (e entry, deadLetterEnd uint64, err err
 		return e, 0, fmt.Errorf("sequence %d: has a dead-letter position but is not parked", e.seq)
 	}
 	if b[11] == 1 {
-		e.state = parked
+		e.state = awaitingDeadLetter
 		if e.delayMs != 0 || due != 0 {
 			return e, 0, fmt.Errorf("sequence %d: parked, but waiting for a retry", e.seq)
 		}
@@ -298,14 +298,14 @@ func decodeEntry(b []byte, version byte) (e entry, deadLetterEnd uint64, err err
 }
 
 // wasDeferred reports whether an open message without a failure was deferred, whether or not its delay has ended.
-func (e *entry) wasDeferred() bool {
+func (e *openMessage) wasDeferred() bool {
 	return e.state != done && e.failedAttempts == 0 && e.delayMs > 0
 }
 
 // appendCursorKey writes a cursor's key in the format of a snapshot's sections:
 //
 //	group u16 | topic u16 | partition u16 | member u64
-func appendKey(dst []byte, k Key) []byte {
+func appendCursorKey(dst []byte, k Key) []byte {
 	for _, id := range [...]uint16{k.Group, k.Topic, k.Partition} {
 		dst = binary.BigEndian.AppendUint16(dst, id)
 	}
@@ -313,7 +313,7 @@ func appendKey(dst []byte, k Key) []byte {
 }
 
 // decodeCursorKey is the reverse of appendCursorKey. The caller has checked the length of b.
-func decodeKey(b []byte) Key {
+func decodeCursorKey(b []byte) Key {
 	be := binary.BigEndian
 	return Key{Group: be.Uint16(b), Topic: be.Uint16(b[2:]), Partition: be.Uint16(b[4:]), Member: be.Uint64(b[6:])}
 }

@@ -8,9 +8,9 @@ import (
 
 // snapshotSection is a part of a snapshot after the cursors. Sections without content are not written.
 type snapshotSection struct {
-	tag    byte
-	append func(b *Book, dst []byte) []byte
-	load   func(b *Book, body []byte) error
+	tag        byte
+	appendBody func(b *Book, dst []byte) []byte
+	loadBody   func(b *Book, body []byte) error
 }
 
 // snapshotSections are ordered by tag. Tags are never reused.
@@ -25,11 +25,11 @@ const sectionHeaderBytes = 1 + 4
 
 func (b *Book) appendSections(dst []byte) []byte {
 	for _, s := range snapshotSections {
-		if s.append == nil {
+		if s.appendBody == nil {
 			continue
 		}
 		start := len(dst)
-		dst = s.append(b, append(dst, s.tag, 0, 0, 0, 0))
+		dst = s.appendBody(b, append(dst, s.tag, 0, 0, 0, 0))
 		if n := len(dst) - start - sectionHeaderBytes; n > 0 {
 			binary.BigEndian.PutUint32(dst[start+1:], uint32(n))
 		} else {
@@ -52,7 +52,7 @@ func (b *Book) loadSections(data []byte) ([]byte, error) {
 		if !ok || len(body) == 0 {
 			return nil, fmt.Errorf("%w: snapshot ends within section %d", ErrRecord, s.tag)
 		}
-		if err := s.load(b, body); err != nil {
+		if err := s.loadBody(b, body); err != nil {
 			return nil, fmt.Errorf("%w: snapshot section %d: %w", ErrRecord, s.tag, err)
 		}
 		data = rest

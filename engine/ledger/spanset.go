@@ -32,7 +32,7 @@ const (
 type spanTotals struct {
 	spanCount              int
 	scheduledSinceSnapshot int        // messages added to spans since the last snapshot
-	firedScratch           []Sequence // reused by moveMessagesToWindow
+	scratchSequences       []Sequence // reused by moveMessagesToWindow
 }
 
 // ScheduledSinceSnapshot returns how many messages were added to spans since the last AppendSnapshot. The size of the
@@ -41,8 +41,8 @@ func (b *Book) ScheduledSinceSnapshot() int { return b.spanTotals.scheduledSince
 
 // delayedSpans holds one cursor's spans: ranges of delayed messages that are tracked without an entry for each.
 type delayedSpans struct {
-	openSet *openSet
-	totals  *spanTotals
+	openSet    *openSet
+	bookTotals *spanTotals
 
 	spans          []*spanEntry               // disjoint, by sequence
 	spansByDueTime container.Heap[*spanEntry] // omits spans that have an uncommitted FIRE item
@@ -71,13 +71,13 @@ func (s *spanEntry) Before(o *spanEntry) bool {
 func (s *spanEntry) Moved(index int) { s.heapIndex = index }
 
 // spanIndexAtOrAfter returns the index of the first span that ends at or after seq, or len(t.spans).
-func (t *delayedSpans) indexAtOrAfter(seq Sequence) int {
+func (t *delayedSpans) spanIndexAtOrAfter(seq Sequence) int {
 	return sort.Search(len(t.spans), func(i int) bool { return t.spans[i].Last >= seq })
 }
 
 // spanAt returns the span whose range contains seq, or nil.
 func (t *delayedSpans) spanAt(seq Sequence) *spanEntry {
-	if i := t.indexAtOrAfter(seq); i < len(t.spans) && t.spans[i].First <= seq {
+	if i := t.spanIndexAtOrAfter(seq); i < len(t.spans) && t.spans[i].First <= seq {
 		return t.spans[i]
 	}
 	return nil
@@ -85,8 +85,8 @@ func (t *delayedSpans) spanAt(seq Sequence) *spanEntry {
 
 // reset drops all spans.
 func (t *delayedSpans) reset() {
-	t.totals.spanCount -= len(t.spans)
-	*t = delayedSpans{openSet: t.openSet, totals: t.totals}
+	t.bookTotals.spanCount -= len(t.spans)
+	*t = delayedSpans{openSet: t.openSet, bookTotals: t.bookTotals}
 }
 
 // HasSpans reports whether any message waits in a span.
@@ -123,7 +123,7 @@ func (c *Cursor) MayHold(first, last Sequence) bool {
 			return true
 		}
 	}
-	i := c.delayedSpans.indexAtOrAfter(first)
+	i := c.delayedSpans.spanIndexAtOrAfter(first)
 	return i < len(c.delayedSpans.spans) && c.delayedSpans.spans[i].Oldest <= last
 }
 
@@ -142,7 +142,7 @@ func (c *Cursor) Needs(first Sequence) Sequence {
 // Resident counts the deferred messages, which are the delayed ones that have their own entries in memory. own is the
 // count for this cursor, and all is the count for all cursors that share its Room.
 func (c *Cursor) Resident() (own, all int) {
-	return int(c.openSet.countByState[deferred]), c.book.capacity.deferred.openCount
+	return int(c.openSet.countByState[deferred]), c.book.openLimits.deferredQuota.openCount
 }
 
 // OpenSpan begins a new span at the cursor's next message. The span takes each delayed message whose sequence is at
@@ -153,7 +153,7 @@ func (c *Cursor) OpenSpan(until Sequence, minDueMs uint64) bool {
 }
 
 func (t *delayedSpans) startGrowingSpan(until Sequence, minDueMs uint64) bool {
-	if t.openSet.opts.Ordered || len(t.spans) >= MaxSpans || t.totals.spanCount >= MaxBookSpans {
+	if t.openSet.opts.Ordered || len(t.spans) >= MaxSpans || t.bookTotals.spanCount >= MaxBookSpans {
 		return false
 	}
 	t.growingSpanFirst, t.growingSpanMaxSeq, t.growingSpanMinDueMs = t.openSet.nextFresh, min(until, t.openSet.nextFresh+MaxSpanWidth-1), minDueMs
@@ -184,13 +184,13 @@ func (t *delayedSpans) addFreshToGrowingSpan(q *eventQueue, count int, delivery 
 	t.openSet.openWithoutDelivering(q, addingToSpan, count, delivery)
 	n := len(q.spanEvents)
 	if n == 0 || q.spanEvents[n-1].kind != KindSchedule || q.spanEvents[n-1].Span.First != t.growingSpanFirst ||
-		len(q.spanEvents[n-1].runs) == MaxFired {
+		len(q.spanEvents[n-1].messageRuns) == MaxFired {
 		s := Span{First: t.growingSpanFirst, Oldest: first, Next: LastTurn}
 		q.spanEvents = append(q.spanEvents, spanEvent{kind: KindSchedule, TimerChange: TimerChange{Span: s}})
 	}
 	ev := &q.spanEvents[len(q.spanEvents)-1]
 	ev.Span.Add(first, t.openSet.nextFresh-1, storedMs, dueMs)
-	ev.runs = appendRun(ev.runs, seqRun{first, uint32(count)})
+	ev.messageRuns = appendOrExtendRun(ev.messageRuns, seqRun{first, uint32(count)})
 	return count
 }
 
@@ -245,7 +245,7 @@ func (c *Cursor) FireRoom(now time.Duration) int {
 		return 0
 	case c.delayedSpans.holdsOldestOfOrderedGroup():
 		return MaxFired
-	case c.opts.Ordered || c.openSet.openCount >= maxOpenPerCursor/4*3 || c.retries.nextDue(now) != nil:
+	case c.opts.Ordered || c.openSet.openCount >= maxOpenPerCursor/4*3 || c.retries.nextDueMessage(now) != nil:
 		return 0
 	case !c.checkCapacityOrAddWaiter(leased):
 		c.openLimitHit = true
@@ -286,7 +286,7 @@ func newFireEvent(s *Span, fired []Sequence, oldest Sequence, next Turn) spanEve
 		ev.Span.Oldest, ev.Span.Next, ev.Span.Count = oldest, next, s.Count-uint32(len(fired))
 	}
 	for _, seq := range fired {
-		ev.runs = appendRun(ev.runs, seqRun{seq, 1})
+		ev.messageRuns = appendOrExtendRun(ev.messageRuns, seqRun{seq, 1})
 	}
 	return ev
 }

@@ -9,7 +9,7 @@ import (
 var (
 	errSpanMissingOrOverlaps = errors.New("its span is missing or overlaps another")
 	errSpanCountMismatch     = errors.New("its messages do not fit its span")
-	errNotOpen               = errors.New("the message is not open")
+	errMessageNotOpen        = errors.New("the message is not open")
 	errAlreadyOpen           = errors.New("the message is open already")
 )
 
@@ -52,13 +52,13 @@ func (t *delayedSpans) applySchedule(it *Item) error {
 		pos, _ := t.openSet.find(first)
 		for seq := first; seq < first+Sequence(count); seq, pos = seq+1, pos+1 {
 			if pos == t.openSet.tail || t.openSet.entryAt(pos).seq != seq || t.openSet.entryAt(pos).state == done {
-				return errNotOpen
+				return errMessageNotOpen
 			}
-			t.openSet.remove(pos)
+			t.openSet.finishMessage(pos)
 		}
 	}
-	t.openSet.trimHoles()
-	t.totals.scheduledSinceSnapshot += int(part.Count)
+	t.openSet.removeFinishedEntries()
+	t.bookTotals.scheduledSinceSnapshot += int(part.Count)
 	n := len(t.spans)
 	if n == 0 || t.spans[n-1].First != part.First {
 		return t.appendSpan(part)
@@ -83,7 +83,7 @@ func (t *delayedSpans) appendSpan(added *Span) error {
 	t.spans = append(t.spans, s)
 	t.spansByDueTime.Push(s)
 	t.messageCount += uint64(s.Count)
-	t.totals.spanCount++
+	t.bookTotals.spanCount++
 	return nil
 }
 
@@ -101,7 +101,7 @@ func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err 
 	case t.openSet.openCount+int(fired) > maxOpenPerCursor:
 		return 0, errTooManyOpen
 	}
-	if err := t.openFiredMessages(it, r); err != nil {
+	if err := t.moveMessagesToWindow(it, r); err != nil {
 		return 0, err
 	}
 	t.messageCount -= uint64(s.Count - rest.Count)
@@ -120,16 +120,16 @@ func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err 
 		t.spansByDueTime.Push(s)
 		return dropped, nil
 	}
-	i := t.indexAtOrAfter(s.First)
+	i := t.spanIndexAtOrAfter(s.First)
 	t.spans = slices.Delete(t.spans, i, i+1)
-	t.totals.spanCount--
+	t.bookTotals.spanCount--
 	return dropped, nil
 }
 
 // moveMessagesToWindow opens the messages that a FIRE item takes out of their span, and queues them in r for immediate
 // delivery.
-func (t *delayedSpans) openFiredMessages(it *Item, r *retryQueues) error {
-	missing := t.totals.firedScratch[:0]
+func (t *delayedSpans) moveMessagesToWindow(it *Item, r *retryQueues) error {
+	missing := t.bookTotals.scratchSequences[:0]
 	for i := range it.Len {
 		first, count := it.Run(i)
 		for seq := first; seq < first+Sequence(count); seq++ {
@@ -140,13 +140,13 @@ func (t *delayedSpans) openFiredMessages(it *Item, r *retryQueues) error {
 			}
 		}
 	}
-	t.totals.firedScratch = missing
-	t.openSet.insertHoles(missing)
+	t.bookTotals.scratchSequences = missing
+	t.openSet.insertBlankEntries(missing)
 	for i := range it.Len {
 		first, count := it.Run(i)
 		pos, _ := t.openSet.find(first)
 		for seq := first; seq < first+Sequence(count); seq, pos = seq+1, pos+1 {
-			*t.openSet.entryAt(pos) = entry{seq: seq, state: waiting}
+			*t.openSet.entryAt(pos) = openMessage{seq: seq, state: waiting}
 			t.openSet.openCount++
 			t.openSet.adjustStateCount(waiting, 1)
 			r.enqueueDueNow(seq)
@@ -157,14 +157,14 @@ func (t *delayedSpans) openFiredMessages(it *Item, r *retryQueues) error {
 
 // insertBlankEntries inserts an entry in the state done for each of seqs, for the caller to fill in. seqs must be
 // ascending and not in the window yet. Existing entries move toward the tail, so that the window stays sorted.
-func (w *window) insertHoles(seqs []Sequence) {
-	w.expandRuns(w.tail)
+func (w *window) insertBlankEntries(seqs []Sequence) {
+	w.expandRunsToEntries(w.tail)
 	w.ensureRingCapacity(len(seqs))
 	from := w.tail
 	w.tail += uint64(len(seqs))
 	for to := w.tail - 1; len(seqs) > 0; to-- {
 		if seq := seqs[len(seqs)-1]; from == w.head || w.entryAt(from-1).seq < seq {
-			*w.entryAt(to) = entry{seq: seq}
+			*w.entryAt(to) = openMessage{seq: seq}
 			seqs = seqs[:len(seqs)-1]
 			continue
 		}

@@ -33,7 +33,7 @@ type TimerChange struct {
 type spanEvent struct {
 	kind Kind
 	TimerChange
-	runs []seqRun
+	messageRuns []seqRun
 }
 
 // needsPromptCommit reports whether the item should be proposed at once, instead of waiting to share a record.
@@ -73,7 +73,7 @@ func (w *recordWriter) putSpanEvents(k Key, list *[]spanEvent) bool {
 	written := 0
 	for i := range *list {
 		ev := &(*list)[i]
-		if w.elementsThatFit(maxItemHeaderBytes+SpanBytes+16+len(ev.runs)*runElementBytes, 0) == 0 {
+		if w.elementsThatFit(maxItemHeaderBytes+SpanBytes+16+len(ev.messageRuns)*encodedSeqRunBytes, 0) == 0 {
 			break
 		}
 		written++
@@ -85,8 +85,8 @@ func (w *recordWriter) putSpanEvents(k Key, list *[]spanEvent) bool {
 			w.putUint64(uint64(ev.To))
 			continue
 		}
-		w.putUint32(uint32(len(ev.runs)))
-		for _, r := range ev.runs {
+		w.putUint32(uint32(len(ev.messageRuns)))
+		for _, r := range ev.messageRuns {
 			w.putUint64(uint64(r.first))
 			w.putUint32(r.count)
 		}
@@ -101,29 +101,29 @@ func (w *recordWriter) putSpanEvents(k Key, list *[]spanEvent) bool {
 func (d *Decoder) readSpanItem(it *Item, b []byte) bool {
 	ch := &it.Timers
 	if d.version < recordVersion4 {
-		return d.failItem(it, "is of a newer format version than its record")
+		return d.setItemError(it, "is of a newer format version than its record")
 	}
 	if len(b) < SpanBytes+4 || (it.Kind == KindAdopt && len(b) < SpanBytes+16) {
-		return d.failItem(it, "ends early")
+		return d.setItemError(it, "ends early")
 	}
 	if !ch.Span.Decode(b) {
-		return d.failItem(it, "span out of range")
+		return d.setItemError(it, "span out of range")
 	}
 	b = b[SpanBytes:]
 	switch {
 	case it.Kind == KindAdopt:
 		ch.From, ch.To, d.unread = Sequence(binary.BigEndian.Uint64(b)), Sequence(binary.BigEndian.Uint64(b[8:])), b[16:]
 		return (ch.From <= ch.Span.First && ch.Span.Last < ch.To && ch.To <= maxSequence) ||
-			d.failItem(it, "span outside its range")
+			d.setItemError(it, "span outside its range")
 	case it.Kind == KindFire && binary.BigEndian.Uint32(b) == 0:
 		d.unread = b[4:]
 		return true
-	case !d.readElements(it, b, runElementBytes):
+	case !d.readElements(it, b, encodedSeqRunBytes):
 		return false
 	}
 	first, _ := it.Run(0)
 	last, count := it.Run(it.Len - 1)
-	return (ch.Span.First <= first && last+Sequence(count)-1 <= ch.Span.Last) || d.failItem(it, "messages outside its span")
+	return (ch.Span.First <= first && last+Sequence(count)-1 <= ch.Span.Last) || d.setItemError(it, "messages outside its span")
 }
 
 // messageCount returns the total number of messages in the ranges that the item lists.
@@ -135,7 +135,7 @@ func (it *Item) messageCount() (n uint64) {
 	return n
 }
 
-const spansHeaderBytes = 3*2 + 8 + 8 + 4
+const cursorSpansHeaderBytes = 3*2 + 8 + 8 + 4
 
 // appendSpans writes a snapshot's section of spans. It writes the following, in key order, for each cursor that has
 // spans or for which Cursor.Absent is not 0:
@@ -148,7 +148,7 @@ func (b *Book) appendSpans(dst []byte) []byte {
 		if len(t.spans) == 0 && t.seqsSkippedByAdopt == 0 {
 			continue
 		}
-		dst = appendKey(dst, c.key)
+		dst = appendCursorKey(dst, c.key)
 		dst = binary.BigEndian.AppendUint64(dst, t.seqsSkippedByAdopt)
 		dst = binary.BigEndian.AppendUint32(dst, uint32(len(t.spans)))
 		for _, s := range t.spans {
@@ -160,17 +160,17 @@ func (b *Book) appendSpans(dst []byte) []byte {
 
 func (b *Book) loadSpans(data []byte) error {
 	for previous := (*Cursor)(nil); len(data) > 0; {
-		if len(data) < spansHeaderBytes {
+		if len(data) < cursorSpansHeaderBytes {
 			return errors.New("a cursor's header is truncated")
 		}
 		be := binary.BigEndian
-		k := decodeKey(data)
+		k := decodeCursorKey(data)
 		c, absent, spans := b.Cursor(k), be.Uint64(data[14:]), be.Uint32(data[22:])
 		if c == nil || (previous != nil && previous.key.Compare(k) >= 0) || (absent == 0 && spans == 0) ||
 			absent >= uint64(c.openSet.nextFresh) {
 			return fmt.Errorf("the spans of %s are unknown, out of order or out of range", k)
 		}
-		previous, data = c, data[spansHeaderBytes:]
+		previous, data = c, data[cursorSpansHeaderBytes:]
 		c.delayedSpans.seqsSkippedByAdopt = absent
 		for i := range spans {
 			var s Span

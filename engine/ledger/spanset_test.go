@@ -81,7 +81,7 @@ func TestSpans_AlternatingMessagesLeaveNoEntries(t *testing.T) {
 	if s.Floor != 0 || s.Depth != last || s.Acked != last/2 || s.Unsettled != last/2 || s.Deferred != last/2 {
 		t.Errorf("%+v", s)
 	}
-	if open, size := r.leader.capacity.Open(), len(r.leader.AppendSnapshot(nil, 0, 0)); open != 0 || size > 200 {
+	if open, size := r.leader.openLimits.Open(), len(r.leader.AppendSnapshot(nil, 0, 0)); open != 0 || size > 200 {
 		t.Errorf("%d open messages and a snapshot of %d bytes", open, size)
 	}
 	if early, half := r.cur.NotDue(0, 1000), r.cur.NotDue(0, 1000+last/2); early != last/2 || half < last/4-2 || half > last/4+2 {

@@ -12,7 +12,7 @@ import "time"
 
 func (o *Options) deliversSuspectsSeparately() bool { return o.Shared || o.SuspectsApart }
 
-func (o *Options) isSuspect(e *entry) bool {
+func (o *Options) isSuspect(e *openMessage) bool {
 	return e.failedAttempts > 0 && o.MaxAttempts > 0 && int(e.failedAttempts)+1 >= o.MaxAttempts &&
 		(e.failureReason == ReasonConnection || e.failureReason == ReasonExpired)
 }
@@ -42,7 +42,7 @@ func (c *Cursor) SuspectDue(now time.Duration) bool {
 
 // firstSuspect returns the suspect message whose retry comes first, or nil. It always returns nil if the cursor
 // delivers suspect messages together with its other messages.
-func (r *retryQueues) firstSuspect() *entry {
+func (r *retryQueues) firstSuspect() *openMessage {
 	w := r.openSet
 	if w.countByState[waiting] == 0 || !w.opts.deliversSuspectsSeparately() {
 		return nil
@@ -53,7 +53,7 @@ func (r *retryQueues) firstSuspect() *entry {
 		}
 		return nil
 	}
-	r.firstWaiting() // called for its side effect: it moves suspect messages to suspectHeap
+	r.earliestWaitingMessage() // called for its side effect: it moves suspect messages to suspectHeap
 	return r.pruneAndPeek(&r.suspectHeap)
 }
 
@@ -74,9 +74,9 @@ func (b *Book) TakeEnded() []EndedLeases {
 // noteEndedLeases records the end of n leases of a member for TakeEnded.
 func (w *openSet) noteEndedLeases(member uint64, n int) {
 	ended := *w.endedLeases
-	if i := len(ended) - 1; i >= 0 && ended[i].Member == member && ended[i].Group == w.group {
+	if i := len(ended) - 1; i >= 0 && ended[i].Member == member && ended[i].Group == w.groupID {
 		ended[i].Count += int32(n)
 		return
 	}
-	*w.endedLeases = append(ended, EndedLeases{w.group, member, int32(n)})
+	*w.endedLeases = append(ended, EndedLeases{w.groupID, member, int32(n)})
 }

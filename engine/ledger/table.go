@@ -46,7 +46,7 @@ type tableRow struct {
 }
 
 // tableGrowth is an upper bound of what uncommitted changes add to a table.
-type tableGrowth struct{ rows, bytes int }
+type tableGrowth struct{ rowCount, bytes int }
 
 // Table returns a table of the book. It is empty until something is put into it. For DedupTable and CancelTable, use
 // Packed.
@@ -152,16 +152,16 @@ func (b *Book) Reserve(c *Changes) error {
 		if old, ok := b.Table(it.Row.Table).Get(it.Row.Key); ok {
 			g.bytes += max(len(it.Row.Value)-len(old), 0)
 		} else {
-			g.rows++
+			g.rowCount++
 			g.bytes += len(it.Row.Key) + len(it.Row.Value)
 		}
 	}
 	var err error
 	for i, g := range c.reservedGrowth {
 		t := &b.tables[i]
-		t.reservedGrowth.rows += g.rows
+		t.reservedGrowth.rowCount += g.rowCount
 		t.reservedGrowth.bytes += g.bytes
-		if g != (tableGrowth{}) && (t.Len()+t.reservedGrowth.rows > MaxTableRows ||
+		if g != (tableGrowth{}) && (t.Len()+t.reservedGrowth.rowCount > MaxTableRows ||
 			t.sizeBytes+t.reservedGrowth.bytes > MaxTableBytes) {
 			err = fmt.Errorf("%w: table %d is limited to %d rows and %d bytes", ErrTableFull, i+1, MaxTableRows,
 				MaxTableBytes)
@@ -176,7 +176,7 @@ func (b *Book) Reserve(c *Changes) error {
 // Release undoes Reserve.
 func (b *Book) Release(c *Changes) {
 	for i, g := range c.reservedGrowth {
-		b.tables[i].reservedGrowth.rows -= g.rows
+		b.tables[i].reservedGrowth.rowCount -= g.rowCount
 		b.tables[i].reservedGrowth.bytes -= g.bytes
 	}
 	clear(c.reservedGrowth[:])

@@ -26,7 +26,7 @@ func (l Waitlist) Resequence(now time.Duration) {
 	if w.countByState[waiting] == 0 || mutant.Is("returned-first") {
 		return
 	}
-	for pos := w.head; pos != w.ringEnd(); pos++ {
+	for pos := w.head; pos != w.ringEndPos(); pos++ {
 		if e := w.ringEntry(pos); e.state == waiting && e.dueAt != 0 && e.dueAt <= now {
 			e.dueAt = 0
 			l.retries.enqueue(pos)
@@ -104,7 +104,7 @@ func (r *retryQueues) scheduleRetryReview(seq Sequence) {
 // message that waits for its retry.
 func (r *retryQueues) resetRetryReviews() {
 	r.retryReviewHeap = nil
-	for pos := r.openSet.head; r.openSet.opts.Review && pos != r.openSet.ringEnd(); pos++ {
+	for pos := r.openSet.head; r.openSet.opts.Review && pos != r.openSet.ringEndPos(); pos++ {
 		if e := r.openSet.ringEntry(pos); e.state == waiting && e.failedAttempts > 0 {
 			r.retryReviewHeap.Push(retryItem{0, e.seq})
 		}
@@ -129,7 +129,7 @@ func (l Waitlist) NextWaiting(from Sequence) (seq Sequence, ok bool) {
 	if w.countByState[waiting]+w.countByState[keyBlocked] == 0 {
 		return 0, false
 	}
-	for pos, _ := w.find(from); pos < w.ringEnd(); pos++ { // messages after the ring's end are in flight
+	for pos, _ := w.find(from); pos < w.ringEndPos(); pos++ { // messages after the ring's end are in flight
 		if e := w.ringEntry(pos); e.state == waiting || e.state == keyBlocked {
 			return e.seq, true
 		}
@@ -158,7 +158,7 @@ func (l Waitlist) Has(seq Sequence) bool {
 func (l Waitlist) All() iter.Seq[Sequence] {
 	return func(yield func(Sequence) bool) {
 		w := l.retries.openSet
-		for pos, end := w.head, w.ringEnd(); pos != end; pos++ {
+		for pos, end := w.head, w.ringEndPos(); pos != end; pos++ {
 			if e := w.ringEntry(pos); e.state.awaitsDelivery() && !yield(e.seq) {
 				return
 			}
@@ -169,7 +169,7 @@ func (l Waitlist) All() iter.Seq[Sequence] {
 // HasCapacity reports whether the limits on open messages allow Cursor.Filter to open the cursor's next message.
 func (l Waitlist) HasCapacity() bool {
 	w := l.retries.openSet
-	return w.nonDeferredCount() < w.capacity.active.cursorLimit(w.opts.MaxOpen)
+	return w.nonDeferredCount() < w.openLimits.nonDeferredQuota.cursorLimit(w.opts.MaxOpen)
 }
 
 // OnlyDropping reports whether every open message is being skipped or dropped.

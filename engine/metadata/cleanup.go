@@ -21,7 +21,7 @@ import (
 
 // retentionUnreadConfigKey is the Kafka config under which the setting retention_unread=delete is stored. It is used
 // only while the topic's cleanup.policy lacks "delete", which switches its retention limits off.
-const dormantUnreadConfigKey = "mortarmq.retention.unread"
+const retentionUnreadConfigKey = "mortarmq.retention.unread"
 
 // Deletes reports whether the topic's cleanup.policy lets retention remove messages.
 func (s TopicSettings) Deletes() bool { return s.Kafka == "" || cleanupPolicyDeletes(s.Kafka.Map()) }
@@ -116,10 +116,10 @@ func (j *topicSettingsJSON) normalizeStored() error {
 			delete(j.Kafka, l.kafkaKey)
 		}
 	}
-	if j.Kafka[dormantUnreadConfigKey] == unreadDelete && dormant && j.RetentionMs|j.RetentionBytes != 0 {
-		j.RetentionUnread = unreadDelete
+	if j.Kafka[retentionUnreadConfigKey] == retentionUnreadDelete && dormant && j.RetentionMs|j.RetentionBytes != 0 {
+		j.RetentionUnread = retentionUnreadDelete
 	}
-	delete(j.Kafka, dormantUnreadConfigKey)
+	delete(j.Kafka, retentionUnreadConfigKey)
 	if n, err := strconv.ParseInt(j.Kafka[ConfigMaxMessageBytes], 10, 64); err == nil && n > protocol.MaxBatchLen {
 		// Larger values could be stored, but the broker has never accepted more than MaxBatchLen.
 		j.Kafka[ConfigMaxMessageBytes] = strconv.Itoa(protocol.MaxBatchLen)
@@ -135,7 +135,7 @@ func (s TopicSettings) storedForm() (TopicSettings, error) {
 	}
 	configs := s.AllKafkaConfigs()
 	if s.Retention.Unread {
-		configs[dormantUnreadConfigKey] = unreadDelete
+		configs[retentionUnreadConfigKey] = retentionUnreadDelete
 	}
 	kafka, err := NewKafkaConfigs(configs)
 	if err == nil {
@@ -167,7 +167,7 @@ func (s TopicSettings) withoutLimitsPatchedBy(p Patch) TopicSettings {
 // refuseAccidentalRetention refuses a patch that would accidentally activate retention limits which cleanup.policy has
 // switched off. That happens if the patch replaces the Kafka configs and omits cleanup.policy, whose default is
 // "delete".
-func (s TopicSettings) checkDormantLimits(merged TopicSettings, p Patch) error {
+func (s TopicSettings) refuseAccidentalRetention(merged TopicSettings, p Patch) error {
 	_, named := merged.Kafka.Map()[ConfigCleanupPolicy]
 	if s.Deletes() || named || !merged.Retention.Limited() || p.NamesRetention() {
 		return nil

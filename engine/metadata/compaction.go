@@ -30,7 +30,7 @@ const (
 
 // kafkaConfigByCompactionKey maps the native JSON key of each compaction time to its Kafka config. Requests may use
 // either name.
-var compactionConfigByKey = map[string]string{
+var kafkaConfigByCompactionKey = map[string]string{
 	"compact_min_lag_ms":   ConfigMinCompactionLag,
 	"compact_max_lag_ms":   ConfigMaxCompactionLag,
 	"compact_tombstone_ms": ConfigDeleteRetention,
@@ -182,7 +182,7 @@ func (c Compaction) toJSON() (j compactionJSON) {
 // key appears in the patch named.
 func (s TopicSettings) withCompactionTimes(source TopicSettings, named Patch) TopicSettings {
 	configs := s.Kafka.Map()
-	for key, config := range compactionConfigByKey {
+	for key, config := range kafkaConfigByCompactionKey {
 		if named[key] == nil {
 			continue
 		}

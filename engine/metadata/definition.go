@@ -52,7 +52,7 @@ type StampedGroup struct {
 }
 
 const (
-	stampedGroupLen         = 2 + 8
+	encodedStampedGroupLen  = 2 + 8
 	definitionStampedMinLen = 2 + 8 + 16 + 4
 )
 
@@ -70,7 +70,7 @@ func (m *DefinitionStamped) appendFields(dst []byte) []byte {
 
 func (r *fieldReader) readDefinitionStamped() *DefinitionStamped {
 	m := &DefinitionStamped{Topic: r.U16(), Stamp: Stamp{Version: r.U64(), Authority: r.readClusterID()}}
-	for range r.readCount(stampedGroupLen) {
+	for range r.readCount(encodedStampedGroupLen) {
 		m.Groups = append(m.Groups, StampedGroup{Group: r.U16(), DefinedID: r.U64()})
 	}
 	return m
@@ -94,7 +94,7 @@ func (s *State) applyDefinitionStamped(m *DefinitionStamped) error {
 	for _, x := range m.Groups {
 		s.groups[x.Group].DefinedID = x.DefinedID
 	}
-	t.Stamp, t.lastRedefinedMutationID, t.cachedDigest = m.Stamp, s.lastMutationID+1, ""
+	t.Stamp, t.lastDefinitionChangeID, t.cachedDefinitionDigest = m.Stamp, s.lastMutationID+1, ""
 	return nil
 }
 
@@ -105,7 +105,7 @@ func (s *State) markDefinitionChanged(t *Topic) uint64 {
 	if s.routes.table.Find(t.Name) == nil {
 		return 0
 	}
-	t.lastRedefinedMutationID, t.cachedDigest = s.lastMutationID+1, ""
+	t.lastDefinitionChangeID, t.cachedDefinitionDigest = s.lastMutationID+1, ""
 	if t.Stamp.Authority == [16]byte{} {
 		return 0
 	}
@@ -115,7 +115,7 @@ func (s *State) markDefinitionChanged(t *Topic) uint64 {
 
 // LastRedefined returns the id of the mutation that last changed a placement's settings, groups or stamp. It is 0 if
 // there has been no such mutation since the snapshot from which the State was loaded.
-func (t *Topic) LastRedefined() uint64 { return t.lastRedefinedMutationID }
+func (t *Topic) LastRedefined() uint64 { return t.lastDefinitionChangeID }
 
 // Groups returns the topic's groups in the order of their ids.
 func (t *Topic) Groups() []*Group { return t.groups.all() }
@@ -164,21 +164,21 @@ func (s *State) groupsInScope(t *Topic, scope protocol.DefinitionScope, group st
 
 // Digest returns a hash of a placement's settings and groups. The hash does not cover the groups' start policies.
 func (s *State) Digest(t *Topic) string {
-	if t.cachedDigest == "" {
+	if t.cachedDefinitionDigest == "" {
 		d := s.Definition(t, protocol.DefinitionWhole, "")
 		b := appendString(nil, []byte(d.Settings))
 		for _, g := range d.Groups {
 			b = appendString(be.AppendUint64(appendString(b, g.Name), g.ID), []byte(g.Settings))
 		}
 		sum := sha256.Sum256(b)
-		t.cachedDigest = hex.EncodeToString(sum[:12])
+		t.cachedDefinitionDigest = hex.EncodeToString(sum[:12])
 	}
-	return t.cachedDigest
+	return t.cachedDefinitionDigest
 }
 
 // encodeDefinitionStamps encodes, for a snapshot, which version of its definition each placement has applied (see
 // Stamp). The result is empty if no placement has applied one.
-func (s *State) encodeStamps() []byte {
+func (s *State) encodeDefinitionStamps() []byte {
 	var b []byte
 	n := uint32(0)
 	for _, r := range s.routes.table {
@@ -201,7 +201,7 @@ func (s *State) encodeStamps() []byte {
 }
 
 // readDefinitionStamps is the reverse of encodeDefinitionStamps.
-func (s *State) readStamps(r *fieldReader) {
+func (s *State) readDefinitionStamps(r *fieldReader) {
 	start := r.Rest
 	for range r.readCount(definitionStampedMinLen) {
 		m := r.readDefinitionStamped()
@@ -212,9 +212,9 @@ func (s *State) readStamps(r *fieldReader) {
 			r.fail("%v", err)
 			return
 		}
-		s.topics[m.Topic].lastRedefinedMutationID = 0
+		s.topics[m.Topic].lastDefinitionChangeID = 0
 	}
-	if !r.Bad && !slices.Equal(s.encodeStamps(), start[:len(start)-len(r.Rest)]) {
+	if !r.Bad && !slices.Equal(s.encodeDefinitionStamps(), start[:len(start)-len(r.Rest)]) {
 		r.fail("the stamps of the shares are not in their canonical form")
 	}
 }

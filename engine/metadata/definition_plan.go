@@ -25,7 +25,7 @@ type Target struct {
 type TargetGroup struct {
 	Name           string
 	Settings       GroupSettings
-	definedID      uint64
+	idInDefinition uint64
 	startsAtLatest bool
 }
 
@@ -59,7 +59,7 @@ func NewTarget(m *protocol.Definition, d *definition.Definition, authority [16]b
 			return nil, ErrLimitedShare
 		}
 		w.groupIndexByName[g.Name] = len(w.groups)
-		w.groups = append(w.groups, TargetGroup{Name: g.Name, Settings: settings, definedID: g.ID, startsAtLatest: g.Latest})
+		w.groups = append(w.groups, TargetGroup{Name: g.Name, Settings: settings, idInDefinition: g.ID, startsAtLatest: g.Latest})
 	}
 	return w, nil
 }
@@ -129,8 +129,8 @@ func (s *State) NextStep(t *Topic, w *Target) *Step {
 			p.Create = append(p.Create, want)
 		case !g.Settings.Equal(&want.Settings):
 			p.Change = append(p.Change, want)
-		case g.DefinedID != want.definedID:
-			stamp.Groups = append(stamp.Groups, StampedGroup{g.ID, want.definedID})
+		case g.DefinedID != want.idInDefinition:
+			stamp.Groups = append(stamp.Groups, StampedGroup{g.ID, want.idInDefinition})
 		}
 	}
 	if scopeCoversSettings(w.scope) {
@@ -162,5 +162,5 @@ func (w *TargetGroup) canReuseLocalGroup(t *Topic, g *Group) bool {
 	case t.Reserves(g): // g only holds a start position, which must not skip messages that w needs
 		return w.startsAtLatest || g.Policy == protocol.StartEarliest || g.Settings.Broadcast
 	}
-	return g.DefinedID == 0 || g.DefinedID == w.definedID
+	return g.DefinedID == 0 || g.DefinedID == w.idInDefinition
 }

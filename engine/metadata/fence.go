@@ -6,7 +6,7 @@ import "github.com/mortarmq/mortarmq/internal/feature"
 type WriteFence struct{ On bool }
 
 // writesFencedBit marks a fenced state in the feature level field of a snapshot.
-const fencedBit = 1 << 15
+const writesFencedBit = 1 << 15
 
 // Type returns TypeWriteFence.
 func (*WriteFence) Type() Type { return TypeWriteFence }
@@ -48,21 +48,21 @@ func (s *State) AppendUnfencedSnapshot(dst []byte) []byte {
 
 // encodeFeatureLevelField returns the feature level field of a snapshot. Besides the level, the field carries
 // writesFencedBit and hasOriginBit.
-func (s *State) encodeLevelField() uint16 {
+func (s *State) encodeFeatureLevelField() uint16 {
 	field := s.finalizedLevel
 	if s.writesFenced {
-		field |= fencedBit
+		field |= writesFencedBit
 	}
 	if s.hasOrigin() {
-		field |= originBit
+		field |= hasOriginBit
 	}
 	return field
 }
 
 // readFeatureLevelField is the reverse of encodeFeatureLevelField. It reports whether the snapshot also stores the id
 // of the cluster that first held the data (see State.Origin).
-func (s *State) readLevelField(r *fieldReader) bool {
+func (s *State) readFeatureLevelField(r *fieldReader) bool {
 	field := r.U16()
-	s.finalizedLevel, s.writesFenced = field&^(fencedBit|originBit), field&fencedBit != 0
-	return field&originBit != 0
+	s.finalizedLevel, s.writesFenced = field&^(writesFencedBit|hasOriginBit), field&writesFencedBit != 0
+	return field&hasOriginBit != 0
 }

@@ -219,7 +219,7 @@ var groupSettingKeys = []string{
 func ParseGroupSettings(b []byte) (GroupSettings, error) {
 	var s GroupSettings
 	var j groupSettingsJSON
-	err := parseObject(b, &j, groupSettingKeys...)
+	err := parseStrictJSONObject(b, &j, groupSettingKeys...)
 	if err == nil {
 		err = s.fillFromJSON(&j)
 	}
@@ -235,7 +235,7 @@ func (s *GroupSettings) fillFromJSON(j *groupSettingsJSON) error {
 		return fmt.Errorf("max_members is %d: use 1 to %d, or 0 for the default", j.MaxMembers, math.MaxUint16)
 	}
 	s.MaxMembers = uint16(j.MaxMembers)
-	if err := s.fillLimits(j); err != nil {
+	if err := s.fillWorkQueueLimits(j); err != nil {
 		return err
 	}
 	if j.Strategy != nil {
@@ -277,10 +277,10 @@ func (s *GroupSettings) fillFromJSON(j *groupSettingsJSON) error {
 	if err != nil {
 		return err
 	}
-	return s.checkCombination()
+	return s.checkNoConflicts()
 }
 
-func (s *GroupSettings) fillLimits(j *groupSettingsJSON) error {
+func (s *GroupSettings) fillWorkQueueLimits(j *groupSettingsJSON) error {
 	if !isWholeNumberUpTo(j.MaxInFlight, MaxInFlightLimit) {
 		return fmt.Errorf("max_in_flight is %.15g: use 1 to %d without a fraction, or 0 for no limit",
 			j.MaxInFlight, MaxInFlightLimit)
@@ -305,7 +305,7 @@ func optionalDuration(key string, ms int64, lo, hi time.Duration) (time.Duration
 }
 
 // checkNoConflicts refuses settings that conflict with each other.
-func (s *GroupSettings) checkCombination() error {
+func (s *GroupSettings) checkNoConflicts() error {
 	if s.Shared && (s.Broadcast || s.Strategy != StrategySticky || s.Handover != 0) {
 		return errors.New("a shared group assigns no partitions: omit broadcast, strategy and handover_ms")
 	}
@@ -323,7 +323,7 @@ func (s *GroupSettings) checkCombination() error {
 
 // Validate refuses settings that conflict with each other. The error wraps protocol.CodeGroupExistsMismatch.
 func (s *GroupSettings) Validate() error {
-	if err := s.checkCombination(); err != nil {
+	if err := s.checkNoConflicts(); err != nil {
 		return fmt.Errorf("group settings: %w: %w", err, protocol.CodeGroupExistsMismatch)
 	}
 	return nil

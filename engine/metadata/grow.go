@@ -62,7 +62,7 @@ func (s *State) applyTopicGrown(m *TopicGrown) error {
 	case m.Partitions <= t.Partitions || m.Partitions > MaxPartitionsPerTopic:
 		return invalidMutation("topic %d has %d partitions and cannot grow to %d", t.ID, t.Partitions, m.Partitions)
 	}
-	if err := s.checkPlainTopic(t.Name); err != nil {
+	if err := s.checkNotSpreadTopic(t.Name); err != nil {
 		return err
 	}
 	added := m.Partitions - t.Partitions
@@ -89,13 +89,13 @@ func (s *State) applyTopicGrown(m *TopicGrown) error {
 // Each entry holds the Added field of a topic (group and member are 0), of a group (member is 0) or of a member. An
 // Added of 0 gets no entry. The entries are sorted by their first three fields.
 const (
-	grownSnapshotVersion = 6
-	growthEntryLen       = 2 + 2 + 8 + 2
+	addedPartitionsSnapshotVersion = 6
+	addedPartitionsEntryLen        = 2 + 2 + 8 + 2
 )
 
 // appendAddedPartitionsPrefix appends the snapshot prefix that records how many partitions were added to each topic. It
 // appends nothing if no topic has gained partitions.
-func (s *State) appendGrowthPrefix(dst []byte) []byte {
+func (s *State) appendAddedPartitionsPrefix(dst []byte) []byte {
 	var list []byte
 	add := func(topic, group uint16, member uint64, added uint16) {
 		if added > 0 {
@@ -117,15 +117,15 @@ func (s *State) appendGrowthPrefix(dst []byte) []byte {
 	if list == nil {
 		return dst
 	}
-	return append(be.AppendUint32(append(dst, grownSnapshotVersion), uint32(len(list)/growthEntryLen)), list...)
+	return append(be.AppendUint32(append(dst, addedPartitionsSnapshotVersion), uint32(len(list)/addedPartitionsEntryLen)), list...)
 }
 
 // decodeAddedPartitionsSnapshot decodes a version 6 snapshot: a prefix that lists added partitions, followed by a
 // snapshot of an earlier version.
-func decodeGrownSnapshot(b []byte) (*State, error) {
+func decodeAddedPartitionsSnapshot(b []byte) (*State, error) {
 	r := newFieldReader(b[1:])
-	list := newFieldReader(r.Take(r.readCount(growthEntryLen) * growthEntryLen))
-	if len(r.Rest) == 0 || r.Rest[0] >= grownSnapshotVersion {
+	list := newFieldReader(r.Take(r.readCount(addedPartitionsEntryLen) * addedPartitionsEntryLen))
+	if len(r.Rest) == 0 || r.Rest[0] >= addedPartitionsSnapshotVersion {
 		r.fail("no snapshot follows the added partitions")
 	}
 	if r.Bad {
@@ -138,7 +138,7 @@ func decodeGrownSnapshot(b []byte) (*State, error) {
 	for len(list.Rest) > 0 {
 		s.setAddedPartitions(list.U16(), list.U16(), list.U64(), list.U16())
 	}
-	if !bytes.Equal(s.appendGrowthPrefix(nil), b[:len(b)-len(r.Rest)]) {
+	if !bytes.Equal(s.appendAddedPartitionsPrefix(nil), b[:len(b)-len(r.Rest)]) {
 		return nil, fmt.Errorf("metadata snapshot (%d bytes): the added partitions do not fit its topics: %w",
 			len(b), ErrMalformed)
 	}

@@ -28,7 +28,7 @@ func TestTopicGrown_RemembersWhoIsOlderThanThePartitions(t *testing.T) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 		applyNext(t, s, &TopicTrimmed{Topic: 1, Parts: []TrimmedPart{{4, 2}}}, &TopicDeleted{Topic: 1})
-		if s.partitionCount != 0 || s.cursorCount != 0 || s.AppendSnapshot(nil)[0] == grownSnapshotVersion {
+		if s.partitionCount != 0 || s.cursorCount != 0 || s.AppendSnapshot(nil)[0] == addedPartitionsSnapshotVersion {
 			t.Errorf("the deletion left %d partitions and %d assignments", s.partitionCount, s.cursorCount)
 		}
 	}

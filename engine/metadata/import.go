@@ -9,7 +9,7 @@ import (
 )
 
 // importSettingKey is the JSON key of Import. Only the importer sets it, so errors do not offer it to users.
-const importKey = "import"
+const importSettingKey = "import"
 
 // Import is the setting that marks a topic as copied from Kafka with its original offsets. The partitions of such a
 // topic may have gaps in their sequences. Only a new topic can get the setting, and it is never removed. All other

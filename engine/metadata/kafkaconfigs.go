@@ -48,45 +48,45 @@ var configRules = map[string]configRule{
 	ConfigCleanupPolicy:     {ConfigList, "delete, compact or both, separated by a comma", parseCleanupPolicies},
 	ConfigMaxMessageBytes:   integerRule(ConfigInt, 0, protocol.MaxBatchLen),
 	ConfigMinInSyncReplicas: integerRule(ConfigInt, 1, math.MaxInt32),
-	ConfigRetentionBytes:    atLeastRule(math.MinInt64),
-	ConfigRetentionMs:       atLeastRule(-1),
+	ConfigRetentionBytes:    int64AtLeastRule(math.MinInt64),
+	ConfigRetentionMs:       int64AtLeastRule(-1),
 	ConfigTimestampType:     oneOfRule("CreateTime", "LogAppendTime"),
 
 	"compression.gzip.level":                  compressionLevelRule("-1", "1", "2", "3", "4", "5", "6", "7", "8", "9"),
 	"compression.lz4.level":                   integerRule(ConfigInt, 1, 17),
 	"compression.type":                        oneOfRule("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"),
 	"compression.zstd.level":                  integerRule(ConfigInt, -1<<17, 22),
-	"delete.retention.ms":                     atLeastRule(0),
+	"delete.retention.ms":                     int64AtLeastRule(0),
 	"errors.deadletterqueue.group.enable":     booleanRule,
-	"file.delete.delay.ms":                    atLeastRule(0),
-	"flush.messages":                          atLeastRule(1),
-	"flush.ms":                                atLeastRule(0),
+	"file.delete.delay.ms":                    int64AtLeastRule(0),
+	"flush.messages":                          int64AtLeastRule(1),
+	"flush.ms":                                int64AtLeastRule(0),
 	"follower.replication.throttled.replicas": replicaListRule,
 	"index.interval.bytes":                    integerRule(ConfigInt, 0, math.MaxInt32),
 	"leader.replication.throttled.replicas":   replicaListRule,
-	"local.retention.bytes":                   atLeastRule(-2),
-	"local.retention.ms":                      atLeastRule(-2),
-	"max.compaction.lag.ms":                   atLeastRule(1),
-	"message.timestamp.after.max.ms":          atLeastRule(0),
-	"message.timestamp.before.max.ms":         atLeastRule(0),
+	"local.retention.bytes":                   int64AtLeastRule(-2),
+	"local.retention.ms":                      int64AtLeastRule(-2),
+	"max.compaction.lag.ms":                   int64AtLeastRule(1),
+	"message.timestamp.after.max.ms":          int64AtLeastRule(0),
+	"message.timestamp.before.max.ms":         int64AtLeastRule(0),
 	"min.cleanable.dirty.ratio":               {ConfigDouble, "a number from 0 to 1", parseRatio},
-	"min.compaction.lag.ms":                   atLeastRule(0),
+	"min.compaction.lag.ms":                   int64AtLeastRule(0),
 	"preallocate":                             booleanRule,
-	"remote.copy.lag.bytes":                   atLeastRule(-1),
-	"remote.copy.lag.ms":                      atLeastRule(-1),
+	"remote.copy.lag.bytes":                   int64AtLeastRule(-1),
+	"remote.copy.lag.ms":                      int64AtLeastRule(-1),
 	"remote.log.copy.disable":                 booleanRule,
 	"remote.log.delete.on.disable":            booleanRule,
 	"remote.storage.enable":                   {ConfigBool, "false, because there is no tiered storage", oneOfAnyCase("false")},
 	"segment.bytes":                           integerRule(ConfigInt, 1<<20, math.MaxInt32),
 	"segment.index.bytes":                     integerRule(ConfigInt, 4, math.MaxInt32),
-	"segment.jitter.ms":                       atLeastRule(0),
-	"segment.ms":                              atLeastRule(1),
+	"segment.jitter.ms":                       int64AtLeastRule(0),
+	"segment.ms":                              int64AtLeastRule(1),
 	"unclean.leader.election.enable":          booleanRule,
 
 	// Kafka 4 dropped these. Tools written for Kafka 3 still send them.
 	"message.downconversion.enable":       booleanRule,
 	"message.format.version":              {ConfigString, "a Kafka version, such as 3.0", parseKafkaVersion},
-	"message.timestamp.difference.max.ms": atLeastRule(0),
+	"message.timestamp.difference.max.ms": int64AtLeastRule(0),
 }
 
 var (
@@ -101,7 +101,7 @@ func integerRule(kind ConfigType, least, most int64) configRule {
 	}}
 }
 
-func atLeastRule(least int64) configRule { return integerRule(ConfigLong, least, math.MaxInt64) }
+func int64AtLeastRule(least int64) configRule { return integerRule(ConfigLong, least, math.MaxInt64) }
 
 func oneOfRule(words ...string) configRule {
 	return configRule{ConfigString, "one of " + strings.Join(words, ", "), func(v string) (string, bool) {

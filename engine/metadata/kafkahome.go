@@ -88,7 +88,7 @@ func (s *State) applyKafkaHomeChanged(m *KafkaHomeChanged) error {
 }
 
 // appendKafkaHomePrefix appends the prefix of a version 7 snapshot, or nothing if there is no kafkahome.State.
-func (s *State) appendKafkaHome(dst []byte) []byte {
+func (s *State) appendKafkaHomePrefix(dst []byte) []byte {
 	if s.kafkaHome == nil {
 		return dst
 	}

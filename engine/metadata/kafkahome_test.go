@@ -48,7 +48,7 @@ func TestKafkaHome_NeedsItsLevelAndSurvivesASnapshot(t *testing.T) {
 		t.Errorf("below the level: got %v", err)
 	}
 	s := stateAtLevel(t, feature.KafkaHome.Level, &TopicCreated{Topic: 1, Partitions: 1, Name: "t"}, &TopicGrown{1, 2})
-	if version := s.AppendSnapshot(nil)[0]; version != grownSnapshotVersion {
+	if version := s.AppendSnapshot(nil)[0]; version != addedPartitionsSnapshotVersion {
 		t.Errorf("without a home the snapshot has version %d", version)
 	}
 	if err := configureKafka(s, kafkaCluster(1), 2); err != nil {
@@ -60,7 +60,7 @@ func TestKafkaHome_NeedsItsLevelAndSurvivesASnapshot(t *testing.T) {
 		!bytes.Equal(back.AppendSnapshot(nil), snapshot) {
 		t.Fatalf("read back %+v, %v", back, err)
 	}
-	prefix := s.appendKafkaHome(nil)
+	prefix := s.appendKafkaHomePrefix(nil)
 	bad := [][]byte{append(bytes.Clone(prefix), snapshot...), bytes.Replace(snapshot, []byte(`"self"`), []byte(`"SELF"`), 1),
 		bytes.Replace(snapshot, []byte(`"self":"g2"`), []byte(`"self":"g3"`), 1)}
 	for n := range len(prefix) + 1 {

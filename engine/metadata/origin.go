@@ -4,7 +4,7 @@ import "github.com/mortarmq/mortarmq/internal/feature"
 
 // hasOriginBit is set in a snapshot's feature level field if the snapshot stores the id of the cluster that first held
 // the data (see State.Origin). In the snapshot, that id follows the table of incarnations.
-const originBit = 1 << 14
+const hasOriginBit = 1 << 14
 
 // Origin returns the id of the cluster that first held this data, if the data was moved here by restoring a final
 // backup. Otherwise it returns zero. Kafka's topic ids are derived from the origin, so they stay the same after such a

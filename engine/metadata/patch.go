@@ -14,7 +14,7 @@ type Patch map[string]json.RawMessage
 // error wraps protocol.CodeInvalidTopic.
 func ParseTopicPatch(b []byte) (Patch, error) {
 	var p Patch
-	if err := parseObject(b, &p, topicSettingKeys...); err != nil {
+	if err := parseStrictJSONObject(b, &p, topicSettingKeys...); err != nil {
 		return nil, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
 	return p, nil
@@ -23,7 +23,7 @@ func ParseTopicPatch(b []byte) (Patch, error) {
 // ParseGroupPatch is ParseTopicPatch for a group. The error wraps protocol.CodeGroupExistsMismatch.
 func ParseGroupPatch(b []byte) (Patch, error) {
 	var p Patch
-	if err := parseObject(b, &p, groupSettingKeys...); err != nil {
+	if err := parseStrictJSONObject(b, &p, groupSettingKeys...); err != nil {
 		return nil, fmt.Errorf("group settings: %w: %w", err, protocol.CodeGroupExistsMismatch)
 	}
 	return p, nil
@@ -44,7 +44,7 @@ func (s TopicSettings) Merge(p Patch) (TopicSettings, error) {
 	if err != nil {
 		return TopicSettings{}, err
 	}
-	if err := s.checkDormantLimits(merged, p); err != nil {
+	if err := s.refuseAccidentalRetention(merged, p); err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
 	return merged, nil

@@ -51,8 +51,8 @@ type routeState struct {
 	encodedBytes int // encoded size of the table
 	// deletedRouteIDs holds the ids of the most recently deleted routes, oldest first. It keeps a controller that has
 	// been replaced from creating one of those routes again.
-	retiredIDs []uint64
-	owner      RouteOwner
+	deletedRouteIDs []uint64
+	ownerClusterID  RouteOwner
 }
 
 // RouteOwner is the cluster id that the replica group had when it was last given a route, or zero if it has no routes.
@@ -64,7 +64,7 @@ type RouteOwner [16]byte
 func (o RouteOwner) Copied(cluster [16]byte) bool { return o != RouteOwner{} && o != cluster }
 
 // RouteOwner returns the cluster that the routes were given to.
-func (s *State) RouteOwner() RouteOwner { return s.routes.owner }
+func (s *State) RouteOwner() RouteOwner { return s.routes.ownerClusterID }
 
 // Routes returns all routes. Unlike other results of the State, the table stays valid after Apply, and any goroutine
 // may read it.
@@ -84,14 +84,14 @@ type RouteChanged struct {
 func (*RouteChanged) Type() Type { return TypeRouteChanged }
 
 func (m *RouteChanged) appendFields(dst []byte) []byte {
-	dst = append(m.Route.appendStored(dst), m.Owner[:]...)
+	dst = append(m.Route.appendStoredForm(dst), m.Owner[:]...)
 	if m.Share == nil {
 		return append(dst, 0)
 	}
 	return m.Share.appendFields(append(dst, byte(m.Share.Type())))
 }
 
-func (r *Route) appendStored(dst []byte) []byte {
+func (r *Route) appendStoredForm(dst []byte) []byte {
 	return r.Append(be.AppendUint16(append(dst, byte(r.Local+1)), uint16(r.EncodedLen())))
 }
 
@@ -136,7 +136,7 @@ func (r *fieldReader) readRouteChanged() *RouteChanged {
 }
 
 // localPartitionCount returns the partition count of this replica group's placement, or 0 if it has none.
-func (r *Route) localPartitions() uint16 {
+func (r *Route) localPartitionCount() uint16 {
 	if r.Local == NoShare {
 		return 0
 	}
@@ -144,7 +144,7 @@ func (r *Route) localPartitions() uint16 {
 }
 
 // partitionCountOfTopic returns the partition count of a local topic, 0 if there is none.
-func (s *State) partitionsOf(name string) uint16 {
+func (s *State) partitionCountOfTopic(name string) uint16 {
 	if t := s.topicsByName[name]; t != nil {
 		return t.Partitions
 	}
@@ -166,7 +166,7 @@ func (s *State) applyRouteChanged(epoch uint32, m *RouteChanged) error {
 	err := invalidMutation("the route of topic %q does not match the local share", r.Topic)
 	switch share := m.Share.(type) {
 	case *TopicCreated:
-		if share.Name == r.Topic && share.Partitions == r.localPartitions() {
+		if share.Name == r.Topic && share.Partitions == r.localPartitionCount() {
 			err = s.applyTopicCreated(epoch, share)
 		}
 	case *TopicDeleted:
@@ -174,7 +174,7 @@ func (s *State) applyRouteChanged(epoch uint32, m *RouteChanged) error {
 			err = s.applyTopicDeleted(share)
 		}
 	case nil:
-		if s.partitionsOf(r.Topic) == r.localPartitions() {
+		if s.partitionCountOfTopic(r.Topic) == r.localPartitionCount() {
 			err = nil
 		}
 	}
@@ -186,7 +186,7 @@ func (s *State) applyRouteChanged(epoch uint32, m *RouteChanged) error {
 
 // checkNotSpreadTopic returns an error if name is a spread topic. Only a RouteChanged may create or delete the
 // placement of a spread topic.
-func (s *State) checkPlainTopic(name string) error {
+func (s *State) checkNotSpreadTopic(name string) error {
 	if s.routes.table.Find(name) != nil {
 		return invalidMutation("topic %q is a spread topic", name)
 	}
@@ -194,45 +194,45 @@ func (s *State) checkPlainTopic(name string) error {
 }
 
 func (rs *routeState) storeOrDelete(r *Route, owner RouteOwner) {
-	rs.owner = owner
+	rs.ownerClusterID = owner
 	i, found := rs.table.search(r.Topic)
 	before, after := rs.table[:i], rs.table[i:]
 	if found {
 		old := after[0]
 		after, rs.encodedBytes = after[1:], rs.encodedBytes-old.EncodedLen()
 		if r.State == protocol.RouteDeleted && old.State == protocol.RouteDeleting {
-			rs.retiredIDs = append(rs.retiredIDs[max(len(rs.retiredIDs)+1-maxRetiredRoutes, 0):], r.ID)
+			rs.deletedRouteIDs = append(rs.deletedRouteIDs[max(len(rs.deletedRouteIDs)+1-maxDeletedRouteIDs, 0):], r.ID)
 		}
 	}
 	if r.State == protocol.RouteDeleted {
 		rs.table = slices.Concat(before, after)
 		if len(rs.table) == 0 {
-			rs.owner = RouteOwner{}
+			rs.ownerClusterID = RouteOwner{}
 		}
 		return
 	}
 	rs.table, rs.encodedBytes = slices.Concat(before, RouteTable{r}, after), rs.encodedBytes+r.EncodedLen()
 }
 
-func (rs *routeState) empty() bool { return len(rs.table) == 0 && len(rs.retiredIDs) == 0 }
+func (rs *routeState) empty() bool { return len(rs.table) == 0 && len(rs.deletedRouteIDs) == 0 }
 
 func (rs *routeState) appendSnapshot(dst []byte) []byte {
 	dst = be.AppendUint32(dst, uint32(len(rs.table)))
 	for _, r := range rs.table {
-		dst = r.appendStored(dst)
+		dst = r.appendStoredForm(dst)
 	}
-	dst = be.AppendUint32(dst, uint32(len(rs.retiredIDs)))
-	for _, id := range rs.retiredIDs {
+	dst = be.AppendUint32(dst, uint32(len(rs.deletedRouteIDs)))
+	for _, id := range rs.deletedRouteIDs {
 		dst = be.AppendUint64(dst, id)
 	}
-	return append(dst, rs.owner[:]...)
+	return append(dst, rs.ownerClusterID[:]...)
 }
 
 func (s *State) readRoutes(r *fieldReader) {
 	rs, last := &s.routes, ""
 	for range r.readCount(storedRouteMinLen) {
 		route := r.readRoute()
-		if !r.Bad && (route.Topic <= last || route.State == protocol.RouteDeleted || s.partitionsOf(route.Topic) != route.localPartitions()) {
+		if !r.Bad && (route.Topic <= last || route.State == protocol.RouteDeleted || s.partitionCountOfTopic(route.Topic) != route.localPartitionCount()) {
 			r.fail("unexpected route of topic %q", route.Topic)
 		}
 		if r.Bad {
@@ -241,9 +241,9 @@ func (s *State) readRoutes(r *fieldReader) {
 		rs.table, rs.encodedBytes, last = append(rs.table, &route), rs.encodedBytes+route.EncodedLen(), route.Topic
 	}
 	for range r.readCount(8) {
-		rs.retiredIDs = append(rs.retiredIDs, r.U64())
+		rs.deletedRouteIDs = append(rs.deletedRouteIDs, r.U64())
 	}
-	rs.owner = r.readClusterID()
+	rs.ownerClusterID = r.readClusterID()
 	if rs.empty() {
 		r.fail("an empty list of routes")
 	}

@@ -13,7 +13,7 @@ const (
 	// MaxRouteBytes bounds the encoded size of all routes together.
 	MaxRouteBytes = 32 << 20
 	// maxDeletedRouteIDs is how many ids of deleted routes are remembered.
-	maxRetiredRoutes = 1024
+	maxDeletedRouteIDs = 1024
 )
 
 // PlanRoute checks the route r, which must be well-formed, against what the replica group with the given cluster id has
@@ -26,17 +26,17 @@ func (s *State) PlanRoute(r *protocol.TopicRoute, cluster [16]byte) (*Route, err
 	switch {
 	case r.State == protocol.RouteDeleted && (stored == nil || stored.ID != r.ID):
 		return nil, nil
-	case stored == nil && slices.Contains(s.routes.retiredIDs, r.ID):
+	case stored == nil && slices.Contains(s.routes.deletedRouteIDs, r.ID):
 		err = next.refusalError(protocol.CodeStaleRoute, "the topic with route id %d was deleted; a new topic needs a new id", r.ID)
 	case stored == nil && s.topicsByName[r.Topic] != nil:
 		err = next.refusalError(protocol.CodeRouteConflict, "this replica group has a plain topic of that name; delete it or use another name")
 	case stored == nil:
-	case stored.Equal(r) && s.routes.owner.Copied(cluster):
+	case stored.Equal(r) && s.routes.ownerClusterID.Copied(cluster):
 		return stored, nil // the route is unchanged, but storing it again records the new cluster id
 	case stored.Equal(r):
 		return nil, nil
 	default:
-		err = stored.checkSuccessor(next)
+		err = stored.checkReplacement(next)
 	}
 	if err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func (s *State) PlanRoute(r *protocol.TopicRoute, cluster [16]byte) (*Route, err
 
 // checkReplacement checks that next may replace r. next.Local must be the index of the placement that has this replica
 // group's cluster id, or NoShare.
-func (r *Route) checkSuccessor(next *Route) error {
+func (r *Route) checkReplacement(next *Route) error {
 	switch {
 	case next.ID != r.ID:
 		return r.refusalError(protocol.CodeStaleRoute, "the name has route id %d, not %d; delete that topic first", r.ID, next.ID)

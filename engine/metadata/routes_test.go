@@ -47,7 +47,7 @@ func setRoute(s *State, r protocol.TopicRoute, cluster byte) error {
 	}
 	m := &RouteChanged{Route: *next}
 	if t := s.TopicByName(r.Topic); t == nil && next.Local != NoShare {
-		m.Share = &TopicCreated{Topic: s.LastTopic() + 1, Partitions: next.localPartitions(), Name: r.Topic}
+		m.Share = &TopicCreated{Topic: s.LastTopic() + 1, Partitions: next.localPartitionCount(), Name: r.Topic}
 	} else if t != nil && next.Local == NoShare {
 		m.Share = &TopicDeleted{Topic: t.ID}
 	}
@@ -179,7 +179,7 @@ func TestRoutes_AreBounded(t *testing.T) {
 			t.Fatalf("route %d: %v", i, err)
 		}
 	}
-	for i := range maxRetiredRoutes + 1 {
+	for i := range maxDeletedRouteIDs + 1 {
 		if err := errors.Join(set(i, 2, deleting), set(i, 2, deleted)); err != nil {
 			t.Fatal(err)
 		}

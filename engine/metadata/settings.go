@@ -48,9 +48,9 @@ func (r Retention) UnreadText() string {
 	case !r.Limited():
 		return ""
 	case r.Unread:
-		return unreadDelete
+		return retentionUnreadDelete
 	default:
-		return unreadKeep
+		return retentionUnreadKeep
 	}
 }
 
@@ -80,7 +80,7 @@ type topicSettingsJSON struct {
 
 var topicSettingKeys = []string{
 	"compact", "compact_max_lag_ms", "compact_min_lag_ms", "compact_tombstone_ms",
-	"durability", importKey, "index", "kafka", "max_key_bytes", "retention_bytes", "retention_ms", "retention_unread",
+	"durability", importSettingKey, "index", "kafka", "max_key_bytes", "retention_bytes", "retention_ms", "retention_unread",
 }
 
 // ParseTopicSettings reads the JSON object of settings at the end of a DECLARE. Unknown keys are refused. The error
@@ -101,7 +101,7 @@ func parseRequestedSettings(b []byte, current KafkaConfigs) (TopicSettings, erro
 func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (TopicSettings, error) {
 	var s TopicSettings
 	var j topicSettingsJSON
-	err := parseObject(b, &j, topicSettingKeys...)
+	err := parseStrictJSONObject(b, &j, topicSettingKeys...)
 	if err == nil {
 		j.moveCompactionTimesToKafka()
 		err = convert(&j)
@@ -122,7 +122,7 @@ func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (Topic
 		return s, fmt.Errorf("topic settings: durability is %q: use memory, local or quorum: %w", j.Durability, protocol.CodeInvalidTopic)
 	}
 	s.Index, s.Compaction = j.Index, j.compaction()
-	s.Retention = Retention{Ms: j.RetentionMs, Bytes: j.RetentionBytes, Unread: j.RetentionUnread == unreadDelete}
+	s.Retention = Retention{Ms: j.RetentionMs, Bytes: j.RetentionBytes, Unread: j.RetentionUnread == retentionUnreadDelete}
 	if err := cmp.Or(j.checkRetention(), s.fillKafkaFromJSON(&j), s.fillImportFromJSON(j.Import)); err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
@@ -136,7 +136,7 @@ func (s TopicSettings) Inherit(current TopicSettings, named Patch) TopicSettings
 	if named["index"] == nil {
 		s.Index = current.Index
 	}
-	if named[importKey] == nil {
+	if named[importSettingKey] == nil {
 		s.Import = current.Import
 	}
 	if named["compact"] == nil {
@@ -147,8 +147,8 @@ func (s TopicSettings) Inherit(current TopicSettings, named Patch) TopicSettings
 
 // The values of retention_unread.
 const (
-	unreadKeep   = "keep"
-	unreadDelete = "delete"
+	retentionUnreadKeep   = "keep"
+	retentionUnreadDelete = "delete"
 )
 
 func (j *topicSettingsJSON) checkRetention() error {
@@ -157,9 +157,9 @@ func (j *topicSettingsJSON) checkRetention() error {
 		return fmt.Errorf("retention_ms is %d: use %d to %d, or 0 for no limit", j.RetentionMs, MinRetentionMs, int64(MaxRetentionMs))
 	case j.RetentionBytes > MaxRetentionBytes:
 		return fmt.Errorf("retention_bytes is %d: use at most %d, or 0 for no limit", j.RetentionBytes, int64(MaxRetentionBytes))
-	case j.RetentionUnread != "" && j.RetentionUnread != unreadKeep && j.RetentionUnread != unreadDelete:
-		return fmt.Errorf("retention_unread is %q: use %s or %s", j.RetentionUnread, unreadKeep, unreadDelete)
-	case j.RetentionUnread == unreadDelete && j.RetentionMs == 0 && j.RetentionBytes == 0:
+	case j.RetentionUnread != "" && j.RetentionUnread != retentionUnreadKeep && j.RetentionUnread != retentionUnreadDelete:
+		return fmt.Errorf("retention_unread is %q: use %s or %s", j.RetentionUnread, retentionUnreadKeep, retentionUnreadDelete)
+	case j.RetentionUnread == retentionUnreadDelete && j.RetentionMs == 0 && j.RetentionBytes == 0:
 		return errors.New("retention_unread needs retention_ms or retention_bytes")
 	}
 	return nil
@@ -182,7 +182,7 @@ func (s TopicSettings) AppendJSON(dst []byte) []byte {
 	j.Kafka, j.MaxKeyBytes = s.Kafka.Map(), int(s.MaxKeyBytes)
 	j.compactionJSON, j.Import = s.Compaction.toJSON(), s.Import.toJSON()
 	if s.Retention.Unread {
-		j.RetentionUnread = unreadDelete
+		j.RetentionUnread = retentionUnreadDelete
 	}
 	b, err := json.Marshal(&j)
 	if err != nil {
@@ -193,7 +193,7 @@ func (s TopicSettings) AppendJSON(dst []byte) []byte {
 
 // parseStrictJSONObject decodes one JSON object into v, and refuses keys that are not in known. Unlike encoding/json,
 // it compares them case-sensitively.
-func parseObject(b []byte, v any, known ...string) error {
+func parseStrictJSONObject(b []byte, v any, known ...string) error {
 	var raw map[string]json.RawMessage
 	dec := json.NewDecoder(bytes.NewReader(b))
 	if err := dec.Decode(&raw); err != nil {
@@ -213,7 +213,7 @@ func parseObject(b []byte, v any, known ...string) error {
 	}
 	if len(unknown) > 0 {
 		slices.Sort(unknown)
-		listed := slices.DeleteFunc(slices.Clone(known), func(key string) bool { return key == importKey })
+		listed := slices.DeleteFunc(slices.Clone(known), func(key string) bool { return key == importSettingKey })
 		return fmt.Errorf("unknown key: %s (known: %s)", strings.Join(unknown, ", "), strings.Join(listed, ", "))
 	}
 	if err := json.Unmarshal(b, v); err != nil {

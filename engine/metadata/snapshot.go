@@ -28,11 +28,11 @@ import (
 // are sorted by id, and trimmed partitions by topic and number, so equal states have equal bytes.
 
 const (
-	topicMinLen     = 2 + 2 + 4 + 2 + 2
-	groupMinLen     = 2 + 2 + 1 + 4 + 2 + 2 + 4 + 4 + 8 + 8 + 4
-	memberLen       = 8 + 4
-	groupPartLen    = 8 + 8 + 8
-	trimmedEntryLen = 2 + 2 + 8
+	minEncodedTopicLen       = 2 + 2 + 4 + 2 + 2
+	minEncodedGroupLen       = 2 + 2 + 1 + 4 + 2 + 2 + 4 + 4 + 8 + 8 + 4
+	encodedMemberLen         = 8 + 4
+	encodedGroupPartitionLen = 8 + 8 + 8
+	trimmedEntryLen          = 2 + 2 + 8
 
 	// trimmedSnapshotVersion is the version of a snapshot with trimmed partitions.
 	trimmedSnapshotVersion = 2
@@ -46,8 +46,8 @@ const (
 
 // AppendSnapshot appends the encoding of the whole state.
 func (s *State) AppendSnapshot(dst []byte) []byte {
-	trimmed, stamps := s.encodeTrimmed(), s.encodeStamps()
-	switch dst = s.appendGrowthPrefix(s.appendKafkaHome(dst)); {
+	trimmed, stamps := s.encodeTrimmedPartitions(), s.encodeDefinitionStamps()
+	switch dst = s.appendAddedPartitionsPrefix(s.appendKafkaHomePrefix(dst)); {
 	case len(stamps) > 0:
 		dst = append(dst, stampsSnapshotVersion)
 	case !s.routes.empty():
@@ -61,7 +61,7 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 	}
 	dst = be.AppendUint64(dst, s.lastMutationID)
 	dst = be.AppendUint32(dst, s.leaderEpoch)
-	dst = be.AppendUint16(dst, s.leader)
+	dst = be.AppendUint16(dst, s.leaderNodeID)
 	dst = be.AppendUint16(dst, s.highestTopicID)
 	dst = be.AppendUint16(dst, s.highestGroupID)
 	topics, groups := s.Topics(), s.Groups()
@@ -78,7 +78,7 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 		dst = g.appendSnapshot(dst)
 	}
 	if s.finalizedLevel != 0 {
-		dst = s.appendOrigin(s.deletedIDs.appendSnapshot(be.AppendUint16(dst, s.encodeLevelField())))
+		dst = s.appendOrigin(s.deletedTopicIDs.appendSnapshot(be.AppendUint16(dst, s.encodeFeatureLevelField())))
 	}
 	if !s.routes.empty() {
 		dst = append(s.routes.appendSnapshot(dst), stamps...)
@@ -87,7 +87,7 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 }
 
 // encodeTrimmedPartitions encodes the first sequence of each trimmed partition. The result is empty if there is none.
-func (s *State) encodeTrimmed() (b []byte) {
+func (s *State) encodeTrimmedPartitions() (b []byte) {
 	n := uint32(0)
 	for _, t := range s.Topics() {
 		for i, first := range t.firstSequences {
@@ -109,7 +109,7 @@ func (s *State) encodeTrimmed() (b []byte) {
 }
 
 // readTrimmedPartitions is the reverse of encodeTrimmedPartitions.
-func (s *State) readTrimmed(r *fieldReader) {
+func (s *State) readTrimmedPartitions(r *fieldReader) {
 	n, last := r.readCount(trimmedEntryLen), -1
 	if !r.Bad && n == 0 {
 		r.fail("an empty list of trimmed partitions")
@@ -161,16 +161,16 @@ func DecodeSnapshot(b []byte) (*State, error) {
 	if v == kafkaHomeSnapshotVersion {
 		return decodeKafkaHomeSnapshot(b)
 	}
-	if v == grownSnapshotVersion {
-		return decodeGrownSnapshot(b)
+	if v == addedPartitionsSnapshotVersion {
+		return decodeAddedPartitionsSnapshot(b)
 	}
 	if !r.Bad && (v < Version || v > stampsSnapshotVersion) {
 		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, NewestSnapshot(), ErrMalformed)
 	}
 	s := NewState()
-	s.lastMutationID, s.leaderEpoch, s.leader = r.U64(), r.U32(), r.U16()
+	s.lastMutationID, s.leaderEpoch, s.leaderNodeID = r.U64(), r.U32(), r.U16()
 	s.highestTopicID, s.highestGroupID = r.U16(), r.U16()
-	for range r.readCount(topicMinLen) {
+	for range r.readCount(minEncodedTopicLen) {
 		t := &Topic{ID: r.U16(), Partitions: r.U16(), CreatedEpoch: r.U32(), Name: r.readName()}
 		t.Settings = r.readTopicSettings()
 		s.checkDecodedTopic(&r, t)
@@ -179,7 +179,7 @@ func DecodeSnapshot(b []byte) (*State, error) {
 		}
 		s.addTopic(t)
 	}
-	for range r.readCount(groupMinLen) {
+	for range r.readCount(minEncodedGroupLen) {
 		g := s.readGroup(&r)
 		if r.Bad {
 			break
@@ -187,11 +187,11 @@ func DecodeSnapshot(b []byte) (*State, error) {
 		s.addGroup(g)
 	}
 	if v >= featureLevelSnapshotVersion {
-		moved := s.readLevelField(&r)
+		moved := s.readFeatureLevelField(&r)
 		if s.finalizedLevel < 2 {
 			r.fail("feature level %d", s.finalizedLevel)
 		}
-		s.readTopicIDs(&r)
+		s.readDeletedTopicIDs(&r)
 		if moved {
 			s.readOrigin(&r)
 		}
@@ -200,10 +200,10 @@ func DecodeSnapshot(b []byte) (*State, error) {
 		s.readRoutes(&r)
 	}
 	if v >= stampsSnapshotVersion {
-		s.readStamps(&r)
+		s.readDefinitionStamps(&r)
 	}
 	if !r.Bad && (v == trimmedSnapshotVersion || (v >= featureLevelSnapshotVersion && len(r.Rest) > 0)) {
-		s.readTrimmed(&r)
+		s.readTrimmedPartitions(&r)
 	}
 	if err := r.checkFullyRead(); err != nil {
 		return nil, fmt.Errorf("metadata snapshot (%d bytes): %w", len(b), err)
@@ -240,7 +240,7 @@ func (s *State) readGroup(r *fieldReader) *Group {
 	if r.Bad {
 		return nil
 	}
-	if n := r.readCount(memberLen); n > 0 {
+	if n := r.readCount(encodedMemberLen); n > 0 {
 		g.Members = make([]Member, n)
 	}
 	last := uint64(0)
@@ -252,7 +252,7 @@ func (s *State) readGroup(r *fieldReader) *Group {
 		g.Members[i], last = m, m.ID
 	}
 	n := int(s.topics[g.Topic].Partitions)
-	if len(r.Rest) < n*groupPartLen {
+	if len(r.Rest) < n*encodedGroupPartitionLen {
 		r.fail("the partitions of group %d are incomplete", g.ID)
 		return nil
 	}

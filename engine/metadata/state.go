@@ -33,8 +33,8 @@ type Topic struct {
 
 	// lastDefinitionChangeID is the id of the mutation that last changed a placement's definition; see LastRedefined.
 	// cachedDefinitionDigest is the result of State.Digest, or "" if that has to be computed again.
-	lastRedefinedMutationID uint64
-	cachedDigest            string
+	lastDefinitionChangeID uint64
+	cachedDefinitionDigest string
 
 	// firstSequences holds where each partition begins, or 0 if it was never trimmed. It is nil until the first trim.
 	firstSequences []uint64
@@ -121,7 +121,7 @@ func (g *Group) findMember(id uint64) (int, bool) {
 type State struct {
 	lastMutationID      uint64
 	leaderEpoch         uint32
-	leader              uint16
+	leaderNodeID        uint16
 	finalizedLevel      uint16   // the feature level; 0 until it is first raised
 	writesFenced        bool     // see WriteFence
 	originClusterID     [16]byte // see Origin
@@ -131,12 +131,12 @@ type State struct {
 	trimmableTopicCount int // topics that may have to remove messages; see Limited
 	cursorCount         int // cursors of all groups, see Group.Cursors
 
-	topics       map[uint16]*Topic
-	topicsByName map[string]*Topic
-	sortedTopics sortedList[*Topic] // by id
-	deletedIDs   deletedTopicIDs
-	routes       routeState
-	kafkaHome    *kafkahome.State
+	topics          map[uint16]*Topic
+	topicsByName    map[string]*Topic
+	sortedTopics    sortedList[*Topic] // by id
+	deletedTopicIDs deletedTopicIDs
+	routes          routeState
+	kafkaHome       *kafkahome.State
 
 	groups       map[uint16]*Group
 	groupsByName map[groupNameKey]*Group
@@ -151,11 +151,11 @@ type groupNameKey struct {
 // NewState returns the state before the first mutation.
 func NewState() *State {
 	return &State{
-		deletedIDs:   deletedTopicIDs{isReleased: make(map[uint16]bool)},
-		topics:       make(map[uint16]*Topic),
-		topicsByName: make(map[string]*Topic),
-		groups:       make(map[uint16]*Group),
-		groupsByName: make(map[groupNameKey]*Group),
+		deletedTopicIDs: deletedTopicIDs{isReleased: make(map[uint16]bool)},
+		topics:          make(map[uint16]*Topic),
+		topicsByName:    make(map[string]*Topic),
+		groups:          make(map[uint16]*Group),
+		groupsByName:    make(map[groupNameKey]*Group),
 	}
 }
 
@@ -166,7 +166,7 @@ func (s *State) MutationID() uint64 { return s.lastMutationID }
 func (s *State) Epoch() uint32 { return s.leaderEpoch }
 
 // Leader returns the node of the last leader change.
-func (s *State) Leader() uint16 { return s.leader }
+func (s *State) Leader() uint16 { return s.leaderNodeID }
 
 // LastTopic returns the highest topic id ever given.
 func (s *State) LastTopic() uint16 { return s.highestTopicID }
@@ -217,12 +217,12 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 	var err error
 	switch m := m.(type) {
 	case *TopicCreated:
-		if err = s.checkPlainTopic(m.Name); err == nil {
+		if err = s.checkNotSpreadTopic(m.Name); err == nil {
 			err = s.applyTopicCreated(epoch, m)
 		}
 	case *TopicDeleted:
 		if t := s.topics[m.Topic]; t != nil {
-			err = s.checkPlainTopic(t.Name)
+			err = s.checkNotSpreadTopic(t.Name)
 		}
 		if err == nil {
 			err = s.applyTopicDeleted(m)
@@ -242,7 +242,7 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 	case *Assigned:
 		err = s.applyAssigned(m)
 	case *LeaderChanged:
-		s.leader = m.Node
+		s.leaderNodeID = m.Node
 	case *GroupChanged:
 		err = s.applyGroupChanged(m)
 	case *TopicChanged:
@@ -258,7 +258,7 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 	case *FeatureLevel:
 		err = s.applyFeatureLevel(m)
 	case *TopicIDsReleased:
-		err = s.deletedIDs.releaseOldest(id, int(m.Count))
+		err = s.deletedTopicIDs.releaseOldest(id, int(m.Count))
 	default:
 		err = invalidMutation("unknown type %T", m)
 	}
@@ -275,7 +275,7 @@ func invalidMutation(format string, args ...any) error {
 
 func (s *State) applyTopicCreated(epoch uint32, m *TopicCreated) error {
 	switch {
-	case m.Topic <= s.highestTopicID && !s.deletedIDs.isReleased[m.Topic]:
+	case m.Topic <= s.highestTopicID && !s.deletedTopicIDs.isReleased[m.Topic]:
 		return invalidMutation("topic id %d, but ids up to %d are used", m.Topic, s.highestTopicID)
 	case m.Partitions == 0 || m.Partitions == protocol.AnyPartition:
 		return invalidMutation("topic %q with %d partitions", m.Name, m.Partitions)
@@ -287,7 +287,7 @@ func (s *State) applyTopicCreated(epoch uint32, m *TopicCreated) error {
 	}
 	s.addTopic(&Topic{ID: m.Topic, Partitions: m.Partitions, CreatedEpoch: epoch, Name: m.Name, Settings: m.Settings})
 	s.highestTopicID = max(s.highestTopicID, m.Topic)
-	s.deletedIDs.markReused(m.Topic)
+	s.deletedTopicIDs.markReused(m.Topic)
 	return nil
 }
 
@@ -318,7 +318,7 @@ func (s *State) applyTopicDeleted(m *TopicDeleted) error {
 	delete(s.topicsByName, t.Name)
 	s.sortedTopics.countDeletion()
 	if s.reusesTopicIDs() {
-		s.deletedIDs.awaitingRelease = append(s.deletedIDs.awaitingRelease, deletedTopicID{t.ID, nameHash(t.Name)})
+		s.deletedTopicIDs.awaitingRelease = append(s.deletedTopicIDs.awaitingRelease, deletedTopicID{t.ID, nameHash(t.Name)})
 	}
 	s.partitionCount -= int(t.Partitions)
 	s.adjustTrimmableCount(t, -1)

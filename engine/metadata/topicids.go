@@ -45,20 +45,20 @@ func (s *State) reusesTopicIDs() bool {
 }
 
 // Incarnations returns the current incarnation of every id.
-func (s *State) Incarnations() incarnation.Table { return s.deletedIDs.incarnations }
+func (s *State) Incarnations() incarnation.Table { return s.deletedTopicIDs.incarnations }
 
 // SpareTopicIDs counts the ids of deleted topics. released is the number that new topics may use. deleted is the number
 // that still wait for a TopicIDsReleased mutation.
 func (s *State) SpareTopicIDs() (deleted, released int) {
-	return len(s.deletedIDs.awaitingRelease), len(s.deletedIDs.released)
+	return len(s.deletedTopicIDs.awaitingRelease), len(s.deletedTopicIDs.released)
 }
 
 // IncarnationDeleted reports whether the topic with this id and incarnation is known to be deleted. If the id is
 // available for reuse and inc is its new incarnation, the result is false although no such topic exists yet. The reason
 // is that on a follower, the records of the new topic can arrive before the mutation that creates it.
 func (s *State) IncarnationDeleted(id uint16, inc uint64) bool {
-	current := s.deletedIDs.incarnations.Of(id)
-	return inc < current || (inc == current && s.TopicDeleted(id) && !s.deletedIDs.isReleased[id])
+	current := s.deletedTopicIDs.incarnations.Of(id)
+	return inc < current || (inc == current && s.TopicDeleted(id) && !s.deletedTopicIDs.isReleased[id])
 }
 
 // sameNameReuseThreshold is how many reusable ids must have belonged to topics of one name before a new topic of that
@@ -73,7 +73,7 @@ const sameNameReuseThreshold = 1024
 // oldest usable one of those is returned.
 func (s *State) ReusableTopicID(name string, usable func(id uint16) bool) uint16 {
 	hash, held, oldestHeld := nameHash(name), 0, uint16(0)
-	for _, t := range s.deletedIDs.released {
+	for _, t := range s.deletedTopicIDs.released {
 		if t.nameHash != hash {
 			if usable(t.id) {
 				return t.id
@@ -94,7 +94,7 @@ func (s *State) ReusableTopicID(name string, usable func(id uint16) bool) uint16
 func (s *State) collectDeletedTopicIDs() {
 	for i := range s.highestTopicID {
 		if s.TopicDeleted(i + 1) {
-			s.deletedIDs.awaitingRelease = append(s.deletedIDs.awaitingRelease, deletedTopicID{id: i + 1})
+			s.deletedTopicIDs.awaitingRelease = append(s.deletedTopicIDs.awaitingRelease, deletedTopicID{id: i + 1})
 		}
 	}
 }
@@ -133,8 +133,8 @@ func (t *deletedTopicIDs) appendSnapshot(dst []byte) []byte {
 	return t.incarnations.Append(dst)
 }
 
-func (s *State) readTopicIDs(r *fieldReader) {
-	t, seen := &s.deletedIDs, map[uint16]bool{}
+func (s *State) readDeletedTopicIDs(r *fieldReader) {
+	t, seen := &s.deletedTopicIDs, map[uint16]bool{}
 	for _, list := range []*[]deletedTopicID{&t.released, &t.awaitingRelease} {
 		for range r.readCount(deletedTopicIDLen) {
 			tomb := deletedTopicID{r.U16(), r.U32()}

@@ -14,10 +14,10 @@ const (
 	// MaxReason is the maximum length in bytes of the text of a FETCH_END or CATCHUP_CANCEL. Longer text is truncated.
 	MaxReason = 512
 
-	positionLen = 16
+	encodedPositionLen = 16
 	// MaxBeginnings is how many partitions one TRIMMED frame can list. Their entries take 768 KiB, far below MaxBody.
-	MaxBeginnings = 1 << 16
-	beginningLen  = 2 + 2 + 8
+	MaxBeginnings            = 1 << 16
+	encodedPartitionStartLen = 2 + 2 + 8
 )
 
 // Transfer identifies a FETCH or CATCHUP request and all responses to it. The requester chooses an ID that it has not
@@ -348,7 +348,7 @@ func (f *Catchup) AppendBody(b []byte) []byte {
 func (f *Catchup) decode(r *bodyReader) {
 	f.Transfer.decode(r)
 	f.Repair, f.More = r.readBool(), r.readBool()
-	n := r.readCount(positionLen)
+	n := r.readCount(encodedPositionLen)
 	if n > MaxPositions {
 		r.Bad = true
 		return
@@ -460,7 +460,7 @@ func (f *Trimmed) AppendBody(b []byte) []byte {
 func (f *Trimmed) decode(r *bodyReader) {
 	f.Transfer.decode(r)
 	f.Epoch = replica.Epoch(r.U32())
-	n := r.readCount(beginningLen)
+	n := r.readCount(encodedPartitionStartLen)
 	if n == 0 || n > MaxBeginnings || f.Epoch == 0 {
 		r.Bad = true
 		return

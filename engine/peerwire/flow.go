@@ -23,16 +23,16 @@ const (
 // Bucket is a token bucket that limits a rate of bytes. It holds at most the tokens that are earned in 20 ms. The zero
 // value begins empty at time 0.
 type Bucket struct {
-	tokens   int64
-	filledAt time.Duration
+	tokens       int64
+	lastRefillAt time.Duration
 }
 
 // Fill adds the tokens earned until now at rate bytes per second, and returns the balance, which may be negative.
 func (b *Bucket) Fill(now time.Duration, rate uint64) int64 {
-	if since := min(now-b.filledAt, time.Second); since > 0 {
+	if since := min(now-b.lastRefillAt, time.Second); since > 0 {
 		b.tokens = min(b.tokens+int64(rate)*int64(since)/int64(time.Second),
 			int64(rate)*int64(maxBurstDuration)/int64(time.Second))
-		b.filledAt = now
+		b.lastRefillAt = now
 	}
 	return b.tokens
 }
@@ -52,7 +52,7 @@ func (b *Bucket) Take(n int) { b.tokens -= int64(n) }
 // The zero value is a flow that begins at time 0.
 type Flow struct {
 	rate       uint64 // bytes per second; 0 = the minimum
-	bucket     Bucket
+	sendTokens Bucket
 	sentBytes  uint64
 	ackedBytes uint64
 	// The next five fields describe the last sample that Progress took. They are valid if hasSample is set.
@@ -91,7 +91,7 @@ func (f *Flow) Unacknowledged() uint64 { return f.sentBytes - f.ackedBytes }
 // Room returns how many bytes may be sent now. If the number is above 0, one frame of any size may be sent. Otherwise
 // the result wait is the time until the rate allows more, or 0 if an acknowledgement must arrive first.
 func (f *Flow) Room(now time.Duration) (bytes int, wait time.Duration) {
-	tokens := f.bucket.Fill(now, f.Rate())
+	tokens := f.sendTokens.Fill(now, f.Rate())
 	if f.Unacknowledged() >= FlowWindow {
 		return 0, 0
 	}
@@ -104,7 +104,7 @@ func (f *Flow) Room(now time.Duration) (bytes int, wait time.Duration) {
 // Sent records that n bytes were passed to the transport.
 func (f *Flow) Sent(n int) {
 	f.sentBytes += uint64(n)
-	f.bucket.Take(n)
+	f.sendTokens.Take(n)
 }
 
 // Acked records a CATCHUP_ACK. It returns an error if more bytes are acknowledged than were sent.

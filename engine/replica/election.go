@@ -16,14 +16,14 @@ type election struct {
 	epoch               Epoch
 	deadline            time.Duration
 	resendRequestsAt    time.Duration
-	prepareSent         bool     // the promise to itself is durable and PREPARE was sent
+	promiseRequestsSent bool     // the promise to itself is durable and PREPARE was sent
 	selfPromise         promise  // this node's promise to itself
 	highestPromisedEnds []End    // per log, the highest end among the promises
 	fetchSources        []NodeID // per log, the node that has that end
-	logsStillFetching   []bool   // per log, whether it is still being fetched
+	isFetchingByLog     []bool   // per log, whether it is still being fetched
 	// catchupUnfinishedByLog marks the logs whose catch-up had discarded rounds and was unfinished when the campaign
 	// began. This node's copies are incomplete, so it must fetch those logs from a peer.
-	logsInUnfinishedCatchup []bool
+	catchupUnfinishedByLog []bool
 	// delayedPreparePeer is the peer from which the last fetch failed, or 0. It is not asked for its promise before
 	// delayedPrepareAt; see Node.failedFetchPeer.
 	delayedPreparePeer NodeID
@@ -31,8 +31,8 @@ type election struct {
 }
 
 // incompleteLogWaitLeaseMultiple is how long a voter with an incomplete log waits before it campaigns, as a multiple of
-// Config.DefaultLease. The wait lets the other nodes campaign first.
-const incompleteLogWaitLeases = 3
+// Config.Lease. The wait lets the other nodes campaign first.
+const incompleteLogWaitLeaseMultiple = 3
 
 // canCampaign reports whether this node may start an election. A suspect may, but wins only if all nodes promise and no
 // voter can campaign; see hasElectionQuorum. A voter with an incomplete log campaigns as a last resort, because two
@@ -40,7 +40,7 @@ const incompleteLogWaitLeases = 3
 func (n *Node) canCampaign() bool {
 	// A voter with an incomplete log first gives the others time to elect a node that needs no catch-up. In a cluster
 	// with a single log it never campaigns, because a node with a complete copy can do so instead.
-	waited := n.now >= max(n.leaseUntil, n.yieldToCandidatesUntil)+incompleteLogWaitLeases*n.cfg.Lease
+	waited := n.now >= max(n.grantedLeaseEnd, n.yieldToCandidatesUntil)+incompleteLogWaitLeaseMultiple*n.cfg.Lease
 	lastResort := waited && n.standing == Voter && n.logCount() > 1
 	// A learner must not campaign, because it may have promised the next epoch to another node and forgotten that. Any
 	// node must also wait for promiseInForce, because until then it may not know where its own logs end.
@@ -52,7 +52,7 @@ func (n *Node) canCampaign() bool {
 // committed round that it must reach again.
 func (n *Node) hasIncompleteLog() bool {
 	for k, e := range n.latestEnds {
-		if n.promotion.catchupDiscardedRounds[k] || e.Last.Less(e.Floor) {
+		if n.promotion.roundsDiscardedByLog[k] || e.Last.Less(e.Floor) {
 			return true
 		}
 	}
@@ -62,11 +62,11 @@ func (n *Node) hasIncompleteLog() bool {
 // followerTick starts a pre-vote once the leader's lease and the random election delay have passed.
 func (n *Node) followerTick() {
 	// Campaigning is a vote for oneself, so it must honor the lease like any other vote.
-	if n.now < n.leaseUntil || n.now < n.nextPreVoteAt {
+	if n.now < n.grantedLeaseEnd || n.now < n.nextPreVoteAt {
 		return
 	}
 	if n.leader != 0 {
-		n.leader, n.claimedLeader = 0, 0
+		n.leader, n.leaderToFollow = 0, 0
 		n.emit(LeaderLost{})
 	}
 	if !n.canCampaign() {
@@ -112,7 +112,7 @@ func (n *Node) canVoteFor(id NodeID) (Reason, bool) {
 	case n.standing == Learner || !n.canParticipate():
 		// A learner may have promised this epoch already and forgotten it. For the other cases, see canParticipate.
 		return NoVote, false
-	case n.now < n.leaseUntil && n.leaseHolder != id && !mutant.Is("promise-under-lease"):
+	case n.now < n.grantedLeaseEnd && n.leaseHolder != id && !mutant.Is("promise-under-lease"):
 		// Another node may still be serving under this lease. The holder itself is exempt, because it stops serving
 		// before it campaigns.
 		return LeaseRuns, false
@@ -125,7 +125,7 @@ func (n *Node) canVoteFor(id NodeID) (Reason, bool) {
 
 // notCampaigningReason returns NoVote if this node cannot campaign now or is letting others go first, and otherwise 0.
 // The result is sent with a granted vote, and tells the candidate not to wait for this node to campaign instead.
-func (n *Node) abstainReason() Reason {
+func (n *Node) notCampaigningReason() Reason {
 	if n.resigned || n.lacksMetadata || n.now < n.yieldToCandidatesUntil || n.hasIncompleteLog() {
 		return NoVote
 	}
@@ -140,7 +140,7 @@ func (n *Node) onPreVote(from NodeID, m Message) {
 		ok = false
 	}
 	if ok {
-		reason = n.abstainReason()
+		reason = n.notCampaigningReason()
 	}
 	n.send(from, Message{Kind: KindPreVoteAck, Epoch: n.state.Promised, Session: m.Session, Granted: ok, Reason: reason, Standing: n.standing})
 }
@@ -155,11 +155,11 @@ func (n *Node) onPreVoteAck(p *peerState, m Message) {
 	}
 	p.respondedToCampaign, p.voteGranted, p.promise = true, m.Granted, promise{standing: m.Standing, cannotCampaign: m.Reason != 0}
 	// Do not report lost data on the first attempt, when a peer may be about to become a voter again.
-	if n.failedCampaigns > 0 {
+	if n.failedCampaignCount > 0 {
 		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) { return p.promise.standing, p.respondedToCampaign })
 	}
 	switch {
-	case n.hasElectionQuorum() && n.fitness.deferCampaign(n.now, n.cfg.Lease):
+	case n.hasElectionQuorum() && n.fitness.startOrContinueCampaignDelay(n.now, n.cfg.Lease):
 		// This node could win but is unfit to lead, so the fit nodes go first.
 		n.role, n.nextPreVoteAt = follower, n.fitness.deferCampaignUntil
 	case n.hasElectionQuorum():
@@ -226,9 +226,9 @@ func (n *Node) abandonElection() {
 		n.emitEvent(EventElectionLost, 0, 0)
 	}
 	was := n.role
-	n.failedCampaigns++
+	n.failedCampaignCount++
 	n.role = follower
-	n.nextPreVoteAt = n.now + n.cfg.Heartbeat/4 + n.cfg.electionDelay(n.failedCampaigns)
+	n.nextPreVoteAt = n.now + n.cfg.Heartbeat/4 + n.cfg.electionDelay(n.failedCampaignCount)
 	if n.leader != 0 {
 		n.leader = 0
 		n.emit(LeaderLost{})
@@ -262,7 +262,7 @@ func (n *Node) campaign() {
 	}
 	// Remember which logs are in an unfinished catch-up. They may lack earlier rounds, so becomeElected must not choose
 	// this node's copy of them.
-	n.election.logsInUnfinishedCatchup = slices.Clone(n.promotion.catchupDiscardedRounds)
+	n.election.catchupUnfinishedByLog = slices.Clone(n.promotion.roundsDiscardedByLog)
 	// A peer would refuse any epoch that it has already promised.
 	e := max(n.highestEpoch, n.state.Promised) + 1
 	if e == 0 {
@@ -271,7 +271,7 @@ func (n *Node) campaign() {
 	}
 	n.promiseEpoch(e, n.cfg.Self)
 	n.role = candidate
-	n.election.epoch, n.election.prepareSent = e, false
+	n.election.epoch, n.election.promiseRequestsSent = e, false
 	n.election.deadline = n.now + n.promiseTimeout()
 	// Turn the resend timer off until startRequestingPromises has sent the first PREPARE.
 	n.election.resendRequestsAt = n.election.deadline
@@ -285,13 +285,13 @@ func (n *Node) campaign() {
 
 // promiseTimeout is how long a candidate waits for its own promise, and then again for those of its peers. It doubles
 // with each of the first three failures, so that nodes with slow disks can elect a leader too.
-func (n *Node) promiseTimeout() time.Duration { return n.cfg.Lease << min(n.failedCampaigns, 3) }
+func (n *Node) promiseTimeout() time.Duration { return n.cfg.Lease << min(n.failedCampaignCount, 3) }
 
 // startRequestingPromises asks the peers for their promises. The candidate's own promise is durable by now, so it
 // cannot give this epoch to another node after a crash. Its logs already refuse older epochs, so the positions at which
 // they end are valid for the election.
-func (n *Node) startPrepare() {
-	n.election.prepareSent = true
+func (n *Node) startRequestingPromises() {
+	n.election.promiseRequestsSent = true
 	n.election.deadline = n.now + n.promiseTimeout()
 	n.election.selfPromise = promise{standing: n.standing, ends: n.endsAtFence}
 	n.election.delayedPreparePeer, n.election.delayedPrepareAt, n.failedFetchPeer = n.failedFetchPeer, n.now+n.promiseTimeout()/2, 0
@@ -322,7 +322,7 @@ func (n *Node) electionTick() {
 	case n.now < n.election.resendRequestsAt:
 	case n.role == preCandidate:
 		n.sendPreVotes()
-	case n.election.prepareSent:
+	case n.election.promiseRequestsSent:
 		n.sendPrepares()
 	}
 }
@@ -368,7 +368,7 @@ func (n *Node) onPrepare(from NodeID, m Message) {
 func (n *Node) onPromise(p *peerState, m Message) {
 	// Ignore a promise for another epoch. The peer may have acknowledged more rounds since it reported where its logs
 	// end.
-	if n.role != candidate || !n.election.prepareSent || m.Epoch != n.election.epoch || p.voteGranted {
+	if n.role != candidate || !n.election.promiseRequestsSent || m.Epoch != n.election.epoch || p.voteGranted {
 		return
 	}
 	p.respondedToCampaign, p.voteGranted, p.promise = true, true, promise{standing: m.Standing, cannotCampaign: m.Reason != 0, ends: m.Ends}
@@ -402,7 +402,7 @@ func (n *Node) onRefuse(p *peerState, m Message) {
 		// brings all nodes into one epoch.
 		if m.Reason == StaleEpoch && m.Epoch > n.state.Promised {
 			n.becomeFollower()
-			n.failedCampaigns = 0
+			n.failedCampaignCount = 0
 			n.nextPreVoteAt = n.now + n.cfg.electionDelay(0)
 		}
 	default:
@@ -422,7 +422,7 @@ func (n *Node) becomeElected() {
 			"durable", n.durablePersistToken)
 	}
 	logs := n.logCount()
-	n.election.highestPromisedEnds, n.election.fetchSources, n.election.logsStillFetching =
+	n.election.highestPromisedEnds, n.election.fetchSources, n.election.isFetchingByLog =
 		make([]End, logs), make([]NodeID, logs), make([]bool, logs)
 	copy(n.election.highestPromisedEnds, n.election.selfPromise.ends)
 	for k := range logs {
@@ -437,7 +437,7 @@ func (n *Node) becomeElected() {
 			end := p.promise.ends[k]
 			// The epoch is compared first: a longer log of an older epoch may end in rounds that a later leader has
 			// replaced. On a tie the peer's copy is preferred only if this node's is unfinished.
-			if best.Last.Less(end.Last) || (n.election.logsInUnfinishedCatchup[k] && best.Last == end.Last) {
+			if best.Last.Less(end.Last) || (n.election.catchupUnfinishedByLog[k] && best.Last == end.Last) {
 				*best, n.election.fetchSources[k] = end, p.id
 			}
 			// Track the highest floor, a committed round that the new leader must have. A node that is catching up can
@@ -456,7 +456,7 @@ func (n *Node) becomeElected() {
 		// Give up if the best copy ends before a round that some node knows to be committed. A later attempt may reach
 		// a node that has the round. Also give up if the best copy is this node's own and is in an unfinished catch-up,
 		// because such a copy may lack earlier rounds.
-		if best.Last.Less(floor) || (n.election.logsInUnfinishedCatchup[k] && n.election.fetchSources[k] == n.cfg.Self) {
+		if best.Last.Less(floor) || (n.election.catchupUnfinishedByLog[k] && n.election.fetchSources[k] == n.cfg.Self) {
 			n.emit(Event{What: EventLosingElection, Peer: n.election.fetchSources[k], Epoch: n.election.epoch, Log: k,
 				Code: protocol.CodeUncleanElectionRejected})
 			n.abandonElection()
@@ -489,17 +489,17 @@ func (n *Node) fetchMissingRounds() {
 			// Both ends are from the same leader, so this log is a prefix of the source's.
 			after = own.Last.Index
 		}
-		n.election.logsStillFetching[k] = true
+		n.election.isFetchingByLog[k] = true
 		n.emit(FetchLog{Epoch: n.election.epoch, Log: k, From: n.election.fetchSources[k], After: after,
 			Upto: best.Last})
 	}
-	n.leadIfFetched()
+	n.leadIfFetchesComplete()
 }
 
 // leadIfFetchesComplete starts leading once no log is missing rounds. If this node wrote its first round any earlier,
 // that round could take the index of a committed one.
-func (n *Node) leadIfFetched() {
-	for _, m := range n.election.logsStillFetching {
+func (n *Node) leadIfFetchesComplete() {
+	for _, m := range n.election.isFetchingByLog {
 		if m {
 			return
 		}
@@ -524,14 +524,14 @@ func (n *Node) Fetching(now time.Duration, epoch Epoch) {
 func (n *Node) Fetched(now time.Duration, epoch Epoch, log int, end End) {
 	n.advanceClock(now)
 	// Accept the result only if it belongs to the current election and this log is still being fetched.
-	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.logsStillFetching) &&
-		n.election.logsStillFetching[log] {
+	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.isFetchingByLog) &&
+		n.election.isFetchingByLog[log] {
 		// If the log still ends before the best copy among the promises, it may lack a committed round.
 		if end.Last.Less(n.election.highestPromisedEnds[log].Last) {
 			n.abandonAfterFailedFetch(log)
 		} else {
-			n.election.logsStillFetching[log] = false
-			n.leadIfFetched()
+			n.election.isFetchingByLog[log] = false
+			n.leadIfFetchesComplete()
 		}
 	}
 	n.maybeHandOverAndEmitState()
@@ -540,7 +540,7 @@ func (n *Node) Fetched(now time.Duration, epoch Epoch, log int, end End) {
 // FetchFailed tells the node that a fetch of missing rounds cannot be completed. The node abandons the election.
 func (n *Node) FetchFailed(now time.Duration, epoch Epoch, log int) {
 	n.advanceClock(now)
-	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.logsStillFetching) {
+	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.isFetchingByLog) {
 		n.abandonAfterFailedFetch(log)
 	}
 	n.maybeHandOverAndEmitState()

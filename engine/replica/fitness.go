@@ -42,8 +42,8 @@ var ErrNomineeUnfit = errors.New("is unfit to lead")
 
 const (
 	// unfitDelayLeaseMultiple is how long an unfit node that could win an election waits for a fit node to campaign
-	// instead, as a multiple of Config.DefaultLease.
-	unfitCampaignDelayLeases = 3
+	// instead, as a multiple of Config.Lease.
+	unfitDelayLeaseMultiple = 3
 	// The pause between two handovers by unfit leaders doubles from minUnfitBackoff to maxUnfitBackoff. It grows
 	// because the workload may be what makes each leader unfit, in which case handovers do not help. The pause is reset
 	// after unfitBackoffResetAfter without a handover.
@@ -81,12 +81,12 @@ func (f *fitness) handoverDue(now time.Duration) bool {
 // startOrContinueCampaignDelay reports whether this node must let fit nodes campaign first, although it has won a
 // pre-vote. The first call on an unfit node starts that wait. The wait does not start earlier, at the end of the old
 // leader's lease, because the fit nodes may have lacked a majority until now.
-func (f *fitness) deferCampaign(now, lease time.Duration) bool {
+func (f *fitness) startOrContinueCampaignDelay(now, lease time.Duration) bool {
 	if f.unfitReasons == 0 {
 		return false
 	}
 	if f.deferCampaignUntil == 0 {
-		f.deferCampaignUntil = now + unfitCampaignDelayLeases*lease
+		f.deferCampaignUntil = now + unfitDelayLeaseMultiple*lease
 	}
 	return now < f.deferCampaignUntil
 }
@@ -95,7 +95,7 @@ func (f *fitness) deferCampaign(now, lease time.Duration) bool {
 func (n *Node) SetUnfitness(now time.Duration, reasons Unfitness) {
 	n.advanceClock(now)
 	if reasons == 0 && n.fitness.deferCampaignUntil != 0 {
-		n.nextPreVoteAt = min(n.nextPreVoteAt, max(n.now, n.leaseUntil)+n.cfg.electionDelay(0))
+		n.nextPreVoteAt = min(n.nextPreVoteAt, max(n.now, n.grantedLeaseEnd)+n.cfg.electionDelay(0))
 		n.fitness.deferCampaignUntil = 0
 	}
 	n.fitness.unfitReasons = reasons
@@ -110,7 +110,7 @@ func (n *Node) handOverIfUnfit() {
 		leaderUnfitness: n.fitness.unfitReasons}
 	if nominee.nomineeID == 0 && n.fitness.handoverDue(n.now) {
 		if to := candidates.choose(n.fitness.failedNominee); to != 0 {
-			*nominee = nomination{nomineeID: to, nominatedAt: n.now, byUnfitLeader: true}
+			*nominee = chosenSuccessor{nomineeID: to, nominatedAt: n.now, byUnfitLeader: true}
 			n.sendHeartbeats()
 		}
 		return
@@ -119,19 +119,19 @@ func (n *Node) handOverIfUnfit() {
 		return
 	}
 	switch p := n.peer(nominee.nomineeID); {
-	case n.fitness.unfitReasons == 0 || !candidates.qualifies(p):
-		*nominee = nomination{}
+	case n.fitness.unfitReasons == 0 || !candidates.canTakeOver(p):
+		*nominee = chosenSuccessor{}
 	case p.hasRenewedLease && p.leaseRenewedAt >= nominee.nominatedAt && !nominee.declined:
-		n.resignUnfit(p)
+		n.resignBecauseUnfit(p)
 	case n.now-nominee.nominatedAt > n.cfg.Lease:
-		n.fitness.failedNominee, *nominee = p.id, nomination{}
+		n.fitness.failedNominee, *nominee = p.id, chosenSuccessor{}
 	}
 }
 
 // resignBecauseUnfit steps down in favor of the given peer. The third node is released from its lease too, because this
 // node may be unable to vote if it has a stalled loop.
-func (n *Node) resignUnfit(to *peerState) {
-	n.sawResignation, n.resignationAt = true, n.now
+func (n *Node) resignBecauseUnfit(to *peerState) {
+	n.sawUnplannedResignation, n.resignationAt = true, n.now
 	n.fitness.noteHandover(n.now)
 	n.emitEvent(EventUnfit, to.id, 0)
 	n.stepDown(false)

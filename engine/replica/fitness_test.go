@@ -123,7 +123,7 @@ func TestFitness_UnfitNodeLeadsIfNoOtherCan(t *testing.T) {
 		other.input(other.node.Resign) // it votes, but does not campaign
 		w.runFor(t, time.Second)
 		old.crash()
-		w.awaitServer(t, (unfitCampaignDelayLeases+2)*DefaultLease, unfit)
+		w.awaitServer(t, (unfitDelayLeaseMultiple+2)*DefaultLease, unfit)
 	})
 }
 

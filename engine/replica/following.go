@@ -25,8 +25,8 @@ func (n *Node) onLeaderMessage(from NodeID, m Message) {
 	}
 	// The sender has won this epoch, so any pre-vote or campaign of this node is over.
 	n.role = follower
-	if n.claimedLeader != from {
-		n.claimedLeader, n.installAckPending = from, false
+	if n.leaderToFollow != from {
+		n.leaderToFollow, n.installAckPending = from, false
 	}
 	following := n.leader == from
 	if m.Kind == KindInstall {
@@ -47,11 +47,11 @@ func (n *Node) onLeaderMessage(from NodeID, m Message) {
 
 // followAnnouncedLeader starts following, and responds to a pending INSTALL. When it is called, this node has persisted
 // the leader's epoch, and its logs refuse older epochs.
-func (n *Node) followClaimedLeader() {
-	if n.leader != n.claimedLeader {
-		n.leader = n.claimedLeader
-		n.failedCampaigns = 0
-		n.emitFollow()
+func (n *Node) followAnnouncedLeader() {
+	if n.leader != n.leaderToFollow {
+		n.leader = n.leaderToFollow
+		n.failedCampaignCount = 0
+		n.emitFollowLeader()
 		n.emitEvent(EventFollows, n.leader, 0)
 		n.startCatchup()
 	}
@@ -65,7 +65,7 @@ func (n *Node) followClaimedLeader() {
 	}
 }
 
-func (n *Node) emitFollow() {
+func (n *Node) emitFollowLeader() {
 	if n.durablePersistToken < n.promisePersistToken {
 		invariant.Fail("replica.follow_after_persist", "epoch", n.state.Promised, "token", n.promisePersistToken,
 			"durable", n.durablePersistToken)
@@ -75,8 +75,8 @@ func (n *Node) emitFollow() {
 
 // onHeartbeat renews the lease that this node grants, and passes on the leader's commit indexes and promotion target.
 func (n *Node) onHeartbeat(from NodeID, m Message) {
-	n.leaseUntil, n.leaseHolder = max(n.leaseUntil, n.now+n.cfg.Lease), from
-	n.nextPreVoteAt = n.leaseUntil + n.cfg.electionDelay(0)
+	n.grantedLeaseEnd, n.leaseHolder = max(n.grantedLeaseEnd, n.now+n.cfg.Lease), from
+	n.nextPreVoteAt = n.grantedLeaseEnd + n.cfg.electionDelay(0)
 	// Do not acknowledge the heartbeat before this node follows the sender. The lease granted above already holds off
 	// elections, but the leader must not rely on it yet.
 	if n.leader != from {
@@ -110,7 +110,7 @@ func (n *Node) onResign(from NodeID, m Message) {
 	if m.Epoch != n.state.Promised || n.leaseHolder != from || n.role != follower {
 		return
 	}
-	n.sawResignation, n.resignationAt = !m.Nominated || m.Unfit != 0, n.now
+	n.sawUnplannedResignation, n.resignationAt = !m.Nominated || m.Unfit != 0, n.now
 	// A RESIGN carries a Reason only if the leader's files are damaged; see Relieve.
 	if m.Reason != 0 {
 		n.replacedDamagedLeader, n.replacedDamagedLeaderAt = true, n.now
@@ -122,12 +122,12 @@ func (n *Node) onResign(from NodeID, m Message) {
 		}
 	}
 	// The leader stops serving before it sends RESIGN, so the rest of its lease protects nothing.
-	n.leaseUntil = n.now
+	n.grantedLeaseEnd = n.now
 	if n.leader == from {
 		n.leader = 0
 		n.emit(LeaderLost{})
 	}
-	n.claimedLeader = 0
+	n.leaderToFollow = 0
 	n.nextPreVoteAt = n.now + n.cfg.electionDelay(0)
 	if m.Unfit != 0 {
 		n.fitness.noteHandover(n.now)

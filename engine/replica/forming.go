@@ -40,7 +40,7 @@ type formationReport struct {
 // formationMessage returns a message that reports this node's formation stage. The parameter to is the receiver's
 // Instance, or 0 if that is unknown.
 func (n *Node) formationMessage(k Kind, to Instance) Message {
-	m := Message{Kind: k, Stage: n.stage(), Cluster: n.state.Cluster, Logs: n.state.Logs, Instance: n.instance, Session: uint64(to)}
+	m := Message{Kind: k, Stage: n.formationStage(), Cluster: n.state.Cluster, Logs: n.state.Logs, Instance: n.instance, Session: uint64(to)}
 	if m.Stage == Empty {
 		// Confirmed tells whether this node requires a number of logs. A node without a requirement sends Logs = 1,
 		// because older versions ignore Confirmed and expect that value.
@@ -64,7 +64,7 @@ func (n *Node) formationTick() {
 	n.formation.nextProbeAt = n.now + 2*n.cfg.Heartbeat
 	for i := range n.peers {
 		n.send(n.peers[i].id, n.formationMessage(KindProbe, 0))
-		if s := &n.formation.peerReports[i]; n.isFounder() && n.stage() == Forming && !n.stagePersistPending() && s.received && !s.clusterIDPersisted {
+		if s := &n.formation.peerReports[i]; n.isFounder() && n.formationStage() == Forming && !n.stagePersistPending() && s.received && !s.clusterIDPersisted {
 			n.send(n.peers[i].id, n.formationMessage(KindForm, s.instance))
 		}
 	}
@@ -96,7 +96,7 @@ func (n *Node) dispatchFormationMessage(p *peerState, m Message) {
 			n.onFormClusterRequest(p.id, m)
 		}
 	case KindFormAck:
-		if m.Cluster == n.state.Cluster && n.stage() == Forming && !n.stagePersistPending() && m.Instance == report.instance {
+		if m.Cluster == n.state.Cluster && n.formationStage() == Forming && !n.stagePersistPending() && m.Instance == report.instance {
 			report.clusterIDPersisted = true
 			n.advanceFormation()
 		}
@@ -117,8 +117,8 @@ func (n *Node) formationReportOf(id NodeID) *formationReport {
 func (n *Node) onFormClusterRequest(from NodeID, m Message) {
 	switch {
 	case m.Cluster == ClusterID{} || m.Logs < 1 || m.Logs > MaxLogs || n.stagePersistPending():
-	case n.stage() == Empty && m.Stage == Forming:
-		n.persistStage(Persistent{Cluster: m.Cluster, Logs: m.Logs, Forming: true, Level: m.Level})
+	case n.formationStage() == Empty && m.Stage == Forming:
+		n.persistFormationStage(Persistent{Cluster: m.Cluster, Logs: m.Logs, Forming: true, Level: m.Level})
 		n.formation.pendingAckNode, n.formation.pendingAckInstance = from, m.Instance
 	case n.state.Cluster != m.Cluster:
 		n.emitEvent(EventForeignCluster, from, 0)
@@ -128,7 +128,7 @@ func (n *Node) onFormClusterRequest(from NodeID, m Message) {
 }
 
 // persistFormationStage moves to the next formation stage and persists it.
-func (n *Node) persistStage(s Persistent) {
+func (n *Node) persistFormationStage(s Persistent) {
 	s.Level = max(s.Level, n.state.Level)
 	n.state = s
 	n.formation.stagePersistToken = n.persist()
@@ -137,7 +137,7 @@ func (n *Node) persistStage(s Persistent) {
 
 // advanceFormation takes the next step of the formation that the peers' reports allow.
 func (n *Node) advanceFormation() {
-	if n.stage() == Formed || n.stagePersistPending() {
+	if n.formationStage() == Formed || n.stagePersistPending() {
 		return
 	}
 	if n.maybeJoinFormedCluster() || !n.isFounder() {
@@ -160,7 +160,7 @@ func (n *Node) advanceFormation() {
 		}
 	}
 	switch {
-	case n.stage() == Empty:
+	case n.formationStage() == Empty:
 		if cluster == (ClusterID{}) {
 			if logs = n.agreedLogCount(); logs == 0 {
 				return
@@ -168,10 +168,10 @@ func (n *Node) advanceFormation() {
 			binary.BigEndian.PutUint64(cluster[:], n.cfg.Rand()|1)
 			binary.BigEndian.PutUint64(cluster[8:], n.cfg.Rand())
 		}
-		n.persistStage(Persistent{Cluster: cluster, Logs: logs, Forming: true,
+		n.persistFormationStage(Persistent{Cluster: cluster, Logs: logs, Forming: true,
 			Level: n.featureLevels.highestSupportedByAll(n.cfg.MaxLevel)})
 	case acks == len(n.peers):
-		n.persistStage(Persistent{Cluster: n.state.Cluster, Logs: n.state.Logs, Promised: 1})
+		n.persistFormationStage(Persistent{Cluster: n.state.Cluster, Logs: n.state.Logs, Promised: 1})
 	}
 }
 
@@ -210,13 +210,13 @@ func (n *Node) maybeJoinFormedCluster() bool {
 			continue
 		}
 		switch {
-		case n.stage() == Empty:
+		case n.formationStage() == Empty:
 			// Every node had persisted the id before the cluster was formed, so this one has lost its disk, and with it
 			// any promises and rounds.
-			n.persistStage(Persistent{Cluster: s.cluster, Logs: s.reportedLogCount, Learner: !mutant.Is("empty-disk-votes")})
+			n.persistFormationStage(Persistent{Cluster: s.cluster, Logs: s.reportedLogCount, Learner: !mutant.Is("empty-disk-votes")})
 		case s.cluster == n.state.Cluster:
 			// This node took part in the formation and missed only its end. It has not voted or flushed anything yet.
-			n.persistStage(Persistent{Cluster: s.cluster, Logs: s.reportedLogCount, Promised: 1})
+			n.persistFormationStage(Persistent{Cluster: s.cluster, Logs: s.reportedLogCount, Promised: 1})
 		default:
 			n.emitEvent(EventForeignCluster, n.peers[i].id, 0)
 			continue
@@ -236,18 +236,18 @@ func (n *Node) onStagePersisted() {
 		n.formation.pendingAckNode = 0
 		n.send(to, n.formationMessage(KindFormAck, n.formation.pendingAckInstance))
 	}
-	if n.stage() != Formed {
+	if n.formationStage() != Formed {
 		n.formation.nextProbeAt = n.now // take the next step at once
 		return
 	}
 	n.standing = standingOf(n.state)
 	n.highestEpoch = max(n.highestEpoch, n.state.Promised)
-	if !n.state.Learner || n.leaseUntil < n.now {
+	if !n.state.Learner || n.grantedLeaseEnd < n.now {
 		// End the wait that New began in case this node had granted a lease before it started. Only a learner keeps
 		// waiting, because it may have granted one before it lost its data.
-		n.leaseUntil = n.now
+		n.grantedLeaseEnd = n.now
 	}
-	n.nextPreVoteAt = n.leaseUntil + n.cfg.electionDelay(0)
+	n.nextPreVoteAt = n.grantedLeaseEnd + n.cfg.electionDelay(0)
 	n.resetPromotion()
 	n.emit(FormedCluster{Cluster: n.state.Cluster, Logs: n.state.Logs})
 	n.emit(FenceLogs{Epoch: n.state.Promised})

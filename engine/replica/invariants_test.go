@@ -60,8 +60,8 @@ func TestInvariants_FireOnABrokenNode(t *testing.T) {
 		},
 		"replica.follow_after_persist": func(n *Node) {
 			n.promiseEpoch(4, 2)
-			n.claimedLeader = 2
-			n.followClaimedLeader()
+			n.leaderToFollow = 2
+			n.followAnnouncedLeader()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

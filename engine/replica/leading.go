@@ -61,17 +61,17 @@ type leadership struct {
 	hasServed            bool    // it has served in this epoch before
 	readOnly             bool    // serving has not begun, or has stopped; see updateServing
 	probeRoundsPending   bool    // ProbeLogs was emitted, and Node.Probed has not been called yet
-	resumeAfterCommitOf  []Index // per log, the probe round that must commit before serving resumes
-	logs                 []logState
-	nominee              nomination
+	probeRoundIndexes    []Index // per log, the probe round that must commit before serving resumes
+	logs                 []leaderLogProgress
+	nominee              chosenSuccessor
 
 	// These fields hold the contents of the last SetRoom that was emitted; see updateQuorumSpace.
-	quorumSpaceReported, quorumHasSpace bool
-	fullDiskNodes, scratchFullDiskNodes []NodeID
+	quorumSpaceReported, quorumHasSpace         bool
+	reportedFullDiskNodes, scratchFullDiskNodes []NodeID
 }
 
 // leaderLogProgress is what a leader's Node knows of a log.
-type logState struct {
+type leaderLogProgress struct {
 	progressKnown          bool
 	lastIndex, commitIndex Index
 	awaitingCommit         bool // rounds are uncommitted, and the commit index has not moved since awaitingCommitSince
@@ -79,7 +79,7 @@ type logState struct {
 }
 
 // followerLogProgress is what a leader's Node knows of a follower's log.
-type peerLog struct {
+type followerLogProgress struct {
 	instance Instance
 	voter    bool
 	// lagSampleIndex was the leader's last index at lagSampledAt. A new sample is taken once the follower has flushed
@@ -96,13 +96,13 @@ type peerLog struct {
 
 // initLeadership resets the leader's state and sends the first heartbeats, before any missing rounds are fetched.
 func (n *Node) initLeadership() {
-	n.leadership = leadership{electedAt: n.now, readOnly: true, logs: make([]logState, n.logCount())}
+	n.leadership = leadership{electedAt: n.now, readOnly: true, logs: make([]leaderLogProgress, n.logCount())}
 	for i := range n.peers {
 		p := &n.peers[i]
-		p.installAcked, p.instance, p.standing, p.hasRenewedLease, p.promotionTarget, p.lagging = false, 0, Voter, false, nil, false
+		p.joinedAsFollower, p.instance, p.standing, p.hasRenewedLease, p.promotionTarget, p.lagging = false, 0, Voter, false, nil, false
 		p.diskSpace, p.unfitReasons = Space{}, 0
 		p.installSessionID++
-		p.logs = make([]peerLog, n.logCount())
+		p.logs = make([]followerLogProgress, n.logCount())
 	}
 	n.sendHeartbeats()
 }
@@ -114,15 +114,15 @@ func (n *Node) becomeLeader() {
 			"candidate", n.state.Candidate)
 	}
 	n.role = leader
-	n.failedCampaigns, n.fitness.deferCampaignUntil = 0, 0
+	n.failedCampaignCount, n.fitness.deferCampaignUntil = 0, 0
 	if n.standing != Voter {
 		// Become a voter. A suspect wins only with promises from all nodes, so it now has all surviving data. It need
 		// not wait until the change is durable: if it crashes first, it restarts as a suspect.
 		n.state.Suspect, n.standing = false, Voter
 		n.persist()
 	}
-	clear(n.promotion.logsCatchingUp) // its logs are now the source for catch-ups
-	clear(n.promotion.catchupDiscardedRounds)
+	clear(n.promotion.catchingUpByLog) // its logs are now the source for catch-ups
+	clear(n.promotion.roundsDiscardedByLog)
 	n.emit(Lead{Epoch: n.state.Promised})
 	for i := range n.peers {
 		n.sendInstall(&n.peers[i])
@@ -136,12 +136,12 @@ func (n *Node) sendInstall(p *peerState) {
 
 // resetFollowerSession makes a follower join this leader again. It must report where its logs end before it gets more
 // rounds.
-func (n *Node) resetInstallSession(p *peerState) {
-	if p.installAcked {
+func (n *Node) resetFollowerSession(p *peerState) {
+	if p.joinedAsFollower {
 		n.emit(PeerLeft{Peer: p.id})
 		p.sessionEndedAt = n.now
 	}
-	p.installAcked, p.promotionTarget = false, nil
+	p.joinedAsFollower, p.promotionTarget = false, nil
 	p.installSessionID++
 }
 
@@ -149,13 +149,13 @@ func (n *Node) resetInstallSession(p *peerState) {
 func (n *Node) leaderTick() {
 	if n.role == elected && n.now >= n.election.deadline {
 		// Some log is still being fetched, since this node would otherwise be leading already.
-		n.abandonAfterFailedFetch(slices.Index(n.election.logsStillFetching, true))
+		n.abandonAfterFailedFetch(slices.Index(n.election.isFetchingByLog, true))
 		return
 	}
 	if n.commitsStalled() {
 		n.emitEvent(EventMuffled, 0, 0)
 		n.stallStepDownBackoff = min(max(2*n.stallStepDownBackoff, minHandoverInterval), 30*minHandoverInterval)
-		n.outOfElectionsUntil, n.nextStallStepDownAt = n.now+noCampaignAfterStallLeases*n.cfg.Lease, n.now+n.stallStepDownBackoff
+		n.outOfElectionsUntil, n.nextStallStepDownAt = n.now+stallPauseLeaseMultiple*n.cfg.Lease, n.now+n.stallStepDownBackoff
 		n.becomeFollower()
 		n.broadcastResign()
 		n.nextPreVoteAt = max(n.nextPreVoteAt, n.outOfElectionsUntil)
@@ -169,10 +169,10 @@ func (n *Node) leaderTick() {
 const (
 	// stepDownQuorumTimeoutMultiple is how long commits must stall before the leader steps down, as a multiple of
 	// Config.QuorumTimeout.
-	stepDownAfterQuorumTimeouts = 5
+	stepDownQuorumTimeoutMultiple = 5
 	// stallPauseLeaseMultiple is how long a leader that stepped down because commits stalled stays out of elections, as
-	// a multiple of Config.DefaultLease.
-	noCampaignAfterStallLeases = 5
+	// a multiple of Config.Lease.
+	stallPauseLeaseMultiple = 5
 )
 
 // commitsStalled reports whether a log has committed nothing for a long time, although both followers respond and have
@@ -185,16 +185,16 @@ func (n *Node) commitsStalled() bool {
 	since := time.Duration(0) // when the last follower joined
 	for i := range n.peers {
 		p := &n.peers[i]
-		if !p.installAcked || p.standing != Voter || p.diskSpace.Full || n.now-p.lastHeardAt > n.cfg.Lease {
+		if !p.joinedAsFollower || p.standing != Voter || p.diskSpace.Full || n.now-p.lastHeardAt > n.cfg.Lease {
 			return false
 		}
-		since = max(since, p.installAckedAt)
-		if n.leadership.openingRoundsApplied && slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.caughtUpUnderThisLeader }) {
+		since = max(since, p.joinedAt)
+		if n.leadership.openingRoundsApplied && slices.ContainsFunc(p.logs, func(l followerLogProgress) bool { return !l.caughtUpUnderThisLeader }) {
 			return false // it is still catching up, and could not lead
 		}
 	}
-	return slices.ContainsFunc(n.leadership.logs, func(s logState) bool {
-		return s.awaitingCommit && n.now-max(s.awaitingCommitSince, since) >= stepDownAfterQuorumTimeouts*n.cfg.QuorumTimeout
+	return slices.ContainsFunc(n.leadership.logs, func(s leaderLogProgress) bool {
+		return s.awaitingCommit && n.now-max(s.awaitingCommitSince, since) >= stepDownQuorumTimeoutMultiple*n.cfg.QuorumTimeout
 	})
 }
 
@@ -212,19 +212,19 @@ func (n *Node) sendHeartbeats() {
 			Granted:   n.mayStopVotingForRepair(i),
 			Nominated: p.id == n.leadership.nominee.nomineeID,
 		}
-		if p.installAcked {
+		if p.joinedAsFollower {
 			m.Instance = p.instance
-			if n.preparePromotion(p) {
+			if n.choosePromotionTarget(p) {
 				m.Confirmed, m.Ends = true, slices.Clone(p.promotionTarget)
 			}
 		}
 		n.send(p.id, m)
-		if n.role == leader && !p.installAcked {
+		if n.role == leader && !p.joinedAsFollower {
 			n.sendInstall(p)
 		}
 	}
 	if n.role == leader && n.now >= n.LeaseEnd() {
-		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) { return p.standing, p.installAcked })
+		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) { return p.standing, p.joinedAsFollower })
 	}
 }
 
@@ -291,12 +291,12 @@ func (n *Node) Serving(now time.Duration) bool {
 // whether the peer is a voter.
 func (n *Node) onInstallAck(p *peerState, m Message) {
 	// A response from an earlier session may describe data that the peer has since lost.
-	if n.role != leader || m.Epoch != n.state.Promised || m.Session != p.installSessionID || p.installAcked || m.Instance == 0 {
+	if n.role != leader || m.Epoch != n.state.Promised || m.Session != p.installSessionID || p.joinedAsFollower || m.Instance == 0 {
 		return
 	}
-	p.installAcked, p.promotionTarget, p.installAckedAt = true, nil, n.now
+	p.joinedAsFollower, p.promotionTarget, p.joinedAt = true, nil, n.now
 	p.instance, p.standing, p.unfitReasons = m.Instance, m.Standing, m.Unfit
-	n.recordSpace(p, m.Space)
+	n.recordPeerDiskSpace(p, m.Space)
 	n.emit(PeerJoined{Epoch: m.Epoch, Peer: p.id, Instance: m.Instance, Voter: m.Standing == Voter, Ends: m.Ends})
 }
 
@@ -305,7 +305,7 @@ func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 	if (n.role != leader && n.role != elected) || m.Epoch != n.state.Promised {
 		return
 	}
-	n.recordSpace(p, m.Space)
+	n.recordPeerDiskSpace(p, m.Space)
 	p.unfitReasons = m.Unfit
 	if p.id == n.leadership.nominee.nomineeID {
 		n.leadership.nominee.declined = m.Reason != 0
@@ -321,10 +321,10 @@ func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 		p.leaseRenewedAt, p.hasRenewedLease = max(p.leaseRenewedAt, sent), true
 	}
 	switch {
-	case n.role != leader || !p.installAcked:
+	case n.role != leader || !p.joinedAsFollower:
 	case m.Instance != p.instance:
 		// The peer has restarted, caught up or found damage, so what was known of its logs no longer holds.
-		n.resetInstallSession(p)
+		n.resetFollowerSession(p)
 		n.sendInstall(p)
 	case m.Standing == Voter && p.standing != Voter:
 		// The follower has persisted its promotion. The logs learn of it from its FLUSHED frames.
@@ -338,7 +338,7 @@ func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 // The target is the position in each log that the follower must flush before it may vote again. It is where the
 // leader's logs ended once all of them had stopped counting the follower's flushes. Every commit that relied on data
 // which the follower has lost is therefore at or before the target.
-func (n *Node) preparePromotion(p *peerState) bool {
+func (n *Node) choosePromotionTarget(p *peerState) bool {
 	if p.standing == Voter || n.role != leader {
 		return false
 	}
@@ -352,7 +352,7 @@ func (n *Node) preparePromotion(p *peerState) bool {
 	}
 	// Use the last round, not the commit index: an uncommitted round may already have been counted for this follower.
 	if p.promotionTarget == nil {
-		p.promotionTarget, p.promotionTargetAt = make([]End, len(p.logs)), n.now
+		p.promotionTarget, p.promotionTargetChosenAt = make([]End, len(p.logs)), n.now
 		for k := range p.logs {
 			p.promotionTarget[k].Last = Point{Epoch: n.state.Promised, Index: n.leadership.logs[k].lastIndex}
 		}
@@ -362,7 +362,7 @@ func (n *Node) preparePromotion(p *peerState) bool {
 	// promise, and it would then refuse this leader's heartbeats. A learner cannot renew the lease, so the renewal came
 	// from the third node, which shows that it has no later epoch.
 	start, ok := n.leaseStart()
-	return ok && start >= p.promotionTargetAt && n.now < start+n.cfg.leaderLeaseDuration()
+	return ok && start >= p.promotionTargetChosenAt && n.now < start+n.cfg.leaderLeaseDuration()
 }
 
 // Progress gives the node the current state of one log. It does not keep p.
@@ -413,7 +413,7 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 			l.lagSampleIndex, l.lagSampledAt = p.Last, n.now
 		}
 		// A follower that has left counts as caught up again only once it reaches the leader's current last round.
-		if !peer.installAcked {
+		if !peer.joinedAsFollower {
 			l.caughtUpUnderThisLeader, l.lagSampleIndex = q.Flushed >= p.Last, p.Last
 		}
 		l.lastRoundUnflushed, l.flushedAllCommitted = q.Flushed < p.Last, q.Flushed >= p.Commit
@@ -434,7 +434,7 @@ func (n *Node) Opened(now time.Duration, epoch Epoch) {
 func (n *Node) Probed(now time.Duration, epoch Epoch, lasts []Index) {
 	n.advanceClock(now)
 	if n.role == leader && epoch == n.state.Promised && n.leadership.probeRoundsPending && len(lasts) == n.logCount() {
-		n.leadership.probeRoundsPending, n.leadership.resumeAfterCommitOf = false, lasts
+		n.leadership.probeRoundsPending, n.leadership.probeRoundIndexes = false, lasts
 	}
 	n.maybeHandOverAndEmitState()
 }
@@ -473,7 +473,7 @@ func (n *Node) updateServing() {
 	case !l.openingRoundsApplied: // until then, rounds committed by earlier leaders may not be applied here
 	case !lease || l.commitOverdue(n.now, n.cfg.QuorumTimeout):
 		if !l.readOnly {
-			l.readOnly, l.resumeAfterCommitOf = true, nil
+			l.readOnly, l.probeRoundIndexes = true, nil
 			if lease {
 				n.stopServing(NoQuorum)
 			} else {
@@ -483,11 +483,11 @@ func (n *Node) updateServing() {
 	case !l.readOnly: // already serving
 	case !n.leadership.needsProbeRoundsToResume():
 		n.startServing()
-	case l.resumeAfterCommitOf == nil && !l.probeRoundsPending:
+	case l.probeRoundIndexes == nil && !l.probeRoundsPending:
 		// A lease shows only that heartbeats get through. Commit an empty round in each log to show that writes do.
 		l.probeRoundsPending = true
 		n.emit(ProbeLogs{Epoch: n.state.Promised})
-	case l.resumeAfterCommitOf != nil && l.probeRoundsCommitted():
+	case l.probeRoundIndexes != nil && l.probeRoundsCommitted():
 		n.startServing()
 	}
 }
@@ -497,7 +497,7 @@ func (n *Node) updateServing() {
 func (l *leadership) needsProbeRoundsToResume() bool { return l.hasServed }
 
 func (l *leadership) probeRoundsCommitted() bool {
-	for k, b := range l.resumeAfterCommitOf {
+	for k, b := range l.probeRoundIndexes {
 		if l.logs[k].commitIndex < b {
 			return false
 		}
@@ -509,7 +509,7 @@ func (n *Node) startServing() {
 	if n.role != leader || n.now >= n.LeaseEnd() {
 		invariant.Fail("replica.serve_under_lease", "role", n.Role(), "now", n.now, "lease_end", n.LeaseEnd())
 	}
-	n.leadership.readOnly, n.leadership.serving, n.leadership.hasServed, n.leadership.resumeAfterCommitOf =
+	n.leadership.readOnly, n.leadership.serving, n.leadership.hasServed, n.leadership.probeRoundIndexes =
 		false, true, true, nil
 	n.nomination = Nomination{}
 	n.emit(Serve{Epoch: n.state.Promised})
@@ -527,7 +527,7 @@ func (l *leadership) commitOverdue(now, timeout time.Duration) bool {
 
 // exceedsLagLimits reports whether a follower counts as lagging: it has been silent for longer than Config.SoftGap, or
 // one of its logs is more than Config.SoftGap or Config.SoftGapBytes behind the leader's.
-func (p *peerState) exceedsSoftGap(now time.Duration, cfg *Config) bool {
+func (p *peerState) exceedsLagLimits(now time.Duration, cfg *Config) bool {
 	if now-p.lastHeardAt > cfg.SoftGap {
 		return true
 	}
@@ -547,7 +547,7 @@ func (n *Node) updateQuorumState() {
 	case n.role == leader && !n.leadership.readOnly:
 		for i := range n.peers {
 			p := &n.peers[i]
-			lags := p.exceedsSoftGap(n.now, &n.cfg)
+			lags := p.exceedsLagLimits(n.now, &n.cfg)
 			if lags != p.lagging {
 				p.lagging = lags
 				if lags {

@@ -64,7 +64,7 @@ type LevelReport struct {
 	// Persisted is the level on its disk and Supported the highest that its binary knows. Both are 0 if it has not
 	// been heard from.
 	Persisted, Supported uint16
-	// Reachable is set if a message from the node has arrived within the last Config.DefaultLease. Only a leader hears from
+	// Reachable is set if a message from the node has arrived within the last Config.Lease. Only a leader hears from
 	// every node.
 	Reachable bool
 }
@@ -81,7 +81,7 @@ func (n *Node) acceptFeatureLevels(p *peerState, m *Message) bool {
 	}
 	// Adopt the sender's level only if the sender is in this node's cluster. Only formation messages can come from
 	// another cluster, so only their cluster id is compared.
-	if n.stage() != Empty && (m.Kind > KindFormAck || m.Cluster == n.state.Cluster) {
+	if n.formationStage() != Empty && (m.Kind > KindFormAck || m.Cluster == n.state.Cluster) {
 		n.persistLevel(heard.Persisted)
 	}
 	return true

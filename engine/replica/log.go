@@ -36,7 +36,7 @@ type Log struct {
 	// Following.
 	leaderMatchIndex    Index // the log is known to equal the leader's up to here
 	leaderCommit        Index
-	awaitsCatchupBase   bool // it needs a catch-up, and accepts and acknowledges nothing; see Behind
+	lacksLeaderBase     bool // it needs a catch-up, and accepts and acknowledges nothing; see Behind
 	suspended           bool // the log accepts and acknowledges nothing until Resume; see Suspend
 	diverged            bool // a round that must not change conflicts with the leader's
 	reachedLeaderCommit bool // see Progress.Complete
@@ -59,7 +59,7 @@ type ticketRange struct {
 type logPeer struct {
 	node                NodeID
 	instance            Instance
-	joined              bool // its end is known, and rounds are sent to it
+	acceptingRounds     bool // its end is known, and rounds are sent to it
 	voter               bool // its flushes count toward commits
 	flushedIndex        Index
 	matchIndex          Index // how far the logs were found to agree, whether or not it has flushed that
@@ -67,7 +67,7 @@ type logPeer struct {
 	nextIndexToSend     Index // the next round to send
 	awaitedCatchupIndex Index // it gets no rounds until it acknowledges this index; 0 if none; see Skip
 	resendingUpTo       Index // rounds up to here are being resent after a REJECT
-	needsProbe          bool  // the follower has not yet been told how far the logs agree
+	needsMatchProbe     bool  // the follower has not yet been told how far the logs agree
 	respondedSinceMatch bool  // it has responded since matchIndex was set
 	diverged            bool  // it has committed a round that this log does not have
 }
@@ -247,7 +247,7 @@ func (l *Log) advanceCommit() {
 		// The leader's commit index refers to the leader's rounds. Beyond leaderMatchIndex, this log may hold different
 		// rounds at the same indexes. Beyond flushedIndex, it could lose rounds in a crash.
 		l.setCommit(min(l.leaderCommit, l.leaderMatchIndex, l.flushedIndex))
-		l.reachedLeaderCommit = l.reachedLeaderCommit || (l.leaderCommit > 0 && l.commitIndex >= l.leaderCommit && !l.awaitsCatchupBase && !l.suspended)
+		l.reachedLeaderCommit = l.reachedLeaderCommit || (l.leaderCommit > 0 && l.commitIndex >= l.leaderCommit && !l.lacksLeaderBase && !l.suspended)
 	}
 }
 

@@ -65,7 +65,7 @@ func (l *Log) Append(epoch Epoch, prev, point Point, commit Index) Verdict {
 		// This node has promised a later epoch and has reported where its log ends, so it must accept nothing more from
 		// an older leader.
 		return Verdict{Kind: Stale}
-	case epoch != l.epoch || l.leading || l.awaitsCatchupBase || l.suspended:
+	case epoch != l.epoch || l.leading || l.lacksLeaderBase || l.suspended:
 		// Rounds are accepted only once the node has persisted their leader's epoch, and not while the log may be
 		// discarded for a catch-up.
 		return Verdict{Kind: NotFollowing}
@@ -197,21 +197,21 @@ func (l *Log) Doubt() { l.reachedLeaderCommit = false }
 func (l *Log) Behind(epoch Epoch, base Point) bool {
 	// Only the current leader's base is relevant.
 	if epoch != l.epoch || epoch == 0 || l.leading {
-		return l.awaitsCatchupBase
+		return l.lacksLeaderBase
 	}
 	// Check the log itself, because the leader's notice that it lags may be outdated. Discarding a log that has reached
 	// base since then would drop rounds that the leader has counted.
-	l.awaitsCatchupBase = !l.Has(base) || l.suspended
-	l.reachedLeaderCommit = l.reachedLeaderCommit && !l.awaitsCatchupBase
+	l.lacksLeaderBase = !l.Has(base) || l.suspended
+	l.reachedLeaderCommit = l.reachedLeaderCommit && !l.lacksLeaderBase
 	if mutant.Is("old-notice-believed") {
 		return true
 	}
-	if !l.awaitsCatchupBase {
+	if !l.lacksLeaderBase {
 		// base is one of the leader's rounds, so having it is a match like any other.
 		l.leaderMatchIndex = max(l.leaderMatchIndex, base.Index)
 		l.advanceCommit()
 	}
-	return l.awaitsCatchupBase
+	return l.lacksLeaderBase
 }
 
 // Suspend makes a follower's log accept and acknowledge nothing until Resume, whatever the leader has. It is for a log
@@ -220,7 +220,7 @@ func (l *Log) Suspend() { l.suspended, l.reachedLeaderCommit = true, false }
 
 // Resume undoes Suspend and Behind. After Behind, the host may call it only if it has discarded nothing from the log
 // and will discard nothing for that leader.
-func (l *Log) Resume() { l.awaitsCatchupBase, l.suspended = false, false }
+func (l *Log) Resume() { l.lacksLeaderBase, l.suspended = false, false }
 
 // Ack returns what a follower acknowledges with FLUSHED: up to index, the log equals the leader's and is durable. If
 // epoch is 0, nothing may be sent.
@@ -228,7 +228,7 @@ func (l *Log) Ack() (epoch Epoch, index Index) {
 	// Acknowledge nothing unless the log is following normally. It must not help the leader of an older epoch to
 	// commit. Nor may a commit rely on rounds that are about to be discarded, or on rounds that conflict with the
 	// leader's.
-	if l.epoch == 0 || l.leading || l.awaitsCatchupBase || l.suspended || l.diverged {
+	if l.epoch == 0 || l.leading || l.lacksLeaderBase || l.suspended || l.diverged {
 		return 0, 0
 	}
 	if l.epoch != l.fencedEpoch {

@@ -36,7 +36,7 @@ func (l *Log) Lead(epoch Epoch) error {
 		return fmt.Errorf("%w: lead epoch %d (fenced at %d, in epoch %d, last round %s)", ErrLogState, epoch,
 			l.fencedEpoch, l.epoch, l.Last())
 	}
-	l.fencedEpoch, l.epoch, l.leading, l.awaitsCatchupBase = epoch, epoch, true, false
+	l.fencedEpoch, l.epoch, l.leading, l.lacksLeaderBase = epoch, epoch, true, false
 	l.epochFirstIndex = l.epochRuns.lastIndex + 1
 	// Flushes acknowledged in an earlier epoch may be of rounds that have since been replaced.
 	for i := range l.peers {
@@ -95,7 +95,7 @@ func (l *Log) Join(peer NodeID, epoch Epoch, instance Instance, voter bool, end 
 
 // findMatchIndex finds a round up to which a follower's log equals this one, and resumes sending after it.
 func (l *Log) findMatchIndex(p *logPeer, end End) error {
-	p.joined, p.diverged = false, false
+	p.acceptingRounds, p.diverged = false, false
 	last, commit := end.Last, min(end.Commit, end.Last.Index)
 	// If the follower has had a later leader, this one is out of date, and a difference is not divergence.
 	if last.Epoch > l.epoch {
@@ -137,7 +137,7 @@ func (l *Log) findMatchIndex(p *logPeer, end End) error {
 		agree, epoch = p.flushedIndex, 0
 	}
 	p.matchEpoch, p.awaitedCatchupIndex = epoch, 0
-	p.joined, p.matchIndex, p.nextIndexToSend, p.needsProbe, p.respondedSinceMatch = true, agree, agree+1, true, false
+	p.acceptingRounds, p.matchIndex, p.nextIndexToSend, p.needsMatchProbe, p.respondedSinceMatch = true, agree, agree+1, true, false
 	return nil
 }
 
@@ -147,7 +147,7 @@ func (l *Log) findMatchIndex(p *logPeer, end End) error {
 func (p *logPeer) markDiverged(index Index) {
 	p.diverged, p.flushedIndex, p.voter = true, 0, false
 	p.matchEpoch, p.awaitedCatchupIndex = 0, 0
-	p.joined, p.matchIndex, p.nextIndexToSend, p.needsProbe, p.respondedSinceMatch = true, index, index+1, true, false
+	p.acceptingRounds, p.matchIndex, p.nextIndexToSend, p.needsMatchProbe, p.respondedSinceMatch = true, index, index+1, true, false
 }
 
 // Rejected tells a leader that a follower has refused a round or a probe. The parameter end is where the follower's log
@@ -155,14 +155,14 @@ func (p *logPeer) markDiverged(index Index) {
 // concern rounds that were already in flight. If the resent rounds are lost too, the host calls Resend.
 func (l *Log) Rejected(peer NodeID, epoch Epoch, instance Instance, verdict VerdictKind, end End) error {
 	p := l.peer(peer)
-	if p == nil || !l.leading || epoch != l.epoch || !p.joined || p.instance != instance {
+	if p == nil || !l.leading || epoch != l.epoch || !p.acceptingRounds || p.instance != instance {
 		return nil // from another epoch or instance
 	}
 	if verdict == Divergent {
 		p.markDiverged(min(end.Commit, end.Last.Index))
 	}
 	if p.diverged {
-		p.needsProbe, p.respondedSinceMatch = false, true // the follower has seen the conflict, so stop probing
+		p.needsMatchProbe, p.respondedSinceMatch = false, true // the follower has seen the conflict, so stop probing
 		return nil
 	}
 	// This refusal may be of a round that was in flight before the resend began.
@@ -176,7 +176,7 @@ func (l *Log) Rejected(peer NodeID, epoch Epoch, instance Instance, verdict Verd
 // Left tells a leader that a follower is unreachable. Its flushes still count, and sending resumes after Join.
 func (l *Log) Left(peer NodeID) {
 	if p := l.peer(peer); p != nil {
-		p.joined, p.awaitedCatchupIndex = false, 0
+		p.acceptingRounds, p.awaitedCatchupIndex = false, 0
 	}
 }
 
@@ -184,15 +184,15 @@ func (l *Log) Left(peer NodeID) {
 // before the oldest one in memory. The host keeps notifying the follower until it responds or starts a catch-up.
 // Sending resumes once the follower acknowledges base.
 func (l *Log) Skip(peer NodeID, base Point) {
-	if p := l.peer(peer); p != nil && p.joined {
-		p.joined, p.awaitedCatchupIndex = false, base.Index
+	if p := l.peer(peer); p != nil && p.acceptingRounds {
+		p.acceptingRounds, p.awaitedCatchupIndex = false, base.Index
 	}
 }
 
 // Next returns what to send to a follower next; false if there is nothing, or the follower hasn't joined.
 func (l *Log) Next(peer NodeID) (Send, bool) {
 	p := l.peer(peer)
-	if p == nil || !l.leading || !p.joined {
+	if p == nil || !l.leading || !p.acceptingRounds {
 		return Send{}, false
 	}
 	if p.diverged && p.matchIndex > l.epochRuns.lastIndex {
@@ -211,16 +211,16 @@ func (l *Log) Next(peer NodeID) (Send, bool) {
 		s.Index = p.nextIndexToSend
 		return s, true
 	}
-	return s, p.needsProbe
+	return s, p.needsMatchProbe
 }
 
 // Sent tells the log that the result of Next was handed to the transport.
 func (l *Log) Sent(peer NodeID, s Send) {
 	p := l.peer(peer)
-	if p == nil || s.Epoch != l.epoch || !p.joined || s.Prev.Index+1 != p.nextIndexToSend {
+	if p == nil || s.Epoch != l.epoch || !p.acceptingRounds || s.Prev.Index+1 != p.nextIndexToSend {
 		return
 	}
-	p.needsProbe = false
+	p.needsMatchProbe = false
 	if s.Index > 0 {
 		p.nextIndexToSend = s.Index + 1
 	}
@@ -230,14 +230,14 @@ func (l *Log) Sent(peer NodeID, s Send) {
 // calls Resend when it has lasted too long.
 func (l *Log) Unanswered(peer NodeID) bool {
 	p := l.peer(peer)
-	return p != nil && l.leading && p.joined && (!p.respondedSinceMatch || (!p.diverged && max(p.flushedIndex, p.matchIndex)+1 < p.nextIndexToSend))
+	return p != nil && l.leading && p.acceptingRounds && (!p.respondedSinceMatch || (!p.diverged && max(p.flushedIndex, p.matchIndex)+1 < p.nextIndexToSend))
 }
 
 // Resend makes the leader send a follower's unacknowledged rounds again. It is for a transport that has dropped rounds,
 // or a follower that has been silent for too long.
 func (l *Log) Resend(peer NodeID) {
-	if p := l.peer(peer); p != nil && p.joined {
-		p.nextIndexToSend, p.needsProbe, p.resendingUpTo = min(p.nextIndexToSend, max(p.flushedIndex, p.matchIndex)+1), true, 0
+	if p := l.peer(peer); p != nil && p.acceptingRounds {
+		p.nextIndexToSend, p.needsMatchProbe, p.resendingUpTo = min(p.nextIndexToSend, max(p.flushedIndex, p.matchIndex)+1), true, 0
 	}
 }
 
@@ -258,7 +258,7 @@ func (l *Log) PeerFlushed(peer NodeID, epoch Epoch, instance Instance, voter boo
 	p.flushedIndex = max(p.flushedIndex, index)
 	p.nextIndexToSend = max(p.nextIndexToSend, p.flushedIndex+1)
 	if p.awaitedCatchupIndex > 0 && p.flushedIndex >= p.awaitedCatchupIndex {
-		p.joined, p.awaitedCatchupIndex = true, 0
+		p.acceptingRounds, p.awaitedCatchupIndex = true, 0
 	}
 	before := l.commitIndex
 	l.advanceCommit()

@@ -52,15 +52,15 @@ type Node struct {
 	endsAtFence             []End  // where the logs ended when first fenced at fencedEpoch; sent in promises
 	latestEnds              []End  // where the logs ended at the most recent FenceLogs
 	promiseReplyPending     bool   // KindPromise has yet to be sent to state.Candidate
-	claimedLeader           NodeID // the sender of heartbeats or INSTALL in the promised epoch
+	leaderToFollow          NodeID // the sender of heartbeats or INSTALL in the promised epoch
 	installAckPending       bool   // leaderToFollow's INSTALL has yet to be acknowledged
 	pendingInstallSessionID uint64 // the session id of the INSTALL to respond to
 	installAckAwaitsFence   bool   // the response to INSTALL waits until a fence has reported the logs' ends
 
-	leaseUntil          time.Duration // until then this node votes for nobody but leaseHolder
+	grantedLeaseEnd     time.Duration // until then this node votes for nobody but leaseHolder
 	leaseHolder         NodeID
 	nextPreVoteAt       time.Duration // the earliest time for the next pre-vote
-	failedCampaigns     int
+	failedCampaignCount int
 	highestEpoch        Epoch         // the highest epoch promised or seen in a response since the start
 	nextDataLostEventAt time.Duration // the earliest time for the next EventDataLost
 	// failedFetchPeer is the peer from which the last fetch failed, or 0. The next campaign delays its PREPARE to that
@@ -95,7 +95,7 @@ type Node struct {
 	diskFullSince           time.Duration // when the disk became full, if it is
 	handedOverForFullDisk   bool          // this node has handed over because its disk was full
 	fullDiskHandoverAt      time.Duration
-	sawResignation          bool // this node or its leader resigned unplanned, at resignationAt
+	sawUnplannedResignation bool // this node or its leader resigned unplanned, at resignationAt
 	resignationAt           time.Duration
 	replacedDamagedLeader   bool // a leader with damaged files has handed over to this node
 	replacedDamagedLeaderAt time.Duration
@@ -125,21 +125,21 @@ type peerState struct {
 
 	// Used while this node leads. A session begins when the leader sends INSTALL to ask the peer to follow. It lasts
 	// until the peer disconnects or must report again where its logs end.
-	installSessionID  uint64
-	installAcked      bool          // the peer has responded to the INSTALL with installSessionID
-	installAckedAt    time.Duration // when the peer responded to that INSTALL
-	sessionEndedAt    time.Duration // when its previous session ended, if there was one
-	instance          Instance
-	standing          Standing
-	leaseRenewedAt    time.Duration // when the newest heartbeat that it acknowledged was sent
-	hasRenewedLease   bool
-	lastHeardAt       time.Duration
-	promotionTarget   []End // see Node.choosePromotionTarget; nil until it is chosen
-	promotionTargetAt time.Duration
-	lagging           bool
-	diskSpace         Space
-	unfitReasons      Unfitness
-	logs              []peerLog
+	installSessionID        uint64
+	joinedAsFollower        bool          // the peer has responded to the INSTALL with installSessionID
+	joinedAt                time.Duration // when the peer responded to that INSTALL
+	sessionEndedAt          time.Duration // when its previous session ended, if there was one
+	instance                Instance
+	standing                Standing
+	leaseRenewedAt          time.Duration // when the newest heartbeat that it acknowledged was sent
+	hasRenewedLease         bool
+	lastHeardAt             time.Duration
+	promotionTarget         []End // see Node.choosePromotionTarget; nil until it is chosen
+	promotionTargetChosenAt time.Duration
+	lagging                 bool
+	diskSpace               Space
+	unfitReasons            Unfitness
+	logs                    []followerLogProgress
 }
 
 // promise is what a node reports with its vote. The field ends, which says where its logs end, is nil for a pre-vote.
@@ -170,18 +170,18 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 	}
 	n.formation.peerReports = make([]formationReport, len(n.peers))
 	n.standing = Learner
-	if n.stage() == Formed {
+	if n.formationStage() == Formed {
 		n.standing = standingOf(state)
 	}
 	// Leases are not persisted, so assume that this node granted one just before it stopped.
-	n.leaseUntil = now + cfg.Lease
+	n.grantedLeaseEnd = now + cfg.Lease
 	if mutant.Is("restart-forgets-lease") {
-		n.leaseUntil = now
+		n.grantedLeaseEnd = now
 	}
-	n.nextPreVoteAt = n.leaseUntil + cfg.electionDelay(0)
+	n.nextPreVoteAt = n.grantedLeaseEnd + cfg.electionDelay(0)
 	n.formation.nextProbeAt = now
 	n.resetPromotion()
-	if n.stage() == Formed {
+	if n.formationStage() == Formed {
 		n.emit(FenceLogs{Epoch: state.Promised})
 	}
 	return n, nil
@@ -229,7 +229,7 @@ func (n *Node) advanceClock(now time.Duration) { n.now = max(n.now, now) }
 // logCount returns the number of logs, or 0 while no cluster is known.
 func (n *Node) logCount() int { return int(n.state.Logs) }
 
-func (n *Node) stage() Stage {
+func (n *Node) formationStage() Stage {
 	switch {
 	case n.state.Cluster == ClusterID{}:
 		return Empty
@@ -240,7 +240,9 @@ func (n *Node) stage() Stage {
 }
 
 // isDurablyFormed reports whether this node belongs to a formed cluster, durably.
-func (n *Node) formed() bool { return n.stage() == Formed && n.formation.stagePersistToken == 0 }
+func (n *Node) isDurablyFormed() bool {
+	return n.formationStage() == Formed && n.formation.stagePersistToken == 0
+}
 
 func (n *Node) peer(id NodeID) *peerState {
 	for i := range n.peers {
@@ -304,7 +306,7 @@ func (n *Node) promiseEpoch(e Epoch, to NodeID) {
 	n.becomeFollower()
 	n.state.Promised, n.state.Candidate = e, to
 	n.highestEpoch = max(n.highestEpoch, e)
-	n.promiseReplyPending, n.installAckPending, n.installAckAwaitsFence, n.claimedLeader, n.voteNotNeeded =
+	n.promiseReplyPending, n.installAckPending, n.installAckAwaitsFence, n.leaderToFollow, n.voteNotNeeded =
 		false, false, false, 0, false
 	n.endsAtFence = nil
 	n.resetPromotion()
@@ -330,31 +332,31 @@ func (n *Node) promiseInForce() bool {
 func (n *Node) continueAfterPromise() {
 	// Wait until the promise is durable, because a crash could otherwise undo it. Also wait until the logs refuse older
 	// epochs, because they could otherwise acknowledge rounds beyond the ends that the promise reports.
-	if !n.formed() || !n.promiseInForce() {
+	if !n.isDurablyFormed() || !n.promiseInForce() {
 		return
 	}
-	if n.role == candidate && !n.election.prepareSent {
-		n.startPrepare()
+	if n.role == candidate && !n.election.promiseRequestsSent {
+		n.startRequestingPromises()
 	}
 	if n.promiseReplyPending && n.role == follower {
 		n.promiseReplyPending = false
 		n.send(n.state.Candidate, Message{
-			Kind: KindPromise, Epoch: n.state.Promised, Standing: n.standing, Reason: n.abstainReason(),
+			Kind: KindPromise, Epoch: n.state.Promised, Standing: n.standing, Reason: n.notCampaigningReason(),
 			Ends: slices.Clone(n.endsAtFence),
 		})
 		n.waitForCandidate(n.state.Candidate)
 	}
-	if n.claimedLeader != 0 && n.role == follower {
-		n.followClaimedLeader()
+	if n.leaderToFollow != 0 && n.role == follower {
+		n.followAnnouncedLeader()
 	}
 }
 
 // waitForCandidate gives a candidate half a lease to win before this node votes for another or campaigns.
 func (n *Node) waitForCandidate(to NodeID) {
-	if until := n.now + n.cfg.Lease/2; until > n.leaseUntil {
-		n.leaseUntil, n.leaseHolder = until, to
+	if until := n.now + n.cfg.Lease/2; until > n.grantedLeaseEnd {
+		n.grantedLeaseEnd, n.leaseHolder = until, to
 	}
-	n.nextPreVoteAt = max(n.nextPreVoteAt, n.leaseUntil+n.cfg.electionDelay(n.failedCampaigns))
+	n.nextPreVoteAt = max(n.nextPreVoteAt, n.grantedLeaseEnd+n.cfg.electionDelay(n.failedCampaignCount))
 }
 
 // becomeFollower ends any campaign or leadership of this node, and forgets the current leader.
@@ -388,7 +390,7 @@ func (n *Node) canParticipate() bool {
 func (n *Node) Receive(now time.Duration, from NodeID, m Message) {
 	n.advanceClock(now)
 	p := n.peer(from)
-	if p == nil || !n.wellFormed(&m) || !n.acceptFeatureLevels(p, &m) {
+	if p == nil || !n.isWellFormedMessage(&m) || !n.acceptFeatureLevels(p, &m) {
 		return
 	}
 	p.lastHeardAt, p.connected = n.now, true
@@ -396,7 +398,7 @@ func (n *Node) Receive(now time.Duration, from NodeID, m Message) {
 	case KindProbe, KindProbeAck, KindForm, KindFormAck:
 		n.dispatchFormationMessage(p, m)
 	default:
-		if !n.formed() {
+		if !n.isDurablyFormed() {
 			return // formation goes first
 		}
 		n.dispatchClusterMessage(p, m)
@@ -434,7 +436,7 @@ const maxEpochJump = 1 << 24
 
 // isWellFormedMessage reports whether a message's kind, epoch, standing and slice lengths are in range. Those from
 // another version or a hostile peer may not be.
-func (n *Node) wellFormed(m *Message) bool {
+func (n *Node) isWellFormedMessage(m *Message) bool {
 	if m.Epoch > n.state.Promised && m.Epoch-n.state.Promised > maxEpochJump {
 		return false
 	}
@@ -455,7 +457,7 @@ func (n *Node) wellFormed(m *Message) bool {
 func (n *Node) Tick(now time.Duration) {
 	n.advanceClock(now)
 	switch {
-	case !n.formed():
+	case !n.isDurablyFormed():
 		n.formationTick()
 	case n.role == follower:
 		n.followerTick()
@@ -470,10 +472,10 @@ func (n *Node) Tick(now time.Duration) {
 // Deadline returns when Tick is due next.
 func (n *Node) Deadline() time.Duration {
 	switch {
-	case !n.formed():
+	case !n.isDurablyFormed():
 		return n.formation.nextProbeAt
 	case n.role == follower:
-		return max(n.nextPreVoteAt, n.leaseUntil)
+		return max(n.nextPreVoteAt, n.grantedLeaseEnd)
 	case n.role == preCandidate, n.role == candidate:
 		return min(n.election.deadline, n.election.resendRequestsAt)
 	}
@@ -549,14 +551,14 @@ func (n *Node) peersInSync(except *peerState) bool {
 // peerInSync reports whether p is a voter that has caught up with this leader in every log and keeps up.
 func (n *Node) peerInSync(p *peerState) bool {
 	return p.standing == Voter && p.keepsUp(n.now, &n.cfg) &&
-		!slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.caughtUpUnderThisLeader })
+		!slices.ContainsFunc(p.logs, func(l followerLogProgress) bool { return !l.caughtUpUnderThisLeader })
 }
 
 // Connected tells the node that a peer is reachable again. A leader asks where the peer's logs end.
 func (n *Node) Connected(now time.Duration, id NodeID) {
 	n.advanceClock(now)
 	if p := n.peer(id); p != nil && n.role == leader {
-		n.resetInstallSession(p)
+		n.resetFollowerSession(p)
 		n.sendInstall(p)
 	}
 	n.maybeHandOverAndEmitState()
@@ -568,7 +570,7 @@ func (n *Node) Disconnected(now time.Duration, id NodeID) {
 	if p := n.peer(id); p != nil {
 		p.connected = false
 		if n.role == leader {
-			n.resetInstallSession(p)
+			n.resetFollowerSession(p)
 		}
 	}
 	n.maybeHandOverAndEmitState()

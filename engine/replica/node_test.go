@@ -393,7 +393,7 @@ func TestNode_AVoterWithAnUnfinishedLogStandsAsALastResort(t *testing.T) {
 	asks := func(t *testing.T, own End, peer Reason) *nodeRig {
 		s := newNodeRig(t, formed(8), own)
 		s.n.GivesUp(0)
-		s.advanceTime(incompleteLogWaitLeases*DefaultLease - DefaultHeartbeat)
+		s.advanceTime(incompleteLogWaitLeaseMultiple*DefaultLease - DefaultHeartbeat)
 		if len(s.sent(KindPreVote)) > 0 {
 			t.Fatal("it does not let the others go first")
 		}
@@ -559,7 +559,7 @@ func TestNode_BlamesTheNetworkOnlyForWhenBothOthersWereThere(t *testing.T) {
 			s.advanceTime(50 * time.Millisecond)
 		}
 	}
-	const patience = stepDownAfterQuorumTimeouts * DefaultQuorumTimeout
+	const patience = stepDownQuorumTimeoutMultiple * DefaultQuorumTimeout
 	join(2)
 	keep(2*patience, 2)
 	join(3)

@@ -33,7 +33,7 @@ func (m *Nomination) handleNominatedFlag(n *Node, nominated bool) Reason {
 	if !n.canCampaign() {
 		// Ask the logs again where they end. Live replication may have completed them since they last reported.
 		if n.promiseInForce() && n.hasIncompleteLog() && !n.installAckAwaitsFence &&
-			!slices.Contains(n.promotion.logsCatchingUp, true) {
+			!slices.Contains(n.promotion.catchingUpByLog, true) {
 			n.emit(FenceLogs{Epoch: n.state.Promised})
 		}
 		return NoVote

@@ -13,10 +13,10 @@ import (
 // Node.choosePromotionTarget explains how it is chosen. Once the node has flushed every log up to the target, it
 // persists that it is a voter, and only then says so in its messages.
 type voterPromotion struct {
-	logsCatchingUp         []bool // per log: a catch-up is running or due
-	catchupDiscardedRounds []bool // per log: the catch-up has discarded rounds; see GivesUp
-	catchupStarted         []bool // per log: StartCatchup was emitted in this epoch
-	suspectPersistToken    uint64 // the token of the Persist that marks this node as suspect
+	catchingUpByLog      []bool // per log: a catch-up is running or due
+	roundsDiscardedByLog []bool // per log: the catch-up has discarded rounds; see GivesUp
+	catchupStartedByLog  []bool // per log: StartCatchup was emitted in this epoch
+	suspectPersistToken  uint64 // the token of the Persist that marks this node as suspect
 
 	targetEnds              []End   // the ends to reach; nil until the leader has sent them
 	ackedIndexes            []Index // per log: how far it is flushed and matches the current leader's
@@ -29,13 +29,13 @@ type voterPromotion struct {
 func (n *Node) resetPromotion() {
 	n.promotion.targetEnds = nil
 	n.promotion.ackedIndexes = make([]Index, n.logCount())
-	n.promotion.catchupStarted = make([]bool, n.logCount())
-	if len(n.promotion.logsCatchingUp) != n.logCount() {
-		n.promotion.logsCatchingUp, n.promotion.catchupDiscardedRounds = make([]bool, n.logCount()), make([]bool, n.logCount())
+	n.promotion.catchupStartedByLog = make([]bool, n.logCount())
+	if len(n.promotion.catchingUpByLog) != n.logCount() {
+		n.promotion.catchingUpByLog, n.promotion.roundsDiscardedByLog = make([]bool, n.logCount()), make([]bool, n.logCount())
 	}
 	// A catch-up that has discarded rounds must finish. Any other is dropped, because the next leader may be able to
 	// continue that log from memory.
-	copy(n.promotion.logsCatchingUp, n.promotion.catchupDiscardedRounds)
+	copy(n.promotion.catchingUpByLog, n.promotion.roundsDiscardedByLog)
 }
 
 // setPromotionTarget records how far this node must flush each log to become a voter. It keeps only the first target of
@@ -74,7 +74,7 @@ func (n *Node) maybePromote() {
 	// A diverged node never votes again. A log that is catching up may still discard rounds, and progress means
 	// something only while this node follows the leader that set the target.
 	if n.diverged || n.promotion.targetEnds == nil || n.promotion.persistingVoterStanding ||
-		slices.Contains(n.promotion.logsCatchingUp, true) || n.role != follower || n.leader == 0 || n.standing == Voter {
+		slices.Contains(n.promotion.catchingUpByLog, true) || n.role != follower || n.leader == 0 || n.standing == Voter {
 		return
 	}
 	for k, t := range n.promotion.targetEnds {
@@ -100,7 +100,7 @@ func (n *Node) onStandingPersisted() {
 		n.emitEvent(EventVoter, n.cfg.Self, 0)
 		if n.leader != 0 && n.role == follower {
 			// From now on the logs' FLUSHED frames say that this node is a voter.
-			n.emitFollow()
+			n.emitFollowLeader()
 		}
 	}
 	n.startCatchup()
@@ -114,9 +114,9 @@ func (n *Node) startCatchup() {
 	if n.leader == 0 || n.role != follower || n.durablePersistToken < c.suspectPersistToken {
 		return
 	}
-	for k, catching := range c.logsCatchingUp {
-		if catching && !c.catchupStarted[k] {
-			c.catchupStarted[k] = true
+	for k, catching := range c.catchingUpByLog {
+		if catching && !c.catchupStartedByLog[k] {
+			c.catchupStartedByLog[k] = true
 			n.emit(StartCatchup{Leader: n.leader, Epoch: n.state.Promised, Log: k})
 		}
 	}
@@ -129,7 +129,7 @@ func (n *Node) startNewInstance() {
 	n.promotion.targetEnds = nil
 	clear(n.promotion.ackedIndexes)
 	if n.leader != 0 && n.role == follower {
-		n.emitFollow()
+		n.emitFollowLeader()
 	}
 }
 
@@ -138,9 +138,9 @@ func (n *Node) startNewInstance() {
 // unless GivesUp was called.
 func (n *Node) Behind(now time.Duration, log int) {
 	n.advanceClock(now)
-	if n.role != leader && !n.diverged && log >= 0 && log < len(n.promotion.logsCatchingUp) &&
-		!n.promotion.logsCatchingUp[log] {
-		n.promotion.logsCatchingUp[log], n.promotion.catchupStarted[log] = true, false
+	if n.role != leader && !n.diverged && log >= 0 && log < len(n.promotion.catchingUpByLog) &&
+		!n.promotion.catchingUpByLog[log] {
+		n.promotion.catchingUpByLog[log], n.promotion.catchupStartedByLog[log] = true, false
 		n.startCatchup()
 	}
 	n.maybeHandOverAndEmitState()
@@ -149,21 +149,21 @@ func (n *Node) Behind(now time.Duration, log int) {
 // GivesUp tells the node that a catch-up is about to discard rounds of a log. From then on the catch-up cannot be
 // cancelled, and until it ends this node campaigns only as a last resort.
 func (n *Node) GivesUp(log int) {
-	if n.role != leader && log >= 0 && log < len(n.promotion.catchupDiscardedRounds) {
-		n.promotion.catchupDiscardedRounds[log] = true
+	if n.role != leader && log >= 0 && log < len(n.promotion.roundsDiscardedByLog) {
+		n.promotion.roundsDiscardedByLog[log] = true
 	}
 }
 
 // CallOff cancels a catch-up that has discarded nothing. If the log still lags, the leader will say so again.
 func (n *Node) CallOff(log int) {
-	if n.Catching(log) && !n.promotion.catchupDiscardedRounds[log] {
-		n.promotion.logsCatchingUp[log] = false
+	if n.Catching(log) && !n.promotion.roundsDiscardedByLog[log] {
+		n.promotion.catchingUpByLog[log] = false
 	}
 }
 
 // Catching reports whether a log's catch-up is running or due, and so whether a delayed StartCatchup is still wanted.
 func (n *Node) Catching(log int) bool {
-	return log >= 0 && log < len(n.promotion.logsCatchingUp) && n.promotion.logsCatchingUp[log]
+	return log >= 0 && log < len(n.promotion.catchingUpByLog) && n.promotion.catchingUpByLog[log]
 }
 
 // CaughtUp tells the node that a log's catch-up is complete. The host may have reopened the log, so FenceLogs and, if
@@ -171,7 +171,7 @@ func (n *Node) Catching(log int) bool {
 func (n *Node) CaughtUp(now time.Duration, log int) {
 	n.advanceClock(now)
 	if n.Catching(log) {
-		n.promotion.logsCatchingUp[log], n.promotion.catchupDiscardedRounds[log] = false, false
+		n.promotion.catchingUpByLog[log], n.promotion.roundsDiscardedByLog[log] = false, false
 		// The metadata arrives with log 0.
 		n.lacksMetadata = n.lacksMetadata && log != 0
 		n.installAckAwaitsFence = n.leader != 0

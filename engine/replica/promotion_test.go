@@ -294,7 +294,7 @@ func TestNode_CatchesUpOneLogAndBeginsAgainWithAnotherLeader(t *testing.T) {
 }
 
 func TestNode_DoesNotStandWhileALogIsIncomplete(t *testing.T) {
-	const beforeLastResort = incompleteLogWaitLeases*DefaultLease - DefaultHeartbeat
+	const beforeLastResort = incompleteLogWaitLeaseMultiple*DefaultLease - DefaultHeartbeat
 	s := newNodeRig(t, formed(4), End{Last: Point{3, 10}, Floor: Point{4, 90}}, End{})
 	s.advanceTime(beforeLastResort)
 	if len(s.sent(KindPreVote)) > 0 {
@@ -318,7 +318,7 @@ func TestNode_NoLastResortForASuspectOrASingleLog(t *testing.T) {
 		s := newNodeRig(t, state, End{Last: Point{3, 10}, Floor: Point{4, 90}})
 		s.ends = s.ends[:state.Logs]
 		s.do(func(now time.Duration) { s.n.Fenced(now, 4, s.ends) })
-		s.advanceTime(3 * incompleteLogWaitLeases * DefaultLease)
+		s.advanceTime(3 * incompleteLogWaitLeaseMultiple * DefaultLease)
 		if !s.n.promiseInForce() || len(s.sent(KindPreVote)) > 0 {
 			t.Errorf("%+v: it stands for election with an incomplete log, or its logs are not fenced", state)
 		}

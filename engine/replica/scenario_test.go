@@ -216,7 +216,7 @@ func TestScenario_SimultaneousCandidates(t *testing.T) {
 		old.crash()
 		w.runFor(t, 900*time.Millisecond)
 		for _, h := range []*host{a, b} {
-			h.node.leaseUntil, h.node.nextPreVoteAt = h.clockAt(w.now+200*time.Millisecond), h.clockAt(w.now+200*time.Millisecond)
+			h.node.grantedLeaseEnd, h.node.nextPreVoteAt = h.clockAt(w.now+200*time.Millisecond), h.clockAt(w.now+200*time.Millisecond)
 			h.schedule()
 		}
 		from := w.now
@@ -235,7 +235,7 @@ func TestScenario_AnEmptiedNodeJoinsAsALearner(t *testing.T) {
 		a.crash()
 		a.wipe()
 		a.start()
-		w.until(t, 5*time.Second, "it joins", func() bool { return a.node.formed() })
+		w.until(t, 5*time.Second, "it joins", func() bool { return a.node.isDurablyFormed() })
 		if a.node.Standing() != Learner {
 			t.Fatalf("it is a %v", a.node.Standing())
 		}

@@ -260,7 +260,7 @@ func (l *simLog) housekeeping() {
 			if to == h.id {
 				continue
 			}
-			if p := l.log.peer(to); p.joined {
+			if p := l.log.peer(to); p.acceptingRounds {
 				l.behind[to-1] = 0
 			} else if at := l.behind[to-1]; at != 0 && h.w.now-at > 300*time.Millisecond {
 				l.notifyBehind(to)

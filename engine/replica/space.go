@@ -33,7 +33,7 @@ func (n *Node) SetSpace(now time.Duration, s Space) {
 }
 
 // recordPeerDiskSpace stores a follower's free space, and emits an event when its disk becomes or stops being full.
-func (n *Node) recordSpace(p *peerState, s Space) {
+func (n *Node) recordPeerDiskSpace(p *peerState, s Space) {
 	if s.Full != p.diskSpace.Full {
 		what := EventDiskRoom
 		if s.Full {
@@ -46,7 +46,7 @@ func (n *Node) recordSpace(p *peerState, s Space) {
 
 // keepsUp reports whether a follower is connected and flushes what it is sent within QuorumTimeout.
 func (p *peerState) keepsUp(now time.Duration, cfg *Config) bool {
-	if !p.installAcked || now-p.lastHeardAt > cfg.Lease {
+	if !p.joinedAsFollower || now-p.lastHeardAt > cfg.Lease {
 		return false
 	}
 	for k := range p.logs {
@@ -80,11 +80,11 @@ func (n *Node) updateQuorumSpace() {
 	}
 	l.scratchFullDiskNodes = full
 	room := len(full) == 0 || withSpace >= majority(len(n.cfg.Nodes))
-	if l.quorumSpaceReported && room == l.quorumHasSpace && slices.Equal(full, l.fullDiskNodes) {
+	if l.quorumSpaceReported && room == l.quorumHasSpace && slices.Equal(full, l.reportedFullDiskNodes) {
 		return
 	}
-	l.quorumSpaceReported, l.quorumHasSpace, l.fullDiskNodes = true, room, slices.Clone(full)
-	n.emit(SetRoom{Room: room, Full: l.fullDiskNodes})
+	l.quorumSpaceReported, l.quorumHasSpace, l.reportedFullDiskNodes = true, room, slices.Clone(full)
+	n.emit(SetRoom{Room: room, Full: l.reportedFullDiskNodes})
 }
 
 // handOverIfFull makes a leader with a full disk hand over to the fit follower with the most free space, provided that
@@ -134,7 +134,7 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 			to = p
 		case p.standing == Voter && p.keepsUp(n.now, &n.cfg): // its progress may not be known yet
 			pending = true
-		case p.installAcked && n.now-p.lastHeardAt <= n.cfg.Lease:
+		case p.joinedAsFollower && n.now-p.lastHeardAt <= n.cfg.Lease:
 			lacking = true
 		case n.replacedDamagedLeader && n.replacedDamagedLeaderAt > p.lastHeardAt:
 			// A damaged leader has already handed over once during this follower's absence.
@@ -164,7 +164,7 @@ func (n *Node) Outpaced(now time.Duration, fastest NodeID) {
 	if p := n.peer(fastest); p != nil && n.role == leader && n.leadership.serving && n.peersInSync(nil) &&
 		!p.diskSpace.Full &&
 		p.unfitReasons == 0 && p.diskSpace.Room >= n.cfg.MinRoom &&
-		!(n.sawResignation && n.now-n.resignationAt < minHandoverInterval) {
+		!(n.sawUnplannedResignation && n.now-n.resignationAt < minHandoverInterval) {
 		n.handOver(p, EventOutpaced, 0)
 	}
 	n.maybeHandOverAndEmitState()
@@ -172,7 +172,7 @@ func (n *Node) Outpaced(now time.Duration, fastest NodeID) {
 
 // absentSince returns when an absent follower was last heard from, or when its session ended.
 func (p *peerState) absentSince() time.Duration {
-	if p.installAcked {
+	if p.joinedAsFollower {
 		return p.lastHeardAt
 	}
 	return p.sessionEndedAt
@@ -182,7 +182,7 @@ func (p *peerState) absentSince() time.Duration {
 // node's, while the third node still waits for the lease to expire. If the successor fails, an ordinary election
 // follows once the lease has expired.
 func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
-	n.sawResignation, n.resignationAt = what != EventTransfer, n.now
+	n.sawUnplannedResignation, n.resignationAt = what != EventTransfer, n.now
 	n.emitEvent(what, to.id, why)
 	n.stepDown(what == EventTransfer)
 	resign := Message{Kind: KindResign, Epoch: n.state.Promised, Nominated: what == EventTransfer}

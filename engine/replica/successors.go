@@ -18,7 +18,7 @@ type successorChooser struct {
 // qualifies.
 func (s *successorChooser) choose(avoid NodeID) (to NodeID) {
 	for i := range s.peers {
-		if p := &s.peers[i]; s.qualifies(p) && (to == 0 || to == avoid) {
+		if p := &s.peers[i]; s.canTakeOver(p) && (to == 0 || to == avoid) {
 			to = p.id
 		}
 	}
@@ -26,13 +26,13 @@ func (s *successorChooser) choose(avoid NodeID) (to NodeID) {
 }
 
 // canTakeOver reports whether p is fit and caught up, and would have a majority.
-func (s *successorChooser) qualifies(p *peerState) bool {
+func (s *successorChooser) canTakeOver(p *peerState) bool {
 	if p.unfitReasons != 0 || !s.isLiveVoterWithSpace(p) || p.unflushedBytes() > MaxTransferLag {
 		return false
 	}
 	// A stalled shard of the leader reports no progress. So a follower that had flushed every committed round at the
 	// last report qualifies, however old that report is.
-	lags := func(l peerLog) bool {
+	lags := func(l followerLogProgress) bool {
 		return !l.caughtUpUnderThisLeader || (l.lastRoundUnflushed && !l.flushedAllCommitted && s.now-l.lagSampledAt > s.cfg.QuorumTimeout)
 	}
 	if s.followerProgressKnown && slices.ContainsFunc(p.logs, lags) {
@@ -53,5 +53,5 @@ func (s *successorChooser) qualifies(p *peerState) bool {
 
 // isLiveVoterWithSpace reports whether p is a connected voter with free space.
 func (s *successorChooser) isLiveVoterWithSpace(p *peerState) bool {
-	return p.installAcked && p.standing == Voter && s.now-p.lastHeardAt <= s.cfg.Lease && !p.diskSpace.Full
+	return p.joinedAsFollower && p.standing == Voter && s.now-p.lastHeardAt <= s.cfg.Lease && !p.diskSpace.Full
 }

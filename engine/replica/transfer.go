@@ -26,7 +26,7 @@ var (
 )
 
 // chosenSuccessor is a leader's choice of a successor. The zero value is none.
-type nomination struct {
+type chosenSuccessor struct {
 	nomineeID     NodeID
 	nominatedAt   time.Duration
 	declined      bool // the nominee's latest response said that it cannot campaign
@@ -37,9 +37,9 @@ type nomination struct {
 // otherwise ends with the leadership.
 func (n *Node) Nominate(now time.Duration, id NodeID) {
 	n.advanceClock(now)
-	n.leadership.nominee = nomination{}
+	n.leadership.nominee = chosenSuccessor{}
 	if n.role == leader && n.peer(id) != nil {
-		n.leadership.nominee = nomination{nomineeID: id, nominatedAt: n.now}
+		n.leadership.nominee = chosenSuccessor{nomineeID: id, nominatedAt: n.now}
 		n.sendHeartbeats()
 	}
 	n.maybeHandOverAndEmitState()
@@ -51,7 +51,7 @@ func (n *Node) NomineeReady(now time.Duration) (flushed bool, err error) {
 	n.advanceClock(now)
 	p := n.peer(n.leadership.nominee.nomineeID)
 	switch {
-	case n.role != leader || p == nil || !p.installAcked || n.now-p.lastHeardAt > n.cfg.Lease:
+	case n.role != leader || p == nil || !p.joinedAsFollower || n.now-p.lastHeardAt > n.cfg.Lease:
 		return false, ErrNomineeDown
 	case p.standing == Learner:
 		return false, ErrNomineeLearner
@@ -68,7 +68,7 @@ func (n *Node) NomineeReady(now time.Duration) (flushed bool, err error) {
 	case n.leadership.nominee.declined:
 		return false, ErrNomineeDeclines
 	}
-	return !slices.ContainsFunc(p.logs, func(l peerLog) bool { return l.lastRoundUnflushed }), nil
+	return !slices.ContainsFunc(p.logs, func(l followerLogProgress) bool { return l.lastRoundUnflushed }), nil
 }
 
 // Transfer makes the leader step down in favour of its nominee, unless NomineeReady returns an error.

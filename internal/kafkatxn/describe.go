@@ -21,7 +21,7 @@ type Description struct {
 
 func (e *idEntry) describe() Description {
 	d := Description{ID: e.id, Owner: e.owner, Producer: e.producer, Timeout: e.txnTimeout, State: e.lastOutcome}
-	d.Used = e.txnOpen || e.lastEndedTxn > 0
+	d.Used = e.txnOpen || e.lastEndedTxnNumber > 0
 	switch {
 	case e.txnOpen:
 		d.State, d.StartedMs = Ongoing, e.lastActivityMs

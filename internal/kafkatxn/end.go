@@ -16,7 +16,7 @@ func outcomeOf(commit bool) State {
 // End commits or aborts the caller's transaction, and calls done once the transaction has ended in all its partitions.
 // The producer keeps its epoch. A request that repeats the last outcome succeeds, and so does aborting a transaction
 // that has timed out. beforeOffsetWrite, unless nil, is called just before the transaction's offsets are written.
-func (m *Machine) End(c Caller, commit bool, moving OffsetWriteHook, done func(Code)) {
+func (m *Machine) End(c Caller, commit bool, beforeOffsetWrite OffsetWriteHook, done func(Code)) {
 	outcome := outcomeOf(commit)
 	switch e, repeated, code := m.entryForEnd(c); {
 	case code != OK:
@@ -26,7 +26,7 @@ func (m *Machine) End(c Caller, commit bool, moving OffsetWriteHook, done func(C
 		if !commit {
 			next.previousProducer = NoProducer // otherwise wasReplacedAtTxnEnd would mistake this abort for a timeout
 		}
-		m.storeDecision(e, c, next, moving, done)
+		m.storeDecision(e, c, next, beforeOffsetWrite, done)
 	case e.lastOutcome == outcome:
 		done(OK)
 	case repeated:
@@ -43,9 +43,9 @@ func (m *Machine) End(c Caller, commit bool, moving OffsetWriteHook, done func(C
 //
 // If the Host does not allow version 2, EndV2 behaves like End. done then receives NoProducer, and the producer keeps
 // its epoch and sequences.
-func (m *Machine) EndV2(c Caller, commit bool, freshID int64, moving OffsetWriteHook, done func(Producer, Code)) {
+func (m *Machine) EndV2(c Caller, commit bool, freshID int64, beforeOffsetWrite OffsetWriteHook, done func(Producer, Code)) {
 	if !m.host.AllowsV2() || mutant.Is("kafka-tx-epoch-kept") {
-		m.End(c, commit, moving, withProducer(NoProducer, done))
+		m.End(c, commit, beforeOffsetWrite, withProducer(NoProducer, done))
 		return
 	}
 	outcome := outcomeOf(commit)
@@ -57,7 +57,7 @@ func (m *Machine) EndV2(c Caller, commit bool, freshID int64, moving OffsetWrite
 	case !repeated:
 		next := e.withOutcome(outcome, m.host.WallMs())
 		next.producer, next.previousProducer, next.epochRaisedByEnd = e.producer.successor(freshID), e.producer, true
-		m.storeDecision(e, c, next, moving, withProducer(next.producer, done))
+		m.storeDecision(e, c, next, beforeOffsetWrite, withProducer(next.producer, done))
 	case e.producer.Epoch == reservedEpoch: // a timeout has used up the epochs
 		next := e.idRecord
 		next.producer, next.epochRaisedByEnd = e.producer.successor(freshID), true
@@ -76,7 +76,7 @@ func (m *Machine) entryForEnd(c Caller) (e *idEntry, repeated bool, code Code) {
 	switch {
 	case e == nil || (code != Fenced && code != UnknownProducer) || !e.wasReplacedAtTxnEnd(c.Producer):
 		return e, false, code
-	case e.pendingChanges > 0:
+	case e.pendingChangeCount > 0:
 		return e, false, Busy
 	case e.txnOpen:
 		return e, false, Fenced
@@ -86,14 +86,14 @@ func (m *Machine) entryForEnd(c Caller) (e *idEntry, repeated bool, code Code) {
 
 // storeDecision stores `next`, the record that ends the transaction of e. e must have no change in progress. For a
 // commit, the same write copies the staged offsets to the table of Kafka groups' offsets.
-func (m *Machine) storeDecision(e *idEntry, c Caller, next idRecord, moving OffsetWriteHook, done func(Code)) {
+func (m *Machine) storeDecision(e *idEntry, c Caller, next idRecord, beforeOffsetWrite OffsetWriteHook, done func(Code)) {
 	var w Write
 	if next.lastOutcome == CompleteCommit && len(e.stagedOffsets) > 0 {
 		if m.stagedIndex.findBusyEntry(e.stagedOffsets) != nil {
 			done(Busy)
 			return
 		}
-		w = m.offsetsWrite(e.stagedOffsets, m.reviseStaged(e.stagedOffsets, e), moving)
+		w = m.buildOffsetsWrite(e.stagedOffsets, m.reviseStagedOffsets(e.stagedOffsets, e), beforeOffsetWrite)
 	}
 	next.owner = c.nextOwner(e.describe())
 	m.beginChange(e)

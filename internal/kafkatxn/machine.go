@@ -55,7 +55,7 @@ type idEntry struct {
 
 	// pendingChangeCount counts the changes in progress. It exceeds 1 only while a new leader loads the id and closes
 	// the ranges of its earlier transactions.
-	pendingChanges int
+	pendingChangeCount int
 	// closingRanges is set from when a transaction's outcome is stored until its ranges are closed.
 	closingRanges bool
 	idleWaiters   []func()
@@ -79,7 +79,7 @@ func New(h Host, rows []Row, open []Range) (*Machine, error) {
 		if err != nil {
 			return nil, fmt.Errorf("loading transactional id %q: %w", row.Key, err)
 		}
-		e := &idEntry{id: row.Key, idRecord: r, pendingChanges: 1}
+		e := &idEntry{id: row.Key, idRecord: r, pendingChangeCount: 1}
 		entries[i], m.entriesByID[e.id], byProducer[r.producer.ID] = e, e, e
 		if r.epochRaisedByEnd {
 			byProducer[r.previousProducer.ID] = e // the last transaction may have used up the epochs of that id
@@ -94,7 +94,7 @@ func New(h Host, rows []Row, open []Range) (*Machine, error) {
 			e.addRange(r)
 		case !closing[r.Txn]:
 			closing[r.Txn] = true
-			m.finishClosing(e, r.Txn)
+			m.closeLeftoverRanges(e, r.Txn)
 		}
 	}
 	now, wallMs := h.Now(), h.AgingMs(IDRetention)
@@ -113,13 +113,13 @@ func New(h Host, rows []Row, open []Range) (*Machine, error) {
 
 // closeLeftoverRanges closes the ranges of a transaction whose outcome an earlier leader stored. e is nil if no entry
 // has t's producer id, which happens when the write that aborted t also changed the producer id.
-func (m *Machine) finishClosing(e *idEntry, t Txn) {
+func (m *Machine) closeLeftoverRanges(e *idEntry, t Txn) {
 	if e == nil {
 		m.host.CloseRanges(Outcome{Txn: t}, func() {})
 		return
 	}
-	last, committed := e.lastCommitted()
-	e.pendingChanges++
+	last, committed := e.lastTxnAndOutcome()
+	e.pendingChangeCount++
 	e.closingRanges = true
 	m.host.CloseRanges(Outcome{t, committed && t == last}, func() { m.endChange(e) })
 }
@@ -141,14 +141,14 @@ func (m *Machine) deadlineHeapOf(e *idEntry) *container.Heap[*idEntry] {
 // beginChange marks an entry as busy, and takes it out of its deadline heap. The entry must have no change in progress.
 func (m *Machine) beginChange(e *idEntry) {
 	m.deadlineHeapOf(e).Remove(e.heapPosition - 1)
-	e.pendingChanges++
+	e.pendingChangeCount++
 }
 
 // endChange ends a change of an entry. If no other is in progress, it returns the entry to its deadline heap and wakes
 // the WhenIdle callers. An entry without a producer has no stored row, and is deleted instead.
 func (m *Machine) endChange(e *idEntry) {
-	e.pendingChanges--
-	if e.pendingChanges > 0 {
+	e.pendingChangeCount--
+	if e.pendingChangeCount > 0 {
 		return
 	}
 	e.closingRanges = false
@@ -171,7 +171,7 @@ func (m *Machine) endChange(e *idEntry) {
 // the Machine.
 func (m *Machine) WhenIdle(id string, wake func()) {
 	e := m.entriesByID[id]
-	if e != nil && e.pendingChanges == 0 {
+	if e != nil && e.pendingChangeCount == 0 {
 		e = m.stagedIndex.findBusyEntry(e.stagedOffsets)
 	}
 	if e != nil {
@@ -197,7 +197,7 @@ func (m *Machine) addRecordToWrite(w Write, e *idEntry, next idRecord, done func
 		done(code)
 	}
 	w.IDRows = append(w.IDRows, Row{e.id, next.encode()})
-	ends, previousStored := next.lastEndedTxn != e.lastEndedTxn, w.OnStored
+	ends, previousStored := next.lastEndedTxnNumber != e.lastEndedTxnNumber, w.OnStored
 	if ends {
 		w.EndedTxn, w.OnRangesClosed = &Outcome{e.currentTxn(), next.lastOutcome == CompleteCommit}, func() { finish(OK) }
 	}
@@ -230,7 +230,7 @@ func (m *Machine) applyRecord(e *idEntry, next idRecord) {
 		e.deadline = m.host.Now() + next.txnTimeout
 	}
 	switch {
-	case next.lastEndedTxn == e.lastEndedTxn:
+	case next.lastEndedTxnNumber == e.lastEndedTxnNumber:
 	case next.lastOutcome == CompleteCommit:
 		m.totals.Committed++
 	default:
@@ -272,7 +272,7 @@ func (m *Machine) Tick() (timedOut []string) {
 	}
 	if len(expired) > 0 {
 		m.earliestExpiryAt = now + retryDelay
-		m.host.Write(m.deletionWrite(expired...))
+		m.host.Write(m.buildDeletionWrite(expired...))
 	}
 	return timedOut
 }
@@ -289,7 +289,7 @@ func (m *Machine) abortAndFence(e *idEntry, done func(Code)) {
 
 // buildDeletionWrite returns the write that deletes the entries' rows. The caller must have begun a change on each
 // entry, which the write's callback ends.
-func (m *Machine) deletionWrite(entries ...*idEntry) (w Write) {
+func (m *Machine) buildDeletionWrite(entries ...*idEntry) (w Write) {
 	for _, e := range entries {
 		w.IDRows = append(w.IDRows, Row{Key: e.id})
 	}

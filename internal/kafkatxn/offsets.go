@@ -52,7 +52,7 @@ func (s *stagedOffsetIndex) remove(e *idEntry, offsets []stagedOffset) {
 func (s *stagedOffsetIndex) findBusyEntry(offsets []stagedOffset) *idEntry {
 	for _, o := range offsets {
 		for _, e := range s.entriesByKey[o.Key] {
-			if e.pendingChanges > 0 {
+			if e.pendingChangeCount > 0 {
 				return e
 			}
 		}
@@ -135,7 +135,7 @@ func (m *Machine) Unstable(prefix string) map[string]bool {
 //
 // If one of those transactions has a change in progress, Supersede does nothing and returns that
 // transactional id. The caller can wait for the id with WhenIdle.
-func (m *Machine) Supersede(rows []Row, moving OffsetWriteHook) (busyID string) {
+func (m *Machine) Supersede(rows []Row, beforeOffsetWrite OffsetWriteHook) (busyID string) {
 	var changes []stagedOffset
 	for _, row := range rows {
 		if len(m.stagedIndex.entriesByKey[row.Key]) > 0 {
@@ -145,8 +145,8 @@ func (m *Machine) Supersede(rows []Row, moving OffsetWriteHook) (busyID string) 
 	if e := m.stagedIndex.findBusyEntry(changes); e != nil {
 		return e.id
 	}
-	if revisions := m.reviseStaged(changes, nil); len(revisions) > 0 {
-		m.host.Write(m.offsetsWrite(changes, revisions, moving))
+	if revisions := m.reviseStagedOffsets(changes, nil); len(revisions) > 0 {
+		m.host.Write(m.buildOffsetsWrite(changes, revisions, beforeOffsetWrite))
 	}
 	return ""
 }
@@ -162,11 +162,11 @@ type offsetRevision struct {
 // reviseStagedOffsets returns a revision for each transaction that staged one of the changed offsets earlier, with a
 // different value. committer is the entry whose commit makes the changes, or nil. No entry that has staged one of the
 // changed keys may have a change in progress.
-func (m *Machine) reviseStaged(changes []stagedOffset, by *idEntry) (revisions []*offsetRevision) {
+func (m *Machine) reviseStagedOffsets(changes []stagedOffset, committer *idEntry) (revisions []*offsetRevision) {
 	byEntry, total := map[*idEntry]*offsetRevision{}, m.stagedIndex.totalBytes
 	for _, change := range changes {
 		for _, e := range m.stagedIndex.entriesByKey[change.Key] {
-			if e == by {
+			if e == committer {
 				continue
 			}
 			i, _ := slices.BinarySearchFunc(e.stagedOffsets, change.Key, func(o stagedOffset, key string) int {
@@ -176,7 +176,7 @@ func (m *Machine) reviseStaged(changes []stagedOffset, by *idEntry) (revisions [
 			// A record of version 1 has no stageOrder. Of two such offsets, the one whose transaction began first
 			// counts as the earlier.
 			earlier := old.stageOrder < change.stageOrder ||
-				(old.stageOrder == change.stageOrder && e.lastActivityMs < by.lastActivityMs)
+				(old.stageOrder == change.stageOrder && e.lastActivityMs < committer.lastActivityMs)
 			if !earlier || bytes.Equal(old.Value, change.Value) {
 				continue
 			}
@@ -200,13 +200,13 @@ func (m *Machine) reviseStaged(changes []stagedOffset, by *idEntry) (revisions [
 
 // buildOffsetsWrite returns the write that stores offsets and revisions. The revised entries are busy until it has
 // ended.
-func (m *Machine) offsetsWrite(offsets []stagedOffset, revisions []*offsetRevision, moving OffsetWriteHook) Write {
+func (m *Machine) buildOffsetsWrite(offsets []stagedOffset, revisions []*offsetRevision, beforeOffsetWrite OffsetWriteHook) Write {
 	w := Write{Offsets: make([]Row, len(offsets))}
 	for i, o := range offsets {
 		w.Offsets[i] = o.Row
 	}
-	if moving != nil {
-		w.OnStored = moving(w.Offsets)
+	if beforeOffsetWrite != nil {
+		w.OnStored = beforeOffsetWrite(w.Offsets)
 	}
 	for _, r := range revisions {
 		next := r.entry.idRecord

@@ -27,8 +27,8 @@ type idRecord struct {
 	lastActivityMs uint64
 	// lastEndedTxnNumber is the number of the last transaction that has ended, and lastOutcome is its result. For a new
 	// producer lastOutcome is Empty, which counts as aborted.
-	lastEndedTxn uint64
-	lastOutcome  State
+	lastEndedTxnNumber uint64
+	lastOutcome        State
 	// txnOpen is set while a transaction is open. The stored flag may be unset for a transaction that has ranges,
 	// because New infers it from them.
 	txnOpen bool
@@ -50,16 +50,18 @@ const (
 var bigEndian = binary.BigEndian
 
 // currentTxn returns the open transaction, or the next one if none is open.
-func (r *idRecord) currentTxn() Txn { return Txn{r.producer.ID, r.producer.Epoch, r.lastEndedTxn + 1} }
+func (r *idRecord) currentTxn() Txn {
+	return Txn{r.producer.ID, r.producer.Epoch, r.lastEndedTxnNumber + 1}
+}
 
 // lastTxnAndOutcome returns the last transaction that has ended, and whether it committed. The result is valid for as
 // long as that transaction has open ranges, because the record does not change until they are closed.
-func (r *idRecord) lastCommitted() (Txn, bool) {
+func (r *idRecord) lastTxnAndOutcome() (Txn, bool) {
 	p := r.producer
 	if r.epochRaisedByEnd {
 		p = r.previousProducer
 	}
-	return Txn{p.ID, p.Epoch, r.lastEndedTxn}, r.lastOutcome == CompleteCommit
+	return Txn{p.ID, p.Epoch, r.lastEndedTxnNumber}, r.lastOutcome == CompleteCommit
 }
 
 // wasReplacedAtTxnEnd reports whether p was replaced when the last transaction ended, by EndV2 or by a timeout.
@@ -69,8 +71,8 @@ func (r *idRecord) wasReplacedAtTxnEnd(p Producer) bool {
 
 // withOutcome returns a copy of the record in which the current transaction has ended.
 func (r idRecord) withOutcome(outcome State, nowMs uint64) idRecord {
-	r.lastEndedTxn, r.lastOutcome, r.txnOpen, r.stagedOffsets, r.lastActivityMs =
-		r.lastEndedTxn+1, outcome, false, nil, nowMs
+	r.lastEndedTxnNumber, r.lastOutcome, r.txnOpen, r.stagedOffsets, r.lastActivityMs =
+		r.lastEndedTxnNumber+1, outcome, false, nil, nowMs
 	r.epochRaisedByEnd = false
 	return r
 }
@@ -93,7 +95,7 @@ func (r *idRecord) encode() []byte {
 		b = bigEndian.AppendUint16(bigEndian.AppendUint64(b, uint64(p.ID)), uint16(p.Epoch))
 	}
 	b = bigEndian.AppendUint32(b, uint32(r.txnTimeout.Milliseconds()))
-	b = append(bigEndian.AppendUint64(bigEndian.AppendUint64(b, r.lastActivityMs), r.lastEndedTxn),
+	b = append(bigEndian.AppendUint64(bigEndian.AppendUint64(b, r.lastActivityMs), r.lastEndedTxnNumber),
 		byte(r.lastOutcome), 0)
 	if r.txnOpen {
 		b[len(b)-1] |= flagOpen
@@ -139,7 +141,7 @@ func decodeRecord(value []byte) (idRecord, error) {
 	r := idRecord{
 		producer: producer(value[1:]), previousProducer: producer(value[11:]),
 		txnTimeout:     time.Duration(bigEndian.Uint32(value[21:])) * time.Millisecond,
-		lastActivityMs: bigEndian.Uint64(value[25:]), lastEndedTxn: bigEndian.Uint64(value[33:]),
+		lastActivityMs: bigEndian.Uint64(value[25:]), lastEndedTxnNumber: bigEndian.Uint64(value[33:]),
 		lastOutcome: State(value[41]), txnOpen: value[42]&flagOpen != 0,
 		epochRaisedByEnd: value[42]&flagEpochRaised != 0,
 		formatV2:         value[0] == 2,
@@ -172,12 +174,12 @@ func FenceRestoredID(value []byte) (fenced []byte, committed *Txn, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("restoring a transactional id: %w", err)
 	}
-	if t, ok := r.lastCommitted(); ok {
+	if t, ok := r.lastTxnAndOutcome(); ok {
 		committed = &t
 	}
-	used := r.txnOpen || r.lastEndedTxn > 0
+	used := r.txnOpen || r.lastEndedTxnNumber > 0
 	if r = r.withOutcome(Empty, r.lastActivityMs); !used {
-		r.lastEndedTxn = 0 // stay unused; otherwise an administrator who only fenced the id would own it
+		r.lastEndedTxnNumber = 0 // stay unused; otherwise an administrator who only fenced the id would own it
 	}
 	r.producer.Epoch, r.previousProducer = reservedEpoch, NoProducer
 	return r.encode(), committed, nil

@@ -30,7 +30,7 @@ func unhex(t testing.TB, text string) []byte {
 func TestRecord_FrozenBytes(t *testing.T) {
 	want := idRecord{
 		producer: Producer{0x0102030405060708, 9}, previousProducer: Producer{0x1112131415161718, 8}, txnTimeout: time.Minute,
-		lastActivityMs: 0x18000000001, lastEndedTxn: 5, lastOutcome: CompleteCommit, txnOpen: true, owner: "ann",
+		lastActivityMs: 0x18000000001, lastEndedTxnNumber: 5, lastOutcome: CompleteCommit, txnOpen: true, owner: "ann",
 		stagedOffsets: []stagedOffset{{Row: Row{"k", []byte("v1")}}},
 	}
 	if got, err := decodeRecord(frozen(t)); err != nil || !reflect.DeepEqual(got, want) {

@@ -25,7 +25,7 @@ func (m *Machine) Init(c Caller, timeout time.Duration, freshID int64, done func
 		m.createID(c, timeout, freshID, done)
 	case !c.MayUse(e.describe()):
 		done(NoProducer, NotOwner)
-	case e.pendingChanges > 0:
+	case e.pendingChangeCount > 0:
 		done(NoProducer, Busy)
 	case e.wasReplacedAtTxnEnd(c.Producer) && !e.txnOpen &&
 		e.producer.Epoch < reservedEpoch: // the next epoch is still unused
@@ -61,9 +61,9 @@ func (m *Machine) createID(c Caller, timeout time.Duration, freshID int64, done 
 		}
 		oldest := m.idleEntries[0]
 		m.beginChange(oldest)
-		w = m.deletionWrite(oldest)
+		w = m.buildDeletionWrite(oldest)
 	}
-	e := &idEntry{id: c.ID, idRecord: idRecord{producer: NoProducer}, pendingChanges: 1}
+	e := &idEntry{id: c.ID, idRecord: idRecord{producer: NoProducer}, pendingChangeCount: 1}
 	m.entriesByID[e.id] = e
 	m.replaceProducer(e, c, timeout, freshID, w, done)
 }
@@ -116,7 +116,7 @@ func (m *Machine) Holds(c Caller) Code {
 // producer (see Holds) and no change of the id is in progress.
 func (m *Machine) callerEntry(c Caller) (*idEntry, Code) {
 	e, code := m.entriesByID[c.ID], m.Holds(c)
-	if code == OK && e.pendingChanges > 0 {
+	if code == OK && e.pendingChangeCount > 0 {
 		code = Busy
 	}
 	return e, code

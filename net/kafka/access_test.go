@@ -73,7 +73,7 @@ const (
 var operations = []operation{
 	{produceRequest("orders", 0, encode("none", values("a"))), "producer"},
 	{fetchRequest("orders", 0), "consumer outsider"},
-	{offsetRequest("orders", latestOffset), anyGrant},
+	{offsetRequest("orders", latestOffsetQuery), anyGrant},
 	{&kmsg.OffsetForLeaderEpochRequest{Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{
 		Topic: "orders", Partitions: make([]kmsg.OffsetForLeaderEpochRequestTopicPartition, 1),
 	}}}, anyGrant},
@@ -81,8 +81,8 @@ var operations = []operation{
 	{describeRequest("orders"), anyGrant},
 	{createRequest("orders.new", 1), "admin"},
 	{&kmsg.DeleteTopicsRequest{TopicNames: []string{"orders.new"}}, "admin"},
-	{replaceRequest("orders", retentionMs, "-1"), "admin"},
-	{editRequest("orders", kmsg.IncrementalAlterConfigOpSet, retentionMs, "-1"), "admin"},
+	{replaceRequest("orders", retentionMsConfig, "-1"), "admin"},
+	{editRequest("orders", kmsg.IncrementalAlterConfigOpSet, retentionMsConfig, "-1"), "admin"},
 	{&kmsg.JoinGroupRequest{Group: "billing"}, "consumer"},
 	{&kmsg.SyncGroupRequest{Group: "billing"}, "consumer"},
 	{&kmsg.HeartbeatRequest{Group: "billing"}, "consumer"},
@@ -196,7 +196,7 @@ func TestAccess_EveryServedKeyAgainstEveryGrant(t *testing.T) {
 			}
 		}
 	}
-	if end := b.dial().logIn("root").offset("orders", latestOffset).Offset; end != 2 {
+	if end := b.dial().logIn("root").offset("orders", latestOffsetQuery).Offset; end != 2 {
 		t.Errorf("%d messages were stored, but only root and producer may publish", end)
 	}
 }
@@ -263,7 +263,7 @@ func TestAccess_ReloadAppliesToOpenConnections(t *testing.T) {
 	req := fetchRequest("orders", 0)
 	req.MaxWaitMillis = 50_000
 	waiting.send(req)
-	root.offset("orders", latestOffset) // gives the Fetch time to start waiting
+	root.offset("orders", latestOffsetQuery) // gives the Fetch time to start waiting
 	b.opts.Access.Update(rules(map[string]string{"root": grants["root"], "consumer": grants["stranger"]}))
 	idle.expectClosed("a removed token")
 	root.store("orders", encode("none", values("a")))

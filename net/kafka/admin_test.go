@@ -21,13 +21,13 @@ func TestCreateTopics_Refusals(t *testing.T) {
 		createRequest("a..b", 1):   api.ErrInvalidTopic,
 		createRequest("größe", 1):  api.ErrInvalidTopic,
 		createRequest("$dlq.g", 1): api.ErrInvalidTopic,
-		createRequest(strings.Repeat("n", 250), 1): api.ErrInvalidTopic,
-		createRequest("n", 0):                      api.ErrInvalidPartitions,
-		createRequest("n", 1<<16+1):                api.ErrInvalidPartitions,
-		createRequest("n", 1, "retention", "1"):    api.ErrInvalidConfig,
-		createRequest("n", 1, retentionMs, "1h"):   api.ErrInvalidConfig,
-		createRequest("n", 1, cleanupPolicy, "x"):  api.ErrInvalidConfig,
-		createRequest("n", 1, "flush.ms", "1\n2"):  api.ErrInvalidConfig,
+		createRequest(strings.Repeat("n", 250), 1):      api.ErrInvalidTopic,
+		createRequest("n", 0):                           api.ErrInvalidPartitions,
+		createRequest("n", 1<<16+1):                     api.ErrInvalidPartitions,
+		createRequest("n", 1, "retention", "1"):         api.ErrInvalidConfig,
+		createRequest("n", 1, retentionMsConfig, "1h"):  api.ErrInvalidConfig,
+		createRequest("n", 1, cleanupPolicyConfig, "x"): api.ErrInvalidConfig,
+		createRequest("n", 1, "flush.ms", "1\n2"):       api.ErrInvalidConfig,
 	} {
 		if got := ask[*kmsg.CreateTopicsResponse](c, req).Topics[0]; got.ErrorCode != code || (got.Configs == nil && code == 0) {
 			t.Errorf("%+v: error %d, want %d", req.Topics[0], got.ErrorCode, code)
@@ -59,7 +59,7 @@ func TestTopicIDs_AreStableAndNeverReused(t *testing.T) {
 		t.Errorf("deleting again: %+v", got)
 	}
 	c.create("t", 1)
-	if code := ask[*kmsg.MetadataResponse](c, byID).Topics[0].ErrorCode; code != api.ErrUnknownTopicID || c.offset("t", latestOffset).Offset != 0 {
+	if code := ask[*kmsg.MetadataResponse](c, byID).Topics[0].ErrorCode; code != api.ErrUnknownTopicID || c.offset("t", latestOffsetQuery).Offset != 0 {
 		t.Errorf("the old id has error %d, or the new topic is not empty", code)
 	}
 }
@@ -104,14 +104,14 @@ func TestConfigs_MapToRetentionAndAreReportedBack(t *testing.T) {
 		reported  string
 		retention metadata.Retention
 	}{
-		{createRequest("t", 1, retentionMs, "60000", "segment.ms", "5"), "retention.ms=60000 segment.ms=5", metadata.Retention{Ms: 60000}},
-		{editRequest("t", set, cleanupPolicy, "compact"), "cleanup.policy=compact retention.ms=60000 segment.ms=5", metadata.Retention{Ms: 60000}},
-		{editRequest("t", kmsg.IncrementalAlterConfigOpAppend, cleanupPolicy, "delete"), "cleanup.policy=compact,delete retention.ms=60000 segment.ms=5", metadata.Retention{Ms: 60000}},
-		{replaceRequest("t", retentionBytes, "5000"), "retention.bytes=5000", metadata.Retention{Bytes: 5000}},
-		{editRequest("t", set, retentionMs, "0"), "retention.bytes=5000 retention.ms=1000", metadata.Retention{Ms: 1000, Bytes: 5000}},
-		{editRequest("t", set, retentionMs, "-7"), "retention.bytes=5000 retention.ms=1000", metadata.Retention{Ms: 1000, Bytes: 5000}},
-		{editRequest("t", set, retentionMs, "9223372036854775807"), "retention.bytes=5000 retention.ms=9223372036854775807", metadata.Retention{Bytes: 5000}},
-		{editRequest("t", remove, retentionBytes, ""), "retention.ms=9223372036854775807", metadata.Retention{}},
+		{createRequest("t", 1, retentionMsConfig, "60000", "segment.ms", "5"), "retention.ms=60000 segment.ms=5", metadata.Retention{Ms: 60000}},
+		{editRequest("t", set, cleanupPolicyConfig, "compact"), "cleanup.policy=compact retention.ms=60000 segment.ms=5", metadata.Retention{Ms: 60000}},
+		{editRequest("t", kmsg.IncrementalAlterConfigOpAppend, cleanupPolicyConfig, "delete"), "cleanup.policy=compact,delete retention.ms=60000 segment.ms=5", metadata.Retention{Ms: 60000}},
+		{replaceRequest("t", retentionBytesConfig, "5000"), "retention.bytes=5000", metadata.Retention{Bytes: 5000}},
+		{editRequest("t", set, retentionMsConfig, "0"), "retention.bytes=5000 retention.ms=1000", metadata.Retention{Ms: 1000, Bytes: 5000}},
+		{editRequest("t", set, retentionMsConfig, "-7"), "retention.bytes=5000 retention.ms=1000", metadata.Retention{Ms: 1000, Bytes: 5000}},
+		{editRequest("t", set, retentionMsConfig, "9223372036854775807"), "retention.bytes=5000 retention.ms=9223372036854775807", metadata.Retention{Bytes: 5000}},
+		{editRequest("t", remove, retentionBytesConfig, ""), "retention.ms=9223372036854775807", metadata.Retention{}},
 	} {
 		c.receiveAfter(step.req)
 		var reported []string

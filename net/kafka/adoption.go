@@ -34,7 +34,7 @@ func (r *linkRequest) checkAdoption(encoded []byte) (kafkahome.TopicUsers, error
 	if err := r.view.Engine.CheckAdoption(r.ctx, route); err != nil {
 		return kafkahome.TopicUsers{}, err
 	}
-	return r.usersOf(route.Topic)
+	return r.plainTopicUsers(route.Topic)
 }
 
 // validateAdoption decodes the route, and checks that the topic may become a spread topic, apart from what the engine
@@ -52,15 +52,15 @@ func (r *linkRequest) validateAdoption(encoded []byte) (route protocol.TopicRout
 	}
 	// A transaction may still begin after this check. It then fails and aborts, like any transaction that writes to a
 	// spread topic.
-	if id := r.openTransaction(route.Topic); id != "" {
-		return route, false, routeConflict("topic %.64q cannot be adopted: transaction %.64q is writing to it, "+
+	if id := r.openTransactionID(route.Topic); id != "" {
+		return route, false, routeConflictError("topic %.64q cannot be adopted: transaction %.64q is writing to it, "+
 			"and transactions cannot write spread topics", route.Topic, id)
 	}
 	return route, false, nil
 }
 
 // openTransactionID returns the id of a transaction that writes to a topic, or "".
-func (r *linkRequest) openTransaction(topic string) (id string) {
+func (r *linkRequest) openTransactionID(topic string) (id string) {
 	t, ok := r.view.Registry.ByName(topic)
 	if !ok {
 		return ""
@@ -78,10 +78,10 @@ func (r *linkRequest) openTransaction(topic string) (id string) {
 // plainTopicUsers returns the transactional ids, groups and native connections that use a plain topic. It finds the
 // topic's producers in the deduplication state, because the transaction coordinator forgets a transaction's partitions
 // when the transaction ends.
-func (r *linkRequest) usersOf(topic string) (users kafkahome.TopicUsers, err error) {
+func (r *linkRequest) plainTopicUsers(topic string) (users kafkahome.TopicUsers, err error) {
 	t, ok := r.view.Registry.ByName(topic)
 	if !ok {
-		return users, routeConflict("topic %.64q was created meanwhile; repeat the command", topic)
+		return users, routeConflictError("topic %.64q was created meanwhile; repeat the command", topic)
 	}
 	producers, err := r.view.Engine.KafkaProducers(r.ctx, t.ID)
 	if err != nil {
@@ -107,10 +107,10 @@ func (r *linkRequest) usersOf(topic string) (users kafkahome.TopicUsers, err err
 
 // prepareGroupsForGrowth commits offset 0 in a growing topic's new partitions, for each Kafka group that reads the
 // topic.
-func (r *linkRequest) extendGroups(e kafkahome.Extension) (kafkahome.Rewound, error) {
+func (r *linkRequest) prepareGroupsForGrowth(e kafkahome.Extension) (kafkahome.Rewound, error) {
 	t, ok := r.view.Registry.ByName(e.Topic)
 	if !ok || t.Route == nil || t.Route.ID != e.Route {
-		return kafkahome.Rewound{}, routeConflict("the home has no spread topic %.64q with route id %d", e.Topic, e.Route)
+		return kafkahome.Rewound{}, routeConflictError("the home has no spread topic %.64q with route id %d", e.Topic, e.Route)
 	}
 	added, ok := r.s.groups.PrepareTopicGrowth(t, int(e.Partitions))
 	if !ok {

@@ -51,7 +51,7 @@ func TestAdoption_TheCheckNamesEarlierTransactionsAndChangesNothing(t *testing.T
 	home := g.home.dial()
 	home.create("clicks", 2)
 	home.create("idempotent", 2)
-	home.create("compacted", 2, cleanupPolicy, "compact")
+	home.create("compacted", 2, cleanupPolicyConfig, "compact")
 	home.store("idempotent", encode("none", values("a"), from(5, 0, 0)))
 	home.expect(commitRequest("billing", "clicks"))
 	home.transactor("elsewhere", time.Minute)

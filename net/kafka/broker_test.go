@@ -100,12 +100,12 @@ func (b *testBroker) stop() {
 		}
 	}
 	m := b.kafka.memory
-	if !m.light.TryAcquire(lightBudget) ||
-		!m.small.TryAcquire(smallBudget) || !m.produce.TryAcquire(produceBudget) || !m.decoded.TryAcquire(decodedBudget) ||
+	if !m.lightProducers.TryAcquire(lightProducerBudget) ||
+		!m.smallRequests.TryAcquire(smallRequestBudget) || !m.produce.TryAcquire(produceBudget) || !m.decodedRequests.TryAcquire(decodedRequestBudget) ||
 		!m.login.TryAcquire(loginBudget) || !m.fetch.TryAcquire(fetchBudget) || !m.readAhead.TryAcquire(readAheadBudget) {
 		b.t.Error("a memory budget was not given back")
 	}
-	if n := m.borrowedReads.Load(); n != 0 {
+	if n := m.borrowedReadCount.Load(); n != 0 {
 		b.t.Errorf("%d reads were not given back to the engine", n)
 	}
 }

@@ -89,7 +89,7 @@ func (l *keyedLog) awaitSurvivors(n int) {
 	l.until(fmt.Sprint(n, " messages survive"), func() bool {
 		s := l.stats()
 		return s.Survivors == uint64(n) && s.UncompactedBytes == 0 &&
-			l.conn.offset("t", latestOffset).Offset == int64(len(l.published))
+			l.conn.offset("t", latestOffsetQuery).Offset == int64(len(l.published))
 	})
 }
 
@@ -195,7 +195,7 @@ func TestCompaction_EveryKindOfReadGetsTheSurvivors(t *testing.T) {
 		middle := want[len(want)/2]
 		l.want("a reader from a gap", l.read(client.AtSequence(uint64(want[len(want)-1]))), want[len(want)-1:])
 		l.want("a reader by time", l.read(client.AtTime(time.Unix(1, 0))), want)
-		first, timed := l.conn.offset("t", earliestOffset).Offset, l.conn.offset("t", 1000+middle).Offset
+		first, timed := l.conn.offset("t", earliestOffsetQuery).Offset, l.conn.offset("t", 1000+middle).Offset
 		if first != 0 || timed != middle {
 			t.Errorf("the earliest offset is %d and that of a time %d, want 0 and %d", first, timed, middle)
 		}

@@ -80,7 +80,7 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
 		case asked.ResourceType == kmsg.ConfigResourceTypeBroker:
 			out.Configs = c.brokerConfigs()
 		case asked.ResourceType == kmsg.ConfigResourceTypeGroupConfig:
-			c.s.shares.DescribeConfigs(&c.Call, &out)
+			c.s.shareCoordinator.DescribeConfigs(&c.Call, &out)
 		case asked.ResourceType != kmsg.ConfigResourceTypeTopic:
 			out.ErrorCode, out.ErrorMessage = api.ErrInvalidRequest, new("only topics, groups and brokers have configs")
 		case !c.MayDescribe(asked.ResourceName):
@@ -105,8 +105,8 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
 type configChange struct {
 	configResource
 	// replacesAll is set if all existing configs are cleared before the edits are applied.
-	replace bool
-	edits   []configEdit
+	replacesAll bool
+	edits       []configEdit
 	// finishesImport is set if the change also ends the topic's import, after which ordinary producers may write to the
 	// topic.
 	finishesImport bool
@@ -125,7 +125,7 @@ func (c *conn) alterConfigs(req *kmsg.AlterConfigsRequest) kmsg.Response {
 	}
 	changes := make([]configChange, len(req.Resources))
 	for i, asked := range req.Resources {
-		changes[i] = configChange{configResource: configResource{asked.ResourceType, asked.ResourceName}, replace: true}
+		changes[i] = configChange{configResource: configResource{asked.ResourceType, asked.ResourceName}, replacesAll: true}
 		for _, e := range asked.Configs {
 			changes[i].edits = append(changes[i].edits, configEdit{Name: e.Name, Value: e.Value})
 		}
@@ -160,7 +160,7 @@ func (c *conn) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest)
 
 // applyConfigChanges applies each change separately, and returns the results in the same order.
 func (c *conn) applyConfigChanges(changes []configChange, validateOnly bool) []refusal {
-	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	ctx, cancel := context.WithTimeout(c.Context, slowOperationTimeout)
 	defer cancel()
 	results := make([]refusal, len(changes))
 	twice := duplicateKeys(changes, func(ch configChange) configResource { return ch.configResource })
@@ -171,8 +171,8 @@ func (c *conn) applyConfigChanges(changes []configChange, validateOnly bool) []r
 		case len(duplicateKeys(ch.edits, func(e configEdit) string { return e.Name })) > 0:
 			results[i] = refuse(api.ErrInvalidRequest, "the request names a config more than once")
 		case ch.kind == kmsg.ConfigResourceTypeGroupConfig:
-			results[i].code, results[i].message = c.s.shares.AlterConfigs(ctx, &c.Call, share.ConfigChange{
-				Group: ch.name, Edits: ch.edits, Replace: ch.replace, ValidateOnly: validateOnly,
+			results[i].code, results[i].message = c.s.shareCoordinator.AlterConfigs(ctx, &c.Call, share.ConfigChange{
+				Group: ch.name, Edits: ch.edits, Replace: ch.replacesAll, ValidateOnly: validateOnly,
 			})
 		default:
 			results[i] = c.alterTopicConfigs(ctx, ch, validateOnly)
@@ -204,7 +204,7 @@ func (c *conn) alterTopicConfigs(ctx context.Context, ch configChange, validateO
 	if ch.affectsCleanup() {
 		set = t.Settings.ReportedKafkaConfigs()
 	}
-	if ch.replace {
+	if ch.replacesAll {
 		clear(set)
 	}
 	for _, e := range ch.edits {
@@ -227,7 +227,7 @@ func (c *conn) alterTopicConfigs(ctx context.Context, ch configChange, validateO
 	if validateOnly {
 		return refusal{}
 	}
-	_, r := c.declareTopic(ctx, updateOp, &protocol.Declare{
+	_, r := c.declareTopic(ctx, auditOpUpdateTopic, &protocol.Declare{
 		Topic: []byte(ch.name), Settings: configPatch(t.Settings, settings),
 		Flags: protocol.DeclareFlagUpdate | protocol.DeclareFlagSettings | protocol.DeclareFlagMerge,
 	})
@@ -239,8 +239,8 @@ func (c *conn) alterTopicConfigs(ctx context.Context, ch configChange, validateO
 
 // affectsCleanup reports whether the change may touch the cleanup policy or a retention limit.
 func (ch *configChange) affectsCleanup() bool {
-	return ch.replace || slices.ContainsFunc(ch.edits, func(e configEdit) bool {
-		return e.Name == cleanupPolicy || e.Name == retentionMs || e.Name == retentionBytes
+	return ch.replacesAll || slices.ContainsFunc(ch.edits, func(e configEdit) bool {
+		return e.Name == cleanupPolicyConfig || e.Name == retentionMsConfig || e.Name == retentionBytesConfig
 	})
 }
 

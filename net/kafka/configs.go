@@ -15,10 +15,10 @@ import (
 
 // The topic configs that have an effect. Package metadata validates all configs and maps them to native settings.
 const (
-	retentionMs     = metadata.ConfigRetentionMs
-	retentionBytes  = metadata.ConfigRetentionBytes
-	maxMessageBytes = metadata.ConfigMaxMessageBytes
-	cleanupPolicy   = metadata.ConfigCleanupPolicy
+	retentionMsConfig     = metadata.ConfigRetentionMs
+	retentionBytesConfig  = metadata.ConfigRetentionBytes
+	maxMessageBytesConfig = metadata.ConfigMaxMessageBytes
+	cleanupPolicyConfig   = metadata.ConfigCleanupPolicy
 )
 
 // configs are Kafka configs by name.
@@ -27,7 +27,7 @@ type configs map[string]string
 // topicDefaults returns the configs that are reported for a topic that does not set them.
 func topicDefaults(majority int) configs {
 	return configs{
-		retentionMs: "-1", retentionBytes: "-1", maxMessageBytes: strconv.Itoa(batch.MaxLen), cleanupPolicy: "delete",
+		retentionMsConfig: "-1", retentionBytesConfig: "-1", maxMessageBytesConfig: strconv.Itoa(batch.MaxLen), cleanupPolicyConfig: "delete",
 		metadata.ConfigTimestampType: "CreateTime", metadata.ConfigMinInSyncReplicas: strconv.Itoa(majority),
 		"compression.type": "producer", "unclean.leader.election.enable": "false",
 	}
@@ -46,7 +46,7 @@ func (c configs) edit(op kmsg.IncrementalAlterConfigOp, name string, value *stri
 		return refuse(api.ErrInvalidConfig, "append and subtract apply only to lists, and %.80q is not one", name)
 	default:
 		current, named := c[name]
-		if !named && name == cleanupPolicy {
+		if !named && name == cleanupPolicyConfig {
 			current = "delete"
 		}
 		list, items := metadata.SplitConfigList(current), metadata.SplitConfigList(*value)
@@ -71,9 +71,9 @@ func (c configs) minInSyncReplicas() int {
 func (c configs) ineffectiveNames(compacting bool) (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(c)) {
 		switch name {
-		case retentionMs, retentionBytes, maxMessageBytes, metadata.ConfigTimestampType, metadata.ConfigMinInSyncReplicas,
+		case retentionMsConfig, retentionBytesConfig, maxMessageBytesConfig, metadata.ConfigTimestampType, metadata.ConfigMinInSyncReplicas,
 			maxTimeAheadConfig:
-		case cleanupPolicy:
+		case cleanupPolicyConfig:
 			if strings.Contains(c[name], "compact") && !compacting {
 				names = append(names, name)
 			}

@@ -34,7 +34,7 @@ func (c *testConn) setConfig(topic, name, value string) {
 func TestRetention_IsDormantWhileThePolicyIsCompact(t *testing.T) {
 	b := startBroker(t, Options{})
 	c, native := b.dial(), b.client()
-	c.create("compacted", 1, cleanupPolicy, "compact")
+	c.create("compacted", 1, cleanupPolicyConfig, "compact")
 	c.create("witness", 1)
 	// Retention visits topics in order, so it has passed the first one when it has trimmed the second.
 	for _, topic := range []string{"compacted", "witness"} {
@@ -46,20 +46,20 @@ func TestRetention_IsDormantWhileThePolicyIsCompact(t *testing.T) {
 		}
 	}
 	awaitTrim := func(topic string) {
-		await.True(t, "the topic is trimmed", func() bool { return c.offset(topic, earliestOffset).Offset >= 8 })
+		await.True(t, "the topic is trimmed", func() bool { return c.offset(topic, earliestOffsetQuery).Offset >= 8 })
 	}
 	awaitTrim("witness")
-	if first := c.offset("compacted", earliestOffset).Offset; first != 0 {
+	if first := c.offset("compacted", earliestOffsetQuery).Offset; first != 0 {
 		t.Fatalf("a compacted topic begins at offset %d", first)
 	}
 	c.setConfig("compacted", "segment.ms", "5")
 	b.restart()
 	c = b.dial()
 	settings := must(b.client().TopicSettings(b.ctx(), "compacted"))
-	if !bytes.Contains(settings, []byte(`"retention_ms":1000`)) || c.config("compacted", retentionMs) != "1000" {
+	if !bytes.Contains(settings, []byte(`"retention_ms":1000`)) || c.config("compacted", retentionMsConfig) != "1000" {
 		t.Fatalf("after a change of another config, the settings are %s", settings)
 	}
-	c.receiveAfter(editRequest("compacted", kmsg.IncrementalAlterConfigOpDelete, cleanupPolicy, ""))
+	c.receiveAfter(editRequest("compacted", kmsg.IncrementalAlterConfigOpDelete, cleanupPolicyConfig, ""))
 	awaitTrim("compacted")
 }
 
@@ -117,7 +117,7 @@ func TestAdminRequests_RefuseWhatTheyNameTwice(t *testing.T) {
 			t.Errorf("%s: errors %v, want %v", kmsg.NameForKey(req.Key()), got, want)
 		}
 	}
-	if c.config("t", "flush.ms") != "" || c.config("t", cleanupPolicy) == "" || c.config("a", cleanupPolicy) != "" {
+	if c.config("t", "flush.ms") != "" || c.config("t", cleanupPolicyConfig) == "" || c.config("a", cleanupPolicyConfig) != "" {
 		t.Error("a refused request had an effect")
 	}
 }

@@ -36,15 +36,15 @@ type conn struct {
 	// from the socket field, through TLS if the connection uses it.
 	netConn net.Conn
 	reader  *bufio.Reader
-	socket  socket
+	socket  socketReader
 	// viaExternalPort is set if the client connected through Options.ExternalAddr.
-	external bool
+	viaExternalPort bool
 
 	// cancel ends Context. watchdogDeadline is the deadline of the current request; each Produce request in the
 	// pipeline has its own.
 	cancel           context.CancelCauseFunc
 	watchdogDeadline tickDeadline
-	readAge          readAge
+	readWait         readWaitTicks
 
 	login      loginState
 	info       connInfo
@@ -54,9 +54,9 @@ type conn struct {
 
 	// ingress is the connection's queue of requests for the engine in the field engine. hasQueuedRequests is set while
 	// the queue holds requests that flushIngress has not yet handed to the engine.
-	engine       *engine.Engine
-	ingress      *engine.Ingress
-	hasUnflushed bool
+	engine            *engine.Engine
+	ingress           *engine.Ingress
+	hasQueuedRequests bool
 }
 
 func newConn(s *Server, tcp *net.TCPConn) *conn {
@@ -80,7 +80,7 @@ func (c *conn) serve() {
 	c.fetcher.incremental.abandon(&c.s.fetchSessions)
 	if errors.Is(err, errBadRequest) {
 		c.s.counters.badRequests.Add(1)
-		c.s.warn(logevent.KafkaBadRequest, "Kafka connection closed", c.remoteAttr(), slog.Any("error", err))
+		c.s.warnRateLimited(logevent.KafkaBadRequest, "Kafka connection closed", c.remoteAttr(), slog.Any("error", err))
 	}
 	c.logTLSFailure(err)
 	if c.login.needsRenewal {
@@ -110,7 +110,7 @@ func (c *conn) logTLSFailure(err error) {
 		msg = "Kafka connection closed: too many TLS key updates in a row; " +
 			"raise a Java client's jdk.tls.keyLimits, or have it use TLS 1.2"
 	}
-	c.s.warn(logevent.KafkaTLSFailed, msg, c.remoteAttr(), slog.String("client", c.ClientID), slog.Any("error", err))
+	c.s.warnRateLimited(logevent.KafkaTLSFailed, msg, c.remoteAttr(), slog.String("client", c.ClientID), slog.Any("error", err))
 }
 
 // closeWithReset ends the connection with a TCP reset, so that the client tries again later. After an orderly close
@@ -145,7 +145,7 @@ func (c *conn) serveNextRequest() error {
 	if c.Context.Err() != nil {
 		return c.Context.Err() // the client may have given up on this request long ago
 	}
-	held, err := c.reserveMemory(size, reservation{c.s.memory.decoded, int64(size) * decodedSizeFactor})
+	held, err := c.reserveMemory(size, reservation{c.s.memory.decodedRequests, int64(size) * decodedSizeFactor})
 	if err != nil {
 		return err
 	}
@@ -160,15 +160,15 @@ func (c *conn) serveNextRequest() error {
 
 // readRequestSize waits for a request and consumes its size.
 func (c *conn) readRequestSize() (int, error) {
-	c.socket.flushIfFull(sizeLen)
+	c.socket.submitIfFull(sizePrefixLen)
 	c.setReadTimeout(idleTimeout)
-	b, err := c.reader.Peek(sizeLen)
+	b, err := c.reader.Peek(sizePrefixLen)
 	if err != nil {
 		return 0, err
 	}
 	size := int(int32(be.Uint32(b)))
-	c.socket.flushIfFull(size)
-	if _, err = c.reader.Discard(sizeLen); size > c.reader.Buffered() {
+	c.socket.submitIfFull(size)
+	if _, err = c.reader.Discard(sizePrefixLen); size > c.reader.Buffered() {
 		c.setReadTimeout(transferTimeout)
 	}
 	return size, err
@@ -228,11 +228,11 @@ func (c *conn) reserveMemory(size int, large reservation) (reservation, error) {
 		if _, err := c.reader.Peek(size); err != nil {
 			return reservation{}, err
 		}
-		held = reservation{c.s.memory.small, int64(size)}
+		held = reservation{c.s.memory.smallRequests, int64(size)}
 	}
 	if !held.budget.TryAcquire(held.bytes) {
 		c.flushIngress()
-		c.s.watchdog.start(&c.watchdogDeadline, c.Broker.View().Writable)
+		c.s.watchdog.startDeadline(&c.watchdogDeadline, c.Broker.View().Writable)
 		defer c.watchdogDeadline.stop()
 		if err := held.budget.Acquire(c.Context, held.bytes); err != nil {
 			return reservation{}, err
@@ -274,7 +274,7 @@ func (c *conn) reject(h requestHeader, req kmsg.Request, code int16, reason stri
 	if produce, ok := req.(*kmsg.ProduceRequest); resp == nil || (ok && produce.Acks == 0) {
 		return badRequest("%s", reason)
 	}
-	c.s.warn(logevent.KafkaRequestRefused, "Kafka request refused", c.remoteAttr(), slog.String("reason", reason))
+	c.s.warnRateLimited(logevent.KafkaRequestRefused, "Kafka request refused", c.remoteAttr(), slog.String("reason", reason))
 	return c.write(appendResponse(nil, h, resp))
 }
 
@@ -295,7 +295,7 @@ func (c *conn) handleRequest(h requestHeader, r route, frame []byte) error {
 	} else if r.unsupported {
 		return c.reject(h, req, api.ErrUnsupportedVersion, "is not served by MortarMQ; see docs/clients/kafka.md")
 	}
-	switch response, relayed, err := c.relayRequest(h, frame); {
+	switch response, relayed, err := c.relayIfNeeded(h, frame); {
 	case err != nil:
 		return err
 	case relayed && len(response) == 0:
@@ -304,7 +304,7 @@ func (c *conn) handleRequest(h requestHeader, r route, frame []byte) error {
 		return c.write(response)
 	}
 	defer c.fetcher.release()
-	c.s.watchdog.start(&c.watchdogDeadline, c.View.Writable)
+	c.s.watchdog.startDeadline(&c.watchdogDeadline, c.View.Writable)
 	defer c.watchdogDeadline.stop()
 	resp := r.serve(c, req)
 	if resp == nil {
@@ -324,8 +324,8 @@ func (c *conn) respond(h requestHeader, resp kmsg.Response) error {
 	if fetched, ok := resp.(*kmsg.FetchResponse); ok {
 		return c.respondToFetch(h, fetched)
 	}
-	c.watchdogDeadline.stop()                                // only a Fetch response still needs the disk
-	buf := getBuffer(4096 + int(c.fetcher.reserved.bytes/2)) // shareFetch reserves twice its records' size
+	c.watchdogDeadline.stop()                                      // only a Fetch response still needs the disk
+	buf := getBuffer(4096 + int(c.fetcher.reservedMemory.bytes/2)) // shareFetch reserves twice its records' size
 	defer putBuffer(buf)
 	*buf = appendResponse(*buf, h, resp)
 	return c.write(*buf)
@@ -348,26 +348,26 @@ func (c *conn) ensureIngress() *engine.Ingress {
 		c.flushIngress()
 		c.engine, c.ingress = c.View.Engine, c.View.Engine.NewIngress()
 	}
-	c.hasUnflushed = true
+	c.hasQueuedRequests = true
 	return c.ingress
 }
 
 // awaitReads hands the queued reads to the engine and waits for them. They may need the disk, so the watchdog tracks
 // how long they take.
-func (c *conn) awaitReads(g *readGroup) {
-	c.readAge.start()
+func (c *conn) awaitReads(g *engineWaitGroup) {
+	c.readWait.start()
 	c.flushIngress()
 	g.Wait()
-	c.readAge.stop()
+	c.readWait.stop()
 }
 
 // flushIngress hands the queued requests to the engine. On an idle broker the engine runs them inline on this
 // goroutine, which then also writes the responses. A single publish therefore wakes no other thread.
 func (c *conn) flushIngress() {
-	if !c.hasUnflushed {
+	if !c.hasQueuedRequests {
 		return
 	}
-	c.hasUnflushed, c.socket.queuedBytes = false, 0
+	c.hasQueuedRequests, c.socket.queuedBytes = false, 0
 	if c.ingress.Flush() {
 		c.pipeline.runningInline.Store(true)
 		c.ingress.Lend()

@@ -13,13 +13,13 @@ import (
 )
 
 // auditOpGrowTopic is the audit log's name for CreatePartitions.
-const growOp = "topic.grow"
+const auditOpGrowTopic = "topic.grow"
 
 func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest) kmsg.Response {
 	if len(req.Topics) > maxAdminEntries {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	ctx, cancel := context.WithTimeout(c.Context, slowOperationTimeout)
 	defer cancel()
 	resp := kmsg.NewPtrCreatePartitionsResponse()
 	twice := duplicateKeys(req.Topics, func(t kmsg.CreatePartitionsRequestTopic) string { return t.Topic })
@@ -90,7 +90,7 @@ func (c *conn) growTopic(ctx context.Context, topic string, partitions uint16, v
 	if err == nil {
 		err = result.Decode(payload)
 	}
-	change := access.Change{Op: growOp, Topic: topic, Detail: fmt.Sprintf("partitions=%d", partitions)}
+	change := access.Change{Op: auditOpGrowTopic, Topic: topic, Detail: fmt.Sprintf("partitions=%d", partitions)}
 	switch {
 	case err != nil:
 		return c.reportFailedChange(change, err)

@@ -15,13 +15,13 @@ import (
 )
 
 // auditOpPurgeTopic is the audit log's name for DeleteRecords.
-const purgeOp = "topic.purge"
+const auditOpPurgeTopic = "topic.purge"
 
 func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest) kmsg.Response {
 	if len(req.Topics) > maxAdminEntries {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	ctx, cancel := context.WithTimeout(c.Context, slowOperationTimeout)
 	defer cancel()
 	mergeDeleteRecordsRepeats(req)
 	resp := kmsg.NewPtrDeleteRecordsResponse()
@@ -51,7 +51,7 @@ func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []prot
 	if code == 0 && t.Route != nil { // a spread topic can only be purged whole
 		code = api.ErrPolicyViolation
 	}
-	allowed := code == 0 && c.RequireKafkaFeature() == nil && (policyDeletes(t) || t.Settings.Import.Copying())
+	allowed := code == 0 && c.RequireKafkaFeature() == nil && (policyIncludesDelete(t) || t.Settings.Import.Copying())
 	extents := make([]partitionExtent, len(asked.Partitions))
 	for i, p := range asked.Partitions {
 		e := partitionExtent{topic: t, partition: uint16(p.Partition), code: c.checkPartition(t, code, p.Partition, noEpoch)}
@@ -65,7 +65,7 @@ func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []prot
 	}
 	for i, e := range extents {
 		offset := asked.Partitions[i].Offset
-		if offset == latestOffset {
+		if offset == latestOffsetQuery {
 			offset = int64(e.lastSequence)
 		}
 		if e.code == 0 && (offset < 0 || uint64(offset) > e.lastSequence) {
@@ -81,8 +81,8 @@ func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []prot
 
 // policyIncludesDelete reports whether the cleanup.policy that DescribeConfigs shows includes "delete". The stored
 // policy may differ from it, for example if a native client has made the topic compacted.
-func policyDeletes(t *coord.Topic) bool {
-	policy, named := t.Settings.ReportedKafkaConfigs()[cleanupPolicy]
+func policyIncludesDelete(t *coord.Topic) bool {
+	policy, named := t.Settings.ReportedKafkaConfigs()[cleanupPolicyConfig]
 	return !named || strings.Contains(policy, "delete")
 }
 
@@ -99,7 +99,7 @@ func (c *conn) purgeTopic(ctx context.Context, topic string, bounds []protocol.P
 	if err == nil {
 		err = result.Decode(payload)
 	}
-	change := access.Change{Op: purgeOp, Topic: topic, Detail: access.DescribeBounds(bounds)}
+	change := access.Change{Op: auditOpPurgeTopic, Topic: topic, Detail: access.DescribeBounds(bounds)}
 	if err != nil {
 		code := c.reportFailedChange(change, err).code
 		if code == api.ErrNotController { // clients send this request to the partition's leader

@@ -10,19 +10,19 @@ func (s *Server) evictIfFull() {
 	s.mu.Lock()
 	full := len(s.conns) >= s.maxConns
 	s.mu.Unlock()
-	if full && s.unauthenticated.Len() >= minEvictableConns {
-		s.unauthenticated.Evict()
+	if full && s.unauthenticatedConns.Len() >= minEvictableConns {
+		s.unauthenticatedConns.Evict()
 	}
 }
 
 // connLimitSlot is a connection's entry in Server.conns, which counts toward the connection limit.
-type connSlot struct{ c *conn }
+type connLimitSlot struct{ c *conn }
 
 // Close closes the socket and frees the slot at once.
-func (p connSlot) Close() error {
+func (p connLimitSlot) Close() error {
 	s := p.c.s
 	err := p.c.tcp.Close()
-	s.unauthenticated.Remove(p)
+	s.unauthenticatedConns.Remove(p)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.conns, p.c)

@@ -48,7 +48,7 @@ func (p *externalPort) setNodes(o Options) error {
 	for i, n := range o.Nodes {
 		o.Nodes[i].Addr = n.ExternalAddr
 	}
-	endpoints, err := o.prepare()
+	endpoints, err := o.validateAndParseNodes()
 	if err != nil {
 		return fmt.Errorf("external addresses: %w", err)
 	}
@@ -74,20 +74,20 @@ func (p *externalPort) rewriteAddresses(h requestHeader, response []byte) ([]byt
 			if b.NodeID >= kafkahome.BrokersPerSlot {
 				return nil, errDataIncomplete
 			}
-			resp.Brokers[i].Host, resp.Brokers[i].Port = p.addrOf(b.NodeID)
+			resp.Brokers[i].Host, resp.Brokers[i].Port = p.externalAddrOf(b.NodeID)
 		}
 	case *kmsg.DescribeClusterResponse:
 		for i, b := range resp.Brokers {
 			if b.NodeID >= kafkahome.BrokersPerSlot {
 				return nil, errDataIncomplete
 			}
-			resp.Brokers[i].Host, resp.Brokers[i].Port = p.addrOf(b.NodeID)
+			resp.Brokers[i].Host, resp.Brokers[i].Port = p.externalAddrOf(b.NodeID)
 		}
 	}
 	return appendResponse(nil, h, resp), nil
 }
 
-func (p *externalPort) addrOf(id int32) (host string, port int32) {
+func (p *externalPort) externalAddrOf(id int32) (host string, port int32) {
 	for _, n := range *p.endpoints.Load() {
 		if n.id == id {
 			return n.host, n.port

@@ -8,7 +8,7 @@ import (
 
 // firstVersionWithZeroMin is the first version of ApiVersions whose clients accept a supported feature with a minimum
 // version of 0.
-const zeroMinVersionSince = 4
+const firstVersionWithZeroMin = 4
 
 // kafkaFeatures lists the Kafka features from which clients learn which protocols they may use. A feature is advertised
 // only if the listener serves its request.
@@ -42,7 +42,7 @@ func (s *Server) advertiseFeatures(resp *kmsg.ApiVersionsResponse, version int16
 		if _, served := s.routes[int16(f.request)]; !served {
 			continue
 		}
-		if version >= zeroMinVersionSince {
+		if version >= firstVersionWithZeroMin {
 			resp.SupportedFeatures = append(resp.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{
 				Name: f.name, MaxVersion: f.version,
 			})

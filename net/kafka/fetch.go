@@ -23,7 +23,7 @@ const (
 	maxReadBytes = 1 << 20
 	// maxEmptyReads bounds the consecutive reads of one partition that return only aborted or compacted messages,
 	// within one request.
-	maxGapReads = 64
+	maxEmptyReads = 64
 	// readCommitted is the isolation level that hides open and aborted transactions.
 	readCommitted = 1
 )
@@ -35,16 +35,16 @@ var encoderPool = sync.Pool{New: func() any { return new(record.Encoder) }}
 // A Fetch's reads do not wait for new messages. When a partition has no more, the fetcher sets a watch on it, which
 // signals when the partition changes.
 type fetcher struct {
-	watches     watchSet
-	sentFiles   sentFiles
-	verifier    fileVerifier
-	reads       readGroup
-	oversized   oversizedBatches
-	referrals   referrals
-	follower    followerFetch
-	incremental incrementalFetch
+	watches      watchSet
+	sentRanges   unverifiedSentRanges
+	fileVerifier fileVerifier
+	pendingReads engineWaitGroup
+	oversized    oversizedBatches
+	referrals    followerReferrals
+	follower     followerFetch
+	incremental  incrementalFetch
 	// hasUsedSendfile is set once any response on this connection has had batches to send directly from segment files.
-	usedFiles atomic.Bool
+	hasUsedSendfile atomic.Bool
 	responseBuilder
 }
 
@@ -52,20 +52,20 @@ type fetcher struct {
 type responseBuilder struct {
 	// partitionResults has the result of every partition that the Fetch considers. parts has the read state of those
 	// partitions that are actually read, in the same order.
-	outcomes []*kmsg.FetchResponseTopicPartition
-	parts    []fetchPart
+	partitionResults []*kmsg.FetchResponseTopicPartition
+	parts            []partitionFetch
 	// batchBytes is the total size of the batches added so far. The response should have between minBytes and maxBytes
 	// of them. reservedMemory is their reservation in the memory budget.
-	bytes, minBytes, maxBytes int
-	reserved                  reservation
-	respondNow                bool
-	shareRecords              *[]byte // the records of a ShareFetch, or nil
+	batchBytes, minBytes, maxBytes int
+	reservedMemory                 reservation
+	respondNow                     bool
+	shareFetchBuffer               *[]byte // the records of a ShareFetch, or nil
 	// limitReached is set once a batch has not fitted within maxBytes.
 	limitReached bool
 }
 
 // partitionFetch is the state of reading one partition for a Fetch.
-type fetchPart struct {
+type partitionFetch struct {
 	result  *kmsg.FetchResponseTopicPartition
 	read    engine.Read // From is the next sequence wanted
 	batches *batchList  // nil until the partition has batches
@@ -79,19 +79,19 @@ type fetchPart struct {
 	bytesLeft int
 	// atEnd is set once the partition has been read to its end.
 	atEnd bool
-	watch *watch // nil until the partition needs a watch
+	watch *partitionWatch // nil until the partition needs a watch
 	// emptyReadCount counts the consecutive reads that have returned only aborted or compacted messages.
-	gapReads int
+	emptyReadCount int
 }
 
 // partitionFetchParams holds a Fetch request's parameters for one partition.
-type fetchPosition struct {
+type partitionFetchParams struct {
 	offset                                             int64
 	partition, maxBytes, leaderEpoch, lastFetchedEpoch int32
 }
 
-func positionOf(p *kmsg.FetchRequestTopicPartition) fetchPosition {
-	return fetchPosition{
+func fetchParamsOf(p *kmsg.FetchRequestTopicPartition) partitionFetchParams {
+	return partitionFetchParams{
 		offset: p.FetchOffset, partition: p.Partition, maxBytes: p.PartitionMaxBytes,
 		leaderEpoch: p.CurrentLeaderEpoch, lastFetchedEpoch: p.LastFetchedEpoch,
 	}
@@ -99,10 +99,10 @@ func positionOf(p *kmsg.FetchRequestTopicPartition) fetchPosition {
 
 // engineWaitGroup waits until the engine has finished a set of requests. These are reads, or the empty appends that
 // probePartitionEnds sends.
-type readGroup struct{ sync.WaitGroup }
+type engineWaitGroup struct{ sync.WaitGroup }
 
-func (g *readGroup) ReadDone(*engine.Read)   { g.Done() }
-func (g *readGroup) Appended(*engine.Append) { g.Done() }
+func (g *engineWaitGroup) ReadDone(*engine.Read)   { g.Done() }
+func (g *engineWaitGroup) Appended(*engine.Append) { g.Done() }
 
 func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	f, resp := &c.fetcher, kmsg.NewPtrFetchResponse()
@@ -122,21 +122,21 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	for {
 		throttle := c.Session.ConsumeDelay()
 		stalled := throttle > 0 || !c.readAvailable()
-		ready := f.respondNow || f.bytes >= f.minBytes || (f.bytes > 0 && (stalled || f.isFull()))
+		ready := f.respondNow || f.batchBytes >= f.minBytes || (f.batchBytes > 0 && (stalled || f.isFull()))
 		if ready || !c.awaitRecords(deadline, stalled) {
 			break
 		}
-		f.incremental.planDue(c, req)
+		f.incremental.planChangedPartitions(c, req)
 	}
 	c.finishFileReads()
-	c.measureUnread()
+	c.fillUnreadOffsets()
 	f.follower.finish(c)
 	if mayWait(req) {
-		f.watches.armIdle(c, f.parts)
+		f.watches.watchIdlePartitions(c, f.parts)
 	}
 	f.incremental.finish(c, resp)
-	c.Session.ChargeConsume(f.bytes)
-	c.s.counters.fetchedBytes.Add(uint64(f.bytes))
+	c.Session.ChargeConsume(f.batchBytes)
+	c.s.counters.fetchedBytes.Add(uint64(f.batchBytes))
 	return resp
 }
 
@@ -148,15 +148,15 @@ func mayWait(req *kmsg.FetchRequest) bool { return req.MaxWaitMillis > 0 && req.
 // planFetch lists the partitions to read. Without a session, it also lays out the response.
 func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	f := &c.fetcher
-	if f.sentFiles == nil {
-		f.watches = watchSet{byPartition: map[partitionKey]*watch{}, wake: make(chan struct{}, 1)}
-		f.sentFiles, f.oversized = sentFiles{}, oversizedBatches{}
+	if f.sentRanges == nil {
+		f.watches = watchSet{byPartition: map[partitionKey]*partitionWatch{}, wake: make(chan struct{}, 1)}
+		f.sentRanges, f.oversized = unverifiedSentRanges{}, oversizedBatches{}
 	}
-	f.maxBytes, f.reserved.budget = min(max(int(req.MaxBytes), 1), maxFetchBytes), c.s.memory.fetch
+	f.maxBytes, f.reservedMemory.budget = min(max(int(req.MaxBytes), 1), maxFetchBytes), c.s.memory.fetch
 	f.minBytes = int(req.MinBytes)
 	if s := f.incremental.session; s != nil {
 		f.watches.prune(len(s.partitions))
-		f.incremental.planDue(c, req)
+		f.incremental.planChangedPartitions(c, req)
 		return
 	}
 	f.watches.prune(countPartitions(req))
@@ -166,7 +166,7 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		resp.Topics[i].Topic, resp.Topics[i].TopicID = asked.Topic, asked.TopicID
 		resp.Topics[i].Partitions = make([]kmsg.FetchResponseTopicPartition, len(asked.Partitions))
 		for k := range asked.Partitions {
-			c.planPartition(req, t, code, positionOf(&asked.Partitions[k]), &resp.Topics[i].Partitions[k])
+			c.planPartition(req, t, code, fetchParamsOf(&asked.Partitions[k]), &resp.Topics[i].Partitions[k])
 		}
 	}
 }
@@ -181,10 +181,10 @@ func countPartitions(req *kmsg.FetchRequest) (n int) {
 // planPartition adds a partition to those that the Fetch reads, unless the partition has an error. t and code come from
 // resolveFetchTopic. The partition's result is written to out.
 func (c *conn) planPartition(
-	req *kmsg.FetchRequest, t *coord.Topic, code int16, p fetchPosition, out *kmsg.FetchResponseTopicPartition,
+	req *kmsg.FetchRequest, t *coord.Topic, code int16, p partitionFetchParams, out *kmsg.FetchResponseTopicPartition,
 ) {
 	f := &c.fetcher
-	f.outcomes = append(f.outcomes, out)
+	f.partitionResults = append(f.partitionResults, out)
 	out.Default()
 	out.Partition, out.HighWatermark, out.RecordBatches = p.partition, -1, []byte{}
 	out.ErrorCode = c.checkPartition(t, code, p.partition, p.leaderEpoch)
@@ -195,31 +195,31 @@ func (c *conn) planPartition(
 		f.respondNow = true
 		return
 	}
-	part := fetchPart{result: out, firstSequence: uint64(p.offset) + 1, maxBytes: max(int(p.maxBytes), 1)}
+	part := partitionFetch{result: out, firstSequence: uint64(p.offset) + 1, maxBytes: max(int(p.maxBytes), 1)}
 	part.bytesLeft, part.lastFetchedEpoch = part.maxBytes, p.lastFetchedEpoch
-	part.read = engine.Read{Topic: t, Partition: api.LocalPartition(t, p.partition), From: part.firstSequence, Sink: &f.reads}
+	part.read = engine.Read{Topic: t, Partition: api.LocalPartition(t, p.partition), From: part.firstSequence, Sink: &f.pendingReads}
 	part.read.Uncommitted, part.read.Follower = req.IsolationLevel != readCommitted, f.follower.serving
-	if w := f.watches.armedAt(&part); w != nil && mayWait(req) {
+	if w := f.watches.armedWatchFor(&part); w != nil && mayWait(req) {
 		part.atEnd, part.watch = true, w
 		out.HighWatermark, out.LastStableOffset, out.LogStartOffset = w.highWatermark, w.lastStable, w.logStart
 	}
 	f.parts = append(f.parts, part)
 }
 
-func (p *fetchPart) hasRecords() bool { return p.batches != nil && p.batches.Len() > 0 }
+func (p *partitionFetch) hasRecords() bool { return p.batches != nil && p.batches.Len() > 0 }
 
 // isIdle reports whether p has neither an error nor anything to read.
-func (p *fetchPart) isIdle() bool {
+func (p *partitionFetch) isIdle() bool {
 	return p.atEnd && p.bytesLeft > 0 && p.read.From == p.firstSequence
 }
 
-func (p *fetchPart) key() partitionKey { return partitionKeyOf(p.read.Topic, p.read.Partition) }
+func (p *partitionFetch) key() partitionKey { return partitionKeyOf(p.read.Topic, p.read.Partition) }
 
 // fillUnreadOffsets fills in the high watermark and the other log offsets of the partitions that were not read, so that
 // the consumer can compute its lag.
-func (c *conn) measureUnread() {
+func (c *conn) fillUnreadOffsets() {
 	f := &c.fetcher
-	var unread []*fetchPart
+	var unread []*partitionFetch
 	for i := range f.parts {
 		if p := &f.parts[i]; p.result.ErrorCode == 0 && p.result.HighWatermark < 0 {
 			unread = append(unread, p)
@@ -235,27 +235,27 @@ func (c *conn) measureUnread() {
 }
 
 // readExtents reads where the partitions begin and end, without any records. It overwrites each part's read.From.
-func (c *conn) readExtents(parts []*fetchPart) {
+func (c *conn) readExtents(parts []*partitionFetch) {
 	for _, p := range parts {
-		p.read.From = pastTheEnd
+		p.read.From = sequencePastAnyEnd
 	}
-	c.readAll(parts)
+	c.readAllAndWait(parts)
 }
 
 // setResultOffsets copies the high watermark, last stable offset and log start offset from p's read to its result.
-func (p *fetchPart) setResultOffsets() {
+func (p *partitionFetch) setResultOffsets() {
 	r := &p.read
 	p.result.HighWatermark, p.result.LastStableOffset = int64(r.Extent.End), int64(r.Extent.Stable)
 	p.result.LogStartOffset = int64(r.Result.Oldest) - 1
 }
 
 // readAllAndWait performs the reads of some partitions at once, and waits for them.
-func (c *conn) readAll(parts []*fetchPart) {
-	c.fetcher.reads.Add(len(parts))
+func (c *conn) readAllAndWait(parts []*partitionFetch) {
+	c.fetcher.pendingReads.Add(len(parts))
 	for _, p := range parts {
 		c.ensureIngress().Read(&p.read)
 	}
-	c.awaitReads(&c.fetcher.reads)
+	c.awaitReads(&c.fetcher.pendingReads)
 }
 
 // isFull reports whether the response, or any one partition in it, has reached its size limit. Batches are sent whole,
@@ -267,14 +267,14 @@ func (f *fetcher) isFull() bool {
 			return true
 		}
 	}
-	return f.bytes >= f.maxBytes
+	return f.batchBytes >= f.maxBytes
 }
 
 // readAvailable reads until the response is full, or every partition is full or at its end. It returns false if the
 // memory budget is exhausted or the reads make no progress.
 func (c *conn) readAvailable() bool {
 	f := &c.fetcher
-	for f.bytes < f.maxBytes && !f.limitReached {
+	for f.batchBytes < f.maxBytes && !f.limitReached {
 		parts, left := f.planReads()
 		if len(parts) == 0 {
 			break
@@ -288,8 +288,8 @@ func (c *conn) readAvailable() bool {
 
 // planReads chooses the partitions to read next and sets the size of each read, so that the results could all fit in
 // the response. The result named left is the space that would remain in the response after those reads.
-func (f *fetcher) planReads() (parts []*fetchPart, left int) {
-	left = f.maxBytes - f.bytes
+func (f *fetcher) planReads() (parts []*partitionFetch, left int) {
+	left = f.maxBytes - f.batchBytes
 	for i := 0; i < len(f.parts) && left > 0; i++ {
 		p := &f.parts[i]
 		if p.bytesLeft == 0 || p.atEnd {
@@ -297,7 +297,7 @@ func (f *fetcher) planReads() (parts []*fetchPart, left int) {
 		}
 		tooLittle, oversized := f.oversized.lookUp(p)
 		switch {
-		case oversized && f.bytes > 0 && min(p.bytesLeft, f.maxBytes-f.bytes) <= tooLittle:
+		case oversized && f.batchBytes > 0 && min(p.bytesLeft, f.maxBytes-f.batchBytes) <= tooLittle:
 			p.bytesLeft = 0
 		case oversized && len(parts) > 0:
 			return parts, left // whether this batch can be sent depends on the results of the earlier reads
@@ -311,19 +311,19 @@ func (f *fetcher) planReads() (parts []*fetchPart, left int) {
 
 // resizeReservation sets the request's memory reservation to n bytes without waiting, and reports whether it could.
 func (f *fetcher) resizeReservation(n int) bool {
-	if more := int64(n) - f.reserved.bytes; more < 0 {
-		f.reserved.budget.Release(-more)
-	} else if more > 0 && !f.reserved.budget.TryAcquire(more) {
+	if more := int64(n) - f.reservedMemory.bytes; more < 0 {
+		f.reservedMemory.budget.Release(-more)
+	} else if more > 0 && !f.reservedMemory.budget.TryAcquire(more) {
 		return false
 	}
-	f.reserved.bytes = int64(n)
+	f.reservedMemory.bytes = int64(n)
 	return true
 }
 
 // readParts reads some partitions concurrently into the response, and reports whether any made progress.
-func (c *conn) readParts(parts []*fetchPart) (progress bool) {
+func (c *conn) readParts(parts []*partitionFetch) (progress bool) {
 	f := &c.fetcher
-	c.readAll(parts)
+	c.readAllAndWait(parts)
 	encoder := encoderPool.Get().(*record.Encoder)
 	defer encoderPool.Put(encoder)
 	for _, p := range parts {
@@ -337,12 +337,12 @@ func (c *conn) readParts(parts []*fetchPart) (progress bool) {
 		p.read.Release()
 		progress = progress || p.bytesLeft == 0 || p.atEnd || p.read.From > from || p.read.AllowFile != allowed
 	}
-	f.resizeReservation(f.bytes)
+	f.resizeReservation(f.batchBytes)
 	return progress
 }
 
 // addReadResult adds the result of p's read to the response, or returns an error code.
-func (c *conn) addReadResult(p *fetchPart, encoder *record.Encoder) int16 {
+func (c *conn) addReadResult(p *partitionFetch, encoder *record.Encoder) int16 {
 	f, r := &c.fetcher, &p.read
 	if r.Code != 0 {
 		return readErrorCode(r.Code)
@@ -378,30 +378,30 @@ func (c *conn) addReadResult(p *fetchPart, encoder *record.Encoder) int16 {
 // Kafka Streams and Kafka Connect read until their position reaches the end offset. So if the gap reaches the end of
 // the partition, a control batch is added to move the consumer past it. The same is done if the gap is too long for one
 // request. Other gaps get no control batch, because kafka-go passes control batches to the application.
-func (c *conn) skipGap(p *fetchPart) {
+func (c *conn) skipGap(p *partitionFetch) {
 	r := &p.read
 	r.From = r.Result.Next
-	p.gapReads++
-	if r.From <= r.Result.Last && p.gapReads < maxGapReads {
+	p.emptyReadCount++
+	if r.From <= r.Result.Last && p.emptyReadCount < maxEmptyReads {
 		return
 	}
 	if p.batches == nil {
-		p.batches = &batchList{borrowCount: &c.s.memory.borrowedReads}
+		p.batches = &batchList{listenerBorrowCount: &c.s.memory.borrowedReadCount}
 	}
-	c.fetcher.bytes += p.batches.addMarker(r.From-1, c.LeaderEpoch(), int64(r.Result.NowMs))
+	c.fetcher.batchBytes += p.batches.addAbortMarker(r.From-1, c.LeaderEpoch(), int64(r.Result.NowMs))
 	p.bytesLeft = 0
 }
 
 // addBatches encodes as much of p's read as fits in the response.
-func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
+func (c *conn) addBatches(p *partitionFetch, encoder *record.Encoder) (err error) {
 	f, r := &c.fetcher, &p.read
 	encoder.TopicUsesAppendTime, encoder.EpochBase = usesAppendTime(r.Topic), c.EpochBase()
 	if p.batches == nil {
-		p.batches = &batchList{borrowCount: &c.s.memory.borrowedReads}
+		p.batches = &batchList{listenerBorrowCount: &c.s.memory.borrowedReadCount}
 	}
 	var next uint64
 	before := p.batches.Len()
-	limit, force := before+min(p.bytesLeft, f.maxBytes-f.bytes), f.bytes == 0
+	limit, force := before+min(p.bytesLeft, f.maxBytes-f.batchBytes), f.batchBytes == 0
 	if r.File == nil {
 		next, err = p.batches.add(encoder, r, limit, force, c.maxBorrowedReads())
 	} else {
@@ -418,12 +418,12 @@ func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 		f.oversized.record(p, limit)
 		c.s.counters.droppedReads.Add(1)
 	}
-	f.limitReached = f.limitReached || (cut && f.maxBytes-f.bytes < p.bytesLeft)
-	r.From, f.bytes, p.gapReads = next, f.bytes+added, 0
+	f.limitReached = f.limitReached || (cut && f.maxBytes-f.batchBytes < p.bytesLeft)
+	r.From, f.batchBytes, p.emptyReadCount = next, f.batchBytes+added, 0
 	p.bytesLeft = max(p.bytesLeft-added, 0)
 	// Stop reading a partition with a backlog if less space is left than the last read took. Another read would
 	// probably return a record that does not fit.
-	if cut || (p.bytesLeft < added && next <= r.Result.Last && f.bytes >= f.minBytes) {
+	if cut || (p.bytesLeft < added && next <= r.Result.Last && f.batchBytes >= f.minBytes) {
 		p.bytesLeft = 0
 	}
 	return nil
@@ -446,7 +446,7 @@ func (c *conn) maxBorrowedReads() int {
 // shard, because producers may already have been told of offsets that reads do not return yet.
 func (c *conn) isBeyondEnd(t *coord.Topic, partition uint16, sequence uint64) bool {
 	probe := []engine.Append{{Topic: t, Partition: partition}}
-	c.probeEnds(probe)
+	c.probePartitionEnds(probe)
 	return probe[0].Code != 0 || sequence > probe[0].Last+1
 }
 
@@ -505,13 +505,13 @@ func (g *responseBuilder) release() {
 			b.release()
 		}
 	}
-	if g.shareRecords != nil {
-		putBuffer(g.shareRecords)
-		g.shareRecords = nil
+	if g.shareFetchBuffer != nil {
+		putBuffer(g.shareFetchBuffer)
+		g.shareFetchBuffer = nil
 	}
 	clear(g.parts)
-	clear(g.outcomes)
-	g.reserved.release()
-	g.parts, g.outcomes = g.parts[:0], g.outcomes[:0]
-	g.bytes, g.respondNow, g.limitReached = 0, false, false
+	clear(g.partitionResults)
+	g.reservedMemory.release()
+	g.parts, g.partitionResults = g.parts[:0], g.partitionResults[:0]
+	g.batchBytes, g.respondNow, g.limitReached = 0, false, false
 }

@@ -119,7 +119,7 @@ func TestFetch_APartitionThatIsHalfFullWaitsForMinBytes(t *testing.T) {
 	req.MinBytes, req.MaxWaitMillis = backlogValueLen+1000, 50_000
 	req.Topics[0].Partitions[0].PartitionMaxBytes = backlogValueLen + 5000
 	consumer.send(req)
-	producer.offset("t", latestOffset) // gives the Fetch time to start waiting
+	producer.offset("t", latestOffsetQuery) // gives the Fetch time to start waiting
 	producer.store("t", encode("none", []message{{time: 1, value: make([]byte, 1000)}}))
 	p := consumer.receive(req).(*kmsg.FetchResponse).Topics[0].Partitions[0]
 	if len(p.RecordBatches) < int(req.MinBytes) {
@@ -170,19 +170,19 @@ func TestRetention_MovesTheLogStartForFetchAndLookupsByTime(t *testing.T) {
 	for i := range int64(30) { // times fall, so the latest is always that of the oldest message
 		c.store("t", encode("none", []message{{time: 1000 - i, value: make([]byte, 100_000)}}))
 	}
-	if p := c.offset("t", maxTimestamp); p.Offset != 0 {
+	if p := c.offset("t", maxTimestampQuery); p.Offset != 0 {
 		t.Fatalf("before retention: %+v", p)
 	}
-	c.receiveAfter(editRequest("t", kmsg.IncrementalAlterConfigOpSet, retentionBytes, "1000000"))
-	await.True(t, "the topic is trimmed", func() bool { return c.offset("t", earliestOffset).Offset != 0 })
-	c.receiveAfter(editRequest("t", kmsg.IncrementalAlterConfigOpDelete, retentionBytes, ""))
-	start := c.offset("t", earliestOffset).Offset
+	c.receiveAfter(editRequest("t", kmsg.IncrementalAlterConfigOpSet, retentionBytesConfig, "1000000"))
+	await.True(t, "the topic is trimmed", func() bool { return c.offset("t", earliestOffsetQuery).Offset != 0 })
+	c.receiveAfter(editRequest("t", kmsg.IncrementalAlterConfigOpDelete, retentionBytesConfig, ""))
+	start := c.offset("t", earliestOffsetQuery).Offset
 	if p := c.fetch(fetchRequest("t", start-1))[0]; p.ErrorCode != api.ErrOffsetOutOfRange || p.LogStartOffset < start {
 		t.Errorf("a fetch before the start, %d: error %d, log start %d", start, p.ErrorCode, p.LogStartOffset)
 	}
-	for _, asked := range []int64{maxTimestamp, 0} {
+	for _, asked := range []int64{maxTimestampQuery, 0} {
 		p := c.offset("t", asked)
-		if now := c.offset("t", earliestOffset).Offset; p.ErrorCode != 0 || p.Offset < start || p.Offset > now || p.Timestamp != 1000-p.Offset {
+		if now := c.offset("t", earliestOffsetQuery).Offset; p.ErrorCode != 0 || p.Offset < start || p.Offset > now || p.Timestamp != 1000-p.Offset {
 			t.Errorf("time %d with the start at %d: %+v", asked, start, p)
 		}
 	}
@@ -197,7 +197,7 @@ func TestFollower_RedirectsAndNeverCallsAnythingUnknown(t *testing.T) {
 		b.distort.Store(new(func(v *engine.View) { v.Engine, v.Writable, v.Leader = nil, false, leader }))
 		for _, topic := range []string{"t", "missing"} {
 			_, produced := c.produce(topic, encode("none", values("a")))
-			got := []int16{produced, c.fetch(fetchRequest(topic, 99))[0].ErrorCode, c.offset(topic, latestOffset).ErrorCode}
+			got := []int16{produced, c.fetch(fetchRequest(topic, 99))[0].ErrorCode, c.offset(topic, latestOffsetQuery).ErrorCode}
 			if slices.Min(got) != api.ErrNotLeaderOrFollower || slices.Max(got) != api.ErrNotLeaderOrFollower {
 				t.Errorf("%s: errors %v", topic, got)
 			}
@@ -221,7 +221,7 @@ func TestFollower_RedirectsAndNeverCallsAnythingUnknown(t *testing.T) {
 func TestListOffsets_FindsTheLowestOffsetAmongUnorderedTimes(t *testing.T) {
 	c := startBroker(t, Options{}).dial()
 	c.create("t", 1)
-	if p := c.offset("t", maxTimestamp); p.ErrorCode != 0 || p.Offset != -1 {
+	if p := c.offset("t", maxTimestampQuery); p.ErrorCode != 0 || p.Offset != -1 {
 		t.Errorf("an empty partition: %+v", p)
 	}
 	random := rand.New(rand.NewPCG(1, 2))
@@ -233,9 +233,9 @@ func TestListOffsets_FindsTheLowestOffsetAmongUnorderedTimes(t *testing.T) {
 			messages = append(messages, message{time: times[len(times)-1], value: make([]byte, 10_000)})
 		}
 		c.store("t", encode([]string{"none", "lz4"}[round%2], messages))
-		for _, asked := range []int64{0, maxTimestamp, random.Int64N(1000), random.Int64N(1000)} {
+		for _, asked := range []int64{0, maxTimestampQuery, random.Int64N(1000), random.Int64N(1000)} {
 			least := asked
-			if asked == maxTimestamp {
+			if asked == maxTimestampQuery {
 				least = slices.Max(times)
 			}
 			want := slices.IndexFunc(times, func(ms int64) bool { return ms >= least })
@@ -244,7 +244,7 @@ func TestListOffsets_FindsTheLowestOffsetAmongUnorderedTimes(t *testing.T) {
 			}
 		}
 	}
-	if got, want := fmt.Sprint(c.offset("t", earliestOffset).Offset, c.offset("t", latestOffset).Offset), fmt.Sprint(0, len(times)); got != want {
+	if got, want := fmt.Sprint(c.offset("t", earliestOffsetQuery).Offset, c.offset("t", latestOffsetQuery).Offset), fmt.Sprint(0, len(times)); got != want {
 		t.Errorf("the extent is %s, want %s", got, want)
 	}
 }

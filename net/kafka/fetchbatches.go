@@ -25,12 +25,12 @@ type batchList struct {
 	buf *[]byte // the pooled buffer that backs Batches.OwnedBytes
 	// borrowedReads are the engine's read buffers that contain borrowed bodies. listenerBorrowCount points to the
 	// number of such buffers that the whole listener holds.
-	borrowedReads []coord.Releaser
-	borrowCount   *atomic.Int32
+	borrowedReads       []coord.Releaser
+	listenerBorrowCount *atomic.Int32
 	// files are the file ranges that contain bodies. fileEndSequence is the sequence after the last batch in those
 	// ranges.
-	files   []fileRange
-	fileEnd uint64
+	files           []fileRange
+	fileEndSequence uint64
 }
 
 // add appends the records that r has read; see record.Encoder.Append. It borrows r's buffer instead of copying large
@@ -38,7 +38,7 @@ type batchList struct {
 func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool, maxBorrowed int) (
 	next uint64, err error,
 ) {
-	e.BorrowBodies = int(b.borrowCount.Add(1)) <= maxBorrowed && len(r.Records) >= minBorrowBytes
+	e.BorrowBodies = int(b.listenerBorrowCount.Add(1)) <= maxBorrowed && len(r.Records) >= minBorrowBytes
 	b.buf = growBuffer(b.buf, e.EstimateCopiedBytes(r.Records))
 	b.OwnedBytes = *b.buf
 	before := len(b.Borrowed)
@@ -47,7 +47,7 @@ func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool
 	if len(b.Borrowed) > before {
 		b.borrowedReads = append(b.borrowedReads, r.Keep())
 	} else {
-		b.borrowCount.Add(-1)
+		b.listenerBorrowCount.Add(-1)
 	}
 	return next, err
 }
@@ -61,14 +61,14 @@ func (b *batchList) addFile(e *record.Encoder, r *engine.Read, limit int, force 
 	*b.buf = b.OwnedBytes
 	if next > r.From {
 		r.File.Retain()
-		b.files, b.fileEnd = append(b.files, r.File), next
+		b.files, b.fileEndSequence = append(b.files, r.File), next
 	}
 	return next, ok
 }
 
 // addAbortMarker adds an ABORT control batch, which moves the consumer past sequence, and returns its length; see
 // record.AppendAbortMarker.
-func (b *batchList) addMarker(sequence uint64, epoch uint32, timeMs int64) int {
+func (b *batchList) addAbortMarker(sequence uint64, epoch uint32, timeMs int64) int {
 	before := b.Len()
 	b.buf = growBuffer(b.buf, 2*record.HeaderLen)
 	*b.buf = record.AppendAbortMarker(*b.buf, sequence, epoch, timeMs)
@@ -92,7 +92,7 @@ func (b *batchList) releaseBorrowed() {
 	for _, read := range b.borrowedReads {
 		read.Release()
 	}
-	b.borrowCount.Add(-int32(len(b.borrowedReads)))
+	b.listenerBorrowCount.Add(-int32(len(b.borrowedReads)))
 	b.borrowedReads = nil
 }
 

@@ -13,7 +13,7 @@ import (
 // With that option, only the consumer verifies the batches. If it finds a wrong checksum, it fetches them again or
 // disconnects. In both cases the broker then reads them in the ordinary way, which verifies the file and reports the
 // damage.
-type sentFiles map[partitionKey]sentRange
+type unverifiedSentRanges map[partitionKey]sentRange
 
 // sentRange is the sequences from first up to, but not including, end.
 type sentRange struct {
@@ -23,7 +23,7 @@ type sentRange struct {
 
 // maxSentRanges bounds the entries of a connection's unverifiedSentRanges, which would otherwise keep every partition
 // that the connection has stopped reading.
-const maxSentFiles = 4096
+const maxSentRanges = 4096
 
 // allowFileReads lets the engine answer the current Fetch's reads with ranges of segment files instead of records in
 // memory, if the connection can use sendfile.
@@ -32,9 +32,9 @@ func (c *conn) allowFileReads() {
 	switch {
 	case !c.s.sendfileEnabled.Load() || !c.isPlaintext():
 	case !c.s.opts.Sendfile:
-		f.verifier.allowFileReads(f.parts)
+		f.fileVerifier.allowFileReads(f.parts)
 	case !f.follower.serving: // verifySentFiles needs the leader
-		f.sentFiles.allowFileReads(f.parts)
+		f.sentRanges.allowFileReads(f.parts)
 	}
 }
 
@@ -42,28 +42,28 @@ func (c *conn) allowFileReads() {
 // With Options.Sendfile, it only records the ranges, and leaves verifying to the consumer.
 func (c *conn) finishFileReads() {
 	f := &c.fetcher
-	if !slices.ContainsFunc(f.parts, func(p fetchPart) bool { return p.hasFiles() }) {
+	if !slices.ContainsFunc(f.parts, func(p partitionFetch) bool { return p.hasFiles() }) {
 		return
 	}
-	f.usedFiles.Store(true)
+	f.hasUsedSendfile.Store(true)
 	if c.s.opts.Sendfile {
-		f.sentFiles.recordSent(f.parts)
+		f.sentRanges.recordSent(f.parts)
 		return
 	}
-	c.readAge.start() // verifying may block on the disk, depending on the file system
-	intact := f.verifier.verify(&f.responseBuilder)
-	c.readAge.stop()
+	c.readWait.start() // verifying may block on the disk, depending on the file system
+	intact := f.fileVerifier.verify(&f.responseBuilder)
+	c.readWait.stop()
 	if !intact {
 		c.s.counters.sendfileFallbacks.Add(1)
 		c.readAvailable()
 	}
 }
 
-func (p *fetchPart) hasFiles() bool { return p.batches != nil && len(p.batches.files) > 0 }
+func (p *partitionFetch) hasFiles() bool { return p.batches != nil && len(p.batches.files) > 0 }
 
 // allowFileReads lets each partition's read return a file range, unless the consumer is fetching batches that it was
 // already sent from a file.
-func (s sentFiles) allowFileReads(parts []fetchPart) {
+func (s unverifiedSentRanges) allowFileReads(parts []partitionFetch) {
 	for i := range parts {
 		p := &parts[i]
 		p.read.AllowFile = p.firstSequence >= s[p.key()].end
@@ -73,13 +73,13 @@ func (s sentFiles) allowFileReads(parts []fetchPart) {
 	}
 }
 
-func (s sentFiles) recordSent(parts []fetchPart) {
+func (s unverifiedSentRanges) recordSent(parts []partitionFetch) {
 	for i := range parts {
 		if p := &parts[i]; p.hasFiles() {
-			if len(s) >= maxSentFiles {
+			if len(s) >= maxSentRanges {
 				clear(s)
 			}
-			s[p.key()] = sentRange{p.read.Topic, p.firstSequence, p.batches.fileEnd}
+			s[p.key()] = sentRange{p.read.Topic, p.firstSequence, p.batches.fileEndSequence}
 		}
 	}
 }
@@ -88,16 +88,16 @@ func (s sentFiles) recordSent(parts []fetchPart) {
 // discards them, so that the engine reports any damage that may have made the consumer disconnect.
 func (c *conn) verifySentFiles() {
 	f := &c.fetcher
-	for key, sent := range f.sentFiles {
-		p := fetchPart{read: engine.Read{
-			Topic: sent.topic, Partition: key.partition, From: sent.first, MaxBytes: maxReadBytes, Sink: &f.reads,
+	for key, sent := range f.sentRanges {
+		p := partitionFetch{read: engine.Read{
+			Topic: sent.topic, Partition: key.partition, From: sent.first, MaxBytes: maxReadBytes, Sink: &f.pendingReads,
 		}}
 		for r := &p.read; r.From < sent.end; r.From = r.Result.Next {
 			c.View = c.s.opts.Broker.View()
 			if c.View.Engine == nil || c.Context.Err() != nil {
 				return
 			}
-			c.readAll([]*fetchPart{&p})
+			c.readAllAndWait([]*partitionFetch{&p})
 			r.Release()
 			if r.Code != 0 || r.Result.Next <= r.From {
 				break

@@ -18,7 +18,7 @@ const minZeroCopyBytes = 16 << 10
 // same order as the partitions of resp.
 //
 // The list of aborted transactions is always null, and the only tagged field is the diverging epoch.
-func encodeFetch(buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts []fetchPart) (frame []record.Piece) {
+func encodeFetch(buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts []partitionFetch) (frame []record.Piece) {
 	resp.SetVersion(h.version)
 	e := wireWriter{b: *buf, flexible: resp.IsFlexible()}
 	e.int32(0) // the size
@@ -32,7 +32,7 @@ func encodeFetch(buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts [
 	e.length(len(resp.Topics))
 	start, external := 0, 0
 	for _, t := range resp.Topics {
-		if h.version >= fetchByTopicIDSince {
+		if h.version >= firstFetchWithTopicIDs {
 			e.b = append(e.b, t.TopicID[:]...)
 		} else {
 			e.string(t.Topic)
@@ -71,7 +71,7 @@ func encodeFetch(buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts [
 	}
 	e.emptyTags()
 	*buf, frame = e.b, append(frame, record.Piece{Data: e.b[start:]})
-	be.PutUint32(frame[0].Data, uint32(len(e.b)+external-sizeLen))
+	be.PutUint32(frame[0].Data, uint32(len(e.b)+external-sizePrefixLen))
 	return frame
 }
 

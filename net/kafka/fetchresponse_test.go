@@ -26,12 +26,12 @@ func TestEncodeFetch_AgreesWithKmsgInEveryVersion(t *testing.T) {
 		}
 		resp.Topics = append(resp.Topics, topic)
 	}
-	var gathered []fetchPart
+	var gathered []partitionFetch
 	for _, topic := range resp.Topics {
 		for i := range topic.Partitions {
 			if p := &topic.Partitions[i]; len(p.RecordBatches) > 0 {
 				list := &batchList{Batches: record.Batches{OwnedBytes: p.RecordBatches}}
-				gathered = append(gathered, fetchPart{result: p, batches: list})
+				gathered = append(gathered, partitionFetch{result: p, batches: list})
 			}
 		}
 	}

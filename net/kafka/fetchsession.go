@@ -15,7 +15,7 @@ import (
 // any other Fetch. Only the request that has taken a session from the sessionCache may use it.
 type fetchSession struct {
 	partitions    []*sessionPartition
-	byName        map[partitionName]*sessionPartition
+	byName        map[requestedPartitionKey]*sessionPartition
 	lastReadOrder uint64
 	// peakPartitions is the most partitions that the session has had. The session takes cache slots for this peak,
 	// because the session's memory does not shrink.
@@ -23,24 +23,24 @@ type fetchSession struct {
 }
 
 // requestedPartitionKey is how a request names a partition.
-type partitionName struct {
+type requestedPartitionKey struct {
 	topic topicRef
 	index int32
 }
 
 // sessionPartition is one partition of a fetchSession.
 type sessionPartition struct {
-	topic     topicRef
-	requested fetchPosition
-	reported  logOffsets
+	topic           topicRef
+	requested       partitionFetchParams
+	reportedOffsets logOffsets
 	// readOrder orders the reads. A partition that returns records goes to the back, so that none starves.
 	readOrder uint64
 	// watch is set if the consumer has read the whole partition and knows its log offsets. Until the watch fires, there
 	// is nothing new to report.
-	watch *watch
+	watch *partitionWatch
 	// inCurrentRequest is set while the current request reads the partition. removedByClient is set once a request has
 	// listed the partition in ForgottenTopics.
-	planned, forgotten bool
+	inCurrentRequest, removedByClient bool
 }
 
 // unreportedOffsets is the value of sessionPartition.reportedOffsets that forces a partition into the next response. No
@@ -50,11 +50,11 @@ var unreportedOffsets = logOffsets{-1, -1, -1}
 // update adds, changes and then removes the partitions that a request names.
 func (s *fetchSession) update(req *kmsg.FetchRequest) {
 	if s.byName == nil {
-		s.byName = map[partitionName]*sessionPartition{}
+		s.byName = map[requestedPartitionKey]*sessionPartition{}
 	}
 	for _, t := range req.Topics {
 		for i := range t.Partitions {
-			s.setPosition(topicRef{t.Topic, t.TopicID}, positionOf(&t.Partitions[i]))
+			s.setPosition(topicRef{t.Topic, t.TopicID}, fetchParamsOf(&t.Partitions[i]))
 		}
 	}
 	if isFullFetch(req) {
@@ -62,23 +62,23 @@ func (s *fetchSession) update(req *kmsg.FetchRequest) {
 	}
 	for _, t := range req.ForgottenTopics {
 		for _, index := range t.Partitions {
-			name := partitionName{topicRef{t.Topic, t.TopicID}, index}
+			name := requestedPartitionKey{topicRef{t.Topic, t.TopicID}, index}
 			if p := s.byName[name]; p != nil {
-				p.forgotten = true
+				p.removedByClient = true
 				delete(s.byName, name)
 			}
 		}
 	}
 	if len(s.partitions) > len(s.byName) {
-		s.partitions = slices.DeleteFunc(s.partitions, func(p *sessionPartition) bool { return p.forgotten })
+		s.partitions = slices.DeleteFunc(s.partitions, func(p *sessionPartition) bool { return p.removedByClient })
 	}
 }
 
-func (s *fetchSession) setPosition(topic topicRef, asked fetchPosition) {
-	name := partitionName{topic, asked.partition}
+func (s *fetchSession) setPosition(topic topicRef, asked partitionFetchParams) {
+	name := requestedPartitionKey{topic, asked.partition}
 	p := s.byName[name]
 	if p == nil {
-		p = &sessionPartition{topic: topic, reported: unreportedOffsets}
+		p = &sessionPartition{topic: topic, reportedOffsets: unreportedOffsets}
 		s.moveToBack(p)
 		s.byName[name], s.partitions = p, append(s.partitions, p)
 		s.peakPartitions = max(s.peakPartitions, len(s.partitions))
@@ -100,10 +100,10 @@ func (s *fetchSession) dropWatches() {
 
 // takeChangedPartitions returns, in read order, the partitions that may have changed and are not yet part of the
 // current request. It marks them as part of the current request.
-func (s *fetchSession) takeDue() (due []*sessionPartition) {
+func (s *fetchSession) takeChangedPartitions() (due []*sessionPartition) {
 	for _, p := range s.partitions {
-		if !p.planned && (p.watch == nil || !p.watch.armed.Load()) {
-			p.planned, p.watch = true, nil
+		if !p.inCurrentRequest && (p.watch == nil || !p.watch.armed.Load()) {
+			p.inCurrentRequest, p.watch = true, nil
 			due = append(due, p)
 		}
 	}
@@ -114,14 +114,14 @@ func (s *fetchSession) takeDue() (due []*sessionPartition) {
 // recordOutcome records the outcome for a partition of the current request, and reports whether the response must
 // include it.
 func (s *fetchSession) recordOutcome(p *sessionPartition, out *kmsg.FetchResponseTopicPartition, hasRecords bool) bool {
-	before := p.reported
-	p.planned, p.reported = false, offsetsIn(out)
+	before := p.reportedOffsets
+	p.inCurrentRequest, p.reportedOffsets = false, offsetsIn(out)
 	if out.ErrorCode != 0 {
-		p.reported = unreportedOffsets // so that the consumer also learns when the error ends
+		p.reportedOffsets = unreportedOffsets // so that the consumer also learns when the error ends
 	}
 	if hasRecords {
 		s.moveToBack(p)
 	}
 	redirected := out.PreferredReadReplica >= 0 || out.DivergingEpoch.EndOffset >= 0
-	return hasRecords || redirected || p.reported != before || p.reported == unreportedOffsets
+	return hasRecords || redirected || p.reportedOffsets != before || p.reportedOffsets == unreportedOffsets
 }

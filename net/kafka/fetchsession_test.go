@@ -38,7 +38,7 @@ func (c *testConn) consume(partitions ...int32) *sessionConsumer {
 }
 
 func (s *sessionConsumer) useTopicID() *sessionConsumer {
-	s.req.Version = fetchByTopicIDSince
+	s.req.Version = firstFetchWithTopicIDs
 	s.req.Topics[0].TopicID = ask[*kmsg.MetadataResponse](s.testConn, metadataRequest("orders")).Topics[0].TopicID
 	return s
 }
@@ -309,8 +309,8 @@ func TestFetchSession_AnEvictedConsumerContinues(t *testing.T) {
 	cache, filler := &b.kafka.fetchSessions, sessionCaller{user: controller.User(), now: time.Now()}
 	var last *cachedSession
 	await.True(t, "other sessions fill the cache", func() bool {
-		last = cache.open(filler, sessionSlots/4-slotsPerSession)
-		return cache.currentStats(filler.now).Slots == sessionSlots
+		last = cache.open(filler, sessionCacheSlots/4-sessionOverheadSlots)
+		return cache.currentStats(filler.now).Slots == sessionCacheSlots
 	})
 	producer.storeVisibly(0, "a")
 	s.testConn = b.dial()

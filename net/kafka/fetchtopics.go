@@ -8,20 +8,22 @@ import (
 )
 
 // firstFetchWithTopicIDs is the first version of Fetch that names topics by id.
-const fetchByTopicIDSince = 13
+const firstFetchWithTopicIDs = 13
 
 // topicNameCache finds topics by their Kafka id, without hashing every topic for each Fetch.
-type topicDirectory struct{ latest atomic.Pointer[topicNames] }
+type topicNameCache struct {
+	latest atomic.Pointer[topicNamesByID]
+}
 
 // topicNamesByID maps the Kafka topic ids of one registry to topic names.
-type topicNames struct {
+type topicNamesByID struct {
 	registry  *coord.Registry
 	clusterID [16]byte
 	byID      map[[16]byte]string
 }
 
 // nameOfID returns the name of the topic with the given Kafka topic id, or "" if c's view has no such topic.
-func (d *topicDirectory) name(c *api.Call, id [16]byte) string {
+func (d *topicNameCache) nameOfID(c *api.Call, id [16]byte) string {
 	registry, names := c.View.Registry, d.latest.Load()
 	if registry == nil || id == [16]byte{} {
 		return ""
@@ -35,7 +37,7 @@ func (d *topicDirectory) name(c *api.Call, id [16]byte) string {
 			return name
 		}
 	}
-	names = &topicNames{registry, c.View.ClusterID, map[[16]byte]string{}}
+	names = &topicNamesByID{registry, c.View.ClusterID, map[[16]byte]string{}}
 	for _, t := range registry.Topics() {
 		if api.ValidTopic(t.Name) {
 			names.byID[api.LocalTopicID(&c.View, t)] = t.Name
@@ -47,10 +49,10 @@ func (d *topicDirectory) name(c *api.Call, id [16]byte) string {
 
 // resolveFetchTopic finds a topic of a Fetch, or returns the error code.
 func (c *conn) resolveFetchTopic(version int16, asked topicRef) (*coord.Topic, int16) {
-	if version < fetchByTopicIDSince {
+	if version < firstFetchWithTopicIDs {
 		return c.fetcher.follower.resolveTopic(c, asked.name)
 	}
-	switch name := c.s.topicDirectory.name(&c.Call, asked.id); {
+	switch name := c.s.topicNameCache.nameOfID(&c.Call, asked.id); {
 	case name != "":
 		return c.fetcher.follower.resolveTopic(c, name)
 	case !c.View.Writable, api.IsSecondary(&c.View):

@@ -15,7 +15,7 @@ func TestFetch_ByIDNoticesThatATopicWasCreatedAgain(t *testing.T) {
 	c := b.dial()
 	fetch := func(id [16]byte) (int, int16) {
 		req := fetchRequest("", 0)
-		req.Version, req.Topics[0].TopicID = fetchByTopicIDSince, id
+		req.Version, req.Topics[0].TopicID = firstFetchWithTopicIDs, id
 		topic := ask[*kmsg.FetchResponse](c, req).Topics[0]
 		if topic.TopicID != id {
 			t.Errorf("the response is for topic %x", topic.TopicID)

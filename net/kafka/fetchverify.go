@@ -18,7 +18,7 @@ const (
 	verificationLifetime = 100 * time.Millisecond
 	// fetchesWithoutSendfile is how many fetches do without sendfile after a consumer was so slow that a response had
 	// to be copied from its files. That consumer's batches are then seldom read twice.
-	slowConsumerFetches = 32
+	fetchesWithoutSendfile = 32
 )
 
 var (
@@ -32,13 +32,13 @@ type fileVerifier struct {
 	// expiry is the time until which the latest verified response may be sent from files.
 	expiry time.Time
 	// copyingFetchesLeft is how many more fetches must use ordinary reads instead of file ranges.
-	fetchesToSkip int
+	copyingFetchesLeft int
 }
 
 // allowFileReads lets the reads in parts return ranges of segment files, unless the consumer was slow recently.
-func (v *fileVerifier) allowFileReads(parts []fetchPart) {
-	if v.fetchesToSkip > 0 {
-		v.fetchesToSkip--
+func (v *fileVerifier) allowFileReads(parts []partitionFetch) {
+	if v.copyingFetchesLeft > 0 {
+		v.copyingFetchesLeft--
 		return
 	}
 	for i := range parts {
@@ -67,12 +67,12 @@ func (v *fileVerifier) verify(g *responseBuilder) (intact bool) {
 }
 
 // discardBatches takes p's batches out of the response.
-func (g *responseBuilder) discardBatches(p *fetchPart) {
-	g.bytes -= p.batches.Len()
+func (g *responseBuilder) discardBatches(p *partitionFetch) {
+	g.batchBytes -= p.batches.Len()
 	g.limitReached = false
 	p.batches.release()
 	p.batches, p.read.From, p.bytesLeft = nil, p.firstSequence, p.maxBytes
-	p.atEnd, p.gapReads = false, 0
+	p.atEnd, p.emptyReadCount = false, 0
 }
 
 // copyVerified reads a batch body from its file into memory, and verifies its checksum.

@@ -153,7 +153,7 @@ func TestVerifiedSendfile_DamageWhileAConsumerStallsIsNotServed(t *testing.T) {
 	_ = c.Conn.(*net.TCPConn).SetReadBuffer(128 << 10)
 	c.fetch(backlogRequest(20, 1)) // the broker has accepted the connection
 	b.kafka.eachConn(func(c *conn) { _ = c.tcp.SetWriteBuffer(128 << 10) })
-	before, size := b.kafka.Stats().SendfileFallbacks, make([]byte, sizeLen)
+	before, size := b.kafka.Stats().SendfileFallbacks, make([]byte, sizePrefixLen)
 	c.send(req)
 	must(io.ReadFull(c, size))
 	b.damageValue(18)
@@ -175,18 +175,18 @@ func TestVerifiedSendfile_ACopyIsVerifiedAndContinuesTheBody(t *testing.T) {
 			t.Fatal(err)
 		}
 		w := fetchWriter{
-			s: new(Server), response: new(responseBuilder), verifier: new(fileVerifier),
-			frame: []record.Piece{body, body}, fileBytesSent: 3,
+			s: new(Server), response: new(responseBuilder), fileVerifier: new(fileVerifier),
+			unsentPieces: []record.Piece{body, body}, fileBytesSent: 3,
 		}
 		err := w.copyFiles()
-		got := string(w.frame[0].Data) + string(w.frame[1].Data)
+		got := string(w.unsentPieces[0].Data) + string(w.unsentPieces[1].Data)
 		if !errors.Is(err, want) || (err == nil && got != "ybody") {
 			t.Errorf("%s: %q, %v", stored, got, err)
 		}
-		for i := range slowConsumerFetches + 1 {
-			parts := make([]fetchPart, 1)
-			w.verifier.allowFileReads(parts)
-			if parts[0].read.AllowFile != (i == slowConsumerFetches) {
+		for i := range fetchesWithoutSendfile + 1 {
+			parts := make([]partitionFetch, 1)
+			w.fileVerifier.allowFileReads(parts)
+			if parts[0].read.AllowFile != (i == fetchesWithoutSendfile) {
 				t.Fatalf("fetch %d after the copy may use files: %v", i, parts[0].read.AllowFile)
 			}
 		}

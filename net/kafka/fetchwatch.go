@@ -26,13 +26,13 @@ func (o logOffsets) bounds() engine.ReadBounds {
 
 // partitionWatch is a read that waits in the engine until any of a partition's log offsets changes. The watch is called
 // armed while it waits, and the logOffsets that it holds are then still current.
-type watch struct {
+type partitionWatch struct {
 	read engine.Read
 	wake chan struct{}
 	// These fields hold the consumer's position, its isolation level and the partition's offsets from when the watch
 	// was armed.
-	fromSequence uint64
-	uncommitted  bool
+	fromSequence     uint64
+	readsUncommitted bool
 	logOffsets
 
 	// armed is set while the read waits in the engine. refused is set if the engine failed the last read.
@@ -40,27 +40,27 @@ type watch struct {
 }
 
 // ReadDone implements engine.ReadSink.
-func (w *watch) ReadDone(r *engine.Read) {
+func (w *partitionWatch) ReadDone(r *engine.Read) {
 	w.refused.Store(r.Code != 0)
 	w.armed.Store(false)
 	signal(w.wake)
 }
 
 // coversRead reports whether w is armed and will fire no later than when r has something to read. w may be nil.
-func (w *watch) coversRead(r *engine.Read) bool {
-	return w != nil && w.armed.Load() && w.fromSequence <= r.From && w.uncommitted == r.Uncommitted
+func (w *partitionWatch) coversRead(r *engine.Read) bool {
+	return w != nil && w.armed.Load() && w.fromSequence <= r.From && w.readsUncommitted == r.Uncommitted
 }
 
 // watchSet has the watches of one connection. They outlast requests, so an idle partition costs the engine nothing
 // however often the consumer asks about it.
 type watchSet struct {
-	byPartition map[partitionKey]*watch
+	byPartition map[partitionKey]*partitionWatch
 	// wake is signaled when any of the watches fires, times out or is refused.
 	wake chan struct{}
 }
 
 // armedWatchFor returns the watch that is waiting at exactly p's position, or nil.
-func (s *watchSet) armedAt(p *fetchPart) *watch {
+func (s *watchSet) armedWatchFor(p *partitionFetch) *partitionWatch {
 	if w := s.byPartition[p.key()]; w.coversRead(&p.read) && w.fromSequence == p.read.From {
 		return w
 	}
@@ -69,7 +69,7 @@ func (s *watchSet) armedAt(p *fetchPart) *watch {
 
 // arm makes sure that a watch is waiting for changes of p's partition, and reports whether one is. If the engine
 // refused the previous watch, arm returns false without starting another; the next call tries again.
-func (s *watchSet) arm(c *conn, p *fetchPart) bool {
+func (s *watchSet) arm(c *conn, p *partitionFetch) bool {
 	if p.watch == nil {
 		p.watch = s.byPartition[p.key()]
 	}
@@ -78,16 +78,16 @@ func (s *watchSet) arm(c *conn, p *fetchPart) bool {
 	case w.coversRead(&p.read):
 		return true
 	case w == nil || w.armed.Load():
-		w = &watch{wake: s.wake}
+		w = &partitionWatch{wake: s.wake}
 		s.byPartition[p.key()], p.watch = w, w
 	case w.refused.Swap(false):
 		return false
 	}
-	w.fromSequence, w.uncommitted, w.logOffsets = p.read.From, p.read.Uncommitted, offsetsIn(p.result)
+	w.fromSequence, w.readsUncommitted, w.logOffsets = p.read.From, p.read.Uncommitted, offsetsIn(p.result)
 	w.read = engine.Read{
 		Topic: p.read.Topic, Partition: p.read.Partition, From: w.fromSequence, Wait: watchTimeout,
 		Watch:       new(w.bounds()),
-		Uncommitted: w.uncommitted, Follower: p.read.Follower, Sink: w,
+		Uncommitted: w.readsUncommitted, Follower: p.read.Follower, Sink: w,
 	}
 	w.armed.Store(true)
 	c.ensureIngress().Read(&w.read)
@@ -97,7 +97,7 @@ func (s *watchSet) arm(c *conn, p *fetchPart) bool {
 // watchIdlePartitions sets a watch on each partition of a response that had nothing to read. A consumer with a backlog
 // in another partition never waits, so it would otherwise get no watches, and each of its requests would read all idle
 // partitions.
-func (s *watchSet) armIdle(c *conn, parts []fetchPart) {
+func (s *watchSet) watchIdlePartitions(c *conn, parts []partitionFetch) {
 	for i := range parts {
 		if p := &parts[i]; p.isIdle() {
 			s.arm(c, p)
@@ -110,6 +110,6 @@ func (s *watchSet) armIdle(c *conn, parts []fetchPart) {
 // partitions.
 func (s *watchSet) prune(partitions int) {
 	if len(s.byPartition) > 2*partitions {
-		maps.DeleteFunc(s.byPartition, func(_ partitionKey, w *watch) bool { return !w.armed.Load() })
+		maps.DeleteFunc(s.byPartition, func(_ partitionKey, w *partitionWatch) bool { return !w.armed.Load() })
 	}
 }

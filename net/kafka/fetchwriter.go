@@ -25,22 +25,22 @@ const borrowTimeout = time.Second
 
 // fetchWriter sends one Fetch response.
 type fetchWriter struct {
-	s        *Server
-	netConn  net.Conn
-	response *responseBuilder
-	frame    []record.Piece // what is left to send
+	s            *Server
+	netConn      net.Conn
+	response     *responseBuilder
+	unsentPieces []record.Piece // what is left to send
 	// fileBytesSent is how many bytes of unsentPieces[0] have been sent, if that piece is in a file.
 	fileBytesSent int
 	// fileVerifier is nil with Options.Sendfile, where only the consumer verifies what is sent from files.
-	verifier *fileVerifier
+	fileVerifier *fileVerifier
 }
 
 // write sends the response. If the consumer is slow, it stops using files and the engine's memory, and sends the rest
 // from copies.
 func (w *fetchWriter) write() error {
 	began := time.Now()
-	if w.verifier != nil && slices.ContainsFunc(w.frame, inFile) {
-		err := w.writeUntil(w.verifier.expiry)
+	if w.fileVerifier != nil && slices.ContainsFunc(w.unsentPieces, isFilePiece) {
+		err := w.writeUntil(w.fileVerifier.expiry)
 		if !errors.Is(err, os.ErrDeadlineExceeded) && !sendfileRefused(err) {
 			return err
 		}
@@ -60,17 +60,17 @@ func (w *fetchWriter) write() error {
 // copyFiles replaces the bodies that are still in files with verified copies. The response's memory reservation already
 // includes them.
 func (w *fetchWriter) copyFiles() error {
-	w.verifier.fetchesToSkip = slowConsumerFetches
+	w.fileVerifier.copyingFetchesLeft = fetchesWithoutSendfile
 	defer w.s.counters.sendfileFallbacks.Add(1)
-	for i := range w.frame {
-		if !inFile(w.frame[i]) {
+	for i := range w.unsentPieces {
+		if !isFilePiece(w.unsentPieces[i]) {
 			continue
 		}
-		body, err := copyVerified(&w.frame[i])
+		body, err := copyVerified(&w.unsentPieces[i])
 		if err != nil {
 			return err
 		}
-		w.frame[i], w.fileBytesSent = record.Piece{Data: body[w.fileBytesSent:]}, 0
+		w.unsentPieces[i], w.fileBytesSent = record.Piece{Data: body[w.fileBytesSent:]}, 0
 	}
 	for i := range w.response.parts {
 		if b := w.response.parts[i].batches; b != nil {
@@ -90,8 +90,8 @@ func (w *fetchWriter) hasBorrowed() bool {
 }
 
 func (w *fetchWriter) copyBorrowed() {
-	for i := range w.frame {
-		w.frame[i].Data = bytes.Clone(w.frame[i].Data)
+	for i := range w.unsentPieces {
+		w.unsentPieces[i].Data = bytes.Clone(w.unsentPieces[i].Data)
 	}
 	for i := range w.response.parts {
 		if b := w.response.parts[i].batches; b != nil {
@@ -102,8 +102,8 @@ func (w *fetchWriter) copyBorrowed() {
 
 func (w *fetchWriter) writeUntil(deadline time.Time) error {
 	_ = w.netConn.SetWriteDeadline(deadline) // a closed connection fails the write
-	if !slices.ContainsFunc(w.frame, inFile) {
-		return w.writeMemory(len(w.frame))
+	if !slices.ContainsFunc(w.unsentPieces, isFilePiece) {
+		return w.writeMemory(len(w.unsentPieces))
 	}
 	socket, err := w.netConn.(*net.TCPConn).SyscallConn()
 	if err != nil {
@@ -111,10 +111,10 @@ func (w *fetchWriter) writeUntil(deadline time.Time) error {
 	}
 	setTCPCork(socket, 1) // otherwise each batch header would be sent as its own packet
 	defer setTCPCork(socket, 0)
-	for len(w.frame) > 0 && err == nil {
-		switch i := slices.IndexFunc(w.frame, inFile); {
+	for len(w.unsentPieces) > 0 && err == nil {
+		switch i := slices.IndexFunc(w.unsentPieces, isFilePiece); {
 		case i < 0:
-			err = w.writeMemory(len(w.frame))
+			err = w.writeMemory(len(w.unsentPieces))
 		case i > 0:
 			err = w.writeMemory(i)
 		default:
@@ -124,7 +124,7 @@ func (w *fetchWriter) writeUntil(deadline time.Time) error {
 	return err
 }
 
-func inFile(p record.Piece) bool { return p.FileLen > 0 }
+func isFilePiece(p record.Piece) bool { return p.FileLen > 0 }
 
 func setTCPCork(socket syscall.RawConn, on int) {
 	_ = socket.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_CORK, on) })
@@ -135,22 +135,22 @@ func setTCPCork(socket syscall.RawConn, on int) {
 func (w *fetchWriter) writeMemory(pieces int) error {
 	buffers := make(net.Buffers, pieces)
 	for i := range buffers {
-		buffers[i] = w.frame[i].Data
+		buffers[i] = w.unsentPieces[i].Data
 	}
 	_, err := tlsio.WriteTo(w.netConn, &buffers)
 	if err == nil {
 		buffers = nil // WriteTo leaves the pieces if all are empty
 	}
-	w.frame = w.frame[pieces-len(buffers):]
+	w.unsentPieces = w.unsentPieces[pieces-len(buffers):]
 	if len(buffers) > 0 {
-		w.frame[0].Data = buffers[0]
+		w.unsentPieces[0].Data = buffers[0]
 	}
 	return err
 }
 
 // writeFile sends some of the next piece, which is in a file. A miss in the page cache delays only this client.
 func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
-	p := &w.frame[0]
+	p := &w.unsentPieces[0]
 	var n int
 	var err error
 	if err := socket.Write(func(fd uintptr) bool {
@@ -164,7 +164,7 @@ func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
 		w.s.counters.sendfileBytes.Add(uint64(n))
 		w.fileBytesSent += n
 		if w.fileBytesSent == p.FileLen {
-			w.frame, w.fileBytesSent = w.frame[1:], 0
+			w.unsentPieces, w.fileBytesSent = w.unsentPieces[1:], 0
 		}
 		return nil
 	case errors.Is(err, unix.EINTR):
@@ -173,7 +173,7 @@ func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
 		return err
 	case sendfileRefused(err):
 		w.s.sendfileEnabled.Store(false)
-		if w.verifier != nil {
+		if w.fileVerifier != nil {
 			return err // the caller copies the rest of the response
 		}
 	}
@@ -187,7 +187,7 @@ func sendfileRefused(err error) bool {
 
 // logFileError logs and returns an error that concerns a file.
 func (w *fetchWriter) logFileError(err error) error {
-	w.s.warn(logevent.ClientSendfileFailed, "Kafka connection closed: sendfile failed",
+	w.s.warnRateLimited(logevent.ClientSendfileFailed, "Kafka connection closed: sendfile failed",
 		slog.String("remote", w.netConn.RemoteAddr().String()), slog.Any("error", err))
 	return err
 }

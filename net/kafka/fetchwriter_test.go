@@ -34,7 +34,7 @@ func (b *testBroker) stalledFetch() (*testConn, *kmsg.FetchRequest) {
 
 func TestFetch_AStalledConsumerKeepsNoMemoryOfTheEngine(t *testing.T) {
 	b := startBroker(t, Options{})
-	admin, loans := b.dial(), &b.kafka.memory.borrowedReads
+	admin, loans := b.dial(), &b.kafka.memory.borrowedReadCount
 	admin.create("t", 1)
 	admin.storeBacklog(100, 'a')
 	stalled, req := b.stalledFetch()
@@ -59,7 +59,7 @@ func TestFetch_KeepsNoMemoryOfTheEngineWhileItWaitsForMinBytes(t *testing.T) {
 			budget.Release(fetchBudget)
 			return false
 		}
-		return b.kafka.memory.borrowedReads.Load() == 0
+		return b.kafka.memory.borrowedReadCount.Load() == 0
 	})
 	producer.storeBacklog(1, 'a')
 	expectMarked(t, consumer.receive(req), 'a', 3)

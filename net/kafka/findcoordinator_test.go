@@ -13,7 +13,7 @@ import (
 func TestFindCoordinator_ATransactionWaitsForAnElectionButNotForever(t *testing.T) {
 	b := startBroker(t, Options{Nodes: threeNodes})
 	c := b.dial()
-	find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: transactionCoordinator, CoordinatorKey: "app"}
+	find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: transactionKeyType, CoordinatorKey: "app"}
 	b.distort.Store(new(func(v *engine.View) { v.Engine, v.Writable, v.Leader = nil, false, -1 }))
 	if r := ask[*kmsg.FindCoordinatorResponse](c, find); r.ErrorCode != api.ErrCoordinatorNotAvailable {
 		t.Errorf("without a leader: %+v", r)

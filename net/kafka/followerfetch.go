@@ -26,15 +26,15 @@ const (
 type followerFetch struct {
 	// isRackAware is set if the node does not lead, and both the node and the consumer have a rack. sameRack is set if,
 	// in addition, the racks are equal. serving is set if, in addition, the node is in a state to serve consumers.
-	active, sameRack, serving bool
+	isRackAware, sameRack, serving bool
 }
 
 // begin is called at the start of every Fetch. If this node serves the Fetch as a follower, begin sets c.View.Engine to
 // the follower's engine.
 func (f *followerFetch) begin(c *conn, req *kmsg.FetchRequest) {
 	racks := c.s.racks
-	f.active = !c.View.Writable && racks.isRackAwareFetch(req)
-	f.sameRack = f.active && req.Rack == racks.rack
+	f.isRackAware = !c.View.Writable && racks.isRackAwareFetch(req)
+	f.sameRack = f.isRackAware && req.Rack == racks.rack
 	f.serving = f.sameRack && racks.servesConsumers(&c.View)
 	if f.serving {
 		c.View.Engine = c.View.Follower
@@ -65,22 +65,22 @@ func (f *followerFetch) limitWait(c *conn, left time.Duration) time.Duration {
 		return 0
 	}
 	c.s.racks.noteConsumer()
-	c.s.watchdog.extend(&c.watchdogDeadline, followerCheckInterval)
+	c.s.watchdog.extendDeadline(&c.watchdogDeadline, followerCheckInterval)
 	return min(left, followerCheckInterval)
 }
 
 // finish is called at the end of a Fetch. On a follower, it redirects the consumer to the leader for the partitions
 // that could not be read.
 func (f *followerFetch) finish(c *conn) {
-	if !f.active {
+	if !f.isRackAware {
 		return
 	}
 	if f.serving {
-		f.catchUp(c)
-		c.s.counters.followerBytes.Add(uint64(c.fetcher.bytes))
-		c.s.watchdog.extend(&c.watchdogDeadline, transferTimeout) // a slow consumer is no sign of a hung disk
+		f.awaitCatchUp(c)
+		c.s.counters.followerBytes.Add(uint64(c.fetcher.batchBytes))
+		c.s.watchdog.extendDeadline(&c.watchdogDeadline, transferTimeout) // a slow consumer is no sign of a hung disk
 	}
-	for _, out := range c.fetcher.outcomes {
+	for _, out := range c.fetcher.partitionResults {
 		switch out.ErrorCode {
 		case 0, api.ErrTopicAuthorizationFailed, api.ErrFencedLeaderEpoch: // the leader would say the same
 		default:
@@ -92,8 +92,8 @@ func (f *followerFetch) finish(c *conn) {
 // awaitCatchUp waits up to catchUpWait for the partitions in which the consumer is ahead of this follower. If a
 // partition reaches the consumer's offset in time, awaitCatchUp clears its error, so the consumer fetches from this
 // follower again.
-func (f *followerFetch) catchUp(c *conn) {
-	var ahead []*fetchPart
+func (f *followerFetch) awaitCatchUp(c *conn) {
+	var ahead []*partitionFetch
 	for i := range c.fetcher.parts {
 		p := &c.fetcher.parts[i]
 		if r := &p.read; p.result.ErrorCode != 0 && r.Code == 0 && p.firstSequence > r.Extent.End+1 {
@@ -101,7 +101,7 @@ func (f *followerFetch) catchUp(c *conn) {
 			ahead = append(ahead, p)
 		}
 	}
-	c.readAll(ahead)
+	c.readAllAndWait(ahead)
 	for _, p := range ahead {
 		p.read.Release()
 		if p.read.Code == 0 && p.firstSequence <= p.read.Extent.End+1 {
@@ -117,7 +117,7 @@ func (f *followerFetch) catchUp(c *conn) {
 func (f *followerFetch) redirectToLeader(c *conn, out *kmsg.FetchResponseTopicPartition) {
 	out.ErrorCode, out.HighWatermark, out.LastStableOffset, out.LogStartOffset = 0, -1, -1, -1
 	leader := int32(c.View.Leader)
-	role, known := c.s.role.currentRole(&c.View)
+	role, known := c.s.roleCache.currentRole(&c.View)
 	if leader < 0 || !f.sameRack || !known {
 		out.ErrorCode = api.ErrNotLeaderOrFollower
 	}
@@ -126,6 +126,6 @@ func (f *followerFetch) redirectToLeader(c *conn, out *kmsg.FetchResponseTopicPa
 	}
 	if known && leader >= 0 && leader != c.s.racks.nodeID {
 		out.PreferredReadReplica = role.brokerID(leader)
-		c.s.counters.sentToLeader.Add(1)
+		c.s.counters.referredToLeader.Add(1)
 	}
 }

@@ -25,7 +25,7 @@ import (
 // identityPrefix begins a forwarded request whose caller did not log in with a static token. It takes the place of the
 // token's digest, and is followed by the caller's access.Identity as length-prefixed JSON. A leader of an older version
 // takes the prefix for an unknown digest, and declines the request.
-const loginPrefix = "mortarmq kafka identity, form 1\n"
+const identityPrefix = "mortarmq kafka identity, form 1\n"
 
 // forwardMode says how a follower treats a request.
 type forwardMode uint8
@@ -60,15 +60,15 @@ func (c *conn) forwardToLeader(h requestHeader, kind forwardMode, frame []byte) 
 		return nil, false, nil
 	}
 	request := c.encodeEnvelope(frame)
-	needsAddresses := c.external && !bytes.HasPrefix(request, []byte(externalPrefix))
-	waitCtx, cancel := context.WithTimeout(c.Context, leaderWait)
+	needsAddresses := c.viaExternalPort && !bytes.HasPrefix(request, []byte(externalClientPrefix))
+	waitCtx, cancel := context.WithTimeout(c.Context, leaderWaitTimeout)
 	defer cancel()
 	for !c.View.Writable {
 		if c.View.Leader >= 0 {
 			response, err = c.forwardOnce(waitCtx, kind, request)
 			if err == nil {
 				if needsAddresses && len(response) > len(disconnectMarker) {
-					response, err = c.s.external.rewriteAddresses(h, response)
+					response, err = c.s.externalPort.rewriteAddresses(h, response)
 				}
 				return response, true, err
 			} else if errors.Is(err, ErrCannotForward) {
@@ -84,7 +84,7 @@ func (c *conn) forwardToLeader(h requestHeader, kind forwardMode, frame []byte) 
 			break
 		}
 	}
-	if _, known := c.s.role.currentRole(&c.View); !known || c.View.Registry == nil || c.View.Refilling {
+	if _, known := c.s.roleCache.currentRole(&c.View); !known || c.View.Registry == nil || c.View.Refilling {
 		return nil, false, errDataIncomplete
 	}
 	return nil, false, nil
@@ -98,7 +98,7 @@ func (c *conn) forwardOnce(waitCtx context.Context, kind forwardMode, request []
 	if kind == forwardedChange {
 		waitCtx, grace = c.Context, formerLeaderWait
 	}
-	ctx, cancel := context.WithTimeout(waitCtx, workTimeout+leaderWait)
+	ctx, cancel := context.WithTimeout(waitCtx, slowOperationTimeout+leaderWaitTimeout)
 	defer cancel()
 	go func() {
 		for gone := time.Duration(0); ctxtime.Sleep(ctx, leaderPollInterval) == nil; {
@@ -120,10 +120,10 @@ func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response [
 	if report, ok := bytes.CutPrefix(request, []byte(rackReportPrefix)); ok {
 		return nil, s.racks.receive(report, time.Now())
 	}
-	if string(request) == joinProbe {
+	if string(request) == joinProbeRequest {
 		return nil, true
 	}
-	if join, ok := bytes.CutPrefix(request, []byte(joinPrefix)); ok {
+	if join, ok := bytes.CutPrefix(request, []byte(joinAnnouncementPrefix)); ok {
 		return nil, s.receiveJoin(join)
 	}
 	return s.serveEnvelope(ctx, request)
@@ -131,14 +131,14 @@ func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response [
 
 // serveEnvelope serves a Kafka request that another node or replica group has forwarded, with the caller's rights.
 func (s *Server) serveEnvelope(ctx context.Context, request []byte) (response []byte, served bool) {
-	request, external := bytes.CutPrefix(request, []byte(externalPrefix))
+	request, external := bytes.CutPrefix(request, []byte(externalClientPrefix))
 	in := wireReader{rest: request}
 	id := readIdentity(&in)
 	frame := in.rest
 	h := requestHeader{in.int16(), in.int16(), in.int32()}
 	r := s.routes[h.key]
 	if in.malformed || !s.acceptsForwarded(kmsg.Key(h.key)) || h.version < r.minVersion || h.version > r.maxVersion ||
-		len(frame) > maxRequestBytes || (external && s.external.listener == nil) {
+		len(frame) > maxRequestBytes || (external && s.externalPort.listener == nil) {
 		return nil, false
 	}
 	session, known := s.opts.Access.Resume(id, auditTransport)
@@ -149,13 +149,13 @@ func (s *Server) serveEnvelope(ctx context.Context, request []byte) (response []
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	if len(frame) > smallRequestBytes {
-		held := reservation{s.memory.decoded, int64(len(frame)) * decodedSizeFactor}
+		held := reservation{s.memory.decodedRequests, int64(len(frame)) * decodedSizeFactor}
 		if !held.budget.TryAcquire(held.bytes) {
 			return nil, false
 		}
 		defer held.release()
 	}
-	c := &conn{s: s, external: external}
+	c := &conn{s: s, viaExternalPort: external}
 	c.Context, c.Broker, c.Session = ctx, s.opts.Broker, session
 	req, err := c.decodeRequest(h, frame)
 	if err != nil || !c.View.Writable {
@@ -176,13 +176,13 @@ func (s *Server) serveEnvelope(ctx context.Context, request []byte) (response []
 func appendIdentity(dst []byte, id access.Identity) []byte {
 	if id.Login.Kind != access.KindToken {
 		text, _ := json.Marshal(id) // cannot fail: id has only text, numbers and a time within a year
-		return append(be.AppendUint32(append(dst, loginPrefix...), uint32(len(text))), text...)
+		return append(be.AppendUint32(append(dst, identityPrefix...), uint32(len(text))), text...)
 	}
 	return append(be.AppendUint16(append(dst, id.Digest[:]...), uint16(len(id.Addr))), id.Addr...)
 }
 
 func readIdentity(in *wireReader) (id access.Identity) {
-	if head := in.take(int64(len(id.Digest))); string(head) != loginPrefix {
+	if head := in.take(int64(len(id.Digest))); string(head) != identityPrefix {
 		copy(id.Digest[:], head)
 		id.Addr = string(in.string())
 	} else if json.Unmarshal(in.bytes(), &id) != nil {
@@ -199,7 +199,7 @@ func reachesMajority(peers []Peer) bool {
 const (
 	// leaderWaitTimeout is how long a follower waits for an election, and for the leader's response to a read. It is
 	// below the 5 s that command-line clients wait for Metadata.
-	leaderWait         = 4 * time.Second
+	leaderWaitTimeout  = 4 * time.Second
 	leaderPollInterval = 20 * time.Millisecond
 	// formerLeaderWait is how long a follower still waits for the response to a forwarded change after the leader has
 	// changed.

@@ -97,9 +97,9 @@ func TestFollower_AnswersAsTheLeaderWouldWithTheCallersRights(t *testing.T) {
 		{admin, createRequest("other", 1), denied},
 		{admin, createRequest("orders", 1), 0},
 		{producer, describeRequest("orders"), 0},
-		{producer, replaceRequest("orders", retentionMs, "5000"), denied},
-		{admin, replaceRequest("orders", retentionMs, "5000"), 0},
-		{admin, editRequest("orders", kmsg.IncrementalAlterConfigOpSet, retentionMs, "x"), api.ErrInvalidConfig},
+		{producer, replaceRequest("orders", retentionMsConfig, "5000"), denied},
+		{admin, replaceRequest("orders", retentionMsConfig, "5000"), 0},
+		{admin, editRequest("orders", kmsg.IncrementalAlterConfigOpSet, retentionMsConfig, "x"), api.ErrInvalidConfig},
 		{producer, auto, unknown},
 		{admin, auto, 0},
 		{producer, remove, denied},
@@ -139,7 +139,7 @@ func TestFollower_RepeatsOnlyWhatIsSafeToRepeat(t *testing.T) {
 	f.cluster.failures <- io.EOF
 	c.send(&kmsg.DeleteTopicsRequest{TopicNames: []string{"t"}})
 	c.expectClosed("a change with an unknown outcome")
-	if f.dial().config("t", cleanupPolicy) == "" {
+	if f.dial().config("t", cleanupPolicyConfig) == "" {
 		t.Error("the deletion was sent again")
 	}
 }
@@ -200,7 +200,7 @@ func TestMetadata_LeavesClientsAWayToTheOtherNodes(t *testing.T) {
 		c.s.endpoints.Store(&[]endpoint{{0, 1, "a"}, {1, 1, "b"}, {2, 1, "c"}})
 		c.View.Leader = tc.leader
 		for range tc.samples {
-			c.s.lags.sample(tc.peers)
+			c.s.lagTracker.sample(tc.peers)
 		}
 		if p := c.snapshotBrokers(); len(p.brokers) != tc.brokers || len(p.inSync) != tc.inSync {
 			t.Errorf("%s: %+v", name, p)
@@ -212,7 +212,7 @@ func TestServeForwarded_DeclinesAnythingButAForwardedRequestOfAKnownUser(t *test
 	b := startBroker(t, withUsers())
 	root, _ := b.kafka.opts.Access.Authenticate([]byte("root"), access.Origin{Addr: "127.0.0.1:1"})
 	wrap := func(id access.Identity, req kmsg.Request) []byte {
-		return append(appendIdentity(nil, id), new(testConn).frame(req)[sizeLen:]...)
+		return append(appendIdentity(nil, id), new(testConn).frame(req)[sizePrefixLen:]...)
 	}
 	valid := wrap(root.Identity(), createRequest("t", 1))
 	bad := [][]byte{wrap(access.Identity{}, createRequest("t", 1)), wrap(root.Identity(), fetchRequest("t", 0))}

@@ -70,7 +70,7 @@ func TestGroups_WaitingJoinsDoNotExhaustRequestMemory(t *testing.T) {
 	const size = maxRequestBytes / 2
 	leader, req := b.dial(), joinRequest("billing", &kmsg.ConsumerMemberMetadata{UserData: make([]byte, size)})
 	id := ask[*kmsg.JoinGroupResponse](leader, req).MemberID
-	members := 2 * decodedBudget / (size * decodedSizeFactor)
+	members := 2 * decodedRequestBudget / (size * decodedSizeFactor)
 	for range members - 1 {
 		b.dial().send(req)
 	}

@@ -187,7 +187,7 @@ func (c *testConn) storeIn(partition int32, list ...string) {
 func (c *testConn) fetchOne(id [16]byte, partition, epoch int32) kmsg.FetchResponseTopicPartition {
 	c.t.Helper()
 	req := fetchRequest("", 0)
-	req.Version, req.Topics[0].TopicID = fetchByTopicIDSince, id
+	req.Version, req.Topics[0].TopicID = firstFetchWithTopicIDs, id
 	req.Topics[0].Partitions[0].Partition, req.Topics[0].Partitions[0].CurrentLeaderEpoch = partition, epoch
 	return c.fetch(req)[0]
 }
@@ -236,7 +236,7 @@ func TestHome_TwoReplicaGroupsAreOneCluster(t *testing.T) {
 		}
 	})
 	t.Run("the home coordinates", func(t *testing.T) {
-		for _, kind := range []int8{groupCoordinator, transactionCoordinator} {
+		for _, kind := range []int8{groupKeyType, transactionKeyType} {
 			req := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: "billing", CoordinatorType: kind}
 			found := secondary.awaitHome(req).(*kmsg.FindCoordinatorResponse)
 			if found.NodeID != 0 || found.Port != resp.Brokers[0].Port {
@@ -261,7 +261,7 @@ func TestHome_TwoReplicaGroupsAreOneCluster(t *testing.T) {
 			groups := must(g.home.kafka.Groups(g.home.ctx(), g.home.engine, coord.Query{Group: "audit"}))
 			return fmt.Sprint(groups[0].Topics[0].Partitions)
 		})
-		req := offsetRequest("orders", latestOffset)
+		req := offsetRequest("orders", latestOffsetQuery)
 		req.Topics[0].Partitions[0].Partition = 4
 		ends := must(g.home.kafka.Administer(g.home.ctx(), controller, req)).(*kmsg.ListOffsetsResponse)
 		if end := ends.Topics[0].Partitions[0]; end.ErrorCode != 0 || end.Offset != 3 {
@@ -316,7 +316,7 @@ func TestHome_TwoReplicaGroupsAreOneCluster(t *testing.T) {
 		p := home.transactor("id", time.Minute)
 		p.expect(p.add("orders"))
 		p.expect(p.batch("refused"), kerr.InvalidRecord)
-		p.expect(inVersion(implicitAddSince, p.batch("refused")), kerr.InvalidRecord)
+		p.expect(inVersion(firstProduceAddingPartitions, p.batch("refused")), kerr.InvalidRecord)
 		remote := p.batch("refused")
 		remote.Topics[0].Partitions[0].Partition = 2
 		secondary.expect(remote, kerr.InvalidRecord)
@@ -421,7 +421,7 @@ func TestHome_AForwardedRequestHasExactlyItsCallersGrants(t *testing.T) {
 	unknown := access.New(access.Options{Logger: log, Rules: rules(lenient)})
 	c := &conn{s: g.secondary.kafka}
 	c.Session = must(unknown.Login([]byte("unknown"), access.Origin{}))
-	m := protocol.KafkaLink{Kind: protocol.KafkaLinkRead, Body: c.encodeEnvelope(new(testConn).frame(operationsOf)[sizeLen:])}
+	m := protocol.KafkaLink{Kind: protocol.KafkaLinkRead, Body: c.encodeEnvelope(new(testConn).frame(operationsOf)[sizePrefixLen:])}
 	if _, err := g.home.kafka.ServeLink(g.home.ctx(), controller, m); !errors.Is(err, protocol.CodeRouteConflict) {
 		t.Errorf("a caller that the home does not know: got %v", err)
 	}
@@ -440,7 +440,7 @@ func TestHome_AdoptsAPlainTopicWithItsIDAndOffsets(t *testing.T) {
 	for _, name := range []string{"clicks", "queued", "read"} {
 		home.create(name, 2)
 	}
-	home.create("compacted", 2, cleanupPolicy, "compact")
+	home.create("compacted", 2, cleanupPolicyConfig, "compact")
 	home.create("longer", 3)
 	must(native.DeclareGroup(ctx, "queued", "workers", client.GroupOptions{Settings: []byte(`{"shared":true}`)}))
 	must(native.NewConsumer(ctx, "read", "billing", client.ConsumerOptions{}))
@@ -603,7 +603,7 @@ func TestHome_ANodeThatMayLackPartitionsListsNone(t *testing.T) {
 func TestHome_ExternalClientsAreToldEveryGroupsExternalAddresses(t *testing.T) {
 	g := startTwoGroups(t, outsideAt("home.example"), outsideAt("secondary.example"))
 	for _, b := range []*testBroker{g.home, g.secondary} {
-		brokers := dialAddr(t, b.kafka.external.listener.Addr()).awaitLeaders("orders", allLed).Brokers
+		brokers := dialAddr(t, b.kafka.externalPort.listener.Addr()).awaitLeaders("orders", allLed).Brokers
 		if len(brokers) != 2 || brokers[0].Host != "home.example" || brokers[1].Host != "secondary.example" {
 			t.Errorf("the brokers are %+v", brokers)
 		}

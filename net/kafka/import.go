@@ -85,7 +85,7 @@ func describeNativeGroups(c *api.Call, out *kmsg.DescribeConfigsResponseResource
 		out.ErrorCode = api.ErrNotController
 		return
 	}
-	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	ctx, cancel := context.WithTimeout(c.Context, slowOperationTimeout)
 	defer cancel()
 	stats, err := c.View.Engine.Stats(ctx, coord.Query{Groups: true, Topic: out.ResourceName})
 	if err != nil {
@@ -114,7 +114,7 @@ func finishImport(s *metadata.TopicSettings) refusal {
 
 // decodeImportEntry sets b.Import from the batch's tagged field, or returns why the entry is refused. The shard checks
 // the offset and the topic's state.
-func (b *producedBatch) readImport(c *api.Call) (code int16, text string) {
+func (b *producedBatch) decodeImportEntry(c *api.Call) (code int16, text string) {
 	entry, err := importwire.ParseEntry(b.importEntry)
 	b.importEntry = nil
 	switch {

@@ -137,7 +137,7 @@ func (l *importedLog) want(who string, got, want []int64) {
 // fetchAll reads as a Kafka consumer does, until its position is the end.
 func (l *importedLog) fetchAll(isolation int8) (offsets []int64) {
 	l.t.Helper()
-	for position := l.conn.offset("t", earliestOffset).Offset; position < l.end; {
+	for position := l.conn.offset("t", earliestOffsetQuery).Offset; position < l.end; {
 		req := fetchRequest("t", position)
 		req.IsolationLevel = isolation
 		p := l.conn.fetch(req)[0]
@@ -226,7 +226,7 @@ func (l *importedLog) deleteBefore(offset int64) {
 
 func (l *importedLog) awaitStart(want int64) {
 	l.t.Helper()
-	await.Equal(l.t, "the start", want, func() int64 { return l.conn.offset("t", earliestOffset).Offset })
+	await.Equal(l.t, "the start", want, func() int64 { return l.conn.offset("t", earliestOffsetQuery).Offset })
 }
 
 func (l *importedLog) stats() *coord.TopicStats {
@@ -256,7 +256,7 @@ func TestImport_GapsSurviveRestartIndexingPurgeAndCompaction(t *testing.T) {
 			start := (gap + 1) / 2
 			l.deleteBefore(start)
 			l.awaitStart(start)
-			l.conn.expect(finishRequest("t", cleanupPolicy, "compact", "max.compaction.lag.ms", "1"))
+			l.conn.expect(finishRequest("t", cleanupPolicyConfig, "compact", "max.compaction.lag.ms", "1"))
 			survivors := []int64{}
 			for i, offset := range l.offsets {
 				if i%2 == 1 || i == len(l.offsets)-2 {
@@ -324,9 +324,9 @@ func TestImport_RetentionGoesByTheSourcesTimes(t *testing.T) {
 	l.timeMs = time.Now().Add(-time.Hour).UnixMilli()
 	l.fill(4097)
 	l.reopen() // retention finds ages in segments, and looks again only minutes later
-	l.conn.expect(finishRequest("t", retentionMs, "86400000"))
+	l.conn.expect(finishRequest("t", retentionMsConfig, "86400000"))
 	await.True(t, "old messages are removed", func() bool {
-		return l.conn.offset("t", earliestOffset).Offset > l.offsets[old/2]
+		return l.conn.offset("t", earliestOffsetQuery).Offset > l.offsets[old/2]
 	})
 	l.reopen()
 	if got := l.read(); len(got) < old || !slices.Equal(got[len(got)-old:], l.offsets[old:]) {
@@ -335,7 +335,7 @@ func TestImport_RetentionGoesByTheSourcesTimes(t *testing.T) {
 }
 
 func TestImport_RecordTimesAreTheSourcesButNeverFallOrLieAhead(t *testing.T) {
-	l := startImport(t, "message.timestamp.after.max.ms", "1", maxMessageBytes, "10") // neither applies to an import
+	l := startImport(t, "message.timestamp.after.max.ms", "1", maxMessageBytesConfig, "10") // neither applies to an import
 	began := time.Now().UnixMilli()
 	future := began + 3600_000
 	appendTime := func(b *kmsg.RecordBatch) { b.Attributes |= 0x08 }
@@ -400,7 +400,7 @@ func TestImport_OnlyTheImporterWritesUntilItFinishes(t *testing.T) {
 	if _, err := tx.Prepare(ctx, client.Record{Value: []byte("x")}); err == nil {
 		t.Error("a message was prepared")
 	}
-	c.expect(replaceRequest("t", retentionMs, "-1"))
+	c.expect(replaceRequest("t", retentionMsConfig, "-1"))
 	noError(t, l.native.SetTopic(l.ctx(), "t", []byte(`{}`)))
 	if err := l.native.UpdateTopic(l.ctx(), "t", []byte(`{"import":null}`)); !errors.Is(err, protocol.CodeInvalidTopic) {
 		t.Errorf("removing the setting: %v", err)
@@ -440,7 +440,7 @@ func TestImport_OtherTopicsRefuseIt(t *testing.T) {
 }
 
 func TestImport_TheStartOfACompactedTopicCanBeRaisedWhileCopying(t *testing.T) {
-	l := startImport(t, cleanupPolicy, "compact")
+	l := startImport(t, cleanupPolicyConfig, "compact")
 	l.gap(1e10)
 	l.deleteBefore(1e10)
 	l.put(0, "a")
@@ -480,7 +480,7 @@ func TestImport_NothingIsStoredBelowLevel5(t *testing.T) {
 	}
 	c.create("t", 1)
 	c.expect(importRequest("t", importwire.Entry{Gap: 1}, nil), kerr.PolicyViolation)
-	if end := c.offset("t", latestOffset).Offset; end != 0 {
+	if end := c.offset("t", latestOffsetQuery).Offset; end != 0 {
 		t.Errorf("the partition ends at %d", end)
 	}
 }

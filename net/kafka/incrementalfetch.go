@@ -27,12 +27,12 @@ func isFullFetch(req *kmsg.FetchRequest) bool {
 type incrementalFetch struct {
 	// session is nil unless the current request has one. The result for plannedPartitions[i] is the fetcher's
 	// partitionResults[i].
-	session *cachedSession
-	planned []*sessionPartition
+	session           *cachedSession
+	plannedPartitions []*sessionPartition
 	// sessionID and nextEpoch are the values that the connection's next request has if it continues the latest session.
 	// conditions holds the fetchConditions of the latest Fetch in that session.
-	id, nextEpoch int32
-	conditions    fetchConditions
+	sessionID, nextEpoch int32
+	conditions           fetchConditions
 }
 
 // fetchConditions holds everything that a partition's result depends on, apart from the consumer's position and the
@@ -49,8 +49,8 @@ type fetchConditions struct {
 // the request.
 func (f *incrementalFetch) begin(c *conn, req *kmsg.FetchRequest) (code int16) {
 	cache, before := &c.s.fetchSessions, f.conditions
-	caller := sessionCaller{user: c.Session.User(), usesTopicIDs: req.Version >= fetchByTopicIDSince, now: time.Now()}
-	continues := !isFullFetch(req) && req.SessionID == f.id && req.SessionEpoch == f.nextEpoch
+	caller := sessionCaller{user: c.Session.User(), usesTopicIDs: req.Version >= firstFetchWithTopicIDs, now: time.Now()}
+	continues := !isFullFetch(req) && req.SessionID == f.sessionID && req.SessionEpoch == f.nextEpoch
 	if !continues {
 		f.abandon(cache)
 	}
@@ -62,7 +62,7 @@ func (f *incrementalFetch) begin(c *conn, req *kmsg.FetchRequest) (code int16) {
 	if f.session == nil {
 		return code
 	}
-	f.id, f.nextEpoch = f.session.id, epochAfter(req.SessionEpoch)
+	f.sessionID, f.nextEpoch = f.session.id, epochAfter(req.SessionEpoch)
 	f.conditions = fetchConditions{
 		view: c.View, login: c.Session, accessReloaded: c.s.opts.Access.Reloaded(),
 		follower: c.fetcher.follower, isolation: req.IsolationLevel,
@@ -125,21 +125,21 @@ func chargedPartitions(req *kmsg.FetchRequest, partitions int) int {
 // abandon forgets the connection's latest session, and allows the cache to evict it. Until then, another connection may
 // still continue the session.
 func (f *incrementalFetch) abandon(cache *sessionCache) {
-	if f.id != 0 {
-		cache.abandon(f.id, f.nextEpoch)
+	if f.sessionID != 0 {
+		cache.abandon(f.sessionID, f.nextEpoch)
 		*f = incrementalFetch{}
 	}
 }
 
 // planChangedPartitions adds the session's partitions that may have changed to the partitions that the Fetch reads. It
 // is called at the start of the Fetch and after each wait.
-func (f *incrementalFetch) planDue(c *conn, req *kmsg.FetchRequest) {
+func (f *incrementalFetch) planChangedPartitions(c *conn, req *kmsg.FetchRequest) {
 	if f.session == nil {
 		return
 	}
 	var t *coord.Topic
 	var code int16
-	due := f.session.takeDue()
+	due := f.session.takeChangedPartitions()
 	outcomes := make([]kmsg.FetchResponseTopicPartition, len(due))
 	for i, p := range due {
 		if i == 0 || p.topic != due[i-1].topic {
@@ -147,7 +147,7 @@ func (f *incrementalFetch) planDue(c *conn, req *kmsg.FetchRequest) {
 		}
 		c.planPartition(req, t, code, p.requested, &outcomes[i])
 	}
-	f.planned = append(f.planned, due...)
+	f.plannedPartitions = append(f.plannedPartitions, due...)
 }
 
 // resolveTopic finds a topic of the session, or returns the error code. An unknown topic id closes the session. A
@@ -155,7 +155,7 @@ func (f *incrementalFetch) planDue(c *conn, req *kmsg.FetchRequest) {
 // request respond without waiting.
 func (f *incrementalFetch) resolveTopic(c *conn, req *kmsg.FetchRequest, ref topicRef) (*coord.Topic, int16) {
 	t, code := c.resolveFetchTopic(req.Version, ref)
-	if code != 0 && f.session.usesTopicIDs && !isFullFetch(req) && c.s.topicDirectory.name(&c.Call, ref.id) == "" {
+	if code != 0 && f.session.usesTopicIDs && !isFullFetch(req) && c.s.topicNameCache.nameOfID(&c.Call, ref.id) == "" {
 		c.s.fetchSessions.close(f.session.user, f.session.id)
 	}
 	return t, code
@@ -167,14 +167,14 @@ func (f *incrementalFetch) finish(c *conn, resp *kmsg.FetchResponse) {
 		return
 	}
 	parts := c.fetcher.parts
-	included := make([]kmsg.FetchResponseTopicPartition, 0, len(f.planned)) // never grows: parts point into it
-	for i, p := range f.planned {
-		out, part := c.fetcher.outcomes[i], &fetchPart{} // a refused or redirected partition has no partitionFetch
+	included := make([]kmsg.FetchResponseTopicPartition, 0, len(f.plannedPartitions)) // never grows: parts point into it
+	for i, p := range f.plannedPartitions {
+		out, part := c.fetcher.partitionResults[i], &partitionFetch{} // a refused or redirected partition has no partitionFetch
 		if len(parts) > 0 && parts[0].result == out {
 			part, parts = &parts[0], parts[1:]
 		}
 		if part.isIdle() {
-			p.watch = c.fetcher.watches.armedAt(part)
+			p.watch = c.fetcher.watches.armedWatchFor(part)
 		}
 		if f.session.recordOutcome(p, out, part.hasRecords()) {
 			included = append(included, *out)
@@ -185,7 +185,7 @@ func (f *incrementalFetch) finish(c *conn, resp *kmsg.FetchResponse) {
 	}
 	resp.SessionID = f.session.id
 	c.s.fetchSessions.release(f.session)
-	f.session, f.planned = nil, nil
+	f.session, f.plannedPartitions = nil, nil
 }
 
 // ensureLastTopic makes ref the last topic of resp, by appending it if necessary, and returns that entry. As in Kafka,

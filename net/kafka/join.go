@@ -21,11 +21,11 @@ import (
 const (
 	// joinAnnouncementPrefix begins the forwarded request with which a leader announces that its replica group is
 	// joining a Kafka cluster. A memberListVersion in JSON follows.
-	joinPrefix = "mortarmq kafka join\n"
+	joinAnnouncementPrefix = "mortarmq kafka join\n"
 	// joinProbeRequest is a forwarded request that only tests whether a node has a Kafka listener. Version 0.5.0
 	// declines it.
-	joinProbe        = "mortarmq kafka probe\n"
-	joinNeedsAllText = "joining a Kafka cluster needs every node, with its Kafka listener"
+	joinProbeRequest      = "mortarmq kafka probe\n"
+	joinNeedsAllNodesText = "joining a Kafka cluster needs every node, with its Kafka listener"
 	// joinTimeout is how long a leader waits for the other nodes to confirm a probe or an announcement. It is below the
 	// controller's timeout.
 	joinTimeout = 3 * time.Second
@@ -48,12 +48,12 @@ func (s *Server) announceJoin(ctx context.Context, v *engine.View, c kafkahome.C
 	if err := feature.Level(v.Registry.FeatureLevel()).Require(feature.KafkaHome); err != nil {
 		return err
 	}
-	text, _ := json.Marshal(versionOf(&c)) // it has only numbers
-	if problem := s.sendToPeers(ctx, append([]byte(joinPrefix), text...)); problem != "" {
-		return routeConflict("%s", problem)
+	text, _ := json.Marshal(memberListVersionOf(&c)) // it has only numbers
+	if problem := s.sendToPeers(ctx, append([]byte(joinAnnouncementPrefix), text...)); problem != "" {
+		return routeConflictError("%s", problem)
 	}
-	if !s.recordJoin(versionOf(&c)) {
-		return routeConflict("%s; see the leader's log", joinNeedsAllText)
+	if !s.recordJoin(memberListVersionOf(&c)) {
+		return routeConflictError("%s; see the leader's log", joinNeedsAllNodesText)
 	}
 	return nil
 }
@@ -63,7 +63,7 @@ func (s *Server) joinProblem(ctx context.Context) string {
 	if s.opts.Cluster == nil {
 		return ""
 	}
-	return s.sendToPeers(ctx, []byte(joinProbe))
+	return s.sendToPeers(ctx, []byte(joinProbeRequest))
 }
 
 // sendToPeers forwards a request to all other nodes if all are connected. It returns what went wrong, or "".
@@ -71,14 +71,14 @@ func (s *Server) sendToPeers(ctx context.Context, request []byte) (problem strin
 	peers := s.opts.Cluster.Peers()
 	for _, p := range peers {
 		if !p.Connected {
-			return fmt.Sprintf("%s; start node %d", joinNeedsAllText, p.ID)
+			return fmt.Sprintf("%s; start node %d", joinNeedsAllNodesText, p.ID)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	for _, p := range peers {
 		if _, err := s.opts.Cluster.Forward(ctx, p.ID, request); err != nil {
-			return fmt.Sprintf("%s; see the log of node %d: %v", joinNeedsAllText, p.ID, err)
+			return fmt.Sprintf("%s; see the log of node %d: %v", joinNeedsAllNodesText, p.ID, err)
 		}
 	}
 	return ""
@@ -86,14 +86,14 @@ func (s *Server) sendToPeers(ctx context.Context, request []byte) (problem strin
 
 // receiveJoin records the join that a leader has announced, and reports whether the record is durable.
 func (s *Server) receiveJoin(text []byte) bool {
-	var m membersVersion
+	var m memberListVersion
 	return json.Unmarshal(text, &m) == nil && m.Cluster != 0 && s.recordJoin(m)
 }
 
-func (s *Server) recordJoin(m membersVersion) bool {
-	err := s.role.join.store(m)
+func (s *Server) recordJoin(m memberListVersion) bool {
+	err := s.roleCache.joinFile.store(m)
 	if err != nil {
-		s.warn(logevent.KafkaJoinNotStored, "cannot store that this replica group is in a Kafka cluster",
+		s.warnRateLimited(logevent.KafkaJoinNotStored, "cannot store that this replica group is in a Kafka cluster",
 			slog.Any("error", err))
 	}
 	return err == nil
@@ -104,9 +104,9 @@ func (s *Server) recordJoin(m membersVersion) bool {
 // so has no file.
 func (s *Server) refreshRole() engine.View {
 	v := s.opts.Broker.View()
-	s.role.observe(&v)
-	if state := api.Membership(&v); state != nil && !s.role.join.isIntact() {
-		s.recordJoin(versionOf(&state.Cluster))
+	s.roleCache.observe(&v)
+	if state := api.Membership(&v); state != nil && !s.roleCache.joinFile.isIntact() {
+		s.recordJoin(memberListVersionOf(&state.Cluster))
 	}
 	return v
 }

@@ -14,16 +14,18 @@ import (
 )
 
 // memberListVersion identifies one version of a Kafka cluster's list of member replica groups.
-type membersVersion struct {
+type memberListVersion struct {
 	Cluster uint64 `json:"cluster"`
 	Version uint64 `json:"version"`
 }
 
-func versionOf(c *kafkahome.Cluster) membersVersion { return membersVersion{c.ID, c.Version} }
+func memberListVersionOf(c *kafkahome.Cluster) memberListVersion {
+	return memberListVersion{c.ID, c.Version}
+}
 
 // atLeast reports whether m and o belong to the same cluster, and m is the same version as o or a later one. It is
 // false if either is zero.
-func (m membersVersion) atLeast(o membersVersion) bool {
+func (m memberListVersion) atLeast(o memberListVersion) bool {
 	return m.Cluster != 0 && m.Cluster == o.Cluster && m.Version >= o.Version
 }
 
@@ -35,7 +37,7 @@ type joinFile struct {
 	dir     string
 	writeMu sync.Mutex
 	// version is nil if no join is recorded. It points to the zero value if the file exists but cannot be read.
-	version atomic.Pointer[membersVersion]
+	version atomic.Pointer[memberListVersion]
 }
 
 func (f *joinFile) open(dir string) {
@@ -47,9 +49,9 @@ func (f *joinFile) open(dir string) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	var m membersVersion
+	var m memberListVersion
 	if err != nil || json.Unmarshal(text, &m) != nil {
-		m = membersVersion{} // even an unreadable file shows that a join was announced
+		m = memberListVersion{} // even an unreadable file shows that a join was announced
 	}
 	f.version.Store(&m)
 }
@@ -61,7 +63,7 @@ func (f *joinFile) isIntact() bool {
 }
 
 // store records version m, unless the record is already at least as new. It returns once the record is durable.
-func (f *joinFile) store(m membersVersion) error {
+func (f *joinFile) store(m memberListVersion) error {
 	f.writeMu.Lock()
 	defer f.writeMu.Unlock()
 	if was := f.version.Load(); was != nil && was.atLeast(m) {
@@ -76,7 +78,7 @@ func (f *joinFile) store(m membersVersion) error {
 	return nil
 }
 
-func (f *joinFile) write(m membersVersion) error {
+func (f *joinFile) write(m memberListVersion) error {
 	file, err := os.OpenFile(filepath.Join(f.dir, kafkahome.JoinFileName), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o640)
 	if err != nil {
 		return err

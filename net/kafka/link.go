@@ -30,15 +30,15 @@ func (s *Server) ServeLink(ctx context.Context, session *access.Session, m proto
 	case protocol.KafkaLinkStatus:
 		return kafkahome.Serve(m.Body, r.status)
 	case protocol.KafkaLinkConfigure:
-		return kafkahome.Serve(m.Body, r.configure)
+		return kafkahome.Serve(m.Body, r.configureMembers)
 	case protocol.KafkaLinkAdopt:
 		return kafkahome.Serve(m.Body, r.adoptTopic)
 	case protocol.KafkaLinkRestored:
-		return kafkahome.Serve(m.Body, r.recordRestore)
+		return kafkahome.Serve(m.Body, r.storeRestoredEnds)
 	case protocol.KafkaLinkRewind:
 		return kafkahome.Serve(m.Body, r.rewindOffsets)
 	case protocol.KafkaLinkReport:
-		return kafkahome.Serve(m.Body, s.link.ReceiveReport)
+		return kafkahome.Serve(m.Body, s.homeLink.ReceiveReport)
 	default:
 		return r.serveForwarded(m.Body)
 	}
@@ -52,13 +52,13 @@ type linkRequest struct {
 	view    engine.View
 }
 
-func routeConflict(format string, args ...any) error {
+func routeConflictError(format string, args ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), protocol.CodeRouteConflict)
 }
 
 func (r *linkRequest) serveForwarded(request []byte) ([]byte, error) {
 	if !api.Membership(&r.view).Includes(r.view.ClusterID) {
-		return nil, routeConflict("this replica group is not a member of a Kafka cluster")
+		return nil, routeConflictError("this replica group is not a member of a Kafka cluster")
 	}
 	response, served := r.s.serveEnvelope(r.ctx, request)
 	switch {
@@ -67,13 +67,13 @@ func (r *linkRequest) serveForwarded(request []byte) ([]byte, error) {
 	case !r.s.opts.Broker.View().Writable:
 		return nil, ErrNotLeading
 	}
-	return nil, routeConflict("this replica group does not know the caller's login, lacks its listener, or is out of memory")
+	return nil, routeConflictError("this replica group does not know the caller's login, lacks its listener, or is out of memory")
 }
 
 func (r *linkRequest) status(q kafkahome.StatusRequest) (kafkahome.Status, error) {
 	o, registry := &r.s.opts, r.view.Registry
 	status := kafkahome.Status{FeatureLevel: registry.FeatureLevel(), Listeners: r.describeListeners()}
-	status.Silent = r.s.link.MembersWithoutReport(&r.view)
+	status.Silent = r.s.homeLink.MembersWithoutReport(&r.view)
 	if o.LinkAccess != nil {
 		status.Access = o.LinkAccess()
 	}
@@ -118,7 +118,7 @@ func (r *linkRequest) describeListeners() string {
 	return strings.Join(facts, ", ")
 }
 
-func (r *linkRequest) configure(c kafkahome.Cluster) (kafkahome.None, error) {
+func (r *linkRequest) configureMembers(c kafkahome.Cluster) (kafkahome.None, error) {
 	if err := r.s.announceJoin(r.ctx, &r.view, c); err != nil {
 		return kafkahome.None{}, err
 	}
@@ -141,13 +141,13 @@ func (r *linkRequest) requireHome() error {
 	if s := api.Membership(&r.view); s.IsHome() && s.Includes(r.view.ClusterID) {
 		return nil
 	}
-	return routeConflict("this replica group is not the home of a Kafka cluster")
+	return routeConflictError("this replica group is not the home of a Kafka cluster")
 }
 
 // storeRestoredEnds stores where the partitions end in a replica group that was restored from a backup, and returns
 // those ends. Later calls return the ends that the first call stored. They are the ends of the backup, because a
 // restored copy accepts no messages until the controller, after this request, names it in the routes.
-func (r *linkRequest) recordRestore(kafkahome.None) (kafkahome.Restore, error) {
+func (r *linkRequest) storeRestoredEnds(kafkahome.None) (kafkahome.Restore, error) {
 	extents, err := homelink.MeasureExtents(r.ctx, r.view.Engine)
 	if err != nil {
 		return kafkahome.Restore{}, err
@@ -175,7 +175,7 @@ func (r *linkRequest) rewindOffsets(req kafkahome.Rewind) (kafkahome.Rewound, er
 		return kafkahome.Rewound{}, err
 	}
 	if req.Extension != nil {
-		return r.extendGroups(*req.Extension)
+		return r.prepareGroupsForGrowth(*req.Extension)
 	}
 	moved, ok := r.s.groups.RewindOffsets(func(route *protocol.TopicRoute, partition int) (int64, bool) {
 		share, local, ok := route.Locate(partition)
@@ -204,7 +204,7 @@ type Membership struct {
 func (s *Server) Membership() (m Membership) {
 	v := s.opts.Broker.View()
 	if state := api.Membership(&v); state != nil {
-		m.Self, m.Silent = state.Self, s.link.SilentMembers(&v)
+		m.Self, m.Silent = state.Self, s.homeLink.SilentMembers(&v)
 		for _, member := range state.Cluster.Members {
 			m.Members = append(m.Members, member.Group)
 		}

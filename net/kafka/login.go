@@ -39,9 +39,9 @@ const (
 )
 
 type loginState struct {
-	step     loginStep
-	deadline time.Time
-	exchange saslExchange // in progress
+	step           loginStep
+	deadline       time.Time
+	saslInProgress saslExchange // in progress
 	// needsRenewal is set while the client is renewing its login. It is also set when a request arrives after the token
 	// has expired.
 	needsRenewal bool
@@ -64,13 +64,13 @@ func (c *conn) startTLS() error {
 		}
 		if first == tlsFirstByte {
 			gated := c.s.handshakes.Begin(c.tcp, c.login.deadline, func(waiting bool) {
-				c.s.unauthenticated.SetWaiting(connSlot{c}, waiting)
+				c.s.unauthenticatedConns.SetWaiting(connLimitSlot{c}, waiting)
 			})
 			secure, err := tlsio.ServerVia(c.tcp, gated, o.TLS, nil)
 			c.login.deadline = c.login.deadline.Add(gated.Finish())
 			if err != nil {
 				c.s.counters.tlsFailures.Add(1)
-				c.s.warn(logevent.ClientTLSFailed, "TLS handshake on the Kafka port failed", c.remoteAttr(),
+				c.s.warnRateLimited(logevent.ClientTLSFailed, "TLS handshake on the Kafka port failed", c.remoteAttr(),
 					slog.Any("error", err))
 				return err
 			}
@@ -83,7 +83,7 @@ func (c *conn) startTLS() error {
 				c.setSession(session)
 			}
 		} else if !o.TLSOptional {
-			c.s.warn(logevent.ClientTLSRequired, "Kafka connection refused: TLS is required", c.remoteAttr())
+			c.s.warnRateLimited(logevent.ClientTLSRequired, "Kafka connection refused: TLS is required", c.remoteAttr())
 			return errLoginFailed
 		}
 	}
@@ -129,7 +129,7 @@ func (c *conn) setSession(session *access.Session) {
 	}
 	c.Session = session
 	c.login.session.Store(session)
-	c.s.unauthenticated.Remove(connSlot{c})
+	c.s.unauthenticatedConns.Remove(connLimitSlot{c})
 }
 
 // mayRenewLogin reports whether the connection has a login that expires, which a new exchange can renew (KIP-368).
@@ -143,15 +143,15 @@ func (c *conn) mayRenewLogin() (expires bool) {
 func (c *conn) saslHandshake(req *kmsg.SASLHandshakeRequest) kmsg.Response {
 	resp := kmsg.NewPtrSASLHandshakeResponse()
 	resp.SupportedMechanisms = offeredMechanisms(c.s.opts.Access)
-	c.login.exchange = beginExchange(c.Context, c.s.opts.Access, req.Mechanism, c.auditOrigin())
+	c.login.saslInProgress = beginExchange(c.Context, c.s.opts.Access, req.Mechanism, c.auditOrigin())
 	switch {
-	case c.mayRenewLogin() && c.login.exchange != nil && req.Version > 0:
+	case c.mayRenewLogin() && c.login.saslInProgress != nil && req.Version > 0:
 		// The renewal has a deadline. A share consumer that is stuck waiting for its token issuer is then disconnected,
 		// which frees its records before their locks expire.
 		c.login.step, c.login.needsRenewal, c.login.deadline = awaitingToken, true, time.Now().Add(c.s.opts.LoginTimeout)
 	case c.login.step != beforeSASL:
 		resp.ErrorCode, c.login.step = api.ErrIllegalSaslState, loginRejected
-	case c.login.exchange == nil: // the client may try another mechanism
+	case c.login.saslInProgress == nil: // the client may try another mechanism
 		resp.ErrorCode = api.ErrUnsupportedSaslMechanism
 	default:
 		c.Session, c.login.certificateNames, c.login.step = nil, nil, awaitingToken // SASL overrides a certificate
@@ -171,7 +171,7 @@ func (c *conn) saslAuthenticate(req *kmsg.SASLAuthenticateRequest) kmsg.Response
 		return resp
 	}
 	var err error
-	switch resp.SASLAuthBytes, err = c.saslStep(req.SASLAuthBytes); {
+	switch resp.SASLAuthBytes, err = c.advanceSASLExchange(req.SASLAuthBytes); {
 	case errors.Is(err, access.ErrKeysPending), errors.Is(err, errStaleBearer):
 		c.cancel(api.ErrLoginLapsed) // the Java client retries after a lost connection, but not after an error code
 		return nil
@@ -186,8 +186,8 @@ func (c *conn) saslAuthenticate(req *kmsg.SASLAuthenticateRequest) kmsg.Response
 
 // advanceSASLExchange passes the client's message to the SASL exchange, and returns the response. If the exchange ends,
 // it logs the connection in or marks the login as rejected.
-func (c *conn) saslStep(message []byte) ([]byte, error) {
-	response, session, err := c.login.exchange(message)
+func (c *conn) advanceSASLExchange(message []byte) ([]byte, error) {
+	response, session, err := c.login.saslInProgress(message)
 	if session != nil && c.Session != nil {
 		session, err = c.Session, c.Session.Renew(session)
 	}
@@ -198,7 +198,7 @@ func (c *conn) saslStep(message []byte) ([]byte, error) {
 		return nil, err
 	}
 	if session != nil {
-		c.login.step, c.login.exchange, c.login.needsRenewal = loggedIn, nil, false
+		c.login.step, c.login.saslInProgress, c.login.needsRenewal = loggedIn, nil, false
 		c.setSession(session)
 	}
 	return response, nil
@@ -219,7 +219,7 @@ func (c *conn) readRawToken(size int) error {
 	if _, err := io.ReadFull(c.reader, message); err != nil {
 		return err
 	}
-	response, err := c.saslStep(message)
+	response, err := c.advanceSASLExchange(message)
 	if err != nil {
 		return errLoginFailed
 	}

@@ -19,7 +19,7 @@ func (l *keyedLog) wantStart(want int64) {
 		stats := must(l.engine.Stats(l.ctx(), coord.Query{Topics: true, Topic: "t"}))
 		return int64(stats.Coord.Topics[0].LogStarts[0]) == want+1
 	})
-	listed, fetched := l.conn.offset("t", earliestOffset).Offset, l.conn.fetch(fetchRequest("t", want))[0]
+	listed, fetched := l.conn.offset("t", earliestOffsetQuery).Offset, l.conn.fetch(fetchRequest("t", want))[0]
 	if listed != want || fetched.LogStartOffset != want || fetched.ErrorCode != 0 {
 		l.t.Fatalf("ListOffsets gives %d and Fetch %d with error %d, want %d",
 			listed, fetched.LogStartOffset, fetched.ErrorCode, want)
@@ -45,7 +45,7 @@ func (l *keyedLog) setConfig(name, value string) {
 }
 
 func TestLogStart_MovesOnlyWithDeleteRecords(t *testing.T) {
-	l := startCompacted(t, cleanupPolicy, "compact,delete")
+	l := startCompacted(t, cleanupPolicyConfig, "compact,delete")
 	l.put("none", "a", "1", "b", "1", "c", "1", "a", "2", "c", "2", "d", "1")
 	l.awaitSurvivors(4)
 	l.wantStart(0)
@@ -70,7 +70,7 @@ func TestLogStart_MovesOnlyWithDeleteRecords(t *testing.T) {
 		l.restart()
 		l.connect()
 	}
-	l.setConfig(cleanupPolicy, "delete")
+	l.setConfig(cleanupPolicyConfig, "delete")
 	l.put("none", "e", "1", "f", "1")
 	l.deleteBefore(7, 7, 0) // beyond the compacted part
 	l.wantStart(7)
@@ -81,10 +81,10 @@ func TestLogStart_MovesOnlyWithDeleteRecords(t *testing.T) {
 }
 
 func TestLogStart_SurvivesTurningCompactionOn(t *testing.T) {
-	l := startCompacted(t, cleanupPolicy, "delete")
+	l := startCompacted(t, cleanupPolicyConfig, "delete")
 	l.put("none", "a", "1", "b", "1", "b", "2")
 	l.deleteBefore(1, 1, 0)
-	l.setConfig(cleanupPolicy, "compact")
+	l.setConfig(cleanupPolicyConfig, "compact")
 	l.awaitSurvivors(1)
 	l.restart()
 	l.connect()
@@ -97,12 +97,12 @@ func TestLogStart_IsZeroAtLevel3(t *testing.T) {
 	l.start()
 	t.Cleanup(l.stop)
 	l.connect()
-	l.conn.create("t", 1, cleanupPolicy, "compact,delete", "max.compaction.lag.ms", "1")
+	l.conn.create("t", 1, cleanupPolicyConfig, "compact,delete", "max.compaction.lag.ms", "1")
 	l.put("none", "a", "1", "b", "1", "a", "2")
 	l.awaitSurvivors(2)
 	l.wantStart(0)
 	l.deleteBefore(2, -1, api.ErrPolicyViolation)
-	l.setConfig(cleanupPolicy, "delete")
+	l.setConfig(cleanupPolicyConfig, "delete")
 	l.put("none", "c", "1", "d", "1")
 	l.deleteBefore(4, 4, 0)
 	l.wantStart(0)
@@ -120,7 +120,7 @@ func TestConfigs_CleanupPolicyFollowsTheNativeSetting(t *testing.T) {
 	l := startCompacted(t)
 	want := func(policy string, compacting bool) {
 		t.Helper()
-		if got := l.conn.config("t", cleanupPolicy); got != policy || l.stats().Active != compacting {
+		if got := l.conn.config("t", cleanupPolicyConfig); got != policy || l.stats().Active != compacting {
 			t.Fatalf("policy %q, compacting %t; want %q, %t", got, l.stats().Active, policy, compacting)
 		}
 		if strings.Contains(policy, "delete") {
@@ -131,10 +131,10 @@ func TestConfigs_CleanupPolicyFollowsTheNativeSetting(t *testing.T) {
 	}
 	must(0, l.update(`{"compact":false}`))
 	want("delete", false)
-	l.setConfig(cleanupPolicy, "compact")
+	l.setConfig(cleanupPolicyConfig, "compact")
 	want("compact", true)
 
-	l.setConfig(retentionMs, "3600000")
+	l.setConfig(retentionMsConfig, "3600000")
 	must(0, l.update(`{"compact":false}`))
 	want("", false) // the limit stays dormant
 	must(0, l.update(`{"compact":true}`))

@@ -9,5 +9,5 @@ func (s *Server) Loops() []loopwatch.Loop {
 	if s.opts.Queues == nil {
 		return loops
 	}
-	return append(loops, loopwatch.Loop{Name: "Kafka share coordinator", Pulse: &s.shares.Pulse, Frame: "share.(*"})
+	return append(loops, loopwatch.Loop{Name: "Kafka share coordinator", Pulse: &s.shareCoordinator.Pulse, Frame: "share.(*"})
 }

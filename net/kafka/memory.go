@@ -12,21 +12,21 @@ import (
 const (
 	// Requests of up to smallRequestBytes have their own budget, and reserve memory only once they have fully arrived.
 	// A connection that stalls in the middle of a large request therefore cannot delay small requests.
-	smallRequestBytes = 16 << 10
-	smallBudget       = 32 << 20
-	produceBudget     = 256 << 20
+	smallRequestBytes  = 16 << 10
+	smallRequestBudget = 32 << 20
+	produceBudget      = 256 << 20
 	// lightProducerBudget is for the Produce requests of connections that have at most lightConnectionBytes in
 	// progress, so that they do not wait behind busy producers. When it is exhausted, requests use the other budgets.
-	lightBudget          = 32 << 20
+	lightProducerBudget  = 32 << 20
 	lightConnectionBytes = 64 << 10
 	// Produce requests above hugeRequestBytes have a budget of their own, so that a few stalled ones cannot hold up
 	// requests of ordinary size.
-	hugeRequestBytes = 2 << 20
-	hugeBudget       = 2 * maxProduceBytes
+	hugeRequestBytes  = 2 << 20
+	hugeRequestBudget = 2 * maxProduceBytes
 	// decodedRequestBudget is for requests other than Produce that are larger than smallRequestBytes. Each reserves
 	// decodedSizeFactor times its size, because its decoded structs can be that much larger than its encoding.
-	decodedBudget     = 256 << 20
-	decodedSizeFactor = 64
+	decodedRequestBudget = 256 << 20
+	decodedSizeFactor    = 64
 	// loginBudget is for requests above smallRequestBytes that arrive before login. When it is exhausted, they are
 	// refused.
 	loginBudget = 32 << 20
@@ -36,26 +36,26 @@ const (
 )
 
 type memoryBudgets struct {
-	small, light, produce, huge, decoded, login, fetch, readAhead *semaphore.Weighted
+	smallRequests, lightProducers, produce, hugeRequests, decodedRequests, login, fetch, readAhead *semaphore.Weighted
 	// decompressionSlots has a token for each batch that is being decompressed.
-	inflateTokens chan struct{}
+	decompressionSlots chan struct{}
 	// borrowedReadCount is the number of the engine's read buffers that Fetch responses currently hold.
-	borrowedReads atomic.Int32
+	borrowedReadCount atomic.Int32
 }
 
 func newMemoryBudgets() *memoryBudgets {
 	return &memoryBudgets{
-		small: semaphore.NewWeighted(smallBudget), produce: semaphore.NewWeighted(produceBudget), decoded: semaphore.NewWeighted(decodedBudget),
-		huge: semaphore.NewWeighted(hugeBudget), login: semaphore.NewWeighted(loginBudget), fetch: semaphore.NewWeighted(fetchBudget),
-		readAhead: semaphore.NewWeighted(readAheadBudget), inflateTokens: make(chan struct{}, maxConcurrentInflates),
-		light: semaphore.NewWeighted(lightBudget),
+		smallRequests: semaphore.NewWeighted(smallRequestBudget), produce: semaphore.NewWeighted(produceBudget), decodedRequests: semaphore.NewWeighted(decodedRequestBudget),
+		hugeRequests: semaphore.NewWeighted(hugeRequestBudget), login: semaphore.NewWeighted(loginBudget), fetch: semaphore.NewWeighted(fetchBudget),
+		readAhead: semaphore.NewWeighted(readAheadBudget), decompressionSlots: make(chan struct{}, maxConcurrentInflates),
+		lightProducers: semaphore.NewWeighted(lightProducerBudget),
 	}
 }
 
 // forProduce returns the reservation that a Produce request above smallRequestBytes needs.
 func (m *memoryBudgets) forProduce(size int) reservation {
 	if size > hugeRequestBytes {
-		return reservation{m.huge, int64(size)}
+		return reservation{m.hugeRequests, int64(size)}
 	}
 	return reservation{m.produce, int64(size)}
 }

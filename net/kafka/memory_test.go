@@ -5,7 +5,7 @@ import "testing"
 func TestMemory_LightConnectionDoesNotWaitBehindOthers(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, b *testBroker, c *testConn) {
 		m := b.kafka.memory
-		for _, all := range []reservation{{m.small, smallBudget}, {m.produce, produceBudget}} {
+		for _, all := range []reservation{{m.smallRequests, smallRequestBudget}, {m.produce, produceBudget}} {
 			if err := all.budget.Acquire(t.Context(), all.bytes); err != nil {
 				t.Fatal(err)
 			}

@@ -19,10 +19,10 @@ import (
 // the leader of every partition and the coordinator of every group.
 
 // advertisedEndpoints returns the nodes with the addresses that this connection's client is told to use.
-func (c *conn) endpoints() []endpoint {
+func (c *conn) advertisedEndpoints() []endpoint {
 	nodes, listener := c.s.nodes(), c.s.listener
-	if c.external {
-		nodes, listener = *c.s.external.endpoints.Load(), c.s.external.listener
+	if c.viaExternalPort {
+		nodes, listener = *c.s.externalPort.endpoints.Load(), c.s.externalPort.listener
 	}
 	if n := nodes[0]; n.host == "" {
 		if own := api.Membership(&c.View).Own(); own != nil && (c.tcp == nil || own.ClusterID == c.View.ClusterID) {
@@ -40,7 +40,7 @@ func (c *conn) endpoints() []endpoint {
 
 // leaderEndpoint returns the leader's endpoint, whose id is -1 if there is no leader.
 func (c *conn) leaderEndpoint() endpoint {
-	nodes := c.endpoints()
+	nodes := c.advertisedEndpoints()
 	for _, n := range nodes {
 		if c.View.Leader >= 0 && (len(nodes) == 1 || int(n.id) == c.View.Leader) {
 			return n
@@ -50,12 +50,12 @@ func (c *conn) leaderEndpoint() endpoint {
 }
 
 // kafkaClusterID returns the cluster id that Kafka clients see; see api.KafkaClusterID.
-func (c *conn) originID() [16]byte {
+func (c *conn) kafkaClusterID() [16]byte {
 	return api.KafkaClusterID(&c.View)
 }
 
-func (c *conn) clusterID() string {
-	id := c.originID()
+func (c *conn) encodedClusterID() string {
+	id := c.kafkaClusterID()
 	return base64.RawURLEncoding.EncodeToString(id[:])
 }
 
@@ -76,7 +76,7 @@ func (c *conn) visibleTopics() []*coord.Topic {
 
 // visibleName returns the name of the topic with a Kafka topic id, or "" if there is none that the caller may see.
 func (c *conn) visibleName(id [16]byte) string {
-	if t := c.visibleTopic(c.s.topicDirectory.name(&c.Call, id)); t != nil {
+	if t := c.visibleTopic(c.s.topicNameCache.nameOfID(&c.Call, id)); t != nil {
 		return t.Name
 	}
 	return ""
@@ -105,14 +105,14 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 		return nil
 	}
 	resp := kmsg.NewPtrMetadataResponse()
-	resp.ClusterID, resp.ControllerID = new(c.clusterID()), c.leaderEndpoint().id
+	resp.ClusterID, resp.ControllerID = new(c.encodedClusterID()), c.leaderEndpoint().id
 	where := c.snapshotBrokers()
 	if api.IsSecondary(&c.View) {
 		newFallbackMetadata(&c.Call, where.layout).metadata(req, resp)
 		return resp
 	}
 	if api.IsPendingRestoredHome(&c.View) {
-		c.s.warn(logevent.KafkaHomeRestored, "this restored home gives Kafka clients no partitions: "+
+		c.s.warnRateLimited(logevent.KafkaHomeRestored, "this restored home gives Kafka clients no partitions: "+
 			`if it replaces the original, run "mortarctl groups update --restored"`)
 	}
 	for _, n := range where.brokers {
@@ -143,7 +143,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 // request and Options.AutoCreate allow that.
 func (c *conn) describeRequestedTopics(req *kmsg.MetadataRequest,
 	where brokerSnapshot) (topics []kmsg.MetadataResponseTopic) {
-	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	ctx, cancel := context.WithTimeout(c.Context, slowOperationTimeout)
 	defer cancel()
 	create := c.s.opts.AutoCreate && (req.AllowAutoTopicCreation || req.Version < 4)
 	seen := map[string]bool{}
@@ -187,7 +187,7 @@ func (c *conn) describeTopicByName(ctx context.Context, name string, create bool
 	case code == api.ErrUnknownTopicOrPartition && api.IsPendingRestoredHome(&c.View):
 		code = api.ErrLeaderNotAvailable
 	case code == api.ErrUnknownTopicOrPartition && create && c.May(access.Need{Action: access.ManageTopic, Topic: name}):
-		t, code = c.autoCreate(ctx, name)
+		t, code = c.autoCreateTopic(ctx, name)
 	}
 	out.ErrorCode = code
 	if code != 0 {
@@ -198,7 +198,7 @@ func (c *conn) describeTopicByName(ctx context.Context, name string, create bool
 
 func (c *conn) describeTopic(t *coord.Topic, where brokerSnapshot) kmsg.MetadataResponseTopic {
 	if t.Route != nil {
-		return describeSpread(&c.View, t, &where.layout)
+		return describeSpreadTopic(&c.View, t, &where.layout)
 	}
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, c.topicUUID(t)
@@ -221,7 +221,7 @@ func (c *conn) describeTopic(t *coord.Topic, where brokerSnapshot) kmsg.Metadata
 }
 
 // The key types of FindCoordinator.
-const groupCoordinator, transactionCoordinator = 0, 1
+const groupKeyType, transactionKeyType = 0, 1
 
 // findCoordinator serves FindCoordinator. It needs no grant, because it names the leader for any key and so reveals
 // nothing. Grants are checked in the requests to the coordinator.
@@ -229,7 +229,7 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest) kmsg.Response {
 	if len(req.CoordinatorKeys) > maxRequestTopics {
 		return nil
 	}
-	if req.CoordinatorType == transactionCoordinator {
+	if req.CoordinatorType == transactionKeyType {
 		c.AwaitLeader()
 	}
 	resp := kmsg.NewPtrFindCoordinatorResponse()
@@ -245,11 +245,11 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest) kmsg.Response {
 
 func (c *conn) coordinatorFor(kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: -1, Port: -1}
-	role, known := c.s.role.currentRole(&c.View)
+	role, known := c.s.roleCache.currentRole(&c.View)
 	switch n := c.leaderEndpoint(); {
-	case kind == transactionCoordinator && c.RequireTransactionsFeature() != nil:
+	case kind == transactionKeyType && c.RequireTransactionsFeature() != nil:
 		out.ErrorCode, out.ErrorMessage = api.ErrTransactionalIDAuthorizationFailed, new(c.RequireTransactionsFeature().Error())
-	case kind != groupCoordinator && kind != transactionCoordinator:
+	case kind != groupKeyType && kind != transactionKeyType:
 		out.ErrorCode = api.ErrInvalidRequest
 	case n.id < 0, !known, role.isSecondary(): // a secondary gets here only if it cannot reach its home
 		out.ErrorCode = api.ErrCoordinatorNotAvailable
@@ -272,10 +272,10 @@ func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest) kmsg.Response {
 	if req.IncludeClusterAuthorizedOperations {
 		resp.ClusterAuthorizedOperations = clusterOperations(c.Session)
 	}
-	resp.ClusterID, resp.ControllerID = c.clusterID(), c.leaderEndpoint().id
+	resp.ClusterID, resp.ControllerID = c.encodedClusterID(), c.leaderEndpoint().id
 	where := c.snapshotBrokers()
 	if api.IsSecondary(&c.View) {
-		resp.ControllerID, resp.Brokers = where.layout.HomeLeaderID(), clusterBrokers(where.layout.Brokers)
+		resp.ControllerID, resp.Brokers = where.layout.HomeLeaderID(), toDescribeClusterBrokers(where.layout.Brokers)
 		return resp
 	}
 	for _, n := range where.brokers {
@@ -283,7 +283,7 @@ func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest) kmsg.Response {
 			NodeID: n.id, Host: n.host, Port: n.port, Rack: c.s.racks.rackOf(n.id, time.Now()),
 		})
 	}
-	resp.Brokers = append(resp.Brokers, clusterBrokers(where.layout.SecondaryBrokers())...)
+	resp.Brokers = append(resp.Brokers, toDescribeClusterBrokers(where.layout.SecondaryBrokers())...)
 	return resp
 }
 

@@ -46,7 +46,7 @@ const (
 // transactions can hang if their coordinator leaves the list while it is still connected.
 type lagTracker struct {
 	// laggingSampleCounts has, by node id, the number of consecutive samples in which a connected node was lagging.
-	samples atomic.Pointer[map[int]int]
+	laggingSampleCounts atomic.Pointer[map[int]int]
 }
 
 func (w *lagTracker) run(ctx context.Context, cluster Cluster) {
@@ -59,14 +59,14 @@ func (w *lagTracker) sample(peers []Peer) {
 	next := map[int]int{}
 	for _, p := range peers {
 		if p.Connected && !p.Current {
-			next[p.ID] = w.lagSamples(p.ID) + 1
+			next[p.ID] = w.laggingSampleCount(p.ID) + 1
 		}
 	}
-	w.samples.Store(&next)
+	w.laggingSampleCounts.Store(&next)
 }
 
-func (w *lagTracker) lagSamples(node int) int {
-	if samples := w.samples.Load(); samples != nil {
+func (w *lagTracker) laggingSampleCount(node int) int {
+	if samples := w.laggingSampleCounts.Load(); samples != nil {
 		return (*samples)[node]
 	}
 	return 0
@@ -89,7 +89,7 @@ func (s *Server) unavailableNodes(leader int) (offline, lagging []int32) {
 		case p.ID == leader, p.Connected && p.Current:
 		case !p.Connected:
 			offline = append(offline, int32(p.ID))
-		case s.lags.lagSamples(p.ID) > maxLagSamples:
+		case s.lagTracker.laggingSampleCount(p.ID) > maxLagSamples:
 			recovering = append(recovering, int32(p.ID))
 		default:
 			lagging = append(lagging, int32(p.ID))
@@ -111,10 +111,10 @@ type brokerSnapshot struct {
 }
 
 func (c *conn) snapshotBrokers() brokerSnapshot {
-	layout := c.s.link.Layout(c.Context, &c.View, c.external)
+	layout := c.s.homeLink.Layout(c.Context, &c.View, c.viaExternalPort)
 	offline, lagging := c.s.unavailableNodes(c.View.Leader)
 	p := brokerSnapshot{offline: offline, layout: layout}
-	for _, n := range c.endpoints() {
+	for _, n := range c.advertisedEndpoints() {
 		p.replicas = append(p.replicas, n.id)
 		online := !slices.Contains(p.offline, n.id)
 		if online && !slices.Contains(lagging, n.id) {
@@ -133,9 +133,9 @@ func (c *conn) snapshotBrokers() brokerSnapshot {
 func (s *Server) SetNodes(nodes []Node) error {
 	o := s.opts
 	o.Nodes = nodes
-	endpoints, err := o.prepare()
+	endpoints, err := o.validateAndParseNodes()
 	if err == nil {
-		err = s.external.setNodes(o)
+		err = s.externalPort.setNodes(o)
 	}
 	if err == nil {
 		s.endpoints.Store(&endpoints)

@@ -43,7 +43,7 @@ func requestsAbout(topic string, p *transactor) []kmsg.Request {
 		produceRequest(topic, 0, encode("none", values("a"))),
 		produceRequest(topic, 2, encode("none", values("a"))),
 		fetchRequest(topic, 0, 0, 0),
-		offsetRequest(topic, latestOffset),
+		offsetRequest(topic, latestOffsetQuery),
 		offsetRequest(topic, 0),
 		epochRequest(topic, 0, 0),
 		commitRequest("billing", topic),
@@ -79,7 +79,7 @@ func epochRequest(topic string, partition, epoch int32) *kmsg.OffsetForLeaderEpo
 func retentionRequest(topic string) *kmsg.IncrementalAlterConfigsRequest {
 	return &kmsg.IncrementalAlterConfigsRequest{Version: 1, Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic,
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: retentionMs, Value: new("86400000")}},
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: retentionMsConfig, Value: new("86400000")}},
 	}}}
 }
 
@@ -99,7 +99,7 @@ func TestNoHome_EveryResponseIsAsBefore(t *testing.T) {
 		&kmsg.MetadataRequest{Version: 12},
 		&kmsg.DescribeClusterRequest{Version: 1, EndpointType: 1},
 		&kmsg.FindCoordinatorRequest{Version: 4, CoordinatorKeys: []string{"billing"}},
-		&kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: "id", CoordinatorType: transactionCoordinator},
+		&kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: "id", CoordinatorType: transactionKeyType},
 		&kmsg.ListGroupsRequest{Version: 5},
 		&kmsg.ListTransactionsRequest{DurationFilterMillis: -1},
 	}

@@ -16,18 +16,18 @@ import (
 
 // The special values of the timestamp in a ListOffsets request.
 const (
-	latestOffset   = -1
-	earliestOffset = -2
-	maxTimestamp   = -3
+	latestOffsetQuery   = -1
+	earliestOffsetQuery = -2
+	maxTimestampQuery   = -3
 )
 
 // firstVersionWithMaxTimestamp is the first version of ListOffsets in which a client may ask for the message with the
 // latest timestamp.
-const maxTimestampSince = 7
+const firstVersionWithMaxTimestamp = 7
 
 // sequencePastAnyEnd is a sequence beyond the end of every partition. A read from it returns no records, only where the
 // partition begins and ends.
-const pastTheEnd = math.MaxInt64
+const sequencePastAnyEnd = math.MaxInt64
 
 // localFlushTimeout bounds how long a request waits for this node to flush what it has acknowledged.
 const localFlushTimeout = 3 * time.Second
@@ -45,7 +45,7 @@ type partitionExtent struct {
 
 // readAndWait performs one read and waits for it.
 func (c *conn) readAndWait(r *engine.Read) {
-	var g readGroup
+	var g engineWaitGroup
 	g.Add(1)
 	r.Sink = &g
 	c.ensureIngress().Read(r)
@@ -54,8 +54,8 @@ func (c *conn) readAndWait(r *engine.Read) {
 
 // probePartitionEnds asks the shards where partitions end, and waits for the results. A probe is an append without a
 // batch, which stores nothing and only reports the partition's last sequences.
-func (c *conn) probeEnds(probes []engine.Append) {
-	var g readGroup
+func (c *conn) probePartitionEnds(probes []engine.Append) {
+	var g engineWaitGroup
 	g.Add(len(probes))
 	for i := range probes {
 		probes[i].Sink = &g
@@ -77,7 +77,7 @@ func (c *conn) measureExtents(extents []partitionExtent) {
 			probes, probed = append(probes, engine.Append{Topic: e.topic, Partition: e.partition}), append(probed, e)
 		}
 	}
-	c.probeEnds(probes)
+	c.probePartitionEnds(probes)
 	deadline := time.Now().Add(localFlushTimeout)
 	for i, e := range probed {
 		switch acknowledged := probes[i].Committed; {
@@ -104,7 +104,7 @@ func (c *conn) measureExtents(extents []partitionExtent) {
 }
 
 func (c *conn) readExtent(e *partitionExtent) {
-	r := engine.Read{Topic: e.topic, Partition: e.partition, From: pastTheEnd, Uncommitted: !e.readCommitted}
+	r := engine.Read{Topic: e.topic, Partition: e.partition, From: sequencePastAnyEnd, Uncommitted: !e.readCommitted}
 	c.readAndWait(&r)
 	e.oldestSequence, e.lastSequence, e.flushedSequence, e.code =
 		r.Result.Oldest, r.Result.Last, r.Extent.End, readErrorCode(r.Code)
@@ -123,14 +123,14 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 			case code == api.ErrTopicAuthorizationFailed:
 			case repeated[partitionRef{i, p.Partition}]:
 				e.code = api.ErrInvalidRequest
-			case p.Timestamp < maxTimestamp, p.Timestamp == maxTimestamp && req.Version < maxTimestampSince:
+			case p.Timestamp < maxTimestampQuery, p.Timestamp == maxTimestampQuery && req.Version < firstVersionWithMaxTimestamp:
 				e.code = api.ErrUnsupportedVersion
 			}
 			extents = append(extents, e)
 		}
 	}
 	c.measureExtents(extents)
-	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	ctx, cancel := context.WithTimeout(c.Context, slowOperationTimeout)
 	defer cancel()
 	resp := kmsg.NewPtrListOffsetsResponse()
 	for _, asked := range req.Topics {
@@ -154,12 +154,12 @@ func (c *conn) findOffset(ctx context.Context, e *partitionExtent, timestamp int
 	switch {
 	case e.code != 0:
 		return record.TimeMatch{}, e.code
-	case timestamp == latestOffset:
+	case timestamp == latestOffsetQuery:
 		return record.TimeMatch{Sequence: e.lastSequence + 1, TimeMs: -1, Epoch: c.View.Epoch}, 0
-	case timestamp == earliestOffset:
+	case timestamp == earliestOffsetQuery:
 		return record.TimeMatch{Sequence: e.oldestSequence, TimeMs: -1, Epoch: c.View.Epoch}, 0
 	}
-	found, code := c.findTime(ctx, e, timestamp)
+	found, code := c.findByTimestamp(ctx, e, timestamp)
 	if found.Sequence > e.lastSequence && e.readCommitted {
 		return record.TimeMatch{}, code
 	}

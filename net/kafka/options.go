@@ -122,7 +122,7 @@ const (
 	// transferTimeout is the time to receive the rest of a request, or to send a response.
 	transferTimeout = 30 * time.Second
 	// slowOperationTimeout bounds topic changes and lookups by time. It is below the clients' usual request timeout.
-	workTimeout = 25 * time.Second
+	slowOperationTimeout = 25 * time.Second
 	// failedLoginDelay is how long the listener waits before it responds to a failed login.
 	failedLoginDelay = 100 * time.Millisecond
 )
@@ -134,7 +134,7 @@ type endpoint struct {
 }
 
 // validateAndParseNodes checks the options, fills in their defaults, and returns the parsed Nodes.
-func (o *Options) prepare() ([]endpoint, error) {
+func (o *Options) validateAndParseNodes() ([]endpoint, error) {
 	if o.Broker == nil || o.Access == nil {
 		return nil, errors.New("kafka: Broker and Access are required")
 	}

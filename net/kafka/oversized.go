@@ -14,7 +14,7 @@ type oversizedBatch struct {
 }
 
 // record notes that the batch at p's position did not fit in limit bytes.
-func (o oversizedBatches) record(p *fetchPart, limit int) {
+func (o oversizedBatches) record(p *partitionFetch, limit int) {
 	if len(o) >= maxSessionPartitions {
 		clear(o)
 	}
@@ -23,7 +23,7 @@ func (o oversizedBatches) record(p *fetchPart, limit int) {
 
 // lookUp returns the size that the batch at p's position is known to exceed, if there is an entry for it. It deletes
 // the partition's entry if that is for another position.
-func (o oversizedBatches) lookUp(p *fetchPart) (exceededBytes int, noted bool) {
+func (o oversizedBatches) lookUp(p *partitionFetch) (exceededBytes int, noted bool) {
 	batch, noted := o[p.key()]
 	if noted && batch.sequence != p.read.From {
 		delete(o, p.key())

@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	flexibleProduceSince = 9
+	firstFlexibleProduce = 9
 	acksAll              = -1
 	// congestionPause is how long a connection waits before it checks a shard's full queue again.
 	congestionPause    = time.Millisecond
@@ -50,8 +50,8 @@ type pendingProduce struct {
 	reserved reservation
 	// unfinishedBatchCount counts the batches that the engine has not finished, plus one until all batches are
 	// submitted.
-	pendingBatches atomic.Int32
-	finished       atomic.Bool
+	unfinishedBatchCount atomic.Int32
+	finished             atomic.Bool
 	// mustReconnect is set if the connection must be closed after the response; see ApproveSkip.
 	mustReconnect atomic.Bool
 	// watchdogDeadline starts when the request is submitted. From then on, acks and the names of its partitions do not
@@ -62,12 +62,12 @@ type pendingProduce struct {
 // producedBatch is the part of a request for one partition.
 type producedBatch struct {
 	engine.Append
-	topic        string
-	partition    int32
-	records      []byte // in the frame
-	sentBytes    int
-	rawLen       int // the size of the decompressed records
-	messageCount int
+	topic             string
+	partition         int32
+	records           []byte // in the frame
+	sentBytes         int
+	decompressedBytes int // the size of the decompressed records
+	messageCount      int
 	// imported is set if the batch comes from the importer and so has an importwire.Entry. importEntry is then the
 	// encoded entry, and points into the frame.
 	imported    bool
@@ -75,7 +75,7 @@ type producedBatch struct {
 	// usesAppendTime is set if the batch gets LogAppendTime.
 	usesAppendTime bool
 	// txnCaller identifies the producer to the transaction coordinator. It is nil unless the batch is transactional.
-	caller *kafkatxn.Caller
+	txnCaller *kafkatxn.Caller
 	// errorCode and errorMessage are set if the batch was refused before it reached the engine.
 	errorCode    int16
 	errorMessage string
@@ -85,7 +85,7 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 	r := &pendingProduce{requestHeader: h, c: c}
 	c.acquirePipelineSlot()
 	c.pipeline.push(r)
-	r.pendingBatches.Store(1)
+	r.unfinishedBatchCount.Store(1)
 	defer r.Appended(nil)
 	r.reserved, err = c.reserveProduce(size)
 	if err != nil {
@@ -96,7 +96,7 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 	if _, err := io.ReadFull(c.reader, frame); err != nil {
 		return err
 	}
-	if err := r.decode(c.beginRequest(h, frame, h.version >= flexibleProduceSince)); err != nil {
+	if err := r.decode(c.beginRequest(h, frame, h.version >= firstFlexibleProduce)); err != nil {
 		r.acks, r.batches = 0, nil
 		return err
 	}
@@ -107,7 +107,7 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 		}
 		c.RefreshView()
 	}
-	c.s.watchdog.start(&r.watchdogDeadline, c.View.Writable)
+	c.s.watchdog.startDeadline(&r.watchdogDeadline, c.View.Writable)
 	r.admittedAt = time.Now()
 	r.submit()
 	for i := range r.batches {
@@ -123,8 +123,8 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 // choice is made by connection because the request's topics are not known yet.
 func (c *conn) reserveProduce(size int) (held reservation, err error) {
 	m, inProgress := c.s.memory, &c.pipeline.reservedBytes
-	if inProgress.Load()+int64(size) <= lightConnectionBytes && m.light.TryAcquire(int64(size)) {
-		held = reservation{m.light, int64(size)}
+	if inProgress.Load()+int64(size) <= lightConnectionBytes && m.lightProducers.TryAcquire(int64(size)) {
+		held = reservation{m.lightProducers, int64(size)}
 	} else {
 		held, err = c.reserveMemory(size, m.forProduce(size))
 	}
@@ -204,7 +204,7 @@ func (r *pendingProduce) submit() {
 	if len(waiting) == 0 {
 		return
 	}
-	code, text = r.addPartitions(*waiting[0].caller)
+	code, text = r.addPartitions(*waiting[0].txnCaller)
 	for _, b := range waiting {
 		if code != 0 && b.Transactional {
 			b.errorCode, b.errorMessage = code, text
@@ -223,13 +223,13 @@ func (r *pendingProduce) enqueueBatch(b *producedBatch) {
 	for !c.ensureIngress().Admits(&b.Append) && c.pauseReading(congestionPause) == nil {
 	}
 	b.Sink = r
-	r.pendingBatches.Add(1)
+	r.unfinishedBatchCount.Add(1)
 	in := c.ensureIngress()
 	in.Backdate(time.Since(r.admittedAt))
 	in.Append(&b.Append)
 	// A highly compressed batch counts as half its decompressed size. The queue is then flushed sooner, so that the
 	// disk write overlaps with decompressing the next batches.
-	c.socket.queuedBytes += max(b.sentBytes, b.rawLen/2)
+	c.socket.queuedBytes += max(b.sentBytes, b.decompressedBytes/2)
 }
 
 func (r *pendingProduce) checkTopic(name string) (t *coord.Topic, code int16, text string) {
@@ -250,7 +250,7 @@ func (r *pendingProduce) checkTopic(name string) (t *coord.Topic, code int16, te
 func (c *conn) prepareAppend(b *producedBatch, t *coord.Topic, inflatable *int) (code int16, text string) {
 	b.Topic, b.Partition = t, api.LocalPartition(t, b.partition)
 	if b.imported {
-		if code, text = b.readImport(&c.Call); code != 0 || b.Import.Gap > 0 {
+		if code, text = b.decodeImportEntry(&c.Call); code != 0 || b.Import.Gap > 0 {
 			return code, text
 		}
 	} else if t.Settings.Import.Copying() {
@@ -267,9 +267,9 @@ func (c *conn) prepareAppend(b *producedBatch, t *coord.Topic, inflatable *int) 
 func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	records := b.records
 	b.sentBytes, b.records = len(records), nil
-	if text := t.Settings.Kafka.Get(maxMessageBytes); text != "" && !b.imported {
+	if text := t.Settings.Kafka.Get(maxMessageBytesConfig); text != "" && !b.imported {
 		if limit, err := strconv.Atoi(text); err == nil && b.sentBytes > limit && record.IsSingleBatch(records) {
-			return tooLarge("the batch has %d bytes, and the topic's %s is %d", b.sentBytes, maxMessageBytes, limit)
+			return tooLarge("the batch has %d bytes, and the topic's %s is %d", b.sentBytes, maxMessageBytesConfig, limit)
 		}
 	}
 	var scratch *[]byte
@@ -277,8 +277,8 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 		if *inflatable <= 0 {
 			return tooLarge("the request exceeds %d bytes when decompressed", maxInflatedBytes)
 		}
-		c.s.memory.inflateTokens <- struct{}{}
-		defer func() { <-c.s.memory.inflateTokens }()
+		c.s.memory.decompressionSlots <- struct{}{}
+		defer func() { <-c.s.memory.decompressionSlots }()
 		scratch = inflateBuffers.Get().(*[]byte)
 		defer inflateBuffers.Put(scratch)
 	}
@@ -294,7 +294,7 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 	if *inflatable -= p.RawLen; err != nil {
 		return err
 	}
-	b.messageCount, b.rawLen = p.Count, p.RawLen
+	b.messageCount, b.decompressedBytes = p.Count, p.RawLen
 	if b.imported {
 		b.Batch, b.usesAppendTime, b.Flags = p.Batch, p.HasAppendTime, p.Flags(p.HasAppendTime)
 		if feature.Level(c.View.Registry.FeatureLevel()) >= feature.ImportedTimes.Level {
@@ -324,7 +324,7 @@ func (r *pendingProduce) Appended(a *engine.Append) {
 			r.c.pipeline.hadRefusal.Store(true)
 		}
 	}
-	if r.pendingBatches.Add(-1) > 0 {
+	if r.unfinishedBatchCount.Add(-1) > 0 {
 		return
 	}
 	// Release the memory now, because the client may be slow to read the response.
@@ -374,7 +374,7 @@ func (r *pendingProduce) buildResponse() (resp *kmsg.ProduceResponse, ok bool) {
 				out.LogAppendTime = int64(appendTimeOf(r.engine, b))
 			}
 			if b.SkippedLost {
-				logResumed(r.c.s.opts.Logger, b)
+				logProducerResumed(r.c.s.opts.Logger, b)
 			}
 			counters.producedMessages.Add(uint64(b.messageCount))
 			counters.producedBytes.Add(uint64(b.sentBytes))

@@ -41,7 +41,7 @@ func TestProduce_RefusesBadBatchesAndStoresNothing(t *testing.T) {
 	b := startBroker(t, Options{})
 	c := b.dial()
 	must(b.client().Declare(b.ctx(), "t", client.DeclareOptions{Partitions: 1}))
-	c.create("small", 1, maxMessageBytes, "100")
+	c.create("small", 1, maxMessageBytesConfig, "100")
 	good := encode("none", values("a", "b"))
 	edited := func(edit func(*kmsg.RecordBatch)) []byte { return encode("none", values("a", "b"), edit) }
 	flipped := bytes.Clone(good)
@@ -121,7 +121,7 @@ func TestProduce_PipelinedResponsesKeepTheirOrder(t *testing.T) {
 		req.Version = int16(3 + i%7)
 		frames, requests = append(frames, c.frame(req)...), append(requests, req)
 	}
-	latest := offsetRequest("t", latestOffset)
+	latest := offsetRequest("t", latestOffsetQuery)
 	must(c.Write(append(frames, c.frame(latest)...)))
 	for i, req := range requests {
 		want := int64(i - i/3)
@@ -144,7 +144,7 @@ func TestProduce_WithoutAcksIsSilentAndAnErrorCloses(t *testing.T) {
 	req.Acks = 0
 	c.send(req)
 	c.received++
-	if end := c.offset("t", latestOffset).Offset; end != 1 {
+	if end := c.offset("t", latestOffsetQuery).Offset; end != 1 {
 		t.Errorf("the end is at %d", end)
 	}
 	req.Topics[0].Topic = "missing"
@@ -201,14 +201,14 @@ func TestProduce_StalledHugeRequestsDoNotHoldUpOthers(t *testing.T) {
 		must(b.dial().Write(announced(maxProduceBytes, kmsg.Produce, 8)))
 	}
 	await.True(t, "the budget is used up", func() bool {
-		free := b.kafka.memory.huge.TryAcquire(1)
+		free := b.kafka.memory.hugeRequests.TryAcquire(1)
 		if free {
-			b.kafka.memory.huge.Release(1)
+			b.kafka.memory.hugeRequests.Release(1)
 		}
 		return !free
 	})
 	c.store("t", encode("none", []message{{value: make([]byte, 500_000)}}))
-	if b.kafka.memory.huge.TryAcquire(1) {
+	if b.kafka.memory.hugeRequests.TryAcquire(1) {
 		t.Error("the publish was served only after the stalled requests had timed out")
 	}
 }

@@ -12,10 +12,10 @@ import (
 
 const (
 	// firstAbortableProduce is the first version of Produce that has TRANSACTION_ABORTABLE.
-	abortableProduceSince = 11
+	firstAbortableProduce = 11
 	// firstProduceAddingPartitions is the first version of Produce that adds its partitions to the transaction by
 	// itself, without AddPartitionsToTxn.
-	implicitAddSince = 12
+	firstProduceAddingPartitions = 12
 )
 
 // checkTransactional checks a transactional batch, and returns 0 if it may go to its shard. The caller needs a grant
@@ -40,14 +40,14 @@ func (r *pendingProduce) checkTransactional(b *producedBatch) (code int16, text 
 	if c.WithTxnCoordinator(func(m *kafkatxn.Machine) { state = m.MayAppend(caller, b.txnPartition()) }) != 0 {
 		return api.ErrNotEnoughReplicas, ""
 	}
-	b.caller, b.FromZero = &caller, r.version >= implicitAddSince
+	b.txnCaller, b.FromZero = &caller, r.version >= firstProduceAddingPartitions
 	if state == kafkatxn.NotOwner {
 		return c.DenyOtherUsersID(caller.ID), ""
 	}
 	if state != kafkatxn.InvalidState && state != kafkatxn.Busy {
 		return api.DowngradeFencedCode(int16(state)), ""
 	}
-	if r.version >= implicitAddSince {
+	if r.version >= firstProduceAddingPartitions {
 		r.partitionsToAdd = append(r.partitionsToAdd, b.txnPartition())
 	}
 	return 0, ""
@@ -78,16 +78,16 @@ func (r *pendingProduce) addPartitions(caller kafkatxn.Caller) (code int16, text
 
 // transactionStateError returns the code for a batch that does not match the state of its producer's transaction.
 func (r *pendingProduce) transactionStateError(b *producedBatch) (code int16, text string) {
-	if b.caller == nil {
+	if b.txnCaller == nil {
 		return int16(kafkatxn.InvalidState), "the batch is not transactional, but its producer has an open transaction"
 	}
 	var reason kafkatxn.Code
-	err := r.engine.KafkaTransactions(func(m *kafkatxn.Machine) { reason = m.MayAppend(*b.caller, b.txnPartition()) })
+	err := r.engine.KafkaTransactions(func(m *kafkatxn.Machine) { reason = m.MayAppend(*b.txnCaller, b.txnPartition()) })
 	switch {
 	case err != nil, reason == kafkatxn.OK, reason == kafkatxn.Busy:
 		return api.ErrNotEnoughReplicas, "the transaction is changing; retry" // the code that Kafka uses for this
 	case reason == kafkatxn.InvalidState:
-		if code = int16(reason); r.version >= abortableProduceSince {
+		if code = int16(reason); r.version >= firstAbortableProduce {
 			code = api.ErrTransactionAbortable
 		}
 		return code, "the partition has not been added to an open transaction"

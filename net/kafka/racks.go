@@ -30,9 +30,9 @@ const (
 	reportLifetime = 2 * time.Second
 	rackLifetime   = 10 * time.Second
 	// consumerActivityWindow is how long after its last Fetch a follower still reports that it has consumers.
-	consumersLinger = time.Second
+	consumerActivityWindow = time.Second
 	// consumerDrainTime is how long a follower delays its shutdown in order to redirect its consumers to the leader.
-	drainTime = 3 * followerCheckInterval
+	consumerDrainTime = 3 * followerCheckInterval
 )
 
 // rackReport is the status that a node sends to its peers. Nodes without a rack send none.
@@ -63,8 +63,8 @@ type rackDirectory struct {
 
 	// hasConsumersUntil is the time until which this follower counts as having consumers, in nanoseconds since
 	// startedAt.
-	startedAt      time.Time
-	consumersUntil atomic.Int64
+	startedAt         time.Time
+	hasConsumersUntil atomic.Int64
 	// lastLeader is the latest leader that this node knew of, or -1.
 	lastLeader atomic.Int32
 	draining   atomic.Bool
@@ -121,11 +121,11 @@ func (r *rackDirectory) servesConsumers(v *engine.View) bool {
 
 // noteConsumer records that this follower is serving a Fetch.
 func (r *rackDirectory) noteConsumer() {
-	r.consumersUntil.Store(int64(time.Since(r.startedAt) + consumersLinger))
+	r.hasConsumersUntil.Store(int64(time.Since(r.startedAt) + consumerActivityWindow))
 }
 
 func (r *rackDirectory) hasConsumers() bool {
-	return int64(time.Since(r.startedAt)) < r.consumersUntil.Load()
+	return int64(time.Since(r.startedAt)) < r.hasConsumersUntil.Load()
 }
 
 // drain stops this follower from serving consumers before it shuts down. If it has consumers, drain waits
@@ -134,7 +134,7 @@ func (r *rackDirectory) hasConsumers() bool {
 func (r *rackDirectory) drain(ctx context.Context) {
 	r.draining.Store(true)
 	if r.hasConsumers() {
-		_ = ctxtime.Sleep(ctx, drainTime) // the caller notices that ctx has ended
+		_ = ctxtime.Sleep(ctx, consumerDrainTime) // the caller notices that ctx has ended
 	}
 }
 

@@ -115,13 +115,13 @@ func TestRack_LeaderRefersOnlyWhatAFollowerCanServe(t *testing.T) {
 }
 
 func TestRack_PauseDoublesUntilAFollowerDelivers(t *testing.T) {
-	var r referrals
+	var r followerReferrals
 	key, now := partitionKey{}, time.Now()
 	expectPause := func(from uint64, pause time.Duration) {
 		t.Helper()
 		r.record(key, from)
-		if r.checkBackoff(key, from, now) || r.checkBackoff(key, from+1, now.Add(pause-1)) ||
-			!r.checkBackoff(key, from, now.Add(pause)) {
+		if r.admitReferral(key, from, now) || r.admitReferral(key, from+1, now.Add(pause-1)) ||
+			!r.admitReferral(key, from, now.Add(pause)) {
 			t.Fatalf("the pause is %v, want %v", r.latest[key].backoff, pause)
 		}
 		now = now.Add(pause)
@@ -130,7 +130,7 @@ func TestRack_PauseDoublesUntilAFollowerDelivers(t *testing.T) {
 		expectPause(5, seconds*time.Second)
 	}
 	r.record(key, 5)
-	if !r.checkBackoff(key, 9, now) {
+	if !r.admitReferral(key, 9, now) {
 		t.Fatal("a consumer that has read from the follower must stay with the leader")
 	}
 	expectPause(9, time.Second)

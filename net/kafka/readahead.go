@@ -26,8 +26,8 @@ type prefetchedBatches struct {
 	batches    *batchList
 	from, next uint64
 	// fillsPartitionLimit is set if no further read of the partition fits in the response.
-	full        bool
-	uncommitted bool
+	fillsPartitionLimit bool
+	readUncommitted     bool
 }
 
 // respondToFetch writes a Fetch response. While it is being written, respondToFetch reads ahead for the next Fetch if
@@ -36,9 +36,9 @@ func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 	buf := getBuffer(4096)
 	defer putBuffer(buf)
 	sending, next := c.fetcher.responseBuilder, c.fetcher.predictNextReads()
-	out := fetchWriter{s: c.s, netConn: c.netConn, response: &sending, frame: encodeFetch(buf, h, resp, sending.parts)}
+	out := fetchWriter{s: c.s, netConn: c.netConn, response: &sending, unsentPieces: encodeFetch(buf, h, resp, sending.parts)}
 	if !c.s.opts.Sendfile {
-		out.verifier = &c.fetcher.verifier
+		out.fileVerifier = &c.fetcher.fileVerifier
 	}
 	if len(next) == 0 || c.Session.ConsumeDelay() > 0 {
 		return out.write()
@@ -48,7 +48,7 @@ func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 	go func() { written <- out.write() }()
 	c.fetcher.responseBuilder = responseBuilder{
 		parts: next, minBytes: sending.minBytes, maxBytes: sending.maxBytes,
-		reserved: reservation{budget: c.s.memory.readAhead},
+		reservedMemory: reservation{budget: c.s.memory.readAhead},
 	}
 	c.readAhead()
 	select {
@@ -61,7 +61,7 @@ func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 }
 
 // predictNextReads returns the reads that the next request will need, or nil if they cannot be predicted.
-func (g *responseBuilder) predictNextReads() (next []fetchPart) {
+func (g *responseBuilder) predictNextReads() (next []partitionFetch) {
 	total := 0
 	for i := range g.parts {
 		p := &g.parts[i]
@@ -75,7 +75,7 @@ func (g *responseBuilder) predictNextReads() (next []fetchPart) {
 		if total += limit; total > g.maxBytes || !p.hasRecords() || p.batches.Len() > limit {
 			return nil
 		}
-		next = append(next, fetchPart{result: new(kmsg.FetchResponseTopicPartition), read: p.read,
+		next = append(next, partitionFetch{result: new(kmsg.FetchResponseTopicPartition), read: p.read,
 			firstSequence: p.read.From, bytesLeft: limit})
 	}
 	return next
@@ -96,7 +96,7 @@ func (c *conn) readAhead() {
 				p.bytesLeft == 0, p.read.Uncommitted}, nil
 		}
 	}
-	a.engine, a.reserved, f.reserved = c.View.Engine, f.reserved, reservation{}
+	a.engine, a.reserved, f.reservedMemory = c.View.Engine, f.reservedMemory, reservation{}
 }
 
 // useReadAhead moves prefetched batches into the response if they begin at the requested offset and fit. It discards
@@ -107,10 +107,10 @@ func (c *conn) useReadAhead() {
 	if len(a.byPartition) == 0 || a.engine != c.View.Engine || c.Session.ConsumeDelay() > 0 {
 		return
 	}
-	var expected []*fetchPart
+	var expected []*partitionFetch
 	for i := range f.parts {
 		if p := &f.parts[i]; a.byPartition[p.key()].from == p.firstSequence &&
-			a.byPartition[p.key()].uncommitted == p.read.Uncommitted {
+			a.byPartition[p.key()].readUncommitted == p.read.Uncommitted {
 			expected = append(expected, p)
 		}
 	}
@@ -122,14 +122,14 @@ func (c *conn) useReadAhead() {
 		if !ok || p.read.Code != 0 || p.read.Result.Oldest > run.from {
 			continue
 		}
-		if size := run.batches.Len(); size <= min(p.bytesLeft, f.maxBytes-f.bytes) && f.resizeReservation(f.bytes+size) {
+		if size := run.batches.Len(); size <= min(p.bytesLeft, f.maxBytes-f.batchBytes) && f.resizeReservation(f.batchBytes+size) {
 			delete(a.byPartition, p.key())
 			p.setResultOffsets()
 			p.batches, p.read.From = run.batches, run.next
 			p.atEnd = run.next > p.read.Result.Last
-			f.bytes += size
+			f.batchBytes += size
 			p.bytesLeft -= size
-			if run.full {
+			if run.fillsPartitionLimit {
 				p.bytesLeft = 0
 			}
 		}
@@ -142,7 +142,7 @@ func (c *conn) expireReadAhead() {
 		return
 	}
 	c.setReadTimeout(readAheadLifetime)
-	if b, err := c.reader.Peek(sizeLen + minRequestLen); err != nil || kmsg.Key(be.Uint16(b[sizeLen:])) != kmsg.Fetch {
+	if b, err := c.reader.Peek(sizePrefixLen + minRequestLen); err != nil || kmsg.Key(be.Uint16(b[sizePrefixLen:])) != kmsg.Fetch {
 		c.prefetched.discard()
 	}
 }

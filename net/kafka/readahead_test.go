@@ -84,8 +84,8 @@ func TestReadAhead_DoesNotChangeWhatTheNextFetchGets(t *testing.T) {
 			consumer.expectBacklog(backlogRequest(next, twoValues), 'b', 4)
 		},
 		"retention": func(admin, consumer *testConn, next int64) {
-			admin.receiveAfter(editRequest("t", kmsg.IncrementalAlterConfigOpSet, retentionBytes, "1000000"))
-			for admin.offset("t", earliestOffset).Offset <= next {
+			admin.receiveAfter(editRequest("t", kmsg.IncrementalAlterConfigOpSet, retentionBytesConfig, "1000000"))
+			for admin.offset("t", earliestOffsetQuery).Offset <= next {
 				admin.storeBacklog(1, 'a')
 				time.Sleep(10 * time.Millisecond)
 			}

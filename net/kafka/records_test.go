@@ -194,7 +194,7 @@ func TestExcessHeaders_ReachKafkaConsumersOnly(t *testing.T) {
 
 func TestListOffsets_RefusesSpecialTimesThatItsVersionLacks(t *testing.T) {
 	c := startBroker(t, Options{}).dial()
-	for version, timestamp := range map[int16]int64{6: maxTimestamp, 7: maxTimestamp - 1} {
+	for version, timestamp := range map[int16]int64{6: maxTimestampQuery, 7: maxTimestampQuery - 1} {
 		req := offsetRequest("missing", timestamp)
 		req.Version = version
 		code := ask[*kmsg.ListOffsetsResponse](c, req).Topics[0].Partitions[0].ErrorCode
@@ -219,7 +219,7 @@ func TestProduce_WritesNoNewFormatAtLevel2(t *testing.T) {
 	if got := c.offset("t", 0).Timestamp; got != appended || got <= 7 {
 		t.Errorf("the message has the time %d, and the response said %d", got, appended)
 	}
-	var done readGroup
+	var done engineWaitGroup
 	done.Add(1)
 	topic, _ := b.View().Registry.ByName("t")
 	r, in := engine.Read{Topic: topic, From: 1, Wait: await.Limit, Sink: &done}, b.engine.NewIngress()

@@ -20,7 +20,7 @@ const (
 // The leader cannot see every reason why a referral fails: the client may be unable to reach the follower, or one
 // partition may be unreadable there. So the leader remembers each referral, and serves the consumer itself if it comes
 // back at the same offset.
-type referrals struct{ latest map[partitionKey]referral }
+type followerReferrals struct{ latest map[partitionKey]referral }
 
 // referral records the latest attempt to send one partition's consumer to a follower.
 type referral struct {
@@ -33,7 +33,7 @@ type referral struct {
 
 // admitReferral reports whether a consumer that fetches at the sequence from may be referred to a follower now. If the
 // consumer has returned from a follower without progress, admitReferral starts a longer backoff.
-func (r *referrals) checkBackoff(key partitionKey, from uint64, now time.Time) bool {
+func (r *followerReferrals) admitReferral(key partitionKey, from uint64, now time.Time) bool {
 	last := r.latest[key]
 	if last.sequence != from {
 		return !now.Before(last.notBefore)
@@ -44,7 +44,7 @@ func (r *referrals) checkBackoff(key partitionKey, from uint64, now time.Time) b
 }
 
 // record notes that the consumer was referred to a follower when it was at the sequence from.
-func (r *referrals) record(key partitionKey, from uint64) {
+func (r *followerReferrals) record(key partitionKey, from uint64) {
 	last, known := r.latest[key]
 	if r.latest == nil || (!known && len(r.latest) >= maxReferrals) {
 		r.latest = map[partitionKey]referral{}
@@ -65,16 +65,16 @@ func referralTargets(c *conn, rack string, now time.Time) []int32 {
 
 // referToFollowers names a follower in the consumer's rack as the preferred read replica, for each partition of the
 // Fetch that a follower can serve. Those partitions are not read here, and the response is sent without waiting.
-func (r *referrals) referToFollowers(c *conn, rack string) {
+func (r *followerReferrals) referToFollowers(c *conn, rack string) {
 	f, now := &c.fetcher, time.Now()
 	followers := referralTargets(c, rack, now)
 	if len(followers) == 0 {
 		return
 	}
-	var due []*fetchPart
+	var due []*partitionFetch
 	for i := range f.parts {
 		p := &f.parts[i]
-		if !p.read.Topic.Settings.Compacted() && r.checkBackoff(p.key(), p.firstSequence, now) {
+		if !p.read.Topic.Settings.Compacted() && r.admitReferral(p.key(), p.firstSequence, now) {
 			due = append(due, p)
 		}
 	}
@@ -89,7 +89,7 @@ func (r *referrals) referToFollowers(c *conn, rack string) {
 		r.record(p.key(), p.firstSequence)
 		p.setResultOffsets()
 		p.result.PreferredReadReplica, f.respondNow = c.BrokerID(followers[int(read.Partition)%len(followers)]), true
-		c.s.counters.sentToFollower.Add(1)
+		c.s.counters.referredToFollower.Add(1)
 	}
-	f.parts = slices.DeleteFunc(f.parts, func(p fetchPart) bool { return p.result.PreferredReadReplica >= 0 })
+	f.parts = slices.DeleteFunc(f.parts, func(p partitionFetch) bool { return p.result.PreferredReadReplica >= 0 })
 }

@@ -19,7 +19,7 @@ type topicRef struct {
 }
 
 // firstAppearances records where the topics and partitions of one request first appeared.
-type firstPositions struct {
+type firstAppearances struct {
 	topics     map[topicRef]int
 	partitions map[partitionRef]int
 }
@@ -30,12 +30,12 @@ type partitionRef struct {
 	index int32
 }
 
-var positionPool = sync.Pool{New: func() any { return &firstPositions{map[topicRef]int{}, map[partitionRef]int{}} }}
+var firstAppearancesPool = sync.Pool{New: func() any { return &firstAppearances{map[topicRef]int{}, map[partitionRef]int{}} }}
 
-func (p *firstPositions) release() {
+func (p *firstAppearances) release() {
 	clear(p.topics)
 	clear(p.partitions)
-	positionPool.Put(p)
+	firstAppearancesPool.Put(p)
 }
 
 // recordFirstPosition returns the position at which key first appeared, according to the map seen. If key is new, it
@@ -54,7 +54,7 @@ func recordFirstPosition[K comparable](seen map[K]int, key K, next int) int {
 func mergeRepeats[T, P any](
 	topics *[]T, describe func(*T) (topicRef, *[]P), index func(*P) int32,
 ) (repeated map[partitionRef]bool) {
-	seen := positionPool.Get().(*firstPositions)
+	seen := firstAppearancesPool.Get().(*firstAppearances)
 	defer seen.release()
 	all := *topics
 	*topics = all[:0]

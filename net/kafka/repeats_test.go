@@ -23,7 +23,7 @@ func TestRepeats_AreAllStoredAndReadOnce(t *testing.T) {
 		{"t", 0, []string{"a"}, 9}, {"u", 0, []string{"b"}, 0}, {"t", 1, []string{"c"}, 0}, {"t", 0, []string{"d", "e"}, 0},
 	} {
 		p := produceRequest(entry.topic, entry.partition, encode("none", values(entry.values...))).Topics[0]
-		f, o := fetchRequest(entry.topic, entry.offset).Topics[0], offsetRequest(entry.topic, latestOffset).Topics[0]
+		f, o := fetchRequest(entry.topic, entry.offset).Topics[0], offsetRequest(entry.topic, latestOffsetQuery).Topics[0]
 		f.Partitions[0].Partition, o.Partitions[0].Partition = entry.partition, entry.partition
 		produce.Topics, fetch.Topics = append(produce.Topics, p), append(fetch.Topics, f)
 		offsets.Topics = append(offsets.Topics, o)

@@ -48,7 +48,7 @@ type storedBatch struct{ first, last, timeMs uint64 }
 
 // lookUpBatch finds the record that holds a committed sequence. Any goroutine may call it.
 func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence uint64) (storedBatch, int16) {
-	var done readGroup
+	var done engineWaitGroup
 	done.Add(1)
 	r := engine.Read{Topic: t, Partition: partition, From: sequence, MaxBytes: 1, Wait: time.Second, Sink: &done}
 	r.Uncommitted = true

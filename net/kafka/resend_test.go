@@ -62,7 +62,7 @@ func TestProduce_RefusedFirstBatchDoesNotBlockItsSuccessors(t *testing.T) {
 		"invalid":    encode("none", values("a"), from(5, 0, 0), func(b *kmsg.RecordBatch) { b.LastOffsetDelta = 5 }),
 		"not-leader": sequenced(0, 1),
 	} {
-		c.create(topic, 1, maxMessageBytes, "200")
+		c.create(topic, 1, maxMessageBytesConfig, "200")
 		b.distort.Store(new(func(v *engine.View) { v.Writable = topic != "not-leader" }))
 		if _, code := c.produce(topic, first); code == 0 {
 			t.Fatalf("%s: the first batch was stored", topic)

@@ -25,7 +25,7 @@ func (r *pendingProduce) ApproveSkip() bool {
 
 // logProducerResumed logs that a producer continues although a restore has lost its previous batches. That happens at
 // most once for each producer and partition in the backup, so the message needs no rate limit.
-func logResumed(log *slog.Logger, b *producedBatch) {
+func logProducerResumed(log *slog.Logger, b *producedBatch) {
 	log.Warn("a Kafka producer continues after a restore; what it wrote after the backup is lost",
 		logevent.KafkaProducerResumed.Attr(), "topic", b.topic, "partition", b.partition,
 		"producer_id", b.Producer.ID&^engine.KafkaProducerBit, "offset", b.First-1)

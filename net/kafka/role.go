@@ -11,27 +11,29 @@ import (
 // replicaGroupRole says whether a replica group is a member of a Kafka cluster of several replica groups, and which
 // slot it has. The slot is the member's number, from which its broker ids are derived; the home has slot 0. The zero
 // value is not a member.
-type role struct {
+type replicaGroupRole struct {
 	isMember bool
 	slot     int32
 }
 
-func (r role) isSecondary() bool { return r.slot != 0 }
+func (r replicaGroupRole) isSecondary() bool { return r.slot != 0 }
 
-func (r role) brokerID(node int32) int32 { return (&kafkahome.Member{Slot: r.slot}).BrokerID(node) }
+func (r replicaGroupRole) brokerID(node int32) int32 {
+	return (&kafkahome.Member{Slot: r.slot}).BrokerID(node)
+}
 
 // roleCache remembers the replica group's role, which cannot be looked up while the node is reopening its data or
 // copying it from the leader. A secondary that forgot its role would give clients the broker ids of the home. Any
 // goroutine may call its methods.
 type roleCache struct {
-	latest atomic.Pointer[observedRole]
-	join   joinFile
+	latest   atomic.Pointer[observedRole]
+	joinFile joinFile
 }
 
 // observedRole is a role, and the version of the member list in which it was found.
 type observedRole struct {
-	role
-	version membersVersion
+	replicaGroupRole
+	version memberListVersion
 }
 
 // observe updates the cached role from v. It does nothing if v shows no membership while the node's data is closed or
@@ -39,12 +41,12 @@ type observedRole struct {
 func (c *roleCache) observe(v *engine.View) {
 	var now observedRole
 	if own := api.Membership(v).Own(); own != nil {
-		now.role = role{isMember: true, slot: own.Slot}
+		now.replicaGroupRole = replicaGroupRole{isMember: true, slot: own.Slot}
 	} else if v.Registry == nil || v.Refilling {
 		return
 	}
 	if s := v.Registry.KafkaHome(); s != nil {
-		now.version = versionOf(&s.Cluster)
+		now.version = memberListVersionOf(&s.Cluster)
 	}
 	if was := c.latest.Load(); was == nil || *was != now {
 		c.latest.Store(new(now))
@@ -53,11 +55,11 @@ func (c *roleCache) observe(v *engine.View) {
 
 // currentRole returns the replica group's role. known is false on a follower whose joinFile records a join that its
 // data does not show yet. It is also false if the node has been refilling its data ever since it started.
-func (c *roleCache) currentRole(v *engine.View) (r role, known bool) {
+func (c *roleCache) currentRole(v *engine.View) (r replicaGroupRole, known bool) {
 	c.observe(v)
-	latest, join := c.latest.Load(), c.join.version.Load()
+	latest, join := c.latest.Load(), c.joinFile.version.Load()
 	if latest == nil {
-		return role{}, join == nil && !v.Refilling
+		return replicaGroupRole{}, join == nil && !v.Refilling
 	}
-	return latest.role, latest.isMember || v.Writable || join == nil || latest.version.atLeast(*join)
+	return latest.replicaGroupRole, latest.isMember || v.Writable || join == nil || latest.version.atLeast(*join)
 }

@@ -73,7 +73,7 @@ func (n *closedNode) close() {
 // reopen gives the node its leader's metadata until it has noticed, and takes that away again.
 func (n *closedNode) reopen() {
 	n.view.Store(&engine.View{Registry: n.leader.View().Registry})
-	await.True(n.t, "the node knows its role", func() bool { return n.kafka.role.latest.Load() != nil })
+	await.True(n.t, "the node knows its role", func() bool { return n.kafka.roleCache.latest.Load() != nil })
 	n.close()
 }
 
@@ -88,10 +88,10 @@ func TestRole_ANodeWithoutDataNeverUsesAnotherGroupsBrokerIDs(t *testing.T) {
 		dir := t.TempDir()
 		beforeRestart := startClosedNode(t, leader, "b", dir)
 		beforeRestart.reopen()
-		await.True(t, "the join is stored", func() bool { return beforeRestart.kafka.role.join.version.Load() != nil })
+		await.True(t, "the join is stored", func() bool { return beforeRestart.kafka.roleCache.joinFile.version.Load() != nil })
 		n := startClosedNode(t, leader, "b", dir)
 		expectAddresses := func(when string) {
-			brokers := dialAddr(t, n.kafka.external.listener.Addr()).awaitLeaders("orders", allLed).Brokers
+			brokers := dialAddr(t, n.kafka.externalPort.listener.Addr()).awaitLeaders("orders", allLed).Brokers
 			if len(brokers) != 2 || brokers[0].Host != "home.example" || brokers[1].Host != "secondary.example" {
 				t.Errorf("%s, a follower of %d names the brokers %+v", when, leaderID, brokers)
 			}
@@ -129,7 +129,7 @@ func TestRole_WithoutAHomeANodeWithoutDataStillNamesItsLeader(t *testing.T) {
 	c.expect(find, kerr.CoordinatorNotAvailable)
 	n.close()
 	expectLeader := func(when string) {
-		for _, find.CoordinatorType = range []int8{groupCoordinator, transactionCoordinator} {
+		for _, find.CoordinatorType = range []int8{groupKeyType, transactionKeyType} {
 			got := ask[*kmsg.FindCoordinatorResponse](c, find)
 			if got.ErrorCode != 0 || got.NodeID != 0 || got.Port != 1 {
 				t.Errorf("%s, the coordinator is %+v", when, got)
@@ -221,7 +221,7 @@ func TestJoinFile_ATornOneIsWrittenAgain(t *testing.T) {
 
 	var reread joinFile
 	reread.open(dir)
-	if got, want := *reread.version.Load(), (membersVersion{Cluster: 1, Version: 1}); got != want {
+	if got, want := *reread.version.Load(), (memberListVersion{Cluster: 1, Version: 1}); got != want {
 		t.Errorf("the file has %+v, want %+v", got, want)
 	}
 }

@@ -53,11 +53,11 @@ func (s *Server) addRoutes() {
 		int16(kmsg.ApiVersions): {minVersion: 0, maxVersion: 4, allowedBeforeLogin: true},
 		// Produce versions 0 to 2 carry old message formats, which are refused. They are advertised anyway, because
 		// older versions of librdkafka otherwise do not compress.
-		int16(kmsg.Produce): {minVersion: 0, maxVersion: implicitAddSince},
+		int16(kmsg.Produce): {minVersion: 0, maxVersion: firstProduceAddingPartitions},
 	}
 	addRoute(s, 0, 1, (*conn).saslHandshake)
 	addRoute(s, 0, 2, (*conn).saslAuthenticate)
-	addRoute(s, 4, fetchByTopicIDSince, (*conn).fetch)
+	addRoute(s, 4, firstFetchWithTopicIDs, (*conn).fetch)
 	addRoute(s, 0, 7, (*conn).listOffsets)
 	addRoute(s, 0, 4, (*conn).offsetForLeaderEpoch)
 	addRoute(s, 0, 12, (*conn).metadata)

@@ -22,36 +22,36 @@ import (
 
 // Server is the Kafka listener. Its methods may be called from any goroutine.
 type Server struct {
-	opts      Options
-	endpoints atomic.Pointer[[]endpoint]
-	routes    map[int16]route
-	listener  *net.TCPListener
-	external  externalPort
-	ctx       context.Context
-	cancel    context.CancelFunc
-	running   sync.WaitGroup
+	opts         Options
+	endpoints    atomic.Pointer[[]endpoint]
+	routes       map[int16]route
+	listener     *net.TCPListener
+	externalPort externalPort
+	ctx          context.Context
+	cancel       context.CancelFunc
+	goroutines   sync.WaitGroup
 
 	mu       sync.Mutex
 	conns    map[*conn]struct{}
 	maxConns int
 
-	unauthenticated connlimit.Evictable
-	handshakes      *handshake.Queue
+	unauthenticatedConns connlimit.Evictable
+	handshakes           *handshake.Queue
 
-	watchdog watchdog
-	lags     lagTracker
-	racks    *rackDirectory
-	role     roleCache
+	watchdog   watchdog
+	lagTracker lagTracker
+	racks      *rackDirectory
+	roleCache  roleCache
 
-	link   *homelink.Link
-	groups *groups.Coordinator
-	shares *share.Coordinator
-	memory *memoryBudgets
+	homeLink         *homelink.Link
+	groups           *groups.Coordinator
+	shareCoordinator *share.Coordinator
+	memory           *memoryBudgets
 
 	transactionQueues api.TransactionQueues
 	fetchSessions     sessionCache
 
-	topicDirectory topicDirectory
+	topicNameCache topicNameCache
 	counters       counters
 	// configMu serializes changes of topic configs, because each change first reads the current configs.
 	configMu sync.Mutex
@@ -64,7 +64,7 @@ type Server struct {
 
 // Listen opens the port and serves it until Shutdown.
 func Listen(o Options) (*Server, error) {
-	nodes, err := o.prepare()
+	nodes, err := o.validateAndParseNodes()
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func Listen(o Options) (*Server, error) {
 	}
 	s := &Server{opts: o, listener: l.(*net.TCPListener), conns: map[*conn]struct{}{},
 		maxConns: defaultMaxConnections, memory: newMemoryBudgets()}
-	if err := s.external.open(o); err != nil {
+	if err := s.externalPort.open(o); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 	s.handshakes = o.Handshakes.NewQueue()
@@ -83,22 +83,22 @@ func Listen(o Options) (*Server, error) {
 	s.endpoints.Store(&nodes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.groups = groups.New(o.Broker.View, o.Logger)
-	s.role.join.open(o.DataDir)
+	s.roleCache.joinFile.open(o.DataDir)
 	view := s.refreshRole // the link polls it
-	s.link = homelink.New(homelink.Options{View: view, Nodes: s.describeNodes, Dial: o.DialMember, Log: o.Logger})
-	s.groups.SetRemoteExtent(s.link.ReportedExtent)
-	s.running.Go(func() { s.link.Run(s.ctx) })
+	s.homeLink = homelink.New(homelink.Options{View: view, Nodes: s.describeNodes, Dial: o.DialMember, Log: o.Logger})
+	s.groups.SetRemoteExtent(s.homeLink.ReportedExtent)
+	s.goroutines.Go(func() { s.homeLink.Run(s.ctx) })
 	s.addRoutes()
 	s.startShareGroups()
-	s.running.Go(func() { s.accept(s.listener) })
-	if s.external.listener != nil {
-		s.running.Go(func() { s.accept(s.external.listener) })
+	s.goroutines.Go(func() { s.accept(s.listener) })
+	if s.externalPort.listener != nil {
+		s.goroutines.Go(func() { s.accept(s.externalPort.listener) })
 	}
-	s.running.Go(s.watchTokens)
+	s.goroutines.Go(s.closeRevokedLoop)
 	if o.Cluster != nil {
-		s.running.Go(s.runWatchdog)
-		s.running.Go(func() { s.lags.run(s.ctx, o.Cluster) })
-		s.running.Go(func() { s.racks.run(s.ctx, nodes) })
+		s.goroutines.Go(s.runWatchdog)
+		s.goroutines.Go(func() { s.lagTracker.run(s.ctx, o.Cluster) })
+		s.goroutines.Go(func() { s.racks.run(s.ctx, nodes) })
 	}
 	return s, nil
 }
@@ -119,12 +119,12 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	s.racks.drain(ctx)
 	s.cancel()
 	_ = s.listener.Close()
-	s.external.close()
+	s.externalPort.close()
 	s.groups.Close()
 	s.eachConn(func(c *conn) { _ = c.tcp.CloseRead() })
 	done := make(chan struct{})
 	go func() {
-		s.running.Wait()
+		s.goroutines.Wait()
 		close(done)
 	}()
 	select {
@@ -151,22 +151,22 @@ func (s *Server) accept(l *net.TCPListener) {
 			return
 		}
 		if err != nil {
-			s.warn(logevent.ClientAcceptFailed, "accepting a Kafka connection failed", slog.Any("error", err))
+			s.warnRateLimited(logevent.ClientAcceptFailed, "accepting a Kafka connection failed", slog.Any("error", err))
 			_ = ctxtime.Sleep(s.ctx, 50*time.Millisecond)
 			continue
 		}
 		s.evictIfFull()
 		c := newConn(s, tcp)
-		c.external = l == s.external.listener
+		c.viaExternalPort = l == s.externalPort.listener
 		if s.opts.Broker.View().Refilling || !s.admitConn(c) {
 			c.cancel(nil)
 			c.closeWithReset()
 			continue
 		}
-		s.running.Go(func() {
+		s.goroutines.Go(func() {
 			defer c.cancel(nil)
 			c.serve()
-			_ = connSlot{c}.Close() // serve has closed the socket
+			_ = connLimitSlot{c}.Close() // serve has closed the socket
 		})
 	}
 }
@@ -178,20 +178,20 @@ func (s *Server) admitConn(c *conn) bool {
 		return false
 	}
 	if len(s.conns) >= s.maxConns {
-		s.counters.rejected.Add(1)
-		s.warn(logevent.ClientLimitReached, "Kafka connection refused: connection limit reached", slog.Int("limit", s.maxConns))
+		s.counters.rejectedConns.Add(1)
+		s.warnRateLimited(logevent.ClientLimitReached, "Kafka connection refused: connection limit reached", slog.Int("limit", s.maxConns))
 		return false
 	}
-	c.info.id, c.info.opened = s.counters.accepted.Add(1), time.Now()
+	c.info.id, c.info.opened = s.counters.acceptedConns.Add(1), time.Now()
 	s.conns[c] = struct{}{}
 	if c.mustLogIn() {
-		s.unauthenticated.Add(connSlot{c}, c.tcp.RemoteAddr().String())
+		s.unauthenticatedConns.Add(connLimitSlot{c}, c.tcp.RemoteAddr().String())
 	}
 	return true
 }
 
 // closeRevokedLoop closes the connections whose login has been revoked, after each reload of the access rules.
-func (s *Server) watchTokens() {
+func (s *Server) closeRevokedLoop() {
 	for {
 		reloaded := s.opts.Access.Reloaded()
 		s.eachConn(func(c *conn) {
@@ -208,7 +208,7 @@ func (s *Server) watchTokens() {
 }
 
 // warnRateLimited logs a warning that clients can cause, at most once a second.
-func (s *Server) warn(event logevent.ID, msg string, attrs ...slog.Attr) {
+func (s *Server) warnRateLimited(event logevent.ID, msg string, attrs ...slog.Attr) {
 	if now := time.Now().Unix(); s.lastWarnSecond.Swap(now) != now {
 		s.opts.Logger.LogAttrs(context.Background(), slog.LevelWarn, msg, append(attrs, event.Attr())...)
 	}

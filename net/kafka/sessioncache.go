@@ -13,8 +13,8 @@ import (
 const (
 	// sessionCacheSlots is the capacity of a listener's session cache. Each partition of a session takes one slot,
 	// which stands for less than 1 KiB of memory. Each session takes another sessionOverheadSlots slots for itself.
-	sessionSlots    = 1 << 17
-	slotsPerSession = 16
+	sessionCacheSlots    = 1 << 17
+	sessionOverheadSlots = 16
 	// maxSessionPartitions bounds the partitions of one session. It is about as many as one request can name.
 	maxSessionPartitions = 1 << 15
 	// sessionTimeout is how long an unused session is kept.
@@ -144,7 +144,7 @@ func (c *sessionCache) abandon(id, nextEpoch int32) {
 // reserve gives s enough slots for the given number of partitions, and evicts other sessions if necessary. It reports
 // whether it succeeded.
 func (c *sessionCache) reserve(s *cachedSession, partitions int) bool {
-	more := partitions + slotsPerSession - s.slots
+	more := partitions + sessionOverheadSlots - s.slots
 	if more <= 0 {
 		return true
 	}
@@ -166,14 +166,14 @@ func (c *sessionCache) reserve(s *cachedSession, partitions int) bool {
 // evictUntilFree evicts eligible sessions, the least recently used first, until the given number of slots is free. It
 // reports whether it succeeded.
 func (c *sessionCache) evictUntilFree(slots int, eligible func(*cachedSession) bool) bool {
-	for next := c.lru.Front(); next != nil && c.usedSlots+slots > sessionSlots; {
+	for next := c.lru.Front(); next != nil && c.usedSlots+slots > sessionCacheSlots; {
 		s := next.Value.(*cachedSession)
 		next = next.Next()
 		if eligible(s) {
 			c.evict(s)
 		}
 	}
-	return c.usedSlots+slots <= sessionSlots
+	return c.usedSlots+slots <= sessionCacheSlots
 }
 
 func (c *sessionCache) expire(now time.Time) {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-const eighthOfCache = sessionSlots/8 - slotsPerSession
+const eighthOfCache = sessionCacheSlots/8 - sessionOverheadSlots
 
 // fill opens sessions of a user until one is declined.
 func (c *sessionCache) fill(user string) (opened []*cachedSession) {
@@ -23,7 +23,7 @@ func (c *sessionCache) fill(user string) (opened []*cachedSession) {
 func TestSessionCache_UsersShareItsSpace(t *testing.T) {
 	var c sessionCache
 	got := [...]int{len(c.fill("a")), len(c.fill("b")), len(c.fill("a")), len(c.fill("c"))}
-	want := FetchSessionStats{Open: 8, Slots: sessionSlots, Opened: 15, Evicted: 7, Declined: 4}
+	want := FetchSessionStats{Open: 8, Slots: sessionCacheSlots, Opened: 15, Evicted: 7, Declined: 4}
 	if stats := c.currentStats(time.Time{}); got != [...]int{8, 4, 0, 3} || stats != want {
 		t.Errorf("the users opened %v sessions: %+v", got, stats)
 	}

@@ -11,17 +11,17 @@ import (
 // startShareGroups creates the share coordinator. If Options.Queues is set, it also runs the coordinator and adds the
 // routes of share groups.
 func (s *Server) startShareGroups() {
-	s.shares = share.New(s.ctx, share.Options{
-		EngineView: s.opts.Broker.View, Groups: s.groups, Queues: s.opts.Queues, TopicName: s.topicDirectory.name,
+	s.shareCoordinator = share.New(s.ctx, share.Options{
+		EngineView: s.opts.Broker.View, Groups: s.groups, Queues: s.opts.Queues, TopicName: s.topicNameCache.nameOfID,
 		DefaultLease: s.opts.DefaultLease, Logger: s.opts.Logger,
 	})
-	s.groups.SetShareCoordinator(s.shares)
+	s.groups.SetShareCoordinator(s.shareCoordinator)
 	if s.opts.Queues != nil {
-		s.running.Go(func() {
-			s.shares.Run()
+		s.goroutines.Go(func() {
+			s.shareCoordinator.Run()
 			s.opts.Queues.Close()
 		})
-		s.mountFeatureRoutes(feature.KafkaGroupTypes, s.shares.Routes())
+		s.mountFeatureRoutes(feature.KafkaGroupTypes, s.shareCoordinator.Routes())
 		s.routes[int16(kmsg.ShareFetch)] = route{
 			minVersion: 1, maxVersion: 2, featureLevel: feature.KafkaGroupTypes.Level, serve: (*conn).shareFetch,
 		}
@@ -30,22 +30,22 @@ func (s *Server) startShareGroups() {
 
 // shareFetch serves ShareFetch. It charges the response to the same memory budget as Fetch.
 func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
-	c.fetcher.reserved.budget = c.s.memory.fetch
-	return c.s.shares.Fetch(&c.Call, req.(*kmsg.ShareFetchRequest), func(bytes int) []byte {
+	c.fetcher.reservedMemory.budget = c.s.memory.fetch
+	return c.s.shareCoordinator.Fetch(&c.Call, req.(*kmsg.ShareFetchRequest), func(bytes int) []byte {
 		if !c.fetcher.resizeReservation(2 * bytes) { // the response's frame is a second copy
 			return nil
 		}
-		c.fetcher.shareRecords = getBuffer(bytes)
-		return *c.fetcher.shareRecords
+		c.fetcher.shareFetchBuffer = getBuffer(bytes)
+		return *c.fetcher.shareFetchBuffer
 	})
 }
 
 // PrepareTransfer prepares for a leader transfer. It returns an error while share consumers still hold records from
 // work queues with order per key, because a change of leader could then reorder a key's records. It does not block, so
 // the caller must repeat it until it returns nil.
-func (s *Server) PrepareTransfer() error { return s.shares.PrepareLeaderTransfer() }
+func (s *Server) PrepareTransfer() error { return s.shareCoordinator.PrepareLeaderTransfer() }
 
 // PrepareStop is like PrepareTransfer, but for a shutdown: delivery does not resume, and it blocks until share
 // consumers hold no such records or ctx ends. The client port must still be running, because share groups acknowledge
 // through it.
-func (s *Server) PrepareStop(ctx context.Context) { s.shares.PrepareStop(ctx) }
+func (s *Server) PrepareStop(ctx context.Context) { s.shareCoordinator.PrepareStop(ctx) }

@@ -17,16 +17,16 @@ const maxQueuedBytes = 128 << 10
 // socketReader is the reading side of a connection, underneath TLS if there is any. It hands the queued batches to the
 // engine only when a read would block, so pipelined Produce requests that have already arrived share one disk write.
 // Queued batches stay in their requests' frames, whose memory is already reserved.
-type socket struct {
+type socketReader struct {
 	tcp *net.TCPConn
 	raw syscall.RawConn
 	// submitQueued hands the queued batches to the engine and resets queuedBytes.
-	flush       func()
-	queuedBytes int
+	submitQueued func()
+	queuedBytes  int
 	// lastReadWasShort is set if the last read did not fill its buffer. The next read then submits the queued batches
 	// at once, without first checking for more data. That saves a system call for a producer that sends one request at
 	// a time.
-	drained bool
+	lastReadWasShort bool
 
 	// readOnce reads once into buf, and leaves the result in n and err. It is a field so that reads do not allocate.
 	readOnce func(fd uintptr) bool
@@ -35,8 +35,8 @@ type socket struct {
 	err      error
 }
 
-func (s *socket) init(tcp *net.TCPConn, flush func()) {
-	s.tcp, s.flush = tcp, flush
+func (s *socketReader) init(tcp *net.TCPConn, flush func()) {
+	s.tcp, s.submitQueued = tcp, flush
 	s.raw, _ = tcp.SyscallConn() // fails only for a nil connection
 	s.readOnce = func(fd uintptr) bool {
 		s.n, s.err = unix.Read(int(fd), s.buf)
@@ -44,20 +44,20 @@ func (s *socket) init(tcp *net.TCPConn, flush func()) {
 	}
 }
 
-func (s *socket) Read(p []byte) (n int, err error) {
-	if s.queuedBytes > 0 && !s.drained {
+func (s *socketReader) Read(p []byte) (n int, err error) {
+	if s.queuedBytes > 0 && !s.lastReadWasShort {
 		n, err = s.readNonblocking(p)
 	}
 	if n == 0 && err == nil {
-		s.flush()
+		s.submitQueued()
 		n, err = s.tcp.Read(p)
 	}
-	s.drained = n < len(p)
+	s.lastReadWasShort = n < len(p)
 	return n, err
 }
 
 // readNonblocking is Read without waiting. It returns 0 and no error if there is nothing to read.
-func (s *socket) readNonblocking(p []byte) (int, error) {
+func (s *socketReader) readNonblocking(p []byte) (int, error) {
 	s.buf = p
 	err := s.raw.Read(s.readOnce)
 	s.buf = nil
@@ -69,14 +69,14 @@ func (s *socket) readNonblocking(p []byte) (int, error) {
 
 // submitIfFull hands the queued batches to the engine if adding a request of the given size would exceed
 // maxQueuedBytes.
-func (s *socket) flushIfFull(size int) {
+func (s *socketReader) submitIfFull(size int) {
 	if s.queuedBytes+size > maxQueuedBytes {
-		s.flush()
+		s.submitQueued()
 	}
 }
 
 // peek waits for the next byte, and leaves it in the socket.
-func (s *socket) peek() (byte, error) {
+func (s *socketReader) peek() (byte, error) {
 	var first [1]byte
 	err := s.raw.Read(func(fd uintptr) bool {
 		for s.err = unix.EINTR; errors.Is(s.err, unix.EINTR); {

@@ -212,7 +212,7 @@ func TestSparse_EveryReaderGetsImportedMessages(t *testing.T) {
 	l.offsets = l.offsets[4:]
 	l.wantSparse("purged")
 
-	l.conn.expect(finishRequest("t", cleanupPolicy, "compact", "max.compaction.lag.ms", "1"))
+	l.conn.expect(finishRequest("t", cleanupPolicyConfig, "compact", "max.compaction.lag.ms", "1"))
 	await.True(t, "all is compacted", func() bool {
 		s := l.stats().Compaction
 		return s.UncompactedBytes == 0 && s.Passes > 0

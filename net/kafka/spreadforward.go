@@ -23,14 +23,14 @@ const (
 	// externalClientPrefix precedes a forwarded request from a client of the external port, so that the response has
 	// external addresses. The forwarding node cannot fill them in, because only leaders know the addresses of other
 	// replica groups.
-	externalPrefix = "mortarmq kafka external client\n"
+	externalClientPrefix = "mortarmq kafka external client\n"
 	// disconnectMarker is what a secondary's leader returns to its follower if the home did not respond. It makes the
 	// follower close the client's connection. A real response is either empty or longer than this.
 	disconnectMarker = "\x00"
 	// A node without a leader forwards Metadata to at most maxMembersAsked other replica groups, and waits
 	// otherMemberTimeout for each.
-	otherMemberWait = time.Second
-	maxMembersAsked = 2
+	otherMemberTimeout = time.Second
+	maxMembersAsked    = 2
 )
 
 var errHomeUnavailable = errors.New("the home did not serve a forwarded request")
@@ -47,7 +47,7 @@ func (c *conn) forwardModeOf(key kmsg.Key) forwardMode {
 	if !forwardedBySecondaries[key] {
 		return forwardModes[key]
 	}
-	role, known := c.s.role.currentRole(&c.View)
+	role, known := c.s.roleCache.currentRole(&c.View)
 	if role.isSecondary() || (!known && key == kmsg.FindCoordinator && c.View.Leader >= 0) {
 		return forwardedRead
 	}
@@ -64,15 +64,15 @@ func (s *Server) acceptsForwarded(key kmsg.Key) bool {
 // encodeEnvelope prefixes a request's frame with the caller's identity, so that it can be forwarded.
 func (c *conn) encodeEnvelope(frame []byte) []byte {
 	var request []byte
-	if role, known := c.s.role.currentRole(&c.View); c.external && (role.isMember || !known) {
-		request = append(request, externalPrefix...)
+	if role, known := c.s.roleCache.currentRole(&c.View); c.viaExternalPort && (role.isMember || !known) {
+		request = append(request, externalClientPrefix...)
 	}
 	return append(appendIdentity(request, c.Session.Identity()), frame...)
 }
 
 // relayIfNeeded forwards a request to the leader, or to another replica group if this one cannot serve it. If relayed
 // is false and err is nil, this node must serve the request itself.
-func (c *conn) relayRequest(h requestHeader, frame []byte) (response []byte, relayed bool, err error) {
+func (c *conn) relayIfNeeded(h requestHeader, frame []byte) (response []byte, relayed bool, err error) {
 	kind := c.forwardModeOf(kmsg.Key(h.key))
 	response, relayed, err = c.forwardToLeader(h, kind, frame)
 	s := api.Membership(&c.View)
@@ -108,15 +108,15 @@ func (c *conn) forwardToHome(kind forwardMode, frame []byte) (response []byte, r
 	if kind == forwardedChange {
 		linkKind = protocol.KafkaLinkChange
 	}
-	ctx, cancel := context.WithTimeout(c.Context, workTimeout+leaderWait)
+	ctx, cancel := context.WithTimeout(c.Context, slowOperationTimeout+leaderWaitTimeout)
 	defer cancel()
-	response, err = c.s.link.ForwardToHome(ctx, *s.Cluster.Home(), linkKind, c.encodeEnvelope(frame))
+	response, err = c.s.homeLink.ForwardToHome(ctx, *s.Cluster.Home(), linkKind, c.encodeEnvelope(frame))
 	switch c.RefreshView(); {
 	case err == nil:
-		c.s.counters.sentToHome.Add(1)
+		c.s.counters.forwardedToHome.Add(1)
 		return response, true, nil
 	case !errors.Is(err, homelink.ErrHomeSilent):
-		c.s.warn(logevent.KafkaForwardFailed, "the home did not serve a Kafka request",
+		c.s.warnRateLimited(logevent.KafkaForwardFailed, "the home did not serve a Kafka request",
 			slog.String("request", kmsg.NameForKey(c.APIKey)), slog.String("user", c.Session.User()), slog.Any("error", err))
 		return nil, false, errHomeUnavailable
 	case !c.View.Writable || api.KafkaClusterID(&c.View) == [16]byte{}: // a zero origin means that the home has never responded
@@ -134,8 +134,8 @@ func (c *conn) forwardToOtherMembers(s *kafkahome.State, frame []byte) (response
 			continue
 		}
 		asked++
-		ctx, cancel := context.WithTimeout(c.Context, otherMemberWait)
-		response, err := c.s.link.Forward(ctx, m, protocol.KafkaLinkRead, c.encodeEnvelope(frame))
+		ctx, cancel := context.WithTimeout(c.Context, otherMemberTimeout)
+		response, err := c.s.homeLink.Forward(ctx, m, protocol.KafkaLinkRead, c.encodeEnvelope(frame))
 		cancel()
 		if err == nil && string(response) != disconnectMarker {
 			return response, true
@@ -170,8 +170,8 @@ func (c *conn) listSecondariesOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.L
 		if !holders[m.Group] {
 			continue
 		}
-		frame := kmsg.NewRequestFormatter().AppendRequest(nil, req, 0)[sizeLen:]
-		response, err := c.s.link.Forward(c.Context, m, protocol.KafkaLinkRead, c.encodeEnvelope(frame))
+		frame := kmsg.NewRequestFormatter().AppendRequest(nil, req, 0)[sizePrefixLen:]
+		response, err := c.s.homeLink.Forward(c.Context, m, protocol.KafkaLinkRead, c.encodeEnvelope(frame))
 		theirs := req.ResponseKind().(*kmsg.ListOffsetsResponse)
 		if err != nil || !readResponse(response, theirs) {
 			continue

@@ -30,8 +30,8 @@ func (s *Server) describeNodes(v *engine.View, own *kafkahome.Member) (nodes []h
 		if rack := s.racks.rackOf(n.id, time.Now()); rack != nil {
 			node.Rack = *rack
 		}
-		if s.external.listener != nil {
-			node.External = addressOf((*s.external.endpoints.Load())[i], own, s.external.listener)
+		if s.externalPort.listener != nil {
+			node.External = addressOf((*s.externalPort.endpoints.Load())[i], own, s.externalPort.listener)
 		}
 		nodes = append(nodes, node)
 	}
@@ -50,7 +50,7 @@ func addressOf(n endpoint, own *kafkahome.Member, l *net.TCPListener) homelink.A
 }
 
 // describeSpreadTopic returns the home's metadata for a spread topic.
-func describeSpread(v *engine.View, t *coord.Topic, layout *homelink.Layout) kmsg.MetadataResponseTopic {
+func describeSpreadTopic(v *engine.View, t *coord.Topic, layout *homelink.Layout) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, api.LocalTopicID(v, t)
 	if v.Writable && api.OwnsPartitionCount(v, t) {
@@ -138,7 +138,7 @@ func (s *fallbackMetadata) describe(name string, r *metadata.Route) kmsg.Metadat
 	return out
 }
 
-func clusterBrokers(brokers []kmsg.MetadataResponseBroker) (list []kmsg.DescribeClusterResponseBroker) {
+func toDescribeClusterBrokers(brokers []kmsg.MetadataResponseBroker) (list []kmsg.DescribeClusterResponseBroker) {
 	for _, b := range brokers {
 		list = append(list, kmsg.DescribeClusterResponseBroker{NodeID: b.NodeID, Host: b.Host, Port: b.Port, Rack: b.Rack})
 	}

@@ -59,27 +59,27 @@ type counters struct {
 	// droppedReads counts the reads of which nothing fitted in a Fetch response.
 	droppedReads atomic.Uint64
 
-	accepted, rejected, requests, badRequests, authFailures, tlsFailures atomic.Uint64
-	producedMessages, producedBytes, refusedBatches, fetchedBytes        atomic.Uint64
-	sentToHome                                                           atomic.Uint64
-	sendfileFallbacks                                                    atomic.Uint64
-	sendfileBytes, followerBytes, sentToFollower, sentToLeader           atomic.Uint64
+	acceptedConns, rejectedConns, requests, badRequests, authFailures, tlsFailures atomic.Uint64
+	producedMessages, producedBytes, refusedBatches, fetchedBytes                  atomic.Uint64
+	forwardedToHome                                                                atomic.Uint64
+	sendfileFallbacks                                                              atomic.Uint64
+	sendfileBytes, followerBytes, referredToFollower, referredToLeader             atomic.Uint64
 }
 
 // Stats returns the current counts.
 func (s *Server) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n, share := &s.counters, &s.shares.Counters
+	n, share := &s.counters, &s.shareCoordinator.Counters
 	return Stats{
-		Connections: uint64(len(s.conns)), Accepted: n.accepted.Load(), Rejected: n.rejected.Load(),
+		Connections: uint64(len(s.conns)), Accepted: n.acceptedConns.Load(), Rejected: n.rejectedConns.Load(),
 		Requests: n.requests.Load(), BadRequests: n.badRequests.Load(), AuthFailures: n.authFailures.Load(), TLSFailures: n.tlsFailures.Load(),
 		ProducedMessages: n.producedMessages.Load(), ProducedBytes: n.producedBytes.Load(), RefusedBatches: n.refusedBatches.Load(),
 		FetchedBytes: n.fetchedBytes.Load(), SendfileBytes: n.sendfileBytes.Load(),
 		SendfileFallbacks: n.sendfileFallbacks.Load(),
-		FollowerBytes:     n.followerBytes.Load(), SentToFollower: n.sentToFollower.Load(),
-		SentToLeader: n.sentToLeader.Load(), ServesRack: s.racks.servesConsumers(new(s.opts.Broker.View())),
-		SentToHome: n.sentToHome.Load(), FetchSessions: s.fetchSessions.currentStats(time.Now()),
+		FollowerBytes:     n.followerBytes.Load(), SentToFollower: n.referredToFollower.Load(),
+		SentToLeader: n.referredToLeader.Load(), ServesRack: s.racks.servesConsumers(new(s.opts.Broker.View())),
+		SentToHome: n.forwardedToHome.Load(), FetchSessions: s.fetchSessions.currentStats(time.Now()),
 		Share: ShareStats{
 			Sessions: share.Sessions.Load(), Held: share.LockedRecords.Load(), Acquired: share.Acquired.Load(),
 			Accepted: share.Accepted.Load(), Released: share.Released.Load(), Rejected: share.Rejected.Load(),

@@ -17,7 +17,7 @@ const (
 	// maxUpperBoundTries bounds the guesses that findLatest makes for a partition's latest timestamp. Each guess is an
 	// upper bound from the time index. After the last guess, findLatest scans all ranges that could have a later
 	// timestamp.
-	maxBoundProbes = 3
+	maxUpperBoundTries = 3
 )
 
 // timeSearch is one lookup by time. The engine's time index rules out most of the partition, and the search scans the
@@ -30,16 +30,16 @@ type timeSearch struct {
 	code    int16
 	// maxScannedMs is the latest timestamp that the last call of searchRanges has read. maxSkippedMs is an upper bound
 	// on the timestamps in the ranges that it skipped.
-	scannedMs, skippedMs int64
+	maxScannedMs, maxSkippedMs int64
 }
 
 // findByTimestamp returns the first message whose timestamp is at least timeMs. If timeMs is maxTimestampQuery, it
 // returns the first message that has the partition's latest timestamp.
-func (c *conn) findTime(ctx context.Context, e *partitionExtent, timeMs int64) (found record.TimeMatch, code int16) {
+func (c *conn) findByTimestamp(ctx context.Context, e *partitionExtent, timeMs int64) (found record.TimeMatch, code int16) {
 	s := timeSearch{ctx: ctx, c: c, extent: e, encoder: encoderPool.Get().(*record.Encoder)}
 	defer encoderPool.Put(s.encoder)
 	s.encoder.TopicUsesAppendTime = usesAppendTime(e.topic)
-	if timeMs == maxTimestamp {
+	if timeMs == maxTimestampQuery {
 		found = s.findLatest()
 	} else {
 		found = s.searchRanges(timeMs, timeMs)
@@ -52,10 +52,10 @@ func (c *conn) findTime(ctx context.Context, e *partitionExtent, timeMs int64) (
 func (s *timeSearch) findLatest() record.TimeMatch {
 	found := s.searchRanges(math.MaxInt64, math.MaxInt64)
 	for probes := 0; found.Sequence == 0 && s.code == 0; probes++ {
-		if probes >= maxBoundProbes { // scan every range that may have a later timestamp than the latest seen
-			s.searchRanges(s.scannedMs, math.MaxInt64)
+		if probes >= maxUpperBoundTries { // scan every range that may have a later timestamp than the latest seen
+			s.searchRanges(s.maxScannedMs, math.MaxInt64)
 		}
-		latestMs := max(s.scannedMs, s.skippedMs)
+		latestMs := max(s.maxScannedMs, s.maxSkippedMs)
 		if latestMs < 0 { // no message has a timestamp, and Kafka then returns the first
 			return s.searchRanges(math.MinInt64, math.MinInt64)
 		}
@@ -67,12 +67,12 @@ func (s *timeSearch) findLatest() record.TimeMatch {
 // searchRanges returns the first message with a timestamp of at least timeMs. It scans only the ranges that, according
 // to the time index, may have a timestamp of at least boundMs.
 func (s *timeSearch) searchRanges(boundMs, timeMs int64) (found record.TimeMatch) {
-	s.scannedMs, s.skippedMs = math.MinInt64, math.MinInt64
+	s.maxScannedMs, s.maxSkippedMs = math.MinInt64, math.MinInt64
 	end := max(s.extent.lastSequence, s.extent.flushedSequence) + 1
 	for from := s.extent.oldestSequence; from < end && found.Sequence == 0 && s.code == 0; {
 		q := engine.TimeLookup{AtLeastMs: boundMs, AppendTime: s.encoder.TopicUsesAppendTime}
 		s.read(&engine.Read{From: from, Times: &q})
-		s.skippedMs = max(s.skippedMs, q.SkippedMs)
+		s.maxSkippedMs = max(s.maxSkippedMs, q.SkippedMs)
 		readBytes, scanTo := indexedReadBytes, uint64(q.ScanTo)
 		if q.ScanTo == engine.Unindexed {
 			readBytes, scanTo = maxReadBytes, end
@@ -94,7 +94,7 @@ func (s *timeSearch) scan(from uint64, maxBytes int, timeMs int64) (found record
 	if err != nil {
 		s.code = api.ErrKafkaStorageError
 	}
-	s.scannedMs = max(s.scannedMs, latestMs)
+	s.maxScannedMs = max(s.maxScannedMs, latestMs)
 	return found, max(from, r.Result.Next)
 }
 

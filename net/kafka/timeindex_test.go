@@ -17,7 +17,7 @@ import (
 // consumedTimes returns the offset and timestamp of every message that a consumer of "t" gets.
 func (l *keyedLog) consumedTimes() (messages []message) {
 	const logAppendTime = 1 << 3
-	position, end := l.conn.offset("t", earliestOffset).Offset, l.conn.offset("t", latestOffset).Offset
+	position, end := l.conn.offset("t", earliestOffsetQuery).Offset, l.conn.offset("t", latestOffsetQuery).Offset
 	for position < end {
 		for _, b := range batches(l.t, l.conn.fetch(fetchRequest("t", position))[0].RecordBatches) {
 			for _, m := range decode(l.t, b.AppendTo(nil)) {
@@ -37,13 +37,13 @@ func (l *keyedLog) consumedTimes() (messages []message) {
 func (l *keyedLog) checkLookups(random *rand.Rand, messages []message) {
 	l.t.Helper()
 	latest := slices.MaxFunc(messages, func(a, b message) int { return cmp.Compare(a.time, b.time) }).time
-	asked := []int64{maxTimestamp, 0, latest, latest + 1}
+	asked := []int64{maxTimestampQuery, 0, latest, latest + 1}
 	for range 30 {
 		asked = append(asked, max(messages[random.IntN(len(messages))].time+random.Int64N(2), 0))
 	}
 	for _, timeMs := range asked {
 		least, want := timeMs, message{offset: -1, time: -1}
-		if timeMs == maxTimestamp {
+		if timeMs == maxTimestampQuery {
 			least = latest
 		}
 		if i := slices.IndexFunc(messages, func(m message) bool { return m.time >= least }); i >= 0 {
@@ -72,7 +72,7 @@ func (l *keyedLog) putTimes(random *rand.Rand, centerMs int64) {
 }
 
 func TestTimeIndex_LookupsEqualALinearSearch(t *testing.T) {
-	l := startCompacted(t, cleanupPolicy, "delete")
+	l := startCompacted(t, cleanupPolicyConfig, "delete")
 	random := rand.New(rand.NewPCG(1, 2))
 	for step := range 14 {
 		centerMs := time.Now().UnixMilli() + (random.Int64N(3)-1)*600_000
@@ -87,7 +87,7 @@ func TestTimeIndex_LookupsEqualALinearSearch(t *testing.T) {
 		case 5:
 			l.conn.setTimestampType("t", "CreateTime")
 		case 4, 7, 12:
-			start := l.conn.offset("t", latestOffset).Offset - 50 - random.Int64N(100)
+			start := l.conn.offset("t", latestOffsetQuery).Offset - 50 - random.Int64N(100)
 			l.deleteBefore(start, start, 0)
 		case 9:
 			ask[*kmsg.DeleteTopicsResponse](l.conn, &kmsg.DeleteTopicsRequest{Version: 4, TopicNames: []string{"t"}})
@@ -111,7 +111,7 @@ func TestTimeIndex_FindsOnlySurvivorsOfCompaction(t *testing.T) {
 			l.start()
 			t.Cleanup(l.stop)
 			l.connect()
-			l.conn.create("t", 1, cleanupPolicy, "compact,delete", "max.compaction.lag.ms", "1")
+			l.conn.create("t", 1, cleanupPolicyConfig, "compact,delete", "max.compaction.lag.ms", "1")
 			random := rand.New(rand.NewPCG(3, 4))
 			for _, centerMs := range []int64{5000, 9000, 5000, 5000, 5000} {
 				l.putTimes(random, centerMs)
@@ -125,7 +125,7 @@ func TestTimeIndex_FindsOnlySurvivorsOfCompaction(t *testing.T) {
 			l.restart()
 			l.connect()
 			l.checkLookups(random, survivors)
-			start := l.conn.offset("t", maxTimestamp).Offset + 1
+			start := l.conn.offset("t", maxTimestampQuery).Offset + 1
 			l.deleteBefore(start, start, 0)
 			l.checkLookups(random, slices.DeleteFunc(survivors, func(m message) bool { return m.offset < start }))
 		})

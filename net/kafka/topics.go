@@ -20,9 +20,9 @@ import (
 
 // The names of changes in the audit log.
 const (
-	createOp = "topic.create"
-	updateOp = "topic.update"
-	deleteOp = "topic.delete"
+	auditOpCreateTopic = "topic.create"
+	auditOpUpdateTopic = "topic.update"
+	auditOpDeleteTopic = "topic.delete"
 )
 
 // Error codes that only administrative requests have.
@@ -65,7 +65,7 @@ func (c *conn) declareTopic(ctx context.Context, op string, m *protocol.Declare)
 		return false, refusal{code: api.ErrRequestTimedOut}
 	}
 	declare := c.View.Engine.Declare
-	if op == updateOp { // a spread topic's settings are changed in the home's placement; the controller copies them
+	if op == auditOpUpdateTopic { // a spread topic's settings are changed in the home's placement; the controller copies them
 		declare = c.View.Engine.DeclareInShare
 	}
 	result, err := declare(ctx, m)
@@ -77,7 +77,7 @@ func (c *conn) declareTopic(ctx context.Context, op string, m *protocol.Declare)
 	if err != nil {
 		return false, c.reportFailedChange(change, err)
 	}
-	if result.Existed != (op == createOp) { // creating an existing topic or deleting a missing one is no change
+	if result.Existed != (op == auditOpCreateTopic) { // creating an existing topic or deleting a missing one is no change
 		c.Session.Changed(change)
 	}
 	return result.Existed, refusal{}
@@ -123,7 +123,7 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 	if len(req.Topics) > maxAdminEntries {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	ctx, cancel := context.WithTimeout(c.Context, slowOperationTimeout)
 	defer cancel()
 	resp := kmsg.NewPtrCreateTopicsResponse()
 	twice := duplicateKeys(req.Topics, func(t kmsg.CreateTopicsRequestTopic) string { return t.Topic })
@@ -177,7 +177,7 @@ func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestT
 	if err != nil {
 		return nil, refuse(api.ErrInvalidConfig, "%v", err)
 	}
-	partitions, r := c.partitionCount(asked)
+	partitions, r := c.newTopicPartitionCount(asked)
 	if r.code != 0 {
 		return nil, r
 	}
@@ -190,7 +190,7 @@ func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestT
 	if validateOnly {
 		return t, refusal{}
 	}
-	existed, r := c.declareTopic(ctx, createOp, &protocol.Declare{
+	existed, r := c.declareTopic(ctx, auditOpCreateTopic, &protocol.Declare{
 		Topic: []byte(name), Partitions: t.Partitions, Flags: protocol.DeclareFlagSettings, Settings: t.Settings.AppendJSON(nil),
 	})
 	if existed {
@@ -206,7 +206,7 @@ func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestT
 // newTopicPartitionCount validates a new topic's partition count, replication factor and replica assignment, and
 // returns the number of partitions. A valid replica assignment has no other effect, because every node stores every
 // partition.
-func (c *conn) partitionCount(asked *kmsg.CreateTopicsRequestTopic) (uint16, refusal) {
+func (c *conn) newTopicPartitionCount(asked *kmsg.CreateTopicsRequestTopic) (uint16, refusal) {
 	n, assigned := int(asked.NumPartitions), asked.ReplicaAssignment
 	if n == -1 {
 		n = cmp.Or(len(assigned), c.s.opts.DefaultPartitions)
@@ -244,7 +244,7 @@ func (c *conn) areDistinctNodes(ids []int32) bool {
 }
 
 // autoCreateTopic creates a topic for a Metadata request.
-func (c *conn) autoCreate(ctx context.Context, name string) (*coord.Topic, int16) {
+func (c *conn) autoCreateTopic(ctx context.Context, name string) (*coord.Topic, int16) {
 	_, r := c.createTopic(ctx, &kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: -1, ReplicationFactor: -1}, false)
 	if t, _ := c.Topic(name); t != nil {
 		return t, 0
@@ -258,7 +258,7 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest) kmsg.Response {
 	if len(req.Topics)+len(req.TopicNames) > maxAdminEntries {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	ctx, cancel := context.WithTimeout(c.Context, slowOperationTimeout)
 	defer cancel()
 	for _, name := range req.TopicNames {
 		req.Topics = append(req.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
@@ -318,6 +318,6 @@ func (c *conn) deleteTopic(ctx context.Context, name string) refusal {
 		return refuse(api.ErrPolicyViolation,
 			`the topic is spread over replica groups: run "mortarctl topics delete %s"`, name)
 	}
-	_, r := c.declareTopic(ctx, deleteOp, &protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagDelete})
+	_, r := c.declareTopic(ctx, auditOpDeleteTopic, &protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagDelete})
 	return r
 }

@@ -471,7 +471,7 @@ func copyWithFranzGo(t *testing.T, endTxnVersion int16) {
 	for len(got) < len(want) && ctx.Err() == nil {
 		consumer.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got = append(got, string(r.Value)) })
 	}
-	if end := c.offset("orders", latestOffset).Offset; !slices.Equal(got, want) || end <= int64(len(want)) {
+	if end := c.offset("orders", latestOffsetQuery).Offset; !slices.Equal(got, want) || end <= int64(len(want)) {
 		t.Errorf("read_committed found %q among %d messages", got, end)
 	}
 }

@@ -17,18 +17,18 @@ const (
 	watchdogTick = 250 * time.Millisecond
 	// leaderTimeoutTicks is the timeout, in watchdog ticks, of a request that arrived while this node led. It gives the
 	// engine at least 500 ms after the node stops leading to fail the request itself.
-	leaderTicks = 3
+	leaderTimeoutTicks = 3
 	// followerTimeoutTicks is the timeout, in watchdog ticks, of a request that arrived while this node did not lead.
 	// It is longer than the wait of api.Call.AwaitLeader.
-	followerTicks = 16
+	followerTimeoutTicks = 16
 	// ticksBeforeDiskProbe is how many watchdog ticks a read waits on a leader before the watchdog tests the disk.
-	probeTicks = 3
+	ticksBeforeDiskProbe = 3
 )
 
 // watchdog times out stuck requests. Its clock runs only while this node does not lead. It counts ticks rather than
 // time, so a process that was paused does not find its requests overdue.
 type watchdog struct {
-	ticks atomic.Int64
+	tickCount atomic.Int64
 	// abandoned lists the connections that were abandoned at the last tick. They stay open until the next tick, so that
 	// their last responses can be written.
 	abandoned []*conn
@@ -40,17 +40,17 @@ type tickDeadline struct{ atomic.Int64 }
 
 // startDeadline sets the deadline of a request that begins to wait. leads says whether this node was the leader when
 // the request arrived.
-func (w *watchdog) start(due *tickDeadline, leads bool) {
+func (w *watchdog) startDeadline(due *tickDeadline, leads bool) {
 	if leads {
-		due.Store(w.ticks.Load() + leaderTicks)
+		due.Store(w.tickCount.Load() + leaderTimeoutTicks)
 	} else {
-		due.Store(w.ticks.Load() + followerTicks)
+		due.Store(w.tickCount.Load() + followerTimeoutTicks)
 	}
 }
 
 // extendDeadline lets a request wait for the duration d from now, plus the usual timeout on a follower.
-func (w *watchdog) extend(due *tickDeadline, d time.Duration) {
-	due.Store(w.ticks.Load() + followerTicks + int64(d/watchdogTick))
+func (w *watchdog) extendDeadline(due *tickDeadline, d time.Duration) {
+	due.Store(w.tickCount.Load() + followerTimeoutTicks + int64(d/watchdogTick))
 }
 
 func (d *tickDeadline) stop()         { d.Store(0) }
@@ -63,14 +63,14 @@ func (d *tickDeadline) reached(now int64) bool {
 
 // readWaitTicks measures how long a connection has been waiting for a read. It is 0 if no read is in progress, and
 // otherwise one more than the number of watchdog ticks since the read began.
-type readAge struct{ atomic.Int64 }
+type readWaitTicks struct{ atomic.Int64 }
 
-func (a *readAge) start() { a.Store(1) }
-func (a *readAge) stop()  { a.Store(0) }
+func (a *readWaitTicks) start() { a.Store(1) }
+func (a *readWaitTicks) stop()  { a.Store(0) }
 
 // tick counts one watchdog tick. It returns how many ticks have passed since the current read began, or 0 if there is
 // none.
-func (a *readAge) tick() int64 {
+func (a *readWaitTicks) tick() int64 {
 	if age := a.Load(); age > 0 && a.CompareAndSwap(age, age+1) {
 		return age
 	}
@@ -95,7 +95,7 @@ func (s *Server) tickWatchdog() {
 		s.probeIfReadsHang()
 		return
 	}
-	now := w.ticks.Add(1)
+	now := w.tickCount.Add(1)
 	s.eachConn(func(c *conn) {
 		r := c.pipeline.oldest()
 		if c.Context.Err() == nil && (c.watchdogDeadline.reached(now) || (r != nil && r.watchdogDeadline.reached(now))) {
@@ -110,7 +110,7 @@ func (s *Server) tickWatchdog() {
 // leader detects a hung disk and steps down only if a write hangs, and an idle leader writes nothing.
 func (s *Server) probeIfReadsHang() {
 	probe := false
-	s.eachConn(func(c *conn) { probe = c.readAge.tick() == probeTicks || probe })
+	s.eachConn(func(c *conn) { probe = c.readWait.tick() == ticksBeforeDiskProbe || probe })
 	if probe {
 		go s.groups.ProbeDisk()
 	}
@@ -119,10 +119,10 @@ func (s *Server) probeIfReadsHang() {
 // closeAbandoned resets the connection, so the client treats its remaining requests as having an unknown outcome. The
 // connection keeps its memory and its slot until the engine has finished those requests.
 func (c *conn) closeAbandoned() {
-	if c.fetcher.usedFiles.Load() {
+	if c.fetcher.hasUsedSendfile.Load() {
 		_ = c.tcp.CloseWrite() // Close alone would wait for a hung sendfile
 	}
 	c.closeWithReset()
-	c.s.warn(logevent.KafkaRequestAbandoned, "Kafka connection closed: a request is stuck, and this node does not lead",
+	c.s.warnRateLimited(logevent.KafkaRequestAbandoned, "Kafka connection closed: a request is stuck, and this node does not lead",
 		c.remoteAttr())
 }

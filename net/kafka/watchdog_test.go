@@ -41,16 +41,16 @@ func (b *testBroker) awaitWatched(requests int) {
 func TestWatchdog_TimesOutProduceWhileItsConnectionIsStuck(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, b *testBroker, c *testConn) {
 		for range maxConcurrentInflates {
-			b.kafka.memory.inflateTokens <- struct{}{}
+			b.kafka.memory.decompressionSlots <- struct{}{}
 		}
-		release := sync.OnceFunc(func() { <-b.kafka.memory.inflateTokens })
+		release := sync.OnceFunc(func() { <-b.kafka.memory.decompressionSlots })
 		defer release()
 		queued, stuck := produceOf(100), produceRequest("t", 0, encode("lz4", values("v")))
 		must(c.Write(slices.Concat(c.frame(queued), c.frame(stuck), c.frame(queued))))
 		b.awaitWatched(2)
-		b.tick(2 * followerTicks)
+		b.tick(2 * followerTimeoutTicks)
 		b.endTerm()
-		b.tick(leaderTicks - 1)
+		b.tick(leaderTimeoutTicks - 1)
 		if b.kafka.watchdog.abandoned != nil {
 			t.Fatal("the engine had no time to refuse the requests")
 		}
@@ -73,13 +73,13 @@ func TestWatchdog_EndsOtherRequestsAndSparesIdleConnections(t *testing.T) {
 	idle.create("t", 1)
 	b.kafka.configMu.Lock()
 	defer b.kafka.configMu.Unlock()
-	locked.send(replaceRequest("t", retentionMs, "5000"))
+	locked.send(replaceRequest("t", retentionMsConfig, "5000"))
 	poll := fetchRequest("t", 0)
 	poll.MaxWaitMillis = int32(maxFetchWait.Milliseconds())
 	polling.send(poll)
 	b.awaitWatched(2)
 	b.endTerm()
-	b.tick(leaderTicks)
+	b.tick(leaderTimeoutTicks)
 	polling.receive(poll)
 	b.tick(1)
 	locked.expectClosed("a handler that cannot respond")
@@ -89,7 +89,7 @@ func TestWatchdog_EndsOtherRequestsAndSparesIdleConnections(t *testing.T) {
 	defer b.kafka.memory.produce.Release(produceBudget)
 	late.send(produceOf(lightConnectionBytes))
 	b.awaitWatched(2)
-	b.tick(followerTicks + 1)
+	b.tick(followerTimeoutTicks + 1)
 	late.expectClosed("a later request that gets no memory")
 	ask[*kmsg.MetadataResponse](idle, metadataRequest("t"))
 }

@@ -9,7 +9,7 @@ import (
 var be = binary.BigEndian
 
 const (
-	sizeLen = 4
+	sizePrefixLen = 4
 	// minRequestLen covers the API key, the version and the correlation id.
 	minRequestLen = 2 + 2 + 4
 )
@@ -65,20 +65,20 @@ func (c *wireReader) length() int64 {
 	return int64(c.int32())
 }
 
-func (c *wireReader) nullable(n int64) []byte {
+func (c *wireReader) takeNullable(n int64) []byte {
 	if n == -1 {
 		return nil
 	}
 	return c.take(n)
 }
 
-func (c *wireReader) bytes() []byte { return c.nullable(c.length()) }
+func (c *wireReader) bytes() []byte { return c.takeNullable(c.length()) }
 
 func (c *wireReader) string() []byte {
 	if c.flexible {
 		return c.bytes()
 	}
-	return c.nullable(int64(c.int16()))
+	return c.takeNullable(int64(c.int16()))
 }
 
 func (c *wireReader) skipTags() { c.findTag(-1) }
@@ -112,6 +112,6 @@ func appendResponse(dst []byte, h requestHeader, resp kmsg.Response) []byte {
 		dst = append(dst, 0) // no tagged fields
 	}
 	dst = resp.AppendTo(dst)
-	be.PutUint32(dst[start:], uint32(len(dst)-start-sizeLen))
+	be.PutUint32(dst[start:], uint32(len(dst)-start-sizePrefixLen))
 	return dst
 }

@@ -31,7 +31,7 @@ type Conn struct {
 	BrokerInfo             protocol.ConnectResult // the broker's response to CONNECT; zero on protocol version 1
 	ReadTimeout            time.Duration          // the timeout of each read
 	buf                    []byte
-	leanBuffers            bool         // a copy of Config.SmallBuffers
+	smallBuffers           bool         // a copy of Config.SmallBuffers
 	unreadStart, unreadEnd int          // the unread bytes in buf
 	receivedAt             atomic.Int64 // time of the last receive, in Unix nanoseconds
 	sentAt                 atomic.Int64 // time of the first send after receivedAt; older if there was none
@@ -142,8 +142,8 @@ func (c *Conn) fillBuffer() error {
 		need = total
 	}
 	switch {
-	case c.leanBuffers && len(c.buf) != max(need, leanBufferSize):
-		c.resizeBuffer(max(need, leanBufferSize))
+	case c.smallBuffers && len(c.buf) != max(need, smallBufferSize):
+		c.resizeBuffer(max(need, smallBufferSize))
 	case need > len(c.buf):
 		c.resizeBuffer(max(bufferSizeFor(need), readBufferSize))
 	case c.unreadStart == c.unreadEnd && len(c.buf) > maxKeptBuffer:

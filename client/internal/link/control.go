@@ -20,20 +20,20 @@ const (
 
 // errRoutesUnsupported is returned without sending a request about routes to a broker that supports only protocol
 // version 1.
-var errNoRoutes = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
+var errRoutesUnsupported = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: `spread topics need feature level 2: upgrade every node, then run "mortarmq cluster finalize"`}
 
 // errDefinitionsUnsupported is returned without sending DEFINITION to a broker that does not support it.
-var errNoDefinitions = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
+var errDefinitionsUnsupported = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: "the broker is too old for the definitions of spread topics; upgrade it"}
 
 // errKafkaLinkUnsupported is returned without sending KAFKA_LINK to a broker that does not support it.
-var errNoKafkaLink = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
+var errKafkaLinkUnsupported = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: "the broker is too old to form a Kafka cluster with other replica groups; upgrade it"}
 
 // errSettleUnsupported is returned without sending SETTLE to a broker that does not support it. SETTLE finishes a
 // delivery whose lease has outlived its member. Such a broker keeps no such leases, so the delivery is unknown to it.
-var errNoSettle = &protocol.Error{Code: protocol.CodeUnknownDelivery}
+var errSettleUnsupported = &protocol.Error{Code: protocol.CodeUnknownDelivery}
 
 // Call sends one idempotent request over the control connection and returns its result. It retries after broken
 // connections, redirects and retriable refusals until ctx ends or CallTimeout has passed. Other calls may use the
@@ -118,7 +118,7 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 		}
 		if closed {
 			search.recordFailure(addr, refused, err)
-			if search.next() != "" {
+			if search.nextAddr() != "" {
 				continue
 			}
 			if end := search.fatalErr(); end != nil {
@@ -175,13 +175,13 @@ func (ln *Link) sendIfSupported(conn *Conn, frame []byte) ([]byte, error) {
 	op, offered := protocol.Op(frame[protocol.LengthSize]), conn.BrokerInfo.Features
 	switch {
 	case !conn.V2 && (op == protocol.OpRoute || op == protocol.OpSetRoute):
-		return nil, errNoRoutes
+		return nil, errRoutesUnsupported
 	case op == protocol.OpDefinition && !offered.Has(protocol.FeatureDefinitions):
-		return nil, errNoDefinitions
+		return nil, errDefinitionsUnsupported
 	case op == protocol.OpKafkaLink && !offered.Has(protocol.FeatureKafkaLink):
-		return nil, errNoKafkaLink
+		return nil, errKafkaLinkUnsupported
 	case op == protocol.OpSettle && !offered.Has(protocol.FeatureSettle):
-		return nil, errNoSettle
+		return nil, errSettleUnsupported
 	}
 	defer ln.ScanWhileOverdue(conn)()
 	return conn.RoundTrip(op, frame)
@@ -209,7 +209,7 @@ type callFailures struct {
 }
 
 func (f *callFailures) add(addr string, err error) {
-	if f.refusedBy != "" && leaderOf(err) == f.refusedBy {
+	if f.refusedBy != "" && leaderAddrInError(err) == f.refusedBy {
 		return
 	}
 	f.bestErr = MoreInformativeError(f.bestErr, err)

@@ -56,7 +56,7 @@ func IsNoQuorum(code protocol.ErrorCode) bool {
 
 // leaderAddrInError returns the address in a follower's refusal, "leader=<node_id> <host:port>", or "" if there is
 // none.
-func leaderOf(err error) string {
+func leaderAddrInError(err error) string {
 	var refusal *protocol.Error
 	if !errors.As(err, &refusal) || refusal.Code != protocol.CodeStaleLeaderEpoch {
 		return ""
@@ -128,7 +128,7 @@ func MoreInformativeError(last, later error) error {
 	if _, said := protocol.CodeOf(last); refused || !said {
 		return later
 	}
-	leader := leaderOf(last)
+	leader := leaderAddrInError(last)
 	if leader == "" || later == nil || !strings.Contains(later.Error(), leader) {
 		return last
 	}

@@ -64,7 +64,7 @@ func connect(
 	if err != nil {
 		return nil, err
 	}
-	conn := &Conn{netConn: nc, Addr: addr, ReadTimeout: timeout, leanBuffers: cfg.SmallBuffers, defaultPort: cfg.DefaultPort}
+	conn := &Conn{netConn: nc, Addr: addr, ReadTimeout: timeout, smallBuffers: cfg.SmallBuffers, defaultPort: cfg.DefaultPort}
 	defer context.AfterFunc(ctx, conn.Close)()
 	request := protocol.Connect{Version: version, Token: token}
 	if cfg.PlacementsAsTopics && version == protocol.WireVersion2 {
@@ -113,7 +113,7 @@ func (n *Nodes) checkCluster(conn *Conn) error {
 	defer n.mu.Unlock()
 	var none [16]byte
 	switch id := conn.BrokerInfo.ClusterID; {
-	case n.pinned:
+	case n.clusterIDPinned:
 		if id != n.clusterID {
 			return fmt.Errorf("the node belongs to another cluster (id %x, expected %x): "+
 				"check the replica group's addresses", id, n.clusterID)

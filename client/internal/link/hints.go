@@ -27,7 +27,7 @@ const (
 //     them may be the named node, just elected or just dead. This does not apply to a loopback hint when a whole
 //     cluster was given: the likely cause is then a broken port forward, and the hint would reach the client's own
 //     machine.
-type unlistedHints struct {
+type unconfiguredLeaderHints struct {
 	thisPass     []leaderHint         // the hints received in the current pass over the nodes
 	firstNamedAt map[string]time.Time // by leader: when it was first named, if every pass since has named it
 }
@@ -40,7 +40,7 @@ type leaderHint struct {
 
 // chooseLeader returns the address of a hinted leader that may be tried, or "". unanimous is true if all configured
 // nodes named that leader. The search calls it when every known address has failed in the current pass.
-func (u *unlistedHints) chooseLeader(given, tried []string) (leader string, unanimous bool) {
+func (u *unconfiguredLeaderHints) chooseLeader(given, tried []string) (leader string, unanimous bool) {
 	for _, h := range u.thisPass {
 		if slices.Contains(tried, h.leader) {
 			continue
@@ -62,7 +62,7 @@ func (u *unlistedHints) chooseLeader(given, tried []string) (leader string, unan
 
 // endPass is called after each node has been tried once. It records when each newly hinted leader was first named, and
 // forgets the leaders that no node named in this pass.
-func (u *unlistedHints) endPass() {
+func (u *unconfiguredLeaderHints) endPass() {
 	since := make(map[string]time.Time, len(u.thisPass))
 	for _, h := range u.thisPass {
 		first, held := u.firstNamedAt[h.leader]
@@ -71,7 +71,7 @@ func (u *unlistedHints) endPass() {
 		}
 		since[h.leader] = first
 	}
-	*u = unlistedHints{firstNamedAt: since}
+	*u = unconfiguredLeaderHints{firstNamedAt: since}
 }
 
 // isLoopback reports whether addr reaches the machine that dials it.

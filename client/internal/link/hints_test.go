@@ -23,7 +23,7 @@ func TestUnlistedHints_AreFollowedOnlyWhenNoGivenAddressCanBeTheLeader(t *testin
 		"one of two followers is down": {[][]string{{"", local}, {"", local}, {"", local}}, local},
 		"a port forward is broken":     {[][]string{{"", local, local}, {"", local, local}, {"", local, local}}, ""},
 	} {
-		var u unlistedHints
+		var u unconfiguredLeaderHints
 		var now time.Time
 		for i, round := range tt.rounds {
 			given := []string{"a:1", "b:1", "c:1"}[:len(round)]

@@ -129,7 +129,7 @@ func (ln *Link) findOtherLeader(conn *Conn, why scanReason) string {
 	if !slices.Equal(ln.Nodes.ConfiguredAddrs(), []string{conn.Addr}) {
 		search.tried = append(search.tried, conn.Addr)
 	}
-	for addr := search.next(); addr != "" && ln.ctx.Err() == nil; addr = search.next() {
+	for addr := search.nextAddr(); addr != "" && ln.ctx.Err() == nil; addr = search.nextAddr() {
 		remote, err := ln.probeLeader(addr, search.attemptTimeout())
 		// Behind a load balancer, different nodes have the same remote address. A leader at conn's remote address
 		// therefore counts as another node only if conn's own node fails the leader check.
@@ -164,7 +164,7 @@ func (ln *Link) ReconnectWhenLeaderFound(
 	ctx, cancel := context.WithCancelCause(ctx)
 	ln.wg.Go(func() {
 		for search := ln.newSearch(); ctxtime.Sleep(ctx, every) == nil; search.endPass() {
-			for addr := search.next(); addr != "" && ctx.Err() == nil; addr = search.next() {
+			for addr := search.nextAddr(); addr != "" && ctx.Err() == nil; addr = search.nextAddr() {
 				_, err := ln.probeLeader(addr, search.attemptTimeout())
 				if err == nil {
 					ln.Nodes.SetPresumedLeader(addr)

@@ -4,7 +4,7 @@ import "github.com/mortarmq/mortarmq/protocol"
 
 // smallBufferSize is the size of the buffers that a connection keeps with Config.SmallBuffers. A larger frame gets a
 // buffer of its own, which is dropped afterward.
-const leanBufferSize = 4 << 10
+const smallBufferSize = 4 << 10
 
 // NextFrameLen waits for the header of the next frame and returns the frame's length, without allocating a buffer for
 // the frame. It returns 0 for a malformed header; the following call of NextFrame reports the error.
@@ -27,11 +27,11 @@ func (c *Conn) resizeBuffer(size int) {
 	c.buf, c.unreadStart = buf, 0
 }
 
-func (o *Outbox) usesLeanBuffers() bool { return o.leanBuffers.Load() }
+func (o *Outbox) usesSmallBuffers() bool { return o.smallBuffers.Load() }
 
 func (o *Outbox) chunkSize() int {
-	if o.usesLeanBuffers() {
-		return leanBufferSize
+	if o.usesSmallBuffers() {
+		return smallBufferSize
 	}
 	return ChunkSize
 }
@@ -39,7 +39,7 @@ func (o *Outbox) chunkSize() int {
 // dropLargeChunk drops the current chunk if it is large and Config.SmallBuffers is set, so that an idle session does
 // not keep the memory of its last large frame.
 func (o *Outbox) dropLargeChunk() {
-	if o.usesLeanBuffers() && o.current != nil && cap(o.current.Buf) > leanBufferSize {
+	if o.usesSmallBuffers() && o.current != nil && cap(o.current.Buf) > smallBufferSize {
 		o.current = nil
 	}
 }

@@ -59,7 +59,7 @@ func (ln *Link) Connect(ctx context.Context) error {
 func (ln *Link) dialAny(ctx context.Context) (*Conn, error) {
 	var problems []error
 	s := ln.newSearch()
-	for addr := s.next(); addr != "" && ctx.Err() == nil; addr = s.next() {
+	for addr := s.nextAddr(); addr != "" && ctx.Err() == nil; addr = s.nextAddr() {
 		conn, err := ln.Open(ctx, addr, s.attemptTimeout())
 		if err == nil {
 			return conn, nil

@@ -14,8 +14,8 @@ type Nodes struct {
 	leader       string   // the leader's address, from a redirect or a scan; tried before all others
 	formerLeader string   // a leader that could not be used and is not in addrs; tried after all others
 
-	clusterID [16]byte // the id last reported at one of addrs; zero if none
-	pinned    bool     // clusterID came from a route, and every node must report it
+	clusterID       [16]byte // the id last reported at one of addrs; zero if none
+	clusterIDPinned bool     // clusterID came from a route, and every node must report it
 }
 
 // ConfiguredAddrs returns the configured addresses, which the caller must not change.
@@ -49,7 +49,7 @@ func (n *Nodes) PinClusterID(id [16]byte) (changed bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	changed = id != n.clusterID
-	n.clusterID, n.pinned = id, id != [16]byte{}
+	n.clusterID, n.clusterIDPinned = id, id != [16]byte{}
 	return changed
 }
 
@@ -75,7 +75,7 @@ func (n *Nodes) knownLocked() []string {
 }
 
 // tryOthersFirst makes the next attempt begin with a node other than addr, if there is one.
-func (n *Nodes) demote(addr string) {
+func (n *Nodes) tryOthersFirst(addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.leader == addr {

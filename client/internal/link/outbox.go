@@ -36,29 +36,29 @@ func (c *Chunk) TakenByWriter(off int) bool { return c.takenBytes > off }
 // session's lock held. Each connection has one writer goroutine, which sends the accumulated frames together in one
 // system call.
 type Outbox struct {
-	mu           *sync.Mutex // the session's lock
-	cond         sync.Cond   // the writer waits on it
-	conn         *Conn
-	writerIdle   bool     // the writer is waiting for frames
-	halted       bool     // the writer must end
-	queue        []*Chunk // chunks with unwritten bytes, oldest first; the last may be the current chunk
-	current      *Chunk   // the chunk that new frames are appended to
-	freeChunks   []*Chunk
-	writeCount   uint64 // writes begun
-	writeBuffers net.Buffers
+	mu            *sync.Mutex // the session's lock
+	cond          sync.Cond   // the writer waits on it
+	conn          *Conn
+	writerIdle    bool     // the writer is waiting for frames
+	stopRequested bool     // the writer must end
+	queue         []*Chunk // chunks with unwritten bytes, oldest first; the last may be the current chunk
+	current       *Chunk   // the chunk that new frames are appended to
+	freeChunks    []*Chunk
+	writeCount    uint64 // writes begun
+	writeBuffers  net.Buffers
 
 	// appendBatchedFrames appends frames that the session has been batching. The writer calls it under the lock after
 	// RequestFill.
-	fill    func()
-	fillDue bool
+	appendBatchedFrames func()
+	fillRequested       bool
 
-	leanBuffers atomic.Bool // see Config.SmallBuffers
+	smallBuffers atomic.Bool // see Config.SmallBuffers
 }
 
 // Init sets the session's lock, and the function `fill`, which appends the frames that the session has been batching.
 // fill may be nil if RequestFill is never called.
 func (o *Outbox) Init(mu *sync.Mutex, fill func()) {
-	o.mu, o.fill = mu, fill
+	o.mu, o.appendBatchedFrames = mu, fill
 	o.cond.L = mu
 }
 
@@ -131,7 +131,7 @@ func (o *Outbox) recycle(c *Chunk) {
 		return
 	}
 	if cap(c.Buf) == o.chunkSize() && len(o.freeChunks) < maxFreeChunks &&
-		(!o.usesLeanBuffers() || len(o.freeChunks) == 0) {
+		(!o.usesSmallBuffers() || len(o.freeChunks) == 0) {
 		c.Buf, c.takenBytes = c.Buf[:0], 0
 		o.freeChunks = append(o.freeChunks, c)
 	}
@@ -148,7 +148,7 @@ func (o *Outbox) Wake() {
 
 // RequestFill makes the writer call appendBatchedFrames before its next write.
 func (o *Outbox) RequestFill() {
-	o.fillDue = true
+	o.fillRequested = true
 	o.Wake()
 }
 
@@ -161,7 +161,7 @@ func (o *Outbox) Reset() {
 	clear(o.queue)
 	o.queue = o.queue[:0]
 	o.current = nil
-	o.halted = false
+	o.stopRequested = false
 	o.writerIdle = false
 }
 
@@ -171,22 +171,22 @@ func (o *Outbox) writeLoop(w io.Writer) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for {
-		for len(o.queue) == 0 && !o.fillDue && !o.halted {
+		for len(o.queue) == 0 && !o.fillRequested && !o.stopRequested {
 			o.writerIdle = true
 			o.cond.Wait()
-			if !o.halted { // yield so that other senders can append, and one write carries all their frames
+			if !o.stopRequested { // yield so that other senders can append, and one write carries all their frames
 				o.mu.Unlock()
 				runtime.Gosched()
 				o.mu.Lock()
 			}
 		}
 		o.writerIdle = false
-		if o.halted {
+		if o.stopRequested {
 			return nil
 		}
-		if o.fillDue {
-			o.fillDue = false
-			o.fill()
+		if o.fillRequested {
+			o.fillRequested = false
+			o.appendBatchedFrames()
 		}
 		n := min(len(o.queue), maxWritev)
 		if n == 0 {
@@ -229,7 +229,7 @@ func (o *Outbox) writeLoop(w io.Writer) error {
 // reports it. The returned channel is closed when the goroutine has ended.
 func (o *Outbox) StartWriter(conn *Conn) (written chan struct{}) {
 	o.conn = conn
-	o.leanBuffers.Store(conn.leanBuffers)
+	o.smallBuffers.Store(conn.smallBuffers)
 	written = make(chan struct{})
 	conn.leaderCheck.send = func(frame []byte) {
 		o.mu.Lock()
@@ -251,6 +251,6 @@ func (o *Outbox) StartWriter(conn *Conn) (written chan struct{}) {
 
 // StopWriter ends the writer after its current write.
 func (o *Outbox) StopWriter() {
-	o.halted = true
+	o.stopRequested = true
 	o.cond.Broadcast()
 }

@@ -22,22 +22,22 @@ type nodeSearch struct {
 	cfg   *Config
 
 	// The state of the current pass.
-	tried         []string
-	hintsFollowed int
-	anyAccepted   bool  // a node accepted the connection
-	electionSeen  bool  // a node said that it does not lead, or not yet
-	fatalRefusal  error // a node rejected the client permanently
+	tried             []string
+	followedHintCount int
+	anyAccepted       bool  // a node accepted the connection
+	electionSeen      bool  // a node said that it does not lead, or not yet
+	fatalRefusal      error // a node rejected the client permanently
 
-	unlistedHints unlistedHints
+	unconfiguredHints unconfiguredLeaderHints
 
-	backoffCount   int // pauses since the last success, not counting those during an election
-	electionPauses int
+	backoffCount       int // pauses since the last success, not counting those during an election
+	electionPauseCount int
 }
 
 func (ln *Link) newSearch() *nodeSearch { return &nodeSearch{nodes: &ln.Nodes, cfg: &ln.cfg} }
 
 // nextAddr returns the address of the node to try, or "" at the end of the pass.
-func (s *nodeSearch) next() string {
+func (s *nodeSearch) nextAddr() string {
 	s.nodes.mu.Lock()
 	defer s.nodes.mu.Unlock()
 	for _, addr := range s.nodes.knownLocked() {
@@ -51,18 +51,18 @@ func (s *nodeSearch) next() string {
 // nextOrRestart is like next, but starts a new pass if no node is left. That can happen because other searches change
 // the shared list of nodes.
 func (s *nodeSearch) nextOrRestart() string {
-	if addr := s.next(); addr != "" {
+	if addr := s.nextAddr(); addr != "" {
 		return addr
 	}
 	s.endPass()
-	return s.next()
+	return s.nextAddr()
 }
 
 // attemptTimeout returns the timeout for one attempt to connect. Until the search has backed off, the dial timeout is
 // divided among the nodes, so that an unresponsive node causes little delay.
 func (s *nodeSearch) attemptTimeout() time.Duration {
 	n := len(s.nodes.KnownAddrs())
-	if n == 1 || s.backoffCount > 0 || s.electionPauses > quickElectionRetries {
+	if n == 1 || s.backoffCount > 0 || s.electionPauseCount > quickElectionRetries {
 		return s.cfg.DialTimeout
 	}
 	return min(max(s.cfg.DialTimeout/time.Duration(n), minAttemptTimeout), s.cfg.DialTimeout)
@@ -72,8 +72,8 @@ func (s *nodeSearch) attemptTimeout() time.Duration {
 // parameter opened is true if the node had accepted the connection.
 func (s *nodeSearch) recordFailure(addr string, opened bool, err error) {
 	s.tried = append(s.tried, addr)
-	s.nodes.demote(addr)
-	s.followHint(addr, leaderOf(err))
+	s.nodes.tryOthersFirst(addr)
+	s.followHint(addr, leaderAddrInError(err))
 	if IsFatal(err) && !s.mayHaveNewToken(err) {
 		s.fatalRefusal = err
 		return
@@ -93,22 +93,22 @@ func (s *nodeSearch) mayHaveNewToken(err error) bool {
 // leader is the address that it named as the leader's, or "". A leader at a known address is tried next. A leader at an
 // unknown address is considered only after all known addresses have failed; see unconfiguredLeaderHints.
 func (s *nodeSearch) followHint(from, leader string) {
-	if s.hintsFollowed >= maxHints {
+	if s.followedHintCount >= maxHints {
 		return
 	}
 	if leader != "" && !slices.Contains(s.nodes.KnownAddrs(), leader) {
-		s.unlistedHints.thisPass = append(s.unlistedHints.thisPass, leaderHint{from, leader, time.Now()})
+		s.unconfiguredHints.thisPass = append(s.unconfiguredHints.thisPass, leaderHint{from, leader, time.Now()})
 		leader = ""
 	}
-	if s.next() == "" {
+	if s.nextAddr() == "" {
 		var unanimous bool
-		if leader, unanimous = s.unlistedHints.chooseLeader(s.nodes.ConfiguredAddrs(), s.tried); leader != "" && !unanimous {
+		if leader, unanimous = s.unconfiguredHints.chooseLeader(s.nodes.ConfiguredAddrs(), s.tried); leader != "" && !unanimous {
 			s.cfg.Logger.Warn("no configured address reaches the leader; "+
 				"trying the address that the cluster advertises", "leader", leader)
 		}
 	}
 	if leader != "" && !slices.Contains(s.tried, leader) {
-		s.hintsFollowed++
+		s.followedHintCount++
 		s.nodes.SetPresumedLeader(leader)
 	}
 }
@@ -131,8 +131,8 @@ func (s *nodeSearch) fatalErr() error {
 func (s *nodeSearch) nextPause() time.Duration {
 	var d time.Duration
 	if s.electionSeen {
-		d = s.cfg.ElectionBackoff(s.electionPauses)
-		s.electionPauses++
+		d = s.cfg.ElectionBackoff(s.electionPauseCount)
+		s.electionPauseCount++
 	} else {
 		d = s.cfg.backoff(s.backoffCount)
 		s.backoffCount++
@@ -142,12 +142,12 @@ func (s *nodeSearch) nextPause() time.Duration {
 }
 
 func (s *nodeSearch) endPass() {
-	s.unlistedHints.endPass()
-	s.tried, s.hintsFollowed, s.anyAccepted, s.electionSeen, s.fatalRefusal = s.tried[:0], 0, false, false, nil
+	s.unconfiguredHints.endPass()
+	s.tried, s.followedHintCount, s.anyAccepted, s.electionSeen, s.fatalRefusal = s.tried[:0], 0, false, false, nil
 }
 
 // recordSuccess resets the backoff.
 func (s *nodeSearch) recordSuccess() {
 	s.endPass()
-	s.backoffCount, s.electionPauses, s.unlistedHints = 0, 0, unlistedHints{}
+	s.backoffCount, s.electionPauseCount, s.unconfiguredHints = 0, 0, unconfiguredLeaderHints{}
 }

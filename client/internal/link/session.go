@@ -43,7 +43,7 @@ type Relocating interface {
 }
 
 // maxUrgentPause is the longest pause between attempts to reconnect while Session.Urgent is true.
-const urgentPause = time.Second
+const maxUrgentPause = time.Second
 
 // RunSession keeps s connected until ctx ends or reconnecting cannot help.
 func (ln *Link) RunSession(ctx context.Context, s Session) {
@@ -73,7 +73,7 @@ func (ln *Link) RunSession(ctx context.Context, s Session) {
 			} else if time.Since(since) > minAttemptTimeout {
 				// The connection lasted a while, so its node may have been the leader of an idle session. Forget when
 				// other leaders were first named, so that LeaderHintGrace starts again.
-				search.unlistedHints.firstNamedAt = nil
+				search.unconfiguredHints.firstNamedAt = nil
 			}
 		}
 		if r, ok := s.(Relocating); ok && opened {
@@ -104,7 +104,7 @@ func (ln *Link) RunSession(ctx context.Context, s Session) {
 		} else {
 			outage.onFailedAttempt(ctx, ln.cfg.Logger, s, err)
 		}
-		if search.next() != "" {
+		if search.nextAddr() != "" {
 			continue
 		}
 		if end := search.fatalErr(); end != nil && !outlastsDenial(s, end) {
@@ -112,8 +112,8 @@ func (ln *Link) RunSession(ctx context.Context, s Session) {
 			return
 		}
 		pause := search.nextPause()
-		if pause > urgentPause && s.Urgent() {
-			pause = urgentPause*3/4 + rand.N(urgentPause/4)
+		if pause > maxUrgentPause && s.Urgent() {
+			pause = maxUrgentPause*3/4 + rand.N(maxUrgentPause/4)
 		}
 		if end := ln.waitToReconnect(ctx, s, pause, err); end != nil {
 			s.Ended(end)

@@ -6,7 +6,7 @@ const (
 	fingerprintBytes = 5
 	// maxFingerprintsPerJournal is how many messages of one journal may have a fingerprint. It limits the memory of the
 	// journal's filters to 64 MiB.
-	maxFilteredMessages = 64 << 20 / fingerprintBytes
+	maxFingerprintsPerJournal = 64 << 20 / fingerprintBytes
 	// probesPerFilterSearch is the approximate cost of one binary search of a keyFilter, measured in keyTable probes.
 	probesPerFilterSearch = 8
 )
@@ -34,7 +34,7 @@ func (f *keyFilter) has(fingerprint uint64) bool {
 
 // mayShareKeyWith reports whether the parcel may have one of the keys in t. The result probes is an upper estimate of
 // the work done, measured in lookups in a keyTable.
-func (f *keyFilter) overlaps(t *keyTable) (_ bool, probes int) {
+func (f *keyFilter) mayShareKeyWith(t *keyTable) (_ bool, probes int) {
 	if probes = len(t.entries) * probesPerFilterSearch; probes < len(f.highBits) {
 		return slices.ContainsFunc(t.entries, func(e keyEntry) bool { return f.has(e.key.fingerprint()) }), probes
 	}
@@ -50,36 +50,36 @@ func (f *keyFilter) overlaps(t *keyTable) (_ bool, probes int) {
 // parcels in the same order, so eviction would not raise the hit rate.
 type filterCache struct {
 	// fingerprintCapacityLeft is how many more fingerprints fit in the memory limit.
-	freeFingerprints int
-	fingerprints     []uint64 // scratch space for build
+	fingerprintCapacityLeft int
+	scratchFingerprints     []uint64 // scratch space for build
 }
 
 // build creates the filter of a parcel, unless the parcel has one or the memory limit would be exceeded. If the records
 // are malformed, the parcel gets no filter, and the next pass that reads it reports the error.
 func (fs *filterCache) build(pc *parcel, records []byte, d *recordDecoder) {
-	if pc.filter != nil || pc.messages > fs.freeFingerprints {
+	if pc.filter != nil || pc.messageCount > fs.fingerprintCapacityLeft {
 		return
 	}
-	fs.fingerprints = fs.fingerprints[:0]
+	fs.scratchFingerprints = fs.scratchFingerprints[:0]
 	err := d.forEachMessageInRecords(records, func(m *message) {
 		if m.Key != nil {
 			key := digestOf(m.Key)
-			fs.fingerprints = append(fs.fingerprints, key.fingerprint())
+			fs.scratchFingerprints = append(fs.scratchFingerprints, key.fingerprint())
 		}
 	})
 	if err != nil {
 		return
 	}
-	slices.Sort(fs.fingerprints)
-	f := &keyFilter{make([]uint32, len(fs.fingerprints)), make([]uint8, len(fs.fingerprints))}
-	for i, fingerprint := range fs.fingerprints {
+	slices.Sort(fs.scratchFingerprints)
+	f := &keyFilter{make([]uint32, len(fs.scratchFingerprints)), make([]uint8, len(fs.scratchFingerprints))}
+	for i, fingerprint := range fs.scratchFingerprints {
 		f.highBits[i], f.lowBits[i] = uint32(fingerprint>>8), uint8(fingerprint)
 	}
-	pc.filter, fs.freeFingerprints = f, fs.freeFingerprints-pc.messages
+	pc.filter, fs.fingerprintCapacityLeft = f, fs.fingerprintCapacityLeft-pc.messageCount
 }
 
 func (fs *filterCache) release(pc *parcel) {
 	if pc.filter != nil {
-		pc.filter, fs.freeFingerprints = nil, fs.freeFingerprints+pc.messages
+		pc.filter, fs.fingerprintCapacityLeft = nil, fs.fingerprintCapacityLeft+pc.messageCount
 	}
 }

@@ -11,7 +11,7 @@ import (
 // copied to a parcel. It counts the copies in the committed rows and not in the pass's memory, because a new leader
 // would have only the rows.
 func (ps *pass) assertSurvivorsCommitted() {
-	p := ps.part
+	p := ps.partition
 	if ps.first > max(p.log.First, 1) {
 		invariant.Fail("compact.pass_covers_trim", "stream", p.log.Stream, "first", p.log.First, "scanned_from",
 			ps.first)
@@ -22,7 +22,7 @@ func (ps *pass) assertSurvivorsCommitted() {
 		value, _ := ps.store.cfg.Ledger.Table(parcelTable).Get(key)
 		// Readers will use only the parcels that end before the trim point.
 		if row, ok := decodeParcel(key, value); ok && row.partitionKey == p.partitionKey && row.last < ps.end {
-			committed += row.messages
+			committed += row.messageCount
 		}
 	}
 	if found := ps.survivors.countBefore(ps.end); committed < found {
@@ -34,9 +34,9 @@ func (ps *pass) assertSurvivorsCommitted() {
 // countBefore returns the number of survivors whose sequence is less than end.
 func (s *survivorSet) countBefore(end wal.Sequence) (n int) {
 	positions := int(max(end, s.first) - s.first)
-	for i := 0; i < len(s.alive) && 64*i < positions; i++ {
+	for i := 0; i < len(s.survivingPositions) && 64*i < positions; i++ {
 		beyondEnd := max(64*(i+1)-positions, 0)
-		n += bits.OnesCount64(s.alive[i] << beyondEnd)
+		n += bits.OnesCount64(s.survivingPositions[i] << beyondEnd)
 	}
 	return n
 }

@@ -69,7 +69,7 @@ func (t *keyTable) resize(n int) {
 	}
 }
 
-func (t *keyTable) homeSlot(fingerprint uint64) int {
+func (t *keyTable) firstProbeSlot(fingerprint uint64) int {
 	i, _ := bits.Mul64(fingerprint*t.salt, uint64(len(t.slots)))
 	return int(i)
 }
@@ -84,7 +84,7 @@ func (t *keyTable) nextSlot(i int) int {
 // find returns the entry of a key. If the key is not in the table, it returns the free slot for the key instead.
 func (t *keyTable) find(key *keyDigest) (*uint64, *keyEntry) {
 	f := key.fingerprint()
-	i := t.homeSlot(f)
+	i := t.firstProbeSlot(f)
 	for ; t.slots[i] != 0; i = t.nextSlot(i) {
 		if e := &t.entries[t.slots[i]&entryIndexMask-1]; t.slots[i]>>entryIndexBits == f && e.key == *key {
 			return nil, e
@@ -103,7 +103,7 @@ func (t *keyTable) insert(slot *uint64, e keyEntry) {
 
 // hasFingerprint reports whether a key of the table has the fingerprint.
 func (t *keyTable) hasFingerprint(fingerprint uint64) bool {
-	for i := t.homeSlot(fingerprint); t.slots[i] != 0; i = t.nextSlot(i) {
+	for i := t.firstProbeSlot(fingerprint); t.slots[i] != 0; i = t.nextSlot(i) {
 		if t.slots[i]>>entryIndexBits == fingerprint {
 			return true
 		}
@@ -137,12 +137,12 @@ func (b bitmap) next(i, end int) int {
 // survivorSet tracks which messages in a range of sequences survive compaction. A message survives if no later message
 // in that range has the same key. A message's position is its sequence minus survivorSet.first.
 type survivorSet struct {
-	first       wal.Sequence
-	newestByKey keyTable
-	alive       bitmap
+	first              wal.Sequence
+	newestByKey        keyTable
+	survivingPositions bitmap
 	// noNewKeysFrom, unless 0, is the sequence from which newestByKey has accepted no new keys. Later messages still
 	// supersede the keys that the table has, but survivingPositions is valid only before this sequence.
-	keysFrozenAt wal.Sequence
+	noNewKeysFrom wal.Sequence
 }
 
 func newSurvivorSet(first wal.Sequence, keys int) *survivorSet {
@@ -154,7 +154,7 @@ func newSurvivorSet(first wal.Sequence, keys int) *survivorSet {
 // add records the next message, in sequence order. A message with a null key always survives.
 func (s *survivorSet) add(seq wal.Sequence, key []byte) {
 	i := uint32(seq - s.first)
-	s.alive.set(i)
+	s.survivingPositions.set(i)
 	if key != nil {
 		s.markNewest(keyEntry{digestOf(key), i})
 	}
@@ -163,9 +163,9 @@ func (s *survivorSet) add(seq wal.Sequence, key []byte) {
 // markNewest records e as the newest message of its key. The previous message of that key no longer survives.
 func (s *survivorSet) markNewest(e keyEntry) {
 	if slot, older := s.newestByKey.find(&e.key); older != nil {
-		s.alive.unset(older.position)
+		s.survivingPositions.unset(older.position)
 		older.position = e.position
-	} else if s.keysFrozenAt == 0 {
+	} else if s.noNewKeysFrom == 0 {
 		s.newestByKey.insert(slot, e)
 	}
 }
@@ -183,7 +183,7 @@ func (s *survivorSet) newestSequenceOf(key []byte) wal.Sequence {
 }
 
 func (s *survivorSet) has(seq wal.Sequence) bool {
-	return seq >= s.first && s.alive.has(uint32(seq-s.first))
+	return seq >= s.first && s.survivingPositions.has(uint32(seq-s.first))
 }
 
 // next returns the sequence of the first survivor in [seq, end), or end if there is none.
@@ -191,5 +191,5 @@ func (s *survivorSet) next(seq, end wal.Sequence) wal.Sequence {
 	if seq = max(seq, s.first); seq >= end {
 		return end
 	}
-	return s.first + wal.Sequence(s.alive.next(int(seq-s.first), int(end-s.first)))
+	return s.first + wal.Sequence(s.survivingPositions.next(int(seq-s.first), int(end-s.first)))
 }

@@ -11,7 +11,7 @@ import (
 
 const (
 	// singleBatchOverheadBytes is the most that a message grows when it is stored as a batch of its own.
-	splitOverheadBytes = 128
+	singleBatchOverheadBytes = 128
 	// maxUnpackedBytes limits the size that a parcel would have if each of its messages were stored singly and
 	// uncompressed. This bounds the work of rewriting the parcel, and keeps the result far below wal.MaxValueLen. Only
 	// a parcel with a single message may exceed it.
@@ -24,7 +24,7 @@ const (
 // unpackedSize returns the size in bytes of a record if all its messages were stored singly and uncompressed.
 func unpackedSize(rec *wal.Record) int {
 	h := logread.BatchHeaderOf(rec)
-	return h.RawLen + h.Count*splitOverheadBytes
+	return h.RawLen + h.Count*singleBatchOverheadBytes
 }
 
 // message is one decoded message. Its key and value point into the record or into the decoder's buffer.
@@ -106,7 +106,7 @@ type survivorPacker struct {
 	drafts            []*parcelDraft // records are appended to the last one
 
 	// messageSurvives says which messages of the current record survive. Index 0 is the record's first sequence.
-	kept []bool
+	messageSurvives []bool
 	// openBatch collects the survivors for the next new batch, whose first sequence is openBatchFirst.
 	openBatch             batch.Builder
 	openBatchFirst        wal.Sequence
@@ -120,23 +120,23 @@ func (k *survivorPacker) addSurvivors(rec *wal.Record, keep func(*message) bool)
 		return err
 	}
 	tombstone, intact := false, true
-	k.kept = append(k.kept[:0], make([]bool, rec.Count())...)
+	k.messageSurvives = append(k.messageSurvives[:0], make([]bool, rec.Count())...)
 	err := k.forEachMessage(rec, func(m *message) {
 		kept := keep(m)
-		k.kept[m.seq-rec.Sequence] = kept
+		k.messageSurvives[m.seq-rec.Sequence] = kept
 		tombstone, intact = tombstone || m.tombstone, intact && kept
 	})
 	switch {
-	case err != nil || !slices.Contains(k.kept, true):
+	case err != nil || !slices.Contains(k.messageSurvives, true):
 		return err
-	case len(k.kept) == 1 || (intact && k.kept[0] && unpackedSize(rec) <= maxUnpackedBytes):
+	case len(k.messageSurvives) == 1 || (intact && k.messageSurvives[0] && unpackedSize(rec) <= maxUnpackedBytes):
 		// Copy the record unchanged. A sparse batch whose first sequence has no message does not get here, because a
 		// parcel must begin with a message.
 		k.appendRecord(rec, tombstone)
 		return nil
 	}
 	err = k.forEachMessage(rec, func(m *message) {
-		if !k.kept[m.seq-rec.Sequence] {
+		if !k.messageSurvives[m.seq-rec.Sequence] {
 			return
 		}
 		if !k.fitsOpenBatch(m) || !k.openBatch.AddAt(&m.Message, int(m.seq-k.openBatchFirst)) {
@@ -156,7 +156,7 @@ func (k *survivorPacker) addSurvivors(rec *wal.Record, keep func(*message) bool)
 func (k *survivorPacker) fitsOpenBatch(m *message) bool {
 	n := k.openBatch.Count()
 	adjacent := m.seq == k.openBatchFirst+wal.Sequence(n)
-	return n > 0 && (adjacent || k.allowSparse) && k.openBatch.Len()+m.Size+(n+1)*splitOverheadBytes <= maxUnpackedBytes
+	return n > 0 && (adjacent || k.allowSparse) && k.openBatch.Len()+m.Size+(n+1)*singleBatchOverheadBytes <= maxUnpackedBytes
 }
 
 // openBatchCodec returns the compression to use for the open batch.
@@ -194,9 +194,9 @@ func (k *survivorPacker) appendRecord(rec *wal.Record, tombstone bool) {
 	d := k.drafts[len(k.drafts)-1]
 	d.records = slices.Grow(d.records, size)[:d.bytes+size]
 	wal.PutRecord(d.records[d.bytes:], rec)
-	d.last, d.newestMs = rec.Last(), rec.TimestampMs
-	d.messages, d.bytes, d.unpackedBytes =
-		d.messages+logread.BatchHeaderOf(rec).Count, d.bytes+size, d.unpackedBytes+unpacked
+	d.last, d.newestTimestampMs = rec.Last(), rec.TimestampMs
+	d.messageCount, d.bytes, d.unpackedBytes =
+		d.messageCount+logread.BatchHeaderOf(rec).Count, d.bytes+size, d.unpackedBytes+unpacked
 	if tombstone {
 		d.tombstonesSinceMs = k.tombstonesSinceMs
 	}

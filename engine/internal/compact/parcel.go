@@ -29,10 +29,10 @@ const ParcelTopic = port.CompactedTopic
 //
 // weight is parcel.unpackedBytes. times is a wal.TimeBound, which rows that were written below feature level 6 lack.
 const (
-	parcelTable          ledger.TableID = 7
-	rowKeyLen                           = 2 + 2 + 8
-	rowValueLen                         = 8 + 8 + 3*4 + 4*8
-	rowValueLenWithTimes                = rowValueLen + wal.TimeBoundLen
+	parcelTable              ledger.TableID = 7
+	rowKeyLen                               = 2 + 2 + 8
+	rowValueLen                             = 8 + 8 + 3*4 + 4*8
+	rowValueLenWithTimeBound                = rowValueLen + wal.TimeBoundLen
 )
 
 var bigEndian = binary.BigEndian
@@ -47,12 +47,12 @@ type partitionKey struct {
 // message.
 type parcel struct {
 	partitionKey
-	first, last     wal.Sequence
-	messages, bytes int
+	first, last         wal.Sequence
+	messageCount, bytes int
 	// unpackedBytes is the size that the parcel would have if each of its messages were stored singly and uncompressed;
 	// see unpackedSize. The value 0 marks a lost parcel.
-	unpackedBytes int
-	newestMs      uint64
+	unpackedBytes     int
+	newestTimestampMs uint64
 	// tombstonesSinceMs is the Unix time from which the age of the parcel's tombstones is counted. That is roughly when
 	// compaction removed the older messages of their keys. It is 0 if the parcel has no tombstones.
 	tombstonesSinceMs uint64
@@ -62,14 +62,14 @@ type parcel struct {
 	byteOffset uint64
 	// timeBound bounds the timestamps of the parcel's messages. rowHasTimeBound is set if the parcel's ledger row
 	// stores it. Otherwise timeBound is unknown, or known only in memory.
-	times       wal.TimeBound
-	rowHasTimes bool
+	timeBound       wal.TimeBound
+	rowHasTimeBound bool
 
 	// The remaining fields exist only in memory, and are not stored in the ledger row.
 	filter *keyFilter
 	// lastVerifiedQuarantine is the value that Config.QuarantinedBefore returned when the parcel was last verified, so
 	// that each quarantine verifies it only once.
-	verifiedForQuarantine wal.Sequence
+	lastVerifiedQuarantine wal.Sequence
 	// damaged is set if the last read of the parcel found corruption. dropped is set once the parcel is no longer in
 	// use.
 	damaged, dropped bool
@@ -80,12 +80,12 @@ type parcel struct {
 func (pc *parcel) isLost() bool { return pc.unpackedBytes == 0 }
 
 // estimateMessagesBetween estimates how many of the parcel's messages have a sequence in [from, to).
-func (pc *parcel) countBetween(from, to wal.Sequence) uint64 {
+func (pc *parcel) estimateMessagesBetween(from, to wal.Sequence) uint64 {
 	if from, to = max(from, pc.first), min(to, pc.last+1); from >= to {
 		return 0
 	}
 	// The product needs 128 bits, because a parcel of an imported topic can span a huge range of unused sequences.
-	high, low := bits.Mul64(uint64(pc.messages), uint64(to-from))
+	high, low := bits.Mul64(uint64(pc.messageCount), uint64(to-from))
 	n, _ := bits.Div64(high, low, uint64(pc.last+1-pc.first))
 	return max(n, 1)
 }
@@ -96,34 +96,34 @@ func (pc *parcel) rowKey() []byte {
 }
 
 func (pc *parcel) rowValue() []byte {
-	b := bigEndian.AppendUint64(bigEndian.AppendUint64(make([]byte, 0, rowValueLenWithTimes), pc.incarnation),
+	b := bigEndian.AppendUint64(bigEndian.AppendUint64(make([]byte, 0, rowValueLenWithTimeBound), pc.incarnation),
 		uint64(pc.last))
-	for _, n := range [...]int{pc.messages, pc.bytes, pc.unpackedBytes} {
+	for _, n := range [...]int{pc.messageCount, pc.bytes, pc.unpackedBytes} {
 		b = bigEndian.AppendUint32(b, uint32(n))
 	}
-	for _, n := range [...]uint64{pc.newestMs, pc.tombstonesSinceMs, pc.byteOffset} {
+	for _, n := range [...]uint64{pc.newestTimestampMs, pc.tombstonesSinceMs, pc.byteOffset} {
 		b = bigEndian.AppendUint64(b, n)
 	}
-	if pc.rowHasTimes {
-		b = pc.times.Append(b)
+	if pc.rowHasTimeBound {
+		b = pc.timeBound.Append(b)
 	}
 	return bigEndian.AppendUint64(b, uint64(pc.recordSeq))
 }
 
 func decodeParcel(k, v []byte) (pc *parcel, ok bool) {
-	if len(k) != rowKeyLen || (len(v) != rowValueLen && len(v) != rowValueLenWithTimes) {
+	if len(k) != rowKeyLen || (len(v) != rowValueLen && len(v) != rowValueLenWithTimeBound) {
 		return nil, false
 	}
 	pc = &parcel{
 		partitionKey: partitionKey{bigEndian.Uint16(k), bigEndian.Uint16(k[2:]), bigEndian.Uint64(v)},
 		first:        wal.Sequence(bigEndian.Uint64(k[4:])), last: wal.Sequence(bigEndian.Uint64(v[8:])),
-		messages: int(bigEndian.Uint32(v[16:])), bytes: int(bigEndian.Uint32(v[20:])),
-		unpackedBytes: int(bigEndian.Uint32(v[24:])), newestMs: bigEndian.Uint64(v[28:]),
+		messageCount: int(bigEndian.Uint32(v[16:])), bytes: int(bigEndian.Uint32(v[20:])),
+		unpackedBytes: int(bigEndian.Uint32(v[24:])), newestTimestampMs: bigEndian.Uint64(v[28:]),
 		tombstonesSinceMs: bigEndian.Uint64(v[36:]),
 		byteOffset:        bigEndian.Uint64(v[44:]), recordSeq: wal.Sequence(bigEndian.Uint64(v[len(v)-8:])),
 	}
-	if len(v) == rowValueLenWithTimes {
-		pc.times, pc.rowHasTimes = wal.DecodeTimeBound(v[52:]), true
+	if len(v) == rowValueLenWithTimeBound {
+		pc.timeBound, pc.rowHasTimeBound = wal.DecodeTimeBound(v[52:]), true
 	}
 	return pc, 0 < pc.first && pc.first <= pc.last && pc.recordSeq > 0
 }
@@ -136,12 +136,12 @@ type parcelDraft struct {
 
 // appendDraft appends the records of a later draft.
 func (d *parcelDraft) appendDraft(later *parcelDraft) {
-	if d.messages == 0 {
+	if d.messageCount == 0 {
 		d.first = later.first
 	}
-	d.last, d.newestMs = later.last, later.newestMs
+	d.last, d.newestTimestampMs = later.last, later.newestTimestampMs
 	d.tombstonesSinceMs = max(d.tombstonesSinceMs, later.tombstonesSinceMs)
-	d.messages, d.bytes, d.unpackedBytes =
-		d.messages+later.messages, d.bytes+later.bytes, d.unpackedBytes+later.unpackedBytes
+	d.messageCount, d.bytes, d.unpackedBytes =
+		d.messageCount+later.messageCount, d.bytes+later.bytes, d.unpackedBytes+later.unpackedBytes
 	d.records = append(d.records, later.records...)
 }

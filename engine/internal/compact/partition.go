@@ -52,7 +52,7 @@ func (p *Partition) searchParcels(seq wal.Sequence) int {
 }
 
 // firstParcelFromSeq returns the first parcel in use that ends at or after seq, or nil.
-func (p *Partition) parcelFrom(seq wal.Sequence) *parcel {
+func (p *Partition) firstParcelFromSeq(seq wal.Sequence) *parcel {
 	if i := p.searchParcels(seq); i < len(p.parcelsInUse()) {
 		return p.parcels[i]
 	}
@@ -61,9 +61,9 @@ func (p *Partition) parcelFrom(seq wal.Sequence) *parcel {
 
 // firstParcelSinceTime returns the first parcel in use with a message that was stored at or after the Unix time ms, or
 // nil.
-func (p *Partition) parcelSince(ms uint64) *parcel {
+func (p *Partition) firstParcelSinceTime(ms uint64) *parcel {
 	list := p.retainedParcels()
-	if i := sort.Search(len(list), func(i int) bool { return list[i].newestMs >= ms }); i < len(list) {
+	if i := sort.Search(len(list), func(i int) bool { return list[i].newestTimestampMs >= ms }); i < len(list) {
 		return list[i]
 	}
 	return nil
@@ -72,7 +72,7 @@ func (p *Partition) parcelSince(ms uint64) *parcel {
 // Next returns the lowest sequence from seq on that may have survived compaction. If no parcel reaches seq, it returns
 // the first sequence of the segments. It implements logread.Survivors.
 func (p *Partition) Next(seq wal.Sequence) wal.Sequence {
-	if pc := p.parcelFrom(seq); pc != nil {
+	if pc := p.firstParcelFromSeq(seq); pc != nil {
 		return max(seq, pc.first)
 	}
 	return p.log.First
@@ -82,7 +82,7 @@ func (p *Partition) Next(seq wal.Sequence) wal.Sequence {
 // result of an earlier lookup of that time. That result may be out of date, because a trim can commit during the
 // lookup.
 func (p *Partition) CorrectTimeLookup(ms uint64, found wal.Sequence) wal.Sequence {
-	switch pc := p.parcelSince(ms); {
+	switch pc := p.firstParcelSinceTime(ms); {
 	case pc == nil:
 		return max(found, p.log.First, p.log.RemovedBefore)
 	case pc.first <= found && found <= pc.last:
@@ -101,17 +101,17 @@ func (p *Partition) Removed() wal.Sequence { return p.removedBefore }
 func (p *Partition) OnTrimCommitted(first wal.Sequence) {
 	switch ps := p.pass; {
 	case first <= p.log.First:
-	case ps != nil && ps.stage == stageProposed && ps.end == first:
+	case ps != nil && ps.stage == stageTrimProposed && ps.end == first:
 		p.completedPasses++
-		dropped := uint64(first-ps.first) - ps.copiedMessages
+		dropped := uint64(first-ps.first) - ps.copiedMessageCount
 		// Sequences that never had a message do not count as discarded. Their number can exceed dropped if a spacePlan
 		// shortened the pass after its scan.
-		p.discardedMessages += dropped - min(dropped, ps.gapSequences)
-		p.recordPass(ps.rangeBytes, first <= p.log.Last)
-		p.unfilteredBytes, p.lastPassAt = 0, p.store.cfg.Now()
+		p.discardedMessages += dropped - min(dropped, ps.emptySequenceCount)
+		p.recordCompletedPass(ps.rangeBytes, first <= p.log.Last)
+		p.parcelBytesWithoutFilter, p.lastPassAt = 0, p.store.cfg.Now()
 		for _, pc := range p.parcels {
 			if pc.filter == nil {
-				p.unfilteredBytes += uint64(pc.bytes)
+				p.parcelBytesWithoutFilter += uint64(pc.bytes)
 			}
 		}
 	default:
@@ -130,7 +130,9 @@ func (p *Partition) DropAllParcels() {
 
 // IsCommittingTrim reports whether the trim of a pass is being committed. DropAllParcels must not be called while it is
 // true.
-func (p *Partition) IsCommittingTrim() bool { return p.pass != nil && p.pass.stage == stageProposed }
+func (p *Partition) IsCommittingTrim() bool {
+	return p.pass != nil && p.pass.stage == stageTrimProposed
+}
 
 // abandonPass ends the pass, if there is one. It drops the parcels that readers do not use because their trim was never
 // committed. Only DropAllParcels may call it while a write is in flight.
@@ -139,7 +141,7 @@ func (p *Partition) abandonPass() {
 		ps.stage, p.pass = stageEnded, nil
 		if ps.parcelInFlight != nil {
 			// Writes commit in order, so the parcel's row will exist by the time its deletion commits.
-			p.store.discardParcel(ps.parcelInFlight)
+			p.store.retireAndQueueDeletion(ps.parcelInFlight)
 		}
 	}
 	p.dropParcels(len(p.parcelsInUse()), len(p.parcels))
@@ -148,7 +150,7 @@ func (p *Partition) abandonPass() {
 // dropParcels takes the parcels from index i up to j out of use.
 func (p *Partition) dropParcels(i, j int) {
 	for _, pc := range p.parcels[i:j] {
-		p.store.discardParcel(pc)
+		p.store.retireAndQueueDeletion(pc)
 	}
 	p.parcels = slices.Delete(p.parcels, i, j)
 }
@@ -187,7 +189,7 @@ func (p *Partition) DropParcelsBeforeLogStart() {
 // ExpiredBefore returns the sequence after the newest parcel that exceeds the age or size limit of e, or 0 if none
 // does. If e.KeepDelayed is set, a parcel expires only after every consumer group has finished it.
 func (p *Partition) ExpiredBefore(e *wal.Expiry) wal.Sequence {
-	if n := p.countExpired(e.BeforeMs, e.Bytes, e.KeepDelayed); n > p.countParcelsBeforeStart() {
+	if n := p.countExpiredParcels(e.BeforeMs, e.Bytes, e.KeepDelayed); n > p.countParcelsBeforeStart() {
 		return p.parcels[n-1].last + 1
 	}
 	return 0
@@ -197,7 +199,7 @@ func (p *Partition) ExpiredBefore(e *wal.Expiry) wal.Sequence {
 // inside a parcel.
 func (p *Partition) CountSurvivorsBefore(seq wal.Sequence) (n uint64) {
 	for _, pc := range p.retainedParcels() {
-		n += pc.countBetween(p.log.RemovedBefore, seq)
+		n += pc.estimateMessagesBetween(p.log.RemovedBefore, seq)
 	}
 	return n
 }
@@ -206,7 +208,7 @@ func (p *Partition) CountSurvivorsBefore(seq wal.Sequence) (n uint64) {
 // the log start, if it is older than beforeMs, or if the partition still meets its size limit without it. The parameter
 // bytes is that limit, or 0 for none. If waitsForGroups is set, the age and size limits remove only parcels that every
 // group has finished.
-func (p *Partition) countExpired(beforeMs uint64, bytes int64, waitsForGroups bool) (n int) {
+func (p *Partition) countExpiredParcels(beforeMs uint64, bytes int64, waitsForGroups bool) (n int) {
 	needed := p.log.First
 	if waitsForGroups {
 		needed, _ = p.groups.OldestUnfinished()
@@ -215,7 +217,7 @@ func (p *Partition) countExpired(beforeMs uint64, bytes int64, waitsForGroups bo
 	n = p.countParcelsBeforeStart()
 	for _, pc := range p.retainedParcels() {
 		total -= uint64(pc.bytes)
-		if pc.last >= needed || (pc.newestMs >= beforeMs && (bytes == 0 || total < uint64(bytes))) {
+		if pc.last >= needed || (pc.newestTimestampMs >= beforeMs && (bytes == 0 || total < uint64(bytes))) {
 			break
 		}
 		n++
@@ -246,7 +248,7 @@ func (s *Stats) Add(t Stats) {
 func (p *Partition) Stats() Stats {
 	s := Stats{UncompactedBytes: p.uncompactedBytes(), PassCount: p.completedPasses, DiscardedMessages: p.discardedMessages}
 	for _, pc := range p.retainedParcels() {
-		s.SurvivorCount += pc.countBetween(p.log.RemovedBefore, p.log.First)
+		s.SurvivorCount += pc.estimateMessagesBetween(p.log.RemovedBefore, p.log.First)
 		s.SurvivorBytes += uint64(pc.bytes)
 	}
 	return s

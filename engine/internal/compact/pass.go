@@ -15,10 +15,10 @@ import (
 type passStage uint8
 
 const (
-	stageRunning  passStage = iota
-	stageCopied             // its parcels are committed
-	stageProposed           // its trim is being committed
-	stageEnded              // it has finished or was abandoned
+	stageRunning         passStage = iota
+	stageSurvivorsCopied           // its parcels are committed
+	stageTrimProposed              // its trim is being committed
+	stageEnded                     // it has finished or was abandoned
 )
 
 // maxReplacedPerWrite is the most parcels that one write replaces.
@@ -41,10 +41,10 @@ const (
 // Readers use the new parcels once the trim that follows the pass is committed. A tombstone is always kept by the first
 // pass that sees it. Step 2 of that pass removes the older messages of its key.
 type pass struct {
-	part     *Partition
-	store    *Store
-	onCopied func()
-	stage    passStage
+	partition         *Partition
+	store             *Store
+	onSurvivorsCopied func()
+	stage             passStage
 	// stopRequested ends a running pass at its next step.
 	stopRequested bool
 	// onWriteDone, if set, is called when the write in flight has ended.
@@ -55,17 +55,17 @@ type pass struct {
 	first, end wal.Sequence
 	// rangeBytes is the size of the records in [first, end). copiedMessageCount is how many of their messages have been
 	// copied to parcels.
-	rangeBytes, copiedMessages uint64
-	gapSequences               uint64 // how many of the scanned sequences have no message
-	survivors                  *survivorSet
-	packer                     survivorPacker
-	candidates                 []rewriteCandidate
+	rangeBytes, copiedMessageCount uint64
+	emptySequenceCount             uint64 // how many of the scanned sequences have no message
+	survivors                      *survivorSet
+	packer                         survivorPacker
+	candidates                     []rewriteCandidate
 	// spill holds keys on disk. It is nil while all keys of the pass fit in memory.
 	spill *keySpill
 	// hasSpacePlan is set if disk space is short. The pass then writes only what its spacePlan has budgeted. freesSpace
 	// is set if the planned writes are smaller than the space that the pass's trim will free.
 	hasSpacePlan, freesSpace bool
-	writeRetries             int
+	writeRetryCount          int
 
 	// nextSeq is the next sequence to read. unchargedRecords are the loaded records whose bytes have not been charged
 	// to the rate limit yet. Every loaded record is charged, even one that is skipped.
@@ -74,16 +74,16 @@ type pass struct {
 
 	// While old parcels are rewritten, mergedDraft collects the remaining messages of mergeSources, which are
 	// consecutive parcels. mergeNeedsWrite is set if the draft differs from those parcels.
-	mergedDraft  parcelDraft
-	mergeSources []*parcel
-	mergeChanged bool
+	mergedDraft     parcelDraft
+	mergeSources    []*parcel
+	mergeNeedsWrite bool
 }
 
 // continueOrFinish returns the callback for an asynchronous operation of the pass. The callback finishes the pass if
 // the operation has failed, the pass was stopped or abandoned, or the topic was deleted. Otherwise it calls `then`.
 func (ps *pass) continueOrFinish(then func()) func(error) {
 	return func(err error) {
-		if err != nil || ps.stopRequested || ps.stage == stageEnded || ps.part.log.IsTopicDeleted() {
+		if err != nil || ps.stopRequested || ps.stage == stageEnded || ps.partition.log.IsTopicDeleted() {
 			ps.finish(err)
 		} else {
 			then()
@@ -101,13 +101,13 @@ func (ps *pass) continueLater(then func()) {
 func (ps *pass) finish(err error) {
 	ps.closeIterator()
 	ps.survivors, ps.packer, ps.mergedDraft = nil, survivorPacker{}, parcelDraft{}
-	ps.candidates, ps.spill, ps.store.firstScratchSeq = nil, nil, 0
-	switch p := ps.part; ps.stage {
-	case stageCopied:
-		ps.onCopied()
+	ps.candidates, ps.spill, ps.store.firstSpillRecordSeq = nil, nil, 0
+	switch p := ps.partition; ps.stage {
+	case stageSurvivorsCopied:
+		ps.onSurvivorsCopied()
 	case stageRunning:
 		p.EndPass(err)
-	case stageProposed, stageEnded:
+	case stageTrimProposed, stageEnded:
 	}
 	ps.store.endTask()
 }
@@ -115,23 +115,23 @@ func (ps *pass) finish(err error) {
 // begin starts the pass as a task of the store. It first deletes the rows of dropped parcels, because new parcels may
 // get the same row keys.
 func (ps *pass) begin() {
-	ps.store.passIterator = ps.store.reader.Iterator(ps.part.log, logread.Options{RetainRound: true, KeepSparseBatches: true})
-	ps.packer.allowSparse = ps.part.policy.AllowSparseBatches
+	ps.store.passIterator = ps.store.reader.Iterator(ps.partition.log, logread.Options{RetainRound: true, KeepSparseBatches: true})
+	ps.packer.allowSparse = ps.partition.policy.AllowSparseBatches
 	ps.store.DeleteDroppedRows(ps.continueOrFinish(ps.sampleBacklog))
 }
 
 // sampleBacklog reads the age and the size of the oldest uncompacted messages.
 func (ps *pass) sampleBacklog() {
-	p := ps.part
+	p := ps.partition
 	ps.first, ps.nextSeq = p.firstUncompacted(), p.firstUncompacted()
 	if p.uncompactedMessages() > 0 && p.sampledSeq != ps.first {
 		var hit logread.Hit
 		if !ps.store.passIterator.Peek(ps.first, &hit) {
-			ps.loadNext(ps.sampleBacklog)
+			ps.loadNextRecords(ps.sampleBacklog)
 			return
 		}
 		first, size := hit.Record.Sequence, len(hit.Data)
-		p.sampledSeq, p.oldestMs = ps.first, hit.Record.TimestampMs
+		p.sampledSeq, p.oldestTimestampMs = ps.first, hit.Record.TimestampMs
 		for hit.Advance() {
 		}
 		// Keep the average at 1 or more. A record that only marks unused sequences covers many of them in few bytes, so
@@ -144,14 +144,14 @@ func (ps *pass) sampleBacklog() {
 // findSurvivors starts the scan for survivors. If the sampled backlog shows that no compaction is due, it finishes the
 // pass instead.
 func (ps *pass) findSurvivors() {
-	p := ps.part
+	p := ps.partition
 	if !p.passDue() {
 		ps.finish(nil)
 		return
 	}
-	end := p.passLimit()
+	end := p.firstBlockedSequence()
 	p.blockedByDelay = false
-	if !p.rangeDue(p.passLimit()) {
+	if !p.isCompactionDueBefore(p.firstBlockedSequence()) {
 		// The pass is due only because tombstones have expired, so it compacts an empty range.
 		end = ps.first
 	}
@@ -161,15 +161,15 @@ func (ps *pass) findSurvivors() {
 // readParcel reads a parcel and calls `then` with its records. The records are valid only during that call.
 func (ps *pass) readParcel(pc *parcel, then func(records []byte)) {
 	ps.store.readParcelRecords(pc, func(records []byte, err error) {
-		ps.store.chargeBytes(max(pc.unpackedBytes-pc.messages*splitOverheadBytes-pc.bytes, 0))
+		ps.store.chargeRateLimit(max(pc.unpackedBytes-pc.messageCount*singleBatchOverheadBytes-pc.bytes, 0))
 		ps.continueOrFinish(func() { then(records) })(err)
 	})
 }
 
 // forEachAffectedParcel reads each candidate parcel that may have superseded keys, from index i on, and passes it to
 // visit. visit must call its argument next to continue. After the last parcel, forEachAffectedParcel calls `then`.
-func (ps *pass) forEachAffected(i int, visit func(c *rewriteCandidate, records []byte, next func()), then func()) {
-	for i < len(ps.candidates) && !ps.candidates[i].affected {
+func (ps *pass) forEachAffectedParcel(i int, visit func(c *rewriteCandidate, records []byte, next func()), then func()) {
+	for i < len(ps.candidates) && !ps.candidates[i].mayHaveSupersededKeys {
 		i++
 	}
 	if i == len(ps.candidates) {
@@ -177,27 +177,27 @@ func (ps *pass) forEachAffected(i int, visit func(c *rewriteCandidate, records [
 		return
 	}
 	ps.readParcel(ps.candidates[i].parcel, func(records []byte) {
-		visit(&ps.candidates[i], records, func() { ps.forEachAffected(i+1, visit, then) })
+		visit(&ps.candidates[i], records, func() { ps.forEachAffectedParcel(i+1, visit, then) })
 	})
 }
 
 // rewriteParcelsFrom rewrites the candidate parcels from index i on without their superseded messages, and merges small
 // neighbors. This is step 2 of the pass. It then continues with copySurvivors.
 func (ps *pass) rewriteParcelsFrom(i int) {
-	for ; i < len(ps.candidates) && !ps.mayChange(i); i++ {
+	for ; i < len(ps.candidates) && !ps.candidateMayChange(i); i++ {
 		if len(ps.mergeSources) > 0 {
 			// Only consecutive parcels can be merged, so skipping a parcel ends the merge.
-			ps.flushMerged(func() { ps.rewriteParcelsFrom(i) })
+			ps.writeMergedDraft(func() { ps.rewriteParcelsFrom(i) })
 			return
 		}
 	}
 	if i == len(ps.candidates) {
-		ps.flushMerged(ps.copySurvivors)
+		ps.writeMergedDraft(ps.copySurvivors)
 		return
 	}
 	c := ps.candidates[i]
 	ps.readParcel(c.parcel, func(records []byte) {
-		remaining, err := ps.filterParcel(c.parcel, records, ps.supersededTest(c))
+		remaining, err := ps.filterParcel(c.parcel, records, ps.newSupersededCheck(c))
 		ps.continueOrFinish(func() {
 			ps.mergeParcel(c.parcel, remaining, func() { ps.continueLater(func() { ps.rewriteParcelsFrom(i + 1) }) })
 		})(err)
@@ -205,34 +205,34 @@ func (ps *pass) rewriteParcelsFrom(i int) {
 }
 
 // candidateMayChange reports whether candidate i may lose messages or be merged with a neighbor.
-func (ps *pass) mayChange(i int) bool {
+func (ps *pass) candidateMayChange(i int) bool {
 	switch c := ps.candidates[i]; {
-	case c.affected || ps.hasSpacePlan:
-		return c.affected
-	case ps.part.hasExpiredTombstones(c.parcel):
+	case c.mayHaveSupersededKeys || ps.hasSpacePlan:
+		return c.mayHaveSupersededKeys
+	case ps.partition.hasExpiredTombstones(c.parcel):
 		return true
 	default:
-		return ps.end > ps.first && ((ps.mergedDraft.messages > 0 && ps.canMerge(&ps.mergedDraft.parcel, c.parcel)) ||
+		return ps.end > ps.first && ((ps.mergedDraft.messageCount > 0 && ps.canMerge(&ps.mergedDraft.parcel, c.parcel)) ||
 			(i+1 < len(ps.candidates) && ps.canMerge(c.parcel, ps.candidates[i+1].parcel)))
 	}
 }
 
 // newSupersededCheck returns a function that reports whether a message of parcel c is superseded by a newer message
 // that the pass has scanned. The function must be called once for each message of c, in order.
-func (ps *pass) supersededTest(c rewriteCandidate) func(*message) bool {
+func (ps *pass) newSupersededCheck(c rewriteCandidate) func(*message) bool {
 	if ps.spill == nil {
-		return func(m *message) bool { return c.affected && ps.survivors.newestSequenceOf(m.Key) != 0 }
+		return func(m *message) bool { return c.mayHaveSupersededKeys && ps.survivors.newestSequenceOf(m.Key) != 0 }
 	}
 	return func(*message) bool {
 		c.spillPosition++
-		return c.affected && ps.spill.superseded.has(c.spillPosition-1)
+		return c.mayHaveSupersededKeys && ps.spill.superseded.has(c.spillPosition-1)
 	}
 }
 
 // filterParcel returns a draft of a parcel without its superseded messages, its expired tombstones and whatever
 // precedes the log start.
 func (ps *pass) filterParcel(pc *parcel, records []byte, replaced func(*message) bool) (*parcelDraft, error) {
-	p, k := ps.part, &ps.packer
+	p, k := ps.partition, &ps.packer
 	k.maxParcelBytes, k.tombstonesSinceMs, k.drafts = 0, pc.tombstonesSinceMs, nil
 	expired := p.hasExpiredTombstones(pc)
 	if expired {
@@ -252,7 +252,7 @@ func (ps *pass) filterParcel(pc *parcel, records []byte, replaced func(*message)
 	if len(k.drafts) == 0 {
 		return new(parcelDraft), nil
 	}
-	if k.drafts[0].messages == pc.messages {
+	if k.drafts[0].messageCount == pc.messageCount {
 		ps.store.filters.build(pc, records, &k.recordDecoder)
 	}
 	return k.drafts[0], nil
@@ -263,24 +263,24 @@ func (ps *pass) filterParcel(pc *parcel, records []byte, replaced func(*message)
 func (ps *pass) mergeParcel(pc *parcel, remaining *parcelDraft, then func()) {
 	m := &ps.mergedDraft
 	joins := ps.canMerge(&m.parcel, &remaining.parcel)
-	if m.messages == 0 || remaining.messages == 0 {
+	if m.messageCount == 0 || remaining.messageCount == 0 {
 		// One side is empty and only needs its rows deleted. Combine the two only if both have changed, so that a
 		// deletion never causes an unchanged parcel to be rewritten.
-		joins = ps.mergeChanged && remaining.messages < pc.messages
+		joins = ps.mergeNeedsWrite && remaining.messageCount < pc.messageCount
 	}
 	if len(ps.mergeSources) > 0 && (!joins || len(ps.mergeSources) == maxReplacedPerWrite) {
-		ps.flushMerged(func() { ps.mergeParcel(pc, remaining, then) })
+		ps.writeMergedDraft(func() { ps.mergeParcel(pc, remaining, then) })
 		return
 	}
-	if remaining.messages == pc.messages {
+	if remaining.messageCount == pc.messageCount {
 		pc.tombstonesSinceMs = remaining.tombstonesSinceMs
 	}
-	ps.mergeChanged = len(ps.mergeSources) > 0 || remaining.messages < pc.messages
+	ps.mergeNeedsWrite = len(ps.mergeSources) > 0 || remaining.messageCount < pc.messageCount
 	ps.mergeSources = append(ps.mergeSources, pc)
-	if remaining.messages > 0 {
+	if remaining.messageCount > 0 {
 		m.appendDraft(remaining)
 	}
-	ps.part.discardedMessages += uint64(pc.messages - remaining.messages)
+	ps.partition.discardedMessages += uint64(pc.messageCount - remaining.messageCount)
 	then()
 }
 
@@ -291,16 +291,16 @@ func (ps *pass) canMerge(a, b *parcel) bool {
 // similarTombstoneAge reports whether merging two parcels delays the expiry of their tombstones by at most an eighth of
 // their retention time.
 func (ps *pass) similarTombstoneAge(a, b *parcel) bool {
-	policy := &ps.part.policy
+	policy := &ps.partition.policy
 	grain := max((policy.NowMs-min(policy.TombstoneCutoffMs, policy.NowMs))/8, 1)
 	return a.tombstonesSinceMs == 0 || b.tombstonesSinceMs == 0 ||
 		a.tombstonesSinceMs/grain == b.tombstonesSinceMs/grain
 }
 
 // writeMergedDraft writes mergedDraft in place of the parcels that it was merged from, unless nothing has changed.
-func (ps *pass) flushMerged(then func()) {
-	d, sources, changed := ps.mergedDraft, ps.mergeSources, ps.mergeChanged
-	ps.mergedDraft, ps.mergeSources, ps.mergeChanged = (parcelDraft{}), nil, false
+func (ps *pass) writeMergedDraft(then func()) {
+	d, sources, changed := ps.mergedDraft, ps.mergeSources, ps.mergeNeedsWrite
+	ps.mergedDraft, ps.mergeSources, ps.mergeNeedsWrite = (parcelDraft{}), nil, false
 	if changed {
 		ps.writeDraft(&d, sources, then)
 	} else {
@@ -312,9 +312,9 @@ func (ps *pass) flushMerged(then func()) {
 // write only deletes them.
 func (ps *pass) writeDraft(d *parcelDraft, old []*parcel, then func()) {
 	var pc *parcel
-	if d.messages > 0 {
+	if d.messageCount > 0 {
 		pc = new(d.parcel)
-		pc.partitionKey = ps.part.partitionKey
+		pc.partitionKey = ps.partition.partitionKey
 	}
 	ps.parcelInFlight = pc
 	ps.store.writeParcel(pc, d.records, old, ps.freesSpace, func(err error) {
@@ -323,13 +323,13 @@ func (ps *pass) writeDraft(d *parcelDraft, old []*parcel, then func()) {
 		}
 		ps.parcelInFlight = nil
 		if err == nil && ps.stage != stageEnded {
-			ps.part.replaceParcels(old, pc)
+			ps.partition.replaceParcels(old, pc)
 			if pc != nil {
 				ps.store.filters.build(pc, d.records, &ps.packer.recordDecoder)
 			}
 		}
-		if ps.freesSpace && errors.Is(err, protocol.CodeStorageHighWatermark) && ps.writeRetries < maxWriteRetries {
-			ps.writeRetries++
+		if ps.freesSpace && errors.Is(err, protocol.CodeStorageHighWatermark) && ps.writeRetryCount < maxWriteRetries {
+			ps.writeRetryCount++
 			ps.store.continueAfter(writeRetryDelay,
 				func() { ps.continueOrFinish(func() { ps.writeDraft(d, old, then) })(nil) })
 			return
@@ -341,7 +341,7 @@ func (ps *pass) writeDraft(d *parcelDraft, old []*parcel, then func()) {
 // copySurvivors reads the scanned records again and writes their survivors to new parcels. This is step 3 of the pass.
 func (ps *pass) copySurvivors() {
 	k := &ps.packer
-	k.maxParcelBytes, k.tombstonesSinceMs, k.drafts = ps.store.limits.parcelBytes, ps.part.policy.NowMs, nil
+	k.maxParcelBytes, k.tombstonesSinceMs, k.drafts = ps.store.limits.parcelBytes, ps.partition.policy.NowMs, nil
 	ps.closeIterator()
 	ps.nextSeq = ps.survivors.next(ps.first, ps.end)
 	if mutant.Is("trim-before-copy") {
@@ -357,7 +357,7 @@ func (ps *pass) copySurvivors() {
 		ps.writeDrafts(0, func() {
 			if ps.end > ps.first {
 				ps.assertSurvivorsCommitted()
-				ps.stage = stageCopied
+				ps.stage = stageSurvivorsCopied
 			}
 			ps.finish(nil)
 		})
@@ -371,13 +371,13 @@ func (ps *pass) writeDrafts(keep int, then func()) {
 	switch {
 	case len(k.drafts) <= keep:
 		then()
-	case ps.store.freeRows() <= 0:
+	case ps.store.freeRowCount() <= 0:
 		ps.finish(ErrTooManyParcels)
 	default:
 		d := k.drafts[0]
-		k.drafts, ps.copiedMessages = slices.Delete(k.drafts, 0, 1), ps.copiedMessages+uint64(d.messages)
+		k.drafts, ps.copiedMessageCount = slices.Delete(k.drafts, 0, 1), ps.copiedMessageCount+uint64(d.messageCount)
 		if d.tombstonesSinceMs != 0 {
-			d.tombstonesSinceMs = ps.part.policy.nextCheckMs()
+			d.tombstonesSinceMs = ps.partition.policy.nextCheckMs()
 		}
 		ps.writeDraft(d, nil, func() { ps.writeDrafts(keep, then) })
 	}
@@ -394,8 +394,8 @@ func (ps *pass) walkRange(visit func(rec *wal.Record, aborted bool) error, then 
 		case len(ps.packer.drafts) > 1:
 			ps.writeDrafts(1, again)
 			return
-		case ps.spill != nil && ps.spill.needsFlush:
-			ps.spill.flushFullBuffers(again)
+		case ps.spill != nil && ps.spill.hasFullBuffer:
+			ps.spill.writeFullBuffers(again)
 			return
 		case work >= maxBytesPerTurn:
 			ps.continueLater(again)
@@ -406,7 +406,7 @@ func (ps *pass) walkRange(visit func(rec *wal.Record, aborted bool) error, then 
 		kind, _ := ps.store.passIterator.Seek(ps.nextSeq, &hit)
 		switch {
 		case kind == logread.NeedsLoad:
-			ps.loadNext(again)
+			ps.loadNextRecords(again)
 			return
 		case kind != logread.Record && kind != logread.Aborted:
 			ps.finish(errMissingMessages)
@@ -423,7 +423,7 @@ func (ps *pass) walkRange(visit func(rec *wal.Record, aborted bool) error, then 
 			}
 			size = max(size, logread.BatchHeaderOf(&rec).RawLen)
 		}
-		ps.store.chargeBytes(size)
+		ps.store.chargeRateLimit(size)
 		work += size
 	}
 	ps.closeIterator()
@@ -434,14 +434,14 @@ var errMissingMessages = errors.New("messages are missing from the partition's s
 
 // loadNextRecords reads the records or the aborted transaction ranges that the iterator needs at ps.nextSeq, and then
 // calls `then`. Only a read of records waits for the rate limit.
-func (ps *pass) loadNext(then func()) {
+func (ps *pass) loadNextRecords(then func()) {
 	done := func(_ *wal.Chunk, err error) { ps.continueOrFinish(then)(err) }
 	read := func(done func(*wal.Chunk, error)) {
 		ps.store.passIterator.Load(wal.ReadRequest{From: ps.nextSeq, MaxBytes: maxBytesPerTurn}, func(o logread.Outcome) {
 			if o.Err == nil && o.Next > o.From {
 				o.Err = errMissingMessages
 			}
-			done(o.Chunk, readError(ps.part.log, &o))
+			done(o.Chunk, readError(ps.partition.log, &o))
 		})
 	}
 	if ps.store.passIterator.AwaitsAbortedRanges(ps.nextSeq) {

@@ -14,7 +14,7 @@ import (
 // scaledLimits has memory for a thousandth of the usual keys.
 var scaledLimits = sizeLimits{
 	parcelBytes: 8 << 10, maxParcels: 1 << 18, maxKeys: maxKeys / 1000, spillBuckets: 16,
-	maxFingerprints: maxFilteredMessages / 1000,
+	maxFingerprints: maxFingerprintsPerJournal / 1000,
 }
 
 func ascending(i int) int { return i }
@@ -26,7 +26,7 @@ func TestPass_WorkIsLinear(t *testing.T) {
 			return r.compact()
 		},
 		"new keys in many passes": func(r *rig, keys int) (work int) {
-			r.store.filters.freeFingerprints = keys
+			r.store.filters.fingerprintCapacityLeft = keys
 			for from := 0; from < keys; from += 500 {
 				r.publish(500, func(i int) int { return from + i })
 				work += r.compact()
@@ -130,8 +130,8 @@ func TestPass_KeepsTheStateThroughCrashesAndFullDisks(t *testing.T) {
 			r.compact()
 			r.verify()
 			r.part.DropAllParcels()
-			if r.store.filters.freeFingerprints != tinyLimits.maxFingerprints {
-				t.Errorf("without parcels, %d filter entries are free", r.store.filters.freeFingerprints)
+			if r.store.filters.fingerprintCapacityLeft != tinyLimits.maxFingerprints {
+				t.Errorf("without parcels, %d filter entries are free", r.store.filters.fingerprintCapacityLeft)
 			}
 			spills += r.spills
 		})

@@ -47,7 +47,7 @@ func (b spaceBudget) maxWriteBytes() int64 {
 
 // allowsWrite reports whether a task may write `written` bytes in order to free `freed` bytes. It may if the write
 // takes at most half of the free space. It also may if it frees more than it writes and stays within maxWriteBytes.
-func (b spaceBudget) allows(written, freed int64) bool {
+func (b spaceBudget) allowsWrite(written, freed int64) bool {
 	return 2*written <= b.BytesForMessages || (written < freed && written <= b.maxWriteBytes())
 }
 
@@ -65,39 +65,39 @@ type spacePlan struct {
 	scannedEnd wal.Sequence
 	// rewrites has the cost of each parcel that may need rewriting, sorted by firstSupersedingSeq. plannedBytes is the
 	// size of the survivors measured so far, plus the cost of the rewrites before nextRewriteIndex.
-	rewrites        []rewriteCost
-	countedRewrites int
-	plannedBytes    int64
+	rewrites         []rewriteCost
+	nextRewriteIndex int
+	plannedBytes     int64
 	// furthestAllowedEnd is the furthest sequence found so far up to which the pass can run within the budget.
-	bestEnd wal.Sequence
+	furthestAllowedEnd wal.Sequence
 }
 
 // rewriteCost is the number of bytes that rewriting one candidate parcel would write.
 type rewriteCost struct {
 	candidate *rewriteCandidate
 	// firstSupersedingSeq is the sequence of the first survivor that supersedes one of the parcel's messages.
-	firstSuperseder wal.Sequence
-	bytes           int64
+	firstSupersedingSeq wal.Sequence
+	bytes               int64
 }
 
 func startSpacePlan(ps *pass, segmentEnds []wal.Sequence) {
-	pl := &spacePlan{pass: ps, segmentEnds: segmentEnds, scannedEnd: ps.end, bestEnd: ps.first}
-	ps.hasSpacePlan, ps.end = true, cmp.Or(ps.survivors.keysFrozenAt, ps.end)
-	ps.forEachAffected(0, func(c *rewriteCandidate, records []byte, next func()) {
+	pl := &spacePlan{pass: ps, segmentEnds: segmentEnds, scannedEnd: ps.end, furthestAllowedEnd: ps.first}
+	ps.hasSpacePlan, ps.end = true, cmp.Or(ps.survivors.noNewKeysFrom, ps.end)
+	ps.forEachAffectedParcel(0, func(c *rewriteCandidate, records []byte, next func()) {
 		ps.continueOrFinish(next)(pl.measureParcel(c, records))
 	}, pl.measureRange)
 }
 
 func (pl *spacePlan) measureParcel(c *rewriteCandidate, records []byte) error {
-	r := rewriteCost{candidate: c, firstSuperseder: pl.scannedEnd}
+	r := rewriteCost{candidate: c, firstSupersedingSeq: pl.scannedEnd}
 	rest, err := pl.pass.filterParcel(c.parcel, records, func(m *message) bool {
 		newer := pl.pass.survivors.newestSequenceOf(m.Key)
 		if newer != 0 {
-			r.firstSuperseder = min(r.firstSuperseder, newer)
+			r.firstSupersedingSeq = min(r.firstSupersedingSeq, newer)
 		}
 		return newer != 0
 	})
-	if err == nil && rest.messages > 0 { // a parcel with no message left is only deleted, which needs no space
+	if err == nil && rest.messageCount > 0 { // a parcel with no message left is only deleted, which needs no space
 		r.bytes = int64(rest.bytes) + writeOverheadBytes
 		pl.rewrites = append(pl.rewrites, r)
 	}
@@ -107,11 +107,11 @@ func (pl *spacePlan) measureParcel(c *rewriteCandidate, records []byte) error {
 func (pl *spacePlan) measureRange() {
 	ps, k := pl.pass, &pl.pass.packer
 	slices.SortFunc(pl.rewrites,
-		func(a, b rewriteCost) int { return cmp.Compare(a.firstSuperseder, b.firstSuperseder) })
+		func(a, b rewriteCost) int { return cmp.Compare(a.firstSupersedingSeq, b.firstSupersedingSeq) })
 	pl.budget, k.maxParcelBytes, k.drafts = ps.store.currentBudget(), 0, nil
 	ps.nextSeq = ps.survivors.next(ps.first, ps.end)
 	ps.walkRange(func(rec *wal.Record, _ bool) error {
-		pl.tryEnd(rec.Sequence)
+		pl.extendEndIfAffordable(rec.Sequence)
 		ps.nextSeq = ps.survivors.next(rec.Last()+1, ps.end)
 		if pl.plannedBytes > pl.budget.maxWriteBytes() {
 			ps.nextSeq = ps.end
@@ -127,19 +127,19 @@ func (pl *spacePlan) measureRange() {
 
 // extendEndIfAffordable raises furthestAllowedEnd to the sequence end, if the budget allows the pass to run that far.
 // plannedBytes must already include the survivors before that sequence.
-func (pl *spacePlan) tryEnd(end wal.Sequence) {
+func (pl *spacePlan) extendEndIfAffordable(end wal.Sequence) {
 	ps := pl.pass
-	for ; pl.countedRewrites < len(pl.rewrites) &&
-		pl.rewrites[pl.countedRewrites].firstSuperseder < end; pl.countedRewrites++ {
-		pl.plannedBytes += pl.rewrites[pl.countedRewrites].bytes
+	for ; pl.nextRewriteIndex < len(pl.rewrites) &&
+		pl.rewrites[pl.nextRewriteIndex].firstSupersedingSeq < end; pl.nextRewriteIndex++ {
+		pl.plannedBytes += pl.rewrites[pl.nextRewriteIndex].bytes
 	}
 	segments, _ := slices.BinarySearch(pl.segmentEnds, end+1)
 	freed := int64(segments) * ps.store.segmentBytes
-	if end > ps.part.log.Last { // the last segment is deleted too
-		freed = int64(ps.rangeBytes + ps.part.compactedSegmentBytes)
+	if end > ps.partition.log.Last { // the last segment is deleted too
+		freed = int64(ps.rangeBytes + ps.partition.compactedSegmentBytes)
 	}
-	if end > pl.bestEnd && pl.budget.allows(pl.plannedBytes, freed) {
-		pl.bestEnd, ps.freesSpace = end, pl.plannedBytes < freed
+	if end > pl.furthestAllowedEnd && pl.budget.allowsWrite(pl.plannedBytes, freed) {
+		pl.furthestAllowedEnd, ps.freesSpace = end, pl.plannedBytes < freed
 	}
 }
 
@@ -147,16 +147,16 @@ func (pl *spacePlan) tryEnd(end wal.Sequence) {
 // no part of the range fits the budget.
 func (pl *spacePlan) shortenPass() {
 	ps := pl.pass
-	pl.tryEnd(ps.end)
-	if pl.bestEnd == ps.first {
-		ps.part.noSpaceEnd, ps.part.noSpaceBudgetBytes = pl.scannedEnd, pl.budget.maxWriteBytes()
+	pl.extendEndIfAffordable(ps.end)
+	if pl.furthestAllowedEnd == ps.first {
+		ps.partition.diskFullScanEnd, ps.partition.diskFullBudgetBytes = pl.scannedEnd, pl.budget.maxWriteBytes()
 		ps.finish(errNoSpace)
 		return
 	}
 	for _, r := range pl.rewrites {
-		r.candidate.affected = r.firstSuperseder < pl.bestEnd
+		r.candidate.mayHaveSupersededKeys = r.firstSupersedingSeq < pl.furthestAllowedEnd
 	}
-	share := float64(pl.bestEnd-ps.first) / float64(pl.scannedEnd-ps.first)
-	ps.end, ps.rangeBytes = pl.bestEnd, uint64(share*float64(ps.rangeBytes))
+	share := float64(pl.furthestAllowedEnd-ps.first) / float64(pl.scannedEnd-ps.first)
+	ps.end, ps.rangeBytes = pl.furthestAllowedEnd, uint64(share*float64(ps.rangeBytes))
 	ps.rewriteParcelsFrom(0)
 }

@@ -18,13 +18,13 @@ func (p *Partition) Purge(then func(error)) {
 			p.removedBefore = p.log.First
 			then(nil)
 		default:
-			p.purgeOldest(then)
+			p.purgeOldestParcels(then)
 		}
 	})
 }
 
 // purgeOldestParcels deletes the rows of as many of the oldest parcels as fit in one write, and continues the purge.
-func (p *Partition) purgeOldest(then func(error)) {
+func (p *Partition) purgeOldestParcels(then func(error)) {
 	batch := p.parcels[:min(len(p.parcels), maxDeletesPerWrite)]
 	end := batch[len(batch)-1].last + 1
 	for _, pc := range batch {

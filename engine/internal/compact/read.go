@@ -46,9 +46,9 @@ func (p *Partition) parcelFor(req *wal.ReadRequest) *parcel {
 	case req.Keys != nil:
 		return nil
 	case req.ByTime:
-		return p.parcelSince(req.TimeMs)
+		return p.firstParcelSinceTime(req.TimeMs)
 	}
-	return p.parcelFrom(req.From)
+	return p.firstParcelFromSeq(req.From)
 }
 
 // requestedRecords returns those records of the parcel that req asks for. c must begin with the parcel's record. The
@@ -143,7 +143,7 @@ func (s *Store) retryRead(read func(then func(*wal.Chunk, error)), then func(*wa
 // them. The records are valid only during that call.
 func (s *Store) readParcelRecords(pc *parcel, then func(records []byte, err error)) {
 	s.retryRead(func(done func(*wal.Chunk, error)) { s.readParcel(pc, done) }, func(c *wal.Chunk, err error) {
-		s.chargeBytes(pc.bytes)
+		s.chargeRateLimit(pc.bytes)
 		if err == nil {
 			c, err = pc.location().Unpack(c, pc.first)
 		}

@@ -21,7 +21,7 @@ const maxMovedPerTask = 4096
 func (s *Store) ReclaimParcelLog() wal.Beginning {
 	s.DeleteDroppedRows(func(error) {}) // the next call retries a failure
 	found := wal.Beginning{Partition: s.parcelLog.Stream.Partition,
-		First: cmp.Or(s.firstScratchSeq, s.parcelLog.Last+1)}
+		First: cmp.Or(s.firstSpillRecordSeq, s.parcelLog.Last+1)}
 	for _, pc := range s.pendingDeletes {
 		found.First = min(found.First, pc.recordSeq)
 	}
@@ -32,7 +32,7 @@ func (s *Store) ReclaimParcelLog() wal.Beginning {
 	span, suspectBefore := s.appendedBytes-oldest, s.cfg.QuarantinedBefore(s.parcelLog.Stream.Topic)
 	if !s.moverQueued && (span > 2*live || (span > live && s.currentBudget().BytesForMessages < 0) || found.First < suspectBefore) {
 		s.moverQueued = true
-		s.enqueueTask((&parcelMover{store: s, suspectBefore: suspectBefore}).begin)
+		s.enqueueTask((&parcelMover{store: s, quarantinedBefore: suspectBefore}).begin)
 	}
 	s.assertUnusedBefore(found.First)
 	return found
@@ -58,14 +58,14 @@ func (s *Store) storedParcels() iter.Seq[*parcel] {
 // mover stops copying there. It still verifies the remaining quarantined parcels, so that every damaged topic is
 // reported.
 type parcelMover struct {
-	store         *Store
-	suspectBefore wal.Sequence
+	store             *Store
+	quarantinedBefore wal.Sequence
 	// parcels has the parcels that are still to be visited, oldest first. movesLeft is how many at its front are to be
 	// moved; the others are at most verified.
-	parcels     []*parcel
-	movesLeft   int
-	freesSpace  bool
-	parcelsRead int
+	parcels         []*parcel
+	movesLeft       int
+	freesSpace      bool
+	parcelReadCount int
 }
 
 func (m *parcelMover) begin() {
@@ -82,7 +82,7 @@ func (m *parcelMover) begin() {
 		}
 		written += int64(pc.bytes) + writeOverheadBytes
 		freed := int64(end-m.parcels[0].byteOffset) / s.segmentBytes * s.segmentBytes
-		if space.allows(written, freed) && (i < wanted || (space.BytesForMessages < 0 && freed-written > bestGain)) {
+		if space.allowsWrite(written, freed) && (i < wanted || (space.BytesForMessages < 0 && freed-written > bestGain)) {
 			m.movesLeft, m.freesSpace, bestGain = i+1, written < freed, freed-written
 		}
 	}
@@ -98,7 +98,7 @@ func (m *parcelMover) countWorthMoving() int {
 	}
 	after := live
 	for n, pc := range m.parcels {
-		if pc.recordSeq >= m.suspectBefore && m.store.appendedBytes-pc.byteOffset <= after+live/2 {
+		if pc.recordSeq >= m.quarantinedBefore && m.store.appendedBytes-pc.byteOffset <= after+live/2 {
 			return n
 		}
 		after -= uint64(pc.bytes)
@@ -109,10 +109,10 @@ func (m *parcelMover) countWorthMoving() int {
 // visitNext moves or verifies the next parcel, or ends the task if none is left. After a failure, a later call of
 // Store.ReclaimParcelLog starts a new task.
 func (m *parcelMover) visitNext() {
-	for len(m.parcels) > 0 && m.parcelsRead < maxMovedPerTask {
+	for len(m.parcels) > 0 && m.parcelReadCount < maxMovedPerTask {
 		pc, move := m.parcels[0], m.movesLeft > 0
 		m.parcels, m.movesLeft = m.parcels[1:], m.movesLeft-1
-		if !pc.dropped && (move || (pc.recordSeq < m.suspectBefore && pc.verifiedForQuarantine != m.suspectBefore)) {
+		if !pc.dropped && (move || (pc.recordSeq < m.quarantinedBefore && pc.lastVerifiedQuarantine != m.quarantinedBefore)) {
 			m.verifyOrMove(pc, move)
 			return
 		}
@@ -128,10 +128,10 @@ func (m *parcelMover) verifyOrMove(pc *parcel, move bool) {
 		}
 		m.visitNext()
 	}
-	m.parcelsRead++
+	m.parcelReadCount++
 	m.store.readParcelRecords(pc, func(records []byte, err error) {
 		if err == nil || pc.damaged {
-			pc.verifiedForQuarantine = m.suspectBefore
+			pc.lastVerifiedQuarantine = m.quarantinedBefore
 		} else {
 			m.parcels = nil
 		}

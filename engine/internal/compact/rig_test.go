@@ -65,7 +65,7 @@ func (r *rig) restart() {
 		Ledger:      r, Read: r.serve, Now: func() time.Duration { return r.now },
 		FreeSpace: func() port.DiskSpace { return r.space }, QuarantinedBefore: func(uint16) wal.Sequence { return 0 },
 	})
-	r.store.limits, r.store.filters.freeFingerprints, r.posted = r.limits, r.limits.maxFingerprints, nil
+	r.store.limits, r.store.filters.fingerprintCapacityLeft, r.posted = r.limits, r.limits.maxFingerprints, nil
 	r.store.SetParcelLog(&port.Topic{ID: rigStore}, &r.logs[rigStore])
 	r.part = r.store.AddPartition(&port.Topic{ID: rigTopic}, 0, &r.logs[rigTopic], r)
 	if err := r.store.LoadParcels(); err != nil {
@@ -94,7 +94,7 @@ func (r *rig) Propose(w *port.Write) *port.Refusal {
 		if r.space.BytesForMessages < 0 && (!w.ReclaimsSpace || size > r.space.BytesForReclaiming) {
 			r.t.Fatalf("a write of %d bytes exceeds %+v", size, r.space)
 		}
-		if string(m.Record.Key) == scratchKey {
+		if string(m.Record.Key) == spillRecordKey {
 			r.spills++
 		}
 		r.space.BytesForMessages, r.space.BytesForReclaiming, r.written = r.space.BytesForMessages-size, r.space.BytesForReclaiming-size, r.written+int(size)

@@ -34,7 +34,7 @@ func rows(l Ledger, lost bool) iter.Seq[ParcelRow] {
 			if !ok || pc.isLost() != lost {
 				continue
 			}
-			if !yield(ParcelRow{pc.topic, pc.partition, pc.incarnation, pc.first, pc.last, pc.messages, pc.bytes,
+			if !yield(ParcelRow{pc.topic, pc.partition, pc.incarnation, pc.first, pc.last, pc.messageCount, pc.bytes,
 				pc.recordSeq}) {
 				return
 			}

@@ -16,7 +16,7 @@ const maxProbesPerTurn = 32 << 10
 type rewriteCandidate struct {
 	*parcel
 	// mayHaveSupersededKeys is set if the scanned messages may supersede some of the parcel's messages.
-	affected bool
+	mayHaveSupersededKeys bool
 	// spillPosition is the index of the parcel's first message among all parcel messages that were added to the
 	// keySpill.
 	spillPosition uint32
@@ -36,11 +36,11 @@ type rangeScan struct {
 	// another multiple of the segment size.
 	segmentEnds []wal.Sequence
 	// keyTableFull is set if the scan has paused because the key table is full.
-	tableFull bool
+	keyTableFull bool
 	// bypassKeyTable makes keys go straight to the keySpill, which saves one cache miss for each key. It is set once
 	// every candidate parcel is marked as possibly superseded, because the key table is then no longer needed to test
 	// the parcels' filters.
-	bypassTable bool
+	bypassKeyTable bool
 }
 
 func startScan(ps *pass, limit wal.Sequence) {
@@ -49,7 +49,7 @@ func startScan(ps *pass, limit wal.Sequence) {
 	sequences := int(sc.furthestEnd(ps.first) - ps.first)
 	ps.survivors = newSurvivorSet(ps.first, min(sequences, s.limits.maxKeys+min(s.limits.maxKeys, batch.MaxCount)))
 	sc.spillLimitBytes = max(sc.freeBytes, 0)
-	for _, pc := range ps.part.parcelsInUse() {
+	for _, pc := range ps.partition.parcelsInUse() {
 		ps.candidates = append(ps.candidates, rewriteCandidate{parcel: pc})
 		sc.spillLimitBytes -= int64(pc.unpackedBytes)
 		if pc.damaged {
@@ -58,7 +58,7 @@ func startScan(ps *pass, limit wal.Sequence) {
 			sc.spillLimitBytes = 0
 		}
 	}
-	sc.spillLimitBytes = min(sc.spillLimitBytes, int64(s.freeRows())*int64(s.limits.parcelBytes)/2)
+	sc.spillLimitBytes = min(sc.spillLimitBytes, int64(s.freeRowCount())*int64(s.limits.parcelBytes)/2)
 	sc.fillKeyTable()
 }
 
@@ -70,16 +70,16 @@ func (sc *rangeScan) furthestEnd(first wal.Sequence) wal.Sequence {
 // fillKeyTable scans records until the pass's range ends or the key table is full, and then continues with
 // markAffectedParcels.
 func (sc *rangeScan) fillKeyTable() {
-	sc.pass.end, sc.tableFull = sc.furthestEnd(sc.pass.survivors.first), false
-	sc.pass.walkRange(sc.visitRecord, func() { sc.markAffected(0) })
+	sc.pass.end, sc.keyTableFull = sc.furthestEnd(sc.pass.survivors.first), false
+	sc.pass.walkRange(sc.visitRecord, func() { sc.markAffectedParcels(0) })
 }
 
 func (sc *rangeScan) visitRecord(rec *wal.Record, aborted bool) error {
-	ps, p := sc.pass, sc.pass.part
+	ps, p := sc.pass, sc.pass.partition
 	if rec.DelayMs > 0 && rec.TimestampMs+uint64(rec.DelayMs) > p.policy.NowMs && !aborted {
 		p.blockedByDelay = true
 	}
-	if p.blockedByDelay || rec.Last() >= ps.end || rec.TimestampMs > p.policy.TooNewAfterMs || !sc.admitRecord() {
+	if p.blockedByDelay || rec.Last() >= ps.end || rec.TimestampMs > p.policy.TooNewAfterMs || !sc.tryAdmitRecord() {
 		ps.end = ps.nextSeq
 		return nil
 	}
@@ -101,13 +101,13 @@ func (sc *rangeScan) visitRecord(rec *wal.Record, aborted bool) error {
 	sc.unpackedBytes += int64(unpackedSize(rec))
 	if rec.IsSparse() {
 		// Count all of the batch's sequences from ps.first on as empty. The loop below subtracts one for each message.
-		ps.gapSequences += uint64(rec.Last() + 1 - max(rec.Sequence, ps.first))
+		ps.emptySequenceCount += uint64(rec.Last() + 1 - max(rec.Sequence, ps.first))
 	}
 	return ps.packer.forEachMessage(rec, func(m *message) {
 		if rec.IsSparse() && m.seq >= ps.first {
-			ps.gapSequences--
+			ps.emptySequenceCount--
 		}
-		if sc.bypassTable {
+		if sc.bypassKeyTable {
 			ps.spill.addFromRange(m)
 		} else if m.seq >= ps.first {
 			ps.survivors.add(m.seq, m.Key)
@@ -120,7 +120,7 @@ func (sc *rangeScan) visitRecord(rec *wal.Record, aborted bool) error {
 // drop a gap of any length.
 func (sc *rangeScan) skipGap(rec *wal.Record) {
 	ps, next := sc.pass, rec.Last()+1
-	ps.gapSequences += uint64(next - ps.nextSeq)
+	ps.emptySequenceCount += uint64(next - ps.nextSeq)
 	if ps.nextSeq == ps.survivors.first {
 		ps.survivors.first, ps.end = next, sc.furthestEnd(next)
 	}
@@ -129,46 +129,46 @@ func (sc *rangeScan) skipGap(rec *wal.Record) {
 // tryAdmitRecord reports whether there is enough memory and disk space to scan another record. If the key table is
 // full, it also chooses one of three ways to go on: scan without adding new keys, set keyTableFull to have the keys
 // spilled to disk, or end the scan here.
-func (sc *rangeScan) admitRecord() bool {
+func (sc *rangeScan) tryAdmitRecord() bool {
 	ps, found := sc.pass, sc.pass.survivors
 	switch {
 	case ps.spill != nil && sc.unpackedBytes >= sc.spillLimitBytes:
 		return false
-	case len(found.newestByKey.entries) < ps.store.limits.maxKeys || found.keysFrozenAt != 0:
+	case len(found.newestByKey.entries) < ps.store.limits.maxKeys || found.noNewKeysFrom != 0:
 		return true
 	case sc.unpackedBytes > sc.freeBytes:
 		// Disk space is short. Keep scanning without adding keys, because each message that turns out to be superseded
 		// is one less to copy.
-		found.keysFrozenAt = ps.nextSeq
+		found.noNewKeysFrom = ps.nextSeq
 		return true
 	}
-	sc.tableFull = sc.unpackedBytes < sc.spillLimitBytes
+	sc.keyTableFull = sc.unpackedBytes < sc.spillLimitBytes
 	return false
 }
 
 // markAffectedParcels marks the candidate parcels from index i on that may have a key of the key table. It then starts
 // the next part of the pass: spilling keys to disk, planning for a full disk, or rewriting the parcels.
-func (sc *rangeScan) markAffected(i int) {
+func (sc *rangeScan) markAffectedParcels(i int) {
 	ps, keys := sc.pass, &sc.pass.survivors.newestByKey
 	for work := 0; i < len(ps.candidates) && len(keys.entries) > 0; i++ {
 		if work >= maxProbesPerTurn {
-			ps.continueLater(func() { sc.markAffected(i) })
+			ps.continueLater(func() { sc.markAffectedParcels(i) })
 			return
 		}
 		if c := &ps.candidates[i]; c.filter == nil {
-			c.affected = true
-		} else if !c.affected {
+			c.mayHaveSupersededKeys = true
+		} else if !c.mayHaveSupersededKeys {
 			var probes int
-			c.affected, probes = c.filter.overlaps(keys)
+			c.mayHaveSupersededKeys, probes = c.filter.mayShareKeyWith(keys)
 			work += probes
 		}
 	}
-	if sc.tableFull && ps.spill == nil {
+	if sc.keyTableFull && ps.spill == nil {
 		ps.spill = newKeySpill(ps.store, ps.survivors, ps.continueOrFinish)
 	}
 	switch {
-	case sc.tableFull:
-		sc.bypassTable = !slices.ContainsFunc(ps.candidates, func(c rewriteCandidate) bool { return !c.affected })
+	case sc.keyTableFull:
+		sc.bypassKeyTable = !slices.ContainsFunc(ps.candidates, func(c rewriteCandidate) bool { return !c.mayHaveSupersededKeys })
 		ps.spill.drainKeyTable(0, sc.fillKeyTable)
 	case ps.spill != nil:
 		ps.spill.drainKeyTable(0, sc.matchSpilledKeys)
@@ -183,7 +183,7 @@ func (sc *rangeScan) markAffected(i int) {
 func (sc *rangeScan) fitsOnDisk() bool {
 	unpackedBytes := sc.unpackedBytes
 	for _, c := range sc.pass.candidates {
-		if c.affected {
+		if c.mayHaveSupersededKeys {
 			unpackedBytes += int64(c.unpackedBytes)
 		}
 	}
@@ -197,15 +197,15 @@ func (sc *rangeScan) matchSpilledKeys() {
 	resolved := func() {
 		for i := range ps.candidates {
 			c := &ps.candidates[i]
-			end := int(c.spillPosition) + c.messages
-			c.affected = c.affected && sp.superseded.next(int(c.spillPosition), end) < end
+			end := int(c.spillPosition) + c.messageCount
+			c.mayHaveSupersededKeys = c.mayHaveSupersededKeys && sp.superseded.next(int(c.spillPosition), end) < end
 		}
 		ps.rewriteParcelsFrom(0)
 	}
-	ps.forEachAffected(0, func(c *rewriteCandidate, records []byte, next func()) {
-		c.spillPosition = sp.parcelMessages
+	ps.forEachAffectedParcel(0, func(c *rewriteCandidate, records []byte, next func()) {
+		c.spillPosition = sp.parcelMessageCount
 		ps.store.filters.build(c.parcel, records, &ps.packer.recordDecoder)
-		ps.continueOrFinish(func() { sp.flushFullBuffers(next) })(
+		ps.continueOrFinish(func() { sp.writeFullBuffers(next) })(
 			ps.packer.forEachMessageInRecords(records, sp.addFromParcel))
 	}, func() { sp.matchBuckets(0, resolved) })
 }

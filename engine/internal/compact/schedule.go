@@ -56,12 +56,12 @@ type backlog struct {
 	policy Policy
 	// committedBytes is the size of the uncompacted records that were committed while this node was leader.
 	// lastCommitMs is the Unix time at which the last of them was committed.
-	committedBytes, newestMs uint64
+	committedBytes, lastCommitMs uint64
 	// sampledSeq is the sequence at which the oldest uncompacted records were last sampled. oldestTimestampMs is the
 	// timestamp found there, and avgMessageBytes the average size of a message. The sample is used to estimate the
 	// backlog that existed before this node became leader.
-	sampledSeq                wal.Sequence
-	oldestMs, avgMessageBytes uint64
+	sampledSeq                         wal.Sequence
+	oldestTimestampMs, avgMessageBytes uint64
 	// endedMidSegment is set if the last pass stopped before the end of the partition, which leaves a segment partly
 	// compacted.
 	endedMidSegment bool
@@ -69,12 +69,12 @@ type backlog struct {
 	compactedSegmentBytes uint64
 	// parcelBytesWithoutFilter is the size of the parcels that had no filter after the last pass. lastPassAt is the
 	// monotonic time at which that pass completed.
-	unfilteredBytes uint64
-	lastPassAt      time.Duration
+	parcelBytesWithoutFilter uint64
+	lastPassAt               time.Duration
 	// These fields describe the last pass that failed for lack of disk space. diskFullScanEnd is where its scan ended,
 	// and diskFullBudgetBytes is how much it was allowed to write.
-	noSpaceEnd         wal.Sequence
-	noSpaceBudgetBytes int64
+	diskFullScanEnd     wal.Sequence
+	diskFullBudgetBytes int64
 
 	// dueSinceMs is the time at which compaction became due, and lastSeqWhenDue the partition's last sequence at that
 	// time. Both are reset when compaction is no longer due or has passed that sequence. CheckStall uses them to detect
@@ -90,10 +90,10 @@ type backlog struct {
 
 // AddCommittedBytes adds newly committed records to the backlog. wallMs is the Unix time of their commit.
 func (b *backlog) AddCommittedBytes(bytes int, wallMs uint64) {
-	b.committedBytes, b.newestMs = b.committedBytes+uint64(bytes), wallMs
+	b.committedBytes, b.lastCommitMs = b.committedBytes+uint64(bytes), wallMs
 }
 
-func (b *backlog) recordPass(bytes uint64, partial bool) {
+func (b *backlog) recordCompletedPass(bytes uint64, partial bool) {
 	b.committedBytes, b.endedMidSegment = b.committedBytes-min(b.committedBytes, bytes), partial
 	b.compactedSegmentBytes = bytes % max(b.policy.SegmentBytes, 1)
 	if !partial {
@@ -116,7 +116,7 @@ func (p *Partition) uncompactedBytes() uint64 {
 
 // firstBlockedSequence returns the first sequence that a pass must not compact, because a consumer group has not
 // finished it or an open transaction may include it.
-func (p *Partition) passLimit() wal.Sequence {
+func (p *Partition) firstBlockedSequence() wal.Sequence {
 	unfinished, _ := p.groups.OldestUnfinished()
 	return min(unfinished, p.log.StableEnd()+1)
 }
@@ -125,12 +125,12 @@ func (p *Partition) passLimit() wal.Sequence {
 // the messages before the sequence end that are old enough to compact. They must take more space than the existing
 // parcels, and more than one segment.
 func (p *Partition) dueBySize(end wal.Sequence) bool {
-	if end <= p.firstUncompacted() || p.oldestMs > p.policy.TooNewAfterMs {
+	if end <= p.firstUncompacted() || p.oldestTimestampMs > p.policy.TooNewAfterMs {
 		return false
 	}
 	share := float64(end-p.firstUncompacted()) / float64(p.uncompactedMessages())
-	if p.newestMs > p.policy.TooNewAfterMs {
-		share = min(share, float64(p.policy.TooNewAfterMs-p.oldestMs)/float64(p.newestMs-p.oldestMs))
+	if p.lastCommitMs > p.policy.TooNewAfterMs {
+		share = min(share, float64(p.policy.TooNewAfterMs-p.oldestTimestampMs)/float64(p.lastCommitMs-p.oldestTimestampMs))
 	}
 	return uint64(share*float64(p.uncompactedBytes())) > max(p.Stats().SurvivorBytes, p.policy.SegmentBytes)
 }
@@ -138,22 +138,22 @@ func (p *Partition) dueBySize(end wal.Sequence) bool {
 // dueWhenIdle reports whether the last pass left a segment partly compacted and the partition has since become idle.
 // One more pass, up to the end of the partition, lets that last segment be deleted.
 func (p *Partition) dueWhenIdle(end wal.Sequence) bool {
-	return p.endedMidSegment && end > p.log.Last && p.newestMs <= p.policy.TooNewAfterMs &&
+	return p.endedMidSegment && end > p.log.Last && p.lastCommitMs <= p.policy.TooNewAfterMs &&
 		p.Stats().SurvivorBytes <= 2*(p.uncompactedBytes()+p.policy.SegmentBytes)
 }
 
 // isCompactionDueBefore reports whether the uncompacted messages before the sequence end should be compacted now.
-func (p *Partition) rangeDue(end wal.Sequence) bool {
+func (p *Partition) isCompactionDueBefore(end wal.Sequence) bool {
 	return end > p.firstUncompacted() &&
-		(p.dueBySize(end) || p.dueWhenIdle(end) || (p.dueByAge() && p.worthRereading(end)) || p.dueByFullDisk(end))
+		(p.dueBySize(end) || p.dueWhenIdle(end) || (p.dueByAge() && p.worthRereadingParcels(end)) || p.dueByFullDisk(end))
 }
 
 // worthRereadingParcels reports whether a pass up to the sequence end justifies reading all parcels that have no key
 // filter. It does if the pass compacts enough bytes compared with the size of those parcels, or if enough time has
 // passed since the last pass.
-func (p *Partition) worthRereading(end wal.Sequence) bool {
+func (p *Partition) worthRereadingParcels(end wal.Sequence) bool {
 	waited := (p.store.cfg.Now() - p.lastPassAt).Seconds()
-	return p.unfilteredBytes <= 2*uint64(end-p.firstUncompacted())*p.avgMessageBytes+uint64(waited*rereadBytesPerSecond)
+	return p.parcelBytesWithoutFilter <= 2*uint64(end-p.firstUncompacted())*p.avgMessageBytes+uint64(waited*rereadBytesPerSecond)
 }
 
 // dueByFullDisk reports whether the disk is full and a pass up to the sequence end may free space.
@@ -161,12 +161,12 @@ func (p *Partition) dueByFullDisk(end wal.Sequence) bool {
 	space := p.store.currentBudget()
 	return space.BytesForMessages < 0 &&
 		p.uncompactedBytes()+p.compactedSegmentBytes > p.policy.SegmentBytes/fullDiskSegmentDivisor &&
-		max(p.oldestMs, p.newestMs) <= p.policy.TooNewAfterMs &&
-		(end != p.noSpaceEnd || space.maxWriteBytes() > 2*p.noSpaceBudgetBytes)
+		max(p.oldestTimestampMs, p.lastCommitMs) <= p.policy.TooNewAfterMs &&
+		(end != p.diskFullScanEnd || space.maxWriteBytes() > 2*p.diskFullBudgetBytes)
 }
 
 func (p *Partition) dueByAge() bool {
-	return p.uncompactedMessages() > 0 && p.oldestMs <= min(p.policy.OverdueBeforeMs, p.policy.TooNewAfterMs)
+	return p.uncompactedMessages() > 0 && p.oldestTimestampMs <= min(p.policy.OverdueBeforeMs, p.policy.TooNewAfterMs)
 }
 
 func (p *Partition) hasExpiredTombstones(pc *parcel) bool {
@@ -176,8 +176,8 @@ func (p *Partition) hasExpiredTombstones(pc *parcel) bool {
 // passDue reports whether a pass should start. Expired tombstones count only once every group has finished the parcels,
 // because a group that has read a key must also see its deletion.
 func (p *Partition) passDue() bool {
-	end := p.passLimit()
-	return p.rangeDue(end) ||
+	end := p.firstBlockedSequence()
+	return p.isCompactionDueBefore(end) ||
 		(end >= p.firstUncompacted() && slices.ContainsFunc(p.parcelsInUse(), p.hasExpiredTombstones))
 }
 
@@ -195,7 +195,7 @@ func (p *Partition) QueuePassIfDue(policy Policy, ready func()) {
 		return
 	}
 	if (p.uncompactedMessages() > 0 && p.sampledSeq != p.firstUncompacted()) || p.passDue() {
-		p.pass = &pass{part: p, store: p.store, onCopied: ready}
+		p.pass = &pass{partition: p, store: p.store, onSurvivorsCopied: ready}
 		p.store.enqueueTask(p.pass.begin)
 	} else {
 		p.lastErr = nil
@@ -217,10 +217,10 @@ func (p *Partition) StopCompacting() {
 // BeginTrim returns the sequence to which the pass lets the partition be trimmed, or 0 if the pass was abandoned. If
 // the result is not 0, the caller must propose that trim, call OnTrimCommitted if it commits, and finally call EndPass.
 func (p *Partition) BeginTrim() wal.Sequence {
-	if p.pass == nil || p.pass.stage != stageCopied || p.log.IsTopicDeleted() {
+	if p.pass == nil || p.pass.stage != stageSurvivorsCopied || p.log.IsTopicDeleted() {
 		return 0
 	}
-	p.pass.stage = stageProposed
+	p.pass.stage = stageTrimProposed
 	return p.pass.end
 }
 
@@ -228,10 +228,10 @@ func (p *Partition) BeginTrim() wal.Sequence {
 // parcels are dropped.
 func (p *Partition) EndPass(err error) {
 	p.abandonPass()
-	p.recordOutcome(err)
+	p.recordPassOutcome(err)
 }
 
-func (p *Partition) recordOutcome(err error) {
+func (p *Partition) recordPassOutcome(err error) {
 	switch p.lastErr = err; {
 	case errors.Is(err, ErrTooManyParcels):
 		p.checksToSkip = checksAfterParcelLimit
@@ -286,7 +286,7 @@ func (p *Partition) CheckStall() Stall {
 	switch unfinished, group := p.groups.OldestUnfinished(); {
 	case p.lastErr != nil:
 		return Stall{Cause: CauseFailure, Err: p.lastErr}
-	case p.oldestMs > policy.nextCheckMs() && p.uncompactedBytes() > policy.SegmentBytes:
+	case p.oldestTimestampMs > policy.nextCheckMs() && p.uncompactedBytes() > policy.SegmentBytes:
 		return Stall{Cause: CauseFutureTimestamps}
 	case !due || p.dueSinceMs+checksUntilLagging*uint64(policy.CheckInterval.Milliseconds()) > policy.TooNewAfterMs:
 		return Stall{}

@@ -11,11 +11,11 @@ import (
 const (
 	// spillRecordKey is the key of the temporary records that a keySpill writes to ParcelTopic. No ledger row refers to
 	// them.
-	scratchKey    = "scratch"
-	spillEntryLen = len(keyDigest{}) + 4
+	spillRecordKey = "scratch"
+	spillEntryLen  = len(keyDigest{}) + 4
 	// maxSpillBuckets is the number of buckets in a keySpill. Even in the longest pass, an average bucket has only two
 	// thirds of maxKeys entries. The buffers of all buckets take about 16 MiB.
-	maxBuckets = 128
+	maxSpillBuckets = 128
 )
 
 var errBucketOverflow = errors.New(
@@ -32,11 +32,11 @@ type keySpill struct {
 	salt             uint64
 	buckets          []spillBucket
 	// hasFullBuffer is set while a bucket's buffer is full.
-	needsFlush bool
+	hasFullBuffer bool
 	// parcelMessageCount counts the messages that were added from parcels; each gets the current count as its position.
 	// superseded has the positions of those whose key also occurs in the newer, scanned messages.
-	parcelMessages uint32
-	superseded     bitmap
+	parcelMessageCount uint32
+	superseded         bitmap
 }
 
 // spillBucket is a list of encoded keyEntry values. The older ones are on disk in blocks, and the rest are in buffer.
@@ -45,11 +45,11 @@ type spillBucket struct {
 	buffer []byte
 	// rangeEntryCount is how many entries at the front of the bucket come from the pass's scanned range. The others
 	// come from parcels.
-	rangeEntries int
+	rangeEntryCount int
 }
 
 func newKeySpill(s *Store, found *survivorSet, continueOrFinish func(func()) func(error)) *keySpill {
-	s.firstScratchSeq = s.parcelLog.Last + 1
+	s.firstSpillRecordSeq = s.parcelLog.Last + 1
 	salt := digestOf(bigEndian.AppendUint64(nil, uint64(s.cfg.Now())))
 	return &keySpill{
 		store: s, survivors: found, continueOrFinish: continueOrFinish, salt: bigEndian.Uint64(salt[:]) | 1,
@@ -65,7 +65,7 @@ func (sp *keySpill) add(e *keyEntry) *spillBucket {
 	i, _ := bits.Mul64(bigEndian.Uint64(e.key[8:])*sp.salt, uint64(len(sp.buckets)))
 	b := &sp.buckets[i]
 	b.buffer = bigEndian.AppendUint32(append(b.buffer, e.key[:]...), e.position)
-	sp.needsFlush = sp.needsFlush || sp.isFull(b)
+	sp.hasFullBuffer = sp.hasFullBuffer || sp.isFull(b)
 	return b
 }
 
@@ -82,38 +82,38 @@ func (sp *keySpill) drainKeyTable(i int, then func()) {
 		return
 	}
 	for end := min(i+sp.store.limits.parcelBytes/spillEntryLen, len(t.entries)); i < end; i++ {
-		sp.add(&t.entries[i]).rangeEntries++
+		sp.add(&t.entries[i]).rangeEntryCount++
 	}
-	sp.flushFullBuffers(func() { sp.drainKeyTable(i, then) })
+	sp.writeFullBuffers(func() { sp.drainKeyTable(i, then) })
 }
 
 // addFromRange adds the next scanned message directly to a bucket. The key table must be empty, so that each bucket
 // gets its entries in sequence order.
 func (sp *keySpill) addFromRange(m *message) {
 	position := uint32(m.seq - sp.survivors.first)
-	sp.survivors.alive.set(position)
+	sp.survivors.survivingPositions.set(position)
 	if m.Key != nil {
-		sp.add(&keyEntry{digestOf(m.Key), position}).rangeEntries++
+		sp.add(&keyEntry{digestOf(m.Key), position}).rangeEntryCount++
 	}
 }
 
 // addFromParcel adds the next message of a parcel. Call it only after the last drainKeyTable.
 func (sp *keySpill) addFromParcel(m *message) {
 	if m.Key != nil {
-		sp.add(&keyEntry{digestOf(m.Key), sp.parcelMessages})
+		sp.add(&keyEntry{digestOf(m.Key), sp.parcelMessageCount})
 	}
-	sp.parcelMessages++
+	sp.parcelMessageCount++
 }
 
 // writeFullBuffers writes the buffers that are full.
-func (sp *keySpill) flushFullBuffers(then func()) {
+func (sp *keySpill) writeFullBuffers(then func()) {
 	for i := range sp.buckets {
 		if b := &sp.buckets[i]; sp.isFull(b) {
-			sp.writeBuffer(b, sp.continueOrFinish(func() { sp.flushFullBuffers(then) }))
+			sp.writeBuffer(b, sp.continueOrFinish(func() { sp.writeFullBuffers(then) }))
 			return
 		}
 	}
-	sp.needsFlush = false
+	sp.hasFullBuffer = false
 	sp.continueLater(then)
 }
 
@@ -130,19 +130,19 @@ func (sp *keySpill) writeBuffer(b *spillBucket, then func(error)) {
 	// appendRecord needs a change whose last 8 bytes can receive the record's sequence. This deletion provides them,
 	// and has no effect because no row has an 8-byte key.
 	w.Changes.Delete(parcelTable, make([]byte, 8))
-	sp.store.appendRecord(w, block, &wal.Record{Key: []byte(scratchKey), Value: record}, then)
+	sp.store.appendRecord(w, block, &wal.Record{Key: []byte(spillRecordKey), Value: record}, then)
 }
 
 // matchBuckets reads back the buckets from index i on. Afterwards it is known which of the scanned messages survive,
 // and which messages in parcels are superseded.
 func (sp *keySpill) matchBuckets(i int, then func()) {
 	if i == len(sp.buckets) {
-		sp.store.firstScratchSeq, sp.buckets = 0, nil
+		sp.store.firstSpillRecordSeq, sp.buckets = 0, nil
 		then()
 		return
 	}
 	b := &sp.buckets[i]
-	sp.survivors.newestByKey.reset(min(b.rangeEntries, sp.store.limits.maxKeys))
+	sp.survivors.newestByKey.reset(min(b.rangeEntryCount, sp.store.limits.maxKeys))
 	sp.matchBucket(b, func() { sp.continueLater(func() { sp.matchBuckets(i+1, then) }) })
 }
 
@@ -168,8 +168,8 @@ func (sp *keySpill) matchEntries(b *spillBucket, entries []byte) error {
 	t := &sp.survivors.newestByKey
 	for ; len(entries) > 0; entries = entries[spillEntryLen:] {
 		e := keyEntry{keyDigest(entries), bigEndian.Uint32(entries[len(keyDigest{}):])}
-		if b.rangeEntries > 0 {
-			b.rangeEntries--
+		if b.rangeEntryCount > 0 {
+			b.rangeEntryCount--
 			sp.survivors.markNewest(e)
 		} else if _, newer := t.find(&e.key); newer != nil {
 			sp.superseded.set(e.position)

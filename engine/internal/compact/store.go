@@ -33,8 +33,8 @@ type sizeLimits struct{ parcelBytes, maxParcels, maxKeys, spillBuckets, maxFinge
 
 var (
 	defaultLimits = sizeLimits{
-		parcelBytes: 256 << 10, maxParcels: 1 << 18, maxKeys: maxKeys, spillBuckets: maxBuckets,
-		maxFingerprints: maxFilteredMessages,
+		parcelBytes: 256 << 10, maxParcels: 1 << 18, maxKeys: maxKeys, spillBuckets: maxSpillBuckets,
+		maxFingerprints: maxFingerprintsPerJournal,
 	}
 	// tinyLimits lets a test reach every path with a few hundred messages.
 	tinyLimits = sizeLimits{parcelBytes: 2 << 10, maxParcels: 1 << 10, maxKeys: 64, spillBuckets: 2,
@@ -89,7 +89,7 @@ type Store struct {
 	appendedBytes        uint64
 	// firstSpillRecordSeq, unless 0, is the oldest temporary record in parcelLog that the running pass's keySpill may
 	// still read back.
-	firstScratchSeq wal.Sequence
+	firstSpillRecordSeq wal.Sequence
 	// unmarkedLostParcels has the lost parcels whose rows do not record the loss yet, sorted by recordSeq.
 	unmarkedLostParcels []*parcel
 	// reserveUsedBytes counts the bytes of recent writes that may have used the disk's reserve. reserveUsedAt is the
@@ -99,8 +99,8 @@ type Store struct {
 
 	// pendingDeletes has the dropped parcels whose rows are still to be deleted. deletionWaiters are the callbacks of
 	// the DeleteDroppedRows calls that wait for those deletions.
-	pendingDeletes []*parcel
-	sweepWaiters   []func(error)
+	pendingDeletes  []*parcel
+	deletionWaiters []func(error)
 
 	tasks       container.Deque[func()] // the first one is running
 	moverQueued bool                    // tasks includes a parcelMover
@@ -120,7 +120,7 @@ func NewStore(cfg Config) *Store {
 	}
 	return &Store{
 		cfg: cfg, reader: logread.NewStore(cfg.Read, cfg.Ledger.Do),
-		limits: l, filters: filterCache{freeFingerprints: l.maxFingerprints}, segmentBytes: defaultSegmentBytes,
+		limits: l, filters: filterCache{fingerprintCapacityLeft: l.maxFingerprints}, segmentBytes: defaultSegmentBytes,
 	}
 }
 
@@ -156,7 +156,7 @@ func (s *Store) LoadParcels() error {
 		if s.parcelLog == nil {
 			// Discard the parcel. The metadata does not have ParcelTopic yet, so it cannot have a trim that makes
 			// readers use this parcel either.
-			s.discardParcel(pc)
+			s.retireAndQueueDeletion(pc)
 			continue
 		}
 		s.appendedBytes, newest = max(s.appendedBytes, pc.byteOffset+uint64(pc.bytes)), max(newest, pc.recordSeq)
@@ -167,7 +167,7 @@ func (s *Store) LoadParcels() error {
 		if p := parts[pc.partitionKey]; p != nil {
 			p.parcels = append(p.parcels, pc)
 		} else {
-			s.discardParcel(pc) // its topic was deleted
+			s.retireAndQueueDeletion(pc) // its topic was deleted
 		}
 	}
 	for _, p := range s.partitions {
@@ -215,7 +215,7 @@ func (s *Store) NextTickAt() time.Duration {
 
 // chargeRateLimit charges the bytes that the running task has examined to the rate limit, which may delay its next
 // step.
-func (s *Store) chargeBytes(bytes int) {
+func (s *Store) chargeRateLimit(bytes int) {
 	s.resumeAt = max(s.resumeAt, s.cfg.RateLimiter().Spend(s.cfg.Now(), int64(bytes), readBytesPerSecond))
 }
 
@@ -242,7 +242,9 @@ func (s *Store) endTask() {
 	}
 }
 
-func (s *Store) freeRows() int { return s.limits.maxParcels - s.cfg.Ledger.Table(parcelTable).Len() }
+func (s *Store) freeRowCount() int {
+	return s.limits.maxParcels - s.cfg.Ledger.Table(parcelTable).Len()
+}
 
 // writeParcel commits one write that deletes the rows of the parcels in the list old, and stores pc with its records.
 // pc may be nil. The caller must not modify records until `then` is called. If reclaims is set, the write may use the
@@ -256,7 +258,7 @@ func (s *Store) writeParcel(pc *parcel, records []byte, old []*parcel, reclaims 
 		port.ProposeThen(s.cfg.Ledger.Propose, w, then)
 		return
 	}
-	pc.times, pc.rowHasTimes = timeBoundOf(records), s.cfg.MayStoreTimeBounds != nil && s.cfg.MayStoreTimeBounds()
+	pc.timeBound, pc.rowHasTimeBound = timeBoundOf(records), s.cfg.MayStoreTimeBounds != nil && s.cfg.MayStoreTimeBounds()
 	row := *pc
 	row.byteOffset = s.appendedBytes
 	w.Changes.Put(parcelTable, pc.rowKey(), row.rowValue())
@@ -300,7 +302,7 @@ func (s *Store) retireParcel(pc *parcel) {
 }
 
 // retireAndQueueDeletion takes a parcel out of use, and queues its ledger row for DeleteDroppedRows.
-func (s *Store) discardParcel(pc *parcel) {
+func (s *Store) retireAndQueueDeletion(pc *parcel) {
 	s.retireParcel(pc)
 	s.pendingDeletes = append(s.pendingDeletes, pc)
 }
@@ -308,24 +310,24 @@ func (s *Store) discardParcel(pc *parcel) {
 // DeleteDroppedRows deletes the ledger rows of dropped parcels, oldest first. It does not wait for the running task.
 // `then` is called once, possibly before DeleteDroppedRows returns.
 func (s *Store) DeleteDroppedRows(then func(error)) {
-	s.sweepWaiters = append(s.sweepWaiters, then)
-	if len(s.sweepWaiters) == 1 {
-		s.sweepNext(nil)
+	s.deletionWaiters = append(s.deletionWaiters, then)
+	if len(s.deletionWaiters) == 1 {
+		s.deleteNextRows(nil)
 	}
 }
 
-func (s *Store) sweepNext(err error) {
+func (s *Store) deleteNextRows(err error) {
 	if n := min(len(s.pendingDeletes), maxDeletesPerWrite); n > 0 && err == nil {
 		s.writeParcel(nil, nil, s.pendingDeletes[:n], false, func(err error) {
 			if err == nil {
 				s.pendingDeletes = slices.Delete(s.pendingDeletes, 0, n)
 			}
-			s.sweepNext(err)
+			s.deleteNextRows(err)
 		})
 		return
 	}
-	waiting := s.sweepWaiters
-	s.sweepWaiters = nil
+	waiting := s.deletionWaiters
+	s.deletionWaiters = nil
 	for _, then := range waiting {
 		then(err)
 	}

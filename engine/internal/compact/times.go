@@ -18,11 +18,11 @@ func (p *Partition) lookUpTime(req *wal.ReadRequest) {
 	q.Begin(req.From)
 	req.Chunk, req.File, req.Oldest, req.Err = nil, nil, 0, nil
 	for _, pc := range p.parcelsInUse()[p.searchParcels(req.From):] {
-		if !pc.times.Known() {
+		if !pc.timeBound.Known() {
 			p.loadTimeBound(pc, req)
 			return
 		}
-		if !q.Skip(pc.times, pc.last+1) {
+		if !q.Skip(pc.timeBound, pc.last+1) {
 			break
 		}
 	}
@@ -38,9 +38,9 @@ func (p *Partition) loadTimeBound(pc *parcel, req *wal.ReadRequest) {
 		if err == nil {
 			// An error is not reported here. The caller goes on to read the parcel and gets the error then, unless the
 			// parcel has been replaced.
-			pc.times = timeBoundOf(c.Bytes())
+			pc.timeBound = timeBoundOf(c.Bytes())
 		}
-		req.Times.Skip(pc.times, pc.last+1)
+		req.Times.Skip(pc.timeBound, pc.last+1)
 		req.Done(req)
 	})
 }

@@ -17,7 +17,7 @@ const (
 	minBacklogAckDelay = time.Millisecond // a shorter delay is not worth a timer
 	maxBacklogAckDelay = 8 * time.Millisecond
 	// maxDelayedAckRequests is the most ACK requests that may be delayed. At this limit they are proposed at once.
-	maxDelayedAcks = 512
+	maxDelayedAckRequests = 512
 )
 
 // mixedTrafficClient is an optional interface of a Client. Mixed reports whether the connection also publishes or
@@ -27,8 +27,8 @@ type mixedTrafficClient interface{ Mixed() bool }
 
 // ackDelay decides when queued ACKs are proposed. Its times are on the lease clock.
 type ackDelay struct {
-	earliestProposeBy time.Duration // the earliest deadline among the queued requests
-	queuedAckCount    int           // the number of messages in the queued ACK_RANGES
+	earliestDeadline time.Duration // the earliest deadline among the queued requests
+	queuedAckCount   int           // the number of messages in the queued ACK_RANGES
 	// backlogDeadline is the time until which ACK_RANGES may wait after a record with many ACKs, or 0.
 	backlogDeadline time.Duration
 }

@@ -60,7 +60,7 @@ func steadyConsumer(t *testing.T, groups uint16) *batchClient {
 	})
 	r.advanceTime(time.Second)
 	r.commit()
-	for range piggybackWarmup / fanOutGap {
+	for range piggybackWarmupTime / fanOutGap {
 		c.receive()
 		c.wantResponse(c.ackOldest(), nil)
 		r.advanceTime(fanOutGap)

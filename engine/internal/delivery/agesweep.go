@@ -20,7 +20,7 @@ const (
 	minAgeSweepInterval = time.Second
 	maxAgeSweepInterval = 10 * time.Second
 	// ageSweepRetryInterval is how soon a sweep continues when it has to wait for a disk read or a commit.
-	ageSweepStepInterval = 25 * time.Millisecond
+	ageSweepRetryInterval = 25 * time.Millisecond
 	// ageSweepTurnBytes bounds the work that all age sweeps together may do in one turn of the loop.
 	ageSweepTurnBytes = 512 << 10
 )
@@ -59,7 +59,7 @@ func (x *ageSweeper) tick() {
 		case x.groups.readerOf(w.rd.cur.Key()) != w.rd, w.rd.group.maxAgeMs == 0:
 			w.rd.hasAgeSweep = false
 		case x.state.FrozenReason == "" && x.state.FailureReason == "" && w.skipOldMessages(&budget):
-			pause := ageSweepStepInterval
+			pause := ageSweepRetryInterval
 			if budget <= 0 {
 				pause = 1 // continue in the next turn, after the other readers
 			}
@@ -78,14 +78,14 @@ type ageSweep struct {
 	// The sweep makes three walks: through the messages that wait for delivery, through those that wait for their
 	// delay, and through those that the cursor has not reached. Each field holds the message at which its walk last
 	// stopped. That message is not read again until it is old enough to be skipped.
-	youngWaiting, youngDeferred, youngFresh youngMessage
+	waitingWalkStop, deferredWalkStop, unreachedWalkStop unexpiredMessage
 	// needsQuickRevisit is set if the current visit has skipped a message or is waiting for a disk read.
-	needsAnotherStep bool
+	needsQuickRevisit bool
 }
 
 // unexpiredMessage is a message that had not reached the maximum age when the sweep read it. Its age counts from
 // ageFromMs, in Unix milliseconds.
-type youngMessage struct {
+type unexpiredMessage struct {
 	seq       ledger.Sequence
 	ageFromMs uint64
 }
@@ -99,32 +99,32 @@ func (w *ageSweep) skipOldMessages(budget *int) bool {
 	if w.deliveredAtLastVisit != before || !w.mayRun() {
 		return false // a group that is delivering skips its old messages itself
 	}
-	w.needsAnotherStep = false
+	w.needsQuickRevisit = false
 	list := ledger.WaitlistOf(rd.cur)
 	seq, ok := list.NextWaiting(0)
-	for ok && !mutant.Is("expired-holds-key") && w.skipOpenIfTooOld(seq, &w.youngWaiting, budget) {
+	for ok && !mutant.Is("expired-holds-key") && w.skipReachedIfTooOld(seq, &w.waitingWalkStop, budget) {
 		seq, ok = list.NextWaiting(seq + 1)
 	}
 	seq, ok = list.NextDeferred(d.leaseNow)
-	for ok && w.skipOpenIfTooOld(seq, &w.youngDeferred, budget) {
+	for ok && w.skipReachedIfTooOld(seq, &w.deferredWalkStop, budget) {
 		seq, ok = list.NextDeferred(d.leaseNow)
 	}
-	d.delays.adoptParcelsAndFireDue(rd)
+	d.delayScheduler.adoptParcelsAndFireDue(rd)
 	for more := true; more && w.mayAdvanceCursor(); {
-		more = w.advancePastFresh(rd.cur.Next(), budget)
+		more = w.advancePastUnreached(rd.cur.Next(), budget)
 	}
-	if !w.needsAnotherStep && (rd.group.paused || len(rd.group.members) == 0) {
+	if !w.needsQuickRevisit && (rd.group.paused || len(rd.group.members) == 0) {
 		rd.releaseColdReads()
 	}
-	return w.needsAnotherStep || *budget <= 0
+	return w.needsQuickRevisit || *budget <= 0
 }
 
 func (w *ageSweep) mayRun() bool {
 	rd, g := w.rd, w.rd.group
 	// After a change of leader, a message that seems to wait may be running on a member that has not resumed its lease
 	// yet. The sweep must not skip such a message.
-	return rd.cur.Recorded() && rd.loop.ledger.err == nil && !rd.part.damaged && !rd.backingOff && !g.withheld &&
-		!g.disconnected.mayResume(rd.loop.monotonicNow)
+	return rd.cur.Recorded() && rd.loop.ledger.fatalErr == nil && !rd.part.quarantined && !rd.backingOff && !g.settingsUnconfirmed &&
+		!g.disconnectedMembers.mayResume(rd.loop.monotonicNow)
 }
 
 func (w *ageSweep) mayAdvanceCursor() bool {
@@ -135,7 +135,7 @@ func (w *ageSweep) mayAdvanceCursor() bool {
 
 // skipReachedIfTooOld handles a message that the cursor has reached but not finished. It skips the message if it is too
 // old or no longer stored, and reports whether it did.
-func (w *ageSweep) skipOpenIfTooOld(seq ledger.Sequence, young *youngMessage, budget *int) bool {
+func (w *ageSweep) skipReachedIfTooOld(seq ledger.Sequence, young *unexpiredMessage, budget *int) bool {
 	rd, d := w.rd, w.rd.loop
 	switch kind, _ := w.seekRecord(seq, young, budget); {
 	case kind == logread.NeedsLoad:
@@ -143,12 +143,12 @@ func (w *ageSweep) skipOpenIfTooOld(seq ledger.Sequence, young *youngMessage, bu
 	case kind == logread.Removed:
 		rd.cur.Discard(seq)
 	case kind == logread.Record && !w.tooOld(dueMs(&d.currentRecord.Record)):
-		*young = youngMessage{seq, dueMs(&d.currentRecord.Record)}
+		*young = unexpiredMessage{seq, dueMs(&d.currentRecord.Record)}
 		return false
 	default:
 		d.skipMessages(rd, seq, 1)
 	}
-	w.needsAnotherStep = true
+	w.needsQuickRevisit = true
 	return true
 }
 
@@ -156,22 +156,22 @@ func (w *ageSweep) skipOpenIfTooOld(seq ledger.Sequence, young *youngMessage, bu
 // ones. It reports whether the walk may continue. It stops at a message that was stored less than the maximum age ago.
 // A delayed message can be stored earlier and still not be too old. Such a message is set aside until it is due, so
 // that the sweep can reach the old messages after it.
-func (w *ageSweep) advancePastFresh(seq ledger.Sequence, budget *int) bool {
+func (w *ageSweep) advancePastUnreached(seq ledger.Sequence, budget *int) bool {
 	rd, d := w.rd, w.rd.loop
-	kind, end := w.seekRecord(seq, &w.youngFresh, budget)
+	kind, end := w.seekRecord(seq, &w.unreachedWalkStop, budget)
 	rec := &d.currentRecord.Record
 	switch {
 	case kind == logread.NeedsLoad:
 		return false
 	case kind == logread.Removed:
-		w.needsAnotherStep = true
+		w.needsQuickRevisit = true
 		return d.dropRemovedMessage(rd, seq, end)
 	case kind != logread.Record:
 		*budget -= rd.skipGap(seq, end)
 	case !w.tooOld(rec.TimestampMs):
-		w.youngFresh = youngMessage{seq, rec.TimestampMs}
+		w.unreachedWalkStop = unexpiredMessage{seq, rec.TimestampMs}
 		return false
-	case rec.DelayMs > 0 && d.delays.addDelayedToSpan(rd, seq, &d.currentRecord) > 0:
+	case rec.DelayMs > 0 && d.delayScheduler.addDelayedToSpan(rd, seq, &d.currentRecord) > 0:
 	case d.skipUnwanted(rd, seq) > 0:
 	case rd.group.opts.Ordered && !ledger.WaitlistOf(rd.cur).OnlyDropping():
 		// Stop here. An ordered group can set a delayed message aside only if no earlier message is unfinished.
@@ -181,15 +181,15 @@ func (w *ageSweep) advancePastFresh(seq ledger.Sequence, budget *int) bool {
 	default:
 		d.deferMessage(rd, seq, max(d.remainingDelay(rd, seq), time.Millisecond))
 	}
-	*budget -= int(min(rd.cur.Next()-seq, maxSkippedPerStep)) * skipBudgetBytes
-	w.needsAnotherStep = true
+	*budget -= int(min(rd.cur.Next()-seq, maxSkippedAtOnce)) * skipBudgetBytes
+	w.needsQuickRevisit = true
 	return true
 }
 
 // seekRecord sets Loop.currentRecord to the record of seq, or returns the kind and the end of the gap that contains
 // seq. It returns Pending if the walk has to stop, because a disk read is needed, the budget is used up, or the message
 // is known to be too young.
-func (w *ageSweep) seekRecord(seq ledger.Sequence, young *youngMessage, budget *int) (logread.SeekResult, wal.Sequence) {
+func (w *ageSweep) seekRecord(seq ledger.Sequence, young *unexpiredMessage, budget *int) (logread.SeekResult, wal.Sequence) {
 	if *budget <= 0 || (seq == young.seq && !w.tooOld(young.ageFromMs)) {
 		return logread.NeedsLoad, 0
 	}
@@ -198,11 +198,11 @@ func (w *ageSweep) seekRecord(seq ledger.Sequence, young *youngMessage, budget *
 	if kind != logread.Removed && kind != logread.Compacted {
 		kind, end = w.rd.seek(seq, &w.rd.loop.currentRecord)
 	}
-	w.needsAnotherStep = w.needsAnotherStep || kind == logread.NeedsLoad
+	w.needsQuickRevisit = w.needsQuickRevisit || kind == logread.NeedsLoad
 	return kind, end
 }
 
 func (w *ageSweep) tooOld(sinceMs uint64) bool {
 	d := w.rd.loop
-	return w.rd.group.tooOld(sinceMs, d.wallMs, d.s.cfg.Clock)
+	return w.rd.group.tooOld(sinceMs, d.wallMs, d.service.cfg.Clock)
 }

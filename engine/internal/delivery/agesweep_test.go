@@ -11,8 +11,8 @@ import (
 
 // passTime lets time pass in the steps of a sweep.
 func (r *rig) passTime(d time.Duration) {
-	for range d / ageSweepStepInterval {
-		r.settle(ageSweepStepInterval)
+	for range d / ageSweepRetryInterval {
+		r.settle(ageSweepRetryInterval)
 	}
 }
 

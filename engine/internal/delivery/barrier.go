@@ -32,14 +32,14 @@ func commitBarrier(tables *tableWriter, then func(error)) {
 func (s *Service) AwaitAcknowledgedPublishes(done func(error)) (waits bool) {
 	var lagging []*Loop
 	for journal, d := range s.loops {
-		if log, ok := d.tables.proposer.(port.EarlyAckLog); ok && log.AcknowledgedUnflushed(journal) {
+		if log, ok := d.tableWriter.proposer.(port.EarlyAckLog); ok && log.AcknowledgedUnflushed(journal) {
 			lagging = append(lagging, d)
 		}
 	}
 	s.Pause() // pausing again applies the rounds that were flushed since this pause began
 	finish := doneAfterNCalls(len(lagging), done)
 	for _, d := range lagging {
-		commitBarrier(&d.tables, func(err error) {
+		commitBarrier(&d.tableWriter, func(err error) {
 			if errors.Is(err, protocol.CodeFeatureNotEnabled) {
 				err = nil
 			}

@@ -17,7 +17,7 @@ import (
 // subscription cannot take a whole batch, as with a retry, an ordered group or a small credit window.
 
 // maxBatchFrameBytes is the size beyond which no further record is added to a MSG_BATCH.
-const maxFrameBytes = 256 << 10
+const maxBatchFrameBytes = 256 << 10
 
 // creditAmount is a number of messages and their cost in credit bytes.
 type creditAmount struct {
@@ -46,24 +46,24 @@ type frameOffer struct {
 	maxOverdraftBatchBytes uint64
 }
 
-func newFrameOffer(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) frameOffer {
+func newFrameOffer(con *consumer, rd *groupReader, p *waitingPull, seq ledger.Sequence, attempt uint16) frameOffer {
 	k := &con.credit
-	o := frameOffer{seq: seq, attempt: attempt, ledgerAndPullLimit: creditAmount{1, math.MaxUint64}, credit: creditAmount{k.availableCount, k.availableBytes}}
+	o := frameOffer{seq: seq, attempt: attempt, ledgerAndPullLimit: creditAmount{1, math.MaxUint64}, credit: creditAmount{k.availableMessages, k.availableBytes}}
 	if seq == rd.cur.Next() {
 		o.ledgerAndPullLimit.count = uint32(min(rd.cur.FreshRoom(), protocol.MaxBatchCount))
 	} else if rd.group.opts.ByKey {
-		o.ledgerAndPullLimit.count = uint32(rd.cur.FreeRun(seq, int(min(k.availableCount, rd.fairShareMessages(), maxAdmittedPerStep))))
+		o.ledgerAndPullLimit.count = uint32(rd.cur.FreeRun(seq, int(min(k.availableMessages, rd.fairMessageQuota(), maxAdmittedPerCall))))
 	}
 	if p != nil && p.maxMsgs > 0 {
 		o.ledgerAndPullLimit.count = min(o.ledgerAndPullLimit.count, p.maxMsgs-p.sentMsgs)
 	}
-	if rd.loop.jobs.marks.hasMarks() {
+	if rd.loop.pubOnceAndCancel.cancelMarks.hasCancellations() {
 		o.endBeforeCancelled(rd)
 	}
 	if p != nil && p.maxBytes > 0 {
 		o.ledgerAndPullLimit.bytes = p.maxBytes - min(p.sentBytes, p.maxBytes)
 	}
-	if con.sub.PushesWithoutPull && con.workQueue == nil && k.windowCount >= protocol.MinOverdraftWindow {
+	if con.sub.PushesWithoutPull && con.workQueue == nil && k.windowMessages >= protocol.MinOverdraftWindow {
 		o.maxOverdraftBatchBytes = k.windowBytes
 	}
 	return o
@@ -94,7 +94,7 @@ func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (
 			break
 		}
 		sent, length = sent.plus(h.Count, h.RawLen), length+hit.Size
-		if !hit.Advance() || isDelayedOrRedriven(&hit.Record) || length+hit.Size > maxFrameBytes ||
+		if !hit.Advance() || isDelayedOrRedriven(&hit.Record) || length+hit.Size > maxBatchFrameBytes ||
 			!rd.part.IsVisibleRecordAt(&hit.Record, wal.Sequence(o.seq)+wal.Sequence(sent.count)) {
 			break
 		}
@@ -111,18 +111,18 @@ func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (
 	stored := &d.currentRecord.Record
 	if stored.Flags&wal.FlagBatch == 0 {
 		d.sendRecords(con, rd, o, 1, dueMs(stored), d.currentRecord.Data[:d.currentRecord.Size], d.currentRecord.Owner)
-		return sent.plus(1, d.message.Size)
+		return sent.plus(1, d.decodedMessage.Size)
 	}
 	rec := *stored
-	rec.Sequence, rec.ProducerSeq = wal.Sequence(o.seq), d.message.ProducerSeq
-	d.builder.Reset()
-	for next := rec.Sequence; d.builder.Add(&d.message.Message); {
-		sent = sent.plus(1, d.message.Size)
-		if next++; next > stored.Last() || sent.bytes >= maxFrameBytes ||
-			d.expander.ReadMessage(&rd.part.Partition, stored, next, &d.message) != nil {
+	rec.Sequence, rec.ProducerSeq = wal.Sequence(o.seq), d.decodedMessage.ProducerSeq
+	d.batchBuilder.Reset()
+	for next := rec.Sequence; d.batchBuilder.Add(&d.decodedMessage.Message); {
+		sent = sent.plus(1, d.decodedMessage.Size)
+		if next++; next > stored.Last() || sent.bytes >= maxBatchFrameBytes ||
+			d.batchExpander.ReadMessage(&rd.part.Partition, stored, next, &d.decodedMessage) != nil {
 			break
 		}
-		if total := sent.plus(1, d.message.Size); !total.fitsWithin(o.ledgerAndPullLimit) ||
+		if total := sent.plus(1, d.decodedMessage.Size); !total.fitsWithin(o.ledgerAndPullLimit) ||
 			!total.fitsWithin(o.credit) {
 			break
 		}
@@ -130,7 +130,7 @@ func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (
 	buf := bytebufferpool.Get()
 	defer bytebufferpool.Put(buf)
 	// The batch is built where the record's value belongs, so PutRecord only adds the header.
-	buf.B = d.builder.Finish(slices.Grow(buf.B, wal.RecordHeaderLen)[:wal.RecordHeaderLen], batch.None)
+	buf.B = d.batchBuilder.Finish(slices.Grow(buf.B, wal.RecordHeaderLen)[:wal.RecordHeaderLen], batch.None)
 	rec.Value = buf.B[wal.RecordHeaderLen:]
 	wal.PutRecord(buf.B, &rec)
 	d.sendRecords(con, rd, o, sent.count, dueMs(stored), buf.B, nil)

@@ -24,19 +24,19 @@ const (
 // of the partition. It then adds the request to a table write that marks the message as cancelled and frees its id for
 // publishing again. Only one such write is in flight at a time.
 type canceller struct {
-	jobGate
-	ids    *dedupIDs
-	marks  *cancelMarks
-	parts  *partitionTable
-	finder messageFinder
+	onceAndCancelBase
+	dedupIDs    *dedupIDs
+	cancelMarks *cancelMarks
+	parts       *partitionTable
+	finder      messageFinder
 
-	queue         []*cancelRequest
-	activeReads   int
-	writeInFlight bool
+	queue           []*cancelRequest
+	activeReadCount int
+	writeInFlight   bool
 	// repairedRowKeys are the keys of the rows that uncancelLostMessages has changed in marks.proposedRows. The list is
 	// cleared when the write of those rows ends.
 	repairedRowKeys []ledger.PackedKey
-	cancellations   uint64
+	cancelledCount  uint64
 }
 
 type cancelStage uint8
@@ -77,7 +77,7 @@ func (x *canceller) handle(r *Request, payload []byte) error {
 	switch {
 	case refusal != nil:
 		x.replies.refuseRead(r, refusal)
-	case len(x.queue) >= maxWaitingJobRequests:
+	case len(x.queue) >= maxQueuedOnceOrCancel:
 		x.finish(q, port.NewRefusal(protocol.CodeBackpressure, "too many cancellations are in progress: retry"))
 	default:
 		x.queue = append(x.queue, q)
@@ -104,11 +104,11 @@ func (x *canceller) advanceRequests() {
 		if len(w.requests) == maxCancelsPerWrite {
 			return false
 		}
-		if q.stage == cancelQueued && x.activeReads < maxCancelReads {
+		if q.stage == cancelQueued && x.activeReadCount < maxCancelReads {
 			x.startRead(q)
 		}
 		if q.stage == cancelReadDone {
-			x.markOrRespond(q, w)
+			x.cancelOrRespond(q, w)
 		}
 		return q.stage == cancelWriting || q.request.Client == nil
 	})
@@ -121,11 +121,11 @@ func (x *canceller) advanceRequests() {
 // a write has locked the row of that id.
 func (x *canceller) startRead(q *cancelRequest) {
 	if q.Sequence == 0 {
-		key := idKey(q.topic, q.Partition, q.ID)
-		if x.ids.lockedRows[key] {
+		key := dedupRowKey(q.topic, q.Partition, q.ID)
+		if x.dedupIDs.lockedRows[key] {
 			return
 		}
-		row, _ := x.ids.find(key)
+		row, _ := x.dedupIDs.find(key)
 		q.Sequence = row.sequence
 		if row.cancelled {
 			x.finish(q, nil)
@@ -137,9 +137,9 @@ func (x *canceller) startRead(q *cancelRequest) {
 		return
 	}
 	q.stage = cancelReading
-	x.activeReads++
+	x.activeReadCount++
 	x.finder.find(q.part, wal.Sequence(q.Sequence), &q.message, func(err error) {
-		x.activeReads--
+		x.activeReadCount--
 		switch {
 		case err != nil:
 			x.finish(q, port.NewRefusal(searchRefusal(err, x.replica)))
@@ -154,51 +154,51 @@ func (x *canceller) startRead(q *cancelRequest) {
 // cancelOrRespond handles a request whose message has been read. It responds at once if the message is already
 // cancelled or cannot be cancelled. It leaves the request queued if another write is changing a row that the request
 // needs. Otherwise it marks the message and adds the request to w.
-func (x *canceller) markOrRespond(q *cancelRequest, w *cancelWrite) {
+func (x *canceller) cancelOrRespond(q *cancelRequest, w *cancelWrite) {
 	seq := ledger.Sequence(q.Sequence)
-	row, id := x.marks.keyOf(q.part, seq), idKey(q.topic, q.Partition, q.message.id)
-	switch state := x.marks.stateOf(q.part, seq); {
+	row, id := x.cancelMarks.keyOf(q.part, seq), dedupRowKey(q.topic, q.Partition, q.message.id)
+	switch state := x.cancelMarks.stateOf(q.part, seq); {
 	case !x.parts.has(q.part):
 		x.finish(q, port.NewRefusal(protocol.CodeUnknownTopic, port.TopicDeletedText))
 		return
-	case state == marked:
+	case state == cancelCommitted:
 		x.finish(q, nil)
 		return
-	case state == markInDoubt, x.marks.lockedRows[row], x.ids.lockedRows[id], len(x.repairedRowKeys) > 0:
+	case state == cancelInDoubt, x.cancelMarks.lockedRows[row], x.dedupIDs.lockedRows[id], len(x.repairedRowKeys) > 0:
 		return
 	}
 	refusal := checkCancel(q.part, seq, &q.message)
-	if refusal == nil && x.marks.proposedRows[row] == nil {
+	if refusal == nil && x.cancelMarks.proposedRows[row] == nil {
 		refusal = x.addRow(w, row)
 	}
 	if refusal != nil {
 		x.finish(q, refusal)
 		return
 	}
-	x.marks.proposedRows[row].set(seq)
-	x.ids.freeID(&w.rowWrite, id, q.Sequence)
+	x.cancelMarks.proposedRows[row].set(seq)
+	x.dedupIDs.freeID(&w.rowWrite, id, q.Sequence)
 	q.stage = cancelWriting
 	w.requests = append(w.requests, q)
 }
 
 // addRow adds a row of the cancel table to the write w. It returns a refusal if the row is new and the table is full.
 func (x *canceller) addRow(w *cancelWrite, row ledger.PackedKey) *port.Refusal {
-	if x.marks.Get(row) == nil {
-		if x.marks.Len()+w.newRowCount >= maxCancelRows {
+	if x.cancelMarks.Get(row) == nil {
+		if x.cancelMarks.Len()+w.newRowCount >= maxCancelRows {
 			return port.NewRefusal(protocol.CodeQuotaExceeded, fmt.Sprintf(
 				"this shard has cancelled messages in %d ranges of %d sequences, which is the limit: "+
-					"shorten the retention of their topics, or purge old messages", maxCancelRows, marksPerRow))
+					"shorten the retention of their topics, or purge old messages", maxCancelRows, sequencesPerCancelRow))
 		}
 		w.newRowCount++
 	}
-	x.marks.beginRowChange(row)
+	x.cancelMarks.beginRowChange(row)
 	w.rowKeys = append(w.rowKeys, row)
 	return nil
 }
 
 func (x *canceller) propose(w *cancelWrite) {
 	for _, row := range w.rowKeys {
-		w.set(&x.marks.lockedTable, row, x.marks.proposedRows[row])
+		w.set(&x.cancelMarks.rowLockingTable, row, x.cancelMarks.proposedRows[row])
 	}
 	// Like an ACK, a cancellation is accepted on a nearly full disk, because it may let retention free space.
 	w.AllowOnFullDisk = true
@@ -213,13 +213,13 @@ func (x *canceller) propose(w *cancelWrite) {
 
 // onWritten responds to the requests of a write that has ended, and wakes the readers that have waited for it.
 func (x *canceller) onWritten(w *cancelWrite, refusal *port.Refusal) {
-	x.writeInFlight, x.repairedRowKeys, x.marks.proposedRows = false, nil, nil
+	x.writeInFlight, x.repairedRowKeys, x.cancelMarks.proposedRows = false, nil, nil
 	for _, q := range w.requests {
 		x.finish(q, refusal)
 		if refusal != nil {
 			continue
 		}
-		x.cancellations++
+		x.cancelledCount++
 		for _, rd := range q.part.readers {
 			rd.skipIfWaiting(ledger.Sequence(q.Sequence))
 		}
@@ -230,7 +230,7 @@ func (x *canceller) onWritten(w *cancelWrite, refusal *port.Refusal) {
 		x.refuseQueued(refusal)
 	}
 	for i := range w.rowKeys {
-		if p := x.marks.partitionOf(&w.rowKeys[i]); p != nil {
+		if p := x.cancelMarks.partitionOf(&w.rowKeys[i]); p != nil {
 			for _, rd := range p.readers {
 				rd.loop.wakeReader(rd)
 			}
@@ -248,18 +248,18 @@ func (x *canceller) refuseQueued(refusal *port.Refusal) {
 // uncancelLostMessages removes the cancellations of sequences beyond the ends of their partitions. It runs after the
 // recovery of a standalone broker. The cancelled messages were lost with their files, and new messages will reuse their
 // sequences. rewindCursorIfBeyondEnd handles the same loss for cursors.
-func (x *canceller) unmarkLostMessages() {
-	for i := range x.marks.Len() {
-		key, value := x.marks.At(i)
-		p, next := x.marks.partitionOf(key), firstSeqOfRow(key)
+func (x *canceller) uncancelLostMessages() {
+	for i := range x.cancelMarks.Len() {
+		key, value := x.cancelMarks.At(i)
+		p, next := x.cancelMarks.partitionOf(key), firstSeqOfRow(key)
 		if p != nil {
 			next = max(next, ledgerSeq(p.Last)+1)
 		}
-		last := lastMarkedSeq(key, value)
-		if last < max(next, 1) || (p != nil && p.damaged) {
+		last := lastCancelledSeq(key, value)
+		if last < max(next, 1) || (p != nil && p.quarantined) {
 			continue
 		}
-		bitmap := x.marks.beginRowChange(*key)
+		bitmap := x.cancelMarks.beginRowChange(*key)
 		for seq := next; seq <= last; seq++ {
 			bitmap.clear(seq)
 		}

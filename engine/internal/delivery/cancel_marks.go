@@ -10,7 +10,7 @@ import (
 
 const (
 	// sequencesPerCancelRow is how many consecutive sequences one row of the cancel table covers, at one bit each.
-	marksPerRow = 8 * ledger.CancelValueBytes
+	sequencesPerCancelRow = 8 * ledger.CancelValueBytes
 	// maxCancelRows is the most rows that the cancel table of one journal may have.
 	maxCancelRows = 1 << 16
 )
@@ -18,28 +18,28 @@ const (
 // cancelBitmap is the value of a row in ledger.CancelTable. It has a bit, or mark, for each of sequencesPerCancelRow
 // sequences. Bit seq%8 of byte seq%sequencesPerCancelRow/8 is set if seq is cancelled. The row's key contains its first
 // sequence; see cancelMarks.keyHashOf. A nil bitmap has no marks.
-type markBitmap []byte
+type cancelBitmap []byte
 
-func (b markBitmap) has(seq ledger.Sequence) bool {
-	return b != nil && b[seq%marksPerRow/8]&(1<<(seq%8)) != 0
+func (b cancelBitmap) has(seq ledger.Sequence) bool {
+	return b != nil && b[seq%sequencesPerCancelRow/8]&(1<<(seq%8)) != 0
 }
 
-func (b markBitmap) set(seq ledger.Sequence)   { b[seq%marksPerRow/8] |= 1 << (seq % 8) }
-func (b markBitmap) clear(seq ledger.Sequence) { b[seq%marksPerRow/8] &^= 1 << (seq % 8) }
+func (b cancelBitmap) set(seq ledger.Sequence)   { b[seq%sequencesPerCancelRow/8] |= 1 << (seq % 8) }
+func (b cancelBitmap) clear(seq ledger.Sequence) { b[seq%sequencesPerCancelRow/8] &^= 1 << (seq % 8) }
 
 // countUncancelled returns the distance from seq to the next cancelled sequence, or to the end of the row.
-func (b markBitmap) countUnmarked(seq ledger.Sequence) int {
-	from := int(seq % marksPerRow)
+func (b cancelBitmap) countUncancelled(seq ledger.Sequence) int {
+	from := int(seq % sequencesPerCancelRow)
 	for i := from; i < 8*len(b); i = (i | 7) + 1 {
 		if rest := b[i/8] >> (i % 8); rest != 0 {
 			return i + bits.TrailingZeros8(rest) - from
 		}
 	}
-	return marksPerRow - from
+	return sequencesPerCancelRow - from
 }
 
 // lastCancelledSeq returns the highest cancelled sequence of a row, or 0.
-func lastMarkedSeq(key *ledger.PackedKey, b markBitmap) ledger.Sequence {
+func lastCancelledSeq(key *ledger.PackedKey, b cancelBitmap) ledger.Sequence {
 	for i, marks := range slices.Backward(b) {
 		if marks != 0 {
 			return firstSeqOfRow(key) + ledger.Sequence(8*i+bits.Len8(marks)-1)
@@ -53,43 +53,43 @@ func firstSeqOfRow(key *ledger.PackedKey) ledger.Sequence {
 }
 
 // cancelState says whether a message is cancelled.
-type markState uint8
+type cancelState uint8
 
 const (
-	unmarked markState = iota
+	notCancelled cancelState = iota
 	// cancelInDoubt means that a write in flight is changing the mark. The message is neither sent nor skipped until
 	// that write has committed or was refused.
-	markInDoubt
-	marked
+	cancelInDoubt
+	cancelCommitted
 )
 
 // cancelMarks is the table that records which messages of one journal's partitions are cancelled.
 type cancelMarks struct {
-	lockedTable
+	rowLockingTable
 	// incarnationOf returns the incarnation of a topic id, even while the topic is being deleted.
 	incarnationOf func(topic uint16) uint64
 	parts         *partitionTable
 	// proposedRows holds the new values of the rows that the canceller is writing.
-	proposedRows map[ledger.PackedKey]markBitmap
+	proposedRows map[ledger.PackedKey]cancelBitmap
 }
 
 // hasCancellations reports whether any message is cancelled, or is being cancelled by a write in flight.
-func (x *cancelMarks) hasMarks() bool { return x.Len() > 0 || x.proposedRows != nil }
+func (x *cancelMarks) hasCancellations() bool { return x.Len() > 0 || x.proposedRows != nil }
 
 // keyHashOf returns the key of the row that covers a message.
 func (x *cancelMarks) keyOf(p *partition, seq ledger.Sequence) ledger.PackedKey {
 	var name [16]byte
-	binary.BigEndian.PutUint64(name[:], uint64(seq-seq%marksPerRow))
+	binary.BigEndian.PutUint64(name[:], uint64(seq-seq%sequencesPerCancelRow))
 	return ledger.NewPackedKey(p.topic, x.incarnationOf(p.topic), p.id, name)
 }
 
 // beginRowChange puts a copy of a row's committed bitmap into proposedRows, and returns the copy for the caller to
 // modify.
-func (x *cancelMarks) beginRowChange(key ledger.PackedKey) markBitmap {
+func (x *cancelMarks) beginRowChange(key ledger.PackedKey) cancelBitmap {
 	if x.proposedRows == nil {
-		x.proposedRows = make(map[ledger.PackedKey]markBitmap)
+		x.proposedRows = make(map[ledger.PackedKey]cancelBitmap)
 	}
-	bitmap := make(markBitmap, ledger.CancelValueBytes)
+	bitmap := make(cancelBitmap, ledger.CancelValueBytes)
 	copy(bitmap, x.Get(key))
 	x.proposedRows[key] = bitmap
 	return bitmap
@@ -101,32 +101,32 @@ func (x *cancelMarks) partitionOf(key *ledger.PackedKey) *partition {
 	return x.parts.get(topic, key.Partition())
 }
 
-func (x *cancelMarks) stateOf(p *partition, seq ledger.Sequence) markState {
-	if !x.hasMarks() {
-		return unmarked
+func (x *cancelMarks) stateOf(p *partition, seq ledger.Sequence) cancelState {
+	if !x.hasCancellations() {
+		return notCancelled
 	}
 	key := x.keyOf(p, seq)
-	committed := markBitmap(x.Get(key)).has(seq)
+	committed := cancelBitmap(x.Get(key)).has(seq)
 	switch next := x.proposedRows[key]; {
 	case next != nil && next.has(seq) != committed:
-		return markInDoubt
+		return cancelInDoubt
 	case committed:
-		return marked
+		return cancelCommitted
 	default:
-		return unmarked
+		return notCancelled
 	}
 }
 
 // countUncancelled returns how many consecutive messages from seq on are neither cancelled nor being cancelled, up to
 // limit.
-func (x *cancelMarks) countUnmarked(p *partition, seq ledger.Sequence, limit uint32) uint32 {
+func (x *cancelMarks) countUncancelled(p *partition, seq ledger.Sequence, limit uint32) uint32 {
 	if x.proposedRows == nil && x.TopicLen(x.keyOf(p, seq)) == 0 {
 		return limit
 	}
 	for n := uint32(0); n < limit; {
 		at := seq + ledger.Sequence(n)
 		key := x.keyOf(p, at)
-		run := min(markBitmap(x.Get(key)).countUnmarked(at), x.proposedRows[key].countUnmarked(at))
+		run := min(cancelBitmap(x.Get(key)).countUncancelled(at), x.proposedRows[key].countUncancelled(at))
 		if run == 0 {
 			return n
 		}
@@ -141,5 +141,5 @@ func (x *cancelMarks) countUnmarked(p *partition, seq ledger.Sequence, limit uin
 func (x *cancelMarks) rowExpired(key *ledger.PackedKey, value []byte) bool {
 	p := x.partitionOf(key)
 	return p != nil && firstSeqOfRow(key) < ledgerSeq(p.TrimmedBefore) &&
-		lastMarkedSeq(key, value) < ledgerSeq(min(p.TrimmedBefore, p.RetainedFrom()))
+		lastCancelledSeq(key, value) < ledgerSeq(min(p.TrimmedBefore, p.RetainedFrom()))
 }

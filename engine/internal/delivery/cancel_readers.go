@@ -12,11 +12,11 @@ import (
 
 // leaderLeasePollInterval is how often a reader checks the leader lease again after holdWithoutLeaderLease has stopped
 // it.
-const quorumPollInterval = 100 * time.Millisecond
+const leaderLeasePollInterval = 100 * time.Millisecond
 
 // cancelStateOf returns whether a message of the reader's partition is cancelled.
-func (rd *groupReader) cancelMarkOf(seq ledger.Sequence) markState {
-	return rd.loop.jobs.marks.stateOf(rd.part, seq)
+func (rd *groupReader) cancelStateOf(seq ledger.Sequence) cancelState {
+	return rd.loop.pubOnceAndCancel.cancelMarks.stateOf(rd.part, seq)
 }
 
 // needsLeaderLease reports whether the reader may deliver only while this node holds the leader lease. That applies to
@@ -27,21 +27,21 @@ func (rd *groupReader) needsLeaderLease() bool {
 	if rd.group.workQueue != nil && d.topics.FeatureLevel() >= feature.Cancel.Level {
 		return true
 	}
-	if !d.jobs.hasRows() {
+	if !d.pubOnceAndCancel.hasRows() {
 		return false
 	}
-	key := d.jobs.marks.keyOf(rd.part, 0)
-	return d.jobs.ids.TopicLen(key)+d.jobs.marks.TopicLen(key) > 0
+	key := d.pubOnceAndCancel.cancelMarks.keyOf(rd.part, 0)
+	return d.pubOnceAndCancel.dedupIDs.TopicLen(key)+d.pubOnceAndCancel.cancelMarks.TopicLen(key) > 0
 }
 
 // holdWithoutLeaderLease reports whether the reader has to wait because another node may have become the leader. If so,
 // it schedules a wake-up to check again.
 func (rd *groupReader) holdWithoutLeaderLease() bool {
 	d := rd.loop
-	if d.s.state.FrozenReason == "" && !d.s.cfg.Replica.leaseHasEnded() {
+	if d.service.state.FrozenReason == "" && !d.service.cfg.Replica.leaseHasEnded() {
 		return false
 	}
-	d.delays.wakeAfter(rd, quorumPollInterval)
+	d.delayScheduler.wakeAfter(rd, leaderLeasePollInterval)
 	return true
 }
 
@@ -60,7 +60,7 @@ func checkCancel(p *partition, seq ledger.Sequence, m *storedMessage) *port.Refu
 			retry = port.NewRefusal(protocol.CodeBackpressure, "the outcome of an attempt is being stored: retry")
 		case !rd.cur.Recorded():
 			retry = port.NewRefusal(protocol.CodeBackpressure, "a group of the topic is being created or reset: retry")
-		case !done && rd.mayRunEarlierAttempt(seq) && !m.isFarFromDue(rd.loop.wallMs):
+		case !done && rd.earlierAttemptMayBeRunning(seq) && !m.isFarFromDue(rd.loop.wallMs):
 			retry = port.NewRefusal(protocol.CodeBackpressure, "the leader has just changed or restarted, "+
 				"and a consumer may still be running the message: retry in a few seconds")
 		}
@@ -96,11 +96,11 @@ func (rd *groupReader) skipIfWaiting(seq ledger.Sequence) {
 // skipCancelledWaiters calls skipIfWaiting for every cancelled message that is still waiting after recovery. A
 // cancellation commits before the skips that it causes, so a crash can lose those skips.
 func (rd *groupReader) skipCancelledWaiters() {
-	if !rd.loop.jobs.marks.hasMarks() {
+	if !rd.loop.pubOnceAndCancel.cancelMarks.hasCancellations() {
 		return
 	}
 	for seq := range ledger.WaitlistOf(rd.cur).All() {
-		if rd.cancelMarkOf(seq) == marked {
+		if rd.cancelStateOf(seq) == cancelCommitted {
 			rd.skipIfWaiting(seq)
 		}
 	}
@@ -110,6 +110,6 @@ func (rd *groupReader) skipCancelledWaiters() {
 func (o *frameOffer) endBeforeCancelled(rd *groupReader) {
 	if !mutant.Is("cancelled-sent-in-frame") {
 		limit := &o.ledgerAndPullLimit
-		limit.count = rd.loop.jobs.marks.countUnmarked(rd.part, o.seq, limit.count)
+		limit.count = rd.loop.pubOnceAndCancel.cancelMarks.countUncancelled(rd.part, o.seq, limit.count)
 	}
 }

@@ -21,7 +21,7 @@ func TestCancel_NoGroupGetsTheMessageAndItsIDIsFree(t *testing.T) {
 	if n := r.s.JobStats().Cancellations; n != 2 {
 		t.Errorf("%d cancellations are counted, want 2", n)
 	}
-	r.d.checkpoint(r.d.ledger)
+	r.d.saveCursorCheckpoint(r.d.ledger)
 	r.restart()
 	r.cancel("a", 0, nil)
 	r.wantOutcomes(r.ask(onceRequestOf(0, "a", "b", "c")), storedAs(4), duplicateOf(2), storedAs(5))
@@ -57,7 +57,7 @@ func TestCancel_ARefusalChangesNothing(t *testing.T) {
 	r.cancel("a", 0, protocol.CodeBackpressure)
 	r.cancel("a", 0, protocol.CodeMessageFinished)
 	r.publishOnce("a", 0, duplicateOf(1))
-	if r.d.jobs.marks.hasMarks() {
+	if r.d.pubOnceAndCancel.cancelMarks.hasCancellations() {
 		t.Error("a message is marked")
 	}
 	r.addGroup(jobsGroup+1, protocol.StartEarliest)
@@ -89,7 +89,7 @@ func TestCancel_AWaitingRetryReleasesItsKey(t *testing.T) {
 
 func TestCancel_DelayedMessagesInTheWindowAndInSpans(t *testing.T) {
 	r := newOnceRig(t, plainQueue)
-	r.d.delays.limits = tinyTimerLimits
+	r.d.delayScheduler.limits = tinyDelayLimits
 	for seq := uint64(1); seq <= 6; seq++ {
 		r.publishOnce(fmt.Sprint(seq), time.Minute, storedAs(seq))
 	}
@@ -110,7 +110,7 @@ func TestCancel_WaitsForTheMembersOfAnEarlierLeader(t *testing.T) {
 	r.publishOnce("due", 0, storedAs(1))
 	r.publishOnce("later", time.Minute, storedAs(2))
 	r.restart()
-	r.s.groups[jobsGroup].disconnected.rejoinDeadline = r.now + rejoinTimeout
+	r.s.groups[jobsGroup].disconnectedMembers.rejoinDeadline = r.now + rejoinTimeout
 	r.cancel("due", 0, protocol.CodeBackpressure)
 	r.cancel("later", 0, nil)
 	r.pass(rejoinTimeout)
@@ -129,10 +129,10 @@ func TestCancel_ALeaderWithoutAQuorumHoldsBackWhatAnotherMayCancel(t *testing.T)
 	holdsLease := func() bool { return leased }
 	r.s.cfg.Replica = new(Replica)
 	r.s.cfg.Replica.HoldsLease.Store(&holdsLease)
-	r.pass(quorumPollInterval)
+	r.pass(leaderLeasePollInterval)
 	r.wantJobs(w.fakeClient)
 	leased = true
-	r.pass(quorumPollInterval)
+	r.pass(leaderLeasePollInterval)
 	r.wantJobs(w.fakeClient, 1)
 }
 
@@ -156,7 +156,7 @@ func TestCancel_WithoutAQuorumOnlyGroupsThatReadAPlainLogContinue(t *testing.T) 
 		if !c.continues {
 			r.wantJobs(member)
 			r.s.SetState(State{Epoch: r.epoch})
-			r.pass(quorumPollInterval)
+			r.pass(leaderLeasePollInterval)
 		}
 		r.wantJobs(member, 1)
 	}
@@ -167,7 +167,7 @@ func TestCancel_ALostMessageDoesNotCancelItsSuccessor(t *testing.T) {
 	r.publishN(0, 2, 1)
 	r.cancel("", 1, nil)
 	r.cancel("", 2, nil)
-	r.store.records[0], r.d.partition(rigTopic, 0).Last = r.store.records[0][:1], 1
+	r.store.records[0], r.d.ensurePartition(rigTopic, 0).Last = r.store.records[0][:1], 1
 	r.restart()
 	w := r.workers(1, 16)[0]
 	r.publishN(0, 1, 1)
@@ -176,33 +176,33 @@ func TestCancel_ALostMessageDoesNotCancelItsSuccessor(t *testing.T) {
 
 func TestCancel_AFullTableRefusesUntilRetentionFreesARow(t *testing.T) {
 	r := newOnceRig(t, plainQueue)
-	r.publish(0, make([][]byte, marksPerRow)...)
+	r.publish(0, make([][]byte, sequencesPerCancelRow)...)
 	r.fillTable(ledger.CancelTable, rigTopic, 1, maxCancelRows-1, make([]byte, ledger.CancelValueBytes))
 	r.cancel("", 1, nil)
 	r.cancel("", 9, nil)
 	r.s.SetFirstSequence(rigTopic, 0, 9)
 	r.pass(rowSweepInterval)
-	r.cancel("", marksPerRow, protocol.CodeQuotaExceeded)
+	r.cancel("", sequencesPerCancelRow, protocol.CodeQuotaExceeded)
 	r.s.SetFirstSequence(rigTopic, 0, 10)
 	r.pass(rowSweepInterval)
-	r.cancel("", marksPerRow, nil)
+	r.cancel("", sequencesPerCancelRow, nil)
 }
 
 func TestCancelMarks_CountUpToTheNextMark(t *testing.T) {
 	r := newOnceRig(t, plainQueue)
-	r.publish(0, make([][]byte, 4*marksPerRow)...)
-	for _, seq := range []uint64{7, 8, 21, marksPerRow - 1, 3 * marksPerRow} {
+	r.publish(0, make([][]byte, 4*sequencesPerCancelRow)...)
+	for _, seq := range []uint64{7, 8, 21, sequencesPerCancelRow - 1, 3 * sequencesPerCancelRow} {
 		r.cancel("", seq, nil)
 	}
 	r.askCancel("", 500)
 	const limit = 1500
-	marks, p, want := &r.d.jobs.marks, r.d.partition(rigTopic, 0), uint32(limit)
+	marks, p, want := &r.d.pubOnceAndCancel.cancelMarks, r.d.ensurePartition(rigTopic, 0), uint32(limit)
 	for seq := ledgerSeq(p.Last); seq > 0; seq-- {
 		want = min(want+1, limit)
-		if marks.stateOf(p, seq) != unmarked {
+		if marks.stateOf(p, seq) != notCancelled {
 			want = 0
 		}
-		if got := marks.countUnmarked(p, seq, limit); got != want {
+		if got := marks.countUncancelled(p, seq, limit); got != want {
 			t.Fatalf("%d messages from %d on are unmarked, want %d", got, seq, want)
 		}
 	}

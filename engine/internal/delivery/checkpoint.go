@@ -12,21 +12,21 @@ const minBackgroundCopyBytes = 256 << 10
 
 // saveCursorCheckpoint saves a snapshot of the cursors and tables, so that recovery need not replay the records before
 // it.
-func (d *Loop) checkpoint(l *ledgerLog) {
-	if !l.mayCheckpoint(&d.s.state) {
+func (d *Loop) saveCursorCheckpoint(l *ledgerLog) {
+	if !l.mayCheckpoint(&d.service.state) {
 		return
 	}
-	head, shared := l.book.SplitSnapshot(l.checkpointBuffer.take(l.lastEncodedBytes()), d.leaseNow, d.wallMs)
-	l.lastPackedBytes = l.book.PackedBytes()
+	head, shared := l.stateMachine.SplitSnapshot(l.checkpointBuffer.take(l.lastEncodedBytes()), d.leaseNow, d.wallMs)
+	l.lastPackedBytes = l.stateMachine.PackedBytes()
 	l.lastSnapshotBytes = len(head) + l.lastPackedBytes
 	l.bytesSinceCheckpoint, l.recordsSinceCheckpoint = 0, 0
-	position := l.lastApplied
+	position := l.lastAppliedSeq
 	l.unsavedCheckpointSeq = position
 	save := func(data []byte) {
 		// Save this checkpoint only if no later one was started during the copy.
-		if l.unsavedCheckpointSeq == position && l.mayCheckpoint(&d.s.state) {
+		if l.unsavedCheckpointSeq == position && l.mayCheckpoint(&d.service.state) {
 			l.unsavedCheckpointSeq = 0
-			d.s.cfg.Store.SaveSnapshot(l.journal, wal.SnapshotCursors, uint64(position), data)
+			d.service.cfg.Store.SaveSnapshot(l.journal, wal.SnapshotCursors, uint64(position), data)
 		}
 	}
 	if l.lastPackedBytes < minBackgroundCopyBytes || l.closing {
@@ -40,7 +40,7 @@ func (d *Loop) checkpoint(l *ledgerLog) {
 }
 
 func (l *ledgerLog) mayCheckpoint(st *State) bool {
-	return l.err == nil && !st.MetadataQuarantined && !l.copyInProgress
+	return l.fatalErr == nil && !st.MetadataQuarantined && !l.copyInProgress
 }
 
 // lastEncodedBytes returns the size of the last checkpoint without the ledger's packed tables (ledger.PackedTable),

@@ -70,7 +70,7 @@ func TestDelivery_LedgerIsBoundedByUnfinishedMessages(t *testing.T) {
 	if checkpoints > 0 {
 		t.Fatal("too few checkpoints")
 	}
-	r.d.checkpoint(r.d.ledger)
+	r.d.saveCursorCheckpoint(r.d.ledger)
 	last := r.store.snapshots[len(r.store.snapshots)-1]
 	if most := 256 + 64*(left+batch); max(len(last), largest) > most {
 		t.Fatalf("a checkpoint has %d bytes, want at most %d for %d open messages", max(len(last), largest), most, left)

@@ -6,12 +6,12 @@ func TestCheckpointBuffer_HandsOverPreparedMemoryOnce(t *testing.T) {
 	const size = minPreparedBufferBytes
 	var c checkpointBuffer
 	c.prepare(size - 1)
-	if c.prepared != nil {
+	if c.preparedBuffer != nil {
 		t.Fatal("memory is prepared for a small checkpoint")
 	}
 	c.prepare(size)
-	prepared := <-c.prepared
-	c.prepared <- prepared
+	prepared := <-c.preparedBuffer
+	c.preparedBuffer <- prepared
 	c.prepare(size)
 	for _, want := range []bool{true, false} {
 		b := c.take(size)

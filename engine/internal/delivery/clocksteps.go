@@ -15,7 +15,7 @@ const (
 
 // clockJumpDetector detects jumps of the wall clock relative to the monotonic clock. Suspending the machine also counts
 // as a jump, because the monotonic clock stops meanwhile.
-type stepDetector struct {
+type clockJumpDetector struct {
 	// wallClockOffset is the wall clock minus the monotonic clock, as of the last jump. It is 0 before the first
 	// reading.
 	wallClockOffset time.Duration
@@ -23,7 +23,7 @@ type stepDetector struct {
 
 // readAndDetectJump reads the clocks into t, and returns how far the wall clock has jumped since the last call. The
 // result is always 0 unless Clock.FollowWallClockJumps is set.
-func (s *stepDetector) readAndDetectStep(c *Clock, t *turnTime) (step time.Duration) {
+func (s *clockJumpDetector) readAndDetectJump(c *Clock, t *turnTime) (step time.Duration) {
 	for retries := 0; ; retries++ {
 		t.monotonicNow, t.leaseNow, t.wallMs = c.Read()
 		step = time.Duration(t.wallMs)*time.Millisecond - t.monotonicNow - s.wallClockOffset

@@ -18,15 +18,15 @@ import (
 // IsHiddenTopic reports whether a topic is one of those in which the broker keeps parcels. Clients cannot see them.
 func IsHiddenTopic(topic string) bool { return topic == TimerTopic || topic == compact.ParcelTopic }
 
-const leaderOnlyText = "only the leader serves a compacted topic: use the leader"
+const compactedLeaderOnlyText = "only the leader serves a compacted topic: use the leader"
 
 func newCompactor(d *Loop) *compact.Store {
-	cfg, disks := &d.s.cfg, port.DisksOf(d.s.cfg.Journals)
+	cfg, disks := &d.service.cfg, port.DisksOf(d.service.cfg.Journals)
 	// The shards do not exist yet when this runs, so the budget is looked up on first use.
 	budget := sync.OnceValue(func() *throttle.Budget { return &disks.IOBudgets(d.journal).Compaction })
 	return compact.NewStore(compact.Config{
-		Ledger: &d.tables, UsesTestLimits: cfg.UsesTestLimits, RateLimiter: budget,
-		Read:               d.s.submitRead,
+		Ledger: &d.tableWriter, UsesTestLimits: cfg.UsesTestLimits, RateLimiter: budget,
+		Read:               d.service.submitRead,
 		MayStoreTimeBounds: func() bool { return d.topics.FeatureLevel() >= feature.TimeIndex.Level },
 		Now:                func() time.Duration { return d.monotonicNow },
 		FreeSpace:          func() port.DiskSpace { return disks.FreeSpace(d.journal) },
@@ -41,7 +41,7 @@ func (d *Loop) compactedAheadOfMetadata(p *partition, incarnation uint64) bool {
 	if p.First <= max(p.TrimmedBefore, 1) {
 		return false
 	}
-	for row := range compact.Rows(&d.tables) {
+	for row := range compact.Rows(&d.tableWriter) {
 		if row.Topic == p.topic && row.Partition == p.id && row.Incarnation == incarnation {
 			return true
 		}
@@ -50,9 +50,9 @@ func (d *Loop) compactedAheadOfMetadata(p *partition, incarnation uint64) bool {
 }
 
 // compactionGroupsView implements compact.GroupProgress.
-type partitionGroups struct{ *partition }
+type compactionGroupsView struct{ *partition }
 
-func (g partitionGroups) OldestUnfinished() (seq wal.Sequence, group uint16) {
+func (g compactionGroupsView) OldestUnfinished() (seq wal.Sequence, group uint16) {
 	seq = g.Last + 1
 	for _, rd := range g.readers {
 		next := wal.Sequence(rd.cur.Floor()) + 1
@@ -66,14 +66,14 @@ func (g partitionGroups) OldestUnfinished() (seq wal.Sequence, group uint16) {
 	return seq, group
 }
 
-func (g partitionGroups) Expire() {
+func (g compactionGroupsView) Expire() {
 	for _, rd := range g.readers {
-		rd.loop.delays.dropRemovedMessages(rd)
+		rd.loop.delayScheduler.dropRemovedMessages(rd)
 	}
 }
 
 // Compaction gives access to the compacted topics of a leader. Its methods require a pause.
-type Compaction struct{ s *Service }
+type Compaction struct{ service *Service }
 
 // Compaction returns the interface through which the coordinator manages compacted topics.
 func (s *Service) Compaction() Compaction { return Compaction{s} }
@@ -87,7 +87,7 @@ func (c Compaction) loadParcels(meta *metadata.State) {
 			c.Partitions(t.ID)
 		}
 	}
-	for _, d := range c.s.loops {
+	for _, d := range c.service.loops {
 		if err := d.compactor.LoadParcels(); err != nil {
 			d.failLedger(d.ledger, fmt.Errorf("journal %d: %w", d.journal, err))
 		}
@@ -97,31 +97,31 @@ func (c Compaction) loadParcels(meta *metadata.State) {
 // UseParcelTopic tells each loop's compactor which partition of the hidden topic compact.ParcelTopic holds its parcels. id is
 // the id of that topic.
 func (c Compaction) UseParcelTopic(id uint16) {
-	t, _ := c.s.cfg.Topics.Topic(id)
+	t, _ := c.service.cfg.Topics.Topic(id)
 	for i := range t.Partitions {
-		p := c.s.partition(id, i)
-		c.s.loops[p.journal].compactor.SetParcelLog(&t, &p.Partition)
+		p := c.service.ensurePartition(id, i)
+		c.service.loops[p.journal].compactor.SetParcelLog(&t, &p.Partition)
 	}
 }
 
 // Partitions returns the partitions of a compacted topic, by number. If a topic was deleted, call ForgetDeletedTopics
 // first.
 func (c Compaction) Partitions(topic uint16) []*compact.Partition {
-	t, _ := c.s.cfg.Topics.Topic(topic)
+	t, _ := c.service.cfg.Topics.Topic(topic)
 	list := make([]*compact.Partition, t.Partitions)
 	for i := range t.Partitions {
-		p := c.s.partition(topic, i)
-		if p.compacted == nil {
-			p.compacted = c.s.loops[p.journal].compactor.AddPartition(&t, i, &p.Partition, partitionGroups{p})
+		p := c.service.ensurePartition(topic, i)
+		if p.compactionState == nil {
+			p.compactionState = c.service.loops[p.journal].compactor.AddPartition(&t, i, &p.Partition, compactionGroupsView{p})
 		}
-		list[i] = p.compacted
+		list[i] = p.compactionState
 	}
 	return list
 }
 
 // ForgetDeletedTopics drops the parcels of deleted topics.
 func (c Compaction) ForgetDeletedTopics() {
-	for _, d := range c.s.loops {
+	for _, d := range c.service.loops {
 		d.compactor.ForgetDeletedTopics()
 	}
 }
@@ -129,8 +129,8 @@ func (c Compaction) ForgetDeletedTopics() {
 // ParcelTopicTrimTargets returns the sequences to which the partitions of compact.ParcelTopic may be trimmed. Call
 // UseParcelTopic first.
 func (c Compaction) ParcelTopicTrimTargets() (found []wal.Beginning) {
-	for _, d := range c.s.loops {
-		if d.ledger.err == nil {
+	for _, d := range c.service.loops {
+		if d.ledger.fatalErr == nil {
 			found = append(found, d.compactor.ReclaimParcelLog())
 		}
 	}
@@ -145,12 +145,12 @@ func (c Compaction) ParcelTopicTrimTargets() (found []wal.Beginning) {
 // due.
 func (c Compaction) CheckNoDelayedMessages(t *metadata.Topic) error {
 	for i := range t.Partitions {
-		p := c.s.knownPartition(t.ID, i)
+		p := c.service.existingPartition(t.ID, i)
 		if p == nil {
 			continue
 		}
 		deferred := func(rd *groupReader) bool { return rd.cur.Stats().Deferred > 0 }
-		if len(p.parcels) > 0 || p.delaySummary.countNotDue(p.effectiveFirst(), c.s.loops[p.journal].wallMs) > 0 ||
+		if len(p.parcels) > 0 || p.delaySummary.countNotDue(p.firstSeqAfterPendingTrim(), c.service.loops[p.journal].wallMs) > 0 ||
 			slices.ContainsFunc(p.readers, deferred) {
 			return fmt.Errorf("topic %.64q has delayed messages in partition %d, so it cannot be compacted: "+
 				"wait until they are delivered and have expired, or purge the topic: %w", t.Name, i, protocol.CodeInvalidTopic)
@@ -163,23 +163,23 @@ func (c Compaction) CheckNoDelayedMessages(t *metadata.Topic) error {
 // bound the parcels stay, and the purge only raises the partition's start. The caller must call the returned function
 // once, when its own work has ended. When that call and all deletions are complete, done is called with the first
 // error.
-func (c Compaction) purge(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) func(error) {
+func (c Compaction) purgeParcels(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) func(error) {
 	if !t.Settings.Compacted() {
 		return done
 	}
-	finish := doneAfterNCalls(len(bounds)+len(c.s.loops)+1, done)
+	finish := doneAfterNCalls(len(bounds)+len(c.service.loops)+1, done)
 	for _, b := range bounds {
-		p, before := c.s.knownPartition(t.ID, b.Partition), wal.Sequence(b.Before)
-		if p != nil && p.compacted != nil && before >= p.First && before > max(p.RemovedBefore, 1) {
-			p.compacted.Purge(func(err error) {
-				partitionGroups{p}.Expire()
+		p, before := c.service.existingPartition(t.ID, b.Partition), wal.Sequence(b.Before)
+		if p != nil && p.compactionState != nil && before >= p.First && before > max(p.RemovedBefore, 1) {
+			p.compactionState.Purge(func(err error) {
+				compactionGroupsView{p}.Expire()
 				finish(err)
 			})
 		} else {
 			finish(nil)
 		}
 	}
-	for _, d := range c.s.loops {
+	for _, d := range c.service.loops {
 		d.compactor.DeleteDroppedRows(finish)
 	}
 	return finish
@@ -197,20 +197,20 @@ func (c Compaction) prepareTrim(e *wal.Expiry, done func([]wal.Beginning)) {
 				b.First = min(b.First, r.First)
 			}
 		}
-		p := c.s.partition(e.Topic, b.Partition)
-		if unfinished, _ := (partitionGroups{p}).OldestUnfinished(); b.First <= p.First || (e.KeepDelayed &&
+		p := c.service.ensurePartition(e.Topic, b.Partition)
+		if unfinished, _ := (compactionGroupsView{p}).OldestUnfinished(); b.First <= p.First || (e.KeepDelayed &&
 			unfinished < b.First) {
 			continue
 		}
-		if p.compacted != nil {
-			if p.compacted.IsCommittingTrim() {
+		if p.compactionState != nil {
+			if p.compactionState.IsCommittingTrim() {
 				continue
 			}
-			p.compacted.DropAllParcels()
+			p.compactionState.DropAllParcels()
 		}
 		found = append(found, b)
 	}
-	c.s.loopOf(e.Topic, e.Found[0].Partition).compactor.DeleteDroppedRows(func(err error) {
+	c.service.loopOf(e.Topic, e.Found[0].Partition).compactor.DeleteDroppedRows(func(err error) {
 		if err != nil {
 			found = nil // the parcels may still exist, so newer messages must not be removed before them
 		}

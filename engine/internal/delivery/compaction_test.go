@@ -17,7 +17,7 @@ func TestFetch_AFollowerRefusesAPartitionThatIsCompactedAheadOfItsMetadata(t *te
 	const compactedParcels ledger.TableID = 7
 	var row ledger.Changes // of message 1 of partition 0, with weight 1, in record 1
 	row.Put(compactedParcels, []byte{1: rigTopic, 11: 1}, []byte{15: 1, 27: 1, 59: 1})
-	if err := r.s.ReplayLedgerRecord(0, &wal.Record{Sequence: r.d.ledger.lastApplied + 1, Value: row.Bytes()}); err != nil {
+	if err := r.s.ReplayLedgerRecord(0, &wal.Record{Sequence: r.d.ledger.lastAppliedSeq + 1, Value: row.Bytes()}); err != nil {
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {
@@ -25,9 +25,9 @@ func TestFetch_AFollowerRefusesAPartitionThatIsCompactedAheadOfItsMetadata(t *te
 		first     wal.Sequence
 		refused   bool
 	}{{0, 1, false}, {0, 50, true}, {1, 50, false}} {
-		r.d.partition(rigTopic, tc.partition).First = tc.first
+		r.d.ensurePartition(rigTopic, tc.partition).First = tc.first
 		_, refusal := r.d.readablePartition(nil, rigTopic, 0, tc.partition, protocol.NodeFollowing)
-		if refused := refusal != nil; refused != tc.refused || (refused && refusal.Text != leaderOnlyText) {
+		if refused := refusal != nil; refused != tc.refused || (refused && refusal.Text != compactedLeaderOnlyText) {
 			t.Errorf("%+v: the refusal is %v", tc, refusal)
 		}
 	}

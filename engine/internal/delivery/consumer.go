@@ -23,12 +23,12 @@ type consumer struct {
 	isProxy           bool // a copy of sub.IsProxy that any loop may read without holding mu
 	// heldLeaseCount counts the consumer's leases. A lease that has ended is still counted until its loop calls
 	// subtractEndedLeases.
-	heldLeases      atomic.Int32
+	heldLeaseCount  atomic.Int32
 	deliveryCadence deliveryCadence
 	// suspectScheduler decides when suspect messages are sent. The members of a work queue share one scheduler, and any
 	// other consumer has its own.
-	suspects      *suspectScheduler
-	suspectPeriod suspectPeriod
+	suspectScheduler *suspectScheduler
+	suspectPeriod    suspectPeriod
 
 	// mu guards the fields below. It also guards the fields of groupReader that link this consumer's readers into
 	// readyReaders and creditWaiters.
@@ -51,11 +51,11 @@ type consumer struct {
 	// reservingCreditSince is when the other readers began to wait for starvedReader, or 0. lastCreditAt is the time of
 	// the latest CREDIT.
 	reservingCreditSince, lastCreditAt time.Duration
-	faultyReaderCount                  int                    // how many of its readers cannot read
-	loadingReaderCount                 int                    // how many of its readers wait for the disk
-	pulls                              [maxWaitingPulls]*pull // the waiting PULLs, oldest first
-	pullSlots                          [maxWaitingPulls]pull  // the storage that pulls points into
-	inSendQueue                        bool                   // it is in a loop's sendQueue, or on its way there
+	faultyReaderCount                  int                           // how many of its readers cannot read
+	loadingReaderCount                 int                           // how many of its readers wait for the disk
+	pulls                              [maxWaitingPulls]*waitingPull // the waiting PULLs, oldest first
+	pullSlots                          [maxWaitingPulls]waitingPull  // the storage that pulls points into
+	inSendQueue                        bool                          // it is in a loop's sendQueue, or on its way there
 	// congested is set while the connection has too much unsent data. It is cleared when the connection becomes
 	// writable, or when a PULL has to end.
 	congested bool
@@ -75,14 +75,14 @@ func (con *consumer) acceptsMessages() bool {
 // waiting message is larger than the whole credit window, it is the first reader that waits for credit. Otherwise it is
 // nil.
 func (con *consumer) nextReader() *groupReader {
-	if con.readyReaders.n == 0 && len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes > con.credit.windowBytes {
+	if con.readyReaders.length == 0 && len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes > con.credit.windowBytes {
 		return con.creditWaiters[0]
 	}
 	return con.readyReaders.head
 }
 
 // waitingPull is a PULL request that waits for its response.
-type pull struct {
+type waitingPull struct {
 	con       *consumer
 	requestID uint64
 	maxMsgs   uint32 // 0 means that only credit limits the count
@@ -91,8 +91,8 @@ type pull struct {
 	sentMsgs                      uint32
 	deadline                      time.Duration // the monotonic time at which the PULL stops waiting
 	// diskDeadline replaces deadline if the PULL has no message by then and a disk read is in progress.
-	diskDeadline time.Duration
-	expired      bool
+	diskDeadline   time.Duration
+	deadlinePassed bool
 	// extendedForDiskRead is set once diskDeadline applies. The PULL then ends as soon as it has a message.
 	extendedForDiskRead bool
 	interrupted         bool        // a later request has arrived, so the PULL stops waiting
@@ -103,10 +103,10 @@ type pull struct {
 // credit is what a subscription may still receive. Each message reduces it, and only CREDIT raises it, never above the
 // window. A batch may exceed the available credit. The excess is debt, which is repaid first when credit is returned.
 type credit struct {
-	windowCount, availableCount uint32
-	windowBytes, availableBytes uint64
-	debt                        creditAmount
-	setRequestCount             uint64 // the number of CREDIT SETs so far
+	windowMessages, availableMessages uint32
+	windowBytes, availableBytes       uint64
+	debt                              creditAmount
+	setRequestCount                   uint64 // the number of CREDIT SETs so far
 }
 
 // maxCreditBytes bounds the window in bytes.
@@ -114,23 +114,23 @@ const maxCreditBytes = 64 << 20
 
 // newCredit returns a window that is fully available.
 func newCredit(count uint32, bytes uint64) credit {
-	return credit{windowCount: count, availableCount: count, windowBytes: bytes, availableBytes: bytes}
+	return credit{windowMessages: count, availableMessages: count, windowBytes: bytes, availableBytes: bytes}
 }
 
 // resetWindow replaces the credit window, forgives any debt and makes the whole window available.
-func (k *credit) set(count uint16, bytes uint32) (grantedCount uint16, grantedBytes uint32) {
-	k.windowCount, k.windowBytes = uint32(count), min(uint64(bytes), maxCreditBytes)
-	k.availableCount, k.availableBytes = k.windowCount, k.windowBytes
+func (k *credit) resetWindow(count uint16, bytes uint32) (grantedCount uint16, grantedBytes uint32) {
+	k.windowMessages, k.windowBytes = uint32(count), min(uint64(bytes), maxCreditBytes)
+	k.availableMessages, k.availableBytes = k.windowMessages, k.windowBytes
 	k.debt = creditAmount{}
 	k.setRequestCount++
 	return count, uint32(k.windowBytes)
 }
 
 // giveBack gives credit back, up to the window, and returns how much of it was accepted.
-func (k *credit) add(count uint16, bytes uint32) (grantedCount uint16, grantedBytes uint32) {
-	n := min(uint32(count), k.windowCount-k.availableCount+k.debt.count)
+func (k *credit) giveBack(count uint16, bytes uint32) (grantedCount uint16, grantedBytes uint32) {
+	n := min(uint32(count), k.windowMessages-k.availableMessages+k.debt.count)
 	b := min(uint64(bytes), k.windowBytes-k.availableBytes+k.debt.bytes)
-	k.availableCount += n
+	k.availableMessages += n
 	k.availableBytes += b
 	k.charge(creditAmount{})
 	return uint16(n), uint32(b)
@@ -139,16 +139,16 @@ func (k *credit) add(count uint16, bytes uint32) (grantedCount uint16, grantedBy
 // resize changes how many messages the window allows. Messages whose credit has not been returned still count against
 // the new window, and any excess becomes debt.
 func (k *credit) resize(count uint16) {
-	outstanding := k.windowCount - k.availableCount + k.debt.count
-	k.windowCount, k.availableCount, k.debt.count = uint32(count), uint32(count), 0
+	outstanding := k.windowMessages - k.availableMessages + k.debt.count
+	k.windowMessages, k.availableMessages, k.debt.count = uint32(count), uint32(count), 0
 	k.charge(creditAmount{count: outstanding})
 }
 
 // charge deducts cost and any earlier debt from the credit. What the credit does not cover becomes debt.
 func (k *credit) charge(cost creditAmount) {
 	owed := creditAmount{k.debt.count + cost.count, k.debt.bytes + cost.bytes}
-	paid := creditAmount{min(owed.count, k.availableCount), min(owed.bytes, k.availableBytes)}
-	k.availableCount, k.availableBytes = k.availableCount-paid.count, k.availableBytes-paid.bytes
+	paid := creditAmount{min(owed.count, k.availableMessages), min(owed.bytes, k.availableBytes)}
+	k.availableMessages, k.availableBytes = k.availableMessages-paid.count, k.availableBytes-paid.bytes
 	k.debt = creditAmount{owed.count - paid.count, owed.bytes - paid.bytes}
 }
 
@@ -156,10 +156,10 @@ func (k *credit) charge(cost creditAmount) {
 func (k *credit) toCreditResult(grantedCount uint16, grantedBytes uint32) protocol.CreditResult {
 	return protocol.CreditResult{
 		GrantedCount: grantedCount, GrantedBytes: grantedBytes,
-		OutstandingCount: uint16(k.windowCount - k.availableCount), OutstandingBytes: uint32(k.windowBytes - k.availableBytes),
+		OutstandingCount: uint16(k.windowMessages - k.availableMessages), OutstandingBytes: uint32(k.windowBytes - k.availableBytes),
 		CreditEpoch: k.setRequestCount,
 	}
 }
 
-func (p *pull) Before(o *pull) bool { return p.deadline < o.deadline }
-func (p *pull) Moved(place int)     { p.heapIndex = place }
+func (p *waitingPull) Before(o *waitingPull) bool { return p.deadline < o.deadline }
+func (p *waitingPull) Moved(place int)            { p.heapIndex = place }

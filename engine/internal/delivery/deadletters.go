@@ -51,10 +51,10 @@ const (
 type deadLetterState uint8
 
 const (
-	deadLetterQueued          deadLetterState = iota // in its group's queue, or in deadLetterWriter.readRetryTimers
-	deadLetterAwaitsExhausted                        // its EXHAUSTED ledger entry is not committed yet
-	deadLetterReading                                // the message is being read from disk
-	deadLetterProposed                               // the dead letter is proposed
+	deadLetterQueued             deadLetterState = iota // in its group's queue, or in deadLetterWriter.readRetryTimers
+	deadLetterAwaitsLedgerCommit                        // its EXHAUSTED ledger entry is not committed yet
+	deadLetterReading                                   // the message is being read from disk
+	deadLetterProposed                                  // the dead letter is proposed
 	deadLetterFinished
 )
 
@@ -92,9 +92,9 @@ type deadLetterQueue struct {
 	creatingTopic   bool       // the topic is being created
 	inQueuedGroups  bool       // in deadLetterWriter.queuedGroups
 
-	retryAt, backoff time.Duration
-	lastWriteFailed  bool // the latest attempt to write a dead letter failed
-	writeFailures    uint64
+	retryAt, backoff  time.Duration
+	lastWriteFailed   bool // the latest attempt to write a dead letter failed
+	writeFailureCount uint64
 
 	// possiblyWritten are the queued dead letters that an earlier leader may have written already. The dead-letter
 	// topic is searched for them first. The sequences from nextSearchSeq to lastSearchSeq remain to be searched.
@@ -117,7 +117,7 @@ type deadLetterWriter struct {
 	unflushedJournals *unflushedJournals
 	reads             *logread.Store
 	replies           *responder
-	pause             *pauseRequest
+	pauseRequester    *pauseRequester
 	expander          *logread.BatchExpander
 	builder           *batch.Builder
 
@@ -177,7 +177,7 @@ func (x *deadLetterWriter) onExhausted(e *ledger.Exhausted) {
 		// A dead letter for this message is already being written, from before the cursor was rewound. Its commit
 		// finishes the message.
 	default:
-		x.start(&deadLetter{rd: rd, seq: e.Sequence, failedAttempts: e.Failures, reason: e.Reason})
+		x.startDeadLetter(&deadLetter{rd: rd, seq: e.Sequence, failedAttempts: e.Failures, reason: e.Reason})
 	}
 }
 
@@ -205,13 +205,13 @@ func (x *deadLetterWriter) onExhaustedCommitted(p *ledger.Parked) {
 	// written already.
 	l := &deadLetter{rd: rd, seq: p.Sequence, failedAttempts: p.Failures, reason: p.Reason, searchAfterSeq: after,
 		needsSearch: true}
-	x.start(l)
+	x.startDeadLetter(l)
 	if q := x.queueOf(rd.group); !mutant.Is("letter-written-twice") {
 		q.possiblyWritten = append(q.possiblyWritten, l)
 	}
 }
 
-func (x *deadLetterWriter) start(l *deadLetter) {
+func (x *deadLetterWriter) startDeadLetter(l *deadLetter) {
 	if l.rd.deadLetters == nil {
 		l.rd.deadLetters = make(map[ledger.Sequence]*deadLetter)
 	}
@@ -250,7 +250,7 @@ func (x *deadLetterWriter) tick(now time.Duration) time.Duration {
 	// operation move to the end of the list.
 	for _, g := range x.queuedGroups {
 		q, active := x.queueOf(g), x.operationsInFlight
-		next = earliest(next, x.tickGroup(g, q, now))
+		next = earlierDeadline(next, x.tickGroup(g, q, now))
 		switch {
 		case q.Len() == 0:
 			q.inQueuedGroups = false
@@ -282,7 +282,7 @@ func (x *deadLetterWriter) tickGroup(g *groupDelivery, q *deadLetterQueue, now t
 		switch {
 		case len(q.possiblyWritten) == 0 && x.proposedBytes < maxProposedDeadLetterBytes:
 			x.advanceLetter(q.Pop(), q)
-		case len(q.possiblyWritten) > 0 && x.pause.Exclusive():
+		case len(q.possiblyWritten) > 0 && x.pauseRequester.Exclusive():
 			x.searchPossiblyWritten(g, q)
 		default:
 			return 0
@@ -299,7 +299,7 @@ func (x *deadLetterWriter) tickGroup(g *groupDelivery, q *deadLetterQueue, now t
 func (x *deadLetterWriter) advanceLetter(l *deadLetter, q *deadLetterQueue) {
 	switch cur := l.rd.cur; {
 	case l.state == deadLetterFinished:
-	case x.ledger.err != nil:
+	case x.ledger.fatalErr != nil:
 		x.finish(l, protocol.CodeInternal)
 	case cur.Parked(l.seq):
 		// The EXHAUSTED ledger entry was committed earlier, before a retry or a recovery, so go on to read the message.
@@ -307,7 +307,7 @@ func (x *deadLetterWriter) advanceLetter(l *deadLetter, q *deadLetterQueue) {
 		x.readAndPropose(l)
 	case cur.Park(l.seq, ledger.Sequence(q.targetPartition.lastDeadLetterSeq.Load())):
 		x.operationsInFlight++
-		l.state = deadLetterAwaitsExhausted
+		l.state = deadLetterAwaitsLedgerCommit
 	default:
 		x.finish(l, 0) // the cursor was reset, so the message no longer needs a dead letter
 	}
@@ -325,19 +325,19 @@ func (x *deadLetterWriter) backOff(g *groupDelivery, reason string) {
 	for i := range q.Len() {
 		x.respondToNacks(*q.At(i), protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 	}
-	q.writeFailures++
-	if q.writeFailures&(q.writeFailures-1) == 0 {
+	q.writeFailureCount++
+	if q.writeFailureCount&(q.writeFailureCount-1) == 0 {
 		x.log.Error("dead-letter write failed; keeping the message and retrying", logevent.DeadLetterWriteFailed.Attr(),
 			slog.String("topic", g.deadLetterTopic), slog.String("reason", reason),
 			slog.Duration("again_in", q.backoff),
-			slog.Int("waiting", q.Len()), slog.Uint64("refusals", q.writeFailures))
+			slog.Int("waiting", q.Len()), slog.Uint64("refusals", q.writeFailureCount))
 	}
 }
 
 // finish ends the work on a dead letter and responds to its NACKs with code, where 0 is OK.
 func (x *deadLetterWriter) finish(l *deadLetter, code protocol.ErrorCode) {
 	switch l.state {
-	case deadLetterAwaitsExhausted, deadLetterReading:
+	case deadLetterAwaitsLedgerCommit, deadLetterReading:
 		x.operationsInFlight--
 	case deadLetterProposed:
 		x.endProposal(l)

@@ -241,7 +241,7 @@ func (w *deadLetterRun) checkCounters() {
 		}
 		w.floors[i] = floor
 	}
-	if n := w.d.deadLetters.operationsInFlight; n < 0 || n > maxActiveDeadLetters {
+	if n := w.d.deadLetterWriter.operationsInFlight; n < 0 || n > maxActiveDeadLetters {
 		w.fatalf("%d letters under way", n)
 	}
 }
@@ -265,7 +265,7 @@ func (w *deadLetterRun) run(steps int) {
 		case k < 57:
 			w.crash()
 		case k < 58:
-			w.d.checkpoint(w.d.ledger)
+			w.d.saveCursorCheckpoint(w.d.ledger)
 		case k < 60:
 			w.toggleFault(w.rnd.IntN(6))
 		default:
@@ -312,7 +312,7 @@ func (w *deadLetterRun) drain() {
 		}
 		w.advanceTime(time.Second)
 	}
-	w.fatalf("not at the end: %+v, dead letters %+v", w.stats(), w.d.deadLetters)
+	w.fatalf("not at the end: %+v, dead letters %+v", w.stats(), w.d.deadLetterWriter)
 }
 
 // checkEnd checks that each message is either acknowledged or dead-lettered.
@@ -330,7 +330,7 @@ func (w *deadLetterRun) checkEnd() {
 			w.fatalf("the rejection %d of %v was answered with 0x0031, and it has %d letters in the end", req, name, w.deadLettered[name])
 		}
 	}
-	if o := &w.d.deadLetters; o.unfinishedLetterCount+len(o.proposedLetters)+o.operationsInFlight+len(o.readRetryTimers) != 0 || o.proposedBytes != 0 {
+	if o := &w.d.deadLetterWriter; o.unfinishedLetterCount+len(o.proposedLetters)+o.operationsInFlight+len(o.readRetryTimers) != 0 || o.proposedBytes != 0 {
 		w.fatalf("something is left: %+v", o)
 	}
 	w.disconnect(true)

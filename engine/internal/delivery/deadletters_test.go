@@ -89,8 +89,8 @@ func TestLetters_FifthFailureMovesTheMessageOnce(t *testing.T) {
 	if g := r.stats(); g.Acknowledged != 1 || g.Dropped != 1 || g.DLQ != 1 || g.Waiting != 0 || g.Lag != 0 {
 		t.Fatalf("%+v", g)
 	}
-	if r.d.deadLetters.unfinishedLetterCount+len(r.d.deadLetters.proposedLetters)+r.d.deadLetters.operationsInFlight != 0 || r.d.deadLetters.proposedBytes != 0 {
-		t.Fatalf("something is left: %+v", r.d.deadLetters)
+	if r.d.deadLetterWriter.unfinishedLetterCount+len(r.d.deadLetterWriter.proposedLetters)+r.d.deadLetterWriter.operationsInFlight != 0 || r.d.deadLetterWriter.proposedBytes != 0 {
+		t.Fatalf("something is left: %+v", r.d.deadLetterWriter)
 	}
 	r.restart()
 	if g := r.stats(); g.Acknowledged != 1 || g.Dropped != 1 || g.DLQ != 1 {
@@ -231,7 +231,7 @@ func TestLetters_ExactlyOneWhereverTheBrokerDies(t *testing.T) {
 				r.turn()
 			}
 			if snapshot {
-				r.d.checkpoint(r.d.ledger)
+				r.d.saveCursorCheckpoint(r.d.ledger)
 				r.journal.committed = nil
 			}
 			for range 2 {
@@ -389,13 +389,13 @@ func TestLetters_TopicCanBeDeletedOnlyWithoutWritesInProgress(t *testing.T) {
 	if recreated == nil || recreated.ID == old.ID {
 		t.Fatalf("the topic after a deletion: %+v", recreated)
 	}
-	if p := r.d.partition(recreated.ID, 0); p == nil || p.Last != 1 {
+	if p := r.d.ensurePartition(recreated.ID, 0); p == nil || p.Last != 1 {
 		t.Fatalf("%+v", p)
 	}
 	r.restart()
 	r.turn()
 	r.commit()
-	if p := r.d.partition(recreated.ID, 0); p.Last != 1 {
+	if p := r.d.ensurePartition(recreated.ID, 0); p.Last != 1 {
 		t.Fatalf("%d letters of one message", p.Last)
 	}
 	r.wantSums()
@@ -432,8 +432,8 @@ func TestLetters_WorkIsBounded(t *testing.T) {
 	}
 	r.turn()
 	for len(r.journal.proposals)+len(r.journal.letters) > 0 {
-		if n := len(r.journal.letters); n > maxActiveDeadLetters || r.d.deadLetters.operationsInFlight > maxActiveDeadLetters {
-			t.Fatalf("%d letters are proposed, %d under way", n, r.d.deadLetters.operationsInFlight)
+		if n := len(r.journal.letters); n > maxActiveDeadLetters || r.d.deadLetterWriter.operationsInFlight > maxActiveDeadLetters {
+			t.Fatalf("%d letters are proposed, %d under way", n, r.d.deadLetterWriter.operationsInFlight)
 		}
 		r.round()
 		r.turn()
@@ -468,7 +468,7 @@ func TestLetters_DeletedGroupLeavesNothing(t *testing.T) {
 	for _, q := range reqs {
 		cl.wantResponse(q, nil)
 	}
-	if o := &r.d.deadLetters; o.unfinishedLetterCount+len(o.proposedLetters)+o.operationsInFlight+len(o.queuedGroups) != 0 || o.proposedBytes != 0 {
+	if o := &r.d.deadLetterWriter; o.unfinishedLetterCount+len(o.proposedLetters)+o.operationsInFlight+len(o.queuedGroups) != 0 || o.proposedBytes != 0 {
 		t.Fatalf("something is left: %+v", o)
 	}
 }
@@ -510,8 +510,8 @@ func TestLetters_SearchEndsWithItsGroup(t *testing.T) {
 	r.completeReads()
 	for range 100 {
 		r.advanceTime(time.Second)
-		if n := r.completeReads(); n > 0 || len(r.d.deadLetters.queuedGroups) > 0 {
-			t.Fatalf("%d more reads, %d groups with letters", n, len(r.d.deadLetters.queuedGroups))
+		if n := r.completeReads(); n > 0 || len(r.d.deadLetterWriter.queuedGroups) > 0 {
+			t.Fatalf("%d more reads, %d groups with letters", n, len(r.d.deadLetterWriter.queuedGroups))
 		}
 	}
 	if r.meta.TopicByName("$dlq.g") != nil {
@@ -682,7 +682,7 @@ func TestLetters_ProposedBytesAreBounded(t *testing.T) {
 	r.turn()
 	for j := r.journal; len(j.proposals)+len(j.letters) > 0; r.turn() {
 		r.round()
-		if got := r.d.deadLetters.proposedBytes; got >= maxProposedDeadLetterBytes+2<<20 {
+		if got := r.d.deadLetterWriter.proposedBytes; got >= maxProposedDeadLetterBytes+2<<20 {
 			t.Fatalf("%d bytes of letters are proposed", got)
 		}
 	}

@@ -13,7 +13,7 @@ func isDeadLetterTopic(name string) bool { return strings.HasPrefix(name, protoc
 // ensureTopic creates the group's dead-letter topic unless it exists, and then sets q.targetPartition. If the loops are
 // not paused, it only requests a pause.
 func (x *deadLetterWriter) ensureTopic(g *groupDelivery, q *deadLetterQueue) {
-	if q.creatingTopic || !x.pause.Exclusive() {
+	if q.creatingTopic || !x.pauseRequester.Exclusive() {
 		return
 	}
 	q.creatingTopic = true
@@ -40,7 +40,7 @@ func (x *deadLetterWriter) ensureTopic(g *groupDelivery, q *deadLetterQueue) {
 // a recreated topic.
 func (s *Service) DetachDeadLetterTopic(t *metadata.Topic) bool {
 	for _, d := range s.loops {
-		for key := range d.deadLetters.proposedLetters { // this includes the dead letters of deleted groups
+		for key := range d.deadLetterWriter.proposedLetters { // this includes the dead letters of deleted groups
 			if key.deadLetterTopicID == t.ID {
 				return false
 			}

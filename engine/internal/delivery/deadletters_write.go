@@ -157,7 +157,7 @@ func (x *deadLetterWriter) onCommitted(key deadLetterKey) {
 
 // OnDeadLetterRefused tells the service that a proposed dead letter was not stored.
 func (s *Service) OnDeadLetterRefused(proposal uint64, reason string) {
-	x := &s.loops[proposal%uint64(len(s.loops))].deadLetters
+	x := &s.loops[proposal%uint64(len(s.loops))].deadLetterWriter
 	for _, l := range x.proposedLetters {
 		if l.proposalID == proposal {
 			x.onRefused(l, reason)

@@ -10,7 +10,7 @@ import (
 func TestDelay_MessagesDueTogetherComeInOrder(t *testing.T) {
 	for phase := range 40 {
 		r := newTimerRig(t)
-		r.d.delays.limits.deferredSoftLimit, r.d.delays.limits.deferredHardLimit = 8, 8
+		r.d.delayScheduler.limits.deferredSoftLimit, r.d.delayScheduler.limits.deferredHardLimit = 8, 8
 		base := r.now + time.Duration(phase)*time.Millisecond/2
 		due := r.wallMs + 2000
 		for i := range 16 {

@@ -25,8 +25,8 @@ const (
 	clockSetBackToleranceMs = 5000
 	// minSpanWait and maxSpanWait bound how long a reader sleeps while it waits for a span to become due. The upper
 	// bound makes the reader notice a change of the wall clock.
-	minTimerWait = 10 * time.Millisecond
-	maxTimerWait = 10 * time.Second
+	minSpanWait = 10 * time.Millisecond
+	maxSpanWait = 10 * time.Second
 	// spanFireDelayMs postpones the delayed messages in spans while the cursor also tracks delayed messages
 	// individually. The ledger rounds up the deadlines of the individual ones, so a span's message could otherwise
 	// overtake one with the same due time.
@@ -37,11 +37,11 @@ const (
 	// spanAddBudgetBytes is charged to the turn's byte budget for each message that is added to a span.
 	// maxAddedToSpanPerCall bounds how many one call of addDelayedToSpan adds.
 	spanAddBudgetBytes    = 64
-	maxAddedToSpanPerStep = 1024
+	maxAddedToSpanPerCall = 1024
 )
 
 // delayLimits are the thresholds and size limits for spans, due indexes and parcels.
-type timerLimits struct {
+type delayLimits struct {
 	// These limits decide when a cursor stops tracking delayed messages individually ("deferred") and starts a span.
 	// From deferredSoftLimit deferred messages on, a message starts a span if it has at least softMinDelayMs left to
 	// wait. The minimum is only hardMinDelayMs once the cursor has deferredHardLimit deferred messages, or the whole
@@ -53,7 +53,7 @@ type timerLimits struct {
 	// dueIndex. It is a power of two.
 	spanAlignment ledger.Sequence
 	// maxFiredPerCall is the most messages that a cursor moves from its spans to its window at once.
-	maxFiredPerStep int
+	maxFiredPerCall int
 	// dueIndexKeyBudget is how many keys, of 8 bytes each, all due indexes together may hold. It is divided among the
 	// loops, but each loop gets at least a quarter of it.
 	dueIndexKeyBudget int
@@ -61,26 +61,26 @@ type timerLimits struct {
 }
 
 var (
-	defaultTimerLimits = timerLimits{
+	defaultDelayLimits = delayLimits{
 		deferredSoftLimit: 1 << 10, deferredHardLimit: 1 << 15, loopDeferredLimit: 1 << 17, softMinDelayMs: 60_000,
 		hardMinDelayMs: 1000,
-		spanAlignment:  1 << 16, maxFiredPerStep: 1024, dueIndexKeyBudget: 2 << 20, maxParcelBytes: 256 << 10,
+		spanAlignment:  1 << 16, maxFiredPerCall: 1024, dueIndexKeyBudget: 2 << 20, maxParcelBytes: 256 << 10,
 	}
 	// tinyDelayLimits lets a test reach every code path with a few hundred messages and delays of a second.
-	tinyTimerLimits = timerLimits{
+	tinyDelayLimits = delayLimits{
 		deferredSoftLimit: 1, deferredHardLimit: 4, loopDeferredLimit: 16, softMinDelayMs: 400, hardMinDelayMs: 50,
-		spanAlignment: 64, maxFiredPerStep: 4, dueIndexKeyBudget: 16, maxParcelBytes: 2 << 10,
+		spanAlignment: 64, maxFiredPerCall: 4, dueIndexKeyBudget: 16, maxParcelBytes: 2 << 10,
 	}
 )
 
 // delayScheduler manages the delayed messages of one loop's readers. It groups them into spans, which are ranges of
 // sequences, and makes them deliverable when they are due.
 type delayScheduler struct {
-	limits        timerLimits
+	limits        delayLimits
 	clock         *turnTime
 	groups        groupTable
-	deliveryIDs   *deliveryIDs
-	scans         *scanner
+	deliveryIDs   *deliveryIDIssuer
+	scans         *delayedScanner
 	readerWakeups *timerHeap[*groupReader] // points to Loop.readerWakeups, which uses monotonic time
 	spansEnabled  func() bool
 	// resumeReader continues a reader that has waited for a span's range to be read. If err is set, the parameter at is
@@ -90,7 +90,7 @@ type delayScheduler struct {
 	indexes dueIndexes
 	// dropRetryTimers holds the readers whose cursors still have messages that the partition no longer stores. A
 	// message cannot be dropped while it is in flight or awaits a commit, so tick tries again after a delay.
-	readersToExpire timerHeap[*groupReader]
+	dropRetryTimers timerHeap[*groupReader]
 	// monotonicWallOffset is the largest recent value of the monotonic clock minus the wall clock; see
 	// correctWallClockRounding.
 	monotonicWallOffset time.Duration
@@ -114,8 +114,8 @@ func (s *Service) TimerStoreEnabled() bool {
 
 // tick tries again to drop removed messages from the cursors in dropRetryTimers, and discards unused indexes.
 func (t *delayScheduler) tick() {
-	for rd, ok := t.readersToExpire.popDue(t.clock.monotonicNow); ok; rd, ok = t.readersToExpire.popDue(t.clock.monotonicNow) {
-		rd.inReadersToExpire = false
+	for rd, ok := t.dropRetryTimers.popDue(t.clock.monotonicNow); ok; rd, ok = t.dropRetryTimers.popDue(t.clock.monotonicNow) {
+		rd.hasDropRetryTimer = false
 		if t.groups.readerOf(rd.cur.Key()) == rd {
 			t.dropRemovedMessages(rd)
 		}
@@ -128,7 +128,7 @@ func (t *delayScheduler) nextDeadline() time.Duration {
 	if t.scans.hasRunnableScan() {
 		return max(t.clock.monotonicNow, 1)
 	}
-	return earliest(t.indexes.nextSweepAt, t.readersToExpire.nextDeadline())
+	return earlierDeadline(t.indexes.nextSweepAt, t.dropRetryTimers.nextDeadline())
 }
 
 // addDelayedToSpan adds the delayed message seq to a span (ledger.Span), along with the following messages that belong
@@ -139,7 +139,7 @@ func (t *delayScheduler) addDelayedToSpan(rd *groupReader, seq ledger.Sequence, 
 	if seq != cur.Next() {
 		return 0
 	}
-	for room := min(cur.FreshRoom(), maxAddedToSpanPerStep); ; {
+	for room := min(cur.FreshRoom(), maxAddedToSpanPerCall); ; {
 		// A timestamp this far ahead means that the wall clock was set back. Leave the message out of the span. It is
 		// then tracked individually, and remainingDelay limits its wait.
 		if rec.TimestampMs > t.clock.wallMs+clockSetBackToleranceMs {
@@ -173,7 +173,7 @@ func (t *delayScheduler) maybeStartDelayedSpan(rd *groupReader, dueMs uint64) bo
 		return false
 	}
 	until := cur.Next() | (l.spanAlignment - 1)
-	if purged := ledgerSeq(rd.part.lastPurged); cur.Next() <= purged {
+	if purged := ledgerSeq(rd.part.lastPurgedSeq); cur.Next() <= purged {
 		until = min(until, purged)
 	}
 	return dueMs >= least && t.spansEnabled() && cur.OpenSpan(until, least)
@@ -193,7 +193,7 @@ func (t *delayScheduler) adoptParcelsAndFireDue(rd *groupReader) {
 // span is not due or not indexed yet, it arranges for the reader to be woken later.
 func (t *delayScheduler) fireDueMessages(rd *groupReader) {
 	cur := rd.cur
-	room := min(cur.FireRoom(t.clock.leaseNow), t.limits.maxFiredPerStep)
+	room := min(cur.FireRoom(t.clock.leaseNow), t.limits.maxFiredPerCall)
 	if room == 0 || rd.oldestMessagesScan != nil {
 		return
 	}
@@ -232,7 +232,7 @@ func (t *delayScheduler) fireDueMessages(rd *groupReader) {
 		if x == nil {
 			break
 		}
-		fired, oldest, next := x.appendDue(&s, wallMs, room, t.indexes.scratchDueSeqs[:0])
+		fired, oldest, next := x.appendDueSeqs(&s, wallMs, room, t.indexes.scratchDueSeqs[:0])
 		t.indexes.scratchDueSeqs = fired
 		if mutant.Is("span-ends-early") && len(fired) > 0 {
 			oldest = 0
@@ -255,8 +255,8 @@ func (t *delayScheduler) scheduleSpanWakeup(rd *groupReader, leftMs uint64) {
 	if leftMs > spanIndexLeadMs {
 		leftMs -= spanIndexLeadMs
 	}
-	wait := time.Duration(min(leftMs, uint64(maxTimerWait.Milliseconds()))) * time.Millisecond
-	t.wakeAfter(rd, max(wait, minTimerWait))
+	wait := time.Duration(min(leftMs, uint64(maxSpanWait.Milliseconds()))) * time.Millisecond
+	t.wakeAfter(rd, max(wait, minSpanWait))
 }
 
 // wakeAfter schedules a wake-up of the reader once the given duration has passed, unless an earlier one is already
@@ -277,7 +277,7 @@ func (t *delayScheduler) fireOldestMessages(rd *groupReader, s ledger.Span, room
 	}
 	var fired []ledger.Sequence
 	oldest := ledger.Sequence(0)
-	rd.oldestMessagesScan = &delayedScan{part: rd.part, next: wal.Sequence(s.Oldest), last: wal.Sequence(s.Last)}
+	rd.oldestMessagesScan = &delayedScan{part: rd.part, nextSeq: wal.Sequence(s.Oldest), lastSeq: wal.Sequence(s.Last)}
 	rd.oldestMessagesScan.visit = func(rec *wal.Record) bool {
 		for seq := max(ledgerSeq(rec.Sequence), s.Oldest); seq <= min(ledgerSeq(rec.Last()), s.Last); seq++ {
 			switch {
@@ -292,7 +292,7 @@ func (t *delayScheduler) fireOldestMessages(rd *groupReader, s ledger.Span, room
 		return true
 	}
 	rd.oldestMessagesScan.done = func(err error) {
-		from := rd.oldestMessagesScan.next
+		from := rd.oldestMessagesScan.nextSeq
 		rd.oldestMessagesScan = nil
 		if err == nil {
 			rd.cur.Fire(&s, fired, oldest, s.Next)
@@ -313,8 +313,8 @@ func (t *delayScheduler) dropRemovedMessages(rd *groupReader) {
 	oldest := ledgerSeq(rd.part.RetainedFrom())
 	rd.cur.Expire(oldest)
 	rd.adoptParcels()
-	if !rd.inReadersToExpire && !rd.cur.Expired(oldest) {
-		rd.inReadersToExpire = true
-		t.readersToExpire.add(t.clock.monotonicNow+dropRemovedRetryInterval, rd)
+	if !rd.hasDropRetryTimer && !rd.cur.Expired(oldest) {
+		rd.hasDropRetryTimer = true
+		t.dropRetryTimers.add(t.clock.monotonicNow+dropRemovedRetryInterval, rd)
 	}
 }

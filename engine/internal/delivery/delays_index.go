@@ -13,8 +13,8 @@ const (
 	indexSweepInterval = 5 * time.Second
 	// indexOverheadKeys is the fixed memory cost of an index, expressed as a number of keys. The key budget divided by
 	// minIndexKeysDivisor is how many keys an index may always keep when memory is short.
-	indexOverheadKeys    = 32
-	minIndexShareDivisor = 1 << 17
+	indexOverheadKeys   = 32
+	minIndexKeysDivisor = 1 << 17
 	// maxUnsortedKeys is how many keys an index may collect while it is being built. At that limit it sorts them and
 	// discards the half that is due later.
 	maxUnsortedKeys = 1 << 17
@@ -93,7 +93,7 @@ func (x *dueIndex) truncate(n int) {
 // sequence. If they exceed the limit in the parameter most, it takes the earliest ones. It also describes the messages
 // that remain in the span, as Cursor.Fire requires: the result oldest is their lowest sequence, and the result next is
 // their earliest key.
-func (x *dueIndex) appendDue(s *ledger.Span, wallMs uint64, most int, fired []ledger.Sequence) (
+func (x *dueIndex) appendDueSeqs(s *ledger.Span, wallMs uint64, most int, fired []ledger.Sequence) (
 	_ []ledger.Sequence, oldest ledger.Sequence, next ledger.Turn,
 ) {
 	i, _ := slices.BinarySearch(x.keys, s.Next)
@@ -171,9 +171,9 @@ func (t *delayScheduler) indexOf(rd *groupReader, s *ledger.Span) *dueIndex {
 
 func (t *delayScheduler) newIndex(key indexRange, from ledger.Turn) *dueIndex {
 	xs, x := &t.indexes, &dueIndex{indexRange: key, fromKey: from, untilKey: ledger.LastTurn}
-	x.scan = &delayedScan{part: key.part, next: wal.Sequence(key.first), last: wal.Sequence(key.last), visit: x.add}
+	x.scan = &delayedScan{part: key.part, nextSeq: wal.Sequence(key.first), lastSeq: wal.Sequence(key.last), visit: x.add}
 	x.scan.done = func(err error) {
-		waiting, at := x.readersAwaitingScan, x.scan.next
+		waiting, at := x.readersAwaitingScan, x.scan.nextSeq
 		x.readersAwaitingScan = nil
 		if err == nil {
 			slices.Sort(x.keys)
@@ -232,7 +232,7 @@ func (xs *dueIndexes) dropUnneeded() {
 func (xs *dueIndexes) shrink() {
 	xs.dropUnneeded()
 	if xs.usedKeys > xs.keyBudget/4*3 {
-		share := max(xs.keyBudget/4*3/len(xs.all), xs.keyBudget/minIndexShareDivisor, 2)
+		share := max(xs.keyBudget/4*3/len(xs.all), xs.keyBudget/minIndexKeysDivisor, 2)
 		for _, x := range xs.all {
 			if x.scan == nil {
 				xs.usedKeys -= cap(x.keys)

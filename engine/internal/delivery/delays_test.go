@@ -78,7 +78,7 @@ func (r *timerRig) expectFrom(g *expectedGroup, from uint64) {
 	for seq := max(from, uint64(r.store.oldest)); seq <= uint64(len(r.store.records[0])); seq++ {
 		g.expected[seq] = true
 	}
-	for _, pc := range r.d.partition(rigTopic, 0).parcelsBetween(0, r.store.oldest) {
+	for _, pc := range r.d.ensurePartition(rigTopic, 0).parcelsBetween(0, r.store.oldest) {
 		var rec wal.Record
 		for it := wal.Records(r.store.letters[r.d.timerStore.timerTopicPartition.topic][pc.recordSeq-1].Value); it.Next(&rec); {
 			if uint64(rec.Sequence) >= from {
@@ -156,24 +156,24 @@ func (r *timerRig) settle() {
 		}
 	}
 	if r.trouble != "" {
-		r.t.Fatal(r.d.ledger.err)
+		r.t.Fatal(r.d.ledger.fatalErr)
 	}
 }
 
 // runRetention is a retention check for a topic that keeps nothing by itself. With abandon, the trim is prepared but
 // not made.
 func (r *timerRig) runRetention(abandon bool) {
-	topic, p := r.meta.Topic(rigTopic), r.d.partition(rigTopic, 0)
+	topic, p := r.meta.Topic(rigTopic), r.d.ensurePartition(rigTopic, 0)
 	e := &wal.Expiry{Topic: rigTopic, Bytes: 1, NowMs: r.wallMs, KeepDelayed: true}
 	r.s.ExpireParcels(topic, e)
 	for _, b := range r.s.ReclaimParcels() {
 		clear(r.store.letters[r.d.timerStore.timerTopicPartition.topic][:b.First-1])
 	}
 	needed := r.s.OldestNeededSeqs(topic, false)
-	if needed == nil || needed[0] <= p.effectiveFirst() {
+	if needed == nil || needed[0] <= p.firstSeqAfterPendingTrim() {
 		return
 	}
-	all := wal.DelayedRange{First: p.effectiveFirst(), Next: needed[0], CutoffMs: r.wallMs, BySize: true}
+	all := wal.DelayedRange{First: p.firstSeqAfterPendingTrim(), Next: needed[0], CutoffMs: r.wallMs, BySize: true}
 	for _, rec := range r.store.records[0][all.First-1 : all.Next-1] {
 		all.DueMs = max(all.DueMs, dueMs(&rec))
 	}
@@ -234,7 +234,7 @@ func TestTimers_EveryGroupGetsWhatIsDueAndNothingElse(t *testing.T) {
 				case n < 92:
 					r.runRetention(n == 84)
 				case n < 94:
-					r.d.checkpoint(r.d.ledger)
+					r.d.saveCursorCheckpoint(r.d.ledger)
 				case n < 97:
 					r.crash()
 				case n < 98:
@@ -244,7 +244,7 @@ func TestTimers_EveryGroupGetsWhatIsDueAndNothingElse(t *testing.T) {
 					r.commit()
 				}
 				var now TimerStats
-				now.add(r.d.partition(rigTopic, 0))
+				now.addPartition(r.d.ensurePartition(rigTopic, 0))
 				spans, stored = spans+now.Spans, stored+now.Stored
 			}
 			r.settle()
@@ -254,7 +254,7 @@ func TestTimers_EveryGroupGetsWhatIsDueAndNothingElse(t *testing.T) {
 			r.runRetention(false)
 			r.advanceTime(indexSweepInterval)
 			r.settle()
-			if rows, indexes := r.d.Table(parcelTable).Len(), len(r.d.delays.indexes.all); rows != 0 || indexes != 0 {
+			if rows, indexes := r.d.Table(parcelTable).Len(), len(r.d.delayScheduler.indexes.all); rows != 0 || indexes != 0 {
 				t.Errorf("%d parcels and %d indexes are left", rows, indexes)
 			}
 			for _, g := range r.groups {
@@ -301,7 +301,7 @@ func TestTimers_SettingTheClockBackDoesNotExtendDelays(t *testing.T) {
 		}
 		return len(r.groups[0].client.take())
 	}
-	if early := wait(maxTimerWait) + wait(40*time.Second); early != 0 {
+	if early := wait(maxSpanWait) + wait(40*time.Second); early != 0 {
 		t.Fatalf("%d messages came early", early)
 	}
 	if got := wait(21 * time.Second); got != 100 {

@@ -690,8 +690,8 @@ func TestDelivery_ColdMessagesComeFromDiskAndThenFromTheTail(t *testing.T) {
 	if r.d.tail.Bytes() != tail {
 		t.Fatal("the reader far behind has changed the tail")
 	}
-	if r.d.reads.PrefetchedBytes() != 0 {
-		t.Fatalf("%d bytes of chunks are kept", r.d.reads.PrefetchedBytes())
+	if r.d.diskReads.PrefetchedBytes() != 0 {
+		t.Fatalf("%d bytes of chunks are kept", r.d.diskReads.PrefetchedBytes())
 	}
 	// One is delivered again, from disk.
 	r.commit()
@@ -702,7 +702,7 @@ func TestDelivery_ColdMessagesComeFromDiskAndThenFromTheTail(t *testing.T) {
 	if m := cl.want(1)[0]; m.Sequence != 11 || m.Attempt != 2 {
 		t.Fatalf("redelivered %d, attempt %d", m.Sequence, m.Attempt)
 	}
-	if r.d.reads.PrefetchedBytes() != 0 || r.d.reads.InFlightCount() != 0 {
+	if r.d.diskReads.PrefetchedBytes() != 0 || r.d.diskReads.InFlightCount() != 0 {
 		t.Fatal("a chunk is kept")
 	}
 }
@@ -855,7 +855,7 @@ func TestDelivery_AbandonedReadReleasesItsMemory(t *testing.T) {
 	s.EndedCode = protocol.CodeUnknownMember
 	r.s.CloseSub(s, true)
 	r.completeReads()
-	if r.pool.InUse() != before || r.d.reads.PrefetchedBytes() != 0 || r.d.reads.InFlightCount() != 0 {
+	if r.pool.InUse() != before || r.d.diskReads.PrefetchedBytes() != 0 || r.d.diskReads.InFlightCount() != 0 {
 		t.Fatal("memory is kept")
 	}
 }
@@ -897,7 +897,7 @@ func TestDelivery_RestartBringsBackUnacknowledgedOnly(t *testing.T) {
 		r.turn()
 		r.round() // committed; nothing more happens before the end
 		if snapshot {
-			r.d.checkpoint(r.d.ledger)
+			r.d.saveCursorCheckpoint(r.d.ledger)
 			if len(r.store.snapshots) != 1 {
 				t.Fatal("no checkpoint")
 			}
@@ -963,7 +963,7 @@ func TestDelivery_DeletedGroupAndTopicLeaveNothingBehind(t *testing.T) {
 	r.turn()
 	r.commit()
 	cl.wantResponse(req, nil)
-	if n := len(r.d.ledger.book.Cursors()); n != 0 {
+	if n := len(r.d.ledger.stateMachine.Cursors()); n != 0 {
 		t.Fatalf("%d cursors are left", n)
 	}
 	r.publish(0, values(3)...) // a straggler
@@ -986,7 +986,7 @@ func TestDelivery_CursorsOfGroupsThatWereDeletedAreForgottenAtTheStart(t *testin
 	r.restart()
 	r.turn()
 	r.commit()
-	if n := len(r.d.ledger.book.Cursors()); n != 0 {
+	if n := len(r.d.ledger.stateMachine.Cursors()); n != 0 {
 		t.Fatalf("%d cursors are left", n)
 	}
 }
@@ -1004,7 +1004,7 @@ func TestDelivery_QuarantinedMetadataLeavesTheCursorsAlone(t *testing.T) {
 	}
 	r.s.FinishRecovery()
 	r.turn()
-	if len(r.journal.proposals) != 0 || len(r.d.ledger.book.Cursors()) != 1 {
+	if len(r.journal.proposals) != 0 || len(r.d.ledger.stateMachine.Cursors()) != 1 {
 		t.Fatal("the cursors were touched")
 	}
 }
@@ -1102,7 +1102,7 @@ func TestDelivery_PartitionsAndConsumersTakeTurns(t *testing.T) {
 	_, s := r.subscribe(2, false, nil)
 	s.PushesWithoutPull = true
 	why, _ := r.d.sendAvailable(s.consumer, nil, &budget)
-	if why != stopEmpty && why != stopTurnEnded {
+	if why != stopNothingToSend && why != stopTurnEnded {
 		t.Fatalf("stopped by %d", why)
 	}
 	if sent := consumerTurnBytes - budget; sent > consumerTurnBytes+11_000 {
@@ -1264,7 +1264,7 @@ func TestDelivery_DeliverAndAckDoNotAllocate(t *testing.T) {
 		r.round()
 		for i := range uint64(n) {
 			req.Req, req.Op = i, protocol.OpAck
-			ack.Sequence, ack.DeliveryID = sequence-n+1+i, uint64(rigEpoch)<<40|(r.d.deliveryIDIssuer.last-n+1+i)
+			ack.Sequence, ack.DeliveryID = sequence-n+1+i, uint64(rigEpoch)<<40|(r.d.deliveryIDIssuer.lastIssuedID-n+1+i)
 			frame = ack.AppendFrame(frame[:0])
 			r.d.handleRequest(&req, frame[protocol.HeaderSize:])
 		}
@@ -1279,8 +1279,8 @@ func TestDelivery_DeliverAndAckDoNotAllocate(t *testing.T) {
 		cycle()
 	}
 	allocs := testing.AllocsPerRun(100, cycle)
-	if f := uint64(rd.cur.Floor()); f != sequence || r.d.deliveryIDIssuer.last != sequence {
-		t.Fatalf("floor %d and %d deliveries of %d", f, r.d.deliveryIDIssuer.last, sequence)
+	if f := uint64(rd.cur.Floor()); f != sequence || r.d.deliveryIDIssuer.lastIssuedID != sequence {
+		t.Fatalf("floor %d and %d deliveries of %d", f, r.d.deliveryIDIssuer.lastIssuedID, sequence)
 	}
 	if allocs > n/10 { // the fake journal allocates its rounds and records
 		t.Fatalf("%v allocations for %d deliveries and ACKs", allocs, n)

@@ -11,10 +11,10 @@ import (
 func TestDeliveryTimer_CountsOnlyTheNewMessagesOfATurn(t *testing.T) {
 	t.Parallel()
 	now := time.Hour
-	timer := deliveryTimer{now: func() time.Duration { return now }, commitToDeliveryTimes: new(stat.Histogram)}
+	timer := deliveryLatencyMeter{now: func() time.Duration { return now }, commitToDeliveryTimes: new(stat.Histogram)}
 	commit := func(partition uint16, first wal.Sequence) {
 		stream := wal.StreamID{Kind: wal.Messages, Topic: 3, Partition: partition}
-		timer.onRound([]wal.Entry{{Stream: stream, First: first}}, timer.commitTimeIfWatched(true))
+		timer.onRound([]wal.Entry{{Stream: stream, First: first}}, timer.commitTimeIfMeasured(true))
 		now += time.Millisecond
 	}
 	commit(0, 10)

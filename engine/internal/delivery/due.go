@@ -36,14 +36,14 @@ func (x *delaySummary) add(seq wal.Sequence, dueMs, wallMs uint64) {
 		}
 	}
 	if len(*x) == maxDelayBuckets {
-		x.compact(wallMs)
+		x.mergeBuckets(wallMs)
 	}
 	*x = append(*x, delayBucket{first: seq, last: seq, count: 1, dueMs: dueMs})
 }
 
 // mergeBuckets frees at least a quarter of a full summary. It drops the buckets that are due, then merges neighbours,
 // closest due times first.
-func (x *delaySummary) compact(wallMs uint64) {
+func (x *delaySummary) mergeBuckets(wallMs uint64) {
 	buckets := slices.DeleteFunc(*x, func(s delayBucket) bool { return s.dueMs <= wallMs })
 	for grain := uint64(delayBucketWidthMs); len(buckets) > maxDelayBuckets*3/4; grain *= 2 {
 		kept := buckets[:0]

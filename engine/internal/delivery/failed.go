@@ -41,8 +41,8 @@ func (s *Service) RefuseACKs(journal int, code protocol.ErrorCode, text string) 
 	d := s.loops[journal]
 	d.refuseLedgerWaiters(d.ledger, code, text)
 	// This is rate-limited because refuseMultiStepRequests may walk through all groups.
-	if d.leaseNow >= s.nextAckRefusalScanAt {
-		s.nextAckRefusalScanAt = d.leaseNow + time.Second
+	if d.leaseNow >= s.nextMultiStepRefusalAt {
+		s.nextMultiStepRefusalAt = d.leaseNow + time.Second
 		s.refuseMultiStepRequests(code, text)
 	}
 }
@@ -52,10 +52,10 @@ func (d *Loop) refuseLedgerWaiters(l *ledgerLog, code protocol.ErrorCode, text s
 		a := l.pendingResponses.Pop()
 		d.respondNow(&a, code, text)
 	}
-	l.unproposedResponses = 0
-	d.tables.notifyStalled(code, text)
-	d.txns.RefuseQueued(code, text)
-	d.jobs.refuseQueued(code, text)
+	l.unproposedResponseCount = 0
+	d.tableWriter.notifyStalled(code, text)
+	d.nativeTxns.RefuseQueued(code, text)
+	d.pubOnceAndCancel.refuseQueued(code, text)
 	for i := range l.proposedRecords.Len() {
 		l.proposedRecords.At(i).responseCount = 0
 	}
@@ -72,13 +72,13 @@ func (s *Service) refuseMultiStepRequests(code protocol.ErrorCode, text string) 
 	for _, rs := range resets {
 		rs.done(nil, fmt.Errorf("%s: %w", text, code))
 	}
-	if !slices.ContainsFunc(s.loops, func(d *Loop) bool { return d.deadLetters.unfinishedLetterCount > 0 }) {
+	if !slices.ContainsFunc(s.loops, func(d *Loop) bool { return d.deadLetterWriter.unfinishedLetterCount > 0 }) {
 		return
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.groups)) {
 		for rd := range s.groups[id].readers() {
 			for _, seq := range slices.Sorted(maps.Keys(rd.deadLetters)) {
-				rd.loop.deadLetters.respondToNacks(rd.deadLetters[seq], code, text)
+				rd.loop.deadLetterWriter.respondToNacks(rd.deadLetters[seq], code, text)
 			}
 		}
 	}

@@ -21,8 +21,8 @@ const (
 )
 
 // onDirectFetch starts a FETCH that arrives as a port.Read instead of a frame.
-func (d *Loop) onRead(r *port.Read) {
-	if !d.s.state.serving() && r.Fetch.Accept == protocol.NodeLeading {
+func (d *Loop) onDirectFetch(r *port.Read) {
+	if !d.service.state.servesConsumers() && r.Fetch.Accept == protocol.NodeLeading {
 		r.Sink.Fail(0, protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
 	} else if refusal := d.startFetch(r.Sink, nil, 0, &r.Fetch); refusal != nil {
 		r.Sink.Fail(0, refusal.Code, refusal.Text)
@@ -36,11 +36,11 @@ func (d *Loop) startFetch(sink logread.Sink, client Client, req uint64, m *proto
 		return refusal
 	}
 	atEnd := m.Start != protocol.FetchFromSequence || wal.Sequence(max(m.Position, 1)) > p.StableEnd()
-	if frozen := d.s.state.FrozenReason; frozen != "" && atEnd && m.Accept == protocol.NodeLeading {
+	if frozen := d.service.state.FrozenReason; frozen != "" && atEnd && m.Accept == protocol.NodeLeading {
 		// Without a quorum, this node cannot know where the partition ends.
 		return port.NewRefusal(protocol.CodeReadOnlyDegraded, frozen)
 	}
-	wait := min(time.Duration(m.WaitMs)*time.Millisecond, d.s.cfg.PollMaxWait)
+	wait := min(time.Duration(m.WaitMs)*time.Millisecond, d.service.cfg.PollMaxWait)
 	d.fetcher.Start(sink, req, m, &p.Partition, d.monotonicNow+wait)
 	return nil
 }
@@ -50,8 +50,8 @@ func (d *Loop) startFetch(sink logread.Sink, client Client, req uint64, m *proto
 func (d *Loop) readablePartition(
 	client Client, topic uint32, incarnation uint64, id uint16, accept protocol.NodeRole,
 ) (*partition, *port.Refusal) {
-	st := &d.s.state
-	role, _ := d.s.cfg.Replica.Role()
+	st := &d.service.state
+	role, _ := d.service.cfg.Replica.Role()
 	t, ok := d.topics.Registry().Topic(uint16(topic))
 	unnamed := incarnation == protocol.UnknownIncarnation
 	ok = ok && !IsHiddenTopic(t.Name) && topic <= math.MaxUint16 && (unnamed || incarnation == t.Incarnation)
@@ -67,7 +67,7 @@ func (d *Loop) readablePartition(
 		return nil, port.NewRefusal(protocol.CodeCatchupRequired, TopicUnknownHereText)
 	case st.IsFollower && t.Settings.Compacted():
 		// On a follower, the trims, parcels and segments of a compacted topic advance separately, and may not match.
-		return nil, port.NewRefusal(protocol.CodeCatchupRequired, leaderOnlyText)
+		return nil, port.NewRefusal(protocol.CodeCatchupRequired, compactedLeaderOnlyText)
 	case !ok && st.FrozenReason != "":
 		// Without a quorum, this node cannot rule out that a newer leader has created the topic.
 		return nil, port.NewRefusal(protocol.CodeReadOnlyDegraded, st.FrozenReason)
@@ -91,12 +91,12 @@ func (d *Loop) readablePartition(
 	default:
 		return nil, port.NewRefusal(protocol.CodeUnknownPartition, "")
 	}
-	p := d.partition(t.ID, id)
-	if p.damaged {
-		return nil, port.NewRefusal(d.s.cfg.Replica.quarantineCode(), faultText(p, p.effectiveFirst(), wal.ErrCorrupt))
+	p := d.ensurePartition(t.ID, id)
+	if p.quarantined {
+		return nil, port.NewRefusal(d.service.cfg.Replica.quarantineCode(), unreadablePartitionText(p, p.firstSeqAfterPendingTrim(), wal.ErrCorrupt))
 	}
 	if st.IsFollower && d.compactedAheadOfMetadata(p, t.Incarnation) {
-		return nil, port.NewRefusal(protocol.CodeCatchupRequired, leaderOnlyText)
+		return nil, port.NewRefusal(protocol.CodeCatchupRequired, compactedLeaderOnlyText)
 	}
 	return p, nil
 }
@@ -104,16 +104,16 @@ func (d *Loop) readablePartition(
 // servesReads reports whether the loop's partitions may be read. It is always true on a leader, whose restrictions
 // readablePartition checks separately.
 func (d *Loop) servesReads() bool {
-	st := &d.s.state
-	if st.serving() {
+	st := &d.service.state
+	if st.servesConsumers() {
 		return true
 	}
-	_, readable := d.s.cfg.Replica.Role()
-	return readable && !st.IgnoresRounds && !st.MetadataQuarantined && !d.ledger.copyInProgress && d.ledger.err == nil
+	_, readable := d.service.cfg.Replica.Role()
+	return readable && !st.IgnoresRounds && !st.MetadataQuarantined && !d.ledger.copyInProgress && d.ledger.fatalErr == nil
 }
 
 // tickAsFollower replaces tick while another node leads. It returns when the next turn is due, on the lease clock.
-func (d *Loop) tickStandby() (next time.Duration, due bool) {
+func (d *Loop) tickAsFollower() (next time.Duration, due bool) {
 	if !d.servesReads() {
 		d.refuseReads()
 	}
@@ -127,7 +127,7 @@ func (d *Loop) tickStandby() (next time.Duration, due bool) {
 func (d *Loop) refuseReads() {
 	d.fetcher.FailAll(protocol.CodeCatchupRequired, NodeNotReadableText)
 	d.searches.EndAll()
-	d.flush()
+	d.flushClients()
 }
 
 // maxFollowerFetchReads is how many disk reads for FETCH a follower may have in flight per journal. The limit protects
@@ -138,7 +138,7 @@ const maxFollowerFetchReads = 4
 // settings otherwise.
 func (d *Loop) configureFetcher() {
 	d.fetcher.MaxReads, d.fetcher.SentBytes = 0, nil
-	if replica := d.s.cfg.Replica; replica != nil && d.s.state.IsFollower {
+	if replica := d.service.cfg.Replica; replica != nil && d.service.state.IsFollower {
 		d.fetcher.MaxReads, d.fetcher.SentBytes = maxFollowerFetchReads, &replica.FetchedBytes
 	}
 }

@@ -13,7 +13,7 @@ const (
 	// skipBudgetBytes is charged to the turn's byte budget for each skipped message.
 	skipBudgetBytes = 16
 	// maxSkippedAtOnce is the most messages that are skipped in one operation on a cursor.
-	maxSkippedPerStep = consumerTurnBytes / skipBudgetBytes
+	maxSkippedAtOnce = consumerTurnBytes / skipBudgetBytes
 )
 
 // tagFilter selects a group's messages by tag. It reads only the tags section of a batch, so it never decompresses.
@@ -27,12 +27,12 @@ type tagFilter struct {
 // tagMatches records which tags of one batch match, by tag number. It is cached because a batch with mixed tags is
 // examined once for each series of matching or unmatched messages.
 type tagMatches struct {
-	part  *partition
-	first wal.Sequence
+	part          *partition
+	batchFirstSeq wal.Sequence
 	// tagListBytes is the length of the batch's list of tags. It is part of the cache key, because a sparse batch can
 	// be read as parts of different lengths that begin at the same sequence.
-	entriesLen int
-	matches    [batch.MaxTags + 1]bool
+	tagListBytes int
+	matches      [batch.MaxTags + 1]bool
 }
 
 // newTagFilter returns a filter that matches the given tags, or nil if there are none.
@@ -49,8 +49,8 @@ func newTagFilter(tags []string, loops int) *tagFilter {
 
 func (f *tagFilter) matchesOf(p *partition, first wal.Sequence, entries []byte) *tagMatches {
 	v := &f.lastMatchesByJournal[p.journal]
-	if v.part != p || v.first != first || v.entriesLen != len(entries) {
-		*v = tagMatches{part: p, first: first, entriesLen: len(entries)}
+	if v.part != p || v.batchFirstSeq != first || v.tagListBytes != len(entries) {
+		*v = tagMatches{part: p, batchFirstSeq: first, tagListBytes: len(entries)}
 		for number := 1; len(entries) > 0 && number < len(v.matches); number++ {
 			var tag []byte
 			tag, entries = batch.NextTag(entries)
@@ -102,8 +102,8 @@ func (f *tagFilter) countConsecutive(p *partition, hit *logread.Hit, seq wal.Seq
 
 // skipUnmatchedTags skips the consecutive messages from seq on that do not match the group's filter, and returns their
 // number. The record of seq is d.currentRecord.
-func (d *Loop) skipUnmatched(rd *groupReader, seq ledger.Sequence) int {
-	limit := min(rd.cur.FilterRoom(seq), maxSkippedPerStep)
+func (d *Loop) skipUnmatchedTags(rd *groupReader, seq ledger.Sequence) int {
+	limit := min(rd.cur.FilterRoom(seq), maxSkippedAtOnce)
 	n := rd.group.filter.countConsecutive(rd.part, &d.currentRecord, wal.Sequence(seq), false, limit, limit)
 	if n > 0 {
 		d.skipMessages(rd, seq, n)
@@ -121,7 +121,7 @@ func (d *Loop) skipMessages(rd *groupReader, seq ledger.Sequence, n int) {
 
 // limitToMatchingTags shortens an offer so that it ends before the first message that does not match the group's
 // filter. The offer's first message must match.
-func (d *Loop) limitToMatching(rd *groupReader, o *frameOffer) {
+func (d *Loop) limitToMatchingTags(rd *groupReader, o *frameOffer) {
 	limit := min(o.ledgerAndPullLimit.count, protocol.MaxBatchCount)
 	if o.maxOverdraftBatchBytes == 0 {
 		limit = min(limit, o.credit.count)

@@ -7,7 +7,7 @@ import (
 
 // maxGapSkippedIndividually is the longest gap of aborted or compacted messages that a cursor skips one sequence at a
 // time. The cursor jumps over a longer gap at once, but then has to wait until the jump is committed.
-const maxGapSkippedPerMessage = 4096
+const maxGapSkippedIndividually = 4096
 
 // onStableEndMoved wakes the cursors and fetches that wait for p's stable end. Call it after new messages, and after
 // any change of p.Transactions.
@@ -30,7 +30,7 @@ func (rd *groupReader) skipGap(seq ledger.Sequence, end wal.Sequence) (cost int)
 		rd.latencySample = latencySample{}
 	}
 	to := min(ledgerSeq(end), cur.Last()+1)
-	if seq == cur.Next() && to-seq > maxGapSkippedPerMessage {
+	if seq == cur.Next() && to-seq > maxGapSkippedIndividually {
 		cur.Pass(to)
 		return unsentMessageBudgetBytes
 	}

@@ -24,9 +24,9 @@ func (a *abortedRange) AnyAborted(first, last wal.Sequence) bool {
 }
 
 func TestGaps_GroupsSkipAbortedMessagesAndStopAtTheStableEnd(t *testing.T) {
-	for _, gap := range []wal.Sequence{3, maxGapSkippedPerMessage + 1000} {
+	for _, gap := range []wal.Sequence{3, maxGapSkippedIndividually + 1000} {
 		r := newRig(t, 1, nil)
-		p, txns := r.d.partition(rigTopic, 0), &abortedRange{first: 2, last: 1 + gap, open: 3 + gap}
+		p, txns := r.d.ensurePartition(rigTopic, 0), &abortedRange{first: 2, last: 1 + gap, open: 3 + gap}
 		p.Transactions = txns
 		r.publish(0, make([][]byte, gap+4)...)
 		c, _ := r.subscribe(rigGroup, true, nil)

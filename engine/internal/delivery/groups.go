@@ -22,14 +22,14 @@ type groupDelivery struct {
 	temporary bool // a tool has created the group to read briefly; see isTemporaryGroup
 	// tracksRedrive is set for the special group on a dead-letter topic whose position records which dead letters were
 	// redriven. That group reports no backlog.
-	tracksRedrive   bool
-	opts            *ledger.Options
-	handoverTimeout time.Duration
-	paused          bool
-	withheld        bool       // the group is paused because its settings are not confirmed; see Withholder
-	filter          *tagFilter // nil if the group gets every message
-	maxAgeMs        uint64     // the age at which messages are skipped, or 0 for no limit
-	workQueue       *workQueue // nil unless the group is a work queue
+	tracksRedrive       bool
+	opts                *ledger.Options
+	handoverTimeout     time.Duration
+	paused              bool
+	settingsUnconfirmed bool       // the group is paused because its settings are not confirmed; see Withholder
+	filter              *tagFilter // nil if the group gets every message
+	maxAgeMs            uint64     // the age at which messages are skipped, or 0 for no limit
+	workQueue           *workQueue // nil unless the group is a work queue
 	// readerSets has a single set of readers, except in a broadcast group, which has one for each member, sorted by
 	// member id.
 	readerSets []*readerSet
@@ -40,16 +40,16 @@ type groupDelivery struct {
 	// ownersByEpoch are the consumers that have partitions, by ownership epoch.
 	ownersByEpoch map[uint64]*consumer
 	// members are the open subscriptions, by member id.
-	members      map[uint64]*consumer
-	disconnected disconnectedMembers
+	members             map[uint64]*consumer
+	disconnectedMembers disconnectedMembers
 }
 
 // readerSet has one reader for each partition of the topic. The members of a group share one set, except in a broadcast
 // group, where each has its own.
 type readerSet struct {
-	member              uint64 // the member's id in a broadcast group, and otherwise 0
-	readers             []*groupReader
-	knownStartedReaders int // how many leading readers are known to have a committed start position
+	member             uint64 // the member's id in a broadcast group, and otherwise 0
+	readers            []*groupReader
+	startedReaderCount int // how many leading readers are known to have a committed start position
 }
 
 // readerSetOf returns the readers that a member of the group uses, or nil.
@@ -82,9 +82,9 @@ func (g *groupDelivery) readers() iter.Seq[*groupReader] {
 }
 
 // startsCommitted reports whether the start position of every reader is committed.
-func (s *readerSet) hasStarted() bool {
-	for ; s.knownStartedReaders < len(s.readers); s.knownStartedReaders++ {
-		if !s.readers[s.knownStartedReaders].cur.Recorded() {
+func (s *readerSet) startsCommitted() bool {
+	for ; s.startedReaderCount < len(s.readers); s.startedReaderCount++ {
+		if !s.readers[s.startedReaderCount].cur.Recorded() {
 			return false
 		}
 	}
@@ -146,7 +146,7 @@ func (s *Service) openGroup(m *metadata.Group) {
 		g.workQueue = &workQueue{readyByJournal: make([]readyList, len(s.loops))}
 		g.configureLimits(&m.Settings, s.loops[0].monotonicNow)
 	}
-	g.disconnected.startWaiting(m, s.cfg.Replica, s.loops[0].monotonicNow)
+	g.disconnectedMembers.startWaiting(m, s.cfg.Replica, s.loops[0].monotonicNow)
 	s.groups[m.ID] = g
 	if !g.broadcast {
 		s.openReaderSet(g, 0, m.Policy, m.Added)
@@ -179,19 +179,19 @@ func (s *Service) openReaderSet(g *groupDelivery, member uint64, policy protocol
 
 // openReader adds the reader of the next partition to a set.
 func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.StartPolicy) *groupReader {
-	p := s.partition(g.topic, uint16(len(set.readers)))
+	p := s.ensurePartition(g.topic, uint16(len(set.readers)))
 	rd := &groupReader{part: p, loop: s.loops[p.journal], group: g}
-	rd.prefetcher = rd.loop.reads.Prefetcher(&p.Partition, rd)
+	rd.prefetcher = rd.loop.diskReads.Prefetcher(&p.Partition, rd)
 	k := ledger.Key{Group: g.id, Topic: g.topic, Partition: p.id, Member: set.member}
-	rd.cur = rd.loop.ledger.book.Cursor(k)
+	rd.cur = rd.loop.ledger.stateMachine.Cursor(k)
 	if rd.cur != nil {
 		rd.cur.Configure(g.opts)
 	} else {
-		floor := p.firstStartAtOrAfter(0) - 1
+		floor := p.firstStartableSeq(0) - 1
 		if policy == protocol.StartLatest {
 			floor = p.StableEnd()
 		}
-		rd.cur = rd.loop.ledger.book.Open(k, g.opts, ledgerSeq(floor))
+		rd.cur = rd.loop.ledger.stateMachine.Open(k, g.opts, ledgerSeq(floor))
 		rd.cur.Committed(ledgerSeq(p.StableEnd()))
 	}
 	set.readers = append(set.readers, rd)
@@ -200,7 +200,7 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 	if g.workQueue != nil {
 		g.workQueue.limiter.countLeasesOf(rd.cur)
 		rd.dueSample = new(dueSample)
-		rd.loop.dueSampler.scheduleSample(rd)
+		rd.loop.oldestDueSampler.scheduleSample(rd)
 	}
 	return rd
 }
@@ -209,9 +209,9 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 func (s *Service) closeReaderSet(set *readerSet) {
 	for _, rd := range set.readers {
 		rd.loop.detachOwner(rd, true)
-		rd.loop.deadLetters.abandonLettersOf(rd)
-		rd.part.deletedGroupCounts = addCounts(rd.part.deletedGroupCounts, rd.cur.Stats().Run)
-		rd.loop.ledger.book.Forget(rd.cur)
+		rd.loop.deadLetterWriter.abandonLettersOf(rd)
+		rd.part.deletedGroupCounts = addCursorCounts(rd.part.deletedGroupCounts, rd.cur.Stats().Run)
+		rd.loop.ledger.stateMachine.Forget(rd.cur)
 		rd.part.removeReader(rd)
 	}
 }
@@ -249,7 +249,7 @@ func (s *Service) OnGroupConfigured(group uint16) {
 	}
 	if g.workQueue != nil {
 		for _, con := range g.members {
-			con.sub.allowSilence(g)
+			con.sub.extendSilenceLimit(g)
 		}
 		g.configureLimits(&m.Settings, s.loops[0].monotonicNow)
 		s.loops[0].wakeNextMember(g.workQueue)
@@ -264,8 +264,8 @@ func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 		s.usesKeyOrder.Store(true)
 	}
 	g.maxAgeMs = uint64(gs.MaxAge.Milliseconds())
-	g.withheld = s.isWithheld(g.id)
-	g.paused = g.paused || g.withheld
+	g.settingsUnconfirmed = s.isWithheld(g.id)
+	g.paused = g.paused || g.settingsUnconfirmed
 }
 
 // GroupStartCommitted reports whether the group's start position in each partition is committed. For a broadcast group,
@@ -273,7 +273,7 @@ func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 func (s *Service) GroupStartCommitted(group uint16) bool {
 	g := s.groups[group]
 	// g is nil if openGroup could not open the group, which it has logged. There is nothing to wait for then.
-	return g == nil || g.broadcast || g.readerSets[0].hasStarted()
+	return g == nil || g.broadcast || g.readerSets[0].startsCommitted()
 }
 
 // OnGroupDeleted stops a group's deliveries and removes its cursors, once its deletion is committed.
@@ -292,7 +292,7 @@ func (s *Service) OnGroupDeleted(group uint16) {
 // KnowsGroup returns false.
 func (s *Service) KnowsGroup(group uint16) bool {
 	return s.groups[group] != nil || slices.ContainsFunc(s.loops,
-		func(d *Loop) bool { return d.ledger.book.Knows(group) })
+		func(d *Loop) bool { return d.ledger.stateMachine.Knows(group) })
 }
 
 // OnBroadcastMemberJoined starts the cursors of a new member of a broadcast group.
@@ -309,7 +309,7 @@ func (s *Service) MemberStartCommitted(group uint16, member uint64) bool {
 		return true
 	}
 	set := g.readerSetOf(member)
-	return set == nil || set.hasStarted()
+	return set == nil || set.startsCommitted()
 }
 
 // OnBroadcastMemberGone forgets the cursors of a member of a broadcast group.

@@ -42,7 +42,7 @@ type event struct {
 	round              *wal.Round
 	committedAt        time.Duration // when round was committed; see deliveryLatencyMeter
 	writtenRoundNumber wal.RoundNumber
-	read               *wal.ReadRequest
+	finishedRead       *wal.ReadRequest
 	client             Client
 	con                *consumer
 	deadLetter         deadLetterKey
@@ -73,7 +73,7 @@ func (d *Loop) Submit(b *port.Batch) (lend bool) {
 // the caller should wake the loop, because a request or a consumer may be waiting for the round.
 func (d *Loop) CommitRound(r *wal.Round) (urgent bool) {
 	urgent = slices.ContainsFunc(r.Entries, func(e wal.Entry) bool { return e.Stream.Kind != wal.Messages })
-	if !d.inbox.PushQuietly(event{kind: evRound, round: r, committedAt: d.deliveryTimer.commitTimeIfWatched(d.hasConsumersOrFetches.Load())}) {
+	if !d.inbox.PushQuietly(event{kind: evRound, round: r, committedAt: d.deliveryLatencyMeter.commitTimeIfMeasured(d.hasConsumersOrFetches.Load())}) {
 		r.Release()
 	}
 	// The flag is read again after the push. If the loop gets its first consumer or fetch after this read, the round is
@@ -104,7 +104,7 @@ func (d *Loop) OnClientWritable(c Client) { d.inbox.Push(event{kind: evWritable,
 func (d *Loop) InterruptPulls(c Client) { d.inbox.Push(event{kind: evInterruptPulls, client: c}) }
 
 func (d *Loop) queueFinishedRead(req *wal.ReadRequest) {
-	if !d.inbox.Push(event{kind: evReadDone, read: req}) {
+	if !d.inbox.Push(event{kind: evReadDone, finishedRead: req}) {
 		ReleaseUnhandledRead(req)
 	}
 }
@@ -124,8 +124,8 @@ func (d *Loop) drainInbox() {
 		case evRequests:
 			d.handleRequests(ev.requests)
 		case evRound:
-			d.noteLoad(roundLoad(ev.round))
-			d.deliveryTimer.onRound(ev.round.Entries, ev.committedAt)
+			d.recordTrafficBytes(roundTrafficBytes(ev.round))
+			d.deliveryLatencyMeter.onRound(ev.round.Entries, ev.committedAt)
 			d.applyRound(ev.round)
 			ev.round.Release()
 		case evRoundsWritten:
@@ -134,10 +134,10 @@ func (d *Loop) drainInbox() {
 			d.freeMemoryQueued.Store(false)
 			d.freeMemory()
 		case evReadDone:
-			if c := ev.read.Chunk; c != nil {
-				d.noteLoad(len(c.Bytes()))
+			if c := ev.finishedRead.Chunk; c != nil {
+				d.recordTrafficBytes(len(c.Bytes()))
 			}
-			d.onReadDone(ev.read)
+			d.onReadDone(ev.finishedRead)
 		case evWritable:
 			d.onWritable(ev.client)
 		case evInterruptPulls:
@@ -145,7 +145,7 @@ func (d *Loop) drainInbox() {
 		case evServeConsumer:
 			d.sendQueue.Push(ev.con)
 		case evDeadLetterStored:
-			d.deadLetters.onCommitted(ev.deadLetter)
+			d.deadLetterWriter.onCommitted(ev.deadLetter)
 		case evRunFunc:
 			ev.funcToRun()
 		}
@@ -154,7 +154,7 @@ func (d *Loop) drainInbox() {
 
 // applyRound applies a committed round, which is borrowed.
 func (d *Loop) applyRound(r *wal.Round) {
-	switch st := &d.s.state; {
+	switch st := &d.service.state; {
 	case st.IgnoresRounds:
 	case st.IsFollower:
 		d.applyFollowerRound(r)
@@ -174,12 +174,12 @@ func (s *Service) ApplyRound(journal int, r *wal.Round) { s.loops[journal].apply
 
 // HandleRequest handles a request that came through the coordinator. payload is borrowed.
 func (s *Service) HandleRequest(r *Request, payload []byte) {
-	s.loops[s.layout.LoopOf(r.Client, r.Op, payload)].handleRequest(r, payload)
+	s.loops[s.journalLayout.LoopOf(r.Client, r.Op, payload)].handleRequest(r, payload)
 }
 
 // StartFetch starts a fetch that came through the coordinator.
 func (s *Service) StartFetch(r *port.Read) {
-	s.loopOf(uint16(r.Fetch.TopicID), r.Fetch.Partition).onRead(r)
+	s.loopOf(uint16(r.Fetch.TopicID), r.Fetch.Partition).onDirectFetch(r)
 }
 
 // InterruptPulls ends a client's waiting PULLs, for an interruption that came through the coordinator.
@@ -188,7 +188,7 @@ func (s *Service) InterruptPulls(c Client) { s.HomeLoopOf(c).interruptPulls(c) }
 // HandleFinishedRead handles a finished disk read that came through the coordinator.
 func (s *Service) HandleFinishedRead(req *wal.ReadRequest) {
 	for _, d := range s.loops {
-		if d.reads.IsInFlight(req) {
+		if d.diskReads.IsInFlight(req) {
 			d.onReadDone(req)
 			return
 		}

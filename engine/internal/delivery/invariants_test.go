@@ -16,13 +16,13 @@ func TestInvariants_FireOnABrokenLoop(t *testing.T) {
 			cl.ack(&cl.want(1)[0], 0)
 			r.turn()
 			r.d.ledger.pendingResponses.Push(pendingResponse{})
-			r.d.ledger.unproposedResponses++
+			r.d.ledger.unproposedResponseCount++
 			r.d.ledger.proposedRecords.Back().responseCount++
 			r.commit()
 		},
 		"delivery.responses_accounted_for": func(r *rig, _ *fakeClient) {
 			r.d.ledger.pendingResponses.Push(pendingResponse{})
-			r.d.respondToWithdrawn(r.d.ledger)
+			r.d.respondWithoutRecord(r.d.ledger)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

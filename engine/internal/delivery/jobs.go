@@ -11,45 +11,45 @@ import (
 
 // maxQueuedOnceOrCancel is how many PUB_ONCE requests may be queued in one loop. The same limit applies separately to
 // CANCEL requests.
-const maxWaitingJobRequests = 4096
+const maxQueuedOnceOrCancel = 4096
 
 // pubOnceAndCancel serves PUB_ONCE and CANCEL for one loop; see docs/internals/jobs.md.
-type jobRequests struct {
-	ids       dedupIDs
-	marks     cancelMarks
-	publisher oncePublisher
-	canceller canceller
-	sweepers  [2]rowSweeper
+type pubOnceAndCancel struct {
+	dedupIDs           dedupIDs
+	cancelMarks        cancelMarks
+	publisher          oncePublisher
+	canceller          canceller
+	expiredRowSweepers [2]expiredRowSweeper
 }
 
-func (j *jobRequests) init(d *Loop) {
-	book := d.ledger.book
-	j.ids = dedupIDs{lockedTable: newLockedTable(book, ledger.DedupTable), clock: &d.turnTime,
-		agingClock: d.s.cfg.Clock}
-	j.marks = cancelMarks{
-		lockedTable: newLockedTable(book, ledger.CancelTable), parts: &d.parts,
+func (j *pubOnceAndCancel) init(d *Loop) {
+	book := d.ledger.stateMachine
+	j.dedupIDs = dedupIDs{rowLockingTable: newRowLockingTable(book, ledger.DedupTable), clock: &d.turnTime,
+		agingClock: d.service.cfg.Clock}
+	j.cancelMarks = cancelMarks{
+		rowLockingTable: newRowLockingTable(book, ledger.CancelTable), parts: &d.parts,
 		incarnationOf: func(topic uint16) uint64 { return d.host.JournalIncarnation(d.journal, topic) },
 	}
-	gate := jobGate{
-		tables: &d.tables, topics: d.topics, replies: &d.responder, replica: d.s.cfg.Replica,
+	gate := onceAndCancelBase{
+		tables: &d.tableWriter, topics: d.topics, replies: &d.responder, replica: d.service.cfg.Replica,
 		findPartition: d.readablePartition,
 	}
-	j.publisher = oncePublisher{jobGate: gate, ids: &j.ids, writingPerTopic: make(map[uint16]int)}
+	j.publisher = oncePublisher{onceAndCancelBase: gate, dedupIDs: &j.dedupIDs, uncommittedIDsByTopic: make(map[uint16]int)}
 	j.canceller = canceller{
-		jobGate: gate, ids: &j.ids, marks: &j.marks, parts: &d.parts, finder: d.messageFinder(),
+		onceAndCancelBase: gate, dedupIDs: &j.dedupIDs, cancelMarks: &j.cancelMarks, parts: &d.parts, finder: d.messageFinder(),
 	}
-	j.sweepers = [...]rowSweeper{
-		{table: &j.ids.lockedTable, isExpired: j.ids.rowExpired, tables: &d.tables, topics: d.topics},
-		{table: &j.marks.lockedTable, isExpired: j.marks.rowExpired, tables: &d.tables, topics: d.topics},
+	j.expiredRowSweepers = [...]expiredRowSweeper{
+		{table: &j.dedupIDs.rowLockingTable, isExpired: j.dedupIDs.rowExpired, tables: &d.tableWriter, topics: d.topics},
+		{table: &j.cancelMarks.rowLockingTable, isExpired: j.cancelMarks.rowExpired, tables: &d.tableWriter, topics: d.topics},
 	}
 }
 
 // hasRows reports whether the table of PUB_ONCE ids or the table of cancelled messages has any row.
-func (j *jobRequests) hasRows() bool { return j.ids.Len() > 0 || j.marks.Len() > 0 }
+func (j *pubOnceAndCancel) hasRows() bool { return j.dedupIDs.Len() > 0 || j.cancelMarks.Len() > 0 }
 
 // tick proposes the writes that are ready, and returns when to call it again, or 0. A request that waits for a locked
 // row needs no timer, because the loop takes a turn when the write that holds the lock ends.
-func (j *jobRequests) tick(now time.Duration) (next time.Duration) {
+func (j *pubOnceAndCancel) tick(now time.Duration) (next time.Duration) {
 	if len(j.publisher.queue) > 0 {
 		j.publisher.startQueued()
 	}
@@ -59,12 +59,12 @@ func (j *jobRequests) tick(now time.Duration) (next time.Duration) {
 	if !j.hasRows() {
 		return 0
 	}
-	return earliest(j.sweepers[0].tick(now), j.sweepers[1].tick(now))
+	return earlierDeadline(j.expiredRowSweepers[0].tick(now), j.expiredRowSweepers[1].tick(now))
 }
 
 // refuseQueued responds with an error to the requests that have not joined a write yet. Requests that are part of a
 // write in flight get their error through Write.OnStalled.
-func (j *jobRequests) refuseQueued(code protocol.ErrorCode, text string) {
+func (j *pubOnceAndCancel) refuseQueued(code protocol.ErrorCode, text string) {
 	refusal := port.NewRefusal(code, text)
 	j.publisher.refuseQueued(refusal)
 	j.canceller.refuseQueued(refusal)
@@ -72,7 +72,7 @@ func (j *jobRequests) refuseQueued(code protocol.ErrorCode, text string) {
 
 // onceAndCancelBase holds what the handlers of PUB_ONCE and CANCEL have in common: checking a request and sending its
 // response.
-type jobGate struct {
+type onceAndCancelBase struct {
 	tables  *tableWriter
 	topics  *port.Topics
 	replies *responder
@@ -82,7 +82,7 @@ type jobGate struct {
 }
 
 // resolvePartition returns the partition that a request names and its topic, or why the request cannot be served.
-func (g *jobGate) resolvePartition(r *Request, f feature.Feature, topic uint32, incarnation uint64, id uint16) (
+func (g *onceAndCancelBase) resolvePartition(r *Request, f feature.Feature, topic uint32, incarnation uint64, id uint16) (
 	*partition, *port.Topic, *port.Refusal,
 ) {
 	if refusal := g.tables.Unwritable(); refusal != nil && refusal.Code != protocol.CodeFeatureNotEnabled {
@@ -114,14 +114,14 @@ func (g *jobGate) resolvePartition(r *Request, f feature.Feature, topic uint32, 
 
 // respond completes r with refusal or, if refusal is nil, with result. It does nothing if r already has a response.
 // That happens when a write commits after its requests were told that it had stalled.
-func (g *jobGate) respond(r *Request, result interface{ AppendOK([]byte) []byte }, refusal *port.Refusal) {
+func (g *onceAndCancelBase) respond(r *Request, result interface{ AppendOK([]byte) []byte }, refusal *port.Refusal) {
 	switch x := g.replies; {
 	case r.Client == nil:
 	case refusal != nil:
 		x.respondErr(r.Client, r.Req, r.Op, refusal.Code, refusal.Text)
 	default:
-		x.frame = result.AppendOK(x.frame[:0])
-		x.Reply(r.Client, r.Req, x.frame)
+		x.responseBuffer = result.AppendOK(x.responseBuffer[:0])
+		x.Reply(r.Client, r.Req, x.responseBuffer)
 	}
 	r.Client = nil
 }
@@ -136,13 +136,13 @@ type JobStats struct {
 // JobStats sums up the ids and cancellations of all journals.
 func (s *Service) JobStats() (sum JobStats) {
 	for _, d := range s.loops {
-		j := &d.jobs
-		sum.IDs += uint64(j.ids.Len())
-		sum.IDTableUsage = max(sum.IDTableUsage, float64(j.ids.Len())/maxDedupIDs)
-		sum.CancelTableUsage = max(sum.CancelTableUsage, float64(j.marks.Len())/maxCancelRows)
-		sum.Duplicates += j.publisher.duplicates
-		sum.RefusedIDs += j.publisher.refusedIDs
-		sum.Cancellations += j.canceller.cancellations
+		j := &d.pubOnceAndCancel
+		sum.IDs += uint64(j.dedupIDs.Len())
+		sum.IDTableUsage = max(sum.IDTableUsage, float64(j.dedupIDs.Len())/maxDedupIDs)
+		sum.CancelTableUsage = max(sum.CancelTableUsage, float64(j.cancelMarks.Len())/maxCancelRows)
+		sum.Duplicates += j.publisher.duplicateCount
+		sum.RefusedIDs += j.publisher.refusedIDCount
+		sum.Cancellations += j.canceller.cancelledCount
 	}
 	return sum
 }

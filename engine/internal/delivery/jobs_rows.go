@@ -18,14 +18,14 @@ const (
 // rowLockingTable is a ledger.PackedTable with a lock for each row. The table shows only committed values, so a row
 // that is being written may be about to change. A write therefore locks its rows until it ends, and a request that
 // depends on a locked row waits.
-type lockedTable struct {
+type rowLockingTable struct {
 	*ledger.PackedTable
 	id         ledger.TableID
 	lockedRows map[ledger.PackedKey]bool
 }
 
-func newLockedTable(book *ledger.Book, id ledger.TableID) lockedTable {
-	return lockedTable{book.Packed(id), id, make(map[ledger.PackedKey]bool)}
+func newRowLockingTable(book *ledger.Book, id ledger.TableID) rowLockingTable {
+	return rowLockingTable{book.Packed(id), id, make(map[ledger.PackedKey]bool)}
 }
 
 // rowWrite is a table write that locks the rows that it changes; see rowLockingTable.
@@ -35,12 +35,12 @@ type rowWrite struct {
 }
 
 type rowLock struct {
-	table *lockedTable
+	table *rowLockingTable
 	key   ledger.PackedKey
 }
 
 // set locks a row and adds its new value to the write. A nil value deletes the row.
-func (w *rowWrite) set(t *lockedTable, key ledger.PackedKey, value []byte) {
+func (w *rowWrite) set(t *rowLockingTable, key ledger.PackedKey, value []byte) {
 	t.lockedRows[key] = true
 	w.locks = append(w.locks, rowLock{t, key})
 	if value == nil {
@@ -68,8 +68,8 @@ func (w *rowWrite) propose(tables *tableWriter, done func(*port.Refusal)) {
 
 // expiredRowSweeper deletes the rows of a table that have expired or whose topic is deleted. It scans the whole table,
 // a few rows per turn. It therefore needs no index of expiry times, which a new leader would have to rebuild.
-type rowSweeper struct {
-	table     *lockedTable
+type expiredRowSweeper struct {
+	table     *rowLockingTable
 	isExpired func(key *ledger.PackedKey, value []byte) bool
 	tables    *tableWriter
 	topics    *port.Topics
@@ -81,7 +81,7 @@ type rowSweeper struct {
 }
 
 // tick examines the next rows of the table, and returns when to call it again, or 0.
-func (x *rowSweeper) tick(now time.Duration) time.Duration {
+func (x *expiredRowSweeper) tick(now time.Duration) time.Duration {
 	switch {
 	case x.writeInFlight || x.table.Len() == 0:
 		return 0
@@ -107,7 +107,7 @@ func (x *rowSweeper) tick(now time.Duration) time.Duration {
 	return max(now, 1)
 }
 
-func (x *rowSweeper) isObsolete(key *ledger.PackedKey, value []byte) bool {
+func (x *expiredRowSweeper) isObsolete(key *ledger.PackedKey, value []byte) bool {
 	id, incarnation := key.Topic()
 	t, ok := x.topics.Registry().Topic(id)
 	return !ok || t.Incarnation != incarnation || x.isExpired(key, value)
@@ -115,7 +115,7 @@ func (x *rowSweeper) isObsolete(key *ledger.PackedKey, value []byte) bool {
 
 // deleteCandidates proposes the deletion of the candidate rows. It checks each row again, because a request may have
 // rewritten the row since the sweep examined it. Only the sweeper deletes rows, so all candidates still exist.
-func (x *rowSweeper) deleteCandidates() {
+func (x *expiredRowSweeper) deleteCandidates() {
 	w := &rowWrite{Write: port.Write{AllowOnFullDisk: true}}
 	for i := range x.deletionCandidates {
 		if key := &x.deletionCandidates[i]; !x.table.lockedRows[*key] && x.isObsolete(key, x.table.Get(*key)) {

@@ -15,22 +15,22 @@ import (
 
 const (
 	// maxAdmittedPerCall bounds how many messages one call of admitMessages admits.
-	maxAdmittedPerStep = 1024
+	maxAdmittedPerCall = 1024
 	// admitBudgetBytes is charged to the turn's byte budget for each admitted message.
 	admitBudgetBytes = 16
 )
 
 // orderingKeyReader reads the keys of messages for the cursors of one loop.
-type keyReader struct {
+type orderingKeyReader struct {
 	clock       *turnTime
-	deliveryIDs *deliveryIDs
+	deliveryIDs *deliveryIDIssuer
 	expander    *logread.BatchExpander
 	message     logread.Message
 }
 
 // keyHashOf returns the hash of the key that orders message seq of rec. Delayed messages and those without a key are
 // unordered, and get ledger.NoKey.
-func (k *keyReader) keyOf(p *partition, rec *wal.Record, seq ledger.Sequence) (ledger.KeyHash, error) {
+func (k *orderingKeyReader) keyHashOf(p *partition, rec *wal.Record, seq ledger.Sequence) (ledger.KeyHash, error) {
 	if rec.DelayMs > 0 {
 		return ledger.NoKey, nil
 	}
@@ -45,9 +45,9 @@ func (k *keyReader) keyOf(p *partition, rec *wal.Record, seq ledger.Sequence) (l
 // ready for delivery. The parameter want is the number needed. It returns how many it admitted, including those that
 // must wait for their key. It stops before a delayed, redriven or filtered message, which sendFromPartition has to
 // examine.
-func (k *keyReader) admitMessages(rd *groupReader, hit *logread.Hit, want int) (n int, err error) {
+func (k *orderingKeyReader) admitMessages(rd *groupReader, hit *logread.Hit, want int) (n int, err error) {
 	cur, rec, rest := rd.cur, hit.Record, hit.Data[hit.Size:]
-	room := min(cur.AdmitRoom(), maxAdmittedPerStep)
+	room := min(cur.AdmitRoom(), maxAdmittedPerCall)
 	if f := rd.group.filter; f != nil {
 		room = f.countConsecutive(rd.part, hit, wal.Sequence(cur.Next()), true, room, room)
 	}
@@ -61,7 +61,7 @@ func (k *keyReader) admitMessages(rd *groupReader, hit *logread.Hit, want int) (
 				break
 			}
 		}
-		key, err := k.keyOf(rd.part, &rec, cur.Next())
+		key, err := k.keyHashOf(rd.part, &rec, cur.Next())
 		if err != nil {
 			return n, err
 		}
@@ -75,8 +75,8 @@ func (k *keyReader) admitMessages(rd *groupReader, hit *logread.Hit, want int) (
 // admitNewMessages admits messages from d.currentRecord on, until enough are deliverable to use the member's credit. It
 // reports false if the partition cannot be read.
 func (d *Loop) admitNewMessages(con *consumer, rd *groupReader, budget *int) bool {
-	n, err := d.keyReader.admitMessages(rd, &d.currentRecord, int(con.credit.availableCount))
-	*budget -= n*admitBudgetBytes + d.expander.TakeExpandedBytes()
+	n, err := d.orderingKeyReader.admitMessages(rd, &d.currentRecord, int(con.credit.availableMessages))
+	*budget -= n*admitBudgetBytes + d.batchExpander.TakeExpandedBytes()
 	if err != nil && n == 0 {
 		d.reportUnreadable(rd, wal.Sequence(rd.cur.Next()), err)
 		return false
@@ -86,13 +86,13 @@ func (d *Loop) admitNewMessages(con *consumer, rd *groupReader, budget *int) boo
 	}
 	// Also make the due delayed messages deliverable. sendFromPartition does that when the cursor has nothing to send,
 	// which may never happen while new messages keep being admitted.
-	d.delays.adoptParcelsAndFireDue(rd)
+	d.delayScheduler.adoptParcelsAndFireDue(rd)
 	return true
 }
 
 // rereadOrderingKeys reads the keys of the messages that were unfinished when this node began to lead, since the ledger
 // does not record keys. It returns stopNone when all are known.
-func (d *Loop) recoverKeys(rd *groupReader, budget *int) stopReason {
+func (d *Loop) rereadOrderingKeys(rd *groupReader, budget *int) stopReason {
 	for seq, ok := rd.cur.Unread(); ok; seq, ok = rd.cur.Unread() {
 		key, at := ledger.NoKey, wal.Sequence(seq)
 		if *budget <= 0 {
@@ -109,13 +109,13 @@ func (d *Loop) recoverKeys(rd *groupReader, budget *int) stopReason {
 		}
 		if kind == logread.Record {
 			var err error
-			if key, err = d.keyReader.keyOf(rd.part, &d.currentRecord.Record, seq); err != nil {
+			if key, err = d.orderingKeyReader.keyHashOf(rd.part, &d.currentRecord.Record, seq); err != nil {
 				d.reportUnreadable(rd, at, err)
 				return stopAwaitsDiskRead
 			}
 		}
 		rd.cur.Learn(seq, key, d.leaseNow)
-		*budget -= admitBudgetBytes + d.expander.TakeExpandedBytes()
+		*budget -= admitBudgetBytes + d.batchExpander.TakeExpandedBytes()
 	}
 	return stopNone
 }

@@ -18,14 +18,14 @@ func (s *Service) SendLeaseTime(sub *Subscription) {
 	d := s.HomeLoopOf(sub.Client)
 	m := protocol.Lease{SubscriptionID: sub.ID,
 		LeaseMs: uint32(min(max(con.reportedLeaseTime.Milliseconds(), 1), math.MaxUint32))}
-	d.frame = m.AppendFrame(d.frame[:0])
-	sub.Client.Push(d.frame)
+	d.responseBuffer = m.AppendFrame(d.responseBuffer[:0])
+	sub.Client.Push(d.responseBuffer)
 	d.flushLater(sub.Client)
 }
 
 // refuseWithoutLeasesFlag refuses a request if its subscription lacks SubFlagLeases, and reports whether it refused.
 // The parameter field names the part of the request that needs the flag.
-func (d *Loop) refuseUnlessNegotiated(r *Request, con *consumer, field string) bool {
+func (d *Loop) refuseWithoutLeasesFlag(r *Request, con *consumer, field string) bool {
 	if con.sub.WantsLeaseFrames {
 		return false
 	}

@@ -25,8 +25,8 @@ const (
 	// Deliveries are normally written to the ledger in the same record as the next ACK or NACK. They get a record of
 	// their own only after deliverRecordDelay, or once maxUnrecordedDeliveryRanges ranges of consecutive sequences have
 	// accumulated. No client waits for that record, and an extra round would delay the publishes and ACKs that follow.
-	deliverRecordDelay        = 20 * time.Millisecond
-	maxUnrecordedDeliveryRuns = 128
+	deliverRecordDelay          = 20 * time.Millisecond
+	maxUnrecordedDeliveryRanges = 128
 	// A cursor checkpoint is written when this many bytes or records have been applied since the last one. A large
 	// checkpoint is written less often, so that it costs no more than the replay that it saves; see checkpointDue.
 	checkpointIntervalBytes   = 16 << 20
@@ -44,11 +44,11 @@ const (
 // ledgerLog connects the ledger state machine of one journal's partitions to that journal: it tracks the proposed
 // records and the responses that wait for them.
 type ledgerLog struct {
-	journal int
-	book    *ledger.Book
-	effects ledger.Effects
+	journal      int
+	stateMachine *ledger.Book
+	effects      ledger.Effects
 	// fatalErr is set once the ledger cannot be trusted, for example because a committed record could not be applied.
-	err            error
+	fatalErr       error
 	copyInProgress bool // the journal is being copied from another node; see Service.BeginJournalCopy
 
 	recordToPropose []byte // the record that is being proposed
@@ -65,11 +65,11 @@ type ledgerLog struct {
 	// pendingResponses wait for their ledger records to commit, in the order of their events. The responses that belong
 	// to proposedRecords come first, and each of those records knows how many it has. unproposedResponseCount counts
 	// the remaining responses, whose events are not in a record yet.
-	pendingResponses    container.Deque[pendingResponse]
-	proposedRecords     container.Deque[proposedRecord]
-	unproposedResponses int
+	pendingResponses        container.Deque[pendingResponse]
+	proposedRecords         container.Deque[proposedRecord]
+	unproposedResponseCount int
 
-	lastApplied            wal.Sequence // the last record applied
+	lastAppliedSeq         wal.Sequence // the last record applied
 	bytesSinceCheckpoint   int
 	recordsSinceCheckpoint int
 	lastSnapshotBytes      int
@@ -106,32 +106,32 @@ type pendingResponse struct {
 }
 
 func newLedgerLog(journal int, seed uint64, room *ledger.Room) *ledgerLog {
-	return &ledgerLog{journal: journal, book: ledger.NewBook(rand.NewPCG(seed, uint64(journal)), room)}
+	return &ledgerLog{journal: journal, stateMachine: ledger.NewBook(rand.NewPCG(seed, uint64(journal)), room)}
 }
 
 // respondAfterCommit queues a response that is sent when all events queued so far have committed.
 func (l *ledgerLog) respondAfterCommit(a pendingResponse) {
 	l.pendingResponses.Push(a)
-	if l.unproposedResponses == 0 || a.proposeBy < l.ackDelay.earliestProposeBy {
-		l.ackDelay.earliestProposeBy = a.proposeBy
+	if l.unproposedResponseCount == 0 || a.proposeBy < l.ackDelay.earliestDeadline {
+		l.ackDelay.earliestDeadline = a.proposeBy
 	}
-	l.unproposedResponses++
+	l.unproposedResponseCount++
 	// A client that blocks until its confirmation arrives sends a plain ACK, never ACK_RANGES.
 	l.clientAwaitsResponse = l.clientAwaitsResponse || a.op != protocol.OpAckRanges
 }
 
 // proposeLedgerRecords encodes the queued events and proposes them to the journal, unless they may wait.
 func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
-	for l.err == nil && l.mayPropose() {
+	for l.fatalErr == nil && l.mayPropose() {
 		if !l.awaitsRetry {
 			if l.maybePostpone(d.leaseNow) {
 				return
 			}
-			deferrable := l.canAwaitPublish()
-			l.recordToPropose = l.book.AppendRecord(l.recordToPropose[:0], d.wallMs)
-			l.clientAwaitsResponse = l.clientAwaitsResponse && l.book.Pending()
+			deferrable := l.canWaitForPublishFlush()
+			l.recordToPropose = l.stateMachine.AppendRecord(l.recordToPropose[:0], d.wallMs)
+			l.clientAwaitsResponse = l.clientAwaitsResponse && l.stateMachine.Pending()
 			if len(l.recordToPropose) == 0 {
-				d.respondToWithdrawn(l)
+				d.respondWithoutRecord(l)
 				return
 			}
 			l.lastRecordDeferrable = deferrable
@@ -143,7 +143,7 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 			return
 		}
 		d.unflushed.ownJournal = true
-		if err := l.submit(d.s.cfg.Journals); err != nil {
+		if err := l.submit(d.service.cfg.Journals); err != nil {
 			// The ledger no longer queues these events, so recordToPropose must be kept and retried.
 			// Service.OnJournalsFailed handles a permanent failure of the journal.
 			if !l.refusalLogged {
@@ -157,22 +157,24 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 		l.lastProposalID++
 		p := proposedRecord{id: l.lastProposalID}
 		// If the events need several records, the responses wait for the last one.
-		if !l.book.Pending() {
-			p.responseCount, l.unproposedResponses = l.unproposedResponses, 0
+		if !l.stateMachine.Pending() {
+			p.responseCount, l.unproposedResponseCount = l.unproposedResponseCount, 0
 		}
 		l.proposedRecords.Push(p)
 	}
 }
 
 // canWaitForPublishFlush reports whether the queued events may wait to share the flush of a publish.
-func (l *ledgerLog) canAwaitPublish() bool { return !l.clientAwaitsResponse && l.book.Deferrable() }
+func (l *ledgerLog) canWaitForPublishFlush() bool {
+	return !l.clientAwaitsResponse && l.stateMachine.Deferrable()
+}
 
 // mayPropose reports whether another ledger record may be proposed. One urgent record is allowed beyond
 // maxLedgerRecordsInFlight if the previous record was deferrable, because the journal may be holding that record back.
 func (l *ledgerLog) mayPropose() bool {
 	n := l.proposedRecords.Len()
 	return n < maxLedgerRecordsInFlight ||
-		(n == maxLedgerRecordsInFlight && l.lastRecordDeferrable && l.book.Pending() && !l.canAwaitPublish())
+		(n == maxLedgerRecordsInFlight && l.lastRecordDeferrable && l.stateMachine.Pending() && !l.canWaitForPublishFlush())
 }
 
 // submit hands recordToPropose to the journal.
@@ -186,29 +188,29 @@ func (l *ledgerLog) submit(log port.Log) error {
 // respondWithoutRecord handles the responses that have no ledger record to wait for, because a cursor reset has
 // discarded their queued events. It sends them at once if no record is in flight. Otherwise they follow the newest
 // proposed record, which keeps all responses in order.
-func (d *Loop) respondToWithdrawn(l *ledgerLog) {
+func (d *Loop) respondWithoutRecord(l *ledgerLog) {
 	if l.proposedRecords.Len() > 0 {
-		l.proposedRecords.Back().responseCount += l.unproposedResponses
+		l.proposedRecords.Back().responseCount += l.unproposedResponseCount
 	} else {
-		if l.unproposedResponses != l.pendingResponses.Len() {
-			invariant.Fail("delivery.responses_accounted_for", "journal", l.journal, "withdrawn", l.unproposedResponses,
+		if l.unproposedResponseCount != l.pendingResponses.Len() {
+			invariant.Fail("delivery.responses_accounted_for", "journal", l.journal, "withdrawn", l.unproposedResponseCount,
 				"waiting", l.pendingResponses.Len())
 		}
-		d.respondToOldest(l, l.unproposedResponses, 0)
+		d.respondToOldest(l, l.unproposedResponseCount, 0)
 	}
-	l.unproposedResponses = 0
+	l.unproposedResponseCount = 0
 }
 
 // maybePostpone reports whether the queued events should wait to share a record with later ones, and sets
 // postponedUntil; see deliverRecordDelay and ackDelay.
 func (l *ledgerLog) maybePostpone(now time.Duration) bool {
 	until := cmp.Or(l.postponedUntil, now+deliverRecordDelay)
-	if l.unproposedResponses > 0 {
-		until = min(until, l.ackDelay.earliestProposeBy)
+	if l.unproposedResponseCount > 0 {
+		until = min(until, l.ackDelay.earliestDeadline)
 	}
 	l.postponedUntil = 0
-	if now < until && l.book.Pending() && ((l.unproposedResponses == 0 && l.book.OnlyDelivers(maxUnrecordedDeliveryRuns)) ||
-		(l.unproposedResponses > 0 && l.unproposedResponses < maxDelayedAcks && l.canAwaitPublish())) {
+	if now < until && l.stateMachine.Pending() && ((l.unproposedResponseCount == 0 && l.stateMachine.OnlyDelivers(maxUnrecordedDeliveryRanges)) ||
+		(l.unproposedResponseCount > 0 && l.unproposedResponseCount < maxDelayedAckRequests && l.canWaitForPublishFlush())) {
 		l.postponedUntil = until
 	}
 	return l.postponedUntil != 0
@@ -227,51 +229,51 @@ func (d *Loop) applyLedgerEntries(r *wal.Round) {
 			data = data[wal.PeekRecord(data, &rec):]
 			d.applyLedgerRecord(l, &rec)
 		}
-		if d.s.hostAwaitsLedgerCommit {
+		if d.service.hostAwaitsLedgerCommit {
 			d.host.RequestPause()
 		}
 	}
 }
 
 func (d *Loop) applyLedgerRecord(l *ledgerLog, rec *wal.Record) {
-	if l.err != nil {
+	if l.fatalErr != nil {
 		return
 	}
-	l.lastApplied = rec.Sequence
+	l.lastAppliedSeq = rec.Sequence
 	l.recordsSinceCheckpoint++
 	l.bytesSinceCheckpoint += len(rec.Value)
 	if l.checkpointIntervalReached(prepareCheckpointPercent) {
 		l.checkpointBuffer.prepare(l.lastEncodedBytes())
 	}
-	if err := l.book.Apply(rec.Value, d.leaseNow, &l.effects); err != nil {
+	if err := l.stateMachine.Apply(rec.Value, d.leaseNow, &l.effects); err != nil {
 		d.failLedger(l, fmt.Errorf("ledger record %d of journal %d: %w", rec.Sequence, l.journal, err))
 		return
 	}
-	d.applyEffects(l)
+	d.applyLedgerEffects(l)
 	// The record's ProducerSeq carries its proposal id. Cursor records and table writes take their ids from the same
 	// counter, so an id identifies one or the other.
 	if l.proposedRecords.Len() > 0 && l.proposedRecords.Front().id == rec.ProducerSeq {
 		n := l.proposedRecords.Pop().responseCount
-		if n > l.pendingResponses.Len()-l.unproposedResponses {
+		if n > l.pendingResponses.Len()-l.unproposedResponseCount {
 			invariant.Fail("delivery.ack_ok_after_commit", "journal", l.journal, "record", rec.Sequence, "responses", n,
-				"proposed", l.pendingResponses.Len()-l.unproposedResponses)
+				"proposed", l.pendingResponses.Len()-l.unproposedResponseCount)
 		}
 		d.respondToOldest(l, n, 0)
-	} else if len(d.tables.proposedWrites) > 0 {
-		d.tables.onCommitted(rec.ProducerSeq)
+	} else if len(d.tableWriter.proposedWrites) > 0 {
+		d.tableWriter.onCommitted(rec.ProducerSeq)
 	}
 }
 
 // failLedger stops delivery on a journal's partitions, because continuing could confirm ACKs that the ledger does not
 // hold.
 func (d *Loop) failLedger(l *ledgerLog, err error) {
-	l.err = err
+	l.fatalErr = err
 	d.host.ReportFailure("the delivery ledger is inconsistent and delivery has stopped on its partitions: see the log and restart the broker")
 	d.log.Error("the delivery ledger is inconsistent; delivery has stopped on its partitions. Keep the files, restart the broker and report a bug",
 		logevent.LedgerInconsistent.Attr(), slog.Any("err", err))
 	d.respondToOldest(l, l.pendingResponses.Len(), protocol.CodeInternal)
-	l.unproposedResponses, l.postponedUntil = 0, 0
-	d.tables.notifyStalled(protocol.CodeInternal, "")
+	l.unproposedResponseCount, l.postponedUntil = 0, 0
+	d.tableWriter.notifyStalled(protocol.CodeInternal, "")
 }
 
 // respondToOldest sends the n oldest pending responses with code, where 0 is OK.
@@ -280,34 +282,34 @@ func (d *Loop) respondToOldest(l *ledgerLog, n int, code protocol.ErrorCode) {
 		a := l.pendingResponses.Pop()
 		switch {
 		case code == 0 && a.nackedReader != nil:
-			d.deadLetters.onNackCommitted(&a)
+			d.deadLetterWriter.onNackCommitted(&a)
 			continue
 		case code == 0 && a.con != nil:
-			d.frame = (&protocol.AckRangesResult{Unknown: a.notInFlightCount}).AppendOK(d.frame[:0])
-			d.piggyback.respond(a.con, a.client, a.requestID, d.frame, d.monotonicNow)
+			d.responseBuffer = (&protocol.AckRangesResult{Unknown: a.notInFlightCount}).AppendOK(d.responseBuffer[:0])
+			d.piggyback.respond(a.con, a.client, a.requestID, d.responseBuffer, d.monotonicNow)
 		default:
 			d.respondNow(&a, code, "")
 		}
 		if a.latencySampleSinceMs != 0 && code == 0 {
-			d.latency.record(d.wallMs, a.latencySampleSinceMs)
+			d.publishToAckLatency.record(d.wallMs, a.latencySampleSinceMs)
 		}
 	}
 }
 
 // applyLedgerEffects wakes the cursors that the ledger reports as ready, and passes failed messages to the dead-letter
 // writer.
-func (d *Loop) applyEffects(l *ledgerLog) {
+func (d *Loop) applyLedgerEffects(l *ledgerLog) {
 	for _, cur := range l.effects.Ready {
-		if rd := d.s.groups.readerOf(cur.Key()); rd != nil {
+		if rd := d.service.groups.readerOf(cur.Key()); rd != nil {
 			rd.adoptParcels()
 			d.wakeReader(rd)
 		}
 	}
 	for i := range l.effects.Exhausted {
-		d.deadLetters.onExhausted(&l.effects.Exhausted[i])
+		d.deadLetterWriter.onExhausted(&l.effects.Exhausted[i])
 	}
 	for i := range l.effects.Parked {
-		d.deadLetters.onExhaustedCommitted(&l.effects.Parked[i])
+		d.deadLetterWriter.onExhaustedCommitted(&l.effects.Parked[i])
 	}
 	l.effects.Reset()
 }
@@ -322,5 +324,5 @@ func (l *ledgerLog) checkpointIntervalReached(percent int) bool {
 	last := l.lastSnapshotBytes
 	return 100*l.bytesSinceCheckpoint >= percent*max(checkpointIntervalBytes, last) ||
 		100*l.recordsSinceCheckpoint >= percent*max(checkpointIntervalRecords, last/checkpointBytesPerRecord) ||
-		100*l.book.ScheduledSinceSnapshot() >= percent*max(checkpointIntervalSpanMsgs, last)
+		100*l.stateMachine.ScheduledSinceSnapshot() >= percent*max(checkpointIntervalSpanMsgs, last)
 }

@@ -31,7 +31,7 @@ type tokenBucket struct {
 	// scaledTokens is the number of tokens times unitsPerToken. In this unit the bucket gains exactly perMinute every
 	// nanosecond, so no rounding is needed.
 	scaledTokens int64
-	filledAt     time.Duration
+	refilledAt   time.Duration
 }
 
 // unitsPerToken is the value of one token in tokenBucket.scaledTokens.
@@ -40,15 +40,15 @@ const unitsPerToken = int64(time.Minute)
 // refill adds the tokens earned up to the monotonic time now, and returns how many whole tokens the bucket has. The
 // parameter now may be earlier than refilledAt, because each loop reads the clock itself.
 func (b *tokenBucket) refill(now time.Duration) int64 {
-	elapsed := min(max(now-b.filledAt, 0), time.Minute)
+	elapsed := min(max(now-b.refilledAt, 0), time.Minute)
 	capacity := max(b.perMinute*int64(rateBurstPeriod), unitsPerToken)
-	b.scaledTokens, b.filledAt = min(b.scaledTokens+b.perMinute*int64(elapsed), capacity), max(b.filledAt, now)
+	b.scaledTokens, b.refilledAt = min(b.scaledTokens+b.perMinute*int64(elapsed), capacity), max(b.refilledAt, now)
 	return b.scaledTokens / unitsPerToken
 }
 
 // nextTokenAt returns the monotonic time at which an empty bucket will have its next token.
 func (b *tokenBucket) nextTokenAt() time.Duration {
-	return b.filledAt + max(time.Duration((unitsPerToken-b.scaledTokens+b.perMinute-1)/b.perMinute), minRateWait)
+	return b.refilledAt + max(time.Duration((unitsPerToken-b.scaledTokens+b.perMinute-1)/b.perMinute), minRateWait)
 }
 
 // queueLimiter enforces a work queue's limits on its jobs in flight and on its delivery rate. All loops share it.
@@ -135,7 +135,7 @@ func (l *queueLimiter) reserve(wanted uint32, now time.Duration) uint32 {
 }
 
 // endReservation ends a reservation, and takes a token for each delivery that was made.
-func (l *queueLimiter) release(reserved, used uint32) {
+func (l *queueLimiter) endReservation(reserved, used uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.reservedDeliveries -= int64(reserved)
@@ -153,9 +153,9 @@ func (l *queueLimiter) allowsOrSetsTimer(d *Loop, q *workQueue) bool {
 	if limit == rateLimitName {
 		// Set a timer unless an early enough one is pending. refilledAt is the latest time that any loop has seen, so a
 		// timer with a later deadline has not fired yet.
-		if at := l.bucket.nextTokenAt(); l.tokenTimerAt <= l.bucket.filledAt || at < l.tokenTimerAt {
+		if at := l.bucket.nextTokenAt(); l.tokenTimerAt <= l.bucket.refilledAt || at < l.tokenTimerAt {
 			l.tokenTimerAt = at
-			d.queueTimers.add(at, q)
+			d.workQueueTimers.add(at, q)
 		}
 	}
 	return allowed > 0
@@ -163,23 +163,23 @@ func (l *queueLimiter) allowsOrSetsTimer(d *Loop, q *workQueue) bool {
 
 // sendWithinLimits calls Loop.sendFromPartition, within the limits of the consumer's work queue if it has any. It
 // returns stopQueueLimit if those limits allow no delivery.
-func sendWithinLimits(con *consumer, rd *groupReader, p *pull, most uint32, budget *int) stopReason {
+func sendWithinLimits(con *consumer, rd *groupReader, p *waitingPull, most uint32, budget *int) stopReason {
 	d := rd.loop
 	if con.workQueue == nil || con.workQueue.limiter == nil {
-		return d.sendFrom(con, rd, p, most, budget)
+		return d.sendFromPartition(con, rd, p, most, budget)
 	}
-	l, creditBefore := con.workQueue.limiter, con.credit.availableCount
+	l, creditBefore := con.workQueue.limiter, con.credit.availableMessages
 	// Deliver nothing around a change of leader. Jobs that an earlier leader delivered may still be running, and they
 	// do not count toward the limit until their members resume their leases.
 	if l.maxInFlight > 0 && rd.holdDuringHandover() {
-		return stopEmpty
+		return stopNothingToSend
 	}
 	allowed := l.reserve(most, d.monotonicNow)
 	if allowed == 0 {
 		return stopQueueLimit
 	}
-	why := d.sendFrom(con, rd, p, allowed, budget)
-	l.release(allowed, creditBefore-con.credit.availableCount)
+	why := d.sendFromPartition(con, rd, p, allowed, budget)
+	l.endReservation(allowed, creditBefore-con.credit.availableMessages)
 	return why
 }
 

@@ -26,31 +26,31 @@ import (
 // Events only change state and queue consumers. Messages are sent, and ledger records proposed, at the end of a turn,
 // so everything that arrived together shares one record and one flush per connection.
 type Loop struct {
-	s       *Service
+	service *Service
 	host    Host
 	topics  *port.Topics
 	log     *slog.Logger
 	journal int
 	loopInbox
 	responder
-	driver
+	turnDriver
 
 	turnTime
-	pause pauseRequest
+	pauseRequester pauseRequester
 
-	ledger        *ledgerLog
-	tables        tableWriter
-	deadLetters   deadLetterWriter
-	keyReader     keyReader
-	leaseKeeper   leaseKeeper
-	delays        delayScheduler
-	ageSweeper    ageSweeper
-	dueSampler    dueSampler
-	timerStore    timerStore
-	txns          *txn.Manager
-	jobs          jobRequests
-	latency       latencyWindow
-	deliveryTimer deliveryTimer
+	ledger               *ledgerLog
+	tableWriter          tableWriter
+	deadLetterWriter     deadLetterWriter
+	orderingKeyReader    orderingKeyReader
+	leaseSaver           leaseSaver
+	delayScheduler       delayScheduler
+	ageSweeper           ageSweeper
+	oldestDueSampler     oldestDueSampler
+	timerStore           timerStore
+	nativeTxns           *txn.Manager
+	pubOnceAndCancel     pubOnceAndCancel
+	publishToAckLatency  latencyWindow
+	deliveryLatencyMeter deliveryLatencyMeter
 	// parcelUsages has the usage of the two hidden topics: compact.ParcelTopic at index 0 and TimerTopic at index 1.
 	parcelUsages [2]parcelUsage
 
@@ -59,10 +59,10 @@ type Loop struct {
 	tail            logread.Tail
 	tailBudgetBytes int64
 	fetcher         logread.Fetcher
-	searches        searches
+	searches        searchState
 	loadMeter       loadMeter
-	reads           *logread.Store
-	scans           scanner
+	diskReads       *logread.Store
+	delayedScanner  delayedScanner
 
 	readerWakeups  timerHeap[*groupReader]
 	fileIdleTimers timerHeap[*groupReader] // when to release a reader's unused file ranges
@@ -70,11 +70,11 @@ type Loop struct {
 	sendQueue           container.Deque[*consumer]   // consumers that may be sent something
 	creditReserveTimers timerHeap[*consumer]         // when to stop saving credit for a large message
 	suspectDrainTimers  timerHeap[*suspectScheduler] // when to stop waiting for a consumer to become idle
-	queueTimers         timerHeap[queueTimer]
+	workQueueTimers     timerHeap[workQueueTimer]
 	pullTimers          pullTimers
 	piggyback           piggybackQueue
-	deliveryIDIssuer    deliveryIDs
-	clockSteps          stepDetector
+	deliveryIDIssuer    deliveryIDIssuer
+	clockJumpDetector   clockJumpDetector
 	// retriesReviewedThisTurn is set if skipUnwantedRetries examined a message in this turn. That can set a timer in
 	// the ledger without writing a record, so tick has to read the ledger's next timer again.
 	retriesReviewedThisTurn bool
@@ -100,25 +100,25 @@ type topicSource struct {
 
 // scratch is memory that is reused from message to message.
 type scratch struct {
-	expander       logread.BatchExpander
-	builder        batch.Builder
+	batchExpander  logread.BatchExpander
+	batchBuilder   batch.Builder
 	bufferedFrames *sendBuffer
 	frameHeader    []byte
 	currentRecord  logread.Hit     // the record of the message that is being sent
-	message        logread.Message // the message that is being sent, if it had to be decoded
-	msg            protocol.Msg
+	decodedMessage logread.Message // the message that is being sent, if it had to be decoded
+	outgoingMsg    protocol.Msg
 	ackRanges      protocol.AckRanges
 	ack            protocol.Ack
 	nack           protocol.Nack
-	pullMsg        protocol.Pull
-	creditMsg      protocol.Credit
+	pullRequest    protocol.Pull
+	creditRequest  protocol.Credit
 }
 
 // turnDriver decides which thread runs a loop's turns.
-type driver struct {
+type turnDriver struct {
 	// turnLock is held by whoever runs the loop's turns. Run's goroutine holds it except while it sleeps. Lend holds it
 	// while it runs a turn on its caller's thread.
-	driving sync.Mutex
+	turnLock sync.Mutex
 	// canRunInline is set while Run's goroutine sleeps. wakeAt is the monotonic time at which that sleep ends by
 	// itself.
 	canRunInline bool
@@ -138,61 +138,61 @@ func newLoop(s *Service, journal int) *Loop {
 	// still reach ledger.MaxDeferred.
 	room := ledger.NewRoom(max(cfg.MaxOpenMessages/n, min(cfg.MaxOpenMessages, 2*ledger.MaxDeferred)))
 	d := &Loop{
-		s: s, host: cfg.Host, topics: cfg.Topics, log: cfg.Logger, journal: journal,
+		service: s, host: cfg.Host, topics: cfg.Topics, log: cfg.Logger, journal: journal,
 		tailBudgetBytes:  cfg.TailCacheBytes / int64(n),
 		ledger:           newLedgerLog(journal, cfg.Seed, room),
-		pause:            pauseRequest{paused: &s.paused, requestPause: cfg.Host.RequestPause},
-		deliveryIDIssuer: deliveryIDs{lastBlockEnd: &s.lastDeliveryIDBlockEnd, state: &s.state},
+		pauseRequester:   pauseRequester{paused: &s.paused, requestPause: cfg.Host.RequestPause},
+		deliveryIDIssuer: deliveryIDIssuer{lastBlockEnd: &s.lastDeliveryIDBlockEnd, state: &s.state},
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
-	d.reads = newReads(d)
-	d.scans = scanner{parts: &d.parts, reads: d.reads}
-	d.tables = tableWriter{
+	d.diskReads = newDiskReads(d)
+	d.delayedScanner = delayedScanner{parts: &d.parts, reads: d.diskReads}
+	d.tableWriter = tableWriter{
 		ledger: d.ledger, state: &s.state, topics: cfg.Topics, proposer: cfg.Journals, unflushed: &d.unflushed, runOnLoop: d.Do,
-		refusalCallback: d.tables.onRefusal,
+		refusalCallback: d.tableWriter.onRefusal,
 	}
 	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
-	d.deadLetters = deadLetterWriter{
-		journal: journal, journalCount: n, log: d.log, clock: &d.turnTime, topics: topics, partition: s.partition,
-		groups: s.groups, ledger: d.ledger, proposer: cfg.Journals, unflushedJournals: &d.unflushed, reads: d.reads,
-		replies: &d.responder, pause: &d.pause, expander: &d.expander, builder: &d.builder,
+	d.deadLetterWriter = deadLetterWriter{
+		journal: journal, journalCount: n, log: d.log, clock: &d.turnTime, topics: topics, partition: s.ensurePartition,
+		groups: s.groups, ledger: d.ledger, proposer: cfg.Journals, unflushedJournals: &d.unflushed, reads: d.diskReads,
+		replies: &d.responder, pauseRequester: &d.pauseRequester, expander: &d.batchExpander, builder: &d.batchBuilder,
 		proposedLetters: make(map[deadLetterKey]*deadLetter), lastProposalID: uint64(journal),
 	}
-	d.keyReader = keyReader{clock: &d.turnTime, deliveryIDs: &d.deliveryIDIssuer, expander: &d.expander}
-	d.leaseKeeper = leaseKeeper{d}
-	limits := defaultTimerLimits
+	d.orderingKeyReader = orderingKeyReader{clock: &d.turnTime, deliveryIDs: &d.deliveryIDIssuer, expander: &d.batchExpander}
+	d.leaseSaver = leaseSaver{d}
+	limits := defaultDelayLimits
 	if cfg.UsesTestLimits {
-		limits = tinyTimerLimits
+		limits = tinyDelayLimits
 	}
-	d.delays = delayScheduler{
-		limits: limits, clock: &d.turnTime, groups: s.groups, deliveryIDs: &d.deliveryIDIssuer, scans: &d.scans,
+	d.delayScheduler = delayScheduler{
+		limits: limits, clock: &d.turnTime, groups: s.groups, deliveryIDs: &d.deliveryIDIssuer, scans: &d.delayedScanner,
 		readerWakeups: &d.readerWakeups,
 		spansEnabled:  s.TimerStoreEnabled, resumeReader: (*groupReader).onSpanRead,
 		indexes: dueIndexes{keyBudget: max(limits.dueIndexKeyBudget/n, limits.dueIndexKeyBudget/4)},
 	}
 	d.ageSweeper = ageSweeper{clock: &d.turnTime, groups: s.groups, state: &s.state}
-	d.dueSampler.loop = d
+	d.oldestDueSampler.loop = d
 	d.timerStore = timerStore{
 		journal: journal, maxParcelBytes: limits.maxParcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
-		journalOf: cfg.JournalOf, parts: &d.parts, partition: d.partition, tables: &d.tables, reads: d.reads,
-		scans: &d.scans,
+		journalOf: cfg.JournalOf, parts: &d.parts, partition: d.ensurePartition, tables: &d.tableWriter, reads: d.diskReads,
+		scans: &d.delayedScanner,
 	}
-	d.txns = s.txns.AddJournal(txn.Journal{Ledger: &d.tables, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pause})
-	d.fetcher.Store, d.fetcher.ErrorToRefusal = d.reads, d.s.cfg.Replica.readRefusal
+	d.nativeTxns = s.nativeTxns.AddJournal(txn.Journal{Ledger: &d.tableWriter, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pauseRequester})
+	d.fetcher.Store, d.fetcher.ErrorToRefusal = d.diskReads, d.service.cfg.Replica.readRefusal
 	d.searches.Store = logread.NewStore(s.submitRead, d.Do)
 	d.piggyback.replies = &d.responder
 	d.compactor = newCompactor(d)
-	d.jobs.init(d)
+	d.pubOnceAndCancel.init(d)
 	return d
 }
 
 // Run is the loop's goroutine, until ctx is done.
 func (d *Loop) Run(ctx context.Context) {
-	sleeper, clock, resting := d.s.cfg.Sleepers[d.journal], d.s.cfg.Clock, false
+	sleeper, clock, resting := d.service.cfg.Sleepers[d.journal], d.service.cfg.Clock, false
 	defer context.AfterFunc(ctx, sleeper.Wake)()
 	defer clock.PromiseNextRead(&resting, false)
-	d.driving.Lock()
-	defer d.driving.Unlock()
+	d.turnLock.Lock()
+	defer d.turnLock.Unlock()
 	for ctx.Err() == nil {
 		d.wakeAt = d.Step()
 		clock.PromiseNextRead(&resting, d.wakeAt != wal.Never)
@@ -204,9 +204,9 @@ func (d *Loop) Run(ctx context.Context) {
 			continue
 		}
 		d.canRunInline = true
-		d.driving.Unlock()
+		d.turnLock.Unlock()
 		sleeper.Sleep(timeout)
-		d.driving.Lock()
+		d.turnLock.Lock()
 		d.canRunInline = false
 		d.inbox.Awake()
 	}
@@ -215,17 +215,17 @@ func (d *Loop) Run(ctx context.Context) {
 // Step waits until the loops are not paused, and runs one turn. It returns the monotonic time at which the next turn is
 // due, or wal.Never.
 func (d *Loop) Step() time.Duration {
-	if !d.s.pauseLock.TryRLock() {
-		d.pulse.WaitFor(d.s.pauseLock.RLock)
+	if !d.service.pauseLock.TryRLock() {
+		d.pulse.WaitFor(d.service.pauseLock.RLock)
 	}
 	next, proposed := d.takeTurn()
-	d.s.pauseLock.RUnlock()
+	d.service.pauseLock.RUnlock()
 	// The journals are flushed after pauseLock is released. A flush may write to the disk on this thread, and a pause
 	// must not wait for the disk.
-	if one, ok := d.s.cfg.Journals.(port.JournalLog); ok && proposed == (unflushedJournals{ownJournal: true}) {
+	if one, ok := d.service.cfg.Journals.(port.JournalLog); ok && proposed == (unflushedJournals{ownJournal: true}) {
 		one.FlushJournal(d.journal)
 	} else if proposed != (unflushedJournals{}) {
-		d.s.cfg.Journals.Flush()
+		d.service.cfg.Journals.Flush()
 	}
 	return next
 }
@@ -237,13 +237,13 @@ func (d *Loop) Lend() {
 		return
 	}
 	early := false
-	if d.driving.TryLock() {
-		if d.canRunInline && d.s.pauseLock.TryRLock() {
+	if d.turnLock.TryLock() {
+		if d.canRunInline && d.service.pauseLock.TryRLock() {
 			next, _ := d.takeTurn()
-			d.s.pauseLock.RUnlock()
+			d.service.pauseLock.RUnlock()
 			early = next < d.wakeAt
 		}
-		d.driving.Unlock()
+		d.turnLock.Unlock()
 	}
 	if early {
 		// The inline turn has set a timer that is due before Run's goroutine would wake by itself.
@@ -265,21 +265,21 @@ func (d *Loop) StallWatchInfo() loopwatch.Loop {
 func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
 	d.drainInbox()
 	at, due := time.Duration(0), false
-	if d.s.state.serving() {
+	if d.service.state.servesConsumers() {
 		at = d.tick(d.leaseNow)
-		if due = at != 0 && at != wal.Never; d.s.state.FrozenReason != "" {
+		if due = at != 0 && at != wal.Never; d.service.state.FrozenReason != "" {
 			at, due = d.nextDueWhileFrozen()
 		}
 	} else {
 		if d.ledger.checkpointDue() {
-			d.checkpoint(d.ledger)
+			d.saveCursorCheckpoint(d.ledger)
 		}
 		d.piggyback.flushExpired(wal.Never)
-		at, due = d.tickStandby()
+		at, due = d.tickAsFollower()
 	}
-	d.flush()
-	d.deliveryTimer.endTurn()
-	d.hasConsumersOrFetches.Store(len(d.s.subscriptionsByClient) > 0 || d.fetcher.OpenCount() > 0)
+	d.flushClients()
+	d.deliveryLatencyMeter.endTurn()
+	d.hasConsumersOrFetches.Store(len(d.service.subscriptionsByClient) > 0 || d.fetcher.OpenCount() > 0)
 	proposed, d.unflushed = d.unflushed, unflushedJournals{}
 	if !due {
 		return wal.Never, proposed
@@ -289,14 +289,14 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
 
 func (d *Loop) readClock() {
 	behind := d.monotonicNow - d.leaseNow
-	step := d.clockSteps.readAndDetectStep(d.s.cfg.Clock, &d.turnTime)
+	step := d.clockJumpDetector.readAndDetectJump(d.service.cfg.Clock, &d.turnTime)
 	// Tell the ledger how long the lease clock was stopped, because message delays keep running meanwhile. Only a
 	// leader needs this. A follower computes the delays from the wall clock when it becomes the leader.
-	if missed := d.monotonicNow - d.leaseNow - behind; missed > 0 && !d.s.state.IsFollower {
-		d.ledger.book.LeftOut(missed)
+	if missed := d.monotonicNow - d.leaseNow - behind; missed > 0 && !d.service.state.IsFollower {
+		d.ledger.stateMachine.LeftOut(missed)
 	}
 	if step != 0 {
-		d.ledger.book.FollowClockStep(step, d.leaseNow, &d.ledger.effects)
+		d.ledger.stateMachine.FollowClockStep(step, d.leaseNow, &d.ledger.effects)
 	}
 }
 
@@ -304,46 +304,46 @@ func (d *Loop) readClock() {
 // pending.
 func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	l := d.ledger
-	next = max(l.book.Tick(now, &l.effects), 0)
-	d.applyEffects(l)
-	d.countEndedLeases()
-	d.scans.tick()
+	next = max(l.stateMachine.Tick(now, &l.effects), 0)
+	d.applyLedgerEffects(l)
+	d.subtractEndedLeases()
+	d.delayedScanner.tick()
 	d.compactor.Tick()
-	d.delays.tick()
+	d.delayScheduler.tick()
 	d.wakeDueReaders()
 	d.releaseIdleFiles()
 	d.expireCreditReservations()
 	d.expireSuspectDrains()
-	for t, ok := d.queueTimers.popDue(d.monotonicNow); ok; t, ok = d.queueTimers.popDue(d.monotonicNow) {
+	for t, ok := d.workQueueTimers.popDue(d.monotonicNow); ok; t, ok = d.workQueueTimers.popDue(d.monotonicNow) {
 		t.onTimer(d)
 	}
 	d.expirePulls()
-	next = earliest(next, d.jobs.tick(now))
+	next = earlierDeadline(next, d.pubOnceAndCancel.tick(now))
 	d.serveConsumers()
 	d.ageSweeper.tick()
-	d.dueSampler.tick()
-	if at, ok := l.book.NextTimer(); ok && d.retriesReviewedThisTurn {
-		next = earliest(next, max(at, now, 1))
+	d.oldestDueSampler.tick()
+	if at, ok := l.stateMachine.NextTimer(); ok && d.retriesReviewedThisTurn {
+		next = earlierDeadline(next, max(at, now, 1))
 	}
 	d.retriesReviewedThisTurn = false
 	d.piggyback.flushExpired(d.monotonicNow)
 	d.fetcher.ServeDue(d.monotonicNow, d.wallMs)
-	next = earliest(next, d.deadLetters.tick(now))
-	next = earliest(next, d.txns.Tick(now))
-	next = earliest(next, d.s.kafkaTxns.Tick(d.journal, now))
-	next = earliest(next, d.nextRealTimeDeadline())
+	next = earlierDeadline(next, d.deadLetterWriter.tick(now))
+	next = earlierDeadline(next, d.nativeTxns.Tick(now))
+	next = earlierDeadline(next, d.service.kafkaTxns.Tick(d.journal, now))
+	next = earlierDeadline(next, d.nextRealTimeDeadline())
 	d.proposeLedgerRecords(l)
 	if l.checkpointDue() {
-		d.checkpoint(l)
+		d.saveCursorCheckpoint(l)
 	}
 	if l.awaitsRetry {
-		next = earliest(next, max(l.retryAt, now+1))
+		next = earlierDeadline(next, max(l.retryAt, now+1))
 	}
-	d.latency.rotate(now)
+	d.publishToAckLatency.rotate(now)
 	if d.sendQueue.Len() > 0 {
 		return max(now, 1)
 	}
-	return earliest(next, l.postponedUntil)
+	return earlierDeadline(next, l.postponedUntil)
 }
 
 // nextDueWhileFrozen returns when the next turn is due while the lease clock is stopped.
@@ -352,8 +352,8 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 		return d.leaseNow, true
 	}
 	next = d.nextRealTimeDeadline()
-	if at, ok := d.ledger.book.NextReal(d.leaseNow); ok { // delayed messages still become due
-		next = earliest(next, at)
+	if at, ok := d.ledger.stateMachine.NextReal(d.leaseNow); ok { // delayed messages still become due
+		next = earlierDeadline(next, at)
 	}
 	return next, next != 0
 }
@@ -362,12 +362,12 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 // PULLs, fetches and read retries. The result is converted to the lease clock. It is 0 if no such timer is pending.
 func (d *Loop) nextRealTimeDeadline() time.Duration {
 	_, pull := d.pullTimers.earliestDeadline()
-	pull = earliest(pull, earliest(d.compactor.NextTickAt(), d.piggyback.nextDeadline()))
-	pull = earliest(pull, earliest(d.suspectDrainTimers.nextDeadline(), d.ageSweeper.visitTimers.nextDeadline()))
-	pull = earliest(pull, earliest(d.queueTimers.nextDeadline(), d.dueSampler.nextDeadline()))
-	at := earliest(earliest(d.readerWakeups.nextDeadline(), d.creditReserveTimers.nextDeadline()),
-		earliest(d.fetcher.NextDueAt(), pull))
-	if at = earliest(at, earliest(d.delays.nextDeadline(), d.fileIdleTimers.nextDeadline())); at == 0 {
+	pull = earlierDeadline(pull, earlierDeadline(d.compactor.NextTickAt(), d.piggyback.nextDeadline()))
+	pull = earlierDeadline(pull, earlierDeadline(d.suspectDrainTimers.nextDeadline(), d.ageSweeper.visitTimers.nextDeadline()))
+	pull = earlierDeadline(pull, earlierDeadline(d.workQueueTimers.nextDeadline(), d.oldestDueSampler.nextDeadline()))
+	at := earlierDeadline(earlierDeadline(d.readerWakeups.nextDeadline(), d.creditReserveTimers.nextDeadline()),
+		earlierDeadline(d.fetcher.NextDueAt(), pull))
+	if at = earlierDeadline(at, earlierDeadline(d.delayScheduler.nextDeadline(), d.fileIdleTimers.nextDeadline())); at == 0 {
 		return 0
 	}
 	return max(at-d.monotonicNow+d.leaseNow, d.leaseNow, 1)

@@ -20,11 +20,11 @@ const (
 	dueSearchReadBytes = 64 << 10
 	// maxReachedJobsSearched is how many jobs one search may read among those that the cursor has reached but not
 	// finished.
-	maxOpenJobsSearched = 64
+	maxReachedJobsSearched = 64
 	// dueSearchStepsPerTurn bounds the work of a turn. A step examines one record or cursorEntriesPerStep entries of a
 	// cursor.
-	dueStepsPerTurn    = 256
-	openEntriesPerStep = 64
+	dueSearchStepsPerTurn = 256
+	cursorEntriesPerStep  = 64
 )
 
 // dueJob is a job's sequence and its due time, which may be in the future. The zero value means that there is no job.
@@ -42,8 +42,8 @@ func earlierJob(a, b dueJob) dueJob {
 
 // dueSearch finds the job with the earliest due time among jobs that it sees in sequence order.
 type dueSearch struct {
-	first, next ledger.Sequence
-	earliestJob dueJob
+	firstSeq, nextSeq ledger.Sequence
+	earliestJob       dueJob
 	// complete is set once no later job can be due earlier.
 	complete bool
 }
@@ -55,30 +55,30 @@ type dueSample struct {
 	// reachedSearch covers the unfinished jobs that the cursor has reached, and unreachedSearch the jobs that the
 	// cursor has not reached. unreachedSearch continues where the previous sample stopped, because a queue without
 	// workers can have any number of delayed jobs.
-	openSearch, freshSearch dueSearch
+	reachedSearch, unreachedSearch dueSearch
 }
 
 // oldestDueSampler finds the oldest due job for each work-queue reader of one loop. It samples one reader at a time.
-type dueSampler struct {
+type oldestDueSampler struct {
 	loop         *Loop
 	sampleTimers timerHeap[*groupReader] // when to sample each reader next, in monotonic time
 
 	// reader is the reader that is being sampled, or nil.
-	reader                  *groupReader
-	openJobsLeft, readsLeft int
-	iterator                logread.Iterator
-	readsParcels            bool // iterator was opened with Options.OnlyDelayed
-	hit                     logread.Hit
+	reader                     *groupReader
+	reachedJobsLeft, readsLeft int
+	iterator                   logread.Iterator
+	readsParcels               bool // iterator was opened with Options.OnlyDelayed
+	hit                        logread.Hit
 }
 
 // scheduleSample schedules the next sample of a work queue's reader. All readers get the same time, so that they share
 // a turn of the loop.
-func (x *dueSampler) scheduleSample(rd *groupReader) {
+func (x *oldestDueSampler) scheduleSample(rd *groupReader) {
 	x.sampleTimers.add(x.loop.monotonicNow.Truncate(dueSampleInterval)+dueSampleInterval, rd)
 }
 
 // nextDeadline returns the monotonic time at which tick next has work, or 0 if it needs no timer.
-func (x *dueSampler) nextDeadline() time.Duration {
+func (x *oldestDueSampler) nextDeadline() time.Duration {
 	switch {
 	case x.reader == nil:
 		return x.sampleTimers.nextDeadline()
@@ -89,8 +89,8 @@ func (x *dueSampler) nextDeadline() time.Duration {
 	}
 }
 
-func (x *dueSampler) tick() {
-	for range dueStepsPerTurn {
+func (x *oldestDueSampler) tick() {
+	for range dueSearchStepsPerTurn {
 		switch rd := x.reader; {
 		case rd == nil:
 			next, ok := x.sampleTimers.popDue(x.loop.monotonicNow)
@@ -98,55 +98,55 @@ func (x *dueSampler) tick() {
 				return
 			}
 			x.beginSample(next)
-		case x.loop.s.groups.readerOf(rd.cur.Key()) != rd: // the reader's group was deleted
+		case x.loop.service.groups.readerOf(rd.cur.Key()) != rd: // the reader's group was deleted
 			x.iterator.Close()
 			x.reader = nil
 		case x.iterator.Loading():
 			return
-		case x.openJobsLeft > 0:
-			x.searchOpenJobs()
+		case x.reachedJobsLeft > 0:
+			x.searchReachedJobs()
 		default:
-			x.searchFreshJobs()
+			x.searchUnreachedJobs()
 		}
 	}
 }
 
-func (x *dueSampler) beginSample(rd *groupReader) {
-	x.reader, x.openJobsLeft, x.readsLeft = rd, maxOpenJobsSearched, maxDueSearchReads
-	x.iterator, x.readsParcels = x.loop.reads.Iterator(&rd.part.Partition, logread.Options{}), false
+func (x *oldestDueSampler) beginSample(rd *groupReader) {
+	x.reader, x.reachedJobsLeft, x.readsLeft = rd, maxReachedJobsSearched, maxDueSearchReads
+	x.iterator, x.readsParcels = x.loop.diskReads.Iterator(&rd.part.Partition, logread.Options{}), false
 	s, next := rd.dueSample, rd.cur.Next()
-	s.openSearch = dueSearch{}
-	if found := s.freshSearch.earliestJob.seq; next < s.freshSearch.first ||
+	s.reachedSearch = dueSearch{}
+	if found := s.unreachedSearch.earliestJob.seq; next < s.unreachedSearch.firstSeq ||
 		(found != 0 && (found < next || !rd.hasDeliverableJob(found))) {
-		s.freshSearch = dueSearch{}
+		s.unreachedSearch = dueSearch{}
 	}
-	s.freshSearch.first, s.freshSearch.next = next, max(s.freshSearch.next, next)
+	s.unreachedSearch.firstSeq, s.unreachedSearch.nextSeq = next, max(s.unreachedSearch.nextSeq, next)
 }
 
-func (x *dueSampler) searchOpenJobs() {
+func (x *oldestDueSampler) searchReachedJobs() {
 	rd := x.reader
-	search := &rd.dueSample.openSearch
-	seq, isDue := ledger.Inspect(rd.cur).NextDue(search.next, x.loop.leaseNow, openEntriesPerStep)
-	search.next = seq
+	search := &rd.dueSample.reachedSearch
+	seq, isDue := ledger.Inspect(rd.cur).NextDue(search.nextSeq, x.loop.leaseNow, cursorEntriesPerStep)
+	search.nextSeq = seq
 	if isDue {
-		x.openJobsLeft--
+		x.reachedJobsLeft--
 		if !x.examineNextRecord(search) {
-			x.openJobsLeft = 0
+			x.reachedJobsLeft = 0
 		}
 	}
-	if search.complete || seq >= rd.dueSample.freshSearch.first {
-		x.openJobsLeft = 0
+	if search.complete || seq >= rd.dueSample.unreachedSearch.firstSeq {
+		x.reachedJobsLeft = 0
 	}
 }
 
-func (x *dueSampler) searchFreshJobs() {
+func (x *oldestDueSampler) searchUnreachedJobs() {
 	rd := x.reader
 	s := rd.dueSample
-	if !s.openSearch.complete && !s.freshSearch.complete && s.freshSearch.next <= rd.cur.Last() &&
-		x.examineNextRecord(&s.freshSearch) {
+	if !s.reachedSearch.complete && !s.unreachedSearch.complete && s.unreachedSearch.nextSeq <= rd.cur.Last() &&
+		x.examineNextRecord(&s.unreachedSearch) {
 		return
 	}
-	s.oldestJob, s.takenAtMs = earlierJob(earlierJob(s.openSearch.earliestJob, s.freshSearch.earliestJob),
+	s.oldestJob, s.takenAtMs = earlierJob(earlierJob(s.reachedSearch.earliestJob, s.unreachedSearch.earliestJob),
 		rd.earliestDelayedJob()), x.loop.wallMs
 	x.iterator.Close()
 	x.reader, x.hit = nil, logread.Hit{}
@@ -156,11 +156,11 @@ func (x *dueSampler) searchFreshJobs() {
 // examineNextRecord adds the record at search.next to the search, or starts to read that record from disk. It returns
 // false if a needed read cannot start. That happens when the sample has used up its reads, and when the partition is
 // quarantined.
-func (x *dueSampler) examineNextRecord(search *dueSearch) bool {
-	rd, seq := x.reader, search.next
+func (x *oldestDueSampler) examineNextRecord(search *dueSearch) bool {
+	rd, seq := x.reader, search.nextSeq
 	if inParcel := wal.Sequence(seq) < rd.part.First && rd.part.Survivors == nil; inParcel != x.readsParcels {
 		x.iterator.Close()
-		x.iterator, x.readsParcels = x.loop.reads.Iterator(&rd.part.Partition,
+		x.iterator, x.readsParcels = x.loop.diskReads.Iterator(&rd.part.Partition,
 			logread.Options{OnlyDelayed: inParcel}), inParcel
 	}
 	kind, next := x.iterator.Seek(wal.Sequence(seq), &x.hit)
@@ -174,16 +174,16 @@ func (x *dueSampler) examineNextRecord(search *dueSearch) bool {
 		search.earliestJob = earlierJob(search.earliestJob, dueJob{seq, dueMs(rec)})
 		search.complete = rec.DelayMs == 0 || rec.TimestampMs >= search.earliestJob.dueMs
 	}
-	search.next = max(ledgerSeq(next), seq+1)
+	search.nextSeq = max(ledgerSeq(next), seq+1)
 	return true
 }
 
-func (x *dueSampler) startDiskRead(search *dueSearch) bool {
-	if x.readsLeft == 0 || x.reader.part.damaged {
+func (x *oldestDueSampler) startDiskRead(search *dueSearch) bool {
+	if x.readsLeft == 0 || x.reader.part.quarantined {
 		return false
 	}
 	x.readsLeft--
-	x.iterator.Load(wal.ReadRequest{From: wal.Sequence(search.next),
+	x.iterator.Load(wal.ReadRequest{From: wal.Sequence(search.nextSeq),
 		MaxBytes: dueSearchReadBytes}, func(o logread.Outcome) {
 		switch {
 		case o.TrimmedDuringRead: // a trim overtook the read; the next step skips the removed messages
@@ -191,7 +191,7 @@ func (x *dueSampler) startDiskRead(search *dueSearch) bool {
 		case o.Err != nil: // give up; the reads for deliveries report such errors
 			x.readsLeft = 0
 		default:
-			search.next = max(search.next, ledgerSeq(o.Next))
+			search.nextSeq = max(search.nextSeq, ledgerSeq(o.Next))
 		}
 	})
 	return true
@@ -200,7 +200,7 @@ func (x *dueSampler) startDiskRead(search *dueSearch) bool {
 // hasDeliverableJob reports whether message seq is neither cancelled nor known to be removed or compacted.
 func (rd *groupReader) hasDeliverableJob(seq ledger.Sequence) bool {
 	kind, _ := rd.part.KnownGapAt(wal.Sequence(seq))
-	return kind == logread.Record && rd.cancelMarkOf(seq) != marked
+	return kind == logread.Record && rd.cancelStateOf(seq) != cancelCommitted
 }
 
 // earliestDelayedJob returns the delayed job that is due first among those whose due times the cursor knows.

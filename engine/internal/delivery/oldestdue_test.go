@@ -28,15 +28,15 @@ func (r *rig) wantOldestDue(seq uint64, age time.Duration, running bool) {
 func TestOldestDue_NeedsNoWorkerAndSurvivesARestart(t *testing.T) {
 	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true})
 	r.wantOldestDue(0, 0, false)
-	for range 2 * dueStepsPerTurn {
+	for range 2 * dueSearchStepsPerTurn {
 		r.publishDelayed(0, "later", time.Hour)
 	}
 	r.publishDelayed(0, "soon", 15*time.Second)
 	r.wantOldestDue(0, 0, false)
-	r.wantOldestDue(2*dueStepsPerTurn+1, 5*time.Second, false)
+	r.wantOldestDue(2*dueSearchStepsPerTurn+1, 5*time.Second, false)
 	r.publishN(0, 1, 1)
 	r.restart()
-	r.wantOldestDue(2*dueStepsPerTurn+1, 15*time.Second, false)
+	r.wantOldestDue(2*dueSearchStepsPerTurn+1, 15*time.Second, false)
 }
 
 func TestOldestDue_FindsAHungJobAmongOthersAndLeavesOutDelaysAndBackoffs(t *testing.T) {

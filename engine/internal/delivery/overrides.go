@@ -22,7 +22,7 @@ const maxAwaitedDeadLetters = 1000
 // see ledger.Overrides.
 type retriesRequest struct {
 	protocol.Retries
-	s       *Service
+	service *Service
 	request Request
 	result  protocol.RetriesResult
 	// changedLoops are the loops that have overrides to commit. awaitedLetters are the messages whose dead letters must
@@ -33,7 +33,7 @@ type retriesRequest struct {
 
 // ServeRetriesRequest serves a RETRIES request. payload is borrowed.
 func (s *Service) ServeRetriesRequest(r *Request, payload []byte) {
-	q := &retriesRequest{s: s, request: *r, changedLoops: map[*Loop]bool{}}
+	q := &retriesRequest{service: s, request: *r, changedLoops: map[*Loop]bool{}}
 	if err := q.Decode(payload); err != nil {
 		s.loops[0].refuseMalformed(r, err)
 		return
@@ -61,7 +61,7 @@ func (s *Service) ServeRetriesRequest(r *Request, payload []byte) {
 
 // selectReaders returns the readers of the partitions that the request selects, or why it cannot be served.
 func (q *retriesRequest) selectReaders() ([]*groupReader, *port.Refusal) {
-	s, partition := q.s, q.Partition
+	s, partition := q.service, q.Partition
 	// Without a quorum, a newer leader may have changed the cursors.
 	if s.state.FrozenReason != "" {
 		return nil, port.NewRefusal(protocol.CodeReadOnlyDegraded, s.state.FrozenReason)
@@ -96,11 +96,11 @@ func (q *retriesRequest) selectReaders() ([]*groupReader, *port.Refusal) {
 
 // checkOverridable returns why the readers' retries cannot be overridden now, or nil.
 func (q *retriesRequest) checkOverridable(readers []*groupReader) *port.Refusal {
-	if err := q.s.cfg.Topics.FeatureLevel().Require(feature.RetryNow); err != nil {
+	if err := q.service.cfg.Topics.FeatureLevel().Require(feature.RetryNow); err != nil {
 		return port.NewRefusal(protocol.CodeFeatureNotEnabled, port.ErrorText(err, protocol.CodeFeatureNotEnabled))
 	}
 	for _, rd := range readers {
-		if refusal := rd.loop.tables.Unwritable(); refusal != nil {
+		if refusal := rd.loop.tableWriter.Unwritable(); refusal != nil {
 			return refusal
 		}
 	}
@@ -108,7 +108,7 @@ func (q *retriesRequest) checkOverridable(readers []*groupReader) *port.Refusal 
 	case q.Action == protocol.RetriesDeadLetter && rd.part.holdsDeadLetters:
 		return port.NewRefusal(protocol.CodeDLQPathOverflow, "the group reads a dead-letter topic, "+
 			"whose messages cannot be dead-lettered again: reset the group to skip them")
-	case rd.group.disconnected.mayResume(rd.loop.monotonicNow):
+	case rd.group.disconnectedMembers.mayResume(rd.loop.monotonicNow):
 		// Refuse until the members have resumed their leases. Before that, a message that a worker is running looks
 		// like one that waits.
 		return port.NewRefusal(protocol.CodeBackpressure,
@@ -137,7 +137,7 @@ func (q *retriesRequest) listRetries(readers []*groupReader) {
 func (q *retriesRequest) waitingRetries(rd *groupReader) iter.Seq[ledger.Sequence] {
 	return func(yield func(ledger.Sequence) bool) {
 		for seq, standing := range ledger.OverridesOf(rd.cur).Failed() {
-			switch q.effectiveStanding(standing, rd, seq) {
+			switch q.effectiveRetryState(standing, rd, seq) {
 			case ledger.AwaitsRetry:
 				if !yield(seq) {
 					return
@@ -153,9 +153,9 @@ func (q *retriesRequest) waitingRetries(rd *groupReader) iter.Seq[ledger.Sequenc
 // effectiveRetryState returns the message's retry state (ledger.Standing) as the request must see it. A request to
 // dead-letter treats a waiting message as held by a consumer if an attempt under an earlier leader, or before a
 // restart, may still be running. Dead-lettering that message would let the next job of its key start too early.
-func (q *retriesRequest) effectiveStanding(standing ledger.Standing, rd *groupReader,
+func (q *retriesRequest) effectiveRetryState(standing ledger.Standing, rd *groupReader,
 	seq ledger.Sequence) ledger.Standing {
-	if standing == ledger.AwaitsRetry && q.Action == protocol.RetriesDeadLetter && rd.mayRunEarlierAttempt(seq) {
+	if standing == ledger.AwaitsRetry && q.Action == protocol.RetriesDeadLetter && rd.earlierAttemptMayBeRunning(seq) {
 		return ledger.WithConsumer
 	}
 	return standing
@@ -182,14 +182,14 @@ func (q *retriesRequest) describeRetry(rd *groupReader, seq ledger.Sequence) pro
 func (q *retriesRequest) overrideAll(readers []*groupReader) {
 	for _, rd := range readers {
 		for seq := range q.waitingRetries(rd) {
-			q.override(rd, seq)
+			q.retryOrDeadLetter(rd, seq)
 		}
 	}
 }
 
 func (q *retriesRequest) overrideOne(rd *groupReader) *port.Refusal {
 	seq := ledger.Sequence(q.Sequence)
-	switch q.effectiveStanding(ledger.OverridesOf(rd.cur).Standing(seq), rd, seq) {
+	switch q.effectiveRetryState(ledger.OverridesOf(rd.cur).Standing(seq), rd, seq) {
 	case ledger.NotRetrying:
 		return port.NewRefusal(protocol.CodeMessageNotRetrying, explainNotRetrying(rd, seq))
 	case ledger.OutcomePending:
@@ -201,7 +201,7 @@ func (q *retriesRequest) overrideOne(rd *groupReader) *port.Refusal {
 		q.result.Taken = q.Has(protocol.RetriesForce)
 	case ledger.AwaitsRetry:
 	}
-	q.override(rd, seq)
+	q.retryOrDeadLetter(rd, seq)
 	return nil
 }
 
@@ -232,7 +232,7 @@ func explainNotRetrying(rd *groupReader, seq ledger.Sequence) string {
 	}
 }
 
-func (q *retriesRequest) override(rd *groupReader, seq ledger.Sequence) {
+func (q *retriesRequest) retryOrDeadLetter(rd *groupReader, seq ledger.Sequence) {
 	q.result.Messages++
 	if !q.Changes() {
 		return
@@ -243,7 +243,7 @@ func (q *retriesRequest) override(rd *groupReader, seq ledger.Sequence) {
 		return
 	}
 	ledger.OverridesOf(rd.cur).Reject(seq)
-	if q.s.cfg.Topics.FeatureLevel() >= feature.OperatorMarks.Level {
+	if q.service.cfg.Topics.FeatureLevel() >= feature.OperatorMarks.Level {
 		ledger.MarkGivenUp(rd.cur, seq)
 	}
 	if len(q.awaitedLetters) < maxAwaitedDeadLetters {
@@ -256,7 +256,7 @@ func (q *retriesRequest) override(rd *groupReader, seq ledger.Sequence) {
 func (q *retriesRequest) respondWhenDurable() {
 	client, req, ok := q.request.Client, q.request.Req, q.result.AppendOK(nil)
 	if len(q.changedLoops) == 0 {
-		q.s.loops[0].Reply(client, req, ok)
+		q.service.loops[0].Reply(client, req, ok)
 		return
 	}
 	finish := doneAfterNCalls(len(q.changedLoops)+len(q.awaitedLetters), func(err error) {
@@ -267,7 +267,7 @@ func (q *retriesRequest) respondWhenDurable() {
 		client.Complete(req, frame)
 		client.Flush()
 	})
-	for _, d := range q.s.loops {
+	for _, d := range q.service.loops {
 		if q.changedLoops[d] {
 			d.ledger.respondAfterCommit(pendingResponse{onOutcome: finish})
 		}

@@ -121,7 +121,7 @@ func TestRetries_AConfirmedChangeSurvivesARestartAndAnUnconfirmedOneNeedNot(t *t
 		r.restart() // without a member, so the keys are not known
 		r.do(protocol.RetriesRetry, 1, 0)
 		if checkpoint {
-			r.d.checkpoint(r.d.ledger)
+			r.d.saveCursorCheckpoint(r.d.ledger)
 		}
 		r.ask(protocol.RetriesRetry, 2, 0)
 		r.restartWorker()
@@ -193,7 +193,7 @@ func TestRetries_OnlyForceTakesAJobThatAnEarlierLeaderMayHaveDelivered(t *testin
 		}
 		r.restart()
 		group := metadata.Group{Settings: settings, Members: []metadata.Member{{ID: r.w.sub.Member}}}
-		r.s.groups[jobsGroup].disconnected.startWaiting(&group, nil, r.d.monotonicNow)
+		r.s.groups[jobsGroup].disconnectedMembers.startWaiting(&group, nil, r.d.monotonicNow)
 
 		r.operator.wantResponse(r.ask(protocol.RetriesDeadLetter, 1, 0), protocol.CodeMessageInFlight)
 		if got := r.do(protocol.RetriesDeadLetter, 0, allWaiting); got.Messages != 1 || got.InFlight != 2 {
@@ -225,7 +225,7 @@ func TestRetries_RefusesWhatItCannotDoSafely(t *testing.T) {
 			protocol.CodeMessageNotRetrying)
 	}
 
-	absent := &r.s.groups[jobsGroup].disconnected // as on a new leader
+	absent := &r.s.groups[jobsGroup].disconnectedMembers // as on a new leader
 	absent.resumeDeadline = r.now + time.Second
 	absent.memberCount.Add(1)
 	r.operator.wantResponse(r.ask(protocol.RetriesDeadLetter, 0, allWaiting), protocol.CodeBackpressure)

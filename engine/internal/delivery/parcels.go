@@ -119,7 +119,7 @@ func (p *partition) ParcelFrom(seq wal.Sequence) (logread.Parcel, bool) {
 // mayHaveMessages reports whether parcels may hold messages of p at or after the given sequence and time. A follower
 // knows only whether its journal has any parcels.
 func (ts *timerStore) mayHaveMessages(p *partition, from wal.Sequence, sinceMs uint64) bool {
-	if from >= p.First || p.compacted != nil {
+	if from >= p.First || p.compactionState != nil {
 		return false
 	}
 	if ts.tables.state.IsFollower {
@@ -131,29 +131,29 @@ func (ts *timerStore) mayHaveMessages(p *partition, from wal.Sequence, sinceMs u
 
 // firstStartableSeq returns the first sequence at or after seq at which a group may start, including messages in
 // parcels.
-func (p *partition) firstStartAtOrAfter(seq wal.Sequence) wal.Sequence {
-	if p.compacted != nil {
+func (p *partition) firstStartableSeq(seq wal.Sequence) wal.Sequence {
+	if p.compactionState != nil {
 		return p.NextStored(max(seq, p.pendingTrimTarget))
 	}
-	if list := p.parcelsBetween(seq, p.effectiveFirst()); len(list) > 0 {
+	if list := p.parcelsBetween(seq, p.firstSeqAfterPendingTrim()); len(list) > 0 {
 		return max(seq, wal.Sequence(list[0].span.First))
 	}
-	return max(seq, p.effectiveFirst())
+	return max(seq, p.firstSeqAfterPendingTrim())
 }
 
 // startForTime returns the sequence at which a group must start to get every message stored at or after the time ms.
 // The parameter found is the first such message in the segments. If a parcel holds such a message, the group starts at
 // the beginning of that parcel.
 func (p *partition) startForTime(ms uint64, found wal.Sequence) wal.Sequence {
-	if p.compacted != nil {
-		return p.compacted.CorrectTimeLookup(ms, found)
+	if p.compactionState != nil {
+		return p.compactionState.CorrectTimeLookup(ms, found)
 	}
-	for _, pc := range p.parcelsBetween(0, p.effectiveFirst()) {
+	for _, pc := range p.parcelsBetween(0, p.firstSeqAfterPendingTrim()) {
 		if pc.span.StoredMs >= ms {
 			return wal.Sequence(pc.span.First)
 		}
 	}
-	return max(found, p.effectiveFirst())
+	return max(found, p.firstSeqAfterPendingTrim())
 }
 
 // adoptParcels handles a cursor whose next messages retention has removed from the segments. It moves the cursor past

@@ -21,9 +21,9 @@ const maxMovedParcels = 1024
 // compacted topic it returns the new start sequences of the partitions, which the caller has to commit.
 func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.Beginning) {
 	for i := range t.Partitions {
-		p := s.knownPartition(t.ID, i)
-		if p != nil && p.compacted != nil {
-			if start := p.compacted.ExpiredBefore(e); start > p.RemovedBefore {
+		p := s.existingPartition(t.ID, i)
+		if p != nil && p.compactionState != nil {
+			if start := p.compactionState.ExpiredBefore(e); start > p.RemovedBefore {
 				starts = append(starts, wal.Beginning{Partition: i, First: start})
 			}
 		}
@@ -56,7 +56,7 @@ func (p *partition) parcelNeeded(pc *parcel) bool {
 // may be trimmed.
 func (s *Service) ReclaimParcels() (found []wal.Beginning) {
 	for _, d := range s.loops {
-		if ts := &d.timerStore; ts.timerTopicPartition != nil && d.ledger.err == nil {
+		if ts := &d.timerStore; ts.timerTopicPartition != nil && d.ledger.fatalErr == nil {
 			found = append(found, wal.Beginning{Partition: ts.timerTopicPartition.id, First: ts.collectGarbage()})
 		}
 	}
@@ -129,7 +129,7 @@ func (ts *timerStore) moveParcels(list []*parcel) {
 	}
 	pc := list[0]
 	ts.reads.Read(&ts.timerTopicPartition.Partition, wal.ReadRequest{From: pc.recordSeq, MaxBytes: 1}, func(o logread.Outcome) {
-		if t, ok := ts.topics.Topic(pc.topic); ok && errors.Is(o.Err, wal.ErrCorrupt) && ts.allowWarning() {
+		if t, ok := ts.topics.Topic(pc.topic); ok && errors.Is(o.Err, wal.ErrCorrupt) && ts.takeWarningPermit() {
 			ts.log.Warn("cannot move corrupt delayed messages within the timer store; purge or delete their topic",
 				logevent.TimerCopyFailed.Attr(), "topic", t.Name, "partition", pc.partition,
 				"sequence", uint64(pc.span.First), "err", o.Err)
@@ -157,7 +157,7 @@ type TimerStats struct {
 	Spans, Stored uint64
 }
 
-func (t *TimerStats) add(p *partition) {
+func (t *TimerStats) addPartition(p *partition) {
 	for _, rd := range p.readers {
 		t.Spans += uint64(rd.cur.Spans())
 	}

@@ -43,16 +43,16 @@ type topicUsage struct{ messages, parcelBytes uint64 }
 func (s *Service) CountParcels(meta *metadata.State, now time.Duration) {
 	for _, d := range s.loops {
 		if t := meta.TopicByName(compact.ParcelTopic); t != nil {
-			d.parcelUsages[0].refresh(t.ID, compact.RowCount(&d.tables), compact.Rows(&d.tables), d, now)
+			d.parcelUsages[0].refresh(t.ID, compact.RowCount(&d.tableWriter), compact.Rows(&d.tableWriter), d, now)
 		}
 		if t := meta.TopicByName(TimerTopic); t != nil {
-			d.parcelUsages[1].refresh(t.ID, d.Table(parcelTable).Len(), timerRows(d), d, now)
+			d.parcelUsages[1].refresh(t.ID, d.Table(parcelTable).Len(), timerStoreRows(d), d, now)
 		}
 	}
 }
 
 // timerStoreRows yields the parcels of the timer store. Their rows do not record a size, so each gets the same weight.
-func timerRows(d *Loop) iter.Seq[compact.ParcelRow] {
+func timerStoreRows(d *Loop) iter.Seq[compact.ParcelRow] {
 	return func(yield func(compact.ParcelRow) bool) {
 		for key, value := range d.Table(parcelTable).All() {
 			pc, ok := decodeParcel(key, value)

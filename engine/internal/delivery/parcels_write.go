@@ -47,7 +47,7 @@ type timerStore struct {
 	partition func(topic, id uint16) *partition
 	tables    *tableWriter
 	reads     *logread.Store
-	scans     *scanner
+	scans     *delayedScanner
 
 	timerTopicPartition   *partition // this journal's partition of TimerTopic; nil until that topic exists
 	timerTopicIncarnation uint64
@@ -72,7 +72,7 @@ func (ts *timerStore) endTask() {
 }
 
 // takeWarningPermit rate-limits the log: it reports true at most once an hour.
-func (ts *timerStore) allowWarning() bool {
+func (ts *timerStore) takeWarningPermit() bool {
 	if ts.warnedAt != 0 && ts.clock.monotonicNow-ts.warnedAt < time.Hour {
 		return false
 	}
@@ -183,8 +183,8 @@ func (s *Service) PreserveDelayedBeforeTrim(e *wal.Expiry, done func([]wal.Begin
 		// A parcel that begins at or after the partition's start is left over from an abandoned trim. Its messages are
 		// still in the segments, so the parcel is dropped.
 		if p := ts.parts.get(e.Topic, b.Partition); p != nil {
-			ts.dropParcels(p, func(pc *parcel) bool { return pc.span.First >= ledgerSeq(p.effectiveFirst()) })
-			job.trimmedMessages += uint64(b.First - min(p.effectiveFirst(), b.First))
+			ts.dropParcels(p, func(pc *parcel) bool { return pc.span.First >= ledgerSeq(p.firstSeqAfterPendingTrim()) })
+			job.trimmedMessages += uint64(b.First - min(p.firstSeqAfterPendingTrim(), b.First))
 		}
 	}
 	for _, r := range e.Delayed {
@@ -192,7 +192,7 @@ func (s *Service) PreserveDelayedBeforeTrim(e *wal.Expiry, done func([]wal.Begin
 		if p == nil || mutant.Is("delayed-not-copied") {
 			continue
 		}
-		r.First = max(r.First, p.effectiveFirst())
+		r.First = max(r.First, p.firstSeqAfterPendingTrim())
 		if r.First < r.Next && (r.DueMs >= r.CutoffMs || p.mayHaveUnfinished(r.First, r.Next-1)) {
 			job.rangesToCopy = append(job.rangesToCopy, r)
 		}
@@ -268,11 +268,11 @@ func (j *parcelCopyJob) fillParcel() {
 		return
 	}
 	r := &j.rangesToCopy[0]
-	s := &delayedScan{part: p, next: r.First, last: r.Next - 1}
+	s := &delayedScan{part: p, nextSeq: r.First, lastSeq: r.Next - 1}
 	s.visit = func(rec *wal.Record) bool {
 		return (dueMs(rec) < r.CutoffMs && !p.hasUnfinished(rec)) || j.addRecord(r, rec)
 	}
-	s.done = func(err error) { j.onParcelFilled(p, s.next, err) }
+	s.done = func(err error) { j.onParcelFilled(p, s.nextSeq, err) }
 	j.parcel, j.records = nil, j.records[:0]
 	ts.scans.start(s)
 }
@@ -344,7 +344,7 @@ func (j *parcelCopyJob) onParcelFilled(p *partition, next wal.Sequence, err erro
 func (j *parcelCopyJob) stopAndShortenTrims(safe wal.Sequence, err error) {
 	ts := j.store
 	j.rangesToCopy[0].First = safe
-	if err != nil && !errors.Is(err, wal.ErrNoMemory) && ts.allowWarning() {
+	if err != nil && !errors.Is(err, wal.ErrNoMemory) && ts.takeWarningPermit() {
 		ts.log.Warn("cannot copy delayed messages to the timer store; keeping their segments",
 			logevent.TimerCopyFailed.Attr(), slog.String("topic", j.topic.Name),
 			slog.Int("partition", int(j.rangesToCopy[0].Partition)), slog.Uint64("sequence", uint64(safe)),

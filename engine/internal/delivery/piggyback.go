@@ -20,7 +20,7 @@ const (
 	// piggybackWarmupTime is how long a consumer's deliveries must have been less than maxPiggybackDelay apart before
 	// its responses begin to wait. A wait that times out restarts the warm-up. An application that publishes its next
 	// message only after it gets the response therefore loses at most a tenth of its time.
-	piggybackWarmup = 10 * maxPiggybackDelay
+	piggybackWarmupTime = 10 * maxPiggybackDelay
 	// maxLeasesForPiggyback is the most leases that a consumer may hold for its responses to wait. A consumer with more
 	// leases has a backlog. If it blocks on each response, delaying the responses would keep it from catching up.
 	maxLeasesForPiggyback = 4
@@ -43,7 +43,7 @@ func (c *deliveryCadence) noteDelivery(now time.Duration) {
 		c.steadySince = now
 	}
 	c.lastDeliveryAt = now
-	if now-c.steadySince >= piggybackWarmup {
+	if now-c.steadySince >= piggybackWarmupTime {
 		c.nextDeliveryBy.Store(int64(now + maxPiggybackDelay))
 	}
 }
@@ -53,19 +53,19 @@ func (c *deliveryCadence) noteDelivery(now time.Duration) {
 // in heldLeaseCount. Any loop may call it.
 func (con *consumer) expectsDelivery(ended int, now time.Duration) (until time.Duration, ok bool) {
 	until = time.Duration(con.deliveryCadence.nextDeliveryBy.Load())
-	return until, now < until && int(con.heldLeases.Load())-ended <= maxLeasesForPiggyback
+	return until, now < until && int(con.heldLeaseCount.Load())-ended <= maxLeasesForPiggyback
 }
 
 // piggybackQueue has the connections with responses that wait for a delivery, oldest first.
 type piggybackQueue struct {
-	replies *responder
-	waiting container.Deque[heldResponse]
+	replies       *responder
+	heldResponses container.Deque[heldResponse]
 }
 
 type heldResponse struct {
-	client  Client
-	cadence *deliveryCadence
-	until   time.Duration
+	client        Client
+	cadence       *deliveryCadence
+	flushDeadline time.Duration
 }
 
 // respond completes a request of con, and flushes the response in this turn unless it may wait.
@@ -74,7 +74,7 @@ func (p *piggybackQueue) respond(con *consumer, client Client, req uint64, frame
 	// response, or has already set the new deadline.
 	client.Complete(req, frame)
 	if until, ok := con.expectsDelivery(0, now); ok {
-		p.waiting.Push(heldResponse{client, &con.deliveryCadence, until})
+		p.heldResponses.Push(heldResponse{client, &con.deliveryCadence, until})
 	} else {
 		p.replies.flushLater(client)
 	}
@@ -82,10 +82,10 @@ func (p *piggybackQueue) respond(con *consumer, client Client, req uint64, frame
 
 // flushExpired flushes the responses whose deadline has passed without a delivery.
 func (p *piggybackQueue) flushExpired(now time.Duration) {
-	for ; p.waiting.Len() > 0; p.waiting.Take() {
-		switch w := p.waiting.Front(); {
-		case w.cadence.nextDeliveryBy.Load() != int64(w.until):
-		case now < w.until:
+	for ; p.heldResponses.Len() > 0; p.heldResponses.Take() {
+		switch w := p.heldResponses.Front(); {
+		case w.cadence.nextDeliveryBy.Load() != int64(w.flushDeadline):
+		case now < w.flushDeadline:
 			return
 		default:
 			p.replies.flushLater(w.client)
@@ -95,8 +95,8 @@ func (p *piggybackQueue) flushExpired(now time.Duration) {
 
 // nextDeadline returns when flushExpired is due, or 0.
 func (p *piggybackQueue) nextDeadline() time.Duration {
-	if p.waiting.Len() == 0 {
+	if p.heldResponses.Len() == 0 {
 		return 0
 	}
-	return p.waiting.Front().until
+	return p.heldResponses.Front().flushDeadline
 }

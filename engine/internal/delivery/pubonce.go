@@ -20,7 +20,7 @@ const (
 	maxQueuedOnceBytes = 32 << 20
 	// maxUncommittedOnceBytes bounds the uncommitted bytes of PUB_ONCE writes. No further write starts at this limit,
 	// which leaves space in the rounds for ordinary publishes.
-	maxWritingOnceBytes = 512 << 10
+	maxUncommittedOnceBytes = 512 << 10
 	// onceOverheadBytes is added to each message's size when it is counted toward maxQueuedOnceBytes and
 	// maxUncommittedOnceBytes. It accounts for the message's table row and record header.
 	onceOverheadBytes = 128
@@ -28,17 +28,17 @@ const (
 
 // oncePublisher serves PUB_ONCE. One write stores a request's new messages together with their ids.
 type oncePublisher struct {
-	jobGate
-	ids *dedupIDs
+	onceAndCancelBase
+	dedupIDs *dedupIDs
 
-	queue                     []*onceRequest
-	queuedBytes, writingBytes int
+	queue                         []*onceRequest
+	queuedBytes, uncommittedBytes int
 	// uncommittedIDCount counts the rows that uncommitted writes add to the id table. uncommittedIDsByTopic has the
 	// same count for each topic.
-	writingIDs      int
-	writingPerTopic map[uint16]int
+	uncommittedIDCount    int
+	uncommittedIDsByTopic map[uint16]int
 
-	duplicates, refusedIDs uint64
+	duplicateCount, refusedIDCount uint64
 }
 
 // onceRequest is a PUB_ONCE in progress.
@@ -79,7 +79,7 @@ func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 		return refusal
 	case topic.Settings.Import.Copying():
 		return port.NewRefusal(protocol.CodeBackpressure, port.ImportingText)
-	case len(x.queue) >= maxWaitingJobRequests || x.queuedBytes >= maxQueuedOnceBytes:
+	case len(x.queue) >= maxQueuedOnceOrCancel || x.queuedBytes >= maxQueuedOnceBytes:
 		return port.NewRefusal(protocol.CodeBackpressure, "the broker's queue is full: back off and retry")
 	}
 	q.topic, q.keys = topic, make([]ledger.PackedKey, len(q.Messages))
@@ -95,7 +95,7 @@ func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 			}
 			return port.NewRefusal(code, fmt.Sprintf("message %d of %d: %v", i+1, len(q.Messages), err))
 		}
-		q.keys[i] = idKey(topic, q.Partition, id)
+		q.keys[i] = dedupRowKey(topic, q.Partition, id)
 	}
 	return nil
 }
@@ -126,7 +126,7 @@ func soleMessageID(b []byte) ([]byte, error) {
 // itself if the other write was refused.
 func (x *oncePublisher) startQueued() {
 	x.queue = slices.DeleteFunc(x.queue, func(q *onceRequest) bool {
-		if x.writingBytes >= maxWritingOnceBytes || x.needsLockedRow(q) {
+		if x.uncommittedBytes >= maxUncommittedOnceBytes || x.needsLockedRow(q) {
 			return false
 		}
 		x.start(q)
@@ -138,10 +138,10 @@ func (x *oncePublisher) needsLockedRow(q *onceRequest) bool {
 	if mutant.Is("uncommitted-id-ignored") {
 		return false
 	}
-	if x.ids.lockedRows[q.keys[q.lastLockedKeyIndex]] {
+	if x.dedupIDs.lockedRows[q.keys[q.lastLockedKeyIndex]] {
 		return true
 	}
-	i := slices.IndexFunc(q.keys, func(key ledger.PackedKey) bool { return x.ids.lockedRows[key] })
+	i := slices.IndexFunc(q.keys, func(key ledger.PackedKey) bool { return x.dedupIDs.lockedRows[key] })
 	q.lastLockedKeyIndex = max(i, 0)
 	return i >= 0
 }
@@ -151,10 +151,10 @@ func (x *oncePublisher) start(q *onceRequest) {
 	w := new(rowWrite)
 	q.result.Outcomes = make([]protocol.OnceOutcome, len(q.keys))
 	for i, key := range q.keys {
-		switch row, ok := x.ids.find(key); {
+		switch row, ok := x.dedupIDs.find(key); {
 		case ok && !row.cancelled:
 			q.result.Outcomes[i] = protocol.OnceOutcome{Sequence: row.sequence, Status: protocol.OnceDuplicate}
-		case x.ids.lockedRows[key] && !mutant.Is("uncommitted-id-ignored"):
+		case x.dedupIDs.lockedRows[key] && !mutant.Is("uncommitted-id-ignored"):
 			// An earlier message of this same request has the id.
 			q.result.Outcomes[i].Status = protocol.OnceDuplicate
 		case x.reserveRow(q, key):
@@ -164,7 +164,7 @@ func (x *oncePublisher) start(q *onceRequest) {
 		}
 	}
 	x.queuedBytes -= q.sizeBytes
-	x.writingBytes += q.sizeBytes
+	x.uncommittedBytes += q.sizeBytes
 	w.OnStalled = func(code protocol.ErrorCode, text string) { x.respond(&q.request, nil, port.NewRefusal(code, text)) }
 	w.propose(x.tables, func(refusal *port.Refusal) { x.finish(q, refusal) })
 }
@@ -172,27 +172,27 @@ func (x *oncePublisher) start(q *onceRequest) {
 // reserveRow reports whether the id table has space for key. If the key needs a new row, it reserves that row until
 // finish is called.
 func (x *oncePublisher) reserveRow(q *onceRequest, key ledger.PackedKey) bool {
-	if x.ids.Get(key) != nil {
+	if x.dedupIDs.Get(key) != nil {
 		return true
 	}
 	limit := maxDedupIDs
-	if x.ids.TopicLen(key)+x.writingPerTopic[q.topic.ID] < smallTopicIDLimit {
+	if x.dedupIDs.TopicLen(key)+x.uncommittedIDsByTopic[q.topic.ID] < smallTopicIDLimit {
 		limit += reservedDedupIDs
 	}
-	if x.ids.Len()+x.writingIDs >= limit {
+	if x.dedupIDs.Len()+x.uncommittedIDCount >= limit {
 		return false
 	}
 	q.newRowCount++
-	x.writingIDs++
-	x.writingPerTopic[q.topic.ID]++
+	x.uncommittedIDCount++
+	x.uncommittedIDsByTopic[q.topic.ID]++
 	return true
 }
 
 // addMessage adds message i and its row to w. The shard fills in the row's sequence and due time.
 func (x *oncePublisher) addMessage(w *rowWrite, q *onceRequest, i int) {
 	m := &q.Messages[i]
-	value := idRow{windowMs: m.WindowMs}.encode()
-	w.set(&x.ids.lockedTable, q.keys[i], value[:])
+	value := dedupRow{windowMs: m.WindowMs}.encode()
+	w.set(&x.dedupIDs.rowLockingTable, q.keys[i], value[:])
 	valueAt := w.Changes.Len() - len(value)
 	w.Messages = append(w.Messages, port.WriteMessage{
 		Topic: q.topic.ID, Partition: q.Partition, Incarnation: q.topic.Incarnation,
@@ -204,9 +204,9 @@ func (x *oncePublisher) addMessage(w *rowWrite, q *onceRequest, i int) {
 
 // finish responds to a request whose write has committed or was refused.
 func (x *oncePublisher) finish(q *onceRequest, refusal *port.Refusal) {
-	x.writingBytes -= q.sizeBytes
-	x.writingIDs -= q.newRowCount
-	x.writingPerTopic[q.topic.ID] -= q.newRowCount
+	x.uncommittedBytes -= q.sizeBytes
+	x.uncommittedIDCount -= q.newRowCount
+	x.uncommittedIDsByTopic[q.topic.ID] -= q.newRowCount
 	if refusal != nil {
 		x.respond(&q.request, nil, refusal)
 		return
@@ -214,14 +214,14 @@ func (x *oncePublisher) finish(q *onceRequest, refusal *port.Refusal) {
 	for i := range q.result.Outcomes {
 		o := &q.result.Outcomes[i]
 		if o.Status == protocol.OnceTableFull {
-			x.refusedIDs++
+			x.refusedIDCount++
 			continue
 		}
 		if o.Status == protocol.OnceDuplicate {
-			x.duplicates++
+			x.duplicateCount++
 		}
 		if o.Sequence == 0 { // this request's own write stored the message, so its row has the sequence
-			o.Sequence = decodeIDRow(x.ids.Get(q.keys[i])).sequence
+			o.Sequence = decodeDedupRow(x.dedupIDs.Get(q.keys[i])).sequence
 		}
 	}
 	x.respond(&q.request, &q.result, nil)

@@ -22,7 +22,7 @@ const (
 // dedupRow is a value of ledger.DedupTable. It expires windowMs after dueMs.
 //
 //	sequence u64 | due_ms u64 | window_ms u32 | cancelled u8
-type idRow struct {
+type dedupRow struct {
 	sequence, dueMs uint64
 	windowMs        uint32
 	// cancelled means that the message was cancelled, so its id may be published again. The row stays so that a
@@ -32,12 +32,12 @@ type idRow struct {
 
 const idRowDueOffset = 8
 
-func decodeIDRow(b []byte) idRow {
+func decodeDedupRow(b []byte) dedupRow {
 	be := binary.BigEndian
-	return idRow{be.Uint64(b), be.Uint64(b[idRowDueOffset:]), be.Uint32(b[16:]), b[20] != 0}
+	return dedupRow{be.Uint64(b), be.Uint64(b[idRowDueOffset:]), be.Uint32(b[16:]), b[20] != 0}
 }
 
-func (r idRow) encode() (b [ledger.DedupValueBytes]byte) {
+func (r dedupRow) encode() (b [ledger.DedupValueBytes]byte) {
 	binary.BigEndian.PutUint64(b[:], r.sequence)
 	binary.BigEndian.PutUint64(b[idRowDueOffset:], r.dueMs)
 	binary.BigEndian.PutUint32(b[16:], r.windowMs)
@@ -48,31 +48,31 @@ func (r idRow) encode() (b [ledger.DedupValueBytes]byte) {
 }
 
 // dedupRowKey returns the table key for a message id. The key contains the first 16 bytes of the id's SHA-256 hash.
-func idKey(t *port.Topic, partition uint16, id []byte) ledger.PackedKey {
+func dedupRowKey(t *port.Topic, partition uint16, id []byte) ledger.PackedKey {
 	sum := sha256.Sum256(id)
 	return ledger.NewPackedKey(t.ID, t.Incarnation, partition, [16]byte(sum[:]))
 }
 
 // dedupIDs is the table of message ids with which PUB_ONCE detects duplicates in the partitions of one journal.
 type dedupIDs struct {
-	lockedTable
+	rowLockingTable
 	clock      *turnTime
 	agingClock *Clock
 	// lostRows are the rows whose messages recovery did not find. They count as expired.
-	lostRows map[ledger.PackedKey]idRow
+	lostRows map[ledger.PackedKey]dedupRow
 }
 
 // find returns the row of an id, unless there is none or it has expired.
-func (x *dedupIDs) find(key ledger.PackedKey) (idRow, bool) {
+func (x *dedupIDs) find(key ledger.PackedKey) (dedupRow, bool) {
 	value := x.Get(key)
 	if value == nil || x.rowExpired(&key, value) {
-		return idRow{}, false
+		return dedupRow{}, false
 	}
-	return decodeIDRow(value), true
+	return decodeDedupRow(value), true
 }
 
 func (x *dedupIDs) rowExpired(key *ledger.PackedKey, value []byte) bool {
-	row := decodeIDRow(value)
+	row := decodeDedupRow(value)
 	if lost, ok := x.lostRows[*key]; ok && lost == row {
 		return true
 	}
@@ -85,20 +85,20 @@ func (x *dedupIDs) rowExpired(key *ledger.PackedKey, value []byte) bool {
 // the id currently belongs to the message with the given sequence.
 func (x *dedupIDs) freeID(w *rowWrite, key ledger.PackedKey, sequence uint64) {
 	if row, ok := x.find(key); ok && row.sequence == sequence {
-		value := idRow{sequence, x.clock.wallMs, max(row.windowMs, minCancelledWindowMs), true}.encode()
-		w.set(&x.lockedTable, key, value[:])
+		value := dedupRow{sequence, x.clock.wallMs, max(row.windowMs, minCancelledWindowMs), true}.encode()
+		w.set(&x.rowLockingTable, key, value[:])
 	}
 }
 
 // expireLostIDs frees the ids of messages beyond the ends of their partitions, after the recovery of a standalone
 // broker. Those messages were lost with their files, so publishing them again must store them.
 func (x *dedupIDs) expireLostIDs(parts *partitionTable) {
-	x.lostRows = make(map[ledger.PackedKey]idRow)
+	x.lostRows = make(map[ledger.PackedKey]dedupRow)
 	for i := range x.Len() {
 		key, value := x.At(i)
 		topic, _ := key.Topic()
-		row, p := decodeIDRow(value), parts.get(topic, key.Partition())
-		if p == nil || (!p.damaged && row.sequence > uint64(p.Last)) {
+		row, p := decodeDedupRow(value), parts.get(topic, key.Partition())
+		if p == nil || (!p.quarantined && row.sequence > uint64(p.Last)) {
 			x.lostRows[*key] = row
 		}
 	}

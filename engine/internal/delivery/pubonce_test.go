@@ -51,7 +51,7 @@ func TestPubOnce_HoldsAnIDUntilAWindowAfterItIsDue(t *testing.T) {
 	r.publishOnce("a", 0, duplicateOf(2))
 	r.opts.Clock.AgeReferenceFunc = nil
 	r.pass(rowSweepInterval)
-	if r.d.jobs.hasRows() || r.d.jobs.tick(r.now) != 0 {
+	if r.d.pubOnceAndCancel.hasRows() || r.d.pubOnceAndCancel.tick(r.now) != 0 {
 		t.Error("an expired id has left a row or a timer")
 	}
 }
@@ -59,10 +59,10 @@ func TestPubOnce_HoldsAnIDUntilAWindowAfterItIsDue(t *testing.T) {
 // fillTable adds n rows of a partition to a packed table.
 func (r *onceRig) fillTable(table ledger.TableID, topic, partition uint16, n int, value []byte) {
 	var c ledger.Changes
-	book := r.d.ledger.book
+	book := r.d.ledger.stateMachine
 	for i := range n {
 		var name [16]byte
-		binary.BigEndian.PutUint64(name[:], uint64(book.Packed(table).Len()+i)*marksPerRow)
+		binary.BigEndian.PutUint64(name[:], uint64(book.Packed(table).Len()+i)*sequencesPerCancelRow)
 		key := ledger.NewPackedKey(topic, 0, partition, name)
 		c.Put(table, key[:], value)
 	}
@@ -73,7 +73,7 @@ func (r *onceRig) fillTable(table ledger.TableID, topic, partition uint16, n int
 
 // holdIDs adds ids that expire in an hour.
 func (r *onceRig) holdIDs(topic uint16, n int) {
-	value := idRow{sequence: 1, dueMs: r.wallMs, windowMs: 3_600_000}.encode()
+	value := dedupRow{sequence: 1, dueMs: r.wallMs, windowMs: 3_600_000}.encode()
 	r.fillTable(ledger.DedupTable, topic, 0, n, value[:])
 }
 
@@ -84,7 +84,7 @@ func TestPubOnce_ASweepSparesARenewedID(t *testing.T) {
 		r.publishOnce("a", 0, storedAs(1))
 		r.now, r.wallMs = r.now+2*rigWindow, r.wallMs+uint64(2*rigWindow.Milliseconds())
 		r.step()
-		if len(r.d.jobs.sweepers[0].deletionCandidates) != 1 {
+		if len(r.d.pubOnceAndCancel.expiredRowSweepers[0].deletionCandidates) != 1 {
 			t.Fatal("the sweep's first step has not found the id")
 		}
 		req := r.app.send(protocol.OpPubOnce, onceRequestOf(0, "a").AppendFrame(nil))
@@ -130,7 +130,7 @@ func TestPubOnce_ALargeTableIsCheckpointedOffTheLoop(t *testing.T) {
 		r := newOnceRig(t, plainQueue)
 		r.holdIDs(rigTopic, smallTopicIDLimit)
 		r.publishOnce("a", 0, storedAs(1))
-		r.d.checkpoint(r.d.ledger)
+		r.d.saveCursorCheckpoint(r.d.ledger)
 		if len(r.store.snapshots) > 0 {
 			t.Fatal("the loop has copied the table")
 		}
@@ -179,7 +179,7 @@ func TestPubOnce_BoundsTheWaitingRequests(t *testing.T) {
 	r := newOnceRig(t, plainQueue)
 	m := onceRequestOf(0, "a")
 	last := r.ask(m)
-	for range maxWaitingJobRequests {
+	for range maxQueuedOnceOrCancel {
 		last = r.app.send(protocol.OpPubOnce, m.AppendFrame(nil))
 	}
 	r.app.wantResponse(r.ask(m), protocol.CodeBackpressure)
@@ -190,7 +190,7 @@ func TestPubOnce_ALostMessageCanBePublishedAgain(t *testing.T) {
 	r := newOnceRig(t, plainQueue)
 	r.publishOnce("kept", 0, storedAs(1))
 	r.publishOnce("lost", 0, storedAs(2))
-	r.store.records[0], r.d.partition(rigTopic, 0).Last = r.store.records[0][:1], 1
+	r.store.records[0], r.d.ensurePartition(rigTopic, 0).Last = r.store.records[0][:1], 1
 	r.restart()
 	r.advanceTime(time.Second)
 	r.publishOnce("kept", 0, duplicateOf(1))
@@ -204,6 +204,6 @@ func TestPubOnce_ALeaderWithoutItsLeaseReportsNoDuplicate(t *testing.T) {
 	r.publishOnce("a", 0, storedAs(1))
 	node, holdsLease := new(Replica), func() bool { return false }
 	node.HoldsLease.Store(&holdsLease)
-	r.d.jobs.publisher.replica = node
+	r.d.pubOnceAndCancel.publisher.replica = node
 	r.app.wantResponse(r.ask(onceRequestOf(0, "a")), protocol.CodeReadOnlyDegraded)
 }

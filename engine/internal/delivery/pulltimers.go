@@ -10,18 +10,18 @@ import (
 // pullTimers holds the deadlines of a loop's waiting PULLs. It has a lock because any loop may complete them.
 type pullTimers struct {
 	mu   sync.Mutex
-	heap container.Heap[*pull]
+	heap container.Heap[*waitingPull]
 }
 
 // add starts the timer of p. The caller must hold the lock of p's consumer, as must a caller of stopTimer.
-func (t *pullTimers) add(p *pull) {
+func (t *pullTimers) add(p *waitingPull) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p.timers = t
 	t.heap.Push(p)
 }
 
-func (p *pull) stopTimer() {
+func (p *waitingPull) stopTimer() {
 	if t := p.timers; t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -48,7 +48,7 @@ func (d *Loop) expirePulls() {
 		for _, p := range con.pulls {
 			if p != nil && p.timers != nil && p.deadline <= d.monotonicNow {
 				p.stopTimer()
-				p.expired, con.congested = true, false
+				p.deadlinePassed, con.congested = true, false
 			}
 		}
 		d.enqueueConsumer(con)

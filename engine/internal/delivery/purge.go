@@ -17,22 +17,22 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 ) {
 	for i := range bounds {
 		b := &bounds[i]
-		p := s.knownPartition(t.ID, b.Partition)
+		p := s.existingPartition(t.ID, b.Partition)
 		if p == nil {
 			b.Before = 1
 			continue
 		}
-		if p.damaged {
+		if p.quarantined {
 			return nil, 0, fmt.Errorf("partition %d is quarantined, so its end is unknown; "+
 				"repair it or delete the topic: %w", p.id, protocol.CodeInternal)
 		}
 		b.Before = min(b.Before, uint64(p.firstUnpurgeableSeq()))
 		before := wal.Sequence(b.Before)
-		if p.compacted != nil {
+		if p.compactionState != nil {
 			if err := s.checkCompactedBound(p, before); err != nil {
 				return nil, 0, err
 			}
-			messages += p.compacted.CountSurvivorsBefore(before)
+			messages += p.compactionState.CountSurvivorsBefore(before)
 		}
 		for _, pc := range p.parcelsBetween(0, p.First) {
 			if uint64(pc.span.Last) < b.Before {
@@ -49,7 +49,7 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 // feature level allows it. At a lower level an earlier release may still open the data, and would serve the purged
 // messages again.
 func (s *Service) checkCompactedBound(p *partition, before wal.Sequence) error {
-	if before >= p.First || before <= p.compacted.Next(max(p.RemovedBefore, 1)) {
+	if before >= p.First || before <= p.compactionState.Next(max(p.RemovedBefore, 1)) {
 		return nil
 	}
 	if err := s.cfg.Topics.FeatureLevel().Require(feature.LogStart); err != nil {
@@ -62,7 +62,7 @@ func (s *Service) checkCompactedBound(p *partition, before wal.Sequence) error {
 // FirstRetainedSeq returns the first sequence of a partition that retention and purges have not removed. It ignores
 // older delayed messages that survive in parcels.
 func (s *Service) FirstRetainedSeq(t *metadata.Topic, partition uint16) wal.Sequence {
-	switch p := s.knownPartition(t.ID, partition); {
+	switch p := s.existingPartition(t.ID, partition); {
 	case p == nil:
 		return 1
 	case t.Settings.Compacted():
@@ -80,15 +80,15 @@ func (p *partition) firstUnpurgeableSeq() wal.Sequence { return p.StableEnd() + 
 // wholly below the bounds. It also deletes parcels left over from an abandoned trim, which would look valid after the
 // purge. done is called once, during this pause or later on a loop, when the deletions are committed or have failed.
 func (s *Service) DropPurgedParcels(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) {
-	done = s.Compaction().purge(t, bounds, done)
+	done = s.Compaction().purgeParcels(t, bounds, done)
 	for _, b := range bounds {
-		p, before := s.knownPartition(t.ID, b.Partition), wal.Sequence(b.Before)
+		p, before := s.existingPartition(t.ID, b.Partition), wal.Sequence(b.Before)
 		if p == nil {
 			continue
 		}
 		// Stop the cursors' spans of delayed messages from growing across the purge bound. A span can only be dropped
 		// whole, so it must not mix purged messages with surviving ones.
-		p.lastPurged = max(p.lastPurged+1, before) - 1
+		p.lastPurgedSeq = max(p.lastPurgedSeq+1, before) - 1
 		for _, rd := range p.readers {
 			rd.cur.CloseSpan()
 		}

@@ -19,12 +19,12 @@ func (s *Service) AlignPurgeBounds(topic uint16, bounds []protocol.PurgeBound, d
 	finish := doneAfterNCalls(len(bounds), done)
 	for i := range bounds {
 		b, d := &bounds[i], s.loopOf(topic, bounds[i].Partition)
-		p := d.partition(topic, b.Partition)
+		p := d.ensurePartition(topic, b.Partition)
 		if b.Before == protocol.PurgeAll || b.Before <= uint64(p.Last)+1 {
-			alignPurgeBound(&d.scans, p, b, finish)
+			alignPurgeBound(&d.delayedScanner, p, b, finish)
 			continue
 		}
-		commitBarrier(&d.tables, func(err error) {
+		commitBarrier(&d.tableWriter, func(err error) {
 			switch {
 			case errors.Is(err, protocol.CodeFeatureNotEnabled):
 				finish(errEndUnconfirmed(p, b.Before))
@@ -33,20 +33,20 @@ func (s *Service) AlignPurgeBounds(topic uint16, bounds []protocol.PurgeBound, d
 			case b.Before > uint64(p.Last)+1:
 				finish(errBeyondEnd(p, b.Before))
 			default:
-				alignPurgeBound(&d.scans, p, b, finish)
+				alignPurgeBound(&d.delayedScanner, p, b, finish)
 			}
 		})
 	}
 }
 
-func alignPurgeBound(scans *scanner, p *partition, b *protocol.PurgeBound, done func(error)) {
+func alignPurgeBound(scans *delayedScanner, p *partition, b *protocol.PurgeBound, done func(error)) {
 	at := wal.Sequence(b.Before)
-	if at <= p.effectiveFirst() || at > p.Last || p.damaged {
+	if at <= p.firstSeqAfterPendingTrim() || at > p.Last || p.quarantined {
 		done(nil)
 		return
 	}
 	scans.start(&delayedScan{
-		part: p, next: at, last: at,
+		part: p, nextSeq: at, lastSeq: at,
 		visit: func(delayed *wal.Record) bool {
 			b.Before = uint64(delayed.Sequence)
 			return true

@@ -18,9 +18,9 @@ import (
 const queryBudgetBytes = 64 << 20
 
 // searchState is a loop's state for QUERY and TRACE.
-type searches struct {
+type searchState struct {
 	logread.Searcher
-	queries, traces, scannedMessages atomic.Uint64
+	queryCount, traceCount, scannedMessageCount atomic.Uint64
 }
 
 // SearchStats counts QUERY and TRACE requests and their work. port.SearchStats documents the fields.
@@ -29,12 +29,12 @@ type SearchStats struct{ Queries, Traces, ScannedMessages, ExaminedBytes uint64 
 // SearchStats returns the loop's counters. Any goroutine may call it.
 func (d *Loop) SearchStats() SearchStats {
 	x := &d.searches
-	return SearchStats{x.queries.Load(), x.traces.Load(), x.scannedMessages.Load(), x.ExaminedBytes.Load()}
+	return SearchStats{x.queryCount.Load(), x.traceCount.Load(), x.scannedMessageCount.Load(), x.ExaminedBytes.Load()}
 }
 
 // query is a QUERY in progress.
 type query struct {
-	d       *Loop
+	loop    *Loop
 	request Request
 	protocol.Query
 	search logread.Search
@@ -46,7 +46,7 @@ type query struct {
 
 // onQuery starts a QUERY. payload is borrowed.
 func (d *Loop) onQuery(r *Request, payload []byte) error {
-	q := &query{d: d, request: *r}
+	q := &query{loop: d, request: *r}
 	if err := q.Decode(bytes.Clone(payload)); err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	if p == nil {
 		return nil
 	}
-	d.searches.queries.Add(1)
+	d.searches.queryCount.Add(1)
 	if q.Limit == 0 || q.Limit > protocol.MaxQueryMessages {
 		q.Limit = protocol.MaxQueryMessages
 	}
@@ -81,13 +81,13 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 
 // partitionOrRefuse returns the partition to search, or responds with an error and returns nil.
 func (q *query) partitionOrRefuse() *partition {
-	d, r := q.d, &q.request
+	d, r := q.loop, &q.request
 	if r.Client.Outstanding() > port.OutboundPause {
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeBackpressure,
 			"the connection has unread data; read it before the next QUERY")
 		return nil
 	}
-	if st := &d.s.state; st.IsFollower || st.FrozenReason != "" {
+	if st := &d.service.state; st.IsFollower || st.FrozenReason != "" {
 		q.flags |= protocol.QueryFlagStale
 	}
 	p, refusal := d.readablePartition(r.Client, q.TopicID, q.Incarnation, q.Partition, protocol.NodeIsolated)
@@ -130,13 +130,13 @@ func (q *query) collectIfMatches(rec *wal.Record, seq wal.Sequence, m *batch.Mes
 
 // respond ends the query. The node or the topic may have changed meanwhile, so the request is checked again.
 func (q *query) respond(err error) {
-	d, r, s := q.d, &q.request, &q.search
-	d.searches.scannedMessages.Add(s.ScannedCount)
+	d, r, s := q.loop, &q.request, &q.search
+	d.searches.scannedMessageCount.Add(s.ScannedCount)
 	if errors.Is(err, wal.ErrNoMemory) {
 		d.freeMemory()
 	}
 	if err != nil {
-		code, text := searchRefusal(err, d.s.cfg.Replica)
+		code, text := searchRefusal(err, d.service.cfg.Replica)
 		d.respondErr(r.Client, r.Req, r.Op, code, text)
 		return
 	}
@@ -145,12 +145,12 @@ func (q *query) respond(err error) {
 	}
 	if q.matchCount > 0 {
 		m := protocol.Records{TopicID: q.TopicID, Partition: q.Partition}
-		d.frame = m.AppendHeader(d.frame[:0], len(q.matchedRecords))
-		r.Client.PushValue(d.frame, q.matchedRecords, gcOwned{})
+		d.responseBuffer = m.AppendHeader(d.responseBuffer[:0], len(q.matchedRecords))
+		r.Client.PushValue(d.responseBuffer, q.matchedRecords, gcOwned{})
 	}
 	result := protocol.QueryResult{Flags: q.flags, Next: uint64(s.From), To: uint64(s.To), Scanned: s.ScannedCount}
-	d.frame = result.AppendOK(d.frame[:0])
-	r.Client.Complete(r.Req, d.frame)
+	d.responseBuffer = result.AppendOK(d.responseBuffer[:0])
+	r.Client.Complete(r.Req, d.responseBuffer)
 	d.flushLater(r.Client)
 }
 

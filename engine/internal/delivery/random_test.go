@@ -76,7 +76,7 @@ func (w *deliveryRun) checkReceived(c *runClient) {
 			delete(c.pending, req)
 		}
 	}
-	if con := c.sub.consumer; con.credit.availableCount > con.credit.windowCount || con.credit.availableBytes > con.credit.windowBytes {
+	if con := c.sub.consumer; con.credit.availableMessages > con.credit.windowMessages || con.credit.availableBytes > con.credit.windowBytes {
 		w.t.Fatalf("seed %d step %d: credit %+v", w.seed, w.step, con.credit)
 	}
 }
@@ -135,7 +135,7 @@ func (w *deliveryRun) run(steps int) {
 		case k < 56:
 			w.crash()
 		case k < 58:
-			w.d.checkpoint(w.d.ledger)
+			w.d.saveCursorCheckpoint(w.d.ledger)
 		case k < 60:
 			w.d.interruptPulls(w.clients[0].fakeClient)
 			w.turn()

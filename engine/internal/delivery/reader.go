@@ -39,13 +39,13 @@ type groupReader struct {
 	owner                  *consumer
 	ownershipEpoch         uint64
 	indexInConsumerReaders int  // its index in owner.readers
-	draining               bool // the partition is being revoked, so nothing new is delivered
+	beingRevoked           bool // the partition is being revoked, so nothing new is delivered
 
-	hasSuspectListed bool // the reader is in suspectScheduler.readersWithSuspects
+	inReadersWithSuspects bool // the reader is in suspectScheduler.readersWithSuspects
 	// suspectIsOversize is set if the reader's next suspect is a message that was set aside only because it is too
 	// large for any member's credit window; see setAsideOversize.
 	suspectIsOversize atomic.Bool
-	creditWaitSeq     ledger.Sequence // the latest message that could not be sent, usually for lack of credit
+	lastUnsentSeq     ledger.Sequence // the latest message that could not be sent, usually for lack of credit
 
 	// inReadyList is set while the reader is in owner.readyReaders or workQueue.readyByJournal. prev and next are its
 	// links in that list.
@@ -56,8 +56,8 @@ type groupReader struct {
 	creditWaitOrder uint64 // its position in the order of waiting for credit, or 0 if it does not wait
 	awaitsDiskRead  bool   // it waits for a disk read of its next message
 
-	prefetcher logread.Prefetcher
-	files      fileBacklog
+	prefetcher    logread.Prefetcher
+	fileSendState fileSendState
 	// referral is nil until the reader first asks its consumer to fetch a backlog from a follower; see refer.go.
 	referral   *referral
 	backingOff bool // it starts no read until Loop.readerWakeups wakes it
@@ -65,10 +65,10 @@ type groupReader struct {
 	// it is 0 or in the past, no such wake-up is pending.
 	wakeAt             time.Duration
 	oldestMessagesScan *delayedScan // the scan that fireOldestMessages is running, or nil
-	inReadersToExpire  bool         // in delayScheduler.dropRetryTimers
+	hasDropRetryTimer  bool         // in delayScheduler.dropRetryTimers
 	// lastReportedNeededSeq is the sequence that oldestNeededSeq last reported to retention. Any unfinished message
 	// before it is a delayed one, even if it has become due since.
-	retentionFloor wal.Sequence
+	lastReportedNeededSeq wal.Sequence
 	// readFaultText is the error text for consumers if the last read failed, and otherwise empty. faultReported is set
 	// once a streaming consumer has been sent it.
 	readFaultText string
@@ -77,9 +77,9 @@ type groupReader struct {
 	// oversizeSeq is the last message for which the consumer was sent CodeMessageExceedsCredit, and
 	// creditSetCountAtOversize is credit.setRequestCount at that time. Together they limit the error to once per
 	// message and credit window.
-	oversizeSeq          wal.Sequence
-	creditSetsAtOversize uint64
-	latencySample        latencySample
+	oversizeSeq              wal.Sequence
+	creditSetCountAtOversize uint64
+	latencySample            latencySample
 	// delayWarnedAt is the monotonic time of the last warning about too many delayed messages, or 0.
 	delayWarnedAt time.Duration
 	stallWatch    stallWatch
@@ -110,7 +110,7 @@ func (rd *groupReader) seek(seq ledger.Sequence, hit *logread.Hit) (logread.Seek
 // releaseColdReads releases the data that the reader has read from disk, and cancels any read in progress.
 func (rd *groupReader) releaseColdReads() {
 	rd.prefetcher.Close()
-	rd.files.firstRequestableSeq = 0
+	rd.fileSendState.firstRequestableSeq = 0
 }
 
 // Loaded implements logread.PrefetchReceiver.
@@ -124,7 +124,7 @@ func (rd *groupReader) Loaded(o logread.Outcome, retry bool) {
 		d.loadMeter.attributeToBacklog(rd, len(o.Records))
 	}
 	if o.Chunk != nil || o.File != nil || o.LoadedAbortedRanges {
-		rd.clearFault()
+		rd.clearReadFault()
 		rd.faultReported = false
 	}
 	switch {
@@ -159,18 +159,18 @@ func (rd *groupReader) readFailed(from wal.Sequence, retry bool, err error) {
 	}
 }
 
-func (rd *groupReader) clearFault() {
+func (rd *groupReader) clearReadFault() {
 	if rd.readFaultText != "" {
-		rd.withOwnerLocked(func() { rd.setFault("") })
+		rd.withOwnerLocked(func() { rd.setReadFault("") })
 	}
 }
 
 // onSpanRead resumes a reader that has waited for a range of delayed messages to be read.
 func (rd *groupReader) onSpanRead(at wal.Sequence, err error) {
 	switch d := rd.loop; {
-	case d.s.groups.readerOf(rd.cur.Key()) != rd:
+	case d.service.groups.readerOf(rd.cur.Key()) != rd:
 	case err == nil:
-		rd.clearFault()
+		rd.clearReadFault()
 		d.wakeReader(rd)
 	default:
 		rd.readFailed(at, false, err)
@@ -194,7 +194,7 @@ func (d *Loop) reportUnreadable(rd *groupReader, from wal.Sequence, err error) {
 			slog.Int("topic", int(rd.part.topic)), slog.Int("partition", int(rd.part.id)),
 			slog.Uint64("sequence", uint64(from)), slog.Any("err", err))
 	}
-	rd.setFault(faultText(rd.part, from, err))
+	rd.setReadFault(unreadablePartitionText(rd.part, from, err))
 	if rd.owner != nil && !rd.faultReported && rd.owner.sub.PushesWithoutPull { // a streaming consumer is notified once per fault
 		rd.faultReported = true
 		d.pushErr(rd.owner, protocol.CodeInternal, rd.readFaultText)
@@ -203,7 +203,7 @@ func (d *Loop) reportUnreadable(rd *groupReader, from wal.Sequence, err error) {
 }
 
 // unreadablePartitionText returns the error text that consumers get for an unreadable partition.
-func faultText(p *partition, from wal.Sequence, err error) string {
+func unreadablePartitionText(p *partition, from wal.Sequence, err error) string {
 	why := "disk read failed; the broker is retrying"
 	if errors.Is(err, wal.ErrCorrupt) {
 		why = "its files are damaged and are not served until repaired; the broker's log names them"
@@ -212,10 +212,10 @@ func faultText(p *partition, from wal.Sequence, err error) string {
 }
 
 // setReadFault records why the partition cannot be read. An empty text clears the fault.
-func (rd *groupReader) setFault(text string) {
+func (rd *groupReader) setReadFault(text string) {
 	if con := rd.owner; con != nil && rd.readFaultText == "" && text != "" {
 		con.faultyReaderCount++
-		con.setLoading(rd, false)
+		con.setAwaitsDiskRead(rd, false)
 	} else if con != nil && rd.readFaultText != "" && text == "" {
 		con.faultyReaderCount--
 	}
@@ -223,12 +223,12 @@ func (rd *groupReader) setFault(text string) {
 }
 
 // firstReadFaultText returns the error text of one of the consumer's unreadable partitions, or "" if there is none.
-func (con *consumer) firstFault() string {
+func (con *consumer) firstReadFaultText() string {
 	if con.faultyReaderCount == 0 {
 		return ""
 	}
 	for _, rd := range con.readers {
-		if rd.readFaultText != "" && !rd.draining {
+		if rd.readFaultText != "" && !rd.beingRevoked {
 			return rd.readFaultText
 		}
 	}
@@ -253,7 +253,7 @@ func (d *Loop) wakeDueReaders() {
 }
 
 // earlierDeadline returns the earlier of two times, where 0 means none.
-func earliest(a, b time.Duration) time.Duration {
+func earlierDeadline(a, b time.Duration) time.Duration {
 	if a == 0 || (b != 0 && b < a) {
 		return b
 	}

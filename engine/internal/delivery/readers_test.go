@@ -152,8 +152,8 @@ func (reader tableReader) check(t *testing.T, trim, place, aborts string) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	r.s.Close()
-	if r.pool.InUse() != 0 || r.d.reads.PrefetchedBytes() != 0 {
-		t.Errorf("%d bytes are still in use, and %d count as prefetched", r.pool.InUse(), r.d.reads.PrefetchedBytes())
+	if r.pool.InUse() != 0 || r.d.diskReads.PrefetchedBytes() != 0 {
+		t.Errorf("%d bytes are still in use, and %d count as prefetched", r.pool.InUse(), r.d.diskReads.PrefetchedBytes())
 	}
 }
 
@@ -190,7 +190,7 @@ func newSourceRig(t *testing.T, aborts string) *sourceRig {
 		c.Journals, c.UsesTestLimits = parcelJournal{c.Journals.(*fakeJournal), c.Store.(*fakeStore)}, true
 	})}
 	paged := &pagedRange{abortedRange: abortedRange{first: firstAborted, last: lastAborted}, loop: r.d}
-	r.p, r.aborted = r.d.partition(rigTopic, 0), &paged.abortedRange
+	r.p, r.aborted = r.d.ensurePartition(rigTopic, 0), &paged.abortedRange
 	r.p.Transactions = map[string]logread.Transactions{rowAborts: r.aborted, pagedAborts: paged}[aborts]
 	for seq := wal.Sequence(1); seq <= tableLast; seq++ {
 		rec := wal.Record{Sequence: seq, TimestampMs: r.wallMs, Key: []byte("odd"), Value: []byte("v")}
@@ -235,8 +235,8 @@ func (r *sourceRig) prepareTrim(trim string) (commit func()) {
 		r.settle()
 	}
 	return func() {
-		if r.p.compacted != nil {
-			r.p.compacted.DropAllParcels()
+		if r.p.compactionState != nil {
+			r.p.compactionState.DropAllParcels()
 		}
 		r.trim(tableCut)
 	}
@@ -257,12 +257,12 @@ func (r *sourceRig) startPass(last wal.Sequence) {
 }
 
 func (r *sourceRig) commitPass() {
-	first := r.p.compacted.BeginTrim()
+	first := r.p.compactionState.BeginTrim()
 	if first == 0 {
 		r.t.Fatal("the pass has not finished")
 	}
 	r.trim(first)
-	r.p.compacted.EndPass(nil)
+	r.p.compactionState.EndPass(nil)
 	r.s.groups[rigGroup].temporary = false
 }
 
@@ -328,16 +328,16 @@ func (r *sourceRig) search() func() []wal.Sequence {
 
 func (r *sourceRig) scan() func() []wal.Sequence {
 	var got []wal.Sequence
-	s, done := &delayedScan{part: r.p, next: 1, last: tableLast}, r.succeeds()
+	s, done := &delayedScan{part: r.p, nextSeq: 1, lastSeq: tableLast}, r.succeeds()
 	s.visit = func(rec *wal.Record) bool { got = append(got, rec.Sequence); return true }
 	s.done = func(err error) {
 		if errors.Is(err, wal.ErrNoMemory) {
-			r.d.scans.start(s)
+			r.d.delayedScanner.start(s)
 		} else {
 			done(err)
 		}
 	}
-	r.d.scans.start(s)
+	r.d.delayedScanner.start(s)
 	return func() []wal.Sequence { return got }
 }
 

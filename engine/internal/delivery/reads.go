@@ -19,10 +19,10 @@ const (
 // newDiskReads returns the logread.Store through which a loop's readers read from disk. Its reads count toward the
 // loop's load, and make the loop free cached memory if they fail for lack of memory. Searches and compaction use other
 // stores, which do neither.
-func newReads(d *Loop) *logread.Store {
-	s := logread.NewStore(d.s.submitRead, d.Do)
+func newDiskReads(d *Loop) *logread.Store {
+	s := logread.NewStore(d.service.submitRead, d.Do)
 	s.OnReadDone, s.Clock = d.queueFinishedRead, func() (time.Duration, uint64) { return d.monotonicNow, d.wallMs }
-	s.PrefetchLimit = int64(max(prefetchBudgetBytes/len(d.s.cfg.Sleepers), minPrefetchBudgetBytes))
+	s.PrefetchLimit = int64(max(prefetchBudgetBytes/len(d.service.cfg.Sleepers), minPrefetchBudgetBytes))
 	return s
 }
 
@@ -33,13 +33,13 @@ func (s *Service) submitRead(req *wal.ReadRequest) {
 // onReadDone handles a finished read of d.diskReads.
 func (d *Loop) onReadDone(req *wal.ReadRequest) {
 	if errors.Is(req.Err, wal.ErrNoMemory) {
-		if owner := d.s.loopOf(req.Stream.Topic, req.Stream.Partition); owner == d {
+		if owner := d.service.loopOf(req.Stream.Topic, req.Stream.Partition); owner == d {
 			d.freeMemory()
 		} else {
 			owner.FreeMemory()
 		}
 	}
-	d.reads.FinishRead(req)
+	d.diskReads.FinishRead(req)
 }
 
 // readRefusal returns the response to a request whose read has failed. r may be nil.

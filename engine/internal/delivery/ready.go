@@ -10,7 +10,7 @@ import (
 // list is doubly linked because a reader must be removed from any position when its consumer loses the partition.
 type readyList struct {
 	head, tail *groupReader
-	n          int
+	length     int
 }
 
 func (l *readyList) push(rd *groupReader) {
@@ -21,19 +21,19 @@ func (l *readyList) push(rd *groupReader) {
 		l.tail.next = rd
 	}
 	l.tail = rd
-	l.n++
+	l.length++
 }
 
 // pushFirst puts rd at the front.
 func (l *readyList) pushFirst(rd *groupReader) {
-	if l.n == 0 {
+	if l.length == 0 {
 		l.push(rd)
 		return
 	}
 	rd.inReadyList, rd.prev, rd.next = true, nil, l.head
 	l.head.prev = rd
 	l.head = rd
-	l.n++
+	l.length++
 }
 
 func (l *readyList) pop() *groupReader {
@@ -54,7 +54,7 @@ func (l *readyList) remove(rd *groupReader) {
 		rd.next.prev = rd.prev
 	}
 	rd.inReadyList, rd.prev, rd.next = false, nil, nil
-	l.n--
+	l.length--
 }
 
 // creditWaitHeap holds a consumer's readers whose next messages are larger than its available credit. The reader with
@@ -72,7 +72,7 @@ func (con *consumer) makeReady(rd *groupReader) {
 	case rd.creditWaitIndex > 0:
 		con.creditWaiters.Remove(rd.creditWaitIndex - 1) // its next message may have changed
 	}
-	con.setLoading(rd, false)
+	con.setAwaitsDiskRead(rd, false)
 	con.pushReady(rd)
 }
 
@@ -147,7 +147,7 @@ func (con *consumer) creditReserveDeadline() time.Duration {
 
 // reserveCreditForStarved reports whether the consumer's other readers must wait for the starved one. If so, it starts
 // the reservation's timer.
-func (d *Loop) reserveCredit(con *consumer) bool {
+func (d *Loop) reserveCreditForStarved(con *consumer) bool {
 	if !con.updateStarvedReader() {
 		return false
 	}
@@ -192,11 +192,11 @@ func (con *consumer) removeFromQueues(rd *groupReader) {
 		con.creditWaiters.Remove(rd.creditWaitIndex - 1)
 	}
 	con.noteServed(rd, 0)
-	con.setLoading(rd, false)
+	con.setAwaitsDiskRead(rd, false)
 }
 
 // setAwaitsDiskRead records whether a reader is waiting for a disk read, after which it will be ready.
-func (con *consumer) setLoading(rd *groupReader, is bool) {
+func (con *consumer) setAwaitsDiskRead(rd *groupReader, is bool) {
 	switch {
 	case is && !rd.awaitsDiskRead:
 		con.loadingReaderCount++

@@ -221,7 +221,7 @@ func TestReset_ConcurrentResetsAreLimited(t *testing.T) {
 	}
 	r.turn()
 	r.commit()
-	if r.s.activeResets != 0 || len(answered) != 2 {
-		t.Fatalf("%d resets are under way, answered %v", r.s.activeResets, answered)
+	if r.s.activeResetCount != 0 || len(answered) != 2 {
+		t.Fatalf("%d resets are under way, answered %v", r.s.activeResetCount, answered)
 	}
 }

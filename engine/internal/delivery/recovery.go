@@ -22,11 +22,11 @@ import (
 // LoadCursorCheckpoint loads a journal's cursor checkpoint, which is borrowed.
 func (s *Service) LoadCursorCheckpoint(journal int, position uint64, snapshot []byte) error {
 	l := s.loops[journal].ledger
-	if err := l.book.Load(snapshot); err != nil {
+	if err := l.stateMachine.Load(snapshot); err != nil {
 		return fmt.Errorf("cursor checkpoint of journal %d at ledger record %d: %w", journal, position, err)
 	}
-	l.lastApplied = wal.Sequence(position)
-	l.lastSnapshotBytes, l.lastPackedBytes = len(snapshot), l.book.PackedBytes()
+	l.lastAppliedSeq = wal.Sequence(position)
+	l.lastSnapshotBytes, l.lastPackedBytes = len(snapshot), l.stateMachine.PackedBytes()
 	return nil
 }
 
@@ -34,14 +34,14 @@ func (s *Service) LoadCursorCheckpoint(journal int, position uint64, snapshot []
 // journal.
 func (s *Service) ReplayLedgerRecord(journal int, r *wal.Record) error {
 	l := s.loops[journal].ledger
-	if r.Sequence <= l.lastApplied {
+	if r.Sequence <= l.lastAppliedSeq {
 		return nil // already applied, or included in the checkpoint
 	}
-	if err := l.book.Apply(r.Value, 0, &l.effects); err != nil {
+	if err := l.stateMachine.Apply(r.Value, 0, &l.effects); err != nil {
 		return fmt.Errorf("ledger record %d of journal %d: %w", r.Sequence, journal, err)
 	}
 	l.effects.Reset()
-	l.lastApplied = r.Sequence
+	l.lastAppliedSeq = r.Sequence
 	l.recordsSinceCheckpoint++
 	l.bytesSinceCheckpoint += len(r.Value)
 	return nil
@@ -57,10 +57,10 @@ func (s *Service) SetRecoveredBounds(topic, id uint16, first, last wal.Sequence)
 // QuarantinePartition records that a partition is quarantined. If the partition has records, call SetRecoveredBounds
 // first.
 func (s *Service) QuarantinePartition(topic, id uint16) {
-	if s.knownPartition(topic, id) == nil {
+	if s.existingPartition(topic, id) == nil {
 		s.SetRecoveredBounds(topic, id, 0, 0)
 	}
-	s.knownPartition(topic, id).damaged = true
+	s.existingPartition(topic, id).quarantined = true
 }
 
 // KeepOrphanPartitions makes FinishRecovery keep partitions even if the metadata lacks their topics. It applies to the
@@ -71,7 +71,7 @@ func (s *Service) KeepOrphanPartitions(matches func(topic, partition uint16) boo
 	for _, d := range s.loops {
 		for _, parts := range d.parts {
 			for _, p := range parts {
-				if p != nil && (p.Last > 0 || p.damaged) && matches(p.topic, p.id) {
+				if p != nil && (p.Last > 0 || p.quarantined) && matches(p.topic, p.id) {
 					p.keptAsOrphan, counts[p.topic] = true, max(counts[p.topic], p.id+1)
 				}
 			}
@@ -84,7 +84,7 @@ func (s *Service) KeepOrphanPartitions(matches func(topic, partition uint16) boo
 func (s *Service) Cursors() iter.Seq[*ledger.Cursor] {
 	return func(yield func(*ledger.Cursor) bool) {
 		for _, d := range s.loops {
-			for _, cur := range d.ledger.book.Cursors() {
+			for _, cur := range d.ledger.stateMachine.Cursors() {
 				if !yield(cur) {
 					return
 				}
@@ -111,29 +111,29 @@ func (s *Service) FinishRecovery() {
 	}
 	for _, d := range s.loops {
 		l := d.ledger
-		for _, cur := range slices.Clone(l.book.Cursors()) {
+		for _, cur := range slices.Clone(l.stateMachine.Cursors()) {
 			if s.groups.readerOf(cur.Key()) == nil {
-				l.book.Forget(cur) // the cursor's group or member was deleted, but the ledger had not recorded that yet
+				l.stateMachine.Forget(cur) // the cursor's group or member was deleted, but the ledger had not recorded that yet
 			}
 		}
-		l.book.Hosted = s.groups.isHostedMember
-		l.book.Restore(d.leaseNow, d.wallMs, &l.effects)
+		l.stateMachine.Hosted = s.groups.isHostedMember
+		l.stateMachine.Restore(d.leaseNow, d.wallMs, &l.effects)
 		for _, restored := range l.effects.RestoredLeases {
 			rd := s.groups.readerOf(restored.Key)
-			rd.group.disconnected.addLease(restored.Member, restoredLease{rd, restored.Sequence})
+			rd.group.disconnectedMembers.addLease(restored.Member, restoredLease{rd, restored.Sequence})
 		}
-		d.applyEffects(l)
+		d.applyLedgerEffects(l)
 		if !s.cfg.Replicated {
-			d.jobs.canceller.unmarkLostMessages()
-			d.jobs.ids.expireLostIDs(&d.parts)
+			d.pubOnceAndCancel.canceller.uncancelLostMessages()
+			d.pubOnceAndCancel.dedupIDs.expireLostIDs(&d.parts)
 		}
-		if err := d.txns.LoadFromLedger(); err != nil {
+		if err := d.nativeTxns.LoadFromLedger(); err != nil {
 			d.failLedger(l, fmt.Errorf("journal %d: %w", d.journal, err))
 		}
 	}
 	for _, g := range s.groups {
 		for rd := range g.readers() {
-			rd.loop.checkCursorEnd(rd)
+			rd.loop.rewindCursorIfBeyondEnd(rd)
 			rd.lastSeqOfEarlierLeader = ledgerSeq(rd.part.Last)
 			rd.cur.Committed(ledgerSeq(rd.part.StableEnd()))
 		}
@@ -168,7 +168,7 @@ func (d *Loop) reconcilePartitions() {
 // lost. New messages will reuse the lost sequences, and the group would skip them. The cursor is therefore rewound to
 // the partition's end, or to its ack floor if that is lower. The cursor is left alone if the lost messages may come
 // back, because the partition is quarantined or other nodes have them.
-func (d *Loop) checkCursorEnd(rd *groupReader) {
+func (d *Loop) rewindCursorIfBeyondEnd(rd *groupReader) {
 	last := ledgerSeq(rd.part.Last)
 	cursor := rd.cur.Stats().Last
 	if cursor <= last {
@@ -177,21 +177,21 @@ func (d *Loop) checkCursorEnd(rd *groupReader) {
 	log := d.log.With(slog.Int("group", int(rd.group.id)), slog.Int("topic", int(rd.part.topic)),
 		slog.Int("partition", int(rd.part.id)),
 		slog.Uint64("cursor", uint64(cursor)), slog.Uint64("last", uint64(last)))
-	if rd.part.damaged || d.s.cfg.Replicated {
+	if rd.part.quarantined || d.service.cfg.Replicated {
 		log.Error("group cursor is beyond the end of its partition: messages are missing; delivery resumes at the cursor",
 			logevent.CursorBeyondEnd.Attr())
 		return
 	}
 	log.Error("group cursor was beyond the end of its partition: messages are missing; redelivering what remains after its ack floor",
 		logevent.CursorRewound.Attr())
-	d.deadLetters.abandonLettersOf(rd)
+	d.deadLetterWriter.abandonLettersOf(rd)
 	rd.cur.Truncate(last)
 }
 
 // applyFollowerRound applies a committed round while another node leads.
 func (d *Loop) applyFollowerRound(r *wal.Round) {
 	l := d.ledger
-	if l.copyInProgress || l.err != nil {
+	if l.copyInProgress || l.fatalErr != nil {
 		return
 	}
 	var rec wal.Record
@@ -202,9 +202,9 @@ func (d *Loop) applyFollowerRound(r *wal.Round) {
 		}
 		for data := r.Data(e); len(data) > 0; {
 			data = data[wal.PeekRecord(data, &rec):]
-			l.err = d.s.ReplayLedgerRecord(d.journal, &rec)
-			if l.err != nil {
-				d.host.ReportFollowerFailure(d.journal, l.err)
+			l.fatalErr = d.service.ReplayLedgerRecord(d.journal, &rec)
+			if l.fatalErr != nil {
+				d.host.ReportFollowerFailure(d.journal, l.fatalErr)
 				return
 			}
 		}
@@ -215,7 +215,7 @@ func (d *Loop) applyFollowerRound(r *wal.Round) {
 // LedgerErrors returns the errors of all ledgers that can no longer be trusted, or nil if there are none.
 func (s *Service) LedgerErrors() (err error) {
 	for _, d := range s.loops {
-		err = errors.Join(err, d.ledger.err)
+		err = errors.Join(err, d.ledger.fatalErr)
 	}
 	return err
 }
@@ -228,10 +228,10 @@ func (s *Service) BeginJournalCopy(journal int) { s.loops[journal].ledger.copyIn
 // includes. ok is false if the journal's ledger has failed or is being copied from another node.
 func (s *Service) SnapshotCursors(journal int) (cursors []byte, position uint64, ok bool) {
 	d := s.loops[journal]
-	if d.ledger.copyInProgress || d.ledger.err != nil {
+	if d.ledger.copyInProgress || d.ledger.fatalErr != nil {
 		return nil, 0, false
 	}
-	return d.ledger.book.AppendSnapshot(nil, d.leaseNow, d.wallMs), uint64(d.ledger.lastApplied), true
+	return d.ledger.stateMachine.AppendSnapshot(nil, d.leaseNow, d.wallMs), uint64(d.ledger.lastAppliedSeq), true
 }
 
 // Close is called after the last turn. It releases all memory and saves the cursors, so that the next start has little
@@ -245,7 +245,7 @@ func (s *Service) Close() {
 	for _, d := range s.loops {
 		d.ledger.closing = true
 		if d.ledger.recordsSinceCheckpoint > 0 || d.ledger.unsavedCheckpointSeq != 0 {
-			d.checkpoint(d.ledger)
+			d.saveCursorCheckpoint(d.ledger)
 		}
 		d.refuseReads()
 		d.compactor.Close()

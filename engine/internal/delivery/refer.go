@@ -35,19 +35,19 @@ type referral struct {
 	ownerEpoch uint64
 	// firstUnleasedSeq is the first sequence in prefetchedRanges. Those are the messages that the consumer has fetched
 	// from a follower, but has no lease for yet.
-	nextRunFirstSeq ledger.Sequence
-	runs            container.Deque[prefetchedRun]
+	firstUnleasedSeq ledger.Sequence
+	prefetchedRanges container.Deque[prefetchedRange]
 	// closedToNewRanges is set when no further fetched range will be accepted.
-	closedToNewRuns bool
+	closedToNewRanges bool
 	// rangeWaitDeadline is when the wait for the next fetched range ends, or 0 if there is no wait. wakeAt is the time
 	// of the latest wake-up that awaitPrefetchedRange has scheduled.
-	runWaitDeadline, wakeAt time.Duration
-	cooldownUntil           time.Duration
+	rangeWaitDeadline, wakeAt time.Duration
+	cooldownUntil             time.Duration
 }
 
 // prefetchedRange is a series of consecutive messages that a consumer has fetched from a follower. Each of its count
 // messages costs bytesPerMessage of credit.
-type prefetchedRun struct {
+type prefetchedRange struct {
 	count           uint32
 	bytesPerMessage uint64
 }
@@ -59,26 +59,26 @@ func (f *referral) isActiveFor(rd *groupReader) bool {
 
 // sendByReference tries to deliver messages from seq on with MSG_REF, which leases messages that the consumer has
 // fetched from a follower. If the result referred is false, the caller has to send the message itself.
-func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence) (sent creditAmount, why stopReason, referred bool) {
+func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *waitingPull, seq ledger.Sequence) (sent creditAmount, why stopReason, referred bool) {
 	if seq != rd.cur.Next() || (!rd.referral.isActiveFor(rd) && !d.beginReferral(con, rd, seq)) {
 		return creditAmount{}, stopNone, false
 	}
 	switch f := rd.referral; {
-	case seq != f.nextRunFirstSeq || !d.mayReferToFollower(con, rd.group):
+	case seq != f.firstUnleasedSeq || !d.mayReferToFollower(con, rd.group):
 		// The referral ends if the cursor was moved, or if the group's settings no longer allow it.
 		d.endReferral(rd, referralCooldown)
-	case f.runs.Len() > 0:
+	case f.prefetchedRanges.Len() > 0:
 		// End the cursor's open span of delayed messages before the fetched range. Only the client has checked that the
 		// range has no delayed message, and a span must not rely on the client.
 		rd.cur.CloseSpan()
-		sent, why = d.sendRef(con, rd, p)
+		sent, why = d.leaseByReference(con, rd, p)
 		return sent, why, true
-	case f.closedToNewRuns || rd.part.InTail(wal.Sequence(seq)):
+	case f.closedToNewRanges || rd.part.InTail(wal.Sequence(seq)):
 		d.endReferral(rd, referralCooldown)
-	case d.awaitPrefetchedRun(rd):
+	case d.awaitPrefetchedRange(rd):
 		return creditAmount{}, stopAwaitsDiskRead, true
 	default:
-		d.s.cfg.Replica.Timeouts.Add(1)
+		d.service.cfg.Replica.Timeouts.Add(1)
 		d.endReferral(rd, referralTimeoutCooldown)
 	}
 	return creditAmount{}, stopNone, false
@@ -88,9 +88,9 @@ func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledg
 // next new message, seq, is only on disk. It reports whether it did.
 func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence) bool {
 	g, f := rd.group, rd.referral
-	if !d.referralsEnabled() || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.effectiveFirst() ||
-		!d.mayReferToFollower(con, g) || g.workQueue != nil || d.s.state.FrozenReason != "" || (f != nil && d.monotonicNow < f.cooldownUntil) ||
-		!d.loadMeter.otherTrafficReaches(d.monotonicNow, con, d.s.cfg.Replica.OffloadBytes) ||
+	if !d.referralsEnabled() || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.firstSeqAfterPendingTrim() ||
+		!d.mayReferToFollower(con, g) || g.workQueue != nil || d.service.state.FrozenReason != "" || (f != nil && d.monotonicNow < f.cooldownUntil) ||
+		!d.loadMeter.otherTrafficReaches(d.monotonicNow, con, d.service.cfg.Replica.OffloadBytes) ||
 		rd.part.MayHaveGapFrom(wal.Sequence(seq)) {
 		return false
 	}
@@ -99,7 +99,7 @@ func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence
 		// cannot skip them without reading.
 		return false
 	}
-	rd.referral = &referral{id: 1, con: con, ownerEpoch: rd.ownershipEpoch, nextRunFirstSeq: seq}
+	rd.referral = &referral{id: 1, con: con, ownerEpoch: rd.ownershipEpoch, firstUnleasedSeq: seq}
 	if f != nil {
 		rd.referral.id = f.id + 1
 	}
@@ -115,16 +115,16 @@ func (d *Loop) endReferral(rd *groupReader, rest time.Duration) {
 
 // awaitPrefetchedRange reports whether the reader may keep waiting for the consumer to report its next fetched range.
 // If so, it schedules a wake-up for the deadline.
-func (d *Loop) awaitPrefetchedRun(rd *groupReader) bool {
+func (d *Loop) awaitPrefetchedRange(rd *groupReader) bool {
 	f := rd.referral
-	if f.runWaitDeadline == 0 {
-		f.runWaitDeadline = d.monotonicNow + referralTimeout
+	if f.rangeWaitDeadline == 0 {
+		f.rangeWaitDeadline = d.monotonicNow + referralTimeout
 	}
-	if d.monotonicNow >= f.runWaitDeadline {
+	if d.monotonicNow >= f.rangeWaitDeadline {
 		return false
 	}
 	if f.wakeAt <= d.monotonicNow {
-		f.wakeAt = f.runWaitDeadline
+		f.wakeAt = f.rangeWaitDeadline
 		d.readerWakeups.add(f.wakeAt, rd)
 	}
 	return true
@@ -132,29 +132,29 @@ func (d *Loop) awaitPrefetchedRun(rd *groupReader) bool {
 
 // leaseByReference leases as many messages of the first fetched range as the credit, the PULL and the cursor allow, and
 // announces them with MSG_REF.
-func (d *Loop) sendRef(con *consumer, rd *groupReader, p *pull) (creditAmount, stopReason) {
+func (d *Loop) leaseByReference(con *consumer, rd *groupReader, p *waitingPull) (creditAmount, stopReason) {
 	f := rd.referral
-	run, o := f.runs.Front(), newFrameOffer(con, rd, p, f.nextRunFirstSeq, 1)
+	run, o := f.prefetchedRanges.Front(), newFrameOffer(con, rd, p, f.firstUnleasedSeq, 1)
 	size := max(run.bytesPerMessage, 1)
 	switch {
 	case run.bytesPerMessage > o.credit.bytes:
-		d.message.Size = int(run.bytesPerMessage)
-		return creditAmount{}, stopTooFewBytes
+		d.decodedMessage.Size = int(run.bytesPerMessage)
+		return creditAmount{}, stopTooLittleByteCredit
 	case run.bytesPerMessage > o.ledgerAndPullLimit.bytes && p.sentMsgs > 0:
 		return creditAmount{}, stopPullLimit
 	}
 	affordable := min(max(min(o.credit.bytes, o.ledgerAndPullLimit.bytes)/size, 1), math.MaxUint16)
 	n := min(run.count, o.ledgerAndPullLimit.count, o.credit.count, uint32(affordable))
 	sent := creditAmount{n, uint64(n) * run.bytesPerMessage}
-	d.pushRef(rd, protocol.MsgRef{Kind: protocol.RefDeliver, Sequence: uint64(f.nextRunFirstSeq), Count: uint16(n),
-		DeliveryID: d.leaseMessages(rd, f.nextRunFirstSeq, n, 1, 0)})
-	f.nextRunFirstSeq += ledger.Sequence(n)
+	d.pushRef(rd, protocol.MsgRef{Kind: protocol.RefDeliver, Sequence: uint64(f.firstUnleasedSeq), Count: uint16(n),
+		DeliveryID: d.leaseMessages(rd, f.firstUnleasedSeq, n, 1, 0)})
+	f.firstUnleasedSeq += ledger.Sequence(n)
 	run.count -= n
 	if run.count == 0 {
-		f.runs.Pop()
+		f.prefetchedRanges.Pop()
 	}
-	d.s.cfg.Replica.Referred.Add(uint64(n))
-	d.noteLoad(int(sent.bytes))
+	d.service.cfg.Replica.Referred.Add(uint64(n))
+	d.recordTrafficBytes(int(sent.bytes))
 	d.loadMeter.attributeToBacklog(rd, int(sent.bytes))
 	return sent, stopNone
 }
@@ -179,13 +179,13 @@ func (d *Loop) onPrefetched(r *Request, m *protocol.Prefetched) {
 	}
 	d.respondOK(r.Client, r.Req, r.Op)
 	f := rd.referral
-	if !f.isActiveFor(rd) || f.con != con || f.id != m.Referral || f.closedToNewRuns {
+	if !f.isActiveFor(rd) || f.con != con || f.id != m.Referral || f.closedToNewRanges {
 		return
 	}
-	f.closedToNewRuns = m.Count == 0 || f.runs.Len() == protocol.MaxPrefetchedRuns
-	if !f.closedToNewRuns {
-		f.runs.Push(prefetchedRun{uint32(m.Count), uint64(m.MessageBytes)})
+	f.closedToNewRanges = m.Count == 0 || f.prefetchedRanges.Len() == protocol.MaxPrefetchedRuns
+	if !f.closedToNewRanges {
+		f.prefetchedRanges.Push(prefetchedRange{uint32(m.Count), uint64(m.MessageBytes)})
 	}
-	f.runWaitDeadline = 0
+	f.rangeWaitDeadline = 0
 	d.wakeReader(rd)
 }

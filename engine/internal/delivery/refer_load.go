@@ -68,11 +68,11 @@ func (w *loadWindow) otherTrafficReaches(now time.Duration, con *consumer, limit
 
 // referralsEnabled reports whether the loop may ask consumers to fetch their backlogs from followers.
 func (d *Loop) referralsEnabled() bool {
-	return d.s.cfg.Replica != nil && d.s.cfg.Replica.OffloadBytes != 0
+	return d.service.cfg.Replica != nil && d.service.cfg.Replica.OffloadBytes != 0
 }
 
 // recordTrafficBytes adds bytes to the loop's loadMeter, if backlogs may be referred to followers.
-func (d *Loop) noteLoad(bytes int) {
+func (d *Loop) recordTrafficBytes(bytes int) {
 	if d.referralsEnabled() {
 		d.loadMeter.add(d.monotonicNow, bytes)
 	}
@@ -80,7 +80,7 @@ func (d *Loop) noteLoad(bytes int) {
 
 // roundTrafficBytes returns how many bytes of traffic a committed round counts as. The round's padding is included only
 // if the round has messages. Otherwise the many small rounds for one consumer's ACKs would make the loop look busy.
-func roundLoad(r *wal.Round) (bytes int) {
+func roundTrafficBytes(r *wal.Round) (bytes int) {
 	for i := range r.Entries {
 		e := &r.Entries[i]
 		if e.Stream.Kind == wal.Messages {

@@ -42,7 +42,7 @@ func TestRoundLoad_LeavesOutThePaddingOfAcknowledgements(t *testing.T) {
 		{Kind: wal.Messages, Topic: 1}: 4096,
 	} {
 		r := wal.NewTestRound(pool, 1, 1, wal.TestRun{Stream: stream, Records: records})
-		if got := roundLoad(r); got != want {
+		if got := roundTrafficBytes(r); got != want {
 			t.Errorf("%v: %d bytes, want %d", stream, got, want)
 		}
 		r.Release()

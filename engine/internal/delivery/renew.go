@@ -11,7 +11,7 @@ import (
 // file. The loops must be paused.
 func (s *Service) RetireDamagedLedgerFiles(journal int) {
 	d := s.loops[journal]
-	d.checkpoint(d.ledger)
+	d.saveCursorCheckpoint(d.ledger)
 	w := &port.Write{AllowOnFullDisk: true, Done: func(*port.Refusal) {}}
 	w.Changes.Trim(parcelTable, math.MaxInt32) // this deletes nothing, because no table has that many rows
 	// A refusal can be ignored, because any later ledger record also begins a new file.

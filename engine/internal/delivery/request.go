@@ -13,14 +13,14 @@ import (
 func (d *Loop) handleRequests(b *port.Batch) {
 	for i := range b.Requests {
 		r := &b.Requests[i]
-		if payload := b.Payload(r); d.s.state.serving() || port.FollowerMayServe(r.Op, payload) {
+		if payload := b.Payload(r); d.service.state.servesConsumers() || port.FollowerMayServe(r.Op, payload) {
 			d.handleRequest(r, payload)
 		} else {
 			d.respondErr(r.Client, r.Req, r.Op, protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
 		}
 	}
 	for i := range b.Reads {
-		d.onRead(&b.Reads[i])
+		d.onDirectFetch(&b.Reads[i])
 	}
 	d.backlog.ReleaseBatch(b)
 }
@@ -32,7 +32,7 @@ func needsCommit(op protocol.Op) bool {
 
 // handleRequest handles one request. payload is borrowed.
 func (d *Loop) handleRequest(r *Request, payload []byte) {
-	if st := &d.s.state; (st.FailureReason != "" || st.FrozenReason != "") && needsCommit(r.Op) {
+	if st := &d.service.state; (st.FailureReason != "" || st.FrozenReason != "") && needsCommit(r.Op) {
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeReadOnlyDegraded, cmp.Or(st.FailureReason, st.FrozenReason))
 		return
 	}
@@ -45,7 +45,7 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 	case protocol.OpAckRanges:
 		if err = d.ackRanges.Decode(payload); err == nil {
 			d.onAckRanges(r)
-			if s := d.s.subscription(r.Client, d.ackRanges.SubscriptionID); s != nil && !s.PushesWithoutPull {
+			if s := d.service.subscription(r.Client, d.ackRanges.SubscriptionID); s != nil && !s.PushesWithoutPull {
 				// Do not let this ACK wait for other writes. Responses keep their order, so a late response would hold
 				// up the consumer's next PULL.
 				d.ledger.clientAwaitsResponse = true
@@ -54,7 +54,7 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 	case protocol.OpFetch:
 		var m protocol.Fetch
 		if err = m.Decode(payload); err == nil {
-			d.refuseRead(r, d.startFetch(frameSink{r.Client, &d.frame}, r.Client, r.Req, &m))
+			d.refuseRead(r, d.startFetch(frameSink{r.Client, &d.responseBuffer}, r.Client, r.Req, &m))
 		}
 	case protocol.OpQuery:
 		err = d.onQuery(r, payload)
@@ -70,22 +70,22 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 	case protocol.OpSettle:
 		var m protocol.Settle
 		if err = m.Decode(payload); err == nil {
-			d.leaseKeeper.onSettle(r, &m)
+			d.leaseSaver.onSettle(r, &m)
 		}
 	case protocol.OpPull:
-		if err = d.pullMsg.Decode(payload); err == nil {
+		if err = d.pullRequest.Decode(payload); err == nil {
 			d.onPull(r)
 		}
 	case protocol.OpCredit:
-		if err = d.creditMsg.Decode(payload); err == nil {
+		if err = d.creditRequest.Decode(payload); err == nil {
 			d.onCredit(r)
 		}
 	case protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList:
-		err = d.txns.Handle(r, payload)
+		err = d.nativeTxns.Handle(r, payload)
 	case protocol.OpPubOnce:
-		err = d.jobs.publisher.handle(r, payload)
+		err = d.pubOnceAndCancel.publisher.handle(r, payload)
 	case protocol.OpCancel:
-		err = d.jobs.canceller.handle(r, payload)
+		err = d.pubOnceAndCancel.canceller.handle(r, payload)
 	default:
 		err = protocol.CodeUnknownOp
 	}
@@ -97,7 +97,7 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 // consumerOrRefuse returns the consumer that a request names. If there is none, it responds with an error and returns
 // nil.
 func (d *Loop) consumerOrRefuse(r *Request, id uint16) *consumer {
-	s := d.s.subscription(r.Client, id)
+	s := d.service.subscription(r.Client, id)
 	switch {
 	case s == nil:
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, "")
@@ -125,7 +125,7 @@ func (d *Loop) readerOrRefuse(r *Request, con *consumer, topic uint32, partition
 		return nil
 	}
 	rd := con.readerSet.readers[partition]
-	if rd.loop.ledger.err != nil {
+	if rd.loop.ledger.fatalErr != nil {
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeInternal, "")
 		return nil
 	}
@@ -162,7 +162,7 @@ func (d *Loop) onAck(r *Request) {
 		*s = latencySample{}
 	}
 	if verdict == ledger.Renewed {
-		verdict = d.leaseKeeper.onRenewed(rd, ledger.Sequence(m.Sequence))
+		verdict = d.leaseSaver.onRenewed(rd, ledger.Sequence(m.Sequence))
 	}
 	d.respondWithVerdict(r, rd, verdict, pendingResponse{latencySampleSinceMs: since})
 }
@@ -170,11 +170,11 @@ func (d *Loop) onAck(r *Request) {
 func (d *Loop) onNack(r *Request) {
 	m := &d.nack
 	con, release := d.consumerOrRefuse(r, m.SubscriptionID), m.Flags&protocol.NackFlagRelease != 0
-	if con == nil || (release && d.refuseUnlessNegotiated(r, con, "flag RELEASE")) {
+	if con == nil || (release && d.refuseWithoutLeasesFlag(r, con, "flag RELEASE")) {
 		return
 	}
 	detach := m.Flags&protocol.NackFlagDetach != 0
-	if detach && d.refuseUnlessNegotiated(r, con, "flag DETACH") {
+	if detach && d.refuseWithoutLeasesFlag(r, con, "flag DETACH") {
 		return
 	}
 	rd := d.readerOrRefuse(r, con, uint32(m.TopicID), m.Partition)
@@ -184,8 +184,8 @@ func (d *Loop) onNack(r *Request) {
 	verdict := ledger.StaleOwner
 	switch {
 	case !rd.authorizeConsumer(con):
-	case detach && d.leaseKeeper.canSaveLeasesOf(rd):
-		verdict = d.leaseKeeper.detach(rd, m)
+	case detach && d.leaseSaver.canSaveLeasesOf(rd):
+		verdict = d.leaseSaver.detachLeaseFromMember(rd, m)
 	case release, detach:
 		verdict = rd.cur.Release(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch)
 		rd.loop.wakeReader(rd)
@@ -215,9 +215,9 @@ func (d *Loop) respondWithVerdict(r *Request, rd *groupReader, v ledger.Verdict,
 }
 
 func (d *Loop) onCredit(r *Request) {
-	m := &d.creditMsg
+	m := &d.creditRequest
 	con := d.consumerOrRefuse(r, m.SubscriptionID)
-	if con == nil || (m.Mode == protocol.CreditResize && d.refuseUnlessNegotiated(r, con, "mode RESIZE")) {
+	if con == nil || (m.Mode == protocol.CreditResize && d.refuseWithoutLeasesFlag(r, con, "mode RESIZE")) {
 		return
 	}
 	if m.MembershipEpoch < con.sub.MembershipEpoch {
@@ -230,39 +230,39 @@ func (d *Loop) onCredit(r *Request) {
 	var bytes uint32
 	switch m.Mode {
 	case protocol.CreditSet:
-		count, bytes = con.credit.set(m.Count, m.Bytes)
+		count, bytes = con.credit.resetWindow(m.Count, m.Bytes)
 		if con.workQueue != nil {
-			con.group.disconnected.markResumed(con.sub.Member)
+			con.group.disconnectedMembers.finishResuming(con.sub.Member)
 		}
 	case protocol.CreditAdd:
-		count, bytes = con.credit.add(m.Count, m.Bytes)
+		count, bytes = con.credit.giveBack(m.Count, m.Bytes)
 	case protocol.CreditResize:
 		count = m.Count
 		con.credit.resize(count)
 	}
-	if con.workQueue != nil && con.credit.availableCount == 0 {
-		con.suspects.cancelDrain(con)
+	if con.workQueue != nil && con.credit.availableMessages == 0 {
+		con.suspectScheduler.cancelDrain(con)
 	}
 	if con.workQueue != nil && m.Mode == protocol.CreditSet {
 		con.workQueue.noteByteWindow(con.credit.windowBytes)
 	}
 	res := con.credit.toCreditResult(count, bytes)
-	d.frame = res.AppendOK(d.frame[:0])
+	d.responseBuffer = res.AppendOK(d.responseBuffer[:0])
 	if m.Mode == protocol.CreditAdd {
-		d.piggyback.respond(con, r.Client, r.Req, d.frame, d.monotonicNow)
+		d.piggyback.respond(con, r.Client, r.Req, d.responseBuffer, d.monotonicNow)
 	} else {
-		d.Reply(r.Client, r.Req, d.frame)
+		d.Reply(r.Client, r.Req, d.responseBuffer)
 	}
 	con.lastCreditAt = d.monotonicNow
 	con.wakeCreditWaiters()
 	// A SET always queues the consumer, because a new window changes which messages are oversize.
-	if con.readyReaders.n > 0 || con.workQueue != nil || con.suspects.hasReadySuspects.Load() || m.Mode == protocol.CreditSet {
+	if con.readyReaders.length > 0 || con.workQueue != nil || con.suspectScheduler.hasReadySuspects.Load() || m.Mode == protocol.CreditSet {
 		d.enqueueConsumer(con)
 	}
 }
 
 func (d *Loop) onPull(r *Request) {
-	m := &d.pullMsg
+	m := &d.pullRequest
 	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil {
 		return
@@ -273,12 +273,12 @@ func (d *Loop) onPull(r *Request) {
 		d.respondErr(r.Client, r.Req, r.Op, code, "")
 		return
 	}
-	maxWait := d.s.cfg.PollMaxWait
+	maxWait := d.service.cfg.PollMaxWait
 	p := &con.pullSlots[0]
 	if p == con.pulls[0] {
 		p = &con.pullSlots[1]
 	}
-	*p = pull{
+	*p = waitingPull{
 		con: con, requestID: r.Req, maxMsgs: uint32(m.MaxMsgs), maxBytes: uint64(m.MaxBytes), minBytes: uint64(m.MinBytes),
 		deadline: d.monotonicNow + min(time.Duration(m.WaitMs)*time.Millisecond, maxWait), diskDeadline: d.monotonicNow + maxWait,
 	}
@@ -291,7 +291,7 @@ func (d *Loop) onPull(r *Request) {
 	if p.deadline > d.monotonicNow {
 		d.pullTimers.add(p)
 	} else {
-		p.expired = true
+		p.deadlinePassed = true
 	}
 	d.enqueueConsumer(con)
 }
@@ -315,7 +315,7 @@ func (d *Loop) checkPull(con *consumer, m *protocol.Pull) protocol.ErrorCode {
 			return protocol.CodeNotOwner
 		}
 	}
-	if con.credit.availableCount == 0 {
+	if con.credit.availableMessages == 0 {
 		return protocol.CodeNoCredit
 	}
 	return 0
@@ -330,7 +330,7 @@ func (con *consumer) ownerOfEpoch(epoch uint64) *consumer {
 }
 
 // finishPull responds to p, the consumer's oldest PULL, with code, where 0 is OK.
-func (d *Loop) finishPull(p *pull, code protocol.ErrorCode, text string) {
+func (d *Loop) finishPull(p *waitingPull, code protocol.ErrorCode, text string) {
 	con := p.con
 	client := con.sub.Client
 	d.pushBufferedFrames(con)
@@ -342,5 +342,5 @@ func (d *Loop) finishPull(p *pull, code protocol.ErrorCode, text string) {
 	client.Pulls().Add(-1)
 	p.stopTimer()
 	con.pulls[0], con.pulls[1] = con.pulls[1], nil
-	*p = pull{}
+	*p = waitingPull{}
 }

@@ -19,16 +19,16 @@ const (
 // groupReset is a reset of a group's cursors in progress. It finds every new ack floor, then scans for the delayed
 // messages before it, and then moves all cursors. The response follows when all moves are committed.
 type groupReset struct {
-	group           *groupDelivery
-	request         protocol.Reset
-	readers         []*groupReader
-	positions       []protocol.ResetPosition // the old and the new position for each element of readers
-	nextLookupIndex int                      // the first reader whose new floor has not been looked up
-	pendingReads    int
-	committedMoves  int // how many leading readers are known to have committed their move
-	delayScan       *resetScan
-	err             error
-	done            func([]protocol.ResetPosition, error)
+	group              *groupDelivery
+	request            protocol.Reset
+	readers            []*groupReader
+	positions          []protocol.ResetPosition // the old and the new position for each element of readers
+	nextLookupIndex    int                      // the first reader whose new floor has not been looked up
+	pendingReadCount   int
+	committedMoveCount int // how many leading readers are known to have committed their move
+	delayScan          *resetScan
+	err                error
+	done               func([]protocol.ResetPosition, error)
 }
 
 // ResetGroup moves a group's cursors, unless the request is a dry run. done is called once, during this pause or a
@@ -52,18 +52,18 @@ func (s *Service) ResetGroup(group uint16, to protocol.Reset, done func([]protoc
 		}
 		readers = readers[to.Partition : to.Partition+1]
 	}
-	if s.activeResets >= maxResets {
+	if s.activeResetCount >= maxResets {
 		done(nil, fmt.Errorf("%d resets are in progress: try again later: %w", maxResets, protocol.CodeBackpressure))
 		return
 	}
-	s.activeResets++
+	s.activeResetCount++
 	rs := &groupReset{group: g, request: to, readers: readers, done: func(p []protocol.ResetPosition, err error) {
-		s.activeResets--
+		s.activeResetCount--
 		done(p, err)
 	}}
 	rs.positions = make([]protocol.ResetPosition, len(rs.readers))
 	for i, rd := range rs.readers {
-		if rd.loop.ledger.err != nil {
+		if rd.loop.ledger.fatalErr != nil {
 			rs.done(nil, fmt.Errorf("the ledger of partition %d is inconsistent; see the broker's log: %w", rd.part.id,
 				protocol.CodeInternal))
 			return
@@ -79,11 +79,11 @@ func (s *Service) findNewAckFloors(rs *groupReset) {
 	if s.groups[rs.group.id] != rs.group {
 		rs.err = errGroupGone
 	}
-	for rs.err == nil && rs.nextLookupIndex < len(rs.readers) && rs.pendingReads < maxResetTimeLookups {
+	for rs.err == nil && rs.nextLookupIndex < len(rs.readers) && rs.pendingReadCount < maxResetTimeLookups {
 		i := rs.nextLookupIndex
 		rs.nextLookupIndex++
 		p := rs.readers[i].part
-		lowest := p.firstStartAtOrAfter(0) - 1
+		lowest := p.firstStartableSeq(0) - 1
 		floor := lowest
 		switch rs.request.To {
 		case protocol.ResetEarliest:
@@ -92,16 +92,16 @@ func (s *Service) findNewAckFloors(rs *groupReset) {
 		case protocol.ResetSequence:
 			floor = min(max(wal.Sequence(max(rs.request.Value, 1)-1), lowest), p.StableEnd())
 		case protocol.ResetTime:
-			rs.pendingReads++
+			rs.pendingReadCount++
 			req := wal.ReadRequest{MaxBytes: 1, ByTime: true, TimeMs: rs.request.Value, Done: s.cfg.Host.QueueFinishedRead}
-			s.loops[p.journal].reads.Read(&p.Partition, req, func(o logread.Outcome) { s.onTimeFound(rs, i, o) })
+			s.loops[p.journal].diskReads.Read(&p.Partition, req, func(o logread.Outcome) { s.onResetTimeLookup(rs, i, o) })
 			// Also look up the time in the tail, in case the segments have no message that late. This is done now
 			// because the rounds may have left the tail by the time the read returns.
 			floor = p.FirstInTailSince(rs.request.Value) - 1
 		}
 		rs.positions[i].To = uint64(floor)
 	}
-	if rs.pendingReads > 0 {
+	if rs.pendingReadCount > 0 {
 		return
 	}
 	// Start no earlier than firstStartableSeq: older messages may be about to be trimmed, or exist only on this node.
@@ -110,7 +110,7 @@ func (s *Service) findNewAckFloors(rs *groupReset) {
 		if rs.request.To == protocol.ResetTime {
 			first = rd.part.startForTime(rs.request.Value, first)
 		}
-		rs.positions[i].To = uint64(rd.part.firstStartAtOrAfter(min(first, rd.part.StableEnd()+1)) - 1)
+		rs.positions[i].To = uint64(rd.part.firstStartableSeq(min(first, rd.part.StableEnd()+1)) - 1)
 	}
 	if rs.err == nil {
 		rs.delayScan = s.startResetScan(rs)
@@ -160,8 +160,8 @@ func (s *Service) applyReset(rs *groupReset) {
 var errGroupGone = fmt.Errorf("the group was deleted during the reset: %w", protocol.CodeUnknownGroup)
 
 // onResetTimeLookup handles the result of looking up a time in the segments of reader i.
-func (s *Service) onTimeFound(rs *groupReset, i int, o logread.Outcome) {
-	rs.pendingReads--
+func (s *Service) onResetTimeLookup(rs *groupReset, i int, o logread.Outcome) {
+	rs.pendingReadCount--
 	p := rs.readers[i].part
 	switch {
 	case o.Err != nil:
@@ -176,12 +176,12 @@ func (s *Service) onTimeFound(rs *groupReset, i int, o logread.Outcome) {
 // moveCursors queues the moves of all cursors.
 func (s *Service) moveCursors(rs *groupReset, kept []ledger.Kept) {
 	for i, rd := range rs.readers {
-		rd.loop.deadLetters.abandonLettersOf(rd)
+		rd.loop.deadLetterWriter.abandonLettersOf(rd)
 		rd.releaseColdReads()
-		rd.oversizeSeq, rd.latencySample, rd.retentionFloor = 0, latencySample{}, 0
+		rd.oversizeSeq, rd.latencySample, rd.lastReportedNeededSeq = 0, latencySample{}, 0
 		rd.cur.SeekKeeping(ledger.Sequence(rs.positions[i].To), kept[i])
 		if rs.positions[i].KeptDelayed > 0 {
-			rd.loop.delays.dropRemovedMessages(rd) // a purge may have removed kept messages since the scan
+			rd.loop.delayScheduler.dropRemovedMessages(rd) // a purge may have removed kept messages since the scan
 		}
 	}
 	s.committingResets = append(s.committingResets, rs)
@@ -206,8 +206,8 @@ func (s *Service) finishResets() {
 }
 
 func (rs *groupReset) movesCommitted() bool {
-	for ; rs.committedMoves < len(rs.readers); rs.committedMoves++ {
-		if !rs.readers[rs.committedMoves].cur.Recorded() {
+	for ; rs.committedMoveCount < len(rs.readers); rs.committedMoveCount++ {
+		if !rs.readers[rs.committedMoveCount].cur.Recorded() {
 			return false
 		}
 	}

@@ -42,17 +42,17 @@ type resetScan struct {
 type resetPartitionScan struct {
 	*resetScan
 	rd            *groupReader
-	scans         *scanner // the scanner of the reader's loop
+	scans         *delayedScanner // the scanner of the reader's loop
 	clock         *turnTime
 	positionIndex int // this partition's index in groupReset.positions
 	first, last   ledger.Sequence
 	nextOnLoop    *resetPartitionScan // the partition that the same loop scans next, or nil
-	retries       int
+	retryCount    int
 
 	// Spans of kept messages end at multiples of spanAlignment. It is 0 if the feature level does not allow spans.
-	spanAlignment     ledger.Sequence
-	kept              ledger.Kept
-	unfinishedDelayed uint64
+	spanAlignment          ledger.Sequence
+	kept                   ledger.Kept
+	unfinishedDelayedCount uint64
 	// latestUnkeptDueMs is the latest due time among the delayed messages that were scanned but not kept since the
 	// newest span began. That span may grow only while all its messages are due later. A span covers every delayed
 	// message in its range from its earliest due time on, so it would otherwise include a message that is not kept.
@@ -83,14 +83,14 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 	heads := make([]*resetPartitionScan, len(s.loops))
 	for i, rd := range rs.readers {
 		p := &resetPartitionScan{
-			resetScan: v, rd: rd, scans: &rd.loop.scans, clock: &rd.loop.turnTime,
+			resetScan: v, rd: rd, scans: &rd.loop.delayedScanner, clock: &rd.loop.turnTime,
 			positionIndex: i, first: rd.cur.Floor() + 1, last: ledger.Sequence(rs.positions[i].To),
 		}
 		if p.first > p.last {
 			continue
 		}
 		if s.TimerStoreEnabled() {
-			p.spanAlignment = rd.loop.delays.limits.spanAlignment
+			p.spanAlignment = rd.loop.delayScheduler.limits.spanAlignment
 			for p.spanAlignment < ledger.MaxSpanWidth && (p.last-p.first)/p.spanAlignment > ledger.MaxKeptParts/4 {
 				p.spanAlignment *= 2
 			}
@@ -112,23 +112,23 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 // startScan scans from a sequence on. It yields to other scans after each read, because there may be many messages to
 // scan.
 func (p *resetPartitionScan) startScan(from ledger.Sequence) {
-	s := &delayedScan{part: p.rd.part, next: wal.Sequence(from), last: wal.Sequence(p.last), visit: p.visitRecord,
-		endsAfterOneStep: true}
+	s := &delayedScan{part: p.rd.part, nextSeq: wal.Sequence(from), lastSeq: wal.Sequence(p.last), visit: p.visitRecord,
+		endsAfterOneRead: true}
 	s.minDueMs = max(p.minDueMs, 1)
 	if p.includeUnattempted {
 		s.minDueMs = 1
 	}
 	s.done = func(err error) {
-		if errors.Is(err, wal.ErrNoMemory) && p.retries < maxResetScanRetries {
-			p.retries++
+		if errors.Is(err, wal.ErrNoMemory) && p.retryCount < maxResetScanRetries {
+			p.retryCount++
 		} else if err != nil {
 			p.err = err
 		}
-		if p.err == nil && s.next <= s.last && !p.shouldStop() && p.scans.parts.has(s.part) {
+		if p.err == nil && s.nextSeq <= s.lastSeq && !p.shouldStop() && p.scans.parts.has(s.part) {
 			p.scans.start(s)
 			return
 		}
-		if p.err == nil && s.next <= s.last {
+		if p.err == nil && s.nextSeq <= s.lastSeq {
 			p.err = errResetScanAbandoned
 		}
 		p.finish()
@@ -162,7 +162,7 @@ func (p *resetPartitionScan) visitRecord(rec *wal.Record) bool {
 			p.latestUnkeptDueMs = max(p.latestUnkeptDueMs, due)
 			continue
 		}
-		switch p.unfinishedDelayed++; {
+		switch p.unfinishedDelayedCount++; {
 		case !p.keepDelayed:
 		case p.spanAlignment == 0:
 			p.err = p.addToRange(seq)
@@ -183,7 +183,7 @@ func (p *resetPartitionScan) addToRange(seq ledger.Sequence) error {
 	} else {
 		p.kept.Ranges = append(ranges, ledger.Range{First: seq, Last: seq})
 	}
-	if len(p.kept.Ranges) > ledger.MaxKeptParts || p.unfinishedDelayed > ledger.MaxDeferred {
+	if len(p.kept.Ranges) > ledger.MaxKeptParts || p.unfinishedDelayedCount > ledger.MaxDeferred {
 		return fmt.Errorf("partition %d has more delayed messages than a reset can keep at feature level 1: "+
 			"run \"mortarmq cluster finalize\", or %s: %w", p.rd.part.id, dropDelayedHint, protocol.CodeFeatureNotEnabled)
 	}
@@ -232,9 +232,9 @@ func (v *resetScan) collectResults(positions []protocol.ResetPosition) ([]ledger
 		pos := &positions[p.positionIndex]
 		switch _, refusal := protocol.CodeOf(p.err); {
 		case !v.keepDelayed:
-			pos.DroppedDelayed, pos.Uncounted = p.unfinishedDelayed, p.err != nil
+			pos.DroppedDelayed, pos.Uncounted = p.unfinishedDelayedCount, p.err != nil
 		case p.err == nil:
-			pos.KeptDelayed, kept[p.positionIndex] = p.unfinishedDelayed, p.kept
+			pos.KeptDelayed, kept[p.positionIndex] = p.unfinishedDelayedCount, p.kept
 		case refusal:
 			return nil, p.err
 		default:

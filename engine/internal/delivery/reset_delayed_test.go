@@ -78,7 +78,7 @@ func (r *timerRig) drain() {
 	}
 	r.wantSums()
 	if g := r.stats(); len(r.groups[0].expected) != 0 || g.Lag != 0 || g.Waiting != 0 || r.trouble != "" {
-		r.t.Fatalf("the group is owed %v and has %+v; ledger: %v", r.groups[0].expected, g, r.d.ledger.err)
+		r.t.Fatalf("the group is owed %v and has %+v; ledger: %v", r.groups[0].expected, g, r.d.ledger.fatalErr)
 	}
 }
 
@@ -106,7 +106,7 @@ func TestReset_ReplayKeepsDelayedMessages(t *testing.T) {
 					t.Fatalf("%d messages are kept, want 66", kept)
 				}
 				if history == "checkpointed" {
-					r.d.checkpoint(r.d.ledger)
+					r.d.saveCursorCheckpoint(r.d.ledger)
 				}
 				if history == "restarted" || history == "checkpointed" {
 					r.crash()

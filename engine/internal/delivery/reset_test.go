@@ -15,7 +15,7 @@ func (r *rig) resetTo(to protocol.Reset) (got []protocol.ResetPosition, err erro
 	r.t.Helper()
 	answered := 0
 	r.s.ResetGroup(rigGroup, to, func(p []protocol.ResetPosition, e error) { got, err, answered = p, e, answered+1 })
-	if len(r.journal.proposals) > 0 || r.d.ledger.book.Pending() {
+	if len(r.journal.proposals) > 0 || r.d.ledger.stateMachine.Pending() {
 		if answered > 0 {
 			r.t.Fatal("answered before it was committed")
 		}
@@ -165,7 +165,7 @@ func TestReset_ToATimeOfATopicThatIsDeletedMeanwhile(t *testing.T) {
 		}
 		r.store.err = broken
 		r.completeReads()
-		if !errors.Is(err, protocol.CodeUnknownGroup) || r.s.activeResets != 0 {
+		if !errors.Is(err, protocol.CodeUnknownGroup) || r.s.activeResetCount != 0 {
 			t.Errorf("%s: %v", name, err)
 		}
 		slab.Release()
@@ -211,7 +211,7 @@ func TestReset_BetweenTheStepsOfADeadLetter(t *testing.T) {
 		if g := r.stats(); g.Waiting != 0 || g.InFlight != 0 || g.Dropped != 1 {
 			t.Fatalf("reset after %d rounds: %+v", step, g)
 		}
-		if o := &r.d.deadLetters; o.unfinishedLetterCount+len(o.proposedLetters)+o.operationsInFlight != 0 || o.proposedBytes != 0 {
+		if o := &r.d.deadLetterWriter; o.unfinishedLetterCount+len(o.proposedLetters)+o.operationsInFlight != 0 || o.proposedBytes != 0 {
 			t.Fatalf("reset after %d rounds: something is left: %+v", step, o)
 		}
 	}

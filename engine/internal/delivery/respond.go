@@ -9,7 +9,7 @@ import (
 type responder struct {
 	clientsToFlush   []Client
 	clientIDsToFlush map[uint64]bool // the ids in clientsToFlush
-	frame            []byte          // scratch for one response
+	responseBuffer   []byte          // scratch for one response
 }
 
 // flushLater schedules a flush of client for the end of the turn. Call it after every Complete and Push.
@@ -23,7 +23,7 @@ func (x *responder) flushLater(client Client) {
 	x.clientsToFlush, x.clientIDsToFlush[client.ID()] = append(x.clientsToFlush, client), true
 }
 
-func (x *responder) flush() {
+func (x *responder) flushClients() {
 	for _, client := range x.clientsToFlush {
 		delete(x.clientIDsToFlush, client.ID())
 	}
@@ -43,21 +43,21 @@ func (x *responder) Push(client Client, frame []byte) {
 }
 
 func (x *responder) respondOK(client Client, req uint64, op protocol.Op) {
-	x.frame = protocol.AppendOKEmpty(x.frame[:0], op)
-	x.Reply(client, req, x.frame)
+	x.responseBuffer = protocol.AppendOKEmpty(x.responseBuffer[:0], op)
+	x.Reply(client, req, x.responseBuffer)
 }
 
 // respondErr responds with an ERR. An empty text stands for the code's default.
 func (x *responder) respondErr(client Client, req uint64, op protocol.Op, code protocol.ErrorCode, text string) {
-	x.frame = protocol.AppendErr(x.frame[:0], code, op, text)
-	x.Reply(client, req, x.frame)
+	x.responseBuffer = protocol.AppendErr(x.responseBuffer[:0], code, op, text)
+	x.Reply(client, req, x.responseBuffer)
 }
 
 // refuseMalformed responds to a request that could not be decoded, and closes its connection.
 func (x *responder) refuseMalformed(r *Request, err error) {
 	code, _ := protocol.CodeOf(err)
-	x.frame = protocol.AppendErr(x.frame[:0], code, r.Op, err.Error())
-	r.Client.CompleteLast(r.Req, x.frame)
+	x.responseBuffer = protocol.AppendErr(x.responseBuffer[:0], code, r.Op, err.Error())
+	r.Client.CompleteLast(r.Req, x.responseBuffer)
 	x.flushLater(r.Client)
 }
 
@@ -71,8 +71,8 @@ func (x *responder) respondNow(a *pendingResponse, code protocol.ErrorCode, text
 	case code != 0:
 		x.respondErr(a.client, a.requestID, a.op, code, text)
 	case a.op == protocol.OpAckRanges:
-		x.frame = (&protocol.AckRangesResult{Unknown: a.notInFlightCount}).AppendOK(x.frame[:0])
-		x.Reply(a.client, a.requestID, x.frame)
+		x.responseBuffer = (&protocol.AckRangesResult{Unknown: a.notInFlightCount}).AppendOK(x.responseBuffer[:0])
+		x.Reply(a.client, a.requestID, x.responseBuffer)
 	default:
 		x.respondOK(a.client, a.requestID, a.op)
 	}
@@ -84,8 +84,8 @@ func (x *responder) refuseRead(r *Request, refusal *port.Refusal) {
 	switch {
 	case refusal == nil:
 	case refusal.Code == protocol.CodeMutationFenced:
-		x.frame = protocol.AppendErr(x.frame[:0], refusal.Code, r.Op, refusal.Text)
-		r.Client.CompleteLast(r.Req, x.frame)
+		x.responseBuffer = protocol.AppendErr(x.responseBuffer[:0], refusal.Code, r.Op, refusal.Text)
+		r.Client.CompleteLast(r.Req, x.responseBuffer)
 		r.Client.Flush()
 	default:
 		x.respondErr(r.Client, r.Req, r.Op, refusal.Code, refusal.Text)

@@ -79,14 +79,14 @@ func (a *disconnectedMembers) addLease(member uint64, l restoredLease) {
 
 // finishResuming notes that a member has resumed all the leases that it wants to keep. Its remaining saved leases are
 // released, because the member never received those messages or has not started them.
-func (a *disconnectedMembers) markResumed(member uint64) {
+func (a *disconnectedMembers) finishResuming(member uint64) {
 	value, was := a.leasesByMember.LoadAndDelete(member)
 	if !was {
 		return
 	}
 	leases, _ := value.([]restoredLease)
 	for _, l := range leases {
-		l.reader.loop.leaseKeeper.releaseUnresumed(l.reader, l.seq, member)
+		l.reader.loop.leaseSaver.releaseUnresumed(l.reader, l.seq, member)
 	}
 	a.memberCount.Add(-1)
 }
@@ -99,8 +99,8 @@ func (a *disconnectedMembers) mayResume(now time.Duration) bool {
 // earlierAttemptMayBeRunning reports whether a message that seems to wait for a retry may in fact be running on a
 // member that received it before a restart or a change of leader. Recovery restores such a delivery as a retry that is
 // already due, so the two cases look the same.
-func (rd *groupReader) mayRunEarlierAttempt(seq ledger.Sequence) bool {
-	return rd.loop.monotonicNow < rd.group.disconnected.rejoinDeadline && seq <= rd.lastSeqOfEarlierLeader &&
+func (rd *groupReader) earlierAttemptMayBeRunning(seq ledger.Sequence) bool {
+	return rd.loop.monotonicNow < rd.group.disconnectedMembers.rejoinDeadline && seq <= rd.lastSeqOfEarlierLeader &&
 		rd.cur.Progress(seq).At <= rd.loop.leaseNow
 }
 
@@ -112,17 +112,17 @@ func (r *Replica) isHandingOver() bool { return r != nil && r.HandingOver.Load()
 // it schedules a wake-up to check again. It is called for groups with order per key or with a limit on the jobs in
 // flight.
 func (rd *groupReader) holdDuringHandover() bool {
-	d, a := rd.loop, &rd.group.disconnected
-	if !a.mayResume(d.monotonicNow) && !d.s.isStoppingOrHandingOver() {
+	d, a := rd.loop, &rd.group.disconnectedMembers
+	if !a.mayResume(d.monotonicNow) && !d.service.isStoppingOrHandingOver() {
 		return false
 	}
-	d.delays.wakeAfter(rd, resumePollInterval)
+	d.delayScheduler.wakeAfter(rd, resumePollInterval)
 	return true
 }
 
 // resumeLease serves an ACK with the flag RESUME.
 func (rd *groupReader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdict {
-	if _, absent := rd.group.disconnected.leasesByMember.Load(con.sub.Member); !absent || !rd.authorizeConsumer(con) {
+	if _, absent := rd.group.disconnectedMembers.leasesByMember.Load(con.sub.Member); !absent || !rd.authorizeConsumer(con) {
 		return ledger.UnknownDelivery
 	}
 	seq, id := ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID)
@@ -131,14 +131,14 @@ func (rd *groupReader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdic
 	if seq > rd.lastSeqOfEarlierLeader {
 		return ledger.UnknownDelivery
 	}
-	if rd.cancelMarkOf(seq) != unmarked {
+	if rd.cancelStateOf(seq) != notCancelled {
 		return ledger.UnknownDelivery
 	}
 	v := rd.cur.Resume(seq, id, m.OwnershipEpoch, rd.loop.leaseNow)
 	if v == ledger.Renewed {
-		con.heldLeases.Add(1)
+		con.heldLeaseCount.Add(1)
 		if rd.cur.Suspect(seq) && !con.isProxy {
-			con.suspects.onSuspectResumed(con, rd.loop.monotonicNow)
+			con.suspectScheduler.onSuspectResumed(con, rd.loop.monotonicNow)
 		}
 	}
 	return v

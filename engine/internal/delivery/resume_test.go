@@ -26,7 +26,7 @@ func transferredRig(t *testing.T, recorded bool) (*rig, worker, protocol.Msg) {
 	var node Replica
 	node.TakingOver.Store(true)
 	group := metadata.Group{Settings: settings, Members: []metadata.Member{{ID: w.sub.Member}}}
-	r.s.groups[jobsGroup].disconnected.startWaiting(&group, &node, r.d.monotonicNow)
+	r.s.groups[jobsGroup].disconnectedMembers.startWaiting(&group, &node, r.d.monotonicNow)
 	w.sub.ResumesLeases = true
 	r.s.OpenSub(w.sub)
 	return r, w, held

@@ -19,7 +19,7 @@ func isTemporaryGroup(group string) bool { return strings.HasPrefix(group, proto
 func (s *Service) OldestNeededSeqs(t *metadata.Topic, unread bool) []wal.Sequence {
 	list := make([]wal.Sequence, t.Partitions)
 	for i := range list {
-		p := s.knownPartition(t.ID, uint16(i))
+		p := s.existingPartition(t.ID, uint16(i))
 		if p == nil {
 			continue
 		}
@@ -32,7 +32,7 @@ func (s *Service) OldestNeededSeqs(t *metadata.Topic, unread bool) []wal.Sequenc
 			case !rd.cur.Recorded(): // a pending reset may move it backward
 				return nil
 			default:
-				if from := s.oldestNeeded(rd); list[i] == 0 || from < list[i] {
+				if from := s.oldestNeededSeq(rd); list[i] == 0 || from < list[i] {
 					list[i] = from
 				}
 			}
@@ -43,23 +43,23 @@ func (s *Service) OldestNeededSeqs(t *metadata.Topic, unread bool) []wal.Sequenc
 
 // oldestNeededSeq returns the oldest message that has to stay in the partition for a reader. Delayed messages do not
 // count if they can be copied into parcels.
-func (s *Service) oldestNeeded(rd *groupReader) wal.Sequence {
-	if !s.TimerStoreEnabled() || rd.part.compacted != nil {
+func (s *Service) oldestNeededSeq(rd *groupReader) wal.Sequence {
+	if !s.TimerStoreEnabled() || rd.part.compactionState != nil {
 		return wal.Sequence(rd.cur.Floor()) + 1
 	}
 	rd.adoptParcels()
-	from := wal.Sequence(rd.cur.Needs(ledgerSeq(max(rd.part.First, rd.retentionFloor))))
+	from := wal.Sequence(rd.cur.Needs(ledgerSeq(max(rd.part.First, rd.lastReportedNeededSeq))))
 	if rd.cur.Recorded() {
-		rd.retentionFloor = from
+		rd.lastReportedNeededSeq = from
 	}
 	return from
 }
 
 // SetFirstSequence records the sequence at which a partition's segments now begin.
 func (s *Service) SetFirstSequence(topic, partition uint16, first wal.Sequence) {
-	if p := s.partition(topic, partition); p != nil {
-		if p.compacted != nil {
-			p.compacted.OnTrimCommitted(first)
+	if p := s.ensurePartition(topic, partition); p != nil {
+		if p.compactionState != nil {
+			p.compactionState.OnTrimCommitted(first)
 		}
 		p.First, p.TrimmedBefore = max(p.First, first), max(p.TrimmedBefore, first)
 		s.kafkaTxns.OnTrimmed(topic, partition)
@@ -69,35 +69,35 @@ func (s *Service) SetFirstSequence(topic, partition uint16, first wal.Sequence) 
 // AnnounceTrim records that the messages before the sequence first are about to be removed, so that no group starts
 // among them.
 func (s *Service) AnnounceTrim(topic, partition uint16, first wal.Sequence) {
-	if p := s.partition(topic, partition); p != nil {
+	if p := s.ensurePartition(topic, partition); p != nil {
 		p.pendingTrimTarget = max(p.pendingTrimTarget, first)
 	}
 }
 
 // CancelTrim undoes AnnounceTrim after the trim has failed.
 func (s *Service) CancelTrim(topic, partition uint16, first wal.Sequence) {
-	if p := s.knownPartition(topic, partition); p != nil && p.pendingTrimTarget == first {
+	if p := s.existingPartition(topic, partition); p != nil && p.pendingTrimTarget == first {
 		p.pendingTrimTarget = 0
 	}
 }
 
 // DropRemovedMessages drops the groups' unfinished messages that a partition no longer has.
 func (s *Service) DropRemovedMessages(topic, partition uint16) {
-	p := s.knownPartition(topic, partition)
+	p := s.existingPartition(topic, partition)
 	if p == nil {
 		return
 	}
 	for _, rd := range p.readers {
-		rd.loop.delays.dropRemovedMessages(rd)
+		rd.loop.delayScheduler.dropRemovedMessages(rd)
 	}
 }
 
 // OldestNeededByGroup returns, by group, the oldest message of a partition that the group needs.
 func (s *Service) OldestNeededByGroup(topic, partition uint16) map[uint16]wal.Sequence {
 	needed := make(map[uint16]wal.Sequence)
-	if p := s.knownPartition(topic, partition); p != nil {
+	if p := s.existingPartition(topic, partition); p != nil {
 		for _, rd := range p.readers { // a broadcast group has a reader for each member
-			from, id := s.oldestNeeded(rd), rd.group.id
+			from, id := s.oldestNeededSeq(rd), rd.group.id
 			if rd.group.temporary || rd.group.tracksRedrive ||
 				(from > p.StableEnd() && p.StableEnd() < p.Last) { // an open Kafka transaction holds these messages
 				continue

@@ -333,7 +333,7 @@ func (r *rig) completeReads() int {
 
 func (r *rig) complete(req *wal.ReadRequest) {
 	r.serve(req)
-	if r.d.reads.IsInFlight(req) {
+	if r.d.diskReads.IsInFlight(req) {
 		r.d.onReadDone(req)
 	} else {
 		req.Done(req)

@@ -12,7 +12,7 @@ import (
 
 // leaseSaver preserves the leases of groups with order per key across a planned stop or change of leader, by saving
 // them in the ledger. Each loop has one; see ledger.SavedLeases.
-type leaseKeeper struct{ loop *Loop }
+type leaseSaver struct{ loop *Loop }
 
 // SaveLeases writes the leases of groups with order per key to the ledger, for the next leader or the next start. Call
 // it after BeginShutdown or after a handover has begun, when those groups no longer deliver. done is called, on any
@@ -24,7 +24,7 @@ func (s *Service) SaveLeases(done func(error)) {
 	}
 	finish := doneAfterNCalls(len(s.loops), done)
 	for _, d := range s.loops {
-		if !d.Do(func() { d.leaseKeeper.saveAll(finish) }) {
+		if !d.Do(func() { d.leaseSaver.saveAll(finish) }) {
 			finish(nil) // the loop has stopped, so it has no leases
 		}
 	}
@@ -36,22 +36,22 @@ func (s *Service) isStoppingOrHandingOver() bool {
 }
 
 // canSaveLeasesOf reports whether a reader's leases can be saved.
-func (k leaseKeeper) canSaveLeasesOf(rd *groupReader) bool {
+func (k leaseSaver) canSaveLeasesOf(rd *groupReader) bool {
 	return rd.group.opts.ByKey && k.loop.topics.FeatureLevel() >= feature.SavedLeases.Level
 }
 
-func (k leaseKeeper) savedLeasesOf(rd *groupReader) ledger.SavedLeases {
+func (k leaseSaver) savedLeasesOf(rd *groupReader) ledger.SavedLeases {
 	return ledger.SavedLeasesOf(rd.cur, k.loop.leaseNow, k.loop.wallMs)
 }
 
-func (k leaseKeeper) saveAll(done func(error)) {
+func (k leaseSaver) saveAll(done func(error)) {
 	d, saved := k.loop, 0
-	for _, cur := range d.ledger.book.Cursors() {
-		if rd := d.s.groups.readerOf(cur.Key()); rd != nil && k.canSaveLeasesOf(rd) && d.s.state.serving() {
+	for _, cur := range d.ledger.stateMachine.Cursors() {
+		if rd := d.service.groups.readerOf(cur.Key()); rd != nil && k.canSaveLeasesOf(rd) && d.service.state.servesConsumers() {
 			saved += k.savedLeasesOf(rd).SaveAll()
 		}
 	}
-	switch refusal := d.tables.Unwritable(); {
+	switch refusal := d.tableWriter.Unwritable(); {
 	case saved == 0:
 		done(nil)
 	case refusal != nil:
@@ -64,8 +64,8 @@ func (k leaseKeeper) saveAll(done func(error)) {
 // onRenewed handles a lease that was just renewed or resumed, and returns the verdict for the request. If the node is
 // stopping or handing over, saveAll may have run already. The lease is then saved here, and the response waits for that
 // commit.
-func (k leaseKeeper) onRenewed(rd *groupReader, seq ledger.Sequence) ledger.Verdict {
-	if !k.loop.s.isStoppingOrHandingOver() || !k.canSaveLeasesOf(rd) {
+func (k leaseSaver) onRenewed(rd *groupReader, seq ledger.Sequence) ledger.Verdict {
+	if !k.loop.service.isStoppingOrHandingOver() || !k.canSaveLeasesOf(rd) {
 		return ledger.Renewed
 	}
 	k.savedLeasesOf(rd).Save(seq)
@@ -74,9 +74,9 @@ func (k leaseKeeper) onRenewed(rd *groupReader, seq ledger.Sequence) ledger.Verd
 
 // releaseUnresumed ends a lease that recovery restored from the ledger. It does so in the loop's next turn, unless its
 // member has resumed it by then. Any goroutine may call it.
-func (k leaseKeeper) releaseUnresumed(rd *groupReader, seq ledger.Sequence, member uint64) {
+func (k leaseSaver) releaseUnresumed(rd *groupReader, seq ledger.Sequence, member uint64) {
 	k.loop.Do(func() {
-		if k.savedLeasesOf(rd).Release(seq, member) && k.loop.s.groups.readerOf(rd.cur.Key()) == rd {
+		if k.savedLeasesOf(rd).Release(seq, member) && k.loop.service.groups.readerOf(rd.cur.Key()) == rd {
 			k.loop.wakeReader(rd)
 		}
 	})
@@ -84,17 +84,17 @@ func (k leaseKeeper) releaseUnresumed(rd *groupReader, seq ledger.Sequence, memb
 
 // detachLeaseFromMember serves a NACK with the flag DETACH. The message stays leased, but the lease no longer belongs
 // to a member. A later SETTLE request can finish the message.
-func (k leaseKeeper) detach(rd *groupReader, m *protocol.Nack) ledger.Verdict {
+func (k leaseSaver) detachLeaseFromMember(rd *groupReader, m *protocol.Nack) ledger.Verdict {
 	left := cmp.Or(time.Duration(m.LeaseMs)*time.Millisecond, rd.group.opts.Lease)
 	return k.savedLeasesOf(rd).Detach(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID),
 		m.OwnershipEpoch, left, m.Token)
 }
 
 // onSettle serves a SETTLE request, which acknowledges, fails or extends a lease that no member holds.
-func (k leaseKeeper) onSettle(r *Request, m *protocol.Settle) {
+func (k leaseSaver) onSettle(r *Request, m *protocol.Settle) {
 	d := k.loop
 	p, refusal := d.readablePartition(r.Client, m.TopicID, m.Incarnation, m.Partition, protocol.NodeLeading)
-	if refusal = cmp.Or(refusal, d.tables.Unwritable()); refusal != nil {
+	if refusal = cmp.Or(refusal, d.tableWriter.Unwritable()); refusal != nil {
 		d.refuseRead(r, refusal)
 		return
 	}
@@ -107,10 +107,10 @@ func (k leaseKeeper) onSettle(r *Request, m *protocol.Settle) {
 	if m.Action == protocol.SettleNack {
 		response.nackedReader, response.nackedSeq = rd, ledger.Sequence(m.Sequence)
 	}
-	d.respondWithVerdict(r, rd, k.settleDetached(rd, m), response)
+	d.respondWithVerdict(r, rd, k.settleOwnerlessLease(rd, m), response)
 }
 
-func (k leaseKeeper) settleDetached(rd *groupReader, m *protocol.Settle) ledger.Verdict {
+func (k leaseSaver) settleOwnerlessLease(rd *groupReader, m *protocol.Settle) ledger.Verdict {
 	seq, epoch := ledger.Sequence(m.Sequence), ledger.DetachedOwner.Epoch
 	id, ok := k.savedLeasesOf(rd).Claim(seq, m.Token)
 	if !ok {
@@ -123,7 +123,7 @@ func (k leaseKeeper) settleDetached(rd *groupReader, m *protocol.Settle) ledger.
 		return rd.applyNack(&nack, k.loop.topics.FeatureLevel(), k.loop.leaseNow)
 	case protocol.SettleExtend:
 		nack.LeaseMs, nack.Token = m.TimeMs, m.Token
-		return k.detach(rd, &nack)
+		return k.detachLeaseFromMember(rd, &nack)
 	default:
 		return rd.cur.Ack(seq, id, epoch, false, false, k.loop.leaseNow)
 	}

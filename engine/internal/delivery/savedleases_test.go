@@ -97,7 +97,7 @@ func TestSavedLease_EndsOnTimeHoweverOftenTheBrokerRestarts(t *testing.T) {
 	for _, checkpoint := range []bool{false, true, false} {
 		r.stop()
 		if checkpoint {
-			r.d.checkpoint(r.d.ledger)
+			r.d.saveCursorCheckpoint(r.d.ledger)
 		}
 		r.advanceTime(10 * time.Second)
 		r.restart()

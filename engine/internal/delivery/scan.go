@@ -17,8 +17,8 @@ const (
 
 // delayedScan visits the delayed records in a range of a partition. It leaves out the records of aborted transactions.
 type delayedScan struct {
-	part       *partition
-	next, last wal.Sequence
+	part             *partition
+	nextSeq, lastSeq wal.Sequence
 	// visit is called for each delayed record, which it borrows. A batch may extend beyond the scanned range. If visit
 	// returns false, the scan ends without advancing nextSeq past that record.
 	visit func(*wal.Record) bool
@@ -29,14 +29,14 @@ type delayedScan struct {
 	minDueMs uint64
 	// endsAfterOneRead ends the scan after one disk read, or after tailScanBytesPerTurn bytes of the tail. The callback
 	// done can then queue the scan again, behind the others.
-	endsAfterOneStep bool
+	endsAfterOneRead bool
 
 	hasIterator bool
 	iterator    logread.Iterator
 }
 
 // delayedScanner runs a loop's scans in order.
-type scanner struct {
+type delayedScanner struct {
 	parts  *partitionTable
 	reads  *logread.Store
 	active []*delayedScan
@@ -44,12 +44,12 @@ type scanner struct {
 	hit    logread.Hit
 }
 
-func (q *scanner) hasRunnableScan() bool {
+func (q *delayedScanner) hasRunnableScan() bool {
 	return (q.queued.Len() > 0 && len(q.active) < maxConcurrentScans) ||
 		slices.ContainsFunc(q.active, func(s *delayedScan) bool { return !s.iterator.Loading() })
 }
 
-func (q *scanner) start(s *delayedScan) {
+func (q *delayedScanner) start(s *delayedScan) {
 	if !s.hasIterator {
 		s.hasIterator, s.iterator = true, q.reads.Iterator(&s.part.Partition, logread.Options{OnlyDelayed: true})
 	}
@@ -57,24 +57,24 @@ func (q *scanner) start(s *delayedScan) {
 }
 
 // tick advances each scan that does not wait for the disk.
-func (q *scanner) tick() {
+func (q *delayedScanner) tick() {
 	for q.queued.Len() > 0 && len(q.active) < maxConcurrentScans {
 		q.active = append(q.active, q.queued.Pop())
 	}
 	for i := len(q.active) - 1; i >= 0; i-- { // a scan that ends leaves the list
 		if s := q.active[i]; !s.iterator.Loading() {
-			q.step(s)
+			q.advanceScan(s)
 		}
 	}
 }
 
 // advanceScan visits the scan's next records if they are in memory, and otherwise starts a disk read.
-func (q *scanner) step(s *delayedScan) {
-	switch s.next = s.iterator.NextStored(s.next); {
-	case s.next > s.last || !q.parts.has(s.part):
+func (q *delayedScanner) advanceScan(s *delayedScan) {
+	switch s.nextSeq = s.iterator.NextStored(s.nextSeq); {
+	case s.nextSeq > s.lastSeq || !q.parts.has(s.part):
 		q.end(s, nil)
 	case !q.visitInMemory(s, tailScanBytesPerTurn):
-		req := wal.ReadRequest{From: s.next, MaxBytes: wal.DefaultReadBytes, DueMs: s.minDueMs}
+		req := wal.ReadRequest{From: s.nextSeq, MaxBytes: wal.DefaultReadBytes, DueMs: s.minDueMs}
 		s.iterator.Load(req, func(o logread.Outcome) {
 			switch {
 			case o.TrimmedDuringRead: // a trim overtook the read; the next step skips the removed messages
@@ -82,9 +82,9 @@ func (q *scanner) step(s *delayedScan) {
 			case o.Err != nil:
 				q.end(s, o.Err)
 			case o.LoadedAbortedRanges:
-				q.step(s)
+				q.advanceScan(s)
 			default:
-				s.next = o.Next
+				s.nextSeq = o.Next
 				q.visitInMemory(s, 1)
 			}
 		})
@@ -93,14 +93,14 @@ func (q *scanner) step(s *delayedScan) {
 
 // visitInMemory passes the records that are in memory to the scan, until their size in bytes reaches the limit. It
 // reports whether there were any.
-func (q *scanner) visitInMemory(s *delayedScan, limit int) bool {
+func (q *delayedScanner) visitInMemory(s *delayedScan, limit int) bool {
 	seen, more := 0, true
-	for more && seen < limit && !s.iterator.AwaitsAbortedRanges(s.next) && s.iterator.Peek(s.next, &q.hit) {
+	for more && seen < limit && !s.iterator.AwaitsAbortedRanges(s.nextSeq) && s.iterator.Peek(s.nextSeq, &q.hit) {
 		seen += len(q.hit.Data)
 		more = s.visitRecords(&q.hit)
 	}
 	s.iterator.Close()
-	if !more || (seen > 0 && s.endsAfterOneStep && !s.iterator.AwaitsAbortedRanges(s.next)) {
+	if !more || (seen > 0 && s.endsAfterOneRead && !s.iterator.AwaitsAbortedRanges(s.nextSeq)) {
 		q.end(s, nil)
 	}
 	return seen > 0
@@ -108,20 +108,20 @@ func (q *scanner) visitInMemory(s *delayedScan, limit int) bool {
 
 // visitRecords visits the records of hit and reports whether the scan wants more.
 func (s *delayedScan) visitRecords(hit *logread.Hit) bool {
-	for s.next <= s.last {
-		kind, next := s.iterator.Next(s.next, hit)
+	for s.nextSeq <= s.lastSeq {
+		kind, next := s.iterator.Next(s.nextSeq, hit)
 		if kind == logread.NeedsLoad || kind == logread.End {
 			return true
 		}
 		if kind == logread.Record && !s.visit(&hit.Record) {
 			break
 		}
-		s.next = next
+		s.nextSeq = next
 	}
 	return false
 }
 
-func (q *scanner) end(s *delayedScan, err error) {
+func (q *delayedScanner) end(s *delayedScan, err error) {
 	q.active = slices.DeleteFunc(q.active, func(o *delayedScan) bool { return o == s })
 	s.done(err)
 }

@@ -38,14 +38,14 @@ const (
 )
 
 // sendBuffer holds encoded frames until the connection has sent them.
-type sendBuffer struct{ b []byte }
+type sendBuffer struct{ frames []byte }
 
 var sendBuffers = sync.Pool{New: func() any { return &sendBuffer{make([]byte, 0, sendBufferBytes)} }}
 
 // Release gives the buffer back to the pool.
 func (s *sendBuffer) Release() {
-	if cap(s.b) <= 2*maxFrameBytes {
-		s.b = s.b[:0]
+	if cap(s.frames) <= 2*maxBatchFrameBytes {
+		s.frames = s.frames[:0]
 		sendBuffers.Put(s)
 	}
 }
@@ -54,18 +54,18 @@ func (s *sendBuffer) Release() {
 type stopReason uint8
 
 const (
-	stopNone             stopReason = iota
-	stopEmpty                       // nothing is deliverable
-	stopAwaitsDiskRead              // the next messages are being read from disk
-	stopNoCredit                    // the available credit is used up, or too small for every next message
-	stopTooFewBytes                 // the credit in bytes is too small for one partition's next message
-	stopOversize                    // each waiting partition's next message exceeds the whole credit window
-	stopPullLimit                   // the PULL has all it asked for
-	stopTurnEnded                   // the turn's byte budget is used up, or other consumers are next
-	stopOtherLoop                   // the next partition belongs to another loop
-	stopCongested                   // the connection has too much unsent data
-	stopSuspectNeedsIdle            // the next message is a suspect, and the consumer holds other messages
-	stopQueueLimit                  // a limit of the work queue allows no delivery now
+	stopNone                stopReason = iota
+	stopNothingToSend                  // nothing is deliverable
+	stopAwaitsDiskRead                 // the next messages are being read from disk
+	stopNoCredit                       // the available credit is used up, or too small for every next message
+	stopTooLittleByteCredit            // the credit in bytes is too small for one partition's next message
+	stopOversize                       // each waiting partition's next message exceeds the whole credit window
+	stopPullLimit                      // the PULL has all it asked for
+	stopTurnEnded                      // the turn's byte budget is used up, or other consumers are next
+	stopOtherLoop                      // the next partition belongs to another loop
+	stopCongested                      // the connection has too much unsent data
+	stopSuspectNeedsIdle               // the next message is a suspect, and the consumer holds other messages
+	stopQueueLimit                     // a limit of the work queue allows no delivery now
 )
 
 // serveConsumers serves each queued consumer at most once, until the loop has sent loopTurnBytes.
@@ -83,8 +83,8 @@ func (d *Loop) serveConsumers() {
 			d.wakeNextMember(con.workQueue)
 		}
 	}
-	if sent >= streamingMinBytes {
-		d.s.streamingUntil.Store(int64(d.monotonicNow + streamingDuration))
+	if sent >= bulkSendMinBytes {
+		d.service.bulkSendUntil.Store(int64(d.monotonicNow + bulkSendDuration))
 	}
 }
 
@@ -108,7 +108,7 @@ func (d *Loop) serveConsumer(con *consumer) int {
 			con.congested = true
 		case stopTurnEnded, stopOtherLoop:
 			d.enqueueConsumer(con)
-		case stopNone, stopEmpty, stopAwaitsDiskRead, stopNoCredit, stopTooFewBytes, stopPullLimit, stopSuspectNeedsIdle,
+		case stopNone, stopNothingToSend, stopAwaitsDiskRead, stopNoCredit, stopTooLittleByteCredit, stopPullLimit, stopSuspectNeedsIdle,
 			stopQueueLimit:
 		}
 		break
@@ -119,12 +119,12 @@ func (d *Loop) serveConsumer(con *consumer) int {
 
 // maybeFinishPull responds to a PULL if it is complete, and reports whether it did. The parameter why is the reason
 // that sendAvailable returned. With stopOversize, the parameter big is the reader whose message is too large.
-func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
+func (d *Loop) maybeFinishPull(p *waitingPull, why stopReason, big *groupReader) bool {
 	some := p.sentMsgs > 0
 	enough := some && p.sentBytes >= p.minBytes
-	late := p.expired || (p.extendedForDiskRead && some)
-	if !some && p.expired && (why == stopEmpty || why == stopAwaitsDiskRead) {
-		if fault := p.con.firstFault(); fault != "" {
+	late := p.deadlinePassed || (p.extendedForDiskRead && some)
+	if !some && p.deadlinePassed && (why == stopNothingToSend || why == stopAwaitsDiskRead) {
+		if fault := p.con.firstReadFaultText(); fault != "" {
 			d.finishPull(p, protocol.CodeInternal, fault)
 			return true
 		}
@@ -141,19 +141,19 @@ func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
 			d.finishPull(p, protocol.CodeMessageExceedsCredit, d.oversizeText(big))
 			return true
 		}
-	case stopEmpty:
+	case stopNothingToSend:
 		if !enough && !late && !p.interrupted {
 			return false
 		}
 	case stopAwaitsDiskRead:
 		if !enough && !p.interrupted && !(late && some) {
-			if !p.expired {
+			if !p.deadlinePassed {
 				return false
 			}
 			// Extend the PULL until the disk read returns. Otherwise a client that pulls old messages without waiting
 			// would never get any.
 			if p.diskDeadline > d.monotonicNow {
-				p.expired, p.extendedForDiskRead, p.deadline = false, true, p.diskDeadline
+				p.deadlinePassed, p.extendedForDiskRead, p.deadline = false, true, p.diskDeadline
 				d.pullTimers.add(p)
 				return false
 			}
@@ -166,7 +166,7 @@ func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
 		if !p.interrupted && !late {
 			return false
 		}
-	case stopNone, stopTooFewBytes, stopOtherLoop, stopSuspectNeedsIdle, stopQueueLimit:
+	case stopNone, stopTooLittleByteCredit, stopOtherLoop, stopSuspectNeedsIdle, stopQueueLimit:
 		return false
 	}
 	d.finishPull(p, 0, "")
@@ -175,43 +175,43 @@ func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
 
 // sendAvailable sends messages from the consumer's partitions in rotation, and returns why it stopped. With
 // stopOversize it also returns the partition whose next message is larger than the window.
-func (d *Loop) sendAvailable(con *consumer, p *pull, budget *int) (why stopReason, big *groupReader) {
+func (d *Loop) sendAvailable(con *consumer, p *waitingPull, budget *int) (why stopReason, big *groupReader) {
 	if con.workQueue != nil {
 		return d.sendFromWorkQueue(con, p, budget), nil
 	}
 	for {
-		if con.holdsSuspect || con.suspects.hasReadySuspects.Load() {
+		if con.holdsSuspect || con.suspectScheduler.hasReadySuspects.Load() {
 			if why := d.sendSuspects(con, p, budget); why == stopSuspectNeedsIdle {
-				return stopEmpty, nil
+				return stopNothingToSend, nil
 			} else if why != stopNone {
 				return why, nil
 			}
 		}
-		if con.readyReaders.n == 0 {
+		if con.readyReaders.length == 0 {
 			break
 		}
 		if d.checkCongested(con) {
 			return stopCongested, nil
 		}
-		if d.reserveCredit(con) {
+		if d.reserveCreditForStarved(con) {
 			return stopNoCredit, nil
 		}
 		if con.readyReaders.head.loop != d {
 			return stopOtherLoop, nil
 		}
 		rd := con.readyReaders.pop()
-		why := d.sendFrom(con, rd, p, math.MaxUint32, budget)
-		con.suspects.setSuspectReady(rd, rd.hasDueSuspect())
+		why := d.sendFromPartition(con, rd, p, math.MaxUint32, budget)
+		con.suspectScheduler.setSuspectReady(rd, rd.hasDueSuspect())
 		switch why {
-		case stopEmpty:
+		case stopNothingToSend:
 			con.noteServed(rd, 0)
 		case stopAwaitsDiskRead:
 			if rd.readFaultText != "" {
 				con.noteServed(rd, 0) // do not reserve credit for an unreadable partition
 			}
-			con.setLoading(rd, rd.readFaultText == "")
-		case stopTooFewBytes:
-			con.waitForCredit(rd, uint64(d.message.Size))
+			con.setAwaitsDiskRead(rd, rd.readFaultText == "")
+		case stopTooLittleByteCredit:
+			con.waitForCredit(rd, uint64(d.decodedMessage.Size))
 			if *budget <= 0 {
 				return stopTurnEnded, nil
 			}
@@ -233,27 +233,27 @@ func (d *Loop) sendAvailable(con *consumer, p *pull, budget *int) (why stopReaso
 	case len(con.creditWaiters) > 0:
 		return stopNoCredit, nil
 	default:
-		return stopEmpty, nil
+		return stopNothingToSend, nil
 	}
 }
 
 // sendFromPartition sends messages of one partition to a consumer, and returns why it stopped. The parameter most
 // limits the number of messages. stopNone means that the next partition should be served.
-func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, budget *int) stopReason {
-	if rd.draining || rd.group.paused || rd.loop.ledger.err != nil {
-		return stopEmpty
+func (d *Loop) sendFromPartition(con *consumer, rd *groupReader, p *waitingPull, most uint32, budget *int) stopReason {
+	if rd.beingRevoked || rd.group.paused || rd.loop.ledger.fatalErr != nil {
+		return stopNothingToSend
 	}
 	if rd.group.opts.ByKey && rd.holdDuringHandover() {
-		return stopEmpty
+		return stopNothingToSend
 	}
 	if rd.needsLeaderLease() && rd.holdWithoutLeaderLease() {
-		return stopEmpty
+		return stopNothingToSend
 	}
 	floor := *budget - partitionTurnBytes
 	if next := con.readyReaders.head; next != nil && next.loop != d {
 		floor = *budget - crossLoopTurnBytes
 	}
-	if why := d.recoverKeys(rd, budget); why != stopNone {
+	if why := d.rereadOrderingKeys(rd, budget); why != stopNone {
 		return why
 	}
 	if rd.group.opts.Review {
@@ -261,8 +261,8 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			return why
 		}
 	}
-	d.delays.adoptParcelsAndFireDue(rd)
-	for share := min(most, rd.fairShareMessages()); ; {
+	d.delayScheduler.adoptParcelsAndFireDue(rd)
+	for share := min(most, rd.fairMessageQuota()); ; {
 		switch {
 		case *budget <= 0:
 			return stopTurnEnded
@@ -271,13 +271,13 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 		}
 		seq, attempt, ok := rd.cur.Peek(d.leaseNow)
 		if !ok {
-			d.delays.adoptParcelsAndFireDue(rd)
+			d.delayScheduler.adoptParcelsAndFireDue(rd)
 			d.releaseReadBuffers(rd)
-			return stopEmpty
+			return stopNothingToSend
 		}
 		if kind, end := rd.part.KnownGapAt(wal.Sequence(seq)); kind == logread.Removed {
 			if !d.dropRemovedMessage(rd, seq, end) {
-				return stopEmpty
+				return stopNothingToSend
 			}
 			*budget -= unsentMessageBudgetBytes
 			continue
@@ -285,10 +285,10 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			*budget -= rd.skipGap(seq, end)
 			continue
 		}
-		if rd.cancelMarkOf(seq) == markInDoubt {
-			return stopEmpty // the canceller wakes the reader when its write ends
+		if rd.cancelStateOf(seq) == cancelInDoubt {
+			return stopNothingToSend // the canceller wakes the reader when its write ends
 		}
-		if con.credit.availableCount == 0 {
+		if con.credit.availableMessages == 0 {
 			return stopNoCredit
 		}
 		if share == 0 {
@@ -300,7 +300,7 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 		}
 		if sent, why, handled := d.trySendByReferenceOrFile(con, rd, p, seq, attempt); handled {
 			if why != stopNone {
-				rd.creditWaitSeq = seq
+				rd.lastUnsentSeq = seq
 				return why
 			}
 			if con.chargeSent(rd, p, sent, budget) {
@@ -317,13 +317,13 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 		// Try to add a delayed message to a span before the tag filter can skip it. A span must account for every
 		// delayed message in its range.
 		if d.currentRecord.Record.DelayMs > 0 {
-			if cost := d.delays.addDelayedToSpan(rd, seq, &d.currentRecord); cost > 0 {
+			if cost := d.delayScheduler.addDelayedToSpan(rd, seq, &d.currentRecord); cost > 0 {
 				*budget -= cost
 				continue
 			}
 		}
 		if rd.group.filter != nil {
-			if n := d.skipUnmatched(rd, seq); n > 0 {
+			if n := d.skipUnmatchedTags(rd, seq); n > 0 {
 				*budget -= n * skipBudgetBytes
 				continue
 			}
@@ -333,11 +333,11 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			continue
 		}
 		if rd.group.maxAgeMs > 0 && rd.holdIfAgeInDoubt(&d.currentRecord.Record) {
-			return stopEmpty
+			return stopNothingToSend
 		}
 		if left := d.remainingDelay(rd, seq); left > 0 {
 			if !d.deferMessage(rd, seq, left) {
-				return stopEmpty
+				return stopNothingToSend
 			}
 			*budget -= unsentMessageBudgetBytes
 			continue
@@ -348,10 +348,10 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			}
 			continue
 		}
-		sent, why := d.sendNext(con, rd, p, seq, attempt, share)
-		*budget -= d.expander.TakeExpandedBytes()
+		sent, why := d.sendNextFrame(con, rd, p, seq, attempt, share)
+		*budget -= d.batchExpander.TakeExpandedBytes()
 		if why != stopNone {
-			rd.creditWaitSeq = seq
+			rd.lastUnsentSeq = seq
 			return why
 		}
 		if share -= sent.count; suspect {
@@ -365,12 +365,12 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 
 // trySendByReferenceOrFile tries to deliver message seq without reading its record into memory. Either the consumer
 // fetches it from a follower, or it is sent straight from its file.
-func (d *Loop) trySendByReferenceOrFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) (
+func (d *Loop) trySendByReferenceOrFile(con *consumer, rd *groupReader, p *waitingPull, seq ledger.Sequence, attempt uint16) (
 	sent creditAmount, why stopReason, handled bool,
 ) {
 	// Let the consumer fetch the message from a follower, unless it is cancelled. A cancelled message is read and
 	// skipped as usual.
-	if con.sub.AcceptsReferrals && rd.cancelMarkOf(seq) == unmarked {
+	if con.sub.AcceptsReferrals && rd.cancelStateOf(seq) == notCancelled {
 		if sent, why, referred := d.sendByReference(con, rd, p, seq); referred {
 			return sent, why, true
 		}
@@ -378,14 +378,14 @@ func (d *Loop) trySendByReferenceOrFile(con *consumer, rd *groupReader, p *pull,
 	if rd.prefetcher.Files.Empty() {
 		return creditAmount{}, stopNone, false
 	}
-	return d.sendFile(con, rd, p, seq, attempt)
+	return d.trySendFromFile(con, rd, p, seq, attempt)
 }
 
 // chargeSent accounts for messages that were sent, and reports whether the PULL has all that it asked for.
-func (con *consumer) chargeSent(rd *groupReader, p *pull, sent creditAmount, budget *int) (complete bool) {
+func (con *consumer) chargeSent(rd *groupReader, p *waitingPull, sent creditAmount, budget *int) (complete bool) {
 	con.credit.charge(sent)
 	con.lastMessageWasSuspect = false
-	con.heldLeases.Add(int32(sent.count))
+	con.heldLeaseCount.Add(int32(sent.count))
 	con.noteServed(rd, sent.bytes)
 	*budget -= int(sent.bytes) + int(sent.count)*protocol.MsgFrameLen(0, 0)
 	if p == nil {
@@ -400,20 +400,20 @@ func (con *consumer) chargeSent(rd *groupReader, p *pull, sent creditAmount, bud
 // delay. It reports false if the cursor can hold no more delayed messages, which stops the partition for now.
 func (d *Loop) deferMessage(rd *groupReader, seq ledger.Sequence, left time.Duration) bool {
 	if rd.cur.MayDefer(seq) {
-		rd.cur.Defer(seq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), d.delays.correctWallClockRounding(left), d.leaseNow, d.wallMs)
+		rd.cur.Defer(seq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), d.delayScheduler.correctWallClockRounding(left), d.leaseNow, d.wallMs)
 		return true
 	}
-	d.warnDelayLimit(rd)
+	d.warnTooManyDelayed(rd)
 	// Wake the reader later even if the cursor stays full. The message may become due first, and a new feature level
 	// may lift the limit.
-	d.delays.wakeAfter(rd, min(left, maxTimerWait))
+	d.delayScheduler.wakeAfter(rd, min(left, maxSpanWait))
 	d.releaseReadBuffers(rd)
 	return false
 }
 
 // releaseReadBuffers releases the chunks that a reader needs only while it has something to deliver.
 func (d *Loop) releaseReadBuffers(rd *groupReader) {
-	if !rd.hasSuspectListed {
+	if !rd.inReadersWithSuspects {
 		rd.prefetcher.ReleaseRetries()
 	}
 	finished := logread.AllSequences
@@ -424,7 +424,7 @@ func (d *Loop) releaseReadBuffers(rd *groupReader) {
 	rd.prefetcher.ReleaseBefore(wal.Sequence(rd.cur.Next()))
 }
 
-func (d *Loop) warnDelayLimit(rd *groupReader) {
+func (d *Loop) warnTooManyDelayed(rd *groupReader) {
 	if rd.delayWarnedAt != 0 && d.monotonicNow-rd.delayWarnedAt < delayWarningInterval {
 		return
 	}
@@ -455,13 +455,13 @@ func (d *Loop) remainingDelay(rd *groupReader, seq ledger.Sequence) time.Duratio
 
 // sendNextFrame sends one frame that begins with message seq, whose record is d.currentRecord. The parameter most
 // limits the number of messages in the frame. If no frame can be sent, it returns the reason.
-func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16, most uint32) (creditAmount, stopReason) {
+func (d *Loop) sendNextFrame(con *consumer, rd *groupReader, p *waitingPull, seq ledger.Sequence, attempt uint16, most uint32) (creditAmount, stopReason) {
 	var o frameOffer
 	if con.sub.AcceptsBatches {
 		o = newFrameOffer(con, rd, p, seq, attempt)
-		o.ledgerAndPullLimit.count = min(o.ledgerAndPullLimit.count, most, rd.group.countNoOlderThan(&d.currentRecord.Record, seq))
+		o.ledgerAndPullLimit.count = min(o.ledgerAndPullLimit.count, most, rd.group.countWithoutAgeCheck(&d.currentRecord.Record, seq))
 		if rd.group.filter != nil {
-			d.limitToMatching(rd, &o)
+			d.limitToMatchingTags(rd, &o)
 		}
 		if sent := d.sendWholeRecords(con, rd, &o); sent.count > 0 {
 			return sent, stopNone
@@ -469,20 +469,20 @@ func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 		if o.maxOverdraftBatchBytes > 0 && o.credit.bytes == 0 && d.currentRecord.Record.Count() > 1 {
 			// Wait for just one byte of credit, because this batch is allowed to exceed the credit. This avoids
 			// decompressing the batch to find the message's real size.
-			d.message.Size = 1
-			return creditAmount{}, stopTooFewBytes
+			d.decodedMessage.Size = 1
+			return creditAmount{}, stopTooLittleByteCredit
 		}
 	}
-	if err := d.expander.ReadMessage(&rd.part.Partition, &d.currentRecord.Record, wal.Sequence(seq), &d.message); err != nil {
+	if err := d.batchExpander.ReadMessage(&rd.part.Partition, &d.currentRecord.Record, wal.Sequence(seq), &d.decodedMessage); err != nil {
 		d.reportUnreadable(rd, wal.Sequence(seq), err)
 		return creditAmount{}, stopAwaitsDiskRead
 	}
 	if !con.sub.AcceptsBatches {
-		d.message.Size = len(d.message.Key) + len(d.message.Value)
+		d.decodedMessage.Size = len(d.decodedMessage.Key) + len(d.decodedMessage.Value)
 	}
-	switch size := uint64(d.message.Size); {
+	switch size := uint64(d.decodedMessage.Size); {
 	case size > con.credit.availableBytes && !con.mayExceedByteWindow():
-		return creditAmount{}, stopTooFewBytes
+		return creditAmount{}, stopTooLittleByteCredit
 	case p != nil && p.sentMsgs > 0 && p.maxBytes > 0 && p.sentBytes+size > p.maxBytes:
 		return creditAmount{}, stopPullLimit
 	case con.sub.AcceptsBatches:
@@ -502,7 +502,7 @@ func (d *Loop) leaseMessages(rd *groupReader, first ledger.Sequence, count uint3
 		invariant.Fail("delivery.only_committed_messages", "cursor", rd.cur.Key(), "sequence", last,
 			"committed", rd.cur.Last())
 	}
-	d.deliveryTimer.onSent(rd.part.topic, rd.part.id, wal.Sequence(first), count)
+	d.deliveryLatencyMeter.onSent(rd.part.topic, rd.part.id, wal.Sequence(first), count)
 	id := d.deliveryIDIssuer.take(count)
 	rd.cur.TakeRun(first, int(count), ledger.DeliveryID(id), d.leaseNow)
 	if rd.latencySample.seq == 0 && attempt == 1 {
@@ -513,20 +513,20 @@ func (d *Loop) leaseMessages(rd *groupReader, first ledger.Sequence, count uint3
 
 // sendMsg sends d.message as a version 1 MSG, which has no properties.
 func (d *Loop) sendMsg(con *consumer, rd *groupReader, seq ledger.Sequence, attempt uint16) {
-	m, rec, owner := &d.msg, &d.currentRecord.Record, d.currentRecord.Owner
+	m, rec, owner := &d.outgoingMsg, &d.currentRecord.Record, d.currentRecord.Owner
 	m.SubscriptionID, m.TopicID, m.Partition = con.sub.ID, rd.part.topic, rd.part.id
 	m.Sequence, m.DeliveryID, m.Attempt, m.OwnershipEpoch = uint64(seq), d.leaseMessages(rd, seq, 1, attempt,
 		dueMs(rec)), attempt, rd.ownershipEpoch
-	m.ProducerID, m.ProducerSeq, m.Key = rec.ProducerID, d.message.ProducerSeq, d.message.Key
+	m.ProducerID, m.ProducerSeq, m.Key = rec.ProducerID, d.decodedMessage.ProducerSeq, d.decodedMessage.Key
 	m.Flags = 0
 	if rec.Flags&wal.FlagRedriven != 0 {
 		m.Flags = protocol.MsgFlagRedriven
 	}
-	if !d.message.AliasesRecord {
+	if !d.decodedMessage.AliasesRecord {
 		owner = nil
 	}
-	d.frameHeader = m.AppendHeader(d.frameHeader[:0], len(d.message.Value))
-	d.sendFrame(con, d.frameHeader, d.message.Value, owner)
+	d.frameHeader = m.AppendHeader(d.frameHeader[:0], len(d.decodedMessage.Value))
+	d.sendFrame(con, d.frameHeader, d.decodedMessage.Value, owner)
 }
 
 // sendFrame queues a frame that consists of head and body. A large body is sent without a copy if the parameter owner
@@ -539,13 +539,13 @@ func (d *Loop) sendFrame(con *consumer, head, body []byte, owner logread.Owner) 
 		d.flushLater(con.sub.Client)
 		return
 	}
-	if d.bufferedFrames != nil && len(d.bufferedFrames.b)+len(head)+len(body) > sendBufferBytes {
+	if d.bufferedFrames != nil && len(d.bufferedFrames.frames)+len(head)+len(body) > sendBufferBytes {
 		d.pushBufferedFrames(con)
 	}
 	if d.bufferedFrames == nil {
 		d.bufferedFrames = sendBuffers.Get().(*sendBuffer)
 	}
-	d.bufferedFrames.b = append(append(d.bufferedFrames.b, head...), body...)
+	d.bufferedFrames.frames = append(append(d.bufferedFrames.frames, head...), body...)
 }
 
 // checkCongested reports whether the consumer's connection has too much unsent data. If the loop's buffered frames
@@ -553,7 +553,7 @@ func (d *Loop) sendFrame(con *consumer, head, body []byte, owner logread.Owner) 
 // later only if its own unsent data has exceeded port.OutboundPause.
 func (d *Loop) checkCongested(con *consumer) bool {
 	client := con.sub.Client
-	if d.bufferedFrames != nil && client.Outstanding()+len(d.bufferedFrames.b) > port.OutboundPause {
+	if d.bufferedFrames != nil && client.Outstanding()+len(d.bufferedFrames.frames) > port.OutboundPause {
 		d.pushBufferedFrames(con)
 	}
 	return client.Outstanding() > port.OutboundPause
@@ -561,15 +561,15 @@ func (d *Loop) checkCongested(con *consumer) bool {
 
 // pushBufferedFrames hands the frames in d.bufferedFrames to the consumer's connection.
 func (d *Loop) pushBufferedFrames(con *consumer) {
-	if d.bufferedFrames == nil || len(d.bufferedFrames.b) == 0 {
+	if d.bufferedFrames == nil || len(d.bufferedFrames.frames) == 0 {
 		return
 	}
 	client := con.sub.Client
-	if len(d.bufferedFrames.b) <= maxCopiedPushBytes {
-		client.Push(d.bufferedFrames.b)
-		d.bufferedFrames.b = d.bufferedFrames.b[:0]
+	if len(d.bufferedFrames.frames) <= maxCopiedPushBytes {
+		client.Push(d.bufferedFrames.frames)
+		d.bufferedFrames.frames = d.bufferedFrames.frames[:0]
 	} else {
-		client.PushOwned(d.bufferedFrames.b, d.bufferedFrames)
+		client.PushOwned(d.bufferedFrames.frames, d.bufferedFrames)
 		d.bufferedFrames = nil
 	}
 	d.flushLater(client)
@@ -579,25 +579,25 @@ func (d *Loop) pushBufferedFrames(con *consumer) {
 // second result is false if the reader no longer has anything to deliver.
 func (rd *groupReader) oversizeMessage() (ledger.Sequence, bool) {
 	_, _, ok := rd.cur.Peek(rd.loop.leaseNow)
-	return rd.creditWaitSeq, ok || rd.hasDueSuspect()
+	return rd.lastUnsentSeq, ok || rd.hasDueSuspect()
 }
 
 // pushOversizeError notifies a streaming consumer that the partition's next message exceeds its whole credit window. It
 // does so once for each message and credit window.
 func (d *Loop) pushOversizeError(con *consumer, rd *groupReader) {
 	seq, ok := rd.oversizeMessage()
-	if !ok || !con.sub.PushesWithoutPull || (rd.oversizeSeq == wal.Sequence(seq) && rd.creditSetsAtOversize == con.credit.setRequestCount) {
+	if !ok || !con.sub.PushesWithoutPull || (rd.oversizeSeq == wal.Sequence(seq) && rd.creditSetCountAtOversize == con.credit.setRequestCount) {
 		return
 	}
-	rd.oversizeSeq, rd.creditSetsAtOversize = wal.Sequence(seq), con.credit.setRequestCount
+	rd.oversizeSeq, rd.creditSetCountAtOversize = wal.Sequence(seq), con.credit.setRequestCount
 	d.pushErr(con, protocol.CodeMessageExceedsCredit, d.oversizeText(rd))
 }
 
 // pushErr sends a streaming consumer an ERR that explains why deliveries have stopped.
 func (d *Loop) pushErr(con *consumer, code protocol.ErrorCode, text string) {
 	d.pushBufferedFrames(con)
-	d.frame = protocol.AppendErr(d.frame[:0], code, protocol.OpMsg, text)
-	con.sub.Client.Push(d.frame)
+	d.responseBuffer = protocol.AppendErr(d.responseBuffer[:0], code, protocol.OpMsg, text)
+	con.sub.Client.Push(d.responseBuffer)
 	d.flushLater(con.sub.Client)
 }
 

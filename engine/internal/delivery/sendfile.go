@@ -29,7 +29,7 @@ const (
 )
 
 // fileSendState is a reader's state of sending from files.
-type fileBacklog struct {
+type fileSendState struct {
 	// firstRequestableSeq is the first sequence for which a file range may be requested.
 	firstRequestableSeq wal.Sequence
 	// usedAt is when a range was last received or sent from. hasIdleTimer is set while the reader is in
@@ -43,7 +43,7 @@ type fileBacklog struct {
 // up an attempt.
 func (rd *groupReader) TakesFiles(seq wal.Sequence) bool {
 	con, g := rd.owner, rd.group
-	if con == nil || con.sub == nil || seq < rd.files.firstRequestableSeq || !rd.part.CanSendFromFiles(seq) {
+	if con == nil || con.sub == nil || seq < rd.fileSendState.firstRequestableSeq || !rd.part.CanSendFromFiles(seq) {
 		return false
 	}
 	sender, ok := con.sub.Client.(port.FileSender)
@@ -53,7 +53,7 @@ func (rd *groupReader) TakesFiles(seq wal.Sequence) bool {
 
 // startFileIdleTimer starts the idle timer of a reader that has received a file range.
 func (rd *groupReader) startFileIdleTimer() {
-	d, f := rd.loop, &rd.files
+	d, f := rd.loop, &rd.fileSendState
 	f.usedAt = d.monotonicNow
 	if !f.hasIdleTimer {
 		f.hasIdleTimer = true
@@ -64,7 +64,7 @@ func (rd *groupReader) startFileIdleTimer() {
 // releaseIdleFiles releases the file ranges of readers that have not used them for fileIdleTimeout.
 func (d *Loop) releaseIdleFiles() {
 	for rd, ok := d.fileIdleTimers.popDue(d.monotonicNow); ok; rd, ok = d.fileIdleTimers.popDue(d.monotonicNow) {
-		if f := &rd.files; !rd.prefetcher.Files.Empty() && d.monotonicNow < f.usedAt+fileIdleTimeout {
+		if f := &rd.fileSendState; !rd.prefetcher.Files.Empty() && d.monotonicNow < f.usedAt+fileIdleTimeout {
 			d.fileIdleTimers.add(f.usedAt+fileIdleTimeout, rd)
 		} else {
 			rd.prefetcher.Files.ReleaseAll()
@@ -75,7 +75,7 @@ func (d *Loop) releaseIdleFiles() {
 
 // trySendFromFile tries to send a frame that begins with message seq from a file. If the result handled is false, the
 // caller has to continue with an ordinary read.
-func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) (
+func (d *Loop) trySendFromFile(con *consumer, rd *groupReader, p *waitingPull, seq ledger.Sequence, attempt uint16) (
 	sent creditAmount, why stopReason, handled bool,
 ) {
 	if seq != rd.cur.Next() {
@@ -90,19 +90,19 @@ func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 	}
 	first := &heads[0]
 	if rd.TakesFiles(first.Sequence) && rd.part.IsVisibleRecordAt(&first.Record, wal.Sequence(seq)) &&
-		!isDelayedOrRedriven(&first.Record) && rd.cancelMarkOf(seq) == unmarked {
+		!isDelayedOrRedriven(&first.Record) && rd.cancelStateOf(seq) == notCancelled {
 		o := newFrameOffer(con, rd, p, seq, attempt)
 		if sent, length := o.countRecordsThatFit(rd.part, heads, con.sub.UncompressedOnly); sent.count > 0 {
 			head := d.leaseBatch(con, rd, &o, sent.count, dueMs(&first.Record), length)
 			d.pushFile(con, rd, head, file, first.Offset, length)
 			return sent, stopNone, true
 		}
-		if need := o.creditNeeded(first); need > 0 {
-			d.message.Size = need
-			return creditAmount{}, stopTooFewBytes, true
+		if need := o.creditBytesNeeded(first); need > 0 {
+			d.decodedMessage.Size = need
+			return creditAmount{}, stopTooLittleByteCredit, true
 		}
 	}
-	rd.files.firstRequestableSeq = file.Last + 1 + fileRangeBackoffFactor*(file.Last+1-file.First)
+	rd.fileSendState.firstRequestableSeq = file.Last + 1 + fileRangeBackoffFactor*(file.Last+1-file.First)
 	rd.prefetcher.Files.ReleaseAll()
 	return creditAmount{}, stopNone, false
 }
@@ -128,7 +128,7 @@ func (o *frameOffer) countRecordsThatFit(p *partition, heads []wal.RecordHead, p
 // It also returns 0 for a compressed batch with tags, whose declared size cannot be verified from its header. A damaged
 // size could exceed the whole credit window, and the batch would then wait forever without being read. An ordinary read
 // verifies it instead.
-func (o *frameOffer) creditNeeded(head *wal.RecordHead) int {
+func (o *frameOffer) creditBytesNeeded(head *wal.RecordHead) int {
 	switch h := logread.BatchHeaderInFile(head); {
 	case h.Count > 1 && o.maxOverdraftBatchBytes > 0 && o.credit.bytes == 0:
 		return 1 // the batch may overdraw the credit, so one byte is enough
@@ -146,12 +146,12 @@ func (d *Loop) pushFile(con *consumer, rd *groupReader, head []byte, file *wal.F
 	file.Retain()
 	client.(port.FileSender).PushFile(head, file.FD, off, int64(length), file)
 	d.flushLater(client)
-	d.noteLoad(length)
+	d.recordTrafficBytes(length)
 	d.loadMeter.attributeToBacklog(rd, length)
 
-	rd.files.usedAt = d.monotonicNow
+	rd.fileSendState.usedAt = d.monotonicNow
 	rd.prefetcher.OnFileSent(file)
-	if wait := d.reads.FileSendBudget.Spend(d.monotonicNow, int64(length)); wait > 0 {
+	if wait := d.diskReads.FileSendBudget.Spend(d.monotonicNow, int64(length)); wait > 0 {
 		d.backOffReader(rd, wait)
 	}
 }

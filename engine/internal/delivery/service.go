@@ -80,7 +80,7 @@ type State struct {
 	FrozenReason, FailureReason string
 }
 
-func (st *State) serving() bool { return !st.IsFollower && !st.IgnoresRounds }
+func (st *State) servesConsumers() bool { return !st.IsFollower && !st.IgnoresRounds }
 
 // Service holds the delivery loops of a broker and the state that they share.
 type Service struct {
@@ -88,9 +88,9 @@ type Service struct {
 	// coordinator waits for the loops and handles their inboxes.
 	CoordinatorPulse loopwatch.Pulse
 
-	cfg    Config
-	layout port.Layout
-	loops  []*Loop
+	cfg           Config
+	journalLayout port.Layout
+	loops         []*Loop
 
 	kafkaTxns *txnrange.Service
 
@@ -100,28 +100,28 @@ type Service struct {
 	state                 State
 	groups                groupTable
 	subscriptionsByClient map[uint64][]*Subscription // by client id, then by subscription id - 1
-	txns                  *txn.Service
+	nativeTxns            *txn.Service
 	// hostAwaitsLedgerCommit is set while the coordinator waits for a ledger record to commit.
 	hostAwaitsLedgerCommit bool
 	// committingResets are the group resets whose new cursor positions are not committed yet. scanningResets are those
 	// that are still scanning for delayed messages. activeResetCount counts all resets in progress, including those
 	// that are still looking up their new ack floors.
-	committingResets     []*groupReset
-	scanningResets       []*groupReset
-	activeResets         int
-	nextAckRefusalScanAt time.Duration // when RefuseACKs may walk through all groups again
+	committingResets       []*groupReset
+	scanningResets         []*groupReset
+	activeResetCount       int
+	nextMultiStepRefusalAt time.Duration // when RefuseACKs may walk through all groups again
 
 	lastDeliveryIDBlockEnd atomic.Uint64 // loops take blocks of ids from this counter; see deliveryIDIssuer
 	stopping               atomic.Bool
 	usesKeyOrder           atomic.Bool // a group with order per key has been opened
-	streamingUntil         atomic.Int64
+	bulkSendUntil          atomic.Int64
 }
 
 // New returns a service without any state. The caller must then run recovery; see recovery.go.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, groups: make(groupTable), subscriptionsByClient: make(map[uint64][]*Subscription)}
-	s.layout = port.Layout{JournalCount: len(cfg.Sleepers), JournalOf: cfg.JournalOf}
-	s.txns = txn.New(txn.Config{
+	s.journalLayout = port.Layout{JournalCount: len(cfg.Sleepers), JournalOf: cfg.JournalOf}
+	s.nativeTxns = txn.New(txn.Config{
 		Topics: cfg.Topics, EnsureTopic: cfg.Host.EnsureTopic, JournalOf: cfg.JournalOf, Logger: cfg.Logger,
 		Replicated: cfg.Replicated,
 	})
@@ -129,7 +129,7 @@ func New(cfg Config) *Service {
 	for journal := range cfg.Sleepers {
 		d := newLoop(s, journal)
 		s.loops = append(s.loops, d)
-		s.kafkaTxns.AddJournal(&d.tables, txnPartitions{d})
+		s.kafkaTxns.AddJournal(&d.tableWriter, txnPartitions{d})
 	}
 	return s
 }
@@ -138,10 +138,10 @@ func New(cfg Config) *Service {
 func (s *Service) Loops() []*Loop { return s.loops }
 
 // NativeTransactions returns the broker's transactional messages. Any goroutine may call it.
-func (s *Service) NativeTransactions() *txn.Service { return s.txns }
+func (s *Service) NativeTransactions() *txn.Service { return s.nativeTxns }
 
 // HomeLoopOf returns the loop for a client's requests that name no partition. Any goroutine may call it.
-func (s *Service) HomeLoopOf(c Client) *Loop { return s.loops[s.layout.HomeLoop(c)] }
+func (s *Service) HomeLoopOf(c Client) *Loop { return s.loops[s.journalLayout.HomeLoop(c)] }
 
 func (s *Service) loopOf(topic, partition uint16) *Loop {
 	return s.loops[s.cfg.JournalOf(topic, partition)]
@@ -167,10 +167,10 @@ func (s *Service) Paused() bool { return s.paused }
 func (s *Service) RunPauseRequests() {
 	s.finishResets()
 	for _, d := range s.loops {
-		if d.pause.requested {
-			d.pause.requested = false
-			d.deadLetters.tick(d.leaseNow)
-			d.txns.AdvanceDeadLettering(d.leaseNow)
+		if d.pauseRequester.requested {
+			d.pauseRequester.requested = false
+			d.deadLetterWriter.tick(d.leaseNow)
+			d.nativeTxns.AdvanceDeadLettering(d.leaseNow)
 		}
 	}
 }
@@ -186,7 +186,7 @@ func (s *Service) Resume(awaited bool) {
 }
 
 // pauseRequester lets a loop's components ask the coordinator to pause all loops. It implements txn.Pause.
-type pauseRequest struct {
+type pauseRequester struct {
 	paused       *bool
 	requestPause func() // Host.RequestPause
 	requested    bool   // a pause was requested, and Service.RunPauseRequests has not run since
@@ -194,7 +194,7 @@ type pauseRequest struct {
 
 // Exclusive reports whether all loops are paused, so that the caller may touch the metadata and other loops' state. If
 // they are not, it requests a pause in which the caller can try again.
-func (p *pauseRequest) Exclusive() bool {
+func (p *pauseRequester) Exclusive() bool {
 	if !*p.paused && !p.requested {
 		p.requested = true
 		p.requestPause()
@@ -202,7 +202,7 @@ func (p *pauseRequest) Exclusive() bool {
 	return *p.paused
 }
 
-func (p *pauseRequest) Requested() bool { return p.requested }
+func (p *pauseRequester) Requested() bool { return p.requested }
 
 // SetState replaces the node's state as the loops see it, and stops or restarts the lease clock to match.
 func (s *Service) SetState(st State) {
@@ -219,11 +219,11 @@ func (s *Service) BeginShutdown() { s.stopping.Store(true) }
 
 const (
 	// A turn that sends at least bulkSendMinBytes makes SendingInBulk report true for bulkSendDuration.
-	streamingMinBytes = 64 << 10
-	streamingDuration = 10 * time.Millisecond
+	bulkSendMinBytes = 64 << 10
+	bulkSendDuration = 10 * time.Millisecond
 )
 
 // SendingInBulk reports whether a loop has just sent a large amount of data to consumers. Any goroutine may call it.
 func (s *Service) SendingInBulk() bool {
-	return s.cfg.Clock.Monotonic() < time.Duration(s.streamingUntil.Load())
+	return s.cfg.Clock.Monotonic() < time.Duration(s.bulkSendUntil.Load())
 }

@@ -27,7 +27,7 @@ func (sub *Subscription) ExtraSilence() time.Duration { return sub.extraSilence 
 // extendSilenceLimit extends the time for which a member with SubFlagSilent may send nothing. The extension is the
 // group's lease time, so that the session outlasts the lease of the member's last job. The total is at most
 // maxSilenceLimit. The loops must be paused.
-func (sub *Subscription) allowSilence(g *groupDelivery) {
+func (sub *Subscription) extendSilenceLimit(g *groupDelivery) {
 	if !sub.MaySkipHeartbeats {
 		return
 	}
@@ -46,7 +46,7 @@ func (con *consumer) skipIfSilent(d *Loop) bool {
 	con.workQueue.stopWaitingAndCheckReady(con)
 	if !con.hasSilenceTimer {
 		con.hasSilenceTimer = true
-		d.queueTimers.add(d.monotonicNow+silencePollInterval, con)
+		d.workQueueTimers.add(d.monotonicNow+silencePollInterval, con)
 	}
 	return true
 }

@@ -25,15 +25,15 @@ type stallWatch struct {
 	unfinishedDueMessages, finishedMessages uint64
 	// The reader counts as making progress until countsAsProgressingUntil, and cannot count as stalled before
 	// earliestStallAt. Both times are on the lease clock.
-	movingUntil, earliestStallAt time.Duration
+	countsAsProgressingUntil, earliestStallAt time.Duration
 	// stuckKeySeq is the message on which a key was found to be stuck, or 0.
-	stuckKeySeq ledger.Sequence
-	failedKey   failedKeyWatch
+	stuckKeySeq       ledger.Sequence
+	blockingFailedJob blockingJobWatch
 }
 
 // blockingJobWatch tracks the oldest failed job that blocks later jobs of its key. The key counts as stuck from stuckAt
 // on.
-type failedKeyWatch struct {
+type blockingJobWatch struct {
 	seq     ledger.Sequence // 0 if there is none
 	stuckAt time.Duration
 }
@@ -43,10 +43,10 @@ type failedKeyWatch struct {
 func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
 	w, later := &rd.stallWatch, rd.loop.leaseNow+stallThreshold
 	if finished := cs.Run.Acked + cs.Run.Skipped; finished != w.finishedMessages {
-		*w = stallWatch{finishedMessages: finished, movingUntil: later, failedKey: w.failedKey}
+		*w = stallWatch{finishedMessages: finished, countsAsProgressingUntil: later, blockingFailedJob: w.blockingFailedJob}
 	}
-	if seq := ledger.Inspect(rd.cur).FailedKeyHead(); seq != w.failedKey.seq {
-		w.failedKey = failedKeyWatch{seq, rd.loop.leaseNow + stuckKeyThreshold}
+	if seq := ledger.Inspect(rd.cur).FailedKeyHead(); seq != w.blockingFailedJob.seq {
+		w.blockingFailedJob = blockingJobWatch{seq, rd.loop.leaseNow + stuckKeyThreshold}
 	}
 	if w.unfinishedDueMessages == 0 {
 		w.earliestStallAt = later
@@ -79,7 +79,7 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 	f := stallFinder{groupReason: s.groupStallReason(gd), ownersWithRecentAck: map[*consumer]bool{}}
 	f.heldByQueueLimit = g.LimitedBy != ""
 	for rd := range gd.readers() {
-		if rd.loop.leaseNow < rd.stallWatch.movingUntil {
+		if rd.loop.leaseNow < rd.stallWatch.countsAsProgressingUntil {
 			f.ownersWithRecentAck[rd.owner] = true
 		}
 	}
@@ -117,13 +117,13 @@ func (s *Service) groupStallReason(g *groupDelivery) stat.StallReason {
 
 // canTakeMore reports whether the consumer asks for messages and has credit for the next one.
 func (con *consumer) canTakeMore() bool {
-	return con.acceptsMessages() && con.credit.availableCount > 0 && con.credit.availableBytes > 0 && len(con.creditWaiters) == 0
+	return con.acceptsMessages() && con.credit.availableMessages > 0 && con.credit.availableBytes > 0 && len(con.creditWaiters) == 0
 }
 
 func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 	reason, seq := f.stallReasonOf(rd)
 	hidesKey := reason == "" || reason == stat.StallNoCredit || reason == stat.StallInFlight
-	if key := rd.stallWatch.failedKey; hidesKey && key.seq != 0 && key.stuckAt <= rd.loop.leaseNow {
+	if key := rd.stallWatch.blockingFailedJob; hidesKey && key.seq != 0 && key.stuckAt <= rd.loop.leaseNow {
 		reason, seq = stat.StallStuckKey, key.seq
 	}
 	s := stat.Stall{Reason: reason, Messages: rd.stallWatch.unfinishedDueMessages, Sequence: uint64(seq)}
@@ -143,7 +143,7 @@ func (f *stallFinder) stallReasonOf(rd *groupReader) (stat.StallReason, ledger.S
 		return "", 0
 	case f.groupReason != "":
 		return f.groupReason, 0
-	case rd.loop.ledger.err != nil:
+	case rd.loop.ledger.fatalErr != nil:
 		return stat.StallReadOnly, 0
 	case rd.readFaultText != "":
 		return stat.StallUnreadable, 0
@@ -151,7 +151,7 @@ func (f *stallFinder) stallReasonOf(rd *groupReader) (stat.StallReason, ledger.S
 		return "", 0
 	case w.unfinishedDueMessages == rd.countHeldByOpenTxn():
 		return stat.StallTransaction, 0
-	case rd.group.workQueue == nil && (rd.owner == nil || rd.draining):
+	case rd.group.workQueue == nil && (rd.owner == nil || rd.beingRevoked):
 		return stat.StallRebalancing, 0
 	}
 	return f.cursorStallReason(rd)

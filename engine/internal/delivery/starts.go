@@ -19,13 +19,13 @@ type StartPositions struct{ RemovedBefore, ReportedStart, LostBefore wal.Sequenc
 
 // RaiseLogStart raises the start of a partition. Call it after SetFirstSequence.
 func (s *Service) RaiseLogStart(topic, partition uint16, to StartPositions) {
-	p := s.partition(topic, partition)
+	p := s.ensurePartition(topic, partition)
 	if p == nil {
 		return
 	}
 	p.RemovedBefore, p.ReportedLogStart, p.LostBefore = max(p.RemovedBefore, to.RemovedBefore), max(p.ReportedLogStart, to.ReportedStart), max(p.LostBefore, to.LostBefore)
-	if p.compacted != nil {
-		p.compacted.DropParcelsBeforeLogStart()
+	if p.compactionState != nil {
+		p.compactionState.DropParcelsBeforeLogStart()
 	}
 	s.loopOf(topic, partition).fetcher.WakeAfterCommit(&p.Partition)
 }
@@ -38,7 +38,7 @@ type Range struct{ From, To wal.Sequence }
 // parcel.
 func (s *Service) RangesWithoutParcels(topic, partition uint16, first wal.Sequence) []Range {
 	list := []Range{{1, first}}
-	if p := s.knownPartition(topic, partition); p != nil {
+	if p := s.existingPartition(topic, partition); p != nil {
 		for _, pc := range p.parcelsBetween(0, first) {
 			list[len(list)-1].To = wal.Sequence(pc.span.First)
 			list = append(list, Range{min(wal.Sequence(pc.span.Last)+1, first), first})
@@ -52,9 +52,9 @@ func (s *Service) RangesWithoutParcels(topic, partition uint16, first wal.Sequen
 // follower.
 func (s *Service) ParcelRows(journal int, hidden string) iter.Seq[compact.ParcelRow] {
 	if hidden == TimerTopic {
-		return timerRows(s.loops[journal])
+		return timerStoreRows(s.loops[journal])
 	}
-	return compact.Rows(&s.loops[journal].tables)
+	return compact.Rows(&s.loops[journal].tableWriter)
 }
 
 // MissingParcels returns the rows of a journal's parcels whose records this node does not have. On a follower, all
@@ -63,7 +63,7 @@ func (s *Service) MissingParcels(journal int) (missing []compact.ParcelRow) {
 	for _, hidden := range []string{compact.ParcelTopic, TimerTopic} {
 		p := s.loops[journal].hiddenPartition(hidden)
 		for row := range s.ParcelRows(journal, hidden) {
-			if p == nil || (p.damaged && s.state.IsFollower) || (!p.damaged && row.RecordSeq > p.Last) {
+			if p == nil || (p.quarantined && s.state.IsFollower) || (!p.quarantined && row.RecordSeq > p.Last) {
 				missing = append(missing, row)
 			}
 		}
@@ -74,7 +74,7 @@ func (s *Service) MissingParcels(journal int) (missing []compact.ParcelRow) {
 // LostParcels returns the rows that MissingParcels returns, and also the compaction parcels that were found to be
 // missing at an earlier start of the broker.
 func (s *Service) LostParcels(journal int) []compact.ParcelRow {
-	return slices.AppendSeq(s.MissingParcels(journal), compact.LostRows(&s.loops[journal].tables))
+	return slices.AppendSeq(s.MissingParcels(journal), compact.LostRows(&s.loops[journal].tableWriter))
 }
 
 // hiddenPartition returns the journal's partition of a hidden topic, or nil. The loops must be paused.

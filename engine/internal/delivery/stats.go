@@ -52,7 +52,7 @@ type (
 // latencyWindow is a histogram of the time from a publish to its durable ACK, for sampled messages of the last minute.
 type latencyWindow struct {
 	// window is allocated by the first sample, because it takes about 100 KiB and followers never need it.
-	window         *hdrhistogram.WindowedHistogram
+	histogram      *hdrhistogram.WindowedHistogram
 	nextRotationAt time.Duration // when the oldest part of the window is dropped
 }
 
@@ -69,18 +69,18 @@ func (l *latencyWindow) record(nowMs, sinceMs uint64) {
 	if nowMs > sinceMs {
 		ms = min(int64(nowMs-sinceMs), maxLatencyMs)
 	}
-	if l.window == nil {
-		l.window = hdrhistogram.NewWindowed(latencyWindowBuckets, 1, maxLatencyMs, 2)
+	if l.histogram == nil {
+		l.histogram = hdrhistogram.NewWindowed(latencyWindowBuckets, 1, maxLatencyMs, 2)
 	}
-	_ = l.window.Current.RecordValue(ms) // this cannot fail, because ms is within the histogram's range
+	_ = l.histogram.Current.RecordValue(ms) // this cannot fail, because ms is within the histogram's range
 }
 
 func (l *latencyWindow) rotate(now time.Duration) {
 	for l.nextRotationAt <= now {
 		if l.nextRotationAt == 0 {
 			l.nextRotationAt = now
-		} else if l.window != nil {
-			l.window.Rotate()
+		} else if l.histogram != nil {
+			l.histogram.Rotate()
 		}
 		l.nextRotationAt += latencyBucketDuration
 	}
@@ -90,13 +90,13 @@ func (l *latencyWindow) rotate(now time.Duration) {
 func (s *Service) PublishToAckLatency() Quantiles {
 	var h *hdrhistogram.Histogram
 	for _, d := range s.loops {
-		switch d.latency.rotate(d.leaseNow); {
-		case d.latency.window == nil:
+		switch d.publishToAckLatency.rotate(d.leaseNow); {
+		case d.publishToAckLatency.histogram == nil:
 		case h == nil:
 			// Merge returns scratch memory, which is safe to modify because the next Merge resets it.
-			h = d.latency.window.Merge()
+			h = d.publishToAckLatency.histogram.Merge()
 		default:
-			h.Merge(d.latency.window.Merge())
+			h.Merge(d.publishToAckLatency.histogram.Merge())
 		}
 	}
 	if h == nil {
@@ -109,7 +109,7 @@ func (s *Service) PublishToAckLatency() Quantiles {
 	}
 }
 
-func addCounts(a, b ledger.Counts) ledger.Counts {
+func addCursorCounts(a, b ledger.Counts) ledger.Counts {
 	return ledger.Counts{Acked: a.Acked + b.Acked, Dropped: a.Dropped + b.Dropped, Buried: a.Buried + b.Buried,
 		Skipped: a.Skipped + b.Skipped}
 }
@@ -149,7 +149,7 @@ func (s *Service) GroupStats(g *GroupStats) {
 // members has none.
 func (s *Service) fillPartitionEnds(g *GroupStats) {
 	for i := range g.Parts {
-		if p := s.knownPartition(g.TopicID, uint16(i)); p != nil {
+		if p := s.existingPartition(g.TopicID, uint16(i)); p != nil {
 			g.Parts[i].LastSeq = uint64(p.Last)
 		}
 	}
@@ -160,7 +160,7 @@ func (s *Service) fillPartitionEnds(g *GroupStats) {
 func (s *Service) AddUnfinishedRanges(g *GroupStats) {
 	for i := range g.Parts {
 		part := uint16(i)
-		if cur := s.loopOf(g.TopicID, part).ledger.book.Cursor(ledger.Key{Group: g.ID, Topic: g.TopicID,
+		if cur := s.loopOf(g.TopicID, part).ledger.stateMachine.Cursor(ledger.Key{Group: g.ID, Topic: g.TopicID,
 			Partition: part}); cur != nil {
 			g.Parts[i].Unsettled = cur.Unsettled(ledger.Sequence(g.Parts[i].LastSeq))
 		}
@@ -182,13 +182,13 @@ func (s *Service) FollowerGroupStats(g *GroupStats) {
 		lag := uint64(0)
 		for i := range g.Parts {
 			part := uint16(i)
-			cur := s.loopOf(g.TopicID, part).ledger.book.Cursor(ledger.Key{Group: g.ID, Topic: g.TopicID,
+			cur := s.loopOf(g.TopicID, part).ledger.stateMachine.Cursor(ledger.Key{Group: g.ID, Topic: g.TopicID,
 				Partition: part, Member: member})
 			if cur == nil {
 				continue
 			}
 			cs := cur.Stats()
-			p := s.knownPartition(g.TopicID, part)
+			p := s.existingPartition(g.TopicID, part)
 			if p != nil && ledgerSeq(p.Last) > cs.Last { // a follower does not report new messages to its cursors
 				more := uint64(ledgerSeq(p.Last) - cs.Last)
 				cs.Last, cs.Depth, cs.Unsettled = cs.Last+ledger.Sequence(more), cs.Depth+more, cs.Unsettled+more
@@ -257,25 +257,25 @@ func (g *GroupStats) findMember(member uint64) (at int, ok bool) {
 func (s *Service) TopicStats(t *TopicStats) {
 	s.addParcelUsage(t)
 	for i := range t.Parts {
-		p := s.knownPartition(t.ID, uint16(i))
+		p := s.existingPartition(t.ID, uint16(i))
 		if p == nil {
 			continue
 		}
 		t.Parts[i].FirstSeq, t.Parts[i].LastSeq = uint64(p.First), uint64(p.Last)
-		if p.compacted != nil && p.First > 0 {
+		if p.compactionState != nil && p.First > 0 {
 			t.Parts[i].FirstSeq = uint64(p.OldestReadable())
-			t.Compaction.Add(p.compacted.Stats())
+			t.Compaction.Add(p.compactionState.Stats())
 		}
 		if first := max(p.First, 1); p.Last >= first {
 			t.Messages += uint64(p.Last + 1 - first)
 		}
-		t.Timers.add(p)
+		t.Timers.addPartition(p)
 		t.Produced += p.producedMessages
 		t.ProducedBytes += p.producedBytes
 		n := p.deletedGroupCounts
 		for _, rd := range p.readers {
 			cs := rd.cur.Stats()
-			if n = addCounts(n, cs.Run); !rd.group.tracksRedrive {
+			if n = addCursorCounts(n, cs.Run); !rd.group.tracksRedrive {
 				t.Parts[i].Depth = max(t.Parts[i].Depth, cs.Depth)
 			}
 		}

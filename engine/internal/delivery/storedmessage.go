@@ -35,11 +35,11 @@ func (m *storedMessage) isFarFromDue(wallMs uint64) bool {
 
 // messageFinder reads single messages of one loop's partitions.
 type messageFinder struct {
-	searches *searches
+	searches *searchState
 	reads    *logread.Store
 }
 
-func (d *Loop) messageFinder() messageFinder { return messageFinder{&d.searches, d.reads} }
+func (d *Loop) messageFinder() messageFinder { return messageFinder{&d.searches, d.diskReads} }
 
 // find reads message seq into m. seq must not exceed p.Last. It calls done on the loop, possibly before it returns.
 func (f messageFinder) find(p *partition, seq wal.Sequence, m *storedMessage, done func(error)) {

@@ -83,17 +83,17 @@ func (s *Service) OpenSub(sub *Subscription) {
 	g := s.groups[sub.Group]
 	sub.consumer = &consumer{sub: sub, group: g, credit: newCredit(sub.WindowMessages, sub.WindowBytes),
 		maxWindowsAheadOfStarved: 1}
-	sub.consumer.suspects = &suspectScheduler{memberCount: 1}
+	sub.consumer.suspectScheduler = &suspectScheduler{memberCount: 1}
 	if g == nil {
 		return
 	}
 	g.members[sub.Member], sub.consumer.isProxy = sub.consumer, sub.IsProxy
 	if !sub.ResumesLeases {
-		g.disconnected.markResumed(sub.Member)
+		g.disconnectedMembers.finishResuming(sub.Member)
 	}
 	sub.consumer.readerSet = g.readerSetOf(sub.Member)
 	if g.workQueue != nil {
-		sub.allowSilence(g)
+		sub.extendSilenceLimit(g)
 		s.joinWorkQueue(sub.consumer)
 	}
 }
@@ -119,7 +119,7 @@ func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 	con.sub = nil
 	for _, d := range s.loops {
 		// Count the ended leases now. Later they would be subtracted from the member's next subscription.
-		d.countEndedLeases()
+		d.subtractEndedLeases()
 	}
 	if g := con.group; g != nil && g.members[sub.Member] == con {
 		delete(g.members, sub.Member)
@@ -136,7 +136,7 @@ func (s *Service) AssignPartition(sub *Subscription, partition uint16, ownership
 	if rd.owner != nil {
 		rd.loop.detachOwner(rd, true)
 	}
-	rd.owner, rd.ownershipEpoch, rd.draining = con, ownershipEpoch, false
+	rd.owner, rd.ownershipEpoch, rd.beingRevoked = con, ownershipEpoch, false
 	rd.indexInConsumerReaders = len(con.readers)
 	con.readers = append(con.readers, rd)
 	if rd.readFaultText != "" {
@@ -153,10 +153,10 @@ func (s *Service) AssignPartition(sub *Subscription, partition uint16, ownership
 func (s *Service) BeginRevocation(group uint16, member uint64, partition uint16, ownershipEpoch uint64) {
 	if rd := s.groups.reader(group, member, partition); rd != nil && rd.owner != nil &&
 		rd.ownershipEpoch == ownershipEpoch {
-		rd.draining = true
+		rd.beingRevoked = true
 		rd.cur.Drain(rd.loop.leaseNow + rd.group.handoverTimeout + s.cfg.RevocationGraceTime)
 		rd.owner.removeFromQueues(rd)
-		rd.owner.suspects.setSuspectReady(rd, false)
+		rd.owner.suspectScheduler.setSuspectReady(rd, false)
 		rd.loop.enqueueConsumer(rd.owner) // the owner's other partitions may have been waiting for this one
 	}
 }
@@ -179,7 +179,7 @@ func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	if con == nil {
 		return
 	}
-	if graceful || con.sub.HostedByGateway || rd.group.broadcast || d.s.disconnectCostsNoAttempt(rd) {
+	if graceful || con.sub.HostedByGateway || rd.group.broadcast || d.service.disconnectCostsNoAttempt(rd) {
 		rd.cur.Return()
 	} else {
 		rd.cur.Lost(d.leaseNow)
@@ -190,7 +190,7 @@ func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	con.readers[len(con.readers)-1] = nil
 	con.readers = con.readers[:len(con.readers)-1]
 	con.removeFromQueues(rd)
-	con.suspects.setSuspectReady(rd, false)
+	con.suspectScheduler.setSuspectReady(rd, false)
 	d.enqueueConsumer(con)
 	if rd.readFaultText != "" {
 		con.faultyReaderCount--
@@ -199,7 +199,7 @@ func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	if rd.group.ownersByEpoch[rd.ownershipEpoch] == con {
 		delete(rd.group.ownersByEpoch, rd.ownershipEpoch)
 	}
-	rd.owner, rd.draining, rd.oversizeSeq, rd.faultReported, rd.latencySample = nil, false, 0, false, latencySample{}
+	rd.owner, rd.beingRevoked, rd.oversizeSeq, rd.faultReported, rd.latencySample = nil, false, 0, false, latencySample{}
 	rd.releaseColdReads()
 }
 
@@ -218,13 +218,13 @@ func (d *Loop) wakeReader(rd *groupReader) {
 			d.wakeNextMember(p)
 		}
 	}
-	if rd.owner == nil || rd.draining {
+	if rd.owner == nil || rd.beingRevoked {
 		return
 	}
 	rd.owner.mu.Lock()
 	defer rd.owner.mu.Unlock()
 	rd.owner.makeReady(rd)
-	rd.owner.suspects.setSuspectReady(rd, rd.hasDueSuspect())
+	rd.owner.suspectScheduler.setSuspectReady(rd, rd.hasDueSuspect())
 	d.enqueueConsumer(rd.owner)
 }
 
@@ -241,7 +241,7 @@ func (d *Loop) enqueueConsumer(con *consumer) {
 	case con.workQueue != nil:
 		to = con.workQueue.loopFor(d, con)
 	case next == nil || next.loop == d:
-	case next.inReadyList && con.credit.availableCount == 0 && con.pulls[0] == nil:
+	case next.inReadyList && con.credit.availableMessages == 0 && con.pulls[0] == nil:
 		// The consumer has no credit, so waking the other loop is pointless. Its next CREDIT queues it again.
 		return
 	default:
@@ -265,12 +265,12 @@ func (d *Loop) onWritable(client Client) {
 
 // interruptPulls ends a client's waiting PULLs.
 func (d *Loop) interruptPulls(client Client) {
-	d.eachConsumer(client, d.interruptConsumer)
+	d.eachConsumer(client, d.interruptConsumerPulls)
 }
 
 // interruptConsumerPulls makes the consumer's waiting PULLs end without waiting for further messages. The PULLs still
 // get the messages that are available, when the consumer is next served.
-func (d *Loop) interruptConsumer(con *consumer) {
+func (d *Loop) interruptConsumerPulls(con *consumer) {
 	for _, p := range con.pulls {
 		if p != nil {
 			p.interrupted = true
@@ -282,7 +282,7 @@ func (d *Loop) interruptConsumer(con *consumer) {
 
 // eachConsumer calls do for each open consumer of a connection, while holding that consumer's lock.
 func (d *Loop) eachConsumer(client Client, do func(*consumer)) {
-	for _, sub := range d.s.subscriptionsByClient[client.ID()] {
+	for _, sub := range d.service.subscriptionsByClient[client.ID()] {
 		if sub != nil && sub.consumer.sub != nil {
 			sub.consumer.mu.Lock()
 			do(sub.consumer)

@@ -44,30 +44,30 @@ type suspectScheduler struct {
 	suspectHolderCount, memberCount int
 	// drainingConsumer is the consumer that gets no messages, so that it becomes idle and can take a suspect. It is nil
 	// whenever no suspect may start.
-	drainingConsumer *consumer
-	drainStartedAt   time.Duration
-	failedDrains     int
+	drainingConsumer   *consumer
+	drainStartedAt     time.Duration
+	timedOutDrainCount int
 }
 
 // suspectPeriod is the latest period in which a consumer handled suspects. It is guarded by suspectScheduler.mu.
 type suspectPeriod struct {
 	// startedAt is when the period began, including any wait for the consumer to become idle. The consumer may take
 	// further suspects until takesSuspectsUntil. After that, it prefers other messages until cooldownUntil.
-	since, until  time.Duration
-	cooldownUntil time.Duration
+	startedAt, takesSuspectsUntil time.Duration
+	cooldownUntil                 time.Duration
 }
 
 // isIdle reports whether the consumer holds no lease, so that it may get a suspect. A proxy always counts as
 // idle. Any loop may call it.
 func (con *consumer) isIdle() bool {
-	return con.isProxy || con.heldLeases.Load() <= 0 || mutant.Is("suspect-not-alone")
+	return con.isProxy || con.heldLeaseCount.Load() <= 0 || mutant.Is("suspect-not-alone")
 }
 
 // updateSuspectIsolation reports whether the consumer still holds a suspect message, and therefore may get no other. If
 // the suspect's lease has ended, it first lifts that restriction. The caller must hold con.mu.
 func (con *consumer) updateSuspectIsolation(now time.Duration) bool {
 	if con.holdsSuspect && con.isIdle() {
-		con.suspects.onSuspectFinished(con, now)
+		con.suspectScheduler.onSuspectFinished(con, now)
 	}
 	return con.holdsSuspect
 }
@@ -80,7 +80,7 @@ func (s *suspectScheduler) canStartSuspect() bool {
 
 // readSchedulingState reports whether an idle consumer would get a suspect, and returns the consumer that is being
 // drained.
-func (s *suspectScheduler) canStartAndDrainingConsumer() (open bool, draining *consumer) {
+func (s *suspectScheduler) readSchedulingState() (open bool, draining *consumer) {
 	if !s.hasReadySuspects.Load() {
 		return false, nil
 	}
@@ -101,7 +101,7 @@ func (s *suspectScheduler) claimSuspect(d *Loop, con *consumer, others bool) (*g
 	}
 	rd, turn := s.readersWithSuspects[0], &con.suspectPeriod
 	able := con.isIdle() || (rd.suspectIsOversize.Load() && con.mayExceedByteWindow())
-	coolingDown := (con.lastMessageWasSuspect || d.monotonicNow < turn.cooldownUntil) && !(able && d.monotonicNow < turn.until)
+	coolingDown := (con.lastMessageWasSuspect || d.monotonicNow < turn.cooldownUntil) && !(able && d.monotonicNow < turn.takesSuspectsUntil)
 	switch {
 	case others && coolingDown && !mutant.Is("suspects-first"):
 		return nil, stopNone
@@ -123,14 +123,14 @@ func (s *suspectScheduler) trySelectForDraining(d *Loop, con *consumer) bool {
 	if s.drainingConsumer == nil {
 		s.drainingConsumer, s.drainStartedAt = con, d.monotonicNow
 		d.suspectDrainTimers.add(s.drainDeadline(), s)
-	} else if con.heldLeases.Load() < s.drainingConsumer.heldLeases.Load() {
+	} else if con.heldLeaseCount.Load() < s.drainingConsumer.heldLeaseCount.Load() {
 		s.drainingConsumer = con
 	}
 	return s.drainingConsumer == con
 }
 
 func (s *suspectScheduler) drainDeadline() time.Duration {
-	return s.drainStartedAt + firstDrainTimeout<<s.failedDrains
+	return s.drainStartedAt + firstDrainTimeout<<s.timedOutDrainCount
 }
 
 // expireDrain stops waiting for a busy consumer to become idle, if that wait has timed out. It returns that consumer,
@@ -142,9 +142,9 @@ func (s *suspectScheduler) expireDrain(now time.Duration) *consumer {
 	if con == nil || now < s.drainDeadline() {
 		return nil
 	}
-	con.suspectPeriod.cooldownUntil = now + drainCooldownFactor*firstDrainTimeout<<s.failedDrains
+	con.suspectPeriod.cooldownUntil = now + drainCooldownFactor*firstDrainTimeout<<s.timedOutDrainCount
 	s.drainingConsumer = nil
-	s.failedDrains++
+	s.timedOutDrainCount++
 	return con
 }
 
@@ -161,9 +161,9 @@ func (s *suspectScheduler) onSuspectSent(con *consumer, rd *groupReader, now tim
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if turn := &con.suspectPeriod; s.drainingConsumer == con {
-		turn.since, turn.until = s.drainStartedAt, now+min(now-s.drainStartedAt, maxSuspectPeriod)
-	} else if now >= turn.until {
-		turn.since = now
+		turn.startedAt, turn.takesSuspectsUntil = s.drainStartedAt, now+min(now-s.drainStartedAt, maxSuspectPeriod)
+	} else if now >= turn.takesSuspectsUntil {
+		turn.startedAt = now
 	}
 	con.lastMessageWasSuspect = true
 	// Undo the count that claimSuspect made if the consumer may still get other messages. That applies to a proxy, and
@@ -189,7 +189,7 @@ func (s *suspectScheduler) onSuspectResumed(con *consumer, now time.Duration) {
 	if !con.holdsSuspect {
 		s.suspectHolderCount++
 	}
-	con.holdsSuspect, con.lastMessageWasSuspect, con.suspectPeriod.since = true, true, now
+	con.holdsSuspect, con.lastMessageWasSuspect, con.suspectPeriod.startedAt = true, true, now
 	if !s.canStartSuspect() {
 		// No further suspect may start, so stop draining a member for one. That member is woken by the CREDIT SET that
 		// con sends after resuming its leases.
@@ -203,7 +203,7 @@ func (s *suspectScheduler) onSuspectFinished(con *consumer, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.suspectHolderCount--
-	con.holdsSuspect, con.suspectPeriod.cooldownUntil = false, now+(now-con.suspectPeriod.since)
+	con.holdsSuspect, con.suspectPeriod.cooldownUntil = false, now+(now-con.suspectPeriod.startedAt)
 }
 
 // cancelDrain ends the draining of a consumer that takes no more messages.
@@ -228,7 +228,7 @@ func (s *suspectScheduler) removeMember(con *consumer) {
 
 // hasDueSuspect reports whether the reader has a suspect to deliver.
 func (rd *groupReader) hasDueSuspect() bool {
-	return rd.cur.SuspectDue(rd.loop.leaseNow) && !rd.group.paused && !rd.draining
+	return rd.cur.SuspectDue(rd.loop.leaseNow) && !rd.group.paused && !rd.beingRevoked
 }
 
 // setSuspectReady records whether a reader has a suspect ready, and reports whether that has changed. Call it on the
@@ -237,12 +237,12 @@ func (s *suspectScheduler) setSuspectReady(rd *groupReader, ready bool) bool {
 	if ready {
 		rd.suspectIsOversize.Store(ledger.WaitlistOf(rd.cur).NextIsSetAside())
 	}
-	if rd.hasSuspectListed == ready {
+	if rd.inReadersWithSuspects == ready {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	rd.hasSuspectListed = ready
+	rd.inReadersWithSuspects = ready
 	if ready {
 		s.readersWithSuspects = append(s.readersWithSuspects, rd)
 	} else {
@@ -251,7 +251,7 @@ func (s *suspectScheduler) setSuspectReady(rd *groupReader, ready bool) bool {
 	if len(s.readersWithSuspects) == 0 {
 		s.drainingConsumer = nil
 		if !rd.hasDueSuspect() {
-			s.failedDrains = 0
+			s.timedOutDrainCount = 0
 		}
 	}
 	s.hasReadySuspects.Store(len(s.readersWithSuspects) > 0)
@@ -261,9 +261,9 @@ func (s *suspectScheduler) setSuspectReady(rd *groupReader, ready bool) bool {
 // subtractEndedLeases subtracts the leases that have ended from their consumers' heldLeaseCount. It also queues the
 // consumers that were waiting to become idle, or waiting for a work queue's limit. The caller must hold no consumer's
 // lock.
-func (d *Loop) countEndedLeases() {
-	for _, ended := range d.ledger.book.TakeEnded() {
-		g := d.s.groups[ended.Group]
+func (d *Loop) subtractEndedLeases() {
+	for _, ended := range d.ledger.stateMachine.TakeEnded() {
+		g := d.service.groups[ended.Group]
 		if g == nil {
 			continue
 		}
@@ -271,12 +271,12 @@ func (d *Loop) countEndedLeases() {
 			d.wakeNextMember(q)
 		}
 		con := g.members[ended.Member]
-		if con == nil || con.heldLeases.Add(-ended.Count) > 0 {
+		if con == nil || con.heldLeaseCount.Add(-ended.Count) > 0 {
 			continue
 		}
 		con.mu.Lock()
 		freed := con.holdsSuspect && !con.updateSuspectIsolation(d.monotonicNow)
-		if freed || con.suspects.hasReadySuspects.Load() {
+		if freed || con.suspectScheduler.hasReadySuspects.Load() {
 			d.enqueueConsumer(con)
 		}
 		queued := con.inSendQueue
@@ -303,54 +303,54 @@ func (con *consumer) nonSuspectsReady() bool {
 	if con.workQueue != nil {
 		return con.workQueue.stopWaitingAndCheckReady(con)
 	}
-	return con.readyReaders.n > 0 || (len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.windowBytes)
+	return con.readyReaders.length > 0 || (len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.windowBytes)
 }
 
 // sendSuspects sends the consumer a suspect if it is time for one. It returns stopNone if other messages may follow,
 // and stopSuspectNeedsIdle if the consumer is being drained.
-func (d *Loop) sendSuspects(con *consumer, p *pull, budget *int) stopReason {
+func (d *Loop) sendSuspects(con *consumer, p *waitingPull, budget *int) stopReason {
 	for !con.updateSuspectIsolation(d.monotonicNow) {
 		if d.checkCongested(con) {
 			return stopCongested
 		}
-		rd, why := con.suspects.claimSuspect(d, con, con.nonSuspectsReady())
+		rd, why := con.suspectScheduler.claimSuspect(d, con, con.nonSuspectsReady())
 		if rd == nil {
 			return why
 		}
 		switch why = d.sendSuspect(con, rd, p, budget); {
-		case why == stopTooFewBytes && con.workQueue == nil && uint64(d.message.Size) > con.credit.windowBytes:
+		case why == stopTooLittleByteCredit && con.workQueue == nil && uint64(d.decodedMessage.Size) > con.credit.windowBytes:
 			// The suspect is larger than the whole credit window, so it is not offered again until the window grows.
-			con.suspects.setSuspectReady(rd, false)
+			con.suspectScheduler.setSuspectReady(rd, false)
 			con.removeFromQueues(rd)
-			con.waitForCredit(rd, uint64(d.message.Size))
-		case why == stopTooFewBytes:
+			con.waitForCredit(rd, uint64(d.decodedMessage.Size))
+		case why == stopTooLittleByteCredit:
 			return stopNoCredit
 		case why == stopNoCredit || why == stopPullLimit || why == stopTurnEnded || why == stopQueueLimit:
 			return why
 		case why == stopAwaitsDiskRead && con.workQueue != nil:
 			d.reportFaultOnce(con, rd)
 		case why == stopAwaitsDiskRead && !rd.inReadyList && rd.creditWaitIndex == 0:
-			con.setLoading(rd, rd.readFaultText == "")
+			con.setAwaitsDiskRead(rd, rd.readFaultText == "")
 		}
 	}
-	return stopEmpty
+	return stopNothingToSend
 }
 
 // sendSuspect sends at most one suspect of a reader that the consumer has claimed.
-func (d *Loop) sendSuspect(con *consumer, rd *groupReader, p *pull, budget *int) stopReason {
+func (d *Loop) sendSuspect(con *consumer, rd *groupReader, p *waitingPull, budget *int) stopReason {
 	if con.workQueue != nil {
 		rd.selectMember(con)
 	}
-	before, owner := con.credit.availableCount, rd.cur.Owner()
+	before, owner := con.credit.availableMessages, rd.cur.Owner()
 	rd.cur.SelectForSuspects(owner)
 	why := sendWithinLimits(con, rd, p, 1, budget)
 	rd.cur.Select(owner)
-	if con.credit.availableCount < before {
-		con.suspects.onSuspectSent(con, rd, d.monotonicNow)
+	if con.credit.availableMessages < before {
+		con.suspectScheduler.onSuspectSent(con, rd, d.monotonicNow)
 	} else {
-		con.suspects.releaseSuspectClaim()
+		con.suspectScheduler.releaseSuspectClaim()
 	}
-	con.suspects.setSuspectReady(rd, why != stopEmpty && why != stopAwaitsDiskRead && rd.hasDueSuspect())
+	con.suspectScheduler.setSuspectReady(rd, why != stopNothingToSend && why != stopAwaitsDiskRead && rd.hasDueSuspect())
 	return why
 }
 
@@ -358,8 +358,8 @@ func (d *Loop) sendSuspect(con *consumer, rd *groupReader, p *pull, budget *int)
 // message also exceeds every member's credit window, only an idle member can take it. It is then queued like a suspect,
 // so that later messages can overtake it. setAsideOversize reports whether the message was set aside.
 func (d *Loop) setAsideOversize(con *consumer, rd *groupReader) bool {
-	if con.isIdle() || con.credit.availableBytes == 0 || con.workQueue.mayFitSomeWindow(uint64(d.message.Size)) {
+	if con.isIdle() || con.credit.availableBytes == 0 || con.workQueue.mayFitSomeWindow(uint64(d.decodedMessage.Size)) {
 		return false
 	}
-	return rd.cur.SetAside(rd.creditWaitSeq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), d.leaseNow)
+	return rd.cur.SetAside(rd.lastUnsentSeq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), d.leaseNow)
 }

@@ -88,7 +88,7 @@ func TestSuspects_ExpiryAndResetEndTheIsolation(t *testing.T) {
 	r.s.groups.reader(jobsGroup, 0, 0).cur.Seek(2)
 	r.turn()
 	r.commit()
-	if n := w.sub.consumer.heldLeases.Load(); n != 0 {
+	if n := w.sub.consumer.heldLeaseCount.Load(); n != 0 {
 		t.Errorf("the member counts as holding %d messages after a reset", n)
 	}
 }
@@ -99,7 +99,7 @@ func TestSuspects_AResumedOneStaysAlone(t *testing.T) {
 	m := r.workers(1, 4)[0].wantAttempt(2)
 	r.restart()
 	w := r.workers(1, 0)[0]
-	r.s.groups[jobsGroup].disconnected.leasesByMember.Store(w.sub.Member, nil)
+	r.s.groups[jobsGroup].disconnectedMembers.leasesByMember.Store(w.sub.Member, nil)
 	w.wantResponse(w.ack(&m, protocol.AckFlagProgress|protocol.AckFlagResume), nil)
 	w.credit(w.sub, protocol.CreditSet, 4, 1000)
 	r.publishN(0, 1, 1)

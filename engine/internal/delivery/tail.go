@@ -20,17 +20,17 @@ type partition struct {
 	pendingTrimTarget wal.Sequence
 	// lastPurgedSeq is the last message that the latest purge removes. No span of delayed messages (ledger.Span) may
 	// cover both this sequence and a later one.
-	lastPurged   wal.Sequence
-	delaySummary delaySummary
-	parcels      []*parcel // sorted by sequence; empty on a follower
+	lastPurgedSeq wal.Sequence
+	delaySummary  delaySummary
+	parcels       []*parcel // sorted by sequence; empty on a follower
 	// compactionState is nil unless the topic is compacted and this node leads.
-	compacted        *compact.Partition
+	compactionState  *compact.Partition
 	readers          []*groupReader
 	holdsDeadLetters bool // the partition belongs to a dead-letter topic
 	// lastDeadLetterSeq is a copy of Last for a dead-letter topic. Other loops read it when they write dead letters to
 	// this partition.
 	lastDeadLetterSeq atomic.Uint64
-	damaged           bool // recovery has quarantined the partition, so it may have messages after Last
+	quarantined       bool // recovery has quarantined the partition, so it may have messages after Last
 	// These counters begin at the broker's start.
 	producedMessages, producedBytes uint64
 	deletedGroupCounts              ledger.Counts // the totals of the cursors that were removed
@@ -60,7 +60,7 @@ func (d *Loop) appendRoundToTail(r *wal.Round, fresh bool, added func(*partition
 		if e.Stream.Kind != wal.Messages || e.Stream == wal.ControlStream() {
 			continue
 		}
-		p := d.partition(e.Stream.Topic, e.Stream.Partition)
+		p := d.ensurePartition(e.Stream.Topic, e.Stream.Partition)
 		if p == nil {
 			continue // the topic was deleted meanwhile
 		}
@@ -80,10 +80,10 @@ func (d *Loop) appendRoundToTail(r *wal.Round, fresh bool, added func(*partition
 // each dead letter among them finishes its original message.
 func (d *Loop) noteAddedRecords(p *partition, data []byte, fresh bool) {
 	if fresh {
-		d.reads.FileSendBudget.RecordCommit(d.monotonicNow, len(data))
+		d.diskReads.FileSendBudget.RecordCommit(d.monotonicNow, len(data))
 	}
-	if p.compacted != nil {
-		p.compacted.AddCommittedBytes(len(data), d.wallMs)
+	if p.compactionState != nil {
+		p.compactionState.AddCommittedBytes(len(data), d.wallMs)
 	}
 	var rec wal.Record
 	for len(data) > 0 {
@@ -107,7 +107,7 @@ func (d *Loop) noteAddedRecords(p *partition, data []byte, fresh bool) {
 		h := logread.BatchHeaderOf(&rec)
 		p.producedMessages += uint64(h.Count)
 		p.producedBytes += uint64(h.PayloadLen)
-		if p.holdsDeadLetters && !d.s.state.IsFollower {
+		if p.holdsDeadLetters && !d.service.state.IsFollower {
 			p.lastDeadLetterSeq.Store(uint64(p.Last))
 			d.onDeadLetterCommitted(p, &rec)
 		}
@@ -116,19 +116,21 @@ func (d *Loop) noteAddedRecords(p *partition, data []byte, fresh bool) {
 
 // onDeadLetterCommitted passes a committed record of the dead-letter topic p to the loop of the original message.
 func (d *Loop) onDeadLetterCommitted(p *partition, rec *wal.Record) {
-	key, ok := d.deadLetters.decodeLetterKey(p, rec)
+	key, ok := d.deadLetterWriter.decodeLetterKey(p, rec)
 	if !ok {
 		return
 	}
-	if source := d.s.loopOf(key.topic, key.partition); source != d {
+	if source := d.service.loopOf(key.topic, key.partition); source != d {
 		source.inbox.Push(event{kind: evDeadLetterStored, deadLetter: key})
 		return
 	}
-	d.deadLetters.onCommitted(key)
+	d.deadLetterWriter.onCommitted(key)
 }
 
 // firstSeqAfterPendingTrim returns the oldest sequence in the segments that no pending trim removes. It is at least 1.
-func (p *partition) effectiveFirst() wal.Sequence { return max(p.First, p.pendingTrimTarget, 1) }
+func (p *partition) firstSeqAfterPendingTrim() wal.Sequence {
+	return max(p.First, p.pendingTrimTarget, 1)
+}
 
 // trimTail evicts the oldest rounds while the tail exceeds its budget. Rounds that are not in the segments yet stay
 // regardless, because they cannot be read from anywhere else.
@@ -149,7 +151,7 @@ func (d *Loop) freeMemory() {
 	for n := t.RoundCount()/8 + 1; n > 0 && t.Evict(); n-- {
 		dropped = true
 	}
-	if dropped || d.reads.PrefetchedBytes() == 0 {
+	if dropped || d.diskReads.PrefetchedBytes() == 0 {
 		return
 	}
 	for _, parts := range d.parts {
@@ -161,7 +163,7 @@ func (d *Loop) freeMemory() {
 				rd.prefetcher.ReleaseKept(logread.AllSequences)
 				rd.withOwnerLocked(func() {
 					if rd.creditWaitIndex != 0 || (rd.inReadyList && rd.group.workQueue != nil) || (rd.owner != nil &&
-						(!rd.owner.acceptsMessages() || rd.owner.credit.availableCount == 0)) {
+						(!rd.owner.acceptsMessages() || rd.owner.credit.availableMessages == 0)) {
 						rd.prefetcher.ReleaseBefore(logread.AllSequences)
 						rd.prefetcher.ReleaseRetries()
 					}
@@ -235,11 +237,11 @@ func (p *partition) removeReader(rd *groupReader) {
 // ensurePartition returns a partition, which it creates on first use. On a leader it returns nil if the topic has no
 // such partition. A follower creates the partition regardless, because the topic's metadata may be in another journal
 // and arrive after the messages. FinishRecovery later drops the partitions of topics that do not exist.
-func (d *Loop) partition(topic, id uint16) *partition {
+func (d *Loop) ensurePartition(topic, id uint16) *partition {
 	p := d.parts.get(topic, id)
 	if p == nil {
 		t, ok := d.topics.Topic(topic)
-		if (!ok || id >= t.Partitions) && !d.s.state.IsFollower {
+		if (!ok || id >= t.Partitions) && !d.service.state.IsFollower {
 			return nil
 		}
 		p = &partition{topic: topic, id: id, journal: d.journal, holdsDeadLetters: ok && isDeadLetterTopic(t.Name)}
@@ -248,11 +250,11 @@ func (d *Loop) partition(topic, id uint16) *partition {
 	return p
 }
 
-func (s *Service) knownPartition(topic, id uint16) *partition {
+func (s *Service) existingPartition(topic, id uint16) *partition {
 	return s.loopOf(topic, id).parts.get(topic, id)
 }
-func (s *Service) partition(topic, id uint16) *partition {
-	return s.loopOf(topic, id).partition(topic, id)
+func (s *Service) ensurePartition(topic, id uint16) *partition {
+	return s.loopOf(topic, id).ensurePartition(topic, id)
 }
 
 // ForgetTopicInJournal forgets a topic's partitions in one journal. Their rounds stay in the tail until they are
@@ -270,5 +272,5 @@ func (s *Service) OnTopicDeleted(topic uint16) {
 	for journal := range s.loops {
 		s.ForgetTopicInJournal(journal, topic)
 	}
-	s.txns.OnTopicDeleted(topic)
+	s.nativeTxns.OnTopicDeleted(topic)
 }

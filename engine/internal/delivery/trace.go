@@ -32,12 +32,12 @@ const (
 // trace is a TRACE in progress. Its steps run either during a pause or on the loop that performs one of its searches.
 // Only one step runs at a time, so it needs no lock.
 type trace struct {
-	s       *Service
+	service *Service
 	request Request
 	protocol.Trace
 	// runInLaterPause runs a function during a later pause.
-	inLaterPause func(func())
-	part         *partition
+	runInLaterPause func(func())
+	part            *partition
 	storedMessage
 	cancelled          bool
 	remainingReadBytes int
@@ -57,7 +57,7 @@ type traceRow struct {
 // Trace starts a TRACE. The function later must run its argument during a later pause, and must be safe to call from
 // any goroutine. payload is borrowed.
 func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
-	t := &trace{s: s, request: *r, inLaterPause: later, remainingReadBytes: traceBudgetBytes}
+	t := &trace{service: s, request: *r, runInLaterPause: later, remainingReadBytes: traceBudgetBytes}
 	if err := t.Decode(bytes.Clone(payload)); err != nil {
 		s.loops[0].refuseMalformed(r, err)
 		return
@@ -66,7 +66,7 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 		return
 	}
 	d, seq := s.loops[t.part.journal], wal.Sequence(t.Sequence)
-	d.searches.traces.Add(1)
+	d.searches.traceCount.Add(1)
 	t.result.Last = uint64(t.part.Last)
 	if seq == 0 || seq > t.part.Last {
 		t.respond()
@@ -80,13 +80,13 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 
 // resolvePartition finds the partition, or responds with an error and returns false.
 func (t *trace) resolvePartition() bool {
-	switch st := &t.s.state; {
-	case !st.serving():
+	switch st := &t.service.state; {
+	case !st.servesConsumers():
 		t.refuse(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
 	case st.FrozenReason != "": // without a quorum, a newer leader may have changed the cursors
 		t.refuse(protocol.CodeReadOnlyDegraded, st.FrozenReason)
 	default:
-		d := t.s.loopOf(uint16(t.TopicID), t.Partition)
+		d := t.service.loopOf(uint16(t.TopicID), t.Partition)
 		p, refusal := d.readablePartition(t.request.Client, t.TopicID, t.Incarnation, t.Partition, protocol.NodeLeading)
 		d.refuseRead(&t.request, refusal)
 		t.part = p
@@ -96,26 +96,26 @@ func (t *trace) resolvePartition() bool {
 }
 
 func (t *trace) refuse(code protocol.ErrorCode, text string) {
-	t.s.loops[0].respondErr(t.request.Client, t.request.Req, t.request.Op, code, text)
+	t.service.loops[0].respondErr(t.request.Client, t.request.Req, t.request.Op, code, text)
 }
 
 // onMessageRead continues the trace during a pause: it builds a row from each cursor, then searches for dead letters.
 func (t *trace) onMessageRead(err error) {
 	if err != nil {
-		t.refuse(searchRefusal(err, t.s.cfg.Replica))
+		t.refuse(searchRefusal(err, t.service.cfg.Replica))
 		return
 	}
 	if !t.resolvePartition() {
 		return
 	}
-	t.cancelled = t.s.loops[t.part.journal].jobs.marks.stateOf(t.part, ledger.Sequence(t.Sequence)) == marked
+	t.cancelled = t.service.loops[t.part.journal].pubOnceAndCancel.cancelMarks.stateOf(t.part, ledger.Sequence(t.Sequence)) == cancelCommitted
 	for _, rd := range t.part.readers {
-		g := t.s.cfg.Host.Meta().Group(rd.group.id)
+		g := t.service.cfg.Host.Meta().Group(rd.group.id)
 		if g != nil && (g.Name == string(t.Group) || (len(t.Group) == 0 && !rd.group.temporary)) {
 			t.rows = append(t.rows, t.buildRow(rd, g))
 		}
 	}
-	if len(t.rows) == 0 && len(t.Group) > 0 && t.s.cfg.Host.Meta().GroupByName(string(t.Group), t.part.topic) == nil {
+	if len(t.rows) == 0 && len(t.Group) > 0 && t.service.cfg.Host.Meta().GroupByName(string(t.Group), t.part.topic) == nil {
 		t.refuse(protocol.CodeUnknownGroup, "the topic has no such group")
 		return
 	}
@@ -216,13 +216,13 @@ func (t *trace) addAddresses() {
 		id    uint64
 	}
 	addrs := map[member]string{}
-	for _, subs := range t.s.subscriptionsByClient {
+	for _, subs := range t.service.subscriptionsByClient {
 		for _, sub := range subs {
 			if sub == nil || sub.EndedCode != 0 || sub.Topic != t.part.topic {
 				continue
 			}
 			client, ok := sub.Client.(interface{ Addr() string })
-			if g := t.s.cfg.Host.Meta().Group(sub.Group); ok && g != nil {
+			if g := t.service.cfg.Host.Meta().Group(sub.Group); ok && g != nil {
 				addrs[member{g.Name, sub.Member}] = client.Addr()
 			}
 		}
@@ -240,11 +240,11 @@ func (t *trace) findDeadLetters(i int) {
 		if !slices.Contains(row.possibleOutcomes, protocol.TraceDeadLettered) {
 			continue
 		}
-		topic := t.s.cfg.Host.Meta().TopicByName(protocol.DLQPrefix + string(row.Name))
+		topic := t.service.cfg.Host.Meta().TopicByName(protocol.DLQPrefix + string(row.Name))
 		if topic == nil {
 			continue
 		}
-		if p := t.s.knownPartition(topic.ID, 0); p != nil {
+		if p := t.service.existingPartition(topic.ID, 0); p != nil {
 			t.searchDeadLetterTopic(row, p, func() {
 				noteRedrive(row, p)
 				t.findDeadLetters(i + 1)
@@ -261,7 +261,7 @@ func (t *trace) findDeadLetters(i int) {
 // letters that the cursor has written.
 func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) {
 	var letters uint64
-	source, _ := t.s.cfg.Topics.Topic(t.part.topic)
+	source, _ := t.service.cfg.Topics.Topic(t.part.topic)
 	s := &logread.Search{Partition: &p.Partition, To: p.Last, BytesLeft: t.remainingReadBytes}
 	if at := t.result.StoredAtMs; at > deadLetterSkewMs {
 		s.SinceMs = at - deadLetterSkewMs
@@ -291,9 +291,9 @@ func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) 
 		case err == nil && s.Complete() && (s.HasOlderMessages || letters >= row.cursorDeadLetterCount):
 			row.ruleOut(protocol.TraceDeadLettered)
 		}
-		t.inLaterPause(then)
+		t.runInLaterPause(then)
 	}
-	t.s.loops[p.journal].searches.Start(s)
+	t.service.loops[p.journal].searches.Start(s)
 }
 
 func (row *traceRow) ruleOut(outcome protocol.TraceState) {
@@ -339,5 +339,5 @@ func (t *trace) respond() {
 		}
 	}
 	t.request.Client.Complete(t.request.Req, t.result.AppendOK(nil))
-	t.s.loops[0].flushLater(t.request.Client)
+	t.service.loops[0].flushLater(t.request.Client)
 }

@@ -18,7 +18,7 @@ func (t *trace) addDetails(row *traceRow, rd *groupReader, p ledger.Progress) {
 	if g.redrivenForOther(t.redrivenForGroup) {
 		row.Flags |= protocol.TraceFlagForOthers
 	}
-	if r.StoredAtMs != 0 && g.tooOld(r.StoredAtMs+uint64(r.DelayMs), rd.loop.wallMs, rd.loop.s.cfg.Clock) {
+	if r.StoredAtMs != 0 && g.tooOld(r.StoredAtMs+uint64(r.DelayMs), rd.loop.wallMs, rd.loop.service.cfg.Clock) {
 		row.Flags |= protocol.TraceFlagTooOld
 	}
 	if t.Errors {

@@ -27,14 +27,14 @@ func (s *Service) leadKafkaTransactions() {
 
 // txnPartitions gives package txnrange, which tracks open and aborted Kafka transactions, access to a loop's
 // partitions. It implements txnrange.Partitions.
-type txnPartitions struct{ d *Loop }
+type txnPartitions struct{ loop *Loop }
 
 func (x txnPartitions) ApplyRanges(rows *txnrange.Partition) {
-	d, id := x.d, rows.ID
+	d, id := x.loop, rows.ID
 	if d.host.JournalIncarnation(d.journal, id.Topic) != id.Incarnation {
 		return
 	}
-	p := d.partition(id.Topic, id.Partition)
+	p := d.ensurePartition(id.Topic, id.Partition)
 	if p == nil {
 		return
 	}
@@ -47,35 +47,35 @@ func (x txnPartitions) ApplyRanges(rows *txnrange.Partition) {
 }
 
 func (x txnPartitions) Extent(id kafkatxn.Partition) txnrange.Extent {
-	if p := x.d.parts.get(id.Topic, id.Partition); p != nil {
-		return txnrange.Extent{Start: p.TrimmedBefore, Last: p.Last, Quarantined: p.damaged, MissingFromMetadata: p.keptAsOrphan}
+	if p := x.loop.parts.get(id.Topic, id.Partition); p != nil {
+		return txnrange.Extent{Start: p.TrimmedBefore, Last: p.Last, Quarantined: p.quarantined, MissingFromMetadata: p.keptAsOrphan}
 	}
 	return txnrange.Extent{}
 }
 
 func (x txnPartitions) OpenGates(gates []port.Gate) {
-	if log, ok := x.d.s.cfg.Journals.(port.GateLog); ok {
-		log.OpenGates(x.d.journal, gates)
+	if log, ok := x.loop.service.cfg.Journals.(port.GateLog); ok {
+		log.OpenGates(x.loop.journal, gates)
 	}
 }
 
-func (x txnPartitions) UsesTestLimits() bool { return x.d.s.cfg.UsesTestLimits }
+func (x txnPartitions) UsesTestLimits() bool { return x.loop.service.cfg.UsesTestLimits }
 
 func (x txnPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
-	d := x.d
+	d := x.loop
 	switch p := d.parts.get(id.Topic, id.Partition); {
 	case p == nil || d.host.JournalIncarnation(d.journal, id.Topic) != id.Incarnation:
 		then(nil, logread.ErrTopicGone)
 	case at < p.First || at > p.Last:
 		then(nil, nil)
 	default:
-		d.reads.Get(&p.Partition, at, 1, func(o logread.Outcome) {
+		d.diskReads.Get(&p.Partition, at, 1, func(o logread.Outcome) {
 			// If the store no longer has the record, it has applied a trim that this loop has not seen yet. That is
 			// reported as the temporary error ErrNoMemory, so that the caller retries.
 			if o.Err != nil || at < o.Oldest {
 				then(nil, cmp.Or(o.Err, wal.ErrNoMemory))
 			} else {
-				then(controlValue(o.Records, at), nil)
+				then(controlRecordValue(o.Records, at), nil)
 			}
 		})
 	}
@@ -83,7 +83,7 @@ func (x txnPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, then 
 
 // controlRecordValue returns the value of the first record in records if it is a control record with the given
 // sequence. Otherwise it returns nil.
-func controlValue(records []byte, at wal.Sequence) []byte {
+func controlRecordValue(records []byte, at wal.Sequence) []byte {
 	var rec wal.Record
 	wal.PeekRecord(records, &rec)
 	if rec.Sequence != at || rec.Flags&wal.FlagControl == 0 {

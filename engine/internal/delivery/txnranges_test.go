@@ -32,7 +32,7 @@ func TestRanges_AGroupSkipsNothingWhileAbortedRangesAreUnreadable(t *testing.T) 
 	for _, err := range []error{wal.ErrNoMemory, wal.ErrCorrupt} {
 		r := newRig(t, 1, nil)
 		txns := &pagedRange{abortedRange: abortedRange{first: 2, last: 3}, loop: r.d, err: err}
-		r.d.partition(rigTopic, 0).Transactions = txns
+		r.d.ensurePartition(rigTopic, 0).Transactions = txns
 		r.publish(0, make([][]byte, 4)...)
 		c, _ := r.subscribe(rigGroup, true, nil)
 		for _, want := range [][]uint64{nil, {1, 4}} {
@@ -58,12 +58,12 @@ func TestRanges_AScanLoadsAbortedRangesForEachDelayedMessage(t *testing.T) {
 		r.publish(time.Hour)
 		r.commit()
 	}
-	p := r.d.partition(rigTopic, 0)
+	p := r.d.ensurePartition(rigTopic, 0)
 	p.Transactions = &pagedRange{abortedRange: abortedRange{first: 2, last: 3}, loop: r.d}
 	var got []wal.Sequence
 	var results []error
-	r.d.scans.start(&delayedScan{
-		part: p, next: 1, last: 4, endsAfterOneStep: true,
+	r.d.delayedScanner.start(&delayedScan{
+		part: p, nextSeq: 1, lastSeq: 4, endsAfterOneRead: true,
 		visit: func(rec *wal.Record) bool { got = append(got, rec.Sequence); return true },
 		done:  func(err error) { results = append(results, err) },
 	})

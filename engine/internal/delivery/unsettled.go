@@ -12,7 +12,7 @@ func (s *Service) UnsettledRanges(group uint16, member uint64, t Topic) (all []p
 	each := protocol.MaxUnsettledRanges / int(t.Partitions)
 	for id := range t.Partitions {
 		d := s.loopOf(t.ID, id)
-		cur, p := d.ledger.book.Cursor(ledger.Key{Group: group, Topic: t.ID, Partition: id,
+		cur, p := d.ledger.stateMachine.Cursor(ledger.Key{Group: group, Topic: t.ID, Partition: id,
 			Member: member}), d.parts.get(t.ID, id)
 		if cur == nil || p == nil || !cur.Recorded() {
 			continue
@@ -23,7 +23,7 @@ func (s *Service) UnsettledRanges(group uint16, member uint64, t Topic) (all []p
 			list = list[:each]
 		}
 		for _, r := range list {
-			if first, last := max(r.First, ledgerSeq(p.effectiveFirst())), min(r.Last,
+			if first, last := max(r.First, ledgerSeq(p.firstSeqAfterPendingTrim())), min(r.Last,
 				ledgerSeq(p.StableEnd())); first <= last {
 				all = append(all, protocol.UnsettledRange{Partition: id, First: uint64(first), Last: uint64(last)})
 			}

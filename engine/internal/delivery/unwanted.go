@@ -42,7 +42,7 @@ func (g *groupDelivery) needsRecordsInMemory() bool {
 // countWithoutAgeCheck returns how many messages from seq on are known to be no older than seq, so that they need no
 // age check of their own. rec is the record of seq. Timestamps never decrease, so there is no limit unless rec is
 // delayed. The age of a delayed record counts from its due time, so the records after it may be older.
-func (g *groupDelivery) countNoOlderThan(rec *wal.Record, seq ledger.Sequence) uint32 {
+func (g *groupDelivery) countWithoutAgeCheck(rec *wal.Record, seq ledger.Sequence) uint32 {
 	if g.maxAgeMs == 0 || rec.DelayMs == 0 {
 		return math.MaxUint32
 	}
@@ -52,7 +52,7 @@ func (g *groupDelivery) countNoOlderThan(rec *wal.Record, seq ledger.Sequence) u
 // skipUnwanted skips message seq if it is cancelled. Otherwise, if d.currentRecord is too old or was redriven for
 // another group, it skips that record's messages from seq on. It returns how many messages it skipped.
 func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
-	if rd.cancelMarkOf(seq) == marked {
+	if rd.cancelStateOf(seq) == cancelCommitted {
 		d.skipMessages(rd, seq, 1)
 		return 1
 	}
@@ -61,7 +61,7 @@ func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
 	if mutant.Is("age-ignores-delay") {
 		since = rec.TimestampMs
 	}
-	if !g.tooOld(since, d.wallMs, d.s.cfg.Clock) && !g.redrivenForOther(logread.RedriveTargetGroup(rec)) {
+	if !g.tooOld(since, d.wallMs, d.service.cfg.Clock) && !g.redrivenForOther(logread.RedriveTargetGroup(rec)) {
 		return 0
 	}
 	n := min(rd.cur.FilterRoom(seq), int(ledgerSeq(rec.Last())-seq+1))
@@ -77,10 +77,10 @@ const ageInDoubtPollInterval = 100 * time.Millisecond
 // wall clock, but not by that clock. It is neither delivered nor skipped until the quorum is back.
 func (rd *groupReader) holdIfAgeInDoubt(rec *wal.Record) bool {
 	d := rd.loop
-	if d.s.state.FrozenReason == "" || dueMs(rec)+rd.group.maxAgeMs >= d.wallMs {
+	if d.service.state.FrozenReason == "" || dueMs(rec)+rd.group.maxAgeMs >= d.wallMs {
 		return false
 	}
-	d.delays.wakeAfter(rd, ageInDoubtPollInterval)
+	d.delayScheduler.wakeAfter(rd, ageInDoubtPollInterval)
 	return true
 }
 
@@ -104,7 +104,7 @@ func (d *Loop) skipUnwantedRetries(rd *groupReader, budget *int) stopReason {
 			rd.cur.Discard(seq)
 		case kind != logread.Record:
 			d.skipMessages(rd, seq, 1)
-		case g.filter != nil && d.skipUnmatched(rd, seq) > 0, d.skipUnwanted(rd, seq) > 0:
+		case g.filter != nil && d.skipUnmatchedTags(rd, seq) > 0, d.skipUnwanted(rd, seq) > 0:
 		case g.maxAgeMs == 0:
 			rd.cur.Reviewed(0, d.leaseNow)
 		default:
@@ -142,7 +142,7 @@ func (d *Loop) mayReferToFollower(con *consumer, g *groupDelivery) bool {
 // cursor is exactly at that record skips it at once. A group without members would otherwise report the record as lag.
 func (d *Loop) skipRedrivenOnArrival(p *partition, rec *wal.Record) {
 	only, seq := logread.RedriveTargetGroup(rec), ledgerSeq(rec.Sequence)
-	if rec.DelayMs > 0 || !d.s.state.serving() || d.ledger.err != nil {
+	if rec.DelayMs > 0 || !d.service.state.servesConsumers() || d.ledger.fatalErr != nil {
 		return
 	}
 	for _, rd := range p.readers {

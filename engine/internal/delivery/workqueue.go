@@ -74,7 +74,7 @@ func (p *workQueue) removeWaiter(con *consumer) {
 // nextReadyJournal returns the next journal in the member's rotation that has a ready reader.
 func (p *workQueue) nextReadyJournal(con *consumer) (journal int, ok bool) {
 	for i := range p.readyByJournal {
-		if journal = (con.waitEntry.firstJournalToCheck + i) % len(p.readyByJournal); p.readyByJournal[journal].n > 0 {
+		if journal = (con.waitEntry.firstJournalToCheck + i) % len(p.readyByJournal); p.readyByJournal[journal].length > 0 {
 			return journal, true
 		}
 	}
@@ -84,7 +84,7 @@ func (p *workQueue) nextReadyJournal(con *consumer) (journal int, ok bool) {
 // hasReadyReader reports whether there may be something to deliver. The caller must hold p.mu, or the loops must be
 // paused.
 func (p *workQueue) hasReadyReader() bool {
-	return slices.ContainsFunc(p.readyByJournal, func(l readyList) bool { return l.n > 0 })
+	return slices.ContainsFunc(p.readyByJournal, func(l readyList) bool { return l.length > 0 })
 }
 
 // loopFor returns the loop that has messages for a member, or d if none does.
@@ -92,7 +92,7 @@ func (p *workQueue) loopFor(d *Loop, con *consumer) *Loop {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if journal, ok := p.nextReadyJournal(con); ok {
-		return d.s.loops[journal]
+		return d.service.loops[journal]
 	}
 	return d
 }
@@ -137,7 +137,7 @@ func (p *workQueue) takeReader(d *Loop, con *consumer) (*groupReader, stopReason
 	switch journal, ok := p.nextReadyJournal(con); {
 	case !ok:
 		p.addWaiter(con)
-		return nil, stopEmpty
+		return nil, stopNothingToSend
 	case journal != d.journal:
 		con.waitEntry.firstJournalToCheck = journal
 		return nil, stopOtherLoop
@@ -154,7 +154,7 @@ func (p *workQueue) returnReader(con *consumer, rd *groupReader, why stopReason,
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	journal := rd.loop.journal
-	if why == stopTooFewBytes {
+	if why == stopTooLittleByteCredit {
 		p.readyByJournal[journal].pushFirst(rd)
 		return false
 	}
@@ -163,11 +163,11 @@ func (p *workQueue) returnReader(con *consumer, rd *groupReader, why stopReason,
 		p.addWaiter(con)
 		return true
 	}
-	if why != stopEmpty && why != stopAwaitsDiskRead {
+	if why != stopNothingToSend && why != stopAwaitsDiskRead {
 		p.readyByJournal[journal].push(rd)
 	}
 	con.waitEntry.firstJournalToCheck = journal + 1
-	if yields = sent && p.firstWaiter != nil && con.credit.availableCount > 0; yields {
+	if yields = sent && p.firstWaiter != nil && con.credit.availableMessages > 0; yields {
 		p.addWaiter(con)
 	}
 	return yields
@@ -189,7 +189,7 @@ func (p *workQueue) markReady(rd *groupReader) bool {
 func (p *workQueue) popWaiter() *consumer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	open, draining := p.suspects.canStartAndDrainingConsumer()
+	open, draining := p.suspects.readSchedulingState()
 	for con := p.firstWaiter; con != nil && open; con = con.waitEntry.next {
 		if con.isIdle() {
 			p.removeWaiter(con)
@@ -219,7 +219,7 @@ func (d *Loop) wakeNextMember(p *workQueue) {
 	}
 	for con := p.popWaiter(); con != nil; con = p.popWaiter() {
 		con.mu.Lock()
-		able := con.acceptsMessages() && con.credit.availableCount > 0
+		able := con.acceptsMessages() && con.credit.availableMessages > 0
 		if able {
 			d.enqueueConsumer(con)
 		}
@@ -232,29 +232,29 @@ func (d *Loop) wakeNextMember(p *workQueue) {
 
 // workQueueTimer is an entry of Loop.workQueueTimers. It is either a work queue that waits for its rate limit, or a
 // silent member that has to be checked again.
-type queueTimer interface{ onTimer(d *Loop) }
+type workQueueTimer interface{ onTimer(d *Loop) }
 
 func (p *workQueue) onTimer(d *Loop) { d.wakeNextMember(p) }
 
 // sendFromWorkQueue does the work of sendAvailable for a member of a work queue. While other members wait, this member
 // yields to them after each portion of messages; see fairMessageQuota.
-func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason {
+func (d *Loop) sendFromWorkQueue(con *consumer, p *waitingPull, budget *int) stopReason {
 	if con.skipIfSilent(d) {
-		return stopEmpty
+		return stopNothingToSend
 	}
 	for {
 		if d.checkCongested(con) {
 			return stopCongested
 		}
-		if con.credit.availableCount > 0 && (con.holdsSuspect || con.suspects.hasReadySuspects.Load()) {
+		if con.credit.availableMessages > 0 && (con.holdsSuspect || con.suspectScheduler.hasReadySuspects.Load()) {
 			if why := d.sendSuspects(con, p, budget); why == stopSuspectNeedsIdle || why == stopQueueLimit {
 				con.workQueue.addBlockedWaiter(con)
-				return stopEmpty
+				return stopNothingToSend
 			} else if why != stopNone {
 				return why
 			}
 		}
-		before := con.credit.availableCount
+		before := con.credit.availableMessages
 		if before == 0 {
 			return stopNoCredit
 		}
@@ -265,19 +265,19 @@ func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason
 		rd.selectMember(con)
 		if why = sendWithinLimits(con, rd, p, math.MaxUint32, budget); why == stopAwaitsDiskRead {
 			d.reportFaultOnce(con, rd)
-		} else if why == stopTooFewBytes && d.setAsideOversize(con, rd) {
+		} else if why == stopTooLittleByteCredit && d.setAsideOversize(con, rd) {
 			why = stopNone
 		}
-		con.suspects.setSuspectReady(rd, rd.hasDueSuspect())
-		sent := con.credit.availableCount < before
+		con.suspectScheduler.setSuspectReady(rd, rd.hasDueSuspect())
+		sent := con.credit.availableMessages < before
 		switch yields := con.workQueue.returnReader(con, rd, why, sent); {
 		case why == stopPullLimit:
 			return stopPullLimit
-		case why == stopTooFewBytes:
+		case why == stopTooLittleByteCredit:
 			return stopNoCredit
 		case yields:
-			return stopEmpty
-		case why == stopTurnEnded || (sent && con.credit.availableCount > 0 && d.sendQueue.Len() > 0):
+			return stopNothingToSend
+		case why == stopTurnEnded || (sent && con.credit.availableMessages > 0 && d.sendQueue.Len() > 0):
 			return stopTurnEnded
 		}
 	}
@@ -293,7 +293,7 @@ func (d *Loop) reportFaultOnce(con *consumer, rd *groupReader) {
 
 // fairMessageQuota returns how many consecutive messages a member may take from a partition. In a work queue the
 // backlog is divided among the members, so that a burst is spread even if one of them has credit for all of it.
-func (rd *groupReader) fairShareMessages() uint32 {
+func (rd *groupReader) fairMessageQuota() uint32 {
 	p := rd.group.workQueue
 	if p == nil {
 		return math.MaxUint32
@@ -333,7 +333,7 @@ func (con *consumer) workQueueOwnershipEpoch() uint64 { return uint64(con.sub.Me
 // is allowed for a member of a work queue that has all its credit available. Any member can therefore take a large
 // message, and no partition has to wait for a member with a large window.
 func (con *consumer) mayExceedByteWindow() bool {
-	return con.workQueue != nil && con.credit.availableCount == con.credit.windowCount
+	return con.workQueue != nil && con.credit.availableMessages == con.credit.windowMessages
 }
 
 // joinWorkQueue adds a member. Its credit window stays empty until CREDIT SET, so that no message can overtake the
@@ -341,9 +341,9 @@ func (con *consumer) mayExceedByteWindow() bool {
 func (s *Service) joinWorkQueue(con *consumer) {
 	g := con.group
 	con.workQueue, con.credit, g.ownersByEpoch[con.workQueueOwnershipEpoch()] = g.workQueue, credit{}, con
-	con.suspects = &g.workQueue.suspects
-	con.suspects.memberCount++
-	if con.suspects.memberCount == 1 {
+	con.suspectScheduler = &g.workQueue.suspects
+	con.suspectScheduler.memberCount++
+	if con.suspectScheduler.memberCount == 1 {
 		g.workQueue.maxWindowBytes = 0
 		for rd := range g.readers() {
 			rd.loop.wakeReader(rd)
@@ -356,10 +356,10 @@ func (s *Service) joinWorkQueue(con *consumer) {
 func (s *Service) leaveWorkQueue(con *consumer, graceful bool) {
 	g := con.group
 	g.workQueue.removeWaiter(con)
-	con.suspects.removeMember(con)
+	con.suspectScheduler.removeMember(con)
 	delete(g.ownersByEpoch, con.workQueueOwnershipEpoch())
 	for rd := range g.readers() {
-		if con.suspects.memberCount == 0 {
+		if con.suspectScheduler.memberCount == 0 {
 			rd.releaseColdReads()
 		}
 		if rd.cur.InFlight() == 0 {

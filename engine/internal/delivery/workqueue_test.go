@@ -125,7 +125,7 @@ func (r *rig) publishTags(tags ...string) {
 		}
 		b.Add(&m)
 	}
-	rec := wal.Record{Sequence: r.s.partition(rigTopic, 0).Last + 1, Flags: wal.FlagBatch, LeaderEpoch: r.epoch, Value: b.Finish(nil, batch.Snappy)}
+	rec := wal.Record{Sequence: r.s.ensurePartition(rigTopic, 0).Last + 1, Flags: wal.FlagBatch, LeaderEpoch: r.epoch, Value: b.Finish(nil, batch.Snappy)}
 	r.round(wal.TestRun{Stream: wal.StreamID{Kind: wal.Messages, Topic: rigTopic}, Records: []wal.Record{rec}})
 	r.turn()
 }

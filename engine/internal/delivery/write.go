@@ -17,13 +17,13 @@ const keyedTablesFeatureLevel feature.Level = 2
 
 // Table returns one of the key-value tables that the loop's ledger stores. Call it in the loop's turn or during a
 // pause.
-func (d *Loop) Table(id ledger.TableID) *ledger.Table { return d.tables.Table(id) }
+func (d *Loop) Table(id ledger.TableID) *ledger.Table { return d.tableWriter.Table(id) }
 
 // ProposeTableWrite proposes w, an atomic change of the ledger's tables that may also publish messages. Call it in the
 // loop's turn or during a pause. The writes of a loop commit in order, except for those that are refused. If it returns
 // an error, that error is a *port.Refusal, and w.Done is not called.
 func (d *Loop) ProposeTableWrite(w *port.Write) error {
-	if r := d.tables.Propose(w); r != nil {
+	if r := d.tableWriter.Propose(w); r != nil {
 		return r
 	}
 	return nil
@@ -43,9 +43,9 @@ type tableWriter struct {
 	proposedWrites []*port.Write
 }
 
-func (x *tableWriter) Table(id ledger.TableID) *ledger.Table { return x.ledger.book.Table(id) }
+func (x *tableWriter) Table(id ledger.TableID) *ledger.Table { return x.ledger.stateMachine.Table(id) }
 func (x *tableWriter) Position() (wal.Epoch, wal.Sequence) {
-	return x.state.Epoch, x.ledger.lastApplied
+	return x.state.Epoch, x.ledger.lastAppliedSeq
 }
 func (x *tableWriter) Do(f func()) bool { return x.runOnLoop(f) }
 
@@ -58,13 +58,13 @@ func (x *tableWriter) Propose(w *port.Write) *port.Refusal {
 		text := fmt.Sprintf("a ledger write of %d bytes is outside 1..%d", n, ledger.MaxChanges)
 		return port.NewRefusal(protocol.CodeInternal, text)
 	}
-	if err := l.book.Reserve(&w.Changes); err != nil {
+	if err := l.stateMachine.Reserve(&w.Changes); err != nil {
 		return port.NewRefusal(protocol.CodeQuotaExceeded, err.Error())
 	}
 	l.lastProposalID++
 	w.SetProposal(l.lastProposalID, x.refusalCallback)
 	if log, ok := x.proposer.(port.WriteLog); !ok || !log.ProposeWrite(l.journal, w) {
-		l.book.Release(&w.Changes)
+		l.stateMachine.Release(&w.Changes)
 		return port.NewRefusal(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
 	}
 	x.proposedWrites, x.unflushed.ownJournal = append(x.proposedWrites, w), true
@@ -73,13 +73,13 @@ func (x *tableWriter) Propose(w *port.Write) *port.Refusal {
 
 func (x *tableWriter) Unwritable() *port.Refusal {
 	switch st := x.state; {
-	case !st.serving():
+	case !st.servesConsumers():
 		return port.NewRefusal(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
 	case st.FailureReason != "" || st.FrozenReason != "":
 		return port.NewRefusal(protocol.CodeReadOnlyDegraded, cmp.Or(st.FailureReason, st.FrozenReason))
 	case st.MetadataQuarantined:
 		return port.NewRefusal(protocol.CodeMetadataQuarantined, "")
-	case x.ledger.err != nil:
+	case x.ledger.fatalErr != nil:
 		return port.NewRefusal(protocol.CodeInternal, "")
 	case x.topics.FeatureLevel() < keyedTablesFeatureLevel:
 		return port.NewRefusal(protocol.CodeFeatureNotEnabled, "")
@@ -103,7 +103,7 @@ func (x *tableWriter) onRefusal(w *port.Write, r *port.Refusal) {
 func (x *tableWriter) finishWrite(i int, r *port.Refusal) {
 	w := x.proposedWrites[i]
 	x.proposedWrites = slices.Delete(x.proposedWrites, i, i+1)
-	x.ledger.book.Release(&w.Changes)
+	x.ledger.stateMachine.Release(&w.Changes)
 	w.Done(r)
 }
 

@@ -71,7 +71,7 @@ func TestWrite_EndsOnceAndSurvivesARestart(t *testing.T) {
 	}
 	for _, checkpoint := range []bool{false, true} {
 		if checkpoint {
-			r.d.checkpoint(r.d.ledger)
+			r.d.saveCursorCheckpoint(r.d.ledger)
 		}
 		r.restart()
 		if _, ok := r.d.Table(3).Get([]byte("kept")); !ok || r.d.Table(3).Len() != 1 {

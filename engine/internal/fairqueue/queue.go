@@ -17,9 +17,9 @@ import (
 // 1 MiB.
 const (
 	lightTopicDivisor   = 32 // one topic's light items in a round (32 KiB)
-	lightShareDivisor   = 4  // all light items in a round (256 KiB)
+	lightTotalDivisor   = 4  // all light items in a round (256 KiB)
 	lightReserveDivisor = 16 // what busy topics leave free while the queue is Contended (64 KiB)
-	quantumDivisor      = 4  // what a busy topic may append in each of its turns (256 KiB)
+	busyTurnDivisor     = 4  // what a busy topic may append in each of its turns (256 KiB)
 )
 
 const (
@@ -102,7 +102,7 @@ func (q *Queue[T]) Push(now time.Duration, topic uint16, item T, bytes int) {
 	t, n := q.ensureTopicState(topic), q.freeNodes.get(item, bytes)
 	idle := t.backlog.empty() || mutant.Is("publish-overtakes-backlog")
 	if idle && t.bytesInRound+bytes <= LightBytesPerTopic(q.fullRoundBytes) &&
-		q.round.lightBytes+bytes <= q.fullRoundBytes/lightShareDivisor {
+		q.round.lightBytes+bytes <= q.fullRoundBytes/lightTotalDivisor {
 		t.bytesInRound += bytes
 		q.round.lightBytes += bytes
 		q.lightItems.push(n)
@@ -154,7 +154,7 @@ func (q *Queue[T]) Next(gatheredBytes int, paused bool) *T {
 	if paused || q.busyTopics.Len() == 0 {
 		return nil
 	}
-	backlog := q.advanceTurn()
+	backlog := q.rotateToEligibleTopic()
 	busyLimit := q.fullRoundBytes - q.fullRoundBytes/lightReserveDivisor
 	if q.Contended() && q.round.hasBusyItem && gatheredBytes+backlog.first.bytes > busyLimit {
 		return nil
@@ -168,16 +168,16 @@ func (q *Queue[T]) NextToRefuse() *T {
 	if !q.lightItems.empty() {
 		return q.offerFirstItem(&q.lightItems)
 	}
-	return q.offerFirstItem(q.advanceTurn())
+	return q.offerFirstItem(q.rotateToEligibleTopic())
 }
 
 // rotateToEligibleTopic rotates through the busy topics until it finds one whose allowance, deficitBytes, covers its
 // first item. It returns that topic's backlog.
-func (q *Queue[T]) advanceTurn() *list[T] {
+func (q *Queue[T]) rotateToEligibleTopic() *list[T] {
 	for {
 		t := &q.topics[*q.busyTopics.Front()]
 		if !q.turnStarted {
-			t.deficitBytes += q.fullRoundBytes / quantumDivisor
+			t.deficitBytes += q.fullRoundBytes / busyTurnDivisor
 			q.turnStarted = true
 		}
 		if t.backlog.first.bytes <= t.deficitBytes {
@@ -210,7 +210,7 @@ func (q *Queue[T]) NextOverdue() *T {
 	if !q.hasOverdueItem {
 		return nil
 	}
-	return q.offerFirstItem(q.advanceTurn())
+	return q.offerFirstItem(q.rotateToEligibleTopic())
 }
 
 // Pop removes the item that Next, NextToRefuse or NextOverdue has just returned.

@@ -206,7 +206,7 @@ func TestWindow_GrowsWithTheRoundTripButNotWithQueueing(t *testing.T) {
 	w, now := NewCommitWindow(roundBytes), time.Duration(0)
 	// run commits as fast as the window allows, and returns the final rate.
 	run := func(roundTrip time.Duration) (rate float64) {
-		for i := range 2 * roundTripSamples {
+		for i := range 2 * roundTripSampleCount {
 			rate = min(diskRate, float64(w.LimitBytes())/(roundTrip.Seconds()+roundBytes/diskRate))
 			now += windowResizeInterval
 			if w.RecordCommit(now, int(rate*windowResizeInterval.Seconds())) {
@@ -216,7 +216,7 @@ func TestWindow_GrowsWithTheRoundTripButNotWithQueueing(t *testing.T) {
 		return rate
 	}
 	for _, roundTrip := range []time.Duration{50 * time.Microsecond, 20 * time.Millisecond, 2 * time.Millisecond} {
-		most := 2*roundBytes + int64(windowGain*diskRate*roundTrip.Seconds())
+		most := 2*roundBytes + int64(roundTripBytesFactor*diskRate*roundTrip.Seconds())
 		if rate := run(roundTrip); rate != diskRate || w.LimitBytes() > most {
 			t.Errorf("with a round trip of %v, the window of %d bytes allows %.0f bytes/s", roundTrip, w.LimitBytes(), rate)
 		}

@@ -8,10 +8,10 @@ const (
 	// roundTripSampleCount is the number of recent intervals from which a CommitWindow takes the shortest round trip.
 	// Longer round trips include waits for the CPU or in network queues, and a larger window would only lengthen those
 	// waits.
-	roundTripSamples = 30
+	roundTripSampleCount = 30
 	// roundTripBytesFactor multiplies the bytes that commit during one round trip. It is above 1 so that a window that
 	// is too small, and so limits the commit rate, grows with each interval.
-	windowGain = 2
+	roundTripBytesFactor = 2
 )
 
 // CommitWindow limits a leader's uncommitted bytes. Rounds commit in order, so even a small publish waits for all bytes
@@ -23,7 +23,7 @@ type CommitWindow struct {
 	// committedBytes counts the bytes that have committed since intervalStart.
 	committedBytes int64
 	intervalStart  time.Duration
-	roundTrips     [roundTripSamples]time.Duration // 0 where unknown
+	roundTrips     [roundTripSampleCount]time.Duration // 0 where unknown
 	intervalCount  uint
 }
 
@@ -44,7 +44,7 @@ func (w *CommitWindow) RecordCommit(now time.Duration, bytes int) (resize bool) 
 // Resize recomputes the limit from the commit rate of the current interval, and starts a new interval. roundTrip is the
 // latest round-trip time to the follower that completes the quorum, or 0 if it is unknown.
 func (w *CommitWindow) Resize(now, roundTrip time.Duration) {
-	w.roundTrips[w.intervalCount%roundTripSamples] = roundTrip
+	w.roundTrips[w.intervalCount%roundTripSampleCount] = roundTrip
 	w.intervalCount++
 	for _, earlier := range w.roundTrips {
 		if earlier > 0 && (roundTrip == 0 || earlier < roundTrip) {
@@ -52,6 +52,6 @@ func (w *CommitWindow) Resize(now, roundTrip time.Duration) {
 		}
 	}
 	bytesPerSecond := float64(w.committedBytes) / (now - w.intervalStart).Seconds()
-	w.networkAllowanceBytes = int64(windowGain * bytesPerSecond * roundTrip.Seconds())
+	w.networkAllowanceBytes = int64(roundTripBytesFactor * bytesPerSecond * roundTrip.Seconds())
 	w.committedBytes, w.intervalStart = 0, now
 }

@@ -83,7 +83,7 @@ type Fetcher struct {
 }
 
 type fetch struct {
-	fetchView
+	fetchVisibility
 	sink               Sink
 	requestID          uint64
 	requestedFrom      wal.Sequence // the sequence that was requested, or 0 for a fetch by time
@@ -119,10 +119,10 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 		sink.Fail(req, protocol.CodeBackpressure, refusal)
 		return
 	}
-	v := fetchView{part: p, readsUncommitted: sink.ReadsUncommitted(), allowGaps: m.Gaps}
+	v := fetchVisibility{part: p, readsUncommitted: sink.ReadsUncommitted(), allowGaps: m.Gaps}
 	_, sparse := sink.(SparseSink)
 	opts := Options{KeepSparseBatches: sparse, stopAtHole: !m.Gaps}
-	f := &fetch{fetchView: v, sink: sink, requestID: req, deadline: deadline, iter: x.Store.Iterator(p, opts)}
+	f := &fetch{fetchVisibility: v, sink: sink, requestID: req, deadline: deadline, iter: x.Store.Iterator(p, opts)}
 	f.readRequest.MaxBytes = int(min(max(m.MaxBytes, 1), wal.MaxReadBytes))
 	switch m.Start {
 	case protocol.FetchFromSequence:
@@ -185,7 +185,7 @@ func (x *Fetcher) FailAll(code protocol.ErrorCode, text string) {
 
 func (x *Fetcher) serve(f *fetch) {
 	p, r := f.part, &f.readRequest
-	if p.dropped {
+	if p.topicDeleted {
 		x.fail(f, protocol.CodeUnknownTopic, "the topic was deleted")
 		return
 	}
@@ -247,7 +247,7 @@ func (x *Fetcher) trackRead(f *fetch) func(Outcome) {
 		case !o.LoadedAbortedRanges:
 			x.now, x.wallMs = x.Store.Clock()
 			x.onLoaded(f, &o)
-		case o.startMoved || f.part.dropped:
+		case o.partitionFirstChanged || f.part.topicDeleted:
 			x.sleepUntil(f, 0)
 		case o.Err != nil:
 			x.readFailed(f, o.Err)
@@ -260,7 +260,7 @@ func (x *Fetcher) trackRead(f *fetch) func(Outcome) {
 // onLoaded continues a fetch whose records have been read.
 func (x *Fetcher) onLoaded(f *fetch, o *Outcome) {
 	switch p, r, file := f.part, &f.readRequest, o.File; {
-	case o.startMoved, file != nil && (!f.allVisible(file.First, file.Last) || f.straddlesTrim(file.First)):
+	case o.partitionFirstChanged, file != nil && (!f.allVisible(file.First, file.Last) || f.recordIncludesTrimmed(file.First)):
 		f.fileRangesDisabled = f.fileRangesDisabled || file != nil
 		x.serve(f)
 	case o.noRecords:
@@ -308,7 +308,7 @@ func (x *Fetcher) readFailed(f *fetch, err error) {
 // recordIncludesTrimmed reports whether the record that begins at sequence first includes messages that the reader
 // requested but that have been removed since. A batch can only be sent whole, so such a fetch returns no records. It
 // returns only the partition's new start, from which the reader asks again.
-func (f *fetch) straddlesTrim(first wal.Sequence) bool {
+func (f *fetch) recordIncludesTrimmed(first wal.Sequence) bool {
 	return first < f.readRequest.From && f.requestedFrom < f.readRequest.From
 }
 
@@ -320,7 +320,7 @@ func (x *Fetcher) respond(f *fetch) {
 		first = b.chunk.First // b.first may lie in a compacted gap before the first record
 	}
 	switch {
-	case f.straddlesTrim(first):
+	case f.recordIncludesTrimmed(first):
 		records, next = nil, from
 	case !f.visibilityKnown(from):
 		f.iter.loadAbortedRanges(from, x.trackRead(f))

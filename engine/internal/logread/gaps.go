@@ -98,7 +98,7 @@ func (p *Partition) IsVisibleRecordAt(rec *wal.Record, seq wal.Sequence) bool {
 }
 
 // fetchVisibility decides which records of a partition one FETCH may see.
-type fetchView struct {
+type fetchVisibility struct {
 	part *Partition
 	// readsUncommitted makes open and aborted transactions visible. allowGaps allows missing sequences within a
 	// response.
@@ -106,7 +106,7 @@ type fetchView struct {
 }
 
 // lastReadable returns the last sequence that may be read.
-func (v fetchView) lastReadable() wal.Sequence {
+func (v fetchVisibility) lastReadable() wal.Sequence {
 	if v.readsUncommitted {
 		return v.part.Last
 	}
@@ -115,18 +115,18 @@ func (v fetchView) lastReadable() wal.Sequence {
 
 // allVisible reports whether the reader may see every record from first to last, so that the records can be sent
 // without checking each one.
-func (v fetchView) allVisible(first, last wal.Sequence) bool {
+func (v fetchVisibility) allVisible(first, last wal.Sequence) bool {
 	if v.readsUncommitted {
 		return last <= v.lastReadable() && !v.part.mayHaveControl(first, last)
 	}
 	return last <= v.lastReadable() && !v.part.mayHide(first, last)
 }
 
-func (v fetchView) hides(rec *wal.Record) bool {
+func (v fetchVisibility) hides(rec *wal.Record) bool {
 	return rec.Flags&wal.FlagControl != 0 || (!v.readsUncommitted && v.part.hides(rec))
 }
 
-func (v fetchView) visibilityKnown(seq wal.Sequence) bool {
+func (v fetchVisibility) visibilityKnown(seq wal.Sequence) bool {
 	return v.readsUncommitted || v.part.visibilityKnown(seq)
 }
 
@@ -142,7 +142,7 @@ type visibleRecords struct {
 
 // selectVisible returns the visible records of data: at most limit bytes, unless the first one is larger. The first
 // record of data must end at or after from. Records are copied only if a hidden one lies between them.
-func (v fetchView) selectVisible(data []byte, from wal.Sequence, limit int) visibleRecords {
+func (v fetchVisibility) selectVisible(data []byte, from wal.Sequence, limit int) visibleRecords {
 	s := visibleRecords{first: from, next: from}
 	var rec wal.Record
 	for end, adjacent := v.lastReadable(), false; len(data) > 0; {

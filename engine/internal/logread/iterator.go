@@ -56,12 +56,12 @@ type Options struct {
 //
 // An Iterator holds at most one chunk and one read. It must be closed, and must not be copied once it is used.
 type Iterator struct {
-	part    *Partition
-	store   *Store
-	opts    Options
-	tailPos tailPosition
-	buf     recordBuffer
-	pending *pendingRead
+	part         *Partition
+	store        *Store
+	opts         Options
+	tailPos      tailPosition
+	buf          recordBuffer
+	readInFlight *pendingRead
 	// awaitingAbortedRangesAt is the latest sequence for which Next returned NeedsLoad because the ranges of aborted
 	// transactions were not loaded.
 	awaitingAbortedRangesAt wal.Sequence
@@ -172,7 +172,7 @@ func (it *Iterator) AwaitsAbortedRanges(seq wal.Sequence) bool {
 }
 
 // Loading reports whether a read is in flight.
-func (it *Iterator) Loading() bool { return it.pending != nil }
+func (it *Iterator) Loading() bool { return it.readInFlight != nil }
 
 // Load reads the records or aborted ranges that are missing at req.From, and calls `then` in a later turn. After an
 // error it may be called again.
@@ -188,7 +188,7 @@ func (it *Iterator) Load(req wal.ReadRequest, then func(Outcome)) {
 func (it *Iterator) loadRecords(req wal.ReadRequest, then func(Outcome)) {
 	it.buf.release()
 	it.setPending(it.store.startRead(it.part, req, it.opts, it.opts.OnlyDelayed, func(o Outcome) {
-		it.pending = nil
+		it.readInFlight = nil
 		if o.Chunk != nil {
 			it.buf.holdChunk(&o)
 		}
@@ -207,24 +207,24 @@ func (it *Iterator) loadAbortedRanges(seq wal.Sequence, then func(Outcome)) {
 			// retention may have removed seq during the read.
 			err = nil
 		}
-		if it.pending == r {
-			it.pending = nil
-			then(Outcome{From: seq, Next: seq, Err: err, LoadedAbortedRanges: true, startMoved: p.First != r.firstWhenStarted})
+		if it.readInFlight == r {
+			it.readInFlight = nil
+			then(Outcome{From: seq, Next: seq, Err: err, LoadedAbortedRanges: true, partitionFirstChanged: p.First != r.firstWhenStarted})
 		}
 	})
 }
 
 func (it *Iterator) setPending(r *pendingRead) {
-	if it.pending != nil {
+	if it.readInFlight != nil {
 		panic("logread: an iterator has two reads in flight")
 	}
-	it.pending = r
+	it.readInFlight = r
 }
 
 // Close releases the iterator's memory, and cancels the callback of its read. The iterator may be used again.
 func (it *Iterator) Close() {
 	it.buf.release()
-	if it.pending != nil {
-		it.pending.onDone, it.pending = nil, nil
+	if it.readInFlight != nil {
+		it.readInFlight.onDone, it.readInFlight = nil, nil
 	}
 }

@@ -168,14 +168,14 @@ func (x *Prefetcher) startRead(seq wal.Sequence, into *recordBuffer, size int) {
 		x.onLoadedFunc = x.onLoaded
 	}
 	x.iter.setPending(s.startRead(x.iter.part, req, x.iter.opts, true, x.onLoadedFunc))
-	x.readTarget, x.iter.pending.reservedBytes = into, reserved
+	x.readTarget, x.iter.readInFlight.reservedBytes = into, reserved
 	s.prefetchedBytes += reserved
 	x.release(into)
 }
 
 func (x *Prefetcher) onLoaded(o Outcome) {
 	p, ahead := x.iter.part, x.readTarget == &x.aheadBuf
-	switch x.iter.pending = nil; {
+	switch x.iter.readInFlight = nil; {
 	case o.File != nil:
 		if !ahead {
 			x.Files.ReleaseAll()

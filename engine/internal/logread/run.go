@@ -24,7 +24,7 @@ type Hit struct {
 	Size  int
 	Owner Owner
 
-	position *recordMark // the reader's cached position, which Advance updates
+	position *recordPosition // the reader's cached position, which Advance updates
 }
 
 // Advance moves to the next record in Data and reports whether there is one.
@@ -32,7 +32,7 @@ func (h *Hit) Advance() bool {
 	if len(h.Data) == h.Size {
 		return false
 	}
-	*h.position = recordMark{h.position.offset + h.Size, h.Record.Last() + 1}
+	*h.position = recordPosition{h.position.offset + h.Size, h.Record.Last() + 1}
 	h.Data = h.Data[h.Size:]
 	h.Size = wal.PeekRecord(h.Data, &h.Record)
 	return true
@@ -54,13 +54,13 @@ type recordRun struct {
 	first, last wal.Sequence
 	// sparseIndex has the position of one record in every recordsPerIndexEntry. Each lookup extends it up to the record
 	// that it looks for. Sequential reads do not need it, but retries do.
-	marks []recordMark
+	sparseIndex []recordPosition
 }
 
-const recordsPerMark = 64
+const recordsPerIndexEntry = 64
 
 // recordPosition is the byte offset at which a record begins in a recordRun, and the sequence that it begins with.
-type recordMark struct {
+type recordPosition struct {
 	offset int
 	seq    wal.Sequence
 }
@@ -71,14 +71,14 @@ func (r *recordRun) has(seq wal.Sequence) bool {
 
 // find looks up seq, which must be in the run. The parameter `at` is the reader's last position. find tries the record
 // there and the next one first, and then sets `at` to the record that it found.
-func (r *recordRun) find(at *recordMark, seq wal.Sequence, hit *Hit) {
+func (r *recordRun) find(at *recordPosition, seq wal.Sequence, hit *Hit) {
 	if at.seq != 0 && at.seq <= seq {
 		r.decodeAt(at, hit)
 		if hit.Record.Last() >= seq || (hit.Advance() && hit.Record.Last() >= seq) {
 			return
 		}
 	}
-	*at = r.markBefore(seq)
+	*at = r.positionBefore(seq)
 	for r.decodeAt(at, hit); hit.Record.Last() < seq; {
 		if !hit.Advance() {
 			panic("logread: a run ends before its last sequence")
@@ -86,20 +86,20 @@ func (r *recordRun) find(at *recordMark, seq wal.Sequence, hit *Hit) {
 	}
 }
 
-func (r *recordRun) decodeAt(at *recordMark, hit *Hit) {
+func (r *recordRun) decodeAt(at *recordPosition, hit *Hit) {
 	hit.Data, hit.Owner, hit.position = r.data[at.offset:], r.owner, at
 	hit.Size = wal.PeekRecord(hit.Data, &hit.Record)
 }
 
 // positionBefore returns a position from which to scan for seq. It is fewer than recordsPerIndexEntry records before
 // the record that holds seq.
-func (r *recordRun) markBefore(seq wal.Sequence) recordMark {
-	m := recordMark{0, r.first}
-	i := sort.Search(len(r.marks), func(i int) bool { return r.marks[i].seq > seq })
+func (r *recordRun) positionBefore(seq wal.Sequence) recordPosition {
+	m := recordPosition{0, r.first}
+	i := sort.Search(len(r.sparseIndex), func(i int) bool { return r.sparseIndex[i].seq > seq })
 	if i > 0 {
-		m = r.marks[i-1]
+		m = r.sparseIndex[i-1]
 	}
-	if i < len(r.marks) {
+	if i < len(r.sparseIndex) {
 		return m
 	}
 	var rec wal.Record
@@ -108,8 +108,8 @@ func (r *recordRun) markBefore(seq wal.Sequence) recordMark {
 		if rec.Last() >= seq {
 			break
 		}
-		if m = (recordMark{m.offset + n, rec.Last() + 1}); walked%recordsPerMark == 0 {
-			r.marks = append(r.marks, m)
+		if m = (recordPosition{m.offset + n, rec.Last() + 1}); walked%recordsPerIndexEntry == 0 {
+			r.sparseIndex = append(r.sparseIndex, m)
 		}
 	}
 	return m
@@ -120,7 +120,7 @@ func (r *recordRun) markBefore(seq wal.Sequence) recordMark {
 type recordBuffer struct {
 	chunk *wal.Chunk // nil unless the records were read from disk
 	recordRun
-	position   recordMark
+	position   recordPosition
 	memoryRef  interface{ Release() }
 	fromParcel bool
 }

@@ -34,7 +34,7 @@ func TestRun_FindsEveryMessage(t *testing.T) {
 				offsets = append(offsets, off)
 			}
 		}
-		var at recordMark
+		var at recordPosition
 		var hit Hit
 		for range 200 {
 			i := rng.IntN(len(offsets))
@@ -43,9 +43,9 @@ func TestRun_FindsEveryMessage(t *testing.T) {
 				t.Fatalf("message %d is at %d, found at %d", i+1, offsets[i], len(r.data)-len(hit.Data))
 			}
 		}
-		r.markBefore(r.last)
-		if len(r.marks) != (records-1)/recordsPerMark {
-			t.Fatalf("%d marks for %d records", len(r.marks), records)
+		r.positionBefore(r.last)
+		if len(r.sparseIndex) != (records-1)/recordsPerIndexEntry {
+			t.Fatalf("%d marks for %d records", len(r.sparseIndex), records)
 		}
 	}
 }

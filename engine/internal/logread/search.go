@@ -87,7 +87,7 @@ func (x *Searcher) Start(s *Search) {
 	switch s.searcher, s.iter = x, x.Store.Iterator(s.Partition, Options{}); {
 	case len(x.running) < maxRunningSearches:
 		x.running = append(x.running, s)
-		s.begin()
+		s.seekStartAndSearch()
 	case x.waiting.Len() < maxWaitingSearches:
 		x.waiting.Push(s)
 	default:
@@ -113,7 +113,7 @@ func (s *Search) finish(err error) {
 	if x.waiting.Len() > 0 {
 		next := x.waiting.Pop()
 		x.running = append(x.running, next)
-		next.yield(next.begin)
+		next.yield(next.seekStartAndSearch)
 	} else if len(x.running) == 0 {
 		x.decompressBuf = nil
 	}
@@ -141,10 +141,10 @@ func (s *Search) afterRead(then func(Outcome)) func(Outcome) {
 		case o.Err != nil && !o.noRecords:
 			s.finish(o.Err)
 		case o.LoadedAbortedRanges:
-			s.step()
-		case o.startMoved && s.Partition.Survivors != nil:
+			s.continueSearch()
+		case o.partitionFirstChanged && s.Partition.Survivors != nil:
 			s.iter.Close()
-			s.begin()
+			s.seekStartAndSearch()
 		default:
 			then(o)
 		}
@@ -153,11 +153,11 @@ func (s *Search) afterRead(then func(Outcome)) func(Outcome) {
 
 // seekStartAndSearch starts the search. If SinceMs is set, it first advances From to the first message stored at or
 // after that time.
-func (s *Search) begin() {
+func (s *Search) seekStartAndSearch() {
 	p := s.Partition
 	s.From = p.NextStored(s.From)
 	if s.SinceMs == 0 || s.Complete() {
-		s.step()
+		s.continueSearch()
 		return
 	}
 	// Look in the tail before the read starts. A record that is not in a segment yet would be missed by the read, and
@@ -172,24 +172,24 @@ func (s *Search) begin() {
 			first = max(first, p.First)
 		}
 		s.From, s.HasOlderMessages = max(s.From, first), first > p.OldestReadable()
-		s.step()
+		s.continueSearch()
 	}))
 }
 
 // continueSearch continues the search until it ends, needs a read, or has used up its turn.
-func (s *Search) step() {
+func (s *Search) continueSearch() {
 	p, budget := s.Partition, s.BytesLeft
 	for {
 		s.skipExcluded()
 		switch {
-		case p.dropped:
+		case p.topicDeleted:
 			s.finish(ErrTopicGone)
 			return
 		case s.Complete() || s.BytesLeft <= 0:
 			s.finish(nil)
 			return
 		case budget-s.BytesLeft >= searchBytesPerTurn:
-			s.yield(s.step)
+			s.yield(s.continueSearch)
 			return
 		case s.KeyLookup != nil && s.From >= max(s.scanTo, p.First):
 			// Messages before p.First are in parcels, which have no key index.
@@ -206,7 +206,7 @@ func (s *Search) step() {
 			s.finish(ErrNotReadable)
 			return
 		case NeedsLoad:
-			s.load()
+			s.loadNextRecords()
 			return
 		case Aborted:
 			s.spendBudget(s.hit.Size)
@@ -242,11 +242,11 @@ func (s *Search) queryIndex() {
 		if q.Past {
 			s.To = min(s.To, q.Next-1)
 		}
-		s.step()
+		s.continueSearch()
 	}))
 }
 
-func (s *Search) load() {
+func (s *Search) loadNextRecords() {
 	req := wal.ReadRequest{From: s.From}
 	if s.From < s.indexedTo || s.From == s.To {
 		req.MaxBytes = pointReadBytes
@@ -260,7 +260,7 @@ func (s *Search) load() {
 		if req.MaxBytes != 0 {
 			s.BytesLeft = max(s.BytesLeft-pointReadCostBytes, 1) // leave enough to examine what was read
 		}
-		s.step()
+		s.continueSearch()
 	}))
 }
 

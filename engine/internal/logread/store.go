@@ -86,10 +86,10 @@ type Outcome struct {
 	// longer be recognized.
 	TrimmedDuringRead bool
 
-	startMoved   bool // Partition.First has changed during the read
-	noRecords    bool // the segments have nothing from From on
-	fromParcel   bool // Chunk comes from a parcel
-	compactedGap bool // if Next is after From, compaction has removed the messages in between
+	partitionFirstChanged bool // Partition.First has changed during the read
+	noRecords             bool // the segments have nothing from From on
+	fromParcel            bool // Chunk comes from a parcel
+	compactedGap          bool // if Next is after From, compaction has removed the messages in between
 }
 
 // FirstRecordChunk returns a chunk that begins with the first record of o. The caller must not release it.
@@ -195,7 +195,7 @@ func (s *Store) FinishRead(req *wal.ReadRequest) {
 func (r *pendingRead) outcome(x *batchSplitter) Outcome {
 	p, req, chunk := r.part, &r.req, r.req.Chunk
 	o := Outcome{From: r.from, Next: r.from, Oldest: req.Oldest, Err: req.Err,
-		startMoved: p.First != r.firstWhenStarted}
+		partitionFirstChanged: p.First != r.firstWhenStarted}
 	if o.Err == nil && r.includeDelayed {
 		chunk, o.Err = r.unpackDelayed()
 	}

@@ -35,16 +35,18 @@ type Partition struct {
 	// HoldsParcels is set if the partition's own records are parcels.
 	HoldsParcels bool
 
-	tailRuns container.Deque[recordRun] // the records in memory, without gaps up to Last
-	fetches  []*fetch
-	dropped  bool
+	tailRuns     container.Deque[recordRun] // the records in memory, without gaps up to Last
+	fetches      []*fetch
+	topicDeleted bool
 }
 
 // MarkTopicDeleted marks the partition's topic as deleted. Its rounds stay in the tail until they are evicted as usual.
-func (p *Partition) MarkTopicDeleted() { p.tailRuns, p.dropped = container.Deque[recordRun]{}, true }
+func (p *Partition) MarkTopicDeleted() {
+	p.tailRuns, p.topicDeleted = container.Deque[recordRun]{}, true
+}
 
 // IsTopicDeleted reports whether the topic was deleted.
-func (p *Partition) IsTopicDeleted() bool { return p.dropped }
+func (p *Partition) IsTopicDeleted() bool { return p.topicDeleted }
 
 // InTail reports whether a message is in memory.
 func (p *Partition) InTail(seq wal.Sequence) bool {
@@ -60,12 +62,12 @@ func (p *Partition) servesFromTail(seq wal.Sequence) bool {
 // tailPosition remembers where a reader last was in the tail, which speeds up its next lookup. The zero value is valid.
 type tailPosition struct {
 	runNumber uint64
-	mark      recordMark
+	inRun     recordPosition
 }
 
 // findInTail looks up a message that is in the tail.
 func (p *Partition) findInTail(pos *tailPosition, seq wal.Sequence, hit *Hit) {
-	p.seekRun(pos, seq).find(&pos.mark, seq, hit)
+	p.seekRun(pos, seq).find(&pos.inRun, seq, hit)
 }
 
 // seekRun returns the recordRun of the tail that holds seq, and moves pos to it.
@@ -138,8 +140,8 @@ func (t *Tail) Add(p *Partition, r *wal.Round, e *wal.Entry, from wal.Sequence) 
 	added := recordRun{owner: r, data: r.Data(e), first: e.First, last: e.Last()}
 	if e.First < from {
 		var hit Hit
-		added.find(new(recordMark), from, &hit)
-		added.data, added.first, added.marks = hit.Data, hit.Record.Sequence, nil
+		added.find(new(recordPosition), from, &hit)
+		added.data, added.first, added.sparseIndex = hit.Data, hit.Record.Sequence, nil
 	}
 	if t.rounds.Len() == 0 || t.rounds.Back().round != r {
 		r.Retain()
@@ -175,7 +177,7 @@ func (t *Tail) Close() {
 func (t *Tail) releaseOldestRound() {
 	oldest := t.rounds.Pop()
 	for range oldest.runCount {
-		if p := t.runPartitions.Pop(); !p.dropped {
+		if p := t.runPartitions.Pop(); !p.topicDeleted {
 			p.tailRuns.Pop()
 		}
 	}

@@ -17,7 +17,7 @@ func (f *fetch) isReady() bool {
 	if f.readRequest.From <= f.lastReadable() {
 		return true
 	}
-	return f.knownBounds != nil && (f.part.dropped || *f.knownBounds != f.bounds())
+	return f.knownBounds != nil && (f.part.topicDeleted || *f.knownBounds != f.bounds())
 }
 
 func (f *fetch) bounds() Bounds {

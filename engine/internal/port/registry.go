@@ -47,7 +47,7 @@ type Registry struct {
 	quarantineReason string
 	lastTopicID      uint16 // the highest id that a topic has had
 	featureLevel     uint16
-	origin           [16]byte
+	originClusterID  [16]byte
 	// routes is a pointer so that Registry stays comparable. It is nil until the metadata is loaded.
 	routes     *metadata.RouteTable
 	routeOwner metadata.RouteOwner
@@ -79,7 +79,7 @@ func (r *Registry) FeatureLevel() uint16 { return max(r.featureLevel, 1) }
 
 // Origin returns the id of the cluster that first held the data, if the data was moved here by restoring a final
 // backup. Otherwise it returns zero.
-func (r *Registry) Origin() [16]byte { return r.origin }
+func (r *Registry) Origin() [16]byte { return r.originClusterID }
 
 // Topic finds a topic by its id.
 func (r *Registry) Topic(id uint16) (*Topic, bool) {

@@ -48,7 +48,7 @@ var requestRoutes = [256]requestRoute{
 	protocol.OpNack:       {owner: OwnerLoop, topicOffset: 2, partitionOffset: 4},
 	protocol.OpAckRanges:  {owner: OwnerLoop, topicOffset: 4, partitionOffset: 6},
 	protocol.OpPrefetched: {owner: OwnerLoop, topicOffset: 4, partitionOffset: 6},
-	protocol.OpFetch:      {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12, followerMayServe: acceptsFollower},
+	protocol.OpFetch:      {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12, followerMayServe: fetchAcceptsFollower},
 	protocol.OpQuery:      {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12, followerMayServe: matchAnyPayload},
 	protocol.OpTxPrepare:  {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12},
 	protocol.OpTxEnd:      {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12},
@@ -59,7 +59,7 @@ var requestRoutes = [256]requestRoute{
 	protocol.OpPull:       {owner: OwnerLoop},
 	protocol.OpTxListen:   {owner: OwnerPausedLoop},
 	protocol.OpTxList:     {owner: OwnerPausedLoop},
-	protocol.OpDeclare:    {owner: OwnerCoordinator, mayBeOvertaken: isLookup, followerMayServe: isLocate},
+	protocol.OpDeclare:    {owner: OwnerCoordinator, mayBeOvertaken: isLookupDeclare, followerMayServe: isLocateDeclare},
 	protocol.OpSub:        {owner: OwnerCoordinator, followerMayServe: isFollowerSub},
 	protocol.OpHeartbeat:  {owner: OwnerCoordinator, mayBeOvertaken: isActiveHeartbeat},
 	protocol.OpControlAck: {owner: OwnerCoordinator},
@@ -105,17 +105,17 @@ func (l Layout) LoopOf(c Client, op protocol.Op, payload []byte) int {
 
 func matchAnyPayload([]byte) bool { return true }
 
-func acceptsFollower(payload []byte) bool {
+func fetchAcceptsFollower(payload []byte) bool {
 	var m protocol.Fetch
 	return m.Decode(payload) == nil && m.Accept != protocol.NodeLeading
 }
 
-func isLookup(payload []byte) bool {
+func isLookupDeclare(payload []byte) bool {
 	var m protocol.Declare
 	return m.Decode(payload) == nil && m.Flags&(protocol.DeclareFlagLookup|protocol.DeclareFlagLocate) != 0
 }
 
-func isLocate(payload []byte) bool {
+func isLocateDeclare(payload []byte) bool {
 	var m protocol.Declare
 	return m.Decode(payload) == nil && m.Flags == protocol.DeclareFlagLocate
 }

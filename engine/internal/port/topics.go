@@ -42,7 +42,7 @@ func (x *Topics) Quarantine(reason string) { x.current.Store(&Registry{quarantin
 // Load replaces the registry with one that is built from meta.
 func (x *Topics) Load(meta *metadata.State) {
 	r := &Registry{
-		lastTopicID: meta.LastTopic(), featureLevel: meta.FeatureLevel(), origin: meta.Origin(),
+		lastTopicID: meta.LastTopic(), featureLevel: meta.FeatureLevel(), originClusterID: meta.Origin(),
 		routes: new(meta.Routes()), routeOwner: meta.RouteOwner(), kafkaHome: meta.KafkaHome(),
 	}
 	for _, t := range meta.Topics() {

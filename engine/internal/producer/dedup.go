@@ -56,7 +56,7 @@ type Window struct {
 	// entries of runs instead of messages.
 	sendsBatches bool
 	// lastSnapshotProducerSeq is the highest producer_seq that came from a snapshot.
-	lastRestoredProducerSeq uint64
+	lastSnapshotProducerSeq uint64
 	// previousEpochRuns has the committed runs of the producer's previous epoch. They are kept until the current epoch
 	// has a committed batch, because the current epoch may be rolled back until then.
 	previousEpochRuns []sequenceRun
@@ -137,7 +137,7 @@ func (d *Dedup) CheckBatch(hint *Window, key Key, pseq, count uint64) (*Window, 
 		}
 		return nil, Gap, 0
 	}
-	v, seq := w.check(pseq, pseq+count-1)
+	v, seq := w.classifyRange(pseq, pseq+count-1)
 	return w, v, seq
 }
 
@@ -153,7 +153,7 @@ func (d *Dedup) findAndMarkUsed(hint *Window, key Key) *Window {
 	return w
 }
 
-func (w *Window) check(first, last uint64) (Verdict, wal.Sequence) {
+func (w *Window) classifyRange(first, last uint64) (Verdict, wal.Sequence) {
 	switch {
 	case first == w.lastProducerSeq+1:
 		return Accept, 0
@@ -413,7 +413,7 @@ func (d *Dedup) LoadSnapshot(b []byte) error {
 		for _, r := range s.Runs {
 			w.runs = append(w.runs,
 				sequenceRun{producerSeq: r.ProducerSeq, seq: wal.Sequence(r.Sequence), count: r.Count})
-			w.lastProducerSeq, w.lastRestoredProducerSeq = r.Last(), r.Last()
+			w.lastProducerSeq, w.lastSnapshotProducerSeq = r.Last(), r.Last()
 			d.usedBytes += bytesPerRun
 		}
 		if d.usedBytes > d.limitBytes {

@@ -75,7 +75,7 @@ func (w *Window) ChecksForDuplicate(pseq uint64) Doubt {
 	for _, r := range w.recentRuns() {
 		switch {
 		case r.lastProducerSeq() < pseq:
-		case w.mayHoldSeveralBatches(r), r.producerSeq == pseq && r.producerSeq < w.lastRestoredProducerSeq:
+		case w.mayHoldSeveralBatches(r), r.producerSeq == pseq && r.producerSeq < w.lastSnapshotProducerSeq:
 			doubt.Spans = append(doubt.Spans, Span{uint64(r.seq), uint64(r.seq) + r.count - 1})
 		default:
 			doubt.Batches--
@@ -90,7 +90,7 @@ func (w *Window) recentRuns() []sequenceRun { return w.runs[max(len(w.runs)-kafk
 // from a snapshot, for two reasons. Earlier releases merged all adjacent batches. Also, a snapshot omits uncommitted
 // runs, so older runs, which may be merged, become the recent ones again.
 func (w *Window) mayHoldSeveralBatches(r sequenceRun) bool {
-	return r.producerSeq <= w.lastRestoredProducerSeq && r.count > 1
+	return r.producerSeq <= w.lastSnapshotProducerSeq && r.count > 1
 }
 
 // needsRunPerBatch reports whether the producer may be a Kafka producer, whose recent batches each need their own entry

@@ -23,9 +23,9 @@ const (
 // goroutine may use it.
 type queueUsage struct {
 	// totalBytes counts a batch until its last request is handled, because its memory is held until then.
-	totalBytes   atomic.Int64
-	activeTopics atomic.Int64 // number of topics that have queued publishes
-	topicBytes   [1 << 16]atomic.Int32
+	totalBytes       atomic.Int64
+	queuedTopicCount atomic.Int64 // number of topics that have queued publishes
+	topicBytes       [1 << 16]atomic.Int32
 }
 
 // admits reports whether a topic may queue a publish of size bytes.
@@ -36,7 +36,7 @@ func (u *queueUsage) admits(topic uint16, size int) bool {
 	}
 	held := int64(u.topicBytes[topic].Load())
 	switch {
-	case held*u.activeTopics.Load() > maxQueuedBytes:
+	case held*u.queuedTopicCount.Load() > maxQueuedBytes:
 		return false
 	case held+int64(size) <= maxLightTopicBytes:
 		return total <= maxQueuedBytesForLightTopics
@@ -49,14 +49,14 @@ func (u *queueUsage) addBatch(b *pubBatch) {
 	u.totalBytes.Add(b.queuedBytes)
 	for i := range b.spans {
 		if span := &b.spans[i]; u.topicBytes[span.topic].Add(span.queuedBytes) == span.queuedBytes {
-			u.activeTopics.Add(1)
+			u.queuedTopicCount.Add(1)
 		}
 	}
 }
 
-func (u *queueUsage) removeSpan(span *topicSpan) {
+func (u *queueUsage) removeSpan(span *topicRequestSpan) {
 	if u.topicBytes[span.topic].Add(-span.queuedBytes) == 0 {
-		u.activeTopics.Add(-1)
+		u.queuedTopicCount.Add(-1)
 	}
 }
 

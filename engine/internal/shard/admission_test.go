@@ -10,12 +10,12 @@ func TestQueueUsage_RefusesTheLargestHoldersAndStaysBounded(t *testing.T) {
 	} {
 		u := new(queueUsage)
 		b := new(pubBatch)
-		var spans []topicSpan
+		var spans []topicRequestSpan
 		for admitted := true; admitted; {
 			admitted = false
 			for topic := range uint16(c.topics) {
 				if u.admits(topic, c.size) {
-					b.spans, b.queuedBytes = []topicSpan{{topic: topic, queuedBytes: int32(c.size)}}, int64(c.size)
+					b.spans, b.queuedBytes = []topicRequestSpan{{topic: topic, queuedBytes: int32(c.size)}}, int64(c.size)
 					u.addBatch(b)
 					spans, admitted = append(spans, b.spans[0]), true
 				}
@@ -34,8 +34,8 @@ func TestQueueUsage_RefusesTheLargestHoldersAndStaysBounded(t *testing.T) {
 			u.removeSpan(&spans[i])
 			u.removeBatch(b)
 		}
-		if u.totalBytes.Load() != 0 || u.activeTopics.Load() != 0 {
-			t.Errorf("%+v: %d bytes of %d topics remain", c, u.totalBytes.Load(), u.activeTopics.Load())
+		if u.totalBytes.Load() != 0 || u.queuedTopicCount.Load() != 0 {
+			t.Errorf("%+v: %d bytes of %d topics remain", c, u.totalBytes.Load(), u.queuedTopicCount.Load())
 		}
 	}
 }
@@ -45,7 +45,7 @@ func TestQueueUsage_BoundsLightTopicsToo(t *testing.T) {
 	u := new(queueUsage)
 	for topic := range uint16(10_000) {
 		if u.admits(topic, maxLightTopicBytes) {
-			u.addBatch(&pubBatch{spans: []topicSpan{{topic: topic, queuedBytes: maxLightTopicBytes}}, queuedBytes: maxLightTopicBytes})
+			u.addBatch(&pubBatch{spans: []topicRequestSpan{{topic: topic, queuedBytes: maxLightTopicBytes}}, queuedBytes: maxLightTopicBytes})
 		}
 	}
 	if total := u.totalBytes.Load(); total > maxQueuedBytesForLightTopics+maxLightTopicBytes {

@@ -8,12 +8,12 @@ import (
 // publishBacklog holds the publishes that have left a shard's inbox, and appends them in the order that its queue
 // chooses.
 type publishBacklog struct {
-	*fairqueue.Queue[*topicSpan]
+	*fairqueue.Queue[*topicRequestSpan]
 	shard *Shard
 }
 
 func (q *publishBacklog) addBatch(b *pubBatch) {
-	b.unfinishedSpans = len(b.spans)
+	b.unfinishedSpanCount = len(b.spans)
 	for i := range b.spans {
 		span := &b.spans[i]
 		q.Push(b.readAt, span.topic, span, int(span.queuedBytes))
@@ -22,7 +22,7 @@ func (q *publishBacklog) addBatch(b *pubBatch) {
 
 // appendOverdueSpan appends the publishes that were too large for the space left in an earlier round, if there are any.
 // It is called while the round being filled is still empty, so that a large publish cannot starve.
-func (q *publishBacklog) appendOverdue() {
+func (q *publishBacklog) appendOverdueSpan() {
 	if span := q.NextOverdue(); span != nil && q.shard.publishRefusal() == nil {
 		q.appendSpan(*span, q.shard.spaceRefusal())
 		q.noteAppendedSince(0)
@@ -82,7 +82,7 @@ func (q *publishBacklog) noteAppendedSince(before int) {
 // appendSpan appends the publishes in span, which must be the item that the queue has just returned. It returns false
 // if one of the requests has to wait. If the parameter full is not nil, the disk is nearly full, and new messages are
 // refused with that error.
-func (q *publishBacklog) appendSpan(span *topicSpan, full *port.Refusal) bool {
+func (q *publishBacklog) appendSpan(span *topicRequestSpan, full *port.Refusal) bool {
 	for b := span.batch; span.nextRequest < span.endRequest; span.nextRequest++ {
 		if !q.shard.publish(b, &b.requests[span.nextRequest], full) {
 			return false
@@ -113,12 +113,12 @@ func (q *publishBacklog) refuseAll(f *port.Refusal) {
 
 // finishSpan removes span from the queue once all its requests are handled. If they were the last requests of their
 // batch, it recycles the batch.
-func (q *publishBacklog) finishSpan(span *topicSpan) {
+func (q *publishBacklog) finishSpan(span *topicRequestSpan) {
 	s, b := q.shard, span.batch
 	q.Pop()
 	s.queueUsage.removeSpan(span)
-	b.unfinishedSpans--
-	if b.unfinishedSpans > 0 {
+	b.unfinishedSpanCount--
+	if b.unfinishedSpanCount > 0 {
 		return
 	}
 	if s.repl != nil {

@@ -43,7 +43,7 @@ func (s *Shard) SnapshotProducers(ends map[wal.StreamID]wal.Sequence, mutationID
 // trims and topic deletions.
 func (set Set) AddTrimHolds(delta int) {
 	for _, s := range set {
-		s.store.post(func() { s.store.heldTrims.activeBackups += delta })
+		s.store.post(func() { s.store.heldTrims.activeBackupCount += delta })
 	}
 }
 

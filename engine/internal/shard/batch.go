@@ -120,7 +120,7 @@ func (s *Shard) SubmitBatch(b *Batch) (inline bool) {
 	pubs.readAt = read
 	s.queueUsage.addBatch(pubs)
 	small := len(pubs.requests) <= maxInlineRequests && pubs.queuedBytes <= maxInlineBytes
-	ok, inline := s.queueForInlineTurn(message{kind: msgPublish, batch: pubs}, small)
+	ok, inline := s.queueForInlineTurn(inboxMessage{kind: msgPublish, batch: pubs}, small)
 	if !ok {
 		s.refuseBatch(pubs, protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
 	}
@@ -199,18 +199,18 @@ type zeroCopyPublish struct {
 // pubBatch carries the publishes of one socket read to one shard, so that they share one lock acquisition and one
 // wake-up.
 type pubBatch struct {
-	requests          []pubRequest
-	data              []byte
-	zeroCopyPublishes []zeroCopyPublish
-	queuedBytes       int64         // keys and values, plus requestOverheadBytes for each request
-	readAt            time.Duration // when the oldest publish was read from its socket
-	spans             []topicSpan
-	unfinishedSpans   int
+	requests            []pubRequest
+	data                []byte
+	zeroCopyPublishes   []zeroCopyPublish
+	queuedBytes         int64         // keys and values, plus requestOverheadBytes for each request
+	readAt              time.Duration // when the oldest publish was read from its socket
+	spans               []topicRequestSpan
+	unfinishedSpanCount int
 }
 
 // topicRequestSpan is a series of consecutive requests in a batch that all go to one topic. It is the unit that the
 // backlog schedules.
-type topicSpan struct {
+type topicRequestSpan struct {
 	batch *pubBatch
 	// batch.requests[nextRequest:endRequest] are the span's requests that are not handled yet.
 	nextRequest, endRequest int32
@@ -224,7 +224,7 @@ type topicSpan struct {
 func (b *pubBatch) add(r *pubRequest, size, lightBytes int) {
 	last := len(b.spans) - 1
 	if last < 0 || b.spans[last].topic != r.topic || max(int(b.spans[last].queuedBytes), size) > lightBytes {
-		b.spans = append(b.spans, topicSpan{batch: b, nextRequest: int32(len(b.requests)), topic: r.topic})
+		b.spans = append(b.spans, topicRequestSpan{batch: b, nextRequest: int32(len(b.requests)), topic: r.topic})
 		last++
 	}
 	b.requests = append(b.requests, *r)

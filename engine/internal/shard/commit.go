@@ -40,7 +40,7 @@ type pendingRound struct {
 // of the rounds that were received from the leader.
 func (s *Shard) submitRounds() {
 	if s.repl != nil {
-		s.repl.turn()
+		s.repl.sealOrAppendRounds()
 		return
 	}
 	if records, _ := s.journal.Gathered(); records > 0 && s.journal.CanSeal() && !s.maybeHoldRound(records) {
@@ -53,7 +53,7 @@ func (s *Shard) submitRounds() {
 func (s *Shard) maybeHoldRound(records int) bool {
 	h := &s.gatheringHold
 	began := !h.holding
-	h.holding = h.deferrableRecords == records && len(s.gatheringRound.responses) == 0 && !s.mustPoll() &&
+	h.holding = h.deferrableRecordCount == records && len(s.gatheringRound.responses) == 0 && !s.mustPoll() &&
 		h.expectsPublish(s.cfg.Now())
 	if h.holding && began && s.stats.HeldRounds.Add(1) == 1 {
 		s.log.Debug("ACKs have begun to share the flushes of publishes", logevent.RoundHeld.Attr())
@@ -64,7 +64,7 @@ func (s *Shard) maybeHoldRound(records int) bool {
 // submitNextRoundIfLarge starts the write of the round being filled, if that round is large. It is called when the
 // previous round is flushed, before that round's responses are sent. Otherwise the disk would be idle for a sixth of
 // the time under load. A small round is not submitted here, because its synchronous write would delay those responses.
-func (s *Shard) submitNextIfLarge() {
+func (s *Shard) submitNextRoundIfLarge() {
 	if _, bytes := s.journal.Gathered(); bytes > wal.DefaultInlineRoundBytes {
 		s.submitRounds()
 		s.disk.Flush()
@@ -105,7 +105,7 @@ func (s *Shard) requestSpaceOrMemory(err error) {
 		s.store.requestWriteback()
 		s.coord.FreeMemory(s.id)
 		if s.repl != nil {
-			s.repl.freeMemory()
+			s.repl.shrinkHistory()
 		}
 	}
 }
@@ -154,7 +154,7 @@ func (s *Shard) onRoundFlushed(r *wal.Round, err error) {
 	}
 	s.publishTimer.onFlushed(&pending.times)
 	s.publishTimer.onCommitted(&pending.times)
-	s.submitNextIfLarge()
+	s.submitNextRoundIfLarge()
 	s.commit(r, &pending)
 }
 
@@ -323,7 +323,7 @@ func (s *Shard) deliverOKResponses() {
 		return
 	}
 	r.client.CompleteRun(r.firstRequestID, r.frames, len(r.frames)/int(r.endRequestID-r.firstRequestID))
-	s.markForFlush(r.client)
+	s.markClientForFlush(r.client)
 	r.client, r.frames = nil, r.frames[:0]
 }
 
@@ -338,7 +338,7 @@ func reportedDurability(asked protocol.Durability) protocol.Durability {
 
 // markClientForFlush adds a client to the list that flushClients flushes. It avoids a duplicate entry only if the
 // client is the last one in the list, which is the common case.
-func (s *Shard) markForFlush(c port.Client) {
+func (s *Shard) markClientForFlush(c port.Client) {
 	if n := len(s.clientsToFlush); n > 0 && s.clientsToFlush[n-1] == c {
 		return
 	}
@@ -398,7 +398,7 @@ func (s *Shard) refuseResponses(pending *pendingRound, f *port.Refusal) {
 		for j := uint32(0); j < a.requestCount; j++ {
 			a.client.Complete(a.firstRequestID+uint64(j), s.scratchFrame)
 		}
-		s.markForFlush(a.client)
+		s.markClientForFlush(a.client)
 	}
 	clear(pending.responses)
 	pending.responses = pending.responses[:0]

@@ -54,8 +54,8 @@ func (c *writeContention) recordWrite(shard int, began, ended time.Duration, inl
 const (
 	// After waitsToSuspendInline consecutive inline writes that had to wait, a follower writes on the shard's thread.
 	// It returns to inline writes after writesToResumeInline consecutive writes that each held only one round.
-	writesToEnterBacklog = 8
-	writesToExitBacklog  = 32
+	waitsToSuspendInline = 8
+	writesToResumeInline = 32
 )
 
 // followerBacklogDetector detects that a follower writes more slowly than its leader. When turns run inline, each round
@@ -72,8 +72,8 @@ func (b *followerBacklogDetector) addInlineWrite(waited bool) {
 	b.consecutiveWaitedWrites++
 	if !waited {
 		b.consecutiveWaitedWrites = 0
-	} else if b.consecutiveWaitedWrites == writesToEnterBacklog {
-		b.consecutiveWaitedWrites, b.writesUntilInline = 0, writesToExitBacklog
+	} else if b.consecutiveWaitedWrites == waitsToSuspendInline {
+		b.consecutiveWaitedWrites, b.writesUntilInline = 0, writesToResumeInline
 	}
 }
 
@@ -83,7 +83,7 @@ func (b *followerBacklogDetector) addShardThreadWrite(several bool) {
 	switch {
 	case b.writesUntilInline == 0:
 	case several:
-		b.writesUntilInline = writesToExitBacklog
+		b.writesUntilInline = writesToResumeInline
 	default:
 		b.writesUntilInline--
 	}

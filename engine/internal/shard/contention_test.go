@@ -42,16 +42,16 @@ func TestContention_IsHighOnlyIfShardsDelayEachOther(t *testing.T) {
 
 func TestSocketBacklog_LastsWhileRoundsShareWrites(t *testing.T) {
 	var b followerBacklogDetector
-	for i := range 10 * writesToEnterBacklog {
-		b.addInlineWrite(i%writesToEnterBacklog != 0)
+	for i := range 10 * waitsToSuspendInline {
+		b.addInlineWrite(i%waitsToSuspendInline != 0)
 	}
 	b.addShardThreadWrite(true)
 	if b.inlineSuspended() {
 		t.Fatal("short bursts count as a backlog")
 	}
 	b.addInlineWrite(true)
-	for i := range 10 * writesToExitBacklog {
-		b.addShardThreadWrite(i%writesToExitBacklog == 0)
+	for i := range 10 * writesToResumeInline {
+		b.addShardThreadWrite(i%writesToResumeInline == 0)
 		if !b.inlineSuspended() {
 			t.Fatalf("no backlog at write %d", i)
 		}

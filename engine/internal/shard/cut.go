@@ -74,14 +74,14 @@ func (r *replication) pinCut(at replica.Index) CatchupCut {
 	}
 	atGivenIndex := at > 0
 	if !atGivenIndex {
-		written := wal.RoundNumber(s.store.lastWrittenRound.Load())
+		written := wal.RoundNumber(s.store.lastWrittenBackRound.Load())
 		for i := r.history.Len() - 1; i >= 0; i-- {
 			if r.history.At(i).round.Number <= written {
 				at = r.historyStart + replica.Index(i)
 				break
 			}
 		}
-		if at == 0 && r.history.Len() == 0 && written >= s.lastUnwrittenRound {
+		if at == 0 && r.history.Len() == 0 && written >= s.lastUnwrittenAtRecovery {
 			at = r.firstIndexInMemory() - 1 // no round has committed since startup, and the older ones are in segments
 		}
 	}
@@ -108,7 +108,7 @@ func (r *replication) pinCut(at replica.Index) CatchupCut {
 		}
 	}
 	if atGivenIndex {
-		c.DeletedPartitionStarts, ok = r.droppedPositionsAfter(at)
+		c.DeletedPartitionStarts, ok = r.deletedPartitionStarts(at)
 		if !ok {
 			return CatchupCut{}
 		}
@@ -121,7 +121,7 @@ func (r *replication) pinCut(at replica.Index) CatchupCut {
 // and returns the first such sequence of each. Such a partition has no files left, but a follower that continues from
 // the cut still receives those rounds and must know where its records begin. ok is false if a round that must be
 // searched is not in memory.
-func (r *replication) droppedPositionsAfter(at replica.Index) (list []peerwire.Position, ok bool) {
+func (r *replication) deletedPartitionStarts(at replica.Index) (list []peerwire.Position, ok bool) {
 	if r.shard.topicsWithoutFiles == (topicSet{}) {
 		return nil, true
 	}

@@ -31,8 +31,8 @@ func TestCut_WaitsForWhatRecoveryCouldNotWrite(t *testing.T) {
 		{"all has been written since", 17, 17, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s.lastUnwrittenRound = tt.unwritten
-			s.store.lastWrittenRound.Store(uint64(tt.written))
+			s.lastUnwrittenAtRecovery = tt.unwritten
+			s.store.lastWrittenBackRound.Store(uint64(tt.written))
 			if c := r.pinCut(0); (c.Point.Index != 0) != tt.ok || (tt.ok && c.Point != last) {
 				t.Errorf("the cut is %+v", c)
 			}

@@ -13,7 +13,7 @@ import (
 // flushLatencyEstimator estimates the median time that rounds take to reach one node's disk. Each sample moves the
 // estimate up or down by a small fraction, so a single stall has little effect. One goroutine adds samples, and any
 // goroutine may read the result.
-type flushLatency struct {
+type flushLatencyEstimator struct {
 	estimateNs       int64 // the running estimate, private to the goroutine that adds samples
 	sampleCount      int
 	usableEstimateNs atomic.Int64 // the estimate, once there are minLatencySamples
@@ -39,7 +39,7 @@ func (r *recentSamples) get() (newest, fastest, median time.Duration) {
 	return a, min(a, b, c), max(min(a, b), min(max(a, b), c))
 }
 
-func (p *flushLatency) add(d time.Duration) {
+func (p *flushLatencyEstimator) add(d time.Duration) {
 	p.recent.add(d)
 	sample, step := max(int64(d), 1), max(p.estimateNs/latencyStepDivisor, 1)
 	switch {
@@ -59,13 +59,13 @@ func (p *flushLatency) add(d time.Duration) {
 }
 
 // recentSamplesSlow reports whether two of the last three samples were slow.
-func (p *flushLatency) recentSamplesSlow() bool {
+func (p *flushLatencyEstimator) recentSamplesSlow() bool {
 	_, _, median := p.recent.get()
 	return median > slowFlushThreshold
 }
 
 // get returns the estimate, or 0 if there is none yet.
-func (p *flushLatency) get() time.Duration { return time.Duration(p.usableEstimateNs.Load()) }
+func (p *flushLatencyEstimator) get() time.Duration { return time.Duration(p.usableEstimateNs.Load()) }
 
 // catchupTracker detects when a lagging follower has caught up. Until then new rounds queue behind old ones, so their
 // latency says nothing about the follower's disk.
@@ -179,7 +179,7 @@ func (s *Shard) FlushLatencies() (ids []replica.NodeID, paces []time.Duration) {
 // An estimate adapts too late to a very slow disk, because such a disk yields few samples. So if this node's last three
 // writes were all slow, the function returns the fastest of the three for this node. For each other node it then
 // returns the median of the last three samples, because that disk may have become slow at the same time.
-func currentFlushLatencies(estimates []flushLatency) []time.Duration {
+func currentFlushLatencies(estimates []flushLatencyEstimator) []time.Duration {
 	list := make([]time.Duration, len(estimates))
 	_, own, _ := estimates[0].recent.get()
 	for i := range estimates {

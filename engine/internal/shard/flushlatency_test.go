@@ -8,7 +8,7 @@ import (
 )
 
 func TestPace_FollowsTheMedianAndIgnoresOneOutlier(t *testing.T) {
-	var p flushLatency
+	var p flushLatencyEstimator
 	p.add(time.Minute)
 	if p.get() != 0 {
 		t.Error("something is known from a single sample")
@@ -40,7 +40,7 @@ func TestPace_FollowsTheMedianAndIgnoresOneOutlier(t *testing.T) {
 func TestPace_IgnoresAnEarlyOutlier(t *testing.T) {
 	for _, outlier := range []time.Duration{time.Microsecond, time.Minute} {
 		for at := range 4 {
-			var p flushLatency
+			var p flushLatencyEstimator
 			for i := range minLatencySamples {
 				if i == at {
 					p.add(outlier)

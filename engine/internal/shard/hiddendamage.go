@@ -13,8 +13,8 @@ import (
 // them. Except for damagedBeforeSequence, its methods belong to the store's goroutine.
 type hiddenTopicDamage struct {
 	// quarantined lists the quarantined partitions that belong to a hidden topic, or whose topic is not known yet.
-	quarantined          []wal.StreamID
-	suspectBoundsByTopic sync.Map // topic id to the sequence before which records may be damaged
+	quarantined         []wal.StreamID
+	damageBoundsByTopic sync.Map // topic id to the sequence before which records may be damaged
 }
 
 func (d *hiddenTopicDamage) addReports(reports ...wal.QuarantineReport) {
@@ -28,7 +28,7 @@ func (d *hiddenTopicDamage) addReports(reports ...wal.QuarantineReport) {
 // containDamage calls wal.Store.Contain for each quarantined partition of a hidden topic, so that new records go to new
 // files. It lets a partition accept publishes again once its quarantine has ended. In a cluster it acts only once this
 // node has decided to keep leading despite the damage.
-func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
+func (d *hiddenTopicDamage) containDamage(store *wal.Store, s *Shard) {
 	if len(d.quarantined) == 0 || (s.repl != nil && !s.repl.leadsDespiteDamage.Load()) {
 		return
 	}
@@ -38,8 +38,8 @@ func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
 			return known
 		}
 		before, quarantined := store.Contain(id)
-		if before != d.suspectSequenceBound(id.Topic) {
-			d.suspectBoundsByTopic.Store(id.Topic, before)
+		if before != d.damagedBeforeSequence(id.Topic) {
+			d.damageBoundsByTopic.Store(id.Topic, before)
 		}
 		if !quarantined {
 			s.post(func() { s.ensurePartition(id.Topic, id.Partition).quarantineText = "" })
@@ -49,13 +49,13 @@ func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
 	})
 }
 
-func (d *hiddenTopicDamage) suspectSequenceBound(topic uint16) wal.Sequence {
-	stored, _ := d.suspectBoundsByTopic.Load(topic)
+func (d *hiddenTopicDamage) damagedBeforeSequence(topic uint16) wal.Sequence {
+	stored, _ := d.damageBoundsByTopic.Load(topic)
 	before, _ := stored.(wal.Sequence)
 	return before
 }
 
 // DamagedBeforeSequence implements port.Disks.
 func (j *journalPort) DamagedBeforeSequence(journal int, topic uint16) wal.Sequence {
-	return j.set[journal].store.hiddenTopicDamage.suspectSequenceBound(topic)
+	return j.set[journal].store.hiddenTopicDamage.damagedBeforeSequence(topic)
 }

@@ -90,8 +90,8 @@ func (r *replication) evictOldestRound() {
 
 // shrinkHistory releases about an eighth of maxHistoryBytes from the history. It releases pinned rounds too, but no
 // round that the store still holds. A follower that needs those rounds catches up in bulk.
-func (r *replication) freeMemory() {
-	written := wal.RoundNumber(r.shard.store.lastWrittenRound.Load())
+func (r *replication) shrinkHistory() {
+	written := wal.RoundNumber(r.shard.store.lastWrittenBackRound.Load())
 	targetBytes := r.historyBytes - r.maxHistoryBytes/8
 	for r.history.Len() > 1 && r.historyBytes > targetBytes && r.history.Front().round.Number <= written {
 		r.evictOldestRound()

@@ -24,7 +24,7 @@ type roundHold struct {
 	// turns that appended publishes.
 	lastPublishAt, averagePublishGap time.Duration
 	// deferrableRecordCount counts the records of the gathering round that may wait.
-	deferrableRecords int
+	deferrableRecordCount int
 	// holding is set while the gathering round is held open. prevRoundHadDeferrable is set if the previous round had
 	// deferrable records.
 	holding, prevRoundHadDeferrable bool
@@ -44,11 +44,11 @@ func (h *roundHold) expectsPublish(now time.Duration) bool {
 }
 
 // release ends the hold, so that the current round is written without waiting for a publish.
-func (h *roundHold) release() { h.deferrableRecords, h.holding = 0, false }
+func (h *roundHold) release() { h.deferrableRecordCount, h.holding = 0, false }
 
 // onSealed resets the state for the next round.
 func (h *roundHold) onSealed() {
-	h.prevRoundHadDeferrable = h.deferrableRecords > 0
+	h.prevRoundHadDeferrable = h.deferrableRecordCount > 0
 	h.release()
 }
 

@@ -37,7 +37,7 @@ const (
 
 // inlineExecutor is a Device that can run a disk operation on the calling thread, whichever that is; see
 // ring.Ring.Execute.
-type executor interface {
+type inlineExecutor interface {
 	Execute(op *ring.Op)
 }
 
@@ -45,7 +45,7 @@ type executor interface {
 // During such a turn it also serves as the journal's wal.Disk.
 type inlineDisk struct {
 	// executor runs the operations. It is nil if the device cannot run them on other threads.
-	executor executor
+	executor inlineExecutor
 	ops      []*ring.Op
 	// shardAsleep is set while the shard's goroutine sleeps with no I/O in flight, so that other threads may run turns.
 	shardAsleep bool
@@ -53,7 +53,7 @@ type inlineDisk struct {
 	// inline turn has written since the last such call.
 	journalStepAt         time.Duration
 	wroteSinceJournalStep bool
-	alarm                 alarm
+	alarm                 movableAlarm
 	// averageWriteTime is the recent duration of inline writes. No turn runs inline before pausedUntil.
 	averageWriteTime, pausedUntil time.Duration
 	followerBacklog               followerBacklogDetector
@@ -66,20 +66,20 @@ type inlineDisk struct {
 
 // movableAlarm is a sleeping goroutine's deadline, which other threads can move without a lock. Moving it later needs
 // no wake-up: when the old timer expires, the sleeper reads the new deadline and goes back to sleep.
-type alarm struct {
+type movableAlarm struct {
 	deadlineNs  atomic.Int64
 	nextCheckAt atomic.Int64 // the latest time at which the sleeper reads deadlineNs again
 }
 
 // setDeadline sets the deadline, and reports whether the sleeper must be woken to meet it.
-func (a *alarm) setDeadline(due time.Duration) (wake bool) {
+func (a *movableAlarm) setDeadline(due time.Duration) (wake bool) {
 	a.deadlineNs.Store(int64(due))
 	return int64(due) < a.nextCheckAt.Load()
 }
 
 // arm records when the sleeper will next wake, and returns that time. It reads deadlineNs twice, because a concurrent
 // setDeadline may have compared with the previous nextCheckAt and decided not to wake the sleeper.
-func (a *alarm) arm() time.Duration {
+func (a *movableAlarm) arm() time.Duration {
 	due := a.deadlineNs.Load()
 	a.nextCheckAt.Store(due)
 	return time.Duration(min(due, a.deadlineNs.Load()))
@@ -254,11 +254,11 @@ func (set Set) RunInline(control bool, interval time.Duration) {
 		set.runInline(control)
 		return
 	}
-	began, before := cfg.Now(), set.committedRounds()
+	began, before := cfg.Now(), set.committedRoundCount()
 	set.runInline(control)
 	// Only writes update the contention estimate, so it is ignored once writes have stopped.
 	writing := began-time.Duration(cfg.contention.lastWriteEndedNs.Load()) < 2*interval+slowFlushThreshold
-	if set.committedRounds() == before && !(writing && cfg.contention.exceedsWakeupCost.Load()) {
+	if set.committedRoundCount() == before && !(writing && cfg.contention.exceedsWakeupCost.Load()) {
 		return
 	}
 	// time.Sleep would round up to a millisecond.
@@ -293,7 +293,7 @@ func (set Set) runInline(control bool) {
 }
 
 // committedRoundCount returns the number of rounds that all shards have committed.
-func (set Set) committedRounds() (n uint64) {
+func (set Set) committedRoundCount() (n uint64) {
 	for _, s := range set {
 		n += s.stats.CommittedRounds.Load()
 	}
@@ -302,7 +302,7 @@ func (set Set) committedRounds() (n uint64) {
 
 // queueForInlineTurn queues m for the shard. If small is set and the caller may run the shard's turn itself, a sleeping
 // shard is not woken. The result inline is then true, and the caller must call Set.RunInline soon.
-func (s *Shard) queueForInlineTurn(m message, small bool) (ok, inline bool) {
+func (s *Shard) queueForInlineTurn(m inboxMessage, small bool) (ok, inline bool) {
 	// Under contention the shard's thread does the write anyway, so it is woken at once. A follower's acknowledgement
 	// needs no write and can still run inline. With a commit interval, RunInline wakes the shard.
 	wake := s.cfg.contention.exceedsWakeupCost.Load() && !s.cfg.HasCommitInterval &&

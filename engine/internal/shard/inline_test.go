@@ -23,7 +23,7 @@ func TestLend_OneSlowWriteDoesNotPauseInlineTurns(t *testing.T) {
 }
 
 func TestAlarm_WakesOnlyForAnEarlierDeadline(t *testing.T) {
-	var a alarm
+	var a movableAlarm
 	a.setDeadline(10)
 	if got := a.arm(); got != 10 {
 		t.Fatalf("armed for %d, want 10", got)

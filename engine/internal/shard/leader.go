@@ -18,9 +18,9 @@ import (
 // commitLatencyEstimator estimates the 98th percentile of the time from seal to commit. Any goroutine may read it. A
 // round that takes longer than the estimate raises it by up to a quarter, and any other round lowers it by 0.5%. The
 // estimate therefore settles where one round in fifty takes longer. It adapts to a change within a few hundred rounds.
-type commitLatency struct{ estimateNs atomic.Int64 }
+type commitLatencyEstimator struct{ estimateNs atomic.Int64 }
 
-func (l *commitLatency) add(d time.Duration) {
+func (l *commitLatencyEstimator) add(d time.Duration) {
 	q := l.estimateNs.Load()
 	switch {
 	case q == 0:
@@ -33,7 +33,7 @@ func (l *commitLatency) add(d time.Duration) {
 	l.estimateNs.Store(q)
 }
 
-func (l *commitLatency) get() time.Duration { return time.Duration(l.estimateNs.Load()) }
+func (l *commitLatencyEstimator) get() time.Duration { return time.Duration(l.estimateNs.Load()) }
 
 // followerState is what a leading shard remembers of a follower.
 type followerState struct {

@@ -13,7 +13,7 @@ import (
 // The estimate settles where one round in fifty takes longer, and rises when more of them do.
 func TestCommitLatency_FollowsTheSlowRounds(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	var l commitLatency
+	var l commitLatencyEstimator
 	settled := func(slow float64) time.Duration {
 		sum := time.Duration(0)
 		for i := range 20_000 {

@@ -37,7 +37,7 @@ func (s *Shard) QueueBulkFrame(from replica.NodeID, frame peerwire.BulkFrame, pa
 	switch f := frame.(type) {
 	case *peerwire.Fetch:
 		_, inline = s.queueForInlineTurn(
-			message{kind: msgRunFunc, fn: func() { s.repl.serveFetch(&fetchRequest{from, *f}) }}, true)
+			inboxMessage{kind: msgRunFunc, fn: func() { s.repl.serveFetch(&fetchRequest{from, *f}) }}, true)
 		return inline
 	case *peerwire.Fetched:
 		pf := newFrame(frameFetched, from, payload)
@@ -51,7 +51,7 @@ func (s *Shard) QueueBulkFrame(from replica.NodeID, frame peerwire.BulkFrame, pa
 }
 
 func (s *Shard) postFrame(pf *peerFrame, small bool) (inline bool) {
-	ok, inline := s.queueForInlineTurn(message{kind: msgPeerFrame, frame: pf}, small)
+	ok, inline := s.queueForInlineTurn(inboxMessage{kind: msgPeerFrame, frame: pf}, small)
 	if !ok {
 		pf.releaseAndRecycle()
 	}

@@ -22,28 +22,28 @@ type journalPort struct {
 }
 
 func (j *journalPort) ProposeMetadata(id uint64, value []byte) error {
-	return j.set[0].submitRecord(wal.StreamID{Kind: wal.Metadata}, id, value, false)
+	return j.set[0].queueProposedRecord(wal.StreamID{Kind: wal.Metadata}, id, value, false)
 }
 
 func (j *journalPort) ProposeLedger(journal int, id uint64, value []byte) error {
-	return j.set[journal].submitRecord(wal.StreamID{Kind: wal.Ledger}, id, value, false)
+	return j.set[journal].queueProposedRecord(wal.StreamID{Kind: wal.Ledger}, id, value, false)
 }
 
 func (j *journalPort) ProposeDeferrable(journal int, id uint64, value []byte) error {
-	return j.set[journal].submitRecord(wal.StreamID{Kind: wal.Ledger}, id, value, true)
+	return j.set[journal].queueProposedRecord(wal.StreamID{Kind: wal.Ledger}, id, value, true)
 }
 
 func (j *journalPort) ProposeMessage(topic, partition uint16, id uint64, key, head, value []byte) error {
 	s := j.set[j.shardOfPartition(topic, partition)]
-	return s.submitMessage(partitionStream(topic, partition), id, head, &wal.Record{Key: key, Value: value})
+	return s.queueProposedMessage(partitionStream(topic, partition), id, head, &wal.Record{Key: key, Value: value})
 }
 
 func (j *journalPort) ProposeRecord(topic, partition uint16, id uint64, rec *wal.Record) error {
-	return j.set[j.shardOfPartition(topic, partition)].submitMessage(partitionStream(topic, partition), id, nil, rec)
+	return j.set[j.shardOfPartition(topic, partition)].queueProposedMessage(partitionStream(topic, partition), id, nil, rec)
 }
 
 func (j *journalPort) ProposeWrite(journal int, w *port.Write) bool {
-	return j.set[journal].inbox.PushQuietly(message{kind: msgAtomicWrite, write: w})
+	return j.set[journal].inbox.PushQuietly(inboxMessage{kind: msgAtomicWrite, write: w})
 }
 
 func (j *journalPort) AcknowledgedUnflushed(journal int) bool {

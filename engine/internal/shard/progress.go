@@ -69,7 +69,7 @@ func (s *Shard) PeerFlushedIndex(peer replica.NodeID) replica.Index {
 }
 
 // exposeProgress copies the log's state to r.progress, where other goroutines read it.
-func (r *replication) publishProgress() {
+func (r *replication) exposeProgress() {
 	p := &r.scratchProgress
 	r.log.Progress(p)
 	for i := range p.Peers {

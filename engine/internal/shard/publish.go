@@ -49,7 +49,7 @@ const (
 var proposalPool = sync.Pool{New: func() any { return new(proposal) }}
 
 // queueProposedRecord queues a record of the ledger or the metadata log, without waking the shard. value is copied.
-func (s *Shard) submitRecord(stream wal.StreamID, id uint64, value []byte, deferrable bool) error {
+func (s *Shard) queueProposedRecord(stream wal.StreamID, id uint64, value []byte, deferrable bool) error {
 	if f := s.failure.Load(); f != nil {
 		return refusalToError(f)
 	}
@@ -60,7 +60,7 @@ func (s *Shard) submitRecord(stream wal.StreamID, id uint64, value []byte, defer
 }
 
 // queueProposedMessage is like queueProposedRecord, for a message of a system topic. Key, head and value are copied.
-func (s *Shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *wal.Record) error {
+func (s *Shard) queueProposedMessage(stream wal.StreamID, id uint64, head []byte, rec *wal.Record) error {
 	if f := s.failure.Load(); f != nil {
 		return refusalToError(f)
 	}
@@ -74,7 +74,7 @@ func (s *Shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *
 }
 
 func (s *Shard) postProposal(p *proposal) error {
-	if !s.inbox.PushQuietly(message{kind: msgPropose, proposal: p}) {
+	if !s.inbox.PushQuietly(inboxMessage{kind: msgPropose, proposal: p}) {
 		return fmt.Errorf("%w: the broker is shutting down", protocol.CodeReadOnlyDegraded)
 	}
 	return nil
@@ -90,7 +90,7 @@ func (p *proposal) recycle() {
 func (s *Shard) appendBacklogs() {
 	s.nowMs = s.cfg.WallMs()
 	if records, _ := s.journal.Gathered(); records == 0 {
-		s.publishBacklog.appendOverdue()
+		s.publishBacklog.appendOverdueSpan()
 	}
 	for s.proposals.Len() > 0 {
 		p := *s.proposals.Front()
@@ -134,7 +134,7 @@ func (s *Shard) appendProposal(p *proposal) bool {
 	s.journalFullSince = 0
 	*seq++
 	if p.deferrable {
-		s.gatheringHold.deferrableRecords++
+		s.gatheringHold.deferrableRecordCount++
 	}
 	return true
 }
@@ -392,7 +392,7 @@ func (s *Shard) refusePublish(r *pubRequest, code protocol.ErrorCode, text strin
 	}
 	s.scratchFrame = protocol.AppendErr(s.scratchFrame[:0], code, r.op, text)
 	r.client.Complete(r.requestID, s.scratchFrame)
-	s.markForFlush(r.client)
+	s.markClientForFlush(r.client)
 }
 
 // refuseBatch refuses every request of b and recycles b. The owner of b may call it on any goroutine.

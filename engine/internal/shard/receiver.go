@@ -26,10 +26,10 @@ type catchupReceiver struct {
 	payloadOffset int    // bytes of the first frame's payload that are already handled
 	// awaitsStore is set while the store skips a partition ahead or installs a snapshot. pendingStoreRequests counts
 	// the store requests that must finish before the transfer starts.
-	awaitsStore        bool
-	pendingStoreResets int
-	refill             *localRefill  // copies this node's own intact records first; may be nil
-	splicer            recordSplicer // reassembles damaged records, across transfers
+	awaitsStore          bool
+	pendingStoreRequests int
+	refill               *localRefill  // copies this node's own intact records first; may be nil
+	splicer              recordSplicer // reassembles damaged records, across transfers
 	// gatheringPayloadBytes is the total size of the payloads whose last record is in the gathering round.
 	// payloadBytesPerRound has the same total for each round that is being written. These bytes are acknowledged to the
 	// source when their round is flushed.
@@ -161,9 +161,9 @@ func (f *catchupReceiver) saveRecoveredRounds() {
 		}
 	}
 	if found {
-		f.pendingStoreResets++
+		f.pendingStoreRequests++
 		s.store.post(func() {
-			s.store.store.KeepPending(&records, func() { s.post(func() { f.pendingStoreResets-- }) })
+			s.store.store.KeepPending(&records, func() { s.post(func() { f.pendingStoreRequests-- }) })
 		})
 	}
 }
@@ -236,9 +236,9 @@ func (f *catchupReceiver) resetDamagedPartitions() {
 			}
 			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs, p.quarantineText, p.endUnknown =
 				0, 0, 0, "", false
-			f.pendingStoreResets++
+			f.pendingStoreRequests++
 			s.store.inbox.Push(storeMessage{kind: storeReplacePartition, stream: p.stream, position: 1, done: func() {
-				s.post(func() { f.pendingStoreResets-- })
+				s.post(func() { f.pendingStoreRequests-- })
 			}})
 		}
 	}
@@ -289,13 +289,13 @@ func (f *catchupReceiver) fail(err error) {
 	}
 }
 
-func (f *catchupReceiver) step() {
+func (f *catchupReceiver) advanceTransfer() {
 	s := f.repl.shard
-	if r := f.refill; r != nil && !f.awaitsStore && f.pendingStoreResets == 0 && s.journal.Err() == nil && r.step() {
+	if r := f.refill; r != nil && !f.awaitsStore && f.pendingStoreRequests == 0 && s.journal.Err() == nil && r.advanceCopying() {
 		f.payloadOffset, f.refill = 0, nil
 		r.done()
 	}
-	for !f.awaitsStore && f.pendingStoreResets == 0 && f.frames.Len() > 0 && f.err == nil && s.journal.Err() == nil &&
+	for !f.awaitsStore && f.pendingStoreRequests == 0 && f.frames.Len() > 0 && f.err == nil && s.journal.Err() == nil &&
 		!f.finalRoundSealed {
 		fr := f.frames.Front()
 		ok, err := f.handleFrame(fr)
@@ -338,7 +338,7 @@ func (f *catchupReceiver) acknowledge(bytes int64) {
 // awaitsCapacity reports whether the transfer waits for journal space or writeback. The shard must poll for those.
 func (f *catchupReceiver) awaitsCapacity() bool {
 	pending := f.frames.Len() > 0 || (f.refill != nil && !f.refill.awaitsStore)
-	return pending && !f.awaitsStore && f.pendingStoreResets == 0 && !f.awaitsDiskSpace
+	return pending && !f.awaitsStore && f.pendingStoreRequests == 0 && !f.awaitsDiskSpace
 }
 
 // handleFrame handles the first queued frame. It returns false if the frame has to wait.

@@ -43,7 +43,7 @@ func TestFill_AcknowledgesSnapshots(t *testing.T) {
 			},
 			payload: bytesPayload(make([]byte, piece)),
 		})
-		f.step()
+		f.advanceTransfer()
 		if f.err != nil {
 			t.Fatal(f.err)
 		}

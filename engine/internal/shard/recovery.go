@@ -71,7 +71,7 @@ func (h recoveryHandler) Purged(topic uint16) bool {
 func (s *Shard) InitFromRecovery(epoch wal.Epoch, rec *wal.Recovery) {
 	s.epoch, s.lastHandedOverRound = epoch, rec.Committed
 	if n := len(rec.Unwritten); n > 0 {
-		s.lastUnwrittenRound = rec.Unwritten[n-1].Number
+		s.lastUnwrittenAtRecovery = rec.Unwritten[n-1].Number
 	}
 	for id, last := range rec.LastSequences {
 		switch id.Kind {
@@ -155,7 +155,7 @@ func (s *Shard) JoinCluster(c *port.Cluster, rec *wal.Recovery, floor replica.Po
 	}
 	r.leadsDespiteDamage.Store(c.Alone())
 	r.peerIDs = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })
-	r.followers, r.flushLatencies = make([]followerState, len(r.peerIDs)), make([]flushLatency, len(c.Nodes))
+	r.followers, r.flushLatencies = make([]followerState, len(r.peerIDs)), make([]flushLatencyEstimator, len(c.Nodes))
 	for _, id := range r.peerIDs {
 		r.ackTimers = append(r.ackTimers, ackTimer{ackLatencies: s.publishTimer.stats.Follower(r.nodeName(id))})
 	}
@@ -169,7 +169,7 @@ func (s *Shard) JoinCluster(c *port.Cluster, rec *wal.Recovery, floor replica.Po
 	}
 	rec.Pending = nil
 	s.repl = r
-	r.publishProgress()
+	r.exposeProgress()
 	return nil
 }
 

@@ -22,7 +22,7 @@ type localRefill struct {
 
 // advanceCopying copies as many records from the kept segments as it can without waiting, and reports whether the
 // refill has ended.
-func (r *localRefill) step() bool {
+func (r *localRefill) advanceCopying() bool {
 	s := r.receiver.repl.shard
 	for !r.awaitsStore {
 		if !r.partitionsListed {

@@ -112,13 +112,13 @@ type replication struct {
 	peerIDs     []replica.NodeID
 	logger      *slog.Logger
 
-	commitLatency commitLatency
+	commitLatency commitLatencyEstimator
 	commitWindow  fairqueue.CommitWindow
 	// quorumPeer is the follower whose acknowledgement last advanced the commit index.
 	quorumPeer replica.NodeID
 	// flushLatencies has one estimate for each node: this node's first, then the peers' in the order of peerIDs. The
 	// peers' estimates are updated only while this node leads.
-	flushLatencies []flushLatency
+	flushLatencies []flushLatencyEstimator
 	// readOnlyRefusal is the error for publishes while nothing can be committed. quorumDiskFullRefusal is the error
 	// while no majority of the nodes has disk space. Each is nil otherwise.
 	readOnlyRefusal       atomic.Pointer[port.Refusal]
@@ -272,11 +272,11 @@ func (r *replication) inSteadyState() bool {
 // sealOrAppendRounds does the replication work that precedes a poll of the disk: a leader seals and sends a round, and
 // any other node appends what it has received. It also updates r.progress, because the poll may block in a write that
 // hangs.
-func (r *replication) turn() {
-	defer r.publishProgress()
+func (r *replication) sealOrAppendRounds() {
+	defer r.exposeProgress()
 	switch {
 	case r.receiver != nil:
-		r.receiver.step()
+		r.receiver.advanceTransfer()
 	case r.leading:
 		r.maybeSealRound()
 	default:
@@ -315,7 +315,7 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 		r.shard.scheduleWakeups(0, r.shard.coord.CommitRound(r.shard.id, round))
 	}
 	if r.leading {
-		r.shard.submitNextIfLarge() // this may append to f, so entries are looked up again below
+		r.shard.submitNextRoundIfLarge() // this may append to f, so entries are looked up again below
 		// Send the OKs of publishes with local durability, but only while this node can commit. Otherwise another node
 		// may already lead without this round.
 		if at >= 0 && !f.At(at).repl.responded && r.readOnlyRefusal.Load() == nil {
@@ -410,7 +410,7 @@ func (r *replication) sendAfterDiskPoll(now time.Duration) (next time.Duration) 
 			next = now + spacePollInterval
 		}
 	}
-	r.publishProgress()
+	r.exposeProgress()
 	return next
 }
 

@@ -106,7 +106,7 @@ func (s *Shard) ApplyLeaderCommit(epoch replica.Epoch, index replica.Index, doub
 		s.repl.log.LeaderCommit(epoch, index)
 		s.repl.advanceCommit()
 		if doubt {
-			s.repl.publishProgress()
+			s.repl.exposeProgress()
 			s.repl.progress.queuedStaleHeartbeats.Add(-1)
 		}
 	})

@@ -17,7 +17,7 @@ type Set []*Shard
 func (set Set) Start() error {
 	set.shareDeviceCounters()
 	for _, s := range set {
-		if s.lastUnwrittenRound != 0 {
+		if s.lastUnwrittenAtRecovery != 0 {
 			s.coord.Written(s.id, s.store.store.Written())
 		}
 	}
@@ -46,20 +46,20 @@ func (s *Shard) start() error {
 // releases a set whose recovery or start has failed.
 func (set Set) Close(ctx context.Context) error {
 	if set[0].cfg.Simulated {
-		return set.closeStepped()
+		return set.closeSimulated()
 	}
 	for _, s := range set {
-		s.inbox.Push(message{kind: msgClose})
+		s.inbox.Push(inboxMessage{kind: msgClose})
 	}
 	for _, s := range set {
 		if !s.started {
-			s.closeUnstarted()
+			s.closeUnstartedJournal()
 			continue
 		}
 		if err := runloop.AwaitShutdown(ctx, s.done, fmt.Sprintf("shard %d", s.id)); err != nil {
 			return err
 		}
-		s.refuseLateMessages()
+		s.refuseLeftoverInbox()
 	}
 	for _, s := range set {
 		s.store.signalRecovered()
@@ -79,22 +79,22 @@ func (set Set) Close(ctx context.Context) error {
 
 // closeSimulated is Close for a simulation, whose loops have no goroutines. It runs each loop's turns until the loop
 // ends, and waits for the loop's disk in between.
-func (set Set) closeStepped() error {
+func (set Set) closeSimulated() error {
 	for _, s := range set {
 		if !s.started {
-			s.closeUnstarted()
+			s.closeUnstartedJournal()
 			continue
 		}
 		s.closing = true
 		for !s.loopEnded {
-			if progress, _ := s.turn(); !progress && !s.loopEnded && s.inbox.Empty() {
+			if progress, _ := s.runTurn(); !progress && !s.loopEnded && s.inbox.Empty() {
 				if _, err := s.disk.Wait(pollInterval); err != nil {
 					return err
 				}
 			}
 		}
 		s.closeJournalAndDevice()
-		s.refuseLateMessages()
+		s.refuseLeftoverInbox()
 	}
 	for _, s := range set {
 		l := s.store
@@ -103,7 +103,7 @@ func (set Set) closeStepped() error {
 		}
 		l.inbox.Push(storeMessage{kind: storeClose})
 		for !l.loopEnded {
-			if progress, next := l.turn(); !progress && !l.loopEnded && l.inbox.Empty() {
+			if progress, next := l.runTurn(); !progress && !l.loopEnded && l.inbox.Empty() {
 				if _, err := l.disk.Wait(l.cfg.TimeoutUntil(next)); err != nil {
 					return err
 				}
@@ -123,26 +123,26 @@ func (set Set) RunSimulatedTurns(now time.Duration) (progress bool, next time.Du
 		if s.loopEnded || !s.started {
 			continue
 		}
-		if s.steppedSleep.WakeIfDue(now, s.inbox, s.disk) {
-			more, at := s.turn()
+		if s.simulatedSleep.WakeIfDue(now, s.inbox, s.disk) {
+			more, at := s.runTurn()
 			at = min(at, s.gatheringHold.deadline(now))
 			if s.mustPoll() {
 				at = min(at, now+pollInterval)
 			}
-			progress = !s.steppedSleep.TryBegin(more, at, s.inbox) || progress
+			progress = !s.simulatedSleep.TryBegin(more, at, s.inbox) || progress
 		}
-		next = min(next, s.steppedSleep.NextTurnAt)
+		next = min(next, s.simulatedSleep.NextTurnAt)
 	}
 	for _, s := range set {
 		l := s.store
 		if l.loopEnded || l.store == nil {
 			continue
 		}
-		if l.steppedSleep.WakeIfDue(now, l.inbox, l.disk) {
-			more, at := l.turn()
-			progress = !l.steppedSleep.TryBegin(more, at, l.inbox) || progress
+		if l.simulatedSleep.WakeIfDue(now, l.inbox, l.disk) {
+			more, at := l.runTurn()
+			progress = !l.simulatedSleep.TryBegin(more, at, l.inbox) || progress
 		}
-		next = min(next, l.steppedSleep.NextTurnAt)
+		next = min(next, l.simulatedSleep.NextTurnAt)
 	}
 	return progress, next
 }

@@ -37,7 +37,7 @@ const (
 )
 
 // inboxMessage is an entry in a shard's inbox. Its kind determines which other fields are set.
-type message struct {
+type inboxMessage struct {
 	kind      messageKind
 	topic     uint16
 	partition uint16 // topic and partition name the damaged partition of a msgQuarantine
@@ -86,7 +86,7 @@ type Shard struct {
 	cfg   *Config
 	coord Coordinator
 	log   *slog.Logger
-	inbox *mpsc.Queue[message]
+	inbox *mpsc.Queue[inboxMessage]
 	store *storeLoop
 	done  chan struct{}
 	// started is set once the shard has opened its device.
@@ -136,7 +136,7 @@ type Shard struct {
 	lastTimedWriteAt time.Duration
 	// lastUnwrittenAtRecovery is the newest round that recovery could not write to segments because the disk was full,
 	// or 0.
-	lastUnwrittenRound wal.RoundNumber
+	lastUnwrittenAtRecovery wal.RoundNumber
 	// bytesSinceSweep counts the bytes that were committed since sendToStore last requested a sweep.
 	bytesSinceSweep int64
 	// bytesSinceWake counts the bytes that were handed to the coordinator and the store since both were last woken.
@@ -147,15 +147,15 @@ type Shard struct {
 	publishBacklog   publishBacklog
 	proposals        container.Deque[*proposal] // records that wait to be appended, ahead of publishes
 	journalFullSince time.Duration              // when the first proposal found the journal full, or 0
-	writeBacklog     writeQueue                 // atomic writes that wait to be appended
-	spareInboxSlice  []message                  // the slice of the last inbox drain, kept for reuse
+	writeBacklog     atomicWriteQueue           // atomic writes that wait to be appended
+	spareInboxSlice  []inboxMessage             // the slice of the last inbox drain, kept for reuse
 
 	gatheringRound         pendingRound                  // the round being filled
 	inFlightRounds         container.Deque[pendingRound] // sealed rounds that are not yet handed over
 	hasAckedUnflushedRound atomic.Bool                   // a round has had its OKs but is not flushed here
 	gatheringHold          roundHold                     // decides whether gatheringRound waits for a publish
 	heldTxnAppends         heldTxnAppends                // Kafka transactional appends whose OKs are delayed
-	steppedSleep           runloop.SimulatedSleep        // the sleep between turns when a simulation steps the loop
+	simulatedSleep         runloop.SimulatedSleep        // the sleep between turns when a simulation steps the loop
 	publishTimer           publishTimer
 
 	freeResponseLists  [][]pendingResponse // emptied slices for reuse
@@ -174,15 +174,15 @@ func New(id int, cfg *Config) *Shard {
 		gatheringHold: newRoundHold(), publishTimer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
 		queueUsage: new(queueUsage),
 	}
-	s.publishBacklog = publishBacklog{fairqueue.New[*topicSpan](cfg.FullRoundBytes), s}
+	s.publishBacklog = publishBacklog{fairqueue.New[*topicRequestSpan](cfg.FullRoundBytes), s}
 	s.topicRecycler.shard, s.store = s, newStoreLoop(s)
 	s.deletedTopics.add(wal.ControlStream().Topic) // it has no partitions
-	s.inbox = mpsc.New[message](s.deviceRef.Wake)
+	s.inbox = mpsc.New[inboxMessage](s.deviceRef.Wake)
 	return s
 }
 
 // post queues f to run in the shard's next turn.
-func (s *Shard) post(f func()) { s.inbox.Push(message{kind: msgRunFunc, fn: f}) }
+func (s *Shard) post(f func()) { s.inbox.Push(inboxMessage{kind: msgRunFunc, fn: f}) }
 
 // ensurePartition returns the state of a partition, and creates that state on first use.
 func (s *Shard) ensurePartition(topic, index uint16) *partition {
@@ -231,7 +231,7 @@ func (s *Shard) openDevice() error {
 		return fmt.Errorf("shard %d: %w", s.id, err)
 	}
 	s.disk = d
-	s.inline.executor, _ = d.(executor)
+	s.inline.executor, _ = d.(inlineExecutor)
 	s.deviceRef.Set(d)
 	s.journal.SetDisk(d)
 	s.journal.SetClock(s.cfg.Now)
@@ -240,7 +240,7 @@ func (s *Shard) openDevice() error {
 }
 
 // closeUnstartedJournal closes the journal, if there is one, of a shard that never started. Any goroutine may call it.
-func (s *Shard) closeUnstarted() {
+func (s *Shard) closeUnstartedJournal() {
 	if s.journal == nil {
 		return
 	}
@@ -270,7 +270,7 @@ func (s *Shard) closeJournalAndDevice() {
 
 // refuseLeftoverInbox closes the inbox, and refuses the publishes that arrived after the shard's last turn. They need a
 // response because their connections may outlive the engine.
-func (s *Shard) refuseLateMessages() {
+func (s *Shard) refuseLeftoverInbox() {
 	s.inbox.Close()
 	f := s.failure.Load()
 	if f == nil && s.repl != nil {
@@ -291,7 +291,7 @@ func (s *Shard) refuseLateMessages() {
 
 func (s *Shard) loop() {
 	for {
-		progress, next := s.turn()
+		progress, next := s.runTurn()
 		if s.loopEnded {
 			return
 		}
@@ -311,7 +311,7 @@ func (s *Shard) loop() {
 // runTurn does everything that can be done without blocking. progress is true if a disk operation completed; the caller
 // should then run another turn at once. Otherwise next is when the next turn is due, not counting gatheringHold's
 // deadline. The last turn sets loopEnded.
-func (s *Shard) turn() (progress bool, next time.Duration) {
+func (s *Shard) runTurn() (progress bool, next time.Duration) {
 	s.drainInbox()
 	s.topicRecycler.advanceAnnouncement()
 	s.fillRound()

@@ -158,7 +158,7 @@ func (r *replication) exceedsFreeDiskSpace(bytes int) bool {
 
 // wouldAcceptRound reports whether the log would accept a peer's round. The log refuses a round that it already has. It
 // also refuses a leader's rounds while it cannot acknowledge them, for example because it needs a catch-up.
-func (r *replication) needsRound(pf *peerFrame) bool {
+func (r *replication) wouldAcceptRound(pf *peerFrame) bool {
 	epoch, _ := r.log.Ack()
 	return (pf.kind == frameFetched || epoch != 0) && !r.log.Has(pf.append.Point)
 }
@@ -181,7 +181,7 @@ const (
 func (r *replication) mustWaitForDiskSpace(pf *peerFrame) bool {
 	i, now, committed := pf.append.Point.Index, r.shard.cfg.Now(), r.log.LeaderCommitted()
 	switch {
-	case !r.needsRound(pf) || !r.exceedsFreeDiskSpace(len(pf.payloadBytes())):
+	case !r.wouldAcceptRound(pf) || !r.exceedsFreeDiskSpace(len(pf.payloadBytes())):
 		return false
 	case pf.kind == frameFetched:
 		return true // keep waiting; another node with disk space can lead instead

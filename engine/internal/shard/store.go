@@ -22,7 +22,7 @@ type storeMessageKind uint8
 const (
 	storeAddRound storeMessageKind = iota
 	storeRead
-	storeSnapshot
+	storeSaveSnapshot
 	storeRunFunc // call the message's done function
 	storeSweep
 	storeUrgentSweep
@@ -64,7 +64,7 @@ type storeLoop struct {
 	done            chan struct{}
 
 	// The shard and other goroutines read the fields of this group.
-	lastWrittenRound      atomic.Uint64 // the newest round that is in the segments
+	lastWrittenBackRound  atomic.Uint64 // the newest round that is in the segments
 	pendingWritebackBytes atomic.Int64  // bytes committed and not yet written to segments
 	freeBytes             atomic.Int64  // bytes free on the file system, -1 if unknown
 	trashBytes            atomic.Int64  // bytes of removed files that are still to be freed
@@ -94,7 +94,7 @@ type storeLoop struct {
 	// closing is set when the store must write everything back and checkpoint. loopEnded is set once it has done so, or
 	// has failed while closing.
 	closing, loopEnded bool
-	steppedSleep       runloop.SimulatedSleep // the sleep between turns when a simulation steps the loop
+	simulatedSleep     runloop.SimulatedSleep // the sleep between turns when a simulation steps the loop
 }
 
 func newStoreLoop(s *Shard) *storeLoop {
@@ -123,7 +123,7 @@ func (l *storeLoop) addRound(r *wal.Round) {
 
 func (l *storeLoop) saveSnapshot(kind wal.SnapshotKind, position uint64, data []byte) {
 	epoch := wal.Epoch(l.cfg.SnapshotEpoch.Load())
-	l.inbox.Push(storeMessage{kind: storeSnapshot, snapshotKind: kind, position: position, epoch: epoch, data: data})
+	l.inbox.Push(storeMessage{kind: storeSaveSnapshot, snapshotKind: kind, position: position, epoch: epoch, data: data})
 }
 
 // requestSweep asks for a sweep. Repeating the call before that sweep begins does nothing.
@@ -210,32 +210,32 @@ func (l *storeLoop) closeDevice() {
 func (l *storeLoop) registerCallbacks() {
 	sh := l.shard
 	l.store.OnWritten(func(n wal.RoundNumber) {
-		l.lastWrittenRound.Store(uint64(n))
+		l.lastWrittenBackRound.Store(uint64(n))
 		l.cfg.Coordinator.Written(l.shard.id, n)
 	})
 	l.store.OnDurable(func(n wal.RoundNumber) {
-		sh.inbox.Push(message{kind: msgTrimJournal, round: n})
+		sh.inbox.Push(inboxMessage{kind: msgTrimJournal, round: n})
 	})
 	l.store.OnRunsReleased(func(n wal.RoundNumber) {
-		sh.inbox.Push(message{kind: msgReleaseRunFiles, round: n})
+		sh.inbox.Push(inboxMessage{kind: msgReleaseRunFiles, round: n})
 	})
 	l.store.OnQuarantine(func(r wal.QuarantineReport) {
 		if id := r.Stream; id.Kind == wal.Messages {
-			sh.inbox.Push(message{kind: msgQuarantine, topic: id.Topic, partition: id.Partition})
+			sh.inbox.Push(inboxMessage{kind: msgQuarantine, topic: id.Topic, partition: id.Partition})
 		}
 		l.hiddenTopicDamage.addReports(r)
 		l.cfg.OnQuarantine(sh.id, r)
 	})
 	l.store.OnSweepStart(func(n wal.RoundNumber) {
 		l.sweepRequested.Store(false)
-		sh.inbox.Push(message{kind: msgDedupSnapshot, round: n})
+		sh.inbox.Push(inboxMessage{kind: msgDedupSnapshot, round: n})
 	})
 }
 
 func (l *storeLoop) loop() {
 	d := l.disk
 	for {
-		progress, next := l.turn()
+		progress, next := l.runTurn()
 		if l.loopEnded {
 			return
 		}
@@ -252,10 +252,10 @@ func (l *storeLoop) loop() {
 }
 
 // runTurn does all of the store's work that can be done without blocking. Its results are those of Shard.runTurn.
-func (l *storeLoop) turn() (progress bool, next time.Duration) {
+func (l *storeLoop) runTurn() (progress bool, next time.Duration) {
 	l.drainInbox()
 	l.resumeTrims()
-	l.hiddenTopicDamage.step(l.store, l.shard)
+	l.hiddenTopicDamage.containDamage(l.store, l.shard)
 	if r := l.cfg.Coordinator.Registry(); r != l.lastReviewedRegistry {
 		l.lastReviewedRegistry = r
 		l.store.ReviewKeys()
@@ -298,7 +298,7 @@ func (l *storeLoop) drainInbox() {
 			}
 		case storeRead:
 			l.store.Read(m.read)
-		case storeSnapshot:
+		case storeSaveSnapshot:
 			if m.snapshotKind != wal.SnapshotDedup && m.position < l.installedSnapshotPositions[m.snapshotKind] {
 				continue // older than the snapshot that a catch-up has installed
 			}

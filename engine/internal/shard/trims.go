@@ -9,8 +9,8 @@ const minFreeBytesToDelayTrims = 256 << 20
 // heldTrims delays the removal of segments and of deleted topics while backups read them. It belongs to the store's
 // goroutine.
 type heldTrims struct {
-	activeBackups int
-	trimsByStream map[wal.StreamID]heldTrim
+	activeBackupCount int
+	trimsByStream     map[wal.StreamID]heldTrim
 	// deletedTopicIncarnations has the incarnations of deleted topics, by id.
 	deletedTopicIncarnations map[uint16]uint64
 }
@@ -50,7 +50,7 @@ func (l *storeLoop) dropTopic(topic uint16, incarnation uint64) {
 }
 
 func (l *storeLoop) mustDelayTrims() bool {
-	return l.heldTrims.activeBackups > 0 && l.shard.lastFreeDiskBytes() >= minFreeBytesToDelayTrims
+	return l.heldTrims.activeBackupCount > 0 && l.shard.lastFreeDiskBytes() >= minFreeBytesToDelayTrims
 }
 
 // resumeTrims carries out the removals that need not wait any longer.

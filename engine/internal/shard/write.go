@@ -14,7 +14,7 @@ import (
 // atomicWriteQueue is a shard's backlog of atomic writes. An atomic write is a ledger record and messages that must
 // share a round. These writes are throttled and refused like publishes. They have their own queue so that they never
 // delay the ledger records of ACKs.
-type writeQueue struct {
+type atomicWriteQueue struct {
 	container.Deque[*port.Write]
 	// firstMissedLastRound is set if the first write did not fit the last round. It goes first in the next one.
 	firstMissedLastRound bool
@@ -26,18 +26,18 @@ func (s *Shard) fillRound() {
 	if s.writeBacklog.firstMissedLastRound {
 		if records, _ := s.journal.Gathered(); records == 0 {
 			s.writeBacklog.firstMissedLastRound = false
-			s.appendWrites()
+			s.appendAtomicWrites()
 		}
 	}
 	s.appendBacklogs()
-	s.appendWrites()
+	s.appendAtomicWrites()
 }
 
 // appendAtomicWrites appends or refuses writes until one has to wait.
-func (s *Shard) appendWrites() {
+func (s *Shard) appendAtomicWrites() {
 	for s.writeBacklog.Len() > 0 && !(s.writeBacklog.firstMissedLastRound && mutant.Is("write-split")) {
 		w := *s.writeBacklog.Front()
-		refusal, wait := s.appendWrite(w)
+		refusal, wait := s.appendAtomicWrite(w)
 		if wait {
 			return
 		}
@@ -50,8 +50,8 @@ func (s *Shard) appendWrites() {
 
 // appendAtomicWrite tries to add w to the gathering round. It returns a refusal if w is refused. The result wait is
 // true if w must be retried later. On success it returns nil and false.
-func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
-	if r := s.checkWrite(w); r != nil {
+func (s *Shard) appendAtomicWrite(w *port.Write) (_ *port.Refusal, wait bool) {
+	if r := s.checkAtomicWrite(w); r != nil {
 		return r, false
 	}
 	full := s.spaceRefusal()
@@ -87,7 +87,7 @@ func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 }
 
 // checkAtomicWrite returns why the shard or one of w's partitions takes no records, or nil.
-func (s *Shard) checkWrite(w *port.Write) *port.Refusal {
+func (s *Shard) checkAtomicWrite(w *port.Write) *port.Refusal {
 	if f := s.publishRefusal(); f != nil {
 		return f
 	}
@@ -111,7 +111,7 @@ func (s *Shard) checkPartitionWritable(topic, partition uint16, incarnation uint
 		return protocol.CodeUnknownTopic, port.TopicDeletedText
 	}
 	switch text := s.ensurePartition(topic, partition).quarantineText; {
-	case text == "", s.store.hiddenTopicDamage.suspectSequenceBound(topic) != 0:
+	case text == "", s.store.hiddenTopicDamage.damagedBeforeSequence(topic) != 0:
 		return 0, ""
 	case s.repl != nil && !s.repl.leadsDespiteDamage.Load():
 		return protocol.CodeReadOnlyDegraded, damagedLeaderText

@@ -20,12 +20,12 @@ const (
 // checkTimer schedules a pending transaction's checks and its timeout. A check asks a producer for the transaction's
 // outcome. The times are on Clock.Now, which stops while there is no quorum.
 type checkTimer struct {
-	dueAt, timeoutAt time.Duration // the next timer event, and the transaction's timeout
-	countedChecks    uint16        // the checks that count toward MaxChecks
+	dueAt, timeoutAt  time.Duration // the next timer event, and the transaction's timeout
+	checksTowardLimit uint16        // the checks that count toward MaxChecks
 	// lastCheck is the latest check. sentCheckCount counts all checks, including repetitions. The count also selects
 	// the producer that gets the next check.
-	lastCheck  pendingCheck
-	checksSent uint16
+	lastCheck      pendingCheck
+	sentCheckCount uint16
 	// needsProducer is set if a check was due while no producer was connected.
 	needsProducer bool
 	// mayExtendTimeout is set for a transaction inherited from an earlier leader. Its timeout restarts once if it
@@ -59,7 +59,7 @@ func msToDuration[N uint32 | uint64](ms N) time.Duration { return time.Duration(
 // inherited from an earlier leader, its age by the wall clock counts toward the timeout. Its producers still get time
 // for one check, because the broker may have been down for longer than the timeout.
 func (t *Manager) startTimers(tx *transaction, inherited bool) {
-	s, now := &tx.schedule, t.Clock.Now()
+	s, now := &tx.checkSchedule, t.Clock.Now()
 	left := msToDuration(s.TimeoutMs)
 	if inherited {
 		age := msToDuration(min(tx.ageMs(t.Clock.WallMs()), uint64(s.TimeoutMs)))
@@ -74,13 +74,13 @@ func (t *Manager) runTimers(now time.Duration) {
 	for n := 0; n < maxTimersPerTurn && len(t.timers) > 0 && t.timers[0].dueAt <= now; n++ {
 		tx := t.timers[0]
 		if tx.mayExtendTimeout && now >= tx.timeoutAt && tx.lastCheck.inProgress(now) {
-			tx.mayExtendTimeout, tx.timeoutAt = false, now+msToDuration(tx.schedule.TimeoutMs)
+			tx.mayExtendTimeout, tx.timeoutAt = false, now+msToDuration(tx.checkSchedule.TimeoutMs)
 		}
-		switch _, live := t.liveTopic(&tx.producerScope); {
+		switch _, live := t.topicIfExists(&tx.producerScope); {
 		case !live:
 			t.queueDecision(tx, rolledBack)
-		case now >= tx.timeoutAt || (tx.countedChecks >= tx.schedule.MaxChecks && !tx.lastCheck.inProgress(now)):
-			tx.scheduleIn(&t.overdue, now)
+		case now >= tx.timeoutAt || (tx.checksTowardLimit >= tx.checkSchedule.MaxChecks && !tx.lastCheck.inProgress(now)):
+			tx.scheduleIn(&t.deadLetterQueue, now)
 		default:
 			tx.scheduleIn(&t.timers, min(now+t.sendCheck(tx), tx.timeoutAt))
 		}
@@ -94,31 +94,31 @@ func (t *Manager) sendCheck(tx *transaction) time.Duration {
 	group, now := t.producers.byScope[tx.producerScope], t.Clock.Now()
 	tx.needsProducer = group == nil
 	if tx.needsProducer {
-		return msToDuration(tx.schedule.TimeoutMs) // onListen makes the timer due when a producer connects
+		return msToDuration(tx.checkSchedule.TimeoutMs) // onListen makes the timer due when a producer connects
 	}
-	first := int(be.Uint16(tx.id[len(tx.id)-2:])) + int(tx.checksSent)
+	first := int(be.Uint16(tx.id[len(tx.id)-2:])) + int(tx.sentCheckCount)
 	for i := range group.producers {
 		p := group.producers[(first+i)%len(group.producers)]
 		c := p.client
 		if c.Outstanding() > port.OutboundPause {
 			continue
 		}
-		tx.checksSent++
+		tx.sentCheckCount++
 		switch {
 		case !tx.lastCheck.inProgress(now):
-			tx.countedChecks++
+			tx.checksTowardLimit++
 			t.totals.Checks++
 			tx.lastCheck.recordSent(p, now)
 		case tx.lastCheck.producer.closed:
 			tx.lastCheck.recordSent(p, now)
 		}
 		m := protocol.TxCheck{
-			TopicID: uint32(tx.topic), Partition: tx.partition, ID: tx.id, Checks: tx.countedChecks,
+			TopicID: uint32(tx.topic), Partition: tx.partition, ID: tx.id, Checks: tx.checksTowardLimit,
 			PreparedMs: tx.preparedMs, Group: []byte(tx.group), Batch: tx.batch(),
 		}
 		t.scratchFrame = m.AppendFrame(t.scratchFrame[:0])
 		t.Replies.Push(c, t.scratchFrame)
-		return msToDuration(tx.schedule.CheckIntervalMs)
+		return msToDuration(tx.checkSchedule.CheckIntervalMs)
 	}
 	return congestionDelay
 }

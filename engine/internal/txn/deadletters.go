@@ -52,14 +52,14 @@ const (
 
 // deadLetterState tracks the batch of transactions that a journal is dead-lettering.
 type deadLetterState struct {
-	nextStep     deadLetterStep // which of the three writes comes next
-	batch        []*transaction
-	manifest     []byte
-	lastTopicID  uint16 // the dead-letter topic that was used last
-	stepInFlight bool   // a write, or the creation of the topic, is in flight
-	retryAt      time.Duration
-	failureCount uint64
-	batchesDone  uint64
+	nextStep           deadLetterStep // which of the three writes comes next
+	batch              []*transaction
+	manifest           []byte
+	lastTopicID        uint16 // the dead-letter topic that was used last
+	stepInFlight       bool   // a write, or the creation of the topic, is in flight
+	retryAt            time.Duration
+	failureCount       uint64
+	finishedBatchCount uint64
 }
 
 // AdvanceDeadLettering starts the next step of dead-lettering the transactions in deadLetterQueue, if it can. It
@@ -67,7 +67,7 @@ type deadLetterState struct {
 func (t *Manager) AdvanceDeadLettering(now time.Duration) time.Duration {
 	l := &t.deadLetters
 	switch {
-	case l.stepInFlight || (l.nextStep == stepWriteManifest && len(t.overdue) == 0) || t.Ledger.Unwritable() != nil:
+	case l.stepInFlight || (l.nextStep == stepWriteManifest && len(t.deadLetterQueue) == 0) || t.Ledger.Unwritable() != nil:
 		return 0
 	case now < l.retryAt:
 		return l.retryAt
@@ -78,7 +78,7 @@ func (t *Manager) AdvanceDeadLettering(now time.Duration) time.Duration {
 			t.storeDeadLetters(topic)
 		}
 	default:
-		if _, ok := t.resolveDeadLetterTopic(t.overdue[0]); ok { // the topic must exist first
+		if _, ok := t.resolveDeadLetterTopic(t.deadLetterQueue[0]); ok { // the topic must exist first
 			t.writeManifest()
 		}
 	}
@@ -124,15 +124,15 @@ func (t *Manager) onDeadLetterFailure(tx *transaction, err error) {
 
 // proposeDeadLetterStep proposes the write of a dead-lettering step to this manager's own journal. It calls `then` once
 // the write has committed.
-func (t *Manager) proposeStep(w *port.Write, then func()) {
+func (t *Manager) proposeDeadLetterStep(w *port.Write, then func()) {
 	t.deadLetters.stepInFlight, w.AllowOnFullDisk = true, true
-	w.Done = func(refusal *port.Refusal) { t.onStepDone(refusal, then) }
+	w.Done = func(refusal *port.Refusal) { t.onDeadLetterStepDone(refusal, then) }
 	if refusal := t.Ledger.Propose(w); refusal != nil {
 		w.Done(refusal)
 	}
 }
 
-func (t *Manager) onStepDone(refusal *port.Refusal, then func()) {
+func (t *Manager) onDeadLetterStepDone(refusal *port.Refusal, then func()) {
 	l := &t.deadLetters
 	l.stepInFlight = false
 	if refusal == nil {
@@ -152,14 +152,14 @@ func (t *Manager) onStepDone(refusal *port.Refusal, then func()) {
 // that lists them. The batch ends before the first transaction of another producer group, because each group has its
 // own dead-letter topic.
 func (t *Manager) writeManifest() {
-	l, group := &t.deadLetters, t.overdue[0].group
+	l, group := &t.deadLetters, t.deadLetterQueue[0].group
 	l.manifest = be.AppendUint64(nil, t.Clock.WallMs())
-	for size := 0; size < targetWriteBytes && len(l.batch) < maxBatchTransactions && len(t.overdue) > 0 &&
-		t.overdue[0].group == group; {
-		tx := t.overdue.Pop()
+	for size := 0; size < targetWriteBytes && len(l.batch) < maxBatchTransactions && len(t.deadLetterQueue) > 0 &&
+		t.deadLetterQueue[0].group == group; {
+		tx := t.deadLetterQueue.Pop()
 		tx.state, tx.outcome = ending, deadLettered
 		l.batch, size = append(l.batch, tx), size+tx.size()
-		l.manifest = append(be.AppendUint16(be.AppendUint16(l.manifest, tx.countedChecks), uint16(len(tx.key))),
+		l.manifest = append(be.AppendUint16(be.AppendUint16(l.manifest, tx.checksTowardLimit), uint16(len(tx.key))),
 			tx.key...)
 	}
 	w := &port.Write{OnStalled: func(code protocol.ErrorCode, text string) {
@@ -168,17 +168,17 @@ func (t *Manager) writeManifest() {
 		}
 	}}
 	w.Changes.Put(deadLetterTable, manifestKey, l.manifest)
-	t.proposeStep(w, func() {
+	t.proposeDeadLetterStep(w, func() {
 		l.nextStep = stepStoreDeadLetters
 		for _, tx := range l.batch {
-			tx.state = parked
+			tx.state = awaitingDeadLetter
 			tx.replyToWaiters(func(w *waitingRequest) { t.replyEnded(w, deadLettered, 0) })
 		}
 	})
 }
 
 // resumeDeadLetterBatch resumes dead-lettering the batch whose manifest an earlier leader has stored, if there is one.
-func (t *Manager) restoreParkedBatch() error {
+func (t *Manager) resumeDeadLetterBatch() error {
 	l := &t.deadLetters
 	manifest, ok := t.Ledger.Table(deadLetterTable).Get(manifestKey)
 	if !ok {
@@ -194,7 +194,7 @@ func (t *Manager) restoreParkedBatch() error {
 			return errMalformedRow
 		}
 		tx.unschedule()
-		tx.state, tx.outcome, tx.countedChecks = parked, deadLettered, be.Uint16(b)
+		tx.state, tx.outcome, tx.checksTowardLimit = awaitingDeadLetter, deadLettered, be.Uint16(b)
 		l.batch, b = append(l.batch, tx), b[end:]
 	}
 	l.nextStep, l.manifest = stepStoreDeadLetters, manifest
@@ -210,7 +210,7 @@ func (t *Manager) storeDeadLetters(letters port.Topic) {
 	w := new(port.Write)
 	w.Changes.Put(deadLetterTable, key, manifest)
 	for _, tx := range l.batch {
-		if topic, ok := t.liveTopic(&tx.producerScope); ok { // deleting the topic discards the message
+		if topic, ok := t.topicIfExists(&tx.producerScope); ok { // deleting the topic discards the message
 			m := port.WriteMessage{Topic: letters.ID, Incarnation: letters.Incarnation}
 			m.Record = wal.Record{Flags: wal.FlagBatch, ProducerSeq: topic.Incarnation}
 			m.Record.Value = t.encodeDeadLetter(tx, topic, be.Uint64(manifest))
@@ -218,7 +218,7 @@ func (t *Manager) storeDeadLetters(letters port.Topic) {
 		}
 	}
 	w.Done = func(refusal *port.Refusal) {
-		t.Ledger.Do(func() { t.onStepDone(refusal, t.onDeadLettersStored) })
+		t.Ledger.Do(func() { t.onDeadLetterStepDone(refusal, t.onDeadLettersStored) })
 	}
 	l.stepInFlight = true
 	target.Do(func() {
@@ -240,7 +240,7 @@ func (t *Manager) onDeadLettersStored() {
 func (t *Manager) encodeDeadLetter(tx *transaction, topic port.Topic, endedMs uint64) []byte {
 	m := tx.message()
 	e := deadletter.Envelope{
-		TopicID: topic.ID, Partition: tx.partition, Topic: []byte(topic.Name), Attempts: tx.countedChecks,
+		TopicID: topic.ID, Partition: tx.partition, Topic: []byte(topic.Name), Attempts: tx.checksTowardLimit,
 		Reason: deadletter.ReasonUndecided, PublishedMs: tx.preparedMs, EndedMs: endedMs,
 	}
 	if m.Value == nil {
@@ -274,13 +274,13 @@ func (t *Manager) writeDeadLetterOutcomes() {
 		tx.putOutcome(&w.Changes, deadLettered)
 	}
 	w.Changes.Trim(outcomeTable, maxStoredOutcomes)
-	t.proposeStep(w, func() {
+	t.proposeDeadLetterStep(w, func() {
 		for _, tx := range l.batch {
 			t.removeTransaction(tx)
 		}
 		t.totals.DeadLettered += uint64(len(l.batch))
-		l.batchesDone++
-		if l.batchesDone&(l.batchesDone-1) == 0 {
+		l.finishedBatchCount++
+		if l.finishedBatchCount&(l.finishedBatchCount-1) == 0 {
 			t.Logger.Warn("undecided transactions were moved to their dead-letter topic",
 				logevent.TxDeadLettered.Attr(), slog.String("letters", protocol.DLQPrefix+l.batch[0].group),
 				slog.Uint64("count", t.totals.DeadLettered))

@@ -54,7 +54,7 @@ func (x *listIndex) entriesAfter(id protocol.TxID, open map[string]*transaction)
 }
 
 // selectListPage selects the transactions for a TX_LIST by merging the indexes of all journals.
-func (t *Manager) pendingPage(m *protocol.TxList) (page []*transaction) {
+func (t *Manager) selectListPage(m *protocol.TxList) (page []*transaction) {
 	rest := make([][]indexEntry, len(t.allManagers))
 	for i, peer := range t.allManagers {
 		rest[i] = peer.listIndex.entriesAfter(m.After, peer.openByKey)
@@ -82,7 +82,7 @@ func (t *Manager) pendingPage(m *protocol.TxList) (page []*transaction) {
 
 // matchesList reports whether a TX_LIST asks for tx.
 func (t *Manager) matchesList(tx *transaction, m *protocol.TxList) bool {
-	_, live := t.liveTopic(&tx.producerScope)
+	_, live := t.topicIfExists(&tx.producerScope)
 	return live && tx.state != preparing && (m.TopicID == protocol.AllTopics || m.TopicID == uint32(tx.topic)) &&
 		(len(m.Group) == 0 || string(m.Group) == tx.group)
 }
@@ -97,11 +97,11 @@ func (t *Manager) onList(r *port.Request, m *protocol.TxList) {
 		return
 	}
 	var result protocol.TxListResult
-	for _, tx := range t.pendingPage(m) {
-		topic, _ := t.liveTopic(&tx.producerScope)
+	for _, tx := range t.selectListPage(m) {
+		topic, _ := t.topicIfExists(&tx.producerScope)
 		message := tx.message()
 		result.Entries = append(result.Entries, protocol.TxEntry{
-			ID: tx.id, Partition: tx.partition, Checks: tx.countedChecks, PreparedMs: tx.preparedMs,
+			ID: tx.id, Partition: tx.partition, Checks: tx.checksTowardLimit, PreparedMs: tx.preparedMs,
 			ValueLen: uint32(len(message.Value)), Topic: []byte(topic.Name), Group: []byte(tx.group), Key: message.Key,
 		})
 	}

@@ -23,10 +23,10 @@ const (
 type transactionState uint8
 
 const (
-	preparing transactionState = iota // its row is queued or being written
-	pending                           // its row is stored, and it waits for a decision
-	ending                            // its outcome is queued or being written; no other decision is taken meanwhile
-	parked                            // the decision to dead-letter it is stored, and is final
+	preparing          transactionState = iota // its row is queued or being written
+	pending                                    // its row is stored, and it waits for a decision
+	ending                                     // its outcome is queued or being written; no other decision is taken meanwhile
+	awaitingDeadLetter                         // the decision to dead-letter it is stored, and is final
 )
 
 // transaction is the in-memory state of a transaction that has not ended.
@@ -62,10 +62,10 @@ type Manager struct {
 	writes, rollbacks writeQueue
 	// Every pending transaction is in one of these heaps. Those in timers wait for their next check or their timeout.
 	// Those in deadLetterQueue have run out of checks or time, and wait to be dead-lettered.
-	timers, overdue container.Heap[*transaction]
-	deadLetters     deadLetterState
-	listIndex       listIndex
-	totals          Stats
+	timers, deadLetterQueue container.Heap[*transaction]
+	deadLetters             deadLetterState
+	listIndex               listIndex
+	totals                  Stats
 
 	// These buffers are reused to avoid allocations.
 	scratchKey, scratchFrame []byte
@@ -84,7 +84,7 @@ func (t *Manager) LoadFromLedger() error {
 		tx := t.addTransaction(decodeRow(key, value))
 		t.startTimers(tx, true)
 	}
-	return t.restoreParkedBatch()
+	return t.resumeDeadLetterBatch()
 }
 
 func (t *Manager) addTransaction(r pendingRow) *transaction {
@@ -120,7 +120,7 @@ func (t *Manager) Tick(now time.Duration) time.Duration {
 }
 
 // topicIfExists returns the topic that s names. The result is false if that topic was deleted.
-func (t *Manager) liveTopic(s *producerScope) (port.Topic, bool) {
+func (t *Manager) topicIfExists(s *producerScope) (port.Topic, bool) {
 	topic, ok := t.Topics.Topic(s.topic)
 	return topic, ok && topic.Incarnation == s.incarnation
 }

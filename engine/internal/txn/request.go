@@ -99,7 +99,7 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 		t.replyPrepared(&w, id)
 		return
 	}
-	if err := t.checkPrepare(m); err != nil {
+	if err := t.validatePrepare(m); err != nil {
 		t.refuse(r, err.Code, err.Text)
 		return
 	}
@@ -107,13 +107,13 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 	// again only after its outcome was forgotten, and by then the ledger position in the id has changed.
 	epoch, position := t.Ledger.Position()
 	id := protocol.NewTxID(uint32(epoch), uint32(position), m.Token)
-	tx := t.addTransaction(decodeRow(string(t.scratchKey), pendingValue(id, t.Clock.WallMs(), m)))
+	tx := t.addTransaction(decodeRow(string(t.scratchKey), encodePendingValue(id, t.Clock.WallMs(), m)))
 	t.addWaiter(tx, w)
 	t.writes.Push(tx)
 }
 
 // validatePrepare checks a new transaction, whose key is in t.scratchKey, against the rules and limits.
-func (t *Manager) checkPrepare(m *protocol.TxPrepare) *port.Refusal {
+func (t *Manager) validatePrepare(m *protocol.TxPrepare) *port.Refusal {
 	var err error
 	switch {
 	case len(m.Batch) > protocol.MaxTxBatchLen:
@@ -129,7 +129,7 @@ func (t *Manager) checkPrepare(m *protocol.TxPrepare) *port.Refusal {
 		return &port.Refusal{Code: protocol.CodeTxLimit, Text: text}
 	}
 	if err = protocol.ValidateGroup(m.Group); err == nil {
-		err = checkBatch(m.Batch)
+		err = validateBatch(m.Batch)
 	}
 	if code, refused := protocol.CodeOf(err); refused {
 		return &port.Refusal{Code: code, Text: err.Error()}
@@ -160,7 +160,7 @@ func (t *Manager) onEnd(r *port.Request, m *protocol.TxEnd) error {
 		} else {
 			t.refuse(r, protocol.CodeTxUnknown, "")
 		}
-	case tx.state == parked:
+	case tx.state == awaitingDeadLetter:
 		t.replyEnded(&w, deadLettered, 0)
 	case tx.state == ending && tx.outcome == committed && m.Decision == protocol.TxRollback &&
 		mutant.Is("tx-decided-twice"):

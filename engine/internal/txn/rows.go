@@ -56,11 +56,11 @@ type pendingRow struct {
 	producerScope
 	partition uint16
 
-	value      []byte
-	id         protocol.TxID
-	preparedMs uint64
-	delayMs    uint32
-	schedule   protocol.TxSchedule
+	value         []byte
+	id            protocol.TxID
+	preparedMs    uint64
+	delayMs       uint32
+	checkSchedule protocol.TxSchedule
 }
 
 func appendKey(dst []byte, token protocol.TxToken, topic port.Topic, partition uint16, group []byte) []byte {
@@ -68,7 +68,7 @@ func appendKey(dst []byte, token protocol.TxToken, topic port.Topic, partition u
 	return append(be.AppendUint16(dst, partition), group...)
 }
 
-func pendingValue(id protocol.TxID, preparedMs uint64, m *protocol.TxPrepare) []byte {
+func encodePendingValue(id protocol.TxID, preparedMs uint64, m *protocol.TxPrepare) []byte {
 	b := append(make([]byte, 0, pendingHeaderLen+len(m.Batch)), id[:]...)
 	b = be.AppendUint32(be.AppendUint64(b, preparedMs), m.DelayMs)
 	b = be.AppendUint32(be.AppendUint32(b, m.Schedule.CheckAfterMs), m.Schedule.CheckIntervalMs)
@@ -83,7 +83,7 @@ func decodeRow(key string, value []byte) pendingRow {
 		key: key, producerScope: producerScope{be.Uint16(k[12:]), be.Uint64(k[14:]), key[keyHeaderLen:]},
 		partition: be.Uint16(k[22:]), value: value, id: protocol.TxID(value),
 		preparedMs: be.Uint64(value[20:]), delayMs: be.Uint32(value[28:]),
-		schedule: protocol.TxSchedule{
+		checkSchedule: protocol.TxSchedule{
 			CheckAfterMs: be.Uint32(value[32:]), CheckIntervalMs: be.Uint32(value[36:]),
 			MaxChecks: be.Uint16(value[40:]), TimeoutMs: be.Uint32(value[42:]),
 		},
@@ -92,11 +92,11 @@ func decodeRow(key string, value []byte) pendingRow {
 
 // validRow reports whether a stored row of the pending table is well formed, so that decodeRow may be called.
 func validRow(key string, value []byte) bool {
-	return len(key) > keyHeaderLen && len(value) > pendingHeaderLen && checkBatch(value[pendingHeaderLen:]) == nil
+	return len(key) > keyHeaderLen && len(value) > pendingHeaderLen && validateBatch(value[pendingHeaderLen:]) == nil
 }
 
 // validateBatch checks that b is a valid, uncompressed batch of one message.
-func checkBatch(b []byte) error {
+func validateBatch(b []byte) error {
 	h, err := batch.ParseHeader(b)
 	switch {
 	case err != nil:

@@ -92,7 +92,7 @@ func New(cfg Config) *Service {
 func (s *Service) AddJournal(j Journal) *Manager {
 	t := &Manager{
 		Config: s.cfg, Journal: j, journalIndex: len(s.managers), producers: &s.producers,
-		openByKey: make(map[string]*transaction), rollbacks: writeQueue{essential: true},
+		openByKey: make(map[string]*transaction), rollbacks: writeQueue{allowedOnFullDisk: true},
 	}
 	s.managers = append(s.managers, t)
 	for _, m := range s.managers {

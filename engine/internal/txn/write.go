@@ -24,9 +24,9 @@ const (
 // same turn share a write.
 type writeQueue struct {
 	container.Deque[*transaction]
-	essential     bool
-	inFlightBytes int
-	spareWrites   []*sharedWrite
+	allowedOnFullDisk bool
+	inFlightBytes     int
+	spareWrites       []*sharedWrite
 }
 
 // sharedWrite is a Write and the transactions in it.
@@ -57,7 +57,7 @@ func (t *Manager) newWrite(q *writeQueue) *sharedWrite {
 		q.spareWrites[last], q.spareWrites = nil, q.spareWrites[:last]
 		return w
 	}
-	w := &sharedWrite{Write: port.Write{AllowOnFullDisk: q.essential}}
+	w := &sharedWrite{Write: port.Write{AllowOnFullDisk: q.allowedOnFullDisk}}
 	w.Done = func(refusal *port.Refusal) { t.onWriteDone(q, w, refusal) }
 	w.OnStalled = func(code protocol.ErrorCode, text string) {
 		for _, tx := range w.transactions {

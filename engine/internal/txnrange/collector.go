@@ -11,7 +11,7 @@ import (
 // obsoleteRowCollector deletes the rows that no longer hide any message. Those are the aborted ranges whose messages
 // were removed or that never had any, the references to removed pages (see page.go), and the rows of deleted topics. It
 // never deletes an open range. Only a leader has one.
-type rowCollector struct {
+type obsoleteRowCollector struct {
 	index      *rangeIndex
 	ledger     Ledger
 	partitions Partitions
@@ -26,14 +26,14 @@ type rowCollector struct {
 }
 
 // enqueue queues a partition to be checked for obsolete rows.
-func (c *rowCollector) enqueue(p *Partition) {
+func (c *obsoleteRowCollector) enqueue(p *Partition) {
 	if !p.inCollectorQueue {
 		p.inCollectorQueue = true
 		c.queue.Push(p)
 	}
 }
 
-func (c *rowCollector) step() {
+func (c *obsoleteRowCollector) collectIfIdle() {
 	if c.busy || len(c.index.partitions) == 0 {
 		return
 	}
@@ -54,13 +54,13 @@ func (c *rowCollector) step() {
 	}
 }
 
-func (c *rowCollector) proposeDeletions(topics *port.Registry) {
+func (c *obsoleteRowCollector) proposeDeletions(topics *port.Registry) {
 	w, rowsLeft := &port.Write{AllowOnFullDisk: true}, maxWriteRows
 	var changed []*Partition
 	for c.queue.Len() > 0 && rowsLeft > 0 {
 		p, before := c.queue.Pop(), w.Changes.Len()
 		p.inCollectorQueue = false
-		if rowsLeft -= c.addDeletions(w, p, c.isLive(topics, p), rowsLeft); w.Changes.Len() > before {
+		if rowsLeft -= c.addDeletions(w, p, c.hasReadableMessages(topics, p), rowsLeft); w.Changes.Len() > before {
 			changed = append(changed, p)
 		}
 	}
@@ -83,7 +83,7 @@ func (c *rowCollector) proposeDeletions(topics *port.Registry) {
 // hasReadableMessages reports whether p has messages that can be read, now or later. On a node that continues without
 // its peers, the metadata may lack a topic or partition for which the node has messages. Such messages count as
 // readable.
-func (c *rowCollector) isLive(topics *port.Registry, p *Partition) bool {
+func (c *obsoleteRowCollector) hasReadableMessages(topics *port.Registry, p *Partition) bool {
 	e := c.partitions.Extent(p.ID)
 	if t, ok := topics.Topic(p.ID.Topic); ok {
 		return t.Incarnation == p.ID.Incarnation && (p.ID.Partition < t.Partitions || e.Last > 0)
@@ -93,14 +93,14 @@ func (c *rowCollector) isLive(topics *port.Registry, p *Partition) bool {
 
 // addDeletions adds to w the deletion of p's obsolete ranges, at most `limit` of them. It also raises p.LowestReadable
 // and deletes the references to removed pages, if necessary. It returns the number of rows changed.
-func (c *rowCollector) addDeletions(w *port.Write, p *Partition, live bool, limit int) (n int) {
+func (c *obsoleteRowCollector) addDeletions(w *port.Write, p *Partition, live bool, limit int) (n int) {
 	start := unboundedSequence
 	if live {
 		start = c.partitions.Extent(p.ID).Start
 	}
 	// One row lists all root pages. It is not deleted while a page is being written, because the reference to the new
 	// page would be lost too.
-	pagesTrimmed := len(p.roots) > 0 && lastPageSequence(p.roots) < start && !p.writingPage
+	pagesTrimmed := len(p.rootPages) > 0 && lastPageSequence(p.rootPages) < start && !p.writingPage
 	var trimmedRows []*rangeRow
 	if !live {
 		if trimmedRows = p.abortedUpTo(unboundedSequence); p.LowestReadable != 0 {

@@ -56,7 +56,7 @@ func (h machineHost) Write(change kafkatxn.Write) {
 	}
 	first.ledger.Do(func() {
 		if change.EndedTxn != nil {
-			first.addClosing(w, *change.EndedTxn)
+			first.addRangeClosings(w, *change.EndedTxn)
 		}
 		propose(first.ledger, w)
 	})

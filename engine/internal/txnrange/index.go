@@ -81,7 +81,7 @@ func (x *rangeIndex) apply(key string, value []byte) *Partition {
 		x.rows[key] = &r
 		x.add(p, &r)
 	case isRoots:
-		p.partitionPages = partitionPages{roots: roots}
+		p.partitionPages = partitionPages{rootPages: roots}
 	case isFloor && value == nil:
 		p.LowestReadable = 0
 	case isFloor:

@@ -73,15 +73,15 @@ type journalRanges struct {
 	partitions Partitions
 	topics     *port.Topics
 	index      *rangeIndex
-	reader     *pageReader // nil until startApplyingRanges
+	pageReader *pageReader // nil until startApplyingRanges
 
 	// Only a leader uses these.
 	maxRanges          int
-	pendingOpens       int // number of ranges that the writes in flight will open
+	openingRangeCount  int // number of ranges that the writes in flight will open
 	pendingTruncations int // writes of proposeTruncation that have not committed
 	retries            retryQueue
-	collector          *rowCollector
-	writer             *pageWriter
+	collector          *obsoleteRowCollector
+	pageWriter         *pageWriter
 }
 
 // retryQueue holds work that starts again after retryDelay.
@@ -113,10 +113,10 @@ func (q *retryQueue) schedule(now time.Duration) time.Duration {
 
 func (j *journalRanges) rowChanged(key string, value []byte) {
 	p := j.index.apply(key, value)
-	if p == nil || j.reader == nil {
+	if p == nil || j.pageReader == nil {
 		return
 	}
-	p.reader = j.reader
+	p.pageReader = j.pageReader
 	j.partitions.ApplyRanges(p)
 	if j.collector != nil && value != nil {
 		j.collector.enqueue(p)
@@ -124,15 +124,15 @@ func (j *journalRanges) rowChanged(key string, value []byte) {
 }
 
 // startApplyingRanges passes the recovered rows to their partitions, and from then on every change.
-func (j *journalRanges) publishRanges() {
-	if j.reader == nil {
-		j.reader = &pageReader{ledger: j.ledger, partitions: j.partitions, limits: defaultLimits}
+func (j *journalRanges) startApplyingRanges() {
+	if j.pageReader == nil {
+		j.pageReader = &pageReader{ledger: j.ledger, partitions: j.partitions, limits: defaultLimits}
 		if j.partitions.UsesTestLimits() {
-			j.reader.limits = tinyLimits
+			j.pageReader.limits = tinyLimits
 		}
 	}
 	for _, p := range j.index.sortedPartitions() {
-		p.reader = j.reader
+		p.pageReader = j.pageReader
 		j.partitions.ApplyRanges(p)
 	}
 }
@@ -142,10 +142,10 @@ func (j *journalRanges) publishRanges() {
 // the open ranges. It does so even if a range's outcome is already decided, because a gate always stays open until the
 // write that closes its range.
 func (j *journalRanges) becomeLeader() (open []kafkatxn.Range) {
-	j.collector = &rowCollector{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
+	j.collector = &obsoleteRowCollector{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
 		retries: &j.retries}
-	j.writer = &pageWriter{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
-		collector: j.collector, limits: j.reader.limits}
+	j.pageWriter = &pageWriter{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
+		collector: j.collector, limits: j.pageReader.limits}
 	j.truncatePageRefs()
 	var gates []port.Gate
 	for key := range j.ledger.Table(rangeTable).All() {
@@ -187,7 +187,7 @@ func (j *journalRanges) truncatePageRefs() {
 		if !partitionExists(j.topics.Registry(), p.ID) {
 			continue
 		}
-		if e := j.partitions.Extent(p.ID); lastPageSequence(p.roots) > e.Last && !e.Quarantined {
+		if e := j.partitions.Extent(p.ID); lastPageSequence(p.rootPages) > e.Last && !e.Quarantined {
 			j.pendingTruncations++
 			j.proposeTruncation(func(w *port.Write) { truncateRoots(w, p, e.Last) })
 		}
@@ -245,9 +245,9 @@ func (j *journalRanges) openRanges(
 		done(opened, err)
 		return
 	}
-	j.pendingOpens += len(added)
+	j.openingRangeCount += len(added)
 	w.Done = func(refusal *port.Refusal) {
-		j.pendingOpens -= len(added)
+		j.openingRangeCount -= len(added)
 		if refusal != nil {
 			done(opened, refusal)
 			return
@@ -273,7 +273,7 @@ func (j *journalRanges) checkOpen(r, old *rangeRow, others int) *port.Refusal {
 	case old != nil || j.pendingTruncations > 0 || (p != nil && p.hasOpenRange(r.txn.Producer)):
 		return port.NewRefusal(protocol.CodeBackpressure, "an earlier transaction is still being closed: retry")
 	}
-	return j.checkCapacity(r.partition.Topic, len(j.index.rows)+j.pendingOpens+others)
+	return j.checkCapacity(r.partition.Topic, len(j.index.rows)+j.openingRangeCount+others)
 }
 
 // checkCapacity returns why a topic cannot open another range, or nil. The parameter held is the number of the
@@ -288,7 +288,7 @@ func (j *journalRanges) checkCapacity(topic uint16, held int) *port.Refusal {
 		return port.NewRefusal(protocol.CodeTxLimit, fmt.Sprintf("the shard has %d open or aborted transaction ranges, "+
 			"which is the limit: run \"mortarmq cluster finalize\", or purge the topics with aborted transactions",
 			j.maxRanges))
-	case j.index.abortedCount > j.writer.limits.maxLedgerRanges:
+	case j.index.abortedCount > j.pageWriter.limits.maxLedgerRanges:
 		return port.NewRefusal(protocol.CodeBackpressure, "aborted transactions are being moved to disk: retry")
 	}
 	return port.NewRefusal(protocol.CodeTxLimit, fmt.Sprintf("open transactions fill the shard's %d ranges: "+
@@ -296,7 +296,7 @@ func (j *journalRanges) checkCapacity(topic uint16, held int) *port.Refusal {
 }
 
 // addRangeClosings adds to w the changes that commit or abort a transaction's open ranges, up to maxWriteRows of them.
-func (j *journalRanges) addClosing(w *port.Write, o kafkatxn.Outcome) {
+func (j *journalRanges) addRangeClosings(w *port.Write, o kafkatxn.Outcome) {
 	rows := j.index.openRows(o.Txn)
 	for _, r := range rows[:min(len(rows), maxWriteRows)] {
 		if o.Commit {
@@ -326,7 +326,7 @@ func (j *journalRanges) closeRanges(o kafkatxn.Outcome, done func()) {
 		return
 	}
 	w := &port.Write{AllowOnFullDisk: true}
-	j.addClosing(w, o)
+	j.addRangeClosings(w, o)
 	w.Done = func(refusal *port.Refusal) {
 		if refusal != nil {
 			j.retries.add(func() { j.closeRanges(o, done) })
@@ -353,10 +353,10 @@ func (j *journalRanges) tick(now time.Duration) time.Duration {
 		return 0
 	}
 	j.retries.runDue(now)
-	j.collector.step()
+	j.collector.collectIfIdle()
 	var resume time.Duration
 	if j.pendingTruncations == 0 { // a page never changes, so its ranges must have their final ends
-		resume = j.writer.step(now)
+		resume = j.pageWriter.writeIfDue(now)
 	}
 	return cmp.Or(j.retries.schedule(now), resume) // a retry is due within retryDelay, so the writer can wait for it
 }

@@ -4,7 +4,7 @@ package txnrange
 type pageLimits struct {
 	// maxLedgerRanges is how many aborted ranges may stay in the ledger before some are moved to pages.
 	// maxRangesPerPage bounds the ranges of a page, and maxChildren bounds the earlier pages that it refers to.
-	maxLedgerRanges, maxRangesPerPage, fanOut int
+	maxLedgerRanges, maxRangesPerPage, maxChildren int
 	// A pageWindow is widened until it holds targetWindowRanges ranges, or until targetWindowReads pages have been read
 	// for it.
 	targetWindowRanges, targetWindowReads int
@@ -14,12 +14,12 @@ type pageLimits struct {
 
 var (
 	defaultLimits = pageLimits{
-		maxLedgerRanges: 1 << 14, maxRangesPerPage: maxWriteRows, fanOut: 8, targetWindowRanges: 512,
+		maxLedgerRanges: 1 << 14, maxRangesPerPage: maxWriteRows, maxChildren: 8, targetWindowRanges: 512,
 		targetWindowReads: 16, maxCachedRanges: 1 << 19, maxCachedWindows: 4096,
 	}
 	// tinyLimits lets a test reach every path with a few dozen aborts.
 	tinyLimits = pageLimits{
-		maxLedgerRanges: 2, maxRangesPerPage: 3, fanOut: 2, targetWindowRanges: 2, targetWindowReads: 4,
+		maxLedgerRanges: 2, maxRangesPerPage: 3, maxChildren: 2, targetWindowRanges: 2, targetWindowReads: 4,
 		maxCachedRanges: 32, maxCachedWindows: 4,
 	}
 )

@@ -33,8 +33,8 @@ const (
 // aborted ranges of that page and of all pages below it in the tree.
 type pageRef struct {
 	span
-	sequence wal.Sequence
-	height   uint8
+	sequence   wal.Sequence
+	treeHeight uint8
 }
 
 // pagedRange is an aborted range in a page. producer is the id that its records carry.
@@ -55,7 +55,7 @@ func rootsKey(p kafkatxn.Partition) []byte { return append(floorKey(p), pageKind
 // other page refers to. If the newest fanOut roots have the same tree height, they become the new page's children.
 // That keeps the number of roots logarithmic in the number of pages.
 func newPage(roots []pageRef, ranges []pagedRange, fanOut int) (_ page, others []pageRef) {
-	if n := len(roots) - fanOut; n >= 0 && roots[n].height == roots[len(roots)-1].height {
+	if n := len(roots) - fanOut; n >= 0 && roots[n].treeHeight == roots[len(roots)-1].treeHeight {
 		return page{roots[n:], ranges}, slices.Clone(roots[:n])
 	}
 	return page{nil, ranges}, slices.Clone(roots)
@@ -74,7 +74,7 @@ func enclosingSpan(ranges []pagedRange) span {
 func (pg page) ref(at wal.Sequence) pageRef {
 	ref := pageRef{span: enclosingSpan(pg.ranges), sequence: at}
 	for _, c := range pg.children {
-		ref.span, ref.height = ref.extendedBy(c.span), max(ref.height, c.height+1)
+		ref.span, ref.treeHeight = ref.extendedBy(c.span), max(ref.treeHeight, c.treeHeight+1)
 	}
 	return ref
 }
@@ -109,7 +109,7 @@ func decodePage(b []byte, ref pageRef) (pg page, ok bool) {
 
 func appendRefs(b []byte, refs []pageRef) []byte {
 	for _, r := range refs {
-		b = binary.BigEndian.AppendUint64(appendSpan(append(b, r.height), r.span), uint64(r.sequence))
+		b = binary.BigEndian.AppendUint64(appendSpan(append(b, r.treeHeight), r.span), uint64(r.sequence))
 	}
 	return b
 }

@@ -46,7 +46,7 @@ func FuzzPage(f *testing.F) {
 func TestPage_AMillionHaveFewRoots(t *testing.T) {
 	var roots []pageRef
 	for at := wal.Sequence(1); at <= 1e6; at++ {
-		pg, others := newPage(roots, samplePage.ranges, defaultLimits.fanOut)
+		pg, others := newPage(roots, samplePage.ranges, defaultLimits.maxChildren)
 		if roots = append(others, pg.ref(at)); len(roots) > 50 {
 			t.Fatalf("%d pages have %d roots", at, len(roots))
 		}
@@ -173,8 +173,8 @@ func TestPages_AgreeWithAListOfRanges(t *testing.T) {
 		if x.index.abortedCount > tinyLimits.maxLedgerRanges || len(x.rows().windows) > tinyLimits.maxCachedWindows {
 			t.Fatalf("seed %d: %d rows and %d windows are in memory", seed, x.index.abortedCount, len(x.rows().windows))
 		}
-		for _, r := range x.rows().roots {
-			highest = max(highest, r.height)
+		for _, r := range x.rows().rootPages {
+			highest = max(highest, r.treeHeight)
 		}
 	}
 	if answers < 1000 || highest < 3 {

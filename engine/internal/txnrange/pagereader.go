@@ -39,11 +39,11 @@ func (x *pageReader) startLoad() {
 	if l := x.loads.Front(); l.part.AbortsLoaded(l.seq) {
 		x.finishLoad(nil)
 	} else {
-		x.readNextPage(&windowSearch{part: l.part, seq: l.seq, limits: &x.limits, span: span{1, unboundedSequence}})
+		x.readNextPage(&windowBuilder{part: l.part, seq: l.seq, limits: &x.limits, span: span{1, unboundedSequence}})
 	}
 }
 
-func (x *pageReader) readNextPage(s *windowSearch) {
+func (x *pageReader) readNextPage(s *windowBuilder) {
 	ref, more := s.nextPage()
 	if !more {
 		x.cacheWindow(newWindow(s.part, s.span, s.ranges))
@@ -91,7 +91,7 @@ func (x *pageReader) cacheWindow(w *pageWindow) {
 
 // partitionPages is the part of a partition's aborted ranges that is on disk.
 type partitionPages struct {
-	roots []pageRef
+	rootPages []pageRef
 	// windows has the partition's cached windows, the most recently used one first. It is emptied when rootPages
 	// changes.
 	windows []*pageWindow
@@ -100,17 +100,17 @@ type partitionPages struct {
 // AnyControl reports whether the sequences from first to last may include a page's control record, or an aborted range
 // that a page lists.
 func (p *partitionPages) AnyControl(first, last wal.Sequence) bool {
-	return slices.ContainsFunc(p.roots, func(r pageRef) bool { return r.first <= last && first <= r.sequence })
+	return slices.ContainsFunc(p.rootPages, func(r pageRef) bool { return r.first <= last && first <= r.sequence })
 }
 
 // AbortsLoaded reports whether seq can be checked against the aborted ranges without reading a page.
 func (p *partitionPages) AbortsLoaded(seq wal.Sequence) bool {
-	return seq > lastPageSequence(p.roots) || p.windowOf(seq) != nil ||
-		!slices.ContainsFunc(p.roots, func(r pageRef) bool { return r.contains(seq) })
+	return seq > lastPageSequence(p.rootPages) || p.windowOf(seq) != nil ||
+		!slices.ContainsFunc(p.rootPages, func(r pageRef) bool { return r.contains(seq) })
 }
 
 func (p *partitionPages) windowOf(seq wal.Sequence) *pageWindow {
-	if seq > lastPageSequence(p.roots) {
+	if seq > lastPageSequence(p.rootPages) {
 		return nil
 	}
 	for i, w := range p.windows {

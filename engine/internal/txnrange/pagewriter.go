@@ -30,7 +30,7 @@ type pageWriter struct {
 	ledger     Ledger
 	partitions Partitions
 	topics     *port.Topics
-	collector  *rowCollector
+	collector  *obsoleteRowCollector
 	limits     pageLimits
 
 	writeInFlight bool
@@ -38,7 +38,7 @@ type pageWriter struct {
 }
 
 // writeIfDue starts to write pages if the ledger holds too many aborted ranges. It returns when to call it again, or 0.
-func (x *pageWriter) step(now time.Duration) time.Duration {
+func (x *pageWriter) writeIfDue(now time.Duration) time.Duration {
 	if x.writeInFlight || x.index.abortedCount <= x.limits.maxLedgerRanges ||
 		x.topics.FeatureLevel() < feature.AbortedRanges.Level {
 		return 0
@@ -110,7 +110,7 @@ func (x *pageWriter) addPage(w *port.Write, p *Partition, rows []*rangeRow) {
 	if mutant.Is("kafka-tx-page-forgotten") {
 		ranges[0].producer++
 	}
-	pg, roots := newPage(p.roots, ranges, x.limits.fanOut)
+	pg, roots := newPage(p.rootPages, ranges, x.limits.maxChildren)
 	w.Changes.Put(rangeTable, rootsKey(p.ID), appendRefs(nil, append(roots, pg.ref(0))))
 	w.Messages = append(w.Messages, port.WriteMessage{
 		Topic: p.ID.Topic, Partition: p.ID.Partition, Incarnation: p.ID.Incarnation,
@@ -127,7 +127,7 @@ func (x *pageWriter) addPage(w *port.Write, p *Partition, rows []*rangeRow) {
 // reuse the lost sequences are not affected.
 func truncateRoots(w *port.Write, p *Partition, last wal.Sequence) {
 	var roots []pageRef
-	for _, r := range p.roots {
+	for _, r := range p.rootPages {
 		r.last, r.sequence = min(r.last, last), min(r.sequence, last)
 		if r.first <= last {
 			roots = append(roots, r)

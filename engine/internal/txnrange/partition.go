@@ -31,7 +31,7 @@ type Partition struct {
 	abortedCount, peakAbortedCount int
 
 	partitionPages
-	reader *pageReader
+	pageReader *pageReader
 
 	// inCollectorQueue is set while the partition is in the obsoleteRowCollector's queue. writingPage is set while a
 	// write of one of its pages is in flight.
@@ -58,7 +58,7 @@ func (p *Partition) FirstOpenSequence() wal.Sequence {
 // LoadAborts reads the pages that are needed to make AbortsLoaded true for seq. It calls `then` with the outcome, in a
 // later turn.
 func (p *Partition) LoadAborts(seq wal.Sequence, then func(error)) {
-	p.reader.enqueue(loadRequest{p, seq, then})
+	p.pageReader.enqueue(loadRequest{p, seq, then})
 }
 
 // Aborted reports whether an aborted range of a producer covers seq. AbortsLoaded must be true for seq.
@@ -91,7 +91,7 @@ func (p *Partition) anyAbortedRow(first, last wal.Sequence) bool {
 // RestrictsReaders reports whether transactions limit what the partition's readers see: it has an open range, or an
 // aborted range that hides messages.
 func (p *Partition) RestrictsReaders() bool {
-	return len(p.openRows) > 0 || len(p.abortedByProducer) > 0 || len(p.roots) > 0
+	return len(p.openRows) > 0 || len(p.abortedByProducer) > 0 || len(p.rootPages) > 0
 }
 
 func (p *Partition) hasNoRows() bool {

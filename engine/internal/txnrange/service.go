@@ -59,7 +59,7 @@ func (s *Service) AddJournal(l Ledger, partitions Partitions) {
 // paused, after recovery and before any read.
 func (s *Service) StartFollowing() {
 	for _, j := range s.journals {
-		j.publishRanges()
+		j.startApplyingRanges()
 	}
 }
 

@@ -93,7 +93,7 @@ func newRig(t *testing.T, snapshot []byte, extent Extent) *rig {
 			t.Fatal(err)
 		}
 	}
-	x.publishRanges()
+	x.startApplyingRanges()
 	x.becomeLeader()
 	return x
 }

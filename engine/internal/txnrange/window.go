@@ -17,14 +17,14 @@ type pageWindow struct {
 	ranges []pagedRange
 }
 
-func comparePaged(a, b pagedRange) int {
+func comparePagedRanges(a, b pagedRange) int {
 	return cmp.Or(cmp.Compare(a.producer, b.producer), cmp.Compare(a.first, b.first))
 }
 
 // newWindow sorts and merges ranges in place, and returns a window with a copy of the result. The input ranges may
 // overlap, because a row can be merged with a newer abort while it is being written to a page.
 func newWindow(p *Partition, s span, ranges []pagedRange) *pageWindow {
-	slices.SortFunc(ranges, comparePaged)
+	slices.SortFunc(ranges, comparePagedRanges)
 	kept := ranges[:0]
 	for _, r := range ranges {
 		if n := len(kept) - 1; n >= 0 && kept[n].producer == r.producer && kept[n].overlaps(r.span) {
@@ -38,13 +38,13 @@ func newWindow(p *Partition, s span, ranges []pagedRange) *pageWindow {
 
 func (w *pageWindow) isAborted(producerID uint64, seq wal.Sequence) bool {
 	wanted := pagedRange{producerID, span{seq, seq}}
-	i := sort.Search(len(w.ranges), func(i int) bool { return comparePaged(w.ranges[i], wanted) > 0 })
+	i := sort.Search(len(w.ranges), func(i int) bool { return comparePagedRanges(w.ranges[i], wanted) > 0 })
 	return i > 0 && w.ranges[i-1].producer == producerID && w.ranges[i-1].contains(seq)
 }
 
 // windowBuilder builds a pageWindow around seq by walking a partition's pages, oldest first. It narrows the window's
 // interval of sequences to exclude the ranges of every page that it does not read.
-type windowSearch struct {
+type windowBuilder struct {
 	part   *Partition
 	seq    wal.Sequence
 	limits *pageLimits
@@ -66,14 +66,14 @@ type pageVisit struct {
 }
 
 // nextPage returns the page to read next, or false if the window is complete.
-func (s *windowSearch) nextPage() (pageRef, bool) {
+func (s *windowBuilder) nextPage() (pageRef, bool) {
 	for {
 		if len(s.stack) == 0 { // pages may have been written meanwhile
-			if lastPageSequence(s.part.roots) <= s.pushedUpTo {
+			if lastPageSequence(s.part.rootPages) <= s.pushedUpTo {
 				return pageRef{}, false
 			}
-			s.visitedUpTo, s.pushedUpTo = s.pushedUpTo, lastPageSequence(s.part.roots)
-			s.push(s.part.roots)
+			s.visitedUpTo, s.pushedUpTo = s.pushedUpTo, lastPageSequence(s.part.rootPages)
+			s.pushPages(s.part.rootPages)
 		}
 		v := s.stack[len(s.stack)-1]
 		s.stack = s.stack[:len(s.stack)-1]
@@ -89,13 +89,13 @@ func (s *windowSearch) nextPage() (pageRef, bool) {
 	}
 }
 
-func (s *windowSearch) push(refs []pageRef) {
+func (s *windowBuilder) pushPages(refs []pageRef) {
 	for _, ref := range slices.Backward(refs) {
 		s.stack = append(s.stack, pageVisit{pageRef: ref})
 	}
 }
 
-func (s *windowSearch) collectRanges(v pageVisit) {
+func (s *windowBuilder) collectRanges(v pageVisit) {
 	for _, r := range v.ranges {
 		if r.overlaps(s.span) {
 			s.ranges = append(s.ranges, r)
@@ -107,15 +107,15 @@ func (s *windowSearch) collectRanges(v pageVisit) {
 }
 
 // addPage continues the search with the page that nextPage asked for.
-func (s *windowSearch) addPage(ref pageRef, pg page) {
+func (s *windowBuilder) addPage(ref pageRef, pg page) {
 	s.pagesRead++
 	s.stack = append(s.stack, pageVisit{pageRef{span: enclosingSpan(pg.ranges), sequence: ref.sequence}, pg.ranges})
-	s.push(pg.children)
+	s.pushPages(pg.children)
 }
 
 // excludePage shortens the window so that it ends before the ranges of an unreadable page. It reports whether the
 // window still contains s.seq.
-func (s *windowSearch) excludePage(ref pageRef) bool {
+func (s *windowBuilder) excludePage(ref pageRef) bool {
 	s.span.last = min(s.span.last, ref.first-1)
 	return s.span.contains(s.seq)
 }

@@ -82,7 +82,7 @@ func (c *Call) Topic(name string) (*coord.Topic, int16) {
 	case r.Quarantined():
 		return nil, ErrKafkaStorageError
 	case r.Spread(name), r.KafkaHome().IsSecondary():
-		return c.spreadTopic(name)
+		return c.findSpreadTopic(name)
 	}
 	if t, ok := r.ByName(name); ok {
 		return t, 0

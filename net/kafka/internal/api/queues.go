@@ -17,27 +17,27 @@ import (
 type TransactionQueues struct {
 	mu sync.Mutex
 	// byID maps a transactional id to its queue, which is never empty. The first request of each queue is being served.
-	byID map[string][]ticket
+	byID map[string][]queueTicket
 }
 
 // queueTicket is a request's place in a queue. The channel receives OK when all earlier requests have left the queue.
-type ticket chan kafkatxn.Code
+type queueTicket chan kafkatxn.Code
 
 // join appends a request to the queue of id. The caller must call leave afterwards. If first is true, the request may
 // proceed at once, and its ticket receives nothing.
-func (q *TransactionQueues) join(id string) (t ticket, first bool) {
+func (q *TransactionQueues) join(id string) (t queueTicket, first bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.byID == nil {
-		q.byID = map[string][]ticket{}
+		q.byID = map[string][]queueTicket{}
 	}
-	t = make(ticket, 1)
+	t = make(queueTicket, 1)
 	q.byID[id] = append(q.byID[id], t)
 	return t, len(q.byID[id]) == 1
 }
 
 // leave removes a request from the queue of id. If the request was the first, the next one may proceed.
-func (q *TransactionQueues) leave(id string, t ticket) {
+func (q *TransactionQueues) leave(id string, t queueTicket) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	i := slices.Index(q.byID[id], t)

@@ -10,8 +10,8 @@ import (
 // These limit the size of a response that ErrorResponse builds: how many entries it has, and how many of them carry the
 // error message. Clients treat an entry that is missing from a response as failed.
 const (
-	maxRejectedEntries  = 1 << 17
-	maxExplainedEntries = 2048
+	maxRejectedEntries    = 1 << 17
+	maxEntriesWithMessage = 2048
 )
 
 // ErrorResponse builds the response to a request of any type, with the error code set on the whole request and on each
@@ -28,7 +28,7 @@ func ErrorResponse(req kmsg.Request, code int16, message string) kmsg.Response {
 	}
 	build := func(code int16) kmsg.Response {
 		resp := req.ResponseKind()
-		r := rejection{code: code, message: &message}
+		r := errorResponseFiller{code: code, message: &message}
 		r.fill(reflect.ValueOf(resp).Elem(), asked)
 		return resp
 	}
@@ -41,7 +41,7 @@ func ErrorResponse(req kmsg.Request, code int16, message string) kmsg.Response {
 
 // errorResponseFiller fills in an error response by reflection. It relies on kmsg's naming: the fields that identify an
 // entry have the same names in the request and in the response.
-type rejection struct {
+type errorResponseFiller struct {
 	code       int16
 	message    *string
 	entryCount int
@@ -49,7 +49,7 @@ type rejection struct {
 
 // fill writes an error result into the response struct out. The parameter asked is the matching part of the request:
 // either a struct, or a name or number from one of the request's lists.
-func (r *rejection) fill(out, asked reflect.Value) {
+func (r *errorResponseFiller) fill(out, asked reflect.Value) {
 	if d, ok := out.Addr().Interface().(interface{ Default() }); ok {
 		d.Default()
 	}
@@ -59,7 +59,7 @@ func (r *rejection) fill(out, asked reflect.Value) {
 		case name == "ErrorCode":
 			field.SetInt(int64(r.code))
 		case name == "ErrorMessage":
-			if r.entryCount <= maxExplainedEntries {
+			if r.entryCount <= maxEntriesWithMessage {
 				copyScalar(field, reflect.ValueOf(r.message))
 			}
 		case asked.Kind() != reflect.Struct:
@@ -72,7 +72,7 @@ func (r *rejection) fill(out, asked reflect.Value) {
 	}
 }
 
-func (r *rejection) fillList(out, asked reflect.Value) {
+func (r *errorResponseFiller) fillList(out, asked reflect.Value) {
 	if asked.Kind() != reflect.Slice {
 		return
 	}

@@ -108,7 +108,7 @@ func (c *Call) LeaderEpoch() uint32 { return c.View.Epoch + c.EpochBase() }
 
 // findSpreadTopic finds a spread topic for Call.Topic, or returns the error code. A secondary uses it for every topic
 // name.
-func (c *Call) spreadTopic(name string) (*coord.Topic, int16) {
+func (c *Call) findSpreadTopic(name string) (*coord.Topic, int16) {
 	r := c.View.Registry
 	s, route := Membership(&c.View), r.Route(name)
 	t, stored := r.ByName(name)

@@ -13,7 +13,7 @@ import (
 const (
 	// txnRequestTimeout bounds how long a request waits for the transaction coordinator. It is below the clients' usual
 	// request timeout.
-	transactionWait = 25 * time.Second
+	txnRequestTimeout = 25 * time.Second
 	// electionWait is how long AwaitLeader waits. It is longer than a failover, but short enough for a client to move
 	// on soon from a node that is cut off.
 	electionWait = 3 * time.Second
@@ -101,7 +101,7 @@ func (c *Call) WithTxnCoordinator(f func(*kafkatxn.Machine)) int16 {
 // submit must pass done to the coordinator and return 0, or return an error code. If the coordinator is busy with
 // another change of the id, RunTxnRequest waits for that change and calls submit again.
 func (c *Call) RunTxnRequest(id string, submit func(done func(kafkatxn.Code)) int16) int16 {
-	deadline, result := time.Now().Add(transactionWait), make(chan kafkatxn.Code, 1)
+	deadline, result := time.Now().Add(txnRequestTimeout), make(chan kafkatxn.Code, 1)
 	done := func(code kafkatxn.Code) { result <- code }
 	turn, first := c.TransactionQueues.join(id)
 	defer c.TransactionQueues.leave(id, turn)

@@ -110,7 +110,7 @@ func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg
 		return resp // clients ask every node and merge the lists
 	}
 	var all []groupSummary
-	hasState, hasType := filterOf(req.StatesFilter), filterOf(req.TypesFilter)
+	hasState, hasType := newNameFilter(req.StatesFilter), newNameFilter(req.TypesFilter)
 	t, code := co.servingTerm(c)
 	if code == 0 {
 		code = t.withOffsets(func(o *offsetStore) {
@@ -148,10 +148,10 @@ func (co *Coordinator) summarizeShareGroups(c *api.Call, list []groupSummary) bo
 			shares[list[i].name] = &list[i]
 		}
 	}
-	if co.shares == nil || len(shares) == 0 {
+	if co.shareCoordinator == nil || len(shares) == 0 {
 		return true
 	}
-	stats, err := co.shares.Stats(c.Context, c.View.Engine, coord.Query{})
+	stats, err := co.shareCoordinator.Stats(c.Context, c.View.Engine, coord.Query{})
 	if err != nil {
 		return false
 	}
@@ -163,7 +163,7 @@ func (co *Coordinator) summarizeShareGroups(c *api.Call, list []groupSummary) bo
 			return false
 		case len(g.Topics) == 0 && len(g.Members) > 0: // no work queue yet, so the subscriptions decide access
 			var code int16
-			s.state, s.topics, code = co.shares.Summary(c, s.name)
+			s.state, s.topics, code = co.shareCoordinator.Summary(c, s.name)
 			if code != 0 {
 				return false
 			}
@@ -181,7 +181,7 @@ func (co *Coordinator) summarizeShareGroups(c *api.Call, list []groupSummary) bo
 
 // newNameFilter returns a function that reports whether a name is in a ListGroups filter, ignoring case. An empty
 // filter matches every name.
-func filterOf(names []string) func(string) bool {
+func newNameFilter(names []string) func(string) bool {
 	wanted := map[string]bool{}
 	for _, name := range names {
 		wanted[strings.ToLower(strings.TrimSpace(name))] = true
@@ -208,7 +208,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 		if isShare = t.typeOf(name) == shareType; isShare {
 			return nil
 		}
-		g, staged := t.classicGroups[name], t.staged.byGroup(groupKey(name))[name]
+		g, staged := t.classicGroups[name], t.stagedOffsets.byGroup(groupKey(name))[name]
 		s := t.viewGroups(o, c.View.Registry).summarize(name)
 		for _, p := range staged {
 			if topic := p.findTopic(c.View.Registry); topic != nil {
@@ -223,7 +223,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 		case len(s.classicMembers) > 0 || t.catalog.nonEmptyGroup(name) != nil:
 			code = codeNonEmptyGroup
 		default:
-			if retry = t.staged.supersede(o, name, nil, staged); retry != nil {
+			if retry = t.stagedOffsets.overrideStaged(o, name, nil, staged); retry != nil {
 				return retry
 			}
 			o.removeGroup(name)
@@ -250,6 +250,6 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 
 // awaitDeletion returns 0 once the deletion of a group has committed in both the catalog and the member store. The
 // member store may still hold a member that timed out, because no request has waited for the write that removes it.
-func (t *term) awaitDeletion(group string, written *rowBatch) int16 {
-	return cmp.Or(t.awaitRows(written), t.awaitMembersStored(group))
+func (t *leaderTerm) awaitDeletion(group string, written *rowBatch) int16 {
+	return cmp.Or(t.awaitBatchCommitted(written), t.awaitMembersStored(group))
 }

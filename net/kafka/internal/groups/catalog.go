@@ -12,8 +12,8 @@ import (
 const (
 	// maxCatalogBytes bounds the catalog's estimated memory. The stored rows are smaller than that estimate, so the
 	// ledger table never reaches its own limit.
-	maxCatalogBytes = 120 << 20
-	recordOverhead  = 256
+	maxCatalogBytes     = 120 << 20
+	recordOverheadBytes = 256
 
 	defaultSessionTimeout    = 45 * time.Second
 	defaultHeartbeatInterval = time.Second
@@ -25,17 +25,17 @@ const (
 //
 // leaderTerm.mu guards the catalog.
 type catalog struct {
-	term    *term
+	term    *leaderTerm
 	queue   rowQueue
 	records map[string]groupRecord
 	// consumerGroups has the groups that have members of the consumer protocol, or had some within emptyGroupLinger.
-	consumers map[string]*consumerGroup
+	consumerGroups map[string]*consumerGroup
 	// lastWrite has each group's latest write, at least until it has committed.
 	lastWrite map[string]*rowBatch
 	// corruptRowDeletions maps each group whose rows could not be loaded to the writes that would delete those rows.
 	// Such a group has no entry in records, and accepts no members, commits or configs until it is deleted.
-	corrupt map[string][]coord.Row
-	budget  reconcile.MemoryBudget
+	corruptRowDeletions map[string][]coord.Row
+	budget              reconcile.MemoryBudget
 }
 
 // catalogStore is the table in the ledger where the catalog of Kafka groups is stored.
@@ -60,9 +60,9 @@ func (g groupRecord) size(group string) int {
 	if g.isDefault() {
 		return 0
 	}
-	n := recordOverhead + len(group)
+	n := recordOverheadBytes + len(group)
 	for name, value := range g.configs {
-		n += recordOverhead + len(name) + len(value)
+		n += recordOverheadBytes + len(name) + len(value)
 	}
 	return n
 }
@@ -90,7 +90,7 @@ func (k *catalog) usable() bool { return k != nil && !k.queue.failed.Load() && k
 
 func (k *catalog) stopTimers() {
 	if k != nil {
-		for _, g := range k.consumers {
+		for _, g := range k.consumerGroups {
 			g.stopTimer()
 		}
 	}
@@ -127,26 +127,26 @@ func (k *catalog) clearType(group string) {
 }
 
 func (k *catalog) ensureGroup(group string) *consumerGroup {
-	g := k.consumers[group]
+	g := k.consumerGroups[group]
 	if g == nil {
 		g = &consumerGroup{Group: reconcile.New(&k.budget, k.records[group].epoch), name: group,
 			timerDeadline: reconcile.Never}
-		k.consumers[group] = g
+		k.consumerGroups[group] = g
 	}
 	return g
 }
 
 // discardGroup drops the state machine of a group without members.
 func (k *catalog) discardGroup(group string) {
-	if g := k.consumers[group]; g != nil {
+	if g := k.consumerGroups[group]; g != nil {
 		g.stopTimer()
-		delete(k.consumers, group)
+		delete(k.consumerGroups, group)
 	}
 }
 
 // nonEmptyGroup returns a group if it has members of the consumer protocol, or nil.
 func (k *catalog) nonEmptyGroup(group string) *consumerGroup {
-	if g := k.consumers[group]; g != nil && g.Len() > 0 {
+	if g := k.consumerGroups[group]; g != nil && g.Len() > 0 {
 		return g
 	}
 	return nil
@@ -154,14 +154,14 @@ func (k *catalog) nonEmptyGroup(group string) *consumerGroup {
 
 // member returns a member of the consumer protocol, or nil.
 func (k *catalog) member(group, id string) *reconcile.Member {
-	if g := k.consumers[group]; g != nil {
+	if g := k.consumerGroups[group]; g != nil {
 		return g.Member(id)
 	}
 	return nil
 }
 
 // updateGroup runs f on a group's state machine, queues the rows that f changes, and rearms the timer.
-func (k *catalog) stepGroup(g *consumerGroup, f func(now time.Duration)) {
+func (k *catalog) updateGroup(g *consumerGroup, f func(now time.Duration)) {
 	g.lastUsed = time.Now()
 	before, _ := g.Epochs()
 	f(g.lastUsed.Sub(k.term.startedAt))
@@ -194,7 +194,7 @@ func (k *catalog) onTimer(g *consumerGroup) {
 		return
 	}
 	g.timerDeadline = reconcile.Never
-	k.stepGroup(g, func(now time.Duration) {
+	k.updateGroup(g, func(now time.Duration) {
 		for _, id := range g.Tick(now) {
 			k.term.log.Info("Kafka group member timed out", logevent.KafkaMemberExpired.Attr(),
 				"group", g.name, "member", id)
@@ -203,19 +203,19 @@ func (k *catalog) onTimer(g *consumerGroup) {
 }
 
 // removeIdleGroups discards idle state machines, and deletes the consumer groups that have neither members nor offsets.
-func (k *catalog) sweep(o *offsetStore) {
+func (k *catalog) removeIdleGroups(o *offsetStore) {
 	for name, batch := range k.lastWrite {
 		if batch.committed() {
 			delete(k.lastWrite, name)
 		}
 	}
-	for name, g := range k.consumers {
+	for name, g := range k.consumerGroups {
 		if g.Len() == 0 && time.Since(g.lastUsed) > emptyGroupLinger {
 			k.discardGroup(name)
 		}
 	}
 	for name, record := range k.records {
-		if record.kind == consumerType && k.consumers[name] == nil && o.groups[name] == nil {
+		if record.kind == consumerType && k.consumerGroups[name] == nil && o.groups[name] == nil {
 			k.clearType(name)
 		}
 	}
@@ -223,7 +223,7 @@ func (k *catalog) sweep(o *offsetStore) {
 
 // withCatalog runs f while holding t.mu, and returns 0 once the group's rows have committed. If it returns any other
 // code, the caller must ignore f's results, and f's changes may or may not take effect.
-func (t *term) withCatalog(group string, f func(k *catalog)) int16 {
+func (t *leaderTerm) withCatalog(group string, f func(k *catalog)) int16 {
 	t.loadCatalog()
 	t.mu.Lock()
 	if !t.catalog.usable() || t.catalog.isCorrupt(group) {
@@ -233,10 +233,10 @@ func (t *term) withCatalog(group string, f func(k *catalog)) int16 {
 	f(t.catalog)
 	written := t.catalog.lastWrite[group]
 	t.mu.Unlock()
-	return t.awaitRows(written)
+	return t.awaitBatchCommitted(written)
 }
 
-func (t *term) awaitRows(b *rowBatch) int16 {
+func (t *leaderTerm) awaitBatchCommitted(b *rowBatch) int16 {
 	if !b.wait(t.ctx) {
 		return t.unavailableCode()
 	}

@@ -11,7 +11,7 @@ import (
 
 // loadCatalog reads the catalog from its table, unless a usable catalog is already loaded. Loading can fail, so the
 // caller must check catalog.usable under mu afterwards.
-func (t *term) loadCatalog() {
+func (t *leaderTerm) loadCatalog() {
 	t.catalogLoadMu.Lock()
 	defer t.catalogLoadMu.Unlock()
 	if t.catalog.usable() || t.ctx.Err() != nil {
@@ -32,27 +32,27 @@ func (t *term) loadCatalog() {
 }
 
 // newCatalog builds a catalog from a table's rows, and marks the groups that cannot be decoded. The caller holds t.mu.
-func newCatalog(t *term, rows []coord.Row) *catalog {
+func newCatalog(t *leaderTerm, rows []coord.Row) *catalog {
 	k := &catalog{
 		term: t, queue: rowQueue{ctx: t.ctx, table: t.catalogStore.table}, records: decodeGroupRecords(rows),
-		consumers: map[string]*consumerGroup{}, lastWrite: map[string]*rowBatch{}, corrupt: map[string][]coord.Row{},
+		consumerGroups: map[string]*consumerGroup{}, lastWrite: map[string]*rowBatch{}, corruptRowDeletions: map[string][]coord.Row{},
 		budget: reconcile.MemoryBudget{Limit: maxCatalogBytes},
 	}
 	byGroup := map[string][]coord.Row{}
 	for _, row := range rows {
-		group := ownerOfRow(row.Key)
+		group := groupOfRow(row.Key)
 		byGroup[group] = append(byGroup[group], row)
 	}
 	for group, rows := range byGroup {
 		used := k.budget.Used
-		if err := k.restoreGroup(group, rows); err != nil {
+		if err := k.loadGroup(group, rows); err != nil {
 			t.log.Error("a stored Kafka group is corrupt; stop its consumers, note its offsets and delete it",
 				logevent.KafkaGroupsCorrupt.Attr(), "group", group, "err", err)
 			k.budget.Used = used
 			k.markCorrupt(group, rows)
 		}
 	}
-	for _, g := range k.consumers {
+	for _, g := range k.consumerGroups {
 		k.armTimer(g)
 	}
 	return k
@@ -60,7 +60,7 @@ func newCatalog(t *term, rows []coord.Row) *catalog {
 
 // loadGroup loads a group's members from its rows. It deletes the members that were stored under another cluster id, as
 // they are in a restored backup.
-func (k *catalog) restoreGroup(group string, rows []coord.Row) error {
+func (k *catalog) loadGroup(group string, rows []coord.Row) error {
 	record, ok := k.records[group]
 	if !ok {
 		return fmt.Errorf("the row with key %q is missing or malformed", groupKey(group))
@@ -89,18 +89,18 @@ func (k *catalog) restoreGroup(group string, rows []coord.Row) error {
 
 func (k *catalog) markCorrupt(group string, rows []coord.Row) {
 	delete(k.records, group)
-	delete(k.consumers, group)
+	delete(k.consumerGroups, group)
 	for _, row := range rows {
-		k.corrupt[group] = append(k.corrupt[group], coord.Row{Key: row.Key})
+		k.corruptRowDeletions[group] = append(k.corruptRowDeletions[group], coord.Row{Key: row.Key})
 	}
 }
 
-func (k *catalog) isCorrupt(group string) bool { return k.corrupt[group] != nil }
+func (k *catalog) isCorrupt(group string) bool { return k.corruptRowDeletions[group] != nil }
 
 // deleteCorrupt deletes a group's rows if they are corrupt.
 func (k *catalog) deleteCorrupt(group string) {
 	if k.isCorrupt(group) {
-		k.lastWrite[group] = k.queue.add(k.corrupt[group]...)
-		delete(k.corrupt, group)
+		k.lastWrite[group] = k.queue.add(k.corruptRowDeletions[group]...)
+		delete(k.corruptRowDeletions, group)
 	}
 }

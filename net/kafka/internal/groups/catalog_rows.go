@@ -113,7 +113,7 @@ func memberRow(cluster [16]byte, group string, change reconcile.Change) coord.Ro
 }
 
 func appendHeldPartitions(b []byte, held map[reconcile.Partition]int32) []byte {
-	topics := byTopic(reconcile.SortedPartitions(held))
+	topics := groupByTopic(reconcile.SortedPartitions(held))
 	b = be.AppendUint32(b, uint32(len(topics)))
 	for _, t := range topics {
 		b = be.AppendUint32(append(b, t.TopicID[:]...), uint32(len(t.Partitions)))

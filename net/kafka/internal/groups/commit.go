@@ -76,7 +76,7 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 	_, yields := importwire.FindTag(&req.UnknownTags, importwire.Tag)
 	code := t.commit(req.Group, committer{
 		Identity: identity(req.MemberID, req.InstanceID), epoch: req.Generation,
-		classicOnly: req.Version < memberEpochsSince, topics: topicsOf(&c.View), fromImporter: yields,
+		predatesConsumerProtocol: req.Version < firstVersionWithMemberEpochs, topics: topicsOf(&c.View), fromImporter: yields,
 	}, commits)
 	// A consumer that assigns partitions itself also commits with a negative generation, and does so all the time. So
 	// the commit is audited as a reset only if the user has no grant to consume in the group.
@@ -101,16 +101,16 @@ func metadataTooLong(metadata string) bool {
 
 // commit checks that the group accepts offsets from the sender, and stores them. It returns 0 once they are committed,
 // or an error code.
-func (t *term) commit(group string, from committer, commits map[partition]committedOffset) int16 {
+func (t *leaderTerm) commit(group string, from committer, commits map[partition]committedOffset) int16 {
 	var refused int16
 	failed := t.changeOffsets(func(o *offsetStore) (retry <-chan struct{}) {
 		if from.fromImporter {
-			dropConflictingImports(commits, o.forGroup(group))
+			dropConflictingImports(commits, o.offsetsOf(group))
 		}
 		var protocolType string
 		protocolType, refused = t.admitCommit(o, group, from, commits)
 		if refused == 0 && o.fits(group, commits) {
-			retry = t.staged.supersede(o, group, commits, nil)
+			retry = t.stagedOffsets.overrideStaged(o, group, commits, nil)
 		}
 		if refused != 0 || retry != nil || o.commit(group, protocolType, commits) {
 			return retry
@@ -123,9 +123,9 @@ func (t *term) commit(group string, from committer, commits map[partition]commit
 }
 
 // warnOffsetsFull logs, at most once a minute, that a group's offsets did not fit. The caller holds mu.
-func (t *term) warnOffsetsFull(group string) {
-	if time.Since(t.warnedFullAt) > time.Minute {
-		t.warnedFullAt = time.Now()
+func (t *leaderTerm) warnOffsetsFull(group string) {
+	if time.Since(t.warnedOffsetsFullAt) > time.Minute {
+		t.warnedOffsetsFullAt = time.Now()
 		t.log.Warn("Kafka offsets are at their size limit; delete unused groups", logevent.KafkaOffsetsFull.Attr(),
 			"group", group, "limit_bytes", maxOffsetBytes)
 	}
@@ -179,7 +179,7 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 
 // deleteOffsets deletes a group's offsets in the given partitions. It skips the topics that a member subscribes to, and
 // marks those as true in subscribed.
-func (t *term) deleteOffsets(group string, toDelete map[string][]partition) (subscribed map[string]bool, code int16) {
+func (t *leaderTerm) deleteOffsets(group string, toDelete map[string][]partition) (subscribed map[string]bool, code int16) {
 	subscribed = map[string]bool{}
 	failed := t.changeOffsets(func(o *offsetStore) (retry <-chan struct{}) {
 		g := t.classicGroups[group]
@@ -188,7 +188,7 @@ func (t *term) deleteOffsets(group string, toDelete map[string][]partition) (sub
 			return nil
 		}
 		if g != nil && g.State() != membership.Empty {
-			if protocolType, _ := g.Protocol(); protocolType != consumerProtocol {
+			if protocolType, _ := g.Protocol(); protocolType != consumerProtocolType {
 				code = codeNonEmptyGroup // its members' subscriptions cannot be decoded
 				return nil
 			}
@@ -207,7 +207,7 @@ func (t *term) deleteOffsets(group string, toDelete map[string][]partition) (sub
 				gone[p] = true
 			}
 		}
-		if retry = t.staged.supersede(o, group, nil, slices.Collect(maps.Keys(gone))); retry == nil {
+		if retry = t.stagedOffsets.overrideStaged(o, group, nil, slices.Collect(maps.Keys(gone))); retry == nil {
 			o.remove(group, func(p partition) bool { return gone[p] })
 		}
 		return retry

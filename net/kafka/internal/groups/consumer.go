@@ -75,7 +75,7 @@ func (co *Coordinator) serveHeartbeat(
 	}
 	var reply reconcile.Reply
 	var interval time.Duration
-	code = t.withMembers(req.Group, refreshingTopics(c), func(k *catalog, topics reconcile.Topics) {
+	code = t.withResolvedGroup(req.Group, refreshingTopicsFunc(c), func(k *catalog, topics reconcile.Topics) {
 		reply, f = k.heartbeat(req.Group, h, topics)
 		interval = k.records[req.Group].heartbeatInterval()
 	})
@@ -87,7 +87,7 @@ func (co *Coordinator) serveHeartbeat(
 		resp.HeartbeatIntervalMillis = int32(interval.Milliseconds())
 	}
 	if reply.Assignment != nil {
-		resp.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{Topics: byTopic(reply.Assignment)}
+		resp.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{Topics: groupByTopic(reply.Assignment)}
 	}
 	return failure{}
 }
@@ -147,7 +147,7 @@ func decodeHeartbeat(c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *reco
 
 // resolveSubscription checks the caller's grants for the group's and the subscribed topics, and sets h.Matched to the
 // topics that match the member's pattern. Neither is done while t.mu is held.
-func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h *reconcile.Heartbeat) failure {
+func (co *Coordinator) resolveSubscription(c *api.Call, t *leaderTerm, group string, h *reconcile.Heartbeat) failure {
 	var names, affected []string
 	code := t.withCatalog(group, func(k *catalog) {
 		m := k.member(group, h.MemberID)
@@ -199,13 +199,13 @@ func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h
 func (k *catalog) heartbeat(
 	group string, h *reconcile.Heartbeat, topics reconcile.Topics,
 ) (reply reconcile.Reply, f failure) {
-	isNew, classic := k.consumers[group] == nil, k.term.classicGroups[group]
-	converts := h.Epoch == reconcile.JoinEpoch && classic != nil && classic.adoptedBy != k
+	isNew, classic := k.consumerGroups[group] == nil, k.term.classicGroups[group]
+	converts := h.Epoch == reconcile.JoinEpoch && classic != nil && classic.convertedInto != k
 	var adopted []*reconcile.Member
 	switch {
 	case isNew && h.Epoch != reconcile.JoinEpoch:
 		f = failureFor(reconcile.UnknownMember)
-	case isNew && len(k.consumers) >= maxGroups:
+	case isNew && len(k.consumerGroups) >= maxGroups:
 		f = newFailure(int16(reconcile.GroupFull), "the limit of %d active groups is reached", maxGroups)
 	case k.term.typeOf(group) == shareType:
 		f = newFailure(codeGroupIDNotFound, "group %q is a share group; use another group id", group)
@@ -220,10 +220,10 @@ func (k *catalog) heartbeat(
 		k.adoptMembers(g, adopted)
 	}
 	conditions := reconcile.HeartbeatContext{Topics: topics, SessionTimeout: k.records[group].sessionTimeout()}
-	k.stepGroup(g, func(now time.Duration) { reply = g.Heartbeat(now, h, conditions) })
+	k.updateGroup(g, func(now time.Duration) { reply = g.Heartbeat(now, h, conditions) })
 	switch {
 	case converts && reply.Code == reconcile.OK:
-		k.suspendClassic(classic)
+		k.markConverted(classic)
 	case len(adopted) > 0:
 		k.removeAllMembers(g)
 	case isNew && g.Len() == 0:

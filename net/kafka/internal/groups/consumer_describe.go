@@ -56,7 +56,7 @@ func (s *groupSummary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
 	topics := source.byID(s.topics)
 	unknown := func(p reconcile.Partition) bool { return topics[p.Topic] == nil }
 	if slices.ContainsFunc(s.consumerMembers,
-		func(m consumerMember) bool { return slices.ContainsFunc(m.held, unknown) }) {
+		func(m consumerMember) bool { return slices.ContainsFunc(m.heldPartitions, unknown) }) {
 		for _, t := range source.registry.Topics() {
 			if c.SeesTopic(t.Name) {
 				topics[api.DeriveTopicID(source.clusterID, t)] = t
@@ -77,13 +77,13 @@ func (s *groupSummary) describeConsumers(out *kmsg.ConsumerGroupDescribeResponse
 			MemberID: m.id, InstanceID: nilIfEmpty(m.instanceID), RackID: nilIfEmpty(m.Rack), MemberEpoch: m.epoch,
 			ClientID: m.ClientID, ClientHost: "/" + m.Host, MemberType: memberType,
 			SubscribedTopics: m.SubscribedTopics, SubscribedTopicRegex: &m.TopicPattern,
-			Assignment: namedAssignment(m.held, topics), TargetAssignment: namedAssignment(m.target, topics),
+			Assignment: namedAssignment(m.heldPartitions, topics), TargetAssignment: namedAssignment(m.targetPartitions, topics),
 		})
 	}
 }
 
 func namedAssignment(partitions []reconcile.Partition, topics map[[16]byte]*coord.Topic) (a kmsg.Assignment) {
-	for _, t := range byTopic(partitions) {
+	for _, t := range groupByTopic(partitions) {
 		if topic := topics[t.TopicID]; topic != nil {
 			a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{
 				TopicID: t.TopicID, Topic: topic.Name, Partitions: t.Partitions,

@@ -21,10 +21,10 @@ import (
 
 // currentTopicsFunc returns the current topics, or nil if this node is no longer the coordinator. It is called under
 // leaderTerm.mu, so that a group never gets an older set of topics after a newer one.
-type currentTopics func() reconcile.Topics
+type currentTopicsFunc func() reconcile.Topics
 
 // refreshingTopicsFunc returns a currentTopicsFunc that first refreshes the view of c.
-func refreshingTopics(c *api.Call) currentTopics {
+func refreshingTopicsFunc(c *api.Call) currentTopicsFunc {
 	return func() reconcile.Topics {
 		c.RefreshView()
 		if !isCoordinator(&c.View) {
@@ -37,7 +37,7 @@ func refreshingTopics(c *api.Call) currentTopics {
 // withResolvedGroup runs f for a member's request while holding t.mu, and returns 0 once the group's rows have
 // committed. It first completes or undoes any interrupted conversion between the classic and the consumer type. So f
 // finds either all of the group's members in the catalog, or none of them.
-func (t *term) withMembers(group string, current currentTopics, f func(*catalog, reconcile.Topics)) int16 {
+func (t *leaderTerm) withResolvedGroup(group string, current currentTopicsFunc, f func(*catalog, reconcile.Topics)) int16 {
 	var adopted *classicGroup
 	var code int16
 	var inCatalog bool
@@ -49,7 +49,7 @@ func (t *term) withMembers(group string, current currentTopics, f func(*catalog,
 		}
 		k.resolveGroupType(group, topics)
 		f(k, topics)
-		if g := t.classicGroups[group]; g != nil && g.adoptedBy == k {
+		if g := t.classicGroups[group]; g != nil && g.convertedInto == k {
 			adopted = g
 		}
 		inCatalog = k.nonEmptyGroup(group) != nil
@@ -69,11 +69,11 @@ func (t *term) withMembers(group string, current currentTopics, f func(*catalog,
 }
 
 // deleteConverted deletes a classic group once the catalog has stored its members.
-func (t *term) deleteConverted(g *classicGroup) {
+func (t *leaderTerm) deleteConverted(g *classicGroup) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.classicGroups[g.name] == g && g.adoptedBy != nil {
-		t.stepGroup(g, g.RemoveAllMembers)
+	if t.classicGroups[g.name] == g && g.convertedInto != nil {
+		t.updateGroup(g, g.RemoveAllMembers)
 		t.discardGroup(g)
 	}
 }
@@ -83,9 +83,9 @@ func (t *term) deleteConverted(g *classicGroup) {
 func (k *catalog) resolveGroupType(group string, topics reconcile.Topics) {
 	g, classic := k.nonEmptyGroup(group), k.term.classicInUse(group)
 	switch {
-	case g == nil, classic != nil && classic.adoptedBy == k:
+	case g == nil, classic != nil && classic.convertedInto == k:
 	case classic == nil:
-		if g.AllMembersClassic() && k.restoreClassic(g, topics) {
+		if g.AllMembersClassic() && k.convertToClassic(g, topics) {
 			k.removeAllMembers(g)
 		}
 	case g.AllMembersClassic():
@@ -97,12 +97,12 @@ func (k *catalog) resolveGroupType(group string, topics reconcile.Topics) {
 			return
 		}
 		k.adoptMembers(g, members)
-		k.suspendClassic(classic)
+		k.markConverted(classic)
 	}
 }
 
 func (k *catalog) removeAllMembers(g *consumerGroup) {
-	k.stepGroup(g, func(time.Duration) {
+	k.updateGroup(g, func(time.Duration) {
 		for _, m := range g.Members() {
 			g.Remove(m.ID, "")
 		}
@@ -111,7 +111,7 @@ func (k *catalog) removeAllMembers(g *consumerGroup) {
 }
 
 func (k *catalog) adoptMembers(g *consumerGroup, members []*reconcile.Member) {
-	k.stepGroup(g, func(now time.Duration) {
+	k.updateGroup(g, func(now time.Duration) {
 		for _, m := range members {
 			g.AdoptClassicMember(now, m)
 		}
@@ -120,9 +120,9 @@ func (k *catalog) adoptMembers(g *consumerGroup, members []*reconcile.Member) {
 
 // markConverted marks a classic group as converted, and makes its waiting members join again, this time in the catalog.
 // The classic group is kept until deleteConverted, in case the catalog's write fails.
-func (k *catalog) suspendClassic(classic *classicGroup) {
-	classic.adoptedBy = k
-	k.term.stepGroup(classic, classic.FailWaitingRequests)
+func (k *catalog) markConverted(classic *classicGroup) {
+	classic.convertedInto = k
+	k.term.updateGroup(classic, classic.FailWaitingRequests)
 }
 
 // convertClassicMembers translates the members of a classic group into members of a consumer group. It leaves out
@@ -132,11 +132,11 @@ func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (memb
 	owners := map[reconcile.Partition]*reconcile.Member{} // by the latest assignment
 	for i := range s.Members {
 		stored := &s.Members[i]
-		if s.ProtocolType != consumerProtocol {
+		if s.ProtocolType != consumerProtocolType {
 			return nil, newFailure(codeGroupIDNotFound, "group %q has members of type %q; use another group id",
 				classic.name, s.ProtocolType)
 		}
-		h := classicHeartbeat(&stored.Join, topics)
+		h := heartbeatFromJoin(&stored.Join, topics)
 		var assignment kmsg.ConsumerMemberAssignment
 		assigned := len(stored.Assignment) > 0
 		if h == nil || (assigned && (assignment.ReadFrom(stored.Assignment) != nil || len(assignment.UserData) > 0)) {
@@ -182,10 +182,10 @@ func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (memb
 // convertToClassic starts a classic group with g's members, which then rebalance with their own assignor. It returns
 // false if there are too many groups. It also returns false if the members' epochs differ, because a classic group has
 // one generation for all members.
-func (k *catalog) restoreClassic(g *consumerGroup, topics reconcile.Topics) bool {
+func (k *catalog) convertToClassic(g *consumerGroup, topics reconcile.Topics) bool {
 	members := g.Members()
 	s := membership.Snapshot{
-		Generation: members[0].Epoch, ProtocolType: consumerProtocol, Rebalancing: true,
+		Generation: members[0].Epoch, ProtocolType: consumerProtocolType, Rebalancing: true,
 		Protocol: g.CommonProtocol(members[0].Classic.Protocols),
 	}
 	if slices.ContainsFunc(members, func(m *reconcile.Member) bool { return m.Epoch != s.Generation }) {
@@ -197,7 +197,7 @@ func (k *catalog) restoreClassic(g *consumerGroup, topics reconcile.Topics) bool
 	}
 	for _, m := range members {
 		j := membership.Join{
-			Identity: membership.Identity{MemberID: m.ID, InstanceID: m.InstanceID}, ProtocolType: consumerProtocol,
+			Identity: membership.Identity{MemberID: m.ID, InstanceID: m.InstanceID}, ProtocolType: consumerProtocolType,
 			ClientID: m.ClientID, Host: m.Host, User: m.User, Topics: m.SubscribedTopics,
 			SessionTimeout: m.Classic.SessionTimeout, RebalanceTimeout: m.RebalanceTimeout,
 		}
@@ -208,8 +208,8 @@ func (k *catalog) restoreClassic(g *consumerGroup, topics reconcile.Topics) bool
 		held := encodeAssignment(reconcile.SortedPartitions(m.Assigned, m.Revoking), m.SubscribedTopics, topics)
 		s.Members = append(s.Members, membership.StoredMember{Join: j, Assignment: held})
 	}
-	classic.adoptedBy = nil
+	classic.convertedInto = nil
 	k.term.memberStore.store(g.name, &s)
-	k.term.stepGroup(classic, func(now time.Duration) { classic.LoadSnapshot(now, s) })
+	k.term.updateGroup(classic, func(now time.Duration) { classic.LoadSnapshot(now, s) })
 	return true
 }

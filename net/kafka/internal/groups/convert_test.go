@@ -57,14 +57,14 @@ func withConversionRig(t *testing.T, userData []byte, f func(r *conversionRig)) 
 func (r *conversionRig) changeLeader() {
 	r.newLeader()
 	r.memberStore = newMemberStore(r.classicRows, [16]byte{}, func() bool { return true }, slog.New(slog.DiscardHandler))
-	expect(r.rig, r.restoreGroups(), 0)
+	expect(r.rig, r.loadClassicGroups(), 0)
 }
 
 func (r *conversionRig) classicJoin() membership.Join {
 	topics := []string{"orders"}
 	metadata := (&kmsg.ConsumerMemberMetadata{Topics: topics}).AppendTo(nil)
 	return membership.Join{
-		Identity: r.classic, ProtocolType: consumerProtocol, Topics: topics, SessionTimeout: time.Minute,
+		Identity: r.classic, ProtocolType: consumerProtocolType, Topics: topics, SessionTimeout: time.Minute,
 		Protocols: []membership.Protocol{{Name: "range", Metadata: metadata}},
 	}
 }
@@ -75,7 +75,7 @@ func (r *conversionRig) classicBeat() membership.Code {
 
 // rejoin has the classic member give up its partitions and join the consumer group. It returns how many it gets.
 func (r *conversionRig) rejoin() int {
-	expect(r.rig, r.withMembers("g", sameTopics, func(k *catalog, topics reconcile.Topics) {
+	expect(r.rig, r.withResolvedGroup("g", sameTopics, func(k *catalog, topics reconcile.Topics) {
 		r.generation = k.mixedGroupFor("g", topics).join(r.classicJoin()).Generation
 	}), 0)
 	var a kmsg.ConsumerMemberAssignment
@@ -89,7 +89,7 @@ func (r *conversionRig) consumerBeat(epoch int32) int {
 	var reply reconcile.Reply
 	var f failure
 	h := &reconcile.Heartbeat{MemberID: "new", Epoch: epoch, SubscribedTopics: []string{"orders"}, RebalanceTimeout: time.Minute}
-	code := r.withMembers("g", sameTopics, func(k *catalog, topics reconcile.Topics) {
+	code := r.withResolvedGroup("g", sameTopics, func(k *catalog, topics reconcile.Topics) {
 		reply, f = k.heartbeat("g", h, topics)
 	})
 	if code != 0 {
@@ -105,7 +105,7 @@ func TestConvert_BothProtocolsShareATopicThroughChangesOfLeader(t *testing.T) {
 		r.changeLeader()
 		expect(r.rig, r.classicBeat(), membership.RebalanceInProgress)
 		expect(r.rig, r.consumerBeat(0), 0)
-		from := committer{Identity: r.classic, epoch: r.generation, classicOnly: true}
+		from := committer{Identity: r.classic, epoch: r.generation, predatesConsumerProtocol: true}
 		expect(r.rig, r.commit("g", from, nil), 0)
 		expect(r.rig, r.rejoin(), 1)
 		expect(r.rig, membership.Code(r.commit("g", from, nil)), membership.IllegalGeneration)
@@ -230,14 +230,14 @@ func TestConvert_AnAssignmentOutweighsAnEarlierClaim(t *testing.T) {
 			Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "orders", Partitions: []int32{assigned}}},
 		}
 		return membership.StoredMember{Assignment: assignment.AppendTo(nil), Join: membership.Join{
-			Identity: membership.Identity{MemberID: id}, ProtocolType: consumerProtocol, Topics: metadata.Topics,
+			Identity: membership.Identity{MemberID: id}, ProtocolType: consumerProtocolType, Topics: metadata.Topics,
 			Protocols:      []membership.Protocol{{Name: "sticky", Metadata: metadata.AppendTo(nil)}},
 			SessionTimeout: time.Minute,
 		}}
 	}
 	withConversionRig(t, nil, func(r *conversionRig) {
 		r.memberStore.store("g", &membership.Snapshot{
-			Generation: 7, ProtocolType: consumerProtocol, Protocol: "sticky", Leader: "classic",
+			Generation: 7, ProtocolType: consumerProtocolType, Protocol: "sticky", Leader: "classic",
 			Members: []membership.StoredMember{member("classic", []int32{0, 1}, 0), member("owner", nil, 1)},
 		})
 		expect(r.rig, r.memberStore.awaitStored(r.ctx, "g"), true)

@@ -24,9 +24,9 @@ const (
 	maxNameBytes = 512
 	// leadershipCheckInterval is how often the coordinator checks that this node still leads. It is short enough for a
 	// waiting request to get NOT_COORDINATOR before the listener closes its connection.
-	watchInterval = 250 * time.Millisecond
+	leadershipCheckInterval = 250 * time.Millisecond
 	// firstVersionWithMemberEpochs is the first version of OffsetCommit and OffsetFetch for the consumer protocol.
-	memberEpochsSince = 9
+	firstVersionWithMemberEpochs = 9
 )
 
 // Kafka's error codes for groups, beside those of packages api and membership.
@@ -53,8 +53,8 @@ type Coordinator struct {
 	stop    chan struct{}
 	workers sync.WaitGroup
 
-	shares   ShareCoordinator // nil if share groups are not served
-	patterns patternCache
+	shareCoordinator ShareCoordinator // nil if share groups are not served
+	patterns         patternCache
 
 	remoteExtent RemoteExtentFunc
 
@@ -64,7 +64,7 @@ type Coordinator struct {
 	mu     sync.Mutex
 	closed bool
 	// term is the state of the groups during the current leadership. It is nil unless this node is the coordinator.
-	term       *term
+	term       *leaderTerm
 	leadership leadership
 }
 
@@ -77,10 +77,10 @@ type leadership struct {
 // New returns a running coordinator. view reports the node's current role.
 func New(view func() engine.View, log *slog.Logger) *Coordinator {
 	co := &Coordinator{view: view, log: log, stop: make(chan struct{})}
-	co.runPeriodically(watchInterval, co.watchTerm)
-	co.runPeriodically(sweepInterval, func() {
+	co.runPeriodically(leadershipCheckInterval, co.watchTerm)
+	co.runPeriodically(cleanupInterval, func() {
 		if t := co.refreshTerm(); t != nil {
-			t.sweep(co.topics)
+			t.cleanUpGroups(co.topics)
 		}
 	})
 	return co
@@ -146,7 +146,7 @@ func (co *Coordinator) watchTerm() {
 }
 
 // refreshTerm ends or starts a leaderTerm if the leadership has changed. It returns the current one, or nil.
-func (co *Coordinator) refreshTerm() *term {
+func (co *Coordinator) refreshTerm() *leaderTerm {
 	co.mu.Lock()
 	defer co.mu.Unlock()
 	var now leadership
@@ -162,13 +162,13 @@ func (co *Coordinator) refreshTerm() *term {
 		if now.engine != nil {
 			t := newTerm(now.engine, co.log)
 			t.mu.Pulse = &co.Pulse
-			t.staged = now.engine.KafkaTransactions
+			t.stagedOffsets = now.engine.KafkaTransactions
 			t.memberStore = newMemberStore(v.Engine.KafkaMembers(), v.ClusterID,
 				featureCheck(v.Engine, feature.KafkaMembers), co.log)
 			t.catalogStore = catalogStore{v.Engine.KafkaGroups(), v.ClusterID,
 				featureCheck(v.Engine, feature.KafkaGroupTypes)}
 			co.term = t
-			co.workers.Go(func() { t.restoreGroups() }) // sessions must time out even if no request arrives
+			co.workers.Go(func() { t.loadClassicGroups() }) // sessions must time out even if no request arrives
 			co.workers.Go(t.loadCatalog)
 			co.workers.Go(func() { t.loadOffsets() }) // so that health reports corrupt offsets before a client asks
 		}
@@ -196,19 +196,19 @@ func (co *Coordinator) topics() topicIndex {
 
 // termForGroup checks a group's name, and returns the state of all groups in the current leadership. If this node
 // cannot serve the request, it returns an error code.
-func (co *Coordinator) termForGroup(c *api.Call, group string) (*term, int16) {
+func (co *Coordinator) termForGroup(c *api.Call, group string) (*leaderTerm, int16) {
 	if !validName(group) {
 		return nil, codeInvalidGroupID
 	}
 	return co.servingTerm(c)
 }
 
-func (co *Coordinator) servingTerm(c *api.Call) (*term, int16) {
+func (co *Coordinator) servingTerm(c *api.Call) (*leaderTerm, int16) {
 	if code := c.CheckIsCoordinator(); code != 0 {
 		return nil, code
 	}
 	if t := co.refreshTerm(); t != nil {
-		return t, t.restoreGroups()
+		return t, t.loadClassicGroups()
 	}
 	return nil, api.ErrNotCoordinator
 }

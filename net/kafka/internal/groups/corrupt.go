@@ -7,14 +7,14 @@ import (
 
 // corruptRowsGroupName is the placeholder group for corrupt rows whose key has no valid group name. Deleting this group
 // deletes those rows.
-const unnamedGroup = "$corrupt"
+const corruptRowsGroupName = "$corrupt"
 
 // groupOfRow returns the group that a row of the offsets table or the catalog belongs to, even if the row is malformed.
-func ownerOfRow(key string) string {
+func groupOfRow(key string) string {
 	if group, _ := splitCatalogKey(key); validName(group) {
 		return group
 	}
-	return unnamedGroup
+	return corruptRowsGroupName
 }
 
 // Corruption has the sorted names of the groups that are stopped because a stored row cannot be decoded.
@@ -35,13 +35,13 @@ func (co *Coordinator) Corruption() Corruption {
 
 // corruption lists the groups that were corrupt when the tables were last loaded, and have not been deleted since. The
 // caller holds mu.
-func (t *term) corruption() *Corruption {
+func (t *leaderTerm) corruption() *Corruption {
 	var c Corruption
 	if t.offsets != nil {
-		c.WithCorruptOffsets = slices.Sorted(maps.Keys(t.offsets.corrupt))
+		c.WithCorruptOffsets = slices.Sorted(maps.Keys(t.offsets.corruptRows))
 	}
 	if t.catalog != nil {
-		c.WithCorruptMembers = slices.Sorted(maps.Keys(t.catalog.corrupt))
+		c.WithCorruptMembers = slices.Sorted(maps.Keys(t.catalog.corruptRowDeletions))
 	}
 	return &c
 }

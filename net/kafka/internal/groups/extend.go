@@ -10,7 +10,7 @@ import (
 // GroupsReading returns the sorted groups that have offsets or subscriptions on a topic. It reports false if this node
 // cannot tell now.
 func (co *Coordinator) GroupsReading(topic string) (groups []string, ok bool) {
-	ok = co.eachReader(topic, func(_ *term, _ *offsetStore, group string) { groups = append(groups, group) })
+	ok = co.forEachGroupReading(topic, func(_ *leaderTerm, _ *offsetStore, group string) { groups = append(groups, group) })
 	return groups, ok
 }
 
@@ -21,11 +21,11 @@ func (co *Coordinator) GroupsReading(topic string) (groups []string, ok bool) {
 // PrepareTopicGrowth returns how many offsets it added, and reports whether all are committed.
 func (co *Coordinator) PrepareTopicGrowth(topic *coord.Topic, total int) (added int, ok bool) {
 	full := false
-	ok = co.eachReader(topic.Name, func(t *term, o *offsetStore, group string) {
+	ok = co.forEachGroupReading(topic.Name, func(t *leaderTerm, o *offsetStore, group string) {
 		starts := map[partition]committedOffset{}
 		for index := api.TotalPartitionCount(topic); int(index) < total; index++ {
 			p, _ := partitionOf(topic, index)
-			if _, committed := o.forGroup(group)[p]; !committed {
+			if _, committed := o.offsetsOf(group)[p]; !committed {
 				starts[p] = committedOffset{nextOffset: 0, leaderEpoch: noOffset.leaderEpoch}
 			}
 		}
@@ -43,9 +43,9 @@ func (co *Coordinator) PrepareTopicGrowth(topic *coord.Topic, total int) (added 
 
 // forEachGroupReading calls f, within leaderTerm.withOffsets, for each group that has offsets or subscriptions on a
 // topic.
-func (co *Coordinator) eachReader(topic string, f func(t *term, o *offsetStore, group string)) bool {
+func (co *Coordinator) forEachGroupReading(topic string, f func(t *leaderTerm, o *offsetStore, group string)) bool {
 	t, v := co.refreshTerm(), co.view()
-	if t == nil || !isCoordinator(&v) || t.restoreGroups() != 0 {
+	if t == nil || !isCoordinator(&v) || t.loadClassicGroups() != 0 {
 		return false
 	}
 	code := t.withOffsets(func(o *offsetStore) {

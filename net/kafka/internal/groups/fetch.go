@@ -63,8 +63,8 @@ func (co *Coordinator) fetchGroupOffsets(
 			if code != 0 {
 				return
 			}
-			if stored = maps.Clone(o.forGroup(req.Group)); requireStable {
-				staged, code = unstableKeys(c, req.Group)
+			if stored = maps.Clone(o.offsetsOf(req.Group)); requireStable {
+				staged, code = stagedOffsetKeys(c, req.Group)
 			}
 		})
 		code = cmp.Or(failed, code)

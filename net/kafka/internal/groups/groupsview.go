@@ -12,15 +12,15 @@ import (
 // groupsView gives access to all that a node knows about the groups. On a follower it has no members. On the leader it
 // may be used only while leaderTerm.mu is held.
 type groupsView struct {
-	offsets   *offsetStore
-	topics    topicIndex
-	records   map[string]groupRecord
-	classic   map[string]*classicGroup
-	consumers map[string]*consumerGroup
+	offsets        *offsetStore
+	topics         topicIndex
+	records        map[string]groupRecord
+	classicGroups  map[string]*classicGroup
+	consumerGroups map[string]*consumerGroup
 }
 
-func (t *term) viewGroups(o *offsetStore, index topicIndex) groupsView {
-	return groupsView{o, index, t.catalog.records, t.classicGroups, t.catalog.consumers}
+func (t *leaderTerm) viewGroups(o *offsetStore, index topicIndex) groupsView {
+	return groupsView{o, index, t.catalog.records, t.classicGroups, t.catalog.consumerGroups}
 }
 
 // groupSummary describes a group at one moment.
@@ -47,12 +47,12 @@ type consumerMember struct {
 	epoch          int32
 	// heldPartitions has the member's assigned partitions and those that it is still giving up. targetPartitions has
 	// those that it should own once the rebalance is complete.
-	held, target []reconcile.Partition
+	heldPartitions, targetPartitions []reconcile.Partition
 }
 
 // names returns the sorted names of the groups that have members, offsets, a type or configs.
 func (all groupsView) names() []string {
-	names := slices.AppendSeq(slices.Collect(maps.Keys(all.classic)), maps.Keys(all.offsets.groups))
+	names := slices.AppendSeq(slices.Collect(maps.Keys(all.classicGroups)), maps.Keys(all.offsets.groups))
 	names = slices.AppendSeq(names, maps.Keys(all.records))
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -68,11 +68,11 @@ func (all groupsView) summarize(name string) groupSummary {
 		s.exists, s.kind, s.protocolType = true, record.kind, record.kind.String()
 		s.generation, s.targetEpoch, s.protocol = record.epoch, record.epoch, reconcile.UniformAssignor
 	}
-	if g := all.consumers[name]; g != nil {
+	if g := all.consumerGroups[name]; g != nil {
 		s.generation, s.targetEpoch = g.Epochs()
 		s.state, s.protocol, s.topics = string(g.State()), g.Assignor(), append(s.topics, g.Topics()...)
 	}
-	if g := all.classic[name]; g != nil && (s.kind == classicType || !g.Unused()) {
+	if g := all.classicGroups[name]; g != nil && (s.kind == classicType || !g.Unused()) {
 		protocolType, protocol := g.Protocol()
 		s.exists, s.kind, s.state = true, classicType, g.State().String()
 		s.protocolType, s.protocol = cmp.Or(protocolType, s.protocolType), protocol
@@ -84,11 +84,11 @@ func (all groupsView) summarize(name string) groupSummary {
 }
 
 func (all groupsView) consumerMembers(name string) (list []consumerMember) {
-	if g := all.consumers[name]; g != nil {
+	if g := all.consumerGroups[name]; g != nil {
 		for _, m := range g.Members() {
 			list = append(list, consumerMember{
 				Profile: m.Profile, id: m.ID, instanceID: m.InstanceID, epoch: m.Epoch,
-				held: reconcile.SortedPartitions(m.Assigned, m.Revoking), target: m.Target(),
+				heldPartitions: reconcile.SortedPartitions(m.Assigned, m.Revoking), targetPartitions: m.Target(),
 			})
 		}
 	}

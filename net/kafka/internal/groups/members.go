@@ -18,10 +18,10 @@ import (
 )
 
 // consumerProtocolType is the protocol type whose metadata lists topics and whose assignments list partitions.
-const consumerProtocol = "consumer"
+const consumerProtocolType = "consumer"
 
 // authorizeMember checks that the caller may use a group. It returns the current leaderTerm, or an error code.
-func (co *Coordinator) authorizeMember(c *api.Call, group string) (*term, int16) {
+func (co *Coordinator) authorizeMember(c *api.Call, group string) (*leaderTerm, int16) {
 	if !c.May(access.Need{Action: access.UseGroup, Group: group}) {
 		return nil, api.ErrGroupAuthorizationFailed
 	}
@@ -31,7 +31,7 @@ func (co *Coordinator) authorizeMember(c *api.Call, group string) (*term, int16)
 // authorizeMembershipChange checks that the caller may join or leave a group, and returns the current leaderTerm or an
 // error code. A join or leave rebalances the topics of all members, so the caller needs a grant for each of those
 // topics.
-func (co *Coordinator) authorizeMembershipChange(c *api.Call, group string) (*term, int16) {
+func (co *Coordinator) authorizeMembershipChange(c *api.Call, group string) (*leaderTerm, int16) {
 	t, code := co.authorizeMember(c, group)
 	if code != 0 || c.Session.Fixed() {
 		return t, code
@@ -87,7 +87,7 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 	for _, p := range req.Protocols {
 		j.Protocols = append(j.Protocols, membership.Protocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)})
 	}
-	if req.ProtocolType == consumerProtocol {
+	if req.ProtocolType == consumerProtocolType {
 		j.Topics = decodeSubscription(j.Protocols)
 	}
 	// A member that cannot read a topic would still be assigned its partitions, which nobody would then consume.
@@ -100,11 +100,11 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 		j.NewMemberID = newMemberID(j.InstanceID, c.ClientID)
 	}
 	var mixed *membership.Reply
-	failed := t.withMembers(req.Group, refreshingTopics(c), func(k *catalog, topics reconcile.Topics) {
+	failed := t.withResolvedGroup(req.Group, refreshingTopicsFunc(c), func(k *catalog, topics reconcile.Topics) {
 		if g := k.mixedGroupFor(req.Group, topics); g != nil {
 			mixed = new(g.join(j))
 		} else {
-			code = t.prepareClassic(req.Group, &j)
+			code = t.prepareClassicJoin(req.Group, &j)
 		}
 	})
 	if code = cmp.Or(failed, code); code != 0 {
@@ -168,15 +168,15 @@ func (co *Coordinator) syncGroup(c *api.Call, req *kmsg.SyncGroupRequest) kmsg.R
 		s.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
 	}
 	c.ReleaseMemory()
-	r := t.sync(req.Group, refreshingTopics(c), &s)
+	r := t.sync(req.Group, refreshingTopicsFunc(c), &s)
 	resp.ErrorCode, resp.ProtocolType, resp.Protocol, resp.MemberAssignment =
 		int16(r.Code), nilIfEmpty(r.ProtocolType), nilIfEmpty(r.Protocol), r.Assignment
 	return resp
 }
 
-func (t *term) sync(group string, current currentTopics, s *membership.Sync) membership.Reply {
+func (t *leaderTerm) sync(group string, current currentTopicsFunc, s *membership.Sync) membership.Reply {
 	var mixed *membership.Reply
-	failed := t.withMembers(group, current, func(k *catalog, topics reconcile.Topics) {
+	failed := t.withResolvedGroup(group, current, func(k *catalog, topics reconcile.Topics) {
 		if g := k.mixedGroupFor(group, topics); g != nil {
 			mixed = new(g.sync(s))
 		}
@@ -197,18 +197,18 @@ func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.HeartbeatRequest) kmsg.R
 	t, code := co.authorizeMember(c, req.Group)
 	resp.ErrorCode = code
 	if code == 0 {
-		resp.ErrorCode = t.heartbeat(req.Group, refreshingTopics(c), identity(req.MemberID, req.InstanceID), req.Generation)
+		resp.ErrorCode = t.heartbeat(req.Group, refreshingTopicsFunc(c), identity(req.MemberID, req.InstanceID), req.Generation)
 	}
 	return resp
 }
 
-func (t *term) heartbeat(group string, current currentTopics, id membership.Identity, generation int32) (code int16) {
-	failed := t.withMembers(group, current, func(k *catalog, topics reconcile.Topics) {
+func (t *leaderTerm) heartbeat(group string, current currentTopicsFunc, id membership.Identity, generation int32) (code int16) {
+	failed := t.withResolvedGroup(group, current, func(k *catalog, topics reconcile.Topics) {
 		if g := k.mixedGroupFor(group, topics); g != nil {
 			code = g.heartbeat(id, generation)
 			return
 		}
-		code = t.runImmediate(group, func(g *membership.Group, now time.Duration) membership.Code {
+		code = t.runOnClassicGroup(group, func(g *membership.Group, now time.Duration) membership.Code {
 			return g.Heartbeat(now, id, generation)
 		})
 	})
@@ -246,11 +246,11 @@ func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg
 // rows are stored, and returns the result for the member in code. failed is not 0 if the rows could not be stored.
 //
 // The next leader may still restore a classic member that left during a rebalance; see membership.Group.TakeSnapshotIfChanged.
-func (t *term) leave(group string, id membership.Identity) (code, failed int16) {
+func (t *leaderTerm) leave(group string, id membership.Identity) (code, failed int16) {
 	failed = t.withCatalog(group, func(k *catalog) {
-		code = t.runImmediate(group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
+		code = t.runOnClassicGroup(group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
 		if g := k.nonEmptyGroup(group); g != nil { // during a conversion, the member is in both groups
-			k.stepGroup(g, func(time.Duration) {
+			k.updateGroup(g, func(time.Duration) {
 				if removed := int16(g.Remove(id.MemberID, id.InstanceID)); code == int16(membership.UnknownMember) {
 					code = removed
 				}

@@ -206,7 +206,7 @@ func (r *memberStore) warnNotStored(group string, err error) {
 }
 
 // awaitMembersStored returns 0 once a group's row is up to date or deleted, or else the code to refuse a request with.
-func (t *term) awaitMembersStored(group string) int16 {
+func (t *leaderTerm) awaitMembersStored(group string) int16 {
 	if !t.memberStore.awaitStored(t.ctx, group) {
 		return t.unavailableCode()
 	}
@@ -215,13 +215,13 @@ func (t *term) awaitMembersStored(group string) int16 {
 
 // loadClassicGroups loads the classic groups that the previous leader stored, unless that is already done. It runs
 // before each request. It returns 0, or the code to refuse the request with.
-func (t *term) restoreGroups() int16 {
+func (t *leaderTerm) loadClassicGroups() int16 {
 	loaded := t.memberStore.load(t.ctx, func(name string, s membership.Snapshot) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		if g := t.ensureGroup(name); g != nil {
 			g.LoadSnapshot(time.Since(t.startedAt), s)
-			t.stepGroup(g, func(time.Duration) {}) // starts its timer
+			t.updateGroup(g, func(time.Duration) {}) // starts its timer
 		}
 	})
 	if !loaded {

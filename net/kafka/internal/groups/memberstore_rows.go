@@ -53,7 +53,7 @@ func decodeMembers(value []byte) (cluster [16]byte, s membership.Snapshot, err e
 	s.Generation = int32(r.U32())
 	rebalancing := r.U8()
 	s.Rebalancing, s.ProtocolType, s.Protocol, s.Leader = rebalancing == 1, r.text(), r.text(), r.text()
-	for n := r.count(membership.MaxMembers); n > 0 && !r.Bad; n-- {
+	for n := r.listLength(membership.MaxMembers); n > 0 && !r.Bad; n-- {
 		s.Members = append(s.Members, r.member(s.ProtocolType))
 	}
 	if r.Bad || len(r.Rest) > 0 || version != membersRowVersion || rebalancing > 1 {
@@ -72,10 +72,10 @@ func (r *rowReader) member(protocolType string) (m membership.StoredMember) {
 	m.SessionTimeout = time.Duration(r.U32()) * time.Millisecond
 	m.RebalanceTimeout = time.Duration(r.U32()) * time.Millisecond
 	m.ProtocolType, m.Assignment = protocolType, r.bytes()
-	for n := r.count(membership.MaxProtocols); n > 0; n-- {
+	for n := r.listLength(membership.MaxProtocols); n > 0; n-- {
 		m.Protocols = append(m.Protocols, membership.Protocol{Name: r.text(), Metadata: r.bytes()})
 	}
-	if protocolType == consumerProtocol {
+	if protocolType == consumerProtocolType {
 		m.Topics = decodeSubscription(m.Protocols)
 	}
 	return m
@@ -93,7 +93,7 @@ func (r *rowReader) text() string { return string(r.bytes()) }
 
 // listLength reads the length of a list. It marks the row as malformed if the length is 0 or exceeds the parameter
 // most.
-func (r *rowReader) count(most uint32) uint32 {
+func (r *rowReader) listLength(most uint32) uint32 {
 	n := r.U32()
 	r.Bad = r.Bad || n == 0 || n > most
 	if r.Bad {

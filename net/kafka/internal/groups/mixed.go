@@ -37,7 +37,7 @@ func (g *mixedGroup) join(j membership.Join) membership.Reply {
 	if isNew {
 		j.MemberID = j.NewMemberID
 	}
-	h := classicHeartbeat(&j, g.topics)
+	h := heartbeatFromJoin(&j, g.topics)
 	switch {
 	case h == nil:
 		return errorReply(int16(membership.InconsistentProtocol))
@@ -49,21 +49,21 @@ func (g *mixedGroup) join(j membership.Join) membership.Reply {
 		return membership.Reply{Code: membership.MemberIDRequired, MemberID: j.MemberID, Generation: -1}
 	}
 	var r reconcile.Reply
-	g.catalog.stepGroup(g.consumerGroup, func(now time.Duration) {
+	g.catalog.updateGroup(g.consumerGroup, func(now time.Duration) {
 		r = g.ClassicJoin(now, h, isNew, reconcile.HeartbeatContext{Topics: g.topics})
 	})
 	if r.Code != reconcile.OK {
 		return errorReply(int16(r.Code))
 	}
 	return membership.Reply{
-		MemberID: j.MemberID, Generation: r.Epoch, ProtocolType: consumerProtocol, Protocol: j.Protocols[0].Name,
+		MemberID: j.MemberID, Generation: r.Epoch, ProtocolType: consumerProtocolType, Protocol: j.Protocols[0].Name,
 	}
 }
 
 func (g *mixedGroup) sync(s *membership.Sync) membership.Reply {
 	var assigned []reconcile.Partition
 	var code reconcile.Code
-	g.catalog.stepGroup(g.consumerGroup, func(now time.Duration) {
+	g.catalog.updateGroup(g.consumerGroup, func(now time.Duration) {
 		assigned, code = g.ClassicSync(now, s.MemberID, s.InstanceID, s.Generation)
 	})
 	if code != reconcile.OK {
@@ -73,16 +73,16 @@ func (g *mixedGroup) sync(s *membership.Sync) membership.Reply {
 	if protocol == "" {
 		protocol = m.Classic.Protocols[0]
 	}
-	if (s.ProtocolType != "" && s.ProtocolType != consumerProtocol) || !slices.Contains(m.Classic.Protocols, protocol) {
+	if (s.ProtocolType != "" && s.ProtocolType != consumerProtocolType) || !slices.Contains(m.Classic.Protocols, protocol) {
 		return errorReply(int16(membership.InconsistentProtocol))
 	}
 	return membership.Reply{
-		ProtocolType: consumerProtocol, Protocol: protocol, Assignment: encodeAssignment(assigned, m.SubscribedTopics, g.topics),
+		ProtocolType: consumerProtocolType, Protocol: protocol, Assignment: encodeAssignment(assigned, m.SubscribedTopics, g.topics),
 	}
 }
 
 func (g *mixedGroup) heartbeat(id membership.Identity, generation int32) (code int16) {
-	g.catalog.stepGroup(g.consumerGroup, func(now time.Duration) {
+	g.catalog.updateGroup(g.consumerGroup, func(now time.Duration) {
 		conditions := reconcile.HeartbeatContext{Topics: g.topics}
 		code = int16(g.ClassicHeartbeat(now, id.MemberID, id.InstanceID, generation, conditions))
 	})
@@ -91,7 +91,7 @@ func (g *mixedGroup) heartbeat(id membership.Identity, generation int32) (code i
 
 // heartbeatFromJoin translates a JoinGroup request into a heartbeat of the consumer protocol. It returns nil if the
 // request has no subscription that can be decoded, or no valid list of protocols.
-func classicHeartbeat(j *membership.Join, topics reconcile.Topics) *reconcile.Heartbeat {
+func heartbeatFromJoin(j *membership.Join, topics reconcile.Topics) *reconcile.Heartbeat {
 	if j.Topics == nil || len(j.Protocols) == 0 || len(j.Protocols) > membership.MaxProtocols {
 		return nil
 	}
@@ -130,7 +130,7 @@ func addPartitions(set map[reconcile.Partition]bool, topics reconcile.Topics, na
 // in names.
 func encodeAssignment(partitions []reconcile.Partition, names []string, topics reconcile.Topics) []byte {
 	indexes := map[[16]byte][]int32{}
-	for _, t := range byTopic(partitions) {
+	for _, t := range groupByTopic(partitions) {
 		indexes[t.TopicID] = t.Partitions
 	}
 	var a kmsg.ConsumerMemberAssignment

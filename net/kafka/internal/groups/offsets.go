@@ -15,8 +15,8 @@ const (
 	maxMetadataLen = 4096
 	// maxOffsetBytes bounds the total size of all groups' offsets. Each row counts as rowOverheadBytes, plus the length
 	// of the group's name, plus the length of its metadata or protocol type.
-	maxOffsetBytes = 64 << 20
-	rowOverhead    = 96
+	maxOffsetBytes   = 64 << 20
+	rowOverheadBytes = 96
 	// maxWriteBytes is the size at which a change is split into several ledger records.
 	maxWriteBytes = 128 << 10
 
@@ -46,7 +46,7 @@ type offsetStore struct {
 	usedBytes int
 	// corruptRows has, by group, the rows that cannot be decoded. Until such a group is deleted, it can neither fetch
 	// nor commit offsets, and its offsets do not expire.
-	corrupt map[string][]coord.Row
+	corruptRows map[string][]coord.Row
 
 	unsentRows []coord.Row
 	writeTracker
@@ -65,14 +65,14 @@ type groupOffsets struct {
 func decodeOffsets(t offsetTable, rows []coord.Row) *offsetStore {
 	settled := make(chan struct{})
 	close(settled)
-	o := &offsetStore{table: t, groups: map[string]*groupOffsets{}, corrupt: map[string][]coord.Row{}, lastWriteDone: settled}
+	o := &offsetStore{table: t, groups: map[string]*groupOffsets{}, corruptRows: map[string][]coord.Row{}, lastWriteDone: settled}
 	now := t.WallClock().Now()
 	for _, r := range rows {
 		d, err := decodeRow(r)
 		if err != nil {
-			group := ownerOfRow(r.Key)
+			group := groupOfRow(r.Key)
 			o.ensureGroup(group, now)
-			o.corrupt[group] = append(o.corrupt[group], r)
+			o.corruptRows[group] = append(o.corruptRows[group], r)
 			continue
 		}
 		g := o.ensureGroup(d.group, now)
@@ -90,9 +90,9 @@ func decodeOffsets(t offsetTable, rows []coord.Row) *offsetStore {
 	return o
 }
 
-func (o *offsetStore) isCorrupt(group string) bool { return o.corrupt[group] != nil }
+func (o *offsetStore) isCorrupt(group string) bool { return o.corruptRows[group] != nil }
 
-func rowSize(group, text string) int { return rowOverhead + len(group) + len(text) }
+func rowSize(group, text string) int { return rowOverheadBytes + len(group) + len(text) }
 
 func (o *offsetStore) ensureGroup(group string, now time.Time) *groupOffsets {
 	g := o.groups[group]
@@ -105,7 +105,7 @@ func (o *offsetStore) ensureGroup(group string, now time.Time) *groupOffsets {
 }
 
 // offsetsOf returns a group's offsets, including those of deleted topics. The caller must not modify the map.
-func (o *offsetStore) forGroup(group string) map[partition]committedOffset {
+func (o *offsetStore) offsetsOf(group string) map[partition]committedOffset {
 	if g := o.groups[group]; g != nil {
 		return g.partitions
 	}
@@ -115,7 +115,7 @@ func (o *offsetStore) forGroup(group string) map[partition]committedOffset {
 // topics returns the sorted names of the existing topics in which a group has offsets.
 func (o *offsetStore) topics(group string, index topicIndex) []string {
 	names := map[string]bool{}
-	for p := range o.forGroup(group) {
+	for p := range o.offsetsOf(group) {
 		if t := p.findTopic(index); t != nil {
 			names[t.Name] = true
 		}
@@ -133,7 +133,7 @@ func (o *offsetStore) commit(group, protocolType string, commits map[partition]c
 	// Check the space for a new group's own row only if there are no offsets to store. Otherwise commits without
 	// offsets could grow the table without limit. ensureGroup adds that row's size to usedBytes.
 	neededBytes := growth
-	if o.forGroup(group) == nil && len(commits) == 0 {
+	if o.offsetsOf(group) == nil && len(commits) == 0 {
 		neededBytes = rowSize(group, "")
 	}
 	if neededBytes > 0 && o.usedBytes+neededBytes > maxOffsetBytes {
@@ -187,10 +187,10 @@ func (o *offsetStore) remove(group string, gone func(partition) bool) {
 func (o *offsetStore) removeGroup(group string) {
 	if g := o.groups[group]; g != nil {
 		o.remove(group, func(partition) bool { return true })
-		for _, r := range o.corrupt[group] {
+		for _, r := range o.corruptRows[group] {
 			o.unsentRows = append(o.unsentRows, coord.Row{Key: r.Key})
 		}
-		delete(o.corrupt, group)
+		delete(o.corruptRows, group)
 		delete(o.groups, group)
 		o.usedBytes -= rowSize(group, g.protocolType)
 		o.unsentRows = append(o.unsentRows, coord.Row{Key: groupKey(group)})
@@ -199,7 +199,7 @@ func (o *offsetStore) removeGroup(group string) {
 
 // removeExpired deletes the offsets of deleted topics, and idle groups without offsets. If expire is set, it also
 // deletes the groups that have been idle for offsetRetention, and returns their names.
-func (o *offsetStore) sweep(index topicIndex, inUse func(group string) bool, expire bool) (expired []string) {
+func (o *offsetStore) removeExpired(index topicIndex, inUse func(group string) bool, expire bool) (expired []string) {
 	clock := o.table.WallClock()
 	now := clock.Now()
 	aging := time.UnixMilli(int64(clock.AgingMs(offsetRetention)))
@@ -213,7 +213,7 @@ func (o *offsetStore) sweep(index topicIndex, inUse func(group string) bool, exp
 			o.markActive(name, "")
 		case len(g.partitions) == 0 && now.Sub(g.lastActive) >= activityWriteInterval:
 			o.removeGroup(name)
-		case expire && aging.Sub(g.lastActive) > offsetRetention+activityWriteInterval+sweepInterval: // lastActive can lag
+		case expire && aging.Sub(g.lastActive) > offsetRetention+activityWriteInterval+cleanupInterval: // lastActive can lag
 			o.removeGroup(name)
 			expired = append(expired, name)
 		}
@@ -222,7 +222,7 @@ func (o *offsetStore) sweep(index topicIndex, inUse func(group string) bool, exp
 }
 
 // submitChanges submits the changes since the last call, and returns lastWriteDone.
-func (o *offsetStore) flush() <-chan struct{} {
+func (o *offsetStore) submitChanges() <-chan struct{} {
 	for rows := o.unsentRows; len(rows) > 0; {
 		n := 0
 		for size := 0; n < len(rows) && size < maxWriteBytes; n++ {

@@ -17,7 +17,7 @@ func TestCoordinator_HasAPulseUnlessItsLockIsHeld(t *testing.T) {
 		defer co.Close()
 		var watcher loopwatch.Watcher
 		loops := []loopwatch.Loop{{Name: "groups", Pulse: &co.Pulse}}
-		time.Sleep(watchInterval)
+		time.Sleep(leadershipCheckInterval)
 		synctest.Wait()
 		for range 1 + loopwatch.StallAfter/loopwatch.CheckEvery {
 			watcher.Check(loops)

@@ -55,7 +55,7 @@ func (q *rowQueue) add(rows ...coord.Row) (last *rowBatch) {
 		last = q.batches[queued-1]
 	}
 	for _, row := range rows {
-		size := rowOverhead + len(row.Key) + len(row.Value)
+		size := rowOverheadBytes + len(row.Key) + len(row.Value)
 		if last == nil || last.bytes+size > maxWriteBytes {
 			last = &rowBatch{done: make(chan struct{})}
 			q.batches = append(q.batches, last)

@@ -28,7 +28,7 @@ type ShareCoordinator interface {
 }
 
 // SetShareCoordinator connects the coordinator of share groups. Call it before the first request.
-func (co *Coordinator) SetShareCoordinator(s ShareCoordinator) { co.shares = s }
+func (co *Coordinator) SetShareCoordinator(s ShareCoordinator) { co.shareCoordinator = s }
 
 // Settings is what is stored about a group id, whether or not such a group exists.
 type Settings struct {
@@ -51,7 +51,7 @@ func (co *Coordinator) Settings(c *api.Call, group string) (s Settings, code int
 
 // termRequiringGroupTypes is like termForGroup, but returns UNSUPPORTED_VERSION unless feature.KafkaGroupTypes is
 // enabled.
-func (co *Coordinator) termForTypedGroup(c *api.Call, group string) (*term, int16) {
+func (co *Coordinator) termRequiringGroupTypes(c *api.Call, group string) (*leaderTerm, int16) {
 	t, code := co.termForGroup(c, group)
 	if code == 0 && !t.catalogStore.enabled() {
 		return nil, api.ErrUnsupportedVersion
@@ -61,7 +61,7 @@ func (co *Coordinator) termForTypedGroup(c *api.Call, group string) (*term, int1
 
 // SetConfigs replaces a group's configs, and returns 0 once that is committed. The caller checks values and grants.
 func (co *Coordinator) SetConfigs(c *api.Call, group string, configs map[string]string) int16 {
-	t, code := co.termForTypedGroup(c, group)
+	t, code := co.termRequiringGroupTypes(c, group)
 	if code != 0 {
 		return code
 	}
@@ -83,7 +83,7 @@ func (co *Coordinator) SetConfigs(c *api.Call, group string, configs map[string]
 // already is a share group. It returns GROUP_ID_NOT_FOUND if the id belongs to a group of another type. It checks no
 // grants.
 func (co *Coordinator) ClaimAsShareGroup(c *api.Call, group string) int16 {
-	t, code := co.termForTypedGroup(c, group)
+	t, code := co.termRequiringGroupTypes(c, group)
 	if code != 0 {
 		return code
 	}
@@ -103,7 +103,7 @@ func (co *Coordinator) ClaimAsShareGroup(c *api.Call, group string) int16 {
 		}
 		written = k.lastWrite[group]
 	})
-	return cmp.Or(failed, t.awaitRows(written), code)
+	return cmp.Or(failed, t.awaitBatchCommitted(written), code)
 }
 
 // GroupTopics returns the sorted topics in which a group has offsets or subscribers. A share group has none of these.
@@ -137,11 +137,11 @@ func storedRecords(ctx context.Context, e *engine.Engine) (map[string]groupRecor
 
 // deleteShareGroup deletes a share group. It deletes the work queues before the group's type, so that after a failure
 // the group still exists and the request can be repeated.
-func (co *Coordinator) deleteShareGroup(c *api.Call, t *term, group string) int16 {
-	if co.shares == nil {
+func (co *Coordinator) deleteShareGroup(c *api.Call, t *leaderTerm, group string) int16 {
+	if co.shareCoordinator == nil {
 		return codeGroupIDNotFound
 	}
-	if code := co.shares.Delete(c, group); code != 0 {
+	if code := co.shareCoordinator.Delete(c, group); code != 0 {
 		return code
 	}
 	return t.withCatalog(group, func(k *catalog) {

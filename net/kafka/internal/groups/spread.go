@@ -29,8 +29,8 @@ func partitionCount(t *coord.TopicStats) int {
 
 // The messages in the statistics that explain why the home does not know where a secondary's partition currently ends.
 const (
-	endUnknown  = "this node has not learned where its partitions end, which it reports to the home's leader"
-	endOutdated = "it no longer reports to the home, so the ends of its partitions may be outdated"
+	endUnknownText  = "this node has not learned where its partitions end, which it reports to the home's leader"
+	endOutdatedText = "it no longer reports to the home, so the ends of its partitions may be outdated"
 )
 
 // partitionBounds is what the home knows of a partition's offsets.
@@ -55,12 +55,12 @@ func boundsOf(t *coord.TopicStats, index int, committed int64, remote RemoteExte
 	s := partitionBounds{replicaGroup: t.Route.Shares[share].Group}
 	extent, known, outdated := remote(&t.Route.TopicRoute, index)
 	if !known {
-		s.end, s.staleReason = -1, endUnknown
+		s.end, s.staleReason = -1, endUnknownText
 		return s
 	}
 	s.first, s.end = int64(extent.FirstSeq)-1, max(int64(extent.LastSeq), committed) // the report is some seconds old
 	if outdated {
-		s.staleReason = endOutdated
+		s.staleReason = endOutdatedText
 	}
 	return s
 }

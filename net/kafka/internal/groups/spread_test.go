@@ -28,8 +28,8 @@ func TestStats_NameASecondaryWhoseEndsAreInDoubt(t *testing.T) {
 		want            []stat.Unreachable
 	}{
 		{true, false, 980, nil},
-		{true, true, 980, []stat.Unreachable{{ReplicaGroup: "g2", Error: endOutdated}}},
-		{false, false, 0, []stat.Unreachable{{ReplicaGroup: "g2", Error: endUnknown}}},
+		{true, true, 980, []stat.Unreachable{{ReplicaGroup: "g2", Error: endOutdatedText}}},
+		{false, false, 0, []stat.Unreachable{{ReplicaGroup: "g2", Error: endUnknownText}}},
 	} {
 		remote := func(*protocol.TopicRoute, int) (coord.PartitionStats, bool, bool) {
 			return coord.PartitionStats{FirstSeq: 1, LastSeq: 500}, c.known, c.outdated

@@ -8,7 +8,7 @@ import (
 
 // overrideStagedTimeout bounds how long a change of offsets waits for open transactions that are about to commit the
 // same offsets.
-const supersedeWait = 5 * time.Second
+const overrideStagedTimeout = 5 * time.Second
 
 // stagedOffsets gives access to the staged offsets: those that open transactions will write when they commit. The
 // function is engine.Engine.KafkaTransactions, or nil. Callers hold leaderTerm.mu, so no offset is staged or committed
@@ -45,7 +45,7 @@ func (s stagedOffsets) byGroup(prefix string) map[string][]partition {
 //
 // If one of those transactions is busy, overrideStaged returns a channel. The caller must then change nothing, and try
 // again when the channel is closed.
-func (s stagedOffsets) supersede(
+func (s stagedOffsets) overrideStaged(
 	o *offsetStore, group string, commits map[partition]committedOffset, deleted []partition,
 ) (retry <-chan struct{}) {
 	s.ifAnyStaged(func(m *kafkatxn.Machine) {
@@ -76,8 +76,8 @@ func offsetRows(group string, commits map[partition]committedOffset) []kafkatxn.
 
 // changeOffsets runs f within withOffsets. If f returns a channel from overrideStaged, changeOffsets waits for that
 // channel and runs f again, for up to overrideStagedTimeout.
-func (t *term) changeOffsets(f func(o *offsetStore) (retry <-chan struct{})) int16 {
-	for deadline := time.Now().Add(supersedeWait); t.ctx.Err() == nil && time.Now().Before(deadline); {
+func (t *leaderTerm) changeOffsets(f func(o *offsetStore) (retry <-chan struct{})) int16 {
+	for deadline := time.Now().Add(overrideStagedTimeout); t.ctx.Err() == nil && time.Now().Before(deadline); {
 		var retry <-chan struct{}
 		if code := t.withOffsets(func(o *offsetStore) { retry = f(o) }); code != 0 || retry == nil {
 			return code

@@ -30,7 +30,7 @@ func (r *rig) startStaging(group string) {
 	m.Stage(c, offsetRows(group, map[partition]committedOffset{first: {nextOffset: 5}}), func(code kafkatxn.Code) {
 		r.Fatalf("staging ended with code %d", code)
 	})
-	r.staged = func(f func(*kafkatxn.Machine)) error {
+	r.stagedOffsets = func(f func(*kafkatxn.Machine)) error {
 		f(m)
 		return nil
 	}
@@ -42,7 +42,7 @@ func TestStaged_AStuckTransactionDelaysOnlyItsOwnOffsets(t *testing.T) {
 		began := time.Now()
 		expect(r, r.set("other", 9), 0)
 		expect(r, r.set("billing", 9), api.ErrCoordinatorNotAvailable)
-		expect(r, time.Since(began), supersedeWait)
+		expect(r, time.Since(began), overrideStagedTimeout)
 		expect(r, r.get("billing"), -1)
 	})
 }

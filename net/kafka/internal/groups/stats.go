@@ -24,11 +24,11 @@ type groupReport struct {
 // Stats describes the groups that match q.Topic and q.Group, sorted by name. e is this node's engine, whether or not
 // the node leads.
 func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Query) ([]stat.KafkaGroup, error) {
-	list, err := co.offsetGroupStats(ctx, e, q)
-	if err != nil || co.shares == nil {
+	list, err := co.nonShareGroupStats(ctx, e, q)
+	if err != nil || co.shareCoordinator == nil {
 		return list, err
 	}
-	shares, err := co.shares.Stats(ctx, e, q)
+	shares, err := co.shareCoordinator.Stats(ctx, e, q)
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 }
 
 // nonShareGroupStats is Stats without the share groups.
-func (co *Coordinator) offsetGroupStats(
+func (co *Coordinator) nonShareGroupStats(
 	ctx context.Context, e *engine.Engine, q coord.Query,
 ) ([]stat.KafkaGroup, error) {
 	view := co.view()
@@ -78,7 +78,7 @@ func (co *Coordinator) offsetGroupStats(
 
 // collectReports returns a report for each group that q selects. It uses the term's offsets if they are loaded, and
 // otherwise reads the table. It never waits for a commit. t is nil on a follower.
-func collectReports(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q coord.Query) ([]groupReport, error) {
+func collectReports(ctx context.Context, t *leaderTerm, e *engine.Engine, index topicIndex, q coord.Query) ([]groupReport, error) {
 	var o *offsetStore
 	var records map[string]groupRecord
 	if t != nil {
@@ -106,7 +106,7 @@ func collectReports(ctx context.Context, t *term, e *engine.Engine, index topicI
 	if t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		all.classic = t.classicGroups
+		all.classicGroups = t.classicGroups
 		if t.catalog.usable() {
 			all = t.viewGroups(o, index)
 		}
@@ -117,10 +117,10 @@ func collectReports(ctx context.Context, t *term, e *engine.Engine, index topicI
 		names = all.names()
 	}
 	for _, name := range names {
-		s, live := all.summarize(name), all.classic[name] != nil || all.consumers[name] != nil
+		s, live := all.summarize(name), all.classicGroups[name] != nil || all.consumerGroups[name] != nil
 		if (live || len(s.topics) > 0 || o.isCorrupt(name)) && (q.Topic == "" || slices.Contains(s.topics, q.Topic)) {
 			s.consumerMembers = all.consumerMembers(name)
-			reports = append(reports, groupReport{s, maps.Clone(o.forGroup(name))})
+			reports = append(reports, groupReport{s, maps.Clone(o.offsetsOf(name))})
 		}
 	}
 	return reports, nil
@@ -178,7 +178,7 @@ func (r *groupReport) addConsumers(g *stat.KafkaGroup, owners map[partition]stri
 		g.Members = append(g.Members, stat.KafkaMember{
 			ID: m.id, InstanceID: m.instanceID, ClientID: m.ClientID, Host: m.Host, User: m.User,
 		})
-		for _, p := range m.held {
+		for _, p := range m.heldPartitions {
 			if t := topics[p.Topic]; t != nil {
 				owners[partition{t.Incarnation, t.ID, uint16(p.Index)}] = m.id
 			}
@@ -191,7 +191,7 @@ func (r *groupReport) partitionOwners(topics map[string]*coord.TopicStats) map[p
 	owners := map[partition]string{}
 	for _, m := range r.classicMembers {
 		var assignment kmsg.ConsumerMemberAssignment
-		if r.protocolType != consumerProtocol || assignment.ReadFrom(m.Assignment) != nil {
+		if r.protocolType != consumerProtocolType || assignment.ReadFrom(m.Assignment) != nil {
 			continue
 		}
 		for _, at := range assignment.Topics {

@@ -20,21 +20,21 @@ const (
 	maxMemberBytes   = 256 << 20
 	emptyGroupLinger = time.Minute
 
-	sweepInterval = time.Minute
+	cleanupInterval = time.Minute
 	// offsetExpiryGrace is how long a new leader waits before it lets any offsets expire. After a long outage every
 	// group looks idle, and its members need time to find the new leader.
-	expiryGrace = time.Hour
+	offsetExpiryGrace = time.Hour
 )
 
 // leaderTerm is the state of all groups during one uninterrupted leadership of this node.
-type term struct {
+type leaderTerm struct {
 	offsetTable offsetTable
 	log         *slog.Logger
 	startedAt   time.Time
 
-	memberStore  *memberStore
-	catalogStore catalogStore
-	staged       stagedOffsets
+	memberStore   *memberStore
+	catalogStore  catalogStore
+	stagedOffsets stagedOffsets
 	// ctx is cancelled, under mu, when this node's leadership ends.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -46,14 +46,14 @@ type term struct {
 
 	// mu guards the fields below. An offset commit holds it from the generation check until its write is submitted, so
 	// that no rebalance can come between the two.
-	mu            loopwatch.Mutex
-	classicGroups map[string]*classicGroup
-	budget        membership.MemoryBudget
-	replyChannels map[membership.Ticket]chan<- membership.Reply
-	lastTicket    membership.Ticket
-	offsets       *offsetStore // nil until first needed
-	catalog       *catalog     // nil until first needed
-	warnedFullAt  time.Time
+	mu                  loopwatch.Mutex
+	classicGroups       map[string]*classicGroup
+	budget              membership.MemoryBudget
+	replyChannels       map[membership.Ticket]chan<- membership.Reply
+	lastTicket          membership.Ticket
+	offsets             *offsetStore // nil until first needed
+	catalog             *catalog     // nil until first needed
+	warnedOffsetsFullAt time.Time
 }
 
 // classicGroup is the state machine of a group of the classic protocol, and its timer.
@@ -65,12 +65,12 @@ type classicGroup struct {
 	lastUsed      time.Time     // when it last had a member or a request
 	// convertedInto is nil unless the group was converted to a consumer group. It is then the catalog that has taken
 	// over the members.
-	adoptedBy *catalog
+	convertedInto *catalog
 }
 
-func newTerm(t offsetTable, log *slog.Logger) *term {
+func newTerm(t offsetTable, log *slog.Logger) *leaderTerm {
 	ctx, cancel := context.WithCancel(context.Background())
-	return &term{
+	return &leaderTerm{
 		offsetTable: t, log: log, startedAt: time.Now(), ctx: ctx, cancel: cancel,
 		catalogStore:  catalogStore{enabled: func() bool { return false }},
 		classicGroups: map[string]*classicGroup{}, budget: membership.MemoryBudget{Limit: maxMemberBytes},
@@ -80,7 +80,7 @@ func newTerm(t offsetTable, log *slog.Logger) *term {
 
 // end is called when this node stops leading. It fails every waiting request with NOT_COORDINATOR. Nothing is written
 // afterwards.
-func (t *term) end() {
+func (t *leaderTerm) end() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.cancel()
@@ -92,7 +92,7 @@ func (t *term) end() {
 
 // ensureGroup returns a classic group, and creates it if necessary. It returns nil if that would exceed maxGroups. The
 // caller holds mu.
-func (t *term) ensureGroup(name string) *classicGroup {
+func (t *leaderTerm) ensureGroup(name string) *classicGroup {
 	g := t.classicGroups[name]
 	if g == nil && len(t.classicGroups) < maxGroups {
 		g = &classicGroup{Group: membership.New(&t.budget), name: name, timerDeadline: membership.Never}
@@ -104,7 +104,7 @@ func (t *term) ensureGroup(name string) *classicGroup {
 
 // updateGroup runs f on a group's state machine. It then stores changed members, passes on the replies and rearms the
 // timer. The caller holds mu.
-func (t *term) stepGroup(g *classicGroup, f func(now time.Duration)) {
+func (t *leaderTerm) updateGroup(g *classicGroup, f func(now time.Duration)) {
 	g.lastUsed = time.Now()
 	now, generation := g.lastUsed.Sub(t.startedAt), g.Generation()
 	f(now)
@@ -126,14 +126,14 @@ func (t *term) stepGroup(g *classicGroup, f func(now time.Duration)) {
 	}
 }
 
-func (t *term) onTimer(g *classicGroup) {
+func (t *leaderTerm) onTimer(g *classicGroup) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.ctx.Err() != nil {
 		return
 	}
 	g.timerDeadline = membership.Never
-	t.stepGroup(g, func(now time.Duration) {
+	t.updateGroup(g, func(now time.Duration) {
 		for _, id := range g.Tick(now) {
 			t.log.Info("Kafka group member timed out", logevent.KafkaMemberExpired.Attr(), "group", g.name, "member", id)
 		}
@@ -142,18 +142,18 @@ func (t *term) onTimer(g *classicGroup) {
 
 // runOnClassicGroup runs f on a classic group, for a request that does not wait for other members. For an unknown
 // group, f gets a temporary empty one. The caller holds mu.
-func (t *term) runImmediate(name string, f func(g *membership.Group, now time.Duration) membership.Code) (code int16) {
+func (t *leaderTerm) runOnClassicGroup(name string, f func(g *membership.Group, now time.Duration) membership.Code) (code int16) {
 	g := t.classicGroups[name]
 	if g == nil {
 		return int16(f(membership.New(&t.budget), 0))
 	}
-	t.stepGroup(g, func(now time.Duration) { code = int16(f(g.Group, now)) })
+	t.updateGroup(g, func(now time.Duration) { code = int16(f(g.Group, now)) })
 	return code
 }
 
 // runAndAwaitReply runs f, which passes a Join or a Sync to a classic group, and waits for the reply. If create is set,
 // a missing group is created.
-func (t *term) runAndAwaitReply(name string, create bool, f func(*membership.Group, time.Duration, membership.Ticket)) membership.Reply {
+func (t *leaderTerm) runAndAwaitReply(name string, create bool, f func(*membership.Group, time.Duration, membership.Ticket)) membership.Reply {
 	reply := make(chan membership.Reply, 1)
 	t.loadCatalog()
 	t.mu.Lock()
@@ -163,7 +163,7 @@ func (t *term) runAndAwaitReply(name string, create bool, f func(*membership.Gro
 		g, missing = nil, membership.Code(t.unavailableCode())
 	case t.catalog.nonEmptyGroup(name) != nil: // the group was converted after the caller checked
 		g, missing = nil, membership.RebalanceInProgress
-	case create && t.classicMustWait(name):
+	case create && t.classicJoinMustWait(name):
 		g, missing = nil, membership.Code(codeLoadInProgress)
 	case create:
 		g, missing = t.ensureGroup(name), membership.GroupFull
@@ -173,7 +173,7 @@ func (t *term) runAndAwaitReply(name string, create bool, f func(*membership.Gro
 	} else {
 		t.lastTicket++
 		t.replyChannels[t.lastTicket] = reply
-		t.stepGroup(g, func(now time.Duration) { f(g.Group, now, t.lastTicket) })
+		t.updateGroup(g, func(now time.Duration) { f(g.Group, now, t.lastTicket) })
 	}
 	t.mu.Unlock()
 	select {
@@ -195,7 +195,7 @@ func errorReply(code int16) membership.Reply {
 // returns any other code, the caller must ignore f's results, and f's changes may or may not take effect.
 //
 // f may also use the catalog, but withOffsets does not wait for the catalog's rows to commit.
-func (t *term) withOffsets(f func(o *offsetStore)) int16 {
+func (t *leaderTerm) withOffsets(f func(o *offsetStore)) int16 {
 	t.loadCatalog()
 	o := t.loadOffsets()
 	t.mu.Lock()
@@ -204,7 +204,7 @@ func (t *term) withOffsets(f func(o *offsetStore)) int16 {
 		return t.unavailableCode()
 	}
 	f(o)
-	settled := o.flush()
+	settled := o.submitChanges()
 	t.mu.Unlock()
 	select {
 	case <-settled:
@@ -218,7 +218,7 @@ func (t *term) withOffsets(f func(o *offsetStore)) int16 {
 
 // unavailableCode returns NOT_COORDINATOR if this node's leadership has ended, and otherwise COORDINATOR_NOT_AVAILABLE.
 // Both make clients look for the coordinator again.
-func (t *term) unavailableCode() int16 {
+func (t *leaderTerm) unavailableCode() int16 {
 	if t.ctx.Err() != nil {
 		return api.ErrNotCoordinator
 	}
@@ -226,7 +226,7 @@ func (t *term) unavailableCode() int16 {
 }
 
 // cachedOffsets returns the offsets, or nil if they have to be loaded. The caller holds mu.
-func (t *term) cachedOffsets() *offsetStore {
+func (t *leaderTerm) cachedOffsets() *offsetStore {
 	if t.offsets == nil || t.offsets.failed.Load() {
 		return nil
 	}
@@ -236,10 +236,12 @@ func (t *term) cachedOffsets() *offsetStore {
 // barrierRows returns a write that changes nothing: the deletion of a row that cannot exist.
 func barrierRows() []coord.Row { return []coord.Row{{Key: groupKey("")}} }
 
-func (t *term) writeBarrier(done func(error)) { t.offsetTable.WriteKafkaRows(barrierRows(), done) }
+func (t *leaderTerm) writeBarrier(done func(error)) {
+	t.offsetTable.WriteKafkaRows(barrierRows(), done)
+}
 
 // loadOffsets returns the offsets, which it reads from the table if necessary, or nil if that fails.
-func (t *term) loadOffsets() *offsetStore {
+func (t *leaderTerm) loadOffsets() *offsetStore {
 	t.offsetsLoadMu.Lock()
 	defer t.offsetsLoadMu.Unlock()
 	t.mu.Lock()
@@ -267,7 +269,7 @@ func (t *term) loadOffsets() *offsetStore {
 		return nil
 	}
 	o = decodeOffsets(t.offsetTable, rows)
-	for group, rows := range o.corrupt {
+	for group, rows := range o.corruptRows {
 		t.log.Error("a stored Kafka offset is corrupt; stop the group's consumers, note its offsets and delete it",
 			logevent.KafkaOffsetsCorrupt.Attr(), "group", group, "err", malformedRowError(rows[0]))
 	}
@@ -280,21 +282,21 @@ func (t *term) loadOffsets() *offsetStore {
 // cleanUpGroups deletes expired offsets and the offsets of deleted topics, and discards unused groups. It calls the
 // function topics while holding mu, so that the result includes the topic of every offset committed so far. If topics
 // returns nil, the offsets and the catalog are left alone.
-func (t *term) sweep(topics func() topicIndex) {
-	if t.restoreGroups() != 0 {
+func (t *leaderTerm) cleanUpGroups(topics func() topicIndex) {
+	if t.loadClassicGroups() != 0 {
 		return
 	}
 	t.memberStore.awaitAllStored(t.ctx)
 	var expired []string
 	code := t.withOffsets(func(o *offsetStore) {
 		if index := topics(); index != nil {
-			staged := t.staged.byGroup("")
+			staged := t.stagedOffsets.byGroup("")
 			inUse := func(name string) bool {
-				return t.classicGroups[name] != nil || t.catalog.consumers[name] != nil || staged[name] != nil ||
+				return t.classicGroups[name] != nil || t.catalog.consumerGroups[name] != nil || staged[name] != nil ||
 					t.catalog.isCorrupt(name)
 			}
-			expired = o.sweep(index, inUse, time.Since(t.startedAt) > expiryGrace)
-			t.catalog.sweep(o)
+			expired = o.removeExpired(index, inUse, time.Since(t.startedAt) > offsetExpiryGrace)
+			t.catalog.removeIdleGroups(o)
 		}
 	})
 	if code == 0 {
@@ -312,7 +314,7 @@ func (t *term) sweep(topics func() topicIndex) {
 }
 
 // discardGroup discards a group without members. The caller holds mu.
-func (t *term) discardGroup(g *classicGroup) {
+func (t *leaderTerm) discardGroup(g *classicGroup) {
 	g.timer.Stop()
 	g.ReleaseBudget()
 	delete(t.classicGroups, g.name)

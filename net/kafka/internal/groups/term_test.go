@@ -86,7 +86,7 @@ func (f fakeTopics) Topic(id uint16) (*coord.Topic, bool) { return f[id], f[id] 
 // rig is a leader on a fake table, with a fake clock.
 type rig struct {
 	*testing.T
-	*term
+	*leaderTerm
 	table  *fakeTable
 	topics fakeTopics
 }
@@ -103,10 +103,10 @@ func withRig(t *testing.T, f func(r *rig)) {
 }
 
 func (r *rig) failOver() {
-	if r.term != nil {
+	if r.leaderTerm != nil {
 		r.end()
 	}
-	r.term = newTerm(r.table, slog.New(slog.DiscardHandler))
+	r.leaderTerm = newTerm(r.table, slog.New(slog.DiscardHandler))
 }
 
 func (r *rig) set(group string, next int64) int16 {
@@ -117,7 +117,7 @@ func (r *rig) set(group string, next int64) int16 {
 func (r *rig) get(group string) int64 {
 	next := int64(-1)
 	if code := r.withOffsets(func(o *offsetStore) {
-		if stored, ok := o.forGroup(group)[first]; ok {
+		if stored, ok := o.offsetsOf(group)[first]; ok {
 			next = stored.nextOffset
 		}
 	}); code != 0 {
@@ -130,14 +130,14 @@ func (r *rig) pass(d time.Duration, each func()) {
 	for range d / activityWriteInterval {
 		time.Sleep(activityWriteInterval)
 		each()
-		r.sweep(func() topicIndex { return r.topics })
+		r.cleanUpGroups(func() topicIndex { return r.topics })
 	}
 }
 
 func (r *rig) join(group string) membership.Reply {
 	return r.runAndAwaitReply(group, true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
 		g.Join(now, membership.Join{
-			Ticket: ticket, NewMemberID: fmt.Sprint(ticket), ProtocolType: consumerProtocol, Protocols: []membership.Protocol{{Name: "range"}},
+			Ticket: ticket, NewMemberID: fmt.Sprint(ticket), ProtocolType: consumerProtocolType, Protocols: []membership.Protocol{{Name: "range"}},
 			SessionTimeout: membership.MaxSessionTimeout, RebalanceTimeout: time.Hour,
 		})
 	})
@@ -239,7 +239,7 @@ func TestOffsets_SurviveALongOutageUntilMembersCanReturn(t *testing.T) {
 		r.set("g", 5)
 		time.Sleep(2 * offsetRetention)
 		r.failOver()
-		r.pass(expiryGrace, func() {})
+		r.pass(offsetExpiryGrace, func() {})
 		expect(r, r.get("g"), 5)
 	})
 }
@@ -275,7 +275,7 @@ func TestOffsets_AGroupOutlivesItsLastOffset(t *testing.T) {
 		}
 		r.set("g", 5)
 		expect(r, remove(), 0)
-		r.sweep(func() topicIndex { return r.topics })
+		r.cleanUpGroups(func() topicIndex { return r.topics })
 		expect(r, remove(), 0)
 		expect(r, r.get("g"), -1)
 		r.pass(activityWriteInterval, func() {})
@@ -335,7 +335,7 @@ func TestOffsets_AtTheLimitOnlyGrowthIsRefused(t *testing.T) {
 
 func TestOffsets_ACorruptRowStopsOnlyItsGroupUntilThatIsDeleted(t *testing.T) {
 	for key, owner := range map[string]string{
-		offsetKey("g", first): "g", groupKey("g"): "g", groupKey("g") + "?": "g", "?": unnamedGroup,
+		offsetKey("g", first): "g", groupKey("g"): "g", groupKey("g") + "?": "g", "?": corruptRowsGroupName,
 	} {
 		withRig(t, func(r *rig) {
 			r.table.rows[key] = []byte{rowVersion + 1}

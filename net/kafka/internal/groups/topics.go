@@ -42,7 +42,7 @@ func (s topicSource) Find(name string) (reconcile.Topic, bool) {
 }
 
 // toReconcilePartition converts p to a reconcile.Partition. The topic of p must be in the registry.
-func (s topicSource) consumerPartition(p partition) reconcile.Partition {
+func (s topicSource) toReconcilePartition(p partition) reconcile.Partition {
 	return reconcile.Partition{Topic: api.DeriveTopicID(s.clusterID, p.findTopic(s.registry)), Index: int32(p.index)}
 }
 
@@ -58,7 +58,7 @@ func (s topicSource) byID(names []string) map[[16]byte]*coord.Topic {
 }
 
 // groupByTopic groups a sorted list of partitions by topic.
-func byTopic(partitions []reconcile.Partition) (topics []kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic) {
+func groupByTopic(partitions []reconcile.Partition) (topics []kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic) {
 	for i, p := range partitions {
 		if i == 0 || p.Topic != partitions[i-1].Topic {
 			topics = append(topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: p.Topic})
@@ -92,10 +92,10 @@ func (pc *patternCache) match(registry *coord.Registry, pattern string) ([]strin
 		return nil, err
 	}
 	names = nil
-	size := rowOverhead + len(pattern)
+	size := rowOverheadBytes + len(pattern)
 	for _, t := range registry.Topics() {
 		if api.IsTopicVisible(registry, t) && re.MatchString(t.Name) {
-			names, size = append(names, t.Name), size+rowOverhead
+			names, size = append(names, t.Name), size+rowOverheadBytes
 		}
 	}
 	slices.Sort(names)

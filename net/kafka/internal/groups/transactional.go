@@ -23,15 +23,15 @@ const codeUnstableOffsetCommit int16 = 88
 // firstAbortableCommit is the first version of TxnOffsetCommit that defines TRANSACTION_ABORTABLE.
 // firstCommitBeginningTxn is the first version that needs no AddOffsetsToTxn before it.
 const (
-	abortableCommitSince = 4
-	implicitBeginSince   = 5
+	firstAbortableCommit    = 4
+	firstCommitBeginningTxn = 5
 )
 
 // TxnOffsetCommit serves the TxnOffsetCommit request, which stages a group's offsets in a transaction.
 func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitRequest) kmsg.Response {
 	resp, commits := kmsg.NewPtrTxnOffsetCommitResponse(), map[partition]committedOffset{}
 	caller := c.TransactionCaller(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
-	caller.Begins = req.Version >= implicitBeginSince
+	caller.Begins = req.Version >= firstCommitBeginningTxn
 	forbidden := c.AuthorizeTransaction(caller)
 	t, refused := co.termForGroup(c, req.Group)
 	var located []*kmsg.TxnOffsetCommitResponseTopicPartition
@@ -60,7 +60,7 @@ func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitReq
 		failed := t.withOffsets(func(o *offsetStore) { code = stageOffsets(c, t, o, caller, req, commits, done) })
 		return cmp.Or(failed, code)
 	})
-	if code == int16(kafkatxn.InvalidState) && req.Version >= abortableCommitSince {
+	if code == int16(kafkatxn.InvalidState) && req.Version >= firstAbortableCommit {
 		code = api.ErrTransactionAbortable
 	}
 	for _, out := range located {
@@ -71,7 +71,7 @@ func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitReq
 
 // stageOffsets adds offsets to a transaction. If it returns 0, done gets the result. The caller holds t.mu.
 func stageOffsets(
-	c *api.Call, t *term, o *offsetStore, caller kafkatxn.Caller, req *kmsg.TxnOffsetCommitRequest,
+	c *api.Call, t *leaderTerm, o *offsetStore, caller kafkatxn.Caller, req *kmsg.TxnOffsetCommitRequest,
 	commits map[partition]committedOffset, done func(kafkatxn.Code),
 ) int16 {
 	var allowed kafkatxn.Code
@@ -81,7 +81,7 @@ func stageOffsets(
 		done(allowed)
 		return 0
 	}
-	refused := admitOffsets(c, t, o, req, commits)
+	refused := admitTxnOffsets(c, t, o, req, commits)
 	return c.WithTxnCoordinator(func(m *kafkatxn.Machine) {
 		if refused == 0 {
 			m.Stage(caller, offsetRows(req.Group, commits), done)
@@ -93,8 +93,8 @@ func stageOffsets(
 }
 
 // admitTxnOffsets returns 0 if the group accepts a transaction's offsets. The caller holds t.mu.
-func admitOffsets(
-	c *api.Call, t *term, o *offsetStore, req *kmsg.TxnOffsetCommitRequest, commits map[partition]committedOffset,
+func admitTxnOffsets(
+	c *api.Call, t *leaderTerm, o *offsetStore, req *kmsg.TxnOffsetCommitRequest, commits map[partition]committedOffset,
 ) int16 {
 	protocolType, code := t.admitCommit(o, req.Group, committer{
 		Identity: identity(req.MemberID, req.InstanceID), epoch: req.Generation,
@@ -114,7 +114,7 @@ func admitOffsets(
 // checkTxnCommitter checks that a classic group accepts a transaction's offsets. It differs from membership.Group's
 // check of an ordinary commit in two ways, as in Kafka: a producer need not name a member, and a member may commit
 // before it has its new assignment.
-func admitTransactional(
+func checkTxnCommitter(
 	g *membership.Group, now time.Duration, id membership.Identity, generation int32,
 ) membership.Code {
 	if generation < 0 && id == (membership.Identity{}) {
@@ -138,7 +138,7 @@ func (o *offsetStore) fits(group string, commits map[partition]committedOffset) 
 
 // addedBytes returns by how much storing next would change the size of the offsets.
 func (o *offsetStore) addedBytes(group string, p partition, next committedOffset) int {
-	if was, ok := o.forGroup(group)[p]; ok {
+	if was, ok := o.offsetsOf(group)[p]; ok {
 		return len(next.metadata) - len(was.metadata)
 	}
 	return rowSize(group, next.metadata)
@@ -182,7 +182,7 @@ func (o *offsetStore) applyTransactionRows(rows []kafkatxn.Row) (stored func(err
 
 // stagedOffsetKeys returns the keys of a group's offsets that undecided transactions have staged. The caller holds the
 // lock leaderTerm.mu.
-func unstableKeys(c *api.Call, group string) (keys map[string]bool, code int16) {
+func stagedOffsetKeys(c *api.Call, group string) (keys map[string]bool, code int16) {
 	if c.RequireTransactionsFeature() != nil {
 		return nil, 0
 	}

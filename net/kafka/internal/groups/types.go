@@ -15,14 +15,14 @@ import (
 
 // classicInUse returns the classic group of that name if it has members or has issued member ids. Otherwise it returns
 // nil.
-func (t *term) classicInUse(group string) *classicGroup {
+func (t *leaderTerm) classicInUse(group string) *classicGroup {
 	if g := t.classicGroups[group]; g != nil && !g.Unused() {
 		return g
 	}
 	return nil
 }
 
-func (t *term) typeOf(group string) groupType {
+func (t *leaderTerm) typeOf(group string) groupType {
 	if t.classicInUse(group) != nil {
 		return classicType
 	}
@@ -30,12 +30,12 @@ func (t *term) typeOf(group string) groupType {
 }
 
 // groupExists reports whether a group has a stored type, or has or recently had members or offsets.
-func (t *term) groupExists(group string, o *offsetStore) bool {
+func (t *leaderTerm) groupExists(group string, o *offsetStore) bool {
 	return t.classicGroups[group] != nil || o.groups[group] != nil || t.typeOf(group) != classicType
 }
 
 // subscribedTopics returns the topics of a group's members in both protocols.
-func (t *term) subscribedTopics(group string) (topics []string) {
+func (t *leaderTerm) subscribedTopics(group string) (topics []string) {
 	if g := t.classicGroups[group]; g != nil {
 		topics = g.Topics()
 	}
@@ -46,7 +46,7 @@ func (t *term) subscribedTopics(group string) (topics []string) {
 }
 
 // prepareClassicJoin clears the type of an empty group when a new classic member joins. It refuses a share group.
-func (t *term) prepareClassic(group string, j *membership.Join) int16 {
+func (t *leaderTerm) prepareClassicJoin(group string, j *membership.Join) int16 {
 	if t.typeOf(group) == shareType {
 		return int16(membership.InconsistentProtocol)
 	}
@@ -58,7 +58,7 @@ func (t *term) prepareClassic(group string, j *membership.Join) int16 {
 
 // classicJoinMustWait reports whether a classic member cannot start the group yet. That is so while the catalog has
 // another type for the id, or might have one again if a pending write fails.
-func (t *term) classicMustWait(group string) bool {
+func (t *leaderTerm) classicJoinMustWait(group string) bool {
 	k := t.catalog
 	return t.classicInUse(group) == nil &&
 		(!k.usable() || k.isCorrupt(group) || k.records[group].kind != classicType || !k.lastWrite[group].committed())
@@ -71,15 +71,15 @@ type committer struct {
 	epoch         int32
 	transactional bool
 	// predatesConsumerProtocol is set if the request's version predates the consumer protocol.
-	classicOnly bool
-	topics      topicSource
+	predatesConsumerProtocol bool
+	topics                   topicSource
 	// fromImporter is set if the sender is an importer, which replaces only its own offsets.
 	fromImporter bool
 }
 
 // admitCommit checks whether a group accepts offsets from the given client. If so, code is 0 and protocolType is the
 // protocol type to store with the offsets.
-func (t *term) admitCommit(
+func (t *leaderTerm) admitCommit(
 	o *offsetStore, group string, from committer, commits map[partition]committedOffset,
 ) (protocolType string, code int16) {
 	switch kind := t.typeOf(group); {
@@ -88,13 +88,13 @@ func (t *term) admitCommit(
 	case kind == shareType:
 		return "", codeGroupIDNotFound
 	case kind == consumerType || t.catalog.member(group, from.MemberID) != nil:
-		return consumerProtocol, t.catalog.admitCommit(group, from, commits)
+		return consumerProtocolType, t.catalog.admitCommit(group, from, commits)
 	case from.epoch >= 0 && !t.groupExists(group, o):
 		return "", int16(membership.IllegalGeneration)
 	}
-	code = t.runImmediate(group, func(g *membership.Group, now time.Duration) membership.Code {
+	code = t.runOnClassicGroup(group, func(g *membership.Group, now time.Duration) membership.Code {
 		if protocolType, _ = g.Protocol(); from.transactional {
-			return admitTransactional(g, now, from.Identity, from.epoch)
+			return checkTxnCommitter(g, now, from.Identity, from.epoch)
 		}
 		return g.CheckOffsetCommit(now, from.Identity, from.epoch)
 	})
@@ -110,13 +110,13 @@ func (k *catalog) admitCommit(group string, from committer, commits map[partitio
 		return int16(reconcile.FencedInstance)
 	case m == nil:
 		return int16(reconcile.UnknownMember)
-	case from.classicOnly && m.Classic == nil:
+	case from.predatesConsumerProtocol && m.Classic == nil:
 		return api.ErrUnsupportedVersion
 	}
 	var partitions []reconcile.Partition
 	if from.epoch != m.Epoch { // MayCommit needs the partitions only for an earlier epoch
 		for p := range commits {
-			partitions = append(partitions, from.topics.consumerPartition(p))
+			partitions = append(partitions, from.topics.toReconcilePartition(p))
 		}
 	}
 	code := m.MayCommit(from.epoch, partitions)
@@ -138,7 +138,7 @@ func (k *catalog) hasClassicInstance(group, instanceID string) bool {
 
 // admitFetch checks the member of an OffsetFetch request to a consumer group. It returns an error code if the member is
 // unknown or its epoch is stale, and otherwise 0.
-func (t *term) admitFetch(group, memberID string, epoch int32) int16 {
+func (t *leaderTerm) admitFetch(group, memberID string, epoch int32) int16 {
 	switch m := t.catalog.member(group, memberID); {
 	case memberID == "" || t.typeOf(group) != consumerType:
 	case m == nil:

@@ -15,8 +15,8 @@ type writeTracker struct {
 }
 
 type trackedWrite struct {
-	ended   bool
-	settled chan struct{}
+	ended        bool
+	endedInOrder chan struct{}
 }
 
 // beginWrite registers a write. The caller must call end with the write's result. settled is closed once this write and
@@ -24,16 +24,16 @@ type trackedWrite struct {
 func (ws *writeTracker) beginWrite() (settled <-chan struct{}, end func(error)) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	w := &trackedWrite{settled: make(chan struct{})}
+	w := &trackedWrite{endedInOrder: make(chan struct{})}
 	ws.inFlight = append(ws.inFlight, w)
-	return w.settled, func(err error) {
+	return w.endedInOrder, func(err error) {
 		if err != nil {
 			ws.failed.Store(true)
 		}
 		ws.mu.Lock()
 		defer ws.mu.Unlock()
 		for w.ended = true; len(ws.inFlight) > 0 && ws.inFlight[0].ended; ws.inFlight = ws.inFlight[1:] {
-			close(ws.inFlight[0].settled)
+			close(ws.inFlight[0].endedInOrder)
 		}
 	}
 }

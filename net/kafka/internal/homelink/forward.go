@@ -13,7 +13,7 @@ import (
 
 // maxForwardsPerMember bounds the requests that a node forwards to one other replica group at the same time. Each needs
 // its own connection.
-const maxForwards = 16
+const maxForwardsPerMember = 16
 
 // ErrHomeSilent means that the home cannot be reached, and that the request has had no effect there.
 var ErrHomeSilent = errors.New("the home is silent")
@@ -109,7 +109,7 @@ func (p *connPool) connsOf(m kafkahome.Member) *memberConns {
 		conns = nil
 	}
 	if conns == nil {
-		conns = &memberConns{member: m, slots: make(chan struct{}, maxForwards)}
+		conns = &memberConns{member: m, slots: make(chan struct{}, maxForwardsPerMember)}
 		if p.byName == nil {
 			p.byName = map[string]*memberConns{}
 		}

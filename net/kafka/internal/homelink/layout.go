@@ -18,7 +18,7 @@ type Layout struct {
 	// homeName is the name of the home replica group.
 	homeName string
 	// partitionTemplates has, by replica group name, the leader and replicas that all partitions of that group share.
-	partitionByGroup map[string]kmsg.MetadataResponseTopicPartition
+	partitionTemplates map[string]kmsg.MetadataResponseTopicPartition
 }
 
 // leaderlessPartition describes a partition of a replica group about which nothing is known.
@@ -28,7 +28,7 @@ var leaderlessPartition = kmsg.MetadataResponseTopicPartition{ErrorCode: api.Err
 // newLayout builds the layout from the descriptions of the members of c. It uses the nodes' external addresses if
 // external is set, and otherwise their internal ones.
 func newLayout(c *kafkahome.Cluster, groups []GroupDescription, external bool) Layout {
-	l := Layout{homeName: c.Home().Group, partitionByGroup: map[string]kmsg.MetadataResponseTopicPartition{}}
+	l := Layout{homeName: c.Home().Group, partitionTemplates: map[string]kmsg.MetadataResponseTopicPartition{}}
 	for _, g := range groups {
 		l.addGroup(c.Member(g.Name), &g, external)
 	}
@@ -65,13 +65,13 @@ func (l *Layout) addGroup(m *kafkahome.Member, g *GroupDescription, external boo
 			l.Brokers = append(l.Brokers, broker)
 		}
 	}
-	l.partitionByGroup[g.Name] = p
+	l.partitionTemplates[g.Name] = p
 }
 
 // HomeLeaderID returns the broker id of the home's leader, which Kafka clients see as the controller. It is -1 if that
 // leader is unknown.
 func (l *Layout) HomeLeaderID() int32 {
-	if p, known := l.partitionByGroup[l.homeName]; known {
+	if p, known := l.partitionTemplates[l.homeName]; known {
 		return p.Leader
 	}
 	return -1
@@ -92,7 +92,7 @@ func (l *Layout) SecondaryBrokers() []kmsg.MetadataResponseBroker {
 func (l *Layout) Partitions(r *protocol.TopicRoute) []kmsg.MetadataResponseTopicPartition {
 	partitions := make([]kmsg.MetadataResponseTopicPartition, 0, r.Partitions())
 	for _, share := range r.Shares {
-		p, known := l.partitionByGroup[share.Group]
+		p, known := l.partitionTemplates[share.Group]
 		if !known {
 			p = leaderlessPartition
 		}

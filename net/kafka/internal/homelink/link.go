@@ -48,15 +48,15 @@ type Options struct {
 // Link exchanges reports and forwarded requests with the other replica groups of the Kafka cluster. Its methods are
 // safe for concurrent use.
 type Link struct {
-	opts       Options
-	groupTable groupTable
-	extents    extentTable
-	directory  directoryCache
-	pool       *connPool
+	opts           Options
+	groupTable     groupTable
+	extents        extentTable
+	topicDirectory directoryCache
+	pool           *connPool
 	// lastNotLeadingAt is when Run last found that this node was not the leader of a member replica group.
-	lastNotLeading atomic.Pointer[time.Time]
+	lastNotLeadingAt atomic.Pointer[time.Time]
 	// lastHomeResponseAt is when the home last responded to a report, or nil.
-	lastHomeResponse atomic.Pointer[time.Time]
+	lastHomeResponseAt atomic.Pointer[time.Time]
 	// lastReportErr is why the last report to the home failed, or nil.
 	lastReportErr atomic.Pointer[error]
 }
@@ -69,13 +69,13 @@ func New(o Options) *Link {
 		}
 	}
 	l := &Link{opts: o, pool: &connPool{dial: o.Dial}}
-	l.lastNotLeading.Store(new(time.Now()))
+	l.lastNotLeadingAt.Store(new(time.Now()))
 	return l
 }
 
 // leadershipPeriod identifies a period in which this node leads a member replica group and the list of members does not
 // change.
-type term struct {
+type leadershipPeriod struct {
 	engine         *engine.Engine
 	epoch          uint32
 	membersVersion uint64
@@ -94,18 +94,18 @@ func membershipIfLeader(v *engine.View) *kafkahome.State {
 // from again. It returns when ctx ends.
 func (l *Link) Run(ctx context.Context) {
 	defer l.pool.close()
-	var current term
+	var current leadershipPeriod
 	var silent []string
 	stop := func() {}
 	for ctxtime.Sleep(ctx, reportInterval) == nil {
-		var next term
+		var next leadershipPeriod
 		v := l.opts.View()
 		s := membershipIfLeader(&v)
 		if s != nil {
-			next = term{v.Engine, v.Epoch, s.Cluster.Version}
+			next = leadershipPeriod{v.Engine, v.Epoch, s.Cluster.Version}
 			silent = l.logSilenceChanges(silent, l.SilentMembers(&v))
 		} else {
-			l.lastNotLeading.Store(new(time.Now()))
+			l.lastNotLeadingAt.Store(new(time.Now()))
 			l.extents.reset()
 		}
 		if next != current {
@@ -164,7 +164,7 @@ func (l *Link) logSilenceChanges(was, silent []string) []string {
 // SilentMembers returns the names of the other members without a recent report. It returns nil unless this node has
 // been the leader of a member for longer than silenceTimeout.
 func (l *Link) SilentMembers(v *engine.View) []string {
-	if s := membershipIfLeader(v); s != nil && time.Since(*l.lastNotLeading.Load()) > silenceTimeout {
+	if s := membershipIfLeader(v); s != nil && time.Since(*l.lastNotLeadingAt.Load()) > silenceTimeout {
 		return l.MembersWithoutReport(v)
 	}
 	return nil
@@ -191,13 +191,13 @@ func (l *Link) MembersWithoutReport(v *engine.View) (names []string) {
 }
 
 func (l *Link) heardHomeWithin(d time.Duration) bool {
-	at := l.lastHomeResponse.Load()
+	at := l.lastHomeResponseAt.Load()
 	return at != nil && time.Since(*at) <= d
 }
 
 // isNewLeader reports whether this node may have begun to lead too recently to have heard from the others.
 func (l *Link) isNewLeader() bool {
-	return time.Since(*l.lastNotLeading.Load()) < reportInterval+firstReportWait
+	return time.Since(*l.lastNotLeadingAt.Load()) < reportInterval+firstReportWait
 }
 
 // Layout returns the brokers and leaders of all replica groups, with the addresses of the internal or the external

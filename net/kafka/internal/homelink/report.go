@@ -25,7 +25,7 @@ const (
 	reportTimeout = 5 * time.Second
 	// directReportDelay is how long the home may fail to respond before the secondaries report to each other. It is
 	// below silenceTimeout, so the direct reports arrive before the descriptions that the home relayed expire.
-	peerReportDelay = time.Second
+	directReportDelay = time.Second
 )
 
 // Report is the body of protocol.KafkaLinkReport.
@@ -75,7 +75,7 @@ func (l *Link) ReceiveReport(r Report) (ReportResponse, error) {
 	if r.Extents != nil {
 		l.extents.store(r.Group.ClusterID, r.Extents, &s.Cluster)
 	}
-	if d := l.directory.forView(&v); d.digest != r.Directory {
+	if d := l.topicDirectory.forView(&v); d.digest != r.Directory {
 		response.Directory = &d.Directory
 	}
 	return response, nil
@@ -95,7 +95,7 @@ func (r *reporter) run(ctx context.Context) {
 	for {
 		if r.recipient.Slot == 0 {
 			r.noteOutcome(r.sendReport(ctx))
-		} else if r.link.heardHomeWithin(peerReportDelay) {
+		} else if r.link.heardHomeWithin(directReportDelay) {
 			r.disconnect()
 		} else {
 			_ = r.sendReport(ctx) // a failure needs no handling: the member then counts as silent
@@ -138,7 +138,7 @@ func (r *reporter) sendReport(ctx context.Context) error {
 	if !s.IsSecondary() {
 		return ErrNotLeading
 	}
-	report := Report{Group: l.describeOwnGroup(&v, s), Directory: l.directory.forView(&v).digest}
+	report := Report{Group: l.describeOwnGroup(&v, s), Directory: l.topicDirectory.forView(&v).digest}
 	if extents := r.unsentExtents.Swap(nil); extents != nil {
 		report.Extents = *extents
 	}
@@ -158,7 +158,7 @@ func (r *reporter) sendReport(ctx context.Context) error {
 	if r.recipient.Slot != 0 {
 		return nil
 	}
-	l.lastHomeResponse.Store(&now)
+	l.lastHomeResponseAt.Store(&now)
 	if response.Directory == nil {
 		return nil
 	}

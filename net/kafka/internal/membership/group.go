@@ -16,12 +16,12 @@ type Group struct {
 	// subscriptions has, for each member, the topics that it subscribed to when this generation began.
 	subscriptions [][]string
 
-	members    []*member // in the order of arrival
-	byID       map[string]*member
-	byInstance map[string]*member
+	members      []*member // in the order of arrival
+	byID         map[string]*member
+	byInstanceID map[string]*member
 	// pendingMemberIDs maps each member id that was issued with MemberIDRequired, and is not in use yet, to its expiry
 	// time.
-	pendingIDs map[string]time.Duration
+	pendingMemberIDs map[string]time.Duration
 
 	// phaseDeadline is when the current rebalance phase times out. The first phase waits for every member's JoinGroup,
 	// and the second for its SyncGroup. Members that miss the deadline are removed.
@@ -54,7 +54,7 @@ func (m *member) hasWaitingRequest() bool { return m.joinTicket != 0 || m.syncTi
 // New returns an empty group.
 func New(budget *MemoryBudget) *Group {
 	return &Group{
-		byID: map[string]*member{}, byInstance: map[string]*member{}, pendingIDs: map[string]time.Duration{},
+		byID: map[string]*member{}, byInstanceID: map[string]*member{}, pendingMemberIDs: map[string]time.Duration{},
 		phaseDeadline: Never, nextTick: Never, budget: budget,
 	}
 }
@@ -73,13 +73,13 @@ func (g *Group) NextTickAt() time.Duration { return g.nextTick }
 func (g *Group) State() State { return g.state }
 
 // Unused reports whether the group has no members and expects none, so that it can be discarded.
-func (g *Group) Unused() bool { return len(g.members) == 0 && len(g.pendingIDs) == 0 }
+func (g *Group) Unused() bool { return len(g.members) == 0 && len(g.pendingMemberIDs) == 0 }
 
 // ReleaseBudget returns the memory of an Empty group to the MemoryBudget, before the group is discarded. The group
 // forgets the member ids that it has issued.
 func (g *Group) ReleaseBudget() {
-	clear(g.pendingIDs)
-	g.addBytes(-g.usedBytes)
+	clear(g.pendingMemberIDs)
+	g.addUsedBytes(-g.usedBytes)
 }
 
 // Generation returns the number of completed join phases.
@@ -160,7 +160,7 @@ func (g *Group) Leave(now time.Duration, id Identity) Code {
 		}
 		return OK
 	}
-	if m := g.byInstance[id.InstanceID]; m != nil && id.MemberID == "" {
+	if m := g.byInstanceID[id.InstanceID]; m != nil && id.MemberID == "" {
 		id.MemberID = m.MemberID
 	}
 	m, code := g.findMember(id)
@@ -172,8 +172,8 @@ func (g *Group) Leave(now time.Duration, id Identity) Code {
 
 // Tick applies the timeouts. It returns the ids of the members that it removed.
 func (g *Group) Tick(now time.Duration) (expired []string) {
-	for _, id := range slices.Sorted(maps.Keys(g.pendingIDs)) {
-		if g.pendingIDs[id] <= now {
+	for _, id := range slices.Sorted(maps.Keys(g.pendingMemberIDs)) {
+		if g.pendingMemberIDs[id] <= now {
 			g.removePendingID(id)
 		}
 	}
@@ -194,7 +194,7 @@ func (g *Group) Tick(now time.Duration) (expired []string) {
 	if g.initialDelayEnd != 0 {
 		g.scheduleTick(g.initialDelayEnd)
 	}
-	for _, at := range g.pendingIDs {
+	for _, at := range g.pendingMemberIDs {
 		g.scheduleTick(at)
 	}
 	for _, m := range g.members {
@@ -225,7 +225,7 @@ func (g *Group) extendSession(now time.Duration, m *member) {
 func (g *Group) findMember(id Identity) (*member, Code) {
 	m := g.byID[id.MemberID]
 	if id.InstanceID != "" {
-		if m = g.byInstance[id.InstanceID]; m != nil && m.MemberID != id.MemberID {
+		if m = g.byInstanceID[id.InstanceID]; m != nil && m.MemberID != id.MemberID {
 			return nil, FencedInstance
 		}
 	}
@@ -245,16 +245,16 @@ func (g *Group) findInGeneration(id Identity, generation int32) (*member, Code) 
 }
 
 // removeMembers removes the members for which shouldRemove returns true. If there are any, it starts a rebalance.
-func (g *Group) removeMembers(now time.Duration, gone func(*member) bool) {
+func (g *Group) removeMembers(now time.Duration, shouldRemove func(*member) bool) {
 	before := len(g.members)
 	g.members = slices.DeleteFunc(g.members, func(m *member) bool {
-		if !gone(m) {
+		if !shouldRemove(m) {
 			return false
 		}
-		g.failWaiting(m, UnknownMember)
+		g.failMemberRequests(m, UnknownMember)
 		delete(g.byID, m.MemberID)
-		delete(g.byInstance, m.InstanceID)
-		g.addBytes(-m.memoryBytes() - len(m.assignment))
+		delete(g.byInstanceID, m.InstanceID)
+		g.addUsedBytes(-m.memoryBytes() - len(m.assignment))
 		return true
 	})
 	if len(g.members) < before {
@@ -265,16 +265,16 @@ func (g *Group) removeMembers(now time.Duration, gone func(*member) bool) {
 
 // removePendingID forgets an issued id and reports whether there was one.
 func (g *Group) removePendingID(id string) bool {
-	_, issued := g.pendingIDs[id]
+	_, issued := g.pendingMemberIDs[id]
 	if issued {
-		delete(g.pendingIDs, id)
-		g.addBytes(-memberOverhead)
+		delete(g.pendingMemberIDs, id)
+		g.addUsedBytes(-memberOverhead)
 	}
 	return issued
 }
 
 // failMemberRequests replies to m's waiting JoinGroup and SyncGroup with an error code.
-func (g *Group) failWaiting(m *member, code Code) {
+func (g *Group) failMemberRequests(m *member, code Code) {
 	for _, t := range [...]Ticket{m.joinTicket, m.syncTicket} {
 		if t != 0 {
 			g.replyWithError(t, m.MemberID, code)
@@ -292,7 +292,7 @@ func (g *Group) canGrowBy(n int) bool {
 	return n <= 0 || (g.usedBytes+n <= MaxGroupBytes && g.budget.Used+n <= g.budget.Limit)
 }
 
-func (g *Group) addBytes(n int) {
+func (g *Group) addUsedBytes(n int) {
 	g.usedBytes += n
 	g.budget.Used += n
 }

@@ -50,9 +50,9 @@ func (g *Group) Join(now time.Duration, j Join) {
 	case m != nil:
 		g.rejoin(now, m, j)
 	case j.Identity == Identity{} && j.RequireMemberID:
-		g.pendingIDs[j.NewMemberID] = now + j.SessionTimeout
+		g.pendingMemberIDs[j.NewMemberID] = now + j.SessionTimeout
 		g.scheduleTick(now + j.SessionTimeout)
-		g.addBytes(memberOverhead)
+		g.addUsedBytes(memberOverhead)
 		g.replyWithError(j.Ticket, j.NewMemberID, MemberIDRequired)
 	default:
 		g.addMember(now, j)
@@ -65,13 +65,13 @@ func (g *Group) validateJoin(j *Join) (m *member, code Code) {
 	if !j.ValidSessionTimeout() {
 		return nil, InvalidSessionTimeout
 	}
-	if !g.sharesProtocol(j) {
+	if !g.hasCommonProtocol(j) {
 		return nil, InconsistentProtocol
 	}
 	growth := j.memoryBytes()
-	switch _, issued := g.pendingIDs[j.MemberID]; {
+	switch _, issued := g.pendingMemberIDs[j.MemberID]; {
 	case j.MemberID == "":
-		if m = g.byInstance[j.InstanceID]; m == nil && len(g.members)+len(g.pendingIDs) >= MaxMembers {
+		if m = g.byInstanceID[j.InstanceID]; m == nil && len(g.members)+len(g.pendingMemberIDs) >= MaxMembers {
 			return nil, GroupFull
 		}
 	case issued && j.InstanceID == "":
@@ -93,7 +93,7 @@ func (g *Group) validateJoin(j *Join) (m *member, code Code) {
 
 // hasCommonProtocol reports whether j offers a protocol that all current members support. As in Kafka, that includes
 // the sender itself with the protocols of its previous Join.
-func (g *Group) sharesProtocol(j *Join) bool {
+func (g *Group) hasCommonProtocol(j *Join) bool {
 	if j.ProtocolType == "" || len(j.Protocols) > MaxProtocols || (len(g.members) > 0 && j.ProtocolType != g.protocolType) {
 		return false
 	}
@@ -114,9 +114,9 @@ func (g *Group) addMember(now time.Duration, j Join) {
 	}
 	g.members, g.byID[m.MemberID] = append(g.members, m), m
 	if m.InstanceID != "" {
-		g.byInstance[m.InstanceID] = m
+		g.byInstanceID[m.InstanceID] = m
 	}
-	g.addBytes(m.memoryBytes())
+	g.addUsedBytes(m.memoryBytes())
 	g.protocolType = j.ProtocolType
 	if g.state == Empty || g.initialDelayEnd != 0 {
 		g.initialDelayEnd = now + InitialRebalanceDelay
@@ -128,7 +128,7 @@ func (g *Group) addMember(now time.Duration, j Join) {
 // rejoin handles a Join under a member's current id.
 func (g *Group) rejoin(now time.Duration, m *member, j Join) {
 	same := slices.EqualFunc(m.Protocols, j.Protocols, func(a, b Protocol) bool { return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata) })
-	g.failWaiting(m, RebalanceInProgress)
+	g.failMemberRequests(m, RebalanceInProgress)
 	g.updateMember(m, j)
 	// A Join with unchanged protocols is a retry, and needs no rebalance. The exception is the leader of a stable
 	// group, which rejoins to start a rebalance when it sees new partitions.
@@ -142,7 +142,7 @@ func (g *Group) rejoin(now time.Duration, m *member, j Join) {
 // replaceStaticMember gives a static member's place and assignment to its new process.
 func (g *Group) replaceStaticMember(now time.Duration, m *member, j Join) {
 	oldID, sameTopics := m.MemberID, slices.Equal(m.Topics, j.Topics)
-	g.failWaiting(m, FencedInstance)
+	g.failMemberRequests(m, FencedInstance)
 	delete(g.byID, oldID)
 	j.MemberID, g.byID[j.NewMemberID], g.needsSnapshot = j.NewMemberID, m, true
 	g.updateMember(m, j)
@@ -163,7 +163,7 @@ func (g *Group) replaceStaticMember(now time.Duration, m *member, j Join) {
 }
 
 func (g *Group) updateMember(m *member, j Join) {
-	g.addBytes(j.memoryBytes() - m.memoryBytes())
+	g.addUsedBytes(j.memoryBytes() - m.memoryBytes())
 	m.Join, m.joinTicket = j, j.Ticket
 }
 

@@ -232,7 +232,7 @@ func (m *model) settle() {
 	}
 	m.processes = slices.DeleteFunc(m.processes, func(p *process) bool { return p.terminated })
 	g, waiting := m.group, 0
-	bytes := len(g.pendingIDs) * memberOverhead
+	bytes := len(g.pendingMemberIDs) * memberOverhead
 	for _, x := range g.members {
 		bytes += x.memoryBytes() + len(x.assignment)
 		if x.hasWaitingRequest() {

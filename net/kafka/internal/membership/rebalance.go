@@ -119,7 +119,7 @@ func (g *Group) Sync(now time.Duration, s Sync) {
 		g.replyWithError(s.Ticket, s.MemberID, code)
 		return
 	}
-	g.failWaiting(m, RebalanceInProgress)
+	g.failMemberRequests(m, RebalanceInProgress)
 	m.syncTicket, m.synced = s.Ticket, true
 	switch {
 	case g.state == Stable:
@@ -141,12 +141,12 @@ func (g *Group) installAssignments(now time.Duration, assignments map[string][]b
 		size += len(assignments[m.MemberID])
 	}
 	if !g.canGrowBy(size) {
-		g.failWaiting(g.leader, UnknownServerError)
+		g.failMemberRequests(g.leader, UnknownServerError)
 		g.extendSession(now, g.leader)
 		g.rebalance(now)
 		return
 	}
-	g.addBytes(size)
+	g.addUsedBytes(size)
 	g.state, g.needsSnapshot = Stable, true
 	for _, m := range g.members {
 		m.assignment = assignments[m.MemberID]
@@ -160,7 +160,7 @@ func (g *Group) installAssignments(now time.Duration, assignments map[string][]b
 // leader's SyncGroup arrives or the sync phase fails.
 func (g *Group) dropAssignments() {
 	for _, m := range g.members {
-		g.addBytes(-len(m.assignment))
+		g.addUsedBytes(-len(m.assignment))
 		m.assignment = nil
 	}
 }

@@ -55,7 +55,7 @@ func (g *Group) Snapshot() Snapshot {
 func (g *Group) FailWaitingRequests(now time.Duration) {
 	for _, m := range g.members {
 		if m.hasWaitingRequest() {
-			g.failWaiting(m, RebalanceInProgress)
+			g.failMemberRequests(m, RebalanceInProgress)
 			g.extendSession(now, m)
 		}
 	}
@@ -74,10 +74,10 @@ func (g *Group) LoadSnapshot(now time.Duration, s Snapshot) {
 		m := &member{Join: stored.Join, assignment: stored.Assignment, synced: true}
 		g.members, g.byID[m.MemberID] = append(g.members, m), m
 		if m.InstanceID != "" {
-			g.byInstance[m.InstanceID] = m
+			g.byInstanceID[m.InstanceID] = m
 		}
 		g.subscriptions = append(g.subscriptions, m.Topics)
-		g.addBytes(m.memoryBytes() + len(m.assignment))
+		g.addUsedBytes(m.memoryBytes() + len(m.assignment))
 		g.extendSession(now, m)
 	}
 	g.leader = g.byID[s.Leader]

@@ -25,24 +25,24 @@ type topicPool struct {
 	topics []Topic
 	// subscriberIndexes has the subscribers' indexes in the group's member list, in ascending order. assignments[i] has
 	// the partitions of the member subscriberIndexes[i].
-	members     []int
-	assignments [][]Partition
+	subscriberIndexes []int
+	assignments       [][]Partition
 }
 
 // computeTargets returns each member's target assignment, sorted. The result depends only on stored state, so a new
 // leader can compute it again.
 func computeTargets(assignor string, members []*Member, topics map[string]Topic) [][]Partition {
-	pools := poolsOf(members, topics)
+	pools := groupTopicsIntoPools(members, topics)
 	if assignor == RangeAssignor {
 		for _, p := range pools {
-			p.splitRanges()
+			p.assignRanges()
 		}
 	} else {
 		assignUniformly(members, pools)
 	}
 	targets := make([][]Partition, len(members))
 	for _, p := range pools {
-		for i, member := range p.members {
+		for i, member := range p.subscriberIndexes {
 			targets[member] = append(targets[member], p.assignments[i]...)
 		}
 	}
@@ -53,7 +53,7 @@ func computeTargets(assignor string, members []*Member, topics map[string]Topic)
 }
 
 // groupTopicsIntoPools groups the subscribed topics into pools. It returns the pools with the fewest subscribers first.
-func poolsOf(members []*Member, topics map[string]Topic) (pools []*topicPool) {
+func groupTopicsIntoPools(members []*Member, topics map[string]Topic) (pools []*topicPool) {
 	subscribers := map[string][]int{}
 	for i, m := range members {
 		for _, name := range m.topics() {
@@ -70,17 +70,17 @@ func poolsOf(members []*Member, topics map[string]Topic) (pools []*topicPool) {
 		}
 		p := byKey[string(key)]
 		if p == nil {
-			p = &topicPool{members: subscribers[name], assignments: make([][]Partition, len(subscribers[name]))}
+			p = &topicPool{subscriberIndexes: subscribers[name], assignments: make([][]Partition, len(subscribers[name]))}
 			byKey[string(key)], pools = p, append(pools, p)
 		}
 		p.topics = append(p.topics, topics[name])
 	}
-	slices.SortStableFunc(pools, func(a, b *topicPool) int { return cmp.Compare(len(a.members), len(b.members)) })
+	slices.SortStableFunc(pools, func(a, b *topicPool) int { return cmp.Compare(len(a.subscriberIndexes), len(b.subscriberIndexes)) })
 	return pools
 }
 
-func (p *topicPool) splitRanges() {
-	n := int32(len(p.members))
+func (p *topicPool) assignRanges() {
+	n := int32(len(p.subscriberIndexes))
 	for _, t := range p.topics {
 		for i, next := int32(0), int32(0); next < t.PartitionCount; i++ {
 			for range (t.PartitionCount + n - 1 - i) / n {
@@ -124,7 +124,7 @@ func (p *topicPool) keepCurrentOwners(owners map[Partition]int, load []int) (uno
 		for index := range t.PartitionCount {
 			partition := Partition{t.ID, index}
 			owner, owned := owners[partition]
-			if i, subscribes := slices.BinarySearch(p.members, owner); owned && subscribes {
+			if i, subscribes := slices.BinarySearch(p.subscriberIndexes, owner); owned && subscribes {
 				p.assignTo(i, partition, load)
 			} else {
 				unowned = append(unowned, partition)
@@ -141,7 +141,7 @@ func (p *topicPool) keepCurrentOwners(owners map[Partition]int, load []int) (uno
 
 func (p *topicPool) assignTo(i int, partition Partition, load []int) {
 	p.assignments[i] = append(p.assignments[i], partition)
-	load[p.members[i]]++
+	load[p.subscriberIndexes[i]]++
 }
 
 // assignToLeastLoaded gives each partition to the least loaded subscriber.
@@ -160,19 +160,19 @@ func (p *topicPool) assignToLeastLoaded(partitions []Partition, load []int) {
 // subscriber both gives and takes, so a move changes only the first entry of each heap.
 func (p *topicPool) balance(load []int) (moved bool) {
 	least, most := math.MaxInt, 0
-	for i, member := range p.members {
+	for i, member := range p.subscriberIndexes {
 		least, most = min(least, load[member]), max(most, p.donorLoad(i, load))
 	}
 	if most <= least+1 {
 		return false
 	}
-	takers, givers := p.leastLoadedFirst(load), newScoreHeap(len(p.members), func(i int) int { return -p.donorLoad(i, load) })
+	takers, givers := p.leastLoadedFirst(load), newScoreHeap(len(p.subscriberIndexes), func(i int) int { return -p.donorLoad(i, load) })
 	for -givers[0].score > takers[0].score+1 {
 		from := givers[0].index
 		last := len(p.assignments[from]) - 1
 		p.assignTo(takers[0].index, p.assignments[from][last], load)
 		p.assignments[from] = p.assignments[from][:last]
-		load[p.members[from]]--
+		load[p.subscriberIndexes[from]]--
 		takers.rescoreFirst(takers[0].score + 1)
 		givers.rescoreFirst(-p.donorLoad(from, load))
 	}
@@ -180,7 +180,7 @@ func (p *topicPool) balance(load []int) (moved bool) {
 }
 
 func (p *topicPool) leastLoadedFirst(load []int) scoreHeap {
-	return newScoreHeap(len(p.members), func(i int) int { return load[p.members[i]] })
+	return newScoreHeap(len(p.subscriberIndexes), func(i int) int { return load[p.subscriberIndexes[i]] })
 }
 
 // donorLoad returns the number of partitions that subscriber i has in all pools. It returns 0 if the subscriber has no
@@ -189,5 +189,5 @@ func (p *topicPool) donorLoad(i int, load []int) int {
 	if len(p.assignments[i]) == 0 {
 		return 0
 	}
-	return load[p.members[i]]
+	return load[p.subscriberIndexes[i]]
 }

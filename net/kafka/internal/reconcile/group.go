@@ -26,7 +26,7 @@ type Group struct {
 	topics      map[string]Topic
 	topicSource Topics
 	// justLoaded is set if the members were loaded from storage, and no heartbeat has computed the target since.
-	justRestored bool
+	justLoaded bool
 
 	budget     *MemoryBudget
 	usedBytes  int
@@ -54,9 +54,9 @@ func (g *Group) LoadMember(now, sessionTimeout time.Duration, m *Member) bool {
 		g.heldPartitions[p] = true
 	}
 	m.revokeDeadline = now + m.RebalanceTimeout
-	g.members[m.ID], g.justRestored = m, true
+	g.members[m.ID], g.justLoaded = m, true
 	g.extendSession(now, m, sessionTimeout)
-	g.setUsedBytes(g.usedBytes + m.memoryBytes() + partitionBytes*(len(m.Assigned)+len(m.Revoking)))
+	g.setUsedBytes(g.usedBytes + m.memoryBytes() + partitionOverhead*(len(m.Assigned)+len(m.Revoking)))
 	return true
 }
 

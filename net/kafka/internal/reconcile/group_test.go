@@ -86,7 +86,7 @@ func TestGroup_TakesBackAPartitionThatTheMemberHasNotReportedYet(t *testing.T) {
 }
 
 func TestGroup_JoinsOfALargeGroupShareOneTarget(t *testing.T) {
-	const partitions = largeGroupBytes / partitionBytes
+	const partitions = largeGroupBytes / partitionOverhead
 	g, c := New(&MemoryBudget{Limit: MaxGroupBytes}, 0), HeartbeatContext{Topics: topicsOf(partitions), SessionTimeout: session}
 	first := &Heartbeat{MemberID: "first", Epoch: g.Heartbeat(0, joining("first", "a"), c).Epoch}
 	for _, id := range []string{"x", "y", "z"} {
@@ -94,7 +94,7 @@ func TestGroup_JoinsOfALargeGroupShareOneTarget(t *testing.T) {
 			t.Fatalf("%s got epoch %d, and the group is %s", id, r.Epoch, g.State())
 		}
 	}
-	if kept := len(g.Heartbeat(largeTargetInterval, first, c).Assignment); kept != partitions/4 {
+	if kept := len(g.Heartbeat(largeGroupTargetInterval, first, c).Assignment); kept != partitions/4 {
 		t.Errorf("one of four members keeps %d of %d partitions", kept, partitions)
 	}
 }

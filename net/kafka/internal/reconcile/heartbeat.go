@@ -127,7 +127,7 @@ func (g *Group) updateProfile(m *Member, next Profile, c HeartbeatContext, isNew
 			g.markChanged(peer)
 		}
 	}
-	hasTarget := g.targetEpoch == g.epoch && !g.justRestored
+	hasTarget := g.targetEpoch == g.epoch && !g.justLoaded
 	if outdated || assignor != g.Assignor() || (hasTarget && !maps.Equal(topics, g.topics)) {
 		g.epoch++
 	}
@@ -153,10 +153,10 @@ func (g *Group) resolveTopics(source Topics) (topics map[string]Topic, bytes int
 			partitions += int(t.PartitionCount)
 		}
 	}
-	bytes += partitions * partitionBytes
+	bytes += partitions * partitionOverhead
 	for p := range g.heldPartitions {
 		if !subscribed[p.Topic] {
-			bytes += partitionBytes
+			bytes += partitionOverhead
 		}
 	}
 	return topics, bytes, partitions <= MaxPartitions && bytes <= MaxGroupBytes && g.budget.Fits(bytes-g.usedBytes)
@@ -165,11 +165,11 @@ func (g *Group) resolveTopics(source Topics) (topics map[string]Topic, bytes int
 // updateTarget computes the target assignment if it is out of date. A group that was just loaded from storage keeps its
 // epoch, unless a partition has to move.
 func (g *Group) updateTarget(now time.Duration) {
-	if !g.justRestored && (g.targetEpoch == g.epoch || now < g.nextTargetAt) {
+	if !g.justLoaded && (g.targetEpoch == g.epoch || now < g.nextTargetAt) {
 		return
 	}
 	if g.usedBytes > largeGroupBytes {
-		g.nextTargetAt = now + largeTargetInterval
+		g.nextTargetAt = now + largeGroupTargetInterval
 	}
 	members := g.Members()
 	for i, target := range computeTargets(g.Assignor(), members, g.topics) {
@@ -180,7 +180,7 @@ func (g *Group) updateTarget(now time.Duration) {
 		m.target, m.atTarget = target, false
 		g.epoch = max(g.epoch, g.targetEpoch+1)
 	}
-	g.targetEpoch, g.justRestored = g.epoch, false
+	g.targetEpoch, g.justLoaded = g.epoch, false
 }
 
 // reconcileMember moves a member towards its target assignment. The member first has to report that it has given up its

@@ -234,7 +234,7 @@ func (m *model) step() {
 	case n < 78:
 		p.finishRevoking()
 	case n < 80: // as in a large group
-		m.group.nextTargetAt = m.now + largeTargetInterval
+		m.group.nextTargetAt = m.now + largeGroupTargetInterval
 	case n < 86:
 		m.pass(time.Duration(m.IntN(30))*time.Second, crash)
 	case n < 89:

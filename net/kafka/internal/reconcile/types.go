@@ -29,16 +29,16 @@ const (
 // The bytes that a member, a name and a partition count towards the limits, in addition to the length of their strings.
 // Each figure is larger than the stored size.
 const (
-	memberOverhead = 1024
-	nameOverhead   = 32
-	partitionBytes = 128
+	memberOverhead    = 1024
+	nameOverhead      = 32
+	partitionOverhead = 128
 )
 
 // A group larger than largeGroupBytes computes its target at most once per largeGroupTargetInterval, so that many
 // members that join together cause only a few computations.
 const (
-	largeGroupBytes     = 2 << 20
-	largeTargetInterval = time.Second
+	largeGroupBytes          = 2 << 20
+	largeGroupTargetInterval = time.Second
 )
 
 // The epochs with which a member joins and leaves. A static member leaves with TemporaryLeaveEpoch to keep its

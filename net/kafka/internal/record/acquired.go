@@ -25,16 +25,16 @@ type ShareFetchEncoder struct {
 	Codec batch.Codec
 
 	// builder holds the current batch, which begins at firstSequence.
-	builder       batch.Builder
-	firstSequence wal.Sequence
-	origin        batchOrigin
-	compressor    compressor
+	builder           batch.Builder
+	firstSequence     wal.Sequence
+	batchEpochAndTime epochAndAppendTime
+	compressor        compressor
 }
 
 // Add adds a message to the current batch and returns dst. If the message cannot be part of that batch, Add first
 // appends the batch to dst and starts a new one. The caller must call FinishBatch after a partition's last message.
 func (e *ShareFetchEncoder) Add(dst []byte, s *batch.Stored) []byte {
-	m, from := s.Message, batchOrigin{epoch: unknownEpoch}
+	m, from := s.Message, epochAndAppendTime{epoch: unknownEpoch}
 	switch {
 	case s.TimeType == batch.CreateTime:
 	case s.TimeType == batch.ImportedTime:
@@ -46,9 +46,9 @@ func (e *ShareFetchEncoder) Add(dst []byte, s *batch.Stored) []byte {
 	}
 	m.Headers = m.Headers.Unfold()
 	seq := wal.Sequence(s.Sequence)
-	if n := e.builder.Count(); n == 0 || seq != e.firstSequence+wal.Sequence(n) || from != e.origin ||
+	if n := e.builder.Count(); n == 0 || seq != e.firstSequence+wal.Sequence(n) || from != e.batchEpochAndTime ||
 		!e.builder.Add(&m) {
-		dst, e.firstSequence, e.origin = e.FinishBatch(dst), seq, from
+		dst, e.firstSequence, e.batchEpochAndTime = e.FinishBatch(dst), seq, from
 		e.builder.Add(&m) // any stored message fits in an empty builder
 	}
 	return dst
@@ -63,7 +63,7 @@ func (e *ShareFetchEncoder) FinishBatch(dst []byte) []byte {
 	if packed := e.compressor.compress(&e.builder, e.Codec); packed != nil {
 		h.Codec, body = e.Codec, packed
 	}
-	dst = appendBatch(dst, e.firstSequence, e.origin, &h, body)
+	dst = appendBatch(dst, e.firstSequence, e.batchEpochAndTime, &h, body)
 	e.builder.Reset()
 	return dst
 }

@@ -33,17 +33,17 @@ func copyingAppend(e *Encoder, records []byte, from uint64, limit int, force boo
 		if source == producerTimeIfSet {
 			h.BaseTimeMs = latest
 		}
-		dst = append(e.flush(dst), wholeBatch(&rec, e.originOf(&rec, &h, source), &h)...)
+		dst = append(e.finishBatch(dst), wholeBatch(&rec, e.epochAndAppendTimeOf(&rec, &h, source), &h)...)
 	}
-	return e.flush(dst), next
+	return e.finishBatch(dst), next
 }
 
-func wholeBatch(rec *wal.Record, from batchOrigin, h *batch.Header) []byte {
+func wholeBatch(rec *wal.Record, from epochAndAppendTime, h *batch.Header) []byte {
 	body, attributes := rec.Value[batch.HeaderLen+h.TagsLen:], uint16(h.Codec)
 	if from.appendedMs != 0 {
 		attributes |= logAppendTimeBit
 	}
-	b := be.AppendUint32(be.AppendUint64(nil, uint64(rec.Sequence)-1), uint32(headerLen-lengthEnd+len(body)))
+	b := be.AppendUint32(be.AppendUint64(nil, uint64(rec.Sequence)-1), uint32(headerLen-lengthFieldEnd+len(body)))
 	b = append(be.AppendUint32(b, uint32(from.epoch)), magic, 0, 0, 0, 0)
 	b = be.AppendUint32(be.AppendUint16(b, attributes), uint32(h.Count-1))
 	b = be.AppendUint64(be.AppendUint64(b, uint64(h.BaseTimeMs)), uint64(h.MaxTimeMs))

@@ -39,7 +39,7 @@ func TestAppend_ABitFlippedInMemoryGetsNoValidChecksum(t *testing.T) {
 	for _, valueLen := range []int{10, MinBorrowedBodyLen} {
 		h, body := oneMessage(valueLen)
 		var p ProducedBatch
-		if err := p.VerifyAndConvert(appendBatch(nil, 1, batchOrigin{}, &h, body), limits, nil); err != nil {
+		if err := p.VerifyAndConvert(appendBatch(nil, 1, epochAndAppendTime{}, &h, body), limits, nil); err != nil {
 			t.Fatal(err)
 		}
 		p.Batch[len(p.Batch)-2] ^= 1

@@ -3,7 +3,7 @@ package record
 import "github.com/mortarmq/mortarmq/internal/batch"
 
 // minLenToCompress is the shortest body that is worth compressing.
-const minCompressedLen = 512
+const minLenToCompress = 512
 
 // compressor compresses the bodies of Kafka batches. The zero value is ready to use.
 type compressor struct {
@@ -14,7 +14,7 @@ type compressor struct {
 // short to be worth compressing, or would not get smaller.
 func (c *compressor) compress(b *batch.Builder, codec batch.Codec) []byte {
 	_, body := b.Body()
-	if codec == batch.None || len(body) < minCompressedLen {
+	if codec == batch.None || len(body) < minLenToCompress {
 		return nil
 	}
 	c.scratch = b.Finish(c.scratch[:0], codec)

@@ -18,10 +18,10 @@ type Encoder struct {
 	// EpochBase is added to the leader epoch of each record.
 	EpochBase uint32
 	// builder collects the messages that have to be encoded again. They begin at firstSequence.
-	builder       batch.Builder
-	firstSequence wal.Sequence
-	origin        batchOrigin
-	headerScratch []byte
+	builder           batch.Builder
+	firstSequence     wal.Sequence
+	batchEpochAndTime epochAndAppendTime
+	headerScratch     []byte
 }
 
 // Append converts stored records to Kafka batches and appends them to out. It starts at the sequence from, and stops
@@ -50,8 +50,8 @@ func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, f
 		}
 		if verbatim {
 			source.setTimes(&h, latest)
-			b.OwnedBytes = e.flush(b.OwnedBytes)
-			e.appendStored(&b, &rec, e.originOf(&rec, &h, source), &h)
+			b.OwnedBytes = e.finishBatch(b.OwnedBytes)
+			e.appendVerbatim(&b, &rec, e.epochAndAppendTimeOf(&rec, &h, source), &h)
 		} else {
 			b.OwnedBytes, err = e.reencode(b.OwnedBytes, &rec, &h, wal.Sequence(from))
 			if err != nil {
@@ -60,7 +60,7 @@ func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, f
 		}
 		next = uint64(rec.Last()) + 1
 	}
-	b.OwnedBytes = e.flush(b.OwnedBytes)
+	b.OwnedBytes = e.finishBatch(b.OwnedBytes)
 	*out = b
 	return next, nil
 }
@@ -80,7 +80,7 @@ func (e *Encoder) EstimateCopiedBytes(records []byte) int {
 
 // appendVerbatim appends a Kafka batch that reuses the stored body of rec. Its checksum is derived from the stored one,
 // so that the consumer detects a body that has changed since its producer sent it.
-func (e *Encoder) appendStored(b *Batches, rec *wal.Record, from batchOrigin, h *batch.Header) {
+func (e *Encoder) appendVerbatim(b *Batches, rec *wal.Record, from epochAndAppendTime, h *batch.Header) {
 	head, body := rec.Value[:batch.HeaderLen+h.TagsLen], rec.Value[batch.HeaderLen+h.TagsLen:]
 	b.OwnedBytes = appendHeader(b.OwnedBytes, rec.Sequence, from, h, len(body))
 	deriveChecksum(b.OwnedBytes, head, len(body))
@@ -100,7 +100,7 @@ func deriveChecksum(dst, head []byte, bodyLen int) {
 
 // canSendVerbatim reports whether Kafka consumers can be sent a record's body as it is stored.
 func canSendVerbatim(rec *wal.Record, h *batch.Header) bool {
-	if !isPlainBatch(rec) {
+	if !isBatchNeedingNoRewrite(rec) {
 		return false
 	}
 	// Earlier releases stored some LZ4 frames that the Java client cannot decode.
@@ -109,24 +109,24 @@ func canSendVerbatim(rec *wal.Record, h *batch.Header) bool {
 
 // isBatchNeedingNoRewrite reports whether a record is a batch that needs no headers added for Kafka consumers. A batch
 // needs them if it has a delay, or if it stores more headers than native clients accept.
-func isPlainBatch(rec *wal.Record) bool {
+func isBatchNeedingNoRewrite(rec *wal.Record) bool {
 	return rec.Flags&(wal.FlagBatch|wal.FlagExcessHeaders) == wal.FlagBatch && rec.DelayMs == 0
 }
 
 // epochAndAppendTime is the leader epoch and the append time, which all messages of one Kafka batch must share.
-type batchOrigin struct {
+type epochAndAppendTime struct {
 	epoch wal.Epoch
 	// appendedMs is the batch's LogAppendTime in Unix milliseconds, or 0 if the batch has another timestamp type.
 	appendedMs uint64
 }
 
-func (e *Encoder) originOf(rec *wal.Record, h *batch.Header, source timeSource) batchOrigin {
+func (e *Encoder) epochAndAppendTimeOf(rec *wal.Record, h *batch.Header, source timeSource) epochAndAppendTime {
 	epoch := rec.LeaderEpoch + wal.Epoch(e.EpochBase)
 	if source == appendTime || source == importedTime {
 		timeMs, _ := source.maxTimestamp(rec, h)
-		return batchOrigin{epoch, uint64(timeMs)}
+		return epochAndAppendTime{epoch, uint64(timeMs)}
 	}
-	return batchOrigin{epoch: epoch}
+	return epochAndAppendTime{epoch: epoch}
 }
 
 // maxEncodedLen returns an upper bound on the bytes that a record adds to the output.
@@ -155,7 +155,7 @@ func (e *Encoder) reencode(dst []byte, rec *wal.Record, h *batch.Header, positio
 	if rec.DelayMs > 0 {
 		due = strconv.AppendUint(digits[:0], rec.TimestampMs+uint64(rec.DelayMs), 10)
 	}
-	from := e.originOf(rec, h, e.timeSourceOf(rec, h))
+	from := e.epochAndAppendTimeOf(rec, h, e.timeSourceOf(rec, h))
 	err := e.eachMessage(rec, h, func(seq wal.Sequence, m batch.Message) {
 		if rec.Flags&wal.FlagExcessHeaders != 0 {
 			m.Headers = m.Headers.Unfold()
@@ -166,12 +166,12 @@ func (e *Encoder) reencode(dst []byte, rec *wal.Record, h *batch.Header, positio
 		}
 		// Retention leaves gaps in the sequences around delayed messages. The builder needs consecutive sequences, so a
 		// gap starts a new batch.
-		if n := e.builder.Count(); n == 0 || seq != e.firstSequence+wal.Sequence(n) || from != e.origin ||
+		if n := e.builder.Count(); n == 0 || seq != e.firstSequence+wal.Sequence(n) || from != e.batchEpochAndTime ||
 			!e.builder.Add(&m) {
 			if seq <= position {
 				e.builder.Reset()
 			}
-			dst, e.firstSequence, e.origin = e.flush(dst), seq, from
+			dst, e.firstSequence, e.batchEpochAndTime = e.finishBatch(dst), seq, from
 			e.builder.Add(&m) // any stored message and one small header fit in an empty builder
 		}
 	})
@@ -179,15 +179,15 @@ func (e *Encoder) reencode(dst []byte, rec *wal.Record, h *batch.Header, positio
 }
 
 // finishBatch appends the builder's messages to dst as one batch, and empties the builder.
-func (e *Encoder) flush(dst []byte) []byte {
+func (e *Encoder) finishBatch(dst []byte) []byte {
 	if h, body := e.builder.Body(); h.Count > 0 {
-		dst = appendBatch(dst, e.firstSequence, e.origin, &h, body)
+		dst = appendBatch(dst, e.firstSequence, e.batchEpochAndTime, &h, body)
 		e.builder.Reset()
 	}
 	return dst
 }
 
-func appendBatch(dst []byte, first wal.Sequence, from batchOrigin, h *batch.Header, body []byte) []byte {
+func appendBatch(dst []byte, first wal.Sequence, from epochAndAppendTime, h *batch.Header, body []byte) []byte {
 	start := len(dst)
 	dst = append(appendHeader(dst, first, from, h, len(body)), body...)
 	be.PutUint32(dst[start+magicOffset+1:], crc32.Checksum(dst[start+crcEnd:], castagnoli))
@@ -195,13 +195,13 @@ func appendBatch(dst []byte, first wal.Sequence, from batchOrigin, h *batch.Head
 }
 
 // appendHeader appends a batch's header without its checksum.
-func appendHeader(dst []byte, first wal.Sequence, from batchOrigin, h *batch.Header, bodyLen int) []byte {
+func appendHeader(dst []byte, first wal.Sequence, from epochAndAppendTime, h *batch.Header, bodyLen int) []byte {
 	attributes := uint16(h.Codec)
 	if from.appendedMs != 0 {
 		attributes |= logAppendTimeBit
 	}
 	dst = be.AppendUint64(dst, uint64(first)-1)
-	dst = be.AppendUint32(dst, uint32(headerLen-lengthEnd+bodyLen))
+	dst = be.AppendUint32(dst, uint32(headerLen-lengthFieldEnd+bodyLen))
 	dst = append(be.AppendUint32(dst, uint32(from.epoch)), magic, 0, 0, 0, 0)
 	dst = be.AppendUint32(be.AppendUint16(dst, attributes), uint32(h.Span()-1))
 	dst = be.AppendUint64(be.AppendUint64(dst, uint64(h.BaseTimeMs)), uint64(h.MaxTimeMs))

@@ -15,7 +15,7 @@ import (
 func TestAppend_DecompressesLZ4ThatKafkaConsumersCannotRead(t *testing.T) {
 	h, body := sample(3)
 	var p ProducedBatch
-	if err := p.VerifyAndConvert(appendBatch(nil, 1, batchOrigin{}, &h, body), limits, nil); err != nil {
+	if err := p.VerifyAndConvert(appendBatch(nil, 1, epochAndAppendTime{}, &h, body), limits, nil); err != nil {
 		t.Fatal(err)
 	}
 	value := bytes.NewBuffer(bytes.Clone(p.Batch[:batch.HeaderLen]))
@@ -29,7 +29,7 @@ func TestAppend_DecompressesLZ4ThatKafkaConsumersCannotRead(t *testing.T) {
 	be.PutUint32(old[crcAt:], crc32.Update(crc32.Checksum(old[:crcAt], castagnoli), castagnoli, old[batch.HeaderLen:]))
 	var got Batches
 	_, err := new(Encoder).Append(&got, stored(1, old), 1, 0, true)
-	if err != nil || !bytes.Equal(got.OwnedBytes, appendBatch(nil, 1, batchOrigin{}, &h, body)) {
+	if err != nil || !bytes.Equal(got.OwnedBytes, appendBatch(nil, 1, epochAndAppendTime{}, &h, body)) {
 		t.Errorf("got %x, %v", got.OwnedBytes, err)
 	}
 }
@@ -42,7 +42,7 @@ func TestAppend_LeavesOutThePartOfASplitBatchThatEndsBeforeThePosition(t *testin
 	}
 	h, body := b.Body()
 	var p ProducedBatch
-	if err := p.VerifyAndConvert(appendBatch(nil, 1, batchOrigin{}, &h, body), batch.Limits{RawLen: batch.MaxRawLen}, nil); err != nil {
+	if err := p.VerifyAndConvert(appendBatch(nil, 1, epochAndAppendTime{}, &h, body), batch.Limits{RawLen: batch.MaxRawLen}, nil); err != nil {
 		t.Fatal(err)
 	}
 	records := make([]byte, wal.RecordSize(0, len(p.Batch)))

@@ -26,7 +26,7 @@ func (e *Encoder) AppendFile(out *Batches, fd int, heads []wal.RecordHead, from 
 			break
 		}
 		source.setTimes(&h, latest)
-		b.OwnedBytes = appendHeader(b.OwnedBytes, rec.Sequence, e.originOf(rec, &h, source), &h, bodyLen)
+		b.OwnedBytes = appendHeader(b.OwnedBytes, rec.Sequence, e.epochAndAppendTimeOf(rec, &h, source), &h, bodyLen)
 		deriveChecksum(b.OwnedBytes, rec.Value[:batch.HeaderLen], bodyLen)
 		b.borrow(Piece{
 			FD: fd, Offset: head.Offset + wal.RecordHeaderLen + batch.HeaderLen, FileLen: bodyLen,
@@ -43,5 +43,5 @@ func (e *Encoder) AppendFile(out *Batches, fd int, heads []wal.RecordHead, from 
 // flag, which shows that the Kafka listener checked the LZ4 frame before storing it.
 func canSendFromFile(rec *wal.Record, h *batch.Header) bool {
 	checked := rec.Flags&(wal.FlagCreateTime|wal.FlagAppendTime) != 0
-	return isPlainBatch(rec) && h.TagsLen == 0 && (h.Codec != batch.LZ4 || checked)
+	return isBatchNeedingNoRewrite(rec) && h.TagsLen == 0 && (h.Codec != batch.LZ4 || checked)
 }

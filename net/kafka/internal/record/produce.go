@@ -18,11 +18,11 @@ import (
 
 const (
 	// The layout of a Kafka batch's header. lengthFieldEnd and crcEnd are the offsets just after those two fields.
-	headerLen   = 61
-	lengthEnd   = 12
-	magicOffset = 16
-	crcEnd      = 21
-	magic       = 2
+	headerLen      = 61
+	lengthFieldEnd = 12
+	magicOffset    = 16
+	crcEnd         = 21
+	magic          = 2
 
 	codecMask        = 0x07
 	logAppendTimeBit = 0x08
@@ -72,28 +72,28 @@ func IsCompressed(records []byte) bool {
 // IsSingleBatch reports whether records holds exactly one batch, according to that batch's length field.
 // VerifyAndConvert refuses anything else.
 func IsSingleBatch(records []byte) bool {
-	return len(records) >= lengthEnd && int64(be.Uint32(records[8:])) == int64(len(records)-lengthEnd)
+	return len(records) >= lengthFieldEnd && int64(be.Uint32(records[8:])) == int64(len(records)-lengthFieldEnd)
 }
 
 // VerifyAndConvert verifies the Kafka batch that a producer sent for one partition, and converts it to the stored
 // format. It overwrites the header in records. See batch.Adopt for limits and scratch.
 func (p *ProducedBatch) VerifyAndConvert(records []byte, limits batch.Limits, scratch *[]byte) error {
-	return p.adopt(records, false, limits, scratch)
+	return p.verifyAndConvert(records, false, limits, scratch)
 }
 
 // VerifyAndConvertSparse is like VerifyAndConvert, but for an imported batch, in which some offsets may have no
 // message.
 func (p *ProducedBatch) VerifyAndConvertSparse(records []byte, limits batch.Limits, scratch *[]byte) error {
-	return p.adopt(records, true, limits, scratch)
+	return p.verifyAndConvert(records, true, limits, scratch)
 }
 
-func (p *ProducedBatch) adopt(records []byte, sparse bool, limits batch.Limits, scratch *[]byte) (err error) {
+func (p *ProducedBatch) verifyAndConvert(records []byte, sparse bool, limits batch.Limits, scratch *[]byte) (err error) {
 	*p = ProducedBatch{}
 	// An incomplete batch is not ErrCorrupt: the request arrived whole, so sending it again would not help.
 	if len(records) <= magicOffset {
 		return fmt.Errorf("%w: %d bytes are too few for its header", ErrUnsupported, len(records))
 	}
-	switch size := lengthEnd + int64(int32(be.Uint32(records[8:]))); {
+	switch size := lengthFieldEnd + int64(int32(be.Uint32(records[8:]))); {
 	case size > int64(len(records)):
 		return fmt.Errorf("%w: its length says %d bytes, but there are %d", ErrUnsupported, size, len(records))
 	case records[magicOffset] < magic:

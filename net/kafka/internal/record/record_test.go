@@ -45,11 +45,11 @@ func FuzzAdopt(f *testing.F) {
 	_, _ = g.Close(), l.Close()
 	for codec, data := range [][]byte{body, zipped.Bytes(), xerial.Encode(nil, body), framed.Bytes(), zstd.EncodeTo(nil, body)} {
 		h.Codec = batch.Codec(codec)
-		f.Add(appendBatch(nil, 1, batchOrigin{}, &h, data))
+		f.Add(appendBatch(nil, 1, epochAndAppendTime{}, &h, data))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if data = bytes.Clone(data); len(data) >= headerLen { // or hardly any mutation would get past the header
-			be.PutUint32(data[8:], uint32(len(data)-lengthEnd))
+			be.PutUint32(data[8:], uint32(len(data)-lengthFieldEnd))
 			be.PutUint32(data[magicOffset+1:], crc32.Checksum(data[crcEnd:], castagnoli))
 		}
 		var p, again ProducedBatch
@@ -77,7 +77,7 @@ func TestSearch_UsesTheBrokersTimeWhereThereIsNoOther(t *testing.T) {
 	for i, times := range [][]int64{{100, 300, 200}, {0, 400, 0}, {0, 0, 0}, {900, 600, 700}} {
 		h, body := sample(times...)
 		var p ProducedBatch
-		if err := p.VerifyAndConvert(appendBatch(nil, 1, batchOrigin{}, &h, body), limits, nil); err != nil {
+		if err := p.VerifyAndConvert(appendBatch(nil, 1, epochAndAppendTime{}, &h, body), limits, nil); err != nil {
 			t.Fatal(err)
 		}
 		records = append(records, stored(wal.Sequence(1+3*i), p.Batch)...)

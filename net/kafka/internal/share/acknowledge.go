@@ -38,8 +38,8 @@ func (x *sessionRequest) resolveTopic(id [16]byte) (*coord.Topic, refusal) {
 func (x *sessionRequest) lockDurationMs() int32 {
 	shortest := x.co.opts.DefaultLease
 	for i, f := range x.session.topics {
-		if i == 0 || f.lease < shortest {
-			shortest = f.lease
+		if i == 0 || f.lockTimeout < shortest {
+			shortest = f.lockTimeout
 		}
 	}
 	return int32(shortest / time.Millisecond)
@@ -48,8 +48,8 @@ func (x *sessionRequest) lockDurationMs() int32 {
 // pendingAck is the state of one partition's acknowledgements. Either they were refused, or they were submitted and
 // waitForCommit is set.
 type pendingAck struct {
-	refused refusal
-	wait    func(context.Context) error
+	refused       refusal
+	waitForCommit func(context.Context) error
 }
 
 // submitAcks sends the acknowledgements of a partition. t and r are the results of resolveTopic.
@@ -64,8 +64,8 @@ func (x *sessionRequest) submitAcks(at partitionID, t *coord.Topic, r refusal, r
 		if renews {
 			f.renewsLocks.Store(true)
 		}
-		if wait := f.locks.acknowledge(at.index, ranges, f.lease); wait != nil {
-			return pendingAck{wait: wait}
+		if wait := f.locks.acknowledge(at.index, ranges, f.lockTimeout); wait != nil {
+			return pendingAck{waitForCommit: wait}
 		}
 	}
 	return pendingAck{refused: errNotHeld}
@@ -80,10 +80,10 @@ func checkPartition(t *coord.Topic, r refusal, index int32) refusal {
 
 // awaitResult waits until the acknowledgements are committed, and returns the result for their partition.
 func (s pendingAck) awaitResult(ctx context.Context) refusal {
-	if s.wait == nil {
+	if s.waitForCommit == nil {
 		return s.refused
 	}
-	switch err := s.wait(ctx); {
+	switch err := s.waitForCommit(ctx); {
 	case err == nil:
 		return refusal{}
 	case errors.Is(err, workqueue.ErrNotHeld):
@@ -102,7 +102,7 @@ func (co *Coordinator) acknowledge(c *api.Call, req *kmsg.ShareAcknowledgeReques
 	case req.ShareSessionEpoch == firstEpoch:
 		r.code = codeInvalidSessionEpoch
 	default:
-		x.session, r = t.sessions.resume(key, req.ShareSessionEpoch)
+		x.session, r = t.sessions.lockExisting(key, req.ShareSessionEpoch)
 	}
 	resp.ErrorCode, resp.ErrorMessage = r.code, r.message
 	if r.code != 0 {
@@ -120,7 +120,7 @@ func (co *Coordinator) acknowledge(c *api.Call, req *kmsg.ShareAcknowledgeReques
 			sent = append(sent, x.submitAcks(partitionID{asked.TopicID, p.Partition}, topic, r, ranges, req.IsRenewAck))
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.ctx, workTimeout)
+	ctx, cancel := context.WithTimeout(t.ctx, commitWaitTimeout)
 	defer cancel()
 	for _, asked := range req.Topics {
 		out := kmsg.ShareAcknowledgeResponseTopic{TopicID: asked.TopicID}

@@ -31,7 +31,7 @@ type groupSnapshot struct {
 	graceLeft time.Duration
 }
 
-func (co *Coordinator) snapshotGroup(t *term, q queueAdmin) (s groupSnapshot, r refusal) {
+func (co *Coordinator) snapshotGroup(t *leaderTerm, q queueAdmin) (s groupSnapshot, r refusal) {
 	stored, code := co.opts.Groups.Settings(q.call, q.group)
 	if code != 0 {
 		return s, refusal{code: code}
@@ -39,7 +39,7 @@ func (co *Coordinator) snapshotGroup(t *term, q queueAdmin) (s groupSnapshot, r 
 	s.exists, s.configs = stored.IsShareGroup, stored.Configs
 	s.epoch, s.members = t.members.list(q.group)
 	if s.exists {
-		s.graceLeft = t.grace.remaining(q.group, s.configs.duration(sessionTimeout))
+		s.graceLeft = t.grace.remaining(q.group, s.configs.duration(configSessionTimeout))
 	}
 	s.queues, r = q.list(false)
 	for i := range s.queues {
@@ -154,7 +154,7 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 			} else if !s.exists {
 				return notFound(group)
 			}
-			size := s.describedBytes()
+			size := s.descriptionSize()
 			if size > bytesLeft {
 				return refuse(api.ErrInvalidRequest, "the members' assignments exceed %d MiB: name fewer groups, "+
 					"or use 'mortarmq groups describe'", maxDescribedBytes>>20)
@@ -177,7 +177,7 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 }
 
 // descriptionSize estimates the encoded size of the members' subscriptions and assignments.
-func (s *groupSnapshot) describedBytes() (n int) {
+func (s *groupSnapshot) descriptionSize() (n int) {
 	const indexBytes = 4
 	for _, m := range s.members {
 		for _, name := range m.topics {
@@ -242,7 +242,7 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 			g.Generation, g.State = epoch, "stable"
 			if len(members) == 0 {
 				g.State = "empty"
-				if t.grace.remaining(name, configs{}.duration(sessionTimeout)) > 0 { // assumes the default timeout
+				if t.grace.remaining(name, configs{}.duration(configSessionTimeout)) > 0 { // assumes the default timeout
 					g.State = "rebalancing"
 				}
 			}

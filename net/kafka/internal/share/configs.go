@@ -24,14 +24,14 @@ import (
 // The names of the configs that Kafka's resource type GROUP has. The two that begin with "consumer." are used by
 // package groups.
 const (
-	offsetReset               = "share.auto.offset.reset"
-	lockDuration              = "share.record.lock.duration.ms"
-	deliveryLimit             = "share.delivery.count.limit"
-	isolationLevel            = "share.isolation.level"
-	sessionTimeout            = "share.session.timeout.ms"
-	heartbeatInterval         = "share.heartbeat.interval.ms"
-	consumerSessionTimeout    = "consumer.session.timeout.ms"
-	consumerHeartbeatInterval = "consumer.heartbeat.interval.ms"
+	configOffsetReset               = "share.auto.offset.reset"
+	configLockDuration              = "share.record.lock.duration.ms"
+	configDeliveryLimit             = "share.delivery.count.limit"
+	configIsolationLevel            = "share.isolation.level"
+	configSessionTimeout            = "share.session.timeout.ms"
+	configHeartbeatInterval         = "share.heartbeat.interval.ms"
+	configConsumerSessionTimeout    = "consumer.session.timeout.ms"
+	configConsumerHeartbeatInterval = "consumer.heartbeat.interval.ms"
 
 	resetLatest  = "latest"
 	maxTimeoutMs = 3_600_000
@@ -45,14 +45,14 @@ type configRule struct {
 }
 
 var configRules = map[string]configRule{
-	offsetReset:               {defaultValue: resetLatest},
-	isolationLevel:            {defaultValue: "read_committed"},
-	lockDuration:              {"", metadata.MinLease.Milliseconds(), metadata.MaxLease.Milliseconds()},
-	deliveryLimit:             {"5", 1, math.MaxUint16},
-	sessionTimeout:            {"45000", 1000, maxTimeoutMs},
-	consumerSessionTimeout:    {"45000", 1000, maxTimeoutMs},
-	heartbeatInterval:         {"1000", 100, maxTimeoutMs},
-	consumerHeartbeatInterval: {"1000", 100, maxTimeoutMs},
+	configOffsetReset:               {defaultValue: resetLatest},
+	configIsolationLevel:            {defaultValue: "read_committed"},
+	configLockDuration:              {"", metadata.MinLease.Milliseconds(), metadata.MaxLease.Milliseconds()},
+	configDeliveryLimit:             {"5", 1, math.MaxUint16},
+	configSessionTimeout:            {"45000", 1000, maxTimeoutMs},
+	configConsumerSessionTimeout:    {"45000", 1000, maxTimeoutMs},
+	configHeartbeatInterval:         {"1000", 100, maxTimeoutMs},
+	configConsumerHeartbeatInterval: {"1000", 100, maxTimeoutMs},
 }
 
 // configs holds the configs that are set on a group, by name. Their values have passed checkConfig.
@@ -98,9 +98,9 @@ func checkConfig(name, value string) (string, error) {
 	case !known:
 		return "", fmt.Errorf("%.80q is not offered: groups have %s", name,
 			strings.Join(slices.Sorted(maps.Keys(configRules)), ", "))
-	case name == isolationLevel && value != rule.defaultValue:
+	case name == configIsolationLevel && value != rule.defaultValue:
 		return "", fmt.Errorf("%s is %.80q: share groups are always read_committed", name, value)
-	case name == offsetReset:
+	case name == configOffsetReset:
 		if _, ok := parseResetAge(value); !ok && value != resetLatest && value != "earliest" {
 			return "", fmt.Errorf("%s is %.80q: use latest, earliest or an age such as by_duration:PT1H", name, value)
 		}
@@ -137,8 +137,8 @@ func (c configs) withEdits(edits []ConfigEdit) (configs, refusal) {
 			return nil, refuse(api.ErrInvalidConfig, "%v", err)
 		}
 	}
-	for _, pair := range [][2]string{{sessionTimeout, heartbeatInterval},
-		{consumerSessionTimeout, consumerHeartbeatInterval}} {
+	for _, pair := range [][2]string{{configSessionTimeout, configHeartbeatInterval},
+		{configConsumerSessionTimeout, configConsumerHeartbeatInterval}} {
 		if next.intValue(pair[0]) <= next.intValue(pair[1]) {
 			return nil, refuse(api.ErrInvalidConfig, "%s must be greater than %s", pair[0], pair[1])
 		}
@@ -149,11 +149,11 @@ func (c configs) withEdits(edits []ConfigEdit) (configs, refusal) {
 // queuePatch returns a JSON patch that applies the lock duration and the delivery limit in c to a work queue, or nil if
 // there is nothing to apply. It includes a setting only if its value differs from that in the previous configs, or if
 // the edits set it. Other settings are left alone, because a native client may have changed them.
-func (c configs) queuePatch(was configs, edits []ConfigEdit) []byte {
+func (c configs) queuePatch(previous configs, edits []ConfigEdit) []byte {
 	patch := map[string]*int64{}
-	for name, setting := range map[string]string{lockDuration: "lease_ms", deliveryLimit: "max_attempts"} {
+	for name, setting := range map[string]string{configLockDuration: "lease_ms", configDeliveryLimit: "max_attempts"} {
 		named := slices.ContainsFunc(edits, func(e ConfigEdit) bool { return e.Name == name })
-		if c[name] != was[name] || (named && c[name] != "") {
+		if c[name] != previous[name] || (named && c[name] != "") {
 			if patch[setting] = nil; c.intValue(name) != 0 {
 				patch[setting] = new(c.intValue(name))
 			}
@@ -167,7 +167,7 @@ func (c configs) queuePatch(was configs, edits []ConfigEdit) []byte {
 }
 
 // snapshotAnyGroup is like snapshotGroup, for a group of any type.
-func (co *Coordinator) snapshotAnyGroup(t *term, q queueAdmin) (groupSnapshot, refusal) {
+func (co *Coordinator) snapshotAnyGroup(t *leaderTerm, q queueAdmin) (groupSnapshot, refusal) {
 	others, code := co.opts.Groups.GroupTopics(q.call, q.group)
 	if code != 0 {
 		return groupSnapshot{}, refusal{code: code}
@@ -236,7 +236,7 @@ func (co *Coordinator) AlterConfigs(ctx context.Context, c *api.Call, ch ConfigC
 	return r.asConfigResult()
 }
 
-func (co *Coordinator) alterConfigs(t *term, q queueAdmin, ch ConfigChange) refusal {
+func (co *Coordinator) alterConfigs(t *leaderTerm, q queueAdmin, ch ConfigChange) refusal {
 	defer co.groupLocks.lock(ch.Group)()
 	s, r := co.snapshotAnyGroup(t, q)
 	if r.code != 0 {

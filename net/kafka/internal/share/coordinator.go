@@ -40,10 +40,10 @@ const (
 
 	// commitWaitTimeout bounds how long one request waits for its commits. It is below the clients' usual request
 	// timeout.
-	workTimeout = 25 * time.Second
+	commitWaitTimeout = 25 * time.Second
 	// leadershipCheckInterval is how often Run checks the leadership and the members' timeouts. It bounds how long a
 	// request keeps waiting on a node that no longer leads.
-	watchInterval = 250 * time.Millisecond
+	leadershipCheckInterval = 250 * time.Millisecond
 )
 
 // Kafka's error codes, beside those of package api.
@@ -101,19 +101,19 @@ type Coordinator struct {
 	groupLocks groupLocks
 
 	mu   sync.Mutex
-	term *term // nil unless this node leads
+	term *leaderTerm // nil unless this node leads
 }
 
 // leaderTerm is the state of all share groups during one uninterrupted leadership.
-type term struct {
+type leaderTerm struct {
 	engine   *engine.Engine
 	epoch    uint32
 	ctx      context.Context
 	cancel   context.CancelFunc
 	members  memberTable
 	sessions sessionTable
-	recall   recall
-	grace    gracePeriod
+	recall   workerRecall
+	grace    memberGracePeriod
 	// defaultAttempts is the broker's delivery_max_attempts, or 0 until a work queue needs it.
 	defaultAttempts atomic.Int64
 }
@@ -134,7 +134,7 @@ func (co *Coordinator) Routes() []api.Route {
 // Run follows changes of the leadership, and removes the members whose session has timed out. It returns when the
 // coordinator's context ends.
 func (co *Coordinator) Run() {
-	for sleep(co.ctx, watchInterval) {
+	for sleep(co.ctx, leadershipCheckInterval) {
 		co.Pulse.Beat()
 		if t := co.refreshTerm(); t != nil {
 			t.members.expire(time.Now())
@@ -153,7 +153,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 }
 
 // refreshTerm ends or starts a term if the leadership has changed. It returns the current term, or nil.
-func (co *Coordinator) refreshTerm() *term {
+func (co *Coordinator) refreshTerm() *leaderTerm {
 	co.mu.Lock()
 	defer co.mu.Unlock()
 	v := co.opts.EngineView()
@@ -163,7 +163,7 @@ func (co *Coordinator) refreshTerm() *term {
 		co.term = nil
 	}
 	if leads && co.term == nil {
-		co.term = &term{engine: v.Engine, epoch: v.Epoch}
+		co.term = &leaderTerm{engine: v.Engine, epoch: v.Epoch}
 		co.term.grace.startedAt, co.term.recall.log = time.Now(), co.opts.Logger
 		co.term.ctx, co.term.cancel = context.WithCancel(co.ctx)
 	}
@@ -172,14 +172,14 @@ func (co *Coordinator) refreshTerm() *term {
 
 // termForGroup validates the group's name, and returns the current leaderTerm. It refuses the request if this node
 // cannot coordinate share groups.
-func (co *Coordinator) termForGroup(c *api.Call, group string) (*term, refusal) {
+func (co *Coordinator) termForGroup(c *api.Call, group string) (*leaderTerm, refusal) {
 	if err := protocol.ValidateGroup([]byte(group)); err != nil {
 		return nil, refuse(codeInvalidGroupID, "a share group is named like a work queue: %v", err)
 	}
 	return co.servingTerm(c)
 }
 
-func (co *Coordinator) servingTerm(c *api.Call) (*term, refusal) {
+func (co *Coordinator) servingTerm(c *api.Call) (*leaderTerm, refusal) {
 	t := co.refreshTerm()
 	if t == nil || !c.View.Writable || t.engine != c.View.Engine {
 		return nil, refusal{code: api.ErrNotCoordinator}

@@ -23,10 +23,10 @@ const (
 	maxFetchWait = 20 * time.Second
 	// errorResponseDelay is how long the response to a failed fetch may be delayed. It slows down clients that repeat
 	// such a fetch at once.
-	errorWait = 100 * time.Millisecond
+	errorResponseDelay = 100 * time.Millisecond
 	// maxWaitWhileHolding is the longest time that a fetch waits for records while its client holds unacknowledged
 	// ones.
-	maxHoldingWait = 500 * time.Millisecond
+	maxWaitWhileHolding = 500 * time.Millisecond
 )
 
 // fetchRequest is a ShareFetch in progress.
@@ -58,7 +58,7 @@ func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve f
 	}
 	if r.code == codeSessionLimitReached {
 		co.Counters.RefusedAtLimit.Add(1)
-		sleep(c.Context, min(f.maxWait(), errorWait))
+		sleep(c.Context, min(f.maxWait(), errorResponseDelay))
 	}
 	resp.ErrorCode, resp.ErrorMessage = r.code, r.message
 	if r.code == 0 {
@@ -78,7 +78,7 @@ func (f *fetchRequest) redirectToLeader() {
 			f.response.fail(partitionID{t.TopicID, p.Partition}, refusal{code: api.ErrNotLeaderOrFollower})
 		}
 	}
-	sleep(f.call.Context, min(f.maxWait(), errorWait))
+	sleep(f.call.Context, min(f.maxWait(), errorResponseDelay))
 }
 
 // lockSession finds or opens the request's session, and locks it.
@@ -90,7 +90,7 @@ func (f *fetchRequest) lockSession() refusal {
 	case req.IsRenewAck && req.MaxBytes|req.MinBytes|req.MaxRecords|req.MaxWaitMillis != 0:
 		r = refuse(api.ErrInvalidRequest, "a request that renews locks cannot fetch: its limits must be 0")
 	case req.ShareSessionEpoch != firstEpoch:
-		f.session, r = t.sessions.resume(key, req.ShareSessionEpoch)
+		f.session, r = t.sessions.lockExisting(key, req.ShareSessionEpoch)
 	case slices.ContainsFunc(req.Topics, hasAcknowledgements):
 		r = refuse(api.ErrInvalidRequest, "a new share session has nothing to acknowledge")
 	default:
@@ -120,7 +120,7 @@ func (f *fetchRequest) serve() (r refusal) {
 		r = f.acquireRecords()
 	}
 	confirm()
-	s.pruneTopics()
+	s.leaveUnneededQueues()
 	if s.ctx.Err() != nil {
 		return errNoSession
 	}
@@ -137,7 +137,7 @@ func (f *fetchRequest) updatePartitions() refusal {
 			if len(s.topics) == 2*maxTopics { // twice the limit, as one subscription may be replacing another
 				return errTooManyTopics
 			}
-			to = &sessionTopic{id: asked.TopicID, topic: topic, lease: f.co.opts.DefaultLease}
+			to = &sessionTopic{id: asked.TopicID, topic: topic, lockTimeout: f.co.opts.DefaultLease}
 			s.topics = append(s.topics, to)
 		}
 		for _, p := range asked.Partitions {
@@ -222,13 +222,13 @@ func (f *fetchRequest) acquireRecords() refusal {
 func (f *fetchRequest) waitTime() time.Duration {
 	wait := f.maxWait()
 	if f.response.hasError {
-		wait = min(wait, errorWait)
+		wait = min(wait, errorResponseDelay)
 	}
 	for _, from := range f.session.topics {
-		if from.heldCount() > 0 {
-			wait = min(wait, time.Since(from.lastSentAt)/4, maxHoldingWait)
+		if from.lockedRecordCount() > 0 {
+			wait = min(wait, time.Since(from.lastSentAt)/4, maxWaitWhileHolding)
 		} else if from.isRecalled() { // check again soon, because the leader transfer may be cancelled
-			wait = min(wait, maxHoldingWait)
+			wait = min(wait, maxWaitWhileHolding)
 		}
 	}
 	return max(wait, minFetchWait)
@@ -292,7 +292,7 @@ func (f *fetchRequest) failTopic(from *sessionTopic, r refusal) {
 	f.response.failTopic(from, r)
 	from.leaveQueue(workqueue.Returned)
 	if r.code == api.ErrUnknownTopicID {
-		from.inSession = nil
+		from.partitionInSession = nil
 	}
 }
 
@@ -324,14 +324,14 @@ func (f *fetchRequest) deliver(all []*topicRecords, limit responseBudget) {
 		for _, h := range all {
 			h.trimToBudget(&responseBudget{})
 		}
-		sleep(f.session.ctx, min(f.maxWait(), errorWait))
+		sleep(f.session.ctx, min(f.maxWait(), errorResponseDelay))
 		return
 	}
 	for _, h := range all {
 		if len(h.records) > 0 {
-			h.compression.observe(f.call.View.Engine, h.topic, h.records)
+			h.compression.sampleIfDue(f.call.View.Engine, h.topic, h.records)
 			buf, h.lastSentAt = f.response.addRecords(buf, h), time.Now()
-			h.locks.acquire(h.records, h.lease)
+			h.locks.acquire(h.records, h.lockTimeout)
 		}
 	}
 }

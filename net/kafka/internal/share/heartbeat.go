@@ -139,12 +139,12 @@ func (co *Coordinator) serveHeartbeat(
 		return refusal{code: code}
 	}
 	set := configs(stored.Configs)
-	m.sessionDeadline = time.Now().Add(set.duration(sessionTimeout))
+	m.sessionDeadline = time.Now().Add(set.duration(configSessionTimeout))
 	resp.MemberEpoch, r = t.members.put(req.GroupID, m)
 	if r.code != 0 {
 		return r
 	}
-	resp.MemberID, resp.HeartbeatIntervalMillis = &req.MemberID, int32(set.intValue(heartbeatInterval))
+	resp.MemberID, resp.HeartbeatIntervalMillis = &req.MemberID, int32(set.intValue(configHeartbeatInterval))
 	if resp.MemberEpoch != req.MemberEpoch || req.SubscribedTopicNames != nil {
 		resp.Assignment = &kmsg.ShareGroupHeartbeatResponseAssignment{}
 		for _, a := range m.assignment {

@@ -71,7 +71,7 @@ type recordLocks struct {
 
 func newRecordLocks(worker workqueue.Worker, n *Counters) *recordLocks {
 	l := &recordLocks{worker: worker, counters: n, startedAt: time.Now()}
-	l.timer = time.AfterFunc(time.Hour, l.expire)
+	l.timer = time.AfterFunc(time.Hour, l.expireLocks)
 	l.timer.Stop()
 	return l
 }
@@ -102,12 +102,12 @@ func (l *recordLocks) armTimer(deadline time.Duration) {
 }
 
 // acquire locks the records for lockTimeout.
-func (l *recordLocks) acquire(records []workqueue.Record, d time.Duration) {
+func (l *recordLocks) acquire(records []workqueue.Record, lockTimeout time.Duration) {
 	defer l.beginUpdate()()
-	deadline := time.Since(l.startedAt) + d
+	deadline := time.Since(l.startedAt) + lockTimeout
 	for i := range records {
 		r := &records[i]
-		at := position{int64(r.Partition), offsetOf(r)}
+		at := recordPosition{int64(r.Partition), offsetOf(r)}
 		if ended := l.held.put(at, recordLock{r.Delivery, deadline}); ended != nil { // the record was delivered again
 			l.worker.Settle([]workqueue.Verdict{{Delivery: ended, Outcome: workqueue.Returned}})
 		}
@@ -124,12 +124,12 @@ var errNotHeld = refuse(codeInvalidRecordState, "the member does not hold every 
 // acknowledge applies a partition's acknowledgements, which have passed checkRanges. A renewed lock lasts for
 // lockTimeout. The returned function waits for the commit. If the member does not hold every offset, acknowledge
 // applies nothing and returns nil.
-func (l *recordLocks) acknowledge(partition int32, ranges []ackRange, d time.Duration) (wait func(context.Context) error) {
+func (l *recordLocks) acknowledge(partition int32, ranges []ackRange, lockTimeout time.Duration) (wait func(context.Context) error) {
 	defer l.beginUpdate()()
 	verdicts := make([]workqueue.Verdict, 0, min(ranges[0].last-ranges[0].first, int64(l.held.len))+1)
 	for _, r := range ranges {
 		for offset := r.first; offset <= r.last; offset++ { // a huge range ends at the first offset without a lock
-			delivery := l.held.get(position{int64(partition), offset})
+			delivery := l.held.get(recordPosition{int64(partition), offset})
 			if delivery == nil {
 				return nil
 			} else if !delivery.Active() {
@@ -140,10 +140,10 @@ func (l *recordLocks) acknowledge(partition int32, ranges []ackRange, d time.Dur
 		}
 	}
 	var counts [len(ackOutcomes)]uint64
-	deadline := time.Since(l.startedAt) + d
+	deadline := time.Since(l.startedAt) + lockTimeout
 	for _, r := range ranges {
 		for offset := r.first; offset <= r.last; offset++ {
-			at, t := position{int64(partition), offset}, r.typeAt(offset)
+			at, t := recordPosition{int64(partition), offset}, r.typeAt(offset)
 			if counts[t]++; t == ackRenew {
 				l.held.put(at, recordLock{l.held.get(at), deadline})
 			} else {
@@ -160,7 +160,7 @@ func (l *recordLocks) acknowledge(partition int32, ranges []ackRange, d time.Dur
 
 // expireLocks reports the records whose locks have timed out as failed. It also drops the locks of deliveries that the
 // broker has ended.
-func (l *recordLocks) expire() {
+func (l *recordLocks) expireLocks() {
 	defer l.beginUpdate()()
 	var verdicts []workqueue.Verdict
 	now := time.Since(l.startedAt)

@@ -12,10 +12,10 @@ import (
 const locksPerPage = 16
 
 // recordPosition identifies a record within a topic. Its offset is never negative.
-type position struct{ partition, offset int64 }
+type recordPosition struct{ partition, offset int64 }
 
-func (p position) pageStart() position {
-	return position{p.partition, p.offset - p.offset%locksPerPage}
+func (p recordPosition) pageStart() recordPosition {
+	return recordPosition{p.partition, p.offset - p.offset%locksPerPage}
 }
 
 type recordLock struct {
@@ -24,7 +24,7 @@ type recordLock struct {
 }
 
 type lockPage struct {
-	start     position
+	start     recordPosition
 	lockCount int
 	locks     [locksPerPage]recordLock
 }
@@ -33,11 +33,11 @@ type lockPage struct {
 // sequence and one map lookup then serves a whole page. The zero value is empty.
 type lockTable struct {
 	len          int
-	pages        map[position]*lockPage // none is empty
+	pages        map[recordPosition]*lockPage // none is empty
 	lastUsedPage *lockPage
 }
 
-func (t *lockTable) page(at position) *lockPage {
+func (t *lockTable) page(at recordPosition) *lockPage {
 	if start := at.pageStart(); t.lastUsedPage == nil || t.lastUsedPage.start != start {
 		t.lastUsedPage = t.pages[start]
 	}
@@ -45,7 +45,7 @@ func (t *lockTable) page(at position) *lockPage {
 }
 
 // get returns the locked delivery, or nil.
-func (t *lockTable) get(at position) workqueue.Delivery {
+func (t *lockTable) get(at recordPosition) workqueue.Delivery {
 	if p := t.page(at); p != nil {
 		return p.locks[at.offset%locksPerPage].delivery
 	}
@@ -53,11 +53,11 @@ func (t *lockTable) get(at position) workqueue.Delivery {
 }
 
 // put stores a lock. It returns the delivery of the lock that it has replaced, or nil.
-func (t *lockTable) put(at position, k recordLock) (replaced workqueue.Delivery) {
+func (t *lockTable) put(at recordPosition, k recordLock) (replaced workqueue.Delivery) {
 	p := t.page(at)
 	if p == nil {
 		if t.pages == nil {
-			t.pages = map[position]*lockPage{}
+			t.pages = map[recordPosition]*lockPage{}
 		}
 		p = &lockPage{start: at.pageStart()}
 		t.pages[p.start] = p
@@ -71,7 +71,7 @@ func (t *lockTable) put(at position, k recordLock) (replaced workqueue.Delivery)
 }
 
 // remove deletes a lock, which must exist. It may be called during an iteration with lockTable.all.
-func (t *lockTable) remove(at position) {
+func (t *lockTable) remove(at recordPosition) {
 	p := t.page(at)
 	p.locks[at.offset%locksPerPage] = recordLock{}
 	t.len--
@@ -82,11 +82,11 @@ func (t *lockTable) remove(at position) {
 	}
 }
 
-func (t *lockTable) all() iter.Seq2[position, recordLock] {
-	return func(yield func(position, recordLock) bool) {
+func (t *lockTable) all() iter.Seq2[recordPosition, recordLock] {
+	return func(yield func(recordPosition, recordLock) bool) {
 		for start, p := range t.pages {
 			for i, k := range &p.locks {
-				if k.delivery != nil && !yield(position{start.partition, start.offset + int64(i)}, k) {
+				if k.delivery != nil && !yield(recordPosition{start.partition, start.offset + int64(i)}, k) {
 					return
 				}
 			}

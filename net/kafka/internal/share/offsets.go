@@ -38,7 +38,7 @@ func (co *Coordinator) describeOffsets(c *api.Call, req *kmsg.DescribeShareGroup
 
 // offsetsOf describes a group's offsets in the requested partitions. If the list is nil, it describes all partitions
 // that the caller may see.
-func (co *Coordinator) offsetsOf(c *api.Call, group string, asked []requestedOffsets) (out []describedOffsets, r refusal) {
+func (co *Coordinator) offsetsOf(c *api.Call, group string, requested []requestedOffsets) (out []describedOffsets, r refusal) {
 	t, r := co.termForGroup(c, group)
 	if r.code != 0 {
 		return nil, r
@@ -49,19 +49,19 @@ func (co *Coordinator) offsetsOf(c *api.Call, group string, asked []requestedOff
 	if r.code != 0 {
 		return nil, r
 	}
-	parts, all := map[string][]coord.GroupPartitionStats{}, asked == nil
+	parts, all := map[string][]coord.GroupPartitionStats{}, requested == nil
 	for i := range list {
 		g := &list[i]
 		parts[g.Topic] = g.Parts
 		if all && c.Session.Allowed(access.Need{Action: access.DescribeGroup, Topic: g.Topic, Group: group}) {
 			whole := assignedTopic{partitionCount: uint16(len(g.Parts))}
-			asked = append(asked, requestedOffsets{Topic: g.Topic, Partitions: whole.partitionIndexes()})
+			requested = append(requested, requestedOffsets{Topic: g.Topic, Partitions: whole.partitionIndexes()})
 		}
 	}
-	if len(asked) == 0 && !groups.MayAccess(c, access.DescribeGroup, group, nil) {
+	if len(requested) == 0 && !groups.MayAccess(c, access.DescribeGroup, group, nil) {
 		return nil, errGroupDenied
 	}
-	for _, a := range asked {
+	for _, a := range requested {
 		out = append(out, describeTopic(c, group, a, parts[a.Topic]))
 	}
 	return out, refusal{}

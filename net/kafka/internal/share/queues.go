@@ -19,12 +19,12 @@ import (
 const (
 	// newQueueRetryDelay is the retry delay of a work queue that a share group creates. It is short because Kafka's
 	// users expect a released record to be delivered again at once.
-	newQueueBackoff = 10 * time.Millisecond
+	newQueueRetryDelay = 10 * time.Millisecond
 	// consoleGroup is the default group of Kafka's console consumer. Its work queues are deleted after being idle for
 	// consoleQueueIdleExpiry. Otherwise a queue that somebody created only to look at a topic would hold back that
 	// topic's retention forever.
-	consoleGroup  = "console-share-consumer"
-	consoleExpiry = time.Hour
+	consoleGroup           = "console-share-consumer"
+	consoleQueueIdleExpiry = time.Hour
 )
 
 // queueAdmin changes the work queues of one share group for one request. It records its changes in the audit log, but
@@ -33,11 +33,11 @@ type queueAdmin struct {
 	ctx   context.Context
 	call  *api.Call
 	group string
-	term  *term
+	term  *leaderTerm
 }
 
-func (t *term) newQueueAdmin(c *api.Call, group string) (queueAdmin, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(t.ctx, workTimeout)
+func (t *leaderTerm) newQueueAdmin(c *api.Call, group string) (queueAdmin, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(t.ctx, commitWaitTimeout)
 	return queueAdmin{ctx, c, group, t}, cancel
 }
 
@@ -60,7 +60,7 @@ func (q queueAdmin) list(unsettled bool) ([]coord.GroupStats, refusal) {
 	return list, q.refusalFor(err)
 }
 
-func (q queueAdmin) declare(topic string, m protocol.Declare) ([]byte, error) {
+func (q queueAdmin) sendDeclare(topic string, m protocol.Declare) ([]byte, error) {
 	if err := q.ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func (q queueAdmin) declare(topic string, m protocol.Declare) ([]byte, error) {
 
 // commitChange commits a change to a work queue, and records it in the audit log unless it has certainly failed.
 func (q queueAdmin) commitChange(op, topic, detail string, m protocol.Declare) error {
-	_, err := q.declare(topic, m)
+	_, err := q.sendDeclare(topic, m)
 	record := access.Change{Op: op, Topic: topic, Group: q.group, Detail: detail}
 	switch code, refused := protocol.CodeOf(err); {
 	case err == nil:
@@ -107,7 +107,7 @@ func (q queueAdmin) refusalFor(err error) refusal {
 // settings returns a work queue's settings. The error is protocol.CodeUnknownGroup if it does not exist.
 func (q queueAdmin) settings(topic string) (s metadata.GroupSettings, err error) {
 	var result protocol.DescribeResult
-	payload, err := q.declare(topic, protocol.Declare{Flags: protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe})
+	payload, err := q.sendDeclare(topic, protocol.Declare{Flags: protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe})
 	if err == nil {
 		err = result.Decode(payload)
 	}
@@ -147,18 +147,18 @@ func (q queueAdmin) ensureQueue(topic string, set configs) (metadata.GroupSettin
 		return s, err
 	}
 	s = metadata.GroupSettings{
-		Shared: true, MaxAttempts: uint16(set.intValue(deliveryLimit)), Lease: set.duration(lockDuration),
-		Retry: metadata.RetryList, Delays: []time.Duration{newQueueBackoff},
+		Shared: true, MaxAttempts: uint16(set.intValue(configDeliveryLimit)), Lease: set.duration(configLockDuration),
+		Retry: metadata.RetryList, Delays: []time.Duration{newQueueRetryDelay},
 	}
 	if q.group == consoleGroup {
-		s.IdleExpiry = consoleExpiry
+		s.IdleExpiry = consoleQueueIdleExpiry
 	}
 	m := protocol.Declare{Flags: protocol.DeclareFlagSettings, Settings: s.AppendJSON(nil)}
-	if set.get(offsetReset) == resetLatest {
+	if set.get(configOffsetReset) == resetLatest {
 		m.StartPolicy = protocol.StartLatest
 	}
 	err = q.commitChange("group.create", topic, string(m.Settings), m)
-	if age, ok := parseResetAge(set.get(offsetReset)); ok && err == nil {
+	if age, ok := parseResetAge(set.get(configOffsetReset)); ok && err == nil {
 		from := uint64(max(q.call.View.Clock.Now().Add(-age).UnixMilli(), 0))
 		err = q.reset(topic, fmt.Sprint("time_ms=", from),
 			protocol.Reset{To: protocol.ResetTime, Value: from, Partition: protocol.AnyPartition})

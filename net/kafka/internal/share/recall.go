@@ -19,7 +19,7 @@ const (
 	recallPruneInterval = 20 * time.Millisecond
 	// maxWaitForRenewer is how long a workerRecall waits for a client that renews its locks, since renewed locks may
 	// never expire. It is below the default timeout of 'mortarmq leader transfer'.
-	maxRenewingWait = 8 * time.Second
+	maxWaitForRenewer = 8 * time.Second
 	// maxStopWait is how long a workerRecall waits for any client when the node is stopping.
 	maxStopWait = 5 * time.Second
 	// A worker counts as slow if it takes at least slowRecallThreshold to leave its queue after it was told to.
@@ -38,12 +38,12 @@ const (
 // may join again. The final phase begins when every worker has left once or is overdue, and lets no worker join. It is
 // short, because slow workers get only one record at a time after they have left in the first phase. A stop has only
 // the final phase.
-type recall struct {
+type workerRecall struct {
 	log *slog.Logger
 
 	mu                    sync.Mutex
 	activeUntil, prunedAt time.Time
-	finalRound, stopping  bool
+	finalPhase, stopping  bool
 	entries               map[*sessionTopic]*recallEntry
 }
 
@@ -75,31 +75,31 @@ func (co *Coordinator) PrepareStop(ctx context.Context) {
 	}
 }
 
-func (r *recall) beginStop() {
+func (r *workerRecall) beginStop() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.stopping, r.finalRound = true, true
+	r.stopping, r.finalPhase = true, true
 	for _, o := range r.entries {
 		o.recalledAt, o.overdue = time.Now(), false
 	}
 }
 
 // active reports whether a recall is in progress. The caller holds the mutex.
-func (r *recall) active(now time.Time) bool { return r.stopping || now.Before(r.activeUntil) }
+func (r *workerRecall) active(now time.Time) bool { return r.stopping || now.Before(r.activeUntil) }
 
-func (r *recall) startOrExtend() error {
+func (r *workerRecall) startOrExtend() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
 	if !r.active(now) {
-		r.finalRound = false
+		r.finalPhase = false
 		for f, o := range r.entries {
 			f.slowToRecall.Store(false)
 			o.recalledAt, o.overdue = now, false
 		}
 	}
 	r.activeUntil = now.Add(recallLifetime)
-	awaited := r.advanceRound(now)
+	awaited := r.advancePhase(now)
 	if now.Sub(r.prunedAt) >= recallPruneInterval {
 		r.prunedAt = now
 		for _, o := range r.entries {
@@ -117,62 +117,62 @@ func (r *recall) startOrExtend() error {
 
 // advancePhase begins the recall's final phase if the first is over. It returns a session that the recall waits for, or
 // nil.
-func (r *recall) advanceRound(now time.Time) *session {
-	if s := r.checkOverdue(now); s != nil || r.finalRound {
+func (r *workerRecall) advancePhase(now time.Time) *session {
+	if s := r.markOverdueWorkers(now); s != nil || r.finalPhase {
 		return s
 	}
-	r.finalRound = true
+	r.finalPhase = true
 	for _, o := range r.entries {
 		if o.recalledAt.IsZero() {
 			o.recalledAt = now
 		}
 	}
-	return r.checkOverdue(now)
+	return r.markOverdueWorkers(now)
 }
 
 // markOverdueWorkers marks the workers that are overdue. It returns a session that the current phase still waits for,
 // or nil. The first phase does not wait for an overdue worker. The final phase waits until that worker has been
 // evicted.
-func (r *recall) checkOverdue(now time.Time) (s *session) {
+func (r *workerRecall) markOverdueWorkers(now time.Time) (s *session) {
 	for f, o := range r.entries {
 		if o.recalledAt.IsZero() {
 			continue
 		}
-		if !o.overdue && r.exceedsWait(f, now.Sub(o.recalledAt)) {
+		if !o.overdue && r.waitedTooLong(f, now.Sub(o.recalledAt)) {
 			o.overdue = true
 			r.log.Warn("no longer waiting for a share consumer; its records hold their keys until their locks expire",
 				logevent.KafkaRecallOverdue.Attr(),
 				slog.String("group", o.session.key.group), slog.String("member", o.session.key.member))
 		}
-		if !o.overdue || r.finalRound {
+		if !o.overdue || r.finalPhase {
 			s = o.session
 		}
 	}
 	return s
 }
 
-func (r *recall) exceedsWait(f *sessionTopic, waited time.Duration) bool {
+func (r *workerRecall) waitedTooLong(f *sessionTopic, waited time.Duration) bool {
 	if r.stopping {
 		return waited >= maxStopWait
 	}
-	return f.renewsLocks.Load() && waited >= maxRenewingWait
+	return f.renewsLocks.Load() && waited >= maxWaitForRenewer
 }
 
 // mustEvict reports whether a worker must leave its queue although it holds records.
-func (r *recall) mustEvict(f *sessionTopic) bool {
+func (r *workerRecall) mustEvict(f *sessionTopic) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	o := r.entries[f]
-	return o != nil && o.overdue && r.finalRound && r.active(time.Now())
+	return o != nil && o.overdue && r.finalPhase && r.active(time.Now())
 }
 
 // recordLimit returns how many records a worker may get in one fetch.
-func (r *recall) recordLimit(f *sessionTopic) int {
+func (r *workerRecall) recordLimit(f *sessionTopic) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch o := r.entries[f]; {
 	case !r.active(time.Now()):
-	case r.finalRound || (o != nil && !o.recalledAt.IsZero()):
+	case r.finalPhase || (o != nil && !o.recalledAt.IsZero()):
 		return 0
 	case f.slowToRecall.Load():
 		return 1
@@ -182,12 +182,12 @@ func (r *recall) recordLimit(f *sessionTopic) int {
 
 // tryRegister adds a worker that is about to join a queue with order per key. It returns false during a recall's final
 // phase.
-func (r *recall) tryRegister(f *sessionTopic, s *session) bool {
+func (r *workerRecall) tryRegister(f *sessionTopic, s *session) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if now := time.Now(); r.active(now) {
-		r.advanceRound(now) // if this worker was the last to leave, it must not rejoin and start another job
-		if r.finalRound {
+		r.advancePhase(now) // if this worker was the last to leave, it must not rejoin and start another job
+		if r.finalPhase {
 			return false
 		}
 	}
@@ -198,7 +198,7 @@ func (r *recall) tryRegister(f *sessionTopic, s *session) bool {
 	return true
 }
 
-func (r *recall) unregister(f *sessionTopic) {
+func (r *workerRecall) unregister(f *sessionTopic) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if o := r.entries[f]; o != nil && !o.recalledAt.IsZero() {

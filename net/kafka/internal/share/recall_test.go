@@ -11,16 +11,16 @@ import (
 )
 
 // joinOrdered returns a session with one feed, whose client holds some records for a minute.
-func joinOrdered(r *recall, held int) (*sessionTopic, *session) {
+func joinOrdered(r *workerRecall, held int) (*sessionTopic, *session) {
 	l, w := holding(held)
-	f := &sessionTopic{inSession: []bool{true}, recall: r, worker: w, locks: l}
+	f := &sessionTopic{partitionInSession: []bool{true}, recall: r, worker: w, locks: l}
 	s := &session{topics: []*sessionTopic{f}}
 	r.tryRegister(f, s)
 	return f, s
 }
 
 // requestFor repeats the request until the recall is complete or limit has passed, and returns how long that took.
-func requestFor(r *recall, limit time.Duration) time.Duration {
+func requestFor(r *workerRecall, limit time.Duration) time.Duration {
 	began := time.Now()
 	for r.startOrExtend() != nil && time.Since(began) < limit {
 		time.Sleep(time.Second)
@@ -31,7 +31,7 @@ func requestFor(r *recall, limit time.Duration) time.Duration {
 
 func TestRecall_WaitsForLocksAndThenLapses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r recall
+		var r workerRecall
 		f, s := joinOrdered(&r, 1)
 		if waited := requestFor(&r, time.Hour).Truncate(10 * time.Second); waited != time.Minute {
 			t.Errorf("it waited %v for a lock of a minute", waited)
@@ -49,7 +49,7 @@ func TestRecall_WaitsForLocksAndThenLapses(t *testing.T) {
 func TestRecall_LetsOthersWorkWhileItWaitsForARenewingClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
-		r := recall{log: slog.New(slog.NewTextHandler(&log, nil))}
+		r := workerRecall{log: slog.New(slog.NewTextHandler(&log, nil))}
 		renewing, _ := joinOrdered(&r, 1)
 		renewing.renewsLocks.Store(true)
 		fast, fastSession := joinOrdered(&r, 0)
@@ -66,7 +66,7 @@ func TestRecall_LetsOthersWorkWhileItWaitsForARenewingClient(t *testing.T) {
 			t.Errorf("the feeds may get %v records, want %v", got, want)
 		}
 		waited += requestFor(&r, time.Hour)
-		if waited < maxRenewingWait || waited > maxRenewingWait+time.Second {
+		if waited < maxWaitForRenewer || waited > maxWaitForRenewer+time.Second {
 			t.Errorf("it waited %v", waited)
 		}
 		if len(r.entries) != 0 || fast.recordLimit() != 0 || strings.Count(log.String(), "kafka.recall_overdue") != 1 {
@@ -77,7 +77,7 @@ func TestRecall_LetsOthersWorkWhileItWaitsForARenewingClient(t *testing.T) {
 
 func TestRecall_AStopWaitsBrieflyAndNeverLapses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := recall{log: slog.New(slog.DiscardHandler)}
+		r := workerRecall{log: slog.New(slog.DiscardHandler)}
 		f, s := joinOrdered(&r, 1)
 		r.beginStop()
 		if waited := requestFor(&r, time.Hour); waited < maxStopWait || waited > maxStopWait+time.Second {

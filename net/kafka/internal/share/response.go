@@ -55,7 +55,7 @@ func (b *responseBuilder) fail(id partitionID, r refusal) {
 
 // failTopic fails the partitions of a topic that are in the session.
 func (b *responseBuilder) failTopic(f *sessionTopic, r refusal) {
-	for index, wanted := range f.inSession {
+	for index, wanted := range f.partitionInSession {
 		if wanted {
 			b.fail(partitionID{f.id, int32(index)}, r)
 			r.message = nil // only the first partition carries the message

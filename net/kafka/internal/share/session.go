@@ -28,7 +28,7 @@ var (
 // node stops leading.
 type session struct {
 	key    sessionKey
-	term   *term
+	term   *leaderTerm
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	closed chan struct{} // closed when its workers have left
@@ -54,7 +54,7 @@ func (t *sessionTable) find(key sessionKey) *session {
 
 // identifySession checks the group id, the member id and the grant of a ShareFetch or ShareAcknowledge request. It
 // returns the term and the key of the request's session. The term is nil if the request is refused.
-func (co *Coordinator) identifySession(c *api.Call, group, member *string) (t *term, key sessionKey, r refusal) {
+func (co *Coordinator) identifySession(c *api.Call, group, member *string) (t *leaderTerm, key sessionKey, r refusal) {
 	switch {
 	case group == nil:
 		return nil, key, errInvalidMemberID
@@ -72,7 +72,7 @@ func (co *Coordinator) identifySession(c *api.Call, group, member *string) (t *t
 }
 
 // openSession starts a session in place of the member's previous one, and locks it.
-func (co *Coordinator) openSession(c *api.Call, t *term, key sessionKey) (*session, refusal) {
+func (co *Coordinator) openSession(c *api.Call, t *leaderTerm, key sessionKey) (*session, refusal) {
 	if previous := t.sessions.find(key); previous != nil {
 		previous.close(nil)
 	}
@@ -106,7 +106,7 @@ func (co *Coordinator) openSession(c *api.Call, t *term, key sessionKey) (*sessi
 }
 
 // lockExisting locks an existing session for a request with the given epoch.
-func (t *sessionTable) resume(key sessionKey, epoch int32) (*session, refusal) {
+func (t *sessionTable) lockExisting(key sessionKey, epoch int32) (*session, refusal) {
 	s := t.find(key)
 	if s == nil {
 		return nil, errNoSession
@@ -179,10 +179,10 @@ func (s *session) findTopic(id [16]byte) *sessionTopic {
 // leaveUnneededQueues leaves a topic's work queue once the client holds none of its records, in two cases: the session
 // has no partition of the topic, or a workerRecall has told the worker to leave. It also leaves a queue whose records
 // the client still holds, if the recall has stopped waiting for them.
-func (s *session) pruneTopics() {
+func (s *session) leaveUnneededQueues() {
 	s.topics = slices.DeleteFunc(s.topics, func(f *sessionTopic) bool {
-		unused := !slices.Contains(f.inSession, true) && f.heldCount() == 0
-		if unused || (f.isRecalled() && f.heldCount() == 0) {
+		unused := !slices.Contains(f.partitionInSession, true) && f.lockedRecordCount() == 0
+		if unused || (f.isRecalled() && f.lockedRecordCount() == 0) {
 			f.leaveQueue(workqueue.Returned)
 		} else if f.recall != nil && f.recall.mustEvict(f) {
 			f.leaveQueue(workqueue.Detached)
@@ -198,7 +198,7 @@ func (s *session) pruneSoon() {
 	if s.mu.TryLock() {
 		go func() {
 			defer s.mu.Unlock()
-			s.pruneTopics()
+			s.leaveUnneededQueues()
 		}()
 	}
 }

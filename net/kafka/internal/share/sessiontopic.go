@@ -22,17 +22,17 @@ type sessionTopic struct {
 	topic *coord.Topic
 	// partitionInSession is indexed by partition, and is true for the partitions that the client has added to the
 	// session.
-	inSession []bool
+	partitionInSession []bool
 
 	// recall is nil unless the work queue has order per key.
-	recall *recall
+	recall *workerRecall
 	// renewsLocks is set once the client has renewed a lock. slowToRecall is set if the worker took at least
 	// slowRecallThreshold to leave its queue during a workerRecall. Neither needs the session's mutex.
 	renewsLocks, slowToRecall atomic.Bool
 	// worker and locks are nil unless the session is in the topic's work queue.
-	worker workqueue.Worker
-	locks  *recordLocks
-	lease  time.Duration
+	worker      workqueue.Worker
+	locks       *recordLocks
+	lockTimeout time.Duration
 	// settingsReadAt is when the queue's settings were last read, and lastSentAt when the client last got records.
 	settingsReadAt, lastSentAt time.Time
 	// meanRecordBytes is the mean encoded size of the records that were last received from the queue.
@@ -42,21 +42,21 @@ type sessionTopic struct {
 }
 
 func (f *sessionTopic) setInSession(partition int32, wanted bool) {
-	if missing := int(partition) + 1 - len(f.inSession); missing > 0 && wanted {
-		f.inSession = append(f.inSession, make([]bool, missing)...)
+	if missing := int(partition) + 1 - len(f.partitionInSession); missing > 0 && wanted {
+		f.partitionInSession = append(f.partitionInSession, make([]bool, missing)...)
 	}
-	if partition >= 0 && int(partition) < len(f.inSession) {
-		f.inSession[partition] = wanted
+	if partition >= 0 && int(partition) < len(f.partitionInSession) {
+		f.partitionInSession[partition] = wanted
 	}
 }
 
 // hasAllPartitions reports whether the session has all partitions of the topic. It needs them all, because a work queue
 // may deliver from any partition.
 func (f *sessionTopic) hasAllPartitions() bool {
-	return len(f.inSession) >= int(f.topic.Partitions) && !slices.Contains(f.inSession, false)
+	return len(f.partitionInSession) >= int(f.topic.Partitions) && !slices.Contains(f.partitionInSession, false)
 }
 
-func (f *sessionTopic) heldCount() int {
+func (f *sessionTopic) lockedRecordCount() int {
 	if f.locks == nil {
 		return 0
 	}
@@ -89,7 +89,7 @@ func (f *sessionTopic) isRecalled() bool { return f.recordLimit() == 0 }
 
 // canReceive reports whether a fetch may take records from the topic's work queue now.
 func (f *sessionTopic) canReceive() bool {
-	return f.worker != nil && f.hasAllPartitions() && f.heldCount() < workqueue.MaxHeld && !f.isRecalled()
+	return f.worker != nil && f.hasAllPartitions() && f.lockedRecordCount() < workqueue.MaxHeld && !f.isRecalled()
 }
 
 // refreshSettings reads the work queue's settings, unless that was done recently. If reading fails, the previous
@@ -99,7 +99,7 @@ func (f *sessionTopic) refreshSettings(q queueAdmin, defaultLease time.Duration)
 		return
 	}
 	if s, err := q.settings(f.topic.Name); err == nil {
-		f.lease, f.settingsReadAt = cmp.Or(s.Lease, defaultLease), time.Now()
+		f.lockTimeout, f.settingsReadAt = cmp.Or(s.Lease, defaultLease), time.Now()
 		f.retries.maxAttempts = q.maxAttempts(f.topic.Name, &s)
 		if f.worker != nil {
 			f.worker.SetLimited(s.Limited())
@@ -120,7 +120,7 @@ var topicRecordsPool = sync.Pool{New: func() any { return new(topicRecords) }}
 
 func newTopicRecords(f *sessionTopic, limit responseBudget) *topicRecords {
 	h := topicRecordsPool.Get().(*topicRecords)
-	h.sessionTopic, h.maxRecords = f, min(limit.records, workqueue.MaxHeld-f.heldCount(),
+	h.sessionTopic, h.maxRecords = f, min(limit.records, workqueue.MaxHeld-f.lockedRecordCount(),
 		max(limit.bytes/max(f.meanRecordBytes, 1), 1))
 	h.maxRecords = max(min(h.maxRecords, f.recordLimit(), f.retries.nextFetchLimit()), 1)
 	return h
@@ -142,17 +142,17 @@ func (h *topicRecords) receive(ctx context.Context, n int) int {
 // receiveAny waits until at least one of the topics has records. If it asked each topic for all the records that the
 // client wants, most would have to be returned. So it first asks each topic for an equal part. It then asks the topics
 // that delivered their whole part for the remainder.
-func receiveAny(ctx context.Context, all []*topicRecords, most int) {
+func receiveAny(ctx context.Context, all []*topicRecords, maxRecords int) {
 	const backlogWait = 2 * time.Millisecond
 	switch len(all) {
 	case 0:
 		<-ctx.Done()
 		return
 	case 1:
-		all[0].receive(ctx, most)
+		all[0].receive(ctx, maxRecords)
 		return
 	}
-	part := max(most/len(all), 1)
+	part := max(maxRecords/len(all), 1)
 	first, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var receiving sync.WaitGroup
@@ -164,13 +164,13 @@ func receiveAny(ctx context.Context, all []*topicRecords, most int) {
 	}
 	receiving.Wait()
 	for _, h := range all {
-		most -= len(h.records)
+		maxRecords -= len(h.records)
 	}
 	rest, cancel := context.WithTimeout(ctx, backlogWait)
 	defer cancel()
 	for _, h := range all {
-		if most > 0 && len(h.records) == part && part < h.maxRecords {
-			most -= h.receive(rest, most)
+		if maxRecords > 0 && len(h.records) == part && part < h.maxRecords {
+			maxRecords -= h.receive(rest, maxRecords)
 		}
 	}
 }
@@ -202,16 +202,16 @@ type responseBudget struct {
 
 // trimToBudget keeps the records that fit in the budget, and deducts them from it. The others go back to the queue, as
 // do records of partitions outside the session. It returns an upper bound on the encoded size of the kept records.
-func (h *topicRecords) trimToBudget(left *responseBudget) (size int) {
+func (h *topicRecords) trimToBudget(budget *responseBudget) (size int) {
 	count, total := len(h.records), 0
 	h.keepOnly(func(r *workqueue.Record) bool {
 		n := record.MaxShareFetchLen(&r.Stored)
 		total += n
-		stray := int(r.Partition) >= len(h.inSession) // the partition was added during this fetch
-		if stray || left.records == 0 || (left.hasRecords && n > left.bytes) || !r.Delivery.Active() {
+		stray := int(r.Partition) >= len(h.partitionInSession) // the partition was added during this fetch
+		if stray || budget.records == 0 || (budget.hasRecords && n > budget.bytes) || !r.Delivery.Active() {
 			return false
 		}
-		*left = responseBudget{left.records - 1, left.bytes - n, true}
+		*budget = responseBudget{budget.records - 1, budget.bytes - n, true}
 		size += n
 		return true
 	})

@@ -127,7 +127,7 @@ func TestFetch_WaitsBrieflyWhileItsClientHoldsRecords(t *testing.T) {
 		f := fetchRequest{req: &kmsg.ShareFetchRequest{MaxWaitMillis: 5000}, response: newResponse()}
 		f.session = &session{topics: []*sessionTopic{{locks: l, lastSentAt: time.Now()}}}
 		for _, step := range [][2]time.Duration{
-			{0, minFetchWait}, {time.Second, time.Second / 4}, {9 * time.Second, maxHoldingWait},
+			{0, minFetchWait}, {time.Second, time.Second / 4}, {9 * time.Second, maxWaitWhileHolding},
 			{time.Minute, 5 * time.Second}, // the lock has expired
 		} {
 			time.Sleep(step[0])
@@ -181,10 +181,10 @@ func TestQueuePatch_NamesOnlyWhatTheRequestSetsOrRemoves(t *testing.T) {
 		was, next   configs
 		named, want string
 	}{
-		{configs{lockDuration: "2000"}, configs{lockDuration: "2000", offsetReset: "earliest"}, offsetReset, ""},
-		{nil, nil, deliveryLimit, ""},
-		{configs{lockDuration: "2000"}, configs{lockDuration: "2000"}, lockDuration, `{"lease_ms":2000}`},
-		{configs{lockDuration: "2000", deliveryLimit: "9"}, nil, "", `{"lease_ms":null,"max_attempts":5}`},
+		{configs{configLockDuration: "2000"}, configs{configLockDuration: "2000", configOffsetReset: "earliest"}, configOffsetReset, ""},
+		{nil, nil, configDeliveryLimit, ""},
+		{configs{configLockDuration: "2000"}, configs{configLockDuration: "2000"}, configLockDuration, `{"lease_ms":2000}`},
+		{configs{configLockDuration: "2000", configDeliveryLimit: "9"}, nil, "", `{"lease_ms":null,"max_attempts":5}`},
 	} {
 		if got := c.next.queuePatch(c.was, []ConfigEdit{{Name: c.named}}); string(got) != c.want {
 			t.Errorf("%+v: got %s", c, got)

@@ -28,7 +28,7 @@ type retryLimiter struct {
 }
 
 // halvingCount returns how many times the batch size is halved for a record in the given attempt.
-func (l *retryLimiter) halvings(attempt uint16) int {
+func (l *retryLimiter) halvingCount(attempt uint16) int {
 	const leastFullAttempts = 2
 	if l.maxAttempts <= leastFullAttempts {
 		return 0
@@ -42,7 +42,7 @@ func (l *retryLimiter) planBatch(records []workqueue.Record) (attempt uint16, si
 	for i := range records {
 		attempt = max(attempt, records[i].Attempt)
 	}
-	halvings := l.halvings(attempt)
+	halvings := l.halvingCount(attempt)
 	if halvings == 0 {
 		l.fullBatchSize, l.batchSize = 0, 0
 		return 0, 0
@@ -62,7 +62,7 @@ func (l *retryLimiter) nextFetchLimit() int { return cmp.Or(l.batchSize, workque
 // last lastAttemptWait.
 func holdsRecentRecords(feeds []*sessionTopic) bool {
 	return slices.ContainsFunc(feeds, func(f *sessionTopic) bool {
-		return f.heldCount() > 0 && time.Since(f.lastSentAt) < lastAttemptWait
+		return f.lockedRecordCount() > 0 && time.Since(f.lastSentAt) < lastAttemptWait
 	})
 }
 
@@ -71,7 +71,7 @@ func holdsRecentRecords(feeds []*sessionTopic) bool {
 //
 // If that batch is a last attempt and the client still holds recently sent records (holdsRecent), the batch goes back
 // as well. The response is then empty, and withheld is true.
-func throttleRetries(all []*topicRecords, busy bool) (withheld bool) {
+func throttleRetries(all []*topicRecords, holdsRecent bool) (withheld bool) {
 	for _, chosen := range all {
 		if len(chosen.records) == 0 {
 			continue
@@ -80,7 +80,7 @@ func throttleRetries(all []*topicRecords, busy bool) (withheld bool) {
 		if remaining == 0 {
 			continue
 		}
-		withheld = busy && int(attempt) >= chosen.retries.maxAttempts
+		withheld = holdsRecent && int(attempt) >= chosen.retries.maxAttempts
 		if withheld {
 			remaining = 0
 		}

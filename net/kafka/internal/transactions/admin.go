@@ -18,7 +18,7 @@ const maxPatternBytes = 1024
 
 // transactionStateNames lists the transaction states that a ListTransactions filter may name. This broker never reports
 // the last two.
-var kafkaStates = []string{
+var transactionStateNames = []string{
 	"Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead",
 }
 
@@ -39,7 +39,7 @@ func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Respo
 		return resp
 	}
 	for _, state := range req.StateFilters {
-		if !slices.Contains(kafkaStates, state) {
+		if !slices.Contains(transactionStateNames, state) {
 			resp.UnknownStateFilters = append(resp.UnknownStateFilters, state)
 		}
 	}
@@ -193,7 +193,7 @@ func describeProducers(c *api.Call, req *kmsg.DescribeProducersRequest) kmsg.Res
 
 // writeTxnMarkers serves WriteTxnMarkers, which the tool "kafka-transactions abort" sends. Kafka would abort the
 // transaction only in the named partitions. This broker aborts the whole transaction, as if it had timed out.
-func writeMarkers(c *api.Call, req *kmsg.WriteTxnMarkersRequest) kmsg.Response {
+func writeTxnMarkers(c *api.Call, req *kmsg.WriteTxnMarkersRequest) kmsg.Response {
 	var writers map[kafkatxn.Partition][]kafkatxn.Writer
 	var refused int16
 	if !c.May(access.Need{Action: access.ManageCluster}) {

@@ -28,7 +28,7 @@ const (
 )
 
 // firstEndTxnRaisingEpoch is the first version of EndTxn that raises the producer's epoch.
-const endTxnV2 = 5
+const firstEndTxnRaisingEpoch = 5
 
 // Routes returns the handlers of the transaction requests. The advertised versions do not depend on the feature level,
 // because a client that learns of transaction.version 2 on a new connection uses it on its older connections too.
@@ -36,11 +36,11 @@ func Routes(offsets *groups.Coordinator) []api.Route {
 	return []api.Route{
 		api.NewRoute(0, 5, initProducerID), api.NewRoute(0, 3, addPartitions), api.NewRoute(0, 4, addOffsets),
 		api.NewRoute(0, 5, offsets.TxnOffsetCommit),
-		api.NewRoute(0, endTxnV2, func(c *api.Call, req *kmsg.EndTxnRequest) kmsg.Response {
+		api.NewRoute(0, firstEndTxnRaisingEpoch, func(c *api.Call, req *kmsg.EndTxnRequest) kmsg.Response {
 			return endTxn(c, req, offsets)
 		}),
 		api.NewRoute(0, 2, listTransactions), api.NewRoute(0, 0, describeTransactions), api.NewRoute(0, 0, describeProducers),
-		api.NewRoute(1, 1, writeMarkers),
+		api.NewRoute(1, 1, writeTxnMarkers),
 	}
 }
 
@@ -53,7 +53,7 @@ func runRequest(c *api.Call, id string, f func(m *kafkatxn.Machine, done func(ka
 
 // fencedCodeForVersion returns code, but replaces PRODUCER_FENCED if the request's version is too old to define it. The
 // parameter since is the first version that does.
-func codeForVersion(code, version, since int16) int16 {
+func fencedCodeForVersion(code, version, since int16) int16 {
 	if version < since {
 		return api.DowngradeFencedCode(code)
 	}
@@ -83,7 +83,7 @@ func initProducerID(c *api.Call, req *kmsg.InitProducerIDRequest) kmsg.Response 
 			})
 		})
 	}
-	resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = codeForVersion(code, req.Version, 4), -1, -1
+	resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = fencedCodeForVersion(code, req.Version, 4), -1, -1
 	if code == 0 {
 		resp.ProducerID, resp.ProducerEpoch = given.ID, given.Epoch
 	}
@@ -147,7 +147,7 @@ func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Respon
 	}
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
-			t.Partitions[i].ErrorCode = cmp.Or(t.Partitions[i].ErrorCode, codeForVersion(result, req.Version, 2))
+			t.Partitions[i].ErrorCode = cmp.Or(t.Partitions[i].ErrorCode, fencedCodeForVersion(result, req.Version, 2))
 		}
 	}
 	return resp
@@ -162,7 +162,7 @@ func addOffsets(c *api.Call, req *kmsg.AddOffsetsToTxnRequest) kmsg.Response {
 	if code == 0 {
 		code = runRequest(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.AddOffsets(caller, done) })
 	}
-	return &kmsg.AddOffsetsToTxnResponse{ErrorCode: codeForVersion(code, req.Version, 2)}
+	return &kmsg.AddOffsetsToTxnResponse{ErrorCode: fencedCodeForVersion(code, req.Version, 2)}
 }
 
 func endTxn(c *api.Call, req *kmsg.EndTxnRequest, offsets *groups.Coordinator) kmsg.Response {
@@ -171,7 +171,7 @@ func endTxn(c *api.Call, req *kmsg.EndTxnRequest, offsets *groups.Coordinator) k
 	next := kafkatxn.NoProducer // valid only if code is 0
 	if code == 0 {
 		end := func(m *kafkatxn.Machine, to kafkatxn.OffsetWriteHook, done func(kafkatxn.Code)) {
-			if req.Version < endTxnV2 {
+			if req.Version < firstEndTxnRaisingEpoch {
 				m.End(caller, req.Commit, to, done)
 				return
 			}
@@ -183,7 +183,7 @@ func endTxn(c *api.Call, req *kmsg.EndTxnRequest, offsets *groups.Coordinator) k
 		code = offsets.EndTransaction(c, caller.ID, end)
 	}
 	resp := kmsg.NewPtrEndTxnResponse()
-	resp.ErrorCode = codeForVersion(code, req.Version, 2)
+	resp.ErrorCode = fencedCodeForVersion(code, req.Version, 2)
 	if code == 0 {
 		resp.ProducerID, resp.ProducerEpoch = next.ID, next.Epoch
 	}
