@@ -15,7 +15,7 @@ func TestReaders_LeaveIsolationAndSourcesToThisPackage(t *testing.T) {
 	// The files that may make a call, by the end of its name.
 	allowed := map[string][]string{
 		"Hides": nil, "Aborted": nil, "AnyAborted": nil, "AnyControl": nil, "HasControl": nil,
-		"Embedded": nil, "ParcelFrom": nil, "Survivors.Read": nil, "compacted.Read": nil,
+		"Embedded": nil, "ParcelFrom": nil, "Survivors.Read": nil, "compactionState.Read": nil,
 		"Store.Read": {"delivery/reads.go"}, // on behalf of a Store
 		"cfg.Read":   {"compact/read.go"},   // it implements Survivors
 		"InTail":     {"delivery/refer.go"}, // it asks what a read would cost, and reads nothing
