@@ -176,7 +176,7 @@ func (c *Config) checkCluster() []error {
 // checkPeers reports every problem with peers itself.
 func (c *Config) checkPeers() []error {
 	var errs []error
-	if len(c.Peers) != replica.MaxNodes && len(c.Peers) != 1 { // for a single peer, see checkLastSurvivor in engine
+	if len(c.Peers) != replica.MaxNodes && len(c.Peers) != 1 { // for a single peer, see  in engine
 		errs = append(errs, fmt.Errorf("peers names %d nodes: a cluster has %d, this one among them",
 			len(c.Peers), replica.MaxNodes))
 	}
