@@ -111,7 +111,8 @@ func (c *compaction) checkSettings(d *declareRequest, t *metadata.Topic, s *meta
 // of them is due next.
 func (c *compaction) tick() (next time.Duration, due bool) {
 	next, due = c.runCheckIfDue()
-	if at, tidying := c.quarantineCleanup.tick(c.status.now, c.cleanUpQuarantinedTopics); tidying && (!due || at < next) {
+	if at, tidying := c.quarantineCleanup.tick(c.status.now, c.cleanUpQuarantinedTopics); tidying &&
+		(!due || at < next) {
 		return at, true
 	}
 	return next, due
@@ -250,7 +251,8 @@ func (c *compaction) policyOf(t *metadata.Topic) compact.Policy {
 	return compact.Policy{
 		NowMs: c.opts.WallMs(), TooNewAfterMs: ago(max(times.MinLagMs, uint64(c.checkInterval().Milliseconds()))),
 		OverdueBeforeMs: ago(times.MaxLagMs), ReportOverdue: times.MaxLagMs < metadata.MaxCompactionLagMs,
-		TombstoneCutoffMs: ago(times.TombstoneMs), SegmentBytes: uint64(c.opts.SegmentBytes), CheckInterval: c.checkInterval(),
+		TombstoneCutoffMs: ago(times.TombstoneMs), SegmentBytes: uint64(c.opts.SegmentBytes),
+		CheckInterval:      c.checkInterval(),
 		AllowSparseBatches: feature.Level(c.meta.FeatureLevel()) >= feature.SparseBatches.Level,
 	}
 }
@@ -289,11 +291,12 @@ func (c *compaction) commitPassTrim(t *metadata.Topic, partition uint16, p *comp
 		return
 	}
 	c.retention.inFlightTrimCounts[t.ID]++
-	c.retention.trimWriter.commitTrimRequests(t, []trim.Request{{Partition: partition, FirstToKeep: first}}, func(err error) {
-		c.loops.ensurePaused()
-		p.EndPass(err)
-		c.retention.endTrim(t.ID)
-	})
+	c.retention.trimWriter.commitTrimRequests(t, []trim.Request{{Partition: partition, FirstToKeep: first}},
+		func(err error) {
+			c.loops.ensurePaused()
+			p.EndPass(err)
+			c.retention.endTrim(t.ID)
+		})
 }
 
 // publishStalls replaces the stalls, and logs those that are new.

@@ -233,7 +233,8 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 // newParts creates the coordinator's components in dependency order, so that each refers only to earlier ones. The few
 // references to later components, such as membership.expireGroup, are set afterwards.
 func (c *Coordinator) newParts(journals Log) {
-	opts, status, meta, loops, place, post := &c.opts, c.status, c.meta, c.pauser, c.layout.JournalOf, c.mailbox.postFunc
+	opts, status, meta, loops, place, post :=
+		&c.opts, c.status, c.meta, c.pauser, c.layout.JournalOf, c.mailbox.postFunc
 	changes := &topicChanges{byName: changeQueue[string]{}, deleting: map[uint16]bool{}}
 	shares := &spreadTopicRules{opts: opts, meta: meta, topicsBeingRedefined: map[uint16]bool{}}
 	c.sessions = &sessions{opts: opts, byID: map[uint64]*session{}, parkedRequests: map[uint64]requester{}}
@@ -301,8 +302,10 @@ func (c *Coordinator) createLoops(log Log) {
 	}
 	c.loops = delivery.New(delivery.Config{
 		Host: c.loopHost, Topics: c.topics, Journals: log, Store: c.store, Clock: c.clock, Logger: o.Logger,
-		JournalOf: c.layout.JournalOf, Sleepers: sleepers, DefaultLease: o.DeliveryLease, DefaultMaxAttempts: o.DeliveryMaxAttempts,
-		RevocationGraceTime: partitionDrainTimeout + drainLeaseMargin, PollMaxWait: o.PollMaxWait, MaxOpenMessages: o.MaxOpen,
+		JournalOf: c.layout.JournalOf, Sleepers: sleepers,
+		DefaultLease: o.DeliveryLease, DefaultMaxAttempts: o.DeliveryMaxAttempts,
+		RevocationGraceTime: partitionDrainTimeout + drainLeaseMargin,
+		PollMaxWait:         o.PollMaxWait, MaxOpenMessages: o.MaxOpen,
 		TailCacheBytes: o.TailBytes, Seed: o.Seed, Replicated: !o.hasNoPeers(), Replica: o.Replica,
 		UsesTestLimits: o.TinyTimers,
 	})

@@ -80,14 +80,15 @@ func (d *definitionHandler) proposeNextStep(w *definitionWrite) {
 		w.recordProposalResult(d.groups.changeSettings(d.meta.GroupByName(g.Name, t.ID), &g.Settings, done))
 	}
 	if step.Settings != nil {
-		w.recordProposalResult(d.log.propose(&metadata.TopicChanged{Topic: t.ID, Settings: *step.Settings}, func(err error) {
-			if err == nil {
-				d.retention.unconfirmedTrims.dropTopic(t.ID)
-				d.retention.checkSoon()
-				d.members.enforceKeySizeLimit(t)
-			}
-			done(err)
-		}))
+		w.recordProposalResult(
+			d.log.propose(&metadata.TopicChanged{Topic: t.ID, Settings: *step.Settings}, func(err error) {
+				if err == nil {
+					d.retention.unconfirmedTrims.dropTopic(t.ID)
+					d.retention.checkSoon()
+					d.members.enforceKeySizeLimit(t)
+				}
+				done(err)
+			}))
 	}
 	if m := step.Stamp; m != nil {
 		w.recordProposalResult(d.log.propose(m, func(err error) {

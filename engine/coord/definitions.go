@@ -68,7 +68,8 @@ func (d *definitionHandler) handle(from requester, payload []byte) error {
 
 func (d *definitionHandler) statusOf(t *metadata.Topic, route *metadata.Route) definition.Status {
 	return definition.Status{
-		Topic: t.Name, Route: route.ID, Role: d.spreadRules.definitionRole(t), Version: t.Stamp.Version, Digest: d.meta.Digest(t),
+		Topic: t.Name, Route: route.ID, Role: d.spreadRules.definitionRole(t),
+		Version: t.Stamp.Version, Digest: d.meta.Digest(t),
 		Storable: d.features.finalizedLevel() >= feature.SpreadDefinitions.Level,
 		Waiting:  d.retention.unconfirmedTrims.hasWaitingTrims(t.ID) || d.heldDeliveries.awaitsConfirmation(t),
 	}

@@ -129,7 +129,9 @@ func (c *groupCatalog) createForClient(topic uint16, spec *groupSpec, done func(
 }
 
 func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) error {
-	if err := c.meta.CheckCreateGroup(spec.name, topic, c.pendingCreationCount, c.members.reservedCursorCount); err != nil {
+	if err := c.meta.CheckCreateGroup(
+		spec.name, topic, c.pendingCreationCount, c.members.reservedCursorCount,
+	); err != nil {
 		return err
 	}
 	id, err := c.nextID()
@@ -141,7 +143,9 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 	if spec.settings != nil {
 		m.Settings = *spec.settings
 	}
-	if err := cmp.Or(c.features.checkGroupSettings(&m.Settings), c.checkQueueLimitsAllowed(topic, &m.Settings)); err != nil {
+	if err := cmp.Or(
+		c.features.checkGroupSettings(&m.Settings), c.checkQueueLimitsAllowed(topic, &m.Settings),
+	); err != nil {
 		return err
 	}
 	cursors := int(c.meta.Topic(topic).Partitions)
@@ -212,7 +216,8 @@ func (c *groupCatalog) update(d *declareRequest, t *metadata.Topic, g *metadata.
 		done(nil)
 		return nil
 	}
-	err = cmp.Or(g.CheckSetGroup(&s), metadata.CheckNewTags(s.Tags, g.Settings.Tags), c.spreadRules.checkClientMayChange(t))
+	err = cmp.Or(g.CheckSetGroup(&s), metadata.CheckNewTags(s.Tags, g.Settings.Tags),
+		c.spreadRules.checkClientMayChange(t))
 	if err != nil {
 		return err
 	}
@@ -220,7 +225,9 @@ func (c *groupCatalog) update(d *declareRequest, t *metadata.Topic, g *metadata.
 }
 
 func (c *groupCatalog) changeSettings(g *metadata.Group, s *metadata.GroupSettings, done func(error)) error {
-	if err := cmp.Or(g.CheckSetGroup(s), c.features.checkGroupSettings(s), c.checkQueueLimitsAllowed(g.Topic, s)); err != nil {
+	if err := cmp.Or(
+		g.CheckSetGroup(s), c.features.checkGroupSettings(s), c.checkQueueLimitsAllowed(g.Topic, s),
+	); err != nil {
 		return err
 	}
 	return c.proposeChange(groupKey{g.Name, g.Topic}, &metadata.GroupChanged{Group: g.ID, Settings: *s}, func() error {

@@ -28,7 +28,8 @@ func (d segmentDeletion) deleteForCommittedTrim(s trim.State) {
 	if !l.ids.incarnationMatches(d.topic.ID, d.partition) {
 		d.failInvariant("coord.trim_matches_incarnation", s)
 	}
-	if l.opts.hasNoPeers() && d.firstKept > s.LogStart && l.salvage.lostBefore[l.partitionKey(d.topic, d.partition)] != 0 {
+	if l.opts.hasNoPeers() && d.firstKept > s.LogStart &&
+		l.salvage.lostBefore[l.partitionKey(d.topic, d.partition)] != 0 {
 		d.failInvariant("coord.trim_spares_salvage", s)
 	}
 	d.assertDeletableBefore(d.firstKept, s)
@@ -55,7 +56,8 @@ func (d segmentDeletion) deleteOnLeaderReport(from wal.Sequence) {
 func (d segmentDeletion) deleteParcelsOnLeaderReport(removedBefore map[trim.Key]wal.Sequence) {
 	l := d.trims
 	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(d.topic.ID, d.partition), d.topic.Name) {
-		if row.RecordSeq < d.firstKept && row.Last >= removedBefore[parcelOwner(row)] && l.topicOf(parcelOwner(row)) != nil {
+		if row.RecordSeq < d.firstKept && row.Last >= removedBefore[parcelOwner(row)] &&
+			l.topicOf(parcelOwner(row)) != nil {
 			d.failInvariant("coord.trim_spares_replacements", row)
 		}
 	}
@@ -72,7 +74,8 @@ func (d segmentDeletion) assertDeletableBefore(end wal.Sequence, s trim.State) {
 	switch {
 	case isFollower && l.metadataAheadOfPlans:
 		d.failInvariant("coord.trim_after_plan", s)
-	case end <= max(s.LogStart, s.LastUnconditionalTrim), hasNoPlan && end <= s.CommittedTrim: // the messages need no parcels
+	// the messages need no parcels
+	case end <= max(s.LogStart, s.LastUnconditionalTrim), hasNoPlan && end <= s.CommittedTrim:
 	case end > s.CommittedTrim && (isFollower || end > s.ReleasedBefore):
 		d.failInvariant("coord.trim_is_committed", s)
 	case end > s.ReleasedBefore && !leaderCompletesTrim:

@@ -80,7 +80,8 @@ func (m *mailbox) ToCoordinator(b *Batch, barrier bool) bool {
 	if barrier {
 		m.queuedBarrierCount.Add(1)
 	}
-	queued, runInline := port.Submit(m.queue, &m.backlog, event{kind: evRequestBatch, batch: b, isBarrier: barrier}, b, !barrier)
+	queued, runInline := port.Submit(m.queue, &m.backlog,
+		event{kind: evRequestBatch, batch: b, isBarrier: barrier}, b, !barrier)
 	if barrier && !queued {
 		m.queuedBarrierCount.Add(-1)
 	}

@@ -31,7 +31,11 @@ func findOrphans(c *catalog) orphanTopics {
 		return c.meta.TopicDeleted(topic) && !c.meta.IncarnationDeleted(topic, c.ids.incarnation(topic)) &&
 			c.ids.incarnationMatches(topic, partition)
 	}
-	return orphanTopics{c, c.loops.ensurePaused().KeepOrphanPartitions(fresh), c.loops.ensurePaused().KeepOrphanPartitions(released)}
+	return orphanTopics{
+		c,
+		c.loops.ensurePaused().KeepOrphanPartitions(fresh),
+		c.loops.ensurePaused().KeepOrphanPartitions(released),
+	}
 }
 
 // recreateWithReusedIDs proposes the creation of the orphans in awaitingIDReuse. Call it once their ids have become

@@ -10,7 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// readHandler handles the reads that any healthy node serves; see port.FollowerMayServe. They open no session and write nothing.
+// readHandler handles the reads that any healthy node serves; see port.FollowerMayServe. They open no session
+// and write nothing.
 type readHandler struct {
 	opts     *Options
 	status   *status
@@ -61,7 +62,8 @@ func (r *readHandler) handleLocate(from requester, payload []byte) error {
 	}
 	name := string(m.Topic)
 	role, err := r.nodeRole()
-	err = cmp.Or(protocol.ValidateLookup(m.Topic), err, port.CheckPlacementAccess(r.meta.Routes().Find(name), from.client))
+	err = cmp.Or(protocol.ValidateLookup(m.Topic), err,
+		port.CheckPlacementAccess(r.meta.Routes().Find(name), from.client))
 	t := r.meta.TopicByName(name)
 	switch {
 	case err != nil:

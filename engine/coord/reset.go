@@ -34,7 +34,9 @@ func (c *groupCatalog) reset(from requester, m *protocol.Declare) error {
 		allowed = c.status.checkWritable
 	}
 	name := string(m.Topic)
-	if err := cmp.Or(allowed(), protocol.ValidateLookup(m.Topic), c.spreadRules.checkAccess(name, from.client)); err != nil {
+	if err := cmp.Or(
+		allowed(), protocol.ValidateLookup(m.Topic), c.spreadRules.checkAccess(name, from.client),
+	); err != nil {
 		return err
 	}
 	t := c.meta.TopicByName(name)

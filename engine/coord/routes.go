@@ -35,7 +35,9 @@ func (c *catalog) handleSetRoute(from requester, payload []byte) error {
 	if err != nil {
 		return err
 	}
-	d := &declareRequest{sessions: c.sessions, parkedRequestKey: c.sessions.park(from), name: m.Route.Topic, settings: &settings}
+	d := &declareRequest{
+		sessions: c.sessions, parkedRequestKey: c.sessions.park(from), name: m.Route.Topic, settings: &settings,
+	}
 	d.route = &routeChange{requested: m.Route}
 	d.respondIfError(c.declare(d))
 	return nil

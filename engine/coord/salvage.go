@@ -86,7 +86,8 @@ func (v *parcelSalvage) salvageJournal(journal int, pendingLast map[wal.StreamID
 		}
 		id, known := v.hiddenTopicStream(journal, parcelTopicOf(t))
 		s := l.stateCorrectedForLosses(t, row.Partition)
-		if known && row.RecordSeq > pendingLast[id] && s.LogStart <= row.Last && row.Last < s.FirstToKeepAsLeader(false) {
+		if known && row.RecordSeq > pendingLast[id] &&
+			s.LogStart <= row.Last && row.Last < s.FirstToKeepAsLeader(false) {
 			lost[parcelOwner(row)] = append(lost[parcelOwner(row)], row)
 		}
 	}

@@ -101,14 +101,17 @@ func (b *subscribeHandler) newSub(from requester, m *protocol.Sub) *subscription
 		rejoinMemberID: m.MemberID, consumerID: m.ConsumerID, startPolicy: m.StartPolicy,
 		Subscription: delivery.Subscription{
 			Client: from.client, Topic: m.TopicID,
-			PushesWithoutPull: m.Flags&protocol.SubFlagStream != 0, AcceptsBatches: m.Flags&protocol.SubFlagBatches != 0,
-			UncompressedOnly: m.Flags&protocol.SubFlagPlain != 0, AcceptsReferrals: m.Flags&protocol.SubFlagRefs != 0,
+			PushesWithoutPull: m.Flags&protocol.SubFlagStream != 0,
+			AcceptsBatches:    m.Flags&protocol.SubFlagBatches != 0,
+			UncompressedOnly:  m.Flags&protocol.SubFlagPlain != 0, AcceptsReferrals: m.Flags&protocol.SubFlagRefs != 0,
 			WantsLeaseFrames: m.Flags&protocol.SubFlagLeases != 0, IsProxy: m.Flags&protocol.SubFlagProxy != 0,
 			HostedByGateway: m.Flags&protocol.SubFlagHosted != 0, ResumesLeases: m.Flags&protocol.SubFlagResume != 0,
 			MaySkipHeartbeats:     m.Flags&protocol.SubFlagSilent != 0,
 			ReferralsSkipRedriven: m.Flags&protocol.SubFlagRefsSkipRedriven != 0,
 			WindowMessages:        cmp.Or(uint32(m.CreditCount), uint32(credit)),
-			WindowBytes:           min(cmp.Or(uint64(m.CreditBytes), uint64(credit)*creditBytesPerMessage), maxWindowBytes),
+			WindowBytes: min(
+				cmp.Or(uint64(m.CreditBytes), uint64(credit)*creditBytesPerMessage), maxWindowBytes,
+			),
 		},
 	}
 }

@@ -116,7 +116,8 @@ func (m *membership) sendMachineResponse(e *group.Effect) {
 			m.sessions.respondErr(from, e.Code, e.Text)
 		}
 	case s != nil:
-		s.Member, s.MembershipEpoch, s.AssignmentEpoch, s.established = e.Member, e.MembershipEpoch, e.AssignmentEpoch, true
+		s.Member, s.MembershipEpoch, s.AssignmentEpoch, s.established =
+			e.Member, e.MembershipEpoch, e.AssignmentEpoch, true
 		s.RecordActivity(m.status.now)
 		m.loops.pauseAndGetControl().OpenSub(&s.Subscription)
 		result := protocol.SubResult{SubscriptionID: s.ID, MemberID: s.Member,

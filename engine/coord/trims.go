@@ -127,7 +127,8 @@ func (l *localTrims) forEachTrimmedPartition(visit func(*metadata.Topic, uint16,
 	}
 	for _, t := range l.meta.Topics() {
 		for i := range t.Partitions {
-			if s := l.stateCorrectedForLosses(t, i); s != (trim.State{CommittedTrim: 1}) && l.ids.incarnationMatches(t.ID, i) {
+			if s := l.stateCorrectedForLosses(t, i); s != (trim.State{CommittedTrim: 1}) &&
+				l.ids.incarnationMatches(t.ID, i) {
 				visit(t, i, s)
 			}
 		}

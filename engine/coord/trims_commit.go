@@ -174,7 +174,8 @@ func (w *trimWriter) startJob(job *trimJob) {
 	for _, m := range job.requests {
 		m.LostBefore = w.unrecordedLosses[w.localTrims.partitionKey(job.topic, m.Partition)]
 		job.statesAfterSteps = append(job.statesAfterSteps,
-			w.localTrims.stateCorrectedForLosses(job.topic, m.Partition).StatesAfterCommitSteps(m, w.localTrims.hasPeers()))
+			w.localTrims.stateCorrectedForLosses(job.topic, m.Partition).
+				StatesAfterCommitSteps(m, w.localTrims.hasPeers()))
 	}
 	w.commitStep(job, 0, nil)
 }
@@ -200,7 +201,8 @@ func (w *trimWriter) commitStep(job *trimJob, n int, err error) {
 		case s.Plan != current.Plan:
 			s.Plan.Put(&writes[0].Changes, key)
 		case s.CommittedTrim > current.CommittedTrim:
-			mutation.Parts = append(mutation.Parts, metadata.TrimmedPart{Partition: m.Partition, First: uint64(s.CommittedTrim)})
+			mutation.Parts = append(mutation.Parts,
+				metadata.TrimmedPart{Partition: m.Partition, First: uint64(s.CommittedTrim)})
 		}
 	}
 	next := func(err error) { w.commitStep(job, n+1, err) }

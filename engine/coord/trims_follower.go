@@ -121,7 +121,8 @@ func (r fullDiskTrimmer) deleteRemovedRanges(list []Beginning) {
 			removedBefore[v.Key] = v.To
 			segmentDeletion{r.localTrims, t, v.Partition, v.To}.deleteOnLeaderReport(v.From)
 		// Only a prefix can be deleted, so this node must hold the parcels for everything before the range.
-		case !r.metadataAheadOfPlans && v.From <= r.firstToKeep(t, v.Partition, r.stateCorrectedForLosses(t, v.Partition)):
+		case !r.metadataAheadOfPlans &&
+			v.From <= r.firstToKeep(t, v.Partition, r.stateCorrectedForLosses(t, v.Partition)):
 			segmentDeletion{r.localTrims, t, v.Partition, v.To}.deleteOnLeaderReport(v.From)
 		}
 	}
@@ -144,6 +145,7 @@ func (r fullDiskTrimmer) trimHiddenTopic(v removedRange, removedBefore map[trim.
 		}
 	}
 	if first > 1 {
-		segmentDeletion{r.localTrims, r.meta.Topic(v.Topic), v.Partition, first}.deleteParcelsOnLeaderReport(removedBefore)
+		segmentDeletion{r.localTrims, r.meta.Topic(v.Topic), v.Partition, first}.
+			deleteParcelsOnLeaderReport(removedBefore)
 	}
 }

@@ -44,10 +44,14 @@ func (l *localTrims) reconstructLostPlans() {
 		// trim.Receipt that records them would have survived.
 		mayHaveTimerParcels := hasTimerTopic && t.Settings.Retention.Limited() && l.journalOf(t.ID, partition) == 0 &&
 			hasSegments
-		mayBeConditional := s.HasPlan() || t.Settings.Compacted() || delivery.IsHiddenTopic(t.Name) || mayHaveTimerParcels
+		mayBeConditional := s.HasPlan() || t.Settings.Compacted() ||
+			delivery.IsHiddenTopic(t.Name) || mayHaveTimerParcels
 		safeFirst := max(s.LastUnconditionalTrim, s.LogStart, copiedBefore[k], oldest, 1) // a receipt may allow more
 		if mayBeConditional && s.FirstToKeepWithoutParcels() == s.CommittedTrim && safeFirst < s.CommittedTrim {
-			l.reconstructedPlans[k] = trim.Plan{PreviousTrim: safeFirst, TargetTrim: s.CommittedTrim, LastUnconditionalTrim: safeFirst, LogStart: s.LogStart}
+			l.reconstructedPlans[k] = trim.Plan{
+				PreviousTrim: safeFirst, TargetTrim: s.CommittedTrim,
+				LastUnconditionalTrim: safeFirst, LogStart: s.LogStart,
+			}
 		}
 	})
 }

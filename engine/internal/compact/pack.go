@@ -156,7 +156,8 @@ func (k *survivorPacker) addSurvivors(rec *wal.Record, keep func(*message) bool)
 func (k *survivorPacker) fitsOpenBatch(m *message) bool {
 	n := k.openBatch.Count()
 	adjacent := m.seq == k.openBatchFirst+wal.Sequence(n)
-	return n > 0 && (adjacent || k.allowSparse) && k.openBatch.Len()+m.Size+(n+1)*singleBatchOverheadBytes <= maxUnpackedBytes
+	return n > 0 && (adjacent || k.allowSparse) &&
+		k.openBatch.Len()+m.Size+(n+1)*singleBatchOverheadBytes <= maxUnpackedBytes
 }
 
 // openBatchCodec returns the compression to use for the open batch.

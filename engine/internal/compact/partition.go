@@ -246,7 +246,9 @@ func (s *Stats) Add(t Stats) {
 
 // Stats returns the partition's compaction statistics.
 func (p *Partition) Stats() Stats {
-	s := Stats{UncompactedBytes: p.uncompactedBytes(), PassCount: p.completedPasses, DiscardedMessages: p.discardedMessages}
+	s := Stats{
+		UncompactedBytes: p.uncompactedBytes(), PassCount: p.completedPasses, DiscardedMessages: p.discardedMessages,
+	}
 	for _, pc := range p.retainedParcels() {
 		s.SurvivorCount += pc.estimateMessagesBetween(p.log.RemovedBefore, p.log.First)
 		s.SurvivorBytes += uint64(pc.bytes)

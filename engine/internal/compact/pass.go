@@ -115,7 +115,8 @@ func (ps *pass) finish(err error) {
 // begin starts the pass as a task of the store. It first deletes the rows of dropped parcels, because new parcels may
 // get the same row keys.
 func (ps *pass) begin() {
-	ps.store.passIterator = ps.store.reader.Iterator(ps.partition.log, logread.Options{RetainRound: true, KeepSparseBatches: true})
+	ps.store.passIterator = ps.store.reader.Iterator(ps.partition.log,
+		logread.Options{RetainRound: true, KeepSparseBatches: true})
 	ps.packer.allowSparse = ps.partition.policy.AllowSparseBatches
 	ps.store.DeleteDroppedRows(ps.continueOrFinish(ps.sampleBacklog))
 }
@@ -168,7 +169,9 @@ func (ps *pass) readParcel(pc *parcel, then func(records []byte)) {
 
 // forEachAffectedParcel reads each candidate parcel that may have superseded keys, from index i on, and passes it to
 // visit. visit must call its argument next to continue. After the last parcel, forEachAffectedParcel calls `then`.
-func (ps *pass) forEachAffectedParcel(i int, visit func(c *rewriteCandidate, records []byte, next func()), then func()) {
+func (ps *pass) forEachAffectedParcel(
+	i int, visit func(c *rewriteCandidate, records []byte, next func()), then func(),
+) {
 	for i < len(ps.candidates) && !ps.candidates[i].mayHaveSupersededKeys {
 		i++
 	}
@@ -212,8 +215,9 @@ func (ps *pass) candidateMayChange(i int) bool {
 	case ps.partition.hasExpiredTombstones(c.parcel):
 		return true
 	default:
-		return ps.end > ps.first && ((ps.mergedDraft.messageCount > 0 && ps.canMerge(&ps.mergedDraft.parcel, c.parcel)) ||
-			(i+1 < len(ps.candidates) && ps.canMerge(c.parcel, ps.candidates[i+1].parcel)))
+		return ps.end > ps.first &&
+			((ps.mergedDraft.messageCount > 0 && ps.canMerge(&ps.mergedDraft.parcel, c.parcel)) ||
+				(i+1 < len(ps.candidates) && ps.canMerge(c.parcel, ps.candidates[i+1].parcel)))
 	}
 }
 

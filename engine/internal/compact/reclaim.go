@@ -30,7 +30,8 @@ func (s *Store) ReclaimParcelLog() wal.Beginning {
 		found.First, oldest, live = min(found.First, pc.recordSeq), min(oldest, pc.byteOffset), live+uint64(pc.bytes)
 	}
 	span, suspectBefore := s.appendedBytes-oldest, s.cfg.QuarantinedBefore(s.parcelLog.Stream.Topic)
-	if !s.moverQueued && (span > 2*live || (span > live && s.currentBudget().BytesForMessages < 0) || found.First < suspectBefore) {
+	if !s.moverQueued &&
+		(span > 2*live || (span > live && s.currentBudget().BytesForMessages < 0) || found.First < suspectBefore) {
 		s.moverQueued = true
 		s.enqueueTask((&parcelMover{store: s, quarantinedBefore: suspectBefore}).begin)
 	}
@@ -82,7 +83,8 @@ func (m *parcelMover) begin() {
 		}
 		written += int64(pc.bytes) + writeOverheadBytes
 		freed := int64(end-m.parcels[0].byteOffset) / s.segmentBytes * s.segmentBytes
-		if space.allowsWrite(written, freed) && (i < wanted || (space.BytesForMessages < 0 && freed-written > bestGain)) {
+		if space.allowsWrite(written, freed) &&
+			(i < wanted || (space.BytesForMessages < 0 && freed-written > bestGain)) {
 			m.movesLeft, m.freesSpace, bestGain = i+1, written < freed, freed-written
 		}
 	}
@@ -112,7 +114,8 @@ func (m *parcelMover) visitNext() {
 	for len(m.parcels) > 0 && m.parcelReadCount < maxMovedPerTask {
 		pc, move := m.parcels[0], m.movesLeft > 0
 		m.parcels, m.movesLeft = m.parcels[1:], m.movesLeft-1
-		if !pc.dropped && (move || (pc.recordSeq < m.quarantinedBefore && pc.lastVerifiedQuarantine != m.quarantinedBefore)) {
+		if !pc.dropped &&
+			(move || (pc.recordSeq < m.quarantinedBefore && pc.lastVerifiedQuarantine != m.quarantinedBefore)) {
 			m.verifyOrMove(pc, move)
 			return
 		}

@@ -168,7 +168,8 @@ func (sc *rangeScan) markAffectedParcels(i int) {
 	}
 	switch {
 	case sc.keyTableFull:
-		sc.bypassKeyTable = !slices.ContainsFunc(ps.candidates, func(c rewriteCandidate) bool { return !c.mayHaveSupersededKeys })
+		sc.bypassKeyTable = !slices.ContainsFunc(ps.candidates,
+			func(c rewriteCandidate) bool { return !c.mayHaveSupersededKeys })
 		ps.spill.drainKeyTable(0, sc.fillKeyTable)
 	case ps.spill != nil:
 		ps.spill.drainKeyTable(0, sc.matchSpilledKeys)

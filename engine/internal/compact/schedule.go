@@ -130,7 +130,8 @@ func (p *Partition) dueBySize(end wal.Sequence) bool {
 	}
 	share := float64(end-p.firstUncompacted()) / float64(p.uncompactedMessages())
 	if p.lastCommitMs > p.policy.TooNewAfterMs {
-		share = min(share, float64(p.policy.TooNewAfterMs-p.oldestTimestampMs)/float64(p.lastCommitMs-p.oldestTimestampMs))
+		share = min(share,
+			float64(p.policy.TooNewAfterMs-p.oldestTimestampMs)/float64(p.lastCommitMs-p.oldestTimestampMs))
 	}
 	return uint64(share*float64(p.uncompactedBytes())) > max(p.Stats().SurvivorBytes, p.policy.SegmentBytes)
 }
@@ -145,7 +146,8 @@ func (p *Partition) dueWhenIdle(end wal.Sequence) bool {
 // isCompactionDueBefore reports whether the uncompacted messages before the sequence end should be compacted now.
 func (p *Partition) isCompactionDueBefore(end wal.Sequence) bool {
 	return end > p.firstUncompacted() &&
-		(p.dueBySize(end) || p.dueWhenIdle(end) || (p.dueByAge() && p.worthRereadingParcels(end)) || p.dueByFullDisk(end))
+		(p.dueBySize(end) || p.dueWhenIdle(end) ||
+			(p.dueByAge() && p.worthRereadingParcels(end)) || p.dueByFullDisk(end))
 }
 
 // worthRereadingParcels reports whether a pass up to the sequence end justifies reading all parcels that have no key
@@ -153,7 +155,8 @@ func (p *Partition) isCompactionDueBefore(end wal.Sequence) bool {
 // passed since the last pass.
 func (p *Partition) worthRereadingParcels(end wal.Sequence) bool {
 	waited := (p.store.cfg.Now() - p.lastPassAt).Seconds()
-	return p.parcelBytesWithoutFilter <= 2*uint64(end-p.firstUncompacted())*p.avgMessageBytes+uint64(waited*rereadBytesPerSecond)
+	return p.parcelBytesWithoutFilter <=
+		2*uint64(end-p.firstUncompacted())*p.avgMessageBytes+uint64(waited*rereadBytesPerSecond)
 }
 
 // dueByFullDisk reports whether the disk is full and a pass up to the sequence end may free space.
@@ -265,8 +268,10 @@ type Stall struct {
 func (p *Partition) DamageStall() Stall {
 	for _, pc := range p.retainedParcels() {
 		if pc.damaged {
-			return Stall{Cause: CauseFailure, Err: fmt.Errorf("compacted messages %d to %d of partition %d are damaged or "+
-				"lost: restore the files, or purge or delete the topic", pc.first, pc.last, p.partition)}
+			return Stall{Cause: CauseFailure, Err: fmt.Errorf(
+				"compacted messages %d to %d of partition %d are damaged or "+
+					"lost: restore the files, or purge or delete the topic",
+				pc.first, pc.last, p.partition)}
 		}
 	}
 	return Stall{}

@@ -42,7 +42,8 @@ var (
 )
 
 // ErrTooManyParcels reports that a journal has reached its limit on the number of parcels.
-var ErrTooManyParcels = fmt.Errorf("the shard has reached its limit of %d blocks of compacted messages", defaultLimits.maxParcels)
+var ErrTooManyParcels = fmt.Errorf("the shard has reached its limit of %d blocks of compacted messages",
+	defaultLimits.maxParcels)
 
 // Ledger gives access to the tables of a journal and to its delivery loop.
 type Ledger interface {
@@ -258,7 +259,8 @@ func (s *Store) writeParcel(pc *parcel, records []byte, old []*parcel, reclaims 
 		port.ProposeThen(s.cfg.Ledger.Propose, w, then)
 		return
 	}
-	pc.timeBound, pc.rowHasTimeBound = timeBoundOf(records), s.cfg.MayStoreTimeBounds != nil && s.cfg.MayStoreTimeBounds()
+	pc.timeBound, pc.rowHasTimeBound =
+		timeBoundOf(records), s.cfg.MayStoreTimeBounds != nil && s.cfg.MayStoreTimeBounds()
 	row := *pc
 	row.byteOffset = s.appendedBytes
 	w.Changes.Put(parcelTable, pc.rowKey(), row.rowValue())

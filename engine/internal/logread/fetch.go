@@ -260,7 +260,8 @@ func (x *Fetcher) trackRead(f *fetch) func(Outcome) {
 // onLoaded continues a fetch whose records have been read.
 func (x *Fetcher) onLoaded(f *fetch, o *Outcome) {
 	switch p, r, file := f.part, &f.readRequest, o.File; {
-	case o.partitionFirstChanged, file != nil && (!f.allVisible(file.First, file.Last) || f.recordIncludesTrimmed(file.First)):
+	case o.partitionFirstChanged,
+		file != nil && (!f.allVisible(file.First, file.Last) || f.recordIncludesTrimmed(file.First)):
 		f.fileRangesDisabled = f.fileRangesDisabled || file != nil
 		x.serve(f)
 	case o.noRecords:

@@ -209,7 +209,10 @@ func (it *Iterator) loadAbortedRanges(seq wal.Sequence, then func(Outcome)) {
 		}
 		if it.readInFlight == r {
 			it.readInFlight = nil
-			then(Outcome{From: seq, Next: seq, Err: err, LoadedAbortedRanges: true, partitionFirstChanged: p.First != r.firstWhenStarted})
+			then(Outcome{
+				From: seq, Next: seq, Err: err, LoadedAbortedRanges: true,
+				partitionFirstChanged: p.First != r.firstWhenStarted,
+			})
 		}
 	})
 }

@@ -46,7 +46,8 @@ func (pc Parcel) Unpack(c *wal.Chunk, from wal.Sequence) (*wal.Chunk, error) {
 
 // CorruptionError returns the error for a parcel that is not where it should be.
 func (pc Parcel) CorruptionError() error {
-	return fmt.Errorf("record %d of topic %s is missing or lacks its messages: %w", pc.StoredAtSequence, pc.Topic, wal.ErrCorrupt)
+	return fmt.Errorf("record %d of topic %s is missing or lacks its messages: %w",
+		pc.StoredAtSequence, pc.Topic, wal.ErrCorrupt)
 }
 
 // nextDelayedParcel returns the first parcel of delayed messages that ends at or after seq. It ignores parcels that

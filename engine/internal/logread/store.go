@@ -125,7 +125,9 @@ func (s *Store) startRead(p *Partition, req wal.ReadRequest, opts Options, delay
 		includeDelayed: delayed}
 	r.req.Stream, r.req.Nested = p.Stream, p.HoldsParcels
 	if pc, ok := p.nextDelayedParcel(req.From); ok && delayed {
-		r.parcel, r.req = pc, wal.ReadRequest{Stream: s.TimerStoreStream, From: pc.StoredAtSequence, MaxBytes: 1, Nested: true, Done: req.Done}
+		r.parcel, r.req = pc, wal.ReadRequest{
+			Stream: s.TimerStoreStream, From: pc.StoredAtSequence, MaxBytes: 1, Nested: true, Done: req.Done,
+		}
 	}
 	if r.req.After != nil {
 		r.req.After.Retain()

@@ -148,8 +148,11 @@ type Request struct {
 func (s State) StatesAfterCommitSteps(m Request, elected bool) (steps [4]State) {
 	oldFirst := s.FirstToKeepAsLeader(elected)
 	first := max(oldFirst, m.FirstToKeep, m.LogStart, m.LostBefore)
-	plan := Plan{PreviousTrim: s.CommittedTrim, TargetTrim: max(s.CommittedTrim, first), LastUnconditionalTrim: s.unconditionalTrim(),
-		LogStart: max(s.LogStart, m.LogStart)}
+	plan := Plan{
+		PreviousTrim: s.CommittedTrim, TargetTrim: max(s.CommittedTrim, first),
+		LastUnconditionalTrim: s.unconditionalTrim(),
+		LogStart:              max(s.LogStart, m.LogStart),
+	}
 	needsReceipt := first > max(oldFirst, plan.LogStart)
 
 	s.PreparedTrim, s.LostBefore = 0, max(s.LostBefore, m.LostBefore)
