@@ -123,8 +123,8 @@ func (w *ageSweep) mayRun() bool {
 	rd, g := w.rd, w.rd.group
 	// After a change of leader, a message that seems to wait may be running on a member that has not resumed its lease
 	// yet. The sweep must not skip such a message.
-	return rd.cur.Recorded() && rd.loop.ledger.fatalErr == nil && !rd.part.quarantined && !rd.backingOff && !g.settingsUnconfirmed &&
-		!g.disconnectedMembers.mayResume(rd.loop.monotonicNow)
+	return rd.cur.Recorded() && rd.loop.ledger.fatalErr == nil && !rd.part.quarantined && !rd.backingOff &&
+		!g.settingsUnconfirmed && !g.disconnectedMembers.mayResume(rd.loop.monotonicNow)
 }
 
 func (w *ageSweep) mayAdvanceCursor() bool {
@@ -189,7 +189,9 @@ func (w *ageSweep) advancePastUnreached(seq ledger.Sequence, budget *int) bool {
 // seekRecord sets Loop.currentRecord to the record of seq, or returns the kind and the end of the gap that contains
 // seq. It returns Pending if the walk has to stop, because a disk read is needed, the budget is used up, or the message
 // is known to be too young.
-func (w *ageSweep) seekRecord(seq ledger.Sequence, young *unexpiredMessage, budget *int) (logread.SeekResult, wal.Sequence) {
+func (w *ageSweep) seekRecord(
+	seq ledger.Sequence, young *unexpiredMessage, budget *int,
+) (logread.SeekResult, wal.Sequence) {
 	if *budget <= 0 || (seq == young.seq && !w.tooOld(young.ageFromMs)) {
 		return logread.NeedsLoad, 0
 	}

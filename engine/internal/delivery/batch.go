@@ -48,11 +48,17 @@ type frameOffer struct {
 
 func newFrameOffer(con *consumer, rd *groupReader, p *waitingPull, seq ledger.Sequence, attempt uint16) frameOffer {
 	k := &con.credit
-	o := frameOffer{seq: seq, attempt: attempt, ledgerAndPullLimit: creditAmount{1, math.MaxUint64}, credit: creditAmount{k.availableMessages, k.availableBytes}}
+	o := frameOffer{
+		seq: seq, attempt: attempt,
+		ledgerAndPullLimit: creditAmount{1, math.MaxUint64},
+		credit:             creditAmount{k.availableMessages, k.availableBytes},
+	}
 	if seq == rd.cur.Next() {
 		o.ledgerAndPullLimit.count = uint32(min(rd.cur.FreshRoom(), protocol.MaxBatchCount))
 	} else if rd.group.opts.ByKey {
-		o.ledgerAndPullLimit.count = uint32(rd.cur.FreeRun(seq, int(min(k.availableMessages, rd.fairMessageQuota(), maxAdmittedPerCall))))
+		o.ledgerAndPullLimit.count = uint32(rd.cur.FreeRun(
+			seq, int(min(k.availableMessages, rd.fairMessageQuota(), maxAdmittedPerCall)),
+		))
 	}
 	if p != nil && p.maxMsgs > 0 {
 		o.ledgerAndPullLimit.count = min(o.ledgerAndPullLimit.count, p.maxMsgs-p.sentMsgs)

@@ -187,7 +187,8 @@ func (x *canceller) addRow(w *cancelWrite, row ledger.PackedKey) *port.Refusal {
 		if x.cancelMarks.Len()+w.newRowCount >= maxCancelRows {
 			return port.NewRefusal(protocol.CodeQuotaExceeded, fmt.Sprintf(
 				"this shard has cancelled messages in %d ranges of %d sequences, which is the limit: "+
-					"shorten the retention of their topics, or purge old messages", maxCancelRows, sequencesPerCancelRow))
+					"shorten the retention of their topics, or purge old messages",
+				maxCancelRows, sequencesPerCancelRow))
 		}
 		w.newRowCount++
 	}

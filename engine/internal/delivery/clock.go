@@ -25,8 +25,8 @@ type Clock struct {
 	Monotonic func() time.Duration
 	WallMs    func() uint64
 	// AgeReferenceFunc returns the time, in Unix milliseconds, that counts as "now" when the age of data is measured.
-	// Its parameter is how long the data is retained; see coord.Options.AgeReferenceMs. If the function is nil, ages are
-	// measured against WallMs.
+	// Its parameter is how long the data is retained; see coord.Options.AgeReferenceMs. If the function is nil,
+	// ages are measured against WallMs.
 	AgeReferenceFunc func(kept time.Duration) uint64
 	Logger           *slog.Logger
 	// FollowWallClockJumps keeps delayed messages due at their time of day when the wall clock jumps; see

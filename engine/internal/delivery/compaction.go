@@ -94,8 +94,8 @@ func (c Compaction) loadParcels(meta *metadata.State) {
 	}
 }
 
-// UseParcelTopic tells each loop's compactor which partition of the hidden topic compact.ParcelTopic holds its parcels. id is
-// the id of that topic.
+// UseParcelTopic tells each loop's compactor which partition of the hidden topic compact.ParcelTopic holds its parcels.
+// id is the id of that topic.
 func (c Compaction) UseParcelTopic(id uint16) {
 	t, _ := c.service.cfg.Topics.Topic(id)
 	for i := range t.Partitions {
@@ -112,7 +112,9 @@ func (c Compaction) Partitions(topic uint16) []*compact.Partition {
 	for i := range t.Partitions {
 		p := c.service.ensurePartition(topic, i)
 		if p.compactionState == nil {
-			p.compactionState = c.service.loops[p.journal].compactor.AddPartition(&t, i, &p.Partition, compactionGroupsView{p})
+			p.compactionState = c.service.loops[p.journal].compactor.AddPartition(
+				&t, i, &p.Partition, compactionGroupsView{p},
+			)
 		}
 		list[i] = p.compactionState
 	}
@@ -150,7 +152,8 @@ func (c Compaction) CheckNoDelayedMessages(t *metadata.Topic) error {
 			continue
 		}
 		deferred := func(rd *groupReader) bool { return rd.cur.Stats().Deferred > 0 }
-		if len(p.parcels) > 0 || p.delaySummary.countNotDue(p.firstSeqAfterPendingTrim(), c.service.loops[p.journal].wallMs) > 0 ||
+		if len(p.parcels) > 0 ||
+			p.delaySummary.countNotDue(p.firstSeqAfterPendingTrim(), c.service.loops[p.journal].wallMs) > 0 ||
 			slices.ContainsFunc(p.readers, deferred) {
 			return fmt.Errorf("topic %.64q has delayed messages in partition %d, so it cannot be compacted: "+
 				"wait until they are delivered and have expired, or purge the topic: %w", t.Name, i, protocol.CodeInvalidTopic)

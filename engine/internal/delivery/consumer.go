@@ -75,7 +75,8 @@ func (con *consumer) acceptsMessages() bool {
 // waiting message is larger than the whole credit window, it is the first reader that waits for credit. Otherwise it is
 // nil.
 func (con *consumer) nextReader() *groupReader {
-	if con.readyReaders.length == 0 && len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes > con.credit.windowBytes {
+	if con.readyReaders.length == 0 && len(con.creditWaiters) > 0 &&
+		con.creditWaiters[0].neededBytes > con.credit.windowBytes {
 		return con.creditWaiters[0]
 	}
 	return con.readyReaders.head
@@ -156,8 +157,9 @@ func (k *credit) charge(cost creditAmount) {
 func (k *credit) toCreditResult(grantedCount uint16, grantedBytes uint32) protocol.CreditResult {
 	return protocol.CreditResult{
 		GrantedCount: grantedCount, GrantedBytes: grantedBytes,
-		OutstandingCount: uint16(k.windowMessages - k.availableMessages), OutstandingBytes: uint32(k.windowBytes - k.availableBytes),
-		CreditEpoch: k.setRequestCount,
+		OutstandingCount: uint16(k.windowMessages - k.availableMessages),
+		OutstandingBytes: uint32(k.windowBytes - k.availableBytes),
+		CreditEpoch:      k.setRequestCount,
 	}
 }
 

@@ -114,7 +114,8 @@ func (s *Service) TimerStoreEnabled() bool {
 
 // tick tries again to drop removed messages from the cursors in dropRetryTimers, and discards unused indexes.
 func (t *delayScheduler) tick() {
-	for rd, ok := t.dropRetryTimers.popDue(t.clock.monotonicNow); ok; rd, ok = t.dropRetryTimers.popDue(t.clock.monotonicNow) {
+	for rd, ok := t.dropRetryTimers.popDue(t.clock.monotonicNow); ok; rd, ok =
+		t.dropRetryTimers.popDue(t.clock.monotonicNow) {
 		rd.hasDropRetryTimer = false
 		if t.groups.readerOf(rd.cur.Key()) == rd {
 			t.dropRemovedMessages(rd)

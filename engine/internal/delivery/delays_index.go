@@ -171,7 +171,9 @@ func (t *delayScheduler) indexOf(rd *groupReader, s *ledger.Span) *dueIndex {
 
 func (t *delayScheduler) newIndex(key indexRange, from ledger.Turn) *dueIndex {
 	xs, x := &t.indexes, &dueIndex{indexRange: key, fromKey: from, untilKey: ledger.LastTurn}
-	x.scan = &delayedScan{part: key.part, nextSeq: wal.Sequence(key.first), lastSeq: wal.Sequence(key.last), visit: x.add}
+	x.scan = &delayedScan{
+		part: key.part, nextSeq: wal.Sequence(key.first), lastSeq: wal.Sequence(key.last), visit: x.add,
+	}
 	x.scan.done = func(err error) {
 		waiting, at := x.readersAwaitingScan, x.scan.nextSeq
 		x.readersAwaitingScan = nil

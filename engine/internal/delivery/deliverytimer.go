@@ -31,7 +31,9 @@ type firstArrivalInTurn struct {
 // before the loops start.
 func (s *Service) MeasureDeliveryLatency(l *stat.Latency) {
 	for _, d := range s.loops {
-		d.deliveryLatencyMeter = deliveryLatencyMeter{now: s.cfg.Clock.Monotonic, commitToDeliveryTimes: &l.Shard(d.journal).Delivery}
+		d.deliveryLatencyMeter = deliveryLatencyMeter{
+			now: s.cfg.Clock.Monotonic, commitToDeliveryTimes: &l.Shard(d.journal).Delivery,
+		}
 		d.fetcher.OnDelivered = d.deliveryLatencyMeter.onSent
 	}
 }

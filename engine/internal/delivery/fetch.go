@@ -72,7 +72,8 @@ func (d *Loop) readablePartition(
 		// Without a quorum, this node cannot rule out that a newer leader has created the topic.
 		return nil, port.NewRefusal(protocol.CodeReadOnlyDegraded, st.FrozenReason)
 	case !ok:
-		return nil, port.NewRefusal(protocol.CodeUnknownTopic, "the topic was deleted or never existed; look it up again")
+		return nil, port.NewRefusal(protocol.CodeUnknownTopic,
+			"the topic was deleted or never existed; look it up again")
 	case unnamed && port.ConnPredatesIDReuse(t, client):
 		return nil, port.NewRefusal(protocol.CodeMutationFenced, port.ReusedTopicIDText)
 	}
@@ -93,7 +94,8 @@ func (d *Loop) readablePartition(
 	}
 	p := d.ensurePartition(t.ID, id)
 	if p.quarantined {
-		return nil, port.NewRefusal(d.service.cfg.Replica.quarantineCode(), unreadablePartitionText(p, p.firstSeqAfterPendingTrim(), wal.ErrCorrupt))
+		return nil, port.NewRefusal(d.service.cfg.Replica.quarantineCode(),
+			unreadablePartitionText(p, p.firstSeqAfterPendingTrim(), wal.ErrCorrupt))
 	}
 	if st.IsFollower && d.compactedAheadOfMetadata(p, t.Incarnation) {
 		return nil, port.NewRefusal(protocol.CodeCatchupRequired, compactedLeaderOnlyText)
@@ -109,7 +111,8 @@ func (d *Loop) servesReads() bool {
 		return true
 	}
 	_, readable := d.service.cfg.Replica.Role()
-	return readable && !st.IgnoresRounds && !st.MetadataQuarantined && !d.ledger.copyInProgress && d.ledger.fatalErr == nil
+	return readable && !st.IgnoresRounds && !st.MetadataQuarantined &&
+		!d.ledger.copyInProgress && d.ledger.fatalErr == nil
 }
 
 // tickAsFollower replaces tick while another node leads. It returns when the next turn is due, on the lease clock.

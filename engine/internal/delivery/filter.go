@@ -94,7 +94,8 @@ func (f *tagFilter) countConsecutive(p *partition, hit *logread.Hit, seq wal.Seq
 		if n >= min(limit, enough) || seq+wal.Sequence(n) <= rec.Last() || len(rest) == 0 {
 			return n
 		}
-		if rest = rest[wal.PeekRecord(rest, &rec):]; rec.DelayMs > 0 || !p.IsVisibleRecordAt(&rec, seq+wal.Sequence(n)) {
+		if rest = rest[wal.PeekRecord(rest, &rec):]; rec.DelayMs > 0 ||
+			!p.IsVisibleRecordAt(&rec, seq+wal.Sequence(n)) {
 			return n
 		}
 	}

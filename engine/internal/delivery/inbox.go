@@ -73,7 +73,10 @@ func (d *Loop) Submit(b *port.Batch) (lend bool) {
 // the caller should wake the loop, because a request or a consumer may be waiting for the round.
 func (d *Loop) CommitRound(r *wal.Round) (urgent bool) {
 	urgent = slices.ContainsFunc(r.Entries, func(e wal.Entry) bool { return e.Stream.Kind != wal.Messages })
-	if !d.inbox.PushQuietly(event{kind: evRound, round: r, committedAt: d.deliveryLatencyMeter.commitTimeIfMeasured(d.hasConsumersOrFetches.Load())}) {
+	if !d.inbox.PushQuietly(event{
+		kind: evRound, round: r,
+		committedAt: d.deliveryLatencyMeter.commitTimeIfMeasured(d.hasConsumersOrFetches.Load()),
+	}) {
 		r.Release()
 	}
 	// The flag is read again after the push. If the loop gets its first consumer or fetch after this read, the round is

@@ -34,13 +34,22 @@ func (j *pubOnceAndCancel) init(d *Loop) {
 		tables: &d.tableWriter, topics: d.topics, replies: &d.responder, replica: d.service.cfg.Replica,
 		findPartition: d.readablePartition,
 	}
-	j.publisher = oncePublisher{onceAndCancelBase: gate, dedupIDs: &j.dedupIDs, uncommittedIDsByTopic: make(map[uint16]int)}
+	j.publisher = oncePublisher{
+		onceAndCancelBase: gate, dedupIDs: &j.dedupIDs, uncommittedIDsByTopic: make(map[uint16]int),
+	}
 	j.canceller = canceller{
-		onceAndCancelBase: gate, dedupIDs: &j.dedupIDs, cancelMarks: &j.cancelMarks, parts: &d.parts, finder: d.messageFinder(),
+		onceAndCancelBase: gate, dedupIDs: &j.dedupIDs, cancelMarks: &j.cancelMarks,
+		parts: &d.parts, finder: d.messageFinder(),
 	}
 	j.expiredRowSweepers = [...]expiredRowSweeper{
-		{table: &j.dedupIDs.rowLockingTable, isExpired: j.dedupIDs.rowExpired, tables: &d.tableWriter, topics: d.topics},
-		{table: &j.cancelMarks.rowLockingTable, isExpired: j.cancelMarks.rowExpired, tables: &d.tableWriter, topics: d.topics},
+		{
+			table: &j.dedupIDs.rowLockingTable, isExpired: j.dedupIDs.rowExpired,
+			tables: &d.tableWriter, topics: d.topics,
+		},
+		{
+			table: &j.cancelMarks.rowLockingTable, isExpired: j.cancelMarks.rowExpired,
+			tables: &d.tableWriter, topics: d.topics,
+		},
 	}
 }
 
@@ -82,9 +91,9 @@ type onceAndCancelBase struct {
 }
 
 // resolvePartition returns the partition that a request names and its topic, or why the request cannot be served.
-func (g *onceAndCancelBase) resolvePartition(r *Request, f feature.Feature, topic uint32, incarnation uint64, id uint16) (
-	*partition, *port.Topic, *port.Refusal,
-) {
+func (g *onceAndCancelBase) resolvePartition(
+	r *Request, f feature.Feature, topic uint32, incarnation uint64, id uint16,
+) (*partition, *port.Topic, *port.Refusal) {
 	if refusal := g.tables.Unwritable(); refusal != nil && refusal.Code != protocol.CodeFeatureNotEnabled {
 		return nil, nil, refusal
 	}

@@ -174,7 +174,8 @@ func (l *ledgerLog) canWaitForPublishFlush() bool {
 func (l *ledgerLog) mayPropose() bool {
 	n := l.proposedRecords.Len()
 	return n < maxLedgerRecordsInFlight ||
-		(n == maxLedgerRecordsInFlight && l.lastRecordDeferrable && l.stateMachine.Pending() && !l.canWaitForPublishFlush())
+		(n == maxLedgerRecordsInFlight && l.lastRecordDeferrable &&
+			l.stateMachine.Pending() && !l.canWaitForPublishFlush())
 }
 
 // submit hands recordToPropose to the journal.
@@ -193,8 +194,8 @@ func (d *Loop) respondWithoutRecord(l *ledgerLog) {
 		l.proposedRecords.Back().responseCount += l.unproposedResponseCount
 	} else {
 		if l.unproposedResponseCount != l.pendingResponses.Len() {
-			invariant.Fail("delivery.responses_accounted_for", "journal", l.journal, "withdrawn", l.unproposedResponseCount,
-				"waiting", l.pendingResponses.Len())
+			invariant.Fail("delivery.responses_accounted_for", "journal", l.journal,
+				"withdrawn", l.unproposedResponseCount, "waiting", l.pendingResponses.Len())
 		}
 		d.respondToOldest(l, l.unproposedResponseCount, 0)
 	}
@@ -209,8 +210,10 @@ func (l *ledgerLog) maybePostpone(now time.Duration) bool {
 		until = min(until, l.ackDelay.earliestDeadline)
 	}
 	l.postponedUntil = 0
-	if now < until && l.stateMachine.Pending() && ((l.unproposedResponseCount == 0 && l.stateMachine.OnlyDelivers(maxUnrecordedDeliveryRanges)) ||
-		(l.unproposedResponseCount > 0 && l.unproposedResponseCount < maxDelayedAckRequests && l.canWaitForPublishFlush())) {
+	if now < until && l.stateMachine.Pending() &&
+		((l.unproposedResponseCount == 0 && l.stateMachine.OnlyDelivers(maxUnrecordedDeliveryRanges)) ||
+			(l.unproposedResponseCount > 0 && l.unproposedResponseCount < maxDelayedAckRequests &&
+				l.canWaitForPublishFlush())) {
 		l.postponedUntil = until
 	}
 	return l.postponedUntil != 0

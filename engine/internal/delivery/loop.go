@@ -148,8 +148,8 @@ func newLoop(s *Service, journal int) *Loop {
 	d.diskReads = newDiskReads(d)
 	d.delayedScanner = delayedScanner{parts: &d.parts, reads: d.diskReads}
 	d.tableWriter = tableWriter{
-		ledger: d.ledger, state: &s.state, topics: cfg.Topics, proposer: cfg.Journals, unflushed: &d.unflushed, runOnLoop: d.Do,
-		refusalCallback: d.tableWriter.onRefusal,
+		ledger: d.ledger, state: &s.state, topics: cfg.Topics, proposer: cfg.Journals,
+		unflushed: &d.unflushed, runOnLoop: d.Do, refusalCallback: d.tableWriter.onRefusal,
 	}
 	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
 	d.deadLetterWriter = deadLetterWriter{
@@ -158,26 +158,30 @@ func newLoop(s *Service, journal int) *Loop {
 		replies: &d.responder, pauseRequester: &d.pauseRequester, expander: &d.batchExpander, builder: &d.batchBuilder,
 		proposedLetters: make(map[deadLetterKey]*deadLetter), lastProposalID: uint64(journal),
 	}
-	d.orderingKeyReader = orderingKeyReader{clock: &d.turnTime, deliveryIDs: &d.deliveryIDIssuer, expander: &d.batchExpander}
+	d.orderingKeyReader = orderingKeyReader{
+		clock: &d.turnTime, deliveryIDs: &d.deliveryIDIssuer, expander: &d.batchExpander,
+	}
 	d.leaseSaver = leaseSaver{d}
 	limits := defaultDelayLimits
 	if cfg.UsesTestLimits {
 		limits = tinyDelayLimits
 	}
 	d.delayScheduler = delayScheduler{
-		limits: limits, clock: &d.turnTime, groups: s.groups, deliveryIDs: &d.deliveryIDIssuer, scans: &d.delayedScanner,
-		readerWakeups: &d.readerWakeups,
-		spansEnabled:  s.TimerStoreEnabled, resumeReader: (*groupReader).onSpanRead,
+		limits: limits, clock: &d.turnTime, groups: s.groups, deliveryIDs: &d.deliveryIDIssuer,
+		scans: &d.delayedScanner, readerWakeups: &d.readerWakeups,
+		spansEnabled: s.TimerStoreEnabled, resumeReader: (*groupReader).onSpanRead,
 		indexes: dueIndexes{keyBudget: max(limits.dueIndexKeyBudget/n, limits.dueIndexKeyBudget/4)},
 	}
 	d.ageSweeper = ageSweeper{clock: &d.turnTime, groups: s.groups, state: &s.state}
 	d.oldestDueSampler.loop = d
 	d.timerStore = timerStore{
 		journal: journal, maxParcelBytes: limits.maxParcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
-		journalOf: cfg.JournalOf, parts: &d.parts, partition: d.ensurePartition, tables: &d.tableWriter, reads: d.diskReads,
-		scans: &d.delayedScanner,
+		journalOf: cfg.JournalOf, parts: &d.parts, partition: d.ensurePartition, tables: &d.tableWriter,
+		reads: d.diskReads, scans: &d.delayedScanner,
 	}
-	d.nativeTxns = s.nativeTxns.AddJournal(txn.Journal{Ledger: &d.tableWriter, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pauseRequester})
+	d.nativeTxns = s.nativeTxns.AddJournal(txn.Journal{
+		Ledger: &d.tableWriter, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pauseRequester,
+	})
 	d.fetcher.Store, d.fetcher.ErrorToRefusal = d.diskReads, d.service.cfg.Replica.readRefusal
 	d.searches.Store = logread.NewStore(s.submitRead, d.Do)
 	d.piggyback.replies = &d.responder
@@ -363,11 +367,13 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 func (d *Loop) nextRealTimeDeadline() time.Duration {
 	_, pull := d.pullTimers.earliestDeadline()
 	pull = earlierDeadline(pull, earlierDeadline(d.compactor.NextTickAt(), d.piggyback.nextDeadline()))
-	pull = earlierDeadline(pull, earlierDeadline(d.suspectDrainTimers.nextDeadline(), d.ageSweeper.visitTimers.nextDeadline()))
+	pull = earlierDeadline(pull,
+		earlierDeadline(d.suspectDrainTimers.nextDeadline(), d.ageSweeper.visitTimers.nextDeadline()))
 	pull = earlierDeadline(pull, earlierDeadline(d.workQueueTimers.nextDeadline(), d.oldestDueSampler.nextDeadline()))
 	at := earlierDeadline(earlierDeadline(d.readerWakeups.nextDeadline(), d.creditReserveTimers.nextDeadline()),
 		earlierDeadline(d.fetcher.NextDueAt(), pull))
-	if at = earlierDeadline(at, earlierDeadline(d.delayScheduler.nextDeadline(), d.fileIdleTimers.nextDeadline())); at == 0 {
+	if at = earlierDeadline(at,
+		earlierDeadline(d.delayScheduler.nextDeadline(), d.fileIdleTimers.nextDeadline())); at == 0 {
 		return 0
 	}
 	return max(at-d.monotonicNow+d.leaseNow, d.leaseNow, 1)

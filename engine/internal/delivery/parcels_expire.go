@@ -87,7 +87,9 @@ func (ts *timerStore) collectGarbage() wal.Sequence {
 				if err != nil {
 					live = nil
 				}
-				suspectBefore := port.DisksOf(ts.tables.proposer).DamagedBeforeSequence(ts.journal, ts.timerTopicPartition.topic)
+				suspectBefore := port.DisksOf(ts.tables.proposer).DamagedBeforeSequence(
+					ts.journal, ts.timerTopicPartition.topic,
+				)
 				ts.moveParcels(parcelsToMove(live, ts.timerTopicPartition.Last, suspectBefore))
 			})
 		})

@@ -195,7 +195,8 @@ func (d *Loop) reportUnreadable(rd *groupReader, from wal.Sequence, err error) {
 			slog.Uint64("sequence", uint64(from)), slog.Any("err", err))
 	}
 	rd.setReadFault(unreadablePartitionText(rd.part, from, err))
-	if rd.owner != nil && !rd.faultReported && rd.owner.sub.PushesWithoutPull { // a streaming consumer is notified once per fault
+	// a streaming consumer is notified once per fault
+	if rd.owner != nil && !rd.faultReported && rd.owner.sub.PushesWithoutPull {
 		rd.faultReported = true
 		d.pushErr(rd.owner, protocol.CodeInternal, rd.readFaultText)
 	}

@@ -113,7 +113,8 @@ func (s *Service) FinishRecovery() {
 		l := d.ledger
 		for _, cur := range slices.Clone(l.stateMachine.Cursors()) {
 			if s.groups.readerOf(cur.Key()) == nil {
-				l.stateMachine.Forget(cur) // the cursor's group or member was deleted, but the ledger had not recorded that yet
+				// the cursor's group or member was deleted, but the ledger had not recorded that yet
+				l.stateMachine.Forget(cur)
 			}
 		}
 		l.stateMachine.Hosted = s.groups.isHostedMember

@@ -59,7 +59,9 @@ func (f *referral) isActiveFor(rd *groupReader) bool {
 
 // sendByReference tries to deliver messages from seq on with MSG_REF, which leases messages that the consumer has
 // fetched from a follower. If the result referred is false, the caller has to send the message itself.
-func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *waitingPull, seq ledger.Sequence) (sent creditAmount, why stopReason, referred bool) {
+func (d *Loop) sendByReference(
+	con *consumer, rd *groupReader, p *waitingPull, seq ledger.Sequence,
+) (sent creditAmount, why stopReason, referred bool) {
 	if seq != rd.cur.Next() || (!rd.referral.isActiveFor(rd) && !d.beginReferral(con, rd, seq)) {
 		return creditAmount{}, stopNone, false
 	}
@@ -88,8 +90,10 @@ func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *waitingPull, s
 // next new message, seq, is only on disk. It reports whether it did.
 func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence) bool {
 	g, f := rd.group, rd.referral
-	if !d.referralsEnabled() || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.firstSeqAfterPendingTrim() ||
-		!d.mayReferToFollower(con, g) || g.workQueue != nil || d.service.state.FrozenReason != "" || (f != nil && d.monotonicNow < f.cooldownUntil) ||
+	if !d.referralsEnabled() || rd.part.InTail(wal.Sequence(seq)) ||
+		wal.Sequence(seq) < rd.part.firstSeqAfterPendingTrim() ||
+		!d.mayReferToFollower(con, g) || g.workQueue != nil || d.service.state.FrozenReason != "" ||
+		(f != nil && d.monotonicNow < f.cooldownUntil) ||
 		!d.loadMeter.otherTrafficReaches(d.monotonicNow, con, d.service.cfg.Replica.OffloadBytes) ||
 		rd.part.MayHaveGapFrom(wal.Sequence(seq)) {
 		return false

@@ -256,7 +256,8 @@ func (d *Loop) onCredit(r *Request) {
 	con.lastCreditAt = d.monotonicNow
 	con.wakeCreditWaiters()
 	// A SET always queues the consumer, because a new window changes which messages are oversize.
-	if con.readyReaders.length > 0 || con.workQueue != nil || con.suspectScheduler.hasReadySuspects.Load() || m.Mode == protocol.CreditSet {
+	if con.readyReaders.length > 0 || con.workQueue != nil ||
+		con.suspectScheduler.hasReadySuspects.Load() || m.Mode == protocol.CreditSet {
 		d.enqueueConsumer(con)
 	}
 }

@@ -93,8 +93,12 @@ func (s *Service) findNewAckFloors(rs *groupReset) {
 			floor = min(max(wal.Sequence(max(rs.request.Value, 1)-1), lowest), p.StableEnd())
 		case protocol.ResetTime:
 			rs.pendingReadCount++
-			req := wal.ReadRequest{MaxBytes: 1, ByTime: true, TimeMs: rs.request.Value, Done: s.cfg.Host.QueueFinishedRead}
-			s.loops[p.journal].diskReads.Read(&p.Partition, req, func(o logread.Outcome) { s.onResetTimeLookup(rs, i, o) })
+			req := wal.ReadRequest{
+				MaxBytes: 1, ByTime: true, TimeMs: rs.request.Value, Done: s.cfg.Host.QueueFinishedRead,
+			}
+			s.loops[p.journal].diskReads.Read(&p.Partition, req, func(o logread.Outcome) {
+				s.onResetTimeLookup(rs, i, o)
+			})
 			// Also look up the time in the tail, in case the segments have no message that late. This is done now
 			// because the rounds may have left the tail by the time the read returns.
 			floor = p.FirstInTailSince(rs.request.Value) - 1

@@ -122,7 +122,8 @@ func (rd *groupReader) holdDuringHandover() bool {
 
 // resumeLease serves an ACK with the flag RESUME.
 func (rd *groupReader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdict {
-	if _, absent := rd.group.disconnectedMembers.leasesByMember.Load(con.sub.Member); !absent || !rd.authorizeConsumer(con) {
+	if _, absent := rd.group.disconnectedMembers.leasesByMember.Load(con.sub.Member); !absent ||
+		!rd.authorizeConsumer(con) {
 		return ledger.UnknownDelivery
 	}
 	seq, id := ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID)

@@ -47,7 +47,8 @@ func (k leaseSaver) savedLeasesOf(rd *groupReader) ledger.SavedLeases {
 func (k leaseSaver) saveAll(done func(error)) {
 	d, saved := k.loop, 0
 	for _, cur := range d.ledger.stateMachine.Cursors() {
-		if rd := d.service.groups.readerOf(cur.Key()); rd != nil && k.canSaveLeasesOf(rd) && d.service.state.servesConsumers() {
+		if rd := d.service.groups.readerOf(cur.Key()); rd != nil && k.canSaveLeasesOf(rd) &&
+			d.service.state.servesConsumers() {
 			saved += k.savedLeasesOf(rd).SaveAll()
 		}
 	}

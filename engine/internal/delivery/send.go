@@ -108,8 +108,8 @@ func (d *Loop) serveConsumer(con *consumer) int {
 			con.congested = true
 		case stopTurnEnded, stopOtherLoop:
 			d.enqueueConsumer(con)
-		case stopNone, stopNothingToSend, stopAwaitsDiskRead, stopNoCredit, stopTooLittleByteCredit, stopPullLimit, stopSuspectNeedsIdle,
-			stopQueueLimit:
+		case stopNone, stopNothingToSend, stopAwaitsDiskRead,
+			stopNoCredit, stopTooLittleByteCredit, stopPullLimit, stopSuspectNeedsIdle, stopQueueLimit:
 		}
 		break
 	}
@@ -365,9 +365,9 @@ func (d *Loop) sendFromPartition(con *consumer, rd *groupReader, p *waitingPull,
 
 // trySendByReferenceOrFile tries to deliver message seq without reading its record into memory. Either the consumer
 // fetches it from a follower, or it is sent straight from its file.
-func (d *Loop) trySendByReferenceOrFile(con *consumer, rd *groupReader, p *waitingPull, seq ledger.Sequence, attempt uint16) (
-	sent creditAmount, why stopReason, handled bool,
-) {
+func (d *Loop) trySendByReferenceOrFile(
+	con *consumer, rd *groupReader, p *waitingPull, seq ledger.Sequence, attempt uint16,
+) (sent creditAmount, why stopReason, handled bool) {
 	// Let the consumer fetch the message from a follower, unless it is cancelled. A cancelled message is read and
 	// skipped as usual.
 	if con.sub.AcceptsReferrals && rd.cancelStateOf(seq) == notCancelled {
@@ -400,7 +400,10 @@ func (con *consumer) chargeSent(rd *groupReader, p *waitingPull, sent creditAmou
 // delay. It reports false if the cursor can hold no more delayed messages, which stops the partition for now.
 func (d *Loop) deferMessage(rd *groupReader, seq ledger.Sequence, left time.Duration) bool {
 	if rd.cur.MayDefer(seq) {
-		rd.cur.Defer(seq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), d.delayScheduler.correctWallClockRounding(left), d.leaseNow, d.wallMs)
+		rd.cur.Defer(
+			seq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)),
+			d.delayScheduler.correctWallClockRounding(left), d.leaseNow, d.wallMs,
+		)
 		return true
 	}
 	d.warnTooManyDelayed(rd)
@@ -455,11 +458,15 @@ func (d *Loop) remainingDelay(rd *groupReader, seq ledger.Sequence) time.Duratio
 
 // sendNextFrame sends one frame that begins with message seq, whose record is d.currentRecord. The parameter most
 // limits the number of messages in the frame. If no frame can be sent, it returns the reason.
-func (d *Loop) sendNextFrame(con *consumer, rd *groupReader, p *waitingPull, seq ledger.Sequence, attempt uint16, most uint32) (creditAmount, stopReason) {
+func (d *Loop) sendNextFrame(
+	con *consumer, rd *groupReader, p *waitingPull, seq ledger.Sequence, attempt uint16, most uint32,
+) (creditAmount, stopReason) {
 	var o frameOffer
 	if con.sub.AcceptsBatches {
 		o = newFrameOffer(con, rd, p, seq, attempt)
-		o.ledgerAndPullLimit.count = min(o.ledgerAndPullLimit.count, most, rd.group.countWithoutAgeCheck(&d.currentRecord.Record, seq))
+		o.ledgerAndPullLimit.count = min(
+			o.ledgerAndPullLimit.count, most, rd.group.countWithoutAgeCheck(&d.currentRecord.Record, seq),
+		)
 		if rd.group.filter != nil {
 			d.limitToMatchingTags(rd, &o)
 		}
@@ -473,7 +480,9 @@ func (d *Loop) sendNextFrame(con *consumer, rd *groupReader, p *waitingPull, seq
 			return creditAmount{}, stopTooLittleByteCredit
 		}
 	}
-	if err := d.batchExpander.ReadMessage(&rd.part.Partition, &d.currentRecord.Record, wal.Sequence(seq), &d.decodedMessage); err != nil {
+	if err := d.batchExpander.ReadMessage(
+		&rd.part.Partition, &d.currentRecord.Record, wal.Sequence(seq), &d.decodedMessage,
+	); err != nil {
 		d.reportUnreadable(rd, wal.Sequence(seq), err)
 		return creditAmount{}, stopAwaitsDiskRead
 	}
@@ -586,7 +595,8 @@ func (rd *groupReader) oversizeMessage() (ledger.Sequence, bool) {
 // does so once for each message and credit window.
 func (d *Loop) pushOversizeError(con *consumer, rd *groupReader) {
 	seq, ok := rd.oversizeMessage()
-	if !ok || !con.sub.PushesWithoutPull || (rd.oversizeSeq == wal.Sequence(seq) && rd.creditSetCountAtOversize == con.credit.setRequestCount) {
+	if !ok || !con.sub.PushesWithoutPull ||
+		(rd.oversizeSeq == wal.Sequence(seq) && rd.creditSetCountAtOversize == con.credit.setRequestCount) {
 		return
 	}
 	rd.oversizeSeq, rd.creditSetCountAtOversize = wal.Sequence(seq), con.credit.setRequestCount

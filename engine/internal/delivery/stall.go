@@ -43,7 +43,9 @@ type blockingJobWatch struct {
 func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
 	w, later := &rd.stallWatch, rd.loop.leaseNow+stallThreshold
 	if finished := cs.Run.Acked + cs.Run.Skipped; finished != w.finishedMessages {
-		*w = stallWatch{finishedMessages: finished, countsAsProgressingUntil: later, blockingFailedJob: w.blockingFailedJob}
+		*w = stallWatch{
+			finishedMessages: finished, countsAsProgressingUntil: later, blockingFailedJob: w.blockingFailedJob,
+		}
 	}
 	if seq := ledger.Inspect(rd.cur).FailedKeyHead(); seq != w.blockingFailedJob.seq {
 		w.blockingFailedJob = blockingJobWatch{seq, rd.loop.leaseNow + stuckKeyThreshold}
@@ -117,7 +119,8 @@ func (s *Service) groupStallReason(g *groupDelivery) stat.StallReason {
 
 // canTakeMore reports whether the consumer asks for messages and has credit for the next one.
 func (con *consumer) canTakeMore() bool {
-	return con.acceptsMessages() && con.credit.availableMessages > 0 && con.credit.availableBytes > 0 && len(con.creditWaiters) == 0
+	return con.acceptsMessages() && con.credit.availableMessages > 0 && con.credit.availableBytes > 0 &&
+		len(con.creditWaiters) == 0
 }
 
 func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {

@@ -23,7 +23,10 @@ func (s *Service) RaiseLogStart(topic, partition uint16, to StartPositions) {
 	if p == nil {
 		return
 	}
-	p.RemovedBefore, p.ReportedLogStart, p.LostBefore = max(p.RemovedBefore, to.RemovedBefore), max(p.ReportedLogStart, to.ReportedStart), max(p.LostBefore, to.LostBefore)
+	p.RemovedBefore, p.ReportedLogStart, p.LostBefore =
+		max(p.RemovedBefore, to.RemovedBefore),
+		max(p.ReportedLogStart, to.ReportedStart),
+		max(p.LostBefore, to.LostBefore)
 	if p.compactionState != nil {
 		p.compactionState.DropParcelsBeforeLogStart()
 	}

@@ -199,7 +199,8 @@ func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	if rd.group.ownersByEpoch[rd.ownershipEpoch] == con {
 		delete(rd.group.ownersByEpoch, rd.ownershipEpoch)
 	}
-	rd.owner, rd.beingRevoked, rd.oversizeSeq, rd.faultReported, rd.latencySample = nil, false, 0, false, latencySample{}
+	rd.owner, rd.beingRevoked, rd.oversizeSeq, rd.faultReported, rd.latencySample =
+		nil, false, 0, false, latencySample{}
 	rd.releaseColdReads()
 }
 

@@ -101,7 +101,8 @@ func (s *suspectScheduler) claimSuspect(d *Loop, con *consumer, others bool) (*g
 	}
 	rd, turn := s.readersWithSuspects[0], &con.suspectPeriod
 	able := con.isIdle() || (rd.suspectIsOversize.Load() && con.mayExceedByteWindow())
-	coolingDown := (con.lastMessageWasSuspect || d.monotonicNow < turn.cooldownUntil) && !(able && d.monotonicNow < turn.takesSuspectsUntil)
+	coolingDown := (con.lastMessageWasSuspect || d.monotonicNow < turn.cooldownUntil) &&
+		!(able && d.monotonicNow < turn.takesSuspectsUntil)
 	switch {
 	case others && coolingDown && !mutant.Is("suspects-first"):
 		return nil, stopNone
@@ -303,7 +304,8 @@ func (con *consumer) nonSuspectsReady() bool {
 	if con.workQueue != nil {
 		return con.workQueue.stopWaitingAndCheckReady(con)
 	}
-	return con.readyReaders.length > 0 || (len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.windowBytes)
+	return con.readyReaders.length > 0 ||
+		(len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.windowBytes)
 }
 
 // sendSuspects sends the consumer a suspect if it is time for one. It returns stopNone if other messages may follow,
@@ -318,7 +320,8 @@ func (d *Loop) sendSuspects(con *consumer, p *waitingPull, budget *int) stopReas
 			return why
 		}
 		switch why = d.sendSuspect(con, rd, p, budget); {
-		case why == stopTooLittleByteCredit && con.workQueue == nil && uint64(d.decodedMessage.Size) > con.credit.windowBytes:
+		case why == stopTooLittleByteCredit && con.workQueue == nil &&
+			uint64(d.decodedMessage.Size) > con.credit.windowBytes:
 			// The suspect is larger than the whole credit window, so it is not offered again until the window grows.
 			con.suspectScheduler.setSuspectReady(rd, false)
 			con.removeFromQueues(rd)
@@ -350,7 +353,8 @@ func (d *Loop) sendSuspect(con *consumer, rd *groupReader, p *waitingPull, budge
 	} else {
 		con.suspectScheduler.releaseSuspectClaim()
 	}
-	con.suspectScheduler.setSuspectReady(rd, why != stopNothingToSend && why != stopAwaitsDiskRead && rd.hasDueSuspect())
+	con.suspectScheduler.setSuspectReady(rd,
+		why != stopNothingToSend && why != stopAwaitsDiskRead && rd.hasDueSuspect())
 	return why
 }
 

@@ -108,14 +108,17 @@ func (t *trace) onMessageRead(err error) {
 	if !t.resolvePartition() {
 		return
 	}
-	t.cancelled = t.service.loops[t.part.journal].pubOnceAndCancel.cancelMarks.stateOf(t.part, ledger.Sequence(t.Sequence)) == cancelCommitted
+	t.cancelled = t.service.loops[t.part.journal].pubOnceAndCancel.cancelMarks.stateOf(
+		t.part, ledger.Sequence(t.Sequence),
+	) == cancelCommitted
 	for _, rd := range t.part.readers {
 		g := t.service.cfg.Host.Meta().Group(rd.group.id)
 		if g != nil && (g.Name == string(t.Group) || (len(t.Group) == 0 && !rd.group.temporary)) {
 			t.rows = append(t.rows, t.buildRow(rd, g))
 		}
 	}
-	if len(t.rows) == 0 && len(t.Group) > 0 && t.service.cfg.Host.Meta().GroupByName(string(t.Group), t.part.topic) == nil {
+	if len(t.rows) == 0 && len(t.Group) > 0 &&
+		t.service.cfg.Host.Meta().GroupByName(string(t.Group), t.part.topic) == nil {
 		t.refuse(protocol.CodeUnknownGroup, "the topic has no such group")
 		return
 	}

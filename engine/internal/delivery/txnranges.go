@@ -48,7 +48,9 @@ func (x txnPartitions) ApplyRanges(rows *txnrange.Partition) {
 
 func (x txnPartitions) Extent(id kafkatxn.Partition) txnrange.Extent {
 	if p := x.loop.parts.get(id.Topic, id.Partition); p != nil {
-		return txnrange.Extent{Start: p.TrimmedBefore, Last: p.Last, Quarantined: p.quarantined, MissingFromMetadata: p.keptAsOrphan}
+		return txnrange.Extent{
+			Start: p.TrimmedBefore, Last: p.Last, Quarantined: p.quarantined, MissingFromMetadata: p.keptAsOrphan,
+		}
 	}
 	return txnrange.Extent{}
 }

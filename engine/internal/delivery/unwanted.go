@@ -21,8 +21,8 @@ func isDelayedOrRedriven(rec *wal.Record) bool {
 }
 
 // redrivenForOther reports whether a message was redriven for a group other than g. The parameter only is the name of
-// the group that the message was redriven for, as logread.RedriveTargetGroup returns it, or empty if the message is for all
-// groups.
+// the group that the message was redriven for, as logread.RedriveTargetGroup returns it, or empty if the message is
+// for all groups.
 func (g *groupDelivery) redrivenForOther(only []byte) bool {
 	return len(only) > 0 && string(only) != g.name && !mutant.Is("redrive-reaches-all")
 }
@@ -135,7 +135,8 @@ func (rd *groupReader) abandonRetryReview(seq wal.Sequence) bool {
 // the feature level allows redriving a message for a single group, the client must also have promised to leave redriven
 // messages to the leader.
 func (d *Loop) mayReferToFollower(con *consumer, g *groupDelivery) bool {
-	return !g.needsRecordsInMemory() && (con.sub.ReferralsSkipRedriven || d.topics.FeatureLevel() < feature.RedriveToGroup.Level)
+	return !g.needsRecordsInMemory() &&
+		(con.sub.ReferralsSkipRedriven || d.topics.FeatureLevel() < feature.RedriveToGroup.Level)
 }
 
 // skipRedrivenOnArrival handles a newly committed record that was redriven for one group. Every other group whose

@@ -74,7 +74,8 @@ func (p *workQueue) removeWaiter(con *consumer) {
 // nextReadyJournal returns the next journal in the member's rotation that has a ready reader.
 func (p *workQueue) nextReadyJournal(con *consumer) (journal int, ok bool) {
 	for i := range p.readyByJournal {
-		if journal = (con.waitEntry.firstJournalToCheck + i) % len(p.readyByJournal); p.readyByJournal[journal].length > 0 {
+		if journal = (con.waitEntry.firstJournalToCheck + i) %
+			len(p.readyByJournal); p.readyByJournal[journal].length > 0 {
 			return journal, true
 		}
 	}

@@ -39,7 +39,9 @@ func (j *journalPort) ProposeMessage(topic, partition uint16, id uint64, key, he
 }
 
 func (j *journalPort) ProposeRecord(topic, partition uint16, id uint64, rec *wal.Record) error {
-	return j.set[j.shardOfPartition(topic, partition)].queueProposedMessage(partitionStream(topic, partition), id, nil, rec)
+	return j.set[j.shardOfPartition(topic, partition)].queueProposedMessage(
+		partitionStream(topic, partition), id, nil, rec,
+	)
 }
 
 func (j *journalPort) ProposeWrite(journal int, w *port.Write) bool {

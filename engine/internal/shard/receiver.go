@@ -291,7 +291,8 @@ func (f *catchupReceiver) fail(err error) {
 
 func (f *catchupReceiver) advanceTransfer() {
 	s := f.repl.shard
-	if r := f.refill; r != nil && !f.awaitsStore && f.pendingStoreRequests == 0 && s.journal.Err() == nil && r.advanceCopying() {
+	if r := f.refill; r != nil && !f.awaitsStore && f.pendingStoreRequests == 0 &&
+		s.journal.Err() == nil && r.advanceCopying() {
 		f.payloadOffset, f.refill = 0, nil
 		r.done()
 	}

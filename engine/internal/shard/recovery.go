@@ -134,7 +134,9 @@ func (s *Shard) RaiseNextSequence(topic, partition uint16, first wal.Sequence, k
 // the rounds in rec.Pending. floor is the persisted position for replica.Log.SetFloor. The parameter unfinished is true
 // if a catch-up was interrupted; the log then accepts no rounds until it is resumed. The parameter history limits the
 // bytes of committed rounds that stay in memory for lagging followers.
-func (s *Shard) JoinCluster(c *port.Cluster, rec *wal.Recovery, floor replica.Point, unfinished bool, history int64) error {
+func (s *Shard) JoinCluster(
+	c *port.Cluster, rec *wal.Recovery, floor replica.Point, unfinished bool, history int64,
+) error {
 	points := make([]replica.Point, len(rec.Pending))
 	for i, r := range rec.Pending {
 		p, _ := r.Log()

@@ -170,7 +170,8 @@ type Shard struct {
 func New(id int, cfg *Config) *Shard {
 	s := &Shard{
 		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
-		done: make(chan struct{}), deviceJournalBytes: new(atomic.Int64), dedup: producer.NewDedup(producer.MaxDedupBytes),
+		done: make(chan struct{}), deviceJournalBytes: new(atomic.Int64),
+		dedup:         producer.NewDedup(producer.MaxDedupBytes),
 		gatheringHold: newRoundHold(), publishTimer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
 		queueUsage: new(queueUsage),
 	}

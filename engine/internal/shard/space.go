@@ -77,7 +77,8 @@ func (s *Shard) fitsInReserve(w *port.Write) bool {
 	for i := range w.Messages {
 		size += int64(len(w.Messages[i].Record.Value))
 	}
-	return s.freeDiskBytes() >= size-s.cfg.DiskReserveBytes/2 && s.store.pendingWritebackBytes.Load() <= s.cfg.MaxWritebackLagBytes
+	return s.freeDiskBytes() >= size-s.cfg.DiskReserveBytes/2 &&
+		s.store.pendingWritebackBytes.Load() <= s.cfg.MaxWritebackLagBytes
 }
 
 // FreeSpace implements port.Disks. While a majority's disks are full, this node cannot see how much of the peers'
@@ -87,7 +88,11 @@ func (j *journalPort) FreeSpace(journal int) port.DiskSpace {
 	s := j.set[journal]
 	room, half := min(s.lastFreeDiskBytes(), port.AssumedFreeBytes), s.cfg.DiskReserveBytes/2
 	if s.repl != nil && s.repl.quorumDiskFullRefusal.Load() != nil {
-		return port.DiskSpace{BytesForMessages: min(room, -1), BytesForReclaiming: min(room+half, half/int64(len(j.set))), PeersFull: true}
+		return port.DiskSpace{
+			BytesForMessages:   min(room, -1),
+			BytesForReclaiming: min(room+half, half/int64(len(j.set))),
+			PeersFull:          true,
+		}
 	}
 	return port.DiskSpace{BytesForMessages: room, BytesForReclaiming: room + half}
 }

@@ -9,14 +9,16 @@ import (
 
 // shardStats are counters that other goroutines read.
 type shardStats struct {
-	CommittedRounds, CommittedRecords, RoundBytes, HeldRounds, DuplicatePublishes, RefusedPublishes, EvictedWindows atomic.Uint64
+	CommittedRounds, CommittedRecords, RoundBytes, HeldRounds,
+	DuplicatePublishes, RefusedPublishes, EvictedWindows atomic.Uint64
 }
 
 // Stats returns the shard's statistics. It leaves MemoryBytes and Searches for the caller to fill in.
 func (s *Shard) Stats() port.ShardStats {
 	c, l := &s.stats, s.store
 	st := port.ShardStats{
-		Rounds: c.CommittedRounds.Load(), Records: c.CommittedRecords.Load(), RoundBytes: c.RoundBytes.Load(), HeldRounds: c.HeldRounds.Load(),
+		Rounds: c.CommittedRounds.Load(), Records: c.CommittedRecords.Load(),
+		RoundBytes: c.RoundBytes.Load(), HeldRounds: c.HeldRounds.Load(),
 		Duplicates: c.DuplicatePublishes.Load(), Refused: c.RefusedPublishes.Load(), Evicted: c.EvictedWindows.Load(),
 		QueuedBytes: s.queueUsage.totalBytes.Load(), PendingBytes: l.pendingWritebackBytes.Load(),
 		FreeBytes:  l.freeBytes.Load(),

@@ -123,7 +123,9 @@ func (l *storeLoop) addRound(r *wal.Round) {
 
 func (l *storeLoop) saveSnapshot(kind wal.SnapshotKind, position uint64, data []byte) {
 	epoch := wal.Epoch(l.cfg.SnapshotEpoch.Load())
-	l.inbox.Push(storeMessage{kind: storeSaveSnapshot, snapshotKind: kind, position: position, epoch: epoch, data: data})
+	l.inbox.Push(storeMessage{
+		kind: storeSaveSnapshot, snapshotKind: kind, position: position, epoch: epoch, data: data,
+	})
 }
 
 // requestSweep asks for a sweep. Repeating the call before that sweep begins does nothing.

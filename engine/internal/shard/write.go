@@ -64,7 +64,8 @@ func (s *Shard) appendAtomicWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 		}
 	case full != nil:
 		return full, false
-	case s.store.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes, s.repl != nil && s.repl.mustThrottlePublishes():
+	case s.store.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes,
+		s.repl != nil && s.repl.mustThrottlePublishes():
 		return nil, true
 	}
 	_, before := s.journal.Gathered()

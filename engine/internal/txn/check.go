@@ -79,7 +79,8 @@ func (t *Manager) runTimers(now time.Duration) {
 		switch _, live := t.topicIfExists(&tx.producerScope); {
 		case !live:
 			t.queueDecision(tx, rolledBack)
-		case now >= tx.timeoutAt || (tx.checksTowardLimit >= tx.checkSchedule.MaxChecks && !tx.lastCheck.inProgress(now)):
+		case now >= tx.timeoutAt ||
+			(tx.checksTowardLimit >= tx.checkSchedule.MaxChecks && !tx.lastCheck.inProgress(now)):
 			tx.scheduleIn(&t.deadLetterQueue, now)
 		default:
 			tx.scheduleIn(&t.timers, min(now+t.sendCheck(tx), tx.timeoutAt))

@@ -67,7 +67,8 @@ type deadLetterState struct {
 func (t *Manager) AdvanceDeadLettering(now time.Duration) time.Duration {
 	l := &t.deadLetters
 	switch {
-	case l.stepInFlight || (l.nextStep == stepWriteManifest && len(t.deadLetterQueue) == 0) || t.Ledger.Unwritable() != nil:
+	case l.stepInFlight || (l.nextStep == stepWriteManifest && len(t.deadLetterQueue) == 0) ||
+		t.Ledger.Unwritable() != nil:
 		return 0
 	case now < l.retryAt:
 		return l.retryAt

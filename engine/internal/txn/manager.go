@@ -23,10 +23,11 @@ const (
 type transactionState uint8
 
 const (
-	preparing          transactionState = iota // its row is queued or being written
-	pending                                    // its row is stored, and it waits for a decision
-	ending                                     // its outcome is queued or being written; no other decision is taken meanwhile
-	awaitingDeadLetter                         // the decision to dead-letter it is stored, and is final
+	preparing transactionState = iota // its row is queued or being written
+	pending                           // its row is stored, and it waits for a decision
+	// its outcome is queued or being written; no other decision is taken meanwhile
+	ending
+	awaitingDeadLetter // the decision to dead-letter it is stored, and is final
 )
 
 // transaction is the in-memory state of a transaction that has not ended.

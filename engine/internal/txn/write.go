@@ -82,7 +82,8 @@ func (t *Manager) addToWrite(w *sharedWrite, tx *transaction) {
 	// The record has no producer id, so it does not disturb the partition's deduplication windows.
 	record := wal.Record{Flags: wal.FlagBatch, DelayMs: tx.delayMs, Value: tx.batch()}
 	w.Messages = append(w.Messages, port.WriteMessage{
-		Topic: tx.topic, Partition: tx.partition, Incarnation: tx.incarnation, Record: record, SequenceOffset: sequenceAt,
+		Topic: tx.topic, Partition: tx.partition, Incarnation: tx.incarnation,
+		Record: record, SequenceOffset: sequenceAt,
 	})
 }
 

@@ -285,8 +285,9 @@ func (j *journalRanges) checkCapacity(topic uint16, held int) *port.Refusal {
 			j.index.rangesByTopic[topic] < j.maxRanges/smallTopicDivisor:
 		return nil
 	case j.topics.FeatureLevel() < feature.AbortedRanges.Level:
-		return port.NewRefusal(protocol.CodeTxLimit, fmt.Sprintf("the shard has %d open or aborted transaction ranges, "+
-			"which is the limit: run \"mortarmq cluster finalize\", or purge the topics with aborted transactions",
+		return port.NewRefusal(protocol.CodeTxLimit, fmt.Sprintf(
+			"the shard has %d open or aborted transaction ranges, "+
+				"which is the limit: run \"mortarmq cluster finalize\", or purge the topics with aborted transactions",
 			j.maxRanges))
 	case j.index.abortedCount > j.pageWriter.limits.maxLedgerRanges:
 		return port.NewRefusal(protocol.CodeBackpressure, "aborted transactions are being moved to disk: retry")

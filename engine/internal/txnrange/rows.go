@@ -118,7 +118,9 @@ func (r *rangeRow) asRange() kafkatxn.Range {
 func (r rangeRow) addOpening(w *port.Write) {
 	r.last = unboundedSequence
 	w.Changes.Put(rangeTable, r.key(), r.value())
-	w.GateChanges = append(w.GateChanges, port.GateChange{Gate: r.gate(), Opens: true, SequenceOffset: w.Changes.Len() - firstSeqBytesFromEnd})
+	w.GateChanges = append(w.GateChanges, port.GateChange{
+		Gate: r.gate(), Opens: true, SequenceOffset: w.Changes.Len() - firstSeqBytesFromEnd,
+	})
 }
 
 // addClosing adds the commit or abort of r to w. A commit deletes the row. For an abort, the shard sets the
