@@ -104,12 +104,14 @@ func (s *ackStream) bufferAck(m *Message, count int, held uint64, merge bool) {
 	acks := m.assignedPartition.bufferedAcks
 	if len(acks) == 0 {
 		s.partitionsWithAcks = append(s.partitionsWithAcks, m.assignedPartition)
-	} else if last := &acks[len(acks)-1]; merge && last.isContinuedBy(m) && last.deliveryCount()+count <= maxMergedAcks {
+	} else if last := &acks[len(acks)-1]; merge && last.isContinuedBy(m) &&
+		last.deliveryCount()+count <= maxMergedAcks {
 		last.mergedCount, last.leaseAgeTicks = last.mergedCount+uint16(count), max(last.leaseAgeTicks, held)
 		return
 	}
-	m.assignedPartition.bufferedAcks = append(acks, ackRequest{msg: m, op: protocol.OpAck, mergedCount: uint16(count - m.count()),
-		leaseAgeTicks: held})
+	m.assignedPartition.bufferedAcks = append(acks, ackRequest{
+		msg: m, op: protocol.OpAck, mergedCount: uint16(count - m.count()), leaseAgeTicks: held,
+	})
 }
 
 // writeFrame appends the frame for a.
@@ -118,8 +120,10 @@ func (s *ackStream) writeFrame(a *ackRequest) {
 	deliveryID := m.deliveryIDOf(sequence)
 	if a.op == protocol.OpAck {
 		c, _ := s.outbox.Reserve(protocol.AckFrameLen)
-		ack := protocol.Ack{SubscriptionID: s.subID, TopicID: s.topicID, Partition: m.assignedPartition.id, Sequence: sequence,
-			DeliveryID: deliveryID, OwnershipEpoch: m.ownershipEpoch, Flags: a.flags}
+		ack := protocol.Ack{
+			SubscriptionID: s.subID, TopicID: s.topicID, Partition: m.assignedPartition.id, Sequence: sequence,
+			DeliveryID: deliveryID, OwnershipEpoch: m.ownershipEpoch, Flags: a.flags,
+		}
 		c.Buf = ack.AppendFrame(c.Buf)
 		s.outbox.FinishFrame(c)
 		return
@@ -133,7 +137,8 @@ func (s *ackStream) writeFrame(a *ackRequest) {
 		a.details.addTo(&nack)
 	}
 	if s.supportsLeaseDetach && a.detachesLease() {
-		nack.Flags, nack.LeaseMs, nack.Token = protocol.NackFlagDetach, a.details.leaseToDetach.remainingMs, a.details.leaseToDetach.token
+		nack.Flags, nack.LeaseMs, nack.Token =
+			protocol.NackFlagDetach, a.details.leaseToDetach.remainingMs, a.details.leaseToDetach.token
 	}
 	c, _ := s.outbox.Reserve(nack.FrameLen())
 	c.Buf = nack.AppendFrame(c.Buf)
@@ -172,8 +177,10 @@ func (s *ackStream) sendRanges(acks []ackRequest) (n int) {
 	}
 	s.rangeScratch = runs
 	// ACK_RANGES is used even for one message, because it tells the broker that the commit may be delayed.
-	frame := protocol.AckRanges{SubscriptionID: s.subID, TopicID: uint32(s.topicID), Partition: first.assignedPartition.id,
-		OwnershipEpoch: first.ownershipEpoch, Runs: runs}
+	frame := protocol.AckRanges{
+		SubscriptionID: s.subID, TopicID: uint32(s.topicID), Partition: first.assignedPartition.id,
+		OwnershipEpoch: first.ownershipEpoch, Runs: runs,
+	}
 	c, _ := s.outbox.Reserve(frame.FrameLen())
 	c.Buf = frame.AppendFrame(c.Buf)
 	s.outbox.FinishFrame(c)

@@ -68,7 +68,9 @@ type resultRangeList struct {
 }
 
 func (r *resultRangeList) find(at recordPosition) *resultRange {
-	r.sortOnce.Do(func() { slices.SortFunc(r.list, func(a, b resultRange) int { return cmp.Compare(a.first, b.first) }) })
+	r.sortOnce.Do(func() {
+		slices.SortFunc(r.list, func(a, b resultRange) int { return cmp.Compare(a.first, b.first) })
+	})
 	return &r.list[sort.Search(len(r.list), func(i int) bool { return r.list[i].first > at })-1]
 }
 

@@ -198,7 +198,8 @@ func (w *batchWorker) ackAll() {
 			m.storedBatch, runs = nil, true
 		}
 	}
-	if runs && mb.sub.connected && w.claimed[0].assignedPartition.hasNoUnfinishedMessages() && mb.dispatcher.inbox.hasNoReadyLanes() {
+	if runs && mb.sub.connected && w.claimed[0].assignedPartition.hasNoUnfinishedMessages() &&
+		mb.dispatcher.inbox.hasNoReadyLanes() {
 		mb.credit.onIdle()
 	}
 }

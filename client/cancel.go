@@ -100,9 +100,11 @@ func (m CancelTarget) cancel(ctx context.Context, c *Client, topic string) (Canc
 			TopicID: uint32(share.topic.ID), Incarnation: share.incarnation,
 			Partition: local, Sequence: m.Sequence, ID: []byte(m.ID),
 		}
-		payload, err := share.client.link.CallPooled(ctx, link.Request{BuildFrame: func(conn *link.Conn) ([]byte, error) {
-			return request.AppendFrame(nil), share.verifyTopicOnConn(conn)
-		}})
+		payload, err := share.client.link.CallPooled(ctx, link.Request{
+			BuildFrame: func(conn *link.Conn) ([]byte, error) {
+				return request.AppendFrame(nil), share.verifyTopicOnConn(conn)
+			},
+		})
 		if err != nil {
 			return err
 		}

@@ -228,7 +228,8 @@ func (t *slotAccount) takeSlot() {
 // onDeliveryEnded frees a message's slot, unless its handler is still running: see handlerReturned.
 func (t *slotAccount) onDeliveryEnded(m *Message) {
 	t.usedSlots--
-	if !m.processingStage.CompareAndSwap(0, stageEndedUnstarted) && m.processingStage.CompareAndSwap(stageRunning, stageEndedWhileRunning) {
+	if !m.processingStage.CompareAndSwap(0, stageEndedUnstarted) &&
+		m.processingStage.CompareAndSwap(stageRunning, stageEndedWhileRunning) {
 		return
 	}
 	t.slots.updateAndNotify(t, func() {

@@ -65,7 +65,9 @@ func (s *spreadConsumer) joinShare(ctx context.Context, share *Client, slot *sha
 	s.adaptCallbacksToShare(&opts, slot.firstPartition)
 	// The member is discarded if open fails, so it uses a private inbox until then. No handler sees its messages.
 	mb := newMember(share, t, s.group, &opts, s.slots, newInbox())
-	mb.shareInfo = memberShareInfo{firstPartition: slot.firstPartition, consumerID: s.consumerID, startAtOldest: fromOldest}
+	mb.shareInfo = memberShareInfo{
+		firstPartition: slot.firstPartition, consumerID: s.consumerID, startAtOldest: fromOldest,
+	}
 	mb.shareInfo.isForeignDeadLetterShare = s.client.isForeignDeadLetterShare(s.members.route(), slot.index)
 	if err := mb.open(ctx, route); err != nil {
 		return nil, err

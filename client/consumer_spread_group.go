@@ -80,7 +80,8 @@ func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *
 	defer cancel()
 	exists, err := s.groupDefinition(route).ensureGroup(bounded, share, func() {
 		select {
-		case <-s.members.currentView.Load().slots[0].opened: // the first share's member has joined, which creates a new group
+		// the first share's member has joined, which creates a new group
+		case <-s.members.currentView.Load().slots[0].opened:
 		case <-time.After(otherSharesTimeout / 2):
 		case <-bounded.Done():
 		}

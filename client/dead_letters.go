@@ -73,14 +73,19 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 	shares := result.Groups
 	c.replicaGroups.updateAddrs(shares...)
 	if own := c.ClusterID(); !slices.ContainsFunc(shares, func(s Share) bool { return s.ClusterID == own }) {
-		shares = append(shares, Share{Group: ownReplicaGroupName, ClusterID: own, Addrs: slices.Clone(c.link.Nodes.ConfiguredAddrs()), Partitions: 1})
+		shares = append(shares, Share{
+			Group: ownReplicaGroupName, ClusterID: own,
+			Addrs: slices.Clone(c.link.Nodes.ConfiguredAddrs()), Partitions: 1,
+		})
 	}
 	return shares, nil
 }
 
 // runPlainOrGetReadRoute is like runPlainOrGetRoute, but also builds a route for a dead-letter topic once there are
 // spread topics.
-func (c *Client) runPlainOrGetReadRoute(ctx context.Context, topic string, plain func(context.Context) error) (*Route, error) {
+func (c *Client) runPlainOrGetReadRoute(
+	ctx context.Context, topic string, plain func(context.Context) error,
+) (*Route, error) {
 	if !isDeadLetterTopic(topic) {
 		return c.runPlainOrGetRoute(ctx, topic, plain)
 	}

@@ -85,5 +85,7 @@ func (s *shareSessions[T]) routeWithoutSkipped() *Route {
 }
 
 func (s *shareSessions[T]) isSkipped(group string) bool {
-	return slices.ContainsFunc(s.currentView.Load().slots, func(slot *shareSlot[T]) bool { return slot.notAwaited && slot.replicaGroup == group })
+	return slices.ContainsFunc(s.currentView.Load().slots, func(slot *shareSlot[T]) bool {
+		return slot.notAwaited && slot.replicaGroup == group
+	})
 }

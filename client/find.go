@@ -78,7 +78,9 @@ func (c *Client) Find(ctx context.Context, topic string, opts FindOptions) (Find
 	f, err := newFinder(topic, opts)
 	var route *Route
 	if err == nil {
-		route, err = c.runPlainOrGetReadRoute(ctx, topic, func(ctx context.Context) error { return c.withReadConn(ctx, topic, f.searchPlainTopic) })
+		route, err = c.runPlainOrGetReadRoute(ctx, topic, func(ctx context.Context) error {
+			return c.withReadConn(ctx, topic, f.searchPlainTopic)
+		})
 	}
 	if route != nil {
 		err = f.searchShares(ctx, c, route)
@@ -121,7 +123,10 @@ func invalidSearch(format string, args ...any) error {
 
 func newFinder(topic string, opts FindOptions) (*finder, error) {
 	opts.Partitions, opts.Limit = slices.Compact(slices.Sorted(slices.Values(opts.Partitions))), cmp.Or(opts.Limit, DefaultFindLimit)
-	f := &finder{opts: opts, query: protocol.Query{Term: opts.Key, SinceMs: ceilUnixMs(opts.Since), UntilMs: ceilUnixMs(opts.Until)}}
+	f := &finder{
+		opts:  opts,
+		query: protocol.Query{Term: opts.Key, SinceMs: ceilUnixMs(opts.Since), UntilMs: ceilUnixMs(opts.Until)},
+	}
 	if opts.ID != "" {
 		f.query.By, f.query.Term = protocol.QueryByID, []byte(opts.ID)
 	}

@@ -26,7 +26,8 @@ func (f *finder) searchShares(ctx context.Context, c *Client, route *Route) erro
 		skipped = c.skippableDeadLetterShares(ctx, route)
 	}
 	searched := f.opts.Continue != "" || len(global) > 0
-	for f.shareProgress.Route = route.ID; int(f.shareProgress.Share) < len(route.Shares); f.shareProgress.Share, f.position = f.shareProgress.Share+1, (findPosition{}) {
+	for f.shareProgress.Route = route.ID; int(f.shareProgress.Share) <
+		len(route.Shares); f.shareProgress.Share, f.position = f.shareProgress.Share+1, (findPosition{}) {
 		i, wanted := int(f.shareProgress.Share), false
 		f.opts.Partitions, wanted = localPartitions(global, route, i)
 		if !wanted || skipped[i] {

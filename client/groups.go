@@ -251,7 +251,9 @@ func (c *Client) ResumeGroup(ctx context.Context, topic, group string) error {
 }
 
 func (c *Client) setPaused(ctx context.Context, what, topic, group string, paused bool) error {
-	_, err := c.declareGroup(ctx, what, topic, group, &protocol.Declare{Flags: mergeSettingsFlags, Settings: fmt.Appendf(nil, `{"paused":%t}`, paused)})
+	_, err := c.declareGroup(ctx, what, topic, group, &protocol.Declare{
+		Flags: mergeSettingsFlags, Settings: fmt.Appendf(nil, `{"paused":%t}`, paused),
+	})
 	// The first release does not know MERGE.
 	if errors.Is(err, protocol.CodeMalformedPayload) && validateGroup(topic, group) == nil {
 		return fmt.Errorf("%s group %q of topic %q: %w: upgrade the broker", what, group, topic, ErrBrokerTooOld)

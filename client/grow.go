@@ -152,7 +152,8 @@ func supportsGrowth(l *link.Conn) bool {
 // addPartitions lets the Producer use the partitions that its topic has gained. The caller holds the lock. The shares
 // of a spread topic never grow.
 func (s *producerSession) addPartitions() {
-	for id := uint16(len(s.ownPartitions)); id < s.partitionCount.applyTo(s.localTopic).Partitions && s.share == nil; id++ {
+	for id := uint16(len(s.ownPartitions)); id < s.partitionCount.applyTo(s.localTopic).Partitions &&
+		s.share == nil; id++ {
 		part := &producerPartition{session: s, id: id, globalID: id, producerID: s.newProducerID(), nextSeq: 1}
 		s.ownPartitions, s.allPartitions = append(s.ownPartitions, part), append(s.allPartitions, part)
 		s.routablePartitionCount.raise(id + 1)
@@ -162,7 +163,8 @@ func (s *producerSession) addPartitions() {
 // addCursors starts to read the partitions that the topic has gained, from their first message. It does nothing unless
 // readsAddedPartitions is set. Only the session's goroutine calls it.
 func (f *fetcher) addCursors() {
-	for id := uint16(len(f.cursors)); id < f.partitionCount.applyTo(f.topic).Partitions && f.readsAddedPartitions; id++ {
+	for id := uint16(len(f.cursors)); id < f.partitionCount.applyTo(f.topic).Partitions &&
+		f.readsAddedPartitions; id++ {
 		c := &readCursor{PartitionRange: PartitionRange{Partition: id, Start: 1}, nextSequence: 1}
 		f.cursors = append(f.cursors, c)
 		f.cursorCount.Add(1)

@@ -170,7 +170,9 @@ func (t *cachedTopic) withPartition(ctx context.Context, partition uint16, f fun
 	if err != nil {
 		return err
 	}
-	share, err := t.shares[i].get(ctx, func() (*cachedShare, error) { return lookUpShareForCache(ctx, inner, t.topic.Name) })
+	share, err := t.shares[i].get(ctx, func() (*cachedShare, error) {
+		return lookUpShareForCache(ctx, inner, t.topic.Name)
+	})
 	if err == nil && share.topic.Partitions != placed.Partitions {
 		err = &topicReplacedError{fmt.Sprintf("spread topic %q was recreated", t.topic.Name)}
 	}

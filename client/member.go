@@ -150,7 +150,9 @@ type memberStatus struct {
 func (mb *member) status() memberStatus {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	return memberStatus{mb.dispatcher.isSharedGroup, mb.leaderlessMode.isActive(), mb.sub.connected, mb.handovers.stats, mb.err}
+	return memberStatus{
+		mb.dispatcher.isSharedGroup, mb.leaderlessMode.isActive(), mb.sub.connected, mb.handovers.stats, mb.err,
+	}
 }
 
 // ownedPartitionIDs returns the global numbers of the member's partitions, in order.

@@ -64,7 +64,8 @@ func (mb *member) onNotice(n *protocol.Notice) {
 			mb.endAllDeliveries(part)
 			part.owned, part.ownershipEpoch = true, n.OwnershipEpoch
 			part.setPendingRevoke(nil)
-			part.cumulativeAckBlockers = ackBlockerSet{} // ACKs of the new epoch do not affect deliveries of an older one
+			// ACKs of the new epoch do not affect deliveries of an older one
+			part.cumulativeAckBlockers = ackBlockerSet{}
 			mb.callbacks.queueAssign(part)
 		}
 		if !part.onAssignQueued && part.pendingRevoke == nil {

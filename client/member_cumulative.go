@@ -125,7 +125,8 @@ func (mb *member) ackHandledMessages(part *assignedPartition, batch []*Message) 
 			mb.acks.lostAcks.addIfDisconnected(m)
 		}
 	}
-	singly := mb.dispatcher.isSharedGroup || part.cumulativeAckBlockers.nonEmpty() || part.pendingRejectCount > 0 || mb.canBufferAck(batch[0])
+	singly := mb.dispatcher.isSharedGroup || part.cumulativeAckBlockers.nonEmpty() || part.pendingRejectCount > 0 ||
+		mb.canBufferAck(batch[0])
 	if singly {
 		part.cumulativeAckBlockers.needsAckFloor = true
 	} else if last != nil {

@@ -38,8 +38,8 @@ func newGatewayState(mb *member) *gatewayState {
 		return nil
 	}
 	return &gatewayState{
-		sub: &mb.sub, credit: &mb.credit, slots: mb.slots, partitionsByID: mb.partitionsByID, releaseMessage: mb.releaseMessage,
-		memoryLimit: mb.client.options.gatewayMemory,
+		sub: &mb.sub, credit: &mb.credit, slots: mb.slots, partitionsByID: mb.partitionsByID,
+		releaseMessage: mb.releaseMessage, memoryLimit: mb.client.options.gatewayMemory,
 	}
 }
 

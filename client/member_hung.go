@@ -34,7 +34,8 @@ func (mb *member) leaveIfHandlerHung() {
 	}
 	if m != nil {
 		mb.log.Error("a handler is stuck; leaving the group until it returns", "partition", m.Partition,
-			"sequence", m.Sequence, "attempt", m.Attempt, "for", time.Duration(mb.connectedTicks-m.startedTick)*time.Second)
+			"sequence", m.Sequence, "attempt", m.Attempt,
+			"for", time.Duration(mb.connectedTicks-m.startedTick)*time.Second)
 	}
 	mb.sub.sendLeave()
 	mb.sub.leftForHungHandler = true

@@ -134,7 +134,8 @@ func (mb *member) renewLeases(part *assignedPartition) {
 					"attempt", m.Attempt)
 			}
 			mb.endDelivery(m, mb.opts.Broadcast)
-		case idle >= mb.leaseTerms.renewAfterTicks && (waits || !mb.leaseTerms.exceedsMaxProcessing(m, mb.connectedTicks)):
+		case idle >= mb.leaseTerms.renewAfterTicks &&
+			(waits || !mb.leaseTerms.exceedsMaxProcessing(m, mb.connectedTicks)):
 			mb.renewLease(m)
 		}
 		m = next

@@ -123,7 +123,8 @@ func (mb *member) deliverRun(d *delivery, run *batch.Run, cost int) error {
 // not copy the content.
 func (m *Message) copyDelivery(i int, to *Message) *Message {
 	to.Topic, to.Partition, to.Sequence, to.Attempt = m.Topic, m.Partition, m.Sequence+uint64(i), m.Attempt
-	to.assignedPartition, to.deliveryID, to.ownershipEpoch = m.assignedPartition, m.deliveryID+uint64(i), m.ownershipEpoch
+	to.assignedPartition, to.deliveryID, to.ownershipEpoch =
+		m.assignedPartition, m.deliveryID+uint64(i), m.ownershipEpoch
 	to.startedTick, to.renewedTick, to.connectionLost = m.startedTick, m.renewedTick, m.connectionLost
 	return to
 }

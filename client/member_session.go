@@ -117,7 +117,8 @@ func (mb *member) subscribe(l *link.Conn) error {
 		}
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
-		mb.acks.supportsRanges, mb.acks.supportsNackDetails = batched, l.BrokerInfo.Features.Has(protocol.FeatureNackDetails)
+		mb.acks.supportsRanges, mb.acks.supportsNackDetails =
+			batched, l.BrokerInfo.Features.Has(protocol.FeatureNackDetails)
 		mb.acks.supportsLeaseDetach = leases && l.BrokerInfo.Features.Has(protocol.FeatureSettle)
 		if mb.leaseTerms.reportedByBroker && !leases { // as can happen during a rolling upgrade
 			mb.leaseTerms.setLength(mb.opts.Lease)
@@ -502,7 +503,8 @@ func (mb *member) onPullResponse(refusal *protocol.Error) {
 	case refusal == nil:
 		mb.credit.sendPullIfNeeded()
 	case refusal.Code == protocol.CodeNoCredit && mb.credit.inflight.Len() > 0:
-		mb.credit.sendPullIfNeeded() // credit was returned while this PULL was in flight, so nothing else would ask again
+		// credit was returned while this PULL was in flight, so nothing else would ask again
+		mb.credit.sendPullIfNeeded()
 	case refusal.Code == protocol.CodeMessageExceedsCredit:
 		mb.raiseByteWindow(refusal)
 		mb.credit.sendPullIfNeeded()

@@ -76,7 +76,8 @@ func (m *Message) Ack() error {
 // same ACK may be what ended it.
 func (m *Message) AckSync(ctx context.Context) error {
 	response := make(chan error, 1)
-	return awaitResponse(ctx, response, m.assignedPartition.member.finishMessage(ackRequest{msg: m, op: protocol.OpAck, waiter: response}))
+	return awaitResponse(ctx, response,
+		m.assignedPartition.member.finishMessage(ackRequest{msg: m, op: protocol.OpAck, waiter: response}))
 }
 
 // awaitResponse waits for the response to an ACK or NACK, unless sending it has failed with err.

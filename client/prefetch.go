@@ -155,7 +155,10 @@ func (p *prefetcher) nextFetch(busy func(*assignedPartition) bool) (r *backlogRe
 		case r.ended || r.prefetchedRanges.Len()+r.pendingFetches >= maxResponsesPerReferral || busy(r.part):
 		case p.bufferedBytes < maxPrefetchBufferBytes:
 			r.pendingFetches++
-			return r, max(min(maxPrefetchBufferBytes/maxResponsesPerReferral/len(p.referrals), r.maxBytes), minPrefetchRequestBytes)
+			return r, max(
+				min(maxPrefetchBufferBytes/maxResponsesPerReferral/len(p.referrals), r.maxBytes),
+				minPrefetchRequestBytes,
+			)
 		case r.prefetchedRanges.Len()+r.pendingFetches == 0:
 			// Other partitions have used up the memory. Let the leader send this partition's backlog itself, so that
 			// the partition does not wait for them.

@@ -321,7 +321,8 @@ const (
 func (p *Producer) awaitCapacity(
 	ctx context.Context, part *producerPartition, size int, move func(*Producer, int) *producerPartition,
 ) (*producerPartition, error) {
-	if p.extraMessageAllowance > 0 && part.session.backlogBytes+size <= 2*p.opts.MaxBufferedBytes && p.atCapacity(part, size) {
+	if p.extraMessageAllowance > 0 && part.session.backlogBytes+size <= 2*p.opts.MaxBufferedBytes &&
+		p.atCapacity(part, size) {
 		p.extraMessageAllowance--
 		return part, nil
 	}
@@ -407,7 +408,8 @@ func (p *Producer) choosePartition(key []byte, size int) (*producerPartition, er
 	if p.opts.Route != nil {
 		id := p.opts.Route(key, partitions)
 		if int(id) >= len(p.allPartitions) {
-			return nil, fmt.Errorf("publish to %q: Route chose partition %d of %d", p.topic.Name, id, len(p.allPartitions))
+			return nil, fmt.Errorf("publish to %q: Route chose partition %d of %d",
+				p.topic.Name, id, len(p.allPartitions))
 		}
 		return p.allPartitions[id], nil
 	}

@@ -232,7 +232,9 @@ func fallbackSession(sessions []*producerSession, now time.Duration) *producerSe
 	best := sessions[0]
 	for _, s := range sessions[1:] {
 		since, bestSince := s.share.health.downSince(now), best.share.health.downSince(now)
-		if s.endErr == nil && (best.endErr != nil || since > bestSince || (since == bestSince && s.expectedWaitCost(now) < best.expectedWaitCost(now))) {
+		if s.endErr == nil &&
+			(best.endErr != nil || since > bestSince ||
+				(since == bestSince && s.expectedWaitCost(now) < best.expectedWaitCost(now))) {
 			best = s
 		}
 	}

@@ -59,7 +59,8 @@ func (s *producerSession) selectFraming(l *link.Conn) {
 	s.batcher.hasByteLimit = false
 	switch b := &s.batcher; {
 	case l.BrokerInfo.Features.Has(protocol.FeaturePublishBatch):
-		b.framing, b.windowMessages, b.hasByteLimit = batchFraming, cmp.Or(s.opts.BatchWindow, maxPublishesInFlight), s.opts.BatchWindow == 0
+		b.framing, b.windowMessages, b.hasByteLimit =
+			batchFraming, cmp.Or(s.opts.BatchWindow, maxPublishesInFlight), s.opts.BatchWindow == 0
 	case l.V2:
 		b.framing, b.windowMessages = singlesByDefault, s.opts.MaxInFlight
 	default:
@@ -74,7 +75,8 @@ func (s *producerSession) selectFraming(l *link.Conn) {
 // in use.
 func (b *batcher) sendsSingly(part *producerPartition, count int) bool {
 	return b.framing != batchFraming ||
-		(count == 1 && (b.windowMessages <= protocol.ProducerWindow || (b.hasByteLimit && part.inflightMessages < protocol.ProducerWindow)))
+		(count == 1 && (b.windowMessages <= protocol.ProducerWindow ||
+			(b.hasByteLimit && part.inflightMessages < protocol.ProducerWindow)))
 }
 
 // canSend reports whether count more messages of part may be sent now. Everything in flight must fit in the broker's

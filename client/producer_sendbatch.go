@@ -63,7 +63,9 @@ func (p *Producer) SendBatchFunc(ctx context.Context, records []Record, done fun
 		done(BatchResult{}, nil)
 		return nil
 	}
-	b := batchAdmission{producer: p, records: records, call: &sendBatchCall{remainingRecords: len(records), onDone: done}}
+	b := batchAdmission{
+		producer: p, records: records, call: &sendBatchCall{remainingRecords: len(records), onDone: done},
+	}
 	if err := b.validate(); err != nil {
 		return err
 	}

@@ -700,8 +700,8 @@ func (s *producerSession) onRefused(refusal *protocol.Error) error {
 	case code == protocol.CodeBatchOverlap: // renumbering could store messages twice
 		s.clearFailures(part)
 		s.finishFrame(&e, Result{}, fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, refusal))
-	case (code == protocol.CodeSeqGap || code == protocol.CodeSeqExpired) && part.producerIDResetCount < maxProducerIDResets &&
-		!s.opts.Plain:
+	case (code == protocol.CodeSeqGap || code == protocol.CodeSeqExpired) &&
+		part.producerIDResetCount < maxProducerIDResets && !s.opts.Plain:
 		// No earlier message is pending, so the gap means that the broker has forgotten this producer.
 		s.queueWarning("the broker has no deduplication state for this producer; switching to a new producer id",
 			"topic", s.topic.Name, "partition", part.globalID, "cause", refusal)

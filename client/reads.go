@@ -236,7 +236,9 @@ func followerAddrs(given []string, dialed, remote string, advertised []string) [
 
 // reconnectWhenLeaderFound calls link.Link.ReconnectWhenLeaderFound for a session that reads from a node other than the
 // leader. It searches less often if that node is a follower, whose leader is up but was not reachable.
-func (c *Client) reconnectWhenLeaderFound(ctx context.Context, at *readConn) (context.Context, context.CancelCauseFunc) {
+func (c *Client) reconnectWhenLeaderFound(
+	ctx context.Context, at *readConn,
+) (context.Context, context.CancelCauseFunc) {
 	if at.role == protocol.NodeFollowing {
 		return c.link.ReconnectWhenLeaderFound(ctx, at.Conn, unreachableLeaderRetryInterval)
 	}
@@ -248,7 +250,9 @@ func (c *Client) reconnectWhenLeaderFound(ctx context.Context, at *readConn) (co
 // the first failure.
 func (c *Client) withReadConn(ctx context.Context, topic string, use func(*readConn) error) error {
 	route := c.newReadNodeSelector(topic)
-	return route.callWithRetries(ctx, func(ctx context.Context, at *readConn) error { return route.usePreferredNode(ctx, at, use) })
+	return route.callWithRetries(ctx, func(ctx context.Context, at *readConn) error {
+		return route.usePreferredNode(ctx, at, use)
+	})
 }
 
 // lookUpTopic is like Client.Lookup, but asks the node that r selects.
@@ -309,7 +313,8 @@ func (s *readCall) Serve(ctx context.Context, l *link.Conn) (progress bool, err 
 
 func (s *readCall) Down(err error) error {
 	code, refused := protocol.CodeOf(err)
-	if s.succeeded || errors.Is(err, ErrBrokerTooOld) || (refused && !link.IsFatal(err) && !link.IsRedirect(err) && !code.Retriable()) {
+	if s.succeeded || errors.Is(err, ErrBrokerTooOld) ||
+		(refused && !link.IsFatal(err) && !link.IsRedirect(err) && !code.Retriable()) {
 		return err
 	}
 	s.lastErr = link.MoreInformativeError(s.lastErr, err)

@@ -79,7 +79,9 @@ func noSuchPartition(topic string, partition uint16, partitions int) error {
 		Message: fmt.Sprintf("topic %q has no partition %d: its partitions are 0 to %d", topic, partition, partitions-1)}
 }
 
-func sendRetriesLocally(ctx context.Context, c *Client, t Topic, m protocol.Retries) (r protocol.RetriesResult, err error) {
+func sendRetriesLocally(
+	ctx context.Context, c *Client, t Topic, m protocol.Retries,
+) (r protocol.RetriesResult, err error) {
 	m.TopicID = uint32(t.ID)
 	result, err := c.link.Call(ctx, m.AppendFrame(nil))
 	if errors.Is(err, protocol.CodeUnknownOp) {

@@ -27,7 +27,9 @@ func (c *Client) Running(
 	return all, err
 }
 
-func listRunningLocally(ctx context.Context, c *Client, t Topic, m protocol.Retries) (r protocol.RunningResult, err error) {
+func listRunningLocally(
+	ctx context.Context, c *Client, t Topic, m protocol.Retries,
+) (r protocol.RunningResult, err error) {
 	m.TopicID = uint32(t.ID)
 	result, err := c.link.CallPooled(ctx, requestRequiringFeatureJobs(m.AppendFrame(nil)))
 	if err == nil {

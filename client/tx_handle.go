@@ -25,7 +25,8 @@ const txHandleSeparator = "#"
 
 // String returns TOPIC#PARTITION#GROUP#ID, which ParseTxHandle and the mortarmq tx commands read.
 func (h TxHandle) String() string {
-	return h.Topic + txHandleSeparator + strconv.Itoa(int(h.Partition)) + txHandleSeparator + h.Group + txHandleSeparator + h.ID.String()
+	return h.Topic + txHandleSeparator + strconv.Itoa(int(h.Partition)) + txHandleSeparator +
+		h.Group + txHandleSeparator + h.ID.String()
 }
 
 func (h TxHandle) checkTopicAndGroup(topic, group string) error {

@@ -28,7 +28,9 @@ func (c *Client) UpdateTopic(ctx context.Context, name string, patch []byte) err
 	if err != nil {
 		return fmt.Errorf("update %q: %w", name, err)
 	}
-	_, err = c.declare(ctx, "update", &protocol.Declare{Topic: []byte(name), Flags: mergeSettingsFlags, Settings: patch})
+	_, err = c.declare(ctx, "update", &protocol.Declare{
+		Topic: []byte(name), Flags: mergeSettingsFlags, Settings: patch,
+	})
 	return translateMergeError(err, fmt.Sprintf("topic %q", name), `SetTopic or "mortarmq topics set"`)
 }
 

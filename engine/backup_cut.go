@@ -77,7 +77,9 @@ func (e *Engine) takeBackupCut(ctx context.Context) (*backupCut, error) {
 	return c, err
 }
 
-var errTopicDeletedDuringCut = fmt.Errorf("a topic was deleted while the cut was taken: try again: %w", protocol.CodeBackpressure)
+var errTopicDeletedDuringCut = fmt.Errorf(
+	"a topic was deleted while the cut was taken: try again: %w", protocol.CodeBackpressure,
+)
 
 // checkNoQuarantine returns an error if any partition is quarantined. Such a broker cannot be backed up, because the
 // last sequence of that partition may be unknown.
@@ -101,8 +103,9 @@ func (e *Engine) checkNoQuarantine() error {
 	return hidden
 }
 
-var errHiddenTopicQuarantined = errors.New("is quarantined: it holds messages of other topics, so purge or delete the " +
-	"damaged ones, which the broker's log names; if you have just done that, try again in a minute")
+var errHiddenTopicQuarantined = errors.New(
+	"is quarantined: it holds messages of other topics, so purge or delete the " +
+		"damaged ones, which the broker's log names; if you have just done that, try again in a minute")
 
 // hiddenQuarantineWait is how long a backup waits for the quarantine of a hidden topic to end. A hidden topic stores
 // the compacted or delayed messages of other topics. Its quarantine ends shortly after the affected topics are deleted.

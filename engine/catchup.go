@@ -325,8 +325,8 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 func (n *Node) beginReceivingCatchup(log int, c *catchupReceiver, positions func([]peerwire.Position)) {
 	transfer := c.transfer
 	if s := n.shard(log); s != nil {
-		s.BeginCatchup(c.request.Leader, transfer, n.logStates.getOrCreate(log).catchupFloor, c.trialTransferComplete, positions,
-			func(err error) {
+		s.BeginCatchup(c.request.Leader, transfer, n.logStates.getOrCreate(log).catchupFloor, c.trialTransferComplete,
+			positions, func(err error) {
 				n.runOnLoop(func() { n.onCatchupReceived(log, transfer, err) })
 			})
 	}
@@ -411,7 +411,8 @@ func (n *Node) advanceCatchups(now time.Duration) (next time.Duration) {
 // reclaimDamagedDataSpace lets the stores delete segments that were set aside as damaged, as the catch-up replaces
 // them. It acts only on a non-voter that is short of disk space, so that the resync does not need space for two copies.
 func (n *Node) reclaimDamagedDataSpace(now time.Duration, c *catchupReceiver) {
-	if now < c.nextSpaceReclaimAt || n.stateMachine.Standing() == replica.Voter || n.shards().MinFreeDiskBytes() > n.opts.Engine.spaceReserveBytes() {
+	if now < c.nextSpaceReclaimAt || n.stateMachine.Standing() == replica.Voter ||
+		n.shards().MinFreeDiskBytes() > n.opts.Engine.spaceReserveBytes() {
 		return
 	}
 	// Ask the stores again every second, because a reopened engine would not remember the request.

@@ -157,9 +157,13 @@ func Open(opts Options) (*Engine, error) {
 	}, log, store, e.shardIndex, journals)
 	e.backgroundIOBudgets = opts.ioBudgetsByShard(journals)
 	cfg := &shard.Config{
-		Env:        runloop.Env{Log: e.log, Now: e.now, WallMs: e.wallMs, OpenDevice: e.openDevice, Simulated: opts.Stepped},
-		PinThreads: opts.PinShards, DiskReserveBytes: opts.spaceReserveBytes(), MaxWritebackLagBytes: opts.maxStorePendingBytes(), SnapshotEpoch: &e.epoch,
-		Coordinator: e.coord, OnFailure: e.recordFailure, OnQuarantine: e.onDamageFound, OnTopicsDropped: e.liftQuarantine,
+		Env: runloop.Env{
+			Log: e.log, Now: e.now, WallMs: e.wallMs, OpenDevice: e.openDevice, Simulated: opts.Stepped,
+		},
+		PinThreads: opts.PinShards, DiskReserveBytes: opts.spaceReserveBytes(),
+		MaxWritebackLagBytes: opts.maxStorePendingBytes(), SnapshotEpoch: &e.epoch,
+		Coordinator: e.coord, OnFailure: e.recordFailure,
+		OnQuarantine: e.onDamageFound, OnTopicsDropped: e.liftQuarantine,
 		Latency: opts.Latency, HasCommitInterval: opts.CommitInterval > 0, IOBudgets: e.backgroundIOBudgets,
 		FullRoundBytes: cmp.Or(opts.MaxRoundBytes, wal.DefaultMaxRoundBytes),
 	}

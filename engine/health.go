@@ -37,7 +37,10 @@ func (e *Engine) Health() Health {
 	case stalled:
 		return Health{Failure: "a disk write has stalled: publishes are waiting for it"}
 	case len(e.quarantineReports) > 0:
-		return Health{Restriction: fmt.Sprintf("except %d quarantined partitions", len(e.quarantineReports)), Quarantined: true}
+		return Health{
+			Restriction: fmt.Sprintf("except %d quarantined partitions", len(e.quarantineReports)),
+			Quarantined: true,
+		}
 	case e.coord.Fenced():
 		return Health{Restriction: "but writes are fenced by a final backup"}
 	case e.shards.MinFreeDiskBytes() < 0:

@@ -87,17 +87,25 @@ func openLayout(dir string, want int, level uint16) (dataDirLayout, error) {
 		return dataDirLayout{}, fmt.Errorf("%s is damaged (%w): it records the number of journals; restore it from a backup, or write {\"format\":1,\"journals\":N} where N is one more than the number of shard-* directories in %s", path, err, dir)
 	}
 	if l.Format > layoutFormat {
-		return dataDirLayout{}, fmt.Errorf("%s has format %d, this broker reads formats up to %d: upgrade mortard; the data was not changed", path, l.Format, layoutFormat)
+		return dataDirLayout{}, fmt.Errorf(
+			"%s has format %d, this broker reads formats up to %d: upgrade mortard; the data was not changed",
+			path, l.Format, layoutFormat)
 	}
 	if l.Journals < 1 || l.Journals > maxShards {
-		return dataDirLayout{}, fmt.Errorf("%s specifies %d journals, but the valid range is 1 to %d: restore it from a backup", path, l.Journals, maxShards)
+		return dataDirLayout{}, fmt.Errorf(
+			"%s specifies %d journals, but the valid range is 1 to %d: restore it from a backup",
+			path, l.Journals, maxShards)
 	}
 	if shardHasData(dir, l.Journals) { // the file has no checksum, so check it against the directories
-		return dataDirLayout{}, fmt.Errorf("%s specifies %d journals, but the directory holds the data of %d shards: correct "+
-			"the number, or move away the shard directories that do not belong", path, l.Journals, countUsedShards(dir))
+		return dataDirLayout{}, fmt.Errorf(
+			"%s specifies %d journals, but the directory holds the data of %d shards: correct "+
+				"the number, or move away the shard directories that do not belong",
+			path, l.Journals, countUsedShards(dir))
 	}
 	if want != 0 && want != l.Journals {
-		return dataDirLayout{}, fmt.Errorf("shards is %d but %s was created with %d journals: the number cannot change; omit shards or set it to %d", want, dir, l.Journals, l.Journals)
+		return dataDirLayout{}, fmt.Errorf(
+			"shards is %d but %s was created with %d journals: the number cannot change; omit shards or set it to %d",
+			want, dir, l.Journals, l.Journals)
 	}
 	return l, nil
 }

@@ -353,7 +353,8 @@ func (n *Node) runTurn() (progress bool, next time.Duration) {
 	// The shards do not notify the node of their progress or of stalled flushes, so take a turn at least every
 	// logPollInterval.
 	now := n.now()
-	return progress || len(events) > 0, max(min(next, n.stateMachine.Deadline(), now+logPollInterval), now+minControlLoopPause)
+	return progress || len(events) > 0,
+		max(min(next, n.stateMachine.Deadline(), now+logPollInterval), now+minControlLoopPause)
 }
 
 // recordResumeAfterFreeze notes the time if this is the first turn after the control loop was frozen.

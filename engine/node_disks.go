@@ -212,7 +212,8 @@ func (m *diskMonitor) fullDisks() (full FullDisks) {
 	leader, _ := m.stateMachine.Leader()
 	i := 0
 	for _, id := range m.cluster.Nodes {
-		if (id == m.cluster.Self && m.localSpace.Full) || (leader == m.cluster.Self && slices.Contains(m.peersWithFullDisks, id)) {
+		if (id == m.cluster.Self && m.localSpace.Full) ||
+			(leader == m.cluster.Self && slices.Contains(m.peersWithFullDisks, id)) {
 			full[i] = id
 			i++
 		}

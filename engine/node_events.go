@@ -55,7 +55,9 @@ func (n *Node) logReplicaEvent(o replica.Event) {
 		attrs = append(attrs, "peer", n.nameOf(o.Peer))
 	}
 	if o.What == replica.EventDataLost {
-		attrs = append(attrs, "nodes", n.cluster.NodeNames(slices.DeleteFunc(slices.Clone(n.cluster.Nodes), func(id replica.NodeID) bool { return id == n.opts.Self })))
+		attrs = append(attrs, "nodes", n.cluster.NodeNames(
+			slices.DeleteFunc(slices.Clone(n.cluster.Nodes), func(id replica.NodeID) bool { return id == n.opts.Self }),
+		))
 	}
 	if o.What == replica.EventUnfit {
 		attrs = append(attrs, "reason", n.fitness.reportedUnfitness.String())

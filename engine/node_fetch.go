@@ -93,7 +93,8 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 	if _, ok := ev.frame.(*peerwire.Fetched); ok {
 		// A large round may arrive after the request was repeated under a new id. Accept it anyway: the log decides
 		// whether it still needs the round.
-		if f := n.logStates.copyOrZero(t.Log).electionFetch; f != nil && f.firstTransferID <= t.ID && t.ID < f.transferID {
+		if f := n.logStates.copyOrZero(t.Log).electionFetch; f != nil &&
+			f.firstTransferID <= t.ID && t.ID < f.transferID {
 			t.ID = f.transferID
 		}
 	}

@@ -21,7 +21,9 @@ type logReplyCollector struct {
 
 // beginRequest discards the earlier replies and returns the id of the new request.
 func (g *logReplyCollector) beginRequest(epoch replica.Epoch, logs int) uint64 {
-	*g = logReplyCollector{requestID: g.requestID + 1, epoch: epoch, logEnds: make([]replica.End, logs), pendingReplyCount: logs}
+	*g = logReplyCollector{
+		requestID: g.requestID + 1, epoch: epoch, logEnds: make([]replica.End, logs), pendingReplyCount: logs,
+	}
 	return g.requestID
 }
 
@@ -93,7 +95,9 @@ func (n *Node) startLeading(epoch replica.Epoch) {
 	requestID := n.openingRoundReplies.beginRequest(epoch, len(e.shards))
 	for i, s := range e.shards {
 		s.Lead(epoch, func(end replica.End) {
-			n.inbox.Push(nodeEvent{kind: nodeEventOpeningRoundCommitted, requestID: requestID, logNumber: i, logEnd: end})
+			n.inbox.Push(nodeEvent{
+				kind: nodeEventOpeningRoundCommitted, requestID: requestID, logNumber: i, logEnd: end,
+			})
 		}, func(err error) {
 			n.inbox.Push(nodeEvent{kind: nodeEventLeadResult, epoch: epoch, err: fmt.Errorf("log %d: %w", i, err)})
 		})

@@ -16,7 +16,8 @@ func (n *Node) Speaks(replica.NodeID, uint8) {}
 func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
-		n.clusterTime.sendClockReport(from) // before any message, so that a node knows the time before it can be elected
+		// before any message, so that a node knows the time before it can be elected
+		n.clusterTime.sendClockReport(from)
 		n.inbox.Push(nodeEvent{kind: nodeEventPeerConnected, from: from})
 	case peerwire.Log:
 		for _, s := range n.shards() {

@@ -73,7 +73,8 @@ func (n *Node) maybeBecomeSuspect() {
 		if n.stateMachine.Relieve(n.now()) || leader != n.opts.Self || n.catchupSource.hasProgressingFollower() {
 			n.takeoverLastPossibleAt = n.now()
 		}
-		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.takeoverLastPossibleAt > damagedLeaderTakeoverWait {
+		if e := n.engine.Load(); e != nil && leader == n.opts.Self &&
+			n.now()-n.takeoverLastPossibleAt > damagedLeaderTakeoverWait {
 			n.followerReads.leadsWithDamagedFiles = true
 			for log, l := range n.logStates {
 				if l.damaged && e.shards[log].KeepLeadingDespiteDamage() {

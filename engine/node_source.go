@@ -351,7 +351,8 @@ func (s *catchupSender) adjustRates(now time.Duration) {
 	}
 	published, latency := s.shards[s.log].LogBytesAndLatency()
 	slowsCommits := latency > s.initialCommitLatency*3/2+time.Millisecond/2
-	s.flowControl.Progress(now, s.remainingBytes()+uint64(max(published-s.passEndCut.LogBytes, 0)), uint64(published), slowsCommits)
+	s.flowControl.Progress(now, s.remainingBytes()+uint64(max(published-s.passEndCut.LogBytes, 0)),
+		uint64(published), slowsCommits)
 	s.source.updatePublishLimit(s.log)
 }
 
@@ -409,7 +410,8 @@ func (s *catchupSender) sendPendingFrames(now time.Duration) bool {
 		if c := s.unsentChunk; c != nil {
 			f := &peerwire.Records{
 				Part:   peerwire.Part{Transfer: s.transfer, Number: s.lastPartNumber},
-				Stream: s.passEndPositions[s.currentPositionIndex].Stream, First: uint64(c.First), Count: uint32(c.Count),
+				Stream: s.passEndPositions[s.currentPositionIndex].Stream,
+				First:  uint64(c.First), Count: uint32(c.Count),
 			}
 			if !s.source.cluster.Peers.Bulk(s.peer, f, c.Bytes(), c) {
 				s.pausedUntil = now + catchupSendPause/10
@@ -753,7 +755,9 @@ func (s *catchupSender) sendSnapshots() {
 			}
 			s.queueSnapshot(peerwire.SnapshotCursors, sn.LedgerPosition, sn.Cursors)
 			s.queueSnapshot(peerwire.SnapshotWindows, uint64(s.passEndCut.Point.Index), s.passEndCut.DedupSnapshot)
-			s.queueFrame(&peerwire.CatchupDone{Part: s.nextPartHeader(), Point: s.passEndCut.Point, Commit: s.passEndCut.Commit}, nil)
+			s.queueFrame(&peerwire.CatchupDone{
+				Part: s.nextPartHeader(), Point: s.passEndCut.Point, Commit: s.passEndCut.Commit,
+			}, nil)
 		})
 	})
 }

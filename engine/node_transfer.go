@@ -83,7 +83,9 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 	_, epoch := n.stateMachine.Leader()
 	switch {
 	case !slices.Contains(n.cluster.Nodes, to):
-		refuseTransfer(c, req, port.NewRefusal(protocol.CodeTransferRefused, fmt.Sprintf("there is no node %d: the cluster has the nodes %v", nodeID, n.cluster.NodeNames(n.cluster.Nodes))))
+		refuseTransfer(c, req, port.NewRefusal(protocol.CodeTransferRefused,
+			fmt.Sprintf("there is no node %d: the cluster has the nodes %v",
+				nodeID, n.cluster.NodeNames(n.cluster.Nodes))))
 	case n.servingEngine.Load() == nil || n.shutdown.hasBegun():
 		refuseTransfer(c, req, notLeaderRefusal(n.leaderHint()))
 	case !n.stateMachine.Serving(n.now()):
@@ -176,8 +178,9 @@ func (n *Node) abortTransfer(why *port.Refusal) {
 }
 
 func (n *Node) nomineeNotReadyRefusal(why error) *port.Refusal {
-	return port.NewRefusal(protocol.CodeTransferRefused, fmt.Sprintf("node %s %v; node %s remains the leader: see 'mortarmq cluster status'",
-		n.nameOf(n.leaderTransfer.target), why, n.nameOf(n.opts.Self)))
+	return port.NewRefusal(protocol.CodeTransferRefused,
+		fmt.Sprintf("node %s %v; node %s remains the leader: see 'mortarmq cluster status'",
+			n.nameOf(n.leaderTransfer.target), why, n.nameOf(n.opts.Self)))
 }
 
 func confirmTransfer(c coord.Client, req uint64, result protocol.TransferResult) {

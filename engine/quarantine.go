@@ -66,8 +66,11 @@ func (e *Engine) checkRepairable() error {
 		return fmt.Errorf("%w: producer deduplication state: %w", wal.ErrCorrupt, e.dedupRecoveryErr)
 	}
 	i := slices.IndexFunc(e.quarantineReports, isMetadataQuarantine)
-	if i < 0 || !slices.ContainsFunc(e.quarantineReports, func(q wal.QuarantineReport) bool { return !isMetadataQuarantine(q) }) {
+	if i < 0 || !slices.ContainsFunc(e.quarantineReports, func(q wal.QuarantineReport) bool {
+		return !isMetadataQuarantine(q)
+	}) {
 		return nil
 	}
-	return fmt.Errorf("%w: the metadata and partitions are quarantined: %s", wal.ErrCorrupt, e.quarantineReports[i].Cause)
+	return fmt.Errorf("%w: the metadata and partitions are quarantined: %s",
+		wal.ErrCorrupt, e.quarantineReports[i].Cause)
 }

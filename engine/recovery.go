@@ -110,7 +110,9 @@ func (e *Engine) recoverShards() (err error) {
 	}
 	if c := e.opts.cluster; c != nil {
 		for i, r := range recoveries {
-			if err := e.shards[i].JoinCluster(c.Cluster, r, c.catchupFloors[i], c.catchupUnfinished[i], c.historyBytes); err != nil {
+			if err := e.shards[i].JoinCluster(
+				c.Cluster, r, c.catchupFloors[i], c.catchupUnfinished[i], c.historyBytes,
+			); err != nil {
 				return err
 			}
 		}
@@ -153,7 +155,8 @@ func (e *Engine) advanceToTrimPoints() error {
 	}
 	var errs []error
 	e.coord.EachTrimmed(func(topic, partition uint16, first wal.Sequence) {
-		raised, err := e.shardOf(topic, partition).RaiseNextSequence(topic, partition, first, e.coord.Salvageable(topic, partition))
+		raised, err := e.shardOf(topic, partition).RaiseNextSequence(topic, partition, first,
+			e.coord.Salvageable(topic, partition))
 		if raised {
 			e.coord.SetBounds(topic, partition, first, first-1)
 		}

@@ -15,7 +15,9 @@ func (m *Machine) handleJoin(ev *Event, fx *Effects) {
 			Text: fmt.Sprintf("%d members are joining the group already: back off and SUB again", MaxWaiting)})
 		return
 	}
-	m.pendingJoins = append(m.pendingJoins, joinRequest{requestRef: ev.Ref, sessionID: ev.Session, consumerID: ev.Consumer})
+	m.pendingJoins = append(m.pendingJoins, joinRequest{
+		requestRef: ev.Ref, sessionID: ev.Session, consumerID: ev.Consumer,
+	})
 	m.maybePropose(fx)
 }
 

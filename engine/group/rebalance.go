@@ -103,8 +103,11 @@ func (m *Machine) admitJoins(f *changeBatch, fx *Effects) {
 		}
 		members := m.activeMemberCount + len(f.joins)
 		if m.opts.Broadcast && (members+1)*m.partitionCount > MaxBroadcastAssignments {
-			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.sessionID, Code: protocol.CodeGroupAssignmentLimit,
-				Text: fmt.Sprintf("the broadcast group is at its assignment limit with %d members of %d partitions each: stop a member first", members, m.partitionCount)})
+			fx.add(Effect{
+				Kind: Answer, Ref: j.requestRef, Session: j.sessionID, Code: protocol.CodeGroupAssignmentLimit,
+				Text: fmt.Sprintf("the broadcast group is at its assignment limit with %d members of %d partitions each: stop a member first",
+					members, m.partitionCount),
+			})
 			continue
 		}
 		if members >= m.memberLimit() {

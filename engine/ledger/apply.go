@@ -248,7 +248,8 @@ func (r *retryQueues) restoreAfterReplay(now time.Duration, wallMs uint64, onExh
 			r.enqueueInState(p, e.state)
 		case awaitingDeadLetter:
 			onExhausted(e)
-		case done, leased, acking, failing, dropping, keyBlocked, addingToSpan, exhausted, preparingDeadLetter, droppingDeadLettered:
+		case done, leased, acking, failing, dropping, keyBlocked, addingToSpan,
+			exhausted, preparingDeadLetter, droppingDeadLettered:
 			// A done entry is already finished, and the other states cannot occur before Restore.
 		}
 	}

@@ -132,7 +132,8 @@ func (b *Book) insertCursor(k Key) *Cursor {
 	c := &Cursor{key: k, book: b, opts: &b.defaultOpts, nextLeaseExpiry: never}
 	c.openSet = openSet{nextFresh: 1, groupID: k.Group, opts: c.opts, clock: &b.clock, openLimits: b.openLimits,
 		endedLeases: &b.endedLeases}
-	c.retries, c.delayedSpans = retryQueues{openSet: &c.openSet}, delayedSpans{openSet: &c.openSet, bookTotals: &b.spanTotals}
+	c.retries, c.delayedSpans =
+		retryQueues{openSet: &c.openSet}, delayedSpans{openSet: &c.openSet, bookTotals: &b.spanTotals}
 	b.cursors[k.mapKey()] = c
 	b.cursorsPerGroup[uint32(k.Group)]++
 	if n := len(b.cursorList); n > 0 && b.cursorList[n-1].key.Compare(k) >= 0 {
@@ -145,8 +146,10 @@ func (b *Book) insertCursor(k Key) *Cursor {
 func (b *Book) removeCursor(c *Cursor) {
 	b.clearCursor(c)
 	c.removed = true
-	for _, o := range []*cursorHeap{&b.cursorsByWakeTime, &b.cursorsByDeferralTime, &b.openLimits.nonDeferredQuota.waitingCursors,
-		&b.openLimits.deferredQuota.waitingCursors} {
+	for _, o := range []*cursorHeap{
+		&b.cursorsByWakeTime, &b.cursorsByDeferralTime,
+		&b.openLimits.nonDeferredQuota.waitingCursors, &b.openLimits.deferredQuota.waitingCursors,
+	} {
 		o.setOrRemove(c, never)
 	}
 	if c.eventQueue != nil {
@@ -205,7 +208,9 @@ func (b *Book) Deferrable() bool {
 // there are none. The delivery loop proposes the record, and passes it to Apply once it is committed. Call AppendRecord
 // until Pending is false.
 func (b *Book) AppendRecord(dst []byte, wallMs uint64) []byte {
-	w := recordWriter{buf: append(dst, recordVersion1), recordOffset: len(dst), maxBufBytes: len(dst) + MaxRecord, nowUnixMs: wallMs}
+	w := recordWriter{
+		buf: append(dst, recordVersion1), recordOffset: len(dst), maxBufBytes: len(dst) + MaxRecord, nowUnixMs: wallMs,
+	}
 	taken := 0
 	for _, q := range b.pendingEventQueues {
 		if !w.drainQueue(q) {

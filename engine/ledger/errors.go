@@ -30,7 +30,8 @@ type failureWithText struct {
 func (c *Cursor) Explain(text string) {
 	if q := c.eventQueue; text != "" && c.key.Member == 0 {
 		last := len(q.failures) - 1
-		q.failuresWithText, q.failures = append(q.failuresWithText, failureWithText{q.failures[last], text}), q.failures[:last]
+		q.failuresWithText, q.failures =
+			append(q.failuresWithText, failureWithText{q.failures[last], text}), q.failures[:last]
 	}
 }
 

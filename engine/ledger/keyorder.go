@@ -207,7 +207,9 @@ func (c *Cursor) FreeRun(seq Sequence, limit int) (n int) {
 // leaseUnblockedMessages leases n consecutive messages that Cursor.FreeRun has found deliverable, and queues their
 // DELIVER item. It sets no timers. The caller must therefore deliver one more message with Cursor.Take, which sets
 // them.
-func (r *retryQueues) leaseUnblockedMessages(q *eventQueue, first Sequence, n int, delivery DeliveryID, until time.Duration) {
+func (r *retryQueues) leaseUnblockedMessages(
+	q *eventQueue, first Sequence, n int, delivery DeliveryID, until time.Duration,
+) {
 	pos, _ := r.openSet.find(first)
 	for i := range uint64(n) {
 		e := r.openSet.entryAt(pos + i)

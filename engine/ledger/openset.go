@@ -111,7 +111,8 @@ func (w *openSet) remainingOpenCapacity() int {
 	// opened message raises the count by one and also lowers the free capacity by one. Only half of the difference
 	// between the two is therefore usable.
 	active, q := w.nonDeferredCount(), &w.openLimits.nonDeferredQuota
-	return max(1, min(w.opts.MaxOpen-active, max(guaranteedOpenPerCursor-active, (q.maxOpenCount-q.openCount-active)/2)))
+	return max(1, min(w.opts.MaxOpen-active,
+		max(guaranteedOpenPerCursor-active, (q.maxOpenCount-q.openCount-active)/2)))
 }
 
 // openableFreshCount returns how many of the messages from nextFresh to the sequence last may be opened at once, within
@@ -151,7 +152,8 @@ func (w *openSet) ackUpTo(end uint64, delivery DeliveryID, events func() *eventQ
 		verdict = Settling
 	}
 	// The newest leases may be stored as ranges in trailingRuns. Acknowledge those in bulk, without creating entries.
-	for t := &w.trailingRuns; w.firstLeaseRunPos() < end && t.leaseRuns.Front().firstDelivery <= delivery; verdict = Settling {
+	for t := &w.trailingRuns; w.firstLeaseRunPos() < end &&
+		t.leaseRuns.Front().firstDelivery <= delivery; verdict = Settling {
 		pos := w.firstLeaseRunPos()
 		n := t.ackFromFirstLeaseRun(min(end-1-pos, uint64(delivery-t.leaseRuns.Front().firstDelivery)) + 1)
 		w.countAndQueueAcks(events(), w.seqAt(pos), int(n))

@@ -69,7 +69,8 @@ func (o Overrides) Failed() iter.Seq2[Sequence, Standing] {
 	return func(yield func(Sequence, Standing) bool) {
 		w := o.openSet
 		for pos, end := w.head, w.ringEndPos(); pos != end && o.cursorStartCommitted; pos++ { // later ones never failed
-			if e := w.ringEntry(pos); (e.failedAttempts > 0 || e.state == failing) && !yield(e.seq, overrideStandingOf(e)) {
+			if e := w.ringEntry(pos); (e.failedAttempts > 0 || e.state == failing) &&
+				!yield(e.seq, overrideStandingOf(e)) {
 				return
 			}
 		}

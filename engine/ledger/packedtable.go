@@ -83,7 +83,10 @@ type rowPage struct {
 type packedTables [2]PackedTable
 
 func newPackedTables() packedTables {
-	return packedTables{{rowBytes: packedRowKeyBytes + DedupValueBytes}, {rowBytes: packedRowKeyBytes + CancelValueBytes}}
+	return packedTables{
+		{rowBytes: packedRowKeyBytes + DedupValueBytes},
+		{rowBytes: packedRowKeyBytes + CancelValueBytes},
+	}
 }
 
 // Packed returns the book's PackedTable with the given id. It returns nil unless id is DedupTable or CancelTable.

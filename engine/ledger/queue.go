@@ -65,13 +65,15 @@ func (q *eventQueue) reset() {
 	q.startQueued, q.forgetQueued, q.startAckFloor = false, false, 0
 	q.deliveryRuns, q.deferrals, q.ackedRuns, q.droppedRuns, q.failures, q.exhaustedEvents =
 		q.deliveryRuns[:0], q.deferrals[:0], q.ackedRuns[:0], q.droppedRuns[:0], q.failures[:0], q.exhaustedEvents[:0]
-	q.filteredRuns, q.failuresWithText, q.spanEvents, q.encodedSeekKeepingItems, q.seekKeepingRecordVersion = q.filteredRuns[:0], nil, nil, nil, 0
+	q.filteredRuns, q.failuresWithText, q.spanEvents, q.encodedSeekKeepingItems, q.seekKeepingRecordVersion =
+		q.filteredRuns[:0], nil, nil, nil, 0
 	q.savedLeases = nil
 }
 
 // needsPromptCommit reports whether anything other than the response to an ACK waits for the commit of q's events.
 func (c *Cursor) needsPromptCommit(q *eventQueue) bool {
-	return q.startQueued || q.forgetQueued || len(q.droppedRuns)+len(q.failures)+len(q.failuresWithText)+len(q.exhaustedEvents) > 0 ||
+	return q.startQueued || q.forgetQueued ||
+		len(q.droppedRuns)+len(q.failures)+len(q.failuresWithText)+len(q.exhaustedEvents) > 0 ||
 		len(q.savedLeases) > 0 || (c.pendingSkipEnd != 0 && len(q.filteredRuns) > 0) ||
 		(len(q.ackedRuns)+len(q.filteredRuns) > 0 && (c.opts.Ordered || c.openLimitHit || c.Behind() > 0)) ||
 		(len(q.ackedRuns) > 0 && len(c.retries.suspectHeap) > 0) ||

@@ -74,7 +74,8 @@ func (q *openQuota) canWakeWaiter() bool {
 // wakeWaiters adds waiting cursors to fx.Ready until the free capacity is used up, assuming that each cursor will open
 // one message. The cursors with the fewest open messages come first.
 func (q *openQuota) wakeWaiters(fx *Effects) {
-	for left := q.maxOpenCount - q.openCount; int(q.waitingCursors.minKey()) < max(guaranteedOpenPerCursor, left); left-- {
+	for left := q.maxOpenCount - q.openCount; int(q.waitingCursors.minKey()) <
+		max(guaranteedOpenPerCursor, left); left-- {
 		c := q.waitingCursors.items[0].cursor
 		q.waitingCursors.setOrRemove(c, never)
 		fx.markReady(c)

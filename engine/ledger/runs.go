@@ -14,7 +14,8 @@ func (c *Cursor) FreshRoom() int {
 // TakeRun is like Take, for count messages with consecutive sequences and delivery ids. Unless count is 1, it must not
 // exceed the result of FreshRoom (for messages that are not open yet) or of FreeRun (for open ones).
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
-	if first == c.openSet.nextFresh && !c.opts.Shared && (count > 1 || (count == 1 && c.openSet.trailingRuns.messageCount > 0)) {
+	if first == c.openSet.nextFresh && !c.opts.Shared &&
+		(count > 1 || (count == 1 && c.openSet.trailingRuns.messageCount > 0)) {
 		// Store the messages in trailingRuns as one range with one lease, instead of as one entry each. Do so even for
 		// a single message if such ranges exist already, because adding an entry would convert all of them to entries.
 		until, q := roundUpDeadline(now+c.opts.Lease), c.pendingEvents()

@@ -114,7 +114,8 @@ func (w *openSet) removeUnleasedRunPrefix(first, last Sequence) uint64 {
 		return 0
 	}
 	n := min(t.leadingUnleasedCount, uint64(last-t.firstSeq)+1)
-	t.firstSeq, t.messageCount, t.leadingUnleasedCount = t.firstSeq+Sequence(n), t.messageCount-n, t.leadingUnleasedCount-n
+	t.firstSeq, t.messageCount, t.leadingUnleasedCount =
+		t.firstSeq+Sequence(n), t.messageCount-n, t.leadingUnleasedCount-n
 	w.tail, w.openCount = w.tail-n, w.openCount-int(n)
 	w.adjustStateCount(t.unleasedState, -int(n))
 	return n

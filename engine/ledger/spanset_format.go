@@ -123,7 +123,8 @@ func (d *Decoder) readSpanItem(it *Item, b []byte) bool {
 	}
 	first, _ := it.Run(0)
 	last, count := it.Run(it.Len - 1)
-	return (ch.Span.First <= first && last+Sequence(count)-1 <= ch.Span.Last) || d.setItemError(it, "messages outside its span")
+	return (ch.Span.First <= first && last+Sequence(count)-1 <= ch.Span.Last) ||
+		d.setItemError(it, "messages outside its span")
 }
 
 // messageCount returns the total number of messages in the ranges that the item lists.

@@ -59,7 +59,9 @@ func NewTarget(m *protocol.Definition, d *definition.Definition, authority [16]b
 			return nil, ErrLimitedShare
 		}
 		w.groupIndexByName[g.Name] = len(w.groups)
-		w.groups = append(w.groups, TargetGroup{Name: g.Name, Settings: settings, idInDefinition: g.ID, startsAtLatest: g.Latest})
+		w.groups = append(w.groups, TargetGroup{
+			Name: g.Name, Settings: settings, idInDefinition: g.ID, startsAtLatest: g.Latest,
+		})
 	}
 	return w, nil
 }

@@ -117,7 +117,10 @@ func (s *State) appendAddedPartitionsPrefix(dst []byte) []byte {
 	if list == nil {
 		return dst
 	}
-	return append(be.AppendUint32(append(dst, addedPartitionsSnapshotVersion), uint32(len(list)/addedPartitionsEntryLen)), list...)
+	return append(
+		be.AppendUint32(append(dst, addedPartitionsSnapshotVersion), uint32(len(list)/addedPartitionsEntryLen)),
+		list...,
+	)
 }
 
 // decodeAddedPartitionsSnapshot decodes a version 6 snapshot: a prefix that lists added partitions, followed by a

@@ -232,7 +232,8 @@ func (s *State) readRoutes(r *fieldReader) {
 	rs, last := &s.routes, ""
 	for range r.readCount(storedRouteMinLen) {
 		route := r.readRoute()
-		if !r.Bad && (route.Topic <= last || route.State == protocol.RouteDeleted || s.partitionCountOfTopic(route.Topic) != route.localPartitionCount()) {
+		if !r.Bad && (route.Topic <= last || route.State == protocol.RouteDeleted ||
+			s.partitionCountOfTopic(route.Topic) != route.localPartitionCount()) {
 			r.fail("unexpected route of topic %q", route.Topic)
 		}
 		if r.Bad {

@@ -80,7 +80,8 @@ type topicSettingsJSON struct {
 
 var topicSettingKeys = []string{
 	"compact", "compact_max_lag_ms", "compact_min_lag_ms", "compact_tombstone_ms",
-	"durability", importSettingKey, "index", "kafka", "max_key_bytes", "retention_bytes", "retention_ms", "retention_unread",
+	"durability", importSettingKey, "index", "kafka", "max_key_bytes",
+	"retention_bytes", "retention_ms", "retention_unread",
 }
 
 // ParseTopicSettings reads the JSON object of settings at the end of a DECLARE. Unknown keys are refused. The error
@@ -122,7 +123,9 @@ func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (Topic
 		return s, fmt.Errorf("topic settings: durability is %q: use memory, local or quorum: %w", j.Durability, protocol.CodeInvalidTopic)
 	}
 	s.Index, s.Compaction = j.Index, j.compaction()
-	s.Retention = Retention{Ms: j.RetentionMs, Bytes: j.RetentionBytes, Unread: j.RetentionUnread == retentionUnreadDelete}
+	s.Retention = Retention{
+		Ms: j.RetentionMs, Bytes: j.RetentionBytes, Unread: j.RetentionUnread == retentionUnreadDelete,
+	}
 	if err := cmp.Or(j.checkRetention(), s.fillKafkaFromJSON(&j), s.fillImportFromJSON(j.Import)); err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
@@ -157,8 +160,10 @@ func (j *topicSettingsJSON) checkRetention() error {
 		return fmt.Errorf("retention_ms is %d: use %d to %d, or 0 for no limit", j.RetentionMs, MinRetentionMs, int64(MaxRetentionMs))
 	case j.RetentionBytes > MaxRetentionBytes:
 		return fmt.Errorf("retention_bytes is %d: use at most %d, or 0 for no limit", j.RetentionBytes, int64(MaxRetentionBytes))
-	case j.RetentionUnread != "" && j.RetentionUnread != retentionUnreadKeep && j.RetentionUnread != retentionUnreadDelete:
-		return fmt.Errorf("retention_unread is %q: use %s or %s", j.RetentionUnread, retentionUnreadKeep, retentionUnreadDelete)
+	case j.RetentionUnread != "" &&
+		j.RetentionUnread != retentionUnreadKeep && j.RetentionUnread != retentionUnreadDelete:
+		return fmt.Errorf("retention_unread is %q: use %s or %s",
+			j.RetentionUnread, retentionUnreadKeep, retentionUnreadDelete)
 	case j.RetentionUnread == retentionUnreadDelete && j.RetentionMs == 0 && j.RetentionBytes == 0:
 		return errors.New("retention_unread needs retention_ms or retention_bytes")
 	}

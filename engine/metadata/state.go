@@ -318,7 +318,8 @@ func (s *State) applyTopicDeleted(m *TopicDeleted) error {
 	delete(s.topicsByName, t.Name)
 	s.sortedTopics.countDeletion()
 	if s.reusesTopicIDs() {
-		s.deletedTopicIDs.awaitingRelease = append(s.deletedTopicIDs.awaitingRelease, deletedTopicID{t.ID, nameHash(t.Name)})
+		s.deletedTopicIDs.awaitingRelease = append(s.deletedTopicIDs.awaitingRelease,
+			deletedTopicID{t.ID, nameHash(t.Name)})
 	}
 	s.partitionCount -= int(t.Partitions)
 	s.adjustTrimmableCount(t, -1)

@@ -40,7 +40,10 @@ type formationReport struct {
 // formationMessage returns a message that reports this node's formation stage. The parameter to is the receiver's
 // Instance, or 0 if that is unknown.
 func (n *Node) formationMessage(k Kind, to Instance) Message {
-	m := Message{Kind: k, Stage: n.formationStage(), Cluster: n.state.Cluster, Logs: n.state.Logs, Instance: n.instance, Session: uint64(to)}
+	m := Message{
+		Kind: k, Stage: n.formationStage(), Cluster: n.state.Cluster, Logs: n.state.Logs,
+		Instance: n.instance, Session: uint64(to),
+	}
 	if m.Stage == Empty {
 		// Confirmed tells whether this node requires a number of logs. A node without a requirement sends Logs = 1,
 		// because older versions ignore Confirmed and expect that value.
@@ -64,7 +67,8 @@ func (n *Node) formationTick() {
 	n.formation.nextProbeAt = n.now + 2*n.cfg.Heartbeat
 	for i := range n.peers {
 		n.send(n.peers[i].id, n.formationMessage(KindProbe, 0))
-		if s := &n.formation.peerReports[i]; n.isFounder() && n.formationStage() == Forming && !n.stagePersistPending() && s.received && !s.clusterIDPersisted {
+		if s := &n.formation.peerReports[i]; n.isFounder() && n.formationStage() == Forming &&
+			!n.stagePersistPending() && s.received && !s.clusterIDPersisted {
 			n.send(n.peers[i].id, n.formationMessage(KindForm, s.instance))
 		}
 	}
@@ -96,7 +100,8 @@ func (n *Node) dispatchFormationMessage(p *peerState, m Message) {
 			n.onFormClusterRequest(p.id, m)
 		}
 	case KindFormAck:
-		if m.Cluster == n.state.Cluster && n.formationStage() == Forming && !n.stagePersistPending() && m.Instance == report.instance {
+		if m.Cluster == n.state.Cluster && n.formationStage() == Forming && !n.stagePersistPending() &&
+			m.Instance == report.instance {
 			report.clusterIDPersisted = true
 			n.advanceFormation()
 		}
@@ -213,7 +218,9 @@ func (n *Node) maybeJoinFormedCluster() bool {
 		case n.formationStage() == Empty:
 			// Every node had persisted the id before the cluster was formed, so this one has lost its disk, and with it
 			// any promises and rounds.
-			n.persistFormationStage(Persistent{Cluster: s.cluster, Logs: s.reportedLogCount, Learner: !mutant.Is("empty-disk-votes")})
+			n.persistFormationStage(Persistent{
+				Cluster: s.cluster, Logs: s.reportedLogCount, Learner: !mutant.Is("empty-disk-votes"),
+			})
 		case s.cluster == n.state.Cluster:
 			// This node took part in the formation and missed only its end. It has not voted or flushed anything yet.
 			n.persistFormationStage(Persistent{Cluster: s.cluster, Logs: s.reportedLogCount, Promised: 1})

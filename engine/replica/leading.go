@@ -99,7 +99,8 @@ func (n *Node) initLeadership() {
 	n.leadership = leadership{electedAt: n.now, readOnly: true, logs: make([]leaderLogProgress, n.logCount())}
 	for i := range n.peers {
 		p := &n.peers[i]
-		p.joinedAsFollower, p.instance, p.standing, p.hasRenewedLease, p.promotionTarget, p.lagging = false, 0, Voter, false, nil, false
+		p.joinedAsFollower, p.instance, p.standing, p.hasRenewedLease, p.promotionTarget, p.lagging =
+			false, 0, Voter, false, nil, false
 		p.diskSpace, p.unfitReasons = Space{}, 0
 		p.installSessionID++
 		p.logs = make([]followerLogProgress, n.logCount())
@@ -155,7 +156,8 @@ func (n *Node) leaderTick() {
 	if n.commitsStalled() {
 		n.emitEvent(EventMuffled, 0, 0)
 		n.stallStepDownBackoff = min(max(2*n.stallStepDownBackoff, minHandoverInterval), 30*minHandoverInterval)
-		n.outOfElectionsUntil, n.nextStallStepDownAt = n.now+stallPauseLeaseMultiple*n.cfg.Lease, n.now+n.stallStepDownBackoff
+		n.outOfElectionsUntil, n.nextStallStepDownAt =
+			n.now+stallPauseLeaseMultiple*n.cfg.Lease, n.now+n.stallStepDownBackoff
 		n.becomeFollower()
 		n.broadcastResign()
 		n.nextPreVoteAt = max(n.nextPreVoteAt, n.outOfElectionsUntil)
@@ -189,12 +191,14 @@ func (n *Node) commitsStalled() bool {
 			return false
 		}
 		since = max(since, p.joinedAt)
-		if n.leadership.openingRoundsApplied && slices.ContainsFunc(p.logs, func(l followerLogProgress) bool { return !l.caughtUpUnderThisLeader }) {
+		if n.leadership.openingRoundsApplied &&
+			slices.ContainsFunc(p.logs, func(l followerLogProgress) bool { return !l.caughtUpUnderThisLeader }) {
 			return false // it is still catching up, and could not lead
 		}
 	}
 	return slices.ContainsFunc(n.leadership.logs, func(s leaderLogProgress) bool {
-		return s.awaitingCommit && n.now-max(s.awaitingCommitSince, since) >= stepDownQuorumTimeoutMultiple*n.cfg.QuorumTimeout
+		return s.awaitingCommit &&
+			n.now-max(s.awaitingCommitSince, since) >= stepDownQuorumTimeoutMultiple*n.cfg.QuorumTimeout
 	})
 }
 
@@ -291,7 +295,8 @@ func (n *Node) Serving(now time.Duration) bool {
 // whether the peer is a voter.
 func (n *Node) onInstallAck(p *peerState, m Message) {
 	// A response from an earlier session may describe data that the peer has since lost.
-	if n.role != leader || m.Epoch != n.state.Promised || m.Session != p.installSessionID || p.joinedAsFollower || m.Instance == 0 {
+	if n.role != leader || m.Epoch != n.state.Promised || m.Session != p.installSessionID ||
+		p.joinedAsFollower || m.Instance == 0 {
 		return
 	}
 	p.joinedAsFollower, p.promotionTarget, p.joinedAt = true, nil, n.now

@@ -247,7 +247,8 @@ func (l *Log) advanceCommit() {
 		// The leader's commit index refers to the leader's rounds. Beyond leaderMatchIndex, this log may hold different
 		// rounds at the same indexes. Beyond flushedIndex, it could lose rounds in a crash.
 		l.setCommit(min(l.leaderCommit, l.leaderMatchIndex, l.flushedIndex))
-		l.reachedLeaderCommit = l.reachedLeaderCommit || (l.leaderCommit > 0 && l.commitIndex >= l.leaderCommit && !l.lacksLeaderBase && !l.suspended)
+		l.reachedLeaderCommit = l.reachedLeaderCommit ||
+			(l.leaderCommit > 0 && l.commitIndex >= l.leaderCommit && !l.lacksLeaderBase && !l.suspended)
 	}
 }
 

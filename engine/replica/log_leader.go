@@ -137,7 +137,8 @@ func (l *Log) findMatchIndex(p *logPeer, end End) error {
 		agree, epoch = p.flushedIndex, 0
 	}
 	p.matchEpoch, p.awaitedCatchupIndex = epoch, 0
-	p.acceptingRounds, p.matchIndex, p.nextIndexToSend, p.needsMatchProbe, p.respondedSinceMatch = true, agree, agree+1, true, false
+	p.acceptingRounds, p.matchIndex, p.nextIndexToSend, p.needsMatchProbe, p.respondedSinceMatch =
+		true, agree, agree+1, true, false
 	return nil
 }
 
@@ -147,7 +148,8 @@ func (l *Log) findMatchIndex(p *logPeer, end End) error {
 func (p *logPeer) markDiverged(index Index) {
 	p.diverged, p.flushedIndex, p.voter = true, 0, false
 	p.matchEpoch, p.awaitedCatchupIndex = 0, 0
-	p.acceptingRounds, p.matchIndex, p.nextIndexToSend, p.needsMatchProbe, p.respondedSinceMatch = true, index, index+1, true, false
+	p.acceptingRounds, p.matchIndex, p.nextIndexToSend, p.needsMatchProbe, p.respondedSinceMatch =
+		true, index, index+1, true, false
 }
 
 // Rejected tells a leader that a follower has refused a round or a probe. The parameter end is where the follower's log
@@ -230,14 +232,16 @@ func (l *Log) Sent(peer NodeID, s Send) {
 // calls Resend when it has lasted too long.
 func (l *Log) Unanswered(peer NodeID) bool {
 	p := l.peer(peer)
-	return p != nil && l.leading && p.acceptingRounds && (!p.respondedSinceMatch || (!p.diverged && max(p.flushedIndex, p.matchIndex)+1 < p.nextIndexToSend))
+	return p != nil && l.leading && p.acceptingRounds &&
+		(!p.respondedSinceMatch || (!p.diverged && max(p.flushedIndex, p.matchIndex)+1 < p.nextIndexToSend))
 }
 
 // Resend makes the leader send a follower's unacknowledged rounds again. It is for a transport that has dropped rounds,
 // or a follower that has been silent for too long.
 func (l *Log) Resend(peer NodeID) {
 	if p := l.peer(peer); p != nil && p.acceptingRounds {
-		p.nextIndexToSend, p.needsMatchProbe, p.resendingUpTo = min(p.nextIndexToSend, max(p.flushedIndex, p.matchIndex)+1), true, 0
+		p.nextIndexToSend, p.needsMatchProbe, p.resendingUpTo =
+			min(p.nextIndexToSend, max(p.flushedIndex, p.matchIndex)+1), true, 0
 	}
 }
 

@@ -31,7 +31,8 @@ func (n *Node) resetPromotion() {
 	n.promotion.ackedIndexes = make([]Index, n.logCount())
 	n.promotion.catchupStartedByLog = make([]bool, n.logCount())
 	if len(n.promotion.catchingUpByLog) != n.logCount() {
-		n.promotion.catchingUpByLog, n.promotion.roundsDiscardedByLog = make([]bool, n.logCount()), make([]bool, n.logCount())
+		n.promotion.catchingUpByLog, n.promotion.roundsDiscardedByLog =
+			make([]bool, n.logCount()), make([]bool, n.logCount())
 	}
 	// A catch-up that has discarded rounds must finish. Any other is dropped, because the next leader may be able to
 	// continue that log from memory.
@@ -74,7 +75,8 @@ func (n *Node) maybePromote() {
 	// A diverged node never votes again. A log that is catching up may still discard rounds, and progress means
 	// something only while this node follows the leader that set the target.
 	if n.diverged || n.promotion.targetEnds == nil || n.promotion.persistingVoterStanding ||
-		slices.Contains(n.promotion.catchingUpByLog, true) || n.role != follower || n.leader == 0 || n.standing == Voter {
+		slices.Contains(n.promotion.catchingUpByLog, true) ||
+		n.role != follower || n.leader == 0 || n.standing == Voter {
 		return
 	}
 	for k, t := range n.promotion.targetEnds {

@@ -43,7 +43,9 @@ func (m *Machine) End(c Caller, commit bool, beforeOffsetWrite OffsetWriteHook, 
 //
 // If the Host does not allow version 2, EndV2 behaves like End. done then receives NoProducer, and the producer keeps
 // its epoch and sequences.
-func (m *Machine) EndV2(c Caller, commit bool, freshID int64, beforeOffsetWrite OffsetWriteHook, done func(Producer, Code)) {
+func (m *Machine) EndV2(
+	c Caller, commit bool, freshID int64, beforeOffsetWrite OffsetWriteHook, done func(Producer, Code),
+) {
 	if !m.host.AllowsV2() || mutant.Is("kafka-tx-epoch-kept") {
 		m.End(c, commit, beforeOffsetWrite, withProducer(NoProducer, done))
 		return
@@ -86,7 +88,9 @@ func (m *Machine) entryForEnd(c Caller) (e *idEntry, repeated bool, code Code) {
 
 // storeDecision stores `next`, the record that ends the transaction of e. e must have no change in progress. For a
 // commit, the same write copies the staged offsets to the table of Kafka groups' offsets.
-func (m *Machine) storeDecision(e *idEntry, c Caller, next idRecord, beforeOffsetWrite OffsetWriteHook, done func(Code)) {
+func (m *Machine) storeDecision(
+	e *idEntry, c Caller, next idRecord, beforeOffsetWrite OffsetWriteHook, done func(Code),
+) {
 	var w Write
 	if next.lastOutcome == CompleteCommit && len(e.stagedOffsets) > 0 {
 		if m.stagedIndex.findBusyEntry(e.stagedOffsets) != nil {

@@ -199,7 +199,8 @@ func (m *Machine) addRecordToWrite(w Write, e *idEntry, next idRecord, done func
 	w.IDRows = append(w.IDRows, Row{e.id, next.encode()})
 	ends, previousStored := next.lastEndedTxnNumber != e.lastEndedTxnNumber, w.OnStored
 	if ends {
-		w.EndedTxn, w.OnRangesClosed = &Outcome{e.currentTxn(), next.lastOutcome == CompleteCommit}, func() { finish(OK) }
+		w.EndedTxn, w.OnRangesClosed =
+			&Outcome{e.currentTxn(), next.lastOutcome == CompleteCommit}, func() { finish(OK) }
 	}
 	m.stagedIndex.add(e, next.stagedOffsets)
 	w.OnStored = func(err error) {

@@ -200,7 +200,9 @@ func (m *Machine) reviseStagedOffsets(changes []stagedOffset, committer *idEntry
 
 // buildOffsetsWrite returns the write that stores offsets and revisions. The revised entries are busy until it has
 // ended.
-func (m *Machine) buildOffsetsWrite(offsets []stagedOffset, revisions []*offsetRevision, beforeOffsetWrite OffsetWriteHook) Write {
+func (m *Machine) buildOffsetsWrite(
+	offsets []stagedOffset, revisions []*offsetRevision, beforeOffsetWrite OffsetWriteHook,
+) Write {
 	w := Write{Offsets: make([]Row, len(offsets))}
 	for i, o := range offsets {
 		w.Offsets[i] = o.Row

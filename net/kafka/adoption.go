@@ -110,7 +110,8 @@ func (r *linkRequest) plainTopicUsers(topic string) (users kafkahome.TopicUsers,
 func (r *linkRequest) prepareGroupsForGrowth(e kafkahome.Extension) (kafkahome.Rewound, error) {
 	t, ok := r.view.Registry.ByName(e.Topic)
 	if !ok || t.Route == nil || t.Route.ID != e.Route {
-		return kafkahome.Rewound{}, routeConflictError("the home has no spread topic %.64q with route id %d", e.Topic, e.Route)
+		return kafkahome.Rewound{}, routeConflictError("the home has no spread topic %.64q with route id %d",
+			e.Topic, e.Route)
 	}
 	added, ok := r.s.groups.PrepareTopicGrowth(t, int(e.Partitions))
 	if !ok {

@@ -125,7 +125,9 @@ func (c *conn) alterConfigs(req *kmsg.AlterConfigsRequest) kmsg.Response {
 	}
 	changes := make([]configChange, len(req.Resources))
 	for i, asked := range req.Resources {
-		changes[i] = configChange{configResource: configResource{asked.ResourceType, asked.ResourceName}, replacesAll: true}
+		changes[i] = configChange{
+			configResource: configResource{asked.ResourceType, asked.ResourceName}, replacesAll: true,
+		}
 		for _, e := range asked.Configs {
 			changes[i].edits = append(changes[i].edits, configEdit{Name: e.Name, Value: e.Value})
 		}

@@ -27,7 +27,8 @@ type configs map[string]string
 // topicDefaults returns the configs that are reported for a topic that does not set them.
 func topicDefaults(majority int) configs {
 	return configs{
-		retentionMsConfig: "-1", retentionBytesConfig: "-1", maxMessageBytesConfig: strconv.Itoa(batch.MaxLen), cleanupPolicyConfig: "delete",
+		retentionMsConfig: "-1", retentionBytesConfig: "-1",
+		maxMessageBytesConfig: strconv.Itoa(batch.MaxLen), cleanupPolicyConfig: "delete",
 		metadata.ConfigTimestampType: "CreateTime", metadata.ConfigMinInSyncReplicas: strconv.Itoa(majority),
 		"compression.type": "producer", "unclean.leader.election.enable": "false",
 	}
@@ -71,8 +72,8 @@ func (c configs) minInSyncReplicas() int {
 func (c configs) ineffectiveNames(compacting bool) (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(c)) {
 		switch name {
-		case retentionMsConfig, retentionBytesConfig, maxMessageBytesConfig, metadata.ConfigTimestampType, metadata.ConfigMinInSyncReplicas,
-			maxTimeAheadConfig:
+		case retentionMsConfig, retentionBytesConfig, maxMessageBytesConfig,
+			metadata.ConfigTimestampType, metadata.ConfigMinInSyncReplicas, maxTimeAheadConfig:
 		case cleanupPolicyConfig:
 			if strings.Contains(c[name], "compact") && !compacting {
 				names = append(names, name)

@@ -110,7 +110,8 @@ func (c *conn) logTLSFailure(err error) {
 		msg = "Kafka connection closed: too many TLS key updates in a row; " +
 			"raise a Java client's jdk.tls.keyLimits, or have it use TLS 1.2"
 	}
-	c.s.warnRateLimited(logevent.KafkaTLSFailed, msg, c.remoteAttr(), slog.String("client", c.ClientID), slog.Any("error", err))
+	c.s.warnRateLimited(logevent.KafkaTLSFailed, msg,
+		c.remoteAttr(), slog.String("client", c.ClientID), slog.Any("error", err))
 }
 
 // closeWithReset ends the connection with a TCP reset, so that the client tries again later. After an orderly close
@@ -274,7 +275,8 @@ func (c *conn) reject(h requestHeader, req kmsg.Request, code int16, reason stri
 	if produce, ok := req.(*kmsg.ProduceRequest); resp == nil || (ok && produce.Acks == 0) {
 		return badRequest("%s", reason)
 	}
-	c.s.warnRateLimited(logevent.KafkaRequestRefused, "Kafka request refused", c.remoteAttr(), slog.String("reason", reason))
+	c.s.warnRateLimited(logevent.KafkaRequestRefused, "Kafka request refused",
+		c.remoteAttr(), slog.String("reason", reason))
 	return c.write(appendResponse(nil, h, resp))
 }
 

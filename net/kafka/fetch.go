@@ -197,7 +197,9 @@ func (c *conn) planPartition(
 	}
 	part := partitionFetch{result: out, firstSequence: uint64(p.offset) + 1, maxBytes: max(int(p.maxBytes), 1)}
 	part.bytesLeft, part.lastFetchedEpoch = part.maxBytes, p.lastFetchedEpoch
-	part.read = engine.Read{Topic: t, Partition: api.LocalPartition(t, p.partition), From: part.firstSequence, Sink: &f.pendingReads}
+	part.read = engine.Read{
+		Topic: t, Partition: api.LocalPartition(t, p.partition), From: part.firstSequence, Sink: &f.pendingReads,
+	}
 	part.read.Uncommitted, part.read.Follower = req.IsolationLevel != readCommitted, f.follower.serving
 	if w := f.watches.armedWatchFor(&part); w != nil && mayWait(req) {
 		part.atEnd, part.watch = true, w

@@ -90,7 +90,8 @@ func (c *conn) verifySentFiles() {
 	f := &c.fetcher
 	for key, sent := range f.sentRanges {
 		p := partitionFetch{read: engine.Read{
-			Topic: sent.topic, Partition: key.partition, From: sent.first, MaxBytes: maxReadBytes, Sink: &f.pendingReads,
+			Topic: sent.topic, Partition: key.partition, From: sent.first, MaxBytes: maxReadBytes,
+			Sink: &f.pendingReads,
 		}}
 		for r := &p.read; r.From < sent.end; r.From = r.Result.Next {
 			c.View = c.s.opts.Broker.View()

@@ -18,7 +18,9 @@ const minZeroCopyBytes = 16 << 10
 // same order as the partitions of resp.
 //
 // The list of aborted transactions is always null, and the only tagged field is the diverging epoch.
-func encodeFetch(buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts []partitionFetch) (frame []record.Piece) {
+func encodeFetch(
+	buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts []partitionFetch,
+) (frame []record.Piece) {
 	resp.SetVersion(h.version)
 	e := wireWriter{b: *buf, flexible: resp.IsFlexible()}
 	e.int32(0) // the size

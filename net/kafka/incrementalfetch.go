@@ -49,7 +49,9 @@ type fetchConditions struct {
 // the request.
 func (f *incrementalFetch) begin(c *conn, req *kmsg.FetchRequest) (code int16) {
 	cache, before := &c.s.fetchSessions, f.conditions
-	caller := sessionCaller{user: c.Session.User(), usesTopicIDs: req.Version >= firstFetchWithTopicIDs, now: time.Now()}
+	caller := sessionCaller{
+		user: c.Session.User(), usesTopicIDs: req.Version >= firstFetchWithTopicIDs, now: time.Now(),
+	}
 	continues := !isFullFetch(req) && req.SessionID == f.sessionID && req.SessionEpoch == f.nextEpoch
 	if !continues {
 		f.abandon(cache)
@@ -167,9 +169,11 @@ func (f *incrementalFetch) finish(c *conn, resp *kmsg.FetchResponse) {
 		return
 	}
 	parts := c.fetcher.parts
-	included := make([]kmsg.FetchResponseTopicPartition, 0, len(f.plannedPartitions)) // never grows: parts point into it
+	// never grows: parts point into it
+	included := make([]kmsg.FetchResponseTopicPartition, 0, len(f.plannedPartitions))
 	for i, p := range f.plannedPartitions {
-		out, part := c.fetcher.partitionResults[i], &partitionFetch{} // a refused or redirected partition has no partitionFetch
+		// a refused or redirected partition has no partitionFetch
+		out, part := c.fetcher.partitionResults[i], &partitionFetch{}
 		if len(parts) > 0 && parts[0].result == out {
 			part, parts = &parts[0], parts[1:]
 		}

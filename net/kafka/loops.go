@@ -9,5 +9,7 @@ func (s *Server) Loops() []loopwatch.Loop {
 	if s.opts.Queues == nil {
 		return loops
 	}
-	return append(loops, loopwatch.Loop{Name: "Kafka share coordinator", Pulse: &s.shareCoordinator.Pulse, Frame: "share.(*"})
+	return append(loops, loopwatch.Loop{
+		Name: "Kafka share coordinator", Pulse: &s.shareCoordinator.Pulse, Frame: "share.(*",
+	})
 }

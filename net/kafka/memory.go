@@ -45,10 +45,15 @@ type memoryBudgets struct {
 
 func newMemoryBudgets() *memoryBudgets {
 	return &memoryBudgets{
-		smallRequests: semaphore.NewWeighted(smallRequestBudget), produce: semaphore.NewWeighted(produceBudget), decodedRequests: semaphore.NewWeighted(decodedRequestBudget),
-		hugeRequests: semaphore.NewWeighted(hugeRequestBudget), login: semaphore.NewWeighted(loginBudget), fetch: semaphore.NewWeighted(fetchBudget),
-		readAhead: semaphore.NewWeighted(readAheadBudget), decompressionSlots: make(chan struct{}, maxConcurrentInflates),
-		lightProducers: semaphore.NewWeighted(lightProducerBudget),
+		smallRequests:      semaphore.NewWeighted(smallRequestBudget),
+		produce:            semaphore.NewWeighted(produceBudget),
+		decodedRequests:    semaphore.NewWeighted(decodedRequestBudget),
+		hugeRequests:       semaphore.NewWeighted(hugeRequestBudget),
+		login:              semaphore.NewWeighted(loginBudget),
+		fetch:              semaphore.NewWeighted(fetchBudget),
+		readAhead:          semaphore.NewWeighted(readAheadBudget),
+		decompressionSlots: make(chan struct{}, maxConcurrentInflates),
+		lightProducers:     semaphore.NewWeighted(lightProducerBudget),
 	}
 }
 

@@ -248,7 +248,8 @@ func (c *conn) coordinatorFor(kind int8, key string) kmsg.FindCoordinatorRespons
 	role, known := c.s.roleCache.currentRole(&c.View)
 	switch n := c.leaderEndpoint(); {
 	case kind == transactionKeyType && c.RequireTransactionsFeature() != nil:
-		out.ErrorCode, out.ErrorMessage = api.ErrTransactionalIDAuthorizationFailed, new(c.RequireTransactionsFeature().Error())
+		out.ErrorCode, out.ErrorMessage =
+			api.ErrTransactionalIDAuthorizationFailed, new(c.RequireTransactionsFeature().Error())
 	case kind != groupKeyType && kind != transactionKeyType:
 		out.ErrorCode = api.ErrInvalidRequest
 	case n.id < 0, !known, role.isSecondary(): // a secondary gets here only if it cannot reach its home

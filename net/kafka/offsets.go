@@ -123,7 +123,8 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 			case code == api.ErrTopicAuthorizationFailed:
 			case repeated[partitionRef{i, p.Partition}]:
 				e.code = api.ErrInvalidRequest
-			case p.Timestamp < maxTimestampQuery, p.Timestamp == maxTimestampQuery && req.Version < firstVersionWithMaxTimestamp:
+			case p.Timestamp < maxTimestampQuery,
+				p.Timestamp == maxTimestampQuery && req.Version < firstVersionWithMaxTimestamp:
 				e.code = api.ErrUnsupportedVersion
 			}
 			extents = append(extents, e)

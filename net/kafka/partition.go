@@ -39,7 +39,8 @@ func (c *conn) checkPartition(t *coord.Topic, code int16, partition, leaderEpoch
 	switch {
 	case code != 0:
 		return code
-	case t.Route != nil && !c.HoldsPartition(t, partition): // even if the route lacks the partition: the client's may be newer
+		// even if the route lacks the partition: the client's may be newer
+	case t.Route != nil && !c.HoldsPartition(t, partition):
 		return api.ErrNotLeaderOrFollower
 	case t.Route == nil && (partition < 0 || partition >= int32(t.Partitions)):
 		return api.ErrUnknownTopicOrPartition

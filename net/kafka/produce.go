@@ -269,7 +269,8 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 	b.sentBytes, b.records = len(records), nil
 	if text := t.Settings.Kafka.Get(maxMessageBytesConfig); text != "" && !b.imported {
 		if limit, err := strconv.Atoi(text); err == nil && b.sentBytes > limit && record.IsSingleBatch(records) {
-			return tooLarge("the batch has %d bytes, and the topic's %s is %d", b.sentBytes, maxMessageBytesConfig, limit)
+			return tooLarge("the batch has %d bytes, and the topic's %s is %d",
+				b.sentBytes, maxMessageBytesConfig, limit)
 		}
 	}
 	var scratch *[]byte

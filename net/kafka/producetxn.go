@@ -82,7 +82,9 @@ func (r *pendingProduce) transactionStateError(b *producedBatch) (code int16, te
 		return int16(kafkatxn.InvalidState), "the batch is not transactional, but its producer has an open transaction"
 	}
 	var reason kafkatxn.Code
-	err := r.engine.KafkaTransactions(func(m *kafkatxn.Machine) { reason = m.MayAppend(*b.txnCaller, b.txnPartition()) })
+	err := r.engine.KafkaTransactions(func(m *kafkatxn.Machine) {
+		reason = m.MayAppend(*b.txnCaller, b.txnPartition())
+	})
 	switch {
 	case err != nil, reason == kafkatxn.OK, reason == kafkatxn.Busy:
 		return api.ErrNotEnoughReplicas, "the transaction is changing; retry" // the code that Kafka uses for this

@@ -36,7 +36,9 @@ func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 	buf := getBuffer(4096)
 	defer putBuffer(buf)
 	sending, next := c.fetcher.responseBuilder, c.fetcher.predictNextReads()
-	out := fetchWriter{s: c.s, netConn: c.netConn, response: &sending, unsentPieces: encodeFetch(buf, h, resp, sending.parts)}
+	out := fetchWriter{
+		s: c.s, netConn: c.netConn, response: &sending, unsentPieces: encodeFetch(buf, h, resp, sending.parts),
+	}
 	if !c.s.opts.Sendfile {
 		out.fileVerifier = &c.fetcher.fileVerifier
 	}
@@ -122,7 +124,8 @@ func (c *conn) useReadAhead() {
 		if !ok || p.read.Code != 0 || p.read.Result.Oldest > run.from {
 			continue
 		}
-		if size := run.batches.Len(); size <= min(p.bytesLeft, f.maxBytes-f.batchBytes) && f.resizeReservation(f.batchBytes+size) {
+		if size := run.batches.Len(); size <= min(p.bytesLeft, f.maxBytes-f.batchBytes) &&
+			f.resizeReservation(f.batchBytes+size) {
 			delete(a.byPartition, p.key())
 			p.setResultOffsets()
 			p.batches, p.read.From = run.batches, run.next
@@ -142,7 +145,8 @@ func (c *conn) expireReadAhead() {
 		return
 	}
 	c.setReadTimeout(readAheadLifetime)
-	if b, err := c.reader.Peek(sizePrefixLen + minRequestLen); err != nil || kmsg.Key(be.Uint16(b[sizePrefixLen:])) != kmsg.Fetch {
+	if b, err := c.reader.Peek(sizePrefixLen + minRequestLen); err != nil ||
+		kmsg.Key(be.Uint16(b[sizePrefixLen:])) != kmsg.Fetch {
 		c.prefetched.discard()
 	}
 }

@@ -30,7 +30,9 @@ type partitionRef struct {
 	index int32
 }
 
-var firstAppearancesPool = sync.Pool{New: func() any { return &firstAppearances{map[topicRef]int{}, map[partitionRef]int{}} }}
+var firstAppearancesPool = sync.Pool{New: func() any {
+	return &firstAppearances{map[topicRef]int{}, map[partitionRef]int{}}
+}}
 
 func (p *firstAppearances) release() {
 	clear(p.topics)

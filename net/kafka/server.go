@@ -151,7 +151,8 @@ func (s *Server) accept(l *net.TCPListener) {
 			return
 		}
 		if err != nil {
-			s.warnRateLimited(logevent.ClientAcceptFailed, "accepting a Kafka connection failed", slog.Any("error", err))
+			s.warnRateLimited(logevent.ClientAcceptFailed, "accepting a Kafka connection failed",
+				slog.Any("error", err))
 			_ = ctxtime.Sleep(s.ctx, 50*time.Millisecond)
 			continue
 		}
@@ -179,7 +180,8 @@ func (s *Server) admitConn(c *conn) bool {
 	}
 	if len(s.conns) >= s.maxConns {
 		s.counters.rejectedConns.Add(1)
-		s.warnRateLimited(logevent.ClientLimitReached, "Kafka connection refused: connection limit reached", slog.Int("limit", s.maxConns))
+		s.warnRateLimited(logevent.ClientLimitReached, "Kafka connection refused: connection limit reached",
+			slog.Int("limit", s.maxConns))
 		return false
 	}
 	c.info.id, c.info.opened = s.counters.acceptedConns.Add(1), time.Now()

@@ -117,9 +117,11 @@ func (c *conn) forwardToHome(kind forwardMode, frame []byte) (response []byte, r
 		return response, true, nil
 	case !errors.Is(err, homelink.ErrHomeSilent):
 		c.s.warnRateLimited(logevent.KafkaForwardFailed, "the home did not serve a Kafka request",
-			slog.String("request", kmsg.NameForKey(c.APIKey)), slog.String("user", c.Session.User()), slog.Any("error", err))
+			slog.String("request", kmsg.NameForKey(c.APIKey)), slog.String("user", c.Session.User()),
+			slog.Any("error", err))
 		return nil, false, errHomeUnavailable
-	case !c.View.Writable || api.KafkaClusterID(&c.View) == [16]byte{}: // a zero origin means that the home has never responded
+		// a zero origin means that the home has never responded
+	case !c.View.Writable || api.KafkaClusterID(&c.View) == [16]byte{}:
 		return nil, false, errDataIncomplete
 	}
 	return nil, false, nil

@@ -35,7 +35,9 @@ type timeSearch struct {
 
 // findByTimestamp returns the first message whose timestamp is at least timeMs. If timeMs is maxTimestampQuery, it
 // returns the first message that has the partition's latest timestamp.
-func (c *conn) findByTimestamp(ctx context.Context, e *partitionExtent, timeMs int64) (found record.TimeMatch, code int16) {
+func (c *conn) findByTimestamp(
+	ctx context.Context, e *partitionExtent, timeMs int64,
+) (found record.TimeMatch, code int16) {
 	s := timeSearch{ctx: ctx, c: c, extent: e, encoder: encoderPool.Get().(*record.Encoder)}
 	defer encoderPool.Put(s.encoder)
 	s.encoder.TopicUsesAppendTime = usesAppendTime(e.topic)

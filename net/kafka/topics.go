@@ -65,7 +65,8 @@ func (c *conn) declareTopic(ctx context.Context, op string, m *protocol.Declare)
 		return false, refusal{code: api.ErrRequestTimedOut}
 	}
 	declare := c.View.Engine.Declare
-	if op == auditOpUpdateTopic { // a spread topic's settings are changed in the home's placement; the controller copies them
+	// a spread topic's settings are changed in the home's placement; the controller copies them
+	if op == auditOpUpdateTopic {
 		declare = c.View.Engine.DeclareInShare
 	}
 	result, err := declare(ctx, m)
@@ -77,7 +78,8 @@ func (c *conn) declareTopic(ctx context.Context, op string, m *protocol.Declare)
 	if err != nil {
 		return false, c.reportFailedChange(change, err)
 	}
-	if result.Existed != (op == auditOpCreateTopic) { // creating an existing topic or deleting a missing one is no change
+	// creating an existing topic or deleting a missing one is no change
+	if result.Existed != (op == auditOpCreateTopic) {
 		c.Session.Changed(change)
 	}
 	return result.Existed, refusal{}
@@ -318,6 +320,8 @@ func (c *conn) deleteTopic(ctx context.Context, name string) refusal {
 		return refuse(api.ErrPolicyViolation,
 			`the topic is spread over replica groups: run "mortarctl topics delete %s"`, name)
 	}
-	_, r := c.declareTopic(ctx, auditOpDeleteTopic, &protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagDelete})
+	_, r := c.declareTopic(ctx, auditOpDeleteTopic, &protocol.Declare{
+		Topic: []byte(name), Flags: protocol.DeclareFlagDelete,
+	})
 	return r
 }

@@ -123,6 +123,6 @@ func (c *conn) closeAbandoned() {
 		_ = c.tcp.CloseWrite() // Close alone would wait for a hung sendfile
 	}
 	c.closeWithReset()
-	c.s.warnRateLimited(logevent.KafkaRequestAbandoned, "Kafka connection closed: a request is stuck, and this node does not lead",
-		c.remoteAttr())
+	c.s.warnRateLimited(logevent.KafkaRequestAbandoned,
+		"Kafka connection closed: a request is stuck, and this node does not lead", c.remoteAttr())
 }

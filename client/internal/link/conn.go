@@ -163,7 +163,8 @@ func (c *Conn) fillBuffer() error {
 		return nil
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return fmt.Errorf("read from %s: the broker sent nothing for %v: %w", c.Addr, c.ReadTimeout, os.ErrDeadlineExceeded)
+		return fmt.Errorf("read from %s: the broker sent nothing for %v: %w",
+			c.Addr, c.ReadTimeout, os.ErrDeadlineExceeded)
 	}
 	if err == nil {
 		return nil

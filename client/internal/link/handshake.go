@@ -64,7 +64,9 @@ func connect(
 	if err != nil {
 		return nil, err
 	}
-	conn := &Conn{netConn: nc, Addr: addr, ReadTimeout: timeout, smallBuffers: cfg.SmallBuffers, defaultPort: cfg.DefaultPort}
+	conn := &Conn{
+		netConn: nc, Addr: addr, ReadTimeout: timeout, smallBuffers: cfg.SmallBuffers, defaultPort: cfg.DefaultPort,
+	}
 	defer context.AfterFunc(ctx, conn.Close)()
 	request := protocol.Connect{Version: version, Token: token}
 	if cfg.PlacementsAsTopics && version == protocol.WireVersion2 {

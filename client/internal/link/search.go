@@ -102,7 +102,8 @@ func (s *nodeSearch) followHint(from, leader string) {
 	}
 	if s.nextAddr() == "" {
 		var unanimous bool
-		if leader, unanimous = s.unconfiguredHints.chooseLeader(s.nodes.ConfiguredAddrs(), s.tried); leader != "" && !unanimous {
+		if leader, unanimous = s.unconfiguredHints.chooseLeader(s.nodes.ConfiguredAddrs(), s.tried); leader != "" &&
+			!unanimous {
 			s.cfg.Logger.Warn("no configured address reaches the leader; "+
 				"trying the address that the cluster advertises", "leader", leader)
 		}

@@ -35,8 +35,9 @@ func (t *leaderTerm) loadCatalog() {
 func newCatalog(t *leaderTerm, rows []coord.Row) *catalog {
 	k := &catalog{
 		term: t, queue: rowQueue{ctx: t.ctx, table: t.catalogStore.table}, records: decodeGroupRecords(rows),
-		consumerGroups: map[string]*consumerGroup{}, lastWrite: map[string]*rowBatch{}, corruptRowDeletions: map[string][]coord.Row{},
-		budget: reconcile.MemoryBudget{Limit: maxCatalogBytes},
+		consumerGroups: map[string]*consumerGroup{}, lastWrite: map[string]*rowBatch{},
+		corruptRowDeletions: map[string][]coord.Row{},
+		budget:              reconcile.MemoryBudget{Limit: maxCatalogBytes},
 	}
 	byGroup := map[string][]coord.Row{}
 	for _, row := range rows {

@@ -76,7 +76,8 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 	_, yields := importwire.FindTag(&req.UnknownTags, importwire.Tag)
 	code := t.commit(req.Group, committer{
 		Identity: identity(req.MemberID, req.InstanceID), epoch: req.Generation,
-		predatesConsumerProtocol: req.Version < firstVersionWithMemberEpochs, topics: topicsOf(&c.View), fromImporter: yields,
+		predatesConsumerProtocol: req.Version < firstVersionWithMemberEpochs,
+		topics:                   topicsOf(&c.View), fromImporter: yields,
 	}, commits)
 	// A consumer that assigns partitions itself also commits with a negative generation, and does so all the time. So
 	// the commit is audited as a reset only if the user has no grant to consume in the group.
@@ -179,7 +180,9 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 
 // deleteOffsets deletes a group's offsets in the given partitions. It skips the topics that a member subscribes to, and
 // marks those as true in subscribed.
-func (t *leaderTerm) deleteOffsets(group string, toDelete map[string][]partition) (subscribed map[string]bool, code int16) {
+func (t *leaderTerm) deleteOffsets(
+	group string, toDelete map[string][]partition,
+) (subscribed map[string]bool, code int16) {
 	subscribed = map[string]bool{}
 	failed := t.changeOffsets(func(o *offsetStore) (retry <-chan struct{}) {
 		g := t.classicGroups[group]

@@ -123,8 +123,10 @@ func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) failure {
 func decodeHeartbeat(c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *reconcile.Heartbeat {
 	h := &reconcile.Heartbeat{
 		MemberID: req.MemberID, InstanceID: stringOrEmpty(req.InstanceID), Epoch: req.MemberEpoch,
-		Client: reconcile.Client{ClientID: c.ClientID, Host: c.Host, User: c.Session.User()},
-		Rack:   stringOrEmpty(req.RackID), Assignor: stringOrEmpty(req.ServerAssignor), TopicPattern: req.SubscribedTopicRegex,
+		Client:       reconcile.Client{ClientID: c.ClientID, Host: c.Host, User: c.Session.User()},
+		Rack:         stringOrEmpty(req.RackID),
+		Assignor:     stringOrEmpty(req.ServerAssignor),
+		TopicPattern: req.SubscribedTopicRegex,
 	}
 	if h.MemberID == "" {
 		h.MemberID = rand.Text()

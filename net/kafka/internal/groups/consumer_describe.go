@@ -77,7 +77,8 @@ func (s *groupSummary) describeConsumers(out *kmsg.ConsumerGroupDescribeResponse
 			MemberID: m.id, InstanceID: nilIfEmpty(m.instanceID), RackID: nilIfEmpty(m.Rack), MemberEpoch: m.epoch,
 			ClientID: m.ClientID, ClientHost: "/" + m.Host, MemberType: memberType,
 			SubscribedTopics: m.SubscribedTopics, SubscribedTopicRegex: &m.TopicPattern,
-			Assignment: namedAssignment(m.heldPartitions, topics), TargetAssignment: namedAssignment(m.targetPartitions, topics),
+			Assignment:       namedAssignment(m.heldPartitions, topics),
+			TargetAssignment: namedAssignment(m.targetPartitions, topics),
 		})
 	}
 }

@@ -37,7 +37,9 @@ func refreshingTopicsFunc(c *api.Call) currentTopicsFunc {
 // withResolvedGroup runs f for a member's request while holding t.mu, and returns 0 once the group's rows have
 // committed. It first completes or undoes any interrupted conversion between the classic and the consumer type. So f
 // finds either all of the group's members in the catalog, or none of them.
-func (t *leaderTerm) withResolvedGroup(group string, current currentTopicsFunc, f func(*catalog, reconcile.Topics)) int16 {
+func (t *leaderTerm) withResolvedGroup(
+	group string, current currentTopicsFunc, f func(*catalog, reconcile.Topics),
+) int16 {
 	var adopted *classicGroup
 	var code int16
 	var inCatalog bool
@@ -157,7 +159,8 @@ func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (memb
 		m := &reconcile.Member{
 			ID: h.MemberID, InstanceID: h.InstanceID, Epoch: s.Generation, PreviousEpoch: s.Generation,
 			Profile: reconcile.Profile{
-				Client: h.Client, RebalanceTimeout: h.RebalanceTimeout, SubscribedTopics: h.SubscribedTopics, Classic: h.Classic,
+				Client: h.Client, RebalanceTimeout: h.RebalanceTimeout,
+				SubscribedTopics: h.SubscribedTopics, Classic: h.Classic,
 			},
 			Assigned: map[reconcile.Partition]int32{},
 		}

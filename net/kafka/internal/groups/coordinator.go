@@ -89,7 +89,8 @@ func New(view func() engine.View, log *slog.Logger) *Coordinator {
 // Routes returns the handlers for the classic group protocol, for offsets and for the administration of groups.
 func (co *Coordinator) Routes() []api.Route {
 	return []api.Route{
-		api.NewRoute(0, 9, co.joinGroup), api.NewRoute(0, 5, co.syncGroup), api.NewRoute(0, 4, co.heartbeat), api.NewRoute(0, 5, co.leaveGroup),
+		api.NewRoute(0, 9, co.joinGroup), api.NewRoute(0, 5, co.syncGroup),
+		api.NewRoute(0, 4, co.heartbeat), api.NewRoute(0, 5, co.leaveGroup),
 		api.NewRoute(1, 9, co.offsetCommit), api.NewRoute(1, 9, co.offsetFetch), api.NewRoute(0, 0, co.offsetDelete),
 		api.NewRoute(0, 5, co.describeGroups), api.NewRoute(0, 5, co.listGroups), api.NewRoute(0, 2, co.deleteGroups),
 	}

@@ -10,7 +10,9 @@ import (
 // GroupsReading returns the sorted groups that have offsets or subscriptions on a topic. It reports false if this node
 // cannot tell now.
 func (co *Coordinator) GroupsReading(topic string) (groups []string, ok bool) {
-	ok = co.forEachGroupReading(topic, func(_ *leaderTerm, _ *offsetStore, group string) { groups = append(groups, group) })
+	ok = co.forEachGroupReading(topic, func(_ *leaderTerm, _ *offsetStore, group string) {
+		groups = append(groups, group)
+	})
 	return groups, ok
 }
 

@@ -65,9 +65,11 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 		return errorReply(code)
 	}
 	j := membership.Join{
-		Identity: identity(req.MemberID, req.InstanceID), RequireMemberID: req.Version >= 4, CanSkipAssignment: req.Version >= 9,
+		Identity:        identity(req.MemberID, req.InstanceID),
+		RequireMemberID: req.Version >= 4, CanSkipAssignment: req.Version >= 9,
 		ClientID: c.ClientID, Host: c.Host, User: c.Session.User(), ProtocolType: req.ProtocolType,
-		SessionTimeout: time.Duration(req.SessionTimeoutMillis) * time.Millisecond, RebalanceTimeout: time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond,
+		SessionTimeout:   time.Duration(req.SessionTimeoutMillis) * time.Millisecond,
+		RebalanceTimeout: time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond,
 	}
 	if req.Version == 0 {
 		j.RebalanceTimeout = j.SessionTimeout
@@ -197,12 +199,15 @@ func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.HeartbeatRequest) kmsg.R
 	t, code := co.authorizeMember(c, req.Group)
 	resp.ErrorCode = code
 	if code == 0 {
-		resp.ErrorCode = t.heartbeat(req.Group, refreshingTopicsFunc(c), identity(req.MemberID, req.InstanceID), req.Generation)
+		resp.ErrorCode = t.heartbeat(req.Group, refreshingTopicsFunc(c),
+			identity(req.MemberID, req.InstanceID), req.Generation)
 	}
 	return resp
 }
 
-func (t *leaderTerm) heartbeat(group string, current currentTopicsFunc, id membership.Identity, generation int32) (code int16) {
+func (t *leaderTerm) heartbeat(
+	group string, current currentTopicsFunc, id membership.Identity, generation int32,
+) (code int16) {
 	failed := t.withResolvedGroup(group, current, func(k *catalog, topics reconcile.Topics) {
 		if g := k.mixedGroupFor(group, topics); g != nil {
 			code = g.heartbeat(id, generation)
@@ -245,10 +250,13 @@ func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg
 // leave removes a member of either protocol, because admin clients send LeaveGroup for both. It waits until the changed
 // rows are stored, and returns the result for the member in code. failed is not 0 if the rows could not be stored.
 //
-// The next leader may still restore a classic member that left during a rebalance; see membership.Group.TakeSnapshotIfChanged.
+// The next leader may still restore a classic member that left during a rebalance;
+// see membership.Group.TakeSnapshotIfChanged.
 func (t *leaderTerm) leave(group string, id membership.Identity) (code, failed int16) {
 	failed = t.withCatalog(group, func(k *catalog) {
-		code = t.runOnClassicGroup(group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
+		code = t.runOnClassicGroup(group, func(g *membership.Group, now time.Duration) membership.Code {
+			return g.Leave(now, id)
+		})
 		if g := k.nonEmptyGroup(group); g != nil { // during a conversion, the member is in both groups
 			k.updateGroup(g, func(time.Duration) {
 				if removed := int16(g.Remove(id.MemberID, id.InstanceID)); code == int16(membership.UnknownMember) {

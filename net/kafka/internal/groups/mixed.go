@@ -73,11 +73,13 @@ func (g *mixedGroup) sync(s *membership.Sync) membership.Reply {
 	if protocol == "" {
 		protocol = m.Classic.Protocols[0]
 	}
-	if (s.ProtocolType != "" && s.ProtocolType != consumerProtocolType) || !slices.Contains(m.Classic.Protocols, protocol) {
+	if (s.ProtocolType != "" && s.ProtocolType != consumerProtocolType) ||
+		!slices.Contains(m.Classic.Protocols, protocol) {
 		return errorReply(int16(membership.InconsistentProtocol))
 	}
 	return membership.Reply{
-		ProtocolType: consumerProtocolType, Protocol: protocol, Assignment: encodeAssignment(assigned, m.SubscribedTopics, g.topics),
+		ProtocolType: consumerProtocolType, Protocol: protocol,
+		Assignment: encodeAssignment(assigned, m.SubscribedTopics, g.topics),
 	}
 }
 
@@ -96,7 +98,8 @@ func heartbeatFromJoin(j *membership.Join, topics reconcile.Topics) *reconcile.H
 		return nil
 	}
 	h := &reconcile.Heartbeat{
-		MemberID: j.MemberID, InstanceID: j.InstanceID, SubscribedTopics: j.Topics, OwnedPartitions: map[reconcile.Partition]bool{},
+		MemberID: j.MemberID, InstanceID: j.InstanceID, SubscribedTopics: j.Topics,
+		OwnedPartitions:  map[reconcile.Partition]bool{},
 		Client:           reconcile.Client{ClientID: j.ClientID, Host: j.Host, User: j.User},
 		RebalanceTimeout: min(max(j.RebalanceTimeout, membership.MinSessionTimeout), membership.MaxRebalanceTimeout),
 		Classic:          &reconcile.ClassicSettings{SessionTimeout: j.SessionTimeout},

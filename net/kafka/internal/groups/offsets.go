@@ -65,7 +65,9 @@ type groupOffsets struct {
 func decodeOffsets(t offsetTable, rows []coord.Row) *offsetStore {
 	settled := make(chan struct{})
 	close(settled)
-	o := &offsetStore{table: t, groups: map[string]*groupOffsets{}, corruptRows: map[string][]coord.Row{}, lastWriteDone: settled}
+	o := &offsetStore{
+		table: t, groups: map[string]*groupOffsets{}, corruptRows: map[string][]coord.Row{}, lastWriteDone: settled,
+	}
 	now := t.WallClock().Now()
 	for _, r := range rows {
 		d, err := decodeRow(r)
@@ -213,7 +215,8 @@ func (o *offsetStore) removeExpired(index topicIndex, inUse func(group string) b
 			o.markActive(name, "")
 		case len(g.partitions) == 0 && now.Sub(g.lastActive) >= activityWriteInterval:
 			o.removeGroup(name)
-		case expire && aging.Sub(g.lastActive) > offsetRetention+activityWriteInterval+cleanupInterval: // lastActive can lag
+			// lastActive can lag
+		case expire && aging.Sub(g.lastActive) > offsetRetention+activityWriteInterval+cleanupInterval:
 			o.removeGroup(name)
 			expired = append(expired, name)
 		}

@@ -99,7 +99,9 @@ func withDefaultEpoch(r *coord.Registry, p partition, o committedOffset) committ
 // The offsets get the lowest leader epoch of the original secondary. OffsetForLeaderEpoch later reports that this
 // epoch ends where the restored partition does. An epoch of the restored copy would not do: those epochs do not exist
 // until the copy has replaced the original, and a consumer that knew one would ignore every leader until then.
-func (co *Coordinator) RewindOffsets(endOf func(r *protocol.TopicRoute, partition int) (int64, bool)) (moved int, ok bool) {
+func (co *Coordinator) RewindOffsets(
+	endOf func(r *protocol.TopicRoute, partition int) (int64, bool),
+) (moved int, ok bool) {
 	t, v := co.refreshTerm(), co.view()
 	if t == nil || !isCoordinator(&v) {
 		return 0, false

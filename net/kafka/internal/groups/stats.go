@@ -78,7 +78,9 @@ func (co *Coordinator) nonShareGroupStats(
 
 // collectReports returns a report for each group that q selects. It uses the term's offsets if they are loaded, and
 // otherwise reads the table. It never waits for a commit. t is nil on a follower.
-func collectReports(ctx context.Context, t *leaderTerm, e *engine.Engine, index topicIndex, q coord.Query) ([]groupReport, error) {
+func collectReports(
+	ctx context.Context, t *leaderTerm, e *engine.Engine, index topicIndex, q coord.Query,
+) ([]groupReport, error) {
 	var o *offsetStore
 	var records map[string]groupRecord
 	if t != nil {
@@ -126,7 +128,9 @@ func collectReports(ctx context.Context, t *leaderTerm, e *engine.Engine, index 
 	return reports, nil
 }
 
-func (r *groupReport) stats(topics map[string]*coord.TopicStats, source topicSource, remote RemoteExtentFunc) stat.KafkaGroup {
+func (r *groupReport) stats(
+	topics map[string]*coord.TopicStats, source topicSource, remote RemoteExtentFunc,
+) stat.KafkaGroup {
 	g := stat.KafkaGroup{
 		Group: r.name, State: "rebalancing", ProtocolType: r.protocolType, Protocol: r.protocol, Generation: r.generation,
 		Type: r.kind.String(), Members: []stat.KafkaMember{}, Topics: []stat.KafkaTopic{},

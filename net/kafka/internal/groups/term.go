@@ -142,7 +142,9 @@ func (t *leaderTerm) onTimer(g *classicGroup) {
 
 // runOnClassicGroup runs f on a classic group, for a request that does not wait for other members. For an unknown
 // group, f gets a temporary empty one. The caller holds mu.
-func (t *leaderTerm) runOnClassicGroup(name string, f func(g *membership.Group, now time.Duration) membership.Code) (code int16) {
+func (t *leaderTerm) runOnClassicGroup(
+	name string, f func(g *membership.Group, now time.Duration) membership.Code,
+) (code int16) {
 	g := t.classicGroups[name]
 	if g == nil {
 		return int16(f(membership.New(&t.budget), 0))
@@ -153,7 +155,9 @@ func (t *leaderTerm) runOnClassicGroup(name string, f func(g *membership.Group, 
 
 // runAndAwaitReply runs f, which passes a Join or a Sync to a classic group, and waits for the reply. If create is set,
 // a missing group is created.
-func (t *leaderTerm) runAndAwaitReply(name string, create bool, f func(*membership.Group, time.Duration, membership.Ticket)) membership.Reply {
+func (t *leaderTerm) runAndAwaitReply(
+	name string, create bool, f func(*membership.Group, time.Duration, membership.Ticket),
+) membership.Reply {
 	reply := make(chan membership.Reply, 1)
 	t.loadCatalog()
 	t.mu.Lock()

@@ -86,7 +86,9 @@ func (t *extentTable) reset() {
 // ReportedExtent returns the first and last sequence that a secondary last reported for a partition of the route r. The
 // partition is numbered across the whole route. known is false if there is no such report. outdated is true if the
 // secondary has stopped reporting since.
-func (l *Link) ReportedExtent(r *protocol.TopicRoute, partition int) (extent coord.PartitionStats, known, outdated bool) {
+func (l *Link) ReportedExtent(
+	r *protocol.TopicRoute, partition int,
+) (extent coord.PartitionStats, known, outdated bool) {
 	share, local, ok := r.Locate(partition)
 	if !ok {
 		return extent, false, false

@@ -223,7 +223,9 @@ func (l *Link) knownGroups(v *engine.View, s *kafkahome.State) []GroupDescriptio
 // describeOwnGroup returns this leader's description of its replica group.
 func (l *Link) describeOwnGroup(v *engine.View, s *kafkahome.State) GroupDescription {
 	own := s.Own()
-	g := GroupDescription{Name: own.Group, ClusterID: own.ClusterID, Epoch: v.Epoch + own.EpochBase(), Leader: int32(v.Leader)}
+	g := GroupDescription{
+		Name: own.Group, ClusterID: own.ClusterID, Epoch: v.Epoch + own.EpochBase(), Leader: int32(v.Leader),
+	}
 	g.Nodes = l.opts.Nodes(v, own)
 	if len(g.Nodes) == 1 {
 		g.Leader = g.Nodes[0].ID // View.Leader is 0 on a standalone broker, whatever its node_id

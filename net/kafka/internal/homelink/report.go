@@ -65,7 +65,8 @@ func (l *Link) ReceiveReport(r Report) (ReportResponse, error) {
 		err = r.Group.check(&s.Cluster)
 	}
 	if err != nil {
-		return ReportResponse{}, fmt.Errorf("report of replica group %.64q: %w: %w", r.Group.Name, err, protocol.CodeRouteConflict)
+		return ReportResponse{}, fmt.Errorf("report of replica group %.64q: %w: %w",
+			r.Group.Name, err, protocol.CodeRouteConflict)
 	}
 	l.groupTable.merge(r.Group, time.Now())
 	response := ReportResponse{Groups: l.knownGroups(&v, s)}
@@ -203,8 +204,11 @@ func (c *directoryCache) forView(v *engine.View) *cachedDirectory {
 func homeDirectory(v *engine.View) kafkahome.Directory {
 	d := kafkahome.Directory{ClusterID: api.KafkaClusterID(v)}
 	for _, route := range v.Registry.Routes() {
-		if t, ok := v.Registry.ByName(route.Topic); ok && api.IsTopicVisible(v.Registry, t) && api.OwnsPartitionCount(v, t) {
-			d.Topics = append(d.Topics, kafkahome.Topic{Route: route.ID, ID: api.LocalTopicID(v, t), Partitions: route.Partitions()})
+		if t, ok := v.Registry.ByName(route.Topic); ok && api.IsTopicVisible(v.Registry, t) &&
+			api.OwnsPartitionCount(v, t) {
+			d.Topics = append(d.Topics, kafkahome.Topic{
+				Route: route.ID, ID: api.LocalTopicID(v, t), Partitions: route.Partitions(),
+			})
 		}
 	}
 	slices.SortFunc(d.Topics, func(a, b kafkahome.Topic) int { return cmp.Compare(a.Route, b.Route) })

@@ -70,12 +70,16 @@ func groupTopicsIntoPools(members []*Member, topics map[string]Topic) (pools []*
 		}
 		p := byKey[string(key)]
 		if p == nil {
-			p = &topicPool{subscriberIndexes: subscribers[name], assignments: make([][]Partition, len(subscribers[name]))}
+			p = &topicPool{
+				subscriberIndexes: subscribers[name], assignments: make([][]Partition, len(subscribers[name])),
+			}
 			byKey[string(key)], pools = p, append(pools, p)
 		}
 		p.topics = append(p.topics, topics[name])
 	}
-	slices.SortStableFunc(pools, func(a, b *topicPool) int { return cmp.Compare(len(a.subscriberIndexes), len(b.subscriberIndexes)) })
+	slices.SortStableFunc(pools, func(a, b *topicPool) int {
+		return cmp.Compare(len(a.subscriberIndexes), len(b.subscriberIndexes))
+	})
 	return pools
 }
 
@@ -166,7 +170,8 @@ func (p *topicPool) balance(load []int) (moved bool) {
 	if most <= least+1 {
 		return false
 	}
-	takers, givers := p.leastLoadedFirst(load), newScoreHeap(len(p.subscriberIndexes), func(i int) int { return -p.donorLoad(i, load) })
+	takers, givers := p.leastLoadedFirst(load),
+		newScoreHeap(len(p.subscriberIndexes), func(i int) int { return -p.donorLoad(i, load) })
 	for -givers[0].score > takers[0].score+1 {
 		from := givers[0].index
 		last := len(p.assignments[from]) - 1

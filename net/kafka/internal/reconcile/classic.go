@@ -98,7 +98,9 @@ func (g *Group) ClassicSync(now time.Duration, memberID, instanceID string, gene
 }
 
 // ClassicHeartbeat extends a member's session, and returns RebalanceInProgress if it has to join again.
-func (g *Group) ClassicHeartbeat(now time.Duration, memberID, instanceID string, generation int32, c HeartbeatContext) Code {
+func (g *Group) ClassicHeartbeat(
+	now time.Duration, memberID, instanceID string, generation int32, c HeartbeatContext,
+) Code {
 	m, code := g.findClassic(memberID, instanceID, generation)
 	if code == OK {
 		code = g.updateProfile(m, m.Profile, c, false)

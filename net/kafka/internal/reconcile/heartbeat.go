@@ -51,7 +51,8 @@ func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c HeartbeatContext) R
 func (g *Group) join(h *Heartbeat, c HeartbeatContext) (*Member, Code) {
 	m, static, profile := g.members[h.MemberID], g.StaticMember(h.InstanceID), Profile{}.updatedBy(h)
 	switch {
-	case static != nil && static != m && static.Epoch != TemporaryLeaveEpoch && static.Classic == nil && h.Classic == nil:
+	case static != nil && static != m && static.Epoch != TemporaryLeaveEpoch &&
+		static.Classic == nil && h.Classic == nil:
 		return nil, UnreleasedInstance
 	case m != nil && m.InstanceID != h.InstanceID:
 		return nil, FencedInstance
@@ -110,7 +111,8 @@ func (g *Group) updateProfile(m *Member, next Profile, c HeartbeatContext, isNew
 	// All members with the same user and pattern get the new list of matched topics at once. Otherwise the first one to
 	// send a heartbeat would be assigned all partitions of a new topic.
 	for _, peer := range members {
-		if peer.TopicPattern == m.TopicPattern && peer.User == m.User && !slices.Equal(peer.MatchedTopics, m.MatchedTopics) {
+		if peer.TopicPattern == m.TopicPattern && peer.User == m.User &&
+			!slices.Equal(peer.MatchedTopics, m.MatchedTopics) {
 			before[peer] = peer.Profile
 			peer.MatchedTopics, outdated = m.MatchedTopics, true
 		}
@@ -207,7 +209,8 @@ func (g *Group) reconcileMember(now time.Duration, m *Member, h *Heartbeat) {
 // releaseRevoked frees a member's revoked partitions once the heartbeat h shows that the member owns none of them. It
 // returns true if the member has nothing left to give up.
 func (g *Group) releaseRevoked(m *Member, h *Heartbeat) bool {
-	if len(m.Revoking) > 0 && (h.Epoch == JoinEpoch || (h.OwnedPartitions != nil && countOwned(m.Revoking, h.OwnedPartitions) == 0)) {
+	if len(m.Revoking) > 0 &&
+		(h.Epoch == JoinEpoch || (h.OwnedPartitions != nil && countOwned(m.Revoking, h.OwnedPartitions) == 0)) {
 		g.freePartitions(m.Revoking)
 		m.Revoking = nil
 		g.markChanged(m)

@@ -54,7 +54,9 @@ func (p Profile) updatedBy(h *Heartbeat) Profile {
 }
 
 func (p *Profile) sameSubscription(q *Profile) bool {
-	return p.TopicPattern == q.TopicPattern && slices.Equal(p.SubscribedTopics, q.SubscribedTopics) && slices.Equal(p.MatchedTopics, q.MatchedTopics)
+	return p.TopicPattern == q.TopicPattern &&
+		slices.Equal(p.SubscribedTopics, q.SubscribedTopics) &&
+		slices.Equal(p.MatchedTopics, q.MatchedTopics)
 }
 
 func (p *Profile) equal(q *Profile) bool {
@@ -76,7 +78,8 @@ func (p *Profile) topics() []string {
 }
 
 func (m *Member) memoryBytes() int {
-	n := memberOverhead + len(m.InstanceID) + len(m.ClientID) + len(m.Host) + len(m.User) + len(m.Rack) + len(m.TopicPattern)
+	n := memberOverhead + len(m.InstanceID) + len(m.ClientID) + len(m.Host) + len(m.User) +
+		len(m.Rack) + len(m.TopicPattern)
 	var protocols []string
 	if m.Classic != nil {
 		protocols = m.Classic.Protocols

@@ -22,7 +22,10 @@ func AppendAbortMarker(dst []byte, sequence uint64, epoch uint32, timeMs int64) 
 	b.Add(&batch.Message{Key: make([]byte, 2+2), Value: make([]byte, 2+4), TimeMs: timeMs})
 	h, body := b.Body()
 	start := len(dst)
-	dst = append(appendHeader(dst, wal.Sequence(sequence), epochAndAppendTime{epoch: wal.Epoch(epoch)}, &h, len(body)), body...)
+	dst = append(
+		appendHeader(dst, wal.Sequence(sequence), epochAndAppendTime{epoch: wal.Epoch(epoch)}, &h, len(body)),
+		body...,
+	)
 	be.PutUint16(dst[start+attributesOffset:], markerAttributes)
 	be.PutUint32(dst[start+magicOffset+1:], crc32.Checksum(dst[start+crcEnd:], castagnoli))
 	return dst

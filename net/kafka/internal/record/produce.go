@@ -87,7 +87,9 @@ func (p *ProducedBatch) VerifyAndConvertSparse(records []byte, limits batch.Limi
 	return p.verifyAndConvert(records, true, limits, scratch)
 }
 
-func (p *ProducedBatch) verifyAndConvert(records []byte, sparse bool, limits batch.Limits, scratch *[]byte) (err error) {
+func (p *ProducedBatch) verifyAndConvert(
+	records []byte, sparse bool, limits batch.Limits, scratch *[]byte,
+) (err error) {
 	*p = ProducedBatch{}
 	// An incomplete batch is not ErrCorrupt: the request arrived whole, so sending it again would not help.
 	if len(records) <= magicOffset {

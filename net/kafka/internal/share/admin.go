@@ -242,7 +242,8 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 			g.Generation, g.State = epoch, "stable"
 			if len(members) == 0 {
 				g.State = "empty"
-				if t.grace.remaining(name, configs{}.duration(configSessionTimeout)) > 0 { // assumes the default timeout
+				// assumes the default timeout
+				if t.grace.remaining(name, configs{}.duration(configSessionTimeout)) > 0 {
 					g.State = "rebalancing"
 				}
 			}

@@ -127,7 +127,8 @@ func New(ctx context.Context, o Options) *Coordinator {
 func (co *Coordinator) Routes() []api.Route {
 	return []api.Route{
 		api.NewRoute(1, 1, co.heartbeat), api.NewRoute(1, 2, co.acknowledge), api.NewRoute(1, 1, co.describe),
-		api.NewRoute(0, 1, co.describeOffsets), api.NewRoute(0, 0, co.alterOffsets), api.NewRoute(0, 0, co.deleteOffsets),
+		api.NewRoute(0, 1, co.describeOffsets),
+		api.NewRoute(0, 0, co.alterOffsets), api.NewRoute(0, 0, co.deleteOffsets),
 	}
 }
 

@@ -124,7 +124,9 @@ var errNotHeld = refuse(codeInvalidRecordState, "the member does not hold every 
 // acknowledge applies a partition's acknowledgements, which have passed checkRanges. A renewed lock lasts for
 // lockTimeout. The returned function waits for the commit. If the member does not hold every offset, acknowledge
 // applies nothing and returns nil.
-func (l *recordLocks) acknowledge(partition int32, ranges []ackRange, lockTimeout time.Duration) (wait func(context.Context) error) {
+func (l *recordLocks) acknowledge(
+	partition int32, ranges []ackRange, lockTimeout time.Duration,
+) (wait func(context.Context) error) {
 	defer l.beginUpdate()()
 	verdicts := make([]workqueue.Verdict, 0, min(ranges[0].last-ranges[0].first, int64(l.held.len))+1)
 	for _, r := range ranges {

@@ -38,7 +38,9 @@ func (co *Coordinator) describeOffsets(c *api.Call, req *kmsg.DescribeShareGroup
 
 // offsetsOf describes a group's offsets in the requested partitions. If the list is nil, it describes all partitions
 // that the caller may see.
-func (co *Coordinator) offsetsOf(c *api.Call, group string, requested []requestedOffsets) (out []describedOffsets, r refusal) {
+func (co *Coordinator) offsetsOf(
+	c *api.Call, group string, requested []requestedOffsets,
+) (out []describedOffsets, r refusal) {
 	t, r := co.termForGroup(c, group)
 	if r.code != 0 {
 		return nil, r

@@ -107,7 +107,9 @@ func (q queueAdmin) refusalFor(err error) refusal {
 // settings returns a work queue's settings. The error is protocol.CodeUnknownGroup if it does not exist.
 func (q queueAdmin) settings(topic string) (s metadata.GroupSettings, err error) {
 	var result protocol.DescribeResult
-	payload, err := q.sendDeclare(topic, protocol.Declare{Flags: protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe})
+	payload, err := q.sendDeclare(topic, protocol.Declare{
+		Flags: protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe,
+	})
 	if err == nil {
 		err = result.Decode(payload)
 	}

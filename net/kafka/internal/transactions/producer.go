@@ -39,8 +39,8 @@ func Routes(offsets *groups.Coordinator) []api.Route {
 		api.NewRoute(0, firstEndTxnRaisingEpoch, func(c *api.Call, req *kmsg.EndTxnRequest) kmsg.Response {
 			return endTxn(c, req, offsets)
 		}),
-		api.NewRoute(0, 2, listTransactions), api.NewRoute(0, 0, describeTransactions), api.NewRoute(0, 0, describeProducers),
-		api.NewRoute(1, 1, writeTxnMarkers),
+		api.NewRoute(0, 2, listTransactions), api.NewRoute(0, 0, describeTransactions),
+		api.NewRoute(0, 0, describeProducers), api.NewRoute(1, 1, writeTxnMarkers),
 	}
 }
 
