@@ -69,8 +69,8 @@ func (s *retrySizer) forgetFailures(batch []*Message) {
 }
 
 // maxBatchSizeForPair returns the size of the largest batch that may contain both messages, or 0 if they must not share
-// one. Messages with different attempt numbers may share a batch only if maxBatchSize restricts neither of them. That
-// lets the retries after a single crash be batched with the new messages among which they arrive.
+// one. Messages with different attempt numbers share a batch only if both are allowed a batch of full size. A message
+// that is retried after just one crash of a consumer still is, so it can be batched with new messages.
 func (s *retrySizer) maxBatchSizeForPair(ctx context.Context, a, b *Message) int {
 	most := min(s.maxBatchSize(ctx, a), s.maxBatchSize(ctx, b))
 	if a.Attempt != b.Attempt && most < maxHandlerBatchMessages {

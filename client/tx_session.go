@@ -357,7 +357,7 @@ func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err e
 func (s *txSession) bindTopic(l *link.Conn) error {
 	if !l.BrokerInfo.Features.Has(protocol.FeatureTransactions) {
 		if err := l.CheckLeader(); err != nil {
-			return err // during an upgrade the leader may be newer
+			return err // try the leader, which during an upgrade may support transactions already
 		}
 		if !l.V2 {
 			return errTransactionsUnsupported

@@ -42,7 +42,8 @@ type topicIDs struct {
 	// pendingCreationCount counts the topics whose creation is in flight, and reservedIDs holds their ids.
 	pendingCreationCount int
 	reservedIDs          map[uint16]bool
-	// lastOrphanID is the highest topic id that orphanTopics.proposeRecreation has proposed.
+	// lastOrphanID is the highest id proposed for an orphan: a topic that has messages but is not in the metadata. New
+	// topics get higher ids.
 	lastOrphanID uint16
 }
 

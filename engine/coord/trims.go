@@ -144,8 +144,8 @@ func (l *localTrims) firstToKeep(t *metadata.Topic, partition uint16, s trim.Sta
 	case !l.status.standby:
 		return s.FirstToKeepAsLeader(l.hasPeers())
 	case s.ReleasedBefore > s.FirstToKeepWithoutParcels() && l.hasAllParcels(l.journalOf(t.ID, partition)):
-		// Do not go beyond the metadata's trim. Metadata that lacks a trim may also lack the hidden topic of its
-		// parcels.
+		// Stop at CommittedTrim. If the metadata has not seen a later trim, it may not know the hidden topic with that
+		// trim's parcels, so the segments are still needed.
 		return max(s.FirstToKeepWithoutParcels(), min(s.ReleasedBefore, s.CommittedTrim))
 	}
 	return s.FirstToKeepWithoutParcels()

@@ -145,7 +145,7 @@ func (x *Prefetcher) readAhead(next wal.Sequence) {
 func (x *Prefetcher) startRead(seq wal.Sequence, into *recordBuffer, size int) {
 	s, files := x.iter.store, into != &x.retryBuf && x.receiver.TakesFiles(seq)
 	req := wal.ReadRequest{From: seq, MaxBytes: size, AllowFile: files, Heads: files}
-	if size == wal.DefaultReadBytes { // small reads stay small, to save memory
+	if size == wal.DefaultReadBytes { // enlarge only reads of the default size; smaller ones are meant to save memory
 		if s.prefetchedBytes < s.PrefetchLimit/2 {
 			req.DiskBytes = wal.MaxReadBytes
 		}

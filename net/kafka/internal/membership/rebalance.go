@@ -156,8 +156,8 @@ func (g *Group) installAssignments(now time.Duration, assignments map[string][]b
 	}
 }
 
-// dropAssignments removes the previous generation's assignments. Group.Members goes on reporting them until the
-// leader's SyncGroup arrives or the sync phase fails.
+// dropAssignments removes the previous generation's assignments. It is not called until the leader's SyncGroup arrives
+// or the sync phase fails, so that Group.Members reports them until then.
 func (g *Group) dropAssignments() {
 	for _, m := range g.members {
 		g.addUsedBytes(-len(m.assignment))
