@@ -41,7 +41,7 @@ func CompleteAddr(addr, port string) (string, error) {
 	switch {
 	case strings.Contains(addr, "://"):
 		return "", fmt.Errorf("address %q: use host:port, without a scheme", addr)
-	case err == nil && link.ValidPort(given):
+	case err == nil && link.IsValidPort(given):
 		return addr, nil
 	case err == nil && given != "":
 		return "", fmt.Errorf("address %q: the port must be a number from 1 to 65535", addr)

@@ -23,7 +23,7 @@ type adoption struct {
 
 // isAdoptionError reports whether err means that the topic of one of c's sessions is no longer plain.
 func (c *Client) isAdoptionError(err error) bool {
-	return !c.cfg.PlacementsAsTopics && errors.Is(err, ErrSpreadTopic)
+	return !c.cfg.ShowPlacementsAsTopics && errors.Is(err, ErrSpreadTopic)
 }
 
 // findAdoption checks whether the plain topic t has become a spread topic, and returns the adoption if so. cause is the
@@ -76,7 +76,7 @@ func (c *Client) lookUpAdoption(ctx context.Context, t Topic, b topicBinding) (*
 	return &adoption{r, share}, nil
 }
 
-// Relocate implements link.Relocating.
+// Relocate implements link.RelocatingSession.
 func (s *producerSession) Relocate(ctx context.Context, cause error) (*link.Link, error) {
 	a, err := s.client.findAdoption(ctx, s.localTopic, s.binding, cause)
 	if a == nil {
@@ -97,7 +97,7 @@ func (s *producerSession) Relocate(ctx context.Context, cause error) (*link.Link
 	return a.shareClient.link, nil
 }
 
-// Relocate implements link.Relocating.
+// Relocate implements link.RelocatingSession.
 func (f *fetcher) Relocate(ctx context.Context, cause error) (*link.Link, error) {
 	a, err := f.client.findAdoption(ctx, f.topic, f.binding, cause)
 	if a == nil {
@@ -108,7 +108,7 @@ func (f *fetcher) Relocate(ctx context.Context, cause error) (*link.Link, error)
 	return a.shareClient.link, nil
 }
 
-// Relocate implements link.Relocating.
+// Relocate implements link.RelocatingSession.
 func (s *txSession) Relocate(ctx context.Context, cause error) (*link.Link, error) {
 	a, err := s.connClient.findAdoption(ctx, s.topic, s.binding, cause)
 	if a == nil {

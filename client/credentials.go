@@ -18,8 +18,8 @@ func WithTokenFile(path string) Option {
 
 func init() {
 	clienthook.FileTokens = func(path string, read func() string) any {
-		tokens := link.NewFileTokens(path, read)
-		return Option(func(c *config) { c.link.Tokens, c.tokenFile = tokens, nil })
+		tokens := link.NewFileTokenCache(path, read)
+		return Option(func(c *config) { c.link.TokenCache, c.tokenFile = tokens, nil })
 	}
 }
 
@@ -57,7 +57,7 @@ func (c *config) openFiles() error {
 		if err != nil {
 			return err
 		}
-		c.link.Tokens = link.NewFileTokens(source.Path, func() string { return token.Current().Text })
+		c.link.TokenCache = link.NewFileTokenCache(source.Path, func() string { return token.Current().Text })
 	}
 	if f := c.tlsFiles; f != nil {
 		files, err := credfile.OpenClientTLS(

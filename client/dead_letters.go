@@ -57,7 +57,7 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 	if !isDeadLetterTopic(topic) {
 		return nil, fmt.Errorf("%q is not a dead-letter topic: %w", topic, ErrInvalidTopic)
 	}
-	if c.cfg.PlacementsAsTopics {
+	if c.cfg.ShowPlacementsAsTopics {
 		return nil, nil
 	}
 	result, err := firstResponse(ctx, c.routeSources(topic),

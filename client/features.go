@@ -13,7 +13,7 @@ import (
 func (c *Client) Features(ctx context.Context) (features protocol.Features, err error) {
 	_, err = c.link.CallWithFeatures(ctx, func(offered protocol.Features) []byte {
 		features = offered
-		return link.LeaderProbe
+		return link.LeaderCheckFrame
 	})
 	if err != nil && !errors.Is(err, ErrUnknownTopic) {
 		return 0, fmt.Errorf("look up the broker's features: %w", err)

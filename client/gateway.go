@@ -18,7 +18,7 @@ type MemoryLimit interface {
 //   - A lost connection or an expired lease uses no attempt. Report a lost worker with NackOptions.Lost.
 //   - TxProducer.Prepare does not retry when a quota or a full disk refuses its first attempt.
 func WithGateway(limit MemoryLimit) Option {
-	return func(c *config) { c.gatewayMemory, c.link.SmallBuffers = limit, limit != nil }
+	return func(c *config) { c.gatewayMemory, c.link.UseSmallBuffers = limit, limit != nil }
 }
 
 // DropContent clears the key, value and properties of a message that has been passed on, so that it takes little memory

@@ -407,9 +407,9 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 	return nil
 }
 
-// Down implements link.Session. It ends the member if the broker has refused its SUB permanently. Before the member has
+// OnDown implements link.Session. It ends the member if the broker has refused its SUB permanently. Before the member has
 // joined for the first time, any refusal that is not retriable counts as permanent.
-func (mb *member) Down(err error) error {
+func (mb *member) OnDown(err error) error {
 	mb.mu.Lock()
 	mb.lastConnectErr = link.MoreInformativeError(mb.lastConnectErr, err)
 	mb.mu.Unlock()
@@ -432,16 +432,16 @@ func (mb *member) Down(err error) error {
 // LogAttrs implements link.Session.
 func (mb *member) LogAttrs() []any { return []any{"topic", mb.topic.Name, "group", mb.group} }
 
-// Urgent implements link.Session. Reconnecting is urgent for a member with a broadcast position or with leases to
+// IsReconnectUrgent implements link.Session. Reconnecting is urgent for a member with a broadcast position or with leases to
 // resume, because the broker keeps those for only a few seconds.
-func (mb *member) Urgent() bool {
+func (mb *member) IsReconnectUrgent() bool {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	return (mb.opts.Broadcast || mb.resumption.awaitsConnection()) && mb.sub.memberID != 0
 }
 
-// Ended implements link.Session.
-func (mb *member) Ended(err error) {
+// OnEnded implements link.Session.
+func (mb *member) OnEnded(err error) {
 	mb.mu.Lock()
 	if !errors.Is(err, ErrClosed) {
 		mb.err = err
@@ -492,7 +492,7 @@ func (mb *member) trySwitchToShared(refusal error) bool {
 	return true
 }
 
-// OutlastsDenial implements link.DenialTolerant.
+// OutlastsDenial implements link.DenialTolerantSession.
 func (mb *member) OutlastsDenial(err error) bool {
 	return mb.shareInfo.isForeignDeadLetterShare && mb.hasJoined() && isAuthOrAccessError(err)
 }

@@ -70,7 +70,7 @@ func WithToken(token string) Option { return func(c *config) { c.link.Token = []
 func WithTokenSource(source func(ctx context.Context) (string, error)) Option {
 	return func(c *config) {
 		if source != nil {
-			c.link.Tokens, c.tokenFile = link.NewTokens(source), nil
+			c.link.TokenCache, c.tokenFile = link.NewTokenCache(source), nil
 		}
 	}
 }

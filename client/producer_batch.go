@@ -61,7 +61,7 @@ func (s *producerSession) selectFraming(l *link.Conn) {
 	case l.BrokerInfo.Features.Has(protocol.FeaturePublishBatch):
 		b.framing, b.windowMessages, b.hasByteLimit =
 			batchFraming, cmp.Or(s.opts.BatchWindow, maxPublishesInFlight), s.opts.BatchWindow == 0
-	case l.V2:
+	case l.IsProtocolV2:
 		b.framing, b.windowMessages = singlesByDefault, s.opts.MaxInFlight
 	default:
 		b.framing, b.windowMessages = singlesOnly, s.opts.MaxInFlight

@@ -82,8 +82,8 @@ func (p *Producer) addSession(c *Client, local Topic, share *producerShare) (err
 // LogAttrs implements link.Session.
 func (s *producerSession) LogAttrs() []any { return []any{"producer", s.topic.Name} }
 
-// Urgent implements link.Session.
-func (s *producerSession) Urgent() bool { return false }
+// IsReconnectUrgent implements link.Session.
+func (s *producerSession) IsReconnectUrgent() bool { return false }
 
 // avoidPartitionFor is how long messages without a key avoid a partition after it reported an internal error.
 const avoidPartitionFor = 10 * time.Second
@@ -756,8 +756,8 @@ func (s *producerSession) clearFailures(part *producerPartition) {
 	part.backoffCount, part.failingSince, part.lastErr = 0, time.Time{}, nil
 }
 
-// Down implements link.Session. It fails the messages of partitions that have exceeded DeliveryTimeout.
-func (s *producerSession) Down(cause error) error {
+// OnDown implements link.Session. It fails the messages of partitions that have exceeded DeliveryTimeout.
+func (s *producerSession) OnDown(cause error) error {
 	if cause == nil {
 		cause = ErrConnectionLost
 	}
@@ -806,8 +806,8 @@ func (s *producerSession) failTimedOut(cause error) {
 	s.wakeWaiters()
 }
 
-// Ended implements link.Session. It fails all pending messages. The Producer ends with its last session.
-func (s *producerSession) Ended(err error) {
+// OnEnded implements link.Session. It fails all pending messages. The Producer ends with its last session.
+func (s *producerSession) OnEnded(err error) {
 	s.mu.Lock()
 	err = cmp.Or(s.err, err)
 	s.endErr = err

@@ -321,7 +321,7 @@ func (f *fetcher) warnOfRemoval(partition uint16, from, oldest uint64) {
 	}
 }
 
-func (f *fetcher) Down(err error) error {
+func (f *fetcher) OnDown(err error) error {
 	f.lastErr = link.MoreInformativeError(f.lastErr, err)
 	var refusal *Error
 	switch {
@@ -334,6 +334,6 @@ func (f *fetcher) Down(err error) error {
 	return nil
 }
 
-func (f *fetcher) Ended(err error) { f.err = err }
-func (f *fetcher) LogAttrs() []any { return []any{"reader", f.topic.Name} }
-func (f *fetcher) Urgent() bool    { return false }
+func (f *fetcher) OnEnded(err error)       { f.err = err }
+func (f *fetcher) LogAttrs() []any         { return []any{"reader", f.topic.Name} }
+func (f *fetcher) IsReconnectUrgent() bool { return false }

@@ -311,7 +311,7 @@ func (s *readCall) Serve(ctx context.Context, l *link.Conn) (progress bool, err 
 	return false, cmp.Or(err, errReadDone)
 }
 
-func (s *readCall) Down(err error) error {
+func (s *readCall) OnDown(err error) error {
 	code, refused := protocol.CodeOf(err)
 	if s.succeeded || errors.Is(err, ErrBrokerTooOld) ||
 		(refused && !link.IsFatal(err) && !link.IsRedirect(err) && !code.Retriable()) {
@@ -326,6 +326,6 @@ func (s *readCall) Down(err error) error {
 	return nil
 }
 
-func (s *readCall) Ended(err error) { s.err = err }
-func (s *readCall) LogAttrs() []any { return []any{"topic", s.nodeSelector.topic} }
-func (s *readCall) Urgent() bool    { return true }
+func (s *readCall) OnEnded(err error)       { s.err = err }
+func (s *readCall) LogAttrs() []any         { return []any{"topic", s.nodeSelector.topic} }
+func (s *readCall) IsReconnectUrgent() bool { return true }

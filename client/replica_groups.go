@@ -26,7 +26,7 @@ func (e *ShareError) Unwrap() error { return e.Err }
 // that report another cluster id, unless clusterID is zero. It is for tools: a Producer on such a Client hashes keys
 // over the local partitions only.
 func WithLocalShares(clusterID [16]byte) Option {
-	return func(c *config) { c.link.PlacementsAsTopics, c.link.ClusterID = true, clusterID }
+	return func(c *config) { c.link.ShowPlacementsAsTopics, c.link.ClusterID = true, clusterID }
 }
 
 // ClusterID returns the id that the Client's own replica group last reported. It is zero if the group has none.
@@ -57,7 +57,7 @@ func (c *Client) ShareClient(s Share) (*Client, error) {
 		return inner, nil
 	}
 	cfg := c.options
-	cfg.link.PlacementsAsTopics, cfg.link.ClusterID = true, s.ClusterID
+	cfg.link.ShowPlacementsAsTopics, cfg.link.ClusterID = true, s.ClusterID
 	cfg.link.Logger = cfg.link.Logger.With("replica_group", s.Group)
 	inner := newClient(c.ctx, cfg, addrs)
 	inner.isShareClient = true
@@ -126,7 +126,7 @@ func shareMayRecover(err error) bool {
 // can then be asked for routes. The result is empty after Close, and with WithLocalShares.
 func (c *Client) ensureShareClients(r *Route) []*Client {
 	var clients []*Client
-	for i := 0; i < len(r.Shares) && !c.cfg.PlacementsAsTopics; i++ {
+	for i := 0; i < len(r.Shares) && !c.cfg.ShowPlacementsAsTopics; i++ {
 		if inner, err := c.ShareClient(r.Shares[i]); err == nil {
 			clients = append(clients, inner)
 		}

@@ -51,7 +51,7 @@ func (c *Client) Routes(ctx context.Context) ([]Route, error) {
 			if !page.More {
 				// Query one route to check that the list may be used. A restored copy of a replica group lists its
 				// routes for the controller only, and refuses a query for a single route.
-				if len(all) > 0 && !c.cfg.PlacementsAsTopics {
+				if len(all) > 0 && !c.cfg.ShowPlacementsAsTopics {
 					_, err = group.queryRoute(ctx, all[0].Topic)
 				}
 				return all, err
@@ -101,7 +101,7 @@ func spreadTopic(r *Route) Topic { return Topic{Name: r.Topic, Partitions: uint1
 // returns a nil route and the result of plain. For a spread topic it returns the active route, and waits if the topic
 // is still being placed. The context that plain receives may end when plain returns.
 func (c *Client) runPlainOrGetRoute(ctx context.Context, topic string, plain func(context.Context) error) (*Route, error) {
-	if c.cfg.PlacementsAsTopics || !canBeSpread(topic) {
+	if c.cfg.ShowPlacementsAsTopics || !canBeSpread(topic) {
 		return nil, plain(ctx)
 	}
 	deadline := time.Now().Add(link.CallTimeout)
@@ -170,7 +170,7 @@ func (c *Client) routeSources(topic string) []*Client {
 // fetchRoute asks sources for a topic's route, updates the cache and returns the newest route known. That is nil if the
 // topic has none.
 func (c *Client) fetchRoute(ctx context.Context, topic string, sources []*Client) (*Route, error) {
-	if c.cfg.PlacementsAsTopics {
+	if c.cfg.ShowPlacementsAsTopics {
 		return c.queryRoute(ctx, topic)
 	}
 	known := c.routes.get(topic)
@@ -182,7 +182,7 @@ func (c *Client) fetchRoute(ctx context.Context, topic string, sources []*Client
 		// response may have come from a lagging follower, or from a replica group that has only just been registered.
 		r, err = firstResponse(ctx, append(c.ensureShareClients(known), c),
 			func(ctx context.Context, group *Client) (*Route, error) {
-				if _, err := group.link.Call(ctx, link.LeaderProbe); err != nil && !errors.Is(err, ErrUnknownTopic) {
+				if _, err := group.link.Call(ctx, link.LeaderCheckFrame); err != nil && !errors.Is(err, ErrUnknownTopic) {
 					return nil, err
 				}
 				return group.queryRoute(ctx, topic)

@@ -33,7 +33,7 @@ func (l *txLister) list(ctx context.Context, c *Client) error {
 		}
 	}
 	var routes []Route
-	if !c.cfg.PlacementsAsTopics {
+	if !c.cfg.ShowPlacementsAsTopics {
 		var err error
 		if routes, err = c.Routes(ctx); err != nil {
 			return err

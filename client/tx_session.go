@@ -359,7 +359,7 @@ func (s *txSession) bindTopic(l *link.Conn) error {
 		if err := l.CheckLeader(); err != nil {
 			return err // try the leader, which during an upgrade may support transactions already
 		}
-		if !l.V2 {
+		if !l.IsProtocolV2 {
 			return errTransactionsUnsupported
 		}
 		return fmt.Errorf("transactions need feature level 2; upgrade every node, "+
@@ -448,7 +448,7 @@ func (s *txSession) decodeResult(op protocol.Op, payload []byte) (r txResult, er
 	return r, err
 }
 
-func (s *txSession) Down(err error) error {
+func (s *txSession) OnDown(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastErr = link.MoreInformativeError(s.lastErr, err)
@@ -466,7 +466,7 @@ func (s *txSession) Down(err error) error {
 	return nil
 }
 
-func (s *txSession) Ended(err error) {
+func (s *txSession) OnEnded(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for s.err = err; s.pendingCalls.Len() > 0; {
@@ -477,4 +477,4 @@ func (s *txSession) Ended(err error) {
 func (s *txSession) LogAttrs() []any {
 	return []any{"topic", s.topic.Name, "producer_group", s.groupName}
 }
-func (s *txSession) Urgent() bool { return false }
+func (s *txSession) IsReconnectUrgent() bool { return false }

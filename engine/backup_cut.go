@@ -146,7 +146,7 @@ func (e *Engine) dedupSnapshotAt(
 	ctx context.Context, s *shard.Shard, ends map[wal.StreamID]wal.Sequence, mutationID uint64,
 ) ([]byte, error) {
 	return awaitReply(ctx, e, func(reply func([]byte, error)) {
-		s.SnapshotProducers(ends, mutationID, func(snapshot []byte, ok bool) {
+		s.SnapshotDedupState(ends, mutationID, func(snapshot []byte, ok bool) {
 			if !ok {
 				reply(nil, errTopicDeletedDuringCut)
 				return

@@ -317,7 +317,7 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 		return
 	}
 	if s := n.shard(log); s != nil {
-		s.CatchupPositions(positions)
+		s.CollectCatchupPositions(positions)
 	}
 }
 
@@ -418,7 +418,7 @@ func (n *Node) reclaimDamagedDataSpace(now time.Duration, c *catchupReceiver) {
 	// Ask the stores again every second, because a reopened engine would not remember the request.
 	c.nextSpaceReclaimAt = now + time.Second
 	for _, s := range n.shards() {
-		s.ReclaimSetAside(n.opts.Engine.DataDir)
+		s.ReclaimSetAsideSegments(n.opts.Engine.DataDir)
 	}
 }
 

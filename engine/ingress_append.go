@@ -41,10 +41,10 @@ func (in *Ingress) Append(a *Append) {
 // Admits reports whether the shard's queue has space for the given Append. As the queue fills, the topics with the most
 // queued data are refused first.
 func (in *Ingress) Admits(a *Append) bool {
-	return !in.engine.shardOf(a.Topic.ID, a.Partition).QueueTooFull(a.Topic.ID, len(a.Batch))
+	return !in.engine.shardOf(a.Topic.ID, a.Partition).IsQueueTooFull(a.Topic.ID, len(a.Batch))
 }
 
 // Congested reports whether the queue of a partition's shard is too full for a large batch of that topic.
 func (in *Ingress) Congested(topic, partition uint16) bool {
-	return in.engine.shardOf(topic, partition).QueueTooFull(topic, protocol.MaxFrameSize)
+	return in.engine.shardOf(topic, partition).IsQueueTooFull(topic, protocol.MaxFrameSize)
 }

@@ -46,7 +46,7 @@ func TestNode_ALeaderWithAStalledLoopIsReplaced(t *testing.T) {
 		"delivery loop 0": {waiting: "coordinator", block: func(_ *testing.T, n *Node, b *blocker) {
 			n.Engine().WriteKafkaRows([]coord.Row{{Key: "k", Value: []byte("v")}}, func(error) { b.block() })
 		}},
-		"shard 0":           {block: func(_ *testing.T, n *Node, b *blocker) { n.shard(0).AfterResponses(b.block) }},
+		"shard 0":           {block: func(_ *testing.T, n *Node, b *blocker) { n.shard(0).RunAfterResponsesFlushed(b.block) }},
 		"node control loop": {block: func(_ *testing.T, n *Node, b *blocker) { n.runOnLoop(b.block) }},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -100,7 +100,7 @@ func TestNode_ABusyLoopIsNotStalled(t *testing.T) {
 	n := cluster.nodes[cluster.leader()]
 	for name, post := range map[string]func(func()){
 		"node control loop": n.runOnLoop,
-		"shard 0":           n.shard(0).AfterResponses,
+		"shard 0":           n.shard(0).RunAfterResponsesFlushed,
 		"coordinator":       func(f func()) { n.Engine().coord.Beginnings(func([]coord.Beginning) { f() }) },
 	} {
 		loops := slices.DeleteFunc(n.Loops(), func(l loopwatch.Loop) bool { return l.Name != name })

@@ -719,7 +719,7 @@ func (s *catchupSender) finishPass() {
 				s.passEndCut = shard.CatchupCut{}
 				return
 			}
-			s.passEndCut.DedupSnapshot, s.passEndCut.Commit = c.DedupSnapshot, c.Commit
+			s.passEndCut.DedupSnapshot, s.passEndCut.CommitIndex = c.DedupSnapshot, c.CommitIndex
 			for _, p := range c.DeletedPartitionStarts {
 				if max(s.peerNextSequences[streamID(p.Stream)], 1) < p.Next {
 					s.queueFrame(&peerwire.Skip{Part: s.nextPartHeader(), Stream: p.Stream, Next: p.Next}, nil)
@@ -756,7 +756,7 @@ func (s *catchupSender) sendSnapshots() {
 			s.queueSnapshot(peerwire.SnapshotCursors, sn.LedgerPosition, sn.Cursors)
 			s.queueSnapshot(peerwire.SnapshotWindows, uint64(s.passEndCut.Point.Index), s.passEndCut.DedupSnapshot)
 			s.queueFrame(&peerwire.CatchupDone{
-				Part: s.nextPartHeader(), Point: s.passEndCut.Point, Commit: s.passEndCut.Commit,
+				Part: s.nextPartHeader(), Point: s.passEndCut.Point, Commit: s.passEndCut.CommitIndex,
 			}, nil)
 		})
 	})

@@ -40,7 +40,7 @@ func (w *shardRefusalWatchdog) startGracePeriod(now time.Duration, shards shard.
 	w.deadline = now + shardRefusalGracePeriod
 	w.shardsYetToRefuse.Add(int32(len(shards)))
 	for _, s := range shards {
-		s.AfterResponses(func() { w.shardsYetToRefuse.Add(-1) })
+		s.RunAfterResponsesFlushed(func() { w.shardsYetToRefuse.Add(-1) })
 	}
 }
 

@@ -26,7 +26,7 @@ func (e *Engine) Step() (progress bool, next time.Duration) {
 			if after < 0 || after > coord.MaxRest {
 				after = coord.MaxRest
 			}
-			progress = !e.coordSleepState.TryBegin(false, now+after, in) || progress
+			progress = !e.coordSleepState.TryBeginSleep(false, now+after, in) || progress
 		}
 		next = min(next, e.coordSleepState.NextTurnAt)
 	}
@@ -51,7 +51,7 @@ func (e *Engine) closeStepped() error {
 func (n *Node) Step() (progress bool, next time.Duration) {
 	if n.steppedSleepState.WakeIfDue(n.now(), n.inbox, n.disk) {
 		more, at := n.runTurn()
-		progress = !n.steppedSleepState.TryBegin(more, at, n.inbox)
+		progress = !n.steppedSleepState.TryBeginSleep(more, at, n.inbox)
 	}
 	next = n.steppedSleepState.NextTurnAt
 	if e := n.engine.Load(); e != nil {

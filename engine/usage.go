@@ -27,7 +27,7 @@ func (e *Engine) MeasureTopics(ctx context.Context, topics []coord.TopicStats) {
 	}
 	ids = append(ids, hidden...)
 	for journal, s := range e.shards {
-		sizes := s.TopicBytes(ctx, ids)
+		sizes := s.TopicDiskBytes(ctx, ids)
 		for i := range topics {
 			t := &topics[i]
 			t.DiskBytes += uint64(sizes[i])

@@ -332,7 +332,7 @@ func TestBroadcast_CursorsGoWithTheirMember(t *testing.T) {
 	a.want("rejoin", a.do(late, broadcastSub("all", 0, two.member)), "ERR 0x0026")
 	three.want("undisturbed", three.receive(acked), "p0.1#1 p1.1#1")
 	a.want("delete", a.do(late, declareGroup("t", "all", "", protocol.DeclareFlagDelete)), "OK DECLARE")
-	if n := cursors() + len(d.OldestNeededByGroup(1, 0)); n != 0 || d.KnowsGroup(1) {
+	if n := cursors() + len(d.OldestNeededByGroup(1, 0)); n != 0 || d.IsGroupIDInUse(1) {
 		t.Errorf("%d things are left after the group's end", n)
 	}
 }

@@ -49,7 +49,7 @@ type compaction struct {
 	opts              *Options
 	status            *status
 	meta              *metadata.State
-	topics            *port.Topics
+	topics            *port.RegistryHolder
 	loops             *loopPauser
 	changes           *topicChanges
 	features          *featureGate
@@ -182,7 +182,7 @@ func (c *compaction) checkAllTopics() {
 	loops.ForgetDeletedTopics()
 	stalls := map[uint16]CompactionStall{}
 	for _, t := range compacted {
-		if stall := c.startDuePasses(t, loops.Partitions(t.ID)); stall.Partitions > 0 {
+		if stall := c.startDuePasses(t, loops.EnsurePartitions(t.ID)); stall.Partitions > 0 {
 			stalls[t.ID] = stall
 		}
 	}
@@ -335,6 +335,6 @@ func (c *compaction) statsOf(t *metadata.Topic, parts compact.Stats) *Compaction
 	return &CompactionStats{
 		Active: t.Settings.Compaction == metadata.Compacting, Times: t.Settings.CompactionTimes(),
 		Survivors: parts.SurvivorCount, SurvivorBytes: parts.SurvivorBytes, UncompactedBytes: parts.UncompactedBytes,
-		Passes: parts.PassCount, Discarded: parts.DiscardedMessages, Stall: c.stalls[t.ID],
+		Passes: parts.PassCount, Discarded: parts.DiscardedMessageCount, Stall: c.stalls[t.ID],
 	}
 }

@@ -166,11 +166,11 @@ func setDefault[T comparable](v *T, def T) {
 // components in its fields, such as catalog and membership, do the rest.
 type Coordinator struct {
 	opts   Options
-	layout port.Layout
+	layout port.LoopLayout
 	store  Store
 
 	// Any goroutine may use the fields in this block.
-	topics            *port.Topics
+	topics            *port.RegistryHolder
 	mailbox           *mailbox
 	loops             *delivery.Service // the methods that need a pause are reached through pauser
 	inboxes           inboxes           // the coordinator's inbox, then each delivery loop's
@@ -214,7 +214,7 @@ type Coordinator struct {
 func New(opts Options, log Log, store Store, place Placement, journals int) *Coordinator {
 	opts.setDefaults()
 	c := &Coordinator{
-		opts: opts, layout: port.Layout{JournalCount: journals, JournalOf: place}, store: store,
+		opts: opts, layout: port.LoopLayout{JournalCount: journals, JournalOf: place}, store: store,
 		mailbox: &mailbox{queue: mpsc.New[event](opts.Sleeper.Wake)},
 		clock: &delivery.Clock{
 			Monotonic: opts.Now, WallMs: opts.WallMs, AgeReferenceFunc: opts.AgingMs, Logger: opts.Logger,
@@ -240,7 +240,7 @@ func (c *Coordinator) newParts(journals Log) {
 	c.sessions = &sessions{opts: opts, byID: map[uint64]*session{}, parkedRequests: map[uint64]requester{}}
 	log := &metaLog{opts: opts, status: status, meta: meta, log: journals, store: c.store,
 		deletionSerials: map[uint16]uint64{}, startSerial: serial.Next()}
-	c.topics = port.NewTopics(opts.ClusterID, log.lastDeletionSerial)
+	c.topics = port.NewRegistryHolder(opts.ClusterID, log.lastDeletionSerial)
 	c.metaLog, log.topics = log, c.topics
 	c.features = &featureGate{opts: opts, status: status, meta: meta, log: log}
 	recycler, _ := c.store.(Recycler)
@@ -306,7 +306,7 @@ func (c *Coordinator) createLoops(log Log) {
 		DefaultLease: o.DeliveryLease, DefaultMaxAttempts: o.DeliveryMaxAttempts,
 		RevocationGraceTime: partitionDrainTimeout + drainLeaseMargin,
 		PollMaxWait:         o.PollMaxWait, MaxOpenMessages: o.MaxOpen,
-		TailCacheBytes: o.TailBytes, Seed: o.Seed, Replicated: !o.hasNoPeers(), Replica: o.Replica,
+		TailCacheBytes: o.TailBytes, Seed: o.Seed, IsClustered: !o.hasNoPeers(), Replica: o.Replica,
 		UsesTestLimits: o.TinyTimers,
 	})
 	c.loops.MeasureDeliveryLatency(o.Latency)

@@ -100,7 +100,7 @@ func (c *Coordinator) handleRequest(r *Request, payload []byte) error {
 		return c.members.handleControlAck(from, payload)
 	case protocol.OpTrace:
 		// Each step of a trace reads the metadata and the partitions of several loops, so each needs the loops paused.
-		c.pauser.ensurePaused().Trace(r, payload, func(step func()) {
+		c.pauser.ensurePaused().StartTrace(r, payload, func(step func()) {
 			c.mailbox.postFunc(func() {
 				c.pauser.ensurePaused()
 				step()

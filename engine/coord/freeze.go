@@ -42,7 +42,7 @@ func (c *Coordinator) NoRoom(journal int, text string) {
 
 func (c *Coordinator) onJournalFull(journal int, text string) {
 	c.journalFullQueued[journal].Store(false)
-	c.pauser.ensurePaused().RefuseACKs(journal, protocol.CodeStorageHighWatermark, text)
+	c.pauser.ensurePaused().RefuseJournalCommitWaiters(journal, protocol.CodeStorageHighWatermark, text)
 	// Refuse the waiting metadata changes if the full journal can block them. They are all written to journal 0. A new
 	// group also writes its start positions to the journal of each partition.
 	if journal == 0 || len(c.members.startingGroups) > 0 {

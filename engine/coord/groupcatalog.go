@@ -194,7 +194,7 @@ func (c *groupCatalog) nextID() (uint16, error) {
 		c.lastReusedID = uint16(c.meta.MutationID())
 	}
 	id := c.meta.FreeGroup(c.pendingCreationCount-len(c.pendingReusedIDs), c.lastReusedID, func(id uint16) bool {
-		return c.pendingReusedIDs[id] || c.loops.pauseAndGetControl().KnowsGroup(id)
+		return c.pendingReusedIDs[id] || c.loops.pauseAndGetControl().IsGroupIDInUse(id)
 	})
 	if id == 0 {
 		return 0, fmt.Errorf("all group ids are in use and deleted groups are still being cleaned up: try again: %w",

@@ -69,14 +69,14 @@ func (d segmentDeletion) deleteParcelsOnLeaderReport(removedBefore map[trim.Key]
 func (d segmentDeletion) assertDeletableBefore(end wal.Sequence, s trim.State) {
 	l := d.trims
 	isFollower, journal := l.status.standby, &l.journals[l.journalOf(d.topic.ID, d.partition)]
-	hasNoPlan := s.CommittedTrim > s.PreviousTrim && s.CommittedTrim != s.TargetTrim
-	leaderCompletesTrim := !isFollower && (s.PreparedTrim == s.CommittedTrim || !l.opts.hasNoPeers())
+	hasNoPlan := s.CommittedFirstSeq > s.PreviousFirstSeq && s.CommittedFirstSeq != s.TargetFirstSeq
+	leaderCompletesTrim := !isFollower && (s.PreparedFirstSeq == s.CommittedFirstSeq || !l.opts.hasNoPeers())
 	switch {
 	case isFollower && l.metadataAheadOfPlans:
 		d.failInvariant("coord.trim_after_plan", s)
 	// the messages need no parcels
-	case end <= max(s.LogStart, s.LastUnconditionalTrim), hasNoPlan && end <= s.CommittedTrim:
-	case end > s.CommittedTrim && (isFollower || end > s.ReleasedBefore):
+	case end <= max(s.LogStart, s.UnconditionalFirstSeq), hasNoPlan && end <= s.CommittedFirstSeq:
+	case end > s.CommittedFirstSeq && (isFollower || end > s.ReleasedBefore):
 		d.failInvariant("coord.trim_is_committed", s)
 	case end > s.ReleasedBefore && !leaderCompletesTrim:
 		d.failInvariant("coord.trim_has_receipt", s)

@@ -17,7 +17,7 @@ import (
 // newCompactedFollower returns a follower whose topic 1 is compacted up to sequence 40. The parcel with its messages 1
 // to 39 is record 5 of partition 1 of topic 2. The store's list of trims starts empty.
 func newCompactedFollower(t *testing.T) (*localTrims, *stubStore) {
-	h := trimHistory{state: trim.State{CommittedTrim: 1}}
+	h := trimHistory{state: trim.State{CommittedFirstSeq: 1}}
 	h.mutate(&metadata.FeatureLevel{Level: uint16(feature.LogStart.Level)})
 	h.mutate(&metadata.TopicCreated{Topic: 1, Partitions: 1, Name: "t"})
 	h.mutate(&metadata.TopicChanged{Topic: 1, Settings: metadata.TopicSettings{Compaction: metadata.Compacting}})
@@ -45,7 +45,7 @@ func TestInvariants_AnUnsafeTrimStopsTheNode(t *testing.T) {
 		breakState change
 	}{
 		{"coord.trim_is_committed", func(d *segmentDeletion, _ *trim.State) { d.firstKept++ }},
-		{"coord.trim_has_receipt", func(_ *segmentDeletion, s *trim.State) { s.Receipt = trim.Receipt{PreparedTrim: 40} }},
+		{"coord.trim_has_receipt", func(_ *segmentDeletion, s *trim.State) { s.Receipt = trim.Receipt{PreparedFirstSeq: 40} }},
 		{"coord.trim_has_receipt", func(d *segmentDeletion, s *trim.State) {
 			leadAlone(d.trims)
 			s.Receipt = trim.Receipt{}
@@ -101,8 +101,8 @@ func TestInvariants_NoStoredStateStopsTheNode(t *testing.T) {
 	deletions := 0
 	for combination := range 1 << (fields*fieldBits + flags) {
 		var s trim.State
-		for _, field := range [fields]*wal.Sequence{&s.CommittedTrim, &s.PreviousTrim, &s.TargetTrim, &s.LastUnconditionalTrim, &s.LogStart, &s.ReleasedBefore,
-			&s.PreparedTrim} {
+		for _, field := range [fields]*wal.Sequence{&s.CommittedFirstSeq, &s.PreviousFirstSeq, &s.TargetFirstSeq, &s.UnconditionalFirstSeq, &s.LogStart, &s.ReleasedBefore,
+			&s.PreparedFirstSeq} {
 			*field = wal.Sequence(combination%(1<<fieldBits) + 1)
 			combination >>= fieldBits
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// loopHost is what the delivery loops use to call the coordinator. It implements delivery.Host and delivery.Withholder.
+// loopHost is what the delivery loops use to call the coordinator. It implements delivery.Host and delivery.GroupWithholder.
 type loopHost struct {
 	opts           *Options
 	status         *status

@@ -30,7 +30,7 @@ type deliveryControl interface {
 	GroupStartCommitted(group uint16) bool
 	OnGroupConfigured(group uint16)
 	OnGroupDeleted(group uint16)
-	KnowsGroup(group uint16) bool
+	IsGroupIDInUse(group uint16) bool
 	OnBroadcastMemberJoined(group uint16, member uint64, policy protocol.StartPolicy)
 	MemberStartCommitted(group uint16, member uint64) bool
 	OnBroadcastMemberGone(group uint16, member uint64)
@@ -39,7 +39,7 @@ type deliveryControl interface {
 	RefuseCommitWaiters(code protocol.ErrorCode, text string)
 	OnJournalsFailed(code protocol.ErrorCode, text string)
 	FinishRecovery()
-	GroupStats(g *delivery.GroupStats)
+	FillGroupStats(g *delivery.GroupStats)
 }
 
 // loopPauser gives the coordinator exclusive access to the delivery loops. Its first use in a turn pauses the loops

@@ -60,7 +60,7 @@ func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 		lostBefore := max(s.LostBefore, missing[k])
 		oldest, last := loops.PartitionBounds(t.ID, partition)
 		lacksParcels := s.LacksParcels(l.hasPeers()) && !delivery.IsHiddenTopic(t.Name)
-		parcelsUnreadable := s.PreparedTrim > s.CommittedTrim && !l.hasPeers() && !l.canServeParcels(t, partition)
+		parcelsUnreadable := s.PreparedFirstSeq > s.CommittedFirstSeq && !l.hasPeers() && !l.canServeParcels(t, partition)
 		if oldest > l.firstToKeep(t, partition, s) && (parcelsUnreadable || (lacksParcels && t.Settings.Compacted())) {
 			holes[k], lostBefore = oldest, max(lostBefore, oldest)
 		}
@@ -70,8 +70,8 @@ func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 				holes[k] = lostBefore
 			}
 		}
-		if lacksParcels && last+1 < s.CommittedTrim {
-			lostBefore = max(lostBefore, s.CommittedTrim)
+		if lacksParcels && last+1 < s.CommittedFirstSeq {
+			lostBefore = max(lostBefore, s.CommittedFirstSeq)
 		}
 		if lostBefore > s.LogStart {
 			all = append(all, Loss{t.Name, partition, uint64(lostBefore)})

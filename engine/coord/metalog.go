@@ -19,7 +19,7 @@ type metaLog struct {
 	meta   *metadata.State
 	log    Log
 	store  Store
-	topics *port.Topics
+	topics *port.RegistryHolder
 
 	lastProposalID   uint64
 	pending          []proposal // in log order

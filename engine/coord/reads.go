@@ -16,7 +16,7 @@ type readHandler struct {
 	opts     *Options
 	status   *status
 	meta     *metadata.State
-	topics   *port.Topics
+	topics   *port.RegistryHolder
 	loops    *loopPauser
 	sessions *sessions
 	changes  *topicChanges

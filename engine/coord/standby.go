@@ -47,7 +47,7 @@ func (c *Coordinator) becomeLeader(e wal.Epoch) error {
 	if slices.Contains(c.status.resyncing, true) {
 		return errResyncing
 	}
-	if err := errors.Join(c.status.standbyErr, c.pauser.ensurePaused().LedgerErrors()); err != nil {
+	if err := errors.Join(c.status.standbyErr, c.pauser.ensurePaused().JoinedLedgerError()); err != nil {
 		return err
 	}
 	c.status.standby = false

@@ -114,7 +114,7 @@ func (b *statsBuilder) topicStats(t *metadata.Topic) TopicStats {
 		ts.State = "deleting"
 	}
 	n := delivery.TopicStats{ID: t.ID, Parts: make([]delivery.PartitionStats, t.Partitions)}
-	b.loops.ensurePaused().TopicStats(&n)
+	b.loops.ensurePaused().FillTopicStats(&n)
 	ts.Produced, ts.ProducedBytes, ts.Delivered = n.Produced, n.ProducedBytes, n.Delivered
 	ts.Dropped, ts.DLQ, ts.TimerSpans, ts.TimerStored = n.Dropped, n.DLQ, n.Timers.Spans, n.Timers.Stored
 	ts.Compaction, ts.Messages = b.compaction.statsOf(t, n.Compaction), n.Messages
@@ -237,9 +237,9 @@ func (b *statsBuilder) addDeliveryStats(g *GroupStats, q *Query) {
 		n.Members[i].ID, memberAt[m.ID] = m.ID, i
 	}
 	if b.status.standby {
-		b.loops.ensurePaused().FollowerGroupStats(&n)
+		b.loops.ensurePaused().FillFollowerGroupStats(&n)
 	} else {
-		b.loops.pauseAndGetControl().GroupStats(&n)
+		b.loops.pauseAndGetControl().FillGroupStats(&n)
 	}
 	if protocol.TracksRedrive(g.Topic, g.Name) {
 		n.ClearLag()

@@ -253,7 +253,7 @@ type stubDelivery struct {
 	groups   []uint16 // ids that a ledger has cursors of
 }
 
-func (d *stubDelivery) KnowsGroup(group uint16) bool { return slices.Contains(d.groups, group) }
+func (d *stubDelivery) IsGroupIDInUse(group uint16) bool { return slices.Contains(d.groups, group) }
 
 func (d *stubDelivery) say(format string, args ...any) {
 	d.calls = append(d.calls, fmt.Sprintf(format, args...))
@@ -296,8 +296,8 @@ func (d *stubDelivery) RefuseCommitWaiters(code protocol.ErrorCode, _ string) {
 func (d *stubDelivery) OnJournalsFailed(code protocol.ErrorCode, _ string) {
 	d.say("failed 0x%04X", uint16(code))
 }
-func (d *stubDelivery) FinishRecovery()                   { d.say("recovered") }
-func (d *stubDelivery) GroupStats(g *delivery.GroupStats) { g.Parts[0].Lag, g.Lag = 7, 7 }
+func (d *stubDelivery) FinishRecovery()                       { d.say("recovered") }
+func (d *stubDelivery) FillGroupStats(g *delivery.GroupStats) { g.Parts[0].Lag, g.Lag = 7, 7 }
 func (d *stubDelivery) take() (calls string) {
 	calls, d.calls = strings.Join(d.calls, "; "), nil
 	return

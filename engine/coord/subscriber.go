@@ -33,7 +33,7 @@ type subscribeHandler struct {
 	opts    *Options
 	status  *status
 	meta    *metadata.State
-	topics  *port.Topics
+	topics  *port.RegistryHolder
 	changes *topicChanges
 	members *membership
 	groups  *groupCatalog

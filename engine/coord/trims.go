@@ -84,16 +84,16 @@ func (l *localTrims) storedState(t *metadata.Topic, partition uint16) trim.State
 func (l *localTrims) stateCorrectedForLosses(t *metadata.Topic, partition uint16) trim.State {
 	s := l.storedState(t, partition)
 	s.Receipt = l.salvage.effectiveReceipt(l.partitionKey(t, partition), s.Receipt)
-	if plan := l.reconstructedPlans[l.partitionKey(t, partition)]; s.PreviousTrim < plan.TargetTrim {
+	if plan := l.reconstructedPlans[l.partitionKey(t, partition)]; s.PreviousFirstSeq < plan.TargetFirstSeq {
 		s.Plan = plan
 	}
 	if mutant.Is("trim-on-other-journal") {
-		s.LastUnconditionalTrim = s.CommittedTrim
+		s.UnconditionalFirstSeq = s.CommittedFirstSeq
 	}
 	// Undo the release of segments if it belongs to a trim that the metadata lacks, no peer can supply that metadata,
 	// and the parcels cannot be read without it.
-	if s.ReleasedBefore > s.CommittedTrim && !l.hasPeers() && !l.canServeParcels(t, partition) {
-		s.ReleasedBefore, s.PreparedTrim = s.CommittedTrim, s.ReleasedBefore // as if that trim had never been committed
+	if s.ReleasedBefore > s.CommittedFirstSeq && !l.hasPeers() && !l.canServeParcels(t, partition) {
+		s.ReleasedBefore, s.PreparedFirstSeq = s.CommittedFirstSeq, s.ReleasedBefore // as if that trim had never been committed
 	}
 	return s
 }
@@ -127,7 +127,7 @@ func (l *localTrims) forEachTrimmedPartition(visit func(*metadata.Topic, uint16,
 	}
 	for _, t := range l.meta.Topics() {
 		for i := range t.Partitions {
-			if s := l.stateCorrectedForLosses(t, i); s != (trim.State{CommittedTrim: 1}) &&
+			if s := l.stateCorrectedForLosses(t, i); s != (trim.State{CommittedFirstSeq: 1}) &&
 				l.ids.incarnationMatches(t.ID, i) {
 				visit(t, i, s)
 			}
@@ -146,7 +146,7 @@ func (l *localTrims) firstToKeep(t *metadata.Topic, partition uint16, s trim.Sta
 	case s.ReleasedBefore > s.FirstToKeepWithoutParcels() && l.hasAllParcels(l.journalOf(t.ID, partition)):
 		// Stop at CommittedTrim. If the metadata has not seen a later trim, it may not know the hidden topic with that
 		// trim's parcels, so the segments are still needed.
-		return max(s.FirstToKeepWithoutParcels(), min(s.ReleasedBefore, s.CommittedTrim))
+		return max(s.FirstToKeepWithoutParcels(), min(s.ReleasedBefore, s.CommittedFirstSeq))
 	}
 	return s.FirstToKeepWithoutParcels()
 }
@@ -180,7 +180,7 @@ func (l *localTrims) publishFirstSequence(t *metadata.Topic, partition uint16, s
 
 // publishLogStart tells readers how far a partition's messages were removed by retention and purges, or were lost.
 func (l *localTrims) publishLogStart(t *metadata.Topic, partition uint16, s trim.State) {
-	start := delivery.StartPositions{RemovedBefore: s.LogStart, LostBefore: s.LostBefore}
+	start := delivery.PartitionStartSeqs{RemovedBefore: s.LogStart, LostBefore: s.LostBefore}
 	switch {
 	case feature.Level(l.meta.FeatureLevel()) < feature.LogStart.Level:
 		// Leave start.Earliest unset below this feature level, because a leader at level 3 would not keep it up to
@@ -365,13 +365,13 @@ func (c *Coordinator) EachTrimmed(do func(topic, partition uint16, first wal.Seq
 	c.trims.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, s trim.State) {
 		first := s.FirstToKeepLocally()
 		if c.trims.metadataAheadOfPlans && (t.Settings.Compacted() || delivery.IsHiddenTopic(t.Name)) {
-			first = max(s.LastUnconditionalTrim, s.LogStart, s.ReleasedBefore)
+			first = max(s.UnconditionalFirstSeq, s.LogStart, s.ReleasedBefore)
 		}
 		_, last := c.pauser.ensurePaused().PartitionBounds(t.ID, partition)
 		if last == 0 && t.Settings.Compacted() && !c.status.standby && s.LacksParcels(false) {
 			// The partition has neither segments nor pending rounds, so nothing before the trim can be served.
 			// lossReport reports the loss.
-			first = s.CommittedTrim
+			first = s.CommittedFirstSeq
 		}
 		if first > 1 {
 			do(t.ID, partition, first)

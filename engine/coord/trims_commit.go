@@ -200,9 +200,9 @@ func (w *trimWriter) commitStep(job *trimJob, n int, err error) {
 			s.Receipt.Put(&writes[w.localTrims.journalOf(t.ID, m.Partition)].Changes, key)
 		case s.Plan != current.Plan:
 			s.Plan.Put(&writes[0].Changes, key)
-		case s.CommittedTrim > current.CommittedTrim:
+		case s.CommittedFirstSeq > current.CommittedFirstSeq:
 			mutation.Parts = append(mutation.Parts,
-				metadata.TrimmedPart{Partition: m.Partition, First: uint64(s.CommittedTrim)})
+				metadata.TrimmedPart{Partition: m.Partition, First: uint64(s.CommittedFirstSeq)})
 		}
 	}
 	next := func(err error) { w.commitStep(job, n+1, err) }

@@ -25,7 +25,7 @@ type Beginning struct {
 // parcels. In a hidden topic, the range's records may have been moved instead of discarded.
 type removedRange struct {
 	trim.Key
-	delivery.Range
+	delivery.SequenceRange
 }
 
 const entriesPerRemovedRange = 4
@@ -91,7 +91,7 @@ func (r fullDiskTrimmer) encodeRemovedRanges() []Beginning {
 func (r fullDiskTrimmer) decodeRemovedRanges(list []Beginning) (found []removedRange) {
 	for ; len(list) >= entriesPerRemovedRange && list[0].Topic == 0; list = list[entriesPerRemovedRange:] {
 		key := trim.Key{Topic: list[0].Partition, Partition: list[1].Partition, Incarnation: uint64(list[0].First - 1)}
-		found = append(found, removedRange{key, delivery.Range{From: list[2].First, To: list[3].First}})
+		found = append(found, removedRange{key, delivery.SequenceRange{From: list[2].First, To: list[3].First}})
 	}
 	for i, b := range list {
 		key := trim.Key{Topic: b.Topic, Partition: b.Partition}
@@ -99,7 +99,7 @@ func (r fullDiskTrimmer) decodeRemovedRanges(list []Beginning) (found []removedR
 			key.Incarnation = uint64(list[i-1].First)
 		}
 		if t := r.topicOf(key); t != nil && !t.Settings.Compacted() {
-			found = append(found, removedRange{key, delivery.Range{From: 1, To: b.First}})
+			found = append(found, removedRange{key, delivery.SequenceRange{From: 1, To: b.First}})
 		}
 	}
 	return found

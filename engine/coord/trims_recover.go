@@ -46,11 +46,11 @@ func (l *localTrims) reconstructLostPlans() {
 			hasSegments
 		mayBeConditional := s.HasPlan() || t.Settings.Compacted() ||
 			delivery.IsHiddenTopic(t.Name) || mayHaveTimerParcels
-		safeFirst := max(s.LastUnconditionalTrim, s.LogStart, copiedBefore[k], oldest, 1) // a receipt may allow more
-		if mayBeConditional && s.FirstToKeepWithoutParcels() == s.CommittedTrim && safeFirst < s.CommittedTrim {
+		safeFirst := max(s.UnconditionalFirstSeq, s.LogStart, copiedBefore[k], oldest, 1) // a receipt may allow more
+		if mayBeConditional && s.FirstToKeepWithoutParcels() == s.CommittedFirstSeq && safeFirst < s.CommittedFirstSeq {
 			l.reconstructedPlans[k] = trim.Plan{
-				PreviousTrim: safeFirst, TargetTrim: s.CommittedTrim,
-				LastUnconditionalTrim: safeFirst, LogStart: s.LogStart,
+				PreviousFirstSeq: safeFirst, TargetFirstSeq: s.CommittedFirstSeq,
+				UnconditionalFirstSeq: safeFirst, LogStart: s.LogStart,
 			}
 		}
 	})

@@ -47,8 +47,8 @@ func (h *trimHistory) move(m trim.Request) {
 			h.put(1, s.Receipt.Put)
 		case s.Plan != was.Plan:
 			h.put(0, s.Plan.Put)
-		case s.CommittedTrim != was.CommittedTrim:
-			h.mutate(&metadata.TopicTrimmed{Topic: 1, Parts: []metadata.TrimmedPart{{First: uint64(s.CommittedTrim)}}})
+		case s.CommittedFirstSeq != was.CommittedFirstSeq:
+			h.mutate(&metadata.TopicTrimmed{Topic: 1, Parts: []metadata.TrimmedPart{{First: uint64(s.CommittedFirstSeq)}}})
 		}
 	}
 }
@@ -73,7 +73,7 @@ func (h *trimHistory) follow(t *testing.T, pool *ring.Pool, order uint) (*Coordi
 		run := wal.TestRun{Stream: r.stream, Records: records}
 		c.CommitRound(journal, wal.NewTestRound(pool, 1, wal.RoundNumber(applied[journal]), run))
 		c.Turn()
-		want := max(known[0].LogStart, min(known[0].CommittedTrim, known[1].ReleasedBefore), 1)
+		want := max(known[0].LogStart, min(known[0].CommittedFirstSeq, known[1].ReleasedBefore), 1)
 		if first, _ := c.pauser.ensurePaused().PartitionBounds(1, 0); first != want {
 			t.Fatalf("order %b, after %v rounds: the segments begin at %d, want %d", order, applied, first, want)
 		}
@@ -83,7 +83,7 @@ func (h *trimHistory) follow(t *testing.T, pool *ring.Pool, order uint) (*Coordi
 }
 
 func TestTrims_ANewLeaderHasTheSameStartInEveryOrderOfTheJournals(t *testing.T) {
-	h := trimHistory{state: trim.State{CommittedTrim: 1}}
+	h := trimHistory{state: trim.State{CommittedFirstSeq: 1}}
 	h.mutate(&metadata.FeatureLevel{Level: uint16(feature.LogStart.Level)})
 	h.mutate(&metadata.TopicCreated{Topic: 1, Partitions: 1, Name: "t"})
 	h.mutate(&metadata.TopicChanged{Topic: 1, Settings: metadata.TopicSettings{Compaction: metadata.Compacting}})

@@ -60,4 +60,4 @@ const (
 func GetBatch() *Batch { return port.GetBatch() }
 
 // PutBatch returns a batch to the pool. The caller must not use it afterwards.
-func PutBatch(b *Batch) { port.PutBatch(b) }
+func PutBatch(b *Batch) { port.RecycleBatch(b) }

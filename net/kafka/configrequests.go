@@ -174,7 +174,7 @@ func (c *conn) applyConfigChanges(changes []configChange, validateOnly bool) []r
 			results[i] = refuse(api.ErrInvalidRequest, "the request names a config more than once")
 		case ch.kind == kmsg.ConfigResourceTypeGroupConfig:
 			results[i].code, results[i].message = c.s.shareCoordinator.AlterConfigs(ctx, &c.Call, share.ConfigChange{
-				Group: ch.name, Edits: ch.edits, Replace: ch.replacesAll, ValidateOnly: validateOnly,
+				Group: ch.name, Edits: ch.edits, ReplacesAll: ch.replacesAll, ValidateOnly: validateOnly,
 			})
 		default:
 			results[i] = c.alterTopicConfigs(ctx, ch, validateOnly)

@@ -64,7 +64,7 @@ func newConn(s *Server, tcp *net.TCPConn) *conn {
 	c.Call = api.Call{Host: tcp.RemoteAddr().(*net.TCPAddr).IP.String(), Broker: s.opts.Broker}
 	c.Context, c.cancel = context.WithCancelCause(s.ctx)
 	c.socket.init(tcp, c.flushIngress)
-	c.TransactionQueues = &s.transactionQueues
+	c.TxnRequestQueues = &s.transactionQueues
 	c.login.deadline = time.Now().Add(s.opts.LoginTimeout)
 	return c
 }

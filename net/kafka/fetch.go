@@ -397,7 +397,7 @@ func (c *conn) skipGap(p *partitionFetch) {
 // addBatches encodes as much of p's read as fits in the response.
 func (c *conn) addBatches(p *partitionFetch, encoder *record.Encoder) (err error) {
 	f, r := &c.fetcher, &p.read
-	encoder.TopicUsesAppendTime, encoder.EpochBase = usesAppendTime(r.Topic), c.EpochBase()
+	encoder.TopicUsesAppendTime, encoder.LeaderEpochBase = usesAppendTime(r.Topic), c.LeaderEpochBase()
 	if p.batches == nil {
 		p.batches = &batchList{listenerBorrowCount: &c.s.memory.borrowedReadCount}
 	}

@@ -41,10 +41,10 @@ func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool
 	e.BorrowBodies = int(b.listenerBorrowCount.Add(1)) <= maxBorrowed && len(r.Records) >= minBorrowBytes
 	b.buf = growBuffer(b.buf, e.EstimateCopiedBytes(r.Records))
 	b.OwnedBytes = *b.buf
-	before := len(b.Borrowed)
+	before := len(b.BorrowedBodies)
 	next, err = e.Append(&b.Batches, r.Records, r.From, limit, force)
 	*b.buf = b.OwnedBytes
-	if len(b.Borrowed) > before {
+	if len(b.BorrowedBodies) > before {
 		b.borrowedReads = append(b.borrowedReads, r.Keep())
 	} else {
 		b.listenerBorrowCount.Add(-1)
@@ -81,8 +81,8 @@ func (b *batchList) copyBorrowed() {
 	if len(b.borrowedReads) == 0 {
 		return
 	}
-	for i := range b.Borrowed {
-		b.Borrowed[i].Data = bytes.Clone(b.Borrowed[i].Data)
+	for i := range b.BorrowedBodies {
+		b.BorrowedBodies[i].Data = bytes.Clone(b.BorrowedBodies[i].Data)
 	}
 	b.releaseBorrowed()
 }

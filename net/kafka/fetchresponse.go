@@ -61,7 +61,7 @@ func encodeFetch(
 				b, parts = parts[0].batches.Batches, parts[1:]
 			}
 			e.length(b.Len())
-			if len(b.Borrowed) == 0 && b.Len() < minZeroCopyBytes {
+			if len(b.BorrowedBodies) == 0 && b.Len() < minZeroCopyBytes {
 				e.b = append(e.b, b.OwnedBytes...)
 			} else {
 				frame = slices.AppendSeq(append(frame, record.Piece{Data: e.b[start:]}), b.Pieces())

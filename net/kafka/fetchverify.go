@@ -79,7 +79,7 @@ func (g *responseBuilder) discardBatches(p *partitionFetch) {
 func copyVerified(p *record.Piece) ([]byte, error) {
 	body := make([]byte, p.FileLen)
 	for done := 0; done < len(body); {
-		switch n, err := unix.Pread(p.FD, body[done:], p.Offset+int64(done)); {
+		switch n, err := unix.Pread(p.FD, body[done:], p.FileOffset+int64(done)); {
 		case errors.Is(err, unix.EINTR):
 		case err != nil:
 			return nil, err

@@ -169,7 +169,7 @@ func TestVerifiedSendfile_DamageWhileAConsumerStallsIsNotServed(t *testing.T) {
 func TestVerifiedSendfile_ACopyIsVerifiedAndContinuesTheBody(t *testing.T) {
 	f := must(os.Create(filepath.Join(t.TempDir(), "segment")))
 	defer f.Close()
-	body := record.Piece{FD: int(f.Fd()), Offset: 1, FileLen: 4, Checksum: crc32.Checksum([]byte("body"), castagnoli)}
+	body := record.Piece{FD: int(f.Fd()), FileOffset: 1, FileLen: 4, Checksum: crc32.Checksum([]byte("body"), castagnoli)}
 	for stored, want := range map[string]error{"-body-": nil, "-bodY-": errFileChanged, "-bod": io.ErrUnexpectedEOF} {
 		if err := os.WriteFile(f.Name(), []byte(stored), 0o600); err != nil {
 			t.Fatal(err)

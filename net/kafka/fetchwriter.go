@@ -154,7 +154,7 @@ func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
 	var n int
 	var err error
 	if err := socket.Write(func(fd uintptr) bool {
-		n, err = unix.Sendfile(int(fd), p.FD, new(p.Offset+int64(w.fileBytesSent)), p.FileLen-w.fileBytesSent)
+		n, err = unix.Sendfile(int(fd), p.FD, new(p.FileOffset+int64(w.fileBytesSent)), p.FileLen-w.fileBytesSent)
 		return !errors.Is(err, unix.EAGAIN)
 	}); err != nil {
 		return err

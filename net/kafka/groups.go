@@ -18,6 +18,6 @@ func (s *Server) Groups(ctx context.Context, e *engine.Engine, q coord.Query) ([
 // decoded, and members has those with a stored member or config that cannot be decoded. It does not block. On a
 // follower both lists are empty.
 func (s *Server) CorruptGroups() (offsets, members []string) {
-	found := s.groups.Corruption()
+	found := s.groups.CorruptGroups()
 	return found.WithCorruptOffsets, found.WithCorruptMembers
 }

@@ -34,7 +34,7 @@ const (
 // announceJoin makes every node record durably that this replica group is joining a Kafka cluster. It does nothing
 // unless the member list c makes the replica group a new member. If it returns nil, the leader may commit c.
 func (s *Server) announceJoin(ctx context.Context, v *engine.View, c kafkahome.Cluster) error {
-	if s.opts.Cluster == nil || api.Membership(v) != nil {
+	if s.opts.Cluster == nil || api.KafkaClusterMembership(v) != nil {
 		return nil
 	}
 	var state kafkahome.State
@@ -105,7 +105,7 @@ func (s *Server) recordJoin(m memberListVersion) bool {
 func (s *Server) refreshRole() engine.View {
 	v := s.opts.Broker.View()
 	s.roleCache.observe(&v)
-	if state := api.Membership(&v); state != nil && !s.roleCache.joinFile.isIntact() {
+	if state := api.KafkaClusterMembership(&v); state != nil && !s.roleCache.joinFile.isIntact() {
 		s.recordJoin(memberListVersionOf(&state.Cluster))
 	}
 	return v

@@ -57,7 +57,7 @@ func routeConflictError(format string, args ...any) error {
 }
 
 func (r *linkRequest) serveForwarded(request []byte) ([]byte, error) {
-	if !api.Membership(&r.view).Includes(r.view.ClusterID) {
+	if !api.KafkaClusterMembership(&r.view).Includes(r.view.ClusterID) {
 		return nil, routeConflictError("this replica group is not a member of a Kafka cluster")
 	}
 	response, served := r.s.serveEnvelope(r.ctx, request)
@@ -138,7 +138,7 @@ func (r *linkRequest) configureMembers(c kafkahome.Cluster) (kafkahome.None, err
 
 // requireHome returns an error in any replica group but the home.
 func (r *linkRequest) requireHome() error {
-	if s := api.Membership(&r.view); s.IsHome() && s.Includes(r.view.ClusterID) {
+	if s := api.KafkaClusterMembership(&r.view); s.IsHome() && s.Includes(r.view.ClusterID) {
 		return nil
 	}
 	return routeConflictError("this replica group is not the home of a Kafka cluster")
@@ -203,7 +203,7 @@ type Membership struct {
 // Membership returns the replica group's current membership. It does not block.
 func (s *Server) Membership() (m Membership) {
 	v := s.opts.Broker.View()
-	if state := api.Membership(&v); state != nil {
+	if state := api.KafkaClusterMembership(&v); state != nil {
 		m.Self, m.Silent = state.Self, s.homeLink.SilentMembers(&v)
 		for _, member := range state.Cluster.Members {
 			m.Members = append(m.Members, member.Group)

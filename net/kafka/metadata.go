@@ -25,7 +25,7 @@ func (c *conn) advertisedEndpoints() []endpoint {
 		nodes, listener = *c.s.externalPort.endpoints.Load(), c.s.externalPort.listener
 	}
 	if n := nodes[0]; n.host == "" {
-		if own := api.Membership(&c.View).Own(); own != nil && (c.tcp == nil || own.ClusterID == c.View.ClusterID) {
+		if own := api.KafkaClusterMembership(&c.View).Own(); own != nil && (c.tcp == nil || own.ClusterID == c.View.ClusterID) {
 			addr := addressOf(n, own, listener)
 			return []endpoint{{id: n.id, host: addr.Host, port: addr.Port}}
 		}
@@ -202,7 +202,7 @@ func (c *conn) describeTopic(t *coord.Topic, where brokerSnapshot) kmsg.Metadata
 	}
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, c.topicUUID(t)
-	mayBeAdopted := (!c.View.Writable && api.Membership(&c.View) != nil) || api.IsPendingRestoredHome(&c.View)
+	mayBeAdopted := (!c.View.Writable && api.KafkaClusterMembership(&c.View) != nil) || api.IsPendingRestoredHome(&c.View)
 	if mayBeAdopted {
 		out.ErrorCode = api.ErrLeaderNotAvailable
 		return out
@@ -309,7 +309,7 @@ func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	for _, t := range topics {
 		out := kmsg.DescribeLogDirsResponseDirTopic{Topic: t.Name}
 		for p := uint16(0); p < t.Partitions && c.View.Engine != nil; p++ {
-			index := api.FirstPartition(t) + int32(p)
+			index := api.PlacementPartitionBase(t) + int32(p)
 			if _, named := slices.BinarySearch(asked[t.Name], index); !named && req.Topics != nil {
 				continue
 			}

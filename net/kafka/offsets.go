@@ -141,7 +141,7 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 			part := kmsg.NewListOffsetsResponseTopicPartition()
 			part.Partition, part.ErrorCode = p.Partition, code
 			if code == 0 && found.Sequence > 0 {
-				part.Offset, part.Timestamp, part.LeaderEpoch = int64(found.Sequence)-1, found.TimeMs, int32(found.Epoch+c.EpochBase())
+				part.Offset, part.Timestamp, part.LeaderEpoch = int64(found.Sequence)-1, found.TimeMs, int32(found.Epoch+c.LeaderEpochBase())
 				part.OldStyleOffsets = []int64{part.Offset}
 			}
 			out.Partitions, extents = append(out.Partitions, part), extents[1:]
@@ -188,8 +188,8 @@ func (c *conn) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) kmsg.
 			part := kmsg.OffsetForLeaderEpochResponseTopicPartition{Partition: p.Partition, ErrorCode: extents[0].code, LeaderEpoch: -1, EndOffset: -1}
 			if part.ErrorCode == 0 && p.LeaderEpoch >= 0 && uint32(p.LeaderEpoch) <= c.LeaderEpoch() {
 				part.LeaderEpoch, part.EndOffset = p.LeaderEpoch, int64(extents[0].lastSequence)
-				if e := &extents[0]; uint32(p.LeaderEpoch) < c.EpochBase() {
-					part.EndOffset = api.Membership(&c.View).Restore.End(e.topic.Route.ID, int(e.partition))
+				if e := &extents[0]; uint32(p.LeaderEpoch) < c.LeaderEpochBase() {
+					part.EndOffset = api.KafkaClusterMembership(&c.View).Restore.End(e.topic.Route.ID, int(e.partition))
 				}
 			}
 			out.Partitions, extents = append(out.Partitions, part), extents[1:]

@@ -297,9 +297,9 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 	}
 	b.messageCount, b.decompressedBytes = p.Count, p.RawLen
 	if b.imported {
-		b.Batch, b.usesAppendTime, b.Flags = p.Batch, p.HasAppendTime, p.Flags(p.HasAppendTime)
+		b.Batch, b.usesAppendTime, b.Flags = p.Batch, p.HasAppendTime, p.RecordFlags(p.HasAppendTime)
 		if feature.Level(c.View.Registry.FeatureLevel()) >= feature.ImportedTimes.Level {
-			b.Flags = p.ImportedFlags(int64(b.Import.TimeMs), scratch)
+			b.Flags = p.ImportedRecordFlags(int64(b.Import.TimeMs), scratch)
 		}
 		return nil
 	}
@@ -308,7 +308,7 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 	}
 	b.Batch, b.Transactional, b.usesAppendTime = p.Batch, p.Transactional, usesAppendTime(t)
 	if flagged {
-		b.Flags = p.Flags(b.usesAppendTime)
+		b.Flags = p.RecordFlags(b.usesAppendTime)
 	}
 	if from := p.Producer; from.ID >= 0 {
 		id := uint64(from.ID) | engine.KafkaProducerBit

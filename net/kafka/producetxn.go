@@ -42,7 +42,7 @@ func (r *pendingProduce) checkTransactional(b *producedBatch) (code int16, text 
 	}
 	b.txnCaller, b.FromZero = &caller, r.version >= firstProduceAddingPartitions
 	if state == kafkatxn.NotOwner {
-		return c.DenyOtherUsersID(caller.ID), ""
+		return c.DenyOtherUsersTxnID(caller.ID), ""
 	}
 	if state != kafkatxn.InvalidState && state != kafkatxn.Busy {
 		return api.DowngradeFencedCode(int16(state)), ""

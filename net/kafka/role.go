@@ -40,7 +40,7 @@ type observedRole struct {
 // being refilled.
 func (c *roleCache) observe(v *engine.View) {
 	var now observedRole
-	if own := api.Membership(v).Own(); own != nil {
+	if own := api.KafkaClusterMembership(v).Own(); own != nil {
 		now.replicaGroupRole = replicaGroupRole{isMember: true, slot: own.Slot}
 	} else if v.Registry == nil || v.Refilling {
 		return

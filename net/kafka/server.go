@@ -48,7 +48,7 @@ type Server struct {
 	shareCoordinator *share.Coordinator
 	memory           *memoryBudgets
 
-	transactionQueues api.TransactionQueues
+	transactionQueues api.TxnRequestQueues
 	fetchSessions     sessionCache
 
 	topicNameCache topicNameCache
@@ -85,8 +85,8 @@ func Listen(o Options) (*Server, error) {
 	s.groups = groups.New(o.Broker.View, o.Logger)
 	s.roleCache.joinFile.open(o.DataDir)
 	view := s.refreshRole // the link polls it
-	s.homeLink = homelink.New(homelink.Options{View: view, Nodes: s.describeNodes, Dial: o.DialMember, Log: o.Logger})
-	s.groups.SetRemoteExtent(s.homeLink.ReportedExtent)
+	s.homeLink = homelink.New(homelink.Options{View: view, DescribeNodes: s.describeNodes, Dial: o.DialMember, Log: o.Logger})
+	s.groups.SetRemoteExtentFunc(s.homeLink.ReportedExtent)
 	s.goroutines.Go(func() { s.homeLink.Run(s.ctx) })
 	s.addRoutes()
 	s.startShareGroups()

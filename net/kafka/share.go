@@ -12,7 +12,7 @@ import (
 // routes of share groups.
 func (s *Server) startShareGroups() {
 	s.shareCoordinator = share.New(s.ctx, share.Options{
-		EngineView: s.opts.Broker.View, Groups: s.groups, Queues: s.opts.Queues, TopicName: s.topicNameCache.nameOfID,
+		EngineView: s.opts.Broker.View, GroupCoordinator: s.groups, Queues: s.opts.Queues, TopicName: s.topicNameCache.nameOfID,
 		DefaultLease: s.opts.DefaultLease, Logger: s.opts.Logger,
 	})
 	s.groups.SetShareCoordinator(s.shareCoordinator)

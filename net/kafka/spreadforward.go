@@ -58,7 +58,7 @@ func (c *conn) forwardModeOf(key kmsg.Key) forwardMode {
 func (s *Server) acceptsForwarded(key kmsg.Key) bool {
 	betweenMembers := forwardedBySecondaries[key] || key == kmsg.ListOffsets
 	return forwardModes[key] != notForwarded || key == kmsg.FindCoordinator ||
-		(betweenMembers && api.Membership(new(s.opts.Broker.View())) != nil)
+		(betweenMembers && api.KafkaClusterMembership(new(s.opts.Broker.View())) != nil)
 }
 
 // encodeEnvelope prefixes a request's frame with the caller's identity, so that it can be forwarded.
@@ -75,7 +75,7 @@ func (c *conn) encodeEnvelope(frame []byte) []byte {
 func (c *conn) relayIfNeeded(h requestHeader, frame []byte) (response []byte, relayed bool, err error) {
 	kind := c.forwardModeOf(kmsg.Key(h.key))
 	response, relayed, err = c.forwardToLeader(h, kind, frame)
-	s := api.Membership(&c.View)
+	s := api.KafkaClusterMembership(&c.View)
 	switch {
 	case relayed && string(response) == disconnectMarker:
 		return nil, false, errHomeUnavailable
@@ -98,7 +98,7 @@ func (c *conn) relayIfNeeded(h requestHeader, frame []byte) (response []byte, re
 // forwardToHome sends a request from a secondary's leader to the home. If relayed is false and err is nil, the request
 // has changed nothing and this node must serve it.
 func (c *conn) forwardToHome(kind forwardMode, frame []byte) (response []byte, relayed bool, err error) {
-	s := api.Membership(&c.View)
+	s := api.KafkaClusterMembership(&c.View)
 	if !s.IsSecondary() || kind == notForwarded {
 		return nil, false, nil
 	} else if !s.Includes(c.View.ClusterID) {
@@ -150,7 +150,7 @@ func (c *conn) forwardToOtherMembers(s *kafkahome.State, frame []byte) (response
 // partitions. Administer needs that, because its caller is not a Kafka client that would ask each partition's leader. A
 // partition keeps its error if its secondary does not respond.
 func (c *conn) listSecondariesOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
-	s := api.Membership(&c.View)
+	s := api.KafkaClusterMembership(&c.View)
 	if !s.IsHome() {
 		return
 	}

@@ -70,7 +70,7 @@ type fallbackMetadata struct {
 }
 
 func newFallbackMetadata(call *api.Call, layout homelink.Layout) *fallbackMetadata {
-	return &fallbackMetadata{call, api.Membership(&call.View), layout}
+	return &fallbackMetadata{call, api.KafkaClusterMembership(&call.View), layout}
 }
 
 // metadata fills in the brokers and topics of a Metadata response. The caller has already set the cluster id.

@@ -13,22 +13,22 @@ type TLSSource func(context.Context) (*tls.Config, error)
 
 // Config says how a Link connects and retries. It does not change after New.
 type Config struct {
-	Token              []byte
-	Tokens             *TokenCache // replaces Token, unless it is nil
-	Name               string      // the client's name, which is sent in IDENTIFY; may be empty
-	Logger             *slog.Logger
-	DialTimeout        time.Duration
-	Keepalive          time.Duration
-	SilenceTimeout     time.Duration // a connection that receives nothing for this long is dead
-	TickInterval       time.Duration // the interval of periodic work: one second, or less in tests
-	BackoffMin         time.Duration
-	BackoffMax         time.Duration
-	Dial               func(ctx context.Context, network, addr string) (net.Conn, error)
-	TLS                TLSSource // nil for plain TCP
-	SmallBuffers       bool      // connections keep only small buffers; see smallBufferSize
-	PlacementsAsTopics bool      // the broker shows its placements of spread topics as plain topics
-	ClusterID          [16]byte  // the only cluster id to accept; zero accepts any
-	DefaultPort        string    // the client port that an error suggests if an address turns out to be an admin port
+	Token                  []byte
+	TokenCache             *TokenCache // replaces Token, unless it is nil
+	Name                   string      // the client's name, which is sent in IDENTIFY; may be empty
+	Logger                 *slog.Logger
+	DialTimeout            time.Duration
+	Keepalive              time.Duration
+	SilenceTimeout         time.Duration // a connection that receives nothing for this long is dead
+	TickInterval           time.Duration // the interval of periodic work: one second, or less in tests
+	BackoffMin             time.Duration
+	BackoffMax             time.Duration
+	Dial                   func(ctx context.Context, network, addr string) (net.Conn, error)
+	TLS                    TLSSource // nil for plain TCP
+	UseSmallBuffers        bool      // connections keep only small buffers; see smallBufferSize
+	ShowPlacementsAsTopics bool      // the broker shows its placements of spread topics as plain topics
+	ClusterID              [16]byte  // the only cluster id to accept; zero accepts any
+	DefaultPort            string    // the client port that an error suggests if an address turns out to be an admin port
 }
 
 const (

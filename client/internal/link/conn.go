@@ -27,11 +27,11 @@ const (
 type Conn struct {
 	netConn                net.Conn
 	Addr                   string
-	V2                     bool                   // the connection uses protocol version 2
+	IsProtocolV2           bool                   // the connection uses protocol version 2
 	BrokerInfo             protocol.ConnectResult // the broker's response to CONNECT; zero on protocol version 1
 	ReadTimeout            time.Duration          // the timeout of each read
 	buf                    []byte
-	smallBuffers           bool         // a copy of Config.SmallBuffers
+	smallBuffers           bool         // a copy of Config.UseSmallBuffers
 	unreadStart, unreadEnd int          // the unread bytes in buf
 	receivedAt             atomic.Int64 // time of the last receive, in Unix nanoseconds
 	sentAt                 atomic.Int64 // time of the first send after receivedAt; older if there was none

@@ -174,7 +174,7 @@ func (ln *Link) tryCall(
 func (ln *Link) sendIfSupported(conn *Conn, frame []byte) ([]byte, error) {
 	op, offered := protocol.Op(frame[protocol.LengthSize]), conn.BrokerInfo.Features
 	switch {
-	case !conn.V2 && (op == protocol.OpRoute || op == protocol.OpSetRoute):
+	case !conn.IsProtocolV2 && (op == protocol.OpRoute || op == protocol.OpSetRoute):
 		return nil, errRoutesUnsupported
 	case op == protocol.OpDefinition && !offered.Has(protocol.FeatureDefinitions):
 		return nil, errDefinitionsUnsupported

@@ -67,7 +67,7 @@ func leaderAddrInError(err error) string {
 		return ""
 	}
 	host, port, err := net.SplitHostPort(words[1])
-	if err != nil || host == "" || !ValidPort(port) {
+	if err != nil || host == "" || !IsValidPort(port) {
 		return ""
 	}
 	return words[1]

@@ -17,7 +17,7 @@ import (
 // Open connects to addr and authenticates within timeout. Each connection negotiates its own protocol version, because
 // the nodes of a cluster are upgraded one at a time.
 func (ln *Link) Open(caller context.Context, addr string, timeout time.Duration) (*Conn, error) {
-	if ln.cfg.Tokens != nil {
+	if ln.cfg.TokenCache != nil {
 		return ln.openWithTokenSource(caller, addr, timeout)
 	}
 	return ln.open(caller, addr, timeout, ln.cfg.Token)
@@ -65,20 +65,20 @@ func connect(
 		return nil, err
 	}
 	conn := &Conn{
-		netConn: nc, Addr: addr, ReadTimeout: timeout, smallBuffers: cfg.SmallBuffers, defaultPort: cfg.DefaultPort,
+		netConn: nc, Addr: addr, ReadTimeout: timeout, smallBuffers: cfg.UseSmallBuffers, defaultPort: cfg.DefaultPort,
 	}
 	defer context.AfterFunc(ctx, conn.Close)()
 	request := protocol.Connect{Version: version, Token: token}
-	if cfg.PlacementsAsTopics && version == protocol.WireVersion2 {
+	if cfg.ShowPlacementsAsTopics && version == protocol.WireVersion2 {
 		request.Flags = protocol.ConnectFlagRoutes
 	}
 	result, err := conn.RoundTrip(protocol.OpConnect, request.AppendFrame(nil))
 	// A version 1 server that ignores the version, such as an application's mock, sends an empty result.
-	conn.V2 = version == protocol.WireVersion2 && len(result) > 0
-	if conn.V2 && err == nil {
+	conn.IsProtocolV2 = version == protocol.WireVersion2 && len(result) > 0
+	if conn.IsProtocolV2 && err == nil {
 		err = conn.BrokerInfo.Decode(result)
 	}
-	if err == nil && cfg.Tokens != nil && conn.BrokerInfo.Features.Has(protocol.FeatureReauth) {
+	if err == nil && cfg.TokenCache != nil && conn.BrokerInfo.Features.Has(protocol.FeatureReauth) {
 		err = conn.announceRenewal()
 	}
 	if frames := introductionFrames(cfg, conn.BrokerInfo.Features); err == nil && len(frames) > 0 {
@@ -124,7 +124,7 @@ func (n *Nodes) checkCluster(conn *Conn) error {
 		if id != none {
 			n.clusterID = id
 		}
-	case conn.V2 && n.clusterID != none && id != n.clusterID:
+	case conn.IsProtocolV2 && n.clusterID != none && id != n.clusterID:
 		return fmt.Errorf("the advertised leader address reaches another cluster (id %x, expected %x): "+
 			"give the client an address for every node", id, n.clusterID)
 	}

@@ -2,7 +2,7 @@ package link
 
 import "github.com/mortarmq/mortarmq/protocol"
 
-// smallBufferSize is the size of the buffers that a connection keeps with Config.SmallBuffers. A larger frame gets a
+// smallBufferSize is the size of the buffers that a connection keeps with Config.UseSmallBuffers. A larger frame gets a
 // buffer of its own, which is dropped afterward.
 const smallBufferSize = 4 << 10
 
@@ -36,7 +36,7 @@ func (o *Outbox) chunkSize() int {
 	return ChunkSize
 }
 
-// dropLargeChunk drops the current chunk if it is large and Config.SmallBuffers is set, so that an idle session does
+// dropLargeChunk drops the current chunk if it is large and Config.UseSmallBuffers is set, so that an idle session does
 // not keep the memory of its last large frame.
 func (o *Outbox) dropLargeChunk() {
 	if o.usesSmallBuffers() && o.current != nil && cap(o.current.Buf) > smallBufferSize {

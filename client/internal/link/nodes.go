@@ -99,8 +99,8 @@ func (n *Nodes) SetPresumedLeader(addr string) {
 	}
 }
 
-// ValidPort reports whether port is a number from 1 to 65535.
-func ValidPort(port string) bool {
+// IsValidPort reports whether port is a number from 1 to 65535.
+func IsValidPort(port string) bool {
 	n, err := strconv.Atoi(port)
 	return err == nil && n >= 1 && n <= 65535
 }

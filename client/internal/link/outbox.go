@@ -52,7 +52,7 @@ type Outbox struct {
 	appendBatchedFrames func()
 	fillRequested       bool
 
-	smallBuffers atomic.Bool // see Config.SmallBuffers
+	smallBuffers atomic.Bool // see Config.UseSmallBuffers
 }
 
 // Init sets the session's lock, and the function `fill`, which appends the frames that the session has been batching.

@@ -12,16 +12,16 @@ import (
 const probeTopic = "$none"
 
 var (
-	// LeaderProbe is a request that looks up probeTopic. Only a leader with a quorum responds that the topic does not
+	// LeaderCheckFrame is a request that looks up probeTopic. Only a leader with a quorum responds that the topic does not
 	// exist. A leader that has lost its majority may have been replaced, so it cannot be sure of that.
-	LeaderProbe = (&protocol.Declare{Topic: []byte(probeTopic), Flags: protocol.DeclareFlagLookup}).AppendFrame(nil)
+	LeaderCheckFrame = (&protocol.Declare{Topic: []byte(probeTopic), Flags: protocol.DeclareFlagLookup}).AppendFrame(nil)
 	// pingResponse is the payload of the OK to a PING, which sessions ignore.
 	pingResponse = protocol.AppendOKEmpty(nil, protocol.OpPing)[protocol.HeaderSize:]
 )
 
 // CheckLeader returns nil if the node leads and has a quorum. No other request may be in flight.
 func (c *Conn) CheckLeader() error {
-	_, err := c.netConn.Write(LeaderProbe)
+	_, err := c.netConn.Write(LeaderCheckFrame)
 	if err == nil {
 		_, err = c.AwaitResponse(protocol.OpDeclare)
 	}
@@ -31,7 +31,7 @@ func (c *Conn) CheckLeader() error {
 	return err
 }
 
-// leaderCheck sends LeaderProbe on a connection that a session is using. Behind a load balancer, a new connection might
+// leaderCheck sends LeaderCheckFrame on a connection that a session is using. Behind a load balancer, a new connection might
 // reach another node than the session's. Sessions send no DECLARE once their Outbox is running, so any response to a
 // DECLARE belongs to the probe.
 type leaderCheck struct {
@@ -43,7 +43,7 @@ type leaderCheck struct {
 func (q *leaderCheck) confirmLeader(ctx context.Context) bool {
 	reply := make(chan protocol.ErrorCode, 1)
 	q.reply.Store(&reply)
-	q.send(LeaderProbe)
+	q.send(LeaderCheckFrame)
 	select {
 	case code := <-reply:
 		return code == protocol.CodeUnknownTopic

@@ -13,7 +13,7 @@ import (
 // openWithTokenSource implements Open for a Link that gets its tokens from a source. It starts the renewal of a token
 // that expires.
 func (ln *Link) openWithTokenSource(ctx context.Context, addr string, timeout time.Duration) (*Conn, error) {
-	tokens := ln.cfg.Tokens
+	tokens := ln.cfg.TokenCache
 	token, err := tokens.tokenForConnect(ctx)
 	if err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func (r *tokenRenewal) run(ctx context.Context) {
 }
 
 func (r *tokenRenewal) renew(ctx context.Context) error {
-	token, err := r.cfg.Tokens.refresh(ctx)
+	token, err := r.cfg.TokenCache.refresh(ctx)
 	switch {
 	case err != nil:
 		return err
@@ -120,9 +120,9 @@ func (r *tokenRenewal) renew(ctx context.Context) error {
 	}
 	if err == nil {
 		r.token, r.expires = token, expires
-		r.cfg.Tokens.onAccepted(token, expires)
+		r.cfg.TokenCache.onAccepted(token, expires)
 	} else if errors.Is(err, protocol.CodeAccessDenied) {
-		r.cfg.Tokens.onRefused(token)
+		r.cfg.TokenCache.onRefused(token)
 	}
 	return err
 }

@@ -47,7 +47,7 @@ func TestTokenSource_IsSharedAndItsOutageIsNotFatal(t *testing.T) {
 		var mode atomic.Value
 		cfg, down := DefaultConfig(), errors.New("down")
 		cfg.Logger, cfg.SilenceTimeout = slog.New(slog.DiscardHandler), 24*time.Hour
-		cfg.Tokens = NewTokens(func(context.Context) (string, error) {
+		cfg.TokenCache = NewTokenCache(func(context.Context) (string, error) {
 			switch calls.Add(1); mode.Load() {
 			case "down":
 				return "", down
@@ -106,7 +106,7 @@ func TestFileTokens_ARefusedTokenLeavesThePreviousOneInUse(t *testing.T) {
 		var log strings.Builder
 		cfg := DefaultConfig()
 		cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		cfg.Tokens = NewFileTokens("the.token", func() string { return content.Load().(string) })
+		cfg.TokenCache = NewFileTokenCache("the.token", func() string { return content.Load().(string) })
 		ln := linkToLogins(t, cfg, &ends)
 		defer ln.Stop()
 		open := func(token string, want error) {

@@ -86,7 +86,7 @@ func (s *nodeSearch) recordFailure(addr string, opened bool, err error) {
 // supply another. If the broker refuses the next token too, that is a connectError, for which the result is false.
 func (s *nodeSearch) mayHaveNewToken(err error) bool {
 	_, connecting := errors.AsType[*connectError](err)
-	return s.cfg.Tokens != nil && !connecting && errors.Is(err, protocol.CodeAuthFailed)
+	return s.cfg.TokenCache != nil && !connecting && errors.Is(err, protocol.CodeAuthFailed)
 }
 
 // followHint chooses the next node to try. The parameter from is the address of the node that has just failed, and

@@ -15,28 +15,28 @@ type Session interface {
 	// Serve uses conn until it breaks. It returns progress as true if it did useful work, which resets the backoff.
 	// After ErrReconnect the next connection is opened at once.
 	Serve(ctx context.Context, conn *Conn) (progress bool, err error)
-	// Down tells the session why it has no connection. It is called after each failed attempt or lost connection, and
+	// OnDown tells the session why it has no connection. It is called after each failed attempt or lost connection, and
 	// once per tick during a pause. Returning an error ends the session.
-	Down(err error) error
-	// Ended is called once, at the end of the session.
-	Ended(err error)
+	OnDown(err error) error
+	// OnEnded is called once, at the end of the session.
+	OnEnded(err error)
 	// LogAttrs returns the keys and values that identify the session in the log.
 	LogAttrs() []any
-	// Urgent reports whether the broker will soon forget the session's state. The pauses between attempts to reconnect
+	// IsReconnectUrgent reports whether the broker will soon forget the session's state. The pauses between attempts to reconnect
 	// then stay short.
-	Urgent() bool
+	IsReconnectUrgent() bool
 }
 
-// DenialTolerant is a Session that may keep reconnecting although the broker denies its token or access.
-type DenialTolerant interface{ OutlastsDenial(err error) bool }
+// DenialTolerantSession is a Session that may keep reconnecting although the broker denies its token or access.
+type DenialTolerantSession interface{ OutlastsDenial(err error) bool }
 
 func outlastsDenial(s Session, err error) bool {
-	tolerant, ok := s.(DenialTolerant)
+	tolerant, ok := s.(DenialTolerantSession)
 	return ok && tolerant.OutlastsDenial(err)
 }
 
-// Relocating is a Session that may continue on another Link.
-type Relocating interface {
+// RelocatingSession is a Session that may continue on another Link.
+type RelocatingSession interface {
 	// Relocate is called with the error that Serve returned. It returns the Link on which the session continues. If the
 	// session stays on this Link, it returns nil and the error that RunSession is to handle.
 	Relocate(ctx context.Context, cause error) (*Link, error)
@@ -76,7 +76,7 @@ func (ln *Link) RunSession(ctx context.Context, s Session) {
 				search.unconfiguredHints.firstNamedAt = nil
 			}
 		}
-		if r, ok := s.(Relocating); ok && opened {
+		if r, ok := s.(RelocatingSession); ok && opened {
 			var next *Link
 			if next, err = r.Relocate(ctx, err); next != nil {
 				next.RunSession(ctx, s)
@@ -84,18 +84,18 @@ func (ln *Link) RunSession(ctx context.Context, s Session) {
 			}
 		}
 		if ctx.Err() != nil {
-			s.Ended(ErrClosed)
+			s.OnEnded(ErrClosed)
 			return
 		}
 		if errors.Is(err, ErrReconnect) {
 			continue
 		}
 		if errors.Is(err, protocol.CodeAccessDenied) && !outlastsDenial(s, err) { // reconnecting cannot help
-			s.Ended(err)
+			s.OnEnded(err)
 			return
 		}
-		if end := s.Down(err); end != nil {
-			s.Ended(end)
+		if end := s.OnDown(err); end != nil {
+			s.OnEnded(end)
 			return
 		}
 		search.recordFailure(addr, opened, err)
@@ -108,15 +108,15 @@ func (ln *Link) RunSession(ctx context.Context, s Session) {
 			continue
 		}
 		if end := search.fatalErr(); end != nil && !outlastsDenial(s, end) {
-			s.Ended(end)
+			s.OnEnded(end)
 			return
 		}
 		pause := search.nextPause()
-		if pause > maxUrgentPause && s.Urgent() {
+		if pause > maxUrgentPause && s.IsReconnectUrgent() {
 			pause = maxUrgentPause*3/4 + rand.N(maxUrgentPause/4)
 		}
 		if end := ln.waitToReconnect(ctx, s, pause, err); end != nil {
-			s.Ended(end)
+			s.OnEnded(end)
 			return
 		}
 	}
@@ -133,7 +133,7 @@ func (ln *Link) waitToReconnect(ctx context.Context, s Session, pause time.Durat
 		if left <= ln.cfg.TickInterval {
 			return nil
 		}
-		if err := s.Down(cause); err != nil {
+		if err := s.OnDown(cause); err != nil {
 			return err
 		}
 	}

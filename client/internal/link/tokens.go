@@ -35,16 +35,16 @@ type TokenCache struct {
 	lastLoggedRefusal string        // the last token for which fallbackToken has logged a refusal
 }
 
-// NewTokens returns a TokenCache that gets its tokens by calling source.
-func NewTokens(source func(context.Context) (string, error)) *TokenCache {
+// NewTokenCache returns a TokenCache that gets its tokens by calling source.
+func NewTokenCache(source func(context.Context) (string, error)) *TokenCache {
 	return &TokenCache{source: source, sourceLock: make(chan struct{}, 1)}
 }
 
-// NewFileTokens returns a TokenCache whose tokens are read from a file. A truncated token still looks like a token, so
+// NewFileTokenCache returns a TokenCache whose tokens are read from a file. A truncated token still looks like a token, so
 // only the broker can detect that the file was half written. If the broker refuses a new token, the previous one
 // therefore stays in use.
-func NewFileTokens(path string, read func() string) *TokenCache {
-	t := NewTokens(func(context.Context) (string, error) { return read(), nil })
+func NewFileTokenCache(path string, read func() string) *TokenCache {
+	t := NewTokenCache(func(context.Context) (string, error) { return read(), nil })
 	t.file = path
 	return t
 }

@@ -50,7 +50,7 @@ func (s *Store) assertUnusedBefore(first wal.Sequence) {
 		// wrongly.
 		return
 	}
-	for row := range Rows(s.cfg.Ledger) {
+	for row := range ParcelRows(s.cfg.Ledger) {
 		if row.RecordSeq >= first {
 			continue
 		}

@@ -69,9 +69,9 @@ func (p *Partition) firstParcelSinceTime(ms uint64) *parcel {
 	return nil
 }
 
-// Next returns the lowest sequence from seq on that may have survived compaction. If no parcel reaches seq, it returns
+// NextSurvivorSeq returns the lowest sequence from seq on that may have survived compaction. If no parcel reaches seq, it returns
 // the first sequence of the segments. It implements logread.Survivors.
-func (p *Partition) Next(seq wal.Sequence) wal.Sequence {
+func (p *Partition) NextSurvivorSeq(seq wal.Sequence) wal.Sequence {
 	if pc := p.firstParcelFromSeq(seq); pc != nil {
 		return max(seq, pc.first)
 	}
@@ -92,9 +92,9 @@ func (p *Partition) CorrectTimeLookup(ms uint64, found wal.Sequence) wal.Sequenc
 	}
 }
 
-// Removed returns the sequence before which retention or a purge has removed all messages. It reflects only the
+// RemovedBefore returns the sequence before which retention or a purge has removed all messages. It reflects only the
 // removals since this node began to lead.
-func (p *Partition) Removed() wal.Sequence { return p.removedBefore }
+func (p *Partition) RemovedBefore() wal.Sequence { return p.removedBefore }
 
 // OnTrimCommitted tells the partition that a trim has been committed, after which its segments begin at the sequence
 // first. Call it before the first sequence of the logread.Partition is raised.
@@ -230,9 +230,9 @@ type Stats struct {
 	// SurvivorCount and SurvivorBytes are the number of messages and bytes in parcels. UncompactedBytes estimates the
 	// size of the messages that are still in segments.
 	SurvivorCount, SurvivorBytes, UncompactedBytes uint64
-	// PassCount counts the completed passes, and DiscardedMessages the messages that compaction has removed. Both count
+	// PassCount counts the completed passes, and DiscardedMessageCount the messages that compaction has removed. Both count
 	// from when this node became leader.
-	PassCount, DiscardedMessages uint64
+	PassCount, DiscardedMessageCount uint64
 }
 
 // Add adds t to s.
@@ -241,13 +241,13 @@ func (s *Stats) Add(t Stats) {
 	s.SurvivorBytes += t.SurvivorBytes
 	s.UncompactedBytes += t.UncompactedBytes
 	s.PassCount += t.PassCount
-	s.DiscardedMessages += t.DiscardedMessages
+	s.DiscardedMessageCount += t.DiscardedMessageCount
 }
 
 // Stats returns the partition's compaction statistics.
 func (p *Partition) Stats() Stats {
 	s := Stats{
-		UncompactedBytes: p.uncompactedBytes(), PassCount: p.completedPasses, DiscardedMessages: p.discardedMessages,
+		UncompactedBytes: p.uncompactedBytes(), PassCount: p.completedPasses, DiscardedMessageCount: p.discardedMessages,
 	}
 	for _, pc := range p.retainedParcels() {
 		s.SurvivorCount += pc.estimateMessagesBetween(p.log.RemovedBefore, p.log.First)

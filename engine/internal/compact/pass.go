@@ -412,7 +412,7 @@ func (ps *pass) walkRange(visit func(rec *wal.Record, aborted bool) error, then 
 		case kind == logread.NeedsLoad:
 			ps.loadNextRecords(again)
 			return
-		case kind != logread.Record && kind != logread.Aborted:
+		case kind != logread.RecordFound && kind != logread.Aborted:
 			ps.finish(errMissingMessages)
 			return
 		case ps.unchargedRecords == nil:

@@ -241,7 +241,7 @@ func TestPartition_DropsWhatPrecedesItsStart(t *testing.T) {
 	r.part.DropParcelsBeforeLogStart()
 	r.settle()
 	first, n := r.part.parcels[0], r.part.CountSurvivorsBefore(601)
-	if first.first > 501 || first.last < 501 || n != 100 || RowCount(r) != len(r.part.parcels) {
-		t.Errorf("%d rows begin with %+v; %d survivors", RowCount(r), first, n)
+	if first.first > 501 || first.last < 501 || n != 100 || ParcelRowCount(r) != len(r.part.parcels) {
+		t.Errorf("%d rows begin with %+v; %d survivors", ParcelRowCount(r), first, n)
 	}
 }

@@ -33,8 +33,8 @@ func TestPurge_HidesOnlyWhatIsCommitted(t *testing.T) {
 			t.Errorf("before the commit, the oldest message is %d, want %d", log.OldestReadable(), oldest)
 		}
 		r.settle()
-		if result != nil || log.OldestReadable() != log.First || RowCount(r) != 0 {
-			t.Errorf("after the purge: error %v, oldest message %d, %d rows", result, log.OldestReadable(), RowCount(r))
+		if result != nil || log.OldestReadable() != log.First || ParcelRowCount(r) != 0 {
+			t.Errorf("after the purge: error %v, oldest message %d, %d rows", result, log.OldestReadable(), ParcelRowCount(r))
 		}
 	}
 }

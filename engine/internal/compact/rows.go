@@ -18,14 +18,14 @@ type ParcelRow struct {
 	RecordSeq wal.Sequence
 }
 
-// RowCount returns the number of parcels in a journal.
-func RowCount(l Ledger) int { return l.Table(parcelTable).Len() }
+// ParcelRowCount returns the number of parcels in a journal.
+func ParcelRowCount(l Ledger) int { return l.Table(parcelTable).Len() }
 
-// Rows yields the stored parcels of a journal. It reads only the ledger, so it also works on a follower.
-func Rows(l Ledger) iter.Seq[ParcelRow] { return rows(l, false) }
+// ParcelRows yields the stored parcels of a journal. It reads only the ledger, so it also works on a follower.
+func ParcelRows(l Ledger) iter.Seq[ParcelRow] { return rows(l, false) }
 
-// LostRows yields the parcels whose rows record that they are lost.
-func LostRows(l Ledger) iter.Seq[ParcelRow] { return rows(l, true) }
+// LostParcelRows yields the parcels whose rows record that they are lost.
+func LostParcelRows(l Ledger) iter.Seq[ParcelRow] { return rows(l, true) }
 
 func rows(l Ledger, lost bool) iter.Seq[ParcelRow] {
 	return func(yield func(ParcelRow) bool) {

@@ -142,7 +142,7 @@ func (w *ageSweep) skipReachedIfTooOld(seq ledger.Sequence, young *unexpiredMess
 		return false
 	case kind == logread.Removed:
 		rd.cur.Discard(seq)
-	case kind == logread.Record && !w.tooOld(dueMs(&d.currentRecord.Record)):
+	case kind == logread.RecordFound && !w.tooOld(dueMs(&d.currentRecord.Record)):
 		*young = unexpiredMessage{seq, dueMs(&d.currentRecord.Record)}
 		return false
 	default:
@@ -166,7 +166,7 @@ func (w *ageSweep) advancePastUnreached(seq ledger.Sequence, budget *int) bool {
 	case kind == logread.Removed:
 		w.needsQuickRevisit = true
 		return d.dropRemovedMessage(rd, seq, end)
-	case kind != logread.Record:
+	case kind != logread.RecordFound:
 		*budget -= rd.skipGap(seq, end)
 	case !w.tooOld(rec.TimestampMs):
 		w.unreachedWalkStop = unexpiredMessage{seq, rec.TimestampMs}

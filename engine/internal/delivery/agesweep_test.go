@@ -20,7 +20,7 @@ func (r *rig) passTime(d time.Duration) {
 func (r *rig) wantBacklog(due, skipped uint64, needed wal.Sequence) {
 	r.t.Helper()
 	g := GroupStats{ID: jobsGroup, TopicID: rigTopic}
-	r.s.GroupStats(&g)
+	r.s.FillGroupStats(&g)
 	if from := r.s.OldestNeededByGroup(rigTopic, 0)[jobsGroup]; g.Due != due || g.Skipped != skipped || from != needed {
 		r.t.Fatalf("%d due, %d skipped and needed from %d; want %d, %d and %d",
 			g.Due, g.Skipped, from, due, skipped, needed)

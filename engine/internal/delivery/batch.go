@@ -106,7 +106,7 @@ func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (
 		}
 	}
 	if sent.count > 0 {
-		d.sendRecords(con, rd, o, sent.count, since, records[:length], hit.Owner)
+		d.sendRecords(con, rd, o, sent.count, since, records[:length], hit.MemoryOwner)
 	}
 	return sent
 }
@@ -116,7 +116,7 @@ func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (
 func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (sent creditAmount) {
 	stored := &d.currentRecord.Record
 	if stored.Flags&wal.FlagBatch == 0 {
-		d.sendRecords(con, rd, o, 1, dueMs(stored), d.currentRecord.Data[:d.currentRecord.Size], d.currentRecord.Owner)
+		d.sendRecords(con, rd, o, 1, dueMs(stored), d.currentRecord.Data[:d.currentRecord.Size], d.currentRecord.MemoryOwner)
 		return sent.plus(1, d.decodedMessage.Size)
 	}
 	rec := *stored
@@ -144,7 +144,7 @@ func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (
 }
 
 // sendRecords leases count messages and sends their records in one MSG_BATCH.
-func (d *Loop) sendRecords(con *consumer, rd *groupReader, o *frameOffer, count uint32, since uint64, records []byte, owner logread.Owner) {
+func (d *Loop) sendRecords(con *consumer, rd *groupReader, o *frameOffer, count uint32, since uint64, records []byte, owner logread.MemoryOwner) {
 	d.sendFrame(con, d.leaseBatch(con, rd, o, count, since, len(records)), records, owner)
 }
 

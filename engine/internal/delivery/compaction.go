@@ -41,7 +41,7 @@ func (d *Loop) compactedAheadOfMetadata(p *partition, incarnation uint64) bool {
 	if p.First <= max(p.TrimmedBefore, 1) {
 		return false
 	}
-	for row := range compact.Rows(&d.tableWriter) {
+	for row := range compact.ParcelRows(&d.tableWriter) {
 		if row.Topic == p.topic && row.Partition == p.id && row.Incarnation == incarnation {
 			return true
 		}
@@ -84,7 +84,7 @@ func (c Compaction) loadParcels(meta *metadata.State) {
 		if t.Name == compact.ParcelTopic {
 			c.UseParcelTopic(t.ID)
 		} else if t.Settings.Compacted() {
-			c.Partitions(t.ID)
+			c.EnsurePartitions(t.ID)
 		}
 	}
 	for _, d := range c.service.loops {
@@ -104,9 +104,9 @@ func (c Compaction) UseParcelTopic(id uint16) {
 	}
 }
 
-// Partitions returns the partitions of a compacted topic, by number. If a topic was deleted, call ForgetDeletedTopics
+// EnsurePartitions returns the partitions of a compacted topic, by number. If a topic was deleted, call ForgetDeletedTopics
 // first.
-func (c Compaction) Partitions(topic uint16) []*compact.Partition {
+func (c Compaction) EnsurePartitions(topic uint16) []*compact.Partition {
 	t, _ := c.service.cfg.Topics.Topic(topic)
 	list := make([]*compact.Partition, t.Partitions)
 	for i := range t.Partitions {

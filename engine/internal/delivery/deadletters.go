@@ -282,7 +282,7 @@ func (x *deadLetterWriter) tickGroup(g *groupDelivery, q *deadLetterQueue, now t
 		switch {
 		case len(q.possiblyWritten) == 0 && x.proposedBytes < maxProposedDeadLetterBytes:
 			x.advanceLetter(q.Pop(), q)
-		case len(q.possiblyWritten) > 0 && x.pauseRequester.Exclusive():
+		case len(q.possiblyWritten) > 0 && x.pauseRequester.IsPausedElseRequest():
 			x.searchPossiblyWritten(g, q)
 		default:
 			return 0

@@ -50,7 +50,7 @@ func (r *rig) wantDeadLetters(want ...string) {
 func (r *rig) stats() GroupStats {
 	var g GroupStats
 	g.ID = rigGroup
-	r.s.GroupStats(&g)
+	r.s.FillGroupStats(&g)
 	return g
 }
 
@@ -343,7 +343,7 @@ func TestLetters_DeadLetterIsNotDeadLetteredAgain(t *testing.T) {
 		dl.wantResponse(req, protocol.CodeDLQPathOverflow)
 		r.wantDeadLetters("1 rejected x1")
 		g := GroupStats{ID: second}
-		r.s.GroupStats(&g)
+		r.s.FillGroupStats(&g)
 		if g.Dropped != 1 || g.DLQ != 0 || g.Lag != 0 {
 			t.Fatalf("%+v", g)
 		}
@@ -658,7 +658,7 @@ func TestLetters_GroupsTakeTurns(t *testing.T) {
 		r.round()
 		r.turn()
 		if g := (GroupStats{ID: 2}); true {
-			r.s.GroupStats(&g)
+			r.s.FillGroupStats(&g)
 			if g.DLQ == 3 {
 				break
 			}

@@ -13,7 +13,7 @@ func isDeadLetterTopic(name string) bool { return strings.HasPrefix(name, protoc
 // ensureTopic creates the group's dead-letter topic unless it exists, and then sets q.targetPartition. If the loops are
 // not paused, it only requests a pause.
 func (x *deadLetterWriter) ensureTopic(g *groupDelivery, q *deadLetterQueue) {
-	if q.creatingTopic || !x.pauseRequester.Exclusive() {
+	if q.creatingTopic || !x.pauseRequester.IsPausedElseRequest() {
 		return
 	}
 	q.creatingTopic = true

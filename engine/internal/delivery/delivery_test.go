@@ -873,7 +873,7 @@ func TestDelivery_MessagesThatAreGoneAreSkippedAndCounted(t *testing.T) {
 		t.Fatalf("the first message is %d", ms[0].Sequence)
 	}
 	g := GroupStats{ID: rigGroup, Parts: make([]GroupPartitionStats, 1)}
-	r.s.GroupStats(&g)
+	r.s.FillGroupStats(&g)
 	if g.Dropped != 7 || g.InFlight != 3 || g.Waiting != 0 || g.Parts[0].AckFloor != 7 {
 		t.Fatalf("stats %+v", g)
 	}
@@ -1186,19 +1186,19 @@ func TestDelivery_StatsAddUp(t *testing.T) {
 	r.turn()
 	r.commit()
 	g := GroupStats{ID: rigGroup, Parts: make([]GroupPartitionStats, 2)}
-	r.s.GroupStats(&g)
+	r.s.FillGroupStats(&g)
 	if g.Acknowledged != 3 || g.InFlight != 2 || g.Waiting != 5 || g.Acknowledged+g.Dropped+g.InFlight+g.Waiting != 10 {
 		t.Fatalf("group %+v", g)
 	}
 	ts := TopicStats{ID: rigTopic, Parts: make([]PartitionStats, 2)}
-	r.s.TopicStats(&ts)
+	r.s.FillTopicStats(&ts)
 	if ts.Produced != 10 || ts.ProducedBytes != 70 || ts.Delivered != 3 || ts.Parts[0].LastSeq != 5 || ts.Parts[1].Depth == 0 {
 		t.Fatalf("topic %+v", ts)
 	}
 	r.restart()
 	g, ts = GroupStats{ID: rigGroup}, TopicStats{ID: rigTopic, Parts: make([]PartitionStats, 2)}
-	r.s.GroupStats(&g)
-	r.s.TopicStats(&ts)
+	r.s.FillGroupStats(&g)
+	r.s.FillTopicStats(&ts)
 	if g.Acknowledged != 3 || g.Published != 10 || ts.Delivered != 0 || g.Waiting != 7 || g.InFlight != 0 {
 		t.Fatalf("after a restart: group %+v, topic %+v", g, ts)
 	}
@@ -1213,7 +1213,7 @@ func TestDelivery_StatsAddUp(t *testing.T) {
 	r.s.CloseSub(s, true)
 	r.s.OnGroupDeleted(rigGroup)
 	ts = TopicStats{ID: rigTopic, Parts: make([]PartitionStats, 2)}
-	r.s.TopicStats(&ts)
+	r.s.FillTopicStats(&ts)
 	if ts.Delivered != 1 {
 		t.Fatalf("after its group was deleted: topic %+v", ts)
 	}

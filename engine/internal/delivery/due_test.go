@@ -23,9 +23,9 @@ func TestDue_FollowsDelaysWithoutAConsumer(t *testing.T) {
 	r.publishDelayed(0, "next week", 7*24*time.Hour)
 	r.publish(0, values(3)...)
 	r.publishDelayed(0, "soon", time.Second)
-	wantDue(t, r.s.GroupStats, 3)
+	wantDue(t, r.s.FillGroupStats, 3)
 	r.advanceTime(2 * time.Second)
-	wantDue(t, r.s.GroupStats, 4)
+	wantDue(t, r.s.FillGroupStats, 4)
 }
 
 func TestDue_LeavesOutWhatWasAcknowledgedAfterADelayedMessage(t *testing.T) {
@@ -34,11 +34,11 @@ func TestDue_LeavesOutWhatWasAcknowledgedAfterADelayedMessage(t *testing.T) {
 	r.publishDelayed(0, "later", time.Minute)
 	r.publish(0, values(20)...)
 	ms := cl.want(20)
-	wantDue(t, r.s.GroupStats, 20)
+	wantDue(t, r.s.FillGroupStats, 20)
 	cl.ack(&ms[19], protocol.AckFlagCumulative)
 	r.turn()
 	r.commit()
-	wantDue(t, r.s.GroupStats, 0)
+	wantDue(t, r.s.FillGroupStats, 0)
 
 	follower := New(r.opts)
 	for i := range r.journal.committed {
@@ -49,8 +49,8 @@ func TestDue_LeavesOutWhatWasAcknowledgedAfterADelayedMessage(t *testing.T) {
 	r.restart() // the consumer is gone
 	for want := range uint64(2) {
 		follower.loops[0].wallMs = r.wallMs
-		wantDue(t, r.s.GroupStats, want)
-		wantDue(t, follower.FollowerGroupStats, want)
+		wantDue(t, r.s.FillGroupStats, want)
+		wantDue(t, follower.FillFollowerGroupStats, want)
 		r.advanceTime(61 * time.Second)
 	}
 }

@@ -288,9 +288,9 @@ func (s *Service) OnGroupDeleted(group uint16) {
 	}
 }
 
-// KnowsGroup reports whether a group is open, or still has cursors in a ledger. The group's id must not be reused until
-// KnowsGroup returns false.
-func (s *Service) KnowsGroup(group uint16) bool {
+// IsGroupIDInUse reports whether a group is open, or still has cursors in a ledger. The group's id must not be reused until
+// IsGroupIDInUse returns false.
+func (s *Service) IsGroupIDInUse(group uint16) bool {
 	return s.groups[group] != nil || slices.ContainsFunc(s.loops,
 		func(d *Loop) bool { return d.ledger.stateMachine.Knows(group) })
 }

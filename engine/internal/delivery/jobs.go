@@ -83,7 +83,7 @@ func (j *pubOnceAndCancel) refuseQueued(code protocol.ErrorCode, text string) {
 // response.
 type onceAndCancelBase struct {
 	tables  *tableWriter
-	topics  *port.Topics
+	topics  *port.RegistryHolder
 	replies *responder
 	replica *Replica
 	// findPartition is Loop.readablePartition.

@@ -72,7 +72,7 @@ type expiredRowSweeper struct {
 	table     *rowLockingTable
 	isExpired func(key *ledger.PackedKey, value []byte) bool
 	tables    *tableWriter
-	topics    *port.Topics
+	topics    *port.RegistryHolder
 
 	nextSweepAt        time.Duration
 	rowsLeft           int // the sweep has yet to examine the rows before this index

@@ -107,7 +107,7 @@ func (d *Loop) rereadOrderingKeys(rd *groupReader, budget *int) stopReason {
 		if kind == logread.NeedsLoad {
 			return stopAwaitsDiskRead
 		}
-		if kind == logread.Record {
+		if kind == logread.RecordFound {
 			var err error
 			if key, err = d.orderingKeyReader.keyHashOf(rd.part, &d.currentRecord.Record, seq); err != nil {
 				d.reportUnreadable(rd, at, err)

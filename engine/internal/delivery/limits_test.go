@@ -11,7 +11,7 @@ import (
 
 func (r *rig) queueStats() GroupStats {
 	g := GroupStats{ID: jobsGroup, TopicID: rigTopic, Parts: make([]GroupPartitionStats, 2)}
-	r.s.GroupStats(&g)
+	r.s.FillGroupStats(&g)
 	return g
 }
 

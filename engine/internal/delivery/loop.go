@@ -28,7 +28,7 @@ import (
 type Loop struct {
 	service *Service
 	host    Host
-	topics  *port.Topics
+	topics  *port.RegistryHolder
 	log     *slog.Logger
 	journal int
 	loopInbox
@@ -94,7 +94,7 @@ func (t *turnTime) WallMs() uint64     { return t.wallMs }
 
 // topicSource looks up topics and creates the broker's internal topics.
 type topicSource struct {
-	*port.Topics
+	*port.RegistryHolder
 	EnsureTopic func(name string, partitions uint16, done func(topic uint16, err error)) // see Host
 }
 
@@ -179,8 +179,8 @@ func newLoop(s *Service, journal int) *Loop {
 		journalOf: cfg.JournalOf, parts: &d.parts, partition: d.ensurePartition, tables: &d.tableWriter,
 		reads: d.diskReads, scans: &d.delayedScanner,
 	}
-	d.nativeTxns = s.nativeTxns.AddJournal(txn.Journal{
-		Ledger: &d.tableWriter, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pauseRequester,
+	d.nativeTxns = s.nativeTxns.AddJournal(txn.LoopDeps{
+		Ledger: &d.tableWriter, Clock: &d.turnTime, Responder: &d.responder, PauseRequester: &d.pauseRequester,
 	})
 	d.fetcher.Store, d.fetcher.ErrorToRefusal = d.diskReads, d.service.cfg.Replica.readRefusal
 	d.searches.Store = logread.NewStore(s.submitRead, d.Do)

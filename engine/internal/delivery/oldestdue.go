@@ -82,7 +82,7 @@ func (x *oldestDueSampler) nextDeadline() time.Duration {
 	switch {
 	case x.reader == nil:
 		return x.sampleTimers.nextDeadline()
-	case x.iterator.Loading():
+	case x.iterator.IsLoading():
 		return 0
 	default:
 		return x.loop.monotonicNow
@@ -101,7 +101,7 @@ func (x *oldestDueSampler) tick() {
 		case x.loop.service.groups.readerOf(rd.cur.Key()) != rd: // the reader's group was deleted
 			x.iterator.Close()
 			x.reader = nil
-		case x.iterator.Loading():
+		case x.iterator.IsLoading():
 			return
 		case x.reachedJobsLeft > 0:
 			x.searchReachedJobs()
@@ -167,7 +167,7 @@ func (x *oldestDueSampler) examineNextRecord(search *dueSearch) bool {
 	switch rec := &x.hit.Record; {
 	case kind == logread.NeedsLoad:
 		return x.startDiskRead(search)
-	case kind != logread.Record, rd.group.redrivenForOther(logread.RedriveTargetGroup(rec)):
+	case kind != logread.RecordFound, rd.group.redrivenForOther(logread.RedriveTargetGroup(rec)):
 	case !rd.hasDeliverableJob(seq):
 		next = wal.Sequence(seq + 1)
 	default:
@@ -200,7 +200,7 @@ func (x *oldestDueSampler) startDiskRead(search *dueSearch) bool {
 // hasDeliverableJob reports whether message seq is neither cancelled nor known to be removed or compacted.
 func (rd *groupReader) hasDeliverableJob(seq ledger.Sequence) bool {
 	kind, _ := rd.part.KnownGapAt(wal.Sequence(seq))
-	return kind == logread.Record && rd.cancelStateOf(seq) != cancelCommitted
+	return kind == logread.RecordFound && rd.cancelStateOf(seq) != cancelCommitted
 }
 
 // earliestDelayedJob returns the delayed job that is due first among those whose due times the cursor knows.

@@ -49,7 +49,7 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 // feature level allows it. At a lower level an earlier release may still open the data, and would serve the purged
 // messages again.
 func (s *Service) checkCompactedBound(p *partition, before wal.Sequence) error {
-	if before >= p.First || before <= p.compactionState.Next(max(p.RemovedBefore, 1)) {
+	if before >= p.First || before <= p.compactionState.NextSurvivorSeq(max(p.RemovedBefore, 1)) {
 		return nil
 	}
 	if err := s.cfg.Topics.FeatureLevel().Require(feature.LogStart); err != nil {

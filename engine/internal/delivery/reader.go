@@ -113,8 +113,8 @@ func (rd *groupReader) releaseColdReads() {
 	rd.fileSendState.firstRequestableSeq = 0
 }
 
-// Loaded implements logread.PrefetchReceiver.
-func (rd *groupReader) Loaded(o logread.Outcome, retry bool) {
+// OnLoaded implements logread.PrefetchReceiver.
+func (rd *groupReader) OnLoaded(o logread.Outcome, retry bool) {
 	d := rd.loop
 	if o.Err != nil {
 		rd.readFailed(o.From, retry, o.Err)

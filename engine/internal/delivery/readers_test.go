@@ -253,7 +253,7 @@ func (r *sourceRig) startPass(last wal.Sequence) {
 	r.s.groups[rigGroup].temporary = true // so that the pass does not wait for it
 	r.EnsureTopic(compact.ParcelTopic, 1, func(id uint16, _ error) { r.s.Compaction().UseParcelTopic(id) })
 	policy := compact.Policy{NowMs: r.wallMs, OverdueBeforeMs: r.wallMs, TooNewAfterMs: r.store.records[0][last-1].TimestampMs}
-	r.s.Compaction().Partitions(rigTopic)[0].QueuePassIfDue(policy, func() {})
+	r.s.Compaction().EnsurePartitions(rigTopic)[0].QueuePassIfDue(policy, func() {})
 }
 
 func (r *sourceRig) commitPass() {

@@ -124,7 +124,7 @@ func (s *Service) FinishRecovery() {
 			rd.group.disconnectedMembers.addLease(restored.Member, restoredLease{rd, restored.Sequence})
 		}
 		d.applyLedgerEffects(l)
-		if !s.cfg.Replicated {
+		if !s.cfg.IsClustered {
 			d.pubOnceAndCancel.canceller.uncancelLostMessages()
 			d.pubOnceAndCancel.dedupIDs.expireLostIDs(&d.parts)
 		}
@@ -178,7 +178,7 @@ func (d *Loop) rewindCursorIfBeyondEnd(rd *groupReader) {
 	log := d.log.With(slog.Int("group", int(rd.group.id)), slog.Int("topic", int(rd.part.topic)),
 		slog.Int("partition", int(rd.part.id)),
 		slog.Uint64("cursor", uint64(cursor)), slog.Uint64("last", uint64(last)))
-	if rd.part.quarantined || d.service.cfg.Replicated {
+	if rd.part.quarantined || d.service.cfg.IsClustered {
 		log.Error("group cursor is beyond the end of its partition: messages are missing; delivery resumes at the cursor",
 			logevent.CursorBeyondEnd.Attr())
 		return
@@ -213,8 +213,8 @@ func (d *Loop) applyFollowerRound(r *wal.Round) {
 	d.addTail(r)
 }
 
-// LedgerErrors returns the errors of all ledgers that can no longer be trusted, or nil if there are none.
-func (s *Service) LedgerErrors() (err error) {
+// JoinedLedgerError returns the errors of all ledgers that can no longer be trusted, or nil if there are none.
+func (s *Service) JoinedLedgerError() (err error) {
 	for _, d := range s.loops {
 		err = errors.Join(err, d.ledger.fatalErr)
 	}

@@ -5,7 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// responder completes requests and flushes each connection once per turn. It implements txn.Replies.
+// responder completes requests and flushes each connection once per turn. It implements txn.Responder.
 type responder struct {
 	clientsToFlush   []Client
 	clientIDsToFlush map[uint64]bool // the ids in clientsToFlush

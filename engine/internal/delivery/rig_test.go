@@ -124,7 +124,7 @@ func newRig(t testing.TB, partitions uint16, adjust func(*Config)) *rig {
 		Host: r, Journals: r.journal, Store: r.store, Logger: slog.New(slog.DiscardHandler), JournalOf: func(uint16, uint16) int { return 0 }, Sleepers: []port.Sleeper{r},
 		DefaultLease: 30 * time.Second, DefaultMaxAttempts: 5, RevocationGraceTime: drainTime, PollMaxWait: 5 * time.Second, MaxOpenMessages: ledger.DefaultMaxOpen, TailCacheBytes: 64 << 20, Seed: 1,
 	}
-	r.opts.Topics = port.NewTopics(func() (id [16]byte) { return id }, func(uint16) uint64 { return 0 })
+	r.opts.Topics = port.NewRegistryHolder(func() (id [16]byte) { return id }, func(uint16) uint64 { return 0 })
 	if adjust != nil {
 		adjust(&r.opts)
 	}

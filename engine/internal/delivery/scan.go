@@ -46,7 +46,7 @@ type delayedScanner struct {
 
 func (q *delayedScanner) hasRunnableScan() bool {
 	return (q.queued.Len() > 0 && len(q.active) < maxConcurrentScans) ||
-		slices.ContainsFunc(q.active, func(s *delayedScan) bool { return !s.iterator.Loading() })
+		slices.ContainsFunc(q.active, func(s *delayedScan) bool { return !s.iterator.IsLoading() })
 }
 
 func (q *delayedScanner) start(s *delayedScan) {
@@ -62,7 +62,7 @@ func (q *delayedScanner) tick() {
 		q.active = append(q.active, q.queued.Pop())
 	}
 	for i := len(q.active) - 1; i >= 0; i-- { // a scan that ends leaves the list
-		if s := q.active[i]; !s.iterator.Loading() {
+		if s := q.active[i]; !s.iterator.IsLoading() {
 			q.advanceScan(s)
 		}
 	}
@@ -113,7 +113,7 @@ func (s *delayedScan) visitRecords(hit *logread.Hit) bool {
 		if kind == logread.NeedsLoad || kind == logread.End {
 			return true
 		}
-		if kind == logread.Record && !s.visit(&hit.Record) {
+		if kind == logread.RecordFound && !s.visit(&hit.Record) {
 			break
 		}
 		s.nextSeq = next

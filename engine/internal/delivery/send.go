@@ -310,7 +310,7 @@ func (d *Loop) sendFromPartition(con *consumer, rd *groupReader, p *waitingPull,
 		}
 		if kind, end := rd.seek(seq, &d.currentRecord); kind == logread.NeedsLoad {
 			return stopAwaitsDiskRead
-		} else if kind != logread.Record {
+		} else if kind != logread.RecordFound {
 			*budget -= rd.skipGap(seq, end)
 			continue
 		}
@@ -375,7 +375,7 @@ func (d *Loop) trySendByReferenceOrFile(
 			return sent, why, true
 		}
 	}
-	if rd.prefetcher.Files.Empty() {
+	if rd.prefetcher.FileRanges.Empty() {
 		return creditAmount{}, stopNone, false
 	}
 	return d.trySendFromFile(con, rd, p, seq, attempt)
@@ -417,7 +417,7 @@ func (d *Loop) deferMessage(rd *groupReader, seq ledger.Sequence, left time.Dura
 // releaseReadBuffers releases the chunks that a reader needs only while it has something to deliver.
 func (d *Loop) releaseReadBuffers(rd *groupReader) {
 	if !rd.inReadersWithSuspects {
-		rd.prefetcher.ReleaseRetries()
+		rd.prefetcher.ReleaseRetryChunk()
 	}
 	finished := logread.AllSequences
 	if rd.cur.Behind() > 0 {
@@ -522,7 +522,7 @@ func (d *Loop) leaseMessages(rd *groupReader, first ledger.Sequence, count uint3
 
 // sendMsg sends d.message as a version 1 MSG, which has no properties.
 func (d *Loop) sendMsg(con *consumer, rd *groupReader, seq ledger.Sequence, attempt uint16) {
-	m, rec, owner := &d.outgoingMsg, &d.currentRecord.Record, d.currentRecord.Owner
+	m, rec, owner := &d.outgoingMsg, &d.currentRecord.Record, d.currentRecord.MemoryOwner
 	m.SubscriptionID, m.TopicID, m.Partition = con.sub.ID, rd.part.topic, rd.part.id
 	m.Sequence, m.DeliveryID, m.Attempt, m.OwnershipEpoch = uint64(seq), d.leaseMessages(rd, seq, 1, attempt,
 		dueMs(rec)), attempt, rd.ownershipEpoch
@@ -540,7 +540,7 @@ func (d *Loop) sendMsg(con *consumer, rd *groupReader, seq ledger.Sequence, atte
 
 // sendFrame queues a frame that consists of head and body. A large body is sent without a copy if the parameter owner
 // can keep its memory alive. Everything else is copied.
-func (d *Loop) sendFrame(con *consumer, head, body []byte, owner logread.Owner) {
+func (d *Loop) sendFrame(con *consumer, head, body []byte, owner logread.MemoryOwner) {
 	if owner != nil && len(body) >= port.ZeroCopyMin {
 		d.pushBufferedFrames(con)
 		owner.Retain()

@@ -64,10 +64,10 @@ func (rd *groupReader) startFileIdleTimer() {
 // releaseIdleFiles releases the file ranges of readers that have not used them for fileIdleTimeout.
 func (d *Loop) releaseIdleFiles() {
 	for rd, ok := d.fileIdleTimers.popDue(d.monotonicNow); ok; rd, ok = d.fileIdleTimers.popDue(d.monotonicNow) {
-		if f := &rd.fileSendState; !rd.prefetcher.Files.Empty() && d.monotonicNow < f.usedAt+fileIdleTimeout {
+		if f := &rd.fileSendState; !rd.prefetcher.FileRanges.Empty() && d.monotonicNow < f.usedAt+fileIdleTimeout {
 			d.fileIdleTimers.add(f.usedAt+fileIdleTimeout, rd)
 		} else {
-			rd.prefetcher.Files.ReleaseAll()
+			rd.prefetcher.FileRanges.ReleaseAll()
 			f.hasIdleTimer = false
 		}
 	}
@@ -81,7 +81,7 @@ func (d *Loop) trySendFromFile(con *consumer, rd *groupReader, p *waitingPull, s
 	if seq != rd.cur.Next() {
 		return creditAmount{}, stopNone, false
 	}
-	file, heads := rd.prefetcher.Files.Find(wal.Sequence(seq))
+	file, heads := rd.prefetcher.FileRanges.Find(wal.Sequence(seq))
 	if file == nil {
 		return creditAmount{}, stopNone, false
 	}
@@ -103,7 +103,7 @@ func (d *Loop) trySendFromFile(con *consumer, rd *groupReader, p *waitingPull, s
 		}
 	}
 	rd.fileSendState.firstRequestableSeq = file.Last + 1 + fileRangeBackoffFactor*(file.Last+1-file.First)
-	rd.prefetcher.Files.ReleaseAll()
+	rd.prefetcher.FileRanges.ReleaseAll()
 	return creditAmount{}, stopNone, false
 }
 

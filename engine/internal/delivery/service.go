@@ -37,7 +37,7 @@ import (
 // Config configures a Service. Every field but Replicated, Replica and UsesTestLimits is required.
 type Config struct {
 	Host      Host
-	Topics    *port.Topics
+	Topics    *port.RegistryHolder
 	Journals  port.Log
 	Store     port.Store
 	Clock     *Clock
@@ -59,8 +59,8 @@ type Config struct {
 	MaxOpenMessages int
 	TailCacheBytes  int64
 	Seed            uint64
-	// Replicated is set in a cluster, where other nodes have the messages that are missing here.
-	Replicated bool
+	// IsClustered is set in a cluster, where other nodes have the messages that are missing here.
+	IsClustered bool
 	// Replica is nil on a standalone broker.
 	Replica *Replica
 	// UsesTestLimits selects very small limits, so that tests reach them with few messages; see tinyDelayLimits.
@@ -89,7 +89,7 @@ type Service struct {
 	CoordinatorPulse loopwatch.Pulse
 
 	cfg           Config
-	journalLayout port.Layout
+	journalLayout port.LoopLayout
 	loops         []*Loop
 
 	kafkaTxns *txnrange.Service
@@ -109,7 +109,7 @@ type Service struct {
 	committingResets       []*groupReset
 	scanningResets         []*groupReset
 	activeResetCount       int
-	nextMultiStepRefusalAt time.Duration // when RefuseACKs may walk through all groups again
+	nextMultiStepRefusalAt time.Duration // when RefuseJournalCommitWaiters may walk through all groups again
 
 	lastDeliveryIDBlockEnd atomic.Uint64 // loops take blocks of ids from this counter; see deliveryIDIssuer
 	stopping               atomic.Bool
@@ -120,10 +120,10 @@ type Service struct {
 // New returns a service without any state. The caller must then run recovery; see recovery.go.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, groups: make(groupTable), subscriptionsByClient: make(map[uint64][]*Subscription)}
-	s.journalLayout = port.Layout{JournalCount: len(cfg.Sleepers), JournalOf: cfg.JournalOf}
+	s.journalLayout = port.LoopLayout{JournalCount: len(cfg.Sleepers), JournalOf: cfg.JournalOf}
 	s.nativeTxns = txn.New(txn.Config{
 		Topics: cfg.Topics, EnsureTopic: cfg.Host.EnsureTopic, JournalOf: cfg.JournalOf, Logger: cfg.Logger,
-		Replicated: cfg.Replicated,
+		IsClustered: cfg.IsClustered,
 	})
 	s.kafkaTxns = txnrange.New(cfg.Topics, cfg.JournalOf, cfg.Clock, cfg.Logger)
 	for journal := range cfg.Sleepers {
@@ -185,16 +185,16 @@ func (s *Service) Resume(awaited bool) {
 	}
 }
 
-// pauseRequester lets a loop's components ask the coordinator to pause all loops. It implements txn.Pause.
+// pauseRequester lets a loop's components ask the coordinator to pause all loops. It implements txn.PauseRequester.
 type pauseRequester struct {
 	paused       *bool
 	requestPause func() // Host.RequestPause
 	requested    bool   // a pause was requested, and Service.RunPauseRequests has not run since
 }
 
-// Exclusive reports whether all loops are paused, so that the caller may touch the metadata and other loops' state. If
+// IsPausedElseRequest reports whether all loops are paused, so that the caller may touch the metadata and other loops' state. If
 // they are not, it requests a pause in which the caller can try again.
-func (p *pauseRequester) Exclusive() bool {
+func (p *pauseRequester) IsPausedElseRequest() bool {
 	if !*p.paused && !p.requested {
 		p.requested = true
 		p.requestPause()

@@ -32,7 +32,7 @@ func (sub *Subscription) extendSilenceLimit(g *groupDelivery) {
 		return
 	}
 	sub.extraSilence = min(g.opts.Lease, maxSilenceLimit-defaultSilenceLimit)
-	if c, ok := sub.Client.(port.SilentClient); ok {
+	if c, ok := sub.Client.(port.SilenceAllower); ok {
 		c.AllowSilence(defaultSilenceLimit + sub.extraSilence)
 	}
 }

@@ -13,7 +13,7 @@ import (
 func (r *rig) wantStall(reason stat.StallReason, messages uint64) stat.Stall {
 	r.t.Helper()
 	g := GroupStats{ID: jobsGroup, TopicID: rigTopic, Parts: make([]GroupPartitionStats, 2)}
-	r.s.GroupStats(&g)
+	r.s.FillGroupStats(&g)
 	if g.Stall.Reason != reason || g.Stall.Messages != messages {
 		r.t.Fatalf("got %+v, want %q with %d messages", g.Stall, reason, messages)
 	}

@@ -28,7 +28,7 @@ func TestStandbyStats_MatchThoseOfTheLeader(t *testing.T) {
 		take(&g)
 		return g
 	}
-	led, stoodBy := picture(r.s.GroupStats), picture(r.s.FollowerGroupStats)
+	led, stoodBy := picture(r.s.FillGroupStats), picture(r.s.FillFollowerGroupStats)
 	if led.Acknowledged != 3 || led.Published != 10 || led.InFlight == 0 {
 		t.Fatalf("%+v", led)
 	}
@@ -37,7 +37,7 @@ func TestStandbyStats_MatchThoseOfTheLeader(t *testing.T) {
 	}
 	// A follower does not report new messages to its cursors.
 	r.d.parts.get(rigTopic, 0).Last += 7
-	late := picture(r.s.FollowerGroupStats)
+	late := picture(r.s.FillFollowerGroupStats)
 	if late.Published != led.Published+7 || late.Waiting != led.Waiting+7 || late.Parts[0].Lag != led.Parts[0].Lag+7 {
 		t.Errorf("with seven messages more: %+v, before: %+v", late, stoodBy)
 	}
@@ -58,7 +58,7 @@ func TestStats_NameTheMessagesThatAreNotDone(t *testing.T) {
 	}
 	r.turn()
 	r.commit()
-	for name, take := range map[string]func(*GroupStats){"leading": r.s.GroupStats, "standing by": r.s.FollowerGroupStats} {
+	for name, take := range map[string]func(*GroupStats){"leading": r.s.FillGroupStats, "standing by": r.s.FillFollowerGroupStats} {
 		g := GroupStats{ID: rigGroup, TopicID: rigTopic, Parts: make([]GroupPartitionStats, 2)}
 		take(&g)
 		r.s.AddUnfinishedRanges(&g)

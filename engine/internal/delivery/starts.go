@@ -12,13 +12,13 @@ import (
 // maxReportedRanges is the most ranges that RangesWithoutParcels returns.
 const maxReportedRanges = 8
 
-// StartPositions holds the start positions of a partition. RemovedBefore is the sequence before which retention and
+// PartitionStartSeqs holds the start positions of a partition. RemovedBefore is the sequence before which retention and
 // purges have removed everything. ReportedStart is the start that is reported to readers of a compacted partition.
 // LostBefore is the sequence before which a compacted partition has lost messages.
-type StartPositions struct{ RemovedBefore, ReportedStart, LostBefore wal.Sequence }
+type PartitionStartSeqs struct{ RemovedBefore, ReportedStart, LostBefore wal.Sequence }
 
 // RaiseLogStart raises the start of a partition. Call it after SetFirstSequence.
-func (s *Service) RaiseLogStart(topic, partition uint16, to StartPositions) {
+func (s *Service) RaiseLogStart(topic, partition uint16, to PartitionStartSeqs) {
 	p := s.ensurePartition(topic, partition)
 	if p == nil {
 		return
@@ -33,21 +33,21 @@ func (s *Service) RaiseLogStart(topic, partition uint16, to StartPositions) {
 	s.loopOf(topic, partition).fetcher.WakeAfterCommit(&p.Partition)
 }
 
-// Range is the sequences from From up to, but excluding, To.
-type Range struct{ From, To wal.Sequence }
+// SequenceRange is the sequences from From up to, but excluding, To.
+type SequenceRange struct{ From, To wal.Sequence }
 
 // RangesWithoutParcels returns ranges of sequences below first in which the leader's timer store holds no message of
 // the partition. The first range begins at 1 and may be empty. The other ranges are the widest gaps that follow a
 // parcel.
-func (s *Service) RangesWithoutParcels(topic, partition uint16, first wal.Sequence) []Range {
-	list := []Range{{1, first}}
+func (s *Service) RangesWithoutParcels(topic, partition uint16, first wal.Sequence) []SequenceRange {
+	list := []SequenceRange{{1, first}}
 	if p := s.existingPartition(topic, partition); p != nil {
 		for _, pc := range p.parcelsBetween(0, first) {
 			list[len(list)-1].To = wal.Sequence(pc.span.First)
-			list = append(list, Range{min(wal.Sequence(pc.span.Last)+1, first), first})
+			list = append(list, SequenceRange{min(wal.Sequence(pc.span.Last)+1, first), first})
 		}
 	}
-	slices.SortStableFunc(list[1:], func(a, b Range) int { return cmp.Compare(b.To-b.From, a.To-a.From) })
+	slices.SortStableFunc(list[1:], func(a, b SequenceRange) int { return cmp.Compare(b.To-b.From, a.To-a.From) })
 	return list[:min(len(list), maxReportedRanges)]
 }
 
@@ -57,7 +57,7 @@ func (s *Service) ParcelRows(journal int, hidden string) iter.Seq[compact.Parcel
 	if hidden == TimerTopic {
 		return timerStoreRows(s.loops[journal])
 	}
-	return compact.Rows(&s.loops[journal].tableWriter)
+	return compact.ParcelRows(&s.loops[journal].tableWriter)
 }
 
 // MissingParcels returns the rows of a journal's parcels whose records this node does not have. On a follower, all
@@ -77,7 +77,7 @@ func (s *Service) MissingParcels(journal int) (missing []compact.ParcelRow) {
 // LostParcels returns the rows that MissingParcels returns, and also the compaction parcels that were found to be
 // missing at an earlier start of the broker.
 func (s *Service) LostParcels(journal int) []compact.ParcelRow {
-	return slices.AppendSeq(s.MissingParcels(journal), compact.LostRows(&s.loops[journal].tableWriter))
+	return slices.AppendSeq(s.MissingParcels(journal), compact.LostParcelRows(&s.loops[journal].tableWriter))
 }
 
 // hiddenPartition returns the journal's partition of a hidden topic, or nil. The loops must be paused.

@@ -114,8 +114,8 @@ func addCursorCounts(a, b ledger.Counts) ledger.Counts {
 		Skipped: a.Skipped + b.Skipped}
 }
 
-// GroupStats fills in the counters of g.
-func (s *Service) GroupStats(g *GroupStats) {
+// FillGroupStats fills in the counters of g.
+func (s *Service) FillGroupStats(g *GroupStats) {
 	s.fillPartitionEnds(g)
 	gd := s.groups[g.ID]
 	if gd == nil {
@@ -156,7 +156,7 @@ func (s *Service) fillPartitionEnds(g *GroupStats) {
 }
 
 // AddUnfinishedRanges adds each partition's ranges of unfinished messages to g. Call it after GroupStats or
-// FollowerGroupStats.
+// FillFollowerGroupStats.
 func (s *Service) AddUnfinishedRanges(g *GroupStats) {
 	for i := range g.Parts {
 		part := uint16(i)
@@ -167,9 +167,9 @@ func (s *Service) AddUnfinishedRanges(g *GroupStats) {
 	}
 }
 
-// FollowerGroupStats fills in the counters of g on a follower. A follower has no readers, so it takes the cursors from
+// FillFollowerGroupStats fills in the counters of g on a follower. A follower has no readers, so it takes the cursors from
 // the ledgers.
-func (s *Service) FollowerGroupStats(g *GroupStats) {
+func (s *Service) FillFollowerGroupStats(g *GroupStats) {
 	s.fillPartitionEnds(g)
 	members := []uint64{0}
 	if g.Broadcast {
@@ -253,8 +253,8 @@ func (g *GroupStats) findMember(member uint64) (at int, ok bool) {
 		func(m MemberStats, id uint64) int { return cmp.Compare(m.ID, id) })
 }
 
-// TopicStats fills in the counters of t.
-func (s *Service) TopicStats(t *TopicStats) {
+// FillTopicStats fills in the counters of t.
+func (s *Service) FillTopicStats(t *TopicStats) {
 	s.addParcelUsage(t)
 	for i := range t.Parts {
 		p := s.existingPartition(t.ID, uint16(i))

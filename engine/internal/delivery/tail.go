@@ -165,7 +165,7 @@ func (d *Loop) freeMemory() {
 					if rd.creditWaitIndex != 0 || (rd.inReadyList && rd.group.workQueue != nil) || (rd.owner != nil &&
 						(!rd.owner.acceptsMessages() || rd.owner.credit.availableMessages == 0)) {
 						rd.prefetcher.ReleaseBefore(logread.AllSequences)
-						rd.prefetcher.ReleaseRetries()
+						rd.prefetcher.ReleaseRetryChunk()
 					}
 				})
 			}
@@ -179,7 +179,7 @@ type partitionTable [][]*partition
 
 // add makes a new partition known and readable.
 func (t *partitionTable) add(p *partition) {
-	p.Stream, p.Delayed = wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.id}, p
+	p.Stream, p.DelayedParcels = wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.id}, p
 	if n := int(p.topic) + 1 - len(*t); n > 0 {
 		*t = append(*t, make([][]*partition, n)...)
 	}

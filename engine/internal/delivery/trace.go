@@ -54,9 +54,9 @@ type traceRow struct {
 	cursorDeadLetterCount uint64
 }
 
-// Trace starts a TRACE. The function later must run its argument during a later pause, and must be safe to call from
+// StartTrace starts a TRACE. The function later must run its argument during a later pause, and must be safe to call from
 // any goroutine. payload is borrowed.
-func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
+func (s *Service) StartTrace(r *Request, payload []byte, later func(func())) {
 	t := &trace{service: s, request: *r, runInLaterPause: later, remainingReadBytes: traceBudgetBytes}
 	if err := t.Decode(bytes.Clone(payload)); err != nil {
 		s.loops[0].refuseMalformed(r, err)
@@ -291,7 +291,7 @@ func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) 
 		switch t.remainingReadBytes = s.BytesLeft; {
 		case row.DeadLetter != 0:
 			row.possibleOutcomes = []protocol.TraceState{protocol.TraceDeadLettered}
-		case err == nil && s.Complete() && (s.HasOlderMessages || letters >= row.cursorDeadLetterCount):
+		case err == nil && s.IsComplete() && (s.HasOlderMessages || letters >= row.cursorDeadLetterCount):
 			row.ruleOut(protocol.TraceDeadLettered)
 		}
 		t.runInLaterPause(then)

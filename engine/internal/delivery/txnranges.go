@@ -26,7 +26,7 @@ func (s *Service) leadKafkaTransactions() {
 }
 
 // txnPartitions gives package txnrange, which tracks open and aborted Kafka transactions, access to a loop's
-// partitions. It implements txnrange.Partitions.
+// partitions. It implements txnrange.PartitionAccess.
 type txnPartitions struct{ loop *Loop }
 
 func (x txnPartitions) ApplyRanges(rows *txnrange.Partition) {
@@ -63,7 +63,7 @@ func (x txnPartitions) OpenGates(gates []port.Gate) {
 
 func (x txnPartitions) UsesTestLimits() bool { return x.loop.service.cfg.UsesTestLimits }
 
-func (x txnPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
+func (x txnPartitions) ReadControlRecord(id kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
 	d := x.loop
 	switch p := d.parts.get(id.Topic, id.Partition); {
 	case p == nil || d.host.JournalIncarnation(d.journal, id.Topic) != id.Incarnation:

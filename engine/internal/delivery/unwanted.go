@@ -102,7 +102,7 @@ func (d *Loop) skipUnwantedRetries(rd *groupReader, budget *int) stopReason {
 			return stopAwaitsDiskRead
 		case kind == logread.Removed:
 			rd.cur.Discard(seq)
-		case kind != logread.Record:
+		case kind != logread.RecordFound:
 			d.skipMessages(rd, seq, 1)
 		case g.filter != nil && d.skipUnmatchedTags(rd, seq) > 0, d.skipUnwanted(rd, seq) > 0:
 		case g.maxAgeMs == 0:

@@ -33,7 +33,7 @@ func (d *Loop) ProposeTableWrite(w *port.Write) error {
 type tableWriter struct {
 	ledger          *ledgerLog
 	state           *State
-	topics          *port.Topics
+	topics          *port.RegistryHolder
 	proposer        port.Log
 	unflushed       *unflushedJournals
 	runOnLoop       func(func()) bool                // Loop.Do

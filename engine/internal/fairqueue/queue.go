@@ -44,7 +44,7 @@ type Queue[T any] struct {
 	busyTopics  container.Deque[uint16]
 	turnStarted bool
 	freeNodes   nodeCache[T]
-	// offeredList is the list whose first item was last returned by Next, NextToRefuse or NextOverdue. Pop removes that
+	// offeredList is the list whose first item was last returned by Next, PeekNextToRefuse or PeekOverdue. Pop removes that
 	// item.
 	offeredList *list[T]
 
@@ -135,12 +135,12 @@ func (q *Queue[T]) ensureTopicState(topic uint16) *topicState[T] {
 	return t
 }
 
-// Next returns the item to append next, or nil if all items have to wait. gatheredBytes is the current size of the
+// PeekNext returns the item to append next, or nil if all items have to wait. gatheredBytes is the current size of the
 // round. The item stays queued; to remove it, call Pop right away.
 //
 // While paused is set, busy topics wait. Light items continue until they add up to one full round, and then wait too.
 // Without that bound, light items could exceed the limit that caused the pause, and starve the busy topics.
-func (q *Queue[T]) Next(gatheredBytes int, paused bool) *T {
+func (q *Queue[T]) PeekNext(gatheredBytes int, paused bool) *T {
 	if !paused {
 		q.lightBytesSinceUnpaused = 0
 	}
@@ -162,9 +162,9 @@ func (q *Queue[T]) Next(gatheredBytes int, paused bool) *T {
 	return q.offerFirstItem(backlog)
 }
 
-// NextToRefuse is like Next for a caller that refuses the items, and so needs no space in a round. The queue must not
+// PeekNextToRefuse is like Next for a caller that refuses the items, and so needs no space in a round. The queue must not
 // be empty.
-func (q *Queue[T]) NextToRefuse() *T {
+func (q *Queue[T]) PeekNextToRefuse() *T {
 	if !q.lightItems.empty() {
 		return q.offerFirstItem(&q.lightItems)
 	}
@@ -200,21 +200,21 @@ func (q *Queue[T]) NoteMissedRound() {
 	}
 }
 
-// NextOverdue returns the busy item that must go first in an empty round, or nil if there is none. As with Next, the
+// PeekOverdue returns the busy item that must go first in an empty round, or nil if there is none. As with Next, the
 // item stays queued until Pop. Without this rule a large item could starve, because rounds begin with ledger records
 // and light items.
 //
 // The item overtakes no light item of its own topic. No light item waited when Next returned it, and a topic with a
 // backlog gets no new light items.
-func (q *Queue[T]) NextOverdue() *T {
+func (q *Queue[T]) PeekOverdue() *T {
 	if !q.hasOverdueItem {
 		return nil
 	}
 	return q.offerFirstItem(q.rotateToEligibleTopic())
 }
 
-// Pop removes the item that Next, NextToRefuse or NextOverdue has just returned.
-func (q *Queue[T]) Pop() {
+// RemovePeeked removes the item that Next, PeekNextToRefuse or PeekOverdue has just returned.
+func (q *Queue[T]) RemovePeeked() {
 	n := q.offeredList.pop()
 	if q.offeredList == &q.lightItems {
 		q.lightBytesSinceUnpaused += n.bytes

@@ -56,15 +56,15 @@ func (m *model) take(it *item) bool {
 	m.leftBytes[it.topic] += it.bytes
 	m.gathered += it.bytes
 	m.round = append(m.round, *it)
-	m.q.Pop()
+	m.q.RemovePeeked()
 	return true
 }
 
 func (m *model) fill() {
-	if m.gathered == 0 && !m.take(m.q.NextOverdue()) {
+	if m.gathered == 0 && !m.take(m.q.PeekOverdue()) {
 		m.gathered = 100 // a ledger record
 	}
-	for m.take(m.q.Next(m.gathered, m.paused)) {
+	for m.take(m.q.PeekNext(m.gathered, m.paused)) {
 		continue
 	}
 }
@@ -192,8 +192,8 @@ func TestQueue_AllocatesNothingInSteadyState(t *testing.T) {
 		for i := range 100 {
 			q.Push(0, uint16(i%5), i, i*1000)
 		}
-		for q.Next(0, false) != nil {
-			q.Pop()
+		for q.PeekNext(0, false) != nil {
+			q.RemovePeeked()
 		}
 	})
 	if allocs != 0 {

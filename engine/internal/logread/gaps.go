@@ -12,7 +12,7 @@ func (p *Partition) NextStored(seq wal.Sequence) wal.Sequence {
 		if seq = max(seq, p.RemovedBefore, 1); seq < p.LostBefore || seq >= p.First {
 			return seq
 		}
-		return p.Survivors.Next(seq)
+		return p.Survivors.NextSurvivorSeq(seq)
 	}
 	return max(seq, p.First, 1)
 }
@@ -48,7 +48,7 @@ func (p *Partition) KnownGapAt(seq wal.Sequence) (_ SeekResult, next wal.Sequenc
 	} else if next = p.NextStored(seq); seq < next {
 		return Compacted, next
 	}
-	return Record, seq
+	return RecordFound, seq
 }
 
 // InRemovedGap reports whether seq lies in a known gap that retention or a purge has left.
@@ -60,7 +60,7 @@ func (p *Partition) InRemovedGap(seq wal.Sequence) bool {
 // RetainedFrom returns the sequence before which retention and purges have left nothing, not even a delayed message.
 func (p *Partition) RetainedFrom() wal.Sequence {
 	if p.Survivors != nil {
-		return max(p.Survivors.Removed(), p.RemovedBefore)
+		return max(p.Survivors.RemovedBefore(), p.RemovedBefore)
 	}
 	return p.NextDelayed(0)
 }

@@ -11,8 +11,8 @@ import "github.com/mortarmq/mortarmq/wal"
 type SeekResult uint8
 
 const (
-	// Record means that a visible message was found. Seek has put its record in the Hit.
-	Record SeekResult = iota
+	// RecordFound means that a visible message was found. Seek has put its record in the Hit.
+	RecordFound SeekResult = iota
 	// NeedsLoad means that a read is needed: either the record or the ranges of aborted transactions around it are not
 	// in memory. Load reads what is missing.
 	NeedsLoad
@@ -101,7 +101,7 @@ func (it *Iterator) Next(seq wal.Sequence, hit *Hit) (_ SeekResult, next wal.Seq
 	case p.hides(rec):
 		return Aborted, rec.Last() + 1
 	default:
-		return Record, rec.Last() + 1
+		return RecordFound, rec.Last() + 1
 	}
 }
 
@@ -147,7 +147,7 @@ func (it *Iterator) fillFromTail(seq wal.Sequence, limit int) bool {
 	first := hit.Record.Sequence
 	records, next := hit.takeRecords(max(limit, hit.Size))
 	if len(records) >= minInPlaceBytes {
-		it.buf.retainRun(&recordRun{owner: hit.Owner, data: records, first: first, last: next - 1})
+		it.buf.retainRun(&recordRun{owner: hit.MemoryOwner, data: records, first: first, last: next - 1})
 		return true
 	}
 	buf := recordCopyPool.Get()
@@ -171,8 +171,8 @@ func (it *Iterator) AwaitsAbortedRanges(seq wal.Sequence) bool {
 	return seq == it.awaitingAbortedRangesAt && !it.part.visibilityKnown(seq)
 }
 
-// Loading reports whether a read is in flight.
-func (it *Iterator) Loading() bool { return it.readInFlight != nil }
+// IsLoading reports whether a read is in flight.
+func (it *Iterator) IsLoading() bool { return it.readInFlight != nil }
 
 // Load reads the records or aborted ranges that are missing at req.From, and calls `then` in a later turn. After an
 // error it may be called again.

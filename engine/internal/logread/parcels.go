@@ -12,10 +12,10 @@ import (
 
 // Survivors gives access to the messages that compaction has kept.
 type Survivors interface {
-	// Next returns the lowest sequence from seq on that may have survived, or Partition.First if there is none.
-	Next(seq wal.Sequence) wal.Sequence
-	// Removed returns a sequence before which retention or a purge has removed everything.
-	Removed() wal.Sequence
+	// NextSurvivorSeq returns the lowest sequence from seq on that may have survived, or Partition.First if there is none.
+	NextSurvivorSeq(seq wal.Sequence) wal.Sequence
+	// RemovedBefore returns a sequence before which retention or a purge has removed everything.
+	RemovedBefore() wal.Sequence
 	// Read is like wal.Store.Read. If the first requested message is in a parcel, it returns the rest of that parcel.
 	Read(*wal.ReadRequest)
 }
@@ -53,18 +53,18 @@ func (pc Parcel) CorruptionError() error {
 // nextDelayedParcel returns the first parcel of delayed messages that ends at or after seq. It ignores parcels that
 // begin at or after p.First, because the removal of the segments that they replace is not committed, and may never be.
 func (p *Partition) nextDelayedParcel(seq wal.Sequence) (Parcel, bool) {
-	if seq >= p.First || p.Delayed == nil {
+	if seq >= p.First || p.DelayedParcels == nil {
 		return Parcel{}, false
 	}
-	pc, ok := p.Delayed.ParcelFrom(seq)
+	pc, ok := p.DelayedParcels.ParcelFrom(seq)
 	return pc, ok && pc.First < p.First
 }
 
 // CanSendFromFiles reports whether the messages from seq on may be sent from their segments' files.
 func (p *Partition) CanSendFromFiles(seq wal.Sequence) bool {
 	copied := false
-	if p.Delayed != nil {
-		_, copied = p.Delayed.ParcelFrom(0)
+	if p.DelayedParcels != nil {
+		_, copied = p.DelayedParcels.ParcelFrom(0)
 	}
 	return seq >= p.First && !copied
 }

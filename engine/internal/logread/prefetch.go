@@ -19,9 +19,9 @@ const (
 type PrefetchReceiver interface {
 	// TakesFiles reports whether the messages from seq on may be read as a file range for their first delivery.
 	TakesFiles(seq wal.Sequence) bool
-	// Loaded is called after every read. If o.Next is greater than o.From, the messages in between have been removed.
+	// OnLoaded is called after every read. If o.Next is greater than o.From, the messages in between have been removed.
 	// The parameter retry is true if the read was for a redelivery.
-	Loaded(o Outcome, retry bool)
+	OnLoaded(o Outcome, retry bool)
 }
 
 // Prefetcher is an Iterator for delivery to consumer groups. Messages that were not delivered before are called fresh.
@@ -29,9 +29,9 @@ type PrefetchReceiver interface {
 // they have a buffer of their own. It also reads the parcels of both compacted and delayed messages.
 type Prefetcher struct {
 	iter Iterator // its buffer has the messages that await their first delivery
-	// Files holds the current and the next file range while messages are sent directly from segment files. It is then
+	// FileRanges holds the current and the next file range while messages are sent directly from segment files. It is then
 	// used instead of iter.buf and aheadBuf.
-	Files              FileRanges
+	FileRanges         FileRanges
 	aheadBuf, retryBuf recordBuffer
 	keptBufs           []recordBuffer // see KeepChunk
 	keptBytes          int64
@@ -68,7 +68,7 @@ func (x *Prefetcher) Seek(seq wal.Sequence, hit *Hit) (_ SeekResult, next wal.Se
 	case hit.Record.Sequence > seq:
 		return Compacted, hit.Record.Sequence
 	}
-	kind := Record
+	kind := RecordFound
 	for more := true; more && p.hides(&hit.Record) && p.visibilityKnown(hit.Record.Last()); more = hit.Advance() {
 		kind, seq = Aborted, hit.Record.Last()+1
 	}
@@ -91,7 +91,7 @@ func (x *Prefetcher) find(seq wal.Sequence, hit *Hit) bool {
 		*fresh, x.aheadBuf = x.aheadBuf, recordBuffer{}
 	}
 	if fresh.find(seq, hit) {
-		if x.Files.Empty() {
+		if x.FileRanges.Empty() {
 			x.readAhead(fresh.last + 1)
 		}
 		return true
@@ -107,9 +107,9 @@ func (x *Prefetcher) find(seq wal.Sequence, hit *Hit) bool {
 // Load reads the records or aborted ranges that are missing at seq, unless a read is in flight.
 func (x *Prefetcher) Load(seq wal.Sequence, retry bool) {
 	switch s := x.iter.store; {
-	case x.iter.Loading():
+	case x.iter.IsLoading():
 	case !x.iter.part.visibilityKnown(seq):
-		x.iter.loadAbortedRanges(seq, func(o Outcome) { x.receiver.Loaded(o, false) })
+		x.iter.loadAbortedRanges(seq, func(o Outcome) { x.receiver.OnLoaded(o, false) })
 	case retry:
 		x.startRead(seq, &x.retryBuf, RetryReadBytes)
 	case s.prefetchedBytes < s.PrefetchLimit:
@@ -123,14 +123,14 @@ func (x *Prefetcher) Load(seq wal.Sequence, retry bool) {
 // unless that is already there.
 func (x *Prefetcher) OnFileSent(file *wal.FileRange) {
 	x.ReleaseBefore(file.Last + 1)
-	if x.Files.readAhead == nil {
+	if x.FileRanges.readAhead == nil {
 		x.readAhead(file.Last + 1)
 	}
 }
 
 func (x *Prefetcher) readAhead(next wal.Sequence) {
 	p, s := x.iter.part, x.iter.store
-	if x.iter.Loading() || x.aheadBuf.chunk != nil {
+	if x.iter.IsLoading() || x.aheadBuf.chunk != nil {
 		return
 	}
 	if p.Survivors != nil {
@@ -159,7 +159,7 @@ func (x *Prefetcher) startRead(seq wal.Sequence, into *recordBuffer, size int) {
 		}
 	}
 	reserved := int64(max(size, req.DiskBytes))
-	if now, _ := s.Clock(); files && req.DiskBytes > 0 && !x.Files.Empty() && !s.FileSendBudget.InForce(now) {
+	if now, _ := s.Clock(); files && req.DiskBytes > 0 && !x.FileRanges.Empty() && !s.FileSendBudget.InForce(now) {
 		// The reader is streaming file ranges, so ask for the largest one. If the store has to read the records into
 		// memory instead, it applies a lower limit.
 		req.DiskBytes = wal.MaxRangeBytes
@@ -178,9 +178,9 @@ func (x *Prefetcher) onLoaded(o Outcome) {
 	switch x.iter.readInFlight = nil; {
 	case o.File != nil:
 		if !ahead {
-			x.Files.ReleaseAll()
+			x.FileRanges.ReleaseAll()
 		}
-		x.Files.add(o.File)
+		x.FileRanges.add(o.File)
 	case o.TrimmedDuringRead && p.Survivors != nil:
 		// The range was compacted during the read. Discard the result; the next read will find the parcel.
 		o = Outcome{}
@@ -198,7 +198,7 @@ func (x *Prefetcher) onLoaded(o Outcome) {
 	} else if o.Next > o.From {
 		p.First = max(p.First, o.Next)
 	}
-	x.receiver.Loaded(o, x.readTarget == &x.retryBuf)
+	x.receiver.OnLoaded(o, x.readTarget == &x.retryBuf)
 }
 
 func (x *Prefetcher) holdChunk(b *recordBuffer, o *Outcome) {
@@ -218,7 +218,7 @@ func (x *Prefetcher) release(b *recordBuffer) {
 // when it will come back to many of the chunk's messages, which would otherwise be read again in small pieces.
 func (x *Prefetcher) KeepChunk(hit *Hit) {
 	s, c := x.iter.store, x.iter.buf.chunk
-	if n := len(x.keptBufs); c == nil || hit.Owner != Owner(c) || (n > 0 && x.keptBufs[n-1].chunk == c) {
+	if n := len(x.keptBufs); c == nil || hit.MemoryOwner != MemoryOwner(c) || (n > 0 && x.keptBufs[n-1].chunk == c) {
 		return
 	}
 	size := int64(c.Size())
@@ -257,8 +257,8 @@ func (x *Prefetcher) ReleaseBefore(seq wal.Sequence) {
 	}
 }
 
-// ReleaseRetries releases the chunk that was read for a retry.
-func (x *Prefetcher) ReleaseRetries() { x.release(&x.retryBuf) }
+// ReleaseRetryChunk releases the chunk that was read for a retry.
+func (x *Prefetcher) ReleaseRetryChunk() { x.release(&x.retryBuf) }
 
 // AllSequences is the argument that makes ReleaseKept and ReleaseBefore release every chunk.
 const AllSequences = ^wal.Sequence(0)
@@ -267,9 +267,9 @@ const AllSequences = ^wal.Sequence(0)
 // used again.
 func (x *Prefetcher) Close() {
 	x.ReleaseBefore(AllSequences)
-	x.ReleaseRetries()
+	x.ReleaseRetryChunk()
 	x.ReleaseKept(AllSequences)
-	x.Files.ReleaseAll()
+	x.FileRanges.ReleaseAll()
 	x.iter.Close()
 	x.emptyReadAheadAt = 0
 }

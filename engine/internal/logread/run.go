@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Owner is the reference-counted holder of the memory of records: a round or a chunk.
-type Owner interface {
+// MemoryOwner is the reference-counted holder of the memory of records: a round or a chunk.
+type MemoryOwner interface {
 	Retain()
 	Release()
 }
@@ -21,8 +21,8 @@ type Hit struct {
 	// Data is the encoded record followed by the records that come after it in the same buffer.
 	Data []byte
 	// Size is the length of the encoded record.
-	Size  int
-	Owner Owner
+	Size        int
+	MemoryOwner MemoryOwner
 
 	position *recordPosition // the reader's cached position, which Advance updates
 }
@@ -49,7 +49,7 @@ func (h *Hit) takeRecords(limit int) (records []byte, next wal.Sequence) {
 
 // recordRun is a series of consecutive encoded records of one partition.
 type recordRun struct {
-	owner       Owner
+	owner       MemoryOwner
 	data        []byte
 	first, last wal.Sequence
 	// sparseIndex has the position of one record in every recordsPerIndexEntry. Each lookup extends it up to the record
@@ -87,7 +87,7 @@ func (r *recordRun) find(at *recordPosition, seq wal.Sequence, hit *Hit) {
 }
 
 func (r *recordRun) decodeAt(at *recordPosition, hit *Hit) {
-	hit.Data, hit.Owner, hit.position = r.data[at.offset:], r.owner, at
+	hit.Data, hit.MemoryOwner, hit.position = r.data[at.offset:], r.owner, at
 	hit.Size = wal.PeekRecord(hit.Data, &hit.Record)
 }
 

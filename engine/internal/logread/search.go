@@ -68,8 +68,8 @@ type Search struct {
 	indexedTo, scanTo wal.Sequence
 }
 
-// Complete reports whether the search has reached To.
-func (s *Search) Complete() bool { return s.From > s.To }
+// IsComplete reports whether the search has reached To.
+func (s *Search) IsComplete() bool { return s.From > s.To }
 
 // Searcher runs searches a few at a time, in short turns. It needs no timers.
 type Searcher struct {
@@ -156,7 +156,7 @@ func (s *Search) afterRead(then func(Outcome)) func(Outcome) {
 func (s *Search) seekStartAndSearch() {
 	p := s.Partition
 	s.From = p.NextStored(s.From)
-	if s.SinceMs == 0 || s.Complete() {
+	if s.SinceMs == 0 || s.IsComplete() {
 		s.continueSearch()
 		return
 	}
@@ -185,7 +185,7 @@ func (s *Search) continueSearch() {
 		case p.topicDeleted:
 			s.finish(ErrTopicGone)
 			return
-		case s.Complete() || s.BytesLeft <= 0:
+		case s.IsComplete() || s.BytesLeft <= 0:
 			s.finish(nil)
 			return
 		case budget-s.BytesLeft >= searchBytesPerTurn:
@@ -197,7 +197,7 @@ func (s *Search) continueSearch() {
 			return
 		}
 		switch kind, next := s.iter.Seek(s.From, &s.hit); kind {
-		case Record:
+		case RecordFound:
 			if more, err := s.visitRecord(); !more {
 				s.finish(err)
 				return

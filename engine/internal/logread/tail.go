@@ -28,10 +28,10 @@ type Partition struct {
 	// there are read through the Store even if they are in the tail, so that sparse batches get split.
 	LastSparseSequence wal.Sequence
 	// Transactions is nil while no transaction is open or aborted. Survivors is nil unless the partition is compacted.
-	Transactions Transactions
-	Survivors    Survivors
-	Delayed      DelayedParcels
-	Stream       wal.StreamID
+	Transactions   Transactions
+	Survivors      Survivors
+	DelayedParcels DelayedParcels
+	Stream         wal.StreamID
 	// HoldsParcels is set if the partition's own records are parcels.
 	HoldsParcels bool
 

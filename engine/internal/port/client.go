@@ -74,8 +74,8 @@ type NamedClient interface {
 	Names() (client, user string)
 }
 
-// SilentClient is an optional interface of a Client whose connection times out.
-type SilentClient interface {
+// SilenceAllower is an optional interface of a Client whose connection times out.
+type SilenceAllower interface {
 	// AllowSilence lets the client go without sending or reading for the duration d before its connection is closed. It
 	// never shortens a timeout.
 	AllowSilence(d time.Duration)

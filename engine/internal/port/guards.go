@@ -61,7 +61,7 @@ func CheckPlacementAccess(r *metadata.Route, client Client) error {
 // RefuseIfPlacementForbids responds with an error and returns true if t is part of a spread topic and the client may
 // not perform op on it. Besides applying CheckPlacementAccess, it refuses publishes if this replica group was restored
 // from a backup and the route still names the original group.
-func (x *Topics) RefuseIfPlacementForbids(t *Topic, client Client, req uint64, op protocol.Op) bool {
+func (x *RegistryHolder) RefuseIfPlacementForbids(t *Topic, client Client, req uint64, op protocol.Op) bool {
 	r := t.Route
 	if r == nil {
 		return false

@@ -56,8 +56,8 @@ var batchPool = sync.Pool{New: func() any { return new(Batch) }}
 // GetBatch returns an empty batch from the pool.
 func GetBatch() *Batch { return batchPool.Get().(*Batch) }
 
-// PutBatch returns a batch to the pool. The caller must not use it afterwards.
-func PutBatch(b *Batch) {
+// RecycleBatch returns a batch to the pool. The caller must not use it afterwards.
+func RecycleBatch(b *Batch) {
 	clear(b.Requests) // the pool must not keep clients alive
 	clear(b.Reads)
 	b.Requests, b.Data, b.Reads = b.Requests[:0], b.Data[:0], b.Reads[:0]
@@ -72,7 +72,7 @@ func (b *Batch) Add(c Client, req uint64, op protocol.Op, payload []byte) {
 	b.Requests, b.Data = append(b.Requests, r), append(b.Data, payload...)
 }
 
-// Payload returns the payload of one of the batch's requests. It is valid until PutBatch.
+// Payload returns the payload of one of the batch's requests. It is valid until RecycleBatch.
 func (b *Batch) Payload(r *Request) []byte { return b.Data[r.Off : r.Off+r.Len : r.Off+r.Len] }
 
 func (b *Batch) requestCount() int { return len(b.Requests) + len(b.Reads) }
@@ -123,5 +123,5 @@ type InboxLoad struct{ requests, bytes atomic.Int64 }
 func (x *InboxLoad) ReleaseBatch(b *Batch) {
 	x.requests.Add(-int64(b.requestCount()))
 	x.bytes.Add(-int64(len(b.Data)))
-	PutBatch(b)
+	RecycleBatch(b)
 }

@@ -23,7 +23,7 @@ type Inboxes interface {
 //     CONTROL_ACK. While the coordinator's inbox or this router holds one, the loops' requests go through the
 //     coordinator's inbox, and count as barriers too.
 type Router struct {
-	layout           Layout
+	layout           LoopLayout
 	inboxes          Inboxes
 	loopBatches      []*Batch // by journal
 	coordinatorBatch *Batch
@@ -33,7 +33,7 @@ type Router struct {
 }
 
 // NewRouter returns an empty router.
-func NewRouter(layout Layout, inboxes Inboxes) *Router {
+func NewRouter(layout LoopLayout, inboxes Inboxes) *Router {
 	return &Router{layout: layout, inboxes: inboxes, loopBatches: make([]*Batch, layout.JournalCount)}
 }
 

@@ -25,7 +25,7 @@ func split(m message) (protocol.Op, []byte) {
 // The table's offsets must agree with the protocol's encoders.
 func TestLayout_FindsThePartitionOfEveryRequestThatNamesOne(t *testing.T) {
 	const topic, partition = 0x0102, 0x0304
-	layout := Layout{JournalCount: 2, JournalOf: func(t, p uint16) int { return int(t)<<16 | int(p) }}
+	layout := LoopLayout{JournalCount: 2, JournalOf: func(t, p uint16) int { return int(t)<<16 | int(p) }}
 	checked := map[protocol.Op]bool{}
 	for _, m := range []message{
 		&protocol.Ack{TopicID: topic, Partition: partition},
@@ -106,7 +106,7 @@ func TestRouter_KeepsTheOrderOfASingleInbox(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inboxes := new(recorder)
-			router := NewRouter(Layout{JournalCount: 2, JournalOf: func(_, p uint16) int { return int(p) }}, inboxes)
+			router := NewRouter(LoopLayout{JournalCount: 2, JournalOf: func(_, p uint16) int { return int(p) }}, inboxes)
 			for range 2 { // a barrier does not outlast its Submit
 				*inboxes = recorder{}
 				for i, input := range c.inputs {

@@ -87,17 +87,17 @@ func FollowerMayServe(op protocol.Op, payload []byte) bool {
 	return read != nil && read(payload)
 }
 
-// Layout says which delivery loop serves what. There is one loop for each journal.
-type Layout struct {
+// LoopLayout says which delivery loop serves what. There is one loop for each journal.
+type LoopLayout struct {
 	JournalCount int
 	JournalOf    Placement
 }
 
 // HomeLoop returns the index of the delivery loop that handles those of a client's requests that name no partition.
-func (l Layout) HomeLoop(c Client) int { return int(c.ID() % uint64(l.JournalCount)) }
+func (l LoopLayout) HomeLoop(c Client) int { return int(c.ID() % uint64(l.JournalCount)) }
 
 // LoopOf returns the loop for a request whose owner is OwnerLoop or OwnerPausedLoop. Validation is left to that loop.
-func (l Layout) LoopOf(c Client, op protocol.Op, payload []byte) int {
+func (l LoopLayout) LoopOf(c Client, op protocol.Op, payload []byte) int {
 	switch r := &requestRoutes[op]; {
 	case r.partitionOffset == 0:
 		return l.HomeLoop(c)

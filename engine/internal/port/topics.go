@@ -7,26 +7,26 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
-// Topics holds the current Registry. Any goroutine may read it, and only the coordinator changes it.
-type Topics struct {
+// RegistryHolder holds the current Registry. Any goroutine may read it, and only the coordinator changes it.
+type RegistryHolder struct {
 	current       atomic.Pointer[Registry]
 	clusterID     func() [16]byte
 	idFreedSerial func(id uint16) uint64
 }
 
-// NewTopics returns a Topics with an empty registry. clusterID returns this replica group's id, and may be called on
+// NewRegistryHolder returns a Topics with an empty registry. clusterID returns this replica group's id, and may be called on
 // any goroutine. freedAt returns the value that the connection counter had when a topic id was last freed.
-func NewTopics(clusterID func() [16]byte, freedAt func(id uint16) uint64) *Topics {
-	x := &Topics{clusterID: clusterID, idFreedSerial: freedAt}
+func NewRegistryHolder(clusterID func() [16]byte, freedAt func(id uint16) uint64) *RegistryHolder {
+	x := &RegistryHolder{clusterID: clusterID, idFreedSerial: freedAt}
 	x.current.Store(&Registry{})
 	return x
 }
 
 // Registry returns the current registry.
-func (x *Topics) Registry() *Registry { return x.current.Load() }
+func (x *RegistryHolder) Registry() *Registry { return x.current.Load() }
 
 // Topic returns a copy of a topic, or the zero value and false.
-func (x *Topics) Topic(id uint16) (Topic, bool) {
+func (x *RegistryHolder) Topic(id uint16) (Topic, bool) {
 	if t, ok := x.Registry().Topic(id); ok {
 		return *t, true
 	}
@@ -34,13 +34,17 @@ func (x *Topics) Topic(id uint16) (Topic, bool) {
 }
 
 // FeatureLevel returns the finalized feature level.
-func (x *Topics) FeatureLevel() feature.Level { return feature.Level(x.Registry().FeatureLevel()) }
+func (x *RegistryHolder) FeatureLevel() feature.Level {
+	return feature.Level(x.Registry().FeatureLevel())
+}
 
 // Quarantine replaces the registry with an empty one, because the metadata cannot be trusted for the given reason.
-func (x *Topics) Quarantine(reason string) { x.current.Store(&Registry{quarantineReason: reason}) }
+func (x *RegistryHolder) Quarantine(reason string) {
+	x.current.Store(&Registry{quarantineReason: reason})
+}
 
 // Load replaces the registry with one that is built from meta.
-func (x *Topics) Load(meta *metadata.State) {
+func (x *RegistryHolder) Load(meta *metadata.State) {
 	r := &Registry{
 		lastTopicID: meta.LastTopic(), featureLevel: meta.FeatureLevel(), originClusterID: meta.Origin(),
 		routes: new(meta.Routes()), routeOwner: meta.RouteOwner(), kafkaHome: meta.KafkaHome(),
@@ -57,13 +61,13 @@ func (x *Topics) Load(meta *metadata.State) {
 }
 
 // Update replaces the registry with one that reflects the creation, change or deletion of one topic.
-func (x *Topics) Update(meta *metadata.State, id uint16) {
+func (x *RegistryHolder) Update(meta *metadata.State, id uint16) {
 	x.current.Store(x.Registry().withTopic(id, x.BuildTopic(meta, id)))
 }
 
 // UpdateRoute replaces the registry with one that has meta's routes. id is the local topic of the route that changed,
 // which is updated too, or 0 if there is none.
-func (x *Topics) UpdateRoute(meta *metadata.State, id uint16) {
+func (x *RegistryHolder) UpdateRoute(meta *metadata.State, id uint16) {
 	r := new(*x.Registry())
 	r.routes, r.routeOwner = new(meta.Routes()), meta.RouteOwner()
 	if id != 0 {
@@ -74,14 +78,14 @@ func (x *Topics) UpdateRoute(meta *metadata.State, id uint16) {
 
 // UpdateKafkaHome replaces the registry with one that has the replica group's current role, home or secondary, in a
 // Kafka cluster.
-func (x *Topics) UpdateKafkaHome(meta *metadata.State) {
+func (x *RegistryHolder) UpdateKafkaHome(meta *metadata.State) {
 	r := new(*x.Registry())
 	r.kafkaHome = meta.KafkaHome()
 	x.current.Store(r)
 }
 
 // BuildTopic builds the Topic with the given id from meta. It returns nil if there is no such topic.
-func (x *Topics) BuildTopic(meta *metadata.State, id uint16) *Topic {
+func (x *RegistryHolder) BuildTopic(meta *metadata.State, id uint16) *Topic {
 	t := meta.Topic(id)
 	if t == nil {
 		return nil

@@ -40,8 +40,8 @@ func (r *sequenceRun) continuesWith(next sequenceRun) bool {
 
 // Key names one producer of one partition.
 type Key struct {
-	Stream   wal.StreamID
-	Producer uint64
+	Stream     wal.StreamID
+	ProducerID uint64
 }
 
 // Window remembers where the recent publishes of one Key were stored.
@@ -100,8 +100,8 @@ type Dedup struct {
 	limitBytes    int64
 	// LastCommittedSeq returns a partition's last committed sequence. If it is nil, everything counts as committed.
 	LastCommittedSeq func(wal.StreamID) wal.Sequence
-	// EvictedWindows counts windows dropped to stay within the limit.
-	EvictedWindows uint64
+	// EvictedWindowCount counts windows dropped to stay within the limit.
+	EvictedWindowCount uint64
 	// freeList holds windows of dropped producers for reuse.
 	freeList *Window
 }
@@ -315,7 +315,7 @@ func (d *Dedup) evict(keep *Window, committed func(wal.StreamID) wal.Sequence) {
 			return
 		}
 		d.dropWindow(w)
-		d.EvictedWindows++
+		d.EvictedWindowCount++
 	}
 }
 
@@ -358,7 +358,7 @@ func (d *Dedup) Replay(stream wal.StreamID, r *wal.Record) {
 	if r.ProducerID == 0 {
 		return
 	}
-	key := Key{Stream: stream, Producer: r.ProducerID}
+	key := Key{Stream: stream, ProducerID: r.ProducerID}
 	w := d.windows[key]
 	if w != nil {
 		d.markUsed(w)
@@ -383,7 +383,7 @@ func (d *Dedup) Snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
 	for w := d.lru.prev; w != &d.lru; w = w.prev {
 		limit := committed(w.key.Stream)
 		s.Topic, s.Partition, s.ProducerID, s.Runs =
-			w.key.Stream.Topic, w.key.Stream.Partition, w.key.Producer, s.Runs[:0]
+			w.key.Stream.Topic, w.key.Stream.Partition, w.key.ProducerID, s.Runs[:0]
 		for _, r := range w.committedRuns(limit) {
 			if r.seq > limit {
 				break
@@ -402,8 +402,8 @@ func (d *Dedup) Snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
 func (d *Dedup) LoadSnapshot(b []byte) error {
 	return dedupsnap.Decode(b, func(s *dedupsnap.Window) error {
 		key := Key{
-			Stream:   wal.StreamID{Kind: wal.Messages, Topic: s.Topic, Partition: s.Partition},
-			Producer: s.ProducerID,
+			Stream:     wal.StreamID{Kind: wal.Messages, Topic: s.Topic, Partition: s.Partition},
+			ProducerID: s.ProducerID,
 		}
 		if d.windows[key] != nil {
 			return fmt.Errorf("producer deduplication state: %v appears twice", s)

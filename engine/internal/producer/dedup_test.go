@@ -29,7 +29,7 @@ func TestDedup_AgreesWithAMap(t *testing.T) {
 		next := map[wal.StreamID]wal.Sequence{}
 		for i := range 4 {
 			producers = append(producers, &producer{
-				key:    Key{Stream: streamOf(1, uint16(i%2)), Producer: uint64(100 + i)},
+				key:    Key{Stream: streamOf(1, uint16(i%2)), ProducerID: uint64(100 + i)},
 				stored: map[uint64]wal.Sequence{},
 			})
 		}
@@ -83,7 +83,7 @@ func TestDedup_AgreesWithAMap(t *testing.T) {
 
 func TestDedup_RunsAreMergedAndTrimmed(t *testing.T) {
 	d := NewDedup(MaxDedupBytes)
-	key := Key{Stream: streamOf(1, 0), Producer: 7}
+	key := Key{Stream: streamOf(1, 0), ProducerID: 7}
 	var w *Window
 	for i := uint64(1); i <= 10_000; i++ {
 		w = d.Record(w, key, i, wal.Sequence(i))
@@ -103,7 +103,7 @@ func TestDedup_RunsAreMergedAndTrimmed(t *testing.T) {
 func TestDedup_ASnapshotKnowsEachProducerThatHasStoredSomething(t *testing.T) {
 	d := NewDedup(MaxDedupBytes)
 	d.LastCommittedSeq = func(wal.StreamID) wal.Sequence { return 10 }
-	key := Key{Stream: streamOf(1, 0), Producer: 7}
+	key := Key{Stream: streamOf(1, 0), ProducerID: 7}
 	var w *Window
 	for i := uint64(1); i <= 10; i++ {
 		w = d.Record(w, key, i, wal.Sequence(i))
@@ -123,21 +123,21 @@ func TestDedup_ASnapshotKnowsEachProducerThatHasStoredSomething(t *testing.T) {
 func TestDedup_EvictsTheLeastRecentlyUsed(t *testing.T) {
 	d := NewDedup(10 * (bytesPerWindow + bytesPerRun))
 	for i := uint64(1); i <= 11; i++ {
-		key := Key{Stream: streamOf(1, 0), Producer: i}
+		key := Key{Stream: streamOf(1, 0), ProducerID: i}
 		w, v, _ := d.Check(nil, key, 1)
 		if v != Accept {
 			t.Fatalf("producer %d: %d", i, v)
 		}
 		d.Record(w, key, 1, wal.Sequence(i))
-		d.Check(nil, Key{Stream: streamOf(1, 0), Producer: 1}, 1) // keeps the first one in use
+		d.Check(nil, Key{Stream: streamOf(1, 0), ProducerID: 1}, 1) // keeps the first one in use
 	}
 	if d.usedBytes > d.limitBytes {
 		t.Errorf("windows hold %d bytes, the limit is %d", d.usedBytes, d.limitBytes)
 	}
-	if _, v, _ := d.Check(nil, Key{Stream: streamOf(1, 0), Producer: 2}, 1); v != Accept {
+	if _, v, _ := d.Check(nil, Key{Stream: streamOf(1, 0), ProducerID: 2}, 1); v != Accept {
 		t.Errorf("the least recently used producer is still known: verdict %d", v)
 	}
-	if _, v, seq := d.Check(nil, Key{Stream: streamOf(1, 0), Producer: 1}, 1); v != Duplicate || seq != 1 {
+	if _, v, seq := d.Check(nil, Key{Stream: streamOf(1, 0), ProducerID: 1}, 1); v != Duplicate || seq != 1 {
 		t.Errorf("the producer in use was dropped: verdict %d", v)
 	}
 }
@@ -146,7 +146,7 @@ func TestDedup_EvictsTheLeastRecentlyUsed(t *testing.T) {
 func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 	const producers, messages = 20, 50
 	d := NewDedup(producers*(bytesPerWindow+bytesPerRun) + 2*messages*bytesPerRun)
-	key := func(producer uint64) Key { return Key{Stream: streamOf(1, 0), Producer: producer} }
+	key := func(producer uint64) Key { return Key{Stream: streamOf(1, 0), ProducerID: producer} }
 	seq := wal.Sequence(0)
 	for pseq := uint64(1); pseq <= messages; pseq++ {
 		for producer := uint64(1); producer <= producers; producer++ {
@@ -161,8 +161,8 @@ func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 			t.Fatalf("windows hold %d bytes, the limit is %d", d.usedBytes, d.limitBytes)
 		}
 	}
-	if d.EvictedWindows > 0 {
-		t.Errorf("%d windows were dropped", d.EvictedWindows)
+	if d.EvictedWindowCount > 0 {
+		t.Errorf("%d windows were dropped", d.EvictedWindowCount)
 	}
 	held := int64(0)
 	for w := d.lru.next; w != &d.lru; w = w.next {
@@ -183,7 +183,7 @@ func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 func TestDedup_CutsNothingThatIsNotCommitted(t *testing.T) {
 	d := NewDedup(3 * (bytesPerWindow + 12*bytesPerRun))
 	d.LastCommittedSeq = func(wal.StreamID) wal.Sequence { return 140 }
-	key := func(producer uint64) Key { return Key{Stream: streamOf(1, 0), Producer: producer} }
+	key := func(producer uint64) Key { return Key{Stream: streamOf(1, 0), ProducerID: producer} }
 	var w *Window
 	for pseq := uint64(1); pseq <= 10; pseq++ { // 1 to 4 are committed
 		w = d.Record(w, key(1), pseq, wal.Sequence(100+10*pseq))
@@ -223,10 +223,10 @@ func TestDedup_ReplayCountsAsUse(t *testing.T) {
 	for producer := uint64(9); producer <= 15; producer++ {
 		replay(producer, 1)
 	}
-	if _, v, _ := d.Check(nil, Key{Stream: streamOf(1, 0), Producer: 1}, 3); v != Accept {
+	if _, v, _ := d.Check(nil, Key{Stream: streamOf(1, 0), ProducerID: 1}, 3); v != Accept {
 		t.Errorf("the next message of the producer in use: verdict %d", v)
 	}
-	if _, v, _ := d.Check(nil, Key{Stream: streamOf(1, 0), Producer: 2}, 2); v != Gap {
+	if _, v, _ := d.Check(nil, Key{Stream: streamOf(1, 0), ProducerID: 2}, 2); v != Gap {
 		t.Errorf("the next message of the one used least recently: verdict %d", v)
 	}
 }
@@ -235,8 +235,8 @@ func TestDedup_ReplayCountsAsUse(t *testing.T) {
 // crash.
 func TestDedup_SnapshotLeavesOutWhatIsNotCommitted(t *testing.T) {
 	d := NewDedup(MaxDedupBytes)
-	a := Key{Stream: streamOf(1, 0), Producer: 1}
-	b := Key{Stream: streamOf(1, 1), Producer: 2}
+	a := Key{Stream: streamOf(1, 0), ProducerID: 1}
+	b := Key{Stream: streamOf(1, 1), ProducerID: 2}
 	var wa, wb *Window
 	for i := uint64(1); i <= 10; i++ {
 		wa = d.Record(wa, a, i, wal.Sequence(i))
@@ -277,7 +277,7 @@ func TestDedup_RestorePlusReplayEqualsTheOriginal(t *testing.T) {
 		for i := 1; i <= 5000; i++ {
 			id := 1 + rnd.Uint64N(5)
 			last[id]++
-			key := Key{Stream: stream, Producer: id}
+			key := Key{Stream: stream, ProducerID: id}
 			w, v, _ := d.Check(nil, key, last[id])
 			if v != Accept {
 				t.Fatalf("verdict %d", v)
@@ -296,7 +296,7 @@ func TestDedup_RestorePlusReplayEqualsTheOriginal(t *testing.T) {
 			r.Replay(stream, &log[i])
 		}
 		for i := range log {
-			key := Key{Stream: stream, Producer: log[i].ProducerID}
+			key := Key{Stream: stream, ProducerID: log[i].ProducerID}
 			_, v1, s1 := d.Check(nil, key, log[i].ProducerSeq)
 			_, v2, s2 := r.Check(nil, key, log[i].ProducerSeq)
 			if v1 != v2 || s1 != s2 {
@@ -308,7 +308,7 @@ func TestDedup_RestorePlusReplayEqualsTheOriginal(t *testing.T) {
 
 func FuzzDedupRestore(f *testing.F) {
 	d := NewDedup(MaxDedupBytes)
-	key := Key{Stream: streamOf(1, 0), Producer: 1}
+	key := Key{Stream: streamOf(1, 0), ProducerID: 1}
 	d.Record(nil, key, 1, 1)
 	all := func(wal.StreamID) wal.Sequence { return 1 << 62 }
 	f.Add(d.Snapshot(all))
@@ -328,7 +328,7 @@ func FuzzDedupRestore(f *testing.F) {
 func TestDedup_SnapshotIsStable(t *testing.T) {
 	d := NewDedup(MaxDedupBytes)
 	for i := uint64(1); i <= 100; i++ {
-		d.Record(nil, Key{Stream: streamOf(1, 0), Producer: i}, 1, wal.Sequence(i))
+		d.Record(nil, Key{Stream: streamOf(1, 0), ProducerID: i}, 1, wal.Sequence(i))
 	}
 	all := func(wal.StreamID) wal.Sequence { return 1 << 62 }
 	r := NewDedup(MaxDedupBytes)
@@ -342,7 +342,7 @@ func TestDedup_SnapshotIsStable(t *testing.T) {
 
 func TestDedup_SteadyStateDoesNotAllocate(t *testing.T) {
 	d := NewDedup(MaxDedupBytes)
-	key := Key{Stream: streamOf(1, 0), Producer: 1}
+	key := Key{Stream: streamOf(1, 0), ProducerID: 1}
 	pseq := uint64(0)
 	step := func() {
 		for range 100 {
@@ -368,7 +368,7 @@ func TestDedupMemory(t *testing.T) {
 	d := NewDedup(1 << 20)
 	seq := wal.Sequence(0)
 	fill := func(topic uint16, producer uint64) {
-		key := Key{Stream: wal.StreamID{Kind: wal.Messages, Topic: topic}, Producer: producer}
+		key := Key{Stream: wal.StreamID{Kind: wal.Messages, Topic: topic}, ProducerID: producer}
 		var w *Window
 		for pseq := uint64(1); pseq <= 3*protocol.ProducerWindow; pseq++ {
 			if seq++; pseq <= protocol.ProducerWindow {

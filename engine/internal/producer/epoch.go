@@ -95,7 +95,7 @@ func (w *Window) mayHoldSeveralBatches(r sequenceRun) bool {
 
 // needsRunPerBatch reports whether the producer may be a Kafka producer, whose recent batches each need their own entry
 // in w.runs.
-func (w *Window) needsRunPerBatch() bool { return w.sendsBatches && w.key.Producer&KafkaBit != 0 }
+func (w *Window) needsRunPerBatch() bool { return w.sendsBatches && w.key.ProducerID&KafkaBit != 0 }
 
 // appendRun adds a run and merges adjacent ones if it can. It returns the change in the number of runs, 0 or 1.
 func (w *Window) appendRun(next sequenceRun) int64 {
@@ -126,8 +126,8 @@ func (w *Window) committedRuns(limit wal.Sequence) []sequenceRun {
 // be native producers.
 func (d *Dedup) KafkaProducerIDs(topic uint16) (ids []int64) {
 	for w := d.lru.next; w != &d.lru; w = w.next {
-		if w.key.Stream.Topic == topic && w.key.Producer&KafkaBit != 0 {
-			ids = append(ids, int64(w.key.Producer&^KafkaBit))
+		if w.key.Stream.Topic == topic && w.key.ProducerID&KafkaBit != 0 {
+			ids = append(ids, int64(w.key.ProducerID&^KafkaBit))
 		}
 	}
 	slices.Sort(ids)

@@ -10,7 +10,7 @@ import (
 
 func TestCheckEpoch_KeepsFiveBatchesUnderMemoryPressure(t *testing.T) {
 	d := NewDedup(2*bytesPerWindow + 8*bytesPerRun)
-	key := Key{Stream: wal.StreamID{Kind: wal.Messages}, Producer: KafkaBit}
+	key := Key{Stream: wal.StreamID{Kind: wal.Messages}, ProducerID: KafkaBit}
 	const count = 10_000
 	for i := range uint32(8) {
 		w, v, _, pseq := d.CheckKafkaBatch(nil, key, KafkaPosition{Epoch: 3, Sequence: i * count}, count)
@@ -19,7 +19,7 @@ func TestCheckEpoch_KeepsFiveBatchesUnderMemoryPressure(t *testing.T) {
 		}
 		d.RecordBatch(w, key, pseq, count, wal.Sequence(1+2*i*count))
 	}
-	d.Record(nil, Key{Producer: 2}, 1, 1<<20)
+	d.Record(nil, Key{ProducerID: 2}, 1, 1<<20)
 	restored := NewDedup(MaxDedupBytes)
 	if err := restored.LoadSnapshot(d.Snapshot(func(wal.StreamID) wal.Sequence { return 1 << 30 })); err != nil {
 		t.Fatal(err)
@@ -33,7 +33,7 @@ func TestCheckEpoch_KeepsFiveBatchesUnderMemoryPressure(t *testing.T) {
 }
 
 func TestCheckEpoch_FollowerLearnsEpochsFromRecords(t *testing.T) {
-	leader, follower, key := NewDedup(MaxDedupBytes), NewDedup(MaxDedupBytes), Key{Producer: KafkaBit}
+	leader, follower, key := NewDedup(MaxDedupBytes), NewDedup(MaxDedupBytes), Key{ProducerID: KafkaBit}
 	for i, at := range []KafkaPosition{{0, 7}, {0, 8}, {2, 0}} {
 		w, _, _, pseq := leader.CheckKafkaBatch(nil, key, at, 1)
 		leader.RecordBatch(w, key, pseq, 1, wal.Sequence(i+1))
@@ -131,9 +131,9 @@ func TestCheckEpoch_FollowsKafkaThroughRollbacksAndFailovers(t *testing.T) {
 }
 
 func TestReplay_FollowsAProducerThatStartedOverAfterEviction(t *testing.T) {
-	d, key := NewDedup(MaxDedupBytes), Key{Producer: KafkaBit}
+	d, key := NewDedup(MaxDedupBytes), Key{ProducerID: KafkaBit}
 	for i, pseq := range []uint64{1, 2, 3, 1} {
-		d.Replay(key.Stream, &wal.Record{Sequence: wal.Sequence(i + 1), ProducerID: key.Producer, ProducerSeq: pseq})
+		d.Replay(key.Stream, &wal.Record{Sequence: wal.Sequence(i + 1), ProducerID: key.ProducerID, ProducerSeq: pseq})
 	}
 	if _, v, _, _ := d.CheckKafkaBatch(nil, key, KafkaPosition{Sequence: 1}, 1); v != Accept {
 		t.Errorf("the producer's next batch got verdict %d", v)
@@ -141,7 +141,7 @@ func TestReplay_FollowsAProducerThatStartedOverAfterEviction(t *testing.T) {
 }
 
 func TestCheckBatch_NativeResendMaySpanBatchesThatAreKeptApart(t *testing.T) {
-	d, key := NewDedup(MaxDedupBytes), Key{Producer: KafkaBit}
+	d, key := NewDedup(MaxDedupBytes), Key{ProducerID: KafkaBit}
 	var w *Window
 	for i := range uint64(20) {
 		w = d.RecordBatch(w, key, 1+2*i, 2, wal.Sequence(101+2*i))
@@ -152,7 +152,7 @@ func TestCheckBatch_NativeResendMaySpanBatchesThatAreKeptApart(t *testing.T) {
 }
 
 func TestCheckEpoch_AnEpochPerTransactionNeedsConstantMemory(t *testing.T) {
-	d, key := NewDedup(MaxDedupBytes), Key{Producer: KafkaBit}
+	d, key := NewDedup(MaxDedupBytes), Key{ProducerID: KafkaBit}
 	var last wal.Sequence
 	d.LastCommittedSeq = func(wal.StreamID) wal.Sequence { return last }
 	for epoch := range uint16(1<<15 - 1) {

@@ -55,7 +55,7 @@ func AddRestoreMarks(snapshot []byte) ([]byte, error) {
 // CheckLostToRestore reports whether the Gap that CheckKafkaBatch found is explained by batches that were lost when a
 // backup was restored. If so, the batch may be stored with the producer_seq pseq.
 func (d *Dedup) CheckLostToRestore(w *Window, at KafkaPosition) (pseq uint64, ok bool) {
-	mark := d.windows[Key{Stream: w.key.Stream, Producer: restoreMarkProducerID}]
+	mark := d.windows[Key{Stream: w.key.Stream, ProducerID: restoreMarkProducerID}]
 	if mark == nil || w.runs[len(w.runs)-1].lastSequence() > mark.runs[0].seq {
 		return 0, false
 	}

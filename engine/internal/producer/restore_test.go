@@ -24,7 +24,7 @@ func reopened(t *testing.T, d *Dedup, restore bool) *Dedup {
 }
 
 func TestSkipLost_AllowsOneSkipAheadForEachRestore(t *testing.T) {
-	key := Key{Stream: wal.StreamID{Kind: wal.Messages, Topic: 3, Partition: 1}, Producer: KafkaBit | 7}
+	key := Key{Stream: wal.StreamID{Kind: wal.Messages, Topic: 3, Partition: 1}, ProducerID: KafkaBit | 7}
 	for name, c := range map[string]struct {
 		backedUp, next KafkaPosition
 		allowed        bool
@@ -58,7 +58,7 @@ func TestSkipLost_AllowsOneSkipAheadForEachRestore(t *testing.T) {
 			} else if !ok {
 				return
 			}
-			d.Replay(key.Stream, &wal.Record{Sequence: 21, ProducerID: key.Producer, ProducerSeq: pseq})
+			d.Replay(key.Stream, &wal.Record{Sequence: 21, ProducerID: key.ProducerID, ProducerSeq: pseq})
 			for ahead, want := range []Verdict{Duplicate, Accept} {
 				at := KafkaPosition{c.next.Epoch, c.next.Sequence + uint32(ahead)}
 				if _, v, _, _ := d.CheckKafkaBatch(nil, key, at, 1); v != want {

@@ -23,7 +23,7 @@ func (q *publishBacklog) addBatch(b *pubBatch) {
 // appendOverdueSpan appends the publishes that were too large for the space left in an earlier round, if there are any.
 // It is called while the round being filled is still empty, so that a large publish cannot starve.
 func (q *publishBacklog) appendOverdueSpan() {
-	if span := q.NextOverdue(); span != nil && q.shard.publishRefusal() == nil {
+	if span := q.PeekOverdue(); span != nil && q.shard.publishRefusal() == nil {
 		q.appendSpan(*span, q.shard.spaceRefusal())
 		q.noteAppendedSince(0)
 	}
@@ -46,7 +46,7 @@ func (q *publishBacklog) appendPublishes() {
 	_, before := q.shard.journal.Gathered()
 	for {
 		_, gathered := q.shard.journal.Gathered()
-		span := q.Next(gathered, paused)
+		span := q.PeekNext(gathered, paused)
 		if span == nil || !q.appendSpan(*span, nil) {
 			break
 		}
@@ -96,13 +96,13 @@ func (q *publishBacklog) appendSpan(span *topicRequestSpan, full *port.Refusal) 
 // for a partition's end, still succeed because they store nothing.
 func (q *publishBacklog) refuseNewMessages(full *port.Refusal) {
 	for !q.Empty() {
-		q.appendSpan(*q.NextToRefuse(), full)
+		q.appendSpan(*q.PeekNextToRefuse(), full)
 	}
 }
 
 func (q *publishBacklog) refuseAll(f *port.Refusal) {
 	for !q.Empty() {
-		span := *q.NextToRefuse()
+		span := *q.PeekNextToRefuse()
 		for b := span.batch; span.nextRequest < span.endRequest; span.nextRequest++ {
 			q.shard.refusePublish(&b.requests[span.nextRequest], f.Code, f.Text)
 			b.releasePayload(&b.requests[span.nextRequest])
@@ -115,7 +115,7 @@ func (q *publishBacklog) refuseAll(f *port.Refusal) {
 // batch, it recycles the batch.
 func (q *publishBacklog) finishSpan(span *topicRequestSpan) {
 	s, b := q.shard, span.batch
-	q.Pop()
+	q.RemovePeeked()
 	s.queueUsage.removeSpan(span)
 	b.unfinishedSpanCount--
 	if b.unfinishedSpanCount > 0 {

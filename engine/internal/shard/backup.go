@@ -26,9 +26,9 @@ func (s *Shard) NewCommitPoller() func(reply func(passed bool, err error)) {
 	}
 }
 
-// SnapshotProducers calls reply with a snapshot of the deduplication state. The snapshot covers each partition up to
+// SnapshotDedupState calls reply with a snapshot of the deduplication state. The snapshot covers each partition up to
 // its sequence in ends. ok is false if a metadata change later than mutationID has released topic ids for reuse.
-func (s *Shard) SnapshotProducers(
+func (s *Shard) SnapshotDedupState(
 	ends map[wal.StreamID]wal.Sequence, mutationID uint64, reply func(snapshot []byte, ok bool),
 ) {
 	s.post(func() {

@@ -75,7 +75,7 @@ func (s *Shard) AddPublish(
 }
 
 // AddAppend adds a port.Append to the batch b, or refuses it if the shard accepts no writes. It does not enforce the
-// queue's size limit; callers check that with QueueTooFull.
+// queue's size limit; callers check that with IsQueueTooFull.
 func (s *Shard) AddAppend(b *Batch, a *port.Append) {
 	if code, text := s.checkWritable(); code != 0 {
 		refuseAppend(a, code, text, false)
@@ -127,8 +127,8 @@ func (s *Shard) SubmitBatch(b *Batch) (inline bool) {
 	return inline
 }
 
-// QueueTooFull reports whether the shard's queue is too full for a topic's publish of size bytes.
-func (s *Shard) QueueTooFull(topic uint16, size int) bool { return !s.queueUsage.admits(topic, size) }
+// IsQueueTooFull reports whether the shard's queue is too full for a topic's publish of size bytes.
+func (s *Shard) IsQueueTooFull(topic uint16, size int) bool { return !s.queueUsage.admits(topic, size) }
 
 // QueuedBytes returns the bytes of a topic's publishes that wait for the shard.
 func (s *Shard) QueuedBytes(topic uint16) uint64 {
@@ -139,8 +139,8 @@ func (s *Shard) QueuedBytes(topic uint16) uint64 {
 // The code is 0 if the publish may be queued.
 func (s *Shard) CheckAdmission(topic uint16, size int) (protocol.ErrorCode, string) {
 	code, text := s.checkWritable()
-	if code == 0 && s.QueueTooFull(topic, size) {
-		s.stats.RefusedPublishes.Add(1)
+	if code == 0 && s.IsQueueTooFull(topic, size) {
+		s.stats.RefusedPublishCount.Add(1)
 		return protocol.CodeBackpressure, "the broker's queue is full: back off and retry"
 	}
 	return code, text
@@ -154,7 +154,7 @@ func (s *Shard) checkWritable() (protocol.ErrorCode, string) {
 		f = s.ReadOnlyRefusal()
 	}
 	if f != nil {
-		s.stats.RefusedPublishes.Add(1)
+		s.stats.RefusedPublishCount.Add(1)
 		return f.Code, f.Text
 	}
 	return 0, ""

@@ -55,7 +55,7 @@ func (s *Shard) maybeHoldRound(records int) bool {
 	began := !h.holding
 	h.holding = h.deferrableRecordCount == records && len(s.gatheringRound.responses) == 0 && !s.mustPoll() &&
 		h.expectsPublish(s.cfg.Now())
-	if h.holding && began && s.stats.HeldRounds.Add(1) == 1 {
+	if h.holding && began && s.stats.HeldRoundCount.Add(1) == 1 {
 		s.log.Debug("ACKs have begun to share the flushes of publishes", logevent.RoundHeld.Attr())
 	}
 	return h.holding
@@ -206,10 +206,10 @@ func (s *Shard) handOverRound(r *wal.Round) (urgent bool) {
 
 // sendToStore passes a committed and flushed round to the store, which takes over the caller's reference to it.
 func (s *Shard) sendToStore(r *wal.Round) {
-	s.stats.CommittedRounds.Add(1)
-	s.stats.CommittedRecords.Add(uint64(r.Records()))
+	s.stats.CommittedRoundCount.Add(1)
+	s.stats.CommittedRecordCount.Add(uint64(r.Records()))
 	s.stats.RoundBytes.Add(uint64(r.Bytes()))
-	s.stats.EvictedWindows.Store(s.dedup.EvictedWindows)
+	s.stats.EvictedWindowCount.Store(s.dedup.EvictedWindowCount)
 	s.journal.SetCommitted(r.Number)
 	s.lastHandedOverRound = r.Number
 	s.bytesSinceSweep += int64(r.Bytes())

@@ -11,8 +11,8 @@ import (
 // with the state that the follower needs to continue from there. The zero value means that there is no such position
 // now.
 type CatchupCut struct {
-	Point  replica.Point
-	Commit replica.Index
+	Point       replica.Point
+	CommitIndex replica.Index
 	// LogBytes is the total size of the log's rounds up to Point, on the same scale as the result of
 	// Shard.LogBytesAndLatency.
 	LogBytes int64
@@ -96,7 +96,7 @@ func (r *replication) pinCut(at replica.Index) CatchupCut {
 		return CatchupCut{}
 	}
 	r.historyPinnedFrom, r.historyPinnedUntil = at+1, s.cfg.Now()+historyPinDuration
-	c := CatchupCut{Point: replica.Point{Epoch: e, Index: at}, LogBytes: r.logBytesUpTo(at), Commit: r.log.Commit()}
+	c := CatchupCut{Point: replica.Point{Epoch: e, Index: at}, LogBytes: r.logBytesUpTo(at), CommitIndex: r.log.Commit()}
 	for _, parts := range s.partitionsByTopic {
 		for _, p := range parts {
 			if p != nil && p.lastCommittedSeq > 0 {

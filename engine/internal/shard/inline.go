@@ -295,7 +295,7 @@ func (set Set) runInline(control bool) {
 // committedRoundCount returns the number of rounds that all shards have committed.
 func (set Set) committedRoundCount() (n uint64) {
 	for _, s := range set {
-		n += s.stats.CommittedRounds.Load()
+		n += s.stats.CommittedRoundCount.Load()
 	}
 	return n
 }

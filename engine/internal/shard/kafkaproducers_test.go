@@ -14,7 +14,7 @@ type approvingSink struct{ port.AppendSink }
 func (approvingSink) ApproveSkip() bool { return true }
 
 func TestKafkaSequence_ATransactionNeverSkipsWhatARestoreLost(t *testing.T) {
-	key := producer.Key{Stream: wal.StreamID{Kind: wal.Messages, Topic: 1}, Producer: producer.KafkaBit}
+	key := producer.Key{Stream: wal.StreamID{Kind: wal.Messages, Topic: 1}, ProducerID: producer.KafkaBit}
 	original, restored := producer.NewDedup(producer.MaxDedupBytes), producer.NewDedup(producer.MaxDedupBytes)
 	original.RecordBatch(nil, key, 1, 1, 1)
 	snapshot, err := producer.AddRestoreMarks(original.Snapshot(func(wal.StreamID) wal.Sequence { return 1 }))

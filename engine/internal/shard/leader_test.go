@@ -45,7 +45,7 @@ func TestCommitLatency_FollowsTheSlowRounds(t *testing.T) {
 func TestReplication_StepDownRollsBackUncommittedDedupState(t *testing.T) {
 	s := bareShard(new(time.Duration))
 	r := &replication{shard: s, leading: true}
-	key := producer.Key{Stream: partitionStream(1, 0), Producer: 7}
+	key := producer.Key{Stream: partitionStream(1, 0), ProducerID: 7}
 	var w *producer.Window
 	for pseq := uint64(1); pseq <= 10; pseq++ {
 		w = s.dedup.Record(w, key, pseq, wal.Sequence(90+pseq))

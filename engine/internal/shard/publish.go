@@ -230,7 +230,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	var key producer.Key
 	var w *producer.Window
 	if r.producerID != 0 {
-		key = producer.Key{Stream: part.stream, Producer: r.producerID}
+		key = producer.Key{Stream: part.stream, ProducerID: r.producerID}
 		var v producer.Verdict
 		var seq wal.Sequence
 		switch {
@@ -250,7 +250,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 			w, v, seq = s.dedup.Check(part.cachedProducerWindow, key, r.producerSeq)
 		}
 		if v == producer.Duplicate && r.messageCount > 1 && mutant.Is("batch-not-deduplicated") {
-			v, w, key.Producer = producer.Accept, nil, ^uint64(part.lastAppendedSeq)
+			v, w, key.ProducerID = producer.Accept, nil, ^uint64(part.lastAppendedSeq)
 		}
 		// Respond here to a publish that is out of order. The exception is a gap on a full disk: refusing the
 		// producer's earlier messages may have caused it, so that publish gets the disk's error below.
@@ -349,7 +349,7 @@ func (s *Shard) respondOutOfOrder(part *partition, r *pubRequest, v producer.Ver
 	switch v {
 	case producer.Accept:
 	case producer.Duplicate:
-		s.stats.DuplicatePublishes.Add(1)
+		s.stats.DuplicatePublishCount.Add(1)
 		a := pendingResponse{
 			client: r.client, appendReq: r.appendReq, part: part, firstRequestID: r.requestID, op: r.op, firstSeq: seq,
 			requestCount: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability,
@@ -385,7 +385,7 @@ func (s *Shard) respondOutOfOrder(part *partition, r *pubRequest, v producer.Ver
 }
 
 func (s *Shard) refusePublish(r *pubRequest, code protocol.ErrorCode, text string) {
-	s.stats.RefusedPublishes.Add(1)
+	s.stats.RefusedPublishCount.Add(1)
 	if r.appendReq != nil {
 		refuseAppend(r.appendReq, code, text, false)
 		return

@@ -82,17 +82,17 @@ func (s *Shard) HandleBehindNotice(b *peerwire.Behind, behind func()) {
 	})
 }
 
-// CatchupPositions calls send with the sequence at which each stream would continue in a catch-up. It discards nothing.
-func (s *Shard) CatchupPositions(send func([]peerwire.Position)) {
+// CollectCatchupPositions calls send with the sequence at which each stream would continue in a catch-up. It discards nothing.
+func (s *Shard) CollectCatchupPositions(send func([]peerwire.Position)) {
 	s.post(func() {
 		s.repl.requestedPositions = s.nextStreamPositions()
 		send(s.repl.requestedPositions)
 	})
 }
 
-// ReclaimSetAside lets the store free space while the node copies all its data again from a peer. The old segments were
+// ReclaimSetAsideSegments lets the store free space while the node copies all its data again from a peer. The old segments were
 // moved aside in dataDir, and each is removed as soon as its replacement has arrived.
-func (s *Shard) ReclaimSetAside(dataDir string) {
+func (s *Shard) ReclaimSetAsideSegments(dataDir string) {
 	s.store.post(func() { s.store.store.ReclaimSetAside(dataDir) })
 }
 
@@ -104,7 +104,7 @@ func (s *Shard) ResumeLog() { s.post(func() { s.repl.log.Resume() }) }
 // small is true, the transfer is accepted even if the disk is nearly full.
 //
 // positions is called with the sequence at which each stream continues. If positions is nil, the transfer must start
-// from the last result of CatchupPositions. done is called with the outcome.
+// from the last result of CollectCatchupPositions. done is called with the outcome.
 func (s *Shard) BeginCatchup(
 	from replica.NodeID, t peerwire.Transfer, floor replica.Point, small bool,
 	positions func([]peerwire.Position), done func(error),

@@ -124,9 +124,9 @@ func (s *Shard) SetReadOnly(why *port.Refusal) {
 	})
 }
 
-// AfterResponses calls done once all earlier calls on this shard have taken effect, and the responses that they caused
+// RunAfterResponsesFlushed calls done once all earlier calls on this shard have taken effect, and the responses that they caused
 // have reached the clients' connections.
-func (s *Shard) AfterResponses(done func()) {
+func (s *Shard) RunAfterResponsesFlushed(done func()) {
 	s.post(func() {
 		s.flushClients()
 		done()

@@ -129,7 +129,7 @@ func (set Set) RunSimulatedTurns(now time.Duration) (progress bool, next time.Du
 			if s.mustPoll() {
 				at = min(at, now+pollInterval)
 			}
-			progress = !s.simulatedSleep.TryBegin(more, at, s.inbox) || progress
+			progress = !s.simulatedSleep.TryBeginSleep(more, at, s.inbox) || progress
 		}
 		next = min(next, s.simulatedSleep.NextTurnAt)
 	}
@@ -140,7 +140,7 @@ func (set Set) RunSimulatedTurns(now time.Duration) (progress bool, next time.Du
 		}
 		if l.simulatedSleep.WakeIfDue(now, l.inbox, l.disk) {
 			more, at := l.runTurn()
-			progress = !l.simulatedSleep.TryBegin(more, at, l.inbox) || progress
+			progress = !l.simulatedSleep.TryBeginSleep(more, at, l.inbox) || progress
 		}
 		next = min(next, l.simulatedSleep.NextTurnAt)
 	}

@@ -9,17 +9,17 @@ import (
 
 // shardStats are counters that other goroutines read.
 type shardStats struct {
-	CommittedRounds, CommittedRecords, RoundBytes, HeldRounds,
-	DuplicatePublishes, RefusedPublishes, EvictedWindows atomic.Uint64
+	CommittedRoundCount, CommittedRecordCount, RoundBytes, HeldRoundCount,
+	DuplicatePublishCount, RefusedPublishCount, EvictedWindowCount atomic.Uint64
 }
 
 // Stats returns the shard's statistics. It leaves MemoryBytes and Searches for the caller to fill in.
 func (s *Shard) Stats() port.ShardStats {
 	c, l := &s.stats, s.store
 	st := port.ShardStats{
-		Rounds: c.CommittedRounds.Load(), Records: c.CommittedRecords.Load(),
-		RoundBytes: c.RoundBytes.Load(), HeldRounds: c.HeldRounds.Load(),
-		Duplicates: c.DuplicatePublishes.Load(), Refused: c.RefusedPublishes.Load(), Evicted: c.EvictedWindows.Load(),
+		Rounds: c.CommittedRoundCount.Load(), Records: c.CommittedRecordCount.Load(),
+		RoundBytes: c.RoundBytes.Load(), HeldRounds: c.HeldRoundCount.Load(),
+		Duplicates: c.DuplicatePublishCount.Load(), Refused: c.RefusedPublishCount.Load(), Evicted: c.EvictedWindowCount.Load(),
 		QueuedBytes: s.queueUsage.totalBytes.Load(), PendingBytes: l.pendingWritebackBytes.Load(),
 		FreeBytes:  l.freeBytes.Load(),
 		TrashBytes: l.trashBytes.Load(),

@@ -24,10 +24,10 @@ type diskUsage struct {
 	bytesByTopic map[uint16]int64 // the latest known sizes; empty topics have no entry
 }
 
-// TopicBytes returns wal.Store.TopicBytes for each of the topics. If the store does not respond in time, it returns the
+// TopicDiskBytes returns wal.Store.TopicBytes for each of the topics. If the store does not respond in time, it returns the
 // latest known sizes. Any goroutine may call it. Do not call it in a simulation, where the store has no goroutine to
 // respond.
-func (s *Shard) TopicBytes(ctx context.Context, topics []uint16) []int64 {
+func (s *Shard) TopicDiskBytes(ctx context.Context, topics []uint16) []int64 {
 	ctx, cancel := context.WithTimeout(ctx, diskUsageTimeout)
 	defer cancel()
 	u := &s.store.diskUsage

@@ -45,20 +45,20 @@ func ParseKey(key string) Key {
 // LoadState reads a partition's state from the tables of plans and receipts. The parameter trim is the partition's
 // first sequence according to the metadata.
 func LoadState(k Key, trim wal.Sequence, plans, receipts *ledger.Table) State {
-	s, key := State{CommittedTrim: trim}, k.Bytes()
-	decodeRow(plans, key, &s.PreviousTrim, &s.TargetTrim, &s.LastUnconditionalTrim, &s.LogStart)
-	decodeRow(receipts, key, &s.ReleasedBefore, &s.PreparedTrim, &s.LostBefore)
+	s, key := State{CommittedFirstSeq: trim}, k.Bytes()
+	decodeRow(plans, key, &s.PreviousFirstSeq, &s.TargetFirstSeq, &s.UnconditionalFirstSeq, &s.LogStart)
+	decodeRow(receipts, key, &s.ReleasedBefore, &s.PreparedFirstSeq, &s.LostBefore)
 	return s
 }
 
 // Put adds a change to c that stores the plan for partition k.
 func (p Plan) Put(c *ledger.Changes, k Key) {
-	c.Put(PlanTable, k.Bytes(), encodeRow(p.PreviousTrim, p.TargetTrim, p.LastUnconditionalTrim, p.LogStart))
+	c.Put(PlanTable, k.Bytes(), encodeRow(p.PreviousFirstSeq, p.TargetFirstSeq, p.UnconditionalFirstSeq, p.LogStart))
 }
 
 // Put adds a change to c that stores the receipt for partition k.
 func (r Receipt) Put(c *ledger.Changes, k Key) {
-	c.Put(ReceiptTable, k.Bytes(), encodeRow(r.ReleasedBefore, r.PreparedTrim, r.LostBefore))
+	c.Put(ReceiptTable, k.Bytes(), encodeRow(r.ReleasedBefore, r.PreparedFirstSeq, r.LostBefore))
 }
 
 func encodeRow(fields ...wal.Sequence) (value []byte) {

@@ -13,9 +13,9 @@
 //
 // The leader therefore commits a conditional trim in four steps, after the parcels. Each waits for the previous one:
 //
-//  1. The partition's journal records that the parcels are complete (Receipt.PreparedTrim).
+//  1. The partition's journal records that the parcels are complete (Receipt.PreparedFirstSeq).
 //  2. Journal 0 records that the coming trim is conditional (Plan).
-//  3. Journal 0 records the trim in the metadata (State.CommittedTrim).
+//  3. Journal 0 records the trim in the metadata (State.CommittedFirstSeq).
 //  4. The partition's journal releases the segments (Receipt.ReleasedBefore).
 //
 // # Why no node deletes a message before it holds the replacement
@@ -47,11 +47,11 @@ import "github.com/mortarmq/mortarmq/wal"
 // Plan marks a partition's latest trim as conditional: a node may apply that trim only if it holds the parcels that
 // replace the segments. A plan is a ledger row in journal 0, committed before the trim.
 type Plan struct {
-	// PreviousTrim and TargetTrim are the values of State.CommittedTrim before and after the latest Request. They are
-	// equal if that Request did not raise State.CommittedTrim.
-	PreviousTrim, TargetTrim wal.Sequence
-	// LastUnconditionalTrim is the target sequence of the latest trim that needed no parcels, and so had no plan.
-	LastUnconditionalTrim wal.Sequence
+	// PreviousFirstSeq and TargetFirstSeq are the values of State.CommittedFirstSeq before and after the latest Request. They are
+	// equal if that Request did not raise State.CommittedFirstSeq.
+	PreviousFirstSeq, TargetFirstSeq wal.Sequence
+	// UnconditionalFirstSeq is the target sequence of the latest trim that needed no parcels, and so had no plan.
+	UnconditionalFirstSeq wal.Sequence
 	// LogStart is the sequence before which retention and purges have removed everything, parcels included.
 	LogStart wal.Sequence
 }
@@ -61,33 +61,33 @@ type Plan struct {
 type Receipt struct {
 	// ReleasedBefore is the sequence before which the segments may be deleted.
 	ReleasedBefore wal.Sequence
-	// PreparedTrim, unless 0, is the target sequence of a trim whose parcels are all committed. The trim itself may
+	// PreparedFirstSeq, unless 0, is the target sequence of a trim whose parcels are all committed. The trim itself may
 	// never be committed.
-	PreparedTrim wal.Sequence
+	PreparedFirstSeq wal.Sequence
 	// LostBefore, unless 0, is the sequence before which messages were lost together with their parcels.
 	LostBefore wal.Sequence
 }
 
 // State is what one node has stored about the beginning of a partition.
 type State struct {
-	// CommittedTrim is the latest committed trim: the partition's first sequence according to the metadata, at least 1.
-	CommittedTrim wal.Sequence
+	// CommittedFirstSeq is the latest committed trim: the partition's first sequence according to the metadata, at least 1.
+	CommittedFirstSeq wal.Sequence
 	Plan
 	Receipt
 }
 
 // HasPlan reports whether the partition has a plan.
-func (s State) HasPlan() bool { return s.PreviousTrim != 0 }
+func (s State) HasPlan() bool { return s.PreviousFirstSeq != 0 }
 
 // unconditionalTrim returns the latest trim that was committed without a plan.
 func (s State) unconditionalTrim() wal.Sequence {
-	// The plan accounts for every trim up to PreviousTrim, and for the trim to TargetTrim. Any other trim was committed
-	// later, without a plan. CommittedTrim is below PreviousTrim if a catch-up has delivered the plan before the
+	// The plan accounts for every trim up to PreviousFirstSeq, and for the trim to TargetFirstSeq. Any other trim was committed
+	// later, without a plan. CommittedFirstSeq is below PreviousFirstSeq if a catch-up has delivered the plan before the
 	// metadata.
-	if s.CommittedTrim <= s.PreviousTrim || s.CommittedTrim == s.TargetTrim {
-		return s.LastUnconditionalTrim
+	if s.CommittedFirstSeq <= s.PreviousFirstSeq || s.CommittedFirstSeq == s.TargetFirstSeq {
+		return s.UnconditionalFirstSeq
 	}
-	return s.CommittedTrim
+	return s.CommittedFirstSeq
 }
 
 // FirstToKeepWithoutParcels returns the sequence before which segments may be deleted, whether or not this node has any
@@ -105,33 +105,33 @@ func (s State) FirstToKeepLocally() wal.Sequence {
 // plannedTrimCommitted reports whether the planned trim has been committed in the metadata, and no leader has abandoned
 // it.
 func (s State) plannedTrimCommitted() bool {
-	return s.CommittedTrim == s.TargetTrim && s.TargetTrim != s.PreviousTrim
+	return s.CommittedFirstSeq == s.TargetFirstSeq && s.TargetFirstSeq != s.PreviousFirstSeq
 }
 
 // FirstToKeepAsLeader returns the sequence before which a leader may delete segments. Unlike FirstToKeepLocally, it
 // includes a committed trim whose segments the Receipt has not released yet.
 //
 // The parameter elected is true if a majority has elected this leader, which therefore holds everything that was
-// committed, including the parcels. A node without peers knows that it has the parcels only if Receipt.PreparedTrim
-// says so. Otherwise the result can be less than CommittedTrim, and the node serves the segments that it has kept.
+// committed, including the parcels. A node without peers knows that it has the parcels only if Receipt.PreparedFirstSeq
+// says so. Otherwise the result can be less than CommittedFirstSeq, and the node serves the segments that it has kept.
 func (s State) FirstToKeepAsLeader(elected bool) wal.Sequence {
-	if s.PreparedTrim == s.CommittedTrim || (elected && s.plannedTrimCommitted()) {
-		return max(s.FirstToKeepLocally(), s.CommittedTrim)
+	if s.PreparedFirstSeq == s.CommittedFirstSeq || (elected && s.plannedTrimCommitted()) {
+		return max(s.FirstToKeepLocally(), s.CommittedFirstSeq)
 	}
 	return s.FirstToKeepLocally()
 }
 
 // LacksParcels reports whether a leader has the latest trim without its parcels, and has yet to abandon that trim.
 func (s State) LacksParcels(elected bool) bool {
-	return s.plannedTrimCommitted() && s.FirstToKeepAsLeader(elected) < s.CommittedTrim
+	return s.plannedTrimCommitted() && s.FirstToKeepAsLeader(elected) < s.CommittedFirstSeq
 }
 
 // IsSettled reports whether no trim is half done, so that the plan, the receipt and the metadata need no further
 // commit. Otherwise, committing an empty Request completes or abandons the interrupted trim.
 func (s State) IsSettled(elected bool) bool {
 	first := s.FirstToKeepAsLeader(elected)
-	return s.PreparedTrim == 0 && first == s.FirstToKeepLocally() && first <= s.CommittedTrim &&
-		(s.TargetTrim == s.PreviousTrim || (s.plannedTrimCommitted() && first == s.CommittedTrim))
+	return s.PreparedFirstSeq == 0 && first == s.FirstToKeepLocally() && first <= s.CommittedFirstSeq &&
+		(s.TargetFirstSeq == s.PreviousFirstSeq || (s.plannedTrimCommitted() && first == s.CommittedFirstSeq))
 }
 
 // Request is a request to trim a partition. A field that is not above its current value has no effect.
@@ -149,28 +149,28 @@ func (s State) StatesAfterCommitSteps(m Request, elected bool) (steps [4]State) 
 	oldFirst := s.FirstToKeepAsLeader(elected)
 	first := max(oldFirst, m.FirstToKeep, m.LogStart, m.LostBefore)
 	plan := Plan{
-		PreviousTrim: s.CommittedTrim, TargetTrim: max(s.CommittedTrim, first),
-		LastUnconditionalTrim: s.unconditionalTrim(),
+		PreviousFirstSeq: s.CommittedFirstSeq, TargetFirstSeq: max(s.CommittedFirstSeq, first),
+		UnconditionalFirstSeq: s.unconditionalTrim(),
 		LogStart:              max(s.LogStart, m.LogStart),
 	}
 	needsReceipt := first > max(oldFirst, plan.LogStart)
 
-	s.PreparedTrim, s.LostBefore = 0, max(s.LostBefore, m.LostBefore)
-	// The first step overwrites PreparedTrim. If an earlier trim has not released its segments yet, this step must
+	s.PreparedFirstSeq, s.LostBefore = 0, max(s.LostBefore, m.LostBefore)
+	// The first step overwrites PreparedFirstSeq. If an earlier trim has not released its segments yet, this step must
 	// therefore release them.
 	if oldFirst > s.FirstToKeepLocally() {
 		s.ReleasedBefore = oldFirst
 	}
 	if needsReceipt {
-		s.PreparedTrim = first
+		s.PreparedFirstSeq = first
 	}
 	steps[0] = s
 	s.Plan = plan
 	steps[1] = s
-	s.CommittedTrim = plan.TargetTrim
+	s.CommittedFirstSeq = plan.TargetFirstSeq
 	steps[2] = s
 	if needsReceipt {
-		s.ReleasedBefore, s.PreparedTrim = first, 0
+		s.ReleasedBefore, s.PreparedFirstSeq = first, 0
 	}
 	steps[3] = s
 	return steps

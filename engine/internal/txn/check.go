@@ -118,7 +118,7 @@ func (t *Manager) sendCheck(tx *transaction) time.Duration {
 			PreparedMs: tx.preparedMs, Group: []byte(tx.group), Batch: tx.batch(),
 		}
 		t.scratchFrame = m.AppendFrame(t.scratchFrame[:0])
-		t.Replies.Push(c, t.scratchFrame)
+		t.Responder.Push(c, t.scratchFrame)
 		return msToDuration(tx.checkSchedule.CheckIntervalMs)
 	}
 	return congestionDelay

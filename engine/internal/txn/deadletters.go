@@ -83,7 +83,7 @@ func (t *Manager) AdvanceDeadLettering(now time.Duration) time.Duration {
 			t.writeManifest()
 		}
 	}
-	if l.stepInFlight || t.Pause.Requested() {
+	if l.stepInFlight || t.PauseRequester.Requested() {
 		return 0
 	}
 	return max(l.retryAt, now, 1)
@@ -96,7 +96,7 @@ func (t *Manager) resolveDeadLetterTopic(tx *transaction) (port.Topic, bool) {
 	if topic, ok := t.Topics.Topic(l.lastTopicID); ok && topic.Name == name {
 		return topic, true
 	}
-	if t.Pause.Exclusive() {
+	if t.PauseRequester.IsPausedElseRequest() {
 		l.stepInFlight = true
 		t.EnsureTopic(name, 1, func(id uint16, err error) {
 			l.stepInFlight, l.lastTopicID = false, id

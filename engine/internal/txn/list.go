@@ -105,5 +105,5 @@ func (t *Manager) onList(r *port.Request, m *protocol.TxList) {
 			ValueLen: uint32(len(message.Value)), Topic: []byte(topic.Name), Group: []byte(tx.group), Key: message.Key,
 		})
 	}
-	t.Replies.Reply(r.Client, r.Req, result.AppendOK(nil))
+	t.Responder.Reply(r.Client, r.Req, result.AppendOK(nil))
 }

@@ -51,7 +51,7 @@ type waitingRequest struct {
 // loops are paused.
 type Manager struct {
 	Config
-	Journal
+	LoopDeps
 	journalIndex int
 	allManagers  []*Manager // the managers of all journals, including this one
 	producers    *producerTable

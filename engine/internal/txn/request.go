@@ -138,7 +138,7 @@ func (t *Manager) validatePrepare(m *protocol.TxPrepare) *port.Refusal {
 }
 
 func (t *Manager) onEnd(r *port.Request, m *protocol.TxEnd) error {
-	if epoch, _ := t.Ledger.Position(); t.Replicated && m.ID.Epoch() > uint32(epoch) {
+	if epoch, _ := t.Ledger.Position(); t.IsClustered && m.ID.Epoch() > uint32(epoch) {
 		// A newer leader may have replaced this node and prepared the transaction. This node must therefore not report
 		// the transaction as unknown.
 		t.refuse(r, protocol.CodeMutationFenced,
@@ -200,7 +200,7 @@ func (t *Manager) refuseWaiters(tx *transaction, code protocol.ErrorCode, text s
 // reply responds with frame, which was built in t.scratchFrame.
 func (t *Manager) reply(c port.Client, req uint64, frame []byte) {
 	t.scratchFrame = frame
-	t.Replies.Reply(c, req, frame)
+	t.Responder.Reply(c, req, frame)
 }
 
 func (t *Manager) replyError(w *waitingRequest, code protocol.ErrorCode, text string) {

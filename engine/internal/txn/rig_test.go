@@ -29,7 +29,7 @@ type rig struct {
 	txns   *txn.Service
 	j      *journal
 	meta   *metadata.State
-	topics *port.Topics
+	topics *port.RegistryHolder
 	pool   *ring.Pool
 	now    time.Duration
 	wallMs uint64
@@ -66,7 +66,7 @@ func (j *journal) refuseFirst(r *port.Refusal) {
 func newRig(t *testing.T) *rig {
 	x := &rig{
 		t: t, j: new(journal), meta: metadata.NewState(), pool: ring.NewPool(1 << 30),
-		topics: port.NewTopics(func() (id [16]byte) { return id }, func(uint16) uint64 { return 0 }),
+		topics: port.NewRegistryHolder(func() (id [16]byte) { return id }, func(uint16) uint64 { return 0 }),
 		now:    time.Second, wallMs: 1_700_000_000_000, epoch: 4,
 	}
 	x.apply(&metadata.FeatureLevel{Level: 2})

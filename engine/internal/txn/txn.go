@@ -22,21 +22,21 @@ import (
 
 // Config is what the managers of all journals share.
 type Config struct {
-	Topics *port.Topics
+	Topics *port.RegistryHolder
 	// EnsureTopic creates a topic unless it exists. Call it only while the loops are paused. It calls done once, during
 	// the same pause or a later one.
 	EnsureTopic func(name string, partitions uint16, done func(topic uint16, err error))
 	JournalOf   port.Placement
 	Logger      *slog.Logger
-	Replicated  bool // the broker is part of a cluster, so a newer leader may exist
+	IsClustered bool // the broker is part of a cluster, so a newer leader may exist
 }
 
-// Journal is what a Manager needs from the loop that runs it.
-type Journal struct {
-	Ledger  Ledger
-	Clock   Clock
-	Replies Replies
-	Pause   Pause
+// LoopDeps is what a Manager needs from the loop that runs it.
+type LoopDeps struct {
+	Ledger         Ledger
+	Clock          Clock
+	Responder      Responder
+	PauseRequester PauseRequester
 }
 
 // Ledger reads and writes the keyed tables of a journal's ledger.
@@ -59,18 +59,18 @@ type Clock interface {
 	WallMs() uint64
 }
 
-// Replies sends frames to clients, and flushes their connections at the end of the loop's turn. It does not keep a
+// Responder sends frames to clients, and flushes their connections at the end of the loop's turn. It does not keep a
 // frame after the call.
-type Replies interface {
+type Responder interface {
 	Reply(c port.Client, req uint64, frame []byte)
 	Push(c port.Client, frame []byte)
 }
 
-// Pause lets a Manager request that the coordinator pause all delivery loops. During that pause, the Manager's loop
+// PauseRequester lets a Manager request that the coordinator pause all delivery loops. During that pause, the Manager's loop
 // calls Manager.AdvanceDeadLettering.
-type Pause interface {
-	// Exclusive reports whether all delivery loops are paused. If they are not, it requests a pause.
-	Exclusive() bool
+type PauseRequester interface {
+	// IsPausedElseRequest reports whether all delivery loops are paused. If they are not, it requests a pause.
+	IsPausedElseRequest() bool
 	Requested() bool
 }
 
@@ -89,9 +89,9 @@ func New(cfg Config) *Service {
 
 // AddJournal creates and returns the manager of the next journal. Add all journals, in order, before anything else is
 // called.
-func (s *Service) AddJournal(j Journal) *Manager {
+func (s *Service) AddJournal(j LoopDeps) *Manager {
 	t := &Manager{
-		Config: s.cfg, Journal: j, journalIndex: len(s.managers), producers: &s.producers,
+		Config: s.cfg, LoopDeps: j, journalIndex: len(s.managers), producers: &s.producers,
 		openByKey: make(map[string]*transaction), rollbacks: writeQueue{allowedOnFullDisk: true},
 	}
 	s.managers = append(s.managers, t)

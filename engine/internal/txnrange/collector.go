@@ -14,8 +14,8 @@ import (
 type obsoleteRowCollector struct {
 	index      *rangeIndex
 	ledger     Ledger
-	partitions Partitions
-	topics     *port.Topics
+	partitions PartitionAccess
+	topics     *port.RegistryHolder
 	retries    *retryQueue
 
 	queue container.Deque[*Partition]

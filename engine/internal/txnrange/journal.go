@@ -37,8 +37,8 @@ type Ledger interface {
 	Do(f func()) bool
 }
 
-// Partitions gives access to a journal's partitions in its delivery loop and its shard.
-type Partitions interface {
+// PartitionAccess gives access to a journal's partitions in its delivery loop and its shard.
+type PartitionAccess interface {
 	// ApplyRanges makes the readers of a partition observe the open and aborted ranges in p.
 	ApplyRanges(p *Partition)
 	// Extent returns the stored sequences of the partition that now has id's topic id and partition number. It ignores
@@ -47,10 +47,10 @@ type Partitions interface {
 	// OpenGates lets the producer named in each gate append transactional batches to that gate's partition. It takes
 	// effect before any later append.
 	OpenGates(gates []port.Gate)
-	// ReadControl reads the control record at sequence `at`, and passes its value to the callback `then`, possibly
+	// ReadControlRecord reads the control record at sequence `at`, and passes its value to the callback `then`, possibly
 	// before it returns. The value is valid only during that call. It is nil if the partition has no such record at
 	// that sequence.
-	ReadControl(id kafkatxn.Partition, at wal.Sequence, then func(value []byte, err error))
+	ReadControlRecord(id kafkatxn.Partition, at wal.Sequence, then func(value []byte, err error))
 	// UsesTestLimits reports whether to use very small limits, with which a test needs only a few aborts to fill pages.
 	UsesTestLimits() bool
 }
@@ -70,8 +70,8 @@ type Extent struct {
 // delivery loops are paused.
 type journalRanges struct {
 	ledger     Ledger
-	partitions Partitions
-	topics     *port.Topics
+	partitions PartitionAccess
+	topics     *port.RegistryHolder
 	index      *rangeIndex
 	pageReader *pageReader // nil until startApplyingRanges
 

@@ -12,7 +12,7 @@ import (
 // followers both have one. It reads one page at a time.
 type pageReader struct {
 	ledger     Ledger
-	partitions Partitions
+	partitions PartitionAccess
 	limits     pageLimits
 
 	// loads has an entry for each reader that waits for a window. Only the first entry is being loaded.
@@ -50,7 +50,7 @@ func (x *pageReader) readNextPage(s *windowBuilder) {
 		x.finishLoad(nil)
 		return
 	}
-	x.partitions.ReadControl(s.part.ID, ref.sequence, func(value []byte, err error) {
+	x.partitions.ReadControlRecord(s.part.ID, ref.sequence, func(value []byte, err error) {
 		pg, ok := decodePage(value, ref)
 		switch {
 		case err == nil && ok:

@@ -28,8 +28,8 @@ const (
 type pageWriter struct {
 	index      *rangeIndex
 	ledger     Ledger
-	partitions Partitions
-	topics     *port.Topics
+	partitions PartitionAccess
+	topics     *port.RegistryHolder
 	collector  *obsoleteRowCollector
 	limits     pageLimits
 

@@ -28,7 +28,7 @@ type Clock interface {
 // Service manages a broker's Kafka transactions: the ranges of all journals and, on a leader, the transaction
 // coordinator (kafkatxn.Machine).
 type Service struct {
-	topics   *port.Topics
+	topics   *port.RegistryHolder
 	place    port.Placement
 	clock    Clock
 	log      *slog.Logger
@@ -42,14 +42,14 @@ type Service struct {
 }
 
 // New returns a service without journals.
-func New(topics *port.Topics, place port.Placement, clock Clock, log *slog.Logger) *Service {
+func New(topics *port.RegistryHolder, place port.Placement, clock Clock, log *slog.Logger) *Service {
 	s := &Service{topics: topics, place: place, clock: clock, log: log}
 	s.deadline.Store(int64(wal.Never))
 	return s
 }
 
 // AddJournal registers the next journal. Add all journals, in order, before their ledgers are recovered.
-func (s *Service) AddJournal(l Ledger, partitions Partitions) {
+func (s *Service) AddJournal(l Ledger, partitions PartitionAccess) {
 	j := &journalRanges{ledger: l, partitions: partitions, topics: s.topics, index: newIndex(), maxRanges: MaxRanges}
 	l.Table(rangeTable).Watch(j.rowChanged)
 	s.journals = append(s.journals, j)

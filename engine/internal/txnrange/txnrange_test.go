@@ -83,7 +83,7 @@ func newRig(t *testing.T, snapshot []byte, extent Extent) *rig {
 	if err := meta.Apply(1, 1, &metadata.TopicCreated{Topic: 1, Partitions: testPartitions, Name: "t"}); err != nil {
 		t.Fatal(err)
 	}
-	topics := port.NewTopics(nil, func(uint16) uint64 { return 0 })
+	topics := port.NewRegistryHolder(nil, func(uint16) uint64 { return 0 })
 	topics.Load(meta)
 	s := New(topics, nil, nil, nil)
 	s.AddJournal(x, x)
@@ -105,7 +105,7 @@ func (x *rig) OpenGates(gates []port.Gate)           { x.gates = gates }
 
 func (x *rig) UsesTestLimits() bool { return true }
 
-func (x *rig) ReadControl(_ kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
+func (x *rig) ReadControlRecord(_ kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
 	x.Do(func() { then(x.control[at], nil) })
 }
 

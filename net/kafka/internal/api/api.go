@@ -44,8 +44,8 @@ type Call struct {
 	ClientID, Host string
 	Session        *access.Session
 	Broker         Broker
-	// TransactionQueues orders the requests for each transactional id. All connections of the listener share it.
-	TransactionQueues *TransactionQueues
+	// TxnRequestQueues orders the requests for each transactional id. All connections of the listener share it.
+	TxnRequestQueues *TxnRequestQueues
 	// View is a snapshot of the broker's state, taken when the request arrives.
 	View engine.View
 	// ReleaseMemory returns the request's memory reservation to the listener's budget. A handler calls it before it

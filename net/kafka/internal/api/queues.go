@@ -7,14 +7,14 @@ import (
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 )
 
-// TransactionQueues serves the requests for each transactional id in the order of their arrival, on all connections.
+// TxnRequestQueues serves the requests for each transactional id in the order of their arrival, on all connections.
 //
 // A client that times out retries its request on a new connection. If the retry overtook the abandoned request, the
 // abandoned one could then end or change the client's next transaction. A connection has at most one request in the
 // queues.
 //
 // The zero value is ready to use.
-type TransactionQueues struct {
+type TxnRequestQueues struct {
 	mu sync.Mutex
 	// byID maps a transactional id to its queue, which is never empty. The first request of each queue is being served.
 	byID map[string][]queueTicket
@@ -25,7 +25,7 @@ type queueTicket chan kafkatxn.Code
 
 // join appends a request to the queue of id. The caller must call leave afterwards. If first is true, the request may
 // proceed at once, and its ticket receives nothing.
-func (q *TransactionQueues) join(id string) (t queueTicket, first bool) {
+func (q *TxnRequestQueues) join(id string) (t queueTicket, first bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.byID == nil {
@@ -37,7 +37,7 @@ func (q *TransactionQueues) join(id string) (t queueTicket, first bool) {
 }
 
 // leave removes a request from the queue of id. If the request was the first, the next one may proceed.
-func (q *TransactionQueues) leave(id string, t queueTicket) {
+func (q *TxnRequestQueues) leave(id string, t queueTicket) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	i := slices.Index(q.byID[id], t)

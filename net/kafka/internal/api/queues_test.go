@@ -12,12 +12,12 @@ import (
 
 func TestTransact_ARepeatedRequestDoesNotOvertakeAnEarlierOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var queues TransactionQueues
+		var queues TxnRequestQueues
 		var mu sync.Mutex
 		var submitted []string
 		finish := map[string]func(kafkatxn.Code){}
 		send := func(ctx context.Context, id, name string) {
-			c := &Call{Context: ctx, TransactionQueues: &queues}
+			c := &Call{Context: ctx, TxnRequestQueues: &queues}
 			go c.RunTxnRequest(id, func(done func(kafkatxn.Code)) int16 {
 				mu.Lock()
 				defer mu.Unlock()

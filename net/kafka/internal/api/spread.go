@@ -7,9 +7,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Membership returns the replica group's state as a member of a Kafka cluster of several replica groups. It returns nil
+// KafkaClusterMembership returns the replica group's state as a member of a Kafka cluster of several replica groups. It returns nil
 // if the replica group is not a member of one.
-func Membership(v *engine.View) *kafkahome.State {
+func KafkaClusterMembership(v *engine.View) *kafkahome.State {
 	if v.Registry == nil || v.Registry.KafkaHome().Own() == nil {
 		return nil
 	}
@@ -18,11 +18,11 @@ func Membership(v *engine.View) *kafkahome.State {
 
 // IsSecondary reports whether the replica group is a secondary: it only stores partitions, and the home replica group
 // does all coordination.
-func IsSecondary(v *engine.View) bool { return Membership(v).IsSecondary() }
+func IsSecondary(v *engine.View) bool { return KafkaClusterMembership(v).IsSecondary() }
 
-// CoordinatesNothing reports whether this node knows that another node coordinates all groups and transactions. That is
+// IsKnownNonCoordinator reports whether this node knows that another node coordinates all groups and transactions. That is
 // so on a follower that knows its leader, and on every node of a secondary.
-func CoordinatesNothing(v *engine.View) bool {
+func IsKnownNonCoordinator(v *engine.View) bool {
 	return (v.Engine == nil && v.Leader >= 0) || IsSecondary(v)
 }
 
@@ -58,13 +58,13 @@ func OwnsPartitionCount(v *engine.View, t *coord.Topic) bool {
 // original. Such a copy cannot be sure of any topic's partition count, because any topic may have been created or
 // turned into a spread topic since the backup.
 func IsPendingRestoredHome(v *engine.View) bool {
-	s := Membership(v)
+	s := KafkaClusterMembership(v)
 	return s.IsHome() && !s.Includes(v.ClusterID)
 }
 
-// FirstPartition returns the number by which Kafka clients know the first partition of t that this replica group
+// PlacementPartitionBase returns the number by which Kafka clients know the first partition of t that this replica group
 // stores. It is 0 unless t is a spread topic.
-func FirstPartition(t *coord.Topic) int32 {
+func PlacementPartitionBase(t *coord.Topic) int32 {
 	if t.Route != nil {
 		return int32(t.Route.FirstPartition(t.Route.Local))
 	}
@@ -75,7 +75,7 @@ func FirstPartition(t *coord.Topic) int32 {
 // which may be nil. For a spread topic, the result is valid only if Call.HoldsPartition is true.
 func LocalPartition(t *coord.Topic, partition int32) uint16 {
 	if t != nil {
-		partition -= FirstPartition(t)
+		partition -= PlacementPartitionBase(t)
 	}
 	return uint16(partition)
 }
@@ -89,28 +89,28 @@ func (c *Call) HoldsPartition(t *coord.Topic, partition int32) bool {
 
 // BrokerID returns the id under which Kafka clients know a node of this replica group.
 func (c *Call) BrokerID(node int32) int32 {
-	if s := Membership(&c.View); s != nil {
+	if s := KafkaClusterMembership(&c.View); s != nil {
 		return s.Own().BrokerID(node)
 	}
 	return node
 }
 
-// EpochBase returns the number that is added to the replica group's leader epochs before Kafka clients see them.
-func (c *Call) EpochBase() uint32 {
-	if s := Membership(&c.View); s != nil {
+// LeaderEpochBase returns the number that is added to the replica group's leader epochs before Kafka clients see them.
+func (c *Call) LeaderEpochBase() uint32 {
+	if s := KafkaClusterMembership(&c.View); s != nil {
 		return s.Own().EpochBase()
 	}
 	return 0
 }
 
 // LeaderEpoch returns the leader epoch as Kafka clients see it.
-func (c *Call) LeaderEpoch() uint32 { return c.View.Epoch + c.EpochBase() }
+func (c *Call) LeaderEpoch() uint32 { return c.View.Epoch + c.LeaderEpochBase() }
 
 // findSpreadTopic finds a spread topic for Call.Topic, or returns the error code. A secondary uses it for every topic
 // name.
 func (c *Call) findSpreadTopic(name string) (*coord.Topic, int16) {
 	r := c.View.Registry
-	s, route := Membership(&c.View), r.Route(name)
+	s, route := KafkaClusterMembership(&c.View), r.Route(name)
 	t, stored := r.ByName(name)
 	switch {
 	case route != nil && (s == nil || !s.Cluster.Serves(&route.TopicRoute)):
@@ -128,7 +128,7 @@ func (c *Call) findSpreadTopic(name string) (*coord.Topic, int16) {
 // LocalTopicID returns the Kafka topic id of a local topic. A secondary knows only the ids that its home has sent it,
 // and returns zero for other topics.
 func LocalTopicID(v *engine.View, t *coord.Topic) [16]byte {
-	switch s := Membership(v); {
+	switch s := KafkaClusterMembership(v); {
 	case !s.IsSecondary():
 		return DeriveTopicID(KafkaClusterID(v), t)
 	case t.Route == nil:

@@ -13,7 +13,7 @@ import (
 // the cluster is moved by restoring a final backup. A secondary returns its home's id, or zero until it has heard from
 // the home.
 func KafkaClusterID(v *engine.View) [16]byte {
-	if s := Membership(v); s.IsSecondary() {
+	if s := KafkaClusterMembership(v); s.IsSecondary() {
 		return s.Directory.ClusterID
 	}
 	if v.Registry != nil {

@@ -65,9 +65,9 @@ func (u sessionUsers) Admin(user string) bool {
 	return u.session.UserAllowed(user, access.Need{Action: access.ManageCluster})
 }
 
-// DenyOtherUsersID records in the audit log that the caller was refused a transactional id that belongs to another
+// DenyOtherUsersTxnID records in the audit log that the caller was refused a transactional id that belongs to another
 // user. It returns the error code for the response.
-func (c *Call) DenyOtherUsersID(id string) int16 {
+func (c *Call) DenyOtherUsersTxnID(id string) int16 {
 	var owner string
 	c.WithTxnCoordinator(func(m *kafkatxn.Machine) { owner = m.Owner(id) })
 	c.Session.DenyOwnedID(kmsg.NameForKey(c.APIKey), id, owner)
@@ -103,8 +103,8 @@ func (c *Call) WithTxnCoordinator(f func(*kafkatxn.Machine)) int16 {
 func (c *Call) RunTxnRequest(id string, submit func(done func(kafkatxn.Code)) int16) int16 {
 	deadline, result := time.Now().Add(txnRequestTimeout), make(chan kafkatxn.Code, 1)
 	done := func(code kafkatxn.Code) { result <- code }
-	turn, first := c.TransactionQueues.join(id)
-	defer c.TransactionQueues.leave(id, turn)
+	turn, first := c.TxnRequestQueues.join(id)
+	defer c.TxnRequestQueues.leave(id, turn)
 	if !first {
 		if code := c.awaitResult(turn, deadline); code != 0 {
 			return code
@@ -115,7 +115,7 @@ func (c *Call) RunTxnRequest(id string, submit func(done func(kafkatxn.Code)) in
 			return refused
 		}
 		if code := c.awaitResult(result, deadline); code == int16(kafkatxn.NotOwner) {
-			return c.DenyOtherUsersID(id)
+			return c.DenyOtherUsersTxnID(id)
 		} else if code != int16(kafkatxn.Busy) {
 			return code
 		}

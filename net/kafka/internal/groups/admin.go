@@ -106,7 +106,7 @@ func (s *groupSummary) describe(out *kmsg.DescribeGroupsResponseGroup) {
 
 func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg.Response {
 	resp := kmsg.NewPtrListGroupsResponse()
-	if api.CoordinatesNothing(&c.View) {
+	if api.IsKnownNonCoordinator(&c.View) {
 		return resp // clients ask every node and merge the lists
 	}
 	var all []groupSummary

@@ -91,8 +91,8 @@ func decodeAssignor(m *reconcile.Member, text string) (ok bool) {
 	return err == nil
 }
 
-func memberRow(cluster [16]byte, group string, change reconcile.Change) coord.Row {
-	row, m := coord.Row{Key: groupKey(group) + change.ID}, change.Member
+func memberRow(cluster [16]byte, group string, change reconcile.MemberChange) coord.Row {
+	row, m := coord.Row{Key: groupKey(group) + change.MemberID}, change.Member
 	if m == nil {
 		return row
 	}
@@ -118,7 +118,7 @@ func appendHeldPartitions(b []byte, held map[reconcile.Partition]int32) []byte {
 	for _, t := range topics {
 		b = be.AppendUint32(append(b, t.TopicID[:]...), uint32(len(t.Partitions)))
 		for _, index := range t.Partitions {
-			since := held[reconcile.Partition{Topic: t.TopicID, Index: index}]
+			since := held[reconcile.Partition{TopicID: t.TopicID, Index: index}]
 			b = be.AppendUint32(be.AppendUint32(b, uint32(index)), uint32(since))
 		}
 	}
@@ -198,7 +198,7 @@ func (r *rowReader) heldPartitions() map[reconcile.Partition]int32 {
 	for range r.listItems {
 		topic := r.uuid()
 		for range r.listItems {
-			p := reconcile.Partition{Topic: topic, Index: int32(r.U32())}
+			p := reconcile.Partition{TopicID: topic, Index: int32(r.U32())}
 			held[p] = int32(r.U32())
 		}
 	}

@@ -153,14 +153,14 @@ func TestCatalog_ACorruptRowStopsOnlyItsGroup(t *testing.T) {
 	}
 }
 
-var sampleMember = reconcile.Change{ID: "m", Member: &reconcile.Member{
+var sampleMember = reconcile.MemberChange{MemberID: "m", Member: &reconcile.Member{
 	ID: "m", InstanceID: "i", Epoch: 5, PreviousEpoch: 4,
 	Profile: reconcile.Profile{
 		Client: reconcile.Client{ClientID: "c", Host: "h", User: "u"}, Rack: "r", Assignor: "a", TopicPattern: "p",
 		RebalanceTimeout: time.Minute, SubscribedTopics: []string{"n"}, MatchedTopics: []string{"t"},
 	},
-	Assigned: map[reconcile.Partition]int32{{Topic: [16]byte{8}, Index: 1}: 2},
-	Revoking: map[reconcile.Partition]int32{{Topic: [16]byte{9}, Index: 6}: 3},
+	Assigned: map[reconcile.Partition]int32{{TopicID: [16]byte{8}, Index: 1}: 2},
+	Revoking: map[reconcile.Partition]int32{{TopicID: [16]byte{9}, Index: 6}: 3},
 }}
 
 func TestCatalogRows_KeepTheirBytes(t *testing.T) {
@@ -200,7 +200,7 @@ func FuzzDecodeCatalog(f *testing.F) {
 	f.Add(groupKey("g"), groupRecord{shareType, 5, map[string]string{"k": "v"}}.row("g").Value)
 	f.Fuzz(func(t *testing.T, key string, value []byte) {
 		if cluster, m, ok := decodeMember("m", value); ok {
-			_, again, _ := decodeMember("m", memberRow(cluster, "g", reconcile.Change{ID: "m", Member: m}).Value)
+			_, again, _ := decodeMember("m", memberRow(cluster, "g", reconcile.MemberChange{MemberID: "m", Member: m}).Value)
 			if !reflect.DeepEqual(m, again) {
 				t.Errorf("%+v became %+v", m, again)
 			}

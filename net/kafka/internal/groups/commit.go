@@ -203,7 +203,7 @@ func (t *leaderTerm) deleteOffsets(
 		gone := map[partition]bool{}
 		for topic, partitions := range toDelete {
 			_, found := slices.BinarySearch(consumed, topic)
-			if subscribed[topic] = found || (g != nil && g.Subscribed(topic)); subscribed[topic] {
+			if subscribed[topic] = found || (g != nil && g.IsSubscribedTo(topic)); subscribed[topic] {
 				continue
 			}
 			for _, p := range partitions {

@@ -75,7 +75,7 @@ func (co *Coordinator) serveHeartbeat(
 	}
 	var reply reconcile.Reply
 	var interval time.Duration
-	code = t.withResolvedGroup(req.Group, refreshingTopicsFunc(c), func(k *catalog, topics reconcile.Topics) {
+	code = t.withResolvedGroup(req.Group, refreshingTopicsFunc(c), func(k *catalog, topics reconcile.TopicSource) {
 		reply, f = k.heartbeat(req.Group, h, topics)
 		interval = k.records[req.Group].heartbeatInterval()
 	})
@@ -141,7 +141,7 @@ func decodeHeartbeat(c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *reco
 	}
 	for _, t := range req.Topics {
 		for _, index := range t.Partitions {
-			h.OwnedPartitions[reconcile.Partition{Topic: t.TopicID, Index: index}] = true
+			h.OwnedPartitions[reconcile.Partition{TopicID: t.TopicID, Index: index}] = true
 		}
 	}
 	return h
@@ -199,7 +199,7 @@ func (co *Coordinator) resolveSubscription(c *api.Call, t *leaderTerm, group str
 
 // heartbeat passes a request to its group. A successful join creates the group, or converts a classic one.
 func (k *catalog) heartbeat(
-	group string, h *reconcile.Heartbeat, topics reconcile.Topics,
+	group string, h *reconcile.Heartbeat, topics reconcile.TopicSource,
 ) (reply reconcile.Reply, f failure) {
 	isNew, classic := k.consumerGroups[group] == nil, k.term.classicGroups[group]
 	converts := h.Epoch == reconcile.JoinEpoch && classic != nil && classic.convertedInto != k

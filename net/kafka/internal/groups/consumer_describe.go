@@ -54,7 +54,7 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 func (s *groupSummary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
 	source := topicsOf(&c.View)
 	topics := source.byID(s.topics)
-	unknown := func(p reconcile.Partition) bool { return topics[p.Topic] == nil }
+	unknown := func(p reconcile.Partition) bool { return topics[p.TopicID] == nil }
 	if slices.ContainsFunc(s.consumerMembers,
 		func(m consumerMember) bool { return slices.ContainsFunc(m.heldPartitions, unknown) }) {
 		for _, t := range source.registry.Topics() {

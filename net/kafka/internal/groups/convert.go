@@ -21,11 +21,11 @@ import (
 
 // currentTopicsFunc returns the current topics, or nil if this node is no longer the coordinator. It is called under
 // leaderTerm.mu, so that a group never gets an older set of topics after a newer one.
-type currentTopicsFunc func() reconcile.Topics
+type currentTopicsFunc func() reconcile.TopicSource
 
 // refreshingTopicsFunc returns a currentTopicsFunc that first refreshes the view of c.
 func refreshingTopicsFunc(c *api.Call) currentTopicsFunc {
-	return func() reconcile.Topics {
+	return func() reconcile.TopicSource {
 		c.RefreshView()
 		if !isCoordinator(&c.View) {
 			return nil
@@ -38,7 +38,7 @@ func refreshingTopicsFunc(c *api.Call) currentTopicsFunc {
 // committed. It first completes or undoes any interrupted conversion between the classic and the consumer type. So f
 // finds either all of the group's members in the catalog, or none of them.
 func (t *leaderTerm) withResolvedGroup(
-	group string, current currentTopicsFunc, f func(*catalog, reconcile.Topics),
+	group string, current currentTopicsFunc, f func(*catalog, reconcile.TopicSource),
 ) int16 {
 	var adopted *classicGroup
 	var code int16
@@ -82,7 +82,7 @@ func (t *leaderTerm) deleteConverted(g *classicGroup) {
 
 // resolveGroupType completes or undoes an interrupted conversion. It also converts a consumer group back to a classic
 // one if all its members use the classic protocol.
-func (k *catalog) resolveGroupType(group string, topics reconcile.Topics) {
+func (k *catalog) resolveGroupType(group string, topics reconcile.TopicSource) {
 	g, classic := k.nonEmptyGroup(group), k.term.classicInUse(group)
 	switch {
 	case g == nil, classic != nil && classic.convertedInto == k:
@@ -129,7 +129,7 @@ func (k *catalog) markConverted(classic *classicGroup) {
 
 // convertClassicMembers translates the members of a classic group into members of a consumer group. It leaves out
 // members that are still waiting for their first assignment. They will join again.
-func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (members []*reconcile.Member, f failure) {
+func convertClassicMembers(classic *classicGroup, topics reconcile.TopicSource) (members []*reconcile.Member, f failure) {
 	s := classic.Snapshot()
 	owners := map[reconcile.Partition]*reconcile.Member{} // by the latest assignment
 	for i := range s.Members {
@@ -138,7 +138,7 @@ func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (memb
 			return nil, newFailure(codeGroupIDNotFound, "group %q has members of type %q; use another group id",
 				classic.name, s.ProtocolType)
 		}
-		h := heartbeatFromJoin(&stored.Join, topics)
+		h := heartbeatFromJoin(&stored.JoinRequest, topics)
 		var assignment kmsg.ConsumerMemberAssignment
 		assigned := len(stored.Assignment) > 0
 		if h == nil || (assigned && (assignment.ReadFrom(stored.Assignment) != nil || len(assignment.UserData) > 0)) {
@@ -185,7 +185,7 @@ func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (memb
 // convertToClassic starts a classic group with g's members, which then rebalance with their own assignor. It returns
 // false if there are too many groups. It also returns false if the members' epochs differ, because a classic group has
 // one generation for all members.
-func (k *catalog) convertToClassic(g *consumerGroup, topics reconcile.Topics) bool {
+func (k *catalog) convertToClassic(g *consumerGroup, topics reconcile.TopicSource) bool {
 	members := g.Members()
 	s := membership.Snapshot{
 		Generation: members[0].Epoch, ProtocolType: consumerProtocolType, Rebalancing: true,
@@ -199,7 +199,7 @@ func (k *catalog) convertToClassic(g *consumerGroup, topics reconcile.Topics) bo
 		return false
 	}
 	for _, m := range members {
-		j := membership.Join{
+		j := membership.JoinRequest{
 			Identity: membership.Identity{MemberID: m.ID, InstanceID: m.InstanceID}, ProtocolType: consumerProtocolType,
 			ClientID: m.ClientID, Host: m.Host, User: m.User, Topics: m.SubscribedTopics,
 			SessionTimeout: m.Classic.SessionTimeout, RebalanceTimeout: m.RebalanceTimeout,
@@ -209,7 +209,7 @@ func (k *catalog) convertToClassic(g *consumerGroup, topics reconcile.Topics) bo
 			j.Protocols = append(j.Protocols, membership.Protocol{Name: name, Metadata: metadata})
 		}
 		held := encodeAssignment(reconcile.SortedPartitions(m.Assigned, m.Revoking), m.SubscribedTopics, topics)
-		s.Members = append(s.Members, membership.StoredMember{Join: j, Assignment: held})
+		s.Members = append(s.Members, membership.StoredMember{JoinRequest: j, Assignment: held})
 	}
 	classic.convertedInto = nil
 	k.term.memberStore.store(g.name, &s)

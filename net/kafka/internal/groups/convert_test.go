@@ -22,7 +22,7 @@ func (twoPartitions) Find(string) (reconcile.Topic, bool) {
 	return reconcile.Topic{PartitionCount: 2}, true
 }
 
-func sameTopics() reconcile.Topics { return twoPartitions{} }
+func sameTopics() reconcile.TopicSource { return twoPartitions{} }
 
 // conversionRig has the group g, whose classic member owns both partitions of a topic.
 type conversionRig struct {
@@ -47,7 +47,7 @@ func withConversionRig(t *testing.T, userData []byte, f func(r *conversionRig)) 
 			Topics:   []kmsg.ConsumerMemberAssignmentTopic{{Topic: "orders", Partitions: []int32{0, 1}}},
 			UserData: userData,
 		}
-		expect(r.rig, r.sync("g", sameTopics, &membership.Sync{
+		expect(r.rig, r.sync("g", sameTopics, &membership.SyncRequest{
 			Identity: r.classic, Generation: r.generation, Assignments: map[string][]byte{"classic": all.AppendTo(nil)},
 		}).Code, membership.OK)
 		f(r)
@@ -60,10 +60,10 @@ func (r *conversionRig) changeLeader() {
 	expect(r.rig, r.loadClassicGroups(), 0)
 }
 
-func (r *conversionRig) classicJoin() membership.Join {
+func (r *conversionRig) classicJoin() membership.JoinRequest {
 	topics := []string{"orders"}
 	metadata := (&kmsg.ConsumerMemberMetadata{Topics: topics}).AppendTo(nil)
-	return membership.Join{
+	return membership.JoinRequest{
 		Identity: r.classic, ProtocolType: consumerProtocolType, Topics: topics, SessionTimeout: time.Minute,
 		Protocols: []membership.Protocol{{Name: "range", Metadata: metadata}},
 	}
@@ -75,11 +75,11 @@ func (r *conversionRig) classicBeat() membership.Code {
 
 // rejoin has the classic member give up its partitions and join the consumer group. It returns how many it gets.
 func (r *conversionRig) rejoin() int {
-	expect(r.rig, r.withResolvedGroup("g", sameTopics, func(k *catalog, topics reconcile.Topics) {
+	expect(r.rig, r.withResolvedGroup("g", sameTopics, func(k *catalog, topics reconcile.TopicSource) {
 		r.generation = k.mixedGroupFor("g", topics).join(r.classicJoin()).Generation
 	}), 0)
 	var a kmsg.ConsumerMemberAssignment
-	synced := r.sync("g", sameTopics, &membership.Sync{Identity: r.classic, Generation: r.generation})
+	synced := r.sync("g", sameTopics, &membership.SyncRequest{Identity: r.classic, Generation: r.generation})
 	expect(r.rig, a.ReadFrom(synced.Assignment), nil)
 	return len(a.Topics[0].Partitions)
 }
@@ -89,7 +89,7 @@ func (r *conversionRig) consumerBeat(epoch int32) int {
 	var reply reconcile.Reply
 	var f failure
 	h := &reconcile.Heartbeat{MemberID: "new", Epoch: epoch, SubscribedTopics: []string{"orders"}, RebalanceTimeout: time.Minute}
-	code := r.withResolvedGroup("g", sameTopics, func(k *catalog, topics reconcile.Topics) {
+	code := r.withResolvedGroup("g", sameTopics, func(k *catalog, topics reconcile.TopicSource) {
 		reply, f = k.heartbeat("g", h, topics)
 	})
 	if code != 0 {
@@ -186,7 +186,7 @@ func (r *conversionRig) rebalance(wanted ...int32) int {
 		Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "orders", Partitions: wanted}},
 	}
 	synced := r.runAndAwaitReply("g", false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
-		g.Sync(now, membership.Sync{
+		g.Sync(now, membership.SyncRequest{
 			Identity: r.classic, Generation: joined.Generation, Ticket: ticket,
 			Assignments: map[string][]byte{"classic": a.AppendTo(nil)},
 		})
@@ -229,7 +229,7 @@ func TestConvert_AnAssignmentOutweighsAnEarlierClaim(t *testing.T) {
 		assignment := kmsg.ConsumerMemberAssignment{
 			Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "orders", Partitions: []int32{assigned}}},
 		}
-		return membership.StoredMember{Assignment: assignment.AppendTo(nil), Join: membership.Join{
+		return membership.StoredMember{Assignment: assignment.AppendTo(nil), JoinRequest: membership.JoinRequest{
 			Identity: membership.Identity{MemberID: id}, ProtocolType: consumerProtocolType, Topics: metadata.Topics,
 			Protocols:      []membership.Protocol{{Name: "sticky", Metadata: metadata.AppendTo(nil)}},
 			SessionTimeout: time.Minute,
@@ -237,7 +237,7 @@ func TestConvert_AnAssignmentOutweighsAnEarlierClaim(t *testing.T) {
 	}
 	withConversionRig(t, nil, func(r *conversionRig) {
 		r.memberStore.store("g", &membership.Snapshot{
-			Generation: 7, ProtocolType: consumerProtocolType, Protocol: "sticky", Leader: "classic",
+			Generation: 7, ProtocolType: consumerProtocolType, Protocol: "sticky", LeaderMemberID: "classic",
 			Members: []membership.StoredMember{member("classic", []int32{0, 1}, 0), member("owner", nil, 1)},
 		})
 		expect(r.rig, r.memberStore.awaitStored(r.ctx, "g"), true)

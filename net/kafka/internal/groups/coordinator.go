@@ -59,7 +59,7 @@ type Coordinator struct {
 	remoteExtent RemoteExtentFunc
 
 	// corruption is a copy of the current list of corrupt groups. Health checks read it, and must not wait for a lock.
-	corruption atomic.Pointer[Corruption]
+	corruption atomic.Pointer[CorruptGroups]
 
 	mu     sync.Mutex
 	closed bool
@@ -136,7 +136,7 @@ func (co *Coordinator) runPeriodically(interval time.Duration, f func()) {
 // watchTerm follows changes of the leadership, and updates the list of corrupt groups for health checks. It beats Pulse
 // after it has taken and released the shared locks, so that an idle coordinator does not look stalled.
 func (co *Coordinator) watchTerm() {
-	var found *Corruption
+	var found *CorruptGroups
 	if t := co.refreshTerm(); t != nil {
 		t.mu.Lock()
 		found = t.corruption()

@@ -17,26 +17,26 @@ func groupOfRow(key string) string {
 	return corruptRowsGroupName
 }
 
-// Corruption has the sorted names of the groups that are stopped because a stored row cannot be decoded.
-type Corruption struct {
+// CorruptGroups has the sorted names of the groups that are stopped because a stored row cannot be decoded.
+type CorruptGroups struct {
 	// WithCorruptOffsets names the groups with a corrupt offset. WithCorruptMembers names those with a corrupt type,
 	// config or member.
 	WithCorruptOffsets, WithCorruptMembers []string
 }
 
-// Corruption returns the corrupt groups that the leader has found. It does not block. On a follower the result is
+// CorruptGroups returns the corrupt groups that the leader has found. It does not block. On a follower the result is
 // empty.
-func (co *Coordinator) Corruption() Corruption {
+func (co *Coordinator) CorruptGroups() CorruptGroups {
 	if c := co.corruption.Load(); c != nil {
 		return *c
 	}
-	return Corruption{}
+	return CorruptGroups{}
 }
 
 // corruption lists the groups that were corrupt when the tables were last loaded, and have not been deleted since. The
 // caller holds mu.
-func (t *leaderTerm) corruption() *Corruption {
-	var c Corruption
+func (t *leaderTerm) corruption() *CorruptGroups {
+	var c CorruptGroups
 	if t.offsets != nil {
 		c.WithCorruptOffsets = slices.Sorted(maps.Keys(t.offsets.corruptRows))
 	}

@@ -49,7 +49,7 @@ func (co *Coordinator) authorizeMembershipChange(c *api.Call, group string) (*le
 func (co *Coordinator) joinGroup(c *api.Call, req *kmsg.JoinGroupRequest) kmsg.Response {
 	r := co.join(c, req)
 	resp := kmsg.NewPtrJoinGroupResponse()
-	resp.ErrorCode, resp.Generation, resp.MemberID, resp.LeaderID = int16(r.Code), r.Generation, r.MemberID, r.Leader
+	resp.ErrorCode, resp.Generation, resp.MemberID, resp.LeaderID = int16(r.Code), r.Generation, r.MemberID, r.LeaderMemberID
 	resp.ProtocolType, resp.Protocol, resp.SkipAssignment =
 		nilIfEmpty(r.ProtocolType), nilIfEmpty(r.Protocol), r.SkipAssignment
 	for _, m := range r.Members {
@@ -64,7 +64,7 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 	if code != 0 {
 		return errorReply(code)
 	}
-	j := membership.Join{
+	j := membership.JoinRequest{
 		Identity:        identity(req.MemberID, req.InstanceID),
 		RequireMemberID: req.Version >= 4, CanSkipAssignment: req.Version >= 9,
 		ClientID: c.ClientID, Host: c.Host, User: c.Session.User(), ProtocolType: req.ProtocolType,
@@ -79,7 +79,7 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 	}
 	// As in Kafka, an invalid session timeout is refused before the group is created. A request without a protocol type
 	// is refused only later, and leaves an empty group behind.
-	if !j.ValidSessionTimeout() {
+	if !j.HasValidSessionTimeout() {
 		return errorReply(int16(membership.InvalidSessionTimeout))
 	}
 	invalid := func(p kmsg.JoinGroupRequestProtocol) bool { return !validName(p.Name) }
@@ -102,7 +102,7 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 		j.NewMemberID = newMemberID(j.InstanceID, c.ClientID)
 	}
 	var mixed *membership.Reply
-	failed := t.withResolvedGroup(req.Group, refreshingTopicsFunc(c), func(k *catalog, topics reconcile.Topics) {
+	failed := t.withResolvedGroup(req.Group, refreshingTopicsFunc(c), func(k *catalog, topics reconcile.TopicSource) {
 		if g := k.mixedGroupFor(req.Group, topics); g != nil {
 			mixed = new(g.join(j))
 		} else {
@@ -161,7 +161,7 @@ func (co *Coordinator) syncGroup(c *api.Call, req *kmsg.SyncGroupRequest) kmsg.R
 	if code != 0 {
 		return resp
 	}
-	s := membership.Sync{
+	s := membership.SyncRequest{
 		Identity: identity(req.MemberID, req.InstanceID), Generation: req.Generation,
 		ProtocolType: stringOrEmpty(req.ProtocolType), Protocol: stringOrEmpty(req.Protocol),
 		Assignments: map[string][]byte{},
@@ -176,9 +176,9 @@ func (co *Coordinator) syncGroup(c *api.Call, req *kmsg.SyncGroupRequest) kmsg.R
 	return resp
 }
 
-func (t *leaderTerm) sync(group string, current currentTopicsFunc, s *membership.Sync) membership.Reply {
+func (t *leaderTerm) sync(group string, current currentTopicsFunc, s *membership.SyncRequest) membership.Reply {
 	var mixed *membership.Reply
-	failed := t.withResolvedGroup(group, current, func(k *catalog, topics reconcile.Topics) {
+	failed := t.withResolvedGroup(group, current, func(k *catalog, topics reconcile.TopicSource) {
 		if g := k.mixedGroupFor(group, topics); g != nil {
 			mixed = new(g.sync(s))
 		}
@@ -208,7 +208,7 @@ func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.HeartbeatRequest) kmsg.R
 func (t *leaderTerm) heartbeat(
 	group string, current currentTopicsFunc, id membership.Identity, generation int32,
 ) (code int16) {
-	failed := t.withResolvedGroup(group, current, func(k *catalog, topics reconcile.Topics) {
+	failed := t.withResolvedGroup(group, current, func(k *catalog, topics reconcile.TopicSource) {
 		if g := k.mixedGroupFor(group, topics); g != nil {
 			code = g.heartbeat(id, generation)
 			return

@@ -28,7 +28,7 @@ func encodeMembers(cluster [16]byte, s *membership.Snapshot) []byte {
 	if s.Rebalancing {
 		b[len(b)-1] = 1
 	}
-	b = appendText(appendText(appendText(b, s.ProtocolType), s.Protocol), s.Leader)
+	b = appendText(appendText(appendText(b, s.ProtocolType), s.Protocol), s.LeaderMemberID)
 	b = be.AppendUint32(b, uint32(len(s.Members)))
 	for i := range s.Members {
 		m := &s.Members[i]
@@ -52,7 +52,7 @@ func decodeMembers(value []byte) (cluster [16]byte, s membership.Snapshot, err e
 	copy(cluster[:], r.Take(len(cluster)))
 	s.Generation = int32(r.U32())
 	rebalancing := r.U8()
-	s.Rebalancing, s.ProtocolType, s.Protocol, s.Leader = rebalancing == 1, r.text(), r.text(), r.text()
+	s.Rebalancing, s.ProtocolType, s.Protocol, s.LeaderMemberID = rebalancing == 1, r.text(), r.text(), r.text()
 	for n := r.listLength(membership.MaxMembers); n > 0 && !r.Bad; n-- {
 		s.Members = append(s.Members, r.member(s.ProtocolType))
 	}

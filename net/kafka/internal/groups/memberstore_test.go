@@ -19,8 +19,8 @@ import (
 
 func sampleSnapshot(generation int32) *membership.Snapshot {
 	return &membership.Snapshot{
-		Generation: generation, ProtocolType: "t", Protocol: "p", Leader: "m",
-		Members: []membership.StoredMember{{Assignment: []byte("a"), Join: membership.Join{
+		Generation: generation, ProtocolType: "t", Protocol: "p", LeaderMemberID: "m",
+		Members: []membership.StoredMember{{Assignment: []byte("a"), JoinRequest: membership.JoinRequest{
 			Identity: membership.Identity{MemberID: "m", InstanceID: "i"}, ClientID: "c", Host: "h", ProtocolType: "t",
 			SessionTimeout: 6 * time.Second, RebalanceTimeout: time.Minute,
 			Protocols: []membership.Protocol{{Name: "p", Metadata: []byte("d")}},

@@ -20,19 +20,19 @@ const maxClassicIDBytes = 1024 - 2 - maxNameBytes
 type mixedGroup struct {
 	*consumerGroup
 	catalog *catalog
-	topics  reconcile.Topics
+	topics  reconcile.TopicSource
 }
 
 // mixedGroupFor returns the mixedGroup that serves a classic request, or nil if the group has no members in the
 // catalog.
-func (k *catalog) mixedGroupFor(group string, topics reconcile.Topics) *mixedGroup {
+func (k *catalog) mixedGroupFor(group string, topics reconcile.TopicSource) *mixedGroup {
 	if g := k.nonEmptyGroup(group); g != nil {
 		return &mixedGroup{g, k, topics}
 	}
 	return nil
 }
 
-func (g *mixedGroup) join(j membership.Join) membership.Reply {
+func (g *mixedGroup) join(j membership.JoinRequest) membership.Reply {
 	isNew := j.MemberID == ""
 	if isNew {
 		j.MemberID = j.NewMemberID
@@ -60,7 +60,7 @@ func (g *mixedGroup) join(j membership.Join) membership.Reply {
 	}
 }
 
-func (g *mixedGroup) sync(s *membership.Sync) membership.Reply {
+func (g *mixedGroup) sync(s *membership.SyncRequest) membership.Reply {
 	var assigned []reconcile.Partition
 	var code reconcile.Code
 	g.catalog.updateGroup(g.consumerGroup, func(now time.Duration) {
@@ -93,7 +93,7 @@ func (g *mixedGroup) heartbeat(id membership.Identity, generation int32) (code i
 
 // heartbeatFromJoin translates a JoinGroup request into a heartbeat of the consumer protocol. It returns nil if the
 // request has no subscription that can be decoded, or no valid list of protocols.
-func heartbeatFromJoin(j *membership.Join, topics reconcile.Topics) *reconcile.Heartbeat {
+func heartbeatFromJoin(j *membership.JoinRequest, topics reconcile.TopicSource) *reconcile.Heartbeat {
 	if j.Topics == nil || len(j.Protocols) == 0 || len(j.Protocols) > membership.MaxProtocols {
 		return nil
 	}
@@ -120,18 +120,18 @@ func heartbeatFromJoin(j *membership.Join, topics reconcile.Topics) *reconcile.H
 }
 
 // addPartitions adds the named topic's partitions with the given indexes to set. It skips those that do not exist.
-func addPartitions(set map[reconcile.Partition]bool, topics reconcile.Topics, name string, indexes []int32) {
+func addPartitions(set map[reconcile.Partition]bool, topics reconcile.TopicSource, name string, indexes []int32) {
 	t, _ := topics.Find(name)
 	for _, index := range indexes {
 		if index >= 0 && index < t.PartitionCount {
-			set[reconcile.Partition{Topic: t.ID, Index: index}] = true
+			set[reconcile.Partition{TopicID: t.ID, Index: index}] = true
 		}
 	}
 }
 
 // encodeAssignment encodes the sorted partitions as an assignment of the classic protocol. It includes only the topics
 // in names.
-func encodeAssignment(partitions []reconcile.Partition, names []string, topics reconcile.Topics) []byte {
+func encodeAssignment(partitions []reconcile.Partition, names []string, topics reconcile.TopicSource) []byte {
 	indexes := map[[16]byte][]int32{}
 	for _, t := range groupByTopic(partitions) {
 		indexes[t.TopicID] = t.Partitions

@@ -15,9 +15,9 @@ import (
 // topic. known is false if there is no such report. outdated is true if the secondary has stopped reporting since.
 type RemoteExtentFunc func(r *protocol.TopicRoute, partition int) (extent coord.PartitionStats, known, outdated bool)
 
-// SetRemoteExtent sets the function that looks up the extents of other replica groups' partitions. Call it before
+// SetRemoteExtentFunc sets the function that looks up the extents of other replica groups' partitions. Call it before
 // Stats.
-func (co *Coordinator) SetRemoteExtent(f RemoteExtentFunc) { co.remoteExtent = f }
+func (co *Coordinator) SetRemoteExtentFunc(f RemoteExtentFunc) { co.remoteExtent = f }
 
 // partitionCount returns how many partitions Kafka groups see in a topic.
 func partitionCount(t *coord.TopicStats) int {

@@ -183,7 +183,7 @@ func (r *groupReport) addConsumers(g *stat.KafkaGroup, owners map[partition]stri
 			ID: m.id, InstanceID: m.instanceID, ClientID: m.ClientID, Host: m.Host, User: m.User,
 		})
 		for _, p := range m.heldPartitions {
-			if t := topics[p.Topic]; t != nil {
+			if t := topics[p.TopicID]; t != nil {
 				owners[partition{t.Incarnation, t.ID, uint16(p.Index)}] = m.id
 			}
 		}

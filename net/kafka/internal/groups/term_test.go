@@ -136,7 +136,7 @@ func (r *rig) pass(d time.Duration, each func()) {
 
 func (r *rig) join(group string) membership.Reply {
 	return r.runAndAwaitReply(group, true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
-		g.Join(now, membership.Join{
+		g.Join(now, membership.JoinRequest{
 			Ticket: ticket, NewMemberID: fmt.Sprint(ticket), ProtocolType: consumerProtocolType, Protocols: []membership.Protocol{{Name: "range"}},
 			SessionTimeout: membership.MaxSessionTimeout, RebalanceTimeout: time.Hour,
 		})
@@ -212,7 +212,7 @@ func TestOffsets_ExpireAfterSevenIdleDays(t *testing.T) {
 		m := r.join("member")
 		id := membership.Identity{MemberID: m.MemberID}
 		r.runAndAwaitReply("member", false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
-			g.Sync(now, membership.Sync{Ticket: ticket, Identity: id, Generation: m.Generation})
+			g.Sync(now, membership.SyncRequest{Ticket: ticket, Identity: id, Generation: m.Generation})
 		})
 		active := func() {
 			expect(r, r.heartbeat("member", sameTopics, id, m.Generation), 0)
@@ -287,7 +287,7 @@ func TestOffsets_AGroupOutlivesItsLastOffset(t *testing.T) {
 func TestOffsets_OfOtherProtocolTypesStayWhileThereAreMembers(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.runAndAwaitReply("g", true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
-			g.Join(now, membership.Join{
+			g.Join(now, membership.JoinRequest{
 				Ticket: ticket, NewMemberID: "m", ProtocolType: "connect", Protocols: []membership.Protocol{{Name: "default"}},
 				SessionTimeout: time.Minute,
 			})

@@ -24,7 +24,7 @@ const (
 	maxPatternCacheBytes = 16 << 20
 )
 
-// topicSource implements reconcile.Topics for one registry.
+// topicSource implements reconcile.TopicSource for one registry.
 type topicSource struct {
 	registry  *coord.Registry
 	clusterID [16]byte
@@ -43,7 +43,7 @@ func (s topicSource) Find(name string) (reconcile.Topic, bool) {
 
 // toReconcilePartition converts p to a reconcile.Partition. The topic of p must be in the registry.
 func (s topicSource) toReconcilePartition(p partition) reconcile.Partition {
-	return reconcile.Partition{Topic: api.DeriveTopicID(s.clusterID, p.findTopic(s.registry)), Index: int32(p.index)}
+	return reconcile.Partition{TopicID: api.DeriveTopicID(s.clusterID, p.findTopic(s.registry)), Index: int32(p.index)}
 }
 
 // byID looks up the named topics, and returns those that exist by their Kafka topic id.
@@ -60,8 +60,8 @@ func (s topicSource) byID(names []string) map[[16]byte]*coord.Topic {
 // groupByTopic groups a sorted list of partitions by topic.
 func groupByTopic(partitions []reconcile.Partition) (topics []kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic) {
 	for i, p := range partitions {
-		if i == 0 || p.Topic != partitions[i-1].Topic {
-			topics = append(topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: p.Topic})
+		if i == 0 || p.TopicID != partitions[i-1].TopicID {
+			topics = append(topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: p.TopicID})
 		}
 		last := &topics[len(topics)-1]
 		last.Partitions = append(last.Partitions, p.Index)

@@ -46,7 +46,7 @@ func (t *leaderTerm) subscribedTopics(group string) (topics []string) {
 }
 
 // prepareClassicJoin clears the type of an empty group when a new classic member joins. It refuses a share group.
-func (t *leaderTerm) prepareClassicJoin(group string, j *membership.Join) int16 {
+func (t *leaderTerm) prepareClassicJoin(group string, j *membership.JoinRequest) int16 {
 	if t.typeOf(group) == shareType {
 		return int16(membership.InconsistentProtocol)
 	}
@@ -119,7 +119,7 @@ func (k *catalog) admitCommit(group string, from committer, commits map[partitio
 			partitions = append(partitions, from.topics.toReconcilePartition(p))
 		}
 	}
-	code := m.MayCommit(from.epoch, partitions)
+	code := m.CheckCommit(from.epoch, partitions)
 	if code == reconcile.StaleEpoch && from.transactional {
 		return int16(membership.IllegalGeneration)
 	}

@@ -27,7 +27,7 @@ var leaderlessPartition = kmsg.MetadataResponseTopicPartition{ErrorCode: api.Err
 
 // newLayout builds the layout from the descriptions of the members of c. It uses the nodes' external addresses if
 // external is set, and otherwise their internal ones.
-func newLayout(c *kafkahome.Cluster, groups []GroupDescription, external bool) Layout {
+func newLayout(c *kafkahome.Cluster, groups []ReplicaGroupDescription, external bool) Layout {
 	l := Layout{homeName: c.Home().Group, partitionTemplates: map[string]kmsg.MetadataResponseTopicPartition{}}
 	for _, g := range groups {
 		l.addGroup(c.Member(g.Name), &g, external)
@@ -37,7 +37,7 @@ func newLayout(c *kafkahome.Cluster, groups []GroupDescription, external bool) L
 }
 
 // addGroup adds the brokers and the leader of one replica group.
-func (l *Layout) addGroup(m *kafkahome.Member, g *GroupDescription, external bool) {
+func (l *Layout) addGroup(m *kafkahome.Member, g *ReplicaGroupDescription, external bool) {
 	p, isHome := leaderlessPartition, m.Slot == 0
 	for _, n := range g.Nodes {
 		id, addr := m.BrokerID(n.ID), n.Internal

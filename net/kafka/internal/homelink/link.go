@@ -36,9 +36,9 @@ const (
 // Options configures a Link.
 type Options struct {
 	View func() engine.View
-	// Nodes describes the nodes of this replica group. It is called on the group's leader. own is the replica group's
+	// DescribeNodes describes the nodes of this replica group. It is called on the group's leader. own is the replica group's
 	// entry in the list of members.
-	Nodes func(v *engine.View, own *kafkahome.Member) []Node
+	DescribeNodes func(v *engine.View, own *kafkahome.Member) []Node
 	// Dial connects to another replica group, and logs in with the token that the replica groups use among themselves.
 	// If it is nil, no other replica group can be reached.
 	Dial func(context.Context, kafkahome.Member) (kafkahome.Conn, error)
@@ -84,7 +84,7 @@ type leadershipPeriod struct {
 // membershipIfLeader returns the replica group's membership if this node is its leader. It returns nil on a follower,
 // outside a Kafka cluster, and in a restored copy of a member.
 func membershipIfLeader(v *engine.View) *kafkahome.State {
-	if s := api.Membership(v); v.Writable && s.Includes(v.ClusterID) {
+	if s := api.KafkaClusterMembership(v); v.Writable && s.Includes(v.ClusterID) {
 		return s
 	}
 	return nil
@@ -173,13 +173,13 @@ func (l *Link) SilentMembers(v *engine.View) []string {
 // MembersWithoutReport names the other replica groups without a recent report. Unlike SilentMembers, it does so even if
 // this node has only just begun to lead.
 func (l *Link) MembersWithoutReport(v *engine.View) (names []string) {
-	s := api.Membership(v)
+	s := api.KafkaClusterMembership(v)
 	if s == nil {
 		return nil
 	}
 	heard := l.groupTable.list(&s.Cluster, time.Now())
 	for _, m := range s.Cluster.Members {
-		live := slices.ContainsFunc(heard, func(g GroupDescription) bool { return g.Name == m.Group && !g.IsStale() })
+		live := slices.ContainsFunc(heard, func(g ReplicaGroupDescription) bool { return g.Name == m.Group && !g.IsStale() })
 		if m.Slot == 0 {
 			live = l.heardHomeWithin(silenceTimeout) // forwarding needs direct contact
 		}
@@ -216,17 +216,17 @@ func (l *Link) Layout(ctx context.Context, v *engine.View, external bool) Layout
 }
 
 // knownGroups returns the latest description of each member that this leader knows of, including its own replica group.
-func (l *Link) knownGroups(v *engine.View, s *kafkahome.State) []GroupDescription {
+func (l *Link) knownGroups(v *engine.View, s *kafkahome.State) []ReplicaGroupDescription {
 	return append(l.groupTable.list(&s.Cluster, time.Now()), l.describeOwnGroup(v, s))
 }
 
 // describeOwnGroup returns this leader's description of its replica group.
-func (l *Link) describeOwnGroup(v *engine.View, s *kafkahome.State) GroupDescription {
+func (l *Link) describeOwnGroup(v *engine.View, s *kafkahome.State) ReplicaGroupDescription {
 	own := s.Own()
-	g := GroupDescription{
+	g := ReplicaGroupDescription{
 		Name: own.Group, ClusterID: own.ClusterID, Epoch: v.Epoch + own.EpochBase(), Leader: int32(v.Leader),
 	}
-	g.Nodes = l.opts.Nodes(v, own)
+	g.Nodes = l.opts.DescribeNodes(v, own)
 	if len(g.Nodes) == 1 {
 		g.Leader = g.Nodes[0].ID // View.Leader is 0 on a standalone broker, whatever its node_id
 	}

@@ -30,7 +30,7 @@ const (
 
 // Report is the body of protocol.KafkaLinkReport.
 type Report struct {
-	Group GroupDescription `json:"group"`
+	Group ReplicaGroupDescription `json:"group"`
 	// Directory is the digest of the sender's copy of the home's topic directory, which lists the ids and partition
 	// counts of the spread topics.
 	Directory kafkahome.ID `json:"directory"`
@@ -40,7 +40,7 @@ type Report struct {
 
 // ReportResponse is the result of a Report.
 type ReportResponse struct {
-	Groups []GroupDescription `json:"groups"`
+	Groups []ReplicaGroupDescription `json:"groups"`
 	// Directory is the home's topic directory. It is set only if the sender's copy differs.
 	Directory *kafkahome.Directory `json:"directory,omitempty"`
 }

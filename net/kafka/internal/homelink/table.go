@@ -28,8 +28,8 @@ type Node struct {
 	Lagging bool `json:"lagging,omitempty"`
 }
 
-// GroupDescription is the description of a replica group that its leader reports.
-type GroupDescription struct {
+// ReplicaGroupDescription is the description of a replica group that its leader reports.
+type ReplicaGroupDescription struct {
 	Name      string       `json:"name"`
 	ClusterID kafkahome.ID `json:"cluster_id"`
 	// Epoch is the leader epoch as Kafka clients see it, which includes the replica group's kafkahome.Member.EpochBase.
@@ -43,10 +43,10 @@ type GroupDescription struct {
 
 // IsStale reports whether the description is older than silenceTimeout, so that the leader that it names may no longer
 // lead.
-func (g *GroupDescription) IsStale() bool { return g.Age > silenceTimeout }
+func (g *ReplicaGroupDescription) IsStale() bool { return g.Age > silenceTimeout }
 
 // check returns an error unless g is a valid description of a member of c.
-func (g *GroupDescription) check(c *kafkahome.Cluster) error {
+func (g *ReplicaGroupDescription) check(c *kafkahome.Cluster) error {
 	badID := func(n Node) bool { return n.ID < 0 || n.ID >= kafkahome.BrokersPerSlot }
 	switch m := c.Member(g.Name); {
 	case m == nil || m.ClusterID != g.ClusterID:
@@ -64,14 +64,14 @@ type groupTable struct {
 }
 
 type groupEntry struct {
-	GroupDescription
+	ReplicaGroupDescription
 	// reportedAt is when the group's leader made the description, by this node's clock.
 	reportedAt time.Time
 }
 
 // merge stores a description unless the table has a more recent one. A former leader's report may arrive after its
 // successor's, so the description with the higher epoch wins unless it is older than silenceTimeout.
-func (t *groupTable) merge(g GroupDescription, now time.Time) {
+func (t *groupTable) merge(g ReplicaGroupDescription, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := now.Add(-g.Age)
@@ -96,13 +96,13 @@ func (t *groupTable) isSilent(name string, now time.Time) bool {
 }
 
 // list returns the stored descriptions of the members of c in slot order, each with its current Age.
-func (t *groupTable) list(c *kafkahome.Cluster, now time.Time) (groups []GroupDescription) {
+func (t *groupTable) list(c *kafkahome.Cluster, now time.Time) (groups []ReplicaGroupDescription) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, m := range c.Members {
 		if e, ok := t.groups[m.Group]; ok && e.ClusterID == m.ClusterID {
 			e.Age = max(now.Sub(e.reportedAt), 0)
-			groups = append(groups, e.GroupDescription)
+			groups = append(groups, e.ReplicaGroupDescription)
 		}
 	}
 	return groups

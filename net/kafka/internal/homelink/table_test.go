@@ -13,9 +13,9 @@ var members = kafkahome.Cluster{Members: []kafkahome.Member{
 	{Group: "home", ClusterID: kafkahome.ID{1}}, {Group: "second", Slot: 3, ClusterID: kafkahome.ID{2}},
 }}
 
-func report(member int, epoch uint32, leader int32, age time.Duration) GroupDescription {
+func report(member int, epoch uint32, leader int32, age time.Duration) ReplicaGroupDescription {
 	m := members.Members[member]
-	g := GroupDescription{Name: m.Group, ClusterID: m.ClusterID, Epoch: epoch, Leader: leader, Age: age}
+	g := ReplicaGroupDescription{Name: m.Group, ClusterID: m.ClusterID, Epoch: epoch, Leader: leader, Age: age}
 	for id := range int32(3) {
 		g.Nodes = append(g.Nodes, Node{ID: id, Internal: Address{m.Group, 9092 + id}})
 	}
@@ -28,7 +28,7 @@ func TestTable_KeepsTheNewestLeader(t *testing.T) {
 	for _, step := range []struct {
 		what       string
 		after      time.Duration
-		report     GroupDescription
+		report     ReplicaGroupDescription
 		wantLeader int32
 		wantSilent bool
 	}{
@@ -58,19 +58,19 @@ func TestLayout_ListsEveryPartition(t *testing.T) {
 	degraded.Nodes[0].Offline, degraded.Nodes[1].Lagging, degraded.Nodes[2].Rack = true, true, "east"
 	const silent = silenceTimeout + 1
 	for name, c := range map[string]struct {
-		groups   []GroupDescription
+		groups   []ReplicaGroupDescription
 		external bool
 		want     string
 	}{
-		"a degraded secondary": {[]GroupDescription{degraded, report(0, 4, 1, 0)}, false,
+		"a degraded secondary": {[]ReplicaGroupDescription{degraded, report(0, 4, 1, 0)}, false,
 			"controller 1; 0 1 2 300001 300002/east; 0: 1 in 4 [0 1 2] 0; 1: 300002 in 8 [300002] 0"},
-		"a silent secondary": {[]GroupDescription{report(1, 8, 2, silent), report(0, 4, 1, 0)}, false,
+		"a silent secondary": {[]ReplicaGroupDescription{report(1, 8, 2, silent), report(0, 4, 1, 0)}, false,
 			"controller 1; 0 1 2; 0: 1 in 4 [0 1 2] 0; 1: -1 in -1 [] 5"},
-		"a silent home keeps its brokers": {[]GroupDescription{report(0, 4, 1, silent), degraded}, false,
+		"a silent home keeps its brokers": {[]ReplicaGroupDescription{report(0, 4, 1, silent), degraded}, false,
 			"controller -1; 0 1 2 300001 300002/east; 0: -1 in -1 [] 5; 1: 300002 in 8 [300002] 0"},
-		"a secondary that never reported": {[]GroupDescription{report(0, 4, 1, 0)}, false,
+		"a secondary that never reported": {[]ReplicaGroupDescription{report(0, 4, 1, 0)}, false,
 			"controller 1; 0 1 2; 0: 1 in 4 [0 1 2] 0; 1: -1 in -1 [] 5"},
-		"no external addresses": {[]GroupDescription{degraded}, true, "controller -1;; 0: -1 in -1 [] 5; 1: -1 in -1 [] 5"},
+		"no external addresses": {[]ReplicaGroupDescription{degraded}, true, "controller -1;; 0: -1 in -1 [] 5; 1: -1 in -1 [] 5"},
 	} {
 		l := newLayout(&members, c.groups, c.external)
 		got := fmt.Sprintf("controller %d;", l.HomeLeaderID())
@@ -90,12 +90,12 @@ func TestLayout_ListsEveryPartition(t *testing.T) {
 }
 
 func TestGroup_MustDescribeAMember(t *testing.T) {
-	for name, edit := range map[string]func(*GroupDescription){
-		"another name":       func(g *GroupDescription) { g.Name = "third" },
-		"another cluster id": func(g *GroupDescription) { g.ClusterID = kafkahome.ID{9} },
-		"another slot's id":  func(g *GroupDescription) { g.Nodes[0].ID = kafkahome.BrokersPerSlot },
-		"too many nodes":     func(g *GroupDescription) { g.Nodes = make([]Node, 100) },
-		"from the future":    func(g *GroupDescription) { g.Age = -time.Hour },
+	for name, edit := range map[string]func(*ReplicaGroupDescription){
+		"another name":       func(g *ReplicaGroupDescription) { g.Name = "third" },
+		"another cluster id": func(g *ReplicaGroupDescription) { g.ClusterID = kafkahome.ID{9} },
+		"another slot's id":  func(g *ReplicaGroupDescription) { g.Nodes[0].ID = kafkahome.BrokersPerSlot },
+		"too many nodes":     func(g *ReplicaGroupDescription) { g.Nodes = make([]Node, 100) },
+		"from the future":    func(g *ReplicaGroupDescription) { g.Age = -time.Hour },
 	} {
 		g := report(1, 1, 0, 0)
 		if err := g.check(&members); err != nil {

@@ -39,7 +39,7 @@ type Group struct {
 
 // member is a member's latest Join request, with its current Identity, and its progress in the rebalance.
 type member struct {
-	Join
+	JoinRequest
 	assignment []byte
 	// joinTicket and syncTicket identify the member's JoinGroup and SyncGroup that await a reply, or are 0. The session
 	// does not expire while a request waits.
@@ -111,9 +111,9 @@ func (g *Group) Topics() []string {
 	return slices.Sorted(maps.Keys(topics))
 }
 
-// Subscribed reports whether a member may be reading the topic. A changed subscription counts only from the next
+// IsSubscribedTo reports whether a member may be reading the topic. A changed subscription counts only from the next
 // generation, because the member keeps its old partitions until then.
-func (g *Group) Subscribed(topic string) bool {
+func (g *Group) IsSubscribedTo(topic string) bool {
 	return slices.ContainsFunc(g.subscriptions, func(topics []string) bool {
 		_, found := slices.BinarySearch(topics, topic)
 		return found || topics == nil

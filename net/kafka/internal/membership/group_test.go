@@ -25,9 +25,9 @@ func newScript(t *testing.T) *script {
 	return &script{T: t, Group: New(&MemoryBudget{Limit: 2 * MaxGroupBytes}), replies: map[Ticket]Reply{}}
 }
 
-func (s *script) join(id Identity, edits ...func(*Join)) Ticket {
+func (s *script) join(id Identity, edits ...func(*JoinRequest)) Ticket {
 	s.last++
-	j := Join{
+	j := JoinRequest{
 		Ticket: s.last, Identity: id, NewMemberID: fmt.Sprint("m", s.last), ProtocolType: "consumer", Protocols: []Protocol{{Name: "range"}},
 		Topics: []string{"orders"}, SessionTimeout: session, RebalanceTimeout: rebalance,
 	}
@@ -38,8 +38,8 @@ func (s *script) join(id Identity, edits ...func(*Join)) Ticket {
 	return s.last
 }
 
-func offering(names ...string) func(*Join) {
-	return func(j *Join) {
+func offering(names ...string) func(*JoinRequest) {
+	return func(j *JoinRequest) {
 		j.Protocols = nil
 		for _, name := range names {
 			j.Protocols = append(j.Protocols, Protocol{Name: name})
@@ -54,7 +54,7 @@ func (s *script) sync(id Identity) Ticket {
 	for _, m := range s.Members() {
 		assignments[m.MemberID] = []byte(m.MemberID)
 	}
-	s.Sync(s.now, Sync{Ticket: s.last, Identity: id, Generation: s.Generation(), Assignments: assignments})
+	s.Sync(s.now, SyncRequest{Ticket: s.last, Identity: id, Generation: s.Generation(), Assignments: assignments})
 	return s.last
 }
 
@@ -111,13 +111,13 @@ func (s *script) stable(instances ...string) (ids []Identity) {
 
 func TestGroup_MembersThatStartTogetherShareOneRebalance(t *testing.T) {
 	s := newScript(t)
-	id := s.reply(s.join(Identity{}, func(j *Join) { j.RequireMemberID = true }), MemberIDRequired).MemberID
+	id := s.reply(s.join(Identity{}, func(j *JoinRequest) { j.RequireMemberID = true }), MemberIDRequired).MemberID
 	a, b := s.join(Identity{MemberID: id}), s.join(Identity{})
 	s.expect(s.answered(a), false)
 	s.pass(InitialRebalanceDelay)
 	leader, follower := s.reply(a, OK), s.reply(b, OK)
 	s.expect(leader.Generation, int32(1))
-	s.expect(follower.Leader, id)
+	s.expect(follower.LeaderMemberID, id)
 	s.expect(len(leader.Members), 2)
 	s.expect(len(follower.Members), 0)
 
@@ -149,7 +149,7 @@ func TestGroup_FollowerStartsARebalanceOnlyWithNewMetadata(t *testing.T) {
 	s.expect(s.reply(s.join(ids[1]), OK).Generation, int32(1))
 	s.expect(s.State(), Stable)
 	// A cooperative member does this after it has given up partitions.
-	s.join(ids[1], func(j *Join) { j.Protocols[0].Metadata = []byte("owns less") })
+	s.join(ids[1], func(j *JoinRequest) { j.Protocols[0].Metadata = []byte("owns less") })
 	s.expect(string(s.reply(s.join(ids[0]), OK).Members[1].Metadata), "owns less")
 }
 
@@ -161,7 +161,7 @@ func TestGroup_TimeoutsRemoveMembers(t *testing.T) {
 		s.expect(s.State(), Stable)
 		s.pass(InitialRebalanceDelay, ids[1])
 		s.expect(s.Heartbeat(s.now, ids[0], 1), UnknownMember)
-		s.expect(s.reply(s.join(ids[1]), OK).Leader, ids[1].MemberID)
+		s.expect(s.reply(s.join(ids[1]), OK).LeaderMemberID, ids[1].MemberID)
 	})
 	t.Run("join", func(t *testing.T) {
 		s := newScript(t)
@@ -195,13 +195,13 @@ func TestGroup_StaticMemberRestartsWithoutARebalance(t *testing.T) {
 	s.expect(s.CheckOffsetCommit(s.now, ids[1], 1), FencedInstance)
 
 	r = s.reply(s.join(Identity{InstanceID: "a"}), OK)
-	s.expect(r.Leader, ids[0].MemberID)
-	r = s.reply(s.join(Identity{InstanceID: "a"}, func(j *Join) { j.CanSkipAssignment = true }), OK)
-	s.expect(r.SkipAssignment && r.Leader == r.MemberID && len(r.Members) == 2, true)
+	s.expect(r.LeaderMemberID, ids[0].MemberID)
+	r = s.reply(s.join(Identity{InstanceID: "a"}, func(j *JoinRequest) { j.CanSkipAssignment = true }), OK)
+	s.expect(r.SkipAssignment && r.LeaderMemberID == r.MemberID && len(r.Members) == 2, true)
 	s.expect(s.Generation(), int32(1))
 	s.expect(s.State(), Stable)
 
-	s.join(Identity{InstanceID: "b"}, func(j *Join) { j.Topics = []string{"refunds"} })
+	s.join(Identity{InstanceID: "b"}, func(j *JoinRequest) { j.Topics = []string{"refunds"} })
 	s.expect(s.State(), PreparingRebalance)
 	s.expect(s.Leave(s.now, Identity{InstanceID: "b"}), OK)
 }
@@ -209,14 +209,14 @@ func TestGroup_StaticMemberRestartsWithoutARebalance(t *testing.T) {
 func TestGroup_SubscriptionsChangeWithTheGeneration(t *testing.T) {
 	s := newScript(t)
 	ids := s.stable("", "")
-	s.join(ids[1], func(j *Join) { j.Topics, j.Protocols[0].Metadata = []string{"refunds"}, []byte("refunds") })
-	s.expect(s.Subscribed("refunds"), false)
+	s.join(ids[1], func(j *JoinRequest) { j.Topics, j.Protocols[0].Metadata = []string{"refunds"}, []byte("refunds") })
+	s.expect(s.IsSubscribedTo("refunds"), false)
 	s.join(ids[0])
-	s.expect(s.Subscribed("refunds"), true)
+	s.expect(s.IsSubscribedTo("refunds"), true)
 	s.Leave(s.now, ids[1])
-	s.expect(s.Subscribed("refunds"), true)
+	s.expect(s.IsSubscribedTo("refunds"), true)
 	s.join(ids[0])
-	s.expect(s.Subscribed("refunds"), false)
+	s.expect(s.IsSubscribedTo("refunds"), false)
 }
 
 func TestGroup_SoleMemberChangesItsProtocolInTwoSteps(t *testing.T) {
@@ -239,16 +239,16 @@ func TestGroup_ChoosesTheCommonProtocolThatMostPrefer(t *testing.T) {
 
 func TestGroup_RefusesJoinsWithoutDisturbingTheMembers(t *testing.T) {
 	for name, c := range map[string]struct {
-		edit func(*Join)
+		edit func(*JoinRequest)
 		want Code
 	}{
-		"short session":      {func(j *Join) { j.SessionTimeout = MinSessionTimeout - 1 }, InvalidSessionTimeout},
-		"long session":       {func(j *Join) { j.SessionTimeout = MaxSessionTimeout + 1 }, InvalidSessionTimeout},
-		"unknown id":         {func(j *Join) { j.MemberID = "stranger" }, UnknownMember},
-		"other type":         {func(j *Join) { j.ProtocolType = "connect" }, InconsistentProtocol},
+		"short session":      {func(j *JoinRequest) { j.SessionTimeout = MinSessionTimeout - 1 }, InvalidSessionTimeout},
+		"long session":       {func(j *JoinRequest) { j.SessionTimeout = MaxSessionTimeout + 1 }, InvalidSessionTimeout},
+		"unknown id":         {func(j *JoinRequest) { j.MemberID = "stranger" }, UnknownMember},
+		"other type":         {func(j *JoinRequest) { j.ProtocolType = "connect" }, InconsistentProtocol},
 		"no protocols":       {offering(), InconsistentProtocol},
 		"too many protocols": {offering(slices.Repeat([]string{"range"}, MaxProtocols+1)...), InconsistentProtocol},
-		"too much metadata":  {func(j *Join) { j.Protocols[0].Metadata = make([]byte, MaxGroupBytes) }, GroupFull},
+		"too much metadata":  {func(j *JoinRequest) { j.Protocols[0].Metadata = make([]byte, MaxGroupBytes) }, GroupFull},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScript(t)
@@ -262,7 +262,7 @@ func TestGroup_RefusesJoinsWithoutDisturbingTheMembers(t *testing.T) {
 func TestGroup_MemberLimitCountsIssuedIDs(t *testing.T) {
 	s := newScript(t)
 	s.stable(append(make([]string, MaxMembers-2), "static")...)
-	id := s.reply(s.join(Identity{}, func(j *Join) { j.RequireMemberID = true }), MemberIDRequired).MemberID
+	id := s.reply(s.join(Identity{}, func(j *JoinRequest) { j.RequireMemberID = true }), MemberIDRequired).MemberID
 	s.reply(s.join(Identity{}), GroupFull)
 	s.reply(s.join(Identity{InstanceID: "static"}), OK)
 	s.join(Identity{MemberID: id})

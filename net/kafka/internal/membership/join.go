@@ -12,7 +12,7 @@ const (
 	topicOverhead  = 16
 )
 
-func (j *Join) memoryBytes() int {
+func (j *JoinRequest) memoryBytes() int {
 	n := memberOverhead + len(j.InstanceID) + len(j.ClientID) + len(j.ProtocolType)
 	for _, p := range j.Protocols {
 		n += len(p.Name) + len(p.Metadata)
@@ -23,12 +23,12 @@ func (j *Join) memoryBytes() int {
 	return n
 }
 
-// ValidSessionTimeout reports whether the session timeout is within the limits.
-func (j *Join) ValidSessionTimeout() bool {
+// HasValidSessionTimeout reports whether the session timeout is within the limits.
+func (j *JoinRequest) HasValidSessionTimeout() bool {
 	return j.SessionTimeout >= MinSessionTimeout && j.SessionTimeout <= MaxSessionTimeout
 }
 
-func (j *Join) metadata(protocol string) (metadata []byte, supported bool) {
+func (j *JoinRequest) metadata(protocol string) (metadata []byte, supported bool) {
 	for _, p := range j.Protocols {
 		if p.Name == protocol {
 			return p.Metadata, true
@@ -39,7 +39,7 @@ func (j *Join) metadata(protocol string) (metadata []byte, supported bool) {
 
 // Join serves a JoinGroup request, from a new member or from one that rejoins for the next generation. A refused
 // request changes nothing.
-func (g *Group) Join(now time.Duration, j Join) {
+func (g *Group) Join(now time.Duration, j JoinRequest) {
 	j.RebalanceTimeout = min(max(j.RebalanceTimeout, MinSessionTimeout), MaxRebalanceTimeout)
 	m, code := g.validateJoin(&j)
 	switch {
@@ -61,8 +61,8 @@ func (g *Group) Join(now time.Duration, j Join) {
 
 // validateJoin checks a JoinGroup request. It returns the existing member that the request is for, or nil for a new
 // member.
-func (g *Group) validateJoin(j *Join) (m *member, code Code) {
-	if !j.ValidSessionTimeout() {
+func (g *Group) validateJoin(j *JoinRequest) (m *member, code Code) {
+	if !j.HasValidSessionTimeout() {
 		return nil, InvalidSessionTimeout
 	}
 	if !g.hasCommonProtocol(j) {
@@ -93,7 +93,7 @@ func (g *Group) validateJoin(j *Join) (m *member, code Code) {
 
 // hasCommonProtocol reports whether j offers a protocol that all current members support. As in Kafka, that includes
 // the sender itself with the protocols of its previous Join.
-func (g *Group) hasCommonProtocol(j *Join) bool {
+func (g *Group) hasCommonProtocol(j *JoinRequest) bool {
 	if j.ProtocolType == "" || len(j.Protocols) > MaxProtocols || (len(g.members) > 0 && j.ProtocolType != g.protocolType) {
 		return false
 	}
@@ -107,8 +107,8 @@ func (g *Group) supportedByAll(protocol string) bool {
 	})
 }
 
-func (g *Group) addMember(now time.Duration, j Join) {
-	m := &member{Join: j, joinTicket: j.Ticket}
+func (g *Group) addMember(now time.Duration, j JoinRequest) {
+	m := &member{JoinRequest: j, joinTicket: j.Ticket}
 	if !g.removePendingID(j.MemberID) {
 		m.MemberID = j.NewMemberID
 	}
@@ -126,7 +126,7 @@ func (g *Group) addMember(now time.Duration, j Join) {
 }
 
 // rejoin handles a Join under a member's current id.
-func (g *Group) rejoin(now time.Duration, m *member, j Join) {
+func (g *Group) rejoin(now time.Duration, m *member, j JoinRequest) {
 	same := slices.EqualFunc(m.Protocols, j.Protocols, func(a, b Protocol) bool { return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata) })
 	g.failMemberRequests(m, RebalanceInProgress)
 	g.updateMember(m, j)
@@ -140,7 +140,7 @@ func (g *Group) rejoin(now time.Duration, m *member, j Join) {
 }
 
 // replaceStaticMember gives a static member's place and assignment to its new process.
-func (g *Group) replaceStaticMember(now time.Duration, m *member, j Join) {
+func (g *Group) replaceStaticMember(now time.Duration, m *member, j JoinRequest) {
 	oldID, sameTopics := m.MemberID, slices.Equal(m.Topics, j.Topics)
 	g.failMemberRequests(m, FencedInstance)
 	delete(g.byID, oldID)
@@ -156,22 +156,22 @@ func (g *Group) replaceStaticMember(now time.Duration, m *member, j Join) {
 	if m == g.leader {
 		r.SkipAssignment = j.CanSkipAssignment
 		if !r.SkipAssignment {
-			r.Leader, r.Members = oldID, nil // an older client that knew it leads would compute assignments
+			r.LeaderMemberID, r.Members = oldID, nil // an older client that knew it leads would compute assignments
 		}
 	}
 	g.replies = append(g.replies, r)
 }
 
-func (g *Group) updateMember(m *member, j Join) {
+func (g *Group) updateMember(m *member, j JoinRequest) {
 	g.addUsedBytes(j.memoryBytes() - m.memoryBytes())
-	m.Join, m.joinTicket = j, j.Ticket
+	m.JoinRequest, m.joinTicket = j, j.Ticket
 }
 
 // replyToJoin returns the successful reply to m's waiting JoinGroup, and restarts m's session.
 func (g *Group) replyToJoin(now time.Duration, m *member) Reply {
 	r := Reply{
 		Ticket: m.joinTicket, ProtocolType: g.protocolType, Protocol: g.protocol,
-		MemberID: m.MemberID, Leader: g.leader.MemberID, Generation: g.generation,
+		MemberID: m.MemberID, LeaderMemberID: g.leader.MemberID, Generation: g.generation,
 	}
 	if m == g.leader {
 		r.Members = g.Members()

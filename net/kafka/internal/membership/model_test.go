@@ -79,12 +79,12 @@ func (m *model) act(p *process) {
 			protocols = protocols[1:]
 		}
 		t := m.ticket(p, false)
-		m.group.Join(m.now, Join{
+		m.group.Join(m.now, JoinRequest{
 			Ticket: t, Identity: p.id, NewMemberID: fmt.Sprint("m", t), RequireMemberID: p.modern, CanSkipAssignment: p.modern,
 			ProtocolType: "consumer", Protocols: protocols, SessionTimeout: session, RebalanceTimeout: 2 * session,
 		})
 	case p.mustSync && !p.mustJoin:
-		m.group.Sync(m.now, Sync{Ticket: m.ticket(p, true), Identity: p.id, Generation: p.generation, Assignments: p.assignments})
+		m.group.Sync(m.now, SyncRequest{Ticket: m.ticket(p, true), Identity: p.id, Generation: p.generation, Assignments: p.assignments})
 	case m.rand.IntN(2) == 0:
 		m.react(p, m.group.Heartbeat(m.now, p.id, p.generation))
 	default:
@@ -151,7 +151,7 @@ func (m *model) joined(p *process, r Reply) {
 	if protocol, known := m.protocols[r.Generation]; known && protocol != r.Protocol {
 		m.Fatalf("generation %d has the protocols %s and %s", r.Generation, protocol, r.Protocol)
 	}
-	if leads := r.Leader == r.MemberID; leads != slices.ContainsFunc(r.Members, func(x Member) bool { return x.MemberID == r.MemberID }) {
+	if leads := r.LeaderMemberID == r.MemberID; leads != slices.ContainsFunc(r.Members, func(x Member) bool { return x.MemberID == r.MemberID }) {
 		m.Fatalf("exactly the leader must get the members: %+v", r)
 	}
 	m.newest, m.protocols[r.Generation] = r.Generation, r.Protocol

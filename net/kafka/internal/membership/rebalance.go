@@ -106,7 +106,7 @@ func (g *Group) selectProtocol() string {
 
 // Sync serves a SyncGroup request. The reply has the member's assignment, and is ready once the leader has sent the
 // assignments.
-func (g *Group) Sync(now time.Duration, s Sync) {
+func (g *Group) Sync(now time.Duration, s SyncRequest) {
 	m, code := g.findInGeneration(s.Identity, s.Generation)
 	switch {
 	case code != OK:

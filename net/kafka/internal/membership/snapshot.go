@@ -8,8 +8,8 @@ type Snapshot struct {
 	ProtocolType, Protocol string
 	// Rebalancing is set if the members have to join again.
 	Rebalancing bool
-	// Leader is a member's id, or empty.
-	Leader string
+	// LeaderMemberID is a member's id, or empty.
+	LeaderMemberID string
 	// Members is empty if the group has no members.
 	Members []StoredMember
 }
@@ -17,7 +17,7 @@ type Snapshot struct {
 // StoredMember is a member of a Snapshot. Only the Join fields that describe the member are meaningful, not those of
 // the request, such as Ticket.
 type StoredMember struct {
-	Join
+	JoinRequest
 	Assignment []byte
 }
 
@@ -43,9 +43,9 @@ func (g *Group) Snapshot() Snapshot {
 		Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol, Rebalancing: g.state != Stable,
 	}
 	for _, m := range g.members {
-		s.Members = append(s.Members, StoredMember{m.Join, m.assignment})
+		s.Members = append(s.Members, StoredMember{m.JoinRequest, m.assignment})
 		if m == g.leader {
-			s.Leader = m.MemberID
+			s.LeaderMemberID = m.MemberID
 		}
 	}
 	return s
@@ -71,7 +71,7 @@ func (g *Group) RemoveAllMembers(now time.Duration) {
 func (g *Group) LoadSnapshot(now time.Duration, s Snapshot) {
 	g.state, g.generation, g.protocolType, g.protocol = Stable, s.Generation, s.ProtocolType, s.Protocol
 	for _, stored := range s.Members {
-		m := &member{Join: stored.Join, assignment: stored.Assignment, synced: true}
+		m := &member{JoinRequest: stored.JoinRequest, assignment: stored.Assignment, synced: true}
 		g.members, g.byID[m.MemberID] = append(g.members, m), m
 		if m.InstanceID != "" {
 			g.byInstanceID[m.InstanceID] = m
@@ -80,7 +80,7 @@ func (g *Group) LoadSnapshot(now time.Duration, s Snapshot) {
 		g.addUsedBytes(m.memoryBytes() + len(m.assignment))
 		g.extendSession(now, m)
 	}
-	g.leader = g.byID[s.Leader]
+	g.leader = g.byID[s.LeaderMemberID]
 	if s.Rebalancing || g.leader == nil {
 		g.rebalance(now)
 	}

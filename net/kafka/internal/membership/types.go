@@ -88,8 +88,8 @@ type Protocol struct {
 	Metadata []byte
 }
 
-// Join is a JoinGroup request. The group keeps references to its slices, so the caller must not modify them.
-type Join struct {
+// JoinRequest is a JoinGroup request. The group keeps references to its slices, so the caller must not modify them.
+type JoinRequest struct {
 	Ticket Ticket
 	Identity
 	// NewMemberID is a unique id for the member, used if MemberID is empty.
@@ -112,8 +112,8 @@ type Join struct {
 	SessionTimeout, RebalanceTimeout time.Duration
 }
 
-// Sync is a SyncGroup request. The group keeps the assignments.
-type Sync struct {
+// SyncRequest is a SyncGroup request. The group keeps the assignments.
+type SyncRequest struct {
 	Ticket Ticket
 	Identity
 	Generation int32
@@ -130,10 +130,10 @@ type Reply struct {
 	ProtocolType, Protocol string
 
 	// These fields are set in the reply to a Join. Only the leader gets Members.
-	MemberID, Leader string
-	Generation       int32
-	Members          []Member
-	SkipAssignment   bool
+	MemberID, LeaderMemberID string
+	Generation               int32
+	Members                  []Member
+	SkipAssignment           bool
 
 	// Assignment is set in the reply to a Sync.
 	Assignment []byte

@@ -24,7 +24,7 @@ type Group struct {
 	// topics caches the subscribed topics that exist. topicSource is the set of topics in which they were looked up, or
 	// nil if they have to be looked up again.
 	topics      map[string]Topic
-	topicSource Topics
+	topicSource TopicSource
 	// justLoaded is set if the members were loaded from storage, and no heartbeat has computed the target since.
 	justLoaded bool
 
@@ -62,9 +62,9 @@ func (g *Group) LoadMember(now, sessionTimeout time.Duration, m *Member) bool {
 
 // TakeChanges returns the members that have changed since the last call. The caller must store the group's epoch first,
 // and then the changes in order. The group can be restored even if only a prefix of the list was stored.
-func (g *Group) TakeChanges() (list []Change) {
+func (g *Group) TakeChanges() (list []MemberChange) {
 	for _, id := range slices.Compact(g.changedIDs) {
-		list = append(list, Change{id, g.members[id]})
+		list = append(list, MemberChange{id, g.members[id]})
 	}
 	g.changedIDs = nil
 	return list

@@ -46,7 +46,7 @@ func TestAssign(t *testing.T) {
 		for _, target := range computeTargets(c.assignor, members, *topicsOf(c.counts...)) {
 			var names []string
 			for _, p := range target {
-				names = append(names, fmt.Sprintf("%c%d", p.Topic[0], p.Index))
+				names = append(names, fmt.Sprintf("%c%d", p.TopicID[0], p.Index))
 			}
 			shares = append(shares, strings.Join(names, " "))
 		}

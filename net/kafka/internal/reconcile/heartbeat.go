@@ -140,7 +140,7 @@ func (g *Group) updateProfile(m *Member, next Profile, c HeartbeatContext, isNew
 
 // resolveTopics looks up the subscribed topics in source. It also returns the size that the group would have with those
 // topics, and whether the group would stay within its limits.
-func (g *Group) resolveTopics(source Topics) (topics map[string]Topic, bytes int, fits bool) {
+func (g *Group) resolveTopics(source TopicSource) (topics map[string]Topic, bytes int, fits bool) {
 	for _, m := range g.members {
 		size := m.memoryBytes()
 		if bytes += size; size > MaxMemberBytes {
@@ -157,7 +157,7 @@ func (g *Group) resolveTopics(source Topics) (topics map[string]Topic, bytes int
 	}
 	bytes += partitions * partitionOverhead
 	for p := range g.heldPartitions {
-		if !subscribed[p.Topic] {
+		if !subscribed[p.TopicID] {
 			bytes += partitionOverhead
 		}
 	}

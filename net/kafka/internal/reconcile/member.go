@@ -128,10 +128,10 @@ func (m *Member) acceptsEpoch(h *Heartbeat) bool {
 	return h.Epoch == m.PreviousEpoch && m.Epoch != TemporaryLeaveEpoch
 }
 
-// MayCommit returns OK if the member may commit offsets for the partitions with the given epoch. An earlier epoch is
+// CheckCommit returns OK if the member may commit offsets for the partitions with the given epoch. An earlier epoch is
 // valid for partitions that the member has held since that epoch, because the member may send a commit before it
 // receives the reply that raises its epoch.
-func (m *Member) MayCommit(epoch int32, partitions []Partition) Code {
+func (m *Member) CheckCommit(epoch int32, partitions []Partition) Code {
 	if m.Classic != nil && epoch != m.Epoch {
 		return IllegalGeneration
 	}

@@ -73,10 +73,10 @@ func (m *model) store(crash bool) {
 		m.epoch, _ = m.group.Epochs()
 	}
 	for _, c := range changes {
-		delete(m.stored, c.ID)
+		delete(m.stored, c.MemberID)
 		if c.Member != nil {
-			m.stored[c.ID] = storedCopy(c.Member)
-			m.damage(m.stored[c.ID])
+			m.stored[c.MemberID] = storedCopy(c.Member)
+			m.damage(m.stored[c.MemberID])
 		}
 	}
 	if crash {
@@ -262,7 +262,7 @@ func (m *model) owners() map[Partition]*process {
 			if p.classic && p.sendAll { // it may have missed its new generation
 				continue
 			}
-			m.require(member != nil && member.MayCommit(p.epoch, []Partition{partition}) == OK,
+			m.require(member != nil && member.CheckCommit(p.epoch, []Partition{partition}) == OK,
 				"an owner's commit fails")
 		}
 	}

@@ -89,16 +89,16 @@ func (b *MemoryBudget) Fits(n int) bool { return n <= 0 || b.Used+n <= b.Limit }
 
 // Partition identifies a partition by Kafka's topic id and its index in the topic.
 type Partition struct {
-	Topic [16]byte
-	Index int32
+	TopicID [16]byte
+	Index   int32
 }
 
 // Compare orders partitions by topic, then by index.
 func (p Partition) Compare(q Partition) int {
-	if p.Topic == q.Topic {
+	if p.TopicID == q.TopicID {
 		return cmp.Compare(p.Index, q.Index)
 	}
-	return bytes.Compare(p.Topic[:], q.Topic[:])
+	return bytes.Compare(p.TopicID[:], q.TopicID[:])
 }
 
 // Topic is a topic that can be assigned.
@@ -107,16 +107,16 @@ type Topic struct {
 	PartitionCount int32
 }
 
-// Topics is an immutable set of topics. Its dynamic type must be comparable, because a group looks up its topics again
+// TopicSource is an immutable set of topics. Its dynamic type must be comparable, because a group looks up its topics again
 // whenever it is given a different value.
-type Topics interface {
+type TopicSource interface {
 	Find(name string) (Topic, bool)
 }
 
 // HeartbeatContext holds what a heartbeat depends on besides the request: the current topics and the group's session
 // timeout.
 type HeartbeatContext struct {
-	Topics Topics
+	Topics TopicSource
 	// SessionTimeout does not apply to classic members, which have their own.
 	SessionTimeout time.Duration
 }
@@ -159,8 +159,8 @@ type Reply struct {
 	Assignment []Partition
 }
 
-// Change is a member to store, or to delete if Member is nil. Member is valid until the next call to the group.
-type Change struct {
-	ID     string
-	Member *Member
+// MemberChange is a member to store, or to delete if Member is nil. Member is valid until the next call to the group.
+type MemberChange struct {
+	MemberID string
+	Member   *Member
 }

@@ -13,9 +13,9 @@ const MinBorrowedBodyLen = 4 << 10
 type Batches struct {
 	// OwnedBytes holds the batches' headers, and the bodies that were copied.
 	OwnedBytes []byte
-	// Borrowed lists, in order, the bodies that were not copied and remain in the engine's memory or in a file.
-	Borrowed      []BorrowedBody
-	borrowedBytes int
+	// BorrowedBodies lists, in order, the bodies that were not copied and remain in the engine's memory or in a file.
+	BorrowedBodies []BorrowedBody
+	borrowedBytes  int
 }
 
 // BorrowedBody is a batch body that was not copied. In the response it is inserted before Batches.OwnedBytes[insertAt].
@@ -30,7 +30,7 @@ type Piece struct {
 	Data []byte
 
 	FileLen, FD int
-	Offset      int64
+	FileOffset  int64
 	// Checksum is the CRC-32C that the bytes in the file should have.
 	Checksum uint32
 }
@@ -45,7 +45,7 @@ func (b *Batches) Len() int { return len(b.OwnedBytes) + b.borrowedBytes }
 func (b *Batches) Pieces() iter.Seq[Piece] {
 	return func(yield func(Piece) bool) {
 		start := 0
-		for _, body := range b.Borrowed {
+		for _, body := range b.BorrowedBodies {
 			if !yield(Piece{Data: b.OwnedBytes[start:body.insertAt]}) || !yield(body.Piece) {
 				return
 			}
@@ -58,6 +58,6 @@ func (b *Batches) Pieces() iter.Seq[Piece] {
 }
 
 func (b *Batches) borrow(body Piece) {
-	b.Borrowed = append(b.Borrowed, BorrowedBody{body, len(b.OwnedBytes)})
+	b.BorrowedBodies = append(b.BorrowedBodies, BorrowedBody{body, len(b.OwnedBytes)})
 	b.borrowedBytes += body.Len()
 }

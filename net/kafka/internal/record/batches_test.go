@@ -114,9 +114,9 @@ func TestAppendFile_GivesTheBytesOfTheCopyingEncoder(t *testing.T) {
 		}
 		var got []byte
 		for piece := range out.Pieces() {
-			got = append(append(got, piece.Data...), records[piece.Offset:][:piece.FileLen]...)
+			got = append(append(got, piece.Data...), records[piece.FileOffset:][:piece.FileLen]...)
 		}
-		if accepted += len(out.Borrowed); next != wantNext || !bytes.Equal(got, want) {
+		if accepted += len(out.BorrowedBodies); next != wantNext || !bytes.Equal(got, want) {
 			t.Fatalf("round %d: %d bytes up to %d, want %d up to %d", round, len(got), next, len(want), wantNext)
 		}
 	}
@@ -146,7 +146,7 @@ func TestAppend_GivesTheBytesOfTheCopyingEncoder(t *testing.T) {
 				t.Fatalf("round %d, borrowing %v: %d bytes up to %d, want %d up to %d (error: %v)",
 					round, e.BorrowBodies, len(got), next, len(want), wantNext, err)
 			}
-			if borrowed += len(out.Borrowed); !e.BorrowBodies && len(out.Borrowed) > 0 {
+			if borrowed += len(out.BorrowedBodies); !e.BorrowBodies && len(out.BorrowedBodies) > 0 {
 				t.Fatalf("round %d borrowed without permission", round)
 			}
 		}
@@ -178,7 +178,7 @@ func TestAppend_ADamagedBodyKeepsAWrongChecksum(t *testing.T) {
 		for name, out := range map[string]*Batches{"copied": &copied, "borrowed": &borrowed, "in its file": &inFile} {
 			var got []byte
 			for piece := range out.Pieces() {
-				got = append(append(got, piece.Data...), records[piece.Offset:][:piece.FileLen]...)
+				got = append(append(got, piece.Data...), records[piece.FileOffset:][:piece.FileLen]...)
 			}
 			if valid := be.Uint32(got[magicOffset+1:]) == crc32.Checksum(got[crcEnd:], castagnoli); valid == damaged {
 				t.Errorf("body %s, damaged %t: the checksum is valid: %t", name, damaged, valid)

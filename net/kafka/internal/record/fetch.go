@@ -15,8 +15,8 @@ type Encoder struct {
 	// BorrowBodies lets Append refer to large bodies instead of copying them. The records must then outlive the
 	// Batches.
 	BorrowBodies bool
-	// EpochBase is added to the leader epoch of each record.
-	EpochBase uint32
+	// LeaderEpochBase is added to the leader epoch of each record.
+	LeaderEpochBase uint32
 	// builder collects the messages that have to be encoded again. They begin at firstSequence.
 	builder           batch.Builder
 	firstSequence     wal.Sequence
@@ -121,7 +121,7 @@ type epochAndAppendTime struct {
 }
 
 func (e *Encoder) epochAndAppendTimeOf(rec *wal.Record, h *batch.Header, source timeSource) epochAndAppendTime {
-	epoch := rec.LeaderEpoch + wal.Epoch(e.EpochBase)
+	epoch := rec.LeaderEpoch + wal.Epoch(e.LeaderEpochBase)
 	if source == appendTime || source == importedTime {
 		timeMs, _ := source.maxTimestamp(rec, h)
 		return epochAndAppendTime{epoch, uint64(timeMs)}

@@ -29,7 +29,7 @@ func (e *Encoder) AppendFile(out *Batches, fd int, heads []wal.RecordHead, from 
 		b.OwnedBytes = appendHeader(b.OwnedBytes, rec.Sequence, e.epochAndAppendTimeOf(rec, &h, source), &h, bodyLen)
 		deriveChecksum(b.OwnedBytes, rec.Value[:batch.HeaderLen], bodyLen)
 		b.borrow(Piece{
-			FD: fd, Offset: head.Offset + wal.RecordHeaderLen + batch.HeaderLen, FileLen: bodyLen,
+			FD: fd, FileOffset: head.Offset + wal.RecordHeaderLen + batch.HeaderLen, FileLen: bodyLen,
 			Checksum: batch.Rechecksum(nil, rec.Value[:batch.HeaderLen], bodyLen),
 		})
 		next = uint64(rec.Last()) + 1

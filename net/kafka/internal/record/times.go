@@ -147,8 +147,8 @@ func FirstRecordBounds(records []byte) (first, last, timeMs uint64) {
 	return uint64(rec.Sequence), uint64(rec.Last()), rec.TimestampMs
 }
 
-// Flags returns the record flags that say where the batch's timestamps come from and whether it has excess headers.
-func (p *ProducedBatch) Flags(appendTime bool) uint16 {
+// RecordFlags returns the record flags that say where the batch's timestamps come from and whether it has excess headers.
+func (p *ProducedBatch) RecordFlags(appendTime bool) uint16 {
 	flags := wal.FlagCreateTime
 	if appendTime {
 		flags = wal.FlagAppendTime
@@ -159,13 +159,13 @@ func (p *ProducedBatch) Flags(appendTime bool) uint16 {
 	return flags
 }
 
-// ImportedFlags is like Flags, but for an imported batch that its original broker stored at timeMs.
+// ImportedRecordFlags is like Flags, but for an imported batch that its original broker stored at timeMs.
 //
 // The timestamp of the stored record may differ from timeMs, because record timestamps never decrease and are never in
 // the future. The original LogAppendTime is therefore preserved exactly only if every message in the batch carries it.
-// ImportedFlags checks that, and then adds importedTimeFlags. See batch.Inflate for scratch.
-func (p *ProducedBatch) ImportedFlags(timeMs int64, scratch *[]byte) uint16 {
-	flags := p.Flags(p.HasAppendTime)
+// ImportedRecordFlags checks that, and then adds importedTimeFlags. See batch.Inflate for scratch.
+func (p *ProducedBatch) ImportedRecordFlags(timeMs int64, scratch *[]byte) uint16 {
+	flags := p.RecordFlags(p.HasAppendTime)
 	if !p.HasAppendTime || timeMs <= 0 || p.MaxTimeMs != timeMs {
 		return flags
 	}

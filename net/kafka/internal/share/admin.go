@@ -32,7 +32,7 @@ type groupSnapshot struct {
 }
 
 func (co *Coordinator) snapshotGroup(t *leaderTerm, q queueAdmin) (s groupSnapshot, r refusal) {
-	stored, code := co.opts.Groups.Settings(q.call, q.group)
+	stored, code := co.opts.GroupCoordinator.Settings(q.call, q.group)
 	if code != 0 {
 		return s, refusal{code: code}
 	}
@@ -213,7 +213,7 @@ func (s *groupSnapshot) describe(out *kmsg.ShareGroupDescribeResponseGroup) {
 
 // Stats implements groups.ShareCoordinator. It leaves out positions and lag, which the work queues report.
 func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Query) ([]stat.KafkaGroup, error) {
-	names, err := co.opts.Groups.ShareGroups(ctx, e)
+	names, err := co.opts.GroupCoordinator.ShareGroups(ctx, e)
 	names = slices.DeleteFunc(names, func(name string) bool { return q.Group != "" && name != q.Group })
 	if err != nil || len(names) == 0 {
 		return nil, err

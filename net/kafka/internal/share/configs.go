@@ -168,7 +168,7 @@ func (c configs) queuePatch(previous configs, edits []ConfigEdit) []byte {
 
 // snapshotAnyGroup is like snapshotGroup, for a group of any type.
 func (co *Coordinator) snapshotAnyGroup(t *leaderTerm, q queueAdmin) (groupSnapshot, refusal) {
-	others, code := co.opts.Groups.GroupTopics(q.call, q.group)
+	others, code := co.opts.GroupCoordinator.GroupTopics(q.call, q.group)
 	if code != 0 {
 		return groupSnapshot{}, refusal{code: code}
 	}
@@ -222,9 +222,9 @@ func (co *Coordinator) DescribeConfigs(c *api.Call, out *kmsg.DescribeConfigsRes
 
 // ConfigChange changes a group's configs. If Replace is set, all configs are cleared before the edits are applied.
 type ConfigChange struct {
-	Group                 string
-	Edits                 []ConfigEdit
-	Replace, ValidateOnly bool
+	Group                     string
+	Edits                     []ConfigEdit
+	ReplacesAll, ValidateOnly bool
 }
 
 // AlterConfigs commits a change for a group of any type, or for an unused id.
@@ -248,7 +248,7 @@ func (co *Coordinator) alterConfigs(t *leaderTerm, q queueAdmin, ch ConfigChange
 		return refuse(errGroupDenied.code, `this needs an admin grant for the group's topics, or for "*" without any`)
 	}
 	next := s.configs
-	if ch.Replace {
+	if ch.ReplacesAll {
 		next = nil
 	}
 	if next, r = next.withEdits(ch.Edits); r.code != 0 || ch.ValidateOnly {
@@ -263,7 +263,7 @@ func (co *Coordinator) alterConfigs(t *leaderTerm, q queueAdmin, ch ConfigChange
 			}
 		}
 	}
-	r.code = co.opts.Groups.SetConfigs(q.call, ch.Group, next)
+	r.code = co.opts.GroupCoordinator.SetConfigs(q.call, ch.Group, next)
 	if r.code == 0 {
 		detail, _ := json.Marshal(next) // strings always encode
 		q.call.Session.Changed(access.Change{Op: "group.update", Group: ch.Group, Detail: string(detail)})

@@ -79,9 +79,9 @@ type Counters struct {
 
 // Options configure a Coordinator.
 type Options struct {
-	EngineView func() engine.View
-	Groups     *groups.Coordinator
-	Queues     workqueue.Queues
+	EngineView       func() engine.View
+	GroupCoordinator *groups.Coordinator
+	Queues           workqueue.Queues
 	// TopicName returns the name of the topic that has a Kafka id, or "".
 	TopicName func(c *api.Call, id [16]byte) string
 	// DefaultLease is the lease of a work queue whose settings do not have one.
@@ -193,9 +193,9 @@ func (co *Coordinator) servingTerm(c *api.Call) (*leaderTerm, refusal) {
 
 // claimGroup makes an unused id a share group, and returns the group's configs. The caller holds the group's lock.
 func (co *Coordinator) claimGroup(q queueAdmin) (configs, refusal) {
-	s, code := co.opts.Groups.Settings(q.call, q.group)
+	s, code := co.opts.GroupCoordinator.Settings(q.call, q.group)
 	if code == 0 && !s.IsShareGroup {
-		if code = co.opts.Groups.ClaimAsShareGroup(q.call, q.group); code == 0 {
+		if code = co.opts.GroupCoordinator.ClaimAsShareGroup(q.call, q.group); code == 0 {
 			q.term.grace.groupCreated(q.group)
 		}
 	}

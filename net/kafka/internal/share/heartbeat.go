@@ -134,7 +134,7 @@ func (co *Coordinator) serveHeartbeat(
 			return r
 		}
 	}
-	stored, code := co.opts.Groups.Settings(c, req.GroupID)
+	stored, code := co.opts.GroupCoordinator.Settings(c, req.GroupID)
 	if code != 0 {
 		return refusal{code: code}
 	}

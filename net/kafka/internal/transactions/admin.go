@@ -43,7 +43,7 @@ func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Respo
 			resp.UnknownStateFilters = append(resp.UnknownStateFilters, state)
 		}
 	}
-	if api.CoordinatesNothing(&c.View) {
+	if api.IsKnownNonCoordinator(&c.View) {
 		return resp // clients ask every node and merge the lists
 	}
 	var all []kafkatxn.Description
@@ -123,7 +123,7 @@ func describeTransaction(c *api.Call, id string) kmsg.DescribeTransactionsRespon
 	case !found:
 		out.ErrorCode = codeIDNotFound
 	case !caller.MayUse(d):
-		out.ErrorCode = c.DenyOtherUsersID(id)
+		out.ErrorCode = c.DenyOtherUsersTxnID(id)
 	default:
 		out.State, out.TimeoutMillis = d.State.String(), int32(d.Timeout.Milliseconds())
 		out.StartTimestamp = cmp.Or(int64(d.StartedMs), -1)
