@@ -35,7 +35,7 @@ func (b *AckBatch) ackPartition(part *assignedPartition, messages []*Message) {
 	mb := part.member
 	if mb == nil {
 		for _, m := range messages {
-			b.firstSendErr = cmp.Or(b.firstSendErr, m.recordAck(nil))
+			b.firstSendErr = cmp.Or(b.firstSendErr, m.reportTestAck(nil))
 		}
 		return
 	}

@@ -17,7 +17,7 @@ const maxMergedAcks = 1024
 
 // ackRequest is an ACK or NACK that has no final response yet.
 type ackRequest struct {
-	msg *Message // nil for the request of probeQuorum
+	msg *Message // nil for the request of sendQuorumCheckAck
 	// renewalSeq is the sequence whose lease is renewed, or 0. msg.Sequence cannot serve, because msg may stand for
 	// several messages, and its Sequence rises when the first of them are split off.
 	renewalSeq            uint64
@@ -25,7 +25,7 @@ type ackRequest struct {
 	op                    protocol.Op
 	reason                protocol.NackReason
 	flags                 uint16
-	requestsInFrame       uint16          // how many requests share its ACK_RANGES frame; 0 for a plain ACK or NACK
+	frameRequestCount     uint16          // how many requests share its ACK_RANGES frame; 0 for a plain ACK or NACK
 	isRelease             bool            // a NACK that uses up no attempt
 	wasRefusedTemporarily bool            // it was refused temporarily; counted in ackStream.retryingMessageCount
 	lastRefusal           *protocol.Error // the latest temporary refusal
@@ -62,7 +62,7 @@ func (a *ackRequest) notifyWaiter(err error) {
 }
 
 func (a *ackRequest) requestOp() protocol.Op {
-	if a.requestsInFrame > 0 {
+	if a.frameRequestCount > 0 {
 		return protocol.OpAckRanges
 	}
 	return a.op
@@ -89,7 +89,7 @@ type ackStream struct {
 // send sends a request in a frame of its own and queues it for its response.
 func (s *ackStream) send(a ackRequest) {
 	s.sendBuffered()
-	a.requestsInFrame = 0
+	a.frameRequestCount = 0
 	if a.deliveryCount() > 1 && a.op == protocol.OpAck && a.flags == 0 {
 		s.sendRanges([]ackRequest{a})
 		return
@@ -185,7 +185,7 @@ func (s *ackStream) sendRanges(acks []ackRequest) (n int) {
 	c.Buf = frame.AppendFrame(c.Buf)
 	s.outbox.FinishFrame(c)
 	for _, a := range acks[:n] {
-		a.requestsInFrame = uint16(n)
+		a.frameRequestCount = uint16(n)
 		s.inflight.Push(a)
 	}
 	return n
@@ -199,7 +199,7 @@ func (s *ackStream) applyResponse(a *ackRequest, refusal *protocol.Error) {
 		}
 	}
 	switch {
-	case a.msg == nil: // from probeQuorum; onResponse has handled a refusal
+	case a.msg == nil: // from sendQuorumCheckAck; onResponse has handled a refusal
 	case refusal == nil:
 		delete(a.msg.assignedPartition.leaseAgeAtRefusal, a.msg.Sequence)
 		a.notifyWaiter(nil)

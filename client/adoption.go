@@ -17,8 +17,8 @@ import (
 
 // adoption has the route and the client with which a session continues after its plain topic has become a spread topic.
 type adoption struct {
-	route       *Route
-	shareClient *Client // the client of the first share
+	route           *Route
+	placementClient *Client // the client of the first share
 }
 
 // isAdoptionError reports whether err means that the topic of one of c's sessions is no longer plain.
@@ -49,7 +49,7 @@ func (c *Client) findAdoption(ctx context.Context, t Topic, b topicBinding, caus
 // lookUpAdoption returns the adoption of t. It fails if the spread topic of that name is a new topic instead.
 func (c *Client) lookUpAdoption(ctx context.Context, t Topic, b topicBinding) (*adoption, error) {
 	recreated := &topicReplacedError{"the plain topic was deleted"}
-	r, err := c.fetchRoute(ctx, t.Name, c.routeSources(t.Name))
+	r, err := c.fetchRoute(ctx, t.Name, c.routeSourceClients(t.Name))
 	switch {
 	case err != nil:
 		return nil, err
@@ -70,7 +70,7 @@ func (c *Client) lookUpAdoption(ctx context.Context, t Topic, b topicBinding) (*
 	if err != nil {
 		return nil, err
 	}
-	if local.ID != t.ID || (b.known && incarnation != b.knownIncarnation) {
+	if local.ID != t.ID || (b.hasIncarnation && incarnation != b.knownIncarnation) {
 		return nil, recreated
 	}
 	return &adoption{r, share}, nil
@@ -90,11 +90,11 @@ func (s *producerSession) Relocate(ctx context.Context, cause error) (*link.Link
 	first, owner := a.route.Shares[0], s.client
 	s.localTopic.Partitions = first.Partitions // the topic may have grown just before its adoption
 	s.addPartitions()
-	s.client, s.share = a.shareClient, &producerShare{replicaGroup: first.Group}
+	s.client, s.placement = a.placementClient, &producerPlacement{replicaGroup: first.Group}
 	if err := s.followRoute(owner, a.route); err != nil {
 		s.stop(err)
 	}
-	return a.shareClient.link, nil
+	return a.placementClient.link, nil
 }
 
 // Relocate implements link.RelocatingSession.
@@ -103,9 +103,9 @@ func (f *fetcher) Relocate(ctx context.Context, cause error) (*link.Link, error)
 	if a == nil {
 		return nil, err
 	}
-	f.client, f.nodeSelector = a.shareClient, a.shareClient.newReadNodeSelector(f.topic.Name)
+	f.client, f.nodeSelector = a.placementClient, a.placementClient.newReadNodeSelector(f.topic.Name)
 	f.onAdoption(a.route)
-	return a.shareClient.link, nil
+	return a.placementClient.link, nil
 }
 
 // Relocate implements link.RelocatingSession.
@@ -114,24 +114,24 @@ func (s *txSession) Relocate(ctx context.Context, cause error) (*link.Link, erro
 	if a == nil {
 		return nil, err
 	}
-	s.connClient, s.replicaGroup = a.shareClient, a.route.Shares[0].Group
+	s.connClient, s.replicaGroup = a.placementClient, a.route.Shares[0].Group
 	s.onAdoption(a.route)
-	return a.shareClient.link, nil
+	return a.placementClient.link, nil
 }
 
 // adoptableSet is the sessionSet of a plain topic that may become a spread topic while it is in use. It uses
 // plainSession until then, and spreadSessions afterward.
 type adoptableSet[T any] struct {
 	plainSession   singleSessionSet[T]
-	spreadSessions atomic.Pointer[shareSessions[T]]
+	spreadSessions atomic.Pointer[placementSessions[T]]
 
 	mu      sync.Mutex // serializes adopt and stop
 	stopped bool
 }
 
 // adopt switches the set to the sessions of a spread topic. The existing session becomes the session of the first
-// share. If the argument more is true, the other shares are opened too; see shareSessions.start.
-func (s *adoptableSet[T]) adopt(shares *shareSessions[T], more bool) {
+// share. If the argument more is true, the other shares are opened too; see placementSessions.start.
+func (s *adoptableSet[T]) adopt(shares *placementSessions[T], more bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stopped {
@@ -159,8 +159,8 @@ func (s *adoptableSet[T]) topic() Topic { return s.activeSet().topic() }
 
 func (s *adoptableSet[T]) sessions() []*T { return s.activeSet().sessions() }
 
-func (s *adoptableSet[T]) unreachable(down func(*T) bool) []string {
-	return s.activeSet().unreachable(down)
+func (s *adoptableSet[T]) unreachableReplicaGroups(down func(*T) bool) []string {
+	return s.activeSet().unreachableReplicaGroups(down)
 }
 
 func (s *adoptableSet[T]) joinErrors(errs []error) error { return s.activeSet().joinErrors(errs) }

@@ -76,10 +76,10 @@ func (r *resultRangeList) find(at recordPosition) *resultRange {
 
 // sendBatchCall collects the results of one SendBatch. The Producer's lock guards it until the last result has arrived.
 type sendBatchCall struct {
-	result           BatchResult
-	remainingRecords int // records without a result
-	failedRecords    int
-	onDone           func(BatchResult, error)
+	result               BatchResult
+	remainingRecordCount int // records without a result
+	failedRecordCount    int
+	onDone               func(BatchResult, error)
 }
 
 // addResults records the outcome of count records, and reports whether every record now has its result.
@@ -87,19 +87,19 @@ func (c *sendBatchCall) addResults(first recordPosition, count int, r Result, er
 	r.Tag = 0
 	c.result.resultRanges.list = append(c.result.resultRanges.list, resultRange{first, r, err})
 	if err != nil {
-		c.failedRecords += count
+		c.failedRecordCount += count
 	}
-	c.remainingRecords -= count
-	return c.remainingRecords == 0
+	c.remainingRecordCount -= count
+	return c.remainingRecordCount == 0
 }
 
 // finish passes the batch's result to the application's callback. Its arguments are ignored; they exist so that it can
 // serve as completion.callback.
 func (c *sendBatchCall) finish(Result, error) {
 	var err error
-	for i := 0; c.failedRecords > 0 && err == nil; i++ {
+	for i := 0; c.failedRecordCount > 0 && err == nil; i++ {
 		if _, err = c.result.At(i); err != nil {
-			err = fmt.Errorf("%d of %d records failed, beginning with record %d: %w", c.failedRecords, c.result.count,
+			err = fmt.Errorf("%d of %d records failed, beginning with record %d: %w", c.failedRecordCount, c.result.count,
 				i, err)
 		}
 	}

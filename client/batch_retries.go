@@ -121,7 +121,7 @@ func (s *retrySizer) fetchAttemptLimit(ctx context.Context, mb *member, topic st
 			}
 		}
 	}
-	text, err := mb.client.ShareStats(ctx, protocol.Stats{Topic: topic, Group: mb.group})
+	text, err := mb.client.ShareStats(ctx, protocol.Stats{Topic: topic, Group: mb.consumerGroup})
 	if err == nil {
 		err = json.Unmarshal(text, &report)
 	}

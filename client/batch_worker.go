@@ -62,7 +62,7 @@ type batchWorker struct {
 
 // claimBatch moves the next messages of l to w.claimed. It returns the lane that it has marked busy, or nil if no
 // message can be started.
-func (w *batchWorker) claimBatch(l *lane) *lane {
+func (w *batchWorker) claimBatch(l *messageLane) *messageLane {
 	mb := w.member
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
@@ -84,7 +84,7 @@ func (w *batchWorker) claimBatch(l *lane) *lane {
 		}
 		l.queue.Take()
 		if m.Active() && m.expiredSeqs != nil {
-			mb.splitRunAtLaneFront(l, m, nil)
+			mb.splitFrontStoredBatch(l, m, nil)
 			continue
 		}
 		if !m.Active() || !m.processingStage.CompareAndSwap(0, stageRunning) {
@@ -99,7 +99,7 @@ func (w *batchWorker) claimBatch(l *lane) *lane {
 		w.retrySizer.forgetFailures(w.claimed)
 		if d := &mb.dispatcher; d.inbox.mayWidenCreditWindow && !d.isSharedGroup && d.lanesPerPartition == 1 {
 			// Widen the credit window here too. A partition's new owner may get only retries at first, and
-			// prepareRunDelivery does not widen the window for retries.
+			// prepareStoredBatchDelivery does not widen the window for retries.
 			mb.credit.widenWindow()
 		}
 	}
@@ -111,7 +111,7 @@ func (w *batchWorker) claimBatch(l *lane) *lane {
 
 // handleBatch runs the handler on the claimed messages, acknowledges or fails them, and lets other workers take
 // messages from l again.
-func (w *batchWorker) handleBatch(l *lane) {
+func (w *batchWorker) handleBatch(l *messageLane) {
 	mb := w.member
 	scope, outcome := mb.handlerContext(w.handlerCtx, l.part), new(batchOutcome)
 	var err error
@@ -165,7 +165,7 @@ func (w *batchWorker) decodeClaimed(outcome *batchOutcome) {
 			}
 			if s.Err() != nil {
 				w.member.mu.Lock()
-				w.member.dropMalformedRun(m, s.Err())
+				w.member.dropMalformedBatch(m, s.Err())
 				w.member.mu.Unlock()
 				n = first
 			}
@@ -187,7 +187,7 @@ func (w *batchWorker) ackAll() {
 	if slices.ContainsFunc(list, func(m *Message) bool { return m.expiredSeqs != nil }) {
 		list = nil
 		for _, m := range w.claimed {
-			list = mb.splitRun(list, m)
+			list = mb.splitStoredBatch(list, m)
 		}
 	}
 	w.ack(list)
@@ -239,7 +239,7 @@ func (w *batchWorker) finishIndividually(scope context.Context, err error, faile
 	var singles []*Message
 	mb.mu.Lock()
 	for _, m := range w.claimed {
-		singles = mb.splitRun(singles, m)
+		singles = mb.splitStoredBatch(singles, m)
 	}
 	mb.mu.Unlock()
 	if errors.Is(err, ErrReject) && len(singles) > 1 {

@@ -428,14 +428,14 @@ func (c *justCancelled) Err() error {
 
 func TestInbox_ACancelledWaiterPassesItsWakeUpOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		in, first, got := newInbox(), &justCancelled{Context: t.Context()}, make(chan *lane, 2)
+		in, first, got := newInbox(), &justCancelled{Context: t.Context()}, make(chan *messageLane, 2)
 		defer in.stop(nil)
 		for _, ctx := range []context.Context{first, t.Context()} {
 			go func() { got <- in.nextLane(ctx) }()
 			synctest.Wait()
 		}
 		first.cancelled.Store(true)
-		in.offerLane(new(lane))
+		in.offerLane(new(messageLane))
 		synctest.Wait()
 		if len(got) != 2 {
 			t.Error("the second waiter still sleeps although a lane is ready")

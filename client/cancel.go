@@ -95,7 +95,7 @@ func (m CancelTarget) cancel(ctx context.Context, c *Client, topic string) (Canc
 		return CancelResult{}, err
 	}
 	var result protocol.CancelResult
-	err = t.withPartition(ctx, m.Partition, func(share *cachedShare, local uint16) error {
+	err = t.withPartition(ctx, m.Partition, func(share *cachedPlacement, local uint16) error {
 		request := protocol.Cancel{
 			TopicID: uint32(share.topic.ID), Incarnation: share.incarnation,
 			Partition: local, Sequence: m.Sequence, ID: []byte(m.ID),

@@ -16,10 +16,10 @@ type Client struct {
 	ctx     context.Context // the link's context; ends with Close
 	options config          // the options as given to Dial, before the link adds its own defaults
 
-	routes        routeCache
-	replicaGroups replicaGroups
-	topicLookups  topicLookupCache
-	isShareClient bool // it came from ShareClient, so only its parent closes it
+	routes              routeCache
+	replicaGroupClients replicaGroupClients
+	topicLookups        topicLookupCache
+	isPlacementClient   bool // it came from ShareClient, so only its parent closes it
 }
 
 // Topic describes a topic.
@@ -82,7 +82,7 @@ func newClient(ctx context.Context, options config, addrs []string) *Client {
 // Close ends every Producer and Consumer of the Client immediately, and their unfinished work fails with ErrClosed. For
 // a graceful shutdown, close each of them first.
 func (c *Client) Close() error {
-	if !c.isShareClient {
+	if !c.isPlacementClient {
 		c.close()
 	}
 	return nil
@@ -90,7 +90,7 @@ func (c *Client) Close() error {
 
 func (c *Client) close() {
 	c.link.Stop()
-	c.replicaGroups.close()
+	c.replicaGroupClients.close()
 	c.link.Wait()
 }
 

@@ -12,11 +12,11 @@ import (
 // goroutines, which exist only while there is work. A draft that is not yet full is compressed by the connection's
 // writer when that sends it. The Producer's lock guards the compressor.
 type compressor struct {
-	mu         *sync.Mutex
-	codec      batch.Codec
-	onFinished func(*producerPartition) // called under the lock when a draft of the partition can be sent
-	jobs       container.Deque[compressionJob]
-	workers    int
+	mu          *sync.Mutex
+	codec       batch.Codec
+	onFinished  func(*producerPartition) // called under the lock when a draft of the partition can be sent
+	jobs        container.Deque[compressionJob]
+	workerCount int
 }
 
 type compressionJob struct {
@@ -31,8 +31,8 @@ func (c *compressor) queueDraft(part *producerPartition, d *draftBatch) {
 	}
 	d.sealed, d.compressing = true, true
 	c.jobs.Push(compressionJob{part, d})
-	if c.workers < runtime.GOMAXPROCS(0) {
-		c.workers++
+	if c.workerCount < runtime.GOMAXPROCS(0) {
+		c.workerCount++
 		go c.runWorker()
 	}
 }
@@ -45,7 +45,7 @@ func (c *compressor) runWorker() {
 		c.compress(job.draft)
 		c.onFinished(job.part)
 	}
-	c.workers--
+	c.workerCount--
 }
 
 // compress closes d to further messages and compresses it. The caller holds the lock, which compress releases during

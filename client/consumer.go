@@ -54,14 +54,14 @@ func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts Cons
 	if err != nil {
 		return nil, fmt.Errorf("consumer: %w", err)
 	}
-	k := &Consumer{opts: opts, inbox: newInbox(), slots: newSlots(opts.SharedCreditCount)}
+	k := &Consumer{opts: opts, inbox: newInbox(), slots: newMessageSlots(opts.SharedCreditCount)}
 	k.inbox.mayWidenCreditWindow = widens
 	k.handlersCtx, k.cancelHandlersCtx = context.WithCancel(context.Background())
 	if route != nil {
 		err = k.openSpread(ctx, c, route, group)
 	} else {
 		mb := newMember(c, t, group, &opts, k.slots, k.inbox)
-		mb.shareInfo.isOnlyMember, k.members = true, newSingleSessionSet(t, &mb.partitionCount, mb)
+		mb.placementInfo.isOnlyMember, k.members = true, newSingleSessionSet(t, &mb.partitionCount, mb)
 		context.AfterFunc(mb.handlersCtx, k.cancelHandlersCtx)
 		err = mb.open(ctx, reads)
 	}
@@ -99,20 +99,20 @@ func (k *Consumer) Err() error {
 // OnAssign is called before the first message of each partition, and OnRevoke when the membership ends; neither implies
 // exclusive ownership.
 func (k *Consumer) Shared() bool {
-	return slices.ContainsFunc(k.members.sessions(), func(mb *member) bool { return mb.status().shared })
+	return slices.ContainsFunc(k.members.sessions(), func(mb *member) bool { return mb.status().inSharedGroup })
 }
 
 // Detached reports whether the consumer is reading without a leader; see ConsumerOptions.ContinueWithoutLeader.
 func (k *Consumer) Detached() bool {
-	return slices.ContainsFunc(k.members.sessions(), func(mb *member) bool { return mb.status().detached })
+	return slices.ContainsFunc(k.members.sessions(), func(mb *member) bool { return mb.status().isLeaderless })
 }
 
 // Unreachable returns the sorted names of the replica groups of a spread topic to which the consumer has no connection.
 // It keeps trying them, and receives from the others meanwhile. For a plain topic the result is nil.
 func (k *Consumer) Unreachable() []string {
-	return k.members.unreachable(func(mb *member) bool {
+	return k.members.unreachableReplicaGroups(func(mb *member) bool {
 		s := mb.status()
-		return !s.connected && !s.detached
+		return !s.connected && !s.isLeaderless
 	})
 }
 

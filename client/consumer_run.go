@@ -72,7 +72,7 @@ func (k *Consumer) runWorker(ctx, working context.Context, h Handler) {
 
 // handleClaimed runs the handler on messages that were taken from the queue l, and then lets other workers take
 // messages from l again.
-func (k *Consumer) handleClaimed(ctx, working context.Context, h Handler, l *lane, batch []*Message) {
+func (k *Consumer) handleClaimed(ctx, working context.Context, h Handler, l *messageLane, batch []*Message) {
 	part, mb := l.part, l.part.member
 	scope := mb.handlerContext(working, part)
 	i, acked := 0, 0

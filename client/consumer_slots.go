@@ -42,7 +42,7 @@ type messageSlots struct {
 	reservationTimer *time.Timer // expires the oldest reservation; nil unless it is running
 }
 
-func newSlots(most int) *messageSlots {
+func newMessageSlots(most int) *messageSlots {
 	return &messageSlots{maxSlots: most, applicationLimit: math.MaxInt, slotFreed: make(chan struct{}, 1)}
 }
 

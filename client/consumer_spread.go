@@ -12,12 +12,12 @@ import (
 // spreadConsumer opens a member for each share of a spread topic, and connects it to the Consumer's inbox and slots.
 type spreadConsumer struct {
 	client            *Client // the application's Client, which follows routes
-	group             string
+	consumerGroup     string
 	opts              ConsumerOptions
 	inbox             *inbox
 	slots             *messageSlots
 	cancelHandlersCtx context.CancelFunc // cancels the handlers
-	members           *shareSessions[member]
+	members           *placementSessions[member]
 
 	consumerID    uint64     // lets every replica group sort the consumers in the same order
 	creatingGroup bool       // the group is new and starts at the latest messages; see createGroupAtLatest
@@ -27,16 +27,16 @@ type spreadConsumer struct {
 // openSpread joins the group in the shares of route. After an error the Consumer is closed.
 func (k *Consumer) openSpread(ctx context.Context, c *Client, route *Route, group string) error {
 	s := &spreadConsumer{
-		client: c, group: group, opts: k.opts, inbox: k.inbox, slots: k.slots, cancelHandlersCtx: k.cancelHandlersCtx,
+		client: c, consumerGroup: group, opts: k.opts, inbox: k.inbox, slots: k.slots, cancelHandlersCtx: k.cancelHandlersCtx,
 		consumerID: 1 + rand.Uint64N(math.MaxUint64),
 	}
-	s.members = newShareSessions(c, route, s.joinShare, awaitMemberEnd)
+	s.members = newPlacementSessions(c, route, s.joinPlacement, awaitMemberEnd)
 	k.members = s.members
 	s.members.tolerateDenials = true
-	s.members.skipUnrelatedShares(ctx)
+	s.members.skipUnrelatedPlacements(ctx)
 	err := s.createGroupAtLatest(ctx)
 	if err == nil {
-		grace := otherSharesTimeout
+		grace := otherPlacementsTimeout
 		if k.opts.Broadcast { // a broadcast member may never get messages that were published before it joined
 			grace = max(grace, c.cfg.DialTimeout)
 		}
@@ -51,8 +51,8 @@ func (k *Consumer) openSpread(ctx context.Context, c *Client, route *Route, grou
 	return nil
 }
 
-// joinShare opens the member for a share.
-func (s *spreadConsumer) joinShare(ctx context.Context, share *Client, slot *shareSlot[member]) (*member, error) {
+// joinPlacement opens the member for a share.
+func (s *spreadConsumer) joinPlacement(ctx context.Context, share *Client, slot *placementSlot[member]) (*member, error) {
 	opts := s.opts
 	t, route, err := share.lookUpForConsumer(ctx, s.members.route().Topic, &opts)
 	if err != nil {
@@ -62,13 +62,13 @@ func (s *spreadConsumer) joinShare(ctx context.Context, share *Client, slot *sha
 	if err != nil {
 		return nil, err
 	}
-	s.adaptCallbacksToShare(&opts, slot.firstPartition)
+	s.adaptCallbacksToPlacement(&opts, slot.placementPartitionBase)
 	// The member is discarded if open fails, so it uses a private inbox until then. No handler sees its messages.
-	mb := newMember(share, t, s.group, &opts, s.slots, newInbox())
-	mb.shareInfo = memberShareInfo{
-		firstPartition: slot.firstPartition, consumerID: s.consumerID, startAtOldest: fromOldest,
+	mb := newMember(share, t, s.consumerGroup, &opts, s.slots, newInbox())
+	mb.placementInfo = memberPlacementInfo{
+		placementPartitionBase: slot.placementPartitionBase, consumerID: s.consumerID, startAtOldest: fromOldest,
 	}
-	mb.shareInfo.isForeignDeadLetterShare = s.client.isForeignDeadLetterShare(s.members.route(), slot.index)
+	mb.placementInfo.isForeignDeadLetterPlacement = s.client.isForeignDeadLetterPlacement(s.members.route(), slot.index)
 	if err := mb.open(ctx, route); err != nil {
 		return nil, err
 	}
@@ -77,9 +77,9 @@ func (s *spreadConsumer) joinShare(ctx context.Context, share *Client, slot *sha
 	return mb, nil
 }
 
-// adaptCallbacksToShare makes OnAssign and OnRevoke get global partition numbers, and run one at a time across all
+// adaptCallbacksToPlacement makes OnAssign and OnRevoke get global partition numbers, and run one at a time across all
 // shares. The argument first is the global number of the share's partition 0.
-func (s *spreadConsumer) adaptCallbacksToShare(opts *ConsumerOptions, first uint16) {
+func (s *spreadConsumer) adaptCallbacksToPlacement(opts *ConsumerOptions, first uint16) {
 	if assign := opts.OnAssign; assign != nil {
 		opts.OnAssign = func(partition uint16) {
 			s.callbackMu.Lock()

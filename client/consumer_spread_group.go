@@ -16,7 +16,7 @@ import (
 var errGroupNotDefined = errors.New("the topic's first share does not have the consumer group yet")
 
 func (s *spreadConsumer) groupDefinition(route *Route) definitionPart {
-	return s.client.definitionPart(route, protocol.DefinitionNewGroup, s.group)
+	return s.client.definitionPart(route, protocol.DefinitionNewGroup, s.consumerGroup)
 }
 
 // createGroupAtLatest creates the consumer group if it is new and starts at the latest messages. That fixes a start
@@ -30,11 +30,11 @@ func (s *spreadConsumer) createGroupAtLatest(ctx context.Context) error {
 		return nil
 	}
 	part, deciding := s.groupDefinition(s.members.route()), 1
-	defined, exists, err := part.readStatus(ctx)
+	defined, exists, err := part.lookUpExistence(ctx)
 	if err == nil && !defined {
 		var settings []byte
-		settings, err = s.client.findGroupSettings(ctx, s.members.routeWithoutSkipped(), s.group)
-		exists, deciding = settings != nil, foundingShareCount(s.members.route())
+		settings, err = s.client.findGroupSettings(ctx, s.members.routeWithoutSkipped(), s.consumerGroup)
+		exists, deciding = settings != nil, foundingPlacementCount(s.members.route())
 	}
 	if exists {
 		return nil
@@ -49,7 +49,7 @@ func (s *spreadConsumer) createGroupAtLatest(ctx context.Context) error {
 	}
 	// So far the other shares have only reserved the group. Copy the first share's definition of it to them.
 	if err == nil && defined {
-		err = part.forEachFollowerShare(ctx, func(ctx context.Context, _ int, share *Client) error {
+		err = part.forEachLaterPlacement(ctx, func(ctx context.Context, _ int, share *Client) error {
 			if _, err := part.ensureGroup(ctx, share, nil); !errors.Is(err, definition.ErrIndependent) {
 				return err
 			}
@@ -61,20 +61,20 @@ func (s *spreadConsumer) createGroupAtLatest(ctx context.Context) error {
 
 // prepareGroup runs before a member joins the group in a share. It makes sure that the group has the same settings
 // there as in the other shares. It reports whether the member must start at the oldest message.
-func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *shareSlot[member],
+func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *placementSlot[member],
 	opts *ConsumerOptions,
 ) (fromOldest bool, err error) {
 	if s.creatingGroup {
 		return false, nil
 	}
 	route := s.members.route()
-	added := slot.index >= foundingShareCount(route) || isDeadLetterTopic(route.Topic)
+	added := slot.index >= foundingPlacementCount(route) || isDeadLetterTopic(route.Topic)
 	fromOldest = added && (slot.addedLater || !opts.Broadcast)
 	// Limit the wait for the first share. The controller may copy the group to this share meanwhile, and the next
 	// attempt then finds it here.
 	limit := share.cfg.DialTimeout
 	if opts.ContinueWithoutLeader {
-		limit = min(limit, otherSharesTimeout)
+		limit = min(limit, otherPlacementsTimeout)
 	}
 	bounded, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -82,7 +82,7 @@ func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *
 		select {
 		// the first share's member has joined, which creates a new group
 		case <-s.members.currentView.Load().slots[0].opened:
-		case <-time.After(otherSharesTimeout / 2):
+		case <-time.After(otherPlacementsTimeout / 2):
 		case <-bounded.Done():
 		}
 	})
@@ -101,7 +101,7 @@ func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *
 // joining would create it there, so inheritGroupSettings copies the group's settings into opts. It reads them from the
 // founding shares, which are those that the topic was created with. It fails for lack of a response from them only if
 // this share was added later (the argument added) and the topic is not a dead-letter topic.
-func (s *spreadConsumer) inheritGroupSettings(ctx context.Context, share *Client, slot *shareSlot[member],
+func (s *spreadConsumer) inheritGroupSettings(ctx context.Context, share *Client, slot *placementSlot[member],
 	opts *ConsumerOptions, added bool,
 ) (err error) {
 	route := s.members.route()
@@ -110,7 +110,7 @@ func (s *spreadConsumer) inheritGroupSettings(ctx context.Context, share *Client
 	if !opts.ContinueWithoutLeader {
 		bounded = ctx
 	}
-	_, err = share.localGroupSettings(bounded, route.Topic, s.group)
+	_, err = share.localGroupSettings(bounded, route.Topic, s.consumerGroup)
 	switch {
 	case bounded.Err() != nil && ctx.Err() == nil: // no leader: the member continues without one
 		return nil
@@ -119,11 +119,11 @@ func (s *spreadConsumer) inheritGroupSettings(ctx context.Context, share *Client
 	}
 	optional := !added || isDeadLetterTopic(route.Topic)
 	if optional { // the other shares may lack the group or be down, so they are only worth a short wait
-		ctx, cancel = context.WithTimeout(ctx, otherSharesTimeout/2)
+		ctx, cancel = context.WithTimeout(ctx, otherPlacementsTimeout/2)
 		defer cancel()
 	}
 	answered := optional
-	err = s.client.queryFoundingShares(ctx, route, s.group, slot.index, func(settings []byte) bool {
+	err = s.client.queryFoundingPlacements(ctx, route, s.consumerGroup, slot.index, func(settings []byte) bool {
 		if answered = true; settings != nil {
 			opts.GroupSettings = settings
 		}

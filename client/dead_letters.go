@@ -26,10 +26,10 @@ var errNoDeadLetterTopic = fmt.Errorf("no replica group has this dead-letter top
 
 func isDeadLetterTopic(name string) bool { return strings.HasPrefix(name, deadLetterPrefix) }
 
-// isForeignDeadLetterShare reports whether route is that of a dead-letter topic, and share i is in a replica group
+// isForeignDeadLetterPlacement reports whether route is that of a dead-letter topic, and share i is in a replica group
 // other than c's own. That replica group may be unrelated to the application. So if it denies the client access, a
 // consumer treats it as unreachable instead of failing.
-func (c *Client) isForeignDeadLetterShare(route *Route, i int) bool {
+func (c *Client) isForeignDeadLetterPlacement(route *Route, i int) bool {
 	return isDeadLetterTopic(route.Topic) && route.Shares[i].ClusterID != c.ClusterID()
 }
 
@@ -60,7 +60,7 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 	if c.cfg.ShowPlacementsAsTopics {
 		return nil, nil
 	}
-	result, err := firstResponse(ctx, c.routeSources(topic),
+	result, err := firstResponse(ctx, c.routeSourceClients(topic),
 		func(ctx context.Context, group *Client) (protocol.RouteResult, error) {
 			return group.queryRoutes(ctx, protocol.RouteQuery{Topic: topic})
 		})
@@ -71,7 +71,7 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 		return nil, nil
 	}
 	shares := result.Groups
-	c.replicaGroups.updateAddrs(shares...)
+	c.replicaGroupClients.updateAddrs(shares...)
 	if own := c.ClusterID(); !slices.ContainsFunc(shares, func(s Share) bool { return s.ClusterID == own }) {
 		shares = append(shares, Share{
 			Group: ownReplicaGroupName, ClusterID: own,
@@ -104,9 +104,9 @@ func (c *Client) runPlainOrGetReadRoute(
 	return &Route{Topic: topic, ID: id.Sum64(), State: protocol.RouteActive, KeyPartitions: uint16(len(shares)), Shares: shares}, nil
 }
 
-// watchForNewShares is like followRoute, but also accepts the route that runPlainOrGetReadRoute builds for a
+// watchForNewPlacements is like followRoute, but also accepts the route that runPlainOrGetReadRoute builds for a
 // dead-letter topic. For such a route it polls for new replica groups.
-func (c *Client) watchForNewShares(route *Route, changed func(*Route, error)) (stop func()) {
+func (c *Client) watchForNewPlacements(route *Route, changed func(*Route, error)) (stop func()) {
 	if !isDeadLetterTopic(route.Topic) {
 		return c.followRoute(route, changed)
 	}

@@ -11,15 +11,15 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// skippableDeadLetterShares returns the indexes of the shares of a dead-letter topic that the caller need not wait for.
+// skippableDeadLetterPlacements returns the indexes of the shares of a dead-letter topic that the caller need not wait for.
 // Such a share meets two conditions. Its replica group is unreachable or denies access, and it holds no part of any
 // topic that the consumer group reads. The result is empty for other topics.
-func (c *Client) skippableDeadLetterShares(ctx context.Context, route *Route) (skipped map[int]bool) {
+func (c *Client) skippableDeadLetterPlacements(ctx context.Context, route *Route) (skipped map[int]bool) {
 	home := route.ShareOf(c.ClusterID())
 	if !isDeadLetterTopic(route.Topic) || len(route.Shares) < 2 || home < 0 {
 		return nil
 	}
-	grace := otherSharesTimeout
+	grace := otherPlacementsTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		grace = min(grace, time.Until(deadline)/3)
 	}
@@ -65,18 +65,18 @@ func (c *Client) deadLetterSources(ctx context.Context, topic string) (*stat.Let
 	return report.LetterSources, nil
 }
 
-// skipUnrelatedShares marks the slots of the shares that skippableDeadLetterShares returns. Call it before any share is
+// skipUnrelatedPlacements marks the slots of the shares that skippableDeadLetterPlacements returns. Call it before any share is
 // opened.
-func (s *shareSessions[T]) skipUnrelatedShares(ctx context.Context) {
+func (s *placementSessions[T]) skipUnrelatedPlacements(ctx context.Context) {
 	v := s.currentView.Load()
-	for i := range s.client.skippableDeadLetterShares(ctx, v.route) {
+	for i := range s.client.skippableDeadLetterPlacements(ctx, v.route) {
 		v.slots[i].notAwaited, v.slots[i].addedLater = true, true
 	}
 }
 
 // routeWithoutSkipped returns a copy of the route without the skipped shares. Partition numbers computed from it are
 // not valid.
-func (s *shareSessions[T]) routeWithoutSkipped() *Route {
+func (s *placementSessions[T]) routeWithoutSkipped() *Route {
 	v := s.currentView.Load()
 	route := *v.route
 	route.Shares = slices.DeleteFunc(slices.Clone(route.Shares), func(share Share) bool { return s.isSkipped(share.Group) })
@@ -84,8 +84,8 @@ func (s *shareSessions[T]) routeWithoutSkipped() *Route {
 	return &route
 }
 
-func (s *shareSessions[T]) isSkipped(group string) bool {
-	return slices.ContainsFunc(s.currentView.Load().slots, func(slot *shareSlot[T]) bool {
+func (s *placementSessions[T]) isSkipped(group string) bool {
+	return slices.ContainsFunc(s.currentView.Load().slots, func(slot *placementSlot[T]) bool {
 		return slot.notAwaited && slot.replicaGroup == group
 	})
 }

@@ -58,9 +58,9 @@ type draftBatch struct {
 	builder       batch.Builder
 	resultTargets *[]resultTarget
 	needsBatch    bool
-	// extendableBy is the SendBatch call whose next record tryAppendToDraft may append. It is nil unless the draft's
+	// extendingCall is the SendBatch call whose next record tryAppendToDraft may append. It is nil unless the draft's
 	// last message came from that call and has only a key and a value.
-	extendableBy *sendBatchCall
+	extendingCall *sendBatchCall
 	// A sealed draft takes no more messages. While compressing is set, a goroutine fills the compressed field without
 	// holding the lock.
 	sealed, compressing bool
@@ -68,9 +68,9 @@ type draftBatch struct {
 }
 
 var (
-	draftPool      = sync.Pool{New: func() any { return new(draftBatch) }}
-	targetListPool = sync.Pool{New: func() any { return new([]resultTarget) }}
-	headerBuffers  = sync.Pool{New: func() any { return new([]byte) }}
+	draftPool        = sync.Pool{New: func() any { return new(draftBatch) }}
+	targetListPool   = sync.Pool{New: func() any { return new([]resultTarget) }}
+	headerBufferPool = sync.Pool{New: func() any { return new([]byte) }}
 )
 
 func newDraft(options pubOptions) *draftBatch {
@@ -85,7 +85,7 @@ func (d *draftBatch) add(m *outgoingMessage) bool {
 		return false
 	}
 	*d.resultTargets = append(*d.resultTargets, m.resultTarget)
-	d.needsBatch, d.extendableBy = d.needsBatch || m.needsBatch, nil
+	d.needsBatch, d.extendingCall = d.needsBatch || m.needsBatch, nil
 	return true
 }
 
@@ -93,7 +93,7 @@ func (d *draftBatch) add(m *outgoingMessage) bool {
 func (d *draftBatch) recycle() {
 	if d.builder.Len() <= maxCompressibleDraftBytes {
 		d.builder.Reset()
-		d.resultTargets, d.extendableBy, d.needsBatch, d.sealed = nil, nil, false, false
+		d.resultTargets, d.extendingCall, d.needsBatch, d.sealed = nil, nil, false, false
 		draftPool.Put(d)
 	}
 }

@@ -83,7 +83,7 @@ func (c *Client) Find(ctx context.Context, topic string, opts FindOptions) (Find
 		})
 	}
 	if route != nil {
-		err = f.searchShares(ctx, c, route)
+		err = f.searchPlacements(ctx, c, route)
 	}
 	if f.argumentErr != nil {
 		err = f.argumentErr
@@ -105,19 +105,19 @@ type findPosition struct {
 
 // finder holds the state of one call of Find. The progress survives a move to another connection.
 type finder struct {
-	opts           FindOptions
-	query          protocol.Query
-	position       findPosition // TopicID is 0 until the topic is known
-	shareProgress  searchShareProgress
-	firstPartition uint16 // the global number of the share's partition 0
-	startedAt      time.Time
-	resultBytes    int
-	result         FindResult
+	opts                   FindOptions
+	query                  protocol.Query
+	position               findPosition // TopicID is 0 until the topic is known
+	placementProgress      searchPlacementProgress
+	placementPartitionBase uint16 // the global number of the share's partition 0
+	startedAt              time.Time
+	resultBytes            int
+	result                 FindResult
 	// argumentErr is an error in the arguments that could only be detected once the topic was known.
 	argumentErr error
 }
 
-func invalidSearch(format string, args ...any) error {
+func invalidSearchError(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrInvalidSearch, fmt.Sprintf(format, args...))
 }
 
@@ -132,21 +132,21 @@ func newFinder(topic string, opts FindOptions) (*finder, error) {
 	}
 	switch {
 	case (len(opts.Key) > 0) == (opts.ID != ""):
-		return f, invalidSearch("give either a key or an id")
+		return f, invalidSearchError("give either a key or an id")
 	case len(f.query.Term) > protocol.MaxQueryTermLen:
-		return f, invalidSearch("the key or id has %d bytes; the limit is %d", len(f.query.Term), protocol.MaxQueryTermLen)
+		return f, invalidSearchError("the key or id has %d bytes; the limit is %d", len(f.query.Term), protocol.MaxQueryTermLen)
 	case opts.Limit < 0 || opts.Limit > MaxFindLimit:
-		return f, invalidSearch("the limit is %d: use 1 to %d", opts.Limit, MaxFindLimit)
+		return f, invalidSearchError("the limit is %d: use 1 to %d", opts.Limit, MaxFindLimit)
 	case !opts.Until.IsZero() && !opts.Since.Before(opts.Until):
-		return f, invalidSearch("the time range is empty: since must be before until")
+		return f, invalidSearchError("the time range is empty: since must be before until")
 	}
 	if opts.Continue != "" && !f.decodeToken(opts.Continue) {
-		return f, invalidSearch("the continuation token is malformed")
+		return f, invalidSearchError("the continuation token is malformed")
 	}
 	return f, protocol.ValidateLookup([]byte(topic))
 }
 
-var errTokenMismatch = invalidSearch("the search began in another topic, or this one was recreated since")
+var errTokenMismatch = invalidSearchError("the search began in another topic, or this one was recreated since")
 
 // decodeToken decodes a continuation token and reports whether it is well-formed.
 func (f *finder) decodeToken(text string) bool {
@@ -158,15 +158,15 @@ func (f *finder) decodeToken(text string) bool {
 	if n == len(token) {
 		return f.position.TopicID != 0
 	}
-	more, _ := binary.Decode(token[n:], binary.BigEndian, &f.shareProgress)
-	return n+more == len(token) && f.shareProgress.Route != 0
+	more, _ := binary.Decode(token[n:], binary.BigEndian, &f.placementProgress)
+	return n+more == len(token) && f.placementProgress.Route != 0
 }
 
 // setContinueToken stores the current position in the result as a continuation token.
 func (f *finder) setContinueToken() {
 	token, _ := binary.Append(nil, binary.BigEndian, f.position) // both have a fixed size
-	if f.shareProgress.Route != 0 {
-		token, _ = binary.Append(token, binary.BigEndian, f.shareProgress)
+	if f.placementProgress.Route != 0 {
+		token, _ = binary.Append(token, binary.BigEndian, f.placementProgress)
 	}
 	f.result.Continue = base64.RawURLEncoding.EncodeToString(token)
 }
@@ -187,7 +187,7 @@ func ceilUnixMs(t time.Time) uint64 {
 
 // searchPlainTopic searches a plain topic. It refuses a continuation token from a spread topic.
 func (f *finder) searchPlainTopic(l *readConn) error {
-	if f.shareProgress.Route != 0 {
+	if f.placementProgress.Route != 0 {
 		f.argumentErr = errTokenMismatch
 		return nil
 	}
@@ -281,10 +281,10 @@ func (f *finder) sendQuery(l *readConn) (r protocol.QueryResult, err error) {
 	var s batch.Scanner
 	messages := f.result.Messages
 	for s.Reset(frame.Records); s.Next(); {
-		messages = append(messages, scannedMessage(f.firstPartition+q.Partition, &s))
+		messages = append(messages, scannedMessage(f.placementPartitionBase+q.Partition, &s))
 	}
 	if s.Err() != nil {
-		return r, fmt.Errorf("partition %d: %w", f.firstPartition+q.Partition, s.Err())
+		return r, fmt.Errorf("partition %d: %w", f.placementPartitionBase+q.Partition, s.Err())
 	}
 	f.resultBytes += len(frame.Records)
 	f.result.Messages, f.result.Scanned = messages, f.result.Scanned+r.Scanned

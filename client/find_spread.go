@@ -5,30 +5,30 @@ import (
 	"errors"
 )
 
-// searchShareProgress identifies the share that the search of a spread topic has reached. In a continuation token it
+// searchPlacementProgress identifies the share that the search of a spread topic has reached. In a continuation token it
 // follows the findPosition.
-type searchShareProgress struct {
+type searchPlacementProgress struct {
 	Route uint64 // the route's id; 0 on a plain topic
 	Share uint16
 }
 
-// searchShares continues the search through the shares in order. It fails at the first one that does not respond.
-func (f *finder) searchShares(ctx context.Context, c *Client, route *Route) error {
+// searchPlacements continues the search through the shares in order. It fails at the first one that does not respond.
+func (f *finder) searchPlacements(ctx context.Context, c *Client, route *Route) error {
 	global := f.opts.Partitions
 	if err := checkPartitions(global, route.Partitions()); err != nil {
 		return err
 	}
-	if f.opts.Continue != "" && (f.shareProgress.Route != route.ID || int(f.shareProgress.Share) >= len(route.Shares)) {
+	if f.opts.Continue != "" && (f.placementProgress.Route != route.ID || int(f.placementProgress.Share) >= len(route.Shares)) {
 		return errTokenMismatch
 	}
 	var skipped map[int]bool
 	if len(global) == 0 {
-		skipped = c.skippableDeadLetterShares(ctx, route)
+		skipped = c.skippableDeadLetterPlacements(ctx, route)
 	}
 	searched := f.opts.Continue != "" || len(global) > 0
-	for f.shareProgress.Route = route.ID; int(f.shareProgress.Share) <
-		len(route.Shares); f.shareProgress.Share, f.position = f.shareProgress.Share+1, (findPosition{}) {
-		i, wanted := int(f.shareProgress.Share), false
+	for f.placementProgress.Route = route.ID; int(f.placementProgress.Share) <
+		len(route.Shares); f.placementProgress.Share, f.position = f.placementProgress.Share+1, (findPosition{}) {
+		i, wanted := int(f.placementProgress.Share), false
 		f.opts.Partitions, wanted = localPartitions(global, route, i)
 		if !wanted || skipped[i] {
 			continue
@@ -37,7 +37,7 @@ func (f *finder) searchShares(ctx context.Context, c *Client, route *Route) erro
 			f.setContinueToken()
 			return nil
 		}
-		f.firstPartition = uint16(route.FirstPartition(i))
+		f.placementPartitionBase = uint16(route.FirstPartition(i))
 		share, err := c.ShareClient(route.Shares[i])
 		if err == nil {
 			err = share.withReadConn(ctx, route.Topic, f.searchOnConn)

@@ -90,21 +90,21 @@ func originalPartitionCount(ctx context.Context, c *Client, topic string, curren
 // partitionPollTicks is the number of ticks between a session's requests for its topic's partition count.
 const partitionPollTicks = 10
 
-// partitionCount tracks the partition count of a session's topic, which can only rise. The session's own Topic value
+// partitionCountTracker tracks the partition count of a session's topic, which can only rise. The session's own Topic value
 // keeps the count that it was opened with. The methods are safe for concurrent use.
-type partitionCount struct {
+type partitionCountTracker struct {
 	highest   atomic.Uint32
 	tickCount atomic.Uint32
 }
 
 // applyTo returns t with the latest partition count.
-func (n *partitionCount) applyTo(t Topic) Topic {
+func (n *partitionCountTracker) applyTo(t Topic) Topic {
 	t.Partitions = max(t.Partitions, uint16(n.highest.Load()))
 	return t
 }
 
 // raise records count, unless a higher count is already known.
-func (n *partitionCount) raise(count uint16) {
+func (n *partitionCountTracker) raise(count uint16) {
 	for was := n.highest.Load(); was < uint32(count) && !n.highest.CompareAndSwap(was, uint32(count)); {
 		was = n.highest.Load()
 	}
@@ -112,7 +112,7 @@ func (n *partitionCount) raise(count uint16) {
 
 // bindTopic calls Client.bindTopic with the latest known partition count, and records the count that the broker
 // reports.
-func (n *partitionCount) bindTopic(c *Client, l *link.Conn, t Topic, b *topicBinding, first bool) error {
+func (n *partitionCountTracker) bindTopic(c *Client, l *link.Conn, t Topic, b *topicBinding, first bool) error {
 	t = n.applyTo(t)
 	err := c.bindTopic(l, &t, b, first)
 	if err == nil {
@@ -123,7 +123,7 @@ func (n *partitionCount) bindTopic(c *Client, l *link.Conn, t Topic, b *topicBin
 
 // pollRequestIfDue must be called once per tick of a connection. It returns a PARTITIONS request if one is due, and
 // otherwise nil.
-func (n *partitionCount) pollRequestIfDue(l *link.Conn, topic uint16, b *topicBinding) []byte {
+func (n *partitionCountTracker) pollRequestIfDue(l *link.Conn, topic uint16, b *topicBinding) []byte {
 	if n.tickCount.Add(1)%partitionPollTicks != 0 || !l.BrokerInfo.Features.Has(protocol.FeatureGrowth) {
 		return nil
 	}
@@ -132,7 +132,7 @@ func (n *partitionCount) pollRequestIfDue(l *link.Conn, topic uint16, b *topicBi
 
 // tryHandlePollResponse reports whether a frame is the response to pollRequestIfDue's request, and records the count if
 // so.
-func (n *partitionCount) tryHandlePollResponse(op protocol.Op, payload []byte) bool {
+func (n *partitionCountTracker) tryHandlePollResponse(op protocol.Op, payload []byte) bool {
 	var ok protocol.OKFrame
 	var result protocol.PartitionsResult
 	if op != protocol.OpOK || ok.Decode(payload) != nil || ok.RequestOp != protocol.OpPartitions ||
@@ -153,7 +153,7 @@ func supportsGrowth(l *link.Conn) bool {
 // of a spread topic never grow.
 func (s *producerSession) addPartitions() {
 	for id := uint16(len(s.ownPartitions)); id < s.partitionCount.applyTo(s.localTopic).Partitions &&
-		s.share == nil; id++ {
+		s.placement == nil; id++ {
 		part := &producerPartition{session: s, id: id, globalID: id, producerID: s.newProducerID(), nextSeq: 1}
 		s.ownPartitions, s.allPartitions = append(s.ownPartitions, part), append(s.allPartitions, part)
 		s.routablePartitionCount.raise(id + 1)
@@ -200,7 +200,7 @@ func (p *TxProducer) Refresh(ctx context.Context) error {
 }
 
 // refresh asks the broker for the partition count of t now, and records it.
-func (n *partitionCount) refresh(ctx context.Context, c *Client, t Topic) error {
+func (n *partitionCountTracker) refresh(ctx context.Context, c *Client, t Topic) error {
 	now, err := c.lookUpLocal(ctx, t.Name)
 	if c.isAdoptionError(err) { // the session detects the adoption with its next request
 		return nil

@@ -25,7 +25,7 @@ type inbox struct {
 
 	mu         sync.Mutex
 	changed    sync.Cond
-	readyLanes container.Deque[*lane]
+	readyLanes container.Deque[*messageLane]
 	closing    bool
 	err        error // see Consumer.Err
 }
@@ -37,7 +37,7 @@ func newInbox() *inbox {
 }
 
 // offerLane queues a lane that has messages.
-func (in *inbox) offerLane(l *lane) {
+func (in *inbox) offerLane(l *messageLane) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.readyLanes.Push(l)
@@ -47,7 +47,7 @@ func (in *inbox) offerLane(l *lane) {
 // claimMessages waits for a lane, moves some of its messages to batch, and returns the lane and the number of messages.
 // The caller must give the lane back with member.releaseLane. The lane is nil if the inbox has stopped or ctx has
 // ended. The end of ctx interrupts the wait only if the caller has set up wakeOnCancel.
-func (in *inbox) claimMessages(ctx context.Context, batch []*Message) (*lane, int) {
+func (in *inbox) claimMessages(ctx context.Context, batch []*Message) (*messageLane, int) {
 	for l := in.nextLane(ctx); l != nil; l = in.nextLane(ctx) {
 		if work, n := l.part.member.claimMessages(l, batch); n > 0 {
 			return work, n
@@ -56,7 +56,7 @@ func (in *inbox) claimMessages(ctx context.Context, batch []*Message) (*lane, in
 	return nil, 0
 }
 
-func (in *inbox) nextLane(ctx context.Context) *lane {
+func (in *inbox) nextLane(ctx context.Context) *messageLane {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for ctx.Err() == nil && !in.closing {
@@ -158,13 +158,15 @@ func (in *inbox) drainChannel() {
 
 // hungHandler is the latest handler that a member found to be hung.
 type hungHandler struct {
-	lane    *lane
+	lane    *messageLane
 	message *Message
 }
 
 // recordHungHandler records a hung handler. The other members then leave their groups too, because their messages wait
 // for the same workers.
-func (in *inbox) recordHungHandler(l *lane, m *Message) { in.hungHandler.Store(&hungHandler{l, m}) }
+func (in *inbox) recordHungHandler(l *messageLane, m *Message) {
+	in.hungHandler.Store(&hungHandler{l, m})
+}
 
 // hasHungHandler reports whether a handler that any member found to be hung is still running.
 func (in *inbox) hasHungHandler() bool {

@@ -49,13 +49,13 @@ func (c *Client) localIncarnation(ctx context.Context, name string) (uint64, err
 // topicBinding records which incarnation of a topic a session uses. It lets the session detect, on a later connection,
 // that the topic's id now belongs to another topic.
 type topicBinding struct {
-	known            bool
+	hasIncarnation   bool
 	knownIncarnation uint64
 }
 
 // incarnation returns the incarnation to send in requests, or protocol.UnknownIncarnation if it is not known.
 func (b *topicBinding) incarnation() uint64 {
-	if !b.known {
+	if !b.hasIncarnation {
 		return protocol.UnknownIncarnation
 	}
 	return b.knownIncarnation
@@ -81,7 +81,7 @@ func (c *Client) bindTopic(l *link.Conn, t *Topic, b *topicBinding, first bool) 
 		return err
 	}
 	switch {
-	case !b.known || r.Incarnation == b.knownIncarnation:
+	case !b.hasIncarnation || r.Incarnation == b.knownIncarnation:
 		*b = topicBinding{true, r.Incarnation}
 		return nil
 	case l.CheckLeader() != nil: // this node may be a former leader with outdated metadata

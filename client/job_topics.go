@@ -36,7 +36,7 @@ type topicLookupCache struct {
 func (j *topicLookupCache) find(ctx context.Context, c *Client, name string) (*cachedTopic, error) {
 	entry, found := j.byName.Load(name)
 	if !found {
-		entry, _ = j.byName.LoadOrStore(name, newLookup[cachedTopic]())
+		entry, _ = j.byName.LoadOrStore(name, newCachedLookup[cachedTopic]())
 	}
 	return entry.(*cachedLookup[cachedTopic]).get(ctx, func() (*cachedTopic, error) {
 		expire := func() { j.byName.CompareAndDelete(name, entry) }
@@ -63,7 +63,9 @@ type cachedLookup[T any] struct {
 	value     atomic.Pointer[T]
 }
 
-func newLookup[T any]() *cachedLookup[T] { return &cachedLookup[T]{fetchLock: make(chan struct{}, 1)} }
+func newCachedLookup[T any]() *cachedLookup[T] {
+	return &cachedLookup[T]{fetchLock: make(chan struct{}, 1)}
+}
 
 func (l *cachedLookup[T]) get(ctx context.Context, fetch func() (*T, error)) (*T, error) {
 	if v := l.value.Load(); v != nil {
@@ -92,15 +94,15 @@ type cachedTopic struct {
 	// Keys and ids are hashed over these counts. idPartitionCount never changes during a topic's life.
 	keyPartitionCount, idPartitionCount uint16
 
-	plainShare *cachedShare // nil on a spread topic
-	route      *Route
-	shares     []*cachedLookup[cachedShare] // fetched on first use, because a replica group may be down
+	plainPlacement *cachedPlacement // nil on a spread topic
+	route          *Route
+	placements     []*cachedLookup[cachedPlacement] // fetched on first use, because a replica group may be down
 }
 
 func lookUpTopicForCache(ctx context.Context, c *Client, name string) (t *cachedTopic, err error) {
 	t = &cachedTopic{client: c}
 	t.route, err = c.runPlainOrGetRoute(ctx, name, func(ctx context.Context) (err error) {
-		t.plainShare, err = lookUpShareForCache(ctx, c, name)
+		t.plainPlacement, err = lookUpPlacementForCache(ctx, c, name)
 		return err
 	})
 	if err != nil {
@@ -108,16 +110,16 @@ func lookUpTopicForCache(ctx context.Context, c *Client, name string) (t *cached
 	}
 	if t.route == nil {
 		t.topic, t.keyPartitionCount, t.idPartitionCount =
-			t.plainShare.topic, t.plainShare.topic.Partitions, t.plainShare.idPartitionCount
+			t.plainPlacement.topic, t.plainPlacement.topic.Partitions, t.plainPlacement.idPartitionCount
 		return t, nil
 	}
 	t.topic, t.keyPartitionCount, t.idPartitionCount =
-		spreadTopic(t.route), t.route.KeyPartitions, t.route.KeyPartitions
+		topicOfRoute(t.route), t.route.KeyPartitions, t.route.KeyPartitions
 	for range t.route.Shares {
-		t.shares = append(t.shares, newLookup[cachedShare]())
+		t.placements = append(t.placements, newCachedLookup[cachedPlacement]())
 	}
 	if t.keyPartitionCount == t.route.Shares[0].Partitions { // it may have grown as a plain topic, before its adoption
-		err = t.withPartition(ctx, 0, func(first *cachedShare, _ uint16) error {
+		err = t.withPartition(ctx, 0, func(first *cachedPlacement, _ uint16) error {
 			t.idPartitionCount = first.idPartitionCount
 			return nil
 		})
@@ -160,9 +162,9 @@ func (t *cachedTopic) ensurePartition(ctx context.Context, partition uint16) (*c
 
 // withPartition calls f with the share that holds a partition of t, and with the partition's local number in that
 // share.
-func (t *cachedTopic) withPartition(ctx context.Context, partition uint16, f func(*cachedShare, uint16) error) error {
+func (t *cachedTopic) withPartition(ctx context.Context, partition uint16, f func(*cachedPlacement, uint16) error) error {
 	if t.route == nil {
-		return f(t.plainShare, partition)
+		return f(t.plainPlacement, partition)
 	}
 	i, local, _ := t.route.Locate(int(partition))
 	placed := t.route.Shares[i]
@@ -170,8 +172,8 @@ func (t *cachedTopic) withPartition(ctx context.Context, partition uint16, f fun
 	if err != nil {
 		return err
 	}
-	share, err := t.shares[i].get(ctx, func() (*cachedShare, error) {
-		return lookUpShareForCache(ctx, inner, t.topic.Name)
+	share, err := t.placements[i].get(ctx, func() (*cachedPlacement, error) {
+		return lookUpPlacementForCache(ctx, inner, t.topic.Name)
 	})
 	if err == nil && share.topic.Partitions != placed.Partitions {
 		err = &topicReplacedError{fmt.Sprintf("spread topic %q was recreated", t.topic.Name)}
@@ -185,8 +187,8 @@ func (t *cachedTopic) withPartition(ctx context.Context, partition uint16, f fun
 	return nil
 }
 
-// cachedShare is the state of PublishOnce and Cancel for a plain topic, or for one share of a spread topic.
-type cachedShare struct {
+// cachedPlacement is the state of PublishOnce and Cancel for a plain topic, or for one share of a spread topic.
+type cachedPlacement struct {
 	client           *Client
 	topic            Topic
 	incarnation      uint64
@@ -195,12 +197,12 @@ type cachedShare struct {
 	checkedConns     sync.Map    // the set of connections that have passed verifyTopicOnConn
 }
 
-func lookUpShareForCache(ctx context.Context, c *Client, name string) (*cachedShare, error) {
+func lookUpPlacementForCache(ctx context.Context, c *Client, name string) (*cachedPlacement, error) {
 	topic, err := c.lookUpLocal(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	s := &cachedShare{client: c}
+	s := &cachedPlacement{client: c}
 	// Check the count at the leader, because the lookup may have reached a follower that lags.
 	payload, err := c.link.CallPooled(ctx, link.Request{BuildFrame: func(conn *link.Conn) ([]byte, error) {
 		var binding topicBinding
@@ -223,18 +225,18 @@ func lookUpShareForCache(ctx context.Context, c *Client, name string) (*cachedSh
 	}
 	s.idPartitionCount, s.onceQueues = count.Partitions, make([]onceQueue, topic.Partitions)
 	for i := range s.onceQueues {
-		s.onceQueues[i] = onceQueue{share: s, partition: uint16(i)}
+		s.onceQueues[i] = onceQueue{placement: s, partition: uint16(i)}
 	}
 	return s, nil
 }
 
 // verifyTopicOnConn verifies, once per connection, that the topic's id still belongs to the same topic. The connection
 // may reach a broker that was restored from a backup.
-func (s *cachedShare) verifyTopicOnConn(conn *link.Conn) error {
+func (s *cachedPlacement) verifyTopicOnConn(conn *link.Conn) error {
 	if _, ok := s.checkedConns.Load(conn); ok {
 		return nil
 	}
-	topic, binding := s.topic, topicBinding{known: s.incarnation != protocol.UnknownIncarnation,
+	topic, binding := s.topic, topicBinding{hasIncarnation: s.incarnation != protocol.UnknownIncarnation,
 		knownIncarnation: s.incarnation}
 	if err := bindTopicAtLeader(s.client, conn, &topic, &binding); err != nil {
 		return err

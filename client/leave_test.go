@@ -347,7 +347,7 @@ func TestCredit_IsHeldBackBehindManyUnansweredAcks(t *testing.T) {
 func held(k *Consumer) bool {
 	k.sole().mu.Lock()
 	defer k.sole().mu.Unlock()
-	return k.sole().credit.withheld
+	return k.sole().credit.isWithholding
 }
 
 // The connection breaks before LEAVE is answered, as it does when the leader changes: it is sent again on the next one.

@@ -23,14 +23,14 @@ import (
 // The methods must be called with mu held, unless they take it themselves. The locks of the inbox and of messageSlots
 // may be taken while mu is held.
 type member struct {
-	client      *Client // the client of the member's replica group
-	log         *slog.Logger
-	opts        ConsumerOptions
-	topic       Topic
-	group       string
-	shareInfo   memberShareInfo
-	slots       *messageSlots
-	slotAccount *slotAccount // nil unless the group is shared
+	client        *Client // the client of the member's replica group
+	log           *slog.Logger
+	opts          ConsumerOptions
+	topic         Topic
+	consumerGroup string
+	placementInfo memberPlacementInfo
+	slots         *messageSlots
+	slotAccount   *slotAccount // nil unless the group is shared
 
 	gateway        *gatewayState   // nil without WithGateway
 	leaderlessMode *leaderlessMode // nil without ContinueWithoutLeader
@@ -44,7 +44,7 @@ type member struct {
 	markJoined        func()
 	conn              *link.Conn   // owned by the session's goroutine
 	binding           topicBinding // owned by the session's goroutine
-	partitionCount    partitionCount
+	partitionCount    partitionCountTracker
 	handlersCtx       context.Context // cancelled once the results of handlers are ignored
 	cancelHandlersCtx context.CancelFunc
 	stopping          atomic.Bool // a copy of sub.closing that is read without the lock
@@ -72,24 +72,24 @@ type member struct {
 	arena      messageArena
 }
 
-// memberShareInfo describes the share of the topic that a member serves. On a plain topic only isOnlyMember is set.
-type memberShareInfo struct {
-	isOnlyMember             bool   // the Consumer has no other member, so this one drains and stops the inbox
-	firstPartition           uint16 // the global number of local partition 0
-	consumerID               uint64
-	startAtOldest            bool // the first SUB starts at the oldest message, whatever ConsumerOptions.Start says
-	isForeignDeadLetterShare bool // the result of Client.isForeignDeadLetterShare
+// memberPlacementInfo describes the share of the topic that a member serves. On a plain topic only isOnlyMember is set.
+type memberPlacementInfo struct {
+	isOnlyMember                 bool   // the Consumer has no other member, so this one drains and stops the inbox
+	placementPartitionBase       uint16 // the global number of local partition 0
+	consumerID                   uint64
+	startAtOldest                bool // the first SUB starts at the oldest message, whatever ConsumerOptions.Start says
+	isForeignDeadLetterPlacement bool // the result of Client.isForeignDeadLetterPlacement
 }
 
 func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *messageSlots, inbox *inbox) *member {
 	log := c.cfg.Logger.With("topic", t.Name, "group", group)
 	mb := &member{
-		client: c, log: log, opts: *opts, topic: t, group: group, slots: slots,
+		client: c, log: log, opts: *opts, topic: t, consumerGroup: group, slots: slots,
 		joined: make(chan struct{}), partitionsByID: map[uint16]*assignedPartition{},
 		handovers:  handoverTracker{log: log},
 		leaseTerms: leaseTerms{log: log, maxProcessingTicks: uint64(opts.MaxProcessing / time.Second)},
 		dispatcher: dispatcher{inbox: inbox, lanesPerPartition: opts.laneCount(), keyHashSeed: maphash.MakeSeed()},
-		callbacks:  callbackQueue{accepting: opts.OnAssign != nil || opts.OnRevoke != nil, done: make(chan struct{})},
+		callbacks:  callbackQueue{acceptsCallbacks: opts.OnAssign != nil || opts.OnRevoke != nil, done: make(chan struct{})},
 	}
 	mb.acks = ackStream{log: log, outbox: &mb.sub.outbox, topicID: t.ID, lostAcks: lostAcks{}}
 	mb.sub.acks, mb.changed.L, mb.callbacks.changed.L = &mb.acks, &mb.mu, &mb.mu
@@ -142,9 +142,9 @@ func (mb *member) switchInbox(to *inbox) {
 
 // memberStatus is a snapshot of a member.
 type memberStatus struct {
-	shared, detached, connected bool
-	stats                       ConsumerStats
-	err                         error // why the session ended; nil if it is running or was closed
+	inSharedGroup, isLeaderless, connected bool
+	stats                                  ConsumerStats
+	err                                    error // why the session ended; nil if it is running or was closed
 }
 
 func (mb *member) status() memberStatus {
@@ -161,13 +161,13 @@ func (mb *member) ownedPartitionIDs() (ids []uint16) {
 	defer mb.mu.Unlock()
 	if mb.dispatcher.isSharedGroup && mb.sub.memberID != 0 {
 		for id := range mb.partitionCount.applyTo(mb.topic).Partitions {
-			ids = append(ids, mb.shareInfo.firstPartition+id)
+			ids = append(ids, mb.placementInfo.placementPartitionBase+id)
 		}
 		return ids
 	}
 	for id, part := range mb.partitionsByID {
 		if part.owned && part.pendingRevoke == nil {
-			ids = append(ids, mb.shareInfo.firstPartition+id)
+			ids = append(ids, mb.placementInfo.placementPartitionBase+id)
 		}
 	}
 	slices.Sort(ids)

@@ -20,7 +20,7 @@ func (mb *member) ackOrNack(m *Message, err error) {
 // finishMessage sends an ACK or NACK and ends the message's delivery. mb is nil for a message from package mortartest.
 func (mb *member) finishMessage(a ackRequest) error {
 	if mb == nil {
-		return a.msg.recordAck(a.waiter)
+		return a.msg.reportTestAck(a.waiter)
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
@@ -58,7 +58,7 @@ func (mb *member) sendAck(a ackRequest) {
 		return
 	}
 	if a.isRenewal() {
-		mb.renewals.inflight++
+		mb.renewals.inflightCount++
 	}
 	a.leaseAgeTicks = mb.connectedTicks - a.msg.renewedTick
 	mb.acks.send(a)
@@ -75,7 +75,7 @@ func (mb *member) onAckResponse(op protocol.Op, refusal *protocol.Error) error {
 	if mb.acks.inflight.Len() == 0 || mb.acks.inflight.Front().requestOp() != op {
 		return fmt.Errorf("client: unexpected response to %v: no such request is in flight", op)
 	}
-	for range max(mb.acks.inflight.Front().requestsInFrame, 1) {
+	for range max(mb.acks.inflight.Front().frameRequestCount, 1) {
 		a := mb.acks.inflight.Take()
 		mb.acks.applyResponse(&a, refusal)
 		if a.flags&protocol.AckFlagResume != 0 {
@@ -84,7 +84,7 @@ func (mb *member) onAckResponse(op protocol.Op, refusal *protocol.Error) error {
 			mb.onDeliveryExpired(&a)
 		}
 		if a.isRenewal() {
-			mb.renewals.inflight--
+			mb.renewals.inflightCount--
 			mb.sendRenewals()
 		}
 	}

@@ -20,11 +20,11 @@ type assignedPartition struct {
 	id                   uint16 // the partition's number in its replica group
 	globalID             uint16 // the number that the application sees
 	owned                bool
-	ownershipEpoch       uint64   // the ownership epoch of the current assignment
-	revokedEpoch         uint64   // the last epoch that was revoked
-	lanes                []*lane  // the messages that wait for a worker
-	spareLanes           []*lane  // see takeSpareLane
-	unfinishedHead       *Message // the unfinished messages, in the order of delivery
+	ownershipEpoch       uint64         // the ownership epoch of the current assignment
+	revokedEpoch         uint64         // the last epoch that was revoked
+	lanes                []*messageLane // the messages that wait for a worker
+	spareLanes           []*messageLane // see takeSpareLane
+	unfinishedHead       *Message       // the unfinished messages, in the order of delivery
 	unfinishedTail       *Message
 	unfinishedIndex      sequenceIndex
 	pendingRevoke        *protocol.Notice // the REVOKE to confirm once the started messages are finished
@@ -139,7 +139,7 @@ func (mb *member) onTick() (waits bool) {
 	mb.connectedTicks++
 	if mb.connectedTicks%heartbeatIntervalTicks == 0 && !mb.sub.leaveSent { // also while closing, which may take long
 		mb.sub.sendHeartbeat(protocol.MemberActive)
-		mb.sub.probeQuorum()
+		mb.sub.sendQuorumCheckAck()
 	}
 	if !mb.sub.leaveSent { // after LEAVE, Close reports these ACKs as unconfirmed instead
 		retry := mb.acks.retryQueue

@@ -16,17 +16,17 @@ type partitionCallback struct {
 
 // callbackQueue calls OnAssign and OnRevoke for a member, in order. The member's lock, which is changed.L, guards it.
 type callbackQueue struct {
-	accepting    bool // OnAssign or OnRevoke is set, and the member is not closing
-	ended        bool // no more calls will be queued
-	queue        container.Deque[partitionCallback]
-	pendingCount int           // the queued calls, plus the one that is running
-	changed      sync.Cond     // wakes run and awaitIdle
-	done         chan struct{} // closed when run returns
+	acceptsCallbacks bool // OnAssign or OnRevoke is set, and the member is not closing
+	ended            bool // no more calls will be queued
+	queue            container.Deque[partitionCallback]
+	pendingCount     int           // the queued calls, plus the one that is running
+	changed          sync.Cond     // wakes run and awaitIdle
+	done             chan struct{} // closed when run returns
 }
 
 // queueAssign queues OnAssign for a partition. Its messages wait until that has returned.
 func (q *callbackQueue) queueAssign(part *assignedPartition) {
-	if !q.accepting {
+	if !q.acceptsCallbacks {
 		return
 	}
 	q.queueRevoke(part, true) // ends an earlier assignment, if there was one

@@ -34,7 +34,7 @@ func (mb *member) beginClose() {
 }
 
 func (mb *member) markClosingLocked() {
-	mb.sub.closing, mb.callbacks.accepting = true, false
+	mb.sub.closing, mb.callbacks.acceptsCallbacks = true, false
 	mb.stopping.Store(true)
 	mb.changed.Broadcast()
 }
@@ -89,7 +89,7 @@ func (mb *member) finishClose(ctx context.Context, early bool, err error) error 
 	default:
 		return nil
 	}
-	return fmt.Errorf("close consumer of %q in group %q: %w", mb.topic.Name, mb.group, err)
+	return fmt.Errorf("close consumer of %q in group %q: %w", mb.topic.Name, mb.consumerGroup, err)
 }
 
 // nackRunningMessages NACKs the messages of running handlers. LEAVE would return them without using up an attempt, so a
@@ -144,7 +144,7 @@ func (mb *member) pruneLostAcks(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout/4) // leave time for LEAVE
 	defer cancel()
-	moves, err := mb.client.ResetGroup(ctx, mb.topic.Name, mb.group, Earliest(), ResetOptions{DryRun: true})
+	moves, err := mb.client.ResetGroup(ctx, mb.topic.Name, mb.consumerGroup, Earliest(), ResetOptions{DryRun: true})
 	if err != nil {
 		return
 	}

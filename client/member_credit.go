@@ -66,7 +66,7 @@ type creditAccount struct {
 	idleAt               time.Time // when onIdle was last called
 	timerArmed           bool
 	creditReturnDue      bool // fillOutbox is to call returnOwedCredit
-	withheld             bool // credit is withheld because too many ACKs are in flight
+	isWithholding        bool // credit is withheld because too many ACKs are in flight
 	inflight             container.Deque[pendingCredit]
 	mustResendWindow     bool // the request of sendWindow was refused temporarily
 	// windowOpen says that a credit window has been set at the broker, in a shared group. mustResendResize says that
@@ -146,7 +146,7 @@ func (a *creditAccount) fitWindowToSlots() bool {
 func (a *creditAccount) resetToFullWindow() {
 	a.remainingCount, a.remainingBytes = a.windowCount, a.windowBytes
 	a.owedCount, a.owedBytes = 0, 0
-	a.withheld, a.mustResendWindow, a.creditReturnDue = false, false, false
+	a.isWithholding, a.mustResendWindow, a.creditReturnDue = false, false, false
 }
 
 // hasWideWindow reports whether the window is larger than the default. The member then delays ACKs to gain throughput.
@@ -233,7 +233,7 @@ func (a *creditAccount) returnCreditSoon() {
 
 // returnWithheldCredit returns the credit that returnOwedCredit withheld, once enough responses have arrived.
 func (a *creditAccount) returnWithheldCredit() {
-	if a.withheld && a.sub.acks.inflight.Len() <= maxAcksInFlight/2 {
+	if a.isWithholding && a.sub.acks.inflight.Len() <= maxAcksInFlight/2 {
 		a.returnOwedCredit()
 	}
 }
@@ -252,11 +252,11 @@ func (a *creditAccount) returnOwedCredit() {
 		return
 	}
 	limit := maxAcksInFlight
-	if a.withheld {
+	if a.isWithholding {
 		limit = maxAcksInFlight/2 + 1
 	}
-	a.withheld = a.sub.acks.inflight.Len() >= limit
-	if a.withheld {
+	a.isWithholding = a.sub.acks.inflight.Len() >= limit
+	if a.isWithholding {
 		return
 	}
 	for a.owedCount > 0 || a.owedBytes > 0 {

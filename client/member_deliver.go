@@ -32,16 +32,16 @@ func (mb *member) onBatch(b *protocol.MsgBatch, from batch.Owner) error {
 	}
 	s.Reset(b.Records)
 	defer s.Close()
-	n, least := uint32(0), mb.prepareRunDelivery(&d)
+	n, least := uint32(0), mb.prepareStoredBatchDelivery(&d)
 	for n < b.Count {
-		run := mb.nextRun(&s, least)
+		run := mb.nextStoredBatch(&s, least)
 		var err error
 		count := 1
 		if next := b.Sequence + uint64(n); run == nil && s.Next() && s.Sequence == next {
 			err = mb.deliver(&d, &s.Stored)
 		} else if run != nil && run.Sequence() == next && uint32(run.Count()) <= b.Count-n {
 			count = run.Count()
-			err = mb.deliverRun(&d, run, run.Size())
+			err = mb.deliverStoredBatch(&d, run, run.Size())
 		} else {
 			break
 		}
@@ -141,9 +141,9 @@ func (mb *member) ensurePartition(id uint16) *assignedPartition {
 	}
 	part := mb.partitionsByID[id]
 	if part == nil {
-		part = &assignedPartition{member: mb, id: id, globalID: mb.shareInfo.firstPartition + id}
+		part = &assignedPartition{member: mb, id: id, globalID: mb.placementInfo.placementPartitionBase + id}
 		for range mb.dispatcher.lanesPerPartition {
-			part.lanes = append(part.lanes, &lane{part: part})
+			part.lanes = append(part.lanes, &messageLane{part: part})
 		}
 		mb.partitionsByID[id] = part
 		mb.partitionCount.raise(id + 1)

@@ -48,7 +48,7 @@ func (c *Client) lookUpForConsumer(
 		t, err := c.lookUpLocal(ctx, topic)
 		return t, nil, err
 	}
-	route := &readNodeSelector{client: c, topic: topic, isolatedOnly: true}
+	route := &readNodeSelector{client: c, topic: topic, nonLeaderMustBeIsolated: true}
 	t, err := route.lookUpTopic(ctx)
 	return t, route, err
 }
@@ -196,7 +196,7 @@ func (d *leaderlessMode) deliver(partition uint16, messages []batch.Stored) (res
 		if _, finished := mb.acks.lostAcks[lostAck{partition, m.Sequence}]; finished {
 			continue
 		}
-		if only := m.Headers.Get(batch.GroupHeader); m.Redriven && len(only) > 0 && string(only) != mb.group {
+		if only := m.Headers.Get(batch.GroupHeader); m.Redriven && len(only) > 0 && string(only) != mb.consumerGroup {
 			continue
 		}
 		d.unfinishedCount, d.unfinishedBytes = d.unfinishedCount+1, d.unfinishedBytes+m.Size

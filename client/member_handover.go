@@ -104,7 +104,7 @@ func (mb *member) beginHandover(part *assignedPartition) {
 // fetchHandoverLimit reads the group's handover_ms and applies it to the handovers in progress. If that fails they keep
 // the default timing, which meets the deadline of every broker.
 func (mb *member) fetchHandoverLimit() {
-	limit, err := mb.client.handoverLimit(mb.handlersCtx, mb.topic.Name, mb.group)
+	limit, err := mb.client.queryHandoverLimit(mb.handlersCtx, mb.topic.Name, mb.consumerGroup)
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	mb.handovers.fetchingTimeLimit = false
@@ -122,10 +122,10 @@ func (mb *member) fetchHandoverLimit() {
 	}
 }
 
-// handoverLimit returns a group's handover_ms, or 0 if it is not set. It uses the control connection, because a broker
+// queryHandoverLimit returns a group's handover_ms, or 0 if it is not set. It uses the control connection, because a broker
 // that predates the setting closes the connection on this request. On the member's own connection, that would fail
 // every message in flight.
-func (c *Client) handoverLimit(ctx context.Context, topic, group string) (time.Duration, error) {
+func (c *Client) queryHandoverLimit(ctx context.Context, topic, group string) (time.Duration, error) {
 	described, err := c.localGroupSettings(ctx, topic, group)
 	if errors.Is(err, protocol.CodeMalformedPayload) {
 		return 0, nil

@@ -25,7 +25,7 @@ func TestRedeliveries_InBulkEndTheirOwnMessagesWithoutAScanEach(t *testing.T) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	part := mb.ensurePartition(0)
-	mb.splitRun(nil, part.unfinishedIndex.find(part.unfinishedHead, run))
+	mb.splitStoredBatch(nil, part.unfinishedIndex.find(part.unfinishedHead, run))
 	attempts, unfinished := map[uint64]uint16{1: 1, 2: 1, run: 1, last: 3}, 0
 	for m := part.unfinishedHead; m != nil; m = m.next {
 		want, ok := attempts[m.Sequence]

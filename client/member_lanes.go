@@ -17,10 +17,10 @@ const (
 	maxLanes        = 256
 )
 
-// lane is a queue of messages that only one worker processes at a time. It holds the messages of a partition or, with
+// messageLane is a queue of messages that only one worker processes at a time. It holds the messages of a partition or, with
 // ParallelKeys, those whose keys hash to the lane. Messages leave it in the order of their delivery. The member's lock
 // guards it.
-type lane struct {
+type messageLane struct {
 	part           *assignedPartition
 	queue          container.Deque[*Message]
 	busy           bool                    // a worker has claimed messages from this lane
@@ -45,7 +45,7 @@ type dispatcher struct {
 }
 
 // laneFor returns the lane for a message. Messages without a key have no order to keep.
-func (d *dispatcher) laneFor(part *assignedPartition, m *Message) *lane {
+func (d *dispatcher) laneFor(part *assignedPartition, m *Message) *messageLane {
 	switch {
 	case d.lanesPerPartition == 1:
 		return part.lanes[0]
@@ -61,7 +61,7 @@ func (d *dispatcher) laneFor(part *assignedPartition, m *Message) *lane {
 // markBusy records that a worker has taken messages from l, and returns the lane that the worker now holds. Normally
 // that is l, which no other worker may use meanwhile. A shared group has no order to keep, so there l stays available
 // to other workers, and this worker holds an empty spare lane.
-func (d *dispatcher) markBusy(l *lane) *lane {
+func (d *dispatcher) markBusy(l *messageLane) *messageLane {
 	if d.isSharedGroup {
 		d.offerLaneIfReady(l)
 		l = l.part.takeSpareLane()
@@ -71,7 +71,7 @@ func (d *dispatcher) markBusy(l *lane) *lane {
 }
 
 // offerLaneIfReady puts a lane in the inbox if a worker could start on it.
-func (d *dispatcher) offerLaneIfReady(l *lane) {
+func (d *dispatcher) offerLaneIfReady(l *messageLane) {
 	if l.busy || l.inInbox || l.part.pendingCallbackCount > 0 || l.queue.Len() == 0 {
 		return
 	}
@@ -95,7 +95,7 @@ func (d *dispatcher) isUnseenByApplication(m *Message) bool {
 
 // claimMessages moves messages from l to batch. It returns the lane that the worker now holds (see markBusy) and the
 // number of messages. If there are none, it returns nil and 0.
-func (mb *member) claimMessages(l *lane, batch []*Message) (*lane, int) {
+func (mb *member) claimMessages(l *messageLane, batch []*Message) (*messageLane, int) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	l.inInbox = false
@@ -110,7 +110,7 @@ func (mb *member) claimMessages(l *lane, batch []*Message) (*lane, int) {
 		switch m := l.queue.Take(); {
 		case !m.Active():
 		case m.extraMessageCount > 0:
-			n += mb.splitRunAtLaneFront(l, m, batch[n:])
+			n += mb.splitFrontStoredBatch(l, m, batch[n:])
 		default:
 			batch[n] = m
 			n++
@@ -124,7 +124,7 @@ func (mb *member) claimMessages(l *lane, batch []*Message) (*lane, int) {
 
 // releaseLane ends a worker's claim on l. The argument rest has the messages that the worker did not start. They are
 // queued again, unless the partition is being revoked.
-func (mb *member) releaseLane(l *lane, rest []*Message) {
+func (mb *member) releaseLane(l *messageLane, rest []*Message) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	l.busy, l.runningBatch = false, nil
@@ -152,13 +152,13 @@ func (mb *member) releaseLane(l *lane, rest []*Message) {
 // takeSpareLane returns a lane of the partition that no worker holds, and creates one if necessary. In a shared group
 // all messages wait in the first lane, which is never marked busy. Each worker holds a spare lane instead, so that any
 // free worker can take the next message.
-func (part *assignedPartition) takeSpareLane() *lane {
+func (part *assignedPartition) takeSpareLane() *messageLane {
 	if n := len(part.spareLanes); n > 0 {
 		l := part.spareLanes[n-1]
 		part.spareLanes = part.spareLanes[:n-1]
 		return l
 	}
-	l := &lane{part: part}
+	l := &messageLane{part: part}
 	part.lanes = append(part.lanes, l)
 	return l
 }

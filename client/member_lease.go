@@ -14,7 +14,7 @@ const defaultLease = 30 * time.Second
 // leaseTerms holds what a member knows about the length of its group's lease, and when to renew it.
 type leaseTerms struct {
 	log                *slog.Logger
-	reportedByBroker   bool   // the broker reports the lease
+	brokerReportsLease bool   // the broker reports the lease
 	maxProcessingTicks uint64 // ConsumerOptions.MaxProcessing
 	// lengthTicks is the length of the lease, at least 3. renewAfterTicks is the age at which a lease is renewed, at
 	// least 1.
@@ -43,7 +43,7 @@ func (t *leaseTerms) exceedsMaxProcessing(m *Message, tick uint64) bool {
 // broker reports the length.
 func (t *leaseTerms) shortenAfterExpiry(held uint64) {
 	shorter := max(held, uint64(minLease/time.Second))
-	if t.reportedByBroker || shorter >= t.lengthTicks {
+	if t.brokerReportsLease || shorter >= t.lengthTicks {
 		return
 	}
 	text := "a lease expired early; renewing more often. Set ConsumerOptions.Lease to the group's lease"

@@ -21,8 +21,8 @@ func (mb *member) onMessageRef(payload []byte) error {
 	}
 	pieces, cost, err := mb.prefetcher.takeLeased(&m)
 	d := delivery{partition: m.Partition, attempt: 1, id: m.DeliveryID, ownershipEpoch: m.OwnershipEpoch}
-	least := mb.prepareRunDelivery(&d)
-	mb.prefetcher.copyOnArrival.Store(least != minRunLenForRunBatch)
+	least := mb.prepareStoredBatchDelivery(&d)
+	mb.prefetcher.copyOnArrival.Store(least != minWholeBatchForRunBatch)
 	for i := 0; err == nil && i < len(pieces); i++ {
 		count := pieces[i].count()
 		err = mb.deliverPrefetched(d, &pieces[i], cost, count >= least)
@@ -40,7 +40,7 @@ func (mb *member) deliverPrefetched(d delivery, p *prefetchedRecord, cost int, w
 		p.single.Size = cost
 		return mb.deliver(&d, &p.single)
 	case whole:
-		return mb.deliverRun(&d, p.storedBatch, cost*p.count())
+		return mb.deliverStoredBatch(&d, p.storedBatch, cost*p.count())
 	}
 	p.storedBatch.Detach()
 	s := p.storedBatch.Scanner()

@@ -13,20 +13,20 @@ const maxRenewalsInFlight = 32 << 10
 // The protocol renews one message per request, so a Message that stands for a stored batch needs several requests. The
 // member's lock guards the queue.
 type renewalQueue struct {
-	due          container.Deque[*Message]
-	nextSequence uint64 // the next sequence to renew, if the first Message in due stands for several
-	inflight     int
+	due           container.Deque[*Message]
+	nextSequence  uint64 // the next sequence to renew, if the first Message in due stands for several
+	inflightCount int
 }
 
 // take returns the next renewal, if one may be sent now.
 func (q *renewalQueue) take(tick uint64) (a ackRequest, ok bool) {
-	for q.due.Len() > 0 && q.inflight < maxRenewalsInFlight {
+	for q.due.Len() > 0 && q.inflightCount < maxRenewalsInFlight {
 		m := *q.due.Front()
 		sequence := max(q.nextSequence, m.Sequence)
 		q.nextSequence = sequence + 1
 		if sequence > m.lastSequence() || !m.Active() {
 			q.due.Take()
-			q.nextSequence, m.renewalDue, m.renewedTick = 0, false, tick
+			q.nextSequence, m.inRenewalQueue, m.renewedTick = 0, false, tick
 		} else if m.holdsLease(sequence) {
 			return ackRequest{msg: m, renewalSeq: sequence, op: protocol.OpAck, flags: protocol.AckFlagProgress}, true
 		}
@@ -36,8 +36,8 @@ func (q *renewalQueue) take(tick uint64) (a ackRequest, ok bool) {
 
 // renewLease renews the leases of m. If too many renewals are in flight, it queues them until responses arrive.
 func (mb *member) renewLease(m *Message) {
-	if !m.renewalDue {
-		m.renewalDue = true
+	if !m.inRenewalQueue {
+		m.inRenewalQueue = true
 		mb.renewals.due.Push(m)
 		mb.sendRenewals()
 	}

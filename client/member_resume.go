@@ -53,7 +53,7 @@ func (mb *member) carryOverDeliveries() {
 	r.carriedOver = map[*Message]struct{}{}
 	for _, part := range mb.partitionsByID {
 		for m := part.unfinishedHead; m != nil; m = m.next {
-			m.renewalDue = false
+			m.inRenewalQueue = false
 			if !mb.dispatcher.isUnseenByApplication(m) {
 				r.carriedOver[m] = struct{}{}
 			}

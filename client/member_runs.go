@@ -16,8 +16,8 @@ import (
 // lower minimum, because it only borrows the batch's pooled memory. The other workers give that memory to the
 // application.
 const (
-	minRunLenForRunBatch     = 2
-	minRunLenForOtherWorkers = claimBatchSize + 1
+	minWholeBatchForRunBatch = 2
+	minWholeBatchForOthers   = claimBatchSize + 1
 )
 
 // count returns how many messages m stands for.
@@ -41,7 +41,7 @@ func (m *Message) holdsLease(sequence uint64) bool {
 }
 
 // expireSequence ends the delivery of the message of m that has the given sequence. If m stands for several messages,
-// the others keep their leases. A worker may be reading m, so the sequence is only marked here, and splitRun ends its
+// the others keep their leases. A worker may be reading m, so the sequence is only marked here, and splitStoredBatch ends its
 // delivery later.
 func (mb *member) expireSequence(m *Message, sequence uint64, done bool) {
 	if m.extraMessageCount > 0 && m.Active() {
@@ -56,14 +56,14 @@ func (mb *member) expireSequence(m *Message, sequence uint64, done bool) {
 	mb.endDelivery(m, done)
 }
 
-// splitRunAtLaneFront splits m, which stands for several messages and was taken from the front of l. Normally it fills
+// splitFrontStoredBatch splits m, which stands for several messages and was taken from the front of l. Normally it fills
 // batch with m's first messages, puts m back in l with the rest, and returns len(batch). If fewer than two messages
 // would remain, or a lease has expired, it puts all of them back in l individually and returns 0.
-func (mb *member) splitRunAtLaneFront(l *lane, m *Message, batch []*Message) int {
+func (mb *member) splitFrontStoredBatch(l *messageLane, m *Message, batch []*Message) int {
 	// Take the content out of its pooled buffer, where it still is if it arrived for RunBatch.
 	m.storedBatch.Detach()
 	if m.expiredSeqs != nil || m.count() < len(batch)+2 {
-		for _, single := range slices.Backward(mb.splitRun(make([]*Message, 0, claimBatchSize+1), m)) {
+		for _, single := range slices.Backward(mb.splitStoredBatch(make([]*Message, 0, claimBatchSize+1), m)) {
 			l.queue.PushFront(single)
 		}
 		return 0
@@ -72,30 +72,30 @@ func (mb *member) splitRunAtLaneFront(l *lane, m *Message, batch []*Message) int
 	return len(mb.splitOffFirstMessages(batch[:0], m, len(batch)))
 }
 
-// prepareRunDelivery returns how many messages a stored batch of delivery d needs to be queued as a run, which is a
+// prepareStoredBatchDelivery returns how many messages a stored batch of delivery d needs to be queued as a run, which is a
 // single Message that stands for all of them. It also widens the credit window if RunBatch is running. There are no
 // runs for retries or at a gateway. Nor are there any in a shared group or with ParallelKeys, where each message needs
 // its own slot or lane.
-func (mb *member) prepareRunDelivery(d *delivery) (least int) {
+func (mb *member) prepareStoredBatchDelivery(d *delivery) (least int) {
 	switch in := mb.dispatcher.inbox; {
 	case mb.dispatcher.isSharedGroup || mb.dispatcher.lanesPerPartition > 1 || d.attempt != 1 || mb.gateway != nil:
 		return math.MaxInt
 	case in.activeRunBatchCalls.Load() == 0:
-		return minRunLenForOtherWorkers
+		return minWholeBatchForOthers
 	case in.mayWidenCreditWindow:
 		mb.credit.widenWindow()
 	}
-	return minRunLenForRunBatch
+	return minWholeBatchForRunBatch
 }
 
-// nextRun returns the next stored batch as a whole, or nil if its number of messages is below the argument least.
-// Unless the run is for RunBatch, nextRun releases the member's lock while it verifies and copies the batch, because
+// nextStoredBatch returns the next stored batch as a whole, or nil if its number of messages is below the argument least.
+// Unless the run is for RunBatch, nextStoredBatch releases the member's lock while it verifies and copies the batch, because
 // the other workers need that lock every few microseconds.
-func (mb *member) nextRun(s *batch.Scanner, least int) *batch.Run {
+func (mb *member) nextStoredBatch(s *batch.Scanner, least int) *batch.Run {
 	if s.NextCount() < least {
 		return nil
 	}
-	if least == minRunLenForRunBatch {
+	if least == minWholeBatchForRunBatch {
 		return s.NextRun()
 	}
 	mb.mu.Unlock()
@@ -107,8 +107,8 @@ func (mb *member) nextRun(s *batch.Scanner, least int) *batch.Run {
 	return run
 }
 
-// deliverRun is like deliver, but queues a whole stored batch as a single Message.
-func (mb *member) deliverRun(d *delivery, run *batch.Run, cost int) error {
+// deliverStoredBatch is like deliver, but queues a whole stored batch as a single Message.
+func (mb *member) deliverStoredBatch(d *delivery, run *batch.Run, cost int) error {
 	part, err := mb.admitDelivery(d, run.Count(), cost)
 	if part == nil {
 		run.Release()
@@ -129,9 +129,9 @@ func (m *Message) copyDelivery(i int, to *Message) *Message {
 	return to
 }
 
-// splitRun appends the individual messages of m to list. If m stands for several, they take over its buffer, which then
+// splitStoredBatch appends the individual messages of m to list. If m stands for several, they take over its buffer, which then
 // never returns to its pool.
-func (mb *member) splitRun(list []*Message, m *Message) []*Message {
+func (mb *member) splitStoredBatch(list []*Message, m *Message) []*Message {
 	if m.extraMessageCount == 0 {
 		return append(list, m)
 	}
@@ -162,7 +162,7 @@ func (mb *member) splitOffFirstMessages(list []*Message, m *Message, n int) []*M
 		list, cost = append(list, single), cost-single.creditBytes
 	}
 	if s.Err() != nil {
-		mb.dropMalformedRun(m, s.Err())
+		mb.dropMalformedBatch(m, s.Err())
 		clear(list[first:])
 		return list[:first]
 	}
@@ -184,15 +184,15 @@ func (mb *member) splitOffFirstMessages(list []*Message, m *Message, n int) []*M
 	for sequence := range m.expiredSeqs {
 		mb.endDelivery(singles[sequence-m.Sequence], mb.opts.Broadcast)
 	}
-	for i := 0; m.renewalDue && i < len(singles); i++ {
+	for i := 0; m.inRenewalQueue && i < len(singles); i++ {
 		mb.renewLease(singles[i])
 	}
 	return list
 }
 
-// dropMalformedRun ends the delivery of a stored batch whose checksums match but whose messages cannot be decoded. It
+// dropMalformedBatch ends the delivery of a stored batch whose checksums match but whose messages cannot be decoded. It
 // sends no ACK or NACK, so the leases expire at the broker.
-func (mb *member) dropMalformedRun(m *Message, cause error) {
+func (mb *member) dropMalformedBatch(m *Message, cause error) {
 	mb.log.Error("corrupt delivery", "partition", m.Partition, "error", cause)
 	m.storedBatch, m.connectionLost = nil, false
 	mb.endDelivery(m, false)

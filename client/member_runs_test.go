@@ -197,11 +197,11 @@ func TestRenewals_CoverMessagesThatLeaveAQueuedRun(t *testing.T) {
 	r := startReceiving(t, ConsumerOptions{})
 	r.deliver(runFrame(1, 100, 1))
 	r.awaitArrival(t, 1)
-	r.locked(func(mb *member) { mb.renewals.inflight = math.MaxInt32 })
+	r.locked(func(mb *member) { mb.renewals.inflightCount = math.MaxInt32 })
 	r.sole().onTick()
 	r.take(t, 1, 1)
 	r.locked(func(mb *member) {
-		mb.renewals.inflight = 0
+		mb.renewals.inflightCount = 0
 		mb.sendRenewals()
 	})
 	eventually(t, r.broker, "every lease is renewed once", func() bool {

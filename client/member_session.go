@@ -120,10 +120,10 @@ func (mb *member) subscribe(l *link.Conn) error {
 		mb.acks.supportsRanges, mb.acks.supportsNackDetails =
 			batched, l.BrokerInfo.Features.Has(protocol.FeatureNackDetails)
 		mb.acks.supportsLeaseDetach = leases && l.BrokerInfo.Features.Has(protocol.FeatureSettle)
-		if mb.leaseTerms.reportedByBroker && !leases { // as can happen during a rolling upgrade
+		if mb.leaseTerms.brokerReportsLease && !leases { // as can happen during a rolling upgrade
 			mb.leaseTerms.setLength(mb.opts.Lease)
 		}
-		mb.leaseTerms.reportedByBroker = leases
+		mb.leaseTerms.brokerReportsLease = leases
 		mb.resumption.brokerSupportsResume = resumes
 		if !resumes {
 			mb.resumption.abandon()
@@ -169,15 +169,15 @@ func (mb *member) buildSubRequest(settings []byte) *protocol.Sub {
 	if mb.sub.closing && mb.sub.memberID == 0 {
 		return nil
 	}
-	m := &protocol.Sub{Group: []byte(mb.group), TopicID: mb.topic.ID, Partition: protocol.AnyPartition,
+	m := &protocol.Sub{Group: []byte(mb.consumerGroup), TopicID: mb.topic.ID, Partition: protocol.AnyPartition,
 		StartPolicy: mb.opts.Start, CreditCount: uint16(mb.credit.windowCount),
 		CreditBytes: uint32(mb.credit.windowBytes),
 	}
-	if mb.shareInfo.startAtOldest && !mb.hasJoined() {
+	if mb.placementInfo.startAtOldest && !mb.hasJoined() {
 		m.StartPolicy = protocol.StartEarliest
 	}
-	if mb.shareInfo.consumerID != 0 {
-		m.Flags, m.ConsumerID = m.Flags|protocol.SubFlagConsumerID, mb.shareInfo.consumerID
+	if mb.placementInfo.consumerID != 0 {
+		m.Flags, m.ConsumerID = m.Flags|protocol.SubFlagConsumerID, mb.placementInfo.consumerID
 	}
 	if mb.gateway != nil {
 		m.Flags, m.CreditCount = m.Flags|protocol.SubFlagHosted, uint16(mb.opts.CreditCount)
@@ -252,7 +252,7 @@ func (mb *member) onConnectionEnded(resumable func() bool) {
 		part.setPendingRevoke(nil)
 		part.pendingRejectCount, part.leaseAgeAtRefusal = 0, nil
 	}
-	if mb.shareInfo.isOnlyMember {
+	if mb.placementInfo.isOnlyMember {
 		mb.dispatcher.inbox.drainChannel()
 	}
 	mb.cancelOrphanedHandlers()
@@ -430,7 +430,7 @@ func (mb *member) OnDown(err error) error {
 }
 
 // LogAttrs implements link.Session.
-func (mb *member) LogAttrs() []any { return []any{"topic", mb.topic.Name, "group", mb.group} }
+func (mb *member) LogAttrs() []any { return []any{"topic", mb.topic.Name, "group", mb.consumerGroup} }
 
 // IsReconnectUrgent implements link.Session. Reconnecting is urgent for a member with a broadcast position or with leases to
 // resume, because the broker keeps those for only a few seconds.
@@ -446,7 +446,7 @@ func (mb *member) OnEnded(err error) {
 	if !errors.Is(err, ErrClosed) {
 		mb.err = err
 	}
-	if mb.shareInfo.isOnlyMember {
+	if mb.placementInfo.isOnlyMember {
 		mb.dispatcher.inbox.stopWithError(mb.err) // before OnRevoke or a cancelled handler can ask for Consumer.Err
 	}
 	mb.markClosingLocked()
@@ -494,7 +494,7 @@ func (mb *member) trySwitchToShared(refusal error) bool {
 
 // OutlastsDenial implements link.DenialTolerantSession.
 func (mb *member) OutlastsDenial(err error) bool {
-	return mb.shareInfo.isForeignDeadLetterShare && mb.hasJoined() && isAuthOrAccessError(err)
+	return mb.placementInfo.isForeignDeadLetterPlacement && mb.hasJoined() && isAuthOrAccessError(err)
 }
 
 func (mb *member) onPullResponse(refusal *protocol.Error) {

@@ -31,7 +31,7 @@ type Message struct {
 	Redriven bool
 
 	// The small fields come first and share words, because allocating this struct is much of a delivery's cost.
-	renewalDue        bool // it waits in the renewalQueue
+	inRenewalQueue    bool // it waits in the renewalQueue
 	connectionLost    bool // its connection was lost, and it has not been acknowledged since
 	timeType          batch.TimeType
 	extraMessageCount uint16 // how many more messages this Message stands for; see member_runs.go
@@ -104,7 +104,7 @@ func (m *Message) Nack(reason NackReason) error {
 func (m *Message) Progress() error {
 	mb := m.assignedPartition.member
 	if mb == nil {
-		return m.recordProgress()
+		return m.reportTestProgress()
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
@@ -127,7 +127,7 @@ var errReleaseUnsupported = fmt.Errorf("%w: it cannot take a message back withou
 func (m *Message) Release() error {
 	mb := m.assignedPartition.member
 	if mb == nil {
-		return m.recordRelease()
+		return m.reportTestRelease()
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()

@@ -113,7 +113,7 @@ func (mb *member) nack(m *Message, opts NackOptions, waiter chan error) error {
 	case opts.Delay > 0 && opts.Reason != protocol.NackRetryLater:
 		return errors.New("client: a NACK with a delay needs the reason NackRetryLater")
 	case mb == nil:
-		return m.recordNack(opts, waiter)
+		return m.reportTestNack(opts, waiter)
 	}
 	a := ackRequest{msg: m, op: protocol.OpNack, reason: opts.Reason, waiter: waiter}
 	if opts.Delay > 0 || opts.Error != "" || opts.Lost {

@@ -216,7 +216,7 @@ func (call *onceCall) publish(ctx context.Context, c *Client, topic string, inde
 // publishPartition sends the records with the given indexes to one partition, one request at a time. If a request
 // fails, the remaining records fail with the same error.
 func (call *onceCall) publishPartition(ctx context.Context, t *cachedTopic, partition uint16, indexes []int) {
-	err := t.withPartition(ctx, partition, func(share *cachedShare, local uint16) error {
+	err := t.withPartition(ctx, partition, func(share *cachedPlacement, local uint16) error {
 		for len(indexes) > 0 {
 			outcomes, err := share.onceQueues[local].publish(call.nextChunk(ctx, indexes))
 			if err != nil {

@@ -40,7 +40,7 @@ func (c *onceChunk) finish(outcomes []protocol.OnceOutcome, err error) {
 // onceQueue keeps at most one PUB_ONCE in flight for a partition. The chunks that arrive meanwhile are combined into
 // the next request.
 type onceQueue struct {
-	share     *cachedShare
+	placement *cachedPlacement
 	partition uint16
 
 	mu      sync.Mutex
@@ -58,13 +58,13 @@ func (q *onceQueue) publish(chunk *onceChunk) ([]protocol.OnceOutcome, error) {
 	q.waiting = append(q.waiting, chunk)
 	if !q.sending {
 		q.sending = true
-		q.share.client.link.Go(q.sendWaitingChunks)
+		q.placement.client.link.Go(q.sendWaitingChunks)
 	}
 	q.mu.Unlock()
 	select {
 	case <-chunk.done:
 		return chunk.outcomes, chunk.err
-	case <-q.share.client.ctx.Done():
+	case <-q.placement.client.ctx.Done():
 		return nil, ErrClosed
 	case <-chunk.ctx.Done():
 	}
@@ -120,7 +120,7 @@ type onceRequest struct {
 
 // send sends the request, with retries, and gives every chunk its result.
 func (r *onceRequest) send() {
-	c := r.queue.share.client
+	c := r.queue.placement.client
 	var result protocol.PubOnceResult
 	payload, err := c.link.CallPooled(c.ctx, link.Request{BuildFrame: r.buildFrame, ShouldRetry: r.onAttemptFailed})
 	if err == nil {
@@ -155,7 +155,7 @@ func isPermanentRefusal(err error) bool {
 }
 
 func (r *onceRequest) buildFrame(conn *link.Conn) ([]byte, error) {
-	share := r.queue.share
+	share := r.queue.placement
 	if err := share.verifyTopicOnConn(conn); err != nil {
 		return nil, err
 	}
@@ -176,7 +176,7 @@ func (r *onceRequest) onAttemptFailed(err error) bool {
 	if r.maybeStoredSince.IsZero() && !isAdmissionRefusal(code) && !isPermanentRefusal(err) {
 		r.maybeStoredSince = r.sentAt
 	}
-	if share := r.queue.share; code == protocol.CodeStorageHighWatermark && !errors.Is(r.lastErr, code) {
+	if share := r.queue.placement; code == protocol.CodeStorageHighWatermark && !errors.Is(r.lastErr, code) {
 		share.client.cfg.Logger.Warn("publish refused", "topic", share.topic.Name, "error", err)
 	}
 	r.sentAt, r.lastErr = time.Time{}, link.MoreInformativeError(r.lastErr, err)

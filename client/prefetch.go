@@ -53,10 +53,10 @@ type backlogReferral struct {
 	ended            bool // nothing more is fetched, and the leader has been notified
 
 	// These belong to the followerFetcher's goroutine.
-	nextToReport   uint64 // the sequence after the messages that were reported to the leader
-	nextToFetch    uint64 // ahead of nextToReport while a response is being verified
-	pendingFetches int    // fetches that are not reported yet
-	maxBytes       int    // the size limit of a FETCH; halved when a response cannot be used whole
+	nextToReport      uint64 // the sequence after the messages that were reported to the leader
+	nextToFetch       uint64 // ahead of nextToReport while a response is being verified
+	pendingFetchCount int    // fetches that are not reported yet
+	maxBytes          int    // the size limit of a FETCH; halved when a response cannot be used whole
 }
 
 // prefetchedRange holds the messages of one PREFETCHED report that the leader has not leased yet.
@@ -152,14 +152,14 @@ func (p *prefetcher) nextFetch(busy func(*assignedPartition) bool) (r *backlogRe
 	for range p.referrals {
 		p.nextReferralIndex++
 		switch r := p.referrals[p.nextReferralIndex%len(p.referrals)]; {
-		case r.ended || r.prefetchedRanges.Len()+r.pendingFetches >= maxResponsesPerReferral || busy(r.part):
+		case r.ended || r.prefetchedRanges.Len()+r.pendingFetchCount >= maxResponsesPerReferral || busy(r.part):
 		case p.bufferedBytes < maxPrefetchBufferBytes:
-			r.pendingFetches++
+			r.pendingFetchCount++
 			return r, max(
 				min(maxPrefetchBufferBytes/maxResponsesPerReferral/len(p.referrals), r.maxBytes),
 				minPrefetchRequestBytes,
 			)
-		case r.prefetchedRanges.Len()+r.pendingFetches == 0:
+		case r.prefetchedRanges.Len()+r.pendingFetchCount == 0:
 			// Other partitions have used up the memory. Let the leader send this partition's backlog itself, so that
 			// the partition does not wait for them.
 			p.sendPrefetched(r, 0, 0)
@@ -173,7 +173,7 @@ func (p *prefetcher) nextFetch(busy func(*assignedPartition) bool) (r *backlogRe
 func (p *prefetcher) reportFetch(r *backlogReferral, run prefetchedRange, final bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r.pendingFetches--
+	r.pendingFetchCount--
 	// Discard the result if prefetching has ended for this partition. Also discard it if it would leave a gap, because
 	// the previous response was used only in part.
 	if r.ended || run.firstSequence != r.nextToReport {

@@ -35,8 +35,8 @@ type Producer struct {
 	opts                   ProducerOptions
 	topic                  Topic
 	publishFlags           uint16
-	partitionCount         partitionCount // the latest known count of a plain topic
-	routablePartitionCount partitionCount // the partitions in use; catches up with partitionCount in addPartitions
+	partitionCount         partitionCountTracker // the latest known count of a plain topic
+	routablePartitionCount partitionCountTracker // the partitions in use; catches up with partitionCount in addPartitions
 	// newestRoute is nil on a plain topic.
 	newestRoute atomic.Pointer[Route]
 
@@ -51,7 +51,7 @@ type Producer struct {
 	wakeup             chan struct{}
 	completions        []completion        // results waiting to be delivered by unlockAndDeliver
 	unreportedFailures *unreportedFailures // the failures since the last Flush
-	batchCounter       uint64              // numbers the SendBatch calls, for lastRoutedBatch
+	batchCounter       uint64              // numbers the SendBatch calls, for lastSendBatchNumber
 
 	// State of the result callbacks; see unlockAndDeliver.
 	runningCallbackCount  int                              // results that are being reported now
@@ -116,7 +116,7 @@ func (p *Producer) newProducerID() uint64 {
 // Topic describes the Producer's topic. The partition count rises when the topic grows.
 func (p *Producer) Topic() Topic {
 	if r := p.newestRoute.Load(); r != nil {
-		return spreadTopic(r)
+		return topicOfRoute(r)
 	}
 	return p.routablePartitionCount.applyTo(p.topic)
 }
@@ -131,7 +131,7 @@ type sendWaiter struct {
 	wake   func(Result, error)
 }
 
-func getWaiter() *sendWaiter {
+func acquireSendWaiter() *sendWaiter {
 	w := sendWaiterPool.Get().(*sendWaiter)
 	if w.wake == nil {
 		w.wake = func(r Result, err error) {
@@ -144,7 +144,7 @@ func getWaiter() *sendWaiter {
 
 // Send publishes a message and waits for the result. If ctx ends first, the message may still be stored.
 func (p *Producer) Send(ctx context.Context, m Record) (Result, error) {
-	w := getWaiter()
+	w := acquireSendWaiter()
 	if err := p.enqueue(ctx, &m, nil, w.wake); err != nil {
 		sendWaiterPool.Put(w)
 		return Result{}, err
@@ -164,7 +164,7 @@ func (p *Producer) Send(ctx context.Context, m Record) (Result, error) {
 		default: // the response will still be written to w, so w cannot return to the pool
 		}
 		p.mu.Lock()
-		cause := p.oldestFailure()
+		cause := p.longestFailingError()
 		p.mu.Unlock()
 		return Result{}, fmt.Errorf("publish to %q: %w; the message may be stored", p.topic.Name, link.WithLastError(ctx.Err(), cause))
 	}
@@ -201,8 +201,8 @@ func (p *Producer) SendFunc(ctx context.Context, m Record, done func(Result, err
 func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f func(Result, error)) error {
 	var headers *[]byte
 	if m.Properties.anySet() {
-		headers = headerBuffers.Get().(*[]byte)
-		defer headerBuffers.Put(headers)
+		headers = headerBufferPool.Get().(*[]byte)
+		defer headerBufferPool.Put(headers)
 	}
 	var out outgoingMessage
 	if err := p.prepareMessage(m, &out, headers); err != nil {
@@ -279,7 +279,7 @@ func (p *Producer) admissionError(ctx context.Context, part *producerPartition, 
 	case p.closed:
 		return p.closedError()
 	case s.endErr != nil:
-		return fmt.Errorf("publish to %q: %w", p.topic.Name, s.share.wrapError(s.endErr))
+		return fmt.Errorf("publish to %q: %w", p.topic.Name, s.placement.wrapError(s.endErr))
 	case needsBatch && s.batcher.framing == singlesOnly:
 		return fmt.Errorf("publish to %q: %w", p.topic.Name, errNeedsBatches)
 	}
@@ -331,7 +331,7 @@ func (p *Producer) awaitCapacity(
 			p.startStallTimer()
 		}
 		if err := p.awaitWakeup(ctx); err != nil {
-			err = link.WithLastError(err, p.oldestFailure())
+			err = link.WithLastError(err, p.longestFailingError())
 			return nil, fmt.Errorf("publish to %q: too many messages in flight: %w", p.topic.Name, err)
 		}
 		if move != nil {
@@ -380,8 +380,8 @@ func (p *Producer) atCapacity(part *producerPartition, size int) bool {
 		(s.backlogCount > 0 && s.backlogBytes+size > (1+p.callbackStallCount)*p.opts.MaxBufferedBytes)
 }
 
-// oldestFailure returns the latest error of the partition that has been failing for longest, or nil if none is failing.
-func (p *Producer) oldestFailure() error {
+// longestFailingError returns the latest error of the partition that has been failing for longest, or nil if none is failing.
+func (p *Producer) longestFailingError() error {
 	var worst *producerPartition
 	for _, part := range p.allPartitions {
 		if part.lastErr != nil && (worst == nil || part.failingSince.Before(worst.failingSince)) {
@@ -391,7 +391,7 @@ func (p *Producer) oldestFailure() error {
 	if worst == nil {
 		return nil
 	}
-	return worst.session.share.wrapError(worst.lastErr)
+	return worst.session.placement.wrapError(worst.lastErr)
 }
 
 // canBalance reports whether a message with this key may go to any replica group.
@@ -403,7 +403,7 @@ func (p *Producer) canBalance(key []byte) bool {
 func (p *Producer) choosePartition(key []byte, size int) (*producerPartition, error) {
 	partitions := uint16(len(p.allPartitions))
 	if p.spread != nil && len(key) > 0 {
-		partitions = p.spread.keyPartitions
+		partitions = p.spread.keyPartitionCount
 	}
 	if p.opts.Route != nil {
 		id := p.opts.Route(key, partitions)
@@ -525,7 +525,7 @@ func (p *Producer) Flush(ctx context.Context) error {
 	for p.pendingCount+p.runningCallbackCount > 0 {
 		if err := p.awaitWakeup(ctx); err != nil {
 			return fmt.Errorf("flush %q: %d messages are still in flight: %w", p.topic.Name,
-				p.pendingCount+p.runningCallbackCount, link.WithLastError(err, p.oldestFailure()))
+				p.pendingCount+p.runningCallbackCount, link.WithLastError(err, p.longestFailingError()))
 		}
 	}
 	now := p.unreportedFailures

@@ -23,8 +23,8 @@ const (
 	backlogCostOffset = 64
 	// A replica group is passed over if its backlog exceeds the shortest one by more than maxBacklogExcess messages.
 	maxBacklogExcess = 16
-	// groupStallTimeout is how long a group may leave all requests without a response before it counts as down.
-	groupStallTimeout = time.Second
+	// replicaGroupStallTimeout is how long a group may leave all requests without a response before it counts as down.
+	replicaGroupStallTimeout = time.Second
 	// initialProbeDelay is how long a slow or refusing group is avoided before one message is sent to test it. The wait
 	// doubles with each refused probe, up to maxProbeDelay.
 	initialProbeDelay = time.Second
@@ -118,7 +118,7 @@ func (h *replicaGroupHealth) onCompleted(n int) {
 // isHealthy reports whether the breaker is closed and the group has not stalled.
 func (h *replicaGroupHealth) isHealthy(now time.Duration) bool {
 	return h.breakerClosed() && (h.resultsUntilSample == 0 ||
-		now-max(h.sampleStart, h.lastStoredAt) <= groupStallTimeout)
+		now-max(h.sampleStart, h.lastStoredAt) <= replicaGroupStallTimeout)
 }
 
 // downSince returns when the group stopped working, or now if it works.
@@ -157,7 +157,7 @@ func (h *replicaGroupHealth) expectedWaitCost(now time.Duration, backlog int) fl
 // turn lasts one round trip, so it covers about as many messages as the group would commit together. That keeps batches
 // large, while a sender that waits for each result still reaches a different group each time.
 type balancer struct {
-	current                *producerSession // the session whose turn it is, or nil
+	currentSession         *producerSession // the session whose turn it is, or nil
 	sampleCountAtTurnStart uint64           // its count of latency samples when the turn began
 	turnStart              time.Duration
 	candidates             []*producerSession // scratch space for pick
@@ -166,12 +166,12 @@ type balancer struct {
 // pick returns the session for a keyless message of size bytes. It returns a session without capacity only if no
 // working group has capacity.
 func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration) *producerSession {
-	if s := b.current; s != nil && b.turnContinues(now) && s.share.health.breakerClosed() && s.hasCapacity(size) {
+	if s := b.currentSession; s != nil && b.turnContinues(now) && s.placement.health.breakerClosed() && s.hasCapacity(size) {
 		return s
 	}
-	b.current, b.candidates = nil, b.candidates[:0]
+	b.currentSession, b.candidates = nil, b.candidates[:0]
 	for _, s := range sessions {
-		if h := &s.share.health; s.hasCapacity(size) && (h.isHealthy(now) || h.needsProbe(now, s.backlogCount)) {
+		if h := &s.placement.health; s.hasCapacity(size) && (h.isHealthy(now) || h.needsProbe(now, s.backlogCount)) {
 			b.candidates = append(b.candidates, s)
 		}
 	}
@@ -182,23 +182,23 @@ func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration
 	s := b.candidates[turn]
 	if others := len(b.candidates) - 1; others > 0 {
 		rival := b.candidates[(turn+1+rand.IntN(others))%len(b.candidates)]
-		if rival.share.health.breakerClosed() && s.expectedWaitCost(now) > slowCostFactor*rival.expectedWaitCost(now) {
-			if s.share.health.needsProbe(now, s.backlogCount) {
+		if rival.placement.health.breakerClosed() && s.expectedWaitCost(now) > slowCostFactor*rival.expectedWaitCost(now) {
+			if s.placement.health.needsProbe(now, s.backlogCount) {
 				return s // this message is a probe, so it does not start a turn
 			}
 			s = rival
 		}
 	}
-	b.current, b.sampleCountAtTurnStart, b.turnStart = s, s.share.health.sampleCount, now
+	b.currentSession, b.sampleCountAtTurnStart, b.turnStart = s, s.placement.health.sampleCount, now
 	return s
 }
 
 // turnContinues reports whether messages without a key should keep going to b.current.
 func (b *balancer) turnContinues(now time.Duration) bool {
-	if b.current.backlogCount >= bulkBacklogMessages {
+	if b.currentSession.backlogCount >= bulkBacklogMessages {
 		return now-b.turnStart < maxBulkTurnTime
 	}
-	return now-b.turnStart < maxTurnTime && b.current.share.health.sampleCount == b.sampleCountAtTurnStart
+	return now-b.turnStart < maxTurnTime && b.currentSession.placement.health.sampleCount == b.sampleCountAtTurnStart
 }
 
 // pickByRoundRobin returns the index in candidates of the group whose turn is next. It uses smooth weighted round
@@ -217,12 +217,12 @@ func (b *balancer) pickByRoundRobin() int {
 			continue
 		}
 		total += len(s.ownPartitions)
-		s.share.health.currentWeight += len(s.ownPartitions)
-		if best < 0 || s.share.health.currentWeight > b.candidates[best].share.health.currentWeight {
+		s.placement.health.currentWeight += len(s.ownPartitions)
+		if best < 0 || s.placement.health.currentWeight > b.candidates[best].placement.health.currentWeight {
 			best = i
 		}
 	}
-	b.candidates[best].share.health.currentWeight -= total
+	b.candidates[best].placement.health.currentWeight -= total
 	return best
 }
 
@@ -231,7 +231,7 @@ func (b *balancer) pickByRoundRobin() int {
 func fallbackSession(sessions []*producerSession, now time.Duration) *producerSession {
 	best := sessions[0]
 	for _, s := range sessions[1:] {
-		since, bestSince := s.share.health.downSince(now), best.share.health.downSince(now)
+		since, bestSince := s.placement.health.downSince(now), best.placement.health.downSince(now)
 		if s.endErr == nil &&
 			(best.endErr != nil || since > bestSince ||
 				(since == bestSince && s.expectedWaitCost(now) < best.expectedWaitCost(now))) {
@@ -242,13 +242,13 @@ func fallbackSession(sessions []*producerSession, now time.Duration) *producerSe
 }
 
 func (s *producerSession) expectedWaitCost(now time.Duration) float64 {
-	return s.share.health.expectedWaitCost(now, s.backlogCount)
+	return s.placement.health.expectedWaitCost(now, s.backlogCount)
 }
 
 // hasCapacity reports whether some partition of the session is within the limits for a message of size bytes.
 func (s *producerSession) hasCapacity(size int) bool {
 	n := len(s.ownPartitions)
 	return s.backlogCount == 0 || (s.backlogCount < maxPublishesInFlight &&
-		!s.batcher.fillsWindows(s.backlogCount, s.backlogBytes, n) &&
+		!s.batcher.reachesWindowLimit(s.backlogCount, s.backlogBytes, n) &&
 		s.backlogBytes+size <= s.opts.MaxBufferedBytes)
 }

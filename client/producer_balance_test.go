@@ -14,8 +14,8 @@ func idleSessions(partitions ...int) (sessions []*producerSession) {
 	p := &Producer{opts: ProducerOptions{MaxBufferedBytes: 1 << 20}}
 	for _, n := range partitions {
 		sessions = append(sessions, &producerSession{Producer: p, ownPartitions: make([]*producerPartition, n),
-			batcher: batcher{windowMessages: 1024},
-			share:   &producerShare{health: replicaGroupHealth{connected: true, latency: time.Millisecond, sampledAt: balanceNow, lastStoredAt: balanceNow}}})
+			batcher:   batcher{maxWindowMessages: 1024},
+			placement: &producerPlacement{health: replicaGroupHealth{connected: true, latency: time.Millisecond, sampledAt: balanceNow, lastStoredAt: balanceNow}}})
 	}
 	return sessions
 }
@@ -43,12 +43,12 @@ func TestBalancer_SharesTurns(t *testing.T) {
 		}, []int{40, 0}},
 	} {
 		sessions, got := idleSessions(1, 3), make([]int, 2)
-		test.second(sessions[1], &sessions[1].share.health)
+		test.second(sessions[1], &sessions[1].placement.health)
 		var b balancer
 		for range 40 {
 			s := b.pick(sessions, 100, balanceNow)
 			got[slices.Index(sessions, s)]++
-			s.share.health.sampleCount++ // the answer ends the run
+			s.placement.health.sampleCount++ // the answer ends the run
 		}
 		if !slices.Equal(got, test.want) {
 			t.Errorf("%s: turns %v, want %v", name, got, test.want)
@@ -62,13 +62,13 @@ func TestBalancer_ProbesWithOneMessage(t *testing.T) {
 		"refusing": {connected: true, refusing: true, nextProbeAt: balanceNow},
 	} {
 		sessions := idleSessions(1, 1)
-		sessions[1].share.health = h
+		sessions[1].placement.health = h
 		var b balancer
 		for range 40 {
 			if s := b.pick(sessions, 100, balanceNow); s == sessions[1] {
 				s.backlogCount++
 			} else {
-				s.share.health.sampleCount++
+				s.placement.health.sampleCount++
 			}
 		}
 		if n := sessions[1].backlogCount; n != 1 {
@@ -89,15 +89,15 @@ func TestBalancer_KeepsARunTogetherWithoutAllocating(t *testing.T) {
 	}
 	sessions := idleSessions(1, 1, 1, 1)
 	var b balancer
-	if n := testing.AllocsPerRun(100, func() { b.pick(sessions, 100, balanceNow).share.health.sampleCount++ }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() { b.pick(sessions, 100, balanceNow).placement.health.sampleCount++ }); n != 0 {
 		t.Errorf("%v allocations per turn", n)
 	}
 }
 
 func TestBalancer_WaitsForAFullGroupRatherThanUseAStalledOne(t *testing.T) {
 	sessions := idleSessions(1, 1)
-	sessions[0].backlogCount, sessions[0].share.health = 1,
-		replicaGroupHealth{connected: true, resultsUntilSample: 1, sampleStart: balanceNow - 2*groupStallTimeout}
+	sessions[0].backlogCount, sessions[0].placement.health = 1,
+		replicaGroupHealth{connected: true, resultsUntilSample: 1, sampleStart: balanceNow - 2*replicaGroupStallTimeout}
 	sessions[1].backlogCount = 1024
 	if new(balancer).pick(sessions, 100, balanceNow) != sessions[1] {
 		t.Error("the stalled group was chosen")

@@ -30,27 +30,27 @@ var errNeedsBatches = &Error{Code: protocol.CodeFeatureNotEnabled,
 // batcher is the state of a session's batching, guarded by the Producer's lock. There is no timer: messages gather in
 // drafts, which are unsent batches, only until the connection's writer is free.
 type batcher struct {
-	framing          framing
-	supportsDueTimes bool                                // every node accepts PubFlagDue
-	windowMessages   int                                 // messages in flight per partition
-	hasByteLimit     bool                                // defaultWindowBytes also limits each partition
-	readyPartitions  container.Deque[*producerPartition] // the partitions with a draft that can be sent
+	framing           framing
+	supportsDueTimes  bool                                // every node accepts PubFlagDue
+	maxWindowMessages int                                 // messages in flight per partition
+	hasByteLimit      bool                                // defaultWindowBytes also limits each partition
+	readyPartitions   container.Deque[*producerPartition] // the partitions with a draft that can be sent
 }
 
 // defaultWindowBytes is a partition's default window in bytes. It applies only once protocol.ProducerWindow messages
 // are pending. It is the size of two of the broker's journal writes, so that one can fill while the other is flushed.
 const defaultWindowBytes = 2 << 20
 
-// fillsWindows reports whether count messages, of size bytes in total, reach n times a partition's limit on pending
+// reachesWindowLimit reports whether count messages, of size bytes in total, reach n times a partition's limit on pending
 // messages or bytes.
-func (b *batcher) fillsWindows(count, size, n int) bool {
-	return count >= n*b.windowMessages ||
+func (b *batcher) reachesWindowLimit(count, size, n int) bool {
+	return count >= n*b.maxWindowMessages ||
 		(b.hasByteLimit && count >= n*protocol.ProducerWindow && size >= n*defaultWindowBytes)
 }
 
 // windowFull reports whether part's pending messages reach n times the limit for one partition.
 func (b *batcher) windowFull(part *producerPartition, n int) bool {
-	return b.fillsWindows(part.pendingCount, part.pendingBytes, n)
+	return b.reachesWindowLimit(part.pendingCount, part.pendingBytes, n)
 }
 
 // selectFraming sets the framing for a new connection.
@@ -59,12 +59,12 @@ func (s *producerSession) selectFraming(l *link.Conn) {
 	s.batcher.hasByteLimit = false
 	switch b := &s.batcher; {
 	case l.BrokerInfo.Features.Has(protocol.FeaturePublishBatch):
-		b.framing, b.windowMessages, b.hasByteLimit =
+		b.framing, b.maxWindowMessages, b.hasByteLimit =
 			batchFraming, cmp.Or(s.opts.BatchWindow, maxPublishesInFlight), s.opts.BatchWindow == 0
 	case l.IsProtocolV2:
-		b.framing, b.windowMessages = singlesByDefault, s.opts.MaxInFlight
+		b.framing, b.maxWindowMessages = singlesByDefault, s.opts.MaxInFlight
 	default:
-		b.framing, b.windowMessages = singlesOnly, s.opts.MaxInFlight
+		b.framing, b.maxWindowMessages = singlesOnly, s.opts.MaxInFlight
 		s.failSentBatches(l.Addr)
 	}
 }
@@ -75,21 +75,21 @@ func (s *producerSession) selectFraming(l *link.Conn) {
 // in use.
 func (b *batcher) sendsSingly(part *producerPartition, count int) bool {
 	return b.framing != batchFraming ||
-		(count == 1 && (b.windowMessages <= protocol.ProducerWindow ||
-			(b.hasByteLimit && part.inflightMessages < protocol.ProducerWindow)))
+		(count == 1 && (b.maxWindowMessages <= protocol.ProducerWindow ||
+			(b.hasByteLimit && part.inflightMessageCount < protocol.ProducerWindow)))
 }
 
 // canSend reports whether count more messages of part may be sent now. Everything in flight must fit in the broker's
 // deduplication window, so that the broker recognizes any resend. That window counts a whole PUB_BATCH as one entry.
 // While a PUB is in flight, the limit applies to the number of messages.
 func (b *batcher) canSend(part *producerPartition, count int) bool {
-	window := b.windowMessages
-	if part.inflightSingles > 0 {
+	window := b.maxWindowMessages
+	if part.inflightPubCount > 0 {
 		window = min(window, protocol.ProducerWindow)
 	}
 	return b.framing != noConnection && !part.retrying &&
-		(part.inflightMessages == 0 || (part.inflightMessages+count <= window &&
-			part.inflightFrames < protocol.ProducerWindow))
+		(part.inflightMessageCount == 0 || (part.inflightMessageCount+count <= window &&
+			part.inflightFrameCount < protocol.ProducerWindow))
 }
 
 // accept queues m after the other messages of its partition.
@@ -123,7 +123,7 @@ func (s *producerSession) tryAppendToDraft(part *producerPartition, call *sendBa
 		return false
 	}
 	d, size := *part.drafts.Back(), protocol.PubFrameLen(len(m.Key), len(m.Value))
-	if d.extendableBy != call || !s.fitsDraft(d, size) || !d.builder.AddPlain(m.encodedKeyValue()) {
+	if d.extendingCall != call || !s.fitsDraft(d, size) || !d.builder.AddPlain(m.encodedKeyValue()) {
 		return false
 	}
 	run := &(*d.resultTargets)[len(*d.resultTargets)-1]
@@ -139,7 +139,7 @@ func (s *producerSession) fitsDraft(d *draftBatch, size int) bool {
 	if s.opts.Compression != CompressionNone {
 		limit = maxCompressibleDraftBytes
 	}
-	return d.builder.Count() < min(maxDraftMessages, s.batcher.windowMessages) && d.builder.Len()+size <= limit
+	return d.builder.Count() < min(maxDraftMessages, s.batcher.maxWindowMessages) && d.builder.Len()+size <= limit
 }
 
 // canJoinDraft reports whether m may be added to d. If the broker might refuse batches, messages that need a batch are
@@ -278,7 +278,7 @@ func (s *producerSession) failDraft(part *producerPartition, err error) {
 // failUnsendable fails the drafts that a version 1 connection cannot carry, once the messages before them have their
 // results.
 func (s *producerSession) failUnsendable(part *producerPartition) {
-	for s.batcher.framing == singlesOnly && part.inflightMessages+part.retryQueue.Len() == 0 && part.drafts.Len() > 0 &&
+	for s.batcher.framing == singlesOnly && part.inflightMessageCount+part.retryQueue.Len() == 0 && part.drafts.Len() > 0 &&
 		(*part.drafts.Front()).needsBatch {
 		s.failDraft(part, fmt.Errorf("publish to %q: %w", s.topic.Name, errNeedsBatches))
 	}
@@ -300,7 +300,7 @@ func (s *producerSession) failSentBatches(addr string) {
 	}
 	for n := s.inflight.Len(); n > 0; n-- {
 		if e := s.popInflight(); e.batchTargets != nil {
-			e.part.probing = false
+			e.part.resentFirstFrameOnly = false
 			s.finishFrame(&e, Result{}, err)
 		} else {
 			s.pushInflight(e)

@@ -46,7 +46,7 @@ func (p *Producer) SendBatch(ctx context.Context, records []Record) (BatchResult
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return BatchResult{}, fmt.Errorf("publish to %q: %w; the messages may be stored",
-		p.topic.Name, link.WithLastError(ctx.Err(), p.oldestFailure()))
+		p.topic.Name, link.WithLastError(ctx.Err(), p.longestFailingError()))
 }
 
 // SendBatchFunc is SendBatch without waiting for the results, so that one goroutine can keep many batches in flight.
@@ -64,7 +64,7 @@ func (p *Producer) SendBatchFunc(ctx context.Context, records []Record, done fun
 		return nil
 	}
 	b := batchAdmission{
-		producer: p, records: records, call: &sendBatchCall{remainingRecords: len(records), onDone: done},
+		producer: p, records: records, call: &sendBatchCall{remainingRecordCount: len(records), onDone: done},
 	}
 	if err := b.validate(); err != nil {
 		return err
@@ -154,8 +154,8 @@ func (b *batchAdmission) route() error {
 		if err != nil {
 			return err
 		}
-		if positions[i] = firstRecordPositionOf(part); part.lastRoutedBatch != b.producer.batchCounter {
-			part.lastRoutedBatch = b.producer.batchCounter
+		if positions[i] = firstRecordPositionOf(part); part.lastSendBatchNumber != b.producer.batchCounter {
+			part.lastSendBatchNumber = b.producer.batchCounter
 			b.partitions = append(b.partitions, part)
 		}
 	}
@@ -227,7 +227,7 @@ func (b *batchAdmission) queueWithOwnTarget(ctx context.Context, part *producerP
 	out.batchCall, out.tag = b.call, uint64(part.nextPosition)
 	b.producer.acceptOrDefer(ctx, part, &out)
 	if plain && !b.producer.reportingFailure && part.drafts.Len() > 0 {
-		(*part.drafts.Back()).extendableBy = b.call
+		(*part.drafts.Back()).extendingCall = b.call
 	}
 }
 

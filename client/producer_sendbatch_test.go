@@ -87,7 +87,7 @@ func TestSendBatch_StoresOnceInOrderAndReportsEveryPlaceUnderFaults(t *testing.T
 			for i := range want {
 				requireStored(t, b, topic, i, want[i])
 			}
-			if s := p.sessions[0]; s.backlogBytes != 0 || s.ownPartitions[0].pendingBytes != 0 || s.ownPartitions[0].inflightSingles != 0 {
+			if s := p.sessions[0]; s.backlogBytes != 0 || s.ownPartitions[0].pendingBytes != 0 || s.ownPartitions[0].inflightPubCount != 0 {
 				t.Errorf("%d bytes are still counted", s.backlogBytes)
 			}
 		})
@@ -262,7 +262,7 @@ func TestWindow_NarrowsWhileASingleMessageCouldLeaveTheDeduplicationWindow(t *te
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s := p.sessions[0]; s.batcher.sendableDraft(s.ownPartitions[0]) != nil || s.ownPartitions[0].inflightMessages != 1 {
-		t.Errorf("%d messages are in flight, and more may follow", s.ownPartitions[0].inflightMessages)
+	if s := p.sessions[0]; s.batcher.sendableDraft(s.ownPartitions[0]) != nil || s.ownPartitions[0].inflightMessageCount != 1 {
+		t.Errorf("%d messages are in flight, and more may follow", s.ownPartitions[0].inflightMessageCount)
 	}
 }

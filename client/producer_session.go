@@ -32,8 +32,8 @@ const (
 // because deduplication is local to a group.
 type producerSession struct {
 	*Producer
-	client *Client
-	share  *producerShare // nil on a plain topic
+	client    *Client
+	placement *producerPlacement // nil on a plain topic
 
 	cancel        context.CancelFunc
 	done          chan struct{} // closed when the session has ended
@@ -59,11 +59,11 @@ type producerSession struct {
 }
 
 // addSession starts a session for the next local.Partitions partitions of the topic. The caller holds the lock.
-func (p *Producer) addSession(c *Client, local Topic, share *producerShare) (err error) {
-	s := &producerSession{Producer: p, client: c, share: share, localTopic: local,
+func (p *Producer) addSession(c *Client, local Topic, share *producerPlacement) (err error) {
+	s := &producerSession{Producer: p, client: c, placement: share, localTopic: local,
 		ownPartitions: make([]*producerPartition, local.Partitions)}
 	s.outbox.Init(&p.mu, s.sendDrafts)
-	s.batcher.windowMessages = p.opts.MaxInFlight
+	s.batcher.maxWindowMessages = p.opts.MaxInFlight
 	s.compressor = compressor{mu: &p.mu, codec: batch.Codec(p.opts.Compression), onFinished: s.scheduleDrafts}
 	s.nextPartitionIndex = rand.IntN(len(s.ownPartitions)) // a random start balances short-lived producers
 	id := p.newProducerID()
@@ -135,10 +135,10 @@ type producerPartition struct {
 	nextSeq              uint64         // the next message's sequence
 	pendingCount         int            // messages in flight, in retryQueue and in drafts
 	pendingBytes         int            // the size of those messages
-	inflightMessages     int            // messages in flight
-	inflightFrames       int            // PUB and PUB_BATCH frames in flight
-	inflightSingles      int            // PUB frames in flight
-	lastRoutedBatch      uint64         // the number of the last SendBatch call that routed a record here
+	inflightMessageCount int            // messages in flight
+	inflightFrameCount   int            // PUB and PUB_BATCH frames in flight
+	inflightPubCount     int            // PUB frames in flight
+	lastSendBatchNumber  uint64         // the number of the last SendBatch call that routed a record here
 	nextPosition         recordPosition // for the next record of the SendBatch that is being accepted
 	retryQueue           container.Deque[pendingFrame]
 	drafts               container.Deque[*draftBatch]
@@ -146,7 +146,7 @@ type producerPartition struct {
 	retrying             bool
 	needsNewProducerID   bool // renumber retryQueue under a new producer id
 	needsBackoff         bool // wait before resending
-	probing              bool // only the first frame of retryQueue was resent; the rest await its result
+	resentFirstFrameOnly bool // only the first frame of retryQueue was resent; the rest await its result
 	retryTimerSet        bool // the backoff timer is running
 	producerIDResetCount int
 	backoffCount         int
@@ -180,19 +180,19 @@ func (e *pendingFrame) frame() []byte { return e.chunk.Buf[e.chunkOffset : e.chu
 
 func (s *producerSession) pushInflight(e pendingFrame) {
 	s.inflight.Push(e)
-	e.part.inflightMessages += e.count
-	e.part.inflightFrames++
+	e.part.inflightMessageCount += e.count
+	e.part.inflightFrameCount++
 	if e.batchTargets == nil {
-		e.part.inflightSingles++
+		e.part.inflightPubCount++
 	}
 }
 
 func (s *producerSession) popInflight() pendingFrame {
 	e := s.inflight.Take()
-	e.part.inflightMessages -= e.count
-	e.part.inflightFrames--
+	e.part.inflightMessageCount -= e.count
+	e.part.inflightFrameCount--
 	if e.batchTargets == nil {
-		e.part.inflightSingles--
+		e.part.inflightPubCount--
 	}
 	return e
 }
@@ -223,8 +223,8 @@ func (s *producerSession) retransmit(e pendingFrame) {
 // resend sends a partition's retry queue. After two failures it sends only the first frame, as a probe, because the
 // broker may keep refusing for hours. A queue that needs a new producer id is always sent whole.
 func (s *producerSession) resend(part *producerPartition) {
-	part.probing = part.backoffCount > 1 && part.retryQueue.Len() > 1 && !part.needsNewProducerID
-	if part.probing {
+	part.resentFirstFrameOnly = part.backoffCount > 1 && part.retryQueue.Len() > 1 && !part.needsNewProducerID
+	if part.resentFirstFrameOnly {
 		part.needsBackoff = false
 		s.retransmit(part.retryQueue.Take())
 		s.outbox.Wake()
@@ -273,7 +273,7 @@ func (e *pendingFrame) assignSequence() {
 func (s *producerSession) resumeSendingOrRetry(part *producerPartition) {
 	s.failUnsendable(part)
 	s.scheduleDrafts(part)
-	if !part.retrying || part.inflightMessages > 0 || part.retryTimerSet {
+	if !part.retrying || part.inflightMessageCount > 0 || part.retryTimerSet {
 		return
 	}
 	if part.failFastErr != nil {
@@ -296,7 +296,7 @@ func (s *producerSession) resumeSendingOrRetry(part *producerPartition) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		part.retryTimerSet = false
-		if part.retrying && part.inflightMessages == 0 {
+		if part.retrying && part.inflightMessageCount == 0 {
 			s.resend(part)
 		}
 	})
@@ -368,8 +368,8 @@ func (s *producerSession) addPending(part *producerPartition, size int) {
 	s.pendingCount++
 	s.backlogCount++
 	s.backlogBytes += size
-	if s.share != nil {
-		s.share.health.onAccepted(s.backlogCount)
+	if s.placement != nil {
+		s.placement.health.onAccepted(s.backlogCount)
 	}
 }
 
@@ -380,8 +380,8 @@ func (s *producerSession) removePending(part *producerPartition, count, size int
 	s.pendingCount -= count
 	s.backlogCount -= count
 	s.backlogBytes -= size
-	if s.share != nil {
-		s.share.health.onCompleted(count)
+	if s.placement != nil {
+		s.placement.health.onCompleted(count)
 	}
 }
 
@@ -392,13 +392,13 @@ func (s *producerSession) queueCompletion(part *producerPartition, from *resultT
 	s.removePending(part, int(from.count), int(from.size))
 	f, failed := from.callback, err != nil
 	if failed {
-		err = s.share.wrapError(err)
+		err = s.placement.wrapError(err)
 	}
 	if call := from.batchCall; call != nil {
 		if !call.addResults(recordPosition(from.tag), int(from.count), r, err) {
 			return
 		}
-		f, failed = call.finish, call.failedRecords > 0
+		f, failed = call.finish, call.failedRecordCount > 0
 	}
 	if failed {
 		s.reportingFailure, s.failureQueued = true, true
@@ -414,7 +414,7 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	if err := s.bindTopic(l); err != nil {
 		return false, err
 	}
-	if s.everConnected || s.share != nil {
+	if s.everConnected || s.placement != nil {
 		l.MarkReady()
 	}
 	s.everConnected = true
@@ -427,8 +427,8 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	s.outbox.Reset()
 	s.addPartitions()
 	s.selectFraming(l)
-	if s.share != nil {
-		s.share.health.onConnect()
+	if s.placement != nil {
+		s.placement.health.onConnect()
 	}
 	s.resendPending()
 	s.resumeDrafts()
@@ -453,7 +453,7 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 		if s.awaitsResponse() {
 			s.client.link.ScanIfOverdue(l)
 		}
-		if s.share != nil {
+		if s.placement != nil {
 			s.wakeSenders()
 		} else if query := s.partitionCount.pollRequestIfDue(l, s.localTopic.ID, &s.binding); query != nil {
 			s.mu.Lock()
@@ -471,8 +471,8 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	s.mu.Lock()
 	s.outbox.StopWriter()
 	s.batcher.framing = noConnection
-	if s.share != nil {
-		s.share.health.onDisconnect()
+	if s.placement != nil {
+		s.placement.health.onDisconnect()
 		s.wakeWaiters()
 	}
 	s.mu.Unlock()
@@ -482,8 +482,8 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 
 // bindTopic checks that l reaches the session's topic.
 func (s *producerSession) bindTopic(l *link.Conn) error {
-	if s.share != nil {
-		return s.bindShare(l)
+	if s.placement != nil {
+		return s.bindPlacement(l)
 	}
 	// Quarantined metadata is no reason to end the session, because it may be restored. Until then the broker refuses
 	// each publish.
@@ -539,7 +539,7 @@ func (s *producerSession) checkResponseTimeout(oldest *oldestInFlight, addr stri
 func (s *producerSession) resendPending() {
 	for n := s.inflight.Len(); n > 0; n-- {
 		e := s.popInflight()
-		e.part.probing = false
+		e.part.resentFirstFrameOnly = false
 		if e.part.retrying { // it must not overtake an earlier, refused message
 			s.holdForRetry(e)
 			continue
@@ -607,7 +607,7 @@ func (s *producerSession) onFrame(op protocol.Op, payload []byte) (stored bool, 
 			return false, err
 		}
 		if !isPublishOp(ok.RequestOp) {
-			if s.share == nil && s.partitionCount.tryHandlePollResponse(op, payload) {
+			if s.placement == nil && s.partitionCount.tryHandlePollResponse(op, payload) {
 				s.addPartitions()
 			}
 			return false, nil
@@ -640,8 +640,8 @@ func (s *producerSession) onStored(result []byte) error {
 	}
 	e := s.popInflight()
 	part := e.part
-	if s.share != nil {
-		s.share.health.onStored()
+	if s.placement != nil {
+		s.placement.health.onStored()
 	}
 	if part.backoffCount != 0 || part.producerIDResetCount != 0 || part.lastErr != nil {
 		s.clearFailures(part)
@@ -679,9 +679,9 @@ func (s *producerSession) onRefused(refusal *protocol.Error) error {
 	}
 	e := s.popInflight()
 	part := e.part
-	behind := part.retrying && !part.probing // an earlier frame was refused
-	part.probing = false
-	if s.share != nil && s.share.health.onRefused() {
+	behind := part.retrying && !part.resentFirstFrameOnly // an earlier frame was refused
+	part.resentFirstFrameOnly = false
+	if s.placement != nil && s.placement.health.onRefused() {
 		s.spread.client.refreshRoute(s.topic.Name)
 	}
 	switch {
@@ -765,8 +765,8 @@ func (s *producerSession) OnDown(cause error) error {
 		return cause
 	}
 	s.mu.Lock()
-	if s.share != nil {
-		s.onShareDown(cause)
+	if s.placement != nil {
+		s.onPlacementDown(cause)
 	}
 	if s.backlogCount > 0 {
 		stuck := false
@@ -813,7 +813,7 @@ func (s *producerSession) OnEnded(err error) {
 	s.endErr = err
 	switch last := !slices.ContainsFunc(s.sessions, func(o *producerSession) bool { return o.endErr == nil }); {
 	case last && !errors.Is(err, ErrClosed):
-		s.stop(cmp.Or(s.err, s.share.wrapError(err)))
+		s.stop(cmp.Or(s.err, s.placement.wrapError(err)))
 	case last:
 		s.stop(nil)
 	case s.err == nil && !errors.Is(err, ErrClosed):

@@ -14,14 +14,14 @@ import (
 
 // spreadProducer is the state that a Producer needs only on a spread topic.
 type spreadProducer struct {
-	client        *Client // the application's Client, which follows routes
-	keyPartitions uint16
-	stopFollowing func()
-	balancer      balancer // guarded by the Producer's lock
+	client            *Client // the application's Client, which follows routes
+	keyPartitionCount uint16
+	stopFollowing     func()
+	balancer          balancer // guarded by the Producer's lock
 }
 
-// producerShare is the state that a session needs only on a spread topic. It is guarded by the Producer's lock.
-type producerShare struct {
+// producerPlacement is the state that a session needs only on a spread topic. It is guarded by the Producer's lock.
+type producerPlacement struct {
 	replicaGroup   string
 	index          int   // in Route.Shares
 	lastConnectErr error // of the last failed connection
@@ -29,7 +29,7 @@ type producerShare struct {
 }
 
 // wrapError adds the replica group to err. It accepts a nil receiver.
-func (s *producerShare) wrapError(err error) error {
+func (s *producerPlacement) wrapError(err error) error {
 	if s == nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func (p *Producer) openSpread(ctx context.Context, c *Client, r *Route) error {
 	defer p.mu.Unlock()
 	err := p.followRoute(c, r)
 	if err == nil {
-		err = p.awaitShares(ctx)
+		err = p.awaitPlacements(ctx)
 	}
 	if err != nil {
 		p.stop(nil)
@@ -55,28 +55,28 @@ func (p *Producer) openSpread(ctx context.Context, c *Client, r *Route) error {
 // followRoute starts a session for each share of r, and watches the route to start sessions for shares that are added
 // later. The caller holds the lock.
 func (p *Producer) followRoute(c *Client, r *Route) error {
-	p.spread = &spreadProducer{client: c, keyPartitions: r.KeyPartitions}
+	p.spread = &spreadProducer{client: c, keyPartitionCount: r.KeyPartitions}
 	p.spread.stopFollowing = c.followRoute(r, func(r *Route, err error) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if err == nil {
-			err = p.addNewShares(r)
+			err = p.addNewPlacements(r)
 		}
 		if err != nil {
 			p.stop(err)
 		}
 	})
-	return p.addNewShares(r)
+	return p.addNewPlacements(r)
 }
 
-// addNewShares starts sessions for the new shares of r, unless the Producer is closing.
-func (p *Producer) addNewShares(r *Route) error {
+// addNewPlacements starts sessions for the new shares of r, unless the Producer is closing.
+func (p *Producer) addNewPlacements(r *Route) error {
 	p.newestRoute.Store(r)
 	for i := len(p.sessions); i < len(r.Shares) && !p.closed; i++ {
 		share := r.Shares[i]
 		inner, err := p.spread.client.ShareClient(share)
 		if err == nil {
-			err = p.addSession(inner, Topic{Name: r.Topic, Partitions: share.Partitions}, &producerShare{replicaGroup: share.Group, index: i})
+			err = p.addSession(inner, Topic{Name: r.Topic, Partitions: share.Partitions}, &producerPlacement{replicaGroup: share.Group, index: i})
 		}
 		if err != nil {
 			return err
@@ -85,20 +85,20 @@ func (p *Producer) addNewShares(r *Route) error {
 	return nil
 }
 
-// awaitShares waits until one session is connected, and then briefly for the others. The second wait lets even a
+// awaitPlacements waits until one session is connected, and then briefly for the others. The second wait lets even a
 // short-lived Producer spread its messages over the replica groups.
-func (p *Producer) awaitShares(ctx context.Context) error {
+func (p *Producer) awaitPlacements(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, link.CallTimeout)
 	defer cancel()
-	for !slices.ContainsFunc(p.sessions, func(s *producerSession) bool { return s.share.health.connected }) {
+	for !slices.ContainsFunc(p.sessions, func(s *producerSession) bool { return s.placement.health.connected }) {
 		if p.closed {
 			return cmp.Or(p.err, ErrClosed)
 		}
 		if err := p.awaitWakeup(ctx); err != nil {
 			var causes []error
 			for _, s := range p.sessions {
-				if s.share.lastConnectErr != nil {
-					causes = append(causes, s.share.wrapError(s.share.lastConnectErr))
+				if s.placement.lastConnectErr != nil {
+					causes = append(causes, s.placement.wrapError(s.placement.lastConnectErr))
 				}
 			}
 			return fmt.Errorf("no replica group is available: %w", link.WithLastError(err, errors.Join(causes...)))
@@ -107,7 +107,7 @@ func (p *Producer) awaitShares(ctx context.Context) error {
 	grace, cancel := context.WithTimeout(ctx, hedgeDelay)
 	defer cancel()
 	connecting := func(s *producerSession) bool {
-		return !s.share.health.connected && s.share.lastConnectErr == nil && s.endErr == nil
+		return !s.placement.health.connected && s.placement.lastConnectErr == nil && s.endErr == nil
 	}
 	for grace.Err() == nil && slices.ContainsFunc(p.sessions, connecting) {
 		_ = p.awaitWakeup(grace) // its only error is the end of the grace period
@@ -120,9 +120,9 @@ func (p *Producer) balancedPartition(size int) *producerPartition {
 	return p.spread.balancer.pick(p.sessions, size, balanceClock()).nextPartition()
 }
 
-// bindShare checks that l reaches the leader of the session's share. On the first connection it also looks up the
+// bindPlacement checks that l reaches the leader of the session's share. On the first connection it also looks up the
 // share's topic id. No message is sent to a replica group that fails this check.
-func (s *producerSession) bindShare(l *link.Conn) error {
+func (s *producerSession) bindPlacement(l *link.Conn) error {
 	defer func(was time.Duration) { l.ReadTimeout = was }(l.ReadTimeout)
 	l.ReadTimeout = min(l.ReadTimeout, s.client.cfg.DialTimeout)
 	if err := l.CheckLeader(); err != nil {
@@ -167,17 +167,17 @@ func (s *producerSession) checkRoute(l *link.Conn) error {
 	if len(answer.Routes) == 1 {
 		r := &answer.Routes[0]
 		if r.ID == s.newestRoute.Load().ID && r.State == protocol.RouteActive &&
-			r.ShareOf(l.BrokerInfo.ClusterID) == s.share.index {
+			r.ShareOf(l.BrokerInfo.ClusterID) == s.placement.index {
 			return nil
 		}
 	}
 	return &Error{Code: protocol.CodeRouteNotActive, Message: fmt.Sprintf("%s has no active share of topic %q", l.Addr, s.topic.Name)}
 }
 
-// onShareDown records why the session has no connection. It also requests a refresh of the route, because the replica
+// onPlacementDown records why the session has no connection. It also requests a refresh of the route, because the replica
 // group may have moved or the topic may have been deleted.
-func (s *producerSession) onShareDown(cause error) {
-	s.share.lastConnectErr = cause
+func (s *producerSession) onPlacementDown(cause error) {
+	s.placement.lastConnectErr = cause
 	s.spread.client.refreshRoute(s.topic.Name)
 	s.wakeWaiters()
 }

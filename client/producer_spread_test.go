@@ -37,7 +37,7 @@ func awaitBreaker(t *testing.T, p *Producer, share int, closed bool) {
 	await.True(t, fmt.Sprintf("the breaker of share %d has closed=%t", share, closed), func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return share < len(p.sessions) && p.sessions[share].share.health.breakerClosed() == closed
+		return share < len(p.sessions) && p.sessions[share].placement.health.breakerClosed() == closed
 	})
 }
 
@@ -271,7 +271,7 @@ func TestSpreadProducer_ChecksClusterIDAndFollowsARestoredGroup(t *testing.T) {
 	await.True(t, "the node is refused", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return strings.Contains(fmt.Sprint(p.sessions[1].share.lastConnectErr), "another cluster")
+		return strings.Contains(fmt.Sprint(p.sessions[1].placement.lastConnectErr), "another cluster")
 	})
 	f := p.SendAsync(ctx, Record{Key: keyOf(1, 2), Value: []byte("a")})
 	groups.change(func(r *Route) {

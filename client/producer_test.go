@@ -757,7 +757,7 @@ func TestProducer_ALockMayBeHeldAroundSendFuncAndTakenInItsFunction(t *testing.T
 					told++
 					p.mu.Lock()
 					defer p.mu.Unlock()
-					if sent := p.allPartitions[0].inflightMessages; sent > 4 {
+					if sent := p.allPartitions[0].inflightMessageCount; sent > 4 {
 						t.Errorf("%d messages are sent and unanswered", sent)
 					}
 				})

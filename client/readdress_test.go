@@ -54,7 +54,7 @@ func TestRoute_FromARestoredCopyNeedsAnotherKnownGroup(t *testing.T) {
 	c := dialFake(t, groups[0].fakeBroker)
 	_, listErr := c.Routes(ctx)
 	_, err := c.NewProducer(ctx, "orders", ProducerOptions{})
-	if !errors.Is(listErr, protocol.CodeRouteConflict) || !errors.Is(err, protocol.CodeRouteConflict) || len(c.replicaGroups.all()) > 0 {
-		t.Errorf("got %v and %v, and %d groups are known", listErr, err, len(c.replicaGroups.all()))
+	if !errors.Is(listErr, protocol.CodeRouteConflict) || !errors.Is(err, protocol.CodeRouteConflict) || len(c.replicaGroupClients.all()) > 0 {
+		t.Errorf("got %v and %v, and %d groups are known", listErr, err, len(c.replicaGroupClients.all()))
 	}
 }

@@ -69,14 +69,14 @@ type StoredMessage struct {
 //
 // Next and Buffered are for one goroutine at a time; the other methods may be called from any.
 type Reader struct {
-	topicName        string
-	fetchers         sessionSet[fetcher]
-	ranges           []PartitionRange
-	rangesMayBeStale bool
-	pages            <-chan fetchedPage
-	addedSharePages  <-chan fetchedPage // from the shares added after a plain topic became a spread topic
-	done             <-chan struct{}    // closed when no more pages will arrive
-	endCause         func() error       // returns why done was closed
+	topicName           string
+	fetchers            sessionSet[fetcher]
+	ranges              []PartitionRange
+	rangesMayBeStale    bool
+	pages               <-chan fetchedPage
+	addedPlacementPages <-chan fetchedPage // from the shares added after a plain topic became a spread topic
+	done                <-chan struct{}    // closed when no more pages will arrive
+	endCause            func() error       // returns why done was closed
 
 	page                     fetchedPage // what is left of the response being read
 	scanner                  batch.Scanner
@@ -123,9 +123,9 @@ func (c *Client) newPlainReader(ctx context.Context, t Topic, reads *readNodeSel
 	set := &adoptableSet[fetcher]{plainSession: newSingleSessionSet(t, &f.partitionCount, f)}
 	spread := &spreadReader{opts: opts, pages: make(chan fetchedPage), originalFetcher: f}
 	f.onAdoption = func(route *Route) {
-		spread.shares = newShareSessions(c, route, spread.openFetcher, spread.forwardPages)
-		set.adopt(spread.shares, !opts.StopAtEnd)
-		context.AfterFunc(spread.shares.ctx, spread.close)
+		spread.placementFetchers = newPlacementSessions(c, route, spread.openFetcher, spread.forwardPages)
+		set.adopt(spread.placementFetchers, !opts.StopAtEnd)
+		context.AfterFunc(spread.placementFetchers.ctx, spread.close)
 	}
 	if err := f.open(ctx, reads, 0, maxReadAheadBytes); err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func (c *Client) newPlainReader(ctx context.Context, t Topic, reads *readNodeSel
 		}
 		return f.err
 	})
-	r.addedSharePages = spread.pages
+	r.addedPlacementPages = spread.pages
 	return r, nil
 }
 
@@ -151,7 +151,7 @@ func readerOf(fetchers sessionSet[fetcher], pages <-chan fetchedPage, done <-cha
 			if p.Start < f.endSequence(p) {
 				r.unfinishedPartitionCount++
 			}
-			p.Partition += f.firstPartition
+			p.Partition += f.placementPartitionBase
 			r.ranges = append(r.ranges, p)
 		}
 	}
@@ -190,7 +190,7 @@ func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
 				return StoredMessage{}, err
 			}
 		}
-		s, partition := &r.scanner, r.page.fetcher.firstPartition+r.page.cursor.Partition
+		s, partition := &r.scanner, r.page.fetcher.placementPartitionBase+r.page.cursor.Partition
 		more := s.Next()
 		for more && s.Sequence < r.page.nextSequence { // the broker sends whole batches, so skip the earlier messages
 			more = s.Next()
@@ -230,7 +230,7 @@ func (r *Reader) nextPage(ctx context.Context) error {
 	}
 	select {
 	case r.page = <-r.pages:
-	case r.page = <-r.addedSharePages:
+	case r.page = <-r.addedPlacementPages:
 	case <-r.done:
 		r.err = fmt.Errorf("reader for %q: %w", r.topicName, r.endCause())
 		return r.err

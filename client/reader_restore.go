@@ -38,7 +38,7 @@ func (f *fetcher) checkCursorsAfterRestore(l *readConn) error {
 			case l.role != protocol.NodeLeading:
 				return fmt.Errorf("%s belongs to another cluster than before and lacks messages, and no leader is reachable to tell whether they are lost", l.Addr)
 			default:
-				return fmt.Errorf("partition %d differs from sequence %d on: %w", f.firstPartition+c.Partition,
+				return fmt.Errorf("partition %d differs from sequence %d on: %w", f.placementPartitionBase+c.Partition,
 					r.Start, ErrRestored)
 			}
 		}

@@ -45,17 +45,17 @@ type fetchedPage struct {
 // reading its connection however slow the application is. Sends on its channels never block, except the send on
 // fetchSlots.
 type fetcher struct {
-	client               *Client
-	topic                Topic
-	binding              topicBinding
-	partitionCount       partitionCount
-	readsAddedPartitions bool // it also reads the partitions that are added later
-	opts                 ReaderOptions
-	nodeSelector         *readNodeSelector
-	firstPartition       uint16 // the global number of partition 0
-	readAheadBytes       int    // this fetcher's part of maxReadAheadBytes
-	cancel               context.CancelFunc
-	done                 chan struct{} // closed when the session has ended
+	client                 *Client
+	topic                  Topic
+	binding                topicBinding
+	partitionCount         partitionCountTracker
+	readsAddedPartitions   bool // it also reads the partitions that are added later
+	opts                   ReaderOptions
+	nodeSelector           *readNodeSelector
+	placementPartitionBase uint16 // the global number of partition 0
+	readAheadBytes         int    // this fetcher's part of maxReadAheadBytes
+	cancel                 context.CancelFunc
+	done                   chan struct{} // closed when the session has ended
 	// onAdoption is called when the plain topic becomes a spread topic. It is nil for a share of a spread topic.
 	onAdoption func(*Route)
 
@@ -101,7 +101,7 @@ func (f *fetcher) open(ctx context.Context, reads *readNodeSelector, first uint1
 	if err := checkPartitions(f.opts.Partitions, int(f.topic.Partitions)); err != nil {
 		return err
 	}
-	f.nodeSelector, f.firstPartition, f.readAheadBytes = reads, first, ahead
+	f.nodeSelector, f.placementPartitionBase, f.readAheadBytes = reads, first, ahead
 	f.cancel, f.done, err = f.client.link.StartSession(f)
 	if err != nil {
 		return err
@@ -258,7 +258,7 @@ func (f *fetcher) resolveCursors(l *readConn, cursors []*readCursor, partitions 
 			return nil, err
 		}
 		mark := restoreCheckMarker{r.Last + 1, r.NowMs}
-		if want, ok := f.opts.rangeOf(f.firstPartition + partition); ok {
+		if want, ok := f.opts.rangeOf(f.placementPartitionBase + partition); ok {
 			from, r.Last = AtSequence(want.Start), min(r.Last, want.Last)
 		}
 		if from.to == protocol.ResetEarliest || from.to == protocol.ResetSequence {
@@ -317,7 +317,7 @@ func (f *fetcher) advanceCursor(c *readCursor, records []byte, first, next, time
 func (f *fetcher) warnOfRemoval(partition uint16, from, oldest uint64) {
 	if oldest > from {
 		f.client.cfg.Logger.Warn("retention removed messages before they were read", "topic", f.topic.Name,
-			"partition", f.firstPartition+partition, "from", from, "count", oldest-from)
+			"partition", f.placementPartitionBase+partition, "from", from, "count", oldest-from)
 	}
 }
 

@@ -11,9 +11,9 @@ import (
 // spreadReader merges the pages of a spread topic's fetchers, one per share, into one channel. Shares that have a page
 // ready are served in turn.
 type spreadReader struct {
-	opts   ReaderOptions
-	shares *shareSessions[fetcher]
-	pages  chan fetchedPage
+	opts              ReaderOptions
+	placementFetchers *placementSessions[fetcher]
+	pages             chan fetchedPage
 	// originalFetcher is the fetcher that read the topic before it became a spread topic, or nil. The Reader takes that
 	// fetcher's pages directly, so they are not forwarded.
 	originalFetcher *fetcher
@@ -24,29 +24,29 @@ func (c *Client) newSpreadReader(ctx context.Context, route *Route, opts ReaderO
 		return nil, err
 	}
 	s := &spreadReader{opts: opts, pages: make(chan fetchedPage)}
-	s.shares = newShareSessions(c, route, s.openFetcher, s.forwardPages)
+	s.placementFetchers = newPlacementSessions(c, route, s.openFetcher, s.forwardPages)
 	if len(opts.Partitions) == 0 {
-		s.shares.skipUnrelatedShares(ctx)
+		s.placementFetchers.skipUnrelatedPlacements(ctx)
 	}
-	err := s.shares.openNow(ctx, 0)
-	if err == nil && len(opts.Partitions) == 0 && len(s.shares.sessions()) == 0 {
+	err := s.placementFetchers.openNow(ctx, 0)
+	if err == nil && len(opts.Partitions) == 0 && len(s.placementFetchers.sessions()) == 0 {
 		err = errNoDeadLetterTopic
 	}
 	if err != nil {
 		s.close()
 		return nil, err
 	}
-	r := readerOf(s.shares, s.pages, s.shares.ctx.Done(), s.shares.err)
+	r := readerOf(s.placementFetchers, s.pages, s.placementFetchers.ctx.Done(), s.placementFetchers.err)
 	if !opts.StopAtEnd {
 		r.unfinishedPartitionCount++ // more shares may come
 	}
-	s.shares.start(!opts.StopAtEnd)
-	context.AfterFunc(s.shares.ctx, s.close)
+	s.placementFetchers.start(!opts.StopAtEnd)
+	context.AfterFunc(s.placementFetchers.ctx, s.close)
 	return r, nil
 }
 
-func (s *spreadReader) openFetcher(ctx context.Context, share *Client, slot *shareSlot[fetcher]) (*fetcher, error) {
-	route, opts := s.shares.route(), s.opts
+func (s *spreadReader) openFetcher(ctx context.Context, share *Client, slot *placementSlot[fetcher]) (*fetcher, error) {
+	route, opts := s.placementFetchers.route(), s.opts
 	var wanted bool
 	opts.Partitions, wanted = localPartitions(opts.Partitions, route, slot.index)
 	if !wanted {
@@ -61,7 +61,7 @@ func (s *spreadReader) openFetcher(ctx context.Context, share *Client, slot *sha
 		return nil, err
 	}
 	f := newFetcher(share, t, opts)
-	if err := f.open(ctx, reads, slot.firstPartition,
+	if err := f.open(ctx, reads, slot.placementPartitionBase,
 		max(maxReadAheadBytes/len(route.Shares), maxFetchBytes)); err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (s *spreadReader) forwardPages(ctx context.Context, share *fetcher) error {
 	}
 }
 
-func (s *spreadReader) close() { closeFetchers(s.shares) }
+func (s *spreadReader) close() { closeFetchers(s.placementFetchers) }
 
 // checkPartitions checks ascending partition numbers against a topic's count.
 func checkPartitions(partitions []uint16, count int) error {

@@ -58,7 +58,7 @@ type readConn struct {
 // hasSameTopic reports whether the node's topic is the session's. Their partition counts may differ if topics can grow.
 func (l *readConn) hasSameTopic(t *Topic, b *topicBinding) bool {
 	return l.topic.ID == t.ID && (l.topic.Partitions == t.Partitions || supportsGrowth(l.Conn)) &&
-		(!b.known || l.binding == *b)
+		(!b.hasIncarnation || l.binding == *b)
 }
 
 // locateTopic looks up a topic and the node's role. No other request may be in flight on l. A broker without follower
@@ -97,8 +97,8 @@ type readNodeSelector struct {
 	client     *Client
 	topic      string
 	preference ReadPreference
-	// isolatedOnly accepts a node other than the leader only if that node has no contact with a leader.
-	isolatedOnly bool
+	// nonLeaderMustBeIsolated accepts a node other than the leader only if that node has no contact with a leader.
+	nonLeaderMustBeIsolated bool
 
 	// rejectedNodes were skipped in the search for the leader, which began at searchStart.
 	rejectedNodes    []string
@@ -132,7 +132,7 @@ func (r *readNodeSelector) tryNode(l *link.Conn) (*readConn, error) {
 	}
 	if at.role == protocol.NodeLeading {
 		r.reset()
-	} else if !r.warnedOfNoLeader && !r.isolatedOnly {
+	} else if !r.warnedOfNoLeader && !r.nonLeaderMustBeIsolated {
 		r.warnedOfNoLeader = true
 		r.client.cfg.Logger.Warn("no leader is reachable; reading from a node that may lack the newest messages", "topic", r.topic, "node", l.Addr)
 	}
@@ -146,7 +146,7 @@ func (r *readNodeSelector) acceptsNonLeader(at *readConn) bool {
 	case at.role == protocol.NodeIsolated:
 		return true
 	default:
-		return !r.isolatedOnly && (r.preference == ReadFollower || time.Since(r.searchStart) >= leaderSearchTimeout)
+		return !r.nonLeaderMustBeIsolated && (r.preference == ReadFollower || time.Since(r.searchStart) >= leaderSearchTimeout)
 	}
 }
 

@@ -50,7 +50,7 @@ func TestReadRoute_SettlesOnlyAfterLookingForTheLeader(t *testing.T) {
 		{"only the leader", readNodeSelector{rejectedNodes: passed, searchStart: long, preference: ReadLeader},
 			protocol.NodeIsolated, false},
 		{"a consumer while there is a leader",
-			readNodeSelector{rejectedNodes: passed, searchStart: long, isolatedOnly: true},
+			readNodeSelector{rejectedNodes: passed, searchStart: long, nonLeaderMustBeIsolated: true},
 			protocol.NodeFollowing, false},
 	} {
 		if got := c.route.acceptsNonLeader(&readConn{Conn: &link.Conn{Addr: "a:1"}, role: c.role}); got != c.want {

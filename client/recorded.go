@@ -45,18 +45,22 @@ func newTestBatch(messages []*Message) (*Batch, func() (map[int]error, []chan er
 	return b, b.outcome.take
 }
 
-func (m *Message) recordAck(waiter chan error) error {
-	return m.recordEvent(testhook.Ack, NackOptions{}, waiter)
+func (m *Message) reportTestAck(waiter chan error) error {
+	return m.reportTestEvent(testhook.Ack, NackOptions{}, waiter)
 }
 
-func (m *Message) recordNack(opts NackOptions, waiter chan error) error {
-	return m.recordEvent(testhook.Nack, opts, waiter)
+func (m *Message) reportTestNack(opts NackOptions, waiter chan error) error {
+	return m.reportTestEvent(testhook.Nack, opts, waiter)
 }
 
-func (m *Message) recordProgress() error { return m.recordEvent(testhook.Progress, NackOptions{}, nil) }
-func (m *Message) recordRelease() error  { return m.recordEvent(testhook.Release, NackOptions{}, nil) }
+func (m *Message) reportTestProgress() error {
+	return m.reportTestEvent(testhook.Progress, NackOptions{}, nil)
+}
+func (m *Message) reportTestRelease() error {
+	return m.reportTestEvent(testhook.Release, NackOptions{}, nil)
+}
 
-func (m *Message) recordEvent(event testhook.Event, opts NackOptions, waiter chan error) error {
+func (m *Message) reportTestEvent(event testhook.Event, opts NackOptions, waiter chan error) error {
 	if !m.ended.CompareAndSwap(false, event != testhook.Progress) {
 		return ErrDeliveryEnded
 	}

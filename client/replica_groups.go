@@ -46,7 +46,7 @@ func (c *Client) ShareClient(s Share) (*Client, error) {
 	if err != nil {
 		return nil, &ShareError{s.Group, err}
 	}
-	g := &c.replicaGroups
+	g := &c.replicaGroupClients
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.closed {
@@ -60,7 +60,7 @@ func (c *Client) ShareClient(s Share) (*Client, error) {
 	cfg.link.ShowPlacementsAsTopics, cfg.link.ClusterID = true, s.ClusterID
 	cfg.link.Logger = cfg.link.Logger.With("replica_group", s.Group)
 	inner := newClient(c.ctx, cfg, addrs)
-	inner.isShareClient = true
+	inner.isPlacementClient = true
 	if g.clientsByClusterID == nil {
 		g.clientsByClusterID = map[[16]byte]*Client{}
 	}
@@ -89,9 +89,9 @@ func (c *Client) EachShare(ctx context.Context, r Route, f func(ctx context.Cont
 	return errors.Join(errs...)
 }
 
-// openShare calls open with the share's client until it succeeds, ctx ends, or the broker refuses permanently. If the
+// openPlacement calls open with the share's client until it succeeds, ctx ends, or the broker refuses permanently. If the
 // function failed is not nil, it is called with the error of each attempt that will be repeated.
-func (c *Client) openShare(ctx context.Context, s Share, open func(context.Context, *Client) error, failed func(error)) error {
+func (c *Client) openPlacement(ctx context.Context, s Share, open func(context.Context, *Client) error, failed func(error)) error {
 	inner, err := c.ShareClient(s)
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func (c *Client) openShare(ctx context.Context, s Share, open func(context.Conte
 		if err = open(ctx, inner); err == nil {
 			return nil
 		}
-		if ctx.Err() != nil || !shareMayRecover(err) {
+		if ctx.Err() != nil || !placementMayRecover(err) {
 			return &ShareError{s.Group, err}
 		}
 		if failed != nil {
@@ -112,9 +112,9 @@ func (c *Client) openShare(ctx context.Context, s Share, open func(context.Conte
 	}
 }
 
-// shareMayRecover reports whether a share that failed with err is worth another attempt. That includes an unknown
+// placementMayRecover reports whether a share that failed with err is worth another attempt. That includes an unknown
 // topic, because a replica group may create its share only after the client has seen the route.
-func shareMayRecover(err error) bool {
+func placementMayRecover(err error) bool {
 	code, refused := protocol.CodeOf(err)
 	if !refused {
 		return !errors.Is(err, ErrClosed)
@@ -122,9 +122,9 @@ func shareMayRecover(err error) bool {
 	return code.Retriable() || link.IsRedirect(err) || link.IsNoQuorum(code) || code == protocol.CodeUnknownTopic || code == protocol.CodeSpreadTopic
 }
 
-// ensureShareClients returns the clients of r's shares, and creates those that do not exist yet. Their replica groups
+// ensurePlacementClients returns the clients of r's shares, and creates those that do not exist yet. Their replica groups
 // can then be asked for routes. The result is empty after Close, and with WithLocalShares.
-func (c *Client) ensureShareClients(r *Route) []*Client {
+func (c *Client) ensurePlacementClients(r *Route) []*Client {
 	var clients []*Client
 	for i := 0; i < len(r.Shares) && !c.cfg.ShowPlacementsAsTopics; i++ {
 		if inner, err := c.ShareClient(r.Shares[i]); err == nil {
@@ -134,22 +134,22 @@ func (c *Client) ensureShareClients(r *Route) []*Client {
 	return clients
 }
 
-// replicaGroups holds the share clients of a Client: one for each replica group that it knows.
-type replicaGroups struct {
+// replicaGroupClients holds the share clients of a Client: one for each replica group that it knows.
+type replicaGroupClients struct {
 	mu                 sync.Mutex
 	closed             bool
 	clientsByClusterID map[[16]byte]*Client // by cluster id; a restored group is also listed under its former ids
 	clients            []*Client            // only appended to
 }
 
-func (g *replicaGroups) all() []*Client {
+func (g *replicaGroupClients) all() []*Client {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.Clip(g.clients)
 }
 
 // updateAddrs gives the known groups the addresses that a broker has just reported.
-func (g *replicaGroups) updateAddrs(shares ...Share) {
+func (g *replicaGroupClients) updateAddrs(shares ...Share) {
 	for _, s := range shares {
 		addrs, err := parseAddrs(strings.Join(s.Addrs, ","))
 		if err != nil {
@@ -161,9 +161,9 @@ func (g *replicaGroups) updateAddrs(shares ...Share) {
 	}
 }
 
-// onShareMoved updates a share's client with the share's current addresses and, after a restore, with its new cluster
+// onPlacementMoved updates a share's client with the share's current addresses and, after a restore, with its new cluster
 // id. The sessions on that client continue with the new nodes.
-func (g *replicaGroups) onShareMoved(from, to Share) {
+func (g *replicaGroupClients) onPlacementMoved(from, to Share) {
 	if from.ClusterID != to.ClusterID {
 		g.switchCluster(from, to)
 	}
@@ -171,7 +171,7 @@ func (g *replicaGroups) onShareMoved(from, to Share) {
 }
 
 // switchCluster points a replica group's client at the group's restored copy, which has a new cluster id.
-func (g *replicaGroups) switchCluster(from, to Share) {
+func (g *replicaGroupClients) switchCluster(from, to Share) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	inner := g.clientsByClusterID[from.ClusterID]
@@ -190,7 +190,7 @@ func (g *replicaGroups) switchCluster(from, to Share) {
 	inner.link.Disconnect(fmt.Errorf("replica group %q has a new cluster id", to.Group))
 }
 
-func (g *replicaGroups) close() {
+func (g *replicaGroupClients) close() {
 	g.mu.Lock()
 	g.closed = true
 	g.mu.Unlock()

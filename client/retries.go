@@ -28,17 +28,17 @@ func (c *Client) Retries(
 	if m.Action == protocol.RetriesRunning {
 		return r, errors.New("client: use Running to list the messages in flight")
 	}
-	route, results, err := requestRetries(ctx, c, topic, group, m, sendRetriesLocally)
+	route, results, err := sendRetriesRequest(ctx, c, topic, group, m, sendRetriesLocally)
 	return mergeRetries(route, results, int(m.Limit)), err
 }
 
-// retriesFunc sends a RETRIES request to one replica group. The type of the result depends on the action.
-type retriesFunc[R any] func(ctx context.Context, c *Client, t Topic, m protocol.Retries) (R, error)
+// retriesRequestFunc sends a RETRIES request to one replica group. The type of the result depends on the action.
+type retriesRequestFunc[R any] func(ctx context.Context, c *Client, t Topic, m protocol.Retries) (R, error)
 
-// requestRetries sends a RETRIES request with the function ask. For a spread topic it returns the route and one result
+// sendRetriesRequest sends a RETRIES request with the function ask. For a spread topic it returns the route and one result
 // for each share. For a plain topic it returns a nil route and one result.
-func requestRetries[R any](
-	ctx context.Context, c *Client, topic, group string, m protocol.Retries, ask retriesFunc[R],
+func sendRetriesRequest[R any](
+	ctx context.Context, c *Client, topic, group string, m protocol.Retries, ask retriesRequestFunc[R],
 ) (*Route, []R, error) {
 	if err := validateGroup(topic, group); err != nil {
 		return nil, nil, err
@@ -56,25 +56,25 @@ func requestRetries[R any](
 	case err != nil:
 		return nil, nil, err
 	case route != nil:
-		results, err := sendRetriesToShares(ctx, c, route, m, ask)
+		results, err := sendRetriesToPlacements(ctx, c, route, m, ask)
 		return route, results, err
 	}
 	r, err := ask(ctx, c, t, m)
 	if errors.Is(err, protocol.CodeUnknownPartition) {
-		err = noSuchPartition(topic, m.Partition, int(t.Partitions))
+		err = noSuchPartitionError(topic, m.Partition, int(t.Partitions))
 	}
 	return nil, []R{r}, err
 }
 
-// firstPartition returns the global number of a share's first partition. route is nil for a plain topic.
-func firstPartition(route *Route, share int) uint16 {
+// placementPartitionBase returns the global number of a share's first partition. route is nil for a plain topic.
+func placementPartitionBase(route *Route, share int) uint16 {
 	if route == nil {
 		return 0
 	}
 	return uint16(route.FirstPartition(share))
 }
 
-func noSuchPartition(topic string, partition uint16, partitions int) error {
+func noSuchPartitionError(topic string, partition uint16, partitions int) error {
 	return &Error{Code: protocol.CodeUnknownPartition, RequestOp: protocol.OpRetries,
 		Message: fmt.Sprintf("topic %q has no partition %d: its partitions are 0 to %d", topic, partition, partitions-1)}
 }
@@ -93,14 +93,14 @@ func sendRetriesLocally(
 	return r, err
 }
 
-// sendRetriesToShares sends RETRIES on a spread topic. A share that does not have the group yet has no retries.
-func sendRetriesToShares[R any](
-	ctx context.Context, c *Client, route *Route, m protocol.Retries, ask retriesFunc[R],
+// sendRetriesToPlacements sends RETRIES on a spread topic. A share that does not have the group yet has no retries.
+func sendRetriesToPlacements[R any](
+	ctx context.Context, c *Client, route *Route, m protocol.Retries, ask retriesRequestFunc[R],
 ) ([]R, error) {
 	home, local, inside := route.Locate(int(m.Partition))
 	onePartition := !m.Has(protocol.RetriesAllPartitions)
 	if onePartition && !inside {
-		return nil, noSuchPartition(route.Topic, m.Partition, route.Partitions())
+		return nil, noSuchPartitionError(route.Topic, m.Partition, route.Partitions())
 	}
 	results, unknown := make([]R, len(route.Shares)), make([]error, len(route.Shares))
 	err := c.EachShare(ctx, *route, func(ctx context.Context, i int, share *Client) error {
@@ -137,7 +137,7 @@ func mergeRetries(route *Route, results []protocol.RetriesResult, limit int) (al
 		all.InFlight += r.InFlight
 		all.Taken, all.More = all.Taken || r.Taken, all.More || r.More
 		for _, w := range r.List {
-			w.Partition += firstPartition(route, i)
+			w.Partition += placementPartitionBase(route, i)
 			all.List = append(all.List, w)
 		}
 	}

@@ -24,12 +24,12 @@ type routeCache struct {
 // routeEntry is the cached route of one topic. A recreated topic has another route ID, and gets a new entry. The
 // cache's lock guards the entry.
 type routeEntry struct {
-	route   *Route        // nil once the topic is deleted
-	changed chan struct{} // closed and replaced when route changes
-	refresh chan struct{} // makes the poller fetch the route now
+	route           *Route        // nil once the topic is deleted
+	changed         chan struct{} // closed and replaced when route changes
+	refreshRequests chan struct{} // makes the poller fetch the route now
 
-	watchers    int
-	stopPolling context.CancelFunc
+	watcherCount int
+	stopPolling  context.CancelFunc
 }
 
 func (e *routeEntry) set(r *Route) {
@@ -61,7 +61,7 @@ func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to S
 		// Apply the addresses even if the epoch is unchanged, because an outdated route of another topic may have
 		// overwritten the addresses.
 		if r.Epoch >= e.route.Epoch {
-			reportShareChanges(e.route, r, moved)
+			reportPlacementChanges(e.route, r, moved)
 		}
 		if r.Epoch > e.route.Epoch {
 			e.set(r)
@@ -74,18 +74,18 @@ func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to S
 		delete(rc.entries, topic)
 	}
 	if r != nil {
-		reportShareChanges(r, r, moved)
+		reportPlacementChanges(r, r, moved)
 		if rc.entries == nil {
 			rc.entries = map[string]*routeEntry{}
 		}
-		rc.entries[topic] = &routeEntry{route: r, changed: make(chan struct{}), refresh: make(chan struct{}, 1)}
+		rc.entries[topic] = &routeEntry{route: r, changed: make(chan struct{}), refreshRequests: make(chan struct{}, 1)}
 	}
 	return r
 }
 
-// reportShareChanges calls the function moved for each share of the newer route, with the share's old and new values.
+// reportPlacementChanges calls the function moved for each share of the newer route, with the share's old and new values.
 // For a share that was added, both are the same.
-func reportShareChanges(before, next *Route, moved func(from, to Share)) {
+func reportPlacementChanges(before, next *Route, moved func(from, to Share)) {
 	for i, to := range next.Shares {
 		from := to
 		if i < len(before.Shares) {
@@ -133,11 +133,11 @@ func (c *Client) watchRoute(r *Route) *routeEntry {
 	if e == nil || e.route.ID != r.ID {
 		e = new(routeEntry) // the topic has already been deleted, which an entry without a route reports
 	}
-	e.watchers++
-	if e.watchers == 1 {
+	e.watcherCount++
+	if e.watcherCount == 1 {
 		var ctx context.Context
 		ctx, e.stopPolling = context.WithCancel(c.ctx)
-		c.link.Go(func() { c.pollRoute(ctx, r.Topic, e.refresh) })
+		c.link.Go(func() { c.pollRoute(ctx, r.Topic, e.refreshRequests) })
 	}
 	return e
 }
@@ -145,8 +145,8 @@ func (c *Client) watchRoute(r *Route) *routeEntry {
 func (c *Client) unwatchRoute(e *routeEntry) {
 	c.routes.mu.Lock()
 	defer c.routes.mu.Unlock()
-	e.watchers--
-	if e.watchers == 0 {
+	e.watcherCount--
+	if e.watcherCount == 0 {
 		e.stopPolling()
 	}
 }
@@ -165,7 +165,7 @@ func (c *Client) pollRoute(ctx context.Context, topic string, refresh <-chan str
 		if known == nil {
 			return
 		}
-		shares := c.ensureShareClients(known)
+		shares := c.ensurePlacementClients(known)
 		at := turn % max(len(shares), 1)
 		if _, err := c.fetchRoute(ctx, topic, slices.Concat(shares[at:], shares[:at], []*Client{c})); err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("route refresh failed; keeping the previous route", "topic", topic, "error", err)
@@ -182,7 +182,7 @@ func (c *Client) refreshRoute(topic string) {
 	defer c.routes.mu.Unlock()
 	if e := c.routes.entries[topic]; e != nil {
 		select {
-		case e.refresh <- struct{}{}:
+		case e.refreshRequests <- struct{}{}:
 		default:
 		}
 	}

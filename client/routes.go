@@ -28,7 +28,7 @@ func (c *Client) Route(ctx context.Context, topic string) (Route, error) {
 	var r *Route
 	err := protocol.ValidateLookup([]byte(topic))
 	if err == nil && canBeSpread(topic) {
-		r, err = c.fetchRoute(ctx, topic, c.routeSources(topic))
+		r, err = c.fetchRoute(ctx, topic, c.routeSourceClients(topic))
 	}
 	if err == nil && r == nil {
 		err = ErrNotSpread
@@ -41,7 +41,7 @@ func (c *Client) Route(ctx context.Context, topic string) (Route, error) {
 
 // Routes returns the routes of all spread topics, sorted by topic. It needs the admin grant on all topics.
 func (c *Client) Routes(ctx context.Context) ([]Route, error) {
-	routes, err := firstResponse(ctx, c.routeSources(""), func(ctx context.Context, group *Client) ([]Route, error) {
+	routes, err := firstResponse(ctx, c.routeSourceClients(""), func(ctx context.Context, group *Client) ([]Route, error) {
 		var all []Route
 		for query := (protocol.RouteQuery{List: true}); ; {
 			page, err := group.queryRoutes(ctx, query)
@@ -67,8 +67,8 @@ func (c *Client) Routes(ctx context.Context) ([]Route, error) {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
 	for i := range routes {
-		c.replicaGroups.updateAddrs(routes[i].Shares...)
-		c.ensureShareClients(&routes[i])
+		c.replicaGroupClients.updateAddrs(routes[i].Shares...)
+		c.ensurePlacementClients(&routes[i])
 	}
 	return routes, nil
 }
@@ -93,8 +93,8 @@ func (c *Client) SetRoute(ctx context.Context, r Route, settings []byte) error {
 // canBeSpread reports whether a topic of this name can have a route. System topics are always local.
 func canBeSpread(topic string) bool { return protocol.ValidateTopic([]byte(topic)) == nil }
 
-// spreadTopic describes a spread topic. It has no ID, because each share has its own.
-func spreadTopic(r *Route) Topic { return Topic{Name: r.Topic, Partitions: uint16(r.Partitions())} }
+// topicOfRoute describes a spread topic. It has no ID, because each share has its own.
+func topicOfRoute(r *Route) Topic { return Topic{Name: r.Topic, Partitions: uint16(r.Partitions())} }
 
 // runPlainOrGetRoute runs an operation on a plain topic, or else returns the topic's route. Unless the topic is known
 // to be spread, it calls the function plain, which must use the topic in c's own replica group. For a plain topic it
@@ -109,11 +109,11 @@ func (c *Client) runPlainOrGetRoute(ctx context.Context, topic string, plain fun
 		var last error
 		if c.routes.get(topic) == nil {
 			var spread bool
-			if spread, last = c.tryPlain(ctx, topic, plain); !spread {
+			if spread, last = c.tryAsPlainTopic(ctx, topic, plain); !spread {
 				return nil, last
 			}
 		}
-		r, err := c.fetchRoute(ctx, topic, c.routeSources(topic))
+		r, err := c.fetchRoute(ctx, topic, c.routeSourceClients(topic))
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("route of %q: %w", topic, err)
@@ -136,10 +136,10 @@ func (c *Client) runPlainOrGetRoute(ctx context.Context, topic string, plain fun
 	}
 }
 
-// tryPlain calls the function plain and reports whether it failed because the topic is spread. While c's own group is
+// tryAsPlainTopic calls the function plain and reports whether it failed because the topic is spread. While c's own group is
 // slow to respond, the other known groups are asked for the route, and plain is interrupted if one has it.
-func (c *Client) tryPlain(ctx context.Context, topic string, plain func(context.Context) error) (spread bool, err error) {
-	if others := c.replicaGroups.all(); len(others) > 0 {
+func (c *Client) tryAsPlainTopic(ctx context.Context, topic string, plain func(context.Context) error) (spread bool, err error) {
+	if others := c.replicaGroupClients.all(); len(others) > 0 {
 		var cancel context.CancelCauseFunc
 		ctx, cancel = context.WithCancelCause(ctx)
 		defer cancel(nil)
@@ -153,13 +153,13 @@ func (c *Client) tryPlain(ctx context.Context, topic string, plain func(context.
 	return err != nil && (errors.Is(err, protocol.CodeSpreadTopic) || errors.Is(context.Cause(ctx), protocol.CodeSpreadTopic)), err
 }
 
-// routeSources returns the groups to ask for a topic's route: c's own, those with a share, then all others.
-func (c *Client) routeSources(topic string) []*Client {
+// routeSourceClients returns the groups to ask for a topic's route: c's own, those with a share, then all others.
+func (c *Client) routeSourceClients(topic string) []*Client {
 	sources := []*Client{c}
 	if r := c.routes.get(topic); r != nil {
-		sources = append(sources, c.ensureShareClients(r)...)
+		sources = append(sources, c.ensurePlacementClients(r)...)
 	}
-	for _, group := range c.replicaGroups.all() {
+	for _, group := range c.replicaGroupClients.all() {
 		if !slices.Contains(sources, group) {
 			sources = append(sources, group)
 		}
@@ -180,7 +180,7 @@ func (c *Client) fetchRoute(ctx context.Context, topic string, sources []*Client
 	if err == nil && known != nil && (r == nil || r.ID != known.ID) {
 		// A missing or replaced route ends the topic's producers and consumers, so confirm it with a leader. The first
 		// response may have come from a lagging follower, or from a replica group that has only just been registered.
-		r, err = firstResponse(ctx, append(c.ensureShareClients(known), c),
+		r, err = firstResponse(ctx, append(c.ensurePlacementClients(known), c),
 			func(ctx context.Context, group *Client) (*Route, error) {
 				if _, err := group.link.Call(ctx, link.LeaderCheckFrame); err != nil && !errors.Is(err, ErrUnknownTopic) {
 					return nil, err
@@ -191,9 +191,9 @@ func (c *Client) fetchRoute(ctx context.Context, topic string, sources []*Client
 	if err != nil {
 		return nil, err
 	}
-	r = c.routes.store(topic, known, r, c.replicaGroups.onShareMoved)
+	r = c.routes.store(topic, known, r, c.replicaGroupClients.onPlacementMoved)
 	if r != nil {
-		c.ensureShareClients(r)
+		c.ensurePlacementClients(r)
 	}
 	return r, nil
 }

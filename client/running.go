@@ -12,12 +12,12 @@ func (c *Client) Running(
 	ctx context.Context, topic, group string, m protocol.Retries,
 ) (all protocol.RunningResult, err error) {
 	m.Action = protocol.RetriesRunning
-	route, results, err := requestRetries(ctx, c, topic, group, m, listRunningLocally)
+	route, results, err := sendRetriesRequest(ctx, c, topic, group, m, listRunningLocally)
 	for i, r := range results {
 		all.Messages += r.Messages
 		all.More = all.More || r.More
 		for _, running := range r.List {
-			running.Partition += firstPartition(route, i)
+			running.Partition += placementPartitionBase(route, i)
 			all.List = append(all.List, running)
 		}
 	}

@@ -14,18 +14,18 @@ import (
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
-// otherSharesTimeout is how long opening a spread topic waits for the other replica groups once one has responded.
-const otherSharesTimeout = 2 * time.Second
+// otherPlacementsTimeout is how long opening a spread topic waits for the other replica groups once one has responded.
+const otherPlacementsTimeout = 2 * time.Second
 
 // sessionSet holds the sessions of a Consumer, Reader or TxProducer. It is a singleSessionSet for a plain topic, and a
-// shareSessions for a spread topic.
+// placementSessions for a spread topic.
 type sessionSet[T any] interface {
 	topic() Topic
 	// sessions returns the open sessions in the order of their shares. The caller must not change the slice.
 	sessions() []*T
-	// unreachable returns the sorted names of the replica groups that have no working session. The function down says
+	// unreachableReplicaGroups returns the sorted names of the replica groups that have no working session. The function down says
 	// whether an open session has lost its connection.
-	unreachable(down func(*T) bool) []string
+	unreachableReplicaGroups(down func(*T) bool) []string
 	// stop ends the set and returns its sessions, which the caller must close. No more are opened afterwards.
 	stop() []*T
 	// joinErrors combines one result for each session that stop returned.
@@ -35,92 +35,92 @@ type sessionSet[T any] interface {
 // singleSessionSet is the sessionSet of a plain topic.
 type singleSessionSet[T any] struct {
 	initialTopic   Topic
-	partitionCount *partitionCount
+	partitionCount *partitionCountTracker
 	sessionList    []*T // of length 1
 }
 
-func newSingleSessionSet[T any](t Topic, grown *partitionCount, session *T) singleSessionSet[T] {
+func newSingleSessionSet[T any](t Topic, grown *partitionCountTracker, session *T) singleSessionSet[T] {
 	return singleSessionSet[T]{t, grown, []*T{session}}
 }
 
-func (s singleSessionSet[T]) topic() Topic                     { return s.partitionCount.applyTo(s.initialTopic) }
-func (s singleSessionSet[T]) sessions() []*T                   { return s.sessionList }
-func (singleSessionSet[T]) unreachable(func(*T) bool) []string { return nil }
-func (s singleSessionSet[T]) stop() []*T                       { return s.sessionList }
-func (singleSessionSet[T]) joinErrors(errs []error) error      { return errs[0] }
+func (s singleSessionSet[T]) topic() Topic                                  { return s.partitionCount.applyTo(s.initialTopic) }
+func (s singleSessionSet[T]) sessions() []*T                                { return s.sessionList }
+func (singleSessionSet[T]) unreachableReplicaGroups(func(*T) bool) []string { return nil }
+func (s singleSessionSet[T]) stop() []*T                                    { return s.sessionList }
+func (singleSessionSet[T]) joinErrors(errs []error) error                   { return errs[0] }
 
-// shareSessions is the sessionSet of a spread topic, with one session for each share. It opens the sessions of
+// placementSessions is the sessionSet of a spread topic, with one session for each share. It opens the sessions of
 // unreachable shares and of new shares in the background. Each session reconnects by itself. When one session ends
 // permanently, the whole set ends.
-type shareSessions[T any] struct {
+type placementSessions[T any] struct {
 	client *Client
-	// openShareSession opens the session of a share. It returns nil and no error if the share is not needed.
-	openShareSession func(ctx context.Context, share *Client, slot *shareSlot[T]) (*T, error)
+	// openPlacementSession opens the session of a share. It returns nil and no error if the share is not needed.
+	openPlacementSession func(ctx context.Context, share *Client, slot *placementSlot[T]) (*T, error)
 	// awaitSessionEnd waits until a session ends and returns the reason. It returns early when ctx ends.
 	awaitSessionEnd func(ctx context.Context, session *T) error
 	// tolerateDenials makes the set keep retrying a share that denies the client access, instead of ending. It applies
-	// only to the shares for which Client.isForeignDeadLetterShare is true.
+	// only to the shares for which Client.isForeignDeadLetterPlacement is true.
 	tolerateDenials bool
 
-	ctx             context.Context // its cause is why the set ended
-	cancel          context.CancelCauseFunc
-	shareGoroutines sync.WaitGroup
-	changed         chan struct{} // signals that tryOpen has updated a slot
+	ctx                 context.Context // its cause is why the set ended
+	cancel              context.CancelCauseFunc
+	placementGoroutines sync.WaitGroup
+	changed             chan struct{} // signals that tryOpen has updated a slot
 
 	mu          sync.Mutex // serializes applyRoute and stop
-	currentView atomic.Pointer[shareView[T]]
+	currentView atomic.Pointer[placementView[T]]
 }
 
-// shareView is a route with a slot for each share. It is immutable.
-type shareView[T any] struct {
+// placementView is a route with a slot for each share. It is immutable.
+type placementView[T any] struct {
 	route *Route
-	slots []*shareSlot[T]
+	slots []*placementSlot[T]
 }
 
-// shareSlot holds the session of one share, and the state of the attempts to open it.
-type shareSlot[T any] struct {
-	replicaGroup   string
-	index          int
-	firstPartition uint16 // the global number of the share's partition 0
+// placementSlot holds the session of one share, and the state of the attempts to open it.
+type placementSlot[T any] struct {
+	replicaGroup           string
+	index                  int
+	placementPartitionBase uint16 // the global number of the share's partition 0
 	// addedLater says that the share was added after the set was opened, so all its messages are new. unneeded says
-	// that shareSessions.openShareSession wanted no session for the share. Only the goroutine that opens the share uses
+	// that placementSessions.openPlacementSession wanted no session for the share. Only the goroutine that opens the share uses
 	// these two fields.
 	addedLater, unneeded bool
 	// notAwaited says that nothing waits for this share, which is opened in the background; see
-	// skippableDeadLetterShares.
+	// skippableDeadLetterPlacements.
 	notAwaited bool
 
 	session                atomic.Pointer[T]
 	opened                 chan struct{} // closed when session is set
 	deadLetterTopicMissing atomic.Bool   // the replica group has no such dead-letter topic yet
-	denied                 atomic.Bool   // the latest attempt was denied; see shareSessions.tolerateDenials
+	denied                 atomic.Bool   // the latest attempt was denied; see placementSessions.tolerateDenials
 }
 
-func newShareSessions[T any](c *Client, route *Route, open func(context.Context, *Client, *shareSlot[T]) (*T, error),
+func newPlacementSessions[T any](c *Client, route *Route, open func(context.Context, *Client, *placementSlot[T]) (*T, error),
 	serve func(context.Context, *T) error,
-) *shareSessions[T] {
-	s := &shareSessions[T]{client: c, openShareSession: open, awaitSessionEnd: serve, changed: make(chan struct{}, 1)}
+) *placementSessions[T] {
+	s := &placementSessions[T]{client: c, openPlacementSession: open, awaitSessionEnd: serve, changed: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
-	s.currentView.Store(new(shareView[T]).withRoute(route, false))
+	s.currentView.Store(new(placementView[T]).withRoute(route, false))
 	return s
 }
 
-func (v *shareView[T]) withRoute(route *Route, late bool) *shareView[T] {
+func (v *placementView[T]) withRoute(route *Route, late bool) *placementView[T] {
 	slots := v.slots[:len(v.slots):len(v.slots)]
 	for i := len(slots); i < len(route.Shares); i++ {
-		slots = append(slots, &shareSlot[T]{
-			replicaGroup: route.Shares[i].Group, index: i, firstPartition: uint16(route.FirstPartition(i)),
+		slots = append(slots, &placementSlot[T]{
+			replicaGroup: route.Shares[i].Group, index: i, placementPartitionBase: uint16(route.FirstPartition(i)),
 			addedLater: late, opened: make(chan struct{}),
 		})
 	}
-	return &shareView[T]{route, slots}
+	return &placementView[T]{route, slots}
 }
 
-func (s *shareSessions[T]) route() *Route { return s.currentView.Load().route }
+func (s *placementSessions[T]) route() *Route { return s.currentView.Load().route }
 
-func (s *shareSessions[T]) topic() Topic { return spreadTopic(s.route()) }
+func (s *placementSessions[T]) topic() Topic { return topicOfRoute(s.route()) }
 
-func (s *shareSessions[T]) sessions() (open []*T) {
+func (s *placementSessions[T]) sessions() (open []*T) {
 	for _, slot := range s.currentView.Load().slots {
 		if session := slot.session.Load(); session != nil {
 			open = append(open, session)
@@ -131,7 +131,7 @@ func (s *shareSessions[T]) sessions() (open []*T) {
 
 // openNow opens the shares, beginning at the index from. It leaves out those that are already open or have notAwaited
 // set. It fails unless all of them respond. Call it before start.
-func (s *shareSessions[T]) openNow(ctx context.Context, from int) error {
+func (s *placementSessions[T]) openNow(ctx context.Context, from int) error {
 	v := s.currentView.Load()
 	return s.client.EachShare(ctx, *v.route, func(ctx context.Context, i int, share *Client) error {
 		if i < from || v.slots[i].notAwaited || v.slots[i].session.Load() != nil {
@@ -142,10 +142,10 @@ func (s *shareSessions[T]) openNow(ctx context.Context, from int) error {
 }
 
 // tryOpen makes one attempt to open a share. A dead-letter topic that does not exist yet is no error.
-func (s *shareSessions[T]) tryOpen(ctx context.Context, share *Client, slot *shareSlot[T]) error {
-	session, err := s.openShareSession(ctx, share, slot)
+func (s *placementSessions[T]) tryOpen(ctx context.Context, share *Client, slot *placementSlot[T]) error {
+	session, err := s.openPlacementSession(ctx, share, slot)
 	denied := (s.tolerateDenials || slot.notAwaited) && isAuthOrAccessError(err) &&
-		s.client.isForeignDeadLetterShare(s.route(), slot.index)
+		s.client.isForeignDeadLetterPlacement(s.route(), slot.index)
 	if !slot.denied.Swap(denied) && denied {
 		s.client.cfg.Logger.Warn("continuing without a replica group that denies access",
 			"topic", s.route().Topic, "replica_group", slot.replicaGroup, "error", err)
@@ -174,20 +174,20 @@ func (s *shareSessions[T]) tryOpen(ctx context.Context, share *Client, slot *sha
 
 // start watches the open sessions in the background. If the argument more is true, it also opens the remaining shares,
 // and any shares that are added later.
-func (s *shareSessions[T]) start(more bool) {
+func (s *placementSessions[T]) start(more bool) {
 	v := s.currentView.Load()
 	for _, slot := range v.slots {
 		if more || slot.session.Load() != nil {
-			s.shareGoroutines.Go(func() { s.runShare(slot) })
+			s.placementGoroutines.Go(func() { s.runPlacement(slot) })
 		}
 	}
 	if more {
-		context.AfterFunc(s.ctx, s.client.watchForNewShares(v.route, s.applyRoute))
+		context.AfterFunc(s.ctx, s.client.watchForNewPlacements(v.route, s.applyRoute))
 	}
 }
 
 // applyRoute opens the shares that a newer route adds. If err is set, it ends the set instead.
-func (s *shareSessions[T]) applyRoute(route *Route, err error) {
+func (s *placementSessions[T]) applyRoute(route *Route, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
@@ -200,18 +200,18 @@ func (s *shareSessions[T]) applyRoute(route *Route, err error) {
 	v := old.withRoute(route, true)
 	s.currentView.Store(v)
 	for _, slot := range v.slots[len(old.slots):] {
-		s.shareGoroutines.Go(func() { s.runShare(slot) })
+		s.placementGoroutines.Go(func() { s.runPlacement(slot) })
 	}
 }
 
-// runShare opens a share if necessary and serves its session.
-func (s *shareSessions[T]) runShare(slot *shareSlot[T]) {
+// runPlacement opens a share if necessary and serves its session.
+func (s *placementSessions[T]) runPlacement(slot *placementSlot[T]) {
 	for slot.session.Load() == nil {
 		polls := slot.deadLetterTopicMissing.Load() || slot.denied.Load()
 		if slot.unneeded || (polls && ctxtime.Sleep(s.ctx, deadLetterPollTicks*s.client.cfg.TickInterval) != nil) {
 			return
 		}
-		err := s.client.openShare(s.ctx, s.route().Shares[slot.index], func(ctx context.Context, share *Client) error {
+		err := s.client.openPlacement(s.ctx, s.route().Shares[slot.index], func(ctx context.Context, share *Client) error {
 			return s.tryOpen(ctx, share, slot)
 		}, nil)
 		if err != nil {
@@ -224,7 +224,7 @@ func (s *shareSessions[T]) runShare(slot *shareSlot[T]) {
 
 // awaitSessions waits until every share has responded. Once the duration grace has passed or ctx has ended, one open
 // share is enough.
-func (s *shareSessions[T]) awaitSessions(ctx context.Context, grace time.Duration) error {
+func (s *placementSessions[T]) awaitSessions(ctx context.Context, grace time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, link.CallTimeout)
 	defer cancel()
 	for timer := time.After(grace); ; {
@@ -258,7 +258,7 @@ func (s *shareSessions[T]) awaitSessions(ctx context.Context, grace time.Duratio
 }
 
 // countSessions counts the open sessions, and names the replica groups that have not responded or that deny the client.
-func (s *shareSessions[T]) countSessions() (open int, missing, denied []string) {
+func (s *placementSessions[T]) countSessions() (open int, missing, denied []string) {
 	for _, slot := range s.currentView.Load().slots {
 		switch {
 		case slot.session.Load() != nil:
@@ -273,22 +273,22 @@ func (s *shareSessions[T]) countSessions() (open int, missing, denied []string) 
 }
 
 // err returns why the set ended, nil if it has not.
-func (s *shareSessions[T]) err() error {
+func (s *placementSessions[T]) err() error {
 	if s.client.ctx.Err() != nil {
 		return ErrClosed
 	}
 	return context.Cause(s.ctx)
 }
 
-func (s *shareSessions[T]) stop() []*T {
+func (s *placementSessions[T]) stop() []*T {
 	s.mu.Lock()
 	s.cancel(ErrClosed)
 	s.mu.Unlock()
-	s.shareGoroutines.Wait()
+	s.placementGoroutines.Wait()
 	return s.sessions()
 }
 
-func (s *shareSessions[T]) unreachable(down func(*T) bool) []string {
+func (s *placementSessions[T]) unreachableReplicaGroups(down func(*T) bool) []string {
 	_, groups, denied := s.countSessions()
 	groups = append(groups, denied...)
 	for _, slot := range s.currentView.Load().slots {
@@ -300,7 +300,7 @@ func (s *shareSessions[T]) unreachable(down func(*T) bool) []string {
 	return slices.Compact(groups)
 }
 
-func (s *shareSessions[T]) joinErrors(errs []error) error {
+func (s *placementSessions[T]) joinErrors(errs []error) error {
 	var named []error
 	for _, slot := range s.currentView.Load().slots {
 		if slot.session.Load() == nil {

@@ -14,7 +14,7 @@ import (
 // declareSpread carries out a DECLARE on a spread topic. A change is made in the first share, and is then copied to the
 // other shares. If the topic has no definition, the change is sent to every share.
 func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *protocol.Declare) (Topic, error) {
-	t, deletes := spreadTopic(r), m.Flags&protocol.DeclareFlagDelete != 0
+	t, deletes := topicOfRoute(r), m.Flags&protocol.DeclareFlagDelete != 0
 	switch {
 	case m.Flags&(protocol.DeclareFlagGroup|protocol.DeclareFlagUpdate) != 0:
 	case deletes:
@@ -35,7 +35,7 @@ func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *pr
 		return err
 	}
 	part := c.partChangedBy(r, m)
-	defined, groupExists, err := part.readStatus(ctx)
+	defined, groupExists, err := part.lookUpExistence(ctx)
 	switch {
 	case err != nil:
 		return t, fmt.Errorf("%s %q: %w", what, r.Topic, err)
@@ -58,7 +58,7 @@ func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *pr
 // an application can start while a replica group is down.
 func (c *Client) compareSettings(ctx context.Context, r *Route, what string, m protocol.Declare) error {
 	m.Partitions = 0
-	mismatch, err := firstResponse(ctx, c.ensureShareClients(r),
+	mismatch, err := firstResponse(ctx, c.ensurePlacementClients(r),
 		func(ctx context.Context, share *Client) (mismatch, err error) {
 			if _, err = share.declareLocal(ctx, what, &m); errors.Is(err, ErrTopicExistsMismatch) || errors.Is(err, ErrInvalidTopic) {
 				return err, nil

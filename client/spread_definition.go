@@ -43,11 +43,11 @@ func (c *Client) partChangedBy(r *Route, m *protocol.Declare) definitionPart {
 	return c.definitionPart(r, protocol.DefinitionGroup, string(m.Group))
 }
 
-// readStatus reports whether the topic has a definition, and whether the consumer group exists. It uses the first share
+// lookUpExistence reports whether the topic has a definition, and whether the consumer group exists. It uses the first share
 // that responds. However, only share 0 can say that the group does not exist, because the copies in the shares that
 // follow it may be outdated.
-func (p definitionPart) readStatus(ctx context.Context) (defined, groupExists bool, err error) {
-	shares := p.client.ensureShareClients(p.Route)
+func (p definitionPart) lookUpExistence(ctx context.Context) (defined, groupExists bool, err error) {
+	shares := p.client.ensurePlacementClients(p.Route)
 	if isDeadLetterTopic(p.Route.Topic) || len(shares) == 0 {
 		return false, false, nil
 	}
@@ -71,14 +71,14 @@ func (p definitionPart) authorityError(err error) error {
 
 // declare carries out the DECLARE m in the first share, and copies the change to the other shares. The function send
 // must send m to the share that it is given.
-func (p definitionPart) declare(ctx context.Context, m *protocol.Declare, groupExists bool, send shareFunc) error {
+func (p definitionPart) declare(ctx context.Context, m *protocol.Declare, groupExists bool, send placementFunc) error {
 	c, r := p.client, p.Route
 	authority, err := c.ShareClient(r.Shares[0])
 	if err != nil {
 		return err
 	}
 	if p.Scope == protocol.DefinitionNewGroup && m.StartPolicy == protocol.StartLatest && !groupExists {
-		err := p.forEachFollowerShare(ctx, func(ctx context.Context, i int, share *Client) error {
+		err := p.forEachLaterPlacement(ctx, func(ctx context.Context, i int, share *Client) error {
 			if err := send(ctx, i, share); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
 				return err
 			}
@@ -91,7 +91,7 @@ func (p definitionPart) declare(ctx context.Context, m *protocol.Declare, groupE
 	if err := send(ctx, 0, authority); err != nil {
 		return &ShareError{r.Shares[0].Group, err}
 	}
-	err = p.forEachFollowerShare(ctx, func(ctx context.Context, i int, share *Client) error {
+	err = p.forEachLaterPlacement(ctx, func(ctx context.Context, i int, share *Client) error {
 		if _, err := p.Carry(ctx, authority, share); !errors.Is(err, definition.ErrIndependent) {
 			return err
 		}
@@ -103,10 +103,10 @@ func (p definitionPart) declare(ctx context.Context, m *protocol.Declare, groupE
 	return nil
 }
 
-// shareFunc is what EachShare calls.
-type shareFunc = func(ctx context.Context, i int, share *Client) error
+// placementFunc is what EachShare calls.
+type placementFunc = func(ctx context.Context, i int, share *Client) error
 
-func (p definitionPart) forEachFollowerShare(ctx context.Context, f shareFunc) error {
+func (p definitionPart) forEachLaterPlacement(ctx context.Context, f placementFunc) error {
 	return p.client.EachShare(ctx, *p.Route, func(ctx context.Context, i int, share *Client) error {
 		if i == 0 {
 			return nil

@@ -19,8 +19,8 @@ import (
 // message. The controller arranges that with CopyGroups. Consumers and administration calls do the same when they find
 // the group missing.
 
-// foundingShareCount returns how many shares the topic was created with.
-func foundingShareCount(route *Route) int {
+// foundingPlacementCount returns how many shares the topic was created with.
+func foundingPlacementCount(route *Route) int {
 	last, _, _ := route.Locate(int(route.KeyPartitions) - 1)
 	return last + 1
 }
@@ -30,18 +30,18 @@ func foundingShareCount(route *Route) int {
 // leaves existing groups unchanged, so a call that failed can be repeated. The Client must have WithLocalShares. Like
 // SetRoute, it is the controller's call.
 func (c *Client) CopyGroups(ctx context.Context, topic string, from []Share) error {
-	if err := c.copyGroups(ctx, topic, from); err != nil {
+	if err := c.copyConsumerGroups(ctx, topic, from); err != nil {
 		return fmt.Errorf("copy the consumer groups of %q: %w", topic, err)
 	}
 	return nil
 }
 
-func (c *Client) copyGroups(ctx context.Context, topic string, from []Share) error {
+func (c *Client) copyConsumerGroups(ctx context.Context, topic string, from []Share) error {
 	if len(from) == 0 {
 		return errors.New("no share to copy from")
 	}
 	sources := make([]*Client, len(from))
-	present, err := c.groupNames(ctx, topic)
+	present, err := c.consumerGroupNames(ctx, topic)
 	for i := 0; i < len(from) && err == nil; i++ {
 		sources[i], err = c.ShareClient(from[i])
 	}
@@ -53,7 +53,7 @@ func (c *Client) copyGroups(ctx context.Context, topic string, from []Share) err
 		names  []string
 	}
 	list, err := firstResponse(ctx, sources, func(ctx context.Context, source *Client) (listing, error) {
-		names, err := source.groupNames(ctx, topic)
+		names, err := source.consumerGroupNames(ctx, topic)
 		return listing{source, names}, err
 	})
 	if err != nil {
@@ -74,8 +74,8 @@ func (c *Client) copyGroups(ctx context.Context, topic string, from []Share) err
 	return nil
 }
 
-// groupNames returns the sorted names of the consumer groups of the local share.
-func (c *Client) groupNames(ctx context.Context, topic string) (names []string, err error) {
+// consumerGroupNames returns the sorted names of the consumer groups of the local share.
+func (c *Client) consumerGroupNames(ctx context.Context, topic string) (names []string, err error) {
 	text, err := c.ShareStats(ctx, protocol.Stats{Topic: topic})
 	if err != nil {
 		return nil, err
@@ -111,14 +111,14 @@ func (c *Client) createInheritedGroup(ctx context.Context, topic, group string, 
 // are those that the topic was created with. It does nothing if share i is a founding share or already has the group.
 // Nor does it do anything if the first founding share to respond lacks the group.
 func (c *Client) inheritGroup(ctx context.Context, r *Route, i int, share *Client, group string) error {
-	if i < foundingShareCount(r) {
+	if i < foundingPlacementCount(r) {
 		return nil
 	}
 	if _, err := share.localGroupSettings(ctx, r.Topic, group); !errors.Is(err, ErrUnknownGroup) {
 		return err
 	}
 	var settings []byte
-	err := c.queryFoundingShares(ctx, r, group, -1, func(response []byte) bool {
+	err := c.queryFoundingPlacements(ctx, r, group, -1, func(response []byte) bool {
 		settings = response
 		return true
 	})
@@ -134,7 +134,7 @@ func (c *Client) inheritGroup(ctx context.Context, r *Route, i int, share *Clien
 // findGroupSettings returns a consumer group's settings from any of the shares that the topic was created with. It
 // returns nil and no error only if none of them has the group.
 func (c *Client) findGroupSettings(ctx context.Context, r *Route, group string) (settings []byte, err error) {
-	err = c.queryFoundingShares(ctx, r, group, -1, func(response []byte) bool {
+	err = c.queryFoundingPlacements(ctx, r, group, -1, func(response []byte) bool {
 		settings = response
 		return settings != nil
 	})
@@ -143,7 +143,7 @@ func (c *Client) findGroupSettings(ctx context.Context, r *Route, group string) 
 
 // declareSpreadGroup sends the DECLARE of a group to every share, by calling the function send.
 func (c *Client) declareSpreadGroup(ctx context.Context, r *Route, m *protocol.Declare, send func(context.Context, int, *Client) error) error {
-	group, founders := string(m.Group), foundingShareCount(r)
+	group, founders := string(m.Group), foundingPlacementCount(r)
 	switch {
 	case m.Flags&protocol.DeclareFlagDelete != 0 || founders == len(r.Shares):
 		return c.EachShare(ctx, *r, send)
@@ -187,11 +187,11 @@ func wrapStartLatestError(err error) error {
 	return fmt.Errorf("a new group that starts at the latest messages must be created in every replica group: %w", err)
 }
 
-// queryFoundingShares requests a consumer group's settings from the shares that the topic was created with. The
+// queryFoundingPlacements requests a consumer group's settings from the shares that the topic was created with. The
 // argument except is the index of a share to leave out, or -1. Each response is passed to the function enough, until
 // that returns true. A share that lacks the group responds with nil settings. If enough never returns true, the error
 // names the shares that did not respond.
-func (c *Client) queryFoundingShares(
+func (c *Client) queryFoundingPlacements(
 	ctx context.Context, route *Route, group string, except int, enough func(settings []byte) bool,
 ) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -201,14 +201,14 @@ func (c *Client) queryFoundingShares(
 	go func() {
 		defer close(responses)
 		err = c.EachShare(ctx, *route, func(ctx context.Context, i int, share *Client) error {
-			if i == except || i >= foundingShareCount(route) {
+			if i == except || i >= foundingPlacementCount(route) {
 				return nil
 			}
 			settings, err := share.localGroupSettings(ctx, route.Topic, group)
 			switch {
 			case err == nil, errors.Is(err, ErrUnknownGroup), errors.Is(err, ErrUnknownTopic) && isDeadLetterTopic(route.Topic):
 				responses <- settings
-			case !isAuthOrAccessError(err) || !c.isForeignDeadLetterShare(route, i):
+			case !isAuthOrAccessError(err) || !c.isForeignDeadLetterPlacement(route, i):
 				return err
 			}
 			return nil

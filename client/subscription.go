@@ -67,10 +67,10 @@ func (s *subscription) sendHeartbeat(state protocol.MemberState) {
 	s.send(m.AppendFrame)
 }
 
-// probeQuorum sends an ACK that matches no delivery, unless another ACK is in flight. A leader that has lost its
+// sendQuorumCheckAck sends an ACK that matches no delivery, unless another ACK is in flight. A leader that has lost its
 // majority, and may have been replaced, still serves heartbeats and PULLs but refuses ACKs. Without the probe, an idle
 // member would stay connected to that leader forever.
-func (s *subscription) probeQuorum() {
+func (s *subscription) sendQuorumCheckAck() {
 	if s.acks.inflight.Len() > 0 {
 		return
 	}

@@ -104,9 +104,9 @@ func (c *Client) Trace(ctx context.Context, topic string, partition uint16, sequ
 func (c *Client) trace(ctx context.Context, topic string, m *protocol.Trace) (r protocol.TraceResult, err error) {
 	switch {
 	case m.Sequence == 0:
-		return r, invalidSearch("sequences begin with 1")
+		return r, invalidSearchError("sequences begin with 1")
 	case len(m.Group) > protocol.MaxGroupLen:
-		return r, invalidSearch("the group's name has %d bytes; the limit is %d", len(m.Group), protocol.MaxGroupLen)
+		return r, invalidSearchError("the group's name has %d bytes; the limit is %d", len(m.Group), protocol.MaxGroupLen)
 	}
 	var t Topic
 	route, err := c.runPlainOrGetReadRoute(ctx, topic, func(ctx context.Context) (err error) {

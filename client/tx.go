@@ -102,8 +102,8 @@ func (o *TxProducerOptions) route(key []byte, partitions uint16) uint16 {
 // On a spread topic a transaction stays in the replica group of its partition, and the producer answers the checks of
 // all replica groups. A message without a key avoids those that are not connected; one with a key waits for its own.
 type TxProducer struct {
-	topic, group string
-	sessions     txRouter
+	topic, producerGroup string
+	sessions             txRouter
 }
 
 // txRouter holds the sessions of a TxProducer, and decides which of them serves a call.
@@ -129,8 +129,8 @@ func newPlainTxRouter(s *txSession, opts *TxProducerOptions) *plainTxRouter {
 	r := &plainTxRouter{opts: *opts}
 	r.plainSession = newSingleSessionSet(s.topic, &s.partitionCount, s)
 	s.onAdoption = func(route *Route) {
-		spread := s.client.newSpreadTxRouter(route, s.groupName, opts, s.checkSchedule)
-		r.adopt(spread.shareSessions, true)
+		spread := s.client.newSpreadTxRouter(route, s.producerGroup, opts, s.checkSchedule)
+		r.adopt(spread.placementSessions, true)
 		r.spread.Store(spread)
 		context.AfterFunc(spread.ctx, spread.close)
 	}
@@ -182,7 +182,7 @@ func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *T
 	if err != nil {
 		return nil, err
 	}
-	p := &TxProducer{topic: topic, group: group}
+	p := &TxProducer{topic: topic, producerGroup: group}
 	if opts.Check != nil {
 		opts.Check = limitConcurrentChecks(opts.Check)
 	}
@@ -247,7 +247,7 @@ func (p *TxProducer) Rollback(ctx context.Context, h TxHandle) error {
 }
 
 func (p *TxProducer) endTransaction(ctx context.Context, h TxHandle, decision TxDecision) (uint64, error) {
-	if err := h.checkTopicAndGroup(p.topic, p.group); err != nil {
+	if err := h.checkTopicAndGroup(p.topic, p.producerGroup); err != nil {
 		return 0, err
 	}
 	s, err := p.sessions.sessionOf(ctx, h.Partition)

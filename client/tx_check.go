@@ -124,7 +124,7 @@ func (s *txSession) startCheckers(check TxChecker) {
 	for range maxConcurrentChecks {
 		s.checkerGoroutines.Go(func() {
 			for m, ok := s.checks.pop(); ok; m, ok = s.checks.pop() {
-				h := TxHandle{Topic: s.topic.Name, Partition: s.firstPartition + m.Partition, Group: s.groupName, ID: m.ID}
+				h := TxHandle{Topic: s.topic.Name, Partition: s.placementPartitionBase + m.Partition, Group: s.producerGroup, ID: m.ID}
 				decision, err := runChecker(ctx, check, h, &m)
 				if decision != TxUndecided {
 					limited, cancel := context.WithTimeout(ctx, txCheckTimeout)

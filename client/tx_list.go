@@ -29,7 +29,7 @@ func (l *txLister) list(ctx context.Context, c *Client) error {
 		case route == nil:
 			return c.listTxs(ctx, uint32(t.ID), l.filter.Group, l.emit)
 		default:
-			return l.listShares(ctx, c, []Route{*route})
+			return l.listPlacements(ctx, c, []Route{*route})
 		}
 	}
 	var routes []Route
@@ -48,7 +48,7 @@ func (l *txLister) list(ctx context.Context, c *Client) error {
 		return err
 	}
 	active := slices.DeleteFunc(routes, func(r Route) bool { return r.State != protocol.RouteActive })
-	return l.listShares(ctx, c, active)
+	return l.listPlacements(ctx, c, active)
 }
 
 func (l *txLister) emit(tx PendingTx) bool {
@@ -56,7 +56,7 @@ func (l *txLister) emit(tx PendingTx) bool {
 	return !l.stopped
 }
 
-func (l *txLister) listShares(ctx context.Context, c *Client, routes []Route) error {
+func (l *txLister) listPlacements(ctx context.Context, c *Client, routes []Route) error {
 	var groups []Share
 	firsts := map[string]map[string]uint16{} // each share's first global partition, by replica group and topic
 	for _, r := range routes {
@@ -71,14 +71,14 @@ func (l *txLister) listShares(ctx context.Context, c *Client, routes []Route) er
 		if l.stopped {
 			break
 		}
-		if err := l.listShare(ctx, c, s, firsts[s.Group]); err != nil {
+		if err := l.listPlacement(ctx, c, s, firsts[s.Group]); err != nil {
 			return &ShareError{Group: s.Group, Err: err}
 		}
 	}
 	return nil
 }
 
-func (l *txLister) listShare(ctx context.Context, c *Client, s Share, firsts map[string]uint16) error {
+func (l *txLister) listPlacement(ctx context.Context, c *Client, s Share, firsts map[string]uint16) error {
 	share, err := c.ShareClient(s)
 	if err != nil {
 		return err

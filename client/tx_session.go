@@ -92,17 +92,17 @@ func (c *txCall) encodePrepare(request *protocol.TxPrepare, m *Record) error {
 
 // txSession is a TxProducer's session with one replica group.
 type txSession struct {
-	client         *Client
-	topic          Topic
-	binding        topicBinding
-	partitionCount partitionCount
-	group          []byte
-	groupName      string
-	checkSchedule  protocol.TxSchedule
-	checks         *txCheckQueue // nil unless the producer answers checks
+	client             *Client
+	topic              Topic
+	binding            topicBinding
+	partitionCount     partitionCountTracker
+	producerGroupBytes []byte
+	producerGroup      string
+	checkSchedule      protocol.TxSchedule
+	checks             *txCheckQueue // nil unless the producer answers checks
 	// On a spread topic: the share's replica group, and the global number of its partition 0.
-	replicaGroup   string
-	firstPartition uint16
+	replicaGroup           string
+	placementPartitionBase uint16
 	// connClient opens the session's connections. It equals client, unless a plain topic has become a spread topic;
 	// then it is the first share's client. It belongs to the session's goroutine.
 	connClient *Client
@@ -131,7 +131,7 @@ type txSession struct {
 
 func newTxSession(c *Client, t Topic, group string, schedule protocol.TxSchedule) *txSession {
 	s := &txSession{
-		client: c, connClient: c, topic: t, group: []byte(group), groupName: group, checkSchedule: schedule,
+		client: c, connClient: c, topic: t, producerGroupBytes: []byte(group), producerGroup: group, checkSchedule: schedule,
 		ready: make(chan struct{}), callSlots: make(chan struct{}, maxTxCallsInFlight),
 	}
 	s.outbox.Init(&s.mu, nil)
@@ -168,8 +168,8 @@ func (s *txSession) open(ctx context.Context, check TxChecker) (err error) {
 // prepare stores m in a partition, which is given by its global number.
 func (s *txSession) prepare(ctx context.Context, m *Record, partition uint16) (TxHandle, error) {
 	request := protocol.TxPrepare{
-		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: partition - s.firstPartition,
-		Schedule: s.checkSchedule, Group: s.group,
+		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: partition - s.placementPartitionBase,
+		Schedule: s.checkSchedule, Group: s.producerGroupBytes,
 	}
 	_, _ = rand.Read(request.Token[:]) // never fails, by its documentation
 	call := newTxCall(protocol.OpTxPrepare)
@@ -177,14 +177,14 @@ func (s *txSession) prepare(ctx context.Context, m *Record, partition uint16) (T
 		return TxHandle{}, err
 	}
 	result, err := s.callWithRetries(ctx, call)
-	return TxHandle{Topic: s.topic.Name, Partition: partition, Group: s.groupName, ID: result.id}, err
+	return TxHandle{Topic: s.topic.Name, Partition: partition, Group: s.producerGroup, ID: result.id}, err
 }
 
 // endTransaction commits or rolls back a transaction, and returns the sequence of a committed message.
 func (s *txSession) endTransaction(ctx context.Context, h TxHandle, decision TxDecision) (uint64, error) {
 	request := protocol.TxEnd{
-		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: h.Partition - s.firstPartition,
-		ID: h.ID, Decision: decision, Group: s.group,
+		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: h.Partition - s.placementPartitionBase,
+		ID: h.ID, Decision: decision, Group: s.producerGroupBytes,
 	}
 	call := newTxCall(protocol.OpTxEnd)
 	call.frame = request.AppendFrame(call.frame[:0])
@@ -280,7 +280,7 @@ func (s *txSession) isConnected() bool {
 }
 
 func (s *txSession) listenForChecks() {
-	m := protocol.TxListen{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Group: s.group,
+	m := protocol.TxListen{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Group: s.producerGroupBytes,
 		Answers: s.supportsUndecidedReport}
 	s.send(&txCall{op: protocol.OpTxListen, frame: m.AppendFrame(nil), fireAndForget: true})
 }
@@ -293,7 +293,7 @@ func (s *txSession) reportUndecided(check *protocol.TxCheck) {
 	if s.connected && s.supportsUndecidedReport {
 		m := protocol.TxEnd{
 			TopicID: check.TopicID, Incarnation: s.incarnation, Partition: check.Partition, ID: check.ID,
-			Group: s.group,
+			Group: s.producerGroupBytes,
 		}
 		s.send(&txCall{op: protocol.OpTxEnd, frame: m.AppendFrame(nil), fireAndForget: true})
 	}
@@ -365,7 +365,7 @@ func (s *txSession) bindTopic(l *link.Conn) error {
 		return fmt.Errorf("transactions need feature level 2; upgrade every node, "+
 			"then run \"mortarmq cluster finalize\": %w", protocol.CodeFeatureNotEnabled)
 	}
-	first := !s.binding.known
+	first := !s.binding.hasIncarnation
 	if err := s.partitionCount.bindTopic(s.connClient, l, s.topic, &s.binding, false); err != nil {
 		return err
 	}
@@ -475,6 +475,6 @@ func (s *txSession) OnEnded(err error) {
 }
 
 func (s *txSession) LogAttrs() []any {
-	return []any{"topic", s.topic.Name, "producer_group", s.groupName}
+	return []any{"topic", s.topic.Name, "producer_group", s.producerGroup}
 }
 func (s *txSession) IsReconnectUrgent() bool { return false }

@@ -13,24 +13,24 @@ import (
 // spreadTxRouter is the txRouter of a spread topic. A transaction lives in one replica group, and the global partition
 // in its handle says which.
 type spreadTxRouter struct {
-	*shareSessions[txSession]
-	group    string
-	opts     TxProducerOptions
-	schedule protocol.TxSchedule
+	*placementSessions[txSession]
+	producerGroup string
+	opts          TxProducerOptions
+	checkSchedule protocol.TxSchedule
 }
 
 func (c *Client) newSpreadTxRouter(
 	route *Route, group string, opts *TxProducerOptions, schedule protocol.TxSchedule,
 ) *spreadTxRouter {
-	r := &spreadTxRouter{group: group, opts: *opts, schedule: schedule}
-	r.shareSessions = newShareSessions(c, route, r.openSession, awaitTxSessionEnd)
+	r := &spreadTxRouter{producerGroup: group, opts: *opts, checkSchedule: schedule}
+	r.placementSessions = newPlacementSessions(c, route, r.openSession, awaitTxSessionEnd)
 	return r
 }
 
 // connect starts the sessions, and waits until transactions can be prepared.
 func (r *spreadTxRouter) connect(ctx context.Context) error {
 	r.start(true)
-	if err := r.awaitSessions(ctx, otherSharesTimeout); err != nil {
+	if err := r.awaitSessions(ctx, otherPlacementsTimeout); err != nil {
 		r.close()
 		return err
 	}
@@ -55,14 +55,14 @@ func limitConcurrentChecks(check TxChecker) TxChecker {
 }
 
 func (r *spreadTxRouter) openSession(
-	ctx context.Context, share *Client, slot *shareSlot[txSession],
+	ctx context.Context, share *Client, slot *placementSlot[txSession],
 ) (*txSession, error) {
 	t, err := share.lookUpLocal(ctx, r.route().Topic)
 	if err != nil {
 		return nil, err
 	}
-	s := newTxSession(share, t, r.group, r.schedule)
-	s.replicaGroup, s.firstPartition = slot.replicaGroup, slot.firstPartition
+	s := newTxSession(share, t, r.producerGroup, r.checkSchedule)
+	s.replicaGroup, s.placementPartitionBase = slot.replicaGroup, slot.placementPartitionBase
 	if err := s.open(ctx, r.opts.Check); err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func (r *spreadTxRouter) choosePartition(key []byte) uint16 {
 		return r.opts.route(key, v.route.KeyPartitions)
 	}
 	partition := r.opts.route(nil, uint16(v.route.Partitions()))
-	down := func(slot *shareSlot[txSession]) bool {
+	down := func(slot *placementSlot[txSession]) bool {
 		s := slot.session.Load()
 		return s == nil || !s.isConnected()
 	}
@@ -98,7 +98,7 @@ func (r *spreadTxRouter) choosePartition(key []byte) uint16 {
 		return partition
 	}
 	slot := up[rand.N(len(up))]
-	return slot.firstPartition + rand.N(v.route.Shares[slot.index].Partitions)
+	return slot.placementPartitionBase + rand.N(v.route.Shares[slot.index].Partitions)
 }
 
 func (r *spreadTxRouter) sessionOf(ctx context.Context, partition uint16) (*txSession, error) {

@@ -36,9 +36,9 @@ var errBackupCutGone = fmt.Errorf("the cut has expired or the leader has changed
 // backupServer serves BACKUP requests. Each request runs on its own goroutine, which sends calls to the coordinator,
 // the shards and the stores, and waits for their replies.
 type backupServer struct {
-	engine         *Engine
-	leaseDuration  time.Duration
-	activeRequests atomic.Int32
+	engine             *Engine
+	leaseDuration      time.Duration
+	activeRequestCount atomic.Int32
 
 	mu            sync.Mutex
 	leasesByCutID map[uint64]*backupCutLease
@@ -64,8 +64,8 @@ func (b *backupServer) handleRequest(c coord.Client, req uint64, payload []byte)
 		c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMalformedPayload, protocol.OpBackup, err.Error()))
 		return
 	}
-	if b.activeRequests.Add(1) > maxBackupRequests {
-		b.activeRequests.Add(-1)
+	if b.activeRequestCount.Add(1) > maxBackupRequests {
+		b.activeRequestCount.Add(-1)
 		c.Complete(req, protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpBackup, "too many backup requests in progress: try again"))
 		return
 	}
@@ -73,7 +73,7 @@ func (b *backupServer) handleRequest(c coord.Client, req uint64, payload []byte)
 		ctx, cancel := context.WithTimeout(context.Background(), backupTimeout)
 		defer cancel()
 		result, err := b.executeAction(ctx, &m)
-		b.activeRequests.Add(-1)
+		b.activeRequestCount.Add(-1)
 		c.Complete(req, backupResponse(result, err))
 		c.Flush()
 	}()

@@ -92,7 +92,7 @@ func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 
 func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 	e, p, _ := backupEngine(t)
-	e.backups.leaseDuration = time.Hour // only the backup's end may release the files
+	e.backupServer.leaseDuration = time.Hour // only the backup's end may release the files
 	if e.shards.MinFreeDiskBytes() < 2*heldTrimsRoom {
 		t.Skip("trims are not held on a nearly full disk")
 	}
@@ -167,12 +167,12 @@ func TestBackup_ReleasesTheCutOfAVanishedClient(t *testing.T) {
 		}
 	}
 
-	e.backups.leaseDuration = time.Millisecond
-	e.backups.renewCutLease(cut.ID)
+	e.backupServer.leaseDuration = time.Millisecond
+	e.backupServer.renewCutLease(cut.ID)
 	await.True(t, "the lease ends", func() bool {
-		e.backups.mu.Lock()
-		defer e.backups.mu.Unlock()
-		return len(e.backups.leasesByCutID) == 0
+		e.backupServer.mu.Lock()
+		defer e.backupServer.mu.Unlock()
+		return len(e.backupServer.leasesByCutID) == 0
 	})
 	await.Equal(t, "the trim resumes", 0, func() int { return waitingTrims(e) })
 	if _, err := source.Backup(t.Context(), protocol.Backup{Action: protocol.BackupState, Cut: cut.ID}); !errors.Is(err, protocol.CodeBackupCutGone) {

@@ -32,8 +32,8 @@ type catchupReceiver struct {
 	// arrive; see onLowSpaceTrialFrame. isLowSpaceTrial is set while a trial is being received, and
 	// trialTransferComplete once all of it has arrived.
 	isLowSpaceTrial, trialTransferComplete bool
-	// nextTrialAt is the earliest time for another trial transfer.
-	nextTrialAt time.Duration
+	// nextLowSpaceTrialAt is the earliest time for another trial transfer.
+	nextLowSpaceTrialAt time.Duration
 	// trialReceivedBytes counts the payload bytes of the current trial transfer.
 	trialReceivedBytes int64
 	progressFile       *wal.CatchupFile
@@ -157,9 +157,9 @@ func (n *Node) cancelUnstartedCatchup(log int) {
 	}
 }
 
-// persistFloorAndDiscard persists the log's floor, the committed round that the log must reach again. It then lets the
+// saveFloorDiscardUncommitted persists the log's floor, the committed round that the log must reach again. It then lets the
 // shard discard its uncommitted rounds and accept the transfer. From here on the catch-up cannot be cancelled.
-func (n *Node) persistFloorAndDiscard(log int, c *catchupReceiver) {
+func (n *Node) saveFloorDiscardUncommitted(log int, c *catchupReceiver) {
 	c.stage = catchupSavingProgress
 	if c.electionFetch == nil {
 		n.stateMachine.GivesUp(log)
@@ -213,7 +213,7 @@ func (n *Node) onLowSpaceTrialFrame(log int, c *catchupReceiver, f heldCatchupFr
 		n.forwardHeldFrames(log, c)
 		return
 	}
-	n.persistFloorAndDiscard(log, c)
+	n.saveFloorDiscardUncommitted(log, c)
 }
 
 // saveCatchupProgress saves the catch-up's progress file, which records the log's floor and that its rounds will be
@@ -238,7 +238,7 @@ func (n *Node) saveCatchupProgress(log int, c *catchupReceiver, then func()) {
 	}
 	if c.progressFile == nil {
 		var err error
-		c.progressFile, err = wal.OpenCatchupFile(deviceWaiter(n.disk), n.stateFilePool, n.shardDir(log), log)
+		c.progressFile, err = wal.OpenCatchupFile(deviceWaiter(n.disk), n.stateFileBufferPool, n.shardDir(log), log)
 		if err != nil {
 			failed(err)
 			return
@@ -262,7 +262,7 @@ const catchupSaveRetryInterval = time.Second
 
 func (n *Node) shardDir(log int) string { return (&Engine{opts: n.opts.Engine}).shardDir(log) }
 
-func (n *Node) wallMs() uint64 { return n.clusterTime.clock.Ms() }
+func (n *Node) wallMs() uint64 { return n.clusterTimekeeper.clock.Ms() }
 
 // requestCatchup starts a new transfer by sending the source the next sequence of each of the log's streams.
 func (n *Node) requestCatchup(log int, c *catchupReceiver) {
@@ -286,12 +286,12 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 	// that has not begun writing is exempt, because it frees space as it replaces files.
 	c.isLowSpaceTrial = n.diskMonitor.localSpace.Full &&
 		(c.stage == catchupReceiving || !n.logStates.getOrCreate(log).repairing)
-	if c.isLowSpaceTrial && n.now() < c.nextTrialAt {
+	if c.isLowSpaceTrial && n.now() < c.nextLowSpaceTrialAt {
 		c.isLowSpaceTrial = false
 		c.requestRetryAt = n.now() + catchupRetryInterval
 		return
 	}
-	c.nextTrialAt = n.now() + lowSpaceTrialInterval
+	c.nextLowSpaceTrialAt = n.now() + lowSpaceTrialInterval
 	n.lastBulkTransferID++
 	c.releaseHeldFrames()
 	c.transfer = peerwire.Transfer{Log: uint16(log), ID: n.lastBulkTransferID}
@@ -399,7 +399,7 @@ func (n *Node) advanceCatchups(now time.Duration) (next time.Duration) {
 			// The source sends nothing, but an earlier catch-up has already discarded this log's rounds, so nothing is
 			// lost by starting without data. Starting lets the shard refill its damaged partitions from their old
 			// segments, which may have records that the source cannot send.
-			n.persistFloorAndDiscard(log, c)
+			n.saveFloorDiscardUncommitted(log, c)
 		default:
 			n.requestCatchup(log, c)
 		}
@@ -427,7 +427,7 @@ func (n *Node) dispatchCatchupFrame(ev *nodeEvent) {
 	case *peerwire.Catchup:
 		// This node may be the source if it has led, or if it has voted for the requester. A newly elected node catches
 		// up from its voters.
-		legitimate := n.ledEpoch != 0 || n.stateMachine.State().Candidate == ev.from
+		legitimate := n.engineLeaderEpoch != 0 || n.stateMachine.State().Candidate == ev.from
 		n.catchupSource.onCatchupRequest(ev.from, f, legitimate, !n.logStates.copyOrZero(f.Log).catchupUnfinished)
 	case *peerwire.CatchupAck:
 		n.catchupSource.onAck(ev.from, f)
@@ -455,9 +455,9 @@ func (n *Node) receiveCatchupFrame(ev *nodeEvent) {
 	case c.electionFetch == nil:
 	case refused:
 		// Asking again could keep this node elected forever, and prevent an election that does not need this peer.
-		n.failFetch(c.electionFetch, fmt.Errorf("the peer ended the transfer: %s", cancel.Reason))
+		n.failElectionFetch(c.electionFetch, fmt.Errorf("the peer ended the transfer: %s", cancel.Reason))
 		if c.stage == catchupRequesting {
-			return // failFetch has cancelled the catch-up
+			return // failElectionFetch has cancelled the catch-up
 		}
 	default:
 		n.stateMachine.Fetching(c.lastFrameAt, c.electionFetch.request.Epoch) // extends the election's timeout
@@ -473,7 +473,7 @@ func (n *Node) receiveCatchupFrame(ev *nodeEvent) {
 	default:
 		c.heldFrames = append(c.heldFrames, heldCatchupFrame{ev.frame, ev.payload})
 		if c.stage == catchupRequesting {
-			n.persistFloorAndDiscard(int(t.Log), c)
+			n.saveFloorDiscardUncommitted(int(t.Log), c)
 		}
 	}
 	ev.payload = nil

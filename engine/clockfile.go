@@ -108,14 +108,14 @@ func (f *clockFile) save(r *wallclock.Record) {
 func (o *Options) estimateLastWriteTime() *wallclock.Record {
 	var last time.Time
 	var steps []wallclock.RecordedStep
-	for _, path := range o.dataFiles("journal/*/*") {
+	for _, path := range o.globDataFiles("journal/*/*") {
 		if info, err := os.Stat(path); err == nil && info.ModTime().After(last) {
 			last = info.ModTime()
 		}
 	}
 	// A restore writes the layout file last. If no journal file is newer, no broker has written since, so the data
 	// dates from when the backup was created.
-	if layout, err := os.Stat(filepath.Join(o.DataDir, layoutFile)); err == nil && !last.After(layout.ModTime()) {
+	if layout, err := os.Stat(filepath.Join(o.DataDir, layoutFileName)); err == nil && !last.After(layout.ModTime()) {
 		var receipt struct {
 			Created time.Time                `json:"backup_created"`
 			Steps   []wallclock.RecordedStep `json:"clock_steps"`

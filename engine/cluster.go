@@ -27,8 +27,8 @@ type clusterOptions struct {
 	// markSuspect durably marks the node as suspect when recovery finds flushed rounds missing from the end of a
 	// journal; see wal.OpenOptions.Suspect.
 	markSuspect func(error) error
-	// random generates the keys of journal files; nil means the system's source.
-	random func() uint64
+	// randomJournalKey generates the keys of journal files; nil means the system's source.
+	randomJournalKey func() uint64
 	// onDiskFailure notifies the node that a disk has failed, and onLogDamaged that a log has corrupt files. Any
 	// goroutine may call them.
 	onDiskFailure func(error)
@@ -40,9 +40,9 @@ type clusterOptions struct {
 	raiseFeatureLevel func() error
 	// checkNodesSupportNewestLevel returns an error if some node cannot persist the newest feature level now.
 	checkNodesSupportNewestLevel func() error
-	// clock and replicaReads are owned by the node, so that they survive the reopening of its engine.
-	clock        *wallclock.Clock
-	replicaReads *delivery.Replica
+	// clock and deliveryReplicaState are owned by the node, so that they survive the reopening of its engine.
+	clock                *wallclock.Clock
+	deliveryReplicaState *delivery.Replica
 	// historyBytes is NodeOptions.HistoryBytes, or its default.
 	historyBytes int64
 	// becomingSingleNode is set when the last surviving node of a cluster starts without its peers for the first time.
@@ -55,8 +55,8 @@ type logStartState struct {
 	// catchupFloors holds, for each log whose catch-up was interrupted, the committed round that the log must reach to
 	// be complete.
 	catchupFloors []replica.Point
-	// catchupUnfinished marks the logs that have discarded rounds for a catch-up that has not completed.
-	catchupUnfinished []bool
+	// catchupUnfinishedByLog marks the logs that have discarded rounds for a catch-up that has not completed.
+	catchupUnfinishedByLog []bool
 	// openedBefore is false if the logs are about to be created: on a new node, or after its data was set aside.
 	openedBefore bool
 }
@@ -73,7 +73,7 @@ func (c *clusterOptions) nodeID() uint16 {
 // happen in two ways. A catch-up sends the metadata snapshot after the records. And with several logs, this node may
 // have the newest rounds of one log but not those of the first log, which holds the metadata.
 func (c *clusterOptions) metadataMayLag() bool {
-	return c != nil && (c.logCount > 1 || slices.Contains(c.catchupUnfinished, true) ||
+	return c != nil && (c.logCount > 1 || slices.Contains(c.catchupUnfinishedByLog, true) ||
 		slices.ContainsFunc(c.catchupFloors, func(p replica.Point) bool { return p != replica.Point{} }))
 }
 

@@ -20,40 +20,40 @@ type ClockPeers interface {
 	Clock(to replica.NodeID, c peerwire.Clock)
 }
 
-// clusterTime is the timekeeper of a cluster node. It also exchanges clock reports with the peers, by which the nodes
+// clusterTimekeeper is the timekeeper of a cluster node. It also exchanges clock reports with the peers, by which the nodes
 // agree on the time and measure their round-trip times.
-type clusterTime struct {
+type clusterTimekeeper struct {
 	*timekeeper
-	cluster *port.Cluster
-	peers   ClockPeers // nil if the transport cannot send clock reports
+	cluster           *port.Cluster
+	clockReportSender ClockPeers // nil if the transport cannot send clock reports
 	// maxRoundTrip is the longest acceptable round-trip time to a peer, which is one heartbeat interval. With a longer
 	// one, elections can fail repeatedly. Above three intervals, every pre-vote fails.
 	maxRoundTrip time.Duration
 
 	// Owned by the node's control loop.
-	nextReportAt     time.Duration
-	loggedRoundTrips map[uint16]time.Duration // by peer, the last round trip that was logged as too long
+	nextReportAt          time.Duration
+	loggedRoundTripByPeer map[uint16]time.Duration // by peer, the last round trip that was logged as too long
 }
 
-func newClusterTime(o *NodeOptions, cluster *port.Cluster, log *slog.Logger) *clusterTime {
+func newClusterTimekeeper(o *NodeOptions, cluster *port.Cluster, log *slog.Logger) *clusterTimekeeper {
 	peers, _ := o.Peers.(ClockPeers)
 	k := newTimekeeper(&o.Engine, log, wallclock.New)
-	k.clustered = !cluster.Alone()
-	return &clusterTime{
-		timekeeper: k, cluster: cluster, peers: peers, loggedRoundTrips: map[uint16]time.Duration{},
+	k.hasPeers = !cluster.Alone()
+	return &clusterTimekeeper{
+		timekeeper: k, cluster: cluster, clockReportSender: peers, loggedRoundTripByPeer: map[uint16]time.Duration{},
 		maxRoundTrip: cmp.Or(o.Heartbeat, replica.DefaultHeartbeat),
 	}
 }
 
 // ClockStatus returns the state of the node's time. Any goroutine may call it.
 func (n *Node) ClockStatus() ClockStatus {
-	st := n.clusterTime.status()
-	st.MaxRoundTrip = n.clusterTime.maxRoundTrip
+	st := n.clusterTimekeeper.clockStatus()
+	st.MaxRoundTrip = n.clusterTimekeeper.maxRoundTrip
 	return st
 }
 
 // WallClock returns the broker's time.
-func (n *Node) WallClock() *wallclock.Clock { return n.clusterTime.clock }
+func (n *Node) WallClock() *wallclock.Clock { return n.clusterTimekeeper.clock }
 
 // ErrClusterTime is the error of AcceptClock on a node that has peers.
 var ErrClusterTime = errors.New("a cluster uses the time on which two of its nodes agree: correct the hosts' clocks")
@@ -61,14 +61,14 @@ var ErrClusterTime = errors.New("a cluster uses the time on which two of its nod
 // AcceptClock makes a single-node cluster adopt its host's clock at once; see Engine.AcceptClock. A node with peers
 // returns ErrClusterTime.
 func (n *Node) AcceptClock(dryRun bool) (step time.Duration, err error) {
-	return n.clusterTime.acceptHostClock(dryRun)
+	return n.clusterTimekeeper.acceptHostClock(dryRun)
 }
 
 // onTurn sends the clock reports that are due. In a simulation it also updates the clock. It runs in every turn of the
 // control loop. e may be nil.
-func (t *clusterTime) onTurn(now time.Duration, e *Engine, hasLeader bool) {
+func (t *clusterTimekeeper) onTurn(now time.Duration, e *Engine, hasLeader bool) {
 	t.hasLeader.Store(hasLeader)
-	if !t.latestStatus.Load().Confirmed && (t.clock.IsConfirmed() || (hasLeader && t.clock.MarkInUse())) {
+	if !t.latestClockStatus.Load().Confirmed && (t.clock.IsConfirmed() || (hasLeader && t.clock.MarkInUse())) {
 		// The time has just been confirmed or put to use, so messages may soon be stamped with it. Save it early: after
 		// a crash, the node can detect a jump of its clock only by comparing with the saved time.
 		t.tickSoon()
@@ -89,31 +89,31 @@ func (t *clusterTime) onTurn(now time.Duration, e *Engine, hasLeader bool) {
 }
 
 // sendClockReport sends this node's clock readings to one peer. Any goroutine may call it.
-func (t *clusterTime) sendClockReport(to replica.NodeID) {
-	if t.peers != nil {
-		t.peers.Clock(to, peerwire.Clock(t.clock.Report(uint16(to))))
+func (t *clusterTimekeeper) sendClockReport(to replica.NodeID) {
+	if t.clockReportSender != nil {
+		t.clockReportSender.Clock(to, peerwire.Clock(t.clock.Report(uint16(to))))
 	}
 }
 
 // receiveClockReport passes a peer's clock report to the clock, and sends one back if the peer needs it at once. Any
 // goroutine may call it.
-func (t *clusterTime) receiveClockReport(from replica.NodeID, c peerwire.Clock) {
+func (t *clusterTimekeeper) receiveClockReport(from replica.NodeID, c peerwire.Clock) {
 	if t.clock.Receive(uint16(from), wallclock.Report(c)) {
 		t.sendClockReport(from)
 	}
 }
 
-func (t *clusterTime) logLongRoundTrips() {
-	for _, p := range t.latestStatus.Load().Peers {
+func (t *clusterTimekeeper) logLongRoundTrips() {
+	for _, p := range t.latestClockStatus.Load().Peers {
 		switch {
-		case p.RoundTrip > t.maxRoundTrip && p.RoundTrip > t.loggedRoundTrips[p.ID]*5/4: // log again if it rises
-			t.loggedRoundTrips[p.ID] = p.RoundTrip
+		case p.RoundTrip > t.maxRoundTrip && p.RoundTrip > t.loggedRoundTripByPeer[p.ID]*5/4: // log again if it rises
+			t.loggedRoundTripByPeer[p.ID] = p.RoundTrip
 			t.log.Warn("the round trip to a node is too long for the lease settings, so an election may never finish; "+
 				"stop all nodes, raise lease_heartbeat_ms above the round trip, and lease_ms by the same factor",
 				logevent.RoundTripTooLong.Attr(), "peer", t.cluster.NodeName(replica.NodeID(p.ID)),
 				"round_trip", p.RoundTrip.Round(time.Millisecond), "limit", t.maxRoundTrip)
 		case p.RoundTrip != 0 && p.RoundTrip < t.maxRoundTrip/2:
-			delete(t.loggedRoundTrips, p.ID)
+			delete(t.loggedRoundTripByPeer, p.ID)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func (e *Engine) prepareStandaloneDataDir() (err error) {
 	if err != nil {
 		return err
 	}
-	if err := o.checkFeatureLevel(filepath.Join(o.DataDir, layoutFile), e.layout.featureLevel()); err != nil {
+	if err := o.checkFeatureLevel(filepath.Join(o.DataDir, layoutFileName), e.layout.featureLevel()); err != nil {
 		return err
 	}
 	if err := e.withShardDirChecker(func(v shardDirChecker) error { return v.check(e.layout.Journals) }); err != nil {
@@ -46,8 +46,8 @@ func (e *Engine) prepareStandaloneDataDir() (err error) {
 // maxParallelHeaderReads is how many file headers checkFileFormatVersions reads at once.
 const maxParallelHeaderReads = 16
 
-// dataFiles returns the paths that match any of the patterns in any shard's directory. A simulated engine has none.
-func (o *Options) dataFiles(patterns ...string) (paths []string) {
+// globDataFiles returns the paths that match any of the patterns in any shard's directory. A simulated engine has none.
+func (o *Options) globDataFiles(patterns ...string) (paths []string) {
 	if o.Stepped {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (o *Options) checkFileFormatVersions() error {
 	if err := o.checkRestoreComplete(); err != nil {
 		return err
 	}
-	paths := o.dataFiles(wal.ReplicaStateName, "journal/*/*", "ledger/*/*", "metadata/*", "topics/[0-9]*/*/*")
+	paths := o.globDataFiles(wal.ReplicaStateName, "journal/*/*", "ledger/*/*", "metadata/*", "topics/[0-9]*/*/*")
 	var errs [maxParallelHeaderReads]error
 	var readers sync.WaitGroup
 	for r := range min(maxParallelHeaderReads, len(paths)) {
@@ -108,7 +108,7 @@ func (g recordVersionGuard) Record(s wal.StreamID, r *wal.Record, fromJournal bo
 func (o *Options) disableCopyOnWrite(log *slog.Logger) {
 	var replaced int
 	var failures []error
-	for _, path := range o.dataFiles(".", wal.ReplicaStateName, "journal/*/mark", "journal/*/*.mmck", "journal/*/*.mmcup", "journal/*/*.mmj") {
+	for _, path := range o.globDataFiles(".", wal.ReplicaStateName, "journal/*/mark", "journal/*/*.mmck", "journal/*/*.mmcup", "journal/*/*.mmj") {
 		done, err := nocow.Ensure(path, o.spaceReserveBytes())
 		if err != nil {
 			failures = append(failures, fmt.Errorf("%s: %w", path, err))

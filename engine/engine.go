@@ -64,8 +64,8 @@ type Engine struct {
 	timekeeper *timekeeper
 	// backgroundIOBudgets limit the background work of each shard.
 	backgroundIOBudgets []*throttle.Device
-	// backups serves the clients' BACKUP requests.
-	backups *backupServer
+	// backupServer serves the clients' BACKUP requests.
+	backupServer *backupServer
 	// layout is the content of a standalone broker's layout.json. After Open it belongs to the coordinator's goroutine.
 	layout   dataDirLayout
 	identity brokerIdentity
@@ -104,11 +104,11 @@ func Open(opts Options) (*Engine, error) {
 		return nil, err
 	}
 	e := &Engine{opts: opts, log: opts.Logger, startedAt: time.Now(), coordDone: make(chan struct{})}
-	e.backups = newBackupServer(e)
+	e.backupServer = newBackupServer(e)
 	var journals int
 	var reads *delivery.Replica
 	if c := opts.cluster; c != nil {
-		journals, e.clock, reads = c.logCount, c.clock, c.replicaReads // the cluster has agreed on the number
+		journals, e.clock, reads = c.logCount, c.clock, c.deliveryReplicaState // the cluster has agreed on the number
 	} else {
 		if err := e.prepareStandaloneDataDir(); err != nil {
 			return nil, err
@@ -161,7 +161,7 @@ func Open(opts Options) (*Engine, error) {
 			Log: e.log, Now: e.now, WallMs: e.wallMs, OpenDevice: e.openDevice, Simulated: opts.Stepped,
 		},
 		PinThreads: opts.PinShards, DiskReserveBytes: opts.spaceReserveBytes(),
-		MaxWritebackLagBytes: opts.maxStorePendingBytes(), SnapshotEpoch: &e.epoch,
+		MaxWritebackLagBytes: opts.maxWritebackLagBytes(), SnapshotEpoch: &e.epoch,
 		Coordinator: e.coord, OnFailure: e.recordFailure,
 		OnQuarantine: e.onDamageFound, OnTopicsDropped: e.liftQuarantine,
 		Latency: opts.Latency, HasCommitInterval: opts.CommitInterval > 0, IOBudgets: e.backgroundIOBudgets,
@@ -177,7 +177,7 @@ func Open(opts Options) (*Engine, error) {
 		e.abortOpen()
 		return nil, err
 	}
-	if err := e.start(); err != nil {
+	if err := e.startLoops(); err != nil {
 		e.abortOpen()
 		return nil, err
 	}
@@ -191,7 +191,7 @@ func Open(opts Options) (*Engine, error) {
 // be a mount point.
 func (e *Engine) shardDir(i int) string { return volume.Dir(e.opts.DataDir, i) }
 
-func (e *Engine) start() error {
+func (e *Engine) startLoops() error {
 	if err := e.shards.Start(); err != nil {
 		return err
 	}

@@ -47,7 +47,7 @@ func TestEngine_OutOfDescriptorsLosesNothing(t *testing.T) {
 func TestEngine_OpenFilesAreShared(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ limit, stores, want int }{
-		{0, 1, wal.DefaultMaxOpenFiles}, {0, 4, wal.DefaultMaxOpenFiles}, {128, 1, 128}, {128, 4, minOpenFiles},
+		{0, 1, wal.DefaultMaxOpenFiles}, {0, 4, wal.DefaultMaxOpenFiles}, {128, 1, 128}, {128, 4, minOpenFilesPerStore},
 		{8192, 4, 2048}, {1 << 20, 1, wal.DefaultMaxOpenFiles},
 	} {
 		e := &Engine{opts: Options{MaxOpenFiles: c.limit}, shards: make(shard.Set, c.stores)}

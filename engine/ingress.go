@@ -20,9 +20,9 @@ const (
 // passes the requests in batches to the shards, the delivery loops and the coordinator. Only the event loop's goroutine
 // may use it.
 type Ingress struct {
-	engine  *Engine
-	batches []shard.Batch // by shard
-	router  *port.Router
+	engine                *Engine
+	publishBatchesByShard []shard.Batch // by shard
+	router                *port.Router
 	// roundRobinCounter assigns messages that have neither key nor producer to the partitions, round-robin.
 	roundRobinCounter uint32
 	// hasInlineShardWork and hasInlineCoordWork are set when Flush has queued a batch for a shard, or for the
@@ -36,7 +36,7 @@ type Ingress struct {
 
 // NewIngress returns an Ingress for one event loop.
 func (e *Engine) NewIngress() *Ingress {
-	return &Ingress{engine: e, batches: make([]shard.Batch, len(e.shards)), router: e.coord.NewRouter()}
+	return &Ingress{engine: e, publishBatchesByShard: make([]shard.Batch, len(e.shards)), router: e.coord.NewRouter()}
 }
 
 // Publish handles a PUB request. It copies p's key and value, so the caller may reuse p as soon as it returns. The
@@ -86,10 +86,10 @@ func (in *Ingress) Backdate(waited time.Duration) { in.nextPublishReadAt = in.en
 // the next publish was read from its connection.
 func (in *Ingress) batchForNextPublish(i int) *shard.Batch {
 	if in.nextPublishReadAt != 0 {
-		in.batches[i].Backdate(in.nextPublishReadAt)
+		in.publishBatchesByShard[i].Backdate(in.nextPublishReadAt)
 		in.nextPublishReadAt = 0
 	}
-	return &in.batches[i]
+	return &in.publishBatchesByShard[i]
 }
 
 const unknownTopicIDText = "no topic has this id: DECLARE the topic first (mortarmq topics create NAME)"
@@ -166,7 +166,7 @@ func (in *Ingress) refuse(c coord.Client, req uint64, op protocol.Op, own coord.
 // and closes the connection if it is malformed.
 func (in *Ingress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
 	if port.OwnerOf(op) == port.OwnerBackups {
-		in.engine.backups.handleRequest(c, req, payload)
+		in.engine.backupServer.handleRequest(c, req, payload)
 		return
 	}
 	in.router.Add(c, req, op, payload)
@@ -186,7 +186,7 @@ func (in *Ingress) Interrupt(c coord.Client) {
 func (in *Ingress) Flush() (lend bool) {
 	in.nextPublishReadAt = 0
 	for i, s := range in.engine.shards {
-		in.hasInlineShardWork = s.SubmitBatch(&in.batches[i]) || in.hasInlineShardWork
+		in.hasInlineShardWork = s.SubmitBatch(&in.publishBatchesByShard[i]) || in.hasInlineShardWork
 	}
 	in.flushCoordRequests()
 	return in.hasInlineShardWork || in.hasInlineCoordWork

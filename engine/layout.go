@@ -36,7 +36,7 @@ func newLayout(journals int, level uint16) dataDirLayout {
 	}
 	id := make([]byte, 16)
 	rand.Read(id)
-	return dataDirLayout{Format: layoutFormat, Journals: journals, Level: level, ClusterID: id}
+	return dataDirLayout{Format: newestLayoutFormat, Journals: journals, Level: level, ClusterID: id}
 }
 
 func (l dataDirLayout) clusterID() (id [16]byte) {
@@ -47,16 +47,16 @@ func (l dataDirLayout) clusterID() (id [16]byte) {
 func (l dataDirLayout) featureLevel() uint16 { return max(l.Level, uint16(feature.Base)) }
 
 const (
-	layoutFile   = "layout.json"
-	layoutFormat = 2
-	journalDir   = "journal"
+	layoutFileName     = "layout.json"
+	newestLayoutFormat = 2
+	journalDirName     = "journal"
 )
 
 // openLayout reads the layout file of dir. If there is none, it creates dir and the file. The parameter want is the
 // configured number of journals, and 0 accepts whatever number the directory has. A new directory starts at the given
 // feature level.
 func openLayout(dir string, want int, level uint16) (dataDirLayout, error) {
-	path := filepath.Join(dir, layoutFile)
+	path := filepath.Join(dir, layoutFileName)
 	state := filepath.Join(dir, wal.ReplicaStateName)
 	if b, err := os.ReadFile(state); err == nil && wal.InCluster(b) {
 		return dataDirLayout{}, fmt.Errorf("the data directory belongs to a cluster node (see %s): start it with its original peers setting, or use another directory", state)
@@ -86,10 +86,10 @@ func openLayout(dir string, want int, level uint16) (dataDirLayout, error) {
 	if err != nil {
 		return dataDirLayout{}, fmt.Errorf("%s is damaged (%w): it records the number of journals; restore it from a backup, or write {\"format\":1,\"journals\":N} where N is one more than the number of shard-* directories in %s", path, err, dir)
 	}
-	if l.Format > layoutFormat {
+	if l.Format > newestLayoutFormat {
 		return dataDirLayout{}, fmt.Errorf(
 			"%s has format %d, this broker reads formats up to %d: upgrade mortard; the data was not changed",
-			path, l.Format, layoutFormat)
+			path, l.Format, newestLayoutFormat)
 	}
 	if l.Journals < 1 || l.Journals > maxShards {
 		return dataDirLayout{}, fmt.Errorf(
@@ -134,7 +134,7 @@ func shardHasData(dir string, i int) bool {
 // checkClusterDataDir returns an error if a cluster node must not use dir: it belongs to a standalone broker, or has
 // journals without the state file that names their cluster.
 func checkClusterDataDir(d Device, dir string) error {
-	switch there, err := pathExists(d, filepath.Join(dir, layoutFile)); {
+	switch there, err := pathExists(d, filepath.Join(dir, layoutFileName)); {
 	case err != nil:
 		return err
 	case there:
@@ -145,7 +145,7 @@ func checkClusterDataDir(d Device, dir string) error {
 	if there, err := pathExists(d, state); there || err != nil {
 		return err
 	}
-	there, err := pathExists(d, filepath.Join(dir, journalDir))
+	there, err := pathExists(d, filepath.Join(dir, journalDirName))
 	if there {
 		return fmt.Errorf("%s is missing; it records this node's cluster and vote: restore it, or move the "+
 			"directory aside so that the node resyncs from its peers", state)
@@ -164,7 +164,7 @@ func pathExists(d Device, path string) (bool, error) {
 
 // writeLayout writes the layout file of dir atomically and durably.
 func writeLayout(dir string, l dataDirLayout) error {
-	path := filepath.Join(dir, layoutFile)
+	path := filepath.Join(dir, layoutFileName)
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return fmt.Errorf("creating the data directory: %w", err)
 	}

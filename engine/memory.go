@@ -6,9 +6,9 @@ import "github.com/mortarmq/mortarmq/ring"
 // machine with few CPUs, even a page fault on another thread causes such a delay. At startup the engine touches enough
 // for the cache of recent rounds (Options.TailBytes), because any steady load fills that cache.
 const (
-	// maxInitialPoolBytes bounds the memory that all shards together fault in at startup. It keeps an idle broker under
+	// maxPrefaultedPoolBytes bounds the memory that all shards together fault in at startup. It keeps an idle broker under
 	// 100 MB.
-	maxInitialPoolBytes = 64 << 20
+	maxPrefaultedPoolBytes = 64 << 20
 	// poolSpareBytes is how much unused memory all shards together keep faulted in. Each shard keeps at least
 	// minPoolSpareBytes.
 	poolSpareBytes    = 8 << 20
@@ -21,7 +21,7 @@ func (o *Options) newPool(shards int) *ring.Pool {
 	p := ring.NewPoolFrom(o.Heap, o.MemoryBytes)
 	if !o.Stepped {
 		n := int64(shards)
-		p.Reserve(min(o.TailBytes, maxInitialPoolBytes)/n, max(poolSpareBytes/n, minPoolSpareBytes))
+		p.Reserve(min(o.TailBytes, maxPrefaultedPoolBytes)/n, max(poolSpareBytes/n, minPoolSpareBytes))
 	}
 	return p
 }

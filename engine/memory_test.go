@@ -18,7 +18,7 @@ func TestEngine_PublishesUseMemoryThatIsAlreadyFaultedIn(t *testing.T) {
 		t.Fatalf("%d bytes mapped after Open, want a reserve of %d", pool.Mapped(), poolSpareBytes)
 	}
 	await.Until(t, "the pool has its initial memory", func() error {
-		if n := pool.Mapped(); n < maxInitialPoolBytes-minPoolSpareBytes {
+		if n := pool.Mapped(); n < maxPrefaultedPoolBytes-minPoolSpareBytes {
 			return fmt.Errorf("%d bytes are mapped", n)
 		}
 		return nil
@@ -36,8 +36,8 @@ func TestEngine_PublishesUseMemoryThatIsAlreadyFaultedIn(t *testing.T) {
 	if n := pool.Misses() - before; n != 0 {
 		t.Errorf("%d slabs were mapped on demand", n)
 	}
-	if n := pool.Mapped(); n > maxInitialPoolBytes+minPoolSpareBytes {
-		t.Errorf("%d bytes mapped, want about %d", n, maxInitialPoolBytes)
+	if n := pool.Mapped(); n > maxPrefaultedPoolBytes+minPoolSpareBytes {
+		t.Errorf("%d bytes mapped, want about %d", n, maxPrefaultedPoolBytes)
 	}
 }
 

@@ -105,18 +105,18 @@ type Node struct {
 	loopDone chan struct{}
 
 	// Read by other goroutines.
-	engine              atomic.Pointer[Engine]        // nil while none is open
-	servingEngine       atomic.Pointer[Engine]        // the engine that accepts clients' requests, or nil
-	leaderAddr          atomic.Pointer[leaderAddress] // nil if unknown
+	engine              atomic.Pointer[Engine]            // nil while none is open
+	servingEngine       atomic.Pointer[Engine]            // the engine that accepts clients' requests, or nil
+	leaderAddr          atomic.Pointer[nodeClientAddress] // nil if unknown
 	latestStatus        atomic.Pointer[NodeStatus]
 	deviceWaker         runloop.DeviceRef
 	identity            brokerIdentity
 	lastTurnAt          atomic.Int64 // when the control loop last ran
 	leaderLeaseEnd      atomic.Int64 // when the leader lease expires, unless the control loop renews it
-	clusterTime         *clusterTime
+	clusterTimekeeper   *clusterTimekeeper
 	nodeFeatureLevels   featureLevelReports
 	featureLevelAtStart uint16
-	followerReads       followerReadState
+	followerReadState   followerReadState
 	nomineeHeldRequests nomineeHeldRequests
 	leaderTransfer      leaderTransfer
 	refusalWatchdog     shardRefusalWatchdog
@@ -124,25 +124,25 @@ type Node struct {
 	loopProgressCounter loopwatch.Pulse
 
 	// The rest belongs to the control loop.
-	nodeAddrs     map[replica.NodeID]*leaderAddress
-	disk          Device
-	stateFilePool *ring.Pool
-	stateFile     *wal.ReplicaFile
-	stateMachine  *replica.Node
+	clientAddrsByNode   map[replica.NodeID]*nodeClientAddress
+	disk                Device
+	stateFileBufferPool *ring.Pool
+	stateFile           *wal.ReplicaFile
+	stateMachine        *replica.Node
 
 	reopener      engineReopener
 	diskMonitor   diskMonitor
 	catchupSource catchupSource
 	shutdown      shutdownState
 
-	ledEpoch replica.Epoch // the epoch that the engine leads or led in
+	engineLeaderEpoch replica.Epoch // the epoch that the engine leads or led in
 	// deposedUntilRestart is set if the engine has stopped leading and will not be reopened before the process
 	// restarts. The engine still follows and acknowledges rounds. It cannot request a catch-up, because its partitions'
 	// next sequences count messages that were never committed.
 	deposedUntilRestart bool
-	fenceReplies        logReplyCollector
+	epochFenceReplies   logReplyCollector
 	openingRoundReplies logReplyCollector
-	probeReplies        logReplyCollector
+	probeRoundReplies   logReplyCollector
 	logStates           logStates
 	// lastHeartbeatAt is when the leader's last heartbeat was handled. Heartbeats that arrive before
 	// heartbeatsStaleUntil may carry outdated commit indexes. resumedFromFreezeAt is when the control loop last resumed
@@ -207,7 +207,7 @@ const (
 	nodeEventOpeningRoundCommitted
 	nodeEventProbeRoundSealed
 	nodeEventLeadResult
-	nodeEventFetchDone
+	nodeEventElectionFetchDone
 	nodeEventBulkFrame
 	nodeEventDiskFailed
 	nodeEventRunFunc
@@ -260,10 +260,10 @@ func OpenNode(o NodeOptions) (*Node, error) {
 		n.cluster.Nodes = append(n.cluster.Nodes, info.ID)
 	}
 	slices.Sort(n.cluster.Nodes)
-	n.followerReads.init(&o, n.now())
+	n.followerReadState.init(&o, n.now())
 	n.setClientAddrs(o.Nodes)
 	n.log = n.log.With("node", o.Name(o.Self))
-	n.clusterTime = newClusterTime(&n.opts, &n.cluster, n.log)
+	n.clusterTimekeeper = newClusterTimekeeper(&n.opts, &n.cluster, n.log)
 	n.inbox = mpsc.New[nodeEvent](n.deviceWaker.Wake)
 	n.reopener = engineReopener{log: n.log, simulated: o.Engine.Stepped, deliverResult: n.deliverReopenResult}
 	n.latestStatus.Store(&NodeStatus{Role: "starting"})
@@ -276,7 +276,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 		<-n.loopDone
 		return nil, err
 	}
-	n.clusterTime.start(n.Engine)
+	n.clusterTimekeeper.start(n.Engine)
 	return n, nil
 }
 
@@ -332,9 +332,9 @@ func (n *Node) runTurn() (progress bool, next time.Duration) {
 		n.executeOutputs()
 	}
 	n.spareEventBuffer = events
-	n.clusterTime.onTurn(n.now(), n.engine.Load(), n.latestStatus.Load().LeaderName != "")
+	n.clusterTimekeeper.onTurn(n.now(), n.engine.Load(), n.latestStatus.Load().LeaderName != "")
 	n.pollLogsAndDisks()
-	n.fitness.setUnfitReason(reasonWrongClock, n.clusterTime.latestStatus.Load().Wrong)
+	n.fitness.setUnfitReason(reasonWrongClock, n.clusterTimekeeper.latestClockStatus.Load().Wrong)
 	n.fitness.reportIfChanged(n.now(), n.stateMachine)
 	n.refusalWatchdog.notifyIfOverdue(n.now())
 	if now := n.now(); now >= n.stateMachine.Deadline() {
@@ -347,7 +347,7 @@ func (n *Node) runTurn() (progress bool, next time.Duration) {
 	if n.advanceLeaderTransfer() {
 		next = 0
 	}
-	n.publishStatus()
+	n.publishNodeStatus()
 	n.advanceShutdown()
 	n.lastTurnAt.Store(int64(n.now()))
 	// The shards do not notify the node of their progress or of stalled flushes, so take a turn at least every
@@ -431,7 +431,7 @@ func (n *Node) handleEvent(ev *nodeEvent) {
 	case nodeEventPeerDisconnected:
 		n.stateMachine.Disconnected(now, ev.from)
 	case nodeEventLogFenced:
-		if n.fenceReplies.recordReply(ev.requestID, ev.logNumber, ev.logEnd) {
+		if n.epochFenceReplies.recordReply(ev.requestID, ev.logNumber, ev.logEnd) {
 			n.onAllLogsFenced()
 		}
 	case nodeEventOpeningRoundCommitted:
@@ -439,12 +439,12 @@ func (n *Node) handleEvent(ev *nodeEvent) {
 			n.onOpeningRoundsCommitted()
 		}
 	case nodeEventProbeRoundSealed:
-		if n.probeReplies.recordReply(ev.requestID, ev.logNumber, ev.logEnd) {
-			lasts := make([]replica.Index, len(n.probeReplies.logEnds))
+		if n.probeRoundReplies.recordReply(ev.requestID, ev.logNumber, ev.logEnd) {
+			lasts := make([]replica.Index, len(n.probeRoundReplies.logEnds))
 			for i := range lasts {
-				lasts[i] = n.probeReplies.logEnds[i].Last.Index
+				lasts[i] = n.probeRoundReplies.logEnds[i].Last.Index
 			}
-			n.stateMachine.Probed(now, n.probeReplies.epoch, lasts)
+			n.stateMachine.Probed(now, n.probeRoundReplies.epoch, lasts)
 		}
 	case nodeEventLeadResult:
 		if ev.epoch != n.stateMachine.State().Promised {
@@ -457,8 +457,8 @@ func (n *Node) handleEvent(ev *nodeEvent) {
 			return
 		}
 		n.stateMachine.Opened(now, ev.epoch)
-	case nodeEventFetchDone:
-		n.onFetchDone(ev)
+	case nodeEventElectionFetchDone:
+		n.onElectionFetchDone(ev)
 	case nodeEventBulkFrame:
 		n.dispatchBulkFrame(ev)
 	case nodeEventDiskFailed:
@@ -491,7 +491,7 @@ func (n *Node) executeOutputs() {
 					continue // the next heartbeat repeats it
 				}
 				if f, follows := o.(replica.FollowLeader); follows {
-					n.leaderAddr.Store(n.nodeAddrs[f.Leader]) // clients need not wait for the logs
+					n.leaderAddr.Store(n.clientAddrsByNode[f.Leader]) // clients need not wait for the logs
 				}
 				n.reopener.postpone(o)
 				continue
@@ -515,7 +515,7 @@ func (n *Node) executeOutput(o replica.Output) {
 	case replica.SendMessage:
 		n.opts.Peers.Message(o.To, &o.Message)
 	case replica.Persist:
-		n.stateFile.Save(replicaStateToFile(o.State), func(err error) {
+		n.stateFile.Save(toStoredReplicaState(o.State), func(err error) {
 			if err != nil {
 				n.reportDiskFailure(fmt.Errorf("persisting this node's vote: %w", err))
 				return
@@ -525,12 +525,12 @@ func (n *Node) executeOutput(o replica.Output) {
 	case replica.FormedCluster:
 		n.log.Info("cluster formed", logevent.ClusterFormed.Attr(), "cluster", fmt.Sprintf("%x", o.Cluster),
 			"logs", o.Logs)
-		n.checkShardCountSetting(int(o.Logs))
+		n.logShardCountMismatch(int(o.Logs))
 		n.reopenEngine(int(o.Logs))
 	case replica.FenceLogs:
 		n.fenceLogs(o.Epoch)
 	case replica.FetchLog:
-		n.startFetch(o)
+		n.startElectionFetch(o)
 	case replica.Lead:
 		n.startLeading(o.Epoch)
 	case replica.PeerJoined:
@@ -621,8 +621,8 @@ func (n *Node) shard(log int) *shard.Shard {
 	return nil
 }
 
-// publishStatus updates the status that other goroutines read.
-func (n *Node) publishStatus() {
+// publishNodeStatus updates the status that other goroutines read.
+func (n *Node) publishNodeStatus() {
 	n.publishFeatureLevels()
 	leader, epoch := n.stateMachine.Leader()
 	st := NodeStatus{
@@ -634,7 +634,7 @@ func (n *Node) publishStatus() {
 		Failed:  n.diskFailed || n.fatalErr != nil || n.stateMachine.Failed(),
 		Unfit:   n.fitness.reportedUnfitness,
 	}
-	if h := n.nodeAddrs[leader]; h != nil {
+	if h := n.clientAddrsByNode[leader]; h != nil {
 		st.LeaderName, st.LeaderAddr = h.name, h.addr
 	}
 	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logStates.any((*logState).isRebuilding))

@@ -17,11 +17,11 @@ func (n *Node) SetClientAddrs(nodes []NodeInfo) {
 }
 
 func (n *Node) setClientAddrs(nodes []NodeInfo) {
-	hints := make(map[replica.NodeID]*leaderAddress, len(nodes))
+	hints := make(map[replica.NodeID]*nodeClientAddress, len(nodes))
 	addrs := []string{""} // index 0 is reserved for this node's address
 	for _, info := range nodes {
-		hints[info.ID] = &leaderAddress{n.nameOf(info.ID), info.ClientAddr}
-		if old := n.nodeAddrs[info.ID]; old != nil {
+		hints[info.ID] = &nodeClientAddress{n.nameOf(info.ID), info.ClientAddr}
+		if old := n.clientAddrsByNode[info.ID]; old != nil {
 			n.leaderAddr.CompareAndSwap(old, hints[info.ID])
 		}
 		if info.ID == n.opts.Self {
@@ -30,23 +30,23 @@ func (n *Node) setClientAddrs(nodes []NodeInfo) {
 			addrs = append(addrs, info.ClientAddr)
 		}
 	}
-	n.nodeAddrs = hints
-	n.followerReads.replicaReads.Addrs.Store(&addrs)
+	n.clientAddrsByNode = hints
+	n.followerReadState.deliveryReplicaState.Addrs.Store(&addrs)
 }
 
 func (n *Node) nameOf(id replica.NodeID) string { return n.opts.Name(id) }
 
-// leaderAddress identifies the node that clients are redirected to.
-type leaderAddress struct {
+// nodeClientAddress identifies the node that clients are redirected to.
+type nodeClientAddress struct {
 	name string // as operators know the node
 	addr string // its client port
 }
 
 // String returns the text of a CodeStaleLeaderEpoch error, from which client libraries read the leader's address.
-func (h *leaderAddress) String() string { return fmt.Sprintf("leader=%s %s", h.name, h.addr) }
+func (h *nodeClientAddress) String() string { return fmt.Sprintf("leader=%s %s", h.name, h.addr) }
 
 // notLeaderRefusal returns the refusal of a node that does not lead. It names the leader if that is known.
-func notLeaderRefusal(h *leaderAddress) *port.Refusal {
+func notLeaderRefusal(h *nodeClientAddress) *port.Refusal {
 	if h == nil || h.addr == "" {
 		return port.NewRefusal(protocol.CodeStaleLeaderEpoch, port.NoLeaderText)
 	}

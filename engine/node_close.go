@@ -53,7 +53,7 @@ func (n *Node) Close(ctx context.Context) error {
 	if n.opts.Engine.Stepped {
 		return n.closeStepped()
 	}
-	defer n.clusterTime.stop(ctx)
+	defer n.clusterTimekeeper.stop(ctx)
 	n.inbox.Push(nodeEvent{kind: nodeEventClose})
 	if err := runloop.AwaitShutdown(ctx, n.loopDone, "the control loop"); err != nil {
 		return err

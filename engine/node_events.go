@@ -43,7 +43,7 @@ var replicaEventLevelsAndIDs = map[replica.EventKind]struct {
 
 // logReplicaEvent logs an event of the replication state machine.
 func (n *Node) logReplicaEvent(o replica.Event) {
-	if n.logElectionAfterRestore(o) {
+	if n.consumeRestoreReceipt(o) {
 		return
 	}
 	event := replicaEventLevelsAndIDs[o.What]

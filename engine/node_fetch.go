@@ -33,11 +33,11 @@ type electionRoundFetch struct {
 }
 
 const (
-	// A FETCH is repeated if no frame arrives for fetchRetryInterval. The fetch fails if none arrives for fetchTimeout.
-	fetchRetryInterval = 500 * time.Millisecond
-	fetchTimeout       = 5 * time.Second
-	// fetchReopenTimeout bounds how long an election waits for the engine to reopen after a catch-up.
-	fetchReopenTimeout = time.Minute
+	// A FETCH is repeated if no frame arrives for electionFetchRetryInterval. The fetch fails if none arrives for electionFetchTimeout.
+	electionFetchRetryInterval = 500 * time.Millisecond
+	electionFetchTimeout       = 5 * time.Second
+	// electionReopenTimeout bounds how long an election waits for the engine to reopen after a catch-up.
+	electionReopenTimeout = time.Minute
 )
 
 var (
@@ -45,14 +45,14 @@ var (
 	errDiskTooFull  = errors.New("this node's disk is too full to finish its catch-up: free space in its data directory")
 )
 
-func (n *Node) startFetch(o replica.FetchLog) {
+func (n *Node) startElectionFetch(o replica.FetchLog) {
 	f := &electionRoundFetch{request: o, lastFrameAt: n.now(), firstTransferID: n.lastBulkTransferID + 1}
 	n.logStates.getOrCreate(o.Log).electionFetch = f
 	switch {
 	case !n.stateMachine.Catching(o.Log):
 		n.requestRounds(f)
 	case n.diskMonitor.localSpace.Full:
-		n.failFetch(f, errDiskTooFull)
+		n.failElectionFetch(f, errDiskTooFull)
 	default:
 		// Continue the log's unfinished catch-up. Such a log may lack data from before its last round, so fetching only
 		// the later rounds could not complete it.
@@ -63,7 +63,7 @@ func (n *Node) startFetch(o replica.FetchLog) {
 // requestRounds sends a FETCH for the rounds after the last one that this log and the peer's log have in common.
 func (n *Node) requestRounds(f *electionRoundFetch) {
 	n.lastBulkTransferID++
-	f.transferID, f.retryAt, f.reopeningSince = n.lastBulkTransferID, n.now()+fetchRetryInterval, 0
+	f.transferID, f.retryAt, f.reopeningSince = n.lastBulkTransferID, n.now()+electionFetchRetryInterval, 0
 	if s := n.shard(f.request.Log); s != nil {
 		s.RequestRounds(f.request.From, f.transferID, f.request.Upto, n.fetchDoneCallback(f))
 	}
@@ -73,12 +73,12 @@ func (n *Node) requestRounds(f *electionRoundFetch) {
 func (n *Node) fetchDoneCallback(f *electionRoundFetch) func(replica.End) {
 	log, id := f.request.Log, f.transferID
 	return func(end replica.End) {
-		n.inbox.Push(nodeEvent{kind: nodeEventFetchDone, logNumber: log, transferID: id, logEnd: end})
+		n.inbox.Push(nodeEvent{kind: nodeEventElectionFetchDone, logNumber: log, transferID: id, logEnd: end})
 	}
 }
 
-// findFetch returns the fetch that a frame belongs to, or nil if it is no longer wanted.
-func (n *Node) findFetch(from replica.NodeID, t peerwire.Transfer) *electionRoundFetch {
+// findElectionFetch returns the fetch that a frame belongs to, or nil if it is no longer wanted.
+func (n *Node) findElectionFetch(from replica.NodeID, t peerwire.Transfer) *electionRoundFetch {
 	f := n.logStates.copyOrZero(t.Log).electionFetch
 	if f == nil || f.transferID != t.ID || f.request.From != from || !n.stateMachine.Fetches(f.request.Epoch) {
 		return nil
@@ -86,8 +86,8 @@ func (n *Node) findFetch(from replica.NodeID, t peerwire.Transfer) *electionRoun
 	return f
 }
 
-// onFetchResponse handles a frame that responds to FETCH.
-func (n *Node) onFetchResponse(ev *nodeEvent) {
+// onElectionFetchResponse handles a frame that responds to FETCH.
+func (n *Node) onElectionFetchResponse(ev *nodeEvent) {
 	now := n.now()
 	t := ev.frame.Of()
 	if _, ok := ev.frame.(*peerwire.Fetched); ok {
@@ -98,11 +98,11 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 			t.ID = f.transferID
 		}
 	}
-	f, s := n.findFetch(ev.from, t), n.shard(int(t.Log))
+	f, s := n.findElectionFetch(ev.from, t), n.shard(int(t.Log))
 	if f == nil || s == nil { // drop the frame; a fetch that still needs it repeats its request
 		return
 	}
-	f.lastFrameAt, f.retryAt = now, now+fetchRetryInterval
+	f.lastFrameAt, f.retryAt = now, now+electionFetchRetryInterval
 	switch frame := ev.frame.(type) {
 	case *peerwire.Fetched:
 		n.stateMachine.Fetching(now, f.request.Epoch)
@@ -110,22 +110,22 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 		ev.payload = nil
 	case *peerwire.FetchEnd:
 		if !frame.OK {
-			n.failFetch(f, errors.New(frame.Reason))
+			n.failElectionFetch(f, errors.New(frame.Reason))
 			return
 		}
 		f.retryAt = 0
 		s.AwaitFetchedRounds(f.request.Upto, n.fetchDoneCallback(f))
 	case *peerwire.Behind:
 		f.retryAt = 0
-		n.onFetchBehind(s, f, frame.Base, frame.Committed)
+		n.onElectionFetchBehind(s, f, frame.Base, frame.Committed)
 	default:
 	}
 }
 
-// onFetchBehind handles a BEHIND response to FETCH. The parameter base is the round just before the oldest one in the
+// onElectionFetchBehind handles a BEHIND response to FETCH. The parameter base is the round just before the oldest one in the
 // peer's memory. If this log has that round, the fetch continues from there. Otherwise the log needs a catch-up that
 // reaches the round in the parameter committed. With a single log or a full disk, the election fails instead.
-func (n *Node) onFetchBehind(s *shard.Shard, f *electionRoundFetch, base, committed replica.Point) {
+func (n *Node) onElectionFetchBehind(s *shard.Shard, f *electionRoundFetch, base, committed replica.Point) {
 	log, id := f.request.Log, f.transferID
 	s.ConfirmFetchBase(base, func(has bool) {
 		n.runOnLoop(func() {
@@ -136,7 +136,7 @@ func (n *Node) onFetchBehind(s *shard.Shard, f *electionRoundFetch, base, commit
 				n.requestRounds(f)
 			case len(n.shards()) == 1, n.diskMonitor.localSpace.Full:
 				// With a single log the peer is ahead in everything and can lead. A full disk cannot take a catch-up.
-				n.failFetch(f, errTooFarBehind)
+				n.failElectionFetch(f, errTooFarBehind)
 			default:
 				n.fetchByCatchup(f, committed)
 			}
@@ -155,24 +155,24 @@ func (n *Node) fetchByCatchup(f *electionRoundFetch, floor replica.Point) {
 	n.requestCatchup(log, c)
 }
 
-func (n *Node) onFetchDone(ev *nodeEvent) {
+func (n *Node) onElectionFetchDone(ev *nodeEvent) {
 	if f := n.logStates.getOrCreate(ev.logNumber).electionFetch; f != nil && f.transferID == ev.transferID {
 		n.logStates.getOrCreate(ev.logNumber).electionFetch = nil
 		n.stateMachine.Fetched(n.now(), f.request.Epoch, ev.logNumber, ev.logEnd)
 	}
 }
 
-// failFetch logs why a fetch has failed, ends the fetch, and abandons the election that needed it.
-func (n *Node) failFetch(f *electionRoundFetch, err error) {
+// failElectionFetch logs why a fetch has failed, ends the fetch, and abandons the election that needed it.
+func (n *Node) failElectionFetch(f *electionRoundFetch, err error) {
 	n.log.Warn("cannot fetch the rounds that this node needs to lead", logevent.FetchError.Attr(),
 		"peer", n.nameOf(f.request.From), "log", f.request.Log, "err", err)
 	n.stateMachine.FetchFailed(n.now(), f.request.Epoch, f.request.Log)
-	n.dropFetch(f)
+	n.dropElectionFetch(f)
 }
 
-// dropFetch ends a fetch. If the fetch's catch-up has already discarded rounds, that catch-up continues with the next
+// dropElectionFetch ends a fetch. If the fetch's catch-up has already discarded rounds, that catch-up continues with the next
 // leader as its source.
-func (n *Node) dropFetch(f *electionRoundFetch) {
+func (n *Node) dropElectionFetch(f *electionRoundFetch) {
 	log := f.request.Log
 	n.logStates.getOrCreate(log).electionFetch = nil
 	if c := n.logStates.getOrCreate(log).catchup; c != nil && c.electionFetch == f {
@@ -188,25 +188,25 @@ func (n *Node) dropFetch(f *electionRoundFetch) {
 
 // advanceElectionFetches repeats requests that got no response, and returns when to call it again.
 func (n *Node) advanceElectionFetches(now time.Duration) (next time.Duration) {
-	next = now + fetchTimeout
+	next = now + electionFetchTimeout
 	for log := range int(n.stateMachine.State().Logs) {
 		f := n.logStates.getOrCreate(log).electionFetch
 		switch {
 		case f == nil:
 		case !n.stateMachine.Fetches(f.request.Epoch):
-			n.dropFetch(f)
+			n.dropElectionFetch(f)
 		case n.engine.Load() == nil:
 			// No frames are accepted while the engine reopens, so keep the election alive for a limited time.
 			if f.reopeningSince == 0 {
 				f.reopeningSince = now
 			}
-			if now-f.reopeningSince < fetchReopenTimeout {
+			if now-f.reopeningSince < electionReopenTimeout {
 				n.stateMachine.Fetching(now, f.request.Epoch)
 			}
-			next = min(next, now+fetchRetryInterval)
+			next = min(next, now+electionFetchRetryInterval)
 		case f.retryAt == 0:
-		case now-f.lastFrameAt >= fetchTimeout:
-			n.failFetch(f, fmt.Errorf("no response for %v", fetchTimeout))
+		case now-f.lastFrameAt >= electionFetchTimeout:
+			n.failElectionFetch(f, fmt.Errorf("no response for %v", electionFetchTimeout))
 		case now >= f.retryAt:
 			n.requestRounds(f)
 			next = min(next, f.retryAt)

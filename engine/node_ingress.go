@@ -12,7 +12,7 @@ import (
 // the leader. A healthy node that does not lead accepts reads.
 type nodeIngress struct {
 	node           *Node
-	engine         *Engine
+	currentEngine  *Engine
 	engineIngress  *Ingress
 	errFrameBuffer []byte
 	clientsToFlush []coord.Client
@@ -35,11 +35,11 @@ func (i *nodeIngress) servingEngineIngress() *Ingress {
 // switchEngine makes e the engine that receives requests, and returns its Ingress, or nil if e is nil. If the engine
 // has changed, it first flushes the previous engine's Ingress.
 func (i *nodeIngress) switchEngine(e *Engine) *Ingress {
-	if e != i.engine {
+	if e != i.currentEngine {
 		if i.engineIngress != nil && i.engineIngress.Flush() { // the old engine handles or refuses its requests
 			i.engineIngress.Lend()
 		}
-		i.engine, i.engineIngress = e, nil
+		i.currentEngine, i.engineIngress = e, nil
 		if e != nil {
 			i.engineIngress = e.NewIngress()
 		}
@@ -108,7 +108,7 @@ func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payloa
 		return
 	}
 	if port.OwnerOf(op) == port.OwnerNode {
-		i.node.requestTransfer(c, req, payload)
+		i.node.queueLeaderTransferRequest(c, req, payload)
 		return
 	}
 	e := i.node.servingEngine.Load()

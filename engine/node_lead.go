@@ -40,7 +40,7 @@ func (g *logReplyCollector) recordReply(requestID uint64, log int, end replica.E
 // fenceLogs makes every log refuse rounds from epochs below the given one, and report where it ends.
 func (n *Node) fenceLogs(epoch replica.Epoch) {
 	e := n.engine.Load()
-	requestID := n.fenceReplies.beginRequest(epoch, len(e.shards))
+	requestID := n.epochFenceReplies.beginRequest(epoch, len(e.shards))
 	for i, s := range e.shards {
 		l := n.logStates.getOrCreate(i)
 		if l.catchup != nil && l.catchup.request.Epoch < epoch {
@@ -56,23 +56,23 @@ func (n *Node) fenceLogs(epoch replica.Epoch) {
 
 // knownLeader returns the leader's address, or nil if no leader is known. Unlike leaderHint, it also knows a leader
 // that this node's logs do not follow yet.
-func (n *Node) knownLeader() *leaderAddress {
+func (n *Node) knownLeader() *nodeClientAddress {
 	if h := n.leaderHint(); h != nil {
 		return h
 	}
 	if id, _ := n.stateMachine.Leader(); id != n.opts.Self {
-		return n.nodeAddrs[id]
+		return n.clientAddrsByNode[id]
 	}
 	return nil
 }
 
 // onAllLogsFenced reports the logs' ends to the state machine, and replaces an engine that led an earlier epoch.
 func (n *Node) onAllLogsFenced() {
-	for log, end := range n.fenceReplies.logEnds {
+	for log, end := range n.epochFenceReplies.logEnds {
 		n.logStates.getOrCreate(log).endAtLastFence = end.Last
 	}
-	n.stateMachine.Fenced(n.now(), n.fenceReplies.epoch, n.fenceReplies.logEnds)
-	if n.ledEpoch != 0 && n.fenceReplies.epoch > n.ledEpoch {
+	n.stateMachine.Fenced(n.now(), n.epochFenceReplies.epoch, n.epochFenceReplies.logEnds)
+	if n.engineLeaderEpoch != 0 && n.epochFenceReplies.epoch > n.engineLeaderEpoch {
 		// The engine has led, so its state includes proposals that may never commit, and it must be reopened. Do that
 		// before the state machine's next outputs are executed: if they went to this engine, the reopened one would not
 		// know which leader to follow.
@@ -81,17 +81,17 @@ func (n *Node) onAllLogsFenced() {
 		if n.diskFailed || n.shutdown.handingOver {
 			// Do not reopen the engine. A failed disk must not be read again before a restart, and a node that is
 			// shutting down needs no engine.
-			n.ledEpoch, n.deposedUntilRestart = 0, true
+			n.engineLeaderEpoch, n.deposedUntilRestart = 0, true
 			return
 		}
-		n.reopenEngine(len(n.fenceReplies.logEnds))
+		n.reopenEngine(len(n.epochFenceReplies.logEnds))
 	}
 }
 
 func (n *Node) startLeading(epoch replica.Epoch) {
 	e := n.engine.Load()
-	n.ledEpoch = epoch
-	n.leaderAddr.Store(n.nodeAddrs[n.opts.Self])
+	n.engineLeaderEpoch = epoch
+	n.leaderAddr.Store(n.clientAddrsByNode[n.opts.Self])
 	requestID := n.openingRoundReplies.beginRequest(epoch, len(e.shards))
 	for i, s := range e.shards {
 		s.Lead(epoch, func(end replica.End) {
@@ -108,7 +108,7 @@ func (n *Node) startLeading(epoch replica.Epoch) {
 // round of the new epoch, so the coordinator has received all rounds of earlier epochs.
 func (n *Node) onOpeningRoundsCommitted() {
 	e, epoch := n.engine.Load(), n.openingRoundReplies.epoch
-	if e == nil || epoch != n.ledEpoch {
+	if e == nil || epoch != n.engineLeaderEpoch {
 		return
 	}
 	e.epoch.Store(uint32(epoch))
@@ -118,7 +118,7 @@ func (n *Node) onOpeningRoundsCommitted() {
 }
 
 func (n *Node) followLeader(o replica.FollowLeader) {
-	n.leaderAddr.Store(n.nodeAddrs[o.Leader])
+	n.leaderAddr.Store(n.clientAddrsByNode[o.Leader])
 	if n.shutdown.handingOver {
 		return // a node that is handing over never follows again
 	}
@@ -194,7 +194,7 @@ func (n *Node) applyQuorumState(o replica.SetQuorum) {
 
 func (n *Node) writeProbeRounds(epoch replica.Epoch) {
 	e := n.engine.Load()
-	requestID := n.probeReplies.beginRequest(epoch, len(e.shards))
+	requestID := n.probeRoundReplies.beginRequest(epoch, len(e.shards))
 	for i, s := range e.shards {
 		s.SealProbeRound(epoch, func(end replica.End) {
 			n.inbox.Push(nodeEvent{kind: nodeEventProbeRoundSealed, requestID: requestID, logNumber: i, logEnd: end})

@@ -37,19 +37,19 @@ func (n *Node) initialize() error {
 		return errors.Join(err, n.closeDevice())
 	}
 	n.opts.Engine.disableCopyOnWrite(n.log)
-	n.stateFilePool = ring.NewPoolFrom(n.opts.Engine.Heap, stateFilePoolBytes)
-	n.stateFile, err = wal.OpenReplicaFile(deviceWaiter(d), n.stateFilePool, n.opts.Engine.DataDir,
+	n.stateFileBufferPool = ring.NewPoolFrom(n.opts.Engine.Heap, stateFilePoolBytes)
+	n.stateFile, err = wal.OpenReplicaFile(deviceWaiter(d), n.stateFileBufferPool, n.opts.Engine.DataDir,
 		uint16(n.opts.Self))
 	if err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
-	state, err := n.prepareSingleNodeState()
+	state, err := n.startupReplicaState()
 	if err == nil {
 		err = n.opts.Engine.checkFeatureLevel(filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName), state.Level)
 	}
 	if err == nil {
 		n.featureLevelAtStart = state.Level
-		err = n.openEngineAndStateMachine(replicaStateFromFile(state))
+		err = n.openEngineAndStateMachine(fromStoredReplicaState(state))
 	}
 	if err == nil && n.cluster.Alone() && state != n.stateFile.State() {
 		// Save the state only after the engine has opened, so that a node which fails to open can still rejoin its
@@ -65,13 +65,13 @@ func (n *Node) initialize() error {
 var errSurvivorIncomplete = errors.New("this node was catching up and is missing committed data, " +
 	"so it cannot continue alone: use a node that was up to date, or the newest backup")
 
-// prepareSingleNodeState returns the replication state with which this node starts. A node with peers gets its stored
+// startupReplicaState returns the replication state with which this node starts. A node with peers gets its stored
 // state, or an error if it has ever run alone.
 //
 // A node may run without peers only if it is the last survivor of a cluster and has complete data. It then gets a new
 // cluster id, so that it and its former peers reject each other if they return. The caller persists that state once the
 // engine is open.
-func (n *Node) prepareSingleNodeState() (wal.ReplicaState, error) {
+func (n *Node) startupReplicaState() (wal.ReplicaState, error) {
 	s := n.stateFile.State()
 	switch {
 	case !n.cluster.Alone() && !s.Alone:
@@ -117,7 +117,7 @@ func (n *Node) closeDevice() error {
 // openEngineAndStateMachine opens the engine, if the node belongs to a cluster, and creates the state machine.
 func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 	if state.Cluster != (replica.ClusterID{}) && !state.Forming {
-		n.checkShardCountSetting(int(state.Logs))
+		n.logShardCountMismatch(int(state.Logs))
 		err := n.readCatchupFloors(int(state.Logs))
 		if errors.Is(err, wal.ErrCorrupt) {
 			err = n.markSuspect(err) // a catch-up has discarded rounds, and its floor cannot be read
@@ -135,7 +135,7 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 		n.markLogsIncomplete(int(state.Logs))
 		n.engine.Store(e)
 		if !n.cluster.Alone() {
-			state = replicaStateFromFile(n.stateFile.State()) // the journals may have been found damaged
+			state = fromStoredReplicaState(n.stateFile.State()) // the journals may have been found damaged
 		}
 	}
 	m, err := replica.New(replica.Config{
@@ -155,11 +155,11 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 	}
 	n.catchupSource = catchupSource{
 		log: n.log, now: n.now, runOnLoop: n.runOnLoop, cluster: &n.cluster, historyBytes: n.opts.historyBytes(),
-		engine: &n.engine, ledEpoch: &n.ledEpoch, otherPeerInSync: m.Backed, canRepairFromAllCopies: m.Repairs,
-		featureLevelReports: m.Levels,
-		verifiedRanges:      map[verifiedRangeKey]sequenceRange{},
-		corruptReadRetryAt:  map[catchupTarget]time.Duration{},
-		publishLimitByLog:   map[int]uint64{},
+		engine: &n.engine, engineLeaderEpoch: &n.engineLeaderEpoch, otherPeerInSync: m.Backed, canRepairFromAllCopies: m.Repairs,
+		featureLevelReports:   m.Levels,
+		verifiedRanges:        map[verifiedRangeKey]sequenceRange{},
+		corruptReadRetryAt:    map[catchupTarget]time.Duration{},
+		publishRateLimitByLog: map[int]uint64{},
 	}
 	if e := n.engine.Load(); e != nil {
 		n.diskMonitor.updateSpace(n.now(), e.shards.MinFreeDiskBytes())
@@ -173,14 +173,14 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 		l.repairing = true
 		m.GivesUp(log)
 	}
-	n.publishStatus()
+	n.publishNodeStatus()
 	return nil
 }
 
-// checkShardCountSetting logs an error if the shards setting differs from the cluster's number of logs. The node runs
+// logShardCountMismatch logs an error if the shards setting differs from the cluster's number of logs. The node runs
 // anyway, because the setting applies only to a new cluster, and stopping would leave this cluster with one replica
 // fewer.
-func (n *Node) checkShardCountSetting(logs int) {
+func (n *Node) logShardCountMismatch(logs int) {
 	if want := n.opts.Engine.Shards; want != 0 && want != logs {
 		n.log.Error("the shards setting is not applied, because the cluster's shard count cannot change; "+
 			"remove the setting or set it to the cluster's count", logevent.ShardsDiffer.Attr(),
@@ -225,9 +225,9 @@ func (n *Node) tryOpenEngine(logs int, known logStartState) (*Engine, error) {
 	o := n.opts.Engine
 	o.cluster = &clusterOptions{
 		Cluster: &n.cluster, logCount: logs,
-		markSuspect: n.markSuspect, onDiskFailure: n.reportDiskFailure, random: n.opts.Random,
+		markSuspect: n.markSuspect, onDiskFailure: n.reportDiskFailure, randomJournalKey: n.opts.Random,
 		raiseFeatureLevel: n.raiseFeatureLevel, checkNodesSupportNewestLevel: n.checkNodesSupportNewestLevel,
-		clock: n.clusterTime.clock, replicaReads: &n.followerReads.replicaReads,
+		clock: n.clusterTimekeeper.clock, deliveryReplicaState: &n.followerReadState.deliveryReplicaState,
 		onLogDamaged: func(log int) { n.runOnLoop(func() { n.onLogDamaged(log) }) },
 		historyBytes: n.opts.historyBytes(), logStartState: known,
 		persistedFeatureLevel: max(n.featureLevelAtStart, n.Handshake().FeatureLevel),
@@ -247,7 +247,7 @@ func (n *Node) setDamagedDataAside(reason error) error {
 	return n.withDevice(func(d Device) error {
 		// Keep the stamp files, which identify the shard directories (see package volume). The directories then still
 		// match each other if the move is interrupted.
-		set, err := n.newShardDirChecker(d).readStamps(0)
+		set, err := n.newShardDirChecker(d).readStampFiles(0)
 		if err != nil {
 			return err
 		}
@@ -276,7 +276,7 @@ func (n *Node) withDevice(f func(Device) error) error {
 func (n *Node) readCatchupFloors(logs int) error {
 	var damaged error
 	for log := range logs {
-		st, found, err := wal.ReadCatchupState(deviceWaiter(n.disk), n.stateFilePool, n.shardDir(log), log)
+		st, found, err := wal.ReadCatchupState(deviceWaiter(n.disk), n.stateFileBufferPool, n.shardDir(log), log)
 		if err != nil && !errors.Is(err, wal.ErrCorrupt) {
 			return err
 		}
@@ -295,7 +295,7 @@ func (n *Node) copyLogStartState(logs int, openedBefore bool) logStartState {
 	k := logStartState{make([]replica.Point, logs), make([]bool, logs), openedBefore}
 	for log := range logs {
 		l := n.logStates.getOrCreate(log)
-		k.catchupFloors[log], k.catchupUnfinished[log] = l.catchupFloor, l.catchupUnfinished
+		k.catchupFloors[log], k.catchupUnfinishedByLog[log] = l.catchupFloor, l.catchupUnfinished
 	}
 	return k
 }
@@ -333,7 +333,7 @@ func closeAndLogIfSlow(e *Engine, logAfter time.Duration) error {
 	return e.Close(context.Background())
 }
 
-func replicaStateFromFile(s wal.ReplicaState) replica.Persistent {
+func fromStoredReplicaState(s wal.ReplicaState) replica.Persistent {
 	return replica.Persistent{
 		Cluster: s.Cluster, Forming: s.Forming, Logs: s.Logs, Promised: replica.Epoch(s.Promised),
 		Candidate: replica.NodeID(s.Candidate), Learner: s.Learner, Suspect: s.Suspect, Diverged: s.Diverged,
@@ -341,7 +341,7 @@ func replicaStateFromFile(s wal.ReplicaState) replica.Persistent {
 	}
 }
 
-func replicaStateToFile(p replica.Persistent) wal.ReplicaState {
+func toStoredReplicaState(p replica.Persistent) wal.ReplicaState {
 	return wal.ReplicaState{
 		Cluster: p.Cluster, Forming: p.Forming, Logs: p.Logs, Promised: wal.Epoch(p.Promised),
 		Candidate: uint16(p.Candidate), Learner: p.Learner, Suspect: p.Suspect, Diverged: p.Diverged, Level: p.Level,

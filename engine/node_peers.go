@@ -17,7 +17,7 @@ func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
 		// before any message, so that a node knows the time before it can be elected
-		n.clusterTime.sendClockReport(from)
+		n.clusterTimekeeper.sendClockReport(from)
 		n.inbox.Push(nodeEvent{kind: nodeEventPeerConnected, from: from})
 	case peerwire.Log:
 		for _, s := range n.shards() {
@@ -31,7 +31,7 @@ func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 func (n *Node) Disconnected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
-		n.clusterTime.clock.Disconnected(uint16(from))
+		n.clusterTimekeeper.clock.Disconnected(uint16(from))
 		n.inbox.Push(nodeEvent{kind: nodeEventPeerDisconnected, from: from})
 	case peerwire.Bulk:
 		n.runOnLoop(func() { n.catchupSource.endTransfers(func(s *catchupSender) bool { return s.peer == from }) })
@@ -57,7 +57,7 @@ func (n *Node) Message(from replica.NodeID, m *replica.Message) {
 
 // Clock handles a peer's report of its clock readings.
 func (n *Node) Clock(from replica.NodeID, c peerwire.Clock) {
-	n.clusterTime.receiveClockReport(from, c)
+	n.clusterTimekeeper.receiveClockReport(from, c)
 }
 
 // Append handles an APPEND frame, which carries a round from the leader. A nil payload means a probe, which only checks
@@ -103,10 +103,10 @@ func (n *Node) Bulk(from replica.NodeID, f peerwire.BulkFrame, payload peerwire.
 func (n *Node) dispatchBulkFrame(ev *nodeEvent) {
 	switch f := ev.frame.(type) {
 	case *peerwire.Fetched, *peerwire.FetchEnd:
-		n.onFetchResponse(ev)
+		n.onElectionFetchResponse(ev)
 	case *peerwire.Behind:
 		if f.ID != 0 {
-			n.onFetchResponse(ev)
+			n.onElectionFetchResponse(ev)
 		} else {
 			n.onBehindFrame(ev.from, f)
 		}

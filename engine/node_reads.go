@@ -23,7 +23,7 @@ const maxInSyncLag = time.Second
 
 // followerReadState decides whether a node serves reads while it does not lead, and in which role.
 type followerReadState struct {
-	replicaReads delivery.Replica
+	deliveryReplicaState delivery.Replica
 	// inSync is set while this node is a follower with intact, recent data and free disk space. View.Follower is set
 	// only then.
 	inSync atomic.Bool
@@ -37,22 +37,22 @@ type followerReadState struct {
 func (r *followerReadState) init(o *NodeOptions, now time.Duration) {
 	r.lastLeadingAt = now
 	if len(o.Nodes) > 1 {
-		r.replicaReads.OffloadBytes = o.OffloadBytes
+		r.deliveryReplicaState.OffloadBytes = o.OffloadBytes
 	}
 }
 
 // updateReadRole decides from st whether the node is leading, following or isolated, and whether it may serve reads. It
 // publishes the result to the delivery loops and the event loops.
 func (n *Node) updateReadRole(st *NodeStatus) {
-	if r := &n.followerReads.replicaReads; r.HoldsLease.Load() == nil && !n.cluster.Alone() {
+	if r := &n.followerReadState.deliveryReplicaState; r.HoldsLease.Load() == nil && !n.cluster.Alone() {
 		holdsLease := func() bool { return int64(n.now()) < n.leaderLeaseEnd.Load() }
 		r.HoldsLease.Store(&holdsLease)
 	}
 	role, now := protocol.NodeFollowing, n.now()
 	switch {
 	case st.Serving:
-		role, n.followerReads.lastLeadingAt = protocol.NodeLeading, now
-	case now-max(n.followerReads.lastLeadingAt, n.lastHeartbeatAt) >
+		role, n.followerReadState.lastLeadingAt = protocol.NodeLeading, now
+	case now-max(n.followerReadState.lastLeadingAt, n.lastHeartbeatAt) >
 		isolationLeaseMultiple*cmp.Or(n.opts.Lease, replica.DefaultLease):
 		role = protocol.NodeIsolated
 	}
@@ -60,12 +60,12 @@ func (n *Node) updateReadRole(st *NodeStatus) {
 		!n.logStates.any((*logState).isRebuilding)
 	// An isolated node cannot catch up, so it serves the data that it has.
 	current := !st.Behind || role == protocol.NodeIsolated
-	n.followerReads.replicaReads.Replaceable.Store(!n.cluster.Alone() && !n.followerReads.leadsWithDamagedFiles)
-	n.followerReads.replicaReads.SetRole(role, n.engine.Load() != nil && (st.Serving || (intact && current)))
+	n.followerReadState.deliveryReplicaState.Replaceable.Store(!n.cluster.Alone() && !n.followerReadState.leadsWithDamagedFiles)
+	n.followerReadState.deliveryReplicaState.SetRole(role, n.engine.Load() != nil && (st.Serving || (intact && current)))
 
 	oldest := now - maxInSyncLag - 2*cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
 	lagsOrDamaged := n.logStates.any(func(l *logState) bool { return l.commitLag.completeAsOf < oldest || l.damaged })
-	n.followerReads.inSync.Store(role == protocol.NodeFollowing && intact && !st.Behind && !lagsOrDamaged &&
+	n.followerReadState.inSync.Store(role == protocol.NodeFollowing && intact && !st.Behind && !lagsOrDamaged &&
 		!st.FullDisks.Has(n.opts.Self) && st.Unfit&reasonStalledLoop == 0)
 }
 
@@ -104,7 +104,7 @@ func (l *logState) isRebuilding() bool { return l.catchup != nil || l.catchupUnf
 
 // engineForReads returns the engine if reads may be passed to it, or nil. Any goroutine may call it.
 func (n *Node) engineForReads() *Engine {
-	if _, readable := n.followerReads.replicaReads.Role(); !readable || n.Sidelined() {
+	if _, readable := n.followerReadState.deliveryReplicaState.Role(); !readable || n.Sidelined() {
 		return nil
 	}
 	return n.engine.Load()
@@ -126,7 +126,7 @@ type ReadStats struct {
 
 // ReadStats returns the node's figures for follower reads. Any goroutine may call it.
 func (n *Node) ReadStats() ReadStats {
-	r := &n.followerReads.replicaReads
+	r := &n.followerReadState.deliveryReplicaState
 	return ReadStats{
 		Readable: n.engineForReads() != nil, FollowerBytes: r.FetchedBytes.Load(), Detached: r.Detached.Load(),
 		Offloaded: r.Referred.Load(), OffloadTimeouts: r.Timeouts.Load(),

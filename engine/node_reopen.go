@@ -104,7 +104,7 @@ func (r *engineReopener) takePostponed() (afterOpen []func(), outputs []replica.
 // reopenEngine closes the engine and opens a new one.
 func (n *Node) reopenEngine(logs int) {
 	known := n.copyLogStartState(logs, n.reopener.everOpened)
-	n.ledEpoch, n.followerReads.leadsWithDamagedFiles = 0, false
+	n.engineLeaderEpoch, n.followerReadState.leadsWithDamagedFiles = 0, false
 	n.markLogsIncomplete(logs)
 	n.catchupSource.reset()
 	old := n.engine.Swap(nil)

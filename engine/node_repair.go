@@ -70,12 +70,12 @@ func (n *Node) maybeBecomeSuspect() {
 		n.takeoverLastPossibleAt = n.now()
 		return
 	case n.stateMachine.Needed():
-		if n.stateMachine.Relieve(n.now()) || leader != n.opts.Self || n.catchupSource.hasProgressingFollower() {
+		if n.stateMachine.Relieve(n.now()) || leader != n.opts.Self || n.catchupSource.hasUnblockedCatchup() {
 			n.takeoverLastPossibleAt = n.now()
 		}
 		if e := n.engine.Load(); e != nil && leader == n.opts.Self &&
 			n.now()-n.takeoverLastPossibleAt > damagedLeaderTakeoverWait {
-			n.followerReads.leadsWithDamagedFiles = true
+			n.followerReadState.leadsWithDamagedFiles = true
 			for log, l := range n.logStates {
 				if l.damaged && e.shards[log].KeepLeadingDespiteDamage() {
 					n.log.Error("files are damaged and no other node can take over; continuing to lead without them",

@@ -29,7 +29,7 @@ type catchupSource struct {
 	historyBytes int64 // NodeOptions.HistoryBytes
 	// engine is the node's current engine. All transfers end before it is replaced.
 	engine                 *atomic.Pointer[Engine]
-	ledEpoch               *replica.Epoch            // the epoch that the engine leads or led in
+	engineLeaderEpoch      *replica.Epoch            // the epoch that the engine leads or led in
 	otherPeerInSync        func(replica.NodeID) bool // whether the other follower is a caught-up voter
 	canRepairFromAllCopies func(replica.NodeID) bool // see replica.Node.Repairs
 	featureLevelReports    func(now time.Duration) [replica.MaxNodes]replica.LevelReport
@@ -43,8 +43,8 @@ type catchupSource struct {
 	// corruptReadRetryAt has an entry for each receiver that needs records which are corrupt on this node. The value is
 	// the earliest time to try reading them again.
 	corruptReadRetryAt map[catchupTarget]time.Duration
-	// publishLimitByLog is the rate limit on each log's publishers, in bytes per second. 0 means unlimited.
-	publishLimitByLog map[int]uint64
+	// publishRateLimitByLog is the rate limit on each log's publishers, in bytes per second. 0 means unlimited.
+	publishRateLimitByLog map[int]uint64
 }
 
 // catchupSender sends one log's catch-up to one node. It works in passes. Each pass takes a cut, which is a point of
@@ -74,10 +74,10 @@ type catchupSender struct {
 	// damagedRangesVerified is set once verifyDamagedRanges has found the needed records readable, or did not have to
 	// check them.
 	damagedRangesVerified bool
-	// incarnations is the table of topic incarnations as of the transfer's first cut. It is nil until sendIncarnations
+	// incarnationsAtFirstCut is the table of topic incarnations as of the transfer's first cut. It is nil until sendIncarnations
 	// has run.
-	incarnations *incarnation.Table
-	flowControl  peerwire.Flow
+	incarnationsAtFirstCut *incarnation.Table
+	flowControl            peerwire.Flow
 	// awaitsEngineReply is set while a reply from a shard, a store or the coordinator is pending. unsentChunk holds
 	// records that were read from a segment, and sendQueue all other frames that wait to be sent.
 	awaitsEngineReply bool
@@ -199,10 +199,10 @@ func (src *catchupSource) advanceTransfers(now time.Duration) time.Duration {
 	return next
 }
 
-// hasProgressingFollower reports whether some follower is receiving a catch-up that no corrupt record blocks. Such a
+// hasUnblockedCatchup reports whether some follower is receiving a catch-up that no corrupt record blocks. Such a
 // follower may soon be able to take over as leader.
-func (src *catchupSource) hasProgressingFollower() bool {
-	sending := func(s *catchupSender) bool { return s.hasCut() && src.corruptReadRetryAt[s.catchupTarget] == 0 }
+func (src *catchupSource) hasUnblockedCatchup() bool {
+	sending := func(s *catchupSender) bool { return s.hasPassEndCut() && src.corruptReadRetryAt[s.catchupTarget] == 0 }
 	return slices.ContainsFunc(src.senders, sending)
 }
 
@@ -242,7 +242,7 @@ func (src *catchupSource) endTransfers(match func(*catchupSender) bool) {
 		return true
 	})
 	for _, log := range dropped {
-		src.updatePublishLimit(log)
+		src.updatePublishRateLimit(log)
 	}
 }
 
@@ -264,7 +264,7 @@ func (s *catchupSender) queueFrame(f peerwire.BulkFrame, payload []byte) {
 	s.sendQueue = append(s.sendQueue, queuedFrame{f, payload})
 }
 
-func (s *catchupSender) hasCut() bool { return s.passEndCut.Point.Index != 0 }
+func (s *catchupSender) hasPassEndCut() bool { return s.passEndCut.Point.Index != 0 }
 
 // startFirstPass checks that the coordinator can supply the snapshots that end a transfer, and then takes the first
 // cut. If the coordinator cannot, it cancels the transfer before sending data, because the first frame would make the
@@ -292,7 +292,7 @@ func (s *catchupSender) requestPassEndCut() {
 				s.pausedUntil = s.source.now() + catchupSendPause // there is no cut yet; wait for writeback
 				return
 			}
-			if s.incarnations != nil && !s.incarnations.Equal(c.Incarnations) {
+			if s.incarnationsAtFirstCut != nil && !s.incarnationsAtFirstCut.Equal(c.Incarnations) {
 				s.cancelTransfer("topic ids were reused during the transfer")
 				return
 			}
@@ -328,11 +328,11 @@ func (s *catchupSender) advanceTransfer(now time.Duration) (next time.Duration) 
 			return wal.Never
 		case s.blockedByDamage:
 			s.blockedByDamage, s.damagePauseUntil = false, now+corruptReadRetryInterval
-		case !s.hasCut():
+		case !s.hasPassEndCut():
 			s.requestPassEndCut()
 		case !s.damagedRangesVerified:
 			s.verifyDamagedRanges()
-		case s.incarnations == nil:
+		case s.incarnationsAtFirstCut == nil:
 			s.sendIncarnations()
 		case s.currentPositionIndex < len(s.passEndPositions):
 			s.readNextRecords()
@@ -346,35 +346,35 @@ func (s *catchupSender) advanceTransfer(now time.Duration) (next time.Duration) 
 // adjustRates adapts the transfer's send rate to the follower's progress, and throttles publishers if even the highest
 // rate does not let the follower catch up.
 func (s *catchupSender) adjustRates(now time.Duration) {
-	if s.sentMessageCount == 0 || !s.hasCut() {
+	if s.sentMessageCount == 0 || !s.hasPassEndCut() {
 		return
 	}
 	published, latency := s.shards[s.log].LogBytesAndLatency()
 	slowsCommits := latency > s.initialCommitLatency*3/2+time.Millisecond/2
 	s.flowControl.Progress(now, s.remainingBytes()+uint64(max(published-s.passEndCut.LogBytes, 0)),
 		uint64(published), slowsCommits)
-	s.source.updatePublishLimit(s.log)
+	s.source.updatePublishRateLimit(s.log)
 }
 
-// updatePublishLimit sets a log's publish limit to the lowest that its transfers ask for.
-func (src *catchupSource) updatePublishLimit(log int) {
+// updatePublishRateLimit sets a log's publish limit to the lowest that its transfers ask for.
+func (src *catchupSource) updatePublishRateLimit(log int) {
 	limit := uint64(0)
 	for _, s := range src.senders {
 		if l := s.flowControl.Limit(); s.log == log && l > 0 && (limit == 0 || l < limit) {
 			limit = l
 		}
 	}
-	if limit == src.publishLimitByLog[log] {
+	if limit == src.publishRateLimitByLog[log] {
 		return
 	}
-	if src.publishLimitByLog[log] == 0 {
+	if src.publishRateLimitByLog[log] == 0 {
 		src.log.Warn("follower cannot catch up at the current publish rate; throttling publishers",
 			logevent.CatchupThrottling.Attr(), "log", log, "bytes_per_s", limit)
 	} else if limit == 0 {
 		src.log.Info("publishers are no longer throttled for a follower", logevent.CatchupThrottleEnded.Attr(),
 			"log", log)
 	}
-	src.publishLimitByLog[log] = limit
+	src.publishRateLimitByLog[log] = limit
 	if e := src.engine.Load(); e != nil {
 		e.shards[log].ThrottlePublishes(limit)
 	}
@@ -570,9 +570,9 @@ type sequenceRange struct{ from, next uint64 }
 // sendIncarnations queues the transfer's first frame, the table of topic incarnations. It tells the receiver which
 // topic each reused id stands for in the records that follow. An empty table is not sent.
 func (s *catchupSender) sendIncarnations() {
-	s.incarnations = new(s.passEndCut.Incarnations)
-	if !s.incarnations.Empty() {
-		s.queueSnapshot(peerwire.SnapshotIncarnations, 0, s.incarnations.Append(nil))
+	s.incarnationsAtFirstCut = new(s.passEndCut.Incarnations)
+	if !s.incarnationsAtFirstCut.Empty() {
+		s.queueSnapshot(peerwire.SnapshotIncarnations, 0, s.incarnationsAtFirstCut.Append(nil))
 	}
 }
 
@@ -715,7 +715,7 @@ func (s *catchupSender) finishPass() {
 		s.continueOnLoop(func() {
 			// The snapshots must match the records sent, so start another pass if this one's end point is no longer
 			// usable.
-			if c.Point != point || !s.incarnations.Equal(c.Incarnations) || s.needsAnotherPass() {
+			if c.Point != point || !s.incarnationsAtFirstCut.Equal(c.Incarnations) || s.needsAnotherPass() {
 				s.passEndCut = shard.CatchupCut{}
 				return
 			}
@@ -767,7 +767,7 @@ func (s *catchupSender) queueSnapshot(what uint8, position uint64, b []byte) {
 	total := uint64(len(b))
 	for off := 0; off == 0 || off < len(b); off += snapshotFrameBytes {
 		s.queueFrame(&peerwire.Snapshot{
-			Part: s.nextPartHeader(), What: what, Epoch: *s.source.ledEpoch, Position: position, Offset: uint64(off),
+			Part: s.nextPartHeader(), What: what, Epoch: *s.source.engineLeaderEpoch, Position: position, Offset: uint64(off),
 			Total: total,
 		}, b[off:min(off+snapshotFrameBytes, len(b))])
 	}

@@ -137,7 +137,7 @@ func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 		n := c.nodes[small] // the callback may run after the cleanup has emptied the map
 		n.runOnLoop(func() {
 			if catching := n.logStates.getOrCreate(0).catchup; catching != nil {
-				catching.nextTrialAt, catching.requestRetryAt = 0, 1 // not only once a minute
+				catching.nextLowSpaceTrialAt, catching.requestRetryAt = 0, 1 // not only once a minute
 			}
 		})
 	}

@@ -22,25 +22,25 @@ const shardRefusalGracePeriod = 500 * time.Millisecond
 func (n *Node) OnRequestsStuck(f func()) {
 	n.refusalWatchdog.mu.Lock()
 	defer n.refusalWatchdog.mu.Unlock()
-	n.refusalWatchdog.listeners = append(n.refusalWatchdog.listeners, f)
+	n.refusalWatchdog.stuckRequestCallbacks = append(n.refusalWatchdog.stuckRequestCallbacks, f)
 }
 
 // shardRefusalWatchdog notices when a shard fails to refuse its waiting requests after the node has stopped serving.
 // See Node.OnRequestsStuck.
 type shardRefusalWatchdog struct {
-	shardsYetToRefuse atomic.Int32  // shards that have yet to refuse
+	pendingShardCount atomic.Int32  // shards that have yet to refuse
 	deadline          time.Duration // 0 outside a grace period; belongs to the control loop
 
-	mu        sync.Mutex
-	listeners []func()
+	mu                    sync.Mutex
+	stuckRequestCallbacks []func()
 }
 
 // startGracePeriod starts the grace period of shards that were just asked to refuse their waiting requests.
 func (w *shardRefusalWatchdog) startGracePeriod(now time.Duration, shards shard.Set) {
 	w.deadline = now + shardRefusalGracePeriod
-	w.shardsYetToRefuse.Add(int32(len(shards)))
+	w.pendingShardCount.Add(int32(len(shards)))
 	for _, s := range shards {
-		s.RunAfterResponsesFlushed(func() { w.shardsYetToRefuse.Add(-1) })
+		s.RunAfterResponsesFlushed(func() { w.pendingShardCount.Add(-1) })
 	}
 }
 
@@ -50,11 +50,11 @@ func (w *shardRefusalWatchdog) notifyIfOverdue(now time.Duration) {
 		return
 	}
 	w.deadline = 0
-	if w.shardsYetToRefuse.Load() == 0 {
+	if w.pendingShardCount.Load() == 0 {
 		return
 	}
 	w.mu.Lock()
-	listeners := w.listeners
+	listeners := w.stuckRequestCallbacks
 	w.mu.Unlock()
 	for _, f := range listeners {
 		f()

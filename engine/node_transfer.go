@@ -42,17 +42,17 @@ type leaderTransfer struct {
 	awaitingPrepareTransfer bool
 	// drainingEngine is the engine that has stopped accepting requests and is committing the accepted ones, or nil.
 	drainingEngine *Engine
-	// leasesSaved gets a value when drainingEngine has saved its consumers' message leases, or has failed to.
-	leasesSaved <-chan error
+	// messageLeaseSaveResult gets a value when drainingEngine has saved its consumers' message leases, or has failed to.
+	messageLeaseSaveResult <-chan error
 
 	// redirectAddress is the target's address, to which clients are redirected. It is set when draining starts. After
 	// the leader has resigned, it is cleared once a new leader is known, or at redirectUntil.
-	redirectAddress atomic.Pointer[leaderAddress]
+	redirectAddress atomic.Pointer[nodeClientAddress]
 	redirectUntil   time.Duration
 }
 
 // leaderHint returns where clients should look for the leader, nil if unknown. Any goroutine may call it.
-func (n *Node) leaderHint() *leaderAddress {
+func (n *Node) leaderHint() *nodeClientAddress {
 	if h := n.leaderTransfer.redirectAddress.Load(); h != nil {
 		return h
 	}
@@ -60,41 +60,41 @@ func (n *Node) leaderHint() *leaderAddress {
 }
 
 // redirectTo starts sending clients to the target of a transfer, or stops with nil.
-func (n *Node) redirectTo(target *leaderAddress) {
-	n.followerReads.replicaReads.HandingOver.Store(target != nil)
+func (n *Node) redirectTo(target *nodeClientAddress) {
+	n.followerReadState.deliveryReplicaState.HandingOver.Store(target != nil)
 	n.leaderTransfer.redirectAddress.Store(target)
 }
 
-// requestTransfer takes a TRANSFER request. Any goroutine may call it.
-func (n *Node) requestTransfer(c coord.Client, req uint64, payload []byte) {
+// queueLeaderTransferRequest takes a TRANSFER request. Any goroutine may call it.
+func (n *Node) queueLeaderTransferRequest(c coord.Client, req uint64, payload []byte) {
 	var m protocol.Transfer
 	if err := m.Decode(payload); err != nil {
 		c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMalformedPayload, protocol.OpTransfer, err.Error()))
 		c.Flush()
 		return
 	}
-	if !n.inbox.Push(nodeEvent{kind: nodeEventRunFunc, run: func() { n.beginTransfer(c, req, m.NodeID) }}) {
-		refuseTransfer(c, req, notLeaderRefusal(nil))
+	if !n.inbox.Push(nodeEvent{kind: nodeEventRunFunc, run: func() { n.beginLeaderTransfer(c, req, m.NodeID) }}) {
+		refuseLeaderTransfer(c, req, notLeaderRefusal(nil))
 	}
 }
 
-func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
+func (n *Node) beginLeaderTransfer(c coord.Client, req uint64, nodeID uint16) {
 	t, to := &n.leaderTransfer, replica.NodeID(nodeID)+1
 	_, epoch := n.stateMachine.Leader()
 	switch {
 	case !slices.Contains(n.cluster.Nodes, to):
-		refuseTransfer(c, req, port.NewRefusal(protocol.CodeTransferRefused,
+		refuseLeaderTransfer(c, req, port.NewRefusal(protocol.CodeTransferRefused,
 			fmt.Sprintf("there is no node %d: the cluster has the nodes %v",
 				nodeID, n.cluster.NodeNames(n.cluster.Nodes))))
 	case n.servingEngine.Load() == nil || n.shutdown.hasBegun():
-		refuseTransfer(c, req, notLeaderRefusal(n.leaderHint()))
+		refuseLeaderTransfer(c, req, notLeaderRefusal(n.leaderHint()))
 	case !n.stateMachine.Serving(n.now()):
-		refuseTransfer(c, req, port.NewRefusal(protocol.CodeReadOnlyDegraded, noMajorityText+": try again later"))
+		refuseLeaderTransfer(c, req, port.NewRefusal(protocol.CodeReadOnlyDegraded, noMajorityText+": try again later"))
 	case t.target != 0:
-		refuseTransfer(c, req, port.NewRefusal(protocol.CodeBackpressure,
+		refuseLeaderTransfer(c, req, port.NewRefusal(protocol.CodeBackpressure,
 			"a transfer to node "+n.nameOf(t.target)+" is in progress: try again"))
 	case to == n.opts.Self:
-		confirmTransfer(c, req, protocol.TransferResult{Epoch: uint32(epoch)})
+		confirmLeaderTransfer(c, req, protocol.TransferResult{Epoch: uint32(epoch)})
 	default:
 		t.target, t.epoch, t.client, t.requestID, t.deadline = to, epoch, c, req, n.now()+nomineeTimeout
 		n.stateMachine.Nominate(n.now(), to)
@@ -105,7 +105,7 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 // whether it must be called again without delay.
 func (n *Node) advanceLeaderTransfer() (urgent bool) {
 	t, now := &n.leaderTransfer, n.now()
-	n.followerReads.replicaReads.TakingOver.Store(n.stateMachine.Nomination().TakingOver(now))
+	n.followerReadState.deliveryReplicaState.TakingOver.Store(n.stateMachine.Nomination().TakingOver(now))
 	n.nomineeHeldRequests.setHolding(n, n.stateMachine.Nominated(now) && n.servingEngine.Load() == nil)
 	if t.target == 0 {
 		if t.redirectAddress.Load() != nil && (n.leaderAddr.Load() != nil || now >= t.redirectUntil) {
@@ -116,24 +116,24 @@ func (n *Node) advanceLeaderTransfer() (urgent bool) {
 	flushed, err := n.stateMachine.NomineeReady(now)
 	switch _, epoch := n.stateMachine.Leader(); {
 	case epoch != t.epoch || !n.stateMachine.Serving(now) || n.shutdown.hasBegun():
-		n.abortTransfer(notLeaderRefusal(nil))
+		n.abortLeaderTransfer(notLeaderRefusal(nil))
 	case t.awaitingPrepareTransfer:
 		t.pollPreparation(n, now)
 	case t.drainingEngine == nil && err == nil && n.opts.PrepareTransfer != nil && n.opts.PrepareTransfer() != nil:
 		t.awaitingPrepareTransfer, t.deadline = true, now+prepareTransferTimeout
 		n.stateMachine.Nominate(now, 0) // withdraw the nomination, or the target would hold client requests meanwhile
 	case t.drainingEngine == nil && err == nil:
-		n.redirectTo(n.nodeAddrs[t.target])
+		n.redirectTo(n.clientAddrsByNode[t.target])
 		if e := n.servingEngine.Load(); e != nil {
 			// Start saving the message leases before the engine stops accepting requests. After that, consumers are
 			// redirected and disconnect, which ends their leases.
-			t.leasesSaved = e.coord.SaveLeases()
+			t.messageLeaseSaveResult = e.coord.SaveLeases()
 		}
 		t.drainingEngine, t.deadline = n.servingEngine.Swap(nil), now+resignTimeout
 	case t.drainingEngine != nil && (err != nil || now >= t.deadline || (flushed && t.isDrained())):
-		n.finishTransfer()
+		n.finishLeaderTransfer()
 	case now >= t.deadline:
-		n.abortTransfer(n.nomineeNotReadyRefusal(err))
+		n.abortLeaderTransfer(n.nomineeNotReadyRefusal(err))
 	}
 	n.executeOutputs()
 	return t.drainingEngine != nil
@@ -141,7 +141,7 @@ func (n *Node) advanceLeaderTransfer() (urgent bool) {
 
 // isDrained reports whether the draining engine has nothing more to commit.
 func (t *leaderTransfer) isDrained() bool {
-	return len(t.leasesSaved) > 0 && t.drainingEngine.shards.AllPublishesCommitted()
+	return len(t.messageLeaseSaveResult) > 0 && t.drainingEngine.shards.AllPublishesCommitted()
 }
 
 func (t *leaderTransfer) pollPreparation(n *Node, now time.Duration) {
@@ -150,30 +150,30 @@ func (t *leaderTransfer) pollPreparation(n *Node, now time.Duration) {
 		t.awaitingPrepareTransfer, t.deadline = false, now+nomineeTimeout
 		n.stateMachine.Nominate(now, t.target)
 	case now >= t.deadline:
-		n.abortTransfer(port.NewRefusal(protocol.CodeBackpressure, err.Error()+": try again, or stop that consumer"))
+		n.abortLeaderTransfer(port.NewRefusal(protocol.CodeBackpressure, err.Error()+": try again, or stop that consumer"))
 	}
 }
 
-func (n *Node) finishTransfer() {
+func (n *Node) finishLeaderTransfer() {
 	t := &n.leaderTransfer
 	if err := n.stateMachine.Transfer(n.now()); err != nil {
-		n.abortTransfer(n.nomineeNotReadyRefusal(err))
+		n.abortLeaderTransfer(n.nomineeNotReadyRefusal(err))
 		return
 	}
 	// Respond before the state machine's outputs are executed, because the next epoch closes this node's sessions.
-	confirmTransfer(t.client, t.requestID, protocol.TransferResult{Epoch: uint32(t.epoch), Resigned: true})
+	confirmLeaderTransfer(t.client, t.requestID, protocol.TransferResult{Epoch: uint32(t.epoch), Resigned: true})
 	t.target, t.client, t.drainingEngine, t.redirectUntil = 0, nil, nil, n.now()+resignTimeout
 }
 
-// abortTransfer ends the transfer. A node that still leads takes requests again.
-func (n *Node) abortTransfer(why *port.Refusal) {
+// abortLeaderTransfer ends the transfer. A node that still leads takes requests again.
+func (n *Node) abortLeaderTransfer(why *port.Refusal) {
 	t := &n.leaderTransfer
 	if leader, epoch := n.stateMachine.Leader(); t.drainingEngine != nil && leader == n.opts.Self && epoch == t.epoch {
 		n.servingEngine.Store(n.engine.Load())
 	}
 	n.redirectTo(nil)
 	n.stateMachine.Nominate(n.now(), 0)
-	refuseTransfer(t.client, t.requestID, why)
+	refuseLeaderTransfer(t.client, t.requestID, why)
 	t.target, t.client, t.drainingEngine, t.awaitingPrepareTransfer = 0, nil, nil, false
 }
 
@@ -183,12 +183,12 @@ func (n *Node) nomineeNotReadyRefusal(why error) *port.Refusal {
 			n.nameOf(n.leaderTransfer.target), why, n.nameOf(n.opts.Self)))
 }
 
-func confirmTransfer(c coord.Client, req uint64, result protocol.TransferResult) {
+func confirmLeaderTransfer(c coord.Client, req uint64, result protocol.TransferResult) {
 	c.Complete(req, result.AppendOK(nil))
 	c.Flush()
 }
 
-func refuseTransfer(c coord.Client, req uint64, f *port.Refusal) {
+func refuseLeaderTransfer(c coord.Client, req uint64, f *port.Refusal) {
 	c.Complete(req, protocol.AppendErr(nil, f.Code, protocol.OpTransfer, f.Text))
 	c.Flush()
 }

@@ -145,20 +145,20 @@ func DefaultOptions(dir string) Options {
 
 // Bounds of the options.
 const (
-	maxShards              = volume.MaxShards
-	maxCommitInterval      = time.Millisecond // the longest that an inline write may block an event loop
-	minJournalFileBytes    = 2 << 20          // fits a round of many messages and the file's header
-	maxJournalFileBytes    = 1 << 30
-	minSimulatedFileBytes  = 128 << 10
-	minMemoryBytes         = 96 << 20 // fits the buffers for two rounds of 17 MiB and a segment read
-	minTailBytes           = 1 << 20
-	minStorePendingBytes   = 64 << 20
-	minScrubBytesPerSecond = 64 << 10
-	maxScrubBytesPerSecond = 16 << 30
-	minOpenFiles           = 64 // per store; a store uses this many files at once
-	minSegmentMaxBytes     = 64 << 10
-	maxSegmentMaxBytes     = 4<<30 - 17<<20 // offsets in the sparse index are 32 bits
-	maxPartitionsPerTopic  = 65534          // 0xFFFF is protocol.AnyPartition
+	maxShards                    = volume.MaxShards
+	maxCommitInterval            = time.Millisecond // the longest that an inline write may block an event loop
+	minJournalFileBytes          = 2 << 20          // fits a round of many messages and the file's header
+	maxJournalFileBytes          = 1 << 30
+	minSimulatedJournalFileBytes = 128 << 10
+	minMemoryBytes               = 96 << 20 // fits the buffers for two rounds of 17 MiB and a segment read
+	minTailBytes                 = 1 << 20
+	minWritebackLagBytes         = 64 << 20
+	minScrubBytesPerSecond       = 64 << 10
+	maxScrubBytesPerSecond       = 16 << 30
+	minOpenFilesPerStore         = 64 // per store; a store uses this many files at once
+	minSegmentMaxBytes           = 64 << 10
+	maxSegmentMaxBytes           = 4<<30 - 17<<20 // offsets in the sparse index are 32 bits
+	maxPartitionsPerTopic        = 65534          // 0xFFFF is protocol.AnyPartition
 )
 
 // maxJournalBytes is how large a journal may become.
@@ -170,8 +170,8 @@ const defaultSpaceReserveBytes = 64 << 20
 
 func (o *Options) spaceReserveBytes() int64 { return cmp.Or(o.SpaceReserve, defaultSpaceReserveBytes) }
 
-// maxStorePendingBytes is how much committed data may wait for its segments before the shard stops taking publishes.
-func (o *Options) maxStorePendingBytes() int64 { return max(minStorePendingBytes, o.MemoryBytes/2) }
+// maxWritebackLagBytes is how much committed data may wait for its segments before the shard stops taking publishes.
+func (o *Options) maxWritebackLagBytes() int64 { return max(minWritebackLagBytes, o.MemoryBytes/2) }
 
 // Validate reports every option that is out of its bounds.
 func (o *Options) Validate() error {
@@ -187,7 +187,7 @@ func (o *Options) Validate() error {
 		"segment_max_bytes is %d: use %d to %d", o.SegmentMaxBytes, minSegmentMaxBytes, maxSegmentMaxBytes)
 	smallest := int64(minJournalFileBytes)
 	if o.Stepped {
-		smallest = minSimulatedFileBytes
+		smallest = minSimulatedJournalFileBytes
 	}
 	check(o.JournalFileBytes >= smallest && o.JournalFileBytes <= maxJournalFileBytes && o.JournalFileBytes%4096 == 0,
 		"journal_file_bytes is %d: use a multiple of 4096 from %d to %d", o.JournalFileBytes, smallest, maxJournalFileBytes)
@@ -203,7 +203,7 @@ func (o *Options) Validate() error {
 	check(o.ScrubBytes == 0 || (o.ScrubBytes >= minScrubBytesPerSecond && o.ScrubBytes <= maxScrubBytesPerSecond),
 		"scrub_bytes_per_second is %d: use %d to %d, or 0 to disable scrubbing", o.ScrubBytes, minScrubBytesPerSecond, int64(maxScrubBytesPerSecond))
 	check(o.ScrubAfter >= 0 && o.ScrubEvery >= 0, "the scrub delay is %v and the interval %v: neither may be negative", o.ScrubAfter, o.ScrubEvery)
-	check(o.MaxOpenFiles >= 0, "the open file limit is %d: allow at least %d", o.MaxOpenFiles, minOpenFiles)
+	check(o.MaxOpenFiles >= 0, "the open file limit is %d: allow at least %d", o.MaxOpenFiles, minOpenFilesPerStore)
 	check(o.PartitionDefaultCount >= 1 && o.PartitionDefaultCount <= maxPartitionsPerTopic,
 		"partition_default_count is %d: use 1 to %d", o.PartitionDefaultCount, maxPartitionsPerTopic)
 	check(o.DeliveryMaxAttempts >= 1, "delivery_max_attempts is %d: use at least 1", o.DeliveryMaxAttempts)

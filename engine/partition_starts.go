@@ -14,8 +14,8 @@ type partitionStarts struct {
 }
 
 type partitionStart struct {
-	incarnation uint64
-	first       wal.Sequence
+	incarnation   uint64
+	firstSequence wal.Sequence
 }
 
 func (b *partitionStarts) raiseFirstSequence(id wal.StreamID, incarnation uint64, first wal.Sequence) {
@@ -24,7 +24,7 @@ func (b *partitionStarts) raiseFirstSequence(id wal.StreamID, incarnation uint64
 	if b.byStream == nil {
 		b.byStream = map[wal.StreamID]partitionStart{}
 	}
-	if old := b.byStream[id]; old.incarnation != incarnation || old.first < first {
+	if old := b.byStream[id]; old.incarnation != incarnation || old.firstSequence < first {
 		b.byStream[id] = partitionStart{incarnation, first}
 	}
 }
@@ -38,7 +38,7 @@ func (e *Engine) FirstSequence(t *coord.Topic, partition uint16) uint64 {
 	e.partitionStarts.mu.RLock()
 	defer e.partitionStarts.mu.RUnlock()
 	if b := e.partitionStarts.byStream[partitionStream(t.ID, partition)]; b.incarnation == t.Incarnation {
-		return max(uint64(b.first), 1)
+		return max(uint64(b.firstSequence), 1)
 	}
 	return 1
 }

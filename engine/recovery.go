@@ -97,7 +97,7 @@ func (e *Engine) recoverShards() (err error) {
 		s.MarkDeletedTopics(e.coord.LastTopic())
 	}
 	if c := e.opts.cluster; c != nil {
-		e.coord.SetUnapplied(recoveries[0].Pending, c.catchupUnfinished)
+		e.coord.SetUnapplied(recoveries[0].Pending, c.catchupUnfinishedByLog)
 	}
 	if recoveries[0].JournalLost {
 		e.coord.SetJournalLost()
@@ -111,7 +111,7 @@ func (e *Engine) recoverShards() (err error) {
 	if c := e.opts.cluster; c != nil {
 		for i, r := range recoveries {
 			if err := e.shards[i].JoinCluster(
-				c.Cluster, r, c.catchupFloors[i], c.catchupUnfinished[i], c.historyBytes,
+				c.Cluster, r, c.catchupFloors[i], c.catchupUnfinishedByLog[i], c.historyBytes,
 			); err != nil {
 				return err
 			}
@@ -214,7 +214,7 @@ func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
 	dir := e.shardDir(i)
 	o := wal.OpenOptions{
 		Journal: wal.JournalOptions{
-			Dir: filepath.Join(dir, journalDir, fmt.Sprint(i)), ID: i,
+			Dir: filepath.Join(dir, journalDirName, fmt.Sprint(i)), ID: i,
 			MaxRoundBytes: e.opts.MaxRoundBytes, MaxInFlight: e.opts.JournalQueueDepth,
 			FileBytes: e.opts.JournalFileBytes, MinFiles: e.opts.JournalMinFiles, MaxFiles: e.opts.JournalMaxFiles,
 			Pool: e.shardBufferPools[i], Logger: e.log.With("journal", i),
@@ -232,7 +232,7 @@ func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
 		Now: e.now,
 	}
 	if total := e.opts.MaxOpenFiles; total != 0 {
-		o.Store.FileLimit = max(total/len(e.shards), minOpenFiles)
+		o.Store.FileLimit = max(total/len(e.shards), minOpenFilesPerStore)
 	}
 	o.Store.IndexTimes = e.localFeatureEnabledFunc(feature.TimeIndex)
 	o.Store.PaceRemovals = e.opts.OpenDevice == nil // a simulated device may not support paced removal
@@ -245,7 +245,7 @@ func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
 	}
 	if c := e.opts.cluster; c != nil {
 		o.Replicated, o.Alone, o.Suspect, o.Made, o.Journal.Random =
-			true, c.Alone(), c.markSuspect, c.openedBefore, c.random
+			true, c.Alone(), c.markSuspect, c.openedBefore, c.randomJournalKey
 	}
 	return o
 }
@@ -255,5 +255,5 @@ func (e *Engine) openFilesPerStore() int {
 	if e.opts.MaxOpenFiles == 0 {
 		return wal.DefaultMaxOpenFiles
 	}
-	return min(max(e.opts.MaxOpenFiles/len(e.shards), minOpenFiles), wal.DefaultMaxOpenFiles)
+	return min(max(e.opts.MaxOpenFiles/len(e.shards), minOpenFilesPerStore), wal.DefaultMaxOpenFiles)
 }

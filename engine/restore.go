@@ -22,9 +22,9 @@ import (
 // becomes a voter.
 const RestoreReceipt = "restore.json"
 
-// restoringLayout is the content of layout.json while a restore is writing the directory. Every release refuses to open
+// restoreInProgressLayout is the content of layout.json while a restore is writing the directory. Every release refuses to open
 // such a directory: a standalone broker because format 0 is invalid, and a cluster node because the file exists at all.
-var restoringLayout = dataDirLayout{Format: 0, Journals: 0}
+var restoreInProgressLayout = dataDirLayout{Format: 0, Journals: 0}
 
 // RestoreDir is a data directory that a restore writes. The caller holds its lock.
 type RestoreDir string
@@ -46,12 +46,12 @@ func (d RestoreDir) Shard(i int) wal.Image {
 }
 
 // Begin durably marks the directory as incomplete, so that no broker opens it before Finish.
-func (d RestoreDir) Begin() error { return writeLayout(string(d), restoringLayout) }
+func (d RestoreDir) Begin() error { return writeLayout(string(d), restoreInProgressLayout) }
 
 // Incomplete reports whether Begin was called without Finish.
 func (d RestoreDir) Incomplete() bool {
-	b, _ := os.ReadFile(filepath.Join(string(d), layoutFile)) // opening the layout reports any error
-	marker, _ := json.Marshal(restoringLayout)
+	b, _ := os.ReadFile(filepath.Join(string(d), layoutFileName)) // opening the layout reports any error
+	marker, _ := json.Marshal(restoreInProgressLayout)
 	return bytes.Equal(bytes.TrimSpace(b), marker) // a damaged file must not pass for the marker
 }
 
@@ -86,7 +86,7 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 	if err := dirsync.Sync(dir); err != nil {
 		return err
 	}
-	if err := os.Remove(filepath.Join(dir, layoutFile)); err != nil {
+	if err := os.Remove(filepath.Join(dir, layoutFileName)); err != nil {
 		return err
 	}
 	return dirsync.Sync(dir)
@@ -114,10 +114,10 @@ func (o *Options) checkRestoreComplete() error {
 	return errors.New("a restore into the data directory was interrupted: run the same mortarmq restore command again")
 }
 
-// logElectionAfterRestore removes the RestoreReceipt file when a restored node first becomes a voter. If that happens
+// consumeRestoreReceipt removes the RestoreReceipt file when a restored node first becomes a voter. If that happens
 // through an election among suspects, it logs the event at info level and returns true, so that logReplicaEvent does
 // not log an error. All nodes are suspect after a restore, but no data is lost.
-func (n *Node) logElectionAfterRestore(o replica.Event) bool {
+func (n *Node) consumeRestoreReceipt(o replica.Event) bool {
 	if n.opts.Engine.Stepped || (o.What != replica.EventVoter && o.What != replica.EventAllSuspect) {
 		return false
 	}

@@ -33,7 +33,7 @@ func TestEngine_ScrubReplacesADamagedLedgerAndMetadataLog(t *testing.T) {
 		f.Close()
 	}
 	await.True(t, "the damaged files are gone", func() bool {
-		for _, path := range o.dataFiles("ledger/0/*", "metadata/*") {
+		for _, path := range o.globDataFiles("ledger/0/*", "metadata/*") {
 			if b, err := os.ReadFile(path); err != nil || bytes.Contains(b, garbage) {
 				return false
 			}
@@ -57,7 +57,7 @@ func TestEngine_KeepsItsShardsWhenTheLayoutIsMissing(t *testing.T) {
 	topic := newPeer(t, e).declare("orders", 1).TopicID // in the second shard
 	publishTo(t, e, topic, 0, 1)
 	mustClose(t, e)
-	removeAll(t, filepath.Join(o.DataDir, layoutFile))
+	removeAll(t, filepath.Join(o.DataDir, layoutFileName))
 	if _, err := openLayout(o.DataDir, 3, 1); err == nil || !strings.Contains(err.Error(), "2 shards, not 3") {
 		t.Fatalf("with another number of shards: %v", err)
 	}

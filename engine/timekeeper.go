@@ -34,7 +34,7 @@ func (e *Engine) ClockStatus() ClockStatus {
 	if e.timekeeper == nil {
 		return ClockStatus{} // in a cluster, Node.ClockStatus has the status
 	}
-	return e.timekeeper.status()
+	return e.timekeeper.clockStatus()
 }
 
 // WallClock returns the broker's time.
@@ -53,13 +53,13 @@ func (e *Engine) AcceptClock(dryRun bool) (step time.Duration, err error) {
 // timekeeper maintains the broker's time for the life of a process. It periodically updates the clock, logs changes of
 // its status, and saves it. In a simulated engine it has no goroutine, and its owner calls tickIfDue instead.
 type timekeeper struct {
-	clock            *wallclock.Clock
-	log              *slog.Logger
-	store            timeStore
-	futureTimestamps futureTimestampScanner
-	latestStatus     atomic.Pointer[wallclock.Status]
-	// clustered is set if the broker has peers.
-	clustered bool
+	clock                  *wallclock.Clock
+	log                    *slog.Logger
+	store                  timeStore
+	futureTimestampScanner futureTimestampScanner
+	latestClockStatus      atomic.Pointer[wallclock.Status]
+	// hasPeers is set if the broker has peers.
+	hasPeers  bool
 	simulated bool
 	// hasLeader is set by a node's control loop.
 	hasLeader atomic.Bool
@@ -68,7 +68,7 @@ type timekeeper struct {
 
 	// Owned by the goroutine that ticks.
 	nextTickAt, nextFutureTopicScanAt, nextSaveAt time.Duration
-	lastSavedStatus                               wallclock.Status // at the last save
+	lastSavedClockStatus                          wallclock.Status // at the last save
 	loggedClockJumpTotal                          time.Duration    // the sum of the clock jumps that have been logged
 
 	cancel context.CancelFunc // nil until start
@@ -94,7 +94,7 @@ func clockSource(c Clock) wallclock.Source {
 }
 
 func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *timekeeper {
-	k := &timekeeper{log: log, futureTimestamps: futureTimestampScanner{log: log}, simulated: o.Stepped,
+	k := &timekeeper{log: log, futureTimestampScanner: futureTimestampScanner{log: log}, simulated: o.Stepped,
 		earlyTickRequests: make(chan struct{}, 1)}
 	source, bootID := wallclock.System()
 	if o.Clock != nil {
@@ -118,7 +118,7 @@ func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *tim
 		}
 	}
 	k.clock = newClock(source, bootID, last)
-	k.latestStatus.Store(new(wallclock.Status))
+	k.latestClockStatus.Store(new(wallclock.Status))
 	return k
 }
 
@@ -144,7 +144,7 @@ func (k *timekeeper) start(engine func() *Engine) {
 			case <-ctx.Done():
 			}
 		}
-		if k.hasTimeWorthSaving(*k.latestStatus.Load()) {
+		if k.hasTimeWorthSaving(*k.latestClockStatus.Load()) {
 			k.store.save(k.clock.Record())
 		}
 	}()
@@ -152,11 +152,11 @@ func (k *timekeeper) start(engine func() *Engine) {
 
 // saveIfDue saves the broker's time every saveTimeEvery, and whenever the clock's status has changed.
 func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
-	changed := st.Stepped != k.lastSavedStatus.Stepped || st.Confirmed != k.lastSavedStatus.Confirmed || st.InUse != k.lastSavedStatus.InUse ||
-		skewChanged(st, k.lastSavedStatus)
+	changed := st.Stepped != k.lastSavedClockStatus.Stepped || st.Confirmed != k.lastSavedClockStatus.Confirmed || st.InUse != k.lastSavedClockStatus.InUse ||
+		skewChanged(st, k.lastSavedClockStatus)
 	if (changed || now >= k.nextSaveAt) && k.hasTimeWorthSaving(st) {
 		k.store.save(k.clock.Record())
-		k.lastSavedStatus, k.nextSaveAt = st, now+saveTimeEvery
+		k.lastSavedClockStatus, k.nextSaveAt = st, now+saveTimeEvery
 	}
 }
 
@@ -165,7 +165,7 @@ func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
 // ahead. If such a time were saved, the next start would reject the correct time as too early.
 func (k *timekeeper) hasTimeWorthSaving(st wallclock.Status) bool {
 	measuring := st.Paused && len(st.Peers) == 0
-	return !k.clustered || st.Confirmed || (k.hasLeader.Load() && !measuring)
+	return !k.hasPeers || st.Confirmed || (k.hasLeader.Load() && !measuring)
 }
 
 // stop stores the time once more, and waits for that unless ctx ends first.
@@ -181,7 +181,7 @@ func (k *timekeeper) stop(ctx context.Context) {
 }
 
 func (k *timekeeper) acceptHostClock(dryRun bool) (time.Duration, error) {
-	if k.clustered {
+	if k.hasPeers {
 		return 0, ErrClusterTime
 	}
 	step := k.clock.Accept(dryRun)
@@ -212,12 +212,12 @@ func (k *timekeeper) tickIfDue(now time.Duration, e *Engine) {
 // tick updates the clock and logs what has changed. e may be nil.
 func (k *timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
 	st := k.clock.Tick()
-	was := k.latestStatus.Swap(&st)
+	was := k.latestClockStatus.Swap(&st)
 	k.logChanges(was, &st)
-	if !k.clustered && (st.Stepped < was.Stepped || skewChanged(*was, st)) {
+	if !k.hasPeers && (st.Stepped < was.Stepped || skewChanged(*was, st)) {
 		k.nextFutureTopicScanAt = now // the time may have gone back
 	}
-	if k.clustered && !st.Confirmed && (now < peerClockTimeout || st.Paused) {
+	if k.hasPeers && !st.Confirmed && (now < peerClockTimeout || st.Paused) {
 		return st // do not warn yet: the peers may still correct the time, or confirm how long this node was down
 	}
 	if step := st.Stepped - k.loggedClockJumpTotal; step > 0 {
@@ -228,7 +228,7 @@ func (k *timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
 	k.loggedClockJumpTotal = st.Stepped
 	if e != nil && now >= k.nextFutureTopicScanAt {
 		k.nextFutureTopicScanAt = now + futureTimestampScanInterval
-		k.futureTimestamps.startScan(e)
+		k.futureTimestampScanner.startScan(e)
 	}
 	return st
 }
@@ -254,8 +254,8 @@ func (k *timekeeper) logChanges(was, st *wallclock.Status) {
 	}
 }
 
-func (k *timekeeper) status() ClockStatus {
-	st := ClockStatus{Status: *k.latestStatus.Load()}
-	st.Future, st.FuturePartitions = k.futureTimestamps.affectedTopics()
+func (k *timekeeper) clockStatus() ClockStatus {
+	st := ClockStatus{Status: *k.latestClockStatus.Load()}
+	st.Future, st.FuturePartitions = k.futureTimestampScanner.affectedTopics()
 	return st
 }

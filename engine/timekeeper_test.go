@@ -107,7 +107,7 @@ func TestEngine_ReportsTimestampsInTheFutureUntilTheTopicIsRecreated(t *testing.
 	})
 	newPeer(t, e).remove("orders")
 	awaitRetention(t, e, "orders")
-	e.timekeeper.futureTimestamps.startScan(e)
+	e.timekeeper.futureTimestampScanner.startScan(e)
 	await.True(t, "the report ends", func() bool { return len(e.ClockStatus().Future) == 0 })
 }
 
@@ -235,7 +235,7 @@ func TestEngine_WithoutAStoredTimeALongStopDoesNotAgeData(t *testing.T) {
 	then := time.Now().Add(-stop)
 	for name, prepare := range map[string]func(o *Options) error{
 		"upgrade": func(o *Options) (err error) {
-			for _, path := range o.dataFiles("journal/*/*") {
+			for _, path := range o.globDataFiles("journal/*/*") {
 				err = errors.Join(err, os.Chtimes(path, then, then))
 			}
 			return err
@@ -244,7 +244,7 @@ func TestEngine_WithoutAStoredTimeALongStopDoesNotAgeData(t *testing.T) {
 			receipt := fmt.Appendf(nil, `{"backup_created":%q}`, then.Format(time.RFC3339))
 			later := time.Now().Add(time.Second)
 			return errors.Join(os.WriteFile(filepath.Join(o.DataDir, RestoreReceipt), receipt, 0o600),
-				os.Chtimes(filepath.Join(o.DataDir, layoutFile), later, later))
+				os.Chtimes(filepath.Join(o.DataDir, layoutFileName), later, later))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

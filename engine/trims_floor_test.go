@@ -27,7 +27,7 @@ func TestTrims_SegmentsWithForgottenAbortsAreReportedAsLost(t *testing.T) {
 	b.configure(compactNow)
 	b.awaitRanges(0)
 	b.restart(func() { // only the ledger has reached its files
-		removeAll(t, topics, filepath.Join(dir, journalDir))
+		removeAll(t, topics, filepath.Join(dir, journalDirName))
 		copyTree(t, saved, topics)
 	})
 	code, losses := trimmedTopic{t, b.e}.read(1).Code, b.e.Losses()

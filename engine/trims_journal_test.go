@@ -23,7 +23,7 @@ func TestTrims_ATrimThatOutlivesItsPlanHidesNothing(t *testing.T) {
 	mustClose(t, x.e)
 
 	// Only the metadata has reached its files.
-	removeAll(t, filepath.Join(before, journalDir), filepath.Join(before, "metadata"))
+	removeAll(t, filepath.Join(before, journalDirName), filepath.Join(before, "metadata"))
 	copyTree(t, filepath.Join(o.DataDir, "metadata"), filepath.Join(before, "metadata"))
 	o.DataDir = before
 	for life := range 2 {

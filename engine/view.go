@@ -51,14 +51,14 @@ func (e *Engine) View() View {
 func (n *Node) View() View {
 	st, id := n.Status(), n.Handshake()
 	v := View{Engine: n.servingEngine.Load(), Leader: -1, Epoch: uint32(st.Epoch), ClusterID: id.ClusterID}
-	v.Refilling, v.FeatureLevel, v.Clock = st.Refilling, id.FeatureLevel, n.clusterTime.clock
+	v.Refilling, v.FeatureLevel, v.Clock = st.Refilling, id.FeatureLevel, n.clusterTimekeeper.clock
 	if v.Engine != nil {
 		v.Registry = v.Engine.coord.Registry()
 		leased := !st.Frozen || int64(n.now()) < n.leaderLeaseEnd.Load() // a long lease outlasts a short pause
 		v.Writable = st.Serving && leased && v.Registry.FeatureLevel() >= id.FeatureLevel
 	} else if e := n.engine.Load(); e != nil {
 		v.Registry = e.coord.Registry()
-		if n.followerReads.inSync.Load() && !st.Frozen {
+		if n.followerReadState.inSync.Load() && !st.Frozen {
 			v.Follower = e
 		}
 	}

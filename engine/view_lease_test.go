@@ -15,7 +15,7 @@ func TestView_APausedLeaderIsWritableUntilItsLeaseEnds(t *testing.T) {
 		paused := make(chan bool)
 		n = c.nodes[c.leader()]
 		n.runOnLoop(func() {
-			n.publishStatus()
+			n.publishNodeStatus()
 			end = n.stateMachine.LeaseEnd()
 			writable := n.View().Writable
 			if paused <- writable; writable {

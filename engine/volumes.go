@@ -36,12 +36,12 @@ func (e *Engine) withShardDirChecker(f func(shardDirChecker) error) error {
 	return errors.Join(f(shardDirChecker{&e.opts, e.log, d, c != nil && !c.Alone()}), d.Close())
 }
 
-func (v shardDirChecker) readStamps(shards int) (*volume.Set, error) {
+func (v shardDirChecker) readStampFiles(shards int) (*volume.Set, error) {
 	return volume.Read(deviceFS{v.disk, v.opts.Heap, v.opts.Stepped}, v.opts.DataDir, shards)
 }
 
-func (v shardDirChecker) readAndCheckStamps(shards int) (*volume.Set, error) {
-	set, err := v.readStamps(shards)
+func (v shardDirChecker) readCheckedStampFiles(shards int) (*volume.Set, error) {
+	set, err := v.readStampFiles(shards)
 	if err != nil {
 		return nil, err
 	}
@@ -51,14 +51,14 @@ func (v shardDirChecker) readAndCheckStamps(shards int) (*volume.Set, error) {
 // check returns an error if the shard directories do not belong together. It writes nothing. The parameter shards is
 // the number of shards, or 0 if that is not known yet.
 func (v shardDirChecker) check(shards int) error {
-	_, err := v.readAndCheckStamps(shards)
+	_, err := v.readCheckedStampFiles(shards)
 	return err
 }
 
 // checkRecoverAndStamp checks the directories, runs recovery, and then renews the stamp files that identify the
 // directories.
 func (v shardDirChecker) checkRecoverAndStamp(shards int, recovery func() error) error {
-	set, err := v.readAndCheckStamps(shards)
+	set, err := v.readCheckedStampFiles(shards)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (v shardDirChecker) randomSource() func() uint64 {
 // been opened before, because the broker stores nothing until then.
 func (v shardDirChecker) firstShardHasRecords() bool {
 	errFound := errors.New("found")
-	for _, path := range v.opts.dataFiles(filepath.Join("metadata", "mm*"), "journal/0/*.mmj") {
+	for _, path := range v.opts.globDataFiles(filepath.Join("metadata", "mm*"), "journal/0/*.mmj") {
 		err := wal.Inspect(path, func(f wal.Finding) error {
 			switch f.(type) {
 			case *wal.RecordFound, *wal.SnapshotFound:

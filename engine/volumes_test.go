@@ -67,7 +67,7 @@ func exchange(t *testing.T, a, b string) {
 // removeStamps leaves a data directory as a release up to 0.4.0 writes it.
 func removeStamps(t *testing.T, dir string) {
 	t.Helper()
-	removeAll(t, (&Options{DataDir: dir}).dataFiles("volume-*", "journal/*/volume-*")...)
+	removeAll(t, (&Options{DataDir: dir}).globDataFiles("volume-*", "journal/*/volume-*")...)
 }
 
 func fingerprints(t *testing.T, dir string) map[string]string {
@@ -168,7 +168,7 @@ func TestVolumes_StampsAreOfAnUnknownFormat(t *testing.T) {
 	t.Parallel()
 	o := threeShards(t.TempDir())
 	mustSucceed(t, opener(t, o)())
-	stamps := o.dataFiles("volume-*", "journal/*/volume-*")
+	stamps := o.globDataFiles("volume-*", "journal/*/volume-*")
 	if len(stamps) != 6 {
 		t.Fatalf("stamps: %v", stamps)
 	}
@@ -204,7 +204,7 @@ func TestVolumes_AnInterruptedFirstStartIsContinued(t *testing.T) {
 	o := threeShards(t.TempDir())
 	obstacle := volume.Dir(o.DataDir, 2)
 	mustSucceed(t, os.WriteFile(obstacle, nil, 0o600))
-	if err := opener(t, o)(); err == nil || len(o.dataFiles("journal/1/*.mmj")) == 0 {
+	if err := opener(t, o)(); err == nil || len(o.globDataFiles("journal/1/*.mmj")) == 0 {
 		t.Fatalf("the start did not fail at the last shard: %v", err)
 	}
 	removeAll(t, obstacle)

@@ -47,7 +47,7 @@ type Group struct {
 // If a replica group of a spread topic does not respond within 5 s, the figures lack its part. Topics then returns the
 // list together with a *client.ShareError.
 func (a *Client) Topics(ctx context.Context) ([]Topic, error) {
-	found, missing, err := a.list(ctx, protocol.Stats{List: protocol.ListTopics})
+	found, missing, err := a.listAllReplicaGroups(ctx, protocol.Stats{List: protocol.ListTopics})
 	if err != nil {
 		return nil, fmt.Errorf("list topics: %w", err)
 	}
@@ -63,7 +63,7 @@ func (a *Client) Topics(ctx context.Context) ([]Topic, error) {
 // out the groups of Kafka clients, and those that the user may not describe. The errors are those of Topics, and
 // client.ErrUnknownTopic.
 func (a *Client) Groups(ctx context.Context, topic string) ([]Group, error) {
-	found, missing, err := a.list(ctx, protocol.Stats{List: protocol.ListGroups, Topic: topic})
+	found, missing, err := a.listAllReplicaGroups(ctx, protocol.Stats{List: protocol.ListGroups, Topic: topic})
 	if err == nil && topic != "" && len(found.Groups)+len(missing) == 0 {
 		_, err = a.c.Lookup(ctx, topic)
 	}
@@ -80,8 +80,8 @@ func (a *Client) Groups(ctx context.Context, topic string) ([]Group, error) {
 	return groups, unreachableError(missing)
 }
 
-// list returns what q lists in all replica groups, and the replica groups that did not respond.
-func (a *Client) list(ctx context.Context, q protocol.Stats) (stat.Listing, []stat.Unreachable, error) {
+// listAllReplicaGroups returns what q lists in all replica groups, and the replica groups that did not respond.
+func (a *Client) listAllReplicaGroups(ctx context.Context, q protocol.Stats) (stat.Listing, []stat.Unreachable, error) {
 	found, err := a.listLocal(ctx, q)
 	if err != nil || !found.Spread {
 		return found, nil, err

@@ -96,9 +96,9 @@ func waitingMessageOf(w protocol.WaitingRetry) WaitingMessage {
 // Selection names the messages for RetryNow and DeadLetterNow. See OneMessage, AllWaiting and AllWaitingIn. The zero
 // value is refused.
 type Selection struct {
-	partition uint16
-	sequence  uint64
-	flags     uint8
+	partition    uint16
+	sequence     uint64
+	retriesFlags uint8
 }
 
 // OneMessage selects a message by its position. Sequences begin with 1.
@@ -108,12 +108,12 @@ func OneMessage(partition uint16, sequence uint64) Selection {
 
 // AllWaiting selects every message that waits for a retry.
 func AllWaiting() Selection {
-	return Selection{flags: protocol.RetriesAllMessages | protocol.RetriesAllPartitions}
+	return Selection{retriesFlags: protocol.RetriesAllMessages | protocol.RetriesAllPartitions}
 }
 
 // AllWaitingIn selects every message of a partition that waits for a retry.
 func AllWaitingIn(partition uint16) Selection {
-	return Selection{partition: partition, flags: protocol.RetriesAllMessages}
+	return Selection{partition: partition, retriesFlags: protocol.RetriesAllMessages}
 }
 
 // RetryNowOptions are the options of RetryNow.
@@ -177,7 +177,7 @@ func (a *Client) DeadLetterNow(
 func (a *Client) sendRetryAction(
 	ctx context.Context, topic, group string, action protocol.RetriesAction, which Selection, opts DeadLetterNowOptions,
 ) (Intervention, error) {
-	m := protocol.Retries{Action: action, Partition: which.partition, Sequence: which.sequence, Flags: which.flags}
+	m := protocol.Retries{Action: action, Partition: which.partition, Sequence: which.sequence, Flags: which.retriesFlags}
 	switch all := m.Has(protocol.RetriesAllMessages); {
 	case !all && m.Sequence == 0:
 		return Intervention{}, errors.New("no message is selected: sequences begin with 1")

@@ -20,16 +20,16 @@ func NewBatch(t testing.TB, records ...client.Record) (*client.Batch, *BatchReco
 		messages[i].Sequence += uint64(i)
 	}
 	b, take := hooks.NewBatch(messages)
-	return b, &BatchRecorder{takeOutcome: take, failed: map[int]error{}}
+	return b, &BatchRecorder{takeOutcome: take, errorsByIndex: map[int]error{}}
 }
 
 // BatchRecorder records what a handler does with a batch. It is safe for concurrent use.
 type BatchRecorder struct {
 	takeOutcome func() (map[int]error, []chan error)
 
-	mu         sync.Mutex
-	failed     map[int]error
-	ackWaiters []chan error
+	mu            sync.Mutex
+	errorsByIndex map[int]error
+	ackWaiters    []chan error
 }
 
 // Failed returns the errors that were passed to BatchMessage.Fail. The key is the record's index in the call of
@@ -38,7 +38,7 @@ func (r *BatchRecorder) Failed() map[int]error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.collectOutcome()
-	return maps.Clone(r.failed)
+	return maps.Clone(r.errorsByIndex)
 }
 
 // Confirm sends err to the channels that Batch.Acked has returned. With nil, it simulates that the broker has
@@ -55,6 +55,6 @@ func (r *BatchRecorder) Confirm(err error) {
 
 func (r *BatchRecorder) collectOutcome() {
 	failed, waiting := r.takeOutcome()
-	maps.Copy(r.failed, failed)
+	maps.Copy(r.errorsByIndex, failed)
 	r.ackWaiters = append(r.ackWaiters, waiting...)
 }

@@ -61,19 +61,19 @@ func Start(t testing.TB, flags ...string) *Broker {
 			"In a checkout of MortarMQ, run: go install ./cmd/mortard\n"+
 			"Elsewhere, set %s to the address of a running broker.", err, envMortard, envServer)
 	}
-	b, free := &Broker{t: t, dir: t.TempDir()}, freeAddress()
+	b, free := &Broker{t: t, dir: t.TempDir()}, randomLoopbackAddr()
 	b.command = slices.Concat([]string{
 		program, "--data-dir=" + filepath.Join(b.dir, "data"),
 		"--shards=1", "--event-loops=1", "--journal-file-bytes=4MiB", "--tail-bytes=4MiB", "--cpu-latency-us=-1",
-	}, addresses{free, free, free}.flags(), flags)
+	}, addresses{free, free, free}.commandLineFlags(), flags)
 	t.Cleanup(b.cleanUp)
 	b.launch(b.command)
 	return b
 }
 
-// freeAddress returns port 0 of a random loopback address. Outgoing connections come from 127.0.0.1, so none of them
+// randomLoopbackAddr returns port 0 of a random loopback address. Outgoing connections come from 127.0.0.1, so none of them
 // can take the broker's ports during a restart.
-func freeAddress() string {
+func randomLoopbackAddr() string {
 	var ip [4]byte
 	_, _ = rand.Read(ip[:]) // it never fails
 	ip[0], ip[1] = 127, 1+ip[1]%254
@@ -134,7 +134,7 @@ func (b *Broker) Restart() {
 	b.t.Helper()
 	b.skipIfExternal()
 	b.kill()
-	b.launch(slices.Concat(b.command, b.addrs.flags()))
+	b.launch(slices.Concat(b.command, b.addrs.commandLineFlags()))
 }
 
 func (b *Broker) skipIfExternal() {

@@ -41,10 +41,10 @@ func NewMessage(t testing.TB, record client.Record) (*client.Message, *Recorder)
 type Recorder struct {
 	endDelivery func()
 
-	mu            sync.Mutex
-	outcome       Outcome
-	nack          client.NackOptions
-	progressCalls int
+	mu                sync.Mutex
+	outcome           Outcome
+	nackOptions       client.NackOptions
+	progressCallCount int
 }
 
 func (r *Recorder) observe(event testhook.Event, opts client.NackOptions) {
@@ -52,11 +52,11 @@ func (r *Recorder) observe(event testhook.Event, opts client.NackOptions) {
 	defer r.mu.Unlock()
 	switch event {
 	case testhook.Progress:
-		r.progressCalls++
+		r.progressCallCount++
 	case testhook.Ack:
 		r.outcome = Acked
 	case testhook.Nack:
-		r.outcome, r.nack = Nacked, opts
+		r.outcome, r.nackOptions = Nacked, opts
 	case testhook.Release:
 		r.outcome = Released
 	}
@@ -73,14 +73,14 @@ func (r *Recorder) Outcome() Outcome {
 func (r *Recorder) NackOptions() client.NackOptions {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.nack
+	return r.nackOptions
 }
 
 // ProgressCalls returns the number of successful calls of Progress.
 func (r *Recorder) ProgressCalls() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.progressCalls
+	return r.progressCallCount
 }
 
 // EndDelivery simulates a lost connection or a revoked partition. The message is no longer Active, and the methods

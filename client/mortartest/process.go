@@ -23,7 +23,7 @@ type addresses struct {
 	Kafka  string `json:"kafka"`
 }
 
-func (a addresses) flags() []string {
+func (a addresses) commandLineFlags() []string {
 	return []string{
 		"--listen-client=" + a.Client, "--listen-admin=" + a.Admin, "--listen-kafka=" + cmp.Or(a.Kafka, "off"),
 	}
@@ -46,7 +46,7 @@ func startProcess(ctx context.Context, dir string, command []string) (p *process
 	defer os.Remove(ready) // so that a restart does not read this run's file
 
 	cmd := exec.Command(command[0], slices.Concat(command[1:], []string{"--ready-file=" + ready})...)
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, killedWithParent()
+	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, killWithParentAttr()
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(pair string) bool {
 		return strings.HasPrefix(pair, "MORTAR_") || strings.HasPrefix(pair, "NOTIFY_SOCKET=")
 	})

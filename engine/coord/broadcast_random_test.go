@@ -223,10 +223,10 @@ func (r *broadcastFuzzer) end() {
 		}
 	}
 	d := r.c.loops
-	if n := len(slices.Collect(d.Cursors())); n != 2*members || r.c.members.reservedCursorCount != 0 || len(r.c.members.startingMembers) != 0 {
-		r.fail("%d cursors for %d members, %d reserved", n, members, r.c.members.reservedCursorCount)
+	if n := len(slices.Collect(d.Cursors())); n != 2*members || r.c.membership.reservedCursorCount != 0 || len(r.c.membership.startingMembers) != 0 {
+		r.fail("%d cursors for %d members, %d reserved", n, members, r.c.membership.reservedCursorCount)
 	}
-	for _, g := range r.c.stats.build(Everything).Groups {
+	for _, g := range r.c.statsBuilder.build(Everything).Groups {
 		if g.Published != g.Acknowledged+g.Dropped+g.InFlight+g.Waiting || g.DLQ != 0 || g.Waiting != 0 || g.InFlight != 0 {
 			r.fail("stats %+v", g)
 		}
@@ -239,7 +239,7 @@ func TestBroadcast_RandomLivesHearEverythingOnce(t *testing.T) {
 		t.Run(fmt.Sprint("seed_", seed), func(t *testing.T) {
 			r := &broadcastFuzzer{broadcastBench: newBroadcastBench(t), rnd: rand.New(rand.NewPCG(uint64(seed), 11))}
 			r.run(200)
-			if live := r.c.stats.build(Everything).Groups; len(live) > 0 && slices.ContainsFunc(live[0].Members, func(m MemberStats) bool { return m.Lag != 0 }) {
+			if live := r.c.statsBuilder.build(Everything).Groups; len(live) > 0 && slices.ContainsFunc(live[0].Members, func(m MemberStats) bool { return m.Lag != 0 }) {
 				t.Errorf("members are behind: %+v", live[0].Members)
 			}
 		})

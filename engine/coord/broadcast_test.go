@@ -36,7 +36,7 @@ func TestBroadcast_KindsDoNotMixInOneGroup(t *testing.T) {
 	b.want("another lease", b.do(c, subWith("later", `{"broadcast":true,"lease_ms":6000}`)), "ERR 0x2002")
 	b.want("reset", b.do(c, (&protocol.Declare{Topic: []byte("t"), Group: []byte("later"), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagReset,
 		Reset: protocol.Reset{Partition: protocol.AnyPartition, Options: protocol.ResetForce}}).AppendFrame(nil)), "OK RESET") // by the stub
-	if n := b.c.members.reservedCursorCount; n != 0 {
+	if n := b.c.membership.reservedCursorCount; n != 0 {
 		t.Errorf("%d cursors are reserved for nobody", n)
 	}
 }
@@ -90,8 +90,8 @@ func TestBroadcast_MemberThatIsNotLetInLeavesNothing(t *testing.T) {
 			end(b)
 		}
 		b.want(name, c.answers[req], "ERR 0x2003")
-		if n := len(b.c.members.startingMembers) + len(b.c.members.subsByHandle) + len(b.c.sessions.parkedRequests) +
-			b.c.members.reservedCursorCount; n != 0 {
+		if n := len(b.c.membership.startingMembers) + len(b.c.membership.subsByUniqueID) + len(b.c.sessions.parkedRequests) +
+			b.c.membership.reservedCursorCount; n != 0 {
 			t.Errorf("%s: something is left", name)
 		}
 	}
@@ -243,7 +243,7 @@ func TestBroadcast_EveryMemberGetsEveryMessageFromWhereItBegan(t *testing.T) {
 	a.publish(1)
 	one.want("both get", one.receive(acked), "p0.2#1 p1.2#1")
 	two.want("both get", two.receive(nil), "p0.2#1 p1.2#1") // and does not acknowledge
-	s := a.c.stats.build(Everything).Groups[0]
+	s := a.c.statsBuilder.build(Everything).Groups[0]
 	if s.Published != 6 || s.Acknowledged != 4 || s.InFlight != 2 || s.Waiting != 0 || s.Dropped != 0 || s.Lag != 1 {
 		t.Errorf("stats %+v", s)
 	}
@@ -299,7 +299,7 @@ func TestBroadcast_NoMessageIsTriedTwiceOrDeadLettered(t *testing.T) {
 		}
 	}
 	one.want("after everything failed", one.receive(nil), "")
-	s := a.c.stats.build(Everything)
+	s := a.c.statsBuilder.build(Everything)
 	if g := s.Groups[0]; g.Dropped != 8 || g.DLQ != 0 || g.Acknowledged != 8 || g.Lag != 0 || g.Retries != 0 {
 		t.Errorf("stats %+v", g)
 	}

@@ -16,20 +16,20 @@ import (
 // nil and sends the response itself, now or later.
 type catalog struct {
 	opts           *Options
-	status         *status
+	nodeStatus     *nodeStatus
 	meta           *metadata.State
-	log            *metaLog
+	metaLog        *metaLog
 	store          Store
-	loops          *loopPauser
+	loopPauser     *loopPauser
 	sessions       *sessions
 	changes        *topicChanges
 	features       *featureGate
-	ids            *topicIDs
+	topicIDs       *topicIDs
 	spreadRules    *spreadTopicRules
 	retention      *retention
-	members        *membership
+	membership     *membership
 	heldDeliveries *heldDeliveries
-	groups         *groupCatalog
+	groupCatalog   *groupCatalog
 	purger         *purger
 	orphans        orphanTopics
 
@@ -41,7 +41,7 @@ type catalog struct {
 	pendingRouteUsage     metadata.RouteUsage
 }
 
-func (c *catalog) handleDeclare(from requester, payload []byte) error {
+func (c *catalog) handleDeclare(from pendingRequest, payload []byte) error {
 	var m protocol.Declare
 	switch err := m.Decode(payload); {
 	case err != nil:
@@ -53,9 +53,9 @@ func (c *catalog) handleDeclare(from requester, payload []byte) error {
 	case m.Flags&protocol.DeclareFlagIncarnation != 0:
 		return c.handleIncarnationQuery(from, string(m.Topic))
 	case m.Flags&protocol.DeclareFlagReset != 0:
-		return c.groups.handleReset(from, &m)
+		return c.groupCatalog.handleReset(from, &m)
 	}
-	d := &declareRequest{sessions: c.sessions, name: string(m.Topic), partitions: m.Partitions, flags: m.Flags}
+	d := &declareRequest{sessions: c.sessions, topicName: string(m.Topic), partitionCount: m.Partitions, flags: m.Flags}
 	d.parkedRequestKey, d.purgeBounds = c.sessions.park(from), m.Bounds
 	err := d.parse(&m)
 	if err == nil {
@@ -65,8 +65,8 @@ func (c *catalog) handleDeclare(from requester, payload []byte) error {
 	return nil
 }
 
-func (c *catalog) handleFinalizeLevel(from requester) error {
-	if err := c.features.finalize(); err != nil {
+func (c *catalog) handleFinalizeLevel(from pendingRequest) error {
+	if err := c.features.raiseToNewestLevel(); err != nil {
 		return err
 	}
 	result := protocol.FinalizeResult{Level: c.meta.FeatureLevel()}
@@ -74,7 +74,7 @@ func (c *catalog) handleFinalizeLevel(from requester) error {
 	return nil
 }
 
-func (c *catalog) handleFinalizePreview(from requester) error {
+func (c *catalog) handleFinalizePreview(from pendingRequest) error {
 	result, err := c.features.previewFinalize()
 	if err == nil {
 		c.sessions.respond(from, result.AppendOK(c.sessions.frameBuffer()))
@@ -82,15 +82,15 @@ func (c *catalog) handleFinalizePreview(from requester) error {
 	return err
 }
 
-func (c *catalog) handleIncarnationQuery(from requester, name string) error {
-	if err := cmp.Or(c.status.checkReadable(), c.spreadRules.checkAccess(name, from.client)); err != nil {
+func (c *catalog) handleIncarnationQuery(from pendingRequest, name string) error {
+	if err := cmp.Or(c.nodeStatus.checkReadable(), c.spreadRules.checkAccess(name, from.client)); err != nil {
 		return err
 	}
 	t := c.meta.TopicByName(name)
 	if t == nil {
-		return c.status.notFoundError(errUnknownTopic(name))
+		return c.nodeStatus.notFoundError(errUnknownTopic(name))
 	}
-	result := protocol.IncarnationResult{Incarnation: c.ids.incarnation(t.ID)}
+	result := protocol.IncarnationResult{Incarnation: c.topicIDs.incarnation(t.ID)}
 	c.sessions.respond(from, result.AppendOK(c.sessions.frameBuffer()))
 	return nil
 }
@@ -98,18 +98,18 @@ func (c *catalog) handleIncarnationQuery(from requester, name string) error {
 // ensureSystemTopic creates one of the broker's own topics, whose names start with '$', unless it exists with that
 // partition count. done is called once, possibly before ensureSystemTopic returns. An error wraps a protocol.ErrorCode.
 func (c *catalog) ensureSystemTopic(name string, partitions uint16, done func(topic uint16, err error)) {
-	d := &declareRequest{sessions: c.sessions, name: name, partitions: partitions, onBrokerRequestDone: done}
+	d := &declareRequest{sessions: c.sessions, topicName: name, partitionCount: partitions, onBrokerRequestDone: done}
 	d.respondIfError(c.declare(d))
 }
 
 // declare carries out a DECLARE or SET_ROUTE request. If another change of the topic is in flight, any request except a
 // lookup waits until that change has ended.
 func (c *catalog) declare(d *declareRequest) error {
-	if err := cmp.Or(c.status.checkReadable(), d.validateName()); err != nil {
+	if err := cmp.Or(c.nodeStatus.checkReadable(), d.validateName()); err != nil {
 		return err
 	}
 	lookup := d.hasFlag(protocol.DeclareFlagLookup)
-	if !lookup && c.changes.byName.deferIfInFlight(d.name, func(error) {
+	if !lookup && c.changes.byName.deferIfInFlight(d.topicName, func(error) {
 		if d.needsResponse() {
 			d.respondIfError(c.declare(d))
 		}
@@ -119,28 +119,28 @@ func (c *catalog) declare(d *declareRequest) error {
 	if err := c.spreadRules.checkDeclaration(d); err != nil {
 		return err
 	}
-	switch t := c.meta.TopicByName(d.name); {
-	case d.route != nil:
+	switch t := c.meta.TopicByName(d.topicName); {
+	case d.routeChange != nil:
 		return c.setRoute(d, t)
-	case d.group != nil:
-		return c.groups.declare(d)
+	case d.groupSpec != nil:
+		return c.groupCatalog.declare(d)
 	case d.hasFlag(protocol.DeclareFlagDelete):
 		return c.deleteTopic(d, t)
 	case d.hasFlag(protocol.DeclareFlagPurge):
-		c.compaction.quarantineCleanup.begin(c.status.now)
+		c.compaction.quarantineCleanup.begin(c.nodeStatus.leaseNow)
 		return c.purger.purge(d, t)
 	case d.hasFlag(protocol.DeclareFlagGrow):
 		return c.growTopic(d, t)
 	case d.hasFlag(protocol.DeclareFlagUpdate):
 		return c.updateTopicSettings(d, t)
-	case lookup && (t == nil || c.changes.deleting[t.ID]):
-		return c.status.notFoundError(errUnknownTopic(d.name))
+	case lookup && (t == nil || c.changes.deletingTopicIDs[t.ID]):
+		return c.nodeStatus.notFoundError(errUnknownTopic(d.topicName))
 	case t == nil:
 		return c.createTopic(d)
 	case d.hasFlag(protocol.DeclareFlagDescribe):
 		d.respondWithSettings(t, t.Settings.AppendJSON(nil))
 	default:
-		d.respond(t, true, t.CheckSameTopic(d.partitions, d.settings))
+		d.respond(t, true, t.CheckSameTopic(d.partitionCount, d.settings))
 	}
 	return nil
 }
@@ -152,16 +152,16 @@ func (c *catalog) createTopic(d *declareRequest) error {
 		}
 		return c.declare(d) // start again, because a recreated orphan topic may have taken the name
 	}
-	if d.partitions == 0 {
-		d.partitions = uint16(c.opts.PartitionDefaultCount)
+	if d.partitionCount == 0 {
+		d.partitionCount = uint16(c.opts.PartitionDefaultCount)
 	}
 	check := c.meta.CheckCreateTopic
 	if d.onBrokerRequestDone != nil {
 		check = c.meta.CheckCreateSystemTopic
 	}
-	err := check(d.name, d.partitions, c.ids.pendingCreationCount, c.pendingPartitionCount)
+	err := check(d.topicName, d.partitionCount, c.topicIDs.pendingCreationCount, c.pendingPartitionCount)
 	if err == nil && d.settings != nil && d.settings.Retention != (metadata.Retention{}) {
-		err = c.retention.checkSupported()
+		err = c.retention.requireAllNodesSupport()
 	}
 	if err == nil && d.settings != nil {
 		*d.settings = d.settings.After(metadata.TopicSettings{})
@@ -170,21 +170,21 @@ func (c *catalog) createTopic(d *declareRequest) error {
 	if err = cmp.Or(err, c.features.checkTopicSettings(d.settings)); err != nil {
 		return err
 	}
-	id, err := c.ids.nextID(d.name)
+	id, err := c.topicIDs.nextID(d.topicName)
 	if err != nil {
 		return err
 	}
-	m := &metadata.TopicCreated{Topic: id, Partitions: d.partitions, Name: d.name}
+	m := &metadata.TopicCreated{Topic: id, Partitions: d.partitionCount, Name: d.topicName}
 	if d.settings != nil {
 		m.Settings = *d.settings
 	}
 	err = c.proposeChange(d, m, func(err error) {
-		c.ids.unreserve(id)
+		c.topicIDs.unreserve(id)
 		c.pendingPartitionCount -= int(m.Partitions)
 		d.respond(c.meta.Topic(id), false, err)
 	})
 	if err == nil {
-		c.ids.reserve(id)
+		c.topicIDs.reserve(id)
 		c.pendingPartitionCount += int(m.Partitions)
 	}
 	return err
@@ -193,18 +193,18 @@ func (c *catalog) createTopic(d *declareRequest) error {
 // updateTopicSettings updates the settings of t, which is nil if the topic does not exist.
 func (c *catalog) updateTopicSettings(d *declareRequest, t *metadata.Topic) error {
 	if t == nil {
-		return c.status.notFoundError(errUnknownTopic(d.name))
+		return c.nodeStatus.notFoundError(errUnknownTopic(d.topicName))
 	}
 	settings, err := c.settingsAfterUpdate(d, t)
 	if err == nil {
-		err = cmp.Or(t.CheckSameTopic(d.partitions, nil), t.CheckChange(settings),
+		err = cmp.Or(t.CheckSameTopic(d.partitionCount, nil), t.CheckChange(settings),
 			c.features.checkTopicSettings(&settings))
 	}
 	if settings = settings.After(t.Settings); err == nil {
 		err = c.compaction.checkSettings(d, t, &settings)
 	}
 	if err == nil {
-		err = c.retention.checkSupported() // a release without retention cannot read this mutation
+		err = c.retention.requireAllNodesSupport() // a release without retention cannot read this mutation
 	}
 	if err == nil && c.spreadRules.copiesDefinition(t) {
 		if bytes.Equal(settings.AppendJSON(nil), t.Settings.AppendJSON(nil)) {
@@ -221,8 +221,8 @@ func (c *catalog) updateTopicSettings(d *declareRequest, t *metadata.Topic) erro
 		if t.Settings.Compacted() && !wasCompacted {
 			c.retention.trimWriter.recordLogStarts(t)
 		}
-		c.retention.checkSoon()
-		c.members.enforceKeySizeLimit(t)
+		c.retention.scheduleCheckNow()
+		c.membership.enforceKeySizeLimit(t)
 		d.respond(t, true, err)
 	})
 }
@@ -230,16 +230,16 @@ func (c *catalog) updateTopicSettings(d *declareRequest, t *metadata.Topic) erro
 // settingsAfterUpdate returns the settings that t has after the UPDATE d.
 func (c *catalog) settingsAfterUpdate(d *declareRequest, t *metadata.Topic) (metadata.TopicSettings, error) {
 	if !d.hasFlag(protocol.DeclareFlagMerge) {
-		return d.settings.Inherit(t.Settings, d.patch), nil
+		return d.settings.Inherit(t.Settings, d.namedSettings), nil
 	}
-	if !d.patch.NamesRetention() {
-		return t.Settings.Merge(d.patch)
+	if !d.namedSettings.NamesRetention() {
+		return t.Settings.Merge(d.namedSettings)
 	}
 	// The broker's default retention applies to a dead-letter topic only while the topic has no limit of its own. The
 	// limits that the patch does not name must therefore be copied from that default.
 	base := t.Settings
 	base.Retention = c.retention.limitsOf(t)
-	s, err := base.Merge(d.patch)
+	s, err := base.Merge(d.namedSettings)
 	if err == nil && !s.Retention.Limited() && c.opts.DLQRetention > 0 && isDeadLetterTopic(t.Name) {
 		err = fmt.Errorf("without a limit of its own, dead-letter topic %.64q would delete messages after the "+
 			"broker's default of %v: give it a long retention_ms, or restore the default with "+
@@ -251,20 +251,20 @@ func (c *catalog) settingsAfterUpdate(d *declareRequest, t *metadata.Topic) (met
 // deleteTopic deletes t. Deleting a topic that does not exist (nil) succeeds.
 func (c *catalog) deleteTopic(d *declareRequest, t *metadata.Topic) error {
 	if t == nil {
-		d.respond(nil, false, c.status.notFoundError(nil))
+		d.respond(nil, false, c.nodeStatus.notFoundError(nil))
 		return nil
 	}
-	if isDeadLetterTopic(t.Name) && !c.loops.ensurePaused().DetachDeadLetterTopic(t) {
+	if isDeadLetterTopic(t.Name) && !c.loopPauser.ensurePaused().DetachDeadLetterTopic(t) {
 		return fmt.Errorf("dead-letter messages are being written to topic %.64q: retry the deletion shortly: %w",
 			t.Name, protocol.CodeBackpressure)
 	}
 	err := c.proposeChange(d, &metadata.TopicDeleted{Topic: t.ID}, func(err error) {
-		delete(c.changes.deleting, t.ID)
+		delete(c.changes.deletingTopicIDs, t.ID)
 		if err == nil {
-			c.members.removeGroupsOfTopic(t.ID)
-			c.loops.pauseAndGetControl().OnTopicDeleted(t.ID)
+			c.membership.removeGroupsOfTopic(t.ID)
+			c.loopPauser.pauseAndGetControl().OnTopicDeleted(t.ID)
 			c.retention.forgetTopic(t.ID)
-			c.compaction.quarantineCleanup.begin(c.status.now)
+			c.compaction.quarantineCleanup.begin(c.nodeStatus.leaseNow)
 			c.heldDeliveries.forgetTopic(t.ID)
 			c.store.DropTopic(t.ID)
 			c.retention.recheckIfHeldBack(t.Name)
@@ -272,8 +272,8 @@ func (c *catalog) deleteTopic(d *declareRequest, t *metadata.Topic) error {
 		d.respond(t, true, err)
 	})
 	if err == nil {
-		c.changes.deleting[t.ID] = true
-		c.members.endTopicSubscriptions(t) // no change of the topic's groups may follow the deletion in the log
+		c.changes.deletingTopicIDs[t.ID] = true
+		c.membership.endTopicSubscriptions(t) // no change of the topic's groups may follow the deletion in the log
 	}
 	return err
 }
@@ -282,20 +282,20 @@ func (c *catalog) deleteTopic(d *declareRequest, t *metadata.Topic) error {
 // wait until done has run. For a SET_ROUTE, m is wrapped in a mutation that also stores the route, and may be nil.
 func (c *catalog) proposeChange(d *declareRequest, m metadata.Mutation, done func(error)) error {
 	var added metadata.RouteUsage
-	if d.route != nil {
-		m, added = &metadata.RouteChanged{Route: *d.route.planned, Owner: c.opts.ClusterID(), Share: m},
-			d.route.addedUsage
+	if d.routeChange != nil {
+		m, added = &metadata.RouteChanged{Route: *d.routeChange.plannedRoute, Owner: c.opts.ClusterID(), Share: m},
+			d.routeChange.addedUsage
 	}
-	err := c.log.propose(m, func(err error) {
+	err := c.metaLog.propose(m, func(err error) {
 		c.pendingRouteUsage.Routes -= added.Routes
 		c.pendingRouteUsage.Bytes -= added.Bytes
 		done(err)
-		c.changes.endAndResumeWaiters(d.name)
+		c.changes.endAndResumeWaiters(d.topicName)
 	})
 	if err == nil {
 		c.pendingRouteUsage.Routes += added.Routes
 		c.pendingRouteUsage.Bytes += added.Bytes
-		c.changes.byName.begin(d.name)
+		c.changes.byName.begin(d.topicName)
 	}
 	return err
 }

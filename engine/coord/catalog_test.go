@@ -69,7 +69,7 @@ func TestDeclare_ExistingMissingAndMismatchedTopics(t *testing.T) {
 	if local, _ := b.c.Registry().Topic(3); local.Durability != protocol.DurabilityLocal {
 		t.Errorf("topic s has durability %v", local.Durability)
 	}
-	if len(b.c.catalog.changes.byName) != 0 || b.c.ids.pendingCreationCount != 0 || b.c.catalog.pendingPartitionCount != 0 || len(b.c.catalog.changes.deleting) != 0 {
+	if len(b.c.catalog.changes.byName) != 0 || b.c.topicIDs.pendingCreationCount != 0 || b.c.catalog.pendingPartitionCount != 0 || len(b.c.catalog.changes.deletingTopicIDs) != 0 {
 		t.Errorf("something of the changes is left: %+v", b.c.topics)
 	}
 	b.want("dropped", b.d.take(), "topic- t1")
@@ -142,12 +142,12 @@ func TestDeclare_ReadOnlyLogAnswersAndRecovers(t *testing.T) {
 	c := b.client()
 	b.log.failAt = 1
 	b.want("refused", b.do(c, declare("t", 1, 0)), "ERR 0x2003")
-	if s := b.c.stats.build(Everything); s.MetadataState != "read_only" || s.MetadataReason == "" {
+	if s := b.c.statsBuilder.build(Everything); s.MetadataState != "read_only" || s.MetadataReason == "" {
 		t.Errorf("state %q, %q", s.MetadataState, s.MetadataReason)
 	}
 	b.log.fail = nil
 	b.want("accepted", b.do(c, declare("t", 1, 0)), "OK DECLARE id=1")
-	if s := b.c.stats.build(Everything); s.MetadataState != "ok" {
+	if s := b.c.statsBuilder.build(Everything); s.MetadataState != "ok" {
 		t.Errorf("state %q", s.MetadataState)
 	}
 }
@@ -187,7 +187,7 @@ func TestMetadata_BadRecordQuarantinesInsteadOfGuessing(t *testing.T) {
 	if r := b.c.Registry(); !r.Quarantined() || len(r.Topics()) != 0 {
 		t.Error("topics of quarantined metadata are still served")
 	}
-	if s := b.c.stats.build(Everything); s.MetadataState != "quarantined" || len(s.Topics) != 0 {
+	if s := b.c.statsBuilder.build(Everything); s.MetadataState != "quarantined" || len(s.Topics) != 0 {
 		t.Errorf("statistics %+v", s)
 	}
 }

@@ -45,8 +45,8 @@ func (q changeQueue[K]) resumeWaiters(key K, waiting []func(error), err error) {
 // propose anything about a topic.
 type topicChanges struct {
 	byName changeQueue[string]
-	// deleting holds the ids of topics whose deletion is in flight. Nothing more may be proposed for those topics.
-	deleting map[uint16]bool
+	// deletingTopicIDs holds the ids of topics whose deletion is in flight. Nothing more may be proposed for those topics.
+	deletingTopicIDs map[uint16]bool
 }
 
 // endAndResumeWaiters ends the change of a topic and resumes the requests that waited for it.

@@ -47,11 +47,11 @@ type CompactionStall struct {
 // compaction starts the passes of compacted topics on the delivery loops, and commits their trims. See package compact.
 type compaction struct {
 	opts              *Options
-	status            *status
+	nodeStatus        *nodeStatus
 	meta              *metadata.State
 	topics            *port.RegistryHolder
-	loops             *loopPauser
-	changes           *topicChanges
+	loopPauser        *loopPauser
+	topicChanges      *topicChanges
 	features          *featureGate
 	retention         *retention
 	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
@@ -94,9 +94,9 @@ func (c *compaction) checkSettings(d *declareRequest, t *metadata.Topic, s *meta
 	switch err := c.features.require(feature.Compaction); {
 	case err != nil:
 		return err
-	case d.route != nil || c.meta.Routes().Find(d.name) != nil:
+	case d.routeChange != nil || c.meta.Routes().Find(d.topicName) != nil:
 		return metadata.ErrCompactedShare
-	case isDeadLetterTopic(d.name):
+	case isDeadLetterTopic(d.topicName):
 		return fmt.Errorf("a dead-letter topic cannot be compacted: %w", protocol.CodeInvalidTopic)
 	case t == nil:
 		return nil
@@ -104,14 +104,14 @@ func (c *compaction) checkSettings(d *declareRequest, t *metadata.Topic, s *meta
 		return fmt.Errorf("retention is removing messages of topic %.64q: try again: %w",
 			t.Name, protocol.CodeBackpressure)
 	}
-	return c.loops.ensurePaused().Compaction().CheckNoDelayedMessages(t)
+	return c.loopPauser.ensurePaused().Compaction().CheckNoDelayedMessages(t)
 }
 
 // tick runs the compaction check and the cleanup of quarantined hidden topics, each if it is due. It returns when one
 // of them is due next.
 func (c *compaction) tick() (next time.Duration, due bool) {
 	next, due = c.runCheckIfDue()
-	if at, tidying := c.quarantineCleanup.tick(c.status.now, c.cleanUpQuarantinedTopics); tidying &&
+	if at, tidying := c.quarantineCleanup.tick(c.nodeStatus.leaseNow, c.cleanUpQuarantinedTopics); tidying &&
 		(!due || at < next) {
 		return at, true
 	}
@@ -129,15 +129,15 @@ func (c *compaction) cleanUpQuarantinedTopics() (exists bool) {
 		// Keep checking even if the topic needs no cleanup now: it may soon have a quarantine that a trim can end.
 		exists = true
 		switch {
-		case !c.loops.service.HasTrimmableQuarantine(t.ID) || c.retention.inFlightTrimCounts[t.ID] > 0 ||
-			c.status.checkWritable() != nil:
+		case !c.loopPauser.service.HasTrimmableQuarantine(t.ID) || c.retention.inFlightTrimCounts[t.ID] > 0 ||
+			c.nodeStatus.checkWritable() != nil:
 		case name == compact.ParcelTopic:
-			loops := c.loops.ensurePaused().Compaction()
+			loops := c.loopPauser.ensurePaused().Compaction()
 			loops.UseParcelTopic(t.ID)
 			loops.ForgetDeletedTopics()
 			c.retention.proposeTrim(t, loops.ParcelTopicTrimTargets())
 		default:
-			c.retention.proposeTrim(t, c.loops.ensurePaused().ReclaimParcels())
+			c.retention.proposeTrim(t, c.loopPauser.ensurePaused().ReclaimParcels())
 		}
 	}
 	return exists
@@ -145,10 +145,10 @@ func (c *compaction) cleanUpQuarantinedTopics() (exists bool) {
 
 func (c *compaction) runCheckIfDue() (next time.Duration, due bool) {
 	if c.registryWithoutCompaction == c.topics.Registry() || c.features.finalizedLevel() < feature.Compaction.Level ||
-		c.status.checkWritable() != nil {
+		c.nodeStatus.checkWritable() != nil {
 		return 0, false
 	}
-	if now := c.status.now; now >= c.nextCheckAt {
+	if now := c.nodeStatus.leaseNow; now >= c.nextCheckAt {
 		c.nextCheckAt = now + c.checkInterval()
 		c.checkAllTopics()
 	}
@@ -177,7 +177,7 @@ func (c *compaction) checkAllTopics() {
 		c.createParcelTopic(compacted)
 		return
 	}
-	loops := c.loops.ensurePaused().Compaction()
+	loops := c.loopPauser.ensurePaused().Compaction()
 	loops.UseParcelTopic(parcelTopic.ID)
 	loops.ForgetDeletedTopics()
 	stalls := map[uint16]CompactionStall{}
@@ -216,7 +216,7 @@ func (c *compaction) createParcelTopic(waiting []*metadata.Topic) {
 // purged or trimmed. It returns a summary of the partitions that are stalled.
 func (c *compaction) startDuePasses(t *metadata.Topic, parts []*compact.Partition) CompactionStall {
 	stall, policy := CompactionStall{Topic: t.Name}, c.policyOf(t)
-	mayStartPass := c.retention.inFlightTrimCounts[t.ID] == 0 && !c.changes.byName.inFlight(t.Name)
+	mayStartPass := c.retention.inFlightTrimCounts[t.ID] == 0 && !c.topicChanges.byName.inFlight(t.Name)
 	for i, p := range parts {
 		var s compact.Stall
 		if t.Settings.Compaction == metadata.Compacting {
@@ -281,19 +281,19 @@ func (c *compaction) explainStall(s compact.Stall) (reason, group string) {
 // delivery loops beforehand. A new consumer group may therefore start in the trimmed segments, and then reads the
 // surviving messages from the parcels.
 func (c *compaction) commitPassTrim(t *metadata.Topic, partition uint16, p *compact.Partition) {
-	c.loops.ensurePaused()
+	c.loopPauser.ensurePaused()
 	first := p.BeginTrim()
 	if first == 0 {
 		return
 	}
-	if c.changes.deleting[t.ID] {
+	if c.topicChanges.deletingTopicIDs[t.ID] {
 		p.EndPass(nil)
 		return
 	}
 	c.retention.inFlightTrimCounts[t.ID]++
 	c.retention.trimWriter.commitTrimRequests(t, []trim.Request{{Partition: partition, FirstToKeep: first}},
 		func(err error) {
-			c.loops.ensurePaused()
+			c.loopPauser.ensurePaused()
 			p.EndPass(err)
 			c.retention.endTrim(t.ID)
 		})

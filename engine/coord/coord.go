@@ -188,26 +188,26 @@ type Coordinator struct {
 	events              []event // the events that the current turn is handling
 	fence               writeFence
 
-	status           *status
-	meta             *metadata.State
-	pauser           *loopPauser
-	sessions         *sessions
-	metaLog          *metaLog
-	features         *featureGate
-	ids              *topicIDs
-	trims            *localTrims
-	losses           *lossReport
-	trimWriter       *trimWriter
-	retention        *retention
-	compaction       *compaction
-	members          *membership
-	heldDeliveries   *heldDeliveries
-	subscribeHandler *subscribeHandler
-	catalog          *catalog
-	definitions      *definitionHandler
-	readHandler      *readHandler
-	stats            *statsBuilder
-	loopHost         *loopHost
+	nodeStatus        *nodeStatus
+	meta              *metadata.State
+	pauser            *loopPauser
+	sessions          *sessions
+	metaLog           *metaLog
+	features          *featureGate
+	topicIDs          *topicIDs
+	trims             *localTrims
+	lossReport        *lossReport
+	trimWriter        *trimWriter
+	retention         *retention
+	compaction        *compaction
+	membership        *membership
+	heldDeliveries    *heldDeliveries
+	subscribeHandler  *subscribeHandler
+	catalog           *catalog
+	definitionHandler *definitionHandler
+	readHandler       *readHandler
+	statsBuilder      *statsBuilder
+	loopHost          *loopHost
 }
 
 // New returns a coordinator for a broker with the given number of journals, before recovery.
@@ -221,7 +221,7 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 			FollowWallClockJumps: opts.FollowClockSteps,
 		},
 		journalFullQueued: make([]atomic.Bool, journals),
-		status:            &status{standby: opts.Standby, resyncing: make([]bool, journals)},
+		nodeStatus:        &nodeStatus{isFollower: opts.Standby, journalResyncing: make([]bool, journals)},
 		meta:              metadata.NewState(),
 		pauser:            &loopPauser{},
 	}
@@ -234,61 +234,61 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 // references to later components, such as membership.expireGroup, are set afterwards.
 func (c *Coordinator) newParts(journals Log) {
 	opts, status, meta, loops, place, post :=
-		&c.opts, c.status, c.meta, c.pauser, c.layout.JournalOf, c.mailbox.postFunc
-	changes := &topicChanges{byName: changeQueue[string]{}, deleting: map[uint16]bool{}}
+		&c.opts, c.nodeStatus, c.meta, c.pauser, c.layout.JournalOf, c.mailbox.postFunc
+	changes := &topicChanges{byName: changeQueue[string]{}, deletingTopicIDs: map[uint16]bool{}}
 	shares := &spreadTopicRules{opts: opts, meta: meta, topicsBeingRedefined: map[uint16]bool{}}
-	c.sessions = &sessions{opts: opts, byID: map[uint64]*session{}, parkedRequests: map[uint64]requester{}}
-	log := &metaLog{opts: opts, status: status, meta: meta, log: journals, store: c.store,
+	c.sessions = &sessions{opts: opts, byID: map[uint64]*session{}, parkedRequests: map[uint64]pendingRequest{}}
+	log := &metaLog{opts: opts, nodeStatus: status, meta: meta, journals: journals, store: c.store,
 		deletionSerials: map[uint16]uint64{}, startSerial: serial.Next()}
 	c.topics = port.NewRegistryHolder(opts.ClusterID, log.lastDeletionSerial)
 	c.metaLog, log.topics = log, c.topics
-	c.features = &featureGate{opts: opts, status: status, meta: meta, log: log}
+	c.features = &featureGate{opts: opts, nodeStatus: status, meta: meta, metaLog: log}
 	recycler, _ := c.store.(Recycler)
-	c.ids = &topicIDs{opts: opts, status: status, meta: meta, log: log, journalOf: place, recycler: recycler,
+	c.topicIDs = &topicIDs{opts: opts, nodeStatus: status, meta: meta, metaLog: log, journalOf: place, recycler: recycler,
 		journalIncarnations: make([]incarnation.Table, c.layout.JournalCount), reservedIDs: map[uint16]bool{}}
 
-	c.trims = &localTrims{opts: opts, status: status, meta: meta, store: c.store, loops: loops, ids: c.ids,
-		journalOf: place, journals: make([]journalTrimState, c.layout.JournalCount), logStarts: map[trim.Key]uint64{}}
+	c.trims = &localTrims{opts: opts, nodeStatus: status, meta: meta, store: c.store, loopPauser: loops, topicIDs: c.topicIDs,
+		journalOf: place, journalTrimStates: make([]journalTrimState, c.layout.JournalCount), logStarts: map[trim.Key]uint64{}}
 	c.trims.salvage = newParcelSalvage(c.trims)
-	c.losses = &lossReport{trims: c.trims}
-	c.trimWriter = &trimWriter{status: status, meta: meta, log: log, loops: loops, changes: changes,
-		localTrims: c.trims, losses: c.losses, postToCoordinator: post, jobQueues: map[*metadata.Topic][]*trimJob{}}
-	c.retention = &retention{opts: opts, status: status, meta: meta, trimWriter: c.trimWriter, store: c.store,
-		loops: loops, changes: changes, ids: c.ids, spreadRules: shares, postToCoordinator: post,
+	c.lossReport = &lossReport{trims: c.trims}
+	c.trimWriter = &trimWriter{nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, changes: changes,
+		localTrims: c.trims, lossReport: c.lossReport, postToCoordinator: post, jobQueues: map[*metadata.Topic][]*trimJob{}}
+	c.retention = &retention{opts: opts, nodeStatus: status, meta: meta, trimWriter: c.trimWriter, store: c.store,
+		loopPauser: loops, topicChanges: changes, topicIDs: c.topicIDs, spreadRules: shares, postToCoordinator: post,
 		journalCount: c.layout.JournalCount, limitsBeingScanned: map[uint16]metadata.Retention{},
-		inFlightTrimCounts: map[uint16]int{}, groupHolds: retentionHolds{opts: opts, status: status, meta: meta},
-		unconfirmedTrims: unconfirmedTrims{opts: opts, status: status, meta: meta, journalOf: place,
+		inFlightTrimCounts: map[uint16]int{}, groupHolds: retentionHolds{opts: opts, nodeStatus: status, meta: meta},
+		unconfirmedTrims: unconfirmedTrims{opts: opts, nodeStatus: status, meta: meta, journalOf: place,
 			byTopic: map[uint16][]unconfirmedTrim{}}}
-	c.members = &membership{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
+	c.membership = &membership{opts: opts, nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, sessions: c.sessions,
 		groupsByID: map[uint16]*groupRunner{}, groupsByTopic: map[uint16]map[uint16]*groupRunner{},
-		subsByHandle: map[uint64]*subscription{}, startingGroups: changeQueue[uint16]{}}
-	c.heldDeliveries = &heldDeliveries{status: status, meta: meta, loops: loops, members: c.members,
+		subsByUniqueID: map[uint64]*subscription{}, groupsAwaitingStart: changeQueue[uint16]{}}
+	c.heldDeliveries = &heldDeliveries{nodeStatus: status, meta: meta, loopPauser: loops, membership: c.membership,
 		confirmedTopics: map[uint16]bool{}}
-	groups := &groupCatalog{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
-		topicChanges: changes, features: c.features, spreadRules: shares, retention: c.retention, members: c.members,
-		postToCoordinator: post, changes: changeQueue[groupKey]{}, pendingReusedIDs: map[uint16]bool{}}
-	c.members.expireGroup, c.members.markLogFailed = groups.deleteIdleGroup, c.markLogFailed
+	groups := &groupCatalog{opts: opts, nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, sessions: c.sessions,
+		topicChanges: changes, features: c.features, spreadRules: shares, retention: c.retention, membership: c.membership,
+		postToCoordinator: post, groupChanges: changeQueue[groupKey]{}, pendingReusedIDs: map[uint16]bool{}}
+	c.membership.expireGroup, c.membership.markLogFailed = groups.deleteIdleGroup, c.markLogFailed
 
-	c.subscribeHandler = &subscribeHandler{opts: opts, status: status, meta: meta, topics: c.topics, changes: changes,
-		members: c.members, groups: groups}
-	c.catalog = &catalog{opts: opts, status: status, meta: meta, log: log, store: c.store, loops: loops,
-		sessions: c.sessions, changes: changes, features: c.features, ids: c.ids, spreadRules: shares,
-		retention: c.retention, members: c.members, heldDeliveries: c.heldDeliveries, groups: groups}
-	c.catalog.purger = &purger{status: status, meta: meta, loops: loops, changes: changes, retention: c.retention,
+	c.subscribeHandler = &subscribeHandler{opts: opts, nodeStatus: status, meta: meta, topics: c.topics, changes: changes,
+		membership: c.membership, groupCatalog: groups}
+	c.catalog = &catalog{opts: opts, nodeStatus: status, meta: meta, metaLog: log, store: c.store, loopPauser: loops,
+		sessions: c.sessions, changes: changes, features: c.features, topicIDs: c.topicIDs, spreadRules: shares,
+		retention: c.retention, membership: c.membership, heldDeliveries: c.heldDeliveries, groupCatalog: groups}
+	c.catalog.purger = &purger{nodeStatus: status, meta: meta, loopPauser: loops, changes: changes, retention: c.retention,
 		postToCoordinator: post}
-	c.definitions = &definitionHandler{opts: opts, status: status, meta: meta, log: log, sessions: c.sessions,
-		changes: changes, features: c.features, spreadRules: shares, retention: c.retention, members: c.members,
-		heldDeliveries: c.heldDeliveries, groups: groups}
-	c.readHandler = &readHandler{opts: opts, status: status, meta: meta, topics: c.topics, loops: loops,
-		sessions: c.sessions, changes: changes, ids: c.ids}
-	c.stats = &statsBuilder{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
-		changes: changes, retention: c.retention, members: c.members, definitions: c.definitions}
-	c.compaction = &compaction{opts: opts, status: status, meta: meta, topics: c.topics, loops: loops,
-		changes: changes, features: c.features, retention: c.retention, postToCoordinator: post,
+	c.definitionHandler = &definitionHandler{opts: opts, nodeStatus: status, meta: meta, metaLog: log, sessions: c.sessions,
+		changes: changes, features: c.features, spreadRules: shares, retention: c.retention, membership: c.membership,
+		heldDeliveries: c.heldDeliveries, groupCatalog: groups}
+	c.readHandler = &readHandler{opts: opts, nodeStatus: status, meta: meta, topics: c.topics, loopPauser: loops,
+		sessions: c.sessions, changes: changes, topicIDs: c.topicIDs}
+	c.statsBuilder = &statsBuilder{opts: opts, nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, sessions: c.sessions,
+		changes: changes, retention: c.retention, membership: c.membership, definitionHandler: c.definitionHandler}
+	c.compaction = &compaction{opts: opts, nodeStatus: status, meta: meta, topics: c.topics, loopPauser: loops,
+		topicChanges: changes, features: c.features, retention: c.retention, postToCoordinator: post,
 		ignoredPolicyLogged: map[string]bool{}, ensureSystemTopic: c.catalog.ensureSystemTopic,
 		journalCount: c.layout.JournalCount}
-	c.catalog.compaction, c.stats.compaction = c.compaction, c.compaction
-	c.loopHost = &loopHost{opts: opts, status: status, meta: meta, mailbox: c.mailbox, loops: loops, ids: c.ids,
+	c.catalog.compaction, c.statsBuilder.compaction = c.compaction, c.compaction
+	c.loopHost = &loopHost{opts: opts, nodeStatus: status, meta: meta, mailbox: c.mailbox, loopPauser: loops, topicIDs: c.topicIDs,
 		heldDeliveries: c.heldDeliveries, catalog: c.catalog}
 }
 

@@ -44,7 +44,7 @@ type CutPartition struct {
 // once, on any goroutine, unless the coordinator stops first.
 func (c *Coordinator) Cut(done func(*Cut, error)) {
 	c.mailbox.postFunc(func() {
-		err := c.status.checkLeader()
+		err := c.nodeStatus.checkLeader()
 		switch {
 		case err != nil:
 		case c.opts.hasNoPeers():
@@ -67,12 +67,12 @@ func (c *Coordinator) Cut(done func(*Cut, error)) {
 }
 
 func (c *Coordinator) takeCut() (*Cut, error) {
-	if err := c.status.checkLeader(); err != nil {
+	if err := c.nodeStatus.checkLeader(); err != nil {
 		return nil, err
 	}
 	loops := c.pauser.ensurePaused()
 	cut := &Cut{
-		Epoch: uint32(c.status.epoch), FeatureLevel: c.meta.FeatureLevel(), Fenced: c.meta.Fenced(),
+		Epoch: uint32(c.nodeStatus.epoch), FeatureLevel: c.meta.FeatureLevel(), Fenced: c.meta.Fenced(),
 		MutationID: c.meta.MutationID(), Metadata: c.meta.AppendUnfencedSnapshot(nil), LastTopic: c.meta.LastTopic(),
 	}
 	for journal := range c.layout.JournalCount {

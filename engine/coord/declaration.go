@@ -18,14 +18,14 @@ type declareRequest struct {
 	parkedRequestKey    uint64
 	onBrokerRequestDone func(topic uint16, err error)
 
-	name        string
-	partitions  uint16
-	flags       uint16
-	settings    *metadata.TopicSettings // the complete settings; nil if there are none, or with the MERGE flag
-	patch       metadata.Patch          // the settings that the request names
-	group       *groupSpec              // set if the request is about a consumer group of the topic
-	purgeBounds []protocol.PurgeBound   // for a purge: where it ends in each partition
-	route       *routeChange            // set for a SET_ROUTE
+	topicName      string
+	partitionCount uint16
+	flags          uint16
+	settings       *metadata.TopicSettings // the complete settings; nil if there are none, or with the MERGE flag
+	namedSettings  metadata.Patch          // the settings that the request names
+	groupSpec      *groupSpec              // set if the request is about a consumer group of the topic
+	purgeBounds    []protocol.PurgeBound   // for a purge: where it ends in each partition
+	routeChange    *routeChange            // set for a SET_ROUTE
 }
 
 // hasFlag reports whether any of the flags is set.
@@ -35,18 +35,18 @@ func (d *declareRequest) hasFlag(flags uint16) bool { return d.flags&flags != 0 
 func (d *declareRequest) parse(m *protocol.Declare) (err error) {
 	merge, complete := d.hasFlag(protocol.DeclareFlagMerge), d.hasFlag(protocol.DeclareFlagSettings)
 	if d.hasFlag(protocol.DeclareFlagGroup) {
-		d.group = &groupSpec{name: string(m.Group), startPolicy: m.StartPolicy}
+		d.groupSpec = &groupSpec{name: string(m.Group), startPolicy: m.StartPolicy}
 		switch err = protocol.ValidateGroup(m.Group); {
 		case err != nil:
 		case merge:
-			d.group.patch, err = metadata.ParseGroupPatch(m.Settings)
+			d.groupSpec.namedSettings, err = metadata.ParseGroupPatch(m.Settings)
 		case complete:
-			err = d.group.parseSettings(m.Settings)
+			err = d.groupSpec.parseSettings(m.Settings)
 		}
 		return err
 	}
 	if merge || complete {
-		d.patch, err = metadata.ParseTopicPatch(m.Settings)
+		d.namedSettings, err = metadata.ParseTopicPatch(m.Settings)
 	}
 	if err == nil && complete && !merge {
 		d.settings = new(metadata.TopicSettings)
@@ -60,15 +60,15 @@ func (d *declareRequest) parse(m *protocol.Declare) (err error) {
 // dead-letter topic.
 func (d *declareRequest) validateName() error {
 	switch {
-	case d.onBrokerRequestDone == nil && delivery.IsHiddenTopic(d.name):
-		return protocol.ValidateTopic([]byte(d.name))
-	case d.hasFlag(protocol.DeclareFlagLookup) || d.group != nil || d.onBrokerRequestDone != nil:
-		return protocol.ValidateLookup([]byte(d.name))
+	case d.onBrokerRequestDone == nil && delivery.IsHiddenTopic(d.topicName):
+		return protocol.ValidateTopic([]byte(d.topicName))
+	case d.hasFlag(protocol.DeclareFlagLookup) || d.groupSpec != nil || d.onBrokerRequestDone != nil:
+		return protocol.ValidateLookup([]byte(d.topicName))
 	case d.hasFlag(protocol.DeclareFlagDelete | protocol.DeclareFlagUpdate | protocol.DeclareFlagPurge |
 		protocol.DeclareFlagGrow):
-		return protocol.ValidateDelete([]byte(d.name))
+		return protocol.ValidateDelete([]byte(d.topicName))
 	}
-	return protocol.ValidateTopic([]byte(d.name))
+	return protocol.ValidateTopic([]byte(d.topicName))
 }
 
 // client returns the client that sent the request. It returns nil if the broker made the request itself, or if the
@@ -96,7 +96,7 @@ func (d *declareRequest) respond(t *metadata.Topic, existed bool, err error) {
 	case !ok:
 	case err != nil:
 		d.sessions.refuse(from, err)
-	case d.route != nil:
+	case d.routeChange != nil:
 		d.sessions.respondOK(from)
 	default:
 		d.sessions.respond(from, result.AppendOK(d.sessions.frameBuffer()))

@@ -30,10 +30,10 @@ const (
 // a confirmation. A confirmation is a write of the whole definition, which was read from the authority after the
 // segments were found.
 type unconfirmedTrims struct {
-	opts      *Options
-	status    *status
-	meta      *metadata.State
-	journalOf Placement
+	opts       *Options
+	nodeStatus *nodeStatus
+	meta       *metadata.State
+	journalOf  Placement
 
 	byTopic        map[uint16][]unconfirmedTrim // oldest first, at most one for each journal
 	lastTrimNumber uint64                       // the number of the newest trim
@@ -66,7 +66,7 @@ func (h *unconfirmedTrims) holdUntilConfirmed(t *metadata.Topic, e *wal.Expiry, 
 	if slices.ContainsFunc(e.Found, moves) && !slices.ContainsFunc(h.byTopic[t.ID], held) {
 		h.lastTrimNumber++
 		h.byTopic[t.ID] = append(h.byTopic[t.ID],
-			unconfirmedTrim{h.lastTrimNumber, h.status.monotonicNow, journal, e, limits})
+			unconfirmedTrim{h.lastTrimNumber, h.nodeStatus.monotonicNow, journal, e, limits})
 	}
 }
 
@@ -86,13 +86,13 @@ func (h *unconfirmedTrims) takeUpTo(topic uint16, upTo uint64) []unconfirmedTrim
 // overdueWait returns how long a topic's oldest trim has waited for a confirmation, or 0 if that is less than
 // trimOverdueAfter.
 func (h *unconfirmedTrims) overdueWait(topic uint16) time.Duration {
-	if held := h.byTopic[topic]; len(held) > 0 && h.status.monotonicNow-held[0].heldSince >= trimOverdueAfter {
-		return h.status.monotonicNow - held[0].heldSince
+	if held := h.byTopic[topic]; len(held) > 0 && h.nodeStatus.monotonicNow-held[0].heldSince >= trimOverdueAfter {
+		return h.nodeStatus.monotonicNow - held[0].heldSince
 	}
 	return 0
 }
 
-// reportOverdue publishes the number of topics with overdue trims, and logs a warning at most once per holdLogInterval.
+// reportOverdue publishes the number of topics with overdue trims, and logs a warning at most once per holdWarningInterval.
 func (h *unconfirmedTrims) reportOverdue() {
 	var overdue []uint16
 	if len(h.byTopic) > 0 {
@@ -100,10 +100,10 @@ func (h *unconfirmedTrims) reportOverdue() {
 		overdue = slices.DeleteFunc(overdue, func(id uint16) bool { return h.overdueWait(id) == 0 })
 	}
 	h.overdueTopicCount.Store(int64(len(overdue)))
-	if len(overdue) == 0 || h.status.monotonicNow < h.nextLogAt {
+	if len(overdue) == 0 || h.nodeStatus.monotonicNow < h.nextLogAt {
 		return
 	}
-	h.nextLogAt = h.status.monotonicNow + holdLogInterval
+	h.nextLogAt = h.nodeStatus.monotonicNow + holdWarningInterval
 	h.opts.Logger.Warn("retention of spread topics waits for the controller to confirm their definition; "+
 		"check \"mortarctl status\"", logevent.RetentionUnconfirmed.Attr(),
 		"topics", len(overdue), "topic", h.meta.Topic(overdue[0]).Name, "waiting", h.overdueWait(overdue[0]))
@@ -122,10 +122,10 @@ func (c *Coordinator) UnconfirmedShares() int {
 // have missed changes, so all the topic's groups wait until it is confirmed. That wait ends after
 // confirmationGracePeriod, because consumers must keep working while the authority or the controller is down.
 type heldDeliveries struct {
-	status  *status
-	meta    *metadata.State
-	loops   *loopPauser
-	members *membership
+	nodeStatus *nodeStatus
+	meta       *metadata.State
+	loopPauser *loopPauser
+	membership *membership
 
 	confirmedTopics          map[uint16]bool // by topic id; nil after the grace period
 	graceStarted, graceEnded bool
@@ -150,8 +150,8 @@ func (h *heldDeliveries) releaseTopic(t *metadata.Topic) {
 		return
 	}
 	h.confirmedTopics[t.ID] = true
-	for _, g := range h.members.groupsOfTopic(t.ID) {
-		h.loops.pauseAndGetControl().OnGroupConfigured(g.id)
+	for _, g := range h.membership.groupsOfTopic(t.ID) {
+		h.loopPauser.pauseAndGetControl().OnGroupConfigured(g.id)
 	}
 }
 
@@ -163,8 +163,8 @@ func (h *heldDeliveries) tick() (next time.Duration, due bool) {
 	}
 	first := !h.graceStarted
 	if first {
-		h.graceStarted, h.graceDeadline = true, h.status.now+confirmationGracePeriod
-	} else if h.status.now < h.graceDeadline {
+		h.graceStarted, h.graceDeadline = true, h.nodeStatus.leaseNow+confirmationGracePeriod
+	} else if h.nodeStatus.leaseNow < h.graceDeadline {
 		return h.graceDeadline, true
 	}
 	for _, route := range h.meta.Routes() {

@@ -64,37 +64,37 @@ func (d *definitionHandler) proposeNextStep(w *definitionWrite) {
 	w.pendingProposalCount++
 	defer done(nil)
 	for _, g := range step.Delete {
-		w.recordProposalResult(d.groups.delete(g, done))
+		w.recordProposalResult(d.groupCatalog.delete(g, done))
 	}
 	for _, g := range step.Replace {
 		// The group is replaced by a new one of the same name, which its members may want. They are therefore told to
 		// subscribe again, and not that the group was deleted.
 		why := fmt.Errorf("group %.64q was created again: SUB again: %w", g.Name, protocol.CodeUnknownMember)
-		w.recordProposalResult(d.groups.deleteWithReason(g, why, done))
+		w.recordProposalResult(d.groupCatalog.deleteWithReason(g, why, done))
 	}
 	for _, g := range step.Create {
 		spec := groupSpec{name: g.Name, startPolicy: protocol.StartEarliest, settings: &g.Settings}
-		w.recordProposalResult(d.groups.create(t.ID, &spec, done))
+		w.recordProposalResult(d.groupCatalog.create(t.ID, &spec, done))
 	}
 	for _, g := range step.Change {
-		w.recordProposalResult(d.groups.changeSettings(d.meta.GroupByName(g.Name, t.ID), &g.Settings, done))
+		w.recordProposalResult(d.groupCatalog.changeSettings(d.meta.GroupByName(g.Name, t.ID), &g.Settings, done))
 	}
 	if step.Settings != nil {
 		w.recordProposalResult(
-			d.log.propose(&metadata.TopicChanged{Topic: t.ID, Settings: *step.Settings}, func(err error) {
+			d.metaLog.propose(&metadata.TopicChanged{Topic: t.ID, Settings: *step.Settings}, func(err error) {
 				if err == nil {
 					d.retention.unconfirmedTrims.dropTopic(t.ID)
-					d.retention.checkSoon()
-					d.members.enforceKeySizeLimit(t)
+					d.retention.scheduleCheckNow()
+					d.membership.enforceKeySizeLimit(t)
 				}
 				done(err)
 			}))
 	}
 	if m := step.Stamp; m != nil {
-		w.recordProposalResult(d.log.propose(m, func(err error) {
+		w.recordProposalResult(d.metaLog.propose(m, func(err error) {
 			if err == nil {
 				for _, g := range m.Groups { // these groups have joined the definition, and may now deliver
-					d.members.applySettings(d.meta.Group(g.Group))
+					d.membership.applySettings(d.meta.Group(g.Group))
 				}
 			}
 			done(err)

@@ -19,24 +19,24 @@ const maxPartialDefinitionLen = 32 << 10
 // settings and groups. Package definition describes the protocol.
 type definitionHandler struct {
 	opts           *Options
-	status         *status
+	nodeStatus     *nodeStatus
 	meta           *metadata.State
-	log            *metaLog
+	metaLog        *metaLog
 	sessions       *sessions
 	changes        *topicChanges
 	features       *featureGate
 	spreadRules    *spreadTopicRules
 	retention      *retention
-	members        *membership
+	membership     *membership
 	heldDeliveries *heldDeliveries
-	groups         *groupCatalog
+	groupCatalog   *groupCatalog
 }
 
-func (d *definitionHandler) handle(from requester, payload []byte) error {
+func (d *definitionHandler) handle(from pendingRequest, payload []byte) error {
 	var m protocol.Definition
 	// Even a read requires a writable log, because a leader that cannot commit may be cut off from a newer leader and
 	// lack the newest definition.
-	if err := cmp.Or(m.Decode(payload), d.status.checkWritable()); err != nil {
+	if err := cmp.Or(m.Decode(payload), d.nodeStatus.checkWritable()); err != nil {
 		return err
 	}
 	if m.Scope == protocol.DefinitionList {
@@ -50,7 +50,7 @@ func (d *definitionHandler) handle(from requester, payload []byte) error {
 	}
 	route, t := d.meta.Routes().Find(m.Topic), d.meta.TopicByName(m.Topic)
 	switch {
-	case route == nil || t == nil || d.changes.deleting[t.ID]:
+	case route == nil || t == nil || d.changes.deletingTopicIDs[t.ID]:
 		return fmt.Errorf("this replica group holds no share of a spread topic %.64q: %w",
 			m.Topic, protocol.CodeUnknownTopic)
 	case len(m.Write) > 0:
@@ -79,11 +79,11 @@ func (d *definitionHandler) statusOf(t *metadata.Topic, route *metadata.Route) d
 // following write passes it back. That write is refused as stale if the definition or the leader has changed.
 func (d *definitionHandler) currentTicket(t *metadata.Topic) definition.Ticket {
 	return definition.Ticket{
-		Epoch: uint64(d.status.epoch), Change: t.LastRedefined(), Trim: d.retention.unconfirmedTrims.lastTrimNumber,
+		Epoch: uint64(d.nodeStatus.epoch), Change: t.LastRedefined(), Trim: d.retention.unconfirmedTrims.lastTrimNumber,
 	}
 }
 
-func (d *definitionHandler) respond(to requester, result any) error {
+func (d *definitionHandler) respond(to pendingRequest, result any) error {
 	text, err := json.Marshal(result)
 	if err != nil {
 		return fmt.Errorf("encoding a definition: %w", err)
@@ -100,7 +100,7 @@ func (d *definitionHandler) respond(to requester, result any) error {
 
 // startWrite checks a request to store a definition, and starts carrying it out.
 func (d *definitionHandler) startWrite(
-	from requester, m *protocol.Definition, t *metadata.Topic, r *metadata.Route,
+	from pendingRequest, m *protocol.Definition, t *metadata.Topic, r *metadata.Route,
 ) error {
 	whole := m.Scope == protocol.DefinitionWhole
 	if err := d.features.require(feature.SpreadDefinitions); err != nil {
@@ -131,7 +131,7 @@ func (d *definitionHandler) startWrite(
 	if err != nil {
 		return err
 	}
-	busy := d.groups.hasChangeInTopic(t.ID) || d.changes.byName.inFlight(t.Name)
+	busy := d.groupCatalog.hasChangeInTopic(t.ID) || d.changes.byName.inFlight(t.Name)
 	if now := d.currentTicket(t); w.Ticket.Epoch != now.Epoch || w.Ticket.Change != now.Change || busy {
 		return d.respond(from, definition.Result{Stale: true})
 	}

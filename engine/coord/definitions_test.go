@@ -243,13 +243,13 @@ func TestFollower_ReportsRetentionThatWaits(t *testing.T) {
 	for range 3 {
 		b.runCheck(4)
 	}
-	wait, records := b.c.stats.build(Everything).Topics[0].RetentionWait, string(logevent.RetentionUnconfirmed)
+	wait, records := b.c.statsBuilder.build(Everything).Topics[0].RetentionWait, string(logevent.RetentionUnconfirmed)
 	if wait < time.Minute || b.c.UnconfirmedShares() != 1 || strings.Count(log.String(), records) != 1 {
 		t.Errorf("has waited %v, %d shares, log:\n%s", wait, b.c.UnconfirmedShares(), &log)
 	}
 	s.settle()
 	b.finishScans()
-	if wait := b.c.stats.build(Everything).Topics[0].RetentionWait; wait != 0 || b.c.UnconfirmedShares() != 0 {
+	if wait := b.c.statsBuilder.build(Everything).Topics[0].RetentionWait; wait != 0 || b.c.UnconfirmedShares() != 0 {
 		t.Errorf("after the confirmation it has waited %v, %d shares", wait, b.c.UnconfirmedShares())
 	}
 }
@@ -405,7 +405,7 @@ func TestDefinition_RefusesWritesThatDoNotFitTheShare(t *testing.T) {
 	}
 	// Whoever may only create a group cannot delete it.
 	b := s.shares[1]
-	ticket := b.c.definitions.currentTicket(b.c.meta.Topic(1))
+	ticket := b.c.definitionHandler.currentTicket(b.c.meta.Topic(1))
 	m := protocol.Definition{Scope: fresh, Topic: "t", Group: "g", Write: fmt.Appendf(nil,
 		`{"route":"1","ticket":{"epoch":%d,"change":%d},"definition":{"version":9}}`, ticket.Epoch, ticket.Change)}
 	if result, err := b.ShareDefinition(t.Context(), m); err != nil || string(result) != "{}" {
@@ -429,7 +429,7 @@ func TestAppoint_MergesIndependentSharesAndKeepsTheirCursors(t *testing.T) {
 	}
 	b.ask(declareGroup("t", "late", "", 0)) // it is still independent
 	s.settle().want(`{"retention_ms":90000} both{"ordered":true} late{} second{}`)
-	if g := b.c.stats.build(Query{Groups: true, Group: "both"}).Groups[0]; g.Acknowledged != 1 {
+	if g := b.c.statsBuilder.build(Query{Groups: true, Group: "both"}).Groups[0]; g.Acknowledged != 1 {
 		t.Errorf("the group has lost its position: %+v", g)
 	}
 }

@@ -14,9 +14,9 @@ func (c *Coordinator) handleEvent(ev *event) {
 		c.handleBatch(ev.batch)
 	case evCommittedRound:
 		switch {
-		case c.status.deposed:
+		case c.nodeStatus.deposed:
 			ev.round.Release()
-		case c.status.standby:
+		case c.nodeStatus.isFollower:
 			c.applyRoundAsFollower(ev.journal, ev.round)
 		default:
 			c.applyRoundAsLeader(ev.journal, ev.round)
@@ -26,7 +26,7 @@ func (c *Coordinator) handleEvent(ev *event) {
 	case evJournalFull:
 		c.onJournalFull(ev.journal, ev.reason)
 	case evReadDone:
-		c.pauser.ensurePaused().HandleFinishedRead(ev.read)
+		c.pauser.ensurePaused().HandleFinishedRead(ev.finishedRead)
 	case evClientClosed:
 		c.handleClientClosed(ev.client)
 	case evInterruptPulls:
@@ -46,7 +46,7 @@ func (c *Coordinator) applyRoundAsLeader(journal int, r *wal.Round) {
 		if e := &r.Entries[i]; e.Stream.Kind == wal.Metadata {
 			if err := c.metaLog.applyCommitted(r, e); err != nil {
 				c.Quarantine(err.Error())
-				c.metaLog.failPending(c.status.checkReadable())
+				c.metaLog.failPending(c.nodeStatus.checkReadable())
 			}
 		}
 	}
@@ -58,46 +58,46 @@ func (c *Coordinator) handleBatch(b *Batch) {
 	for i := range b.Requests {
 		r := &b.Requests[i]
 		switch payload := b.Payload(r); {
-		case !c.status.deposed && port.FollowerMayServe(r.Op, payload):
+		case !c.nodeStatus.deposed && port.FollowerMayServe(r.Op, payload):
 			if err := c.readHandler.handle(r, payload); err != nil {
-				c.sessions.refuse(requesterOf(r), err)
+				c.sessions.refuse(pendingRequestOf(r), err)
 			}
-		case !c.status.isLeader():
-			c.sessions.respondErr(requesterOf(r), protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
+		case !c.nodeStatus.isLeader():
+			c.sessions.respondErr(pendingRequestOf(r), protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
 		default:
 			if err := c.handleRequest(r, payload); err != nil {
-				c.sessions.refuse(requesterOf(r), err)
+				c.sessions.refuse(pendingRequestOf(r), err)
 			}
-			if c.status.frozenReason != "" {
+			if c.nodeStatus.frozenReason != "" {
 				// Nothing can commit now, so refuse the request if it has begun to wait for a commit.
-				c.sessions.refuseParked(c.sessions.lastParkedKey, c.status.checkWritable())
-				c.members.refuseWaitingSub(c.subscribeHandler.lastSubHandle, c.status.checkWritable())
+				c.sessions.refuseParked(c.sessions.lastParkedKey, c.nodeStatus.checkWritable())
+				c.membership.refuseWaitingSub(c.subscribeHandler.lastSubUniqueID, c.nodeStatus.checkWritable())
 			}
 		}
 	}
 	for i := range b.Reads {
 		c.pauser.ensurePaused().StartFetch(&b.Reads[i])
 	}
-	c.mailbox.backlog.ReleaseBatch(b)
+	c.mailbox.inboxLoad.ReleaseBatch(b)
 }
 
 // handleRequest serves a request on the leader, or returns the error to respond with. payload is valid only during the
 // call.
 func (c *Coordinator) handleRequest(r *Request, payload []byte) error {
-	c.sessions.open(r.Client)
-	switch from := requesterOf(r); r.Op {
+	c.sessions.getOrCreate(r.Client)
+	switch from := pendingRequestOf(r); r.Op {
 	case protocol.OpDeclare:
 		return c.catalog.handleDeclare(from, payload)
 	case protocol.OpSetRoute:
 		return c.catalog.handleSetRoute(from, payload)
 	case protocol.OpDefinition:
-		return c.definitions.handle(from, payload)
+		return c.definitionHandler.handle(from, payload)
 	case protocol.OpSub:
 		return c.subscribeHandler.handle(from, payload)
 	case protocol.OpHeartbeat:
-		return c.members.handleHeartbeat(from, payload)
+		return c.membership.handleHeartbeat(from, payload)
 	case protocol.OpControlAck:
-		return c.members.handleControlAck(from, payload)
+		return c.membership.handleControlAck(from, payload)
 	case protocol.OpTrace:
 		// Each step of a trace reads the metadata and the partitions of several loops, so each needs the loops paused.
 		c.pauser.ensurePaused().StartTrace(r, payload, func(step func()) {
@@ -134,6 +134,6 @@ func (c *Coordinator) handleClientClosed(client Client) {
 	if c.loops.NativeTransactions().AnswersChecks(client) {
 		c.pauser.ensurePaused().NativeTransactions().RemoveProducer(client)
 	}
-	c.members.disconnect(ss)
+	c.membership.disconnect(ss)
 	c.sessions.remove(client)
 }

@@ -95,7 +95,7 @@ func TestCoordinator_StreamsAcknowledgesAndEndsWithTheTopic(t *testing.T) {
 	b.commit()
 	b.want("ACK", c.answers[req], "OK ACK")
 	b.want("ACK again", b.do(c, ack(1)), "ERR 0x0023")
-	g := b.c.stats.build(Everything).Groups[0]
+	g := b.c.statsBuilder.build(Everything).Groups[0]
 	if g.Lag != 1 || g.InFlight != 1 || g.Acknowledged != 1 || g.Parts[0].AckFloor != 1 {
 		t.Errorf("group %+v", g)
 	}
@@ -103,7 +103,7 @@ func TestCoordinator_StreamsAcknowledgesAndEndsWithTheTopic(t *testing.T) {
 	b.want("ACK of a deleted topic's", b.do(c, ack(2)), "ERR 0x0008")
 	b.want("create again", b.do(c, declare("t", 1, 0)), "OK DECLARE id=2")
 	b.want("SUB", b.do(c, sub("g", 2)), "OK SUB sub=2")
-	if g := b.c.stats.build(Everything).Groups; len(g) != 1 || g[0].Lag != 0 || g[0].TopicID != 2 {
+	if g := b.c.statsBuilder.build(Everything).Groups; len(g) != 1 || g[0].Lag != 0 || g[0].TopicID != 2 {
 		t.Errorf("groups %+v", g)
 	}
 }

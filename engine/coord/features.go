@@ -13,10 +13,10 @@ import (
 // featureGate checks requests against the finalized feature level. It also finalizes a new level once every node has
 // persisted it.
 type featureGate struct {
-	opts   *Options
-	status *status
-	meta   *metadata.State
-	log    *metaLog
+	opts       *Options
+	nodeStatus *nodeStatus
+	meta       *metadata.State
+	metaLog    *metaLog
 
 	persistedLevel   atomic.Uint32 // the level that every node has persisted
 	proposalInFlight bool
@@ -93,7 +93,7 @@ func (f *featureGate) proposePersistedLevel() {
 	if level <= f.meta.FeatureLevel() || f.proposalInFlight {
 		return
 	}
-	f.proposalInFlight = f.log.propose(&metadata.FeatureLevel{Level: level}, func(err error) {
+	f.proposalInFlight = f.metaLog.propose(&metadata.FeatureLevel{Level: level}, func(err error) {
 		f.proposalInFlight = false
 		if err == nil {
 			f.opts.Logger.Info("feature level finalized", logevent.LevelFinalized.Attr(), "feature_level", level)
@@ -101,11 +101,11 @@ func (f *featureGate) proposePersistedLevel() {
 	}) == nil
 }
 
-// finalize starts to raise the feature level to the newest supported one. It returns nil if that level is committed,
+// raiseToNewestLevel starts to raise the feature level to the newest supported one. It returns nil if that level is committed,
 // and a retriable error while the change is in progress. It keeps no state, because the client repeats its request
 // until it succeeds, on this leader or the next.
-func (f *featureGate) finalize() error {
-	if err := f.status.checkWritable(); err != nil || f.opts.RaiseLevel == nil {
+func (f *featureGate) raiseToNewestLevel() error {
+	if err := f.nodeStatus.checkWritable(); err != nil || f.opts.RaiseLevel == nil {
 		return err
 	}
 	target, err := f.opts.RaiseLevel()
@@ -122,7 +122,7 @@ func (f *featureGate) finalize() error {
 // previewFinalize runs the checks of finalize, and changes nothing.
 func (f *featureGate) previewFinalize() (protocol.FinalizePreview, error) {
 	result := protocol.FinalizePreview{Level: f.meta.FeatureLevel(), Target: f.meta.FeatureLevel()}
-	if err := f.status.checkWritable(); err != nil || f.opts.CheckLevel == nil {
+	if err := f.nodeStatus.checkWritable(); err != nil || f.opts.CheckLevel == nil {
 		return result, err
 	}
 	target, err := f.opts.CheckLevel()

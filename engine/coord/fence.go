@@ -38,7 +38,7 @@ func (c *Coordinator) Fenced() bool { return c.fence.enabled.Load() }
 // unless the coordinator stops first. After an error the change may still commit.
 func (c *Coordinator) SetFence(on bool, done func(error)) {
 	c.mailbox.postFunc(func() {
-		err := cmp.Or(c.status.checkLeader(), c.features.require(feature.WriteFence))
+		err := cmp.Or(c.nodeStatus.checkLeader(), c.features.require(feature.WriteFence))
 		if err == nil {
 			err = c.metaLog.propose(&metadata.WriteFence{On: on}, func(err error) {
 				if err == nil {

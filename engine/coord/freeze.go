@@ -22,13 +22,13 @@ func (c *Coordinator) Freeze(text string) { c.mailbox.postFunc(func() { c.freeze
 func (c *Coordinator) freeze(text string) {
 	c.fence.explicitFreezeReason = text
 	text = c.fence.frozenReason()
-	c.status.frozenReason = text
+	c.nodeStatus.frozenReason = text
 	c.copyStatusToLoops()
 	if text == "" {
 		return
 	}
 	c.pauser.pauseAndGetControl().RefuseCommitWaiters(protocol.CodeReadOnlyDegraded, text)
-	c.refuseWaitingRequests(c.status.checkWritable())
+	c.refuseWaitingRequests(c.nodeStatus.checkWritable())
 }
 
 // NoRoom tells the coordinator that a journal cannot accept records until disk space is freed. Waiting ACKs and NACKs
@@ -45,7 +45,7 @@ func (c *Coordinator) onJournalFull(journal int, text string) {
 	c.pauser.ensurePaused().RefuseJournalCommitWaiters(journal, protocol.CodeStorageHighWatermark, text)
 	// Refuse the waiting metadata changes if the full journal can block them. They are all written to journal 0. A new
 	// group also writes its start positions to the journal of each partition.
-	if journal == 0 || len(c.members.startingGroups) > 0 {
+	if journal == 0 || len(c.membership.groupsAwaitingStart) > 0 {
 		c.refuseWaitingRequests(fmt.Errorf("%s: %w", text, protocol.CodeStorageHighWatermark))
 	}
 }
@@ -55,8 +55,8 @@ func (c *Coordinator) refuseWaitingRequests(err error) {
 	for _, ref := range slices.Sorted(maps.Keys(c.sessions.parkedRequests)) {
 		c.sessions.refuseParked(ref, err)
 	}
-	for _, handle := range slices.Sorted(maps.Keys(c.members.subsByHandle)) {
-		c.members.refuseWaitingSub(handle, err)
+	for _, handle := range slices.Sorted(maps.Keys(c.membership.subsByUniqueID)) {
+		c.membership.refuseWaitingSub(handle, err)
 	}
 }
 
@@ -67,12 +67,12 @@ func (c *Coordinator) LogFailed(reason string) {
 }
 
 func (c *Coordinator) markLogFailed(reason string) {
-	if c.status.logFailure != "" {
+	if c.nodeStatus.logFailure != "" {
 		return
 	}
-	c.status.logFailure = reason
+	c.nodeStatus.logFailure = reason
 	c.copyStatusToLoops()
-	c.metaLog.failPending(c.status.checkWritable())
+	c.metaLog.failPending(c.nodeStatus.checkWritable())
 	c.pauser.pauseAndGetControl().OnJournalsFailed(protocol.CodeReadOnlyDegraded, journalFailedText)
-	c.members.failStartPositionWaiters()
+	c.membership.failStartPositionWaiters()
 }

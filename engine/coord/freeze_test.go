@@ -27,12 +27,12 @@ func TestFreeze_AnswersWhoWaitsForTheMetadata(t *testing.T) {
 	b.commit() // a second answer would panic
 	b.want("what was created", b.do(d, declare("new", 0, protocol.DeclareFlagLookup)), "OK DECLARE id=2")
 	b.advance(10 * time.Second)
-	for id, h := range b.c.members.groupsByID {
+	for id, h := range b.c.membership.groupsByID {
 		if n := len(h.machine.Members()); n != 0 {
 			t.Errorf("group %d has %d members that nobody knows of", id, n)
 		}
 	}
-	if n := len(b.c.sessions.parkedRequests) + len(b.c.members.subsByHandle); n != 0 {
+	if n := len(b.c.sessions.parkedRequests) + len(b.c.membership.subsByUniqueID); n != 0 {
 		t.Errorf("%d requests or subscriptions are left", n)
 	}
 }

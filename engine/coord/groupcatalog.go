@@ -15,19 +15,19 @@ import (
 // later, unless the method returns an error.
 type groupCatalog struct {
 	opts              *Options
-	status            *status
+	nodeStatus        *nodeStatus
 	meta              *metadata.State
-	log               *metaLog
-	loops             *loopPauser
+	metaLog           *metaLog
+	loopPauser        *loopPauser
 	sessions          *sessions
 	topicChanges      *topicChanges
 	features          *featureGate
 	spreadRules       *spreadTopicRules
 	retention         *retention
-	members           *membership
+	membership        *membership
 	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
 
-	changes changeQueue[groupKey]
+	groupChanges changeQueue[groupKey]
 	// pendingCreationCount counts the groups whose creation is in flight. pendingReusedIDs holds the ids of those
 	// groups that reuse the id of a deleted group. lastReusedID is where the search for the next reusable id begins.
 	pendingCreationCount int
@@ -43,14 +43,14 @@ type groupKey struct {
 // declare carries out the DECLARE of a group. If another change of the group is in flight, it waits until that has
 // ended. It responds to the request unless it returns an error.
 func (c *groupCatalog) declare(d *declareRequest) error {
-	t := c.meta.TopicByName(d.name)
-	if t == nil || c.topicChanges.deleting[t.ID] {
-		return c.status.notFoundError(errUnknownTopic(d.name))
+	t := c.meta.TopicByName(d.topicName)
+	if t == nil || c.topicChanges.deletingTopicIDs[t.ID] {
+		return c.nodeStatus.notFoundError(errUnknownTopic(d.topicName))
 	}
-	if err := t.CheckSameTopic(d.partitions, nil); err != nil {
+	if err := t.CheckSameTopic(d.partitionCount, nil); err != nil {
 		return err
 	}
-	if c.changes.deferIfInFlight(groupKey{d.group.name, t.ID}, func(err error) {
+	if c.groupChanges.deferIfInFlight(groupKey{d.groupSpec.name, t.ID}, func(err error) {
 		if err == nil && d.needsResponse() {
 			err = c.declare(d)
 		}
@@ -58,31 +58,31 @@ func (c *groupCatalog) declare(d *declareRequest) error {
 	}) {
 		return nil
 	}
-	g := c.meta.GroupByName(d.group.name, t.ID)
+	g := c.meta.GroupByName(d.groupSpec.name, t.ID)
 	done := func(err error) { d.respond(t, g != nil, err) }
 	switch {
 	case d.hasFlag(protocol.DeclareFlagDelete) && g == nil:
-		done(c.status.notFoundError(nil))
+		done(c.nodeStatus.notFoundError(nil))
 	case d.hasFlag(protocol.DeclareFlagDelete):
 		if err := c.spreadRules.checkGroupDeletion(t, g); err != nil {
 			return err
 		}
 		return c.delete(g, done)
 	case g == nil && d.hasFlag(protocol.DeclareFlagUpdate|protocol.DeclareFlagLookup):
-		return c.status.notFoundError(fmt.Errorf("group %.64q does not exist on topic %.64q: "+
-			"create it or subscribe first: %w", d.group.name, d.name, protocol.CodeUnknownGroup))
+		return c.nodeStatus.notFoundError(fmt.Errorf("group %.64q does not exist on topic %.64q: "+
+			"create it or subscribe first: %w", d.groupSpec.name, d.topicName, protocol.CodeUnknownGroup))
 	case g == nil:
-		return c.createAndStart(t.ID, d.group, done)
+		return c.createAndStart(t.ID, d.groupSpec, done)
 	case d.hasFlag(protocol.DeclareFlagUpdate):
 		return c.update(d, t, g, done)
 	case d.hasFlag(protocol.DeclareFlagDescribe):
 		d.respondWithSettings(t, g.Settings.AppendJSON(nil))
 	default:
 		if !d.hasFlag(protocol.DeclareFlagLookup) {
-			c.members.resetIdleTime(g.ID)
+			c.membership.resetIdleTime(g.ID)
 			c.spreadRules.grantCreatorRights(d.client(), t, g.Name)
 		}
-		done(c.checkSameSettings(d.group, g))
+		done(c.checkSameSettings(d.groupSpec, g))
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func (c *groupCatalog) checkSameSettings(spec *groupSpec, g *metadata.Group) err
 	if spec.settings == nil {
 		return nil
 	}
-	s := spec.settings.Inherit(&g.Settings, spec.patch)
+	s := spec.settings.Inherit(&g.Settings, spec.namedSettings)
 	return cmp.Or(c.features.checkGroupSettings(spec.settings), g.CheckSameGroup(&s))
 }
 
@@ -105,7 +105,7 @@ func (c *groupCatalog) createAndStart(topic uint16, spec *groupSpec, done func(e
 			done(err)
 			return
 		}
-		c.members.afterStartPositionsCommit(g.ID, func(err error) {
+		c.membership.afterStartPositionsCommit(g.ID, func(err error) {
 			if errors.Is(err, protocol.CodeUnknownGroup) || errors.Is(err, protocol.CodeUnknownTopic) {
 				err = nil // the group was created successfully, and has been deleted since
 			}
@@ -130,7 +130,7 @@ func (c *groupCatalog) createForClient(topic uint16, spec *groupSpec, done func(
 
 func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) error {
 	if err := c.meta.CheckCreateGroup(
-		spec.name, topic, c.pendingCreationCount, c.members.reservedCursorCount,
+		spec.name, topic, c.pendingCreationCount, c.membership.reservedCursorCount,
 	); err != nil {
 		return err
 	}
@@ -139,7 +139,7 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 		return err
 	}
 	m := &metadata.GroupCreated{Group: id, Topic: topic, Policy: spec.startPolicy, Name: spec.name}
-	m.Settings.Broadcast, m.Settings.Shared = spec.broadcast, spec.wantsWorkQueue
+	m.Settings.Broadcast, m.Settings.Shared = spec.isBroadcast, spec.wantsWorkQueue
 	if spec.settings != nil {
 		m.Settings = *spec.settings
 	}
@@ -153,18 +153,18 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 		cursors = 0 // a broadcast group's cursors are counted for each member that joins
 	}
 	created := func() error {
-		if c.topicChanges.deleting[topic] {
+		if c.topicChanges.deletingTopicIDs[topic] {
 			return errDeletedTopic(topic) // the group is about to be deleted with its topic
 		}
-		c.members.createGroupRunner(c.meta.Group(id))
-		c.loops.pauseAndGetControl().OnGroupCreated(id, topic, m.Policy)
-		c.members.awaitStartPositions(id)
+		c.membership.createGroupRunner(c.meta.Group(id))
+		c.loopPauser.pauseAndGetControl().OnGroupCreated(id, topic, m.Policy)
+		c.membership.awaitStartPositions(id)
 		return nil
 	}
 	err = c.proposeChange(groupKey{spec.name, topic}, m, created, func(err error) {
 		c.pendingCreationCount--
 		delete(c.pendingReusedIDs, id)
-		c.members.reservedCursorCount -= cursors
+		c.membership.reservedCursorCount -= cursors
 		done(err)
 	})
 	if err != nil {
@@ -174,7 +174,7 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 	if id <= c.meta.LastGroup() {
 		c.pendingReusedIDs[id], c.lastReusedID = true, id
 	}
-	c.members.reservedCursorCount += cursors
+	c.membership.reservedCursorCount += cursors
 	return nil
 }
 
@@ -194,7 +194,7 @@ func (c *groupCatalog) nextID() (uint16, error) {
 		c.lastReusedID = uint16(c.meta.MutationID())
 	}
 	id := c.meta.FreeGroup(c.pendingCreationCount-len(c.pendingReusedIDs), c.lastReusedID, func(id uint16) bool {
-		return c.pendingReusedIDs[id] || c.loops.pauseAndGetControl().IsGroupIDInUse(id)
+		return c.pendingReusedIDs[id] || c.loopPauser.pauseAndGetControl().IsGroupIDInUse(id)
 	})
 	if id == 0 {
 		return 0, fmt.Errorf("all group ids are in use and deleted groups are still being cleaned up: try again: %w",
@@ -208,8 +208,8 @@ func (c *groupCatalog) nextID() (uint16, error) {
 func (c *groupCatalog) update(d *declareRequest, t *metadata.Topic, g *metadata.Group, done func(error)) (err error) {
 	var s metadata.GroupSettings
 	if !d.hasFlag(protocol.DeclareFlagMerge) {
-		s = d.group.settings.Inherit(&g.Settings, d.group.patch)
-	} else if s, err = g.Settings.Merge(d.group.patch); err != nil {
+		s = d.groupSpec.settings.Inherit(&g.Settings, d.groupSpec.namedSettings)
+	} else if s, err = g.Settings.Merge(d.groupSpec.namedSettings); err != nil {
 		return err
 	}
 	if c.spreadRules.copiesDefinition(t) && s.Equal(&g.Settings) {
@@ -231,7 +231,7 @@ func (c *groupCatalog) changeSettings(g *metadata.Group, s *metadata.GroupSettin
 		return err
 	}
 	return c.proposeChange(groupKey{g.Name, g.Topic}, &metadata.GroupChanged{Group: g.ID, Settings: *s}, func() error {
-		c.members.applySettings(g)
+		c.membership.applySettings(g)
 		return nil
 	}, done)
 }
@@ -245,12 +245,12 @@ func (c *groupCatalog) delete(g *metadata.Group, done func(error)) error {
 // end as soon as the deletion is proposed, because no membership change may follow the deletion in the log.
 func (c *groupCatalog) deleteWithReason(g *metadata.Group, why error, done func(error)) error {
 	err := c.proposeChange(groupKey{g.Name, g.Topic}, &metadata.GroupDeleted{Group: g.ID}, func() error {
-		c.members.removeGroup(g.ID)
+		c.membership.removeGroup(g.ID)
 		c.retention.recheckIfHeldBack(c.meta.Topic(g.Topic).Name)
 		return nil
 	}, done)
 	if err == nil {
-		c.members.endGroupSubscriptions(g.ID, why)
+		c.membership.endGroupSubscriptions(g.ID, why)
 	}
 	return err
 }
@@ -262,7 +262,7 @@ func (c *groupCatalog) deleteIdleGroup(id uint16, idle time.Duration) {
 	t := c.meta.Topic(g.Topic)
 	// Do not delete the group yet if it has a change in flight, which may remove its expiry setting. Nor delete it
 	// while its start positions are uncommitted, because its first member may be waiting to join.
-	if c.changes.inFlight(groupKey{g.Name, t.ID}) || c.members.startingGroups.inFlight(id) ||
+	if c.groupChanges.inFlight(groupKey{g.Name, t.ID}) || c.membership.groupsAwaitingStart.inFlight(id) ||
 		c.spreadRules.checkGroupDeletion(t, g) != nil {
 		return
 	}
@@ -279,23 +279,23 @@ func (c *groupCatalog) deleteIdleGroup(id uint16, idle time.Duration) {
 func (c *groupCatalog) proposeChange(
 	key groupKey, m metadata.Mutation, committed func() error, done func(error),
 ) error {
-	err := c.log.propose(m, func(err error) {
-		waiting := c.changes.end(key)
+	err := c.metaLog.propose(m, func(err error) {
+		waiting := c.groupChanges.end(key)
 		if err == nil {
 			err = committed()
 		}
 		done(err)
-		c.changes.resumeWaiters(key, waiting, err)
+		c.groupChanges.resumeWaiters(key, waiting, err)
 	})
 	if err == nil {
-		c.changes.begin(key)
+		c.groupChanges.begin(key)
 	}
 	return err
 }
 
 // hasChangeInTopic reports whether a group of the topic has a change in flight.
 func (c *groupCatalog) hasChangeInTopic(topic uint16) bool {
-	for key := range c.changes {
+	for key := range c.groupChanges {
 		if key.topic == topic {
 			return true
 		}

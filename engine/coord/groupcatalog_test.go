@@ -52,7 +52,7 @@ func TestDeclareGroup_CreatesFindsChangesAndDeletes(t *testing.T) {
 		b.want(step.what+", delivery", b.d.take(), step.delivery)
 	}
 	b.want("no topic", b.do(c, declareGroup("x", "g", "", 0)), "ERR 0x0008")
-	if n := len(b.c.catalog.groups.changes) + b.c.catalog.groups.pendingCreationCount + b.c.members.reservedCursorCount; n != 0 {
+	if n := len(b.c.catalog.groupCatalog.groupChanges) + b.c.catalog.groupCatalog.pendingCreationCount + b.c.membership.reservedCursorCount; n != 0 {
 		t.Errorf("%d changes are left over", n)
 	}
 }
@@ -78,7 +78,7 @@ func TestDeclareGroup_TakesIDsOfDeletedGroupsWhenAllWereUsed(t *testing.T) {
 		b.do(c, declareGroup("t", name, "", protocol.DeclareFlagDelete))
 	}
 	b.d.groups = []uint16{2}
-	b.c.catalog.groups.lastReusedID = metadata.MaxGroupID - 1
+	b.c.catalog.groupCatalog.lastReusedID = metadata.MaxGroupID - 1
 	b.d.take()
 	one, two := b.send(c, declareGroup("t", "new", "", 0)), b.send(c, declareGroup("t", "newer", "", 0))
 	b.commit()
@@ -147,8 +147,8 @@ func TestDeleteGroup_BehindTheDeletionOfItsTopicIsRefused(t *testing.T) {
 	b.send(c, declare("t", 0, protocol.DeclareFlagDelete))
 	b.want("delete", c.answers[b.send(c, declareGroup("t", "g", "", protocol.DeclareFlagDelete))], "")
 	b.commit()
-	if b.c.status.quarantineReason != "" {
-		t.Fatal(b.c.status.quarantineReason)
+	if b.c.nodeStatus.quarantineReason != "" {
+		t.Fatal(b.c.nodeStatus.quarantineReason)
 	}
 	b.want("afterwards", b.do(c, declareGroup("t", "g", "", protocol.DeclareFlagDelete)), "ERR 0x0008")
 }
@@ -168,8 +168,8 @@ func TestSub_SettingsMakeTheGroupOrMustBeItsOwn(t *testing.T) {
 // owners tells who owns each partition, members numbered from 0.
 func (b *bench) owners(group uint16) string {
 	var s strings.Builder
-	first := b.c.members.groupsByID[group].machine.Members()[0].ID
-	for _, p := range b.c.members.groupsByID[group].machine.Parts() {
+	first := b.c.membership.groupsByID[group].machine.Members()[0].ID
+	for _, p := range b.c.membership.groupsByID[group].machine.Parts() {
 		fmt.Fprintf(&s, "%d", p.Owner-first)
 	}
 	return s.String()

@@ -9,21 +9,21 @@ import (
 
 // groupSpec is what a SUB or DECLARE says about the group that it names.
 type groupSpec struct {
-	name        string
-	startPolicy protocol.StartPolicy
-	settings    *metadata.GroupSettings // nil if the request has no settings, or has the MERGE flag
-	patch       metadata.Patch          // the settings that the request names
-	// broadcast is set if the request is for a broadcast group. It must match the existing group, even if the request
+	name          string
+	startPolicy   protocol.StartPolicy
+	settings      *metadata.GroupSettings // nil if the request has no settings, or has the MERGE flag
+	namedSettings metadata.Patch          // the settings that the request names
+	// isBroadcast is set if the request is for a broadcast group. It must match the existing group, even if the request
 	// has no settings. wantsWorkQueue is set if a SUB has the SHARED flag.
-	broadcast, wantsWorkQueue bool
+	isBroadcast, wantsWorkQueue bool
 }
 
 // groupSpecOf reads what a SUB says about its group. BROADCAST and SHARED are settings that have flags of their own.
 func groupSpecOf(m *protocol.Sub) (*groupSpec, error) {
 	w := &groupSpec{name: string(m.Group), startPolicy: m.StartPolicy}
-	w.broadcast, w.wantsWorkQueue = m.Flags&protocol.SubFlagBroadcast != 0, m.Flags&protocol.SubFlagShared != 0
+	w.isBroadcast, w.wantsWorkQueue = m.Flags&protocol.SubFlagBroadcast != 0, m.Flags&protocol.SubFlagShared != 0
 	if m.Flags&protocol.SubFlagSettings == 0 {
-		return w, (&metadata.GroupSettings{Broadcast: w.broadcast, Shared: w.wantsWorkQueue}).Validate()
+		return w, (&metadata.GroupSettings{Broadcast: w.isBroadcast, Shared: w.wantsWorkQueue}).Validate()
 	}
 	return w, w.parseSettings(m.Settings)
 }
@@ -34,12 +34,12 @@ func (w *groupSpec) parseSettings(b []byte) error {
 	if err != nil {
 		return err
 	}
-	w.patch, err = metadata.ParseGroupPatch(b)
+	w.namedSettings, err = metadata.ParseGroupPatch(b)
 	if err != nil {
 		return err
 	}
-	s.Broadcast, s.Shared = s.Broadcast || w.broadcast, s.Shared || w.wantsWorkQueue
-	w.settings, w.broadcast = &s, s.Broadcast
+	s.Broadcast, s.Shared = s.Broadcast || w.isBroadcast, s.Shared || w.wantsWorkQueue
+	w.settings, w.isBroadcast = &s, s.Broadcast
 	return s.Validate()
 }
 

@@ -24,14 +24,14 @@ type FixedCountClient interface {
 // depends only on the topic's id and its own number.
 func (c *catalog) growTopic(d *declareRequest, t *metadata.Topic) error {
 	if t == nil {
-		return c.status.notFoundError(errUnknownTopic(d.name))
+		return c.nodeStatus.notFoundError(errUnknownTopic(d.topicName))
 	}
-	cursors, err := c.meta.CheckGrowth(t, d.partitions, c.pendingPartitionCount, c.members.reservedCursorCount)
+	cursors, err := c.meta.CheckGrowth(t, d.partitionCount, c.pendingPartitionCount, c.membership.reservedCursorCount)
 	if err != nil {
 		return err
 	}
-	result := protocol.GrowResult{DeclareResult: existingTopicResult(t), Added: d.partitions - t.Partitions}
-	result.Partitions = d.partitions
+	result := protocol.GrowResult{DeclareResult: existingTopicResult(t), Added: d.partitionCount - t.Partitions}
+	result.Partitions = d.partitionCount
 	respond := func(err error) {
 		d.respondIfError(err)
 		if from, awaited := c.sessions.unpark(d.parkedRequestKey); awaited {
@@ -45,19 +45,19 @@ func (c *catalog) growTopic(d *declareRequest, t *metadata.Topic) error {
 		respond(err)
 		return nil
 	}
-	err = c.proposeChange(d, &metadata.TopicGrown{Topic: t.ID, Partitions: d.partitions}, func(err error) {
+	err = c.proposeChange(d, &metadata.TopicGrown{Topic: t.ID, Partitions: d.partitionCount}, func(err error) {
 		c.pendingPartitionCount -= int(result.Added)
-		c.members.reservedCursorCount -= cursors
+		c.membership.reservedCursorCount -= cursors
 		if err == nil {
 			c.opts.Logger.Info("partitions added; keys are now spread over all of them",
 				logevent.PartitionsAdded.Attr(), "topic", t.Name, "partitions", t.Partitions, "added", result.Added)
-			c.members.growTopic(t)
+			c.membership.growTopic(t)
 		}
 		respond(err)
 	})
 	if err == nil {
 		c.pendingPartitionCount += int(result.Added)
-		c.members.reservedCursorCount += cursors
+		c.membership.reservedCursorCount += cursors
 	}
 	return err
 }
@@ -69,7 +69,7 @@ func (c *catalog) checkGrowth(d *declareRequest, t *metadata.Topic) error {
 		return err
 	}
 	for _, g := range t.Groups() {
-		if g.Settings.Broadcast && len(g.Members)*int(d.partitions) > group.MaxBroadcastAssignments {
+		if g.Settings.Broadcast && len(g.Members)*int(d.partitionCount) > group.MaxBroadcastAssignments {
 			return fmt.Errorf("broadcast group %.64q has %d members, and members times partitions may not exceed %d: %w",
 				g.Name, len(g.Members), group.MaxBroadcastAssignments, protocol.CodeInvalidPartitions)
 		}
@@ -90,8 +90,8 @@ func (c *catalog) checkGrowth(d *declareRequest, t *metadata.Topic) error {
 // as the change of the metadata.
 func (m *membership) growTopic(t *metadata.Topic) {
 	const text = "partitions were added to the topic, and this client cannot follow that: restart it"
-	for _, handle := range slices.Sorted(maps.Keys(m.subsByHandle)) {
-		s := m.subsByHandle[handle]
+	for _, handle := range slices.Sorted(maps.Keys(m.subsByUniqueID)) {
+		s := m.subsByUniqueID[handle]
 		if s == nil || s.Topic != t.ID {
 			continue
 		}
@@ -105,7 +105,7 @@ func (m *membership) growTopic(t *metadata.Topic) {
 		}
 	}
 	for _, h := range m.groupsOfTopic(t.ID) {
-		m.loops.ensurePaused().OnPartitionsAdded(h.id)
+		m.loopPauser.ensurePaused().OnPartitionsAdded(h.id)
 		m.deliverGroupEvent(h, &group.Event{Kind: group.Grow, Partitions: int(t.Partitions)})
 	}
 }

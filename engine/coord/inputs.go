@@ -103,7 +103,7 @@ func (c *Coordinator) Stats(ctx context.Context, q Query) (*Stats, error) {
 	result := make(chan *Stats, 1)
 	build := func() {
 		if ctx.Err() == nil { // skip requests that have timed out, which pile up while the coordinator is stalled
-			result <- c.stats.build(q)
+			result <- c.statsBuilder.build(q)
 		}
 	}
 	if !c.mailbox.queue.Push(event{kind: evCallback, callback: build}) { // later input may overtake this event

@@ -25,7 +25,7 @@ type segmentDeletion struct {
 // partition's trim state.
 func (d segmentDeletion) deleteForCommittedTrim(s trim.State) {
 	l := d.trims
-	if !l.ids.incarnationMatches(d.topic.ID, d.partition) {
+	if !l.topicIDs.journalHasSameIncarnation(d.topic.ID, d.partition) {
 		d.failInvariant("coord.trim_matches_incarnation", s)
 	}
 	if l.opts.hasNoPeers() && d.firstKept > s.LogStart &&
@@ -44,7 +44,7 @@ func (d segmentDeletion) deleteOnLeaderReport(from wal.Sequence) {
 	if from > 1 {
 		d.assertDeletableBefore(from, l.stateCorrectedForLosses(d.topic, d.partition))
 	}
-	if !l.status.standby {
+	if !l.nodeStatus.isFollower {
 		d.failInvariant("coord.only_follower_trims_early", from)
 	}
 	l.store.Trim(d.topic.ID, d.partition, d.firstKept)
@@ -55,9 +55,9 @@ func (d segmentDeletion) deleteOnLeaderReport(from wal.Sequence) {
 // before which the leader has removed all messages.
 func (d segmentDeletion) deleteParcelsOnLeaderReport(removedBefore map[trim.Key]wal.Sequence) {
 	l := d.trims
-	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(d.topic.ID, d.partition), d.topic.Name) {
-		if row.RecordSeq < d.firstKept && row.Last >= removedBefore[parcelOwner(row)] &&
-			l.topicOf(parcelOwner(row)) != nil {
+	for row := range l.loopPauser.ensurePaused().ParcelRows(l.journalOf(d.topic.ID, d.partition), d.topic.Name) {
+		if row.RecordSeq < d.firstKept && row.Last >= removedBefore[parcelSourcePartition(row)] &&
+			l.topicOf(parcelSourcePartition(row)) != nil {
 			d.failInvariant("coord.trim_spares_replacements", row)
 		}
 	}
@@ -68,7 +68,7 @@ func (d segmentDeletion) deleteParcelsOnLeaderReport(removedBefore map[trim.Key]
 // either be meant to be discarded, or have been copied to parcels that this node holds.
 func (d segmentDeletion) assertDeletableBefore(end wal.Sequence, s trim.State) {
 	l := d.trims
-	isFollower, journal := l.status.standby, &l.journals[l.journalOf(d.topic.ID, d.partition)]
+	isFollower, journal := l.nodeStatus.isFollower, &l.journalTrimStates[l.journalOf(d.topic.ID, d.partition)]
 	hasNoPlan := s.CommittedFirstSeq > s.PreviousFirstSeq && s.CommittedFirstSeq != s.TargetFirstSeq
 	leaderCompletesTrim := !isFollower && (s.PreparedFirstSeq == s.CommittedFirstSeq || !l.opts.hasNoPeers())
 	switch {

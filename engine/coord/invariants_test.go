@@ -39,7 +39,7 @@ func newCompactedFollower(t *testing.T) (*localTrims, *stubStore) {
 
 func TestInvariants_AnUnsafeTrimStopsTheNode(t *testing.T) {
 	type change func(d *segmentDeletion, s *trim.State)
-	leadAlone := func(l *localTrims) { l.status.standby, l.opts.Alone = false, true }
+	leadAlone := func(l *localTrims) { l.nodeStatus.isFollower, l.opts.Alone = false, true }
 	for _, tc := range []struct {
 		name       string
 		breakState change
@@ -52,10 +52,10 @@ func TestInvariants_AnUnsafeTrimStopsTheNode(t *testing.T) {
 		}},
 		{"coord.trim_after_plan", func(d *segmentDeletion, _ *trim.State) { d.trims.metadataAheadOfPlans = true }},
 		{"coord.follower_holds_replacements", func(d *segmentDeletion, _ *trim.State) {
-			d.trims.journals[1].catchingUp = true
+			d.trims.journalTrimStates[1].catchingUp = true
 		}},
 		{"coord.trim_matches_incarnation", func(d *segmentDeletion, _ *trim.State) {
-			d.trims.ids.journalIncarnations[1] = d.trims.ids.journalIncarnations[1].With(map[uint16]uint64{1: 9})
+			d.trims.topicIDs.journalIncarnations[1] = d.trims.topicIDs.journalIncarnations[1].With(map[uint16]uint64{1: 9})
 		}},
 		{"coord.trim_spares_salvage", func(d *segmentDeletion, _ *trim.State) {
 			leadAlone(d.trims)
@@ -68,7 +68,7 @@ func TestInvariants_AnUnsafeTrimStopsTheNode(t *testing.T) {
 			d.deleteForCommittedTrim(s)
 			tc.breakState(&d, &s)
 			invarianttest.Want(t, tc.name, func() { d.deleteForCommittedTrim(s) })
-			l.status.standby = true
+			l.nodeStatus.isFollower = true
 			if len(store.trimmed) != 1 {
 				t.Errorf("the store got the trims %q, want only the safe one", store.trimmed)
 			}
@@ -83,9 +83,9 @@ func TestInvariants_AnUnsafeFollowerTrimStopsTheNode(t *testing.T) {
 	invarianttest.Want(t, "coord.trim_spares_replacements", func() {
 		parcels.deleteParcelsOnLeaderReport(map[trim.Key]wal.Sequence{{Topic: 1}: 39})
 	})
-	l.status.standby = false
+	l.nodeStatus.isFollower = false
 	invarianttest.Want(t, "coord.only_follower_trims_early", func() { messages.deleteOnLeaderReport(1) })
-	l.status.standby = true
+	l.nodeStatus.isFollower = true
 
 	messages.deleteOnLeaderReport(40)
 	parcels.deleteParcelsOnLeaderReport(map[trim.Key]wal.Sequence{{Topic: 1}: 40})
@@ -106,8 +106,8 @@ func TestInvariants_NoStoredStateStopsTheNode(t *testing.T) {
 			*field = wal.Sequence(combination%(1<<fieldBits) + 1)
 			combination >>= fieldBits
 		}
-		j := &l.journals[1]
-		for i, flag := range [flags]*bool{&l.status.standby, &l.opts.Alone, &l.metadataAheadOfPlans, &j.hasAllParcelRecords,
+		j := &l.journalTrimStates[1]
+		for i, flag := range [flags]*bool{&l.nodeStatus.isFollower, &l.opts.Alone, &l.metadataAheadOfPlans, &j.hasAllParcelRecords,
 			&j.catchingUp} {
 			*flag = combination>>i&1 == 1
 		}

@@ -38,7 +38,7 @@ func (c *catalog) changeKafkaHome(edit KafkaHomeEdit, done func(error)) {
 	if c.changes.byName.deferIfInFlight(kafkaHomeKey, func(error) { c.changeKafkaHome(edit, done) }) {
 		return
 	}
-	if err := cmp.Or(c.status.checkLeader(), c.features.require(feature.KafkaHome)); err != nil {
+	if err := cmp.Or(c.nodeStatus.checkLeader(), c.features.require(feature.KafkaHome)); err != nil {
 		done(err)
 		return
 	}
@@ -47,7 +47,7 @@ func (c *catalog) changeKafkaHome(edit KafkaHomeEdit, done func(error)) {
 		done(err)
 		return
 	}
-	err = c.log.propose(m, func(err error) {
+	err = c.metaLog.propose(m, func(err error) {
 		done(err)
 		c.changes.endAndResumeWaiters(kafkaHomeKey)
 	})
@@ -60,16 +60,16 @@ func (c *catalog) changeKafkaHome(edit KafkaHomeEdit, done func(error)) {
 
 func (c *catalog) convertToSpreadTopic(r protocol.TopicRoute, dryRun bool, done func(error)) {
 	d := &declareRequest{
-		sessions: c.sessions, name: r.Topic, settings: new(metadata.TopicSettings),
-		route: &routeChange{requested: r, convertsPlainTopic: true, dryRun: dryRun},
+		sessions: c.sessions, topicName: r.Topic, settings: new(metadata.TopicSettings),
+		routeChange: &routeChange{requestedRoute: r, convertsPlainTopic: true, dryRun: dryRun},
 		onBrokerRequestDone: func(_ uint16, err error) {
 			if t := c.meta.TopicByName(r.Topic); err == nil && t != nil && !dryRun {
-				c.members.endRouteUnawareSubs(t)
+				c.membership.endRouteUnawareSubs(t)
 			}
 			done(err)
 		},
 	}
-	err := c.status.checkLeader()
+	err := c.nodeStatus.checkLeader()
 	if err == nil {
 		err = c.declare(d)
 	}

@@ -11,11 +11,11 @@ import (
 // loopHost is what the delivery loops use to call the coordinator. It implements delivery.Host and delivery.GroupWithholder.
 type loopHost struct {
 	opts           *Options
-	status         *status
+	nodeStatus     *nodeStatus
 	meta           *metadata.State
 	mailbox        *mailbox
-	loops          *loopPauser
-	ids            *topicIDs
+	loopPauser     *loopPauser
+	topicIDs       *topicIDs
 	heldDeliveries *heldDeliveries
 	catalog        *catalog
 
@@ -23,14 +23,14 @@ type loopHost struct {
 }
 
 func (h *loopHost) JournalIncarnation(journal int, topic uint16) uint64 {
-	return h.ids.journalIncarnations[journal].Of(topic)
+	return h.topicIDs.journalIncarnations[journal].Of(topic)
 }
 
 func (h *loopHost) RequestPause()                          { h.mailbox.queue.Push(event{kind: evPauseRequested}) }
 func (h *loopHost) QueueFinishedRead(req *wal.ReadRequest) { h.mailbox.postReadResult(req) }
 func (h *loopHost) ReportFailure(text string)              { h.failureReason.Store(&text) }
 func (h *loopHost) Meta() *metadata.State                  { return h.meta }
-func (h *loopHost) CheckWritable() error                   { return h.status.checkWritable() }
+func (h *loopHost) CheckWritable() error                   { return h.nodeStatus.checkWritable() }
 func (h *loopHost) Withholds(g *metadata.Group) bool       { return h.heldDeliveries.withholdsGroup(g) }
 
 func (h *loopHost) ReportFollowerFailure(journal int, err error) {
@@ -41,7 +41,7 @@ func (h *loopHost) ReportFollowerFailure(journal int, err error) {
 
 func (h *loopHost) EnsureTopic(name string, partitions uint16, done func(uint16, error)) {
 	h.catalog.ensureSystemTopic(name, partitions, func(topic uint16, err error) {
-		h.loops.ensurePaused()
+		h.loopPauser.ensurePaused()
 		done(topic, err)
 	})
 }

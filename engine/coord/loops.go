@@ -71,7 +71,7 @@ func (p *loopPauser) pauseAndGetControl() deliveryControl {
 func (c *Coordinator) resumeLoops() {
 	c.pauser.pausedAndDrained = false
 	if c.loops.Paused() {
-		c.loops.Resume(c.members.awaitsAnyStartPositions())
+		c.loops.Resume(c.membership.awaitsAnyStartPositions())
 	}
 }
 
@@ -80,16 +80,16 @@ func (c *Coordinator) resumeLoops() {
 // applies the trims whose ledger rows have changed.
 func (c *Coordinator) runWorkNeedingPause() {
 	c.pauser.ensurePaused().RunPauseRequests()
-	c.members.resumeStartPositionWaiters()
+	c.membership.resumeStartPositionWaiters()
 	c.trims.applyChangedTrimRows()
 }
 
 // copyStatusToLoops copies the coordinator's status to the delivery loops. Call it after changing any of the status
 // fields that it copies.
 func (c *Coordinator) copyStatusToLoops() {
-	s := c.status
+	s := c.nodeStatus
 	st := delivery.State{
-		Epoch: s.epoch, IsFollower: s.standby, IgnoresRounds: s.deposed || s.standbyErr != nil,
+		Epoch: s.epoch, IsFollower: s.isFollower, IgnoresRounds: s.deposed || s.followerApplyErr != nil,
 		MetadataQuarantined: s.quarantineReason != "", FrozenReason: s.frozenReason,
 	}
 	if s.logFailure != "" {

@@ -196,7 +196,7 @@ func TestLoops_ADeadLetterCrossesJournals(t *testing.T) {
 	req := w.queue(nacked(protocol.NackReject)(&ms[1]))
 	w.loopsOnly()
 	w.want("the next NACK", w.cl.answers[req], "OK NACK")
-	if s := w.c.stats.build(Everything); s.Groups[0].DLQ != 2 || s.Topics[1].Parts[0].LastSeq != 2 {
+	if s := w.c.statsBuilder.build(Everything); s.Groups[0].DLQ != 2 || s.Topics[1].Parts[0].LastSeq != 2 {
 		t.Errorf("stats: %+v", s)
 	}
 }

@@ -28,7 +28,7 @@ type lossReport struct {
 
 // Losses returns the partitions that have lost messages and have not been purged since. Only the leader knows them. Any
 // goroutine may call it; the result is read-only.
-func (c *Coordinator) Losses() []Loss { return c.losses.list() }
+func (c *Coordinator) Losses() []Loss { return c.lossReport.list() }
 
 func (r *lossReport) list() []Loss {
 	if all := r.published.Load(); all != nil {
@@ -41,12 +41,12 @@ func (r *lossReport) list() []Loss {
 // must run before readers learn of the trims. It returns the losses that still have to be recorded in a trim.Receipt.
 // For each such partition, the result has the sequence after the last lost message.
 func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
-	l, loops := r.trims, r.trims.loops.ensurePaused()
+	l, loops := r.trims, r.trims.loopPauser.ensurePaused()
 	holes = map[trim.Key]wal.Sequence{}
 	missing := map[trim.Key]wal.Sequence{}
-	for journal := range l.journals {
+	for journal := range l.journalTrimStates {
 		for _, row := range loops.LostParcels(journal) {
-			k := parcelOwner(row)
+			k := parcelSourcePartition(row)
 			if t := l.topicOf(k); t != nil &&
 				row.Last < l.firstToKeep(t, k.Partition, l.stateCorrectedForLosses(t, k.Partition)) {
 				missing[k] = max(missing[k], row.Last+1)

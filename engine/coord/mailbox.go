@@ -18,7 +18,7 @@ import (
 type mailbox struct {
 	queue              *mpsc.Queue[event]
 	loops              []*delivery.Loop
-	backlog            port.InboxLoad
+	inboxLoad          port.InboxLoad
 	queuedBarrierCount atomic.Int64 // how many queued events later input must not overtake
 }
 
@@ -38,16 +38,16 @@ const (
 
 // event is one item of the inbox.
 type event struct {
-	kind       eventKind
-	isBarrier  bool // the event is counted in mailbox.queuedBarrierCount
-	journal    int
-	batch      *Batch
-	round      *wal.Round
-	read       *wal.ReadRequest
-	client     Client
-	reason     string
-	proposalID uint64
-	callback   func()
+	kind         eventKind
+	isBarrier    bool // the event is counted in mailbox.queuedBarrierCount
+	journal      int
+	batch        *Batch
+	round        *wal.Round
+	finishedRead *wal.ReadRequest
+	client       Client
+	reason       string
+	proposalID   uint64
+	callback     func()
 }
 
 // ErrClosed is returned by calls that need the coordinator's goroutine after it has ended.
@@ -64,7 +64,7 @@ func (m *mailbox) postBarrier(ev event) bool {
 func (m *mailbox) postFunc(f func()) { m.postBarrier(event{kind: evCallback, callback: f}) }
 
 func (m *mailbox) postReadResult(req *wal.ReadRequest) {
-	if !m.postBarrier(event{kind: evReadDone, read: req}) {
+	if !m.postBarrier(event{kind: evReadDone, finishedRead: req}) {
 		delivery.ReleaseUnhandledRead(req)
 	}
 }
@@ -80,7 +80,7 @@ func (m *mailbox) ToCoordinator(b *Batch, barrier bool) bool {
 	if barrier {
 		m.queuedBarrierCount.Add(1)
 	}
-	queued, runInline := port.Submit(m.queue, &m.backlog,
+	queued, runInline := port.Submit(m.queue, &m.inboxLoad,
 		event{kind: evRequestBatch, batch: b, isBarrier: barrier}, b, !barrier)
 	if barrier && !queued {
 		m.queuedBarrierCount.Add(-1)

@@ -19,25 +19,25 @@ import (
 // membership runs the state machine of every consumer group (package group) and keeps its members' subscriptions. It
 // feeds the machines requests, commits and time, and carries out their effects.
 type membership struct {
-	opts     *Options
-	status   *status
-	meta     *metadata.State
-	log      *metaLog
-	loops    *loopPauser
-	sessions *sessions
+	opts       *Options
+	nodeStatus *nodeStatus
+	meta       *metadata.State
+	metaLog    *metaLog
+	loopPauser *loopPauser
+	sessions   *sessions
 	// expireGroup requests the deletion of an idle group. markLogFailed marks the metadata log as permanently unusable.
 	expireGroup   func(group uint16, idle time.Duration)
 	markLogFailed func(reason string)
 
-	groupsByID    map[uint16]*groupRunner
-	groupsByTopic map[uint16]map[uint16]*groupRunner // by topic and id
-	subsByHandle  map[uint64]*subscription           // live subscriptions, and those whose SUB waits
-	deadlines     deadlineHeap
-	// startingGroups holds the new groups whose start positions are not committed yet. startingGroupOrder lists their
-	// ids in order of creation. It may also have ids that have since left startingGroups.
-	startingGroups     changeQueue[uint16]
-	startingGroupOrder []uint16
-	startingMembers    []startingMember
+	groupsByID     map[uint16]*groupRunner
+	groupsByTopic  map[uint16]map[uint16]*groupRunner // by topic and id
+	subsByUniqueID map[uint64]*subscription           // live subscriptions, and those whose SUB waits
+	deadlines      deadlineHeap
+	// groupsAwaitingStart holds the new groups whose start positions are not committed yet. startingGroupOrder lists their
+	// ids in order of creation. It may also have ids that have since left groupsAwaitingStart.
+	groupsAwaitingStart changeQueue[uint16]
+	startingGroupOrder  []uint16
+	startingMembers     []startingMember
 	// reservedCursorCount counts the cursors that uncommitted changes will add, such as new groups and joining
 	// broadcast members. They already count toward the broker's limit on cursors.
 	reservedCursorCount int
@@ -46,13 +46,13 @@ type membership struct {
 
 // groupRunner holds the state machine of one group.
 type groupRunner struct {
-	id        uint16
-	topic     uint16
-	broadcast bool
-	machine   *group.Machine
-	subs      map[uint64]*subscription // subscriptions of current and joining members, by handle
-	deadline  time.Duration            // when the machine wants a Tick
-	heapIndex int                      // index in membership.deadlines; -1 without a deadline
+	id          uint16
+	topic       uint16
+	isBroadcast bool
+	machine     *group.Machine
+	subs        map[uint64]*subscription // subscriptions of current and joining members, by handle
+	deadline    time.Duration            // when the machine wants a Tick
+	heapIndex   int                      // index in membership.deadlines; -1 without a deadline
 	// proposalBatchNumber identifies the state machine's current batch of proposed changes. The outcome of a batch with
 	// another number is stale, and is ignored.
 	proposalBatchNumber uint64
@@ -88,10 +88,10 @@ func (m *membership) createGroupRunner(g *metadata.Group) {
 		st.Parts[i] = group.PartState{Owner: p.Owner, OwnershipEpoch: p.OwnershipEpoch, Target: p.Target}
 	}
 	s := &g.Settings
-	h := &groupRunner{id: g.ID, topic: g.Topic, broadcast: s.Broadcast, subs: map[uint64]*subscription{}, heapIndex: -1}
-	h.machine = group.New(m.status.now, group.Options{
+	h := &groupRunner{id: g.ID, topic: g.Topic, isBroadcast: s.Broadcast, subs: map[uint64]*subscription{}, heapIndex: -1}
+	h.machine = group.New(m.nodeStatus.leaseNow, group.Options{
 		Group: g.ID, Topic: g.Topic, MaxMembers: m.maxMembers(s), Strategy: assignmentStrategy(s.Strategy),
-		MemberBase: uint64(g.ID) << memberIDGroupShift, NoticeBase: uint64(m.status.epoch) << noticeIDEpochShift,
+		MemberBase: uint64(g.ID) << memberIDGroupShift, NoticeBase: uint64(m.nodeStatus.epoch) << noticeIDEpochShift,
 		Broadcast: s.Broadcast, Shared: s.Shared, Handover: s.Handover, IdleExpiry: m.idleExpiry(g),
 		Share: m.spreadPositionOf(g.Topic),
 	}, st)
@@ -109,9 +109,9 @@ func (m *membership) applySettings(g *metadata.Group) {
 		Kind: group.Configure, Strategy: assignmentStrategy(g.Settings.Strategy), MaxMembers: m.maxMembers(&g.Settings),
 		Handover: g.Settings.Handover, IdleExpiry: m.idleExpiry(g),
 	})
-	m.loops.pauseAndGetControl().OnGroupConfigured(g.ID)
+	m.loopPauser.pauseAndGetControl().OnGroupConfigured(g.ID)
 	for _, handle := range slices.Sorted(maps.Keys(h.subs)) {
-		m.loops.ensurePaused().SendLeaseTime(&h.subs[handle].Subscription)
+		m.loopPauser.ensurePaused().SendLeaseTime(&h.subs[handle].Subscription)
 	}
 }
 
@@ -126,7 +126,7 @@ func (m *membership) resetIdleTime(id uint16) {
 // still joining. The parameter why is the error for their clients, and wraps a protocol.ErrorCode.
 func (m *membership) endGroupSubscriptions(id uint16, why error) {
 	code, _ := protocol.CodeOf(why)
-	if m.startingGroups.inFlight(id) {
+	if m.groupsAwaitingStart.inFlight(id) {
 		m.finishGroupStart(id, why)
 	}
 	m.deliverGroupEvent(m.groupsByID[id], &group.Event{Kind: group.Close, Code: code, Text: port.ErrorText(why, code)})
@@ -143,7 +143,7 @@ func (m *membership) removeGroup(id uint16) {
 	if h.heapIndex >= 0 {
 		heap.Remove(&m.deadlines, h.heapIndex)
 	}
-	m.loops.pauseAndGetControl().OnGroupDeleted(id)
+	m.loopPauser.pauseAndGetControl().OnGroupDeleted(id)
 }
 
 func (m *membership) endTopicSubscriptions(t *metadata.Topic) {
@@ -206,7 +206,7 @@ func (m *membership) deliverGroupEvent(h *groupRunner, ev *group.Event) {
 	if n := len(m.effectsPool); n > 0 {
 		fx, m.effectsPool = m.effectsPool[n-1], m.effectsPool[:n-1]
 	}
-	h.machine.Step(m.status.now, ev, &fx)
+	h.machine.Step(m.nodeStatus.leaseNow, ev, &fx)
 	for i := 0; i < len(fx.List); i++ { // a refused proposal appends further effects
 		m.applyEffect(h, &fx.List[i], &fx)
 	}
@@ -216,50 +216,50 @@ func (m *membership) deliverGroupEvent(h *groupRunner, ev *group.Event) {
 }
 
 func (m *membership) applyEffect(h *groupRunner, e *group.Effect, fx *group.Effects) {
-	s := m.subsByHandle[e.Session]
+	s := m.subsByUniqueID[e.Session]
 	switch e.Kind {
 	case group.Propose:
 		if !m.proposeChanges(h, e.Changes) {
-			h.machine.Step(m.status.now, &group.Event{Kind: group.Refused}, fx)
+			h.machine.Step(m.nodeStatus.leaseNow, &group.Event{Kind: group.Refused}, fx)
 		}
 	case group.Answer:
-		m.sendMachineResponse(e)
+		m.sendGroupResponse(e)
 	case group.Send:
 		if s != nil {
 			m.sessions.push(s.client, e.Notice.AppendFrame(m.sessions.frameBuffer()))
 		}
 	case group.Confirmed:
 		if s != nil {
-			m.loops.ensurePaused()
+			m.loopPauser.ensurePaused()
 			s.AssignmentEpoch = e.AssignmentEpoch
 		}
 	case group.Install:
 		if s != nil {
-			m.loops.pauseAndGetControl().AssignPartition(&s.Subscription, e.Partition, e.OwnershipEpoch)
+			m.loopPauser.pauseAndGetControl().AssignPartition(&s.Subscription, e.Partition, e.OwnershipEpoch)
 		}
 	case group.Drain:
-		m.loops.pauseAndGetControl().BeginRevocation(h.id, e.Member, e.Partition, e.OwnershipEpoch)
+		m.loopPauser.pauseAndGetControl().BeginRevocation(h.id, e.Member, e.Partition, e.OwnershipEpoch)
 	case group.Remove:
-		m.loops.pauseAndGetControl().RevokePartition(h.id, e.Member, e.Partition, e.OwnershipEpoch, e.Graceful)
+		m.loopPauser.pauseAndGetControl().RevokePartition(h.id, e.Member, e.Partition, e.OwnershipEpoch, e.Graceful)
 	case group.End:
 		if s != nil {
 			m.endSub(s, e.Code, e.Text, e.Graceful)
 		}
 	case group.Forget:
-		m.loops.pauseAndGetControl().OnBroadcastMemberGone(h.id, e.Member)
+		m.loopPauser.pauseAndGetControl().OnBroadcastMemberGone(h.id, e.Member)
 	case group.Overdue:
 		m.onHandoverTimeout(h, e)
 	case group.Expire:
-		m.expireGroup(h.id, h.machine.Idle(m.status.now))
+		m.expireGroup(h.id, h.machine.Idle(m.nodeStatus.leaseNow))
 	}
 }
 
 func (m *membership) onHandoverTimeout(h *groupRunner, e *group.Effect) {
 	h.handoverTimeoutCount++
-	if m.status.monotonicNow < h.nextHandoverLogAt {
+	if m.nodeStatus.monotonicNow < h.nextHandoverLogAt {
 		return
 	}
-	h.nextHandoverLogAt = m.status.monotonicNow + handoverLogInterval
+	h.nextHandoverLogAt = m.nodeStatus.monotonicNow + handoverLogInterval
 	m.opts.Logger.Warn("partition handover timed out; its unfinished messages are redelivered to the new owner",
 		logevent.HandoverTimedOut.Attr(), "group", m.meta.Group(h.id).Name, "topic", m.meta.Topic(h.topic).Name,
 		"partition", e.Partition, "member", e.Member, "total", h.handoverTimeoutCount)
@@ -274,12 +274,12 @@ func (m *membership) proposeChanges(h *groupRunner, changes []group.Change) bool
 		if mutant.Is("notice-before-commit") {
 			m.startMemberCursors(h, ch, batch)
 		}
-		err := m.log.propose(mutationOf(h.id, ch), func(err error) {
+		err := m.metaLog.propose(mutationOfGroupChange(h.id, ch), func(err error) {
 			switch {
 			case err != nil:
 				m.reportBatchRefused(h, batch)
 			case h.proposalBatchNumber != batch || mutant.Is("notice-before-commit"):
-			case h.broadcast && ch.Kind == group.Joined:
+			case h.isBroadcast && ch.Kind == group.Joined:
 				m.startMemberCursors(h, ch, batch)
 			default:
 				m.deliverGroupEvent(h, &group.Event{Kind: group.Committed})
@@ -306,7 +306,7 @@ func (m *membership) reportBatchRefused(h *groupRunner, batch uint64) {
 	}
 }
 
-func mutationOf(id uint16, ch *group.Change) metadata.Mutation {
+func mutationOfGroupChange(id uint16, ch *group.Change) metadata.Mutation {
 	switch ch.Kind {
 	case group.Joined:
 		return &metadata.MemberJoined{Group: id, Member: ch.Member, MembershipEpoch: ch.MembershipEpoch}
@@ -333,13 +333,13 @@ func (m *membership) tick() (next time.Duration, due bool) {
 	}
 	for len(m.deadlines) > 0 {
 		h := m.deadlines[0]
-		if h.deadline > m.status.now {
+		if h.deadline > m.nodeStatus.leaseNow {
 			return h.deadline, true
 		}
 		for _, s := range h.subs {
 			if s.Member != 0 {
 				at := s.LastActiveAt() + s.ExtraSilence() // the session timeout counts from here
-				h.machine.Step(m.status.now, &group.Event{Kind: group.Touch, Member: s.Member, At: at}, nil)
+				h.machine.Step(m.nodeStatus.leaseNow, &group.Event{Kind: group.Touch, Member: s.Member, At: at}, nil)
 			}
 		}
 		m.deliverGroupEvent(h, &group.Event{Kind: group.Tick})

@@ -14,12 +14,12 @@ import (
 // metaLog proposes mutations to the metadata log, applies the committed ones and writes snapshots. It is the only
 // component that changes the metadata, and it keeps the topic registry up to date with those changes.
 type metaLog struct {
-	opts   *Options
-	status *status
-	meta   *metadata.State
-	log    Log
-	store  Store
-	topics *port.RegistryHolder
+	opts       *Options
+	nodeStatus *nodeStatus
+	meta       *metadata.State
+	journals   Log
+	store      Store
+	topics     *port.RegistryHolder
 
 	lastProposalID   uint64
 	pending          []proposal // in log order
@@ -50,7 +50,7 @@ func (l *metaLog) propose(m metadata.Mutation, done func(error)) error {
 	}
 	l.encodeBuffer = metadata.AppendMutation(l.encodeBuffer[:0], m)
 	l.journalsNeedWake = true
-	if err := l.log.ProposeMetadata(l.lastProposalID+1, l.encodeBuffer); err != nil {
+	if err := l.journals.ProposeMetadata(l.lastProposalID+1, l.encodeBuffer); err != nil {
 		if l.readOnlyReason == "" {
 			l.opts.Logger.Error("the metadata log refused a write", logevent.MetadataWriteRefused.Attr(),
 				"mutation", m.Type(), "err", err)
@@ -68,17 +68,17 @@ func (l *metaLog) propose(m metadata.Mutation, done func(error)) error {
 // record a new leader or change the fence itself.
 func (l *metaLog) checkCanPropose(m metadata.Mutation) error {
 	exempt := m.Type() == metadata.TypeLeaderChanged || m.Type() == metadata.TypeWriteFence
-	if exempt && l.status.frozenReason == FencedText && l.status.logFailure == "" {
-		return l.status.checkReadable()
+	if exempt && l.nodeStatus.frozenReason == FencedText && l.nodeStatus.logFailure == "" {
+		return l.nodeStatus.checkReadable()
 	}
-	return l.status.checkWritable()
+	return l.nodeStatus.checkWritable()
 }
 
 // wakeJournals wakes the journals if a mutation was proposed since they were last woken.
 func (l *metaLog) wakeJournals() {
 	if l.journalsNeedWake {
 		l.journalsNeedWake = false
-		l.log.Flush()
+		l.journals.Flush()
 	}
 }
 
@@ -98,7 +98,7 @@ func (l *metaLog) applyCommitted(r *wal.Round, e *wal.Entry) error {
 	var rec wal.Record
 	for range e.Count {
 		data = data[wal.PeekRecord(data, &rec):]
-		if l.status.quarantineReason != "" {
+		if l.nodeStatus.quarantineReason != "" {
 			return nil
 		}
 		if err := l.applyRecord(&rec); err != nil {
@@ -165,7 +165,7 @@ func (l *metaLog) lastDeletionSerial(id uint16) uint64 {
 }
 
 func (l *metaLog) snapshotIfDue() {
-	if l.status.resyncing[0] || (l.recordsSinceSnapshot < l.opts.MetadataSnapshotRecords &&
+	if l.nodeStatus.journalResyncing[0] || (l.recordsSinceSnapshot < l.opts.MetadataSnapshotRecords &&
 		l.bytesSinceSnapshot < l.opts.MetadataSnapshotBytes) {
 		return
 	}

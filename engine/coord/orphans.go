@@ -28,13 +28,13 @@ func findOrphans(c *catalog) orphanTopics {
 	}
 	fresh := func(topic, _ uint16) bool { return c.opts.Alone && topic > c.meta.LastTopic() }
 	released := func(topic, partition uint16) bool {
-		return c.meta.TopicDeleted(topic) && !c.meta.IncarnationDeleted(topic, c.ids.incarnation(topic)) &&
-			c.ids.incarnationMatches(topic, partition)
+		return c.meta.TopicDeleted(topic) && !c.meta.IncarnationDeleted(topic, c.topicIDs.incarnation(topic)) &&
+			c.topicIDs.journalHasSameIncarnation(topic, partition)
 	}
 	return orphanTopics{
 		c,
-		c.loops.ensurePaused().KeepOrphanPartitions(fresh),
-		c.loops.ensurePaused().KeepOrphanPartitions(released),
+		c.loopPauser.ensurePaused().KeepOrphanPartitions(fresh),
+		c.loopPauser.ensurePaused().KeepOrphanPartitions(released),
 	}
 }
 
@@ -54,8 +54,8 @@ func (o orphanTopics) proposeRecreation() error {
 		for n := 2; c.meta.TopicByName(m.Name) != nil || c.changes.byName.inFlight(m.Name); n++ {
 			m.Name = fmt.Sprintf("recovered-%d-%d", id, n)
 		}
-		err := c.proposeChange(&declareRequest{name: m.Name}, m, func(err error) {
-			delete(c.ids.reservedIDs, id)
+		err := c.proposeChange(&declareRequest{topicName: m.Name}, m, func(err error) {
+			delete(c.topicIDs.reservedIDs, id)
 			if err != nil {
 				o.partitionCounts[id] = m.Partitions
 				return
@@ -67,7 +67,7 @@ func (o orphanTopics) proposeRecreation() error {
 			return err
 		}
 		delete(o.partitionCounts, id)
-		c.ids.lastOrphanID, c.ids.reservedIDs[id] = max(c.ids.lastOrphanID, id), true
+		c.topicIDs.lastOrphanID, c.topicIDs.reservedIDs[id] = max(c.topicIDs.lastOrphanID, id), true
 	}
 	return nil
 }

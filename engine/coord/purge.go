@@ -14,9 +14,9 @@ import (
 // their deletion is committed first. A purge counts as a change of the topic, which keeps retention from starting a
 // trim or writing new parcels meanwhile.
 type purger struct {
-	status            *status
+	nodeStatus        *nodeStatus
 	meta              *metadata.State
-	loops             *loopPauser
+	loopPauser        *loopPauser
 	changes           *topicChanges
 	retention         *retention
 	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
@@ -26,12 +26,12 @@ type purger struct {
 // unless it returns an error.
 func (p *purger) purge(d *declareRequest, t *metadata.Topic) error {
 	if t == nil {
-		return p.status.notFoundError(errUnknownTopic(d.name))
+		return p.nodeStatus.notFoundError(errUnknownTopic(d.topicName))
 	}
 	if err := p.checkRequest(d, t); err != nil {
 		return err
 	}
-	p.changes.byName.begin(d.name)
+	p.changes.byName.begin(d.topicName)
 	p.whenNotTrimming(d, t, func() { p.resolveBounds(d, t) })
 	return nil
 }
@@ -53,14 +53,14 @@ func (p *purger) checkRequest(d *declareRequest, t *metadata.Topic) error {
 				t.Name, protocol.CodeSpreadTopic)
 		}
 		if last := d.purgeBounds[n-1].Partition; last >= t.Partitions {
-			return p.status.notFoundError(fmt.Errorf("topic %.64q has partitions 0 to %d, not %d: %w",
+			return p.nodeStatus.notFoundError(fmt.Errorf("topic %.64q has partitions 0 to %d, not %d: %w",
 				t.Name, t.Partitions-1, last, protocol.CodeUnknownPartition))
 		}
 	}
 	if d.hasFlag(protocol.DeclareFlagDryRun) {
 		return nil
 	}
-	return cmp.Or(p.status.checkWritable(), p.retention.checkSupported())
+	return cmp.Or(p.nodeStatus.checkWritable(), p.retention.requireAllNodesSupport())
 }
 
 // resolveBounds prepares the bounds of a purge, and then continues with commitPurge. It first waits until the delivery
@@ -74,39 +74,39 @@ func (p *purger) resolveBounds(d *declareRequest, t *metadata.Topic) {
 		if err != nil {
 			resume(err)
 		} else {
-			p.postToCoordinator(func() { p.loops.ensurePaused().AlignPurgeBounds(t.ID, d.purgeBounds, resume) })
+			p.postToCoordinator(func() { p.loopPauser.ensurePaused().AlignPurgeBounds(t.ID, d.purgeBounds, resume) })
 		}
 	}
 	if d.purgeBounds != nil {
-		if !p.loops.ensurePaused().AwaitAcknowledgedPublishes(align) {
-			p.loops.ensurePaused().AlignPurgeBounds(t.ID, d.purgeBounds, resume)
+		if !p.loopPauser.ensurePaused().AwaitAcknowledgedPublishes(align) {
+			p.loopPauser.ensurePaused().AlignPurgeBounds(t.ID, d.purgeBounds, resume)
 		}
 		return
 	}
 	for i := range t.Partitions {
 		d.purgeBounds = append(d.purgeBounds, protocol.PurgeBound{Partition: i, Before: protocol.PurgeAll})
 	}
-	if !p.loops.ensurePaused().AwaitAcknowledgedPublishes(resume) {
+	if !p.loopPauser.ensurePaused().AwaitAcknowledgedPublishes(resume) {
 		p.commitPurge(d, t, nil)
 	}
 }
 
 // commitPurge plans the purge and commits it, unless err is set or the request has been refused meanwhile.
 func (p *purger) commitPurge(d *declareRequest, t *metadata.Topic, err error) {
-	if err = cmp.Or(err, p.status.checkLeader()); err != nil || !d.needsResponse() {
+	if err = cmp.Or(err, p.nodeStatus.checkLeader()); err != nil || !d.needsResponse() {
 		p.finishPurge(d, t, 0, err)
 		return
 	}
-	parts, messages, err := p.loops.ensurePaused().PlanPurge(t, d.purgeBounds)
+	parts, messages, err := p.loopPauser.ensurePaused().PlanPurge(t, d.purgeBounds)
 	if err != nil || d.hasFlag(protocol.DeclareFlagDryRun) {
 		p.finishPurge(d, t, messages, err)
 		return
 	}
 	done := func(err error) {
-		p.retention.recheckIfHeldBack(d.name)
+		p.retention.recheckIfHeldBack(d.topicName)
 		p.finishPurge(d, t, messages, err)
 	}
-	p.loops.ensurePaused().DropPurgedParcels(t, d.purgeBounds, func(err error) {
+	p.loopPauser.ensurePaused().DropPurgedParcels(t, d.purgeBounds, func(err error) {
 		p.postToCoordinator(func() {
 			if err != nil {
 				done(fmt.Errorf("deleting the topic's compacted or delayed messages failed (%s); try again: %w",
@@ -120,7 +120,7 @@ func (p *purger) commitPurge(d *declareRequest, t *metadata.Topic, err error) {
 
 // finishPurge responds, and lets the topic's next change begin.
 func (p *purger) finishPurge(d *declareRequest, t *metadata.Topic, messages uint64, err error) {
-	defer p.changes.endAndResumeWaiters(d.name)
+	defer p.changes.endAndResumeWaiters(d.topicName)
 	d.respondIfError(err)
 	from, awaited := d.sessions.unpark(d.parkedRequestKey)
 	switch {
@@ -128,7 +128,7 @@ func (p *purger) finishPurge(d *declareRequest, t *metadata.Topic, messages uint
 	case d.hasFlag(protocol.DeclareFlagBounds):
 		result := protocol.BoundedPurgeResult{Messages: messages, Starts: d.purgeBounds}
 		for i, b := range d.purgeBounds {
-			result.Starts[i].Before = max(b.Before, uint64(p.loops.ensurePaused().FirstRetainedSeq(t, b.Partition)))
+			result.Starts[i].Before = max(b.Before, uint64(p.loopPauser.ensurePaused().FirstRetainedSeq(t, b.Partition)))
 		}
 		d.sessions.respond(from, result.AppendOK(d.sessions.frameBuffer()))
 	default:

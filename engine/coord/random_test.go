@@ -59,7 +59,7 @@ func (x *traffic) subscribe(c *trafficClient) {
 
 func (x *traffic) heartbeat(c *trafficClient) {
 	id := uint16(x.rng.IntN(4))
-	s := x.c.members.findAndTouchSub(c.stubClient, id)
+	s := x.c.membership.findAndTouchSub(c.stubClient, id)
 	if s == nil {
 		x.ask(c, heartbeat(id, 1, 1, 1, protocol.MemberActive))
 		return
@@ -142,8 +142,8 @@ func (x *traffic) step(opts func(*Options)) {
 		x.now += time.Duration(x.rng.IntN(1200)) * time.Millisecond
 		x.c.runTurn()
 	}
-	if x.c.status.quarantineReason != "" {
-		x.t.Fatalf("the log does not fold: %s", x.c.status.quarantineReason)
+	if x.c.nodeStatus.quarantineReason != "" {
+		x.t.Fatalf("the log does not fold: %s", x.c.nodeStatus.quarantineReason)
 	}
 }
 
@@ -158,11 +158,11 @@ func (x *traffic) settle() {
 		x.closeClient(c.stubClient)
 	}
 	x.advance(11 * time.Second)
-	if n := len(x.c.members.subsByHandle) + len(x.c.sessions.parkedRequests) + len(x.c.sessions.byID) +
-		len(x.c.catalog.changes.byName) + len(x.c.catalog.changes.deleting) + len(x.c.catalog.groups.changes) +
-		len(x.c.members.startingGroups) +
-		x.c.catalog.groups.pendingCreationCount + x.c.members.reservedCursorCount +
-		x.c.ids.pendingCreationCount + x.c.catalog.pendingPartitionCount + len(x.c.metaLog.pending); n != 0 {
+	if n := len(x.c.membership.subsByUniqueID) + len(x.c.sessions.parkedRequests) + len(x.c.sessions.byID) +
+		len(x.c.catalog.changes.byName) + len(x.c.catalog.changes.deletingTopicIDs) + len(x.c.catalog.groupCatalog.groupChanges) +
+		len(x.c.membership.groupsAwaitingStart) +
+		x.c.catalog.groupCatalog.pendingCreationCount + x.c.membership.reservedCursorCount +
+		x.c.topicIDs.pendingCreationCount + x.c.catalog.pendingPartitionCount + len(x.c.metaLog.pending); n != 0 {
 		x.t.Fatalf("%d things are left over", n)
 	}
 	for _, g := range x.c.meta.Groups() {

@@ -13,21 +13,21 @@ import (
 // readHandler handles the reads that any healthy node serves; see port.FollowerMayServe. They open no session
 // and write nothing.
 type readHandler struct {
-	opts     *Options
-	status   *status
-	meta     *metadata.State
-	topics   *port.RegistryHolder
-	loops    *loopPauser
-	sessions *sessions
-	changes  *topicChanges
-	ids      *topicIDs
+	opts       *Options
+	nodeStatus *nodeStatus
+	meta       *metadata.State
+	topics     *port.RegistryHolder
+	loopPauser *loopPauser
+	sessions   *sessions
+	changes    *topicChanges
+	topicIDs   *topicIDs
 }
 
 var errUnknownOnThisNode = fmt.Errorf("%s: %w", delivery.TopicUnknownHereText, protocol.CodeCatchupRequired)
 
 // handle serves a read, or returns the error to respond with.
 func (r *readHandler) handle(req *Request, payload []byte) error {
-	switch from := requesterOf(req); req.Op {
+	switch from := pendingRequestOf(req); req.Op {
 	case protocol.OpDeclare:
 		return r.handleLocate(from, payload)
 	case protocol.OpRoute:
@@ -35,7 +35,7 @@ func (r *readHandler) handle(req *Request, payload []byte) error {
 	case protocol.OpSub:
 		return r.handleFollowerSub(from, payload)
 	default:
-		r.loops.ensurePaused().HandleRequest(req, payload)
+		r.loopPauser.ensurePaused().HandleRequest(req, payload)
 		return nil
 	}
 }
@@ -44,9 +44,9 @@ func (r *readHandler) handle(req *Request, payload []byte) error {
 // Options.Replica, which may not show yet that the coordinator has become leader or is frozen.
 func (r *readHandler) nodeRole() (protocol.NodeRole, error) {
 	switch role, readable := r.opts.Replica.Role(); {
-	case !r.status.standby && r.status.frozenReason == "":
-		return protocol.NodeLeading, r.status.checkReadable()
-	case !readable || r.status.standbyErr != nil || r.status.quarantineReason != "":
+	case !r.nodeStatus.isFollower && r.nodeStatus.frozenReason == "":
+		return protocol.NodeLeading, r.nodeStatus.checkReadable()
+	case !readable || r.nodeStatus.followerApplyErr != nil || r.nodeStatus.quarantineReason != "":
 		return 0, fmt.Errorf("%s: %w", delivery.NodeNotReadableText, protocol.CodeCatchupRequired)
 	default:
 		return max(role, protocol.NodeFollowing), nil
@@ -55,7 +55,7 @@ func (r *readHandler) nodeRole() (protocol.NodeRole, error) {
 
 // handleLocate serves a DECLARE with the LOCATE flag. It responds with the topic's id and partition count, this node's
 // role, and the addresses of the cluster's nodes.
-func (r *readHandler) handleLocate(from requester, payload []byte) error {
+func (r *readHandler) handleLocate(from pendingRequest, payload []byte) error {
 	var m protocol.Declare
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -72,11 +72,11 @@ func (r *readHandler) handleLocate(from requester, payload []byte) error {
 		return protocol.ValidateTopic(m.Topic)
 	case t == nil && role != protocol.NodeLeading:
 		return errUnknownOnThisNode
-	case t == nil || r.changes.deleting[t.ID]:
-		return r.status.notFoundError(errUnknownTopic(name))
+	case t == nil || r.changes.deletingTopicIDs[t.ID]:
+		return r.nodeStatus.notFoundError(errUnknownTopic(name))
 	}
 	result := protocol.LocateResult{
-		TopicID: uint32(t.ID), Incarnation: r.ids.incarnation(t.ID), Partitions: t.Partitions, Role: role,
+		TopicID: uint32(t.ID), Incarnation: r.topicIDs.incarnation(t.ID), Partitions: t.Partitions, Role: role,
 	}
 	if r.opts.Replica != nil {
 		result.Addrs = *r.opts.Replica.Addrs.Load()
@@ -88,7 +88,7 @@ func (r *readHandler) handleLocate(from requester, payload []byte) error {
 // handleFollowerSub serves a SUB with the FOLLOWER flag, which lets a consumer keep reading while the cluster has no
 // leader. The response lists the ranges of messages that the group has not finished. A node that has or expects a
 // leader refuses the request.
-func (r *readHandler) handleFollowerSub(from requester, payload []byte) error {
+func (r *readHandler) handleFollowerSub(from pendingRequest, payload []byte) error {
 	var m protocol.Sub
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -111,7 +111,7 @@ func (r *readHandler) handleFollowerSub(from requester, payload []byte) error {
 		return err
 	}
 	for p := range t.Partitions {
-		if !r.ids.incarnationMatches(t.ID, p) {
+		if !r.topicIDs.journalHasSameIncarnation(t.ID, p) {
 			return errUnknownOnThisNode
 		}
 	}
@@ -123,7 +123,7 @@ func (r *readHandler) handleFollowerSub(from requester, payload []byte) error {
 	if !g.Settings.Broadcast {
 		m.MemberID = 0
 	}
-	result := protocol.UnsettledResult{Ranges: r.loops.ensurePaused().UnsettledRanges(g.ID, m.MemberID, *t)}
+	result := protocol.UnsettledResult{Ranges: r.loopPauser.ensurePaused().UnsettledRanges(g.ID, m.MemberID, *t)}
 	r.opts.Replica.Detached.Add(1)
 	r.sessions.respond(from, result.AppendOK(r.sessions.frameBuffer()))
 	return nil
@@ -154,7 +154,7 @@ func whyLeaderIsNeeded(g *metadata.Group, m *protocol.Sub) string {
 }
 
 // handleRouteQuery serves a ROUTE request, which asks which replica groups hold a spread topic.
-func (r *readHandler) handleRouteQuery(from requester, payload []byte) error {
+func (r *readHandler) handleRouteQuery(from pendingRequest, payload []byte) error {
 	var m protocol.RouteQuery
 	if err := m.Decode(payload); err != nil {
 		return err

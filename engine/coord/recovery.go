@@ -13,10 +13,10 @@ import (
 // Quarantine stops serving the metadata, because its log cannot be trusted, until an operator repairs it and restarts
 // the broker. Recovery may call it before Run; afterwards only the coordinator does.
 func (c *Coordinator) Quarantine(reason string) {
-	if c.status.quarantineReason != "" {
+	if c.nodeStatus.quarantineReason != "" {
 		return
 	}
-	c.status.quarantineReason = reason
+	c.nodeStatus.quarantineReason = reason
 	c.copyStatusToLoops()
 	c.opts.Logger.Error("metadata is quarantined and no longer served", logevent.MetadataUnavailable.Attr(),
 		"reason", reason)
@@ -35,8 +35,8 @@ func (c *Coordinator) RestoreMetadata(position uint64, snapshot []byte) error {
 
 // ReplayMetadata applies one record of the metadata log. It does not keep r. An error quarantines the metadata.
 func (c *Coordinator) ReplayMetadata(r *wal.Record) error {
-	if c.status.quarantineReason != "" {
-		return fmt.Errorf("metadata record %d after a bad one: %w", r.Sequence, errors.New(c.status.quarantineReason))
+	if c.nodeStatus.quarantineReason != "" {
+		return fmt.Errorf("metadata record %d after a bad one: %w", r.Sequence, errors.New(c.nodeStatus.quarantineReason))
 	}
 	err := c.metaLog.applyRecord(r)
 	if err != nil {
@@ -72,11 +72,11 @@ func (c *Coordinator) SetDamaged(topic, partition uint16) {
 // and Recovered.
 func (c *Coordinator) CheckIDs(lastTopic uint16) error {
 	const advice = "restore the newest metadata, or the whole data directory from one backup"
-	if c.status.quarantineReason != "" {
+	if c.nodeStatus.quarantineReason != "" {
 		return nil
 	}
-	for journal, table := range c.ids.journalIncarnations {
-		if !c.status.standby && table.Newest() > c.meta.MutationID() {
+	for journal, table := range c.topicIDs.journalIncarnations {
+		if !c.nodeStatus.isFollower && table.Newest() > c.meta.MutationID() {
 			return fmt.Errorf("%w: journal %d has reused topic ids that the metadata has not released, "+
 				"so the metadata is older than the data; "+advice, wal.ErrCorrupt, journal)
 		}
@@ -102,12 +102,12 @@ func (c *Coordinator) LastTopic() uint16 { return c.meta.LastTopic() }
 // TopicDeleted reports whether the metadata replayed so far has deleted a topic with this id. It returns false while
 // the metadata is quarantined.
 func (c *Coordinator) TopicDeleted(id uint16) bool {
-	return c.status.quarantineReason == "" && c.meta.TopicDeleted(id)
+	return c.nodeStatus.quarantineReason == "" && c.meta.TopicDeleted(id)
 }
 
 // Epoch sets the leader epoch in which the broker starts.
 func (c *Coordinator) Epoch(e wal.Epoch) {
-	c.status.epoch = e
+	c.nodeStatus.epoch = e
 	c.copyStatusToLoops()
 }
 
@@ -122,7 +122,7 @@ func (c *Coordinator) RestoreTail(journal int, r *wal.Round) {
 // their interrupted deliveries do not count as attempts.
 func (c *Coordinator) Recovered() error {
 	c.readClocks()
-	if c.status.quarantineReason != "" {
+	if c.nodeStatus.quarantineReason != "" {
 		// Skip the rest of recovery. Without the metadata the groups are unknown, so continuing would drop every cursor
 		// as if its group had been deleted.
 		return nil
@@ -131,7 +131,7 @@ func (c *Coordinator) Recovered() error {
 	c.catalog.orphans = findOrphans(c.catalog)
 	c.trimWriter.becomeLeader()
 	for _, g := range c.meta.Groups() {
-		c.members.createGroupRunner(g)
+		c.membership.createGroupRunner(g)
 	}
 	c.pauser.pauseAndGetControl().FinishRecovery()
 	c.trims.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, _ trim.State) {
@@ -139,7 +139,7 @@ func (c *Coordinator) Recovered() error {
 	})
 	for _, g := range c.meta.Groups() {
 		if !c.pauser.pauseAndGetControl().GroupStartCommitted(g.ID) {
-			c.members.awaitStartPositions(g.ID)
+			c.membership.awaitStartPositions(g.ID)
 		}
 	}
 	c.applyFence()

@@ -9,8 +9,8 @@ import (
 // also appends a no-op record, so that even an idle log moves on to a new file. Any goroutine may call it.
 func (c *Coordinator) Renew(journal int, kind wal.SnapshotKind) {
 	c.mailbox.postFunc(func() {
-		switch s := c.status; {
-		case s.deposed || s.resyncing[journal] || s.quarantineReason != "" || s.standbyErr != nil:
+		switch s := c.nodeStatus; {
+		case s.deposed || s.journalResyncing[journal] || s.quarantineReason != "" || s.followerApplyErr != nil:
 		case kind == wal.SnapshotCursors:
 			c.pauser.ensurePaused().RetireDamagedLedgerFiles(journal)
 		default:

@@ -9,7 +9,7 @@ import (
 )
 
 // handleReset moves a group's cursors, or reports what a move would change.
-func (c *groupCatalog) handleReset(from requester, m *protocol.Declare) error {
+func (c *groupCatalog) handleReset(from pendingRequest, m *protocol.Declare) error {
 	request := &protocol.Declare{Topic: bytes.Clone(m.Topic), Group: bytes.Clone(m.Group), Reset: m.Reset}
 	resume := func(err error) {
 		c.postToCoordinator(func() {
@@ -21,17 +21,17 @@ func (c *groupCatalog) handleReset(from requester, m *protocol.Declare) error {
 			}
 		})
 	}
-	if c.loops.ensurePaused().AwaitAcknowledgedPublishes(resume) {
+	if c.loopPauser.ensurePaused().AwaitAcknowledgedPublishes(resume) {
 		return nil
 	}
 	return c.reset(from, request)
 }
 
-func (c *groupCatalog) reset(from requester, m *protocol.Declare) error {
+func (c *groupCatalog) reset(from pendingRequest, m *protocol.Declare) error {
 	moves := m.Reset.Options&protocol.ResetDryRun == 0
-	allowed := c.status.checkReadable
+	allowed := c.nodeStatus.checkReadable
 	if moves {
-		allowed = c.status.checkWritable
+		allowed = c.nodeStatus.checkWritable
 	}
 	name := string(m.Topic)
 	if err := cmp.Or(
@@ -40,26 +40,26 @@ func (c *groupCatalog) reset(from requester, m *protocol.Declare) error {
 		return err
 	}
 	t := c.meta.TopicByName(name)
-	if t == nil || c.topicChanges.deleting[t.ID] {
-		return c.status.notFoundError(errUnknownTopic(name))
+	if t == nil || c.topicChanges.deletingTopicIDs[t.ID] {
+		return c.nodeStatus.notFoundError(errUnknownTopic(name))
 	}
 	g := c.meta.GroupByName(string(m.Group), t.ID)
-	if g == nil || c.members.groupsByID[g.ID] == nil {
-		return c.status.notFoundError(fmt.Errorf(
+	if g == nil || c.membership.groupsByID[g.ID] == nil {
+		return c.nodeStatus.notFoundError(fmt.Errorf(
 			"topic %.64q has no group %.64q: 'mortarmq groups list' lists them: %w",
 			m.Topic, m.Group, protocol.CodeUnknownGroup))
 	}
-	if n := len(c.members.groupsByID[g.ID].machine.Members()); n > 0 && moves &&
+	if n := len(c.membership.groupsByID[g.ID].machine.Members()); n > 0 && moves &&
 		m.Reset.Options&protocol.ResetForce == 0 {
 		return fmt.Errorf("the group has members (%d): stop them first, or use --force to reset it while they run: %w",
 			n, protocol.CodeGroupExistsMismatch)
 	}
 	if moves {
-		c.members.resetIdleTime(g.ID)
+		c.membership.resetIdleTime(g.ID)
 	}
 	result := protocol.ResetResult{DeclareResult: existingTopicResult(t),
 		Counted: m.Reset.Options&protocol.ResetCountDelayed != 0}
-	c.loops.pauseAndGetControl().ResetGroup(g.ID, m.Reset, func(positions []protocol.ResetPosition, err error) {
+	c.loopPauser.pauseAndGetControl().ResetGroup(g.ID, m.Reset, func(positions []protocol.ResetPosition, err error) {
 		if err != nil {
 			c.sessions.refuse(from, err)
 			return

@@ -30,13 +30,13 @@ const (
 // retained ones.
 type retention struct {
 	opts              *Options
-	status            *status
+	nodeStatus        *nodeStatus
 	meta              *metadata.State
 	trimWriter        *trimWriter
 	store             Store
-	loops             *loopPauser
-	changes           *topicChanges
-	ids               *topicIDs
+	loopPauser        *loopPauser
+	topicChanges      *topicChanges
+	topicIDs          *topicIDs
 	spreadRules       *spreadTopicRules
 	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
 	journalCount      int
@@ -59,8 +59,8 @@ func (r *retention) limitsOf(t *metadata.Topic) metadata.Retention {
 	return t.Settings.Retention
 }
 
-// checkSupported returns an error unless every node understands the mutations that came with retention.
-func (r *retention) checkSupported() error {
+// requireAllNodesSupport returns an error unless every node understands the mutations that came with retention.
+func (r *retention) requireAllNodesSupport() error {
 	if r.opts.KnowRetention() {
 		return nil
 	}
@@ -68,13 +68,13 @@ func (r *retention) checkSupported() error {
 		"this node started: upgrade all nodes first, or try again in a few minutes: %w", protocol.CodeMetadataReadOnly)
 }
 
-func (r *retention) checkSoon() { r.nextCheckAt = 0 }
+func (r *retention) scheduleCheckNow() { r.nextCheckAt = 0 }
 
 // recheckIfHeldBack schedules a retention check at once if consumer groups were holding back the topic's retention.
 // Call it after a deletion, purge or reset, since the groups may then no longer need the expired messages.
 func (r *retention) recheckIfHeldBack(topic string) {
 	if len(r.groupHolds.byTopic[topic]) > 0 {
-		r.checkSoon()
+		r.scheduleCheckNow()
 	}
 }
 
@@ -87,12 +87,12 @@ func (r *retention) forgetTopic(topic uint16) {
 
 // tick starts a check if one is due, and returns when the next one will be.
 func (r *retention) tick() (next time.Duration, due bool) {
-	now := r.status.now
+	now := r.nodeStatus.leaseNow
 	switch {
 	case r.meta.Limited() == 0 && r.meta.TopicByName(delivery.TimerTopic) == nil:
 		r.reportRetentionBlockers()
 		return 0, false
-	case r.status.checkWritable() != nil:
+	case r.nodeStatus.checkWritable() != nil:
 		return 0, false
 	case !r.opts.KnowRetention():
 		return now + r.opts.RetentionEvery, true
@@ -109,13 +109,13 @@ func (r *retention) tick() (next time.Duration, due bool) {
 func (r *retention) startCheck() {
 	for _, t := range r.meta.Topics() {
 		limits := r.limitsOf(t)
-		if limits.Limited() && t.Settings.Deletes() && r.inFlightTrimCounts[t.ID] == 0 && !r.changes.deleting[t.ID] {
+		if limits.Limited() && t.Settings.Deletes() && r.inFlightTrimCounts[t.ID] == 0 && !r.topicChanges.deletingTopicIDs[t.ID] {
 			r.scanStores(t, limits)
 		}
 	}
 	// Trim the timer store's hidden topic, so that it keeps only the parcels that are still needed.
 	if t := r.meta.TopicByName(delivery.TimerTopic); t != nil && r.inFlightTrimCounts[t.ID] == 0 {
-		r.proposeTrim(t, r.loops.ensurePaused().ReclaimParcels())
+		r.proposeTrim(t, r.loopPauser.ensurePaused().ReclaimParcels())
 	}
 	if r.pendingScanCount == 0 {
 		r.reportRetentionBlockers()
@@ -131,7 +131,7 @@ func (r *retention) reportRetentionBlockers() {
 
 // scanStores asks every store which segments exceed a topic's limits.
 func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
-	needed := r.loops.ensurePaused().OldestNeededSeqs(t, limits.Unread)
+	needed := r.loopPauser.ensurePaused().OldestNeededSeqs(t, limits.Unread)
 	if needed == nil {
 		return
 	}
@@ -145,10 +145,10 @@ func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
 		request.RollMs = now -
 			min(max(limits.Ms/segmentRollsPerRetentionTime, uint64(r.opts.RetentionEvery.Milliseconds()/3)), now)
 	}
-	if r.loops.ensurePaused().TimerStoreEnabled() {
+	if r.loopPauser.ensurePaused().TimerStoreEnabled() {
 		request.CopyAfterMs = uint64(max(r.opts.RetentionEvery.Milliseconds(), 1))
 	}
-	if expired := r.loops.ensurePaused().ExpireParcels(t, &request); !r.changes.byName.inFlight(t.Name) {
+	if expired := r.loopPauser.ensurePaused().ExpireParcels(t, &request); !r.topicChanges.byName.inFlight(t.Name) {
 		r.proposeTrim(t, expired)
 	}
 	for journal := range r.journalCount {
@@ -178,7 +178,7 @@ func (r *retention) onScanDone(e *wal.Expiry) {
 		for n < len(rest) && rest[n].Partition == rest[0].Partition {
 			n++
 		}
-		r.groupHolds.addHeldSegments(r.loops.ensurePaused().OldestNeededByGroup(e.Topic, rest[0].Partition), rest[:n])
+		r.groupHolds.addHeldSegments(r.loopPauser.ensurePaused().OldestNeededByGroup(e.Topic, rest[0].Partition), rest[:n])
 		rest = rest[n:]
 	}
 	if r.pendingScanCount == 0 {
@@ -201,7 +201,7 @@ func (r *retention) startConfirmedTrims(t *metadata.Topic, upTo uint64) {
 		return
 	}
 	if r.unconfirmedTrims.overdueWait(t.ID) > 0 {
-		r.checkSoon() // more messages have probably expired during the long wait
+		r.scheduleCheckNow() // more messages have probably expired during the long wait
 	}
 	for _, h := range r.unconfirmedTrims.takeUpTo(t.ID, upTo) {
 		r.startTrim(t, h.scanResult, h.limits)
@@ -213,17 +213,17 @@ func (r *retention) startTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.
 	if !r.mayTrim(t, limits) {
 		return
 	}
-	if e.KeepDelayed && e.CopyAfterMs == 0 && r.loops.ensurePaused().TimerStoreEnabled() {
+	if e.KeepDelayed && e.CopyAfterMs == 0 && r.loopPauser.ensurePaused().TimerStoreEnabled() {
 		// Discard the scan's result, because the timer store was enabled during the scan. That changes the meaning of
 		// Expiry.Needed.
 		return
 	}
-	id, incarnation := t.ID, r.ids.incarnation(t.ID)
+	id, incarnation := t.ID, r.topicIDs.incarnation(t.ID)
 	r.inFlightTrimCounts[id]++
-	r.loops.ensurePaused().PreserveDelayedBeforeTrim(e, func(found []wal.Beginning) {
+	r.loopPauser.ensurePaused().PreserveDelayedBeforeTrim(e, func(found []wal.Beginning) {
 		r.postToCoordinator(func() {
 			r.endTrim(id)
-			if t := r.meta.Topic(id); r.ids.incarnation(id) == incarnation && r.mayTrim(t, limits) {
+			if t := r.meta.Topic(id); r.topicIDs.incarnation(id) == incarnation && r.mayTrim(t, limits) {
 				r.proposeTrim(t, r.withoutUnsafeTrims(t, limits, found))
 			}
 		})
@@ -265,8 +265,8 @@ func (r *retention) endTrim(topic uint16) {
 
 // mayTrim reports whether a trim that was computed under limits may still be proposed for t, which may be nil.
 func (r *retention) mayTrim(t *metadata.Topic, limits metadata.Retention) bool {
-	return t != nil && r.status.isLeader() && !r.changes.deleting[t.ID] && r.opts.KnowRetention() &&
-		!r.changes.byName.inFlight(t.Name) && limits.Limited() && r.limitsOf(t) == limits && t.Settings.Deletes()
+	return t != nil && r.nodeStatus.isLeader() && !r.topicChanges.deletingTopicIDs[t.ID] && r.opts.KnowRetention() &&
+		!r.topicChanges.byName.inFlight(t.Name) && limits.Limited() && r.limitsOf(t) == limits && t.Settings.Deletes()
 }
 
 // withoutUnsafeTrims filters the list found, dropping each trim that would delete a message that a group needs. This is
@@ -274,7 +274,7 @@ func (r *retention) mayTrim(t *metadata.Topic, limits metadata.Retention) bool {
 func (r *retention) withoutUnsafeTrims(
 	t *metadata.Topic, limits metadata.Retention, found []wal.Beginning,
 ) []wal.Beginning {
-	needed := r.loops.ensurePaused().OldestNeededSeqs(t, limits.Unread)
+	needed := r.loopPauser.ensurePaused().OldestNeededSeqs(t, limits.Unread)
 	return slices.DeleteFunc(found, func(b wal.Beginning) bool {
 		return needed == nil || (needed[b.Partition] != 0 && b.First > needed[b.Partition])
 	})

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// holdLogInterval is the least time between two warnings that retention is held back by the same cause.
-	holdLogInterval = time.Hour
-	// maxHoldLogsPerCheck is the most groups that one retention check logs. Later checks log the others.
-	maxHoldLogsPerCheck = 10
+	// holdWarningInterval is the least time between two warnings that retention is held back by the same cause.
+	holdWarningInterval = time.Hour
+	// maxHoldWarningsPerCheck is the most groups that one retention check logs. Later checks log the others.
+	maxHoldWarningsPerCheck = 10
 )
 
 // RetentionHold says that a group keeps retention from removing messages that are past their topic's limits.
@@ -38,9 +38,9 @@ func (h RetentionHold) String() string {
 
 // retentionHolds tracks the groups that hold retention back.
 type retentionHolds struct {
-	opts   *Options
-	status *status
-	meta   *metadata.State
+	opts       *Options
+	nodeStatus *nodeStatus
+	meta       *metadata.State
 
 	foundByGroup map[uint16]RetentionHold   // by group id: what the current check has found so far
 	byTopic      map[string][]RetentionHold // the result of the last complete check
@@ -102,20 +102,20 @@ func (x *retentionHolds) publish() {
 	x.logHolds(all)
 }
 
-// logHolds warns about up to maxHoldLogsPerCheck of the holds that have not been logged recently.
+// logHolds warns about up to maxHoldWarningsPerCheck of the holds that have not been logged recently.
 func (x *retentionHolds) logHolds(all []RetentionHold) {
 	if x.loggedAt == nil {
 		x.loggedAt = make(map[[2]string]time.Duration)
 	}
 	maps.DeleteFunc(x.loggedAt,
-		func(_ [2]string, at time.Duration) bool { return x.status.monotonicNow-at >= holdLogInterval })
-	left := maxHoldLogsPerCheck
+		func(_ [2]string, at time.Duration) bool { return x.nodeStatus.monotonicNow-at >= holdWarningInterval })
+	left := maxHoldWarningsPerCheck
 	for _, h := range all {
 		key := [2]string{h.Topic, h.Group}
 		if _, recent := x.loggedAt[key]; recent {
 			continue
 		}
-		x.loggedAt[key] = x.status.monotonicNow
+		x.loggedAt[key] = x.nodeStatus.monotonicNow
 		x.opts.Logger.Warn("a consumer group holds back retention; consume its backlog, or reset or delete the group",
 			logevent.RetentionHeld.Attr(),
 			"topic", h.Topic, "group", h.Group, "messages", h.Messages, "bytes", h.Bytes, "members", h.Members)

@@ -35,7 +35,7 @@ func TestRetention_NamesTheGroupsThatHoldItBack(t *testing.T) {
 			e.Held = []wal.HeldSegment{{Next: 4, Bytes: 100}, {Next: 7, Bytes: 20}, {Partition: 1, Next: 3, Bytes: 3}}
 		}
 		a.finishScans()
-		if all, topic := a.c.RetentionHolds(), a.c.stats.build(Everything).Topics[0].RetentionHolds; !slices.Equal(all, want) || !slices.Equal(topic, want) {
+		if all, topic := a.c.RetentionHolds(), a.c.statsBuilder.build(Everything).Topics[0].RetentionHolds; !slices.Equal(all, want) || !slices.Equal(topic, want) {
 			t.Errorf("holds %#v, of the topic %#v, want %#v", all, topic, want)
 		}
 		if n := strings.Count(log.String(), string(logevent.RetentionHeld)); n != records {
@@ -48,7 +48,7 @@ func TestRetention_NamesTheGroupsThatHoldItBack(t *testing.T) {
 		a.advance(DefaultRetentionEvery)
 		check(2, forgotten, slow)
 	}
-	a.advance(holdLogInterval)
+	a.advance(holdWarningInterval)
 	check(4, forgotten, slow)
 	a.do(c, declareGroup("t", "forgotten", "", protocol.DeclareFlagDelete))
 	check(4, slow)

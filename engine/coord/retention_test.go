@@ -121,7 +121,7 @@ func TestRetention_WaitsForWhatGroupsHaveToFinish(t *testing.T) {
 			t.Errorf("a new group got message %d", m.Sequence)
 		}
 	}
-	s := a.c.stats.build(Everything)
+	s := a.c.statsBuilder.build(Everything)
 	if p := s.Topics[0].Parts[0]; p.FirstSeq != 4 || p.LastSeq != 6 || s.Topics[0].Retention.Ms != 60_000 {
 		t.Errorf("stats %+v", s.Topics[0])
 	}
@@ -152,7 +152,7 @@ func TestRetention_RemovesWhatNobodyHasReadIfAsked(t *testing.T) {
 			t.Errorf("message %d was delivered", m.Sequence)
 		}
 	}
-	if g := a.c.stats.build(Everything).Groups[0]; g.Dropped != 4 || g.Published != 12 || g.Published != g.Acknowledged+g.Dropped+g.InFlight+g.Waiting {
+	if g := a.c.statsBuilder.build(Everything).Groups[0]; g.Dropped != 4 || g.Published != 12 || g.Published != g.Acknowledged+g.Dropped+g.InFlight+g.Waiting {
 		t.Errorf("stats %+v", g)
 	}
 }
@@ -180,7 +180,7 @@ func TestRetention_DeadLettersAreKeptForAWhile(t *testing.T) {
 	b.c.catalog.ensureSystemTopic("$dlq.g", 1, func(uint16, error) {})
 	b.commit()
 	b.do(b.client(), declare("t", 1, 0))
-	s := b.c.stats.build(Everything)
+	s := b.c.statsBuilder.build(Everything)
 	if got, want := s.Topics[0].Retention, (metadata.Retention{Ms: 3_600_000, Unread: true}); got != want {
 		t.Errorf("dead letters: %+v", got)
 	}

@@ -11,22 +11,22 @@ import (
 
 // routeChange is the part of a declareRequest that is specific to SET_ROUTE.
 type routeChange struct {
-	requested protocol.TopicRoute
+	requestedRoute protocol.TopicRoute
 	// convertsPlainTopic allows an existing plain topic to become the local placement of the route's spread topic.
 	convertsPlainTopic bool
 	// dryRun runs only the checks of such a conversion, and changes nothing.
 	dryRun bool
-	// planned is the route to store, or nil if nothing changes. addedUsage is what it adds to the metadata. planRoute
+	// plannedRoute is the route to store, or nil if nothing changes. addedUsage is what it adds to the metadata. planRoute
 	// sets both once the topic's earlier changes have ended.
-	planned    *metadata.Route
-	addedUsage metadata.RouteUsage
+	plannedRoute *metadata.Route
+	addedUsage   metadata.RouteUsage
 }
 
-func (c *catalog) handleSetRoute(from requester, payload []byte) error {
+func (c *catalog) handleSetRoute(from pendingRequest, payload []byte) error {
 	var m protocol.SetRoute
 	err := m.Decode(payload)
 	if err == nil {
-		err = cmp.Or(m.Route.Validate(), c.status.checkReadable(), c.features.require(feature.SpreadTopics))
+		err = cmp.Or(m.Route.Validate(), c.nodeStatus.checkReadable(), c.features.require(feature.SpreadTopics))
 	}
 	var settings metadata.TopicSettings
 	if err == nil && len(m.Settings) > 0 {
@@ -36,19 +36,19 @@ func (c *catalog) handleSetRoute(from requester, payload []byte) error {
 		return err
 	}
 	d := &declareRequest{
-		sessions: c.sessions, parkedRequestKey: c.sessions.park(from), name: m.Route.Topic, settings: &settings,
+		sessions: c.sessions, parkedRequestKey: c.sessions.park(from), topicName: m.Route.Topic, settings: &settings,
 	}
-	d.route = &routeChange{requested: m.Route}
+	d.routeChange = &routeChange{requestedRoute: m.Route}
 	d.respondIfError(c.declare(d))
 	return nil
 }
 
 // setRoute carries out a SET_ROUTE. t is the local topic of that name, or nil.
 func (c *catalog) setRoute(d *declareRequest, t *metadata.Topic) error {
-	if err := c.planRoute(d.route); err != nil {
+	if err := c.planRoute(d.routeChange); err != nil {
 		return err
 	}
-	switch next := d.route.planned; {
+	switch next := d.routeChange.plannedRoute; {
 	case next == nil:
 		d.respond(nil, false, nil)
 		return nil
@@ -56,11 +56,11 @@ func (c *catalog) setRoute(d *declareRequest, t *metadata.Topic) error {
 		return metadata.ErrImportedShare
 	case t != nil && t.Settings.Compacted():
 		return metadata.ErrCompactedShare
-	case d.route.dryRun:
+	case d.routeChange.dryRun:
 		d.respond(nil, false, nil)
 		return nil
 	case t == nil && next.Local != metadata.NoShare:
-		d.partitions = next.Shares[next.Local].Partitions
+		d.partitionCount = next.Shares[next.Local].Partitions
 		return c.createTopic(d)
 	case t != nil && next.Local == metadata.NoShare:
 		return c.deleteTopic(d, t)
@@ -71,7 +71,7 @@ func (c *catalog) setRoute(d *declareRequest, t *metadata.Topic) error {
 func (c *catalog) planRoute(change *routeChange) error {
 	// Require a writable log even if the route does not change. A leader that cannot commit may be cut off from a newer
 	// leader, and lack the newest route.
-	err := c.status.checkWritable()
+	err := c.nodeStatus.checkWritable()
 	if err != nil {
 		return err
 	}
@@ -83,9 +83,9 @@ func (c *catalog) planRoute(change *routeChange) error {
 	if change.convertsPlainTopic {
 		plan = c.meta.PlanAdoption
 	}
-	change.planned, err = plan(&change.requested, cluster)
-	if change.planned != nil {
-		change.addedUsage, err = c.meta.CheckRouteRoom(change.planned, c.pendingRouteUsage)
+	change.plannedRoute, err = plan(&change.requestedRoute, cluster)
+	if change.plannedRoute != nil {
+		change.addedUsage, err = c.meta.CheckRouteRoom(change.plannedRoute, c.pendingRouteUsage)
 	}
 	return err
 }

@@ -34,13 +34,13 @@ func (c *Coordinator) Run(ctx context.Context) error {
 			c.End()
 			return nil
 		}
-		if (due && next <= c.status.now) || !inbox.Sleep() {
+		if (due && next <= c.nodeStatus.leaseNow) || !inbox.Sleep() {
 			continue
 		}
 		timeout := time.Duration(-1)
 		c.wakeAt = wal.Never
 		if due {
-			timeout = min(max(next-c.status.now-(c.opts.Now()-c.status.monotonicNow), 0), MaxRest)
+			timeout = min(max(next-c.nodeStatus.leaseNow-(c.opts.Now()-c.nodeStatus.monotonicNow), 0), MaxRest)
 			c.wakeAt = next
 		}
 		c.runGoroutineAsleep = true
@@ -85,7 +85,7 @@ func (c *Coordinator) tryInlineTurn() {
 func (c *Coordinator) Begin() {
 	c.readClocks()
 	c.trims.reapplyAll()
-	if c.status.standby {
+	if c.nodeStatus.isFollower {
 		c.topics.Load(c.meta)
 		c.trims.watchTrimRows(c.loopHost.RequestPause)
 		c.pauser.ensurePaused().KafkaTransactions().StartFollowing()
@@ -102,7 +102,7 @@ func (c *Coordinator) Turn() (next time.Duration) {
 	if !due || at == wal.Never {
 		return -1
 	}
-	return max(at-c.status.now, 0)
+	return max(at-c.nodeStatus.leaseNow, 0)
 }
 
 // End handles what is queued and refuses what comes later. Call it after the last Turn.
@@ -134,7 +134,9 @@ func (c *Coordinator) Inbox() interface {
 // writes. Any goroutine may call it.
 func (c *Coordinator) Streaming() bool { return c.loops.SendingInBulk() }
 
-func (c *Coordinator) readClocks() { c.status.monotonicNow, c.status.now, _ = c.clock.Read() }
+func (c *Coordinator) readClocks() {
+	c.nodeStatus.monotonicNow, c.nodeStatus.leaseNow, _ = c.clock.Read()
+}
 
 // runTurn handles everything that is queued or due, and returns when something is due next. If the delivery loops have
 // no goroutines of their own, it also runs their turns, in journal order.
@@ -144,8 +146,8 @@ func (c *Coordinator) runTurn() (next time.Duration, due bool) {
 			break
 		}
 		for _, l := range c.loops.Loops() {
-			if at := l.Step(); at != wal.Never && (!due || at-c.status.monotonicNow+c.status.now < next) {
-				next, due = at-c.status.monotonicNow+c.status.now, true
+			if at := l.Step(); at != wal.Never && (!due || at-c.nodeStatus.monotonicNow+c.nodeStatus.leaseNow < next) {
+				next, due = at-c.nodeStatus.monotonicNow+c.nodeStatus.leaseNow, true
 			}
 		}
 		if !c.Queued() {
@@ -162,12 +164,12 @@ func (c *Coordinator) runCoordinatorTurn() (next time.Duration, due bool) {
 	c.loops.CoordinatorPulse.Beat()
 	c.readClocks()
 	c.handleQueuedEvents()
-	if !c.status.isLeader() {
+	if !c.nodeStatus.isLeader() {
 		return c.trims.tick()
 	}
 	c.features.proposePersistedLevel()
-	c.ids.recycleIDs()
-	next, due = c.members.tick()
+	c.topicIDs.recycleIDs()
+	next, due = c.membership.tick()
 	if at, settling := c.trimWriter.tick(); settling && (!due || at < next) {
 		next, due = at, true
 	}
@@ -180,7 +182,7 @@ func (c *Coordinator) runCoordinatorTurn() (next time.Duration, due bool) {
 	if at, holding := c.heldDeliveries.tick(); holding && (!due || at < next) {
 		next, due = at, true
 	}
-	return next, due && c.status.frozenReason == ""
+	return next, due && c.nodeStatus.frozenReason == ""
 }
 
 // handleQueuedEvents drains the inbox. While the delivery loops are paused, it repeats that as long as the inbox holds

@@ -36,15 +36,15 @@ func newParcelSalvage(l *localTrims) parcelSalvage {
 // startRewind moves a partition's start back to the sequence in its field first, which is earlier than the partition's
 // stored trim.Receipt says.
 type startRewind struct {
-	storedReceipt trim.Receipt
-	first         wal.Sequence
+	storedReceipt   trim.Receipt
+	rewoundFirstSeq wal.Sequence
 }
 
 // FindLostParcels looks for lost parcels on a node without peers, and serves their messages from the segments again
 // where it can. It returns true if that is impossible for some parcel. Call it after the last replay and after
 // SetJournalLost. pending has the rounds of all journals that are not applied yet; they are not kept.
 func (c *Coordinator) FindLostParcels(pending []*wal.Round) bool {
-	if c.trims.hasPeers() || c.status.quarantineReason != "" {
+	if c.trims.hasPeers() || c.nodeStatus.quarantineReason != "" {
 		return false
 	}
 	pendingLast := map[wal.StreamID]wal.Sequence{}
@@ -53,7 +53,7 @@ func (c *Coordinator) FindLostParcels(pending []*wal.Round) bool {
 			pendingLast[r.Entries[i].Stream] = r.Entries[i].Last()
 		}
 	}
-	for journal := range c.trims.journals {
+	for journal := range c.trims.journalTrimStates {
 		c.trims.salvage.salvageJournal(journal, pendingLast)
 	}
 	return len(c.trims.salvage.lostBefore) > 0
@@ -79,8 +79,8 @@ func parcelTopicOf(t *metadata.Topic) string {
 func (v *parcelSalvage) salvageJournal(journal int, pendingLast map[wal.StreamID]wal.Sequence) {
 	l := v.trims
 	lost := map[trim.Key][]compact.ParcelRow{}
-	for _, row := range l.loops.ensurePaused().MissingParcels(journal) {
-		t := l.topicOf(parcelOwner(row))
+	for _, row := range l.loopPauser.ensurePaused().MissingParcels(journal) {
+		t := l.topicOf(parcelSourcePartition(row))
 		if t == nil {
 			continue
 		}
@@ -88,14 +88,14 @@ func (v *parcelSalvage) salvageJournal(journal int, pendingLast map[wal.StreamID
 		s := l.stateCorrectedForLosses(t, row.Partition)
 		if known && row.RecordSeq > pendingLast[id] &&
 			s.LogStart <= row.Last && row.Last < s.FirstToKeepAsLeader(false) {
-			lost[parcelOwner(row)] = append(lost[parcelOwner(row)], row)
+			lost[parcelSourcePartition(row)] = append(lost[parcelSourcePartition(row)], row)
 		}
 	}
 	// A segment must not be served again once the node has forgotten which of its Kafka transactions were aborted. The
 	// call below moves each partition's first sequence past such segments, so that tryServeFromSegments does not go
 	// back to them.
 	if len(lost) > 0 {
-		l.loops.ensurePaused().KafkaTransactions().StartFollowing()
+		l.loopPauser.ensurePaused().KafkaTransactions().StartFollowing()
 	}
 	for k, rows := range lost {
 		if !v.tryServeFromSegments(k, rows) {
@@ -128,11 +128,11 @@ func (v *parcelSalvage) tryServeFromSegments(k trim.Key, lost []compact.ParcelRo
 	for _, row := range lost {
 		needed, isLost[row.First] = min(needed, row.First), true
 	}
-	oldest, last := l.loops.ensurePaused().PartitionBounds(t.ID, k.Partition)
+	oldest, last := l.loopPauser.ensurePaused().PartitionBounds(t.ID, k.Partition)
 	first := max(oldest, s.FirstToKeepWithoutParcels(), s.LostBefore)
-	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(t.ID, k.Partition), parcelTopicOf(t)) {
+	for row := range l.loopPauser.ensurePaused().ParcelRows(l.journalOf(t.ID, k.Partition), parcelTopicOf(t)) {
 		switch {
-		case parcelOwner(row) != k || isLost[row.First] || row.Last >= s.FirstToKeepAsLeader(false):
+		case parcelSourcePartition(row) != k || isLost[row.First] || row.Last >= s.FirstToKeepAsLeader(false):
 		case row.Last < needed:
 			first = max(first, row.Last+1)
 		case row.Last > last:
@@ -142,7 +142,7 @@ func (v *parcelSalvage) tryServeFromSegments(k trim.Key, lost []compact.ParcelRo
 	if first > max(needed, s.LogStart) || first > last {
 		return false
 	}
-	v.rewinds[k] = startRewind{l.storedState(t, k.Partition).Receipt, first}
+	v.rewinds[k] = startRewind{l.storedTrimState(t, k.Partition).Receipt, first}
 	return true
 }
 
@@ -151,7 +151,7 @@ func (v *parcelSalvage) tryServeFromSegments(k trim.Key, lost []compact.ParcelRo
 func (v *parcelSalvage) effectiveReceipt(k trim.Key, stored trim.Receipt) trim.Receipt {
 	if r, ok := v.rewinds[k]; ok && r.storedReceipt == stored {
 		// Setting PreparedTrim makes the trim look interrupted, so the leader commits a new receipt.
-		return trim.Receipt{ReleasedBefore: r.first, PreparedFirstSeq: r.first, LostBefore: stored.LostBefore}
+		return trim.Receipt{ReleasedBefore: r.rewoundFirstSeq, PreparedFirstSeq: r.rewoundFirstSeq, LostBefore: stored.LostBefore}
 	}
 	delete(v.rewinds, k)
 	return stored
@@ -172,8 +172,8 @@ func (v *parcelSalvage) hasTimerParcelBefore(k trim.Key, end wal.Sequence) bool 
 	if l.meta.TopicByName(delivery.TimerTopic) == nil {
 		return false
 	}
-	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(k.Topic, k.Partition), delivery.TimerTopic) {
-		if parcelOwner(row) == k && row.Last < end {
+	for row := range l.loopPauser.ensurePaused().ParcelRows(l.journalOf(k.Topic, k.Partition), delivery.TimerTopic) {
+		if parcelSourcePartition(row) == k && row.Last < end {
 			return true
 		}
 	}
@@ -208,7 +208,7 @@ func (v *parcelSalvage) releaseKeptFiles() {
 		t := l.topicOf(k)
 		return t == nil || l.stateCorrectedForLosses(t, k.Partition).LogStart >= end
 	})
-	if len(v.lostBefore) < before && l.status.isLeader() {
+	if len(v.lostBefore) < before && l.nodeStatus.isLeader() {
 		l.reapplyAll()
 	}
 }

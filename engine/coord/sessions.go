@@ -16,7 +16,7 @@ type sessions struct {
 	cachedSession *session // caches the result of the last lookup
 	unflushed     []*session
 	// parkedRequests holds the requests that wait for their response, under the key that park returned.
-	parkedRequests map[uint64]requester
+	parkedRequests map[uint64]pendingRequest
 	lastParkedKey  uint64
 	frameScratch   []byte // reused for each response; see frameBuffer
 }
@@ -28,20 +28,20 @@ type session struct {
 	needsFlush bool            // the session is in sessions.unflushed
 }
 
-// requester identifies a request that needs a response, and the client that sent it.
-type requester struct {
+// pendingRequest identifies a request that needs a response, and the client that sent it.
+type pendingRequest struct {
 	client    Client
 	requestID uint64
 	op        protocol.Op
 	sub       *subscription // set for a SUB that has reached its group's state machine
 }
 
-func requesterOf(r *Request) requester {
-	return requester{client: r.Client, requestID: r.Req, op: r.Op}
+func pendingRequestOf(r *Request) pendingRequest {
+	return pendingRequest{client: r.Client, requestID: r.Req, op: r.Op}
 }
 
-// open returns a client's session, which it creates if necessary.
-func (s *sessions) open(client Client) *session {
+// getOrCreate returns a client's session, which it creates if necessary.
+func (s *sessions) getOrCreate(client Client) *session {
 	if ss := s.lookup(client); ss != nil {
 		return ss
 	}
@@ -68,7 +68,7 @@ func (s *sessions) remove(client Client) {
 }
 
 // park stores a request whose response may come in a later turn, and returns the key with which unpark retrieves it.
-func (s *sessions) park(from requester) uint64 {
+func (s *sessions) park(from pendingRequest) uint64 {
 	s.lastParkedKey++
 	s.parkedRequests[s.lastParkedKey] = from
 	return s.lastParkedKey
@@ -76,7 +76,7 @@ func (s *sessions) park(from requester) uint64 {
 
 // unpark removes and returns a parked request. It reports false if the request already has a response, for example
 // because Coordinator.Freeze has refused it.
-func (s *sessions) unpark(ref uint64) (requester, bool) {
+func (s *sessions) unpark(ref uint64) (pendingRequest, bool) {
 	from, ok := s.parkedRequests[ref]
 	delete(s.parkedRequests, ref)
 	return from, ok
@@ -93,7 +93,7 @@ func (s *sessions) refuseParked(ref uint64, err error) {
 // frameBuffer returns the memory in which to build the frame for the next respond or push.
 func (s *sessions) frameBuffer() []byte { return s.frameScratch[:0] }
 
-func (s *sessions) respond(to requester, frame []byte) {
+func (s *sessions) respond(to pendingRequest, frame []byte) {
 	s.frameScratch = frame
 	to.client.Complete(to.requestID, frame)
 	s.flushLater(to.client)
@@ -105,17 +105,17 @@ func (s *sessions) push(client Client, frame []byte) {
 	s.flushLater(client)
 }
 
-func (s *sessions) respondOK(to requester) {
+func (s *sessions) respondOK(to pendingRequest) {
 	s.respond(to, protocol.AppendOKEmpty(s.frameBuffer(), to.op))
 }
 
 // respondErr responds with an ERR frame. An empty text stands for the code's default text.
-func (s *sessions) respondErr(to requester, code protocol.ErrorCode, text string) {
+func (s *sessions) respondErr(to pendingRequest, code protocol.ErrorCode, text string) {
 	s.respond(to, protocol.AppendErr(s.frameBuffer(), code, to.op, text))
 }
 
 // refuse responds with the code that err wraps, and then closes the connection if the code demands it.
-func (s *sessions) refuse(to requester, err error) {
+func (s *sessions) refuse(to pendingRequest, err error) {
 	switch code, ok := protocol.CodeOf(err); {
 	case !ok:
 		s.opts.Logger.Error("a request failed without an error code", logevent.MissingErrorCode.Attr(),

@@ -146,7 +146,7 @@ func TestHandover_WaitsForTheSettingAndCostsNoAttempts(t *testing.T) {
 	if ms := second.msgs; len(ms) != 2 || ms[0].Attempt != 1 || ms[1].Attempt != 1 {
 		t.Errorf("the new owner got %+v", ms)
 	}
-	if g := a.c.stats.build(Everything).Groups[0]; g.HandoverTimeouts != 1 || g.Settings.Handover != 3*time.Second {
+	if g := a.c.statsBuilder.build(Everything).Groups[0]; g.HandoverTimeouts != 1 || g.Settings.Handover != 3*time.Second {
 		t.Errorf("stats: %+v", g)
 	}
 }

@@ -33,13 +33,13 @@ func (s *spreadTopicRules) checkAccess(name string, client Client) error {
 // checkDeclaration returns an error if a DECLARE would delete a spread topic. It also returns one if the DECLARE names
 // a spread topic that its client may not use here.
 func (s *spreadTopicRules) checkDeclaration(d *declareRequest) error {
-	r := s.meta.Routes().Find(d.name)
+	r := s.meta.Routes().Find(d.topicName)
 	switch {
-	case r == nil || d.route != nil:
+	case r == nil || d.routeChange != nil:
 		return nil
-	case d.group == nil && d.hasFlag(protocol.DeclareFlagDelete):
+	case d.groupSpec == nil && d.hasFlag(protocol.DeclareFlagDelete):
 		return fmt.Errorf("topic %.64q is spread over replica groups: delete it with mortarctl: %w",
-			d.name, protocol.CodeSpreadTopic)
+			d.topicName, protocol.CodeSpreadTopic)
 	}
 	return port.CheckPlacementAccess(r, d.client())
 }

@@ -25,7 +25,7 @@ func (c *Coordinator) Snapshot(journal int, done func(Snapshots, error)) {
 
 func (c *Coordinator) takeSnapshots(journal int) (Snapshots, error) {
 	cursors, position, ok := c.pauser.ensurePaused().SnapshotCursors(journal)
-	if !ok || c.status.quarantineReason != "" || c.status.standbyErr != nil {
+	if !ok || c.nodeStatus.quarantineReason != "" || c.nodeStatus.followerApplyErr != nil {
 		return Snapshots{}, errNoSnapshots
 	}
 	return Snapshots{cursors, position, c.meta.AppendSnapshot(nil), c.meta.MutationID()}, nil

@@ -32,7 +32,7 @@ func (c *Coordinator) Depose(text string) { c.mailbox.postFunc(func() { c.stepDo
 // still send their state. The engine is reopened when the copy is complete.
 func (c *Coordinator) Silence(journal int) {
 	c.mailbox.postFunc(func() {
-		c.status.resyncing[journal] = true
+		c.nodeStatus.journalResyncing[journal] = true
 		c.pauser.ensurePaused().BeginJournalCopy(journal)
 	})
 }
@@ -40,17 +40,17 @@ func (c *Coordinator) Silence(journal int) {
 var errResyncing = errors.New("this node is resyncing a log from another node")
 
 func (c *Coordinator) becomeLeader(e wal.Epoch) error {
-	if !c.status.standby {
-		return fmt.Errorf("the coordinator is already the leader in epoch %d", c.status.epoch)
+	if !c.nodeStatus.isFollower {
+		return fmt.Errorf("the coordinator is already the leader in epoch %d", c.nodeStatus.epoch)
 	}
-	c.status.epoch = e
-	if slices.Contains(c.status.resyncing, true) {
+	c.nodeStatus.epoch = e
+	if slices.Contains(c.nodeStatus.journalResyncing, true) {
 		return errResyncing
 	}
-	if err := errors.Join(c.status.standbyErr, c.pauser.ensurePaused().JoinedLedgerError()); err != nil {
+	if err := errors.Join(c.nodeStatus.followerApplyErr, c.pauser.ensurePaused().JoinedLedgerError()); err != nil {
 		return err
 	}
-	c.status.standby = false
+	c.nodeStatus.isFollower = false
 	c.copyStatusToLoops()
 	if err := c.Recovered(); err != nil {
 		return err
@@ -64,17 +64,17 @@ func (c *Coordinator) becomeLeader(e wal.Epoch) error {
 // proposeLeaderChange records in the metadata log that this node has begun to lead.
 func (c *Coordinator) proposeLeaderChange() {
 	err := c.metaLog.propose(&metadata.LeaderChanged{Node: c.opts.NodeID}, func(error) {})
-	if err != nil && c.status.quarantineReason == "" {
+	if err != nil && c.nodeStatus.quarantineReason == "" {
 		c.opts.Logger.Error("failed to record the leader epoch", logevent.EpochWriteFailed.Attr(), "err", err)
 	}
 	c.features.proposePersistedLevel()
 }
 
 func (c *Coordinator) stepDown(text string) {
-	if c.status.deposed {
+	if c.nodeStatus.deposed {
 		return
 	}
-	c.status.deposed = true
+	c.nodeStatus.deposed = true
 	c.Stopping()
 	c.copyStatusToLoops()
 	c.markLogFailed(text)
@@ -87,7 +87,7 @@ func (c *Coordinator) stepDown(text string) {
 // leading.
 func (c *Coordinator) applyRoundAsFollower(journal int, r *wal.Round) {
 	defer r.Release()
-	if c.status.standbyErr != nil || c.status.resyncing[journal] {
+	if c.nodeStatus.followerApplyErr != nil || c.nodeStatus.journalResyncing[journal] {
 		return
 	}
 	var rec wal.Record
@@ -98,10 +98,10 @@ func (c *Coordinator) applyRoundAsFollower(journal int, r *wal.Round) {
 		}
 		for data := r.Data(e); len(data) > 0; {
 			data = data[wal.PeekRecord(data, &rec):]
-			c.status.standbyErr = c.applyMetadataAsFollower(&rec)
-			if c.status.standbyErr != nil {
+			c.nodeStatus.followerApplyErr = c.applyMetadataAsFollower(&rec)
+			if c.nodeStatus.followerApplyErr != nil {
 				c.copyStatusToLoops()
-				c.loopHost.ReportFollowerFailure(journal, c.status.standbyErr)
+				c.loopHost.ReportFollowerFailure(journal, c.nodeStatus.followerApplyErr)
 				return
 			}
 		}
@@ -115,7 +115,7 @@ func (c *Coordinator) applyMetadataAsFollower(rec *wal.Record) error {
 	if uint64(rec.Sequence) >= c.meta.MutationID() {
 		c.trims.onPlansCaughtUp()
 	}
-	if c.status.quarantineReason == "" && uint64(rec.Sequence) <= c.meta.MutationID() {
+	if c.nodeStatus.quarantineReason == "" && uint64(rec.Sequence) <= c.meta.MutationID() {
 		return nil // skip the record: the snapshot from a catch-up already includes it
 	}
 	if err := c.ReplayMetadata(rec); err != nil {
@@ -138,8 +138,8 @@ func (c *Coordinator) applyMetadataAsFollower(rec *wal.Record) error {
 // dropTopicAsFollower drops a deleted topic on a follower. It leaves out the delivery loops whose journals are ahead of
 // the metadata and already use the id for a newer topic.
 func (c *Coordinator) dropTopicAsFollower(topic uint16) {
-	for journal, table := range c.ids.journalIncarnations {
-		if table.Of(topic) <= c.ids.incarnation(topic) {
+	for journal, table := range c.topicIDs.journalIncarnations {
+		if table.Of(topic) <= c.topicIDs.incarnation(topic) {
 			c.pauser.ensurePaused().ForgetTopicInJournal(journal, topic)
 		}
 	}

@@ -43,7 +43,7 @@ func TestSub_ThatWaitsForAStartIsAnsweredIfThereIsNone(t *testing.T) {
 		b.commit()
 		c.end(b, cl)
 		b.want(name, cl.answers[req], c.want)
-		if len(b.c.members.startingGroups)+len(b.c.members.subsByHandle)+len(b.c.sessions.parkedRequests) != 0 {
+		if len(b.c.membership.groupsAwaitingStart)+len(b.c.membership.subsByUniqueID)+len(b.c.sessions.parkedRequests) != 0 {
 			t.Errorf("%s: something is left over", name)
 		}
 	}

@@ -11,53 +11,53 @@ import (
 
 // statsBuilder collects Stats from the coordinator's other components, and changes none of them.
 type statsBuilder struct {
-	compaction  *compaction
-	opts        *Options
-	status      *status
-	meta        *metadata.State
-	log         *metaLog
-	loops       *loopPauser
-	sessions    *sessions
-	changes     *topicChanges
-	retention   *retention
-	members     *membership
-	definitions *definitionHandler
+	compaction        *compaction
+	opts              *Options
+	nodeStatus        *nodeStatus
+	meta              *metadata.State
+	metaLog           *metaLog
+	loopPauser        *loopPauser
+	sessions          *sessions
+	changes           *topicChanges
+	retention         *retention
+	membership        *membership
+	definitionHandler *definitionHandler
 }
 
 func (b *statsBuilder) build(q Query) *Stats {
 	s := &Stats{
-		Epoch: uint32(b.status.epoch), MutationID: b.meta.MutationID(), FeatureLevel: b.meta.FeatureLevel(),
+		Epoch: uint32(b.nodeStatus.epoch), MutationID: b.meta.MutationID(), FeatureLevel: b.meta.FeatureLevel(),
 		Fenced: b.meta.Fenced(), MetadataState: "ok", Sessions: len(b.sessions.byID),
 	}
 	defer func() {
 		// Collect these last, because they need the delivery loops paused. The loops can then keep running while topic
 		// and group names are filtered.
-		s.E2E = Quantiles(b.loops.ensurePaused().PublishToAckLatency())
-		s.Transactions = TxStats(b.loops.ensurePaused().NativeTransactions().Stats())
-		s.KafkaTransactions = KafkaTxStats(b.loops.ensurePaused().KafkaTransactions().Stats())
-		s.Jobs = JobStats(b.loops.ensurePaused().JobStats())
+		s.E2E = Quantiles(b.loopPauser.ensurePaused().PublishToAckLatency())
+		s.Transactions = TxStats(b.loopPauser.ensurePaused().NativeTransactions().Stats())
+		s.KafkaTransactions = KafkaTxStats(b.loopPauser.ensurePaused().KafkaTransactions().Stats())
+		s.Jobs = JobStats(b.loopPauser.ensurePaused().JobStats())
 	}()
-	if b.status.quarantineReason != "" {
-		s.MetadataState, s.MetadataReason = "quarantined", b.status.quarantineReason
+	if b.nodeStatus.quarantineReason != "" {
+		s.MetadataState, s.MetadataReason = "quarantined", b.nodeStatus.quarantineReason
 		return s
 	}
-	if reason := cmp.Or(b.status.logFailure, b.log.readOnlyReason); reason != "" {
+	if reason := cmp.Or(b.nodeStatus.logFailure, b.metaLog.readOnlyReason); reason != "" {
 		s.MetadataState, s.MetadataReason = "read_only", reason
 	}
 	for _, t := range b.candidateTopics(&q) {
 		if !delivery.IsHiddenTopic(t.Name) && q.selects(t.Name, "") {
 			if len(s.Topics) == 0 {
-				b.loops.ensurePaused().CountParcels(b.meta, b.status.monotonicNow)
+				b.loopPauser.ensurePaused().CountParcels(b.meta, b.nodeStatus.monotonicNow)
 			}
 			s.Topics = append(s.Topics, b.topicStats(t))
 		}
 	}
-	if b.status.standby {
-		b.addStandbyGroups(s, &q)
+	if b.nodeStatus.isFollower {
+		b.addFollowerGroups(s, &q)
 		return s
 	}
 	for _, g := range b.candidateGroups(&q) {
-		if h := b.members.groupsByID[g.ID]; h != nil && b.selectsGroup(g, &q) {
+		if h := b.membership.groupsByID[g.ID]; h != nil && b.selectsGroup(g, &q) {
 			s.Groups = append(s.Groups, b.groupStats(g, h, &q))
 		}
 	}
@@ -108,13 +108,13 @@ func (b *statsBuilder) topicStats(t *metadata.Topic) TopicStats {
 	}
 	if ts.Route != nil {
 		ts.Definition, ts.RetentionWait =
-			b.definitions.statusOf(t, ts.Route), b.retention.unconfirmedTrims.overdueWait(t.ID)
+			b.definitionHandler.statusOf(t, ts.Route), b.retention.unconfirmedTrims.overdueWait(t.ID)
 	}
-	if b.changes.deleting[t.ID] {
+	if b.changes.deletingTopicIDs[t.ID] {
 		ts.State = "deleting"
 	}
 	n := delivery.TopicStats{ID: t.ID, Parts: make([]delivery.PartitionStats, t.Partitions)}
-	b.loops.ensurePaused().FillTopicStats(&n)
+	b.loopPauser.ensurePaused().FillTopicStats(&n)
 	ts.Produced, ts.ProducedBytes, ts.Delivered = n.Produced, n.ProducedBytes, n.Delivered
 	ts.Dropped, ts.DLQ, ts.TimerSpans, ts.TimerStored = n.Dropped, n.DLQ, n.Timers.Spans, n.Timers.Stored
 	ts.Compaction, ts.Messages = b.compaction.statsOf(t, n.Compaction), n.Messages
@@ -133,14 +133,14 @@ func (b *statsBuilder) topicStats(t *metadata.Topic) TopicStats {
 // groupStats describes a group on the leader.
 func (b *statsBuilder) groupStats(g *metadata.Group, h *groupRunner, q *Query) GroupStats {
 	gs := b.newGroupStats(g)
-	gs.HandoverTimeouts, gs.Idle = h.handoverTimeoutCount, h.machine.Idle(b.status.now)
+	gs.HandoverTimeouts, gs.Idle = h.handoverTimeoutCount, h.machine.Idle(b.nodeStatus.leaseNow)
 	gs.MembershipEpoch, gs.AssignmentEpoch = h.machine.Epochs()
 	for i, p := range h.machine.Parts() {
 		gs.Parts[i] = GroupPartitionStats{Member: p.Owner, OwnershipEpoch: p.OwnershipEpoch, Installed: p.Installed}
 	}
 	members := h.machine.Members()
 	switch {
-	case b.changes.deleting[g.Topic]:
+	case b.changes.deletingTopicIDs[g.Topic]:
 		gs.State = "deleting"
 	case len(members) == 0:
 		gs.State = "empty"
@@ -153,7 +153,7 @@ func (b *statsBuilder) groupStats(g *metadata.Group, h *groupRunner, q *Query) G
 	}
 	for _, m := range members {
 		ms := MemberStats{ID: m.ID, AssignmentEpoch: gs.AssignmentEpoch, InstalledEpoch: m.InstalledEpoch}
-		if h.broadcast || g.Settings.Shared {
+		if h.isBroadcast || g.Settings.Shared {
 			ms.OwnershipEpoch = uint64(m.JoinEpoch)
 		}
 		ms.Connected = m.Connected
@@ -169,9 +169,9 @@ func (b *statsBuilder) groupStats(g *metadata.Group, h *groupRunner, q *Query) G
 	return gs
 }
 
-// addStandbyGroups appends to s.Groups, on a follower, the groups that q selects. It also computes PartitionStats.Depth
+// addFollowerGroups appends to s.Groups, on a follower, the groups that q selects. It also computes PartitionStats.Depth
 // for the topics in s. That depends on all their groups, even those that q does not select.
-func (b *statsBuilder) addStandbyGroups(s *Stats, q *Query) {
+func (b *statsBuilder) addFollowerGroups(s *Stats, q *Query) {
 	topics := make(map[uint16]*TopicStats, len(s.Topics))
 	for i := range s.Topics {
 		topics[s.Topics[i].ID] = &s.Topics[i]
@@ -181,7 +181,7 @@ func (b *statsBuilder) addStandbyGroups(s *Stats, q *Query) {
 		if t == nil && !wanted {
 			continue
 		}
-		gs := b.standbyGroupStats(g, q)
+		gs := b.followerGroupStats(g, q)
 		if t != nil {
 			for i := range min(len(t.Parts), len(gs.Parts)) {
 				t.Parts[i].Depth = max(t.Parts[i].Depth, gs.Parts[i].Lag)
@@ -193,8 +193,8 @@ func (b *statsBuilder) addStandbyGroups(s *Stats, q *Query) {
 	}
 }
 
-// standbyGroupStats describes a group from the metadata and the ledgers alone.
-func (b *statsBuilder) standbyGroupStats(g *metadata.Group, q *Query) GroupStats {
+// followerGroupStats describes a group from the metadata and the ledgers alone.
+func (b *statsBuilder) followerGroupStats(g *metadata.Group, q *Query) GroupStats {
 	gs := b.newGroupStats(g)
 	gs.MembershipEpoch, gs.AssignmentEpoch = g.MembershipEpoch, g.AssignmentEpoch
 	for i, p := range g.Parts {
@@ -236,16 +236,16 @@ func (b *statsBuilder) addDeliveryStats(g *GroupStats, q *Query) {
 	for i, m := range g.Members {
 		n.Members[i].ID, memberAt[m.ID] = m.ID, i
 	}
-	if b.status.standby {
-		b.loops.ensurePaused().FillFollowerGroupStats(&n)
+	if b.nodeStatus.isFollower {
+		b.loopPauser.ensurePaused().FillFollowerGroupStats(&n)
 	} else {
-		b.loops.pauseAndGetControl().FillGroupStats(&n)
+		b.loopPauser.pauseAndGetControl().FillGroupStats(&n)
 	}
 	if protocol.TracksRedrive(g.Topic, g.Name) {
 		n.ClearLag()
 	}
 	if q.Unsettled {
-		b.loops.ensurePaused().AddUnfinishedRanges(&n)
+		b.loopPauser.ensurePaused().AddUnfinishedRanges(&n)
 	}
 	g.Lag, g.InFlight, g.Waiting, g.Delayed, g.Due = n.Lag, n.InFlight, n.Waiting, n.Delayed, n.Due
 	g.Published, g.Acknowledged, g.Dropped, g.DLQ, g.Retries = n.Published, n.Acknowledged, n.Dropped, n.DLQ, n.Retries

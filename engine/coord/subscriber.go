@@ -13,9 +13,9 @@ import (
 const (
 	// creditBytesPerMessage converts the default credit window from messages to bytes: 256 messages give 2 MiB.
 	creditBytesPerMessage = 8 << 10
-	// maxWindowBytes is the largest credit window in bytes. The window in messages needs no such limit, because it has
+	// maxCreditWindowBytes is the largest credit window in bytes. The window in messages needs no such limit, because it has
 	// only 16 bits on the wire.
-	maxWindowBytes = 64 << 20
+	maxCreditWindowBytes = 64 << 20
 )
 
 var (
@@ -30,20 +30,20 @@ var (
 // subscribeHandler serves SUB. It checks the request, has the group created if necessary, and passes it on to
 // membership.
 type subscribeHandler struct {
-	opts    *Options
-	status  *status
-	meta    *metadata.State
-	topics  *port.RegistryHolder
-	changes *topicChanges
-	members *membership
-	groups  *groupCatalog
+	opts         *Options
+	nodeStatus   *nodeStatus
+	meta         *metadata.State
+	topics       *port.RegistryHolder
+	changes      *topicChanges
+	membership   *membership
+	groupCatalog *groupCatalog
 
-	lastSubHandle uint64
+	lastSubUniqueID uint64
 }
 
 // handle starts to serve a SUB. If it returns an error, the caller must send that to the client. Otherwise the response
 // has been sent already, or is sent when the join has committed.
-func (b *subscribeHandler) handle(from requester, payload []byte) error {
+func (b *subscribeHandler) handle(from pendingRequest, payload []byte) error {
 	var m protocol.Sub
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -67,37 +67,37 @@ func (b *subscribeHandler) handle(from requester, payload []byte) error {
 		return err
 	}
 	s := b.newSub(from, &m)
-	if err := b.members.addSub(s); err != nil {
+	if err := b.membership.addSub(s); err != nil {
 		return err
 	}
 	if err = b.joinGroup(s, spec); err != nil {
-		b.members.removeSubAndFreeID(s)
+		b.membership.removeSubAndFreeID(s)
 	}
 	return err
 }
 
 // checkTopic returns why a topic cannot be subscribed to, or nil.
 func (b *subscribeHandler) checkTopic(id uint16) error {
-	if err := b.status.checkReadable(); err != nil {
+	if err := b.nodeStatus.checkReadable(); err != nil {
 		return err
 	}
 	switch t := b.meta.Topic(id); {
 	case b.meta.TopicDeleted(id):
 		return errDeletedTopic(id)
 	case t == nil || delivery.IsHiddenTopic(t.Name):
-		return b.status.notFoundError(fmt.Errorf("topic id %d does not exist: "+
+		return b.nodeStatus.notFoundError(fmt.Errorf("topic id %d does not exist: "+
 			"create the topic first (mortarmq topics create NAME): %w", id, protocol.CodeUnknownTopic))
-	case b.changes.deleting[id]:
-		return b.status.notFoundError(errDeletedTopic(id))
+	case b.changes.deletingTopicIDs[id]:
+		return b.nodeStatus.notFoundError(errDeletedTopic(id))
 	}
 	return nil
 }
 
-func (b *subscribeHandler) newSub(from requester, m *protocol.Sub) *subscription {
-	b.lastSubHandle++
+func (b *subscribeHandler) newSub(from pendingRequest, m *protocol.Sub) *subscription {
+	b.lastSubUniqueID++
 	credit := b.opts.CreditInitialCount
 	return &subscription{
-		client: from.client, requestID: from.requestID, handle: b.lastSubHandle,
+		client: from.client, requestID: from.requestID, uniqueID: b.lastSubUniqueID,
 		rejoinMemberID: m.MemberID, consumerID: m.ConsumerID, startPolicy: m.StartPolicy,
 		Subscription: delivery.Subscription{
 			Client: from.client, Topic: m.TopicID,
@@ -110,7 +110,7 @@ func (b *subscribeHandler) newSub(from requester, m *protocol.Sub) *subscription
 			ReferralsSkipRedriven: m.Flags&protocol.SubFlagRefsSkipRedriven != 0,
 			WindowMessages:        cmp.Or(uint32(m.CreditCount), uint32(credit)),
 			WindowBytes: min(
-				cmp.Or(uint64(m.CreditBytes), uint64(credit)*creditBytesPerMessage), maxWindowBytes,
+				cmp.Or(uint64(m.CreditBytes), uint64(credit)*creditBytesPerMessage), maxCreditWindowBytes,
 			),
 		},
 	}
@@ -133,10 +133,10 @@ func (b *subscribeHandler) joinGroup(s *subscription, spec *groupSpec) error {
 			err = b.joinGroup(s, spec)
 		}
 		if err != nil {
-			b.members.refuseSub(s, err)
+			b.membership.refuseSub(s, err)
 		}
 	}
-	if b.groups.changes.deferIfInFlight(groupKey{spec.name, s.Topic}, retry) {
+	if b.groupCatalog.groupChanges.deferIfInFlight(groupKey{spec.name, s.Topic}, retry) {
 		return nil
 	}
 	g := b.meta.GroupByName(spec.name, s.Topic)
@@ -145,27 +145,27 @@ func (b *subscribeHandler) joinGroup(s *subscription, spec *groupSpec) error {
 			return err
 		}
 		if s.rejoinMemberID != 0 {
-			return b.status.notFoundError(errNoGroupToRejoin)
+			return b.nodeStatus.notFoundError(errNoGroupToRejoin)
 		}
-		return b.groups.createForClient(s.Topic, spec, retry)
+		return b.groupCatalog.createForClient(s.Topic, spec, retry)
 	}
-	if err := cmp.Or(g.CheckSameKind(spec.broadcast), spec.checkWorkQueueFlag(g),
-		b.groups.checkSameSettings(spec, g)); err != nil {
+	if err := cmp.Or(g.CheckSameKind(spec.isBroadcast), spec.checkWorkQueueFlag(g),
+		b.groupCatalog.checkSameSettings(spec, g)); err != nil {
 		return err
 	}
-	if spec.broadcast && s.rejoinMemberID == 0 {
-		if err := b.members.reserveCursors(s, len(g.Parts)); err != nil {
+	if spec.isBroadcast && s.rejoinMemberID == 0 {
+		if err := b.membership.reserveCursors(s, len(g.Parts)); err != nil {
 			return err
 		}
 	}
-	b.members.afterStartPositionsCommit(g.ID, func(err error) {
+	b.membership.afterStartPositionsCommit(g.ID, func(err error) {
 		switch {
 		case s.abandoned:
-			b.members.releaseReservedCursors(s)
+			b.membership.releaseReservedCursors(s)
 		case err != nil:
-			b.members.refuseSub(s, err)
+			b.membership.refuseSub(s, err)
 		default:
-			b.members.join(s, g.ID)
+			b.membership.join(s, g.ID)
 		}
 	})
 	return nil

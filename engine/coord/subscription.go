@@ -18,7 +18,7 @@ type subscription struct {
 	// may change it only while they are paused.
 	delivery.Subscription
 	client              Client
-	handle              uint64               // identifies the subscription to the group's machine; never reused
+	uniqueID            uint64               // identifies the subscription to the group's machine; never reused
 	requestID           uint64               // the id of the SUB request, until that has a response
 	rejoinMemberID      uint64               // the member id to resume with REJOIN, or 0
 	consumerID          uint64               // protocol.Sub.ConsumerID
@@ -28,8 +28,8 @@ type subscription struct {
 	abandoned           bool                 // its connection has closed, or its SUB was refused while it waited
 }
 
-func (s *subscription) requester() requester {
-	return requester{client: s.client, requestID: s.requestID, op: protocol.OpSub, sub: s}
+func (s *subscription) pendingRequest() pendingRequest {
+	return pendingRequest{client: s.client, requestID: s.requestID, op: protocol.OpSub, sub: s}
 }
 
 // findAndTouchSub returns the established subscription with the given id, or nil. It records activity on the
@@ -43,17 +43,17 @@ func (m *membership) findAndTouchSub(client Client, id uint16) *subscription {
 	if s == nil || !s.established {
 		return nil // the client guessed the id before its SUB had a response
 	}
-	s.RecordActivity(m.status.now)
+	s.RecordActivity(m.nodeStatus.leaseNow)
 	return s
 }
 
 // addSub registers the subscription of a new SUB.
 func (m *membership) addSub(s *subscription) error {
-	if !m.sessions.open(s.client).addSub(s) {
+	if !m.sessions.getOrCreate(s.client).addSub(s) {
 		return fmt.Errorf("the connection has reached the limit of %d subscriptions: %w",
 			maxSubscriptions, protocol.CodeQuotaExceeded)
 	}
-	m.subsByHandle[s.handle] = s
+	m.subsByUniqueID[s.uniqueID] = s
 	return nil
 }
 
@@ -83,17 +83,17 @@ func (m *membership) join(s *subscription, id uint16) {
 		return
 	}
 	s.Group = id
-	h.subs[s.handle] = s
+	h.subs[s.uniqueID] = s
 	h.machine.SetShare(m.spreadPositionOf(h.topic))
-	ev := group.Event{Kind: group.Join, Session: s.handle, Consumer: s.consumerID, Ref: m.sessions.park(s.requester())}
+	ev := group.Event{Kind: group.Join, Session: s.uniqueID, Consumer: s.consumerID, Ref: m.sessions.park(s.pendingRequest())}
 	if s.rejoinMemberID != 0 {
 		ev.Kind, ev.Member = group.Rejoin, s.rejoinMemberID
 	}
 	m.deliverGroupEvent(h, &ev)
 }
 
-// sendMachineResponse sends the response that a group's state machine has produced for a SUB or HEARTBEAT.
-func (m *membership) sendMachineResponse(e *group.Effect) {
+// sendGroupResponse sends the response that a group's state machine has produced for a SUB or HEARTBEAT.
+func (m *membership) sendGroupResponse(e *group.Effect) {
 	from, ok := m.sessions.unpark(e.Ref)
 	if !ok {
 		return
@@ -108,9 +108,9 @@ func (m *membership) sendMachineResponse(e *group.Effect) {
 		if s != nil {
 			m.removeSubAndFreeID(s)
 		}
-		if err := m.status.checkWritable(); e.Code == protocol.CodeMetadataReadOnly && err != nil {
+		if err := m.nodeStatus.checkWritable(); e.Code == protocol.CodeMetadataReadOnly && err != nil {
 			m.sessions.refuse(from, err) // this error includes the reason
-		} else if err := m.status.notFoundError(nil); e.Code == protocol.CodeUnknownMember && s != nil && err != nil {
+		} else if err := m.nodeStatus.notFoundError(nil); e.Code == protocol.CodeUnknownMember && s != nil && err != nil {
 			m.sessions.refuse(from, err) // for a REJOIN, the member may exist at a newer leader
 		} else {
 			m.sessions.respondErr(from, e.Code, e.Text)
@@ -118,18 +118,18 @@ func (m *membership) sendMachineResponse(e *group.Effect) {
 	case s != nil:
 		s.Member, s.MembershipEpoch, s.AssignmentEpoch, s.established =
 			e.Member, e.MembershipEpoch, e.AssignmentEpoch, true
-		s.RecordActivity(m.status.now)
-		m.loops.pauseAndGetControl().OpenSub(&s.Subscription)
+		s.RecordActivity(m.nodeStatus.leaseNow)
+		m.loopPauser.pauseAndGetControl().OpenSub(&s.Subscription)
 		result := protocol.SubResult{SubscriptionID: s.ID, MemberID: s.Member,
 			MembershipEpoch: s.MembershipEpoch, AssignmentEpoch: s.AssignmentEpoch}
 		m.sessions.respond(from, result.AppendOK(m.sessions.frameBuffer()))
-		m.loops.ensurePaused().SendLeaseTime(&s.Subscription)
+		m.loopPauser.ensurePaused().SendLeaseTime(&s.Subscription)
 	default:
 		m.sessions.respondOK(from)
 	}
 }
 
-func (m *membership) handleHeartbeat(from requester, payload []byte) error {
+func (m *membership) handleHeartbeat(from pendingRequest, payload []byte) error {
 	var hb protocol.Heartbeat
 	if err := hb.Decode(payload); err != nil {
 		return err
@@ -144,7 +144,7 @@ func (m *membership) handleHeartbeat(from requester, payload []byte) error {
 		m.sessions.respondErr(from, protocol.CodeUnknownMember,
 			fmt.Sprintf("subscription %d does not belong to member %d", hb.SubscriptionID, hb.MemberID))
 	default:
-		ev := group.Event{Kind: group.Heartbeat, Session: s.handle, Member: s.Member, Ref: m.sessions.park(from),
+		ev := group.Event{Kind: group.Heartbeat, Session: s.uniqueID, Member: s.Member, Ref: m.sessions.park(from),
 			MembershipEpoch: hb.MembershipEpoch, AssignmentEpoch: hb.AssignmentEpoch}
 		if hb.State == protocol.MemberLeave {
 			ev.Kind = group.Leave
@@ -157,7 +157,7 @@ func (m *membership) handleHeartbeat(from requester, payload []byte) error {
 // handleControlAck handles a member's confirmation of a notice, such as a new assignment. The response is always OK,
 // because a confirmation that matches no notice is harmless: it is a duplicate, is out of date, or is for a deleted
 // group. The response is sent first, so that it precedes any messages whose delivery waited for the confirmation.
-func (m *membership) handleControlAck(from requester, payload []byte) error {
+func (m *membership) handleControlAck(from pendingRequest, payload []byte) error {
 	var ack protocol.ControlAck
 	if err := ack.Decode(payload); err != nil {
 		return err
@@ -165,9 +165,9 @@ func (m *membership) handleControlAck(from requester, payload []byte) error {
 	m.sessions.respondOK(from)
 	if h := m.groupsByID[ack.GroupID]; h != nil {
 		// Find the subscription by the notice's id, because the connection may have several members in the group.
-		if s := m.subsByHandle[h.machine.Noticed(ack.NoticeID)]; s != nil && s.client == from.client {
-			s.RecordActivity(m.status.now)
-			m.deliverGroupEvent(h, &group.Event{Kind: group.Confirm, Session: s.handle, Ack: ack})
+		if s := m.subsByUniqueID[h.machine.Noticed(ack.NoticeID)]; s != nil && s.client == from.client {
+			s.RecordActivity(m.nodeStatus.leaseNow)
+			m.deliverGroupEvent(h, &group.Event{Kind: group.Confirm, Session: s.uniqueID, Ack: ack})
 		}
 	}
 	return nil
@@ -177,17 +177,17 @@ func (m *membership) handleControlAck(from requester, payload []byte) error {
 func (m *membership) refuseSub(s *subscription, err error) {
 	m.releaseReservedCursors(s)
 	m.removeSubAndFreeID(s)
-	m.sessions.refuse(s.requester(), err)
+	m.sessions.refuse(s.pendingRequest(), err)
 }
 
 // refuseWaitingSub refuses a SUB that is still waiting for a commit. Its join may commit anyway. The next leader then
 // has a member that owns no partition and never connects.
 func (m *membership) refuseWaitingSub(handle uint64, err error) {
-	if s := m.subsByHandle[handle]; s != nil && !s.established {
+	if s := m.subsByUniqueID[handle]; s != nil && !s.established {
 		s.abandoned = true
 		m.notifySessionClosed(s)
 		m.removeSubAndFreeID(s)
-		m.sessions.refuse(s.requester(), err)
+		m.sessions.refuse(s.pendingRequest(), err)
 	}
 }
 
@@ -200,7 +200,7 @@ func (m *membership) disconnect(ss *session) {
 		}
 		s.abandoned, s.EndedCode, s.EndedText = true, protocol.CodeUnknownMember, "the connection closed"
 		if s.established {
-			m.loops.pauseAndGetControl().CloseSub(&s.Subscription, false)
+			m.loopPauser.pauseAndGetControl().CloseSub(&s.Subscription, false)
 		}
 		m.removeSubFromGroup(s)
 		m.notifySessionClosed(s)
@@ -209,20 +209,20 @@ func (m *membership) disconnect(ss *session) {
 
 func (m *membership) notifySessionClosed(s *subscription) {
 	if h := m.groupsByID[s.Group]; h != nil {
-		m.deliverGroupEvent(h, &group.Event{Kind: group.SessionClosed, Session: s.handle})
+		m.deliverGroupEvent(h, &group.Event{Kind: group.SessionClosed, Session: s.uniqueID})
 	}
 }
 
 // endSub ends a subscription whose member has been removed from its group while the connection stays open. code is 0 if
 // the member left at its own request.
 func (m *membership) endSub(s *subscription, code protocol.ErrorCode, text string, graceful bool) {
-	m.loops.ensurePaused()
+	m.loopPauser.ensurePaused()
 	s.EndedCode, s.EndedText = code, text
 	if code == 0 {
 		s.EndedCode, s.EndedText = protocol.CodeUnknownMember, "the member has left the group: SUB again"
 	}
 	if s.established {
-		m.loops.pauseAndGetControl().CloseSub(&s.Subscription, graceful)
+		m.loopPauser.pauseAndGetControl().CloseSub(&s.Subscription, graceful)
 	}
 	if code == 0 {
 		m.removeSubAndFreeID(s)
@@ -235,7 +235,7 @@ func (m *membership) endSub(s *subscription, code protocol.ErrorCode, text strin
 func (m *membership) removeSubAndFreeID(s *subscription) {
 	m.removeSubFromGroup(s)
 	if s.established {
-		m.loops.ensurePaused().ForgetSub(&s.Subscription)
+		m.loopPauser.ensurePaused().ForgetSub(&s.Subscription)
 	}
 	if ss := m.sessions.lookup(s.client); ss != nil && int(s.ID) <= len(ss.subs) && ss.subs[s.ID-1] == s {
 		ss.subs[s.ID-1] = nil
@@ -245,9 +245,9 @@ func (m *membership) removeSubAndFreeID(s *subscription) {
 // removeSubFromGroup removes a subscription from its group. It keeps the subscription's id on the connection, so that
 // later requests with that id learn why it ended.
 func (m *membership) removeSubFromGroup(s *subscription) {
-	delete(m.subsByHandle, s.handle)
+	delete(m.subsByUniqueID, s.uniqueID)
 	if h := m.groupsByID[s.Group]; h != nil {
-		delete(h.subs, s.handle)
+		delete(h.subs, s.uniqueID)
 	}
 }
 
@@ -270,8 +270,8 @@ func (m *membership) enforceKeySizeLimit(t *metadata.Topic) {
 // endSubsFailingCheck calls check for each subscription to t, and ends those for which it returns an error. Each such
 // error must wrap the given error code.
 func (m *membership) endSubsFailingCheck(t *metadata.Topic, code protocol.ErrorCode, check func(*subscription) error) {
-	for _, handle := range slices.Sorted(maps.Keys(m.subsByHandle)) {
-		s := m.subsByHandle[handle]
+	for _, handle := range slices.Sorted(maps.Keys(m.subsByUniqueID)) {
+		s := m.subsByUniqueID[handle]
 		if s == nil || s.Topic != t.ID {
 			continue
 		}

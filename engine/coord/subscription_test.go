@@ -37,7 +37,7 @@ func TestSub_JoinsAndReceivesItsPartitions(t *testing.T) {
 	b.confirm(c)
 	b.want("delivery", b.d.take(), "own 1 p0 e1; own 1 p1 e2")
 	b.want("heartbeat", b.do(c, heartbeat(1, firstMember, 1, 1, protocol.MemberActive)), "OK HEARTBEAT")
-	s := b.c.members.findAndTouchSub(c, 1)
+	s := b.c.membership.findAndTouchSub(c, 1)
 	if s.Member != firstMember || s.MembershipEpoch != 1 || s.AssignmentEpoch != 1 {
 		t.Fatalf("subscription %+v", s)
 	}
@@ -80,8 +80,8 @@ func TestSub_Refusals(t *testing.T) {
 		b.do(c, frame)
 		b.want(what, c.last, "ERR 0x0003 ")
 	}
-	if len(b.c.members.subsByHandle) != 0 || len(b.c.sessions.parkedRequests) != 0 {
-		t.Errorf("%d subscriptions and %d requests are left", len(b.c.members.subsByHandle), len(b.c.sessions.parkedRequests))
+	if len(b.c.membership.subsByUniqueID) != 0 || len(b.c.sessions.parkedRequests) != 0 {
+		t.Errorf("%d subscriptions and %d requests are left", len(b.c.membership.subsByUniqueID), len(b.c.sessions.parkedRequests))
 	}
 }
 
@@ -137,7 +137,7 @@ func TestSub_ManyAtOnceShareTheGroupsCreation(t *testing.T) {
 		b.confirm(e)
 	}
 	owners := map[uint64]int{}
-	for _, p := range b.c.members.groupsByID[1].machine.Parts() {
+	for _, p := range b.c.membership.groupsByID[1].machine.Parts() {
 		if !p.Installed {
 			t.Errorf("partition not installed: %+v", p)
 		}
@@ -160,9 +160,9 @@ func TestSub_ClosedWhileWaitingLeavesNothing(t *testing.T) {
 	b.c.runTurn()
 	b.commit()
 	b.advance(5 * time.Second)
-	if len(b.c.members.subsByHandle) != 0 || len(b.c.sessions.parkedRequests) != 0 || len(b.c.sessions.byID) != 0 ||
-		len(b.c.members.groupsByID[1].subs) != 0 {
-		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.members.subsByHandle),
+	if len(b.c.membership.subsByUniqueID) != 0 || len(b.c.sessions.parkedRequests) != 0 || len(b.c.sessions.byID) != 0 ||
+		len(b.c.membership.groupsByID[1].subs) != 0 {
+		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.membership.subsByUniqueID),
 			len(b.c.sessions.parkedRequests), len(b.c.sessions.byID))
 	}
 	if n := len(b.c.meta.Group(1).Members); n != 0 {
@@ -180,8 +180,8 @@ func TestSub_ChurnLeaksNothing(t *testing.T) {
 		b.closeClient(c)
 	}
 	b.advance(4 * time.Second)
-	if len(b.c.members.subsByHandle)+len(b.c.sessions.parkedRequests)+len(b.c.sessions.byID)+len(b.c.members.groupsByID[1].subs)+len(b.c.meta.Group(1).Members) != 0 {
-		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.members.subsByHandle),
+	if len(b.c.membership.subsByUniqueID)+len(b.c.sessions.parkedRequests)+len(b.c.sessions.byID)+len(b.c.membership.groupsByID[1].subs)+len(b.c.meta.Group(1).Members) != 0 {
+		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.membership.subsByUniqueID),
 			len(b.c.sessions.parkedRequests), len(b.c.sessions.byID))
 	}
 }
@@ -198,10 +198,10 @@ func TestSub_IdsOfAConnectionAreUsedAgainAfterLeave(t *testing.T) {
 func TestSub_AConnectionHasAMaximum(t *testing.T) {
 	b, c := withTopic(t, 1)
 	for range maxSubscriptions {
-		b.c.sessions.open(c).addSub(&subscription{client: c})
+		b.c.sessions.getOrCreate(c).addSub(&subscription{client: c})
 	}
 	b.want("one more", b.do(c, sub("g", 1)), "ERR 0x4002")
-	b.c.sessions.open(c).subs[7].EndedCode = protocol.CodeUnknownMember
+	b.c.sessions.getOrCreate(c).subs[7].EndedCode = protocol.CodeUnknownMember
 	b.want("in place of an ended one", b.do(c, sub("g", 1)), "OK SUB sub=8")
 }
 
@@ -267,7 +267,7 @@ func TestSession_SilentMemberIsRemovedAnyOperationKeepsIt(t *testing.T) {
 	b.do(c, sub("g", 1))
 	b.confirm(c)
 	b.advance(9 * time.Second)
-	b.c.members.findAndTouchSub(c, 1) // what delivery does for each PULL, ACK, NACK and CREDIT
+	b.c.membership.findAndTouchSub(c, 1) // what delivery does for each PULL, ACK, NACK and CREDIT
 	b.advance(9 * time.Second)
 	if len(b.c.meta.Group(1).Members) != 1 {
 		t.Fatal("a member that sends operations was removed")
@@ -276,7 +276,7 @@ func TestSession_SilentMemberIsRemovedAnyOperationKeepsIt(t *testing.T) {
 	b.advance(2 * time.Second)
 	b.want("delivery", b.d.take(), "disown g1 p0 e1 graceful=false; close 1 graceful=false ended=0x0026")
 	b.want("next op", b.do(c, heartbeat(1, firstMember, 1, 1, protocol.MemberActive)), "ERR 0x0026 the member sent nothing")
-	if s := b.c.members.findAndTouchSub(c, 1); s == nil || s.EndedCode != protocol.CodeUnknownMember {
+	if s := b.c.membership.findAndTouchSub(c, 1); s == nil || s.EndedCode != protocol.CodeUnknownMember {
 		t.Errorf("delivery finds %+v", s)
 	}
 }
@@ -285,13 +285,13 @@ func TestNotice_IsRepeatedAndItsSilenceRemovesTheMember(t *testing.T) {
 	b, c := withTopic(t, 1)
 	b.do(c, sub("g", 1))
 	for range 3 {
-		b.c.members.findAndTouchSub(c, 1)
+		b.c.membership.findAndTouchSub(c, 1)
 		b.advance(3 * time.Second)
 	}
 	if len(c.pushed) != 10 || c.pushed[9] != c.pushed[0] {
 		t.Errorf("%d notices", len(c.pushed))
 	}
-	b.c.members.findAndTouchSub(c, 1)
+	b.c.membership.findAndTouchSub(c, 1)
 	b.advance(time.Second)
 	b.want("next op", b.do(c, heartbeat(1, firstMember, 1, 0, protocol.MemberActive)), "ERR 0x0026 the member did not confirm")
 }
@@ -431,7 +431,7 @@ func TestRun_ServesUntilTheContextEnds(t *testing.T) {
 func TestStats_ShowsTopicsGroupsAndMembers(t *testing.T) {
 	b, c := withTopic(t, 2)
 	b.do(c, sub("g", 1))
-	s := b.c.stats.build(Everything)
+	s := b.c.statsBuilder.build(Everything)
 	if len(s.Topics) != 1 || s.Topics[0].Name != "t" || s.Topics[0].State != "active" || s.Topics[0].CreatedEpoch != 1 || s.Topics[0].Durability == "" || len(s.Topics[0].Parts) != 2 {
 		t.Errorf("topics %+v", s.Topics)
 	}
@@ -444,12 +444,12 @@ func TestStats_ShowsTopicsGroupsAndMembers(t *testing.T) {
 		t.Errorf("group %+v", g)
 	}
 	b.confirm(c)
-	if got := b.c.stats.build(Everything); got.Groups[0].State != "stable" || got.Groups[0].Members[0].InstalledEpoch != 1 || got.Sessions != 1 {
+	if got := b.c.statsBuilder.build(Everything); got.Groups[0].State != "stable" || got.Groups[0].Members[0].InstalledEpoch != 1 || got.Sessions != 1 {
 		t.Errorf("stats %+v", got)
 	}
 	b.closeClient(c)
 	b.advance(3 * time.Second)
-	if got := b.c.stats.build(Everything); got.Groups[0].State != "empty" || got.Sessions != 0 {
+	if got := b.c.statsBuilder.build(Everything); got.Groups[0].State != "empty" || got.Sessions != 0 {
 		t.Errorf("stats %+v", got)
 	}
 }
@@ -472,9 +472,9 @@ func TestStats_HaveWhatIsAskedFor(t *testing.T) {
 		{Query{Topics: true, Groups: true, Topic: "u", Group: "h"}, "u u/h"},
 	} {
 		for _, standby := range []bool{false, true} {
-			b.c.status.standby = standby
+			b.c.nodeStatus.isFollower = standby
 			var got []string
-			s := b.c.stats.build(tc.q)
+			s := b.c.statsBuilder.build(tc.q)
 			for i := range s.Topics {
 				got = append(got, s.Topics[i].Name)
 			}

@@ -22,12 +22,12 @@ type Recycler interface {
 // topicIDs assigns topic ids: first unused ones, then those of deleted topics. It releases deleted ids in batches, well
 // before the supply runs out, so that creating a topic does not wait for the journals.
 type topicIDs struct {
-	opts      *Options
-	status    *status
-	meta      *metadata.State
-	log       *metaLog
-	journalOf Placement
-	recycler  Recycler // may be nil
+	opts       *Options
+	nodeStatus *nodeStatus
+	meta       *metadata.State
+	metaLog    *metaLog
+	journalOf  Placement
+	recycler   Recycler // may be nil
 
 	// journalIncarnations has, for each journal, the table of incarnations that applies to the latest rounds that the
 	// coordinator has seen.
@@ -85,7 +85,7 @@ func (a *topicIDs) unreserve(id uint16) {
 // recycleIDs releases the ids of deleted topics for reuse when few ids are left, and announces their new incarnations
 // to the journals. It runs in every turn of a leader.
 func (a *topicIDs) recycleIDs() {
-	if a.recycler == nil || a.releaseInFlight || a.pendingJournalCount > 0 || a.status.quarantineReason != "" {
+	if a.recycler == nil || a.releaseInFlight || a.pendingJournalCount > 0 || a.nodeStatus.quarantineReason != "" {
 		return
 	}
 	if !a.tableAnnounced {
@@ -107,7 +107,7 @@ func (a *topicIDs) recycleIDs() {
 	// Release only the older half of the deleted ids. The nodes have most likely removed those topics' files long ago,
 	// so followers have little to delete when they learn of the ids' new incarnations.
 	m := &metadata.TopicIDsReleased{Count: uint16((deleted + 1) / 2)}
-	a.releaseInFlight = a.log.propose(m, func(err error) {
+	a.releaseInFlight = a.metaLog.propose(m, func(err error) {
 		a.releaseInFlight = false
 		if err == nil {
 			a.ranOutOfIDs, a.tableAnnounced = false, false
@@ -120,7 +120,7 @@ func (a *topicIDs) restoreIncarnations(journal int, table incarnation.Table) inc
 	// On a node without peers, a topic is created only after all journals have adopted its incarnation. If a journal
 	// lacks the incarnation of an existing topic, it has therefore lost its table, and the metadata can supply the
 	// entry.
-	if a.opts.hasNoPeers() && a.status.quarantineReason == "" {
+	if a.opts.hasNoPeers() && a.nodeStatus.quarantineReason == "" {
 		lost := map[uint16]uint64{}
 		for _, t := range a.meta.Topics() {
 			if inc := a.incarnation(t.ID); inc > table.Of(t.ID) {
@@ -135,9 +135,9 @@ func (a *topicIDs) restoreIncarnations(journal int, table incarnation.Table) inc
 
 func (a *topicIDs) incarnation(topic uint16) uint64 { return a.meta.Incarnations().Of(topic) }
 
-// incarnationMatches reports whether an id means the same topic in the metadata and in a partition's journal. On a
+// journalHasSameIncarnation reports whether an id means the same topic in the metadata and in a partition's journal. On a
 // leader it always does.
-func (a *topicIDs) incarnationMatches(topic, partition uint16) bool {
+func (a *topicIDs) journalHasSameIncarnation(topic, partition uint16) bool {
 	return a.journalIncarnations[a.journalOf(topic, partition)].Of(topic) == a.incarnation(topic)
 }
 
@@ -145,9 +145,9 @@ func (a *topicIDs) incarnationMatches(topic, partition uint16) bool {
 // Recycler.Announce. Any goroutine may call it.
 func (c *Coordinator) IncarnationsCommitted() {
 	c.mailbox.postFunc(func() {
-		c.ids.pendingJournalCount--
-		if c.ids.pendingJournalCount == 0 {
-			c.ids.committedIncarnation = c.ids.announcedIncarnation
+		c.topicIDs.pendingJournalCount--
+		if c.topicIDs.pendingJournalCount == 0 {
+			c.topicIDs.committedIncarnation = c.topicIDs.announcedIncarnation
 			c.catalog.orphans.recreateWithReusedIDs()
 		}
 	})
@@ -158,16 +158,16 @@ func (c *Coordinator) IncarnationsCommitted() {
 func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) {
 	c.mailbox.postFunc(func() {
 		c.pauser.ensurePaused() // the loops read the table
-		changed := c.ids.journalIncarnations[journal].Diff(table)
-		c.ids.journalIncarnations[journal] = table
+		changed := c.topicIDs.journalIncarnations[journal].Diff(table)
+		c.topicIDs.journalIncarnations[journal] = table
 		for _, id := range changed {
 			c.pauser.ensurePaused().ForgetTopicInJournal(journal, id)
 			// On a follower the metadata may be ahead of this journal, and may already have deleted the id's new topic.
 			if inc := table.Of(id); c.IncarnationDeleted(id, inc) {
-				c.ids.recycler.DropIncarnation(journal, id, inc)
+				c.topicIDs.recycler.DropIncarnation(journal, id, inc)
 			}
 		}
-		if c.status.standby {
+		if c.nodeStatus.isFollower {
 			c.trims.reapplyAll()
 		}
 	})
@@ -177,16 +177,16 @@ func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) 
 // journal must use. That is normally the same table. If the journal has lost entries and the node has no peers to copy
 // them from, they are filled in from the metadata.
 func (c *Coordinator) RestoreIncarnations(journal int, table incarnation.Table) incarnation.Table {
-	return c.ids.restoreIncarnations(journal, table)
+	return c.topicIDs.restoreIncarnations(journal, table)
 }
 
 // IncarnationDeleted reports whether the topic that had this incarnation of an id is known to be deleted.
 func (c *Coordinator) IncarnationDeleted(id uint16, inc uint64) bool {
-	if c.status.quarantineReason != "" || (c.opts.hasNoPeers() && c.meta.Topic(id) != nil) {
+	if c.nodeStatus.quarantineReason != "" || (c.opts.hasNoPeers() && c.meta.Topic(id) != nil) {
 		return false
 	}
 	return c.meta.IncarnationDeleted(id, inc)
 }
 
 // Incarnation returns the current incarnation of a topic id. Call it during recovery, or from a method of Log or Store.
-func (c *Coordinator) Incarnation(topic uint16) uint64 { return c.ids.incarnation(topic) }
+func (c *Coordinator) Incarnation(topic uint16) uint64 { return c.topicIDs.incarnation(topic) }

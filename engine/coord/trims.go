@@ -20,15 +20,15 @@ const trimRetryInterval = time.Second
 // localTrims applies committed trims on this node. It deletes segments only if the node holds the parcels that replace
 // them; package trim explains the rules.
 type localTrims struct {
-	opts      *Options
-	status    *status
-	meta      *metadata.State
-	store     Store
-	loops     *loopPauser
-	ids       *topicIDs
-	journalOf Placement
+	opts       *Options
+	nodeStatus *nodeStatus
+	meta       *metadata.State
+	store      Store
+	loopPauser *loopPauser
+	topicIDs   *topicIDs
+	journalOf  Placement
 
-	journals []journalTrimState
+	journalTrimStates []journalTrimState
 	// retryAt is when a follower retries the trims that wait for parcels, or 0.
 	retryAt time.Duration
 	// metadataAheadOfPlans is set while the metadata's snapshot may contain trims whose trim.Plan rows have not arrived
@@ -57,20 +57,20 @@ type journalTrimState struct {
 }
 
 func (l *localTrims) partitionKey(t *metadata.Topic, partition uint16) trim.Key {
-	return trim.Key{Topic: t.ID, Partition: partition, Incarnation: l.ids.incarnation(t.ID)}
+	return trim.Key{Topic: t.ID, Partition: partition, Incarnation: l.topicIDs.incarnation(t.ID)}
 }
 
 // topicOf returns the topic of a partition, or nil if the metadata lacks that partition or incarnation.
 func (l *localTrims) topicOf(k trim.Key) *metadata.Topic {
-	if t := l.meta.Topic(k.Topic); t != nil && k.Partition < t.Partitions && k.Incarnation == l.ids.incarnation(t.ID) {
+	if t := l.meta.Topic(k.Topic); t != nil && k.Partition < t.Partitions && k.Incarnation == l.topicIDs.incarnation(t.ID) {
 		return t
 	}
 	return nil
 }
 
-// storedState reads a partition's trim state from this node's metadata and ledgers, exactly as it is stored.
-func (l *localTrims) storedState(t *metadata.Topic, partition uint16) trim.State {
-	loops := l.loops.ensurePaused().Loops()
+// storedTrimState reads a partition's trim state from this node's metadata and ledgers, exactly as it is stored.
+func (l *localTrims) storedTrimState(t *metadata.Topic, partition uint16) trim.State {
+	loops := l.loopPauser.ensurePaused().Loops()
 	partitionLoop := loops[0]
 	if len(loops) > 1 {
 		partitionLoop = loops[l.journalOf(t.ID, partition)]
@@ -82,7 +82,7 @@ func (l *localTrims) storedState(t *metadata.Topic, partition uint16) trim.State
 // stateCorrectedForLosses returns a partition's stored trim state, adjusted for any trim plans, parcels and metadata
 // that this node has lost.
 func (l *localTrims) stateCorrectedForLosses(t *metadata.Topic, partition uint16) trim.State {
-	s := l.storedState(t, partition)
+	s := l.storedTrimState(t, partition)
 	s.Receipt = l.salvage.effectiveReceipt(l.partitionKey(t, partition), s.Receipt)
 	if plan := l.reconstructedPlans[l.partitionKey(t, partition)]; s.PreviousFirstSeq < plan.TargetFirstSeq {
 		s.Plan = plan
@@ -106,29 +106,29 @@ func (l *localTrims) canServeParcels(t *metadata.Topic, partition uint16) bool {
 	}
 	// The topic is not compacted according to the metadata. If it has a compaction parcel anyway, the metadata has
 	// missed the change that turned compaction on.
-	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(t.ID, partition), compact.ParcelTopic) {
-		if parcelOwner(row) == l.partitionKey(t, partition) {
+	for row := range l.loopPauser.ensurePaused().ParcelRows(l.journalOf(t.ID, partition), compact.ParcelTopic) {
+		if parcelSourcePartition(row) == l.partitionKey(t, partition) {
 			return false
 		}
 	}
 	return l.meta.TopicByName(delivery.TimerTopic) != nil
 }
 
-// parcelOwner returns the partition whose messages a parcel holds.
-func parcelOwner(row compact.ParcelRow) trim.Key {
+// parcelSourcePartition returns the partition whose messages a parcel holds.
+func parcelSourcePartition(row compact.ParcelRow) trim.Key {
 	return trim.Key{Topic: row.Topic, Partition: row.Partition, Incarnation: row.Incarnation}
 }
 
 // forEachTrimmedPartition visits each partition that has any trim state. It skips a partition whose journal is at
 // another incarnation of the topic id than the metadata. It visits none while the metadata is quarantined.
 func (l *localTrims) forEachTrimmedPartition(visit func(*metadata.Topic, uint16, trim.State)) {
-	if l.status.quarantineReason != "" {
+	if l.nodeStatus.quarantineReason != "" {
 		return
 	}
 	for _, t := range l.meta.Topics() {
 		for i := range t.Partitions {
 			if s := l.stateCorrectedForLosses(t, i); s != (trim.State{CommittedFirstSeq: 1}) &&
-				l.ids.incarnationMatches(t.ID, i) {
+				l.topicIDs.journalHasSameIncarnation(t.ID, i) {
 				visit(t, i, s)
 			}
 		}
@@ -141,7 +141,7 @@ func (l *localTrims) hasPeers() bool { return !l.opts.hasNoPeers() }
 // firstToKeep returns the sequence before which this node needs no segments.
 func (l *localTrims) firstToKeep(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
 	switch {
-	case !l.status.standby:
+	case !l.nodeStatus.isFollower:
 		return s.FirstToKeepAsLeader(l.hasPeers())
 	case s.ReleasedBefore > s.FirstToKeepWithoutParcels() && l.hasAllParcels(l.journalOf(t.ID, partition)):
 		// Stop at CommittedTrim. If the metadata has not seen a later trim, it may not know the hidden topic with that
@@ -154,15 +154,15 @@ func (l *localTrims) firstToKeep(t *metadata.Topic, partition uint16, s trim.Sta
 // hasAllParcels reports whether a follower has the record of every parcel in a journal. If one is missing after the
 // catch-up has ended, it schedules a retry.
 func (l *localTrims) hasAllParcels(journal int) bool {
-	j := &l.journals[journal]
+	j := &l.journalTrimStates[journal]
 	if j.catchingUp {
 		return false
 	}
 	if !j.hasAllParcelRecords && !j.checkedSinceLastRetry {
-		j.checkedSinceLastRetry, j.hasAllParcelRecords = true, len(l.loops.ensurePaused().MissingParcels(journal)) == 0
+		j.checkedSinceLastRetry, j.hasAllParcelRecords = true, len(l.loopPauser.ensurePaused().MissingParcels(journal)) == 0
 	}
 	if !j.hasAllParcelRecords && l.retryAt == 0 {
-		l.retryAt = l.status.now + trimRetryInterval
+		l.retryAt = l.nodeStatus.leaseNow + trimRetryInterval
 	}
 	return j.hasAllParcelRecords
 }
@@ -172,7 +172,7 @@ func (l *localTrims) hasAllParcels(journal int) bool {
 func (l *localTrims) publishFirstSequence(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
 	first := l.firstToKeep(t, partition, s)
 	if first > 1 {
-		l.loops.ensurePaused().SetFirstSequence(t.ID, partition, first)
+		l.loopPauser.ensurePaused().SetFirstSequence(t.ID, partition, first)
 	}
 	l.publishLogStart(t, partition, s)
 	return first
@@ -195,20 +195,20 @@ func (l *localTrims) publishLogStart(t *metadata.Topic, partition uint16, s trim
 	default:
 		start.ReportedStart = s.FirstToKeepWithoutParcels()
 	}
-	l.loops.ensurePaused().RaiseLogStart(t.ID, partition, start)
+	l.loopPauser.ensurePaused().RaiseLogStart(t.ID, partition, start)
 }
 
 // removeSegments tells readers where a partition begins, then deletes the segments that this node no longer needs. A
 // follower does neither while trim plans may be missing; see localTrims.metadataAheadOfPlans.
 func (l *localTrims) removeSegments(t *metadata.Topic, partition uint16, s trim.State) {
-	if l.metadataAheadOfPlans && l.status.standby {
+	if l.metadataAheadOfPlans && l.nodeStatus.isFollower {
 		return
 	}
 	first := l.publishFirstSequence(t, partition, s)
 	// Delete only what retention and purges have removed if the segments may hold the last copy of messages whose
 	// parcels are lost. On a node without peers, that is so if the partition has a known loss. It is also so until the
 	// node leads, because only then does it know all its losses.
-	if !l.hasPeers() && (l.status.standby || l.salvage.mustKeepFiles(t, partition)) {
+	if !l.hasPeers() && (l.nodeStatus.isFollower || l.salvage.mustKeepFiles(t, partition)) {
 		first = s.LogStart
 	}
 	if first > 1 {
@@ -219,12 +219,12 @@ func (l *localTrims) removeSegments(t *metadata.Topic, partition uint16, s trim.
 // applyTrim applies a commit that may have moved a partition's beginning. On a leader, the groups also drop their
 // unfinished messages that were removed.
 func (l *localTrims) applyTrim(t *metadata.Topic, partition uint16) {
-	if !l.ids.incarnationMatches(t.ID, partition) {
+	if !l.topicIDs.journalHasSameIncarnation(t.ID, partition) {
 		return
 	}
 	l.removeSegments(t, partition, l.stateCorrectedForLosses(t, partition))
-	if !l.status.standby {
-		l.loops.ensurePaused().DropRemovedMessages(t.ID, partition)
+	if !l.nodeStatus.isFollower {
+		l.loopPauser.ensurePaused().DropRemovedMessages(t.ID, partition)
 	}
 }
 
@@ -248,8 +248,8 @@ func (l *localTrims) reapplyAll() { l.forEachTrimmedPartition(l.removeSegments) 
 // watchTrimRows makes a follower's delivery loops call wake when a trim.Plan or trim.Receipt row changes. The
 // coordinator must then call applyChangedTrimRows.
 func (l *localTrims) watchTrimRows(wake func()) {
-	for i, loop := range l.loops.ensurePaused().Loops() {
-		j := &l.journals[i]
+	for i, loop := range l.loopPauser.ensurePaused().Loops() {
+		j := &l.journalTrimStates[i]
 		changed := func(key string, _ []byte) {
 			j.changedPartitions = append(j.changedPartitions, trim.ParseKey(key))
 			if len(j.changedPartitions) == 1 {
@@ -263,8 +263,8 @@ func (l *localTrims) watchTrimRows(wake func()) {
 
 // stopWatchingTrimRows undoes watchTrimRows when the node becomes leader.
 func (l *localTrims) stopWatchingTrimRows() {
-	for i, loop := range l.loops.ensurePaused().Loops() {
-		l.journals[i].changedPartitions = nil
+	for i, loop := range l.loopPauser.ensurePaused().Loops() {
+		l.journalTrimStates[i].changedPartitions = nil
 		loop.Table(trim.PlanTable).Watch(nil)
 		loop.Table(trim.ReceiptTable).Watch(nil)
 	}
@@ -273,14 +273,14 @@ func (l *localTrims) stopWatchingTrimRows() {
 
 // applyChangedTrimRows applies, on a follower, the trims of the partitions whose trim.Plan or trim.Receipt has changed.
 func (l *localTrims) applyChangedTrimRows() {
-	l.loops.ensurePaused()
-	for i := range l.journals {
-		changed := l.journals[i].changedPartitions
-		l.journals[i].changedPartitions = nil
+	l.loopPauser.ensurePaused()
+	for i := range l.journalTrimStates {
+		changed := l.journalTrimStates[i].changedPartitions
+		l.journalTrimStates[i].changedPartitions = nil
 		for _, k := range changed {
 			if t := l.topicOf(k); t == nil {
 				l.forgetLogStart(k)
-			} else if l.status.quarantineReason == "" {
+			} else if l.nodeStatus.quarantineReason == "" {
 				l.applyTrim(t, k.Partition)
 			}
 		}
@@ -289,10 +289,10 @@ func (l *localTrims) applyChangedTrimRows() {
 
 // tick retries the trims that a follower has postponed, and returns when it is due again.
 func (l *localTrims) tick() (next time.Duration, due bool) {
-	if l.retryAt != 0 && l.status.now >= l.retryAt {
+	if l.retryAt != 0 && l.nodeStatus.leaseNow >= l.retryAt {
 		l.retryAt = 0
-		for i := range l.journals {
-			l.journals[i].checkedSinceLastRetry = false
+		for i := range l.journalTrimStates {
+			l.journalTrimStates[i].checkedSinceLastRetry = false
 		}
 		l.reapplyAll()
 	}
@@ -321,8 +321,8 @@ func (l *localTrims) logStart(k trim.Key) uint64 {
 // has the rounds of journal 0 that are not known to be committed; they are not kept. unfinished says for each journal
 // whether its catch-up was interrupted.
 func (c *Coordinator) SetUnapplied(pending []*wal.Round, unfinished []bool) {
-	for i := range c.trims.journals {
-		c.trims.journals[i].catchingUp = unfinished[i]
+	for i := range c.trims.journalTrimStates {
+		c.trims.journalTrimStates[i].catchingUp = unfinished[i]
 	}
 	c.trims.metadataAheadOfPlans = unfinished[0]
 	var rec wal.Record
@@ -341,7 +341,7 @@ func (c *Coordinator) SetUnapplied(pending []*wal.Round, unfinished []bool) {
 // This is a separate call because a node learns that only after it has reopened the engine. Any goroutine may call it.
 func (c *Coordinator) CatchupEnded(journal int) {
 	c.mailbox.postFunc(func() {
-		c.trims.journals[journal].catchingUp = false
+		c.trims.journalTrimStates[journal].catchingUp = false
 		if journal == 0 { // the sender took the snapshots of the metadata and of the plans together
 			c.trims.metadataAheadOfPlans = false
 		}
@@ -368,7 +368,7 @@ func (c *Coordinator) EachTrimmed(do func(topic, partition uint16, first wal.Seq
 			first = max(s.UnconditionalFirstSeq, s.LogStart, s.ReleasedBefore)
 		}
 		_, last := c.pauser.ensurePaused().PartitionBounds(t.ID, partition)
-		if last == 0 && t.Settings.Compacted() && !c.status.standby && s.LacksParcels(false) {
+		if last == 0 && t.Settings.Compacted() && !c.nodeStatus.isFollower && s.LacksParcels(false) {
 			// The partition has neither segments nor pending rounds, so nothing before the trim can be served.
 			// lossReport reports the loss.
 			first = s.CommittedFirstSeq

@@ -18,13 +18,13 @@ const maxTrimsPerCommit = 2048
 
 // trimWriter commits a leader's trims, in the steps that package trim describes.
 type trimWriter struct {
-	status            *status
+	nodeStatus        *nodeStatus
 	meta              *metadata.State
-	log               *metaLog
-	loops             *loopPauser
+	metaLog           *metaLog
+	loopPauser        *loopPauser
 	changes           *topicChanges
 	localTrims        *localTrims
-	losses            *lossReport
+	lossReport        *lossReport
 	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
 
 	// jobQueues has the trim jobs of each topic, in order. The first job of each queue is running.
@@ -34,9 +34,9 @@ type trimWriter struct {
 	unrecordedLosses map[trim.Key]wal.Sequence
 	// noCleanupNeeded is false while a trim may have been interrupted between its steps, or a deleted topic may still
 	// have trim rows in the ledgers. cleanUpInterruptedTrims then runs at nextCleanupAt.
-	noCleanupNeeded bool
-	nextCleanupAt   time.Duration
-	featureLevel    uint16 // the feature level at the last tick
+	noCleanupNeeded      bool
+	nextCleanupAt        time.Duration
+	lastSeenFeatureLevel uint16 // the feature level at the last tick
 }
 
 // trimJob commits the trims of several partitions of one topic together. Its requests are sorted by partition.
@@ -50,7 +50,7 @@ type trimJob struct {
 // becomeLeader looks for lost messages, then tells readers where each partition begins and what it has lost.
 func (w *trimWriter) becomeLeader() {
 	w.localTrims.stopWatchingTrimRows()
-	w.unrecordedLosses, w.featureLevel = w.losses.findLosses(), w.meta.FeatureLevel()
+	w.unrecordedLosses, w.lastSeenFeatureLevel = w.lossReport.findLosses(), w.meta.FeatureLevel()
 	w.localTrims.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, s trim.State) {
 		s.LostBefore = max(s.LostBefore, w.unrecordedLosses[w.localTrims.partitionKey(t, partition)])
 		w.localTrims.publishFirstSequence(t, partition, s)
@@ -87,7 +87,7 @@ func (w *trimWriter) commitTrimRequests(t *metadata.Topic, moves []trim.Request,
 func (w *trimWriter) requestForRemoval(t *metadata.Topic, partition uint16, first wal.Sequence) trim.Request {
 	m := trim.Request{Partition: partition, FirstToKeep: first}
 	if !delivery.IsHiddenTopic(t.Name) { // a hidden topic's records may have been moved, not discarded
-		m.LogStart = w.loops.ensurePaused().RangesWithoutParcels(t.ID, partition, first)[0].To
+		m.LogStart = w.loopPauser.ensurePaused().RangesWithoutParcels(t.ID, partition, first)[0].To
 	}
 	return m
 }
@@ -102,14 +102,14 @@ func (w *trimWriter) commitRemoval(t *metadata.Topic, found []wal.Beginning, don
 		startMatters := t.Settings.Compacted() || (s.LostBefore > s.LogStart && !delivery.IsHiddenTopic(t.Name))
 		if b.First > w.localTrims.firstToKeep(t, b.Partition, s) || (startMatters && b.First > max(s.LogStart, 1)) {
 			moves = append(moves, w.requestForRemoval(t, b.Partition, b.First))
-			w.loops.ensurePaused().AnnounceTrim(t.ID, b.Partition, b.First)
+			w.loopPauser.ensurePaused().AnnounceTrim(t.ID, b.Partition, b.First)
 		}
 	}
 	slices.SortFunc(moves, func(a, b trim.Request) int { return cmp.Compare(a.Partition, b.Partition) })
 	w.commitTrimRequests(t, moves, func(err error) {
 		for _, m := range moves {
 			if err != nil && w.topicExists(t) {
-				w.loops.ensurePaused().CancelTrim(t.ID, m.Partition, m.FirstToKeep)
+				w.loopPauser.ensurePaused().CancelTrim(t.ID, m.Partition, m.FirstToKeep)
 			}
 		}
 		done(err)
@@ -131,7 +131,7 @@ func (w *trimWriter) recordLogStarts(t *metadata.Topic) {
 }
 
 func (w *trimWriter) topicExists(t *metadata.Topic) bool {
-	return w.meta.Topic(t.ID) == t && !w.changes.deleting[t.ID]
+	return w.meta.Topic(t.ID) == t && !w.changes.deletingTopicIDs[t.ID]
 }
 
 // checkCanPropose returns why nothing may be proposed for a topic, or nil.
@@ -139,7 +139,7 @@ func (w *trimWriter) checkCanPropose(t *metadata.Topic) error {
 	if !w.topicExists(t) {
 		return errUnknownTopic(t.Name)
 	}
-	return cmp.Or(w.status.checkLeader(), w.status.checkWritable())
+	return cmp.Or(w.nodeStatus.checkLeader(), w.nodeStatus.checkWritable())
 }
 
 // commitUnconditional commits trims that do not depend on parcels. They need only one mutation of the metadata, and no
@@ -151,7 +151,7 @@ func (w *trimWriter) commitUnconditional(t *metadata.Topic, moves []trim.Request
 	}
 	err := w.checkCanPropose(t)
 	if err == nil {
-		err = w.log.propose(m, func(err error) {
+		err = w.metaLog.propose(m, func(err error) {
 			if err == nil {
 				w.localTrims.applyMutation(m)
 			}
@@ -192,7 +192,7 @@ func (w *trimWriter) commitStep(job *trimJob, n int, err error) {
 		w.finishJob(job, err)
 		return
 	}
-	writes, mutation := make([]port.Write, len(w.localTrims.journals)), &metadata.TopicTrimmed{Topic: t.ID}
+	writes, mutation := make([]port.Write, len(w.localTrims.journalTrimStates)), &metadata.TopicTrimmed{Topic: t.ID}
 	for i, m := range job.requests {
 		switch key, current, s := w.localTrims.partitionKey(t, m.Partition),
 			w.localTrims.stateCorrectedForLosses(t, m.Partition), job.statesAfterSteps[i][n]; {
@@ -208,7 +208,7 @@ func (w *trimWriter) commitStep(job *trimJob, n int, err error) {
 	next := func(err error) { w.commitStep(job, n+1, err) }
 	if len(mutation.Parts) == 0 {
 		w.commitWrites(writes, next)
-	} else if err := w.log.propose(mutation, next); err != nil {
+	} else if err := w.metaLog.propose(mutation, next); err != nil {
 		next(err)
 	}
 }
@@ -224,7 +224,7 @@ func (w *trimWriter) commitWrites(writes []port.Write, done func(error)) {
 			done(failure)
 		}
 	}
-	for journal, loop := range w.loops.ensurePaused().Loops() {
+	for journal, loop := range w.loopPauser.ensurePaused().Loops() {
 		write := &writes[journal]
 		if write.Changes.Len() == 0 {
 			continue
@@ -249,7 +249,7 @@ func (w *trimWriter) commitWrites(writes []port.Write, done func(error)) {
 func (w *trimWriter) finishJob(job *trimJob, err error) {
 	t := job.topic
 	for _, m := range job.requests {
-		if w.meta.Topic(t.ID) == t && w.status.checkLeader() == nil {
+		if w.meta.Topic(t.ID) == t && w.nodeStatus.checkLeader() == nil {
 			w.localTrims.applyTrim(t, m.Partition)
 		}
 		if err == nil {
@@ -257,7 +257,7 @@ func (w *trimWriter) finishJob(job *trimJob, err error) {
 		}
 	}
 	w.noCleanupNeeded = w.noCleanupNeeded && err == nil
-	w.losses.forgetRemovedLosses()
+	w.lossReport.forgetRemovedLosses()
 	job.done(err)
 	w.jobQueues[t] = w.jobQueues[t][1:]
 	if len(w.jobQueues[t]) == 0 {
@@ -270,15 +270,15 @@ func (w *trimWriter) finishJob(job *trimJob, err error) {
 // tick completes or abandons interrupted trims, and returns when it is due again. It must run before the checks of
 // retention and compaction, because those would drop the parcels that an interrupted trim needs.
 func (w *trimWriter) tick() (next time.Duration, due bool) {
-	if level := w.meta.FeatureLevel(); level != w.featureLevel {
-		w.featureLevel = level
+	if level := w.meta.FeatureLevel(); level != w.lastSeenFeatureLevel {
+		w.lastSeenFeatureLevel = level
 		w.localTrims.forEachTrimmedPartition(w.localTrims.publishLogStart)
 	}
-	if w.noCleanupNeeded || w.status.checkWritable() != nil {
+	if w.noCleanupNeeded || w.nodeStatus.checkWritable() != nil {
 		return 0, false
 	}
-	if w.status.now >= w.nextCleanupAt {
-		w.noCleanupNeeded, w.nextCleanupAt = true, w.status.now+trimRetryInterval
+	if w.nodeStatus.leaseNow >= w.nextCleanupAt {
+		w.noCleanupNeeded, w.nextCleanupAt = true, w.nodeStatus.leaseNow+trimRetryInterval
 		w.cleanUpInterruptedTrims()
 	}
 	return w.nextCleanupAt, !w.noCleanupNeeded
@@ -305,8 +305,8 @@ func (w *trimWriter) cleanUpInterruptedTrims() {
 // deleteStaleRows deletes the trim.Plan and trim.Receipt rows of partitions that no longer exist, at most
 // maxTrimsPerCommit in one call.
 func (w *trimWriter) deleteStaleRows() {
-	writes, deleted := make([]port.Write, len(w.localTrims.journals)), 0
-	for journal, loop := range w.loops.ensurePaused().Loops() {
+	writes, deleted := make([]port.Write, len(w.localTrims.journalTrimStates)), 0
+	for journal, loop := range w.loopPauser.ensurePaused().Loops() {
 		for _, table := range []ledger.TableID{trim.PlanTable, trim.ReceiptTable} {
 			for row := range loop.Table(table).All() {
 				switch k := trim.ParseKey(row); {
@@ -327,6 +327,6 @@ func (w *trimWriter) deleteStaleRows() {
 // onTopicDeleted forgets the losses of a deleted topic. If the topic may have trim rows in the ledgers, it also
 // schedules their deletion.
 func (w *trimWriter) onTopicDeleted() {
-	w.losses.forgetRemovedLosses()
-	w.noCleanupNeeded = w.noCleanupNeeded && w.loops.ensurePaused().Loops()[0].Table(trim.PlanTable).Len() == 0
+	w.lossReport.forgetRemovedLosses()
+	w.noCleanupNeeded = w.noCleanupNeeded && w.loopPauser.ensurePaused().Loops()[0].Table(trim.PlanTable).Len() == 0
 }

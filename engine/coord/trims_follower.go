@@ -57,13 +57,13 @@ func (c *Coordinator) Relieve(list []Beginning) {
 // encodeRemovedRanges encodes the ranges that the leader has removed, as described at Beginning. It returns nil on a
 // follower.
 func (r fullDiskTrimmer) encodeRemovedRanges() []Beginning {
-	if !r.status.isLeader() {
+	if !r.nodeStatus.isLeader() {
 		return nil
 	}
 	var conditional, plain []Beginning
 	r.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, s trim.State) {
 		key, first, hidden := r.partitionKey(t, partition), s.FirstToKeepLocally(), delivery.IsHiddenTopic(t.Name)
-		ranges := r.loops.ensurePaused().RangesWithoutParcels(t.ID, partition, first)
+		ranges := r.loopPauser.ensurePaused().RangesWithoutParcels(t.ID, partition, first)
 		if mutant.Is("trim-ahead-of-parcels") {
 			ranges[0].To = first
 		} else if t.Settings.Compacted() {
@@ -107,7 +107,7 @@ func (r fullDiskTrimmer) decodeRemovedRanges(list []Beginning) (found []removedR
 
 // deleteRemovedRanges deletes a follower's segments in the ranges that the leader has removed.
 func (r fullDiskTrimmer) deleteRemovedRanges(list []Beginning) {
-	if !r.status.standby || r.status.quarantineReason != "" {
+	if !r.nodeStatus.isFollower || r.nodeStatus.quarantineReason != "" {
 		return
 	}
 	var hidden []removedRange
@@ -134,13 +134,13 @@ func (r fullDiskTrimmer) deleteRemovedRanges(list []Beginning) {
 // trimHiddenTopic deletes the oldest records of a hidden topic, up to the first parcel that this node still needs. A
 // parcel is not needed if its topic was deleted, or if it ends before its partition's entry in removedBefore.
 func (r fullDiskTrimmer) trimHiddenTopic(v removedRange, removedBefore map[trim.Key]wal.Sequence) {
-	if !r.ids.incarnationMatches(v.Topic, v.Partition) || !r.hasAllParcels(r.journalOf(v.Topic, v.Partition)) {
+	if !r.topicIDs.journalHasSameIncarnation(v.Topic, v.Partition) || !r.hasAllParcels(r.journalOf(v.Topic, v.Partition)) {
 		return
 	}
-	_, last := r.loops.ensurePaused().PartitionBounds(v.Topic, v.Partition)
+	_, last := r.loopPauser.ensurePaused().PartitionBounds(v.Topic, v.Partition)
 	first := min(v.To, last+1)
-	for row := range r.loops.ensurePaused().ParcelRows(r.journalOf(v.Topic, v.Partition), r.meta.Topic(v.Topic).Name) {
-		if row.Last >= removedBefore[parcelOwner(row)] && !r.meta.IncarnationDeleted(row.Topic, row.Incarnation) {
+	for row := range r.loopPauser.ensurePaused().ParcelRows(r.journalOf(v.Topic, v.Partition), r.meta.Topic(v.Topic).Name) {
+		if row.Last >= removedBefore[parcelSourcePartition(row)] && !r.meta.IncarnationDeleted(row.Topic, row.Incarnation) {
 			first = min(first, row.RecordSeq)
 		}
 	}

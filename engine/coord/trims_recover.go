@@ -17,9 +17,9 @@ func (c *Coordinator) SetJournalLost() { c.trims.reconstructLostPlans() }
 // not wait for parcels, and could delete the only copy of messages. With the reconstructed plan, it deletes segments
 // only as far as parcels replace them or they are already gone.
 func (l *localTrims) reconstructLostPlans() {
-	loops := l.loops.ensurePaused()
+	loops := l.loopPauser.ensurePaused()
 	copiedBefore := map[trim.Key]wal.Sequence{}
-	for journal := range l.journals {
+	for journal := range l.journalTrimStates {
 		onlyInSegments := map[compact.ParcelRow]bool{} // lost parcels whose messages the segments still have
 		for _, row := range loops.MissingParcels(journal) {
 			oldest, _ := loops.PartitionBounds(row.Topic, row.Partition)
@@ -27,7 +27,7 @@ func (l *localTrims) reconstructLostPlans() {
 		}
 		for _, hidden := range []string{compact.ParcelTopic, delivery.TimerTopic} {
 			for row := range loops.ParcelRows(journal, hidden) {
-				k := parcelOwner(row)
+				k := parcelSourcePartition(row)
 				if t := l.topicOf(k); t != nil && uint64(row.Last) < t.First(k.Partition) && !onlyInSegments[row] {
 					copiedBefore[k] = max(copiedBefore[k], row.Last+1)
 				}

@@ -27,7 +27,7 @@ func (m *Machine) growPartitions(now time.Duration, count int, fx *Effects) {
 			m.partitionStates = append(m.partitionStates, &partitionState{partition: uint16(i)})
 		}
 		m.needsReassign = true
-		m.maybePropose(fx)
+		m.maybeProposeChanges(fx)
 	}
 }
 

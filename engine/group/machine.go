@@ -22,26 +22,26 @@ type Machine struct {
 
 	members         []*member // ascending by id
 	memberBySession map[uint64]*member
-	// activeMemberCount counts the members that are not leaving. disconnectedMemberCount counts the active members that
+	// nonLeavingMemberCount counts the members that are not leaving. disconnectedMemberCount counts the active members that
 	// have no session.
-	activeMemberCount, disconnectedMemberCount int
+	nonLeavingMemberCount, disconnectedMemberCount int
 	// partitionStates are the partitions, in order. It is empty in a broadcast group, where each member has its own,
 	// and in a work queue, which assigns none.
 	partitionStates []*partitionState
 	partitionCount  int
-	// partitionByNoticeID maps the id of each unconfirmed notice to its partition. noticeTimers orders the same
+	// partitionByNoticeID maps the id of each unconfirmed notice to its partition. partitionsByNoticeTime orders the same
 	// partitions by their next resend or timeout.
-	partitionByNoticeID map[uint64]*partitionState
-	noticeTimers        noticeHeap
+	partitionByNoticeID    map[uint64]*partitionState
+	partitionsByNoticeTime noticeHeap
 
-	pendingJoins  []joinRequest
-	inFlightBatch changeBatch
+	unproposedJoins []joinRequest
+	inFlightBatch   changeBatch
 	// wakeAt is the earliest time at which a timeout can be due. It is valid only if wakeScheduled is true. wakeAt may
 	// be too early, because it is not updated when a deadline moves later. A member's session deadline moves later with
 	// every request, for example.
 	wakeAt        time.Duration
 	wakeScheduled bool
-	// retryProposalAt is when handleDueTimeouts should next call maybePropose, or 0 if it need not. It is set after the
+	// retryProposalAt is when handleDueTimeouts should next call maybeProposeChanges, or 0 if it need not. It is set after the
 	// metadata log has refused a batch of changes. New also sets it, to rebalance a recovered group.
 	retryProposalAt time.Duration
 	// needsReassign makes the next batch of changes recompute which member should own each partition, even if the
@@ -74,8 +74,8 @@ type member struct {
 	awaitingRejoin bool
 	// leaving means that the member's removal is decided but not committed. The member gets no more deliveries.
 	leaving bool
-	// pendingLeaveRequests are the Leave requests that get their response when the removal is committed.
-	pendingLeaveRequests []uint64
+	// leaveRequestRefs are the Leave requests that get their response when the removal is committed.
+	leaveRequestRefs []uint64
 	// ownedPartitions are the partitions that the member owns, in no particular order.
 	ownedPartitions []*partitionState
 	// timedOutRevokes holds the REVOKEs that timed out and that the member has still not confirmed, by partition
@@ -104,7 +104,7 @@ type partitionState struct {
 	pendingNotice   protocol.Notice
 	noticeDeadline  time.Duration
 	resendNoticeAt  time.Duration
-	noticeHeapIndex int // 1-based position in Machine.noticeTimers; 0 if absent
+	noticeHeapIndex int // 1-based position in Machine.partitionsByNoticeTime; 0 if absent
 }
 
 // joinRequest is a Join that is not committed yet.
@@ -148,7 +148,7 @@ func New(now time.Duration, opts Options, st State) *Machine {
 			rejoinDeadline: now + SessionTimeout, awaitingRejoin: true,
 		})
 	}
-	m.activeMemberCount, m.disconnectedMemberCount = len(m.members), len(m.members)
+	m.nonLeavingMemberCount, m.disconnectedMemberCount = len(m.members), len(m.members)
 	if opts.Broadcast {
 		for _, mb := range m.members {
 			m.assignAllPartitionsTo(mb)
@@ -229,8 +229,8 @@ func (m *Machine) allPartitionStates() iter.Seq[*partitionState] {
 	}
 }
 
-// sortedPartitions returns the partitions that the member owns, in ascending order.
-func (mb *member) sortedPartitions() []*partitionState {
+// sortedOwnedPartitions returns the partitions that the member owns, in ascending order.
+func (mb *member) sortedOwnedPartitions() []*partitionState {
 	return slices.SortedFunc(slices.Values(mb.ownedPartitions), func(a, b *partitionState) int { return cmp.Compare(a.partition, b.partition) })
 }
 
@@ -265,7 +265,7 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 	case Configure:
 		m.opts.Strategy, m.opts.MaxMembers, m.needsReassign = ev.Strategy, ev.MaxMembers, true
 		m.opts.Handover, m.opts.IdleExpiry, m.idleClock.unusedSince = ev.Handover, ev.IdleExpiry, now
-		m.maybePropose(fx)
+		m.maybeProposeChanges(fx)
 	case Close:
 		m.closeDeletedGroup(ev, fx)
 	case Tick:
@@ -313,8 +313,8 @@ func (m *Machine) recomputeWakeTime() {
 			m.wakeNoLaterThan(mb.removalDeadline())
 		}
 	}
-	if len(m.noticeTimers) > 0 {
-		m.wakeNoLaterThan(m.noticeTimers[0].nextResendOrTimeout())
+	if len(m.partitionsByNoticeTime) > 0 {
+		m.wakeNoLaterThan(m.partitionsByNoticeTime[0].nextResendOrTimeout())
 	}
 }
 
@@ -329,15 +329,15 @@ func (mb *member) removalDeadline() time.Duration {
 func (m *Machine) handleDueTimeouts(now time.Duration, fx *Effects) {
 	for _, mb := range m.members {
 		if !mb.leaving && mb.removalDeadline() <= now {
-			m.removeMember(mb, protocol.CodeUnknownMember,
+			m.beginMemberRemoval(mb, protocol.CodeUnknownMember,
 				"the member sent nothing for 10 s (or had no connection for 3 s) and was removed: SUB again", false, fx)
 		}
 	}
-	for len(m.noticeTimers) > 0 && m.noticeTimers[0].nextResendOrTimeout() <= now {
-		m.resendOrTimeOutNotice(now, m.noticeTimers[0], fx)
+	for len(m.partitionsByNoticeTime) > 0 && m.partitionsByNoticeTime[0].nextResendOrTimeout() <= now {
+		m.resendOrTimeOutNotice(now, m.partitionsByNoticeTime[0], fx)
 	}
 	if m.retryProposalAt <= now {
-		m.maybePropose(fx)
+		m.maybeProposeChanges(fx)
 	}
 	m.requestExpiryIfIdle(now, fx)
 	m.recomputeWakeTime()
@@ -347,12 +347,12 @@ func (m *Machine) handleDueTimeouts(now time.Duration, fx *Effects) {
 // the group has been deleted from the metadata log.
 func (m *Machine) closeDeletedGroup(ev *Event, fx *Effects) {
 	for _, mb := range m.members {
-		m.removeMember(mb, ev.Code, ev.Text, true, fx)
-		for _, ref := range mb.pendingLeaveRequests {
+		m.beginMemberRemoval(mb, ev.Code, ev.Text, true, fx)
+		for _, ref := range mb.leaveRequestRefs {
 			fx.add(Effect{Kind: Answer, Ref: ref})
 		}
 	}
-	for _, j := range slices.Concat(m.inFlightBatch.joins, m.pendingJoins) {
+	for _, j := range slices.Concat(m.inFlightBatch.joins, m.unproposedJoins) {
 		fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.sessionID, Code: ev.Code, Text: ev.Text})
 	}
 	*m = Machine{opts: m.opts, groupDeleted: true}
@@ -367,24 +367,24 @@ func (m *Machine) memberByID(id uint64) *member {
 	return m.members[at]
 }
 
-// memberLimit returns the configured maximum number of members, or the default for the kind of group.
-func (m *Machine) memberLimit() int {
+// configuredMemberLimit returns the configured maximum number of members, or the default for the kind of group.
+func (m *Machine) configuredMemberLimit() int {
 	switch {
 	case m.opts.MaxMembers > 0:
 		return m.opts.MaxMembers
 	case m.opts.Shared:
-		return workQueueMemberLimit
+		return defaultWorkQueueMemberLimit
 	case m.opts.Broadcast:
-		return max(broadcastMemberLimit, m.partitionCount)
+		return max(defaultBroadcastMemberLimit, m.partitionCount)
 	default:
 		return max(minDefaultMemberLimit, m.partitionCount, m.opts.Share.TopicPartitions)
 	}
 }
 
-// effectiveMemberLimit is memberLimit, lowered for a broadcast group to what MaxBroadcastAssignments allows.
+// effectiveMemberLimit is configuredMemberLimit, lowered for a broadcast group to what MaxBroadcastAssignments allows.
 func (m *Machine) effectiveMemberLimit() int {
 	if m.opts.Broadcast && m.partitionCount > 0 {
-		return min(m.memberLimit(), MaxBroadcastAssignments/m.partitionCount)
+		return min(m.configuredMemberLimit(), MaxBroadcastAssignments/m.partitionCount)
 	}
-	return m.memberLimit()
+	return m.configuredMemberLimit()
 }

@@ -10,15 +10,15 @@ import (
 )
 
 func (m *Machine) handleJoin(ev *Event, fx *Effects) {
-	if len(m.pendingJoins) >= MaxWaiting {
+	if len(m.unproposedJoins) >= MaxWaiting {
 		fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Code: protocol.CodeBackpressure,
 			Text: fmt.Sprintf("%d members are joining the group already: back off and SUB again", MaxWaiting)})
 		return
 	}
-	m.pendingJoins = append(m.pendingJoins, joinRequest{
+	m.unproposedJoins = append(m.unproposedJoins, joinRequest{
 		requestRef: ev.Ref, sessionID: ev.Session, consumerID: ev.Consumer,
 	})
-	m.maybePropose(fx)
+	m.maybeProposeChanges(fx)
 }
 
 // handleRejoin binds an existing member to a new session. Its partitions and epochs stay the same, so the rejoin itself
@@ -43,7 +43,7 @@ func (m *Machine) handleRejoin(now time.Duration, ev *Event, fx *Effects) {
 	for _, number := range slices.Sorted(maps.Keys(mb.timedOutRevokes)) {
 		m.sendNotice(now, mb.timedOutRevokes[number], fx)
 	}
-	for _, p := range mb.sortedPartitions() {
+	for _, p := range mb.sortedOwnedPartitions() {
 		if p.pendingNotice.NoticeID != 0 {
 			if p.pendingNotice.Kind == protocol.NoticeAssign {
 				p.noticeDeadline = now + AssignTimeout
@@ -69,7 +69,7 @@ func (m *Machine) handleRejoin(now time.Duration, ev *Event, fx *Effects) {
 		// owns nothing was passed over until it rejoined. Second, balancing a spread topic needs the consumer ids of
 		// all members, and this member's id was unknown.
 		m.needsReassign = m.needsReassign || len(mb.ownedPartitions) == 0 || m.opts.Share.isSpread()
-		m.maybePropose(fx)
+		m.maybeProposeChanges(fx)
 	}
 }
 
@@ -109,9 +109,9 @@ func (m *Machine) handleLeave(ev *Event, fx *Effects) {
 	if mb == nil {
 		return
 	}
-	mb.pendingLeaveRequests = append(mb.pendingLeaveRequests, ev.Ref)
-	m.removeMember(mb, 0, "", true, fx)
-	m.maybePropose(fx)
+	mb.leaveRequestRefs = append(mb.leaveRequestRefs, ev.Ref)
+	m.beginMemberRemoval(mb, 0, "", true, fx)
+	m.maybeProposeChanges(fx)
 }
 
 // handleSessionClosed starts the period in which the session's member may rejoin. Delivery has already ended with the
@@ -128,17 +128,17 @@ func (m *Machine) handleSessionClosed(now time.Duration, session uint64) {
 			m.inFlightBatch.joins[i].sessionID = 0
 		}
 	}
-	for i := range m.pendingJoins {
-		if m.pendingJoins[i].sessionID == session {
-			m.pendingJoins[i].sessionID = 0
+	for i := range m.unproposedJoins {
+		if m.unproposedJoins[i].sessionID == session {
+			m.unproposedJoins[i].sessionID = 0
 		}
 	}
 }
 
-// removeMember starts a member's removal. It stops delivery, releases the member's partitions and ends its session at
+// beginMemberRemoval starts a member's removal. It stops delivery, releases the member's partitions and ends its session at
 // once. The member stays in m.members, marked as leaving, until the removal is committed. The next batch proposes the
 // removal.
-func (m *Machine) removeMember(mb *member, code protocol.ErrorCode, text string, graceful bool, fx *Effects) {
+func (m *Machine) beginMemberRemoval(mb *member, code protocol.ErrorCode, text string, graceful bool, fx *Effects) {
 	if mb.leaving {
 		return
 	}
@@ -153,7 +153,7 @@ func (m *Machine) removeMember(mb *member, code protocol.ErrorCode, text string,
 	m.endSession(mb, code, text, graceful, fx)
 	mb.leaving = true
 	m.unproposedLeaveCount++
-	m.activeMemberCount--
+	m.nonLeavingMemberCount--
 	// endSession counted the member as disconnected, unless it already was. Leaving members are not counted, so remove
 	// it from that count.
 	m.disconnectedMemberCount--
@@ -179,7 +179,7 @@ func (m *Machine) stopDelivery(mb *member, graceful bool, fx *Effects) {
 	if mb.sessionID == 0 {
 		return
 	}
-	for _, p := range mb.sortedPartitions() {
+	for _, p := range mb.sortedOwnedPartitions() {
 		if p.assignConfirmed {
 			fx.add(Effect{Kind: Remove, Session: mb.sessionID, Member: mb.id, Partition: p.partition,
 				OwnershipEpoch: p.ownershipEpoch, Graceful: graceful})

@@ -665,24 +665,24 @@ func (m *model) checkIndexes() {
 			}
 		}
 	}
-	if staying != x.activeMemberCount || lost != x.disconnectedMemberCount {
-		m.fail("%d members stay, %d have no connection; the machine counts %d and %d", staying, lost, x.activeMemberCount, x.disconnectedMemberCount)
+	if staying != x.nonLeavingMemberCount || lost != x.disconnectedMemberCount {
+		m.fail("%d members stay, %d have no connection; the machine counts %d and %d", staying, lost, x.nonLeavingMemberCount, x.disconnectedMemberCount)
 	}
 	noticed := 0
 	for p := range x.allPartitionStates() {
 		if p.owner != 0 && !p.isTimedOutRevokeCopy {
 			owned--
 		}
-		if (p.pendingNotice.NoticeID != 0) != (p.noticeHeapIndex != 0) || (p.noticeHeapIndex != 0 && (x.noticeTimers[p.noticeHeapIndex-1] != p || x.partitionByNoticeID[p.pendingNotice.NoticeID] != p)) {
+		if (p.pendingNotice.NoticeID != 0) != (p.noticeHeapIndex != 0) || (p.noticeHeapIndex != 0 && (x.partitionsByNoticeTime[p.noticeHeapIndex-1] != p || x.partitionByNoticeID[p.pendingNotice.NoticeID] != p)) {
 			m.fail("the notice of %+v is not where it should be", p)
 		}
 		noticed += min(p.noticeHeapIndex, 1)
 	}
-	if owned != 0 || noticed != len(x.noticeTimers) || noticed != len(x.partitionByNoticeID) {
-		m.fail("%d owned partitions too many, %d notices of %d in the heap, %d to be found", owned, noticed, len(x.noticeTimers), len(x.partitionByNoticeID))
+	if owned != 0 || noticed != len(x.partitionsByNoticeTime) || noticed != len(x.partitionByNoticeID) {
+		m.fail("%d owned partitions too many, %d notices of %d in the heap, %d to be found", owned, noticed, len(x.partitionsByNoticeTime), len(x.partitionByNoticeID))
 	}
-	for i := 1; i < len(x.noticeTimers); i++ {
-		if x.noticeTimers[i].Before(x.noticeTimers[(i-1)/2]) {
+	for i := 1; i < len(x.partitionsByNoticeTime); i++ {
+		if x.partitionsByNoticeTime[i].Before(x.partitionsByNoticeTime[(i-1)/2]) {
 			m.fail("the notices are no heap")
 		}
 	}

@@ -22,7 +22,7 @@ func (m *Machine) setPendingNotice(now time.Duration, p *partitionState, kind pr
 		p.noticeDeadline = now + m.opts.Handover + RevokeTimeout
 	}
 	p.resendNoticeAt = now + NoticeRepeat
-	m.noticeTimers.insertOrUpdate(p)
+	m.partitionsByNoticeTime.insertOrUpdate(p)
 	m.wakeNoLaterThan(p.nextResendOrTimeout())
 }
 
@@ -41,14 +41,14 @@ func (m *Machine) dropNotice(p *partitionState) {
 	if p.pendingNotice.NoticeID != 0 {
 		delete(m.partitionByNoticeID, p.pendingNotice.NoticeID)
 		p.pendingNotice = protocol.Notice{}
-		m.noticeTimers.remove(p)
+		m.partitionsByNoticeTime.remove(p)
 	}
 }
 
 // sendNotice sends the partition's notice if its owner has a connection, and in any case schedules the next resend.
 func (m *Machine) sendNotice(now time.Duration, p *partitionState, fx *Effects) {
 	p.resendNoticeAt = now + NoticeRepeat
-	m.noticeTimers.insertOrUpdate(p)
+	m.partitionsByNoticeTime.insertOrUpdate(p)
 	m.wakeNoLaterThan(p.nextResendOrTimeout())
 	if mb := m.memberByID(p.owner); mb != nil && mb.sessionID != 0 {
 		fx.add(Effect{Kind: Send, Session: mb.sessionID, Member: mb.id, Notice: p.pendingNotice})
@@ -65,7 +65,7 @@ func (m *Machine) resendOrTimeOutNotice(now time.Duration, p *partitionState, fx
 	case p.pendingNotice.Kind == protocol.NoticeRevoke:
 		m.forceRevoke(now, p, fx)
 	case mb != nil && !mb.leaving:
-		m.removeMember(mb, protocol.CodeUnknownMember,
+		m.beginMemberRemoval(mb, protocol.CodeUnknownMember,
 			"the member did not confirm an ASSIGN within 10 s and was removed: SUB again", false, fx)
 	default:
 		m.dropNotice(p)
@@ -110,7 +110,7 @@ func (m *Machine) forceRevoke(now time.Duration, p *partitionState, fx *Effects)
 		pendingNotice: notice, noticeDeadline: noDeadline, resendNoticeAt: now + NoticeRepeat}
 	mb.timedOutRevokes[p.partition] = q
 	m.partitionByNoticeID[notice.NoticeID] = q
-	m.noticeTimers.insertOrUpdate(q)
+	m.partitionsByNoticeTime.insertOrUpdate(q)
 }
 
 // noDeadline is later than every deadline.
@@ -143,7 +143,7 @@ func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 		}
 		m.raiseConfirmedEpoch(mb, epoch, fx)
 		m.releasePartition(p, fx)
-		m.maybePropose(fx)
+		m.maybeProposeChanges(fx)
 		return
 	}
 	switch a.Result {
@@ -156,9 +156,9 @@ func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 				OwnershipEpoch: p.ownershipEpoch})
 		}
 	case protocol.ControlError:
-		m.removeMember(mb, protocol.CodeUnknownMember,
+		m.beginMemberRemoval(mb, protocol.CodeUnknownMember,
 			"the member answered an ASSIGN with ERROR and was removed: SUB again", false, fx)
-		m.maybePropose(fx)
+		m.maybeProposeChanges(fx)
 	case protocol.ControlStale:
 		// The member claims to know newer epochs than the notice, which is impossible. Keep resending until the ASSIGN
 		// times out.

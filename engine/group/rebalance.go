@@ -9,9 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maybePropose proposes all pending joins, removals and ownership changes as one batch. It does nothing while another
+// maybeProposeChanges proposes all pending joins, removals and ownership changes as one batch. It does nothing while another
 // batch is in flight; handleCommitted calls it again.
-func (m *Machine) maybePropose(fx *Effects) {
+func (m *Machine) maybeProposeChanges(fx *Effects) {
 	if m.inFlightBatch.uncommittedChangeCount > 0 || m.groupDeleted {
 		return
 	}
@@ -90,18 +90,18 @@ func (m *Machine) tryAssignReleasedPartitions(f *changeBatch) bool {
 // admitJoins moves pending joins into the batch as far as the limits allow, and rejects the rest. In a full group it
 // evicts disconnected members, provided that this frees enough capacity.
 func (m *Machine) admitJoins(f *changeBatch, fx *Effects) {
-	for _, j := range m.pendingJoins {
+	for _, j := range m.unproposedJoins {
 		if j.sessionID == 0 {
 			// The connection has closed, so nobody receives this response, but every request must get exactly one.
 			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Code: protocol.CodeUnknownMember, Text: "the connection closed"})
 			continue
 		}
-		if over := m.activeMemberCount + len(f.joins) + 1 - m.effectiveMemberLimit(); over <= m.disconnectedMemberCount {
+		if over := m.nonLeavingMemberCount + len(f.joins) + 1 - m.effectiveMemberLimit(); over <= m.disconnectedMemberCount {
 			for range over {
 				m.evictDisconnected(fx)
 			}
 		}
-		members := m.activeMemberCount + len(f.joins)
+		members := m.nonLeavingMemberCount + len(f.joins)
 		if m.opts.Broadcast && (members+1)*m.partitionCount > MaxBroadcastAssignments {
 			fx.add(Effect{
 				Kind: Answer, Ref: j.requestRef, Session: j.sessionID, Code: protocol.CodeGroupAssignmentLimit,
@@ -110,15 +110,15 @@ func (m *Machine) admitJoins(f *changeBatch, fx *Effects) {
 			})
 			continue
 		}
-		if members >= m.memberLimit() {
+		if members >= m.configuredMemberLimit() {
 			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.sessionID, Code: protocol.CodeGroupMemberLimit,
-				Text: fmt.Sprintf("the group has reached its limit of %d members: stop one, or raise max_members (mortarmq groups update)", m.memberLimit())})
+				Text: fmt.Sprintf("the group has reached its limit of %d members: stop one, or raise max_members (mortarmq groups update)", m.configuredMemberLimit())})
 			continue
 		}
 		f.joins = append(f.joins, j)
 	}
-	clear(m.pendingJoins)
-	m.pendingJoins = m.pendingJoins[:0]
+	clear(m.unproposedJoins)
+	m.unproposedJoins = m.unproposedJoins[:0]
 }
 
 // evictDisconnected removes the disconnected member with the earliest rejoinDeadline. There must be one.
@@ -129,7 +129,7 @@ func (m *Machine) evictDisconnected(fx *Effects) {
 			first = mb
 		}
 	}
-	m.removeMember(first, protocol.CodeUnknownMember, "", false, fx)
+	m.beginMemberRemoval(first, protocol.CodeUnknownMember, "", false, fx)
 }
 
 // addPartitionChanges adds changes of partition ownership to the batch f. It recomputes which member should own each
@@ -206,7 +206,7 @@ func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
 	before := m.assignmentEpoch
 	m.membershipEpoch, m.assignmentEpoch, m.lastOwnershipEpoch, m.lastMemberID =
 		f.membershipEpoch, f.assignmentEpoch, f.lastOwnershipEpoch, f.lastMemberID
-	m.deleteMembers(f.leavingMembers, fx)
+	m.finishMemberRemovals(f.leavingMembers, fx)
 	joinEpoch := f.membershipEpoch - uint32(len(f.joins))
 	for _, j := range f.joins {
 		joinEpoch++
@@ -230,7 +230,7 @@ func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
 		}
 	}
 	m.sendRevokes(now, f.partitionChanges, fx)
-	m.maybePropose(fx)
+	m.maybeProposeChanges(fx)
 }
 
 // addMember creates the member for a committed join and responds to it. The member starts at the assignment epoch from
@@ -239,14 +239,14 @@ func (m *Machine) addMember(now time.Duration, j joinRequest, joinEpoch, assignm
 	mb := &member{id: j.memberID, joinEpoch: joinEpoch, consumerID: j.consumerID, confirmedAssignmentEpoch: assignmentEpoch,
 		lastHeardAt: now, rejoinDeadline: now + LostTimeout}
 	m.members = append(m.members, mb)
-	m.activeMemberCount++
+	m.nonLeavingMemberCount++
 	m.disconnectedMemberCount++
 	m.bindSession(mb, j.sessionID)
 	m.wakeNoLaterThan(mb.removalDeadline())
 	fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.sessionID, Member: mb.id, MembershipEpoch: joinEpoch,
 		AssignmentEpoch: assignmentEpoch})
 	if j.sessionID == 0 { // the connection has closed, so no client will ever learn this member's id
-		m.removeMember(mb, protocol.CodeUnknownMember, "", true, fx)
+		m.beginMemberRemoval(mb, protocol.CodeUnknownMember, "", true, fx)
 		return
 	}
 	if m.opts.Broadcast {
@@ -258,9 +258,9 @@ func (m *Machine) addMember(now time.Duration, j joinRequest, joinEpoch, assignm
 	}
 }
 
-// deleteMembers deletes the members whose removal is committed, responds to their Leave requests, and clears them as
+// finishMemberRemovals deletes the members whose removal is committed, responds to their Leave requests, and clears them as
 // owners and targets.
-func (m *Machine) deleteMembers(leaves []*member, fx *Effects) {
+func (m *Machine) finishMemberRemovals(leaves []*member, fx *Effects) {
 	if len(leaves) == 0 {
 		return
 	}
@@ -270,7 +270,7 @@ func (m *Machine) deleteMembers(leaves []*member, fx *Effects) {
 		if m.opts.Broadcast {
 			fx.add(Effect{Kind: Forget, Member: mb.id})
 		}
-		for _, ref := range mb.pendingLeaveRequests {
+		for _, ref := range mb.leaveRequestRefs {
 			fx.add(Effect{Kind: Answer, Ref: ref})
 		}
 	}
@@ -317,10 +317,10 @@ func (m *Machine) handleBatchRefused(now time.Duration, fx *Effects) {
 		fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.sessionID, Code: protocol.CodeMetadataReadOnly})
 	}
 	for _, mb := range m.inFlightBatch.leavingMembers {
-		for _, ref := range mb.pendingLeaveRequests {
+		for _, ref := range mb.leaveRequestRefs {
 			fx.add(Effect{Kind: Answer, Ref: ref, Code: protocol.CodeMetadataReadOnly})
 		}
-		mb.pendingLeaveRequests = nil
+		mb.leaveRequestRefs = nil
 	}
 	m.inFlightBatch, m.needsReassign = changeBatch{}, true // this also retries the removals
 	m.retryProposalAt = now + ProposeRetry

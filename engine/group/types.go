@@ -66,9 +66,9 @@ const MaxBroadcastAssignments = 1 << 16
 // The default member limits. For a group that assigns partitions, the limit is the number of partitions or
 // minDefaultMemberLimit, whichever is larger.
 const (
-	minDefaultMemberLimit = 10
-	broadcastMemberLimit  = 1000
-	workQueueMemberLimit  = 10000
+	minDefaultMemberLimit       = 10
+	defaultBroadcastMemberLimit = 1000
+	defaultWorkQueueMemberLimit = 10000
 )
 
 // Options configures a Machine.

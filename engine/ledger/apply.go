@@ -7,7 +7,7 @@ import (
 
 // Errors for a record that contradicts the records before it.
 var (
-	errNoStart                 = errors.New("its START is missing")
+	errMissingStartItem        = errors.New("its START is missing")
 	errSequenceGap             = errors.New("it skips messages that were never delivered or dropped")
 	errNeverDelivered          = errors.New("the message was never delivered")
 	errTooManyOpen             = errors.New("more open messages than the ledger allows")
@@ -22,15 +22,15 @@ func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 	c.nextLeaseExpiry = never
 	c.book.cursorsByWakeTime.setOrRemove(c, never)
 	c.book.cursorsByDeferralTime.setOrRemove(c, never)
-	c.openSet.initialAckFloor, c.openSet.nextFresh, c.openSet.nextUncommittedDeliver = floor, floor+1, floor+1
+	c.openSet.initialAckFloor, c.openSet.nextFresh, c.openSet.firstUncommittedDeliverSeq = floor, floor+1, floor+1
 	c.lastCommittedSeq = max(c.lastCommittedSeq, floor)
-	if !c.book.timesAreMonotonic {
+	if !c.book.replayFinished {
 		c.lastCommittedSeq = floor // the partition may have been truncated, so its previous end cannot be trusted
 	}
 	c.finishedSinceStart = Counts{}
 	c.startCommitted = true
-	if c.book.timesAreMonotonic && c.pendingStartsAndForgets > 0 {
-		c.pendingStartsAndForgets--
+	if c.book.replayFinished && c.pendingStartForgetCount > 0 {
+		c.pendingStartForgetCount--
 	}
 	if c.Recorded() {
 		fx.markReady(c)
@@ -41,8 +41,8 @@ func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 // messages that are open already. That is the case on the leader, which opened them when it queued the DELIVER.
 func (r *retryQueues) applyDeliver(first Sequence, count uint32) error {
 	w, last := r.openSet, first+Sequence(count)-1
-	w.nextUncommittedDeliver = max(w.nextUncommittedDeliver, last+1)
-	if !w.clock.timesAreMonotonic && w.countByState[deferred] > 0 {
+	w.firstUncommittedDeliverSeq = max(w.firstUncommittedDeliverSeq, last+1)
+	if !w.clock.replayFinished && w.countByState[deferred] > 0 {
 		for pos, _ := w.find(first); pos != w.tail && w.entryAt(pos).seq <= last; pos++ {
 			// The leader has delivered the message, so it is due, whatever this node's clock says.
 			if e := w.entryAt(pos); e.state == deferred {
@@ -59,10 +59,10 @@ func (r *retryQueues) applyDeliver(first Sequence, count uint32) error {
 	if uint64(w.openCount)+uint64(last-w.nextFresh) >= maxOpenPerCursor {
 		return errTooManyOpen
 	}
-	if !w.clock.timesAreMonotonic {
+	if !w.clock.replayFinished {
 		// The book is replaying the log, so store the messages compactly as one range. That advances w.nextFresh past
 		// last, so the loop below does nothing.
-		w.openFreshRun(waiting, leaseRun{count: uint64(last - w.nextFresh + 1)})
+		w.openFreshRange(waiting, leasedRange{count: uint64(last - w.nextFresh + 1)})
 	}
 	for ; w.nextFresh <= last; w.nextFresh++ {
 		w.appendMessage(openMessage{seq: w.nextFresh, state: waiting})
@@ -84,7 +84,7 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 	if it.Kind == KindAck && c.keyOrder == nil {
 		// Fast path for ACKs that arrive in order: remove the acknowledged messages in bulk from the front of the
 		// window, instead of one by one in the loop below.
-		n.Acked = uint64(c.openSet.removeAckedPrefix(first, last)) + c.openSet.removeUnleasedRunPrefix(first, last)
+		n.Acked = uint64(c.openSet.removeAckedPrefix(first, last)) + c.openSet.removeUnleasedTrailingPrefix(first, last)
 	}
 	for pos, _ := c.openSet.find(first); pos != c.openSet.tail && c.openSet.seqAt(pos) <= last; pos++ {
 		e := c.openSet.entryAt(pos)
@@ -121,7 +121,7 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 		c.advanceNextFreshTo(last + 1)
 	}
 	c.finishedSinceStart.add(n)
-	if c.book.timesAreMonotonic {
+	if c.book.replayFinished {
 		c.finishedByThisProcess.add(n)
 	}
 	return nil
@@ -130,7 +130,7 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 // advanceNextFreshTo moves the cursor forward so that the sequence next is the first message that it has not reached.
 // If the cursor thereby reaches pendingSkipEnd, the pending skip is complete and is cleared.
 func (c *Cursor) advanceNextFreshTo(next Sequence) {
-	c.openSet.nextFresh, c.openSet.nextUncommittedDeliver, c.lastCommittedSeq = next, next, max(c.lastCommittedSeq, next-1)
+	c.openSet.nextFresh, c.openSet.firstUncommittedDeliverSeq, c.lastCommittedSeq = next, next, max(c.lastCommittedSeq, next-1)
 	if next >= c.pendingSkipEnd {
 		c.pendingSkipEnd = 0
 	}
@@ -157,7 +157,7 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 	}
 	e.failedAttempts, e.failureReason, e.delayMs = f.Failures, f.Reason, f.DelayMs
 	switch {
-	case !r.openSet.clock.timesAreMonotonic:
+	case !r.openSet.clock.replayFinished:
 		// The book is still replaying records, so store the due time as a wall-clock time. Restore converts it later.
 		// Restore also checks whether attempts are left, because the group's options are not known yet.
 		r.openSet.setState(pos, waiting)
@@ -185,7 +185,7 @@ func (w *openSet) applyDefer(f Deferral) error {
 		return errNeverDelivered
 	}
 	pos, ok := w.findOpen(f.Sequence)
-	if !ok || w.clock.timesAreMonotonic || w.entryAt(pos).failedAttempts > 0 {
+	if !ok || w.clock.replayFinished || w.entryAt(pos).failedAttempts > 0 {
 		return nil
 	}
 	w.setState(pos, deferred)
@@ -211,7 +211,7 @@ func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*
 	}
 	w.setState(pos, awaitingDeadLetter)
 	e.deliveryID = DeliveryID(deadLetterEnd)
-	if w.clock.timesAreMonotonic {
+	if w.clock.replayFinished {
 		onExhausted(e)
 	}
 	return nil
@@ -220,7 +220,7 @@ func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*
 // restoreAfterReplay does the part of Book.Restore that concerns retries. It converts the recorded wall-clock times to
 // monotonic ones and rebuilds the heaps. It calls onExhausted for each message that is out of attempts.
 func (r *retryQueues) restoreAfterReplay(now time.Duration, wallMs uint64, onExhausted func(*openMessage)) {
-	r.openSet.nextUncommittedDeliver = r.openSet.nextFresh
+	r.openSet.firstUncommittedDeliverSeq = r.openSet.nextFresh
 	r.openSet.shrink()
 	r.reset()
 	for p := r.openSet.head; p != r.openSet.tail; p++ {

@@ -15,7 +15,7 @@ type Book struct {
 
 	clock
 	cursors               map[cursorMapKey]*Cursor
-	cursorsPerGroup       map[uint32]int // by group id, widened because Go maps are faster with 32-bit keys
+	cursorCountByGroup    map[uint32]int // by group id, widened because Go maps are faster with 32-bit keys
 	cursorList            []*Cursor      // for iteration; sorted by key after compactAndSortCursors
 	removedCursorsInList  int            // removed cursors that are still in cursorList
 	cursorListUnsorted    bool           // cursorList is out of order
@@ -26,7 +26,7 @@ type Book struct {
 	pendingEventQueues    []*eventQueue // queues with events for the next record, oldest first
 	freeEventQueues       []*eventQueue // empty queues, kept for reuse
 	defaultOpts           Options       // used by a recovered cursor until Configure
-	spanTotals            spanTotals
+	sharedSpanState       bookSpanState
 	tables                [lastTableID]Table
 	packedTables          packedTables
 	// snapshotSectionSizeHint is the expected size of the next snapshot's sections.
@@ -41,7 +41,7 @@ type Book struct {
 // Leases and retries are timed by the "lease clock", which is the now that the delivery loop passes in. The lease clock
 // can stop, for example while the process is paused. Deferred messages are timed by real time, which keeps running.
 type clock struct {
-	timesAreMonotonic bool          // Book.Restore has ended replay; times are no longer wall-clock
+	replayFinished    bool          // Book.Restore has ended replay; times are no longer wall-clock
 	lagBehindRealTime time.Duration // how far the lease clock lags real time; see Book.LeftOut
 }
 
@@ -62,7 +62,7 @@ func NewBook(source Source, room *Room) *Book {
 		room = NewRoom(DefaultMaxOpen)
 	}
 	return &Book{
-		cursors: make(map[cursorMapKey]*Cursor), cursorsPerGroup: make(map[uint32]int),
+		cursors: make(map[cursorMapKey]*Cursor), cursorCountByGroup: make(map[uint32]int),
 		jitterSource: source, openLimits: room, defaultOpts: DefaultOptions(),
 		cursorsByDeferralTime: cursorHeap{kind: byDeferralTime}, packedTables: newPackedTables(),
 	}
@@ -72,7 +72,7 @@ func NewBook(source Source, room *Room) *Book {
 func (b *Book) Cursor(k Key) *Cursor { return b.cursors[k.mapKey()] }
 
 // Knows reports whether the book still has any cursor of the given group, even if the group has been deleted.
-func (b *Book) Knows(group uint16) bool { return b.cursorsPerGroup[uint32(group)] > 0 }
+func (b *Book) Knows(group uint16) bool { return b.cursorCountByGroup[uint32(group)] > 0 }
 
 // Cursors returns all cursors, sorted by key. The caller borrows the slice until the next change.
 func (b *Book) Cursors() []*Cursor {
@@ -109,7 +109,7 @@ func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 // or at Restore.
 func (c *Cursor) Configure(opts *Options) {
 	c.opts, c.openSet.opts = opts, opts
-	if c.book.timesAreMonotonic {
+	if c.book.replayFinished {
 		c.retries.applyNewOptions()
 		c.book.cursorsByWakeTime.setOrRemove(c, 0) // the next Tick recomputes the cursor's timers
 	}
@@ -118,8 +118,8 @@ func (c *Cursor) Configure(opts *Options) {
 // Forget queues the removal of a cursor whose group, broadcast member or topic is deleted. The cursor delivers nothing
 // more.
 func (b *Book) Forget(c *Cursor) {
-	c.pendingStartsAndForgets++
-	q := c.pendingEvents()
+	c.pendingStartForgetCount++
+	q := c.ensureEventQueue()
 	seek, floor := q.startQueued && !c.startCommitted, q.startAckFloor // keep an uncommitted START: a FORGET needs one
 	q.reset()
 	q.startQueued, q.startAckFloor, q.forgetQueued = seek, floor, true
@@ -133,9 +133,9 @@ func (b *Book) insertCursor(k Key) *Cursor {
 	c.openSet = openSet{nextFresh: 1, groupID: k.Group, opts: c.opts, clock: &b.clock, openLimits: b.openLimits,
 		endedLeases: &b.endedLeases}
 	c.retries, c.delayedSpans =
-		retryQueues{openSet: &c.openSet}, delayedSpans{openSet: &c.openSet, bookTotals: &b.spanTotals}
+		retryQueues{openSet: &c.openSet}, delayedSpans{openSet: &c.openSet, bookState: &b.sharedSpanState}
 	b.cursors[k.mapKey()] = c
-	b.cursorsPerGroup[uint32(k.Group)]++
+	b.cursorCountByGroup[uint32(k.Group)]++
 	if n := len(b.cursorList); n > 0 && b.cursorList[n-1].key.Compare(k) >= 0 {
 		b.cursorListUnsorted = true
 	}
@@ -156,9 +156,9 @@ func (b *Book) removeCursor(c *Cursor) {
 		c.eventQueue.reset() // AppendRecord removes it from pendingEventQueues
 	}
 	delete(b.cursors, c.key.mapKey())
-	b.cursorsPerGroup[uint32(c.key.Group)]--
-	if b.cursorsPerGroup[uint32(c.key.Group)] == 0 {
-		delete(b.cursorsPerGroup, uint32(c.key.Group))
+	b.cursorCountByGroup[uint32(c.key.Group)]--
+	if b.cursorCountByGroup[uint32(c.key.Group)] == 0 {
+		delete(b.cursorCountByGroup, uint32(c.key.Group))
 	}
 	b.removedCursorsInList++
 	if b.removedCursorsInList > len(b.cursorList)/2 {
@@ -187,10 +187,10 @@ func (b *Book) Pending() bool { return len(b.pendingEventQueues) > 0 }
 func (b *Book) OnlyDelivers(limit int) bool {
 	runs := 0
 	for _, q := range b.pendingEventQueues {
-		if len(q.ackedRuns) > 0 || q.cursor.needsPromptCommit(q) {
+		if len(q.ackedRanges) > 0 || q.cursor.needsPromptCommit(q) {
 			return false
 		}
-		if runs += len(q.deliveryRuns); runs >= limit {
+		if runs += len(q.deliveredRanges); runs >= limit {
 			return false
 		}
 	}
@@ -246,7 +246,7 @@ func (b *Book) Apply(value []byte, now time.Duration, fx *Effects) error {
 			return fmt.Errorf("%w: %s item of %s: %w", ErrRecord, it.Kind, it.Key, err)
 		}
 	}
-	if b.timesAreMonotonic {
+	if b.replayFinished {
 		b.openLimits.wakeWaiters(fx)
 	}
 	return nil
@@ -281,7 +281,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 	case it.Kind == KindForget:
 		return nil // already removed; a repeated FORGET must not fail the whole book
 	default:
-		return errNoStart
+		return errMissingStartItem
 	}
 	b.savedLeaseRows().deleteSuperseded(it)
 	onExhausted := func(e *openMessage) { fx.reportExhausted(c, e) }
@@ -300,9 +300,9 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 			}
 		}
 		c.openSet.removeFinishedEntries()
-		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keyOrder != nil || len(c.retries.suspectHeap) > 0 {
+		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keyOrder != nil || len(c.retries.suspectOrSetAsideHeap) > 0 {
 			fx.markReady(c)
-			if b.timesAreMonotonic {
+			if b.replayFinished {
 				b.rearmTimers(c, now) // the next message to retry may have changed
 			}
 		}
@@ -313,7 +313,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 				return err
 			}
 		}
-		if b.timesAreMonotonic {
+		if b.replayFinished {
 			b.markReadyIfRetryDue(c, now, fx)
 		}
 	case KindExhausted:
@@ -438,6 +438,6 @@ func (b *Book) Restore(now time.Duration, wallMs uint64, fx *Effects) {
 		c.keyOrder = blockUntilKeysKnown(&c.openSet, &c.retries)
 		b.markReadyIfRetryDue(c, now, fx)
 	}
-	b.timesAreMonotonic = true
+	b.replayFinished = true
 	b.restoreLeases(now, wallMs, fx)
 }

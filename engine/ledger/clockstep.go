@@ -7,7 +7,7 @@ import "time"
 // durations, so they are unaffected.
 func (b *Book) FollowClockStep(step, now time.Duration, fx *Effects) {
 	switch {
-	case !b.timesAreMonotonic: // Restore has not run, so due times are still wall-clock times
+	case !b.replayFinished: // Restore has not run, so due times are still wall-clock times
 	case step > 0:
 		b.LeftOut(step)
 	default:

@@ -33,7 +33,7 @@ type Cursor struct {
 	removed                 bool          // a FORGET is committed, and the book has removed the cursor
 	openLimitHit            bool          // delivery has stopped because too many messages are open
 	deferLimitHit           bool          // delivery has stopped because too many messages are deferred
-	pendingStartsAndForgets int           // STARTs and FORGETs that are queued or proposed
+	pendingStartForgetCount int           // STARTs and FORGETs that are queued or proposed
 
 	// heapSlots holds the cursor's key and position in each cursorHeap.
 	heapSlots [numHeapKinds]heapSlot
@@ -93,7 +93,7 @@ func (c *Cursor) Last() Sequence { return c.lastCommittedSeq }
 
 // Recorded reports whether the cursor's starting position is committed in the ledger, and no Seek or Forget is waiting
 // for its commit. While Recorded is false, the cursor delivers nothing and ignores ACKs and NACKs.
-func (c *Cursor) Recorded() bool { return c.startCommitted && c.pendingStartsAndForgets == 0 }
+func (c *Cursor) Recorded() bool { return c.startCommitted && c.pendingStartForgetCount == 0 }
 
 // InFlight is the number of deliveries under a lease or with their ACK not yet committed.
 func (c *Cursor) InFlight() int {
@@ -119,7 +119,7 @@ func (c *Cursor) Stats() Stats {
 // only lack a consumer. If any message is deferred, it costs a pass over the open ones.
 func (c *Cursor) NotDue(now time.Duration, wallMs uint64) (n uint64) {
 	present := now + c.book.lagBehindRealTime
-	if !c.book.timesAreMonotonic {
+	if !c.book.replayFinished {
 		present = time.Duration(wallMs) // until Restore, entries hold the recorded wall-clock time
 	}
 	for pos, left := c.openSet.head, c.openSet.countByState[deferred]; left > 0; pos++ {
@@ -264,13 +264,13 @@ func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duratio
 	at := roundUpDeadline(now + c.book.lagBehindRealTime + left)
 	pos, ok := c.openSet.findOpen(seq)
 	if !ok {
-		c.openSet.openWithoutDelivering(c.pendingEvents(), deferred, 1, delivery)
+		c.openSet.openWithoutDelivering(c.ensureEventQueue(), deferred, 1, delivery)
 		pos = c.openSet.tail - 1
 	}
 	e := c.openSet.entryAt(pos)
 	e.dueAt, e.delayMs, c.openSet.mayHaveDeferred = at, ms, true
 	c.retries.enqueueInState(pos, deferred)
-	c.pendingEvents().deferrals = append(c.pendingEvents().deferrals, queuedDeferral{seq, ms, wallMs + uint64(ms)})
+	c.ensureEventQueue().deferrals = append(c.ensureEventQueue().deferrals, queuedDeferral{seq, ms, wallMs + uint64(ms)})
 	c.book.rearmTimers(c, now)
 }
 
@@ -306,7 +306,7 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 		c.nextLeaseExpiry = until
 		c.book.cursorsByWakeTime.lowerKey(c, until)
 	}
-	c.pendingEvents().addDeliver(seq, delivery, c.openSet.owner)
+	c.ensureEventQueue().addDeliver(seq, delivery, c.openSet.owner)
 }
 
 // Ack acknowledges a delivery. If progress is set, Ack renews the delivery's lease instead. If cumulative is set, Ack
@@ -329,7 +329,7 @@ func (c *Cursor) Ack(
 		if progress {
 			return c.openSet.renewLeasesUpTo(end, delivery, roundUpDeadline(now+c.opts.Lease))
 		}
-		return c.openSet.ackUpTo(end, delivery, c.pendingEvents)
+		return c.openSet.ackUpTo(end, delivery, c.ensureEventQueue)
 	}
 	pos, ok := c.openSet.findOwnedLease(seq, delivery)
 	if !ok {
@@ -341,7 +341,7 @@ func (c *Cursor) Ack(
 		return Renewed
 	}
 	c.openSet.setState(pos, acking)
-	c.pendingEvents().addAck(seq)
+	c.ensureEventQueue().addAck(seq)
 	if c.keyOrder != nil && mutant.Is("key-released-early") {
 		c.keyOrder.finishAndUnblockNext(seq, now)
 		c.book.cursorsByWakeTime.setOrRemove(c, 0)
@@ -458,7 +458,7 @@ func (c *Cursor) Park(seq, deadLetterEnd Sequence) bool {
 	}
 	c.openSet.setState(pos, preparingDeadLetter)
 	c.openSet.entryAt(pos).deliveryID = DeliveryID(deadLetterEnd)
-	c.pendingEvents().exhaustedEvents = append(c.pendingEvents().exhaustedEvents, exhaustedEvent{seq, deadLetterEnd})
+	c.ensureEventQueue().exhaustedEvents = append(c.ensureEventQueue().exhaustedEvents, exhaustedEvent{seq, deadLetterEnd})
 	return true
 }
 
@@ -473,7 +473,7 @@ func (c *Cursor) Drop(seq Sequence) bool {
 	} else {
 		return false
 	}
-	c.pendingEvents().addDrop(seq, 1)
+	c.ensureEventQueue().addDrop(seq, 1)
 	return true
 }
 
@@ -512,7 +512,7 @@ func (c *Cursor) Skip(first Sequence) {
 	c.pendingSkipEnd = first
 	for from := c.openSet.nextFresh; from < first; {
 		n := min(uint64(first-from), 1<<32-1)
-		c.pendingEvents().addDrop(from, uint32(n))
+		c.ensureEventQueue().addDrop(from, uint32(n))
 		from += Sequence(n)
 	}
 }
@@ -526,7 +526,7 @@ func (c *Cursor) Discard(seq Sequence) bool {
 		return false
 	}
 	c.openSet.setState(pos, dropping)
-	c.pendingEvents().addDrop(seq, 1)
+	c.ensureEventQueue().addDrop(seq, 1)
 	c.book.cursorsByWakeTime.setOrRemove(c, 0) // the cursor's timer may have been set for this message
 	return true
 }
@@ -554,9 +554,9 @@ func (c *Cursor) Expire(first Sequence) {
 // Seek queues a reset of the cursor to floor, and discards its other queued events. Nothing is delivered until the
 // reset is committed, which also discards all open messages.
 func (c *Cursor) Seek(floor Sequence) {
-	q := c.pendingEvents()
+	q := c.ensureEventQueue()
 	if !q.startQueued {
-		c.pendingStartsAndForgets++
+		c.pendingStartForgetCount++
 	}
 	q.reset()
 	q.startQueued, q.startAckFloor = true, floor
@@ -577,7 +577,7 @@ func (c *Cursor) Truncate(last Sequence) {
 func (c *Cursor) Postpone(seq Sequence, until, now time.Duration) bool {
 	pos, ok := c.openSet.find(seq)
 	if !ok || !c.openSet.entryAt(pos).state.awaitsDueTime() || !c.Recorded() || c.opts.Ordered ||
-		seq >= c.openSet.nextUncommittedDeliver {
+		seq >= c.openSet.firstUncommittedDeliverSeq {
 		return false
 	}
 	e := c.openSet.entryAt(pos)
@@ -612,7 +612,7 @@ func (c *Cursor) queueFailure(pos uint64, reason Reason, delay, now time.Duratio
 		e.dueAt = 0
 	}
 	e.deliveryID = 0
-	c.pendingEvents().failures = append(c.pendingEvents().failures, failure{
+	c.ensureEventQueue().failures = append(c.ensureEventQueue().failures, queuedFailure{
 		seq: e.seq, failedAttempts: min(e.failedAttempts+1, maxFailedAttempts), reason: reason, delayMs: uint32(delay.Milliseconds()),
 	})
 }
@@ -644,8 +644,8 @@ func (c *Cursor) expireLeases(now time.Duration) {
 	c.openSet.shrink()
 }
 
-// pendingEvents returns the cursor's queue for the next record, and allocates it if there is none.
-func (c *Cursor) pendingEvents() *eventQueue {
+// ensureEventQueue returns the cursor's queue for the next record, and allocates it if there is none.
+func (c *Cursor) ensureEventQueue() *eventQueue {
 	if c.eventQueue == nil {
 		c.eventQueue = c.book.allocEventQueue(c)
 	}

@@ -21,7 +21,7 @@ const (
 
 // failureWithText is a queued failure with its error text.
 type failureWithText struct {
-	failure
+	queuedFailure
 	text string
 }
 
@@ -66,7 +66,7 @@ func (w *recordWriter) putFailuresWithText(k Key, list *[]failureWithText) bool 
 	n := 0
 	for ; n < len(*list) && w.elementsThatFit(fixed+len((*list)[n].text), 0) > 0; n++ {
 		f := &(*list)[n]
-		w.putFailures(k, &[]failure{f.failure})
+		w.putFailures(k, &[]queuedFailure{f.queuedFailure})
 		w.putMessageRowHeader(ErrorTable, messageKeyOf(k, f.seq), len(f.text))
 		w.buf = append(w.buf, f.text...)
 	}

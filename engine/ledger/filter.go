@@ -19,8 +19,8 @@ func (c *Cursor) FilterRoom(seq Sequence) int {
 // first opened with a placeholder DELIVER, so the cursor continues without waiting for the commit. If a crash loses the
 // FILTER but not the DELIVER, the delivery loop examines the messages again.
 func (c *Cursor) Filter(first Sequence, count int, delivery DeliveryID) {
-	q := c.pendingEvents()
-	q.filteredRuns = appendOrExtendRun(q.filteredRuns, seqRun{first, uint32(count)})
+	q := c.ensureEventQueue()
+	q.filteredRanges = appendOrExtendRange(q.filteredRanges, seqRange{first, uint32(count)})
 	if first != c.openSet.nextFresh {
 		pos, blocked := c.openSet.findInState(first, keyBlocked)
 		if !blocked {

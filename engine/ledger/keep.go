@@ -49,16 +49,16 @@ func (w *recordWriter) putKeptSpans(k Key, spans []Span, next Sequence) {
 // the gap after each range. The last gap ends just before the sequence next.
 func (w *recordWriter) putKeptRanges(k Key, ranges []Range, next Sequence) {
 	for i, r := range ranges {
-		w.putDelivers(k, &[]deliverRun{{seqRun: seqRun{r.First, uint32(r.Last - r.First + 1)}}}, 1, 0)
+		w.putDelivers(k, &[]deliveredRange{{seqRange: seqRange{r.First, uint32(r.Last - r.First + 1)}}}, 1, 0)
 		end := next
 		if i+1 < len(ranges) {
 			end = ranges[i+1].First
 		}
-		var gap []seqRun
+		var gap []seqRange
 		for from := r.Last + 1; from < end; from = gap[len(gap)-1].last() + 1 {
-			gap = append(gap, seqRun{from, uint32(min(end-from, math.MaxUint32))})
+			gap = append(gap, seqRange{from, uint32(min(end-from, math.MaxUint32))})
 		}
-		w.putRuns(KindDrop, k, &gap)
+		w.putRangesItem(KindDrop, k, &gap)
 	}
 }
 

@@ -102,7 +102,7 @@ func (c *Cursor) Admit(key KeyHash, delivery DeliveryID, now time.Duration) (fre
 	if c.keyOrder == nil {
 		c.keyOrder = &keyChains{openSet: &c.openSet, retries: &c.retries}
 	}
-	c.openSet.openWithoutDelivering(c.pendingEvents(), keyBlocked, 1, delivery)
+	c.openSet.openWithoutDelivering(c.ensureEventQueue(), keyBlocked, 1, delivery)
 	return c.keyOrder.appendToChain(c.openSet.nextFresh-1, key) && c.keyOrder.tryUnblock(c.openSet.tail-1, now)
 }
 

@@ -50,7 +50,7 @@ func (w *window) recomputeLeaseBlockBounds(i uint64) {
 
 // earliestLeaseDeadline returns a lower bound of the lease deadlines, or never if nothing is leased.
 func (w *window) earliestLeaseDeadline() time.Duration {
-	w.expandRunsToEntries(w.tail)
+	w.expandRangesToEntries(w.tail)
 	at := never
 	for i := range w.leaseBlocks {
 		if m := &w.leaseBlocks[i]; m.leasedBits != 0 {
@@ -74,10 +74,10 @@ type leaseIter struct {
 }
 
 // iterLeases returns an iterator over the leases before position end. It first gives each message before end its own
-// ring entry, if the message is still stored in trailingRuns.
+// ring entry, if the message is still stored in trailingRanges.
 func (w *window) iterLeases(end uint64, delivery DeliveryID, until time.Duration) leaseIter {
 	if end > w.ringEndPos() {
-		w.expandRunsToEntries(end - 1)
+		w.expandRangesToEntries(end - 1)
 	}
 	return w.iterRingLeases(end, delivery, until)
 }

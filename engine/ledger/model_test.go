@@ -645,7 +645,7 @@ func (w *simulation) checkWindow(s *cursorModel) {
 	c, win := s.c, &s.c.openSet
 	var counts [droppingDeadLettered + 1]int32
 	retries := map[retryItem]bool{}
-	for _, h := range []retryHeap{c.retries.waitingHeap, c.retries.suspectHeap, c.retries.deferredHeap} {
+	for _, h := range []retryHeap{c.retries.waitingHeap, c.retries.suspectOrSetAsideHeap, c.retries.deferredHeap} {
 		for i, r := range h {
 			if retries[r] = true; i > 0 && r.Before(h[(i-1)/2]) {
 				w.fatalf("%v: the retries are no heap: %v", s.key, h)
@@ -679,7 +679,7 @@ func (w *simulation) checkWindow(s *cursorModel) {
 			w.fatalf("%v: mark %d has %b, want %b", s.key, i, m.leasedBits, marked[i])
 		}
 	}
-	if counts[done] = 0; counts != c.openSet.countByState || len(c.retries.waitingHeap)+len(c.retries.suspectHeap)+len(c.retries.deferredHeap) > 2*int(c.openSet.countByState[waiting]+c.openSet.countByState[deferred])+int(c.openSet.countByState[leased])+2*leaseBlockSize {
+	if counts[done] = 0; counts != c.openSet.countByState || len(c.retries.waitingHeap)+len(c.retries.suspectOrSetAsideHeap)+len(c.retries.deferredHeap) > 2*int(c.openSet.countByState[waiting]+c.openSet.countByState[deferred])+int(c.openSet.countByState[leased])+2*leaseBlockSize {
 		w.fatalf("%v: counts %v, found %v, %d in the heap", s.key, c.openSet.countByState, counts, len(c.retries.waitingHeap))
 	}
 	for _, o := range []*cursorHeap{&w.book.cursorsByWakeTime, &w.book.cursorsByDeferralTime, &w.room.nonDeferredQuota.waitingCursors, &w.room.deferredQuota.waitingCursors} {

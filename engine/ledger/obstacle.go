@@ -96,8 +96,8 @@ func scanObstacles(c *Cursor, now time.Duration) (first [ObstacleLease + 1]Seque
 			failedKey = e.seq
 		}
 	}
-	if first[ObstacleLease] == 0 && w.trailingRuns.messageCount > 0 { // these are all in flight
-		first[ObstacleLease] = w.trailingRuns.firstSeq
+	if first[ObstacleLease] == 0 && w.trailingRanges.messageCount > 0 { // these are all in flight
+		first[ObstacleLease] = w.trailingRanges.firstSeq
 	}
 	return first, failedKey
 }

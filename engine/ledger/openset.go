@@ -6,13 +6,13 @@ import "time"
 // state goes through openSet. That keeps the counts, the shared limits (Room) and the list of ended leases consistent.
 type openSet struct {
 	window
-	countByState           [droppingDeadLettered + 1]int32 // open entries by state
-	initialAckFloor        Sequence                        // the ack floor at the cursor's last START
-	nextFresh              Sequence                        // the first message that the cursor has not reached
-	nextUncommittedDeliver Sequence                        // after Restore, the first message with no committed DELIVER
-	owner                  Owner                           // the member that new leases are given to
-	groupID                uint16
-	mayHaveDeferred        bool // an open message may have been deferred, even if it is due by now
+	countByState               [droppingDeadLettered + 1]int32 // open entries by state
+	initialAckFloor            Sequence                        // the ack floor at the cursor's last START
+	nextFresh                  Sequence                        // the first message that the cursor has not reached
+	firstUncommittedDeliverSeq Sequence                        // after Restore, the first message with no committed DELIVER
+	owner                      Owner                           // the member that new leases are given to
+	groupID                    uint16
+	mayHaveDeferred            bool // an open message may have been deferred, even if it is due by now
 
 	opts                 *Options
 	clock                *clock
@@ -29,7 +29,7 @@ func (w *openSet) appendMessage(e openMessage) {
 
 // setState moves the entry at pos to state s. For leased, its delivery id and deadline must be set first.
 func (w *openSet) setState(pos uint64, s messageState) {
-	w.removeFromStateCount(pos)
+	w.leaveCurrentState(pos)
 	w.ringEntry(pos).state = s
 	w.adjustStateCount(s, 1)
 	if s == leased {
@@ -39,7 +39,7 @@ func (w *openSet) setState(pos uint64, s messageState) {
 
 // finishMessage marks the message at pos as finished. Its entry stays in the window until removeFinishedEntries runs.
 func (w *openSet) finishMessage(pos uint64) {
-	w.removeFromStateCount(pos)
+	w.leaveCurrentState(pos)
 	w.markDone(pos)
 }
 
@@ -55,8 +55,8 @@ func (w *openSet) adjustStateCount(s messageState, n int) {
 	}
 }
 
-// removeFromStateCount removes the entry at pos from the count of its state, and ends its lease if it has one.
-func (w *openSet) removeFromStateCount(pos uint64) {
+// leaveCurrentState removes the entry at pos from the count of its state, and ends its lease if it has one.
+func (w *openSet) leaveCurrentState(pos uint64) {
 	s := w.entryAt(pos).state
 	w.adjustStateCount(s, -1)
 	if s == leased {
@@ -104,9 +104,9 @@ func (w *openSet) oldestUnfinishedSeq() Sequence {
 // nonDeferredCount returns the number of open messages that are not deferred. Only those count toward Options.MaxOpen.
 func (w *openSet) nonDeferredCount() int { return w.openCount - int(w.countByState[deferred]) }
 
-// remainingOpenCapacity returns how many messages may be opened at once. The result is at least 1, because the caller
+// maxOpenableAtOnce returns how many messages may be opened at once. The result is at least 1, because the caller
 // has already checked the capacity for the first message.
-func (w *openSet) remainingOpenCapacity() int {
+func (w *openSet) maxOpenableAtOnce() int {
 	// A cursor may open messages while its own count is below the free capacity that all cursors share (see Room). Each
 	// opened message raises the count by one and also lowers the free capacity by one. Only half of the difference
 	// between the two is therefore usable.
@@ -118,7 +118,7 @@ func (w *openSet) remainingOpenCapacity() int {
 // openableFreshCount returns how many of the messages from nextFresh to the sequence last may be opened at once, within
 // the limits on open messages.
 func (w *openSet) openableFreshCount(last Sequence) int {
-	return int(min(Sequence(w.remainingOpenCapacity()), last-w.nextFresh+1))
+	return int(min(Sequence(w.maxOpenableAtOnce()), last-w.nextFresh+1))
 }
 
 // openWithoutDelivering opens count fresh messages in state s, and queues a placeholder DELIVER for them on q.
@@ -151,11 +151,11 @@ func (w *openSet) ackUpTo(end uint64, delivery DeliveryID, events func() *eventQ
 		events().addAck(w.ringEntry(pos).seq)
 		verdict = Settling
 	}
-	// The newest leases may be stored as ranges in trailingRuns. Acknowledge those in bulk, without creating entries.
-	for t := &w.trailingRuns; w.firstLeaseRunPos() < end &&
-		t.leaseRuns.Front().firstDelivery <= delivery; verdict = Settling {
-		pos := w.firstLeaseRunPos()
-		n := t.ackFromFirstLeaseRun(min(end-1-pos, uint64(delivery-t.leaseRuns.Front().firstDelivery)) + 1)
+	// The newest leases may be stored as ranges in trailingRanges. Acknowledge those in bulk, without creating entries.
+	for t := &w.trailingRanges; w.firstLeasedRangePos() < end &&
+		t.leasedRanges.Front().firstDelivery <= delivery; verdict = Settling {
+		pos := w.firstLeasedRangePos()
+		n := t.ackFromFirstRange(min(end-1-pos, uint64(delivery-t.leasedRanges.Front().firstDelivery)) + 1)
 		w.countAndQueueAcks(events(), w.seqAt(pos), int(n))
 	}
 	return verdict
@@ -167,5 +167,5 @@ func (w *openSet) countAndQueueAcks(q *eventQueue, first Sequence, n int) {
 	w.adjustStateCount(leased, -n)
 	w.adjustStateCount(acking, n)
 	w.noteEndedLeases(w.owner.Member, n)
-	q.ackedRuns = appendOrExtendRun(q.ackedRuns, seqRun{first, uint32(n)})
+	q.ackedRanges = appendOrExtendRange(q.ackedRanges, seqRange{first, uint32(n)})
 }

@@ -15,14 +15,14 @@ import (
 type Overrides struct {
 	openSet              *openSet
 	keyOrder             *keyChains // may be nil
-	pendingEvents        func() *eventQueue
+	ensureEventQueue     func() *eventQueue
 	cursorStartCommitted bool // if false, the open messages are about to be discarded
 	hasFreshMessages     bool
 }
 
 // OverridesOf returns the Overrides for c. The result is valid until something other than its own methods changes c.
 func OverridesOf(c *Cursor) Overrides {
-	return Overrides{&c.openSet, c.keyOrder, c.pendingEvents, c.Recorded(), c.Next() <= c.Last()}
+	return Overrides{&c.openSet, c.keyOrder, c.ensureEventQueue, c.Recorded(), c.Next() <= c.Last()}
 }
 
 // Standing is a message's state as it concerns an operator who wants to retry or reject the message at once.
@@ -95,7 +95,7 @@ func (o Overrides) Reject(seq Sequence) { o.queueOverride(seq, ReasonRejected) }
 func (o Overrides) queueOverride(seq Sequence, reason Reason) {
 	pos, _ := o.openSet.findOpen(seq)
 	e := o.openSet.entryAt(pos)
-	f := failure{seq: seq, failedAttempts: e.failedAttempts, reason: reason}
+	f := queuedFailure{seq: seq, failedAttempts: e.failedAttempts, reason: reason}
 	if e.state == leased {
 		f.failedAttempts = min(f.failedAttempts+1, maxFailedAttempts)
 	}
@@ -106,7 +106,7 @@ func (o Overrides) queueOverride(seq Sequence, reason Reason) {
 	} else {
 		e.dueAt, e.deliveryID = 0, 0
 	}
-	q := o.pendingEvents()
+	q := o.ensureEventQueue()
 	q.failures = append(q.failures, f)
 }
 

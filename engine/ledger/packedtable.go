@@ -68,10 +68,10 @@ func (k *PackedKey) topicPrefix() [topicPrefixBytes]byte { return [topicPrefixBy
 // pages, which are then copied on write. A new row goes to the end and the last row replaces a deleted one, so the
 // order is the same on every node.
 type PackedTable struct {
-	rowBytes     int
-	pages        []rowPage
-	indexByKey   map[PackedKey]int32
-	rowsPerTopic map[[topicPrefixBytes]byte]int
+	rowBytes        int
+	pages           []rowPage
+	indexByKey      map[PackedKey]int32
+	rowCountByTopic map[[topicPrefixBytes]byte]int
 }
 
 type rowPage struct {
@@ -107,7 +107,7 @@ func (t *PackedTable) Len() int { return len(t.indexByKey) }
 func (t *PackedTable) Bytes() int { return t.Len() * t.rowBytes }
 
 // TopicLen returns the number of rows that have the topic and incarnation of key.
-func (t *PackedTable) TopicLen(key PackedKey) int { return t.rowsPerTopic[key.topicPrefix()] }
+func (t *PackedTable) TopicLen(key PackedKey) int { return t.rowCountByTopic[key.topicPrefix()] }
 
 // Get returns the value of a key, or nil. The caller borrows it until the table changes.
 func (t *PackedTable) Get(key PackedKey) []byte {
@@ -152,7 +152,7 @@ func (t *PackedTable) apply(kind Kind, c *RowChange) error {
 
 func (t *PackedTable) put(key PackedKey, value []byte) {
 	if t.indexByKey == nil {
-		t.indexByKey, t.rowsPerTopic = make(map[PackedKey]int32), make(map[[topicPrefixBytes]byte]int)
+		t.indexByKey, t.rowCountByTopic = make(map[PackedKey]int32), make(map[[topicPrefixBytes]byte]int)
 	}
 	i, ok := t.indexByKey[key]
 	if !ok {
@@ -161,7 +161,7 @@ func (t *PackedTable) put(key PackedKey, value []byte) {
 			t.pages = append(t.pages, rowPage{data: make([]byte, rowsPerPage*t.rowBytes)})
 		}
 		t.indexByKey[key] = i
-		t.rowsPerTopic[key.topicPrefix()]++
+		t.rowCountByTopic[key.topicPrefix()]++
 	}
 	row := t.writableRow(int(i))
 	copy(row, key[:])
@@ -186,9 +186,9 @@ func (t *PackedTable) delete(key PackedKey) {
 		t.pages = slices.Delete(t.pages, len(t.pages)-1, len(t.pages))
 	}
 	topic := key.topicPrefix()
-	t.rowsPerTopic[topic]--
-	if t.rowsPerTopic[topic] == 0 {
-		delete(t.rowsPerTopic, topic)
+	t.rowCountByTopic[topic]--
+	if t.rowCountByTopic[topic] == 0 {
+		delete(t.rowCountByTopic, topic)
 	}
 }
 

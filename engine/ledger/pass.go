@@ -9,10 +9,10 @@ import "math"
 func (c *Cursor) Pass(first Sequence) {
 	c.CloseSpan()
 	c.pendingSkipEnd = first
-	q := c.pendingEvents()
+	q := c.ensureEventQueue()
 	for from := c.openSet.nextFresh; from < first; {
 		n := min(first-from, math.MaxUint32)
-		q.filteredRuns = appendOrExtendRun(q.filteredRuns, seqRun{from, uint32(n)})
+		q.filteredRanges = appendOrExtendRange(q.filteredRanges, seqRange{from, uint32(n)})
 		from += n
 	}
 }

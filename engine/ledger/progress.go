@@ -71,4 +71,4 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 // Absent returns how many sequences the cursor has passed since its start without counting them in any total. These are
 // messages that retention had removed (see Adopt) or that a reset skipped (see SeekKeeping). Progress reports them as
 // StageDone.
-func (c *Cursor) Absent() uint64 { return c.delayedSpans.seqsSkippedByAdopt }
+func (c *Cursor) Absent() uint64 { return c.delayedSpans.adoptSkippedCount }

@@ -24,8 +24,8 @@ const MaxRecord = 256 << 10
 // ErrRecord is matched by every error about a malformed or inconsistent ledger record or snapshot.
 var ErrRecord = errors.New("damaged ledger record")
 
-// memberKindFlag is set in the kind of an item whose cursor belongs to a member of a broadcast group.
-const memberKindFlag = 0x80
+// broadcastMemberFlag is set in the kind of an item whose cursor belongs to a member of a broadcast group.
+const broadcastMemberFlag = 0x80
 
 // Kind is the kind of a record's item.
 type Kind uint8
@@ -58,12 +58,12 @@ var kindNames = [...]string{
 }
 
 const (
-	itemHeaderBytes     = 1 + 3*2 // without the member
-	maxItemHeaderBytes  = itemHeaderBytes + 8
-	deliverElementBytes = 8 + 4 + 8
-	encodedSeqRunBytes  = 8 + 4
-	failElementBytes    = 8 + 2 + 1 + 4 + 8
-	deferElementBytes   = 8 + 4 + 8
+	itemHeaderBytes      = 1 + 3*2 // without the member
+	maxItemHeaderBytes   = itemHeaderBytes + 8
+	deliverElementBytes  = 8 + 4 + 8
+	encodedSeqRangeBytes = 8 + 4
+	failElementBytes     = 8 + 2 + 1 + 4 + 8
+	deferElementBytes    = 8 + 4 + 8
 )
 
 // Item is one decoded item of a ledger record. Most fields are used by only some kinds of items, which the field's
@@ -86,7 +86,7 @@ type Item struct {
 
 // Run returns the range of consecutive messages in element i of an ACK, DROP, FILTER or DELIVER item.
 func (it *Item) Run(i int) (first Sequence, count uint32) {
-	size := encodedSeqRunBytes
+	size := encodedSeqRangeBytes
 	if it.Kind == KindDeliver {
 		size = deliverElementBytes
 	}
@@ -181,8 +181,8 @@ func (d *Decoder) Next(it *Item) bool {
 		Partition: binary.BigEndian.Uint16(b[5:]),
 	}}
 	b = b[itemHeaderBytes:]
-	if d.version >= recordVersion2 && it.Kind&memberKindFlag != 0 {
-		it.Kind &^= memberKindFlag
+	if d.version >= recordVersion2 && it.Kind&broadcastMemberFlag != 0 {
+		it.Kind &^= broadcastMemberFlag
 		if len(b) < 8 {
 			return d.setItemError(it, "ends within its header")
 		}
@@ -216,14 +216,14 @@ func (d *Decoder) readBody(it *Item, b []byte) bool {
 		it.LeaseUntilMs = binary.BigEndian.Uint64(b[16:])
 		return d.readElements(it, b[24:], deliverElementBytes)
 	case KindAck, KindDrop:
-		return d.readElements(it, b, encodedSeqRunBytes)
+		return d.readElements(it, b, encodedSeqRangeBytes)
 	case KindSchedule, KindFire, KindAdopt:
 		return d.readSpanItem(it, b)
 	case KindFilter:
 		if d.version < recordVersion4 {
 			return d.setItemError(it, "is of a newer format version than its record")
 		}
-		return d.readElements(it, b, encodedSeqRunBytes)
+		return d.readElements(it, b, encodedSeqRangeBytes)
 	case KindFail:
 		return d.readElements(it, b, failElementBytes)
 	case KindExhausted:
@@ -346,7 +346,7 @@ func (w *recordWriter) elementsThatFit(fixed, size int) int {
 
 func (w *recordWriter) putHeader(kind Kind, k Key) {
 	if k.Member != 0 {
-		kind |= memberKindFlag
+		kind |= broadcastMemberFlag
 		w.buf[w.recordOffset] = max(w.buf[w.recordOffset], recordVersion2)
 	}
 	w.buf = append(w.buf, byte(kind))
@@ -375,22 +375,22 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 		w.buf[w.recordOffset] = max(w.buf[w.recordOffset], q.seekKeepingRecordVersion)
 		q.startQueued = false
 	}
-	for len(q.deliveryRuns) > 0 {
+	for len(q.deliveredRanges) > 0 {
 		n := w.elementsThatFit(maxItemHeaderBytes+28, deliverElementBytes)
 		if n == 0 {
 			return false
 		}
-		w.putDelivers(k, &q.deliveryRuns, n, w.nowUnixMs+uint64(opts.Lease.Milliseconds()))
+		w.putDelivers(k, &q.deliveredRanges, n, w.nowUnixMs+uint64(opts.Lease.Milliseconds()))
 	}
 	if !w.putDeferrals(q.cursor, &q.deferrals) || !w.putSpanEvents(k, &q.spanEvents) {
 		return false
 	}
-	q.ackedRuns = sortAndMergeRuns(q.ackedRuns)
-	if !w.putRuns(KindAck, k, &q.ackedRuns) {
+	q.ackedRanges = sortAndMergeRanges(q.ackedRanges)
+	if !w.putRangesItem(KindAck, k, &q.ackedRanges) {
 		return false
 	}
-	q.filteredRuns = sortAndMergeRuns(q.filteredRuns)
-	if !w.putRuns(KindFilter, k, &q.filteredRuns) {
+	q.filteredRanges = sortAndMergeRanges(q.filteredRanges)
+	if !w.putRangesItem(KindFilter, k, &q.filteredRanges) {
 		return false
 	}
 	if !w.putFailures(k, &q.failures) || !w.putFailuresWithText(k, &q.failuresWithText) {
@@ -402,11 +402,11 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 		}
 		w.putHeader(KindExhausted, k)
 		w.putUint64(uint64(q.exhaustedEvents[0].seq))
-		w.putUint64(uint64(q.exhaustedEvents[0].deadLetterEnd))
+		w.putUint64(uint64(q.exhaustedEvents[0].deadLetterTopicEnd))
 		q.exhaustedEvents = dropFront(q.exhaustedEvents, 1)
 	}
-	q.droppedRuns = sortAndMergeRuns(q.droppedRuns)
-	if !w.putRuns(KindDrop, k, &q.droppedRuns) || !w.putSavedLeases(q.cursor, &q.savedLeases) {
+	q.droppedRanges = sortAndMergeRanges(q.droppedRanges)
+	if !w.putRangesItem(KindDrop, k, &q.droppedRanges) || !w.putSavedLeases(q.cursor, &q.leaseRowsToSave) {
 		return false
 	}
 	if q.forgetQueued {
@@ -421,7 +421,7 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 
 // putDelivers moves ranges from the front of list into one DELIVER item. It stops at the first range with another
 // owner. limit is the most ranges that it moves.
-func (w *recordWriter) putDelivers(k Key, list *[]deliverRun, limit int, until uint64) {
+func (w *recordWriter) putDelivers(k Key, list *[]deliveredRange, limit int, until uint64) {
 	owner, n := (*list)[0].owner, 1
 	for n < len(*list) && n < limit && (*list)[n].owner == owner {
 		n++
@@ -439,13 +439,13 @@ func (w *recordWriter) putDelivers(k Key, list *[]deliverRun, limit int, until u
 	*list = dropFront(*list, n)
 }
 
-// putRuns moves as many ranges of messages as fit from list into one item, and reports whether list is now empty.
+// putRangesItem moves as many ranges of messages as fit from list into one item, and reports whether list is now empty.
 // putFailures and putDeferrals work in the same way.
-func (w *recordWriter) putRuns(kind Kind, k Key, list *[]seqRun) bool {
+func (w *recordWriter) putRangesItem(kind Kind, k Key, list *[]seqRange) bool {
 	if len(*list) == 0 {
 		return true
 	}
-	n := min(len(*list), w.elementsThatFit(maxItemHeaderBytes+4, encodedSeqRunBytes))
+	n := min(len(*list), w.elementsThatFit(maxItemHeaderBytes+4, encodedSeqRangeBytes))
 	if n == 0 {
 		return false
 	}
@@ -462,7 +462,7 @@ func (w *recordWriter) putRuns(kind Kind, k Key, list *[]seqRun) bool {
 	return len(*list) == 0
 }
 
-func (w *recordWriter) putFailures(k Key, list *[]failure) bool {
+func (w *recordWriter) putFailures(k Key, list *[]queuedFailure) bool {
 	if len(*list) == 0 {
 		return true
 	}
@@ -470,7 +470,7 @@ func (w *recordWriter) putFailures(k Key, list *[]failure) bool {
 	if n == 0 {
 		return false
 	}
-	slices.SortFunc(*list, func(a, b failure) int { return cmp.Compare(a.seq, b.seq) })
+	slices.SortFunc(*list, func(a, b queuedFailure) int { return cmp.Compare(a.seq, b.seq) })
 	w.putHeader(KindFail, k)
 	w.putUint32(uint32(n))
 	for _, f := range (*list)[:n] {

@@ -18,7 +18,7 @@ func bookWithEveryKind(member uint64) *Book {
 	opts := DefaultOptions()
 	b := NewBook(rand.NewPCG(0, 0), nil)
 	c := b.Open(Key{Group: 1, Topic: 2, Partition: 3, Member: member}, &opts, 10)
-	q := c.pendingEvents()
+	q := c.ensureEventQueue()
 	q.addDeliver(11, 0x0000_0100_0000_0001, Owner{7, 9})
 	q.addDeliver(12, 0x0000_0100_0000_0002, Owner{7, 9})
 	q.addDeliver(20, 0x0000_0100_0000_0003, Owner{7, 9})
@@ -26,7 +26,7 @@ func bookWithEveryKind(member uint64) *Book {
 	q.addAck(15)
 	q.addAck(16)
 	q.addAck(12)
-	q.failures = append(q.failures, failure{14, 2, ReasonExpired, 2500}, failure{13, 1, ReasonConnection, 1000})
+	q.failures = append(q.failures, queuedFailure{14, 2, ReasonExpired, 2500}, queuedFailure{13, 1, ReasonConnection, 1000})
 	q.exhaustedEvents = append(q.exhaustedEvents, exhaustedEvent{17, 99})
 	q.addDrop(18, 2)
 	q.forgetQueued = true

@@ -16,7 +16,7 @@ func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now tim
 		if c.keyOrder == nil {
 			c.keyOrder = &keyChains{openSet: &c.openSet, retries: &c.retries}
 		}
-		c.keyOrder.openWithUnknownKeysUpTo(seq, c.pendingEvents())
+		c.keyOrder.openWithUnknownKeysUpTo(seq, c.ensureEventQueue())
 	}
 	pos, ok := c.openSet.findInState(seq, waiting)
 	if !ok && c.keyOrder != nil && c.keyOrder.unknownKeysFrom <= seq && seq < c.keyOrder.unknownKeysEnd {

@@ -9,11 +9,11 @@ import (
 // retryQueues orders a cursor's waiting and deferred messages by due time. A message that stops waiting may leave a
 // stale item in a heap, which pruneAndPeek and dropStaleItems discard.
 type retryQueues struct {
-	openSet              *openSet
-	waitingHeap          retryHeap // messages to deliver: retries and other available ones
-	suspectHeap          retryHeap // suspect messages, and those passed to Cursor.SetAside
-	deferredHeap         retryHeap // deferred messages, which wait by real time
-	lastDeliveredSuspect Sequence  // the suspect message that was delivered last
+	openSet               *openSet
+	waitingHeap           retryHeap // messages to deliver: retries and other available ones
+	suspectOrSetAsideHeap retryHeap // suspect messages, and those passed to Cursor.SetAside
+	deferredHeap          retryHeap // deferred messages, which wait by real time
+	lastDeliveredSuspect  Sequence  // the suspect message that was delivered last
 	// retryReviewHeap holds the times at which the delivery loop checks failed messages; see Options.Review.
 	retryReviewHeap retryHeap
 	// offerSuspectsOnly makes Peek return only suspect messages. SelectForSuspects sets it, and Select clears it.
@@ -26,7 +26,7 @@ func (r *retryQueues) waitingOrDeferredCount() int {
 }
 
 func (r *retryQueues) reset() {
-	r.waitingHeap, r.suspectHeap, r.deferredHeap, r.retryReviewHeap = nil, nil, nil, nil
+	r.waitingHeap, r.suspectOrSetAsideHeap, r.deferredHeap, r.retryReviewHeap = nil, nil, nil, nil
 }
 
 // nextDueMessage returns the next waiting or deferred message to deliver. It returns nil if there is none, or if that
@@ -59,16 +59,16 @@ func (r *retryQueues) nextEntryToOffer() *openMessage {
 }
 
 // earliestWaitingMessage returns the waiting message that is due first, or nil. As a side effect, it moves any suspect
-// messages at the front of waitingHeap to suspectHeap. It returns a suspect message only if the cursor does not deliver
+// messages at the front of waitingHeap to suspectOrSetAsideHeap. It returns a suspect message only if the cursor does not deliver
 // those separately, and no other one is in flight.
 func (r *retryQueues) earliestWaitingMessage() *openMessage {
 	e := r.pruneAndPeek(&r.waitingHeap)
 	for ; e != nil && r.openSet.opts.isSuspect(e); e = r.pruneAndPeek(&r.waitingHeap) {
-		r.suspectHeap.Push(r.waitingHeap[0])
+		r.suspectOrSetAsideHeap.Push(r.waitingHeap[0])
 		r.waitingHeap.Pop()
 	}
-	if len(r.suspectHeap) > 0 && !r.openSet.opts.deliversSuspectsSeparately() && !r.suspectInFlight() {
-		if s := r.pruneAndPeek(&r.suspectHeap); s != nil && (e == nil || r.suspectHeap[0].Before(r.waitingHeap[0])) {
+	if len(r.suspectOrSetAsideHeap) > 0 && !r.openSet.opts.deliversSuspectsSeparately() && !r.suspectInFlight() {
+		if s := r.pruneAndPeek(&r.suspectOrSetAsideHeap); s != nil && (e == nil || r.suspectOrSetAsideHeap[0].Before(r.waitingHeap[0])) {
 			return s
 		}
 	}
@@ -105,9 +105,9 @@ func (r *retryQueues) enqueueInState(pos uint64, s messageState) {
 		r.scheduleRetryReview(e.seq)
 	}
 	h.Push(retryItem{e.dueAt, e.seq})
-	if len(r.waitingHeap)+len(r.suspectHeap)+len(r.deferredHeap) >= 2*r.waitingOrDeferredCount()+leaseBlockSize {
+	if len(r.waitingHeap)+len(r.suspectOrSetAsideHeap)+len(r.deferredHeap) >= 2*r.waitingOrDeferredCount()+leaseBlockSize {
 		r.dropStaleItems(&r.waitingHeap)
-		r.dropStaleItems(&r.suspectHeap)
+		r.dropStaleItems(&r.suspectOrSetAsideHeap)
 		r.dropStaleItems(&r.deferredHeap)
 	}
 }
@@ -127,7 +127,7 @@ func (r *retryQueues) dequeue(seq Sequence) uint64 {
 	if !ok || !r.openSet.entryAt(pos).state.awaitsDueTime() {
 		panic("ledger: Take of a message that Peek did not return") // a bug in the caller; no client can cause it
 	}
-	for _, h := range [3]*retryHeap{&r.waitingHeap, &r.suspectHeap, &r.deferredHeap} {
+	for _, h := range [3]*retryHeap{&r.waitingHeap, &r.suspectOrSetAsideHeap, &r.deferredHeap} {
 		if len(*h) > 0 && (*h)[0].seq == seq {
 			h.Pop()
 		}
@@ -138,7 +138,7 @@ func (r *retryQueues) dequeue(seq Sequence) uint64 {
 // enqueueDueNow queues a waiting message for immediate delivery. It is for a message that Apply has just opened. Before
 // Restore it does nothing, because Restore rebuilds the heaps.
 func (r *retryQueues) enqueueDueNow(seq Sequence) {
-	if r.openSet.clock.timesAreMonotonic {
+	if r.openSet.clock.replayFinished {
 		r.waitingHeap.Push(retryItem{0, seq})
 	}
 }

@@ -15,24 +15,24 @@ func (c *Cursor) FreshRoom() int {
 // exceed the result of FreshRoom (for messages that are not open yet) or of FreeRun (for open ones).
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
 	if first == c.openSet.nextFresh && !c.opts.Shared &&
-		(count > 1 || (count == 1 && c.openSet.trailingRuns.messageCount > 0)) {
-		// Store the messages in trailingRuns as one range with one lease, instead of as one entry each. Do so even for
+		(count > 1 || (count == 1 && c.openSet.trailingRanges.messageCount > 0)) {
+		// Store the messages in trailingRanges as one range with one lease, instead of as one entry each. Do so even for
 		// a single message if such ranges exist already, because adding an entry would convert all of them to entries.
-		until, q := roundUpDeadline(now+c.opts.Lease), c.pendingEvents()
-		c.openSet.openFreshRun(leased, leaseRun{uint64(count), delivery, until})
+		until, q := roundUpDeadline(now+c.opts.Lease), c.ensureEventQueue()
+		c.openSet.openFreshRange(leased, leasedRange{uint64(count), delivery, until})
 		c.deliveryCount += uint64(count)
 		if until < c.nextLeaseExpiry {
 			c.nextLeaseExpiry = until
 			c.book.cursorsByWakeTime.lowerKey(c, until)
 		}
 		q.addDeliver(first, delivery, c.openSet.owner)
-		q.deliveryRuns[len(q.deliveryRuns)-1].count += uint32(count - 1)
+		q.deliveredRanges[len(q.deliveredRanges)-1].count += uint32(count - 1)
 		return
 	}
 	if first < c.openSet.nextFresh && count > 1 {
 		// Cursor.Admit has already opened these messages. Lease all but the last in bulk. The last one goes through
 		// Take, which sets the timers.
-		c.retries.leaseUnblockedMessages(c.pendingEvents(), first, count-1, delivery, roundUpDeadline(now+c.opts.Lease))
+		c.retries.leaseUnblockedMessages(c.ensureEventQueue(), first, count-1, delivery, roundUpDeadline(now+c.opts.Lease))
 		c.deliveryCount += uint64(count - 1)
 		c.Take(first+Sequence(count-1), delivery+DeliveryID(count-1), now)
 		return
@@ -59,8 +59,8 @@ func (w *openSet) ackLeasedPrefix(first Sequence, count int, delivery DeliveryID
 	if !ok || w.opts.Shared {
 		return 0
 	}
-	if start > w.firstLeaseRunPos() { // ranges can only be acknowledged from the front, so use entries
-		w.expandRunsToEntries(start - 1)
+	if start > w.firstLeasedRangePos() { // ranges can only be acknowledged from the front, so use entries
+		w.expandRangesToEntries(start - 1)
 	}
 
 	for end := min(start+uint64(count), w.ringEndPos()); start+uint64(n) < end; {
@@ -78,8 +78,8 @@ func (w *openSet) ackLeasedPrefix(first Sequence, count int, delivery DeliveryID
 		m.leasedBits &^= mask
 		n += i
 	}
-	for t := &w.trailingRuns; n < count && t.leaseRuns.Len() > 0; n += int(t.ackFromFirstLeaseRun(uint64(count - n))) {
-		if w.seqAt(w.firstLeaseRunPos()) != first+Sequence(n) || t.leaseRuns.Front().firstDelivery != delivery+DeliveryID(n) {
+	for t := &w.trailingRanges; n < count && t.leasedRanges.Len() > 0; n += int(t.ackFromFirstRange(uint64(count - n))) {
+		if w.seqAt(w.firstLeasedRangePos()) != first+Sequence(n) || t.leasedRanges.Front().firstDelivery != delivery+DeliveryID(n) {
 			break
 		}
 	}
@@ -118,12 +118,12 @@ func (c *Cursor) AckRun(first Sequence, count int, delivery DeliveryID, epoch ui
 		return 0
 	}
 	if acked = c.openSet.ackLeasedPrefix(first, count, delivery); acked > 0 {
-		c.openSet.countAndQueueAcks(c.pendingEvents(), first, acked)
+		c.openSet.countAndQueueAcks(c.ensureEventQueue(), first, acked)
 	}
 	for i := acked; i < count && first+Sequence(i) < c.openSet.nextFresh && c.openSet.countByState[leased] > 0; i++ {
 		if pos, ok := c.openSet.findOwnedLease(first+Sequence(i), delivery+DeliveryID(i)); ok {
 			c.openSet.setState(pos, acking)
-			c.pendingEvents().addAck(first + Sequence(i))
+			c.ensureEventQueue().addAck(first + Sequence(i))
 			acked++
 		}
 	}

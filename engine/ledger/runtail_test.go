@@ -14,9 +14,9 @@ import (
 // openEntries lists a cursor's open messages. It expands a copy, so that the cursor keeps its runs.
 func openEntries(c *Cursor) (list []openMessage) {
 	w := c.openSet.window
-	w.ring, w.leaseBlocks, w.trailingRuns.leaseRuns = slices.Clone(w.ring), slices.Clone(w.leaseBlocks), container.Deque[leaseRun]{}
-	for i := range c.openSet.trailingRuns.leaseRuns.Len() {
-		w.trailingRuns.leaseRuns.Push(*c.openSet.trailingRuns.leaseRuns.At(i))
+	w.ring, w.leaseBlocks, w.trailingRanges.leasedRanges = slices.Clone(w.ring), slices.Clone(w.leaseBlocks), container.Deque[leasedRange]{}
+	for i := range c.openSet.trailingRanges.leasedRanges.Len() {
+		w.trailingRanges.leasedRanges.Push(*c.openSet.trailingRanges.leasedRanges.At(i))
 	}
 	for pos := w.head; pos != w.tail; pos++ {
 		e := *w.entryAt(pos)
@@ -132,7 +132,7 @@ func (w *pairedRigs) follow(i int, record []byte) {
 			w.t.Fatal(err)
 		}
 		if win := &w.followers[i].Cursor(key).openSet; i == 1 {
-			win.expandRunsToEntries(win.tail)
+			win.expandRangesToEntries(win.tail)
 		}
 	}
 }

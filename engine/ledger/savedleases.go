@@ -103,11 +103,11 @@ func (s SavedLeases) Release(seq Sequence, member uint64) bool {
 }
 
 func (s SavedLeases) queueLeaseRow(pos uint64, token LeaseToken) {
-	w, q := &s.cursor.openSet, s.cursor.pendingEvents()
+	w, q := &s.cursor.openSet, s.cursor.ensureEventQueue()
 	e := w.entryAt(pos)
 	leftMs := uint32(min(max((e.dueAt-s.now).Milliseconds(), 0), maxDelayMs))
 	row := leaseRow{member: w.leaseHolder(pos), deadlineUnixMs: s.wallMs + uint64(leftMs), remainingMs: leftMs, token: token}
-	q.savedLeases = append(q.savedLeases, queuedLeaseRow{e.seq, e.deliveryID, row})
+	q.leaseRowsToSave = append(q.leaseRowsToSave, queuedLeaseRow{e.seq, e.deliveryID, row})
 }
 
 // startDetachedLease gives the message at pos a lease that no member holds, replacing any other lease. left is how long

@@ -68,7 +68,7 @@ func (b *Book) SplitSnapshot(dst []byte, now time.Duration, wallMs uint64) (head
 	dst = binary.BigEndian.AppendUint32(dst, 0)
 	n := uint32(0)
 	for _, c := range all {
-		if !b.timesAreMonotonic {
+		if !b.replayFinished {
 			c.openSet.shrink() // free unused memory; after Restore, expireLeases does this
 		}
 		if !c.startCommitted {
@@ -102,8 +102,8 @@ func (b *Book) SplitSnapshot(dst []byte, now time.Duration, wallMs uint64) (head
 
 // firstUncommittedDeliver returns the lowest sequence whose DELIVER is not committed.
 func (w *openSet) firstUncommittedDeliver() Sequence {
-	if w.clock.timesAreMonotonic {
-		return w.nextUncommittedDeliver
+	if w.clock.replayFinished {
+		return w.firstUncommittedDeliverSeq
 	}
 	return w.nextFresh
 }
@@ -138,7 +138,7 @@ func (e *openMessage) appendToSnapshot(dst []byte, k *clock, now time.Duration, 
 		delayMs = e.delayMs
 	case e.state == deferred || (e.state.awaitsDelivery() && e.failedAttempts > 0) || e.awaitsRejection():
 		delayMs, due = e.delayMs, wallMs
-		if !k.timesAreMonotonic {
+		if !k.replayFinished {
 			due = uint64(e.dueAt)
 		} else if at := k.dueTime(e); at > now {
 			due += uint64((at - now).Milliseconds())

@@ -28,8 +28,8 @@ const (
 	MaxFired = 4096
 )
 
-// spanTotals is the state that the delayedSpans of a book share.
-type spanTotals struct {
+// bookSpanState is the state that the delayedSpans of a book share.
+type bookSpanState struct {
 	spanCount              int
 	scheduledSinceSnapshot int        // messages added to spans since the last snapshot
 	scratchSequences       []Sequence // reused by moveMessagesToWindow
@@ -37,19 +37,19 @@ type spanTotals struct {
 
 // ScheduledSinceSnapshot returns how many messages were added to spans since the last AppendSnapshot. The size of the
 // ledger understates their cost: a SCHEDULE is small, but replaying it takes time for each of its messages.
-func (b *Book) ScheduledSinceSnapshot() int { return b.spanTotals.scheduledSinceSnapshot }
+func (b *Book) ScheduledSinceSnapshot() int { return b.sharedSpanState.scheduledSinceSnapshot }
 
 // delayedSpans holds one cursor's spans: ranges of delayed messages that are tracked without an entry for each.
 type delayedSpans struct {
-	openSet    *openSet
-	bookTotals *spanTotals
+	openSet   *openSet
+	bookState *bookSpanState
 
 	spans          []*spanEntry               // disjoint, by sequence
 	spansByDueTime container.Heap[*spanEntry] // omits spans that have an uncommitted FIRE item
 	messageCount   uint64                     // messages in all spans
-	// seqsSkippedByAdopt counts the sequences that ADOPTs have skipped since the cursor's start; see Cursor.Absent.
-	seqsSkippedByAdopt uint64
-	pendingFires       int // FIRE items that are not committed yet
+	// adoptSkippedCount counts the sequences that ADOPTs have skipped since the cursor's start; see Cursor.Absent.
+	adoptSkippedCount uint64
+	pendingFireCount  int // FIRE items that are not committed yet
 
 	// The growing span is the one to which the cursor currently adds delayed messages. The exported methods call it the
 	// open span. growingSpanFirst is its first sequence, or 0 if there is no such span. The span must get every delayed
@@ -85,8 +85,8 @@ func (t *delayedSpans) spanAt(seq Sequence) *spanEntry {
 
 // reset drops all spans.
 func (t *delayedSpans) reset() {
-	t.bookTotals.spanCount -= len(t.spans)
-	*t = delayedSpans{openSet: t.openSet, bookTotals: t.bookTotals}
+	t.bookState.spanCount -= len(t.spans)
+	*t = delayedSpans{openSet: t.openSet, bookState: t.bookState}
 }
 
 // HasSpans reports whether any message waits in a span.
@@ -153,7 +153,7 @@ func (c *Cursor) OpenSpan(until Sequence, minDueMs uint64) bool {
 }
 
 func (t *delayedSpans) startGrowingSpan(until Sequence, minDueMs uint64) bool {
-	if t.openSet.opts.Ordered || len(t.spans) >= MaxSpans || t.bookTotals.spanCount >= MaxBookSpans {
+	if t.openSet.opts.Ordered || len(t.spans) >= MaxSpans || t.bookState.spanCount >= MaxBookSpans {
 		return false
 	}
 	t.growingSpanFirst, t.growingSpanMaxSeq, t.growingSpanMinDueMs = t.openSet.nextFresh, min(until, t.openSet.nextFresh+MaxSpanWidth-1), minDueMs
@@ -175,7 +175,7 @@ func (t *delayedSpans) growingSpanAccepts(dueMs uint64) bool {
 // most count messages, which must belong to one record. SpanTakes must be true for the first of them, and count must
 // not exceed FreshRoom. Each message gets a placeholder DELIVER, whose delivery ids count up from delivery.
 func (c *Cursor) Schedule(count int, delivery DeliveryID, storedMs, dueMs uint64) int {
-	return c.delayedSpans.addFreshToGrowingSpan(c.pendingEvents(), count, delivery, storedMs, dueMs)
+	return c.delayedSpans.addFreshToGrowingSpan(c.ensureEventQueue(), count, delivery, storedMs, dueMs)
 }
 
 func (t *delayedSpans) addFreshToGrowingSpan(q *eventQueue, count int, delivery DeliveryID, storedMs, dueMs uint64) int {
@@ -184,13 +184,13 @@ func (t *delayedSpans) addFreshToGrowingSpan(q *eventQueue, count int, delivery 
 	t.openSet.openWithoutDelivering(q, addingToSpan, count, delivery)
 	n := len(q.spanEvents)
 	if n == 0 || q.spanEvents[n-1].kind != KindSchedule || q.spanEvents[n-1].Span.First != t.growingSpanFirst ||
-		len(q.spanEvents[n-1].messageRuns) == MaxFired {
+		len(q.spanEvents[n-1].messageRanges) == MaxFired {
 		s := Span{First: t.growingSpanFirst, Oldest: first, Next: LastTurn}
 		q.spanEvents = append(q.spanEvents, spanEvent{kind: KindSchedule, TimerChange: TimerChange{Span: s}})
 	}
 	ev := &q.spanEvents[len(q.spanEvents)-1]
 	ev.Span.Add(first, t.openSet.nextFresh-1, storedMs, dueMs)
-	ev.messageRuns = appendOrExtendRun(ev.messageRuns, seqRun{first, uint32(count)})
+	ev.messageRanges = appendOrExtendRange(ev.messageRanges, seqRange{first, uint32(count)})
 	return count
 }
 
@@ -241,7 +241,7 @@ func (c *Cursor) Seal(s *Span) bool {
 // message is due for delivery or the window is full.
 func (c *Cursor) FireRoom(now time.Duration) int {
 	switch {
-	case !c.Recorded() || c.delayedSpans.pendingFires > 0:
+	case !c.Recorded() || c.delayedSpans.pendingFireCount > 0:
 		return 0
 	case c.delayedSpans.holdsOldestOfOrderedGroup():
 		return MaxFired
@@ -251,7 +251,7 @@ func (c *Cursor) FireRoom(now time.Duration) int {
 		c.openLimitHit = true
 		return 0
 	}
-	return min(MaxFired, c.openSet.remainingOpenCapacity())
+	return min(MaxFired, c.openSet.maxOpenableAtOnce())
 }
 
 // Fire moves due messages out of a span so that they can be delivered, by queueing a FIRE item. Seal must have returned
@@ -262,7 +262,7 @@ func (c *Cursor) Fire(was *Span, fired []Sequence, oldest Sequence, next Turn) b
 	if !c.Recorded() || !c.delayedSpans.tryMarkFirePending(was) {
 		return false
 	}
-	q := c.pendingEvents()
+	q := c.ensureEventQueue()
 	q.spanEvents = append(q.spanEvents, newFireEvent(was, fired, oldest, next))
 	return true
 }
@@ -275,7 +275,7 @@ func (t *delayedSpans) tryMarkFirePending(was *Span) bool {
 		return false
 	}
 	t.spansByDueTime.Remove(s.heapIndex - 1)
-	t.pendingFires++
+	t.pendingFireCount++
 	return true
 }
 
@@ -286,7 +286,7 @@ func newFireEvent(s *Span, fired []Sequence, oldest Sequence, next Turn) spanEve
 		ev.Span.Oldest, ev.Span.Next, ev.Span.Count = oldest, next, s.Count-uint32(len(fired))
 	}
 	for _, seq := range fired {
-		ev.messageRuns = appendOrExtendRun(ev.messageRuns, seqRun{seq, 1})
+		ev.messageRanges = appendOrExtendRange(ev.messageRanges, seqRange{seq, 1})
 	}
 	return ev
 }
@@ -304,7 +304,7 @@ func (c *Cursor) Adopt(kept []Span, first Sequence) {
 	}
 	c.CloseSpan()
 	c.pendingSkipEnd = first
-	from, q := c.openSet.nextFresh, c.pendingEvents()
+	from, q := c.openSet.nextFresh, c.ensureEventQueue()
 	for i, s := range kept {
 		to := s.Last + 1
 		if i == len(kept)-1 {
@@ -318,7 +318,7 @@ func (c *Cursor) Adopt(kept []Span, first Sequence) {
 
 // addToStats adds the spans to a cursor's statistics.
 func (t *delayedSpans) addToStats(s *Stats) {
-	s.Start += Sequence(t.seqsSkippedByAdopt)
+	s.Start += Sequence(t.adoptSkippedCount)
 	s.Unsettled += t.messageCount
 	s.Deferred += t.messageCount
 }

@@ -22,7 +22,7 @@ func (c *Cursor) applySpanItem(it *Item, now time.Duration, fx *Effects) (err er
 		var dropped uint64
 		dropped, err = c.delayedSpans.applyFire(it, &c.retries)
 		c.finishedSinceStart.Dropped += dropped
-		if c.book.timesAreMonotonic {
+		if c.book.replayFinished {
 			c.finishedByThisProcess.Dropped += dropped
 		}
 	default:
@@ -30,7 +30,7 @@ func (c *Cursor) applySpanItem(it *Item, now time.Duration, fx *Effects) (err er
 			c.advanceNextFreshTo(it.Timers.To)
 		}
 	}
-	if err == nil && c.book.timesAreMonotonic {
+	if err == nil && c.book.replayFinished {
 		c.markReadyIfUnblocked(fx)
 		fx.markReady(c)
 		c.book.rearmTimers(c, now)
@@ -58,7 +58,7 @@ func (t *delayedSpans) applySchedule(it *Item) error {
 		}
 	}
 	t.openSet.removeFinishedEntries()
-	t.bookTotals.scheduledSinceSnapshot += int(part.Count)
+	t.bookState.scheduledSinceSnapshot += int(part.Count)
 	n := len(t.spans)
 	if n == 0 || t.spans[n-1].First != part.First {
 		return t.appendSpan(part)
@@ -83,7 +83,7 @@ func (t *delayedSpans) appendSpan(added *Span) error {
 	t.spans = append(t.spans, s)
 	t.spansByDueTime.Push(s)
 	t.messageCount += uint64(s.Count)
-	t.bookTotals.spanCount++
+	t.bookState.spanCount++
 	return nil
 }
 
@@ -108,10 +108,10 @@ func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err 
 	if dropped = uint64(s.Count-rest.Count) - fired; s.Adopted {
 		// For a span from Cursor.Adopt, Count was only an upper bound. The missing messages may never have existed, so
 		// do not count them as dropped.
-		t.seqsSkippedByAdopt, dropped = t.seqsSkippedByAdopt+dropped, 0
+		t.adoptSkippedCount, dropped = t.adoptSkippedCount+dropped, 0
 	}
 	if s.heapIndex == 0 {
-		t.pendingFires--
+		t.pendingFireCount--
 	} else {
 		t.spansByDueTime.Remove(s.heapIndex - 1)
 	}
@@ -122,14 +122,14 @@ func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err 
 	}
 	i := t.spanIndexAtOrAfter(s.First)
 	t.spans = slices.Delete(t.spans, i, i+1)
-	t.bookTotals.spanCount--
+	t.bookState.spanCount--
 	return dropped, nil
 }
 
 // moveMessagesToWindow opens the messages that a FIRE item takes out of their span, and queues them in r for immediate
 // delivery.
 func (t *delayedSpans) moveMessagesToWindow(it *Item, r *retryQueues) error {
-	missing := t.bookTotals.scratchSequences[:0]
+	missing := t.bookState.scratchSequences[:0]
 	for i := range it.Len {
 		first, count := it.Run(i)
 		for seq := first; seq < first+Sequence(count); seq++ {
@@ -140,7 +140,7 @@ func (t *delayedSpans) moveMessagesToWindow(it *Item, r *retryQueues) error {
 			}
 		}
 	}
-	t.bookTotals.scratchSequences = missing
+	t.bookState.scratchSequences = missing
 	t.openSet.insertBlankEntries(missing)
 	for i := range it.Len {
 		first, count := it.Run(i)
@@ -158,7 +158,7 @@ func (t *delayedSpans) moveMessagesToWindow(it *Item, r *retryQueues) error {
 // insertBlankEntries inserts an entry in the state done for each of seqs, for the caller to fill in. seqs must be
 // ascending and not in the window yet. Existing entries move toward the tail, so that the window stays sorted.
 func (w *window) insertBlankEntries(seqs []Sequence) {
-	w.expandRunsToEntries(w.tail)
+	w.expandRangesToEntries(w.tail)
 	w.ensureRingCapacity(len(seqs))
 	from := w.tail
 	w.tail += uint64(len(seqs))
@@ -181,6 +181,6 @@ func (t *delayedSpans) applyAdopt(ch *TimerChange) error {
 	if err := t.appendSpan(&ch.Span); err != nil {
 		return err
 	}
-	t.seqsSkippedByAdopt += uint64(ch.To-ch.From) - uint64(ch.Span.Count)
+	t.adoptSkippedCount += uint64(ch.To-ch.From) - uint64(ch.Span.Count)
 	return nil
 }

@@ -33,7 +33,7 @@ type TimerChange struct {
 type spanEvent struct {
 	kind Kind
 	TimerChange
-	messageRuns []seqRun
+	messageRanges []seqRange
 }
 
 // needsPromptCommit reports whether the item should be proposed at once, instead of waiting to share a record.
@@ -73,7 +73,7 @@ func (w *recordWriter) putSpanEvents(k Key, list *[]spanEvent) bool {
 	written := 0
 	for i := range *list {
 		ev := &(*list)[i]
-		if w.elementsThatFit(maxItemHeaderBytes+SpanBytes+16+len(ev.messageRuns)*encodedSeqRunBytes, 0) == 0 {
+		if w.elementsThatFit(maxItemHeaderBytes+SpanBytes+16+len(ev.messageRanges)*encodedSeqRangeBytes, 0) == 0 {
 			break
 		}
 		written++
@@ -85,8 +85,8 @@ func (w *recordWriter) putSpanEvents(k Key, list *[]spanEvent) bool {
 			w.putUint64(uint64(ev.To))
 			continue
 		}
-		w.putUint32(uint32(len(ev.messageRuns)))
-		for _, r := range ev.messageRuns {
+		w.putUint32(uint32(len(ev.messageRanges)))
+		for _, r := range ev.messageRanges {
 			w.putUint64(uint64(r.first))
 			w.putUint32(r.count)
 		}
@@ -118,7 +118,7 @@ func (d *Decoder) readSpanItem(it *Item, b []byte) bool {
 	case it.Kind == KindFire && binary.BigEndian.Uint32(b) == 0:
 		d.unread = b[4:]
 		return true
-	case !d.readElements(it, b, encodedSeqRunBytes):
+	case !d.readElements(it, b, encodedSeqRangeBytes):
 		return false
 	}
 	first, _ := it.Run(0)
@@ -143,14 +143,14 @@ const cursorSpansHeaderBytes = 3*2 + 8 + 8 + 4
 //
 //	group u16 | topic u16 | partition u16 | member u64 | absent u64 | spans u32, then the spans by sequence
 func (b *Book) appendSpans(dst []byte) []byte {
-	b.spanTotals.scheduledSinceSnapshot = 0
+	b.sharedSpanState.scheduledSinceSnapshot = 0
 	for _, c := range b.Cursors() {
 		t := &c.delayedSpans
-		if len(t.spans) == 0 && t.seqsSkippedByAdopt == 0 {
+		if len(t.spans) == 0 && t.adoptSkippedCount == 0 {
 			continue
 		}
 		dst = appendCursorKey(dst, c.key)
-		dst = binary.BigEndian.AppendUint64(dst, t.seqsSkippedByAdopt)
+		dst = binary.BigEndian.AppendUint64(dst, t.adoptSkippedCount)
 		dst = binary.BigEndian.AppendUint32(dst, uint32(len(t.spans)))
 		for _, s := range t.spans {
 			dst = s.Append(dst)
@@ -172,7 +172,7 @@ func (b *Book) loadSpans(data []byte) error {
 			return fmt.Errorf("the spans of %s are unknown, out of order or out of range", k)
 		}
 		previous, data = c, data[cursorSpansHeaderBytes:]
-		c.delayedSpans.seqsSkippedByAdopt = absent
+		c.delayedSpans.adoptSkippedCount = absent
 		for i := range spans {
 			var s Span
 			if !s.Decode(data) || s.Last >= c.openSet.nextFresh || c.delayedSpans.appendSpan(&s) != nil {

@@ -134,7 +134,7 @@ func TestSpans_RemovedMessagesAreNotCountedForAGroupThatAdoptsTheRest(t *testing
 	}
 	r.cur.Seek(1000)
 	r.commit()
-	if r.cur.HasSpans() || r.leader.spanTotals.spanCount != 0 {
+	if r.cur.HasSpans() || r.leader.sharedSpanState.spanCount != 0 {
 		t.Error("a span has outlived the reset")
 	}
 }

@@ -53,8 +53,8 @@ func (r *retryQueues) firstSuspect() *openMessage {
 		}
 		return nil
 	}
-	r.earliestWaitingMessage() // called for its side effect: it moves suspect messages to suspectHeap
-	return r.pruneAndPeek(&r.suspectHeap)
+	r.earliestWaitingMessage() // called for its side effect: it moves suspect messages to suspectOrSetAsideHeap
+	return r.pruneAndPeek(&r.suspectOrSetAsideHeap)
 }
 
 // EndedLeases counts leases of one member that have ended, for any reason.

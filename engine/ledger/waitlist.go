@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// maxSetAsideMessages is the size of a cursor's suspectHeap at which SetAside refuses further messages. The limit
+// maxSetAsideMessages is the size of a cursor's suspectOrSetAsideHeap at which SetAside refuses further messages. The limit
 // exists because the delivery loop has to read each such message twice.
 const maxSetAsideMessages = 64
 
@@ -40,16 +40,16 @@ func (l Waitlist) Resequence(now time.Duration) {
 // if the queue is too long.
 func (c *Cursor) SetAside(seq Sequence, delivery DeliveryID, now time.Duration) bool {
 	w := &c.openSet
-	if len(c.retries.suspectHeap) >= maxSetAsideMessages {
+	if len(c.retries.suspectOrSetAsideHeap) >= maxSetAsideMessages {
 		return false
 	}
 	if seq == w.nextFresh {
-		w.openWithoutDelivering(c.pendingEvents(), waiting, 1, delivery)
+		w.openWithoutDelivering(c.ensureEventQueue(), waiting, 1, delivery)
 	}
 	pos := c.retries.dequeue(seq)
 	w.setState(pos, waiting)
 	w.entryAt(pos).dueAt = now
-	c.retries.suspectHeap.Push(retryItem{now, seq})
+	c.retries.suspectOrSetAsideHeap.Push(retryItem{now, seq})
 	c.book.rearmTimers(c, now)
 	return true
 }
@@ -114,10 +114,10 @@ func (r *retryQueues) resetRetryReviews() {
 // applyNewOptions reclassifies the waiting messages, since new options can change which are suspects and which need a
 // review (see Options.Review).
 func (r *retryQueues) applyNewOptions() {
-	for _, x := range r.suspectHeap {
+	for _, x := range r.suspectOrSetAsideHeap {
 		r.waitingHeap.Push(x)
 	}
-	r.suspectHeap = nil
+	r.suspectOrSetAsideHeap = nil
 	r.resetRetryReviews()
 }
 

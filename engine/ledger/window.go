@@ -47,21 +47,21 @@ type openMessage struct {
 // window stores a cursor's open messages in a ring buffer, sorted by sequence. A message that finishes out of order
 // keeps its entry, in the state done, until removeFinishedEntries runs.
 type window struct {
-	ring                []openMessage // its length is a power of two
-	leaseBlocks         []leaseBlock  // one for each leaseBlockSize slots of the ring
-	leaseHolders        []uint64      // the member that leases each slot; only for a work queue
-	head, tail          uint64        // the first position and one past the last; slot = position % len
-	openCount           int           // unfinished messages, including those in trailingRuns
-	leaseSearchStartPos uint64        // no entry before this position is leased
-	trailingRuns        trailingRuns  // the newest messages, which have no entries yet
+	ring                []openMessage  // its length is a power of two
+	leaseBlocks         []leaseBlock   // one for each leaseBlockSize slots of the ring
+	leaseHolders        []uint64       // the member that leases each slot; only for a work queue
+	head, tail          uint64         // the first position and one past the last; slot = position % len
+	openCount           int            // unfinished messages, including those in trailingRanges
+	leaseSearchStartPos uint64         // no entry before this position is leased
+	trailingRanges      trailingRanges // the newest messages, which have no entries yet
 }
 
-// entryAt returns the entry at pos. If that message is still stored in trailingRuns, entryAt first creates its entry.
+// entryAt returns the entry at pos. If that message is still stored in trailingRanges, entryAt first creates its entry.
 // That may reallocate the ring. Positions then stay valid, but entry pointers that were obtained earlier must no longer
 // be written through.
 func (w *window) entryAt(pos uint64) *openMessage {
-	if w.trailingRuns.messageCount > 0 {
-		w.expandRunsToEntries(pos)
+	if w.trailingRanges.messageCount > 0 {
+		w.expandRangesToEntries(pos)
 	}
 	return &w.ring[pos&uint64(len(w.ring)-1)]
 }
@@ -78,8 +78,8 @@ func (w *window) ensureRingCapacity(n int) {
 
 // push appends an entry; its sequence must be the highest.
 func (w *window) push(e openMessage) {
-	if w.trailingRuns.messageCount > 0 || w.tail-w.head == uint64(len(w.ring)) {
-		w.expandRunsToEntries(w.tail)
+	if w.trailingRanges.messageCount > 0 || w.tail-w.head == uint64(len(w.ring)) {
+		w.expandRangesToEntries(w.tail)
 		w.ensureRingCapacity(1)
 	}
 	*w.ringEntry(w.tail) = e
@@ -90,7 +90,7 @@ func (w *window) push(e openMessage) {
 // find returns the position of seq, or of the first higher one, and whether it was found.
 func (w *window) find(seq Sequence) (pos uint64, ok bool) {
 	end := w.ringEndPos()
-	if t := &w.trailingRuns; t.messageCount > 0 && seq >= t.firstSeq {
+	if t := &w.trailingRanges; t.messageCount > 0 && seq >= t.firstSeq {
 		pos = end + min(uint64(seq-t.firstSeq), t.messageCount)
 		return pos, pos < w.tail
 	}
@@ -150,7 +150,7 @@ func (w *window) removeFinishedEntries() {
 		w.head++
 	}
 	w.leaseSearchStartPos = max(w.leaseSearchStartPos, w.head)
-	if n := int(end - w.head); n >= 64 && w.openCount-int(w.trailingRuns.messageCount) < n/2 {
+	if n := int(end - w.head); n >= 64 && w.openCount-int(w.trailingRanges.messageCount) < n/2 {
 		clear(w.leaseBlocks)
 		to := w.head
 		for p := w.head; p != end; p++ {
@@ -165,8 +165,8 @@ func (w *window) removeFinishedEntries() {
 
 // shrink frees the ring if it is empty, and makes it smaller if it is large and mostly unused.
 func (w *window) shrink() {
-	if w.trailingRuns.messageCount == 0 {
-		w.trailingRuns = trailingRuns{}
+	if w.trailingRanges.messageCount == 0 {
+		w.trailingRanges = trailingRanges{}
 	}
 	switch n := int(w.ringEndPos() - w.head); {
 	case n == 0:

@@ -170,11 +170,11 @@ func (g *Group) CheckSameGroup(settings *GroupSettings) error {
 		advice = "shared, broadcast and a work queue's order cannot be changed" + replace
 	}
 	return fmt.Errorf("group %q exists with %s, not with %s: %s: %w",
-		g.Name, describeSettings(&g.Settings), describeSettings(settings), advice, protocol.CodeGroupExistsMismatch)
+		g.Name, describeGroupSettings(&g.Settings), describeGroupSettings(settings), advice, protocol.CodeGroupExistsMismatch)
 }
 
-// describeSettings describes settings for an error message.
-func describeSettings(s *GroupSettings) string {
+// describeGroupSettings describes settings for an error message.
+func describeGroupSettings(s *GroupSettings) string {
 	if text := string(s.AppendJSON(nil)); text != "{}" {
 		return "the settings " + text
 	}

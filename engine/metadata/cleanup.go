@@ -59,22 +59,22 @@ func (s TopicSettings) WithKafkaConfigs(configs map[string]string) (TopicSetting
 	return s, err
 }
 
-// retentionLimit describes one retention limit: its native JSON key, its Kafka config name, its field and its bounds.
-type retentionLimit struct {
+// retentionLimitField describes one retention limit: its native JSON key, its Kafka config name, its field and its bounds.
+type retentionLimitField struct {
 	nativeKey, kafkaKey string
 	value               *uint64
 	minimum, maximum    int64
 }
 
-func (j *topicSettingsJSON) retentionLimits() []retentionLimit {
-	return []retentionLimit{
+func (j *topicSettingsJSON) retentionLimitFields() []retentionLimitField {
+	return []retentionLimitField{
 		{"retention_ms", ConfigRetentionMs, &j.RetentionMs, MinRetentionMs, MaxRetentionMs},
 		{"retention_bytes", ConfigRetentionBytes, &j.RetentionBytes, 1, MaxRetentionBytes},
 	}
 }
 
 // valueInConfigs returns the value that the Kafka configs give this retention limit, or 0 if they set no limit.
-func (l retentionLimit) valueInConfigs(configs map[string]string) uint64 {
+func (l retentionLimitField) valueInConfigs(configs map[string]string) uint64 {
 	n, err := strconv.ParseInt(configs[l.kafkaKey], 10, 64)
 	if err != nil || n < 0 || n > l.maximum {
 		return 0
@@ -87,7 +87,7 @@ func (j *topicSettingsJSON) normalizeRequested(current KafkaConfigs) error {
 	if err := validateAndCanonicalizeConfigs(j.Kafka, current); err != nil {
 		return err
 	}
-	for _, l := range j.retentionLimits() {
+	for _, l := range j.retentionLimitFields() {
 		n := l.valueInConfigs(j.Kafka)
 		if n != 0 && *l.value != 0 && n != *l.value {
 			return fmt.Errorf("%s is %d and %s is %d, but they are one setting: give only one", l.nativeKey, *l.value,
@@ -107,7 +107,7 @@ func (j *topicSettingsJSON) normalizeRequested(current KafkaConfigs) error {
 // that without ever activating a limit that was not in force before.
 func (j *topicSettingsJSON) normalizeStored() error {
 	dormant := !cleanupPolicyDeletes(j.Kafka)
-	for _, l := range j.retentionLimits() {
+	for _, l := range j.retentionLimitFields() {
 		n := l.valueInConfigs(j.Kafka)
 		if dormant {
 			*l.value = cmp.Or(*l.value, n)

@@ -84,7 +84,7 @@ func TestTopicSettings_RetentionIsOneSettingUnderBothNames(t *testing.T) {
 func TestSnapshot_HasAnOriginOnlyFromItsFeatureLevel(t *testing.T) {
 	for level, want := range map[uint16][16]byte{2: {}, 3: {7}} {
 		s := NewState()
-		s.finalizedLevel, s.writesFenced = level, true
+		s.finalizedFeatureLevel, s.writesFenced = level, true
 		s.SetOrigin([16]byte{7})
 		got, err := DecodeSnapshot(s.AppendSnapshot(nil))
 		if err != nil || got.Origin() != want || got.FeatureLevel() != level || !got.Fenced() {

@@ -21,8 +21,8 @@ const maxSettingsLen = 4096
 // ErrMalformed is wrapped by every error about bytes that are not a valid mutation or snapshot.
 var ErrMalformed = errors.New("malformed metadata")
 
-// be is the byte order of mutations and snapshots.
-var be = binary.BigEndian
+// bigEndian is the byte order of mutations and snapshots.
+var bigEndian = binary.BigEndian
 
 // AppendMutation appends the encoding of m. The Check functions ensure that names have at most 255 bytes.
 func AppendMutation(dst []byte, m Mutation) []byte {
@@ -31,66 +31,66 @@ func AppendMutation(dst []byte, m Mutation) []byte {
 }
 
 func appendString[T string | []byte](dst []byte, s T) []byte {
-	dst = be.AppendUint16(dst, uint16(len(s)))
+	dst = bigEndian.AppendUint16(dst, uint16(len(s)))
 	return append(dst, s...)
 }
 
 func (m *TopicCreated) appendFields(dst []byte) []byte {
-	dst = be.AppendUint16(dst, m.Topic)
-	dst = be.AppendUint16(dst, m.Partitions)
+	dst = bigEndian.AppendUint16(dst, m.Topic)
+	dst = bigEndian.AppendUint16(dst, m.Partitions)
 	dst = appendString(dst, m.Name)
 	return appendString(dst, m.Settings.storedJSON())
 }
 
-func (m *TopicDeleted) appendFields(dst []byte) []byte { return be.AppendUint16(dst, m.Topic) }
+func (m *TopicDeleted) appendFields(dst []byte) []byte { return bigEndian.AppendUint16(dst, m.Topic) }
 
 func (m *GroupCreated) appendFields(dst []byte) []byte {
-	dst = be.AppendUint16(dst, m.Group)
-	dst = be.AppendUint16(dst, m.Topic)
+	dst = bigEndian.AppendUint16(dst, m.Group)
+	dst = bigEndian.AppendUint16(dst, m.Topic)
 	dst = append(dst, byte(m.Policy))
 	dst = appendString(dst, m.Name)
 	return appendString(dst, m.Settings.AppendJSON(nil))
 }
 
-func (m *GroupDeleted) appendFields(dst []byte) []byte { return be.AppendUint16(dst, m.Group) }
+func (m *GroupDeleted) appendFields(dst []byte) []byte { return bigEndian.AppendUint16(dst, m.Group) }
 
 func (m *MemberJoined) appendFields(dst []byte) []byte {
-	dst = be.AppendUint16(dst, m.Group)
-	dst = be.AppendUint64(dst, m.Member)
-	return be.AppendUint32(dst, m.MembershipEpoch)
+	dst = bigEndian.AppendUint16(dst, m.Group)
+	dst = bigEndian.AppendUint64(dst, m.Member)
+	return bigEndian.AppendUint32(dst, m.MembershipEpoch)
 }
 
 func (m *MemberLeft) appendFields(dst []byte) []byte {
-	dst = be.AppendUint16(dst, m.Group)
-	dst = be.AppendUint64(dst, m.Member)
-	return be.AppendUint32(dst, m.MembershipEpoch)
+	dst = bigEndian.AppendUint16(dst, m.Group)
+	dst = bigEndian.AppendUint64(dst, m.Member)
+	return bigEndian.AppendUint32(dst, m.MembershipEpoch)
 }
 
 // assignedPartLen is the encoded length of one AssignedPart.
 const assignedPartLen = 2 + 8 + 8
 
 func (m *Assigned) appendFields(dst []byte) []byte {
-	dst = be.AppendUint16(dst, m.Group)
-	dst = be.AppendUint32(dst, m.MembershipEpoch)
-	dst = be.AppendUint32(dst, m.AssignmentEpoch)
-	dst = be.AppendUint32(dst, uint32(len(m.Parts)))
+	dst = bigEndian.AppendUint16(dst, m.Group)
+	dst = bigEndian.AppendUint32(dst, m.MembershipEpoch)
+	dst = bigEndian.AppendUint32(dst, m.AssignmentEpoch)
+	dst = bigEndian.AppendUint32(dst, uint32(len(m.Parts)))
 	for _, p := range m.Parts {
-		dst = be.AppendUint16(dst, p.Partition)
-		dst = be.AppendUint64(dst, p.Member)
-		dst = be.AppendUint64(dst, p.OwnershipEpoch)
+		dst = bigEndian.AppendUint16(dst, p.Partition)
+		dst = bigEndian.AppendUint64(dst, p.Member)
+		dst = bigEndian.AppendUint64(dst, p.OwnershipEpoch)
 	}
 	return dst
 }
 
-func (m *LeaderChanged) appendFields(dst []byte) []byte { return be.AppendUint16(dst, m.Node) }
+func (m *LeaderChanged) appendFields(dst []byte) []byte { return bigEndian.AppendUint16(dst, m.Node) }
 
 func (m *GroupChanged) appendFields(dst []byte) []byte {
-	dst = be.AppendUint16(dst, m.Group)
+	dst = bigEndian.AppendUint16(dst, m.Group)
 	return appendString(dst, m.Settings.AppendJSON(nil))
 }
 
 func (m *TopicChanged) appendFields(dst []byte) []byte {
-	dst = be.AppendUint16(dst, m.Topic)
+	dst = bigEndian.AppendUint16(dst, m.Topic)
 	return appendString(dst, m.Settings.storedJSON())
 }
 
@@ -98,11 +98,11 @@ func (m *TopicChanged) appendFields(dst []byte) []byte {
 const trimmedPartLen = 2 + 8
 
 func (m *TopicTrimmed) appendFields(dst []byte) []byte {
-	dst = be.AppendUint16(dst, m.Topic)
-	dst = be.AppendUint32(dst, uint32(len(m.Parts)))
+	dst = bigEndian.AppendUint16(dst, m.Topic)
+	dst = bigEndian.AppendUint32(dst, uint32(len(m.Parts)))
 	for _, p := range m.Parts {
-		dst = be.AppendUint16(dst, p.Partition)
-		dst = be.AppendUint64(dst, p.First)
+		dst = bigEndian.AppendUint16(dst, p.Partition)
+		dst = bigEndian.AppendUint64(dst, p.First)
 	}
 	return dst
 }

@@ -178,9 +178,9 @@ func (c Compaction) toJSON() (j compactionJSON) {
 	return j
 }
 
-// withCompactionTimes returns s with some compaction times copied from source. It copies each time whose native JSON
+// withNamedCompactionTimes returns s with some compaction times copied from source. It copies each time whose native JSON
 // key appears in the patch named.
-func (s TopicSettings) withCompactionTimes(source TopicSettings, named Patch) TopicSettings {
+func (s TopicSettings) withNamedCompactionTimes(source TopicSettings, named Patch) TopicSettings {
 	configs := s.Kafka.Map()
 	for key, config := range kafkaConfigByCompactionKey {
 		if named[key] == nil {

@@ -60,10 +60,10 @@ const (
 func (*DefinitionStamped) Type() Type { return TypeDefinitionStamped }
 
 func (m *DefinitionStamped) appendFields(dst []byte) []byte {
-	dst = be.AppendUint64(be.AppendUint16(dst, m.Topic), m.Stamp.Version)
-	dst = be.AppendUint32(append(dst, m.Stamp.Authority[:]...), uint32(len(m.Groups)))
+	dst = bigEndian.AppendUint64(bigEndian.AppendUint16(dst, m.Topic), m.Stamp.Version)
+	dst = bigEndian.AppendUint32(append(dst, m.Stamp.Authority[:]...), uint32(len(m.Groups)))
 	for _, g := range m.Groups {
-		dst = be.AppendUint64(be.AppendUint16(dst, g.Group), g.DefinedID)
+		dst = bigEndian.AppendUint64(bigEndian.AppendUint16(dst, g.Group), g.DefinedID)
 	}
 	return dst
 }
@@ -79,22 +79,22 @@ func (r *fieldReader) readDefinitionStamped() *DefinitionStamped {
 func (s *State) applyDefinitionStamped(m *DefinitionStamped) error {
 	t := s.topics[m.Topic]
 	switch {
-	case feature.Level(s.finalizedLevel) < feature.SpreadDefinitions.Level:
-		return invalidMutation("a definition at feature level %d", s.FeatureLevel())
+	case feature.Level(s.finalizedFeatureLevel) < feature.SpreadDefinitions.Level:
+		return invalidMutationError("a definition at feature level %d", s.FeatureLevel())
 	case t == nil || s.routes.table.Find(t.Name) == nil:
-		return invalidMutation("topic %d is not a share", m.Topic)
+		return invalidMutationError("topic %d is not a share", m.Topic)
 	case m.Stamp.Version == 0:
-		return invalidMutation("version 0 of the definition of topic %d", m.Topic)
+		return invalidMutationError("version 0 of the definition of topic %d", m.Topic)
 	}
 	for _, x := range m.Groups {
 		if g := s.groups[x.Group]; g == nil || g.Topic != t.ID || x.DefinedID == 0 {
-			return invalidMutation("group %d of topic %d gets the id %d", x.Group, m.Topic, x.DefinedID)
+			return invalidMutationError("group %d of topic %d gets the id %d", x.Group, m.Topic, x.DefinedID)
 		}
 	}
 	for _, x := range m.Groups {
 		s.groups[x.Group].DefinedID = x.DefinedID
 	}
-	t.Stamp, t.lastDefinitionChangeID, t.cachedDefinitionDigest = m.Stamp, s.lastMutationID+1, ""
+	t.Stamp, t.lastDefinitionMutationID, t.cachedDefinitionDigest = m.Stamp, s.lastMutationID+1, ""
 	return nil
 }
 
@@ -105,7 +105,7 @@ func (s *State) markDefinitionChanged(t *Topic) uint64 {
 	if s.routes.table.Find(t.Name) == nil {
 		return 0
 	}
-	t.lastDefinitionChangeID, t.cachedDefinitionDigest = s.lastMutationID+1, ""
+	t.lastDefinitionMutationID, t.cachedDefinitionDigest = s.lastMutationID+1, ""
 	if t.Stamp.Authority == [16]byte{} {
 		return 0
 	}
@@ -115,7 +115,7 @@ func (s *State) markDefinitionChanged(t *Topic) uint64 {
 
 // LastRedefined returns the id of the mutation that last changed a placement's settings, groups or stamp. It is 0 if
 // there has been no such mutation since the snapshot from which the State was loaded.
-func (t *Topic) LastRedefined() uint64 { return t.lastDefinitionChangeID }
+func (t *Topic) LastRedefined() uint64 { return t.lastDefinitionMutationID }
 
 // Groups returns the topic's groups in the order of their ids.
 func (t *Topic) Groups() []*Group { return t.groups.all() }
@@ -168,7 +168,7 @@ func (s *State) Digest(t *Topic) string {
 		d := s.Definition(t, protocol.DefinitionWhole, "")
 		b := appendString(nil, []byte(d.Settings))
 		for _, g := range d.Groups {
-			b = appendString(be.AppendUint64(appendString(b, g.Name), g.ID), []byte(g.Settings))
+			b = appendString(bigEndian.AppendUint64(appendString(b, g.Name), g.ID), []byte(g.Settings))
 		}
 		sum := sha256.Sum256(b)
 		t.cachedDefinitionDigest = hex.EncodeToString(sum[:12])
@@ -197,7 +197,7 @@ func (s *State) encodeDefinitionStamps() []byte {
 	if n == 0 {
 		return nil
 	}
-	return append(be.AppendUint32(nil, n), b...)
+	return append(bigEndian.AppendUint32(nil, n), b...)
 }
 
 // readDefinitionStamps is the reverse of encodeDefinitionStamps.
@@ -212,7 +212,7 @@ func (s *State) readDefinitionStamps(r *fieldReader) {
 			r.fail("%v", err)
 			return
 		}
-		s.topics[m.Topic].lastDefinitionChangeID = 0
+		s.topics[m.Topic].lastDefinitionMutationID = 0
 	}
 	if !r.Bad && !slices.Equal(s.encodeDefinitionStamps(), start[:len(start)-len(r.Rest)]) {
 		r.fail("the stamps of the shares are not in their canonical form")

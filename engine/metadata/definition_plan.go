@@ -13,9 +13,9 @@ import (
 type Target struct {
 	scope     protocol.DefinitionScope
 	groupName string
-	// stamp identifies the definition's version. It is stored after all other changes are applied, and only if scope is
+	// definitionStamp identifies the definition's version. It is stored after all other changes are applied, and only if scope is
 	// the whole definition.
-	stamp            Stamp
+	definitionStamp  Stamp
 	settings         TopicSettings
 	groups           []TargetGroup
 	groupIndexByName map[string]int
@@ -33,7 +33,7 @@ type TargetGroup struct {
 // one that accepts changes to the definition (see Stamp), authority is its replica group's cluster id. Otherwise
 // authority is zero. The error wraps the code to respond with.
 func NewTarget(m *protocol.Definition, d *definition.Definition, authority [16]byte) (*Target, error) {
-	w := &Target{scope: m.Scope, groupName: m.Group, stamp: Stamp{d.Version, authority}, groupIndexByName: map[string]int{}}
+	w := &Target{scope: m.Scope, groupName: m.Group, definitionStamp: Stamp{d.Version, authority}, groupIndexByName: map[string]int{}}
 	if d.Version == 0 || d.Version > definition.MaxVersion {
 		return nil, fmt.Errorf("version %d of a definition is out of range: %w", d.Version, protocol.CodeInvalidRoute)
 	}
@@ -106,7 +106,7 @@ func (p *Step) Redefines() bool {
 func (s *State) NextStep(t *Topic, w *Target) *Step {
 	// If t is the placement that accepts changes to the definition, first make it one that only copies them. Otherwise
 	// each of the following changes would raise the definition's version.
-	if t.Stamp.Authority != [16]byte{} && t.Stamp != w.stamp {
+	if t.Stamp.Authority != [16]byte{} && t.Stamp != w.definitionStamp {
 		return &Step{Stamp: &DefinitionStamped{Topic: t.ID, Stamp: Stamp{Version: t.Stamp.Version}}}
 	}
 	var p Step
@@ -146,7 +146,7 @@ func (s *State) NextStep(t *Topic, w *Target) *Step {
 		return &p
 	}
 	if w.scope == protocol.DefinitionWhole {
-		stamp.Stamp = w.stamp
+		stamp.Stamp = w.definitionStamp
 	}
 	if len(stamp.Groups) == 0 && stamp.Stamp == t.Stamp {
 		return nil

@@ -31,7 +31,7 @@ func (s *State) Fenced() bool { return s.writesFenced }
 
 func (s *State) applyWriteFence(m *WriteFence) error {
 	if feature.Level(s.FeatureLevel()) < feature.WriteFence.Level {
-		return invalidMutation("write fence at feature level %d", s.FeatureLevel())
+		return invalidMutationError("write fence at feature level %d", s.FeatureLevel())
 	}
 	s.writesFenced = m.On
 	return nil
@@ -49,7 +49,7 @@ func (s *State) AppendUnfencedSnapshot(dst []byte) []byte {
 // encodeFeatureLevelField returns the feature level field of a snapshot. Besides the level, the field carries
 // writesFencedBit and hasOriginBit.
 func (s *State) encodeFeatureLevelField() uint16 {
-	field := s.finalizedLevel
+	field := s.finalizedFeatureLevel
 	if s.writesFenced {
 		field |= writesFencedBit
 	}
@@ -63,6 +63,6 @@ func (s *State) encodeFeatureLevelField() uint16 {
 // of the cluster that first held the data (see State.Origin).
 func (s *State) readFeatureLevelField(r *fieldReader) bool {
 	field := r.U16()
-	s.finalizedLevel, s.writesFenced = field&^(writesFencedBit|hasOriginBit), field&writesFencedBit != 0
+	s.finalizedFeatureLevel, s.writesFenced = field&^(writesFencedBit|hasOriginBit), field&writesFencedBit != 0
 	return field&hasOriginBit != 0
 }

@@ -265,15 +265,15 @@ func (s *GroupSettings) fillFromJSON(j *groupSettingsJSON) error {
 	if err != nil {
 		return err
 	}
-	s.Handover, err = optionalDuration("handover_ms", j.HandoverMs, MinHandover, MaxHandover)
+	s.Handover, err = parseOptionalMillis("handover_ms", j.HandoverMs, MinHandover, MaxHandover)
 	if err != nil {
 		return err
 	}
-	s.IdleExpiry, err = optionalDuration("idle_expiry_ms", j.IdleExpiryMs, MinIdleExpiry, MaxIdleExpiry)
+	s.IdleExpiry, err = parseOptionalMillis("idle_expiry_ms", j.IdleExpiryMs, MinIdleExpiry, MaxIdleExpiry)
 	if err != nil {
 		return err
 	}
-	s.MaxAge, err = optionalDuration("max_age_ms", j.MaxAgeMs, MinMaxAge, MaxMaxAge)
+	s.MaxAge, err = parseOptionalMillis("max_age_ms", j.MaxAgeMs, MinMaxAge, MaxMaxAge)
 	if err != nil {
 		return err
 	}
@@ -295,9 +295,9 @@ func (s *GroupSettings) fillWorkQueueLimits(j *groupSettingsJSON) error {
 
 func isWholeNumberUpTo(n, limit float64) bool { return 0 <= n && n <= limit && n == math.Trunc(n) }
 
-// optionalDuration converts the setting key from milliseconds to a duration. It returns an error unless the value is 0
+// parseOptionalMillis converts the setting key from milliseconds to a duration. It returns an error unless the value is 0
 // or between lo and hi.
-func optionalDuration(key string, ms int64, lo, hi time.Duration) (time.Duration, error) {
+func parseOptionalMillis(key string, ms int64, lo, hi time.Duration) (time.Duration, error) {
 	if ms != 0 && (ms < lo.Milliseconds() || ms > hi.Milliseconds()) {
 		return 0, fmt.Errorf("%s is %d: use %d to %d, or 0 to clear it", key, ms, lo.Milliseconds(), hi.Milliseconds())
 	}

@@ -25,7 +25,7 @@ func normalizeTags(tags []string) ([]string, error) {
 		switch {
 		case tag == "" || len(tag) > batch.MaxTagLen:
 			return nil, fmt.Errorf("tags has a tag of %d bytes: use 1 to %d", len(tag), batch.MaxTagLen)
-		case strings.ContainsFunc(tag, invalidTagRune):
+		case strings.ContainsFunc(tag, isInvalidTagRune):
 			return nil, fmt.Errorf("tags has %.64q: use valid UTF-8 without control characters", tag)
 		}
 	}
@@ -57,9 +57,9 @@ func CheckNewTags(tags, stored []string) error {
 	return nil
 }
 
-// invalidTagRune reports whether r is not allowed in a filter. That includes U+FFFD, because JSON decoding turns
+// isInvalidTagRune reports whether r is not allowed in a filter. That includes U+FFFD, because JSON decoding turns
 // invalid UTF-8 into it, and the filter would then skip the messages that it was meant to match.
-func invalidTagRune(r rune) bool { return unicode.IsControl(r) || r == unicode.ReplacementChar }
+func isInvalidTagRune(r rune) bool { return unicode.IsControl(r) || r == unicode.ReplacementChar }
 
 // appendTags appends tags as a JSON list. It does not use encoding/json, because the stored form must not depend on the
 // Go version.

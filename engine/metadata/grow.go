@@ -19,7 +19,7 @@ type TopicGrown struct {
 func (*TopicGrown) Type() Type { return TypeTopicGrown }
 
 func (m *TopicGrown) appendFields(dst []byte) []byte {
-	return be.AppendUint16(be.AppendUint16(dst, m.Topic), m.Partitions)
+	return bigEndian.AppendUint16(bigEndian.AppendUint16(dst, m.Topic), m.Partitions)
 }
 
 // CheckGrowth checks that a client may give t a higher partition count, and returns how many cursors that adds.
@@ -56,19 +56,19 @@ func (s *State) applyTopicGrown(m *TopicGrown) error {
 	t := s.topics[m.Topic]
 	switch {
 	case feature.Level(s.FeatureLevel()) < feature.AddedPartitions.Level:
-		return invalidMutation("partitions are added at feature level %d", s.FeatureLevel())
+		return invalidMutationError("partitions are added at feature level %d", s.FeatureLevel())
 	case t == nil:
-		return invalidMutation("topic %d does not exist", m.Topic)
+		return invalidMutationError("topic %d does not exist", m.Topic)
 	case m.Partitions <= t.Partitions || m.Partitions > MaxPartitionsPerTopic:
-		return invalidMutation("topic %d has %d partitions and cannot grow to %d", t.ID, t.Partitions, m.Partitions)
+		return invalidMutationError("topic %d has %d partitions and cannot grow to %d", t.ID, t.Partitions, m.Partitions)
 	}
 	if err := s.checkNotSpreadTopic(t.Name); err != nil {
 		return err
 	}
 	added := m.Partitions - t.Partitions
 	t.Partitions, t.Added, s.partitionCount = m.Partitions, t.Added+added, s.partitionCount+int(added)
-	if t.firstSequences != nil {
-		t.firstSequences = append(t.firstSequences, make([]uint64, added)...)
+	if t.firstSeqByPartition != nil {
+		t.firstSeqByPartition = append(t.firstSeqByPartition, make([]uint64, added)...)
 	}
 	for _, g := range t.Groups() {
 		s.cursorCount -= g.Cursors()
@@ -99,7 +99,7 @@ func (s *State) appendAddedPartitionsPrefix(dst []byte) []byte {
 	var list []byte
 	add := func(topic, group uint16, member uint64, added uint16) {
 		if added > 0 {
-			list = be.AppendUint16(be.AppendUint64(be.AppendUint16(be.AppendUint16(list, topic), group), member), added)
+			list = bigEndian.AppendUint16(bigEndian.AppendUint64(bigEndian.AppendUint16(bigEndian.AppendUint16(list, topic), group), member), added)
 		}
 	}
 	for _, t := range s.Topics() {
@@ -118,7 +118,7 @@ func (s *State) appendAddedPartitionsPrefix(dst []byte) []byte {
 		return dst
 	}
 	return append(
-		be.AppendUint32(append(dst, addedPartitionsSnapshotVersion), uint32(len(list)/addedPartitionsEntryLen)),
+		bigEndian.AppendUint32(append(dst, addedPartitionsSnapshotVersion), uint32(len(list)/addedPartitionsEntryLen)),
 		list...,
 	)
 }

@@ -36,16 +36,16 @@ const (
 
 // configRule describes the valid values of a config.
 type configRule struct {
-	kind ConfigType
-	// description describes the values for an error message.
-	description string
+	valueType ConfigType
+	// validValuesText describes the values for an error message.
+	validValuesText string
 	// canonicalize returns a value in the canonical spelling in which it is stored, or false if the value is invalid.
 	canonicalize func(value string) (string, bool)
 }
 
 // configRules has the validation rule for each topic config of Apache Kafka 4.4.
 var configRules = map[string]configRule{
-	ConfigCleanupPolicy:     {ConfigList, "delete, compact or both, separated by a comma", parseCleanupPolicies},
+	ConfigCleanupPolicy:     {ConfigList, "delete, compact or both, separated by a comma", canonicalizeCleanupPolicy},
 	ConfigMaxMessageBytes:   integerRule(ConfigInt, 0, protocol.MaxBatchLen),
 	ConfigMinInSyncReplicas: integerRule(ConfigInt, 1, math.MaxInt32),
 	ConfigRetentionBytes:    int64AtLeastRule(math.MinInt64),
@@ -69,14 +69,14 @@ var configRules = map[string]configRule{
 	"max.compaction.lag.ms":                   int64AtLeastRule(1),
 	"message.timestamp.after.max.ms":          int64AtLeastRule(0),
 	"message.timestamp.before.max.ms":         int64AtLeastRule(0),
-	"min.cleanable.dirty.ratio":               {ConfigDouble, "a number from 0 to 1", parseRatio},
+	"min.cleanable.dirty.ratio":               {ConfigDouble, "a number from 0 to 1", validateRatio},
 	"min.compaction.lag.ms":                   int64AtLeastRule(0),
 	"preallocate":                             booleanRule,
 	"remote.copy.lag.bytes":                   int64AtLeastRule(-1),
 	"remote.copy.lag.ms":                      int64AtLeastRule(-1),
 	"remote.log.copy.disable":                 booleanRule,
 	"remote.log.delete.on.disable":            booleanRule,
-	"remote.storage.enable":                   {ConfigBool, "false, because there is no tiered storage", oneOfAnyCase("false")},
+	"remote.storage.enable":                   {ConfigBool, "false, because there is no tiered storage", caseInsensitiveChoice("false")},
 	"segment.bytes":                           integerRule(ConfigInt, 1<<20, math.MaxInt32),
 	"segment.index.bytes":                     integerRule(ConfigInt, 4, math.MaxInt32),
 	"segment.jitter.ms":                       int64AtLeastRule(0),
@@ -85,13 +85,13 @@ var configRules = map[string]configRule{
 
 	// Kafka 4 dropped these. Tools written for Kafka 3 still send them.
 	"message.downconversion.enable":       booleanRule,
-	"message.format.version":              {ConfigString, "a Kafka version, such as 3.0", parseKafkaVersion},
+	"message.format.version":              {ConfigString, "a Kafka version, such as 3.0", validateKafkaVersion},
 	"message.timestamp.difference.max.ms": int64AtLeastRule(0),
 }
 
 var (
-	booleanRule     = configRule{ConfigBool, "true or false", oneOfAnyCase("true", "false")}
-	replicaListRule = configRule{ConfigList, "*, or a list of partition:broker", parseReplicaList}
+	booleanRule     = configRule{ConfigBool, "true or false", caseInsensitiveChoice("true", "false")}
+	replicaListRule = configRule{ConfigList, "*, or a list of partition:broker", canonicalizeReplicaList}
 )
 
 func integerRule(kind ConfigType, least, most int64) configRule {
@@ -111,38 +111,38 @@ func oneOfRule(words ...string) configRule {
 
 func compressionLevelRule(levels ...string) configRule {
 	rule := oneOfRule(levels...)
-	rule.kind = ConfigInt
+	rule.valueType = ConfigInt
 	return rule
 }
 
-// oneOfAnyCase returns a validator that accepts each of the given words in upper or lower case, and converts it to
+// caseInsensitiveChoice returns a validator that accepts each of the given words in upper or lower case, and converts it to
 // lower case.
-func oneOfAnyCase(words ...string) func(string) (string, bool) {
+func caseInsensitiveChoice(words ...string) func(string) (string, bool) {
 	return func(v string) (string, bool) {
 		v = strings.ToLower(v)
 		return v, slices.Contains(words, v)
 	}
 }
 
-func parseRatio(v string) (string, bool) {
+func validateRatio(v string) (string, bool) {
 	f, err := strconv.ParseFloat(v, 64)
 	return v, err == nil && 0 <= f && f <= 1
 }
 
-func parseKafkaVersion(v string) (string, bool) {
+func validateKafkaVersion(v string) (string, bool) {
 	major, rest, _ := strings.Cut(v, ".")
 	return v, isDigits(major) && rest != "" && isDigits(rest[:1])
 }
 
 func isDigits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
 
-func parseCleanupPolicies(v string) (string, bool) {
+func canonicalizeCleanupPolicy(v string) (string, bool) {
 	list := SplitConfigList(v)
 	unknown := func(policy string) bool { return policy != "delete" && policy != "compact" }
 	return strings.Join(list, ","), !slices.ContainsFunc(list, unknown)
 }
 
-func parseReplicaList(v string) (string, bool) {
+func canonicalizeReplicaList(v string) (string, bool) {
 	list := SplitConfigList(v)
 	return strings.Join(list, ","), v == "*" || !slices.ContainsFunc(list, func(pair string) bool {
 		partition, broker, _ := strings.Cut(pair, ":")
@@ -165,7 +165,7 @@ func SplitConfigList(value string) (list []string) {
 }
 
 // ConfigTypeOf returns the type of a Kafka topic config.
-func ConfigTypeOf(name string) ConfigType { return configRules[name].kind }
+func ConfigTypeOf(name string) ConfigType { return configRules[name].valueType }
 
 // validateAndCanonicalizeConfigs validates configs and rewrites their values in place, in canonical spelling. It skips
 // values that the topic already has in current. Earlier versions validated less, and a value that they stored must not
@@ -182,7 +182,7 @@ func validateAndCanonicalizeConfigs(configs map[string]string, current KafkaConf
 		}
 		value, ok := rule.canonicalize(strings.TrimSpace(configs[name]))
 		if !ok {
-			return fmt.Errorf("%s is %.40q: use %s", name, configs[name], rule.description)
+			return fmt.Errorf("%s is %.40q: use %s", name, configs[name], rule.validValuesText)
 		}
 		configs[name], changed[name] = value, true
 	}

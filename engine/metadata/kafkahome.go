@@ -28,7 +28,7 @@ func (*KafkaHomeChanged) Type() Type { return TypeKafkaHomeChanged }
 
 func (m *KafkaHomeChanged) appendFields(dst []byte) []byte {
 	text := kafkaHomeJSON(&m.State)
-	return append(be.AppendUint32(dst, uint32(len(text))), text...)
+	return append(bigEndian.AppendUint32(dst, uint32(len(text))), text...)
 }
 
 func kafkaHomeJSON(s *kafkahome.State) []byte {
@@ -80,8 +80,8 @@ func (s *State) PlanKafkaHome(edit func(kafkahome.State) (kafkahome.State, error
 }
 
 func (s *State) applyKafkaHomeChanged(m *KafkaHomeChanged) error {
-	if feature.Level(s.finalizedLevel) < feature.KafkaHome.Level {
-		return invalidMutation("a Kafka cluster of replica groups at feature level %d", s.FeatureLevel())
+	if feature.Level(s.finalizedFeatureLevel) < feature.KafkaHome.Level {
+		return invalidMutationError("a Kafka cluster of replica groups at feature level %d", s.FeatureLevel())
 	}
 	s.kafkaHome = &m.State
 	return nil

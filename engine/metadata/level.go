@@ -9,18 +9,18 @@ type FeatureLevel struct{ Level uint16 }
 // Type returns TypeFeatureLevel.
 func (*FeatureLevel) Type() Type { return TypeFeatureLevel }
 
-func (m *FeatureLevel) appendFields(dst []byte) []byte { return be.AppendUint16(dst, m.Level) }
+func (m *FeatureLevel) appendFields(dst []byte) []byte { return bigEndian.AppendUint16(dst, m.Level) }
 
 // FeatureLevel returns the finalized feature level, at least 1.
-func (s *State) FeatureLevel() uint16 { return max(s.finalizedLevel, uint16(feature.Base)) }
+func (s *State) FeatureLevel() uint16 { return max(s.finalizedFeatureLevel, uint16(feature.Base)) }
 
 func (s *State) applyFeatureLevel(m *FeatureLevel) error {
 	if m.Level <= s.FeatureLevel() {
-		return invalidMutation("feature level %d follows %d", m.Level, s.FeatureLevel())
+		return invalidMutationError("feature level %d follows %d", m.Level, s.FeatureLevel())
 	}
 	if !s.reusesTopicIDs() {
 		s.collectDeletedTopicIDs()
 	}
-	s.finalizedLevel = m.Level
+	s.finalizedFeatureLevel = m.Level
 	return nil
 }

@@ -22,8 +22,8 @@ func (o *sortedList[T]) insert(x T, compare func(a, b T) int) {
 	o.list = slices.Insert(all, i, x)
 }
 
-// countDeletion records that an element has been marked as deleted.
-func (o *sortedList[T]) countDeletion() {
+// noteDeletion records that an element has been marked as deleted.
+func (o *sortedList[T]) noteDeletion() {
 	o.deletedCount++
 	if o.deletedCount > len(o.list)/2 {
 		o.removeDeleted()

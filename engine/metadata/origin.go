@@ -14,7 +14,7 @@ func (s *State) Origin() [16]byte { return s.originClusterID }
 // SetOrigin records the id of the cluster that first held the data, while the state is being restored from a backup. It
 // does nothing if the state's feature level is too low to store that id.
 func (s *State) SetOrigin(cluster [16]byte) {
-	if feature.Level(s.finalizedLevel) >= feature.MovedTopicIDs.Level {
+	if feature.Level(s.finalizedFeatureLevel) >= feature.MovedTopicIDs.Level {
 		s.originClusterID = cluster
 	}
 }
@@ -35,6 +35,6 @@ func (s *State) readOrigin(r *fieldReader) {
 	}
 	s.SetOrigin(origin)
 	if !s.hasOrigin() {
-		r.fail("origin %x at feature level %d", origin, s.finalizedLevel)
+		r.fail("origin %x at feature level %d", origin, s.finalizedFeatureLevel)
 	}
 }

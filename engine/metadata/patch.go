@@ -36,7 +36,7 @@ func (p Patch) NamesRetention() bool {
 
 // Merge returns s with the settings that p names replaced. The result is validated as a whole.
 func (s TopicSettings) Merge(p Patch) (TopicSettings, error) {
-	text, err := p.mergeInto(s.withoutLimitsPatchedBy(p).withCompactionTimes(TopicSettings{}, p).AppendJSON(nil))
+	text, err := p.mergeInto(s.withoutLimitsPatchedBy(p).withNamedCompactionTimes(TopicSettings{}, p).AppendJSON(nil))
 	if err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}

@@ -92,7 +92,7 @@ func (m *RouteChanged) appendFields(dst []byte) []byte {
 }
 
 func (r *Route) appendStoredForm(dst []byte) []byte {
-	return r.Append(be.AppendUint16(append(dst, byte(r.Local+1)), uint16(r.EncodedLen())))
+	return r.Append(bigEndian.AppendUint16(append(dst, byte(r.Local+1)), uint16(r.EncodedLen())))
 }
 
 // storedRouteMinLen is a lower bound of what appendStoredForm adds.
@@ -118,8 +118,8 @@ func (r *fieldReader) readRoute() Route {
 }
 
 func (r *fieldReader) readClusterID() (o RouteOwner) {
-	be.PutUint64(o[:8], r.U64())
-	be.PutUint64(o[8:], r.U64())
+	bigEndian.PutUint64(o[:8], r.U64())
+	bigEndian.PutUint64(o[8:], r.U64())
 	return o
 }
 
@@ -155,15 +155,15 @@ func (s *State) applyRouteChanged(epoch uint32, m *RouteChanged) error {
 	r := &m.Route
 	stored, t := s.routes.table.Find(r.Topic), s.topicsByName[r.Topic]
 	switch {
-	case feature.Level(s.finalizedLevel) < feature.SpreadTopics.Level:
-		return invalidMutation("a route at feature level %d", s.FeatureLevel())
+	case feature.Level(s.finalizedFeatureLevel) < feature.SpreadTopics.Level:
+		return invalidMutationError("a route at feature level %d", s.FeatureLevel())
 	case stored == nil && ((t != nil && !s.canAdoptPlainTopic(r, t)) || r.State == protocol.RouteDeleted):
-		return invalidMutation("topic %q has no route to change", r.Topic)
+		return invalidMutationError("topic %q has no route to change", r.Topic)
 	case stored != nil && (stored.ID != r.ID || stored.Epoch > r.Epoch):
-		return invalidMutation("route %d of topic %q in epoch %d follows route %d in epoch %d", r.ID, r.Topic,
+		return invalidMutationError("route %d of topic %q in epoch %d follows route %d in epoch %d", r.ID, r.Topic,
 			r.Epoch, stored.ID, stored.Epoch)
 	}
-	err := invalidMutation("the route of topic %q does not match the local share", r.Topic)
+	err := invalidMutationError("the route of topic %q does not match the local share", r.Topic)
 	switch share := m.Share.(type) {
 	case *TopicCreated:
 		if share.Name == r.Topic && share.Partitions == r.localPartitionCount() {
@@ -188,7 +188,7 @@ func (s *State) applyRouteChanged(epoch uint32, m *RouteChanged) error {
 // placement of a spread topic.
 func (s *State) checkNotSpreadTopic(name string) error {
 	if s.routes.table.Find(name) != nil {
-		return invalidMutation("topic %q is a spread topic", name)
+		return invalidMutationError("topic %q is a spread topic", name)
 	}
 	return nil
 }
@@ -217,13 +217,13 @@ func (rs *routeState) storeOrDelete(r *Route, owner RouteOwner) {
 func (rs *routeState) empty() bool { return len(rs.table) == 0 && len(rs.deletedRouteIDs) == 0 }
 
 func (rs *routeState) appendSnapshot(dst []byte) []byte {
-	dst = be.AppendUint32(dst, uint32(len(rs.table)))
+	dst = bigEndian.AppendUint32(dst, uint32(len(rs.table)))
 	for _, r := range rs.table {
 		dst = r.appendStoredForm(dst)
 	}
-	dst = be.AppendUint32(dst, uint32(len(rs.deletedRouteIDs)))
+	dst = bigEndian.AppendUint32(dst, uint32(len(rs.deletedRouteIDs)))
 	for _, id := range rs.deletedRouteIDs {
-		dst = be.AppendUint64(dst, id)
+		dst = bigEndian.AppendUint64(dst, id)
 	}
 	return append(dst, rs.ownerClusterID[:]...)
 }

@@ -145,7 +145,7 @@ func (s TopicSettings) Inherit(current TopicSettings, named Patch) TopicSettings
 	if named["compact"] == nil {
 		s.Compaction = current.Compaction
 	}
-	return s.inheritKafkaSettings(current, named).withCompactionTimes(s, named)
+	return s.inheritKafkaSettings(current, named).withNamedCompactionTimes(s, named)
 }
 
 // The values of retention_unread.

@@ -40,8 +40,8 @@ const (
 	featureLevelSnapshotVersion = 3
 	// routesSnapshotVersion is the version of a snapshot that has routes, or the ids of deleted routes.
 	routesSnapshotVersion = 4
-	// stampsSnapshotVersion is the version of a snapshot in which a placement has a Stamp.
-	stampsSnapshotVersion = 5
+	// definitionStampsSnapshotVersion is the version of a snapshot in which a placement has a Stamp.
+	definitionStampsSnapshotVersion = 5
 )
 
 // AppendSnapshot appends the encoding of the whole state.
@@ -49,36 +49,36 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 	trimmed, stamps := s.encodeTrimmedPartitions(), s.encodeDefinitionStamps()
 	switch dst = s.appendAddedPartitionsPrefix(s.appendKafkaHomePrefix(dst)); {
 	case len(stamps) > 0:
-		dst = append(dst, stampsSnapshotVersion)
+		dst = append(dst, definitionStampsSnapshotVersion)
 	case !s.routes.empty():
 		dst = append(dst, routesSnapshotVersion)
-	case s.finalizedLevel != 0:
+	case s.finalizedFeatureLevel != 0:
 		dst = append(dst, featureLevelSnapshotVersion)
 	case len(trimmed) > 0:
 		dst = append(dst, trimmedSnapshotVersion)
 	default:
 		dst = append(dst, Version)
 	}
-	dst = be.AppendUint64(dst, s.lastMutationID)
-	dst = be.AppendUint32(dst, s.leaderEpoch)
-	dst = be.AppendUint16(dst, s.leaderNodeID)
-	dst = be.AppendUint16(dst, s.highestTopicID)
-	dst = be.AppendUint16(dst, s.highestGroupID)
+	dst = bigEndian.AppendUint64(dst, s.lastMutationID)
+	dst = bigEndian.AppendUint32(dst, s.leaderEpoch)
+	dst = bigEndian.AppendUint16(dst, s.leaderNodeID)
+	dst = bigEndian.AppendUint16(dst, s.highestTopicID)
+	dst = bigEndian.AppendUint16(dst, s.highestGroupID)
 	topics, groups := s.Topics(), s.Groups()
-	dst = be.AppendUint32(dst, uint32(len(topics)))
+	dst = bigEndian.AppendUint32(dst, uint32(len(topics)))
 	for _, t := range topics {
-		dst = be.AppendUint16(dst, t.ID)
-		dst = be.AppendUint16(dst, t.Partitions)
-		dst = be.AppendUint32(dst, t.CreatedEpoch)
+		dst = bigEndian.AppendUint16(dst, t.ID)
+		dst = bigEndian.AppendUint16(dst, t.Partitions)
+		dst = bigEndian.AppendUint32(dst, t.CreatedEpoch)
 		dst = appendString(dst, t.Name)
 		dst = appendString(dst, t.Settings.storedJSON())
 	}
-	dst = be.AppendUint32(dst, uint32(len(groups)))
+	dst = bigEndian.AppendUint32(dst, uint32(len(groups)))
 	for _, g := range groups {
 		dst = g.appendSnapshot(dst)
 	}
-	if s.finalizedLevel != 0 {
-		dst = s.appendOrigin(s.deletedTopicIDs.appendSnapshot(be.AppendUint16(dst, s.encodeFeatureLevelField())))
+	if s.finalizedFeatureLevel != 0 {
+		dst = s.appendOrigin(s.deletedTopicIDs.appendSnapshot(bigEndian.AppendUint16(dst, s.encodeFeatureLevelField())))
 	}
 	if !s.routes.empty() {
 		dst = append(s.routes.appendSnapshot(dst), stamps...)
@@ -90,20 +90,20 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 func (s *State) encodeTrimmedPartitions() (b []byte) {
 	n := uint32(0)
 	for _, t := range s.Topics() {
-		for i, first := range t.firstSequences {
+		for i, first := range t.firstSeqByPartition {
 			if first == 0 {
 				continue
 			}
 			if n++; n == 1 {
-				b = be.AppendUint32(b, 0)
+				b = bigEndian.AppendUint32(b, 0)
 			}
-			b = be.AppendUint16(b, t.ID)
-			b = be.AppendUint16(b, uint16(i))
-			b = be.AppendUint64(b, first)
+			b = bigEndian.AppendUint16(b, t.ID)
+			b = bigEndian.AppendUint16(b, uint16(i))
+			b = bigEndian.AppendUint64(b, first)
 		}
 	}
 	if n > 0 {
-		be.PutUint32(b, n)
+		bigEndian.PutUint32(b, n)
 	}
 	return b
 }
@@ -123,33 +123,33 @@ func (s *State) readTrimmedPartitions(r *fieldReader) {
 		if r.Bad {
 			return
 		}
-		if t.firstSequences == nil {
-			t.firstSequences = make([]uint64, t.Partitions)
+		if t.firstSeqByPartition == nil {
+			t.firstSeqByPartition = make([]uint64, t.Partitions)
 		}
-		t.firstSequences[partition], last = first, place
+		t.firstSeqByPartition[partition], last = first, place
 	}
 }
 
 func (g *Group) appendSnapshot(dst []byte) []byte {
-	dst = be.AppendUint16(dst, g.ID)
-	dst = be.AppendUint16(dst, g.Topic)
+	dst = bigEndian.AppendUint16(dst, g.ID)
+	dst = bigEndian.AppendUint16(dst, g.Topic)
 	dst = append(dst, byte(g.Policy))
-	dst = be.AppendUint32(dst, g.CreatedEpoch)
+	dst = bigEndian.AppendUint32(dst, g.CreatedEpoch)
 	dst = appendString(dst, g.Name)
 	dst = appendString(dst, g.Settings.AppendJSON(nil))
-	dst = be.AppendUint32(dst, g.MembershipEpoch)
-	dst = be.AppendUint32(dst, g.AssignmentEpoch)
-	dst = be.AppendUint64(dst, g.LastOwnership)
-	dst = be.AppendUint64(dst, g.LastMember)
-	dst = be.AppendUint32(dst, uint32(len(g.Members)))
+	dst = bigEndian.AppendUint32(dst, g.MembershipEpoch)
+	dst = bigEndian.AppendUint32(dst, g.AssignmentEpoch)
+	dst = bigEndian.AppendUint64(dst, g.LastOwnership)
+	dst = bigEndian.AppendUint64(dst, g.LastMember)
+	dst = bigEndian.AppendUint32(dst, uint32(len(g.Members)))
 	for _, m := range g.Members {
-		dst = be.AppendUint64(dst, m.ID)
-		dst = be.AppendUint32(dst, m.JoinEpoch)
+		dst = bigEndian.AppendUint64(dst, m.ID)
+		dst = bigEndian.AppendUint32(dst, m.JoinEpoch)
 	}
 	for _, p := range g.Parts {
-		dst = be.AppendUint64(dst, p.Owner)
-		dst = be.AppendUint64(dst, p.OwnershipEpoch)
-		dst = be.AppendUint64(dst, p.Target)
+		dst = bigEndian.AppendUint64(dst, p.Owner)
+		dst = bigEndian.AppendUint64(dst, p.OwnershipEpoch)
+		dst = bigEndian.AppendUint64(dst, p.Target)
 	}
 	return dst
 }
@@ -164,7 +164,7 @@ func DecodeSnapshot(b []byte) (*State, error) {
 	if v == addedPartitionsSnapshotVersion {
 		return decodeAddedPartitionsSnapshot(b)
 	}
-	if !r.Bad && (v < Version || v > stampsSnapshotVersion) {
+	if !r.Bad && (v < Version || v > definitionStampsSnapshotVersion) {
 		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, NewestSnapshot(), ErrMalformed)
 	}
 	s := NewState()
@@ -188,8 +188,8 @@ func DecodeSnapshot(b []byte) (*State, error) {
 	}
 	if v >= featureLevelSnapshotVersion {
 		moved := s.readFeatureLevelField(&r)
-		if s.finalizedLevel < 2 {
-			r.fail("feature level %d", s.finalizedLevel)
+		if s.finalizedFeatureLevel < 2 {
+			r.fail("feature level %d", s.finalizedFeatureLevel)
 		}
 		s.readDeletedTopicIDs(&r)
 		if moved {
@@ -199,7 +199,7 @@ func DecodeSnapshot(b []byte) (*State, error) {
 	if v >= routesSnapshotVersion {
 		s.readRoutes(&r)
 	}
-	if v >= stampsSnapshotVersion {
+	if v >= definitionStampsSnapshotVersion {
 		s.readDefinitionStamps(&r)
 	}
 	if !r.Bad && (v == trimmedSnapshotVersion || (v >= featureLevelSnapshotVersion && len(r.Rest) > 0)) {

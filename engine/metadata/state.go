@@ -31,28 +31,28 @@ type Topic struct {
 	// Added is how many of the partitions were added after the topic was created.
 	Added uint16
 
-	// lastDefinitionChangeID is the id of the mutation that last changed a placement's definition; see LastRedefined.
+	// lastDefinitionMutationID is the id of the mutation that last changed a placement's definition; see LastRedefined.
 	// cachedDefinitionDigest is the result of State.Digest, or "" if that has to be computed again.
-	lastDefinitionChangeID uint64
-	cachedDefinitionDigest string
+	lastDefinitionMutationID uint64
+	cachedDefinitionDigest   string
 
-	// firstSequences holds where each partition begins, or 0 if it was never trimmed. It is nil until the first trim.
-	firstSequences []uint64
-	groups         sortedList[*Group] // the groups that read the topic
-	deleted        bool
+	// firstSeqByPartition holds where each partition begins, or 0 if it was never trimmed. It is nil until the first trim.
+	firstSeqByPartition []uint64
+	groups              sortedList[*Group] // the groups that read the topic
+	deleted             bool
 }
 
 // First returns the lowest sequence of a partition that has not been removed, which is 1 if the partition was never
 // trimmed. The message with that sequence may not have been published yet.
 func (t *Topic) First(partition uint16) uint64 {
-	if int(partition) < len(t.firstSequences) {
-		return max(t.firstSequences[partition], 1)
+	if int(partition) < len(t.firstSeqByPartition) {
+		return max(t.firstSeqByPartition[partition], 1)
 	}
 	return 1
 }
 
 // Trimmed reports whether any of the topic's messages have been removed.
-func (t *Topic) Trimmed() bool { return t.firstSequences != nil }
+func (t *Topic) Trimmed() bool { return t.firstSeqByPartition != nil }
 
 func (t *Topic) isGone() bool { return t.deleted }
 
@@ -119,17 +119,17 @@ func (g *Group) findMember(id uint64) (int, bool) {
 // State is the result of applying the log up to MutationID. It belongs to one goroutine. The results of its methods are
 // read-only, and valid until the next Apply.
 type State struct {
-	lastMutationID      uint64
-	leaderEpoch         uint32
-	leaderNodeID        uint16
-	finalizedLevel      uint16   // the feature level; 0 until it is first raised
-	writesFenced        bool     // see WriteFence
-	originClusterID     [16]byte // see Origin
-	highestTopicID      uint16
-	highestGroupID      uint16
-	partitionCount      int // of all topics
-	trimmableTopicCount int // topics that may have to remove messages; see Limited
-	cursorCount         int // cursors of all groups, see Group.Cursors
+	lastMutationID        uint64
+	leaderEpoch           uint32
+	leaderNodeID          uint16
+	finalizedFeatureLevel uint16   // the feature level; 0 until it is first raised
+	writesFenced          bool     // see WriteFence
+	originClusterID       [16]byte // see Origin
+	highestTopicID        uint16
+	highestGroupID        uint16
+	partitionCount        int // of all topics
+	trimmableTopicCount   int // topics that may have to remove messages; see Limited
+	cursorCount           int // cursors of all groups, see Group.Cursors
 
 	topics          map[uint16]*Topic
 	topicsByName    map[string]*Topic
@@ -151,7 +151,7 @@ type groupNameKey struct {
 // NewState returns the state before the first mutation.
 func NewState() *State {
 	return &State{
-		deletedTopicIDs: deletedTopicIDs{isReleased: make(map[uint16]bool)},
+		deletedTopicIDs: deletedTopicIDs{isReusable: make(map[uint16]bool)},
 		topics:          make(map[uint16]*Topic),
 		topicsByName:    make(map[string]*Topic),
 		groups:          make(map[uint16]*Group),
@@ -260,7 +260,7 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 	case *TopicIDsReleased:
 		err = s.deletedTopicIDs.releaseOldest(id, int(m.Count))
 	default:
-		err = invalidMutation("unknown type %T", m)
+		err = invalidMutationError("unknown type %T", m)
 	}
 	if err != nil {
 		return fmt.Errorf("mutation %d (%v): %w", id, m.Type(), err)
@@ -269,21 +269,21 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 	return nil
 }
 
-func invalidMutation(format string, args ...any) error {
+func invalidMutationError(format string, args ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), ErrInvalid)
 }
 
 func (s *State) applyTopicCreated(epoch uint32, m *TopicCreated) error {
 	switch {
-	case m.Topic <= s.highestTopicID && !s.deletedTopicIDs.isReleased[m.Topic]:
-		return invalidMutation("topic id %d, but ids up to %d are used", m.Topic, s.highestTopicID)
+	case m.Topic <= s.highestTopicID && !s.deletedTopicIDs.isReusable[m.Topic]:
+		return invalidMutationError("topic id %d, but ids up to %d are used", m.Topic, s.highestTopicID)
 	case m.Partitions == 0 || m.Partitions == protocol.AnyPartition:
-		return invalidMutation("topic %q with %d partitions", m.Name, m.Partitions)
+		return invalidMutationError("topic %q with %d partitions", m.Name, m.Partitions)
 	case s.topicsByName[m.Name] != nil:
-		return invalidMutation("topic %q exists with id %d", m.Name, s.topicsByName[m.Name].ID)
+		return invalidMutationError("topic %q exists with id %d", m.Name, s.topicsByName[m.Name].ID)
 	}
 	if err := protocol.ValidateLookup([]byte(m.Name)); err != nil {
-		return invalidMutation("%v", err)
+		return invalidMutationError("%v", err)
 	}
 	s.addTopic(&Topic{ID: m.Topic, Partitions: m.Partitions, CreatedEpoch: epoch, Name: m.Name, Settings: m.Settings})
 	s.highestTopicID = max(s.highestTopicID, m.Topic)
@@ -308,7 +308,7 @@ func (s *State) adjustTrimmableCount(t *Topic, n int) {
 func (s *State) applyTopicDeleted(m *TopicDeleted) error {
 	t := s.topics[m.Topic]
 	if t == nil {
-		return invalidMutation("topic %d does not exist", m.Topic)
+		return invalidMutationError("topic %d does not exist", m.Topic)
 	}
 	for _, g := range t.groups.all() {
 		s.removeGroup(g)
@@ -316,7 +316,7 @@ func (s *State) applyTopicDeleted(m *TopicDeleted) error {
 	t.deleted = true
 	delete(s.topics, t.ID)
 	delete(s.topicsByName, t.Name)
-	s.sortedTopics.countDeletion()
+	s.sortedTopics.noteDeletion()
 	if s.reusesTopicIDs() {
 		s.deletedTopicIDs.awaitingRelease = append(s.deletedTopicIDs.awaitingRelease,
 			deletedTopicID{t.ID, nameHash(t.Name)})
@@ -329,7 +329,7 @@ func (s *State) applyTopicDeleted(m *TopicDeleted) error {
 func (s *State) applyTopicChanged(m *TopicChanged) error {
 	t := s.topics[m.Topic]
 	if t == nil {
-		return invalidMutation("topic %d does not exist", m.Topic)
+		return invalidMutationError("topic %d does not exist", m.Topic)
 	}
 	s.adjustTrimmableCount(t, -1)
 	t.Settings = m.Settings
@@ -342,24 +342,24 @@ func (s *State) applyTopicTrimmed(m *TopicTrimmed) error {
 	t := s.topics[m.Topic]
 	switch {
 	case t == nil:
-		return invalidMutation("topic %d does not exist", m.Topic)
+		return invalidMutationError("topic %d does not exist", m.Topic)
 	case len(m.Parts) == 0:
-		return invalidMutation("nothing of topic %d is trimmed", m.Topic)
+		return invalidMutationError("nothing of topic %d is trimmed", m.Topic)
 	}
 	for i, p := range m.Parts {
 		switch {
 		case p.Partition >= t.Partitions || (i > 0 && p.Partition <= m.Parts[i-1].Partition):
-			return invalidMutation("partition %d of topic %d, which has %d", p.Partition, m.Topic, t.Partitions)
+			return invalidMutationError("partition %d of topic %d, which has %d", p.Partition, m.Topic, t.Partitions)
 		case p.First <= t.First(p.Partition):
-			return invalidMutation("partition %d of topic %d begins with %d, not before %d", p.Partition, m.Topic,
+			return invalidMutationError("partition %d of topic %d begins with %d, not before %d", p.Partition, m.Topic,
 				t.First(p.Partition), p.First)
 		}
 	}
-	if t.firstSequences == nil {
-		t.firstSequences = make([]uint64, t.Partitions)
+	if t.firstSeqByPartition == nil {
+		t.firstSeqByPartition = make([]uint64, t.Partitions)
 	}
 	for _, p := range m.Parts {
-		t.firstSequences[p.Partition] = p.First
+		t.firstSeqByPartition[p.Partition] = p.First
 	}
 	return nil
 }
@@ -368,16 +368,16 @@ func (s *State) applyGroupCreated(epoch uint32, m *GroupCreated) error {
 	t := s.topics[m.Topic]
 	switch {
 	case m.Group <= s.highestGroupID && s.highestGroupID < MaxGroupID:
-		return invalidMutation("group id %d, but ids up to %d are used", m.Group, s.highestGroupID)
+		return invalidMutationError("group id %d, but ids up to %d are used", m.Group, s.highestGroupID)
 	case m.Group == 0 || s.groups[m.Group] != nil:
-		return invalidMutation("group id %d is used", m.Group)
+		return invalidMutationError("group id %d is used", m.Group)
 	case t == nil:
-		return invalidMutation("group %q reads topic %d, which does not exist", m.Name, m.Topic)
+		return invalidMutationError("group %q reads topic %d, which does not exist", m.Name, m.Topic)
 	case s.groupsByName[groupNameKey{m.Name, m.Topic}] != nil:
-		return invalidMutation("group %q exists on topic %d", m.Name, m.Topic)
+		return invalidMutationError("group %q exists on topic %d", m.Name, m.Topic)
 	}
 	if err := protocol.ValidateGroup([]byte(m.Name)); err != nil {
-		return invalidMutation("%v", err)
+		return invalidMutationError("%v", err)
 	}
 	s.addGroup(&Group{
 		ID: m.Group, Topic: m.Topic, Policy: m.Policy, CreatedEpoch: epoch, Name: m.Name, Settings: m.Settings,
@@ -401,17 +401,17 @@ func (s *State) removeGroup(g *Group) {
 	g.deleted = true
 	delete(s.groups, g.ID)
 	delete(s.groupsByName, groupNameKey{g.Name, g.Topic})
-	s.sortedGroups.countDeletion()
+	s.sortedGroups.noteDeletion()
 	s.cursorCount -= g.Cursors()
 }
 
 func (s *State) applyGroupDeleted(m *GroupDeleted) error {
 	g := s.groups[m.Group]
 	if g == nil {
-		return invalidMutation("group %d does not exist", m.Group)
+		return invalidMutationError("group %d does not exist", m.Group)
 	}
 	s.removeGroup(g)
-	s.topics[g.Topic].groups.countDeletion()
+	s.topics[g.Topic].groups.noteDeletion()
 	s.markDefinitionChanged(s.topics[g.Topic])
 	return nil
 }
@@ -420,9 +420,9 @@ func (s *State) applyGroupChanged(m *GroupChanged) error {
 	g := s.groups[m.Group]
 	switch {
 	case g == nil:
-		return invalidMutation("group %d does not exist", m.Group)
+		return invalidMutationError("group %d does not exist", m.Group)
 	case g.Settings.Broadcast != m.Settings.Broadcast || g.Settings.Shared != m.Settings.Shared:
-		return invalidMutation("group %d changes its broadcast or shared setting", m.Group)
+		return invalidMutationError("group %d changes its broadcast or shared setting", m.Group)
 	}
 	g.Settings = m.Settings
 	s.markDefinitionChanged(s.topics[g.Topic])
@@ -433,11 +433,11 @@ func (s *State) applyMemberJoined(m *MemberJoined) error {
 	g := s.groups[m.Group]
 	switch {
 	case g == nil:
-		return invalidMutation("group %d does not exist", m.Group)
+		return invalidMutationError("group %d does not exist", m.Group)
 	case m.Member <= g.LastMember:
-		return invalidMutation("member id %d of group %d, but ids up to %d are used", m.Member, m.Group, g.LastMember)
+		return invalidMutationError("member id %d of group %d, but ids up to %d are used", m.Member, m.Group, g.LastMember)
 	case m.MembershipEpoch != g.MembershipEpoch+1:
-		return invalidMutation("membership epoch %d of group %d follows %d", m.MembershipEpoch, m.Group, g.MembershipEpoch)
+		return invalidMutationError("membership epoch %d of group %d follows %d", m.MembershipEpoch, m.Group, g.MembershipEpoch)
 	}
 	s.cursorCount -= g.Cursors()
 	g.Members = append(g.Members, Member{ID: m.Member, JoinEpoch: m.MembershipEpoch})
@@ -449,14 +449,14 @@ func (s *State) applyMemberJoined(m *MemberJoined) error {
 func (s *State) applyMemberLeft(m *MemberLeft) error {
 	g := s.groups[m.Group]
 	if g == nil {
-		return invalidMutation("group %d does not exist", m.Group)
+		return invalidMutationError("group %d does not exist", m.Group)
 	}
 	at, ok := g.findMember(m.Member)
 	switch {
 	case !ok:
-		return invalidMutation("member %d is not in group %d", m.Member, m.Group)
+		return invalidMutationError("member %d is not in group %d", m.Member, m.Group)
 	case m.MembershipEpoch != g.MembershipEpoch+1:
-		return invalidMutation("membership epoch %d of group %d follows %d", m.MembershipEpoch, m.Group, g.MembershipEpoch)
+		return invalidMutationError("membership epoch %d of group %d follows %d", m.MembershipEpoch, m.Group, g.MembershipEpoch)
 	}
 	s.cursorCount -= g.Cursors()
 	g.Members = slices.Delete(g.Members, at, at+1)
@@ -478,16 +478,16 @@ func (s *State) applyAssigned(m *Assigned) error {
 	g := s.groups[m.Group]
 	switch {
 	case g == nil:
-		return invalidMutation("group %d does not exist", m.Group)
+		return invalidMutationError("group %d does not exist", m.Group)
 	case m.MembershipEpoch != g.MembershipEpoch:
-		return invalidMutation("assignment of group %d for membership epoch %d, it is at %d", m.Group,
+		return invalidMutationError("assignment of group %d for membership epoch %d, it is at %d", m.Group,
 			m.MembershipEpoch, g.MembershipEpoch)
 	case g.Settings.Broadcast || g.Settings.Shared:
-		return invalidMutation("assignment of group %d, which is a broadcast or shared one", m.Group)
+		return invalidMutationError("assignment of group %d, which is a broadcast or shared one", m.Group)
 	case m.AssignmentEpoch != g.AssignmentEpoch && m.AssignmentEpoch != g.AssignmentEpoch+1:
-		return invalidMutation("assignment epoch %d of group %d follows %d", m.AssignmentEpoch, m.Group, g.AssignmentEpoch)
+		return invalidMutationError("assignment epoch %d of group %d follows %d", m.AssignmentEpoch, m.Group, g.AssignmentEpoch)
 	case len(m.Parts) == 0:
-		return invalidMutation("assignment of group %d changes nothing", m.Group)
+		return invalidMutationError("assignment of group %d changes nothing", m.Group)
 	}
 	if err := g.checkAssignedParts(m); err != nil {
 		return err
@@ -509,22 +509,22 @@ func (g *Group) checkAssignedParts(m *Assigned) error {
 	ownership := g.LastOwnership
 	for i, a := range m.Parts {
 		if int(a.Partition) >= len(g.Parts) {
-			return invalidMutation("group %d has no partition %d", g.ID, a.Partition)
+			return invalidMutationError("group %d has no partition %d", g.ID, a.Partition)
 		}
 		if i > 0 && a.Partition <= m.Parts[i-1].Partition {
-			return invalidMutation("partition %d of group %d is out of order", a.Partition, g.ID)
+			return invalidMutationError("partition %d of group %d is out of order", a.Partition, g.ID)
 		}
 		if _, ok := g.findMember(a.Member); !ok {
-			return invalidMutation("partition %d of group %d goes to %d, which is not a member", a.Partition, g.ID, a.Member)
+			return invalidMutationError("partition %d of group %d goes to %d, which is not a member", a.Partition, g.ID, a.Member)
 		}
 		switch {
 		case a.OwnershipEpoch == 0:
 			if m.AssignmentEpoch == g.AssignmentEpoch {
-				return invalidMutation("partition %d of group %d gets a new target under the old assignment epoch %d",
+				return invalidMutationError("partition %d of group %d gets a new target under the old assignment epoch %d",
 					a.Partition, g.ID, m.AssignmentEpoch)
 			}
 		case a.OwnershipEpoch <= ownership:
-			return invalidMutation("ownership epoch %d of partition %d of group %d follows %d", a.OwnershipEpoch,
+			return invalidMutationError("ownership epoch %d of partition %d of group %d follows %d", a.OwnershipEpoch,
 				a.Partition, g.ID, ownership)
 		default:
 			ownership = a.OwnershipEpoch

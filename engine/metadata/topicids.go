@@ -14,9 +14,9 @@ import (
 
 // deletedTopicIDs tracks the ids of deleted topics.
 type deletedTopicIDs struct {
-	// awaitingRelease and released are each ordered by the time of deletion.
-	awaitingRelease, released []deletedTopicID
-	isReleased                map[uint16]bool
+	// awaitingRelease and reusable are each ordered by the time of deletion.
+	awaitingRelease, reusable []deletedTopicID
+	isReusable                map[uint16]bool
 	incarnations              incarnation.Table
 }
 
@@ -38,10 +38,12 @@ type TopicIDsReleased struct{ Count uint16 }
 // Type returns TypeTopicIDsReleased.
 func (*TopicIDsReleased) Type() Type { return TypeTopicIDsReleased }
 
-func (m *TopicIDsReleased) appendFields(dst []byte) []byte { return be.AppendUint16(dst, m.Count) }
+func (m *TopicIDsReleased) appendFields(dst []byte) []byte {
+	return bigEndian.AppendUint16(dst, m.Count)
+}
 
 func (s *State) reusesTopicIDs() bool {
-	return feature.Level(s.finalizedLevel) >= feature.IDReuse.Level
+	return feature.Level(s.finalizedFeatureLevel) >= feature.IDReuse.Level
 }
 
 // Incarnations returns the current incarnation of every id.
@@ -50,7 +52,7 @@ func (s *State) Incarnations() incarnation.Table { return s.deletedTopicIDs.inca
 // SpareTopicIDs counts the ids of deleted topics. released is the number that new topics may use. deleted is the number
 // that still wait for a TopicIDsReleased mutation.
 func (s *State) SpareTopicIDs() (deleted, released int) {
-	return len(s.deletedTopicIDs.awaitingRelease), len(s.deletedTopicIDs.released)
+	return len(s.deletedTopicIDs.awaitingRelease), len(s.deletedTopicIDs.reusable)
 }
 
 // IncarnationDeleted reports whether the topic with this id and incarnation is known to be deleted. If the id is
@@ -58,7 +60,7 @@ func (s *State) SpareTopicIDs() (deleted, released int) {
 // is that on a follower, the records of the new topic can arrive before the mutation that creates it.
 func (s *State) IncarnationDeleted(id uint16, inc uint64) bool {
 	current := s.deletedTopicIDs.incarnations.Of(id)
-	return inc < current || (inc == current && s.TopicDeleted(id) && !s.deletedTopicIDs.isReleased[id])
+	return inc < current || (inc == current && s.TopicDeleted(id) && !s.deletedTopicIDs.isReusable[id])
 }
 
 // sameNameReuseThreshold is how many reusable ids must have belonged to topics of one name before a new topic of that
@@ -73,7 +75,7 @@ const sameNameReuseThreshold = 1024
 // oldest usable one of those is returned.
 func (s *State) ReusableTopicID(name string, usable func(id uint16) bool) uint16 {
 	hash, held, oldestHeld := nameHash(name), 0, uint16(0)
-	for _, t := range s.deletedTopicIDs.released {
+	for _, t := range s.deletedTopicIDs.reusable {
 		if t.nameHash != hash {
 			if usable(t.id) {
 				return t.id
@@ -101,33 +103,33 @@ func (s *State) collectDeletedTopicIDs() {
 
 func (t *deletedTopicIDs) releaseOldest(mutation uint64, count int) error {
 	if count == 0 || count > len(t.awaitingRelease) {
-		return invalidMutation("%d topic ids are released, but %d are deleted", count, len(t.awaitingRelease))
+		return invalidMutationError("%d topic ids are released, but %d are deleted", count, len(t.awaitingRelease))
 	}
 	changes := make(map[uint16]uint64, count)
 	for _, tomb := range t.awaitingRelease[:count] {
-		changes[tomb.id], t.isReleased[tomb.id] = mutation, true
+		changes[tomb.id], t.isReusable[tomb.id] = mutation, true
 	}
-	t.released, t.awaitingRelease = append(t.released, t.awaitingRelease[:count]...), t.awaitingRelease[count:]
+	t.reusable, t.awaitingRelease = append(t.reusable, t.awaitingRelease[:count]...), t.awaitingRelease[count:]
 	t.incarnations = t.incarnations.With(changes)
 	return nil
 }
 
 // markReused removes id from the ids that are available for reuse, if it is among them.
 func (t *deletedTopicIDs) markReused(id uint16) {
-	if !t.isReleased[id] {
+	if !t.isReusable[id] {
 		return
 	}
-	delete(t.isReleased, id)
-	i := slices.IndexFunc(t.released, func(tomb deletedTopicID) bool { return tomb.id == id })
-	copy(t.released[1:], t.released[:i]) // i is nearly always 0
-	t.released = t.released[1:]
+	delete(t.isReusable, id)
+	i := slices.IndexFunc(t.reusable, func(tomb deletedTopicID) bool { return tomb.id == id })
+	copy(t.reusable[1:], t.reusable[:i]) // i is nearly always 0
+	t.reusable = t.reusable[1:]
 }
 
 func (t *deletedTopicIDs) appendSnapshot(dst []byte) []byte {
-	for _, list := range [][]deletedTopicID{t.released, t.awaitingRelease} {
-		dst = be.AppendUint32(dst, uint32(len(list)))
+	for _, list := range [][]deletedTopicID{t.reusable, t.awaitingRelease} {
+		dst = bigEndian.AppendUint32(dst, uint32(len(list)))
 		for _, tomb := range list {
-			dst = be.AppendUint32(be.AppendUint16(dst, tomb.id), tomb.nameHash)
+			dst = bigEndian.AppendUint32(bigEndian.AppendUint16(dst, tomb.id), tomb.nameHash)
 		}
 	}
 	return t.incarnations.Append(dst)
@@ -135,7 +137,7 @@ func (t *deletedTopicIDs) appendSnapshot(dst []byte) []byte {
 
 func (s *State) readDeletedTopicIDs(r *fieldReader) {
 	t, seen := &s.deletedTopicIDs, map[uint16]bool{}
-	for _, list := range []*[]deletedTopicID{&t.released, &t.awaitingRelease} {
+	for _, list := range []*[]deletedTopicID{&t.reusable, &t.awaitingRelease} {
 		for range r.readCount(deletedTopicIDLen) {
 			tomb := deletedTopicID{r.U16(), r.U32()}
 			if !s.TopicDeleted(tomb.id) || seen[tomb.id] {
@@ -145,8 +147,8 @@ func (s *State) readDeletedTopicIDs(r *fieldReader) {
 			*list, seen[tomb.id] = append(*list, tomb), true
 		}
 	}
-	for _, tomb := range t.released {
-		t.isReleased[tomb.id] = true
+	for _, tomb := range t.reusable {
+		t.isReusable[tomb.id] = true
 	}
 	var err error
 	t.incarnations, r.Rest, err = incarnation.Decode(r.Rest)

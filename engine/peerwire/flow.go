@@ -16,8 +16,8 @@ const (
 	maxBurstDuration = 20 * time.Millisecond
 	// rateAdjustInterval is the minimum time between adjustments of the rate.
 	rateAdjustInterval = 250 * time.Millisecond
-	// flowAckTimeout is how long a follower may go without acknowledging data before the limit on publishers is lifted.
-	flowAckTimeout = 2 * time.Second
+	// throttleLiftTimeout is how long a follower may go without acknowledging data before the limit on publishers is lifted.
+	throttleLiftTimeout = 2 * time.Second
 )
 
 // Bucket is a token bucket that limits a rate of bytes. It holds at most the tokens that are earned in 20 ms. The zero
@@ -51,34 +51,34 @@ func (b *Bucket) Take(n int) { b.tokens -= int64(n) }
 //
 // The zero value is a flow that begins at time 0.
 type Flow struct {
-	rate       uint64 // bytes per second; 0 = the minimum
-	sendTokens Bucket
+	sendRate   uint64 // bytes per second; 0 = the minimum
+	sendBucket Bucket
 	sentBytes  uint64
 	ackedBytes uint64
 	// The next five fields describe the last sample that Progress took. They are valid if hasSample is set.
-	hasSample          bool
-	sampledAt          time.Duration
-	lastLagBytes       uint64
-	lastPublishedBytes uint64
-	lastAckedBytes     uint64
-	publishRate        uint64 // bytes published per second
-	publishLimit       uint64
-	minPublishLimit    uint64
+	hasSample           bool
+	sampledAt           time.Duration
+	lastLagBytes        uint64
+	lastPublishedBytes  uint64
+	lastAckedBytes      uint64
+	publishRate         uint64 // bytes published per second
+	publishRateLimit    uint64
+	minPublishRateLimit uint64
 }
 
 // Rate returns the pace in bytes per second.
-func (f *Flow) Rate() uint64 { return max(f.rate, FlowMinRate) }
+func (f *Flow) Rate() uint64 { return max(f.sendRate, FlowMinRate) }
 
 // Limit returns how many bytes per second publishers may add so that the follower catches up, or 0 for no limit. The
 // limit is never below half of their unthrottled rate. A very slow follower therefore keeps lagging instead of stalling
 // the cluster.
-func (f *Flow) Limit() uint64 { return f.publishLimit }
+func (f *Flow) Limit() uint64 { return f.publishRateLimit }
 
 // Again returns the Flow for a second catch-up of a follower that fell behind again before it had joined live
 // replication. The new Flow keeps the send rate, and throttles publishers from the start.
 func (f *Flow) Again() Flow {
-	next := Flow{rate: f.rate, publishRate: f.publishRate, publishLimit: f.publishLimit,
-		minPublishLimit: f.minPublishLimit}
+	next := Flow{sendRate: f.sendRate, publishRate: f.publishRate, publishRateLimit: f.publishRateLimit,
+		minPublishRateLimit: f.minPublishRateLimit}
 	if f.publishRate > 0 {
 		next.throttlePublishers()
 	}
@@ -91,7 +91,7 @@ func (f *Flow) Unacknowledged() uint64 { return f.sentBytes - f.ackedBytes }
 // Room returns how many bytes may be sent now. If the number is above 0, one frame of any size may be sent. Otherwise
 // the result wait is the time until the rate allows more, or 0 if an acknowledgement must arrive first.
 func (f *Flow) Room(now time.Duration) (bytes int, wait time.Duration) {
-	tokens := f.sendTokens.Fill(now, f.Rate())
+	tokens := f.sendBucket.Fill(now, f.Rate())
 	if f.Unacknowledged() >= FlowWindow {
 		return 0, 0
 	}
@@ -104,7 +104,7 @@ func (f *Flow) Room(now time.Duration) (bytes int, wait time.Duration) {
 // Sent records that n bytes were passed to the transport.
 func (f *Flow) Sent(n int) {
 	f.sentBytes += uint64(n)
-	f.sendTokens.Take(n)
+	f.sendBucket.Take(n)
 }
 
 // Acked records a CATCHUP_ACK. It returns an error if more bytes are acknowledged than were sent.
@@ -122,8 +122,8 @@ func (f *Flow) Acked(bytes uint64) error {
 func (f *Flow) Progress(now time.Duration, gap, published uint64, liveDelayed bool) {
 	since := now - f.sampledAt
 	if f.hasSample && f.ackedBytes == f.lastAckedBytes { // the follower is stalled, so no rate would help
-		if since > flowAckTimeout {
-			f.publishLimit = 0
+		if since > throttleLiftTimeout {
+			f.publishRateLimit = 0
 		}
 		return
 	}
@@ -140,11 +140,11 @@ func (f *Flow) Progress(now time.Duration, gap, published uint64, liveDelayed bo
 		if rate == FlowMaxRate {
 			f.throttlePublishers()
 		}
-		f.rate = min(rate+rate/2, FlowMaxRate)
+		f.sendRate = min(rate+rate/2, FlowMaxRate)
 	case liveDelayed:
-		f.rate = max(rate-rate/4, FlowMinRate)
+		f.sendRate = max(rate-rate/4, FlowMinRate)
 	default:
-		f.rate = min(rate+rate/4, FlowMaxRate)
+		f.sendRate = min(rate+rate/4, FlowMaxRate)
 	}
 	f.hasSample, f.sampledAt, f.lastLagBytes, f.lastPublishedBytes, f.lastAckedBytes =
 		true, now, gap, published, f.ackedBytes
@@ -153,8 +153,8 @@ func (f *Flow) Progress(now time.Duration, gap, published uint64, liveDelayed bo
 // throttlePublishers lowers the publish limit by an eighth, down to its minimum. If there is no limit yet, it starts
 // from the current publish rate.
 func (f *Flow) throttlePublishers() {
-	if f.publishLimit == 0 {
-		f.publishLimit, f.minPublishLimit = f.publishRate, max(f.publishRate/2, FlowMinRate)
+	if f.publishRateLimit == 0 {
+		f.publishRateLimit, f.minPublishRateLimit = f.publishRate, max(f.publishRate/2, FlowMinRate)
 	}
-	f.publishLimit = max(f.publishLimit-f.publishLimit/8, f.minPublishLimit)
+	f.publishRateLimit = max(f.publishRateLimit-f.publishRateLimit/8, f.minPublishRateLimit)
 }

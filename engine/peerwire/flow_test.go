@@ -132,7 +132,7 @@ func TestFlow_SlowsPublishersWhereNoPaceIsEnough(t *testing.T) {
 }
 
 func TestFlow_NobodyWaitsForAFollowerThatTakesNothing(t *testing.T) {
-	f := Flow{rate: FlowMaxRate}
+	f := Flow{sendRate: FlowMaxRate}
 	for i := range 4 {
 		progress(&f, time.Duration(i)*time.Second, 1<<40, uint64(i)<<30, true)
 	}
@@ -171,7 +171,7 @@ func TestFlow_GoesOnWithAFollowerThatFellBehindAgain(t *testing.T) {
 }
 
 func TestFlow_PaceFallsWhereLiveTrafficSuffers(t *testing.T) {
-	f := Flow{rate: FlowMaxRate}
+	f := Flow{sendRate: FlowMaxRate}
 	gap := uint64(1 << 40)
 	for second := range 60 {
 		progress(&f, time.Duration(second)*time.Second, gap, 0, true)

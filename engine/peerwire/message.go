@@ -84,7 +84,7 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 const (
 	freeSpaceFieldLen     = 8
 	featureLevelFieldsLen = 4
-	logEndLen             = 32
+	encodedLogEndLen      = 32
 	commitIndexLen        = 8
 )
 
@@ -96,7 +96,7 @@ func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 		return malformedError(KindMessage, "it is too short")
 	}
 	ends, commits := int(binary.BigEndian.Uint16(b[12:])), int(binary.BigEndian.Uint16(b[14:]))
-	if want := length + ends*logEndLen + commits*commitIndexLen; len(b) != want {
+	if want := length + ends*encodedLogEndLen + commits*commitIndexLen; len(b) != want {
 		return wrongLengthError(KindMessage, len(b), want)
 	}
 	*m = replica.Message{

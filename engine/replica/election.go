@@ -16,11 +16,11 @@ type election struct {
 	epoch               Epoch
 	deadline            time.Duration
 	resendRequestsAt    time.Duration
-	promiseRequestsSent bool     // the promise to itself is durable and PREPARE was sent
-	selfPromise         promise  // this node's promise to itself
-	highestPromisedEnds []End    // per log, the highest end among the promises
-	fetchSources        []NodeID // per log, the node that has that end
-	isFetchingByLog     []bool   // per log, whether it is still being fetched
+	promiseRequestsSent bool       // the promise to itself is durable and PREPARE was sent
+	ownVoteReport       voteReport // this node's promise to itself
+	highestPromisedEnds []End      // per log, the highest end among the promises
+	fetchSourceByLog    []NodeID   // per log, the node that has that end
+	isFetchingByLog     []bool     // per log, whether it is still being fetched
 	// catchupUnfinishedByLog marks the logs whose catch-up had discarded rounds and was unfinished when the campaign
 	// began. This node's copies are incomplete, so it must fetch those logs from a peer.
 	catchupUnfinishedByLog []bool
@@ -44,7 +44,7 @@ func (n *Node) canCampaign() bool {
 	lastResort := waited && n.standing == Voter && n.logCount() > 1
 	// A learner must not campaign, because it may have promised the next epoch to another node and forgotten that. Any
 	// node must also wait for promiseInForce, because until then it may not know where its own logs end.
-	return n.standing != Learner && n.canParticipate() && !n.resigned && !n.lacksMetadata && n.promiseInForce() &&
+	return n.standing != Learner && n.canTakePartInElections() && !n.resignedUntilRestart && !n.lacksMetadata && n.promiseInForce() &&
 		(lastResort || !n.hasIncompleteLog())
 }
 
@@ -73,7 +73,7 @@ func (n *Node) followerTick() {
 		n.nextPreVoteAt = n.now + n.cfg.Heartbeat
 		if n.promiseInForce() && n.hasIncompleteLog() {
 			// Ask the logs again where they end. An incomplete log may have caught up since they last reported.
-			n.emit(FenceLogs{Epoch: n.state.Promised})
+			n.emit(FenceLogs{Epoch: n.persistentState.Promised})
 		}
 		return
 	}
@@ -100,7 +100,7 @@ func (n *Node) sendPreVotes() {
 	n.election.resendRequestsAt = n.now + n.cfg.Heartbeat
 	for i := range n.peers {
 		if p := &n.peers[i]; !p.respondedToCampaign {
-			n.send(p.id, Message{Kind: KindPreVote, Epoch: max(n.highestEpoch, n.state.Promised) + 1, Session: n.election.preVoteID})
+			n.send(p.id, Message{Kind: KindPreVote, Epoch: max(n.highestEpoch, n.persistentState.Promised) + 1, Session: n.election.preVoteID})
 		}
 	}
 }
@@ -109,10 +109,10 @@ func (n *Node) sendPreVotes() {
 // reason.
 func (n *Node) canVoteFor(id NodeID) (Reason, bool) {
 	switch {
-	case n.standing == Learner || !n.canParticipate():
-		// A learner may have promised this epoch already and forgotten it. For the other cases, see canParticipate.
+	case n.standing == Learner || !n.canTakePartInElections():
+		// A learner may have promised this epoch already and forgotten it. For the other cases, see canTakePartInElections.
 		return NoVote, false
-	case n.now < n.grantedLeaseEnd && n.leaseHolder != id && !mutant.Is("promise-under-lease"):
+	case n.now < n.grantedLeaseEnd && n.grantedLeaseHolder != id && !mutant.Is("promise-under-lease"):
 		// Another node may still be serving under this lease. The holder itself is exempt, because it stops serving
 		// before it campaigns.
 		return LeaseRuns, false
@@ -126,7 +126,7 @@ func (n *Node) canVoteFor(id NodeID) (Reason, bool) {
 // notCampaigningReason returns NoVote if this node cannot campaign now or is letting others go first, and otherwise 0.
 // The result is sent with a granted vote, and tells the candidate not to wait for this node to campaign instead.
 func (n *Node) notCampaigningReason() Reason {
-	if n.resigned || n.lacksMetadata || n.now < n.yieldToCandidatesUntil || n.hasIncompleteLog() {
+	if n.resignedUntilRestart || n.lacksMetadata || n.now < n.yieldToCandidatesUntil || n.hasIncompleteLog() {
 		return NoVote
 	}
 	return 0
@@ -142,7 +142,7 @@ func (n *Node) onPreVote(from NodeID, m Message) {
 	if ok {
 		reason = n.notCampaigningReason()
 	}
-	n.send(from, Message{Kind: KindPreVoteAck, Epoch: n.state.Promised, Session: m.Session, Granted: ok, Reason: reason, Standing: n.standing})
+	n.send(from, Message{Kind: KindPreVoteAck, Epoch: n.persistentState.Promised, Session: m.Session, Granted: ok, Reason: reason, Standing: n.standing})
 }
 
 // onPreVoteAck counts a pre-vote, and starts the campaign once a quorum has granted one.
@@ -153,10 +153,10 @@ func (n *Node) onPreVoteAck(p *peerState, m Message) {
 	if n.role != preCandidate || m.Session != n.election.preVoteID || p.respondedToCampaign {
 		return
 	}
-	p.respondedToCampaign, p.voteGranted, p.promise = true, m.Granted, promise{standing: m.Standing, cannotCampaign: m.Reason != 0}
+	p.respondedToCampaign, p.voteGranted, p.voteReport = true, m.Granted, voteReport{standing: m.Standing, cannotCampaign: m.Reason != 0}
 	// Do not report lost data on the first attempt, when a peer may be about to become a voter again.
 	if n.failedCampaignCount > 0 {
-		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) { return p.promise.standing, p.respondedToCampaign })
+		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) { return p.voteReport.standing, p.respondedToCampaign })
 	}
 	switch {
 	case n.hasElectionQuorum() && n.fitness.startOrContinueCampaignDelay(n.now, n.cfg.Lease):
@@ -180,7 +180,7 @@ func (n *Node) hasElectionQuorum() bool {
 	// Winning needs a majority, so that no other node can win this epoch. It also needs enough voters that one of them
 	// holds each committed round; suspects do not count for this, because they may have lost rounds. If all nodes have
 	// granted the request, the number of voters does not matter, because every surviving copy is among them.
-	return granted == all || (granted >= majority(all) && voters > all-majority(all))
+	return granted == all || (granted >= majorityOf(all) && voters > all-majorityOf(all))
 }
 
 // countVotes returns how many nodes have granted the request, this one included, and how many of them are voters.
@@ -194,10 +194,10 @@ func (n *Node) countVotes() (granted, voters int, betterCandidate bool) {
 	for i := range n.peers {
 		if p := &n.peers[i]; p.respondedToCampaign && p.voteGranted {
 			granted++
-			if p.promise.standing == Voter || mutant.Is("suspect-votes") {
+			if p.voteReport.standing == Voter || mutant.Is("suspect-votes") {
 				voters++
 				betterCandidate = betterCandidate ||
-					((n.standing != Voter || n.hasIncompleteLog()) && !p.promise.cannotCampaign)
+					((n.standing != Voter || n.hasIncompleteLog()) && !p.voteReport.cannotCampaign)
 			}
 		}
 	}
@@ -216,7 +216,7 @@ func (n *Node) cannotWin() bool {
 			granted++
 		}
 	}
-	return granted < majority(len(n.cfg.Nodes))
+	return granted < majorityOf(len(n.cfg.Nodes))
 }
 
 // abandonElection ends the current attempt and schedules the next one after a random delay. A promise that this node
@@ -245,7 +245,7 @@ func (n *Node) abandonElection() {
 // broadcastResign tells the peers that they need not wait for this node's lease to expire.
 func (n *Node) broadcastResign() {
 	for i := range n.peers {
-		n.send(n.peers[i].id, Message{Kind: KindResign, Epoch: n.state.Promised})
+		n.send(n.peers[i].id, Message{Kind: KindResign, Epoch: n.persistentState.Promised})
 	}
 }
 
@@ -264,7 +264,7 @@ func (n *Node) campaign() {
 	// this node's copy of them.
 	n.election.catchupUnfinishedByLog = slices.Clone(n.promotion.roundsDiscardedByLog)
 	// A peer would refuse any epoch that it has already promised.
-	e := max(n.highestEpoch, n.state.Promised) + 1
+	e := max(n.highestEpoch, n.persistentState.Promised) + 1
 	if e == 0 {
 		n.abandonElection() // the epoch number has overflowed
 		return
@@ -293,7 +293,7 @@ func (n *Node) promiseTimeout() time.Duration { return n.cfg.Lease << min(n.fail
 func (n *Node) startRequestingPromises() {
 	n.election.promiseRequestsSent = true
 	n.election.deadline = n.now + n.promiseTimeout()
-	n.election.selfPromise = promise{standing: n.standing, ends: n.endsAtFence}
+	n.election.ownVoteReport = voteReport{standing: n.standing, ends: n.endsAtFence}
 	n.election.delayedPreparePeer, n.election.delayedPrepareAt, n.failedFetchPeer = n.failedFetchPeer, n.now+n.promiseTimeout()/2, 0
 	// A single node is its own quorum.
 	if n.hasElectionQuorum() {
@@ -330,21 +330,21 @@ func (n *Node) electionTick() {
 // sendRefusal rejects a peer's request. The parameter asked is the request's epoch. The response carries the epoch that
 // this node has promised.
 func (n *Node) sendRefusal(to NodeID, asked Epoch, why Reason) {
-	n.send(to, Message{Kind: KindRefuse, Epoch: n.state.Promised, Session: uint64(asked), Reason: why})
+	n.send(to, Message{Kind: KindRefuse, Epoch: n.persistentState.Promised, Session: uint64(asked), Reason: why})
 }
 
 // onPrepare handles a candidate's request for a promise. Unlike in Raft, the candidate's logs are not compared with
 // this node's: the promise says where this node's logs end, and the winner fetches what it lacks.
 func (n *Node) onPrepare(from NodeID, m Message) {
-	promised := m.Epoch == n.state.Promised && n.state.Candidate == from
-	if mutant.Is("two-promises-one-epoch") && m.Epoch == n.state.Promised && n.role == follower {
-		n.state.Candidate, n.promiseReplyPending = from, true
+	promised := m.Epoch == n.persistentState.Promised && n.persistentState.Candidate == from
+	if mutant.Is("two-promises-one-epoch") && m.Epoch == n.persistentState.Promised && n.role == follower {
+		n.persistentState.Candidate, n.promiseReplyPending = from, true
 		n.continueAfterPromise()
 		return
 	}
 	// Refuse an older epoch, and an epoch that was promised to another candidate. This rule is why an epoch has at most
 	// one leader.
-	if m.Epoch < n.state.Promised || (m.Epoch == n.state.Promised && !promised) {
+	if m.Epoch < n.persistentState.Promised || (m.Epoch == n.persistentState.Promised && !promised) {
 		n.sendRefusal(from, m.Epoch, StaleEpoch)
 		return
 	}
@@ -371,7 +371,7 @@ func (n *Node) onPromise(p *peerState, m Message) {
 	if n.role != candidate || !n.election.promiseRequestsSent || m.Epoch != n.election.epoch || p.voteGranted {
 		return
 	}
-	p.respondedToCampaign, p.voteGranted, p.promise = true, true, promise{standing: m.Standing, cannotCampaign: m.Reason != 0, ends: m.Ends}
+	p.respondedToCampaign, p.voteGranted, p.voteReport = true, true, voteReport{standing: m.Standing, cannotCampaign: m.Reason != 0, ends: m.Ends}
 	switch {
 	case n.hasElectionQuorum():
 		n.becomeElected()
@@ -383,7 +383,7 @@ func (n *Node) onPromise(p *peerState, m Message) {
 // onRefuse handles a peer's refusal of PREPARE, INSTALL or a heartbeat.
 func (n *Node) onRefuse(p *peerState, m Message) {
 	n.highestEpoch = max(n.highestEpoch, m.Epoch)
-	if m.Session != uint64(n.state.Promised) {
+	if m.Session != uint64(n.persistentState.Promised) {
 		return // it refuses a request from an earlier epoch of this node
 	}
 	switch n.role {
@@ -400,7 +400,7 @@ func (n *Node) onRefuse(p *peerState, m Message) {
 	case elected, leader:
 		// The peer has promised a later epoch and can never follow this one again. Step down, so that a new election
 		// brings all nodes into one epoch.
-		if m.Reason == StaleEpoch && m.Epoch > n.state.Promised {
+		if m.Reason == StaleEpoch && m.Epoch > n.persistentState.Promised {
 			n.becomeFollower()
 			n.failedCampaignCount = 0
 			n.nextPreVoteAt = n.now + n.cfg.electionDelay(0)
@@ -413,7 +413,7 @@ func (n *Node) onRefuse(p *peerState, m Message) {
 // that copy holds every committed round (see the package comment). It abandons the election if the promises show that
 // even that copy lacks committed rounds.
 func (n *Node) becomeElected() {
-	if granted, _, _ := n.countVotes(); granted < majority(len(n.cfg.Nodes)) {
+	if granted, _, _ := n.countVotes(); granted < majorityOf(len(n.cfg.Nodes)) {
 		invariant.Fail("replica.elected_by_majority", "epoch", n.election.epoch, "promises", granted,
 			"nodes", len(n.cfg.Nodes))
 	}
@@ -422,23 +422,23 @@ func (n *Node) becomeElected() {
 			"durable", n.durablePersistToken)
 	}
 	logs := n.logCount()
-	n.election.highestPromisedEnds, n.election.fetchSources, n.election.isFetchingByLog =
+	n.election.highestPromisedEnds, n.election.fetchSourceByLog, n.election.isFetchingByLog =
 		make([]End, logs), make([]NodeID, logs), make([]bool, logs)
-	copy(n.election.highestPromisedEnds, n.election.selfPromise.ends)
+	copy(n.election.highestPromisedEnds, n.election.ownVoteReport.ends)
 	for k := range logs {
-		best, floor := &n.election.highestPromisedEnds[k], n.election.selfPromise.ends[k].Floor
-		n.election.fetchSources[k] = n.cfg.Self
+		best, floor := &n.election.highestPromisedEnds[k], n.election.ownVoteReport.ends[k].Floor
+		n.election.fetchSourceByLog[k] = n.cfg.Self
 		for i := range n.peers {
 			p := &n.peers[i]
 			// A peer that has not promised has reported no ends for this epoch.
 			if !p.voteGranted {
 				continue
 			}
-			end := p.promise.ends[k]
+			end := p.voteReport.ends[k]
 			// The epoch is compared first: a longer log of an older epoch may end in rounds that a later leader has
 			// replaced. On a tie the peer's copy is preferred only if this node's is unfinished.
 			if best.Last.Less(end.Last) || (n.election.catchupUnfinishedByLog[k] && best.Last == end.Last) {
-				*best, n.election.fetchSources[k] = end, p.id
+				*best, n.election.fetchSourceByLog[k] = end, p.id
 			}
 			// Track the highest floor, a committed round that the new leader must have. A node that is catching up can
 			// have a floor beyond the end of its own log.
@@ -456,8 +456,8 @@ func (n *Node) becomeElected() {
 		// Give up if the best copy ends before a round that some node knows to be committed. A later attempt may reach
 		// a node that has the round. Also give up if the best copy is this node's own and is in an unfinished catch-up,
 		// because such a copy may lack earlier rounds.
-		if best.Last.Less(floor) || (n.election.catchupUnfinishedByLog[k] && n.election.fetchSources[k] == n.cfg.Self) {
-			n.emit(Event{What: EventLosingElection, Peer: n.election.fetchSources[k], Epoch: n.election.epoch, Log: k,
+		if best.Last.Less(floor) || (n.election.catchupUnfinishedByLog[k] && n.election.fetchSourceByLog[k] == n.cfg.Self) {
+			n.emit(Event{What: EventLosingElection, Peer: n.election.fetchSourceByLog[k], Epoch: n.election.epoch, Log: k,
 				Code: protocol.CodeUncleanElectionRejected})
 			n.abandonElection()
 			return
@@ -479,8 +479,8 @@ func (n *Node) becomeElected() {
 func (n *Node) fetchMissingRounds() {
 	n.election.deadline = n.now + n.cfg.FetchTimeout
 	for k, best := range n.election.highestPromisedEnds {
-		own := n.election.selfPromise.ends[k]
-		if n.election.fetchSources[k] == n.cfg.Self || mutant.Is("candidate-skips-fetch") {
+		own := n.election.ownVoteReport.ends[k]
+		if n.election.fetchSourceByLog[k] == n.cfg.Self || mutant.Is("candidate-skips-fetch") {
 			continue
 		}
 		// Local rounds after the commit index may conflict with the source's, so fetch those again.
@@ -490,7 +490,7 @@ func (n *Node) fetchMissingRounds() {
 			after = own.Last.Index
 		}
 		n.election.isFetchingByLog[k] = true
-		n.emit(FetchLog{Epoch: n.election.epoch, Log: k, From: n.election.fetchSources[k], After: after,
+		n.emit(FetchLog{Epoch: n.election.epoch, Log: k, From: n.election.fetchSourceByLog[k], After: after,
 			Upto: best.Last})
 	}
 	n.leadIfFetchesComplete()
@@ -548,7 +548,7 @@ func (n *Node) FetchFailed(now time.Duration, epoch Epoch, log int) {
 
 // abandonAfterFailedFetch abandons the election. Leading with the local log instead could lose committed rounds.
 func (n *Node) abandonAfterFailedFetch(log int) {
-	n.emit(Event{What: EventFetchFailed, Peer: n.election.fetchSources[log], Epoch: n.election.epoch, Log: log})
-	n.failedFetchPeer = n.election.fetchSources[log]
+	n.emit(Event{What: EventFetchFailed, Peer: n.election.fetchSourceByLog[log], Epoch: n.election.epoch, Log: log})
+	n.failedFetchPeer = n.election.fetchSourceByLog[log]
 	n.abandonElection()
 }

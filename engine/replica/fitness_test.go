@@ -43,13 +43,13 @@ func TestFitness_UnfitLeaderHandsOverToTheFitNode(t *testing.T) {
 		forEachSeed(t, func(t *testing.T, w *world) {
 			old := w.server()
 			unfit, fit := w.others(old)
-			epoch := old.node.state.Promised
+			epoch := old.node.persistentState.Promised
 			unfit.unfit = WrongClock
 			w.runFor(t, time.Second)
 			old.unfit = reason
 			w.awaitServer(t, DefaultLease, fit)
 			w.runFor(t, 5*time.Second)
-			if got := fit.node.state.Promised; got != epoch+1 {
+			if got := fit.node.persistentState.Promised; got != epoch+1 {
 				t.Errorf("epoch %d, want %d", got, epoch+1)
 			}
 		})
@@ -67,14 +67,14 @@ func TestFitness_UnfitLeaderStaysWithoutASuccessor(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := calmWorld(t, 1)
 			lead := w.server()
-			epoch := lead.node.state.Promised
+			epoch := lead.node.persistentState.Promised
 			a, b := w.others(lead)
 			prepare(w, a, b)
 			w.runFor(t, 2*DefaultQuorumTimeout)
 			lead.unfit = StalledLoop
 			w.runFor(t, 10*time.Second)
-			if w.server() != lead || lead.node.state.Promised != epoch {
-				t.Errorf("it is %s in epoch %d", lead.node.Role(), lead.node.state.Promised)
+			if w.server() != lead || lead.node.persistentState.Promised != epoch {
+				t.Errorf("it is %s in epoch %d", lead.node.Role(), lead.node.persistentState.Promised)
 			}
 		})
 	}
@@ -102,14 +102,14 @@ func TestFitness_FitNodeWinsTheElection(t *testing.T) {
 		}
 		unfit.unfit = WrongClock
 		w.runFor(t, time.Second)
-		epoch := old.node.state.Promised
+		epoch := old.node.persistentState.Promised
 		// However long there was no majority, the fit node goes first once there is one.
 		w.setPartition(fit, unfit, true)
 		old.crash()
 		w.runFor(t, 10*time.Second)
 		w.setPartition(fit, unfit, false)
 		w.awaitServer(t, 3*time.Second, fit)
-		if got := fit.node.state.Promised; got != epoch+1 {
+		if got := fit.node.persistentState.Promised; got != epoch+1 {
 			t.Errorf("epoch %d, want %d", got, epoch+1)
 		}
 	})
@@ -130,7 +130,7 @@ func TestFitness_UnfitNodeLeadsIfNoOtherCan(t *testing.T) {
 func TestFitness_HandoversBackOffWhenTheCauseFollowsTheLeader(t *testing.T) {
 	w := calmWorld(t, 1)
 	w.quiet = true
-	first := w.server().node.state.Promised
+	first := w.server().node.persistentState.Promised
 	for w.now < 5*time.Minute {
 		for _, h := range w.hosts {
 			h.unfit = 0
@@ -141,7 +141,7 @@ func TestFitness_HandoversBackOffWhenTheCauseFollowsTheLeader(t *testing.T) {
 		w.runFor(t, time.Second)
 	}
 	// At once, and after 15, 30, 60 and 120 s.
-	if got := w.server().node.state.Promised - first; got != 5 {
+	if got := w.server().node.persistentState.Promised - first; got != 5 {
 		t.Errorf("%d handovers, want 5", got)
 	}
 }
@@ -154,7 +154,7 @@ func TestFitness_FullLeaderAvoidsAnUnfitNode(t *testing.T) {
 	s.do(func(now time.Duration) { s.n.SetSpace(now, full) })
 	for end := s.now + 2*fullDiskHandoverDelay; s.now < end && s.n.role == leader; s.advanceTime(DefaultHeartbeat) {
 		s.recv(2, Message{
-			Kind: KindHeartbeatAck, Epoch: s.n.state.Promised, Sent: s.now, Instance: 2, Space: roomy, Unfit: WrongClock,
+			Kind: KindHeartbeatAck, Epoch: s.n.persistentState.Promised, Sent: s.now, Instance: 2, Space: roomy, Unfit: WrongClock,
 		})
 		s.ackHeartbeats(map[NodeID]Space{3: {Room: DefaultMinRoom}})
 	}
@@ -165,7 +165,7 @@ func TestFitness_FullLeaderAvoidsAnUnfitNode(t *testing.T) {
 
 func TestFitness_TransferToAnUnfitNodeIsRefusedWithTheReason(t *testing.T) {
 	s := nominating(t)
-	s.recv(2, Message{Kind: KindHeartbeatAck, Epoch: s.n.state.Promised, Sent: s.now, Instance: 2, Unfit: WrongClock})
+	s.recv(2, Message{Kind: KindHeartbeatAck, Epoch: s.n.persistentState.Promised, Sent: s.now, Instance: 2, Unfit: WrongClock})
 	err := s.transfer()
 	if !errors.Is(err, ErrNomineeUnfit) || !strings.Contains(err.Error(), "clock") || !s.n.Serving(s.now) {
 		t.Errorf("serving %v, error %v", s.n.Serving(s.now), err)

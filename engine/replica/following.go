@@ -9,12 +9,12 @@ import (
 // onLeaderMessage handles a heartbeat or an INSTALL, the request to follow a new leader. Only the winner of an epoch
 // sends these messages.
 func (n *Node) onLeaderMessage(from NodeID, m Message) {
-	if m.Epoch < n.state.Promised {
+	if m.Epoch < n.persistentState.Promised {
 		// The refusal carries the later epoch, which makes the old leader step down.
 		n.sendRefusal(from, m.Epoch, StaleEpoch)
 		return
 	}
-	if m.Epoch > n.state.Promised {
+	if m.Epoch > n.persistentState.Promised {
 		// This node missed the election. It must still persist the epoch and fence its logs before it follows.
 		n.promiseEpoch(m.Epoch, from)
 	} else if n.leader != 0 && n.leader != from {
@@ -53,12 +53,12 @@ func (n *Node) followAnnouncedLeader() {
 		n.failedCampaignCount = 0
 		n.emitFollowLeader()
 		n.emitEvent(EventFollows, n.leader, 0)
-		n.startCatchup()
+		n.startDueCatchups()
 	}
 	if n.installAckPending && !n.installAckAwaitsFence {
 		n.installAckPending = false
 		n.send(n.leader, Message{
-			Kind: KindInstallAck, Epoch: n.state.Promised, Session: n.pendingInstallSessionID, Instance: n.instance,
+			Kind: KindInstallAck, Epoch: n.persistentState.Promised, Session: n.pendingInstallSessionID, Instance: n.instance,
 			Standing: n.standing,
 			Space:    n.diskSpace, Unfit: n.fitness.unfitReasons, Ends: slices.Clone(n.latestEnds),
 		})
@@ -67,15 +67,15 @@ func (n *Node) followAnnouncedLeader() {
 
 func (n *Node) emitFollowLeader() {
 	if n.durablePersistToken < n.promisePersistToken {
-		invariant.Fail("replica.follow_after_persist", "epoch", n.state.Promised, "token", n.promisePersistToken,
+		invariant.Fail("replica.follow_after_persist", "epoch", n.persistentState.Promised, "token", n.promisePersistToken,
 			"durable", n.durablePersistToken)
 	}
-	n.emit(FollowLeader{Leader: n.leader, Epoch: n.state.Promised, Instance: n.instance, Voter: n.standing == Voter})
+	n.emit(FollowLeader{Leader: n.leader, Epoch: n.persistentState.Promised, Instance: n.instance, Voter: n.standing == Voter})
 }
 
 // onHeartbeat renews the lease that this node grants, and passes on the leader's commit indexes and promotion target.
 func (n *Node) onHeartbeat(from NodeID, m Message) {
-	n.grantedLeaseEnd, n.leaseHolder = max(n.grantedLeaseEnd, n.now+n.cfg.Lease), from
+	n.grantedLeaseEnd, n.grantedLeaseHolder = max(n.grantedLeaseEnd, n.now+n.cfg.Lease), from
 	n.nextPreVoteAt = n.grantedLeaseEnd + n.cfg.electionDelay(0)
 	// Do not acknowledge the heartbeat before this node follows the sender. The lease granted above already holds off
 	// elections, but the leader must not rely on it yet.
@@ -107,7 +107,7 @@ func (n *Node) onHeartbeat(from NodeID, m Message) {
 // onResign ends the lease of a leader that has stepped down.
 func (n *Node) onResign(from NodeID, m Message) {
 	// Only the holder can release a lease, and a late RESIGN must not release that of a later epoch.
-	if m.Epoch != n.state.Promised || n.leaseHolder != from || n.role != follower {
+	if m.Epoch != n.persistentState.Promised || n.grantedLeaseHolder != from || n.role != follower {
 		return
 	}
 	n.sawUnplannedResignation, n.resignationAt = !m.Nominated || m.Unfit != 0, n.now

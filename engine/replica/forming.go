@@ -17,7 +17,7 @@ import (
 // therefore carries the Instance of the node that asked, and KindForm carries the Instance of the node that responded
 // to the probe.
 type formation struct {
-	nextProbeAt       time.Duration
+	nextStageQueryAt  time.Duration
 	peerReports       []formationReport // in the order of Node.peers
 	stagePersistToken uint64            // the token of the Persist that stores the newest stage
 	// The node and instance to which KindFormAck is sent once the newest stage is durable.
@@ -41,7 +41,7 @@ type formationReport struct {
 // Instance, or 0 if that is unknown.
 func (n *Node) formationMessage(k Kind, to Instance) Message {
 	m := Message{
-		Kind: k, Stage: n.formationStage(), Cluster: n.state.Cluster, Logs: n.state.Logs,
+		Kind: k, Stage: n.formationStage(), Cluster: n.persistentState.Cluster, Logs: n.persistentState.Logs,
 		Instance: n.instance, Session: uint64(to),
 	}
 	if m.Stage == Empty {
@@ -61,10 +61,10 @@ func (n *Node) stagePersistPending() bool {
 }
 
 func (n *Node) formationTick() {
-	if n.now < n.formation.nextProbeAt {
+	if n.now < n.formation.nextStageQueryAt {
 		return
 	}
-	n.formation.nextProbeAt = n.now + 2*n.cfg.Heartbeat
+	n.formation.nextStageQueryAt = n.now + 2*n.cfg.Heartbeat
 	for i := range n.peers {
 		n.send(n.peers[i].id, n.formationMessage(KindProbe, 0))
 		if s := &n.formation.peerReports[i]; n.isFounder() && n.formationStage() == Forming &&
@@ -100,7 +100,7 @@ func (n *Node) dispatchFormationMessage(p *peerState, m Message) {
 			n.onFormClusterRequest(p.id, m)
 		}
 	case KindFormAck:
-		if m.Cluster == n.state.Cluster && n.formationStage() == Forming && !n.stagePersistPending() &&
+		if m.Cluster == n.persistentState.Cluster && n.formationStage() == Forming && !n.stagePersistPending() &&
 			m.Instance == report.instance {
 			report.clusterIDPersisted = true
 			n.advanceFormation()
@@ -125,7 +125,7 @@ func (n *Node) onFormClusterRequest(from NodeID, m Message) {
 	case n.formationStage() == Empty && m.Stage == Forming:
 		n.persistFormationStage(Persistent{Cluster: m.Cluster, Logs: m.Logs, Forming: true, Level: m.Level})
 		n.formation.pendingAckNode, n.formation.pendingAckInstance = from, m.Instance
-	case n.state.Cluster != m.Cluster:
+	case n.persistentState.Cluster != m.Cluster:
 		n.emitEvent(EventForeignCluster, from, 0)
 	default:
 		n.send(from, n.formationMessage(KindFormAck, m.Instance))
@@ -134,9 +134,9 @@ func (n *Node) onFormClusterRequest(from NodeID, m Message) {
 
 // persistFormationStage moves to the next formation stage and persists it.
 func (n *Node) persistFormationStage(s Persistent) {
-	s.Level = max(s.Level, n.state.Level)
-	n.state = s
-	n.formation.stagePersistToken = n.persist()
+	s.Level = max(s.Level, n.persistentState.Level)
+	n.persistentState = s
+	n.formation.stagePersistToken = n.requestPersist()
 	n.featureLevels.levelPersistToken = n.formation.stagePersistToken
 }
 
@@ -148,7 +148,7 @@ func (n *Node) advanceFormation() {
 	if n.maybeJoinFormedCluster() || !n.isFounder() {
 		return
 	}
-	cluster, logs, acks := n.state.Cluster, n.state.Logs, 0
+	cluster, logs, acks := n.persistentState.Cluster, n.persistentState.Logs, 0
 	for i := range n.formation.peerReports {
 		s := &n.formation.peerReports[i]
 		switch {
@@ -176,7 +176,7 @@ func (n *Node) advanceFormation() {
 		n.persistFormationStage(Persistent{Cluster: cluster, Logs: logs, Forming: true,
 			Level: n.featureLevels.highestSupportedByAll(n.cfg.MaxLevel)})
 	case acks == len(n.peers):
-		n.persistFormationStage(Persistent{Cluster: n.state.Cluster, Logs: n.state.Logs, Promised: 1})
+		n.persistFormationStage(Persistent{Cluster: n.persistentState.Cluster, Logs: n.persistentState.Logs, Promised: 1})
 	}
 }
 
@@ -221,7 +221,7 @@ func (n *Node) maybeJoinFormedCluster() bool {
 			n.persistFormationStage(Persistent{
 				Cluster: s.cluster, Logs: s.reportedLogCount, Learner: !mutant.Is("empty-disk-votes"),
 			})
-		case s.cluster == n.state.Cluster:
+		case s.cluster == n.persistentState.Cluster:
 			// This node took part in the formation and missed only its end. It has not voted or flushed anything yet.
 			n.persistFormationStage(Persistent{Cluster: s.cluster, Logs: s.reportedLogCount, Promised: 1})
 		default:
@@ -244,18 +244,18 @@ func (n *Node) onStagePersisted() {
 		n.send(to, n.formationMessage(KindFormAck, n.formation.pendingAckInstance))
 	}
 	if n.formationStage() != Formed {
-		n.formation.nextProbeAt = n.now // take the next step at once
+		n.formation.nextStageQueryAt = n.now // take the next step at once
 		return
 	}
-	n.standing = standingOf(n.state)
-	n.highestEpoch = max(n.highestEpoch, n.state.Promised)
-	if !n.state.Learner || n.grantedLeaseEnd < n.now {
+	n.standing = standingOf(n.persistentState)
+	n.highestEpoch = max(n.highestEpoch, n.persistentState.Promised)
+	if !n.persistentState.Learner || n.grantedLeaseEnd < n.now {
 		// End the wait that New began in case this node had granted a lease before it started. Only a learner keeps
 		// waiting, because it may have granted one before it lost its data.
 		n.grantedLeaseEnd = n.now
 	}
 	n.nextPreVoteAt = n.grantedLeaseEnd + n.cfg.electionDelay(0)
 	n.resetPromotion()
-	n.emit(FormedCluster{Cluster: n.state.Cluster, Logs: n.state.Logs})
-	n.emit(FenceLogs{Epoch: n.state.Promised})
+	n.emit(FormedCluster{Cluster: n.persistentState.Cluster, Logs: n.persistentState.Logs})
+	n.emit(FenceLogs{Epoch: n.persistentState.Promised})
 }

@@ -19,7 +19,7 @@ func (s *nodeRig) recvProbeAck(from NodeID, stage Stage, cluster ClusterID, inst
 }
 
 func (s *nodeRig) recvFormAck(from NodeID, instance Instance) {
-	s.recv(from, Message{Kind: KindFormAck, Stage: Forming, Cluster: s.n.state.Cluster, Logs: 2, Instance: instance})
+	s.recv(from, Message{Kind: KindFormAck, Stage: Forming, Cluster: s.n.persistentState.Cluster, Logs: 2, Instance: instance})
 }
 
 func TestForming_NeedsAllNodesAndTheirAcknowledgement(t *testing.T) {
@@ -302,7 +302,7 @@ func TestForming_ASingleNodeFormsLeadsAndServes(t *testing.T) {
 		t.Fatalf("%s, %+v", s.n.Role(), s.n.State())
 	}
 	s.progress(1, 1)
-	s.do(func(now time.Duration) { s.n.Opened(now, s.n.state.Promised) })
+	s.do(func(now time.Duration) { s.n.Opened(now, s.n.persistentState.Promised) })
 	if !s.n.Serving(s.now) || s.n.reportedQuorumState.State != Healthy {
 		t.Errorf("%+v", s.n.reportedQuorumState)
 	}
@@ -313,7 +313,7 @@ func TestForming_ASingleNodeFormsLeadsAndServes(t *testing.T) {
 	// Each start is an epoch of its own.
 	again := startNodeRig(t, 1, []NodeID{1}, s.n.State())
 	again.advanceTime(3 * time.Second)
-	if l := outputs[Lead](again); len(l) != 1 || l[0].Epoch != s.n.state.Promised+1 {
+	if l := outputs[Lead](again); len(l) != 1 || l[0].Epoch != s.n.persistentState.Promised+1 {
 		t.Errorf("%+v", l)
 	}
 }

@@ -13,7 +13,7 @@ func TestInvariants_FireOnABrokenLog(t *testing.T) {
 		"replica.committed_never_truncated": func(l, _ *Log) { l.truncateFrom(5) },
 		"replica.leader_never_truncates":    func(_, l *Log) { l.truncateFrom(6) },
 		"replica.commit_in_own_epoch": func(_, l *Log) {
-			l.epochRuns.list[1].epoch = 2
+			l.epochRanges.list[1].epoch = 2
 			l.PeerFlushed(2, 3, 2, true, 6)
 		},
 		"replica.commit_within_log": func(_, l *Log) {

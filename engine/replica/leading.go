@@ -37,7 +37,7 @@ type PeerProgress struct {
 // Progress fills in p with the log's current state, reusing the slice p.Peers.
 func (l *Log) Progress(p *Progress) {
 	_, acked := l.Ack()
-	*p = Progress{Epoch: l.epoch, Leading: l.leading, Last: l.epochRuns.lastIndex, Flushed: l.flushedIndex, Commit: l.commitIndex, Acked: acked, Complete: l.leading || l.reachedLeaderCommit, Diverged: l.diverged, Peers: p.Peers[:0]}
+	*p = Progress{Epoch: l.epoch, Leading: l.leading, Last: l.epochRanges.lastIndex, Flushed: l.flushedIndex, Commit: l.commitIndex, Acked: acked, Complete: l.leading || l.reachedLeaderCommit, Diverged: l.diverged, Peers: p.Peers[:0]}
 	if !l.leading {
 		return
 	}
@@ -54,16 +54,16 @@ func (l *Log) Progress(p *Progress) {
 
 // leadership is what a node keeps while it is elected or leads.
 type leadership struct {
-	electedAt            time.Duration // when this node was elected
-	nextHeartbeatAt      time.Duration
-	openingRoundsApplied bool // this leader's first round in every log is committed and applied
-	serving              bool
-	hasServed            bool    // it has served in this epoch before
-	readOnly             bool    // serving has not begun, or has stopped; see updateServing
-	probeRoundsPending   bool    // ProbeLogs was emitted, and Node.Probed has not been called yet
-	probeRoundIndexes    []Index // per log, the probe round that must commit before serving resumes
-	logs                 []leaderLogProgress
-	nominee              chosenSuccessor
+	electedAt                 time.Duration // when this node was elected
+	nextHeartbeatAt           time.Duration
+	openingRoundsApplied      bool // this leader's first round in every log is committed and applied
+	serving                   bool
+	hasServed                 bool    // it has served in this epoch before
+	readOnly                  bool    // serving has not begun, or has stopped; see updateServing
+	awaitingProbeRoundIndexes bool    // ProbeLogs was emitted, and Node.Probed has not been called yet
+	probeRoundIndexes         []Index // per log, the probe round that must commit before serving resumes
+	logProgress               []leaderLogProgress
+	nominee                   chosenSuccessor
 
 	// These fields hold the contents of the last SetRoom that was emitted; see updateQuorumSpace.
 	quorumSpaceReported, quorumHasSpace         bool
@@ -96,35 +96,35 @@ type followerLogProgress struct {
 
 // initLeadership resets the leader's state and sends the first heartbeats, before any missing rounds are fetched.
 func (n *Node) initLeadership() {
-	n.leadership = leadership{electedAt: n.now, readOnly: true, logs: make([]leaderLogProgress, n.logCount())}
+	n.leadership = leadership{electedAt: n.now, readOnly: true, logProgress: make([]leaderLogProgress, n.logCount())}
 	for i := range n.peers {
 		p := &n.peers[i]
 		p.joinedAsFollower, p.instance, p.standing, p.hasRenewedLease, p.promotionTarget, p.lagging =
 			false, 0, Voter, false, nil, false
 		p.diskSpace, p.unfitReasons = Space{}, 0
 		p.installSessionID++
-		p.logs = make([]followerLogProgress, n.logCount())
+		p.logProgress = make([]followerLogProgress, n.logCount())
 	}
 	n.sendHeartbeats()
 }
 
 // becomeLeader makes an elected node the leader, once it has fetched every round that it lacked.
 func (n *Node) becomeLeader() {
-	if n.election.epoch != n.state.Promised || n.state.Candidate != n.cfg.Self {
-		invariant.Fail("replica.lead_in_promised_epoch", "epoch", n.election.epoch, "promised", n.state.Promised,
-			"candidate", n.state.Candidate)
+	if n.election.epoch != n.persistentState.Promised || n.persistentState.Candidate != n.cfg.Self {
+		invariant.Fail("replica.lead_in_promised_epoch", "epoch", n.election.epoch, "promised", n.persistentState.Promised,
+			"candidate", n.persistentState.Candidate)
 	}
 	n.role = leader
 	n.failedCampaignCount, n.fitness.deferCampaignUntil = 0, 0
 	if n.standing != Voter {
 		// Become a voter. A suspect wins only with promises from all nodes, so it now has all surviving data. It need
 		// not wait until the change is durable: if it crashes first, it restarts as a suspect.
-		n.state.Suspect, n.standing = false, Voter
-		n.persist()
+		n.persistentState.Suspect, n.standing = false, Voter
+		n.requestPersist()
 	}
 	clear(n.promotion.catchingUpByLog) // its logs are now the source for catch-ups
 	clear(n.promotion.roundsDiscardedByLog)
-	n.emit(Lead{Epoch: n.state.Promised})
+	n.emit(Lead{Epoch: n.persistentState.Promised})
 	for i := range n.peers {
 		n.sendInstall(&n.peers[i])
 	}
@@ -132,7 +132,7 @@ func (n *Node) becomeLeader() {
 
 // sendInstall asks a peer to follow this epoch and to report where its logs end.
 func (n *Node) sendInstall(p *peerState) {
-	n.send(p.id, Message{Kind: KindInstall, Epoch: n.state.Promised, Session: p.installSessionID})
+	n.send(p.id, Message{Kind: KindInstall, Epoch: n.persistentState.Promised, Session: p.installSessionID})
 }
 
 // resetFollowerSession makes a follower join this leader again. It must report where its logs end before it gets more
@@ -192,11 +192,11 @@ func (n *Node) commitsStalled() bool {
 		}
 		since = max(since, p.joinedAt)
 		if n.leadership.openingRoundsApplied &&
-			slices.ContainsFunc(p.logs, func(l followerLogProgress) bool { return !l.caughtUpUnderThisLeader }) {
+			slices.ContainsFunc(p.logProgress, func(l followerLogProgress) bool { return !l.caughtUpUnderThisLeader }) {
 			return false // it is still catching up, and could not lead
 		}
 	}
-	return slices.ContainsFunc(n.leadership.logs, func(s leaderLogProgress) bool {
+	return slices.ContainsFunc(n.leadership.logProgress, func(s leaderLogProgress) bool {
 		return s.awaitingCommit &&
 			n.now-max(s.awaitingCommitSince, since) >= stepDownQuorumTimeoutMultiple*n.cfg.QuorumTimeout
 	})
@@ -206,14 +206,14 @@ func (n *Node) commitsStalled() bool {
 func (n *Node) sendHeartbeats() {
 	n.leadership.nextHeartbeatAt = n.now + n.cfg.Heartbeat
 	// A leader that cannot do its work lets the lease expire, so that another node can lead.
-	if !n.canParticipate() {
+	if !n.canTakePartInElections() {
 		return
 	}
 	for i := range n.peers {
 		p := &n.peers[i]
 		m := Message{
-			Kind: KindHeartbeat, Epoch: n.state.Promised, Sent: n.now, Commits: n.leadership.commitIndexes(),
-			Granted:   n.mayStopVotingForRepair(i),
+			Kind: KindHeartbeat, Epoch: n.persistentState.Promised, Sent: n.now, Commits: n.leadership.commitIndexes(),
+			Granted:   n.followerMayStopVoting(i),
 			Nominated: p.id == n.leadership.nominee.nomineeID,
 		}
 		if p.joinedAsFollower {
@@ -232,23 +232,23 @@ func (n *Node) sendHeartbeats() {
 	}
 }
 
-// mayStopVotingForRepair reports whether follower i may become non-voting in order to repair its data. That requires
+// followerMayStopVoting reports whether follower i may become non-voting in order to repair its data. That requires
 // the other follower to be in sync. The followers get this permission in alternating periods of one lease each, so that
 // two damaged ones never stop voting at once. It is given only in the first half of a period, so that the leader learns
 // whether it was used before the next period begins.
-func (n *Node) mayStopVotingForRepair(i int) bool {
+func (n *Node) followerMayStopVoting(i int) bool {
 	turn, at := int64(n.now/n.cfg.Lease), n.now%n.cfg.Lease
 	return n.role == leader && int(turn%int64(len(n.peers))) == i && at < n.cfg.Lease/2 && n.peersInSync(&n.peers[i])
 }
 
 // commitIndexes returns the commit index of each log, or nil until every log has reported.
 func (l *leadership) commitIndexes() []Index {
-	c := make([]Index, len(l.logs))
-	for k := range l.logs {
-		if !l.logs[k].progressKnown {
+	c := make([]Index, len(l.logProgress))
+	for k := range l.logProgress {
+		if !l.logProgress[k].progressKnown {
 			return nil
 		}
-		c[k] = l.logs[k].commitIndex
+		c[k] = l.logProgress[k].commitIndex
 	}
 	return c
 }
@@ -268,7 +268,7 @@ func (n *Node) leaseStart() (time.Duration, bool) {
 	if n.role != leader && n.role != elected {
 		return 0, false
 	}
-	need := majority(len(n.cfg.Nodes)) - 1
+	need := majorityOf(len(n.cfg.Nodes)) - 1
 	if need == 0 {
 		return n.now, true
 	}
@@ -295,7 +295,7 @@ func (n *Node) Serving(now time.Duration) bool {
 // whether the peer is a voter.
 func (n *Node) onInstallAck(p *peerState, m Message) {
 	// A response from an earlier session may describe data that the peer has since lost.
-	if n.role != leader || m.Epoch != n.state.Promised || m.Session != p.installSessionID ||
+	if n.role != leader || m.Epoch != n.persistentState.Promised || m.Session != p.installSessionID ||
 		p.joinedAsFollower || m.Instance == 0 {
 		return
 	}
@@ -307,7 +307,7 @@ func (n *Node) onInstallAck(p *peerState, m Message) {
 
 // onHeartbeatAck extends the lease, and notices a follower's new instance or its promotion to voter.
 func (n *Node) onHeartbeatAck(p *peerState, m Message) {
-	if (n.role != leader && n.role != elected) || m.Epoch != n.state.Promised {
+	if (n.role != leader && n.role != elected) || m.Epoch != n.persistentState.Promised {
 		return
 	}
 	n.recordPeerDiskSpace(p, m.Space)
@@ -347,19 +347,19 @@ func (n *Node) choosePromotionTarget(p *peerState) bool {
 	if p.standing == Voter || n.role != leader {
 		return false
 	}
-	for k := range p.logs {
+	for k := range p.logProgress {
 		// Wait until every log knows the follower's new Instance as non-voting. The logs run on their own goroutines,
 		// and one that does not know it yet may still count the follower's earlier flushes toward a commit.
-		if !n.leadership.logs[k].progressKnown || p.logs[k].instance != p.instance || p.logs[k].voter {
+		if !n.leadership.logProgress[k].progressKnown || p.logProgress[k].instance != p.instance || p.logProgress[k].voter {
 			p.promotionTarget = nil
 			return false
 		}
 	}
 	// Use the last round, not the commit index: an uncommitted round may already have been counted for this follower.
 	if p.promotionTarget == nil {
-		p.promotionTarget, p.promotionTargetChosenAt = make([]End, len(p.logs)), n.now
-		for k := range p.logs {
-			p.promotionTarget[k].Last = Point{Epoch: n.state.Promised, Index: n.leadership.logs[k].lastIndex}
+		p.promotionTarget, p.promotionTargetChosenAt = make([]End, len(p.logProgress)), n.now
+		for k := range p.logProgress {
+			p.promotionTarget[k].Last = Point{Epoch: n.persistentState.Promised, Index: n.leadership.logProgress[k].lastIndex}
 		}
 	}
 	// Send the target only after the lease was renewed by a heartbeat sent since the target was chosen. This guards
@@ -375,10 +375,10 @@ func (n *Node) Progress(now time.Duration, log int, p *Progress) {
 	n.advanceClock(now)
 	// Divergence is permanent, so it counts whichever epoch the report is from.
 	if p.Diverged && !n.diverged {
-		n.diverged, n.state.Diverged = true, true
+		n.diverged, n.persistentState.Diverged = true, true
 		n.Damaged(now)
 	}
-	if log < 0 || log >= n.logCount() || p.Epoch != n.state.Promised {
+	if log < 0 || log >= n.logCount() || p.Epoch != n.persistentState.Promised {
 		return
 	}
 	if !p.Leading {
@@ -391,7 +391,7 @@ func (n *Node) Progress(now time.Duration, log int, p *Progress) {
 
 // onLeaderProgress records a leading log's commit index and how far each follower lags.
 func (n *Node) onLeaderProgress(log int, p *Progress) {
-	s := &n.leadership.logs[log]
+	s := &n.leadership.logProgress[log]
 	moved := p.Commit > s.commitIndex || !s.progressKnown
 	if s.progressKnown && moved {
 		n.stallStepDownBackoff = 0
@@ -410,7 +410,7 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 		if peer == nil {
 			continue
 		}
-		l := &peer.logs[log]
+		l := &peer.logProgress[log]
 		l.caughtUpUnderThisLeader = (l.instance == q.Instance && l.caughtUpUnderThisLeader) || q.Flushed >= p.Last ||
 			(l.lagSampleIndex > 0 && q.Flushed >= l.lagSampleIndex)
 		l.instance, l.voter, l.lagBytes = q.Instance, q.Voter, q.LagBytes
@@ -428,7 +428,7 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 // Opened tells a new leader that its first round in every log is committed and applied, so clients can be served.
 func (n *Node) Opened(now time.Duration, epoch Epoch) {
 	n.advanceClock(now)
-	if n.role == leader && epoch == n.state.Promised {
+	if n.role == leader && epoch == n.persistentState.Promised {
 		n.leadership.openingRoundsApplied = true
 	}
 	n.maybeHandOverAndEmitState()
@@ -438,8 +438,8 @@ func (n *Node) Opened(now time.Duration, epoch Epoch) {
 // of the slice lasts.
 func (n *Node) Probed(now time.Duration, epoch Epoch, lasts []Index) {
 	n.advanceClock(now)
-	if n.role == leader && epoch == n.state.Promised && n.leadership.probeRoundsPending && len(lasts) == n.logCount() {
-		n.leadership.probeRoundsPending, n.leadership.probeRoundIndexes = false, lasts
+	if n.role == leader && epoch == n.persistentState.Promised && n.leadership.awaitingProbeRoundIndexes && len(lasts) == n.logCount() {
+		n.leadership.awaitingProbeRoundIndexes, n.leadership.probeRoundIndexes = false, lasts
 	}
 	n.maybeHandOverAndEmitState()
 }
@@ -448,7 +448,7 @@ func (n *Node) Probed(now time.Duration, epoch Epoch, lasts []Index) {
 func (n *Node) stopServing(why StopReason) {
 	if n.leadership.serving {
 		n.leadership.serving = false
-		n.emit(StopServing{Epoch: n.state.Promised, Why: why})
+		n.emit(StopServing{Epoch: n.persistentState.Promised, Why: why})
 	}
 }
 
@@ -488,10 +488,10 @@ func (n *Node) updateServing() {
 	case !l.readOnly: // already serving
 	case !n.leadership.needsProbeRoundsToResume():
 		n.startServing()
-	case l.probeRoundIndexes == nil && !l.probeRoundsPending:
+	case l.probeRoundIndexes == nil && !l.awaitingProbeRoundIndexes:
 		// A lease shows only that heartbeats get through. Commit an empty round in each log to show that writes do.
-		l.probeRoundsPending = true
-		n.emit(ProbeLogs{Epoch: n.state.Promised})
+		l.awaitingProbeRoundIndexes = true
+		n.emit(ProbeLogs{Epoch: n.persistentState.Promised})
 	case l.probeRoundIndexes != nil && l.probeRoundsCommitted():
 		n.startServing()
 	}
@@ -503,7 +503,7 @@ func (l *leadership) needsProbeRoundsToResume() bool { return l.hasServed }
 
 func (l *leadership) probeRoundsCommitted() bool {
 	for k, b := range l.probeRoundIndexes {
-		if l.logs[k].commitIndex < b {
+		if l.logProgress[k].commitIndex < b {
 			return false
 		}
 	}
@@ -517,13 +517,13 @@ func (n *Node) startServing() {
 	n.leadership.readOnly, n.leadership.serving, n.leadership.hasServed, n.leadership.probeRoundIndexes =
 		false, true, true, nil
 	n.nomination = Nomination{}
-	n.emit(Serve{Epoch: n.state.Promised})
+	n.emit(Serve{Epoch: n.persistentState.Promised})
 }
 
 // commitOverdue reports whether a log has had uncommitted rounds for timeout without committing any.
 func (l *leadership) commitOverdue(now, timeout time.Duration) bool {
-	for k := range l.logs {
-		if s := &l.logs[k]; s.awaitingCommit && now-s.awaitingCommitSince >= timeout {
+	for k := range l.logProgress {
+		if s := &l.logProgress[k]; s.awaitingCommit && now-s.awaitingCommitSince >= timeout {
 			return true
 		}
 	}
@@ -536,8 +536,8 @@ func (p *peerState) exceedsLagLimits(now time.Duration, cfg *Config) bool {
 	if now-p.lastHeardAt > cfg.SoftGap {
 		return true
 	}
-	for k := range p.logs {
-		l := &p.logs[k]
+	for k := range p.logProgress {
+		l := &p.logProgress[k]
 		if l.lagBytes > cfg.SoftGapBytes || (l.lastRoundUnflushed && now-l.lagSampledAt > cfg.SoftGap) {
 			return true
 		}

@@ -20,15 +20,15 @@ import (
 type featureLevelTable struct {
 	ownDurableLevel   uint16 // the level that is durable on this node
 	levelPersistToken uint64 // the token of the Persist that raises Persistent.Level
-	// peers has the levels in each peer's last message, in the order of Node.peers.
-	peers []LevelReport
+	// peerLevels has the levels in each peer's last message, in the order of Node.peers.
+	peerLevels []LevelReport
 }
 
 // recordPeerLevels stores the levels in a peer's message and returns them.
 func (t *featureLevelTable) recordPeerLevels(from NodeID, m *Message) LevelReport {
-	i := slices.IndexFunc(t.peers, func(r LevelReport) bool { return r.Node == from })
-	t.peers[i].Persisted, t.peers[i].Supported = levelOrBase(m.Level), levelOrBase(m.MaxLevel)
-	return t.peers[i]
+	i := slices.IndexFunc(t.peerLevels, func(r LevelReport) bool { return r.Node == from })
+	t.peerLevels[i].Persisted, t.peerLevels[i].Supported = levelOrBase(m.Level), levelOrBase(m.MaxLevel)
+	return t.peerLevels[i]
 }
 
 // onPersisted records that every Persist up to token is durable. The parameter level is the feature level in the newest
@@ -43,7 +43,7 @@ func (t *featureLevelTable) onPersisted(token uint64, level uint16) {
 // level that this node supports.
 func (t *featureLevelTable) highestSupportedByAll(own uint16) uint16 {
 	level := own
-	for _, p := range t.peers {
+	for _, p := range t.peerLevels {
 		level = min(level, p.Supported)
 	}
 	return level
@@ -52,7 +52,7 @@ func (t *featureLevelTable) highestSupportedByAll(own uint16) uint16 {
 // highestPersistedByAll returns the highest level that every node is known to have persisted.
 func (t *featureLevelTable) highestPersistedByAll() uint16 {
 	level := t.ownDurableLevel
-	for _, p := range t.peers {
+	for _, p := range t.peerLevels {
 		level = min(level, p.Persisted)
 	}
 	return levelOrBase(level)
@@ -72,31 +72,31 @@ type LevelReport struct {
 // levelOrBase returns level, or the base level if level is 0. The first release has no feature levels and sends 0.
 func levelOrBase(level uint16) uint16 { return max(level, uint16(feature.Base)) }
 
-// acceptFeatureLevels records the levels in a message, adopts a higher persisted level, and reports whether the message
+// admitByFeatureLevel records the levels in a message, adopts a higher persisted level, and reports whether the message
 // may be processed.
-func (n *Node) acceptFeatureLevels(p *peerState, m *Message) bool {
+func (n *Node) admitByFeatureLevel(p *peerState, m *Message) bool {
 	heard := n.featureLevels.recordPeerLevels(p.id, m)
-	if heard.Supported < n.state.Level || heard.Persisted > levelOrBase(n.cfg.MaxLevel) {
+	if heard.Supported < n.persistentState.Level || heard.Persisted > levelOrBase(n.cfg.MaxLevel) {
 		return false
 	}
 	// Adopt the sender's level only if the sender is in this node's cluster. Only formation messages can come from
 	// another cluster, so only their cluster id is compared.
-	if n.formationStage() != Empty && (m.Kind > KindFormAck || m.Cluster == n.state.Cluster) {
+	if n.formationStage() != Empty && (m.Kind > KindFormAck || m.Cluster == n.persistentState.Cluster) {
 		n.persistLevel(heard.Persisted)
 	}
 	return true
 }
 
 func (n *Node) persistLevel(level uint16) {
-	if level <= levelOrBase(n.state.Level) {
+	if level <= levelOrBase(n.persistentState.Level) {
 		return
 	}
 	if mutant.Is("level-not-persisted") && n.role != leader {
 		n.featureLevels.ownDurableLevel = level
 		return
 	}
-	n.state.Level = level
-	n.featureLevels.levelPersistToken = n.persist()
+	n.persistentState.Level = level
+	n.featureLevels.levelPersistToken = n.requestPersist()
 }
 
 // RaiseLevel starts moving the cluster to the highest level that this node supports. It does nothing unless this node
@@ -114,7 +114,7 @@ func (n *Node) ClusterLevel() uint16 { return n.featureLevels.highestPersistedBy
 // Levels returns a report for each node, this one first. Unused elements are zero.
 func (n *Node) Levels(now time.Duration) (reports [MaxNodes]LevelReport) {
 	reports[0] = LevelReport{n.cfg.Self, levelOrBase(n.featureLevels.ownDurableLevel), levelOrBase(n.cfg.MaxLevel), true}
-	copy(reports[1:], n.featureLevels.peers)
+	copy(reports[1:], n.featureLevels.peerLevels)
 	for i := range n.peers {
 		reports[i+1].Reachable = n.peers[i].connected && now-n.peers[i].lastHeardAt < n.cfg.Lease
 	}

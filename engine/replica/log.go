@@ -18,10 +18,10 @@ import (
 // An index is written again when a new leader replaces its round. Each write therefore gets a ticket, a number that
 // rises in the order in which the host writes to its disk. Flushed takes a ticket instead of an index.
 type Log struct {
-	self     NodeID
-	majority int
+	self       NodeID
+	quorumSize int
 
-	epochRuns      epochRuns
+	epochRanges    epochRanges
 	flushedIndex   Index // everything up to here is durable on this node
 	commitIndex    Index
 	committedFloor Point // a committed round that the log must reach; see SetFloor
@@ -31,12 +31,12 @@ type Log struct {
 	leading     bool
 
 	lastWriteTicket uint64        // the ticket of the newest write
-	unflushedWrites []ticketRange // maps the unflushed tickets to indexes, ascending
+	ticketRanges    []ticketRange // maps the unflushed tickets to indexes, ascending
 
 	// Following.
 	leaderMatchIndex    Index // the log is known to equal the leader's up to here
-	leaderCommit        Index
-	lacksLeaderBase     bool // it needs a catch-up, and accepts and acknowledges nothing; see Behind
+	leaderCommitIndex   Index
+	needsCatchup        bool // it needs a catch-up, and accepts and acknowledges nothing; see Behind
 	suspended           bool // the log accepts and acknowledges nothing until Resume; see Suspend
 	diverged            bool // a round that must not change conflicts with the leader's
 	reachedLeaderCommit bool // see Progress.Complete
@@ -76,30 +76,30 @@ type logPeer struct {
 // newest round known to be committed. The parameter pending lists the later rounds, ascending without gaps. All these
 // rounds must be durable. NewLog keeps neither slice.
 func NewLog(self NodeID, nodes []NodeID, committed Point, pending []Point) (*Log, error) {
-	l := &Log{self: self, majority: majority(len(nodes)), scratchFlushedIndexes: make([]Index, 0, len(nodes))}
+	l := &Log{self: self, quorumSize: majorityOf(len(nodes)), scratchFlushedIndexes: make([]Index, 0, len(nodes))}
 	for _, n := range nodes {
 		if n != self {
 			l.peers = append(l.peers, logPeer{node: n})
 		}
 	}
-	l.epochRuns.lastIndex = committed.Index
+	l.epochRanges.lastIndex = committed.Index
 	if committed.Index > 0 {
-		l.epochRuns.list = append(l.epochRuns.list, epochRun{firstIndex: committed.Index, epoch: committed.Epoch})
+		l.epochRanges.list = append(l.epochRanges.list, epochRange{firstIndex: committed.Index, epoch: committed.Epoch})
 	}
 	for _, p := range pending {
-		if p.Index != l.epochRuns.lastIndex+1 || p.Epoch < l.epochRuns.lastEpoch() {
+		if p.Index != l.epochRanges.lastIndex+1 || p.Epoch < l.epochRanges.lastEpoch() {
 			return nil, fmt.Errorf("%w: round %s cannot follow %s", ErrLogState, p, l.Last())
 		}
-		l.epochRuns.append(p.Epoch)
+		l.epochRanges.appendRound(p.Epoch)
 	}
-	l.commitIndex, l.flushedIndex, l.fencedEpoch = committed.Index, l.epochRuns.lastIndex, l.epochRuns.lastEpoch()
-	l.unflushedWrites = append(l.unflushedWrites, ticketRange{firstTicket: 1, firstIndex: l.epochRuns.lastIndex + 1})
+	l.commitIndex, l.flushedIndex, l.fencedEpoch = committed.Index, l.epochRanges.lastIndex, l.epochRanges.lastEpoch()
+	l.ticketRanges = append(l.ticketRanges, ticketRange{firstTicket: 1, firstIndex: l.epochRanges.lastIndex + 1})
 	return l, nil
 }
 
 // Last returns the newest round, flushed or not.
 func (l *Log) Last() Point {
-	return Point{Epoch: l.epochRuns.lastEpoch(), Index: l.epochRuns.lastIndex}
+	return Point{Epoch: l.epochRanges.lastEpoch(), Index: l.epochRanges.lastIndex}
 }
 
 // Commit returns the highest index that is committed as far as this node knows. On a leader, that index may be ahead of
@@ -117,8 +117,8 @@ func (l *Log) Leading() bool { return l.leading }
 
 // End returns where the log ends on this node's disk.
 func (l *Log) End() End {
-	e, _ := l.epochRuns.epochAt(l.flushedIndex)
-	c, _ := l.epochRuns.epochAt(l.commitIndex)
+	e, _ := l.epochRanges.epochAt(l.flushedIndex)
+	c, _ := l.epochRanges.epochAt(l.commitIndex)
 	end := End{Last: Point{Epoch: e, Index: l.flushedIndex}, Commit: l.commitIndex, Floor: Point{Epoch: c, Index: l.commitIndex}}
 	if end.Floor.Less(l.committedFloor) {
 		end.Floor = l.committedFloor
@@ -136,12 +136,12 @@ func (l *Log) SetFloor(p Point) {
 }
 
 // EpochAt returns the epoch of the round at i, or false if i is beyond the end or its epoch has been forgotten.
-func (l *Log) EpochAt(i Index) (Epoch, bool) { return l.epochRuns.epochAt(i) }
+func (l *Log) EpochAt(i Index) (Epoch, bool) { return l.epochRanges.epochAt(i) }
 
 // Has reports whether the log holds the round p. An old committed round whose epoch the log has forgotten counts as
 // held.
 func (l *Log) Has(p Point) bool {
-	e, known := l.epochRuns.epochAt(p.Index)
+	e, known := l.epochRanges.epochAt(p.Index)
 	return (known && e == p.Epoch) || (!known && p.Index <= l.commitIndex)
 }
 
@@ -176,7 +176,7 @@ func (l *Log) Follow(epoch Epoch) error {
 	}
 	l.fencedEpoch, l.epoch, l.leading = epoch, epoch, false
 	// Every later leader has the committed rounds. The rest must be matched against this leader's before they count.
-	l.leaderMatchIndex, l.leaderCommit, l.gapReported = l.commitIndex, 0, false
+	l.leaderMatchIndex, l.leaderCommitIndex, l.gapReported = l.commitIndex, 0, false
 	return nil
 }
 
@@ -185,7 +185,7 @@ func (l *Log) recordWrite(e Epoch) uint64 {
 	if e > l.fencedEpoch {
 		invariant.Fail("replica.round_epoch_promised", "epoch", e, "fenced", l.fencedEpoch)
 	}
-	l.epochRuns.append(e)
+	l.epochRanges.appendRound(e)
 	l.lastWriteTicket++
 	return l.lastWriteTicket
 }
@@ -198,14 +198,14 @@ func (l *Log) truncateFrom(from Index) {
 	if l.leading {
 		invariant.Fail("replica.leader_never_truncates", "from", from, "epoch", l.epoch)
 	}
-	l.epochRuns.truncateFrom(from)
+	l.epochRanges.truncateFrom(from)
 	// What is on disk at these indexes is no longer part of the log, so it must not be acknowledged.
 	l.flushedIndex = min(l.flushedIndex, from-1)
 	// Drop the last ticket range if no write has used it yet.
-	if n := len(l.unflushedWrites); l.unflushedWrites[n-1].firstTicket == l.lastWriteTicket+1 {
-		l.unflushedWrites = l.unflushedWrites[:n-1]
+	if n := len(l.ticketRanges); l.ticketRanges[n-1].firstTicket == l.lastWriteTicket+1 {
+		l.ticketRanges = l.ticketRanges[:n-1]
 	}
-	l.unflushedWrites = append(l.unflushedWrites, ticketRange{firstTicket: l.lastWriteTicket + 1, firstIndex: from})
+	l.ticketRanges = append(l.ticketRanges, ticketRange{firstTicket: l.lastWriteTicket + 1, firstIndex: from})
 }
 
 // Flushed tells the log that the write with this ticket, and all earlier writes, are durable on this node.
@@ -214,8 +214,8 @@ func (l *Log) Flushed(ticket uint64) {
 		return // this Log never issued that ticket
 	}
 	at := -1
-	for k := range l.unflushedWrites {
-		if l.unflushedWrites[k].firstTicket <= ticket {
+	for k := range l.ticketRanges {
+		if l.ticketRanges[k].firstTicket <= ticket {
 			at = k
 		}
 	}
@@ -223,9 +223,9 @@ func (l *Log) Flushed(ticket uint64) {
 	if at < 0 {
 		return
 	}
-	l.unflushedWrites = append(l.unflushedWrites[:0], l.unflushedWrites[at:]...)
-	index := l.unflushedWrites[0].firstIndex + Index(ticket-l.unflushedWrites[0].firstTicket)
-	for _, later := range l.unflushedWrites[1:] {
+	l.ticketRanges = append(l.ticketRanges[:0], l.ticketRanges[at:]...)
+	index := l.ticketRanges[0].firstIndex + Index(ticket-l.ticketRanges[0].firstTicket)
+	for _, later := range l.ticketRanges[1:] {
 		if mutant.Is("replaced-flush-counts") {
 			break
 		}
@@ -233,7 +233,7 @@ func (l *Log) Flushed(ticket uint64) {
 		// yet.
 		index = min(index, later.firstIndex-1)
 	}
-	l.flushedIndex = max(l.flushedIndex, min(index, l.epochRuns.lastIndex))
+	l.flushedIndex = max(l.flushedIndex, min(index, l.epochRanges.lastIndex))
 	l.advanceCommit()
 }
 
@@ -246,9 +246,9 @@ func (l *Log) advanceCommit() {
 	default:
 		// The leader's commit index refers to the leader's rounds. Beyond leaderMatchIndex, this log may hold different
 		// rounds at the same indexes. Beyond flushedIndex, it could lose rounds in a crash.
-		l.setCommit(min(l.leaderCommit, l.leaderMatchIndex, l.flushedIndex))
+		l.setCommit(min(l.leaderCommitIndex, l.leaderMatchIndex, l.flushedIndex))
 		l.reachedLeaderCommit = l.reachedLeaderCommit ||
-			(l.leaderCommit > 0 && l.commitIndex >= l.leaderCommit && !l.lacksLeaderBase && !l.suspended)
+			(l.leaderCommitIndex > 0 && l.commitIndex >= l.leaderCommitIndex && !l.needsCatchup && !l.suspended)
 	}
 }
 
@@ -263,7 +263,7 @@ func (l *Log) advanceLeaderCommit() {
 			votes = append(votes, p.flushedIndex)
 		}
 	}
-	need := l.majority
+	need := l.quorumSize
 	if mutant.Is("commit-on-one-vote") {
 		need = 1
 	}
@@ -276,7 +276,7 @@ func (l *Log) advanceLeaderCommit() {
 	// majority has it, since an election could still choose a log that lacks it and ends in a higher epoch. That
 	// becomes impossible once a majority has a later round of this epoch (figure 8 of the Raft paper).
 	if n := votes[need-1]; n >= l.epochFirstIndex || mutant.Is("commit-old-epoch-by-count") {
-		if e, known := l.epochRuns.epochAt(n); n > l.commitIndex && known && e != l.epoch {
+		if e, known := l.epochRanges.epochAt(n); n > l.commitIndex && known && e != l.epoch {
 			invariant.Fail("replica.commit_in_own_epoch", "round", Point{Epoch: e, Index: n}, "epoch", l.epoch)
 		}
 		l.setCommit(n)
@@ -284,12 +284,12 @@ func (l *Log) advanceLeaderCommit() {
 }
 
 func (l *Log) setCommit(i Index) {
-	if i > l.epochRuns.lastIndex {
-		invariant.Fail("replica.commit_within_log", "commit", i, "last", l.epochRuns.lastIndex)
+	if i > l.epochRanges.lastIndex {
+		invariant.Fail("replica.commit_within_log", "commit", i, "last", l.epochRanges.lastIndex)
 	}
 	// A new leader or a late message may report a lower index, but a commit is never undone.
 	if i > l.commitIndex {
 		l.commitIndex = i
-		l.epochRuns.dropOldCommittedRuns(i)
+		l.epochRanges.dropOldCommittedRanges(i)
 	}
 }

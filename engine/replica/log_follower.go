@@ -65,7 +65,7 @@ func (l *Log) Append(epoch Epoch, prev, point Point, commit Index) Verdict {
 		// This node has promised a later epoch and has reported where its log ends, so it must accept nothing more from
 		// an older leader.
 		return Verdict{Kind: Stale}
-	case epoch != l.epoch || l.leading || l.lacksLeaderBase || l.suspended:
+	case epoch != l.epoch || l.leading || l.needsCatchup || l.suspended:
 		// Rounds are accepted only once the node has persisted their leader's epoch, and not while the log may be
 		// discarded for a catch-up.
 		return Verdict{Kind: NotFollowing}
@@ -92,7 +92,7 @@ func (l *Log) Append(epoch Epoch, prev, point Point, commit Index) Verdict {
 	l.gapReported = false
 	// A match at one round implies a match at all earlier ones.
 	l.leaderMatchIndex = max(l.leaderMatchIndex, prev.Index, point.Index)
-	l.leaderCommit = max(l.leaderCommit, commit)
+	l.leaderCommitIndex = max(l.leaderCommitIndex, commit)
 	l.advanceCommit()
 	return v
 }
@@ -115,7 +115,7 @@ func (l *Log) Adopt(prev, point Point) Verdict {
 // suspended.
 func (l *Log) LearnCommit(prev Point, commit Index) bool {
 	matches := l.Has(prev) || (prev.Epoch == 0 && prev.Index <= max(l.commitIndex, l.currentLeaderMatchIndex()))
-	if !matches || prev.Index > l.epochRuns.lastIndex || l.leading || l.suspended {
+	if !matches || prev.Index > l.epochRanges.lastIndex || l.leading || l.suspended {
 		return false
 	}
 	// The logs are known to agree only up to prev, and a follower commits only what it has flushed.
@@ -126,12 +126,12 @@ func (l *Log) LearnCommit(prev Point, commit Index) bool {
 // matchRound implements log matching. It accepts a round only if this log has its predecessor, in which case all
 // earlier rounds agree too.
 func (l *Log) matchRound(prev, point Point, probe bool) Verdict {
-	if prev.Index > l.epochRuns.lastIndex {
+	if prev.Index > l.epochRanges.lastIndex {
 		return Verdict{Kind: Gap}
 	}
 	// prev.Epoch is 0 if the sender has forgotten it. That matches only where this log is known to agree: up to the
 	// commit index, or up to what this leader has already matched.
-	if e, known := l.epochRuns.epochAt(prev.Index); known && e != prev.Epoch &&
+	if e, known := l.epochRanges.epochAt(prev.Index); known && e != prev.Epoch &&
 		(prev.Epoch != 0 || prev.Index > max(l.commitIndex, l.currentLeaderMatchIndex())) {
 		// A conflict at an uncommitted round is normal, and the leader retries from an earlier one. A conflict at a
 		// committed round means that one of the two logs is wrong.
@@ -143,10 +143,10 @@ func (l *Log) matchRound(prev, point Point, probe bool) Verdict {
 	if probe {
 		return Verdict{Kind: Matched}
 	}
-	if point.Index > l.epochRuns.lastIndex {
+	if point.Index > l.epochRanges.lastIndex {
 		return Verdict{Kind: Accept, Ticket: l.recordWrite(point.Epoch)}
 	}
-	e, known := l.epochRuns.epochAt(point.Index)
+	e, known := l.epochRanges.epochAt(point.Index)
 	switch {
 	case known && e == point.Epoch, !known, mutant.Is("no-truncation"):
 		// The log already has this round. (If its epoch is unknown, it is an old committed round.) Keep the later
@@ -173,13 +173,13 @@ func (l *Log) currentLeaderMatchIndex() Index {
 // LeaderCommit takes the leader's commit index from a heartbeat.
 func (l *Log) LeaderCommit(epoch Epoch, commit Index) {
 	if epoch == l.epoch && !l.leading && epoch != 0 {
-		l.leaderCommit = max(l.leaderCommit, commit)
+		l.leaderCommitIndex = max(l.leaderCommitIndex, commit)
 		l.advanceCommit()
 	}
 }
 
 // LeaderCommitted returns the highest commit index that the current leader has reported.
-func (l *Log) LeaderCommitted() Index { return l.leaderCommit }
+func (l *Log) LeaderCommitted() Index { return l.leaderCommitIndex }
 
 // Doubt tells the log that this follower may have missed commits, as after a silence or while its disk is full. It
 // clears Progress.Complete until the log is next found to have reached the leader's commit index.
@@ -197,21 +197,21 @@ func (l *Log) Doubt() { l.reachedLeaderCommit = false }
 func (l *Log) Behind(epoch Epoch, base Point) bool {
 	// Only the current leader's base is relevant.
 	if epoch != l.epoch || epoch == 0 || l.leading {
-		return l.lacksLeaderBase
+		return l.needsCatchup
 	}
 	// Check the log itself, because the leader's notice that it lags may be outdated. Discarding a log that has reached
 	// base since then would drop rounds that the leader has counted.
-	l.lacksLeaderBase = !l.Has(base) || l.suspended
-	l.reachedLeaderCommit = l.reachedLeaderCommit && !l.lacksLeaderBase
+	l.needsCatchup = !l.Has(base) || l.suspended
+	l.reachedLeaderCommit = l.reachedLeaderCommit && !l.needsCatchup
 	if mutant.Is("old-notice-believed") {
 		return true
 	}
-	if !l.lacksLeaderBase {
+	if !l.needsCatchup {
 		// base is one of the leader's rounds, so having it is a match like any other.
 		l.leaderMatchIndex = max(l.leaderMatchIndex, base.Index)
 		l.advanceCommit()
 	}
-	return l.lacksLeaderBase
+	return l.needsCatchup
 }
 
 // Suspend makes a follower's log accept and acknowledge nothing until Resume, whatever the leader has. It is for a log
@@ -220,7 +220,7 @@ func (l *Log) Suspend() { l.suspended, l.reachedLeaderCommit = true, false }
 
 // Resume undoes Suspend and Behind. After Behind, the host may call it only if it has discarded nothing from the log
 // and will discard nothing for that leader.
-func (l *Log) Resume() { l.lacksLeaderBase, l.suspended = false, false }
+func (l *Log) Resume() { l.needsCatchup, l.suspended = false, false }
 
 // Ack returns what a follower acknowledges with FLUSHED: up to index, the log equals the leader's and is durable. If
 // epoch is 0, nothing may be sent.
@@ -228,14 +228,14 @@ func (l *Log) Ack() (epoch Epoch, index Index) {
 	// Acknowledge nothing unless the log is following normally. It must not help the leader of an older epoch to
 	// commit. Nor may a commit rely on rounds that are about to be discarded, or on rounds that conflict with the
 	// leader's.
-	if l.epoch == 0 || l.leading || l.lacksLeaderBase || l.suspended || l.diverged {
+	if l.epoch == 0 || l.leading || l.needsCatchup || l.suspended || l.diverged {
 		return 0, 0
 	}
 	if l.epoch != l.fencedEpoch {
 		invariant.Fail("replica.ack_in_promised_epoch", "epoch", l.epoch, "fenced", l.fencedEpoch)
 	}
-	if l.flushedIndex > l.epochRuns.lastIndex {
-		invariant.Fail("replica.flushed_within_log", "flushed", l.flushedIndex, "last", l.epochRuns.lastIndex)
+	if l.flushedIndex > l.epochRanges.lastIndex {
+		invariant.Fail("replica.flushed_within_log", "flushed", l.flushedIndex, "last", l.epochRanges.lastIndex)
 	}
 	if mutant.Is("ack-before-flush") {
 		return l.epoch, l.leaderMatchIndex

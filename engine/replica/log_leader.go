@@ -32,12 +32,12 @@ type Send struct {
 // Join was called for it.
 func (l *Log) Lead(epoch Epoch) error {
 	// Sealing rounds in an epoch that already has some could give two different rounds the same Point.
-	if epoch < l.fencedEpoch || epoch == l.epoch || epoch <= l.epochRuns.lastEpoch() {
+	if epoch < l.fencedEpoch || epoch == l.epoch || epoch <= l.epochRanges.lastEpoch() {
 		return fmt.Errorf("%w: lead epoch %d (fenced at %d, in epoch %d, last round %s)", ErrLogState, epoch,
 			l.fencedEpoch, l.epoch, l.Last())
 	}
-	l.fencedEpoch, l.epoch, l.leading, l.lacksLeaderBase = epoch, epoch, true, false
-	l.epochFirstIndex = l.epochRuns.lastIndex + 1
+	l.fencedEpoch, l.epoch, l.leading, l.needsCatchup = epoch, epoch, true, false
+	l.epochFirstIndex = l.epochRanges.lastIndex + 1
 	// Flushes acknowledged in an earlier epoch may be of rounds that have since been replaced.
 	for i := range l.peers {
 		l.peers[i] = logPeer{node: l.peers[i].node}
@@ -59,7 +59,7 @@ func (l *Log) Seal() (Stamp, error) {
 	}
 	prev := l.Last()
 	ticket := l.recordWrite(l.epoch)
-	return Stamp{Point: l.Last(), Prev: prev, Commit: l.commitIndex, Opening: l.epochRuns.lastIndex == l.epochFirstIndex,
+	return Stamp{Point: l.Last(), Prev: prev, Commit: l.commitIndex, Opening: l.epochRanges.lastIndex == l.epochFirstIndex,
 		Ticket: ticket}, nil
 }
 
@@ -103,7 +103,7 @@ func (l *Log) findMatchIndex(p *logPeer, end End) error {
 	}
 	// A leader has every round committed up to its epoch, so any conflict with the follower's committed rounds means
 	// that one of the logs is wrong. This check and the next one look for such a conflict.
-	if commit > l.epochRuns.lastIndex {
+	if commit > l.epochRanges.lastIndex {
 		p.markDiverged(commit)
 		return fmt.Errorf("%w: it has committed round %d, this log ends at %s", ErrDivergent, commit, l.Last())
 	}
@@ -111,21 +111,21 @@ func (l *Log) findMatchIndex(p *logPeer, end End) error {
 	if last.Index == commit {
 		committed = last
 	}
-	if e, known := l.epochRuns.epochAt(commit); known && committed.Index == commit && committed.Epoch != 0 &&
+	if e, known := l.epochRanges.epochAt(commit); known && committed.Index == commit && committed.Epoch != 0 &&
 		committed.Epoch != e {
 		p.markDiverged(commit)
 		return fmt.Errorf("%w: it has committed round %s, this log has %s", ErrDivergent, committed, Point{Epoch: e, Index: commit})
 	}
 	// The logs agree at least up to the follower's commit index.
 	agree, epoch := commit, Epoch(0)
-	switch e, known := l.epochRuns.epochAt(last.Index); {
+	switch e, known := l.epochRanges.epochAt(last.Index); {
 	case known && e == last.Epoch:
 		// This log has the follower's last flushed round, so the follower's log is a durable prefix of it.
 		agree = last.Index
 		p.flushedIndex = max(p.flushedIndex, agree)
 	default:
 		// Rounds of one epoch come from one leader. If both logs have some, they agree as far as both have them.
-		if i, found := l.epochRuns.lastIndexOf(last.Epoch); found {
+		if i, found := l.epochRanges.lastIndexOf(last.Epoch); found {
 			if i = min(i, last.Index); i > agree {
 				agree, epoch = i, last.Epoch
 			}
@@ -197,10 +197,10 @@ func (l *Log) Next(peer NodeID) (Send, bool) {
 	if p == nil || !l.leading || !p.acceptingRounds {
 		return Send{}, false
 	}
-	if p.diverged && p.matchIndex > l.epochRuns.lastIndex {
+	if p.diverged && p.matchIndex > l.epochRanges.lastIndex {
 		return Send{}, false
 	}
-	e, known := l.epochRuns.epochAt(p.nextIndexToSend - 1)
+	e, known := l.epochRanges.epochAt(p.nextIndexToSend - 1)
 	switch {
 	case known:
 	case p.nextIndexToSend-1 == p.matchIndex:
@@ -209,7 +209,7 @@ func (l *Log) Next(peer NodeID) (Send, bool) {
 		e = 0 // forgotten; the follower knows the round as committed, or has it from this leader
 	}
 	s := Send{Epoch: l.epoch, Prev: Point{Epoch: e, Index: p.nextIndexToSend - 1}, Commit: l.commitIndex}
-	if p.nextIndexToSend <= l.epochRuns.lastIndex && !p.diverged {
+	if p.nextIndexToSend <= l.epochRanges.lastIndex && !p.diverged {
 		s.Index = p.nextIndexToSend
 		return s, true
 	}
@@ -251,7 +251,7 @@ func (l *Log) PeerFlushed(peer NodeID, epoch Epoch, instance Instance, voter boo
 	p := l.peer(peer)
 	// Ignore a report from another epoch, in which the index may name a different round. Also ignore one from another
 	// instance of the follower, which may since have lost those rounds.
-	if p == nil || !l.leading || epoch != l.epoch || p.instance != instance || instance == 0 || index > l.epochRuns.lastIndex ||
+	if p == nil || !l.leading || epoch != l.epoch || p.instance != instance || instance == 0 || index > l.epochRanges.lastIndex ||
 		p.diverged {
 		return false
 	}

@@ -583,7 +583,7 @@ func TestLog_EpochsNeverGoBack(t *testing.T) {
 func TestRuns_AgreeWithAList(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
-		var r epochRuns
+		var r epochRanges
 		var list []Epoch
 		for range 60 {
 			if len(list) > 0 && rng.IntN(4) == 0 {
@@ -597,7 +597,7 @@ func TestRuns_AgreeWithAList(t *testing.T) {
 				e = list[len(list)-1]
 			}
 			e += Epoch(rng.IntN(2))
-			r.append(e)
+			r.appendRound(e)
 			list = append(list, e)
 		}
 		for i := range list {
@@ -622,18 +622,18 @@ func TestRuns_AgreeWithAList(t *testing.T) {
 func TestLog_RemembersABoundedNumberOfOldEpochs(t *testing.T) {
 	l := following(t, 1, Point{})
 	var last Point
-	for e := Epoch(1); e <= 3*maxCommittedEpochRuns; e++ {
+	for e := Epoch(1); e <= 3*maxCommittedEpochRanges; e++ {
 		l.Fence(e)
 		_ = l.Follow(e)
 		p := Point{e, last.Index + 1}
 		l.Flushed(l.Append(e, last, p, p.Index).Ticket)
 		last = p
 	}
-	if n := len(l.epochRuns.list); n > maxCommittedEpochRuns+1 {
+	if n := len(l.epochRanges.list); n > maxCommittedEpochRanges+1 {
 		t.Errorf("%d runs are remembered", n)
 	}
-	if l.Commit() != last.Index || l.End().Floor != last || len(l.unflushedWrites) != 1 {
-		t.Errorf("commit %d, end %+v, %d stretches of writes", l.Commit(), l.End(), len(l.unflushedWrites))
+	if l.Commit() != last.Index || l.End().Floor != last || len(l.ticketRanges) != 1 {
+		t.Errorf("commit %d, end %+v, %d stretches of writes", l.Commit(), l.End(), len(l.ticketRanges))
 	}
 }
 

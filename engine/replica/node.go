@@ -35,7 +35,7 @@ type Node struct {
 	pendingOutputs []Output
 	instance       Instance
 
-	state               Persistent // the newest state, which may not be durable yet
+	persistentState     Persistent // the newest state, which may not be durable yet
 	lastPersistToken    uint64     // the token of the newest Persist
 	durablePersistToken uint64     // the token of the newest Persist output that is durable
 	// standing says whether this node currently acts as a voter, a suspect or a learner. A follower's promotion takes
@@ -57,8 +57,8 @@ type Node struct {
 	pendingInstallSessionID uint64 // the session id of the INSTALL to respond to
 	installAckAwaitsFence   bool   // the response to INSTALL waits until a fence has reported the logs' ends
 
-	grantedLeaseEnd     time.Duration // until then this node votes for nobody but leaseHolder
-	leaseHolder         NodeID
+	grantedLeaseEnd     time.Duration // until then this node votes for nobody but grantedLeaseHolder
+	grantedLeaseHolder  NodeID
 	nextPreVoteAt       time.Duration // the earliest time for the next pre-vote
 	failedCampaignCount int
 	highestEpoch        Epoch         // the highest epoch promised or seen in a response since the start
@@ -77,7 +77,7 @@ type Node struct {
 
 	fitness fitness
 
-	diskStalled, diskFailed, resigned bool
+	diskStalled, diskFailed, resignedUntilRestart bool
 	// lacksMetadata keeps this node from campaigning until log 0 has caught up; see Unfit.
 	lacksMetadata bool
 	// Until yieldToCandidatesUntil, this node lets other candidates go first, and says so when it votes for them. The
@@ -121,7 +121,7 @@ type peerState struct {
 
 	// Used while this node campaigns.
 	respondedToCampaign, voteGranted bool
-	promise                          promise
+	voteReport                       voteReport
 
 	// Used while this node leads. A session begins when the leader sends INSTALL to ask the peer to follow. It lasts
 	// until the peer disconnects or must report again where its logs end.
@@ -139,11 +139,11 @@ type peerState struct {
 	lagging                 bool
 	diskSpace               Space
 	unfitReasons            Unfitness
-	logs                    []followerLogProgress
+	logProgress             []followerLogProgress
 }
 
-// promise is what a node reports with its vote. The field ends, which says where its logs end, is nil for a pre-vote.
-type promise struct {
+// voteReport is what a node reports with its vote. The field ends, which says where its logs end, is nil for a pre-vote.
+type voteReport struct {
 	standing       Standing
 	cannotCampaign bool // the node cannot campaign itself
 	ends           []End
@@ -160,12 +160,12 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 	if state.Cluster != (ClusterID{}) && (state.Logs < 1 || state.Logs > MaxLogs) {
 		return nil, fmt.Errorf("%w: the persisted state names %d logs", ErrConfig, state.Logs)
 	}
-	n := &Node{cfg: cfg, now: now, state: state, instance: newInstance(cfg.Rand), diverged: state.Diverged}
+	n := &Node{cfg: cfg, now: now, persistentState: state, instance: newInstance(cfg.Rand), diverged: state.Diverged}
 	n.featureLevels.ownDurableLevel = state.Level
 	for _, id := range cfg.Nodes {
 		if id != cfg.Self {
 			n.peers = append(n.peers, peerState{id: id})
-			n.featureLevels.peers = append(n.featureLevels.peers, LevelReport{Node: id})
+			n.featureLevels.peerLevels = append(n.featureLevels.peerLevels, LevelReport{Node: id})
 		}
 	}
 	n.formation.peerReports = make([]formationReport, len(n.peers))
@@ -179,7 +179,7 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 		n.grantedLeaseEnd = now
 	}
 	n.nextPreVoteAt = n.grantedLeaseEnd + cfg.electionDelay(0)
-	n.formation.nextProbeAt = now
+	n.formation.nextStageQueryAt = now
 	n.resetPromotion()
 	if n.formationStage() == Formed {
 		n.emit(FenceLogs{Epoch: state.Promised})
@@ -220,20 +220,20 @@ func (n *Node) send(to NodeID, m Message) {
 }
 
 func (n *Node) emitEvent(e EventKind, peer NodeID, code protocol.ErrorCode) {
-	n.emit(Event{What: e, Peer: peer, Epoch: n.state.Promised, Log: -1, Code: code})
+	n.emit(Event{What: e, Peer: peer, Epoch: n.persistentState.Promised, Log: -1, Code: code})
 }
 
 // advanceClock records the time that the host has passed to a method. The recorded time never goes back.
 func (n *Node) advanceClock(now time.Duration) { n.now = max(n.now, now) }
 
 // logCount returns the number of logs, or 0 while no cluster is known.
-func (n *Node) logCount() int { return int(n.state.Logs) }
+func (n *Node) logCount() int { return int(n.persistentState.Logs) }
 
 func (n *Node) formationStage() Stage {
 	switch {
-	case n.state.Cluster == ClusterID{}:
+	case n.persistentState.Cluster == ClusterID{}:
 		return Empty
-	case n.state.Forming:
+	case n.persistentState.Forming:
 		return Forming
 	}
 	return Formed
@@ -253,10 +253,10 @@ func (n *Node) peer(id NodeID) *peerState {
 	return nil
 }
 
-// persist asks the host to make n.state durable. It returns the token, a number by which the host confirms that write.
-func (n *Node) persist() uint64 {
+// requestPersist asks the host to make n.state durable. It returns the token, a number by which the host confirms that write.
+func (n *Node) requestPersist() uint64 {
 	n.lastPersistToken++
-	n.emit(Persist{Token: n.lastPersistToken, State: n.state})
+	n.emit(Persist{Token: n.lastPersistToken, State: n.persistentState})
 	return n.lastPersistToken
 }
 
@@ -264,7 +264,7 @@ func (n *Node) persist() uint64 {
 func (n *Node) Persisted(now time.Duration, token uint64) {
 	n.advanceClock(now)
 	n.durablePersistToken = max(n.durablePersistToken, min(token, n.lastPersistToken))
-	n.featureLevels.onPersisted(n.durablePersistToken, n.state.Level)
+	n.featureLevels.onPersisted(n.durablePersistToken, n.persistentState.Level)
 	n.onStagePersisted()
 	n.onStandingPersisted()
 	n.continueAfterPromise()
@@ -275,7 +275,7 @@ func (n *Node) Persisted(now time.Duration, token uint64) {
 // ownership of the slice ends.
 func (n *Node) Fenced(now time.Duration, epoch Epoch, ends []End) {
 	n.advanceClock(now)
-	if epoch != n.state.Promised || len(ends) != n.logCount() {
+	if epoch != n.persistentState.Promised || len(ends) != n.logCount() {
 		return // a higher epoch was promised since
 	}
 	if n.fencedEpoch != epoch || n.endsAtFence == nil {
@@ -283,11 +283,11 @@ func (n *Node) Fenced(now time.Duration, epoch Epoch, ends []End) {
 		n.fencedEpoch, n.endsAtFence = epoch, slices.Clone(ends)
 	}
 	n.latestEnds, n.installAckAwaitsFence = ends, false
-	newest := n.state.Promised
+	newest := n.persistentState.Promised
 	for _, e := range ends {
 		newest = max(newest, e.Last.Epoch)
 	}
-	if newest > n.state.Promised {
+	if newest > n.persistentState.Promised {
 		// A round is never flushed before its epoch is persisted, so the state file was rolled back. The candidate of
 		// that epoch is unknown, so promise it to nobody.
 		n.promiseEpoch(newest, 0)
@@ -299,12 +299,12 @@ func (n *Node) Fenced(now time.Duration, epoch Epoch, ends []End) {
 // promiseEpoch promises epoch e to the candidate in the parameter to, and to no other. Nothing may be sent in reliance
 // on the promise before promiseInForce is true.
 func (n *Node) promiseEpoch(e Epoch, to NodeID) {
-	if e <= n.state.Promised {
-		invariant.Fail("replica.promise_increases", "epoch", e, "promised", n.state.Promised)
+	if e <= n.persistentState.Promised {
+		invariant.Fail("replica.promise_increases", "epoch", e, "promised", n.persistentState.Promised)
 	}
 	// StopServing must precede the fence.
 	n.becomeFollower()
-	n.state.Promised, n.state.Candidate = e, to
+	n.persistentState.Promised, n.persistentState.Candidate = e, to
 	n.highestEpoch = max(n.highestEpoch, e)
 	n.promiseReplyPending, n.installAckPending, n.installAckAwaitsFence, n.leaderToFollow, n.voteNotNeeded =
 		false, false, false, 0, false
@@ -313,7 +313,7 @@ func (n *Node) promiseEpoch(e Epoch, to NodeID) {
 	if mutant.Is("promise-not-persisted") {
 		n.promisePersistToken = n.durablePersistToken
 	} else {
-		n.promisePersistToken = n.persist()
+		n.promisePersistToken = n.requestPersist()
 	}
 	// Make the logs refuse older epochs. An old leader then cannot use this node to commit rounds beyond the log ends
 	// that the promise reports.
@@ -323,7 +323,7 @@ func (n *Node) promiseEpoch(e Epoch, to NodeID) {
 // promiseInForce reports whether the promised epoch and the feature level are durable, and the logs are fenced at that
 // epoch.
 func (n *Node) promiseInForce() bool {
-	return n.durablePersistToken >= max(n.promisePersistToken, n.featureLevels.levelPersistToken) && n.fencedEpoch == n.state.Promised &&
+	return n.durablePersistToken >= max(n.promisePersistToken, n.featureLevels.levelPersistToken) && n.fencedEpoch == n.persistentState.Promised &&
 		n.endsAtFence != nil
 }
 
@@ -340,27 +340,27 @@ func (n *Node) continueAfterPromise() {
 	}
 	if n.promiseReplyPending && n.role == follower {
 		n.promiseReplyPending = false
-		n.send(n.state.Candidate, Message{
-			Kind: KindPromise, Epoch: n.state.Promised, Standing: n.standing, Reason: n.notCampaigningReason(),
+		n.send(n.persistentState.Candidate, Message{
+			Kind: KindPromise, Epoch: n.persistentState.Promised, Standing: n.standing, Reason: n.notCampaigningReason(),
 			Ends: slices.Clone(n.endsAtFence),
 		})
-		n.waitForCandidate(n.state.Candidate)
+		n.grantCandidateTime(n.persistentState.Candidate)
 	}
 	if n.leaderToFollow != 0 && n.role == follower {
 		n.followAnnouncedLeader()
 	}
 }
 
-// waitForCandidate gives a candidate half a lease to win before this node votes for another or campaigns.
-func (n *Node) waitForCandidate(to NodeID) {
+// grantCandidateTime gives a candidate half a lease to win before this node votes for another or campaigns.
+func (n *Node) grantCandidateTime(to NodeID) {
 	if until := n.now + n.cfg.Lease/2; until > n.grantedLeaseEnd {
-		n.grantedLeaseEnd, n.leaseHolder = until, to
+		n.grantedLeaseEnd, n.grantedLeaseHolder = until, to
 	}
 	n.nextPreVoteAt = max(n.nextPreVoteAt, n.grantedLeaseEnd+n.cfg.electionDelay(n.failedCampaignCount))
 }
 
 // becomeFollower ends any campaign or leadership of this node, and forgets the current leader.
-func (n *Node) becomeFollower() { n.stepDown(n.resigned) }
+func (n *Node) becomeFollower() { n.stepDown(n.resignedUntilRestart) }
 
 // stepDown does the work of becomeFollower. The parameter requested says whether the host asked this node to step down,
 // which affects only the error code of EventSteppedDown.
@@ -380,9 +380,9 @@ func (n *Node) stepDown(requested bool) {
 	}
 }
 
-// canParticipate reports whether this node may vote, campaign and send heartbeats: its disk works, its logs have not
+// canTakePartInElections reports whether this node may vote, campaign and send heartbeats: its disk works, its logs have not
 // diverged, and it has not withdrawn because its commits stalled.
-func (n *Node) canParticipate() bool {
+func (n *Node) canTakePartInElections() bool {
 	return !n.diskStalled && !n.diskFailed && !n.diverged && n.now >= n.outOfElectionsUntil
 }
 
@@ -390,7 +390,7 @@ func (n *Node) canParticipate() bool {
 func (n *Node) Receive(now time.Duration, from NodeID, m Message) {
 	n.advanceClock(now)
 	p := n.peer(from)
-	if p == nil || !n.isWellFormedMessage(&m) || !n.acceptFeatureLevels(p, &m) {
+	if p == nil || !n.isWellFormedMessage(&m) || !n.admitByFeatureLevel(p, &m) {
 		return
 	}
 	p.lastHeardAt, p.connected = n.now, true
@@ -437,7 +437,7 @@ const maxEpochJump = 1 << 24
 // isWellFormedMessage reports whether a message's kind, epoch, standing and slice lengths are in range. Those from
 // another version or a hostile peer may not be.
 func (n *Node) isWellFormedMessage(m *Message) bool {
-	if m.Epoch > n.state.Promised && m.Epoch-n.state.Promised > maxEpochJump {
+	if m.Epoch > n.persistentState.Promised && m.Epoch-n.persistentState.Promised > maxEpochJump {
 		return false
 	}
 	switch m.Kind {
@@ -473,7 +473,7 @@ func (n *Node) Tick(now time.Duration) {
 func (n *Node) Deadline() time.Duration {
 	switch {
 	case !n.isDurablyFormed():
-		return n.formation.nextProbeAt
+		return n.formation.nextStageQueryAt
 	case n.role == follower:
 		return max(n.nextPreVoteAt, n.grantedLeaseEnd)
 	case n.role == preCandidate, n.role == candidate:
@@ -498,7 +498,7 @@ func (n *Node) DiskStalled(now time.Duration, stalled bool) {
 func (n *Node) DiskFailed(now time.Duration) {
 	n.advanceClock(now)
 	n.diskFailed = true
-	n.stepDownAndResign()
+	n.stepDownAndReleaseLease()
 }
 
 // Failed reports whether DiskFailed was called.
@@ -508,12 +508,12 @@ func (n *Node) Failed() bool { return n.diskFailed }
 // campaign again before a restart. A host that shuts down calls it, and keeps responding to peers for a moment.
 func (n *Node) Resign(now time.Duration) {
 	n.advanceClock(now)
-	n.resigned = true
-	n.stepDownAndResign()
+	n.resignedUntilRestart = true
+	n.stepDownAndReleaseLease()
 }
 
-// stepDownAndResign ends any campaign or leadership. If this node held the lease, it releases the peers from it.
-func (n *Node) stepDownAndResign() {
+// stepDownAndReleaseLease ends any campaign or leadership. If this node held the lease, it releases the peers from it.
+func (n *Node) stepDownAndReleaseLease() {
 	if was := n.role; was != follower {
 		n.becomeFollower()
 		if was == leader || was == elected {
@@ -551,7 +551,7 @@ func (n *Node) peersInSync(except *peerState) bool {
 // peerInSync reports whether p is a voter that has caught up with this leader in every log and keeps up.
 func (n *Node) peerInSync(p *peerState) bool {
 	return p.standing == Voter && p.keepsUp(n.now, &n.cfg) &&
-		!slices.ContainsFunc(p.logs, func(l followerLogProgress) bool { return !l.caughtUpUnderThisLeader })
+		!slices.ContainsFunc(p.logProgress, func(l followerLogProgress) bool { return !l.caughtUpUnderThisLeader })
 }
 
 // Connected tells the node that a peer is reachable again. A leader asks where the peer's logs end.
@@ -577,7 +577,7 @@ func (n *Node) Disconnected(now time.Duration, id NodeID) {
 }
 
 // Leader returns the leader that this node knows of, itself included; 0 if none.
-func (n *Node) Leader() (NodeID, Epoch) { return n.leader, n.state.Promised }
+func (n *Node) Leader() (NodeID, Epoch) { return n.leader, n.persistentState.Promised }
 
 // Standing returns whether this node is a voter, a suspect or a learner.
 func (n *Node) Standing() Standing { return n.standing }
@@ -586,7 +586,7 @@ func (n *Node) Standing() Standing { return n.standing }
 func (n *Node) Instance() Instance { return n.instance }
 
 // State returns the newest persistent state, which may not be durable yet.
-func (n *Node) State() Persistent { return n.state }
+func (n *Node) State() Persistent { return n.persistentState }
 
 // Role returns what the node is doing, for the admin port: follower, asking, candidate, elected, leader.
 func (n *Node) Role() string { return roleNames[n.role] }

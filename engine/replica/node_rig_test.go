@@ -165,12 +165,12 @@ func (s *nodeRig) campaign() {
 func (s *nodeRig) lead() {
 	s.t.Helper()
 	s.campaign()
-	s.recv(2, Message{Kind: KindPromise, Epoch: s.n.state.Promised, Ends: slices.Clone(s.ends)})
+	s.recv(2, Message{Kind: KindPromise, Epoch: s.n.persistentState.Promised, Ends: slices.Clone(s.ends)})
 	if s.n.role != leader {
 		s.t.Fatalf("the node is %s", s.n.Role())
 	}
 	s.progress(1, 1)
-	s.do(func(now time.Duration) { s.n.Opened(now, s.n.state.Promised) })
+	s.do(func(now time.Duration) { s.n.Opened(now, s.n.persistentState.Promised) })
 	s.clear()
 }
 
@@ -178,14 +178,14 @@ func (s *nodeRig) lead() {
 func (s *nodeRig) progress(last, commit Index, peers ...PeerProgress) {
 	for k := range 2 {
 		s.do(func(now time.Duration) {
-			s.n.Progress(now, k, &Progress{Epoch: s.n.state.Promised, Leading: true, Last: last, Commit: commit, Peers: peers})
+			s.n.Progress(now, k, &Progress{Epoch: s.n.persistentState.Promised, Leading: true, Last: last, Commit: commit, Peers: peers})
 		})
 	}
 }
 
 // ack acknowledges a heartbeat on behalf of a follower.
 func (s *nodeRig) ack(from NodeID, standing Standing) {
-	s.recv(from, Message{Kind: KindHeartbeatAck, Epoch: s.n.state.Promised, Sent: s.now, Instance: Instance(from), Standing: standing})
+	s.recv(from, Message{Kind: KindHeartbeatAck, Epoch: s.n.persistentState.Promised, Sent: s.now, Instance: Instance(from), Standing: standing})
 }
 
 // follow makes the node follow node 2 in an epoch, with a lease from now.

@@ -811,7 +811,7 @@ func TestElection_SlowDisksGetALeader(t *testing.T) {
 		s.drain()
 		s.advanceTime(slow)
 		for _, m := range s.sent(KindPrepare) {
-			if m.To == 2 && m.Message.Epoch == s.n.state.Promised {
+			if m.To == 2 && m.Message.Epoch == s.n.persistentState.Promised {
 				s.recv(2, Message{Kind: KindPromise, Epoch: m.Message.Epoch, Ends: slices.Clone(s.ends)})
 				break
 			}

@@ -34,7 +34,7 @@ func (m *Nomination) handleNominatedFlag(n *Node, nominated bool) Reason {
 		// Ask the logs again where they end. Live replication may have completed them since they last reported.
 		if n.promiseInForce() && n.hasIncompleteLog() && !n.installAckAwaitsFence &&
 			!slices.Contains(n.promotion.catchingUpByLog, true) {
-			n.emit(FenceLogs{Epoch: n.state.Promised})
+			n.emit(FenceLogs{Epoch: n.persistentState.Promised})
 		}
 		return NoVote
 	}

@@ -126,12 +126,12 @@ const (
 	NoQuorum
 )
 
-var stopNames = [...]string{"", "lease lost", "stepped down", "no quorum"}
+var stopReasonNames = [...]string{"", "lease lost", "stepped down", "no quorum"}
 
 // String returns the reason for logs.
 func (r StopReason) String() string {
-	if int(r) < len(stopNames) {
-		return stopNames[r]
+	if int(r) < len(stopReasonNames) {
+		return stopReasonNames[r]
 	}
 	return fmt.Sprintf("stop reason %d", uint8(r))
 }

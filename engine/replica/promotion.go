@@ -89,8 +89,8 @@ func (n *Node) maybePromote() {
 	}
 	// n.standing changes only once this is durable. Otherwise a commit could rely on a node that restarts as
 	// non-voting.
-	n.state.Learner, n.state.Suspect = false, false
-	n.promotion.persistingVoterStanding, n.promotion.voterPersistToken = true, n.persist()
+	n.persistentState.Learner, n.persistentState.Suspect = false, false
+	n.promotion.persistingVoterStanding, n.promotion.voterPersistToken = true, n.requestPersist()
 }
 
 // onStandingPersisted completes a promotion that has become durable, and starts any catch-up that was waiting until
@@ -105,11 +105,11 @@ func (n *Node) onStandingPersisted() {
 			n.emitFollowLeader()
 		}
 	}
-	n.startCatchup()
+	n.startDueCatchups()
 }
 
-// startCatchup emits StartCatchup for each log that needs one, if a leader is known.
-func (n *Node) startCatchup() {
+// startDueCatchups emits StartCatchup for each log that needs one, if a leader is known.
+func (n *Node) startDueCatchups() {
 	c := &n.promotion
 	// A damaged node must be durably suspect before its data is replaced. Otherwise it could restart as a voter that
 	// lacks rounds.
@@ -119,7 +119,7 @@ func (n *Node) startCatchup() {
 	for k, catching := range c.catchingUpByLog {
 		if catching && !c.catchupStartedByLog[k] {
 			c.catchupStartedByLog[k] = true
-			n.emit(StartCatchup{Leader: n.leader, Epoch: n.state.Promised, Log: k})
+			n.emit(StartCatchup{Leader: n.leader, Epoch: n.persistentState.Promised, Log: k})
 		}
 	}
 }
@@ -143,7 +143,7 @@ func (n *Node) Behind(now time.Duration, log int) {
 	if n.role != leader && !n.diverged && log >= 0 && log < len(n.promotion.catchingUpByLog) &&
 		!n.promotion.catchingUpByLog[log] {
 		n.promotion.catchingUpByLog[log], n.promotion.catchupStartedByLog[log] = true, false
-		n.startCatchup()
+		n.startDueCatchups()
 	}
 	n.maybeHandOverAndEmitState()
 }
@@ -177,7 +177,7 @@ func (n *Node) CaughtUp(now time.Duration, log int) {
 		// The metadata arrives with log 0.
 		n.lacksMetadata = n.lacksMetadata && log != 0
 		n.installAckAwaitsFence = n.leader != 0
-		n.emit(FenceLogs{Epoch: n.state.Promised})
+		n.emit(FenceLogs{Epoch: n.persistentState.Promised})
 		n.startNewInstance()
 	}
 	n.maybeHandOverAndEmitState()
@@ -218,7 +218,7 @@ func (n *Node) Unfit(now time.Duration) {
 	n.advanceClock(now)
 	n.lacksMetadata = true
 	if n.role != leader || !n.leadership.openingRoundsApplied {
-		n.stepDownAndResign()
+		n.stepDownAndReleaseLease()
 	}
 	n.maybeHandOverAndEmitState()
 }
@@ -226,14 +226,14 @@ func (n *Node) Unfit(now time.Duration) {
 // Damaged tells the node that its own data is corrupt. The node steps down, and is a suspect until it is promoted.
 func (n *Node) Damaged(now time.Duration) {
 	n.advanceClock(now)
-	n.stepDownAndResign()
-	n.state.Suspect = true
+	n.stepDownAndReleaseLease()
+	n.persistentState.Suspect = true
 	// Unlike a promotion, a demotion takes effect before it is durable. It also cancels a pending promotion.
-	n.standing = standingOf(n.state)
+	n.standing = standingOf(n.persistentState)
 	n.promotion.persistingVoterStanding = false
-	n.promotion.suspectPersistToken = n.persist()
+	n.promotion.suspectPersistToken = n.requestPersist()
 	n.endsAtFence = nil // the logs may end earlier now
-	n.emit(FenceLogs{Epoch: n.state.Promised})
+	n.emit(FenceLogs{Epoch: n.persistentState.Promised})
 	// Once the leader learns of the new instance, it stops counting the flushes that this node reported earlier.
 	n.startNewInstance()
 	n.maybeHandOverAndEmitState()

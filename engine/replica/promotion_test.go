@@ -8,7 +8,7 @@ import (
 
 // confirmed returns a heartbeat that gives this node a promotion target.
 func confirmed(s *nodeRig, ends ...Index) Message {
-	m := Message{Kind: KindHeartbeat, Epoch: s.n.state.Promised, Confirmed: true, Instance: s.n.Instance()}
+	m := Message{Kind: KindHeartbeat, Epoch: s.n.persistentState.Promised, Confirmed: true, Instance: s.n.Instance()}
 	for _, i := range ends {
 		m.Ends = append(m.Ends, End{Last: Point{Epoch: m.Epoch, Index: i}})
 	}
@@ -17,7 +17,7 @@ func confirmed(s *nodeRig, ends ...Index) Message {
 
 func (s *nodeRig) acked(log int, index Index) {
 	s.do(func(now time.Duration) {
-		s.n.Progress(now, log, &Progress{Epoch: s.n.state.Promised, Last: index, Flushed: index, Acked: index})
+		s.n.Progress(now, log, &Progress{Epoch: s.n.persistentState.Promised, Last: index, Flushed: index, Acked: index})
 	})
 }
 

@@ -15,7 +15,7 @@ func TestRelieve_AcceptsAWrongClockButNoStalledLoop(t *testing.T) {
 		s.ackHeartbeats(map[NodeID]Space{2: roomy})
 		s.progress(1, 1, PeerProgress{Node: 2, Instance: 2, Voter: true, Flushed: 1})
 		s.recv(3, Message{
-			Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(3).installSessionID, Instance: 3, Space: roomy,
+			Kind: KindInstallAck, Epoch: s.n.persistentState.Promised, Session: s.n.peer(3).installSessionID, Instance: 3, Space: roomy,
 			Standing: Learner, Ends: slices.Clone(s.ends),
 		})
 		s.n.peer(2).unfitReasons = reason

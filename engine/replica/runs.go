@@ -1,23 +1,23 @@
 package replica
 
-// maxCommittedEpochRuns is for how many epochs a log remembers which committed rounds belong to them. That is enough to
+// maxCommittedEpochRanges is for how many epochs a log remembers which committed rounds belong to them. That is enough to
 // find where a briefly absent follower agrees with this log. The epochs of uncommitted rounds are always remembered.
-const maxCommittedEpochRuns = 256
+const maxCommittedEpochRanges = 256
 
-// epochRun is a range of consecutive rounds of one epoch. It ends where the next run begins.
-type epochRun struct {
+// epochRange is a range of consecutive rounds of one epoch. It ends where the next run begins.
+type epochRange struct {
 	firstIndex Index
 	epoch      Epoch
 }
 
-// epochRuns maps the index of a round to its epoch. It forgets the epochs of very old committed rounds.
-type epochRuns struct {
-	list      []epochRun // ascending in firstIndex and epoch
+// epochRanges maps the index of a round to its epoch. It forgets the epochs of very old committed rounds.
+type epochRanges struct {
+	list      []epochRange // ascending in firstIndex and epoch
 	lastIndex Index
 }
 
 // epochAt returns the epoch of the round at i, or false if i is beyond the end or so old that its epoch is forgotten.
-func (r *epochRuns) epochAt(i Index) (Epoch, bool) {
+func (r *epochRanges) epochAt(i Index) (Epoch, bool) {
 	if i == 0 {
 		return 0, true
 	}
@@ -33,7 +33,7 @@ func (r *epochRuns) epochAt(i Index) (Epoch, bool) {
 }
 
 // lastIndexOf returns the last index of epoch e, or false if no run of e is known.
-func (r *epochRuns) lastIndexOf(e Epoch) (Index, bool) {
+func (r *epochRanges) lastIndexOf(e Epoch) (Index, bool) {
 	end := r.lastIndex
 	for k := len(r.list) - 1; k >= 0 && r.list[k].epoch >= e; k-- {
 		if r.list[k].epoch == e {
@@ -45,37 +45,37 @@ func (r *epochRuns) lastIndexOf(e Epoch) (Index, bool) {
 }
 
 // lastEpoch returns the newest round's epoch; 0 if the log is empty.
-func (r *epochRuns) lastEpoch() Epoch {
+func (r *epochRanges) lastEpoch() Epoch {
 	if len(r.list) == 0 {
 		return 0
 	}
 	return r.list[len(r.list)-1].epoch
 }
 
-// append adds a round of epoch e after the last one.
-func (r *epochRuns) append(e Epoch) {
+// appendRound adds a round of epoch e after the last one.
+func (r *epochRanges) appendRound(e Epoch) {
 	r.lastIndex++
 	if len(r.list) == 0 || r.list[len(r.list)-1].epoch != e {
-		r.list = append(r.list, epochRun{firstIndex: r.lastIndex, epoch: e})
+		r.list = append(r.list, epochRange{firstIndex: r.lastIndex, epoch: e})
 	}
 }
 
 // truncateFrom forgets the rounds at and after from.
-func (r *epochRuns) truncateFrom(from Index) {
+func (r *epochRanges) truncateFrom(from Index) {
 	r.lastIndex = from - 1
 	for len(r.list) > 0 && r.list[len(r.list)-1].firstIndex >= from {
 		r.list = r.list[:len(r.list)-1]
 	}
 }
 
-// dropOldCommittedRuns forgets the oldest epochs of committed rounds once there are more than maxCommittedEpochRuns. It
+// dropOldCommittedRanges forgets the oldest epochs of committed rounds once there are more than maxCommittedEpochRanges. It
 // always keeps the epoch of the round at the commit index.
-func (r *epochRuns) dropOldCommittedRuns(commit Index) {
+func (r *epochRanges) dropOldCommittedRanges(commit Index) {
 	old := 0
 	for old+1 < len(r.list) && r.list[old+1].firstIndex <= commit {
 		old++
 	}
-	if drop := old - maxCommittedEpochRuns; drop > 0 {
+	if drop := old - maxCommittedEpochRanges; drop > 0 {
 		r.list = append(r.list[:0], r.list[drop:]...)
 	}
 }

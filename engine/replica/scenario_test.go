@@ -158,7 +158,7 @@ func TestScenario_TheTailOfALeaderInTheMinorityIsCut(t *testing.T) {
 func TestScenario_AFlappingFollowerChangesNoEpoch(t *testing.T) {
 	forEachSeed(t, func(t *testing.T, w *world) {
 		lead := w.server()
-		epoch := lead.node.state.Promised
+		epoch := lead.node.persistentState.Promised
 		a, b := w.others(lead)
 		for range 10 {
 			w.setPartition(a, lead, true)
@@ -168,7 +168,7 @@ func TestScenario_AFlappingFollowerChangesNoEpoch(t *testing.T) {
 			w.runFor(t, 300*time.Millisecond)
 		}
 		w.settle(t)
-		if e := w.server().node.state.Promised; e != epoch || w.server() != lead {
+		if e := w.server().node.persistentState.Promised; e != epoch || w.server() != lead {
 			t.Errorf("epoch %d became %d", epoch, e)
 		}
 	})
@@ -179,11 +179,11 @@ func TestScenario_AHalfConnectedFollowerChangesNoEpoch(t *testing.T) {
 	forEachSeed(t, func(t *testing.T, w *world) {
 		lead := w.server()
 		a, _ := w.others(lead)
-		epoch := lead.node.state.Promised
+		epoch := lead.node.persistentState.Promised
 		w.net.cut[lead.id-1][a.id-1] = true
 		w.runFor(t, 20*time.Second)
-		if w.server() != lead || lead.node.state.Promised != epoch {
-			t.Errorf("epoch %d became %d", epoch, lead.node.state.Promised)
+		if w.server() != lead || lead.node.persistentState.Promised != epoch {
+			t.Errorf("epoch %d became %d", epoch, lead.node.persistentState.Promised)
 		}
 		w.net.heal()
 		w.runFor(t, time.Second)

@@ -10,7 +10,7 @@ func (w *world) checkServing() {
 			continue
 		}
 		if first != nil {
-			w.fail("nodes %d (epoch %d) and %d (epoch %d) both serve", first.id, first.node.state.Promised, h.id, h.node.state.Promised)
+			w.fail("nodes %d (epoch %d) and %d (epoch %d) both serve", first.id, first.node.persistentState.Promised, h.id, h.node.persistentState.Promised)
 			return
 		}
 		first = h
@@ -43,7 +43,7 @@ func (w *world) checkFlushed(l *simLog, r *simRound) {
 			n++
 		}
 	}
-	if n < majority(w.opt.nodes) {
+	if n < majorityOf(w.opt.nodes) {
 		w.fail("node %d log %d: round %v is committed and on %d disks that count", l.h.id, l.k, r.point, n)
 	}
 }
@@ -102,7 +102,7 @@ func (w *world) converge() {
 		h.disk.slow, h.disk.hungUntil = 1, 0
 		h.diskAt, h.stateAt = min(h.diskAt, w.now), min(h.stateAt, w.now)
 		h.pausedUntil = min(h.pausedUntil, w.now)
-		if (h.alive && h.node.diskFailed) || (h.node != nil && h.node.resigned) {
+		if (h.alive && h.node.diskFailed) || (h.node != nil && h.node.resignedUntilRestart) {
 			h.crash()
 		}
 		if !h.alive {
@@ -130,7 +130,7 @@ func (w *world) converge() {
 	if w.err == nil {
 		w.fail("the cluster does not come to rest: %s", why)
 		for _, h := range w.hosts {
-			w.logf("%d: alive %t role %v leader %d standing %v state %+v", h.id, h.alive, h.node.Role(), h.node.leader, h.node.standing, h.node.state)
+			w.logf("%d: alive %t role %v leader %d standing %v state %+v", h.id, h.alive, h.node.Role(), h.node.leader, h.node.standing, h.node.persistentState)
 			for _, l := range h.logs {
 				w.logf("   log %d: last %v flushed %d commit %d applied %d epoch %d leading %t peers %+v", l.k, l.log.Last(), l.log.flushedIndex, l.log.commitIndex, l.applied, l.log.epoch, l.log.leading, l.log.peers)
 			}

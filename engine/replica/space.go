@@ -49,16 +49,16 @@ func (p *peerState) keepsUp(now time.Duration, cfg *Config) bool {
 	if !p.joinedAsFollower || now-p.lastHeardAt > cfg.Lease {
 		return false
 	}
-	for k := range p.logs {
-		if l := &p.logs[k]; l.lastRoundUnflushed && now-l.lagSampledAt > cfg.QuorumTimeout {
+	for k := range p.logProgress {
+		if l := &p.logProgress[k]; l.lastRoundUnflushed && now-l.lagSampledAt > cfg.QuorumTimeout {
 			return false
 		}
 	}
 	return true
 }
 
-// diskFull reports whether a follower's disk is full, or will be once it has flushed what it was sent.
-func (p *peerState) diskFull() bool {
+// diskFullAfterFlush reports whether a follower's disk is full, or will be once it has flushed what it was sent.
+func (p *peerState) diskFullAfterFlush() bool {
 	return p.diskSpace.Full || (p.diskSpace.Room > 0 && p.unflushedBytes() > p.diskSpace.Room)
 }
 
@@ -72,14 +72,14 @@ func (n *Node) updateQuorumSpace() {
 	full := l.scratchFullDiskNodes[:0]
 	for i := range n.peers {
 		switch p := &n.peers[i]; {
-		case p.diskFull():
+		case p.diskFullAfterFlush():
 			full = append(full, p.id)
 		case p.keepsUp(n.now, &n.cfg):
 			withSpace++
 		}
 	}
 	l.scratchFullDiskNodes = full
-	room := len(full) == 0 || withSpace >= majority(len(n.cfg.Nodes))
+	room := len(full) == 0 || withSpace >= majorityOf(len(n.cfg.Nodes))
 	if l.quorumSpaceReported && room == l.quorumHasSpace && slices.Equal(full, l.reportedFullDiskNodes) {
 		return
 	}
@@ -185,7 +185,7 @@ func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
 	n.sawUnplannedResignation, n.resignationAt = what != EventTransfer, n.now
 	n.emitEvent(what, to.id, why)
 	n.stepDown(what == EventTransfer)
-	resign := Message{Kind: KindResign, Epoch: n.state.Promised, Nominated: what == EventTransfer}
+	resign := Message{Kind: KindResign, Epoch: n.persistentState.Promised, Nominated: what == EventTransfer}
 	if what == EventGivesWay {
 		resign.Reason = NoVote
 	}

@@ -10,7 +10,7 @@ import (
 func (s *nodeRig) join(from NodeID, space Space) {
 	s.t.Helper()
 	s.recv(from, Message{
-		Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(from).installSessionID, Instance: Instance(from), Space: space, Ends: slices.Clone(s.ends),
+		Kind: KindInstallAck, Epoch: s.n.persistentState.Promised, Session: s.n.peer(from).installSessionID, Instance: Instance(from), Space: space, Ends: slices.Clone(s.ends),
 	})
 }
 
@@ -18,7 +18,7 @@ func (s *nodeRig) join(from NodeID, space Space) {
 func (s *nodeRig) ackHeartbeats(spaces map[NodeID]Space) {
 	for id := NodeID(2); id <= 3; id++ {
 		if space, there := spaces[id]; there {
-			s.recv(id, Message{Kind: KindHeartbeatAck, Epoch: s.n.state.Promised, Sent: s.now, Instance: Instance(id), Space: space})
+			s.recv(id, Message{Kind: KindHeartbeatAck, Epoch: s.n.persistentState.Promised, Sent: s.now, Instance: Instance(id), Space: space})
 		}
 	}
 }
@@ -116,7 +116,7 @@ func TestSpace_AFullLeaderHandsOverToTheNodeWithTheMostRoom(t *testing.T) {
 	}
 	// It helps that node at once, and stands against nobody meanwhile.
 	s.clear()
-	s.recv(3, Message{Kind: KindPreVote, Epoch: s.n.state.Promised + 1, Session: 1})
+	s.recv(3, Message{Kind: KindPreVote, Epoch: s.n.persistentState.Promised + 1, Session: 1})
 	if !s.only(KindPreVoteAck).Message.Granted {
 		t.Error("it doesn't help the node that it hands over to")
 	}
@@ -250,11 +250,11 @@ func TestRelieve_HandsOverWhereANodeWithoutDataIsThere(t *testing.T) {
 			s.progress(1, 1, PeerProgress{Node: 2, Instance: 2, Voter: true, Flushed: 1})
 			if tt.third != nil {
 				s.recv(3, Message{
-					Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(3).installSessionID, Instance: 3, Space: roomy,
+					Kind: KindInstallAck, Epoch: s.n.persistentState.Promised, Session: s.n.peer(3).installSessionID, Instance: 3, Space: roomy,
 					Standing: *tt.third, Ends: slices.Clone(s.ends),
 				})
 			}
-			if l := &s.n.peer(3).logs[0]; tt.lags {
+			if l := &s.n.peer(3).logProgress[0]; tt.lags {
 				l.lastRoundUnflushed, l.lagSampledAt = true, s.now-DefaultQuorumTimeout-1
 			}
 			if tt.gone > 0 {
@@ -278,9 +278,9 @@ func TestRelieve_HandsOverWhereANodeWithoutDataIsThere(t *testing.T) {
 			if s.only(KindResign).To != 2 {
 				t.Error("it hands over to the node without data")
 			}
-			s.follow(s.n.state.Promised + 1)
+			s.follow(s.n.persistentState.Promised + 1)
 			for _, complete := range []bool{false, true} {
-				s.recv(2, Message{Kind: KindHeartbeat, Epoch: s.n.state.Promised, Granted: complete})
+				s.recv(2, Message{Kind: KindHeartbeat, Epoch: s.n.persistentState.Promised, Granted: complete})
 				if s.n.Needed() == complete {
 					t.Errorf("the third is complete: %t; this one is needed: %t", complete, s.n.Needed())
 				}
@@ -341,8 +341,8 @@ func TestOutpaced_HandsOverNowAndThenToANodeWithRoom(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			s := newNodeRig(t, formed(1))
 			if c.handed {
-				s.follow(s.n.state.Promised + 1)
-				s.recv(2, Message{Kind: KindResign, Epoch: s.n.state.Promised})
+				s.follow(s.n.persistentState.Promised + 1)
+				s.recv(2, Message{Kind: KindResign, Epoch: s.n.persistentState.Promised})
 			}
 			s.lead()
 			s.join(2, c.space)

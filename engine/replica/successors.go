@@ -35,7 +35,7 @@ func (s *successorChooser) canTakeOver(p *peerState) bool {
 	lags := func(l followerLogProgress) bool {
 		return !l.caughtUpUnderThisLeader || (l.lastRoundUnflushed && !l.flushedAllCommitted && s.now-l.lagSampledAt > s.cfg.QuorumTimeout)
 	}
-	if s.followerProgressKnown && slices.ContainsFunc(p.logs, lags) {
+	if s.followerProgressKnown && slices.ContainsFunc(p.logProgress, lags) {
 		return false
 	}
 	if s.leaderUnfitness&StalledLoop == 0 {

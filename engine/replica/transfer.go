@@ -68,7 +68,7 @@ func (n *Node) NomineeReady(now time.Duration) (flushed bool, err error) {
 	case n.leadership.nominee.declined:
 		return false, ErrNomineeDeclines
 	}
-	return !slices.ContainsFunc(p.logs, func(l followerLogProgress) bool { return l.lastRoundUnflushed }), nil
+	return !slices.ContainsFunc(p.logProgress, func(l followerLogProgress) bool { return l.lastRoundUnflushed }), nil
 }
 
 // Transfer makes the leader step down in favour of its nominee, unless NomineeReady returns an error.
@@ -83,8 +83,8 @@ func (n *Node) Transfer(now time.Duration) error {
 
 // unflushedBytes returns how many bytes a follower has yet to flush.
 func (p *peerState) unflushedBytes() (bytes uint64) {
-	for k := range p.logs {
-		bytes += p.logs[k].lagBytes
+	for k := range p.logProgress {
+		bytes += p.logProgress[k].lagBytes
 	}
 	return bytes
 }

@@ -49,13 +49,13 @@ func TestTransfer_ResignsToTheNomineeAlone(t *testing.T) {
 
 func TestTransfer_RefusesAnUnfitNominee(t *testing.T) {
 	respond := func(s *nodeRig, m Message) {
-		m.Kind, m.Epoch, m.Sent, m.Instance = KindHeartbeatAck, s.n.state.Promised, s.now, 2
+		m.Kind, m.Epoch, m.Sent, m.Instance = KindHeartbeatAck, s.n.persistentState.Promised, s.now, 2
 		s.recv(2, m)
 	}
 	rejoin := func(as Standing) func(*nodeRig) {
 		return func(s *nodeRig) {
 			s.do(func(now time.Duration) { s.n.Connected(now, 2) })
-			s.recv(2, Message{Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(2).installSessionID, Instance: 2, Standing: as, Ends: s.ends})
+			s.recv(2, Message{Kind: KindInstallAck, Epoch: s.n.persistentState.Promised, Session: s.n.peer(2).installSessionID, Instance: 2, Standing: as, Ends: s.ends})
 			s.ack(2, as)
 		}
 	}

@@ -88,5 +88,5 @@ var (
 	ErrConfig = errors.New("replica: configuration refused")
 )
 
-// majority is how many of n nodes are a majority.
-func majority(n int) int { return n/2 + 1 }
+// majorityOf is how many of n nodes are a majority.
+func majorityOf(n int) int { return n/2 + 1 }

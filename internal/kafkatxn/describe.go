@@ -20,11 +20,11 @@ type Description struct {
 }
 
 func (e *idEntry) describe() Description {
-	d := Description{ID: e.id, Owner: e.owner, Producer: e.producer, Timeout: e.txnTimeout, State: e.lastOutcome}
+	d := Description{ID: e.id, Owner: e.ownerUser, Producer: e.producer, Timeout: e.txnTimeout, State: e.lastOutcome}
 	d.Used = e.txnOpen || e.lastEndedTxnNumber > 0
 	switch {
 	case e.txnOpen:
-		d.State, d.StartedMs = Ongoing, e.lastActivityMs
+		d.State, d.StartedMs = Ongoing, e.txnStartOrChangeMs
 	case e.closingRanges && e.lastOutcome == CompleteCommit:
 		d.State = PrepareCommit
 	case e.closingRanges:
@@ -39,7 +39,7 @@ func (m *Machine) Describe(id string) (d Description, partitions []Partition, ok
 	if e == nil || e.producer == NoProducer {
 		return d, nil, false
 	}
-	return e.describe(), slices.SortedFunc(maps.Keys(e.rangeStarts), comparePartitions), true
+	return e.describe(), slices.SortedFunc(maps.Keys(e.firstSeqByPartition), comparePartitions), true
 }
 
 // List describes the transactional ids for which the function keep returns true, in no particular order. If keep is
@@ -77,7 +77,7 @@ func (m *Machine) Writers() map[Partition][]Writer {
 	ongoing := m.List(func(d Description) bool { return d.State == Ongoing })
 	slices.SortFunc(ongoing, func(a, b Description) int { return cmp.Compare(a.ID, b.ID) })
 	for _, d := range ongoing {
-		for p, first := range m.entriesByID[d.ID].rangeStarts {
+		for p, first := range m.entriesByID[d.ID].firstSeqByPartition {
 			writers[p] = append(writers[p], Writer{d, first})
 		}
 	}

@@ -47,7 +47,7 @@ func (m *Machine) EndV2(
 	c Caller, commit bool, freshID int64, beforeOffsetWrite OffsetWriteHook, done func(Producer, Code),
 ) {
 	if !m.host.AllowsV2() || mutant.Is("kafka-tx-epoch-kept") {
-		m.End(c, commit, beforeOffsetWrite, withProducer(NoProducer, done))
+		m.End(c, commit, beforeOffsetWrite, adaptProducerCallback(NoProducer, done))
 		return
 	}
 	outcome := outcomeOf(commit)
@@ -59,12 +59,12 @@ func (m *Machine) EndV2(
 	case !repeated:
 		next := e.withOutcome(outcome, m.host.WallMs())
 		next.producer, next.previousProducer, next.epochRaisedByEnd = e.producer.successor(freshID), e.producer, true
-		m.storeDecision(e, c, next, beforeOffsetWrite, withProducer(next.producer, done))
-	case e.producer.Epoch == reservedEpoch: // a timeout has used up the epochs
+		m.storeDecision(e, c, next, beforeOffsetWrite, adaptProducerCallback(next.producer, done))
+	case e.producer.Epoch == fencingEpoch: // a timeout has used up the epochs
 		next := e.idRecord
 		next.producer, next.epochRaisedByEnd = e.producer.successor(freshID), true
 		m.beginChange(e)
-		m.storeRecord(e, next, Write{}, withProducer(next.producer, done))
+		m.storeRecord(e, next, Write{}, adaptProducerCallback(next.producer, done))
 	default:
 		done(e.producer, OK)
 	}
@@ -99,7 +99,7 @@ func (m *Machine) storeDecision(
 		}
 		w = m.buildOffsetsWrite(e.stagedOffsets, m.reviseStagedOffsets(e.stagedOffsets, e), beforeOffsetWrite)
 	}
-	next.owner = c.nextOwner(e.describe())
+	next.ownerUser = c.nextOwner(e.describe())
 	m.beginChange(e)
 	m.storeRecord(e, next, w, done)
 }

@@ -4,7 +4,7 @@ import "testing"
 
 // withV2 runs a test for both outcomes, in a producer's first epoch and in its last.
 func withV2(t *testing.T, test func(r *rig, c Caller, commit bool)) {
-	for _, epoch := range []int16{0, reservedEpoch - 1} {
+	for _, epoch := range []int16{0, fencingEpoch - 1} {
 		bothOutcomes(t, func(r *rig, commit bool) {
 			c := r.producer("a")
 			r.setEpoch(&c, epoch)
@@ -34,7 +34,7 @@ func TestEndV2_IsRepeatedAfterAFailoverAtEveryStep(t *testing.T) {
 			r.expect(InvalidState, r.endV2(&old, !commit))
 			r.expectEnded(commit)
 			fresh := first.Producer.ID != old.Producer.ID
-			if first != second || first.Producer.Epoch != (old.Producer.Epoch+1)%reservedEpoch ||
+			if first != second || first.Producer.Epoch != (old.Producer.Epoch+1)%fencingEpoch ||
 				fresh != (first.Producer.Epoch == 0) {
 				r.Errorf("%v became %v, and %v in the repeat", old.Producer, first.Producer, second.Producer)
 			}

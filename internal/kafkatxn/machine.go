@@ -28,11 +28,11 @@ type Machine struct {
 	host        Host
 	entriesByID map[string]*idEntry
 	maxIDs      int
-	// Every entry without a change in progress is in one of these heaps: openEntries if it has an open transaction, and
-	// otherwise idleEntries. Both are ordered by deadline.
-	openEntries, idleEntries container.Heap[*idEntry]
-	// earliestExpiryAt is the earliest time at which ids expire.
-	earliestExpiryAt time.Duration
+	// Every entry without a change in progress is in one of these heaps: entriesWithOpenTxn if it has an open transaction, and
+	// otherwise entriesWithoutTxn. Both are ordered by deadline.
+	entriesWithOpenTxn, entriesWithoutTxn container.Heap[*idEntry]
+	// noIDExpiryBefore is the earliest time at which ids expire.
+	noIDExpiryBefore time.Duration
 
 	stagedIndex stagedOffsetIndex
 	totals      Totals
@@ -42,27 +42,27 @@ type Machine struct {
 type idEntry struct {
 	id string
 	// idRecord is the committed record, with one exception. Adding a transaction's first partition sets txnOpen and
-	// lastActivityMs only in memory. The record's producer is NoProducer until the first write is stored.
+	// txnStartOrChangeMs only in memory. The record's producer is NoProducer until the first write is stored.
 	idRecord
-	// rangeStarts maps each partition of the open transaction to the lowest sequence that the transaction may have
+	// firstSeqByPartition maps each partition of the open transaction to the lowest sequence that the transaction may have
 	// there. It is kept until the transaction's ranges are closed.
-	rangeStarts map[Partition]uint64
+	firstSeqByPartition map[Partition]uint64
 	// mayStageOffsets is set once the transaction may stage offsets. It is not stored, so a new leader sets it for
 	// every open transaction.
 	mayStageOffsets bool
-	// deadline is when the open transaction times out, or else when the id expires.
-	deadline time.Duration
+	// timeoutOrExpiryAt is when the open transaction times out, or else when the id expires.
+	timeoutOrExpiryAt time.Duration
 
 	// pendingChangeCount counts the changes in progress. It exceeds 1 only while a new leader loads the id and closes
 	// the ranges of its earlier transactions.
 	pendingChangeCount int
 	// closingRanges is set from when a transaction's outcome is stored until its ranges are closed.
-	closingRanges bool
-	idleWaiters   []func()
-	heapPosition  int
+	closingRanges    bool
+	changeEndWaiters []func()
+	heapPosition     int
 }
 
-func (e *idEntry) Before(other *idEntry) bool { return e.deadline < other.deadline }
+func (e *idEntry) Before(other *idEntry) bool { return e.timeoutOrExpiryAt < other.timeoutOrExpiryAt }
 func (e *idEntry) Moved(place int)            { e.heapPosition = place }
 
 // New builds a Machine from the rows of the table of transactional ids and from all open ranges. It asks h to close the
@@ -70,7 +70,7 @@ func (e *idEntry) Moved(place int)            { e.heapPosition = place }
 func New(h Host, rows []Row, open []Range) (*Machine, error) {
 	m := &Machine{
 		host: h, entriesByID: make(map[string]*idEntry, len(rows)), maxIDs: MaxIDs,
-		earliestExpiryAt: h.Now() + idExpiryGrace,
+		noIDExpiryBefore: h.Now() + idExpiryGrace,
 		stagedIndex:      stagedOffsetIndex{entriesByKey: map[string][]*idEntry{}},
 	}
 	entries, byProducer := make([]*idEntry, len(rows)), make(map[int64]*idEntry, len(rows))
@@ -90,7 +90,7 @@ func New(h Host, rows []Row, open []Range) (*Machine, error) {
 	for _, r := range open {
 		switch e := byProducer[r.Txn.Producer]; {
 		case e != nil && r.Txn == e.currentTxn():
-			e.txnOpen, e.lastActivityMs = true, r.StartedMs
+			e.txnOpen, e.txnStartOrChangeMs = true, r.StartedMs
 			e.addRange(r)
 		case !closing[r.Txn]:
 			closing[r.Txn] = true
@@ -99,11 +99,11 @@ func New(h Host, rows []Row, open []Range) (*Machine, error) {
 	}
 	now, wallMs := h.Now(), h.AgingMs(IDRetention)
 	for _, e := range entries {
-		age := time.Duration(min(wallMs-min(e.lastActivityMs, wallMs), uint64(IDRetention.Milliseconds()))) *
+		age := time.Duration(min(wallMs-min(e.txnStartOrChangeMs, wallMs), uint64(IDRetention.Milliseconds()))) *
 			time.Millisecond
-		e.deadline = now + IDRetention - age
+		e.timeoutOrExpiryAt = now + IDRetention - age
 		if e.txnOpen {
-			e.deadline = now + max(e.txnTimeout-age, min(e.txnTimeout, failoverGrace))
+			e.timeoutOrExpiryAt = now + max(e.txnTimeout-age, min(e.txnTimeout, failoverGrace))
 			e.mayStageOffsets = true
 		}
 		m.endChange(e)
@@ -125,17 +125,17 @@ func (m *Machine) closeLeftoverRanges(e *idEntry, t Txn) {
 }
 
 func (e *idEntry) addRange(r Range) {
-	if e.rangeStarts == nil {
-		e.rangeStarts = map[Partition]uint64{}
+	if e.firstSeqByPartition == nil {
+		e.firstSeqByPartition = map[Partition]uint64{}
 	}
-	e.rangeStarts[r.Partition] = r.First
+	e.firstSeqByPartition[r.Partition] = r.First
 }
 
 func (m *Machine) deadlineHeapOf(e *idEntry) *container.Heap[*idEntry] {
 	if e.txnOpen {
-		return &m.openEntries
+		return &m.entriesWithOpenTxn
 	}
-	return &m.idleEntries
+	return &m.entriesWithoutTxn
 }
 
 // beginChange marks an entry as busy, and takes it out of its deadline heap. The entry must have no change in progress.
@@ -153,17 +153,17 @@ func (m *Machine) endChange(e *idEntry) {
 	}
 	e.closingRanges = false
 	if !e.txnOpen {
-		e.rangeStarts, e.mayStageOffsets = nil, false
+		e.firstSeqByPartition, e.mayStageOffsets = nil, false
 	}
 	if e.producer == NoProducer {
 		delete(m.entriesByID, e.id)
 	} else {
 		m.deadlineHeapOf(e).Push(e)
 	}
-	for _, wake := range e.idleWaiters {
+	for _, wake := range e.changeEndWaiters {
 		wake()
 	}
-	e.idleWaiters = nil
+	e.changeEndWaiters = nil
 }
 
 // WhenIdle calls wake once the change that makes requests for id return Busy has ended, or at once if there is none.
@@ -175,7 +175,7 @@ func (m *Machine) WhenIdle(id string, wake func()) {
 		e = m.stagedIndex.findBusyEntry(e.stagedOffsets)
 	}
 	if e != nil {
-		e.idleWaiters = append(e.idleWaiters, wake)
+		e.changeEndWaiters = append(e.changeEndWaiters, wake)
 	} else {
 		wake()
 	}
@@ -191,7 +191,7 @@ func (m *Machine) storeRecord(e *idEntry, next idRecord, w Write, done func(Code
 // addRecordToWrite returns w extended to store `next` as the record of e, on which the caller has begun a change. The
 // write's callbacks apply the record, end the change and call done.
 func (m *Machine) addRecordToWrite(w Write, e *idEntry, next idRecord, done func(Code)) Write {
-	next.formatV2 = next.formatV2 || m.host.AllowsV2()
+	next.usesFormatV2 = next.usesFormatV2 || m.host.AllowsV2()
 	finish := func(code Code) {
 		m.endChange(e)
 		done(code)
@@ -226,9 +226,9 @@ func (m *Machine) applyRecord(e *idEntry, next idRecord) {
 	m.stagedIndex.remove(e, e.stagedOffsets)
 	switch {
 	case !next.txnOpen:
-		e.deadline = m.host.Now() + IDRetention
+		e.timeoutOrExpiryAt = m.host.Now() + IDRetention
 	case !e.txnOpen:
-		e.deadline = m.host.Now() + next.txnTimeout
+		e.timeoutOrExpiryAt = m.host.Now() + next.txnTimeout
 	}
 	switch {
 	case next.lastEndedTxnNumber == e.lastEndedTxnNumber:
@@ -242,11 +242,11 @@ func (m *Machine) applyRecord(e *idEntry, next idRecord) {
 
 // Deadline returns when Tick has work, on the Host's clock. Every request and callback may change it.
 func (m *Machine) Deadline() (at time.Duration, ok bool) {
-	if len(m.idleEntries) > 0 {
-		at, ok = max(m.idleEntries[0].deadline, m.earliestExpiryAt), true
+	if len(m.entriesWithoutTxn) > 0 {
+		at, ok = max(m.entriesWithoutTxn[0].timeoutOrExpiryAt, m.noIDExpiryBefore), true
 	}
-	if len(m.openEntries) > 0 && (!ok || m.openEntries[0].deadline < at) {
-		at, ok = m.openEntries[0].deadline, true
+	if len(m.entriesWithOpenTxn) > 0 && (!ok || m.entriesWithOpenTxn[0].timeoutOrExpiryAt < at) {
+		at, ok = m.entriesWithOpenTxn[0].timeoutOrExpiryAt, true
 	}
 	return at, ok
 }
@@ -255,10 +255,10 @@ func (m *Machine) Deadline() (at time.Duration, ok bool) {
 // timed-out transactions. If the write of an abort is refused, a later Tick retries it and returns that id again.
 func (m *Machine) Tick() (timedOut []string) {
 	now := m.host.Now()
-	for len(m.openEntries) > 0 && m.openEntries[0].deadline <= now {
-		e := m.openEntries[0]
+	for len(m.entriesWithOpenTxn) > 0 && m.entriesWithOpenTxn[0].timeoutOrExpiryAt <= now {
+		e := m.entriesWithOpenTxn[0]
 		m.beginChange(e)
-		e.deadline, timedOut = now+retryDelay, append(timedOut, e.id)
+		e.timeoutOrExpiryAt, timedOut = now+retryDelay, append(timedOut, e.id)
 		m.abortAndFence(e, func(code Code) {
 			if code == OK {
 				m.totals.TimedOut++
@@ -266,13 +266,13 @@ func (m *Machine) Tick() (timedOut []string) {
 		})
 	}
 	var expired []*idEntry
-	for now >= m.earliestExpiryAt && len(m.idleEntries) > 0 && m.idleEntries[0].deadline <= now &&
+	for now >= m.noIDExpiryBefore && len(m.entriesWithoutTxn) > 0 && m.entriesWithoutTxn[0].timeoutOrExpiryAt <= now &&
 		len(expired) < maxExpiredIDsPerWrite {
-		expired = append(expired, m.idleEntries[0])
-		m.beginChange(m.idleEntries[0])
+		expired = append(expired, m.entriesWithoutTxn[0])
+		m.beginChange(m.entriesWithoutTxn[0])
 	}
 	if len(expired) > 0 {
-		m.earliestExpiryAt = now + retryDelay
+		m.noIDExpiryBefore = now + retryDelay
 		m.host.Write(m.buildDeletionWrite(expired...))
 	}
 	return timedOut

@@ -130,7 +130,7 @@ func TestFailover_KeepsATransactionThatHasOnlyRangesOrOnlyOffsets(t *testing.T) 
 }
 
 func TestInit_FencesInTheWriteThatAborts(t *testing.T) {
-	for _, epoch := range []int16{0, reservedEpoch - 1} {
+	for _, epoch := range []int16{0, fencingEpoch - 1} {
 		r := newRig(t)
 		old := r.producer("a")
 		r.setEpoch(&old, epoch)
@@ -162,8 +162,8 @@ func TestInit_NumbersEpochsAndThenChangesTheProducerID(t *testing.T) {
 	if first.Producer != (Producer{1, 0}) || second.Producer != (Producer{1, 1}) {
 		t.Fatalf("got %v and %v", first.Producer, second.Producer)
 	}
-	r.setEpoch(&second, reservedEpoch-2)
-	if p := r.producer("a").Producer; p != (Producer{1, reservedEpoch - 1}) {
+	r.setEpoch(&second, fencingEpoch-2)
+	if p := r.producer("a").Producer; p != (Producer{1, fencingEpoch - 1}) {
 		t.Fatalf("got %v", p)
 	}
 	if p := r.producer("a").Producer; p != (Producer{r.nextID, 0}) {
@@ -172,7 +172,7 @@ func TestInit_NumbersEpochsAndThenChangesTheProducerID(t *testing.T) {
 }
 
 func TestInit_ARetryGetsTheSameProducerUntilAnotherStarts(t *testing.T) {
-	for _, epoch := range []int16{3, reservedEpoch - 1} {
+	for _, epoch := range []int16{3, fencingEpoch - 1} {
 		r := newRig(t)
 		c := r.producer("a")
 		r.setEpoch(&c, epoch)
@@ -331,7 +331,7 @@ func TestStage_IsUnstableBeforeItIsStored(t *testing.T) {
 }
 
 func TestTimeout_AbortsAndFences(t *testing.T) {
-	for _, epoch := range []int16{0, reservedEpoch - 1} {
+	for _, epoch := range []int16{0, fencingEpoch - 1} {
 		r := newRig(t)
 		c := r.producer("a")
 		r.setEpoch(&c, epoch)
@@ -504,7 +504,7 @@ func TestRestored_FencesEveryEpochAndKeepsACommit(t *testing.T) {
 	if len(r.ranges) > 0 || len(r.m.Unstable("")) > 0 {
 		t.Fatalf("open %v, unstable %v", r.ranges, r.m.Unstable(""))
 	}
-	for _, epoch := range []int16{0, 1, 2, reservedEpoch} {
+	for _, epoch := range []int16{0, 1, 2, fencingEpoch} {
 		b.Producer.Epoch = epoch
 		r.expect(Fenced, r.end(b, true))
 		r.expect(Fenced, r.add(b, 0))

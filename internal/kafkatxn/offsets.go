@@ -109,7 +109,7 @@ func (m *Machine) Stage(c Caller, offsets []Row, done func(Code)) {
 		return
 	}
 	next := e.idRecord
-	next.stagedOffsets, next.txnOpen, next.lastActivityMs = staged, true, m.txnStartMs(e)
+	next.stagedOffsets, next.txnOpen, next.txnStartOrChangeMs = staged, true, m.txnStartMs(e)
 	m.beginChange(e)
 	m.storeRecord(e, next, Write{}, done)
 }
@@ -151,9 +151,9 @@ func (m *Machine) Supersede(rows []Row, beforeOffsetWrite OffsetWriteHook) (busy
 	return ""
 }
 
-// offsetRevision is the updated list of one open transaction's staged offsets. An offset with a nil Value is to be
+// stagedOffsetsRevision is the updated list of one open transaction's staged offsets. An offset with a nil Value is to be
 // dropped.
-type offsetRevision struct {
+type stagedOffsetsRevision struct {
 	entry         *idEntry
 	stagedOffsets []stagedOffset
 	totalBytes    int
@@ -162,8 +162,8 @@ type offsetRevision struct {
 // reviseStagedOffsets returns a revision for each transaction that staged one of the changed offsets earlier, with a
 // different value. committer is the entry whose commit makes the changes, or nil. No entry that has staged one of the
 // changed keys may have a change in progress.
-func (m *Machine) reviseStagedOffsets(changes []stagedOffset, committer *idEntry) (revisions []*offsetRevision) {
-	byEntry, total := map[*idEntry]*offsetRevision{}, m.stagedIndex.totalBytes
+func (m *Machine) reviseStagedOffsets(changes []stagedOffset, committer *idEntry) (revisions []*stagedOffsetsRevision) {
+	byEntry, total := map[*idEntry]*stagedOffsetsRevision{}, m.stagedIndex.totalBytes
 	for _, change := range changes {
 		for _, e := range m.stagedIndex.entriesByKey[change.Key] {
 			if e == committer {
@@ -176,13 +176,13 @@ func (m *Machine) reviseStagedOffsets(changes []stagedOffset, committer *idEntry
 			// A record of version 1 has no stageOrder. Of two such offsets, the one whose transaction began first
 			// counts as the earlier.
 			earlier := old.stageOrder < change.stageOrder ||
-				(old.stageOrder == change.stageOrder && e.lastActivityMs < committer.lastActivityMs)
+				(old.stageOrder == change.stageOrder && e.txnStartOrChangeMs < committer.txnStartOrChangeMs)
 			if !earlier || bytes.Equal(old.Value, change.Value) {
 				continue
 			}
 			r := byEntry[e]
 			if r == nil {
-				r = &offsetRevision{e, slices.Clone(e.stagedOffsets), stagedBytes(e.stagedOffsets)}
+				r = &stagedOffsetsRevision{e, slices.Clone(e.stagedOffsets), stagedBytes(e.stagedOffsets)}
 				byEntry[e], revisions = r, append(revisions, r)
 			}
 			growth := len(change.Value) - len(old.Value)
@@ -201,7 +201,7 @@ func (m *Machine) reviseStagedOffsets(changes []stagedOffset, committer *idEntry
 // buildOffsetsWrite returns the write that stores offsets and revisions. The revised entries are busy until it has
 // ended.
 func (m *Machine) buildOffsetsWrite(
-	offsets []stagedOffset, revisions []*offsetRevision, beforeOffsetWrite OffsetWriteHook,
+	offsets []stagedOffset, revisions []*stagedOffsetsRevision, beforeOffsetWrite OffsetWriteHook,
 ) Write {
 	w := Write{Offsets: make([]Row, len(offsets))}
 	for i, o := range offsets {

@@ -40,7 +40,7 @@ func (c *Caller) nextOwner(d Description) string {
 // Owner returns the stored owner of an id, or "".
 func (m *Machine) Owner(id string) string {
 	if e := m.entriesByID[id]; e != nil {
-		return e.owner
+		return e.ownerUser
 	}
 	return ""
 }

@@ -122,9 +122,9 @@ func TestMachine_RandomRunsKeepTransactionsAtomic(t *testing.T) {
 		}
 		w.v2 = seed%2 == 1
 		first := w.producer("a")
-		w.setEpoch(&first, reservedEpoch-5)
+		w.setEpoch(&first, fencingEpoch-5)
 		w.run()
-		if len(w.ranges) > 0 || len(w.m.stagedIndex.entriesByKey) > 0 || w.m.stagedIndex.totalBytes != 0 || len(w.m.idleEntries) != w.m.IDs() {
+		if len(w.ranges) > 0 || len(w.m.stagedIndex.entriesByKey) > 0 || w.m.stagedIndex.totalBytes != 0 || len(w.m.entriesWithoutTxn) != w.m.IDs() {
 			t.Fatalf("seed %d left %v open and %v unstable", seed, w.ranges, w.m.stagedIndex.entriesByKey)
 		}
 		visible := map[uint16]int{}

@@ -14,8 +14,8 @@ import (
 //
 // owner, key and value each begin with their length as a u32. Version 1 has neither order nor flagEpochRaised.
 type idRecord struct {
-	formatV2 bool
-	producer Producer
+	usesFormatV2 bool
+	producer     Producer
 	// previousProducer is the producer id and epoch that the client had before the current ones. It is kept so that a
 	// client that still uses it can be told the current ones. It is set if the client requested a new epoch itself, or
 	// if the epoch was raised when its transaction ended. Otherwise it is NoProducer.
@@ -23,16 +23,16 @@ type idRecord struct {
 	// epochRaisedByEnd is set if EndV2 replaced the producer. The last transaction then belongs to previousProducer.
 	epochRaisedByEnd bool
 	txnTimeout       time.Duration
-	// lastActivityMs is when the open transaction began, or else the time of the last change.
-	lastActivityMs uint64
+	// txnStartOrChangeMs is when the open transaction began, or else the time of the last change.
+	txnStartOrChangeMs uint64
 	// lastEndedTxnNumber is the number of the last transaction that has ended, and lastOutcome is its result. For a new
 	// producer lastOutcome is Empty, which counts as aborted.
 	lastEndedTxnNumber uint64
 	lastOutcome        State
 	// txnOpen is set while a transaction is open. The stored flag may be unset for a transaction that has ranges,
 	// because New infers it from them.
-	txnOpen bool
-	owner   string
+	txnOpen   bool
+	ownerUser string
 	// stagedOffsets holds the group offsets that the open transaction will commit, sorted by key. The slice is
 	// replaced, never modified.
 	stagedOffsets []stagedOffset
@@ -43,7 +43,7 @@ const (
 	lengthPrefixBytes = 4
 	stageOrderBytes   = 8
 
-	flagOpen        = 1
+	flagTxnOpen     = 1
 	flagEpochRaised = 2
 )
 
@@ -71,7 +71,7 @@ func (r *idRecord) wasReplacedAtTxnEnd(p Producer) bool {
 
 // withOutcome returns a copy of the record in which the current transaction has ended.
 func (r idRecord) withOutcome(outcome State, nowMs uint64) idRecord {
-	r.lastEndedTxnNumber, r.lastOutcome, r.txnOpen, r.stagedOffsets, r.lastActivityMs =
+	r.lastEndedTxnNumber, r.lastOutcome, r.txnOpen, r.stagedOffsets, r.txnStartOrChangeMs =
 		r.lastEndedTxnNumber+1, outcome, false, nil, nowMs
 	r.epochRaisedByEnd = false
 	return r
@@ -85,27 +85,27 @@ func stagedBytes(rows []stagedOffset) (n int) {
 }
 
 func (r *idRecord) encode() []byte {
-	size := recordHeaderLen + lengthPrefixBytes + len(r.owner) + stagedBytes(r.stagedOffsets) +
+	size := recordHeaderLen + lengthPrefixBytes + len(r.ownerUser) + stagedBytes(r.stagedOffsets) +
 		stageOrderBytes*len(r.stagedOffsets)
 	b := append(make([]byte, 0, size), 1)
-	if r.formatV2 {
+	if r.usesFormatV2 {
 		b[0] = 2
 	}
 	for _, p := range [...]Producer{r.producer, r.previousProducer} {
 		b = bigEndian.AppendUint16(bigEndian.AppendUint64(b, uint64(p.ID)), uint16(p.Epoch))
 	}
 	b = bigEndian.AppendUint32(b, uint32(r.txnTimeout.Milliseconds()))
-	b = append(bigEndian.AppendUint64(bigEndian.AppendUint64(b, r.lastActivityMs), r.lastEndedTxnNumber),
+	b = append(bigEndian.AppendUint64(bigEndian.AppendUint64(b, r.txnStartOrChangeMs), r.lastEndedTxnNumber),
 		byte(r.lastOutcome), 0)
 	if r.txnOpen {
-		b[len(b)-1] |= flagOpen
+		b[len(b)-1] |= flagTxnOpen
 	}
 	if r.epochRaisedByEnd {
 		b[len(b)-1] |= flagEpochRaised
 	}
-	b = appendLengthPrefixed(b, r.owner)
+	b = appendLengthPrefixed(b, r.ownerUser)
 	for _, row := range r.stagedOffsets {
-		if b = appendLengthPrefixed(appendLengthPrefixed(b, row.Key), row.Value); r.formatV2 {
+		if b = appendLengthPrefixed(appendLengthPrefixed(b, row.Key), row.Value); r.usesFormatV2 {
 			b = bigEndian.AppendUint64(b, row.stageOrder)
 		}
 	}
@@ -124,35 +124,35 @@ func cutLengthPrefixed(b []byte) (field, rest []byte, ok bool) {
 	return b[lengthPrefixBytes:end:end], b[end:], true
 }
 
-func validHeader(value []byte) bool {
+func hasValidHeader(value []byte) bool {
 	if len(value) < recordHeaderLen || State(value[41]) > CompleteAbort {
 		return false
 	}
 	version, flags := value[0], value[42]
-	return (version == 1 && flags <= flagOpen) || (version == 2 && flags <= flagOpen|flagEpochRaised)
+	return (version == 1 && flags <= flagTxnOpen) || (version == 2 && flags <= flagTxnOpen|flagEpochRaised)
 }
 
 // decodeRecord decodes a row. The values of the staged offsets alias value.
 func decodeRecord(value []byte) (idRecord, error) {
-	if !validHeader(value) {
+	if !hasValidHeader(value) {
 		return idRecord{}, fmt.Errorf("a value of %d bytes has no valid header", len(value))
 	}
 	producer := func(b []byte) Producer { return Producer{int64(bigEndian.Uint64(b)), int16(bigEndian.Uint16(b[8:]))} }
 	r := idRecord{
 		producer: producer(value[1:]), previousProducer: producer(value[11:]),
-		txnTimeout:     time.Duration(bigEndian.Uint32(value[21:])) * time.Millisecond,
-		lastActivityMs: bigEndian.Uint64(value[25:]), lastEndedTxnNumber: bigEndian.Uint64(value[33:]),
-		lastOutcome: State(value[41]), txnOpen: value[42]&flagOpen != 0,
+		txnTimeout:         time.Duration(bigEndian.Uint32(value[21:])) * time.Millisecond,
+		txnStartOrChangeMs: bigEndian.Uint64(value[25:]), lastEndedTxnNumber: bigEndian.Uint64(value[33:]),
+		lastOutcome: State(value[41]), txnOpen: value[42]&flagTxnOpen != 0,
 		epochRaisedByEnd: value[42]&flagEpochRaised != 0,
-		formatV2:         value[0] == 2,
+		usesFormatV2:     value[0] == 2,
 	}
 	owner, rest, ok := cutLengthPrefixed(value[recordHeaderLen:])
-	for r.owner = string(owner); ok && len(rest) > 0; {
+	for r.ownerUser = string(owner); ok && len(rest) > 0; {
 		var key, offset []byte
 		key, rest, _ = cutLengthPrefixed(rest)
 		offset, rest, ok = cutLengthPrefixed(rest)
 		o := stagedOffset{Row: Row{string(key), offset}}
-		if r.formatV2 {
+		if r.usesFormatV2 {
 			if ok = len(rest) >= stageOrderBytes; ok {
 				o.stageOrder, rest = bigEndian.Uint64(rest), rest[stageOrderBytes:]
 			}
@@ -178,9 +178,9 @@ func FenceRestoredID(value []byte) (fenced []byte, committed *Txn, err error) {
 		committed = &t
 	}
 	used := r.txnOpen || r.lastEndedTxnNumber > 0
-	if r = r.withOutcome(Empty, r.lastActivityMs); !used {
+	if r = r.withOutcome(Empty, r.txnStartOrChangeMs); !used {
 		r.lastEndedTxnNumber = 0 // stay unused; otherwise an administrator who only fenced the id would own it
 	}
-	r.producer.Epoch, r.previousProducer = reservedEpoch, NoProducer
+	r.producer.Epoch, r.previousProducer = fencingEpoch, NoProducer
 	return r.encode(), committed, nil
 }

@@ -30,7 +30,7 @@ func unhex(t testing.TB, text string) []byte {
 func TestRecord_FrozenBytes(t *testing.T) {
 	want := idRecord{
 		producer: Producer{0x0102030405060708, 9}, previousProducer: Producer{0x1112131415161718, 8}, txnTimeout: time.Minute,
-		lastActivityMs: 0x18000000001, lastEndedTxnNumber: 5, lastOutcome: CompleteCommit, txnOpen: true, owner: "ann",
+		txnStartOrChangeMs: 0x18000000001, lastEndedTxnNumber: 5, lastOutcome: CompleteCommit, txnOpen: true, ownerUser: "ann",
 		stagedOffsets: []stagedOffset{{Row: Row{"k", []byte("v1")}}},
 	}
 	if got, err := decodeRecord(frozen(t)); err != nil || !reflect.DeepEqual(got, want) {
@@ -39,7 +39,7 @@ func TestRecord_FrozenBytes(t *testing.T) {
 	if got := want.encode(); !bytes.Equal(got, frozen(t)) {
 		t.Errorf("encoded %x", got)
 	}
-	want.formatV2, want.epochRaisedByEnd, want.stagedOffsets[0].stageOrder = true, true, 7
+	want.usesFormatV2, want.epochRaisedByEnd, want.stagedOffsets[0].stageOrder = true, true, 7
 	value := unhex(t, frozenRecordV2)
 	got, err := decodeRecord(value)
 	if err != nil || !reflect.DeepEqual(got, want) || !bytes.Equal(got.encode(), value) {

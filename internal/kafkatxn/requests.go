@@ -28,13 +28,13 @@ func (m *Machine) Init(c Caller, timeout time.Duration, freshID int64, done func
 	case e.pendingChangeCount > 0:
 		done(NoProducer, Busy)
 	case e.wasReplacedAtTxnEnd(c.Producer) && !e.txnOpen &&
-		e.producer.Epoch < reservedEpoch: // the next epoch is still unused
+		e.producer.Epoch < fencingEpoch: // the next epoch is still unused
 		next := e.idRecord
-		next.lastOutcome, next.epochRaisedByEnd, next.txnTimeout, next.lastActivityMs =
+		next.lastOutcome, next.epochRaisedByEnd, next.txnTimeout, next.txnStartOrChangeMs =
 			Empty, false, timeout, m.host.WallMs()
 		m.beginChange(e)
-		m.storeRecord(e, next, Write{}, withProducer(next.producer, done))
-	case named && c.Producer == e.previousProducer && e.producer.Epoch < reservedEpoch:
+		m.storeRecord(e, next, Write{}, adaptProducerCallback(next.producer, done))
+	case named && c.Producer == e.previousProducer && e.producer.Epoch < fencingEpoch:
 		done(e.producer, OK)
 	case named && c.Producer != e.previousProducer && !e.isCurrentProducer(c.Producer):
 		done(NoProducer, Fenced)
@@ -49,17 +49,17 @@ func (m *Machine) Init(c Caller, timeout time.Duration, freshID int64, done func
 }
 
 func (e *idEntry) isCurrentProducer(p Producer) bool {
-	return p == e.producer && p.Epoch < reservedEpoch
+	return p == e.producer && p.Epoch < fencingEpoch
 }
 
 func (m *Machine) createID(c Caller, timeout time.Duration, freshID int64, done func(Producer, Code)) {
 	var w Write
 	if len(m.entriesByID) >= m.maxIDs {
-		if len(m.idleEntries) == 0 {
+		if len(m.entriesWithoutTxn) == 0 {
 			done(NoProducer, OverLimit)
 			return
 		}
-		oldest := m.idleEntries[0]
+		oldest := m.entriesWithoutTxn[0]
 		m.beginChange(oldest)
 		w = m.buildDeletionWrite(oldest)
 	}
@@ -74,18 +74,18 @@ func (m *Machine) replaceProducer(
 	e *idEntry, c Caller, timeout time.Duration, freshID int64, w Write, done func(Producer, Code),
 ) {
 	next := e.idRecord
-	next.lastOutcome, next.lastActivityMs = Empty, m.host.WallMs()
+	next.lastOutcome, next.txnStartOrChangeMs = Empty, m.host.WallMs()
 	if e.txnOpen {
-		next = e.withOutcome(Empty, next.lastActivityMs)
+		next = e.withOutcome(Empty, next.txnStartOrChangeMs)
 	}
 	next.producer, next.previousProducer, next.epochRaisedByEnd = e.producer.successor(freshID), c.Producer, false
-	next.txnTimeout, next.owner = timeout, c.nextOwner(e.describe())
-	m.storeRecord(e, next, w, withProducer(next.producer, done))
+	next.txnTimeout, next.ownerUser = timeout, c.nextOwner(e.describe())
+	m.storeRecord(e, next, w, adaptProducerCallback(next.producer, done))
 }
 
-// withProducer adapts done to a callback that takes only a Code. done receives p if the code is OK, and otherwise
+// adaptProducerCallback adapts done to a callback that takes only a Code. done receives p if the code is OK, and otherwise
 // NoProducer.
-func withProducer(p Producer, done func(Producer, Code)) func(Code) {
+func adaptProducerCallback(p Producer, done func(Producer, Code)) func(Code) {
 	return func(code Code) {
 		if code != OK {
 			p = NoProducer
@@ -145,7 +145,7 @@ func (m *Machine) AddPartitions(c Caller, partitions []Partition, done func(Code
 	case len(missing) == 0:
 		done(OK)
 		return
-	case len(e.rangeStarts)+len(missing) > MaxPartitions:
+	case len(e.firstSeqByPartition)+len(missing) > MaxPartitions:
 		done(OverLimit)
 		return
 	}
@@ -156,15 +156,15 @@ func (m *Machine) AddPartitions(c Caller, partitions []Partition, done func(Code
 			e.addRange(r)
 		}
 		if !e.txnOpen && len(open) > 0 {
-			e.txnOpen, e.lastActivityMs, e.deadline = true, startedMs, m.host.Now()+e.txnTimeout
+			e.txnOpen, e.txnStartOrChangeMs, e.timeoutOrExpiryAt = true, startedMs, m.host.Now()+e.txnTimeout
 		}
 		m.endChange(e)
-		done(openErrorCode(err))
+		done(openRangesErrorCode(err))
 	})
 }
 
 func (e *idEntry) hasPartition(p Partition) bool {
-	_, ok := e.rangeStarts[p]
+	_, ok := e.firstSeqByPartition[p]
 	return ok
 }
 
@@ -173,7 +173,7 @@ func comparePartitions(a, b Partition) int {
 		cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Incarnation, b.Incarnation), cmp.Compare(a.Partition, b.Partition))
 }
 
-func openErrorCode(err error) Code {
+func openRangesErrorCode(err error) Code {
 	switch {
 	case err == nil:
 		return OK
@@ -188,7 +188,7 @@ func openErrorCode(err error) Code {
 // txnStartMs returns when the open transaction began, or else the present time.
 func (m *Machine) txnStartMs(e *idEntry) uint64 {
 	if e.txnOpen {
-		return e.lastActivityMs
+		return e.txnStartOrChangeMs
 	}
 	return m.host.WallMs()
 }

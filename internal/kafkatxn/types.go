@@ -62,14 +62,14 @@ type Producer struct {
 // NoProducer is what a producer sends before it has been given an id.
 var NoProducer = Producer{-1, -1}
 
-// reservedEpoch is the highest epoch. It is never given to a producer, so that any producer can be fenced by raising
+// fencingEpoch is the highest epoch. It is never given to a producer, so that any producer can be fenced by raising
 // its epoch, without a new producer id.
-const reservedEpoch = math.MaxInt16
+const fencingEpoch = math.MaxInt16
 
 // successor returns p with its next epoch. If p is NoProducer or has no epochs left, it returns epoch 0 of the producer
 // id freshID.
 func (p Producer) successor(freshID int64) Producer {
-	if p == NoProducer || p.Epoch >= reservedEpoch-1 {
+	if p == NoProducer || p.Epoch >= fencingEpoch-1 {
 		return Producer{ID: freshID}
 	}
 	return Producer{p.ID, p.Epoch + 1}

@@ -94,7 +94,7 @@ func (r *linkRequest) plainTopicUsers(topic string) (users kafkahome.TopicUsers,
 		return users, fmt.Errorf("the Kafka transactions are unavailable now: %s: %w",
 			err.Error(), protocol.CodeBackpressure)
 	}
-	groups, ok := r.s.groups.GroupsReading(topic)
+	groups, ok := r.s.groupCoordinator.GroupsReading(topic)
 	if !ok {
 		return users, errGroupsUnavailable
 	}
@@ -113,7 +113,7 @@ func (r *linkRequest) prepareGroupsForGrowth(e kafkahome.Extension) (kafkahome.R
 		return kafkahome.Rewound{}, routeConflictError("the home has no spread topic %.64q with route id %d",
 			e.Topic, e.Route)
 	}
-	added, ok := r.s.groups.PrepareTopicGrowth(t, int(e.Partitions))
+	added, ok := r.s.groupCoordinator.PrepareTopicGrowth(t, int(e.Partitions))
 	if !ok {
 		return kafkahome.Rewound{}, errGroupsUnavailable
 	}

@@ -39,7 +39,7 @@ func listConfigEntries(defaults, set configs) (list []configEntry) {
 }
 
 // quorumSize is the number of nodes that a write with acks=all waits for.
-func (c *conn) quorumSize() int { return len(c.s.nodes())/2 + 1 }
+func (c *conn) quorumSize() int { return len(c.s.nodeEndpoints())/2 + 1 }
 
 // topicConfigs lists a topic's configs. It caps min.insync.replicas at the majority that writes wait for.
 func (c *conn) topicConfigs(t *coord.Topic) []configEntry {
@@ -58,7 +58,7 @@ func (c *conn) topicConfigs(t *coord.Topic) []configEntry {
 
 func (c *conn) brokerConfigs() []configEntry {
 	list := listConfigEntries(configs{
-		"auto.create.topics.enable": strconv.FormatBool(c.s.opts.AutoCreate), "default.replication.factor": strconv.Itoa(len(c.s.nodes())),
+		"auto.create.topics.enable": strconv.FormatBool(c.s.opts.AutoCreate), "default.replication.factor": strconv.Itoa(len(c.s.nodeEndpoints())),
 		"delete.topic.enable": "true", "log.cleanup.policy": "delete", "log.retention.bytes": "-1", "log.retention.ms": "-1",
 		"message.max.bytes": strconv.Itoa(batch.MaxLen), "min.insync.replicas": strconv.Itoa(c.quorumSize()),
 		"num.partitions": strconv.Itoa(c.s.opts.DefaultPartitions),
@@ -288,7 +288,7 @@ func (c *conn) logUnmetSettings(topic string, s metadata.TopicSettings, replicas
 		log.Info("Kafka topic configs are stored but have no effect", logevent.KafkaConfigInert.Attr(),
 			"topic", topic, "configs", strings.Join(names, ","))
 	}
-	if nodes := len(c.s.nodes()); replicas > nodes || set.minInSyncReplicas() > c.quorumSize() {
+	if nodes := len(c.s.nodeEndpoints()); replicas > nodes || set.minInSyncReplicas() > c.quorumSize() {
 		log.Warn("a Kafka client asked for more replicas than the topic gets", logevent.KafkaFewerReplicas.Attr(),
 			"topic", topic, "requested_replication_factor", max(replicas, nodes), "replication_factor", nodes,
 			"requested_min_insync_replicas", max(set.minInSyncReplicas(), c.quorumSize()),

@@ -22,7 +22,7 @@ import (
 // errBadRequest marks errors for which Kafka has no response. They close the connection.
 var errBadRequest = errors.New("bad request")
 
-func badRequest(format string, args ...any) error {
+func badRequestError(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", errBadRequest, fmt.Sprintf(format, args...))
 }
 
@@ -44,7 +44,7 @@ type conn struct {
 	// pipeline has its own.
 	cancel           context.CancelCauseFunc
 	watchdogDeadline tickDeadline
-	readWait         readWaitTicks
+	readWaitTicks    readWaitTicks
 
 	login      loginState
 	info       connInfo
@@ -77,7 +77,7 @@ func (c *conn) serve() {
 	c.flushIngress()
 	c.pipeline.close()
 	c.prefetched.discard()
-	c.fetcher.incremental.abandon(&c.s.fetchSessions)
+	c.fetcher.incrementalFetch.abandon(&c.s.fetchSessions)
 	if errors.Is(err, errBadRequest) {
 		c.s.counters.badRequests.Add(1)
 		c.s.warnRateLimited(logevent.KafkaBadRequest, "Kafka connection closed", c.remoteAttr(), slog.Any("error", err))
@@ -186,7 +186,7 @@ func (c *conn) setReadTimeout(d time.Duration) {
 // peekHeader checks a request's size, key and version, and the login state, before the body is read.
 func (c *conn) peekHeader(size int) (h requestHeader, r route, err error) {
 	if size < minRequestLen || size > maxProduceBytes {
-		return h, r, badRequest("its size is %d bytes; check that the client speaks Kafka, and TLS only if the broker does", size)
+		return h, r, badRequestError("its size is %d bytes; check that the client speaks Kafka, and TLS only if the broker does", size)
 	}
 	b, err := c.reader.Peek(minRequestLen)
 	if err != nil {
@@ -195,7 +195,7 @@ func (c *conn) peekHeader(size int) (h requestHeader, r route, err error) {
 	h = requestHeader{int16(be.Uint16(b)), int16(be.Uint16(b[2:])), int32(be.Uint32(b[4:]))}
 	r, known := c.s.routeOf(h)
 	if !known {
-		return h, r, badRequest("%s (key %d) version %d is unknown", kmsg.NameForKey(h.key), h.key, h.version)
+		return h, r, badRequestError("%s (key %d) version %d is unknown", kmsg.NameForKey(h.key), h.key, h.version)
 	}
 	if err := c.admitRequest(h, r); err != nil {
 		return h, r, err
@@ -207,25 +207,25 @@ func (c *conn) peekHeader(size int) (h requestHeader, r route, err error) {
 		limit = maxProduceBytes
 	}
 	if size > limit {
-		return h, r, badRequest("%s has %d bytes, and the limit is %d", kmsg.NameForKey(h.key), size, limit)
+		return h, r, badRequestError("%s has %d bytes, and the limit is %d", kmsg.NameForKey(h.key), size, limit)
 	}
 	return h, r, nil
 }
 
 // reserveMemory waits until a request of size bytes fits in its memory budget, and reserves the memory. A request
-// larger than smallRequestBytes gets the reservation in the parameter large. Before login, reserveMemory fails instead
+// larger than maxSmallRequestBytes gets the reservation in the parameter large. Before login, reserveMemory fails instead
 // of waiting.
 func (c *conn) reserveMemory(size int, large reservation) (reservation, error) {
 	held := large
 	switch {
 	case c.Session == nil:
-		if held = (reservation{c.s.memory.login, int64(size)}); size <= smallRequestBytes {
+		if held = (reservation{c.s.memory.login, int64(size)}); size <= maxSmallRequestBytes {
 			return reservation{}, nil
 		} else if !held.budget.TryAcquire(held.bytes) {
-			return reservation{}, badRequest("too many large requests before login are in progress")
+			return reservation{}, badRequestError("too many large requests before login are in progress")
 		}
 		return held, nil
-	case size <= smallRequestBytes:
+	case size <= maxSmallRequestBytes:
 		if _, err := c.reader.Peek(size); err != nil {
 			return reservation{}, err
 		}
@@ -248,7 +248,7 @@ func (c *conn) beginRequest(h requestHeader, frame []byte, flexible bool) wireRe
 	body := wireReader{rest: frame[minRequestLen:]}
 	if id := body.string(); string(id) != c.ClientID { // the client id never uses the compact encoding
 		c.ClientID = string(id)
-		c.info.client.Store(new(protocol.CleanClientName(c.ClientID)))
+		c.info.clientID.Store(new(protocol.CleanClientName(c.ClientID)))
 	}
 	body.flexible = flexible
 	body.skipTags()
@@ -262,7 +262,7 @@ func (c *conn) decodeRequest(h requestHeader, frame []byte) (kmsg.Request, error
 	req := kmsg.RequestForKey(h.key)
 	req.SetVersion(h.version)
 	if body := c.beginRequest(h, frame, req.IsFlexible()); body.malformed || req.ReadFrom(body.rest) != nil {
-		return nil, badRequest("%s version %d is malformed", kmsg.NameForKey(h.key), h.version)
+		return nil, badRequestError("%s version %d is malformed", kmsg.NameForKey(h.key), h.version)
 	}
 	return req, nil
 }
@@ -273,7 +273,7 @@ func (c *conn) reject(h requestHeader, req kmsg.Request, code int16, reason stri
 	reason = fmt.Sprintf("%s version %d %s", kmsg.NameForKey(h.key), h.version, reason)
 	resp := api.ErrorResponse(req, code, reason)
 	if produce, ok := req.(*kmsg.ProduceRequest); resp == nil || (ok && produce.Acks == 0) {
-		return badRequest("%s", reason)
+		return badRequestError("%s", reason)
 	}
 	c.s.warnRateLimited(logevent.KafkaRequestRefused, "Kafka request refused",
 		c.remoteAttr(), slog.String("reason", reason))
@@ -354,13 +354,13 @@ func (c *conn) ensureIngress() *engine.Ingress {
 	return c.ingress
 }
 
-// awaitReads hands the queued reads to the engine and waits for them. They may need the disk, so the watchdog tracks
+// flushAndAwaitReads hands the queued reads to the engine and waits for them. They may need the disk, so the watchdog tracks
 // how long they take.
-func (c *conn) awaitReads(g *engineWaitGroup) {
-	c.readWait.start()
+func (c *conn) flushAndAwaitReads(g *engineWaitGroup) {
+	c.readWaitTicks.start()
 	c.flushIngress()
 	g.Wait()
-	c.readWait.stop()
+	c.readWaitTicks.stop()
 }
 
 // flushIngress hands the queued requests to the engine. On an idle broker the engine runs them inline on this

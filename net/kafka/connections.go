@@ -25,9 +25,9 @@ type Connection struct {
 
 // connInfo holds the fields of a conn that Connections reports. The id is set while Server.mu is held.
 type connInfo struct {
-	id     uint64
-	opened time.Time
-	client atomic.Pointer[string]
+	id       uint64
+	openedAt time.Time
+	clientID atomic.Pointer[string]
 }
 
 // Connections lists the open connections, oldest first.
@@ -37,12 +37,12 @@ func (s *Server) Connections() []Connection {
 	list := make([]Connection, len(conns))
 	for i, c := range conns {
 		v := &list[i]
-		v.ID, v.Addr, v.Age = c.info.id, c.tcp.RemoteAddr().String(), time.Since(c.info.opened)
+		v.ID, v.Addr, v.Age = c.info.id, c.tcp.RemoteAddr().String(), time.Since(c.info.openedAt)
 		v.BytesIn, v.BytesOut = transferredBytes(c.tcp)
 		if session := c.login.session.Load(); session != nil {
 			v.User = session.User()
 		}
-		if name := c.info.client.Load(); name != nil {
+		if name := c.info.clientID.Load(); name != nil {
 			v.Client = *name
 		}
 	}

@@ -195,7 +195,7 @@ func TestGroupTypes_DeletingACorruptGroupFreesItsID(t *testing.T) {
 		c.expect(join, kerr.CoordinatorNotAvailable)
 	}
 	c.expect(commitRequest("other", "orders"))
-	if stats := must(b.kafka.groups.Stats(b.ctx(), b.engine, coord.Query{})); len(stats) != 1 {
+	if stats := must(b.kafka.groupCoordinator.Stats(b.ctx(), b.engine, coord.Query{})); len(stats) != 1 {
 		t.Errorf("the statistics must show the other group, but are %+v", stats)
 	}
 	c.expect(&kmsg.DeleteGroupsRequest{Groups: []string{"billing"}})
@@ -253,7 +253,7 @@ func TestGroupTypes_ExcludeEachOther(t *testing.T) {
 	connect.ProtocolType = "connect"
 	claim := func(want error) {
 		t.Helper()
-		got := kerr.ErrorForCode(b.kafka.groups.ClaimAsShareGroup(&api.Call{View: b.View()}, "billing"))
+		got := kerr.ErrorForCode(b.kafka.groupCoordinator.ClaimAsShareGroup(&api.Call{View: b.View()}, "billing"))
 		if !errors.Is(got, want) {
 			t.Fatalf("as a share group: got %v, want %v", got, want)
 		}

@@ -54,9 +54,9 @@ func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []prot
 	allowed := code == 0 && c.RequireKafkaFeature() == nil && (policyIncludesDelete(t) || t.Settings.Import.Copying())
 	extents := make([]partitionExtent, len(asked.Partitions))
 	for i, p := range asked.Partitions {
-		e := partitionExtent{topic: t, partition: uint16(p.Partition), code: c.checkPartition(t, code, p.Partition, noEpoch)}
-		if e.code == 0 && !allowed {
-			e.code = api.ErrPolicyViolation
+		e := partitionExtent{topic: t, partition: uint16(p.Partition), errorCode: c.checkPartition(t, code, p.Partition, noEpoch)}
+		if e.errorCode == 0 && !allowed {
+			e.errorCode = api.ErrPolicyViolation
 		}
 		extents[i] = e
 	}
@@ -68,10 +68,10 @@ func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []prot
 		if offset == latestOffsetQuery {
 			offset = int64(e.lastSequence)
 		}
-		if e.code == 0 && (offset < 0 || uint64(offset) > e.lastSequence) {
-			e.code = api.ErrOffsetOutOfRange
+		if e.errorCode == 0 && (offset < 0 || uint64(offset) > e.lastSequence) {
+			e.errorCode = api.ErrOffsetOutOfRange
 		}
-		if codes = append(codes, e.code); e.code == 0 {
+		if codes = append(codes, e.errorCode); e.errorCode == 0 {
 			bounds = append(bounds, protocol.PurgeBound{Partition: e.partition, Before: uint64(offset) + 1})
 		}
 	}

@@ -23,7 +23,7 @@ type externalPort struct {
 }
 
 func (p *externalPort) open(o Options) error {
-	if err := p.setNodes(o); err != nil || o.ExternalAddr == "" {
+	if err := p.setEndpoints(o); err != nil || o.ExternalAddr == "" {
 		return err
 	}
 	l, err := net.Listen("tcp", o.ExternalAddr)
@@ -40,7 +40,7 @@ func (p *externalPort) close() {
 	}
 }
 
-func (p *externalPort) setNodes(o Options) error {
+func (p *externalPort) setEndpoints(o Options) error {
 	if o.ExternalAddr == "" {
 		return nil
 	}

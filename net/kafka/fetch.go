@@ -35,14 +35,14 @@ var encoderPool = sync.Pool{New: func() any { return new(record.Encoder) }}
 // A Fetch's reads do not wait for new messages. When a partition has no more, the fetcher sets a watch on it, which
 // signals when the partition changes.
 type fetcher struct {
-	watches      watchSet
-	sentRanges   unverifiedSentRanges
-	fileVerifier fileVerifier
-	pendingReads engineWaitGroup
-	oversized    oversizedBatches
-	referrals    followerReferrals
-	follower     followerFetch
-	incremental  incrementalFetch
+	watches          watchSet
+	sentRanges       unverifiedSentRanges
+	fileVerifier     fileVerifier
+	pendingReads     engineWaitGroup
+	oversized        oversizedBatches
+	referrals        followerReferrals
+	followerFetch    followerFetch
+	incrementalFetch incrementalFetch
 	// hasUsedSendfile is set once any response on this connection has had batches to send directly from segment files.
 	hasUsedSendfile atomic.Bool
 	responseBuilder
@@ -50,10 +50,10 @@ type fetcher struct {
 
 // responseBuilder collects the results of one Fetch response.
 type responseBuilder struct {
-	// partitionResults has the result of every partition that the Fetch considers. parts has the read state of those
+	// partitionResults has the result of every partition that the Fetch considers. partitionFetches has the read state of those
 	// partitions that are actually read, in the same order.
 	partitionResults []*kmsg.FetchResponseTopicPartition
-	parts            []partitionFetch
+	partitionFetches []partitionFetch
 	// batchBytes is the total size of the batches added so far. The response should have between minBytes and maxBytes
 	// of them. reservedMemory is their reservation in the memory budget.
 	batchBytes, minBytes, maxBytes int
@@ -98,7 +98,7 @@ func fetchParamsOf(p *kmsg.FetchRequestTopicPartition) partitionFetchParams {
 }
 
 // engineWaitGroup waits until the engine has finished a set of requests. These are reads, or the empty appends that
-// probePartitionEnds sends.
+// queryPartitionEnds sends.
 type engineWaitGroup struct{ sync.WaitGroup }
 
 func (g *engineWaitGroup) ReadDone(*engine.Read)   { g.Done() }
@@ -107,11 +107,11 @@ func (g *engineWaitGroup) Appended(*engine.Append) { g.Done() }
 func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	f, resp := &c.fetcher, kmsg.NewPtrFetchResponse()
 	mergeFetchRepeats(req)
-	f.follower.begin(c, req)
-	resp.ErrorCode = f.incremental.begin(c, req)
-	empty := len(req.Topics) == 0 && (isFullFetch(req) || f.incremental.session == nil)
+	f.followerFetch.begin(c, req)
+	resp.ErrorCode = f.incrementalFetch.begin(c, req)
+	empty := len(req.Topics) == 0 && (isFullFetch(req) || f.incrementalFetch.session == nil)
 	if resp.ErrorCode != 0 || empty {
-		f.incremental.finish(c, resp)
+		f.incrementalFetch.finish(c, resp)
 		return resp
 	}
 	c.planFetch(req, resp)
@@ -126,15 +126,15 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		if ready || !c.awaitRecords(deadline, stalled) {
 			break
 		}
-		f.incremental.planChangedPartitions(c, req)
+		f.incrementalFetch.planChangedPartitions(c, req)
 	}
 	c.finishFileReads()
 	c.fillUnreadOffsets()
-	f.follower.finish(c)
+	f.followerFetch.finish(c)
 	if mayWait(req) {
-		f.watches.watchIdlePartitions(c, f.parts)
+		f.watches.watchIdlePartitions(c, f.partitionFetches)
 	}
-	f.incremental.finish(c, resp)
+	f.incrementalFetch.finish(c, resp)
 	c.Session.ChargeConsume(f.batchBytes)
 	c.s.counters.fetchedBytes.Add(uint64(f.batchBytes))
 	return resp
@@ -154,9 +154,9 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	}
 	f.maxBytes, f.reservedMemory.budget = min(max(int(req.MaxBytes), 1), maxFetchBytes), c.s.memory.fetch
 	f.minBytes = int(req.MinBytes)
-	if s := f.incremental.session; s != nil {
+	if s := f.incrementalFetch.session; s != nil {
 		f.watches.prune(len(s.partitions))
-		f.incremental.planChangedPartitions(c, req)
+		f.incrementalFetch.planChangedPartitions(c, req)
 		return
 	}
 	f.watches.prune(countPartitions(req))
@@ -200,12 +200,12 @@ func (c *conn) planPartition(
 	part.read = engine.Read{
 		Topic: t, Partition: api.LocalPartition(t, p.partition), From: part.firstSequence, Sink: &f.pendingReads,
 	}
-	part.read.Uncommitted, part.read.Follower = req.IsolationLevel != readCommitted, f.follower.serving
+	part.read.Uncommitted, part.read.Follower = req.IsolationLevel != readCommitted, f.followerFetch.serving
 	if w := f.watches.armedWatchFor(&part); w != nil && mayWait(req) {
 		part.atEnd, part.watch = true, w
 		out.HighWatermark, out.LastStableOffset, out.LogStartOffset = w.highWatermark, w.lastStable, w.logStart
 	}
-	f.parts = append(f.parts, part)
+	f.partitionFetches = append(f.partitionFetches, part)
 }
 
 func (p *partitionFetch) hasRecords() bool { return p.batches != nil && p.batches.Len() > 0 }
@@ -222,12 +222,12 @@ func (p *partitionFetch) key() partitionKey { return partitionKeyOf(p.read.Topic
 func (c *conn) fillUnreadOffsets() {
 	f := &c.fetcher
 	var unread []*partitionFetch
-	for i := range f.parts {
-		if p := &f.parts[i]; p.result.ErrorCode == 0 && p.result.HighWatermark < 0 {
+	for i := range f.partitionFetches {
+		if p := &f.partitionFetches[i]; p.result.ErrorCode == 0 && p.result.HighWatermark < 0 {
 			unread = append(unread, p)
 		}
 	}
-	c.readExtents(unread)
+	c.readLogOffsets(unread)
 	for _, p := range unread {
 		p.result.ErrorCode = readErrorCode(p.read.Code)
 		if p.result.ErrorCode == 0 {
@@ -236,8 +236,8 @@ func (c *conn) fillUnreadOffsets() {
 	}
 }
 
-// readExtents reads where the partitions begin and end, without any records. It overwrites each part's read.From.
-func (c *conn) readExtents(parts []*partitionFetch) {
+// readLogOffsets reads where the partitions begin and end, without any records. It overwrites each part's read.From.
+func (c *conn) readLogOffsets(parts []*partitionFetch) {
 	for _, p := range parts {
 		p.read.From = sequencePastAnyEnd
 	}
@@ -257,15 +257,15 @@ func (c *conn) readAllAndWait(parts []*partitionFetch) {
 	for _, p := range parts {
 		c.ensureIngress().Read(&p.read)
 	}
-	c.awaitReads(&c.fetcher.pendingReads)
+	c.flushAndAwaitReads(&c.fetcher.pendingReads)
 }
 
 // isFull reports whether the response, or any one partition in it, has reached its size limit. Batches are sent whole,
 // so a full response may still be below the request's minimum size. It is sent anyway, because waiting for other
 // partitions would slow down a consumer that has a backlog.
 func (f *fetcher) isFull() bool {
-	for i := range f.parts {
-		if f.parts[i].bytesLeft == 0 {
+	for i := range f.partitionFetches {
+		if f.partitionFetches[i].bytesLeft == 0 {
 			return true
 		}
 	}
@@ -281,7 +281,7 @@ func (c *conn) readAvailable() bool {
 		if len(parts) == 0 {
 			break
 		}
-		if !f.resizeReservation(f.maxBytes-left) || !c.readParts(parts) {
+		if !f.resizeReservation(f.maxBytes-left) || !c.readPartitions(parts) {
 			return false
 		}
 	}
@@ -292,8 +292,8 @@ func (c *conn) readAvailable() bool {
 // the response. The result named left is the space that would remain in the response after those reads.
 func (f *fetcher) planReads() (parts []*partitionFetch, left int) {
 	left = f.maxBytes - f.batchBytes
-	for i := 0; i < len(f.parts) && left > 0; i++ {
-		p := &f.parts[i]
+	for i := 0; i < len(f.partitionFetches) && left > 0; i++ {
+		p := &f.partitionFetches[i]
 		if p.bytesLeft == 0 || p.atEnd {
 			continue
 		}
@@ -322,8 +322,8 @@ func (f *fetcher) resizeReservation(n int) bool {
 	return true
 }
 
-// readParts reads some partitions concurrently into the response, and reports whether any made progress.
-func (c *conn) readParts(parts []*partitionFetch) (progress bool) {
+// readPartitions reads some partitions concurrently into the response, and reports whether any made progress.
+func (c *conn) readPartitions(parts []*partitionFetch) (progress bool) {
 	f := &c.fetcher
 	c.readAllAndWait(parts)
 	encoder := encoderPool.Get().(*record.Encoder)
@@ -448,7 +448,7 @@ func (c *conn) maxBorrowedReads() int {
 // shard, because producers may already have been told of offsets that reads do not return yet.
 func (c *conn) isBeyondEnd(t *coord.Topic, partition uint16, sequence uint64) bool {
 	probe := []engine.Append{{Topic: t, Partition: partition}}
-	c.probePartitionEnds(probe)
+	c.queryPartitionEnds(probe)
 	return probe[0].Code != 0 || sequence > probe[0].Last+1
 }
 
@@ -456,13 +456,13 @@ func (c *conn) isBeyondEnd(t *coord.Topic, partition uint16, sequence uint64) bo
 // fetchPollInterval. It returns true if the caller should read again, and false if it should respond.
 func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 	f := &c.fetcher
-	wait := f.follower.limitWait(c, time.Until(deadline))
+	wait := f.followerFetch.limitWait(c, time.Until(deadline))
 	if wait <= 0 {
 		return false
 	}
 	f.copyBorrowed()
-	for i := range f.parts {
-		if p := &f.parts[i]; p.atEnd && p.bytesLeft > 0 && !f.watches.arm(c, p) {
+	for i := range f.partitionFetches {
+		if p := &f.partitionFetches[i]; p.atEnd && p.bytesLeft > 0 && !f.watches.arm(c, p) {
 			poll = true
 		}
 	}
@@ -478,8 +478,8 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 	case <-c.Context.Done():
 		return false
 	}
-	for i := range f.parts {
-		if p := &f.parts[i]; p.atEnd && p.bytesLeft > 0 && !p.watch.armed.Load() {
+	for i := range f.partitionFetches {
+		if p := &f.partitionFetches[i]; p.atEnd && p.bytesLeft > 0 && !p.watch.armed.Load() {
 			// A grant may have been withdrawn during the wait. The next request reports it.
 			if !c.Session.Allowed(access.Need{Action: access.Read, Topic: p.read.Topic.Name}) {
 				return false
@@ -493,8 +493,8 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 // copyBorrowed copies the batch bodies that are still in the engine's memory, and releases that memory. It is called
 // before a wait, because the client chooses the length of the wait and could otherwise hold that memory for long.
 func (g *responseBuilder) copyBorrowed() {
-	for i := range g.parts {
-		if b := g.parts[i].batches; b != nil {
+	for i := range g.partitionFetches {
+		if b := g.partitionFetches[i].batches; b != nil {
 			b.copyBorrowed()
 		}
 	}
@@ -502,8 +502,8 @@ func (g *responseBuilder) copyBorrowed() {
 
 // release frees the memory of a response that has been written.
 func (g *responseBuilder) release() {
-	for i := range g.parts {
-		if b := g.parts[i].batches; b != nil {
+	for i := range g.partitionFetches {
+		if b := g.partitionFetches[i].batches; b != nil {
 			b.release()
 		}
 	}
@@ -511,9 +511,9 @@ func (g *responseBuilder) release() {
 		putBuffer(g.shareFetchBuffer)
 		g.shareFetchBuffer = nil
 	}
-	clear(g.parts)
+	clear(g.partitionFetches)
 	clear(g.partitionResults)
 	g.reservedMemory.release()
-	g.parts, g.partitionResults = g.parts[:0], g.partitionResults[:0]
+	g.partitionFetches, g.partitionResults = g.partitionFetches[:0], g.partitionResults[:0]
 	g.batchBytes, g.respondNow, g.limitReached = 0, false, false
 }

@@ -27,9 +27,9 @@ type batchList struct {
 	// number of such buffers that the whole listener holds.
 	borrowedReads       []coord.Releaser
 	listenerBorrowCount *atomic.Int32
-	// files are the file ranges that contain bodies. fileEndSequence is the sequence after the last batch in those
+	// fileRanges are the file ranges that contain bodies. fileEndSequence is the sequence after the last batch in those
 	// ranges.
-	files           []fileRange
+	fileRanges      []fileRange
 	fileEndSequence uint64
 }
 
@@ -61,7 +61,7 @@ func (b *batchList) addFile(e *record.Encoder, r *engine.Read, limit int, force 
 	*b.buf = b.OwnedBytes
 	if next > r.From {
 		r.File.Retain()
-		b.files, b.fileEndSequence = append(b.files, r.File), next
+		b.fileRanges, b.fileEndSequence = append(b.fileRanges, r.File), next
 	}
 	return next, ok
 }
@@ -96,16 +96,16 @@ func (b *batchList) releaseBorrowed() {
 	b.borrowedReads = nil
 }
 
-// releaseFiles releases the file ranges. The bodies in them must not be used again.
-func (b *batchList) releaseFiles() {
-	for _, f := range b.files {
+// releaseFileRanges releases the file ranges. The bodies in them must not be used again.
+func (b *batchList) releaseFileRanges() {
+	for _, f := range b.fileRanges {
 		f.Release()
 	}
-	b.files = nil
+	b.fileRanges = nil
 }
 
 func (b *batchList) release() {
 	b.releaseBorrowed()
-	b.releaseFiles()
+	b.releaseFileRanges()
 	putBuffer(b.buf)
 }

@@ -32,9 +32,9 @@ func (c *conn) allowFileReads() {
 	switch {
 	case !c.s.sendfileEnabled.Load() || !c.isPlaintext():
 	case !c.s.opts.Sendfile:
-		f.fileVerifier.allowFileReads(f.parts)
-	case !f.follower.serving: // verifySentFiles needs the leader
-		f.sentRanges.allowFileReads(f.parts)
+		f.fileVerifier.allowFileReads(f.partitionFetches)
+	case !f.followerFetch.serving: // verifySentFiles needs the leader
+		f.sentRanges.allowFileReads(f.partitionFetches)
 	}
 }
 
@@ -42,24 +42,24 @@ func (c *conn) allowFileReads() {
 // With Options.Sendfile, it only records the ranges, and leaves verifying to the consumer.
 func (c *conn) finishFileReads() {
 	f := &c.fetcher
-	if !slices.ContainsFunc(f.parts, func(p partitionFetch) bool { return p.hasFiles() }) {
+	if !slices.ContainsFunc(f.partitionFetches, func(p partitionFetch) bool { return p.hasFiles() }) {
 		return
 	}
 	f.hasUsedSendfile.Store(true)
 	if c.s.opts.Sendfile {
-		f.sentRanges.recordSent(f.parts)
+		f.sentRanges.recordSent(f.partitionFetches)
 		return
 	}
-	c.readWait.start() // verifying may block on the disk, depending on the file system
+	c.readWaitTicks.start() // verifying may block on the disk, depending on the file system
 	intact := f.fileVerifier.verify(&f.responseBuilder)
-	c.readWait.stop()
+	c.readWaitTicks.stop()
 	if !intact {
 		c.s.counters.sendfileFallbacks.Add(1)
 		c.readAvailable()
 	}
 }
 
-func (p *partitionFetch) hasFiles() bool { return p.batches != nil && len(p.batches.files) > 0 }
+func (p *partitionFetch) hasFiles() bool { return p.batches != nil && len(p.batches.fileRanges) > 0 }
 
 // allowFileReads lets each partition's read return a file range, unless the consumer is fetching batches that it was
 // already sent from a file.

@@ -14,9 +14,9 @@ import (
 // The session stores topics by the name or id that the client sent, so each read looks them up and authorizes them like
 // any other Fetch. Only the request that has taken a session from the sessionCache may use it.
 type fetchSession struct {
-	partitions    []*sessionPartition
-	byName        map[requestedPartitionKey]*sessionPartition
-	lastReadOrder uint64
+	partitions     []*sessionPartition
+	byRequestedKey map[requestedPartitionKey]*sessionPartition
+	lastReadOrder  uint64
 	// peakPartitions is the most partitions that the session has had. The session takes cache slots for this peak,
 	// because the session's memory does not shrink.
 	peakPartitions int
@@ -31,7 +31,7 @@ type requestedPartitionKey struct {
 // sessionPartition is one partition of a fetchSession.
 type sessionPartition struct {
 	topic           topicRef
-	requested       partitionFetchParams
+	fetchParams     partitionFetchParams
 	reportedOffsets logOffsets
 	// readOrder orders the reads. A partition that returns records goes to the back, so that none starves.
 	readOrder uint64
@@ -49,8 +49,8 @@ var unreportedOffsets = logOffsets{-1, -1, -1}
 
 // update adds, changes and then removes the partitions that a request names.
 func (s *fetchSession) update(req *kmsg.FetchRequest) {
-	if s.byName == nil {
-		s.byName = map[requestedPartitionKey]*sessionPartition{}
+	if s.byRequestedKey == nil {
+		s.byRequestedKey = map[requestedPartitionKey]*sessionPartition{}
 	}
 	for _, t := range req.Topics {
 		for i := range t.Partitions {
@@ -63,27 +63,27 @@ func (s *fetchSession) update(req *kmsg.FetchRequest) {
 	for _, t := range req.ForgottenTopics {
 		for _, index := range t.Partitions {
 			name := requestedPartitionKey{topicRef{t.Topic, t.TopicID}, index}
-			if p := s.byName[name]; p != nil {
+			if p := s.byRequestedKey[name]; p != nil {
 				p.removedByClient = true
-				delete(s.byName, name)
+				delete(s.byRequestedKey, name)
 			}
 		}
 	}
-	if len(s.partitions) > len(s.byName) {
+	if len(s.partitions) > len(s.byRequestedKey) {
 		s.partitions = slices.DeleteFunc(s.partitions, func(p *sessionPartition) bool { return p.removedByClient })
 	}
 }
 
 func (s *fetchSession) setPosition(topic topicRef, asked partitionFetchParams) {
 	name := requestedPartitionKey{topic, asked.partition}
-	p := s.byName[name]
+	p := s.byRequestedKey[name]
 	if p == nil {
 		p = &sessionPartition{topic: topic, reportedOffsets: unreportedOffsets}
 		s.moveToBack(p)
-		s.byName[name], s.partitions = p, append(s.partitions, p)
+		s.byRequestedKey[name], s.partitions = p, append(s.partitions, p)
 		s.peakPartitions = max(s.peakPartitions, len(s.partitions))
 	}
-	p.requested, p.watch = asked, nil
+	p.fetchParams, p.watch = asked, nil
 }
 
 func (s *fetchSession) moveToBack(p *sessionPartition) {

@@ -306,7 +306,7 @@ func TestFetchSession_AnEvictedConsumerContinues(t *testing.T) {
 	s := b.dial().consume(0)
 	s.gets("0:0", "")
 	_ = s.Close()
-	cache, filler := &b.kafka.fetchSessions, sessionCaller{user: controller.User(), now: time.Now()}
+	cache, filler := &b.kafka.fetchSessions, sessionRequestInfo{user: controller.User(), now: time.Now()}
 	var last *cachedSession
 	await.True(t, "other sessions fill the cache", func() bool {
 		last = cache.open(filler, sessionCacheSlots/4-sessionOverheadSlots)

@@ -50,11 +50,11 @@ func (d *topicNameCache) nameOfID(c *api.Call, id [16]byte) string {
 // resolveFetchTopic finds a topic of a Fetch, or returns the error code.
 func (c *conn) resolveFetchTopic(version int16, asked topicRef) (*coord.Topic, int16) {
 	if version < firstFetchWithTopicIDs {
-		return c.fetcher.follower.resolveTopic(c, asked.name)
+		return c.fetcher.followerFetch.resolveTopic(c, asked.name)
 	}
 	switch name := c.s.topicNameCache.nameOfID(&c.Call, asked.id); {
 	case name != "":
-		return c.fetcher.follower.resolveTopic(c, name)
+		return c.fetcher.followerFetch.resolveTopic(c, name)
 	case !c.View.Writable, api.IsSecondary(&c.View):
 		return nil, api.ErrNotLeaderOrFollower
 	case c.View.Registry.Quarantined():

@@ -29,8 +29,8 @@ var (
 // fileVerifier is a connection's state for Options.VerifiedSendfile. While a response is being written, only its
 // fetchWriter uses the fileVerifier.
 type fileVerifier struct {
-	// expiry is the time until which the latest verified response may be sent from files.
-	expiry time.Time
+	// verifiedUntil is the time until which the latest verified response may be sent from files.
+	verifiedUntil time.Time
 	// copyingFetchesLeft is how many more fetches must use ordinary reads instead of file ranges.
 	copyingFetchesLeft int
 }
@@ -50,17 +50,17 @@ func (v *fileVerifier) allowFileReads(parts []partitionFetch) {
 // of each partition that has a damaged range, and then returns false. The caller must read those partitions again,
 // which makes the engine report the damage.
 func (v *fileVerifier) verify(g *responseBuilder) (intact bool) {
-	v.expiry, intact = time.Now().Add(verificationLifetime), true
-	for i := range g.parts {
-		p := &g.parts[i]
-		if p.hasFiles() && slices.ContainsFunc(p.batches.files, func(f fileRange) bool { return !f.Verify() }) {
+	v.verifiedUntil, intact = time.Now().Add(verificationLifetime), true
+	for i := range g.partitionFetches {
+		p := &g.partitionFetches[i]
+		if p.hasFiles() && slices.ContainsFunc(p.batches.fileRanges, func(f fileRange) bool { return !f.Verify() }) {
 			g.discardBatches(p)
 			intact = false
 		}
 	}
 	if !intact {
-		for i := range g.parts {
-			g.parts[i].read.AllowFile = false // no file may join the response unverified
+		for i := range g.partitionFetches {
+			g.partitionFetches[i].read.AllowFile = false // no file may join the response unverified
 		}
 	}
 	return intact

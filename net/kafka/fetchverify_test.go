@@ -178,7 +178,7 @@ func TestVerifiedSendfile_ACopyIsVerifiedAndContinuesTheBody(t *testing.T) {
 			s: new(Server), response: new(responseBuilder), fileVerifier: new(fileVerifier),
 			unsentPieces: []record.Piece{body, body}, fileBytesSent: 3,
 		}
-		err := w.copyFiles()
+		err := w.copyFileBodies()
 		got := string(w.unsentPieces[0].Data) + string(w.unsentPieces[1].Data)
 		if !errors.Is(err, want) || (err == nil && got != "ybody") {
 			t.Errorf("%s: %q, %v", stored, got, err)

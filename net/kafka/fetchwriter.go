@@ -40,11 +40,11 @@ type fetchWriter struct {
 func (w *fetchWriter) write() error {
 	began := time.Now()
 	if w.fileVerifier != nil && slices.ContainsFunc(w.unsentPieces, isFilePiece) {
-		err := w.writeUntil(w.fileVerifier.expiry)
+		err := w.writeUntil(w.fileVerifier.verifiedUntil)
 		if !errors.Is(err, os.ErrDeadlineExceeded) && !sendfileRefused(err) {
 			return err
 		}
-		if err := w.copyFiles(); err != nil {
+		if err := w.copyFileBodies(); err != nil {
 			return w.logFileError(err) // the consumer's next attempt makes the store report any damage
 		}
 	}
@@ -57,9 +57,9 @@ func (w *fetchWriter) write() error {
 	return w.writeUntil(began.Add(transferTimeout))
 }
 
-// copyFiles replaces the bodies that are still in files with verified copies. The response's memory reservation already
+// copyFileBodies replaces the bodies that are still in files with verified copies. The response's memory reservation already
 // includes them.
-func (w *fetchWriter) copyFiles() error {
+func (w *fetchWriter) copyFileBodies() error {
 	w.fileVerifier.copyingFetchesLeft = fetchesWithoutSendfile
 	defer w.s.counters.sendfileFallbacks.Add(1)
 	for i := range w.unsentPieces {
@@ -72,17 +72,17 @@ func (w *fetchWriter) copyFiles() error {
 		}
 		w.unsentPieces[i], w.fileBytesSent = record.Piece{Data: body[w.fileBytesSent:]}, 0
 	}
-	for i := range w.response.parts {
-		if b := w.response.parts[i].batches; b != nil {
-			b.releaseFiles()
+	for i := range w.response.partitionFetches {
+		if b := w.response.partitionFetches[i].batches; b != nil {
+			b.releaseFileRanges()
 		}
 	}
 	return nil
 }
 
 func (w *fetchWriter) hasBorrowed() bool {
-	for i := range w.response.parts {
-		if b := w.response.parts[i].batches; b != nil && len(b.borrowedReads) > 0 {
+	for i := range w.response.partitionFetches {
+		if b := w.response.partitionFetches[i].batches; b != nil && len(b.borrowedReads) > 0 {
 			return true
 		}
 	}
@@ -93,8 +93,8 @@ func (w *fetchWriter) copyBorrowed() {
 	for i := range w.unsentPieces {
 		w.unsentPieces[i].Data = bytes.Clone(w.unsentPieces[i].Data)
 	}
-	for i := range w.response.parts {
-		if b := w.response.parts[i].batches; b != nil {
+	for i := range w.response.partitionFetches {
+		if b := w.response.partitionFetches[i].batches; b != nil {
 			b.releaseBorrowed()
 		}
 	}
@@ -103,7 +103,7 @@ func (w *fetchWriter) copyBorrowed() {
 func (w *fetchWriter) writeUntil(deadline time.Time) error {
 	_ = w.netConn.SetWriteDeadline(deadline) // a closed connection fails the write
 	if !slices.ContainsFunc(w.unsentPieces, isFilePiece) {
-		return w.writeMemory(len(w.unsentPieces))
+		return w.writeMemoryPieces(len(w.unsentPieces))
 	}
 	socket, err := w.netConn.(*net.TCPConn).SyscallConn()
 	if err != nil {
@@ -114,11 +114,11 @@ func (w *fetchWriter) writeUntil(deadline time.Time) error {
 	for len(w.unsentPieces) > 0 && err == nil {
 		switch i := slices.IndexFunc(w.unsentPieces, isFilePiece); {
 		case i < 0:
-			err = w.writeMemory(len(w.unsentPieces))
+			err = w.writeMemoryPieces(len(w.unsentPieces))
 		case i > 0:
-			err = w.writeMemory(i)
+			err = w.writeMemoryPieces(i)
 		default:
-			err = w.writeFile(socket)
+			err = w.writeFilePiece(socket)
 		}
 	}
 	return err
@@ -130,9 +130,9 @@ func setTCPCork(socket syscall.RawConn, on int) {
 	_ = socket.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_CORK, on) })
 }
 
-// writeMemory sends the given number of pieces from the start of unsentPieces, with vectored writes. They must all be
+// writeMemoryPieces sends the given number of pieces from the start of unsentPieces, with vectored writes. They must all be
 // in memory.
-func (w *fetchWriter) writeMemory(pieces int) error {
+func (w *fetchWriter) writeMemoryPieces(pieces int) error {
 	buffers := make(net.Buffers, pieces)
 	for i := range buffers {
 		buffers[i] = w.unsentPieces[i].Data
@@ -148,8 +148,8 @@ func (w *fetchWriter) writeMemory(pieces int) error {
 	return err
 }
 
-// writeFile sends some of the next piece, which is in a file. A miss in the page cache delays only this client.
-func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
+// writeFilePiece sends some of the next piece, which is in a file. A miss in the page cache delays only this client.
+func (w *fetchWriter) writeFilePiece(socket syscall.RawConn) error {
 	p := &w.unsentPieces[0]
 	var n int
 	var err error

@@ -94,8 +94,8 @@ func (f *followerFetch) finish(c *conn) {
 // follower again.
 func (f *followerFetch) awaitCatchUp(c *conn) {
 	var ahead []*partitionFetch
-	for i := range c.fetcher.parts {
-		p := &c.fetcher.parts[i]
+	for i := range c.fetcher.partitionFetches {
+		p := &c.fetcher.partitionFetches[i]
 		if r := &p.read; p.result.ErrorCode != 0 && r.Code == 0 && p.firstSequence > r.Extent.End+1 {
 			r.From, r.MaxBytes, r.Wait, r.Uncommitted = p.firstSequence-1, 1, catchUpWait, true
 			ahead = append(ahead, p)

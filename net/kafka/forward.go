@@ -120,11 +120,11 @@ func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response [
 	if report, ok := bytes.CutPrefix(request, []byte(rackReportPrefix)); ok {
 		return nil, s.racks.receive(report, time.Now())
 	}
-	if string(request) == joinProbeRequest {
+	if string(request) == listenerCheckRequest {
 		return nil, true
 	}
 	if join, ok := bytes.CutPrefix(request, []byte(joinAnnouncementPrefix)); ok {
-		return nil, s.receiveJoin(join)
+		return nil, s.receiveJoinAnnouncement(join)
 	}
 	return s.serveEnvelope(ctx, request)
 }
@@ -148,7 +148,7 @@ func (s *Server) serveEnvelope(ctx context.Context, request []byte) (response []
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
-	if len(frame) > smallRequestBytes {
+	if len(frame) > maxSmallRequestBytes {
 		held := reservation{s.memory.decodedRequests, int64(len(frame)) * decodedSizeFactor}
 		if !held.budget.TryAcquire(held.bytes) {
 			return nil, false

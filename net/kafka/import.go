@@ -22,8 +22,8 @@ func importTag(tags *kmsg.Tags) (value []byte, found bool) {
 	return importwire.FindTag(tags, importwire.Tag)
 }
 
-// importEnabled returns nil if the feature level allows imports.
-func importEnabled(c *api.Call) error {
+// requireImportFeature returns nil if the feature level allows imports.
+func requireImportFeature(c *api.Call) error {
 	level := feature.Level(c.View.FeatureLevel)
 	if c.View.Registry != nil {
 		level = max(level, feature.Level(c.View.Registry.FeatureLevel()))
@@ -47,7 +47,7 @@ func requestedImport(c *api.Call, tags *kmsg.Tags) (metadata.Import, refusal) {
 	if err != nil {
 		return metadata.Import{}, refuse(importwire.ErrMalformed, "%v", err)
 	}
-	if err := importEnabled(c); err != nil {
+	if err := requireImportFeature(c); err != nil {
 		return metadata.Import{}, refuse(importwire.ErrNotCopying, "%v", err)
 	}
 	return metadata.Import{State: importwire.Copying, Source: source}, refusal{}
@@ -63,7 +63,7 @@ func describeImport(
 	if _, found := importTag(&asked.UnknownTags); !found {
 		return
 	}
-	status := importwire.Status{Enabled: importEnabled(c) == nil}
+	status := importwire.Status{Enabled: requireImportFeature(c) == nil}
 	if out.ErrorCode == 0 && asked.ResourceType == kmsg.ConfigResourceTypeTopic {
 		if t, _ := c.Topic(asked.ResourceName); t != nil {
 			status.State, status.Source = t.Settings.Import.State, t.Settings.Import.Source

@@ -39,9 +39,9 @@ type incrementalFetch struct {
 // partition's log. If any of it changes between requests, all partitions of the session are checked again.
 type fetchConditions struct {
 	view           engine.View
-	login          *access.Session
+	accessSession  *access.Session
 	accessReloaded <-chan struct{} // identifies the access rules: each reload makes a new channel
-	follower       followerFetch
+	followerState  followerFetch
 	isolation      int8
 }
 
@@ -49,7 +49,7 @@ type fetchConditions struct {
 // the request.
 func (f *incrementalFetch) begin(c *conn, req *kmsg.FetchRequest) (code int16) {
 	cache, before := &c.s.fetchSessions, f.conditions
-	caller := sessionCaller{
+	caller := sessionRequestInfo{
 		user: c.Session.User(), usesTopicIDs: req.Version >= firstFetchWithTopicIDs, now: time.Now(),
 	}
 	continues := !isFullFetch(req) && req.SessionID == f.sessionID && req.SessionEpoch == f.nextEpoch
@@ -66,8 +66,8 @@ func (f *incrementalFetch) begin(c *conn, req *kmsg.FetchRequest) (code int16) {
 	}
 	f.sessionID, f.nextEpoch = f.session.id, epochAfter(req.SessionEpoch)
 	f.conditions = fetchConditions{
-		view: c.View, login: c.Session, accessReloaded: c.s.opts.Access.Reloaded(),
-		follower: c.fetcher.follower, isolation: req.IsolationLevel,
+		view: c.View, accessSession: c.Session, accessReloaded: c.s.opts.Access.Reloaded(),
+		followerState: c.fetcher.followerFetch, isolation: req.IsolationLevel,
 	}
 	// The session's watches are valid only if the previous Fetch on this connection was in the same session. A watch
 	// signals only its own connection, and another Fetch there may have armed it at a different position.
@@ -79,7 +79,7 @@ func (f *incrementalFetch) begin(c *conn, req *kmsg.FetchRequest) (code int16) {
 
 // replaceSession closes the session that a full Fetch names, and opens a new one. It returns nil if the request wants
 // no new session, or the cache has no space for one.
-func replaceSession(cache *sessionCache, caller sessionCaller, req *kmsg.FetchRequest) *cachedSession {
+func replaceSession(cache *sessionCache, caller sessionRequestInfo, req *kmsg.FetchRequest) *cachedSession {
 	if req.SessionID != 0 {
 		cache.close(caller.user, req.SessionID)
 	}
@@ -95,7 +95,7 @@ func replaceSession(cache *sessionCache, caller sessionCaller, req *kmsg.FetchRe
 
 // continueSession takes the session of an incremental Fetch from the cache, and applies the request's changes to it. As
 // in Kafka, a request that removes the last partition closes the session.
-func continueSession(cache *sessionCache, caller sessionCaller, req *kmsg.FetchRequest) (*cachedSession, int16) {
+func continueSession(cache *sessionCache, caller sessionRequestInfo, req *kmsg.FetchRequest) (*cachedSession, int16) {
 	s, code := cache.take(caller, req.SessionID, req.SessionEpoch)
 	if code != 0 {
 		return nil, code
@@ -147,7 +147,7 @@ func (f *incrementalFetch) planChangedPartitions(c *conn, req *kmsg.FetchRequest
 		if i == 0 || p.topic != due[i-1].topic {
 			t, code = f.resolveTopic(c, req, p.topic)
 		}
-		c.planPartition(req, t, code, p.requested, &outcomes[i])
+		c.planPartition(req, t, code, p.fetchParams, &outcomes[i])
 	}
 	f.plannedPartitions = append(f.plannedPartitions, due...)
 }
@@ -168,7 +168,7 @@ func (f *incrementalFetch) finish(c *conn, resp *kmsg.FetchResponse) {
 	if f.session == nil {
 		return
 	}
-	parts := c.fetcher.parts
+	parts := c.fetcher.partitionFetches
 	// never grows: parts point into it
 	included := make([]kmsg.FetchResponseTopicPartition, 0, len(f.plannedPartitions))
 	for i, p := range f.plannedPartitions {

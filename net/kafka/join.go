@@ -22,9 +22,9 @@ const (
 	// joinAnnouncementPrefix begins the forwarded request with which a leader announces that its replica group is
 	// joining a Kafka cluster. A memberListVersion in JSON follows.
 	joinAnnouncementPrefix = "mortarmq kafka join\n"
-	// joinProbeRequest is a forwarded request that only tests whether a node has a Kafka listener. Version 0.5.0
+	// listenerCheckRequest is a forwarded request that only tests whether a node has a Kafka listener. Version 0.5.0
 	// declines it.
-	joinProbeRequest      = "mortarmq kafka probe\n"
+	listenerCheckRequest  = "mortarmq kafka probe\n"
 	joinNeedsAllNodesText = "joining a Kafka cluster needs every node, with its Kafka listener"
 	// joinTimeout is how long a leader waits for the other nodes to confirm a probe or an announcement. It is below the
 	// controller's timeout.
@@ -52,18 +52,18 @@ func (s *Server) announceJoin(ctx context.Context, v *engine.View, c kafkahome.C
 	if problem := s.sendToPeers(ctx, append([]byte(joinAnnouncementPrefix), text...)); problem != "" {
 		return routeConflictError("%s", problem)
 	}
-	if !s.recordJoin(memberListVersionOf(&c)) {
+	if !s.recordClusterJoin(memberListVersionOf(&c)) {
 		return routeConflictError("%s; see the leader's log", joinNeedsAllNodesText)
 	}
 	return nil
 }
 
-// joinProblem returns why announceJoin would not reach every node, or "". It changes nothing.
-func (s *Server) joinProblem(ctx context.Context) string {
+// clusterJoinProblem returns why announceJoin would not reach every node, or "". It changes nothing.
+func (s *Server) clusterJoinProblem(ctx context.Context) string {
 	if s.opts.Cluster == nil {
 		return ""
 	}
-	return s.sendToPeers(ctx, []byte(joinProbeRequest))
+	return s.sendToPeers(ctx, []byte(listenerCheckRequest))
 }
 
 // sendToPeers forwards a request to all other nodes if all are connected. It returns what went wrong, or "".
@@ -84,13 +84,13 @@ func (s *Server) sendToPeers(ctx context.Context, request []byte) (problem strin
 	return ""
 }
 
-// receiveJoin records the join that a leader has announced, and reports whether the record is durable.
-func (s *Server) receiveJoin(text []byte) bool {
+// receiveJoinAnnouncement records the join that a leader has announced, and reports whether the record is durable.
+func (s *Server) receiveJoinAnnouncement(text []byte) bool {
 	var m memberListVersion
-	return json.Unmarshal(text, &m) == nil && m.Cluster != 0 && s.recordJoin(m)
+	return json.Unmarshal(text, &m) == nil && m.Cluster != 0 && s.recordClusterJoin(m)
 }
 
-func (s *Server) recordJoin(m memberListVersion) bool {
+func (s *Server) recordClusterJoin(m memberListVersion) bool {
 	err := s.roleCache.joinFile.store(m)
 	if err != nil {
 		s.warnRateLimited(logevent.KafkaJoinNotStored, "cannot store that this replica group is in a Kafka cluster",
@@ -106,7 +106,7 @@ func (s *Server) refreshRole() engine.View {
 	v := s.opts.Broker.View()
 	s.roleCache.observe(&v)
 	if state := api.KafkaClusterMembership(&v); state != nil && !s.roleCache.joinFile.isIntact() {
-		s.recordJoin(memberListVersionOf(&state.Cluster))
+		s.recordClusterJoin(memberListVersionOf(&state.Cluster))
 	}
 	return v
 }

@@ -28,7 +28,7 @@ func (s *Server) ServeLink(ctx context.Context, session *access.Session, m proto
 	}
 	switch m.Kind {
 	case protocol.KafkaLinkStatus:
-		return kafkahome.Serve(m.Body, r.status)
+		return kafkahome.Serve(m.Body, r.replicaGroupStatus)
 	case protocol.KafkaLinkConfigure:
 		return kafkahome.Serve(m.Body, r.configureMembers)
 	case protocol.KafkaLinkAdopt:
@@ -70,7 +70,7 @@ func (r *linkRequest) serveForwarded(request []byte) ([]byte, error) {
 	return nil, routeConflictError("this replica group does not know the caller's login, lacks its listener, or is out of memory")
 }
 
-func (r *linkRequest) status(q kafkahome.StatusRequest) (kafkahome.Status, error) {
+func (r *linkRequest) replicaGroupStatus(q kafkahome.StatusRequest) (kafkahome.Status, error) {
 	o, registry := &r.s.opts, r.view.Registry
 	status := kafkahome.Status{FeatureLevel: registry.FeatureLevel(), Listeners: r.describeListeners()}
 	status.Silent = r.s.homeLink.MembersWithoutReport(&r.view)
@@ -81,7 +81,7 @@ func (r *linkRequest) status(q kafkahome.StatusRequest) (kafkahome.Status, error
 		status.Cluster, status.Self = s.Cluster, s.Self
 	}
 	if q.Join {
-		status.Join = &kafkahome.JoinCheck{Problem: r.s.joinProblem(r.ctx)}
+		status.Join = &kafkahome.JoinCheck{Problem: r.s.clusterJoinProblem(r.ctx)}
 	}
 	if q.Adoption != nil {
 		users, err := r.checkAdoption(q.Adoption)
@@ -177,7 +177,7 @@ func (r *linkRequest) rewindOffsets(req kafkahome.Rewind) (kafkahome.Rewound, er
 	if req.Extension != nil {
 		return r.prepareGroupsForGrowth(*req.Extension)
 	}
-	moved, ok := r.s.groups.RewindOffsets(func(route *protocol.TopicRoute, partition int) (int64, bool) {
+	moved, ok := r.s.groupCoordinator.RewindOffsets(func(route *protocol.TopicRoute, partition int) (int64, bool) {
 		share, local, ok := route.Locate(partition)
 		return req.Restore.End(route.ID, int(local)), ok && route.Shares[share].Group == req.Group
 	})

@@ -87,7 +87,7 @@ func (c *conn) startTLS() error {
 			return errLoginFailed
 		}
 	}
-	c.reader = bufio.NewReaderSize(source, smallRequestBytes)
+	c.reader = bufio.NewReaderSize(source, maxSmallRequestBytes)
 	return nil
 }
 
@@ -106,7 +106,7 @@ func (c *conn) admitRequest(h requestHeader, r route) error {
 	case r.allowedBeforeLogin:
 		return nil
 	case c.Session == nil && !c.logInWithoutSASL():
-		return badRequest("%s came before login; use SASL PLAIN with a token as the password", key.Name())
+		return badRequestError("%s came before login; use SASL PLAIN with a token as the password", key.Name())
 	}
 	c.login.step, c.login.needsRenewal = loggedIn, false
 	return nil
@@ -208,7 +208,7 @@ func (c *conn) advanceSASLExchange(message []byte) ([]byte, error) {
 // login, so a failure closes the connection.
 func (c *conn) readRawToken(size int) error {
 	if size < 0 || size > maxLoginBytes {
-		return badRequest("the SASL message has %d bytes, and the limit is %d", size, maxLoginBytes)
+		return badRequestError("the SASL message has %d bytes, and the limit is %d", size, maxLoginBytes)
 	}
 	held, err := c.reserveMemory(size, reservation{})
 	if err != nil {

@@ -5,7 +5,7 @@ import "github.com/mortarmq/mortarmq/internal/loopwatch"
 // Loops lists the group and share coordinators for the watcher of stalled loops. The coordinators have no event loop,
 // so the watcher checks instead that none of their main locks stays held.
 func (s *Server) Loops() []loopwatch.Loop {
-	loops := []loopwatch.Loop{{Name: "Kafka group coordinator", Pulse: &s.groups.Pulse, Frame: "groups.(*"}}
+	loops := []loopwatch.Loop{{Name: "Kafka group coordinator", Pulse: &s.groupCoordinator.Pulse, Frame: "groups.(*"}}
 	if s.opts.Queues == nil {
 		return loops
 	}

@@ -10,24 +10,24 @@ import (
 
 // Memory budgets of the whole listener, in bytes.
 const (
-	// Requests of up to smallRequestBytes have their own budget, and reserve memory only once they have fully arrived.
+	// Requests of up to maxSmallRequestBytes have their own budget, and reserve memory only once they have fully arrived.
 	// A connection that stalls in the middle of a large request therefore cannot delay small requests.
-	smallRequestBytes  = 16 << 10
-	smallRequestBudget = 32 << 20
-	produceBudget      = 256 << 20
-	// lightProducerBudget is for the Produce requests of connections that have at most lightConnectionBytes in
+	maxSmallRequestBytes = 16 << 10
+	smallRequestBudget   = 32 << 20
+	produceBudget        = 256 << 20
+	// lightProducerBudget is for the Produce requests of connections that have at most maxLightConnBytes in
 	// progress, so that they do not wait behind busy producers. When it is exhausted, requests use the other budgets.
-	lightProducerBudget  = 32 << 20
-	lightConnectionBytes = 64 << 10
+	lightProducerBudget = 32 << 20
+	maxLightConnBytes   = 64 << 10
 	// Produce requests above hugeRequestBytes have a budget of their own, so that a few stalled ones cannot hold up
 	// requests of ordinary size.
 	hugeRequestBytes  = 2 << 20
 	hugeRequestBudget = 2 * maxProduceBytes
-	// decodedRequestBudget is for requests other than Produce that are larger than smallRequestBytes. Each reserves
+	// decodedRequestBudget is for requests other than Produce that are larger than maxSmallRequestBytes. Each reserves
 	// decodedSizeFactor times its size, because its decoded structs can be that much larger than its encoding.
 	decodedRequestBudget = 256 << 20
 	decodedSizeFactor    = 64
-	// loginBudget is for requests above smallRequestBytes that arrive before login. When it is exhausted, they are
+	// loginBudget is for requests above maxSmallRequestBytes that arrive before login. When it is exhausted, they are
 	// refused.
 	loginBudget = 32 << 20
 	fetchBudget = 256 << 20
@@ -57,7 +57,7 @@ func newMemoryBudgets() *memoryBudgets {
 	}
 }
 
-// forProduce returns the reservation that a Produce request above smallRequestBytes needs.
+// forProduce returns the reservation that a Produce request above maxSmallRequestBytes needs.
 func (m *memoryBudgets) forProduce(size int) reservation {
 	if size > hugeRequestBytes {
 		return reservation{m.hugeRequests, int64(size)}

@@ -20,7 +20,7 @@ import (
 
 // advertisedEndpoints returns the nodes with the addresses that this connection's client is told to use.
 func (c *conn) advertisedEndpoints() []endpoint {
-	nodes, listener := c.s.nodes(), c.s.listener
+	nodes, listener := c.s.nodeEndpoints(), c.s.listener
 	if c.viaExternalPort {
 		nodes, listener = *c.s.externalPort.endpoints.Load(), c.s.externalPort.listener
 	}
@@ -74,8 +74,8 @@ func (c *conn) visibleTopics() []*coord.Topic {
 	})
 }
 
-// visibleName returns the name of the topic with a Kafka topic id, or "" if there is none that the caller may see.
-func (c *conn) visibleName(id [16]byte) string {
+// visibleTopicName returns the name of the topic with a Kafka topic id, or "" if there is none that the caller may see.
+func (c *conn) visibleTopicName(id [16]byte) string {
 	if t := c.visibleTopic(c.s.topicNameCache.nameOfID(&c.Call, id)); t != nil {
 		return t.Name
 	}
@@ -90,8 +90,8 @@ func (c *conn) visibleTopic(name string) *coord.Topic {
 	return nil
 }
 
-// namesByUUID returns the names of the topics that the caller may see, by Kafka topic id.
-func (c *conn) namesByUUID() map[[16]byte]string {
+// topicNamesByUUID returns the names of the topics that the caller may see, by Kafka topic id.
+func (c *conn) topicNamesByUUID() map[[16]byte]string {
 	names := map[[16]byte]string{}
 	for _, t := range c.visibleTopics() {
 		names[c.topicUUID(t)] = t.Name
@@ -149,7 +149,7 @@ func (c *conn) describeRequestedTopics(req *kmsg.MetadataRequest,
 	seen := map[string]bool{}
 	for _, asked := range req.Topics {
 		if asked.TopicID != [16]byte{} && (asked.Topic == nil || *asked.Topic == "") {
-			asked.Topic = new(c.visibleName(asked.TopicID))
+			asked.Topic = new(c.visibleTopicName(asked.TopicID))
 			if *asked.Topic == "" {
 				out := kmsg.NewMetadataResponseTopic()
 				out.Topic, out.TopicID, out.ErrorCode =

@@ -135,7 +135,7 @@ func (s *Server) SetNodes(nodes []Node) error {
 	o.Nodes = nodes
 	endpoints, err := o.validateAndParseNodes()
 	if err == nil {
-		err = s.externalPort.setNodes(o)
+		err = s.externalPort.setEndpoints(o)
 	}
 	if err == nil {
 		s.endpoints.Store(&endpoints)
@@ -143,4 +143,4 @@ func (s *Server) SetNodes(nodes []Node) error {
 	return err
 }
 
-func (s *Server) nodes() []endpoint { return *s.endpoints.Load() }
+func (s *Server) nodeEndpoints() []endpoint { return *s.endpoints.Load() }

@@ -38,7 +38,7 @@ type partitionExtent struct {
 	partition                    uint16
 	oldestSequence, lastSequence uint64
 	flushedSequence              uint64 // the last sequence that this node has flushed, stable or not
-	code                         int16
+	errorCode                    int16
 	// readCommitted is set if lastSequence must stop before the partition's oldest open transaction.
 	readCommitted bool
 }
@@ -49,12 +49,12 @@ func (c *conn) readAndWait(r *engine.Read) {
 	g.Add(1)
 	r.Sink = &g
 	c.ensureIngress().Read(r)
-	c.awaitReads(&g)
+	c.flushAndAwaitReads(&g)
 }
 
-// probePartitionEnds asks the shards where partitions end, and waits for the results. A probe is an append without a
+// queryPartitionEnds asks the shards where partitions end, and waits for the results. A probe is an append without a
 // batch, which stores nothing and only reports the partition's last sequences.
-func (c *conn) probePartitionEnds(probes []engine.Append) {
+func (c *conn) queryPartitionEnds(probes []engine.Append) {
 	var g engineWaitGroup
 	g.Add(len(probes))
 	for i := range probes {
@@ -72,18 +72,18 @@ func (c *conn) measureExtents(extents []partitionExtent) {
 	var probes []engine.Append
 	var probed []*partitionExtent
 	for i := range extents {
-		if e := &extents[i]; e.code == 0 {
+		if e := &extents[i]; e.errorCode == 0 {
 			c.readExtent(e)
 			probes, probed = append(probes, engine.Append{Topic: e.topic, Partition: e.partition}), append(probed, e)
 		}
 	}
-	c.probePartitionEnds(probes)
+	c.queryPartitionEnds(probes)
 	deadline := time.Now().Add(localFlushTimeout)
 	for i, e := range probed {
 		switch acknowledged := probes[i].Committed; {
 		case !e.readCommitted:
 			e.lastSequence = max(e.lastSequence, acknowledged)
-		case e.code == 0 && e.flushedSequence < acknowledged: // only the delivery loop knows if they are stable
+		case e.errorCode == 0 && e.flushedSequence < acknowledged: // only the delivery loop knows if they are stable
 			r := engine.Read{
 				Topic: e.topic, Partition: e.partition, From: acknowledged, MaxBytes: 1, Uncommitted: true,
 				Wait: max(time.Until(deadline), 0),
@@ -91,14 +91,14 @@ func (c *conn) measureExtents(extents []partitionExtent) {
 			c.readAndWait(&r)
 			r.Release()
 			c.readExtent(e)
-			if e.code == 0 && e.flushedSequence < acknowledged {
-				e.code = api.ErrNotLeaderOrFollower // clients retry it
+			if e.errorCode == 0 && e.flushedSequence < acknowledged {
+				e.errorCode = api.ErrNotLeaderOrFollower // clients retry it
 			}
 		}
 	}
 	if !c.stillLeads() {
 		for _, e := range probed {
-			e.code = api.ErrNotLeaderOrFollower
+			e.errorCode = api.ErrNotLeaderOrFollower
 		}
 	}
 }
@@ -106,7 +106,7 @@ func (c *conn) measureExtents(extents []partitionExtent) {
 func (c *conn) readExtent(e *partitionExtent) {
 	r := engine.Read{Topic: e.topic, Partition: e.partition, From: sequencePastAnyEnd, Uncommitted: !e.readCommitted}
 	c.readAndWait(&r)
-	e.oldestSequence, e.lastSequence, e.flushedSequence, e.code =
+	e.oldestSequence, e.lastSequence, e.flushedSequence, e.errorCode =
 		r.Result.Oldest, r.Result.Last, r.Extent.End, readErrorCode(r.Code)
 }
 
@@ -118,14 +118,14 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 		for _, p := range asked.Partitions {
 			e := partitionExtent{topic: t, partition: api.LocalPartition(t, p.Partition)}
 			e.readCommitted = req.IsolationLevel == readCommitted
-			e.code = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
+			e.errorCode = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
 			switch {
 			case code == api.ErrTopicAuthorizationFailed:
 			case repeated[partitionRef{i, p.Partition}]:
-				e.code = api.ErrInvalidRequest
+				e.errorCode = api.ErrInvalidRequest
 			case p.Timestamp < maxTimestampQuery,
 				p.Timestamp == maxTimestampQuery && req.Version < firstVersionWithMaxTimestamp:
-				e.code = api.ErrUnsupportedVersion
+				e.errorCode = api.ErrUnsupportedVersion
 			}
 			extents = append(extents, e)
 		}
@@ -153,8 +153,8 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 
 func (c *conn) findOffset(ctx context.Context, e *partitionExtent, timestamp int64) (record.TimeMatch, int16) {
 	switch {
-	case e.code != 0:
-		return record.TimeMatch{}, e.code
+	case e.errorCode != 0:
+		return record.TimeMatch{}, e.errorCode
 	case timestamp == latestOffsetQuery:
 		return record.TimeMatch{Sequence: e.lastSequence + 1, TimeMs: -1, Epoch: c.View.Epoch}, 0
 	case timestamp == earliestOffsetQuery:
@@ -176,7 +176,7 @@ func (c *conn) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) kmsg.
 		t, code := c.topicOnLeader(asked.Topic, access.Describe)
 		for _, p := range asked.Partitions {
 			e := partitionExtent{topic: t, partition: api.LocalPartition(t, p.Partition)}
-			e.code = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
+			e.errorCode = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
 			extents = append(extents, e)
 		}
 	}
@@ -185,7 +185,7 @@ func (c *conn) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) kmsg.
 	for _, asked := range req.Topics {
 		out := kmsg.OffsetForLeaderEpochResponseTopic{Topic: asked.Topic}
 		for _, p := range asked.Partitions {
-			part := kmsg.OffsetForLeaderEpochResponseTopicPartition{Partition: p.Partition, ErrorCode: extents[0].code, LeaderEpoch: -1, EndOffset: -1}
+			part := kmsg.OffsetForLeaderEpochResponseTopicPartition{Partition: p.Partition, ErrorCode: extents[0].errorCode, LeaderEpoch: -1, EndOffset: -1}
 			if part.ErrorCode == 0 && p.LeaderEpoch >= 0 && uint32(p.LeaderEpoch) <= c.LeaderEpoch() {
 				part.LeaderEpoch, part.EndOffset = p.LeaderEpoch, int64(extents[0].lastSequence)
 				if e := &extents[0]; uint32(p.LeaderEpoch) < c.LeaderEpochBase() {

@@ -13,8 +13,8 @@ const noEpoch = -1
 // partitionKey identifies a partition. It includes the topic's incarnation, so a later topic with the same id has
 // different keys.
 type partitionKey struct {
-	incarnation      uint64
-	topic, partition uint16
+	incarnation        uint64
+	topicID, partition uint16
 }
 
 func partitionKeyOf(t *coord.Topic, partition uint16) partitionKey {

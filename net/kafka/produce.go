@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	firstFlexibleProduce = 9
-	acksAll              = -1
+	firstFlexibleProduceVersion = 9
+	acksAll                     = -1
 	// congestionPause is how long a connection waits before it checks a shard's full queue again.
 	congestionPause    = time.Millisecond
 	outOfOrderText     = "the batch is neither the producer's next one nor one of its last five"
@@ -46,8 +46,8 @@ type pendingProduce struct {
 	// then.
 	admittedAt time.Time
 
-	frame    *[]byte
-	reserved reservation
+	frame          *[]byte
+	reservedMemory reservation
 	// unfinishedBatchCount counts the batches that the engine has not finished, plus one until all batches are
 	// submitted.
 	unfinishedBatchCount atomic.Int32
@@ -65,7 +65,7 @@ type producedBatch struct {
 	topic             string
 	partition         int32
 	records           []byte // in the frame
-	sentBytes         int
+	wireBytes         int
 	decompressedBytes int // the size of the decompressed records
 	messageCount      int
 	// imported is set if the batch comes from the importer and so has an importwire.Entry. importEntry is then the
@@ -87,7 +87,7 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 	c.pipeline.push(r)
 	r.unfinishedBatchCount.Store(1)
 	defer r.Appended(nil)
-	r.reserved, err = c.reserveProduce(size)
+	r.reservedMemory, err = c.reserveProduce(size)
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 	if _, err := io.ReadFull(c.reader, frame); err != nil {
 		return err
 	}
-	if err := r.decode(c.beginRequest(h, frame, h.version >= firstFlexibleProduce)); err != nil {
+	if err := r.decode(c.beginRequest(h, frame, h.version >= firstFlexibleProduceVersion)); err != nil {
 		r.acks, r.batches = 0, nil
 		return err
 	}
@@ -119,11 +119,11 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 }
 
 // reserveProduce waits until it can reserve the memory for a Produce request. A connection with at most
-// lightConnectionBytes in progress uses lightProducerBudget, so that it does not wait behind busy connections. The
+// maxLightConnBytes in progress uses lightProducerBudget, so that it does not wait behind busy connections. The
 // choice is made by connection because the request's topics are not known yet.
 func (c *conn) reserveProduce(size int) (held reservation, err error) {
 	m, inProgress := c.s.memory, &c.pipeline.reservedBytes
-	if inProgress.Load()+int64(size) <= lightConnectionBytes && m.lightProducers.TryAcquire(int64(size)) {
+	if inProgress.Load()+int64(size) <= maxLightConnBytes && m.lightProducers.TryAcquire(int64(size)) {
 		held = reservation{m.lightProducers, int64(size)}
 	} else {
 		held, err = c.reserveMemory(size, m.forProduce(size))
@@ -149,11 +149,11 @@ func (r *pendingProduce) decode(body wireReader) error {
 	for topics := body.length(); topics > 0 && !body.malformed; topics-- {
 		topic := string(body.string())
 		if len(topic) > protocol.MaxTopicLen {
-			return badRequest("Produce names a topic of %d bytes", len(topic))
+			return badRequestError("Produce names a topic of %d bytes", len(topic))
 		}
 		for n := body.length(); n > 0 && !body.malformed; n-- {
 			if len(r.batches) == maxProduceBatches {
-				return badRequest("Produce has more than %d partitions", maxProduceBatches)
+				return badRequestError("Produce has more than %d partitions", maxProduceBatches)
 			}
 			b := producedBatch{topic: topic, partition: body.int32(), records: body.bytes()}
 			b.importEntry, b.imported = body.findTag(importwire.Tag)
@@ -163,7 +163,7 @@ func (r *pendingProduce) decode(body wireReader) error {
 	}
 	body.skipTags()
 	if body.malformed {
-		return badRequest("Produce version %d is malformed", r.version)
+		return badRequestError("Produce version %d is malformed", r.version)
 	}
 	return nil
 }
@@ -204,7 +204,7 @@ func (r *pendingProduce) submit() {
 	if len(waiting) == 0 {
 		return
 	}
-	code, text = r.addPartitions(*waiting[0].txnCaller)
+	code, text = r.addPartitionsToTxn(*waiting[0].txnCaller)
 	for _, b := range waiting {
 		if code != 0 && b.Transactional {
 			b.errorCode, b.errorMessage = code, text
@@ -229,7 +229,7 @@ func (r *pendingProduce) enqueueBatch(b *producedBatch) {
 	in.Append(&b.Append)
 	// A highly compressed batch counts as half its decompressed size. The queue is then flushed sooner, so that the
 	// disk write overlaps with decompressing the next batches.
-	c.socket.queuedBytes += max(b.sentBytes, b.decompressedBytes/2)
+	c.socket.queuedBytes += max(b.wireBytes, b.decompressedBytes/2)
 }
 
 func (r *pendingProduce) checkTopic(name string) (t *coord.Topic, code int16, text string) {
@@ -266,17 +266,17 @@ func (c *conn) prepareAppend(b *producedBatch, t *coord.Topic, inflatable *int) 
 // timestamps do not apply to an imported batch, because the source cluster has already accepted it.
 func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	records := b.records
-	b.sentBytes, b.records = len(records), nil
+	b.wireBytes, b.records = len(records), nil
 	if text := t.Settings.Kafka.Get(maxMessageBytesConfig); text != "" && !b.imported {
-		if limit, err := strconv.Atoi(text); err == nil && b.sentBytes > limit && record.IsSingleBatch(records) {
-			return tooLarge("the batch has %d bytes, and the topic's %s is %d",
-				b.sentBytes, maxMessageBytesConfig, limit)
+		if limit, err := strconv.Atoi(text); err == nil && b.wireBytes > limit && record.IsSingleBatch(records) {
+			return tooLargeError("the batch has %d bytes, and the topic's %s is %d",
+				b.wireBytes, maxMessageBytesConfig, limit)
 		}
 	}
 	var scratch *[]byte
 	if record.IsCompressed(records) {
 		if *inflatable <= 0 {
-			return tooLarge("the request exceeds %d bytes when decompressed", maxInflatedBytes)
+			return tooLargeError("the request exceeds %d bytes when decompressed", maxInflatedBytes)
 		}
 		c.s.memory.decompressionSlots <- struct{}{}
 		defer func() { <-c.s.memory.decompressionSlots }()
@@ -329,8 +329,8 @@ func (r *pendingProduce) Appended(a *engine.Append) {
 		return
 	}
 	// Release the memory now, because the client may be slow to read the response.
-	r.c.pipeline.reservedBytes.Add(-r.reserved.bytes)
-	r.reserved.release()
+	r.c.pipeline.reservedBytes.Add(-r.reservedMemory.bytes)
+	r.reservedMemory.release()
 	if r.frame != nil {
 		putBuffer(r.frame)
 		r.frame = nil
@@ -378,7 +378,7 @@ func (r *pendingProduce) buildResponse() (resp *kmsg.ProduceResponse, ok bool) {
 				logProducerResumed(r.c.s.opts.Logger, b)
 			}
 			counters.producedMessages.Add(uint64(b.messageCount))
-			counters.producedBytes.Add(uint64(b.sentBytes))
+			counters.producedBytes.Add(uint64(b.wireBytes))
 		} else {
 			ok = false
 			counters.refusedBatches.Add(1)
@@ -415,7 +415,7 @@ func addProduceResult(resp *kmsg.ProduceResponse, topic string, out kmsg.Produce
 	t.Partitions = append(t.Partitions, out)
 }
 
-func tooLarge(format string, args ...any) error {
+func tooLargeError(format string, args ...any) error {
 	return &batch.Error{Code: protocol.CodeBatchTooLarge, Reason: fmt.Sprintf(format, args...)}
 }
 

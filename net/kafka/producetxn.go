@@ -11,8 +11,8 @@ import (
 // that producer. If the shard refuses a batch, the listener also asks the coordinator for the reason.
 
 const (
-	// firstAbortableProduce is the first version of Produce that has TRANSACTION_ABORTABLE.
-	firstAbortableProduce = 11
+	// firstAbortableProduceVersion is the first version of Produce that has TRANSACTION_ABORTABLE.
+	firstAbortableProduceVersion = 11
 	// firstProduceAddingPartitions is the first version of Produce that adds its partitions to the transaction by
 	// itself, without AddPartitionsToTxn.
 	firstProduceAddingPartitions = 12
@@ -57,9 +57,9 @@ func (b *producedBatch) txnPartition() kafkatxn.Partition {
 	return kafkatxn.Partition{Topic: b.Topic.ID, Partition: b.Partition, Incarnation: b.Topic.Incarnation}
 }
 
-// addPartitions adds r.partitionsToAdd to the transaction in one step. The connection is not read meanwhile, so no
+// addPartitionsToTxn adds r.partitionsToAdd to the transaction in one step. The connection is not read meanwhile, so no
 // later batch can overtake the batches that wait for this step.
-func (r *pendingProduce) addPartitions(caller kafkatxn.Caller) (code int16, text string) {
+func (r *pendingProduce) addPartitionsToTxn(caller kafkatxn.Caller) (code int16, text string) {
 	c := r.c
 	c.flushIngress()
 	code = c.RunTxnRequest(caller.ID, func(done func(kafkatxn.Code)) int16 {
@@ -89,7 +89,7 @@ func (r *pendingProduce) transactionStateError(b *producedBatch) (code int16, te
 	case err != nil, reason == kafkatxn.OK, reason == kafkatxn.Busy:
 		return api.ErrNotEnoughReplicas, "the transaction is changing; retry" // the code that Kafka uses for this
 	case reason == kafkatxn.InvalidState:
-		if code = int16(reason); r.version >= firstAbortableProduce {
+		if code = int16(reason); r.version >= firstAbortableProduceVersion {
 			code = api.ErrTransactionAbortable
 		}
 		return code, "the partition has not been added to an open transaction"

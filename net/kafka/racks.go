@@ -25,10 +25,10 @@ const (
 	// A node looks for changes every rackPollInterval, and repeats an unchanged report every rackReportInterval.
 	rackPollInterval   = 100 * time.Millisecond
 	rackReportInterval = 500 * time.Millisecond
-	// reportLifetime is how long the Serves and Consumers fields of a report stay valid. The Rack field stays valid for
+	// rackReportLifetime is how long the Serves and Consumers fields of a report stay valid. The Rack field stays valid for
 	// the longer rackLifetime, because clients reconnect to a broker whose rack changes.
-	reportLifetime = 2 * time.Second
-	rackLifetime   = 10 * time.Second
+	rackReportLifetime = 2 * time.Second
+	rackLifetime       = 10 * time.Second
 	// consumerActivityWindow is how long after its last Fetch a follower still reports that it has consumers.
 	consumerActivityWindow = time.Second
 	// consumerDrainTime is how long a follower delays its shutdown in order to redirect its consumers to the leader.
@@ -44,7 +44,7 @@ type rackReport struct {
 	Consumers bool `json:"consumers"`
 }
 
-type receivedReport struct {
+type receivedRackReport struct {
 	rackReport
 	receivedAt time.Time
 }
@@ -59,7 +59,7 @@ type rackDirectory struct {
 
 	// reports has the latest report of each other node. Writers replace the map while they hold mu.
 	mu      sync.Mutex
-	reports atomic.Pointer[map[int32]receivedReport]
+	reports atomic.Pointer[map[int32]receivedRackReport]
 
 	// hasConsumersUntil is the time until which this follower counts as having consumers, in nanoseconds since
 	// startedAt.
@@ -75,7 +75,7 @@ func newRackDirectory(o *Options) *rackDirectory {
 		nodeID: int32(o.NodeID), rack: o.Rack, broker: o.Broker, cluster: o.Cluster, expediteCommits: o.ExpediteCommits,
 		startedAt: time.Now(),
 	}
-	r.reports.Store(&map[int32]receivedReport{})
+	r.reports.Store(&map[int32]receivedRackReport{})
 	r.lastLeader.Store(-1)
 	return r
 }
@@ -99,7 +99,7 @@ func (r *rackDirectory) followersIn(rack string, now time.Time) (nodes []int32) 
 	}
 	for node, report := range *r.reports.Load() {
 		healthy := Peer{ID: int(node), Connected: true, Current: true}
-		if report.Rack == rack && report.Serves && now.Sub(report.receivedAt) < reportLifetime &&
+		if report.Rack == rack && report.Serves && now.Sub(report.receivedAt) < rackReportLifetime &&
 			slices.Contains(r.cluster.Peers(), healthy) {
 			nodes = append(nodes, node)
 		}
@@ -167,7 +167,7 @@ func (r *rackDirectory) reportTo(ctx context.Context, node int) {
 }
 
 func (r *rackDirectory) send(ctx context.Context, node int, report rackReport) {
-	ctx, cancel := context.WithTimeout(ctx, reportLifetime)
+	ctx, cancel := context.WithTimeout(ctx, rackReportLifetime)
 	defer cancel()
 	text, _ := json.Marshal(report)                                                // it has only text, numbers and flags
 	_, _ = r.cluster.Forward(ctx, node, append([]byte(rackReportPrefix), text...)) // the next report replaces a lost one
@@ -182,12 +182,12 @@ func (r *rackDirectory) receive(text []byte, now time.Time) bool {
 		return false
 	}
 	if report.Serves && report.Consumers && r.expediteCommits != nil {
-		r.expediteCommits(int(report.Node), reportLifetime)
+		r.expediteCommits(int(report.Node), rackReportLifetime)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	reports := maps.Clone(*r.reports.Load())
-	reports[report.Node] = receivedReport{report, now}
+	reports[report.Node] = receivedRackReport{report, now}
 	r.reports.Store(&reports)
 	return true
 }

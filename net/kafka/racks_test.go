@@ -122,7 +122,7 @@ func TestRack_PauseDoublesUntilAFollowerDelivers(t *testing.T) {
 		r.record(key, from)
 		if r.admitReferral(key, from, now) || r.admitReferral(key, from+1, now.Add(pause-1)) ||
 			!r.admitReferral(key, from, now.Add(pause)) {
-			t.Fatalf("the pause is %v, want %v", r.latest[key].backoff, pause)
+			t.Fatalf("the pause is %v, want %v", r.byPartition[key].backoff, pause)
 		}
 		now = now.Add(pause)
 	}
@@ -158,7 +158,7 @@ func TestRack_ReportsExpireAndNeedAHealthyPeer(t *testing.T) {
 	if nodes := r.followersIn("b", now); !slices.Equal(nodes, []int32{1}) || !slices.Equal(expedited, []int{1}) {
 		t.Errorf("followers %v, commits expedited for %v", nodes, expedited)
 	}
-	stale := now.Add(reportLifetime)
+	stale := now.Add(rackReportLifetime)
 	if r.followersIn("b", stale) != nil || *r.rackOf(1, stale) != "b" || r.rackOf(1, now.Add(rackLifetime)) != nil {
 		t.Error("a report does not expire in two steps")
 	}

@@ -15,9 +15,9 @@ const readAheadLifetime = time.Second
 // fetches again only after it has decoded a response. Without reading ahead, the broker would be idle while the client
 // decodes, and the client while the broker reads.
 type readAhead struct {
-	engine      *engine.Engine
-	byPartition map[partitionKey]prefetchedBatches
-	reserved    reservation
+	engine         *engine.Engine
+	byPartition    map[partitionKey]prefetchedBatches
+	reservedMemory reservation
 }
 
 // prefetchedBatches holds one partition's batches that were read ahead. The field from is the sequence at which the
@@ -37,7 +37,7 @@ func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 	defer putBuffer(buf)
 	sending, next := c.fetcher.responseBuilder, c.fetcher.predictNextReads()
 	out := fetchWriter{
-		s: c.s, netConn: c.netConn, response: &sending, unsentPieces: encodeFetch(buf, h, resp, sending.parts),
+		s: c.s, netConn: c.netConn, response: &sending, unsentPieces: encodeFetch(buf, h, resp, sending.partitionFetches),
 	}
 	if !c.s.opts.Sendfile {
 		out.fileVerifier = &c.fetcher.fileVerifier
@@ -49,7 +49,7 @@ func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 	written := make(chan error, 1)
 	go func() { written <- out.write() }()
 	c.fetcher.responseBuilder = responseBuilder{
-		parts: next, minBytes: sending.minBytes, maxBytes: sending.maxBytes,
+		partitionFetches: next, minBytes: sending.minBytes, maxBytes: sending.maxBytes,
 		reservedMemory: reservation{budget: c.s.memory.readAhead},
 	}
 	c.readAhead()
@@ -65,8 +65,8 @@ func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 // predictNextReads returns the reads that the next request will need, or nil if they cannot be predicted.
 func (g *responseBuilder) predictNextReads() (next []partitionFetch) {
 	total := 0
-	for i := range g.parts {
-		p := &g.parts[i]
+	for i := range g.partitionFetches {
+		p := &g.partitionFetches[i]
 		if p.atEnd {
 			continue
 		}
@@ -92,13 +92,13 @@ func (c *conn) readAhead() {
 	if a.byPartition == nil {
 		a.byPartition = map[partitionKey]prefetchedBatches{}
 	}
-	for i := range f.parts {
-		if p := &f.parts[i]; p.hasRecords() {
+	for i := range f.partitionFetches {
+		if p := &f.partitionFetches[i]; p.hasRecords() {
 			a.byPartition[p.key()], p.batches = prefetchedBatches{p.batches, p.firstSequence, p.read.From,
 				p.bytesLeft == 0, p.read.Uncommitted}, nil
 		}
 	}
-	a.engine, a.reserved, f.reservedMemory = c.View.Engine, f.reservedMemory, reservation{}
+	a.engine, a.reservedMemory, f.reservedMemory = c.View.Engine, f.reservedMemory, reservation{}
 }
 
 // useReadAhead moves prefetched batches into the response if they begin at the requested offset and fit. It discards
@@ -110,14 +110,14 @@ func (c *conn) useReadAhead() {
 		return
 	}
 	var expected []*partitionFetch
-	for i := range f.parts {
-		if p := &f.parts[i]; a.byPartition[p.key()].from == p.firstSequence &&
+	for i := range f.partitionFetches {
+		if p := &f.partitionFetches[i]; a.byPartition[p.key()].from == p.firstSequence &&
 			a.byPartition[p.key()].readUncommitted == p.read.Uncommitted {
 			expected = append(expected, p)
 		}
 	}
 	// The high watermark and the start of the log may have moved since the batches were read.
-	c.readExtents(expected)
+	c.readLogOffsets(expected)
 	for _, p := range expected {
 		run, ok := a.byPartition[p.key()]
 		p.read.From = p.firstSequence
@@ -156,6 +156,6 @@ func (a *readAhead) discard() {
 		run.batches.release()
 	}
 	clear(a.byPartition)
-	a.reserved.release()
+	a.reservedMemory.release()
 	a.engine = nil
 }

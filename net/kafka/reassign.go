@@ -32,7 +32,7 @@ func (c *conn) alterReassignments(req *kmsg.AlterPartitionAssignmentsRequest) km
 	if refused := refuseUnlessClusterAdmin(&c.Call, req); refused != nil {
 		return refused
 	}
-	nodes := len(c.s.nodes())
+	nodes := len(c.s.nodeEndpoints())
 	unknownNode := refuse(errInvalidReplicaAssignment, "the replicas must be distinct broker ids")
 	tooFew := refuse(api.ErrInvalidReplicationFactor,
 		"every node has every partition; set the replication factor to %d", nodes)
@@ -67,7 +67,7 @@ func (c *conn) electLeaders(req *kmsg.ElectLeadersRequest) kmsg.Response {
 		return refused
 	}
 	resp, outcome := kmsg.NewPtrElectLeadersResponse(), refusal{code: errElectionNotNeeded}
-	switch leader, preferred := c.leaderEndpoint().id, c.s.nodes()[0].id; {
+	switch leader, preferred := c.leaderEndpoint().id, c.s.nodeEndpoints()[0].id; {
 	case leader < 0:
 		outcome = refuse(api.ErrLeaderNotAvailable, "the nodes elect a leader by themselves once a majority is running")
 	case req.ElectionType == preferredElection && leader != preferred:

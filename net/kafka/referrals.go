@@ -20,39 +20,39 @@ const (
 // The leader cannot see every reason why a referral fails: the client may be unable to reach the follower, or one
 // partition may be unreadable there. So the leader remembers each referral, and serves the consumer itself if it comes
 // back at the same offset.
-type followerReferrals struct{ latest map[partitionKey]referral }
+type followerReferrals struct{ byPartition map[partitionKey]referral }
 
 // referral records the latest attempt to send one partition's consumer to a follower.
 type referral struct {
 	// sequence is the consumer's position when it was referred to a follower, or 0 while it is with the leader.
 	sequence uint64
-	// backoff is how long the leader serves the consumer after a failed referral. It ends at notBefore.
-	backoff   time.Duration
-	notBefore time.Time
+	// backoff is how long the leader serves the consumer after a failed referral. It ends at backoffUntil.
+	backoff      time.Duration
+	backoffUntil time.Time
 }
 
 // admitReferral reports whether a consumer that fetches at the sequence from may be referred to a follower now. If the
 // consumer has returned from a follower without progress, admitReferral starts a longer backoff.
 func (r *followerReferrals) admitReferral(key partitionKey, from uint64, now time.Time) bool {
-	last := r.latest[key]
+	last := r.byPartition[key]
 	if last.sequence != from {
-		return !now.Before(last.notBefore)
+		return !now.Before(last.backoffUntil)
 	}
 	pause := min(max(2*last.backoff, minReferralPause), maxReferralPause)
-	r.latest[key] = referral{backoff: pause, notBefore: now.Add(pause)}
+	r.byPartition[key] = referral{backoff: pause, backoffUntil: now.Add(pause)}
 	return false
 }
 
 // record notes that the consumer was referred to a follower when it was at the sequence from.
 func (r *followerReferrals) record(key partitionKey, from uint64) {
-	last, known := r.latest[key]
-	if r.latest == nil || (!known && len(r.latest) >= maxReferrals) {
-		r.latest = map[partitionKey]referral{}
+	last, known := r.byPartition[key]
+	if r.byPartition == nil || (!known && len(r.byPartition) >= maxReferrals) {
+		r.byPartition = map[partitionKey]referral{}
 	}
 	if last.sequence != 0 { // the consumer made progress after the previous referral
 		last.backoff = 0
 	}
-	r.latest[key] = referral{sequence: from, backoff: last.backoff}
+	r.byPartition[key] = referral{sequence: from, backoff: last.backoff}
 }
 
 // referralTargets returns the followers to which this node may send a consumer of a rack.
@@ -72,13 +72,13 @@ func (r *followerReferrals) referToFollowers(c *conn, rack string) {
 		return
 	}
 	var due []*partitionFetch
-	for i := range f.parts {
-		p := &f.parts[i]
+	for i := range f.partitionFetches {
+		p := &f.partitionFetches[i]
 		if !p.read.Topic.Settings.Compacted() && r.admitReferral(p.key(), p.firstSequence, now) {
 			due = append(due, p)
 		}
 	}
-	c.readExtents(due)
+	c.readLogOffsets(due)
 	for _, p := range due {
 		read := &p.read
 		read.From = p.firstSequence
@@ -91,5 +91,5 @@ func (r *followerReferrals) referToFollowers(c *conn, rack string) {
 		p.result.PreferredReadReplica, f.respondNow = c.BrokerID(followers[int(read.Partition)%len(followers)]), true
 		c.s.counters.referredToFollower.Add(1)
 	}
-	f.parts = slices.DeleteFunc(f.parts, func(p partitionFetch) bool { return p.result.PreferredReadReplica >= 0 })
+	f.partitionFetches = slices.DeleteFunc(f.partitionFetches, func(p partitionFetch) bool { return p.result.PreferredReadReplica >= 0 })
 }

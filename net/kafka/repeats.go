@@ -20,14 +20,14 @@ type topicRef struct {
 
 // firstAppearances records where the topics and partitions of one request first appeared.
 type firstAppearances struct {
-	topics     map[topicRef]int
-	partitions map[partitionRef]int
+	topicPositions     map[topicRef]int
+	partitionPositions map[partitionRef]int
 }
 
 // partitionRef identifies a partition in a request, by its topic's position in the request and its partition index.
 type partitionRef struct {
-	topic int
-	index int32
+	topicPosition int
+	index         int32
 }
 
 var firstAppearancesPool = sync.Pool{New: func() any {
@@ -35,8 +35,8 @@ var firstAppearancesPool = sync.Pool{New: func() any {
 }}
 
 func (p *firstAppearances) release() {
-	clear(p.topics)
-	clear(p.partitions)
+	clear(p.topicPositions)
+	clear(p.partitionPositions)
 	firstAppearancesPool.Put(p)
 }
 
@@ -62,7 +62,7 @@ func mergeRepeats[T, P any](
 	*topics = all[:0]
 	for i := range all {
 		ref, list := describe(&all[i])
-		entries, at := *list, recordFirstPosition(seen.topics, ref, len(*topics))
+		entries, at := *list, recordFirstPosition(seen.topicPositions, ref, len(*topics))
 		if at == len(*topics) {
 			*list = entries[:0:len(entries)]
 			*topics = append(*topics, all[i])
@@ -70,7 +70,7 @@ func mergeRepeats[T, P any](
 		_, kept := describe(&(*topics)[at])
 		for k := range entries {
 			key := partitionRef{at, index(&entries[k])}
-			if first := recordFirstPosition(seen.partitions, key, len(*kept)); first < len(*kept) {
+			if first := recordFirstPosition(seen.partitionPositions, key, len(*kept)); first < len(*kept) {
 				if (*kept)[first] = entries[k]; repeated == nil {
 					repeated = map[partitionRef]bool{}
 				}

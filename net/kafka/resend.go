@@ -43,11 +43,11 @@ func appendTimeOf(e *engine.Engine, b *producedBatch) uint64 {
 	return b.TimeMs
 }
 
-// storedBatch holds the first and last sequence of a stored record, and its timestamp.
-type storedBatch struct{ first, last, timeMs uint64 }
+// storedBatchBounds holds the first and last sequence of a stored record, and its timestamp.
+type storedBatchBounds struct{ first, last, timeMs uint64 }
 
 // lookUpBatch finds the record that holds a committed sequence. Any goroutine may call it.
-func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence uint64) (storedBatch, int16) {
+func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence uint64) (storedBatchBounds, int16) {
 	var done engineWaitGroup
 	done.Add(1)
 	r := engine.Read{Topic: t, Partition: partition, From: sequence, MaxBytes: 1, Wait: time.Second, Sink: &done}
@@ -61,12 +61,12 @@ func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence ui
 	defer r.Release()
 	switch {
 	case r.Code != 0:
-		return storedBatch{}, readErrorCode(r.Code)
+		return storedBatchBounds{}, readErrorCode(r.Code)
 	case r.Extent.Dense > sequence, r.Result.Start > sequence:
-		return storedBatch{}, api.ErrOffsetOutOfRange
+		return storedBatchBounds{}, api.ErrOffsetOutOfRange
 	case len(r.Records) == 0:
-		return storedBatch{}, api.ErrRequestTimedOut
+		return storedBatchBounds{}, api.ErrRequestTimedOut
 	}
 	first, last, timeMs := record.FirstRecordBounds(r.Records)
-	return storedBatch{first, last, timeMs}, 0
+	return storedBatchBounds{first, last, timeMs}, 0
 }

@@ -12,14 +12,14 @@ import (
 // slot it has. The slot is the member's number, from which its broker ids are derived; the home has slot 0. The zero
 // value is not a member.
 type replicaGroupRole struct {
-	isMember bool
-	slot     int32
+	isMember   bool
+	memberSlot int32
 }
 
-func (r replicaGroupRole) isSecondary() bool { return r.slot != 0 }
+func (r replicaGroupRole) isSecondary() bool { return r.memberSlot != 0 }
 
 func (r replicaGroupRole) brokerID(node int32) int32 {
-	return (&kafkahome.Member{Slot: r.slot}).BrokerID(node)
+	return (&kafkahome.Member{Slot: r.memberSlot}).BrokerID(node)
 }
 
 // roleCache remembers the replica group's role, which cannot be looked up while the node is reopening its data or
@@ -33,7 +33,7 @@ type roleCache struct {
 // observedRole is a role, and the version of the member list in which it was found.
 type observedRole struct {
 	replicaGroupRole
-	version memberListVersion
+	memberListVersion memberListVersion
 }
 
 // observe updates the cached role from v. It does nothing if v shows no membership while the node's data is closed or
@@ -41,12 +41,12 @@ type observedRole struct {
 func (c *roleCache) observe(v *engine.View) {
 	var now observedRole
 	if own := api.KafkaClusterMembership(v).Own(); own != nil {
-		now.replicaGroupRole = replicaGroupRole{isMember: true, slot: own.Slot}
+		now.replicaGroupRole = replicaGroupRole{isMember: true, memberSlot: own.Slot}
 	} else if v.Registry == nil || v.Refilling {
 		return
 	}
 	if s := v.Registry.KafkaHome(); s != nil {
-		now.version = memberListVersionOf(&s.Cluster)
+		now.memberListVersion = memberListVersionOf(&s.Cluster)
 	}
 	if was := c.latest.Load(); was == nil || *was != now {
 		c.latest.Store(new(now))
@@ -61,5 +61,5 @@ func (c *roleCache) currentRole(v *engine.View) (r replicaGroupRole, known bool)
 	if latest == nil {
 		return replicaGroupRole{}, join == nil && !v.Refilling
 	}
-	return latest.replicaGroupRole, latest.isMember || v.Writable || join == nil || latest.version.atLeast(*join)
+	return latest.replicaGroupRole, latest.isMember || v.Writable || join == nil || latest.memberListVersion.atLeast(*join)
 }

@@ -18,9 +18,9 @@ type route struct {
 	allowedBeforeLogin     bool
 	// unsupported marks the placeholder for a request or version that has no route.
 	unsupported bool
-	// featureLevel is the feature level from which the route is advertised. Clients can still send the request below
+	// minFeatureLevel is the feature level from which the route is advertised. Clients can still send the request below
 	// that level, so the handler must check the level before it writes a new format.
-	featureLevel feature.Level
+	minFeatureLevel feature.Level
 	// serve is nil for Produce and ApiVersions, which are not decoded by kmsg.
 	serve func(*conn, kmsg.Request) kmsg.Response
 }
@@ -42,7 +42,7 @@ func (s *Server) mountRoutes(routes []api.Route) { s.mountFeatureRoutes(feature.
 func (s *Server) mountFeatureRoutes(f feature.Feature, routes []api.Route) {
 	for _, r := range routes {
 		s.routes[r.Key] = route{
-			minVersion: r.MinVersion, maxVersion: r.MaxVersion, featureLevel: f.Level,
+			minVersion: r.MinVersion, maxVersion: r.MaxVersion, minFeatureLevel: f.Level,
 			serve: func(c *conn, req kmsg.Request) kmsg.Response { return r.Serve(&c.Call, req) },
 		}
 	}
@@ -75,9 +75,9 @@ func (s *Server) addRoutes() {
 	addRoute(s, 0, 0, (*conn).describeSCRAMCredentials)
 	addRoute(s, 0, 1, (*conn).alterReassignments)
 	addRoute(s, 0, 2, (*conn).electLeaders)
-	s.mountRoutes(s.groups.Routes())
-	s.mountFeatureRoutes(feature.KafkaGroupTypes, s.groups.ConsumerProtocolRoutes())
-	s.mountRoutes(transactions.Routes(s.groups))
+	s.mountRoutes(s.groupCoordinator.Routes())
+	s.mountFeatureRoutes(feature.KafkaGroupTypes, s.groupCoordinator.ConsumerProtocolRoutes())
+	s.mountRoutes(transactions.Routes(s.groupCoordinator))
 	s.mountRoutes(unsupportedRoutes)
 }
 
@@ -101,7 +101,7 @@ func (s *Server) apiVersions(h requestHeader) (requestHeader, kmsg.Response) {
 	}
 	level := s.featureLevel()
 	for _, key := range slices.Sorted(maps.Keys(s.routes)) {
-		if r := s.routes[key]; r.featureLevel <= level {
+		if r := s.routes[key]; r.minFeatureLevel <= level {
 			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{
 				ApiKey: key, MinVersion: r.minVersion, MaxVersion: r.maxVersion,
 			})

@@ -44,7 +44,7 @@ type Server struct {
 	roleCache  roleCache
 
 	homeLink         *homelink.Link
-	groups           *groups.Coordinator
+	groupCoordinator *groups.Coordinator
 	shareCoordinator *share.Coordinator
 	memory           *memoryBudgets
 
@@ -82,11 +82,11 @@ func Listen(o Options) (*Server, error) {
 	s.sendfileEnabled.Store(o.Sendfile || o.VerifiedSendfile)
 	s.endpoints.Store(&nodes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.groups = groups.New(o.Broker.View, o.Logger)
+	s.groupCoordinator = groups.New(o.Broker.View, o.Logger)
 	s.roleCache.joinFile.open(o.DataDir)
 	view := s.refreshRole // the link polls it
 	s.homeLink = homelink.New(homelink.Options{View: view, DescribeNodes: s.describeNodes, Dial: o.DialMember, Log: o.Logger})
-	s.groups.SetRemoteExtentFunc(s.homeLink.ReportedExtent)
+	s.groupCoordinator.SetRemoteExtentFunc(s.homeLink.ReportedExtent)
 	s.goroutines.Go(func() { s.homeLink.Run(s.ctx) })
 	s.addRoutes()
 	s.startShareGroups()
@@ -120,7 +120,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	s.cancel()
 	_ = s.listener.Close()
 	s.externalPort.close()
-	s.groups.Close()
+	s.groupCoordinator.Close()
 	s.eachConn(func(c *conn) { _ = c.tcp.CloseRead() })
 	done := make(chan struct{})
 	go func() {
@@ -184,7 +184,7 @@ func (s *Server) admitConn(c *conn) bool {
 			slog.Int("limit", s.maxConns))
 		return false
 	}
-	c.info.id, c.info.opened = s.counters.acceptedConns.Add(1), time.Now()
+	c.info.id, c.info.openedAt = s.counters.acceptedConns.Add(1), time.Now()
 	s.conns[c] = struct{}{}
 	if c.mustLogIn() {
 		s.unauthenticatedConns.Add(connLimitSlot{c}, c.tcp.RemoteAddr().String())

@@ -29,9 +29,9 @@ type sessionCache struct {
 	byID        map[int32]*cachedSession
 	lru         list.List // of *cachedSession, the least recently used first
 	slotsByUser map[string]int
-	// usedSlots is the sum of slotsByUser.
-	usedSlots int
-	stats     FetchSessionStats
+	// usedSlotCount is the sum of slotsByUser.
+	usedSlotCount int
+	stats         FetchSessionStats
 }
 
 // cachedSession is a fetchSession with its entry in the cache.
@@ -44,22 +44,22 @@ type cachedSession struct {
 	// The cache's lock guards the fields below.
 	lruElement *list.Element // nil once the session is removed from the cache
 	nextEpoch  int32
-	slots      int
+	slotCount  int
 	usedAt     time.Time
 	// inUse is set while a request has taken the session. abandoned is set if the session's connection has ended or has
 	// switched to another session.
 	inUse, abandoned bool
 }
 
-// sessionCaller describes the request that opens or takes a session.
-type sessionCaller struct {
+// sessionRequestInfo describes the request that opens or takes a session.
+type sessionRequestInfo struct {
 	user         string
 	usesTopicIDs bool
 	now          time.Time
 }
 
 // open creates a session that is already taken by the calling request. It returns nil if the cache has no space for it.
-func (c *sessionCache) open(by sessionCaller, partitions int) *cachedSession {
+func (c *sessionCache) open(by sessionRequestInfo, partitions int) *cachedSession {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.byID == nil {
@@ -82,7 +82,7 @@ func (c *sessionCache) open(by sessionCaller, partitions int) *cachedSession {
 
 // take marks the session of an incremental Fetch as in use and returns it, or returns the error code. Another user's
 // session counts as not found.
-func (c *sessionCache) take(by sessionCaller, id, epoch int32) (*cachedSession, int16) {
+func (c *sessionCache) take(by sessionRequestInfo, id, epoch int32) (*cachedSession, int16) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.expire(by.now)
@@ -144,7 +144,7 @@ func (c *sessionCache) abandon(id, nextEpoch int32) {
 // reserve gives s enough slots for the given number of partitions, and evicts other sessions if necessary. It reports
 // whether it succeeded.
 func (c *sessionCache) reserve(s *cachedSession, partitions int) bool {
-	more := partitions + sessionOverheadSlots - s.slots
+	more := partitions + sessionOverheadSlots - s.slotCount
 	if more <= 0 {
 		return true
 	}
@@ -152,13 +152,13 @@ func (c *sessionCache) reserve(s *cachedSession, partitions int) bool {
 	// Sessions of a user with more slots may be evicted, so that no user can fill the cache and keep others out. That
 	// user must be left with at least as many slots as s's user will have, so two users never evict each other in turn.
 	overShare := func(other *cachedSession) bool {
-		return c.slotsByUser[other.user]-other.slots >= c.slotsByUser[s.user]+more
+		return c.slotsByUser[other.user]-other.slotCount >= c.slotsByUser[s.user]+more
 	}
 	if partitions > maxSessionPartitions || (!c.evictUntilFree(more, abandoned) && !c.evictUntilFree(more, overShare)) {
 		return false
 	}
-	s.slots += more
-	c.usedSlots += more
+	s.slotCount += more
+	c.usedSlotCount += more
 	c.slotsByUser[s.user] += more
 	return true
 }
@@ -166,14 +166,14 @@ func (c *sessionCache) reserve(s *cachedSession, partitions int) bool {
 // evictUntilFree evicts eligible sessions, the least recently used first, until the given number of slots is free. It
 // reports whether it succeeded.
 func (c *sessionCache) evictUntilFree(slots int, eligible func(*cachedSession) bool) bool {
-	for next := c.lru.Front(); next != nil && c.usedSlots+slots > sessionCacheSlots; {
+	for next := c.lru.Front(); next != nil && c.usedSlotCount+slots > sessionCacheSlots; {
 		s := next.Value.(*cachedSession)
 		next = next.Next()
 		if eligible(s) {
 			c.evict(s)
 		}
 	}
-	return c.usedSlots+slots <= sessionCacheSlots
+	return c.usedSlotCount+slots <= sessionCacheSlots
 }
 
 func (c *sessionCache) expire(now time.Time) {
@@ -195,8 +195,8 @@ func (c *sessionCache) remove(s *cachedSession) {
 	delete(c.byID, s.id)
 	c.lru.Remove(s.lruElement)
 	s.lruElement = nil
-	c.usedSlots -= s.slots
-	c.slotsByUser[s.user] -= s.slots
+	c.usedSlotCount -= s.slotCount
+	c.slotsByUser[s.user] -= s.slotCount
 	if c.slotsByUser[s.user] == 0 {
 		delete(c.slotsByUser, s.user)
 	}
@@ -208,6 +208,6 @@ func (c *sessionCache) currentStats(now time.Time) FetchSessionStats {
 	defer c.mu.Unlock()
 	c.expire(now)
 	stats := c.stats
-	stats.Open, stats.Slots = int64(len(c.byID)), int64(c.usedSlots)
+	stats.Open, stats.Slots = int64(len(c.byID)), int64(c.usedSlotCount)
 	return stats
 }

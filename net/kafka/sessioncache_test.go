@@ -11,7 +11,7 @@ const eighthOfCache = sessionCacheSlots/8 - sessionOverheadSlots
 // fill opens sessions of a user until one is declined.
 func (c *sessionCache) fill(user string) (opened []*cachedSession) {
 	for {
-		s := c.open(sessionCaller{user: user}, eighthOfCache)
+		s := c.open(sessionRequestInfo{user: user}, eighthOfCache)
 		if s == nil {
 			return opened
 		}
@@ -44,13 +44,13 @@ func TestSessionCache_GrowthEvictsOnlyAbandonedSessions(t *testing.T) {
 
 func TestSessionCache_Limits(t *testing.T) {
 	var c sessionCache
-	start := sessionCaller{}
+	start := sessionRequestInfo{}
 	if c.open(start, maxSessionPartitions+1) != nil || c.open(start, maxSessionPartitions) == nil {
 		t.Error("the limit of one session is wrong")
 	}
 	used := c.fill("")[0]
 	used.nextEpoch = math.MaxInt32
-	later := sessionCaller{now: start.now.Add(sessionTimeout - 1)}
+	later := sessionRequestInfo{now: start.now.Add(sessionTimeout - 1)}
 	if _, code := c.take(later, used.id, math.MaxInt32); code != 0 || used.nextEpoch != 1 {
 		t.Errorf("the last epoch got error %d, and %d follows it", code, used.nextEpoch)
 	}

@@ -12,10 +12,10 @@ import (
 // routes of share groups.
 func (s *Server) startShareGroups() {
 	s.shareCoordinator = share.New(s.ctx, share.Options{
-		EngineView: s.opts.Broker.View, GroupCoordinator: s.groups, Queues: s.opts.Queues, TopicName: s.topicNameCache.nameOfID,
+		EngineView: s.opts.Broker.View, GroupCoordinator: s.groupCoordinator, Queues: s.opts.Queues, TopicName: s.topicNameCache.nameOfID,
 		DefaultLease: s.opts.DefaultLease, Logger: s.opts.Logger,
 	})
-	s.groups.SetShareCoordinator(s.shareCoordinator)
+	s.groupCoordinator.SetShareCoordinator(s.shareCoordinator)
 	if s.opts.Queues != nil {
 		s.goroutines.Go(func() {
 			s.shareCoordinator.Run()
@@ -23,7 +23,7 @@ func (s *Server) startShareGroups() {
 		})
 		s.mountFeatureRoutes(feature.KafkaGroupTypes, s.shareCoordinator.Routes())
 		s.routes[int16(kmsg.ShareFetch)] = route{
-			minVersion: 1, maxVersion: 2, featureLevel: feature.KafkaGroupTypes.Level, serve: (*conn).shareFetch,
+			minVersion: 1, maxVersion: 2, minFeatureLevel: feature.KafkaGroupTypes.Level, serve: (*conn).shareFetch,
 		}
 	}
 }

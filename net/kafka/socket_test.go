@@ -68,7 +68,7 @@ func TestProduce_PipelinedRequestsShareAFlush(t *testing.T) {
 
 func TestProduce_DoesNotWaitForTheRestOfTheNextRequest(t *testing.T) {
 	withAndWithoutTLS(t, func(_ *testing.T, _ *testBroker, c *testConn) {
-		for _, bytes := range []int{100, smallRequestBytes, maxQueuedBytes} {
+		for _, bytes := range []int{100, maxSmallRequestBytes, maxQueuedBytes} {
 			for _, cut := range []int{1, sizePrefixLen, sizePrefixLen + minRequestLen, bytes} {
 				req := produceOf(bytes)
 				first, second := c.frame(req), c.frame(req)

@@ -24,7 +24,7 @@ import (
 // It implements homelink.Options.Nodes.
 func (s *Server) describeNodes(v *engine.View, own *kafkahome.Member) (nodes []homelink.Node) {
 	offline, lagging := s.unavailableNodes(v.Leader)
-	for i, n := range s.nodes() {
+	for i, n := range s.nodeEndpoints() {
 		node := homelink.Node{ID: n.id, Offline: slices.Contains(offline, n.id), Lagging: slices.Contains(lagging, n.id)}
 		node.Internal = addressOf(n, own, s.listener)
 		if rack := s.racks.rackOf(n.id, time.Now()); rack != nil {
@@ -61,25 +61,25 @@ func describeSpreadTopic(v *engine.View, t *coord.Topic, layout *homelink.Layout
 	return out
 }
 
-// fallbackMetadata serves Metadata on a secondary's leader while the home is unreachable. It never reports a topic as
+// fallbackMetadataBuilder serves Metadata on a secondary's leader while the home is unreachable. It never reports a topic as
 // unknown.
-type fallbackMetadata struct {
-	call   *api.Call
-	state  *kafkahome.State
-	layout homelink.Layout
+type fallbackMetadataBuilder struct {
+	call       *api.Call
+	membership *kafkahome.State
+	layout     homelink.Layout
 }
 
-func newFallbackMetadata(call *api.Call, layout homelink.Layout) *fallbackMetadata {
-	return &fallbackMetadata{call, api.KafkaClusterMembership(&call.View), layout}
+func newFallbackMetadata(call *api.Call, layout homelink.Layout) *fallbackMetadataBuilder {
+	return &fallbackMetadataBuilder{call, api.KafkaClusterMembership(&call.View), layout}
 }
 
 // metadata fills in the brokers and topics of a Metadata response. The caller has already set the cluster id.
-func (s *fallbackMetadata) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+func (s *fallbackMetadataBuilder) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	resp.ControllerID, resp.Brokers = s.layout.HomeLeaderID(), s.layout.Brokers
 	routes := s.call.View.Registry.Routes()
 	if req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0) {
 		for _, r := range routes {
-			if s.state.Directory.Find(r.ID).Partitions > 0 && s.call.SeesTopic(r.Topic) {
+			if s.membership.Directory.Find(r.ID).Partitions > 0 && s.call.SeesTopic(r.Topic) {
 				resp.Topics = append(resp.Topics, s.describe(r.Topic, r))
 			}
 		}
@@ -108,11 +108,11 @@ func (s *fallbackMetadata) metadata(req *kmsg.MetadataRequest, resp *kmsg.Metada
 }
 
 // namesByID returns the names of the spread topics that the caller may see, by Kafka topic id.
-func (s *fallbackMetadata) namesByID(routes metadata.RouteTable) map[kafkahome.ID]string {
+func (s *fallbackMetadataBuilder) namesByID(routes metadata.RouteTable) map[kafkahome.ID]string {
 	names := map[kafkahome.ID]string{}
 	for _, r := range routes {
 		if s.call.SeesTopic(r.Topic) {
-			names[s.state.Directory.Find(r.ID).ID] = r.Topic
+			names[s.membership.Directory.Find(r.ID).ID] = r.Topic
 		}
 	}
 	return names
@@ -123,7 +123,7 @@ func (s *fallbackMetadata) namesByID(routes metadata.RouteTable) map[kafkahome.I
 // It lists the partitions only if r has as many as the home last reported. When a topic grows, every secondary gets the
 // new route before the home does, so the home cannot have more partitions than r. If r has more than the home last
 // reported, this node cannot tell whether the home has the old or the new route.
-func (s *fallbackMetadata) describe(name string, r *metadata.Route) kmsg.MetadataResponseTopic {
+func (s *fallbackMetadataBuilder) describe(name string, r *metadata.Route) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.ErrorCode = &name, api.ErrLeaderNotAvailable
 	switch {
@@ -131,8 +131,8 @@ func (s *fallbackMetadata) describe(name string, r *metadata.Route) kmsg.Metadat
 		out.ErrorCode = api.ErrTopicAuthorizationFailed
 	case r == nil || r.State != protocol.RouteActive:
 	case r.Local != metadata.NoShare && r.Shares[r.Local].ClusterID != s.call.View.ClusterID: // r predates a restore
-	case s.state.Directory.Find(r.ID).Partitions == r.Partitions():
-		out.ErrorCode, out.TopicID = 0, s.state.Directory.Find(r.ID).ID
+	case s.membership.Directory.Find(r.ID).Partitions == r.Partitions():
+		out.ErrorCode, out.TopicID = 0, s.membership.Directory.Find(r.ID).ID
 		out.Partitions = s.layout.Partitions(&r.TopicRoute)
 	}
 	return out

@@ -23,11 +23,11 @@ const (
 // timeSearch is one lookup by time. The engine's time index rules out most of the partition, and the search scans the
 // rest. After a failure, code is set and nothing more is read.
 type timeSearch struct {
-	ctx     context.Context
-	c       *conn
-	extent  *partitionExtent
-	encoder *record.Encoder
-	code    int16
+	ctx       context.Context
+	c         *conn
+	extent    *partitionExtent
+	encoder   *record.Encoder
+	errorCode int16
 	// maxScannedMs is the latest timestamp that the last call of searchRanges has read. maxSkippedMs is an upper bound
 	// on the timestamps in the ranges that it skipped.
 	maxScannedMs, maxSkippedMs int64
@@ -46,14 +46,14 @@ func (c *conn) findByTimestamp(
 	} else {
 		found = s.searchRanges(timeMs, timeMs)
 	}
-	return found, s.code
+	return found, s.errorCode
 }
 
 // findLatest returns the first message with the latest timestamp. That timestamp is normally the time index's highest
 // upper bound. If the message with that bound has been purged, findLatest tries the next lower bound.
 func (s *timeSearch) findLatest() record.TimeMatch {
 	found := s.searchRanges(math.MaxInt64, math.MaxInt64)
-	for probes := 0; found.Sequence == 0 && s.code == 0; probes++ {
+	for probes := 0; found.Sequence == 0 && s.errorCode == 0; probes++ {
 		if probes >= maxUpperBoundTries { // scan every range that may have a later timestamp than the latest seen
 			s.searchRanges(s.maxScannedMs, math.MaxInt64)
 		}
@@ -71,7 +71,7 @@ func (s *timeSearch) findLatest() record.TimeMatch {
 func (s *timeSearch) searchRanges(boundMs, timeMs int64) (found record.TimeMatch) {
 	s.maxScannedMs, s.maxSkippedMs = math.MinInt64, math.MinInt64
 	end := max(s.extent.lastSequence, s.extent.flushedSequence) + 1
-	for from := s.extent.oldestSequence; from < end && found.Sequence == 0 && s.code == 0; {
+	for from := s.extent.oldestSequence; from < end && found.Sequence == 0 && s.errorCode == 0; {
 		q := engine.TimeLookup{AtLeastMs: boundMs, AppendTime: s.encoder.TopicUsesAppendTime}
 		s.read(&engine.Read{From: from, Times: &q})
 		s.maxSkippedMs = max(s.maxSkippedMs, q.SkippedMs)
@@ -79,7 +79,7 @@ func (s *timeSearch) searchRanges(boundMs, timeMs int64) (found record.TimeMatch
 		if q.ScanTo == engine.Unindexed {
 			readBytes, scanTo = maxReadBytes, end
 		}
-		for from = uint64(q.Next); from < scanTo && found.Sequence == 0 && s.code == 0; {
+		for from = uint64(q.Next); from < scanTo && found.Sequence == 0 && s.errorCode == 0; {
 			found, from = s.scan(from, readBytes, timeMs)
 		}
 	}
@@ -94,7 +94,7 @@ func (s *timeSearch) scan(from uint64, maxBytes int, timeMs int64) (found record
 	defer r.Release()
 	found, latestMs, err := s.encoder.SearchByTime(r.Records, from, timeMs)
 	if err != nil {
-		s.code = api.ErrKafkaStorageError
+		s.errorCode = api.ErrKafkaStorageError
 	}
 	s.maxScannedMs = max(s.maxScannedMs, latestMs)
 	return found, max(from, r.Result.Next)
@@ -102,11 +102,11 @@ func (s *timeSearch) scan(from uint64, maxBytes int, timeMs int64) (found record
 
 func (s *timeSearch) read(r *engine.Read) {
 	if s.ctx.Err() != nil {
-		s.code = api.ErrRequestTimedOut
+		s.errorCode = api.ErrRequestTimedOut
 		return
 	}
 	r.Topic, r.Partition, r.Wait = s.extent.topic, s.extent.partition, time.Second
 	r.Uncommitted = true // as in Kafka, whose lookups find aborted messages too
 	s.c.readAndWait(r)
-	s.code = readErrorCode(r.Code)
+	s.errorCode = readErrorCode(r.Code)
 }

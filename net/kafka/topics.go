@@ -143,7 +143,7 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 		}
 		out.ErrorCode, out.ErrorMessage = r.code, r.message
 		if r.code == 0 {
-			out.NumPartitions, out.ReplicationFactor = int32(t.Partitions), int16(len(c.s.nodes()))
+			out.NumPartitions, out.ReplicationFactor = int32(t.Partitions), int16(len(c.s.nodeEndpoints()))
 			if t.ID != 0 {
 				out.TopicID = c.topicUUID(t)
 			}
@@ -237,7 +237,7 @@ func (c *conn) newTopicPartitionCount(asked *kmsg.CreateTopicsRequestTopic) (uin
 // areDistinctNodes reports whether ids is a non-empty list of this cluster's node ids without repetitions.
 func (c *conn) areDistinctNodes(ids []int32) bool {
 	named := 0
-	for _, n := range c.s.nodes() {
+	for _, n := range c.s.nodeEndpoints() {
 		if slices.Contains(ids, n.id) {
 			named++
 		}
@@ -270,7 +270,7 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest) kmsg.Response {
 		name string
 		id   [16]byte
 	}
-	byUUID := sync.OnceValue(c.namesByUUID)
+	byUUID := sync.OnceValue(c.topicNamesByUUID)
 	// A topic id is resolved to its name, so that a request with both a topic's name and its id counts as naming the
 	// topic twice.
 	targetOf := func(t kmsg.DeleteTopicsRequestTopic) target {

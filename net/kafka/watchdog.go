@@ -29,9 +29,9 @@ const (
 // time, so a process that was paused does not find its requests overdue.
 type watchdog struct {
 	tickCount atomic.Int64
-	// abandoned lists the connections that were abandoned at the last tick. They stay open until the next tick, so that
+	// abandonedConns lists the connections that were abandoned at the last tick. They stay open until the next tick, so that
 	// their last responses can be written.
-	abandoned []*conn
+	abandonedConns []*conn
 }
 
 // tickDeadline is the watchdog tick at which a request becomes overdue. It is 0 while the request is not waiting for
@@ -87,12 +87,12 @@ func (s *Server) runWatchdog() {
 // Produce requests with REQUEST_TIMED_OUT. A handler that returns when its context ends can still send its response.
 func (s *Server) tickWatchdog() {
 	w := &s.watchdog
-	for _, c := range w.abandoned {
+	for _, c := range w.abandonedConns {
 		go c.closeAbandoned()
 	}
-	w.abandoned = nil
+	w.abandonedConns = nil
 	if s.opts.Broker.View().Writable {
-		s.probeIfReadsHang()
+		s.probeDiskIfReadsHang()
 		return
 	}
 	now := w.tickCount.Add(1)
@@ -101,18 +101,18 @@ func (s *Server) tickWatchdog() {
 		if c.Context.Err() == nil && (c.watchdogDeadline.reached(now) || (r != nil && r.watchdogDeadline.reached(now))) {
 			c.cancel(nil)
 			go c.timeOutPipeline()
-			w.abandoned = append(w.abandoned, c)
+			w.abandonedConns = append(w.abandonedConns, c)
 		}
 	})
 }
 
-// probeIfReadsHang makes the leader write to the journal when a read has been waiting for ticksBeforeDiskProbe. A
+// probeDiskIfReadsHang makes the leader write to the journal when a read has been waiting for ticksBeforeDiskProbe. A
 // leader detects a hung disk and steps down only if a write hangs, and an idle leader writes nothing.
-func (s *Server) probeIfReadsHang() {
+func (s *Server) probeDiskIfReadsHang() {
 	probe := false
-	s.eachConn(func(c *conn) { probe = c.readWait.tick() == ticksBeforeDiskProbe || probe })
+	s.eachConn(func(c *conn) { probe = c.readWaitTicks.tick() == ticksBeforeDiskProbe || probe })
 	if probe {
-		go s.groups.ProbeDisk()
+		go s.groupCoordinator.ProbeDisk()
 	}
 }
 

@@ -51,7 +51,7 @@ func TestWatchdog_TimesOutProduceWhileItsConnectionIsStuck(t *testing.T) {
 		b.tick(2 * followerTimeoutTicks)
 		b.endTerm()
 		b.tick(leaderTimeoutTicks - 1)
-		if b.kafka.watchdog.abandoned != nil {
+		if b.kafka.watchdog.abandonedConns != nil {
 			t.Fatal("the engine had no time to refuse the requests")
 		}
 		b.tick(1)
@@ -87,7 +87,7 @@ func TestWatchdog_EndsOtherRequestsAndSparesIdleConnections(t *testing.T) {
 
 	b.kafka.memory.produce.TryAcquire(produceBudget)
 	defer b.kafka.memory.produce.Release(produceBudget)
-	late.send(produceOf(lightConnectionBytes))
+	late.send(produceOf(maxLightConnBytes))
 	b.awaitWatched(2)
 	b.tick(followerTimeoutTicks + 1)
 	late.expectClosed("a later request that gets no memory")

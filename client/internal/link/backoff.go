@@ -8,12 +8,12 @@ import (
 )
 
 // These constants set the pauses between attempts while nodes respond but none is the leader. An election takes a
-// second or two, so the first quickElectionRetries pauses are at most twice electionPause. Later pauses double up to
+// second or two, so the first quickElectionRetryCount pauses are at most twice electionPause. Later pauses double up to
 // maxElectionPause. Shorter times in Config take precedence.
 const (
-	electionPause        = 100 * time.Millisecond
-	maxElectionPause     = time.Second
-	quickElectionRetries = 12
+	electionPause           = 100 * time.Millisecond
+	maxElectionPause        = time.Second
+	quickElectionRetryCount = 12
 )
 
 // backoff is the pause before attempt n (from 0): BackoffMin * 2^n plus up to 25% of jitter, at most BackoffMax.
@@ -23,8 +23,8 @@ func (c *Config) backoff(n int) time.Duration { return backoff(c.BackoffMin, c.B
 // an election, because a pause that had doubled a few times would last well beyond the election's end.
 func (c *Config) ElectionBackoff(n int) time.Duration {
 	first, longest := min(c.BackoffMin, electionPause), min(c.BackoffMax, maxElectionPause)
-	if n >= quickElectionRetries {
-		return backoff(first, longest, n-quickElectionRetries+2)
+	if n >= quickElectionRetryCount {
+		return backoff(first, longest, n-quickElectionRetryCount+2)
 	}
 	d := min(2*first, longest)
 	if n == 0 {

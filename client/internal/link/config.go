@@ -35,9 +35,9 @@ const (
 	// The default Keepalive for one address, and for several addresses.
 	singleNodeKeepalive = 15 * time.Second
 	clusterKeepalive    = 5 * time.Second
-	// The default SilenceTimeout is missedKeepalives times Keepalive, but at least minSilence.
-	missedKeepalives = 3
-	minSilence       = 5 * time.Second
+	// The default SilenceTimeout is maxMissedKeepalives times Keepalive, but at least minSilenceTimeout.
+	maxMissedKeepalives = 3
+	minSilenceTimeout   = 5 * time.Second
 )
 
 // DefaultConfig returns the defaults that do not depend on the number of nodes. New fills in the others.
@@ -62,6 +62,6 @@ func (c *Config) fillDefaults(nodes int) {
 		}
 	}
 	if c.SilenceTimeout == 0 {
-		c.SilenceTimeout = max(missedKeepalives*c.Keepalive, minSilence)
+		c.SilenceTimeout = max(maxMissedKeepalives*c.Keepalive, minSilenceTimeout)
 	}
 }

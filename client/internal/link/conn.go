@@ -18,8 +18,8 @@ const (
 	readBufferSize = 64 << 10
 	// readAheadBytes is how much is read beyond the end of a frame that is larger than readBufferSize.
 	readAheadBytes = 4 << 10
-	// maxKeptBuffer is the largest receive buffer that is kept for the next frames.
-	maxKeptBuffer = 4 << 20
+	// maxKeptBufferSize is the largest receive buffer that is kept for the next frames.
+	maxKeptBufferSize = 4 << 20
 )
 
 // Conn is one authenticated connection. Only one goroutine may read from it. Its owner is responsible for the order of
@@ -126,10 +126,10 @@ func (c *Conn) SwapBuffer(spare []byte) []byte {
 	return old
 }
 
-// bufferSizeFor returns the size of the receive buffer for a frame of n bytes. Up to maxKeptBuffer it is a power of
+// bufferSizeFor returns the size of the receive buffer for a frame of n bytes. Up to maxKeptBufferSize it is a power of
 // two, so that the callers of SwapBuffer can pool the buffers.
 func bufferSizeFor(n int) int {
-	if n > maxKeptBuffer {
+	if n > maxKeptBufferSize {
 		return n + readAheadBytes
 	}
 	return 1 << bits.Len(uint(n-1))
@@ -146,7 +146,7 @@ func (c *Conn) fillBuffer() error {
 		c.resizeBuffer(max(need, smallBufferSize))
 	case need > len(c.buf):
 		c.resizeBuffer(max(bufferSizeFor(need), readBufferSize))
-	case c.unreadStart == c.unreadEnd && len(c.buf) > maxKeptBuffer:
+	case c.unreadStart == c.unreadEnd && len(c.buf) > maxKeptBufferSize:
 		c.buf, c.unreadStart, c.unreadEnd = make([]byte, readBufferSize), 0, 0
 	case c.unreadStart > 0:
 		c.unreadEnd = copy(c.buf, c.buf[c.unreadStart:c.unreadEnd])

@@ -76,7 +76,7 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 	defer context.AfterFunc(ln.ctx, cancel)()
 	deadline := time.Now().Add(CallTimeout)
 	search := ln.newSearch()
-	var failures callFailures
+	var failures bestCallFailure
 	for {
 		conn, err := pool.acquire(ctx)
 		switch {
@@ -200,15 +200,15 @@ func (ln *Link) closeIdleConns() {
 	ln.callPool.closeIdle()
 }
 
-// callFailures keeps the most informative failure of a call's attempts.
-type callFailures struct {
+// bestCallFailure keeps the most informative failure of a call's attempts.
+type bestCallFailure struct {
 	bestErr error
 	// refusedBy is the address of the node that last refused the request for a reason of its own, such as being fenced
 	// after a final backup. A later redirect to that node is less informative, so the method add ignores it.
 	refusedBy string
 }
 
-func (f *callFailures) add(addr string, err error) {
+func (f *bestCallFailure) add(addr string, err error) {
 	if f.refusedBy != "" && leaderAddrInError(err) == f.refusedBy {
 		return
 	}

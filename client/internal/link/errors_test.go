@@ -45,7 +45,7 @@ func TestCallFailures_KeepTheRefusalOfTheLeaderThatFollowersName(t *testing.T) {
 	fenced := &protocol.Error{Code: protocol.CodeMetadataReadOnly}
 	toLeader := &protocol.Error{Code: protocol.CodeStaleLeaderEpoch, Message: "leader=2 " + leader}
 	toAnother := &protocol.Error{Code: protocol.CodeStaleLeaderEpoch, Message: "leader=1 10.0.0.2:7188"}
-	var failures callFailures
+	var failures bestCallFailure
 	for i, step := range []struct {
 		addr      string
 		err, want error

@@ -28,33 +28,33 @@ const (
 //     cluster was given: the likely cause is then a broken port forward, and the hint would reach the client's own
 //     machine.
 type unconfiguredLeaderHints struct {
-	thisPass     []leaderHint         // the hints received in the current pass over the nodes
-	firstNamedAt map[string]time.Time // by leader: when it was first named, if every pass since has named it
+	currentPassHints []leaderHint         // the hints received in the current pass over the nodes
+	firstNamedAt     map[string]time.Time // by leader: when it was first named, if every pass since has named it
 }
 
 // leaderHint is one node's statement of where the leader is.
 type leaderHint struct {
-	from, leader string
-	at           time.Time
+	fromAddr, leaderAddr string
+	at                   time.Time
 }
 
 // chooseLeader returns the address of a hinted leader that may be tried, or "". unanimous is true if all configured
 // nodes named that leader. The search calls it when every known address has failed in the current pass.
 func (u *unconfiguredLeaderHints) chooseLeader(given, tried []string) (leader string, unanimous bool) {
-	for _, h := range u.thisPass {
-		if slices.Contains(tried, h.leader) {
+	for _, h := range u.currentPassHints {
+		if slices.Contains(tried, h.leaderAddr) {
 			continue
 		}
 		dissents := func(addr string) bool {
-			return !slices.ContainsFunc(u.thisPass,
-				func(o leaderHint) bool { return o.from == addr && o.leader == h.leader })
+			return !slices.ContainsFunc(u.currentPassHints,
+				func(o leaderHint) bool { return o.fromAddr == addr && o.leaderAddr == h.leaderAddr })
 		}
 		if !slices.ContainsFunc(given, dissents) {
-			return h.leader, true
+			return h.leaderAddr, true
 		}
-		since, held := u.firstNamedAt[h.leader]
-		if held && h.at.Sub(since) >= LeaderHintGrace && (len(given) < ClusterSize || !isLoopback(h.leader)) {
-			return h.leader, false
+		since, held := u.firstNamedAt[h.leaderAddr]
+		if held && h.at.Sub(since) >= LeaderHintGrace && (len(given) < ClusterSize || !isLoopback(h.leaderAddr)) {
+			return h.leaderAddr, false
 		}
 	}
 	return "", false
@@ -63,13 +63,13 @@ func (u *unconfiguredLeaderHints) chooseLeader(given, tried []string) (leader st
 // endPass is called after each node has been tried once. It records when each newly hinted leader was first named, and
 // forgets the leaders that no node named in this pass.
 func (u *unconfiguredLeaderHints) endPass() {
-	since := make(map[string]time.Time, len(u.thisPass))
-	for _, h := range u.thisPass {
-		first, held := u.firstNamedAt[h.leader]
+	since := make(map[string]time.Time, len(u.currentPassHints))
+	for _, h := range u.currentPassHints {
+		first, held := u.firstNamedAt[h.leaderAddr]
 		if !held {
 			first = h.at
 		}
-		since[h.leader] = first
+		since[h.leaderAddr] = first
 	}
 	*u = unconfiguredLeaderHints{firstNamedAt: since}
 }

@@ -29,7 +29,7 @@ func TestUnlistedHints_AreFollowedOnlyWhenNoGivenAddressCanBeTheLeader(t *testin
 			given := []string{"a:1", "b:1", "c:1"}[:len(round)]
 			for j, leader := range round {
 				if leader != "" {
-					u.thisPass = append(u.thisPass, leaderHint{given[j], leader, now})
+					u.currentPassHints = append(u.currentPassHints, leaderHint{given[j], leader, now})
 				}
 			}
 			want := ""

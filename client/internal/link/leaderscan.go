@@ -63,13 +63,13 @@ func (ln *Link) ScanIfOverdue(conn *Conn) {
 // nothing while a scan is running, or within MinLeaderScanInterval of the last one's start.
 func (ln *Link) startLeaderScan(conn *Conn, why scanReason) {
 	now := time.Now().UnixNano()
-	if now-ln.scanner.lastScanStart.Load() < int64(MinLeaderScanInterval) ||
-		!ln.scanner.scanning.CompareAndSwap(false, true) {
+	if now-ln.leaderScanner.lastScanStart.Load() < int64(MinLeaderScanInterval) ||
+		!ln.leaderScanner.scanning.CompareAndSwap(false, true) {
 		return
 	}
-	ln.scanner.lastScanStart.Store(now)
+	ln.leaderScanner.lastScanStart.Store(now)
 	ln.Go(func() {
-		defer ln.scanner.scanning.Store(false)
+		defer ln.leaderScanner.scanning.Store(false)
 		if leader := ln.findOtherLeader(conn, why); leader != "" {
 			ln.Nodes.SetPresumedLeader(leader)
 			err := fmt.Errorf("the node at %s is no longer the leader; reconnecting to %s", conn.Addr, leader)
@@ -83,7 +83,7 @@ func (ln *Link) startLeaderScan(conn *Conn, why scanReason) {
 func (ln *Link) disconnectNode(conn *Conn, why error) {
 	conn.Abort(why)
 	node := conn.RemoteAddr()
-	ln.scanner.sessionConns.Range(func(other, _ any) bool {
+	ln.leaderScanner.sessionConns.Range(func(other, _ any) bool {
 		if other := other.(*Conn); other.RemoteAddr() == node {
 			other.Abort(why)
 		}
@@ -117,17 +117,17 @@ func (ln *Link) findOtherLeader(conn *Conn, why scanReason) string {
 	if why == noQuorum && conn.leaderCheck.confirmLeader(ln.ctx) {
 		return ""
 	}
-	if time.Since(ln.scanner.lastScanEnd) > maxScanGap {
-		ln.scanner.search = ln.newSearch()
+	if time.Since(ln.leaderScanner.lastScanEnd) > maxScanGap {
+		ln.leaderScanner.search = ln.newSearch()
 	}
-	search := ln.scanner.search
+	search := ln.leaderScanner.search
 	defer func() {
 		search.endPass()
-		ln.scanner.lastScanEnd = time.Now()
+		ln.leaderScanner.lastScanEnd = time.Now()
 	}()
 	// A lone address may be a load balancer, so a new connection to it may reach another node.
 	if !slices.Equal(ln.Nodes.ConfiguredAddrs(), []string{conn.Addr}) {
-		search.tried = append(search.tried, conn.Addr)
+		search.triedAddrs = append(search.triedAddrs, conn.Addr)
 	}
 	for addr := search.nextAddr(); addr != "" && ln.ctx.Err() == nil; addr = search.nextAddr() {
 		remote, err := ln.probeLeader(addr, search.attemptTimeout())

@@ -15,10 +15,10 @@ import (
 type Link struct {
 	Nodes Nodes
 
-	cfg     Config
-	ctx     context.Context // ends with Stop
-	cancel  context.CancelFunc
-	scanner leaderScanner
+	cfg           Config
+	ctx           context.Context // ends with Stop
+	cancel        context.CancelFunc
+	leaderScanner leaderScanner
 
 	mu     sync.Mutex // serializes the start of goroutines with Stop
 	closed bool
@@ -90,7 +90,7 @@ func (ln *Link) Go(f func()) {
 // Disconnect closes the connections of all sessions, and the idle connections for calls. The sessions' reads fail with
 // the error `cause`.
 func (ln *Link) Disconnect(cause error) {
-	ln.scanner.sessionConns.Range(func(conn, _ any) bool {
+	ln.leaderScanner.sessionConns.Range(func(conn, _ any) bool {
 		conn.(*Conn).Abort(cause)
 		return true
 	})

@@ -8,11 +8,11 @@ import (
 
 // Nodes is what a Link knows of its replica group: a single broker, or the nodes of a cluster.
 type Nodes struct {
-	mu           sync.Mutex
-	addrs        []string // given to New or ReplaceAddrs; replaced, never changed in place
-	firstIndex   int      // the index in addrs to try first
-	leader       string   // the leader's address, from a redirect or a scan; tried before all others
-	formerLeader string   // a leader that could not be used and is not in addrs; tried after all others
+	mu               sync.Mutex
+	addrs            []string // given to New or ReplaceAddrs; replaced, never changed in place
+	firstIndex       int      // the index in addrs to try first
+	leaderAddr       string   // the leader's address, from a redirect or a scan; tried before all others
+	formerLeaderAddr string   // a leader that could not be used and is not in addrs; tried after all others
 
 	clusterID       [16]byte // the id last reported at one of addrs; zero if none
 	clusterIDPinned bool     // clusterID came from a route, and every node must report it
@@ -39,7 +39,7 @@ func (n *Nodes) ReplaceAddrs(cluster [16]byte, addrs []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if cluster == n.clusterID && !slices.Equal(addrs, n.addrs) {
-		n.addrs, n.firstIndex, n.leader, n.formerLeader = addrs, 0, "", ""
+		n.addrs, n.firstIndex, n.leaderAddr, n.formerLeaderAddr = addrs, 0, "", ""
 	}
 }
 
@@ -58,18 +58,18 @@ func (n *Nodes) PinClusterID(id [16]byte) (changed bool) {
 func (n *Nodes) KnownAddrs() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.knownLocked()
+	return n.knownAddrsLocked()
 }
 
-// knownLocked is KnownAddrs for a caller that holds the lock.
-func (n *Nodes) knownLocked() []string {
+// knownAddrsLocked is KnownAddrs for a caller that holds the lock.
+func (n *Nodes) knownAddrsLocked() []string {
 	var list []string
-	if n.leader != "" {
-		list = append(list, n.leader)
+	if n.leaderAddr != "" {
+		list = append(list, n.leaderAddr)
 	}
 	list = append(append(list, n.addrs[n.firstIndex:]...), n.addrs[:n.firstIndex]...)
-	if n.formerLeader != "" {
-		list = append(list, n.formerLeader)
+	if n.formerLeaderAddr != "" {
+		list = append(list, n.formerLeaderAddr)
 	}
 	return list
 }
@@ -78,10 +78,10 @@ func (n *Nodes) knownLocked() []string {
 func (n *Nodes) tryOthersFirst(addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.leader == addr {
-		n.leader = ""
+	if n.leaderAddr == addr {
+		n.leaderAddr = ""
 		if !slices.Contains(n.addrs, addr) {
-			n.formerLeader = addr
+			n.formerLeaderAddr = addr
 		}
 	}
 	if n.addrs[n.firstIndex] == addr {
@@ -93,9 +93,9 @@ func (n *Nodes) tryOthersFirst(addr string) {
 func (n *Nodes) SetPresumedLeader(addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.leader = addr
-	if n.formerLeader == addr {
-		n.formerLeader = ""
+	n.leaderAddr = addr
+	if n.formerLeaderAddr == addr {
+		n.formerLeaderAddr = ""
 	}
 }
 

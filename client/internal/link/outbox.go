@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	ChunkSize     = 64 << 10 // frames are gathered into buffers of this size; a larger frame gets one of its own
-	maxFreeChunks = 128      // empty buffers kept for reuse
-	maxWritev     = 16       // buffers per write
+	ChunkSize          = 64 << 10 // frames are gathered into buffers of this size; a larger frame gets one of its own
+	maxFreeChunks      = 128      // empty buffers kept for reuse
+	maxBuffersPerWrite = 16       // buffers per write
 )
 
 // Chunk is a buffer of whole frames. Its array never moves, so the writer can send one part while senders append to it.
@@ -21,12 +21,12 @@ const (
 type Chunk struct {
 	Buf        []byte
 	takenBytes int // how much of Buf the writer has taken
-	refs       int // one for each frame kept for resending, and one while the writer writes it
+	refCount   int // one for each frame kept for resending, and one while the writer writes it
 }
 
 // NewChunk returns a chunk that holds only a copy of frame, with one reference.
 func NewChunk(frame []byte) *Chunk {
-	return &Chunk{Buf: append(make([]byte, 0, len(frame)), frame...), refs: 1}
+	return &Chunk{Buf: append(make([]byte, 0, len(frame)), frame...), refCount: 1}
 }
 
 // TakenByWriter reports whether the writer has taken the byte at off.
@@ -77,14 +77,14 @@ func (o *Outbox) Reserve(n int) (c *Chunk, off int) {
 	if c.takenBytes == len(c.Buf) { // the chunk is fully written, so it is not in the queue
 		o.queue = append(o.queue, c)
 	}
-	c.refs++
+	c.refCount++
 	return c, len(c.Buf)
 }
 
 // FinishFrame drops the reference to c that Reserve returned, and wakes the writer. Use it after appending a frame that
 // need not be kept for resending.
 func (o *Outbox) FinishFrame(c *Chunk) {
-	c.refs--
+	c.refCount--
 	o.Wake()
 }
 
@@ -121,13 +121,13 @@ func (o *Outbox) allocChunk(n int) *Chunk {
 
 // Release drops a reference.
 func (o *Outbox) Release(c *Chunk) {
-	c.refs--
+	c.refCount--
 	o.recycle(c)
 }
 
 // recycle keeps c for reuse if nobody needs it any more.
 func (o *Outbox) recycle(c *Chunk) {
-	if c.refs != 0 || c == o.current || c.takenBytes != len(c.Buf) {
+	if c.refCount != 0 || c == o.current || c.takenBytes != len(c.Buf) {
 		return
 	}
 	if cap(c.Buf) == o.chunkSize() && len(o.freeChunks) < maxFreeChunks &&
@@ -167,7 +167,7 @@ func (o *Outbox) Reset() {
 
 // writeLoop writes the queued chunks to w until StopWriter is called or a write fails.
 func (o *Outbox) writeLoop(w io.Writer) error {
-	var taken [maxWritev]*Chunk
+	var taken [maxBuffersPerWrite]*Chunk
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for {
@@ -188,14 +188,14 @@ func (o *Outbox) writeLoop(w io.Writer) error {
 			o.fillRequested = false
 			o.appendBatchedFrames()
 		}
-		n := min(len(o.queue), maxWritev)
+		n := min(len(o.queue), maxBuffersPerWrite)
 		if n == 0 {
 			continue
 		}
 		o.writeBuffers = o.writeBuffers[:0]
 		for i, c := range o.queue[:n] {
 			taken[i] = c
-			c.refs++
+			c.refCount++
 			o.writeBuffers = append(o.writeBuffers, c.Buf[c.takenBytes:])
 			c.takenBytes = len(c.Buf)
 		}

@@ -8,13 +8,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// probeTopic cannot exist: only the broker creates names that begin with '$', and it never uses this one.
-const probeTopic = "$none"
+// leaderCheckTopic cannot exist: only the broker creates names that begin with '$', and it never uses this one.
+const leaderCheckTopic = "$none"
 
 var (
-	// LeaderCheckFrame is a request that looks up probeTopic. Only a leader with a quorum responds that the topic does not
+	// LeaderCheckFrame is a request that looks up leaderCheckTopic. Only a leader with a quorum responds that the topic does not
 	// exist. A leader that has lost its majority may have been replaced, so it cannot be sure of that.
-	LeaderCheckFrame = (&protocol.Declare{Topic: []byte(probeTopic), Flags: protocol.DeclareFlagLookup}).AppendFrame(nil)
+	LeaderCheckFrame = (&protocol.Declare{Topic: []byte(leaderCheckTopic), Flags: protocol.DeclareFlagLookup}).AppendFrame(nil)
 	// pingResponse is the payload of the OK to a PING, which sessions ignore.
 	pingResponse = protocol.AppendOKEmpty(nil, protocol.OpPing)[protocol.HeaderSize:]
 )

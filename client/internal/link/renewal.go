@@ -45,7 +45,7 @@ func (ln *Link) openWithTokenSource(ctx context.Context, addr string, timeout ti
 	if !conn.tokenExpiry.IsZero() {
 		ctx, stop := context.WithCancel(ln.ctx)
 		r := &tokenRenewal{conn: conn, cfg: &ln.cfg, stop: stop, responses: make(chan reauthResponse, 1)}
-		r.token, r.expires = token, conn.tokenExpiry
+		r.token, r.expiresAt = token, conn.tokenExpiry
 		conn.renewal.Store(r)
 		ln.Go(func() { r.run(ctx) })
 	}
@@ -87,13 +87,13 @@ type tokenRenewal struct {
 	stop      context.CancelFunc
 	responses chan reauthResponse
 
-	token   string
-	expires time.Time
+	token     string
+	expiresAt time.Time
 }
 
 // run tries to renew the token whenever half of its remaining lifetime has passed.
 func (r *tokenRenewal) run(ctx context.Context) {
-	for failing := false; ctxtime.Sleep(ctx, max(time.Until(r.expires)/2, minRenewalPause)) == nil; {
+	for failing := false; ctxtime.Sleep(ctx, max(time.Until(r.expiresAt)/2, minRenewalPause)) == nil; {
 		err := r.renew(ctx)
 		if err != nil && !failing && ctx.Err() == nil {
 			r.cfg.Logger.Warn("cannot renew the token; retrying", "addr", r.conn.Addr, "error", err)
@@ -107,7 +107,7 @@ func (r *tokenRenewal) renew(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case token == r.token && time.Now().After(r.expires):
+	case token == r.token && time.Now().After(r.expiresAt):
 		return protocol.CodeTokenExpired
 	case token == r.token:
 		return nil
@@ -119,7 +119,7 @@ func (r *tokenRenewal) renew(ctx context.Context) error {
 		}
 	}
 	if err == nil {
-		r.token, r.expires = token, expires
+		r.token, r.expiresAt = token, expires
 		r.cfg.TokenCache.onAccepted(token, expires)
 	} else if errors.Is(err, protocol.CodeAccessDenied) {
 		r.cfg.TokenCache.onRefused(token)

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// maxHints is how many leader hints a search follows before it pauses.
-	maxHints = 4
+	// maxFollowedHints is how many leader hints a search follows before it pauses.
+	maxFollowedHints = 4
 	// minAttemptTimeout is the shortest timeout of an attempt when there are other nodes to try.
 	minAttemptTimeout = time.Second
 )
@@ -22,7 +22,7 @@ type nodeSearch struct {
 	cfg   *Config
 
 	// The state of the current pass.
-	tried             []string
+	triedAddrs        []string
 	followedHintCount int
 	anyAccepted       bool  // a node accepted the connection
 	electionSeen      bool  // a node said that it does not lead, or not yet
@@ -40,8 +40,8 @@ func (ln *Link) newSearch() *nodeSearch { return &nodeSearch{nodes: &ln.Nodes, c
 func (s *nodeSearch) nextAddr() string {
 	s.nodes.mu.Lock()
 	defer s.nodes.mu.Unlock()
-	for _, addr := range s.nodes.knownLocked() {
-		if !slices.Contains(s.tried, addr) {
+	for _, addr := range s.nodes.knownAddrsLocked() {
+		if !slices.Contains(s.triedAddrs, addr) {
 			return addr
 		}
 	}
@@ -62,7 +62,7 @@ func (s *nodeSearch) nextOrRestart() string {
 // divided among the nodes, so that an unresponsive node causes little delay.
 func (s *nodeSearch) attemptTimeout() time.Duration {
 	n := len(s.nodes.KnownAddrs())
-	if n == 1 || s.backoffCount > 0 || s.electionPauseCount > quickElectionRetries {
+	if n == 1 || s.backoffCount > 0 || s.electionPauseCount > quickElectionRetryCount {
 		return s.cfg.DialTimeout
 	}
 	return min(max(s.cfg.DialTimeout/time.Duration(n), minAttemptTimeout), s.cfg.DialTimeout)
@@ -71,7 +71,7 @@ func (s *nodeSearch) attemptTimeout() time.Duration {
 // recordFailure records that the node at addr failed with err, and follows the leader hint in err, if any. The
 // parameter opened is true if the node had accepted the connection.
 func (s *nodeSearch) recordFailure(addr string, opened bool, err error) {
-	s.tried = append(s.tried, addr)
+	s.triedAddrs = append(s.triedAddrs, addr)
 	s.nodes.tryOthersFirst(addr)
 	s.followHint(addr, leaderAddrInError(err))
 	if IsFatal(err) && !s.mayHaveNewToken(err) {
@@ -93,22 +93,22 @@ func (s *nodeSearch) mayHaveNewToken(err error) bool {
 // leader is the address that it named as the leader's, or "". A leader at a known address is tried next. A leader at an
 // unknown address is considered only after all known addresses have failed; see unconfiguredLeaderHints.
 func (s *nodeSearch) followHint(from, leader string) {
-	if s.followedHintCount >= maxHints {
+	if s.followedHintCount >= maxFollowedHints {
 		return
 	}
 	if leader != "" && !slices.Contains(s.nodes.KnownAddrs(), leader) {
-		s.unconfiguredHints.thisPass = append(s.unconfiguredHints.thisPass, leaderHint{from, leader, time.Now()})
+		s.unconfiguredHints.currentPassHints = append(s.unconfiguredHints.currentPassHints, leaderHint{from, leader, time.Now()})
 		leader = ""
 	}
 	if s.nextAddr() == "" {
 		var unanimous bool
-		if leader, unanimous = s.unconfiguredHints.chooseLeader(s.nodes.ConfiguredAddrs(), s.tried); leader != "" &&
+		if leader, unanimous = s.unconfiguredHints.chooseLeader(s.nodes.ConfiguredAddrs(), s.triedAddrs); leader != "" &&
 			!unanimous {
 			s.cfg.Logger.Warn("no configured address reaches the leader; "+
 				"trying the address that the cluster advertises", "leader", leader)
 		}
 	}
-	if leader != "" && !slices.Contains(s.tried, leader) {
+	if leader != "" && !slices.Contains(s.triedAddrs, leader) {
 		s.followedHintCount++
 		s.nodes.SetPresumedLeader(leader)
 	}
@@ -144,7 +144,7 @@ func (s *nodeSearch) nextPause() time.Duration {
 
 func (s *nodeSearch) endPass() {
 	s.unconfiguredHints.endPass()
-	s.tried, s.followedHintCount, s.anyAccepted, s.electionSeen, s.fatalRefusal = s.tried[:0], 0, false, false, nil
+	s.triedAddrs, s.followedHintCount, s.anyAccepted, s.electionSeen, s.fatalRefusal = s.triedAddrs[:0], 0, false, false, nil
 }
 
 // recordSuccess resets the backoff.

@@ -61,13 +61,13 @@ func (ln *Link) RunSession(ctx context.Context, s Session) {
 					outage.onConnect(ctx, ln.cfg.Logger, s, addr)
 				}
 			}
-			ln.scanner.sessionConns.Store(conn, nil)
+			ln.leaderScanner.sessionConns.Store(conn, nil)
 			stop := context.AfterFunc(ctx, conn.Close)
 			var progress bool
 			progress, err = s.Serve(ctx, conn)
 			stop()
 			conn.Close()
-			ln.scanner.sessionConns.Delete(conn)
+			ln.leaderScanner.sessionConns.Delete(conn)
 			if progress || time.Since(since) > ln.cfg.BackoffMax {
 				search.recordSuccess()
 			} else if time.Since(since) > minAttemptTimeout {

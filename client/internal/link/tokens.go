@@ -24,15 +24,15 @@ type TokenCache struct {
 	sourceLock chan struct{} // a lock of capacity 1, held during a call of source
 	file       string        // the file that source reads, or ""
 
-	mu                sync.Mutex
-	latestToken       string
-	expires           time.Time     // when latestToken expires; known only once a node has accepted it
-	cachedUntil       time.Time     // the result of the last call of source is reused until then
-	err               error         // the error of the last call of source
-	retryPause        time.Duration // grows with each failed call or refused token
-	rejected          bool          // a node refused the token from the last call of source
-	lastAccepted      string        // the newest token that was accepted, or ""
-	lastLoggedRefusal string        // the last token for which fallbackToken has logged a refusal
+	mu                     sync.Mutex
+	latestToken            string
+	expiresAt              time.Time     // when latestToken expires; known only once a node has accepted it
+	cachedUntil            time.Time     // the result of the last call of source is reused until then
+	err                    error         // the error of the last call of source
+	retryPause             time.Duration // grows with each failed call or refused token
+	rejected               bool          // a node refused the token from the last call of source
+	lastAcceptedToken      string        // the newest token that was accepted, or ""
+	lastLoggedRefusedToken string        // the last token for which fallbackToken has logged a refusal
 }
 
 // NewTokenCache returns a TokenCache that gets its tokens by calling source.
@@ -53,7 +53,7 @@ func NewFileTokenCache(path string, read func() string) *TokenCache {
 // the source.
 func (t *TokenCache) tokenForConnect(ctx context.Context) (string, error) {
 	t.mu.Lock()
-	latest, expires := t.latestToken, t.expires
+	latest, expires := t.latestToken, t.expiresAt
 	t.mu.Unlock()
 	if time.Until(expires) > time.Second {
 		return latest, nil
@@ -88,7 +88,7 @@ func (t *TokenCache) refresh(ctx context.Context) (string, error) {
 	if err != nil {
 		t.backOff()
 	} else if token != t.latestToken {
-		t.latestToken, t.expires, t.cachedUntil = token, time.Time{}, time.Now().Add(minRenewalPause)
+		t.latestToken, t.expiresAt, t.cachedUntil = token, time.Time{}, time.Now().Add(minRenewalPause)
 	}
 	return token, err
 }
@@ -119,11 +119,11 @@ func (t *TokenCache) backOff() {
 func (t *TokenCache) onAccepted(token string, expires time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.lastAccepted != t.latestToken {
-		t.lastAccepted = token
+	if t.lastAcceptedToken != t.latestToken {
+		t.lastAcceptedToken = token
 	}
-	if token == t.latestToken && t.expires.IsZero() {
-		t.expires, t.cachedUntil = expires, time.Now().Add(max(time.Until(expires)/2, 0))
+	if token == t.latestToken && t.expiresAt.IsZero() {
+		t.expiresAt, t.cachedUntil = expires, time.Now().Add(max(time.Until(expires)/2, 0))
 		t.retryPause, t.rejected = 0, false
 	}
 }
@@ -133,13 +133,13 @@ func (t *TokenCache) onRefused(token string) (loggedIn bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if token == t.latestToken && !t.rejected {
-		t.expires, t.rejected = time.Time{}, true
+		t.expiresAt, t.rejected = time.Time{}, true
 		t.backOff()
 	}
 	if t.file != "" {
 		t.cachedUntil = time.Time{} // the file may have been corrected, and is cheap to read
 	}
-	return t.lastAccepted != ""
+	return t.lastAcceptedToken != ""
 }
 
 // fallbackToken returns the last accepted token, to be tried instead of a refused token from a file. It returns "" if
@@ -147,12 +147,12 @@ func (t *TokenCache) onRefused(token string) (loggedIn bool) {
 func (t *TokenCache) fallbackToken(refused string, log *slog.Logger) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.file == "" || refused == t.lastAccepted {
+	if t.file == "" || refused == t.lastAcceptedToken {
 		return ""
 	}
-	if refused != t.lastLoggedRefusal {
-		t.lastLoggedRefusal = refused
+	if refused != t.lastLoggedRefusedToken {
+		t.lastLoggedRefusedToken = refused
 		log.Warn("the broker refuses the new token; using the previous one until the file is corrected", "file", t.file)
 	}
-	return t.lastAccepted
+	return t.lastAcceptedToken
 }

@@ -7,8 +7,8 @@ const (
 	// maxFingerprintsPerJournal is how many messages of one journal may have a fingerprint. It limits the memory of the
 	// journal's filters to 64 MiB.
 	maxFingerprintsPerJournal = 64 << 20 / fingerprintBytes
-	// probesPerFilterSearch is the approximate cost of one binary search of a keyFilter, measured in keyTable probes.
-	probesPerFilterSearch = 8
+	// lookupsPerFilterSearch is the approximate cost of one binary search of a keyFilter, measured in keyTable probes.
+	lookupsPerFilterSearch = 8
 )
 
 // keyFilter holds the sorted fingerprints (40-bit hashes) of a parcel's keys. A compaction pass uses it to avoid
@@ -32,11 +32,11 @@ func (f *keyFilter) has(fingerprint uint64) bool {
 	return i < len(f.highBits) && f.fingerprintAt(i) == fingerprint
 }
 
-// mayShareKeyWith reports whether the parcel may have one of the keys in t. The result probes is an upper estimate of
+// mayOverlapKeys reports whether the parcel may have one of the keys in t. The result probes is an upper estimate of
 // the work done, measured in lookups in a keyTable.
-func (f *keyFilter) mayShareKeyWith(t *keyTable) (_ bool, probes int) {
-	if probes = len(t.entries) * probesPerFilterSearch; probes < len(f.highBits) {
-		return slices.ContainsFunc(t.entries, func(e keyEntry) bool { return f.has(e.key.fingerprint()) }), probes
+func (f *keyFilter) mayOverlapKeys(t *keyTable) (_ bool, probes int) {
+	if probes = len(t.entries) * lookupsPerFilterSearch; probes < len(f.highBits) {
+		return slices.ContainsFunc(t.entries, func(e keyEntry) bool { return f.has(e.digest.fingerprint()) }), probes
 	}
 	for i := range f.highBits {
 		if t.hasFingerprint(f.fingerprintAt(i)) {

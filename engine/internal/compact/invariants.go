@@ -17,7 +17,7 @@ func (ps *pass) assertSurvivorsCommitted() {
 			ps.first)
 	}
 	committed := 0
-	for _, pc := range p.parcels[p.searchParcels(ps.first):] {
+	for _, pc := range p.parcels[p.parcelIndexFrom(ps.first):] {
 		key := pc.rowKey()
 		value, _ := ps.store.cfg.Ledger.Table(parcelTable).Get(key)
 		// Readers will use only the parcels that end before the trim point.

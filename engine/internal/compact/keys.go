@@ -29,8 +29,8 @@ func (d *keyDigest) fingerprint() uint64 { return bigEndian.Uint64(d[:]) >> entr
 // keyEntry is a key's digest and the position of one of its messages. A position is a message's index, for example
 // within the sequences that a pass compacts.
 type keyEntry struct {
-	key      keyDigest
-	position uint32
+	digest       keyDigest
+	messageIndex uint32
 }
 
 // A slot of a keyTable is 0 if it is free. Otherwise its upper 40 bits are a key's fingerprint, and its lower 24 bits
@@ -63,7 +63,7 @@ func (t *keyTable) resize(n int) {
 		clear(t.slots)
 	}
 	for i := range t.entries {
-		key := &t.entries[i].key
+		key := &t.entries[i].digest
 		slot, _ := t.find(key)
 		*slot = key.fingerprint()<<entryIndexBits | uint64(i+1)
 	}
@@ -86,7 +86,7 @@ func (t *keyTable) find(key *keyDigest) (*uint64, *keyEntry) {
 	f := key.fingerprint()
 	i := t.firstProbeSlot(f)
 	for ; t.slots[i] != 0; i = t.nextSlot(i) {
-		if e := &t.entries[t.slots[i]&entryIndexMask-1]; t.slots[i]>>entryIndexBits == f && e.key == *key {
+		if e := &t.entries[t.slots[i]&entryIndexMask-1]; t.slots[i]>>entryIndexBits == f && e.digest == *key {
 			return nil, e
 		}
 	}
@@ -96,7 +96,7 @@ func (t *keyTable) find(key *keyDigest) (*uint64, *keyEntry) {
 // insert adds e to the table. slot must be the free slot that keyTable.find has returned for e's key.
 func (t *keyTable) insert(slot *uint64, e keyEntry) {
 	t.entries = append(t.entries, e)
-	if *slot = e.key.fingerprint()<<entryIndexBits | uint64(len(t.entries)); 2*len(t.entries) > len(t.slots) {
+	if *slot = e.digest.fingerprint()<<entryIndexBits | uint64(len(t.entries)); 2*len(t.entries) > len(t.slots) {
 		t.resize(2 * len(t.entries))
 	}
 }
@@ -162,9 +162,9 @@ func (s *survivorSet) add(seq wal.Sequence, key []byte) {
 
 // markNewest records e as the newest message of its key. The previous message of that key no longer survives.
 func (s *survivorSet) markNewest(e keyEntry) {
-	if slot, older := s.newestByKey.find(&e.key); older != nil {
-		s.survivingPositions.unset(older.position)
-		older.position = e.position
+	if slot, older := s.newestByKey.find(&e.digest); older != nil {
+		s.survivingPositions.unset(older.messageIndex)
+		older.messageIndex = e.messageIndex
 	} else if s.noNewKeysFrom == 0 {
 		s.newestByKey.insert(slot, e)
 	}
@@ -177,7 +177,7 @@ func (s *survivorSet) newestSequenceOf(key []byte) wal.Sequence {
 	}
 	d := digestOf(key)
 	if _, e := s.newestByKey.find(&d); e != nil {
-		return s.first + wal.Sequence(e.position)
+		return s.first + wal.Sequence(e.messageIndex)
 	}
 	return 0
 }

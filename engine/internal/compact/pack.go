@@ -30,8 +30,8 @@ func unpackedSize(rec *wal.Record) int {
 // message is one decoded message. Its key and value point into the record or into the decoder's buffer.
 type message struct {
 	batch.Message
-	seq       wal.Sequence
-	tombstone bool
+	seq         wal.Sequence
+	isTombstone bool
 }
 
 // recordDecoder decodes the messages of stored records, one record at a time, and reuses its buffers.
@@ -62,7 +62,7 @@ func (d *recordDecoder) forEachMessage(rec *wal.Record, visit func(*message)) er
 	m := &d.message
 	if rec.Flags&wal.FlagBatch == 0 {
 		if *m = (message{Message: batch.Message{Value: rec.Value}, seq: rec.Sequence}); len(rec.Key) > 0 {
-			m.Key, m.tombstone = rec.Key, rec.Flags&wal.FlagTombstone != 0
+			m.Key, m.isTombstone = rec.Key, rec.Flags&wal.FlagTombstone != 0
 		}
 		visit(m)
 		return nil
@@ -74,7 +74,7 @@ func (d *recordDecoder) forEachMessage(rec *wal.Record, visit func(*message)) er
 			return fmt.Errorf("%w: the batch at sequence %d has a malformed message", wal.ErrCorrupt, rec.Sequence)
 		}
 		body, previous = body[n:], index
-		m.seq, m.tombstone = rec.Sequence+wal.Sequence(index), m.Value == nil && m.Key != nil
+		m.seq, m.isTombstone = rec.Sequence+wal.Sequence(index), m.Value == nil && m.Key != nil
 		visit(m)
 	}
 	return nil
@@ -107,11 +107,11 @@ type survivorPacker struct {
 
 	// messageSurvives says which messages of the current record survive. Index 0 is the record's first sequence.
 	messageSurvives []bool
-	// openBatch collects the survivors for the next new batch, whose first sequence is openBatchFirst.
-	openBatch             batch.Builder
-	openBatchFirst        wal.Sequence
-	openBatchHasTombstone bool
-	encodeBuf             []byte
+	// pendingBatch collects the survivors for the next new batch, whose first sequence is pendingBatchFirstSeq.
+	pendingBatch             batch.Builder
+	pendingBatchFirstSeq     wal.Sequence
+	pendingBatchHasTombstone bool
+	encodeBuf                []byte
 }
 
 // addSurvivors packs the messages of rec for which keep is true.
@@ -124,7 +124,7 @@ func (k *survivorPacker) addSurvivors(rec *wal.Record, keep func(*message) bool)
 	err := k.forEachMessage(rec, func(m *message) {
 		kept := keep(m)
 		k.messageSurvives[m.seq-rec.Sequence] = kept
-		tombstone, intact = tombstone || m.tombstone, intact && kept
+		tombstone, intact = tombstone || m.isTombstone, intact && kept
 	})
 	switch {
 	case err != nil || !slices.Contains(k.messageSurvives, true):
@@ -139,32 +139,32 @@ func (k *survivorPacker) addSurvivors(rec *wal.Record, keep func(*message) bool)
 		if !k.messageSurvives[m.seq-rec.Sequence] {
 			return
 		}
-		if !k.fitsOpenBatch(m) || !k.openBatch.AddAt(&m.Message, int(m.seq-k.openBatchFirst)) {
+		if !k.fitsPendingBatch(m) || !k.pendingBatch.AddAt(&m.Message, int(m.seq-k.pendingBatchFirstSeq)) {
 			k.finishBatch(rec)
-			k.openBatchFirst = m.seq
-			if !k.openBatch.Add(&m.Message) {
+			k.pendingBatchFirstSeq = m.seq
+			if !k.pendingBatch.Add(&m.Message) {
 				panic("compact: a part of a batch does not fit a batch")
 			}
 		}
-		k.openBatchHasTombstone = k.openBatchHasTombstone || m.tombstone
+		k.pendingBatchHasTombstone = k.pendingBatchHasTombstone || m.isTombstone
 	})
 	k.finishBatch(rec)
 	return err
 }
 
-// fitsOpenBatch reports whether m may be added to the batch that is being built.
-func (k *survivorPacker) fitsOpenBatch(m *message) bool {
-	n := k.openBatch.Count()
-	adjacent := m.seq == k.openBatchFirst+wal.Sequence(n)
+// fitsPendingBatch reports whether m may be added to the batch that is being built.
+func (k *survivorPacker) fitsPendingBatch(m *message) bool {
+	n := k.pendingBatch.Count()
+	adjacent := m.seq == k.pendingBatchFirstSeq+wal.Sequence(n)
 	return n > 0 && (adjacent || k.allowSparse) &&
-		k.openBatch.Len()+m.Size+(n+1)*singleBatchOverheadBytes <= maxUnpackedBytes
+		k.pendingBatch.Len()+m.Size+(n+1)*singleBatchOverheadBytes <= maxUnpackedBytes
 }
 
-// openBatchCodec returns the compression to use for the open batch.
-func (k *survivorPacker) openBatchCodec() batch.Codec {
+// pendingBatchCodec returns the compression to use for the open batch.
+func (k *survivorPacker) pendingBatchCodec() batch.Codec {
 	switch {
 	case k.allowSparse:
-	case k.openBatch.Len() < minCompressedBytes:
+	case k.pendingBatch.Len() < minCompressedBytes:
 		return batch.None
 	case !k.header.Codec.Valid():
 		// The original uses gzip or LZ4, which are too slow for many small batches. Every Kafka client can read Snappy.
@@ -176,14 +176,14 @@ func (k *survivorPacker) openBatchCodec() batch.Codec {
 // finishBatch turns the open batch into a record and appends that to a draft. source is the record that its messages
 // came from.
 func (k *survivorPacker) finishBatch(source *wal.Record) {
-	if k.openBatch.Count() == 0 {
+	if k.pendingBatch.Count() == 0 {
 		return
 	}
-	k.encodeBuf = k.openBatch.Finish(k.encodeBuf[:0], k.openBatchCodec())
-	rec := logread.SubBatchRecord(source, k.openBatchFirst, k.encodeBuf)
-	k.appendRecord(&rec, k.openBatchHasTombstone)
-	k.openBatch.Reset()
-	k.openBatchHasTombstone = false
+	k.encodeBuf = k.pendingBatch.Finish(k.encodeBuf[:0], k.pendingBatchCodec())
+	rec := logread.SubBatchRecord(source, k.pendingBatchFirstSeq, k.encodeBuf)
+	k.appendRecord(&rec, k.pendingBatchHasTombstone)
+	k.pendingBatch.Reset()
+	k.pendingBatchHasTombstone = false
 }
 
 func (k *survivorPacker) appendRecord(rec *wal.Record, tombstone bool) {
@@ -193,11 +193,11 @@ func (k *survivorPacker) appendRecord(rec *wal.Record, tombstone bool) {
 		k.drafts = append(k.drafts, &parcelDraft{parcel: parcel{first: rec.Sequence}})
 	}
 	d := k.drafts[len(k.drafts)-1]
-	d.records = slices.Grow(d.records, size)[:d.bytes+size]
-	wal.PutRecord(d.records[d.bytes:], rec)
+	d.records = slices.Grow(d.records, size)[:d.storedBytes+size]
+	wal.PutRecord(d.records[d.storedBytes:], rec)
 	d.last, d.newestTimestampMs = rec.Last(), rec.TimestampMs
-	d.messageCount, d.bytes, d.unpackedBytes =
-		d.messageCount+logread.BatchHeaderOf(rec).Count, d.bytes+size, d.unpackedBytes+unpacked
+	d.messageCount, d.storedBytes, d.unpackedBytes =
+		d.messageCount+logread.BatchHeaderOf(rec).Count, d.storedBytes+size, d.unpackedBytes+unpacked
 	if tombstone {
 		d.tombstonesSinceMs = k.tombstonesSinceMs
 	}
@@ -206,5 +206,5 @@ func (k *survivorPacker) appendRecord(rec *wal.Record, tombstone bool) {
 // hasSpaceFor reports whether the parcel stays within parcelBytes and maxUnpackedBytes if it grows by the given stored
 // and unpacked sizes.
 func (pc *parcel) hasSpaceFor(bytes, unpackedBytes, parcelBytes int) bool {
-	return pc.bytes+bytes <= parcelBytes && pc.unpackedBytes+unpackedBytes <= maxUnpackedBytes
+	return pc.storedBytes+bytes <= parcelBytes && pc.unpackedBytes+unpackedBytes <= maxUnpackedBytes
 }

@@ -15,7 +15,7 @@ func TestParcel_FrozenRow(t *testing.T) {
 	const value = "0000000000000003" + "0000000000000005" + "00000006" + "00000007" + "00000008" +
 		"0000000000000009" + "000000000000000a" + "000000000000000b" + "000000000000000c"
 	want := parcel{
-		partitionKey: partitionKey{1, 2, 3}, first: 4, last: 5, messageCount: 6, bytes: 7, unpackedBytes: 8, newestTimestampMs: 9,
+		partitionKey: partitionKey{1, 2, 3}, first: 4, last: 5, messageCount: 6, storedBytes: 7, unpackedBytes: 8, newestTimestampMs: 9,
 		tombstonesSinceMs: 10,
 		byteOffset:        11, recordSeq: 12,
 	}
@@ -69,7 +69,7 @@ func TestPacker_WhatRemainsOfAParcelFitsOneRecord(t *testing.T) {
 	record := make([]byte, wal.RecordSize(0, len(rec.Value)))
 	wal.PutRecord(record, &rec)
 
-	first := survivorPacker{maxParcelBytes: defaultLimits.parcelBytes}
+	first := survivorPacker{maxParcelBytes: defaultLimits.targetParcelBytes}
 	all := repack(t, &first, record, func(*message) bool { return true })
 	if len(all) != b.Count() || !slices.IsSorted(all) || len(first.drafts) < 2 {
 		t.Fatalf("%d of %d messages in %d parcels", len(all), b.Count(), len(first.drafts))
@@ -77,8 +77,8 @@ func TestPacker_WhatRemainsOfAParcelFitsOneRecord(t *testing.T) {
 	for _, d := range first.drafts {
 		var second survivorPacker
 		odd := repack(t, &second, d.records, func(m *message) bool { return m.seq%2 == 1 })
-		if len(odd) < d.messageCount/2 || len(odd) > (d.messageCount+1)/2 || second.drafts[0].bytes > maxUnpackedBytes {
-			t.Errorf("%d of %d messages remain, in %d bytes", len(odd), d.messageCount, second.drafts[0].bytes)
+		if len(odd) < d.messageCount/2 || len(odd) > (d.messageCount+1)/2 || second.drafts[0].storedBytes > maxUnpackedBytes {
+			t.Errorf("%d of %d messages remain, in %d bytes", len(odd), d.messageCount, second.drafts[0].storedBytes)
 		}
 	}
 }

@@ -47,8 +47,8 @@ type partitionKey struct {
 // message.
 type parcel struct {
 	partitionKey
-	first, last         wal.Sequence
-	messageCount, bytes int
+	first, last               wal.Sequence
+	messageCount, storedBytes int
 	// unpackedBytes is the size that the parcel would have if each of its messages were stored singly and uncompressed;
 	// see unpackedSize. The value 0 marks a lost parcel.
 	unpackedBytes     int
@@ -67,9 +67,9 @@ type parcel struct {
 
 	// The remaining fields exist only in memory, and are not stored in the ledger row.
 	filter *keyFilter
-	// lastVerifiedQuarantine is the value that Config.QuarantinedBefore returned when the parcel was last verified, so
+	// verifiedForQuarantineEnd is the value that Config.QuarantinedBefore returned when the parcel was last verified, so
 	// that each quarantine verifies it only once.
-	lastVerifiedQuarantine wal.Sequence
+	verifiedForQuarantineEnd wal.Sequence
 	// damaged is set if the last read of the parcel found corruption. dropped is set once the parcel is no longer in
 	// use.
 	damaged, dropped bool
@@ -98,7 +98,7 @@ func (pc *parcel) rowKey() []byte {
 func (pc *parcel) rowValue() []byte {
 	b := bigEndian.AppendUint64(bigEndian.AppendUint64(make([]byte, 0, rowValueLenWithTimeBound), pc.incarnation),
 		uint64(pc.last))
-	for _, n := range [...]int{pc.messageCount, pc.bytes, pc.unpackedBytes} {
+	for _, n := range [...]int{pc.messageCount, pc.storedBytes, pc.unpackedBytes} {
 		b = bigEndian.AppendUint32(b, uint32(n))
 	}
 	for _, n := range [...]uint64{pc.newestTimestampMs, pc.tombstonesSinceMs, pc.byteOffset} {
@@ -117,7 +117,7 @@ func decodeParcel(k, v []byte) (pc *parcel, ok bool) {
 	pc = &parcel{
 		partitionKey: partitionKey{bigEndian.Uint16(k), bigEndian.Uint16(k[2:]), bigEndian.Uint64(v)},
 		first:        wal.Sequence(bigEndian.Uint64(k[4:])), last: wal.Sequence(bigEndian.Uint64(v[8:])),
-		messageCount: int(bigEndian.Uint32(v[16:])), bytes: int(bigEndian.Uint32(v[20:])),
+		messageCount: int(bigEndian.Uint32(v[16:])), storedBytes: int(bigEndian.Uint32(v[20:])),
 		unpackedBytes: int(bigEndian.Uint32(v[24:])), newestTimestampMs: bigEndian.Uint64(v[28:]),
 		tombstonesSinceMs: bigEndian.Uint64(v[36:]),
 		byteOffset:        bigEndian.Uint64(v[44:]), recordSeq: wal.Sequence(bigEndian.Uint64(v[len(v)-8:])),
@@ -141,7 +141,7 @@ func (d *parcelDraft) appendDraft(later *parcelDraft) {
 	}
 	d.last, d.newestTimestampMs = later.last, later.newestTimestampMs
 	d.tombstonesSinceMs = max(d.tombstonesSinceMs, later.tombstonesSinceMs)
-	d.messageCount, d.bytes, d.unpackedBytes =
-		d.messageCount+later.messageCount, d.bytes+later.bytes, d.unpackedBytes+later.unpackedBytes
+	d.messageCount, d.storedBytes, d.unpackedBytes =
+		d.messageCount+later.messageCount, d.storedBytes+later.storedBytes, d.unpackedBytes+later.unpackedBytes
 	d.records = append(d.records, later.records...)
 }

@@ -18,9 +18,9 @@ type GroupProgress interface {
 // Partition holds the parcels and the compaction state of one partition. It implements logread.Survivors.
 type Partition struct {
 	partitionKey
-	store  *Store
-	log    *logread.Partition
-	groups GroupProgress
+	store         *Store
+	log           *logread.Partition
+	groupProgress GroupProgress
 	// parcels are sorted by sequence. Readers do not use those at or after log.First, because the trim that would
 	// replace their segments is not committed, and may never be.
 	parcels       []*parcel
@@ -30,11 +30,11 @@ type Partition struct {
 	pass       *pass
 	dropQueued bool // DropParcelsBeforeLogStart has queued a task
 	backlog
-	completedPasses, discardedMessages uint64
+	completedPassCount, discardedMessageCount uint64
 }
 
 // parcelsInUse returns the parcels before the first sequence of the segments. Readers see only those.
-func (p *Partition) parcelsInUse() []*parcel { return p.parcels[:p.searchParcels(p.log.First)] }
+func (p *Partition) parcelsInUse() []*parcel { return p.parcels[:p.parcelIndexFrom(p.log.First)] }
 
 // retainedParcels returns the parcels in use, except those that end before the log start.
 func (p *Partition) retainedParcels() []*parcel {
@@ -43,17 +43,17 @@ func (p *Partition) retainedParcels() []*parcel {
 
 // countParcelsBeforeStart counts the parcels in use that end before the log start.
 func (p *Partition) countParcelsBeforeStart() int {
-	return p.searchParcels(min(p.log.RemovedBefore, p.log.First))
+	return p.parcelIndexFrom(min(p.log.RemovedBefore, p.log.First))
 }
 
-// searchParcels returns the index of the first parcel that ends at or after seq.
-func (p *Partition) searchParcels(seq wal.Sequence) int {
+// parcelIndexFrom returns the index of the first parcel that ends at or after seq.
+func (p *Partition) parcelIndexFrom(seq wal.Sequence) int {
 	return sort.Search(len(p.parcels), func(i int) bool { return p.parcels[i].last >= seq })
 }
 
 // firstParcelFromSeq returns the first parcel in use that ends at or after seq, or nil.
 func (p *Partition) firstParcelFromSeq(seq wal.Sequence) *parcel {
-	if i := p.searchParcels(seq); i < len(p.parcelsInUse()) {
+	if i := p.parcelIndexFrom(seq); i < len(p.parcelsInUse()) {
 		return p.parcels[i]
 	}
 	return nil
@@ -102,16 +102,16 @@ func (p *Partition) OnTrimCommitted(first wal.Sequence) {
 	switch ps := p.pass; {
 	case first <= p.log.First:
 	case ps != nil && ps.stage == stageTrimProposed && ps.end == first:
-		p.completedPasses++
+		p.completedPassCount++
 		dropped := uint64(first-ps.first) - ps.copiedMessageCount
 		// Sequences that never had a message do not count as discarded. Their number can exceed dropped if a spacePlan
 		// shortened the pass after its scan.
-		p.discardedMessages += dropped - min(dropped, ps.emptySequenceCount)
+		p.discardedMessageCount += dropped - min(dropped, ps.emptySequenceCount)
 		p.recordCompletedPass(ps.rangeBytes, first <= p.log.Last)
 		p.parcelBytesWithoutFilter, p.lastPassAt = 0, p.store.cfg.Now()
 		for _, pc := range p.parcels {
 			if pc.filter == nil {
-				p.parcelBytesWithoutFilter += uint64(pc.bytes)
+				p.parcelBytesWithoutFilter += uint64(pc.storedBytes)
 			}
 		}
 	default:
@@ -160,7 +160,7 @@ func (p *Partition) dropParcels(i, j int) {
 func (p *Partition) replaceParcels(old []*parcel, pc *parcel) {
 	i := len(p.parcels)
 	if len(old) > 0 {
-		i = p.searchParcels(old[0].first)
+		i = p.parcelIndexFrom(old[0].first)
 	}
 	for _, gone := range old {
 		p.store.retireParcel(gone)
@@ -211,12 +211,12 @@ func (p *Partition) CountSurvivorsBefore(seq wal.Sequence) (n uint64) {
 func (p *Partition) countExpiredParcels(beforeMs uint64, bytes int64, waitsForGroups bool) (n int) {
 	needed := p.log.First
 	if waitsForGroups {
-		needed, _ = p.groups.OldestUnfinished()
+		needed, _ = p.groupProgress.OldestUnfinished()
 	}
-	total := p.committedBytes + p.Stats().SurvivorBytes
+	total := p.uncompactedCommitBytes + p.Stats().SurvivorBytes
 	n = p.countParcelsBeforeStart()
 	for _, pc := range p.retainedParcels() {
-		total -= uint64(pc.bytes)
+		total -= uint64(pc.storedBytes)
 		if pc.last >= needed || (pc.newestTimestampMs >= beforeMs && (bytes == 0 || total < uint64(bytes))) {
 			break
 		}
@@ -247,11 +247,11 @@ func (s *Stats) Add(t Stats) {
 // Stats returns the partition's compaction statistics.
 func (p *Partition) Stats() Stats {
 	s := Stats{
-		UncompactedBytes: p.uncompactedBytes(), PassCount: p.completedPasses, DiscardedMessageCount: p.discardedMessages,
+		UncompactedBytes: p.uncompactedBytes(), PassCount: p.completedPassCount, DiscardedMessageCount: p.discardedMessageCount,
 	}
 	for _, pc := range p.retainedParcels() {
 		s.SurvivorCount += pc.estimateMessagesBetween(p.log.RemovedBefore, p.log.First)
-		s.SurvivorBytes += uint64(pc.bytes)
+		s.SurvivorBytes += uint64(pc.storedBytes)
 	}
 	return s
 }

@@ -59,7 +59,7 @@ type pass struct {
 	emptySequenceCount             uint64 // how many of the scanned sequences have no message
 	survivors                      *survivorSet
 	packer                         survivorPacker
-	candidates                     []rewriteCandidate
+	rewriteCandidates              []rewriteCandidate
 	// spill holds keys on disk. It is nil while all keys of the pass fit in memory.
 	spill *keySpill
 	// hasSpacePlan is set if disk space is short. The pass then writes only what its spacePlan has budgeted. freesSpace
@@ -79,9 +79,9 @@ type pass struct {
 	mergeNeedsWrite bool
 }
 
-// continueOrFinish returns the callback for an asynchronous operation of the pass. The callback finishes the pass if
+// guardedContinuation returns the callback for an asynchronous operation of the pass. The callback finishes the pass if
 // the operation has failed, the pass was stopped or abandoned, or the topic was deleted. Otherwise it calls `then`.
-func (ps *pass) continueOrFinish(then func()) func(error) {
+func (ps *pass) guardedContinuation(then func()) func(error) {
 	return func(err error) {
 		if err != nil || ps.stopRequested || ps.stage == stageEnded || ps.partition.log.IsTopicDeleted() {
 			ps.finish(err)
@@ -93,7 +93,7 @@ func (ps *pass) continueOrFinish(then func()) func(error) {
 
 // continueLater calls `then` in a later turn of the delivery loop, unless the pass has to finish by that time.
 func (ps *pass) continueLater(then func()) {
-	ps.store.continueLater(func() { ps.continueOrFinish(then)(nil) })
+	ps.store.continueLater(func() { ps.guardedContinuation(then)(nil) })
 }
 
 // finish releases the pass's memory and ends its task in the store. If the pass has copied its survivors, it stays the
@@ -101,7 +101,7 @@ func (ps *pass) continueLater(then func()) {
 func (ps *pass) finish(err error) {
 	ps.closeIterator()
 	ps.survivors, ps.packer, ps.mergedDraft = nil, survivorPacker{}, parcelDraft{}
-	ps.candidates, ps.spill, ps.store.firstSpillRecordSeq = nil, nil, 0
+	ps.rewriteCandidates, ps.spill, ps.store.firstSpillRecordSeq = nil, nil, 0
 	switch p := ps.partition; ps.stage {
 	case stageSurvivorsCopied:
 		ps.onSurvivorsCopied()
@@ -118,14 +118,14 @@ func (ps *pass) begin() {
 	ps.store.passIterator = ps.store.reader.Iterator(ps.partition.log,
 		logread.Options{RetainRound: true, KeepSparseBatches: true})
 	ps.packer.allowSparse = ps.partition.policy.AllowSparseBatches
-	ps.store.DeleteDroppedRows(ps.continueOrFinish(ps.sampleBacklog))
+	ps.store.DeleteDroppedRows(ps.guardedContinuation(ps.sampleBacklog))
 }
 
 // sampleBacklog reads the age and the size of the oldest uncompacted messages.
 func (ps *pass) sampleBacklog() {
 	p := ps.partition
 	ps.first, ps.nextSeq = p.firstUncompacted(), p.firstUncompacted()
-	if p.uncompactedMessages() > 0 && p.sampledSeq != ps.first {
+	if p.uncompactedMessageCount() > 0 && p.sampledSeq != ps.first {
 		var hit logread.Hit
 		if !ps.store.passIterator.Peek(ps.first, &hit) {
 			ps.loadNextRecords(ps.sampleBacklog)
@@ -146,7 +146,7 @@ func (ps *pass) sampleBacklog() {
 // pass instead.
 func (ps *pass) findSurvivors() {
 	p := ps.partition
-	if !p.passDue() {
+	if !p.isPassDue() {
 		ps.finish(nil)
 		return
 	}
@@ -162,8 +162,8 @@ func (ps *pass) findSurvivors() {
 // readParcel reads a parcel and calls `then` with its records. The records are valid only during that call.
 func (ps *pass) readParcel(pc *parcel, then func(records []byte)) {
 	ps.store.readParcelRecords(pc, func(records []byte, err error) {
-		ps.store.chargeRateLimit(max(pc.unpackedBytes-pc.messageCount*singleBatchOverheadBytes-pc.bytes, 0))
-		ps.continueOrFinish(func() { then(records) })(err)
+		ps.store.chargeRateLimit(max(pc.unpackedBytes-pc.messageCount*singleBatchOverheadBytes-pc.storedBytes, 0))
+		ps.guardedContinuation(func() { then(records) })(err)
 	})
 }
 
@@ -172,36 +172,36 @@ func (ps *pass) readParcel(pc *parcel, then func(records []byte)) {
 func (ps *pass) forEachAffectedParcel(
 	i int, visit func(c *rewriteCandidate, records []byte, next func()), then func(),
 ) {
-	for i < len(ps.candidates) && !ps.candidates[i].mayHaveSupersededKeys {
+	for i < len(ps.rewriteCandidates) && !ps.rewriteCandidates[i].mayHaveSupersededKeys {
 		i++
 	}
-	if i == len(ps.candidates) {
+	if i == len(ps.rewriteCandidates) {
 		then()
 		return
 	}
-	ps.readParcel(ps.candidates[i].parcel, func(records []byte) {
-		visit(&ps.candidates[i], records, func() { ps.forEachAffectedParcel(i+1, visit, then) })
+	ps.readParcel(ps.rewriteCandidates[i].parcel, func(records []byte) {
+		visit(&ps.rewriteCandidates[i], records, func() { ps.forEachAffectedParcel(i+1, visit, then) })
 	})
 }
 
 // rewriteParcelsFrom rewrites the candidate parcels from index i on without their superseded messages, and merges small
 // neighbors. This is step 2 of the pass. It then continues with copySurvivors.
 func (ps *pass) rewriteParcelsFrom(i int) {
-	for ; i < len(ps.candidates) && !ps.candidateMayChange(i); i++ {
+	for ; i < len(ps.rewriteCandidates) && !ps.candidateMayChange(i); i++ {
 		if len(ps.mergeSources) > 0 {
 			// Only consecutive parcels can be merged, so skipping a parcel ends the merge.
 			ps.writeMergedDraft(func() { ps.rewriteParcelsFrom(i) })
 			return
 		}
 	}
-	if i == len(ps.candidates) {
+	if i == len(ps.rewriteCandidates) {
 		ps.writeMergedDraft(ps.copySurvivors)
 		return
 	}
-	c := ps.candidates[i]
+	c := ps.rewriteCandidates[i]
 	ps.readParcel(c.parcel, func(records []byte) {
 		remaining, err := ps.filterParcel(c.parcel, records, ps.newSupersededCheck(c))
-		ps.continueOrFinish(func() {
+		ps.guardedContinuation(func() {
 			ps.mergeParcel(c.parcel, remaining, func() { ps.continueLater(func() { ps.rewriteParcelsFrom(i + 1) }) })
 		})(err)
 	})
@@ -209,7 +209,7 @@ func (ps *pass) rewriteParcelsFrom(i int) {
 
 // candidateMayChange reports whether candidate i may lose messages or be merged with a neighbor.
 func (ps *pass) candidateMayChange(i int) bool {
-	switch c := ps.candidates[i]; {
+	switch c := ps.rewriteCandidates[i]; {
 	case c.mayHaveSupersededKeys || ps.hasSpacePlan:
 		return c.mayHaveSupersededKeys
 	case ps.partition.hasExpiredTombstones(c.parcel):
@@ -217,7 +217,7 @@ func (ps *pass) candidateMayChange(i int) bool {
 	default:
 		return ps.end > ps.first &&
 			((ps.mergedDraft.messageCount > 0 && ps.canMerge(&ps.mergedDraft.parcel, c.parcel)) ||
-				(i+1 < len(ps.candidates) && ps.canMerge(c.parcel, ps.candidates[i+1].parcel)))
+				(i+1 < len(ps.rewriteCandidates) && ps.canMerge(c.parcel, ps.rewriteCandidates[i+1].parcel)))
 	}
 }
 
@@ -229,7 +229,7 @@ func (ps *pass) newSupersededCheck(c rewriteCandidate) func(*message) bool {
 	}
 	return func(*message) bool {
 		c.spillPosition++
-		return c.mayHaveSupersededKeys && ps.spill.superseded.has(c.spillPosition-1)
+		return c.mayHaveSupersededKeys && ps.spill.supersededPositions.has(c.spillPosition-1)
 	}
 }
 
@@ -245,7 +245,7 @@ func (ps *pass) filterParcel(pc *parcel, records []byte, replaced func(*message)
 		k.tombstonesSinceMs = p.policy.NowMs
 	}
 	keep := func(m *message) bool {
-		return !replaced(m) && m.seq >= p.log.RemovedBefore && (!m.tombstone || !expired || m.seq == p.log.Last)
+		return !replaced(m) && m.seq >= p.log.RemovedBefore && (!m.isTombstone || !expired || m.seq == p.log.Last)
 	}
 	var rec wal.Record
 	for it := wal.Records(records); it.Next(&rec); {
@@ -284,17 +284,17 @@ func (ps *pass) mergeParcel(pc *parcel, remaining *parcelDraft, then func()) {
 	if remaining.messageCount > 0 {
 		m.appendDraft(remaining)
 	}
-	ps.partition.discardedMessages += uint64(pc.messageCount - remaining.messageCount)
+	ps.partition.discardedMessageCount += uint64(pc.messageCount - remaining.messageCount)
 	then()
 }
 
 func (ps *pass) canMerge(a, b *parcel) bool {
-	return a.hasSpaceFor(b.bytes, b.unpackedBytes, ps.store.limits.parcelBytes) && ps.similarTombstoneAge(a, b)
+	return a.hasSpaceFor(b.storedBytes, b.unpackedBytes, ps.store.limits.targetParcelBytes) && ps.haveSimilarTombstoneAge(a, b)
 }
 
-// similarTombstoneAge reports whether merging two parcels delays the expiry of their tombstones by at most an eighth of
+// haveSimilarTombstoneAge reports whether merging two parcels delays the expiry of their tombstones by at most an eighth of
 // their retention time.
-func (ps *pass) similarTombstoneAge(a, b *parcel) bool {
+func (ps *pass) haveSimilarTombstoneAge(a, b *parcel) bool {
 	policy := &ps.partition.policy
 	grain := max((policy.NowMs-min(policy.TombstoneCutoffMs, policy.NowMs))/8, 1)
 	return a.tombstonesSinceMs == 0 || b.tombstonesSinceMs == 0 ||
@@ -335,24 +335,24 @@ func (ps *pass) writeDraft(d *parcelDraft, old []*parcel, then func()) {
 		if ps.freesSpace && errors.Is(err, protocol.CodeStorageHighWatermark) && ps.writeRetryCount < maxWriteRetries {
 			ps.writeRetryCount++
 			ps.store.continueAfter(writeRetryDelay,
-				func() { ps.continueOrFinish(func() { ps.writeDraft(d, old, then) })(nil) })
+				func() { ps.guardedContinuation(func() { ps.writeDraft(d, old, then) })(nil) })
 			return
 		}
-		ps.continueOrFinish(then)(err)
+		ps.guardedContinuation(then)(err)
 	})
 }
 
 // copySurvivors reads the scanned records again and writes their survivors to new parcels. This is step 3 of the pass.
 func (ps *pass) copySurvivors() {
 	k := &ps.packer
-	k.maxParcelBytes, k.tombstonesSinceMs, k.drafts = ps.store.limits.parcelBytes, ps.partition.policy.NowMs, nil
+	k.maxParcelBytes, k.tombstonesSinceMs, k.drafts = ps.store.limits.targetParcelBytes, ps.partition.policy.NowMs, nil
 	ps.closeIterator()
 	ps.nextSeq = ps.survivors.next(ps.first, ps.end)
 	if mutant.Is("trim-before-copy") {
 		ps.nextSeq = ps.end
 	}
 	keep := func(m *message) bool {
-		return ps.survivors.has(m.seq) && (!m.tombstone || !mutant.Is("tombstone-dropped-early"))
+		return ps.survivors.has(m.seq) && (!m.isTombstone || !mutant.Is("tombstone-dropped-early"))
 	}
 	ps.walkRange(func(rec *wal.Record, _ bool) error {
 		ps.nextSeq = ps.survivors.next(rec.Last()+1, ps.end)
@@ -375,7 +375,7 @@ func (ps *pass) writeDrafts(keep int, then func()) {
 	switch {
 	case len(k.drafts) <= keep:
 		then()
-	case ps.store.freeRowCount() <= 0:
+	case ps.store.freeParcelRowCount() <= 0:
 		ps.finish(ErrTooManyParcels)
 	default:
 		d := k.drafts[0]
@@ -439,7 +439,7 @@ var errMissingMessages = errors.New("messages are missing from the partition's s
 // loadNextRecords reads the records or the aborted transaction ranges that the iterator needs at ps.nextSeq, and then
 // calls `then`. Only a read of records waits for the rate limit.
 func (ps *pass) loadNextRecords(then func()) {
-	done := func(_ *wal.Chunk, err error) { ps.continueOrFinish(then)(err) }
+	done := func(_ *wal.Chunk, err error) { ps.guardedContinuation(then)(err) }
 	read := func(done func(*wal.Chunk, error)) {
 		ps.store.passIterator.Load(wal.ReadRequest{From: ps.nextSeq, MaxBytes: maxBytesPerTurn}, func(o logread.Outcome) {
 			if o.Err == nil && o.Next > o.From {

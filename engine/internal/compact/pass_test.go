@@ -13,7 +13,7 @@ import (
 
 // scaledLimits has memory for a thousandth of the usual keys.
 var scaledLimits = sizeLimits{
-	parcelBytes: 8 << 10, maxParcels: 1 << 18, maxKeys: maxKeys / 1000, spillBuckets: 16,
+	targetParcelBytes: 8 << 10, maxParcels: 1 << 18, maxKeys: maxKeys / 1000, spillBucketCount: 16,
 	maxFingerprints: maxFingerprintsPerJournal / 1000,
 }
 
@@ -62,7 +62,7 @@ func TestPass_OneMessageCostsAFewParcels(t *testing.T) {
 	for range 2 {
 		for _, key := range []int{20_000, 5000, ^77} {
 			r.publish(1, func(int) int { return key })
-			if work := r.compact(); work > 6*scaledLimits.parcelBytes {
+			if work := r.compact(); work > 6*scaledLimits.targetParcelBytes {
 				t.Errorf("key %d cost %d bytes", key, work)
 			}
 		}
@@ -95,8 +95,8 @@ func TestPass_ParcelsWithoutFiltersAreRereadSlowly(t *testing.T) {
 		r.settle()
 	}
 	if rate := float64(r.read-before) / (r.now - began).Seconds(); rate > 1.1*rereadBytesPerSecond ||
-		r.part.completedPasses < 3 {
-		t.Errorf("%d passes have read %.0f bytes a second", r.part.completedPasses, rate)
+		r.part.completedPassCount < 3 {
+		t.Errorf("%d passes have read %.0f bytes a second", r.part.completedPassCount, rate)
 	}
 }
 
@@ -161,8 +161,8 @@ func TestPass_OnAFullDisk(t *testing.T) {
 				r.settle()
 			}
 			r.verify()
-			if r.part.uncompactedMessages() > c.left {
-				t.Errorf("%d messages remain: %v", r.part.uncompactedMessages(), r.part.lastErr)
+			if r.part.uncompactedMessageCount() > c.left {
+				t.Errorf("%d messages remain: %v", r.part.uncompactedMessageCount(), r.part.lastErr)
 			}
 		})
 	}

@@ -25,10 +25,10 @@ var errNoSpace = errors.New("the disk is nearly full, and no pass that fits woul
 // spaceBudget is the free disk space, which limits what a pass or a parcelMover may write.
 type spaceBudget port.DiskSpace
 
-// currentBudget returns the disk space that may be used now. Each disk keeps a reserve for writes that free space. If
+// currentSpaceBudget returns the disk space that may be used now. Each disk keeps a reserve for writes that free space. If
 // the other nodes' disks are full, the leader cannot see how much of their reserve is left. It then subtracts its own
 // recent writes to the reserve.
-func (s *Store) currentBudget() spaceBudget {
+func (s *Store) currentSpaceBudget() spaceBudget {
 	b := spaceBudget(s.cfg.FreeSpace())
 	if s.cfg.Now() >= s.reserveUsedAt+reserveRecoveryTime {
 		s.reserveUsedBytes = 0
@@ -63,9 +63,9 @@ type spacePlan struct {
 	segmentEnds []wal.Sequence
 	// scannedEnd is the end of the range before the plan shortened it.
 	scannedEnd wal.Sequence
-	// rewrites has the cost of each parcel that may need rewriting, sorted by firstSupersedingSeq. plannedBytes is the
+	// rewriteCosts has the cost of each parcel that may need rewriting, sorted by firstSupersedingSeq. plannedBytes is the
 	// size of the survivors measured so far, plus the cost of the rewrites before nextRewriteIndex.
-	rewrites         []rewriteCost
+	rewriteCosts     []rewriteCost
 	nextRewriteIndex int
 	plannedBytes     int64
 	// furthestAllowedEnd is the furthest sequence found so far up to which the pass can run within the budget.
@@ -84,7 +84,7 @@ func startSpacePlan(ps *pass, segmentEnds []wal.Sequence) {
 	pl := &spacePlan{pass: ps, segmentEnds: segmentEnds, scannedEnd: ps.end, furthestAllowedEnd: ps.first}
 	ps.hasSpacePlan, ps.end = true, cmp.Or(ps.survivors.noNewKeysFrom, ps.end)
 	ps.forEachAffectedParcel(0, func(c *rewriteCandidate, records []byte, next func()) {
-		ps.continueOrFinish(next)(pl.measureParcel(c, records))
+		ps.guardedContinuation(next)(pl.measureParcel(c, records))
 	}, pl.measureRange)
 }
 
@@ -98,17 +98,17 @@ func (pl *spacePlan) measureParcel(c *rewriteCandidate, records []byte) error {
 		return newer != 0
 	})
 	if err == nil && rest.messageCount > 0 { // a parcel with no message left is only deleted, which needs no space
-		r.bytes = int64(rest.bytes) + writeOverheadBytes
-		pl.rewrites = append(pl.rewrites, r)
+		r.bytes = int64(rest.storedBytes) + writeOverheadBytes
+		pl.rewriteCosts = append(pl.rewriteCosts, r)
 	}
 	return err
 }
 
 func (pl *spacePlan) measureRange() {
 	ps, k := pl.pass, &pl.pass.packer
-	slices.SortFunc(pl.rewrites,
+	slices.SortFunc(pl.rewriteCosts,
 		func(a, b rewriteCost) int { return cmp.Compare(a.firstSupersedingSeq, b.firstSupersedingSeq) })
-	pl.budget, k.maxParcelBytes, k.drafts = ps.store.currentBudget(), 0, nil
+	pl.budget, k.maxParcelBytes, k.drafts = ps.store.currentSpaceBudget(), 0, nil
 	ps.nextSeq = ps.survivors.next(ps.first, ps.end)
 	ps.walkRange(func(rec *wal.Record, _ bool) error {
 		pl.extendEndIfAffordable(rec.Sequence)
@@ -118,7 +118,7 @@ func (pl *spacePlan) measureRange() {
 		}
 		err := k.addSurvivors(rec, func(m *message) bool { return ps.survivors.has(m.seq) })
 		for _, d := range k.drafts {
-			pl.plannedBytes += int64(d.bytes)
+			pl.plannedBytes += int64(d.storedBytes)
 		}
 		k.drafts = k.drafts[:0]
 		return err
@@ -129,9 +129,9 @@ func (pl *spacePlan) measureRange() {
 // plannedBytes must already include the survivors before that sequence.
 func (pl *spacePlan) extendEndIfAffordable(end wal.Sequence) {
 	ps := pl.pass
-	for ; pl.nextRewriteIndex < len(pl.rewrites) &&
-		pl.rewrites[pl.nextRewriteIndex].firstSupersedingSeq < end; pl.nextRewriteIndex++ {
-		pl.plannedBytes += pl.rewrites[pl.nextRewriteIndex].bytes
+	for ; pl.nextRewriteIndex < len(pl.rewriteCosts) &&
+		pl.rewriteCosts[pl.nextRewriteIndex].firstSupersedingSeq < end; pl.nextRewriteIndex++ {
+		pl.plannedBytes += pl.rewriteCosts[pl.nextRewriteIndex].bytes
 	}
 	segments, _ := slices.BinarySearch(pl.segmentEnds, end+1)
 	freed := int64(segments) * ps.store.segmentBytes
@@ -153,7 +153,7 @@ func (pl *spacePlan) shortenPass() {
 		ps.finish(errNoSpace)
 		return
 	}
-	for _, r := range pl.rewrites {
+	for _, r := range pl.rewriteCosts {
 		r.candidate.mayHaveSupersededKeys = r.firstSupersedingSeq < pl.furthestAllowedEnd
 	}
 	share := float64(pl.furthestAllowedEnd-ps.first) / float64(pl.scannedEnd-ps.first)

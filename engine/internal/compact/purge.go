@@ -41,7 +41,7 @@ func (p *Partition) purgeOldestParcels(then func(error)) {
 		}
 		// Drop the parcels, which queues their rows for deletion once more. Another write may have put a row back
 		// meanwhile, to mark its parcel as lost.
-		p.dropParcels(0, p.searchParcels(end))
+		p.dropParcels(0, p.parcelIndexFrom(end))
 		p.removedBefore = max(p.removedBefore, end)
 		p.Purge(then)
 	})

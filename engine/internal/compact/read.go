@@ -80,7 +80,7 @@ func (pc *parcel) location() logread.Parcel {
 func (pc *parcel) matchesChunk(c *wal.Chunk) bool {
 	var rec wal.Record
 	wal.PeekRecord(c.Bytes(), &rec)
-	if len(rec.Value) != pc.bytes {
+	if len(rec.Value) != pc.storedBytes {
 		return false
 	}
 	_, err := wal.DecodeRecord(rec.Value, &rec)
@@ -143,7 +143,7 @@ func (s *Store) retryRead(read func(then func(*wal.Chunk, error)), then func(*wa
 // them. The records are valid only during that call.
 func (s *Store) readParcelRecords(pc *parcel, then func(records []byte, err error)) {
 	s.retryRead(func(done func(*wal.Chunk, error)) { s.readParcel(pc, done) }, func(c *wal.Chunk, err error) {
-		s.chargeRateLimit(pc.bytes)
+		s.chargeRateLimit(pc.storedBytes)
 		if err == nil {
 			c, err = pc.location().Unpack(c, pc.first)
 		}

@@ -27,11 +27,11 @@ func (s *Store) ReclaimParcelLog() wal.Beginning {
 	}
 	oldest, live := s.appendedBytes, uint64(0)
 	for pc := range s.storedParcels() {
-		found.First, oldest, live = min(found.First, pc.recordSeq), min(oldest, pc.byteOffset), live+uint64(pc.bytes)
+		found.First, oldest, live = min(found.First, pc.recordSeq), min(oldest, pc.byteOffset), live+uint64(pc.storedBytes)
 	}
 	span, suspectBefore := s.appendedBytes-oldest, s.cfg.QuarantinedBefore(s.parcelLog.Stream.Topic)
 	if !s.moverQueued &&
-		(span > 2*live || (span > live && s.currentBudget().BytesForMessages < 0) || found.First < suspectBefore) {
+		(span > 2*live || (span > live && s.currentSpaceBudget().BytesForMessages < 0) || found.First < suspectBefore) {
 		s.moverQueued = true
 		s.enqueueTask((&parcelMover{store: s, quarantinedBefore: suspectBefore}).begin)
 	}
@@ -74,14 +74,14 @@ func (m *parcelMover) begin() {
 	m.parcels = slices.SortedFunc(s.storedParcels(), func(a, b *parcel) int {
 		return cmp.Compare(a.recordSeq, b.recordSeq)
 	})
-	space, wanted := s.currentBudget(), m.countWorthMoving()
+	space, wanted := s.currentSpaceBudget(), m.countWorthMoving()
 	var written, bestGain int64
 	for i, pc := range m.parcels[:min(len(m.parcels), maxMovedPerTask)] {
 		end := s.appendedBytes
 		if i+1 < len(m.parcels) {
 			end = m.parcels[i+1].byteOffset
 		}
-		written += int64(pc.bytes) + writeOverheadBytes
+		written += int64(pc.storedBytes) + writeOverheadBytes
 		freed := int64(end-m.parcels[0].byteOffset) / s.segmentBytes * s.segmentBytes
 		if space.allowsWrite(written, freed) &&
 			(i < wanted || (space.BytesForMessages < 0 && freed-written > bestGain)) {
@@ -96,14 +96,14 @@ func (m *parcelMover) begin() {
 func (m *parcelMover) countWorthMoving() int {
 	var live uint64
 	for _, pc := range m.parcels {
-		live += uint64(pc.bytes)
+		live += uint64(pc.storedBytes)
 	}
 	after := live
 	for n, pc := range m.parcels {
 		if pc.recordSeq >= m.quarantinedBefore && m.store.appendedBytes-pc.byteOffset <= after+live/2 {
 			return n
 		}
-		after -= uint64(pc.bytes)
+		after -= uint64(pc.storedBytes)
 	}
 	return len(m.parcels)
 }
@@ -115,7 +115,7 @@ func (m *parcelMover) visitNext() {
 		pc, move := m.parcels[0], m.movesLeft > 0
 		m.parcels, m.movesLeft = m.parcels[1:], m.movesLeft-1
 		if !pc.dropped &&
-			(move || (pc.recordSeq < m.quarantinedBefore && pc.lastVerifiedQuarantine != m.quarantinedBefore)) {
+			(move || (pc.recordSeq < m.quarantinedBefore && pc.verifiedForQuarantineEnd != m.quarantinedBefore)) {
 			m.verifyOrMove(pc, move)
 			return
 		}
@@ -134,7 +134,7 @@ func (m *parcelMover) verifyOrMove(pc *parcel, move bool) {
 	m.parcelReadCount++
 	m.store.readParcelRecords(pc, func(records []byte, err error) {
 		if err == nil || pc.damaged {
-			pc.lastVerifiedQuarantine = m.quarantinedBefore
+			pc.verifiedForQuarantineEnd = m.quarantinedBefore
 		} else {
 			m.parcels = nil
 		}

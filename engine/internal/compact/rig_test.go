@@ -190,10 +190,10 @@ func (r *rig) check() {
 func (r *rig) compact() (work int) {
 	r.t.Helper()
 	before := r.read + r.written
-	for checks := 0; r.part.uncompactedMessages() > 0; checks++ {
+	for checks := 0; r.part.uncompactedMessageCount() > 0; checks++ {
 		r.now += 10 * time.Second
 		if checks == 1000 {
-			r.t.Fatalf("%d messages remain: %v", r.part.uncompactedMessages(), r.part.lastErr)
+			r.t.Fatalf("%d messages remain: %v", r.part.uncompactedMessageCount(), r.part.lastErr)
 		}
 		r.check()
 		r.settle()

@@ -22,19 +22,19 @@ type ParcelRow struct {
 func ParcelRowCount(l Ledger) int { return l.Table(parcelTable).Len() }
 
 // ParcelRows yields the stored parcels of a journal. It reads only the ledger, so it also works on a follower.
-func ParcelRows(l Ledger) iter.Seq[ParcelRow] { return rows(l, false) }
+func ParcelRows(l Ledger) iter.Seq[ParcelRow] { return rowsByLostFlag(l, false) }
 
 // LostParcelRows yields the parcels whose rows record that they are lost.
-func LostParcelRows(l Ledger) iter.Seq[ParcelRow] { return rows(l, true) }
+func LostParcelRows(l Ledger) iter.Seq[ParcelRow] { return rowsByLostFlag(l, true) }
 
-func rows(l Ledger, lost bool) iter.Seq[ParcelRow] {
+func rowsByLostFlag(l Ledger, lost bool) iter.Seq[ParcelRow] {
 	return func(yield func(ParcelRow) bool) {
 		for key, value := range l.Table(parcelTable).All() {
 			pc, ok := decodeParcel([]byte(key), value)
 			if !ok || pc.isLost() != lost {
 				continue
 			}
-			if !yield(ParcelRow{pc.topic, pc.partition, pc.incarnation, pc.first, pc.last, pc.messageCount, pc.bytes,
+			if !yield(ParcelRow{pc.topic, pc.partition, pc.incarnation, pc.first, pc.last, pc.messageCount, pc.storedBytes,
 				pc.recordSeq}) {
 				return
 			}

@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxProbesPerTurn is how many fingerprints a pass compares before it lets the delivery loop handle other events.
-const maxProbesPerTurn = 32 << 10
+// maxKeyLookupsPerTurn is how many fingerprints a pass compares before it lets the delivery loop handle other events.
+const maxKeyLookupsPerTurn = 32 << 10
 
 // rewriteCandidate is a parcel that was in use when the pass began. The pass rewrites it if newer messages supersede
 // some of its messages.
@@ -28,10 +28,10 @@ type rangeScan struct {
 	pass *pass
 	// endLimit is the furthest sequence up to which consumer groups and open transactions allow the pass to run.
 	endLimit wal.Sequence
-	// unpackedBytes is the most that copying the records scanned so far can write; see unpackedSize. freeBytes is the
+	// unpackedBytes is the most that copying the records scanned so far can write; see unpackedSize. usableDiskBytes is the
 	// disk space that the pass may use without a spacePlan. If keys are spilled to disk, the scan ends when
-	// unpackedBytes reaches spillLimitBytes, so that the whole pass fits in freeBytes.
-	unpackedBytes, spillLimitBytes, freeBytes int64
+	// unpackedBytes reaches spillLimitBytes, so that the whole pass fits in usableDiskBytes.
+	unpackedBytes, spillLimitBytes, usableDiskBytes int64
 	// segmentEnds estimates where the scanned segments end. It has each sequence at which the scanned bytes reach
 	// another multiple of the segment size.
 	segmentEnds []wal.Sequence
@@ -45,12 +45,12 @@ type rangeScan struct {
 
 func startScan(ps *pass, limit wal.Sequence) {
 	s := ps.store
-	sc := &rangeScan{pass: ps, endLimit: limit, freeBytes: s.currentBudget().BytesForMessages / 2}
+	sc := &rangeScan{pass: ps, endLimit: limit, usableDiskBytes: s.currentSpaceBudget().BytesForMessages / 2}
 	sequences := int(sc.furthestEnd(ps.first) - ps.first)
 	ps.survivors = newSurvivorSet(ps.first, min(sequences, s.limits.maxKeys+min(s.limits.maxKeys, batch.MaxCount)))
-	sc.spillLimitBytes = max(sc.freeBytes, 0)
+	sc.spillLimitBytes = max(sc.usableDiskBytes, 0)
 	for _, pc := range ps.partition.parcelsInUse() {
-		ps.candidates = append(ps.candidates, rewriteCandidate{parcel: pc})
+		ps.rewriteCandidates = append(ps.rewriteCandidates, rewriteCandidate{parcel: pc})
 		sc.spillLimitBytes -= int64(pc.unpackedBytes)
 		if pc.damaged {
 			// Do not spill keys to disk. The damaged parcel keeps ParcelTopic from being trimmed, so the temporary
@@ -58,7 +58,7 @@ func startScan(ps *pass, limit wal.Sequence) {
 			sc.spillLimitBytes = 0
 		}
 	}
-	sc.spillLimitBytes = min(sc.spillLimitBytes, int64(s.freeRowCount())*int64(s.limits.parcelBytes)/2)
+	sc.spillLimitBytes = min(sc.spillLimitBytes, int64(s.freeParcelRowCount())*int64(s.limits.targetParcelBytes)/2)
 	sc.fillKeyTable()
 }
 
@@ -136,7 +136,7 @@ func (sc *rangeScan) tryAdmitRecord() bool {
 		return false
 	case len(found.newestByKey.entries) < ps.store.limits.maxKeys || found.noNewKeysFrom != 0:
 		return true
-	case sc.unpackedBytes > sc.freeBytes:
+	case sc.unpackedBytes > sc.usableDiskBytes:
 		// Disk space is short. Keep scanning without adding keys, because each message that turns out to be superseded
 		// is one less to copy.
 		found.noNewKeysFrom = ps.nextSeq
@@ -150,25 +150,25 @@ func (sc *rangeScan) tryAdmitRecord() bool {
 // the next part of the pass: spilling keys to disk, planning for a full disk, or rewriting the parcels.
 func (sc *rangeScan) markAffectedParcels(i int) {
 	ps, keys := sc.pass, &sc.pass.survivors.newestByKey
-	for work := 0; i < len(ps.candidates) && len(keys.entries) > 0; i++ {
-		if work >= maxProbesPerTurn {
+	for work := 0; i < len(ps.rewriteCandidates) && len(keys.entries) > 0; i++ {
+		if work >= maxKeyLookupsPerTurn {
 			ps.continueLater(func() { sc.markAffectedParcels(i) })
 			return
 		}
-		if c := &ps.candidates[i]; c.filter == nil {
+		if c := &ps.rewriteCandidates[i]; c.filter == nil {
 			c.mayHaveSupersededKeys = true
 		} else if !c.mayHaveSupersededKeys {
 			var probes int
-			c.mayHaveSupersededKeys, probes = c.filter.mayShareKeyWith(keys)
+			c.mayHaveSupersededKeys, probes = c.filter.mayOverlapKeys(keys)
 			work += probes
 		}
 	}
 	if sc.keyTableFull && ps.spill == nil {
-		ps.spill = newKeySpill(ps.store, ps.survivors, ps.continueOrFinish)
+		ps.spill = newKeySpill(ps.store, ps.survivors, ps.guardedContinuation)
 	}
 	switch {
 	case sc.keyTableFull:
-		sc.bypassKeyTable = !slices.ContainsFunc(ps.candidates,
+		sc.bypassKeyTable = !slices.ContainsFunc(ps.rewriteCandidates,
 			func(c rewriteCandidate) bool { return !c.mayHaveSupersededKeys })
 		ps.spill.drainKeyTable(0, sc.fillKeyTable)
 	case ps.spill != nil:
@@ -183,12 +183,12 @@ func (sc *rangeScan) markAffectedParcels(i int) {
 // fitsOnDisk reports whether the disk has ample space for the most that the pass can write.
 func (sc *rangeScan) fitsOnDisk() bool {
 	unpackedBytes := sc.unpackedBytes
-	for _, c := range sc.pass.candidates {
+	for _, c := range sc.pass.rewriteCandidates {
 		if c.mayHaveSupersededKeys {
 			unpackedBytes += int64(c.unpackedBytes)
 		}
 	}
-	return unpackedBytes <= min(sc.freeBytes, sc.pass.store.currentBudget().BytesForMessages/2)
+	return unpackedBytes <= min(sc.usableDiskBytes, sc.pass.store.currentSpaceBudget().BytesForMessages/2)
 }
 
 // matchSpilledKeys adds the keys of the marked candidate parcels to the keySpill, and finds their superseded messages.
@@ -196,17 +196,17 @@ func (sc *rangeScan) fitsOnDisk() bool {
 func (sc *rangeScan) matchSpilledKeys() {
 	ps, sp := sc.pass, sc.pass.spill
 	resolved := func() {
-		for i := range ps.candidates {
-			c := &ps.candidates[i]
+		for i := range ps.rewriteCandidates {
+			c := &ps.rewriteCandidates[i]
 			end := int(c.spillPosition) + c.messageCount
-			c.mayHaveSupersededKeys = c.mayHaveSupersededKeys && sp.superseded.next(int(c.spillPosition), end) < end
+			c.mayHaveSupersededKeys = c.mayHaveSupersededKeys && sp.supersededPositions.next(int(c.spillPosition), end) < end
 		}
 		ps.rewriteParcelsFrom(0)
 	}
 	ps.forEachAffectedParcel(0, func(c *rewriteCandidate, records []byte, next func()) {
 		c.spillPosition = sp.parcelMessageCount
 		ps.store.filters.build(c.parcel, records, &ps.packer.recordDecoder)
-		ps.continueOrFinish(func() { sp.writeFullBuffers(next) })(
+		ps.guardedContinuation(func() { sp.writeFullBuffers(next) })(
 			ps.packer.forEachMessageInRecords(records, sp.addFromParcel))
 	}, func() { sp.matchBuckets(0, resolved) })
 }

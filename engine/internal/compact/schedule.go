@@ -54,9 +54,9 @@ func (p *Policy) nextCheckMs() uint64 { return p.NowMs + uint64(p.CheckInterval.
 // backlog tracks the size and age of a partition's uncompacted messages, which decide when a pass is due.
 type backlog struct {
 	policy Policy
-	// committedBytes is the size of the uncompacted records that were committed while this node was leader.
+	// uncompactedCommitBytes is the size of the uncompacted records that were committed while this node was leader.
 	// lastCommitMs is the Unix time at which the last of them was committed.
-	committedBytes, lastCommitMs uint64
+	uncompactedCommitBytes, lastCommitMs uint64
 	// sampledSeq is the sequence at which the oldest uncompacted records were last sampled. oldestTimestampMs is the
 	// timestamp found there, and avgMessageBytes the average size of a message. The sample is used to estimate the
 	// backlog that existed before this node became leader.
@@ -90,11 +90,11 @@ type backlog struct {
 
 // AddCommittedBytes adds newly committed records to the backlog. wallMs is the Unix time of their commit.
 func (b *backlog) AddCommittedBytes(bytes int, wallMs uint64) {
-	b.committedBytes, b.lastCommitMs = b.committedBytes+uint64(bytes), wallMs
+	b.uncompactedCommitBytes, b.lastCommitMs = b.uncompactedCommitBytes+uint64(bytes), wallMs
 }
 
 func (b *backlog) recordCompletedPass(bytes uint64, partial bool) {
-	b.committedBytes, b.endedMidSegment = b.committedBytes-min(b.committedBytes, bytes), partial
+	b.uncompactedCommitBytes, b.endedMidSegment = b.uncompactedCommitBytes-min(b.uncompactedCommitBytes, bytes), partial
 	b.compactedSegmentBytes = bytes % max(b.policy.SegmentBytes, 1)
 	if !partial {
 		b.compactedSegmentBytes = 0
@@ -103,21 +103,21 @@ func (b *backlog) recordCompletedPass(bytes uint64, partial bool) {
 
 // firstUncompacted returns the first sequence that is still in the segments.
 func (p *Partition) firstUncompacted() wal.Sequence { return max(p.log.First, 1) }
-func (p *Partition) uncompactedMessages() uint64 {
+func (p *Partition) uncompactedMessageCount() uint64 {
 	return uint64(max(p.log.Last+1, p.firstUncompacted()) - p.firstUncompacted())
 }
 
 func (p *Partition) uncompactedBytes() uint64 {
-	if p.uncompactedMessages() == 0 {
+	if p.uncompactedMessageCount() == 0 {
 		return 0
 	}
-	return max(p.committedBytes, p.uncompactedMessages()*p.avgMessageBytes)
+	return max(p.uncompactedCommitBytes, p.uncompactedMessageCount()*p.avgMessageBytes)
 }
 
 // firstBlockedSequence returns the first sequence that a pass must not compact, because a consumer group has not
 // finished it or an open transaction may include it.
 func (p *Partition) firstBlockedSequence() wal.Sequence {
-	unfinished, _ := p.groups.OldestUnfinished()
+	unfinished, _ := p.groupProgress.OldestUnfinished()
 	return min(unfinished, p.log.StableEnd()+1)
 }
 
@@ -128,7 +128,7 @@ func (p *Partition) dueBySize(end wal.Sequence) bool {
 	if end <= p.firstUncompacted() || p.oldestTimestampMs > p.policy.TooNewAfterMs {
 		return false
 	}
-	share := float64(end-p.firstUncompacted()) / float64(p.uncompactedMessages())
+	share := float64(end-p.firstUncompacted()) / float64(p.uncompactedMessageCount())
 	if p.lastCommitMs > p.policy.TooNewAfterMs {
 		share = min(share,
 			float64(p.policy.TooNewAfterMs-p.oldestTimestampMs)/float64(p.lastCommitMs-p.oldestTimestampMs))
@@ -136,9 +136,9 @@ func (p *Partition) dueBySize(end wal.Sequence) bool {
 	return uint64(share*float64(p.uncompactedBytes())) > max(p.Stats().SurvivorBytes, p.policy.SegmentBytes)
 }
 
-// dueWhenIdle reports whether the last pass left a segment partly compacted and the partition has since become idle.
+// dueByIdleness reports whether the last pass left a segment partly compacted and the partition has since become idle.
 // One more pass, up to the end of the partition, lets that last segment be deleted.
-func (p *Partition) dueWhenIdle(end wal.Sequence) bool {
+func (p *Partition) dueByIdleness(end wal.Sequence) bool {
 	return p.endedMidSegment && end > p.log.Last && p.lastCommitMs <= p.policy.TooNewAfterMs &&
 		p.Stats().SurvivorBytes <= 2*(p.uncompactedBytes()+p.policy.SegmentBytes)
 }
@@ -146,7 +146,7 @@ func (p *Partition) dueWhenIdle(end wal.Sequence) bool {
 // isCompactionDueBefore reports whether the uncompacted messages before the sequence end should be compacted now.
 func (p *Partition) isCompactionDueBefore(end wal.Sequence) bool {
 	return end > p.firstUncompacted() &&
-		(p.dueBySize(end) || p.dueWhenIdle(end) ||
+		(p.dueBySize(end) || p.dueByIdleness(end) ||
 			(p.dueByAge() && p.worthRereadingParcels(end)) || p.dueByFullDisk(end))
 }
 
@@ -161,7 +161,7 @@ func (p *Partition) worthRereadingParcels(end wal.Sequence) bool {
 
 // dueByFullDisk reports whether the disk is full and a pass up to the sequence end may free space.
 func (p *Partition) dueByFullDisk(end wal.Sequence) bool {
-	space := p.store.currentBudget()
+	space := p.store.currentSpaceBudget()
 	return space.BytesForMessages < 0 &&
 		p.uncompactedBytes()+p.compactedSegmentBytes > p.policy.SegmentBytes/fullDiskSegmentDivisor &&
 		max(p.oldestTimestampMs, p.lastCommitMs) <= p.policy.TooNewAfterMs &&
@@ -169,16 +169,16 @@ func (p *Partition) dueByFullDisk(end wal.Sequence) bool {
 }
 
 func (p *Partition) dueByAge() bool {
-	return p.uncompactedMessages() > 0 && p.oldestTimestampMs <= min(p.policy.OverdueBeforeMs, p.policy.TooNewAfterMs)
+	return p.uncompactedMessageCount() > 0 && p.oldestTimestampMs <= min(p.policy.OverdueBeforeMs, p.policy.TooNewAfterMs)
 }
 
 func (p *Partition) hasExpiredTombstones(pc *parcel) bool {
 	return pc.tombstonesSinceMs != 0 && pc.tombstonesSinceMs < p.policy.TombstoneCutoffMs
 }
 
-// passDue reports whether a pass should start. Expired tombstones count only once every group has finished the parcels,
+// isPassDue reports whether a pass should start. Expired tombstones count only once every group has finished the parcels,
 // because a group that has read a key must also see its deletion.
-func (p *Partition) passDue() bool {
+func (p *Partition) isPassDue() bool {
 	end := p.firstBlockedSequence()
 	return p.isCompactionDueBefore(end) ||
 		(end >= p.firstUncompacted() && slices.ContainsFunc(p.parcelsInUse(), p.hasExpiredTombstones))
@@ -197,7 +197,7 @@ func (p *Partition) QueuePassIfDue(policy Policy, ready func()) {
 		p.checksToSkip--
 		return
 	}
-	if (p.uncompactedMessages() > 0 && p.sampledSeq != p.firstUncompacted()) || p.passDue() {
+	if (p.uncompactedMessageCount() > 0 && p.sampledSeq != p.firstUncompacted()) || p.isPassDue() {
 		p.pass = &pass{partition: p, store: p.store, onSurvivorsCopied: ready}
 		p.store.enqueueTask(p.pass.begin)
 	} else {
@@ -288,7 +288,7 @@ func (p *Partition) CheckStall() Stall {
 	if due && p.lastSeqWhenDue == 0 {
 		p.lastSeqWhenDue = p.log.Last
 	}
-	switch unfinished, group := p.groups.OldestUnfinished(); {
+	switch unfinished, group := p.groupProgress.OldestUnfinished(); {
 	case p.lastErr != nil:
 		return Stall{Cause: CauseFailure, Err: p.lastErr}
 	case p.oldestTimestampMs > policy.nextCheckMs() && p.uncompactedBytes() > policy.SegmentBytes:

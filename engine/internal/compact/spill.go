@@ -27,16 +27,16 @@ var errBucketOverflow = errors.New(
 type keySpill struct {
 	store     *Store
 	survivors *survivorSet
-	// continueOrFinish wraps the callbacks of reads and writes; see pass.continueOrFinish.
-	continueOrFinish func(then func()) func(error)
-	salt             uint64
-	buckets          []spillBucket
+	// guardedContinuation wraps the callbacks of reads and writes; see pass.guardedContinuation.
+	guardedContinuation func(then func()) func(error)
+	salt                uint64
+	buckets             []spillBucket
 	// hasFullBuffer is set while a bucket's buffer is full.
 	hasFullBuffer bool
 	// parcelMessageCount counts the messages that were added from parcels; each gets the current count as its position.
-	// superseded has the positions of those whose key also occurs in the newer, scanned messages.
-	parcelMessageCount uint32
-	superseded         bitmap
+	// supersededPositions has the positions of those whose key also occurs in the newer, scanned messages.
+	parcelMessageCount  uint32
+	supersededPositions bitmap
 }
 
 // spillBucket is a list of encoded keyEntry values. The older ones are on disk in blocks, and the rest are in buffer.
@@ -52,25 +52,25 @@ func newKeySpill(s *Store, found *survivorSet, continueOrFinish func(func()) fun
 	s.firstSpillRecordSeq = s.parcelLog.Last + 1
 	salt := digestOf(bigEndian.AppendUint64(nil, uint64(s.cfg.Now())))
 	return &keySpill{
-		store: s, survivors: found, continueOrFinish: continueOrFinish, salt: bigEndian.Uint64(salt[:]) | 1,
-		buckets: make([]spillBucket, s.limits.spillBuckets),
+		store: s, survivors: found, guardedContinuation: continueOrFinish, salt: bigEndian.Uint64(salt[:]) | 1,
+		buckets: make([]spillBucket, s.limits.spillBucketCount),
 	}
 }
 
 func (sp *keySpill) continueLater(then func()) {
-	sp.store.continueLater(func() { sp.continueOrFinish(then)(nil) })
+	sp.store.continueLater(func() { sp.guardedContinuation(then)(nil) })
 }
 
 func (sp *keySpill) add(e *keyEntry) *spillBucket {
-	i, _ := bits.Mul64(bigEndian.Uint64(e.key[8:])*sp.salt, uint64(len(sp.buckets)))
+	i, _ := bits.Mul64(bigEndian.Uint64(e.digest[8:])*sp.salt, uint64(len(sp.buckets)))
 	b := &sp.buckets[i]
-	b.buffer = bigEndian.AppendUint32(append(b.buffer, e.key[:]...), e.position)
+	b.buffer = bigEndian.AppendUint32(append(b.buffer, e.digest[:]...), e.messageIndex)
 	sp.hasFullBuffer = sp.hasFullBuffer || sp.isFull(b)
 	return b
 }
 
 func (sp *keySpill) isFull(b *spillBucket) bool {
-	return len(b.buffer) >= sp.store.limits.parcelBytes/2
+	return len(b.buffer) >= sp.store.limits.targetParcelBytes/2
 }
 
 // drainKeyTable moves the entries of the key table, from index i on, into the buckets. It then empties the table.
@@ -81,7 +81,7 @@ func (sp *keySpill) drainKeyTable(i int, then func()) {
 		then()
 		return
 	}
-	for end := min(i+sp.store.limits.parcelBytes/spillEntryLen, len(t.entries)); i < end; i++ {
+	for end := min(i+sp.store.limits.targetParcelBytes/spillEntryLen, len(t.entries)); i < end; i++ {
 		sp.add(&t.entries[i]).rangeEntryCount++
 	}
 	sp.writeFullBuffers(func() { sp.drainKeyTable(i, then) })
@@ -109,7 +109,7 @@ func (sp *keySpill) addFromParcel(m *message) {
 func (sp *keySpill) writeFullBuffers(then func()) {
 	for i := range sp.buckets {
 		if b := &sp.buckets[i]; sp.isFull(b) {
-			sp.writeBuffer(b, sp.continueOrFinish(func() { sp.writeFullBuffers(then) }))
+			sp.writeBuffer(b, sp.guardedContinuation(func() { sp.writeFullBuffers(then) }))
 			return
 		}
 	}
@@ -123,14 +123,14 @@ func (sp *keySpill) writeBuffer(b *spillBucket, then func(error)) {
 	seq := wal.Sequence(len(b.blocks) + 1)
 	record := make([]byte, wal.RecordSize(0, len(b.buffer)))
 	wal.PutRecord(record, &wal.Record{Sequence: seq, Value: b.buffer})
-	block := &parcel{first: seq, last: seq, bytes: len(record), unpackedBytes: len(record)}
+	block := &parcel{first: seq, last: seq, storedBytes: len(record), unpackedBytes: len(record)}
 	b.blocks, b.buffer = append(b.blocks, block), b.buffer[:0]
 
 	w := new(port.Write)
 	// appendRecord needs a change whose last 8 bytes can receive the record's sequence. This deletion provides them,
 	// and has no effect because no row has an 8-byte key.
 	w.Changes.Delete(parcelTable, make([]byte, 8))
-	sp.store.appendRecord(w, block, &wal.Record{Key: []byte(spillRecordKey), Value: record}, then)
+	sp.store.commitWithRecord(w, block, &wal.Record{Key: []byte(spillRecordKey), Value: record}, then)
 }
 
 // matchBuckets reads back the buckets from index i on. Afterwards it is known which of the scanned messages survive,
@@ -148,7 +148,7 @@ func (sp *keySpill) matchBuckets(i int, then func()) {
 
 func (sp *keySpill) matchBucket(b *spillBucket, then func()) {
 	if len(b.blocks) == 0 {
-		sp.continueOrFinish(then)(sp.matchEntries(b, b.buffer))
+		sp.guardedContinuation(then)(sp.matchEntries(b, b.buffer))
 		return
 	}
 	sp.store.readParcelRecords(b.blocks[0], func(record []byte, err error) {
@@ -158,7 +158,7 @@ func (sp *keySpill) matchBucket(b *spillBucket, then func()) {
 			wal.PeekRecord(record, &rec)
 			err = sp.matchEntries(b, rec.Value)
 		}
-		sp.continueOrFinish(func() { sp.matchBucket(b, then) })(err)
+		sp.guardedContinuation(func() { sp.matchBucket(b, then) })(err)
 	})
 }
 
@@ -171,8 +171,8 @@ func (sp *keySpill) matchEntries(b *spillBucket, entries []byte) error {
 		if b.rangeEntryCount > 0 {
 			b.rangeEntryCount--
 			sp.survivors.markNewest(e)
-		} else if _, newer := t.find(&e.key); newer != nil {
-			sp.superseded.set(e.position)
+		} else if _, newer := t.find(&e.digest); newer != nil {
+			sp.supersededPositions.set(e.messageIndex)
 		}
 	}
 	if len(t.entries) > maxKeys {

@@ -28,16 +28,16 @@ const (
 )
 
 // sizeLimits holds the limits of compaction. parcelBytes is the target size of a parcel. maxParcels and maxFingerprints
-// apply to a journal, maxKeys to a keyTable, and spillBuckets to a keySpill.
-type sizeLimits struct{ parcelBytes, maxParcels, maxKeys, spillBuckets, maxFingerprints int }
+// apply to a journal, maxKeys to a keyTable, and spillBucketCount to a keySpill.
+type sizeLimits struct{ targetParcelBytes, maxParcels, maxKeys, spillBucketCount, maxFingerprints int }
 
 var (
 	defaultLimits = sizeLimits{
-		parcelBytes: 256 << 10, maxParcels: 1 << 18, maxKeys: maxKeys, spillBuckets: maxSpillBuckets,
+		targetParcelBytes: 256 << 10, maxParcels: 1 << 18, maxKeys: maxKeys, spillBucketCount: maxSpillBuckets,
 		maxFingerprints: maxFingerprintsPerJournal,
 	}
 	// tinyLimits lets a test reach every path with a few hundred messages.
-	tinyLimits = sizeLimits{parcelBytes: 2 << 10, maxParcels: 1 << 10, maxKeys: 64, spillBuckets: 2,
+	tinyLimits = sizeLimits{targetParcelBytes: 2 << 10, maxParcels: 1 << 10, maxKeys: 64, spillBucketCount: 2,
 		maxFingerprints: 80}
 )
 
@@ -134,7 +134,7 @@ func (s *Store) SetParcelLog(t *port.Topic, log *logread.Partition) {
 // AddPartition registers a partition for compaction. From then on, reads before the partition's first segment go to its
 // parcels.
 func (s *Store) AddPartition(t *port.Topic, partition uint16, log *logread.Partition, groups GroupProgress) *Partition {
-	p := &Partition{partitionKey: partitionKey{t.ID, partition, t.Incarnation}, store: s, log: log, groups: groups}
+	p := &Partition{partitionKey: partitionKey{t.ID, partition, t.Incarnation}, store: s, log: log, groupProgress: groups}
 	s.partitions, log.Survivors = append(s.partitions, p), p
 	return p
 }
@@ -160,7 +160,7 @@ func (s *Store) LoadParcels() error {
 			s.retireAndQueueDeletion(pc)
 			continue
 		}
-		s.appendedBytes, newest = max(s.appendedBytes, pc.byteOffset+uint64(pc.bytes)), max(newest, pc.recordSeq)
+		s.appendedBytes, newest = max(s.appendedBytes, pc.byteOffset+uint64(pc.storedBytes)), max(newest, pc.recordSeq)
 		if pc.recordSeq > s.parcelLog.Last && !pc.isLost() {
 			pc.unpackedBytes, s.unmarkedLostParcels = 0, append(s.unmarkedLostParcels, pc)
 		}
@@ -177,7 +177,7 @@ func (s *Store) LoadParcels() error {
 	slices.SortFunc(s.unmarkedLostParcels, func(a, b *parcel) int { return cmp.Compare(a.recordSeq, b.recordSeq) })
 	if newest > 0 && newest < s.parcelLog.Last {
 		// The records after the newest parcel are garbage. No row gives their size, so estimate it.
-		s.appendedBytes += uint64(s.parcelLog.Last-newest) * uint64(s.limits.parcelBytes/2)
+		s.appendedBytes += uint64(s.parcelLog.Last-newest) * uint64(s.limits.targetParcelBytes/2)
 	}
 	return nil
 }
@@ -243,7 +243,7 @@ func (s *Store) endTask() {
 	}
 }
 
-func (s *Store) freeRowCount() int {
+func (s *Store) freeParcelRowCount() int {
 	return s.limits.maxParcels - s.cfg.Ledger.Table(parcelTable).Len()
 }
 
@@ -264,12 +264,12 @@ func (s *Store) writeParcel(pc *parcel, records []byte, old []*parcel, reclaims 
 	row := *pc
 	row.byteOffset = s.appendedBytes
 	w.Changes.Put(parcelTable, pc.rowKey(), row.rowValue())
-	s.appendRecord(w, pc, &wal.Record{Value: records}, then)
+	s.commitWithRecord(w, pc, &wal.Record{Value: records}, then)
 }
 
-// appendRecord commits w together with rec, the record of pc. The sequence that rec is assigned overwrites the last 8
+// commitWithRecord commits w together with rec, the record of pc. The sequence that rec is assigned overwrites the last 8
 // bytes of w.Changes, which is how a row learns where its record is.
-func (s *Store) appendRecord(w *port.Write, pc *parcel, rec *wal.Record, then func(error)) {
+func (s *Store) commitWithRecord(w *port.Write, pc *parcel, rec *wal.Record, then func(error)) {
 	sequenceAt := w.Changes.Len() - 8
 	w.Messages = []port.WriteMessage{{
 		Topic: s.parcelLog.Stream.Topic, Partition: s.parcelLog.Stream.Partition, Incarnation: s.parcelLogIncarnation,
@@ -288,10 +288,10 @@ func (s *Store) appendRecord(w *port.Write, pc *parcel, rec *wal.Record, then fu
 		if err == nil {
 			pc.recordSeq, pc.byteOffset =
 				wal.Sequence(bigEndian.Uint64(w.Changes.Bytes()[sequenceAt:])), s.appendedBytes
-			s.appendedBytes, s.unmarkedLostParcels = s.appendedBytes+uint64(pc.bytes), s.unmarkedLostParcels[marked:]
+			s.appendedBytes, s.unmarkedLostParcels = s.appendedBytes+uint64(pc.storedBytes), s.unmarkedLostParcels[marked:]
 		}
 		if err == nil && w.ReclaimsSpace {
-			s.reserveUsedBytes, s.reserveUsedAt = s.reserveUsedBytes+int64(pc.bytes), s.cfg.Now()
+			s.reserveUsedBytes, s.reserveUsedAt = s.reserveUsedBytes+int64(pc.storedBytes), s.cfg.Now()
 		}
 		then(err)
 	})

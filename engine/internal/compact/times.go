@@ -17,7 +17,7 @@ func (p *Partition) lookUpTime(req *wal.ReadRequest) {
 	q := req.Times
 	q.Begin(req.From)
 	req.Chunk, req.File, req.Oldest, req.Err = nil, nil, 0, nil
-	for _, pc := range p.parcelsInUse()[p.searchParcels(req.From):] {
+	for _, pc := range p.parcelsInUse()[p.parcelIndexFrom(req.From):] {
 		if !pc.timeBound.Known() {
 			p.loadTimeBound(pc, req)
 			return

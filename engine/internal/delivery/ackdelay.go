@@ -33,8 +33,8 @@ type ackDelay struct {
 	backlogDeadline time.Duration
 }
 
-// addAcks counts an ACK_RANGES for n messages, and returns the time by which it must be proposed.
-func (k *ackDelay) addAcks(con *consumer, client Client, n int, clock *turnTime) time.Duration {
+// addAcksAndGetDeadline counts an ACK_RANGES for n messages, and returns the time by which it must be proposed.
+func (k *ackDelay) addAcksAndGetDeadline(con *consumer, client Client, n int, clock *turnTime) time.Duration {
 	k.queuedAckCount += n
 	if c, ok := client.(mixedTrafficClient); ok && c.Mixed() {
 		return 0

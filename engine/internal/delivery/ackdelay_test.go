@@ -130,7 +130,7 @@ func TestFanOut_AckIsNotDelayed(t *testing.T) {
 	})
 	t.Run("in an ordered group", func(t *testing.T) {
 		c := steadyConsumer(t, minReadersForPiggyback)
-		c.rig.s.groups[rigGroup].opts.Ordered = true
+		c.rig.s.groups[rigGroup].cursorOptions.Ordered = true
 		c.wantResponse(c.ackOldest(), nil)
 	})
 	t.Run("before a plain ACK", func(t *testing.T) {
@@ -153,9 +153,9 @@ func TestAckDelay_BacklogDelayFollowsTheSizeOfTheLastRecord(t *testing.T) {
 	clock, con := turnTime{leaseNow: time.Second}, new(consumer)
 	for acked, want := range map[int]time.Duration{1: 0, 256: 0, 10_000: 4 * time.Millisecond, 1 << 17: maxBacklogAckDelay} {
 		var k ackDelay
-		k.addAcks(con, nil, acked, &clock)
+		k.addAcksAndGetDeadline(con, nil, acked, &clock)
 		k.onProposed(clock.leaseNow)
-		if got := max(k.addAcks(con, nil, 1, &clock)-clock.leaseNow, 0); got != want {
+		if got := max(k.addAcksAndGetDeadline(con, nil, 1, &clock)-clock.leaseNow, 0); got != want {
 			t.Errorf("a rest of %v after %d messages, want %v", got, acked, want)
 		}
 	}

@@ -45,7 +45,7 @@ func (x *ageSweeper) startVisits(rd *groupReader) {
 // nextVisitAt returns the monotonic time of the reader's next regular visit. The time is a multiple of the reader's
 // interval, so that many readers are visited in the same turn.
 func (x *ageSweeper) nextVisitAt(rd *groupReader) time.Duration {
-	every := min(max((rd.group.opts.MaxAge/10).Truncate(time.Second), minAgeSweepInterval), maxAgeSweepInterval)
+	every := min(max((rd.group.cursorOptions.MaxAge/10).Truncate(time.Second), minAgeSweepInterval), maxAgeSweepInterval)
 	return x.clock.monotonicNow.Truncate(every) + every
 }
 
@@ -124,12 +124,12 @@ func (w *ageSweep) mayRun() bool {
 	// After a change of leader, a message that seems to wait may be running on a member that has not resumed its lease
 	// yet. The sweep must not skip such a message.
 	return rd.cur.Recorded() && rd.loop.ledger.fatalErr == nil && !rd.part.quarantined && !rd.backingOff &&
-		!g.settingsUnconfirmed && !g.disconnectedMembers.mayResume(rd.loop.monotonicNow)
+		!g.settingsUnconfirmed && !g.disconnectedMembers.awaitsResumes(rd.loop.monotonicNow)
 }
 
 func (w *ageSweep) mayAdvanceCursor() bool {
 	cur := w.rd.cur
-	return cur.Next() <= cur.Last() && !cur.Skipping() && !(w.rd.group.opts.Ordered && cur.HasSpans()) &&
+	return cur.Next() <= cur.Last() && !cur.Skipping() && !(w.rd.group.cursorOptions.Ordered && cur.HasSpans()) &&
 		ledger.WaitlistOf(cur).HasCapacity()
 }
 
@@ -142,7 +142,7 @@ func (w *ageSweep) skipReachedIfTooOld(seq ledger.Sequence, young *unexpiredMess
 		return false
 	case kind == logread.Removed:
 		rd.cur.Discard(seq)
-	case kind == logread.RecordFound && !w.tooOld(dueMs(&d.currentRecord.Record)):
+	case kind == logread.RecordFound && !w.isTooOld(dueMs(&d.currentRecord.Record)):
 		*young = unexpiredMessage{seq, dueMs(&d.currentRecord.Record)}
 		return false
 	default:
@@ -168,12 +168,12 @@ func (w *ageSweep) advancePastUnreached(seq ledger.Sequence, budget *int) bool {
 		return d.dropRemovedMessage(rd, seq, end)
 	case kind != logread.RecordFound:
 		*budget -= rd.skipGap(seq, end)
-	case !w.tooOld(rec.TimestampMs):
+	case !w.isTooOld(rec.TimestampMs):
 		w.unreachedWalkStop = unexpiredMessage{seq, rec.TimestampMs}
 		return false
 	case rec.DelayMs > 0 && d.delayScheduler.addDelayedToSpan(rd, seq, &d.currentRecord) > 0:
 	case d.skipUnwanted(rd, seq) > 0:
-	case rd.group.opts.Ordered && !ledger.WaitlistOf(rd.cur).OnlyDropping():
+	case rd.group.cursorOptions.Ordered && !ledger.WaitlistOf(rd.cur).OnlyDropping():
 		// Stop here. An ordered group can set a delayed message aside only if no earlier message is unfinished.
 		return false
 	case !rd.cur.MayDefer(seq):
@@ -192,7 +192,7 @@ func (w *ageSweep) advancePastUnreached(seq ledger.Sequence, budget *int) bool {
 func (w *ageSweep) seekRecord(
 	seq ledger.Sequence, young *unexpiredMessage, budget *int,
 ) (logread.SeekResult, wal.Sequence) {
-	if *budget <= 0 || (seq == young.seq && !w.tooOld(young.ageFromMs)) {
+	if *budget <= 0 || (seq == young.seq && !w.isTooOld(young.ageFromMs)) {
 		return logread.NeedsLoad, 0
 	}
 	*budget -= skipBudgetBytes
@@ -204,7 +204,7 @@ func (w *ageSweep) seekRecord(
 	return kind, end
 }
 
-func (w *ageSweep) tooOld(sinceMs uint64) bool {
+func (w *ageSweep) isTooOld(sinceMs uint64) bool {
 	d := w.rd.loop
-	return w.rd.group.tooOld(sinceMs, d.wallMs, d.service.cfg.Clock)
+	return w.rd.group.isTooOld(sinceMs, d.wallMs, d.service.cfg.Clock)
 }

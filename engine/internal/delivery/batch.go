@@ -38,9 +38,9 @@ func (a creditAmount) fitsWithin(limit creditAmount) bool {
 type frameOffer struct {
 	seq     ledger.Sequence
 	attempt uint16
-	// ledgerAndPullLimit is the most that the cursor and the current PULL allow in the frame. credit is the
+	// ledgerAndPullLimit is the most that the cursor and the current PULL allow in the frame. availableCredit is the
 	// subscription's available credit.
-	ledgerAndPullLimit, credit creditAmount
+	ledgerAndPullLimit, availableCredit creditAmount
 	// maxOverdraftBatchBytes is the size of the largest batch that may be sent whole although it exceeds the available
 	// credit. It is 0 if no batch may.
 	maxOverdraftBatchBytes uint64
@@ -51,11 +51,11 @@ func newFrameOffer(con *consumer, rd *groupReader, p *waitingPull, seq ledger.Se
 	o := frameOffer{
 		seq: seq, attempt: attempt,
 		ledgerAndPullLimit: creditAmount{1, math.MaxUint64},
-		credit:             creditAmount{k.availableMessages, k.availableBytes},
+		availableCredit:    creditAmount{k.availableMessages, k.availableBytes},
 	}
 	if seq == rd.cur.Next() {
 		o.ledgerAndPullLimit.count = uint32(min(rd.cur.FreshRoom(), protocol.MaxBatchCount))
-	} else if rd.group.opts.ByKey {
+	} else if rd.group.cursorOptions.ByKey {
 		o.ledgerAndPullLimit.count = uint32(rd.cur.FreeRun(
 			seq, int(min(k.availableMessages, rd.fairMessageQuota(), maxAdmittedPerCall)),
 		))
@@ -63,7 +63,7 @@ func newFrameOffer(con *consumer, rd *groupReader, p *waitingPull, seq ledger.Se
 	if p != nil && p.maxMsgs > 0 {
 		o.ledgerAndPullLimit.count = min(o.ledgerAndPullLimit.count, p.maxMsgs-p.sentMsgs)
 	}
-	if rd.loop.pubOnceAndCancel.cancelMarks.hasCancellations() {
+	if rd.loop.pubOnceAndCancel.cancelledMessages.hasCancellations() {
 		o.endBeforeCancelled(rd)
 	}
 	if p != nil && p.maxBytes > 0 {
@@ -82,8 +82,8 @@ func (o *frameOffer) allowsRecord(sent creditAmount, h *batch.Header, plain bool
 		return false
 	}
 	total := sent.plus(h.Count, h.RawLen)
-	overdraws := h.Count > 1 && uint64(h.RawLen) <= o.maxOverdraftBatchBytes && sent.plus(1, 1).fitsWithin(o.credit)
-	return total.fitsWithin(o.ledgerAndPullLimit) && (total.fitsWithin(o.credit) || overdraws)
+	overdraws := h.Count > 1 && uint64(h.RawLen) <= o.maxOverdraftBatchBytes && sent.plus(1, 1).fitsWithin(o.availableCredit)
+	return total.fitsWithin(o.ledgerAndPullLimit) && (total.fitsWithin(o.availableCredit) || overdraws)
 }
 
 // sendWholeRecords sends stored records unchanged, beginning with d.currentRecord, as far as the offer allows. It sends
@@ -129,7 +129,7 @@ func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (
 			break
 		}
 		if total := sent.plus(1, d.decodedMessage.Size); !total.fitsWithin(o.ledgerAndPullLimit) ||
-			!total.fitsWithin(o.credit) {
+			!total.fitsWithin(o.availableCredit) {
 			break
 		}
 	}
@@ -167,7 +167,7 @@ func (d *Loop) leaseBatch(con *consumer, rd *groupReader, o *frameOffer, count u
 func dueMs(rec *wal.Record) uint64 { return rec.TimestampMs + uint64(rec.DelayMs) }
 
 func (d *Loop) onAckRanges(r *Request) {
-	m := &d.ackRanges
+	m := &d.ackRangesRequest
 	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil {
 		return
@@ -176,7 +176,7 @@ func (d *Loop) onAckRanges(r *Request) {
 	if rd == nil {
 		return
 	}
-	if !rd.authorizeConsumer(con) || rd.ownershipEpoch != m.OwnershipEpoch {
+	if !rd.authorizeAndSelectConsumer(con) || rd.ownershipEpoch != m.OwnershipEpoch {
 		d.respondWithVerdict(r, rd, ledger.StaleOwner, pendingResponse{})
 		return
 	}
@@ -191,7 +191,7 @@ func (d *Loop) onAckRanges(r *Request) {
 		}
 	}
 	if settling > 0 {
-		a.proposeBy = rd.loop.ledger.ackDelay.addAcks(con, r.Client, settling, &d.turnTime)
+		a.proposeBy = rd.loop.ledger.ackDelay.addAcksAndGetDeadline(con, r.Client, settling, &d.turnTime)
 		rd.loop.ledger.respondAfterCommit(a)
 	} else {
 		d.respondNow(&a, 0, "")

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// maxCancelReads is how many CANCEL requests may be reading their messages at once. The limit leaves capacity for
+	// maxConcurrentCancelReads is how many CANCEL requests may be reading their messages at once. The limit leaves capacity for
 	// QUERY and TRACE, which use the same searcher.
-	maxCancelReads = 16
+	maxConcurrentCancelReads = 16
 	// maxCancelsPerWrite is the most CANCEL requests that share one table write. It bounds the work of a turn.
 	maxCancelsPerWrite = 256
 )
@@ -25,10 +25,10 @@ const (
 // publishing again. Only one such write is in flight at a time.
 type canceller struct {
 	onceAndCancelBase
-	dedupIDs    *dedupIDs
-	cancelMarks *cancelMarks
-	parts       *partitionTable
-	finder      messageFinder
+	dedupIDs          *dedupIDTable
+	cancelledMessages *cancelledMessageTable
+	parts             *partitionTable
+	finder            messageFinder
 
 	queue           []*cancelRequest
 	activeReadCount int
@@ -61,7 +61,7 @@ type cancelRequest struct {
 // cancelWrite is a table write that marks messages as cancelled, with the requests that wait for it.
 type cancelWrite struct {
 	rowWrite
-	rowKeys     []ledger.PackedKey // the keys of the written rows, whose values are in cancelMarks.proposedRows
+	rowKeys     []ledger.PackedKey // the keys of the written rows, whose values are in cancelledMessages.proposedRows
 	newRowCount int
 	requests    []*cancelRequest
 }
@@ -76,16 +76,16 @@ func (x *canceller) handle(r *Request, payload []byte) error {
 	q.part, q.topic, refusal = x.resolvePartition(r, feature.Cancel, q.TopicID, q.Incarnation, q.Partition)
 	switch {
 	case refusal != nil:
-		x.replies.refuseRead(r, refusal)
+		x.responder.sendRefusalIfAny(r, refusal)
 	case len(x.queue) >= maxQueuedOnceOrCancel:
-		x.finish(q, port.NewRefusal(protocol.CodeBackpressure, "too many cancellations are in progress: retry"))
+		x.respondToCancel(q, port.NewRefusal(protocol.CodeBackpressure, "too many cancellations are in progress: retry"))
 	default:
 		x.queue = append(x.queue, q)
 	}
 	return nil
 }
 
-func (x *canceller) finish(q *cancelRequest, refusal *port.Refusal) {
+func (x *canceller) respondToCancel(q *cancelRequest, refusal *port.Refusal) {
 	x.respond(&q.request, &protocol.CancelResult{Sequence: q.Sequence}, refusal)
 }
 
@@ -95,7 +95,7 @@ func (x *canceller) advanceRequests() {
 	if x.writeInFlight {
 		return
 	}
-	if refusal := x.tables.Unwritable(); refusal != nil {
+	if refusal := x.tableWriter.Unwritable(); refusal != nil {
 		x.refuseQueued(refusal)
 		return
 	}
@@ -104,7 +104,7 @@ func (x *canceller) advanceRequests() {
 		if len(w.requests) == maxCancelsPerWrite {
 			return false
 		}
-		if q.stage == cancelQueued && x.activeReadCount < maxCancelReads {
+		if q.stage == cancelQueued && x.activeReadCount < maxConcurrentCancelReads {
 			x.startRead(q)
 		}
 		if q.stage == cancelReadDone {
@@ -128,12 +128,12 @@ func (x *canceller) startRead(q *cancelRequest) {
 		row, _ := x.dedupIDs.find(key)
 		q.Sequence = row.sequence
 		if row.cancelled {
-			x.finish(q, nil)
+			x.respondToCancel(q, nil)
 			return
 		}
 	}
 	if q.Sequence == 0 || wal.Sequence(q.Sequence) > q.part.Last {
-		x.finish(q, port.NewRefusal(protocol.CodeUnknownMessage, ""))
+		x.respondToCancel(q, port.NewRefusal(protocol.CodeUnknownMessage, ""))
 		return
 	}
 	q.stage = cancelReading
@@ -142,9 +142,9 @@ func (x *canceller) startRead(q *cancelRequest) {
 		x.activeReadCount--
 		switch {
 		case err != nil:
-			x.finish(q, port.NewRefusal(searchRefusal(err, x.replica)))
+			x.respondToCancel(q, port.NewRefusal(searchRefusal(err, x.replica)))
 		case q.message.storedAtMs == 0, len(q.ID) > 0 && !bytes.Equal(q.ID, q.message.id):
-			x.finish(q, port.NewRefusal(protocol.CodeUnknownMessage, ""))
+			x.respondToCancel(q, port.NewRefusal(protocol.CodeUnknownMessage, ""))
 		default:
 			q.stage = cancelReadDone
 		}
@@ -156,26 +156,26 @@ func (x *canceller) startRead(q *cancelRequest) {
 // needs. Otherwise it marks the message and adds the request to w.
 func (x *canceller) cancelOrRespond(q *cancelRequest, w *cancelWrite) {
 	seq := ledger.Sequence(q.Sequence)
-	row, id := x.cancelMarks.keyOf(q.part, seq), dedupRowKey(q.topic, q.Partition, q.message.id)
-	switch state := x.cancelMarks.stateOf(q.part, seq); {
+	row, id := x.cancelledMessages.rowKeyOf(q.part, seq), dedupRowKey(q.topic, q.Partition, q.message.id)
+	switch state := x.cancelledMessages.stateOf(q.part, seq); {
 	case !x.parts.has(q.part):
-		x.finish(q, port.NewRefusal(protocol.CodeUnknownTopic, port.TopicDeletedText))
+		x.respondToCancel(q, port.NewRefusal(protocol.CodeUnknownTopic, port.TopicDeletedText))
 		return
 	case state == cancelCommitted:
-		x.finish(q, nil)
+		x.respondToCancel(q, nil)
 		return
-	case state == cancelInDoubt, x.cancelMarks.lockedRows[row], x.dedupIDs.lockedRows[id], len(x.repairedRowKeys) > 0:
+	case state == cancelInDoubt, x.cancelledMessages.lockedRows[row], x.dedupIDs.lockedRows[id], len(x.repairedRowKeys) > 0:
 		return
 	}
 	refusal := checkCancel(q.part, seq, &q.message)
-	if refusal == nil && x.cancelMarks.proposedRows[row] == nil {
+	if refusal == nil && x.cancelledMessages.proposedRows[row] == nil {
 		refusal = x.addRow(w, row)
 	}
 	if refusal != nil {
-		x.finish(q, refusal)
+		x.respondToCancel(q, refusal)
 		return
 	}
-	x.cancelMarks.proposedRows[row].set(seq)
+	x.cancelledMessages.proposedRows[row].set(seq)
 	x.dedupIDs.freeID(&w.rowWrite, id, q.Sequence)
 	q.stage = cancelWriting
 	w.requests = append(w.requests, q)
@@ -183,8 +183,8 @@ func (x *canceller) cancelOrRespond(q *cancelRequest, w *cancelWrite) {
 
 // addRow adds a row of the cancel table to the write w. It returns a refusal if the row is new and the table is full.
 func (x *canceller) addRow(w *cancelWrite, row ledger.PackedKey) *port.Refusal {
-	if x.cancelMarks.Get(row) == nil {
-		if x.cancelMarks.Len()+w.newRowCount >= maxCancelRows {
+	if x.cancelledMessages.Get(row) == nil {
+		if x.cancelledMessages.Len()+w.newRowCount >= maxCancelRows {
 			return port.NewRefusal(protocol.CodeQuotaExceeded, fmt.Sprintf(
 				"this shard has cancelled messages in %d ranges of %d sequences, which is the limit: "+
 					"shorten the retention of their topics, or purge old messages",
@@ -192,37 +192,37 @@ func (x *canceller) addRow(w *cancelWrite, row ledger.PackedKey) *port.Refusal {
 		}
 		w.newRowCount++
 	}
-	x.cancelMarks.beginRowChange(row)
+	x.cancelledMessages.beginRowChange(row)
 	w.rowKeys = append(w.rowKeys, row)
 	return nil
 }
 
 func (x *canceller) propose(w *cancelWrite) {
 	for _, row := range w.rowKeys {
-		w.set(&x.cancelMarks.rowLockingTable, row, x.cancelMarks.proposedRows[row])
+		w.set(&x.cancelledMessages.rowLockingTable, row, x.cancelledMessages.proposedRows[row])
 	}
 	// Like an ACK, a cancellation is accepted on a nearly full disk, because it may let retention free space.
 	w.AllowOnFullDisk = true
 	w.OnStalled = func(code protocol.ErrorCode, text string) {
 		for _, q := range w.requests {
-			x.finish(q, port.NewRefusal(code, text))
+			x.respondToCancel(q, port.NewRefusal(code, text))
 		}
 	}
 	x.writeInFlight = true
-	w.propose(x.tables, func(refusal *port.Refusal) { x.onWritten(w, refusal) })
+	w.propose(x.tableWriter, func(refusal *port.Refusal) { x.onWritten(w, refusal) })
 }
 
 // onWritten responds to the requests of a write that has ended, and wakes the readers that have waited for it.
 func (x *canceller) onWritten(w *cancelWrite, refusal *port.Refusal) {
-	x.writeInFlight, x.repairedRowKeys, x.cancelMarks.proposedRows = false, nil, nil
+	x.writeInFlight, x.repairedRowKeys, x.cancelledMessages.proposedRows = false, nil, nil
 	for _, q := range w.requests {
-		x.finish(q, refusal)
+		x.respondToCancel(q, refusal)
 		if refusal != nil {
 			continue
 		}
 		x.cancelledCount++
 		for _, rd := range q.part.readers {
-			rd.skipIfWaiting(ledger.Sequence(q.Sequence))
+			rd.skipCancelledIfWaiting(ledger.Sequence(q.Sequence))
 		}
 	}
 	if refusal != nil {
@@ -231,7 +231,7 @@ func (x *canceller) onWritten(w *cancelWrite, refusal *port.Refusal) {
 		x.refuseQueued(refusal)
 	}
 	for i := range w.rowKeys {
-		if p := x.cancelMarks.partitionOf(&w.rowKeys[i]); p != nil {
+		if p := x.cancelledMessages.partitionOf(&w.rowKeys[i]); p != nil {
 			for _, rd := range p.readers {
 				rd.loop.wakeReader(rd)
 			}
@@ -241,7 +241,7 @@ func (x *canceller) onWritten(w *cancelWrite, refusal *port.Refusal) {
 
 func (x *canceller) refuseQueued(refusal *port.Refusal) {
 	for _, q := range x.queue {
-		x.finish(q, refusal)
+		x.respondToCancel(q, refusal)
 	}
 	x.queue = nil
 }
@@ -250,9 +250,9 @@ func (x *canceller) refuseQueued(refusal *port.Refusal) {
 // recovery of a standalone broker. The cancelled messages were lost with their files, and new messages will reuse their
 // sequences. rewindCursorIfBeyondEnd handles the same loss for cursors.
 func (x *canceller) uncancelLostMessages() {
-	for i := range x.cancelMarks.Len() {
-		key, value := x.cancelMarks.At(i)
-		p, next := x.cancelMarks.partitionOf(key), firstSeqOfRow(key)
+	for i := range x.cancelledMessages.Len() {
+		key, value := x.cancelledMessages.At(i)
+		p, next := x.cancelledMessages.partitionOf(key), firstSeqOfRow(key)
 		if p != nil {
 			next = max(next, ledgerSeq(p.Last)+1)
 		}
@@ -260,7 +260,7 @@ func (x *canceller) uncancelLostMessages() {
 		if last < max(next, 1) || (p != nil && p.quarantined) {
 			continue
 		}
-		bitmap := x.cancelMarks.beginRowChange(*key)
+		bitmap := x.cancelledMessages.beginRowChange(*key)
 		for seq := next; seq <= last; seq++ {
 			bitmap.clear(seq)
 		}

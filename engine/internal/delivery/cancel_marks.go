@@ -17,7 +17,7 @@ const (
 
 // cancelBitmap is the value of a row in ledger.CancelTable. It has a bit, or mark, for each of sequencesPerCancelRow
 // sequences. Bit seq%8 of byte seq%sequencesPerCancelRow/8 is set if seq is cancelled. The row's key contains its first
-// sequence; see cancelMarks.keyHashOf. A nil bitmap has no marks.
+// sequence; see cancelledMessages.keyHashOf. A nil bitmap has no marks.
 type cancelBitmap []byte
 
 func (b cancelBitmap) has(seq ledger.Sequence) bool {
@@ -63,8 +63,8 @@ const (
 	cancelCommitted
 )
 
-// cancelMarks is the table that records which messages of one journal's partitions are cancelled.
-type cancelMarks struct {
+// cancelledMessageTable is the table that records which messages of one journal's partitions are cancelled.
+type cancelledMessageTable struct {
 	rowLockingTable
 	// incarnationOf returns the incarnation of a topic id, even while the topic is being deleted.
 	incarnationOf func(topic uint16) uint64
@@ -74,10 +74,10 @@ type cancelMarks struct {
 }
 
 // hasCancellations reports whether any message is cancelled, or is being cancelled by a write in flight.
-func (x *cancelMarks) hasCancellations() bool { return x.Len() > 0 || x.proposedRows != nil }
+func (x *cancelledMessageTable) hasCancellations() bool { return x.Len() > 0 || x.proposedRows != nil }
 
 // keyHashOf returns the key of the row that covers a message.
-func (x *cancelMarks) keyOf(p *partition, seq ledger.Sequence) ledger.PackedKey {
+func (x *cancelledMessageTable) rowKeyOf(p *partition, seq ledger.Sequence) ledger.PackedKey {
 	var name [16]byte
 	binary.BigEndian.PutUint64(name[:], uint64(seq-seq%sequencesPerCancelRow))
 	return ledger.NewPackedKey(p.topic, x.incarnationOf(p.topic), p.id, name)
@@ -85,7 +85,7 @@ func (x *cancelMarks) keyOf(p *partition, seq ledger.Sequence) ledger.PackedKey 
 
 // beginRowChange puts a copy of a row's committed bitmap into proposedRows, and returns the copy for the caller to
 // modify.
-func (x *cancelMarks) beginRowChange(key ledger.PackedKey) cancelBitmap {
+func (x *cancelledMessageTable) beginRowChange(key ledger.PackedKey) cancelBitmap {
 	if x.proposedRows == nil {
 		x.proposedRows = make(map[ledger.PackedKey]cancelBitmap)
 	}
@@ -96,16 +96,16 @@ func (x *cancelMarks) beginRowChange(key ledger.PackedKey) cancelBitmap {
 }
 
 // partitionOf returns the partition of a row, or nil.
-func (x *cancelMarks) partitionOf(key *ledger.PackedKey) *partition {
+func (x *cancelledMessageTable) partitionOf(key *ledger.PackedKey) *partition {
 	topic, _ := key.Topic()
 	return x.parts.get(topic, key.Partition())
 }
 
-func (x *cancelMarks) stateOf(p *partition, seq ledger.Sequence) cancelState {
+func (x *cancelledMessageTable) stateOf(p *partition, seq ledger.Sequence) cancelState {
 	if !x.hasCancellations() {
 		return notCancelled
 	}
-	key := x.keyOf(p, seq)
+	key := x.rowKeyOf(p, seq)
 	committed := cancelBitmap(x.Get(key)).has(seq)
 	switch next := x.proposedRows[key]; {
 	case next != nil && next.has(seq) != committed:
@@ -119,13 +119,13 @@ func (x *cancelMarks) stateOf(p *partition, seq ledger.Sequence) cancelState {
 
 // countUncancelled returns how many consecutive messages from seq on are neither cancelled nor being cancelled, up to
 // limit.
-func (x *cancelMarks) countUncancelled(p *partition, seq ledger.Sequence, limit uint32) uint32 {
-	if x.proposedRows == nil && x.TopicLen(x.keyOf(p, seq)) == 0 {
+func (x *cancelledMessageTable) countUncancelled(p *partition, seq ledger.Sequence, limit uint32) uint32 {
+	if x.proposedRows == nil && x.TopicLen(x.rowKeyOf(p, seq)) == 0 {
 		return limit
 	}
 	for n := uint32(0); n < limit; {
 		at := seq + ledger.Sequence(n)
-		key := x.keyOf(p, at)
+		key := x.rowKeyOf(p, at)
 		run := min(cancelBitmap(x.Get(key)).countUncancelled(at), x.proposedRows[key].countUncancelled(at))
 		if run == 0 {
 			return n
@@ -138,7 +138,7 @@ func (x *cancelMarks) countUncancelled(p *partition, seq ledger.Sequence, limit 
 // rowExpired reports whether every node has removed the cancelled messages of a row, so that the row can be deleted. It
 // relies on the committed trim position, Trimmed, because segments that are missing on this node may still exist on
 // others.
-func (x *cancelMarks) rowExpired(key *ledger.PackedKey, value []byte) bool {
+func (x *cancelledMessageTable) rowExpired(key *ledger.PackedKey, value []byte) bool {
 	p := x.partitionOf(key)
 	return p != nil && firstSeqOfRow(key) < ledgerSeq(p.TrimmedBefore) &&
 		lastCancelledSeq(key, value) < ledgerSeq(min(p.TrimmedBefore, p.RetainedFrom()))

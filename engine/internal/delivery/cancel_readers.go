@@ -10,13 +10,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// leaderLeasePollInterval is how often a reader checks the leader lease again after holdWithoutLeaderLease has stopped
+// leaderLeasePollInterval is how often a reader checks the leader lease again after waitIfNoLeaderLease has stopped
 // it.
 const leaderLeasePollInterval = 100 * time.Millisecond
 
 // cancelStateOf returns whether a message of the reader's partition is cancelled.
 func (rd *groupReader) cancelStateOf(seq ledger.Sequence) cancelState {
-	return rd.loop.pubOnceAndCancel.cancelMarks.stateOf(rd.part, seq)
+	return rd.loop.pubOnceAndCancel.cancelledMessages.stateOf(rd.part, seq)
 }
 
 // needsLeaderLease reports whether the reader may deliver only while this node holds the leader lease. That applies to
@@ -30,13 +30,13 @@ func (rd *groupReader) needsLeaderLease() bool {
 	if !d.pubOnceAndCancel.hasRows() {
 		return false
 	}
-	key := d.pubOnceAndCancel.cancelMarks.keyOf(rd.part, 0)
-	return d.pubOnceAndCancel.dedupIDs.TopicLen(key)+d.pubOnceAndCancel.cancelMarks.TopicLen(key) > 0
+	key := d.pubOnceAndCancel.cancelledMessages.rowKeyOf(rd.part, 0)
+	return d.pubOnceAndCancel.dedupIDs.TopicLen(key)+d.pubOnceAndCancel.cancelledMessages.TopicLen(key) > 0
 }
 
-// holdWithoutLeaderLease reports whether the reader has to wait because another node may have become the leader. If so,
+// waitIfNoLeaderLease reports whether the reader has to wait because another node may have become the leader. If so,
 // it schedules a wake-up to check again.
-func (rd *groupReader) holdWithoutLeaderLease() bool {
+func (rd *groupReader) waitIfNoLeaderLease() bool {
 	d := rd.loop
 	if d.service.state.FrozenReason == "" && !d.service.cfg.Replica.leaseHasEnded() {
 		return false
@@ -84,24 +84,24 @@ func (rd *groupReader) hasFinished(seq ledger.Sequence, m *storedMessage) bool {
 	return seq < rd.cur.Next() && rd.cur.Ended(seq) && !scheduled
 }
 
-// skipIfWaiting skips a cancelled message that is waiting for a retry, for its delay or for an earlier message of its
+// skipCancelledIfWaiting skips a cancelled message that is waiting for a retry, for its delay or for an earlier message of its
 // key, so that it does not hold up other messages. Any other cancelled message is skipped later, when it is the next
 // one to be sent.
-func (rd *groupReader) skipIfWaiting(seq ledger.Sequence) {
+func (rd *groupReader) skipCancelledIfWaiting(seq ledger.Sequence) {
 	if rd.cur.Recorded() && ledger.WaitlistOf(rd.cur).Has(seq) {
 		rd.loop.skipMessages(rd, seq, 1)
 	}
 }
 
-// skipCancelledWaiters calls skipIfWaiting for every cancelled message that is still waiting after recovery. A
+// skipCancelledWaiters calls skipCancelledIfWaiting for every cancelled message that is still waiting after recovery. A
 // cancellation commits before the skips that it causes, so a crash can lose those skips.
 func (rd *groupReader) skipCancelledWaiters() {
-	if !rd.loop.pubOnceAndCancel.cancelMarks.hasCancellations() {
+	if !rd.loop.pubOnceAndCancel.cancelledMessages.hasCancellations() {
 		return
 	}
 	for seq := range ledger.WaitlistOf(rd.cur).All() {
 		if rd.cancelStateOf(seq) == cancelCommitted {
-			rd.skipIfWaiting(seq)
+			rd.skipCancelledIfWaiting(seq)
 		}
 	}
 }
@@ -110,6 +110,6 @@ func (rd *groupReader) skipCancelledWaiters() {
 func (o *frameOffer) endBeforeCancelled(rd *groupReader) {
 	if !mutant.Is("cancelled-sent-in-frame") {
 		limit := &o.ledgerAndPullLimit
-		limit.count = rd.loop.pubOnceAndCancel.cancelMarks.countUncancelled(rd.part, o.seq, limit.count)
+		limit.count = rd.loop.pubOnceAndCancel.cancelledMessages.countUncancelled(rd.part, o.seq, limit.count)
 	}
 }

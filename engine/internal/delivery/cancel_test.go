@@ -57,7 +57,7 @@ func TestCancel_ARefusalChangesNothing(t *testing.T) {
 	r.cancel("a", 0, protocol.CodeBackpressure)
 	r.cancel("a", 0, protocol.CodeMessageFinished)
 	r.publishOnce("a", 0, duplicateOf(1))
-	if r.d.pubOnceAndCancel.cancelMarks.hasCancellations() {
+	if r.d.pubOnceAndCancel.cancelledMessages.hasCancellations() {
 		t.Error("a message is marked")
 	}
 	r.addGroup(jobsGroup+1, protocol.StartEarliest)
@@ -196,7 +196,7 @@ func TestCancelMarks_CountUpToTheNextMark(t *testing.T) {
 	}
 	r.askCancel("", 500)
 	const limit = 1500
-	marks, p, want := &r.d.pubOnceAndCancel.cancelMarks, r.d.ensurePartition(rigTopic, 0), uint32(limit)
+	marks, p, want := &r.d.pubOnceAndCancel.cancelledMessages, r.d.ensurePartition(rigTopic, 0), uint32(limit)
 	for seq := ledgerSeq(p.Last); seq > 0; seq-- {
 		want = min(want+1, limit)
 		if marks.stateOf(p, seq) != notCancelled {

@@ -16,7 +16,7 @@ func (d *Loop) saveCursorCheckpoint(l *ledgerLog) {
 	if !l.mayCheckpoint(&d.service.state) {
 		return
 	}
-	head, shared := l.stateMachine.SplitSnapshot(l.checkpointBuffer.take(l.lastEncodedBytes()), d.leaseNow, d.wallMs)
+	head, shared := l.stateMachine.SplitSnapshot(l.checkpointBuffer.take(l.lastUnpackedSnapshotBytes()), d.leaseNow, d.wallMs)
 	l.lastPackedBytes = l.stateMachine.PackedBytes()
 	l.lastSnapshotBytes = len(head) + l.lastPackedBytes
 	l.bytesSinceCheckpoint, l.recordsSinceCheckpoint = 0, 0
@@ -29,7 +29,7 @@ func (d *Loop) saveCursorCheckpoint(l *ledgerLog) {
 			d.service.cfg.Store.SaveSnapshot(l.journal, wal.SnapshotCursors, uint64(position), data)
 		}
 	}
-	if l.lastPackedBytes < minBackgroundCopyBytes || l.closing {
+	if l.lastPackedBytes < minBackgroundCopyBytes || l.serviceClosing {
 		save(append(head, bytes.Join(shared, nil)...))
 		return
 	}
@@ -40,9 +40,9 @@ func (d *Loop) saveCursorCheckpoint(l *ledgerLog) {
 }
 
 func (l *ledgerLog) mayCheckpoint(st *State) bool {
-	return l.fatalErr == nil && !st.MetadataQuarantined && !l.copyInProgress
+	return l.fatalErr == nil && !st.MetadataQuarantined && !l.journalCopyInProgress
 }
 
-// lastEncodedBytes returns the size of the last checkpoint without the ledger's packed tables (ledger.PackedTable),
+// lastUnpackedSnapshotBytes returns the size of the last checkpoint without the ledger's packed tables (ledger.PackedTable),
 // which are copied as they are.
-func (l *ledgerLog) lastEncodedBytes() int { return l.lastSnapshotBytes - l.lastPackedBytes }
+func (l *ledgerLog) lastUnpackedSnapshotBytes() int { return l.lastSnapshotBytes - l.lastPackedBytes }

@@ -33,7 +33,7 @@ type Clock struct {
 	// coord.Options.FollowClockSteps.
 	FollowWallClockJumps bool
 
-	promisedReaderCount    atomic.Int32 // the number of goroutines that will call Read again within MaxSleep
+	readPromiseCount       atomic.Int32 // the number of goroutines that will call Read again within MaxSleep
 	mu                     sync.Mutex
 	monotonicNow, leaseNow time.Duration
 	frozen                 bool
@@ -48,7 +48,7 @@ func (c *Clock) Read() (real, now time.Duration, wallMs uint64) {
 	step, lost := real-c.monotonicNow, time.Duration(0)
 	// Treat a long gap as a suspension of the process, provided that some goroutine had promised to read the clock
 	// sooner.
-	if step > MaxSleep+maxTurnLateness && c.promisedReaderCount.Load() > 0 {
+	if step > MaxSleep+maxTurnLateness && c.readPromiseCount.Load() > 0 {
 		lost = step - MaxSleep
 	}
 	if !c.frozen {
@@ -81,9 +81,9 @@ func (c *Clock) AgeReferenceMs(wallMs, keptMs uint64) uint64 {
 func (c *Clock) PromiseNextRead(promised *bool, will bool) {
 	switch {
 	case will && !*promised:
-		c.promisedReaderCount.Add(1)
+		c.readPromiseCount.Add(1)
 	case !will && *promised:
-		c.promisedReaderCount.Add(-1)
+		c.readPromiseCount.Add(-1)
 	}
 	*promised = will
 }

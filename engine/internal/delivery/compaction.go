@@ -36,7 +36,7 @@ func newCompactor(d *Loop) *compact.Store {
 
 // compactedAheadOfMetadata reports whether a follower's partition has been compacted although the follower's metadata
 // does not show that yet. The partition's first sequence can rise early in two ways: through a catch-up, or through
-// txnPartitions.ApplyRanges. A read would then miss the messages that compaction has kept.
+// kafkaTxnPartitions.ApplyRanges. A read would then miss the messages that compaction has kept.
 func (d *Loop) compactedAheadOfMetadata(p *partition, incarnation uint64) bool {
 	if p.First <= max(p.TrimmedBefore, 1) {
 		return false

@@ -48,18 +48,18 @@ type consumer struct {
 	maxWindowsAheadOfStarved uint64
 	lastCreditWaitOrder      uint64
 	hasCreditReserveTimer    bool // the consumer is in Loop.creditReserveTimers
-	// reservingCreditSince is when the other readers began to wait for starvedReader, or 0. lastCreditAt is the time of
+	// reservingCreditSince is when the other readers began to wait for starvedReader, or 0. lastCreditRequestAt is the time of
 	// the latest CREDIT.
-	reservingCreditSince, lastCreditAt time.Duration
-	faultyReaderCount                  int                           // how many of its readers cannot read
-	loadingReaderCount                 int                           // how many of its readers wait for the disk
-	pulls                              [maxWaitingPulls]*waitingPull // the waiting PULLs, oldest first
-	pullSlots                          [maxWaitingPulls]waitingPull  // the storage that pulls points into
-	inSendQueue                        bool                          // it is in a loop's sendQueue, or on its way there
+	reservingCreditSince, lastCreditRequestAt time.Duration
+	faultyReaderCount                         int                           // how many of its readers cannot read
+	loadingReaderCount                        int                           // how many of its readers wait for the disk
+	waitingPulls                              [maxWaitingPulls]*waitingPull // the waiting PULLs, oldest first
+	pullSlots                                 [maxWaitingPulls]waitingPull  // the storage that pulls points into
+	inSendQueue                               bool                          // it is in a loop's sendQueue, or on its way there
 	// congested is set while the connection has too much unsent data. It is cleared when the connection becomes
 	// writable, or when a PULL has to end.
 	congested bool
-	// holdsSuspect is set while the consumer holds a suspect message and gets no other; see updateSuspectIsolation.
+	// holdsSuspect is set while the consumer holds a suspect message and gets no other; see refreshHoldsSuspect.
 	holdsSuspect          bool
 	lastMessageWasSuspect bool  // its latest message was a suspect
 	hasSilenceTimer       bool  // it is in Loop.workQueueTimers
@@ -68,13 +68,13 @@ type consumer struct {
 
 // acceptsMessages reports whether the subscription is open, not congested, and either streaming or waiting in a PULL.
 func (con *consumer) acceptsMessages() bool {
-	return con.sub != nil && !con.congested && (con.sub.PushesWithoutPull || con.pulls[0] != nil)
+	return con.sub != nil && !con.congested && (con.sub.PushesWithoutPull || con.waitingPulls[0] != nil)
 }
 
-// nextReader returns the reader to serve next. That is normally the first ready reader. If none is ready, and every
+// nextReaderToServe returns the reader to serve next. That is normally the first ready reader. If none is ready, and every
 // waiting message is larger than the whole credit window, it is the first reader that waits for credit. Otherwise it is
 // nil.
-func (con *consumer) nextReader() *groupReader {
+func (con *consumer) nextReaderToServe() *groupReader {
 	if con.readyReaders.length == 0 && len(con.creditWaiters) > 0 &&
 		con.creditWaiters[0].neededBytes > con.credit.windowBytes {
 		return con.creditWaiters[0]
@@ -107,7 +107,7 @@ type credit struct {
 	windowMessages, availableMessages uint32
 	windowBytes, availableBytes       uint64
 	debt                              creditAmount
-	setRequestCount                   uint64 // the number of CREDIT SETs so far
+	windowResetCount                  uint64 // the number of CREDIT SETs so far
 }
 
 // maxCreditBytes bounds the window in bytes.
@@ -123,7 +123,7 @@ func (k *credit) resetWindow(count uint16, bytes uint32) (grantedCount uint16, g
 	k.windowMessages, k.windowBytes = uint32(count), min(uint64(bytes), maxCreditBytes)
 	k.availableMessages, k.availableBytes = k.windowMessages, k.windowBytes
 	k.debt = creditAmount{}
-	k.setRequestCount++
+	k.windowResetCount++
 	return count, uint32(k.windowBytes)
 }
 
@@ -159,7 +159,7 @@ func (k *credit) toCreditResult(grantedCount uint16, grantedBytes uint32) protoc
 		GrantedCount: grantedCount, GrantedBytes: grantedBytes,
 		OutstandingCount: uint16(k.windowMessages - k.availableMessages),
 		OutstandingBytes: uint32(k.windowBytes - k.availableBytes),
-		CreditEpoch:      k.setRequestCount,
+		CreditEpoch:      k.windowResetCount,
 	}
 }
 

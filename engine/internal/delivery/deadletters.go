@@ -96,9 +96,9 @@ type deadLetterQueue struct {
 	lastWriteFailed   bool // the latest attempt to write a dead letter failed
 	writeFailureCount uint64
 
-	// possiblyWritten are the queued dead letters that an earlier leader may have written already. The dead-letter
+	// possiblyWrittenLetters are the queued dead letters that an earlier leader may have written already. The dead-letter
 	// topic is searched for them first. The sequences from nextSearchSeq to lastSearchSeq remain to be searched.
-	possiblyWritten              []*deadLetter
+	possiblyWrittenLetters       []*deadLetter
 	searchReadInFlight           bool // the search is waiting for a disk read
 	nextSearchSeq, lastSearchSeq wal.Sequence
 }
@@ -109,14 +109,14 @@ type deadLetterWriter struct {
 	log                   *slog.Logger
 	clock                 *turnTime
 	topics                topicSource
-	// partition looks up a partition of any journal. It may be called only during a pause.
-	partition         func(topic, id uint16) *partition
+	// ensurePartition looks up a partition of any journal. It may be called only during a pause.
+	ensurePartition   func(topic, id uint16) *partition
 	groups            groupTable
 	ledger            *ledgerLog
-	proposer          port.Log
+	journals          port.Log
 	unflushedJournals *unflushedJournals
-	reads             *logread.Store
-	replies           *responder
+	diskReads         *logread.Store
+	responder         *responder
 	pauseRequester    *pauseRequester
 	expander          *logread.BatchExpander
 	builder           *batch.Builder
@@ -129,9 +129,9 @@ type deadLetterWriter struct {
 	lastProposalID  uint64
 	queuedGroups    []*groupDelivery       // the groups with queued dead letters
 	readRetryTimers timerHeap[*deadLetter] // dead letters that wait to retry the read of their message
-	// startedLetterCount counts the dead letters started, and failedAgainCount the messages of dead-letter topics that
+	// startedLetterCount counts the dead letters started, and refailedLetterCount the messages of dead-letter topics that
 	// failed again. To limit the log's size, a warning is written only when a count reaches a power of two.
-	startedLetterCount, failedAgainCount uint64
+	startedLetterCount, refailedLetterCount uint64
 
 	// Scratch memory.
 	scratchGroups   []*groupDelivery
@@ -158,7 +158,7 @@ func (x *deadLetterWriter) onExhausted(e *ledger.Exhausted) {
 		rd.latencySample = latencySample{}
 	}
 	switch {
-	case rd.group.broadcast:
+	case rd.group.isBroadcast:
 		// Every member of a broadcast group gets the message, so a dead letter for each member would be useless.
 		e.Cursor.Drop(e.Sequence)
 	case rd.part.holdsDeadLetters:
@@ -166,12 +166,12 @@ func (x *deadLetterWriter) onExhausted(e *ledger.Exhausted) {
 		if !e.Cursor.Drop(e.Sequence) {
 			return
 		}
-		x.failedAgainCount++
-		if x.failedAgainCount&(x.failedAgainCount-1) == 0 {
+		x.refailedLetterCount++
+		if x.refailedLetterCount&(x.refailedLetterCount-1) == 0 {
 			x.log.Warn("a dead-letter message failed again; it stays in its topic",
 				logevent.DeadLetterFailedAgain.Attr(), slog.Int("group", int(rd.group.id)),
 				slog.Int("topic", int(rd.part.topic)), slog.Uint64("sequence", uint64(e.Sequence)),
-				slog.Uint64("count", x.failedAgainCount))
+				slog.Uint64("count", x.refailedLetterCount))
 		}
 	case rd.deadLetters[e.Sequence] != nil:
 		// A dead letter for this message is already being written, from before the cursor was rewound. Its commit
@@ -207,7 +207,7 @@ func (x *deadLetterWriter) onExhaustedCommitted(p *ledger.Parked) {
 		needsSearch: true}
 	x.startDeadLetter(l)
 	if q := x.queueOf(rd.group); !mutant.Is("letter-written-twice") {
-		q.possiblyWritten = append(q.possiblyWritten, l)
+		q.possiblyWrittenLetters = append(q.possiblyWrittenLetters, l)
 	}
 }
 
@@ -280,10 +280,10 @@ func (x *deadLetterWriter) tickGroup(g *groupDelivery, q *deadLetterQueue, now t
 	}
 	for q.targetPartition != nil && !q.searchReadInFlight && q.Len() > 0 && q.retryAt <= now && x.operationsInFlight < maxActiveDeadLetters {
 		switch {
-		case len(q.possiblyWritten) == 0 && x.proposedBytes < maxProposedDeadLetterBytes:
+		case len(q.possiblyWrittenLetters) == 0 && x.proposedBytes < maxProposedDeadLetterBytes:
 			x.advanceLetter(q.Pop(), q)
-		case len(q.possiblyWritten) > 0 && x.pauseRequester.IsPausedElseRequest():
-			x.searchPossiblyWritten(g, q)
+		case len(q.possiblyWrittenLetters) > 0 && x.pauseRequester.IsPausedElseRequest():
+			x.searchForWrittenLetters(g, q)
 		default:
 			return 0
 		}
@@ -354,7 +354,7 @@ func (x *deadLetterWriter) finish(l *deadLetter, code protocol.ErrorCode) {
 
 func (x *deadLetterWriter) respondToNacks(l *deadLetter, code protocol.ErrorCode, text string) {
 	for i := range l.waitingNacks {
-		x.replies.respondNow(&l.waitingNacks[i], code, text)
+		x.responder.respondNow(&l.waitingNacks[i], code, text)
 	}
 	l.waitingNacks = nil
 }
@@ -375,13 +375,13 @@ func (x *deadLetterWriter) onNackCommitted(a *pendingResponse) {
 	rd, seq := a.nackedReader, a.nackedSeq
 	switch {
 	case !rd.cur.Ended(seq):
-		x.replies.respondNow(a, 0, "")
+		x.responder.respondNow(a, 0, "")
 	case rd.part.holdsDeadLetters:
-		x.replies.respondNow(a, protocol.CodeDLQPathOverflow, textAlreadyDeadLettered)
+		x.responder.respondNow(a, protocol.CodeDLQPathOverflow, textAlreadyDeadLettered)
 	case rd.deadLetters[seq] == nil:
-		x.replies.respondNow(a, 0, "")
+		x.responder.respondNow(a, 0, "")
 	case x.queueOf(rd.group).lastWriteFailed:
-		x.replies.respondNow(a, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
+		x.responder.respondNow(a, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 	default:
 		rd.deadLetters[seq].waitingNacks = append(rd.deadLetters[seq].waitingNacks, *a)
 	}

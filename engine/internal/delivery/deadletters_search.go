@@ -9,29 +9,29 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// searchPossiblyWritten starts the next read of a search through the group's dead-letter topic, or ends the search if
+// searchForWrittenLetters starts the next read of a search through the group's dead-letter topic, or ends the search if
 // nothing is left to read. The search looks for dead letters that an earlier leader may have written. It begins after
 // the lowest searchAfterSeq among them. The group writes no dead letter until the search ends. The loops must be
 // paused.
-func (x *deadLetterWriter) searchPossiblyWritten(g *groupDelivery, q *deadLetterQueue) {
+func (x *deadLetterWriter) searchForWrittenLetters(g *groupDelivery, q *deadLetterQueue) {
 	p := q.targetPartition
 	if q.nextSearchSeq == 0 {
-		q.nextSearchSeq, q.lastSearchSeq = q.possiblyWritten[0].searchAfterSeq+1, p.Last
-		for _, l := range q.possiblyWritten {
+		q.nextSearchSeq, q.lastSearchSeq = q.possiblyWrittenLetters[0].searchAfterSeq+1, p.Last
+		for _, l := range q.possiblyWrittenLetters {
 			q.nextSearchSeq = min(q.nextSearchSeq, l.searchAfterSeq+1)
 		}
 	}
 	// Start no earlier than p.First, because dead letters that retention has removed cannot be found.
 	switch q.nextSearchSeq = max(q.nextSearchSeq, p.First); {
 	case q.nextSearchSeq > q.lastSearchSeq:
-		for _, l := range q.possiblyWritten {
+		for _, l := range q.possiblyWrittenLetters {
 			l.needsSearch = false
 		}
-		q.possiblyWritten, q.nextSearchSeq = nil, 0
+		q.possiblyWrittenLetters, q.nextSearchSeq = nil, 0
 	default:
 		q.searchReadInFlight = true
 		x.operationsInFlight++
-		x.reads.Get(&p.Partition, q.nextSearchSeq, wal.DefaultReadBytes, func(o logread.Outcome) { x.onSearchRead(g, o) })
+		x.diskReads.Get(&p.Partition, q.nextSearchSeq, wal.DefaultReadBytes, func(o logread.Outcome) { x.onSearchRead(g, o) })
 	}
 }
 

@@ -23,7 +23,7 @@ func (x *deadLetterWriter) ensureTopic(g *groupDelivery, q *deadLetterQueue) {
 			x.backOff(g, err.Error())
 			return
 		}
-		q.targetPartition = x.partition(topic, 0)
+		q.targetPartition = x.ensurePartition(topic, 0)
 		if q.targetPartition == nil {
 			x.backOff(g, "its topic was deleted")
 			return
@@ -54,8 +54,8 @@ func (s *Service) DetachDeadLetterTopic(t *metadata.Topic) bool {
 	for _, g := range s.groups {
 		for _, q := range g.deadLetterQueues {
 			if q != nil && g.deadLetterTopic == t.Name {
-				// Any dead letters that are left in possiblyWritten have been abandoned, so the search is dropped too.
-				q.targetPartition, q.possiblyWritten, q.nextSearchSeq = nil, nil, 0
+				// Any dead letters that are left in possiblyWrittenLetters have been abandoned, so the search is dropped too.
+				q.targetPartition, q.possiblyWrittenLetters, q.nextSearchSeq = nil, nil, 0
 			}
 		}
 	}

@@ -24,7 +24,7 @@ func (x *deadLetterWriter) readAndPropose(l *deadLetter) {
 	if p, seq := l.rd.part, wal.Sequence(l.seq); p.InRemovedGap(seq) {
 		x.onMessageRead(l, logread.Outcome{})
 	} else {
-		x.reads.Get(&p.Partition, seq, logread.RetryReadBytes, func(o logread.Outcome) { x.onMessageRead(l, o) })
+		x.diskReads.Get(&p.Partition, seq, logread.RetryReadBytes, func(o logread.Outcome) { x.onMessageRead(l, o) })
 	}
 }
 
@@ -95,7 +95,7 @@ func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 		// two commits first finishes the new dead letter.
 		x.finish(old, 0)
 	}
-	x.proposedLetters[key], x.unflushedJournals.otherJournals = l, true
+	x.proposedLetters[key], x.unflushedJournals.othersAreUnflushed = l, true
 	if err := x.proposeRecord(l.proposalID, key.deadLetterTopicID, topic, m.Message, rec); err != nil {
 		x.onRefused(l, err.Error())
 	}
@@ -105,9 +105,9 @@ func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 // from a batch is written as a batch of one, so that it keeps its properties. The record's timestamp is never earlier
 // than the original's, even if this node's clock is behind. TRACE relies on that when it searches for dead letters.
 func (x *deadLetterWriter) proposeRecord(id uint64, target uint16, source Topic, m batch.Message, orig *wal.Record) error {
-	log, ok := x.proposer.(port.RecordLog)
+	log, ok := x.journals.(port.RecordLog)
 	if !ok {
-		return x.proposer.ProposeMessage(target, 0, id, m.Key, x.scratchEnvelope, m.Value)
+		return x.journals.ProposeMessage(target, 0, id, m.Key, x.scratchEnvelope, m.Value)
 	}
 	buf, flags := bytebufferpool.Get(), orig.Flags&wal.FlagBatch
 	defer bytebufferpool.Put(buf)

@@ -43,12 +43,12 @@ const (
 // delayLimits are the thresholds and size limits for spans, due indexes and parcels.
 type delayLimits struct {
 	// These limits decide when a cursor stops tracking delayed messages individually ("deferred") and starts a span.
-	// From deferredSoftLimit deferred messages on, a message starts a span if it has at least softMinDelayMs left to
-	// wait. The minimum is only hardMinDelayMs once the cursor has deferredHardLimit deferred messages, or the whole
+	// From deferredSoftLimit deferred messages on, a message starts a span if it has at least softLimitMinDelayMs left to
+	// wait. The minimum is only hardLimitMinDelayMs once the cursor has deferredHardLimit deferred messages, or the whole
 	// loop has loopDeferredLimit. A span stops growing when its first message is due, so the minimum delays also limit
 	// how often a new span begins.
 	deferredSoftLimit, deferredHardLimit, loopDeferredLimit int
-	softMinDelayMs, hardMinDelayMs                          uint64
+	softLimitMinDelayMs, hardLimitMinDelayMs                uint64
 	// Spans end at multiples of spanAlignment, so that different groups get spans with the same range and can share a
 	// dueIndex. It is a power of two.
 	spanAlignment ledger.Sequence
@@ -62,13 +62,13 @@ type delayLimits struct {
 
 var (
 	defaultDelayLimits = delayLimits{
-		deferredSoftLimit: 1 << 10, deferredHardLimit: 1 << 15, loopDeferredLimit: 1 << 17, softMinDelayMs: 60_000,
-		hardMinDelayMs: 1000,
-		spanAlignment:  1 << 16, maxFiredPerCall: 1024, dueIndexKeyBudget: 2 << 20, maxParcelBytes: 256 << 10,
+		deferredSoftLimit: 1 << 10, deferredHardLimit: 1 << 15, loopDeferredLimit: 1 << 17, softLimitMinDelayMs: 60_000,
+		hardLimitMinDelayMs: 1000,
+		spanAlignment:       1 << 16, maxFiredPerCall: 1024, dueIndexKeyBudget: 2 << 20, maxParcelBytes: 256 << 10,
 	}
 	// tinyDelayLimits lets a test reach every code path with a few hundred messages and delays of a second.
 	tinyDelayLimits = delayLimits{
-		deferredSoftLimit: 1, deferredHardLimit: 4, loopDeferredLimit: 16, softMinDelayMs: 400, hardMinDelayMs: 50,
+		deferredSoftLimit: 1, deferredHardLimit: 4, loopDeferredLimit: 16, softLimitMinDelayMs: 400, hardLimitMinDelayMs: 50,
 		spanAlignment: 64, maxFiredPerCall: 4, dueIndexKeyBudget: 16, maxParcelBytes: 2 << 10,
 	}
 )
@@ -76,13 +76,13 @@ var (
 // delayScheduler manages the delayed messages of one loop's readers. It groups them into spans, which are ranges of
 // sequences, and makes them deliverable when they are due.
 type delayScheduler struct {
-	limits        delayLimits
-	clock         *turnTime
-	groups        groupTable
-	deliveryIDs   *deliveryIDIssuer
-	scans         *delayedScanner
-	readerWakeups *timerHeap[*groupReader] // points to Loop.readerWakeups, which uses monotonic time
-	spansEnabled  func() bool
+	limits           delayLimits
+	clock            *turnTime
+	groups           groupTable
+	deliveryIDIssuer *deliveryIDIssuer
+	scanner          *delayedScanner
+	readerWakeups    *timerHeap[*groupReader] // points to Loop.readerWakeups, which uses monotonic time
+	spansEnabled     func() bool
 	// resumeReader continues a reader that has waited for a span's range to be read. If err is set, the parameter at is
 	// the sequence at which the read failed.
 	resumeReader func(rd *groupReader, at wal.Sequence, err error)
@@ -126,7 +126,7 @@ func (t *delayScheduler) tick() {
 
 // nextDeadline returns the monotonic time at which tick or the scanner next has work, or 0 if there is none.
 func (t *delayScheduler) nextDeadline() time.Duration {
-	if t.scans.hasRunnableScan() {
+	if t.scanner.hasRunnableScan() {
 		return max(t.clock.monotonicNow, 1)
 	}
 	return earlierDeadline(t.indexes.nextSweepAt, t.dropRetryTimers.nextDeadline())
@@ -152,7 +152,7 @@ func (t *delayScheduler) addDelayedToSpan(rd *groupReader, seq ledger.Sequence, 
 			return cost
 		}
 		count := min(int(ledgerSeq(rec.Last())-cur.Next()+1), room)
-		count = cur.Schedule(count, ledger.DeliveryID(t.deliveryIDs.take(uint32(count))), rec.TimestampMs, due)
+		count = cur.Schedule(count, ledger.DeliveryID(t.deliveryIDIssuer.take(uint32(count))), rec.TimestampMs, due)
 		cost += count * spanAddBudgetBytes
 		if room -= count; room == 0 || !hit.Advance() || rec.DelayMs == 0 ||
 			!rd.part.IsVisibleRecordAt(rec, wal.Sequence(cur.Next())) {
@@ -167,9 +167,9 @@ func (t *delayScheduler) maybeStartDelayedSpan(rd *groupReader, dueMs uint64) bo
 	cur, l, least := rd.cur, &t.limits, uint64(0)
 	switch own, all := cur.Resident(); {
 	case own >= l.deferredHardLimit || all >= l.loopDeferredLimit:
-		least = t.clock.wallMs + l.hardMinDelayMs
+		least = t.clock.wallMs + l.hardLimitMinDelayMs
 	case own >= l.deferredSoftLimit:
-		least = t.clock.wallMs + l.softMinDelayMs
+		least = t.clock.wallMs + l.softLimitMinDelayMs
 	default:
 		return false
 	}
@@ -195,7 +195,7 @@ func (t *delayScheduler) adoptParcelsAndFireDue(rd *groupReader) {
 func (t *delayScheduler) fireDueMessages(rd *groupReader) {
 	cur := rd.cur
 	room := min(cur.FireRoom(t.clock.leaseNow), t.limits.maxFiredPerCall)
-	if room == 0 || rd.oldestMessagesScan != nil {
+	if room == 0 || rd.oldestDelayedScan != nil {
 		return
 	}
 	if s, ok := cur.BlockingSpan(); ok {
@@ -229,7 +229,7 @@ func (t *delayScheduler) fireDueMessages(rd *groupReader) {
 		if !cur.Seal(&s) {
 			return
 		}
-		x := t.indexOf(rd, &s)
+		x := t.dueIndexIfBuilt(rd, &s)
 		if x == nil {
 			break
 		}
@@ -245,7 +245,7 @@ func (t *delayScheduler) fireDueMessages(rd *groupReader) {
 	// they are due.
 	for i := range 3 {
 		if s, ok := cur.DueSpan(i); ok && s.Next.DueMs() <= t.clock.wallMs+spanIndexLeadMs && !cur.Growing(&s) {
-			t.indexOf(rd, &s)
+			t.dueIndexIfBuilt(rd, &s)
 		}
 	}
 }
@@ -278,8 +278,8 @@ func (t *delayScheduler) fireOldestMessages(rd *groupReader, s ledger.Span, room
 	}
 	var fired []ledger.Sequence
 	oldest := ledger.Sequence(0)
-	rd.oldestMessagesScan = &delayedScan{part: rd.part, nextSeq: wal.Sequence(s.Oldest), lastSeq: wal.Sequence(s.Last)}
-	rd.oldestMessagesScan.visit = func(rec *wal.Record) bool {
+	rd.oldestDelayedScan = &delayedScan{part: rd.part, nextSeq: wal.Sequence(s.Oldest), lastSeq: wal.Sequence(s.Last)}
+	rd.oldestDelayedScan.visit = func(rec *wal.Record) bool {
 		for seq := max(ledgerSeq(rec.Sequence), s.Oldest); seq <= min(ledgerSeq(rec.Last()), s.Last); seq++ {
 			switch {
 			case !s.Holds(seq, dueMs(rec)):
@@ -292,15 +292,15 @@ func (t *delayScheduler) fireOldestMessages(rd *groupReader, s ledger.Span, room
 		}
 		return true
 	}
-	rd.oldestMessagesScan.done = func(err error) {
-		from := rd.oldestMessagesScan.nextSeq
-		rd.oldestMessagesScan = nil
+	rd.oldestDelayedScan.done = func(err error) {
+		from := rd.oldestDelayedScan.nextSeq
+		rd.oldestDelayedScan = nil
 		if err == nil {
 			rd.cur.Fire(&s, fired, oldest, s.Next)
 		}
 		t.resumeReader(rd, from, err)
 	}
-	t.scans.start(rd.oldestMessagesScan)
+	t.scanner.start(rd.oldestDelayedScan)
 }
 
 // dropRemovedRetryInterval is how soon dropRemovedMessages is repeated for a cursor that could not drop all removed

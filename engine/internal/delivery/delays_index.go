@@ -25,7 +25,7 @@ const (
 // have a span with the same range share it. When memory is short it keeps only the earliest keys, and the range is read
 // again once those keys are used up.
 type dueIndex struct {
-	indexRange
+	dueIndexRange
 	// keys has the key of every delayed message in the range whose key lies in [fromKey, untilKey).
 	keys              []ledger.Turn
 	fromKey, untilKey ledger.Turn
@@ -38,7 +38,7 @@ type dueIndex struct {
 	readersAwaitingScan []*groupReader
 }
 
-type indexRange struct {
+type dueIndexRange struct {
 	part        *partition
 	first, last ledger.Sequence
 	// fromParcel is set if the span's messages are in a parcel. Such a span must not use an index that was built from
@@ -138,7 +138,7 @@ func (x *dueIndex) lowestNeededKey() (lowest ledger.Turn, used bool) {
 // dueIndexes holds all due indexes of one loop, and limits their memory.
 type dueIndexes struct {
 	all     []*dueIndex
-	byRange map[indexRange][]*dueIndex
+	byRange map[dueIndexRange][]*dueIndex
 	// usedKeys is the memory that the indexes use and keyBudget is its limit, both counted in keys. Many small indexes
 	// can exceed the budget even after a shrink. allowedExcessKeys is how far they may exceed it before the next
 	// shrink.
@@ -147,10 +147,10 @@ type dueIndexes struct {
 	scratchDueSeqs                         []ledger.Sequence // reused for the result of appendDueSeqs
 }
 
-// indexOf returns the index for a span of delayed messages that no longer grows. If the index is not built yet, it
+// dueIndexIfBuilt returns the index for a span of delayed messages that no longer grows. If the index is not built yet, it
 // returns nil, and the reader is woken once the index is ready.
-func (t *delayScheduler) indexOf(rd *groupReader, s *ledger.Span) *dueIndex {
-	xs, key := &t.indexes, indexRange{rd.part, s.First, s.Last, s.Adopted}
+func (t *delayScheduler) dueIndexIfBuilt(rd *groupReader, s *ledger.Span) *dueIndex {
+	xs, key := &t.indexes, dueIndexRange{rd.part, s.First, s.Last, s.Adopted}
 	var x *dueIndex
 	if i := slices.IndexFunc(xs.byRange[key], func(x *dueIndex) bool { return x.covers(s) }); i >= 0 {
 		x = xs.byRange[key][i]
@@ -161,7 +161,7 @@ func (t *delayScheduler) indexOf(rd *groupReader, s *ledger.Span) *dueIndex {
 		return x
 	}
 	if len(x.readersAwaitingScan) == 0 {
-		t.scans.start(x.scan)
+		t.scanner.start(x.scan)
 	}
 	if !slices.Contains(x.readersAwaitingScan, rd) {
 		x.readersAwaitingScan = append(x.readersAwaitingScan, rd)
@@ -169,8 +169,8 @@ func (t *delayScheduler) indexOf(rd *groupReader, s *ledger.Span) *dueIndex {
 	return nil
 }
 
-func (t *delayScheduler) newIndex(key indexRange, from ledger.Turn) *dueIndex {
-	xs, x := &t.indexes, &dueIndex{indexRange: key, fromKey: from, untilKey: ledger.LastTurn}
+func (t *delayScheduler) newIndex(key dueIndexRange, from ledger.Turn) *dueIndex {
+	xs, x := &t.indexes, &dueIndex{dueIndexRange: key, fromKey: from, untilKey: ledger.LastTurn}
 	x.scan = &delayedScan{
 		part: key.part, nextSeq: wal.Sequence(key.first), lastSeq: wal.Sequence(key.last), visit: x.add,
 	}
@@ -190,7 +190,7 @@ func (t *delayScheduler) newIndex(key indexRange, from ledger.Turn) *dueIndex {
 		}
 	}
 	if xs.byRange == nil {
-		xs.byRange, xs.nextSweepAt = make(map[indexRange][]*dueIndex), t.clock.monotonicNow+indexSweepInterval
+		xs.byRange, xs.nextSweepAt = make(map[dueIndexRange][]*dueIndex), t.clock.monotonicNow+indexSweepInterval
 	}
 	xs.all, xs.byRange[key] = append(xs.all, x), append(xs.byRange[key], x)
 	return x
@@ -214,10 +214,10 @@ func (xs *dueIndexes) dropUnneeded() {
 		lowest, used := x.lowestNeededKey()
 		switch {
 		case !used && len(x.readersAwaitingScan) == 0:
-			others := slices.DeleteFunc(xs.byRange[x.indexRange], func(o *dueIndex) bool { return o == x })
-			xs.byRange[x.indexRange] = others
+			others := slices.DeleteFunc(xs.byRange[x.dueIndexRange], func(o *dueIndex) bool { return o == x })
+			xs.byRange[x.dueIndexRange] = others
 			if len(others) == 0 {
-				delete(xs.byRange, x.indexRange)
+				delete(xs.byRange, x.dueIndexRange)
 			}
 			return true
 		case x.scan == nil:

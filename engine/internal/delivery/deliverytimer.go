@@ -15,10 +15,10 @@ type deliveryLatencyMeter struct {
 	now                   func() time.Duration
 	commitToDeliveryTimes *stat.Histogram
 
-	turnNumber      uint64                 // counts the turns that had new messages
-	oldestCommitAt  time.Duration          // when this turn's oldest round with messages was committed, or 0
-	newMessagesSent uint32                 // how many of this turn's new messages have been sent
-	firstArrivals   [][]firstArrivalInTurn // indexed by topic and then by partition
+	turnNumber          uint64                 // counts the turns that had new messages
+	oldestCommitAt      time.Duration          // when this turn's oldest round with messages was committed, or 0
+	sentNewMessageCount uint32                 // how many of this turn's new messages have been sent
+	firstArrivals       [][]firstArrivalInTurn // indexed by topic and then by partition
 }
 
 // firstArrivalInTurn is the first message that a partition got in a turn.
@@ -85,14 +85,14 @@ func (t *deliveryLatencyMeter) onSent(topic, partition uint16, first wal.Sequenc
 	}
 	if a, end := t.firstArrivalOf(topic, partition), first+wal.Sequence(count); a.turnNumber == t.turnNumber &&
 		end > a.firstSeq {
-		t.newMessagesSent += uint32(end - max(first, a.firstSeq))
+		t.sentNewMessageCount += uint32(end - max(first, a.firstSeq))
 	}
 }
 
 // endTurn records the turn's deliveries, once their connections are flushed.
 func (t *deliveryLatencyMeter) endTurn() {
-	if t.newMessagesSent > 0 {
-		t.commitToDeliveryTimes.Add(t.now()-t.oldestCommitAt, t.newMessagesSent)
+	if t.sentNewMessageCount > 0 {
+		t.commitToDeliveryTimes.Add(t.now()-t.oldestCommitAt, t.sentNewMessageCount)
 	}
-	t.oldestCommitAt, t.newMessagesSent = 0, 0
+	t.oldestCommitAt, t.sentNewMessageCount = 0, 0
 }

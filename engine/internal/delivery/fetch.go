@@ -94,7 +94,7 @@ func (d *Loop) readablePartition(
 	}
 	p := d.ensurePartition(t.ID, id)
 	if p.quarantined {
-		return nil, port.NewRefusal(d.service.cfg.Replica.quarantineCode(),
+		return nil, port.NewRefusal(d.service.cfg.Replica.quarantineErrorCode(),
 			unreadablePartitionText(p, p.firstSeqAfterPendingTrim(), wal.ErrCorrupt))
 	}
 	if st.IsFollower && d.compactedAheadOfMetadata(p, t.Incarnation) {
@@ -112,7 +112,7 @@ func (d *Loop) servesReads() bool {
 	}
 	_, readable := d.service.cfg.Replica.Role()
 	return readable && !st.IgnoresRounds && !st.MetadataQuarantined &&
-		!d.ledger.copyInProgress && d.ledger.fatalErr == nil
+		!d.ledger.journalCopyInProgress && d.ledger.fatalErr == nil
 }
 
 // tickAsFollower replaces tick while another node leads. It returns when the next turn is due, on the lease clock.
@@ -129,7 +129,7 @@ func (d *Loop) tickAsFollower() (next time.Duration, due bool) {
 // clients would otherwise wait forever.
 func (d *Loop) refuseReads() {
 	d.fetcher.FailAll(protocol.CodeCatchupRequired, NodeNotReadableText)
-	d.searches.EndAll()
+	d.searcher.EndAll()
 	d.flushClients()
 }
 

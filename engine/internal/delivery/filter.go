@@ -125,8 +125,8 @@ func (d *Loop) skipMessages(rd *groupReader, seq ledger.Sequence, n int) {
 func (d *Loop) limitToMatchingTags(rd *groupReader, o *frameOffer) {
 	limit := min(o.ledgerAndPullLimit.count, protocol.MaxBatchCount)
 	if o.maxOverdraftBatchBytes == 0 {
-		limit = min(limit, o.credit.count)
+		limit = min(limit, o.availableCredit.count)
 	}
 	o.ledgerAndPullLimit.count = uint32(rd.group.filter.countConsecutive(rd.part, &d.currentRecord, wal.Sequence(o.seq), true, int(limit),
-		int(o.credit.count)))
+		int(o.availableCredit.count)))
 }

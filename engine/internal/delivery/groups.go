@@ -16,14 +16,14 @@ import (
 
 // groupDelivery is the delivery state of a consumer group.
 type groupDelivery struct {
-	id, topic uint16
-	name      string
-	broadcast bool
-	temporary bool // a tool has created the group to read briefly; see isTemporaryGroup
+	id, topic   uint16
+	name        string
+	isBroadcast bool
+	temporary   bool // a tool has created the group to read briefly; see isTemporaryGroup
 	// tracksRedrive is set for the special group on a dead-letter topic whose position records which dead letters were
 	// redriven. That group reports no backlog.
 	tracksRedrive       bool
-	opts                *ledger.Options
+	cursorOptions       *ledger.Options
 	handoverTimeout     time.Duration
 	paused              bool
 	settingsUnconfirmed bool       // the group is paused because its settings are not confirmed; see Withholder
@@ -54,7 +54,7 @@ type readerSet struct {
 
 // readerSetOf returns the readers that a member of the group uses, or nil.
 func (g *groupDelivery) readerSetOf(member uint64) *readerSet {
-	if !g.broadcast {
+	if !g.isBroadcast {
 		return g.readerSets[0]
 	}
 	if at, ok := g.findReaderSet(member); ok {
@@ -133,7 +133,7 @@ func (s *Service) openGroup(m *metadata.Group) {
 		return
 	}
 	g := &groupDelivery{
-		id: m.ID, topic: m.Topic, name: m.Name, broadcast: m.Settings.Broadcast, temporary: isTemporaryGroup(m.Name),
+		id: m.ID, topic: m.Topic, name: m.Name, isBroadcast: m.Settings.Broadcast, temporary: isTemporaryGroup(m.Name),
 		deadLetterTopic: protocol.DLQPrefix + m.Name, deadLetterQueues: make([]*deadLetterQueue, len(s.loops)),
 		ownersByEpoch: make(map[uint64]*consumer), members: make(map[uint64]*consumer),
 	}
@@ -148,7 +148,7 @@ func (s *Service) openGroup(m *metadata.Group) {
 	}
 	g.disconnectedMembers.startWaiting(m, s.cfg.Replica, s.loops[0].monotonicNow)
 	s.groups[m.ID] = g
-	if !g.broadcast {
+	if !g.isBroadcast {
 		s.openReaderSet(g, 0, m.Policy, m.Added)
 		return
 	}
@@ -185,13 +185,13 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 	k := ledger.Key{Group: g.id, Topic: g.topic, Partition: p.id, Member: set.member}
 	rd.cur = rd.loop.ledger.stateMachine.Cursor(k)
 	if rd.cur != nil {
-		rd.cur.Configure(g.opts)
+		rd.cur.Configure(g.cursorOptions)
 	} else {
 		floor := p.firstStartableSeq(0) - 1
 		if policy == protocol.StartLatest {
 			floor = p.StableEnd()
 		}
-		rd.cur = rd.loop.ledger.stateMachine.Open(k, g.opts, ledgerSeq(floor))
+		rd.cur = rd.loop.ledger.stateMachine.Open(k, g.cursorOptions, ledgerSeq(floor))
 		rd.cur.Committed(ledgerSeq(p.StableEnd()))
 	}
 	set.readers = append(set.readers, rd)
@@ -199,7 +199,7 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 	rd.loop.ageSweeper.startVisits(rd)
 	if g.workQueue != nil {
 		g.workQueue.limiter.countLeasesOf(rd.cur)
-		rd.dueSample = new(dueSample)
+		rd.oldestDueSample = new(oldestDueSample)
 		rd.loop.oldestDueSampler.scheduleSample(rd)
 	}
 	return rd
@@ -210,7 +210,7 @@ func (s *Service) closeReaderSet(set *readerSet) {
 	for _, rd := range set.readers {
 		rd.loop.detachOwner(rd, true)
 		rd.loop.deadLetterWriter.abandonLettersOf(rd)
-		rd.part.deletedGroupCounts = addCursorCounts(rd.part.deletedGroupCounts, rd.cur.Stats().Run)
+		rd.part.removedCursorTotals = addCursorCounts(rd.part.removedCursorTotals, rd.cur.Stats().Run)
 		rd.loop.ledger.stateMachine.Forget(rd.cur)
 		rd.part.removeReader(rd)
 	}
@@ -243,7 +243,7 @@ func (s *Service) OnGroupConfigured(group uint16) {
 		if g.paused {
 			rd.releaseColdReads()
 		}
-		rd.cur.Configure(g.opts)
+		rd.cur.Configure(g.cursorOptions)
 		rd.loop.ageSweeper.startVisits(rd)
 		rd.loop.wakeReader(rd)
 	}
@@ -259,7 +259,7 @@ func (s *Service) OnGroupConfigured(group uint16) {
 // applySettings copies the settings that can change during a group's life.
 func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 	opts := s.ledgerOptions(gs) // a new value, because the cursors point to the old one
-	g.opts, g.handoverTimeout, g.paused, g.filter = &opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
+	g.cursorOptions, g.handoverTimeout, g.paused, g.filter = &opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
 	if opts.ByKey {
 		s.usesKeyOrder.Store(true)
 	}
@@ -273,7 +273,7 @@ func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 func (s *Service) GroupStartCommitted(group uint16) bool {
 	g := s.groups[group]
 	// g is nil if openGroup could not open the group, which it has logged. There is nothing to wait for then.
-	return g == nil || g.broadcast || g.readerSets[0].startsCommitted()
+	return g == nil || g.isBroadcast || g.readerSets[0].startsCommitted()
 }
 
 // OnGroupDeleted stops a group's deliveries and removes its cursors, once its deletion is committed.
@@ -315,7 +315,7 @@ func (s *Service) MemberStartCommitted(group uint16, member uint64) bool {
 // OnBroadcastMemberGone forgets the cursors of a member of a broadcast group.
 func (s *Service) OnBroadcastMemberGone(group uint16, member uint64) {
 	g := s.groups[group]
-	if g == nil || !g.broadcast {
+	if g == nil || !g.isBroadcast {
 		return
 	}
 	if at, ok := g.findReaderSet(member); ok {

@@ -15,7 +15,7 @@ import (
 type loopInbox struct {
 	inbox         *mpsc.Queue[event]
 	drainedEvents []event
-	backlog       port.InboxLoad
+	inboxLoad     port.InboxLoad
 	// freeMemoryQueued is set while an evFreeMemory is in the inbox.
 	freeMemoryQueued atomic.Bool
 }
@@ -29,7 +29,7 @@ const (
 	evRoundsWritten
 	evFreeMemory
 	evReadDone
-	evWritable
+	evClientWritable
 	evInterruptPulls
 	evServeConsumer
 	evDeadLetterStored
@@ -45,7 +45,7 @@ type event struct {
 	finishedRead       *wal.ReadRequest
 	client             Client
 	con                *consumer
-	deadLetter         deadLetterKey
+	deadLetterKey      deadLetterKey
 	funcToRun          func()
 }
 
@@ -65,7 +65,7 @@ func (d *Loop) Inbox() Inbox { return d.inbox }
 // Submit queues a batch of requests; see port.Inboxes. If the result lend is true, the loop was not woken. The caller
 // must then soon call Lend, which runs a turn on the caller's thread.
 func (d *Loop) Submit(b *port.Batch) (lend bool) {
-	_, lend = port.Submit(d.inbox, &d.backlog, event{kind: evRequests, requests: b}, b, true)
+	_, lend = port.Submit(d.inbox, &d.inboxLoad, event{kind: evRequests, requests: b}, b, true)
 	return lend
 }
 
@@ -100,7 +100,7 @@ func (d *Loop) FreeMemory() {
 }
 
 // OnClientWritable tells the loop that a client's unsent data has fallen below port.OutboundPause.
-func (d *Loop) OnClientWritable(c Client) { d.inbox.Push(event{kind: evWritable, client: c}) }
+func (d *Loop) OnClientWritable(c Client) { d.inbox.Push(event{kind: evClientWritable, client: c}) }
 
 // InterruptPulls ends a client's waiting PULLs. It must be called on the loop that Service.HomeLoopOf returns for the
 // client, so that it cannot overtake PULLs that are still in that loop's inbox.
@@ -141,14 +141,14 @@ func (d *Loop) drainInbox() {
 				d.recordTrafficBytes(len(c.Bytes()))
 			}
 			d.onReadDone(ev.finishedRead)
-		case evWritable:
-			d.onWritable(ev.client)
+		case evClientWritable:
+			d.resumeCongestedConsumers(ev.client)
 		case evInterruptPulls:
 			d.interruptPulls(ev.client)
 		case evServeConsumer:
 			d.sendQueue.Push(ev.con)
 		case evDeadLetterStored:
-			d.deadLetterWriter.onCommitted(ev.deadLetter)
+			d.deadLetterWriter.onCommitted(ev.deadLetterKey)
 		case evRunFunc:
 			ev.funcToRun()
 		}

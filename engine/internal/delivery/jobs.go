@@ -15,8 +15,8 @@ const maxQueuedOnceOrCancel = 4096
 
 // pubOnceAndCancel serves PUB_ONCE and CANCEL for one loop; see docs/internals/jobs.md.
 type pubOnceAndCancel struct {
-	dedupIDs           dedupIDs
-	cancelMarks        cancelMarks
+	dedupIDs           dedupIDTable
+	cancelledMessages  cancelledMessageTable
 	publisher          oncePublisher
 	canceller          canceller
 	expiredRowSweepers [2]expiredRowSweeper
@@ -24,37 +24,39 @@ type pubOnceAndCancel struct {
 
 func (j *pubOnceAndCancel) init(d *Loop) {
 	book := d.ledger.stateMachine
-	j.dedupIDs = dedupIDs{rowLockingTable: newRowLockingTable(book, ledger.DedupTable), clock: &d.turnTime,
+	j.dedupIDs = dedupIDTable{rowLockingTable: newRowLockingTable(book, ledger.DedupTable), clock: &d.turnTime,
 		agingClock: d.service.cfg.Clock}
-	j.cancelMarks = cancelMarks{
+	j.cancelledMessages = cancelledMessageTable{
 		rowLockingTable: newRowLockingTable(book, ledger.CancelTable), parts: &d.parts,
 		incarnationOf: func(topic uint16) uint64 { return d.host.JournalIncarnation(d.journal, topic) },
 	}
 	gate := onceAndCancelBase{
-		tables: &d.tableWriter, topics: d.topics, replies: &d.responder, replica: d.service.cfg.Replica,
+		tableWriter: &d.tableWriter, topics: d.topics, responder: &d.responder, replica: d.service.cfg.Replica,
 		findPartition: d.readablePartition,
 	}
 	j.publisher = oncePublisher{
 		onceAndCancelBase: gate, dedupIDs: &j.dedupIDs, uncommittedIDsByTopic: make(map[uint16]int),
 	}
 	j.canceller = canceller{
-		onceAndCancelBase: gate, dedupIDs: &j.dedupIDs, cancelMarks: &j.cancelMarks,
+		onceAndCancelBase: gate, dedupIDs: &j.dedupIDs, cancelledMessages: &j.cancelledMessages,
 		parts: &d.parts, finder: d.messageFinder(),
 	}
 	j.expiredRowSweepers = [...]expiredRowSweeper{
 		{
 			table: &j.dedupIDs.rowLockingTable, isExpired: j.dedupIDs.rowExpired,
-			tables: &d.tableWriter, topics: d.topics,
+			tableWriter: &d.tableWriter, topics: d.topics,
 		},
 		{
-			table: &j.cancelMarks.rowLockingTable, isExpired: j.cancelMarks.rowExpired,
-			tables: &d.tableWriter, topics: d.topics,
+			table: &j.cancelledMessages.rowLockingTable, isExpired: j.cancelledMessages.rowExpired,
+			tableWriter: &d.tableWriter, topics: d.topics,
 		},
 	}
 }
 
 // hasRows reports whether the table of PUB_ONCE ids or the table of cancelled messages has any row.
-func (j *pubOnceAndCancel) hasRows() bool { return j.dedupIDs.Len() > 0 || j.cancelMarks.Len() > 0 }
+func (j *pubOnceAndCancel) hasRows() bool {
+	return j.dedupIDs.Len() > 0 || j.cancelledMessages.Len() > 0
+}
 
 // tick proposes the writes that are ready, and returns when to call it again, or 0. A request that waits for a locked
 // row needs no timer, because the loop takes a turn when the write that holds the lock ends.
@@ -82,10 +84,10 @@ func (j *pubOnceAndCancel) refuseQueued(code protocol.ErrorCode, text string) {
 // onceAndCancelBase holds what the handlers of PUB_ONCE and CANCEL have in common: checking a request and sending its
 // response.
 type onceAndCancelBase struct {
-	tables  *tableWriter
-	topics  *port.RegistryHolder
-	replies *responder
-	replica *Replica
+	tableWriter *tableWriter
+	topics      *port.RegistryHolder
+	responder   *responder
+	replica     *Replica
 	// findPartition is Loop.readablePartition.
 	findPartition func(Client, uint32, uint64, uint16, protocol.NodeRole) (*partition, *port.Refusal)
 }
@@ -94,7 +96,7 @@ type onceAndCancelBase struct {
 func (g *onceAndCancelBase) resolvePartition(
 	r *Request, f feature.Feature, topic uint32, incarnation uint64, id uint16,
 ) (*partition, *port.Topic, *port.Refusal) {
-	if refusal := g.tables.Unwritable(); refusal != nil && refusal.Code != protocol.CodeFeatureNotEnabled {
+	if refusal := g.tableWriter.Unwritable(); refusal != nil && refusal.Code != protocol.CodeFeatureNotEnabled {
 		return nil, nil, refusal
 	}
 	// Refuse the request if the leader lease has expired, because a newer leader may have changed the tables. A
@@ -124,7 +126,7 @@ func (g *onceAndCancelBase) resolvePartition(
 // respond completes r with refusal or, if refusal is nil, with result. It does nothing if r already has a response.
 // That happens when a write commits after its requests were told that it had stalled.
 func (g *onceAndCancelBase) respond(r *Request, result interface{ AppendOK([]byte) []byte }, refusal *port.Refusal) {
-	switch x := g.replies; {
+	switch x := g.responder; {
 	case r.Client == nil:
 	case refusal != nil:
 		x.respondErr(r.Client, r.Req, r.Op, refusal.Code, refusal.Text)
@@ -148,7 +150,7 @@ func (s *Service) JobStats() (sum JobStats) {
 		j := &d.pubOnceAndCancel
 		sum.IDs += uint64(j.dedupIDs.Len())
 		sum.IDTableUsage = max(sum.IDTableUsage, float64(j.dedupIDs.Len())/maxDedupIDs)
-		sum.CancelTableUsage = max(sum.CancelTableUsage, float64(j.cancelMarks.Len())/maxCancelRows)
+		sum.CancelTableUsage = max(sum.CancelTableUsage, float64(j.cancelledMessages.Len())/maxCancelRows)
 		sum.Duplicates += j.publisher.duplicateCount
 		sum.RefusedIDs += j.publisher.refusedIDCount
 		sum.Cancellations += j.canceller.cancelledCount

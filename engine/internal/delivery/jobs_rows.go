@@ -69,13 +69,13 @@ func (w *rowWrite) propose(tables *tableWriter, done func(*port.Refusal)) {
 // expiredRowSweeper deletes the rows of a table that have expired or whose topic is deleted. It scans the whole table,
 // a few rows per turn. It therefore needs no index of expiry times, which a new leader would have to rebuild.
 type expiredRowSweeper struct {
-	table     *rowLockingTable
-	isExpired func(key *ledger.PackedKey, value []byte) bool
-	tables    *tableWriter
-	topics    *port.RegistryHolder
+	table       *rowLockingTable
+	isExpired   func(key *ledger.PackedKey, value []byte) bool
+	tableWriter *tableWriter
+	topics      *port.RegistryHolder
 
 	nextSweepAt        time.Duration
-	rowsLeft           int // the sweep has yet to examine the rows before this index
+	remainingRowCount  int // the sweep has yet to examine the rows before this index
 	deletionCandidates []ledger.PackedKey
 	writeInFlight      bool
 }
@@ -85,23 +85,23 @@ func (x *expiredRowSweeper) tick(now time.Duration) time.Duration {
 	switch {
 	case x.writeInFlight || x.table.Len() == 0:
 		return 0
-	case x.rowsLeft > 0:
+	case x.remainingRowCount > 0:
 	case now < x.nextSweepAt:
 		return x.nextSweepAt
 	default:
-		x.rowsLeft = x.table.Len()
+		x.remainingRowCount = x.table.Len()
 	}
 	x.nextSweepAt = now + rowSweepInterval
-	for n := min(x.rowsLeft, sweptRowsPerTurn); n > 0 && len(x.deletionCandidates) < deletedRowsPerWrite; n-- {
-		x.rowsLeft--
-		if key, value := x.table.At(x.rowsLeft); x.isObsolete(key, value) {
+	for n := min(x.remainingRowCount, sweptRowsPerTurn); n > 0 && len(x.deletionCandidates) < deletedRowsPerWrite; n-- {
+		x.remainingRowCount--
+		if key, value := x.table.At(x.remainingRowCount); x.isObsolete(key, value) {
 			x.deletionCandidates = append(x.deletionCandidates, *key)
 		}
 	}
-	if n := len(x.deletionCandidates); n == deletedRowsPerWrite || (n > 0 && x.rowsLeft == 0) {
+	if n := len(x.deletionCandidates); n == deletedRowsPerWrite || (n > 0 && x.remainingRowCount == 0) {
 		x.deleteCandidates()
 	}
-	if x.rowsLeft == 0 {
+	if x.remainingRowCount == 0 {
 		return x.nextSweepAt
 	}
 	return max(now, 1)
@@ -123,10 +123,10 @@ func (x *expiredRowSweeper) deleteCandidates() {
 		}
 	}
 	x.deletionCandidates, x.writeInFlight = x.deletionCandidates[:0], true
-	w.propose(x.tables, func(refusal *port.Refusal) {
+	w.propose(x.tableWriter, func(refusal *port.Refusal) {
 		x.writeInFlight = false
 		if refusal != nil {
-			x.rowsLeft = 0 // the next sweep tries again
+			x.remainingRowCount = 0 // the next sweep tries again
 		}
 	})
 }

@@ -22,10 +22,10 @@ const (
 
 // orderingKeyReader reads the keys of messages for the cursors of one loop.
 type orderingKeyReader struct {
-	clock       *turnTime
-	deliveryIDs *deliveryIDIssuer
-	expander    *logread.BatchExpander
-	message     logread.Message
+	clock            *turnTime
+	deliveryIDIssuer *deliveryIDIssuer
+	expander         *logread.BatchExpander
+	message          logread.Message
 }
 
 // keyHashOf returns the hash of the key that orders message seq of rec. Delayed messages and those without a key are
@@ -65,7 +65,7 @@ func (k *orderingKeyReader) admitMessages(rd *groupReader, hit *logread.Hit, wan
 		if err != nil {
 			return n, err
 		}
-		if cur.Admit(key, ledger.DeliveryID(k.deliveryIDs.take(1)), k.clock.leaseNow) {
+		if cur.Admit(key, ledger.DeliveryID(k.deliveryIDIssuer.take(1)), k.clock.leaseNow) {
 			want--
 		}
 	}

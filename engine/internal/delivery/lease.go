@@ -11,10 +11,10 @@ import (
 func (s *Service) SendLeaseTime(sub *Subscription) {
 	con := sub.consumer
 	if !sub.WantsLeaseFrames || con == nil || con.sub == nil || con.group == nil ||
-		con.reportedLeaseTime == con.group.opts.Lease {
+		con.reportedLeaseTime == con.group.cursorOptions.Lease {
 		return
 	}
-	con.reportedLeaseTime = con.group.opts.Lease
+	con.reportedLeaseTime = con.group.cursorOptions.Lease
 	d := s.HomeLoopOf(sub.Client)
 	m := protocol.Lease{SubscriptionID: sub.ID,
 		LeaseMs: uint32(min(max(con.reportedLeaseTime.Milliseconds(), 1), math.MaxUint32))}

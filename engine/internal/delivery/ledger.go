@@ -23,9 +23,9 @@ const (
 	// proposeRetryDelay is the wait before a record that the journal has refused is proposed again.
 	proposeRetryDelay = 10 * time.Millisecond
 	// Deliveries are normally written to the ledger in the same record as the next ACK or NACK. They get a record of
-	// their own only after deliverRecordDelay, or once maxUnrecordedDeliveryRanges ranges of consecutive sequences have
+	// their own only after deliveryLedgerRecordDelay, or once maxUnrecordedDeliveryRanges ranges of consecutive sequences have
 	// accumulated. No client waits for that record, and an extra round would delay the publishes and ACKs that follow.
-	deliverRecordDelay          = 20 * time.Millisecond
+	deliveryLedgerRecordDelay   = 20 * time.Millisecond
 	maxUnrecordedDeliveryRanges = 128
 	// A cursor checkpoint is written when this many bytes or records have been applied since the last one. A large
 	// checkpoint is written less often, so that it costs no more than the replay that it saves; see checkpointDue.
@@ -48,8 +48,8 @@ type ledgerLog struct {
 	stateMachine *ledger.Book
 	effects      ledger.Effects
 	// fatalErr is set once the ledger cannot be trusted, for example because a committed record could not be applied.
-	fatalErr       error
-	copyInProgress bool // the journal is being copied from another node; see Service.BeginJournalCopy
+	fatalErr              error
+	journalCopyInProgress bool // the journal is being copied from another node; see Service.BeginJournalCopy
 
 	recordToPropose []byte // the record that is being proposed
 	awaitsRetry     bool   // the journal has refused recordToPropose, which is proposed again at retryAt
@@ -78,7 +78,7 @@ type ledgerLog struct {
 	// unsavedCheckpointSeq is the ledger position of a checkpoint that a background goroutine is still assembling, or 0
 	// if there is none.
 	unsavedCheckpointSeq wal.Sequence
-	closing              bool // the service is closing, so the loop takes no further turn
+	serviceClosing       bool // the service is closing, so the loop takes no further turn
 }
 
 // proposedRecord is a ledger record that is proposed and not yet committed.
@@ -142,8 +142,8 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 			l.awaitsRetry = true
 			return
 		}
-		d.unflushed.ownJournal = true
-		if err := l.submit(d.service.cfg.Journals); err != nil {
+		d.unflushedJournals.ownIsUnflushed = true
+		if err := l.submitRecord(d.service.cfg.Journals); err != nil {
 			// The ledger no longer queues these events, so recordToPropose must be kept and retried.
 			// Service.OnJournalsFailed handles a permanent failure of the journal.
 			if !l.refusalLogged {
@@ -178,8 +178,8 @@ func (l *ledgerLog) mayPropose() bool {
 			l.stateMachine.Pending() && !l.canWaitForPublishFlush())
 }
 
-// submit hands recordToPropose to the journal.
-func (l *ledgerLog) submit(log port.Log) error {
+// submitRecord hands recordToPropose to the journal.
+func (l *ledgerLog) submitRecord(log port.Log) error {
 	if deferring, ok := log.(port.DeferringLog); ok && l.lastRecordDeferrable {
 		return deferring.ProposeDeferrable(l.journal, l.lastProposalID+1, l.recordToPropose)
 	}
@@ -203,9 +203,9 @@ func (d *Loop) respondWithoutRecord(l *ledgerLog) {
 }
 
 // maybePostpone reports whether the queued events should wait to share a record with later ones, and sets
-// postponedUntil; see deliverRecordDelay and ackDelay.
+// postponedUntil; see deliveryLedgerRecordDelay and ackDelay.
 func (l *ledgerLog) maybePostpone(now time.Duration) bool {
-	until := cmp.Or(l.postponedUntil, now+deliverRecordDelay)
+	until := cmp.Or(l.postponedUntil, now+deliveryLedgerRecordDelay)
 	if l.unproposedResponseCount > 0 {
 		until = min(until, l.ackDelay.earliestDeadline)
 	}
@@ -246,7 +246,7 @@ func (d *Loop) applyLedgerRecord(l *ledgerLog, rec *wal.Record) {
 	l.recordsSinceCheckpoint++
 	l.bytesSinceCheckpoint += len(rec.Value)
 	if l.checkpointIntervalReached(prepareCheckpointPercent) {
-		l.checkpointBuffer.prepare(l.lastEncodedBytes())
+		l.checkpointBuffer.prepare(l.lastUnpackedSnapshotBytes())
 	}
 	if err := l.stateMachine.Apply(rec.Value, d.leaseNow, &l.effects); err != nil {
 		d.failLedger(l, fmt.Errorf("ledger record %d of journal %d: %w", rec.Sequence, l.journal, err))
@@ -289,7 +289,7 @@ func (d *Loop) respondToOldest(l *ledgerLog, n int, code protocol.ErrorCode) {
 			continue
 		case code == 0 && a.con != nil:
 			d.responseBuffer = (&protocol.AckRangesResult{Unknown: a.notInFlightCount}).AppendOK(d.responseBuffer[:0])
-			d.piggyback.respond(a.con, a.client, a.requestID, d.responseBuffer, d.monotonicNow)
+			d.piggybackQueue.respond(a.con, a.client, a.requestID, d.responseBuffer, d.monotonicNow)
 		default:
 			d.respondNow(&a, code, "")
 		}

@@ -64,8 +64,8 @@ type queueLimiter struct {
 	mu          sync.Mutex
 	maxInFlight int64 // 0 means no limit
 	bucket      tokenBucket
-	// reservedDeliveries counts the deliveries that loops have been granted by reserve, until they call endReservation.
-	reservedDeliveries int64
+	// reservedDeliveryCount counts the deliveries that loops have been granted by reserve, until they call endReservation.
+	reservedDeliveryCount int64
 	// tokenTimerAt is the deadline of the latest timer that waits for a token.
 	tokenTimerAt time.Duration
 	// lastLimitName is the name of the limit that last held back a job, and lastLimitedAt is when it did.
@@ -107,13 +107,13 @@ func (l *queueLimiter) allowedDeliveries(wanted int64, now time.Duration) (allow
 	// Refill in every case, because allowsOrSetsTimer relies on a current refilledAt.
 	tokens := l.bucket.refill(now)
 	if l.maxInFlight > 0 {
-		allowed = min(allowed, l.maxInFlight-l.leaseCount.Load()-l.reservedDeliveries)
+		allowed = min(allowed, l.maxInFlight-l.leaseCount.Load()-l.reservedDeliveryCount)
 		if allowed <= 0 {
 			return 0, inFlightLimitName
 		}
 	}
 	if l.bucket.perMinute > 0 {
-		allowed = min(allowed, tokens-l.reservedDeliveries)
+		allowed = min(allowed, tokens-l.reservedDeliveryCount)
 		if allowed <= 0 {
 			return 0, rateLimitName
 		}
@@ -130,7 +130,7 @@ func (l *queueLimiter) reserve(wanted uint32, now time.Duration) uint32 {
 	if allowed == 0 {
 		l.lastLimitName, l.lastLimitedAt = limit, now
 	}
-	l.reservedDeliveries += allowed
+	l.reservedDeliveryCount += allowed
 	return uint32(allowed)
 }
 
@@ -138,7 +138,7 @@ func (l *queueLimiter) reserve(wanted uint32, now time.Duration) uint32 {
 func (l *queueLimiter) endReservation(reserved, used uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.reservedDeliveries -= int64(reserved)
+	l.reservedDeliveryCount -= int64(reserved)
 	if l.bucket.perMinute > 0 {
 		l.bucket.scaledTokens -= int64(used) * unitsPerToken
 	}
@@ -171,7 +171,7 @@ func sendWithinLimits(con *consumer, rd *groupReader, p *waitingPull, most uint3
 	l, creditBefore := con.workQueue.limiter, con.credit.availableMessages
 	// Deliver nothing around a change of leader. Jobs that an earlier leader delivered may still be running, and they
 	// do not count toward the limit until their members resume their leases.
-	if l.maxInFlight > 0 && rd.holdDuringHandover() {
+	if l.maxInFlight > 0 && rd.waitIfHandoverActive() {
 		return stopNothingToSend
 	}
 	allowed := l.reserve(most, d.monotonicNow)

@@ -47,7 +47,7 @@ type Loop struct {
 	ageSweeper           ageSweeper
 	oldestDueSampler     oldestDueSampler
 	timerStore           timerStore
-	nativeTxns           *txn.Manager
+	nativeTxnManager     *txn.Manager
 	pubOnceAndCancel     pubOnceAndCancel
 	publishToAckLatency  latencyWindow
 	deliveryLatencyMeter deliveryLatencyMeter
@@ -59,7 +59,7 @@ type Loop struct {
 	tail            logread.Tail
 	tailBudgetBytes int64
 	fetcher         logread.Fetcher
-	searches        searchState
+	searcher        countingSearcher
 	loadMeter       loadMeter
 	diskReads       *logread.Store
 	delayedScanner  delayedScanner
@@ -72,7 +72,7 @@ type Loop struct {
 	suspectDrainTimers  timerHeap[*suspectScheduler] // when to stop waiting for a consumer to become idle
 	workQueueTimers     timerHeap[workQueueTimer]
 	pullTimers          pullTimers
-	piggyback           piggybackQueue
+	piggybackQueue      piggybackQueue
 	deliveryIDIssuer    deliveryIDIssuer
 	clockJumpDetector   clockJumpDetector
 	// retriesReviewedThisTurn is set if skipUnwantedRetries examined a message in this turn. That can set a timer in
@@ -100,18 +100,18 @@ type topicSource struct {
 
 // scratch is memory that is reused from message to message.
 type scratch struct {
-	batchExpander  logread.BatchExpander
-	batchBuilder   batch.Builder
-	bufferedFrames *sendBuffer
-	frameHeader    []byte
-	currentRecord  logread.Hit     // the record of the message that is being sent
-	decodedMessage logread.Message // the message that is being sent, if it had to be decoded
-	outgoingMsg    protocol.Msg
-	ackRanges      protocol.AckRanges
-	ack            protocol.Ack
-	nack           protocol.Nack
-	pullRequest    protocol.Pull
-	creditRequest  protocol.Credit
+	batchExpander    logread.BatchExpander
+	batchBuilder     batch.Builder
+	bufferedFrames   *sendBuffer
+	frameHeader      []byte
+	currentRecord    logread.Hit     // the record of the message that is being sent
+	decodedMessage   logread.Message // the message that is being sent, if it had to be decoded
+	outgoingMsg      protocol.Msg
+	ackRangesRequest protocol.AckRanges
+	ackRequest       protocol.Ack
+	nackRequest      protocol.Nack
+	pullRequest      protocol.Pull
+	creditRequest    protocol.Credit
 }
 
 // turnDriver decides which thread runs a loop's turns.
@@ -125,12 +125,12 @@ type turnDriver struct {
 	wakeAt       time.Duration
 	// hasConsumersOrFetches is set while there are subscriptions or fetches, so that new messages must wake the loop.
 	hasConsumersOrFetches atomic.Bool
-	unflushed             unflushedJournals
+	unflushedJournals     unflushedJournals
 	pulse                 loopwatch.Pulse
 }
 
 // unflushedJournals says which journals have been given proposals that the loop has yet to hand over for writing.
-type unflushedJournals struct{ ownJournal, otherJournals bool }
+type unflushedJournals struct{ ownIsUnflushed, othersAreUnflushed bool }
 
 func newLoop(s *Service, journal int) *Loop {
 	cfg, n := &s.cfg, len(s.cfg.Sleepers)
@@ -146,20 +146,20 @@ func newLoop(s *Service, journal int) *Loop {
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
 	d.diskReads = newDiskReads(d)
-	d.delayedScanner = delayedScanner{parts: &d.parts, reads: d.diskReads}
+	d.delayedScanner = delayedScanner{parts: &d.parts, diskReads: d.diskReads}
 	d.tableWriter = tableWriter{
-		ledger: d.ledger, state: &s.state, topics: cfg.Topics, proposer: cfg.Journals,
-		unflushed: &d.unflushed, runOnLoop: d.Do, refusalCallback: d.tableWriter.onRefusal,
+		ledger: d.ledger, state: &s.state, topics: cfg.Topics, journals: cfg.Journals,
+		unflushedJournals: &d.unflushedJournals, runOnLoop: d.Do, refusalCallback: d.tableWriter.onRefusal,
 	}
 	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
 	d.deadLetterWriter = deadLetterWriter{
-		journal: journal, journalCount: n, log: d.log, clock: &d.turnTime, topics: topics, partition: s.ensurePartition,
-		groups: s.groups, ledger: d.ledger, proposer: cfg.Journals, unflushedJournals: &d.unflushed, reads: d.diskReads,
-		replies: &d.responder, pauseRequester: &d.pauseRequester, expander: &d.batchExpander, builder: &d.batchBuilder,
+		journal: journal, journalCount: n, log: d.log, clock: &d.turnTime, topics: topics, ensurePartition: s.ensurePartition,
+		groups: s.groups, ledger: d.ledger, journals: cfg.Journals, unflushedJournals: &d.unflushedJournals, diskReads: d.diskReads,
+		responder: &d.responder, pauseRequester: &d.pauseRequester, expander: &d.batchExpander, builder: &d.batchBuilder,
 		proposedLetters: make(map[deadLetterKey]*deadLetter), lastProposalID: uint64(journal),
 	}
 	d.orderingKeyReader = orderingKeyReader{
-		clock: &d.turnTime, deliveryIDs: &d.deliveryIDIssuer, expander: &d.batchExpander,
+		clock: &d.turnTime, deliveryIDIssuer: &d.deliveryIDIssuer, expander: &d.batchExpander,
 	}
 	d.leaseSaver = leaseSaver{d}
 	limits := defaultDelayLimits
@@ -167,8 +167,8 @@ func newLoop(s *Service, journal int) *Loop {
 		limits = tinyDelayLimits
 	}
 	d.delayScheduler = delayScheduler{
-		limits: limits, clock: &d.turnTime, groups: s.groups, deliveryIDs: &d.deliveryIDIssuer,
-		scans: &d.delayedScanner, readerWakeups: &d.readerWakeups,
+		limits: limits, clock: &d.turnTime, groups: s.groups, deliveryIDIssuer: &d.deliveryIDIssuer,
+		scanner: &d.delayedScanner, readerWakeups: &d.readerWakeups,
 		spansEnabled: s.TimerStoreEnabled, resumeReader: (*groupReader).onSpanRead,
 		indexes: dueIndexes{keyBudget: max(limits.dueIndexKeyBudget/n, limits.dueIndexKeyBudget/4)},
 	}
@@ -176,15 +176,15 @@ func newLoop(s *Service, journal int) *Loop {
 	d.oldestDueSampler.loop = d
 	d.timerStore = timerStore{
 		journal: journal, maxParcelBytes: limits.maxParcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
-		journalOf: cfg.JournalOf, parts: &d.parts, partition: d.ensurePartition, tables: &d.tableWriter,
-		reads: d.diskReads, scans: &d.delayedScanner,
+		journalOf: cfg.JournalOf, parts: &d.parts, ensurePartition: d.ensurePartition, tableWriter: &d.tableWriter,
+		diskReads: d.diskReads, scanner: &d.delayedScanner,
 	}
-	d.nativeTxns = s.nativeTxns.AddJournal(txn.LoopDeps{
+	d.nativeTxnManager = s.nativeTxns.AddJournal(txn.LoopDeps{
 		Ledger: &d.tableWriter, Clock: &d.turnTime, Responder: &d.responder, PauseRequester: &d.pauseRequester,
 	})
 	d.fetcher.Store, d.fetcher.ErrorToRefusal = d.diskReads, d.service.cfg.Replica.readRefusal
-	d.searches.Store = logread.NewStore(s.submitRead, d.Do)
-	d.piggyback.replies = &d.responder
+	d.searcher.Store = logread.NewStore(s.submitRead, d.Do)
+	d.piggybackQueue.responder = &d.responder
 	d.compactor = newCompactor(d)
 	d.pubOnceAndCancel.init(d)
 	return d
@@ -226,7 +226,7 @@ func (d *Loop) Step() time.Duration {
 	d.service.pauseLock.RUnlock()
 	// The journals are flushed after pauseLock is released. A flush may write to the disk on this thread, and a pause
 	// must not wait for the disk.
-	if one, ok := d.service.cfg.Journals.(port.JournalLog); ok && proposed == (unflushedJournals{ownJournal: true}) {
+	if one, ok := d.service.cfg.Journals.(port.JournalLog); ok && proposed == (unflushedJournals{ownIsUnflushed: true}) {
 		one.FlushJournal(d.journal)
 	} else if proposed != (unflushedJournals{}) {
 		d.service.cfg.Journals.Flush()
@@ -278,13 +278,13 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
 		if d.ledger.checkpointDue() {
 			d.saveCursorCheckpoint(d.ledger)
 		}
-		d.piggyback.flushExpired(wal.Never)
+		d.piggybackQueue.flushExpired(wal.Never)
 		at, due = d.tickAsFollower()
 	}
 	d.flushClients()
 	d.deliveryLatencyMeter.endTurn()
 	d.hasConsumersOrFetches.Store(len(d.service.subscriptionsByClient) > 0 || d.fetcher.OpenCount() > 0)
-	proposed, d.unflushed = d.unflushed, unflushedJournals{}
+	proposed, d.unflushedJournals = d.unflushedJournals, unflushedJournals{}
 	if !due {
 		return wal.Never, proposed
 	}
@@ -330,12 +330,12 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 		next = earlierDeadline(next, max(at, now, 1))
 	}
 	d.retriesReviewedThisTurn = false
-	d.piggyback.flushExpired(d.monotonicNow)
+	d.piggybackQueue.flushExpired(d.monotonicNow)
 	d.fetcher.ServeDue(d.monotonicNow, d.wallMs)
 	next = earlierDeadline(next, d.deadLetterWriter.tick(now))
-	next = earlierDeadline(next, d.nativeTxns.Tick(now))
+	next = earlierDeadline(next, d.nativeTxnManager.Tick(now))
 	next = earlierDeadline(next, d.service.kafkaTxns.Tick(d.journal, now))
-	next = earlierDeadline(next, d.nextRealTimeDeadline())
+	next = earlierDeadline(next, d.nextMonotonicDeadline())
 	d.proposeLedgerRecords(l)
 	if l.checkpointDue() {
 		d.saveCursorCheckpoint(l)
@@ -355,18 +355,18 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 	if d.sendQueue.Len() > 0 {
 		return d.leaseNow, true
 	}
-	next = d.nextRealTimeDeadline()
+	next = d.nextMonotonicDeadline()
 	if at, ok := d.ledger.stateMachine.NextReal(d.leaseNow); ok { // delayed messages still become due
 		next = earlierDeadline(next, at)
 	}
 	return next, next != 0
 }
 
-// nextRealTimeDeadline returns the earliest deadline among the timers that use the monotonic clock, such as those of
+// nextMonotonicDeadline returns the earliest deadline among the timers that use the monotonic clock, such as those of
 // PULLs, fetches and read retries. The result is converted to the lease clock. It is 0 if no such timer is pending.
-func (d *Loop) nextRealTimeDeadline() time.Duration {
+func (d *Loop) nextMonotonicDeadline() time.Duration {
 	_, pull := d.pullTimers.earliestDeadline()
-	pull = earlierDeadline(pull, earlierDeadline(d.compactor.NextTickAt(), d.piggyback.nextDeadline()))
+	pull = earlierDeadline(pull, earlierDeadline(d.compactor.NextTickAt(), d.piggybackQueue.nextDeadline()))
 	pull = earlierDeadline(pull,
 		earlierDeadline(d.suspectDrainTimers.nextDeadline(), d.ageSweeper.visitTimers.nextDeadline()))
 	pull = earlierDeadline(pull, earlierDeadline(d.workQueueTimers.nextDeadline(), d.oldestDueSampler.nextDeadline()))

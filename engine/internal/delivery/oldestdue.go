@@ -40,22 +40,22 @@ func earlierJob(a, b dueJob) dueJob {
 	return a
 }
 
-// dueSearch finds the job with the earliest due time among jobs that it sees in sequence order.
-type dueSearch struct {
+// oldestDueSearch finds the job with the earliest due time among jobs that it sees in sequence order.
+type oldestDueSearch struct {
 	firstSeq, nextSeq ledger.Sequence
 	earliestJob       dueJob
 	// complete is set once no later job can be due earlier.
 	complete bool
 }
 
-// dueSample is what the oldestDueSampler has found for one reader.
-type dueSample struct {
+// oldestDueSample is what the oldestDueSampler has found for one reader.
+type oldestDueSample struct {
 	oldestJob dueJob
 	takenAtMs uint64
 	// reachedSearch covers the unfinished jobs that the cursor has reached, and unreachedSearch the jobs that the
 	// cursor has not reached. unreachedSearch continues where the previous sample stopped, because a queue without
 	// workers can have any number of delayed jobs.
-	reachedSearch, unreachedSearch dueSearch
+	reachedSearch, unreachedSearch oldestDueSearch
 }
 
 // oldestDueSampler finds the oldest due job for each work-queue reader of one loop. It samples one reader at a time.
@@ -67,7 +67,7 @@ type oldestDueSampler struct {
 	reader                     *groupReader
 	reachedJobsLeft, readsLeft int
 	iterator                   logread.Iterator
-	readsParcels               bool // iterator was opened with Options.OnlyDelayed
+	iteratorReadsParcels       bool // iterator was opened with Options.OnlyDelayed
 	hit                        logread.Hit
 }
 
@@ -113,19 +113,19 @@ func (x *oldestDueSampler) tick() {
 
 func (x *oldestDueSampler) beginSample(rd *groupReader) {
 	x.reader, x.reachedJobsLeft, x.readsLeft = rd, maxReachedJobsSearched, maxDueSearchReads
-	x.iterator, x.readsParcels = x.loop.diskReads.Iterator(&rd.part.Partition, logread.Options{}), false
-	s, next := rd.dueSample, rd.cur.Next()
-	s.reachedSearch = dueSearch{}
+	x.iterator, x.iteratorReadsParcels = x.loop.diskReads.Iterator(&rd.part.Partition, logread.Options{}), false
+	s, next := rd.oldestDueSample, rd.cur.Next()
+	s.reachedSearch = oldestDueSearch{}
 	if found := s.unreachedSearch.earliestJob.seq; next < s.unreachedSearch.firstSeq ||
 		(found != 0 && (found < next || !rd.hasDeliverableJob(found))) {
-		s.unreachedSearch = dueSearch{}
+		s.unreachedSearch = oldestDueSearch{}
 	}
 	s.unreachedSearch.firstSeq, s.unreachedSearch.nextSeq = next, max(s.unreachedSearch.nextSeq, next)
 }
 
 func (x *oldestDueSampler) searchReachedJobs() {
 	rd := x.reader
-	search := &rd.dueSample.reachedSearch
+	search := &rd.oldestDueSample.reachedSearch
 	seq, isDue := ledger.Inspect(rd.cur).NextDue(search.nextSeq, x.loop.leaseNow, cursorEntriesPerStep)
 	search.nextSeq = seq
 	if isDue {
@@ -134,14 +134,14 @@ func (x *oldestDueSampler) searchReachedJobs() {
 			x.reachedJobsLeft = 0
 		}
 	}
-	if search.complete || seq >= rd.dueSample.unreachedSearch.firstSeq {
+	if search.complete || seq >= rd.oldestDueSample.unreachedSearch.firstSeq {
 		x.reachedJobsLeft = 0
 	}
 }
 
 func (x *oldestDueSampler) searchUnreachedJobs() {
 	rd := x.reader
-	s := rd.dueSample
+	s := rd.oldestDueSample
 	if !s.reachedSearch.complete && !s.unreachedSearch.complete && s.unreachedSearch.nextSeq <= rd.cur.Last() &&
 		x.examineNextRecord(&s.unreachedSearch) {
 		return
@@ -156,18 +156,18 @@ func (x *oldestDueSampler) searchUnreachedJobs() {
 // examineNextRecord adds the record at search.next to the search, or starts to read that record from disk. It returns
 // false if a needed read cannot start. That happens when the sample has used up its reads, and when the partition is
 // quarantined.
-func (x *oldestDueSampler) examineNextRecord(search *dueSearch) bool {
+func (x *oldestDueSampler) examineNextRecord(search *oldestDueSearch) bool {
 	rd, seq := x.reader, search.nextSeq
-	if inParcel := wal.Sequence(seq) < rd.part.First && rd.part.Survivors == nil; inParcel != x.readsParcels {
+	if inParcel := wal.Sequence(seq) < rd.part.First && rd.part.Survivors == nil; inParcel != x.iteratorReadsParcels {
 		x.iterator.Close()
-		x.iterator, x.readsParcels = x.loop.diskReads.Iterator(&rd.part.Partition,
+		x.iterator, x.iteratorReadsParcels = x.loop.diskReads.Iterator(&rd.part.Partition,
 			logread.Options{OnlyDelayed: inParcel}), inParcel
 	}
 	kind, next := x.iterator.Seek(wal.Sequence(seq), &x.hit)
 	switch rec := &x.hit.Record; {
 	case kind == logread.NeedsLoad:
 		return x.startDiskRead(search)
-	case kind != logread.RecordFound, rd.group.redrivenForOther(logread.RedriveTargetGroup(rec)):
+	case kind != logread.RecordFound, rd.group.isRedrivenForOther(logread.RedriveTargetGroup(rec)):
 	case !rd.hasDeliverableJob(seq):
 		next = wal.Sequence(seq + 1)
 	default:
@@ -178,7 +178,7 @@ func (x *oldestDueSampler) examineNextRecord(search *dueSearch) bool {
 	return true
 }
 
-func (x *oldestDueSampler) startDiskRead(search *dueSearch) bool {
+func (x *oldestDueSampler) startDiskRead(search *oldestDueSearch) bool {
 	if x.readsLeft == 0 || x.reader.part.quarantined {
 		return false
 	}
@@ -215,10 +215,10 @@ func (rd *groupReader) earliestDelayedJob() (job dueJob) {
 	return job
 }
 
-// oldestDue returns the statistics of the reader's oldest due job from the latest sample, or nil if the sample has no
+// oldestDueStats returns the statistics of the reader's oldest due job from the latest sample, or nil if the sample has no
 // job that is due. The loops must be paused.
-func (rd *groupReader) oldestDue() *stat.OldestDue {
-	s := rd.dueSample
+func (rd *groupReader) oldestDueStats() *stat.OldestDue {
+	s := rd.oldestDueSample
 	if s.oldestJob.seq == 0 {
 		return nil
 	}

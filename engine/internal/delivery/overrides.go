@@ -53,7 +53,7 @@ func (s *Service) ServeRetriesRequest(r *Request, payload []byte) {
 		refusal = q.overrideOne(readers[0])
 	}
 	if refusal != nil {
-		s.loops[0].refuseRead(r, refusal)
+		s.loops[0].sendRefusalIfAny(r, refusal)
 		return
 	}
 	q.respondWhenDurable()
@@ -80,7 +80,7 @@ func (q *retriesRequest) selectReaders() ([]*groupReader, *port.Refusal) {
 			"the topic has no such group; Kafka groups that commit offsets have no retries")
 	}
 	g := s.groups[m.ID]
-	if g.broadcast {
+	if g.isBroadcast {
 		return nil, port.NewRefusal(protocol.CodeGroupExistsMismatch,
 			"each member of a broadcast group has its own retries and no dead letters: restart the member instead")
 	}
@@ -108,7 +108,7 @@ func (q *retriesRequest) checkOverridable(readers []*groupReader) *port.Refusal 
 	case q.Action == protocol.RetriesDeadLetter && rd.part.holdsDeadLetters:
 		return port.NewRefusal(protocol.CodeDLQPathOverflow, "the group reads a dead-letter topic, "+
 			"whose messages cannot be dead-lettered again: reset the group to skip them")
-	case rd.group.disconnectedMembers.mayResume(rd.loop.monotonicNow):
+	case rd.group.disconnectedMembers.awaitsResumes(rd.loop.monotonicNow):
 		// Refuse until the members have resumed their leases. Before that, a message that a worker is running looks
 		// like one that waits.
 		return port.NewRefusal(protocol.CodeBackpressure,

@@ -76,14 +76,14 @@ func (ts *timerStore) loadParcels(meta *metadata.State) {
 		ts.useTimerTopic(t.ID)
 	}
 	var owners []*partition
-	for key, value := range ts.tables.Table(parcelTable).All() {
+	for key, value := range ts.tableWriter.Table(parcelTable).All() {
 		pc, ok := decodeParcel(key, value)
 		if !ok || ts.timerTopicPartition == nil {
 			ts.unusedRowKeys = append(ts.unusedRowKeys, key)
 			continue
 		}
 		if t, ok := ts.topics.Topic(pc.topic); ok && t.Incarnation == pc.incarnation && pc.partition < t.Partitions {
-			p := ts.partition(pc.topic, pc.partition)
+			p := ts.ensurePartition(pc.topic, pc.partition)
 			p.parcels = append(p.parcels, &pc)
 			if len(p.parcels) == 1 {
 				owners = append(owners, p)
@@ -116,14 +116,14 @@ func (p *partition) ParcelFrom(seq wal.Sequence) (logread.Parcel, bool) {
 	return logread.Parcel{Topic: TimerTopic, StoredAtSequence: list[0].recordSeq, First: first, Last: last}, true
 }
 
-// mayHaveMessages reports whether parcels may hold messages of p at or after the given sequence and time. A follower
+// parcelsMayHaveMessages reports whether parcels may hold messages of p at or after the given sequence and time. A follower
 // knows only whether its journal has any parcels.
-func (ts *timerStore) mayHaveMessages(p *partition, from wal.Sequence, sinceMs uint64) bool {
+func (ts *timerStore) parcelsMayHaveMessages(p *partition, from wal.Sequence, sinceMs uint64) bool {
 	if from >= p.First || p.compactionState != nil {
 		return false
 	}
-	if ts.tables.state.IsFollower {
-		return ts.tables.Table(parcelTable).Len() > 0
+	if ts.tableWriter.state.IsFollower {
+		return ts.tableWriter.Table(parcelTable).Len() > 0
 	}
 	list := p.parcelsBetween(from, p.First)
 	return len(list) > 0 && list[len(list)-1].span.StoredMs >= sinceMs

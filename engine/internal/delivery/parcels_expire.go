@@ -70,7 +70,7 @@ func (ts *timerStore) collectGarbage() wal.Sequence {
 	first := ts.timerTopicPartition.Last + 1
 	var live []*parcel
 	var garbage []string
-	for key, value := range ts.tables.Table(parcelTable).All() {
+	for key, value := range ts.tableWriter.Table(parcelTable).All() {
 		row, _ := decodeParcel(key, value)
 		// Keep the records of unused rows too, because recovery would load those rows until their deletion commits.
 		first = min(first, row.recordSeq)
@@ -87,7 +87,7 @@ func (ts *timerStore) collectGarbage() wal.Sequence {
 				if err != nil {
 					live = nil
 				}
-				suspectBefore := port.DisksOf(ts.tables.proposer).DamagedBeforeSequence(
+				suspectBefore := port.DisksOf(ts.tableWriter.journals).DamagedBeforeSequence(
 					ts.journal, ts.timerTopicPartition.topic,
 				)
 				ts.moveParcels(parcelsToMove(live, ts.timerTopicPartition.Last, suspectBefore))
@@ -130,7 +130,7 @@ func (ts *timerStore) moveParcels(list []*parcel) {
 		return
 	}
 	pc := list[0]
-	ts.reads.Read(&ts.timerTopicPartition.Partition, wal.ReadRequest{From: pc.recordSeq, MaxBytes: 1}, func(o logread.Outcome) {
+	ts.diskReads.Read(&ts.timerTopicPartition.Partition, wal.ReadRequest{From: pc.recordSeq, MaxBytes: 1}, func(o logread.Outcome) {
 		if t, ok := ts.topics.Topic(pc.topic); ok && errors.Is(o.Err, wal.ErrCorrupt) && ts.takeWarningPermit() {
 			ts.log.Warn("cannot move corrupt delayed messages within the timer store; purge or delete their topic",
 				logevent.TimerCopyFailed.Attr(), "topic", t.Name, "partition", pc.partition,

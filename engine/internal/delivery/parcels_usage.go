@@ -31,12 +31,12 @@ type ParcelSpaceUsage struct {
 // the ledger's rows, which followers have too.
 type parcelUsage struct {
 	hiddenTopic      uint16
-	byTopic          map[uint16]topicUsage
+	byTopic          map[uint16]topicParcelUsage
 	totalParcelBytes uint64
 	validUntil       time.Duration // the time until which the count is reused
 }
 
-type topicUsage struct{ messages, parcelBytes uint64 }
+type topicParcelUsage struct{ messageCount, parcelBytes uint64 }
 
 // CountParcels counts the messages and bytes that each topic has in parcels, for later calls of TopicStats. The loops
 // must be paused.
@@ -72,7 +72,7 @@ func (c *parcelUsage) refresh(hidden uint16, count int, rows iter.Seq[compact.Pa
 	if count > maxUncachedUsageParcels && now < c.validUntil {
 		return
 	}
-	*c = parcelUsage{hiddenTopic: hidden, byTopic: map[uint16]topicUsage{}}
+	*c = parcelUsage{hiddenTopic: hidden, byTopic: map[uint16]topicParcelUsage{}}
 	if count > maxUncachedUsageParcels {
 		c.validUntil = now + parcelUsageCacheTTL
 	}
@@ -85,7 +85,7 @@ func (c *parcelUsage) refresh(hidden uint16, count int, rows iter.Seq[compact.Pa
 		h.parcelBytes += uint64(row.Bytes)
 		// Count a parcel's messages only if they have all left the segments. Otherwise they would be counted twice.
 		if p := d.parts.get(row.Topic, row.Partition); p != nil && row.Last < p.First {
-			h.messages += uint64(row.MessageCount)
+			h.messageCount += uint64(row.MessageCount)
 		}
 		c.byTopic[row.Topic] = h
 	}
@@ -97,7 +97,7 @@ func (s *Service) addParcelUsage(t *TopicStats) {
 		for i := range d.parcelUsages {
 			c := &d.parcelUsages[i]
 			if h := c.byTopic[t.ID]; h.parcelBytes > 0 {
-				t.Messages += h.messages
+				t.Messages += h.messageCount
 				t.Parcels = append(t.Parcels,
 					ParcelSpaceUsage{c.hiddenTopic, d.journal, float64(h.parcelBytes) / float64(c.totalParcelBytes)})
 			}

@@ -43,11 +43,11 @@ type timerStore struct {
 	topics         topicSource
 	journalOf      func(topic, partition uint16) int
 	parts          *partitionTable
-	// partition looks up a partition of this journal, and adds it to parts on first use.
-	partition func(topic, id uint16) *partition
-	tables    *tableWriter
-	reads     *logread.Store
-	scans     *delayedScanner
+	// ensurePartition looks up a partition of this journal, and adds it to parts on first use.
+	ensurePartition func(topic, id uint16) *partition
+	tableWriter     *tableWriter
+	diskReads       *logread.Store
+	scanner         *delayedScanner
 
 	timerTopicPartition   *partition // this journal's partition of TimerTopic; nil until that topic exists
 	timerTopicIncarnation uint64
@@ -84,8 +84,8 @@ func (ts *timerStore) useTimerTopic(id uint16) {
 	t, _ := ts.topics.Topic(id)
 	for i := range t.Partitions {
 		if ts.journalOf(id, i) == ts.journal {
-			ts.timerTopicPartition, ts.timerTopicIncarnation = ts.partition(id, i), t.Incarnation
-			ts.reads.TimerStoreStream, ts.timerTopicPartition.HoldsParcels = ts.timerTopicPartition.Stream, true
+			ts.timerTopicPartition, ts.timerTopicIncarnation = ts.ensurePartition(id, i), t.Incarnation
+			ts.diskReads.TimerStoreStream, ts.timerTopicPartition.HoldsParcels = ts.timerTopicPartition.Stream, true
 			return
 		}
 	}
@@ -116,7 +116,7 @@ func (ts *timerStore) deleteUnusedRows(then func(error)) {
 	for _, key := range ts.unusedRowKeys[:n] {
 		w.Changes.Delete(parcelTable, []byte(key))
 	}
-	port.ProposeThen(ts.tables.Propose, w, func(err error) {
+	port.ProposeThen(ts.tableWriter.Propose, w, func(err error) {
 		if err != nil {
 			then(err)
 			return
@@ -134,16 +134,16 @@ func (ts *timerStore) writeParcel(pc *parcel, records []byte, reclaims bool, the
 		then(errNoTimerTopic)
 		return
 	}
-	w := &port.Write{ReclaimsSpace: reclaims && !port.DisksOf(ts.tables.proposer).FreeSpace(ts.journal).PeersFull}
+	w := &port.Write{ReclaimsSpace: reclaims && !port.DisksOf(ts.tableWriter.journals).FreeSpace(ts.journal).PeersFull}
 	w.Changes.Put(parcelTable, key, pc.value())
 	w.Messages = []port.WriteMessage{{
 		Topic: ts.timerTopicPartition.topic, Partition: ts.timerTopicPartition.id,
 		Incarnation: ts.timerTopicIncarnation,
 		Record:      wal.Record{Value: records}, SequenceOffset: w.Changes.Len() - 8,
 	}}
-	port.ProposeThen(ts.tables.Propose, w, func(err error) {
+	port.ProposeThen(ts.tableWriter.Propose, w, func(err error) {
 		if err == nil {
-			value, _ := ts.tables.Table(parcelTable).Get(key)
+			value, _ := ts.tableWriter.Table(parcelTable).Get(key)
 			stored, _ := decodeParcel(string(key), value)
 			pc.recordSeq = stored.recordSeq
 		}
@@ -161,8 +161,8 @@ type parcelCopyJob struct {
 	deadline     time.Duration
 	done         func([]wal.Beginning)
 
-	// trimmedMessages counts the messages that the trim removes, and copiedMessages those in its parcels.
-	trimmedMessages, copiedMessages uint64
+	// trimmedMessageCount counts the messages that the trim removes, and copiedMessageCount those in its parcels.
+	trimmedMessageCount, copiedMessageCount uint64
 
 	parcel  *parcel // the parcel that is being filled, or nil
 	records []byte
@@ -184,7 +184,7 @@ func (s *Service) PreserveDelayedBeforeTrim(e *wal.Expiry, done func([]wal.Begin
 		// still in the segments, so the parcel is dropped.
 		if p := ts.parts.get(e.Topic, b.Partition); p != nil {
 			ts.dropParcels(p, func(pc *parcel) bool { return pc.span.First >= ledgerSeq(p.firstSeqAfterPendingTrim()) })
-			job.trimmedMessages += uint64(b.First - min(p.firstSeqAfterPendingTrim(), b.First))
+			job.trimmedMessageCount += uint64(b.First - min(p.firstSeqAfterPendingTrim(), b.First))
 		}
 	}
 	for _, r := range e.Delayed {
@@ -274,7 +274,7 @@ func (j *parcelCopyJob) fillParcel() {
 	}
 	s.done = func(err error) { j.onParcelFilled(p, s.nextSeq, err) }
 	j.parcel, j.records = nil, j.records[:0]
-	ts.scans.start(s)
+	ts.scanner.start(s)
 }
 
 // addRecord adds a record to the parcel that is being filled. It reports false if the record does not fit.
@@ -331,11 +331,11 @@ func (j *parcelCopyJob) onParcelFilled(p *partition, next wal.Sequence, err erro
 		written(errDelayedBatchTooLarge)
 	case pc == nil:
 		written(nil)
-	case j.store.tables.Table(parcelTable).Len() >= maxParcels:
+	case j.store.tableWriter.Table(parcelTable).Len() >= maxParcels:
 		written(errTooManyParcels)
 	default:
-		j.copiedMessages += uint64(pc.span.Count)
-		j.store.writeParcel(pc, j.records, 2*j.copiedMessages <= j.trimmedMessages, written)
+		j.copiedMessageCount += uint64(pc.span.Count)
+		j.store.writeParcel(pc, j.records, 2*j.copiedMessageCount <= j.trimmedMessageCount, written)
 	}
 }
 

@@ -58,11 +58,11 @@ func (con *consumer) expectsDelivery(ended int, now time.Duration) (until time.D
 
 // piggybackQueue has the connections with responses that wait for a delivery, oldest first.
 type piggybackQueue struct {
-	replies       *responder
-	heldResponses container.Deque[heldResponse]
+	responder      *responder
+	delayedFlushes container.Deque[delayedFlush]
 }
 
-type heldResponse struct {
+type delayedFlush struct {
 	client        Client
 	cadence       *deliveryCadence
 	flushDeadline time.Duration
@@ -74,29 +74,29 @@ func (p *piggybackQueue) respond(con *consumer, client Client, req uint64, frame
 	// response, or has already set the new deadline.
 	client.Complete(req, frame)
 	if until, ok := con.expectsDelivery(0, now); ok {
-		p.heldResponses.Push(heldResponse{client, &con.deliveryCadence, until})
+		p.delayedFlushes.Push(delayedFlush{client, &con.deliveryCadence, until})
 	} else {
-		p.replies.flushLater(client)
+		p.responder.flushLater(client)
 	}
 }
 
 // flushExpired flushes the responses whose deadline has passed without a delivery.
 func (p *piggybackQueue) flushExpired(now time.Duration) {
-	for ; p.heldResponses.Len() > 0; p.heldResponses.Take() {
-		switch w := p.heldResponses.Front(); {
+	for ; p.delayedFlushes.Len() > 0; p.delayedFlushes.Take() {
+		switch w := p.delayedFlushes.Front(); {
 		case w.cadence.nextDeliveryBy.Load() != int64(w.flushDeadline):
 		case now < w.flushDeadline:
 			return
 		default:
-			p.replies.flushLater(w.client)
+			p.responder.flushLater(w.client)
 		}
 	}
 }
 
 // nextDeadline returns when flushExpired is due, or 0.
 func (p *piggybackQueue) nextDeadline() time.Duration {
-	if p.heldResponses.Len() == 0 {
+	if p.delayedFlushes.Len() == 0 {
 		return 0
 	}
-	return p.heldResponses.Front().flushDeadline
+	return p.delayedFlushes.Front().flushDeadline
 }

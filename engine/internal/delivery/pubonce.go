@@ -29,7 +29,7 @@ const (
 // oncePublisher serves PUB_ONCE. One write stores a request's new messages together with their ids.
 type oncePublisher struct {
 	onceAndCancelBase
-	dedupIDs *dedupIDs
+	dedupIDs *dedupIDTable
 
 	queue                         []*onceRequest
 	queuedBytes, uncommittedBytes int
@@ -44,10 +44,10 @@ type oncePublisher struct {
 // onceRequest is a PUB_ONCE in progress.
 type onceRequest struct {
 	protocol.PubOnce
-	request   Request
-	topic     *port.Topic
-	keys      []ledger.PackedKey // the id table's key for each of Messages
-	sizeBytes int
+	request      Request
+	topic        *port.Topic
+	dedupRowKeys []ledger.PackedKey // the id table's key for each of Messages
+	sizeBytes    int
 	// lastLockedKeyIndex is the index in keys of the locked row that the request last had to wait for. That row is
 	// checked first the next time.
 	lastLockedKeyIndex int
@@ -63,7 +63,7 @@ func (x *oncePublisher) handle(r *Request, payload []byte) error {
 	}
 	q.sizeBytes = len(payload) + len(q.Messages)*onceOverheadBytes
 	if refusal := x.validateRequest(q); refusal != nil {
-		x.replies.refuseRead(r, refusal)
+		x.responder.sendRefusalIfAny(r, refusal)
 	} else if !x.topics.RefuseIfPlacementForbids(q.topic, r.Client, r.Req, r.Op) {
 		x.queue = append(x.queue, q)
 		x.queuedBytes += q.sizeBytes
@@ -82,7 +82,7 @@ func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 	case len(x.queue) >= maxQueuedOnceOrCancel || x.queuedBytes >= maxQueuedOnceBytes:
 		return port.NewRefusal(protocol.CodeBackpressure, "the broker's queue is full: back off and retry")
 	}
-	q.topic, q.keys = topic, make([]ledger.PackedKey, len(q.Messages))
+	q.topic, q.dedupRowKeys = topic, make([]ledger.PackedKey, len(q.Messages))
 	for i, m := range q.Messages {
 		if m.DelayMs > 0 && topic.Settings.Compacted() {
 			return port.NewRefusal(protocol.CodeInvalidTopic, port.CompactedNoDelayText)
@@ -95,7 +95,7 @@ func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 			}
 			return port.NewRefusal(code, fmt.Sprintf("message %d of %d: %v", i+1, len(q.Messages), err))
 		}
-		q.keys[i] = dedupRowKey(topic, q.Partition, id)
+		q.dedupRowKeys[i] = dedupRowKey(topic, q.Partition, id)
 	}
 	return nil
 }
@@ -138,10 +138,10 @@ func (x *oncePublisher) needsLockedRow(q *onceRequest) bool {
 	if mutant.Is("uncommitted-id-ignored") {
 		return false
 	}
-	if x.dedupIDs.lockedRows[q.keys[q.lastLockedKeyIndex]] {
+	if x.dedupIDs.lockedRows[q.dedupRowKeys[q.lastLockedKeyIndex]] {
 		return true
 	}
-	i := slices.IndexFunc(q.keys, func(key ledger.PackedKey) bool { return x.dedupIDs.lockedRows[key] })
+	i := slices.IndexFunc(q.dedupRowKeys, func(key ledger.PackedKey) bool { return x.dedupIDs.lockedRows[key] })
 	q.lastLockedKeyIndex = max(i, 0)
 	return i >= 0
 }
@@ -149,8 +149,8 @@ func (x *oncePublisher) needsLockedRow(q *onceRequest) bool {
 // start decides the outcome of each message, and writes the new ones.
 func (x *oncePublisher) start(q *onceRequest) {
 	w := new(rowWrite)
-	q.result.Outcomes = make([]protocol.OnceOutcome, len(q.keys))
-	for i, key := range q.keys {
+	q.result.Outcomes = make([]protocol.OnceOutcome, len(q.dedupRowKeys))
+	for i, key := range q.dedupRowKeys {
 		switch row, ok := x.dedupIDs.find(key); {
 		case ok && !row.cancelled:
 			q.result.Outcomes[i] = protocol.OnceOutcome{Sequence: row.sequence, Status: protocol.OnceDuplicate}
@@ -166,7 +166,7 @@ func (x *oncePublisher) start(q *onceRequest) {
 	x.queuedBytes -= q.sizeBytes
 	x.uncommittedBytes += q.sizeBytes
 	w.OnStalled = func(code protocol.ErrorCode, text string) { x.respond(&q.request, nil, port.NewRefusal(code, text)) }
-	w.propose(x.tables, func(refusal *port.Refusal) { x.finish(q, refusal) })
+	w.propose(x.tableWriter, func(refusal *port.Refusal) { x.finish(q, refusal) })
 }
 
 // reserveRow reports whether the id table has space for key. If the key needs a new row, it reserves that row until
@@ -177,7 +177,7 @@ func (x *oncePublisher) reserveRow(q *onceRequest, key ledger.PackedKey) bool {
 	}
 	limit := maxDedupIDs
 	if x.dedupIDs.TopicLen(key)+x.uncommittedIDsByTopic[q.topic.ID] < smallTopicIDLimit {
-		limit += reservedDedupIDs
+		limit += smallTopicExtraIDs
 	}
 	if x.dedupIDs.Len()+x.uncommittedIDCount >= limit {
 		return false
@@ -192,7 +192,7 @@ func (x *oncePublisher) reserveRow(q *onceRequest, key ledger.PackedKey) bool {
 func (x *oncePublisher) addMessage(w *rowWrite, q *onceRequest, i int) {
 	m := &q.Messages[i]
 	value := dedupRow{windowMs: m.WindowMs}.encode()
-	w.set(&x.dedupIDs.rowLockingTable, q.keys[i], value[:])
+	w.set(&x.dedupIDs.rowLockingTable, q.dedupRowKeys[i], value[:])
 	valueAt := w.Changes.Len() - len(value)
 	w.Messages = append(w.Messages, port.WriteMessage{
 		Topic: q.topic.ID, Partition: q.Partition, Incarnation: q.topic.Incarnation,
@@ -221,7 +221,7 @@ func (x *oncePublisher) finish(q *onceRequest, refusal *port.Refusal) {
 			x.duplicateCount++
 		}
 		if o.Sequence == 0 { // this request's own write stored the message, so its row has the sequence
-			o.Sequence = decodeDedupRow(x.dedupIDs.Get(q.keys[i])).sequence
+			o.Sequence = decodeDedupRow(x.dedupIDs.Get(q.dedupRowKeys[i])).sequence
 		}
 	}
 	x.respond(&q.request, &q.result, nil)

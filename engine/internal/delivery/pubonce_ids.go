@@ -10,10 +10,10 @@ import (
 
 const (
 	// maxDedupIDs is how many message ids the table of one journal holds. A topic with fewer than smallTopicIDLimit ids
-	// may exceed that limit by up to reservedDedupIDs, so that one busy topic cannot block the others.
-	maxDedupIDs       = 1 << 18
-	reservedDedupIDs  = 1 << 16
-	smallTopicIDLimit = 1 << 14
+	// may exceed that limit by up to smallTopicExtraIDs, so that one busy topic cannot block the others.
+	maxDedupIDs        = 1 << 18
+	smallTopicExtraIDs = 1 << 16
+	smallTopicIDLimit  = 1 << 14
 	// minCancelledWindowMs is the minimum time for which the row of a cancelled id is kept. During that time, a
 	// repeated CANCEL by id succeeds.
 	minCancelledWindowMs = 5 * 60 * 1000
@@ -53,8 +53,8 @@ func dedupRowKey(t *port.Topic, partition uint16, id []byte) ledger.PackedKey {
 	return ledger.NewPackedKey(t.ID, t.Incarnation, partition, [16]byte(sum[:]))
 }
 
-// dedupIDs is the table of message ids with which PUB_ONCE detects duplicates in the partitions of one journal.
-type dedupIDs struct {
+// dedupIDTable is the table of message ids with which PUB_ONCE detects duplicates in the partitions of one journal.
+type dedupIDTable struct {
 	rowLockingTable
 	clock      *turnTime
 	agingClock *Clock
@@ -63,7 +63,7 @@ type dedupIDs struct {
 }
 
 // find returns the row of an id, unless there is none or it has expired.
-func (x *dedupIDs) find(key ledger.PackedKey) (dedupRow, bool) {
+func (x *dedupIDTable) find(key ledger.PackedKey) (dedupRow, bool) {
 	value := x.Get(key)
 	if value == nil || x.rowExpired(&key, value) {
 		return dedupRow{}, false
@@ -71,7 +71,7 @@ func (x *dedupIDs) find(key ledger.PackedKey) (dedupRow, bool) {
 	return decodeDedupRow(value), true
 }
 
-func (x *dedupIDs) rowExpired(key *ledger.PackedKey, value []byte) bool {
+func (x *dedupIDTable) rowExpired(key *ledger.PackedKey, value []byte) bool {
 	row := decodeDedupRow(value)
 	if lost, ok := x.lostRows[*key]; ok && lost == row {
 		return true
@@ -83,7 +83,7 @@ func (x *dedupIDs) rowExpired(key *ledger.PackedKey, value []byte) bool {
 
 // freeID adds a change to w that marks an id as cancelled, so that it can be published again. It does nothing unless
 // the id currently belongs to the message with the given sequence.
-func (x *dedupIDs) freeID(w *rowWrite, key ledger.PackedKey, sequence uint64) {
+func (x *dedupIDTable) freeID(w *rowWrite, key ledger.PackedKey, sequence uint64) {
 	if row, ok := x.find(key); ok && row.sequence == sequence {
 		value := dedupRow{sequence, x.clock.wallMs, max(row.windowMs, minCancelledWindowMs), true}.encode()
 		w.set(&x.rowLockingTable, key, value[:])
@@ -92,7 +92,7 @@ func (x *dedupIDs) freeID(w *rowWrite, key ledger.PackedKey, sequence uint64) {
 
 // expireLostIDs frees the ids of messages beyond the ends of their partitions, after the recovery of a standalone
 // broker. Those messages were lost with their files, so publishing them again must store them.
-func (x *dedupIDs) expireLostIDs(parts *partitionTable) {
+func (x *dedupIDTable) expireLostIDs(parts *partitionTable) {
 	x.lostRows = make(map[ledger.PackedKey]dedupRow)
 	for i := range x.Len() {
 		key, value := x.At(i)

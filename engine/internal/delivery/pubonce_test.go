@@ -102,7 +102,7 @@ func TestPubOnce_AFullTableRefusesOnlyNewIDs(t *testing.T) {
 	for name, others := range map[string][2]int{
 		"a large topic":            {maxDedupIDs - 2, 0},
 		"a topic that grows large": {smallTopicIDLimit - 2, maxDedupIDs},
-		"the reserve":              {1, maxDedupIDs + reservedDedupIDs - 3},
+		"the reserve":              {1, maxDedupIDs + smallTopicExtraIDs - 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newOnceRig(t, plainQueue)

@@ -45,7 +45,7 @@ func (t *pullTimers) earliestDeadline() (*consumer, time.Duration) {
 func (d *Loop) expirePulls() {
 	for con, at := d.pullTimers.earliestDeadline(); con != nil && at <= d.monotonicNow; con, at = d.pullTimers.earliestDeadline() {
 		con.mu.Lock()
-		for _, p := range con.pulls {
+		for _, p := range con.waitingPulls {
 			if p != nil && p.timers != nil && p.deadline <= d.monotonicNow {
 				p.stopTimer()
 				p.deadlinePassed, con.congested = true, false

@@ -24,7 +24,7 @@ func (s *Service) AlignPurgeBounds(topic uint16, bounds []protocol.PurgeBound, d
 			alignPurgeBound(&d.delayedScanner, p, b, finish)
 			continue
 		}
-		commitBarrier(&d.tableWriter, func(err error) {
+		awaitCommitBarrier(&d.tableWriter, func(err error) {
 			switch {
 			case errors.Is(err, protocol.CodeFeatureNotEnabled):
 				finish(errEndUnconfirmed(p, b.Before))
@@ -69,7 +69,7 @@ func errBeyondEnd(p *partition, before uint64) error {
 		p.id, p.Last+1, before, protocol.CodeBeyondEnd)
 }
 
-// errEndUnconfirmed replaces errBeyondEnd at feature level 1, where commitBarrier is not available to confirm the end
+// errEndUnconfirmed replaces errBeyondEnd at feature level 1, where awaitCommitBarrier is not available to confirm the end
 // of the partition. The bound may in fact be valid, if the leader's own disk lags behind its followers.
 func errEndUnconfirmed(p *partition, before uint64) error {
 	return fmt.Errorf("this node has partition %d only up to sequence %d, so nothing before %d was removed. "+

@@ -17,8 +17,8 @@ import (
 // from.
 const queryBudgetBytes = 64 << 20
 
-// searchState is a loop's state for QUERY and TRACE.
-type searchState struct {
+// countingSearcher is a loop's state for QUERY and TRACE.
+type countingSearcher struct {
 	logread.Searcher
 	queryCount, traceCount, scannedMessageCount atomic.Uint64
 }
@@ -28,7 +28,7 @@ type SearchStats struct{ Queries, Traces, ScannedMessages, ExaminedBytes uint64 
 
 // SearchStats returns the loop's counters. Any goroutine may call it.
 func (d *Loop) SearchStats() SearchStats {
-	x := &d.searches
+	x := &d.searcher
 	return SearchStats{x.queryCount.Load(), x.traceCount.Load(), x.scannedMessageCount.Load(), x.ExaminedBytes.Load()}
 }
 
@@ -37,8 +37,8 @@ type query struct {
 	loop    *Loop
 	request Request
 	protocol.Query
-	search logread.Search
-	flags  uint16
+	search      logread.Search
+	resultFlags uint16
 	// matchedRecords holds the matchCount messages found so far.
 	matchedRecords []byte
 	matchCount     int
@@ -54,7 +54,7 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	if p == nil {
 		return nil
 	}
-	d.searches.queryCount.Add(1)
+	d.searcher.queryCount.Add(1)
 	if q.Limit == 0 || q.Limit > protocol.MaxQueryMessages {
 		q.Limit = protocol.MaxQueryMessages
 	}
@@ -65,17 +65,17 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	if q.To != 0 {
 		q.search.To = min(q.search.To, wal.Sequence(q.To))
 	}
-	if d.timerStore.mayHaveMessages(p, wal.Sequence(max(q.From, 1)), q.SinceMs) {
-		q.flags |= protocol.QueryFlagTimerStore
+	if d.timerStore.parcelsMayHaveMessages(p, wal.Sequence(max(q.From, 1)), q.SinceMs) {
+		q.resultFlags |= protocol.QueryFlagTimerStore
 	}
 	if t, _ := d.topics.Topic(p.topic); t.Index {
-		q.flags |= protocol.QueryFlagIndexed
+		q.resultFlags |= protocol.QueryFlagIndexed
 		q.search.KeyLookup = (&wal.KeyLookup{Hash: wal.HashKey(q.Term)})
 		if q.By == protocol.QueryByID {
 			q.search.KeyLookup.Hash = wal.HashID(q.Term)
 		}
 	}
-	d.searches.Start(&q.search)
+	d.searcher.Start(&q.search)
 	return nil
 }
 
@@ -88,10 +88,10 @@ func (q *query) partitionOrRefuse() *partition {
 		return nil
 	}
 	if st := &d.service.state; st.IsFollower || st.FrozenReason != "" {
-		q.flags |= protocol.QueryFlagStale
+		q.resultFlags |= protocol.QueryFlagStale
 	}
 	p, refusal := d.readablePartition(r.Client, q.TopicID, q.Incarnation, q.Partition, protocol.NodeIsolated)
-	d.refuseRead(r, refusal)
+	d.sendRefusalIfAny(r, refusal)
 	return p
 }
 
@@ -131,7 +131,7 @@ func (q *query) collectIfMatches(rec *wal.Record, seq wal.Sequence, m *batch.Mes
 // respond ends the query. The node or the topic may have changed meanwhile, so the request is checked again.
 func (q *query) respond(err error) {
 	d, r, s := q.loop, &q.request, &q.search
-	d.searches.scannedMessageCount.Add(s.ScannedCount)
+	d.searcher.scannedMessageCount.Add(s.ScannedCount)
 	if errors.Is(err, wal.ErrNoMemory) {
 		d.freeMemory()
 	}
@@ -146,19 +146,19 @@ func (q *query) respond(err error) {
 	if q.matchCount > 0 {
 		m := protocol.Records{TopicID: q.TopicID, Partition: q.Partition}
 		d.responseBuffer = m.AppendHeader(d.responseBuffer[:0], len(q.matchedRecords))
-		r.Client.PushValue(d.responseBuffer, q.matchedRecords, gcOwned{})
+		r.Client.PushValue(d.responseBuffer, q.matchedRecords, noopBufferOwner{})
 	}
-	result := protocol.QueryResult{Flags: q.flags, Next: uint64(s.From), To: uint64(s.To), Scanned: s.ScannedCount}
+	result := protocol.QueryResult{Flags: q.resultFlags, Next: uint64(s.From), To: uint64(s.To), Scanned: s.ScannedCount}
 	d.responseBuffer = result.AppendOK(d.responseBuffer[:0])
 	r.Client.Complete(r.Req, d.responseBuffer)
 	d.flushLater(r.Client)
 }
 
-// gcOwned is the owner of a buffer on the Go heap. Its Release does nothing, because the garbage collector frees the
+// noopBufferOwner is the owner of a buffer on the Go heap. Its Release does nothing, because the garbage collector frees the
 // buffer.
-type gcOwned struct{}
+type noopBufferOwner struct{}
 
-func (gcOwned) Release() {}
+func (noopBufferOwner) Release() {}
 
 // searchRefusal returns the response to a request whose search has failed.
 func searchRefusal(err error, node *Replica) (protocol.ErrorCode, string) {

@@ -63,9 +63,9 @@ type groupReader struct {
 	backingOff bool // it starts no read until Loop.readerWakeups wakes it
 	// wakeAt is the monotonic time of the wake-up that wakeAfter has scheduled, for example for a delayed message. If
 	// it is 0 or in the past, no such wake-up is pending.
-	wakeAt             time.Duration
-	oldestMessagesScan *delayedScan // the scan that fireOldestMessages is running, or nil
-	hasDropRetryTimer  bool         // in delayScheduler.dropRetryTimers
+	wakeAt            time.Duration
+	oldestDelayedScan *delayedScan // the scan that fireOldestMessages is running, or nil
+	hasDropRetryTimer bool         // in delayScheduler.dropRetryTimers
 	// lastReportedNeededSeq is the sequence that oldestNeededSeq last reported to retention. Any unfinished message
 	// before it is a delayed one, even if it has become due since.
 	lastReportedNeededSeq wal.Sequence
@@ -75,16 +75,16 @@ type groupReader struct {
 	faultReported bool
 
 	// oversizeSeq is the last message for which the consumer was sent CodeMessageExceedsCredit, and
-	// creditSetCountAtOversize is credit.setRequestCount at that time. Together they limit the error to once per
+	// windowResetsAtOversize is credit.windowResetCount at that time. Together they limit the error to once per
 	// message and credit window.
-	oversizeSeq              wal.Sequence
-	creditSetCountAtOversize uint64
-	latencySample            latencySample
+	oversizeSeq            wal.Sequence
+	windowResetsAtOversize uint64
+	latencySample          latencySample
 	// delayWarnedAt is the monotonic time of the last warning about too many delayed messages, or 0.
-	delayWarnedAt time.Duration
-	stallWatch    stallWatch
-	dueSample     *dueSample // nil unless the group is a work queue
-	hasAgeSweep   bool       // the ageSweeper has a visit to this reader scheduled
+	delayWarnedAt   time.Duration
+	stallWatch      stallWatch
+	oldestDueSample *oldestDueSample // nil unless the group is a work queue
+	hasAgeSweep     bool             // the ageSweeper has a visit to this reader scheduled
 	// lastSeqOfEarlierLeader is the partition's last sequence when this node became the leader or started. No later
 	// message can have been delivered before then.
 	lastSeqOfEarlierLeader ledger.Sequence

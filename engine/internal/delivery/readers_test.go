@@ -319,7 +319,7 @@ func (r *sourceRig) deadLetters() func() []wal.Sequence {
 
 func (r *sourceRig) search() func() []wal.Sequence {
 	var got []wal.Sequence
-	r.d.searches.Start(&logread.Search{
+	r.d.searcher.Start(&logread.Search{
 		Partition: &r.p.Partition, To: tableLast, BytesLeft: queryBudgetBytes, Done: r.succeeds(),
 		Visit: func(_ *wal.Record, seq wal.Sequence, _ *batch.Message) bool { got = append(got, seq); return true },
 	})

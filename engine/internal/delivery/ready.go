@@ -96,9 +96,9 @@ func (con *consumer) waitForCredit(rd *groupReader, need uint64) {
 	con.creditWaiters.Push(rd)
 }
 
-// noteServed updates the consumer's tracking of its starved reader after rd had its turn. bytes is how much rd has
+// noteReaderServed updates the consumer's tracking of its starved reader after rd had its turn. bytes is how much rd has
 // delivered, which is 0 if it had nothing to deliver.
-func (con *consumer) noteServed(rd *groupReader, bytes uint64) {
+func (con *consumer) noteReaderServed(rd *groupReader, bytes uint64) {
 	rd.creditWaitOrder = 0
 	switch {
 	case rd != con.starvedReader:
@@ -141,7 +141,7 @@ const (
 )
 
 func (con *consumer) creditReserveDeadline() time.Duration {
-	return max(con.reservingCreditSince, con.lastCreditAt) + min(time.Duration(con.maxWindowsAheadOfStarved)*creditReserveTimeout,
+	return max(con.reservingCreditSince, con.lastCreditRequestAt) + min(time.Duration(con.maxWindowsAheadOfStarved)*creditReserveTimeout,
 		maxCreditReserveTimeout)
 }
 
@@ -191,7 +191,7 @@ func (con *consumer) removeFromQueues(rd *groupReader) {
 	case rd.creditWaitIndex > 0:
 		con.creditWaiters.Remove(rd.creditWaitIndex - 1)
 	}
-	con.noteServed(rd, 0)
+	con.noteReaderServed(rd, 0)
 	con.setAwaitsDiskRead(rd, false)
 }
 

@@ -128,7 +128,7 @@ func (s *Service) FinishRecovery() {
 			d.pubOnceAndCancel.canceller.uncancelLostMessages()
 			d.pubOnceAndCancel.dedupIDs.expireLostIDs(&d.parts)
 		}
-		if err := d.nativeTxns.LoadFromLedger(); err != nil {
+		if err := d.nativeTxnManager.LoadFromLedger(); err != nil {
 			d.failLedger(l, fmt.Errorf("journal %d: %w", d.journal, err))
 		}
 	}
@@ -192,7 +192,7 @@ func (d *Loop) rewindCursorIfBeyondEnd(rd *groupReader) {
 // applyFollowerRound applies a committed round while another node leads.
 func (d *Loop) applyFollowerRound(r *wal.Round) {
 	l := d.ledger
-	if l.copyInProgress || l.fatalErr != nil {
+	if l.journalCopyInProgress || l.fatalErr != nil {
 		return
 	}
 	var rec wal.Record
@@ -223,13 +223,13 @@ func (s *Service) JoinedLedgerError() (err error) {
 
 // BeginJournalCopy tells the service that a journal is being copied from another node. From then on, the journal's
 // rounds are ignored and its cursors are not saved.
-func (s *Service) BeginJournalCopy(journal int) { s.loops[journal].ledger.copyInProgress = true }
+func (s *Service) BeginJournalCopy(journal int) { s.loops[journal].ledger.journalCopyInProgress = true }
 
 // SnapshotCursors returns a snapshot of a journal's cursors, and the sequence of the last ledger record that it
 // includes. ok is false if the journal's ledger has failed or is being copied from another node.
 func (s *Service) SnapshotCursors(journal int) (cursors []byte, position uint64, ok bool) {
 	d := s.loops[journal]
-	if d.ledger.copyInProgress || d.ledger.fatalErr != nil {
+	if d.ledger.journalCopyInProgress || d.ledger.fatalErr != nil {
 		return nil, 0, false
 	}
 	return d.ledger.stateMachine.AppendSnapshot(nil, d.leaseNow, d.wallMs), uint64(d.ledger.lastAppliedSeq), true
@@ -244,7 +244,7 @@ func (s *Service) Close() {
 		}
 	}
 	for _, d := range s.loops {
-		d.ledger.closing = true
+		d.ledger.serviceClosing = true
 		if d.ledger.recordsSinceCheckpoint > 0 || d.ledger.unsavedCheckpointSeq != 0 {
 			d.saveCursorCheckpoint(d.ledger)
 		}

@@ -40,7 +40,7 @@ type referral struct {
 	// closedToNewRanges is set when no further fetched range will be accepted.
 	closedToNewRanges bool
 	// rangeWaitDeadline is when the wait for the next fetched range ends, or 0 if there is no wait. wakeAt is the time
-	// of the latest wake-up that awaitPrefetchedRange has scheduled.
+	// of the latest wake-up that mayAwaitPrefetchedRange has scheduled.
 	rangeWaitDeadline, wakeAt time.Duration
 	cooldownUntil             time.Duration
 }
@@ -77,7 +77,7 @@ func (d *Loop) sendByReference(
 		return sent, why, true
 	case f.closedToNewRanges || rd.part.InTail(wal.Sequence(seq)):
 		d.endReferral(rd, referralCooldown)
-	case d.awaitPrefetchedRange(rd):
+	case d.mayAwaitPrefetchedRange(rd):
 		return creditAmount{}, stopAwaitsDiskRead, true
 	default:
 		d.service.cfg.Replica.Timeouts.Add(1)
@@ -108,18 +108,18 @@ func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence
 		rd.referral.id = f.id + 1
 	}
 	rd.releaseColdReads()
-	d.pushRef(rd, protocol.MsgRef{Kind: protocol.RefBegin, Sequence: uint64(seq)})
+	d.pushMsgRef(rd, protocol.MsgRef{Kind: protocol.RefBegin, Sequence: uint64(seq)})
 	return true
 }
 
 func (d *Loop) endReferral(rd *groupReader, rest time.Duration) {
-	d.pushRef(rd, protocol.MsgRef{Kind: protocol.RefEnd})
+	d.pushMsgRef(rd, protocol.MsgRef{Kind: protocol.RefEnd})
 	*rd.referral = referral{id: rd.referral.id, cooldownUntil: d.monotonicNow + rest}
 }
 
-// awaitPrefetchedRange reports whether the reader may keep waiting for the consumer to report its next fetched range.
+// mayAwaitPrefetchedRange reports whether the reader may keep waiting for the consumer to report its next fetched range.
 // If so, it schedules a wake-up for the deadline.
-func (d *Loop) awaitPrefetchedRange(rd *groupReader) bool {
+func (d *Loop) mayAwaitPrefetchedRange(rd *groupReader) bool {
 	f := rd.referral
 	if f.rangeWaitDeadline == 0 {
 		f.rangeWaitDeadline = d.monotonicNow + referralTimeout
@@ -141,16 +141,16 @@ func (d *Loop) leaseByReference(con *consumer, rd *groupReader, p *waitingPull) 
 	run, o := f.prefetchedRanges.Front(), newFrameOffer(con, rd, p, f.firstUnleasedSeq, 1)
 	size := max(run.bytesPerMessage, 1)
 	switch {
-	case run.bytesPerMessage > o.credit.bytes:
+	case run.bytesPerMessage > o.availableCredit.bytes:
 		d.decodedMessage.Size = int(run.bytesPerMessage)
 		return creditAmount{}, stopTooLittleByteCredit
 	case run.bytesPerMessage > o.ledgerAndPullLimit.bytes && p.sentMsgs > 0:
 		return creditAmount{}, stopPullLimit
 	}
-	affordable := min(max(min(o.credit.bytes, o.ledgerAndPullLimit.bytes)/size, 1), math.MaxUint16)
-	n := min(run.count, o.ledgerAndPullLimit.count, o.credit.count, uint32(affordable))
+	affordable := min(max(min(o.availableCredit.bytes, o.ledgerAndPullLimit.bytes)/size, 1), math.MaxUint16)
+	n := min(run.count, o.ledgerAndPullLimit.count, o.availableCredit.count, uint32(affordable))
 	sent := creditAmount{n, uint64(n) * run.bytesPerMessage}
-	d.pushRef(rd, protocol.MsgRef{Kind: protocol.RefDeliver, Sequence: uint64(f.firstUnleasedSeq), Count: uint16(n),
+	d.pushMsgRef(rd, protocol.MsgRef{Kind: protocol.RefDeliver, Sequence: uint64(f.firstUnleasedSeq), Count: uint16(n),
 		DeliveryID: d.leaseMessages(rd, f.firstUnleasedSeq, n, 1, 0)})
 	f.firstUnleasedSeq += ledger.Sequence(n)
 	run.count -= n
@@ -163,7 +163,7 @@ func (d *Loop) leaseByReference(con *consumer, rd *groupReader, p *waitingPull) 
 	return sent, stopNone
 }
 
-func (d *Loop) pushRef(rd *groupReader, m protocol.MsgRef) {
+func (d *Loop) pushMsgRef(rd *groupReader, m protocol.MsgRef) {
 	f := rd.referral
 	m.SubscriptionID, m.Partition, m.Referral, m.OwnershipEpoch = f.con.sub.ID, rd.part.id, f.id, f.ownerEpoch
 	d.frameHeader = m.AppendFrame(d.frameHeader[:0])

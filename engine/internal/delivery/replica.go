@@ -55,9 +55,9 @@ func (r *Replica) leaseHasEnded() bool {
 	return holds != nil && !(*holds)()
 }
 
-// quarantineCode returns the response code for a read of a quarantined partition. If another node may have an intact
+// quarantineErrorCode returns the response code for a read of a quarantined partition. If another node may have an intact
 // copy, the code makes the client retry there. Otherwise it is CodeInternal.
-func (r *Replica) quarantineCode() protocol.ErrorCode {
+func (r *Replica) quarantineErrorCode() protocol.ErrorCode {
 	switch role, _ := r.Role(); {
 	case r == nil || !r.Replaceable.Load():
 		return protocol.CodeInternal
@@ -72,7 +72,7 @@ func (r *Replica) quarantineCode() protocol.ErrorCode {
 // every node, so the code is CodeInternal.
 func (r *Replica) corruptionErrorCode(err error) protocol.ErrorCode {
 	if c := (*wal.CorruptionError)(nil); errors.As(err, &c) && c.Path != "" {
-		return r.quarantineCode()
+		return r.quarantineErrorCode()
 	}
 	return protocol.CodeInternal
 }

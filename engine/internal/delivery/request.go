@@ -22,7 +22,7 @@ func (d *Loop) handleRequests(b *port.Batch) {
 	for i := range b.Reads {
 		d.onDirectFetch(&b.Reads[i])
 	}
-	d.backlog.ReleaseBatch(b)
+	d.inboxLoad.ReleaseBatch(b)
 }
 
 // needsCommit reports whether requests with op need a commit.
@@ -39,13 +39,13 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 	var err error
 	switch r.Op {
 	case protocol.OpAck:
-		if err = d.ack.Decode(payload); err == nil {
+		if err = d.ackRequest.Decode(payload); err == nil {
 			d.onAck(r)
 		}
 	case protocol.OpAckRanges:
-		if err = d.ackRanges.Decode(payload); err == nil {
+		if err = d.ackRangesRequest.Decode(payload); err == nil {
 			d.onAckRanges(r)
-			if s := d.service.subscription(r.Client, d.ackRanges.SubscriptionID); s != nil && !s.PushesWithoutPull {
+			if s := d.service.subscription(r.Client, d.ackRangesRequest.SubscriptionID); s != nil && !s.PushesWithoutPull {
 				// Do not let this ACK wait for other writes. Responses keep their order, so a late response would hold
 				// up the consumer's next PULL.
 				d.ledger.clientAwaitsResponse = true
@@ -54,7 +54,7 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 	case protocol.OpFetch:
 		var m protocol.Fetch
 		if err = m.Decode(payload); err == nil {
-			d.refuseRead(r, d.startFetch(frameSink{r.Client, &d.responseBuffer}, r.Client, r.Req, &m))
+			d.sendRefusalIfAny(r, d.startFetch(frameSink{r.Client, &d.responseBuffer}, r.Client, r.Req, &m))
 		}
 	case protocol.OpQuery:
 		err = d.onQuery(r, payload)
@@ -64,7 +64,7 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 			d.onPrefetched(r, &m)
 		}
 	case protocol.OpNack:
-		if err = d.nack.Decode(payload); err == nil {
+		if err = d.nackRequest.Decode(payload); err == nil {
 			d.onNack(r)
 		}
 	case protocol.OpSettle:
@@ -81,7 +81,7 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 			d.onCredit(r)
 		}
 	case protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList:
-		err = d.nativeTxns.Handle(r, payload)
+		err = d.nativeTxnManager.Handle(r, payload)
 	case protocol.OpPubOnce:
 		err = d.pubOnceAndCancel.publisher.handle(r, payload)
 	case protocol.OpCancel:
@@ -133,7 +133,7 @@ func (d *Loop) readerOrRefuse(r *Request, con *consumer, topic uint32, partition
 }
 
 func (d *Loop) onAck(r *Request) {
-	m := &d.ack
+	m := &d.ackRequest
 	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil {
 		return
@@ -151,7 +151,7 @@ func (d *Loop) onAck(r *Request) {
 	}
 	if m.Flags&protocol.AckFlagResume != 0 {
 		verdict = rd.resumeLease(con, m)
-	} else if rd.authorizeConsumer(con) {
+	} else if rd.authorizeAndSelectConsumer(con) {
 		verdict = rd.cur.Ack(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch, progress,
 			cumulative, d.leaseNow)
 	}
@@ -162,13 +162,13 @@ func (d *Loop) onAck(r *Request) {
 		*s = latencySample{}
 	}
 	if verdict == ledger.Renewed {
-		verdict = d.leaseSaver.onRenewed(rd, ledger.Sequence(m.Sequence))
+		verdict = d.leaseSaver.saveRenewedIfStopping(rd, ledger.Sequence(m.Sequence))
 	}
 	d.respondWithVerdict(r, rd, verdict, pendingResponse{latencySampleSinceMs: since})
 }
 
 func (d *Loop) onNack(r *Request) {
-	m := &d.nack
+	m := &d.nackRequest
 	con, release := d.consumerOrRefuse(r, m.SubscriptionID), m.Flags&protocol.NackFlagRelease != 0
 	if con == nil || (release && d.refuseWithoutLeasesFlag(r, con, "flag RELEASE")) {
 		return
@@ -183,7 +183,7 @@ func (d *Loop) onNack(r *Request) {
 	}
 	verdict := ledger.StaleOwner
 	switch {
-	case !rd.authorizeConsumer(con):
+	case !rd.authorizeAndSelectConsumer(con):
 	case detach && d.leaseSaver.canSaveLeasesOf(rd):
 		verdict = d.leaseSaver.detachLeaseFromMember(rd, m)
 	case release, detach:
@@ -249,11 +249,11 @@ func (d *Loop) onCredit(r *Request) {
 	res := con.credit.toCreditResult(count, bytes)
 	d.responseBuffer = res.AppendOK(d.responseBuffer[:0])
 	if m.Mode == protocol.CreditAdd {
-		d.piggyback.respond(con, r.Client, r.Req, d.responseBuffer, d.monotonicNow)
+		d.piggybackQueue.respond(con, r.Client, r.Req, d.responseBuffer, d.monotonicNow)
 	} else {
 		d.Reply(r.Client, r.Req, d.responseBuffer)
 	}
-	con.lastCreditAt = d.monotonicNow
+	con.lastCreditRequestAt = d.monotonicNow
 	con.wakeCreditWaiters()
 	// A SET always queues the consumer, because a new window changes which messages are oversize.
 	if con.readyReaders.length > 0 || con.workQueue != nil ||
@@ -270,13 +270,13 @@ func (d *Loop) onPull(r *Request) {
 	}
 	con.mu.Lock()
 	defer con.mu.Unlock()
-	if code := d.checkPull(con, m); code != 0 {
+	if code := d.pullRefusalCode(con, m); code != 0 {
 		d.respondErr(r.Client, r.Req, r.Op, code, "")
 		return
 	}
 	maxWait := d.service.cfg.PollMaxWait
 	p := &con.pullSlots[0]
-	if p == con.pulls[0] {
+	if p == con.waitingPulls[0] {
 		p = &con.pullSlots[1]
 	}
 	*p = waitingPull{
@@ -284,10 +284,10 @@ func (d *Loop) onPull(r *Request) {
 		deadline: d.monotonicNow + min(time.Duration(m.WaitMs)*time.Millisecond, maxWait), diskDeadline: d.monotonicNow + maxWait,
 	}
 	r.Client.Pulls().Add(1)
-	if con.pulls[0] == nil {
-		con.pulls[0] = p
+	if con.waitingPulls[0] == nil {
+		con.waitingPulls[0] = p
 	} else {
-		con.pulls[1] = p
+		con.waitingPulls[1] = p
 	}
 	if p.deadline > d.monotonicNow {
 		d.pullTimers.add(p)
@@ -297,15 +297,15 @@ func (d *Loop) onPull(r *Request) {
 	d.enqueueConsumer(con)
 }
 
-// checkPull returns the code with which to refuse a PULL, or 0 if it is valid.
-func (d *Loop) checkPull(con *consumer, m *protocol.Pull) protocol.ErrorCode {
+// pullRefusalCode returns the code with which to refuse a PULL, or 0 if it is valid.
+func (d *Loop) pullRefusalCode(con *consumer, m *protocol.Pull) protocol.ErrorCode {
 	s := con.sub
 	switch {
 	case m.MemberID != s.Member:
 		return protocol.CodeUnknownMember
 	case m.MembershipEpoch < s.MembershipEpoch || m.AssignmentEpoch < s.AssignmentEpoch:
 		return protocol.CodeStaleGeneration
-	case con.pulls[maxWaitingPulls-1] != nil:
+	case con.waitingPulls[maxWaitingPulls-1] != nil:
 		return protocol.CodeMaxWaitingPulls
 	}
 	for _, epoch := range m.OwnershipEpochs {
@@ -342,6 +342,6 @@ func (d *Loop) finishPull(p *waitingPull, code protocol.ErrorCode, text string) 
 	}
 	client.Pulls().Add(-1)
 	p.stopTimer()
-	con.pulls[0], con.pulls[1] = con.pulls[1], nil
+	con.waitingPulls[0], con.waitingPulls[1] = con.waitingPulls[1], nil
 	*p = waitingPull{}
 }

@@ -39,7 +39,7 @@ func (s *Service) ResetGroup(group uint16, to protocol.Reset, done func([]protoc
 	case g == nil:
 		done(nil, fmt.Errorf("the group is not served, see the broker's log: %w", protocol.CodeInternal))
 		return
-	case g.broadcast:
+	case g.isBroadcast:
 		done(nil, fmt.Errorf("a broadcast group has no shared cursor to reset: each member chooses its start when it subscribes: %w", protocol.CodeGroupExistsMismatch))
 		return
 	}

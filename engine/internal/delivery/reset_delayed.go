@@ -32,17 +32,17 @@ type resetScan struct {
 	minDueMs           uint64
 	includeUnattempted bool
 	// deadline is the monotonic time at which the scan gives up, or 0 for no limit.
-	deadline     time.Duration
-	abandoned    bool
-	parts        []*resetPartitionScan
-	requestPause func() // Host.RequestPause
+	deadline       time.Duration
+	abandoned      bool
+	partitionScans []*resetPartitionScan
+	requestPause   func() // Host.RequestPause
 }
 
 // resetPartitionScan is one partition's part of a resetScan. It belongs to the reader's loop until done is set.
 type resetPartitionScan struct {
 	*resetScan
 	rd            *groupReader
-	scans         *delayedScanner // the scanner of the reader's loop
+	scanner       *delayedScanner // the scanner of the reader's loop
 	clock         *turnTime
 	positionIndex int // this partition's index in groupReset.positions
 	first, last   ledger.Sequence
@@ -51,7 +51,7 @@ type resetPartitionScan struct {
 
 	// Spans of kept messages end at multiples of spanAlignment. It is 0 if the feature level does not allow spans.
 	spanAlignment          ledger.Sequence
-	kept                   ledger.Kept
+	keptDelayed            ledger.Kept
 	unfinishedDelayedCount uint64
 	// latestUnkeptDueMs is the latest due time among the delayed messages that were scanned but not kept since the
 	// newest span began. That span may grow only while all its messages are due later. A span covers every delayed
@@ -83,7 +83,7 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 	heads := make([]*resetPartitionScan, len(s.loops))
 	for i, rd := range rs.readers {
 		p := &resetPartitionScan{
-			resetScan: v, rd: rd, scans: &rd.loop.delayedScanner, clock: &rd.loop.turnTime,
+			resetScan: v, rd: rd, scanner: &rd.loop.delayedScanner, clock: &rd.loop.turnTime,
 			positionIndex: i, first: rd.cur.Floor() + 1, last: ledger.Sequence(rs.positions[i].To),
 		}
 		if p.first > p.last {
@@ -96,14 +96,14 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 			}
 		}
 		p.nextOnLoop, heads[rd.part.journal] = heads[rd.part.journal], p
-		v.parts = append(v.parts, p)
+		v.partitionScans = append(v.partitionScans, p)
 	}
 	for _, p := range heads {
 		if p != nil {
 			p.startScan(p.first)
 		}
 	}
-	if len(v.parts) == 0 {
+	if len(v.partitionScans) == 0 {
 		return nil
 	}
 	return v
@@ -124,8 +124,8 @@ func (p *resetPartitionScan) startScan(from ledger.Sequence) {
 		} else if err != nil {
 			p.err = err
 		}
-		if p.err == nil && s.nextSeq <= s.lastSeq && !p.shouldStop() && p.scans.parts.has(s.part) {
-			p.scans.start(s)
+		if p.err == nil && s.nextSeq <= s.lastSeq && !p.shouldStop() && p.scanner.parts.has(s.part) {
+			p.scanner.start(s)
 			return
 		}
 		if p.err == nil && s.nextSeq <= s.lastSeq {
@@ -133,7 +133,7 @@ func (p *resetPartitionScan) startScan(from ledger.Sequence) {
 		}
 		p.finish()
 	}
-	p.scans.start(s)
+	p.scanner.start(s)
 }
 
 func (p *resetPartitionScan) shouldStop() bool {
@@ -177,13 +177,13 @@ func (p *resetPartitionScan) visitRecord(rec *wal.Record) bool {
 }
 
 func (p *resetPartitionScan) addToRange(seq ledger.Sequence) error {
-	ranges := p.kept.Ranges
+	ranges := p.keptDelayed.Ranges
 	if n := len(ranges); n > 0 && ranges[n-1].Last+1 == seq {
 		ranges[n-1].Last = seq
 	} else {
-		p.kept.Ranges = append(ranges, ledger.Range{First: seq, Last: seq})
+		p.keptDelayed.Ranges = append(ranges, ledger.Range{First: seq, Last: seq})
 	}
-	if len(p.kept.Ranges) > ledger.MaxKeptParts || p.unfinishedDelayedCount > ledger.MaxDeferred {
+	if len(p.keptDelayed.Ranges) > ledger.MaxKeptParts || p.unfinishedDelayedCount > ledger.MaxDeferred {
 		return fmt.Errorf("partition %d has more delayed messages than a reset can keep at feature level 1: "+
 			"run \"mortarmq cluster finalize\", or %s: %w", p.rd.part.id, dropDelayedHint, protocol.CodeFeatureNotEnabled)
 	}
@@ -193,30 +193,30 @@ func (p *resetPartitionScan) addToRange(seq ledger.Sequence) error {
 // addToSpan adds a delayed message that the reset keeps to the newest span (ledger.Span). It begins a new span if
 // extending that one would also cover a message that is not kept.
 func (p *resetPartitionScan) addToSpan(seq ledger.Sequence, storedMs, dueMs uint64) error {
-	// A span must lie wholly in parcels or wholly in segments; see indexRange.fromParcel.
+	// A span must lie wholly in parcels or wholly in segments; see dueIndexRange.fromParcel.
 	inParcel := seq < ledgerSeq(p.rd.part.First)
-	if n := len(p.kept.Spans); n > 0 {
-		s := &p.kept.Spans[n-1]
+	if n := len(p.keptDelayed.Spans); n > 0 {
+		s := &p.keptDelayed.Spans[n-1]
 		if seq <= s.First|(p.spanAlignment-1) && s.Adopted == inParcel && p.latestUnkeptDueMs < min(s.Next.DueMs(), dueMs) {
 			s.Add(seq, seq, storedMs, dueMs)
 			return nil
 		}
 	}
-	if len(p.kept.Spans) == ledger.MaxKeptParts {
+	if len(p.keptDelayed.Spans) == ledger.MaxKeptParts {
 		return fmt.Errorf("partition %d has delayed messages in more than %d ranges, which a reset cannot keep: "+
 			"choose an earlier position, or %s: %w", p.rd.part.id, ledger.MaxKeptParts, dropDelayedHint,
 			protocol.CodeGroupExistsMismatch)
 	}
 	s := ledger.NewSpan(seq, seq, storedMs, dueMs)
 	s.Adopted, p.latestUnkeptDueMs = inParcel, 0
-	p.kept.Spans = append(p.kept.Spans, s)
+	p.keptDelayed.Spans = append(p.keptDelayed.Spans, s)
 	return nil
 }
 
 const dropDelayedHint = "skip them with --drop-delayed"
 
 func (v *resetScan) finished() bool {
-	for _, p := range v.parts {
+	for _, p := range v.partitionScans {
 		if !p.done {
 			return false
 		}
@@ -228,13 +228,13 @@ func (v *resetScan) finished() bool {
 // that each cursor has to keep.
 func (v *resetScan) collectResults(positions []protocol.ResetPosition) ([]ledger.Kept, error) {
 	kept := make([]ledger.Kept, len(positions))
-	for _, p := range v.parts {
+	for _, p := range v.partitionScans {
 		pos := &positions[p.positionIndex]
 		switch _, refusal := protocol.CodeOf(p.err); {
 		case !v.keepDelayed:
 			pos.DroppedDelayed, pos.Uncounted = p.unfinishedDelayedCount, p.err != nil
 		case p.err == nil:
-			pos.KeptDelayed, kept[p.positionIndex] = p.unfinishedDelayedCount, p.kept
+			pos.KeptDelayed, kept[p.positionIndex] = p.unfinishedDelayedCount, p.keptDelayed
 		case refusal:
 			return nil, p.err
 		default:

@@ -78,9 +78,9 @@ func (x *responder) respondNow(a *pendingResponse, code protocol.ErrorCode, text
 	}
 }
 
-// refuseRead responds to r with refusal, and does nothing if refusal is nil. If the request named a deleted topic whose
+// sendRefusalIfAny responds to r with refusal, and does nothing if refusal is nil. If the request named a deleted topic whose
 // id has been reused, it also closes the connection; see Topic.RefuseStale.
-func (x *responder) refuseRead(r *Request, refusal *port.Refusal) {
+func (x *responder) sendRefusalIfAny(r *Request, refusal *port.Refusal) {
 	switch {
 	case refusal == nil:
 	case refusal.Code == protocol.CodeMutationFenced:

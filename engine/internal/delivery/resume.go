@@ -91,8 +91,8 @@ func (a *disconnectedMembers) finishResuming(member uint64) {
 	a.memberCount.Add(-1)
 }
 
-// mayResume reports whether a new leader still waits for members to resume their leases. now is monotonic time.
-func (a *disconnectedMembers) mayResume(now time.Duration) bool {
+// awaitsResumes reports whether a new leader still waits for members to resume their leases. now is monotonic time.
+func (a *disconnectedMembers) awaitsResumes(now time.Duration) bool {
 	return now < a.resumeDeadline && a.memberCount.Load() > 0
 }
 
@@ -107,13 +107,13 @@ func (rd *groupReader) earlierAttemptMayBeRunning(seq ledger.Sequence) bool {
 // isHandingOver reports whether the node is giving up its leadership in a planned transfer. r may be nil.
 func (r *Replica) isHandingOver() bool { return r != nil && r.HandingOver.Load() }
 
-// holdDuringHandover reports whether the reader must stop delivering for now. That applies while this node is stopping
+// waitIfHandoverActive reports whether the reader must stop delivering for now. That applies while this node is stopping
 // or transferring its leadership. It also applies while a new leader waits for members to resume their leases. If so,
 // it schedules a wake-up to check again. It is called for groups with order per key or with a limit on the jobs in
 // flight.
-func (rd *groupReader) holdDuringHandover() bool {
+func (rd *groupReader) waitIfHandoverActive() bool {
 	d, a := rd.loop, &rd.group.disconnectedMembers
-	if !a.mayResume(d.monotonicNow) && !d.service.isStoppingOrHandingOver() {
+	if !a.awaitsResumes(d.monotonicNow) && !d.service.isStoppingOrHandingOver() {
 		return false
 	}
 	d.delayScheduler.wakeAfter(rd, resumePollInterval)
@@ -123,7 +123,7 @@ func (rd *groupReader) holdDuringHandover() bool {
 // resumeLease serves an ACK with the flag RESUME.
 func (rd *groupReader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdict {
 	if _, absent := rd.group.disconnectedMembers.leasesByMember.Load(con.sub.Member); !absent ||
-		!rd.authorizeConsumer(con) {
+		!rd.authorizeAndSelectConsumer(con) {
 		return ledger.UnknownDelivery
 	}
 	seq, id := ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID)

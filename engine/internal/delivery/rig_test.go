@@ -488,7 +488,7 @@ func (c *fakeClient) unstick() {
 		o.Release()
 	}
 	c.owned = nil
-	c.rig.d.onWritable(c)
+	c.rig.d.resumeCongestedConsumers(c)
 	c.rig.turn()
 }
 

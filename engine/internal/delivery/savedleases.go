@@ -37,7 +37,7 @@ func (s *Service) isStoppingOrHandingOver() bool {
 
 // canSaveLeasesOf reports whether a reader's leases can be saved.
 func (k leaseSaver) canSaveLeasesOf(rd *groupReader) bool {
-	return rd.group.opts.ByKey && k.loop.topics.FeatureLevel() >= feature.SavedLeases.Level
+	return rd.group.cursorOptions.ByKey && k.loop.topics.FeatureLevel() >= feature.SavedLeases.Level
 }
 
 func (k leaseSaver) savedLeasesOf(rd *groupReader) ledger.SavedLeases {
@@ -62,10 +62,10 @@ func (k leaseSaver) saveAll(done func(error)) {
 	}
 }
 
-// onRenewed handles a lease that was just renewed or resumed, and returns the verdict for the request. If the node is
+// saveRenewedIfStopping handles a lease that was just renewed or resumed, and returns the verdict for the request. If the node is
 // stopping or handing over, saveAll may have run already. The lease is then saved here, and the response waits for that
 // commit.
-func (k leaseSaver) onRenewed(rd *groupReader, seq ledger.Sequence) ledger.Verdict {
+func (k leaseSaver) saveRenewedIfStopping(rd *groupReader, seq ledger.Sequence) ledger.Verdict {
 	if !k.loop.service.isStoppingOrHandingOver() || !k.canSaveLeasesOf(rd) {
 		return ledger.Renewed
 	}
@@ -86,7 +86,7 @@ func (k leaseSaver) releaseUnresumed(rd *groupReader, seq ledger.Sequence, membe
 // detachLeaseFromMember serves a NACK with the flag DETACH. The message stays leased, but the lease no longer belongs
 // to a member. A later SETTLE request can finish the message.
 func (k leaseSaver) detachLeaseFromMember(rd *groupReader, m *protocol.Nack) ledger.Verdict {
-	left := cmp.Or(time.Duration(m.LeaseMs)*time.Millisecond, rd.group.opts.Lease)
+	left := cmp.Or(time.Duration(m.LeaseMs)*time.Millisecond, rd.group.cursorOptions.Lease)
 	return k.savedLeasesOf(rd).Detach(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID),
 		m.OwnershipEpoch, left, m.Token)
 }
@@ -96,7 +96,7 @@ func (k leaseSaver) onSettle(r *Request, m *protocol.Settle) {
 	d := k.loop
 	p, refusal := d.readablePartition(r.Client, m.TopicID, m.Incarnation, m.Partition, protocol.NodeLeading)
 	if refusal = cmp.Or(refusal, d.tableWriter.Unwritable()); refusal != nil {
-		d.refuseRead(r, refusal)
+		d.sendRefusalIfAny(r, refusal)
 		return
 	}
 	at := slices.IndexFunc(p.readers, func(rd *groupReader) bool { return rd.group.name == m.Group })

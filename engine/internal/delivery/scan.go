@@ -37,32 +37,32 @@ type delayedScan struct {
 
 // delayedScanner runs a loop's scans in order.
 type delayedScanner struct {
-	parts  *partitionTable
-	reads  *logread.Store
-	active []*delayedScan
-	queued container.Deque[*delayedScan]
-	hit    logread.Hit
+	parts       *partitionTable
+	diskReads   *logread.Store
+	activeScans []*delayedScan
+	queuedScans container.Deque[*delayedScan]
+	hit         logread.Hit
 }
 
 func (q *delayedScanner) hasRunnableScan() bool {
-	return (q.queued.Len() > 0 && len(q.active) < maxConcurrentScans) ||
-		slices.ContainsFunc(q.active, func(s *delayedScan) bool { return !s.iterator.IsLoading() })
+	return (q.queuedScans.Len() > 0 && len(q.activeScans) < maxConcurrentScans) ||
+		slices.ContainsFunc(q.activeScans, func(s *delayedScan) bool { return !s.iterator.IsLoading() })
 }
 
 func (q *delayedScanner) start(s *delayedScan) {
 	if !s.hasIterator {
-		s.hasIterator, s.iterator = true, q.reads.Iterator(&s.part.Partition, logread.Options{OnlyDelayed: true})
+		s.hasIterator, s.iterator = true, q.diskReads.Iterator(&s.part.Partition, logread.Options{OnlyDelayed: true})
 	}
-	q.queued.Push(s)
+	q.queuedScans.Push(s)
 }
 
 // tick advances each scan that does not wait for the disk.
 func (q *delayedScanner) tick() {
-	for q.queued.Len() > 0 && len(q.active) < maxConcurrentScans {
-		q.active = append(q.active, q.queued.Pop())
+	for q.queuedScans.Len() > 0 && len(q.activeScans) < maxConcurrentScans {
+		q.activeScans = append(q.activeScans, q.queuedScans.Pop())
 	}
-	for i := len(q.active) - 1; i >= 0; i-- { // a scan that ends leaves the list
-		if s := q.active[i]; !s.iterator.IsLoading() {
+	for i := len(q.activeScans) - 1; i >= 0; i-- { // a scan that ends leaves the list
+		if s := q.activeScans[i]; !s.iterator.IsLoading() {
 			q.advanceScan(s)
 		}
 	}
@@ -122,6 +122,6 @@ func (s *delayedScan) visitRecords(hit *logread.Hit) bool {
 }
 
 func (q *delayedScanner) end(s *delayedScan, err error) {
-	q.active = slices.DeleteFunc(q.active, func(o *delayedScan) bool { return o == s })
+	q.activeScans = slices.DeleteFunc(q.activeScans, func(o *delayedScan) bool { return o == s })
 	s.done(err)
 }

@@ -40,13 +40,13 @@ const (
 // sendBuffer holds encoded frames until the connection has sent them.
 type sendBuffer struct{ frames []byte }
 
-var sendBuffers = sync.Pool{New: func() any { return &sendBuffer{make([]byte, 0, sendBufferBytes)} }}
+var sendBufferPool = sync.Pool{New: func() any { return &sendBuffer{make([]byte, 0, sendBufferBytes)} }}
 
 // Release gives the buffer back to the pool.
 func (s *sendBuffer) Release() {
 	if cap(s.frames) <= 2*maxBatchFrameBytes {
 		s.frames = s.frames[:0]
-		sendBuffers.Put(s)
+		sendBufferPool.Put(s)
 	}
 }
 
@@ -93,7 +93,7 @@ func (d *Loop) serveConsumers() {
 func (d *Loop) serveConsumer(con *consumer) int {
 	budget := consumerTurnBytes
 	for {
-		p := con.pulls[0]
+		p := con.waitingPulls[0]
 		if p == nil && !con.sub.PushesWithoutPull {
 			break
 		}
@@ -190,7 +190,7 @@ func (d *Loop) sendAvailable(con *consumer, p *waitingPull, budget *int) (why st
 		if con.readyReaders.length == 0 {
 			break
 		}
-		if d.checkCongested(con) {
+		if d.pushAndCheckCongested(con) {
 			return stopCongested, nil
 		}
 		if d.reserveCreditForStarved(con) {
@@ -204,10 +204,10 @@ func (d *Loop) sendAvailable(con *consumer, p *waitingPull, budget *int) (why st
 		con.suspectScheduler.setSuspectReady(rd, rd.hasDueSuspect())
 		switch why {
 		case stopNothingToSend:
-			con.noteServed(rd, 0)
+			con.noteReaderServed(rd, 0)
 		case stopAwaitsDiskRead:
 			if rd.readFaultText != "" {
-				con.noteServed(rd, 0) // do not reserve credit for an unreadable partition
+				con.noteReaderServed(rd, 0) // do not reserve credit for an unreadable partition
 			}
 			con.setAwaitsDiskRead(rd, rd.readFaultText == "")
 		case stopTooLittleByteCredit:
@@ -243,10 +243,10 @@ func (d *Loop) sendFromPartition(con *consumer, rd *groupReader, p *waitingPull,
 	if rd.beingRevoked || rd.group.paused || rd.loop.ledger.fatalErr != nil {
 		return stopNothingToSend
 	}
-	if rd.group.opts.ByKey && rd.holdDuringHandover() {
+	if rd.group.cursorOptions.ByKey && rd.waitIfHandoverActive() {
 		return stopNothingToSend
 	}
-	if rd.needsLeaderLease() && rd.holdWithoutLeaderLease() {
+	if rd.needsLeaderLease() && rd.waitIfNoLeaderLease() {
 		return stopNothingToSend
 	}
 	floor := *budget - partitionTurnBytes
@@ -256,7 +256,7 @@ func (d *Loop) sendFromPartition(con *consumer, rd *groupReader, p *waitingPull,
 	if why := d.rereadOrderingKeys(rd, budget); why != stopNone {
 		return why
 	}
-	if rd.group.opts.Review {
+	if rd.group.cursorOptions.Review {
 		if why := d.skipUnwantedRetries(rd, budget); why != stopNone {
 			return why
 		}
@@ -303,7 +303,7 @@ func (d *Loop) sendFromPartition(con *consumer, rd *groupReader, p *waitingPull,
 				rd.lastUnsentSeq = seq
 				return why
 			}
-			if con.chargeSent(rd, p, sent, budget) {
+			if con.chargeAndCheckPullDone(rd, p, sent, budget) {
 				return stopPullLimit
 			}
 			continue
@@ -342,7 +342,7 @@ func (d *Loop) sendFromPartition(con *consumer, rd *groupReader, p *waitingPull,
 			*budget -= unsentMessageBudgetBytes
 			continue
 		}
-		if rd.group.opts.ByKey && seq == rd.cur.Next() {
+		if rd.group.cursorOptions.ByKey && seq == rd.cur.Next() {
 			if !d.admitNewMessages(con, rd, budget) {
 				return stopAwaitsDiskRead
 			}
@@ -357,7 +357,7 @@ func (d *Loop) sendFromPartition(con *consumer, rd *groupReader, p *waitingPull,
 		if share -= sent.count; suspect {
 			con.holdsSuspect = !con.isProxy
 		}
-		if con.chargeSent(rd, p, sent, budget) {
+		if con.chargeAndCheckPullDone(rd, p, sent, budget) {
 			return stopPullLimit
 		}
 	}
@@ -381,12 +381,12 @@ func (d *Loop) trySendByReferenceOrFile(
 	return d.trySendFromFile(con, rd, p, seq, attempt)
 }
 
-// chargeSent accounts for messages that were sent, and reports whether the PULL has all that it asked for.
-func (con *consumer) chargeSent(rd *groupReader, p *waitingPull, sent creditAmount, budget *int) (complete bool) {
+// chargeAndCheckPullDone accounts for messages that were sent, and reports whether the PULL has all that it asked for.
+func (con *consumer) chargeAndCheckPullDone(rd *groupReader, p *waitingPull, sent creditAmount, budget *int) (complete bool) {
 	con.credit.charge(sent)
 	con.lastMessageWasSuspect = false
 	con.heldLeaseCount.Add(int32(sent.count))
-	con.noteServed(rd, sent.bytes)
+	con.noteReaderServed(rd, sent.bytes)
 	*budget -= int(sent.bytes) + int(sent.count)*protocol.MsgFrameLen(0, 0)
 	if p == nil {
 		return false
@@ -465,7 +465,7 @@ func (d *Loop) sendNextFrame(
 	if con.sub.AcceptsBatches {
 		o = newFrameOffer(con, rd, p, seq, attempt)
 		o.ledgerAndPullLimit.count = min(
-			o.ledgerAndPullLimit.count, most, rd.group.countWithoutAgeCheck(&d.currentRecord.Record, seq),
+			o.ledgerAndPullLimit.count, most, rd.group.messagesNeedingNoAgeCheck(&d.currentRecord.Record, seq),
 		)
 		if rd.group.filter != nil {
 			d.limitToMatchingTags(rd, &o)
@@ -473,7 +473,7 @@ func (d *Loop) sendNextFrame(
 		if sent := d.sendWholeRecords(con, rd, &o); sent.count > 0 {
 			return sent, stopNone
 		}
-		if o.maxOverdraftBatchBytes > 0 && o.credit.bytes == 0 && d.currentRecord.Record.Count() > 1 {
+		if o.maxOverdraftBatchBytes > 0 && o.availableCredit.bytes == 0 && d.currentRecord.Record.Count() > 1 {
 			// Wait for just one byte of credit, because this batch is allowed to exceed the credit. This avoids
 			// decompressing the batch to find the message's real size.
 			d.decodedMessage.Size = 1
@@ -552,15 +552,15 @@ func (d *Loop) sendFrame(con *consumer, head, body []byte, owner logread.MemoryO
 		d.pushBufferedFrames(con)
 	}
 	if d.bufferedFrames == nil {
-		d.bufferedFrames = sendBuffers.Get().(*sendBuffer)
+		d.bufferedFrames = sendBufferPool.Get().(*sendBuffer)
 	}
 	d.bufferedFrames.frames = append(append(d.bufferedFrames.frames, head...), body...)
 }
 
-// checkCongested reports whether the consumer's connection has too much unsent data. If the loop's buffered frames
+// pushAndCheckCongested reports whether the consumer's connection has too much unsent data. If the loop's buffered frames
 // would take the connection over the limit, they are pushed to it first. The connection calls Loop.OnClientWritable
 // later only if its own unsent data has exceeded port.OutboundPause.
-func (d *Loop) checkCongested(con *consumer) bool {
+func (d *Loop) pushAndCheckCongested(con *consumer) bool {
 	client := con.sub.Client
 	if d.bufferedFrames != nil && client.Outstanding()+len(d.bufferedFrames.frames) > port.OutboundPause {
 		d.pushBufferedFrames(con)
@@ -584,9 +584,9 @@ func (d *Loop) pushBufferedFrames(con *consumer) {
 	d.flushLater(client)
 }
 
-// oversizeMessage returns the sequence of the message for which the reader waits in its owner's creditWaiters. The
+// oversizeMessageSeq returns the sequence of the message for which the reader waits in its owner's creditWaiters. The
 // second result is false if the reader no longer has anything to deliver.
-func (rd *groupReader) oversizeMessage() (ledger.Sequence, bool) {
+func (rd *groupReader) oversizeMessageSeq() (ledger.Sequence, bool) {
 	_, _, ok := rd.cur.Peek(rd.loop.leaseNow)
 	return rd.lastUnsentSeq, ok || rd.hasDueSuspect()
 }
@@ -594,12 +594,12 @@ func (rd *groupReader) oversizeMessage() (ledger.Sequence, bool) {
 // pushOversizeError notifies a streaming consumer that the partition's next message exceeds its whole credit window. It
 // does so once for each message and credit window.
 func (d *Loop) pushOversizeError(con *consumer, rd *groupReader) {
-	seq, ok := rd.oversizeMessage()
+	seq, ok := rd.oversizeMessageSeq()
 	if !ok || !con.sub.PushesWithoutPull ||
-		(rd.oversizeSeq == wal.Sequence(seq) && rd.creditSetCountAtOversize == con.credit.setRequestCount) {
+		(rd.oversizeSeq == wal.Sequence(seq) && rd.windowResetsAtOversize == con.credit.windowResetCount) {
 		return
 	}
-	rd.oversizeSeq, rd.creditSetCountAtOversize = wal.Sequence(seq), con.credit.setRequestCount
+	rd.oversizeSeq, rd.windowResetsAtOversize = wal.Sequence(seq), con.credit.windowResetCount
 	d.pushErr(con, protocol.CodeMessageExceedsCredit, d.oversizeText(rd))
 }
 
@@ -613,7 +613,7 @@ func (d *Loop) pushErr(con *consumer, code protocol.ErrorCode, text string) {
 
 // oversizeText returns the error text for a reader whose next message is larger than the whole credit window.
 func (d *Loop) oversizeText(rd *groupReader) string {
-	seq, ok := rd.oversizeMessage()
+	seq, ok := rd.oversizeMessageSeq()
 	if !ok {
 		return ""
 	}

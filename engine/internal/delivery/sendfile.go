@@ -47,8 +47,8 @@ func (rd *groupReader) TakesFiles(seq wal.Sequence) bool {
 		return false
 	}
 	sender, ok := con.sub.Client.(port.FileSender)
-	return ok && sender.SendsFiles() && con.sub.AcceptsBatches && !g.needsRecordsInMemory() && !g.opts.Ordered &&
-		g.opts.MaxAttempts != 1
+	return ok && sender.SendsFiles() && con.sub.AcceptsBatches && !g.needsRecordsInMemory() && !g.cursorOptions.Ordered &&
+		g.cursorOptions.MaxAttempts != 1
 }
 
 // startFileIdleTimer starts the idle timer of a reader that has received a file range.
@@ -130,9 +130,9 @@ func (o *frameOffer) countRecordsThatFit(p *partition, heads []wal.RecordHead, p
 // verifies it instead.
 func (o *frameOffer) creditBytesNeeded(head *wal.RecordHead) int {
 	switch h := logread.BatchHeaderInFile(head); {
-	case h.Count > 1 && o.maxOverdraftBatchBytes > 0 && o.credit.bytes == 0:
+	case h.Count > 1 && o.maxOverdraftBatchBytes > 0 && o.availableCredit.bytes == 0:
 		return 1 // the batch may overdraw the credit, so one byte is enough
-	case h.Count == 1 && uint64(h.RawLen) > o.credit.bytes && (h.Codec == batch.None || h.TagsLen == 0):
+	case h.Count == 1 && uint64(h.RawLen) > o.availableCredit.bytes && (h.Codec == batch.None || h.TagsLen == 0):
 		return h.RawLen
 	}
 	return 0

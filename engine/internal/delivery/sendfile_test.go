@@ -35,7 +35,7 @@ func TestOffer_WaitsForCreditOnlyOnAConfirmedSize(t *testing.T) {
 		}
 		head := wal.RecordHead{Size: wal.RecordSize(0, len(value))}
 		head.Flags, head.Value = wal.FlagBatch, value[:batch.HeaderLen]
-		o := frameOffer{credit: creditAmount{count: 10, bytes: 1000}}
+		o := frameOffer{availableCredit: creditAmount{count: 10, bytes: 1000}}
 		if need := o.creditBytesNeeded(&head); (need > 0) != c.waits {
 			t.Errorf("%s: waits for %d bytes of credit", name, need)
 		}

@@ -129,7 +129,7 @@ func New(cfg Config) *Service {
 	for journal := range cfg.Sleepers {
 		d := newLoop(s, journal)
 		s.loops = append(s.loops, d)
-		s.kafkaTxns.AddJournal(&d.tableWriter, txnPartitions{d})
+		s.kafkaTxns.AddJournal(&d.tableWriter, kafkaTxnPartitions{d})
 	}
 	return s
 }
@@ -170,7 +170,7 @@ func (s *Service) RunPauseRequests() {
 		if d.pauseRequester.requested {
 			d.pauseRequester.requested = false
 			d.deadLetterWriter.tick(d.leaseNow)
-			d.nativeTxns.AdvanceDeadLettering(d.leaseNow)
+			d.nativeTxnManager.AdvanceDeadLettering(d.leaseNow)
 		}
 	}
 }

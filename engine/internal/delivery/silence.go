@@ -31,7 +31,7 @@ func (sub *Subscription) extendSilenceLimit(g *groupDelivery) {
 	if !sub.MaySkipHeartbeats {
 		return
 	}
-	sub.extraSilence = min(g.opts.Lease, maxSilenceLimit-defaultSilenceLimit)
+	sub.extraSilence = min(g.cursorOptions.Lease, maxSilenceLimit-defaultSilenceLimit)
 	if c, ok := sub.Client.(port.SilenceAllower); ok {
 		c.AllowSilence(defaultSilenceLimit + sub.extraSilence)
 	}

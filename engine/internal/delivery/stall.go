@@ -20,9 +20,9 @@ const stuckKeyThreshold = 5 * time.Second
 
 // stallWatch holds the state of a reader as of the previous collection of statistics, for detecting stalls.
 type stallWatch struct {
-	// unfinishedDueMessages counts its unfinished messages that are due, and finishedMessages the acknowledged and
+	// unfinishedDueCount counts its unfinished messages that are due, and finishedMessageCount the acknowledged and
 	// skipped ones.
-	unfinishedDueMessages, finishedMessages uint64
+	unfinishedDueCount, finishedMessageCount uint64
 	// The reader counts as making progress until countsAsProgressingUntil, and cannot count as stalled before
 	// earliestStallAt. Both times are on the lease clock.
 	countsAsProgressingUntil, earliestStallAt time.Duration
@@ -42,18 +42,18 @@ type blockingJobWatch struct {
 // messages, including those in flight.
 func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
 	w, later := &rd.stallWatch, rd.loop.leaseNow+stallThreshold
-	if finished := cs.Run.Acked + cs.Run.Skipped; finished != w.finishedMessages {
+	if finished := cs.Run.Acked + cs.Run.Skipped; finished != w.finishedMessageCount {
 		*w = stallWatch{
-			finishedMessages: finished, countsAsProgressingUntil: later, blockingFailedJob: w.blockingFailedJob,
+			finishedMessageCount: finished, countsAsProgressingUntil: later, blockingFailedJob: w.blockingFailedJob,
 		}
 	}
 	if seq := ledger.Inspect(rd.cur).FailedKeyHead(); seq != w.blockingFailedJob.seq {
 		w.blockingFailedJob = blockingJobWatch{seq, rd.loop.leaseNow + stuckKeyThreshold}
 	}
-	if w.unfinishedDueMessages == 0 {
+	if w.unfinishedDueCount == 0 {
 		w.earliestStallAt = later
 	}
-	w.unfinishedDueMessages = due + rd.countHeldByOpenTxn()
+	w.unfinishedDueCount = due + rd.countHeldByOpenTxn()
 }
 
 // countHeldByOpenTxn counts the messages that an open Kafka transaction holds back.
@@ -129,7 +129,7 @@ func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 	if key := rd.stallWatch.blockingFailedJob; hidesKey && key.seq != 0 && key.stuckAt <= rd.loop.leaseNow {
 		reason, seq = stat.StallStuckKey, key.seq
 	}
-	s := stat.Stall{Reason: reason, Messages: rd.stallWatch.unfinishedDueMessages, Sequence: uint64(seq)}
+	s := stat.Stall{Reason: reason, Messages: rd.stallWatch.unfinishedDueCount, Sequence: uint64(seq)}
 	if seq != 0 {
 		p := rd.cur.Progress(seq)
 		s.Failures = p.Failures
@@ -142,7 +142,7 @@ func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 
 func (f *stallFinder) stallReasonOf(rd *groupReader) (stat.StallReason, ledger.Sequence) {
 	switch w := &rd.stallWatch; {
-	case w.unfinishedDueMessages == 0:
+	case w.unfinishedDueCount == 0:
 		return "", 0
 	case f.groupReason != "":
 		return f.groupReason, 0
@@ -152,7 +152,7 @@ func (f *stallFinder) stallReasonOf(rd *groupReader) (stat.StallReason, ledger.S
 		return stat.StallUnreadable, 0
 	case rd.loop.leaseNow < w.earliestStallAt:
 		return "", 0
-	case w.unfinishedDueMessages == rd.countHeldByOpenTxn():
+	case w.unfinishedDueCount == rd.countHeldByOpenTxn():
 		return stat.StallTransaction, 0
 	case rd.group.workQueue == nil && (rd.owner == nil || rd.beingRevoked):
 		return stat.StallRebalancing, 0
@@ -172,11 +172,11 @@ func (f *stallFinder) cursorStallReason(rd *groupReader) (stat.StallReason, ledg
 		return stat.StallOpenLimit, 0
 	case obstacle == ledger.ObstacleDelay:
 		return stat.StallDelayed, seq
-	case obstacle != ledger.ObstacleNone && !rd.group.opts.Ordered && rd.countHeldByOpenTxn() > 0:
+	case obstacle != ledger.ObstacleNone && !rd.group.cursorOptions.Ordered && rd.countHeldByOpenTxn() > 0:
 		return stat.StallTransaction, 0
 	case f.heldByQueueLimit:
 		return "", 0
-	case f.ownersWithRecentAck[rd.owner] && (obstacle == ledger.ObstacleNone || !rd.group.opts.Ordered):
+	case f.ownersWithRecentAck[rd.owner] && (obstacle == ledger.ObstacleNone || !rd.group.cursorOptions.Ordered):
 		return "", 0 // the partition is not blocked, and its consumers are busy with other partitions
 	case obstacle == ledger.ObstacleRetry:
 		return stat.StallRetries, seq

@@ -174,7 +174,7 @@ func TestStall_ADeadLetterThatCannotBeStored(t *testing.T) {
 
 func TestStall_TooManyOpenMessages(t *testing.T) {
 	r := newJobsRig(t, 2, metadata.GroupSettings{Shared: true})
-	r.s.groups[jobsGroup].opts.MaxOpen = 2
+	r.s.groups[jobsGroup].cursorOptions.MaxOpen = 2
 	w := r.workers(1, 16)[0]
 	r.publishN(0, 3, 1)
 	w.want(2)

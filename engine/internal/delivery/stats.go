@@ -131,10 +131,10 @@ func (s *Service) FillGroupStats(g *GroupStats) {
 			lag = max(lag, cs.Depth)
 			g.addCursor(i, n == 0, &cs)
 			if gd.workQueue != nil {
-				g.countLeases(rd.cur)
+				g.addMemberLeases(rd.cur)
 			}
 			if gd.workQueue != nil && due > 0 {
-				g.OldestDue = stat.Older(g.OldestDue, rd.oldestDue())
+				g.OldestDue = stat.Older(g.OldestDue, rd.oldestDueStats())
 			}
 		}
 		g.setMemberLag(set.member, lag)
@@ -239,8 +239,8 @@ func (g *GroupStats) setMemberLag(member, lag uint64) {
 	}
 }
 
-// countLeases adds the leases of a work queue's cursor to their members.
-func (g *GroupStats) countLeases(cur *ledger.Cursor) {
+// addMemberLeases adds the leases of a work queue's cursor to their members.
+func (g *GroupStats) addMemberLeases(cur *ledger.Cursor) {
 	for member := range cur.Holders() {
 		if at, ok := g.findMember(member); ok {
 			g.Members[at].InFlight++
@@ -270,9 +270,9 @@ func (s *Service) FillTopicStats(t *TopicStats) {
 			t.Messages += uint64(p.Last + 1 - first)
 		}
 		t.Timers.addPartition(p)
-		t.Produced += p.producedMessages
+		t.Produced += p.producedMessageCount
 		t.ProducedBytes += p.producedBytes
-		n := p.deletedGroupCounts
+		n := p.removedCursorTotals
 		for _, rd := range p.readers {
 			cs := rd.cur.Stats()
 			if n = addCursorCounts(n, cs.Run); !rd.group.tracksRedrive {

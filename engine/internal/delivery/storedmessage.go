@@ -35,11 +35,11 @@ func (m *storedMessage) isFarFromDue(wallMs uint64) bool {
 
 // messageFinder reads single messages of one loop's partitions.
 type messageFinder struct {
-	searches *searchState
-	reads    *logread.Store
+	searcher  *countingSearcher
+	diskReads *logread.Store
 }
 
-func (d *Loop) messageFinder() messageFinder { return messageFinder{&d.searches, d.diskReads} }
+func (d *Loop) messageFinder() messageFinder { return messageFinder{&d.searcher, d.diskReads} }
 
 // find reads message seq into m. seq must not exceed p.Last. It calls done on the loop, possibly before it returns.
 func (f messageFinder) find(p *partition, seq wal.Sequence, m *storedMessage, done func(error)) {
@@ -61,12 +61,12 @@ func (f messageFinder) find(p *partition, seq wal.Sequence, m *storedMessage, do
 		}
 		done(err)
 	}
-	f.searches.Start(search)
+	f.searcher.Start(search)
 }
 
 // findInParcel looks for a delayed message whose segment retention has removed.
 func (f messageFinder) findInParcel(p *partition, seq wal.Sequence, m *storedMessage, done func(error)) {
-	f.reads.Read(&p.Partition, wal.ReadRequest{From: seq, MaxBytes: 1}, func(o logread.Outcome) {
+	f.diskReads.Read(&p.Partition, wal.ReadRequest{From: seq, MaxBytes: 1}, func(o logread.Outcome) {
 		var s batch.Scanner
 		for s.Reset(o.Records); s.Next() && s.Sequence <= uint64(seq); {
 			if s.Sequence == uint64(seq) {

@@ -106,7 +106,7 @@ func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 	if con == nil || con.sub == nil {
 		return
 	}
-	for p := con.pulls[0]; p != nil; p = con.pulls[0] {
+	for p := con.waitingPulls[0]; p != nil; p = con.waitingPulls[0] {
 		s.HomeLoopOf(sub.Client).finishPull(p, sub.EndedCode, sub.EndedText)
 	}
 	for len(con.readers) > 0 {
@@ -179,7 +179,7 @@ func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	if con == nil {
 		return
 	}
-	if graceful || con.sub.HostedByGateway || rd.group.broadcast || d.service.disconnectCostsNoAttempt(rd) {
+	if graceful || con.sub.HostedByGateway || rd.group.isBroadcast || d.service.disconnectCostsNoAttempt(rd) {
 		rd.cur.Return()
 	} else {
 		rd.cur.Lost(d.leaseNow)
@@ -215,7 +215,7 @@ func (s *Service) disconnectCostsNoAttempt(rd *groupReader) bool {
 // wakeReader marks a partition as possibly having something to deliver, and queues a consumer for it.
 func (d *Loop) wakeReader(rd *groupReader) {
 	if p := rd.group.workQueue; p != nil {
-		if news := p.suspects.setSuspectReady(rd, rd.hasDueSuspect()); p.markReady(rd) || news {
+		if news := p.suspectScheduler.setSuspectReady(rd, rd.hasDueSuspect()); p.markReady(rd) || news {
 			d.wakeNextMember(p)
 		}
 	}
@@ -236,13 +236,13 @@ func (d *Loop) enqueueConsumer(con *consumer) {
 		return
 	}
 	to := d
-	switch next := con.nextReader(); {
+	switch next := con.nextReaderToServe(); {
 	case con.loopWithSuspect != nil:
 		to, con.loopWithSuspect = con.loopWithSuspect, nil
 	case con.workQueue != nil:
 		to = con.workQueue.loopFor(d, con)
 	case next == nil || next.loop == d:
-	case next.inReadyList && con.credit.availableMessages == 0 && con.pulls[0] == nil:
+	case next.inReadyList && con.credit.availableMessages == 0 && con.waitingPulls[0] == nil:
 		// The consumer has no credit, so waking the other loop is pointless. Its next CREDIT queues it again.
 		return
 	default:
@@ -256,8 +256,8 @@ func (d *Loop) enqueueConsumer(con *consumer) {
 	}
 }
 
-// onWritable resumes the consumers of a connection that is no longer congested.
-func (d *Loop) onWritable(client Client) {
+// resumeCongestedConsumers resumes the consumers of a connection that is no longer congested.
+func (d *Loop) resumeCongestedConsumers(client Client) {
 	d.eachConsumer(client, func(con *consumer) {
 		con.congested = false
 		d.enqueueConsumer(con)
@@ -272,7 +272,7 @@ func (d *Loop) interruptPulls(client Client) {
 // interruptConsumerPulls makes the consumer's waiting PULLs end without waiting for further messages. The PULLs still
 // get the messages that are available, when the consumer is next served.
 func (d *Loop) interruptConsumerPulls(con *consumer) {
-	for _, p := range con.pulls {
+	for _, p := range con.waitingPulls {
 		if p != nil {
 			p.interrupted = true
 			con.congested = false

@@ -63,9 +63,9 @@ func (con *consumer) isIdle() bool {
 	return con.isProxy || con.heldLeaseCount.Load() <= 0 || mutant.Is("suspect-not-alone")
 }
 
-// updateSuspectIsolation reports whether the consumer still holds a suspect message, and therefore may get no other. If
+// refreshHoldsSuspect reports whether the consumer still holds a suspect message, and therefore may get no other. If
 // the suspect's lease has ended, it first lifts that restriction. The caller must hold con.mu.
-func (con *consumer) updateSuspectIsolation(now time.Duration) bool {
+func (con *consumer) refreshHoldsSuspect(now time.Duration) bool {
 	if con.holdsSuspect && con.isIdle() {
 		con.suspectScheduler.onSuspectFinished(con, now)
 	}
@@ -276,7 +276,7 @@ func (d *Loop) subtractEndedLeases() {
 			continue
 		}
 		con.mu.Lock()
-		freed := con.holdsSuspect && !con.updateSuspectIsolation(d.monotonicNow)
+		freed := con.holdsSuspect && !con.refreshHoldsSuspect(d.monotonicNow)
 		if freed || con.suspectScheduler.hasReadySuspects.Load() {
 			d.enqueueConsumer(con)
 		}
@@ -311,8 +311,8 @@ func (con *consumer) nonSuspectsReady() bool {
 // sendSuspects sends the consumer a suspect if it is time for one. It returns stopNone if other messages may follow,
 // and stopSuspectNeedsIdle if the consumer is being drained.
 func (d *Loop) sendSuspects(con *consumer, p *waitingPull, budget *int) stopReason {
-	for !con.updateSuspectIsolation(d.monotonicNow) {
-		if d.checkCongested(con) {
+	for !con.refreshHoldsSuspect(d.monotonicNow) {
+		if d.pushAndCheckCongested(con) {
 			return stopCongested
 		}
 		rd, why := con.suspectScheduler.claimSuspect(d, con, con.nonSuspectsReady())
@@ -342,7 +342,7 @@ func (d *Loop) sendSuspects(con *consumer, p *waitingPull, budget *int) stopReas
 // sendSuspect sends at most one suspect of a reader that the consumer has claimed.
 func (d *Loop) sendSuspect(con *consumer, rd *groupReader, p *waitingPull, budget *int) stopReason {
 	if con.workQueue != nil {
-		rd.selectMember(con)
+		rd.setCursorOwner(con)
 	}
 	before, owner := con.credit.availableMessages, rd.cur.Owner()
 	rd.cur.SelectForSuspects(owner)

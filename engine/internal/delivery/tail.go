@@ -32,8 +32,8 @@ type partition struct {
 	lastDeadLetterSeq atomic.Uint64
 	quarantined       bool // recovery has quarantined the partition, so it may have messages after Last
 	// These counters begin at the broker's start.
-	producedMessages, producedBytes uint64
-	deletedGroupCounts              ledger.Counts // the totals of the cursors that were removed
+	producedMessageCount, producedBytes uint64
+	removedCursorTotals                 ledger.Counts // the totals of the cursors that were removed
 	// keptAsOrphan is set if recovery keeps the partition even if the metadata lacks its topic; see
 	// Service.KeepOrphanPartitions.
 	keptAsOrphan bool
@@ -105,7 +105,7 @@ func (d *Loop) noteAddedRecords(p *partition, data []byte, fresh bool) {
 			d.skipRedrivenOnArrival(p, &rec)
 		}
 		h := logread.BatchHeaderOf(&rec)
-		p.producedMessages += uint64(h.Count)
+		p.producedMessageCount += uint64(h.Count)
 		p.producedBytes += uint64(h.PayloadLen)
 		if p.holdsDeadLetters && !d.service.state.IsFollower {
 			p.lastDeadLetterSeq.Store(uint64(p.Last))
@@ -121,7 +121,7 @@ func (d *Loop) onDeadLetterCommitted(p *partition, rec *wal.Record) {
 		return
 	}
 	if source := d.service.loopOf(key.topic, key.partition); source != d {
-		source.inbox.Push(event{kind: evDeadLetterStored, deadLetter: key})
+		source.inbox.Push(event{kind: evDeadLetterStored, deadLetterKey: key})
 		return
 	}
 	d.deadLetterWriter.onCommitted(key)

@@ -66,7 +66,7 @@ func (s *Service) StartTrace(r *Request, payload []byte, later func(func())) {
 		return
 	}
 	d, seq := s.loops[t.part.journal], wal.Sequence(t.Sequence)
-	d.searches.traceCount.Add(1)
+	d.searcher.traceCount.Add(1)
 	t.result.Last = uint64(t.part.Last)
 	if seq == 0 || seq > t.part.Last {
 		t.respond()
@@ -88,7 +88,7 @@ func (t *trace) resolvePartition() bool {
 	default:
 		d := t.service.loopOf(uint16(t.TopicID), t.Partition)
 		p, refusal := d.readablePartition(t.request.Client, t.TopicID, t.Incarnation, t.Partition, protocol.NodeLeading)
-		d.refuseRead(&t.request, refusal)
+		d.sendRefusalIfAny(&t.request, refusal)
 		t.part = p
 		return t.part != nil
 	}
@@ -108,7 +108,7 @@ func (t *trace) onMessageRead(err error) {
 	if !t.resolvePartition() {
 		return
 	}
-	t.cancelled = t.service.loops[t.part.journal].pubOnceAndCancel.cancelMarks.stateOf(
+	t.cancelled = t.service.loops[t.part.journal].pubOnceAndCancel.cancelledMessages.stateOf(
 		t.part, ledger.Sequence(t.Sequence),
 	) == cancelCommitted
 	for _, rd := range t.part.readers {
@@ -129,7 +129,7 @@ func (t *trace) onMessageRead(err error) {
 	if extra := len(t.rows) - protocol.MaxTraceGroups; extra > 0 {
 		t.rows, t.result.Omitted = t.rows[:protocol.MaxTraceGroups], uint32(extra)
 	}
-	t.addAddresses()
+	t.addClientAddresses()
 	t.findDeadLetters(0)
 }
 
@@ -209,11 +209,11 @@ func (t *trace) setPossibleOutcomes(rd *groupReader, row *traceRow) {
 	// A message is dropped without a dead letter only in a broadcast group, in a dead-letter topic, or when it is no
 	// longer stored.
 	allow(protocol.TraceDropped, n.Dropped > n.Buried &&
-		(rd.group.broadcast || t.part.holdsDeadLetters || t.result.StoredAtMs == 0))
+		(rd.group.isBroadcast || t.part.holdsDeadLetters || t.result.StoredAtMs == 0))
 }
 
-// addAddresses adds each member's client address to its row.
-func (t *trace) addAddresses() {
+// addClientAddresses adds each member's client address to its row.
+func (t *trace) addClientAddresses() {
 	type member struct {
 		group string
 		id    uint64
@@ -296,7 +296,7 @@ func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) 
 		}
 		t.runInLaterPause(then)
 	}
-	t.service.loops[p.journal].searches.Start(s)
+	t.service.loops[p.journal].searcher.Start(s)
 }
 
 func (row *traceRow) ruleOut(outcome protocol.TraceState) {

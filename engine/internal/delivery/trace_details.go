@@ -15,10 +15,10 @@ func (t *trace) addDetails(row *traceRow, rd *groupReader, p ledger.Progress) {
 	if p.Behind {
 		row.Flags |= protocol.TraceFlagBehind
 	}
-	if g.redrivenForOther(t.redrivenForGroup) {
+	if g.isRedrivenForOther(t.redrivenForGroup) {
 		row.Flags |= protocol.TraceFlagForOthers
 	}
-	if r.StoredAtMs != 0 && g.tooOld(r.StoredAtMs+uint64(r.DelayMs), rd.loop.wallMs, rd.loop.service.cfg.Clock) {
+	if r.StoredAtMs != 0 && g.isTooOld(r.StoredAtMs+uint64(r.DelayMs), rd.loop.wallMs, rd.loop.service.cfg.Clock) {
 		row.Flags |= protocol.TraceFlagTooOld
 	}
 	if t.Errors {

@@ -25,11 +25,11 @@ func (s *Service) leadKafkaTransactions() {
 	}
 }
 
-// txnPartitions gives package txnrange, which tracks open and aborted Kafka transactions, access to a loop's
+// kafkaTxnPartitions gives package txnrange, which tracks open and aborted Kafka transactions, access to a loop's
 // partitions. It implements txnrange.PartitionAccess.
-type txnPartitions struct{ loop *Loop }
+type kafkaTxnPartitions struct{ loop *Loop }
 
-func (x txnPartitions) ApplyRanges(rows *txnrange.Partition) {
+func (x kafkaTxnPartitions) ApplyRanges(rows *txnrange.Partition) {
 	d, id := x.loop, rows.ID
 	if d.host.JournalIncarnation(d.journal, id.Topic) != id.Incarnation {
 		return
@@ -46,7 +46,7 @@ func (x txnPartitions) ApplyRanges(rows *txnrange.Partition) {
 	d.onStableEndMoved(p)
 }
 
-func (x txnPartitions) Extent(id kafkatxn.Partition) txnrange.Extent {
+func (x kafkaTxnPartitions) Extent(id kafkatxn.Partition) txnrange.Extent {
 	if p := x.loop.parts.get(id.Topic, id.Partition); p != nil {
 		return txnrange.Extent{
 			Start: p.TrimmedBefore, Last: p.Last, Quarantined: p.quarantined, MissingFromMetadata: p.keptAsOrphan,
@@ -55,15 +55,15 @@ func (x txnPartitions) Extent(id kafkatxn.Partition) txnrange.Extent {
 	return txnrange.Extent{}
 }
 
-func (x txnPartitions) OpenGates(gates []port.Gate) {
+func (x kafkaTxnPartitions) OpenGates(gates []port.Gate) {
 	if log, ok := x.loop.service.cfg.Journals.(port.GateLog); ok {
 		log.OpenGates(x.loop.journal, gates)
 	}
 }
 
-func (x txnPartitions) UsesTestLimits() bool { return x.loop.service.cfg.UsesTestLimits }
+func (x kafkaTxnPartitions) UsesTestLimits() bool { return x.loop.service.cfg.UsesTestLimits }
 
-func (x txnPartitions) ReadControlRecord(id kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
+func (x kafkaTxnPartitions) ReadControlRecord(id kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
 	d := x.loop
 	switch p := d.parts.get(id.Topic, id.Partition); {
 	case p == nil || d.host.JournalIncarnation(d.journal, id.Topic) != id.Incarnation:

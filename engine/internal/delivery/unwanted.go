@@ -20,15 +20,15 @@ func isDelayedOrRedriven(rec *wal.Record) bool {
 	return rec.DelayMs > 0 || rec.Flags&wal.FlagRedriven != 0
 }
 
-// redrivenForOther reports whether a message was redriven for a group other than g. The parameter only is the name of
+// isRedrivenForOther reports whether a message was redriven for a group other than g. The parameter only is the name of
 // the group that the message was redriven for, as logread.RedriveTargetGroup returns it, or empty if the message is
 // for all groups.
-func (g *groupDelivery) redrivenForOther(only []byte) bool {
+func (g *groupDelivery) isRedrivenForOther(only []byte) bool {
 	return len(only) > 0 && string(only) != g.name && !mutant.Is("redrive-reaches-all")
 }
 
-// tooOld reports whether a message that became deliverable at dueMs is beyond the group's maximum age.
-func (g *groupDelivery) tooOld(dueMs, wallMs uint64, clock *Clock) bool {
+// isTooOld reports whether a message that became deliverable at dueMs is beyond the group's maximum age.
+func (g *groupDelivery) isTooOld(dueMs, wallMs uint64, clock *Clock) bool {
 	// Comparing with wallMs first avoids the call of AgeReferenceMs for young messages.
 	return g.maxAgeMs > 0 && dueMs+g.maxAgeMs < wallMs && dueMs+g.maxAgeMs < clock.AgeReferenceMs(wallMs, g.maxAgeMs)
 }
@@ -36,13 +36,13 @@ func (g *groupDelivery) tooOld(dueMs, wallMs uint64, clock *Clock) bool {
 // needsRecordsInMemory reports whether the group has to examine each record before it is sent, for its tag, age or key.
 // Such a group cannot be served from files or by a follower.
 func (g *groupDelivery) needsRecordsInMemory() bool {
-	return g.filter != nil || g.maxAgeMs > 0 || g.opts.ByKey
+	return g.filter != nil || g.maxAgeMs > 0 || g.cursorOptions.ByKey
 }
 
-// countWithoutAgeCheck returns how many messages from seq on are known to be no older than seq, so that they need no
+// messagesNeedingNoAgeCheck returns how many messages from seq on are known to be no older than seq, so that they need no
 // age check of their own. rec is the record of seq. Timestamps never decrease, so there is no limit unless rec is
 // delayed. The age of a delayed record counts from its due time, so the records after it may be older.
-func (g *groupDelivery) countWithoutAgeCheck(rec *wal.Record, seq ledger.Sequence) uint32 {
+func (g *groupDelivery) messagesNeedingNoAgeCheck(rec *wal.Record, seq ledger.Sequence) uint32 {
 	if g.maxAgeMs == 0 || rec.DelayMs == 0 {
 		return math.MaxUint32
 	}
@@ -61,7 +61,7 @@ func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
 	if mutant.Is("age-ignores-delay") {
 		since = rec.TimestampMs
 	}
-	if !g.tooOld(since, d.wallMs, d.service.cfg.Clock) && !g.redrivenForOther(logread.RedriveTargetGroup(rec)) {
+	if !g.isTooOld(since, d.wallMs, d.service.cfg.Clock) && !g.isRedrivenForOther(logread.RedriveTargetGroup(rec)) {
 		return 0
 	}
 	n := min(rd.cur.FilterRoom(seq), int(ledgerSeq(rec.Last())-seq+1))
@@ -147,7 +147,7 @@ func (d *Loop) skipRedrivenOnArrival(p *partition, rec *wal.Record) {
 		return
 	}
 	for _, rd := range p.readers {
-		if cur := rd.cur; rd.group.redrivenForOther(only) && cur.Next() == seq && cur.Recorded() && !cur.Skipping() {
+		if cur := rd.cur; rd.group.isRedrivenForOther(only) && cur.Next() == seq && cur.Recorded() && !cur.Skipping() {
 			d.skipMessages(rd, seq, 1)
 		}
 	}

@@ -17,9 +17,9 @@ import (
 // joins the wait list. While a reader is ready and a member waits, some member is always in a loop's send queue:
 // Loop.wakeReader queues one, and every member that was served queues the next through Loop.wakeNextMember.
 type workQueue struct {
-	// suspects schedules the queue's suspect messages. Its memberCount also serves as the number of the queue's open
+	// suspectScheduler schedules the queue's suspect messages. Its memberCount also serves as the number of the queue's open
 	// subscriptions, and changes only during a pause.
-	suspects suspectScheduler
+	suspectScheduler suspectScheduler
 	// limiter is nil unless the queue has a limit. It is replaced only during a pause.
 	limiter *queueLimiter
 
@@ -190,7 +190,7 @@ func (p *workQueue) markReady(rd *groupReader) bool {
 func (p *workQueue) popWaiter() *consumer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	open, draining := p.suspects.readSchedulingState()
+	open, draining := p.suspectScheduler.readSchedulingState()
 	for con := p.firstWaiter; con != nil && open; con = con.waitEntry.next {
 		if con.isIdle() {
 			p.removeWaiter(con)
@@ -244,7 +244,7 @@ func (d *Loop) sendFromWorkQueue(con *consumer, p *waitingPull, budget *int) sto
 		return stopNothingToSend
 	}
 	for {
-		if d.checkCongested(con) {
+		if d.pushAndCheckCongested(con) {
 			return stopCongested
 		}
 		if con.credit.availableMessages > 0 && (con.holdsSuspect || con.suspectScheduler.hasReadySuspects.Load()) {
@@ -263,7 +263,7 @@ func (d *Loop) sendFromWorkQueue(con *consumer, p *waitingPull, budget *int) sto
 		if rd == nil {
 			return why
 		}
-		rd.selectMember(con)
+		rd.setCursorOwner(con)
 		if why = sendWithinLimits(con, rd, p, math.MaxUint32, budget); why == stopAwaitsDiskRead {
 			d.reportFaultOnce(con, rd)
 		} else if why == stopTooLittleByteCredit && d.setAsideOversize(con, rd) {
@@ -305,25 +305,25 @@ func (rd *groupReader) fairMessageQuota() uint32 {
 	if rd.cur.Behind() > 0 {
 		backlog = uint64(rd.cur.InFlight())
 	}
-	if rd.group.opts.ByKey {
+	if rd.group.cursorOptions.ByKey {
 		backlog += uint64(rd.cur.Waiting())
 	}
-	return uint32(min(backlog/uint64(p.suspects.memberCount)+1, math.MaxUint32))
+	return uint32(min(backlog/uint64(p.suspectScheduler.memberCount)+1, math.MaxUint32))
 }
 
-// selectMember makes the following operations on a work queue's cursor apply to the member con.
-func (rd *groupReader) selectMember(con *consumer) {
+// setCursorOwner makes the following operations on a work queue's cursor apply to the member con.
+func (rd *groupReader) setCursorOwner(con *consumer) {
 	rd.ownershipEpoch = con.workQueueOwnershipEpoch()
 	rd.cur.Select(ledger.Owner{Member: con.sub.Member, Epoch: rd.ownershipEpoch})
 }
 
-// authorizeConsumer reports whether a consumer may acknowledge or fail messages of the partition. In a work queue every
-// member may, and authorizeConsumer also calls selectMember for it.
-func (rd *groupReader) authorizeConsumer(con *consumer) bool {
+// authorizeAndSelectConsumer reports whether a consumer may acknowledge or fail messages of the partition. In a work queue every
+// member may, and authorizeAndSelectConsumer also calls setCursorOwner for it.
+func (rd *groupReader) authorizeAndSelectConsumer(con *consumer) bool {
 	if con.workQueue == nil {
 		return rd.owner == con
 	}
-	rd.selectMember(con)
+	rd.setCursorOwner(con)
 	return true
 }
 
@@ -342,7 +342,7 @@ func (con *consumer) mayExceedByteWindow() bool {
 func (s *Service) joinWorkQueue(con *consumer) {
 	g := con.group
 	con.workQueue, con.credit, g.ownersByEpoch[con.workQueueOwnershipEpoch()] = g.workQueue, credit{}, con
-	con.suspectScheduler = &g.workQueue.suspects
+	con.suspectScheduler = &g.workQueue.suspectScheduler
 	con.suspectScheduler.memberCount++
 	if con.suspectScheduler.memberCount == 1 {
 		g.workQueue.maxWindowBytes = 0
@@ -366,7 +366,7 @@ func (s *Service) leaveWorkQueue(con *consumer, graceful bool) {
 		if rd.cur.InFlight() == 0 {
 			continue
 		}
-		rd.selectMember(con)
+		rd.setCursorOwner(con)
 		if mutant.Is("shared-leases-released") {
 			for member := range rd.cur.Holders() {
 				rd.cur.Select(ledger.Owner{Member: member, Epoch: rd.ownershipEpoch})

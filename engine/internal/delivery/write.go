@@ -31,13 +31,13 @@ func (d *Loop) ProposeTableWrite(w *port.Write) error {
 
 // tableWriter reads and writes the keyed tables of a journal's ledger. It implements txn.Ledger.
 type tableWriter struct {
-	ledger          *ledgerLog
-	state           *State
-	topics          *port.RegistryHolder
-	proposer        port.Log
-	unflushed       *unflushedJournals
-	runOnLoop       func(func()) bool                // Loop.Do
-	refusalCallback func(*port.Write, *port.Refusal) // onRefusal, bound once so that a write allocates nothing
+	ledger            *ledgerLog
+	state             *State
+	topics            *port.RegistryHolder
+	journals          port.Log
+	unflushedJournals *unflushedJournals
+	runOnLoop         func(func()) bool                // Loop.Do
+	refusalCallback   func(*port.Write, *port.Refusal) // onRefusal, bound once so that a write allocates nothing
 	// proposedWrites are proposed and neither committed nor refused, in order. They are numbered by
 	// ledgerLog.lastProposalID.
 	proposedWrites []*port.Write
@@ -63,11 +63,11 @@ func (x *tableWriter) Propose(w *port.Write) *port.Refusal {
 	}
 	l.lastProposalID++
 	w.SetProposal(l.lastProposalID, x.refusalCallback)
-	if log, ok := x.proposer.(port.WriteLog); !ok || !log.ProposeWrite(l.journal, w) {
+	if log, ok := x.journals.(port.WriteLog); !ok || !log.ProposeWrite(l.journal, w) {
 		l.stateMachine.Release(&w.Changes)
 		return port.NewRefusal(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
 	}
-	x.proposedWrites, x.unflushed.ownJournal = append(x.proposedWrites, w), true
+	x.proposedWrites, x.unflushedJournals.ownIsUnflushed = append(x.proposedWrites, w), true
 	return nil
 }
 

@@ -39,11 +39,11 @@ type Queue[T any] struct {
 	fullRoundBytes int
 	topics         []topicState[T] // by topic id
 	lightItems     list[T]
-	// busyTopics has the topics with a backlog, in round-robin order. turnStarted is set once the first of them has had
-	// its deficitBytes increased for its current turn.
-	busyTopics  container.Deque[uint16]
-	turnStarted bool
-	freeNodes   nodeCache[T]
+	// busyTopics has the topics with a backlog, in round-robin order. busyTurnStarted is set once the first of them has had
+	// its turnAllowanceBytes increased for its current turn.
+	busyTopics      container.Deque[uint16]
+	busyTurnStarted bool
+	nodeCache       nodeCache[T]
 	// offeredList is the list whose first item was last returned by Next, PeekNextToRefuse or PeekOverdue. Pop removes that
 	// item.
 	offeredList *list[T]
@@ -63,8 +63,8 @@ type Queue[T any] struct {
 
 type topicState[T any] struct {
 	backlog list[T]
-	// deficitBytes is how many bytes of the backlog may leave before the topic's turn ends.
-	deficitBytes int
+	// turnAllowanceBytes is how many bytes of the backlog may leave before the topic's turn ends.
+	turnAllowanceBytes int
 	// bytesInRound is what the topic has added to round roundNumber, including its light items that still wait.
 	roundNumber  uint64
 	bytesInRound int
@@ -99,7 +99,7 @@ func (q *Queue[T]) BeginRound() {
 // Push adds an item that arrived at now.
 func (q *Queue[T]) Push(now time.Duration, topic uint16, item T, bytes int) {
 	q.latestArrival = max(q.latestArrival, now)
-	t, n := q.ensureTopicState(topic), q.freeNodes.get(item, bytes)
+	t, n := q.ensureTopicState(topic), q.nodeCache.get(item, bytes)
 	idle := t.backlog.empty() || mutant.Is("publish-overtakes-backlog")
 	if idle && t.bytesInRound+bytes <= LightBytesPerTopic(q.fullRoundBytes) &&
 		q.round.lightBytes+bytes <= q.fullRoundBytes/lightTotalDivisor {
@@ -171,20 +171,20 @@ func (q *Queue[T]) PeekNextToRefuse() *T {
 	return q.offerFirstItem(q.rotateToEligibleTopic())
 }
 
-// rotateToEligibleTopic rotates through the busy topics until it finds one whose allowance, deficitBytes, covers its
+// rotateToEligibleTopic rotates through the busy topics until it finds one whose allowance, turnAllowanceBytes, covers its
 // first item. It returns that topic's backlog.
 func (q *Queue[T]) rotateToEligibleTopic() *list[T] {
 	for {
 		t := &q.topics[*q.busyTopics.Front()]
-		if !q.turnStarted {
-			t.deficitBytes += q.fullRoundBytes / busyTurnDivisor
-			q.turnStarted = true
+		if !q.busyTurnStarted {
+			t.turnAllowanceBytes += q.fullRoundBytes / busyTurnDivisor
+			q.busyTurnStarted = true
 		}
-		if t.backlog.first.bytes <= t.deficitBytes {
+		if t.backlog.first.bytes <= t.turnAllowanceBytes {
 			return &t.backlog
 		}
 		q.busyTopics.Push(q.busyTopics.Take())
-		q.turnStarted = false
+		q.busyTurnStarted = false
 	}
 }
 
@@ -222,7 +222,7 @@ func (q *Queue[T]) RemovePeeked() {
 		q.chargeBusyTopic(n.bytes)
 	}
 	q.offeredList = nil
-	q.freeNodes.put(n)
+	q.nodeCache.put(n)
 }
 
 // chargeBusyTopic charges a popped item to the busy topic whose turn it is, and ends that turn if the topic's backlog
@@ -230,12 +230,12 @@ func (q *Queue[T]) RemovePeeked() {
 func (q *Queue[T]) chargeBusyTopic(bytes int) {
 	topic := *q.busyTopics.Front()
 	t := q.ensureTopicState(topic)
-	t.deficitBytes -= bytes
+	t.turnAllowanceBytes -= bytes
 	t.bytesInRound += bytes
 	q.round.hasBusyItem, q.hasOverdueItem = true, false
 	q.noteBusy(topic)
 	if t.backlog.empty() {
-		t.deficitBytes, q.turnStarted = 0, false
+		t.turnAllowanceBytes, q.busyTurnStarted = 0, false
 		q.busyTopics.Pop()
 	}
 }

@@ -141,8 +141,8 @@ func TestQueue_TenThousandBusyTopicsDelayNoLightItem(t *testing.T) {
 			t.Fatalf("a round begins with %+v", first)
 		}
 	}
-	if len(m.left) != 10_001 || m.q.freeNodes.count > maxCachedNodes {
-		t.Errorf("%d topics were served, and %d nodes are kept", len(m.left), m.q.freeNodes.count)
+	if len(m.left) != 10_001 || m.q.nodeCache.count > maxCachedNodes {
+		t.Errorf("%d topics were served, and %d nodes are kept", len(m.left), m.q.nodeCache.count)
 	}
 }
 

@@ -9,12 +9,12 @@ const (
 	// minCostPerMiB and maxCostPerMiB bound that cost, which keeps the send rate between 64 MiB/s and 1 GiB/s.
 	readDelayMultiplier          = 4
 	minCostPerMiB, maxCostPerMiB = time.Second / 1024, time.Second / 64
-	// For each byte that is committed, catchUpFactor bytes may be sent free of charge, so that readers can catch up
+	// For each byte that is committed, exemptBytesPerCommittedByte bytes may be sent free of charge, so that readers can catch up
 	// with any publisher. At most maxExemptBytes of this allowance accumulate.
-	catchUpFactor  = 4
-	maxExemptBytes = 16 << 20
-	// budgetBurst is the longest wait that a sender may skip. Skipping short waits saves wake-ups.
-	budgetBurst = time.Millisecond
+	exemptBytesPerCommittedByte = 4
+	maxExemptBytes              = 16 << 20
+	// maxSkippedWait is the longest wait that a sender may skip. Skipping short waits saves wake-ups.
+	maxSkippedWait = time.Millisecond
 	// maxBudgetWait is the longest that a sender has to wait. It keeps fetches and retries timely, however many senders
 	// there are.
 	maxBudgetWait = 250 * time.Millisecond
@@ -38,7 +38,7 @@ type FileBudget struct {
 // RecordCommit records that the given number of message bytes has just been committed.
 func (b *FileBudget) RecordCommit(now time.Duration, bytes int) {
 	b.liveTrafficUntil, b.exemptBytes =
-		now+liveTrafficWindow, min(b.exemptBytes+catchUpFactor*int64(bytes), maxExemptBytes)
+		now+liveTrafficWindow, min(b.exemptBytes+exemptBytesPerCommittedByte*int64(bytes), maxExemptBytes)
 }
 
 // InForce reports whether the rate limit is in force, which it is if a message was committed recently.
@@ -58,8 +58,8 @@ func (b *FileBudget) Spend(now time.Duration, bytes int64) time.Duration {
 	}
 	cost := min(max(readDelayMultiplier*b.avgReadDelay, minCostPerMiB), maxCostPerMiB)
 	b.chargedUntil = min(max(b.chargedUntil, now)+time.Duration(bytes-free)*cost>>20, now+maxBudgetWait)
-	if wait := b.chargedUntil - now; wait > budgetBurst {
-		return wait - budgetBurst/2
+	if wait := b.chargedUntil - now; wait > maxSkippedWait {
+		return wait - maxSkippedWait/2
 	}
 	return 0
 }

@@ -29,24 +29,24 @@ type Message struct {
 // BatchExpander reads single messages out of records, for consumers that cannot take a whole batch. It caches recently
 // indexed and decompressed batches. The zero value is ready to use.
 type BatchExpander struct {
-	cache         map[batchKey]*expandedBatch
-	evictionOrder container.Deque[*expandedBatch]
-	lastUsed      *expandedBatch
-	reusableBatch *expandedBatch
-	cachedBytes   int
-	expandedBytes int
+	cache                 map[batchKey]*expandedBatch
+	evictionOrder         container.Deque[*expandedBatch]
+	lastUsed              *expandedBatch
+	reusableBatch         *expandedBatch
+	cachedBytes           int
+	recentlyExpandedBytes int
 }
 
 // TakeExpandedBytes returns how many bytes were decompressed or indexed since the last call, so that the caller can
 // limit the work that it does in one turn of its loop.
 func (x *BatchExpander) TakeExpandedBytes() (bytes int) {
-	bytes, x.expandedBytes = x.expandedBytes, 0
+	bytes, x.recentlyExpandedBytes = x.recentlyExpandedBytes, 0
 	return bytes
 }
 
 type batchKey struct {
-	part  *Partition
-	first wal.Sequence
+	partition *Partition
+	first     wal.Sequence
 	// Compaction and the splitting of sparse batches can produce different batches with the same first sequence. last
 	// and checksum distinguish them.
 	last     wal.Sequence
@@ -54,7 +54,7 @@ type batchKey struct {
 }
 
 func batchKeyOf(p *Partition, rec *wal.Record) batchKey {
-	key := batchKey{part: p, first: rec.Sequence, last: rec.Last()}
+	key := batchKey{partition: p, first: rec.Sequence, last: rec.Last()}
 	if len(rec.Value) >= batch.HeaderLen {
 		key.checksum = binary.BigEndian.Uint32(rec.Value[batch.HeaderLen-4:]) // the header's last field
 	}
@@ -68,7 +68,7 @@ type expandedBatch struct {
 	body    *bytebufferpool.ByteBuffer // nil if the batch is not compressed
 }
 
-var bodyPool bytebufferpool.Pool
+var decompressedBodyPool bytebufferpool.Pool
 
 func (e *expandedBatch) size() int {
 	if e.body == nil {
@@ -131,7 +131,7 @@ func (x *BatchExpander) expand(p *Partition, rec *wal.Record) (*expandedBatch, e
 	e.key, x.cache[key], x.lastUsed = key, e, e
 	x.evictionOrder.Push(e)
 	x.cachedBytes += e.size()
-	x.expandedBytes += e.header.RawLen
+	x.recentlyExpandedBytes += e.header.RawLen
 	return e, nil
 }
 
@@ -140,7 +140,7 @@ func (x *BatchExpander) evict() {
 	x.cachedBytes -= e.size()
 	delete(x.cache, e.key)
 	if e.body != nil {
-		bodyPool.Put(e.body)
+		decompressedBodyPool.Put(e.body)
 	}
 	*e = expandedBatch{offsets: e.offsets[:0]}
 	x.reusableBatch = e
@@ -153,7 +153,7 @@ func (e *expandedBatch) load(value []byte) (err error) {
 	}
 	body := value[batch.HeaderLen+e.header.TagsLen:]
 	if e.header.Codec != batch.None {
-		e.body = bodyPool.Get()
+		e.body = decompressedBodyPool.Get()
 		if body, err = batch.Inflate(value, &e.body.B); err != nil {
 			return err
 		}

@@ -76,7 +76,7 @@ type Fetcher struct {
 	OnDelivered func(topic, partition uint16, first wal.Sequence, countSent uint32)
 
 	openCount      int
-	timers         container.Heap[*fetch] // every open fetch that has no read in progress
+	waitingFetches container.Heap[*fetch] // every open fetch that has no read in progress
 	fetchesReading []*fetch
 	now            time.Duration
 	wallMs         uint64
@@ -119,7 +119,7 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 		sink.Fail(req, protocol.CodeBackpressure, refusal)
 		return
 	}
-	v := fetchVisibility{part: p, readsUncommitted: sink.ReadsUncommitted(), allowGaps: m.Gaps}
+	v := fetchVisibility{partition: p, readsUncommitted: sink.ReadsUncommitted(), allowGaps: m.Gaps}
 	_, sparse := sink.(SparseSink)
 	opts := Options{KeepSparseBatches: sparse, stopAtHole: !m.Gaps}
 	f := &fetch{fetchVisibility: v, sink: sink, requestID: req, deadline: deadline, iter: x.Store.Iterator(p, opts)}
@@ -130,7 +130,7 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 	case protocol.FetchFromTime:
 		f.readRequest.ByTime, f.readRequest.TimeMs = true, m.Position
 	case protocol.FetchFromEnd:
-		f.readRequest.From = f.lastReadable() + 1
+		f.readRequest.From = f.lastReadableSeq() + 1
 	}
 	if w, ok := sink.(Watcher); ok {
 		f.knownBounds = w.Watches()
@@ -142,7 +142,7 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 	f.requestedFrom = f.readRequest.From
 	x.openCount++
 	p.fetches = append(p.fetches, f)
-	x.timers.Push(f)
+	x.waitingFetches.Push(f)
 }
 
 // WakeAfterCommit wakes the fetches that wait for new records of p, and the watches (see Watcher) for which the bounds
@@ -151,7 +151,7 @@ func (x *Fetcher) WakeAfterCommit(p *Partition) {
 	for _, f := range p.fetches {
 		if f.heapPosition > 0 && f.wakeAt > 0 && f.pendingFile == nil && f.isReady() {
 			f.wakeAt = 0
-			x.timers.Fix(f.heapPosition - 1)
+			x.waitingFetches.Fix(f.heapPosition - 1)
 		}
 	}
 }
@@ -159,23 +159,23 @@ func (x *Fetcher) WakeAfterCommit(p *Partition) {
 // ServeDue serves the fetches that are due.
 func (x *Fetcher) ServeDue(now time.Duration, wallMs uint64) {
 	x.now, x.wallMs = now, wallMs
-	for len(x.timers) > 0 && x.timers[0].wakeAt <= now {
-		x.serve(x.timers.Pop())
+	for len(x.waitingFetches) > 0 && x.waitingFetches[0].wakeAt <= now {
+		x.serve(x.waitingFetches.Pop())
 	}
 }
 
 // NextDueAt returns when to call ServeDue next, or 0 if no fetch is waiting.
 func (x *Fetcher) NextDueAt() time.Duration {
-	if len(x.timers) == 0 {
+	if len(x.waitingFetches) == 0 {
 		return 0
 	}
-	return max(x.timers[0].wakeAt, 1)
+	return max(x.waitingFetches[0].wakeAt, 1)
 }
 
 // FailAll fails every open fetch with an error.
 func (x *Fetcher) FailAll(code protocol.ErrorCode, text string) {
-	for len(x.timers) > 0 {
-		x.fail(x.timers.Pop(), code, text)
+	for len(x.waitingFetches) > 0 {
+		x.fail(x.waitingFetches.Pop(), code, text)
 	}
 	for _, f := range x.fetchesReading {
 		x.fail(f, code, text)
@@ -184,7 +184,7 @@ func (x *Fetcher) FailAll(code protocol.ErrorCode, text string) {
 }
 
 func (x *Fetcher) serve(f *fetch) {
-	p, r := f.part, &f.readRequest
+	p, r := f.partition, &f.readRequest
 	if p.topicDeleted {
 		x.fail(f, protocol.CodeUnknownTopic, "the topic was deleted")
 		return
@@ -193,7 +193,7 @@ func (x *Fetcher) serve(f *fetch) {
 		x.sendFile(f)
 		return
 	}
-	end := f.lastReadable()
+	end := f.lastReadableSeq()
 	r.From = p.NextStored(r.From)
 	if r.From > end {
 		r.ByTime = false
@@ -224,7 +224,7 @@ func (x *Fetcher) serve(f *fetch) {
 func (x *Fetcher) sleepUntil(f *fetch, until time.Duration) {
 	f.iter.Close()
 	f.wakeAt = until
-	x.timers.Push(f)
+	x.waitingFetches.Push(f)
 }
 
 func (x *Fetcher) retryLater(f *fetch) {
@@ -247,7 +247,7 @@ func (x *Fetcher) trackRead(f *fetch) func(Outcome) {
 		case !o.LoadedAbortedRanges:
 			x.now, x.wallMs = x.Store.Clock()
 			x.onLoaded(f, &o)
-		case o.partitionFirstChanged || f.part.topicDeleted:
+		case o.partitionFirstChanged || f.partition.topicDeleted:
 			x.sleepUntil(f, 0)
 		case o.Err != nil:
 			x.readFailed(f, o.Err)
@@ -259,13 +259,13 @@ func (x *Fetcher) trackRead(f *fetch) func(Outcome) {
 
 // onLoaded continues a fetch whose records have been read.
 func (x *Fetcher) onLoaded(f *fetch, o *Outcome) {
-	switch p, r, file := f.part, &f.readRequest, o.File; {
+	switch p, r, file := f.partition, &f.readRequest, o.File; {
 	case o.partitionFirstChanged,
 		file != nil && (!f.allVisible(file.First, file.Last) || f.recordIncludesTrimmed(file.First)):
 		f.fileRangesDisabled = f.fileRangesDisabled || file != nil
 		x.serve(f)
 	case o.noRecords:
-		r.From = p.nextInSegments(o)
+		r.From = p.nextSeqAfterRead(o)
 		x.retryLater(f)
 	case o.Err != nil:
 		x.readFailed(f, o.Err)
@@ -286,13 +286,13 @@ func (x *Fetcher) onLoaded(f *fetch, o *Outcome) {
 		r.From = o.Next
 		x.respond(f)
 	case o.Chunk == nil: // the requested time is after everything in the segments
-		r.ByTime, r.From = false, min(max(p.FirstInTailSince(r.TimeMs), p.First), f.lastReadable()+1)
+		r.ByTime, r.From = false, min(max(p.FirstInTailSince(r.TimeMs), p.First), f.lastReadableSeq()+1)
 		x.serve(f)
 	case !o.fromParcel && o.Chunk.First < p.First: // the requested time is before the partition's start
 		r.ByTime, r.From = false, p.First
 		x.serve(f)
 	default:
-		r.From = min(o.Next, f.lastReadable()+1)
+		r.From = min(o.Next, f.lastReadableSeq()+1)
 		x.respond(f)
 	}
 }
@@ -326,7 +326,7 @@ func (x *Fetcher) respond(f *fetch) {
 	case !f.visibilityKnown(from):
 		f.iter.loadAbortedRanges(from, x.trackRead(f))
 		return
-	case from < f.part.First || !f.allVisible(first, b.last) || b.mayHaveControl(f.part):
+	case from < f.partition.First || !f.allVisible(first, b.last) || b.mayHaveControl(f.partition):
 		s := f.selectVisible(records, from, f.readRequest.MaxBytes)
 		records, next, f.readRequest.From = s.records, s.next, s.first
 		if s.pooledCopy != nil {
@@ -335,8 +335,8 @@ func (x *Fetcher) respond(f *fetch) {
 		}
 	}
 	if len(records) > 0 {
-		x.countSent(len(records))
-		f.sink.Send(f.part.Stream, records, b.memoryRef)
+		x.addSentBytes(len(records))
+		f.sink.Send(f.partition.Stream, records, b.memoryRef)
 		*b = recordBuffer{} // the sink has taken over the reference
 	}
 	x.finish(f, next)
@@ -345,32 +345,32 @@ func (x *Fetcher) respond(f *fetch) {
 func (x *Fetcher) sendFile(f *fetch) {
 	file, next := f.pendingFile, f.pendingFile.Last+1
 	f.pendingFile, f.readRequest.From = nil, max(f.readRequest.From, file.First)
-	x.countSent(int(file.Length))
-	f.sink.SendFile(f.part.Stream, file)
+	x.addSentBytes(int(file.Length))
+	f.sink.SendFile(f.partition.Stream, file)
 	x.finish(f, next)
 }
 
-func (x *Fetcher) countSent(sent int) {
+func (x *Fetcher) addSentBytes(sent int) {
 	if x.SentBytes != nil {
 		x.SentBytes.Add(uint64(sent))
 	}
 }
 
 func (x *Fetcher) noteDelivered(f *fetch, next wal.Sequence) {
-	if p, from := f.part, f.readRequest.From; x.OnDelivered != nil && next > from && from > p.LastGapSequence {
+	if p, from := f.partition, f.readRequest.From; x.OnDelivered != nil && next > from && from > p.LastGapSequence {
 		x.OnDelivered(p.Stream.Topic, p.Stream.Partition, from, uint32(next-from))
 	}
 }
 
 func (x *Fetcher) finish(f *fetch, next wal.Sequence) {
 	x.close(f)
-	p := f.part
+	p := f.partition
 	x.noteDelivered(f, next)
 	bounds := f.bounds()
 	f.sink.Finish(f.requestID, Result{
 		protocol.FetchResult{
 			Start: uint64(f.readRequest.From), Next: uint64(next), Oldest: bounds.Oldest,
-			Last: uint64(f.lastReadable()), NowMs: x.wallMs,
+			Last: uint64(f.lastReadableSeq()), NowMs: x.wallMs,
 		},
 		Extent{Dense: uint64(p.First), Stable: bounds.Stable, End: bounds.End},
 	})
@@ -387,6 +387,6 @@ func (x *Fetcher) close(f *fetch) {
 		f.pendingFile.Release()
 	}
 	x.openCount--
-	i := slices.Index(f.part.fetches, f)
-	f.part.fetches = slices.Delete(f.part.fetches, i, i+1)
+	i := slices.Index(f.partition.fetches, f)
+	f.partition.fetches = slices.Delete(f.partition.fetches, i, i+1)
 }

@@ -25,10 +25,10 @@ func (p *Partition) NextDelayed(seq wal.Sequence) wal.Sequence {
 	return max(seq, p.First)
 }
 
-// nextInSegments returns the sequence at which a reader continues after the read that had outcome o. The store may have
+// nextSeqAfterRead returns the sequence at which a reader continues after the read that had outcome o. The store may have
 // removed old segments that p does not know of yet, and the reader then skips them. The reader of a compacted partition
 // does not skip, because some of the removed messages may survive in parcels.
-func (p *Partition) nextInSegments(o *Outcome) wal.Sequence {
+func (p *Partition) nextSeqAfterRead(o *Outcome) wal.Sequence {
 	if p.Survivors != nil {
 		return o.From
 	}
@@ -99,35 +99,35 @@ func (p *Partition) IsVisibleRecordAt(rec *wal.Record, seq wal.Sequence) bool {
 
 // fetchVisibility decides which records of a partition one FETCH may see.
 type fetchVisibility struct {
-	part *Partition
+	partition *Partition
 	// readsUncommitted makes open and aborted transactions visible. allowGaps allows missing sequences within a
 	// response.
 	readsUncommitted, allowGaps bool
 }
 
-// lastReadable returns the last sequence that may be read.
-func (v fetchVisibility) lastReadable() wal.Sequence {
+// lastReadableSeq returns the last sequence that may be read.
+func (v fetchVisibility) lastReadableSeq() wal.Sequence {
 	if v.readsUncommitted {
-		return v.part.Last
+		return v.partition.Last
 	}
-	return v.part.StableEnd()
+	return v.partition.StableEnd()
 }
 
 // allVisible reports whether the reader may see every record from first to last, so that the records can be sent
 // without checking each one.
 func (v fetchVisibility) allVisible(first, last wal.Sequence) bool {
 	if v.readsUncommitted {
-		return last <= v.lastReadable() && !v.part.mayHaveControl(first, last)
+		return last <= v.lastReadableSeq() && !v.partition.mayHaveControl(first, last)
 	}
-	return last <= v.lastReadable() && !v.part.mayHide(first, last)
+	return last <= v.lastReadableSeq() && !v.partition.mayHide(first, last)
 }
 
 func (v fetchVisibility) hides(rec *wal.Record) bool {
-	return rec.Flags&wal.FlagControl != 0 || (!v.readsUncommitted && v.part.hides(rec))
+	return rec.Flags&wal.FlagControl != 0 || (!v.readsUncommitted && v.partition.hides(rec))
 }
 
 func (v fetchVisibility) visibilityKnown(seq wal.Sequence) bool {
-	return v.readsUncommitted || v.part.visibilityKnown(seq)
+	return v.readsUncommitted || v.partition.visibilityKnown(seq)
 }
 
 // visibleRecords holds the records that a FETCH returns from one buffer.
@@ -145,7 +145,7 @@ type visibleRecords struct {
 func (v fetchVisibility) selectVisible(data []byte, from wal.Sequence, limit int) visibleRecords {
 	s := visibleRecords{first: from, next: from}
 	var rec wal.Record
-	for end, adjacent := v.lastReadable(), false; len(data) > 0; {
+	for end, adjacent := v.lastReadableSeq(), false; len(data) > 0; {
 		size := wal.PeekRecord(data, &rec)
 		hidden := v.hides(&rec)
 		gap := hidden || rec.Sequence != s.next

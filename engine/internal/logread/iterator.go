@@ -56,7 +56,7 @@ type Options struct {
 //
 // An Iterator holds at most one chunk and one read. It must be closed, and must not be copied once it is used.
 type Iterator struct {
-	part         *Partition
+	partition    *Partition
 	store        *Store
 	opts         Options
 	tailPos      tailPosition
@@ -69,15 +69,15 @@ type Iterator struct {
 
 // Iterator returns an iterator over p.
 func (s *Store) Iterator(p *Partition, opts Options) Iterator {
-	return Iterator{part: p, store: s, opts: opts}
+	return Iterator{partition: p, store: s, opts: opts}
 }
 
 // Seek returns what is at seq, and the sequence after that record or gap. It sets hit if a record is stored there.
 func (it *Iterator) Seek(seq wal.Sequence, hit *Hit) (_ SeekResult, next wal.Sequence) {
 	switch next = it.NextStored(seq); {
 	case next > seq:
-		return it.part.WhyMissing(seq), next
-	case seq > it.part.Last:
+		return it.partition.WhyMissing(seq), next
+	case seq > it.partition.Last:
 		return End, seq
 	case !it.Peek(seq, hit):
 		return NeedsLoad, seq
@@ -88,7 +88,7 @@ func (it *Iterator) Seek(seq wal.Sequence, hit *Hit) (_ SeekResult, next wal.Seq
 // Next is a faster form of Seek that looks only at the records in hit. seq must be the sequence that was just looked
 // up, or the one that the previous call returned. Next returns End after the last record in hit.
 func (it *Iterator) Next(seq wal.Sequence, hit *Hit) (_ SeekResult, next wal.Sequence) {
-	switch p, rec := it.part, &hit.Record; {
+	switch p, rec := it.partition, &hit.Record; {
 	case rec.Last() < seq && !hit.Advance():
 		return End, seq
 	case rec.Sequence > seq:
@@ -108,20 +108,20 @@ func (it *Iterator) Next(seq wal.Sequence, hit *Hit) (_ SeekResult, next wal.Seq
 // NextStored returns the lowest sequence from seq on at which the iterator may find a record. It reads nothing.
 func (it *Iterator) NextStored(seq wal.Sequence) wal.Sequence {
 	if it.opts.OnlyDelayed {
-		return it.part.NextDelayed(seq)
+		return it.partition.NextDelayed(seq)
 	}
-	return it.part.NextStored(seq)
+	return it.partition.NextStored(seq)
 }
 
 // Peek reports whether the records from seq on are in memory, and sets hit to them if so. They may include hidden
 // records; use Next to find the visible ones.
 func (it *Iterator) Peek(seq wal.Sequence, hit *Hit) bool {
-	switch p := it.part; {
+	switch p := it.partition; {
 	case it.Holds(seq):
 	case !p.servesFromTail(seq):
 		return false
 	case it.opts.RetainRound:
-		it.buf.retainRun(p.seekRun(&it.tailPos, seq))
+		it.buf.replaceWithRecords(p.seekRecordRun(&it.tailPos, seq))
 	default:
 		p.findInTail(&it.tailPos, seq, hit)
 		return true
@@ -137,7 +137,7 @@ const minInPlaceBytes = 16 << 10
 // fillFromTail fills the buffer with the records from seq on, and reports whether the tail has them. It takes at most
 // limit bytes, but always at least one record.
 func (it *Iterator) fillFromTail(seq wal.Sequence, limit int) bool {
-	p := it.part
+	p := it.partition
 	it.buf.release()
 	if !p.servesFromTail(seq) {
 		return false
@@ -147,7 +147,7 @@ func (it *Iterator) fillFromTail(seq wal.Sequence, limit int) bool {
 	first := hit.Record.Sequence
 	records, next := hit.takeRecords(max(limit, hit.Size))
 	if len(records) >= minInPlaceBytes {
-		it.buf.retainRun(&recordRun{owner: hit.MemoryOwner, data: records, first: first, last: next - 1})
+		it.buf.replaceWithRecords(&recordRun{owner: hit.MemoryOwner, data: records, first: first, last: next - 1})
 		return true
 	}
 	buf := recordCopyPool.Get()
@@ -162,13 +162,13 @@ func (it *Iterator) fillFromTail(seq wal.Sequence, limit int) bool {
 // Holds reports whether seq is in the memory that the iterator retains. Before the partition's start, only records from
 // a parcel are valid; see Outcome.TrimmedDuringRead.
 func (it *Iterator) Holds(seq wal.Sequence) bool {
-	return it.buf.has(seq) && (seq >= it.part.First || it.buf.fromParcel)
+	return it.buf.has(seq) && (seq >= it.partition.First || it.buf.fromParcel)
 }
 
 // AwaitsAbortedRanges reports whether Seek returned NeedsLoad for seq because the ranges of aborted transactions are
 // not loaded, and not because the record is missing.
 func (it *Iterator) AwaitsAbortedRanges(seq wal.Sequence) bool {
-	return seq == it.awaitingAbortedRangesAt && !it.part.visibilityKnown(seq)
+	return seq == it.awaitingAbortedRangesAt && !it.partition.visibilityKnown(seq)
 }
 
 // IsLoading reports whether a read is in flight.
@@ -187,7 +187,7 @@ func (it *Iterator) Load(req wal.ReadRequest, then func(Outcome)) {
 // loadRecords replaces the iterator's records with the result of req.
 func (it *Iterator) loadRecords(req wal.ReadRequest, then func(Outcome)) {
 	it.buf.release()
-	it.setPending(it.store.startRead(it.part, req, it.opts, it.opts.OnlyDelayed, func(o Outcome) {
+	it.setReadInFlight(it.store.startRead(it.partition, req, it.opts, it.opts.OnlyDelayed, func(o Outcome) {
 		it.readInFlight = nil
 		if o.Chunk != nil {
 			it.buf.holdChunk(&o)
@@ -199,8 +199,8 @@ func (it *Iterator) loadRecords(req wal.ReadRequest, then func(Outcome)) {
 // loadAbortedRanges reads the ranges of aborted transactions around seq, and calls `then`. If the read succeeds, the
 // ranges stay in memory at least until `then` returns.
 func (it *Iterator) loadAbortedRanges(seq wal.Sequence, then func(Outcome)) {
-	p, r := it.part, &pendingRead{firstWhenStarted: it.part.First}
-	it.setPending(r)
+	p, r := it.partition, &pendingRead{firstWhenStarted: it.partition.First}
+	it.setReadInFlight(r)
 	p.Transactions.LoadAborts(seq, func(err error) {
 		if p.visibilityKnown(seq) {
 			// Ignore any error, because the aborted ranges are either loaded or no longer needed. For example,
@@ -217,7 +217,7 @@ func (it *Iterator) loadAbortedRanges(seq wal.Sequence, then func(Outcome)) {
 	})
 }
 
-func (it *Iterator) setPending(r *pendingRead) {
+func (it *Iterator) setReadInFlight(r *pendingRead) {
 	if it.readInFlight != nil {
 		panic("logread: an iterator has two reads in flight")
 	}

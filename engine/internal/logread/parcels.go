@@ -74,7 +74,7 @@ func (p *Partition) CanSendFromFiles(seq wal.Sequence) bool {
 func (r *pendingRead) unpackDelayed() (*wal.Chunk, error) {
 	at, chunk, direct := r.req.From, r.req.Chunk, r.parcel == Parcel{}
 	found := chunk != nil && chunk.First <= at
-	switch now, inParcel := r.part.nextDelayedParcel(r.from); {
+	switch now, inParcel := r.partition.nextDelayedParcel(r.from); {
 	case direct && (found || !inParcel):
 		return chunk, nil
 	case found:

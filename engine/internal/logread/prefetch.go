@@ -34,7 +34,7 @@ type Prefetcher struct {
 	FileRanges         FileRanges
 	aheadBuf, retryBuf recordBuffer
 	keptBufs           []recordBuffer // see KeepChunk
-	keptBytes          int64
+	keptChunkBytes     int64
 	// emptyReadAheadAt is the sequence at which reading ahead last found nothing. The Prefetcher does not read ahead at
 	// that sequence again.
 	emptyReadAheadAt wal.Sequence
@@ -52,7 +52,7 @@ func (s *Store) Prefetcher(p *Partition, r PrefetchReceiver) Prefetcher {
 // Seek is like Iterator.Seek. seq must be committed, and Partition.KnownGapAt must have found no gap there. Seek
 // reports adjacent aborted records as one gap. next is meaningful only if the result is a gap.
 func (x *Prefetcher) Seek(seq wal.Sequence, hit *Hit) (_ SeekResult, next wal.Sequence) {
-	p := x.iter.part
+	p := x.iter.partition
 	switch {
 	case !p.visibilityKnown(seq):
 		return NeedsLoad, seq
@@ -77,7 +77,7 @@ func (x *Prefetcher) Seek(seq wal.Sequence, hit *Hit) (_ SeekResult, next wal.Se
 
 // find looks up seq in the buffers.
 func (x *Prefetcher) find(seq wal.Sequence, hit *Hit) bool {
-	fresh, first := &x.iter.buf, x.iter.part.First
+	fresh, first := &x.iter.buf, x.iter.partition.First
 	if seq < first {
 		// Before the partition's start, only records from parcels are valid; see Outcome.TrimmedDuringRead.
 		for _, b := range [...]*recordBuffer{fresh, &x.aheadBuf, &x.retryBuf} {
@@ -108,7 +108,7 @@ func (x *Prefetcher) find(seq wal.Sequence, hit *Hit) bool {
 func (x *Prefetcher) Load(seq wal.Sequence, retry bool) {
 	switch s := x.iter.store; {
 	case x.iter.IsLoading():
-	case !x.iter.part.visibilityKnown(seq):
+	case !x.iter.partition.visibilityKnown(seq):
 		x.iter.loadAbortedRanges(seq, func(o Outcome) { x.receiver.OnLoaded(o, false) })
 	case retry:
 		x.startRead(seq, &x.retryBuf, RetryReadBytes)
@@ -129,7 +129,7 @@ func (x *Prefetcher) OnFileSent(file *wal.FileRange) {
 }
 
 func (x *Prefetcher) readAhead(next wal.Sequence) {
-	p, s := x.iter.part, x.iter.store
+	p, s := x.iter.partition, x.iter.store
 	if x.iter.IsLoading() || x.aheadBuf.chunk != nil {
 		return
 	}
@@ -167,14 +167,14 @@ func (x *Prefetcher) startRead(seq wal.Sequence, into *recordBuffer, size int) {
 	if x.onLoadedFunc == nil {
 		x.onLoadedFunc = x.onLoaded
 	}
-	x.iter.setPending(s.startRead(x.iter.part, req, x.iter.opts, true, x.onLoadedFunc))
+	x.iter.setReadInFlight(s.startRead(x.iter.partition, req, x.iter.opts, true, x.onLoadedFunc))
 	x.readTarget, x.iter.readInFlight.reservedBytes = into, reserved
 	s.prefetchedBytes += reserved
 	x.release(into)
 }
 
 func (x *Prefetcher) onLoaded(o Outcome) {
-	p, ahead := x.iter.part, x.readTarget == &x.aheadBuf
+	p, ahead := x.iter.partition, x.readTarget == &x.aheadBuf
 	switch x.iter.readInFlight = nil; {
 	case o.File != nil:
 		if !ahead {
@@ -192,7 +192,7 @@ func (x *Prefetcher) onLoaded(o Outcome) {
 	case o.Chunk != nil:
 		x.holdChunk(x.readTarget, &o)
 	}
-	if ahead || o.compactedGap {
+	if ahead || o.gapIsCompacted {
 		// Hide any gap from the receiver for now. It finds the gap when its position gets there.
 		o.Next = o.From
 	} else if o.Next > o.From {
@@ -222,21 +222,21 @@ func (x *Prefetcher) KeepChunk(hit *Hit) {
 		return
 	}
 	size := int64(c.Size())
-	for x.keptBytes+size > maxKeptBytes || s.keptBytes+size > s.PrefetchLimit/4 {
+	for x.keptChunkBytes+size > maxKeptBytes || s.keptChunkBytes+size > s.PrefetchLimit/4 {
 		if len(x.keptBufs) == 0 {
 			return
 		}
 		x.releaseOldestKept()
 	}
-	x.keptBufs, x.keptBytes, s.keptBytes = append(x.keptBufs, recordBuffer{}), x.keptBytes+size, s.keptBytes+size
+	x.keptBufs, x.keptChunkBytes, s.keptChunkBytes = append(x.keptBufs, recordBuffer{}), x.keptChunkBytes+size, s.keptChunkBytes+size
 	x.holdChunk(&x.keptBufs[len(x.keptBufs)-1], &Outcome{Chunk: c, fromParcel: x.iter.buf.fromParcel})
 }
 
 func (x *Prefetcher) releaseOldestKept() {
 	size := int64(x.keptBufs[0].chunk.Size())
 	x.release(&x.keptBufs[0])
-	x.keptBufs, x.keptBytes, x.iter.store.keptBytes =
-		slices.Delete(x.keptBufs, 0, 1), x.keptBytes-size, x.iter.store.keptBytes-size
+	x.keptBufs, x.keptChunkBytes, x.iter.store.keptChunkBytes =
+		slices.Delete(x.keptBufs, 0, 1), x.keptChunkBytes-size, x.iter.store.keptChunkBytes-size
 }
 
 // ReleaseKept releases the chunks that KeepChunk has retained, oldest first, and stops at the first one that ends after

@@ -52,9 +52,9 @@ type recordRun struct {
 	owner       MemoryOwner
 	data        []byte
 	first, last wal.Sequence
-	// sparseIndex has the position of one record in every recordsPerIndexEntry. Each lookup extends it up to the record
+	// sampledPositions has the position of one record in every recordsPerIndexEntry. Each lookup extends it up to the record
 	// that it looks for. Sequential reads do not need it, but retries do.
-	sparseIndex []recordPosition
+	sampledPositions []recordPosition
 }
 
 const recordsPerIndexEntry = 64
@@ -95,11 +95,11 @@ func (r *recordRun) decodeAt(at *recordPosition, hit *Hit) {
 // the record that holds seq.
 func (r *recordRun) positionBefore(seq wal.Sequence) recordPosition {
 	m := recordPosition{0, r.first}
-	i := sort.Search(len(r.sparseIndex), func(i int) bool { return r.sparseIndex[i].seq > seq })
+	i := sort.Search(len(r.sampledPositions), func(i int) bool { return r.sampledPositions[i].seq > seq })
 	if i > 0 {
-		m = r.sparseIndex[i-1]
+		m = r.sampledPositions[i-1]
 	}
-	if i < len(r.sparseIndex) {
+	if i < len(r.sampledPositions) {
 		return m
 	}
 	var rec wal.Record
@@ -109,7 +109,7 @@ func (r *recordRun) positionBefore(seq wal.Sequence) recordPosition {
 			break
 		}
 		if m = (recordPosition{m.offset + n, rec.Last() + 1}); walked%recordsPerIndexEntry == 0 {
-			r.sparseIndex = append(r.sparseIndex, m)
+			r.sampledPositions = append(r.sampledPositions, m)
 		}
 	}
 	return m
@@ -128,15 +128,15 @@ type recordBuffer struct {
 // holdChunk replaces the contents with the chunk of a read.
 func (b *recordBuffer) holdChunk(o *Outcome) {
 	c := o.Chunk
-	b.retainRun(&recordRun{owner: c, data: c.Bytes(), first: c.First, last: c.Last()})
+	b.replaceWithRecords(&recordRun{owner: c, data: c.Bytes(), first: c.First, last: c.Last()})
 	b.chunk, b.fromParcel = c, o.fromParcel
-	if o.compactedGap {
+	if o.gapIsCompacted {
 		b.first = min(o.From, c.First)
 	}
 }
 
-// retainRun replaces the contents with r, and takes a reference to its memory.
-func (b *recordBuffer) retainRun(r *recordRun) {
+// replaceWithRecords replaces the contents with r, and takes a reference to its memory.
+func (b *recordBuffer) replaceWithRecords(r *recordRun) {
 	r.owner.Retain()
 	b.release()
 	b.recordRun, b.memoryRef = recordRun{owner: r.owner, data: r.data, first: r.first, last: r.last}, r.owner

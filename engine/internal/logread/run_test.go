@@ -44,8 +44,8 @@ func TestRun_FindsEveryMessage(t *testing.T) {
 			}
 		}
 		r.positionBefore(r.last)
-		if len(r.sparseIndex) != (records-1)/recordsPerIndexEntry {
-			t.Fatalf("%d marks for %d records", len(r.sparseIndex), records)
+		if len(r.sampledPositions) != (records-1)/recordsPerIndexEntry {
+			t.Fatalf("%d marks for %d records", len(r.sampledPositions), records)
 		}
 	}
 }

@@ -62,9 +62,9 @@ type Search struct {
 	iter     Iterator
 	hit      Hit
 	msg      batch.Message
-	// candidates are the possible matches that the index has returned for the sequences before indexedTo. The sequences
+	// candidateSeqs are the possible matches that the index has returned for the sequences before indexedTo. The sequences
 	// from indexedTo up to scanTo have no index, and must be scanned.
-	candidates        []wal.Sequence
+	candidateSeqs     []wal.Sequence
 	indexedTo, scanTo wal.Sequence
 }
 
@@ -132,10 +132,10 @@ func (s *Search) yield(f func()) {
 	}
 }
 
-// afterRead returns a callback that passes the outcome of a read to `then`, except in three cases. After an error it
+// readCallback returns a callback that passes the outcome of a read to `then`, except in three cases. After an error it
 // ends the search. After a read of aborted ranges it calls continueSearch. If compaction has trimmed the partition
 // during the read, it starts again with seekStartAndSearch.
-func (s *Search) afterRead(then func(Outcome)) func(Outcome) {
+func (s *Search) readCallback(then func(Outcome)) func(Outcome) {
 	return func(o Outcome) {
 		switch {
 		case o.Err != nil && !o.noRecords:
@@ -164,7 +164,7 @@ func (s *Search) seekStartAndSearch() {
 	// could have left the tail by the time the read ends.
 	first := p.FirstInTailSince(s.SinceMs)
 	req := wal.ReadRequest{ByTime: true, TimeMs: s.SinceMs, MaxBytes: pointReadBytes}
-	s.iter.loadRecords(req, s.afterRead(func(o Outcome) {
+	s.iter.loadRecords(req, s.readCallback(func(o Outcome) {
 		if o.Chunk != nil {
 			first = o.Next
 		}
@@ -223,12 +223,12 @@ func (s *Search) skipExcluded() {
 	if s.From >= s.indexedTo {
 		return
 	}
-	for len(s.candidates) > 0 && s.candidates[0] < s.From {
-		s.candidates = s.candidates[1:]
+	for len(s.candidateSeqs) > 0 && s.candidateSeqs[0] < s.From {
+		s.candidateSeqs = s.candidateSeqs[1:]
 	}
 	s.From = s.indexedTo
-	if len(s.candidates) > 0 {
-		s.From = s.candidates[0]
+	if len(s.candidateSeqs) > 0 {
+		s.From = s.candidateSeqs[0]
 	}
 	s.From = s.Partition.NextStored(s.From)
 }
@@ -236,8 +236,8 @@ func (s *Search) skipExcluded() {
 func (s *Search) queryIndex() {
 	q := s.KeyLookup
 	q.UntilMs = s.UntilMs
-	s.iter.loadRecords(wal.ReadRequest{From: s.From, Keys: q}, s.afterRead(func(Outcome) {
-		s.candidates, s.indexedTo, s.scanTo = q.Candidates, q.Next, q.ScanTo
+	s.iter.loadRecords(wal.ReadRequest{From: s.From, Keys: q}, s.readCallback(func(Outcome) {
+		s.candidateSeqs, s.indexedTo, s.scanTo = q.Candidates, q.Next, q.ScanTo
 		s.BytesLeft -= q.Cost
 		if q.Past {
 			s.To = min(s.To, q.Next-1)
@@ -251,8 +251,8 @@ func (s *Search) loadNextRecords() {
 	if s.From < s.indexedTo || s.From == s.To {
 		req.MaxBytes = pointReadBytes
 	}
-	s.iter.Load(req, s.afterRead(func(o Outcome) {
-		s.From = s.Partition.nextInSegments(&o)
+	s.iter.Load(req, s.readCallback(func(o Outcome) {
+		s.From = s.Partition.nextSeqAfterRead(&o)
 		if o.noRecords && s.From == o.From {
 			s.finish(o.Err)
 			return

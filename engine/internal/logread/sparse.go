@@ -35,8 +35,8 @@ type batchSplitter struct {
 	encodeBuf []byte
 
 	// The other fields belong to the current read.
-	part   *Partition
-	output []byte
+	partition *Partition
+	output    []byte
 	// nextSeq is the sequence after the last record in output.
 	nextSeq wal.Sequence
 	// maxBytes limits the size of output. remainingBytes is what is left of that limit if the new batches are counted
@@ -61,12 +61,12 @@ func hasSparseBatch(c *wal.Chunk) bool {
 // split returns a copy of the first records of c in which the sparse batches are replaced by ordinary ones. c is the
 // chunk that r has read. Any error wraps wal.ErrCorrupt.
 func (x *batchSplitter) split(r *pendingRead, c *wal.Chunk) (*wal.Chunk, error) {
-	x.part, x.output, x.nextSeq = r.part, x.output[:0], c.First
+	x.partition, x.output, x.nextSeq = r.partition, x.output[:0], c.First
 	if !r.req.ByTime {
 		x.nextSeq = max(r.from, c.First)
 	}
 	x.maxBytes = min(cmp.Or(r.req.MaxBytes, wal.DefaultReadBytes), maxSplitBytes)
-	x.remainingBytes, x.fillHoles, x.stopAtHole = x.maxBytes, c.Stream == r.part.Stream, r.opts.stopAtHole
+	x.remainingBytes, x.fillHoles, x.stopAtHole = x.maxBytes, c.Stream == r.partition.Stream, r.opts.stopAtHole
 
 	var rec wal.Record
 	for it := wal.Records(c.Bytes()); x.remainingBytes > 0 && it.Next(&rec); {
@@ -98,7 +98,7 @@ func (x *batchSplitter) copyRecord(encoded []byte, last wal.Sequence) {
 
 // splitBatch adds the messages of rec from x.nextSeq on to the output, until remainingBytes is used up.
 func (x *batchSplitter) splitBatch(rec *wal.Record) error {
-	e, err := x.expander.expand(x.part, rec)
+	e, err := x.expander.expand(x.partition, rec)
 	if err != nil {
 		return err
 	}
@@ -172,14 +172,14 @@ func SubBatchRecord(source *wal.Record, first wal.Sequence, value []byte) wal.Re
 	return rec
 }
 
-// readsSparseTail reports whether req asks for a part of the tail that may have sparse batches. Such a read must be
+// isSparseTailRead reports whether req asks for a part of the tail that may have sparse batches. Such a read must be
 // served from memory, because the records may not be in a segment yet.
-func (p *Partition) readsSparseTail(req *wal.ReadRequest) bool {
+func (p *Partition) isSparseTailRead(req *wal.ReadRequest) bool {
 	bySequence := !req.ByTime && req.Keys == nil && req.Times == nil
 	return bySequence && req.From <= p.LastSparseSequence && req.From >= p.First && p.InTail(req.From)
 }
 
-// copyTail serves a request for which readsSparseTail is true, by copying the records from the tail.
+// copyTail serves a request for which isSparseTailRead is true, by copying the records from the tail.
 func (p *Partition) copyTail(req *wal.ReadRequest) *wal.Chunk {
 	var hit Hit
 	p.findInTail(new(tailPosition), req.From, &hit)

@@ -63,7 +63,7 @@ func TestSplitter_WorkFollowsWhatIsRead(t *testing.T) {
 	} {
 		var x batchSplitter
 		var got []uint64
-		for r.part, r.from = new(Partition), 1; r.from <= stored.Last(); {
+		for r.partition, r.from = new(Partition), 1; r.from <= stored.Last(); {
 			c, err := x.split(&r, stored)
 			if err != nil {
 				t.Fatal(err)

@@ -27,12 +27,12 @@ type Store struct {
 	// reads are small.
 	PrefetchLimit int64
 
-	submitRead                 func(*wal.ReadRequest)
-	postToLoop                 func(func()) bool
-	prefetchedBytes, keptBytes int64 // keptBytes is the part of prefetchedBytes that Prefetcher.KeepChunk has added
-	pendingReads               map[*wal.ReadRequest]*pendingRead
-	freeReads                  []*pendingRead
-	splitter                   batchSplitter
+	submitRead                      func(*wal.ReadRequest)
+	postToLoop                      func(func()) bool
+	prefetchedBytes, keptChunkBytes int64 // keptChunkBytes is the part of prefetchedBytes that Prefetcher.KeepChunk has added
+	pendingReads                    map[*wal.ReadRequest]*pendingRead
+	reusableReads                   []*pendingRead
+	splitter                        batchSplitter
 }
 
 // NewStore returns a store. The parameter submit starts a read, as wal.Store.Read does. The parameter post runs a
@@ -50,10 +50,10 @@ func NewStore(submit func(*wal.ReadRequest), post func(func()) bool) *Store {
 
 // pendingRead is a read in flight.
 type pendingRead struct {
-	req    wal.ReadRequest
-	onDone func(Outcome) // nil once the read is canceled
-	part   *Partition
-	opts   Options
+	req       wal.ReadRequest
+	onDone    func(Outcome) // nil once the read is canceled
+	partition *Partition
+	opts      Options
 	// from is the requested sequence. firstWhenStarted is the value that Partition.First had when the read began.
 	from, firstWhenStarted wal.Sequence
 	// includeDelayed allows reading from the parcels of delayed messages. If parcel is set, req reads that parcel.
@@ -89,7 +89,7 @@ type Outcome struct {
 	partitionFirstChanged bool // Partition.First has changed during the read
 	noRecords             bool // the segments have nothing from From on
 	fromParcel            bool // Chunk comes from a parcel
-	compactedGap          bool // if Next is after From, compaction has removed the messages in between
+	gapIsCompacted        bool // if Next is after From, compaction has removed the messages in between
 }
 
 // FirstRecordChunk returns a chunk that begins with the first record of o. The caller must not release it.
@@ -121,7 +121,7 @@ func (s *Store) Read(p *Partition, req wal.ReadRequest, then func(Outcome)) {
 // startRead chooses the source of a read and submits it.
 func (s *Store) startRead(p *Partition, req wal.ReadRequest, opts Options, delayed bool, then func(Outcome)) *pendingRead {
 	r := s.newRead()
-	*r = pendingRead{req: req, onDone: then, part: p, opts: opts, from: req.From, firstWhenStarted: p.First,
+	*r = pendingRead{req: req, onDone: then, partition: p, opts: opts, from: req.From, firstWhenStarted: p.First,
 		includeDelayed: delayed}
 	r.req.Stream, r.req.Nested = p.Stream, p.HoldsParcels
 	if pc, ok := p.nextDelayedParcel(req.From); ok && delayed {
@@ -139,7 +139,7 @@ func (s *Store) startRead(p *Partition, req wal.ReadRequest, opts Options, delay
 		r.req.Done = s.OnReadDone
 	}
 	switch s.pendingReads[&r.req] = r; {
-	case p.readsSparseTail(&req):
+	case p.isSparseTailRead(&req):
 		r.req.Chunk = p.copyTail(&req)
 		r.req.Done(&r.req)
 	case p.Survivors == nil:
@@ -155,8 +155,8 @@ func (s *Store) startRead(p *Partition, req wal.ReadRequest, opts Options, delay
 }
 
 func (s *Store) newRead() (r *pendingRead) {
-	if n := len(s.freeReads); n > 0 {
-		r, s.freeReads = s.freeReads[n-1], s.freeReads[:n-1]
+	if n := len(s.reusableReads); n > 0 {
+		r, s.reusableReads = s.reusableReads[n-1], s.reusableReads[:n-1]
 		return r
 	}
 	return new(pendingRead)
@@ -190,12 +190,12 @@ func (s *Store) FinishRead(req *wal.ReadRequest) {
 	}
 	ReleaseRead(req)
 	*r = pendingRead{}
-	s.freeReads = append(s.freeReads, r)
+	s.reusableReads = append(s.reusableReads, r)
 }
 
 // outcome builds the result of a finished read, allowing for trims and compaction since the read began.
 func (r *pendingRead) outcome(x *batchSplitter) Outcome {
-	p, req, chunk := r.part, &r.req, r.req.Chunk
+	p, req, chunk := r.partition, &r.req, r.req.Chunk
 	o := Outcome{From: r.from, Next: r.from, Oldest: req.Oldest, Err: req.Err,
 		partitionFirstChanged: p.First != r.firstWhenStarted}
 	if o.Err == nil && r.includeDelayed {
@@ -211,7 +211,7 @@ func (r *pendingRead) outcome(x *batchSplitter) Outcome {
 	case chunk != nil:
 		o.Chunk, o.Records, o.Next, o.fromParcel = chunk, chunk.Bytes(), max(r.from, chunk.First), chunk.Stream != p.Stream
 		o.TrimmedDuringRead = bySequence && !o.fromParcel && r.from < p.First
-		o.compactedGap = bySequence && o.fromParcel && p.Survivors != nil
+		o.gapIsCompacted = bySequence && o.fromParcel && p.Survivors != nil
 	case bySequence:
 		o.Err, o.noRecords, o.Next, o.TrimmedDuringRead = ErrNotReadable, true, max(r.from, p.First), r.from < p.First
 	}

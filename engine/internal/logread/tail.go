@@ -35,14 +35,14 @@ type Partition struct {
 	// HoldsParcels is set if the partition's own records are parcels.
 	HoldsParcels bool
 
-	tailRuns     container.Deque[recordRun] // the records in memory, without gaps up to Last
-	fetches      []*fetch
-	topicDeleted bool
+	tailRecordRuns container.Deque[recordRun] // the records in memory, without gaps up to Last
+	fetches        []*fetch
+	topicDeleted   bool
 }
 
 // MarkTopicDeleted marks the partition's topic as deleted. Its rounds stay in the tail until they are evicted as usual.
 func (p *Partition) MarkTopicDeleted() {
-	p.tailRuns, p.topicDeleted = container.Deque[recordRun]{}, true
+	p.tailRecordRuns, p.topicDeleted = container.Deque[recordRun]{}, true
 }
 
 // IsTopicDeleted reports whether the topic was deleted.
@@ -50,7 +50,7 @@ func (p *Partition) IsTopicDeleted() bool { return p.topicDeleted }
 
 // InTail reports whether a message is in memory.
 func (p *Partition) InTail(seq wal.Sequence) bool {
-	return p.tailRuns.Len() > 0 && p.tailRuns.Front().first <= seq && seq <= p.Last
+	return p.tailRecordRuns.Len() > 0 && p.tailRecordRuns.Front().first <= seq && seq <= p.Last
 }
 
 // servesFromTail reports whether the message at seq can be read directly from the rounds in memory. It must not have
@@ -61,46 +61,46 @@ func (p *Partition) servesFromTail(seq wal.Sequence) bool {
 
 // tailPosition remembers where a reader last was in the tail, which speeds up its next lookup. The zero value is valid.
 type tailPosition struct {
-	runNumber uint64
-	inRun     recordPosition
+	recordRunNumber uint64
+	inRecordRun     recordPosition
 }
 
 // findInTail looks up a message that is in the tail.
 func (p *Partition) findInTail(pos *tailPosition, seq wal.Sequence, hit *Hit) {
-	p.seekRun(pos, seq).find(&pos.inRun, seq, hit)
+	p.seekRecordRun(pos, seq).find(&pos.inRecordRun, seq, hit)
 }
 
-// seekRun returns the recordRun of the tail that holds seq, and moves pos to it.
-func (p *Partition) seekRun(pos *tailPosition, seq wal.Sequence) *recordRun {
-	i := int(pos.runNumber - p.tailRuns.Popped())
-	if !p.runHas(i, seq) {
-		if i++; !p.runHas(i, seq) {
-			i = p.searchRuns(seq)
+// seekRecordRun returns the recordRun of the tail that holds seq, and moves pos to it.
+func (p *Partition) seekRecordRun(pos *tailPosition, seq wal.Sequence) *recordRun {
+	i := int(pos.recordRunNumber - p.tailRecordRuns.Popped())
+	if !p.recordRunHas(i, seq) {
+		if i++; !p.recordRunHas(i, seq) {
+			i = p.recordRunIndexOf(seq)
 		}
-		*pos = tailPosition{runNumber: p.tailRuns.Popped() + uint64(i)}
+		*pos = tailPosition{recordRunNumber: p.tailRecordRuns.Popped() + uint64(i)}
 	}
-	return p.tailRuns.At(i)
+	return p.tailRecordRuns.At(i)
 }
 
-func (p *Partition) runHas(i int, seq wal.Sequence) bool {
-	return i >= 0 && i < p.tailRuns.Len() && p.tailRuns.At(i).has(seq)
+func (p *Partition) recordRunHas(i int, seq wal.Sequence) bool {
+	return i >= 0 && i < p.tailRecordRuns.Len() && p.tailRecordRuns.At(i).has(seq)
 }
 
-// searchRuns returns the index in tailRuns of the first recordRun that ends at or after seq.
-func (p *Partition) searchRuns(seq wal.Sequence) int {
-	return sort.Search(p.tailRuns.Len(), func(i int) bool { return p.tailRuns.At(i).last >= seq })
+// recordRunIndexOf returns the index in tailRecordRuns of the first recordRun that ends at or after seq.
+func (p *Partition) recordRunIndexOf(seq wal.Sequence) int {
+	return sort.Search(p.tailRecordRuns.Len(), func(i int) bool { return p.tailRecordRuns.At(i).last >= seq })
 }
 
 // FirstInTailSince returns the first message in memory that was stored at or after a Unix time in milliseconds, or
 // Last+1.
 func (p *Partition) FirstInTailSince(ms uint64) wal.Sequence {
 	var rec wal.Record
-	later := sort.Search(p.tailRuns.Len(), func(i int) bool { // broker time never decreases in a partition
-		wal.PeekRecord(p.tailRuns.At(i).data, &rec)
+	later := sort.Search(p.tailRecordRuns.Len(), func(i int) bool { // broker time never decreases in a partition
+		wal.PeekRecord(p.tailRecordRuns.At(i).data, &rec)
 		return rec.TimestampMs >= ms
 	})
-	for i := max(later-1, 0); i < p.tailRuns.Len(); i++ {
-		for data := p.tailRuns.At(i).data; len(data) > 0; {
+	for i := max(later-1, 0); i < p.tailRecordRuns.Len(); i++ {
+		for data := p.tailRecordRuns.At(i).data; len(data) > 0; {
 			if data = data[wal.PeekRecord(data, &rec):]; rec.TimestampMs >= ms {
 				return rec.Sequence
 			}
@@ -115,14 +115,14 @@ type Tail struct {
 	// cannot be read from anywhere else.
 	LastRoundInSegments wal.RoundNumber
 
-	rounds        container.Deque[tailRound]
-	runPartitions container.Deque[*Partition] // the partition of each recordRun, in the order of the rounds
-	bytes         int64
+	rounds              container.Deque[tailRound]
+	recordRunPartitions container.Deque[*Partition] // the partition of each recordRun, in the order of the rounds
+	bytes               int64
 }
 
 type tailRound struct {
-	round    *wal.Round
-	runCount int
+	round          *wal.Round
+	recordRunCount int
 }
 
 // Bytes returns the size of the rounds in memory.
@@ -141,16 +141,16 @@ func (t *Tail) Add(p *Partition, r *wal.Round, e *wal.Entry, from wal.Sequence) 
 	if e.First < from {
 		var hit Hit
 		added.find(new(recordPosition), from, &hit)
-		added.data, added.first, added.sparseIndex = hit.Data, hit.Record.Sequence, nil
+		added.data, added.first, added.sampledPositions = hit.Data, hit.Record.Sequence, nil
 	}
 	if t.rounds.Len() == 0 || t.rounds.Back().round != r {
 		r.Retain()
 		t.rounds.Push(tailRound{round: r})
 		t.bytes += int64(r.Bytes())
 	}
-	t.rounds.Back().runCount++
-	t.runPartitions.Push(p)
-	p.tailRuns.Push(added)
+	t.rounds.Back().recordRunCount++
+	t.recordRunPartitions.Push(p)
+	p.tailRecordRuns.Push(added)
 	if p.First == 0 {
 		p.First = added.first
 	}
@@ -176,9 +176,9 @@ func (t *Tail) Close() {
 
 func (t *Tail) releaseOldestRound() {
 	oldest := t.rounds.Pop()
-	for range oldest.runCount {
-		if p := t.runPartitions.Pop(); !p.topicDeleted {
-			p.tailRuns.Pop()
+	for range oldest.recordRunCount {
+		if p := t.recordRunPartitions.Pop(); !p.topicDeleted {
+			p.tailRecordRuns.Pop()
 		}
 	}
 	t.bytes -= int64(oldest.round.Bytes())

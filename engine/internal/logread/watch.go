@@ -14,14 +14,14 @@ type Watcher interface {
 // isReady reports whether f can stop waiting: there are records to read, or f is a watch whose partition has changed
 // its bounds or was deleted.
 func (f *fetch) isReady() bool {
-	if f.readRequest.From <= f.lastReadable() {
+	if f.readRequest.From <= f.lastReadableSeq() {
 		return true
 	}
-	return f.knownBounds != nil && (f.part.topicDeleted || *f.knownBounds != f.bounds())
+	return f.knownBounds != nil && (f.partition.topicDeleted || *f.knownBounds != f.bounds())
 }
 
 func (f *fetch) bounds() Bounds {
-	p := f.part
+	p := f.partition
 	return Bounds{Oldest: uint64(min(p.logStart(), f.readRequest.From)), Stable: uint64(p.StableEnd()),
 		End: uint64(p.Last)}
 }

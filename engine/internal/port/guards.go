@@ -17,7 +17,7 @@ func ConnPredatesIDReuse(t *Topic, c Client) bool {
 		return false
 	}
 	conn, ok := c.(interface{ Serial() uint64 })
-	return ok && conn.Serial() <= t.idFreedSerial
+	return ok && conn.Serial() <= t.connSerialWhenFreed
 }
 
 // RefuseStale protects t from a client that may be using t's id for an earlier, deleted topic. If the connection is

@@ -21,11 +21,11 @@ type Topic struct {
 	Durability protocol.Durability
 	// Index is set if the topic has an index by key and message id.
 	Index bool
-	// Incarnation is 0 unless an earlier topic had the same id. idFreedSerial is the value that the connection counter
+	// Incarnation is 0 unless an earlier topic had the same id. connSerialWhenFreed is the value that the connection counter
 	// had when that earlier topic was deleted. Connections with a serial number up to this value predate the deletion.
-	Incarnation   uint64
-	idFreedSerial uint64
-	Settings      metadata.TopicSettings
+	Incarnation         uint64
+	connSerialWhenFreed uint64
+	Settings            metadata.TopicSettings
 	// Route is set if the topic is a placement of a spread topic; see CheckPlacementAccess.
 	Route *metadata.Route
 }
@@ -49,14 +49,14 @@ type Registry struct {
 	featureLevel     uint16
 	originClusterID  [16]byte
 	// routes is a pointer so that Registry stays comparable. It is nil until the metadata is loaded.
-	routes     *metadata.RouteTable
-	routeOwner metadata.RouteOwner
-	kafkaHome  *kafkahome.State
+	routes         *metadata.RouteTable
+	routeOwner     metadata.RouteOwner
+	kafkaHomeState *kafkahome.State
 }
 
 // KafkaHome returns this replica group's role, home or secondary, in a Kafka cluster of several groups; see
 // metadata.State.KafkaHome.
-func (r *Registry) KafkaHome() *kafkahome.State { return r.kafkaHome }
+func (r *Registry) KafkaHome() *kafkahome.State { return r.kafkaHomeState }
 
 // Routes returns the routes of all spread topics.
 func (r *Registry) Routes() metadata.RouteTable { return r.routeTable() }

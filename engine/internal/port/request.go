@@ -88,7 +88,7 @@ type Queue[E any] interface {
 // caller must then soon wake that loop, or run the loop's turn on its own thread.
 func Submit[E any](inbox Queue[E], load *InboxLoad, event E, b *Batch, mayInline bool) (queued, runInline bool) {
 	code, text := protocol.CodeReadOnlyDegraded, ShuttingDownText
-	switch n, size := load.requests.Add(int64(b.requestCount())), load.bytes.Add(int64(len(b.Data))); {
+	switch n, size := load.requestCount.Add(int64(b.requestCount())), load.payloadBytes.Add(int64(len(b.Data))); {
 	case n > MaxQueuedRequests || size > MaxQueuedBytes:
 		code, text = protocol.CodeBackpressure, ""
 	case mayInline && b.requestCount() <= maxInlineRequests && len(b.Data) <= maxInlineBytes:
@@ -117,11 +117,11 @@ func refuseBatch(b *Batch, code protocol.ErrorCode, text string) {
 
 // InboxLoad counts the client requests in one inbox, and their bytes. It does not count the inbox's other events, which
 // their senders limit.
-type InboxLoad struct{ requests, bytes atomic.Int64 }
+type InboxLoad struct{ requestCount, payloadBytes atomic.Int64 }
 
 // ReleaseBatch subtracts a submitted batch from the backlog and returns it to the pool.
 func (x *InboxLoad) ReleaseBatch(b *Batch) {
-	x.requests.Add(-int64(b.requestCount()))
-	x.bytes.Add(-int64(len(b.Data)))
+	x.requestCount.Add(-int64(b.requestCount()))
+	x.payloadBytes.Add(-int64(len(b.Data)))
 	RecycleBatch(b)
 }

@@ -28,8 +28,8 @@ type Router struct {
 	loopBatches      []*Batch // by journal
 	coordinatorBatch *Batch
 	hasBarrier       bool // later requests must not overtake coordinatorBatch
-	// pendingRequests and pendingBytes count what was added since the last Submit.
-	pendingRequests, pendingBytes int
+	// pendingRequestCount and pendingBytes count what was added since the last Submit.
+	pendingRequestCount, pendingBytes int
 }
 
 // NewRouter returns an empty router.
@@ -40,7 +40,7 @@ func NewRouter(layout LoopLayout, inboxes Inboxes) *Router {
 // Add puts a request into the batch for its inbox, and copies its payload.
 func (x *Router) Add(c Client, req uint64, op protocol.Op, payload []byte) {
 	to := &x.coordinatorBatch
-	switch r := &requestRoutes[op]; {
+	switch r := &dispatchRulesByOp[op]; {
 	case x.refreshBarrier():
 	case r.owner == OwnerLoop:
 		to = &x.loopBatches[x.layout.LoopOf(c, op, payload)]
@@ -70,7 +70,7 @@ func (x *Router) refreshBarrier() bool {
 
 // batchForRequest counts one more pending request, and returns the batch in slot. It fills an empty slot from the pool.
 func (x *Router) batchForRequest(slot **Batch) *Batch {
-	x.pendingRequests++
+	x.pendingRequestCount++
 	if *slot == nil {
 		*slot = GetBatch()
 	}
@@ -78,12 +78,12 @@ func (x *Router) batchForRequest(slot **Batch) *Batch {
 }
 
 // Pending returns how many requests, and how many payload bytes, wait for Submit.
-func (x *Router) Pending() (requests, bytes int) { return x.pendingRequests, x.pendingBytes }
+func (x *Router) Pending() (requests, bytes int) { return x.pendingRequestCount, x.pendingBytes }
 
 // Submit passes the batches to their inboxes. If runInline is true, the recipient of a small batch was not woken, and
 // the caller must soon call Coordinator.Lend, which runs the recipient's turn inline.
 func (x *Router) Submit() (runInline bool) {
-	if x.pendingRequests == 0 {
+	if x.pendingRequestCount == 0 {
 		return false
 	}
 	for journal, b := range x.loopBatches {
@@ -93,6 +93,6 @@ func (x *Router) Submit() (runInline bool) {
 		}
 	}
 	b, barrier := x.coordinatorBatch, x.hasBarrier
-	x.coordinatorBatch, x.hasBarrier, x.pendingRequests, x.pendingBytes = nil, false, 0, 0
+	x.coordinatorBatch, x.hasBarrier, x.pendingRequestCount, x.pendingBytes = nil, false, 0, 0
 	return (b != nil && x.inboxes.ToCoordinator(b, barrier)) || runInline
 }

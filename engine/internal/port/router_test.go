@@ -45,11 +45,11 @@ func TestLayout_FindsThePartitionOfEveryRequestThatNamesOne(t *testing.T) {
 		if got := layout.LoopOf(nil, op, payload); got != topic<<16|partition {
 			t.Errorf("%v: found topic and partition %#x", op, got)
 		}
-		if got := layout.LoopOf(nil, op, payload[:requestRoutes[op].partitionOffset+1]); got != 0 {
+		if got := layout.LoopOf(nil, op, payload[:dispatchRulesByOp[op].partitionOffset+1]); got != 0 {
 			t.Errorf("%v: a truncated request went to loop %d", op, got)
 		}
 	}
-	for op, r := range requestRoutes {
+	for op, r := range dispatchRulesByOp {
 		if r.partitionOffset != 0 && !checked[protocol.Op(op)] {
 			t.Errorf("%v names a partition and is not checked", protocol.Op(op))
 		}

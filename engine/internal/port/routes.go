@@ -11,7 +11,7 @@ type Owner uint8
 
 const (
 	// OwnerCoordinator is the coordinator, which handles metadata and membership. It also refuses every operation that
-	// requestRoutes does not list.
+	// dispatchRulesByOp does not list.
 	OwnerCoordinator Owner = iota
 	// OwnerLoop is the delivery loop of the request's partition. If the request names no partition, the loop is chosen
 	// by the client's id; see Layout.HomeLoop.
@@ -25,9 +25,9 @@ const (
 	OwnerNode
 )
 
-// requestRoute says where the requests of one operation are handled. Publishes have no entry, because the listeners
+// dispatchRule says where the requests of one operation are handled. Publishes have no entry, because the listeners
 // decode them and call the ingress directly.
-type requestRoute struct {
+type dispatchRule struct {
 	owner Owner
 	// topicOffset and partitionOffset locate the u16 topic id and partition in the payload. They are 0 if the request
 	// names no partition. If the topic id has 32 bits, topicOffset points to its low half.
@@ -41,9 +41,9 @@ type requestRoute struct {
 	followerMayServe func(payload []byte) bool
 }
 
-// requestRoutes is the routing table, indexed by operation. Its predicates return false for a malformed request, and
+// dispatchRulesByOp is the routing table, indexed by operation. Its predicates return false for a malformed request, and
 // the request's owner then reports the error.
-var requestRoutes = [256]requestRoute{
+var dispatchRulesByOp = [256]dispatchRule{
 	protocol.OpAck:        {owner: OwnerLoop, topicOffset: 2, partitionOffset: 4},
 	protocol.OpNack:       {owner: OwnerLoop, topicOffset: 2, partitionOffset: 4},
 	protocol.OpAckRanges:  {owner: OwnerLoop, topicOffset: 4, partitionOffset: 6},
@@ -79,11 +79,11 @@ var requestRoutes = [256]requestRoute{
 }
 
 // OwnerOf returns the part that handles op.
-func OwnerOf(op protocol.Op) Owner { return requestRoutes[op].owner }
+func OwnerOf(op protocol.Op) Owner { return dispatchRulesByOp[op].owner }
 
 // FollowerMayServe reports whether a node that does not lead may serve a request.
 func FollowerMayServe(op protocol.Op, payload []byte) bool {
-	read := requestRoutes[op].followerMayServe
+	read := dispatchRulesByOp[op].followerMayServe
 	return read != nil && read(payload)
 }
 
@@ -98,7 +98,7 @@ func (l LoopLayout) HomeLoop(c Client) int { return int(c.ID() % uint64(l.Journa
 
 // LoopOf returns the loop for a request whose owner is OwnerLoop or OwnerPausedLoop. Validation is left to that loop.
 func (l LoopLayout) LoopOf(c Client, op protocol.Op, payload []byte) int {
-	switch r := &requestRoutes[op]; {
+	switch r := &dispatchRulesByOp[op]; {
 	case r.partitionOffset == 0:
 		return l.HomeLoop(c)
 	case l.JournalCount == 1 || len(payload) < r.partitionOffset+2:

@@ -9,15 +9,15 @@ import (
 
 // RegistryHolder holds the current Registry. Any goroutine may read it, and only the coordinator changes it.
 type RegistryHolder struct {
-	current       atomic.Pointer[Registry]
-	clusterID     func() [16]byte
-	idFreedSerial func(id uint16) uint64
+	current             atomic.Pointer[Registry]
+	clusterID           func() [16]byte
+	connSerialWhenFreed func(id uint16) uint64
 }
 
 // NewRegistryHolder returns a Topics with an empty registry. clusterID returns this replica group's id, and may be called on
 // any goroutine. freedAt returns the value that the connection counter had when a topic id was last freed.
 func NewRegistryHolder(clusterID func() [16]byte, freedAt func(id uint16) uint64) *RegistryHolder {
-	x := &RegistryHolder{clusterID: clusterID, idFreedSerial: freedAt}
+	x := &RegistryHolder{clusterID: clusterID, connSerialWhenFreed: freedAt}
 	x.current.Store(&Registry{})
 	return x
 }
@@ -47,7 +47,7 @@ func (x *RegistryHolder) Quarantine(reason string) {
 func (x *RegistryHolder) Load(meta *metadata.State) {
 	r := &Registry{
 		lastTopicID: meta.LastTopic(), featureLevel: meta.FeatureLevel(), originClusterID: meta.Origin(),
-		routes: new(meta.Routes()), routeOwner: meta.RouteOwner(), kafkaHome: meta.KafkaHome(),
+		routes: new(meta.Routes()), routeOwner: meta.RouteOwner(), kafkaHomeState: meta.KafkaHome(),
 	}
 	for _, t := range meta.Topics() {
 		page := &r.topicPages[t.ID/topicsPerPage]
@@ -80,7 +80,7 @@ func (x *RegistryHolder) UpdateRoute(meta *metadata.State, id uint16) {
 // Kafka cluster.
 func (x *RegistryHolder) UpdateKafkaHome(meta *metadata.State) {
 	r := new(*x.Registry())
-	r.kafkaHome = meta.KafkaHome()
+	r.kafkaHomeState = meta.KafkaHome()
 	x.current.Store(r)
 }
 
@@ -93,6 +93,6 @@ func (x *RegistryHolder) BuildTopic(meta *metadata.State, id uint16) *Topic {
 	return &Topic{
 		ID: id, Name: t.Name, Partitions: t.Partitions, Settings: t.Settings, Route: meta.Routes().Find(t.Name),
 		Durability: t.Settings.EffectiveDurability(), Index: t.Settings.Index, Added: t.Added,
-		Incarnation: meta.Incarnations().Of(id), idFreedSerial: x.idFreedSerial(id),
+		Incarnation: meta.Incarnations().Of(id), connSerialWhenFreed: x.connSerialWhenFreed(id),
 	}
 }

@@ -12,30 +12,30 @@ func TestDedup_RemembersAWindowOfBatchesWhateverTheirSize(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	d, key := NewDedup(MaxDedupBytes), Key{streamOf(1, 0), 7}
 	var sent []sequenceRun
-	next := sequenceRun{producerSeq: 1, seq: 1}
+	next := sequenceRun{firstProducerSeq: 1, firstSequence: 1}
 	for i := range 5 * protocol.ProducerWindow {
 		next.count = 1 + rnd.Uint64N(5000)
-		w, v, _ := d.CheckBatch(nil, key, next.producerSeq, next.count)
+		w, v, _ := d.CheckBatch(nil, key, next.firstProducerSeq, next.count)
 		if v != Accept {
 			t.Fatalf("batch %d: verdict %d", i, v)
 		}
-		if w = d.RecordBatch(w, key, next.producerSeq, next.count, next.seq); len(w.runs) > 2*protocol.ProducerWindow {
-			t.Fatalf("the window has %d runs", len(w.runs))
+		if w = d.RecordBatch(w, key, next.firstProducerSeq, next.count, next.firstSequence); len(w.sequenceRuns) > 2*protocol.ProducerWindow {
+			t.Fatalf("the window has %d runs", len(w.sequenceRuns))
 		}
 		sent = append(sent, next)
-		next.producerSeq, next.seq = next.lastProducerSeq()+1, next.seq+wal.Sequence(next.count)+1 // another producer's message comes between
+		next.firstProducerSeq, next.firstSequence = next.lastProducerSeq()+1, next.firstSequence+wal.Sequence(next.count)+1 // another producer's message comes between
 		if i%1500 == 0 {
-			snapshot := d.Snapshot(func(wal.StreamID) wal.Sequence { return next.seq })
+			snapshot := d.Snapshot(func(wal.StreamID) wal.Sequence { return next.firstSequence })
 			d = NewDedup(MaxDedupBytes)
 			if err := d.LoadSnapshot(snapshot); err != nil {
 				t.Fatal(err)
 			}
 		}
 		oldest := sent[max(len(sent)-protocol.ProducerWindow, 0)]
-		if _, v, seq := d.CheckBatch(nil, key, oldest.producerSeq, oldest.count); v != Duplicate || seq != oldest.seq {
+		if _, v, seq := d.CheckBatch(nil, key, oldest.firstProducerSeq, oldest.count); v != Duplicate || seq != oldest.firstSequence {
 			t.Fatalf("resending %+v after batch %d: verdict %d, sequence %d", oldest, i, v, seq)
 		}
-		if _, v, _ := d.CheckBatch(nil, key, oldest.producerSeq, oldest.count+1); v != Overlap {
+		if _, v, _ := d.CheckBatch(nil, key, oldest.firstProducerSeq, oldest.count+1); v != Overlap {
 			t.Fatalf("resending %+v with one more message: verdict %d", oldest, v)
 		}
 	}

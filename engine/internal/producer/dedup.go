@@ -20,22 +20,22 @@ import (
 // A window is updated when a record is appended, but is trusted only up to the partition's commit point. The duplicate
 // of an uncommitted record waits for that record to commit, and snapshots omit uncommitted records.
 
-// sequenceRun records that count consecutive messages, starting at producerSeq, were stored at consecutive sequences
+// sequenceRun records that count consecutive messages, starting at firstProducerSeq, were stored at consecutive sequences
 // starting at seq.
 type sequenceRun struct {
-	producerSeq uint64
-	seq         wal.Sequence
-	count       uint64
+	firstProducerSeq uint64
+	firstSequence    wal.Sequence
+	count            uint64
 }
 
 // lastProducerSeq is the highest producer_seq of the run.
-func (r *sequenceRun) lastProducerSeq() uint64 { return r.producerSeq + r.count - 1 }
+func (r *sequenceRun) lastProducerSeq() uint64 { return r.firstProducerSeq + r.count - 1 }
 
 // lastSequence is the highest sequence of the run.
-func (r *sequenceRun) lastSequence() wal.Sequence { return r.seq + wal.Sequence(r.count) - 1 }
+func (r *sequenceRun) lastSequence() wal.Sequence { return r.firstSequence + wal.Sequence(r.count) - 1 }
 
 func (r *sequenceRun) continuesWith(next sequenceRun) bool {
-	return r.producerSeq+r.count == next.producerSeq && r.seq+wal.Sequence(r.count) == next.seq
+	return r.firstProducerSeq+r.count == next.firstProducerSeq && r.firstSequence+wal.Sequence(r.count) == next.firstSequence
 }
 
 // Key names one producer of one partition.
@@ -51,7 +51,7 @@ type Window struct {
 
 	key             Key
 	lastProducerSeq uint64        // highest producer_seq accepted
-	runs            []sequenceRun // oldest first
+	sequenceRuns    []sequenceRun // oldest first
 	// sendsBatches is set if the producer may send batches. The window's size, protocol.ProducerWindow, then counts
 	// entries of runs instead of messages.
 	sendsBatches bool
@@ -77,12 +77,12 @@ const (
 	Fenced                   // from an older epoch of the producer
 )
 
-// bytesPerWindow and bytesPerRun are the estimated memory use of a Window and of a sequenceRun. MaxDedupBytes limits
+// bytesPerWindow and bytesPerSequenceRun are the estimated memory use of a Window and of a sequenceRun. MaxDedupBytes limits
 // the total for a shard.
 const (
-	bytesPerWindow = 160
-	bytesPerRun    = 24
-	MaxDedupBytes  = 32 << 20
+	bytesPerWindow      = 160
+	bytesPerSequenceRun = 24
+	MaxDedupBytes       = 32 << 20
 	// smallRunCapacity is the capacity up to which a slice of runs is not worth shrinking. A larger slice is
 	// reallocated when it is mostly empty, because the memory estimate counts only a slice's length.
 	smallRunCapacity = 16
@@ -91,13 +91,13 @@ const (
 // Dedup holds the producer windows of one shard. It belongs to the shard's goroutine.
 type Dedup struct {
 	windows map[Key]*Window
-	// lru.next is the most recently used window, lru.prev the least.
-	lru Window
-	// lastShortened is the most recently used of the windows that evict has shortened to save memory. All less recently
+	// lruSentinel.next is the most recently used window, lru.prev the least.
+	lruSentinel Window
+	// newestShortenedWindow is the most recently used of the windows that evict has shortened to save memory. All less recently
 	// used windows are shortened too. It is &lru if no window is shortened.
-	lastShortened *Window
-	usedBytes     int64
-	limitBytes    int64
+	newestShortenedWindow *Window
+	usedBytes             int64
+	limitBytes            int64
 	// LastCommittedSeq returns a partition's last committed sequence. If it is nil, everything counts as committed.
 	LastCommittedSeq func(wal.StreamID) wal.Sequence
 	// EvictedWindowCount counts windows dropped to stay within the limit.
@@ -109,7 +109,7 @@ type Dedup struct {
 // NewDedup returns an empty Dedup whose memory use is bounded by limit, an approximate number of bytes.
 func NewDedup(limit int64) *Dedup {
 	d := &Dedup{windows: make(map[Key]*Window), limitBytes: limit}
-	d.lru.prev, d.lru.next, d.lastShortened = &d.lru, &d.lru, &d.lru
+	d.lruSentinel.prev, d.lruSentinel.next, d.newestShortenedWindow = &d.lruSentinel, &d.lruSentinel, &d.lruSentinel
 	return d
 }
 
@@ -159,18 +159,18 @@ func (w *Window) classifyRange(first, last uint64) (Verdict, wal.Sequence) {
 		return Accept, 0
 	case first > w.lastProducerSeq:
 		return Gap, 0
-	case last < w.runs[0].producerSeq:
+	case last < w.sequenceRuns[0].firstProducerSeq:
 		return Expired, 0
 	}
-	i := sort.Search(len(w.runs), func(i int) bool { return w.runs[i].lastProducerSeq() >= first })
-	r := w.runs[i]
-	for i++; last > r.lastProducerSeq() && i < len(w.runs) && r.continuesWith(w.runs[i]); i++ {
-		r.count += w.runs[i].count
+	i := sort.Search(len(w.sequenceRuns), func(i int) bool { return w.sequenceRuns[i].lastProducerSeq() >= first })
+	r := w.sequenceRuns[i]
+	for i++; last > r.lastProducerSeq() && i < len(w.sequenceRuns) && r.continuesWith(w.sequenceRuns[i]); i++ {
+		r.count += w.sequenceRuns[i].count
 	}
-	if first < r.producerSeq || last > r.lastProducerSeq() {
+	if first < r.firstProducerSeq || last > r.lastProducerSeq() {
 		return Overlap, 0
 	}
-	return Duplicate, r.seq + wal.Sequence(first-r.producerSeq)
+	return Duplicate, r.firstSequence + wal.Sequence(first-r.firstProducerSeq)
 }
 
 // Record notes that the message with the producer's next producer_seq, pseq, will be stored at seq. It returns the
@@ -187,7 +187,7 @@ func (d *Dedup) RecordBatch(w *Window, key Key, pseq, count uint64, seq wal.Sequ
 func (d *Dedup) recordRun(w *Window, key Key, next sequenceRun, batch bool,
 	committed func(wal.StreamID) wal.Sequence) *Window {
 	var previous []sequenceRun
-	if w != nil && next.producerSeq != w.lastProducerSeq+1 {
+	if w != nil && next.firstProducerSeq != w.lastProducerSeq+1 {
 		// The producer_seq does not continue the window, so start a new one. Either the producer has a new epoch or,
 		// during a replay, its window was evicted and started again after the snapshot was taken.
 		if committed != nil {
@@ -199,12 +199,12 @@ func (d *Dedup) recordRun(w *Window, key Key, next sequenceRun, batch bool,
 	if w == nil {
 		w = d.addWindow(key)
 		w.previousEpochRuns = previous
-		d.usedBytes += int64(len(previous)) * bytesPerRun
-	} else if w.previousEpochRuns != nil && (committed == nil || w.runs[0].seq <= committed(key.Stream)) {
+		d.usedBytes += int64(len(previous)) * bytesPerSequenceRun
+	} else if w.previousEpochRuns != nil && (committed == nil || w.sequenceRuns[0].firstSequence <= committed(key.Stream)) {
 		d.forgetPreviousEpoch(w)
 	}
 	w.lastProducerSeq, w.sendsBatches = next.lastProducerSeq(), w.sendsBatches || batch
-	d.usedBytes += w.appendRun(next) * bytesPerRun
+	d.usedBytes += w.appendRun(next) * bytesPerSequenceRun
 	d.trimWindow(w)
 	if d.usedBytes > d.limitBytes {
 		d.evict(w, committed)
@@ -220,26 +220,26 @@ func (d *Dedup) trimWindow(w *Window) {
 	}
 	floor := w.lastProducerSeq - protocol.ProducerWindow // producer_seqs up to floor are out of the window
 	if w.sendsBatches {
-		floor = w.runs[max(len(w.runs)-protocol.ProducerWindow, 0)].producerSeq - 1
+		floor = w.sequenceRuns[max(len(w.sequenceRuns)-protocol.ProducerWindow, 0)].firstProducerSeq - 1
 	}
 	// Drop at least half of the runs, or none.
-	half := max(len(w.runs)/2, 1)
-	if half >= len(w.runs) || w.runs[half-1].lastProducerSeq() > floor {
+	half := max(len(w.sequenceRuns)/2, 1)
+	if half >= len(w.sequenceRuns) || w.sequenceRuns[half-1].lastProducerSeq() > floor {
 		return
 	}
 	drop := half
-	for drop < len(w.runs)-1 && w.runs[drop].lastProducerSeq() <= floor {
+	for drop < len(w.sequenceRuns)-1 && w.sequenceRuns[drop].lastProducerSeq() <= floor {
 		drop++
 	}
 	if d.LastCommittedSeq != nil {
 		// Keep the newest committed run. Without it, a snapshot would omit the producer.
-		for limit := d.LastCommittedSeq(w.key.Stream); drop > 0 && w.runs[drop].seq > limit; drop-- {
+		for limit := d.LastCommittedSeq(w.key.Stream); drop > 0 && w.sequenceRuns[drop].firstSequence > limit; drop-- {
 		}
 	}
-	w.runs = w.runs[:copy(w.runs, w.runs[drop:])]
-	d.usedBytes -= int64(drop) * bytesPerRun
-	if cap(w.runs) > smallRunCapacity && len(w.runs) < cap(w.runs)/4 {
-		w.runs = append(make([]sequenceRun, 0, 2*len(w.runs)), w.runs...)
+	w.sequenceRuns = w.sequenceRuns[:copy(w.sequenceRuns, w.sequenceRuns[drop:])]
+	d.usedBytes -= int64(drop) * bytesPerSequenceRun
+	if cap(w.sequenceRuns) > smallRunCapacity && len(w.sequenceRuns) < cap(w.sequenceRuns)/4 {
+		w.sequenceRuns = append(make([]sequenceRun, 0, 2*len(w.sequenceRuns)), w.sequenceRuns...)
 	}
 }
 
@@ -247,7 +247,7 @@ func (d *Dedup) addWindow(key Key) *Window {
 	w := d.freeList
 	if w != nil {
 		d.freeList = w.next
-		*w = Window{runs: w.runs[:0]}
+		*w = Window{sequenceRuns: w.sequenceRuns[:0]}
 	} else {
 		w = &Window{}
 	}
@@ -259,22 +259,22 @@ func (d *Dedup) addWindow(key Key) *Window {
 }
 
 func (d *Dedup) pushFront(w *Window) {
-	w.prev, w.next = &d.lru, d.lru.next
+	w.prev, w.next = &d.lruSentinel, d.lruSentinel.next
 	w.prev.next, w.next.prev = w, w
 }
 
 func (d *Dedup) unlink(w *Window) {
-	if d.lastShortened == w {
-		d.lastShortened = w.next
+	if d.newestShortenedWindow == w {
+		d.newestShortenedWindow = w.next
 	}
 	w.prev.next, w.next.prev = w.next, w.prev
 	w.prev, w.next = nil, nil
 }
 
 func (d *Dedup) markUsed(w *Window) {
-	if d.lru.next == w {
-		if d.lastShortened == w {
-			d.lastShortened = w.next
+	if d.lruSentinel.next == w {
+		if d.newestShortenedWindow == w {
+			d.newestShortenedWindow = w.next
 		}
 		return
 	}
@@ -283,7 +283,7 @@ func (d *Dedup) markUsed(w *Window) {
 }
 
 func (d *Dedup) forgetPreviousEpoch(w *Window) {
-	d.usedBytes -= int64(len(w.previousEpochRuns)) * bytesPerRun
+	d.usedBytes -= int64(len(w.previousEpochRuns)) * bytesPerSequenceRun
 	w.previousEpochRuns = nil
 }
 
@@ -292,9 +292,9 @@ func (d *Dedup) dropWindow(w *Window) {
 	d.unlink(w)
 	w.owner = nil
 	delete(d.windows, w.key)
-	d.usedBytes -= bytesPerWindow + int64(len(w.runs))*bytesPerRun
-	if cap(w.runs) > smallRunCapacity {
-		w.runs = nil // free the slice: the memory estimate would not count its capacity after reuse
+	d.usedBytes -= bytesPerWindow + int64(len(w.sequenceRuns))*bytesPerSequenceRun
+	if cap(w.sequenceRuns) > smallRunCapacity {
+		w.sequenceRuns = nil // free the slice: the memory estimate would not count its capacity after reuse
 	}
 	w.next = d.freeList
 	d.freeList = w
@@ -305,13 +305,13 @@ func (d *Dedup) dropWindow(w *Window) {
 // partition's last committed sequence, and may be nil.
 func (d *Dedup) evict(keep *Window, committed func(wal.StreamID) wal.Sequence) {
 	for d.usedBytes > d.limitBytes {
-		if w := d.lastShortened.prev; w != &d.lru && w != keep {
-			d.lastShortened = w
+		if w := d.newestShortenedWindow.prev; w != &d.lruSentinel && w != keep {
+			d.newestShortenedWindow = w
 			d.shortenWindow(w, committed)
 			continue
 		}
-		w := d.lru.prev
-		if w == &d.lru || w == keep {
+		w := d.lruSentinel.prev
+		if w == &d.lruSentinel || w == keep {
 			return
 		}
 		d.dropWindow(w)
@@ -323,9 +323,9 @@ func (d *Dedup) evict(keep *Window, committed func(wal.StreamID) wal.Sequence) {
 // producer it also keeps the entries of the recent batches. What remains is enough for the producer to continue. If it
 // resends an earlier message, that message is known to be old and may be treated as stored.
 func (d *Dedup) shortenWindow(w *Window, committed func(wal.StreamID) wal.Sequence) {
-	i := len(w.runs) - 1
+	i := len(w.sequenceRuns) - 1
 	if committed != nil {
-		for limit := committed(w.key.Stream); i > 0 && w.runs[i].seq > limit; i-- {
+		for limit := committed(w.key.Stream); i > 0 && w.sequenceRuns[i].firstSequence > limit; i-- {
 		}
 	}
 	if w.needsRunPerBatch() {
@@ -334,17 +334,17 @@ func (d *Dedup) shortenWindow(w *Window, committed func(wal.StreamID) wal.Sequen
 	if i <= 0 {
 		return
 	}
-	left := w.runs[i:]
-	if cap(w.runs) > smallRunCapacity {
-		w.runs = nil
+	left := w.sequenceRuns[i:]
+	if cap(w.sequenceRuns) > smallRunCapacity {
+		w.sequenceRuns = nil
 	}
-	w.runs = append(w.runs[:0], left...)
-	d.usedBytes -= int64(i) * bytesPerRun
+	w.sequenceRuns = append(w.sequenceRuns[:0], left...)
+	d.usedBytes -= int64(i) * bytesPerSequenceRun
 }
 
 // DropTopics forgets every producer of the topics that were deleted.
 func (d *Dedup) DropTopics(deleted func(topic uint16) bool) {
-	for w := d.lru.next; w != &d.lru; {
+	for w := d.lruSentinel.next; w != &d.lruSentinel; {
 		next := w.next
 		if deleted(w.key.Stream.Topic) {
 			d.dropWindow(w)
@@ -365,7 +365,7 @@ func (d *Dedup) Replay(stream wal.StreamID, r *wal.Record) {
 	}
 	// Skip the record only if both its producer_seq and its sequence are old. An old producer_seq at a new sequence
 	// means that the leader had evicted the window and the producer started again.
-	if w != nil && r.ProducerSeq <= w.lastProducerSeq && r.Sequence <= w.runs[len(w.runs)-1].lastSequence() {
+	if w != nil && r.ProducerSeq <= w.lastProducerSeq && r.Sequence <= w.sequenceRuns[len(w.sequenceRuns)-1].lastSequence() {
 		return
 	}
 	count := uint64(r.Count())
@@ -380,16 +380,16 @@ func (d *Dedup) Replay(stream wal.StreamID, r *wal.Record) {
 func (d *Dedup) Snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
 	out := dedupsnap.Append(make([]byte, 0, d.usedBytes)) // an estimate of the size
 	var s dedupsnap.Window
-	for w := d.lru.prev; w != &d.lru; w = w.prev {
+	for w := d.lruSentinel.prev; w != &d.lruSentinel; w = w.prev {
 		limit := committed(w.key.Stream)
 		s.Topic, s.Partition, s.ProducerID, s.Runs =
 			w.key.Stream.Topic, w.key.Stream.Partition, w.key.ProducerID, s.Runs[:0]
 		for _, r := range w.committedRuns(limit) {
-			if r.seq > limit {
+			if r.firstSequence > limit {
 				break
 			}
-			s.Runs = append(s.Runs, dedupsnap.Run{ProducerSeq: r.producerSeq, Sequence: uint64(r.seq),
-				Count: min(r.count, uint64(limit-r.seq)+1)})
+			s.Runs = append(s.Runs, dedupsnap.Run{ProducerSeq: r.firstProducerSeq, Sequence: uint64(r.firstSequence),
+				Count: min(r.count, uint64(limit-r.firstSequence)+1)})
 		}
 		if len(s.Runs) > 0 {
 			out = dedupsnap.AppendWindow(out, &s)
@@ -411,10 +411,10 @@ func (d *Dedup) LoadSnapshot(b []byte) error {
 		w := d.addWindow(key)
 		w.sendsBatches = true // snapshots omit this flag; true keeps more history
 		for _, r := range s.Runs {
-			w.runs = append(w.runs,
-				sequenceRun{producerSeq: r.ProducerSeq, seq: wal.Sequence(r.Sequence), count: r.Count})
+			w.sequenceRuns = append(w.sequenceRuns,
+				sequenceRun{firstProducerSeq: r.ProducerSeq, firstSequence: wal.Sequence(r.Sequence), count: r.Count})
 			w.lastProducerSeq, w.lastSnapshotProducerSeq = r.Last(), r.Last()
-			d.usedBytes += bytesPerRun
+			d.usedBytes += bytesPerSequenceRun
 		}
 		if d.usedBytes > d.limitBytes {
 			d.evict(w, nil)

@@ -88,14 +88,14 @@ func TestDedup_RunsAreMergedAndTrimmed(t *testing.T) {
 	for i := uint64(1); i <= 10_000; i++ {
 		w = d.Record(w, key, i, wal.Sequence(i))
 	}
-	if len(w.runs) != 1 {
-		t.Errorf("a producer alone on a partition costs %d runs, want 1", len(w.runs))
+	if len(w.sequenceRuns) != 1 {
+		t.Errorf("a producer alone on a partition costs %d runs, want 1", len(w.sequenceRuns))
 	}
 	for i := uint64(10_001); i <= 30_000; i++ {
 		w = d.Record(w, key, i, wal.Sequence(2*i))
 	}
-	if len(w.runs) > 2*protocol.ProducerWindow+2 {
-		t.Errorf("an interleaved producer costs %d runs, want at most about %d", len(w.runs), 2*protocol.ProducerWindow)
+	if len(w.sequenceRuns) > 2*protocol.ProducerWindow+2 {
+		t.Errorf("an interleaved producer costs %d runs, want at most about %d", len(w.sequenceRuns), 2*protocol.ProducerWindow)
 	}
 }
 
@@ -121,7 +121,7 @@ func TestDedup_ASnapshotKnowsEachProducerThatHasStoredSomething(t *testing.T) {
 }
 
 func TestDedup_EvictsTheLeastRecentlyUsed(t *testing.T) {
-	d := NewDedup(10 * (bytesPerWindow + bytesPerRun))
+	d := NewDedup(10 * (bytesPerWindow + bytesPerSequenceRun))
 	for i := uint64(1); i <= 11; i++ {
 		key := Key{Stream: streamOf(1, 0), ProducerID: i}
 		w, v, _ := d.Check(nil, key, 1)
@@ -145,7 +145,7 @@ func TestDedup_EvictsTheLeastRecentlyUsed(t *testing.T) {
 // TestDedup_CutsWindowsDownBeforeItDropsThem: a producer whose messages lie among others' costs a run for each of them.
 func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 	const producers, messages = 20, 50
-	d := NewDedup(producers*(bytesPerWindow+bytesPerRun) + 2*messages*bytesPerRun)
+	d := NewDedup(producers*(bytesPerWindow+bytesPerSequenceRun) + 2*messages*bytesPerSequenceRun)
 	key := func(producer uint64) Key { return Key{Stream: streamOf(1, 0), ProducerID: producer} }
 	seq := wal.Sequence(0)
 	for pseq := uint64(1); pseq <= messages; pseq++ {
@@ -165,8 +165,8 @@ func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 		t.Errorf("%d windows were dropped", d.EvictedWindowCount)
 	}
 	held := int64(0)
-	for w := d.lru.next; w != &d.lru; w = w.next {
-		held += bytesPerWindow + int64(len(w.runs))*bytesPerRun
+	for w := d.lruSentinel.next; w != &d.lruSentinel; w = w.next {
+		held += bytesPerWindow + int64(len(w.sequenceRuns))*bytesPerSequenceRun
 	}
 	if held != d.usedBytes {
 		t.Errorf("windows hold %d bytes, counted are %d", held, d.usedBytes)
@@ -181,7 +181,7 @@ func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 
 // What is cut off a window is answered as stored before, so it has to be committed; and a snapshot has to say what was.
 func TestDedup_CutsNothingThatIsNotCommitted(t *testing.T) {
-	d := NewDedup(3 * (bytesPerWindow + 12*bytesPerRun))
+	d := NewDedup(3 * (bytesPerWindow + 12*bytesPerSequenceRun))
 	d.LastCommittedSeq = func(wal.StreamID) wal.Sequence { return 140 }
 	key := func(producer uint64) Key { return Key{Stream: streamOf(1, 0), ProducerID: producer} }
 	var w *Window
@@ -189,7 +189,7 @@ func TestDedup_CutsNothingThatIsNotCommitted(t *testing.T) {
 		w = d.Record(w, key(1), pseq, wal.Sequence(100+10*pseq))
 	}
 	w = nil
-	for pseq := uint64(1); d.lastShortened == &d.lru; pseq++ {
+	for pseq := uint64(1); d.newestShortenedWindow == &d.lruSentinel; pseq++ {
 		w = d.Record(w, key(2), pseq, wal.Sequence(1000+10*pseq))
 	}
 	for pseq := uint64(1); pseq <= 10; pseq++ {
@@ -212,7 +212,7 @@ func TestDedup_CutsNothingThatIsNotCommitted(t *testing.T) {
 
 // TestDedup_ReplayCountsAsUse: a follower knows what is in use from the records only.
 func TestDedup_ReplayCountsAsUse(t *testing.T) {
-	d := NewDedup(10 * (bytesPerWindow + bytesPerRun))
+	d := NewDedup(10 * (bytesPerWindow + bytesPerSequenceRun))
 	replay := func(producer, pseq uint64) {
 		d.Replay(streamOf(1, 0), &wal.Record{ProducerID: producer, ProducerSeq: pseq, Sequence: wal.Sequence(100*pseq + producer)})
 	}
@@ -381,11 +381,11 @@ func TestDedupMemory(t *testing.T) {
 		fill(1, producer+1)
 	}
 	held := func() (bytes int64) {
-		for w := d.lru.next; w != &d.lru; w = w.next {
-			bytes += bytesPerWindow + int64(cap(w.runs))*bytesPerRun
+		for w := d.lruSentinel.next; w != &d.lruSentinel; w = w.next {
+			bytes += bytesPerWindow + int64(cap(w.sequenceRuns))*bytesPerSequenceRun
 		}
 		for w := d.freeList; w != nil; w = w.next {
-			bytes += bytesPerWindow + int64(cap(w.runs))*bytesPerRun
+			bytes += bytesPerWindow + int64(cap(w.sequenceRuns))*bytesPerSequenceRun
 		}
 		return bytes
 	}

@@ -48,10 +48,10 @@ func (d *Dedup) CheckKafkaBatch(
 	case first == (w.lastProducerSeq+1-base)&kafkaSequenceMask:
 		return w, Accept, 0, w.lastProducerSeq + 1
 	}
-	for _, r := range w.recentRuns() {
-		skip := (first - (r.producerSeq - base)) & kafkaSequenceMask
+	for _, r := range w.recentSequenceRuns() {
+		skip := (first - (r.firstProducerSeq - base)) & kafkaSequenceMask
 		if (skip == 0 && count == r.count) || (w.mayHoldSeveralBatches(r) && skip+count <= r.count) {
-			return w, Duplicate, r.seq + wal.Sequence(skip), r.producerSeq + skip
+			return w, Duplicate, r.firstSequence + wal.Sequence(skip), r.firstProducerSeq + skip
 		}
 	}
 	return w, Gap, 0, 0
@@ -72,11 +72,11 @@ type Doubt struct {
 // ChecksForDuplicate returns what remains to be verified about the duplicate that CheckKafkaBatch found at pseq.
 func (w *Window) ChecksForDuplicate(pseq uint64) Doubt {
 	doubt := Doubt{Batches: kafkaRecentBatches}
-	for _, r := range w.recentRuns() {
+	for _, r := range w.recentSequenceRuns() {
 		switch {
 		case r.lastProducerSeq() < pseq:
-		case w.mayHoldSeveralBatches(r), r.producerSeq == pseq && r.producerSeq < w.lastSnapshotProducerSeq:
-			doubt.Spans = append(doubt.Spans, Span{uint64(r.seq), uint64(r.seq) + r.count - 1})
+		case w.mayHoldSeveralBatches(r), r.firstProducerSeq == pseq && r.firstProducerSeq < w.lastSnapshotProducerSeq:
+			doubt.Spans = append(doubt.Spans, Span{uint64(r.firstSequence), uint64(r.firstSequence) + r.count - 1})
 		default:
 			doubt.Batches--
 		}
@@ -84,13 +84,15 @@ func (w *Window) ChecksForDuplicate(pseq uint64) Doubt {
 	return doubt
 }
 
-func (w *Window) recentRuns() []sequenceRun { return w.runs[max(len(w.runs)-kafkaRecentBatches, 0):] }
+func (w *Window) recentSequenceRuns() []sequenceRun {
+	return w.sequenceRuns[max(len(w.sequenceRuns)-kafkaRecentBatches, 0):]
+}
 
 // mayHoldSeveralBatches reports whether a recent run may consist of several merged batches. That is possible for a run
 // from a snapshot, for two reasons. Earlier releases merged all adjacent batches. Also, a snapshot omits uncommitted
 // runs, so older runs, which may be merged, become the recent ones again.
 func (w *Window) mayHoldSeveralBatches(r sequenceRun) bool {
-	return r.producerSeq <= w.lastSnapshotProducerSeq && r.count > 1
+	return r.firstProducerSeq <= w.lastSnapshotProducerSeq && r.count > 1
 }
 
 // needsRunPerBatch reports whether the producer may be a Kafka producer, whose recent batches each need their own entry
@@ -99,16 +101,16 @@ func (w *Window) needsRunPerBatch() bool { return w.sendsBatches && w.key.Produc
 
 // appendRun adds a run and merges adjacent ones if it can. It returns the change in the number of runs, 0 or 1.
 func (w *Window) appendRun(next sequenceRun) int64 {
-	w.runs = append(w.runs, next)
-	i := len(w.runs) - 1
+	w.sequenceRuns = append(w.sequenceRuns, next)
+	i := len(w.sequenceRuns) - 1
 	if w.needsRunPerBatch() {
 		i -= kafkaRecentBatches
 	}
-	if i < 1 || !w.runs[i-1].continuesWith(w.runs[i]) {
+	if i < 1 || !w.sequenceRuns[i-1].continuesWith(w.sequenceRuns[i]) {
 		return 1
 	}
-	w.runs[i-1].count += w.runs[i].count
-	w.runs = slices.Delete(w.runs, i, i+1)
+	w.sequenceRuns[i-1].count += w.sequenceRuns[i].count
+	w.sequenceRuns = slices.Delete(w.sequenceRuns, i, i+1)
 	return 0
 }
 
@@ -116,16 +118,16 @@ func (w *Window) appendRun(next sequenceRun) int64 {
 // the first batch of the current epoch commits, those are the previous epoch's runs. The last runs returned may extend
 // beyond limit.
 func (w *Window) committedRuns(limit wal.Sequence) []sequenceRun {
-	if w.runs[0].seq > limit {
+	if w.sequenceRuns[0].firstSequence > limit {
 		return w.previousEpochRuns
 	}
-	return w.runs
+	return w.sequenceRuns
 }
 
 // KafkaProducerIDs returns the sorted ids, without KafkaBit, of the producers that have a window in a topic. Some may
 // be native producers.
 func (d *Dedup) KafkaProducerIDs(topic uint16) (ids []int64) {
-	for w := d.lru.next; w != &d.lru; w = w.next {
+	for w := d.lruSentinel.next; w != &d.lruSentinel; w = w.next {
 		if w.key.Stream.Topic == topic && w.key.ProducerID&KafkaBit != 0 {
 			ids = append(ids, int64(w.key.ProducerID&^KafkaBit))
 		}

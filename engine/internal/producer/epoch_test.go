@@ -9,7 +9,7 @@ import (
 )
 
 func TestCheckEpoch_KeepsFiveBatchesUnderMemoryPressure(t *testing.T) {
-	d := NewDedup(2*bytesPerWindow + 8*bytesPerRun)
+	d := NewDedup(2*bytesPerWindow + 8*bytesPerSequenceRun)
 	key := Key{Stream: wal.StreamID{Kind: wal.Messages}, ProducerID: KafkaBit}
 	const count = 10_000
 	for i := range uint32(8) {
@@ -146,8 +146,8 @@ func TestCheckBatch_NativeResendMaySpanBatchesThatAreKeptApart(t *testing.T) {
 	for i := range uint64(20) {
 		w = d.RecordBatch(w, key, 1+2*i, 2, wal.Sequence(101+2*i))
 	}
-	if _, v, seq := d.CheckBatch(w, key, 28, 12); v != Duplicate || seq != 128 || len(w.runs) != kafkaRecentBatches+1 {
-		t.Errorf("verdict %d at sequence %d, with %d runs", v, seq, len(w.runs))
+	if _, v, seq := d.CheckBatch(w, key, 28, 12); v != Duplicate || seq != 128 || len(w.sequenceRuns) != kafkaRecentBatches+1 {
+		t.Errorf("verdict %d at sequence %d, with %d runs", v, seq, len(w.sequenceRuns))
 	}
 }
 
@@ -159,7 +159,7 @@ func TestCheckEpoch_AnEpochPerTransactionNeedsConstantMemory(t *testing.T) {
 		for sequence := range uint32(1 + epoch%3) {
 			w, v, _, pseq := d.CheckKafkaBatch(nil, key, KafkaPosition{epoch, sequence}, 1)
 			d.RecordBatch(w, key, pseq, 1, last+1)
-			if last++; v != Accept || d.usedBytes > bytesPerWindow+4*bytesPerRun {
+			if last++; v != Accept || d.usedBytes > bytesPerWindow+4*bytesPerSequenceRun {
 				t.Fatalf("epoch %d, sequence %d: verdict %d with %d bytes", epoch, sequence, v, d.usedBytes)
 			}
 		}

@@ -56,7 +56,7 @@ func AddRestoreMarks(snapshot []byte) ([]byte, error) {
 // backup was restored. If so, the batch may be stored with the producer_seq pseq.
 func (d *Dedup) CheckLostToRestore(w *Window, at KafkaPosition) (pseq uint64, ok bool) {
 	mark := d.windows[Key{Stream: w.key.Stream, ProducerID: restoreMarkProducerID}]
-	if mark == nil || w.runs[len(w.runs)-1].lastSequence() > mark.runs[0].seq {
+	if mark == nil || w.sequenceRuns[len(w.sequenceRuns)-1].lastSequence() > mark.sequenceRuns[0].firstSequence {
 		return 0, false
 	}
 	base, first := uint64(at.Epoch)<<epochShift+1, uint64(at.Sequence)

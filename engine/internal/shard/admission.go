@@ -47,8 +47,8 @@ func (u *queueUsage) admits(topic uint16, size int) bool {
 
 func (u *queueUsage) addBatch(b *pubBatch) {
 	u.totalBytes.Add(b.queuedBytes)
-	for i := range b.spans {
-		if span := &b.spans[i]; u.topicBytes[span.topic].Add(span.queuedBytes) == span.queuedBytes {
+	for i := range b.topicSpans {
+		if span := &b.topicSpans[i]; u.topicBytes[span.topic].Add(span.queuedBytes) == span.queuedBytes {
 			u.queuedTopicCount.Add(1)
 		}
 	}

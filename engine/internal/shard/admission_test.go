@@ -15,9 +15,9 @@ func TestQueueUsage_RefusesTheLargestHoldersAndStaysBounded(t *testing.T) {
 			admitted = false
 			for topic := range uint16(c.topics) {
 				if u.admits(topic, c.size) {
-					b.spans, b.queuedBytes = []topicRequestSpan{{topic: topic, queuedBytes: int32(c.size)}}, int64(c.size)
+					b.topicSpans, b.queuedBytes = []topicRequestSpan{{topic: topic, queuedBytes: int32(c.size)}}, int64(c.size)
 					u.addBatch(b)
-					spans, admitted = append(spans, b.spans[0]), true
+					spans, admitted = append(spans, b.topicSpans[0]), true
 				}
 			}
 		}
@@ -45,7 +45,7 @@ func TestQueueUsage_BoundsLightTopicsToo(t *testing.T) {
 	u := new(queueUsage)
 	for topic := range uint16(10_000) {
 		if u.admits(topic, maxLightTopicBytes) {
-			u.addBatch(&pubBatch{spans: []topicRequestSpan{{topic: topic, queuedBytes: maxLightTopicBytes}}, queuedBytes: maxLightTopicBytes})
+			u.addBatch(&pubBatch{topicSpans: []topicRequestSpan{{topic: topic, queuedBytes: maxLightTopicBytes}}, queuedBytes: maxLightTopicBytes})
 		}
 	}
 	if total := u.totalBytes.Load(); total > maxQueuedBytesForLightTopics+maxLightTopicBytes {

@@ -13,9 +13,9 @@ type publishBacklog struct {
 }
 
 func (q *publishBacklog) addBatch(b *pubBatch) {
-	b.unfinishedSpanCount = len(b.spans)
-	for i := range b.spans {
-		span := &b.spans[i]
+	b.unfinishedSpanCount = len(b.topicSpans)
+	for i := range b.topicSpans {
+		span := &b.topicSpans[i]
 		q.Push(b.readAt, span.topic, span, int(span.queuedBytes))
 	}
 }
@@ -59,13 +59,13 @@ func (q *publishBacklog) appendPublishes() {
 // low-traffic topics are publishing too.
 func (q *publishBacklog) busyTopicsMustWait() bool {
 	s := q.shard
-	if s.store.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes {
+	if s.storeLoop.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes {
 		return true
 	}
 	return s.repl != nil && (s.repl.mustThrottlePublishes() || (q.Contended() && s.repl.commitWindowFull()))
 }
 
-// noteAppendedSince records the time of newly appended publishes in gatheringHold, and charges their bytes to the
+// noteAppendedSince records the time of newly appended publishes in gatheringRoundHold, and charges their bytes to the
 // catch-up throttle. The parameter before is the size in bytes that the round had without them.
 func (q *publishBacklog) noteAppendedSince(before int) {
 	s := q.shard
@@ -73,7 +73,7 @@ func (q *publishBacklog) noteAppendedSince(before int) {
 	if after <= before {
 		return
 	}
-	s.gatheringHold.notePublish(s.cfg.Now())
+	s.gatheringRoundHold.notePublish(s.cfg.Now())
 	if s.repl != nil && s.repl.throttleBytesPerSecond > 0 {
 		s.repl.throttleBucket.Take(after - before)
 	}
@@ -83,8 +83,8 @@ func (q *publishBacklog) noteAppendedSince(before int) {
 // if one of the requests has to wait. If the parameter full is not nil, the disk is nearly full, and new messages are
 // refused with that error.
 func (q *publishBacklog) appendSpan(span *topicRequestSpan, full *port.Refusal) bool {
-	for b := span.batch; span.nextRequest < span.endRequest; span.nextRequest++ {
-		if !q.shard.publish(b, &b.requests[span.nextRequest], full) {
+	for b := span.batch; span.nextRequestIndex < span.endRequestIndex; span.nextRequestIndex++ {
+		if !q.shard.publish(b, &b.requests[span.nextRequestIndex], full) {
 			return false
 		}
 	}
@@ -103,9 +103,9 @@ func (q *publishBacklog) refuseNewMessages(full *port.Refusal) {
 func (q *publishBacklog) refuseAll(f *port.Refusal) {
 	for !q.Empty() {
 		span := *q.PeekNextToRefuse()
-		for b := span.batch; span.nextRequest < span.endRequest; span.nextRequest++ {
-			q.shard.refusePublish(&b.requests[span.nextRequest], f.Code, f.Text)
-			b.releasePayload(&b.requests[span.nextRequest])
+		for b := span.batch; span.nextRequestIndex < span.endRequestIndex; span.nextRequestIndex++ {
+			q.shard.refusePublish(&b.requests[span.nextRequestIndex], f.Code, f.Text)
+			b.releasePayload(&b.requests[span.nextRequestIndex])
 		}
 		q.finishSpan(span)
 	}

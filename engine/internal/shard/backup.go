@@ -17,7 +17,7 @@ func (s *Shard) NewCommitPoller() func(reply func(passed bool, err error)) {
 				return
 			}
 			if last == 0 {
-				last = s.topicRecycler.newestRoundNumber()
+				last = s.topicIDRecycler.newestRoundNumber()
 			}
 			pending := s.journal.NextRound() <= last ||
 				(s.inFlightRounds.Len() > 0 && s.inFlightRounds.Front().number <= last)
@@ -32,7 +32,7 @@ func (s *Shard) SnapshotDedupState(
 	ends map[wal.StreamID]wal.Sequence, mutationID uint64, reply func(snapshot []byte, ok bool),
 ) {
 	s.post(func() {
-		ids := dedupsnap.TopicIDs{Incarnations: s.topicRecycler.savedTopicIDs.Incarnations}
+		ids := dedupsnap.TopicIDs{Incarnations: s.topicIDRecycler.savedIncarnationState.Incarnations}
 		if ids.Incarnations.Newest() > mutationID {
 			reply(nil, false)
 			return
@@ -45,7 +45,7 @@ func (s *Shard) SnapshotDedupState(
 // trims and topic deletions.
 func (set Set) AddTrimHolds(delta int) {
 	for _, s := range set {
-		s.store.post(func() { s.store.heldTrims.activeBackupCount += delta })
+		s.storeLoop.post(func() { s.storeLoop.trimHoldState.activeBackupCount += delta })
 	}
 }
 
@@ -53,9 +53,9 @@ func (set Set) AddTrimHolds(delta int) {
 // incarnation is the topic's incarnation in the store. Its parameter held is true if the topic is deleted but its files
 // are kept for backups. done returns true if the caller will read again; writeback then starts at once.
 func (s *Shard) ReadForBackup(req *wal.ReadRequest, done func(incarnation uint64, held bool) (again bool)) {
-	l, topic := s.store, req.Stream.Topic
+	l, topic := s.storeLoop, req.Stream.Topic
 	req.Done = func(*wal.ReadRequest) {
-		if _, held := l.heldTrims.deletedTopicIncarnations[topic]; done(l.incarnations.Of(topic), held) {
+		if _, held := l.trimHoldState.deletedTopicIncarnations[topic]; done(l.incarnations.Of(topic), held) {
 			l.requestWriteback()
 		}
 	}

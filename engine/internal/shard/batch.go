@@ -23,8 +23,8 @@ const (
 
 // Batch gathers one event loop's publishes for one shard. The zero value is empty.
 type Batch struct {
-	pubs   *pubBatch
-	readAt time.Duration // when its oldest publish was read, or 0
+	pendingBatch *pubBatch
+	readAt       time.Duration // when its oldest publish was read, or 0
 }
 
 // Backdate records that the next publish was read from its socket at the given earlier time, so that its
@@ -35,11 +35,11 @@ func (b *Batch) Backdate(read time.Duration) {
 	}
 }
 
-func (b *Batch) ensurePubs() *pubBatch {
-	if b.pubs == nil {
-		b.pubs = pubBatchPool.Get().(*pubBatch)
+func (b *Batch) ensurePendingBatch() *pubBatch {
+	if b.pendingBatch == nil {
+		b.pendingBatch = pubBatchPool.Get().(*pubBatch)
 	}
-	return b.pubs
+	return b.pendingBatch
 }
 
 // AddPublish adds a PUB or PUB_BATCH request to b. For a PUB_BATCH, p.Value is the encoded batch. The request must have
@@ -49,7 +49,7 @@ func (s *Shard) AddPublish(
 	b *Batch, c port.Client, req uint64, op protocol.Op, t *port.Topic, partition uint16, p *protocol.Pub,
 	own port.Releaser,
 ) {
-	pubs := b.ensurePubs()
+	pubs := b.ensurePendingBatch()
 	r := pubRequest{
 		client: c, requestID: req, op: op, messageCount: 1, topic: p.TopicID, incarnation: t.Incarnation,
 		partition: partition, producerID: p.ProducerID, producerSeq: p.ProducerSeq, dueMs: p.DueMs, delayMs: p.DelayMs,
@@ -67,9 +67,9 @@ func (s *Shard) AddPublish(
 		r.zeroCopyIndex = int32(len(pubs.zeroCopyPublishes))
 		pubs.zeroCopyPublishes = append(pubs.zeroCopyPublishes, zeroCopyPublish{key: p.Key, value: p.Value, owner: own})
 	} else {
-		r.keyOffset = uint32(len(pubs.data))
-		pubs.data = append(pubs.data, p.Key...)
-		pubs.data = append(pubs.data, p.Value...)
+		r.keyOffset = uint32(len(pubs.copiedKeysAndValues))
+		pubs.copiedKeysAndValues = append(pubs.copiedKeysAndValues, p.Key...)
+		pubs.copiedKeysAndValues = append(pubs.copiedKeysAndValues, p.Value...)
 	}
 	s.enqueue(b, &r, len(p.Key)+len(p.Value))
 }
@@ -99,7 +99,7 @@ func (s *Shard) AddAppend(b *Batch, a *port.Append) {
 // enqueue adds the request r to b, and submits b to the shard if b is full. size is the length of the request's key
 // plus its value.
 func (s *Shard) enqueue(b *Batch, r *pubRequest, size int) {
-	pubs := b.ensurePubs()
+	pubs := b.ensurePendingBatch()
 	if b.readAt == 0 {
 		b.readAt = s.cfg.Now()
 	}
@@ -112,7 +112,7 @@ func (s *Shard) enqueue(b *Batch, r *pubRequest, size int) {
 // SubmitBatch hands b's publishes to the shard. If the result inline is true, the shard was not woken, and the caller
 // must call Set.RunInline soon.
 func (s *Shard) SubmitBatch(b *Batch) (inline bool) {
-	pubs, read := b.pubs, b.readAt
+	pubs, read := b.pendingBatch, b.readAt
 	*b = Batch{}
 	if pubs == nil {
 		return false
@@ -177,7 +177,7 @@ type pubRequest struct {
 	producerSeq   uint64
 	incarnation   uint64 // the incarnation of the topic
 	dueMs         uint64 // the due time from which delayMs was computed, or 0
-	keyOffset     uint32 // offset of the key in pubBatch.data; the value follows it
+	keyOffset     uint32 // offset of the key in pubBatch.copiedKeysAndValues; the value follows it
 	valueLen      uint32
 	keyLen        uint16
 	topic         uint16
@@ -200,11 +200,11 @@ type zeroCopyPublish struct {
 // wake-up.
 type pubBatch struct {
 	requests            []pubRequest
-	data                []byte
+	copiedKeysAndValues []byte
 	zeroCopyPublishes   []zeroCopyPublish
 	queuedBytes         int64         // keys and values, plus requestOverheadBytes for each request
 	readAt              time.Duration // when the oldest publish was read from its socket
-	spans               []topicRequestSpan
+	topicSpans          []topicRequestSpan
 	unfinishedSpanCount int
 }
 
@@ -212,25 +212,25 @@ type pubBatch struct {
 // backlog schedules.
 type topicRequestSpan struct {
 	batch *pubBatch
-	// batch.requests[nextRequest:endRequest] are the span's requests that are not handled yet.
-	nextRequest, endRequest int32
-	queuedBytes             int32
-	topic                   uint16
+	// batch.requests[nextRequestIndex:endRequestIndex] are the span's requests that are not handled yet.
+	nextRequestIndex, endRequestIndex int32
+	queuedBytes                       int32
+	topic                             uint16
 }
 
 // add appends a request that counts as size bytes. Consecutive requests for one topic are grouped in one element of
 // b.spans until it exceeds lightBytes, so that the scheduler does not mistake the start of a burst for light traffic. A
 // request above lightBytes gets its own element, because it may need a whole round.
 func (b *pubBatch) add(r *pubRequest, size, lightBytes int) {
-	last := len(b.spans) - 1
-	if last < 0 || b.spans[last].topic != r.topic || max(int(b.spans[last].queuedBytes), size) > lightBytes {
-		b.spans = append(b.spans, topicRequestSpan{batch: b, nextRequest: int32(len(b.requests)), topic: r.topic})
+	last := len(b.topicSpans) - 1
+	if last < 0 || b.topicSpans[last].topic != r.topic || max(int(b.topicSpans[last].queuedBytes), size) > lightBytes {
+		b.topicSpans = append(b.topicSpans, topicRequestSpan{batch: b, nextRequestIndex: int32(len(b.requests)), topic: r.topic})
 		last++
 	}
 	b.requests = append(b.requests, *r)
 	b.queuedBytes += int64(size)
-	b.spans[last].endRequest = int32(len(b.requests))
-	b.spans[last].queuedBytes += int32(size)
+	b.topicSpans[last].endRequestIndex = int32(len(b.requests))
+	b.topicSpans[last].queuedBytes += int32(size)
 }
 
 var pubBatchPool = sync.Pool{New: func() any { return new(pubBatch) }}
@@ -238,8 +238,8 @@ var pubBatchPool = sync.Pool{New: func() any { return new(pubBatch) }}
 func (b *pubBatch) recycle() {
 	clear(b.requests) // clients must not be kept alive
 	b.requests = b.requests[:0]
-	b.spans = b.spans[:0]
-	b.data = b.data[:0]
+	b.topicSpans = b.topicSpans[:0]
+	b.copiedKeysAndValues = b.copiedKeysAndValues[:0]
 	clear(b.zeroCopyPublishes)
 	b.zeroCopyPublishes = b.zeroCopyPublishes[:0]
 	b.queuedBytes = 0
@@ -256,7 +256,7 @@ func (b *pubBatch) payload(r *pubRequest) (key, value []byte) {
 		return o.key, o.value
 	}
 	mid := r.keyOffset + uint32(r.keyLen)
-	return b.data[r.keyOffset:mid:mid], b.data[mid : mid+r.valueLen]
+	return b.copiedKeysAndValues[r.keyOffset:mid:mid], b.copiedKeysAndValues[mid : mid+r.valueLen]
 }
 
 // releasePayload releases the key and value of r to their owner, if r is a zero-copy publish.

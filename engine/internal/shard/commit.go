@@ -18,7 +18,7 @@ import (
 type pendingResponse struct {
 	client         port.Client
 	appendReq      *port.Append // set by Shard.AddAppend; replaces client
-	part           *partition
+	partition      *partition
 	firstRequestID uint64
 	firstSeq       wal.Sequence
 	requestCount   uint32
@@ -32,7 +32,7 @@ type pendingResponse struct {
 type pendingRound struct {
 	number    wal.RoundNumber
 	responses []pendingResponse
-	times     roundTimes
+	timing    roundTimes
 	repl      replicaRound // used only in a cluster
 }
 
@@ -51,7 +51,7 @@ func (s *Shard) submitRounds() {
 // maybeHoldRound decides whether to delay the write of the current round until the next publish joins it, and returns
 // true if so. records is the number of records in that round.
 func (s *Shard) maybeHoldRound(records int) bool {
-	h := &s.gatheringHold
+	h := &s.gatheringRoundHold
 	began := !h.holding
 	h.holding = h.deferrableRecordCount == records && len(s.gatheringRound.responses) == 0 && !s.mustPoll() &&
 		h.expectsPublish(s.cfg.Now())
@@ -73,10 +73,10 @@ func (s *Shard) submitNextRoundIfLarge() {
 
 func (s *Shard) sealGatheringRound() {
 	if s.inFlightRounds.Len() == 0 {
-		s.flushingSince.Store(int64(s.cfg.Now()))
+		s.standaloneFlushingSince.Store(int64(s.cfg.Now()))
 	}
-	s.gatheringHold.onSealed()
-	s.gatheringRound.times = s.publishTimer.onSealed(s.gatheringRound.times)
+	s.gatheringRoundHold.onSealed()
+	s.gatheringRound.timing = s.publishTimer.onSealed(s.gatheringRound.timing)
 	s.gatheringRound.number = s.journal.Seal()
 	s.inFlightRounds.Push(s.gatheringRound)
 	s.gatheringRound = pendingRound{}
@@ -100,9 +100,9 @@ func (s *Shard) handleAppendError(err error) {
 func (s *Shard) requestSpaceOrMemory(err error) {
 	switch {
 	case errors.Is(err, wal.ErrJournalFull):
-		s.store.requestUrgentSweep()
+		s.storeLoop.requestUrgentSweep()
 	case errors.Is(err, wal.ErrNoMemory):
-		s.store.requestWriteback()
+		s.storeLoop.requestWriteback()
 		s.coord.FreeMemory(s.id)
 		if s.repl != nil {
 			s.repl.shrinkHistory()
@@ -119,12 +119,12 @@ func (s *Shard) recordWriteTime(r *wal.Round) {
 	}
 	s.lastTimedWriteAt = began
 	now, several := s.cfg.Now(), bytes > r.Bytes()
-	s.cfg.slowDisk.recordWrite(began, now)
-	if !s.inline.turnRunning.Load() { // inlineTurn records its own writes
+	s.cfg.slowDiskDetector.recordWrite(began, now)
+	if !s.inlineState.turnRunning.Load() { // inlineTurn records its own writes
 		s.cfg.contention.recordWrite(s.id, began, now, false)
-		s.inline.followerBacklog.addShardThreadWrite(several)
+		s.inlineState.followerBacklogDetector.addShardThreadWrite(several)
 	}
-	if s.repl != nil && s.repl.receiver == nil {
+	if s.repl != nil && s.repl.catchupReceiver == nil {
 		s.repl.sampleLocalWrite(now-began, several && bytes > wal.DefaultMaxRoundBytes)
 	}
 }
@@ -145,23 +145,23 @@ func (s *Shard) onRoundFlushed(r *wal.Round, err error) {
 	if s.inFlightRounds.Len() > 0 {
 		since = s.cfg.Now()
 	}
-	s.flushingSince.Store(int64(since))
+	s.standaloneFlushingSince.Store(int64(since))
 	if err != nil {
 		s.fail(err)
 		s.refuseResponses(&pending, s.failure.Load())
 		r.Release()
 		return
 	}
-	s.publishTimer.onFlushed(&pending.times)
-	s.publishTimer.onCommitted(&pending.times)
+	s.publishTimer.onFlushed(&pending.timing)
+	s.publishTimer.onCommitted(&pending.timing)
 	s.submitNextRoundIfLarge()
-	s.commit(r, &pending)
+	s.commitStandaloneRound(r, &pending)
 }
 
-// commit makes a flushed round visible on a standalone broker. It queues the round for the coordinator and the store,
+// commitStandaloneRound makes a flushed round visible on a standalone broker. It queues the round for the coordinator and the store,
 // responds to the producers, and only then wakes the other threads, because a wake-up costs more than encoding a small
 // round.
-func (s *Shard) commit(r *wal.Round, pending *pendingRound) {
+func (s *Shard) commitStandaloneRound(r *wal.Round, pending *pendingRound) {
 	bytes := r.Bytes()
 	s.markCommitted(r)
 	urgent := s.handOverRound(r)
@@ -214,11 +214,11 @@ func (s *Shard) sendToStore(r *wal.Round) {
 	s.lastHandedOverRound = r.Number
 	s.bytesSinceSweep += int64(r.Bytes())
 	if _, capacity := s.journal.Usage(); s.bytesSinceSweep >=
-		max(capacity/sweepsPerJournalCycle, s.store.minSweepBytes.Load()) {
+		max(capacity/sweepsPerJournalCycle, s.storeLoop.minSweepBytes.Load()) {
 		s.bytesSinceSweep = 0
-		s.store.requestSweep()
+		s.storeLoop.requestSweep()
 	}
-	s.store.addRound(r)
+	s.storeLoop.addRound(r)
 }
 
 // scheduleWakeups wakes the coordinator and the store, now or later, for committed rounds that were just queued for
@@ -226,8 +226,8 @@ func (s *Shard) sendToStore(r *wal.Round) {
 // batched until wakeAfterHandedOverBytes have been handed over or maxWakeDelay has passed.
 func (s *Shard) scheduleWakeups(bytes int, urgent bool) {
 	switch {
-	case urgent && s.inline.turnRunning.Load():
-		s.inline.mustWakeCoordinator = true
+	case urgent && s.inlineState.turnRunning.Load():
+		s.inlineState.mustWakeCoordinator = true
 	case urgent:
 		s.coord.NudgeJournal(s.id)
 	}
@@ -243,7 +243,7 @@ func (s *Shard) scheduleWakeups(bytes int, urgent bool) {
 func (s *Shard) wakeCoordAndStore() {
 	s.bytesSinceWake, s.wakeCoordAndStoreAt = 0, 0
 	s.coord.NudgeJournal(s.id)
-	s.store.inbox.Nudge()
+	s.storeLoop.inbox.Nudge()
 }
 
 // recycleResponses empties a round's list of responses and keeps its memory for a later round.
@@ -275,7 +275,7 @@ func (s *Shard) respondLocalDurability(e *pendingRound) {
 	if e.number > s.journal.Flushed() {
 		invariant.Fail("shard.local_ok_after_flush", "shard", s.id, "round", e.number, "flushed", s.journal.Flushed())
 	}
-	s.publishTimer.onLocallyDurable(&e.times)
+	s.publishTimer.onLocallyDurable(&e.timing)
 	rest := e.responses[:0]
 	for i := range e.responses {
 		if a := &e.responses[i]; a.durability == protocol.DurabilityLocal {
@@ -293,14 +293,14 @@ func (s *Shard) respondLocalDurability(e *pendingRound) {
 func (s *Shard) respondOK(a *pendingResponse) {
 	if a.appendReq != nil {
 		if !s.heldTxnAppends.maybeHold(s, a) {
-			finishAppend(a.appendReq, a.part, uint64(a.firstSeq))
+			finishAppend(a.appendReq, a.partition, uint64(a.firstSeq))
 		}
 		return
 	}
-	r := &s.pendingOKResponses
+	r := &s.pendingOKBatch
 	res := protocol.PubResult{
 		Durability: reportedDurability(a.durability), LeaderEpoch: uint64(s.epoch),
-		CommitSeq: uint64(a.part.lastCommittedSeq), Flags: a.flags,
+		CommitSeq: uint64(a.partition.lastCommittedSeq), Flags: a.flags,
 	}
 	for i := uint64(0); i < uint64(a.requestCount); i++ {
 		if r.client != a.client || r.endRequestID != a.firstRequestID+i || len(r.frames) >= maxOKResponseBatchBytes {
@@ -318,7 +318,7 @@ func (s *Shard) respondOK(a *pendingResponse) {
 }
 
 func (s *Shard) deliverOKResponses() {
-	r := &s.pendingOKResponses
+	r := &s.pendingOKBatch
 	if r.client == nil {
 		return
 	}
@@ -372,7 +372,7 @@ func (s *Shard) fail(err error) {
 			logevent.ShardFailed.Attr(), "err", err)
 	}
 	s.refuseUncommitted(s.failure.Load())
-	s.gatheringHold.release()
+	s.gatheringRoundHold.release()
 	if s.journal.Err() != nil {
 		s.journal.Discard() // the gathering round can never be written, and a shutdown would wait for it
 	}
@@ -402,7 +402,7 @@ func (s *Shard) refuseResponses(pending *pendingRound, f *port.Refusal) {
 	}
 	clear(pending.responses)
 	pending.responses = pending.responses[:0]
-	pending.times.clearWaiting()
+	pending.timing.clearWaiting()
 }
 
 func finishAppend(a *port.Append, part *partition, first uint64) {

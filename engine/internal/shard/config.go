@@ -52,8 +52,8 @@ type Config struct {
 	// for those topics.
 	OnTopicsDropped func(journal int, deleted func(topic uint16) bool)
 
-	contention writeContention
-	slowDisk   slowDiskDetector
+	contention       writeContention
+	slowDiskDetector slowDiskDetector
 }
 
 // Coordinator is what the shards need of the coordinator; package coord documents the methods. To keep publishes

@@ -15,8 +15,8 @@ const (
 	backToBackWriteGap = 25 * time.Microsecond
 	// threadWakeupCost is the approximate cost of the thread wake-up that an inline write saves.
 	threadWakeupCost = 25 * time.Microsecond
-	// contentionWindowWrites is roughly the number of recent writes over which writeContention averages the delay.
-	contentionWindowWrites = 16
+	// contentionWindowWriteCount is roughly the number of recent writes over which writeContention averages the delay.
+	contentionWindowWriteCount = 16
 )
 
 // writeContention estimates how long an inline write delays other shards on average. A write that overlaps or has
@@ -43,7 +43,7 @@ func (c *writeContention) recordWrite(shard int, began, ended time.Duration, inl
 		sample = min(ended-began, slowInlineWriteThreshold) / 2
 	}
 	delay := time.Duration(c.averageDelayNs.Load())
-	delay += (sample - delay) / contentionWindowWrites
+	delay += (sample - delay) / contentionWindowWriteCount
 	c.averageDelayNs.Store(int64(delay))
 	if high := c.exceedsWakeupCost.Load(); (high && delay < threadWakeupCost/2) || (!high && delay > threadWakeupCost) {
 		c.exceedsWakeupCost.Store(!high)
@@ -52,28 +52,28 @@ func (c *writeContention) recordWrite(shard int, began, ended time.Duration, inl
 }
 
 const (
-	// After waitsToSuspendInline consecutive inline writes that had to wait, a follower writes on the shard's thread.
-	// It returns to inline writes after writesToResumeInline consecutive writes that each held only one round.
-	waitsToSuspendInline = 8
-	writesToResumeInline = 32
+	// After waitCountToSuspendInline consecutive inline writes that had to wait, a follower writes on the shard's thread.
+	// It returns to inline writes after writeCountToResumeInline consecutive writes that each held only one round.
+	waitCountToSuspendInline = 8
+	writeCountToResumeInline = 32
 )
 
 // followerBacklogDetector detects that a follower writes more slowly than its leader. When turns run inline, each round
 // that queues in the socket needs a separate flush, so the queue grows. On the shard's thread, queued rounds share a
 // flush.
 type followerBacklogDetector struct {
-	consecutiveWaitedWrites int
-	writesUntilInline       int // writes until inline execution resumes
+	waitedWriteStreak     int
+	writeCountUntilInline int // writes until inline execution resumes
 }
 
-func (b *followerBacklogDetector) inlineSuspended() bool { return b.writesUntilInline > 0 }
+func (b *followerBacklogDetector) inlineSuspended() bool { return b.writeCountUntilInline > 0 }
 
 func (b *followerBacklogDetector) addInlineWrite(waited bool) {
-	b.consecutiveWaitedWrites++
+	b.waitedWriteStreak++
 	if !waited {
-		b.consecutiveWaitedWrites = 0
-	} else if b.consecutiveWaitedWrites == waitsToSuspendInline {
-		b.consecutiveWaitedWrites, b.writesUntilInline = 0, writesToResumeInline
+		b.waitedWriteStreak = 0
+	} else if b.waitedWriteStreak == waitCountToSuspendInline {
+		b.waitedWriteStreak, b.writeCountUntilInline = 0, writeCountToResumeInline
 	}
 }
 
@@ -81,10 +81,10 @@ func (b *followerBacklogDetector) addInlineWrite(waited bool) {
 // one round.
 func (b *followerBacklogDetector) addShardThreadWrite(several bool) {
 	switch {
-	case b.writesUntilInline == 0:
+	case b.writeCountUntilInline == 0:
 	case several:
-		b.writesUntilInline = writesToResumeInline
+		b.writeCountUntilInline = writeCountToResumeInline
 	default:
-		b.writesUntilInline--
+		b.writeCountUntilInline--
 	}
 }

@@ -29,11 +29,11 @@ func TestContention_IsHighOnlyIfShardsDelayEachOther(t *testing.T) {
 				x.recordWrite(i%c.shards, now-c.takes, now, c.inline)
 			}
 		}
-		write(contentionWindowWrites, c.gap)
+		write(contentionWindowWriteCount, c.gap)
 		if x.exceedsWakeupCost.Load() != c.want {
 			t.Errorf("%s: high is %t", c.name, !c.want)
 		}
-		write(3*contentionWindowWrites, time.Millisecond)
+		write(3*contentionWindowWriteCount, time.Millisecond)
 		if x.exceedsWakeupCost.Load() {
 			t.Errorf("%s: still high at low load", c.name)
 		}
@@ -42,16 +42,16 @@ func TestContention_IsHighOnlyIfShardsDelayEachOther(t *testing.T) {
 
 func TestSocketBacklog_LastsWhileRoundsShareWrites(t *testing.T) {
 	var b followerBacklogDetector
-	for i := range 10 * waitsToSuspendInline {
-		b.addInlineWrite(i%waitsToSuspendInline != 0)
+	for i := range 10 * waitCountToSuspendInline {
+		b.addInlineWrite(i%waitCountToSuspendInline != 0)
 	}
 	b.addShardThreadWrite(true)
 	if b.inlineSuspended() {
 		t.Fatal("short bursts count as a backlog")
 	}
 	b.addInlineWrite(true)
-	for i := range 10 * writesToResumeInline {
-		b.addShardThreadWrite(i%writesToResumeInline == 0)
+	for i := range 10 * writeCountToResumeInline {
+		b.addShardThreadWrite(i%writeCountToResumeInline == 0)
 		if !b.inlineSuspended() {
 			t.Fatalf("no backlog at write %d", i)
 		}

@@ -41,9 +41,9 @@ func (s *Shard) PinHistoryFor(peer replica.NodeID) {
 	s.post(func() {
 		r, lacks, now := s.repl, s.PeerFlushedIndex(peer)+1, s.cfg.Now()
 		if now < r.historyPinnedUntil {
-			lacks = min(lacks, r.historyPinnedFrom)
+			lacks = min(lacks, r.historyPinnedFromIndex)
 		}
-		r.historyPinnedFrom, r.historyPinnedUntil = lacks, now+historyPinDuration
+		r.historyPinnedFromIndex, r.historyPinnedUntil = lacks, now+historyPinDuration
 	})
 }
 
@@ -53,8 +53,8 @@ func (s *Shard) ThrottlePublishes(limit uint64) {
 	s.post(func() { s.repl.throttleBytesPerSecond = limit })
 }
 
-// hasUnknownEnds reports whether damaged files hide where a partition's committed records end.
-func (s *Shard) hasUnknownEnds() bool {
+// hasUnknownPartitionEnds reports whether damaged files hide where a partition's committed records end.
+func (s *Shard) hasUnknownPartitionEnds() bool {
 	for _, parts := range s.partitionsByTopic {
 		for _, p := range parts {
 			if p != nil && p.endUnknown {
@@ -69,39 +69,39 @@ func (s *Shard) hasUnknownEnds() bool {
 // index of that point, or 0 for the newest possible one.
 func (r *replication) pinCut(at replica.Index) CatchupCut {
 	s := r.shard
-	if r.receiver != nil || s.topicRecycler.adoptingTable || s.hasUnknownEnds() {
+	if r.catchupReceiver != nil || s.topicIDRecycler.adoptingTable || s.hasUnknownPartitionEnds() {
 		return CatchupCut{} // this node lacks some committed data
 	}
 	atGivenIndex := at > 0
 	if !atGivenIndex {
-		written := wal.RoundNumber(s.store.lastWrittenBackRound.Load())
+		written := wal.RoundNumber(s.storeLoop.lastWrittenBackRound.Load())
 		for i := r.history.Len() - 1; i >= 0; i-- {
 			if r.history.At(i).round.Number <= written {
-				at = r.historyStart + replica.Index(i)
+				at = r.historyStartIndex + replica.Index(i)
 				break
 			}
 		}
-		if at == 0 && r.history.Len() == 0 && written >= s.lastUnwrittenAtRecovery {
+		if at == 0 && r.history.Len() == 0 && written >= s.lastUnwrittenRecoveredRound {
 			at = r.firstIndexInMemory() - 1 // no round has committed since startup, and the older ones are in segments
 		}
 	}
 	if now, n := s.cfg.Now(), r.history.Len(); at == 0 && n > 0 &&
-		(r.historyPinnedFrom < r.historyStart || now >= r.historyPinnedUntil) {
+		(r.historyPinnedFromIndex < r.historyStartIndex || now >= r.historyPinnedUntil) {
 		// There is no cut yet. Pin the newest round, which can serve as the cut once it is written back.
-		r.historyPinnedFrom, r.historyPinnedUntil = r.historyStart+replica.Index(n)-1, now+historyPinDuration
+		r.historyPinnedFromIndex, r.historyPinnedUntil = r.historyStartIndex+replica.Index(n)-1, now+historyPinDuration
 	}
 	// The follower continues with the rounds after the cut, so all of those must be sealed and in memory.
 	e, ok := r.log.EpochAt(at)
 	if at == 0 || !ok || at+1 < r.firstIndexInMemory() || r.log.Last().Index < r.topicDropRoundIndex {
 		return CatchupCut{}
 	}
-	r.historyPinnedFrom, r.historyPinnedUntil = at+1, s.cfg.Now()+historyPinDuration
+	r.historyPinnedFromIndex, r.historyPinnedUntil = at+1, s.cfg.Now()+historyPinDuration
 	c := CatchupCut{Point: replica.Point{Epoch: e, Index: at}, LogBytes: r.logBytesUpTo(at), CommitIndex: r.log.Commit()}
 	for _, parts := range s.partitionsByTopic {
 		for _, p := range parts {
 			if p != nil && p.lastCommittedSeq > 0 {
 				c.NextSequences = append(c.NextSequences, positionOf(p.stream, p.lastCommittedSeq+1))
-				if p.quarantineText != "" {
+				if p.quarantineErrorText != "" {
 					c.DamagedPartitions = append(c.DamagedPartitions, p.stream)
 				}
 			}
@@ -113,7 +113,7 @@ func (r *replication) pinCut(at replica.Index) CatchupCut {
 			return CatchupCut{}
 		}
 	}
-	c.DedupSnapshot, c.Incarnations = s.dedup.Snapshot(s.committedSequence), s.topicRecycler.savedTopicIDs.Incarnations
+	c.DedupSnapshot, c.Incarnations = s.dedup.Snapshot(s.committedSequence), s.topicIDRecycler.savedIncarnationState.Incarnations
 	return c
 }
 

@@ -31,8 +31,8 @@ func TestCut_WaitsForWhatRecoveryCouldNotWrite(t *testing.T) {
 		{"all has been written since", 17, 17, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s.lastUnwrittenAtRecovery = tt.unwritten
-			s.store.lastWrittenBackRound.Store(uint64(tt.written))
+			s.lastUnwrittenRecoveredRound = tt.unwritten
+			s.storeLoop.lastWrittenBackRound.Store(uint64(tt.written))
 			if c := r.pinCut(0); (c.Point.Index != 0) != tt.ok || (tt.ok && c.Point != last) {
 				t.Errorf("the cut is %+v", c)
 			}
@@ -52,7 +52,7 @@ func TestCut_ListsDroppedPartitionsWithRecordsInLaterRounds(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := bareShard(new(time.Duration))
-	r := &replication{shard: s, self: 1, peerIDs: []replica.NodeID{2, 3}, log: log, historyStart: 39}
+	r := &replication{shard: s, self: 1, peerIDs: []replica.NodeID{2, 3}, log: log, historyStartIndex: 39}
 	entry := func(topic, partition uint16, first wal.Sequence) wal.Entry {
 		return wal.Entry{Stream: wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}, First: first, Count: 5}
 	}

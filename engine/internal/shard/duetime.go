@@ -8,8 +8,8 @@ import (
 // dueTimeAssigner turns requested due times into the timestamps and delays of one partition's records, so that messages
 // for the same time become due in sequence order.
 type dueTimeAssigner struct {
-	// requestedMs is the last due time that a publish asked for, and assignedMs the due time that its record got.
-	requestedMs, assignedMs uint64
+	// lastRequestedDueMs is the last due time that a publish asked for, and lastAssignedDueMs the due time that its record got.
+	lastRequestedDueMs, lastAssignedDueMs uint64
 }
 
 // assignTimestampAndDelay returns a record's timestamp and delay. lastMs is the partition's latest timestamp. dueMs is
@@ -24,14 +24,14 @@ func (d *dueTimeAssigner) assignTimestampAndDelay(nowMs, lastMs uint64, delayMs 
 	if plain := nowMs + uint64(delayMs); dueMs == 0 || max(plain, dueMs)-min(plain, dueMs) > protocol.MaxDueSkewMs {
 		return nowMs, delayMs
 	}
-	if dueMs != d.requestedMs {
-		d.requestedMs, d.assignedMs = dueMs, dueMs
+	if dueMs != d.lastRequestedDueMs {
+		d.lastRequestedDueMs, d.lastAssignedDueMs = dueMs, dueMs
 	}
-	if d.assignedMs <= nowMs {
+	if d.lastAssignedDueMs <= nowMs {
 		return nowMs, 1 // keep a delay, so that the message does not overtake those that are just becoming due
 	}
-	delay = wal.RoundDelay(uint32(d.assignedMs - nowMs))
-	timestampMs = max(lastMs, d.assignedMs-uint64(delay))
-	d.assignedMs = timestampMs + uint64(delay)
+	delay = wal.RoundDelay(uint32(d.lastAssignedDueMs - nowMs))
+	timestampMs = max(lastMs, d.lastAssignedDueMs-uint64(delay))
+	d.lastAssignedDueMs = timestampMs + uint64(delay)
 	return timestampMs, delay
 }

@@ -16,7 +16,7 @@ import (
 func (s *Shard) RequestRounds(from replica.NodeID, id uint32, upTo replica.Point, complete func(replica.End)) {
 	s.post(func() {
 		r := s.repl
-		after := r.matchingIndex(upTo)
+		after := r.lastIndexMatchingPeer(upTo)
 		if after >= upTo.Index {
 			r.awaitFetched(upTo, complete)
 			return
@@ -68,8 +68,8 @@ func (r *replication) maybeFinishFetch() {
 	a.done(r.log.End())
 }
 
-// matchingIndex returns the index up to which this log matches a peer's log that ends at upto.
-func (r *replication) matchingIndex(upto replica.Point) replica.Index {
+// lastIndexMatchingPeer returns the index up to which this log matches a peer's log that ends at upto.
+func (r *replication) lastIndexMatchingPeer(upto replica.Point) replica.Index {
 	last := r.log.Last()
 	if last.Epoch == upto.Epoch {
 		return min(last.Index, upto.Index) // both logs got these rounds from the same leader
@@ -86,17 +86,17 @@ type fetchRequest struct {
 
 // serveFetch sends an elected node the rounds that it lacks, or tells it which rounds are still in memory.
 func (r *replication) serveFetch(req *fetchRequest) {
-	r.pendingFetch = nil
+	r.partlyServedFetch = nil
 	end := func(ok bool, reason string) {
 		r.peers.Bulk(req.peer, &peerwire.FetchEnd{Transfer: req.Transfer, OK: ok, Reason: reason}, nil, nil)
 	}
 	if e, ok := r.log.EpochAt(req.UpTo.Index); !ok || e != req.UpTo.Epoch || r.log.FlushedIndex() < req.UpTo.Index ||
-		r.receiver != nil {
+		r.catchupReceiver != nil {
 		end(false, fmt.Sprintf("node has not flushed round %s", req.UpTo))
 		return
 	}
 	if req.After+1 < r.firstIndexInMemory() {
-		f := &peerwire.Behind{Transfer: req.Transfer, Epoch: r.fencedEpoch, Base: r.pointBeforeMemory(),
+		f := &peerwire.Behind{Transfer: req.Transfer, Epoch: r.minAcceptedEpoch, Base: r.pointBeforeMemory(),
 			Committed: r.commitPoint()}
 		r.peers.Bulk(req.peer, f, nil, nil)
 		return
@@ -117,7 +117,7 @@ func (r *replication) serveFetch(req *fetchRequest) {
 			round.Release()
 			rest := *req // OnPeerWritable sends the rest; failing that, the peer repeats its request
 			rest.After = i - 1
-			r.pendingFetch = &rest
+			r.partlyServedFetch = &rest
 			return
 		}
 	}

@@ -17,7 +17,7 @@ type flushLatencyEstimator struct {
 	estimateNs       int64 // the running estimate, private to the goroutine that adds samples
 	sampleCount      int
 	usableEstimateNs atomic.Int64 // the estimate, once there are minLatencySamples
-	recent           recentSamples
+	recentSamples    recentSamples
 }
 
 const (
@@ -34,18 +34,18 @@ type recentSamples [3]atomic.Int64
 
 func (r *recentSamples) add(d time.Duration) { r[2].Store(r[1].Swap(r[0].Swap(max(int64(d), 1)))) }
 
-func (r *recentSamples) get() (newest, fastest, median time.Duration) {
+func (r *recentSamples) newestFastestMedian() (newest, fastest, median time.Duration) {
 	a, b, c := time.Duration(r[0].Load()), time.Duration(r[1].Load()), time.Duration(r[2].Load())
 	return a, min(a, b, c), max(min(a, b), min(max(a, b), c))
 }
 
 func (p *flushLatencyEstimator) add(d time.Duration) {
-	p.recent.add(d)
+	p.recentSamples.add(d)
 	sample, step := max(int64(d), 1), max(p.estimateNs/latencyStepDivisor, 1)
 	switch {
 	// Start from a median. An estimate that began at an outlier would still be far off after minLatencySamples.
-	case p.sampleCount < len(p.recent):
-		_, _, median := p.recent.get()
+	case p.sampleCount < len(p.recentSamples):
+		_, _, median := p.recentSamples.newestFastestMedian()
 		p.estimateNs = int64(median)
 	case sample > p.estimateNs:
 		p.estimateNs = min(p.estimateNs+step, sample)
@@ -60,7 +60,7 @@ func (p *flushLatencyEstimator) add(d time.Duration) {
 
 // recentSamplesSlow reports whether two of the last three samples were slow.
 func (p *flushLatencyEstimator) recentSamplesSlow() bool {
-	_, _, median := p.recent.get()
+	_, _, median := p.recentSamples.newestFastestMedian()
 	return median > slowFlushThreshold
 }
 
@@ -100,7 +100,7 @@ func (c *catchupTracker) update(now time.Duration, index, last replica.Index) bo
 func (r *replication) replicaStats() []port.ReplicaStats {
 	r.progress.mu.Lock()
 	defer r.progress.mu.Unlock()
-	paces := currentFlushLatencies(r.flushLatencies)
+	paces := currentFlushLatencies(r.flushLatencyEstimators)
 	list := []port.ReplicaStats{{Node: r.self, Pace: paces[0]}}
 	if !r.progress.logProgress.Leading {
 		return list
@@ -122,9 +122,9 @@ func (r *replication) replicaStats() []port.ReplicaStats {
 // and not in the estimate, because it takes longer than the followers' single rounds even on an equally fast disk.
 func (r *replication) sampleLocalWrite(took time.Duration, backlog bool) {
 	if backlog && r.leading {
-		r.flushLatencies[0].recent.add(took)
+		r.flushLatencyEstimators[0].recentSamples.add(took)
 	} else {
-		r.flushLatencies[0].add(took)
+		r.flushLatencyEstimators[0].add(took)
 	}
 }
 
@@ -143,7 +143,7 @@ func (r *replication) sampleFollowerAck(peer replica.NodeID, epoch replica.Epoch
 	}
 	if sealed := r.sealedAt(index); sealed != 0 {
 		h.lastSampledIndex = index
-		r.flushLatencies[i+1].add(arrived - sealed)
+		r.flushLatencyEstimators[i+1].add(arrived - sealed)
 	}
 }
 
@@ -154,8 +154,8 @@ func (r *replication) sealedAt(i replica.Index) time.Duration {
 			return f.At(int(i - first)).repl.sealedAt
 		}
 	}
-	if n := r.history.Len(); n > 0 && i >= r.historyStart && i < r.historyStart+replica.Index(n) {
-		return r.history.At(int(i - r.historyStart)).sealedAt
+	if n := r.history.Len(); n > 0 && i >= r.historyStartIndex && i < r.historyStartIndex+replica.Index(n) {
+		return r.history.At(int(i - r.historyStartIndex)).sealedAt
 	}
 	return 0
 }
@@ -172,7 +172,7 @@ func (r *replication) suspendLatencySampling(peer replica.NodeID) {
 // A time of 0 means unknown.
 func (s *Shard) FlushLatencies() (ids []replica.NodeID, paces []time.Duration) {
 	r := s.repl
-	return append([]replica.NodeID{r.self}, r.peerIDs...), currentFlushLatencies(r.flushLatencies)
+	return append([]replica.NodeID{r.self}, r.peerIDs...), currentFlushLatencies(r.flushLatencyEstimators)
 }
 
 // currentFlushLatencies returns each node's flush latency, this node's first. Normally these are the running estimates.
@@ -181,7 +181,7 @@ func (s *Shard) FlushLatencies() (ids []replica.NodeID, paces []time.Duration) {
 // returns the median of the last three samples, because that disk may have become slow at the same time.
 func currentFlushLatencies(estimates []flushLatencyEstimator) []time.Duration {
 	list := make([]time.Duration, len(estimates))
-	_, own, _ := estimates[0].recent.get()
+	_, own, _ := estimates[0].recentSamples.newestFastestMedian()
 	for i := range estimates {
 		switch {
 		case own <= slowFlushThreshold:
@@ -189,7 +189,7 @@ func currentFlushLatencies(estimates []flushLatencyEstimator) []time.Duration {
 		case i == 0:
 			list[i] = own
 		default:
-			_, _, list[i] = estimates[i].recent.get()
+			_, _, list[i] = estimates[i].recentSamples.newestFastestMedian()
 		}
 	}
 	return list
@@ -199,7 +199,7 @@ func currentFlushLatencies(estimates []flushLatencyEstimator) []time.Duration {
 // does so only if the last write was slow, but at least one of the two writes before it was fast. That way a slow disk
 // is recognized even when nobody publishes.
 func (s *Shard) ResampleFlushLatency() {
-	if newest, fastest, _ := s.repl.flushLatencies[0].recent.get(); newest > slowFlushThreshold &&
+	if newest, fastest, _ := s.repl.flushLatencyEstimators[0].recentSamples.newestFastestMedian(); newest > slowFlushThreshold &&
 		fastest <= slowFlushThreshold {
 		s.post(func() { s.repl.needsProbeRound = s.repl.leading })
 	}

@@ -15,16 +15,16 @@ import (
 // enqueueIncoming adds a peer's round to the backlog for the journal. If the round cannot be queued now it is dropped,
 // and the peer sends it again.
 func (r *replication) enqueueIncoming(pf *peerFrame) {
-	if pf.kind == frameAppend && pf.append.Epoch == r.epoch {
-		r.highestOfferedIndex = max(r.highestOfferedIndex, pf.append.Prev.Index, pf.append.Point.Index)
+	if pf.kind == frameAppend && pf.appendFrame.Epoch == r.epoch {
+		r.highestOfferedIndex = max(r.highestOfferedIndex, pf.appendFrame.Prev.Index, pf.appendFrame.Point.Index)
 		if r.awaitsDiskSpace { // otherwise tryAppendFrame applies the commit index
-			r.log.LeaderCommit(pf.append.Epoch, pf.append.Commit)
+			r.log.LeaderCommit(pf.appendFrame.Epoch, pf.appendFrame.Commit)
 			r.advanceCommit()
 		}
 	}
 	// Drop the round if the backlog is full, or if this node leads or is in a catch-up. The backlog's limit is lower
 	// while it waits for disk space, because a long backlog would delay the other shards' rounds in the transport.
-	if r.incomingRounds.Len() >= maxIncomingRounds || r.leading || r.receiver != nil ||
+	if r.incomingRounds.Len() >= maxIncomingRounds || r.leading || r.catchupReceiver != nil ||
 		(r.awaitsDiskSpace && r.incomingRounds.Len() >= maxIncomingRoundsDiskFull) {
 		pf.releaseAndRecycle()
 		return
@@ -58,7 +58,7 @@ func (r *replication) appendFrames() {
 	s := r.shard
 	for r.incomingRounds.Len() > 0 && s.journal.Err() == nil {
 		pf := *r.incomingRounds.Front()
-		if len(pf.payloadBytes()) > 0 && s.journal.Busy() {
+		if len(pf.payloadData()) > 0 && s.journal.Busy() {
 			return
 		}
 		if r.awaitsDiskSpace && r.mustWaitForDiskSpace(pf) {
@@ -77,8 +77,8 @@ func (r *replication) appendFrames() {
 // tryAppendFrame handles a peer's round or probe. It returns false if the round has to wait, and true if the caller can
 // release the frame, whether it was accepted or not.
 func (r *replication) tryAppendFrame(pf *peerFrame) bool {
-	s, a := r.shard, &pf.append
-	payload := pf.payloadBytes()
+	s, a := r.shard, &pf.appendFrame
+	payload := pf.payloadData()
 	if len(payload) > 0 {
 		switch err := s.journal.AppendPayload(payload); {
 		case err == nil:
@@ -96,7 +96,7 @@ func (r *replication) tryAppendFrame(pf *peerFrame) bool {
 				logevent.RoundMismatched.Attr(), "peer", r.nodeName(pf.peer), "announced", a.Point, "is", p.Point)
 			return true
 		}
-		if r.maybeHoldForSpace(pf) || s.topicRecycler.mustAdoptTableFirst(a.Prev) {
+		if r.maybeHoldForSpace(pf) || s.topicIDRecycler.mustAdoptTableFirst(a.Prev) {
 			s.journal.Discard()
 			return false
 		}
@@ -133,12 +133,12 @@ func (r *replication) onRoundNotAccepted(pf *peerFrame, v replica.Verdict) {
 			r.logger.Error("this node's committed log differs from the leader's; "+
 				"replication has stopped and this node's data must be rebuilt", logevent.Diverged.Attr(),
 				"code", protocol.CodeDivergentCommitted, "peer", r.nodeName(pf.peer), "log", r.shard.id,
-				"point", pf.append.Point, "committed", r.log.Commit())
+				"point", pf.appendFrame.Point, "committed", r.log.Commit())
 		}
 		if pf.kind == frameAppend && (v.Reject || v.Kind != replica.Gap) {
 			r.peers.Reject(pf.peer, &peerwire.Reject{
-				Log: uint16(r.shard.id), Verdict: v.Kind, Epoch: pf.append.Epoch, Known: r.log.Epoch(),
-				End: r.log.End(), Instance: r.instance,
+				Log: uint16(r.shard.id), Verdict: v.Kind, Epoch: pf.appendFrame.Epoch, Known: r.log.Epoch(),
+				End: r.log.End(), Instance: r.nodeInstance,
 			})
 		}
 	default: // the other verdicts, such as a duplicate, need no response
@@ -153,7 +153,7 @@ func (r *replication) truncateFrom(from replica.Index) {
 			"last", f.Back().repl.point)
 	}
 	for f.Len() > 0 && f.Back().repl.point.Index >= from {
-		if f.Back().repl.responded {
+		if f.Back().repl.committedAndResponded {
 			invariant.Fail("shard.committed_never_discarded", "shard", r.shard.id, "round", f.Back().repl.point,
 				"from", from)
 		}
@@ -165,10 +165,10 @@ func (r *replication) truncateFrom(from replica.Index) {
 // sendFlushedAck reports to the leader how far the log is flushed here, unless it has already reported that.
 func (r *replication) sendFlushedAck() {
 	epoch, index := r.log.Ack()
-	if epoch == 0 || r.leader == 0 || r.receiver != nil {
+	if epoch == 0 || r.leader == 0 || r.catchupReceiver != nil {
 		return
 	}
-	f := peerwire.Flushed{Log: uint16(r.shard.id), Voter: r.isVoter, Epoch: epoch, Index: index, Instance: r.instance}
+	f := peerwire.Flushed{Log: uint16(r.shard.id), Voter: r.isVoter, Epoch: epoch, Index: index, Instance: r.nodeInstance}
 	if f == r.lastAckSent {
 		return
 	}

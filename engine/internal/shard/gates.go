@@ -46,7 +46,7 @@ func (s *Shard) admitTxnPublish(p *partition, r *pubRequest) bool {
 
 // partitionOfGate returns the partition of a gate, or nil if its topic was deleted.
 func (s *Shard) partitionOfGate(g *port.Gate) *partition {
-	if s.deletedTopics.has(g.Topic) || g.Incarnation != s.topicRecycler.incarnationOf(g.Topic) {
+	if s.deletedTopics.has(g.Topic) || g.Incarnation != s.topicIDRecycler.incarnationOf(g.Topic) {
 		return nil
 	}
 	return s.ensurePartition(g.Topic, g.Partition)
@@ -90,7 +90,7 @@ func (s *Shard) setTxnGate(g *port.Gate, open bool) {
 
 // OpenGates implements port.GateLog.
 func (j *journalPort) OpenGates(journal int, list []port.Gate) {
-	s := j.set[journal]
+	s := j.shards[journal]
 	s.post(func() {
 		for i := range list {
 			s.setTxnGate(&list[i], true)
@@ -127,6 +127,6 @@ func (h *heldTxnAppends) maybeHold(s *Shard, a *pendingResponse) bool {
 func (h *heldTxnAppends) releaseReady(s *Shard) {
 	for h.Len() > 0 && (h.Front().round <= s.lastHandedOverRound || !s.repl.leading || s.failure.Load() != nil) {
 		a := h.Pop()
-		finishAppend(a.appendReq, a.part, uint64(a.firstSeq))
+		finishAppend(a.appendReq, a.partition, uint64(a.firstSeq))
 	}
 }

@@ -18,11 +18,11 @@ func TestHeldAppends_WaitUntilTheLoopHasTheirRound(t *testing.T) {
 	} {
 		s := bareShard(new(time.Duration))
 		s.id, s.repl, s.lastHandedOverRound = 1, &replication{shard: s, leading: true}, 6
-		s.inFlightRounds.Push(pendingRound{number: 7, repl: replicaRound{responded: true}})
+		s.inFlightRounds.Push(pendingRound{number: 7, repl: replicaRound{committedAndResponded: true}})
 		s.inFlightRounds.Push(pendingRound{number: 8})
 		var plain, transactional appendCounter
-		s.respondOK(&pendingResponse{appendReq: &port.Append{Sink: &plain}, part: s.ensurePartition(1, 0)})
-		s.respondOK(&pendingResponse{appendReq: &port.Append{Sink: &transactional, Transactional: true}, part: s.ensurePartition(1, 0)})
+		s.respondOK(&pendingResponse{appendReq: &port.Append{Sink: &plain}, partition: s.ensurePartition(1, 0)})
+		s.respondOK(&pendingResponse{appendReq: &port.Append{Sink: &transactional, Transactional: true}, partition: s.ensurePartition(1, 0)})
 		s.flushClients()
 		if plain != 1 || transactional != 0 {
 			t.Fatalf("%d plain and %d transactional appends are reported, want 1 and 0", plain, transactional)

@@ -12,15 +12,15 @@ import (
 // hidden topics hold the compacted and delayed messages of all other topics, so every topic of the shard depends on
 // them. Except for damagedBeforeSequence, its methods belong to the store's goroutine.
 type hiddenTopicDamage struct {
-	// quarantined lists the quarantined partitions that belong to a hidden topic, or whose topic is not known yet.
-	quarantined         []wal.StreamID
-	damageBoundsByTopic sync.Map // topic id to the sequence before which records may be damaged
+	// quarantinedPartitions lists the quarantined partitions that belong to a hidden topic, or whose topic is not known yet.
+	quarantinedPartitions []wal.StreamID
+	damageBoundsByTopic   sync.Map // topic id to the sequence before which records may be damaged
 }
 
 func (d *hiddenTopicDamage) addReports(reports ...wal.QuarantineReport) {
 	for i := range reports {
-		if id := reports[i].Stream; id.Kind == wal.Messages && !slices.Contains(d.quarantined, id) {
-			d.quarantined = append(d.quarantined, id)
+		if id := reports[i].Stream; id.Kind == wal.Messages && !slices.Contains(d.quarantinedPartitions, id) {
+			d.quarantinedPartitions = append(d.quarantinedPartitions, id)
 		}
 	}
 }
@@ -29,10 +29,10 @@ func (d *hiddenTopicDamage) addReports(reports ...wal.QuarantineReport) {
 // files. It lets a partition accept publishes again once its quarantine has ended. In a cluster it acts only once this
 // node has decided to keep leading despite the damage.
 func (d *hiddenTopicDamage) containDamage(store *wal.Store, s *Shard) {
-	if len(d.quarantined) == 0 || (s.repl != nil && !s.repl.leadsDespiteDamage.Load()) {
+	if len(d.quarantinedPartitions) == 0 || (s.repl != nil && !s.repl.leadsDespiteDamage.Load()) {
 		return
 	}
-	d.quarantined = slices.DeleteFunc(d.quarantined, func(id wal.StreamID) bool {
+	d.quarantinedPartitions = slices.DeleteFunc(d.quarantinedPartitions, func(id wal.StreamID) bool {
 		t, known := s.coord.Registry().Topic(id.Topic)
 		if !known || (t.Name != port.CompactedTopic && t.Name != port.TimerTopic) {
 			return known
@@ -42,7 +42,7 @@ func (d *hiddenTopicDamage) containDamage(store *wal.Store, s *Shard) {
 			d.damageBoundsByTopic.Store(id.Topic, before)
 		}
 		if !quarantined {
-			s.post(func() { s.ensurePartition(id.Topic, id.Partition).quarantineText = "" })
+			s.post(func() { s.ensurePartition(id.Topic, id.Partition).quarantineErrorText = "" })
 			s.cfg.OnTopicsDropped(s.id, func(topic uint16) bool { return topic == id.Topic })
 		}
 		return !quarantined
@@ -57,5 +57,5 @@ func (d *hiddenTopicDamage) damagedBeforeSequence(topic uint16) wal.Sequence {
 
 // DamagedBeforeSequence implements port.Disks.
 func (j *journalPort) DamagedBeforeSequence(journal int, topic uint16) wal.Sequence {
-	return j.set[journal].store.hiddenTopicDamage.damagedBeforeSequence(topic)
+	return j.shards[journal].storeLoop.hiddenTopicDamage.damagedBeforeSequence(topic)
 }

@@ -18,8 +18,8 @@ type historyRound struct {
 
 // roundAt returns the round at an index, if it is in memory.
 func (r *replication) roundAt(i replica.Index) *wal.Round {
-	if n := r.history.Len(); n > 0 && i >= r.historyStart && i < r.historyStart+replica.Index(n) {
-		return r.history.At(int(i - r.historyStart)).round
+	if n := r.history.Len(); n > 0 && i >= r.historyStartIndex && i < r.historyStartIndex+replica.Index(n) {
+		return r.history.At(int(i - r.historyStartIndex)).round
 	}
 	if f := &r.shard.inFlightRounds; f.Len() > 0 {
 		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
@@ -33,7 +33,7 @@ func (r *replication) roundAt(i replica.Index) *wal.Round {
 func (r *replication) firstIndexInMemory() replica.Index {
 	switch {
 	case r.history.Len() > 0:
-		return r.historyStart
+		return r.historyStartIndex
 	case r.shard.inFlightRounds.Len() > 0:
 		return r.shard.inFlightRounds.Front().repl.point.Index
 	}
@@ -62,15 +62,15 @@ const (
 // because it may have skipped a round; see submitRound.
 func (r *replication) assertNextInHistory(i replica.Index) {
 	n := replica.Index(r.history.Len())
-	if n > 0 && i != r.historyStart+n && r.shard.failure.Load() == nil {
-		invariant.Fail("shard.handover_in_order", "shard", r.shard.id, "index", i, "expected", r.historyStart+n)
+	if n > 0 && i != r.historyStartIndex+n && r.shard.failure.Load() == nil {
+		invariant.Fail("shard.handover_in_order", "shard", r.shard.id, "index", i, "expected", r.historyStartIndex+n)
 	}
 }
 
 // addToHistory adds a committed round to the history and takes over its reference.
 func (r *replication) addToHistory(i replica.Index, round historyRound) {
 	if r.history.Len() == 0 {
-		r.historyStart = i
+		r.historyStartIndex = i
 	}
 	r.history.Push(round)
 	r.historyBytes += int64(round.round.Bytes())
@@ -85,13 +85,13 @@ func (r *replication) evictOldestRound() {
 	r.history.Pop()
 	r.historyBytes -= int64(old.Bytes())
 	old.Release()
-	r.historyStart++
+	r.historyStartIndex++
 }
 
 // shrinkHistory releases about an eighth of maxHistoryBytes from the history. It releases pinned rounds too, but no
 // round that the store still holds. A follower that needs those rounds catches up in bulk.
 func (r *replication) shrinkHistory() {
-	written := wal.RoundNumber(r.shard.store.lastWrittenBackRound.Load())
+	written := wal.RoundNumber(r.shard.storeLoop.lastWrittenBackRound.Load())
 	targetBytes := r.historyBytes - r.maxHistoryBytes/8
 	for r.history.Len() > 1 && r.historyBytes > targetBytes && r.history.Front().round.Number <= written {
 		r.evictOldestRound()
@@ -100,7 +100,7 @@ func (r *replication) shrinkHistory() {
 
 // oldestRoundIsPinned reports whether a follower that is catching up needs the oldest round of the history.
 func (r *replication) oldestRoundIsPinned() bool {
-	return r.historyStart >= r.historyPinnedFrom && r.historyBytes < pinnedHistoryFactor*r.maxHistoryBytes &&
+	return r.historyStartIndex >= r.historyPinnedFromIndex && r.historyBytes < pinnedHistoryFactor*r.maxHistoryBytes &&
 		r.shard.cfg.Now() < r.historyPinnedUntil
 }
 
@@ -116,20 +116,20 @@ func (r *replication) logBytesUpTo(i replica.Index) int64 {
 	switch {
 	case n == 0:
 		return r.sealedBytes
-	case i < r.historyStart:
+	case i < r.historyStartIndex:
 		return r.history.Front().cumulativeBytes - int64(r.history.Front().round.Bytes())
 	}
-	return r.history.At(min(int(i-r.historyStart), n-1)).cumulativeBytes
+	return r.history.At(min(int(i-r.historyStartIndex), n-1)).cumulativeBytes
 }
 
 // logBytesAfter returns the total size of the rounds after index i. The size of a round that is no longer in memory is
 // estimated as the average size of the history's rounds.
 func (r *replication) logBytesAfter(i replica.Index) uint64 {
 	lag := r.sealedBytes - r.logBytesUpTo(i)
-	if n := r.history.Len(); n > 0 && i > 0 && i < r.historyStart { // i is 0 if the index is unknown
+	if n := r.history.Len(); n > 0 && i > 0 && i < r.historyStartIndex { // i is 0 if the index is unknown
 		kept := r.history.Back().cumulativeBytes - r.history.Front().cumulativeBytes +
 			int64(r.history.Front().round.Bytes())
-		lag += kept / int64(n) * int64(r.historyStart-1-i)
+		lag += kept / int64(n) * int64(r.historyStartIndex-1-i)
 	}
 	return uint64(lag)
 }

@@ -41,12 +41,12 @@ type inlineExecutor interface {
 	Execute(op *ring.Op)
 }
 
-// inlineDisk holds the state of inline turns: turns of the shard that another thread runs while the shard sleeps.
+// inlineTurnState holds the state of inline turns: turns of the shard that another thread runs while the shard sleeps.
 // During such a turn it also serves as the journal's wal.Disk.
-type inlineDisk struct {
+type inlineTurnState struct {
 	// executor runs the operations. It is nil if the device cannot run them on other threads.
-	executor inlineExecutor
-	ops      []*ring.Op
+	executor  inlineExecutor
+	queuedOps []*ring.Op
 	// shardAsleep is set while the shard's goroutine sleeps with no I/O in flight, so that other threads may run turns.
 	shardAsleep bool
 	// journalStepAt is when the shard's goroutine must next call Journal.Step. wroteSinceJournalStep is set if an
@@ -56,7 +56,7 @@ type inlineDisk struct {
 	alarm                 movableAlarm
 	// averageWriteTime is the recent duration of inline writes. No turn runs inline before pausedUntil.
 	averageWriteTime, pausedUntil time.Duration
-	followerBacklog               followerBacklogDetector
+	followerBacklogDetector       followerBacklogDetector
 	// mustWakeCoordinator is set if an inline turn has committed something that the coordinator must see at once.
 	mustWakeCoordinator bool
 	// turnRunning is set while an inline turn runs. Other threads need not wake the shard then, because the turn's
@@ -85,12 +85,12 @@ func (a *movableAlarm) arm() time.Duration {
 	return time.Duration(min(due, a.deadlineNs.Load()))
 }
 
-func (d *inlineDisk) Submit(op *ring.Op) { d.ops = append(d.ops, op) }
+func (d *inlineTurnState) Submit(op *ring.Op) { d.queuedOps = append(d.queuedOps, op) }
 
-func (d *inlineDisk) Poll() (n int) {
-	for ; len(d.ops) > 0; n++ {
-		op := d.ops[0]
-		d.ops = append(d.ops[:0], d.ops[1:]...)
+func (d *inlineTurnState) Poll() (n int) {
+	for ; len(d.queuedOps) > 0; n++ {
+		op := d.queuedOps[0]
+		d.queuedOps = append(d.queuedOps[:0], d.queuedOps[1:]...)
 		d.executor.Execute(op)
 	}
 	return n
@@ -99,7 +99,7 @@ func (d *inlineDisk) Poll() (n int) {
 // waitForWork sleeps until a disk operation completes, the shard is woken, or the deadline in the parameter next
 // arrives. If no disk operation is in flight, other threads may run the shard's turns inline meanwhile.
 func (s *Shard) waitForWork(next time.Duration) error {
-	due := min(next, s.gatheringHold.deadline(s.cfg.Now()))
+	due := min(next, s.gatheringRoundHold.deadline(s.cfg.Now()))
 	timeout := s.sleepTimeout(due)
 	allowInline := s.supportsInlineTurns() && s.journal.Idle() && timeout != 0 && !s.mustPoll() &&
 		(s.repl == nil || s.repl.inSteadyState())
@@ -107,7 +107,7 @@ func (s *Shard) waitForWork(next time.Duration) error {
 		_, err := s.disk.Wait(timeout)
 		return err
 	}
-	l := &s.inline
+	l := &s.inlineState
 	l.shardAsleep, l.journalStepAt, l.wroteSinceJournalStep = true, next, false
 	l.alarm.setDeadline(due)
 	s.turnMu.Unlock()
@@ -122,7 +122,7 @@ func (s *Shard) waitForWork(next time.Duration) error {
 // running inline.
 func (s *Shard) sleepUntilAlarm() error {
 	for {
-		timeout := s.cfg.TimeoutUntil(s.inline.alarm.arm())
+		timeout := s.cfg.TimeoutUntil(s.inlineState.alarm.arm())
 		if timeout == 0 {
 			return nil
 		}
@@ -132,7 +132,7 @@ func (s *Shard) sleepUntilAlarm() error {
 	}
 }
 
-func (s *Shard) supportsInlineTurns() bool { return s.inline.executor != nil }
+func (s *Shard) supportsInlineTurns() bool { return s.inlineState.executor != nil }
 
 // runInline runs turns on the caller's thread if the shard sleeps and has something queued, and leaves the rest to the
 // shard's goroutine. It returns true if the coordinator must be woken at once for what was committed.
@@ -146,14 +146,14 @@ func (s *Shard) runInline() (urgent bool) {
 			return urgent
 		}
 		if !s.turnMu.TryLock() {
-			if !s.inline.turnRunning.Load() {
+			if !s.inlineState.turnRunning.Load() {
 				s.inbox.Nudge()
 			}
 			return urgent
 		}
 		wake := s.inlineTurn()
-		urgent = urgent || s.inline.mustWakeCoordinator
-		s.inline.mustWakeCoordinator = false
+		urgent = urgent || s.inlineState.mustWakeCoordinator
+		s.inlineState.mustWakeCoordinator = false
 		s.turnMu.Unlock()
 		if wake {
 			s.inbox.Rouse()
@@ -167,9 +167,9 @@ func (s *Shard) runInline() (urgent bool) {
 // inlineTurn runs one turn of the shard on the caller's thread, which holds turnMu. It reports whether the shard's
 // goroutine must be woken, because work is left or because its deadline has moved earlier.
 func (s *Shard) inlineTurn() (wake bool) {
-	l := &s.inline
+	l := &s.inlineState
 	now := s.cfg.Now()
-	if !l.shardAsleep || now < l.pausedUntil || s.cfg.slowDisk.isSlow.Load() {
+	if !l.shardAsleep || now < l.pausedUntil || s.cfg.slowDiskDetector.isSlow.Load() {
 		return true
 	}
 	l.turnRunning.Store(true)
@@ -190,7 +190,7 @@ func (s *Shard) inlineTurn() (wake bool) {
 		l.recordWrite(now, now-began)
 		l.scheduleJournalStep(now, s.journal.Growing())
 	}
-	next := min(l.journalStepAt, s.gatheringHold.deadline(now))
+	next := min(l.journalStepAt, s.gatheringRoundHold.deadline(now))
 	if s.repl != nil {
 		next = min(next, s.repl.sendAfterDiskPoll(now))
 	}
@@ -203,9 +203,9 @@ func (s *Shard) inlineTurn() (wake bool) {
 	}
 	if wrote {
 		waited := s.cfg.contention.recordWrite(s.id, began, s.cfg.Now(), true)
-		l.followerBacklog.addInlineWrite(waited && s.repl != nil && !s.repl.leading)
+		l.followerBacklogDetector.addInlineWrite(waited && s.repl != nil && !s.repl.leading)
 	}
-	return l.alarm.setDeadline(next) || (!s.hasNoPendingWork() && !s.gatheringHold.holding) || s.mustPoll()
+	return l.alarm.setDeadline(next) || (!s.hasNoPendingWork() && !s.gatheringRoundHold.holding) || s.mustPoll()
 }
 
 // mayWriteInline reports whether an inline turn may go on to write the records or rounds that it has collected. It also
@@ -218,14 +218,14 @@ func (s *Shard) mayWriteInline() bool {
 	case bytes == 0 && (s.repl == nil || s.repl.incomingRounds.Len() == 0):
 		return true // there is nothing to write, as after a follower's acknowledgement
 	}
-	return !s.cfg.contention.exceedsWakeupCost.Load() && !s.inline.followerBacklog.inlineSuspended()
+	return !s.cfg.contention.exceedsWakeupCost.Load() && !s.inlineState.followerBacklogDetector.inlineSuspended()
 }
 
 // scheduleJournalStep sets when the shard's goroutine must call Journal.Step after an inline write: at most
 // maxWakeDelay from now. An earlier deadline normally stays. Only the first write since the last Journal.Step postpones
 // it, because that deadline was for work that the journal does after a pause in the writes. If growing is set, the
 // journal is preparing a new file, and the deadline is never postponed.
-func (l *inlineDisk) scheduleJournalStep(now time.Duration, growing bool) {
+func (l *inlineTurnState) scheduleJournalStep(now time.Duration, growing bool) {
 	if l.wroteSinceJournalStep || growing {
 		l.journalStepAt = min(l.journalStepAt, now+maxWakeDelay)
 	} else {
@@ -235,7 +235,7 @@ func (l *inlineDisk) scheduleJournalStep(now time.Duration, growing bool) {
 }
 
 // recordWrite adds an inline write's duration to the average, and pauses inline execution if the average is too high.
-func (l *inlineDisk) recordWrite(now, took time.Duration) {
+func (l *inlineTurnState) recordWrite(now, took time.Duration) {
 	l.averageWriteTime += (min(took, maxInlineWriteSample) - l.averageWriteTime) / 8
 	if l.averageWriteTime > slowInlineWriteThreshold {
 		l.averageWriteTime, l.pausedUntil = 0, now+slowWriteInlinePause

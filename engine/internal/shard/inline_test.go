@@ -6,7 +6,7 @@ import (
 )
 
 func TestLend_OneSlowWriteDoesNotPauseInlineTurns(t *testing.T) {
-	var d inlineDisk
+	var d inlineTurnState
 	for range 10 {
 		d.recordWrite(0, 100*time.Microsecond)
 	}
@@ -42,7 +42,7 @@ func TestAlarm_WakesOnlyForAnEarlierDeadline(t *testing.T) {
 func TestInline_WritesPostponeTheJournalsStepOnce(t *testing.T) {
 	const soon = 10 * time.Millisecond
 	for growing, want := range map[bool]time.Duration{false: maxWakeDelay, true: soon} {
-		d := inlineDisk{journalStepAt: soon}
+		d := inlineTurnState{journalStepAt: soon}
 		d.scheduleJournalStep(0, growing)
 		d.scheduleJournalStep(time.Millisecond, growing)
 		if d.journalStepAt != want {

@@ -20,11 +20,11 @@ func (p *partition) assertContiguous(e *wal.Entry) {
 // duplicate gets its sequence from the producer's window, which may outlive messages that a damaged disk has lost. A
 // deleted topic's partitions no longer track their commits.
 func (s *Shard) assertCommitted(a *pendingResponse) {
-	last, id := a.firstSeq+wal.Sequence(a.requestCount)-1, a.part.stream
-	if last <= a.part.lastCommittedSeq || a.flags&protocol.ResultFlagDeduplicated != 0 {
+	last, id := a.firstSeq+wal.Sequence(a.requestCount)-1, a.partition.stream
+	if last <= a.partition.lastCommittedSeq || a.flags&protocol.ResultFlagDeduplicated != 0 {
 		return
 	}
-	if !s.deletedTopics.has(id.Topic) && s.ensurePartition(id.Topic, id.Partition) == a.part {
-		invariant.Fail("shard.ok_after_commit", "stream", id, "sequence", last, "committed", a.part.lastCommittedSeq)
+	if !s.deletedTopics.has(id.Topic) && s.ensurePartition(id.Topic, id.Partition) == a.partition {
+		invariant.Fail("shard.ok_after_commit", "stream", id, "sequence", last, "committed", a.partition.lastCommittedSeq)
 	}
 }

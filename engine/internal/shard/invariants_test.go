@@ -26,7 +26,7 @@ func followerShard(t *testing.T) *Shard {
 }
 
 func committedRound(index replica.Index) pendingRound {
-	return pendingRound{repl: replicaRound{point: replica.Point{Epoch: 2, Index: index}, flushed: true, responded: true}}
+	return pendingRound{repl: replicaRound{point: replica.Point{Epoch: 2, Index: index}, flushed: true, committedAndResponded: true}}
 }
 
 func TestInvariants_FireOnABrokenShard(t *testing.T) {
@@ -45,7 +45,7 @@ func TestInvariants_FireOnABrokenShard(t *testing.T) {
 			s.publish(&pubBatch{}, &pubRequest{topic: 1, messageCount: 1}, nil)
 		},
 		"shard.ok_after_commit": func(s *Shard) {
-			a := pendingResponse{part: s.ensurePartition(1, 0), firstSeq: 1, requestCount: 1}
+			a := pendingResponse{partition: s.ensurePartition(1, 0), firstSeq: 1, requestCount: 1}
 			s.respondCommitted(&pendingRound{responses: []pendingResponse{a}})
 		},
 		"shard.local_ok_after_flush": func(s *Shard) {
@@ -55,13 +55,13 @@ func TestInvariants_FireOnABrokenShard(t *testing.T) {
 		},
 		"shard.handover_after_flush": func(s *Shard) { s.handOverRound(&wal.Round{Number: 1}) },
 		"shard.handover_in_order": func(s *Shard) {
-			s.repl.historyStart = 3
+			s.repl.historyStartIndex = 3
 			s.repl.history.Push(historyRound{})
 			s.inFlightRounds.Push(committedRound(5))
 			s.repl.advanceCommit()
 		},
 		"shard.commit_never_decreases": func(s *Shard) {
-			s.repl.historyStart = 6
+			s.repl.historyStartIndex = 6
 			s.repl.history.Push(historyRound{})
 			s.repl.advanceCommit()
 		},
@@ -91,7 +91,7 @@ func TestInvariants_AllowOKsBeyondTheCommittedSequence(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := followerShard(t)
-			a := pendingResponse{part: s.ensurePartition(1, 0), firstSeq: 1, requestCount: 1}
+			a := pendingResponse{partition: s.ensurePartition(1, 0), firstSeq: 1, requestCount: 1}
 			invarianttest.Want(t, "shard.ok_after_commit", func() { s.assertCommitted(&a) })
 			cause(s, &a)
 			s.assertCommitted(&a)

@@ -51,20 +51,20 @@ type followerState struct {
 	lastSampledIndex replica.Index
 	catchupTracker   catchupTracker
 	// Until expediteUntil, the follower is sent each new commit index at once; 0 means that it has not asked for that.
-	// expeditedCommit is the last commit index that was sent in this way.
-	expediteUntil   time.Duration
-	expeditedCommit replica.Index
+	// lastExpeditedCommitIndex is the last commit index that was sent in this way.
+	expediteUntil            time.Duration
+	lastExpeditedCommitIndex replica.Index
 }
 
 // stepDown ends leadership. It refuses the publishes that wait for a commit, keeps the sealed rounds, and rolls the
 // producer windows back to what is committed. The engine is then reopened, unless its disk has failed.
 func (r *replication) stepDown(f *port.Refusal) {
-	r.leading, r.needsOpeningRound, r.needsProbeRound, r.onEpochOpened, r.onProbed = false, false, false, nil, nil
+	r.leading, r.needsOpeningRound, r.needsProbeRound, r.onEpochOpened, r.onProbeRoundSealed = false, false, false, nil, nil
 	r.notLeaderRefusal = f
 	r.shard.journal.SetSlow(false)
 	r.shard.refuseUncommitted(f)
 	r.shard.journal.Discard()
-	r.shard.gatheringHold.release()
+	r.shard.gatheringRoundHold.release()
 	r.shard.rollBackDedup()
 }
 
@@ -102,7 +102,7 @@ func (r *replication) becomeLeader(epoch replica.Epoch, opened func(replica.End)
 // If the local disk is slow, it waits only until the previous round is committed.
 func (r *replication) maybeSealRound() {
 	s := r.shard
-	s.journal.SetSlow(s.cfg.slowDisk.isSlow.Load())
+	s.journal.SetSlow(s.cfg.slowDiskDetector.isSlow.Load())
 	records, _ := s.journal.Gathered()
 	if s.journal.Busy() || s.journal.Err() != nil || (records == 0 && !r.needsOpeningRound && !r.needsProbeRound) {
 		return
@@ -126,11 +126,11 @@ func (r *replication) maybeSealRound() {
 			errors.Join(err, replica.ErrLogState)))
 		return
 	}
-	if r.needsProbeRound && r.onProbed != nil {
-		r.onProbed(point.Index)
+	if r.needsProbeRound && r.onProbeRoundSealed != nil {
+		r.onProbeRoundSealed(point.Index)
 	}
-	r.needsOpeningRound, r.needsProbeRound, r.onProbed = false, false, nil
-	s.gatheringHold.onSealed()
+	r.needsOpeningRound, r.needsProbeRound, r.onProbeRoundSealed = false, false, nil
+	s.gatheringRoundHold.onSealed()
 	r.submitRound(stamp.Point, stamp.Ticket, s.gatheringRound.responses)
 	s.gatheringRound = pendingRound{}
 	if n := len(s.freeResponseLists); n > 0 {
@@ -162,7 +162,7 @@ func (r *replication) measureCommit(round *replicaRound) {
 	}
 	var roundTrip time.Duration
 	if meter, ok := r.peers.(port.RoundTripMeter); ok {
-		roundTrip = meter.RoundTrip(r.quorumPeer)
+		roundTrip = meter.RoundTrip(r.lastCommitAdvancingPeer)
 	}
 	r.commitWindow.Resize(now, roundTrip)
 }
@@ -197,7 +197,7 @@ func (r *replication) submitRound(p replica.Point, ticket uint64, responses []pe
 	s.inFlightRounds.Push(pendingRound{number: round.Number, responses: responses, repl: replicaRound{
 		round: round, point: p, writeTicket: ticket, cumulativeBytes: r.sealedBytes, sealedAt: s.cfg.Now(),
 	}})
-	s.inFlightRounds.Back().times = s.publishTimer.onSealed(s.gatheringRound.times)
+	s.inFlightRounds.Back().timing = s.publishTimer.onSealed(s.gatheringRound.timing)
 }
 
 // sendToFollowers sends each follower the rounds that it lacks, as far as the transport accepts them.
@@ -247,7 +247,7 @@ func (r *replication) sendToFollowers() {
 // Log.Next returned for the follower; it is zero if the follower has not joined.
 func (r *replication) expediteCommit(i int, idle replica.Send) {
 	f := &r.followers[i]
-	if idle.Commit <= f.expeditedCommit {
+	if idle.Commit <= f.lastExpeditedCommitIndex {
 		return
 	}
 	if r.shard.cfg.Now() > f.expediteUntil {
@@ -256,7 +256,7 @@ func (r *replication) expediteCommit(i int, idle replica.Send) {
 	}
 	probe := peerwire.Append{Log: uint16(r.shard.id), Epoch: idle.Epoch, Prev: idle.Prev, Commit: idle.Commit}
 	if r.peers.Append(r.peerIDs[i], &probe, nil, nil) {
-		f.expeditedCommit = idle.Commit
+		f.lastExpeditedCommitIndex = idle.Commit
 	}
 }
 

@@ -12,7 +12,7 @@ func (set Set) Loops() (loops []loopwatch.Loop) {
 		loops = append(loops, loopwatch.Loop{
 			Name: fmt.Sprintf("shard %d", s.id), Pulse: &s.pulse, Wake: s.inbox.Rouse, Frame: "shard.(*Shard)",
 		}, loopwatch.Loop{
-			Name: fmt.Sprintf("store %d", s.id), Pulse: &s.store.pulse, Wake: s.store.inbox.Rouse,
+			Name: fmt.Sprintf("store %d", s.id), Pulse: &s.storeLoop.pulse, Wake: s.storeLoop.inbox.Rouse,
 			Frame: "shard.(*storeLoop)",
 		})
 	}

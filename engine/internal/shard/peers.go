@@ -13,21 +13,21 @@ import (
 // positions.
 func (s *Shard) QueuePeerRound(from replica.NodeID, a *peerwire.Append, payload peerwire.Payload) (inline bool) {
 	pf := newFrame(frameAppend, from, payload)
-	pf.append = *a
-	return s.postFrame(pf, len(pf.payloadBytes()) <= maxInlineBytes)
+	pf.appendFrame = *a
+	return s.postFrame(pf, len(pf.payloadData()) <= maxInlineBytes)
 }
 
 // QueueFollowerAck queues a follower's acknowledgement.
 func (s *Shard) QueueFollowerAck(from replica.NodeID, f *peerwire.Flushed) (inline bool) {
 	pf := newFrame(frameFlushed, from, nil)
-	pf.flushed, pf.arrivedAt = *f, s.cfg.Now()
+	pf.flushedFrame, pf.arrivedAt = *f, s.cfg.Now()
 	return s.postFrame(pf, true)
 }
 
 // QueueRejection queues a follower's rejection of a round.
 func (s *Shard) QueueRejection(from replica.NodeID, f *peerwire.Reject) (inline bool) {
 	pf := newFrame(frameReject, from, nil)
-	pf.reject = *f
+	pf.rejectFrame = *f
 	return s.postFrame(pf, true)
 }
 
@@ -41,11 +41,11 @@ func (s *Shard) QueueBulkFrame(from replica.NodeID, frame peerwire.BulkFrame, pa
 		return inline
 	case *peerwire.Fetched:
 		pf := newFrame(frameFetched, from, payload)
-		pf.append = peerwire.Append{Log: f.Log, Prev: f.Prev, Point: f.Point, Commit: f.Commit}
+		pf.appendFrame = peerwire.Append{Log: f.Log, Prev: f.Prev, Point: f.Point, Commit: f.Commit}
 		return s.postFrame(pf, false)
 	default:
 		pf := newFrame(frameCatchup, from, payload)
-		pf.bulk = frame
+		pf.bulkFrame = frame
 		return s.postFrame(pf, false)
 	}
 }
@@ -74,7 +74,7 @@ func (s *Shard) OnPeerConnected(peer replica.NodeID) {
 // log's connection, every turn sends the rounds that are pending.
 func (s *Shard) OnPeerWritable(peer replica.NodeID, lane peerwire.Lane) {
 	s.post(func() {
-		if rest := s.repl.pendingFetch; lane == peerwire.Bulk && rest != nil && rest.peer == peer {
+		if rest := s.repl.partlyServedFetch; lane == peerwire.Bulk && rest != nil && rest.peer == peer {
 			s.repl.serveFetch(rest)
 		}
 	})

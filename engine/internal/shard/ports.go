@@ -17,43 +17,43 @@ func (set Set) Ports(
 
 // journalPort implements port.Log and its optional interfaces.
 type journalPort struct {
-	set              Set
+	shards           Set
 	shardOfPartition port.Placement
 }
 
 func (j *journalPort) ProposeMetadata(id uint64, value []byte) error {
-	return j.set[0].queueProposedRecord(wal.StreamID{Kind: wal.Metadata}, id, value, false)
+	return j.shards[0].queueProposedRecord(wal.StreamID{Kind: wal.Metadata}, id, value, false)
 }
 
 func (j *journalPort) ProposeLedger(journal int, id uint64, value []byte) error {
-	return j.set[journal].queueProposedRecord(wal.StreamID{Kind: wal.Ledger}, id, value, false)
+	return j.shards[journal].queueProposedRecord(wal.StreamID{Kind: wal.Ledger}, id, value, false)
 }
 
 func (j *journalPort) ProposeDeferrable(journal int, id uint64, value []byte) error {
-	return j.set[journal].queueProposedRecord(wal.StreamID{Kind: wal.Ledger}, id, value, true)
+	return j.shards[journal].queueProposedRecord(wal.StreamID{Kind: wal.Ledger}, id, value, true)
 }
 
 func (j *journalPort) ProposeMessage(topic, partition uint16, id uint64, key, head, value []byte) error {
-	s := j.set[j.shardOfPartition(topic, partition)]
+	s := j.shards[j.shardOfPartition(topic, partition)]
 	return s.queueProposedMessage(partitionStream(topic, partition), id, head, &wal.Record{Key: key, Value: value})
 }
 
 func (j *journalPort) ProposeRecord(topic, partition uint16, id uint64, rec *wal.Record) error {
-	return j.set[j.shardOfPartition(topic, partition)].queueProposedMessage(
+	return j.shards[j.shardOfPartition(topic, partition)].queueProposedMessage(
 		partitionStream(topic, partition), id, nil, rec,
 	)
 }
 
 func (j *journalPort) ProposeWrite(journal int, w *port.Write) bool {
-	return j.set[journal].inbox.PushQuietly(inboxMessage{kind: msgAtomicWrite, write: w})
+	return j.shards[journal].inbox.PushQuietly(inboxMessage{kind: msgAtomicWrite, write: w})
 }
 
 func (j *journalPort) AcknowledgedUnflushed(journal int) bool {
-	return j.set[journal].hasAckedUnflushedRound.Load()
+	return j.shards[journal].hasAckedUnflushedRound.Load()
 }
 
 func (j *journalPort) Flush() {
-	for journal := range j.set {
+	for journal := range j.shards {
 		j.FlushJournal(journal)
 	}
 }
@@ -61,7 +61,7 @@ func (j *journalPort) Flush() {
 // FlushJournal makes a shard handle what was proposed. If possible it runs the shard's turn inline, on the calling
 // coordinator's or delivery loop's thread. Otherwise it wakes the shard.
 func (j *journalPort) FlushJournal(journal int) {
-	if s := j.set[journal]; s.coord.Streaming() {
+	if s := j.shards[journal]; s.coord.Streaming() {
 		s.inbox.Nudge()
 	} else if s.runInline() {
 		s.coord.NudgeJournal(journal)
@@ -70,30 +70,30 @@ func (j *journalPort) FlushJournal(journal int) {
 
 // storePort implements port.Store and coord.Recycler.
 type storePort struct {
-	set              Set
+	shards           Set
 	shardOfPartition port.Placement
 	onTrim           func(wal.StreamID, uint64, wal.Sequence)
 }
 
-func (x *storePort) Read(journal int, req *wal.ReadRequest) { x.set[journal].Read(req) }
+func (x *storePort) Read(journal int, req *wal.ReadRequest) { x.shards[journal].Read(req) }
 
 func (x *storePort) SaveSnapshot(journal int, kind wal.SnapshotKind, position uint64, data []byte) {
-	x.set[journal].store.saveSnapshot(kind, position, data)
+	x.shards[journal].storeLoop.saveSnapshot(kind, position, data)
 }
 
 func (x *storePort) Expire(journal int, e *wal.Expiry) {
-	x.set[journal].store.inbox.Push(storeMessage{kind: storeExpire, expiry: e})
+	x.shards[journal].storeLoop.inbox.Push(storeMessage{kind: storeExpire, expiry: e})
 }
 
 func (x *storePort) Trim(topic, partition uint16, first wal.Sequence) {
-	s, id := x.set[x.shardOfPartition(topic, partition)], partitionStream(topic, partition)
+	s, id := x.shards[x.shardOfPartition(topic, partition)], partitionStream(topic, partition)
 	inc := s.coord.Incarnation(topic)
 	x.onTrim(id, inc, first)
-	s.store.post(func() { s.store.trim(id, inc, first) })
+	s.storeLoop.post(func() { s.storeLoop.trim(id, inc, first) })
 }
 
 func (x *storePort) DropTopic(topic uint16) {
-	for journal, s := range x.set {
+	for journal, s := range x.shards {
 		x.DropIncarnation(journal, topic, s.coord.Incarnation(topic))
 	}
 }
@@ -101,22 +101,22 @@ func (x *storePort) DropTopic(topic uint16) {
 // DropIncarnation drops a deleted topic from one journal. The shard and the store each check the incarnation, because
 // either may already have switched to a newer topic with the same id.
 func (x *storePort) DropIncarnation(journal int, topic uint16, inc uint64) {
-	s := x.set[journal]
+	s := x.shards[journal]
 	s.post(func() {
-		if inc >= s.topicRecycler.incarnationOf(topic) {
+		if inc >= s.topicIDRecycler.incarnationOf(topic) {
 			s.dropTopicState(topic)
 		}
 	})
-	s.store.post(func() { s.store.dropTopic(topic, inc) })
+	s.storeLoop.post(func() { s.storeLoop.dropTopic(topic, inc) })
 }
 
 func (x *storePort) Announce(table incarnation.Table) {
-	for _, s := range x.set {
-		s.post(func() { s.topicRecycler.startAnnouncement(table) })
+	for _, s := range x.shards {
+		s.post(func() { s.topicIDRecycler.startAnnouncement(table) })
 	}
 }
 
 // Read queues a read of the segments. It reports false, and req.Done is not called, if the store has closed.
 func (s *Shard) Read(req *wal.ReadRequest) bool {
-	return s.store.inbox.Push(storeMessage{kind: storeRead, read: req})
+	return s.storeLoop.inbox.Push(storeMessage{kind: storeRead, read: req})
 }

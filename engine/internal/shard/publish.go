@@ -20,8 +20,8 @@ import (
 type proposal struct {
 	stream wal.StreamID
 	id     uint64
-	// value holds a message's key, of keyLen bytes, followed by its value.
-	value             []byte
+	// keyAndValue holds a message's key, of keyLen bytes, followed by its value.
+	keyAndValue       []byte
 	keyLen            int
 	sourceIncarnation uint64 // for a dead letter, the incarnation of its source topic
 	flags             uint16 // for a dead letter, the flags of its record
@@ -41,9 +41,9 @@ const (
 	// earlier if wakeAfterHandedOverBytes have accumulated.
 	maxWakeDelay             = 50 * time.Millisecond
 	wakeAfterHandedOverBytes = 1 << 20
-	// journalTrimTimeout is how long ledger and metadata records wait for a trim when both the journal and the disk are
+	// fullJournalWaitTimeout is how long ledger and metadata records wait for a trim when both the journal and the disk are
 	// full. After that, the clients that wait for those records get an error.
-	journalTrimTimeout = time.Second
+	fullJournalWaitTimeout = time.Second
 )
 
 var proposalPool = sync.Pool{New: func() any { return new(proposal) }}
@@ -54,7 +54,7 @@ func (s *Shard) queueProposedRecord(stream wal.StreamID, id uint64, value []byte
 		return refusalToError(f)
 	}
 	p := proposalPool.Get().(*proposal)
-	p.stream, p.id, p.keyLen, p.value = stream, id, 0, append(p.value[:0], value...)
+	p.stream, p.id, p.keyLen, p.keyAndValue = stream, id, 0, append(p.keyAndValue[:0], value...)
 	p.deferrable = deferrable
 	return s.postProposal(p)
 }
@@ -68,8 +68,8 @@ func (s *Shard) queueProposedMessage(stream wal.StreamID, id uint64, head []byte
 	key, value := rec.Key, rec.Value
 	p.stream, p.id, p.keyLen, p.deferrable = stream, id, len(key), false
 	p.sourceIncarnation, p.flags, p.minTimestampMs = rec.ProducerSeq, rec.Flags, rec.TimestampMs
-	p.value = slices.Grow(p.value[:0], len(key)+len(head)+len(value))
-	p.value = append(append(append(p.value, key...), head...), value...)
+	p.keyAndValue = slices.Grow(p.keyAndValue[:0], len(key)+len(head)+len(value))
+	p.keyAndValue = append(append(append(p.keyAndValue, key...), head...), value...)
 	return s.postProposal(p)
 }
 
@@ -81,7 +81,7 @@ func (s *Shard) postProposal(p *proposal) error {
 }
 
 func (p *proposal) recycle() {
-	if cap(p.value) <= maxPooledProposalBytes {
+	if cap(p.keyAndValue) <= maxPooledProposalBytes {
 		proposalPool.Put(p)
 	}
 }
@@ -119,7 +119,7 @@ func (s *Shard) appendProposal(p *proposal) bool {
 		seq = &s.metaSeq
 	}
 	s.scratchRecord = wal.Record{
-		Sequence: *seq + 1, ProducerSeq: p.id, TimestampMs: s.nowMs, LeaderEpoch: s.epoch, Value: p.value,
+		Sequence: *seq + 1, ProducerSeq: p.id, TimestampMs: s.nowMs, LeaderEpoch: s.epoch, Value: p.keyAndValue,
 	}
 	if err := s.journal.Append(p.stream, &s.scratchRecord); err != nil {
 		s.handleAppendError(err)
@@ -134,19 +134,19 @@ func (s *Shard) appendProposal(p *proposal) bool {
 	s.journalFullSince = 0
 	*seq++
 	if p.deferrable {
-		s.gatheringHold.deferrableRecordCount++
+		s.gatheringRoundHold.deferrableRecordCount++
 	}
 	return true
 }
 
-// keepWaitingForTrim reports whether the journal has been full for less than journalTrimTimeout. The first call starts
+// keepWaitingForTrim reports whether the journal has been full for less than fullJournalWaitTimeout. The first call starts
 // the timer. Waiting is worthwhile because the store trims the journal as soon as it finds any disk space.
 func (s *Shard) keepWaitingForTrim() bool {
 	now := s.cfg.Now()
 	if s.journalFullSince == 0 {
 		s.journalFullSince = now
 	}
-	return now-s.journalFullSince < journalTrimTimeout
+	return now-s.journalFullSince < fullJournalWaitTimeout
 }
 
 // appendProposedMessage appends a proposed message. It returns false if the message has to wait for the next round. If
@@ -158,8 +158,8 @@ func (s *Shard) appendProposedMessage(p *proposal) bool {
 		return true
 	}
 	part := s.ensurePartition(p.stream.Topic, p.stream.Partition)
-	if part.quarantineText != "" {
-		s.coord.Refused(p.id, part.quarantineText)
+	if part.quarantineErrorText != "" {
+		s.coord.Refused(p.id, part.quarantineErrorText)
 		return true
 	}
 	if f := s.spaceRefusal(); f != nil {
@@ -169,7 +169,7 @@ func (s *Shard) appendProposedMessage(p *proposal) bool {
 	ms := max(s.nowMs, part.lastTimestampMs, p.minTimestampMs)
 	s.scratchRecord = wal.Record{
 		Sequence: part.lastAppendedSeq + 1, Flags: p.flags, ProducerSeq: p.sourceIncarnation, TimestampMs: ms,
-		LeaderEpoch: s.epoch, Key: p.value[:p.keyLen], Value: p.value[p.keyLen:],
+		LeaderEpoch: s.epoch, Key: p.keyAndValue[:p.keyLen], Value: p.keyAndValue[p.keyLen:],
 	}
 	if p.keyLen > 0 {
 		s.scratchRecord.Flags = wal.FlagKey
@@ -196,19 +196,19 @@ func (s *Shard) appendProposedMessage(p *proposal) bool {
 // parameter full is not nil, the disk is nearly full. New messages are then refused with that error, but duplicates
 // still get their OK.
 func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
-	if s.deletedTopics.has(r.topic) || r.incarnation != s.topicRecycler.incarnationOf(r.topic) {
+	if s.deletedTopics.has(r.topic) || r.incarnation != s.topicIDRecycler.incarnationOf(r.topic) {
 		s.refusePublish(r, protocol.CodeUnknownTopic, port.TopicDeletedText)
 		b.releasePayload(r)
 		return true
 	}
 	part := s.ensurePartition(r.topic, r.partition)
-	if part.quarantineText != "" {
+	if part.quarantineErrorText != "" {
 		// If another node is about to take over, send an error that the producer retries. Otherwise report the
 		// quarantine.
 		if s.repl != nil && !s.repl.leadsDespiteDamage.Load() {
 			s.refusePublish(r, protocol.CodeReadOnlyDegraded, damagedLeaderText)
 		} else {
-			s.refusePublish(r, protocol.CodeInternal, part.quarantineText)
+			s.refusePublish(r, protocol.CodeInternal, part.quarantineErrorText)
 		}
 		b.releasePayload(r)
 		return true
@@ -255,7 +255,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		// Respond here to a publish that is out of order. The exception is a gap on a full disk: refusing the
 		// producer's earlier messages may have caused it, so that publish gets the disk's error below.
 		if v != producer.Accept && (v != producer.Gap || full == nil) {
-			s.respondOutOfOrder(part, r, v, seq)
+			s.respondDuplicateOrRefuse(part, r, v, seq)
 			b.releasePayload(r)
 			return true
 		}
@@ -270,7 +270,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 			"committed", part.lastCommittedSeq)
 	}
 	keyBytes, value := b.payload(r)
-	ms, delayMs := part.dueTimes.assignTimestampAndDelay(s.nowMs, part.lastTimestampMs, r.delayMs, r.dueMs)
+	ms, delayMs := part.dueTimeAssigner.assignTimestampAndDelay(s.nowMs, part.lastTimestampMs, r.delayMs, r.dueMs)
 	s.scratchRecord = wal.Record{
 		Sequence: part.lastAppendedSeq + 1, ProducerID: r.producerID, ProducerSeq: r.producerSeq,
 		TimestampMs: ms, LeaderEpoch: s.epoch, DelayMs: delayMs, Key: keyBytes, Value: value,
@@ -316,10 +316,10 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	}
 	b.releasePayload(r)
 	a := pendingResponse{
-		client: r.client, appendReq: r.appendReq, part: part, firstRequestID: r.requestID, op: r.op, firstSeq: first,
+		client: r.client, appendReq: r.appendReq, partition: part, firstRequestID: r.requestID, op: r.op, firstSeq: first,
 		requestCount: 1, durability: r.durability,
 	}
-	s.publishTimer.onAppended(&s.gatheringRound.times, b.readAt, r.durability)
+	s.publishTimer.onAppended(&s.gatheringRound.timing, b.readAt, r.durability)
 	if r.durability == protocol.DurabilityMemory {
 		s.respondOK(&a)
 	} else {
@@ -333,7 +333,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 func (s *Shard) respondAfterCommit(a pendingResponse) {
 	if n := len(s.gatheringRound.responses); n > 0 && a.appendReq == nil {
 		l := &s.gatheringRound.responses[n-1]
-		if l.client == a.client && l.op == a.op && l.part == a.part && l.durability == a.durability &&
+		if l.client == a.client && l.op == a.op && l.partition == a.partition && l.durability == a.durability &&
 			l.flags == a.flags && l.firstRequestID+uint64(l.requestCount) == a.firstRequestID &&
 			l.firstSeq+wal.Sequence(l.requestCount) == a.firstSeq {
 			l.requestCount += a.requestCount
@@ -343,15 +343,15 @@ func (s *Shard) respondAfterCommit(a pendingResponse) {
 	s.gatheringRound.responses = append(s.gatheringRound.responses, a)
 }
 
-// respondOutOfOrder responds to a publish that does not have its producer's next sequence. A duplicate gets an OK, and
+// respondDuplicateOrRefuse responds to a publish that does not have its producer's next sequence. A duplicate gets an OK, and
 // any other verdict gets an error.
-func (s *Shard) respondOutOfOrder(part *partition, r *pubRequest, v producer.Verdict, seq wal.Sequence) {
+func (s *Shard) respondDuplicateOrRefuse(part *partition, r *pubRequest, v producer.Verdict, seq wal.Sequence) {
 	switch v {
 	case producer.Accept:
 	case producer.Duplicate:
 		s.stats.DuplicatePublishCount.Add(1)
 		a := pendingResponse{
-			client: r.client, appendReq: r.appendReq, part: part, firstRequestID: r.requestID, op: r.op, firstSeq: seq,
+			client: r.client, appendReq: r.appendReq, partition: part, firstRequestID: r.requestID, op: r.op, firstSeq: seq,
 			requestCount: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability,
 		}
 		if seq+wal.Sequence(r.messageCount)-1 <= part.lastCommittedSeq || r.durability == protocol.DurabilityMemory ||
@@ -409,8 +409,8 @@ func (s *Shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
 		r.client.Flush()
 		b.releasePayload(r)
 	}
-	for i := range b.spans {
-		s.queueUsage.removeSpan(&b.spans[i])
+	for i := range b.topicSpans {
+		s.queueUsage.removeSpan(&b.topicSpans[i])
 	}
 	s.queueUsage.removeBatch(b)
 	b.recycle()

@@ -18,18 +18,18 @@ import (
 // metadata log. The coordinator is not notified of any of this, because the engine is reopened once the last round is
 // flushed. The receiver belongs to the shard's goroutine.
 type catchupReceiver struct {
-	repl          *replication
-	peer          replica.NodeID
-	transfer      peerwire.Transfer
-	frames        container.Deque[queuedFrame]
-	partsReceived uint32 // number of parts received in this transfer
-	payloadOffset int    // bytes of the first frame's payload that are already handled
-	// awaitsStore is set while the store skips a partition ahead or installs a snapshot. pendingStoreRequests counts
+	repl              *replication
+	peer              replica.NodeID
+	transfer          peerwire.Transfer
+	frames            container.Deque[queuedFrame]
+	receivedPartCount uint32 // number of parts received in this transfer
+	payloadOffset     int    // bytes of the first frame's payload that are already handled
+	// awaitsStore is set while the store skips a partition ahead or installs a snapshot. pendingStoreRequestCount counts
 	// the store requests that must finish before the transfer starts.
-	awaitsStore          bool
-	pendingStoreRequests int
-	refill               *localRefill  // copies this node's own intact records first; may be nil
-	splicer              recordSplicer // reassembles damaged records, across transfers
+	awaitsStore              bool
+	pendingStoreRequestCount int
+	refill                   *localRefill  // copies this node's own intact records first; may be nil
+	splicer                  recordSplicer // reassembles damaged records, across transfers
 	// gatheringPayloadBytes is the total size of the payloads whose last record is in the gathering round.
 	// payloadBytesPerRound has the same total for each round that is being written. These bytes are acknowledged to the
 	// source when their round is flushed.
@@ -39,21 +39,21 @@ type catchupReceiver struct {
 	partialSnapshots      map[uint8][]byte // bytes received so far, by peerwire.Snapshot.What
 	lastStoredRound       wal.RoundNumber  // newest round that the store was given
 	finalRoundSealed      bool             // the last round is being written
-	// previousTransferEnd is the log position of an earlier transfer's last round, or 0. It caps the commit index that
+	// previousTransferEndIndex is the log position of an earlier transfer's last round, or 0. It caps the commit index that
 	// later catch-up rounds record.
-	previousTransferEnd replica.Index
-	awaitsDiskSpace     bool // the next record waits for disk space
-	ignoreFullDisk      bool // records do not wait for disk space
+	previousTransferEndIndex replica.Index
+	awaitsDiskSpace          bool // the next record waits for disk space
+	ignoreFullDisk           bool // records do not wait for disk space
 	// sweepRequestedAtRound is the value of lastStoredRound when a sweep was requested to free space.
 	sweepRequestedAtRound wal.RoundNumber
 	// incarnationsMatch is set once the journal has the same table of topic incarnations as the sending node.
-	// purgedTopics is set if the journal had to drop topics to adopt that table.
-	incarnationsMatch, purgedTopics bool
+	// hasPurgedTopics is set if the journal had to drop topics to adopt that table.
+	incarnationsMatch, hasPurgedTopics bool
 	// hasSealedRound is set once a round of this catch-up is sealed. When recovery finds such a round in the journal,
 	// it knows that the uncommitted rounds before it were discarded.
-	hasSealedRound bool
-	err            error
-	done           func(error)
+	hasSealedRound  bool
+	err             error
+	onTransferEnded func(error)
 }
 
 type queuedFrame struct {
@@ -93,7 +93,7 @@ func (s *Shard) CollectCatchupPositions(send func([]peerwire.Position)) {
 // ReclaimSetAsideSegments lets the store free space while the node copies all its data again from a peer. The old segments were
 // moved aside in dataDir, and each is removed as soon as its replacement has arrived.
 func (s *Shard) ReclaimSetAsideSegments(dataDir string) {
-	s.store.post(func() { s.store.store.ReclaimSetAside(dataDir) })
+	s.storeLoop.post(func() { s.storeLoop.segmentStore.ReclaimSetAside(dataDir) })
 }
 
 // ResumeLog lets the log take rounds again after a catch-up.
@@ -116,9 +116,9 @@ func (s *Shard) BeginCatchup(
 			return
 		}
 		f := r.resetReceiver(floor)
-		f.peer, f.transfer, f.ignoreFullDisk, f.done = from, t, small, done
+		f.peer, f.transfer, f.ignoreFullDisk, f.onTransferEnded = from, t, small, done
 		if positions != nil {
-			f.refill = &localRefill{receiver: f, done: func() { positions(s.nextStreamPositions()) }}
+			f.refill = &localRefill{receiver: f, onRefillEnded: func() { positions(s.nextStreamPositions()) }}
 		} else if err := r.checkRequestedPositions(); err != nil {
 			f.fail(err)
 		}
@@ -127,21 +127,21 @@ func (s *Shard) BeginCatchup(
 
 // resetReceiver returns the log's receiver, ready for a new transfer.
 func (r *replication) resetReceiver(floor replica.Point) *catchupReceiver {
-	f := r.receiver
+	f := r.catchupReceiver
 	if f == nil {
 		f = &catchupReceiver{repl: r, lastStoredRound: r.shard.lastHandedOverRound}
 		f.saveRecoveredRounds()
 		r.discardUncommitted(floor)
 		r.shard.coord.Silence(r.shard.id)
-		r.receiver = f
-		r.shard.store.inbox.Push(storeMessage{kind: storeAbandonMetadata})
+		r.catchupReceiver = f
+		r.shard.storeLoop.inbox.Push(storeMessage{kind: storeAbandonMetadata})
 		f.resetDamagedPartitions()
 	}
 	f.dropFrames()
 	f.partialSnapshots = map[uint8][]byte{}
-	f.partsReceived, f.ackedBytes, f.gatheringPayloadBytes, f.finalRoundSealed, f.awaitsDiskSpace, f.err =
+	f.receivedPartCount, f.ackedBytes, f.gatheringPayloadBytes, f.finalRoundSealed, f.awaitsDiskSpace, f.err =
 		0, 0, 0, false, false, nil
-	f.incarnationsMatch, f.purgedTopics = false, false
+	f.incarnationsMatch, f.hasPurgedTopics = false, false
 	for i := range f.payloadBytesPerRound.Len() {
 		*f.payloadBytesPerRound.At(i) = 0 // those bytes belong to the previous transfer
 	}
@@ -155,15 +155,15 @@ func (f *catchupReceiver) saveRecoveredRounds() {
 	s, found := f.repl.shard, false
 	var records wal.PendingRecords
 	for i := range s.inFlightRounds.Len() {
-		if round := &s.inFlightRounds.At(i).repl; round.recovered && round.point.Index > f.repl.log.Commit() {
+		if round := &s.inFlightRounds.At(i).repl; round.recoveredUncommitted && round.point.Index > f.repl.log.Commit() {
 			records.Add(round.round)
 			found = true
 		}
 	}
 	if found {
-		f.pendingStoreRequests++
-		s.store.post(func() {
-			s.store.store.KeepPending(&records, func() { s.post(func() { f.pendingStoreRequests-- }) })
+		f.pendingStoreRequestCount++
+		s.storeLoop.post(func() {
+			s.storeLoop.segmentStore.KeepPending(&records, func() { s.post(func() { f.pendingStoreRequestCount-- }) })
 		})
 	}
 }
@@ -200,7 +200,7 @@ func (r *replication) discardUncommitted(floor replica.Point) {
 		r.shard.fail(err)
 		return
 	}
-	log.Fence(max(r.fencedEpoch, r.epoch))
+	log.Fence(max(r.minAcceptedEpoch, r.epoch))
 	log.SetFloor(floor)
 	r.log, r.epoch, r.leader = log, 0, 0
 }
@@ -216,7 +216,7 @@ func (s *Shard) nextStreamPositions() []peerwire.Position {
 		for _, p := range parts {
 			switch {
 			case p == nil:
-			case p.quarantineText != "":
+			case p.quarantineErrorText != "":
 				list = append(list, positionOf(p.stream, 0))
 			case p.lastAppendedSeq > 0:
 				list = append(list, positionOf(p.stream, p.lastAppendedSeq+1))
@@ -231,14 +231,14 @@ func (f *catchupReceiver) resetDamagedPartitions() {
 	s := f.repl.shard
 	for _, parts := range s.partitionsByTopic {
 		for _, p := range parts {
-			if p == nil || p.quarantineText == "" {
+			if p == nil || p.quarantineErrorText == "" {
 				continue
 			}
-			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs, p.quarantineText, p.endUnknown =
+			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs, p.quarantineErrorText, p.endUnknown =
 				0, 0, 0, "", false
-			f.pendingStoreRequests++
-			s.store.inbox.Push(storeMessage{kind: storeReplacePartition, stream: p.stream, position: 1, done: func() {
-				s.post(func() { f.pendingStoreRequests-- })
+			f.pendingStoreRequestCount++
+			s.storeLoop.inbox.Push(storeMessage{kind: storeReplacePartition, stream: p.stream, position: 1, callback: func() {
+				s.post(func() { f.pendingStoreRequestCount-- })
 			}})
 		}
 	}
@@ -246,28 +246,28 @@ func (f *catchupReceiver) resetDamagedPartitions() {
 
 // enqueueFrame queues a frame of the transfer.
 func (f *catchupReceiver) enqueueFrame(pf *peerFrame) {
-	if pf.bulk.Of() != f.transfer || pf.peer != f.peer || f.err != nil {
+	if pf.bulkFrame.Of() != f.transfer || pf.peer != f.peer || f.err != nil {
 		if pf.payload != nil {
 			pf.payload.Release()
 		}
 		return
 	}
-	if part, ok := pf.bulk.(peerwire.NumberedPart); ok {
-		if part.PartNumber() != f.partsReceived+1 {
+	if part, ok := pf.bulkFrame.(peerwire.NumberedPart); ok {
+		if part.PartNumber() != f.receivedPartCount+1 {
 			if pf.payload != nil {
 				pf.payload.Release()
 			}
-			if part.PartNumber() > f.partsReceived {
+			if part.PartNumber() > f.receivedPartCount {
 				// A part is missing, and no later check would notice that. The last frame would declare the log
 				// complete although a partition or a snapshot is absent.
 				f.fail(fmt.Errorf("%w: received part %d after part %d", errTransferLost, part.PartNumber(),
-					f.partsReceived))
+					f.receivedPartCount))
 			}
 			return
 		}
-		f.partsReceived++
+		f.receivedPartCount++
 	}
-	f.frames.Push(queuedFrame{pf.bulk, pf.payload})
+	f.frames.Push(queuedFrame{pf.bulkFrame, pf.payload})
 }
 
 // dropFrames releases the queued frames. Records that are already in the gathering round stay there. Their partitions'
@@ -283,20 +283,20 @@ func (f *catchupReceiver) dropFrames() {
 
 // fail ends the transfer. The node then requests another.
 func (f *catchupReceiver) fail(err error) {
-	if f.err == nil && f.done != nil {
+	if f.err == nil && f.onTransferEnded != nil {
 		f.err = err
-		f.done(err)
+		f.onTransferEnded(err)
 	}
 }
 
 func (f *catchupReceiver) advanceTransfer() {
 	s := f.repl.shard
-	if r := f.refill; r != nil && !f.awaitsStore && f.pendingStoreRequests == 0 &&
+	if r := f.refill; r != nil && !f.awaitsStore && f.pendingStoreRequestCount == 0 &&
 		s.journal.Err() == nil && r.advanceCopying() {
 		f.payloadOffset, f.refill = 0, nil
-		r.done()
+		r.onRefillEnded()
 	}
-	for !f.awaitsStore && f.pendingStoreRequests == 0 && f.frames.Len() > 0 && f.err == nil && s.journal.Err() == nil &&
+	for !f.awaitsStore && f.pendingStoreRequestCount == 0 && f.frames.Len() > 0 && f.err == nil && s.journal.Err() == nil &&
 		!f.finalRoundSealed {
 		fr := f.frames.Front()
 		ok, err := f.handleFrame(fr)
@@ -323,7 +323,7 @@ func (f *catchupReceiver) advanceTransfer() {
 		f.gatheringPayloadBytes = 0
 		if f.awaitsDiskSpace && f.sweepRequestedAtRound != f.lastStoredRound {
 			f.sweepRequestedAtRound = f.lastStoredRound
-			s.store.requestSweep() // a checkpoint deletes the damaged segments that these rounds replace
+			s.storeLoop.requestSweep() // a checkpoint deletes the damaged segments that these rounds replace
 		}
 	}
 }
@@ -339,7 +339,7 @@ func (f *catchupReceiver) acknowledge(bytes int64) {
 // awaitsCapacity reports whether the transfer waits for journal space or writeback. The shard must poll for those.
 func (f *catchupReceiver) awaitsCapacity() bool {
 	pending := f.frames.Len() > 0 || (f.refill != nil && !f.refill.awaitsStore)
-	return pending && !f.awaitsStore && f.pendingStoreRequests == 0 && !f.awaitsDiskSpace
+	return pending && !f.awaitsStore && f.pendingStoreRequestCount == 0 && !f.awaitsDiskSpace
 }
 
 // handleFrame handles the first queued frame. It returns false if the frame has to wait.
@@ -376,9 +376,9 @@ func (f *catchupReceiver) adoptIncarnations(first *queuedFrame) (ok bool, err er
 			return false, err
 		}
 	}
-	r := &f.repl.shard.topicRecycler
-	if (r.adoptingTable || !r.savedTopicIDs.Incarnations.Equal(table)) && !mutant.Is("catchup-keeps-old-topics") {
-		f.purgedTopics = true
+	r := &f.repl.shard.topicIDRecycler
+	if (r.adoptingTable || !r.savedIncarnationState.Incarnations.Equal(table)) && !mutant.Is("catchup-keeps-old-topics") {
+		f.hasPurgedTopics = true
 		if !f.hasSealedRound {
 			// Seal a catch-up round before the purge. Without one, recovery could replay the discarded rounds, and so
 			// restore records of the purged topics.
@@ -389,7 +389,7 @@ func (f *catchupReceiver) adoptIncarnations(first *queuedFrame) (ok bool, err er
 			return false, nil
 		}
 	}
-	if f.purgedTopics {
+	if f.hasPurgedTopics {
 		return false, errTopicsPurged // the positions in the request may have been those of the old topics
 	}
 	f.incarnationsMatch = true
@@ -448,7 +448,7 @@ func (f *catchupReceiver) appendRecords(id wal.StreamID, b []byte) (bool, error)
 				errTransferOrder, rec.Sequence, id, p.lastAppendedSeq+1)
 		case rec.Sequence == p.lastAppendedSeq+1:
 			f.awaitsDiskSpace = !f.ignoreFullDisk && f.repl.exceedsFreeDiskSpace(n)
-			if f.awaitsDiskSpace || s.store.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes {
+			if f.awaitsDiskSpace || s.storeLoop.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes {
 				return false, nil
 			}
 			if err := s.journal.Append(id, &rec); err != nil {
@@ -499,10 +499,10 @@ func (f *catchupReceiver) handleSkip(frame *peerwire.Skip) (bool, error) {
 func (f *catchupReceiver) callStore(m storeMessage) {
 	s := f.repl.shard
 	f.awaitsStore = true
-	m.done = func() {
+	m.callback = func() {
 		s.post(func() { f.awaitsStore = false })
 	}
-	s.store.inbox.Push(m)
+	s.storeLoop.inbox.Push(m)
 }
 
 // maxSnapshotBytes bounds a snapshot that another node sends.
@@ -551,7 +551,7 @@ func (f *catchupReceiver) handleSnapshot(frame *peerwire.Snapshot, payload peerw
 		}
 		s.dedup = windows
 		m.snapshotKind, m.position, m.data =
-			wal.SnapshotDedup, uint64(f.lastStoredRound), s.topicRecycler.savedTopicIDs.Wrap(have)
+			wal.SnapshotDedup, uint64(f.lastStoredRound), s.topicIDRecycler.savedIncarnationState.Wrap(have)
 	}
 	f.callStore(m)
 	return true, nil
@@ -570,7 +570,7 @@ func (f *catchupReceiver) handleDone(frame *peerwire.CatchupDone) (bool, error) 
 	if !f.sealCatchupRound(p) {
 		return false, nil
 	}
-	f.finalRoundSealed, f.previousTransferEnd = true, frame.Point.Index
+	f.finalRoundSealed, f.previousTransferEndIndex = true, frame.Point.Index
 	return true, nil
 }
 
@@ -584,8 +584,8 @@ func (f *catchupReceiver) sealCatchupRound(p wal.LogPosition) bool {
 	// Store the commit index in the round. The catch-up's records continue the committed part of the old log, so
 	// recovery must know where that part ends.
 	commit := f.repl.log.Commit()
-	if f.previousTransferEnd != 0 {
-		commit = min(commit, f.previousTransferEnd)
+	if f.previousTransferEndIndex != 0 {
+		commit = min(commit, f.previousTransferEndIndex)
 	}
 	if err := s.journal.Stamp(p.Point, p.Prev, wal.LogIndex(commit), p.Flags); err != nil {
 		s.handleAppendError(err)
@@ -608,10 +608,10 @@ func (f *catchupReceiver) onRoundFlushed(round *wal.Round) {
 	f.lastStoredRound = round.Number
 	round.Retain()
 	s.sendToStore(round)
-	s.store.inbox.Nudge()
+	s.storeLoop.inbox.Nudge()
 	if f.finalRoundSealed && f.payloadBytesPerRound.Len() == 0 {
 		f.err = errors.New("the catch-up has ended")
-		f.done(nil)
+		f.onTransferEnded(nil)
 		return
 	}
 	f.acknowledge(bytes)

@@ -38,7 +38,7 @@ func TestFill_AcknowledgesSnapshots(t *testing.T) {
 		}
 		flow.Sent(piece)
 		f.enqueueFrame(&peerFrame{
-			bulk: &peerwire.Snapshot{
+			bulkFrame: &peerwire.Snapshot{
 				Part: peerwire.Part{Number: uint32(i) + 1}, What: peerwire.SnapshotWindows, Offset: i * piece, Total: (pieces + 1) * piece,
 			},
 			payload: bytesPayload(make([]byte, piece)),

@@ -15,17 +15,17 @@ import (
 // Open recovers the journal and its store. The shard itself handles the deduplication snapshot and the message records.
 // It passes all other snapshots and records to h.
 func (s *Shard) Open(o wal.OpenOptions, h wal.Handler) (rec *wal.Recovery, err error) {
-	s.dir, s.journalFileBytes, s.runFileBytes = o.Store.Dir, o.Journal.FileBytes, o.Journal.Runs.FileBytes
-	o.Deleted = s.topicRecycler.isDeleted
+	s.dir, s.bytesPerJournalFile, s.bytesPerRunFile = o.Store.Dir, o.Journal.FileBytes, o.Journal.Runs.FileBytes
+	o.Deleted = s.topicIDRecycler.isDeleted
 	open := func() (err error) {
-		s.journal, rec, err = s.store.open(o, recoveryHandler{s, h})
+		s.journal, rec, err = s.storeLoop.open(o, recoveryHandler{s, h})
 		return err
 	}
 	if s.cfg.Simulated {
 		err = open()
 	} else {
 		opened := make(chan error, 1)
-		go s.store.run(open, opened)
+		go s.storeLoop.run(open, opened)
 		err = <-opened
 	}
 	return rec, err
@@ -41,7 +41,7 @@ func (h recoveryHandler) Snapshot(kind wal.SnapshotKind, position uint64, data [
 	if kind != wal.SnapshotDedup {
 		return h.nextHandler.Snapshot(kind, position, data)
 	}
-	h.shard.topicRecycler.savedTopicIDs, err = dedupsnap.DecodeTopicIDs(data)
+	h.shard.topicIDRecycler.savedIncarnationState, err = dedupsnap.DecodeTopicIDs(data)
 	if err != nil {
 		return err
 	}
@@ -59,11 +59,11 @@ func (h recoveryHandler) Record(id wal.StreamID, r *wal.Record, fromJournal bool
 }
 
 func (h recoveryHandler) PurgedRound() wal.RoundNumber {
-	return wal.RoundNumber(h.shard.topicRecycler.savedTopicIDs.PurgedRound)
+	return wal.RoundNumber(h.shard.topicIDRecycler.savedIncarnationState.PurgedRound)
 }
 
 func (h recoveryHandler) Purged(topic uint16) bool {
-	return h.shard.topicRecycler.incarnationOf(topic) != 0
+	return h.shard.topicIDRecycler.incarnationOf(topic) != 0
 }
 
 // InitFromRecovery initializes the shard's sequences from rec, the result of Open. Call it once all journals are open.
@@ -71,7 +71,7 @@ func (h recoveryHandler) Purged(topic uint16) bool {
 func (s *Shard) InitFromRecovery(epoch wal.Epoch, rec *wal.Recovery) {
 	s.epoch, s.lastHandedOverRound = epoch, rec.Committed
 	if n := len(rec.Unwritten); n > 0 {
-		s.lastUnwrittenAtRecovery = rec.Unwritten[n-1].Number
+		s.lastUnwrittenRecoveredRound = rec.Unwritten[n-1].Number
 	}
 	for id, last := range rec.LastSequences {
 		switch id.Kind {
@@ -88,27 +88,27 @@ func (s *Shard) InitFromRecovery(epoch wal.Epoch, rec *wal.Recovery) {
 	for _, q := range rec.Quarantined {
 		if q.Stream.Kind == wal.Messages {
 			p := s.ensurePartition(q.Stream.Topic, q.Stream.Partition)
-			p.quarantineText, p.endUnknown = quarantinedText, !q.EndKnown
+			p.quarantineErrorText, p.endUnknown = quarantinedText, !q.EndKnown
 		}
 	}
 	for _, topic := range rec.Dropped {
 		s.topicsWithoutFiles.add(topic)
 	}
 	s.dedup.LastCommittedSeq = s.committedSequence // during recovery, all records counted as committed
-	table := s.coord.RestoreIncarnations(s.id, s.topicRecycler.savedTopicIDs.Incarnations)
-	s.topicRecycler.savedTopicIDs.Incarnations, s.store.incarnations = table, table
+	table := s.coord.RestoreIncarnations(s.id, s.topicIDRecycler.savedIncarnationState.Incarnations)
+	s.topicIDRecycler.savedIncarnationState.Incarnations, s.storeLoop.incarnations = table, table
 }
 
 // MarkDeletedTopics makes the shard ignore the records of the topics that the metadata has deleted. lastTopic is the
 // highest topic id to check. In a cluster such records may still arrive, because a catch-up's metadata snapshot can be
 // newer than the rounds that follow it.
 func (s *Shard) MarkDeletedTopics(lastTopic uint16) {
-	s.dedup.DropTopics(s.topicRecycler.isDeleted)
+	s.dedup.DropTopics(s.topicIDRecycler.isDeleted)
 	for topic := range int(lastTopic) {
-		if id := uint16(topic + 1); s.topicRecycler.isDeleted(id) {
+		if id := uint16(topic + 1); s.topicIDRecycler.isDeleted(id) {
 			s.deletedTopics.add(id)
 			s.topicsWithoutFiles.add(id)
-			s.store.store.KnowDeleted(id)
+			s.storeLoop.segmentStore.KnowDeleted(id)
 		}
 	}
 }
@@ -120,9 +120,9 @@ func (s *Shard) RaiseNextSequence(topic, partition uint16, first wal.Sequence, k
 	if p.lastAppendedSeq+1 >= first {
 		return false, nil
 	}
-	raise := s.store.store.Raise
+	raise := s.storeLoop.segmentStore.Raise
 	if keep {
-		raise = s.store.store.RaiseKeeping
+		raise = s.storeLoop.segmentStore.RaiseKeeping
 	}
 	if raised, err = raise(p.stream, first); raised {
 		p.lastAppendedSeq, p.lastCommittedSeq = first-1, first-1
@@ -157,7 +157,7 @@ func (s *Shard) JoinCluster(
 	}
 	r.leadsDespiteDamage.Store(c.Alone())
 	r.peerIDs = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })
-	r.followers, r.flushLatencies = make([]followerState, len(r.peerIDs)), make([]flushLatencyEstimator, len(c.Nodes))
+	r.followers, r.flushLatencyEstimators = make([]followerState, len(r.peerIDs)), make([]flushLatencyEstimator, len(c.Nodes))
 	for _, id := range r.peerIDs {
 		r.ackTimers = append(r.ackTimers, ackTimer{ackLatencies: s.publishTimer.stats.Follower(r.nodeName(id))})
 	}
@@ -166,7 +166,7 @@ func (s *Shard) JoinCluster(
 	for i, round := range rec.Pending {
 		r.sealedBytes += int64(round.Bytes())
 		s.inFlightRounds.Push(pendingRound{number: round.Number, repl: replicaRound{
-			round: round, point: points[i], cumulativeBytes: r.sealedBytes, flushed: true, recovered: true,
+			round: round, point: points[i], cumulativeBytes: r.sealedBytes, flushed: true, recoveredUncommitted: true,
 		}})
 	}
 	rec.Pending = nil

@@ -22,8 +22,8 @@ import (
 //
 // Each journal therefore switches at one place in its own log, however far the metadata is ahead of it or behind it.
 type topicIDRecycler struct {
-	shard         *Shard
-	savedTopicIDs dedupsnap.TopicIDs
+	shard                 *Shard
+	savedIncarnationState dedupsnap.TopicIDs
 	// adoptingTable is set while the store purges the old topics or saves the new table.
 	adoptingTable bool
 
@@ -45,21 +45,21 @@ const (
 
 // incarnationOf returns the incarnation that the journal's records under an id belong to.
 func (r *topicIDRecycler) incarnationOf(topic uint16) uint64 {
-	return r.savedTopicIDs.Incarnations.Of(topic)
+	return r.savedIncarnationState.Incarnations.Of(topic)
 }
 
 // tryAdoptTable starts to switch the journal to a new table of topic incarnations, and reports whether the switch is
 // complete. The caller repeats the call until it returns true. The store must have every record of the old topics
 // before the first call.
 func (r *topicIDRecycler) tryAdoptTable(table incarnation.Table) bool {
-	if r.adoptingTable || r.savedTopicIDs.Incarnations.Equal(table) {
+	if r.adoptingTable || r.savedIncarnationState.Incarnations.Equal(table) {
 		return !r.adoptingTable
 	}
-	s, ids := r.shard, r.savedTopicIDs.Incarnations.Diff(table)
+	s, ids := r.shard, r.savedIncarnationState.Incarnations.Diff(table)
 	r.adoptingTable = true
 	s.dropTopicState(ids...)
-	s.store.post(func() {
-		s.store.store.Purge(ids, func(round wal.RoundNumber) {
+	s.storeLoop.post(func() {
+		s.storeLoop.segmentStore.Purge(ids, func(round wal.RoundNumber) {
 			s.post(func() { r.saveTable(table, ids, round) })
 		})
 	})
@@ -70,11 +70,11 @@ func (r *topicIDRecycler) tryAdoptTable(table incarnation.Table) bool {
 // ids accept new records.
 func (r *topicIDRecycler) saveTable(table incarnation.Table, ids []uint16, purged wal.RoundNumber) {
 	s := r.shard
-	r.savedTopicIDs = dedupsnap.TopicIDs{Incarnations: table, PurgedRound: uint64(purged)}
+	r.savedIncarnationState = dedupsnap.TopicIDs{Incarnations: table, PurgedRound: uint64(purged)}
 	s.saveDedupSnapshot(max(s.lastHandedOverRound, purged))
-	s.store.post(func() {
-		s.store.store.Revive(func() {
-			s.store.incarnations = table
+	s.storeLoop.post(func() {
+		s.storeLoop.segmentStore.Revive(func() {
+			s.storeLoop.incarnations = table
 			s.post(func() { r.reopenIDs(ids) })
 		})
 	})
@@ -87,7 +87,7 @@ func (r *topicIDRecycler) reopenIDs(ids []uint16) {
 		s.topicsWithoutFiles.remove(id)
 	}
 	r.adoptingTable = false
-	s.coord.IncarnationsAdopted(s.id, r.savedTopicIDs.Incarnations)
+	s.coord.IncarnationsAdopted(s.id, r.savedIncarnationState.Incarnations)
 	s.log.Debug("topic ids are ready for reuse in this journal", logevent.IDsRecycled.Attr(), "ids", len(ids))
 }
 
@@ -154,7 +154,7 @@ func (r *topicIDRecycler) mustAdoptTableFirst(prev replica.Point) bool {
 		s.fail(err)
 		return true
 	}
-	if r.adoptingTable || table.Newest() <= r.savedTopicIDs.Incarnations.Newest() {
+	if r.adoptingTable || table.Newest() <= r.savedIncarnationState.Incarnations.Newest() {
 		return r.adoptingTable
 	}
 	// The old topics' records were all committed when the round was sealed. Apply the round's commit index, so that

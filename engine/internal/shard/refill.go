@@ -10,14 +10,14 @@ import (
 // is repeated: the previous transfer may have stopped at records that are damaged on the other node but intact here. It
 // belongs to the shard's goroutine.
 type localRefill struct {
-	receiver *catchupReceiver
-	done     func()
+	receiver      *catchupReceiver
+	onRefillEnded func()
 
-	partitionsListed bool
-	partitions       []wal.StreamID // the partitions that are still to be refilled
-	awaitsStore      bool           // the store's reply is pending
-	records          []byte         // records of partitions[0] that wait for the journal
-	firstSequence    wal.Sequence   // where the refill of partitions[0] began, or 0
+	partitionsListed     bool
+	remainingPartitions  []wal.StreamID // the partitions that are still to be refilled
+	awaitsStore          bool           // the store's reply is pending
+	unappendedRecordData []byte         // records of partitions[0] that wait for the journal
+	firstSequence        wal.Sequence   // where the refill of partitions[0] began, or 0
 }
 
 // advanceCopying copies as many records from the kept segments as it can without waiting, and reports whether the
@@ -29,23 +29,23 @@ func (r *localRefill) advanceCopying() bool {
 			r.listPartitions()
 			break
 		}
-		if len(r.partitions) == 0 || s.topicRecycler.adoptingTable {
+		if len(r.remainingPartitions) == 0 || s.topicIDRecycler.adoptingTable {
 			return true
 		}
-		switch id := r.partitions[0]; {
+		switch id := r.remainingPartitions[0]; {
 		case s.deletedTopics.has(id.Topic) || s.topicsWithoutFiles.has(id.Topic) ||
-			s.ensurePartition(id.Topic, id.Partition).quarantineText != "":
-			r.nextPartition()
-		case r.records == nil:
+			s.ensurePartition(id.Topic, id.Partition).quarantineErrorText != "":
+			r.advanceToNextPartition()
+		case r.unappendedRecordData == nil:
 			r.readKeptRecords(id)
 		default:
-			taken, err := r.receiver.appendRecords(id, r.records)
+			taken, err := r.receiver.appendRecords(id, r.unappendedRecordData)
 			if err != nil || r.receiver.awaitsDiskSpace {
-				r.nextPartition() // the catch-up will request these records from the other node
+				r.advanceToNextPartition() // the catch-up will request these records from the other node
 			} else if !taken {
 				return false
 			}
-			r.records, r.receiver.payloadOffset, r.receiver.awaitsDiskSpace = nil, 0, false
+			r.unappendedRecordData, r.receiver.payloadOffset, r.receiver.awaitsDiskSpace = nil, 0, false
 		}
 	}
 	return false
@@ -54,9 +54,9 @@ func (r *localRefill) advanceCopying() bool {
 func (r *localRefill) listPartitions() {
 	s := r.receiver.repl.shard
 	r.partitionsListed, r.awaitsStore = true, true
-	s.store.post(func() {
-		kept := s.store.store.Kept()
-		s.post(func() { r.partitions, r.awaitsStore = kept, false })
+	s.storeLoop.post(func() {
+		kept := s.storeLoop.segmentStore.Kept()
+		s.post(func() { r.remainingPartitions, r.awaitsStore = kept, false })
 	})
 }
 
@@ -72,7 +72,7 @@ func (r *localRefill) readKeptRecords(id wal.StreamID) {
 		if fragment != nil {
 			records = r.receiver.splicer.add(id, fragment)
 		}
-		r.records, r.awaitsStore = records, false
+		r.unappendedRecordData, r.awaitsStore = records, false
 		if records != nil || r.receiver.refill != r {
 			return
 		}
@@ -80,20 +80,20 @@ func (r *localRefill) readKeptRecords(id wal.StreamID) {
 			r.receiver.repl.logger.Info("copied messages back from this node's kept segments",
 				logevent.CatchupRefilled.Attr(), "stream", id, "first", r.firstSequence, "last", next-1)
 		}
-		r.nextPartition()
+		r.advanceToNextPartition()
 	}
-	s.store.post(func() {
-		s.store.store.ReadKept(id, next, func(records []byte) {
+	s.storeLoop.post(func() {
+		s.storeLoop.segmentStore.ReadKept(id, next, func(records []byte) {
 			if records != nil {
 				s.post(func() { reply(records, nil) })
 				return
 			}
-			s.store.store.ReadKeptFragment(id, next, func(f *wal.Fragment) { s.post(func() { reply(nil, f) }) })
+			s.storeLoop.segmentStore.ReadKeptFragment(id, next, func(f *wal.Fragment) { s.post(func() { reply(nil, f) }) })
 		})
 	})
 }
 
-// nextPartition moves on to the next partition.
-func (r *localRefill) nextPartition() {
-	r.partitions, r.records, r.firstSequence, r.receiver.payloadOffset = r.partitions[1:], nil, 0, 0
+// advanceToNextPartition moves on to the next partition.
+func (r *localRefill) advanceToNextPartition() {
+	r.remainingPartitions, r.unappendedRecordData, r.firstSequence, r.receiver.payloadOffset = r.remainingPartitions[1:], nil, 0, 0
 }

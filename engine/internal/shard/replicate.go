@@ -40,11 +40,11 @@ type replicaRound struct {
 	sealedAt    time.Duration
 	// cumulativeBytes is the value of replication.sealedBytes just after this round was sealed.
 	cumulativeBytes int64
-	// flushed is set once the round is on this node's disk. responded is set once it is committed and its producers
+	// flushed is set once the round is on this node's disk. committedAndResponded is set once it is committed and its producers
 	// have their responses.
-	flushed, responded bool
-	// recovered is set if recovery found the round in the journal and did not know it to be committed.
-	recovered bool
+	flushed, committedAndResponded bool
+	// recoveredUncommitted is set if recovery found the round in the journal and did not know it to be committed.
+	recoveredUncommitted bool
 }
 
 type frameKind uint8
@@ -59,14 +59,14 @@ const (
 
 // peerFrame is a frame from another node on its way to a shard. It is pooled, and owns its payload.
 type peerFrame struct {
-	kind      frameKind
-	peer      replica.NodeID
-	append    peerwire.Append
-	flushed   peerwire.Flushed
-	reject    peerwire.Reject
-	bulk      peerwire.BulkFrame
-	payload   peerwire.Payload
-	arrivedAt time.Duration // set only for a frameFlushed
+	kind         frameKind
+	peer         replica.NodeID
+	appendFrame  peerwire.Append
+	flushedFrame peerwire.Flushed
+	rejectFrame  peerwire.Reject
+	bulkFrame    peerwire.BulkFrame
+	payload      peerwire.Payload
+	arrivedAt    time.Duration // set only for a frameFlushed
 }
 
 var framePool = sync.Pool{New: func() any { return new(peerFrame) }}
@@ -89,7 +89,7 @@ func (pf *peerFrame) releaseAndRecycle() {
 	pf.recycle()
 }
 
-func (pf *peerFrame) payloadBytes() []byte {
+func (pf *peerFrame) payloadData() []byte {
 	if pf.payload == nil {
 		return nil
 	}
@@ -102,23 +102,23 @@ func (pf *peerFrame) payloadBytes() []byte {
 // Rounds stay in Shard.inFlightRounds, in log order, until they are both committed and flushed here. After that, the
 // most recent ones are kept in the field history, so that a follower that was briefly away gets them from memory.
 type replication struct {
-	shard       *Shard
-	self        replica.NodeID
-	log         *replica.Log
-	fencedEpoch replica.Epoch    // the log refuses epochs below this one
-	receiver    *catchupReceiver // set during a bulk catch-up
-	peers       port.Peers
-	nodeName    func(replica.NodeID) string
-	peerIDs     []replica.NodeID
-	logger      *slog.Logger
+	shard            *Shard
+	self             replica.NodeID
+	log              *replica.Log
+	minAcceptedEpoch replica.Epoch    // the log refuses epochs below this one
+	catchupReceiver  *catchupReceiver // set during a bulk catch-up
+	peers            port.Peers
+	nodeName         func(replica.NodeID) string
+	peerIDs          []replica.NodeID
+	logger           *slog.Logger
 
 	commitLatency commitLatencyEstimator
 	commitWindow  fairqueue.CommitWindow
-	// quorumPeer is the follower whose acknowledgement last advanced the commit index.
-	quorumPeer replica.NodeID
-	// flushLatencies has one estimate for each node: this node's first, then the peers' in the order of peerIDs. The
+	// lastCommitAdvancingPeer is the follower whose acknowledgement last advanced the commit index.
+	lastCommitAdvancingPeer replica.NodeID
+	// flushLatencyEstimators has one estimate for each node: this node's first, then the peers' in the order of peerIDs. The
 	// peers' estimates are updated only while this node leads.
-	flushLatencies []flushLatencyEstimator
+	flushLatencyEstimators []flushLatencyEstimator
 	// readOnlyRefusal is the error for publishes while nothing can be committed. quorumDiskFullRefusal is the error
 	// while no majority of the nodes has disk space. Each is nil otherwise.
 	readOnlyRefusal       atomic.Pointer[port.Refusal]
@@ -128,11 +128,11 @@ type replication struct {
 	// another node is about to take over.
 	leadsDespiteDamage atomic.Bool
 
-	leading  bool
-	epoch    replica.Epoch
-	leader   replica.NodeID // the node that this node follows
-	instance replica.Instance
-	isVoter  bool
+	leading      bool
+	epoch        replica.Epoch
+	leader       replica.NodeID // the node that this node follows
+	nodeInstance replica.Instance
+	isVoter      bool
 	// notLeaderRefusal is the error for publishes while this node does not lead.
 	notLeaderRefusal *port.Refusal
 	// needsOpeningRound is set until a new leader seals the first round of its epoch. needsProbeRound is set while
@@ -142,23 +142,23 @@ type replication struct {
 	// loggedSlowDisk is set once the leader has logged that rounds no longer wait for its slow disk.
 	loggedSlowDisk bool
 	heldAcks       heldFollowerAcks
-	// onEpochOpened and onProbed are the callbacks of Lead and SealProbeRound.
-	onEpochOpened func()
-	onProbed      func(replica.Index)
+	// onEpochOpened and onProbeRoundSealed are the callbacks of Lead and SealProbeRound.
+	onEpochOpened      func()
+	onProbeRoundSealed func(replica.Index)
 
-	// pendingFetch is the unsent part of a peer's request for rounds. It is set while the bulk connection to that peer
+	// partlyServedFetch is the unsent part of a peer's request for rounds. It is set while the bulk connection to that peer
 	// is full.
-	pendingFetch *fetchRequest
+	partlyServedFetch *fetchRequest
 
 	writeTickets container.Deque[uint64] // one for each round being written; 0 for a catch-up round
 	history      container.Deque[historyRound]
 	// maxHistoryBytes limits the total size of the rounds in history.
-	maxHistoryBytes int64
-	historyStart    replica.Index // index of the oldest round in history, if any
-	historyBytes    int64         // total size of the rounds in history
-	// The rounds from historyPinnedFrom on stay in history until historyPinnedUntil, for a follower that catches up.
-	historyPinnedFrom  replica.Index
-	historyPinnedUntil time.Duration
+	maxHistoryBytes   int64
+	historyStartIndex replica.Index // index of the oldest round in history, if any
+	historyBytes      int64         // total size of the rounds in history
+	// The rounds from historyPinnedFromIndex on stay in history until historyPinnedUntil, for a follower that catches up.
+	historyPinnedFromIndex replica.Index
+	historyPinnedUntil     time.Duration
 	// topicDropRoundIndex is the index of the round that was gathering when a topic was last dropped. That round may
 	// hold records of the dropped topic.
 	topicDropRoundIndex replica.Index
@@ -204,34 +204,34 @@ func (r *replication) handleFrame(pf *peerFrame) {
 		r.enqueueIncoming(pf)
 		return
 	case frameFlushed:
-		f := &pf.flushed
+		f := &pf.flushedFrame
 		if i := slices.Index(r.peerIDs, pf.peer); i >= 0 && r.leading && f.Epoch == r.epoch {
 			r.ackTimers[i].onAck(f.Index, pf.arrivedAt, r.sealedAt)
 		}
 		r.sampleFollowerAck(pf.peer, f.Epoch, f.Index, pf.arrivedAt)
 		// If the local disk has stalled only once, hold the acknowledgement briefly so that the local write can finish
 		// first; see heldFollowerAcks.
-		if r.shard.cfg.slowDisk.isSlow.Load() && !r.flushLatencies[0].recentSamplesSlow() &&
+		if r.shard.cfg.slowDiskDetector.isSlow.Load() && !r.flushLatencyEstimators[0].recentSamplesSlow() &&
 			r.heldAcks.maybeHold(pf, r.shard.journal.WritingSince()) {
 			return
 		}
 		r.applyFollowerAck(pf)
 	case frameReject:
-		f := &pf.reject
+		f := &pf.rejectFrame
 		r.logDivergence(pf.peer, r.log.Rejected(pf.peer, f.Epoch, f.Instance, f.Verdict, f.End))
 	case frameCatchup:
-		if r.receiver == nil {
+		if r.catchupReceiver == nil {
 			pf.releaseAndRecycle()
 			return
 		}
-		r.receiver.enqueueFrame(pf)
+		r.catchupReceiver.enqueueFrame(pf)
 	}
 	pf.recycle()
 }
 
 func (r *replication) applyFollowerAck(pf *peerFrame) {
-	if f := &pf.flushed; r.log.PeerFlushed(pf.peer, f.Epoch, f.Instance, f.Voter, f.Index) {
-		r.quorumPeer = pf.peer
+	if f := &pf.flushedFrame; r.log.PeerFlushed(pf.peer, f.Epoch, f.Instance, f.Voter, f.Index) {
+		r.lastCommitAdvancingPeer = pf.peer
 		r.advanceCommit()
 	}
 }
@@ -261,12 +261,12 @@ func (r *replication) logDivergence(peer replica.NodeID, err error) {
 // awaitsJournal reports whether something waits for journal capacity, for which the shard must poll.
 func (r *replication) awaitsJournal() bool {
 	return (r.incomingRounds.Len() > 0 && !r.awaitsDiskSpace) || r.needsOpeningRound || r.needsProbeRound ||
-		(r.receiver != nil && r.receiver.awaitsCapacity())
+		(r.catchupReceiver != nil && r.catchupReceiver.awaitsCapacity())
 }
 
 // inSteadyState reports whether no catch-up, fetch, opening round or probe is under way.
 func (r *replication) inSteadyState() bool {
-	return r.receiver == nil && r.fetchWaiter == nil && !r.needsOpeningRound && !r.needsProbeRound
+	return r.catchupReceiver == nil && r.fetchWaiter == nil && !r.needsOpeningRound && !r.needsProbeRound
 }
 
 // sealOrAppendRounds does the replication work that precedes a poll of the disk: a leader seals and sends a round, and
@@ -275,8 +275,8 @@ func (r *replication) inSteadyState() bool {
 func (r *replication) sealOrAppendRounds() {
 	defer r.exposeProgress()
 	switch {
-	case r.receiver != nil:
-		r.receiver.advanceTransfer()
+	case r.catchupReceiver != nil:
+		r.catchupReceiver.advanceTransfer()
 	case r.leading:
 		r.maybeSealRound()
 	default:
@@ -299,15 +299,15 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 	for i := range f.Len() {
 		if e := f.At(i); e.repl.writeTicket == ticket {
 			e.repl.flushed, at = true, i
-			r.shard.publishTimer.onFlushed(&e.times)
+			r.shard.publishTimer.onFlushed(&e.timing)
 			break
 		}
 	}
 	switch {
 	case ticket != 0:
 		r.log.Flushed(ticket)
-	case r.receiver != nil:
-		r.receiver.onRoundFlushed(round)
+	case r.catchupReceiver != nil:
+		r.catchupReceiver.onRoundFlushed(round)
 	}
 	if mutant.Is("follower-serves-uncommitted") && !r.leading && at == 0 &&
 		!slices.ContainsFunc(round.Entries, func(e wal.Entry) bool { return e.Stream.Kind == wal.Metadata }) {
@@ -318,7 +318,7 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 		r.shard.submitNextRoundIfLarge() // this may append to f, so entries are looked up again below
 		// Send the OKs of publishes with local durability, but only while this node can commit. Otherwise another node
 		// may already lead without this round.
-		if at >= 0 && !f.At(at).repl.responded && r.readOnlyRefusal.Load() == nil {
+		if at >= 0 && !f.At(at).repl.committedAndResponded && r.readOnlyRefusal.Load() == nil {
 			r.shard.respondLocalDurability(f.At(at))
 		}
 	}
@@ -329,16 +329,16 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 // search, because a slow disk can leave thousands of them waiting for their flush.
 func (r *replication) respondedRoundCount() int {
 	f := &r.shard.inFlightRounds
-	return sort.Search(f.Len(), func(i int) bool { return !f.At(i).repl.responded })
+	return sort.Search(f.Len(), func(i int) bool { return !f.At(i).repl.committedAndResponded })
 }
 
 // advanceCommit responds to the producers of committed rounds, and hands those that are also flushed here to the
 // coordinator and the store.
 func (r *replication) advanceCommit() {
 	s, commit := r.shard, r.log.Commit()
-	if n := replica.Index(r.history.Len()); n > 0 && commit < r.historyStart+n-1 {
+	if n := replica.Index(r.history.Len()); n > 0 && commit < r.historyStartIndex+n-1 {
 		invariant.Fail("shard.commit_never_decreases", "shard", s.id, "commit", commit,
-			"handed_over", r.historyStart+n-1)
+			"handed_over", r.historyStartIndex+n-1)
 	}
 	if mutant.Is("answer-before-quorum") && r.leading {
 		commit = r.log.Last().Index
@@ -348,21 +348,21 @@ func (r *replication) advanceCommit() {
 		if e.repl.point.Index > commit {
 			break
 		}
-		e.repl.responded = true
+		e.repl.committedAndResponded = true
 		if r.leading {
 			r.measureCommit(&e.repl)
 			if !e.repl.flushed {
 				s.hasAckedUnflushedRound.Store(true)
 			}
 		}
-		s.publishTimer.onCommitted(&e.times)
+		s.publishTimer.onCommitted(&e.timing)
 		s.markCommitted(e.repl.round)
 		s.respondCommitted(e)
 	}
 	bytes, urgent := 0, false
 	for s.inFlightRounds.Len() > 0 {
 		e := s.inFlightRounds.Front()
-		if !e.repl.responded || !e.repl.flushed {
+		if !e.repl.committedAndResponded || !e.repl.flushed {
 			break
 		}
 		r.assertNextInHistory(e.repl.point.Index)
@@ -406,7 +406,7 @@ func (r *replication) sendAfterDiskPoll(now time.Duration) (next time.Duration) 
 		next = min(r.resendUnacked(now), r.heldAcks.deadline())
 	} else {
 		r.sendFlushedAck()
-		if r.awaitsDiskSpace || (r.receiver != nil && r.receiver.awaitsDiskSpace) {
+		if r.awaitsDiskSpace || (r.catchupReceiver != nil && r.catchupReceiver.awaitsDiskSpace) {
 			next = now + spacePollInterval
 		}
 	}
@@ -421,8 +421,8 @@ func logPoint(p replica.Point) wal.LogPoint {
 // releaseRounds frees all rounds when the shard ends.
 func (r *replication) releaseRounds() {
 	r.dropIncoming()
-	if r.receiver != nil {
-		r.receiver.dropFrames()
+	if r.catchupReceiver != nil {
+		r.catchupReceiver.dropFrames()
 	}
 	for f := &r.shard.inFlightRounds; f.Len() > 0; f.Pop() {
 		f.Front().repl.round.Release()

@@ -18,8 +18,8 @@ import (
 func (s *Shard) FenceOlderEpochs(epoch replica.Epoch, resume bool, why *port.Refusal, done func(replica.End)) {
 	s.post(func() {
 		r := s.repl
-		if epoch > r.fencedEpoch {
-			r.fencedEpoch, r.fetchMatchIndex = epoch, 0
+		if epoch > r.minAcceptedEpoch {
+			r.minAcceptedEpoch, r.fetchMatchIndex = epoch, 0
 			if resume {
 				r.log.Resume()
 			}
@@ -54,7 +54,7 @@ func (s *Shard) Follow(o replica.FollowLeader, failed func(error)) {
 			failed(err)
 			return
 		}
-		r.leading, r.epoch, r.leader, r.instance, r.isVoter = false, o.Epoch, o.Leader, o.Instance, o.Voter
+		r.leading, r.epoch, r.leader, r.nodeInstance, r.isVoter = false, o.Epoch, o.Leader, o.Instance, o.Voter
 		r.lastAckSent, r.highestOfferedIndex = peerwire.Flushed{}, 0
 	})
 }
@@ -65,7 +65,7 @@ func (s *Shard) SealProbeRound(epoch replica.Epoch, done func(replica.End)) {
 	s.post(func() {
 		if r := s.repl; r.leading && epoch == r.epoch {
 			r.needsProbeRound = true
-			r.onProbed = func(i replica.Index) { done(replica.End{Last: replica.Point{Epoch: r.epoch, Index: i}}) }
+			r.onProbeRoundSealed = func(i replica.Index) { done(replica.End{Last: replica.Point{Epoch: r.epoch, Index: i}}) }
 		}
 	})
 }

@@ -17,8 +17,8 @@ type Set []*Shard
 func (set Set) Start() error {
 	set.shareDeviceCounters()
 	for _, s := range set {
-		if s.lastUnwrittenAtRecovery != 0 {
-			s.coord.Written(s.id, s.store.store.Written())
+		if s.lastUnwrittenRecoveredRound != 0 {
+			s.coord.Written(s.id, s.storeLoop.segmentStore.Written())
 		}
 	}
 	for _, s := range set {
@@ -28,7 +28,7 @@ func (set Set) Start() error {
 		s.started = true
 	}
 	for _, s := range set {
-		s.store.signalRecovered()
+		s.storeLoop.signalRecovered()
 	}
 	return nil
 }
@@ -62,17 +62,17 @@ func (set Set) Close(ctx context.Context) error {
 		s.refuseLeftoverInbox()
 	}
 	for _, s := range set {
-		s.store.signalRecovered()
-		s.store.inbox.Push(storeMessage{kind: storeClose})
+		s.storeLoop.signalRecovered()
+		s.storeLoop.inbox.Push(storeMessage{kind: storeClose})
 	}
 	for _, s := range set {
-		if s.store.store == nil {
+		if s.storeLoop.segmentStore == nil {
 			continue
 		}
-		if err := runloop.AwaitShutdown(ctx, s.store.done, fmt.Sprintf("the store of shard %d", s.id)); err != nil {
+		if err := runloop.AwaitShutdown(ctx, s.storeLoop.done, fmt.Sprintf("the store of shard %d", s.id)); err != nil {
 			return err
 		}
-		s.store.inbox.Close()
+		s.storeLoop.inbox.Close()
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ func (set Set) closeSimulated() error {
 		s.closing = true
 		for !s.loopEnded {
 			if progress, _ := s.runTurn(); !progress && !s.loopEnded && s.inbox.Empty() {
-				if _, err := s.disk.Wait(pollInterval); err != nil {
+				if _, err := s.disk.Wait(blockedWorkPollInterval); err != nil {
 					return err
 				}
 			}
@@ -97,8 +97,8 @@ func (set Set) closeSimulated() error {
 		s.refuseLeftoverInbox()
 	}
 	for _, s := range set {
-		l := s.store
-		if l.store == nil {
+		l := s.storeLoop
+		if l.segmentStore == nil {
 			continue
 		}
 		l.inbox.Push(storeMessage{kind: storeClose})
@@ -125,17 +125,17 @@ func (set Set) RunSimulatedTurns(now time.Duration) (progress bool, next time.Du
 		}
 		if s.simulatedSleep.WakeIfDue(now, s.inbox, s.disk) {
 			more, at := s.runTurn()
-			at = min(at, s.gatheringHold.deadline(now))
+			at = min(at, s.gatheringRoundHold.deadline(now))
 			if s.mustPoll() {
-				at = min(at, now+pollInterval)
+				at = min(at, now+blockedWorkPollInterval)
 			}
 			progress = !s.simulatedSleep.TryBeginSleep(more, at, s.inbox) || progress
 		}
 		next = min(next, s.simulatedSleep.NextTurnAt)
 	}
 	for _, s := range set {
-		l := s.store
-		if l.loopEnded || l.store == nil {
+		l := s.storeLoop
+		if l.loopEnded || l.segmentStore == nil {
 			continue
 		}
 		if l.simulatedSleep.WakeIfDue(now, l.inbox, l.disk) {
@@ -150,8 +150,8 @@ func (set Set) RunSimulatedTurns(now time.Duration) (progress bool, next time.Du
 // AnyInboxHasWork reports whether any shard or store has something in its inbox. It is for simulations.
 func (set Set) AnyInboxHasWork() bool {
 	return slices.ContainsFunc(set, func(s *Shard) bool {
-		l := s.store
-		return (!s.loopEnded && !s.inbox.Empty()) || (!l.loopEnded && l.store != nil && !l.inbox.Empty())
+		l := s.storeLoop
+		return (!s.loopEnded && !s.inbox.Empty()) || (!l.loopEnded && l.segmentStore != nil && !l.inbox.Empty())
 	})
 }
 

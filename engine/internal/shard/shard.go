@@ -28,7 +28,7 @@ const (
 	msgPropose                            // one record for the ledger, the metadata log or a system topic
 	msgAtomicWrite                        // a ledger record and messages that must share one round
 	msgTrimJournal                        // the segments are durable up to round, so the journal can be trimmed
-	msgReleaseRunFiles                    // the store is done with the run files (see runFileBytes) up to round
+	msgReleaseRunFiles                    // the store is done with the run files (see bytesPerRunFile) up to round
 	msgDedupSnapshot                      // the store begins a sweep up to round and needs the producer windows
 	msgRunFunc                            // call fn on the shard's loop
 	msgQuarantine                         // the files of a partition turned out to be damaged
@@ -56,13 +56,13 @@ type partition struct {
 	lastAppendedSeq, lastCommittedSeq wal.Sequence
 	// lastTimestampMs is the timestamp of the last record; timestamps never decrease.
 	lastTimestampMs uint64
-	dueTimes        dueTimeAssigner
+	dueTimeAssigner dueTimeAssigner
 	// cachedProducerWindow caches the last producer window used, because the next publish is usually from the same
 	// producer.
 	cachedProducerWindow *producer.Window
-	// quarantineText is the error text for publishes while the partition is quarantined, and otherwise empty. Publishes
+	// quarantineErrorText is the error text for publishes while the partition is quarantined, and otherwise empty. Publishes
 	// are refused because damaged files may hide which sequence comes next.
-	quarantineText string
+	quarantineErrorText string
 	// endUnknown is set if damage hides where the partition ends, so lastAppendedSeq and lastCommittedSeq may be too
 	// low.
 	endUnknown       bool
@@ -82,38 +82,38 @@ func refusalToError(r *port.Refusal) error { return fmt.Errorf("%w: %s", r.Code,
 
 // Shard appends to one journal and responds when its rounds are committed.
 type Shard struct {
-	id    int
-	cfg   *Config
-	coord Coordinator
-	log   *slog.Logger
-	inbox *mpsc.Queue[inboxMessage]
-	store *storeLoop
-	done  chan struct{}
+	id        int
+	cfg       *Config
+	coord     Coordinator
+	log       *slog.Logger
+	inbox     *mpsc.Queue[inboxMessage]
+	storeLoop *storeLoop
+	done      chan struct{}
 	// started is set once the shard has opened its device.
 	started bool
-	// dir holds the shard's files. journalFileBytes is the size of one journal file, and runFileBytes is the size of
+	// dir holds the shard's files. bytesPerJournalFile is the size of one journal file, and bytesPerRunFile is the size of
 	// one run file. A "run file" receives the records of a busy partition in place of the journal, and later becomes a
 	// segment. Those records are thus written only once.
-	dir                            string
-	journalFileBytes, runFileBytes int64
+	dir                                  string
+	bytesPerJournalFile, bytesPerRunFile int64
 
 	// Other goroutines read the fields of this group.
-	queueUsage   *queueUsage
-	journalBytes atomic.Int64 // bytes of the journal in use
-	// deviceJournalBytes is the sum of journalBytes over all shards on the same device.
+	queueUsage             *queueUsage
+	sharedJournalUsedBytes atomic.Int64 // bytes of the journal in use
+	// deviceJournalBytes is the sum of sharedJournalUsedBytes over all shards on the same device.
 	deviceJournalBytes *atomic.Int64
-	// flushingSince is when the oldest round in flight was submitted, or 0 if there is none. Only a standalone broker
+	// standaloneFlushingSince is when the oldest round in flight was submitted, or 0 if there is none. Only a standalone broker
 	// sets it; a cluster node uses sharedProgress.writingSince instead.
-	flushingSince atomic.Int64
-	failure       atomic.Pointer[port.Refusal] // nil until the shard fails; then the refusal for all writes
-	stats         shardStats
-	deviceRef     runloop.DeviceRef
-	pulse         loopwatch.Pulse // counts the loop's progress, to detect a stall
+	standaloneFlushingSince atomic.Int64
+	failure                 atomic.Pointer[port.Refusal] // nil until the shard fails; then the refusal for all writes
+	stats                   shardStats
+	deviceRef               runloop.DeviceRef
+	pulse                   loopwatch.Pulse // counts the loop's progress, to detect a stall
 
 	// turnMu guards the remaining fields. Whoever runs the shard's turns holds it: the shard's goroutine, or a thread
 	// that runs them inline.
-	turnMu sync.Mutex
-	inline inlineDisk
+	turnMu      sync.Mutex
+	inlineState inlineTurnState
 
 	// repl is the shard's replication state. It is nil on a standalone broker.
 	repl *replication
@@ -121,7 +121,7 @@ type Shard struct {
 	disk               runloop.Device
 	journal            *wal.Journal
 	dedup              *producer.Dedup
-	topicRecycler      topicIDRecycler
+	topicIDRecycler    topicIDRecycler
 	partitionsByTopic  [][]*partition // by topic id, by partition
 	deletedTopics      topicSet       // deleted topics, whose publishes and records may still arrive
 	topicsWithoutFiles topicSet       // deletedTopics, plus those whose deletion may be uncommitted
@@ -134,9 +134,9 @@ type Shard struct {
 	lastHandedOverRound wal.RoundNumber
 	// lastTimedWriteAt is when the last write that recordWriteTime saw was submitted.
 	lastTimedWriteAt time.Duration
-	// lastUnwrittenAtRecovery is the newest round that recovery could not write to segments because the disk was full,
+	// lastUnwrittenRecoveredRound is the newest round that recovery could not write to segments because the disk was full,
 	// or 0.
-	lastUnwrittenAtRecovery wal.RoundNumber
+	lastUnwrittenRecoveredRound wal.RoundNumber
 	// bytesSinceSweep counts the bytes that were committed since sendToStore last requested a sweep.
 	bytesSinceSweep int64
 	// bytesSinceWake counts the bytes that were handed to the coordinator and the store since both were last woken.
@@ -144,26 +144,26 @@ type Shard struct {
 	bytesSinceWake      int
 	wakeCoordAndStoreAt time.Duration
 
-	publishBacklog   publishBacklog
-	proposals        container.Deque[*proposal] // records that wait to be appended, ahead of publishes
-	journalFullSince time.Duration              // when the first proposal found the journal full, or 0
-	writeBacklog     atomicWriteQueue           // atomic writes that wait to be appended
-	spareInboxSlice  []inboxMessage             // the slice of the last inbox drain, kept for reuse
+	publishBacklog     publishBacklog
+	proposals          container.Deque[*proposal] // records that wait to be appended, ahead of publishes
+	journalFullSince   time.Duration              // when the first proposal found the journal full, or 0
+	atomicWriteBacklog atomicWriteQueue           // atomic writes that wait to be appended
+	spareInboxSlice    []inboxMessage             // the slice of the last inbox drain, kept for reuse
 
 	gatheringRound         pendingRound                  // the round being filled
 	inFlightRounds         container.Deque[pendingRound] // sealed rounds that are not yet handed over
 	hasAckedUnflushedRound atomic.Bool                   // a round has had its OKs but is not flushed here
-	gatheringHold          roundHold                     // decides whether gatheringRound waits for a publish
+	gatheringRoundHold     roundHold                     // decides whether gatheringRound waits for a publish
 	heldTxnAppends         heldTxnAppends                // Kafka transactional appends whose OKs are delayed
 	simulatedSleep         runloop.SimulatedSleep        // the sleep between turns when a simulation steps the loop
 	publishTimer           publishTimer
 
-	freeResponseLists  [][]pendingResponse // emptied slices for reuse
-	pendingOKResponses okResponseBatch     // OKs not yet passed to their client
-	clientsToFlush     []port.Client       // clients with responses to flush
-	scratchFrame       []byte
-	scratchRecord      wal.Record
-	nowMs              uint64 // wall-clock time at which appendBacklogs last began
+	freeResponseLists [][]pendingResponse // emptied slices for reuse
+	pendingOKBatch    okResponseBatch     // OKs not yet passed to their client
+	clientsToFlush    []port.Client       // clients with responses to flush
+	scratchFrame      []byte
+	scratchRecord     wal.Record
+	nowMs             uint64 // wall-clock time at which appendBacklogs last began
 }
 
 // New returns the shard for the journal with the given id. The caller must call Open next.
@@ -171,12 +171,12 @@ func New(id int, cfg *Config) *Shard {
 	s := &Shard{
 		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
 		done: make(chan struct{}), deviceJournalBytes: new(atomic.Int64),
-		dedup:         producer.NewDedup(producer.MaxDedupBytes),
-		gatheringHold: newRoundHold(), publishTimer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
+		dedup:              producer.NewDedup(producer.MaxDedupBytes),
+		gatheringRoundHold: newRoundHold(), publishTimer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
 		queueUsage: new(queueUsage),
 	}
 	s.publishBacklog = publishBacklog{fairqueue.New[*topicRequestSpan](cfg.FullRoundBytes), s}
-	s.topicRecycler.shard, s.store = s, newStoreLoop(s)
+	s.topicIDRecycler.shard, s.storeLoop = s, newStoreLoop(s)
 	s.deletedTopics.add(wal.ControlStream().Topic) // it has no partitions
 	s.inbox = mpsc.New[inboxMessage](s.deviceRef.Wake)
 	return s
@@ -232,7 +232,7 @@ func (s *Shard) openDevice() error {
 		return fmt.Errorf("shard %d: %w", s.id, err)
 	}
 	s.disk = d
-	s.inline.executor, _ = d.(inlineExecutor)
+	s.inlineState.executor, _ = d.(inlineExecutor)
 	s.deviceRef.Set(d)
 	s.journal.SetDisk(d)
 	s.journal.SetClock(s.cfg.Now)
@@ -310,11 +310,11 @@ func (s *Shard) loop() {
 }
 
 // runTurn does everything that can be done without blocking. progress is true if a disk operation completed; the caller
-// should then run another turn at once. Otherwise next is when the next turn is due, not counting gatheringHold's
+// should then run another turn at once. Otherwise next is when the next turn is due, not counting gatheringRoundHold's
 // deadline. The last turn sets loopEnded.
 func (s *Shard) runTurn() (progress bool, next time.Duration) {
 	s.drainInbox()
-	s.topicRecycler.advanceAnnouncement()
+	s.topicIDRecycler.advanceAnnouncement()
 	s.fillRound()
 	s.submitRounds()
 	s.flushClients() // send the OKs that need no flush now, because Poll may block in the write
@@ -354,24 +354,24 @@ func (s *Shard) runTurn() (progress bool, next time.Duration) {
 // sleepTimeout returns how long the shard may sleep.
 func (s *Shard) sleepTimeout(next time.Duration) time.Duration {
 	d := s.cfg.TimeoutUntil(next)
-	if s.mustPoll() && (d < 0 || d > pollInterval) {
-		d = pollInterval
+	if s.mustPoll() && (d < 0 || d > blockedWorkPollInterval) {
+		d = blockedWorkPollInterval
 	}
 	return d
 }
 
-// pollInterval is how often a shard checks whether waiting work can proceed; see mustPoll.
-const pollInterval = 2 * time.Millisecond
+// blockedWorkPollInterval is how often a shard checks whether waiting work can proceed; see mustPoll.
+const blockedWorkPollInterval = 2 * time.Millisecond
 
 // mustPoll reports whether something waits for a condition that causes no wake-up, such as disk space or writeback.
 func (s *Shard) mustPoll() bool {
-	return s.closing || s.topicRecycler.phase != announceIdle || !s.publishBacklog.Empty() || s.proposals.Len() > 0 ||
-		s.writeBacklog.Len() > 0 || (s.repl != nil && s.repl.awaitsJournal())
+	return s.closing || s.topicIDRecycler.phase != announceIdle || !s.publishBacklog.Empty() || s.proposals.Len() > 0 ||
+		s.atomicWriteBacklog.Len() > 0 || (s.repl != nil && s.repl.awaitsJournal())
 }
 
 func (s *Shard) hasNoPendingWork() bool {
 	records, _ := s.journal.Gathered()
-	return s.publishBacklog.Empty() && s.proposals.Len() == 0 && s.writeBacklog.Len() == 0 && records == 0 &&
+	return s.publishBacklog.Empty() && s.proposals.Len() == 0 && s.atomicWriteBacklog.Len() == 0 && records == 0 &&
 		s.journal.InFlight() == 0
 }
 
@@ -393,7 +393,7 @@ func (s *Shard) drainInbox() {
 		case msgPropose:
 			s.proposals.Push(m.proposal)
 		case msgAtomicWrite:
-			s.writeBacklog.Push(m.write)
+			s.atomicWriteBacklog.Push(m.write)
 		case msgTrimJournal:
 			s.journal.Trim(m.round)
 		case msgReleaseRunFiles:
@@ -401,12 +401,12 @@ func (s *Shard) drainInbox() {
 		case msgDedupSnapshot:
 			s.saveDedupSnapshot(m.round)
 		case msgRunFunc:
-			s.gatheringHold.release() // a backup or a change of role may wait for the round
+			s.gatheringRoundHold.release() // a backup or a change of role may wait for the round
 			m.fn()
 			s.pulse.Beat()
 		case msgQuarantine:
 			if !s.deletedTopics.has(m.topic) {
-				s.ensurePartition(m.topic, m.partition).quarantineText = quarantinedText
+				s.ensurePartition(m.topic, m.partition).quarantineErrorText = quarantinedText
 			}
 		case msgPeerFrame:
 			s.repl.handleFrame(m.frame)
@@ -459,8 +459,8 @@ func (s *Shard) committedSequence(id wal.StreamID) wal.Sequence {
 // saveDedupSnapshot has the store save the committed part of the deduplication state. The snapshot is labelled as valid
 // up to the given round, which must be committed. It may reflect later committed rounds too.
 func (s *Shard) saveDedupSnapshot(round wal.RoundNumber) {
-	s.store.saveSnapshot(wal.SnapshotDedup, uint64(round),
-		s.topicRecycler.savedTopicIDs.Wrap(s.dedup.Snapshot(s.committedSequence)))
+	s.storeLoop.saveSnapshot(wal.SnapshotDedup, uint64(round),
+		s.topicIDRecycler.savedIncarnationState.Wrap(s.dedup.Snapshot(s.committedSequence)))
 }
 
 func partitionStream(topic, partition uint16) wal.StreamID {

@@ -27,6 +27,6 @@ func TestShard_AFullJournalIsGivenTimeToBeEmptied(t *testing.T) {
 		if got := s.keepWaitingForTrim(); got != want {
 			t.Errorf("after %d halves of the time: %v", i, got)
 		}
-		now += journalTrimTimeout / 2
+		now += fullJournalWaitTimeout / 2
 	}
 }

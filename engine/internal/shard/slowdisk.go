@@ -12,10 +12,10 @@ const (
 	// slowFlushThreshold is the duration above which a write makes the disk count as slow.
 	slowFlushThreshold = 20 * time.Millisecond
 	// The disk counts as slow until a fast write ends at least slowDiskRecoveryDelay after the last slow write. After a
-	// single slow write, the disk also recovers once the number of fast writes reaches fastWritesToRecover, so that a
+	// single slow write, the disk also recovers once the number of fast writes reaches fastWriteCountToRecover, so that a
 	// brief pause of the host costs little.
-	slowDiskRecoveryDelay = 10 * time.Second
-	fastWritesToRecover   = 100
+	slowDiskRecoveryDelay   = 10 * time.Second
+	fastWriteCountToRecover = 100
 )
 
 // slowDiskDetector tracks whether the journals' writes are slow. While they are, no turn runs inline, and a leader
@@ -27,7 +27,7 @@ type slowDiskDetector struct {
 	mu                    sync.Mutex
 	lastSlowWriteEndedAt  time.Duration // when the last slow write ended, or 0
 	hadRepeatedSlowWrites bool          // the last two slow writes were within slowDiskRecoveryDelay
-	fastWritesSinceSlow   int           // fast writes since the last slow one
+	fastWriteCount        int           // fast writes since the last slow one
 }
 
 // recordWrite records a finished write.
@@ -43,13 +43,13 @@ func (d *slowDiskDetector) recordWrite(began, ended time.Duration) {
 			d.hadRepeatedSlowWrites = d.lastSlowWriteEndedAt != 0 &&
 				began-d.lastSlowWriteEndedAt < slowDiskRecoveryDelay
 		}
-		d.lastSlowWriteEndedAt, d.fastWritesSinceSlow = max(d.lastSlowWriteEndedAt, ended), 0
+		d.lastSlowWriteEndedAt, d.fastWriteCount = max(d.lastSlowWriteEndedAt, ended), 0
 		d.isSlow.Store(true)
 		return
 	}
-	d.fastWritesSinceSlow++
+	d.fastWriteCount++
 	if ended-d.lastSlowWriteEndedAt >= slowDiskRecoveryDelay ||
-		(!d.hadRepeatedSlowWrites && d.fastWritesSinceSlow >= fastWritesToRecover) {
+		(!d.hadRepeatedSlowWrites && d.fastWriteCount >= fastWriteCountToRecover) {
 		d.isSlow.Store(false)
 	}
 }

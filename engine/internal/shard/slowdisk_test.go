@@ -22,7 +22,7 @@ func TestSlowDisk_RecoversEarlyOnlyFromAnIsolatedStall(t *testing.T) {
 	write("a stall", 1, 2*slowFlushThreshold, true)
 	now -= slowFlushThreshold
 	write("the same stall in another shard", 1, 2*slowFlushThreshold, true)
-	write("some fast writes", fastWritesToRecover-1, time.Millisecond, true)
+	write("some fast writes", fastWriteCountToRecover-1, time.Millisecond, true)
 	write("enough of them", 1, time.Millisecond, false)
 	write("a second stall", 1, 2*slowFlushThreshold, true)
 	write("many fast writes", int(slowDiskRecoveryDelay/time.Millisecond)-1, time.Millisecond, true)

@@ -30,15 +30,15 @@ var diskFullRefusal = port.NewRefusal(protocol.CodeStorageHighWatermark,
 // is the number of bytes in this journal. The contents of all journals on the disk count, because they will be copied
 // to segments. A negative result means that the disk is nearly full.
 func (s *Shard) freeDiskBytesGivenJournal(used int64) int64 {
-	free := s.store.freeBytes.Load()
+	free := s.storeLoop.freeBytes.Load()
 	if free < 0 {
 		return math.MaxInt64 // unknown
 	}
-	others := s.deviceJournalBytes.Load() - s.journalBytes.Load()
+	others := s.deviceJournalBytes.Load() - s.sharedJournalUsedBytes.Load()
 	return free - used - others - s.cfg.DiskReserveBytes
 }
 
-// minFreeRunFiles is how many run files (see Shard.runFileBytes) must fit in the free disk space before the journal
+// minFreeRunFiles is how many run files (see Shard.bytesPerRunFile) must fit in the free disk space before the journal
 // uses any. The margin is needed because run files are allocated in advance, and the free space is known only with a
 // delay.
 const minFreeRunFiles = 16
@@ -78,19 +78,19 @@ func (s *Shard) fitsInReserve(w *port.Write) bool {
 		size += int64(len(w.Messages[i].Record.Value))
 	}
 	return s.freeDiskBytes() >= size-s.cfg.DiskReserveBytes/2 &&
-		s.store.pendingWritebackBytes.Load() <= s.cfg.MaxWritebackLagBytes
+		s.storeLoop.pendingWritebackBytes.Load() <= s.cfg.MaxWritebackLagBytes
 }
 
 // FreeSpace implements port.Disks. While a majority's disks are full, this node cannot see how much of the peers'
 // reserve is left. Writes that reclaim space may use half of the reserve, so that half is then divided equally among
 // the journals.
 func (j *journalPort) FreeSpace(journal int) port.DiskSpace {
-	s := j.set[journal]
+	s := j.shards[journal]
 	room, half := min(s.lastFreeDiskBytes(), port.AssumedFreeBytes), s.cfg.DiskReserveBytes/2
 	if s.repl != nil && s.repl.quorumDiskFullRefusal.Load() != nil {
 		return port.DiskSpace{
 			BytesForMessages:   min(room, -1),
-			BytesForReclaiming: min(room+half, half/int64(len(j.set))),
+			BytesForReclaiming: min(room+half, half/int64(len(j.shards))),
 			PeersFull:          true,
 		}
 	}
@@ -99,32 +99,34 @@ func (j *journalPort) FreeSpace(journal int) port.DiskSpace {
 
 // IOBudgets implements port.Disks.
 func (j *journalPort) IOBudgets(journal int) *throttle.Device {
-	return j.set[journal].cfg.IOBudgets[journal]
+	return j.shards[journal].cfg.IOBudgets[journal]
 }
 
 // updateSpaceLimits shares the journal's size with other goroutines, and keeps the journal and its run files from
 // growing into the disk's reserve.
 func (s *Shard) updateSpaceLimits(now time.Duration) {
 	used := s.journalUsedBytes()
-	if was := s.journalBytes.Load(); used != was {
+	if was := s.sharedJournalUsedBytes.Load(); used != was {
 		s.deviceJournalBytes.Add(used - was)
-		s.journalBytes.Store(used)
+		s.sharedJournalUsedBytes.Store(used)
 	}
 	free := s.freeDiskBytesGivenJournal(used)
-	s.journal.HoldGrowth(free < s.journalFileBytes)
-	// Allow run files (see Shard.runFileBytes) if there is ample space, the feature level permits them, and no follower
+	s.journal.HoldGrowth(free < s.bytesPerJournalFile)
+	// Allow run files (see Shard.bytesPerRunFile) if there is ample space, the feature level permits them, and no follower
 	// is catching up. They delay writeback, and such a follower needs the segments to extend up to the rounds that are
 	// still in memory.
-	s.journal.AllowRunFiles(free >= minFreeRunFiles*s.runFileBytes &&
+	s.journal.AllowRunFiles(free >= minFreeRunFiles*s.bytesPerRunFile &&
 		(s.repl == nil || now >= s.repl.historyPinnedUntil) &&
 		(feature.Level(s.coord.Registry().FeatureLevel()) >= feature.WriteOnce.Level || mutant.Is("runs-below-level")))
 }
 
 // lastFreeDiskBytes is freeDiskBytes as of the shard's last turn. Any goroutine may call it.
-func (s *Shard) lastFreeDiskBytes() int64 { return s.freeDiskBytesGivenJournal(s.journalBytes.Load()) }
+func (s *Shard) lastFreeDiskBytes() int64 {
+	return s.freeDiskBytesGivenJournal(s.sharedJournalUsedBytes.Load())
+}
 
 // JournalBytesInUse returns how many bytes of the journal are in use.
-func (s *Shard) JournalBytesInUse() int64 { return s.journalBytes.Load() }
+func (s *Shard) JournalBytesInUse() int64 { return s.sharedJournalUsedBytes.Load() }
 
 // MinFreeDiskBytes returns how many more bytes of messages fit on the fullest disk. It is negative if that disk is
 // nearly full.
@@ -165,7 +167,7 @@ func (r *replication) exceedsFreeDiskSpace(bytes int) bool {
 // also refuses a leader's rounds while it cannot acknowledge them, for example because it needs a catch-up.
 func (r *replication) wouldAcceptRound(pf *peerFrame) bool {
 	epoch, _ := r.log.Ack()
-	return (pf.kind == frameFetched || epoch != 0) && !r.log.Has(pf.append.Point)
+	return (pf.kind == frameFetched || epoch != 0) && !r.log.Has(pf.appendFrame.Point)
 }
 
 const (
@@ -184,9 +186,9 @@ const (
 // for a quorum, for example because all disks filled up at once or the third node is down. The rounds received so far
 // are then written despite the lack of space. They fit in the journal, and by then the leader refuses new publishes.
 func (r *replication) mustWaitForDiskSpace(pf *peerFrame) bool {
-	i, now, committed := pf.append.Point.Index, r.shard.cfg.Now(), r.log.LeaderCommitted()
+	i, now, committed := pf.appendFrame.Point.Index, r.shard.cfg.Now(), r.log.LeaderCommitted()
 	switch {
-	case !r.wouldAcceptRound(pf) || !r.exceedsFreeDiskSpace(len(pf.payloadBytes())):
+	case !r.wouldAcceptRound(pf) || !r.exceedsFreeDiskSpace(len(pf.payloadData())):
 		return false
 	case pf.kind == frameFetched:
 		return true // keep waiting; another node with disk space can lead instead
@@ -214,7 +216,7 @@ func (r *replication) maybeHoldForSpace(pf *peerFrame) bool {
 	}
 	if !r.awaitsDiskSpace {
 		r.logger.Warn("disk nearly full; pausing replication until space is freed", logevent.FollowerDiskFull.Attr(),
-			"log", r.shard.id, "from", pf.append.Point)
+			"log", r.shard.id, "from", pf.appendFrame.Point)
 		r.awaitsDiskSpace = true
 	}
 	r.log.Doubt() // this log lacks rounds that the others commit

@@ -15,7 +15,7 @@ type shardStats struct {
 
 // Stats returns the shard's statistics. It leaves MemoryBytes and Searches for the caller to fill in.
 func (s *Shard) Stats() port.ShardStats {
-	c, l := &s.stats, s.store
+	c, l := &s.stats, s.storeLoop
 	st := port.ShardStats{
 		Rounds: c.CommittedRoundCount.Load(), Records: c.CommittedRecordCount.Load(),
 		RoundBytes: c.RoundBytes.Load(), HeldRounds: c.HeldRoundCount.Load(),
@@ -23,7 +23,7 @@ func (s *Shard) Stats() port.ShardStats {
 		QueuedBytes: s.queueUsage.totalBytes.Load(), PendingBytes: l.pendingWritebackBytes.Load(),
 		FreeBytes:  l.freeBytes.Load(),
 		TrashBytes: l.trashBytes.Load(),
-		Scrub:      *l.scrubStats.Load(), Keys: l.store.KeyStats(), WrittenOnceBytes: l.writtenOnceBytes.Load(),
+		Scrub:      *l.scrubStats.Load(), Keys: l.segmentStore.KeyStats(), WrittenOnceBytes: l.writtenOnceBytes.Load(),
 		CommitRing: s.deviceRef.Stats(), StoreRing: l.deviceRef.Stats(),
 	}
 	if s.repl != nil {
@@ -35,7 +35,7 @@ func (s *Shard) Stats() port.ShardStats {
 // DiskHealth returns two signs of trouble. On a standalone broker, flushing is how long the oldest unfinished write has
 // taken so far. In a cluster, noRoom is set if publishes are refused because no majority has free disk space.
 func (s *Shard) DiskHealth() (flushing time.Duration, noRoom bool) {
-	if since := time.Duration(s.flushingSince.Load()); since != 0 {
+	if since := time.Duration(s.standaloneFlushingSince.Load()); since != 0 {
 		flushing = s.cfg.Now() - since
 	}
 	return flushing, s.repl != nil && s.repl.quorumDiskFullRefusal.Load() != nil

@@ -45,10 +45,10 @@ type storeMessage struct {
 	epoch        wal.Epoch
 	data         []byte
 	expiry       *wal.Expiry
-	// stream is the partition that a catch-up skips ahead or replaces. done runs on the store's goroutine when the
+	// stream is the partition that a catch-up skips ahead or replaces. callback runs on the store's goroutine when the
 	// request has finished; for storeRunFunc, it is the function to run.
-	stream wal.StreamID
-	done   func()
+	stream   wal.StreamID
+	callback func()
 }
 
 // storeLoop owns a shard's segments and a device of its own. It writes back committed rounds, sweeps, checkpoints and
@@ -59,9 +59,9 @@ type storeLoop struct {
 	log   *slog.Logger
 	inbox *mpsc.Queue[storeMessage]
 	// signalRecovered closes the channel recovered. It is called once all journals are recovered.
-	signalRecovered func()
-	recovered       chan struct{}
-	done            chan struct{}
+	signalRecovered      func()
+	allJournalsRecovered chan struct{}
+	done                 chan struct{}
 
 	// The shard and other goroutines read the fields of this group.
 	lastWrittenBackRound  atomic.Uint64 // the newest round that is in the segments
@@ -70,7 +70,7 @@ type storeLoop struct {
 	trashBytes            atomic.Int64  // bytes of removed files that are still to be freed
 	writtenOnceBytes      atomic.Uint64 // bytes that became part of a segment without writeback
 	scrubStats            atomic.Pointer[wal.ScrubStats]
-	diskUsage             diskUsage
+	topicSizeMeter        topicSizeMeter
 	pulse                 loopwatch.Pulse
 	// minSweepBytes is the minimum number of committed bytes between two sweep requests; see sweepsPerJournalCycle.
 	minSweepBytes        atomic.Int64
@@ -80,14 +80,14 @@ type storeLoop struct {
 
 	deviceRef       runloop.DeviceRef
 	disk            runloop.Device
-	store           *wal.Store
+	segmentStore    *wal.Store
 	spareInboxSlice []storeMessage
 	failed          bool
 	// lastReviewedRegistry is the topic registry for which the store last reviewed which topics need key indexes.
 	lastReviewedRegistry *port.Registry
 	// incarnations says which incarnation of each topic id the store's files belong to; see topicIDRecycler.
 	incarnations      incarnation.Table
-	heldTrims         heldTrims
+	trimHoldState     trimHoldState
 	hiddenTopicDamage hiddenTopicDamage
 	// installedSnapshotPositions has, for each kind, the position of the newest snapshot installed by a catch-up.
 	installedSnapshotPositions map[wal.SnapshotKind]uint64
@@ -100,17 +100,17 @@ type storeLoop struct {
 func newStoreLoop(s *Shard) *storeLoop {
 	l := &storeLoop{
 		shard: s, cfg: s.cfg, log: s.cfg.Log.With("store", s.id),
-		recovered: make(chan struct{}), done: make(chan struct{}),
+		allJournalsRecovered: make(chan struct{}), done: make(chan struct{}),
 		installedSnapshotPositions: map[wal.SnapshotKind]uint64{},
 	}
-	l.signalRecovered = sync.OnceFunc(func() { close(l.recovered) })
+	l.signalRecovered = sync.OnceFunc(func() { close(l.allJournalsRecovered) })
 	l.freeBytes.Store(-1)
 	l.scrubStats.Store(&wal.ScrubStats{})
 	l.inbox = mpsc.New[storeMessage](l.deviceRef.Wake)
 	return l
 }
 
-func (l *storeLoop) post(f func()) { l.inbox.Push(storeMessage{kind: storeRunFunc, done: f}) }
+func (l *storeLoop) post(f func()) { l.inbox.Push(storeMessage{kind: storeRunFunc, callback: f}) }
 
 // addRound queues a committed round and takes over the caller's reference to it. It does not wake the store; see
 // Shard.scheduleWakeups.
@@ -160,7 +160,7 @@ func (l *storeLoop) run(open func() error, opened chan<- error) {
 	if err != nil {
 		return
 	}
-	<-l.recovered
+	<-l.allJournalsRecovered
 	l.loop()
 	l.closeDevice()
 }
@@ -175,14 +175,14 @@ func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) (*wal.Journal, *wal.R
 	l.deviceRef.Set(d)
 	o.Store.Keys = l.keyIndexOptions()
 	if o.Store.PaceRemovals {
-		o.Journal.Discard = func(path string) { l.post(func() { l.store.Discard(path) }) }
+		o.Journal.Discard = func(path string) { l.post(func() { l.segmentStore.Discard(path) }) }
 	}
 	journal, store, recovery, err := wal.Open(o, runloop.DeviceWaiter{Device: d}, h)
 	if err != nil {
 		l.closeDevice()
 		return nil, nil, err
 	}
-	l.store = store
+	l.segmentStore = store
 	l.pendingWritebackBytes.Store(store.PendingBytes())
 	l.freeBytes.Store(store.FreeBytes())
 	l.hiddenTopicDamage.addReports(recovery.Quarantined...)
@@ -211,24 +211,24 @@ func (l *storeLoop) closeDevice() {
 
 func (l *storeLoop) registerCallbacks() {
 	sh := l.shard
-	l.store.OnWritten(func(n wal.RoundNumber) {
+	l.segmentStore.OnWritten(func(n wal.RoundNumber) {
 		l.lastWrittenBackRound.Store(uint64(n))
 		l.cfg.Coordinator.Written(l.shard.id, n)
 	})
-	l.store.OnDurable(func(n wal.RoundNumber) {
+	l.segmentStore.OnDurable(func(n wal.RoundNumber) {
 		sh.inbox.Push(inboxMessage{kind: msgTrimJournal, round: n})
 	})
-	l.store.OnRunsReleased(func(n wal.RoundNumber) {
+	l.segmentStore.OnRunsReleased(func(n wal.RoundNumber) {
 		sh.inbox.Push(inboxMessage{kind: msgReleaseRunFiles, round: n})
 	})
-	l.store.OnQuarantine(func(r wal.QuarantineReport) {
+	l.segmentStore.OnQuarantine(func(r wal.QuarantineReport) {
 		if id := r.Stream; id.Kind == wal.Messages {
 			sh.inbox.Push(inboxMessage{kind: msgQuarantine, topic: id.Topic, partition: id.Partition})
 		}
 		l.hiddenTopicDamage.addReports(r)
 		l.cfg.OnQuarantine(sh.id, r)
 	})
-	l.store.OnSweepStart(func(n wal.RoundNumber) {
+	l.segmentStore.OnSweepStart(func(n wal.RoundNumber) {
 		l.sweepRequested.Store(false)
 		sh.inbox.Push(inboxMessage{kind: msgDedupSnapshot, round: n})
 	})
@@ -257,18 +257,18 @@ func (l *storeLoop) loop() {
 func (l *storeLoop) runTurn() (progress bool, next time.Duration) {
 	l.drainInbox()
 	l.resumeTrims()
-	l.hiddenTopicDamage.containDamage(l.store, l.shard)
+	l.hiddenTopicDamage.containDamage(l.segmentStore, l.shard)
 	if r := l.cfg.Coordinator.Registry(); r != l.lastReviewedRegistry {
 		l.lastReviewedRegistry = r
-		l.store.ReviewKeys()
+		l.segmentStore.ReviewKeys()
 	}
-	next = l.store.Step(l.cfg.Now())
-	l.pendingWritebackBytes.Store(l.store.PendingBytes())
-	l.freeBytes.Store(l.store.FreeBytes())
-	l.trashBytes.Store(l.store.TrashBytes())
-	l.writtenOnceBytes.Store(l.store.LinkedBytes())
-	l.minSweepBytes.Store(l.store.SweepBytes())
-	if st := l.store.Scrubbed(); st != *l.scrubStats.Load() {
+	next = l.segmentStore.Step(l.cfg.Now())
+	l.pendingWritebackBytes.Store(l.segmentStore.PendingBytes())
+	l.freeBytes.Store(l.segmentStore.FreeBytes())
+	l.trashBytes.Store(l.segmentStore.TrashBytes())
+	l.writtenOnceBytes.Store(l.segmentStore.LinkedBytes())
+	l.minSweepBytes.Store(l.segmentStore.SweepBytes())
+	if st := l.segmentStore.Scrubbed(); st != *l.scrubStats.Load() {
 		changed := st // copy, so that st does not escape to the heap in every turn
 		l.scrubStats.Store(&changed)
 	}
@@ -276,10 +276,10 @@ func (l *storeLoop) runTurn() (progress bool, next time.Duration) {
 	progress = l.disk.Poll() > 0
 	// Allow a new urgent request if no urgent sweep is under way. Either the requested sweep has ended, or the request
 	// is still in the inbox, in which case repeating it does no harm.
-	if l.urgentSweepRequested.Load() && !l.store.Hurries() {
+	if l.urgentSweepRequested.Load() && !l.segmentStore.Hurries() {
 		l.urgentSweepRequested.Store(false)
 	}
-	l.loopEnded = l.closing && (l.store.Closed() || l.failed)
+	l.loopEnded = l.closing && (l.segmentStore.Closed() || l.failed)
 	return progress, next
 }
 
@@ -295,39 +295,39 @@ func (l *storeLoop) drainInbox() {
 				m.round.Release()
 				continue
 			}
-			if err := l.store.Add(m.round); err != nil {
+			if err := l.segmentStore.Add(m.round); err != nil {
 				l.fail(err)
 			}
 		case storeRead:
-			l.store.Read(m.read)
+			l.segmentStore.Read(m.read)
 		case storeSaveSnapshot:
 			if m.snapshotKind != wal.SnapshotDedup && m.position < l.installedSnapshotPositions[m.snapshotKind] {
 				continue // older than the snapshot that a catch-up has installed
 			}
-			l.store.SaveSnapshot(m.snapshotKind, m.position, m.epoch, m.data)
+			l.segmentStore.SaveSnapshot(m.snapshotKind, m.position, m.epoch, m.data)
 		case storeRunFunc:
-			m.done()
+			m.callback()
 		case storeSkipToSequence:
-			l.store.Skip(m.stream, wal.Sequence(m.position), m.done)
+			l.segmentStore.Skip(m.stream, wal.Sequence(m.position), m.callback)
 		case storeReplacePartition:
-			l.store.Replace(m.stream, wal.Sequence(m.position), m.done)
+			l.segmentStore.Replace(m.stream, wal.Sequence(m.position), m.callback)
 		case storeInstallSnapshot:
 			l.installedSnapshotPositions[m.snapshotKind] = max(l.installedSnapshotPositions[m.snapshotKind], m.position)
-			l.store.Install(m.snapshotKind, m.position, m.epoch, m.data, m.done)
+			l.segmentStore.Install(m.snapshotKind, m.position, m.epoch, m.data, m.callback)
 		case storeAbandonMetadata:
-			l.store.GiveUpMetadata()
+			l.segmentStore.GiveUpMetadata()
 		case storeExpire:
-			l.store.Expire(m.expiry)
+			l.segmentStore.Expire(m.expiry)
 		case storeSweep:
-			l.store.RequestSweep()
+			l.segmentStore.RequestSweep()
 		case storeUrgentSweep:
-			l.store.Hurry()
+			l.segmentStore.Hurry()
 		case storeFreeMemory:
 			l.freeMemoryRequested.Store(false)
-			l.store.FreeMemory()
+			l.segmentStore.FreeMemory()
 		case storeClose:
 			l.closing = true
-			l.store.StartClose()
+			l.segmentStore.StartClose()
 		}
 	}
 	l.spareInboxSlice = items
@@ -335,7 +335,7 @@ func (l *storeLoop) drainInbox() {
 
 // failOnStoreError stops writes if the store has failed. The journal's data is safe, but it can no longer be trimmed.
 func (l *storeLoop) failOnStoreError() {
-	if err := l.store.Err(); err != nil {
+	if err := l.segmentStore.Err(); err != nil {
 		l.fail(err)
 	}
 }

@@ -7,14 +7,14 @@ type TestHooks struct{ shard *Shard }
 func Hooks(s *Shard) TestHooks { return TestHooks{s} }
 
 // RequestSweep requests a sweep.
-func (h TestHooks) RequestSweep() { h.shard.store.inbox.Push(storeMessage{kind: storeSweep}) }
+func (h TestHooks) RequestSweep() { h.shard.storeLoop.inbox.Push(storeMessage{kind: storeSweep}) }
 
 // ReportJournalFull notifies the store that publishes wait for space in the journal.
-func (h TestHooks) ReportJournalFull() { h.shard.store.requestUrgentSweep() }
+func (h TestHooks) ReportJournalFull() { h.shard.storeLoop.requestUrgentSweep() }
 
 // WritebackIsUrgent reports whether the store is writing back at full speed because the journal was full. Call it only
 // in a simulation.
-func (h TestHooks) WritebackIsUrgent() bool { return h.shard.store.store.Hurries() }
+func (h TestHooks) WritebackIsUrgent() bool { return h.shard.storeLoop.segmentStore.Hurries() }
 
 // UnflushedRoundCount returns how many rounds are being written. Call it only in a simulation.
 func (h TestHooks) UnflushedRoundCount() int { return h.shard.journal.InFlight() }
@@ -23,22 +23,22 @@ func (h TestHooks) UnflushedRoundCount() int { return h.shard.journal.InFlight()
 func (h TestHooks) InlineEverPaused() bool {
 	h.shard.turnMu.Lock()
 	defer h.shard.turnMu.Unlock()
-	return h.shard.inline.pausedUntil > 0
+	return h.shard.inlineState.pausedUntil > 0
 }
 
 // ClearSlowDisk clears the slow-disk state, which an overloaded machine could prolong without limit.
-func (h TestHooks) ClearSlowDisk() { h.shard.cfg.slowDisk.isSlow.Store(false) }
+func (h TestHooks) ClearSlowDisk() { h.shard.cfg.slowDiskDetector.isSlow.Store(false) }
 
 // SimulateContention records as many overlapping writes as it takes to suspend inline writes for a while.
 func (h TestHooks) SimulateContention() {
-	for shard := range contentionWindowWrites {
+	for shard := range contentionWindowWriteCount {
 		h.shard.cfg.contention.recordWrite(shard, 0, slowInlineWriteThreshold, false)
 	}
 }
 
 // HeldTrimCount returns how many partitions have trims that wait for a backup.
 func (h TestHooks) HeldTrimCount() int {
-	n, l := make(chan int), h.shard.store
-	l.post(func() { n <- len(l.heldTrims.trimsByStream) })
+	n, l := make(chan int), h.shard.storeLoop
+	l.post(func() { n <- len(l.trimHoldState.trimsByStream) })
 	return <-n
 }

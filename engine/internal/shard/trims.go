@@ -6,9 +6,9 @@ import "github.com/mortarmq/mortarmq/wal"
 // which can start again from a new cut.
 const minFreeBytesToDelayTrims = 256 << 20
 
-// heldTrims delays the removal of segments and of deleted topics while backups read them. It belongs to the store's
+// trimHoldState delays the removal of segments and of deleted topics while backups read them. It belongs to the store's
 // goroutine.
-type heldTrims struct {
+type trimHoldState struct {
 	activeBackupCount int
 	trimsByStream     map[wal.StreamID]heldTrim
 	// deletedTopicIncarnations has the incarnations of deleted topics, by id.
@@ -22,15 +22,15 @@ type heldTrim struct {
 
 // trim removes a partition's segments that precede the sequence first, as soon as no backup needs them.
 func (l *storeLoop) trim(id wal.StreamID, incarnation uint64, first wal.Sequence) {
-	switch was := l.heldTrims.trimsByStream[id]; {
+	switch was := l.trimHoldState.trimsByStream[id]; {
 	// The trim is for another incarnation of this topic id, so it must not touch these segments.
 	case incarnation != l.incarnations.Of(id.Topic):
 	case !l.mustDelayTrims():
-		l.store.Trim(id, first)
-	case l.heldTrims.trimsByStream == nil:
-		l.heldTrims.trimsByStream = map[wal.StreamID]heldTrim{id: {incarnation, first}}
+		l.segmentStore.Trim(id, first)
+	case l.trimHoldState.trimsByStream == nil:
+		l.trimHoldState.trimsByStream = map[wal.StreamID]heldTrim{id: {incarnation, first}}
 	case was.incarnation != incarnation || was.firstKeptSeq < first:
-		l.heldTrims.trimsByStream[id] = heldTrim{incarnation, first}
+		l.trimHoldState.trimsByStream[id] = heldTrim{incarnation, first}
 	}
 }
 
@@ -41,25 +41,25 @@ func (l *storeLoop) dropTopic(topic uint16, incarnation uint64) {
 	// The id has been reused since, and the files belong to the new topic.
 	case incarnation < l.incarnations.Of(topic):
 	case !l.mustDelayTrims():
-		l.store.DropTopic(topic)
-	case l.heldTrims.deletedTopicIncarnations == nil:
-		l.heldTrims.deletedTopicIncarnations = map[uint16]uint64{topic: incarnation}
+		l.segmentStore.DropTopic(topic)
+	case l.trimHoldState.deletedTopicIncarnations == nil:
+		l.trimHoldState.deletedTopicIncarnations = map[uint16]uint64{topic: incarnation}
 	default:
-		l.heldTrims.deletedTopicIncarnations[topic] = max(l.heldTrims.deletedTopicIncarnations[topic], incarnation)
+		l.trimHoldState.deletedTopicIncarnations[topic] = max(l.trimHoldState.deletedTopicIncarnations[topic], incarnation)
 	}
 }
 
 func (l *storeLoop) mustDelayTrims() bool {
-	return l.heldTrims.activeBackupCount > 0 && l.shard.lastFreeDiskBytes() >= minFreeBytesToDelayTrims
+	return l.trimHoldState.activeBackupCount > 0 && l.shard.lastFreeDiskBytes() >= minFreeBytesToDelayTrims
 }
 
 // resumeTrims carries out the removals that need not wait any longer.
 func (l *storeLoop) resumeTrims() {
-	waiting, deleted := l.heldTrims.trimsByStream, l.heldTrims.deletedTopicIncarnations
+	waiting, deleted := l.trimHoldState.trimsByStream, l.trimHoldState.deletedTopicIncarnations
 	if (waiting == nil && deleted == nil) || l.mustDelayTrims() {
 		return
 	}
-	l.heldTrims.trimsByStream, l.heldTrims.deletedTopicIncarnations = nil, nil
+	l.trimHoldState.trimsByStream, l.trimHoldState.deletedTopicIncarnations = nil, nil
 	for topic, incarnation := range deleted {
 		l.dropTopic(topic, incarnation)
 	}

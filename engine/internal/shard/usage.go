@@ -16,8 +16,8 @@ import (
 // needed most when the disk stalls.
 const diskUsageTimeout = 500 * time.Millisecond
 
-// diskUsage asks a store for the sizes of topics, and measures the files that the store knows only by name.
-type diskUsage struct {
+// topicSizeMeter asks a store for the sizes of topics, and measures the files that the store knows only by name.
+type topicSizeMeter struct {
 	measuring atomic.Bool
 
 	mu           sync.Mutex
@@ -30,9 +30,9 @@ type diskUsage struct {
 func (s *Shard) TopicDiskBytes(ctx context.Context, topics []uint16) []int64 {
 	ctx, cancel := context.WithTimeout(ctx, diskUsageTimeout)
 	defer cancel()
-	u := &s.store.diskUsage
-	if files := u.refreshSizes(ctx, s.store, topics); len(files) > 0 && u.measureFiles(ctx, files, s.store.done) {
-		u.refreshSizes(ctx, s.store, topics)
+	u := &s.storeLoop.topicSizeMeter
+	if files := u.refreshSizes(ctx, s.storeLoop, topics); len(files) > 0 && u.measureFiles(ctx, files, s.storeLoop.done) {
+		u.refreshSizes(ctx, s.storeLoop, topics)
 	}
 	sizes := make([]int64, len(topics))
 	u.mu.Lock()
@@ -44,12 +44,12 @@ func (s *Shard) TopicDiskBytes(ctx context.Context, topics []uint16) []int64 {
 }
 
 // refreshSizes updates the latest sizes, and returns the files whose size the store has guessed.
-func (u *diskUsage) refreshSizes(ctx context.Context, l *storeLoop, topics []uint16) []wal.Unmeasured {
+func (u *topicSizeMeter) refreshSizes(ctx context.Context, l *storeLoop, topics []uint16) []wal.Unmeasured {
 	var files []wal.Unmeasured
 	sizes, done := make([]int64, len(topics)), make(chan struct{})
 	l.post(func() {
 		for i, topic := range topics {
-			sizes[i] = l.store.TopicBytes(topic, &files)
+			sizes[i] = l.segmentStore.TopicBytes(topic, &files)
 		}
 		close(done)
 	})
@@ -77,7 +77,7 @@ func (u *diskUsage) refreshSizes(ctx context.Context, l *storeLoop, topics []uin
 
 // measureFiles finds the sizes of the files, and reports whether it finished before ctx ended. If not, the work
 // continues in the background until stop is closed. It returns false at once if another measurement is running.
-func (u *diskUsage) measureFiles(ctx context.Context, files []wal.Unmeasured, stop <-chan struct{}) bool {
+func (u *topicSizeMeter) measureFiles(ctx context.Context, files []wal.Unmeasured, stop <-chan struct{}) bool {
 	if !u.measuring.CompareAndSwap(false, true) {
 		return false
 	}

@@ -16,16 +16,16 @@ import (
 // delay the ledger records of ACKs.
 type atomicWriteQueue struct {
 	container.Deque[*port.Write]
-	// firstMissedLastRound is set if the first write did not fit the last round. It goes first in the next one.
-	firstMissedLastRound bool
-	appends              []wal.Append // reused by appendWriteRecords
+	// headMissedLastRound is set if the first write did not fit the last round. It goes first in the next one.
+	headMissedLastRound bool
+	scratchAppends      []wal.Append // reused by appendWriteRecords
 }
 
 // fillRound fills the gathering round from all backlogs.
 func (s *Shard) fillRound() {
-	if s.writeBacklog.firstMissedLastRound {
+	if s.atomicWriteBacklog.headMissedLastRound {
 		if records, _ := s.journal.Gathered(); records == 0 {
-			s.writeBacklog.firstMissedLastRound = false
+			s.atomicWriteBacklog.headMissedLastRound = false
 			s.appendAtomicWrites()
 		}
 	}
@@ -35,13 +35,13 @@ func (s *Shard) fillRound() {
 
 // appendAtomicWrites appends or refuses writes until one has to wait.
 func (s *Shard) appendAtomicWrites() {
-	for s.writeBacklog.Len() > 0 && !(s.writeBacklog.firstMissedLastRound && mutant.Is("write-split")) {
-		w := *s.writeBacklog.Front()
+	for s.atomicWriteBacklog.Len() > 0 && !(s.atomicWriteBacklog.headMissedLastRound && mutant.Is("write-split")) {
+		w := *s.atomicWriteBacklog.Front()
 		refusal, wait := s.appendAtomicWrite(w)
 		if wait {
 			return
 		}
-		s.writeBacklog.Pop()
+		s.atomicWriteBacklog.Pop()
 		if refusal != nil {
 			w.Refuse(refusal)
 		}
@@ -59,12 +59,12 @@ func (s *Shard) appendAtomicWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	case w.AllowOnFullDisk:
 	case full != nil && w.ReclaimsSpace:
 		if !s.fitsInReserve(w) {
-			s.store.requestSweep() // until a sweep, data counts both in the journal and in segments
+			s.storeLoop.requestSweep() // until a sweep, data counts both in the journal and in segments
 			return full, false
 		}
 	case full != nil:
 		return full, false
-	case s.store.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes,
+	case s.storeLoop.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes,
 		s.repl != nil && s.repl.mustThrottlePublishes():
 		return nil, true
 	}
@@ -79,7 +79,7 @@ func (s *Shard) appendAtomicWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	case errors.Is(err, wal.ErrRecordTooLarge):
 		return port.NewRefusal(protocol.CodeInternal, err.Error()), false
 	}
-	s.writeBacklog.firstMissedLastRound = errors.Is(err, wal.ErrRoundFull)
+	s.atomicWriteBacklog.headMissedLastRound = errors.Is(err, wal.ErrRoundFull)
 	s.handleAppendError(err)
 	if full != nil && errors.Is(err, wal.ErrJournalFull) {
 		return full, false
@@ -108,11 +108,11 @@ func (s *Shard) checkAtomicWrite(w *port.Write) *port.Refusal {
 
 // checkPartitionWritable returns an error code and text if a partition accepts no records, and otherwise the code 0.
 func (s *Shard) checkPartitionWritable(topic, partition uint16, incarnation uint64) (protocol.ErrorCode, string) {
-	if s.deletedTopics.has(topic) || incarnation != s.topicRecycler.incarnationOf(topic) {
+	if s.deletedTopics.has(topic) || incarnation != s.topicIDRecycler.incarnationOf(topic) {
 		return protocol.CodeUnknownTopic, port.TopicDeletedText
 	}
-	switch text := s.ensurePartition(topic, partition).quarantineText; {
-	case text == "", s.store.hiddenTopicDamage.damagedBeforeSequence(topic) != 0:
+	switch text := s.ensurePartition(topic, partition).quarantineErrorText; {
+	case text == "", s.storeLoop.hiddenTopicDamage.damagedBeforeSequence(topic) != 0:
 		return 0, ""
 	case s.repl != nil && !s.repl.leadsDespiteDamage.Load():
 		return protocol.CodeReadOnlyDegraded, damagedLeaderText
@@ -123,13 +123,13 @@ func (s *Shard) checkPartitionWritable(topic, partition uint16, incarnation uint
 
 // appendWriteRecords assigns sequences to the records of w and appends them. On an error it rolls the sequences back.
 func (s *Shard) appendWriteRecords(w *port.Write) error {
-	list, value, nowMs := s.writeBacklog.appends[:0], w.Changes.Bytes(), s.cfg.WallMs()
+	list, value, nowMs := s.atomicWriteBacklog.scratchAppends[:0], w.Changes.Bytes(), s.cfg.WallMs()
 	for i := range w.Messages {
 		m := &w.Messages[i]
 		part, rec := s.ensurePartition(m.Topic, m.Partition), m.Record
 		rec.Sequence, rec.LeaderEpoch = part.lastAppendedSeq+1, s.epoch
 		rec.TimestampMs, rec.DelayMs =
-			part.dueTimes.assignTimestampAndDelay(nowMs, part.lastTimestampMs, rec.DelayMs, m.DueMs)
+			part.dueTimeAssigner.assignTimestampAndDelay(nowMs, part.lastTimestampMs, rec.DelayMs, m.DueMs)
 		part.lastAppendedSeq, part.lastTimestampMs = rec.Last(), rec.TimestampMs
 		if m.DueTimeOffset != 0 {
 			// The timestamp is in the future if the clock was set back. Delivery does not wait for a future timestamp,
@@ -163,6 +163,6 @@ func (s *Shard) appendWriteRecords(w *port.Write) error {
 		}
 	}
 	clear(list)
-	s.writeBacklog.appends = list
+	s.atomicWriteBacklog.scratchAppends = list
 	return err
 }

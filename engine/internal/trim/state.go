@@ -79,8 +79,8 @@ type State struct {
 // HasPlan reports whether the partition has a plan.
 func (s State) HasPlan() bool { return s.PreviousFirstSeq != 0 }
 
-// unconditionalTrim returns the latest trim that was committed without a plan.
-func (s State) unconditionalTrim() wal.Sequence {
+// unconditionalFirstSeq returns the latest trim that was committed without a plan.
+func (s State) unconditionalFirstSeq() wal.Sequence {
 	// The plan accounts for every trim up to PreviousFirstSeq, and for the trim to TargetFirstSeq. Any other trim was committed
 	// later, without a plan. CommittedFirstSeq is below PreviousFirstSeq if a catch-up has delivered the plan before the
 	// metadata.
@@ -93,7 +93,7 @@ func (s State) unconditionalTrim() wal.Sequence {
 // FirstToKeepWithoutParcels returns the sequence before which segments may be deleted, whether or not this node has any
 // parcels.
 func (s State) FirstToKeepWithoutParcels() wal.Sequence {
-	return max(s.unconditionalTrim(), s.LogStart, 1)
+	return max(s.unconditionalFirstSeq(), s.LogStart, 1)
 }
 
 // FirstToKeepLocally returns the sequence before which this node may delete segments. Their messages either need no
@@ -150,7 +150,7 @@ func (s State) StatesAfterCommitSteps(m Request, elected bool) (steps [4]State) 
 	first := max(oldFirst, m.FirstToKeep, m.LogStart, m.LostBefore)
 	plan := Plan{
 		PreviousFirstSeq: s.CommittedFirstSeq, TargetFirstSeq: max(s.CommittedFirstSeq, first),
-		UnconditionalFirstSeq: s.unconditionalTrim(),
+		UnconditionalFirstSeq: s.unconditionalFirstSeq(),
 		LogStart:              max(s.LogStart, m.LogStart),
 	}
 	needsReceipt := first > max(oldFirst, plan.LogStart)

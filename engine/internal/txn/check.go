@@ -26,8 +26,8 @@ type checkTimer struct {
 	// the producer that gets the next check.
 	lastCheck      pendingCheck
 	sentCheckCount uint16
-	// needsProducer is set if a check was due while no producer was connected.
-	needsProducer bool
+	// awaitsProducer is set if a check was due while no producer was connected.
+	awaitsProducer bool
 	// mayExtendTimeout is set for a transaction inherited from an earlier leader. Its timeout restarts once if it
 	// expires while a check is in progress.
 	mayExtendTimeout bool
@@ -66,13 +66,13 @@ func (t *Manager) startTimers(tx *transaction, inherited bool) {
 		left = max(left-age, min(left, msToDuration(s.CheckAfterMs)+msToDuration(s.CheckIntervalMs)))
 	}
 	tx.state, tx.timeoutAt, tx.mayExtendTimeout = pending, now+left, inherited
-	tx.scheduleIn(&t.timers, min(now+msToDuration(s.CheckAfterMs), tx.timeoutAt))
+	tx.scheduleIn(&t.checkTimers, min(now+msToDuration(s.CheckAfterMs), tx.timeoutAt))
 }
 
 // runTimers sends the checks that are due, and gives up on transactions that have timed out or used up their checks.
 func (t *Manager) runTimers(now time.Duration) {
-	for n := 0; n < maxTimersPerTurn && len(t.timers) > 0 && t.timers[0].dueAt <= now; n++ {
-		tx := t.timers[0]
+	for n := 0; n < maxTimersPerTurn && len(t.checkTimers) > 0 && t.checkTimers[0].dueAt <= now; n++ {
+		tx := t.checkTimers[0]
 		if tx.mayExtendTimeout && now >= tx.timeoutAt && tx.lastCheck.inProgress(now) {
 			tx.mayExtendTimeout, tx.timeoutAt = false, now+msToDuration(tx.checkSchedule.TimeoutMs)
 		}
@@ -83,7 +83,7 @@ func (t *Manager) runTimers(now time.Duration) {
 			(tx.checksTowardLimit >= tx.checkSchedule.MaxChecks && !tx.lastCheck.inProgress(now)):
 			tx.scheduleIn(&t.deadLetterQueue, now)
 		default:
-			tx.scheduleIn(&t.timers, min(now+t.sendCheck(tx), tx.timeoutAt))
+			tx.scheduleIn(&t.checkTimers, min(now+t.sendCheck(tx), tx.timeoutAt))
 		}
 	}
 }
@@ -92,9 +92,9 @@ func (t *Manager) runTimers(now time.Duration) {
 // still in progress does not count toward MaxChecks. Checks rotate among the producers, so one that hangs cannot use
 // them all up.
 func (t *Manager) sendCheck(tx *transaction) time.Duration {
-	group, now := t.producers.byScope[tx.producerScope], t.Clock.Now()
-	tx.needsProducer = group == nil
-	if tx.needsProducer {
+	group, now := t.producerTable.byScope[tx.producerScope], t.Clock.Now()
+	tx.awaitsProducer = group == nil
+	if tx.awaitsProducer {
 		return msToDuration(tx.checkSchedule.TimeoutMs) // onListen makes the timer due when a producer connects
 	}
 	first := int(be.Uint16(tx.id[len(tx.id)-2:])) + int(tx.sentCheckCount)
@@ -115,7 +115,7 @@ func (t *Manager) sendCheck(tx *transaction) time.Duration {
 		}
 		m := protocol.TxCheck{
 			TopicID: uint32(tx.topic), Partition: tx.partition, ID: tx.id, Checks: tx.checksTowardLimit,
-			PreparedMs: tx.preparedMs, Group: []byte(tx.group), Batch: tx.batch(),
+			PreparedMs: tx.preparedMs, Group: []byte(tx.producerGroupName), Batch: tx.messageBatch(),
 		}
 		t.scratchFrame = m.AppendFrame(t.scratchFrame[:0])
 		t.Responder.Push(c, t.scratchFrame)
@@ -126,9 +126,9 @@ func (t *Manager) sendCheck(tx *transaction) time.Duration {
 
 // makeTimersDue makes the timer of each matching transaction expire now.
 func (t *Manager) makeTimersDue(matches func(*transaction) bool) {
-	for _, tx := range slices.Clone(t.timers) {
+	for _, tx := range slices.Clone(t.checkTimers) {
 		if matches(tx) {
-			tx.scheduleIn(&t.timers, t.Clock.Now())
+			tx.scheduleIn(&t.checkTimers, t.Clock.Now())
 		}
 	}
 }

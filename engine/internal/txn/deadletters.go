@@ -32,9 +32,9 @@ import (
 const (
 	// transactionIDHeader names the header in which a dead letter carries its transaction's id.
 	transactionIDHeader = "mortarmq-transaction"
-	// maxBatchTransactions bounds the number of transactions that are dead-lettered together. targetWriteBytes bounds
+	// maxDeadLetterBatchLen bounds the number of transactions that are dead-lettered together. targetWriteBytes bounds
 	// their size.
-	maxBatchTransactions = 256
+	maxDeadLetterBatchLen = 256
 	// topicRetryDelay is how long to wait before dead-lettering a transaction again, after its dead-letter topic could
 	// not be created.
 	topicRetryDelay = 30 * time.Second
@@ -50,10 +50,10 @@ const (
 	stepWriteOutcomes
 )
 
-// deadLetterState tracks the batch of transactions that a journal is dead-lettering.
-type deadLetterState struct {
+// deadLetterBatchProgress tracks the batch of transactions that a journal is dead-lettering.
+type deadLetterBatchProgress struct {
 	nextStep           deadLetterStep // which of the three writes comes next
-	batch              []*transaction
+	transactions       []*transaction
 	manifest           []byte
 	lastTopicID        uint16 // the dead-letter topic that was used last
 	stepInFlight       bool   // a write, or the creation of the topic, is in flight
@@ -65,7 +65,7 @@ type deadLetterState struct {
 // AdvanceDeadLettering starts the next step of dead-lettering the transactions in deadLetterQueue, if it can. It
 // returns when to call it again, or 0 if no timer is needed.
 func (t *Manager) AdvanceDeadLettering(now time.Duration) time.Duration {
-	l := &t.deadLetters
+	l := &t.deadLetterProgress
 	switch {
 	case l.stepInFlight || (l.nextStep == stepWriteManifest && len(t.deadLetterQueue) == 0) ||
 		t.Ledger.Unwritable() != nil:
@@ -75,7 +75,7 @@ func (t *Manager) AdvanceDeadLettering(now time.Duration) time.Duration {
 	case l.nextStep == stepWriteOutcomes:
 		t.writeDeadLetterOutcomes()
 	case l.nextStep == stepStoreDeadLetters:
-		if topic, ok := t.resolveDeadLetterTopic(l.batch[0]); ok {
+		if topic, ok := t.resolveDeadLetterTopic(l.transactions[0]); ok {
 			t.storeDeadLetters(topic)
 		}
 	default:
@@ -92,7 +92,7 @@ func (t *Manager) AdvanceDeadLettering(now time.Duration) time.Duration {
 // resolveDeadLetterTopic returns the dead-letter topic for tx if it is cached. Otherwise it returns false, and looks up
 // or creates the topic as soon as the loops are paused.
 func (t *Manager) resolveDeadLetterTopic(tx *transaction) (port.Topic, bool) {
-	l, name := &t.deadLetters, protocol.DLQPrefix+tx.group
+	l, name := &t.deadLetterProgress, protocol.DLQPrefix+tx.producerGroupName
 	if topic, ok := t.Topics.Topic(l.lastTopicID); ok && topic.Name == name {
 		return topic, true
 	}
@@ -105,7 +105,7 @@ func (t *Manager) resolveDeadLetterTopic(tx *transaction) (port.Topic, bool) {
 			}
 			t.onDeadLetterFailure(tx, err)
 			if tx.state == pending && tx.heapPosition != 0 { // let other producer groups go first
-				tx.scheduleIn(&t.timers, t.Clock.Now()+topicRetryDelay)
+				tx.scheduleIn(&t.checkTimers, t.Clock.Now()+topicRetryDelay)
 			}
 		})
 	}
@@ -113,12 +113,12 @@ func (t *Manager) resolveDeadLetterTopic(tx *transaction) (port.Topic, bool) {
 }
 
 func (t *Manager) onDeadLetterFailure(tx *transaction, err error) {
-	l := &t.deadLetters
-	l.retryAt = t.Clock.Now() + retryDelay
+	l := &t.deadLetterProgress
+	l.retryAt = t.Clock.Now() + writeRetryDelay
 	l.failureCount++
 	if l.failureCount&(l.failureCount-1) == 0 {
 		t.Logger.Error("dead-lettering undecided transactions failed; keeping them and retrying",
-			logevent.TxDeadLetterFailed.Attr(), slog.String("producer_group", tx.group),
+			logevent.TxDeadLetterFailed.Attr(), slog.String("producer_group", tx.producerGroupName),
 			slog.Uint64("failures", l.failureCount), slog.Any("err", err))
 	}
 }
@@ -126,7 +126,7 @@ func (t *Manager) onDeadLetterFailure(tx *transaction, err error) {
 // proposeDeadLetterStep proposes the write of a dead-lettering step to this manager's own journal. It calls `then` once
 // the write has committed.
 func (t *Manager) proposeDeadLetterStep(w *port.Write, then func()) {
-	t.deadLetters.stepInFlight, w.AllowOnFullDisk = true, true
+	t.deadLetterProgress.stepInFlight, w.AllowOnFullDisk = true, true
 	w.Done = func(refusal *port.Refusal) { t.onDeadLetterStepDone(refusal, then) }
 	if refusal := t.Ledger.Propose(w); refusal != nil {
 		w.Done(refusal)
@@ -134,18 +134,18 @@ func (t *Manager) proposeDeadLetterStep(w *port.Write, then func()) {
 }
 
 func (t *Manager) onDeadLetterStepDone(refusal *port.Refusal, then func()) {
-	l := &t.deadLetters
+	l := &t.deadLetterProgress
 	l.stepInFlight = false
 	if refusal == nil {
 		then()
 		return
 	}
-	t.onDeadLetterFailure(l.batch[0], refusal)
+	t.onDeadLetterFailure(l.transactions[0], refusal)
 	if l.nextStep == stepWriteManifest {
-		for _, tx := range l.batch {
+		for _, tx := range l.transactions {
 			t.revertToStoredState(tx, refusal)
 		}
-		l.batch = nil
+		l.transactions = nil
 	}
 }
 
@@ -153,25 +153,25 @@ func (t *Manager) onDeadLetterStepDone(refusal *port.Refusal, then func()) {
 // that lists them. The batch ends before the first transaction of another producer group, because each group has its
 // own dead-letter topic.
 func (t *Manager) writeManifest() {
-	l, group := &t.deadLetters, t.deadLetterQueue[0].group
+	l, group := &t.deadLetterProgress, t.deadLetterQueue[0].producerGroupName
 	l.manifest = be.AppendUint64(nil, t.Clock.WallMs())
-	for size := 0; size < targetWriteBytes && len(l.batch) < maxBatchTransactions && len(t.deadLetterQueue) > 0 &&
-		t.deadLetterQueue[0].group == group; {
+	for size := 0; size < targetWriteBytes && len(l.transactions) < maxDeadLetterBatchLen && len(t.deadLetterQueue) > 0 &&
+		t.deadLetterQueue[0].producerGroupName == group; {
 		tx := t.deadLetterQueue.Pop()
 		tx.state, tx.outcome = ending, deadLettered
-		l.batch, size = append(l.batch, tx), size+tx.size()
+		l.transactions, size = append(l.transactions, tx), size+tx.sizeBytes()
 		l.manifest = append(be.AppendUint16(be.AppendUint16(l.manifest, tx.checksTowardLimit), uint16(len(tx.key))),
 			tx.key...)
 	}
 	w := &port.Write{OnStalled: func(code protocol.ErrorCode, text string) {
-		for _, tx := range l.batch {
+		for _, tx := range l.transactions {
 			t.refuseWaiters(tx, code, text)
 		}
 	}}
 	w.Changes.Put(deadLetterTable, manifestKey, l.manifest)
 	t.proposeDeadLetterStep(w, func() {
 		l.nextStep = stepStoreDeadLetters
-		for _, tx := range l.batch {
+		for _, tx := range l.transactions {
 			tx.state = awaitingDeadLetter
 			tx.replyToWaiters(func(w *waitingRequest) { t.replyEnded(w, deadLettered, 0) })
 		}
@@ -180,12 +180,12 @@ func (t *Manager) writeManifest() {
 
 // resumeDeadLetterBatch resumes dead-lettering the batch whose manifest an earlier leader has stored, if there is one.
 func (t *Manager) resumeDeadLetterBatch() error {
-	l := &t.deadLetters
+	l := &t.deadLetterProgress
 	manifest, ok := t.Ledger.Table(deadLetterTable).Get(manifestKey)
 	if !ok {
 		return nil
 	}
-	for b := manifest[min(8, len(manifest)):]; len(b) > 0 || len(l.batch) == 0; {
+	for b := manifest[min(8, len(manifest)):]; len(b) > 0 || len(l.transactions) == 0; {
 		if len(b) < 4 || len(b) < 4+int(be.Uint16(b[2:])) {
 			return errMalformedRow
 		}
@@ -196,7 +196,7 @@ func (t *Manager) resumeDeadLetterBatch() error {
 		}
 		tx.unschedule()
 		tx.state, tx.outcome, tx.checksTowardLimit = awaitingDeadLetter, deadLettered, be.Uint16(b)
-		l.batch, b = append(l.batch, tx), b[end:]
+		l.transactions, b = append(l.transactions, tx), b[end:]
 	}
 	l.nextStep, l.manifest = stepStoreDeadLetters, manifest
 	t.Logger.Debug("resuming the dead-lettering of undecided transactions", logevent.TxDeadLetterResumed.Attr())
@@ -206,11 +206,11 @@ func (t *Manager) resumeDeadLetterBatch() error {
 // storeDeadLetters asks the delivery loop that owns the dead-letter topic to write the batch's dead letters. That loop
 // skips the write if its ledger already has a copy of the batch's manifest.
 func (t *Manager) storeDeadLetters(letters port.Topic) {
-	l, target := &t.deadLetters, t.allManagers[t.JournalOf(letters.ID, 0)].Ledger
+	l, target := &t.deadLetterProgress, t.allManagers[t.JournalOf(letters.ID, 0)].Ledger
 	key, manifest := []byte{'r', byte(t.journalIndex)}, l.manifest
 	w := new(port.Write)
 	w.Changes.Put(deadLetterTable, key, manifest)
-	for _, tx := range l.batch {
+	for _, tx := range l.transactions {
 		if topic, ok := t.topicIfExists(&tx.producerScope); ok { // deleting the topic discards the message
 			m := port.WriteMessage{Topic: letters.ID, Incarnation: letters.Incarnation}
 			m.Record = wal.Record{Flags: wal.FlagBatch, ProducerSeq: topic.Incarnation}
@@ -233,7 +233,7 @@ func (t *Manager) storeDeadLetters(letters port.Topic) {
 }
 
 func (t *Manager) onDeadLettersStored() {
-	t.deadLetters.nextStep = stepWriteOutcomes
+	t.deadLetterProgress.nextStep = stepWriteOutcomes
 	t.Logger.Debug("stored the dead letters of undecided transactions", logevent.TxDeadLetterStored.Attr())
 }
 
@@ -269,23 +269,23 @@ func withHeader(m batch.Message, name, value string) batch.Message {
 }
 
 func (t *Manager) writeDeadLetterOutcomes() {
-	l, w := &t.deadLetters, new(port.Write)
+	l, w := &t.deadLetterProgress, new(port.Write)
 	w.Changes.Delete(deadLetterTable, manifestKey)
-	for _, tx := range l.batch {
+	for _, tx := range l.transactions {
 		tx.putOutcome(&w.Changes, deadLettered)
 	}
 	w.Changes.Trim(outcomeTable, maxStoredOutcomes)
 	t.proposeDeadLetterStep(w, func() {
-		for _, tx := range l.batch {
+		for _, tx := range l.transactions {
 			t.removeTransaction(tx)
 		}
-		t.totals.DeadLettered += uint64(len(l.batch))
+		t.totals.DeadLettered += uint64(len(l.transactions))
 		l.finishedBatchCount++
 		if l.finishedBatchCount&(l.finishedBatchCount-1) == 0 {
 			t.Logger.Warn("undecided transactions were moved to their dead-letter topic",
-				logevent.TxDeadLettered.Attr(), slog.String("letters", protocol.DLQPrefix+l.batch[0].group),
+				logevent.TxDeadLettered.Attr(), slog.String("letters", protocol.DLQPrefix+l.transactions[0].producerGroupName),
 				slog.Uint64("count", t.totals.DeadLettered))
 		}
-		l.nextStep, l.batch = stepWriteManifest, nil
+		l.nextStep, l.transactions = stepWriteManifest, nil
 	})
 }

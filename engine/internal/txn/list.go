@@ -84,7 +84,7 @@ func (t *Manager) selectListPage(m *protocol.TxList) (page []*transaction) {
 func (t *Manager) matchesList(tx *transaction, m *protocol.TxList) bool {
 	_, live := t.topicIfExists(&tx.producerScope)
 	return live && tx.state != preparing && (m.TopicID == protocol.AllTopics || m.TopicID == uint32(tx.topic)) &&
-		(len(m.Group) == 0 || string(m.Group) == tx.group)
+		(len(m.Group) == 0 || string(m.Group) == tx.producerGroupName)
 }
 
 // onList responds with the next page of the pending transactions of all journals.
@@ -102,7 +102,7 @@ func (t *Manager) onList(r *port.Request, m *protocol.TxList) {
 		message := tx.message()
 		result.Entries = append(result.Entries, protocol.TxEntry{
 			ID: tx.id, Partition: tx.partition, Checks: tx.checksTowardLimit, PreparedMs: tx.preparedMs,
-			ValueLen: uint32(len(message.Value)), Topic: []byte(topic.Name), Group: []byte(tx.group), Key: message.Key,
+			ValueLen: uint32(len(message.Value)), Topic: []byte(topic.Name), Group: []byte(tx.producerGroupName), Key: message.Key,
 		})
 	}
 	t.Responder.Reply(r.Client, r.Req, result.AppendOK(nil))

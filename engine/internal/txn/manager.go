@@ -42,9 +42,9 @@ type transaction struct {
 // waitingRequest is a request that waits for a write: a TX_PREPARE if its decision is TxUndecided, and otherwise a
 // TX_END.
 type waitingRequest struct {
-	client   port.Client
-	req      uint64
-	decision protocol.TxDecision
+	client    port.Client
+	requestID uint64
+	decision  protocol.TxDecision
 }
 
 // Manager runs the transactions of one journal. Call its methods on that journal's delivery loop, or while all delivery
@@ -52,21 +52,21 @@ type waitingRequest struct {
 type Manager struct {
 	Config
 	LoopDeps
-	journalIndex int
-	allManagers  []*Manager // the managers of all journals, including this one
-	producers    *producerTable
+	journalIndex  int
+	allManagers   []*Manager // the managers of all journals, including this one
+	producerTable *producerTable
 
 	openByKey map[string]*transaction // by row key
 	openBytes int                     // total size of the rows in openByKey
 
-	// writes queues prepares and commits. Rollbacks have their own queue, because they are accepted on a full disk.
-	writes, rollbacks writeQueue
+	// prepareAndCommitQueue queues prepares and commits. Rollbacks have their own queue, because they are accepted on a full disk.
+	prepareAndCommitQueue, rollbackQueue writeQueue
 	// Every pending transaction is in one of these heaps. Those in timers wait for their next check or their timeout.
 	// Those in deadLetterQueue have run out of checks or time, and wait to be dead-lettered.
-	timers, deadLetterQueue container.Heap[*transaction]
-	deadLetters             deadLetterState
-	listIndex               listIndex
-	totals                  Stats
+	checkTimers, deadLetterQueue container.Heap[*transaction]
+	deadLetterProgress           deadLetterBatchProgress
+	listIndex                    listIndex
+	totals                       Stats
 
 	// These buffers are reused to avoid allocations.
 	scratchKey, scratchFrame []byte
@@ -79,7 +79,7 @@ func (t *Manager) LoadFromLedger() error {
 		return nil
 	}
 	for key, value := range t.Ledger.Table(pendingTable).All() {
-		if !validRow(key, value) {
+		if !isValidPendingRow(key, value) {
 			return errMalformedRow
 		}
 		tx := t.addTransaction(decodeRow(key, value))
@@ -91,14 +91,14 @@ func (t *Manager) LoadFromLedger() error {
 func (t *Manager) addTransaction(r pendingRow) *transaction {
 	tx := &transaction{pendingRow: r}
 	t.openByKey[tx.key] = tx
-	t.openBytes += tx.size()
+	t.openBytes += tx.sizeBytes()
 	t.listIndex.add(tx)
 	return tx
 }
 
 func (t *Manager) removeTransaction(tx *transaction) {
 	delete(t.openByKey, tx.key)
-	t.openBytes -= tx.size()
+	t.openBytes -= tx.sizeBytes()
 	t.listIndex.countChange()
 }
 
@@ -110,10 +110,10 @@ func (t *Manager) Tick(now time.Duration) time.Duration {
 	}
 	t.runTimers(now)
 	next := t.AdvanceDeadLettering(now)
-	t.proposeQueued(&t.rollbacks)
-	t.proposeQueued(&t.writes)
-	if len(t.timers) > 0 {
-		if due := max(t.timers[0].dueAt, now, 1); next == 0 || due < next {
+	t.proposeQueued(&t.rollbackQueue)
+	t.proposeQueued(&t.prepareAndCommitQueue)
+	if len(t.checkTimers) > 0 {
+		if due := max(t.checkTimers[0].dueAt, now, 1); next == 0 || due < next {
 			return due
 		}
 	}
@@ -131,8 +131,8 @@ func (t *Manager) queueDecision(tx *transaction, result outcome) {
 	tx.unschedule()
 	tx.state, tx.outcome = ending, result
 	if result == rolledBack {
-		t.rollbacks.Push(tx)
+		t.rollbackQueue.Push(tx)
 	} else {
-		t.writes.Push(tx)
+		t.prepareAndCommitQueue.Push(tx)
 	}
 }

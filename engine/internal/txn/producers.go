@@ -32,12 +32,12 @@ type producerGroup struct {
 // paused.
 type producer struct {
 	client         port.Client
-	group          *producerGroup
+	producerGroup  *producerGroup
 	alwaysResponds bool // it has promised a response to every check; see TxListen.Answers
 	closed         bool
 	// The checks sent to each producer are numbered. These fields hold the highest number that was sent, and the
 	// highest that got a response.
-	lastSentCheck, lastRespondedCheck atomic.Uint64
+	lastSentCheckNumber, lastRespondedCheckNumber atomic.Uint64
 }
 
 // pendingCheck is a check that has no response yet. The zero value means that there is none.
@@ -52,7 +52,7 @@ type pendingCheck struct {
 
 // recordSent records that a new check was sent to p.
 func (q *pendingCheck) recordSent(p *producer, now time.Duration) {
-	q.number, q.sentAt = p.lastSentCheck.Add(1), now
+	q.number, q.sentAt = p.lastSentCheckNumber.Add(1), now
 	if q.producer != p {
 		q.producer, q.firstNumber = p, q.number
 	}
@@ -64,14 +64,14 @@ func (q *pendingCheck) inProgress(now time.Duration) bool {
 	if p == nil {
 		return false
 	}
-	respondedAt := time.Duration(p.group.lastResponseAt.Load())
+	respondedAt := time.Duration(p.producerGroup.lastResponseAt.Load())
 	if p.alwaysResponds {
 		return p.closed || now < max(q.sentAt, respondedAt)+maxProducerSilence
 	}
 	// This producer does not respond when it is undecided, so silence normally ends the check. The check counts as in
 	// progress only while the producer is still responding to much earlier checks.
 	return respondedAt != 0 && now < respondedAt+maxProducerSilence &&
-		q.number > p.lastRespondedCheck.Load()+assumedConcurrentChecks
+		q.number > p.lastRespondedCheckNumber.Load()+assumedConcurrentChecks
 }
 
 // recordResponse records that a TX_END has arrived for the checked transaction, which shows that its producer group is
@@ -81,9 +81,9 @@ func (q *pendingCheck) recordResponse(by port.Client, decision protocol.TxDecisi
 	if p == nil {
 		return
 	}
-	p.group.lastResponseAt.Store(int64(max(now, 1)))
-	if by.ID() == p.client.ID() && q.firstNumber > p.lastRespondedCheck.Load() {
-		p.lastRespondedCheck.Store(q.firstNumber) // a race may lower this; the next response corrects it
+	p.producerGroup.lastResponseAt.Store(int64(max(now, 1)))
+	if by.ID() == p.client.ID() && q.firstNumber > p.lastRespondedCheckNumber.Load() {
+		p.lastRespondedCheckNumber.Store(q.firstNumber) // a race may lower this; the next response corrects it
 	}
 	if decision == protocol.TxUndecided {
 		*q = pendingCheck{}
@@ -101,7 +101,7 @@ func (t *Manager) onListen(r *port.Request, m *protocol.TxListen) {
 	if !ok {
 		return
 	}
-	p, key, id := t.producers, producerScope{topic.ID, topic.Incarnation, string(m.Group)}, r.Client.ID()
+	p, key, id := t.producerTable, producerScope{topic.ID, topic.Incarnation, string(m.Group)}, r.Client.ID()
 	switch {
 	case slices.Contains(p.byClient[id], key):
 	case len(p.byClient[id]) == maxScopesPerConnection:
@@ -114,21 +114,21 @@ func (t *Manager) onListen(r *port.Request, m *protocol.TxListen) {
 			g = new(producerGroup)
 			p.byScope[key] = g
 			for _, peer := range t.allManagers {
-				peer.makeTimersDue(func(tx *transaction) bool { return tx.needsProducer && tx.producerScope == key })
+				peer.makeTimersDue(func(tx *transaction) bool { return tx.awaitsProducer && tx.producerScope == key })
 			}
 		}
-		g.producers = append(g.producers, &producer{client: r.Client, group: g, alwaysResponds: m.Answers})
+		g.producers = append(g.producers, &producer{client: r.Client, producerGroup: g, alwaysResponds: m.Answers})
 		p.byClient[id] = append(p.byClient[id], key)
 	}
 	t.reply(r.Client, r.Req, protocol.AppendOKEmpty(t.scratchFrame[:0], r.Op))
 }
 
 // AnswersChecks reports whether a connection has sent TX_LISTEN. Only the coordinator calls it, at any time.
-func (s *Service) AnswersChecks(c port.Client) bool { return len(s.producers.byClient[c.ID()]) > 0 }
+func (s *Service) AnswersChecks(c port.Client) bool { return len(s.producerTable.byClient[c.ID()]) > 0 }
 
 // RemoveProducer stops sending checks to a connection that has closed. Call it only while the loops are paused.
 func (s *Service) RemoveProducer(c port.Client) {
-	p := &s.producers
+	p := &s.producerTable
 	for _, key := range p.byClient[c.ID()] {
 		g := p.byScope[key]
 		at := slices.IndexFunc(g.producers, func(o *producer) bool { return o.client.ID() == c.ID() })
@@ -144,7 +144,7 @@ func (s *Service) RemoveProducer(c port.Client) {
 // onUndecided handles a producer's response that it cannot decide yet. The response ends the current check, so the next
 // check counts toward MaxChecks.
 func (t *Manager) onUndecided(r *port.Request, m *protocol.TxEnd, tx *transaction) error {
-	if len(t.producers.byClient[r.Client.ID()]) == 0 {
+	if len(t.producerTable.byClient[r.Client.ID()]) == 0 {
 		const text = "TX_END without a decision only answers a check: send TX_LISTEN first"
 		return &protocol.Error{Code: protocol.CodeMalformedPayload, Message: text}
 	}

@@ -86,7 +86,7 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 		t.refuse(r, protocol.CodeInvalidTopic, port.CompactedNoDelayText)
 		return
 	}
-	w := waitingRequest{client: r.Client, req: r.Req}
+	w := waitingRequest{client: r.Client, requestID: r.Req}
 	t.scratchKey = appendKey(t.scratchKey[:0], m.Token, topic, m.Partition, m.Group)
 	if tx := t.openByKey[string(t.scratchKey)]; tx != nil && tx.state == preparing {
 		t.addWaiter(tx, w)
@@ -109,7 +109,7 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 	id := protocol.NewTxID(uint32(epoch), uint32(position), m.Token)
 	tx := t.addTransaction(decodeRow(string(t.scratchKey), encodePendingValue(id, t.Clock.WallMs(), m)))
 	t.addWaiter(tx, w)
-	t.writes.Push(tx)
+	t.prepareAndCommitQueue.Push(tx)
 }
 
 // validatePrepare checks a new transaction, whose key is in t.scratchKey, against the rules and limits.
@@ -208,11 +208,11 @@ func (t *Manager) replyError(w *waitingRequest, code protocol.ErrorCode, text st
 	if w.decision == protocol.TxUndecided {
 		op = protocol.OpTxPrepare
 	}
-	t.reply(w.client, w.req, protocol.AppendErr(t.scratchFrame[:0], code, op, text))
+	t.reply(w.client, w.requestID, protocol.AppendErr(t.scratchFrame[:0], code, op, text))
 }
 
 func (t *Manager) replyPrepared(w *waitingRequest, id protocol.TxID) {
-	t.reply(w.client, w.req, id.AppendOK(t.scratchFrame[:0]))
+	t.reply(w.client, w.requestID, id.AppendOK(t.scratchFrame[:0]))
 }
 
 // conflictCodes maps a transaction's outcome to the error for a TX_END that asks for a different outcome.
@@ -227,5 +227,5 @@ func (t *Manager) replyEnded(w *waitingRequest, result outcome, sequence uint64)
 		t.replyError(w, conflictCodes[result], "")
 		return
 	}
-	t.reply(w.client, w.req, (&protocol.TxEndResult{Sequence: sequence}).AppendOK(t.scratchFrame[:0]))
+	t.reply(w.client, w.requestID, (&protocol.TxEndResult{Sequence: sequence}).AppendOK(t.scratchFrame[:0]))
 }

@@ -45,9 +45,9 @@ const (
 
 // producerScope identifies a topic and one of its producer groups.
 type producerScope struct {
-	topic       uint16
-	incarnation uint64
-	group       string
+	topic             uint16
+	incarnation       uint64
+	producerGroupName string
 }
 
 // pendingRow is a decoded row of the pending table.
@@ -90,8 +90,8 @@ func decodeRow(key string, value []byte) pendingRow {
 	}
 }
 
-// validRow reports whether a stored row of the pending table is well formed, so that decodeRow may be called.
-func validRow(key string, value []byte) bool {
+// isValidPendingRow reports whether a stored row of the pending table is well formed, so that decodeRow may be called.
+func isValidPendingRow(key string, value []byte) bool {
 	return len(key) > keyHeaderLen && len(value) > pendingHeaderLen && validateBatch(value[pendingHeaderLen:]) == nil
 }
 
@@ -108,15 +108,15 @@ func validateBatch(b []byte) error {
 	return err
 }
 
-func (r *pendingRow) size() int     { return len(r.key) + len(r.value) }
-func (r *pendingRow) batch() []byte { return r.value[pendingHeaderLen:] }
+func (r *pendingRow) sizeBytes() int       { return len(r.key) + len(r.value) }
+func (r *pendingRow) messageBatch() []byte { return r.value[pendingHeaderLen:] }
 
 func (r *pendingRow) ageMs(wallMs uint64) uint64 { return wallMs - min(r.preparedMs, wallMs) }
 
 // message decodes the prepared message. It aliases the row.
 func (r *pendingRow) message() (m batch.Message) {
-	h, _ := batch.ParseHeader(r.batch()) // checked by validateBatch
-	batch.NextMessage(r.batch()[batch.HeaderLen+h.TagsLen:], &h, &m)
+	h, _ := batch.ParseHeader(r.messageBatch()) // checked by validateBatch
+	batch.NextMessage(r.messageBatch()[batch.HeaderLen+h.TagsLen:], &h, &m)
 	return m
 }
 

@@ -76,23 +76,23 @@ type PauseRequester interface {
 
 // Service holds the transaction managers of all journals, and the producers that they share.
 type Service struct {
-	cfg       Config
-	managers  []*Manager // by journal
-	producers producerTable
+	cfg           Config
+	managers      []*Manager // by journal
+	producerTable producerTable
 }
 
 // New returns a service without journals.
 func New(cfg Config) *Service {
 	return &Service{cfg: cfg,
-		producers: producerTable{make(map[producerScope]*producerGroup), make(map[uint64][]producerScope)}}
+		producerTable: producerTable{make(map[producerScope]*producerGroup), make(map[uint64][]producerScope)}}
 }
 
 // AddJournal creates and returns the manager of the next journal. Add all journals, in order, before anything else is
 // called.
 func (s *Service) AddJournal(j LoopDeps) *Manager {
 	t := &Manager{
-		Config: s.cfg, LoopDeps: j, journalIndex: len(s.managers), producers: &s.producers,
-		openByKey: make(map[string]*transaction), rollbacks: writeQueue{allowedOnFullDisk: true},
+		Config: s.cfg, LoopDeps: j, journalIndex: len(s.managers), producerTable: &s.producerTable,
+		openByKey: make(map[string]*transaction), rollbackQueue: writeQueue{allowedOnFullDisk: true},
 	}
 	s.managers = append(s.managers, t)
 	for _, m := range s.managers {

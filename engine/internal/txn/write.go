@@ -16,8 +16,8 @@ const (
 	maxInFlightBytes = 512 << 10
 	// maxSpareWrites is how many finished writes a queue keeps for reuse.
 	maxSpareWrites = 8
-	// retryDelay is how long the broker waits before it repeats a write of its own that was refused.
-	retryDelay = time.Second
+	// writeRetryDelay is how long the broker waits before it repeats a write of its own that was refused.
+	writeRetryDelay = time.Second
 )
 
 // writeQueue holds the transactions whose next state must be written to the ledger. Transactions that are queued in the
@@ -33,18 +33,18 @@ type writeQueue struct {
 type sharedWrite struct {
 	port.Write
 	transactions []*transaction
-	bytes        int
+	sizeBytes    int
 }
 
 // proposeQueued packs the queued transactions into writes and proposes them, until maxInFlightBytes are in flight.
 func (t *Manager) proposeQueued(q *writeQueue) {
 	for q.Len() > 0 && q.inFlightBytes < maxInFlightBytes {
 		w := t.newWrite(q)
-		for q.Len() > 0 && w.bytes < targetWriteBytes {
+		for q.Len() > 0 && w.sizeBytes < targetWriteBytes {
 			t.addToWrite(w, q.Pop())
 		}
 		w.Changes.Trim(outcomeTable, maxStoredOutcomes)
-		q.inFlightBytes += w.bytes
+		q.inFlightBytes += w.sizeBytes
 		if refusal := t.Ledger.Propose(&w.Write); refusal != nil {
 			w.Done(refusal)
 		}
@@ -70,7 +70,7 @@ func (t *Manager) newWrite(q *writeQueue) *sharedWrite {
 // addToWrite adds to w the change that tx waits for: its pending row, or else its outcome. For a commit it also adds
 // the message.
 func (t *Manager) addToWrite(w *sharedWrite, tx *transaction) {
-	w.transactions, w.bytes = append(w.transactions, tx), w.bytes+tx.size()
+	w.transactions, w.sizeBytes = append(w.transactions, tx), w.sizeBytes+tx.sizeBytes()
 	if tx.state == preparing {
 		w.Changes.Put(pendingTable, []byte(tx.key), tx.value)
 		return
@@ -80,7 +80,7 @@ func (t *Manager) addToWrite(w *sharedWrite, tx *transaction) {
 		return
 	}
 	// The record has no producer id, so it does not disturb the partition's deduplication windows.
-	record := wal.Record{Flags: wal.FlagBatch, DelayMs: tx.delayMs, Value: tx.batch()}
+	record := wal.Record{Flags: wal.FlagBatch, DelayMs: tx.delayMs, Value: tx.messageBatch()}
 	w.Messages = append(w.Messages, port.WriteMessage{
 		Topic: tx.topic, Partition: tx.partition, Incarnation: tx.incarnation,
 		Record: record, SequenceOffset: sequenceAt,
@@ -104,12 +104,12 @@ func (t *Manager) onWriteDone(q *writeQueue, w *sharedWrite, refusal *port.Refus
 			q.Push(tx) // retry: another transaction's partition caused the refusal
 		}
 	}
-	q.inFlightBytes -= w.bytes
-	if w.bytes <= 2*targetWriteBytes && len(q.spareWrites) < maxSpareWrites {
+	q.inFlightBytes -= w.sizeBytes
+	if w.sizeBytes <= 2*targetWriteBytes && len(q.spareWrites) < maxSpareWrites {
 		clear(w.transactions)
 		clear(w.Messages)
 		w.Changes.Reset()
-		w.transactions, w.Messages, w.bytes, q.spareWrites =
+		w.transactions, w.Messages, w.sizeBytes, q.spareWrites =
 			w.transactions[:0], w.Messages[:0], 0, append(q.spareWrites, w)
 	}
 }
@@ -141,13 +141,13 @@ func (t *Manager) revertToStoredState(tx *transaction, refusal *port.Refusal) {
 		return
 	}
 	tx.state = pending
-	tx.scheduleIn(&t.timers, max(tx.dueAt, t.Clock.Now()+retryDelay))
+	tx.scheduleIn(&t.checkTimers, max(tx.dueAt, t.Clock.Now()+writeRetryDelay))
 }
 
 // RefuseQueued refuses the requests whose transactions are queued for a write. Write.OnStalled does the same for writes
 // in flight.
 func (t *Manager) RefuseQueued(code protocol.ErrorCode, text string) {
-	for _, q := range []*writeQueue{&t.writes, &t.rollbacks} {
+	for _, q := range []*writeQueue{&t.prepareAndCommitQueue, &t.rollbackQueue} {
 		for i := range q.Len() {
 			t.refuseWaiters(*q.At(i), code, text)
 		}

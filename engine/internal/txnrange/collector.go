@@ -12,11 +12,11 @@ import (
 // were removed or that never had any, the references to removed pages (see page.go), and the rows of deleted topics. It
 // never deletes an open range. Only a leader has one.
 type obsoleteRowCollector struct {
-	index      *rangeIndex
-	ledger     Ledger
-	partitions PartitionAccess
-	topics     *port.RegistryHolder
-	retries    *retryQueue
+	index           *rangeIndex
+	ledger          Ledger
+	partitionAccess PartitionAccess
+	topics          *port.RegistryHolder
+	retries         *retryQueue
 
 	queue container.Deque[*Partition]
 	// lastRegistry is the registry that was last checked for deleted topics.
@@ -84,7 +84,7 @@ func (c *obsoleteRowCollector) proposeDeletions(topics *port.Registry) {
 // its peers, the metadata may lack a topic or partition for which the node has messages. Such messages count as
 // readable.
 func (c *obsoleteRowCollector) hasReadableMessages(topics *port.Registry, p *Partition) bool {
-	e := c.partitions.Extent(p.ID)
+	e := c.partitionAccess.Extent(p.ID)
 	if t, ok := topics.Topic(p.ID.Topic); ok {
 		return t.Incarnation == p.ID.Incarnation && (p.ID.Partition < t.Partitions || e.Last > 0)
 	}
@@ -96,24 +96,24 @@ func (c *obsoleteRowCollector) hasReadableMessages(topics *port.Registry, p *Par
 func (c *obsoleteRowCollector) addDeletions(w *port.Write, p *Partition, live bool, limit int) (n int) {
 	start := unboundedSequence
 	if live {
-		start = c.partitions.Extent(p.ID).Start
+		start = c.partitionAccess.Extent(p.ID).Start
 	}
 	// One row lists all root pages. It is not deleted while a page is being written, because the reference to the new
 	// page would be lost too.
 	pagesTrimmed := len(p.rootPages) > 0 && lastPageSequence(p.rootPages) < start && !p.writingPage
 	var trimmedRows []*rangeRow
 	if !live {
-		if trimmedRows = p.abortedUpTo(unboundedSequence); p.LowestReadable != 0 {
-			w.Changes.Delete(rangeTable, floorKey(p.ID))
+		if trimmedRows = p.abortedRowsUpTo(unboundedSequence); p.LowestReadable != 0 {
+			w.Changes.Delete(rangeTable, partitionKey(p.ID))
 			n++
 		}
-	} else if start > 1 && p.anyAbortedRow(1, start-1) {
-		trimmedRows = p.abortedUpTo(start - 1)
+	} else if start > 1 && p.overlapsAbortedRow(1, start-1) {
+		trimmedRows = p.abortedRowsUpTo(start - 1)
 	}
 	// The trim is recorded in journal 0, so a follower may apply this deletion of aborted ranges before it applies the
 	// trim. Raising LowestReadable keeps the aborted messages hidden in the meantime.
 	if live && (pagesTrimmed || len(trimmedRows) > 0) && start > p.LowestReadable && !mutant.Is("kafka-tx-no-floor") {
-		w.Changes.Put(rangeTable, floorKey(p.ID), binary.BigEndian.AppendUint64(nil, uint64(start)))
+		w.Changes.Put(rangeTable, partitionKey(p.ID), binary.BigEndian.AppendUint64(nil, uint64(start)))
 		n++
 	}
 	if pagesTrimmed {

@@ -34,9 +34,9 @@ func (h machineHost) AllowsV2() bool {
 }
 
 func (h machineHost) Write(change kafkatxn.Write) {
-	first, w := h.service.journals[0], &port.Write{AllowOnFullDisk: true}
+	first, w := h.service.rangesByJournal[0], &port.Write{AllowOnFullDisk: true}
 	addRows(&w.Changes, transactionalIDTable, change.IDRows)
-	addRows(&w.Changes, offsetTable, change.Offsets)
+	addRows(&w.Changes, kafkaOffsetsTable, change.Offsets)
 	w.Done = func(refusal *port.Refusal) {
 		h.service.withLock(func() {
 			if refusal != nil {
@@ -50,7 +50,7 @@ func (h machineHost) Write(change kafkatxn.Write) {
 		})
 	}
 	if change.EndedTxn != nil && mutant.Is("kafka-tx-closed-early") {
-		for _, j := range h.service.journals[1:] {
+		for _, j := range h.service.rangesByJournal[1:] {
 			j.ledger.Do(func() { j.closeRanges(*change.EndedTxn, func() {}) })
 		}
 	}
@@ -75,10 +75,10 @@ func addRows(c *ledger.Changes, table ledger.TableID, rows []kafkatxn.Row) {
 func (h machineHost) OpenRanges(
 	t kafkatxn.Txn, startedMs uint64, partitions []kafkatxn.Partition, done func([]kafkatxn.Range, error),
 ) {
-	byJournal := make([][]kafkatxn.Partition, len(h.service.journals))
+	byJournal := make([][]kafkatxn.Partition, len(h.service.rangesByJournal))
 	listed := make(map[kafkatxn.Partition]bool, len(partitions))
 	for _, id := range partitions {
-		if i := h.service.place(id.Topic, id.Partition); !listed[id] {
+		if i := h.service.journalOf(id.Topic, id.Partition); !listed[id] {
 			byJournal[i], listed[id] = append(byJournal[i], id), true
 		}
 	}
@@ -93,7 +93,7 @@ func (h machineHost) OpenRanges(
 			}
 		})
 	}
-	for i, j := range h.service.journals {
+	for i, j := range h.service.rangesByJournal {
 		if len(byJournal[i]) > 0 || len(partitions) == 0 {
 			waiting++
 			j.ledger.Do(func() { j.openRanges(t, startedMs, byJournal[i], nil, finish) })
@@ -102,7 +102,7 @@ func (h machineHost) OpenRanges(
 }
 
 func (h machineHost) CloseRanges(o kafkatxn.Outcome, done func()) {
-	waiting := len(h.service.journals)
+	waiting := len(h.service.rangesByJournal)
 	finish := func() {
 		h.service.withLock(func() {
 			if waiting--; waiting == 0 {
@@ -110,7 +110,7 @@ func (h machineHost) CloseRanges(o kafkatxn.Outcome, done func()) {
 			}
 		})
 	}
-	for _, j := range h.service.journals {
+	for _, j := range h.service.rangesByJournal {
 		j.ledger.Do(func() { j.closeRanges(o, finish) })
 	}
 }

@@ -20,9 +20,9 @@ type rangeIndex struct {
 	partitions      map[kafkatxn.Partition]*Partition
 	openTxns        map[kafkatxn.Txn]*openTxn
 	openByStartTime container.Heap[*openTxn]
-	// abortedCount counts the aborted ranges that are not empty. rangesByTopic counts all ranges of each topic.
-	abortedCount  int
-	rangesByTopic map[uint16]int
+	// abortedCount counts the aborted ranges that are not empty. rangeCountByTopic counts all ranges of each topic.
+	abortedCount      int
+	rangeCountByTopic map[uint16]int
 	// decodeErr is set once a row could not be decoded.
 	decodeErr error
 
@@ -45,7 +45,7 @@ func (t *openTxn) Moved(place int)        { t.heapPosition = place }
 func newIndex() *rangeIndex {
 	return &rangeIndex{
 		rows: make(map[string]*rangeRow), partitions: make(map[kafkatxn.Partition]*Partition),
-		openTxns: make(map[kafkatxn.Txn]*openTxn), rangesByTopic: make(map[uint16]int),
+		openTxns: make(map[kafkatxn.Txn]*openTxn), rangeCountByTopic: make(map[uint16]int),
 	}
 }
 
@@ -54,9 +54,9 @@ func newIndex() *rangeIndex {
 func (x *rangeIndex) apply(key string, value []byte) *Partition {
 	k := []byte(key)
 	r, isRange := decodeRow(k, value)
-	isFloor := len(k) == floorKeyLen && (value == nil || len(value) == floorValueLen)
+	isFloor := len(k) == partitionKeyLen && (value == nil || len(value) == lowestReadableValueLen)
 	var roots []pageRef
-	isRoots := len(k) == rootsKeyLen && k[floorKeyLen] == pageKind
+	isRoots := len(k) == rootsKeyLen && k[partitionKeyLen] == pageKind
 	if isRoots {
 		roots, isRoots = decodeRefs(value)
 	}
@@ -96,7 +96,7 @@ func (x *rangeIndex) apply(key string, value []byte) *Partition {
 }
 
 func (x *rangeIndex) add(p *Partition, r *rangeRow) {
-	x.rangesByTopic[p.ID.Topic]++
+	x.rangeCountByTopic[p.ID.Topic]++
 	p.add(r)
 	if r.aborted {
 		return
@@ -111,9 +111,9 @@ func (x *rangeIndex) add(p *Partition, r *rangeRow) {
 }
 
 func (x *rangeIndex) remove(p *Partition, r *rangeRow) {
-	x.rangesByTopic[p.ID.Topic]--
-	if x.rangesByTopic[p.ID.Topic] == 0 {
-		delete(x.rangesByTopic, p.ID.Topic)
+	x.rangeCountByTopic[p.ID.Topic]--
+	if x.rangeCountByTopic[p.ID.Topic] == 0 {
+		delete(x.rangeCountByTopic, p.ID.Topic)
 	}
 	p.remove(r)
 	if r.aborted {
@@ -136,8 +136,8 @@ func (x *rangeIndex) publishStats() {
 	x.rangeCount.Store(int64(len(x.rows)))
 }
 
-// openRows returns a transaction's open ranges. The caller must not modify the slice.
-func (x *rangeIndex) openRows(t kafkatxn.Txn) []*rangeRow {
+// openRowsOf returns a transaction's open ranges. The caller must not modify the slice.
+func (x *rangeIndex) openRowsOf(t kafkatxn.Txn) []*rangeRow {
 	if o := x.openTxns[t]; o != nil {
 		return o.rows
 	}

@@ -69,19 +69,19 @@ type Extent struct {
 // journalRanges manages the ranges of one journal. Call its methods on that journal's delivery loop, or while all
 // delivery loops are paused.
 type journalRanges struct {
-	ledger     Ledger
-	partitions PartitionAccess
-	topics     *port.RegistryHolder
-	index      *rangeIndex
-	pageReader *pageReader // nil until startApplyingRanges
+	ledger          Ledger
+	partitionAccess PartitionAccess
+	topics          *port.RegistryHolder
+	index           *rangeIndex
+	pageReader      *pageReader // nil until startApplyingRanges
 
 	// Only a leader uses these.
-	maxRanges          int
-	openingRangeCount  int // number of ranges that the writes in flight will open
-	pendingTruncations int // writes of proposeTruncation that have not committed
-	retries            retryQueue
-	collector          *obsoleteRowCollector
-	pageWriter         *pageWriter
+	maxRanges              int
+	openingRangeCount      int // number of ranges that the writes in flight will open
+	pendingTruncationCount int // writes of proposeTruncation that have not committed
+	retries                retryQueue
+	collector              *obsoleteRowCollector
+	pageWriter             *pageWriter
 }
 
 // retryQueue holds work that starts again after retryDelay.
@@ -111,13 +111,13 @@ func (q *retryQueue) schedule(now time.Duration) time.Duration {
 	return q.dueAt
 }
 
-func (j *journalRanges) rowChanged(key string, value []byte) {
+func (j *journalRanges) onRowChanged(key string, value []byte) {
 	p := j.index.apply(key, value)
 	if p == nil || j.pageReader == nil {
 		return
 	}
 	p.pageReader = j.pageReader
-	j.partitions.ApplyRanges(p)
+	j.partitionAccess.ApplyRanges(p)
 	if j.collector != nil && value != nil {
 		j.collector.enqueue(p)
 	}
@@ -126,14 +126,14 @@ func (j *journalRanges) rowChanged(key string, value []byte) {
 // startApplyingRanges passes the recovered rows to their partitions, and from then on every change.
 func (j *journalRanges) startApplyingRanges() {
 	if j.pageReader == nil {
-		j.pageReader = &pageReader{ledger: j.ledger, partitions: j.partitions, limits: defaultLimits}
-		if j.partitions.UsesTestLimits() {
+		j.pageReader = &pageReader{ledger: j.ledger, partitionAccess: j.partitionAccess, limits: defaultLimits}
+		if j.partitionAccess.UsesTestLimits() {
 			j.pageReader.limits = tinyLimits
 		}
 	}
 	for _, p := range j.index.sortedPartitions() {
 		p.pageReader = j.pageReader
-		j.partitions.ApplyRanges(p)
+		j.partitionAccess.ApplyRanges(p)
 	}
 }
 
@@ -142,9 +142,9 @@ func (j *journalRanges) startApplyingRanges() {
 // the open ranges. It does so even if a range's outcome is already decided, because a gate always stays open until the
 // write that closes its range.
 func (j *journalRanges) becomeLeader() (open []kafkatxn.Range) {
-	j.collector = &obsoleteRowCollector{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
+	j.collector = &obsoleteRowCollector{index: j.index, ledger: j.ledger, partitionAccess: j.partitionAccess, topics: j.topics,
 		retries: &j.retries}
-	j.pageWriter = &pageWriter{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
+	j.pageWriter = &pageWriter{index: j.index, ledger: j.ledger, partitionAccess: j.partitionAccess, topics: j.topics,
 		collector: j.collector, limits: j.pageReader.limits}
 	j.truncatePageRefs()
 	var gates []port.Gate
@@ -158,7 +158,7 @@ func (j *journalRanges) becomeLeader() (open []kafkatxn.Range) {
 		case !r.aborted:
 			open = append(open, r.asRange())
 		case live && j.extendsPastEnd(r):
-			j.pendingTruncations++
+			j.pendingTruncationCount++
 			j.proposeTruncation(func(w *port.Write) { r.addClosing(w, false) })
 		default:
 			continue
@@ -168,7 +168,7 @@ func (j *journalRanges) becomeLeader() (open []kafkatxn.Range) {
 		}
 	}
 	if len(gates) > 0 {
-		j.partitions.OpenGates(gates)
+		j.partitionAccess.OpenGates(gates)
 	}
 	return open
 }
@@ -177,7 +177,7 @@ func (j *journalRanges) becomeLeader() (open []kafkatxn.Range) {
 // producer's future messages. That has three causes: the abort happened while the partition was quarantined, a restore
 // from a backup aborted the range, or a repair has shortened the partition.
 func (j *journalRanges) extendsPastEnd(r *rangeRow) bool {
-	e := j.partitions.Extent(r.partition)
+	e := j.partitionAccess.Extent(r.partition)
 	return r.last > e.Last && r.last >= r.first && !e.Quarantined
 }
 
@@ -187,8 +187,8 @@ func (j *journalRanges) truncatePageRefs() {
 		if !partitionExists(j.topics.Registry(), p.ID) {
 			continue
 		}
-		if e := j.partitions.Extent(p.ID); lastPageSequence(p.rootPages) > e.Last && !e.Quarantined {
-			j.pendingTruncations++
+		if e := j.partitionAccess.Extent(p.ID); lastPageSequence(p.rootPages) > e.Last && !e.Quarantined {
+			j.pendingTruncationCount++
 			j.proposeTruncation(func(w *port.Write) { truncateRoots(w, p, e.Last) })
 		}
 	}
@@ -204,7 +204,7 @@ func (j *journalRanges) proposeTruncation(change func(*port.Write)) {
 			j.retries.add(func() { j.proposeTruncation(change) })
 			return
 		}
-		j.pendingTruncations--
+		j.pendingTruncationCount--
 	}
 	j.ledger.Do(func() { propose(j.ledger, w) })
 }
@@ -234,7 +234,7 @@ func (j *journalRanges) openRanges(
 		r := rangeRow{partition: ids[next], txn: t, startedMs: startedMs}
 		if old := j.index.rows[string(r.key())]; old != nil && !old.aborted {
 			opened = append(opened, old.asRange())
-		} else if refusal := j.checkOpen(&r, old, len(added)); refusal != nil {
+		} else if refusal := j.checkCanOpenRange(&r, old, len(added)); refusal != nil {
 			err = refusal
 		} else {
 			r.addOpening(w)
@@ -263,14 +263,14 @@ func (j *journalRanges) openRanges(
 	propose(j.ledger, w)
 }
 
-// checkOpen returns why r cannot be opened, or nil. The parameter old is the existing row with r's key, or nil. The
+// checkCanOpenRange returns why r cannot be opened, or nil. The parameter old is the existing row with r's key, or nil. The
 // parameter others is the number of ranges that the same write already opens.
-func (j *journalRanges) checkOpen(r, old *rangeRow, others int) *port.Refusal {
+func (j *journalRanges) checkCanOpenRange(r, old *rangeRow, others int) *port.Refusal {
 	p := j.index.partitions[r.partition]
 	switch {
 	case !partitionExists(j.topics.Registry(), r.partition):
 		return port.NewRefusal(protocol.CodeUnknownTopic, port.TopicDeletedText)
-	case old != nil || j.pendingTruncations > 0 || (p != nil && p.hasOpenRange(r.txn.Producer)):
+	case old != nil || j.pendingTruncationCount > 0 || (p != nil && p.hasOpenRange(r.txn.Producer)):
 		return port.NewRefusal(protocol.CodeBackpressure, "an earlier transaction is still being closed: retry")
 	}
 	return j.checkCapacity(r.partition.Topic, len(j.index.rows)+j.openingRangeCount+others)
@@ -282,7 +282,7 @@ func (j *journalRanges) checkCapacity(topic uint16, held int) *port.Refusal {
 	switch {
 	case held < j.maxRanges,
 		held < j.maxRanges+j.maxRanges/rangeReserveDivisor &&
-			j.index.rangesByTopic[topic] < j.maxRanges/smallTopicDivisor:
+			j.index.rangeCountByTopic[topic] < j.maxRanges/smallTopicDivisor:
 		return nil
 	case j.topics.FeatureLevel() < feature.AbortedRanges.Level:
 		return port.NewRefusal(protocol.CodeTxLimit, fmt.Sprintf(
@@ -298,7 +298,7 @@ func (j *journalRanges) checkCapacity(topic uint16, held int) *port.Refusal {
 
 // addRangeClosings adds to w the changes that commit or abort a transaction's open ranges, up to maxWriteRows of them.
 func (j *journalRanges) addRangeClosings(w *port.Write, o kafkatxn.Outcome) {
-	rows := j.index.openRows(o.Txn)
+	rows := j.index.openRowsOf(o.Txn)
 	for _, r := range rows[:min(len(rows), maxWriteRows)] {
 		if o.Commit {
 			r.addClosing(w, true)
@@ -311,7 +311,7 @@ func (j *journalRanges) addRangeClosings(w *port.Write, o kafkatxn.Outcome) {
 // addAbort adds the abort of r to w. If an aborted range of the same producer ends right before r, they are merged.
 func (j *journalRanges) addAbort(w *port.Write, r rangeRow) {
 	before := j.index.partitions[r.partition].abortedRowAt(r.producerID(), r.first-1)
-	if before == nil || j.pendingTruncations > 0 {
+	if before == nil || j.pendingTruncationCount > 0 {
 		r.addClosing(w, false)
 		return
 	}
@@ -322,7 +322,7 @@ func (j *journalRanges) addAbort(w *port.Write, r rangeRow) {
 
 // closeRanges closes all ranges of a transaction, retrying refused writes, and then calls done.
 func (j *journalRanges) closeRanges(o kafkatxn.Outcome, done func()) {
-	if len(j.index.openRows(o.Txn)) == 0 {
+	if len(j.index.openRowsOf(o.Txn)) == 0 {
 		done()
 		return
 	}
@@ -356,7 +356,7 @@ func (j *journalRanges) tick(now time.Duration) time.Duration {
 	j.retries.runDue(now)
 	j.collector.collectIfIdle()
 	var resume time.Duration
-	if j.pendingTruncations == 0 { // a page never changes, so its ranges must have their final ends
+	if j.pendingTruncationCount == 0 { // a page never changes, so its ranges must have their final ends
 		resume = j.pageWriter.writeIfDue(now)
 	}
 	return cmp.Or(j.retries.schedule(now), resume) // a retry is due within retryDelay, so the writer can wait for it

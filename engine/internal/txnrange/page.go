@@ -23,7 +23,7 @@ const (
 	pageHeaderLen = 2
 	pageRefLen    = 1 + 8 + 8 + 8
 	pagedRangeLen = 8 + 8 + 8
-	rootsKeyLen   = floorKeyLen + 1
+	rootsKeyLen   = partitionKeyLen + 1
 	// pageSeqBytesFromEnd is the offset of a reference's last field, the page's sequence, counted back from the
 	// reference's end.
 	pageSeqBytesFromEnd = 8
@@ -32,15 +32,15 @@ const (
 // pageRef refers to the page that is stored at a sequence. Its span is the interval of sequences that encloses the
 // aborted ranges of that page and of all pages below it in the tree.
 type pageRef struct {
-	span
-	sequence   wal.Sequence
-	treeHeight uint8
+	seqInterval
+	storedAtSeq wal.Sequence
+	treeHeight  uint8
 }
 
 // pagedRange is an aborted range in a page. producer is the id that its records carry.
 type pagedRange struct {
-	producer uint64
-	span
+	producerID uint64
+	seqInterval
 }
 
 // page is a decoded page. It has at least one range. Its children are in the order in which they were written.
@@ -49,7 +49,7 @@ type page struct {
 	ranges   []pagedRange
 }
 
-func rootsKey(p kafkatxn.Partition) []byte { return append(floorKey(p), pageKind) }
+func rootsKey(p kafkatxn.Partition) []byte { return append(partitionKey(p), pageKind) }
 
 // newPage returns the next page of a partition, and the pages that remain roots beside it. A root is a page that no
 // other page refers to. If the newest fanOut roots have the same tree height, they become the new page's children.
@@ -63,18 +63,18 @@ func newPage(roots []pageRef, ranges []pagedRange, fanOut int) (_ page, others [
 
 // enclosingSpan returns the smallest interval of sequences that includes all the ranges. There must be at least one
 // range.
-func enclosingSpan(ranges []pagedRange) span {
-	s := ranges[0].span
+func enclosingSpan(ranges []pagedRange) seqInterval {
+	s := ranges[0].seqInterval
 	for _, r := range ranges {
-		s = s.extendedBy(r.span)
+		s = s.extendedBy(r.seqInterval)
 	}
 	return s
 }
 
 func (pg page) ref(at wal.Sequence) pageRef {
-	ref := pageRef{span: enclosingSpan(pg.ranges), sequence: at}
+	ref := pageRef{seqInterval: enclosingSpan(pg.ranges), storedAtSeq: at}
 	for _, c := range pg.children {
-		ref.span, ref.treeHeight = ref.extendedBy(c.span), max(ref.treeHeight, c.treeHeight+1)
+		ref.seqInterval, ref.treeHeight = ref.extendedBy(c.seqInterval), max(ref.treeHeight, c.treeHeight+1)
 	}
 	return ref
 }
@@ -83,7 +83,7 @@ func (pg page) encode() []byte {
 	b := make([]byte, 0, pageHeaderLen+len(pg.children)*pageRefLen+len(pg.ranges)*pagedRangeLen)
 	b = appendRefs(append(b, pageKind, byte(len(pg.children))), pg.children)
 	for _, r := range pg.ranges {
-		b = appendSpan(binary.BigEndian.AppendUint64(b, r.producer), r.span)
+		b = appendSpan(binary.BigEndian.AppendUint64(b, r.producerID), r.seqInterval)
 	}
 	return b
 }
@@ -103,13 +103,13 @@ func decodePage(b []byte, ref pageRef) (pg page, ok bool) {
 		r := pagedRange{binary.BigEndian.Uint64(item), decodeSpan(item[8:])}
 		pg.ranges, ok = append(pg.ranges, r), ok && r.first <= r.last
 	}
-	cyclic := slices.ContainsFunc(pg.children, func(c pageRef) bool { return c.sequence >= ref.sequence })
-	return pg, ok && !cyclic && pg.ref(ref.sequence) == ref
+	cyclic := slices.ContainsFunc(pg.children, func(c pageRef) bool { return c.storedAtSeq >= ref.storedAtSeq })
+	return pg, ok && !cyclic && pg.ref(ref.storedAtSeq) == ref
 }
 
 func appendRefs(b []byte, refs []pageRef) []byte {
 	for _, r := range refs {
-		b = binary.BigEndian.AppendUint64(appendSpan(append(b, r.treeHeight), r.span), uint64(r.sequence))
+		b = binary.BigEndian.AppendUint64(appendSpan(append(b, r.treeHeight), r.seqInterval), uint64(r.storedAtSeq))
 	}
 	return b
 }
@@ -117,7 +117,7 @@ func appendRefs(b []byte, refs []pageRef) []byte {
 func decodeRefs(b []byte) (refs []pageRef, ok bool) {
 	for ; len(b) >= pageRefLen; b = b[pageRefLen:] {
 		r := pageRef{decodeSpan(b[1:]), wal.Sequence(binary.BigEndian.Uint64(b[pageRefLen-pageSeqBytesFromEnd:])), b[0]}
-		if r.first == 0 || r.first > r.last || r.last > r.sequence || r.sequence < lastPageSequence(refs) {
+		if r.first == 0 || r.first > r.last || r.last > r.storedAtSeq || r.storedAtSeq < lastPageSequence(refs) {
 			return nil, false
 		}
 		refs = append(refs, r)
@@ -130,13 +130,13 @@ func lastPageSequence(refs []pageRef) wal.Sequence {
 	if len(refs) == 0 {
 		return 0
 	}
-	return refs[len(refs)-1].sequence
+	return refs[len(refs)-1].storedAtSeq
 }
 
-func appendSpan(b []byte, s span) []byte {
+func appendSpan(b []byte, s seqInterval) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(s.first)), uint64(s.last))
 }
 
-func decodeSpan(b []byte) span {
-	return span{wal.Sequence(binary.BigEndian.Uint64(b)), wal.Sequence(binary.BigEndian.Uint64(b[8:]))}
+func decodeSpan(b []byte) seqInterval {
+	return seqInterval{wal.Sequence(binary.BigEndian.Uint64(b)), wal.Sequence(binary.BigEndian.Uint64(b[8:]))}
 }

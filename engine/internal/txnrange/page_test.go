@@ -17,7 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-var samplePage = page{[]pageRef{{span{2, 3}, 4, 1}}, []pagedRange{{5, span{6, 7}}}}
+var samplePage = page{[]pageRef{{seqInterval{2, 3}, 4, 1}}, []pagedRange{{5, seqInterval{6, 7}}}}
 
 func TestPage_HasFrozenBytes(t *testing.T) {
 	const want = "0101" + "01" + "0000000000000002" + "0000000000000003" + "0000000000000004" +
@@ -25,10 +25,10 @@ func TestPage_HasFrozenBytes(t *testing.T) {
 	if got := hex.EncodeToString(samplePage.encode()); got != want {
 		t.Errorf("got %s", got)
 	}
-	if _, ok := decodePage(samplePage.encode(), pageRef{span{2, 7}, 8, 2}); !ok {
+	if _, ok := decodePage(samplePage.encode(), pageRef{seqInterval{2, 7}, 8, 2}); !ok {
 		t.Error("it does not match its reference")
 	}
-	if _, ok := decodePage(samplePage.encode(), pageRef{span{1, 7}, 8, 2}); ok {
+	if _, ok := decodePage(samplePage.encode(), pageRef{seqInterval{1, 7}, 8, 2}); ok {
 		t.Error("it matches the reference to another page")
 	}
 }

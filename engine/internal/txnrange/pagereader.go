@@ -11,46 +11,46 @@ import (
 // pageReader reads aborted ranges from the pages of a journal's partitions, and caches them as pageWindows. Leaders and
 // followers both have one. It reads one page at a time.
 type pageReader struct {
-	ledger     Ledger
-	partitions PartitionAccess
-	limits     pageLimits
+	ledger          Ledger
+	partitionAccess PartitionAccess
+	limits          pageLimits
 
-	// loads has an entry for each reader that waits for a window. Only the first entry is being loaded.
-	loads container.Deque[loadRequest]
-	// cache holds the windows, oldest first, and cachedRanges counts their ranges.
-	cache        container.Deque[*pageWindow]
-	cachedRanges int
+	// loadRequests has an entry for each reader that waits for a window. Only the first entry is being loaded.
+	loadRequests container.Deque[loadRequest]
+	// cache holds the windows, oldest first, and cachedRangeCount counts their ranges.
+	cache            container.Deque[*pageWindow]
+	cachedRangeCount int
 }
 
 type loadRequest struct {
-	part     *Partition
-	seq      wal.Sequence
-	onLoaded func(error)
+	partition *Partition
+	seq       wal.Sequence
+	onLoaded  func(error)
 }
 
 func (x *pageReader) enqueue(l loadRequest) {
-	x.loads.Push(l)
-	if x.loads.Len() == 1 {
+	x.loadRequests.Push(l)
+	if x.loadRequests.Len() == 1 {
 		x.ledger.Do(x.startLoad)
 	}
 }
 
 func (x *pageReader) startLoad() {
-	if l := x.loads.Front(); l.part.AbortsLoaded(l.seq) {
+	if l := x.loadRequests.Front(); l.partition.AbortsLoaded(l.seq) {
 		x.finishLoad(nil)
 	} else {
-		x.readNextPage(&windowBuilder{part: l.part, seq: l.seq, limits: &x.limits, span: span{1, unboundedSequence}})
+		x.readNextPage(&windowBuilder{partition: l.partition, seq: l.seq, limits: &x.limits, span: seqInterval{1, unboundedSequence}})
 	}
 }
 
 func (x *pageReader) readNextPage(s *windowBuilder) {
 	ref, more := s.nextPage()
 	if !more {
-		x.cacheWindow(newWindow(s.part, s.span, s.ranges))
+		x.cacheWindow(newWindow(s.partition, s.span, s.ranges))
 		x.finishLoad(nil)
 		return
 	}
-	x.partitions.ReadControlRecord(s.part.ID, ref.sequence, func(value []byte, err error) {
+	x.partitionAccess.ReadControlRecord(s.partition.ID, ref.storedAtSeq, func(value []byte, err error) {
 		pg, ok := decodePage(value, ref)
 		switch {
 		case err == nil && ok:
@@ -59,7 +59,7 @@ func (x *pageReader) readNextPage(s *windowBuilder) {
 		case err == nil:
 			x.finishLoad(fmt.Errorf("record %d, which says what was aborted from sequence %d to %d, is missing: "+
 				"restore the partition's files, or purge those messages: %w",
-				ref.sequence, ref.first, ref.last, wal.ErrCorrupt))
+				ref.storedAtSeq, ref.first, ref.last, wal.ErrCorrupt))
 			return
 		default:
 			x.finishLoad(err)
@@ -70,8 +70,8 @@ func (x *pageReader) readNextPage(s *windowBuilder) {
 }
 
 func (x *pageReader) finishLoad(err error) {
-	l := x.loads.Pop()
-	if x.loads.Len() > 0 {
+	l := x.loadRequests.Pop()
+	if x.loadRequests.Len() > 0 {
 		x.ledger.Do(x.startLoad)
 	}
 	l.onLoaded(err)
@@ -79,14 +79,14 @@ func (x *pageReader) finishLoad(err error) {
 
 // cacheWindow adds w to the cache, and evicts the oldest windows if the cache is full.
 func (x *pageReader) cacheWindow(w *pageWindow) {
-	x.cachedRanges += len(w.ranges)
-	for x.cache.Len() >= x.limits.maxCachedWindows || (x.cache.Len() > 0 && x.cachedRanges > x.limits.maxCachedRanges) {
+	x.cachedRangeCount += len(w.ranges)
+	for x.cache.Len() >= x.limits.maxCachedWindows || (x.cache.Len() > 0 && x.cachedRangeCount > x.limits.maxCachedRanges) {
 		old := x.cache.Pop()
-		x.cachedRanges -= len(old.ranges)
-		old.part.windows = slices.DeleteFunc(old.part.windows, func(o *pageWindow) bool { return o == old })
+		x.cachedRangeCount -= len(old.ranges)
+		old.partition.windows = slices.DeleteFunc(old.partition.windows, func(o *pageWindow) bool { return o == old })
 	}
 	x.cache.Push(w)
-	w.part.windows = append(w.part.windows, w)
+	w.partition.windows = append(w.partition.windows, w)
 }
 
 // partitionPages is the part of a partition's aborted ranges that is on disk.
@@ -100,7 +100,7 @@ type partitionPages struct {
 // AnyControl reports whether the sequences from first to last may include a page's control record, or an aborted range
 // that a page lists.
 func (p *partitionPages) AnyControl(first, last wal.Sequence) bool {
-	return slices.ContainsFunc(p.rootPages, func(r pageRef) bool { return r.first <= last && first <= r.sequence })
+	return slices.ContainsFunc(p.rootPages, func(r pageRef) bool { return r.first <= last && first <= r.storedAtSeq })
 }
 
 // AbortsLoaded reports whether seq can be checked against the aborted ranges without reading a page.

@@ -26,12 +26,12 @@ const (
 // the pages and deletes the rows, so every node always has each range in a row or in a page. Only a leader has a
 // pageWriter.
 type pageWriter struct {
-	index      *rangeIndex
-	ledger     Ledger
-	partitions PartitionAccess
-	topics     *port.RegistryHolder
-	collector  *obsoleteRowCollector
-	limits     pageLimits
+	index           *rangeIndex
+	ledger          Ledger
+	partitionAccess PartitionAccess
+	topics          *port.RegistryHolder
+	collector       *obsoleteRowCollector
+	limits          pageLimits
 
 	writeInFlight bool
 	resumeAt      time.Duration
@@ -57,7 +57,7 @@ func (x *pageWriter) writeIfDue(now time.Duration) time.Duration {
 func (x *pageWriter) fullestPartitions(now time.Duration) []*Partition {
 	list := slices.DeleteFunc(x.index.sortedPartitions(), func(p *Partition) bool {
 		return p.abortedCount == 0 || now < p.backoffUntil || !partitionExists(x.topics.Registry(), p.ID) ||
-			x.partitions.Extent(p.ID).Quarantined
+			x.partitionAccess.Extent(p.ID).Quarantined
 	})
 	slices.SortStableFunc(list, func(p, q *Partition) int { return cmp.Compare(q.abortedCount, p.abortedCount) })
 	if i := slices.IndexFunc(list, func(p *Partition) bool { return 2*p.abortedCount < list[0].abortedCount }); i >= 0 {
@@ -73,7 +73,7 @@ func (x *pageWriter) writePages(now time.Duration) {
 		if moved >= targetRangesPerWrite || len(paged) == maxPagesPerWrite {
 			break
 		}
-		if rows := p.abortedUpTo(x.partitions.Extent(p.ID).Last); len(rows) > 0 {
+		if rows := p.abortedRowsUpTo(x.partitionAccess.Extent(p.ID).Last); len(rows) > 0 {
 			rows = rows[:min(len(rows), x.limits.maxRangesPerPage)]
 			x.addPage(w, p, rows)
 			paged, moved, p.writingPage = append(paged, p), moved+len(rows), true
@@ -105,10 +105,10 @@ func (x *pageWriter) writePages(now time.Duration) {
 func (x *pageWriter) addPage(w *port.Write, p *Partition, rows []*rangeRow) {
 	ranges := make([]pagedRange, len(rows))
 	for i, r := range rows {
-		ranges[i] = pagedRange{r.producerID(), span{r.first, r.last}}
+		ranges[i] = pagedRange{r.producerID(), seqInterval{r.first, r.last}}
 	}
 	if mutant.Is("kafka-tx-page-forgotten") {
-		ranges[0].producer++
+		ranges[0].producerID++
 	}
 	pg, roots := newPage(p.rootPages, ranges, x.limits.maxChildren)
 	w.Changes.Put(rangeTable, rootsKey(p.ID), appendRefs(nil, append(roots, pg.ref(0))))
@@ -128,7 +128,7 @@ func (x *pageWriter) addPage(w *port.Write, p *Partition, rows []*rangeRow) {
 func truncateRoots(w *port.Write, p *Partition, last wal.Sequence) {
 	var roots []pageRef
 	for _, r := range p.rootPages {
-		r.last, r.sequence = min(r.last, last), min(r.sequence, last)
+		r.last, r.storedAtSeq = min(r.last, last), min(r.storedAtSeq, last)
 		if r.first <= last {
 			roots = append(roots, r)
 		}

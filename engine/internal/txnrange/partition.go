@@ -24,7 +24,7 @@ type Partition struct {
 	emptyAbortedRows  []*rangeRow            // aborted before anything was appended to the partition
 	// abortedSpans caches the sequences that any aborted range covers, as sorted intervals. It is invalid while
 	// spansStale is set.
-	abortedSpans []span
+	abortedSpans []seqInterval
 	spansStale   bool
 	// abortedCount counts the rows in abortedByProducer. peakAbortedCount is its maximum since shrinkAbortedRows last
 	// ran.
@@ -40,12 +40,14 @@ type Partition struct {
 	backoffUntil time.Duration
 }
 
-// span is an interval of sequences. It includes both first and last.
-type span struct{ first, last wal.Sequence }
+// seqInterval is an interval of sequences. It includes both first and last.
+type seqInterval struct{ first, last wal.Sequence }
 
-func (s span) contains(seq wal.Sequence) bool { return s.first <= seq && seq <= s.last }
-func (s span) overlaps(o span) bool           { return s.first <= o.last && o.first <= s.last }
-func (s span) extendedBy(o span) span         { return span{min(s.first, o.first), max(s.last, o.last)} }
+func (s seqInterval) contains(seq wal.Sequence) bool { return s.first <= seq && seq <= s.last }
+func (s seqInterval) overlaps(o seqInterval) bool    { return s.first <= o.last && o.first <= s.last }
+func (s seqInterval) extendedBy(o seqInterval) seqInterval {
+	return seqInterval{min(s.first, o.first), max(s.last, o.last)}
+}
 
 // FirstOpenSequence returns the lowest sequence that an open transaction may have, or 0 if none is open.
 func (p *Partition) FirstOpenSequence() wal.Sequence {
@@ -79,10 +81,10 @@ func (p *Partition) abortedRowAt(producerID uint64, seq wal.Sequence) *rangeRow 
 // AnyAborted reports whether a record from first to last may be hidden from readers. It can return a false positive
 // only for sequences whose aborted ranges have been moved to pages on disk.
 func (p *Partition) AnyAborted(first, last wal.Sequence) bool {
-	return p.AnyControl(first, last) || p.anyAbortedRow(first, last)
+	return p.AnyControl(first, last) || p.overlapsAbortedRow(first, last)
 }
 
-func (p *Partition) anyAbortedRow(first, last wal.Sequence) bool {
+func (p *Partition) overlapsAbortedRow(first, last wal.Sequence) bool {
 	spans := p.abortedUnion()
 	i := sort.Search(len(spans), func(i int) bool { return spans[i].last >= first })
 	return i < len(spans) && spans[i].first <= last
@@ -118,7 +120,7 @@ func (p *Partition) add(r *rangeRow) {
 		if n := len(p.abortedSpans); p.spansStale || (n > 0 && r.last < p.abortedSpans[n-1].last) {
 			p.spansStale = true
 		} else {
-			p.mergeSpan(span{r.first, r.last})
+			p.mergeSpan(seqInterval{r.first, r.last})
 		}
 	}
 }
@@ -156,7 +158,7 @@ func (p *Partition) shrinkAbortedRows() {
 
 // mergeSpan adds the interval s to abortedSpans, and merges it with the intervals that it touches. s must not end
 // before the last of them does.
-func (p *Partition) mergeSpan(s span) {
+func (p *Partition) mergeSpan(s seqInterval) {
 	n := len(p.abortedSpans)
 	for ; n > 0 && p.abortedSpans[n-1].last >= s.first-1; n-- {
 		s.first = min(s.first, p.abortedSpans[n-1].first)
@@ -164,18 +166,18 @@ func (p *Partition) mergeSpan(s span) {
 	p.abortedSpans = append(p.abortedSpans[:n], s)
 }
 
-func (p *Partition) abortedUnion() []span {
+func (p *Partition) abortedUnion() []seqInterval {
 	if p.spansStale {
 		p.abortedSpans, p.spansStale = nil, false
-		for _, r := range p.abortedUpTo(unboundedSequence) {
-			p.mergeSpan(span{r.first, r.last})
+		for _, r := range p.abortedRowsUpTo(unboundedSequence) {
+			p.mergeSpan(seqInterval{r.first, r.last})
 		}
 	}
 	return p.abortedSpans
 }
 
-// abortedUpTo returns the aborted ranges that are not empty and end at or before seq, ordered by their ends.
-func (p *Partition) abortedUpTo(seq wal.Sequence) (list []*rangeRow) {
+// abortedRowsUpTo returns the aborted ranges that are not empty and end at or before seq, ordered by their ends.
+func (p *Partition) abortedRowsUpTo(seq wal.Sequence) (list []*rangeRow) {
 	for _, rows := range p.abortedByProducer {
 		list = append(list, rows[:sort.Search(len(rows), func(i int) bool { return rows[i].last > seq })]...)
 	}

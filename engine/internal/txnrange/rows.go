@@ -20,7 +20,7 @@ import (
 
 // The ledger tables that transactions use. The first two exist only in journal 0, and other packages encode their rows.
 const (
-	offsetTable          ledger.TableID = 3
+	kafkaOffsetsTable    ledger.TableID = 3
 	transactionalIDTable ledger.TableID = 4
 	// rangeTable has a row for each range (the first layout below), and a row for each partition that has a
 	// Partition.LowestReadable (the second layout). page.go describes a third kind of row.
@@ -34,10 +34,10 @@ const (
 )
 
 const (
-	floorKeyLen   = 2 + 2 + 8
-	floorValueLen = 8
-	rangeKeyLen   = floorKeyLen + 8 + 2 + 8
-	rangeValueLen = 8 + 1 + 8 + 8
+	partitionKeyLen        = 2 + 2 + 8
+	lowestReadableValueLen = 8
+	rangeKeyLen            = partitionKeyLen + 8 + 2 + 8
+	rangeValueLen          = 8 + 1 + 8 + 8
 	// These are the offsets of the fields first and last in a range's value, counted back from the value's end.
 	firstSeqBytesFromEnd = 16
 	lastSeqBytesFromEnd  = 8
@@ -56,7 +56,7 @@ type rangeRow struct {
 	first, last wal.Sequence
 }
 
-func floorKey(p kafkatxn.Partition) []byte {
+func partitionKey(p kafkatxn.Partition) []byte {
 	be := binary.BigEndian
 	return be.AppendUint64(be.AppendUint16(be.AppendUint16(make([]byte, 0, rangeKeyLen), p.Topic), p.Partition),
 		p.Incarnation)
@@ -64,7 +64,7 @@ func floorKey(p kafkatxn.Partition) []byte {
 
 func (r *rangeRow) key() []byte {
 	be := binary.BigEndian
-	b := be.AppendUint64(floorKey(r.partition), uint64(r.txn.Producer))
+	b := be.AppendUint64(partitionKey(r.partition), uint64(r.txn.Producer))
 	return be.AppendUint64(be.AppendUint16(b, uint16(r.txn.Epoch)), r.txn.Number)
 }
 
@@ -87,7 +87,7 @@ func decodeRow(key, value []byte) (r rangeRow, ok bool) {
 	if len(key) != rangeKeyLen || len(value) != rangeValueLen {
 		return r, false
 	}
-	be, k := binary.BigEndian, key[floorKeyLen:]
+	be, k := binary.BigEndian, key[partitionKeyLen:]
 	id, epoch := be.Uint64(k), be.Uint16(k[8:])
 	r = rangeRow{
 		partition: decodePartition(key),

@@ -28,11 +28,11 @@ type Clock interface {
 // Service manages a broker's Kafka transactions: the ranges of all journals and, on a leader, the transaction
 // coordinator (kafkatxn.Machine).
 type Service struct {
-	topics   *port.RegistryHolder
-	place    port.Placement
-	clock    Clock
-	log      *slog.Logger
-	journals []*journalRanges
+	topics          *port.RegistryHolder
+	journalOf       port.Placement
+	clock           Clock
+	logger          *slog.Logger
+	rangesByJournal []*journalRanges
 
 	// mu guards machine. It is taken on the delivery loops, so nothing blocks while it is held.
 	mu      sync.Mutex
@@ -43,22 +43,22 @@ type Service struct {
 
 // New returns a service without journals.
 func New(topics *port.RegistryHolder, place port.Placement, clock Clock, log *slog.Logger) *Service {
-	s := &Service{topics: topics, place: place, clock: clock, log: log}
+	s := &Service{topics: topics, journalOf: place, clock: clock, logger: log}
 	s.deadline.Store(int64(wal.Never))
 	return s
 }
 
 // AddJournal registers the next journal. Add all journals, in order, before their ledgers are recovered.
 func (s *Service) AddJournal(l Ledger, partitions PartitionAccess) {
-	j := &journalRanges{ledger: l, partitions: partitions, topics: s.topics, index: newIndex(), maxRanges: MaxRanges}
-	l.Table(rangeTable).Watch(j.rowChanged)
-	s.journals = append(s.journals, j)
+	j := &journalRanges{ledger: l, partitionAccess: partitions, topics: s.topics, index: newIndex(), maxRanges: MaxRanges}
+	l.Table(rangeTable).Watch(j.onRowChanged)
+	s.rangesByJournal = append(s.rangesByJournal, j)
 }
 
 // StartFollowing applies the recovered ranges to readers on a node that does not lead. Call it while the loops are
 // paused, after recovery and before any read.
 func (s *Service) StartFollowing() {
-	for _, j := range s.journals {
+	for _, j := range s.rangesByJournal {
 		j.startApplyingRanges()
 	}
 }
@@ -69,7 +69,7 @@ func (s *Service) StartFollowing() {
 func (s *Service) StartLeading() (errs map[int]error) {
 	s.StartFollowing()
 	errs = make(map[int]error)
-	for i, j := range s.journals {
+	for i, j := range s.rangesByJournal {
 		if j.index.decodeErr != nil {
 			errs[i] = j.index.decodeErr
 		}
@@ -78,10 +78,10 @@ func (s *Service) StartLeading() (errs map[int]error) {
 		return errs
 	}
 	var open []kafkatxn.Range
-	for _, j := range s.journals {
+	for _, j := range s.rangesByJournal {
 		open = append(open, j.becomeLeader()...)
 	}
-	table := s.journals[0].ledger.Table(transactionalIDTable)
+	table := s.rangesByJournal[0].ledger.Table(transactionalIDTable)
 	rows := make([]kafkatxn.Row, 0, table.Len())
 	for key, value := range table.All() {
 		rows = append(rows, kafkatxn.Row{Key: key, Value: value})
@@ -126,20 +126,20 @@ func (s *Service) withLock(f func()) {
 		at = wal.Never
 	}
 	if was := s.deadline.Swap(int64(at)); int64(at) < was {
-		s.journals[0].ledger.Do(func() {})
+		s.rangesByJournal[0].ledger.Do(func() {})
 	}
 }
 
 // OnTrimmed notifies the service that a partition was trimmed, so that its obsolete rows can be deleted. Call it while
 // the loops are paused.
 func (s *Service) OnTrimmed(topic, partition uint16) {
-	s.journals[s.place(topic, partition)].onTrimmed(topic, partition)
+	s.rangesByJournal[s.journalOf(topic, partition)].onTrimmed(topic, partition)
 }
 
 // Tick runs a leader's due work for the journal with the given number. For journal 0 that includes the transaction
 // timeouts. It returns when to call it again, or 0 if no call is needed. Call it in the turn of that journal's loop.
 func (s *Service) Tick(number int, now time.Duration) time.Duration {
-	next := s.journals[number].tick(now)
+	next := s.rangesByJournal[number].tick(now)
 	if number > 0 {
 		return next
 	}
@@ -147,7 +147,7 @@ func (s *Service) Tick(number int, now time.Duration) time.Duration {
 		var timedOut []string
 		s.withLock(func() { timedOut = s.machine.Tick() })
 		if len(timedOut) > 0 {
-			s.log.Warn("aborting Kafka transactions that have timed out", logevent.KafkaTxTimedOut.Attr(),
+			s.logger.Warn("aborting Kafka transactions that have timed out", logevent.KafkaTxTimedOut.Attr(),
 				"transactions", len(timedOut), "first", timedOut[0])
 		}
 	}
@@ -170,7 +170,7 @@ type Stats struct {
 func (s *Service) Stats() Stats {
 	_, _, wallMs := s.clock.Read()
 	st := Stats{MaxRanges: MaxRanges}
-	for _, j := range s.journals {
+	for _, j := range s.rangesByJournal {
 		st.Ranges = max(st.Ranges, int(j.index.rangeCount.Load()))
 		if ms := j.index.oldestOpenStartMs.Load(); ms != 0 && ms < wallMs {
 			st.OldestOpen = max(st.OldestOpen, time.Duration(wallMs-ms)*time.Millisecond)

@@ -42,8 +42,8 @@ func FuzzIndex(f *testing.F) {
 	f.Add(r.key(), r.value())
 	f.Add(r.key(), r.value()[1:])
 	f.Add(r.key()[1:], r.value())
-	f.Add(floorKey(r.partition), []byte{0, 0, 0, 0, 0, 0, 0, 9})
-	f.Add(rootsKey(r.partition), appendRefs(nil, []pageRef{{span{1, 2}, 3, 0}}))
+	f.Add(partitionKey(r.partition), []byte{0, 0, 0, 0, 0, 0, 0, 9})
+	f.Add(rootsKey(r.partition), appendRefs(nil, []pageRef{{seqInterval{1, 2}, 3, 0}}))
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		x := newIndex()
 		if p := x.apply(string(key), append([]byte{}, value...)); (p == nil) != (x.decodeErr != nil) {
@@ -87,7 +87,7 @@ func newRig(t *testing.T, snapshot []byte, extent Extent) *rig {
 	topics.Load(meta)
 	s := New(topics, nil, nil, nil)
 	s.AddJournal(x, x)
-	x.journalRanges = s.journals[0]
+	x.journalRanges = s.rangesByJournal[0]
 	if snapshot != nil {
 		if err := x.book.Load(snapshot); err != nil {
 			t.Fatal(err)

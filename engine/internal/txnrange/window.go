@@ -11,24 +11,24 @@ import (
 // pageWindow caches the aborted ranges from a partition's pages for one interval of sequences, its span. It has every
 // such range that overlaps that interval.
 type pageWindow struct {
-	span
-	part *Partition
+	seqInterval
+	partition *Partition
 	// ranges is ordered by producer and sequence. The ranges of one producer do not overlap.
 	ranges []pagedRange
 }
 
 func comparePagedRanges(a, b pagedRange) int {
-	return cmp.Or(cmp.Compare(a.producer, b.producer), cmp.Compare(a.first, b.first))
+	return cmp.Or(cmp.Compare(a.producerID, b.producerID), cmp.Compare(a.first, b.first))
 }
 
 // newWindow sorts and merges ranges in place, and returns a window with a copy of the result. The input ranges may
 // overlap, because a row can be merged with a newer abort while it is being written to a page.
-func newWindow(p *Partition, s span, ranges []pagedRange) *pageWindow {
+func newWindow(p *Partition, s seqInterval, ranges []pagedRange) *pageWindow {
 	slices.SortFunc(ranges, comparePagedRanges)
 	kept := ranges[:0]
 	for _, r := range ranges {
-		if n := len(kept) - 1; n >= 0 && kept[n].producer == r.producer && kept[n].overlaps(r.span) {
-			kept[n].span = kept[n].extendedBy(r.span)
+		if n := len(kept) - 1; n >= 0 && kept[n].producerID == r.producerID && kept[n].overlaps(r.seqInterval) {
+			kept[n].seqInterval = kept[n].extendedBy(r.seqInterval)
 		} else {
 			kept = append(kept, r)
 		}
@@ -37,21 +37,21 @@ func newWindow(p *Partition, s span, ranges []pagedRange) *pageWindow {
 }
 
 func (w *pageWindow) isAborted(producerID uint64, seq wal.Sequence) bool {
-	wanted := pagedRange{producerID, span{seq, seq}}
+	wanted := pagedRange{producerID, seqInterval{seq, seq}}
 	i := sort.Search(len(w.ranges), func(i int) bool { return comparePagedRanges(w.ranges[i], wanted) > 0 })
-	return i > 0 && w.ranges[i-1].producer == producerID && w.ranges[i-1].contains(seq)
+	return i > 0 && w.ranges[i-1].producerID == producerID && w.ranges[i-1].contains(seq)
 }
 
 // windowBuilder builds a pageWindow around seq by walking a partition's pages, oldest first. It narrows the window's
 // interval of sequences to exclude the ranges of every page that it does not read.
 type windowBuilder struct {
-	part   *Partition
-	seq    wal.Sequence
-	limits *pageLimits
+	partition *Partition
+	seq       wal.Sequence
+	limits    *pageLimits
 
-	span      span
-	ranges    []pagedRange
-	pagesRead int
+	span          seqInterval
+	ranges        []pagedRange
+	readPageCount int
 	// stack holds the pages still to visit. The pages stored at sequences up to visitedUpTo have been visited. Once the
 	// stack is empty, so have the pages up to pushedUpTo.
 	stack                   []pageVisit
@@ -69,16 +69,16 @@ type pageVisit struct {
 func (s *windowBuilder) nextPage() (pageRef, bool) {
 	for {
 		if len(s.stack) == 0 { // pages may have been written meanwhile
-			if lastPageSequence(s.part.rootPages) <= s.pushedUpTo {
+			if lastPageSequence(s.partition.rootPages) <= s.pushedUpTo {
 				return pageRef{}, false
 			}
-			s.visitedUpTo, s.pushedUpTo = s.pushedUpTo, lastPageSequence(s.part.rootPages)
-			s.pushPages(s.part.rootPages)
+			s.visitedUpTo, s.pushedUpTo = s.pushedUpTo, lastPageSequence(s.partition.rootPages)
+			s.pushPages(s.partition.rootPages)
 		}
 		v := s.stack[len(s.stack)-1]
 		s.stack = s.stack[:len(s.stack)-1]
 		switch {
-		case v.sequence <= s.visitedUpTo, v.first > s.span.last:
+		case v.storedAtSeq <= s.visitedUpTo, v.first > s.span.last:
 		case v.last < s.seq:
 			s.span.first = max(s.span.first, v.last+1)
 		case v.ranges == nil:
@@ -101,15 +101,15 @@ func (s *windowBuilder) collectRanges(v pageVisit) {
 			s.ranges = append(s.ranges, r)
 		}
 	}
-	if len(s.ranges) >= s.limits.targetWindowRanges || s.pagesRead >= s.limits.targetWindowReads {
+	if len(s.ranges) >= s.limits.targetWindowRanges || s.readPageCount >= s.limits.targetWindowReads {
 		s.span.last = min(s.span.last, v.last)
 	}
 }
 
 // addPage continues the search with the page that nextPage asked for.
 func (s *windowBuilder) addPage(ref pageRef, pg page) {
-	s.pagesRead++
-	s.stack = append(s.stack, pageVisit{pageRef{span: enclosingSpan(pg.ranges), sequence: ref.sequence}, pg.ranges})
+	s.readPageCount++
+	s.stack = append(s.stack, pageVisit{pageRef{seqInterval: enclosingSpan(pg.ranges), storedAtSeq: ref.storedAtSeq}, pg.ranges})
 	s.pushPages(pg.children)
 }
 

@@ -10,8 +10,8 @@ import (
 // These limit the size of a response that ErrorResponse builds: how many entries it has, and how many of them carry the
 // error message. Clients treat an entry that is missing from a response as failed.
 const (
-	maxRejectedEntries    = 1 << 17
-	maxEntriesWithMessage = 2048
+	maxErrorResponseEntries = 1 << 17
+	maxEntriesWithMessage   = 2048
 )
 
 // ErrorResponse builds the response to a request of any type, with the error code set on the whole request and on each
@@ -76,7 +76,7 @@ func (r *errorResponseFiller) fillList(out, asked reflect.Value) {
 	if asked.Kind() != reflect.Slice {
 		return
 	}
-	for i := 0; i < asked.Len() && r.entryCount < maxRejectedEntries; i++ {
+	for i := 0; i < asked.Len() && r.entryCount < maxErrorResponseEntries; i++ {
 		r.entryCount++
 		out.Set(reflect.Append(out, reflect.Zero(out.Type().Elem())))
 		r.fill(out.Index(i), asked.Index(i))

@@ -98,7 +98,7 @@ func (s *groupSummary) describe(out *kmsg.DescribeGroupsResponseGroup) {
 			ClientID: m.ClientID, ClientHost: "/" + m.Host}
 		member.MemberAssignment = m.Assignment
 		if s.state == membership.Stable.String() {
-			out.Protocol, member.ProtocolMetadata = s.protocol, m.Metadata
+			out.Protocol, member.ProtocolMetadata = s.protocolName, m.Metadata
 		}
 		out.Members = append(out.Members, member)
 	}
@@ -208,7 +208,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 		if isShare = t.typeOf(name) == shareType; isShare {
 			return nil
 		}
-		g, staged := t.classicGroups[name], t.stagedOffsets.byGroup(groupKey(name))[name]
+		g, staged := t.classicGroups[name], t.stagedOffsetAccess.byGroup(groupKey(name))[name]
 		s := t.viewGroups(o, c.View.Registry).summarize(name)
 		for _, p := range staged {
 			if topic := p.findTopic(c.View.Registry); topic != nil {
@@ -220,19 +220,19 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 			code = api.ErrGroupAuthorizationFailed
 		case !s.exists && !t.catalog.isCorrupt(name):
 			code = codeGroupIDNotFound
-		case len(s.classicMembers) > 0 || t.catalog.nonEmptyGroup(name) != nil:
+		case len(s.classicMembers) > 0 || t.catalog.nonEmptyConsumerGroup(name) != nil:
 			code = codeNonEmptyGroup
 		default:
-			if retry = t.stagedOffsets.overrideStaged(o, name, nil, staged); retry != nil {
+			if retry = t.stagedOffsetAccess.overrideStaged(o, name, nil, staged); retry != nil {
 				return retry
 			}
 			o.removeGroup(name)
 			if g != nil {
-				t.discardGroup(g)
+				t.discardClassicGroup(g)
 			}
-			t.catalog.clearType(name)
+			t.catalog.resetGroupType(name)
 			t.catalog.deleteCorrupt(name)
-			written = t.catalog.lastWrite[name]
+			written = t.catalog.lastWriteByGroup[name]
 		}
 		return nil
 	})

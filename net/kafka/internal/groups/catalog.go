@@ -25,13 +25,13 @@ const (
 //
 // leaderTerm.mu guards the catalog.
 type catalog struct {
-	term    *leaderTerm
-	queue   rowQueue
-	records map[string]groupRecord
+	term         *leaderTerm
+	writeQueue   rowQueue
+	groupRecords map[string]groupRecord
 	// consumerGroups has the groups that have members of the consumer protocol, or had some within emptyGroupLinger.
 	consumerGroups map[string]*consumerGroup
-	// lastWrite has each group's latest write, at least until it has committed.
-	lastWrite map[string]*rowBatch
+	// lastWriteByGroup has each group's latest write, at least until it has committed.
+	lastWriteByGroup map[string]*rowBatch
 	// corruptRowDeletions maps each group whose rows could not be loaded to the writes that would delete those rows.
 	// Such a group has no entry in records, and accepts no members, commits or configs until it is deleted.
 	corruptRowDeletions map[string][]coord.Row
@@ -86,7 +86,9 @@ func (g groupRecord) heartbeatInterval() time.Duration {
 
 // usable reports whether the catalog is loaded, none of its writes has failed, and this node's leadership has not
 // ended.
-func (k *catalog) usable() bool { return k != nil && !k.queue.failed.Load() && k.term.ctx.Err() == nil }
+func (k *catalog) usable() bool {
+	return k != nil && !k.writeQueue.failed.Load() && k.term.ctx.Err() == nil
+}
 
 func (k *catalog) stopTimers() {
 	if k != nil {
@@ -102,50 +104,50 @@ func (g *consumerGroup) stopTimer() {
 	}
 }
 
-// fits reports whether the memory budget allows replacing a group's record with next.
-func (k *catalog) fits(group string, next groupRecord) bool {
-	return k.budget.Fits(next.size(group) - k.records[group].size(group))
+// recordFits reports whether the memory budget allows replacing a group's record with next.
+func (k *catalog) recordFits(group string, next groupRecord) bool {
+	return k.budget.Fits(next.size(group) - k.groupRecords[group].size(group))
 }
 
 // putRecord replaces a group's record. It queues the group's row, followed by the given rows of its members.
 func (k *catalog) putRecord(group string, next groupRecord, members ...coord.Row) {
-	k.budget.Used += next.size(group) - k.records[group].size(group)
-	k.records[group] = next
+	k.budget.Used += next.size(group) - k.groupRecords[group].size(group)
+	k.groupRecords[group] = next
 	if next.isDefault() {
-		delete(k.records, group)
+		delete(k.groupRecords, group)
 	}
-	k.lastWrite[group] = k.queue.add(append([]coord.Row{next.row(group)}, members...)...)
+	k.lastWriteByGroup[group] = k.writeQueue.add(append([]coord.Row{next.row(group)}, members...)...)
 }
 
-// clearType resets the type of a group without members, so that a group of any type can use the id. As in Kafka, the
+// resetGroupType resets the type of a group without members, so that a group of any type can use the id. As in Kafka, the
 // group's configs are kept.
-func (k *catalog) clearType(group string) {
-	if record := k.records[group]; record.kind != classicType {
-		k.discardGroup(group)
+func (k *catalog) resetGroupType(group string) {
+	if record := k.groupRecords[group]; record.kind != classicType {
+		k.discardConsumerGroup(group)
 		k.putRecord(group, groupRecord{configs: record.configs})
 	}
 }
 
-func (k *catalog) ensureGroup(group string) *consumerGroup {
+func (k *catalog) ensureConsumerGroup(group string) *consumerGroup {
 	g := k.consumerGroups[group]
 	if g == nil {
-		g = &consumerGroup{Group: reconcile.New(&k.budget, k.records[group].epoch), name: group,
+		g = &consumerGroup{Group: reconcile.New(&k.budget, k.groupRecords[group].epoch), name: group,
 			timerDeadline: reconcile.Never}
 		k.consumerGroups[group] = g
 	}
 	return g
 }
 
-// discardGroup drops the state machine of a group without members.
-func (k *catalog) discardGroup(group string) {
+// discardConsumerGroup drops the state machine of a group without members.
+func (k *catalog) discardConsumerGroup(group string) {
 	if g := k.consumerGroups[group]; g != nil {
 		g.stopTimer()
 		delete(k.consumerGroups, group)
 	}
 }
 
-// nonEmptyGroup returns a group if it has members of the consumer protocol, or nil.
-func (k *catalog) nonEmptyGroup(group string) *consumerGroup {
+// nonEmptyConsumerGroup returns a group if it has members of the consumer protocol, or nil.
+func (k *catalog) nonEmptyConsumerGroup(group string) *consumerGroup {
 	if g := k.consumerGroups[group]; g != nil && g.Len() > 0 {
 		return g
 	}
@@ -160,8 +162,8 @@ func (k *catalog) member(group, id string) *reconcile.Member {
 	return nil
 }
 
-// updateGroup runs f on a group's state machine, queues the rows that f changes, and rearms the timer.
-func (k *catalog) updateGroup(g *consumerGroup, f func(now time.Duration)) {
+// updateConsumerGroup runs f on a group's state machine, queues the rows that f changes, and rearms the timer.
+func (k *catalog) updateConsumerGroup(g *consumerGroup, f func(now time.Duration)) {
 	g.lastUsed = time.Now()
 	before, _ := g.Epochs()
 	f(g.lastUsed.Sub(k.term.startedAt))
@@ -171,7 +173,7 @@ func (k *catalog) updateGroup(g *consumerGroup, f func(now time.Duration)) {
 		rows = append(rows, memberRow(k.term.catalogStore.clusterID, g.name, change))
 	}
 	if len(rows) > 0 || epoch != before {
-		k.putRecord(g.name, groupRecord{consumerType, epoch, k.records[g.name].configs}, rows...)
+		k.putRecord(g.name, groupRecord{consumerType, epoch, k.groupRecords[g.name].configs}, rows...)
 	}
 	k.armTimer(g)
 	if epoch != before {
@@ -194,7 +196,7 @@ func (k *catalog) onTimer(g *consumerGroup) {
 		return
 	}
 	g.timerDeadline = reconcile.Never
-	k.updateGroup(g, func(now time.Duration) {
+	k.updateConsumerGroup(g, func(now time.Duration) {
 		for _, id := range g.Tick(now) {
 			k.term.log.Info("Kafka group member timed out", logevent.KafkaMemberExpired.Attr(),
 				"group", g.name, "member", id)
@@ -204,19 +206,19 @@ func (k *catalog) onTimer(g *consumerGroup) {
 
 // removeIdleGroups discards idle state machines, and deletes the consumer groups that have neither members nor offsets.
 func (k *catalog) removeIdleGroups(o *offsetStore) {
-	for name, batch := range k.lastWrite {
+	for name, batch := range k.lastWriteByGroup {
 		if batch.committed() {
-			delete(k.lastWrite, name)
+			delete(k.lastWriteByGroup, name)
 		}
 	}
 	for name, g := range k.consumerGroups {
 		if g.Len() == 0 && time.Since(g.lastUsed) > emptyGroupLinger {
-			k.discardGroup(name)
+			k.discardConsumerGroup(name)
 		}
 	}
-	for name, record := range k.records {
-		if record.kind == consumerType && k.consumerGroups[name] == nil && o.groups[name] == nil {
-			k.clearType(name)
+	for name, record := range k.groupRecords {
+		if record.kind == consumerType && k.consumerGroups[name] == nil && o.byGroup[name] == nil {
+			k.resetGroupType(name)
 		}
 	}
 }
@@ -231,7 +233,7 @@ func (t *leaderTerm) withCatalog(group string, f func(k *catalog)) int16 {
 		return t.unavailableCode()
 	}
 	f(t.catalog)
-	written := t.catalog.lastWrite[group]
+	written := t.catalog.lastWriteByGroup[group]
 	t.mu.Unlock()
 	return t.awaitBatchCommitted(written)
 }

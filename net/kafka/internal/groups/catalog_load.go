@@ -34,8 +34,8 @@ func (t *leaderTerm) loadCatalog() {
 // newCatalog builds a catalog from a table's rows, and marks the groups that cannot be decoded. The caller holds t.mu.
 func newCatalog(t *leaderTerm, rows []coord.Row) *catalog {
 	k := &catalog{
-		term: t, queue: rowQueue{ctx: t.ctx, table: t.catalogStore.table}, records: decodeGroupRecords(rows),
-		consumerGroups: map[string]*consumerGroup{}, lastWrite: map[string]*rowBatch{},
+		term: t, writeQueue: rowQueue{ctx: t.ctx, table: t.catalogStore.table}, groupRecords: decodeGroupRecords(rows),
+		consumerGroups: map[string]*consumerGroup{}, lastWriteByGroup: map[string]*rowBatch{},
 		corruptRowDeletions: map[string][]coord.Row{},
 		budget:              reconcile.MemoryBudget{Limit: maxCatalogBytes},
 	}
@@ -62,7 +62,7 @@ func newCatalog(t *leaderTerm, rows []coord.Row) *catalog {
 // loadGroup loads a group's members from its rows. It deletes the members that were stored under another cluster id, as
 // they are in a restored backup.
 func (k *catalog) loadGroup(group string, rows []coord.Row) error {
-	record, ok := k.records[group]
+	record, ok := k.groupRecords[group]
 	if !ok {
 		return fmt.Errorf("the row with key %q is missing or malformed", groupKey(group))
 	}
@@ -78,18 +78,18 @@ func (k *catalog) loadGroup(group string, rows []coord.Row) error {
 			return malformedRowError(row)
 		case cluster != k.term.catalogStore.clusterID:
 			foreign = append(foreign, coord.Row{Key: row.Key})
-		case !k.ensureGroup(group).LoadMember(time.Since(k.term.startedAt), record.sessionTimeout(), m):
+		case !k.ensureConsumerGroup(group).LoadMember(time.Since(k.term.startedAt), record.sessionTimeout(), m):
 			return fmt.Errorf("member %q holds a partition of another member", id)
 		}
 	}
 	if len(foreign) > 0 {
-		k.queue.add(foreign...)
+		k.writeQueue.add(foreign...)
 	}
 	return nil
 }
 
 func (k *catalog) markCorrupt(group string, rows []coord.Row) {
-	delete(k.records, group)
+	delete(k.groupRecords, group)
 	delete(k.consumerGroups, group)
 	for _, row := range rows {
 		k.corruptRowDeletions[group] = append(k.corruptRowDeletions[group], coord.Row{Key: row.Key})
@@ -101,7 +101,7 @@ func (k *catalog) isCorrupt(group string) bool { return k.corruptRowDeletions[gr
 // deleteCorrupt deletes a group's rows if they are corrupt.
 func (k *catalog) deleteCorrupt(group string) {
 	if k.isCorrupt(group) {
-		k.lastWrite[group] = k.queue.add(k.corruptRowDeletions[group]...)
+		k.lastWriteByGroup[group] = k.writeQueue.add(k.corruptRowDeletions[group]...)
 		delete(k.corruptRowDeletions, group)
 	}
 }

@@ -94,7 +94,7 @@ func TestCatalog_SessionsStartAgainWithANewLeaderAndIdleGroupsGo(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		expect(r.rig, r.beat("g", "next", 3), 1)
 		r.pass(2*activityWriteInterval, func() {})
-		expect(r.rig, len(r.stored.rows)+len(r.catalog.lastWrite)+r.catalog.budget.Used, 0)
+		expect(r.rig, len(r.stored.rows)+len(r.catalog.lastWriteByGroup)+r.catalog.budget.Used, 0)
 	})
 }
 
@@ -110,7 +110,7 @@ func TestCatalog_OffsetsDoNotExpireWhileTheGroupHasMembers(t *testing.T) {
 		r.pass(offsetRetention+2*time.Hour, func() {})
 		expect(r.rig, r.get("g"), -1)
 		expect(r.rig, r.typeOf("g"), classicType)
-		expect(r.rig, r.catalog.records["g"].sessionTimeout(), 30*time.Minute)
+		expect(r.rig, r.catalog.groupRecords["g"].sessionTimeout(), 30*time.Minute)
 	})
 }
 

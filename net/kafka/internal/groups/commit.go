@@ -74,10 +74,10 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 		return resp
 	}
 	_, yields := importwire.FindTag(&req.UnknownTags, importwire.Tag)
-	code := t.commit(req.Group, committer{
+	code := t.commitOffsets(req.Group, committer{
 		Identity: identity(req.MemberID, req.InstanceID), epoch: req.Generation,
 		predatesConsumerProtocol: req.Version < firstVersionWithMemberEpochs,
-		topics:                   topicsOf(&c.View), fromImporter: yields,
+		topicSource:              topicSourceOf(&c.View), fromImporter: yields,
 	}, commits)
 	// A consumer that assigns partitions itself also commits with a negative generation, and does so all the time. So
 	// the commit is audited as a reset only if the user has no grant to consume in the group.
@@ -100,9 +100,9 @@ func metadataTooLong(metadata string) bool {
 	return units > maxMetadataLen
 }
 
-// commit checks that the group accepts offsets from the sender, and stores them. It returns 0 once they are committed,
+// commitOffsets checks that the group accepts offsets from the sender, and stores them. It returns 0 once they are committed,
 // or an error code.
-func (t *leaderTerm) commit(group string, from committer, commits map[partition]committedOffset) int16 {
+func (t *leaderTerm) commitOffsets(group string, from committer, commits map[partition]committedOffset) int16 {
 	var refused int16
 	failed := t.changeOffsets(func(o *offsetStore) (retry <-chan struct{}) {
 		if from.fromImporter {
@@ -110,8 +110,8 @@ func (t *leaderTerm) commit(group string, from committer, commits map[partition]
 		}
 		var protocolType string
 		protocolType, refused = t.admitCommit(o, group, from, commits)
-		if refused == 0 && o.fits(group, commits) {
-			retry = t.stagedOffsets.overrideStaged(o, group, commits, nil)
+		if refused == 0 && o.commitsFit(group, commits) {
+			retry = t.stagedOffsetAccess.overrideStaged(o, group, commits, nil)
 		}
 		if refused != 0 || retry != nil || o.commit(group, protocolType, commits) {
 			return retry
@@ -128,7 +128,7 @@ func (t *leaderTerm) warnOffsetsFull(group string) {
 	if time.Since(t.warnedOffsetsFullAt) > time.Minute {
 		t.warnedOffsetsFullAt = time.Now()
 		t.log.Warn("Kafka offsets are at their size limit; delete unused groups", logevent.KafkaOffsetsFull.Attr(),
-			"group", group, "limit_bytes", maxOffsetBytes)
+			"group", group, "limit_bytes", maxTotalOffsetBytes)
 	}
 }
 
@@ -197,7 +197,7 @@ func (t *leaderTerm) deleteOffsets(
 			}
 		}
 		var consumed []string
-		if consumers := t.catalog.nonEmptyGroup(group); consumers != nil {
+		if consumers := t.catalog.nonEmptyConsumerGroup(group); consumers != nil {
 			consumed = consumers.Topics()
 		}
 		gone := map[partition]bool{}
@@ -210,8 +210,8 @@ func (t *leaderTerm) deleteOffsets(
 				gone[p] = true
 			}
 		}
-		if retry = t.stagedOffsets.overrideStaged(o, group, nil, slices.Collect(maps.Keys(gone))); retry == nil {
-			o.remove(group, func(p partition) bool { return gone[p] })
+		if retry = t.stagedOffsetAccess.overrideStaged(o, group, nil, slices.Collect(maps.Keys(gone))); retry == nil {
+			o.removeOffsets(group, func(p partition) bool { return gone[p] })
 		}
 		return retry
 	})

@@ -58,7 +58,7 @@ func (co *Coordinator) serveHeartbeat(
 ) failure {
 	t, code := co.authorizeMember(c, req.Group)
 	if code == codeInvalidGroupID { // this request does not define INVALID_GROUP_ID
-		return invalidName("group.id", maxNameBytes)
+		return invalidNameFailure("group.id", maxNameBytes)
 	} else if code != 0 {
 		return failure{code: code}
 	}
@@ -77,7 +77,7 @@ func (co *Coordinator) serveHeartbeat(
 	var interval time.Duration
 	code = t.withResolvedGroup(req.Group, refreshingTopicsFunc(c), func(k *catalog, topics reconcile.TopicSource) {
 		reply, f = k.heartbeat(req.Group, h, topics)
-		interval = k.records[req.Group].heartbeatInterval()
+		interval = k.groupRecords[req.Group].heartbeatInterval()
 	})
 	if f = cmp.Or(failure{code: code}, f); f.code != 0 {
 		return f
@@ -92,7 +92,7 @@ func (co *Coordinator) serveHeartbeat(
 	return failure{}
 }
 
-func invalidName(what string, limit int) failure {
+func invalidNameFailure(what string, limit int) failure {
 	return newFailure(api.ErrInvalidRequest,
 		"%s must be 1 to %d bytes of UTF-8 without control characters", what, limit)
 }
@@ -102,11 +102,11 @@ func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) failure {
 	getsID := joins && req.Version == 0 && req.MemberID == ""
 	switch {
 	case (!getsID && !validName(req.MemberID)) || len(req.MemberID) > maxMemberIDBytes:
-		return invalidName("the member id", maxMemberIDBytes)
+		return invalidNameFailure("the member id", maxMemberIDBytes)
 	case req.InstanceID != nil && !validName(*req.InstanceID):
-		return invalidName("group.instance.id", maxNameBytes)
+		return invalidNameFailure("group.instance.id", maxNameBytes)
 	case req.RackID != nil && !validName(*req.RackID):
-		return invalidName("client.rack", maxNameBytes)
+		return invalidNameFailure("client.rack", maxNameBytes)
 	case req.MemberEpoch < reconcile.TemporaryLeaveEpoch:
 		return newFailure(api.ErrInvalidRequest, "member epoch %d is invalid", req.MemberEpoch)
 	case joins && (req.RebalanceTimeoutMillis < 0 || req.Topics == nil || len(req.Topics) > 0 ||
@@ -217,19 +217,19 @@ func (k *catalog) heartbeat(
 	if f.code != 0 {
 		return reply, f
 	}
-	g := k.ensureGroup(group)
+	g := k.ensureConsumerGroup(group)
 	if len(adopted) > 0 {
 		k.adoptMembers(g, adopted)
 	}
-	conditions := reconcile.HeartbeatContext{Topics: topics, SessionTimeout: k.records[group].sessionTimeout()}
-	k.updateGroup(g, func(now time.Duration) { reply = g.Heartbeat(now, h, conditions) })
+	conditions := reconcile.HeartbeatContext{Topics: topics, SessionTimeout: k.groupRecords[group].sessionTimeout()}
+	k.updateConsumerGroup(g, func(now time.Duration) { reply = g.Heartbeat(now, h, conditions) })
 	switch {
 	case converts && reply.Code == reconcile.OK:
 		k.markConverted(classic)
 	case len(adopted) > 0:
 		k.removeAllMembers(g)
 	case isNew && g.Len() == 0:
-		k.discardGroup(group)
+		k.discardConsumerGroup(group)
 	}
 	return reply, failureFor(reply.Code)
 }

@@ -37,7 +37,7 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 		case s.kind != consumerType: // tools then try DescribeGroups
 			f = newFailure(codeGroupIDNotFound, "group %q is a %s group", name, s.kind)
 		default:
-			s.describeConsumers(&out, s.heldTopics(c))
+			s.describeConsumerGroup(&out, s.heldTopics(c))
 			if req.IncludeAuthorizedOperations {
 				out.AuthorizedOperations = AuthorizedOperations(c, name, s.topics)
 			}
@@ -52,7 +52,7 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 // group's own topics. If a member is still giving up another topic, the result also includes all topics that the caller
 // may see.
 func (s *groupSummary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
-	source := topicsOf(&c.View)
+	source := topicSourceOf(&c.View)
 	topics := source.byID(s.topics)
 	unknown := func(p reconcile.Partition) bool { return topics[p.TopicID] == nil }
 	if slices.ContainsFunc(s.consumerMembers,
@@ -66,8 +66,8 @@ func (s *groupSummary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
 	return topics
 }
 
-func (s *groupSummary) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup, topics map[[16]byte]*coord.Topic) {
-	out.State, out.Epoch, out.AssignmentEpoch, out.AssignorName = s.state, s.generation, s.targetEpoch, s.protocol
+func (s *groupSummary) describeConsumerGroup(out *kmsg.ConsumerGroupDescribeResponseGroup, topics map[[16]byte]*coord.Topic) {
+	out.State, out.Epoch, out.AssignmentEpoch, out.AssignorName = s.state, s.generation, s.targetEpoch, s.protocolName
 	for _, m := range s.consumerMembers {
 		memberType := int8(consumerMemberType)
 		if m.Classic != nil {

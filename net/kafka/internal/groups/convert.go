@@ -30,7 +30,7 @@ func refreshingTopicsFunc(c *api.Call) currentTopicsFunc {
 		if !isCoordinator(&c.View) {
 			return nil
 		}
-		return topicsOf(&c.View)
+		return topicSourceOf(&c.View)
 	}
 }
 
@@ -54,7 +54,7 @@ func (t *leaderTerm) withResolvedGroup(
 		if g := t.classicGroups[group]; g != nil && g.convertedInto == k {
 			adopted = g
 		}
-		inCatalog = k.nonEmptyGroup(group) != nil
+		inCatalog = k.nonEmptyConsumerGroup(group) != nil
 	})
 	if failed != 0 {
 		return failed
@@ -75,15 +75,15 @@ func (t *leaderTerm) deleteConverted(g *classicGroup) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.classicGroups[g.name] == g && g.convertedInto != nil {
-		t.updateGroup(g, g.RemoveAllMembers)
-		t.discardGroup(g)
+		t.updateClassicGroup(g, g.RemoveAllMembers)
+		t.discardClassicGroup(g)
 	}
 }
 
 // resolveGroupType completes or undoes an interrupted conversion. It also converts a consumer group back to a classic
 // one if all its members use the classic protocol.
 func (k *catalog) resolveGroupType(group string, topics reconcile.TopicSource) {
-	g, classic := k.nonEmptyGroup(group), k.term.classicInUse(group)
+	g, classic := k.nonEmptyConsumerGroup(group), k.term.classicGroupIfInUse(group)
 	switch {
 	case g == nil, classic != nil && classic.convertedInto == k:
 	case classic == nil:
@@ -104,16 +104,16 @@ func (k *catalog) resolveGroupType(group string, topics reconcile.TopicSource) {
 }
 
 func (k *catalog) removeAllMembers(g *consumerGroup) {
-	k.updateGroup(g, func(time.Duration) {
+	k.updateConsumerGroup(g, func(time.Duration) {
 		for _, m := range g.Members() {
 			g.Remove(m.ID, "")
 		}
 	})
-	k.clearType(g.name)
+	k.resetGroupType(g.name)
 }
 
 func (k *catalog) adoptMembers(g *consumerGroup, members []*reconcile.Member) {
-	k.updateGroup(g, func(now time.Duration) {
+	k.updateConsumerGroup(g, func(now time.Duration) {
 		for _, m := range members {
 			g.AdoptClassicMember(now, m)
 		}
@@ -124,7 +124,7 @@ func (k *catalog) adoptMembers(g *consumerGroup, members []*reconcile.Member) {
 // The classic group is kept until deleteConverted, in case the catalog's write fails.
 func (k *catalog) markConverted(classic *classicGroup) {
 	classic.convertedInto = k
-	k.term.updateGroup(classic, classic.FailWaitingRequests)
+	k.term.updateClassicGroup(classic, classic.FailWaitingRequests)
 }
 
 // convertClassicMembers translates the members of a classic group into members of a consumer group. It leaves out
@@ -194,7 +194,7 @@ func (k *catalog) convertToClassic(g *consumerGroup, topics reconcile.TopicSourc
 	if slices.ContainsFunc(members, func(m *reconcile.Member) bool { return m.Epoch != s.Generation }) {
 		return false
 	}
-	classic := k.term.ensureGroup(g.name)
+	classic := k.term.ensureClassicGroup(g.name)
 	if classic == nil {
 		return false
 	}
@@ -213,6 +213,6 @@ func (k *catalog) convertToClassic(g *consumerGroup, topics reconcile.TopicSourc
 	}
 	classic.convertedInto = nil
 	k.term.memberStore.store(g.name, &s)
-	k.term.updateGroup(classic, func(now time.Duration) { classic.LoadSnapshot(now, s) })
+	k.term.updateClassicGroup(classic, func(now time.Duration) { classic.LoadSnapshot(now, s) })
 	return true
 }

@@ -47,7 +47,7 @@ func withConversionRig(t *testing.T, userData []byte, f func(r *conversionRig)) 
 			Topics:   []kmsg.ConsumerMemberAssignmentTopic{{Topic: "orders", Partitions: []int32{0, 1}}},
 			UserData: userData,
 		}
-		expect(r.rig, r.sync("g", sameTopics, &membership.SyncRequest{
+		expect(r.rig, r.syncGroup("g", sameTopics, &membership.SyncRequest{
 			Identity: r.classic, Generation: r.generation, Assignments: map[string][]byte{"classic": all.AppendTo(nil)},
 		}).Code, membership.OK)
 		f(r)
@@ -79,7 +79,7 @@ func (r *conversionRig) rejoin() int {
 		r.generation = k.mixedGroupFor("g", topics).join(r.classicJoin()).Generation
 	}), 0)
 	var a kmsg.ConsumerMemberAssignment
-	synced := r.sync("g", sameTopics, &membership.SyncRequest{Identity: r.classic, Generation: r.generation})
+	synced := r.syncGroup("g", sameTopics, &membership.SyncRequest{Identity: r.classic, Generation: r.generation})
 	expect(r.rig, a.ReadFrom(synced.Assignment), nil)
 	return len(a.Topics[0].Partitions)
 }
@@ -106,9 +106,9 @@ func TestConvert_BothProtocolsShareATopicThroughChangesOfLeader(t *testing.T) {
 		expect(r.rig, r.classicBeat(), membership.RebalanceInProgress)
 		expect(r.rig, r.consumerBeat(0), 0)
 		from := committer{Identity: r.classic, epoch: r.generation, predatesConsumerProtocol: true}
-		expect(r.rig, r.commit("g", from, nil), 0)
+		expect(r.rig, r.commitOffsets("g", from, nil), 0)
 		expect(r.rig, r.rejoin(), 1)
-		expect(r.rig, membership.Code(r.commit("g", from, nil)), membership.IllegalGeneration)
+		expect(r.rig, membership.Code(r.commitOffsets("g", from, nil)), membership.IllegalGeneration)
 		expect(r.rig, r.consumerBeat(0), 1)
 		r.changeLeader()
 		expect(r.rig, r.classicBeat(), membership.OK)
@@ -201,7 +201,7 @@ func TestConvert_AClassicGroupAssignsNothingWhileTheCatalogIsUnknown(t *testing.
 	withConversionRig(t, nil, func(r *conversionRig) {
 		expect(r.rig, r.rebalance(0), 1)
 		failing := &failingTable{stored: r.stored}
-		r.catalog.queue.table, r.catalogStore.table = failing, failing
+		r.catalog.writeQueue.table, r.catalogStore.table = failing, failing
 		expect(r.rig, r.consumerBeat(0), -int(api.ErrCoordinatorNotAvailable))
 		classic := r.rebalance(0, 1)
 

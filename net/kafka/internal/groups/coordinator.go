@@ -56,7 +56,7 @@ type Coordinator struct {
 	shareCoordinator ShareCoordinator // nil if share groups are not served
 	patterns         patternCache
 
-	remoteExtent RemoteExtentFunc
+	lookUpRemoteExtent RemoteExtentFunc
 
 	// corruption is a copy of the current list of corrupt groups. Health checks read it, and must not wait for a lock.
 	corruption atomic.Pointer[CorruptGroups]
@@ -163,11 +163,11 @@ func (co *Coordinator) refreshTerm() *leaderTerm {
 		if now.engine != nil {
 			t := newTerm(now.engine, co.log)
 			t.mu.Pulse = &co.Pulse
-			t.stagedOffsets = now.engine.KafkaTransactions
+			t.stagedOffsetAccess = now.engine.KafkaTransactions
 			t.memberStore = newMemberStore(v.Engine.KafkaMembers(), v.ClusterID,
-				featureCheck(v.Engine, feature.KafkaMembers), co.log)
+				featureEnabledFunc(v.Engine, feature.KafkaMembers), co.log)
 			t.catalogStore = catalogStore{v.Engine.KafkaGroups(), v.ClusterID,
-				featureCheck(v.Engine, feature.KafkaGroupTypes)}
+				featureEnabledFunc(v.Engine, feature.KafkaGroupTypes)}
 			co.term = t
 			co.workers.Go(func() { t.loadClassicGroups() }) // sessions must time out even if no request arrives
 			co.workers.Go(t.loadCatalog)
@@ -182,7 +182,7 @@ func isCoordinator(v *engine.View) bool {
 		feature.Level(v.Registry.FeatureLevel()) >= feature.Kafka.Level
 }
 
-func featureCheck(e *engine.Engine, f feature.Feature) func() bool {
+func featureEnabledFunc(e *engine.Engine, f feature.Feature) func() bool {
 	return func() bool { return feature.Level(e.View().Registry.FeatureLevel()) >= f.Level }
 }
 

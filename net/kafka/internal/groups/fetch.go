@@ -56,7 +56,7 @@ func (co *Coordinator) fetchGroupOffsets(
 	t, code := co.termForGroup(c, req.Group)
 	if code == 0 {
 		failed := t.withOffsets(func(o *offsetStore) {
-			code = t.admitFetch(req.Group, stringOrEmpty(req.MemberID), req.MemberEpoch)
+			code = t.admitOffsetFetch(req.Group, stringOrEmpty(req.MemberID), req.MemberEpoch)
 			if o.isCorrupt(req.Group) { // a missing offset would make the consumer reset its position
 				code = t.unavailableCode()
 			}

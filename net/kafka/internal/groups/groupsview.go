@@ -14,13 +14,13 @@ import (
 type groupsView struct {
 	offsets        *offsetStore
 	topics         topicIndex
-	records        map[string]groupRecord
+	groupRecords   map[string]groupRecord
 	classicGroups  map[string]*classicGroup
 	consumerGroups map[string]*consumerGroup
 }
 
 func (t *leaderTerm) viewGroups(o *offsetStore, index topicIndex) groupsView {
-	return groupsView{o, index, t.catalog.records, t.classicGroups, t.catalog.consumerGroups}
+	return groupsView{o, index, t.catalog.groupRecords, t.classicGroups, t.catalog.consumerGroups}
 }
 
 // groupSummary describes a group at one moment.
@@ -29,9 +29,9 @@ type groupSummary struct {
 	exists bool
 	kind   groupType
 	// state is Kafka's name for the group's state.
-	state                   string
-	generation, targetEpoch int32
-	protocolType, protocol  string
+	state                      string
+	generation, targetEpoch    int32
+	protocolType, protocolName string
 	// classicMembers is set for a classic group, and consumerMembers for a consumer group. summarize does not fill in
 	// consumerMembers, so callers that need them must.
 	classicMembers  []membership.Member
@@ -52,30 +52,30 @@ type consumerMember struct {
 
 // names returns the sorted names of the groups that have members, offsets, a type or configs.
 func (all groupsView) names() []string {
-	names := slices.AppendSeq(slices.Collect(maps.Keys(all.classicGroups)), maps.Keys(all.offsets.groups))
-	names = slices.AppendSeq(names, maps.Keys(all.records))
+	names := slices.AppendSeq(slices.Collect(maps.Keys(all.classicGroups)), maps.Keys(all.offsets.byGroup))
+	names = slices.AppendSeq(names, maps.Keys(all.groupRecords))
 	slices.Sort(names)
 	return slices.Compact(names)
 }
 
 // summarize describes a group. For a share group, the summary has only the type.
 func (all groupsView) summarize(name string) groupSummary {
-	s := groupSummary{name: name, state: membership.Empty.String(), topics: all.offsets.topics(name, all.topics)}
-	if stored := all.offsets.groups[name]; stored != nil {
+	s := groupSummary{name: name, state: membership.Empty.String(), topics: all.offsets.topicNamesOf(name, all.topics)}
+	if stored := all.offsets.byGroup[name]; stored != nil {
 		s.exists, s.protocolType = true, stored.protocolType
 	}
-	if record := all.records[name]; record.kind != classicType {
+	if record := all.groupRecords[name]; record.kind != classicType {
 		s.exists, s.kind, s.protocolType = true, record.kind, record.kind.String()
-		s.generation, s.targetEpoch, s.protocol = record.epoch, record.epoch, reconcile.UniformAssignor
+		s.generation, s.targetEpoch, s.protocolName = record.epoch, record.epoch, reconcile.UniformAssignor
 	}
 	if g := all.consumerGroups[name]; g != nil {
 		s.generation, s.targetEpoch = g.Epochs()
-		s.state, s.protocol, s.topics = string(g.State()), g.Assignor(), append(s.topics, g.Topics()...)
+		s.state, s.protocolName, s.topics = string(g.State()), g.Assignor(), append(s.topics, g.Topics()...)
 	}
 	if g := all.classicGroups[name]; g != nil && (s.kind == classicType || !g.Unused()) {
 		protocolType, protocol := g.Protocol()
 		s.exists, s.kind, s.state = true, classicType, g.State().String()
-		s.protocolType, s.protocol = cmp.Or(protocolType, s.protocolType), protocol
+		s.protocolType, s.protocolName = cmp.Or(protocolType, s.protocolType), protocol
 		s.generation, s.classicMembers, s.topics = g.Generation(), g.Members(), append(s.topics, g.Topics()...)
 	}
 	slices.Sort(s.topics)

@@ -170,13 +170,13 @@ func (co *Coordinator) syncGroup(c *api.Call, req *kmsg.SyncGroupRequest) kmsg.R
 		s.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
 	}
 	c.ReleaseMemory()
-	r := t.sync(req.Group, refreshingTopicsFunc(c), &s)
+	r := t.syncGroup(req.Group, refreshingTopicsFunc(c), &s)
 	resp.ErrorCode, resp.ProtocolType, resp.Protocol, resp.MemberAssignment =
 		int16(r.Code), nilIfEmpty(r.ProtocolType), nilIfEmpty(r.Protocol), r.Assignment
 	return resp
 }
 
-func (t *leaderTerm) sync(group string, current currentTopicsFunc, s *membership.SyncRequest) membership.Reply {
+func (t *leaderTerm) syncGroup(group string, current currentTopicsFunc, s *membership.SyncRequest) membership.Reply {
 	var mixed *membership.Reply
 	failed := t.withResolvedGroup(group, current, func(k *catalog, topics reconcile.TopicSource) {
 		if g := k.mixedGroupFor(group, topics); g != nil {
@@ -257,8 +257,8 @@ func (t *leaderTerm) leave(group string, id membership.Identity) (code, failed i
 		code = t.runOnClassicGroup(group, func(g *membership.Group, now time.Duration) membership.Code {
 			return g.Leave(now, id)
 		})
-		if g := k.nonEmptyGroup(group); g != nil { // during a conversion, the member is in both groups
-			k.updateGroup(g, func(time.Duration) {
+		if g := k.nonEmptyConsumerGroup(group); g != nil { // during a conversion, the member is in both groups
+			k.updateConsumerGroup(g, func(time.Duration) {
 				if removed := int16(g.Remove(id.MemberID, id.InstanceID)); code == int16(membership.UnknownMember) {
 					code = removed
 				}

@@ -40,9 +40,9 @@ type memberStore struct {
 	loaded atomic.Bool
 
 	mu sync.Mutex
-	// pending has each group's latest write, until that is known to have committed.
-	pending  map[string]*memberWrite
-	warnedAt time.Time
+	// pendingWrites has each group's latest write, until that is known to have committed.
+	pendingWrites map[string]*memberWrite
+	warnedAt      time.Time
 }
 
 // memberWrite is one write of a row. err is set before done is closed.
@@ -54,7 +54,7 @@ type memberWrite struct {
 
 func newMemberStore(table rowTable, cluster [16]byte, enabled func() bool, log *slog.Logger) *memberStore {
 	return &memberStore{table: table, clusterID: cluster, enabled: enabled, log: log,
-		pending: map[string]*memberWrite{}}
+		pendingWrites: map[string]*memberWrite{}}
 }
 
 // load reads the stored groups and calls restore for each. After the first success it does nothing. It returns false if
@@ -113,7 +113,7 @@ func readAfterBarrier(ctx context.Context, table rowTable) ([]coord.Row, error) 
 	}
 }
 
-func (r *memberStore) submit(row coord.Row) *memberWrite {
+func (r *memberStore) submitRow(row coord.Row) *memberWrite {
 	w := &memberWrite{isDeletion: row.Value == nil, done: make(chan struct{})}
 	r.table.Write([]coord.Row{row}, func(err error) {
 		w.err = err
@@ -134,7 +134,7 @@ func (r *memberStore) store(group string, s *membership.Snapshot) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.pending[group] = r.submit(row)
+	r.pendingWrites[group] = r.submitRow(row)
 }
 
 // awaitStored waits until a group's row is up to date or deleted. It returns false if ctx ends, or if the row can be
@@ -144,7 +144,7 @@ func (r *memberStore) awaitStored(ctx context.Context, group string) bool {
 		return true
 	}
 	r.mu.Lock()
-	w := r.pending[group]
+	w := r.pendingWrites[group]
 	r.mu.Unlock()
 	for retried := false; w != nil; retried = true {
 		select {
@@ -168,15 +168,15 @@ func (r *memberStore) finishWrite(group string, w *memberWrite) *memberWrite {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	switch latest := r.pending[group] == w; {
+	switch latest := r.pendingWrites[group] == w; {
 	case latest && w.err == nil:
-		delete(r.pending, group)
+		delete(r.pendingWrites, group)
 	case latest:
-		r.pending[group] = r.submit(coord.Row{Key: group})
+		r.pendingWrites[group] = r.submitRow(coord.Row{Key: group})
 	case w.err == nil:
 		return nil
 	}
-	return r.pending[group]
+	return r.pendingWrites[group]
 }
 
 // awaitAllStored waits for the pending write of every group. That handles the results of writes that no request waits
@@ -186,7 +186,7 @@ func (r *memberStore) awaitAllStored(ctx context.Context) {
 		return
 	}
 	r.mu.Lock()
-	groups := slices.Collect(maps.Keys(r.pending))
+	groups := slices.Collect(maps.Keys(r.pendingWrites))
 	r.mu.Unlock()
 	for _, group := range groups {
 		if !r.awaitStored(ctx, group) {
@@ -219,9 +219,9 @@ func (t *leaderTerm) loadClassicGroups() int16 {
 	loaded := t.memberStore.load(t.ctx, func(name string, s membership.Snapshot) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if g := t.ensureGroup(name); g != nil {
+		if g := t.ensureClassicGroup(name); g != nil {
 			g.LoadSnapshot(time.Since(t.startedAt), s)
-			t.updateGroup(g, func(time.Duration) {}) // starts its timer
+			t.updateClassicGroup(g, func(time.Duration) {}) // starts its timer
 		}
 	})
 	if !loaded {

@@ -26,7 +26,7 @@ type mixedGroup struct {
 // mixedGroupFor returns the mixedGroup that serves a classic request, or nil if the group has no members in the
 // catalog.
 func (k *catalog) mixedGroupFor(group string, topics reconcile.TopicSource) *mixedGroup {
-	if g := k.nonEmptyGroup(group); g != nil {
+	if g := k.nonEmptyConsumerGroup(group); g != nil {
 		return &mixedGroup{g, k, topics}
 	}
 	return nil
@@ -49,7 +49,7 @@ func (g *mixedGroup) join(j membership.JoinRequest) membership.Reply {
 		return membership.Reply{Code: membership.MemberIDRequired, MemberID: j.MemberID, Generation: -1}
 	}
 	var r reconcile.Reply
-	g.catalog.updateGroup(g.consumerGroup, func(now time.Duration) {
+	g.catalog.updateConsumerGroup(g.consumerGroup, func(now time.Duration) {
 		r = g.ClassicJoin(now, h, isNew, reconcile.HeartbeatContext{Topics: g.topics})
 	})
 	if r.Code != reconcile.OK {
@@ -63,7 +63,7 @@ func (g *mixedGroup) join(j membership.JoinRequest) membership.Reply {
 func (g *mixedGroup) sync(s *membership.SyncRequest) membership.Reply {
 	var assigned []reconcile.Partition
 	var code reconcile.Code
-	g.catalog.updateGroup(g.consumerGroup, func(now time.Duration) {
+	g.catalog.updateConsumerGroup(g.consumerGroup, func(now time.Duration) {
 		assigned, code = g.ClassicSync(now, s.MemberID, s.InstanceID, s.Generation)
 	})
 	if code != reconcile.OK {
@@ -84,7 +84,7 @@ func (g *mixedGroup) sync(s *membership.SyncRequest) membership.Reply {
 }
 
 func (g *mixedGroup) heartbeat(id membership.Identity, generation int32) (code int16) {
-	g.catalog.updateGroup(g.consumerGroup, func(now time.Duration) {
+	g.catalog.updateConsumerGroup(g.consumerGroup, func(now time.Duration) {
 		conditions := reconcile.HeartbeatContext{Topics: g.topics}
 		code = int16(g.ClassicHeartbeat(now, id.MemberID, id.InstanceID, generation, conditions))
 	})

@@ -13,10 +13,10 @@ import (
 const (
 	// maxMetadataLen bounds the metadata string of a committed offset, in UTF-16 code units as Kafka counts it.
 	maxMetadataLen = 4096
-	// maxOffsetBytes bounds the total size of all groups' offsets. Each row counts as rowOverheadBytes, plus the length
+	// maxTotalOffsetBytes bounds the total size of all groups' offsets. Each row counts as rowOverheadBytes, plus the length
 	// of the group's name, plus the length of its metadata or protocol type.
-	maxOffsetBytes   = 64 << 20
-	rowOverheadBytes = 96
+	maxTotalOffsetBytes = 64 << 20
+	rowOverheadBytes    = 96
 	// maxWriteBytes is the size at which a change is split into several ledger records.
 	maxWriteBytes = 128 << 10
 
@@ -42,7 +42,7 @@ type offsetTable interface {
 // After a failed write, the table's contents are unknown and must be loaded again. leaderTerm.mu guards the store.
 type offsetStore struct {
 	table     offsetTable
-	groups    map[string]*groupOffsets
+	byGroup   map[string]*groupOffsets
 	usedBytes int
 	// corruptRows has, by group, the rows that cannot be decoded. Until such a group is deleted, it can neither fetch
 	// nor commit offsets, and its offsets do not expire.
@@ -66,7 +66,7 @@ func decodeOffsets(t offsetTable, rows []coord.Row) *offsetStore {
 	settled := make(chan struct{})
 	close(settled)
 	o := &offsetStore{
-		table: t, groups: map[string]*groupOffsets{}, corruptRows: map[string][]coord.Row{}, lastWriteDone: settled,
+		table: t, byGroup: map[string]*groupOffsets{}, corruptRows: map[string][]coord.Row{}, lastWriteDone: settled,
 	}
 	now := t.WallClock().Now()
 	for _, r := range rows {
@@ -97,10 +97,10 @@ func (o *offsetStore) isCorrupt(group string) bool { return o.corruptRows[group]
 func rowSize(group, text string) int { return rowOverheadBytes + len(group) + len(text) }
 
 func (o *offsetStore) ensureGroup(group string, now time.Time) *groupOffsets {
-	g := o.groups[group]
+	g := o.byGroup[group]
 	if g == nil {
 		g = &groupOffsets{lastActive: now, partitions: map[partition]committedOffset{}}
-		o.groups[group] = g
+		o.byGroup[group] = g
 		o.usedBytes += rowSize(group, "")
 	}
 	return g
@@ -108,14 +108,14 @@ func (o *offsetStore) ensureGroup(group string, now time.Time) *groupOffsets {
 
 // offsetsOf returns a group's offsets, including those of deleted topics. The caller must not modify the map.
 func (o *offsetStore) offsetsOf(group string) map[partition]committedOffset {
-	if g := o.groups[group]; g != nil {
+	if g := o.byGroup[group]; g != nil {
 		return g.partitions
 	}
 	return nil
 }
 
-// topics returns the sorted names of the existing topics in which a group has offsets.
-func (o *offsetStore) topics(group string, index topicIndex) []string {
+// topicNamesOf returns the sorted names of the existing topics in which a group has offsets.
+func (o *offsetStore) topicNamesOf(group string, index topicIndex) []string {
 	names := map[string]bool{}
 	for p := range o.offsetsOf(group) {
 		if t := p.findTopic(index); t != nil {
@@ -125,7 +125,7 @@ func (o *offsetStore) topics(group string, index topicIndex) []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// commit stores all the offsets in commits. If they would exceed maxOffsetBytes, it stores none and returns false. An
+// commit stores all the offsets in commits. If they would exceed maxTotalOffsetBytes, it stores none and returns false. An
 // empty protocolType leaves the group's stored protocol type unchanged.
 func (o *offsetStore) commit(group, protocolType string, commits map[partition]committedOffset) bool {
 	growth := 0
@@ -138,7 +138,7 @@ func (o *offsetStore) commit(group, protocolType string, commits map[partition]c
 	if o.offsetsOf(group) == nil && len(commits) == 0 {
 		neededBytes = rowSize(group, "")
 	}
-	if neededBytes > 0 && o.usedBytes+neededBytes > maxOffsetBytes {
+	if neededBytes > 0 && o.usedBytes+neededBytes > maxTotalOffsetBytes {
 		return false
 	}
 	g := o.ensureGroup(group, time.Time{})
@@ -157,7 +157,7 @@ func (o *offsetStore) commit(group, protocolType string, commits map[partition]c
 // markActive records that a group is in use. The group must be in o.groups. Its row is rewritten only once per
 // activityWriteInterval, or if the protocol type changes.
 func (o *offsetStore) markActive(group, protocolType string) {
-	g := o.groups[group]
+	g := o.byGroup[group]
 	if protocolType == "" {
 		protocolType = g.protocolType
 	}
@@ -169,10 +169,10 @@ func (o *offsetStore) markActive(group, protocolType string) {
 	}
 }
 
-// remove deletes a group's offsets in the partitions for which the function gone returns true. A group without offsets
+// removeOffsets deletes a group's offsets in the partitions for which the function gone returns true. A group without offsets
 // stays until removeExpired finds it idle.
-func (o *offsetStore) remove(group string, gone func(partition) bool) {
-	g := o.groups[group]
+func (o *offsetStore) removeOffsets(group string, gone func(partition) bool) {
+	g := o.byGroup[group]
 	if g == nil {
 		return
 	}
@@ -187,13 +187,13 @@ func (o *offsetStore) remove(group string, gone func(partition) bool) {
 
 // removeGroup deletes a group with its offsets.
 func (o *offsetStore) removeGroup(group string) {
-	if g := o.groups[group]; g != nil {
-		o.remove(group, func(partition) bool { return true })
+	if g := o.byGroup[group]; g != nil {
+		o.removeOffsets(group, func(partition) bool { return true })
 		for _, r := range o.corruptRows[group] {
 			o.unsentRows = append(o.unsentRows, coord.Row{Key: r.Key})
 		}
 		delete(o.corruptRows, group)
-		delete(o.groups, group)
+		delete(o.byGroup, group)
 		o.usedBytes -= rowSize(group, g.protocolType)
 		o.unsentRows = append(o.unsentRows, coord.Row{Key: groupKey(group)})
 	}
@@ -205,11 +205,11 @@ func (o *offsetStore) removeExpired(index topicIndex, inUse func(group string) b
 	clock := o.table.WallClock()
 	now := clock.Now()
 	aging := time.UnixMilli(int64(clock.AgingMs(offsetRetention)))
-	for name, g := range o.groups {
+	for name, g := range o.byGroup {
 		if o.isCorrupt(name) {
 			continue
 		}
-		o.remove(name, func(p partition) bool { return p.findTopic(index) == nil })
+		o.removeOffsets(name, func(p partition) bool { return p.findTopic(index) == nil })
 		switch {
 		case inUse(name):
 			o.markActive(name, "")

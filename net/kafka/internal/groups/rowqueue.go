@@ -26,8 +26,8 @@ type rowQueue struct {
 
 // rowBatch is the rows of one write to the table. A nil batch counts as committed.
 type rowBatch struct {
-	rows  []coord.Row
-	bytes int
+	rows      []coord.Row
+	sizeBytes int
 	// succeeded is set before done is closed.
 	succeeded atomic.Bool
 	done      chan struct{}
@@ -56,11 +56,11 @@ func (q *rowQueue) add(rows ...coord.Row) (last *rowBatch) {
 	}
 	for _, row := range rows {
 		size := rowOverheadBytes + len(row.Key) + len(row.Value)
-		if last == nil || last.bytes+size > maxWriteBytes {
+		if last == nil || last.sizeBytes+size > maxWriteBytes {
 			last = &rowBatch{done: make(chan struct{})}
 			q.batches = append(q.batches, last)
 		}
-		last.rows, last.bytes = append(last.rows, row), last.bytes+size
+		last.rows, last.sizeBytes = append(last.rows, row), last.sizeBytes+size
 	}
 	first := q.batches[0]
 	q.mu.Unlock()

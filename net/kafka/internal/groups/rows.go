@@ -17,18 +17,18 @@ import (
 // An offset's key has the topic's id and incarnation. So the offset stops applying as soon as its topic is deleted,
 // even before the row is.
 const (
-	rowVersion      = 1
-	partitionKeyLen = 2 + 8 + 2
-	groupHeaderLen  = 1 + 8
-	offsetHeaderLen = 1 + 8 + 4
+	offsetsRowVersion = 1
+	partitionKeyLen   = 2 + 8 + 2
+	groupHeaderLen    = 1 + 8
+	offsetHeaderLen   = 1 + 8 + 4
 )
 
 var be = binary.BigEndian
 
 // partition identifies a partition, even after its topic's id has been reused.
 type partition struct {
-	incarnation  uint64
-	topic, index uint16
+	incarnation    uint64
+	topicID, index uint16
 }
 
 func partitionOf(t *coord.Topic, index int32) (p partition, exists bool) {
@@ -42,7 +42,7 @@ type topicIndex interface {
 
 // findTopic returns p's topic, or nil if it was deleted.
 func (p partition) findTopic(topics topicIndex) *coord.Topic {
-	if t, ok := topics.Topic(p.topic); ok && t.Incarnation == p.incarnation {
+	if t, ok := topics.Topic(p.topicID); ok && t.Incarnation == p.incarnation {
 		return t
 	}
 	return nil
@@ -67,15 +67,15 @@ func groupKey(group string) string { return string(appendGroupKey(nil, group)) }
 
 func offsetKey(group string, p partition) string {
 	key := appendGroupKey(make([]byte, 0, 2+len(group)+partitionKeyLen), group)
-	return string(be.AppendUint16(be.AppendUint64(be.AppendUint16(key, p.topic), p.incarnation), p.index))
+	return string(be.AppendUint16(be.AppendUint64(be.AppendUint16(key, p.topicID), p.incarnation), p.index))
 }
 
 func groupRow(group string, active time.Time, protocolType string) coord.Row {
-	return coord.Row{Key: groupKey(group), Value: append(be.AppendUint64([]byte{rowVersion}, uint64(active.UnixMilli())), protocolType...)}
+	return coord.Row{Key: groupKey(group), Value: append(be.AppendUint64([]byte{offsetsRowVersion}, uint64(active.UnixMilli())), protocolType...)}
 }
 
 func offsetRow(group string, p partition, o committedOffset) coord.Row {
-	value := append(make([]byte, 0, offsetHeaderLen+len(o.metadata)), rowVersion)
+	value := append(make([]byte, 0, offsetHeaderLen+len(o.metadata)), offsetsRowVersion)
 	value = be.AppendUint32(be.AppendUint64(value, uint64(o.nextOffset)), uint32(o.leaderEpoch))
 	return coord.Row{Key: offsetKey(group, p), Value: append(value, o.metadata...)}
 }
@@ -102,7 +102,7 @@ func decodeKey(text string) (d decodedRow, ok bool) {
 	d.group, key = text[2:end], key[end:]
 	d.isOffset = len(key) == partitionKeyLen
 	if d.isOffset {
-		d.partition = partition{topic: be.Uint16(key), incarnation: be.Uint64(key[2:]), index: be.Uint16(key[10:])}
+		d.partition = partition{topicID: be.Uint16(key), incarnation: be.Uint64(key[2:]), index: be.Uint16(key[10:])}
 	}
 	return d, d.isOffset || len(key) == 0
 }
@@ -110,7 +110,7 @@ func decodeKey(text string) (d decodedRow, ok bool) {
 func decodeRow(r coord.Row) (decodedRow, error) {
 	d, ok := decodeKey(r.Key)
 	switch value := r.Value; {
-	case !ok || len(value) == 0 || value[0] != rowVersion:
+	case !ok || len(value) == 0 || value[0] != offsetsRowVersion:
 	case !d.isOffset && len(value) >= groupHeaderLen:
 		d.lastActive, d.protocolType = time.UnixMilli(int64(be.Uint64(value[1:]))), string(value[groupHeaderLen:])
 		return d, nil

@@ -17,7 +17,7 @@ var frozenRows = []coord.Row{
 func TestRows_KeepTheirFormat(t *testing.T) {
 	for i, got := range []coord.Row{
 		groupRow("g", time.UnixMilli(0x102), "consumer"),
-		offsetRow("g", partition{topic: 3, incarnation: 4, index: 5},
+		offsetRow("g", partition{topicID: 3, incarnation: 4, index: 5},
 			committedOffset{nextOffset: 6, leaderEpoch: -1, metadata: "note"}),
 	} {
 		if want := frozenRows[i]; got.Key != want.Key || !bytes.Equal(got.Value, want.Value) {

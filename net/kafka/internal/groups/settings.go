@@ -13,8 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
 
-// maxRecordBytes bounds a group's name and configs, as groupRecord.size counts them.
-const maxRecordBytes = 16 << 10
+// maxGroupRecordBytes bounds a group's name and configs, as groupRecord.size counts them.
+const maxGroupRecordBytes = 16 << 10
 
 // ShareCoordinator is the coordinator of share groups. The Coordinator holds no lock when it calls these methods, so
 // they may call the Coordinator.
@@ -44,7 +44,7 @@ func (co *Coordinator) Settings(c *api.Call, group string) (s Settings, code int
 		return s, code
 	}
 	code = t.withCatalog(group, func(k *catalog) {
-		s = Settings{k.records[group].kind == shareType, k.records[group].configs}
+		s = Settings{k.groupRecords[group].kind == shareType, k.groupRecords[group].configs}
 	})
 	return s, code
 }
@@ -66,11 +66,11 @@ func (co *Coordinator) SetConfigs(c *api.Call, group string, configs map[string]
 		return code
 	}
 	failed := t.withCatalog(group, func(k *catalog) {
-		next := k.records[group]
+		next := k.groupRecords[group]
 		switch next.configs = maps.Clone(configs); {
-		case next.size(group) > maxRecordBytes:
+		case next.size(group) > maxGroupRecordBytes:
 			code = api.ErrInvalidConfig
-		case !k.fits(group, next):
+		case !k.recordFits(group, next):
 			code = api.ErrPolicyViolation
 		default:
 			k.putRecord(group, next)
@@ -90,18 +90,18 @@ func (co *Coordinator) ClaimAsShareGroup(c *api.Call, group string) int16 {
 	var written *rowBatch
 	failed := t.withOffsets(func(o *offsetStore) {
 		k := t.catalog
-		switch next := (groupRecord{kind: shareType, configs: k.records[group].configs}); {
+		switch next := (groupRecord{kind: shareType, configs: k.groupRecords[group].configs}); {
 		case t.typeOf(group) == shareType:
 		case k.isCorrupt(group):
 			code = t.unavailableCode()
 		case t.groupExists(group, o):
 			code = codeGroupIDNotFound
-		case !k.fits(group, next):
+		case !k.recordFits(group, next):
 			code = int16(reconcile.GroupFull)
 		default:
 			k.putRecord(group, next)
 		}
-		written = k.lastWrite[group]
+		written = k.lastWriteByGroup[group]
 	})
 	return cmp.Or(failed, t.awaitBatchCommitted(written), code)
 }
@@ -117,7 +117,7 @@ func (co *Coordinator) GroupTopics(c *api.Call, group string) (topics []string, 
 
 // ShareGroups returns the sorted names of the share groups. e is this node's engine, whether or not it leads.
 func (co *Coordinator) ShareGroups(ctx context.Context, e *engine.Engine) (names []string, err error) {
-	records, err := storedRecords(ctx, e)
+	records, err := readGroupRecords(ctx, e)
 	for name, record := range records {
 		if record.kind == shareType {
 			names = append(names, name)
@@ -127,7 +127,7 @@ func (co *Coordinator) ShareGroups(ctx context.Context, e *engine.Engine) (names
 	return names, err
 }
 
-func storedRecords(ctx context.Context, e *engine.Engine) (map[string]groupRecord, error) {
+func readGroupRecords(ctx context.Context, e *engine.Engine) (map[string]groupRecord, error) {
 	rows, err := e.KafkaGroups().Rows(ctx)
 	if err != nil {
 		return nil, err
@@ -146,7 +146,7 @@ func (co *Coordinator) deleteShareGroup(c *api.Call, t *leaderTerm, group string
 	}
 	return t.withCatalog(group, func(k *catalog) {
 		if t.typeOf(group) == shareType {
-			k.clearType(group)
+			k.resetGroupType(group)
 		}
 	})
 }

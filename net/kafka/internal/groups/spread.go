@@ -17,7 +17,7 @@ type RemoteExtentFunc func(r *protocol.TopicRoute, partition int) (extent coord.
 
 // SetRemoteExtentFunc sets the function that looks up the extents of other replica groups' partitions. Call it before
 // Stats.
-func (co *Coordinator) SetRemoteExtentFunc(f RemoteExtentFunc) { co.remoteExtent = f }
+func (co *Coordinator) SetRemoteExtentFunc(f RemoteExtentFunc) { co.lookUpRemoteExtent = f }
 
 // partitionCount returns how many partitions Kafka groups see in a topic.
 func partitionCount(t *coord.TopicStats) int {
@@ -107,7 +107,7 @@ func (co *Coordinator) RewindOffsets(
 		return 0, false
 	}
 	code := t.withOffsets(func(o *offsetStore) {
-		for name, g := range o.groups {
+		for name, g := range o.byGroup {
 			for p, was := range g.partitions {
 				topic := p.findTopic(v.Registry)
 				if topic == nil || topic.Route == nil {

@@ -17,7 +17,7 @@ func TestStats_NameASecondaryWhoseEndsAreInDoubt(t *testing.T) {
 			Shares: []protocol.Share{{Group: "g1", Partitions: 1}, {Group: "g2", Partitions: 2}},
 		}},
 	}
-	r := groupReport{groupSummary{topics: []string{"t"}}, map[partition]committedOffset{}}
+	r := groupWithOffsets{groupSummary{topics: []string{"t"}}, map[partition]committedOffset{}}
 	source := topicSource{registry: new(coord.Registry)}
 	for i := range uint16(3) {
 		r.offsets[partition{index: i}] = committedOffset{nextOffset: 10}

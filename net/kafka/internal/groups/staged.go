@@ -10,13 +10,13 @@ import (
 // same offsets.
 const overrideStagedTimeout = 5 * time.Second
 
-// stagedOffsets gives access to the staged offsets: those that open transactions will write when they commit. The
+// stagedOffsetAccess gives access to the staged offsets: those that open transactions will write when they commit. The
 // function is engine.Engine.KafkaTransactions, or nil. Callers hold leaderTerm.mu, so no offset is staged or committed
 // during a call.
-type stagedOffsets func(func(*kafkatxn.Machine)) error
+type stagedOffsetAccess func(func(*kafkatxn.Machine)) error
 
 // ifAnyStaged runs f on the transaction coordinator if any transaction has staged offsets.
-func (s stagedOffsets) ifAnyStaged(f func(*kafkatxn.Machine)) {
+func (s stagedOffsetAccess) ifAnyStaged(f func(*kafkatxn.Machine)) {
 	if s == nil {
 		return
 	}
@@ -28,7 +28,7 @@ func (s stagedOffsets) ifAnyStaged(f func(*kafkatxn.Machine)) {
 }
 
 // byGroup returns, by group, the partitions that have a staged offset whose row key begins with prefix.
-func (s stagedOffsets) byGroup(prefix string) map[string][]partition {
+func (s stagedOffsetAccess) byGroup(prefix string) map[string][]partition {
 	var keys map[string]bool
 	s.ifAnyStaged(func(m *kafkatxn.Machine) { keys = m.Unstable(prefix) })
 	groups := map[string][]partition{}
@@ -45,7 +45,7 @@ func (s stagedOffsets) byGroup(prefix string) map[string][]partition {
 //
 // If one of those transactions is busy, overrideStaged returns a channel. The caller must then change nothing, and try
 // again when the channel is closed.
-func (s stagedOffsets) overrideStaged(
+func (s stagedOffsetAccess) overrideStaged(
 	o *offsetStore, group string, commits map[partition]committedOffset, deleted []partition,
 ) (retry <-chan struct{}) {
 	s.ifAnyStaged(func(m *kafkatxn.Machine) {

@@ -30,7 +30,7 @@ func (r *rig) startStaging(group string) {
 	m.Stage(c, offsetRows(group, map[partition]committedOffset{first: {nextOffset: 5}}), func(code kafkatxn.Code) {
 		r.Fatalf("staging ended with code %d", code)
 	})
-	r.stagedOffsets = func(f func(*kafkatxn.Machine)) error {
+	r.stagedOffsetAccess = func(f func(*kafkatxn.Machine)) error {
 		f(m)
 		return nil
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
 
-// groupReport is a group and a copy of its offsets.
-type groupReport struct {
+// groupWithOffsets is a group and a copy of its offsets.
+type groupWithOffsets struct {
 	groupSummary
 	offsets map[partition]committedOffset
 }
@@ -47,7 +47,7 @@ func (co *Coordinator) nonShareGroupStats(
 		return nil, nil
 	}
 	t := co.refreshTerm()
-	reports, err := collectReports(ctx, t, e, index, q)
+	reports, err := collectGroupsWithOffsets(ctx, t, e, index, q)
 	if err != nil || len(reports) == 0 {
 		return nil, err
 	}
@@ -69,25 +69,25 @@ func (co *Coordinator) nonShareGroupStats(
 	}
 	list := make([]stat.KafkaGroup, len(reports))
 	for i, r := range reports {
-		if list[i] = r.stats(topics, topicsOf(&view), co.remoteExtent); t == nil {
+		if list[i] = r.stats(topics, topicSourceOf(&view), co.lookUpRemoteExtent); t == nil {
 			list[i].State = stat.KafkaStateUnknown
 		}
 	}
 	return list, nil
 }
 
-// collectReports returns a report for each group that q selects. It uses the term's offsets if they are loaded, and
+// collectGroupsWithOffsets returns a report for each group that q selects. It uses the term's offsets if they are loaded, and
 // otherwise reads the table. It never waits for a commit. t is nil on a follower.
-func collectReports(
+func collectGroupsWithOffsets(
 	ctx context.Context, t *leaderTerm, e *engine.Engine, index topicIndex, q coord.Query,
-) ([]groupReport, error) {
+) ([]groupWithOffsets, error) {
 	var o *offsetStore
 	var records map[string]groupRecord
 	if t != nil {
 		t.mu.Lock()
 		o = t.cachedOffsets()
 		if t.catalog.usable() {
-			records = t.catalog.records // the map is read below, when the lock is held again
+			records = t.catalog.groupRecords // the map is read below, when the lock is held again
 		}
 		t.mu.Unlock()
 	}
@@ -100,11 +100,11 @@ func collectReports(
 	}
 	if records == nil {
 		var err error
-		if records, err = storedRecords(ctx, e); err != nil {
+		if records, err = readGroupRecords(ctx, e); err != nil {
 			return nil, err
 		}
 	}
-	all := groupsView{offsets: o, topics: index, records: records}
+	all := groupsView{offsets: o, topics: index, groupRecords: records}
 	if t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -113,7 +113,7 @@ func collectReports(
 			all = t.viewGroups(o, index)
 		}
 	}
-	var reports []groupReport
+	var reports []groupWithOffsets
 	names := []string{q.Group}
 	if q.Group == "" {
 		names = all.names()
@@ -122,17 +122,17 @@ func collectReports(
 		s, live := all.summarize(name), all.classicGroups[name] != nil || all.consumerGroups[name] != nil
 		if (live || len(s.topics) > 0 || o.isCorrupt(name)) && (q.Topic == "" || slices.Contains(s.topics, q.Topic)) {
 			s.consumerMembers = all.consumerMembers(name)
-			reports = append(reports, groupReport{s, maps.Clone(o.offsetsOf(name))})
+			reports = append(reports, groupWithOffsets{s, maps.Clone(o.offsetsOf(name))})
 		}
 	}
 	return reports, nil
 }
 
-func (r *groupReport) stats(
+func (r *groupWithOffsets) stats(
 	topics map[string]*coord.TopicStats, source topicSource, remote RemoteExtentFunc,
 ) stat.KafkaGroup {
 	g := stat.KafkaGroup{
-		Group: r.name, State: "rebalancing", ProtocolType: r.protocolType, Protocol: r.protocol, Generation: r.generation,
+		Group: r.name, State: "rebalancing", ProtocolType: r.protocolType, Protocol: r.protocolName, Generation: r.generation,
 		Type: r.kind.String(), Members: []stat.KafkaMember{}, Topics: []stat.KafkaTopic{},
 	}
 	switch r.state {
@@ -147,7 +147,7 @@ func (r *groupReport) stats(
 		})
 	}
 	owners := r.partitionOwners(topics)
-	r.addConsumers(&g, owners, source)
+	r.addConsumerMembers(&g, owners, source)
 	for _, name := range r.topics {
 		t := topics[name]
 		if t == nil {
@@ -175,8 +175,8 @@ func (r *groupReport) stats(
 	return g
 }
 
-// addConsumers adds the members of the consumer protocol.
-func (r *groupReport) addConsumers(g *stat.KafkaGroup, owners map[partition]string, source topicSource) {
+// addConsumerMembers adds the members of the consumer protocol.
+func (r *groupWithOffsets) addConsumerMembers(g *stat.KafkaGroup, owners map[partition]string, source topicSource) {
 	topics := source.byID(r.topics)
 	for _, m := range r.consumerMembers {
 		g.Members = append(g.Members, stat.KafkaMember{
@@ -191,7 +191,7 @@ func (r *groupReport) addConsumers(g *stat.KafkaGroup, owners map[partition]stri
 }
 
 // partitionOwners returns the member id of each assigned partition.
-func (r *groupReport) partitionOwners(topics map[string]*coord.TopicStats) map[partition]string {
+func (r *groupWithOffsets) partitionOwners(topics map[string]*coord.TopicStats) map[partition]string {
 	owners := map[partition]string{}
 	for _, m := range r.classicMembers {
 		var assignment kmsg.ConsumerMemberAssignment

@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	// maxGroups and maxMemberBytes bound the number and the memory of the groups that have members, or had some within
+	// maxGroups and maxTotalMemberBytes bound the number and the memory of the groups that have members, or had some within
 	// emptyGroupLinger.
-	maxGroups        = 10_000
-	maxMemberBytes   = 256 << 20
-	emptyGroupLinger = time.Minute
+	maxGroups           = 10_000
+	maxTotalMemberBytes = 256 << 20
+	emptyGroupLinger    = time.Minute
 
 	cleanupInterval = time.Minute
 	// offsetExpiryGrace is how long a new leader waits before it lets any offsets expire. After a long outage every
@@ -32,9 +32,9 @@ type leaderTerm struct {
 	log         *slog.Logger
 	startedAt   time.Time
 
-	memberStore   *memberStore
-	catalogStore  catalogStore
-	stagedOffsets stagedOffsets
+	memberStore        *memberStore
+	catalogStore       catalogStore
+	stagedOffsetAccess stagedOffsetAccess
 	// ctx is cancelled, under mu, when this node's leadership ends.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -48,7 +48,7 @@ type leaderTerm struct {
 	// that no rebalance can come between the two.
 	mu                  loopwatch.Mutex
 	classicGroups       map[string]*classicGroup
-	budget              membership.MemoryBudget
+	classicMemoryBudget membership.MemoryBudget
 	replyChannels       map[membership.Ticket]chan<- membership.Reply
 	lastTicket          membership.Ticket
 	offsets             *offsetStore // nil until first needed
@@ -73,7 +73,7 @@ func newTerm(t offsetTable, log *slog.Logger) *leaderTerm {
 	return &leaderTerm{
 		offsetTable: t, log: log, startedAt: time.Now(), ctx: ctx, cancel: cancel,
 		catalogStore:  catalogStore{enabled: func() bool { return false }},
-		classicGroups: map[string]*classicGroup{}, budget: membership.MemoryBudget{Limit: maxMemberBytes},
+		classicGroups: map[string]*classicGroup{}, classicMemoryBudget: membership.MemoryBudget{Limit: maxTotalMemberBytes},
 		replyChannels: map[membership.Ticket]chan<- membership.Reply{},
 	}
 }
@@ -90,21 +90,21 @@ func (t *leaderTerm) end() {
 	}
 }
 
-// ensureGroup returns a classic group, and creates it if necessary. It returns nil if that would exceed maxGroups. The
+// ensureClassicGroup returns a classic group, and creates it if necessary. It returns nil if that would exceed maxGroups. The
 // caller holds mu.
-func (t *leaderTerm) ensureGroup(name string) *classicGroup {
+func (t *leaderTerm) ensureClassicGroup(name string) *classicGroup {
 	g := t.classicGroups[name]
 	if g == nil && len(t.classicGroups) < maxGroups {
-		g = &classicGroup{Group: membership.New(&t.budget), name: name, timerDeadline: membership.Never}
+		g = &classicGroup{Group: membership.New(&t.classicMemoryBudget), name: name, timerDeadline: membership.Never}
 		g.timer = time.AfterFunc(membership.Never, func() { t.onTimer(g) })
 		t.classicGroups[name] = g
 	}
 	return g
 }
 
-// updateGroup runs f on a group's state machine. It then stores changed members, passes on the replies and rearms the
+// updateClassicGroup runs f on a group's state machine. It then stores changed members, passes on the replies and rearms the
 // timer. The caller holds mu.
-func (t *leaderTerm) updateGroup(g *classicGroup, f func(now time.Duration)) {
+func (t *leaderTerm) updateClassicGroup(g *classicGroup, f func(now time.Duration)) {
 	g.lastUsed = time.Now()
 	now, generation := g.lastUsed.Sub(t.startedAt), g.Generation()
 	f(now)
@@ -133,7 +133,7 @@ func (t *leaderTerm) onTimer(g *classicGroup) {
 		return
 	}
 	g.timerDeadline = membership.Never
-	t.updateGroup(g, func(now time.Duration) {
+	t.updateClassicGroup(g, func(now time.Duration) {
 		for _, id := range g.Tick(now) {
 			t.log.Info("Kafka group member timed out", logevent.KafkaMemberExpired.Attr(), "group", g.name, "member", id)
 		}
@@ -147,9 +147,9 @@ func (t *leaderTerm) runOnClassicGroup(
 ) (code int16) {
 	g := t.classicGroups[name]
 	if g == nil {
-		return int16(f(membership.New(&t.budget), 0))
+		return int16(f(membership.New(&t.classicMemoryBudget), 0))
 	}
-	t.updateGroup(g, func(now time.Duration) { code = int16(f(g.Group, now)) })
+	t.updateClassicGroup(g, func(now time.Duration) { code = int16(f(g.Group, now)) })
 	return code
 }
 
@@ -165,19 +165,19 @@ func (t *leaderTerm) runAndAwaitReply(
 	switch {
 	case !t.catalog.usable(): // a failed write may have converted the group
 		g, missing = nil, membership.Code(t.unavailableCode())
-	case t.catalog.nonEmptyGroup(name) != nil: // the group was converted after the caller checked
+	case t.catalog.nonEmptyConsumerGroup(name) != nil: // the group was converted after the caller checked
 		g, missing = nil, membership.RebalanceInProgress
 	case create && t.classicJoinMustWait(name):
 		g, missing = nil, membership.Code(codeLoadInProgress)
 	case create:
-		g, missing = t.ensureGroup(name), membership.GroupFull
+		g, missing = t.ensureClassicGroup(name), membership.GroupFull
 	}
 	if g == nil {
 		reply <- errorReply(int16(missing))
 	} else {
 		t.lastTicket++
 		t.replyChannels[t.lastTicket] = reply
-		t.updateGroup(g, func(now time.Duration) { f(g.Group, now, t.lastTicket) })
+		t.updateClassicGroup(g, func(now time.Duration) { f(g.Group, now, t.lastTicket) })
 	}
 	t.mu.Unlock()
 	select {
@@ -294,7 +294,7 @@ func (t *leaderTerm) cleanUpGroups(topics func() topicIndex) {
 	var expired []string
 	code := t.withOffsets(func(o *offsetStore) {
 		if index := topics(); index != nil {
-			staged := t.stagedOffsets.byGroup("")
+			staged := t.stagedOffsetAccess.byGroup("")
 			inUse := func(name string) bool {
 				return t.classicGroups[name] != nil || t.catalog.consumerGroups[name] != nil || staged[name] != nil ||
 					t.catalog.isCorrupt(name)
@@ -312,13 +312,13 @@ func (t *leaderTerm) cleanUpGroups(topics func() topicIndex) {
 	defer t.mu.Unlock()
 	for _, g := range t.classicGroups {
 		if g.Unused() && time.Since(g.lastUsed) > emptyGroupLinger {
-			t.discardGroup(g)
+			t.discardClassicGroup(g)
 		}
 	}
 }
 
-// discardGroup discards a group without members. The caller holds mu.
-func (t *leaderTerm) discardGroup(g *classicGroup) {
+// discardClassicGroup discards a group without members. The caller holds mu.
+func (t *leaderTerm) discardClassicGroup(g *classicGroup) {
 	g.timer.Stop()
 	g.ReleaseBudget()
 	delete(t.classicGroups, g.name)

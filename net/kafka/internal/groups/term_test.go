@@ -91,7 +91,7 @@ type rig struct {
 	topics fakeTopics
 }
 
-var first = partition{topic: 1}
+var first = partition{topicID: 1}
 
 func withRig(t *testing.T, f func(r *rig)) {
 	synctest.Test(t, func(t *testing.T) {
@@ -110,7 +110,7 @@ func (r *rig) failOver() {
 }
 
 func (r *rig) set(group string, next int64) int16 {
-	return r.commit(group, committer{epoch: -1}, map[partition]committedOffset{first: {nextOffset: next}})
+	return r.commitOffsets(group, committer{epoch: -1}, map[partition]committedOffset{first: {nextOffset: next}})
 }
 
 // get returns an offset, -1 if there is none, or an error code below that.
@@ -300,7 +300,7 @@ func TestOffsets_OfOtherProtocolTypesStayWhileThereAreMembers(t *testing.T) {
 func TestOffsets_AMemberOfAnUnknownGroupCannotCommit(t *testing.T) {
 	withRig(t, func(r *rig) {
 		from := committer{Identity: membership.Identity{MemberID: "m"}, epoch: 3}
-		code := r.commit("g", from, map[partition]committedOffset{first: {nextOffset: 5}})
+		code := r.commitOffsets("g", from, map[partition]committedOffset{first: {nextOffset: 5}})
 		expect(r, membership.Code(code), membership.IllegalGeneration)
 		expect(r, len(r.table.rows), 0)
 	})
@@ -320,13 +320,13 @@ func TestOffsets_AtTheLimitOnlyGrowthIsRefused(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.set("g", 1)
 		large, text := map[partition]committedOffset{}, strings.Repeat("x", maxMetadataLen)
-		for i := range uint16(maxOffsetBytes / rowSize("large", text)) {
-			large[partition{topic: 1, index: i}] = committedOffset{metadata: text}
+		for i := range uint16(maxTotalOffsetBytes / rowSize("large", text)) {
+			large[partition{topicID: 1, index: i}] = committedOffset{metadata: text}
 		}
-		expect(r, r.commit("large", committer{epoch: -1}, large), 0)
+		expect(r, r.commitOffsets("large", committer{epoch: -1}, large), 0)
 		counted := r.offsets.usedBytes
 		r.failOver()
-		expect(r, r.commit("more", committer{epoch: -1}, map[partition]committedOffset{first: {metadata: text}}),
+		expect(r, r.commitOffsets("more", committer{epoch: -1}, map[partition]committedOffset{first: {metadata: text}}),
 			codeInvalidCommitOffsetSize)
 		expect(r, r.offsets.usedBytes, counted)
 		expect(r, r.set("g", 2), 0)
@@ -338,13 +338,13 @@ func TestOffsets_ACorruptRowStopsOnlyItsGroupUntilThatIsDeleted(t *testing.T) {
 		offsetKey("g", first): "g", groupKey("g"): "g", groupKey("g") + "?": "g", "?": corruptRowsGroupName,
 	} {
 		withRig(t, func(r *rig) {
-			r.table.rows[key] = []byte{rowVersion + 1}
+			r.table.rows[key] = []byte{offsetsRowVersion + 1}
 			expect(r, r.set(owner, 1), api.ErrCoordinatorNotAvailable)
 			expect(r, r.set("other", 2), 0)
 			expect(r, r.get("other"), 2)
 			r.pass(offsetRetention+2*time.Hour, func() {})
 			expect(r, fmt.Sprint(r.corruption().WithCorruptOffsets), "["+owner+"]")
-			expect(r, string(r.table.rows[key]), string([]byte{rowVersion + 1}))
+			expect(r, string(r.table.rows[key]), string([]byte{offsetsRowVersion + 1}))
 			r.withOffsets(func(o *offsetStore) { o.removeGroup(owner) })
 			expect(r, len(r.table.rows)+r.offsets.usedBytes+len(r.corruption().WithCorruptOffsets), 0)
 		})
@@ -366,11 +366,11 @@ func TestTerm_EndReleasesWaitingRequests(t *testing.T) {
 func TestTerm_GroupsAreLimitedAndForgottenWhenEmpty(t *testing.T) {
 	withRig(t, func(r *rig) {
 		for i := range maxGroups - 1 {
-			r.ensureGroup(fmt.Sprint(i))
+			r.ensureClassicGroup(fmt.Sprint(i))
 		}
 		expect(r, r.join("last").Code, membership.OK)
 		expect(r, r.join("one more").Code, membership.GroupFull)
 		r.pass(membership.MaxSessionTimeout+2*activityWriteInterval, func() {})
-		expect(r, len(r.classicGroups)+r.budget.Used, 0)
+		expect(r, len(r.classicGroups)+r.classicMemoryBudget.Used, 0)
 	})
 }

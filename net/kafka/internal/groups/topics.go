@@ -30,7 +30,7 @@ type topicSource struct {
 	clusterID [16]byte
 }
 
-func topicsOf(v *engine.View) topicSource { return topicSource{v.Registry, api.KafkaClusterID(v)} }
+func topicSourceOf(v *engine.View) topicSource { return topicSource{v.Registry, api.KafkaClusterID(v)} }
 
 // Find returns a topic that Kafka clients can read.
 func (s topicSource) Find(name string) (reconcile.Topic, bool) {
@@ -72,10 +72,10 @@ func groupByTopic(partitions []reconcile.Partition) (topics []kmsg.ConsumerGroup
 // patternCache caches the topics that match each subscription pattern, until the registry changes. It is safe for
 // concurrent use.
 type patternCache struct {
-	mu       sync.Mutex
-	registry *coord.Registry
-	matches  map[string][]string
-	bytes    int
+	mu        sync.Mutex
+	registry  *coord.Registry
+	matches   map[string][]string
+	usedBytes int
 }
 
 // match returns the sorted topics whose whole name matches. The caller must not modify the list.
@@ -101,10 +101,10 @@ func (pc *patternCache) match(registry *coord.Registry, pattern string) ([]strin
 	slices.Sort(names)
 	pc.mu.Lock()
 	defer pc.mu.Unlock()
-	if pc.registry != registry || pc.bytes+size > maxPatternCacheBytes {
-		pc.registry, pc.matches, pc.bytes = registry, map[string][]string{}, 0
+	if pc.registry != registry || pc.usedBytes+size > maxPatternCacheBytes {
+		pc.registry, pc.matches, pc.usedBytes = registry, map[string][]string{}, 0
 	}
-	pc.matches[pattern], pc.bytes = names, pc.bytes+size
+	pc.matches[pattern], pc.usedBytes = names, pc.usedBytes+size
 	return names, nil
 }
 

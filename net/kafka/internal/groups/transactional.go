@@ -20,11 +20,11 @@ import (
 
 const codeUnstableOffsetCommit int16 = 88
 
-// firstAbortableCommit is the first version of TxnOffsetCommit that defines TRANSACTION_ABORTABLE.
+// firstAbortableCommitVersion is the first version of TxnOffsetCommit that defines TRANSACTION_ABORTABLE.
 // firstCommitBeginningTxn is the first version that needs no AddOffsetsToTxn before it.
 const (
-	firstAbortableCommit    = 4
-	firstCommitBeginningTxn = 5
+	firstAbortableCommitVersion = 4
+	firstCommitBeginningTxn     = 5
 )
 
 // TxnOffsetCommit serves the TxnOffsetCommit request, which stages a group's offsets in a transaction.
@@ -60,7 +60,7 @@ func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitReq
 		failed := t.withOffsets(func(o *offsetStore) { code = stageOffsets(c, t, o, caller, req, commits, done) })
 		return cmp.Or(failed, code)
 	})
-	if code == int16(kafkatxn.InvalidState) && req.Version >= firstAbortableCommit {
+	if code == int16(kafkatxn.InvalidState) && req.Version >= firstAbortableCommitVersion {
 		code = api.ErrTransactionAbortable
 	}
 	for _, out := range located {
@@ -98,14 +98,14 @@ func admitTxnOffsets(
 ) int16 {
 	protocolType, code := t.admitCommit(o, req.Group, committer{
 		Identity: identity(req.MemberID, req.InstanceID), epoch: req.Generation,
-		transactional: true, topics: topicsOf(&c.View),
+		transactional: true, topicSource: topicSourceOf(&c.View),
 	}, commits)
 	if code != 0 {
 		return code
 	}
 	// The transaction's commit cannot be refused later, so the size limit is checked now. The table may therefore
 	// exceed the limit by the size of the staged offsets.
-	if !o.fits(req.Group, commits) || !o.commit(req.Group, protocolType, nil) {
+	if !o.commitsFit(req.Group, commits) || !o.commit(req.Group, protocolType, nil) {
 		return codeInvalidCommitOffsetSize
 	}
 	return 0
@@ -126,14 +126,14 @@ func checkTxnCommitter(
 	return membership.OK
 }
 
-// fits reports whether the offsets would stay within maxOffsetBytes after commits. Commits that add no bytes always
+// commitsFit reports whether the offsets would stay within maxTotalOffsetBytes after commits. Commits that add no bytes always
 // fit.
-func (o *offsetStore) fits(group string, commits map[partition]committedOffset) bool {
+func (o *offsetStore) commitsFit(group string, commits map[partition]committedOffset) bool {
 	growth := 0
 	for p, next := range commits {
 		growth += o.addedBytes(group, p, next)
 	}
-	return growth <= 0 || o.usedBytes+growth <= maxOffsetBytes
+	return growth <= 0 || o.usedBytes+growth <= maxTotalOffsetBytes
 }
 
 // addedBytes returns by how much storing next would change the size of the offsets.

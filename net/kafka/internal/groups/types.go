@@ -13,9 +13,9 @@ import (
 //
 // The callers of this file's methods hold mu.
 
-// classicInUse returns the classic group of that name if it has members or has issued member ids. Otherwise it returns
+// classicGroupIfInUse returns the classic group of that name if it has members or has issued member ids. Otherwise it returns
 // nil.
-func (t *leaderTerm) classicInUse(group string) *classicGroup {
+func (t *leaderTerm) classicGroupIfInUse(group string) *classicGroup {
 	if g := t.classicGroups[group]; g != nil && !g.Unused() {
 		return g
 	}
@@ -23,15 +23,15 @@ func (t *leaderTerm) classicInUse(group string) *classicGroup {
 }
 
 func (t *leaderTerm) typeOf(group string) groupType {
-	if t.classicInUse(group) != nil {
+	if t.classicGroupIfInUse(group) != nil {
 		return classicType
 	}
-	return t.catalog.records[group].kind
+	return t.catalog.groupRecords[group].kind
 }
 
 // groupExists reports whether a group has a stored type, or has or recently had members or offsets.
 func (t *leaderTerm) groupExists(group string, o *offsetStore) bool {
-	return t.classicGroups[group] != nil || o.groups[group] != nil || t.typeOf(group) != classicType
+	return t.classicGroups[group] != nil || o.byGroup[group] != nil || t.typeOf(group) != classicType
 }
 
 // subscribedTopics returns the topics of a group's members in both protocols.
@@ -39,7 +39,7 @@ func (t *leaderTerm) subscribedTopics(group string) (topics []string) {
 	if g := t.classicGroups[group]; g != nil {
 		topics = g.Topics()
 	}
-	if g := t.catalog.nonEmptyGroup(group); g != nil {
+	if g := t.catalog.nonEmptyConsumerGroup(group); g != nil {
 		topics = append(topics, g.Topics()...)
 	}
 	return topics
@@ -51,7 +51,7 @@ func (t *leaderTerm) prepareClassicJoin(group string, j *membership.JoinRequest)
 		return int16(membership.InconsistentProtocol)
 	}
 	if j.MemberID == "" {
-		t.catalog.clearType(group)
+		t.catalog.resetGroupType(group)
 	}
 	return 0
 }
@@ -60,8 +60,8 @@ func (t *leaderTerm) prepareClassicJoin(group string, j *membership.JoinRequest)
 // another type for the id, or might have one again if a pending write fails.
 func (t *leaderTerm) classicJoinMustWait(group string) bool {
 	k := t.catalog
-	return t.classicInUse(group) == nil &&
-		(!k.usable() || k.isCorrupt(group) || k.records[group].kind != classicType || !k.lastWrite[group].committed())
+	return t.classicGroupIfInUse(group) == nil &&
+		(!k.usable() || k.isCorrupt(group) || k.groupRecords[group].kind != classicType || !k.lastWriteByGroup[group].committed())
 }
 
 // committer identifies the client that sends an offset commit.
@@ -72,7 +72,7 @@ type committer struct {
 	transactional bool
 	// predatesConsumerProtocol is set if the request's version predates the consumer protocol.
 	predatesConsumerProtocol bool
-	topics                   topicSource
+	topicSource              topicSource
 	// fromImporter is set if the sender is an importer, which replaces only its own offsets.
 	fromImporter bool
 }
@@ -104,7 +104,7 @@ func (t *leaderTerm) admitCommit(
 func (k *catalog) admitCommit(group string, from committer, commits map[partition]committedOffset) int16 {
 	m := k.member(group, from.MemberID)
 	switch {
-	case from.epoch < 0 && (k.nonEmptyGroup(group) == nil || (from.transactional && from.Identity == membership.Identity{})):
+	case from.epoch < 0 && (k.nonEmptyConsumerGroup(group) == nil || (from.transactional && from.Identity == membership.Identity{})):
 		return 0
 	case m == nil && from.InstanceID != "" && k.hasClassicInstance(group, from.InstanceID):
 		return int16(reconcile.FencedInstance)
@@ -116,7 +116,7 @@ func (k *catalog) admitCommit(group string, from committer, commits map[partitio
 	var partitions []reconcile.Partition
 	if from.epoch != m.Epoch { // MayCommit needs the partitions only for an earlier epoch
 		for p := range commits {
-			partitions = append(partitions, from.topics.toReconcilePartition(p))
+			partitions = append(partitions, from.topicSource.toReconcilePartition(p))
 		}
 	}
 	code := m.CheckCommit(from.epoch, partitions)
@@ -128,7 +128,7 @@ func (k *catalog) admitCommit(group string, from committer, commits map[partitio
 
 // hasClassicInstance reports whether the consumer group has a classic member with the given instance id.
 func (k *catalog) hasClassicInstance(group, instanceID string) bool {
-	g := k.nonEmptyGroup(group)
+	g := k.nonEmptyConsumerGroup(group)
 	if g == nil {
 		return false
 	}
@@ -136,9 +136,9 @@ func (k *catalog) hasClassicInstance(group, instanceID string) bool {
 	return m != nil && m.Classic != nil
 }
 
-// admitFetch checks the member of an OffsetFetch request to a consumer group. It returns an error code if the member is
+// admitOffsetFetch checks the member of an OffsetFetch request to a consumer group. It returns an error code if the member is
 // unknown or its epoch is stale, and otherwise 0.
-func (t *leaderTerm) admitFetch(group, memberID string, epoch int32) int16 {
+func (t *leaderTerm) admitOffsetFetch(group, memberID string, epoch int32) int16 {
 	switch m := t.catalog.member(group, memberID); {
 	case memberID == "" || t.typeOf(group) != consumerType:
 	case m == nil:

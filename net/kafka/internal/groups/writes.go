@@ -15,8 +15,8 @@ type writeTracker struct {
 }
 
 type trackedWrite struct {
-	ended        bool
-	endedInOrder chan struct{}
+	ended         bool
+	settledSignal chan struct{}
 }
 
 // beginWrite registers a write. The caller must call end with the write's result. settled is closed once this write and
@@ -24,16 +24,16 @@ type trackedWrite struct {
 func (ws *writeTracker) beginWrite() (settled <-chan struct{}, end func(error)) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	w := &trackedWrite{endedInOrder: make(chan struct{})}
+	w := &trackedWrite{settledSignal: make(chan struct{})}
 	ws.inFlight = append(ws.inFlight, w)
-	return w.endedInOrder, func(err error) {
+	return w.settledSignal, func(err error) {
 		if err != nil {
 			ws.failed.Store(true)
 		}
 		ws.mu.Lock()
 		defer ws.mu.Unlock()
 		for w.ended = true; len(ws.inFlight) > 0 && ws.inFlight[0].ended; ws.inFlight = ws.inFlight[1:] {
-			close(ws.inFlight[0].endedInOrder)
+			close(ws.inFlight[0].settledSignal)
 		}
 	}
 }

@@ -93,7 +93,7 @@ func (l *Link) ReportedExtent(
 	if !ok {
 		return extent, false, false
 	}
-	outdated = l.groupTable.isSilent(r.Shares[share].Group, time.Now())
+	outdated = l.replicaGroupTable.isSilent(r.Shares[share].Group, time.Now())
 	l.extents.mu.Lock()
 	defer l.extents.mu.Unlock()
 	extents := l.extents.byCluster[r.Shares[share].ClusterID][r.ID]

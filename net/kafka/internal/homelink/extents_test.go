@@ -21,9 +21,9 @@ func TestExtent_IsOutdatedOnceItsSecondaryIsSilent(t *testing.T) {
 	want("before a report", false, false)
 	cluster := &kafkahome.Cluster{Members: []kafkahome.Member{{ClusterID: id}}}
 	l.extents.store(id, map[uint64][]Extent{7: {{1, 500}}}, cluster)
-	l.groupTable.merge(ReplicaGroupDescription{Name: "g2", ClusterID: id}, time.Now().Add(-time.Hour))
+	l.replicaGroupTable.merge(ReplicaGroupDescription{Name: "g2", ClusterID: id}, time.Now().Add(-time.Hour))
 	want("long after a report", true, true)
-	l.groupTable.merge(ReplicaGroupDescription{Name: "g2", ClusterID: id}, time.Now().Add(time.Hour))
+	l.replicaGroupTable.merge(ReplicaGroupDescription{Name: "g2", ClusterID: id}, time.Now().Add(time.Hour))
 	want("while it reports", true, false)
 	l.extents.reset()
 	want("on a former leader", false, false)

@@ -63,16 +63,16 @@ type connPool struct {
 // memberConns are the connections to one replica group at one set of addresses.
 type memberConns struct {
 	member kafkahome.Member
-	// slots has a token for each request in progress.
-	slots chan struct{}
-	idle  []kafkahome.Conn // guarded by the pool's lock
+	// requestSlots has a token for each request in progress.
+	requestSlots chan struct{}
+	idle         []kafkahome.Conn // guarded by the pool's lock
 }
 
 func (p *connPool) call(ctx context.Context, to kafkahome.Member, m protocol.KafkaLink) ([]byte, error) {
 	conns := p.connsOf(to)
 	select {
-	case conns.slots <- struct{}{}:
-		defer func() { <-conns.slots }()
+	case conns.requestSlots <- struct{}{}:
+		defer func() { <-conns.requestSlots }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -109,7 +109,7 @@ func (p *connPool) connsOf(m kafkahome.Member) *memberConns {
 		conns = nil
 	}
 	if conns == nil {
-		conns = &memberConns{member: m, slots: make(chan struct{}, maxForwardsPerMember)}
+		conns = &memberConns{member: m, requestSlots: make(chan struct{}, maxForwardsPerMember)}
 		if p.byName == nil {
 			p.byName = map[string]*memberConns{}
 		}

@@ -30,14 +30,14 @@ var leaderlessPartition = kmsg.MetadataResponseTopicPartition{ErrorCode: api.Err
 func newLayout(c *kafkahome.Cluster, groups []ReplicaGroupDescription, external bool) Layout {
 	l := Layout{homeName: c.Home().Group, partitionTemplates: map[string]kmsg.MetadataResponseTopicPartition{}}
 	for _, g := range groups {
-		l.addGroup(c.Member(g.Name), &g, external)
+		l.addReplicaGroup(c.Member(g.Name), &g, external)
 	}
 	slices.SortFunc(l.Brokers, func(a, b kmsg.MetadataResponseBroker) int { return int(a.NodeID - b.NodeID) })
 	return l
 }
 
-// addGroup adds the brokers and the leader of one replica group.
-func (l *Layout) addGroup(m *kafkahome.Member, g *ReplicaGroupDescription, external bool) {
+// addReplicaGroup adds the brokers and the leader of one replica group.
+func (l *Layout) addReplicaGroup(m *kafkahome.Member, g *ReplicaGroupDescription, external bool) {
 	p, isHome := leaderlessPartition, m.Slot == 0
 	for _, n := range g.Nodes {
 		id, addr := m.BrokerID(n.ID), n.Internal

@@ -48,11 +48,11 @@ type Options struct {
 // Link exchanges reports and forwarded requests with the other replica groups of the Kafka cluster. Its methods are
 // safe for concurrent use.
 type Link struct {
-	opts           Options
-	groupTable     groupTable
-	extents        extentTable
-	topicDirectory directoryCache
-	pool           *connPool
+	opts              Options
+	replicaGroupTable replicaGroupTable
+	extents           extentTable
+	directoryCache    directoryCache
+	pool              *connPool
 	// lastNotLeadingAt is when Run last found that this node was not the leader of a member replica group.
 	lastNotLeadingAt atomic.Pointer[time.Time]
 	// lastHomeResponseAt is when the home last responded to a report, or nil.
@@ -177,7 +177,7 @@ func (l *Link) MembersWithoutReport(v *engine.View) (names []string) {
 	if s == nil {
 		return nil
 	}
-	heard := l.groupTable.list(&s.Cluster, time.Now())
+	heard := l.replicaGroupTable.list(&s.Cluster, time.Now())
 	for _, m := range s.Cluster.Members {
 		live := slices.ContainsFunc(heard, func(g ReplicaGroupDescription) bool { return g.Name == m.Group && !g.IsStale() })
 		if m.Slot == 0 {
@@ -212,16 +212,16 @@ func (l *Link) Layout(ctx context.Context, v *engine.View, external bool) Layout
 	}
 	for l.isNewLeader() && len(l.MembersWithoutReport(v)) > 0 && ctxtime.Sleep(ctx, pollInterval) == nil {
 	}
-	return newLayout(&s.Cluster, l.knownGroups(v, s), external)
+	return newLayout(&s.Cluster, l.knownReplicaGroups(v, s), external)
 }
 
-// knownGroups returns the latest description of each member that this leader knows of, including its own replica group.
-func (l *Link) knownGroups(v *engine.View, s *kafkahome.State) []ReplicaGroupDescription {
-	return append(l.groupTable.list(&s.Cluster, time.Now()), l.describeOwnGroup(v, s))
+// knownReplicaGroups returns the latest description of each member that this leader knows of, including its own replica group.
+func (l *Link) knownReplicaGroups(v *engine.View, s *kafkahome.State) []ReplicaGroupDescription {
+	return append(l.replicaGroupTable.list(&s.Cluster, time.Now()), l.describeOwnReplicaGroup(v, s))
 }
 
-// describeOwnGroup returns this leader's description of its replica group.
-func (l *Link) describeOwnGroup(v *engine.View, s *kafkahome.State) ReplicaGroupDescription {
+// describeOwnReplicaGroup returns this leader's description of its replica group.
+func (l *Link) describeOwnReplicaGroup(v *engine.View, s *kafkahome.State) ReplicaGroupDescription {
 	own := s.Own()
 	g := ReplicaGroupDescription{
 		Name: own.Group, ClusterID: own.ClusterID, Epoch: v.Epoch + own.EpochBase(), Leader: int32(v.Leader),

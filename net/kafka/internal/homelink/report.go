@@ -68,15 +68,15 @@ func (l *Link) ReceiveReport(r Report) (ReportResponse, error) {
 		return ReportResponse{}, fmt.Errorf("report of replica group %.64q: %w: %w",
 			r.Group.Name, err, protocol.CodeRouteConflict)
 	}
-	l.groupTable.merge(r.Group, time.Now())
-	response := ReportResponse{Groups: l.knownGroups(&v, s)}
+	l.replicaGroupTable.merge(r.Group, time.Now())
+	response := ReportResponse{Groups: l.knownReplicaGroups(&v, s)}
 	if !s.IsHome() {
 		return response, nil
 	}
 	if r.Extents != nil {
 		l.extents.store(r.Group.ClusterID, r.Extents, &s.Cluster)
 	}
-	if d := l.topicDirectory.forView(&v); d.digest != r.Directory {
+	if d := l.directoryCache.forView(&v); d.digest != r.Directory {
 		response.Directory = &d.Directory
 	}
 	return response, nil
@@ -139,7 +139,7 @@ func (r *reporter) sendReport(ctx context.Context) error {
 	if !s.IsSecondary() {
 		return ErrNotLeading
 	}
-	report := Report{Group: l.describeOwnGroup(&v, s), Directory: l.topicDirectory.forView(&v).digest}
+	report := Report{Group: l.describeOwnReplicaGroup(&v, s), Directory: l.directoryCache.forView(&v).digest}
 	if extents := r.unsentExtents.Swap(nil); extents != nil {
 		report.Extents = *extents
 	}
@@ -153,7 +153,7 @@ func (r *reporter) sendReport(ctx context.Context) error {
 	now := time.Now()
 	for _, g := range response.Groups {
 		if g.Name != s.Self && g.check(&s.Cluster) == nil {
-			l.groupTable.merge(g, now)
+			l.replicaGroupTable.merge(g, now)
 		}
 	}
 	if r.recipient.Slot != 0 {

@@ -57,13 +57,13 @@ func (g *ReplicaGroupDescription) check(c *kafkahome.Cluster) error {
 	return nil
 }
 
-// groupTable has the latest description of each other replica group. It is safe for concurrent use.
-type groupTable struct {
-	mu     sync.Mutex
-	groups map[string]groupEntry
+// replicaGroupTable has the latest description of each other replica group. It is safe for concurrent use.
+type replicaGroupTable struct {
+	mu            sync.Mutex
+	replicaGroups map[string]replicaGroupEntry
 }
 
-type groupEntry struct {
+type replicaGroupEntry struct {
 	ReplicaGroupDescription
 	// reportedAt is when the group's leader made the description, by this node's clock.
 	reportedAt time.Time
@@ -71,36 +71,36 @@ type groupEntry struct {
 
 // merge stores a description unless the table has a more recent one. A former leader's report may arrive after its
 // successor's, so the description with the higher epoch wins unless it is older than silenceTimeout.
-func (t *groupTable) merge(g ReplicaGroupDescription, now time.Time) {
+func (t *replicaGroupTable) merge(g ReplicaGroupDescription, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := now.Add(-g.Age)
-	was, known := t.groups[g.Name]
+	was, known := t.replicaGroups[g.Name]
 	switch {
 	case !known, was.ClusterID != g.ClusterID:
 	case g.Epoch > was.Epoch && !g.IsStale():
 	case g.Epoch < was.Epoch && now.Sub(was.reportedAt) <= silenceTimeout, !at.After(was.reportedAt):
 		return
 	}
-	if t.groups == nil {
-		t.groups = map[string]groupEntry{}
+	if t.replicaGroups == nil {
+		t.replicaGroups = map[string]replicaGroupEntry{}
 	}
-	t.groups[g.Name] = groupEntry{g, at}
+	t.replicaGroups[g.Name] = replicaGroupEntry{g, at}
 }
 
 // isSilent reports whether the table has no recent description of a replica group.
-func (t *groupTable) isSilent(name string, now time.Time) bool {
+func (t *replicaGroupTable) isSilent(name string, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return now.Sub(t.groups[name].reportedAt) > silenceTimeout
+	return now.Sub(t.replicaGroups[name].reportedAt) > silenceTimeout
 }
 
 // list returns the stored descriptions of the members of c in slot order, each with its current Age.
-func (t *groupTable) list(c *kafkahome.Cluster, now time.Time) (groups []ReplicaGroupDescription) {
+func (t *replicaGroupTable) list(c *kafkahome.Cluster, now time.Time) (groups []ReplicaGroupDescription) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, m := range c.Members {
-		if e, ok := t.groups[m.Group]; ok && e.ClusterID == m.ClusterID {
+		if e, ok := t.replicaGroups[m.Group]; ok && e.ClusterID == m.ClusterID {
 			e.Age = max(now.Sub(e.reportedAt), 0)
 			groups = append(groups, e.ReplicaGroupDescription)
 		}

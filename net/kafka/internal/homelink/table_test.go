@@ -23,7 +23,7 @@ func report(member int, epoch uint32, leader int32, age time.Duration) ReplicaGr
 }
 
 func TestTable_KeepsTheNewestLeader(t *testing.T) {
-	var table groupTable
+	var table replicaGroupTable
 	now := time.Unix(1000, 0)
 	for _, step := range []struct {
 		what       string

@@ -9,10 +9,10 @@ import (
 // Group is the state machine of one classic group. It is not safe for concurrent use. Groups that share a MemoryBudget
 // must not be used concurrently either.
 type Group struct {
-	state                  State
-	generation             int32
-	protocolType, protocol string
-	leader                 *member
+	state                      State
+	generation                 int32
+	protocolType, protocolName string
+	leader                     *member
 	// subscriptions has, for each member, the topics that it subscribed to when this generation began.
 	subscriptions [][]string
 
@@ -29,11 +29,11 @@ type Group struct {
 	// initialDelayEnd is when the InitialRebalanceDelay of the first rebalance ends, or 0 if the group is not in that
 	// delay.
 	initialDelayEnd time.Duration
-	nextTick        time.Duration
+	nextTickAt      time.Duration
 
 	budget        *MemoryBudget
 	usedBytes     int
-	replies       []Reply
+	readyReplies  []Reply
 	needsSnapshot bool // set until TakeSnapshotIfChanged has returned the new state
 }
 
@@ -55,19 +55,19 @@ func (m *member) hasWaitingRequest() bool { return m.joinTicket != 0 || m.syncTi
 func New(budget *MemoryBudget) *Group {
 	return &Group{
 		byID: map[string]*member{}, byInstanceID: map[string]*member{}, pendingMemberIDs: map[string]time.Duration{},
-		phaseDeadline: Never, nextTick: Never, budget: budget,
+		phaseDeadline: Never, nextTickAt: Never, budget: budget,
 	}
 }
 
 // TakeReplies returns the replies that became ready since the last call. Every Ticket gets exactly one.
 func (g *Group) TakeReplies() []Reply {
-	replies := g.replies
-	g.replies = nil
+	replies := g.readyReplies
+	g.readyReplies = nil
 	return replies
 }
 
 // NextTickAt returns when to call Tick next. The time may be earlier than necessary, but is never too late.
-func (g *Group) NextTickAt() time.Duration { return g.nextTick }
+func (g *Group) NextTickAt() time.Duration { return g.nextTickAt }
 
 // State returns the group's phase.
 func (g *Group) State() State { return g.state }
@@ -86,7 +86,7 @@ func (g *Group) ReleaseBudget() {
 func (g *Group) Generation() int32 { return g.generation }
 
 // Protocol returns the members' protocol type and the protocol that the current generation chose.
-func (g *Group) Protocol() (protocolType, name string) { return g.protocolType, g.protocol }
+func (g *Group) Protocol() (protocolType, name string) { return g.protocolType, g.protocolName }
 
 // Members describes the members, in the order of their arrival.
 func (g *Group) Members() []Member {
@@ -95,7 +95,7 @@ func (g *Group) Members() []Member {
 		list[i] = Member{
 			Identity: m.Identity, ClientID: m.ClientID, Host: m.Host, User: m.User, Assignment: m.assignment,
 		}
-		list[i].Metadata, _ = m.metadata(g.protocol)
+		list[i].Metadata, _ = m.protocolMetadata(g.protocolName)
 	}
 	return list
 }
@@ -156,7 +156,7 @@ func (g *Group) CheckOffsetCommit(now time.Duration, id Identity, generation int
 func (g *Group) Leave(now time.Duration, id Identity) Code {
 	if g.removePendingID(id.MemberID) {
 		if g.state != Empty {
-			g.rebalance(now) // as Kafka does
+			g.startRebalance(now) // as Kafka does
 		}
 		return OK
 	}
@@ -190,7 +190,7 @@ func (g *Group) Tick(now time.Duration) (expired []string) {
 	})
 	g.tryCompleteJoin(now)
 
-	g.nextTick = g.phaseDeadline
+	g.nextTickAt = g.phaseDeadline
 	if g.initialDelayEnd != 0 {
 		g.scheduleTick(g.initialDelayEnd)
 	}
@@ -215,7 +215,7 @@ func (g *Group) blocksPhase(m *member) bool {
 	return !m.synced
 }
 
-func (g *Group) scheduleTick(at time.Duration) { g.nextTick = min(g.nextTick, at) }
+func (g *Group) scheduleTick(at time.Duration) { g.nextTickAt = min(g.nextTickAt, at) }
 
 func (g *Group) extendSession(now time.Duration, m *member) {
 	m.sessionDeadline = now + m.SessionTimeout
@@ -259,7 +259,7 @@ func (g *Group) removeMembers(now time.Duration, shouldRemove func(*member) bool
 	})
 	if len(g.members) < before {
 		g.needsSnapshot = g.needsSnapshot || g.state == Stable
-		g.rebalance(now)
+		g.startRebalance(now)
 	}
 }
 
@@ -284,7 +284,7 @@ func (g *Group) failMemberRequests(m *member, code Code) {
 }
 
 func (g *Group) replyWithError(t Ticket, memberID string, code Code) {
-	g.replies = append(g.replies, Reply{Ticket: t, Code: code, MemberID: memberID, Generation: -1})
+	g.readyReplies = append(g.readyReplies, Reply{Ticket: t, Code: code, MemberID: memberID, Generation: -1})
 }
 
 // canGrowBy reports whether the group's memory may grow by n bytes.

@@ -28,7 +28,7 @@ func (j *JoinRequest) HasValidSessionTimeout() bool {
 	return j.SessionTimeout >= MinSessionTimeout && j.SessionTimeout <= MaxSessionTimeout
 }
 
-func (j *JoinRequest) metadata(protocol string) (metadata []byte, supported bool) {
+func (j *JoinRequest) protocolMetadata(protocol string) (metadata []byte, supported bool) {
 	for _, p := range j.Protocols {
 		if p.Name == protocol {
 			return p.Metadata, true
@@ -102,7 +102,7 @@ func (g *Group) hasCommonProtocol(j *JoinRequest) bool {
 
 func (g *Group) supportedByAll(protocol string) bool {
 	return !slices.ContainsFunc(g.members, func(m *member) bool {
-		_, ok := m.metadata(protocol)
+		_, ok := m.protocolMetadata(protocol)
 		return !ok
 	})
 }
@@ -122,7 +122,7 @@ func (g *Group) addMember(now time.Duration, j JoinRequest) {
 		g.initialDelayEnd = now + InitialRebalanceDelay
 		g.scheduleTick(g.initialDelayEnd)
 	}
-	g.rebalance(now)
+	g.startRebalance(now)
 }
 
 // rejoin handles a Join under a member's current id.
@@ -133,10 +133,10 @@ func (g *Group) rejoin(now time.Duration, m *member, j JoinRequest) {
 	// A Join with unchanged protocols is a retry, and needs no rebalance. The exception is the leader of a stable
 	// group, which rejoins to start a rebalance when it sees new partitions.
 	if same && (g.state == CompletingRebalance || (g.state == Stable && m != g.leader)) {
-		g.replies = append(g.replies, g.replyToJoin(now, m))
+		g.readyReplies = append(g.readyReplies, g.replyToJoin(now, m))
 		return
 	}
-	g.rebalance(now)
+	g.startRebalance(now)
 }
 
 // replaceStaticMember gives a static member's place and assignment to its new process.
@@ -148,8 +148,8 @@ func (g *Group) replaceStaticMember(now time.Duration, m *member, j JoinRequest)
 	g.updateMember(m, j)
 	// Only a stable group can avoid the rebalance. In CompletingRebalance, the leader is computing an assignment for
 	// the old member id.
-	if g.state != Stable || !sameTopics || g.selectProtocol() != g.protocol {
-		g.rebalance(now)
+	if g.state != Stable || !sameTopics || g.selectProtocol() != g.protocolName {
+		g.startRebalance(now)
 		return
 	}
 	r := g.replyToJoin(now, m)
@@ -159,7 +159,7 @@ func (g *Group) replaceStaticMember(now time.Duration, m *member, j JoinRequest)
 			r.LeaderMemberID, r.Members = oldID, nil // an older client that knew it leads would compute assignments
 		}
 	}
-	g.replies = append(g.replies, r)
+	g.readyReplies = append(g.readyReplies, r)
 }
 
 func (g *Group) updateMember(m *member, j JoinRequest) {
@@ -170,7 +170,7 @@ func (g *Group) updateMember(m *member, j JoinRequest) {
 // replyToJoin returns the successful reply to m's waiting JoinGroup, and restarts m's session.
 func (g *Group) replyToJoin(now time.Duration, m *member) Reply {
 	r := Reply{
-		Ticket: m.joinTicket, ProtocolType: g.protocolType, Protocol: g.protocol,
+		Ticket: m.joinTicket, ProtocolType: g.protocolType, Protocol: g.protocolName,
 		MemberID: m.MemberID, LeaderMemberID: g.leader.MemberID, Generation: g.generation,
 	}
 	if m == g.leader {

@@ -237,8 +237,8 @@ func (m *model) settle() {
 		bytes += x.memoryBytes() + len(x.assignment)
 		if x.hasWaitingRequest() {
 			waiting++
-		} else if g.nextTick > x.sessionDeadline {
-			m.Fatalf("the deadline %v is after the expiry of %v at %v", g.nextTick, x.Identity, x.sessionDeadline)
+		} else if g.nextTickAt > x.sessionDeadline {
+			m.Fatalf("the deadline %v is after the expiry of %v at %v", g.nextTickAt, x.Identity, x.sessionDeadline)
 		}
 	}
 	if bytes != g.budget.Used || waiting != len(m.open) || len(g.byID) != len(g.members) || (g.state == Empty) != (len(g.members) == 0) {

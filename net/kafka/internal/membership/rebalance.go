@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// rebalance starts a join phase unless one is running. It completes the phase at once if no member has to be waited
+// startRebalance starts a join phase unless one is running. It completes the phase at once if no member has to be waited
 // for.
-func (g *Group) rebalance(now time.Duration) {
+func (g *Group) startRebalance(now time.Duration) {
 	if g.state == CompletingRebalance {
 		g.dropAssignments()
 	}
@@ -41,8 +41,8 @@ func (g *Group) tryCompleteJoin(now time.Duration) {
 		return
 	}
 	if len(g.members) == 0 {
-		g.nextGeneration()
-		g.state, g.protocol, g.leader, g.phaseDeadline, g.initialDelayEnd = Empty, "", nil, Never, 0
+		g.startNextGeneration()
+		g.state, g.protocolName, g.leader, g.phaseDeadline, g.initialDelayEnd = Empty, "", nil, Never, 0
 		g.needsSnapshot = true
 		return
 	}
@@ -61,17 +61,17 @@ func (g *Group) tryCompleteJoin(now time.Duration) {
 	if g.leader == nil || g.leader.joinTicket == 0 {
 		g.leader = g.members[first]
 	}
-	g.nextGeneration()
-	g.state, g.protocol = CompletingRebalance, g.selectProtocol()
+	g.startNextGeneration()
+	g.state, g.protocolName = CompletingRebalance, g.selectProtocol()
 	for _, m := range g.members {
 		m.synced = false
 		if m.joinTicket != 0 {
-			g.replies = append(g.replies, g.replyToJoin(now, m))
+			g.readyReplies = append(g.readyReplies, g.replyToJoin(now, m))
 		}
 	}
 }
 
-func (g *Group) nextGeneration() {
+func (g *Group) startNextGeneration() {
 	g.generation, g.subscriptions = g.generation%math.MaxInt32+1, nil
 	for _, m := range g.members {
 		g.subscriptions = append(g.subscriptions, m.Topics)
@@ -110,7 +110,7 @@ func (g *Group) Sync(now time.Duration, s SyncRequest) {
 	m, code := g.findInGeneration(s.Identity, s.Generation)
 	switch {
 	case code != OK:
-	case s.ProtocolType != "" && s.ProtocolType != g.protocolType, s.Protocol != "" && s.Protocol != g.protocol:
+	case s.ProtocolType != "" && s.ProtocolType != g.protocolType, s.Protocol != "" && s.Protocol != g.protocolName:
 		code = InconsistentProtocol
 	case g.state == PreparingRebalance:
 		code = RebalanceInProgress
@@ -143,7 +143,7 @@ func (g *Group) installAssignments(now time.Duration, assignments map[string][]b
 	if !g.canGrowBy(size) {
 		g.failMemberRequests(g.leader, UnknownServerError)
 		g.extendSession(now, g.leader)
-		g.rebalance(now)
+		g.startRebalance(now)
 		return
 	}
 	g.addUsedBytes(size)
@@ -166,7 +166,7 @@ func (g *Group) dropAssignments() {
 }
 
 func (g *Group) replyToSync(now time.Duration, m *member) {
-	g.replies = append(g.replies, Reply{Ticket: m.syncTicket, ProtocolType: g.protocolType, Protocol: g.protocol,
+	g.readyReplies = append(g.readyReplies, Reply{Ticket: m.syncTicket, ProtocolType: g.protocolType, Protocol: g.protocolName,
 		Assignment: m.assignment})
 	m.syncTicket = 0
 	g.extendSession(now, m)

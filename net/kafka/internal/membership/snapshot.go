@@ -40,7 +40,7 @@ func (g *Group) TakeSnapshotIfChanged() (s Snapshot, changed bool) {
 // Snapshot returns the group's state.
 func (g *Group) Snapshot() Snapshot {
 	s := Snapshot{
-		Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol, Rebalancing: g.state != Stable,
+		Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocolName, Rebalancing: g.state != Stable,
 	}
 	for _, m := range g.members {
 		s.Members = append(s.Members, StoredMember{m.JoinRequest, m.assignment})
@@ -69,7 +69,7 @@ func (g *Group) RemoveAllMembers(now time.Duration) {
 
 // LoadSnapshot loads a snapshot into a new group. Every member's session timeout restarts at now.
 func (g *Group) LoadSnapshot(now time.Duration, s Snapshot) {
-	g.state, g.generation, g.protocolType, g.protocol = Stable, s.Generation, s.ProtocolType, s.Protocol
+	g.state, g.generation, g.protocolType, g.protocolName = Stable, s.Generation, s.ProtocolType, s.Protocol
 	for _, stored := range s.Members {
 		m := &member{JoinRequest: stored.JoinRequest, assignment: stored.Assignment, synced: true}
 		g.members, g.byID[m.MemberID] = append(g.members, m), m
@@ -82,6 +82,6 @@ func (g *Group) LoadSnapshot(now time.Duration, s Snapshot) {
 	}
 	g.leader = g.byID[s.LeaderMemberID]
 	if s.Rebalancing || g.leader == nil {
-		g.rebalance(now)
+		g.startRebalance(now)
 	}
 }

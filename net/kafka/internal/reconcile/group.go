@@ -28,10 +28,10 @@ type Group struct {
 	// justLoaded is set if the members were loaded from storage, and no heartbeat has computed the target since.
 	justLoaded bool
 
-	budget     *MemoryBudget
-	usedBytes  int
-	nextTick   time.Duration
-	changedIDs []string
+	budget           *MemoryBudget
+	usedBytes        int
+	nextTickAt       time.Duration
+	changedMemberIDs []string
 }
 
 // New returns an empty group that continues from an epoch, which is 0 for a new group.
@@ -39,7 +39,7 @@ func New(budget *MemoryBudget, epoch int32) *Group {
 	epoch = max(epoch, 1) // as in Kafka, the empty assignment has epoch 1
 	return &Group{
 		epoch: epoch, targetEpoch: epoch, members: map[string]*Member{}, heldPartitions: map[Partition]bool{},
-		budget: budget, nextTick: Never,
+		budget: budget, nextTickAt: Never,
 	}
 }
 
@@ -63,10 +63,10 @@ func (g *Group) LoadMember(now, sessionTimeout time.Duration, m *Member) bool {
 // TakeChanges returns the members that have changed since the last call. The caller must store the group's epoch first,
 // and then the changes in order. The group can be restored even if only a prefix of the list was stored.
 func (g *Group) TakeChanges() (list []MemberChange) {
-	for _, id := range slices.Compact(g.changedIDs) {
+	for _, id := range slices.Compact(g.changedMemberIDs) {
 		list = append(list, MemberChange{id, g.members[id]})
 	}
-	g.changedIDs = nil
+	g.changedMemberIDs = nil
 	return list
 }
 
@@ -144,17 +144,17 @@ func (g *Group) State() State {
 }
 
 // NextTickAt returns when to call Tick next. The time may be earlier than necessary, but is never too late.
-func (g *Group) NextTickAt() time.Duration { return g.nextTick }
+func (g *Group) NextTickAt() time.Duration { return g.nextTickAt }
 
 // Tick removes the members that have missed their session timeout or their rebalance timeout, and returns their ids.
 func (g *Group) Tick(now time.Duration) (expired []string) {
-	g.nextTick = Never
+	g.nextTickAt = Never
 	for _, m := range g.Members() {
 		if m.deadline() <= now {
 			g.remove(m)
 			expired = append(expired, m.ID)
 		} else {
-			g.nextTick = min(g.nextTick, m.deadline())
+			g.nextTickAt = min(g.nextTickAt, m.deadline())
 		}
 	}
 	return expired
@@ -202,7 +202,7 @@ func (g *Group) extendSession(now time.Duration, m *Member, sessionTimeout time.
 		sessionTimeout = m.Classic.SessionTimeout
 	}
 	m.sessionDeadline = now + sessionTimeout
-	g.nextTick = min(g.nextTick, m.deadline())
+	g.nextTickAt = min(g.nextTickAt, m.deadline())
 }
 
 func (g *Group) freePartitions(partitions map[Partition]int32) {
@@ -211,7 +211,7 @@ func (g *Group) freePartitions(partitions map[Partition]int32) {
 	}
 }
 
-func (g *Group) markChanged(m *Member) { g.changedIDs = append(g.changedIDs, m.ID) }
+func (g *Group) markChanged(m *Member) { g.changedMemberIDs = append(g.changedMemberIDs, m.ID) }
 
 func (g *Group) setUsedBytes(bytes int) {
 	g.budget.Used += bytes - g.usedBytes

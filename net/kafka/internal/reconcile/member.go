@@ -106,8 +106,8 @@ func SortedPartitions(sets ...map[Partition]int32) []Partition {
 	return list
 }
 
-// heldSince returns the epoch at which the member got a partition that it holds.
-func (m *Member) heldSince(p Partition) (epoch int32, held bool) {
+// heldSinceEpoch returns the epoch at which the member got a partition that it holds.
+func (m *Member) heldSinceEpoch(p Partition) (epoch int32, held bool) {
 	if epoch, held = m.Assigned[p]; !held {
 		epoch, held = m.Revoking[p]
 	}
@@ -121,7 +121,7 @@ func (m *Member) acceptsEpoch(h *Heartbeat) bool {
 		return true
 	}
 	for p := range h.OwnedPartitions {
-		if _, held := m.heldSince(p); !held {
+		if _, held := m.heldSinceEpoch(p); !held {
 			return false
 		}
 	}
@@ -139,7 +139,7 @@ func (m *Member) CheckCommit(epoch int32, partitions []Partition) Code {
 		return StaleEpoch
 	}
 	for _, p := range partitions {
-		if since, held := m.heldSince(p); epoch < m.Epoch && (!held || since > epoch) {
+		if since, held := m.heldSinceEpoch(p); epoch < m.Epoch && (!held || since > epoch) {
 			return StaleEpoch
 		}
 	}

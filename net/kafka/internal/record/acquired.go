@@ -7,9 +7,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// unknownEpoch is Kafka's leader epoch -1. It is used because a work queue's delivery does not carry the epoch in which
+// unknownLeaderEpoch is Kafka's leader epoch -1. It is used because a work queue's delivery does not carry the epoch in which
 // its message was stored.
-const unknownEpoch wal.Epoch = math.MaxUint32
+const unknownLeaderEpoch wal.Epoch = math.MaxUint32
 
 // MaxShareFetchLen returns the most bytes that an ShareFetchEncoder needs for m.
 func MaxShareFetchLen(m *batch.Stored) int {
@@ -34,7 +34,7 @@ type ShareFetchEncoder struct {
 // Add adds a message to the current batch and returns dst. If the message cannot be part of that batch, Add first
 // appends the batch to dst and starts a new one. The caller must call FinishBatch after a partition's last message.
 func (e *ShareFetchEncoder) Add(dst []byte, s *batch.Stored) []byte {
-	m, from := s.Message, epochAndAppendTime{epoch: unknownEpoch}
+	m, from := s.Message, epochAndAppendTime{epoch: unknownLeaderEpoch}
 	switch {
 	case s.TimeType == batch.CreateTime:
 	case s.TimeType == batch.ImportedTime:
@@ -72,7 +72,7 @@ func (e *ShareFetchEncoder) FinishBatch(dst []byte) []byte {
 func CodecOf(records []byte) batch.Codec {
 	var rec wal.Record
 	wal.PeekRecord(records, &rec)
-	h, err := headerOf(&rec)
+	h, err := batchHeaderOf(&rec)
 	if err != nil {
 		return batch.None
 	}

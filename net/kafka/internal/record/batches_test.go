@@ -18,7 +18,7 @@ func copyingAppend(e *Encoder, records []byte, from uint64, limit int, force boo
 		if records = records[wal.PeekRecord(records, &rec):]; uint64(rec.Last()) < from {
 			continue
 		}
-		h, _ := headerOf(&rec)
+		h, _ := batchHeaderOf(&rec)
 		source := e.timeSourceOf(&rec, &h)
 		latest, known := source.maxTimestamp(&rec, &h)
 		verbatim := known && canSendVerbatim(&rec, &h)

@@ -38,7 +38,7 @@ func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, f
 		if uint64(rec.Last()) < from {
 			continue
 		}
-		h, err := headerOf(&rec)
+		h, err := batchHeaderOf(&rec)
 		if err != nil {
 			return from, err
 		}

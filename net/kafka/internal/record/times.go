@@ -25,8 +25,8 @@ const (
 // importedTimeFlags mark a batch whose timeSource is importedTime.
 const importedTimeFlags = wal.FlagCreateTime | wal.FlagAppendTime
 
-// headerOf returns the header of a batch record, or the equivalent for a single message.
-func headerOf(rec *wal.Record) (batch.Header, error) {
+// batchHeaderOf returns the header of a batch record, or the equivalent for a single message.
+func batchHeaderOf(rec *wal.Record) (batch.Header, error) {
 	if rec.Flags&wal.FlagBatch == 0 {
 		return batch.Header{Count: 1, RawLen: len(rec.Key) + len(rec.Value)}, nil
 	}
@@ -116,7 +116,7 @@ func (d *decoder) SearchByTime(records []byte, from uint64, timeMs int64) (found
 	var rec wal.Record
 	for latest = math.MinInt64; len(records) > 0; {
 		records = records[wal.PeekRecord(records, &rec):]
-		h, err := headerOf(&rec)
+		h, err := batchHeaderOf(&rec)
 		if err != nil {
 			return found, latest, err
 		}

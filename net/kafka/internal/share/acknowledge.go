@@ -48,7 +48,7 @@ func (x *sessionRequest) lockDurationMs() int32 {
 // pendingAck is the state of one partition's acknowledgements. Either they were refused, or they were submitted and
 // waitForCommit is set.
 type pendingAck struct {
-	refused       refusal
+	refusal       refusal
 	waitForCommit func(context.Context) error
 }
 
@@ -58,7 +58,7 @@ func (x *sessionRequest) submitAcks(at partitionID, t *coord.Topic, r refusal, r
 		r = checkRanges(ranges, renews)
 	}
 	if r.code != 0 || len(ranges) == 0 {
-		return pendingAck{refused: r}
+		return pendingAck{refusal: r}
 	}
 	if f := x.session.findTopic(at.topic); f != nil && f.locks != nil {
 		if renews {
@@ -68,7 +68,7 @@ func (x *sessionRequest) submitAcks(at partitionID, t *coord.Topic, r refusal, r
 			return pendingAck{waitForCommit: wait}
 		}
 	}
-	return pendingAck{refused: errNotHeld}
+	return pendingAck{refusal: errNotHeld}
 }
 
 func checkPartition(t *coord.Topic, r refusal, index int32) refusal {
@@ -81,7 +81,7 @@ func checkPartition(t *coord.Topic, r refusal, index int32) refusal {
 // awaitResult waits until the acknowledgements are committed, and returns the result for their partition.
 func (s pendingAck) awaitResult(ctx context.Context) refusal {
 	if s.waitForCommit == nil {
-		return s.refused
+		return s.refusal
 	}
 	switch err := s.waitForCommit(ctx); {
 	case err == nil:
@@ -99,7 +99,7 @@ func (co *Coordinator) acknowledge(c *api.Call, req *kmsg.ShareAcknowledgeReques
 	t, key, r := co.identifySession(c, req.GroupID, req.MemberID)
 	switch {
 	case r.code != 0:
-	case req.ShareSessionEpoch == firstEpoch:
+	case req.ShareSessionEpoch == openingEpoch:
 		r.code = codeInvalidSessionEpoch
 	default:
 		x.session, r = t.sessions.lockExisting(key, req.ShareSessionEpoch)

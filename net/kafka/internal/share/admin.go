@@ -15,8 +15,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
 )
 
-// assignor is the name of Kafka's only assignor for share groups.
-const assignor = "simple"
+// assignorName is the name of Kafka's only assignor for share groups.
+const assignorName = "simple"
 
 // groupSnapshot describes a group id at one moment.
 type groupSnapshot struct {
@@ -39,7 +39,7 @@ func (co *Coordinator) snapshotGroup(t *leaderTerm, q queueAdmin) (s groupSnapsh
 	s.exists, s.configs = stored.IsShareGroup, stored.Configs
 	s.epoch, s.members = t.members.list(q.group)
 	if s.exists {
-		s.graceLeft = t.grace.remaining(q.group, s.configs.duration(configSessionTimeout))
+		s.graceLeft = t.memberGrace.remaining(q.group, s.configs.duration(configSessionTimeout))
 	}
 	s.queues, r = q.list(false)
 	for i := range s.queues {
@@ -96,7 +96,7 @@ func (s *groupSnapshot) state() string {
 	return "Stable"
 }
 
-func notFound(group string) refusal {
+func groupNotFoundRefusal(group string) refusal {
 	return refuse(codeGroupIDNotFound, "there is no share group %q", group)
 }
 
@@ -121,7 +121,7 @@ func (co *Coordinator) Delete(c *api.Call, group string) int16 {
 			r = q.refusalFor(q.delete(s.queues[i].Topic))
 		}
 		if r.code == 0 {
-			q.term.grace.groupDeleted(group)
+			q.term.memberGrace.groupDeleted(group)
 		}
 		return r
 	}).code
@@ -152,7 +152,7 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 			if !groups.MayAccess(c, access.DescribeGroup, group, s.topics) {
 				return errGroupDenied
 			} else if !s.exists {
-				return notFound(group)
+				return groupNotFoundRefusal(group)
 			}
 			size := s.descriptionSize()
 			if size > bytesLeft {
@@ -191,7 +191,7 @@ func (s *groupSnapshot) descriptionSize() (n int) {
 }
 
 func (s *groupSnapshot) describe(out *kmsg.ShareGroupDescribeResponseGroup) {
-	out.GroupState, out.GroupEpoch, out.AssignmentEpoch, out.Assignor = s.state(), s.epoch, s.epoch, assignor
+	out.GroupState, out.GroupEpoch, out.AssignmentEpoch, out.Assignor = s.state(), s.epoch, s.epoch, assignorName
 	indexes := map[uint16][]int32{} // shared among the members
 	for _, m := range s.members {
 		described := kmsg.ShareGroupDescribeResponseGroupMember{
@@ -234,7 +234,7 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 			continue
 		}
 		g := stat.KafkaGroup{
-			Group: name, Type: stat.TypeShare, State: stat.KafkaStateUnknown, ProtocolType: "share", Protocol: assignor,
+			Group: name, Type: stat.TypeShare, State: stat.KafkaStateUnknown, ProtocolType: "share", Protocol: assignorName,
 			Members: []stat.KafkaMember{}, Topics: append([]stat.KafkaTopic{}, topics[name]...),
 		}
 		if t != nil {
@@ -243,7 +243,7 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 			if len(members) == 0 {
 				g.State = "empty"
 				// assumes the default timeout
-				if t.grace.remaining(name, configs{}.duration(configSessionTimeout)) > 0 {
+				if t.memberGrace.remaining(name, configs{}.duration(configSessionTimeout)) > 0 {
 					g.State = "rebalancing"
 				}
 			}

@@ -106,16 +106,16 @@ type Coordinator struct {
 
 // leaderTerm is the state of all share groups during one uninterrupted leadership.
 type leaderTerm struct {
-	engine   *engine.Engine
-	epoch    uint32
-	ctx      context.Context
-	cancel   context.CancelFunc
-	members  memberTable
-	sessions sessionTable
-	recall   workerRecall
-	grace    memberGracePeriod
-	// defaultAttempts is the broker's delivery_max_attempts, or 0 until a work queue needs it.
-	defaultAttempts atomic.Int64
+	engine      *engine.Engine
+	epoch       uint32
+	ctx         context.Context
+	cancel      context.CancelFunc
+	members     memberTable
+	sessions    sessionTable
+	recall      workerRecall
+	memberGrace memberGracePeriod
+	// defaultMaxAttempts is the broker's delivery_max_attempts, or 0 until a work queue needs it.
+	defaultMaxAttempts atomic.Int64
 }
 
 // New returns a coordinator that serves until ctx ends. Run must be called too.
@@ -165,7 +165,7 @@ func (co *Coordinator) refreshTerm() *leaderTerm {
 	}
 	if leads && co.term == nil {
 		co.term = &leaderTerm{engine: v.Engine, epoch: v.Epoch}
-		co.term.grace.startedAt, co.term.recall.log = time.Now(), co.opts.Logger
+		co.term.memberGrace.startedAt, co.term.recall.log = time.Now(), co.opts.Logger
 		co.term.ctx, co.term.cancel = context.WithCancel(co.ctx)
 	}
 	return co.term
@@ -196,7 +196,7 @@ func (co *Coordinator) claimGroup(q queueAdmin) (configs, refusal) {
 	s, code := co.opts.GroupCoordinator.Settings(q.call, q.group)
 	if code == 0 && !s.IsShareGroup {
 		if code = co.opts.GroupCoordinator.ClaimAsShareGroup(q.call, q.group); code == 0 {
-			q.term.grace.groupCreated(q.group)
+			q.term.memberGrace.groupCreated(q.group)
 		}
 	}
 	if code == codeGroupIDNotFound {

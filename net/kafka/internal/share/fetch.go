@@ -33,7 +33,7 @@ const (
 type fetchRequest struct {
 	sessionRequest
 	req           *kmsg.ShareFetchRequest
-	queues        queueAdmin
+	queueAdmin    queueAdmin
 	response      *responseBuilder
 	reserveBuffer func(bytes int) []byte
 }
@@ -52,7 +52,7 @@ func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve f
 		if r.code != 0 {
 			f.session.close(nil)
 		}
-	} else if r == errNoSession && req.ShareSessionEpoch == firstEpoch {
+	} else if r == errNoSession && req.ShareSessionEpoch == openingEpoch {
 		r, resp.AcquisitionLockTimeoutMillis = refusal{}, int32(co.opts.DefaultLease.Milliseconds())
 		f.redirectToLeader()
 	}
@@ -89,7 +89,7 @@ func (f *fetchRequest) lockSession() refusal {
 	case r.code != 0:
 	case req.IsRenewAck && req.MaxBytes|req.MinBytes|req.MaxRecords|req.MaxWaitMillis != 0:
 		r = refuse(api.ErrInvalidRequest, "a request that renews locks cannot fetch: its limits must be 0")
-	case req.ShareSessionEpoch != firstEpoch:
+	case req.ShareSessionEpoch != openingEpoch:
 		f.session, r = t.sessions.lockExisting(key, req.ShareSessionEpoch)
 	case slices.ContainsFunc(req.Topics, hasAcknowledgements):
 		r = refuse(api.ErrInvalidRequest, "a new share session has nothing to acknowledge")
@@ -110,13 +110,13 @@ func hasAcknowledgements(t kmsg.ShareFetchRequestTopic) bool {
 func (f *fetchRequest) serve() (r refusal) {
 	s := f.session
 	var cancel context.CancelFunc
-	f.queues, cancel = s.term.newQueueAdmin(f.call, s.key.group)
+	f.queueAdmin, cancel = s.term.newQueueAdmin(f.call, s.key.group)
 	defer cancel()
 	if r = f.updatePartitions(); r.code != 0 {
 		return r
 	}
 	confirm := f.sendAcknowledgements()
-	if f.req.ShareSessionEpoch != finalEpoch && f.req.MaxRecords > 0 {
+	if f.req.ShareSessionEpoch != closingEpoch && f.req.MaxRecords > 0 {
 		r = f.acquireRecords()
 	}
 	confirm()
@@ -180,7 +180,7 @@ func (f *fetchRequest) sendAcknowledgements() (confirm func()) {
 	}
 	return func() {
 		for i, id := range ids {
-			if r := sent[i].awaitResult(f.queues.ctx); r.code != 0 {
+			if r := sent[i].awaitResult(f.queueAdmin.ctx); r.code != 0 {
 				p := f.response.ensurePartition(id)
 				p.AcknowledgeErrorCode, p.AcknowledgeErrorMessage = r.code, r.message
 			}
@@ -191,7 +191,7 @@ func (f *fetchRequest) sendAcknowledgements() (confirm func()) {
 // acquireRecords waits for records, locks them and adds them to the response.
 func (f *fetchRequest) acquireRecords() refusal {
 	s := f.session
-	limit := responseBudget{records: int(f.req.MaxRecords), bytes: min(int(f.req.MaxBytes), maxFetchBytes)}
+	limit := responseBudget{recordsLeft: int(f.req.MaxRecords), bytesLeft: min(int(f.req.MaxBytes), maxFetchBytes)}
 	var all []*topicRecords
 	for i := range s.topics {
 		from := s.topics[(i+int(s.nextEpoch))%len(s.topics)] // rotate, so that each topic is first in turn
@@ -206,20 +206,20 @@ func (f *fetchRequest) acquireRecords() refusal {
 			all = append(all, h)
 		}
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, f.waitTime())
+	ctx, cancel := context.WithTimeout(s.ctx, f.recordWaitTime())
 	defer cancel()
 	s.cancelFetchWait.Store(&cancel)
-	receiveAny(ctx, all, limit.records)
+	receiveAny(ctx, all, limit.recordsLeft)
 	if s.ctx.Err() == nil {
 		f.deliver(all, limit)
 	}
 	return refusal{}
 }
 
-// waitTime returns how long to wait for records. A client cannot acknowledge while its fetch waits, and with order per
+// recordWaitTime returns how long to wait for records. A client cannot acknowledge while its fetch waits, and with order per
 // key the next records are not delivered until it does. So a client that holds records gets a short wait, which grows
 // with the time that it has held them.
-func (f *fetchRequest) waitTime() time.Duration {
+func (f *fetchRequest) recordWaitTime() time.Duration {
 	wait := f.maxWait()
 	if f.response.hasError {
 		wait = min(wait, errorResponseDelay)
@@ -246,16 +246,16 @@ func (f *fetchRequest) joinQueue(to *sessionTopic) refusal {
 	if to.worker != nil || !to.hasAllPartitions() || to.isRecalled() {
 		return refusal{}
 	}
-	unlock := f.co.groupLocks.lock(f.queues.group)
+	unlock := f.co.groupLocks.lock(f.queueAdmin.group)
 	var settings metadata.GroupSettings
-	if r = f.co.checkNewTopics(f.queues, access.Join, topic.Name); r.code == 0 {
-		settings, r = f.co.ensureQueues(f.queues, assignedTopic{name: topic.Name})
+	if r = f.co.checkNewTopics(f.queueAdmin, access.Join, topic.Name); r.code == 0 {
+		settings, r = f.co.ensureQueues(f.queueAdmin, assignedTopic{name: topic.Name})
 	}
 	unlock()
 	if r.code == errGroupDenied.code {
 		return refusal{errTopicDenied.code, r.message} // clients do not expect a group's error code in a partition
 	} else if r.code != 0 {
-		return f.retriableError(r.message)
+		return f.retriableRefusal(r.message)
 	}
 	to.recall = nil
 	if settings.ByKey() {
@@ -264,23 +264,23 @@ func (f *fetchRequest) joinQueue(to *sessionTopic) refusal {
 			return refusal{}
 		}
 	}
-	worker, err := f.co.opts.Queues.Join(f.queues.ctx, workqueue.Membership{
-		Session: f.call.Session, ClientID: f.call.ClientID, Topic: topic.Name, Group: f.queues.group,
+	worker, err := f.co.opts.Queues.Join(f.queueAdmin.ctx, workqueue.Membership{
+		Session: f.call.Session, ClientID: f.call.ClientID, Topic: topic.Name, Group: f.queueAdmin.group,
 		Settings: settings.AppendJSON(nil),
 	})
-	if errors.Is(err, workqueue.ErrLimit) && f.req.ShareSessionEpoch == firstEpoch {
+	if errors.Is(err, workqueue.ErrLimit) && f.req.ShareSessionEpoch == openingEpoch {
 		return refuse(codeSessionLimitReached, "%v", err)
 	} else if err != nil {
 		to.leaveQueue(workqueue.Returned) // unregister, or a workerRecall would wait for this topic forever
-		return f.retriableError(new(err.Error()))
+		return f.retriableRefusal(new(err.Error()))
 	}
 	to.worker, to.locks = worker, newRecordLocks(worker, &f.co.Counters)
-	to.refreshSettings(f.queues, f.co.opts.DefaultLease)
+	to.refreshSettings(f.queueAdmin, f.co.opts.DefaultLease)
 	return refusal{}
 }
 
-// retriableError returns an error for a partition, with a code on which all clients retry the fetch.
-func (f *fetchRequest) retriableError(why *string) refusal {
+// retriableRefusal returns an error for a partition, with a code on which all clients retry the fetch.
+func (f *fetchRequest) retriableRefusal(why *string) refusal {
 	if !f.call.Broker.View().Writable {
 		return refusal{api.ErrNotLeaderOrFollower, why}
 	}
@@ -301,18 +301,18 @@ func (f *fetchRequest) deliver(all []*topicRecords, limit responseBudget) {
 	for _, h := range all {
 		_, r := f.resolveTopic(h.id) // the grant may have been withdrawn during the wait
 		if r.code == 0 && h.err != nil {
-			r = f.retriableError(new(h.err.Error()))
+			r = f.retriableRefusal(new(h.err.Error()))
 		}
 		if r.code != 0 {
 			h.trimToBudget(&responseBudget{})
 			f.failTopic(h.sessionTopic, r)
 		}
 		if len(h.records) > 0 {
-			h.refreshSettings(f.queues, f.co.opts.DefaultLease)
+			h.refreshSettings(f.queueAdmin, f.co.opts.DefaultLease)
 		}
 	}
 	if throttleRetries(all, holdsRecentRecords(f.session.topics)) {
-		sleep(f.session.ctx, f.waitTime())
+		sleep(f.session.ctx, f.recordWaitTime())
 		return
 	}
 	size := 0
@@ -329,7 +329,7 @@ func (f *fetchRequest) deliver(all []*topicRecords, limit responseBudget) {
 	}
 	for _, h := range all {
 		if len(h.records) > 0 {
-			h.compression.sampleIfDue(f.call.View.Engine, h.topic, h.records)
+			h.codecSampler.sampleIfDue(f.call.View.Engine, h.topic, h.records)
 			buf, h.lastSentAt = f.response.addRecords(buf, h), time.Now()
 			h.locks.acquire(h.records, h.lockTimeout)
 		}

@@ -20,8 +20,8 @@ import (
 
 // The epochs that begin and end a membership or a share session.
 const (
-	firstEpoch = 0
-	finalEpoch = -1
+	openingEpoch = 0
+	closingEpoch = -1
 )
 
 var (
@@ -65,7 +65,7 @@ func checkHeartbeat(c *api.Call, req *kmsg.ShareGroupHeartbeatRequest) refusal {
 		return errInvalidMemberID
 	case req.RackID != nil && !validID(*req.RackID):
 		return refuse(api.ErrInvalidRequest, "a rack id has 1 to %d bytes", maxIDBytes)
-	case req.MemberEpoch < finalEpoch || (req.MemberEpoch == firstEpoch && len(topics) == 0):
+	case req.MemberEpoch < closingEpoch || (req.MemberEpoch == openingEpoch && len(topics) == 0):
 		return refuse(api.ErrInvalidRequest, "join with epoch 0 and at least one topic, and leave with epoch -1")
 	case len(topics) > maxTopics:
 		return errTooManyTopics
@@ -99,12 +99,12 @@ func (co *Coordinator) serveHeartbeat(
 	switch epoch := req.MemberEpoch; {
 	case known && was.user != c.Session.User():
 		return errOtherUsersMember
-	case epoch == firstEpoch:
+	case epoch == openingEpoch:
 	case !known:
 		return refusal{code: codeUnknownMemberID}
-	case epoch == finalEpoch:
+	case epoch == closingEpoch:
 		t.members.remove(req.GroupID, req.MemberID)
-		resp.MemberID, resp.MemberEpoch = &req.MemberID, finalEpoch
+		resp.MemberID, resp.MemberEpoch = &req.MemberID, closingEpoch
 		return refusal{}
 	case epoch != was.epoch && epoch != was.previousEpoch:
 		return refusal{code: codeFencedMemberEpoch}

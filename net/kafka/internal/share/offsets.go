@@ -14,8 +14,8 @@ import (
 )
 
 type (
-	requestedOffsets = kmsg.DescribeShareGroupOffsetsRequestGroupTopic
-	describedOffsets = kmsg.DescribeShareGroupOffsetsResponseGroupTopic
+	offsetsRequestTopic  = kmsg.DescribeShareGroupOffsetsRequestGroupTopic
+	offsetsResponseTopic = kmsg.DescribeShareGroupOffsetsResponseGroupTopic
 )
 
 func (co *Coordinator) describeOffsets(c *api.Call, req *kmsg.DescribeShareGroupOffsetsRequest) kmsg.Response {
@@ -23,7 +23,7 @@ func (co *Coordinator) describeOffsets(c *api.Call, req *kmsg.DescribeShareGroup
 	for _, g := range req.Groups {
 		if !seen[g.GroupID] {
 			seen[g.GroupID] = true
-			var topics []describedOffsets
+			var topics []offsetsResponseTopic
 			r := checkGroupCount(len(seen))
 			if r.code == 0 {
 				topics, r = co.offsetsOf(c, g.GroupID, g.Topics)
@@ -39,8 +39,8 @@ func (co *Coordinator) describeOffsets(c *api.Call, req *kmsg.DescribeShareGroup
 // offsetsOf describes a group's offsets in the requested partitions. If the list is nil, it describes all partitions
 // that the caller may see.
 func (co *Coordinator) offsetsOf(
-	c *api.Call, group string, requested []requestedOffsets,
-) (out []describedOffsets, r refusal) {
+	c *api.Call, group string, requested []offsetsRequestTopic,
+) (out []offsetsResponseTopic, r refusal) {
 	t, r := co.termForGroup(c, group)
 	if r.code != 0 {
 		return nil, r
@@ -57,20 +57,20 @@ func (co *Coordinator) offsetsOf(
 		parts[g.Topic] = g.Parts
 		if all && c.Session.Allowed(access.Need{Action: access.DescribeGroup, Topic: g.Topic, Group: group}) {
 			whole := assignedTopic{partitionCount: uint16(len(g.Parts))}
-			requested = append(requested, requestedOffsets{Topic: g.Topic, Partitions: whole.partitionIndexes()})
+			requested = append(requested, offsetsRequestTopic{Topic: g.Topic, Partitions: whole.partitionIndexes()})
 		}
 	}
 	if len(requested) == 0 && !groups.MayAccess(c, access.DescribeGroup, group, nil) {
 		return nil, errGroupDenied
 	}
 	for _, a := range requested {
-		out = append(out, describeTopic(c, group, a, parts[a.Topic]))
+		out = append(out, describeTopicOffsets(c, group, a, parts[a.Topic]))
 	}
 	return out, refusal{}
 }
 
-func describeTopic(c *api.Call, group string, a requestedOffsets, parts []coord.GroupPartitionStats) describedOffsets {
-	out := describedOffsets{Topic: a.Topic}
+func describeTopicOffsets(c *api.Call, group string, a offsetsRequestTopic, parts []coord.GroupPartitionStats) offsetsResponseTopic {
+	out := offsetsResponseTopic{Topic: a.Topic}
 	topic, r := topicFor(c, access.DescribeGroup, a.Topic, group)
 	switch r.code {
 	case 0:
@@ -121,7 +121,7 @@ func (co *Coordinator) alterOffsets(c *api.Call, req *kmsg.AlterShareGroupOffset
 		r = co.checkNewTopics(q, access.ManageGroup, names...)
 		resp.Topics = make([]kmsg.AlterShareGroupOffsetsResponseTopic, len(req.Topics))
 		for i := 0; i < len(req.Topics) && r.code == 0; i++ {
-			r = co.alterTopic(q, &req.Topics[i], &resp.Topics[i])
+			r = co.alterTopicOffsets(q, &req.Topics[i], &resp.Topics[i])
 		}
 		return r
 	})
@@ -131,9 +131,9 @@ func (co *Coordinator) alterOffsets(c *api.Call, req *kmsg.AlterShareGroupOffset
 	return resp
 }
 
-// alterTopic sets the start offsets of a topic's partitions in the group's work queue, which it creates if necessary. A
+// alterTopicOffsets sets the start offsets of a topic's partitions in the group's work queue, which it creates if necessary. A
 // refusal fails the whole request.
-func (co *Coordinator) alterTopic(
+func (co *Coordinator) alterTopicOffsets(
 	q queueAdmin, asked *kmsg.AlterShareGroupOffsetsRequestTopic, out *kmsg.AlterShareGroupOffsetsResponseTopic,
 ) refusal {
 	topic, missing := topicFor(q.call, access.ManageGroup, asked.Topic, q.group)
@@ -176,7 +176,7 @@ func (co *Coordinator) deleteOffsets(c *api.Call, req *kmsg.DeleteShareGroupOffs
 	resp := kmsg.NewPtrDeleteShareGroupOffsetsResponse()
 	r := co.changeOffsets(c, req.GroupID, names, func(q queueAdmin, s *groupSnapshot) refusal {
 		if !s.exists {
-			return notFound(req.GroupID)
+			return groupNotFoundRefusal(req.GroupID)
 		}
 		for _, name := range names {
 			out := kmsg.DeleteShareGroupOffsetsResponseTopic{Topic: name}

@@ -124,7 +124,7 @@ func (q queueAdmin) settings(topic string) (s metadata.GroupSettings, err error)
 
 // maxAttempts returns how many attempts a work queue with the settings s gives a record, or 0 if that is unknown.
 func (q queueAdmin) maxAttempts(topic string, s *metadata.GroupSettings) int {
-	if n := s.Attempts(int(q.term.defaultAttempts.Load())); n > 0 {
+	if n := s.Attempts(int(q.term.defaultMaxAttempts.Load())); n > 0 {
 		return n
 	}
 	// The queue uses the broker's default, which the statistics report.
@@ -134,7 +134,7 @@ func (q queueAdmin) maxAttempts(topic string, s *metadata.GroupSettings) int {
 	}
 	n := list[0].Settings.MaxAttempts
 	if after, err := q.settings(topic); err == nil && after.Equal(s) { // after a change, n may not be the default
-		q.term.defaultAttempts.Store(int64(n))
+		q.term.defaultMaxAttempts.Store(int64(n))
 	}
 	return n
 }

@@ -15,8 +15,8 @@ const (
 	// recallLifetime is how long a workerRecall stays active after the latest call of PrepareLeaderTransfer. It covers
 	// the pauses between the retries of a leader transfer.
 	recallLifetime = 6 * time.Second
-	// recallPruneInterval is how often a workerRecall prompts the sessions to leave their queues.
-	recallPruneInterval = 20 * time.Millisecond
+	// recallPromptInterval is how often a workerRecall prompts the sessions to leave their queues.
+	recallPromptInterval = 20 * time.Millisecond
 	// maxWaitForRenewer is how long a workerRecall waits for a client that renews its locks, since renewed locks may
 	// never expire. It is below the default timeout of 'mortarmq leader transfer'.
 	maxWaitForRenewer = 8 * time.Second
@@ -41,10 +41,10 @@ const (
 type workerRecall struct {
 	log *slog.Logger
 
-	mu                    sync.Mutex
-	activeUntil, prunedAt time.Time
-	finalPhase, stopping  bool
-	entries               map[*sessionTopic]*recallEntry
+	mu                      sync.Mutex
+	activeUntil, promptedAt time.Time
+	inFinalPhase, stopping  bool
+	entries                 map[*sessionTopic]*recallEntry
 }
 
 // recallEntry is the recall state of a worker that is in a queue with order per key, or is joining one.
@@ -78,7 +78,7 @@ func (co *Coordinator) PrepareStop(ctx context.Context) {
 func (r *workerRecall) beginStop() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.stopping, r.finalPhase = true, true
+	r.stopping, r.inFinalPhase = true, true
 	for _, o := range r.entries {
 		o.recalledAt, o.overdue = time.Now(), false
 	}
@@ -92,7 +92,7 @@ func (r *workerRecall) startOrExtend() error {
 	defer r.mu.Unlock()
 	now := time.Now()
 	if !r.active(now) {
-		r.finalPhase = false
+		r.inFinalPhase = false
 		for f, o := range r.entries {
 			f.slowToRecall.Store(false)
 			o.recalledAt, o.overdue = now, false
@@ -100,11 +100,11 @@ func (r *workerRecall) startOrExtend() error {
 	}
 	r.activeUntil = now.Add(recallLifetime)
 	awaited := r.advancePhase(now)
-	if now.Sub(r.prunedAt) >= recallPruneInterval {
-		r.prunedAt = now
+	if now.Sub(r.promptedAt) >= recallPromptInterval {
+		r.promptedAt = now
 		for _, o := range r.entries {
 			if !o.recalledAt.IsZero() {
-				o.session.pruneSoon()
+				o.session.leaveUnneededQueuesSoon()
 			}
 		}
 	}
@@ -118,10 +118,10 @@ func (r *workerRecall) startOrExtend() error {
 // advancePhase begins the recall's final phase if the first is over. It returns a session that the recall waits for, or
 // nil.
 func (r *workerRecall) advancePhase(now time.Time) *session {
-	if s := r.markOverdueWorkers(now); s != nil || r.finalPhase {
+	if s := r.markOverdueWorkers(now); s != nil || r.inFinalPhase {
 		return s
 	}
-	r.finalPhase = true
+	r.inFinalPhase = true
 	for _, o := range r.entries {
 		if o.recalledAt.IsZero() {
 			o.recalledAt = now
@@ -144,7 +144,7 @@ func (r *workerRecall) markOverdueWorkers(now time.Time) (s *session) {
 				logevent.KafkaRecallOverdue.Attr(),
 				slog.String("group", o.session.key.group), slog.String("member", o.session.key.member))
 		}
-		if !o.overdue || r.finalPhase {
+		if !o.overdue || r.inFinalPhase {
 			s = o.session
 		}
 	}
@@ -163,7 +163,7 @@ func (r *workerRecall) mustEvict(f *sessionTopic) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	o := r.entries[f]
-	return o != nil && o.overdue && r.finalPhase && r.active(time.Now())
+	return o != nil && o.overdue && r.inFinalPhase && r.active(time.Now())
 }
 
 // recordLimit returns how many records a worker may get in one fetch.
@@ -172,7 +172,7 @@ func (r *workerRecall) recordLimit(f *sessionTopic) int {
 	defer r.mu.Unlock()
 	switch o := r.entries[f]; {
 	case !r.active(time.Now()):
-	case r.finalPhase || (o != nil && !o.recalledAt.IsZero()):
+	case r.inFinalPhase || (o != nil && !o.recalledAt.IsZero()):
 		return 0
 	case f.slowToRecall.Load():
 		return 1
@@ -187,7 +187,7 @@ func (r *workerRecall) tryRegister(f *sessionTopic, s *session) bool {
 	defer r.mu.Unlock()
 	if now := time.Now(); r.active(now) {
 		r.advancePhase(now) // if this worker was the last to leave, it must not rejoin and start another job
-		if r.finalPhase {
+		if r.inFinalPhase {
 			return false
 		}
 	}

@@ -22,30 +22,30 @@ var noLeaderHint = kmsg.ShareFetchResponseTopicPartitionCurrentLeader{LeaderID: 
 
 // responseBuilder builds the topics of a ShareFetch response, in which each partition appears once.
 type responseBuilder struct {
-	topics         []kmsg.ShareFetchResponseTopic
-	topicIndex     map[[16]byte]int
-	partitionIndex map[partitionID]int
-	hasError       bool // a partition has an error
+	topics             []kmsg.ShareFetchResponseTopic
+	topicPositions     map[[16]byte]int
+	partitionPositions map[partitionID]int
+	hasError           bool // a partition has an error
 }
 
 func newResponse() *responseBuilder {
-	return &responseBuilder{topicIndex: map[[16]byte]int{}, partitionIndex: map[partitionID]int{}}
+	return &responseBuilder{topicPositions: map[[16]byte]int{}, partitionPositions: map[partitionID]int{}}
 }
 
 // ensurePartition adds a partition unless it is there. The result is valid until the next call.
 func (b *responseBuilder) ensurePartition(id partitionID) *kmsg.ShareFetchResponseTopicPartition {
-	if _, ok := b.topicIndex[id.topic]; !ok {
-		b.topicIndex[id.topic] = len(b.topics)
+	if _, ok := b.topicPositions[id.topic]; !ok {
+		b.topicPositions[id.topic] = len(b.topics)
 		b.topics = append(b.topics, kmsg.ShareFetchResponseTopic{TopicID: id.topic})
 	}
-	t := &b.topics[b.topicIndex[id.topic]]
-	if _, ok := b.partitionIndex[id]; !ok {
-		b.partitionIndex[id] = len(t.Partitions)
+	t := &b.topics[b.topicPositions[id.topic]]
+	if _, ok := b.partitionPositions[id]; !ok {
+		b.partitionPositions[id] = len(t.Partitions)
 		t.Partitions = append(t.Partitions, kmsg.ShareFetchResponseTopicPartition{
 			Partition: id.index, CurrentLeader: noLeaderHint, Records: []byte{}, // the Java client stalls on null
 		})
 	}
-	return &t.Partitions[b.partitionIndex[id]]
+	return &t.Partitions[b.partitionPositions[id]]
 }
 
 func (b *responseBuilder) fail(id partitionID, r refusal) {
@@ -63,7 +63,7 @@ func (b *responseBuilder) failTopic(f *sessionTopic, r refusal) {
 	}
 }
 
-var encoders = sync.Pool{New: func() any { return new(record.ShareFetchEncoder) }}
+var encoderPool = sync.Pool{New: func() any { return new(record.ShareFetchEncoder) }}
 
 // addRecords encodes a topic's records into buf and adds them to the response. It returns the unused rest of buf.
 func (b *responseBuilder) addRecords(buf []byte, h *topicRecords) []byte {
@@ -74,10 +74,10 @@ func (b *responseBuilder) addRecords(buf []byte, h *topicRecords) []byte {
 	slices.SortFunc(sorted, func(a, b *workqueue.Record) int {
 		return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Sequence, b.Sequence))
 	})
-	e := encoders.Get().(*record.ShareFetchEncoder)
-	defer encoders.Put(e)
+	e := encoderPool.Get().(*record.ShareFetchEncoder)
+	defer encoderPool.Put(e)
 	e.TopicUsesAppendTime = h.topic.Settings.Kafka.Get(metadata.ConfigTimestampType) == "LogAppendTime"
-	e.Codec = h.compression.codec
+	e.Codec = h.codecSampler.codec
 	for len(sorted) > 0 {
 		index := sorted[0].Partition
 		p := b.ensurePartition(partitionID{h.id, int32(index)})

@@ -81,7 +81,7 @@ func (co *Coordinator) openSession(c *api.Call, t *leaderTerm, key sessionKey) (
 			"node's %d", key.user, held, maxSessions)
 	}
 	co.Counters.Sessions.Add(1)
-	s := &session{key: key, term: t, closed: make(chan struct{}), nextEpoch: firstEpoch + 1}
+	s := &session{key: key, term: t, closed: make(chan struct{}), nextEpoch: openingEpoch + 1}
 	s.ctx, s.cancel = context.WithCancelCause(t.ctx)
 	s.mu.Lock()
 	if rival, ok := t.sessions.byKey.Swap(key, s); ok {
@@ -117,7 +117,7 @@ func (t *sessionTable) lockExisting(key sessionKey, epoch int32) (*session, refu
 	case s.ctx.Err() != nil:
 		s.mu.Unlock()
 		return nil, errNoSession
-	case epoch != s.nextEpoch && epoch != finalEpoch:
+	case epoch != s.nextEpoch && epoch != closingEpoch:
 		s.mu.Unlock()
 		return nil, refusal{code: codeInvalidSessionEpoch}
 	}
@@ -131,10 +131,10 @@ func (s *session) interruptFetch() {
 	}
 }
 
-// unlock releases the session at the end of a request. If the request had finalEpoch, it also closes the session.
+// unlock releases the session at the end of a request. If the request had closingEpoch, it also closes the session.
 func (s *session) unlock(epoch int32) {
 	s.mu.Unlock()
-	if epoch == finalEpoch {
+	if epoch == closingEpoch {
 		s.close(errClosedByClient)
 	}
 }
@@ -191,9 +191,9 @@ func (s *session) leaveUnneededQueues() {
 	})
 }
 
-// pruneSoon makes the session run leaveUnneededQueues soon. It interrupts a waiting fetch, which makes that call before
-// it responds. If no request is in progress, pruneSoon makes the call on a new goroutine.
-func (s *session) pruneSoon() {
+// leaveUnneededQueuesSoon makes the session run leaveUnneededQueues soon. It interrupts a waiting fetch, which makes that call before
+// it responds. If no request is in progress, leaveUnneededQueuesSoon makes the call on a new goroutine.
+func (s *session) leaveUnneededQueuesSoon() {
 	s.interruptFetch()
 	if s.mu.TryLock() {
 		go func() {

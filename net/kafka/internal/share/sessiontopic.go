@@ -37,8 +37,8 @@ type sessionTopic struct {
 	settingsReadAt, lastSentAt time.Time
 	// meanRecordBytes is the mean encoded size of the records that were last received from the queue.
 	meanRecordBytes int
-	retries         retryLimiter
-	compression     codecSampler
+	retryLimiter    retryLimiter
+	codecSampler    codecSampler
 }
 
 func (f *sessionTopic) setInSession(partition int32, wanted bool) {
@@ -100,7 +100,7 @@ func (f *sessionTopic) refreshSettings(q queueAdmin, defaultLease time.Duration)
 	}
 	if s, err := q.settings(f.topic.Name); err == nil {
 		f.lockTimeout, f.settingsReadAt = cmp.Or(s.Lease, defaultLease), time.Now()
-		f.retries.maxAttempts = q.maxAttempts(f.topic.Name, &s)
+		f.retryLimiter.maxAttempts = q.maxAttempts(f.topic.Name, &s)
 		if f.worker != nil {
 			f.worker.SetLimited(s.Limited())
 		}
@@ -120,9 +120,9 @@ var topicRecordsPool = sync.Pool{New: func() any { return new(topicRecords) }}
 
 func newTopicRecords(f *sessionTopic, limit responseBudget) *topicRecords {
 	h := topicRecordsPool.Get().(*topicRecords)
-	h.sessionTopic, h.maxRecords = f, min(limit.records, workqueue.MaxHeld-f.lockedRecordCount(),
-		max(limit.bytes/max(f.meanRecordBytes, 1), 1))
-	h.maxRecords = max(min(h.maxRecords, f.recordLimit(), f.retries.nextFetchLimit()), 1)
+	h.sessionTopic, h.maxRecords = f, min(limit.recordsLeft, workqueue.MaxHeld-f.lockedRecordCount(),
+		max(limit.bytesLeft/max(f.meanRecordBytes, 1), 1))
+	h.maxRecords = max(min(h.maxRecords, f.recordLimit(), f.retryLimiter.nextFetchLimit()), 1)
 	return h
 }
 
@@ -196,8 +196,8 @@ func (h *topicRecords) keepOnly(keep func(*workqueue.Record) bool) {
 // responseBudget is how many more records and bytes fit in a response. The first record is sent even if it exceeds the
 // byte limit.
 type responseBudget struct {
-	records, bytes int
-	hasRecords     bool
+	recordsLeft, bytesLeft int
+	hasRecords             bool
 }
 
 // trimToBudget keeps the records that fit in the budget, and deducts them from it. The others go back to the queue, as
@@ -208,10 +208,10 @@ func (h *topicRecords) trimToBudget(budget *responseBudget) (size int) {
 		n := record.MaxShareFetchLen(&r.Stored)
 		total += n
 		stray := int(r.Partition) >= len(h.partitionInSession) // the partition was added during this fetch
-		if stray || budget.records == 0 || (budget.hasRecords && n > budget.bytes) || !r.Delivery.Active() {
+		if stray || budget.recordsLeft == 0 || (budget.hasRecords && n > budget.bytesLeft) || !r.Delivery.Active() {
 			return false
 		}
-		*budget = responseBudget{budget.records - 1, budget.bytes - n, true}
+		*budget = responseBudget{budget.recordsLeft - 1, budget.bytesLeft - n, true}
 		size += n
 		return true
 	})

@@ -131,8 +131,8 @@ func TestFetch_WaitsBrieflyWhileItsClientHoldsRecords(t *testing.T) {
 			{time.Minute, 5 * time.Second}, // the lock has expired
 		} {
 			time.Sleep(step[0])
-			if f.waitTime() != step[1] {
-				t.Errorf("after %v more the wait is %v, want %v", step[0], f.waitTime(), step[1])
+			if f.recordWaitTime() != step[1] {
+				t.Errorf("after %v more the wait is %v, want %v", step[0], f.recordWaitTime(), step[1])
 			}
 		}
 	})

@@ -76,11 +76,11 @@ func throttleRetries(all []*topicRecords, holdsRecent bool) (withheld bool) {
 		if len(chosen.records) == 0 {
 			continue
 		}
-		attempt, remaining := chosen.retries.planBatch(chosen.records)
+		attempt, remaining := chosen.retryLimiter.planBatch(chosen.records)
 		if remaining == 0 {
 			continue
 		}
-		withheld = holdsRecent && int(attempt) >= chosen.retries.maxAttempts
+		withheld = holdsRecent && int(attempt) >= chosen.retryLimiter.maxAttempts
 		if withheld {
 			remaining = 0
 		}

@@ -36,7 +36,7 @@ func TestRetryLimiter_HalvesBatchesAsKafkaDoes(t *testing.T) {
 func TestThrottle_SendsALastAttemptAloneAmongAllTopics(t *testing.T) {
 	haulOf := func(attempts ...uint16) (*topicRecords, *testWorker) {
 		w := &testWorker{settled: settled{}}
-		return &topicRecords{sessionTopic: &sessionTopic{worker: w, retries: retryLimiter{maxAttempts: 5}},
+		return &topicRecords{sessionTopic: &sessionTopic{worker: w, retryLimiter: retryLimiter{maxAttempts: 5}},
 			records: inAttempts(attempts...)}, w
 	}
 	fresh, freshWorker := haulOf(1)
@@ -52,7 +52,7 @@ func TestThrottle_SendsALastAttemptAloneAmongAllTopics(t *testing.T) {
 func TestThrottle_ALastAttemptWaitsBrieflyForTheClientsOtherRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		locks, w := holding(1)
-		f := &sessionTopic{worker: w, locks: locks, lastSentAt: time.Now(), retries: retryLimiter{maxAttempts: 5}}
+		f := &sessionTopic{worker: w, locks: locks, lastSentAt: time.Now(), retryLimiter: retryLimiter{maxAttempts: 5}}
 		want := func(when string, attempt uint16, sent bool) {
 			t.Helper()
 			h := &topicRecords{sessionTopic: f, records: inAttempts(attempt)}

@@ -22,9 +22,9 @@ var transactionStateNames = []string{
 	"Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead",
 }
 
-// readTransactions runs f on the coordinator's state, or returns an error code. Below the feature level for
+// withTxnState runs f on the coordinator's state, or returns an error code. Below the feature level for
 // transactions it skips f and returns 0.
-func readTransactions(c *api.Call, f func(*kafkatxn.Machine)) int16 {
+func withTxnState(c *api.Call, f func(*kafkatxn.Machine)) int16 {
 	if c.RequireTransactionsFeature() != nil {
 		return 0
 	}
@@ -33,7 +33,7 @@ func readTransactions(c *api.Call, f func(*kafkatxn.Machine)) int16 {
 
 func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Response {
 	resp := kmsg.NewPtrListTransactionsResponse()
-	keep, valid := listFilter(req, c.View.Clock.Now())
+	keep, valid := newTransactionFilter(req, c.View.Clock.Now())
 	if !valid {
 		resp.ErrorCode = codeInvalidRegexp
 		return resp
@@ -47,7 +47,7 @@ func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Respo
 		return resp // clients ask every node and merge the lists
 	}
 	var all []kafkatxn.Description
-	if readTransactions(c, func(m *kafkatxn.Machine) { all = m.List(nil) }) != 0 {
+	if withTxnState(c, func(m *kafkatxn.Machine) { all = m.List(nil) }) != 0 {
 		resp.ErrorCode = codeLoadInProgress // the only code on which clients repeat this request
 		return resp
 	}
@@ -64,7 +64,7 @@ func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Respo
 	return resp
 }
 
-func listFilter(req *kmsg.ListTransactionsRequest, now time.Time) (keep func(kafkatxn.Description) bool, valid bool) {
+func newTransactionFilter(req *kmsg.ListTransactionsRequest, now time.Time) (keep func(kafkatxn.Description) bool, valid bool) {
 	var pattern *regexp.Regexp
 	if text := req.TransactionalIDPattern; text != nil && *text != "" {
 		if len(*text) > maxPatternBytes {
@@ -121,7 +121,7 @@ func describeTransaction(c *api.Call, id string) kmsg.DescribeTransactionsRespon
 	case id == "":
 		out.ErrorCode = api.ErrInvalidRequest
 	case !found:
-		out.ErrorCode = codeIDNotFound
+		out.ErrorCode = codeTxnIDNotFound
 	case !caller.MayUse(d):
 		out.ErrorCode = c.DenyOtherUsersTxnID(id)
 	default:
@@ -158,7 +158,7 @@ type activeProducer = kmsg.DescribeProducersResponseTopicPartitionActiveProducer
 func describeProducers(c *api.Call, req *kmsg.DescribeProducersRequest) kmsg.Response {
 	var writers map[kafkatxn.Partition][]kafkatxn.Writer
 	var refused int16
-	if readTransactions(c, func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
+	if withTxnState(c, func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
 		refused = api.ErrNotLeaderOrFollower
 	}
 	resp := kmsg.NewPtrDescribeProducersResponse()
@@ -198,7 +198,7 @@ func writeTxnMarkers(c *api.Call, req *kmsg.WriteTxnMarkersRequest) kmsg.Respons
 	var refused int16
 	if !c.May(access.Need{Action: access.ManageCluster}) {
 		refused = api.ErrClusterAuthorizationFailed
-	} else if readTransactions(c, func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
+	} else if withTxnState(c, func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
 		refused = api.ErrNotLeaderOrFollower
 	}
 	resp, results := kmsg.NewPtrWriteTxnMarkersResponse(), map[string]int16{} // by transactional id

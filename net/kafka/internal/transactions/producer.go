@@ -23,7 +23,7 @@ import (
 const (
 	codeLoadInProgress        int16 = 14
 	codeOperationNotAttempted int16 = 55
-	codeIDNotFound            int16 = 105
+	codeTxnIDNotFound         int16 = 105
 	codeInvalidRegexp         int16 = 128
 )
 
