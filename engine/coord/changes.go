@@ -45,7 +45,8 @@ func (q changeQueue[K]) resumeWaiters(key K, waiting []func(error), err error) {
 // propose anything about a topic.
 type topicChanges struct {
 	byName changeQueue[string]
-	// deletingTopicIDs holds the ids of topics whose deletion is in flight. Nothing more may be proposed for those topics.
+	// deletingTopicIDs holds the ids of topics whose deletion is in flight. Nothing more may be proposed for those
+	// topics.
 	deletingTopicIDs map[uint16]bool
 }
 

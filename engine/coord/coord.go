@@ -244,52 +244,75 @@ func (c *Coordinator) newParts(journals Log) {
 	c.metaLog, log.topics = log, c.topics
 	c.features = &featureGate{opts: opts, nodeStatus: status, meta: meta, metaLog: log}
 	recycler, _ := c.store.(Recycler)
-	c.topicIDs = &topicIDs{opts: opts, nodeStatus: status, meta: meta, metaLog: log, journalOf: place, recycler: recycler,
-		journalIncarnations: make([]incarnation.Table, c.layout.JournalCount), reservedIDs: map[uint16]bool{}}
+	c.topicIDs = &topicIDs{
+		opts: opts, nodeStatus: status, meta: meta, metaLog: log, journalOf: place, recycler: recycler,
+		journalIncarnations: make([]incarnation.Table, c.layout.JournalCount), reservedIDs: map[uint16]bool{},
+	}
 
-	c.trims = &localTrims{opts: opts, nodeStatus: status, meta: meta, store: c.store, loopPauser: loops, topicIDs: c.topicIDs,
-		journalOf: place, journalTrimStates: make([]journalTrimState, c.layout.JournalCount), logStarts: map[trim.Key]uint64{}}
+	c.trims = &localTrims{
+		opts: opts, nodeStatus: status, meta: meta, store: c.store, loopPauser: loops, topicIDs: c.topicIDs,
+		journalOf: place, journalTrimStates: make([]journalTrimState, c.layout.JournalCount),
+		logStarts: map[trim.Key]uint64{},
+	}
 	c.trims.salvage = newParcelSalvage(c.trims)
 	c.lossReport = &lossReport{trims: c.trims}
-	c.trimWriter = &trimWriter{nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, changes: changes,
-		localTrims: c.trims, lossReport: c.lossReport, postToCoordinator: post, jobQueues: map[*metadata.Topic][]*trimJob{}}
+	c.trimWriter = &trimWriter{
+		nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, changes: changes,
+		localTrims: c.trims, lossReport: c.lossReport, postToCoordinator: post,
+		jobQueues: map[*metadata.Topic][]*trimJob{},
+	}
 	c.retention = &retention{opts: opts, nodeStatus: status, meta: meta, trimWriter: c.trimWriter, store: c.store,
 		loopPauser: loops, topicChanges: changes, topicIDs: c.topicIDs, spreadRules: shares, postToCoordinator: post,
 		journalCount: c.layout.JournalCount, limitsBeingScanned: map[uint16]metadata.Retention{},
 		inFlightTrimCounts: map[uint16]int{}, groupHolds: retentionHolds{opts: opts, nodeStatus: status, meta: meta},
 		unconfirmedTrims: unconfirmedTrims{opts: opts, nodeStatus: status, meta: meta, journalOf: place,
 			byTopic: map[uint16][]unconfirmedTrim{}}}
-	c.membership = &membership{opts: opts, nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, sessions: c.sessions,
+	c.membership = &membership{
+		opts: opts, nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, sessions: c.sessions,
 		groupsByID: map[uint16]*groupRunner{}, groupsByTopic: map[uint16]map[uint16]*groupRunner{},
-		subsByUniqueID: map[uint64]*subscription{}, groupsAwaitingStart: changeQueue[uint16]{}}
+		subsByUniqueID: map[uint64]*subscription{}, groupsAwaitingStart: changeQueue[uint16]{},
+	}
 	c.heldDeliveries = &heldDeliveries{nodeStatus: status, meta: meta, loopPauser: loops, membership: c.membership,
 		confirmedTopics: map[uint16]bool{}}
-	groups := &groupCatalog{opts: opts, nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, sessions: c.sessions,
-		topicChanges: changes, features: c.features, spreadRules: shares, retention: c.retention, membership: c.membership,
-		postToCoordinator: post, groupChanges: changeQueue[groupKey]{}, pendingReusedIDs: map[uint16]bool{}}
+	groups := &groupCatalog{
+		opts: opts, nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, sessions: c.sessions,
+		topicChanges: changes, features: c.features, spreadRules: shares, retention: c.retention,
+		membership: c.membership, postToCoordinator: post,
+		groupChanges: changeQueue[groupKey]{}, pendingReusedIDs: map[uint16]bool{},
+	}
 	c.membership.expireGroup, c.membership.markLogFailed = groups.deleteIdleGroup, c.markLogFailed
 
-	c.subscribeHandler = &subscribeHandler{opts: opts, nodeStatus: status, meta: meta, topics: c.topics, changes: changes,
-		membership: c.membership, groupCatalog: groups}
+	c.subscribeHandler = &subscribeHandler{
+		opts: opts, nodeStatus: status, meta: meta, topics: c.topics, changes: changes,
+		membership: c.membership, groupCatalog: groups,
+	}
 	c.catalog = &catalog{opts: opts, nodeStatus: status, meta: meta, metaLog: log, store: c.store, loopPauser: loops,
 		sessions: c.sessions, changes: changes, features: c.features, topicIDs: c.topicIDs, spreadRules: shares,
 		retention: c.retention, membership: c.membership, heldDeliveries: c.heldDeliveries, groupCatalog: groups}
-	c.catalog.purger = &purger{nodeStatus: status, meta: meta, loopPauser: loops, changes: changes, retention: c.retention,
-		postToCoordinator: post}
-	c.definitionHandler = &definitionHandler{opts: opts, nodeStatus: status, meta: meta, metaLog: log, sessions: c.sessions,
+	c.catalog.purger = &purger{
+		nodeStatus: status, meta: meta, loopPauser: loops, changes: changes, retention: c.retention,
+		postToCoordinator: post,
+	}
+	c.definitionHandler = &definitionHandler{
+		opts: opts, nodeStatus: status, meta: meta, metaLog: log, sessions: c.sessions,
 		changes: changes, features: c.features, spreadRules: shares, retention: c.retention, membership: c.membership,
-		heldDeliveries: c.heldDeliveries, groupCatalog: groups}
+		heldDeliveries: c.heldDeliveries, groupCatalog: groups,
+	}
 	c.readHandler = &readHandler{opts: opts, nodeStatus: status, meta: meta, topics: c.topics, loopPauser: loops,
 		sessions: c.sessions, changes: changes, topicIDs: c.topicIDs}
-	c.statsBuilder = &statsBuilder{opts: opts, nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, sessions: c.sessions,
-		changes: changes, retention: c.retention, membership: c.membership, definitionHandler: c.definitionHandler}
+	c.statsBuilder = &statsBuilder{
+		opts: opts, nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, sessions: c.sessions,
+		changes: changes, retention: c.retention, membership: c.membership, definitionHandler: c.definitionHandler,
+	}
 	c.compaction = &compaction{opts: opts, nodeStatus: status, meta: meta, topics: c.topics, loopPauser: loops,
 		topicChanges: changes, features: c.features, retention: c.retention, postToCoordinator: post,
 		ignoredPolicyLogged: map[string]bool{}, ensureSystemTopic: c.catalog.ensureSystemTopic,
 		journalCount: c.layout.JournalCount}
 	c.catalog.compaction, c.statsBuilder.compaction = c.compaction, c.compaction
-	c.loopHost = &loopHost{opts: opts, nodeStatus: status, meta: meta, mailbox: c.mailbox, loopPauser: loops, topicIDs: c.topicIDs,
-		heldDeliveries: c.heldDeliveries, catalog: c.catalog}
+	c.loopHost = &loopHost{
+		opts: opts, nodeStatus: status, meta: meta, mailbox: c.mailbox, loopPauser: loops,
+		topicIDs: c.topicIDs, heldDeliveries: c.heldDeliveries, catalog: c.catalog,
+	}
 }
 
 func (c *Coordinator) createLoops(log Log) {

@@ -92,7 +92,8 @@ func (h *unconfirmedTrims) overdueWait(topic uint16) time.Duration {
 	return 0
 }
 
-// reportOverdue publishes the number of topics with overdue trims, and logs a warning at most once per holdWarningInterval.
+// reportOverdue publishes the number of topics with overdue trims, and logs a warning at most once per
+// holdWarningInterval.
 func (h *unconfirmedTrims) reportOverdue() {
 	var overdue []uint16
 	if len(h.byTopic) > 0 {

@@ -101,9 +101,9 @@ func (f *featureGate) proposePersistedLevel() {
 	}) == nil
 }
 
-// raiseToNewestLevel starts to raise the feature level to the newest supported one. It returns nil if that level is committed,
-// and a retriable error while the change is in progress. It keeps no state, because the client repeats its request
-// until it succeeds, on this leader or the next.
+// raiseToNewestLevel starts to raise the feature level to the newest supported one. It returns nil if that level is
+// committed, and a retriable error while the change is in progress. It keeps no state, because the client repeats its
+// request until it succeeds, on this leader or the next.
 func (f *featureGate) raiseToNewestLevel() error {
 	if err := f.nodeStatus.checkWritable(); err != nil || f.opts.RaiseLevel == nil {
 		return err

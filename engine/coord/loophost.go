@@ -8,7 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// loopHost is what the delivery loops use to call the coordinator. It implements delivery.Host and delivery.GroupWithholder.
+// loopHost is what the delivery loops use to call the coordinator. It implements delivery.Host and
+// delivery.GroupWithholder.
 type loopHost struct {
 	opts           *Options
 	nodeStatus     *nodeStatus

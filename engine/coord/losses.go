@@ -60,7 +60,8 @@ func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 		lostBefore := max(s.LostBefore, missing[k])
 		oldest, last := loops.PartitionBounds(t.ID, partition)
 		lacksParcels := s.LacksParcels(l.hasPeers()) && !delivery.IsHiddenTopic(t.Name)
-		parcelsUnreadable := s.PreparedFirstSeq > s.CommittedFirstSeq && !l.hasPeers() && !l.canServeParcels(t, partition)
+		parcelsUnreadable := s.PreparedFirstSeq > s.CommittedFirstSeq &&
+			!l.hasPeers() && !l.canServeParcels(t, partition)
 		if oldest > l.firstToKeep(t, partition, s) && (parcelsUnreadable || (lacksParcels && t.Settings.Compacted())) {
 			holes[k], lostBefore = oldest, max(lostBefore, oldest)
 		}

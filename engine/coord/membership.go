@@ -33,8 +33,8 @@ type membership struct {
 	groupsByTopic  map[uint16]map[uint16]*groupRunner // by topic and id
 	subsByUniqueID map[uint64]*subscription           // live subscriptions, and those whose SUB waits
 	deadlines      deadlineHeap
-	// groupsAwaitingStart holds the new groups whose start positions are not committed yet. startingGroupOrder lists their
-	// ids in order of creation. It may also have ids that have since left groupsAwaitingStart.
+	// groupsAwaitingStart holds the new groups whose start positions are not committed yet. startingGroupOrder lists
+	// their ids in order of creation. It may also have ids that have since left groupsAwaitingStart.
 	groupsAwaitingStart changeQueue[uint16]
 	startingGroupOrder  []uint16
 	startingMembers     []startingMember
@@ -88,7 +88,9 @@ func (m *membership) createGroupRunner(g *metadata.Group) {
 		st.Parts[i] = group.PartState{Owner: p.Owner, OwnershipEpoch: p.OwnershipEpoch, Target: p.Target}
 	}
 	s := &g.Settings
-	h := &groupRunner{id: g.ID, topic: g.Topic, isBroadcast: s.Broadcast, subs: map[uint64]*subscription{}, heapIndex: -1}
+	h := &groupRunner{
+		id: g.ID, topic: g.Topic, isBroadcast: s.Broadcast, subs: map[uint64]*subscription{}, heapIndex: -1,
+	}
 	h.machine = group.New(m.nodeStatus.leaseNow, group.Options{
 		Group: g.ID, Topic: g.Topic, MaxMembers: m.maxMembers(s), Strategy: assignmentStrategy(s.Strategy),
 		MemberBase: uint64(g.ID) << memberIDGroupShift, NoticeBase: uint64(m.nodeStatus.epoch) << noticeIDEpochShift,

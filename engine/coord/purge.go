@@ -128,7 +128,9 @@ func (p *purger) finishPurge(d *declareRequest, t *metadata.Topic, messages uint
 	case d.hasFlag(protocol.DeclareFlagBounds):
 		result := protocol.BoundedPurgeResult{Messages: messages, Starts: d.purgeBounds}
 		for i, b := range d.purgeBounds {
-			result.Starts[i].Before = max(b.Before, uint64(p.loopPauser.ensurePaused().FirstRetainedSeq(t, b.Partition)))
+			result.Starts[i].Before = max(
+				b.Before, uint64(p.loopPauser.ensurePaused().FirstRetainedSeq(t, b.Partition)),
+			)
 		}
 		d.sessions.respond(from, result.AppendOK(d.sessions.frameBuffer()))
 	default:

@@ -36,7 +36,8 @@ func (c *Coordinator) RestoreMetadata(position uint64, snapshot []byte) error {
 // ReplayMetadata applies one record of the metadata log. It does not keep r. An error quarantines the metadata.
 func (c *Coordinator) ReplayMetadata(r *wal.Record) error {
 	if c.nodeStatus.quarantineReason != "" {
-		return fmt.Errorf("metadata record %d after a bad one: %w", r.Sequence, errors.New(c.nodeStatus.quarantineReason))
+		return fmt.Errorf("metadata record %d after a bad one: %w",
+			r.Sequence, errors.New(c.nodeStatus.quarantineReason))
 	}
 	err := c.metaLog.applyRecord(r)
 	if err != nil {

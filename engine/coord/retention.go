@@ -109,7 +109,8 @@ func (r *retention) tick() (next time.Duration, due bool) {
 func (r *retention) startCheck() {
 	for _, t := range r.meta.Topics() {
 		limits := r.limitsOf(t)
-		if limits.Limited() && t.Settings.Deletes() && r.inFlightTrimCounts[t.ID] == 0 && !r.topicChanges.deletingTopicIDs[t.ID] {
+		if limits.Limited() && t.Settings.Deletes() &&
+			r.inFlightTrimCounts[t.ID] == 0 && !r.topicChanges.deletingTopicIDs[t.ID] {
 			r.scanStores(t, limits)
 		}
 	}
@@ -178,7 +179,9 @@ func (r *retention) onScanDone(e *wal.Expiry) {
 		for n < len(rest) && rest[n].Partition == rest[0].Partition {
 			n++
 		}
-		r.groupHolds.addHeldSegments(r.loopPauser.ensurePaused().OldestNeededByGroup(e.Topic, rest[0].Partition), rest[:n])
+		r.groupHolds.addHeldSegments(
+			r.loopPauser.ensurePaused().OldestNeededByGroup(e.Topic, rest[0].Partition), rest[:n],
+		)
 		rest = rest[n:]
 	}
 	if r.pendingScanCount == 0 {

@@ -16,8 +16,8 @@ type routeChange struct {
 	convertsPlainTopic bool
 	// dryRun runs only the checks of such a conversion, and changes nothing.
 	dryRun bool
-	// plannedRoute is the route to store, or nil if nothing changes. addedUsage is what it adds to the metadata. planRoute
-	// sets both once the topic's earlier changes have ended.
+	// plannedRoute is the route to store, or nil if nothing changes. addedUsage is what it adds to the metadata.
+	// planRoute sets both once the topic's earlier changes have ended.
 	plannedRoute *metadata.Route
 	addedUsage   metadata.RouteUsage
 }

@@ -151,7 +151,9 @@ func (v *parcelSalvage) tryServeFromSegments(k trim.Key, lost []compact.ParcelRo
 func (v *parcelSalvage) effectiveReceipt(k trim.Key, stored trim.Receipt) trim.Receipt {
 	if r, ok := v.rewinds[k]; ok && r.storedReceipt == stored {
 		// Setting PreparedTrim makes the trim look interrupted, so the leader commits a new receipt.
-		return trim.Receipt{ReleasedBefore: r.rewoundFirstSeq, PreparedFirstSeq: r.rewoundFirstSeq, LostBefore: stored.LostBefore}
+		return trim.Receipt{
+			ReleasedBefore: r.rewoundFirstSeq, PreparedFirstSeq: r.rewoundFirstSeq, LostBefore: stored.LostBefore,
+		}
 	}
 	delete(v.rewinds, k)
 	return stored

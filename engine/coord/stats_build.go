@@ -169,8 +169,8 @@ func (b *statsBuilder) groupStats(g *metadata.Group, h *groupRunner, q *Query) G
 	return gs
 }
 
-// addFollowerGroups appends to s.Groups, on a follower, the groups that q selects. It also computes PartitionStats.Depth
-// for the topics in s. That depends on all their groups, even those that q does not select.
+// addFollowerGroups appends to s.Groups, on a follower, the groups that q selects. It also computes
+// PartitionStats.Depth for the topics in s. That depends on all their groups, even those that q does not select.
 func (b *statsBuilder) addFollowerGroups(s *Stats, q *Query) {
 	topics := make(map[uint16]*TopicStats, len(s.Topics))
 	for i := range s.Topics {

@@ -9,11 +9,11 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// nodeStatus holds the time of the current turn, and the node's role and health. The Coordinator changes it, and the other
-// components only read it.
+// nodeStatus holds the time of the current turn, and the node's role and health. The Coordinator changes it, and the
+// other components only read it.
 type nodeStatus struct {
-	// monotonicNow and leaseNow are set at the start of each turn. leaseNow is the clock of leases, sessions and retries:
-	// monotonicNow minus the time for which the coordinator was frozen or the process did not run.
+	// monotonicNow and leaseNow are set at the start of each turn. leaseNow is the clock of leases, sessions and
+	// retries: monotonicNow minus the time for which the coordinator was frozen or the process did not run.
 	monotonicNow, leaseNow time.Duration
 	epoch                  wal.Epoch
 

@@ -13,8 +13,8 @@ import (
 const (
 	// creditBytesPerMessage converts the default credit window from messages to bytes: 256 messages give 2 MiB.
 	creditBytesPerMessage = 8 << 10
-	// maxCreditWindowBytes is the largest credit window in bytes. The window in messages needs no such limit, because it has
-	// only 16 bits on the wire.
+	// maxCreditWindowBytes is the largest credit window in bytes. The window in messages needs no such limit, because
+	// it has only 16 bits on the wire.
 	maxCreditWindowBytes = 64 << 20
 )
 

@@ -85,7 +85,9 @@ func (m *membership) join(s *subscription, id uint16) {
 	s.Group = id
 	h.subs[s.uniqueID] = s
 	h.machine.SetShare(m.spreadPositionOf(h.topic))
-	ev := group.Event{Kind: group.Join, Session: s.uniqueID, Consumer: s.consumerID, Ref: m.sessions.park(s.pendingRequest())}
+	ev := group.Event{
+		Kind: group.Join, Session: s.uniqueID, Consumer: s.consumerID, Ref: m.sessions.park(s.pendingRequest()),
+	}
 	if s.rejoinMemberID != 0 {
 		ev.Kind, ev.Member = group.Rejoin, s.rejoinMemberID
 	}
@@ -110,7 +112,8 @@ func (m *membership) sendGroupResponse(e *group.Effect) {
 		}
 		if err := m.nodeStatus.checkWritable(); e.Code == protocol.CodeMetadataReadOnly && err != nil {
 			m.sessions.refuse(from, err) // this error includes the reason
-		} else if err := m.nodeStatus.notFoundError(nil); e.Code == protocol.CodeUnknownMember && s != nil && err != nil {
+		} else if err := m.nodeStatus.notFoundError(nil); e.Code == protocol.CodeUnknownMember &&
+			s != nil && err != nil {
 			m.sessions.refuse(from, err) // for a REJOIN, the member may exist at a newer leader
 		} else {
 			m.sessions.respondErr(from, e.Code, e.Text)

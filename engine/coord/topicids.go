@@ -135,8 +135,8 @@ func (a *topicIDs) restoreIncarnations(journal int, table incarnation.Table) inc
 
 func (a *topicIDs) incarnation(topic uint16) uint64 { return a.meta.Incarnations().Of(topic) }
 
-// journalHasSameIncarnation reports whether an id means the same topic in the metadata and in a partition's journal. On a
-// leader it always does.
+// journalHasSameIncarnation reports whether an id means the same topic in the metadata and in a partition's journal. On
+// a leader it always does.
 func (a *topicIDs) journalHasSameIncarnation(topic, partition uint16) bool {
 	return a.journalIncarnations[a.journalOf(topic, partition)].Of(topic) == a.incarnation(topic)
 }

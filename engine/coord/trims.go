@@ -62,7 +62,8 @@ func (l *localTrims) partitionKey(t *metadata.Topic, partition uint16) trim.Key 
 
 // topicOf returns the topic of a partition, or nil if the metadata lacks that partition or incarnation.
 func (l *localTrims) topicOf(k trim.Key) *metadata.Topic {
-	if t := l.meta.Topic(k.Topic); t != nil && k.Partition < t.Partitions && k.Incarnation == l.topicIDs.incarnation(t.ID) {
+	if t := l.meta.Topic(k.Topic); t != nil && k.Partition < t.Partitions &&
+		k.Incarnation == l.topicIDs.incarnation(t.ID) {
 		return t
 	}
 	return nil
@@ -93,7 +94,8 @@ func (l *localTrims) stateCorrectedForLosses(t *metadata.Topic, partition uint16
 	// Undo the release of segments if it belongs to a trim that the metadata lacks, no peer can supply that metadata,
 	// and the parcels cannot be read without it.
 	if s.ReleasedBefore > s.CommittedFirstSeq && !l.hasPeers() && !l.canServeParcels(t, partition) {
-		s.ReleasedBefore, s.PreparedFirstSeq = s.CommittedFirstSeq, s.ReleasedBefore // as if that trim had never been committed
+		// as if that trim had never been committed
+		s.ReleasedBefore, s.PreparedFirstSeq = s.CommittedFirstSeq, s.ReleasedBefore
 	}
 	return s
 }
@@ -159,7 +161,8 @@ func (l *localTrims) hasAllParcels(journal int) bool {
 		return false
 	}
 	if !j.hasAllParcelRecords && !j.checkedSinceLastRetry {
-		j.checkedSinceLastRetry, j.hasAllParcelRecords = true, len(l.loopPauser.ensurePaused().MissingParcels(journal)) == 0
+		j.checkedSinceLastRetry, j.hasAllParcelRecords = true,
+			len(l.loopPauser.ensurePaused().MissingParcels(journal)) == 0
 	}
 	if !j.hasAllParcelRecords && l.retryAt == 0 {
 		l.retryAt = l.nodeStatus.leaseNow + trimRetryInterval

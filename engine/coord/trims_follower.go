@@ -134,13 +134,17 @@ func (r fullDiskTrimmer) deleteRemovedRanges(list []Beginning) {
 // trimHiddenTopic deletes the oldest records of a hidden topic, up to the first parcel that this node still needs. A
 // parcel is not needed if its topic was deleted, or if it ends before its partition's entry in removedBefore.
 func (r fullDiskTrimmer) trimHiddenTopic(v removedRange, removedBefore map[trim.Key]wal.Sequence) {
-	if !r.topicIDs.journalHasSameIncarnation(v.Topic, v.Partition) || !r.hasAllParcels(r.journalOf(v.Topic, v.Partition)) {
+	if !r.topicIDs.journalHasSameIncarnation(v.Topic, v.Partition) ||
+		!r.hasAllParcels(r.journalOf(v.Topic, v.Partition)) {
 		return
 	}
 	_, last := r.loopPauser.ensurePaused().PartitionBounds(v.Topic, v.Partition)
 	first := min(v.To, last+1)
-	for row := range r.loopPauser.ensurePaused().ParcelRows(r.journalOf(v.Topic, v.Partition), r.meta.Topic(v.Topic).Name) {
-		if row.Last >= removedBefore[parcelSourcePartition(row)] && !r.meta.IncarnationDeleted(row.Topic, row.Incarnation) {
+	for row := range r.loopPauser.ensurePaused().ParcelRows(
+		r.journalOf(v.Topic, v.Partition), r.meta.Topic(v.Topic).Name,
+	) {
+		if row.Last >= removedBefore[parcelSourcePartition(row)] &&
+			!r.meta.IncarnationDeleted(row.Topic, row.Incarnation) {
 			first = min(first, row.RecordSeq)
 		}
 	}

@@ -67,8 +67,8 @@ type parcel struct {
 
 	// The remaining fields exist only in memory, and are not stored in the ledger row.
 	filter *keyFilter
-	// verifiedForQuarantineEnd is the value that Config.QuarantinedBefore returned when the parcel was last verified, so
-	// that each quarantine verifies it only once.
+	// verifiedForQuarantineEnd is the value that Config.QuarantinedBefore returned when the parcel was last verified,
+	// so that each quarantine verifies it only once.
 	verifiedForQuarantineEnd wal.Sequence
 	// damaged is set if the last read of the parcel found corruption. dropped is set once the parcel is no longer in
 	// use.

@@ -69,8 +69,8 @@ func (p *Partition) firstParcelSinceTime(ms uint64) *parcel {
 	return nil
 }
 
-// NextSurvivorSeq returns the lowest sequence from seq on that may have survived compaction. If no parcel reaches seq, it returns
-// the first sequence of the segments. It implements logread.Survivors.
+// NextSurvivorSeq returns the lowest sequence from seq on that may have survived compaction. If no parcel reaches seq,
+// it returns the first sequence of the segments. It implements logread.Survivors.
 func (p *Partition) NextSurvivorSeq(seq wal.Sequence) wal.Sequence {
 	if pc := p.firstParcelFromSeq(seq); pc != nil {
 		return max(seq, pc.first)
@@ -230,8 +230,8 @@ type Stats struct {
 	// SurvivorCount and SurvivorBytes are the number of messages and bytes in parcels. UncompactedBytes estimates the
 	// size of the messages that are still in segments.
 	SurvivorCount, SurvivorBytes, UncompactedBytes uint64
-	// PassCount counts the completed passes, and DiscardedMessageCount the messages that compaction has removed. Both count
-	// from when this node became leader.
+	// PassCount counts the completed passes, and DiscardedMessageCount the messages that compaction has removed. Both
+	// count from when this node became leader.
 	PassCount, DiscardedMessageCount uint64
 }
 
@@ -247,7 +247,8 @@ func (s *Stats) Add(t Stats) {
 // Stats returns the partition's compaction statistics.
 func (p *Partition) Stats() Stats {
 	s := Stats{
-		UncompactedBytes: p.uncompactedBytes(), PassCount: p.completedPassCount, DiscardedMessageCount: p.discardedMessageCount,
+		UncompactedBytes: p.uncompactedBytes(),
+		PassCount:        p.completedPassCount, DiscardedMessageCount: p.discardedMessageCount,
 	}
 	for _, pc := range p.retainedParcels() {
 		s.SurvivorCount += pc.estimateMessagesBetween(p.log.RemovedBefore, p.log.First)

@@ -289,11 +289,12 @@ func (ps *pass) mergeParcel(pc *parcel, remaining *parcelDraft, then func()) {
 }
 
 func (ps *pass) canMerge(a, b *parcel) bool {
-	return a.hasSpaceFor(b.storedBytes, b.unpackedBytes, ps.store.limits.targetParcelBytes) && ps.haveSimilarTombstoneAge(a, b)
+	return a.hasSpaceFor(b.storedBytes, b.unpackedBytes, ps.store.limits.targetParcelBytes) &&
+		ps.haveSimilarTombstoneAge(a, b)
 }
 
-// haveSimilarTombstoneAge reports whether merging two parcels delays the expiry of their tombstones by at most an eighth of
-// their retention time.
+// haveSimilarTombstoneAge reports whether merging two parcels delays the expiry of their tombstones by at most an
+// eighth of their retention time.
 func (ps *pass) haveSimilarTombstoneAge(a, b *parcel) bool {
 	policy := &ps.partition.policy
 	grain := max((policy.NowMs-min(policy.TombstoneCutoffMs, policy.NowMs))/8, 1)

@@ -25,9 +25,9 @@ var errNoSpace = errors.New("the disk is nearly full, and no pass that fits woul
 // spaceBudget is the free disk space, which limits what a pass or a parcelMover may write.
 type spaceBudget port.DiskSpace
 
-// currentSpaceBudget returns the disk space that may be used now. Each disk keeps a reserve for writes that free space. If
-// the other nodes' disks are full, the leader cannot see how much of their reserve is left. It then subtracts its own
-// recent writes to the reserve.
+// currentSpaceBudget returns the disk space that may be used now. Each disk keeps a reserve for writes that free space.
+// If the other nodes' disks are full, the leader cannot see how much of their reserve is left. It then subtracts its
+// own recent writes to the reserve.
 func (s *Store) currentSpaceBudget() spaceBudget {
 	b := spaceBudget(s.cfg.FreeSpace())
 	if s.cfg.Now() >= s.reserveUsedAt+reserveRecoveryTime {
@@ -63,8 +63,8 @@ type spacePlan struct {
 	segmentEnds []wal.Sequence
 	// scannedEnd is the end of the range before the plan shortened it.
 	scannedEnd wal.Sequence
-	// rewriteCosts has the cost of each parcel that may need rewriting, sorted by firstSupersedingSeq. plannedBytes is the
-	// size of the survivors measured so far, plus the cost of the rewrites before nextRewriteIndex.
+	// rewriteCosts has the cost of each parcel that may need rewriting, sorted by firstSupersedingSeq. plannedBytes is
+	// the size of the survivors measured so far, plus the cost of the rewrites before nextRewriteIndex.
 	rewriteCosts     []rewriteCost
 	nextRewriteIndex int
 	plannedBytes     int64

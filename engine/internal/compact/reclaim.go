@@ -27,7 +27,8 @@ func (s *Store) ReclaimParcelLog() wal.Beginning {
 	}
 	oldest, live := s.appendedBytes, uint64(0)
 	for pc := range s.storedParcels() {
-		found.First, oldest, live = min(found.First, pc.recordSeq), min(oldest, pc.byteOffset), live+uint64(pc.storedBytes)
+		found.First, oldest, live =
+			min(found.First, pc.recordSeq), min(oldest, pc.byteOffset), live+uint64(pc.storedBytes)
 	}
 	span, suspectBefore := s.appendedBytes-oldest, s.cfg.QuarantinedBefore(s.parcelLog.Stream.Topic)
 	if !s.moverQueued &&

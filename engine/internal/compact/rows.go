@@ -34,8 +34,10 @@ func rowsByLostFlag(l Ledger, lost bool) iter.Seq[ParcelRow] {
 			if !ok || pc.isLost() != lost {
 				continue
 			}
-			if !yield(ParcelRow{pc.topic, pc.partition, pc.incarnation, pc.first, pc.last, pc.messageCount, pc.storedBytes,
-				pc.recordSeq}) {
+			if !yield(ParcelRow{
+				pc.topic, pc.partition, pc.incarnation, pc.first, pc.last,
+				pc.messageCount, pc.storedBytes, pc.recordSeq,
+			}) {
 				return
 			}
 		}

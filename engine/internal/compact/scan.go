@@ -28,8 +28,8 @@ type rangeScan struct {
 	pass *pass
 	// endLimit is the furthest sequence up to which consumer groups and open transactions allow the pass to run.
 	endLimit wal.Sequence
-	// unpackedBytes is the most that copying the records scanned so far can write; see unpackedSize. usableDiskBytes is the
-	// disk space that the pass may use without a spacePlan. If keys are spilled to disk, the scan ends when
+	// unpackedBytes is the most that copying the records scanned so far can write; see unpackedSize. usableDiskBytes is
+	// the disk space that the pass may use without a spacePlan. If keys are spilled to disk, the scan ends when
 	// unpackedBytes reaches spillLimitBytes, so that the whole pass fits in usableDiskBytes.
 	unpackedBytes, spillLimitBytes, usableDiskBytes int64
 	// segmentEnds estimates where the scanned segments end. It has each sequence at which the scanned bytes reach
@@ -199,7 +199,8 @@ func (sc *rangeScan) matchSpilledKeys() {
 		for i := range ps.rewriteCandidates {
 			c := &ps.rewriteCandidates[i]
 			end := int(c.spillPosition) + c.messageCount
-			c.mayHaveSupersededKeys = c.mayHaveSupersededKeys && sp.supersededPositions.next(int(c.spillPosition), end) < end
+			c.mayHaveSupersededKeys = c.mayHaveSupersededKeys &&
+				sp.supersededPositions.next(int(c.spillPosition), end) < end
 		}
 		ps.rewriteParcelsFrom(0)
 	}

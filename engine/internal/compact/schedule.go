@@ -169,15 +169,16 @@ func (p *Partition) dueByFullDisk(end wal.Sequence) bool {
 }
 
 func (p *Partition) dueByAge() bool {
-	return p.uncompactedMessageCount() > 0 && p.oldestTimestampMs <= min(p.policy.OverdueBeforeMs, p.policy.TooNewAfterMs)
+	return p.uncompactedMessageCount() > 0 &&
+		p.oldestTimestampMs <= min(p.policy.OverdueBeforeMs, p.policy.TooNewAfterMs)
 }
 
 func (p *Partition) hasExpiredTombstones(pc *parcel) bool {
 	return pc.tombstonesSinceMs != 0 && pc.tombstonesSinceMs < p.policy.TombstoneCutoffMs
 }
 
-// isPassDue reports whether a pass should start. Expired tombstones count only once every group has finished the parcels,
-// because a group that has read a key must also see its deletion.
+// isPassDue reports whether a pass should start. Expired tombstones count only once every group has finished the
+// parcels, because a group that has read a key must also see its deletion.
 func (p *Partition) isPassDue() bool {
 	end := p.firstBlockedSequence()
 	return p.isCompactionDueBefore(end) ||

@@ -134,7 +134,9 @@ func (s *Store) SetParcelLog(t *port.Topic, log *logread.Partition) {
 // AddPartition registers a partition for compaction. From then on, reads before the partition's first segment go to its
 // parcels.
 func (s *Store) AddPartition(t *port.Topic, partition uint16, log *logread.Partition, groups GroupProgress) *Partition {
-	p := &Partition{partitionKey: partitionKey{t.ID, partition, t.Incarnation}, store: s, log: log, groupProgress: groups}
+	p := &Partition{
+		partitionKey: partitionKey{t.ID, partition, t.Incarnation}, store: s, log: log, groupProgress: groups,
+	}
 	s.partitions, log.Survivors = append(s.partitions, p), p
 	return p
 }
@@ -267,8 +269,8 @@ func (s *Store) writeParcel(pc *parcel, records []byte, old []*parcel, reclaims 
 	s.commitWithRecord(w, pc, &wal.Record{Value: records}, then)
 }
 
-// commitWithRecord commits w together with rec, the record of pc. The sequence that rec is assigned overwrites the last 8
-// bytes of w.Changes, which is how a row learns where its record is.
+// commitWithRecord commits w together with rec, the record of pc. The sequence that rec is assigned overwrites the last
+// 8 bytes of w.Changes, which is how a row learns where its record is.
 func (s *Store) commitWithRecord(w *port.Write, pc *parcel, rec *wal.Record, then func(error)) {
 	sequenceAt := w.Changes.Len() - 8
 	w.Messages = []port.WriteMessage{{
@@ -288,7 +290,8 @@ func (s *Store) commitWithRecord(w *port.Write, pc *parcel, rec *wal.Record, the
 		if err == nil {
 			pc.recordSeq, pc.byteOffset =
 				wal.Sequence(bigEndian.Uint64(w.Changes.Bytes()[sequenceAt:])), s.appendedBytes
-			s.appendedBytes, s.unmarkedLostParcels = s.appendedBytes+uint64(pc.storedBytes), s.unmarkedLostParcels[marked:]
+			s.appendedBytes, s.unmarkedLostParcels =
+				s.appendedBytes+uint64(pc.storedBytes), s.unmarkedLostParcels[marked:]
 		}
 		if err == nil && w.ReclaimsSpace {
 			s.reserveUsedBytes, s.reserveUsedAt = s.reserveUsedBytes+int64(pc.storedBytes), s.cfg.Now()

@@ -45,7 +45,9 @@ func (x *ageSweeper) startVisits(rd *groupReader) {
 // nextVisitAt returns the monotonic time of the reader's next regular visit. The time is a multiple of the reader's
 // interval, so that many readers are visited in the same turn.
 func (x *ageSweeper) nextVisitAt(rd *groupReader) time.Duration {
-	every := min(max((rd.group.cursorOptions.MaxAge/10).Truncate(time.Second), minAgeSweepInterval), maxAgeSweepInterval)
+	every := min(
+		max((rd.group.cursorOptions.MaxAge/10).Truncate(time.Second), minAgeSweepInterval), maxAgeSweepInterval,
+	)
 	return x.clock.monotonicNow.Truncate(every) + every
 }
 

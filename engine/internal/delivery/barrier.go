@@ -7,10 +7,10 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// awaitCommitBarrier waits until the loop has every round that was acknowledged to a publisher before this call. It calls
-// the callback exactly once, with nil or with an error. The barrier is needed because a leader with a slow disk can
-// acknowledge a publish before its loop has the round. It works by proposing a table write that changes nothing, which
-// commits after all earlier rounds.
+// awaitCommitBarrier waits until the loop has every round that was acknowledged to a publisher before this call. It
+// calls the callback exactly once, with nil or with an error. The barrier is needed because a leader with a slow disk
+// can acknowledge a publish before its loop has the round. It works by proposing a table write that changes nothing,
+// which commits after all earlier rounds.
 func awaitCommitBarrier(tables *tableWriter, then func(error)) {
 	finish := func(err error) {
 		if f := then; f != nil {
@@ -27,8 +27,8 @@ func awaitCommitBarrier(tables *tableWriter, then func(error)) {
 
 // AwaitAcknowledgedPublishes reports whether some loop has not yet received messages that were acknowledged to their
 // publishers. If so, it calls done once they have arrived, during this pause or later on a loop. An error passed to
-// done wraps a protocol.ErrorCode. At feature level 1, done is called without waiting, because awaitCommitBarrier is not
-// supported.
+// done wraps a protocol.ErrorCode. At feature level 1, done is called without waiting, because awaitCommitBarrier is
+// not supported.
 func (s *Service) AwaitAcknowledgedPublishes(done func(error)) (waits bool) {
 	var lagging []*Loop
 	for journal, d := range s.loops {

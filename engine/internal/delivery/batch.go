@@ -82,7 +82,8 @@ func (o *frameOffer) allowsRecord(sent creditAmount, h *batch.Header, plain bool
 		return false
 	}
 	total := sent.plus(h.Count, h.RawLen)
-	overdraws := h.Count > 1 && uint64(h.RawLen) <= o.maxOverdraftBatchBytes && sent.plus(1, 1).fitsWithin(o.availableCredit)
+	overdraws := h.Count > 1 && uint64(h.RawLen) <= o.maxOverdraftBatchBytes &&
+		sent.plus(1, 1).fitsWithin(o.availableCredit)
 	return total.fitsWithin(o.ledgerAndPullLimit) && (total.fitsWithin(o.availableCredit) || overdraws)
 }
 
@@ -116,7 +117,8 @@ func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (
 func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (sent creditAmount) {
 	stored := &d.currentRecord.Record
 	if stored.Flags&wal.FlagBatch == 0 {
-		d.sendRecords(con, rd, o, 1, dueMs(stored), d.currentRecord.Data[:d.currentRecord.Size], d.currentRecord.MemoryOwner)
+		d.sendRecords(con, rd, o, 1, dueMs(stored),
+			d.currentRecord.Data[:d.currentRecord.Size], d.currentRecord.MemoryOwner)
 		return sent.plus(1, d.decodedMessage.Size)
 	}
 	rec := *stored
@@ -144,7 +146,10 @@ func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (
 }
 
 // sendRecords leases count messages and sends their records in one MSG_BATCH.
-func (d *Loop) sendRecords(con *consumer, rd *groupReader, o *frameOffer, count uint32, since uint64, records []byte, owner logread.MemoryOwner) {
+func (d *Loop) sendRecords(
+	con *consumer, rd *groupReader, o *frameOffer, count uint32, since uint64,
+	records []byte, owner logread.MemoryOwner,
+) {
 	d.sendFrame(con, d.leaseBatch(con, rd, o, count, since, len(records)), records, owner)
 }
 

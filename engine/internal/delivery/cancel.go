@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// maxConcurrentCancelReads is how many CANCEL requests may be reading their messages at once. The limit leaves capacity for
-	// QUERY and TRACE, which use the same searcher.
+	// maxConcurrentCancelReads is how many CANCEL requests may be reading their messages at once. The limit leaves
+	// capacity for QUERY and TRACE, which use the same searcher.
 	maxConcurrentCancelReads = 16
 	// maxCancelsPerWrite is the most CANCEL requests that share one table write. It bounds the work of a turn.
 	maxCancelsPerWrite = 256
@@ -78,7 +78,8 @@ func (x *canceller) handle(r *Request, payload []byte) error {
 	case refusal != nil:
 		x.responder.sendRefusalIfAny(r, refusal)
 	case len(x.queue) >= maxQueuedOnceOrCancel:
-		x.respondToCancel(q, port.NewRefusal(protocol.CodeBackpressure, "too many cancellations are in progress: retry"))
+		x.respondToCancel(q, port.NewRefusal(protocol.CodeBackpressure,
+			"too many cancellations are in progress: retry"))
 	default:
 		x.queue = append(x.queue, q)
 	}
@@ -164,7 +165,8 @@ func (x *canceller) cancelOrRespond(q *cancelRequest, w *cancelWrite) {
 	case state == cancelCommitted:
 		x.respondToCancel(q, nil)
 		return
-	case state == cancelInDoubt, x.cancelledMessages.lockedRows[row], x.dedupIDs.lockedRows[id], len(x.repairedRowKeys) > 0:
+	case state == cancelInDoubt, x.cancelledMessages.lockedRows[row], x.dedupIDs.lockedRows[id],
+		len(x.repairedRowKeys) > 0:
 		return
 	}
 	refusal := checkCancel(q.part, seq, &q.message)

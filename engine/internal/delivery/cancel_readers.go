@@ -84,9 +84,9 @@ func (rd *groupReader) hasFinished(seq ledger.Sequence, m *storedMessage) bool {
 	return seq < rd.cur.Next() && rd.cur.Ended(seq) && !scheduled
 }
 
-// skipCancelledIfWaiting skips a cancelled message that is waiting for a retry, for its delay or for an earlier message of its
-// key, so that it does not hold up other messages. Any other cancelled message is skipped later, when it is the next
-// one to be sent.
+// skipCancelledIfWaiting skips a cancelled message that is waiting for a retry, for its delay or for an earlier message
+// of its key, so that it does not hold up other messages. Any other cancelled message is skipped later, when it is the
+// next one to be sent.
 func (rd *groupReader) skipCancelledIfWaiting(seq ledger.Sequence) {
 	if rd.cur.Recorded() && ledger.WaitlistOf(rd.cur).Has(seq) {
 		rd.loop.skipMessages(rd, seq, 1)

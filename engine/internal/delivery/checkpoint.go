@@ -16,7 +16,9 @@ func (d *Loop) saveCursorCheckpoint(l *ledgerLog) {
 	if !l.mayCheckpoint(&d.service.state) {
 		return
 	}
-	head, shared := l.stateMachine.SplitSnapshot(l.checkpointBuffer.take(l.lastUnpackedSnapshotBytes()), d.leaseNow, d.wallMs)
+	head, shared := l.stateMachine.SplitSnapshot(
+		l.checkpointBuffer.take(l.lastUnpackedSnapshotBytes()), d.leaseNow, d.wallMs,
+	)
 	l.lastPackedBytes = l.stateMachine.PackedBytes()
 	l.lastSnapshotBytes = len(head) + l.lastPackedBytes
 	l.bytesSinceCheckpoint, l.recordsSinceCheckpoint = 0, 0
@@ -43,6 +45,6 @@ func (l *ledgerLog) mayCheckpoint(st *State) bool {
 	return l.fatalErr == nil && !st.MetadataQuarantined && !l.journalCopyInProgress
 }
 
-// lastUnpackedSnapshotBytes returns the size of the last checkpoint without the ledger's packed tables (ledger.PackedTable),
-// which are copied as they are.
+// lastUnpackedSnapshotBytes returns the size of the last checkpoint without the ledger's packed tables
+// (ledger.PackedTable), which are copied as they are.
 func (l *ledgerLog) lastUnpackedSnapshotBytes() int { return l.lastSnapshotBytes - l.lastPackedBytes }

@@ -104,8 +104,8 @@ func (c Compaction) UseParcelTopic(id uint16) {
 	}
 }
 
-// EnsurePartitions returns the partitions of a compacted topic, by number. If a topic was deleted, call ForgetDeletedTopics
-// first.
+// EnsurePartitions returns the partitions of a compacted topic, by number. If a topic was deleted, call
+// ForgetDeletedTopics first.
 func (c Compaction) EnsurePartitions(topic uint16) []*compact.Partition {
 	t, _ := c.service.cfg.Topics.Topic(topic)
 	list := make([]*compact.Partition, t.Partitions)

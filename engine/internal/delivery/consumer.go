@@ -48,14 +48,15 @@ type consumer struct {
 	maxWindowsAheadOfStarved uint64
 	lastCreditWaitOrder      uint64
 	hasCreditReserveTimer    bool // the consumer is in Loop.creditReserveTimers
-	// reservingCreditSince is when the other readers began to wait for starvedReader, or 0. lastCreditRequestAt is the time of
-	// the latest CREDIT.
+	// reservingCreditSince is when the other readers began to wait for starvedReader, or 0. lastCreditRequestAt is the
+	// time of the latest CREDIT.
 	reservingCreditSince, lastCreditRequestAt time.Duration
 	faultyReaderCount                         int                           // how many of its readers cannot read
 	loadingReaderCount                        int                           // how many of its readers wait for the disk
 	waitingPulls                              [maxWaitingPulls]*waitingPull // the waiting PULLs, oldest first
 	pullSlots                                 [maxWaitingPulls]waitingPull  // the storage that pulls points into
-	inSendQueue                               bool                          // it is in a loop's sendQueue, or on its way there
+	// it is in a loop's sendQueue, or on its way there
+	inSendQueue bool
 	// congested is set while the connection has too much unsent data. It is cleared when the connection becomes
 	// writable, or when a PULL has to end.
 	congested bool
@@ -71,9 +72,9 @@ func (con *consumer) acceptsMessages() bool {
 	return con.sub != nil && !con.congested && (con.sub.PushesWithoutPull || con.waitingPulls[0] != nil)
 }
 
-// nextReaderToServe returns the reader to serve next. That is normally the first ready reader. If none is ready, and every
-// waiting message is larger than the whole credit window, it is the first reader that waits for credit. Otherwise it is
-// nil.
+// nextReaderToServe returns the reader to serve next. That is normally the first ready reader. If none is ready, and
+// every waiting message is larger than the whole credit window, it is the first reader that waits for credit. Otherwise
+// it is nil.
 func (con *consumer) nextReaderToServe() *groupReader {
 	if con.readyReaders.length == 0 && len(con.creditWaiters) > 0 &&
 		con.creditWaiters[0].neededBytes > con.credit.windowBytes {

@@ -96,8 +96,9 @@ type deadLetterQueue struct {
 	lastWriteFailed   bool // the latest attempt to write a dead letter failed
 	writeFailureCount uint64
 
-	// possiblyWrittenLetters are the queued dead letters that an earlier leader may have written already. The dead-letter
-	// topic is searched for them first. The sequences from nextSearchSeq to lastSearchSeq remain to be searched.
+	// possiblyWrittenLetters are the queued dead letters that an earlier leader may have written already. The
+	// dead-letter topic is searched for them first. The sequences from nextSearchSeq to lastSearchSeq remain to be
+	// searched.
 	possiblyWrittenLetters       []*deadLetter
 	searchReadInFlight           bool // the search is waiting for a disk read
 	nextSearchSeq, lastSearchSeq wal.Sequence
@@ -129,8 +130,8 @@ type deadLetterWriter struct {
 	lastProposalID  uint64
 	queuedGroups    []*groupDelivery       // the groups with queued dead letters
 	readRetryTimers timerHeap[*deadLetter] // dead letters that wait to retry the read of their message
-	// startedLetterCount counts the dead letters started, and refailedLetterCount the messages of dead-letter topics that
-	// failed again. To limit the log's size, a warning is written only when a count reaches a power of two.
+	// startedLetterCount counts the dead letters started, and refailedLetterCount the messages of dead-letter topics
+	// that failed again. To limit the log's size, a warning is written only when a count reaches a power of two.
 	startedLetterCount, refailedLetterCount uint64
 
 	// Scratch memory.

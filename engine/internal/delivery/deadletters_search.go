@@ -31,7 +31,8 @@ func (x *deadLetterWriter) searchForWrittenLetters(g *groupDelivery, q *deadLett
 	default:
 		q.searchReadInFlight = true
 		x.operationsInFlight++
-		x.diskReads.Get(&p.Partition, q.nextSearchSeq, wal.DefaultReadBytes, func(o logread.Outcome) { x.onSearchRead(g, o) })
+		x.diskReads.Get(&p.Partition, q.nextSearchSeq, wal.DefaultReadBytes,
+			func(o logread.Outcome) { x.onSearchRead(g, o) })
 	}
 }
 

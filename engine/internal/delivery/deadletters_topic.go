@@ -54,7 +54,8 @@ func (s *Service) DetachDeadLetterTopic(t *metadata.Topic) bool {
 	for _, g := range s.groups {
 		for _, q := range g.deadLetterQueues {
 			if q != nil && g.deadLetterTopic == t.Name {
-				// Any dead letters that are left in possiblyWrittenLetters have been abandoned, so the search is dropped too.
+				// Any dead letters that are left in possiblyWrittenLetters have been abandoned, so the search is
+				// dropped too.
 				q.targetPartition, q.possiblyWrittenLetters, q.nextSearchSeq = nil, nil, 0
 			}
 		}

@@ -43,10 +43,10 @@ const (
 // delayLimits are the thresholds and size limits for spans, due indexes and parcels.
 type delayLimits struct {
 	// These limits decide when a cursor stops tracking delayed messages individually ("deferred") and starts a span.
-	// From deferredSoftLimit deferred messages on, a message starts a span if it has at least softLimitMinDelayMs left to
-	// wait. The minimum is only hardLimitMinDelayMs once the cursor has deferredHardLimit deferred messages, or the whole
-	// loop has loopDeferredLimit. A span stops growing when its first message is due, so the minimum delays also limit
-	// how often a new span begins.
+	// From deferredSoftLimit deferred messages on, a message starts a span if it has at least softLimitMinDelayMs left
+	// to wait. The minimum is only hardLimitMinDelayMs once the cursor has deferredHardLimit deferred messages, or the
+	// whole loop has loopDeferredLimit. A span stops growing when its first message is due, so the minimum delays also
+	// limit how often a new span begins.
 	deferredSoftLimit, deferredHardLimit, loopDeferredLimit int
 	softLimitMinDelayMs, hardLimitMinDelayMs                uint64
 	// Spans end at multiples of spanAlignment, so that different groups get spans with the same range and can share a
@@ -68,7 +68,8 @@ var (
 	}
 	// tinyDelayLimits lets a test reach every code path with a few hundred messages and delays of a second.
 	tinyDelayLimits = delayLimits{
-		deferredSoftLimit: 1, deferredHardLimit: 4, loopDeferredLimit: 16, softLimitMinDelayMs: 400, hardLimitMinDelayMs: 50,
+		deferredSoftLimit: 1, deferredHardLimit: 4, loopDeferredLimit: 16,
+		softLimitMinDelayMs: 400, hardLimitMinDelayMs: 50,
 		spanAlignment: 64, maxFiredPerCall: 4, dueIndexKeyBudget: 16, maxParcelBytes: 2 << 10,
 	}
 )

@@ -147,8 +147,8 @@ type dueIndexes struct {
 	scratchDueSeqs                         []ledger.Sequence // reused for the result of appendDueSeqs
 }
 
-// dueIndexIfBuilt returns the index for a span of delayed messages that no longer grows. If the index is not built yet, it
-// returns nil, and the reader is woken once the index is ready.
+// dueIndexIfBuilt returns the index for a span of delayed messages that no longer grows. If the index is not built yet,
+// it returns nil, and the reader is woken once the index is ready.
 func (t *delayScheduler) dueIndexIfBuilt(rd *groupReader, s *ledger.Span) *dueIndex {
 	xs, key := &t.indexes, dueIndexRange{rd.part, s.First, s.Last, s.Adopted}
 	var x *dueIndex

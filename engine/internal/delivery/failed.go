@@ -35,8 +35,8 @@ func (s *Service) RefuseCommitWaiters(code protocol.ErrorCode, text string) {
 	s.refuseMultiStepRequests(code, text)
 }
 
-// RefuseJournalCommitWaiters responds with an error to the ACKs, NACKs and table writes that wait for a commit in one journal. At most
-// once a second it also calls refuseMultiStepRequests, which affects all journals.
+// RefuseJournalCommitWaiters responds with an error to the ACKs, NACKs and table writes that wait for a commit in one
+// journal. At most once a second it also calls refuseMultiStepRequests, which affects all journals.
 func (s *Service) RefuseJournalCommitWaiters(journal int, code protocol.ErrorCode, text string) {
 	d := s.loops[journal]
 	d.refuseLedgerWaiters(d.ledger, code, text)

@@ -259,7 +259,8 @@ func (s *Service) OnGroupConfigured(group uint16) {
 // applySettings copies the settings that can change during a group's life.
 func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 	opts := s.ledgerOptions(gs) // a new value, because the cursors point to the old one
-	g.cursorOptions, g.handoverTimeout, g.paused, g.filter = &opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
+	g.cursorOptions, g.handoverTimeout, g.paused, g.filter =
+		&opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
 	if opts.ByKey {
 		s.usesKeyOrder.Store(true)
 	}
@@ -288,8 +289,8 @@ func (s *Service) OnGroupDeleted(group uint16) {
 	}
 }
 
-// IsGroupIDInUse reports whether a group is open, or still has cursors in a ledger. The group's id must not be reused until
-// IsGroupIDInUse returns false.
+// IsGroupIDInUse reports whether a group is open, or still has cursors in a ledger. The group's id must not be reused
+// until IsGroupIDInUse returns false.
 func (s *Service) IsGroupIDInUse(group uint16) bool {
 	return s.groups[group] != nil || slices.ContainsFunc(s.loops,
 		func(d *Loop) bool { return d.ledger.stateMachine.Knows(group) })

@@ -23,8 +23,9 @@ const (
 	// proposeRetryDelay is the wait before a record that the journal has refused is proposed again.
 	proposeRetryDelay = 10 * time.Millisecond
 	// Deliveries are normally written to the ledger in the same record as the next ACK or NACK. They get a record of
-	// their own only after deliveryLedgerRecordDelay, or once maxUnrecordedDeliveryRanges ranges of consecutive sequences have
-	// accumulated. No client waits for that record, and an extra round would delay the publishes and ACKs that follow.
+	// their own only after deliveryLedgerRecordDelay, or once maxUnrecordedDeliveryRanges ranges of consecutive
+	// sequences have accumulated. No client waits for that record, and an extra round would delay the publishes and
+	// ACKs that follow.
 	deliveryLedgerRecordDelay   = 20 * time.Millisecond
 	maxUnrecordedDeliveryRanges = 128
 	// A cursor checkpoint is written when this many bytes or records have been applied since the last one. A large

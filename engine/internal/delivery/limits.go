@@ -64,7 +64,8 @@ type queueLimiter struct {
 	mu          sync.Mutex
 	maxInFlight int64 // 0 means no limit
 	bucket      tokenBucket
-	// reservedDeliveryCount counts the deliveries that loops have been granted by reserve, until they call endReservation.
+	// reservedDeliveryCount counts the deliveries that loops have been granted by reserve, until they call
+	// endReservation.
 	reservedDeliveryCount int64
 	// tokenTimerAt is the deadline of the latest timer that waits for a token.
 	tokenTimerAt time.Duration

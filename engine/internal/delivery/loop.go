@@ -153,9 +153,11 @@ func newLoop(s *Service, journal int) *Loop {
 	}
 	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
 	d.deadLetterWriter = deadLetterWriter{
-		journal: journal, journalCount: n, log: d.log, clock: &d.turnTime, topics: topics, ensurePartition: s.ensurePartition,
-		groups: s.groups, ledger: d.ledger, journals: cfg.Journals, unflushedJournals: &d.unflushedJournals, diskReads: d.diskReads,
-		responder: &d.responder, pauseRequester: &d.pauseRequester, expander: &d.batchExpander, builder: &d.batchBuilder,
+		journal: journal, journalCount: n, log: d.log, clock: &d.turnTime, topics: topics,
+		ensurePartition: s.ensurePartition, groups: s.groups, ledger: d.ledger,
+		journals: cfg.Journals, unflushedJournals: &d.unflushedJournals, diskReads: d.diskReads,
+		responder: &d.responder, pauseRequester: &d.pauseRequester,
+		expander: &d.batchExpander, builder: &d.batchBuilder,
 		proposedLetters: make(map[deadLetterKey]*deadLetter), lastProposalID: uint64(journal),
 	}
 	d.orderingKeyReader = orderingKeyReader{
@@ -226,7 +228,8 @@ func (d *Loop) Step() time.Duration {
 	d.service.pauseLock.RUnlock()
 	// The journals are flushed after pauseLock is released. A flush may write to the disk on this thread, and a pause
 	// must not wait for the disk.
-	if one, ok := d.service.cfg.Journals.(port.JournalLog); ok && proposed == (unflushedJournals{ownIsUnflushed: true}) {
+	if one, ok := d.service.cfg.Journals.(port.JournalLog); ok &&
+		proposed == (unflushedJournals{ownIsUnflushed: true}) {
 		one.FlushJournal(d.journal)
 	} else if proposed != (unflushedJournals{}) {
 		d.service.cfg.Journals.Flush()

@@ -215,8 +215,8 @@ func (rd *groupReader) earliestDelayedJob() (job dueJob) {
 	return job
 }
 
-// oldestDueStats returns the statistics of the reader's oldest due job from the latest sample, or nil if the sample has no
-// job that is due. The loops must be paused.
+// oldestDueStats returns the statistics of the reader's oldest due job from the latest sample, or nil if the sample has
+// no job that is due. The loops must be paused.
 func (rd *groupReader) oldestDueStats() *stat.OldestDue {
 	s := rd.oldestDueSample
 	if s.oldestJob.seq == 0 {

@@ -116,8 +116,8 @@ func (p *partition) ParcelFrom(seq wal.Sequence) (logread.Parcel, bool) {
 	return logread.Parcel{Topic: TimerTopic, StoredAtSequence: list[0].recordSeq, First: first, Last: last}, true
 }
 
-// parcelsMayHaveMessages reports whether parcels may hold messages of p at or after the given sequence and time. A follower
-// knows only whether its journal has any parcels.
+// parcelsMayHaveMessages reports whether parcels may hold messages of p at or after the given sequence and time. A
+// follower knows only whether its journal has any parcels.
 func (ts *timerStore) parcelsMayHaveMessages(p *partition, from wal.Sequence, sinceMs uint64) bool {
 	if from >= p.First || p.compactionState != nil {
 		return false

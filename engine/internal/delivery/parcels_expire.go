@@ -130,26 +130,27 @@ func (ts *timerStore) moveParcels(list []*parcel) {
 		return
 	}
 	pc := list[0]
-	ts.diskReads.Read(&ts.timerTopicPartition.Partition, wal.ReadRequest{From: pc.recordSeq, MaxBytes: 1}, func(o logread.Outcome) {
-		if t, ok := ts.topics.Topic(pc.topic); ok && errors.Is(o.Err, wal.ErrCorrupt) && ts.takeWarningPermit() {
-			ts.log.Warn("cannot move corrupt delayed messages within the timer store; purge or delete their topic",
-				logevent.TimerCopyFailed.Attr(), "topic", t.Name, "partition", pc.partition,
-				"sequence", uint64(pc.span.First), "err", o.Err)
-		}
-		if o.Err != nil || o.Next != pc.recordSeq || ts.liveParcel(pc) != pc {
-			ts.endTask()
-			return
-		}
-		var rec wal.Record
-		wal.PeekRecord(o.Records, &rec)
-		ts.writeParcel(pc, bytes.Clone(rec.Value), true, func(err error) {
-			if err != nil {
+	ts.diskReads.Read(&ts.timerTopicPartition.Partition, wal.ReadRequest{From: pc.recordSeq, MaxBytes: 1},
+		func(o logread.Outcome) {
+			if t, ok := ts.topics.Topic(pc.topic); ok && errors.Is(o.Err, wal.ErrCorrupt) && ts.takeWarningPermit() {
+				ts.log.Warn("cannot move corrupt delayed messages within the timer store; purge or delete their topic",
+					logevent.TimerCopyFailed.Attr(), "topic", t.Name, "partition", pc.partition,
+					"sequence", uint64(pc.span.First), "err", o.Err)
+			}
+			if o.Err != nil || o.Next != pc.recordSeq || ts.liveParcel(pc) != pc {
 				ts.endTask()
 				return
 			}
-			ts.moveParcels(list[1:])
+			var rec wal.Record
+			wal.PeekRecord(o.Records, &rec)
+			ts.writeParcel(pc, bytes.Clone(rec.Value), true, func(err error) {
+				if err != nil {
+					ts.endTask()
+					return
+				}
+				ts.moveParcels(list[1:])
+			})
 		})
-	})
 }
 
 // TimerStats counts a topic's spans and the messages that it has in the timer store. Only the leader has these numbers.

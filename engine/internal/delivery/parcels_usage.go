@@ -43,7 +43,9 @@ type topicParcelUsage struct{ messageCount, parcelBytes uint64 }
 func (s *Service) CountParcels(meta *metadata.State, now time.Duration) {
 	for _, d := range s.loops {
 		if t := meta.TopicByName(compact.ParcelTopic); t != nil {
-			d.parcelUsages[0].refresh(t.ID, compact.ParcelRowCount(&d.tableWriter), compact.ParcelRows(&d.tableWriter), d, now)
+			d.parcelUsages[0].refresh(
+				t.ID, compact.ParcelRowCount(&d.tableWriter), compact.ParcelRows(&d.tableWriter), d, now,
+			)
 		}
 		if t := meta.TopicByName(TimerTopic); t != nil {
 			d.parcelUsages[1].refresh(t.ID, d.Table(parcelTable).Len(), timerStoreRows(d), d, now)

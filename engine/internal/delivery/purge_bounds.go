@@ -69,8 +69,8 @@ func errBeyondEnd(p *partition, before uint64) error {
 		p.id, p.Last+1, before, protocol.CodeBeyondEnd)
 }
 
-// errEndUnconfirmed replaces errBeyondEnd at feature level 1, where awaitCommitBarrier is not available to confirm the end
-// of the partition. The bound may in fact be valid, if the leader's own disk lags behind its followers.
+// errEndUnconfirmed replaces errBeyondEnd at feature level 1, where awaitCommitBarrier is not available to confirm the
+// end of the partition. The bound may in fact be valid, if the leader's own disk lags behind its followers.
 func errEndUnconfirmed(p *partition, before uint64) error {
 	return fmt.Errorf("this node has partition %d only up to sequence %d, so nothing before %d was removed. "+
 		"Check the bound and try again. Only a finalized cluster can confirm where a partition ends: %w",

@@ -148,14 +148,16 @@ func (q *query) respond(err error) {
 		d.responseBuffer = m.AppendHeader(d.responseBuffer[:0], len(q.matchedRecords))
 		r.Client.PushValue(d.responseBuffer, q.matchedRecords, noopBufferOwner{})
 	}
-	result := protocol.QueryResult{Flags: q.resultFlags, Next: uint64(s.From), To: uint64(s.To), Scanned: s.ScannedCount}
+	result := protocol.QueryResult{
+		Flags: q.resultFlags, Next: uint64(s.From), To: uint64(s.To), Scanned: s.ScannedCount,
+	}
 	d.responseBuffer = result.AppendOK(d.responseBuffer[:0])
 	r.Client.Complete(r.Req, d.responseBuffer)
 	d.flushLater(r.Client)
 }
 
-// noopBufferOwner is the owner of a buffer on the Go heap. Its Release does nothing, because the garbage collector frees the
-// buffer.
+// noopBufferOwner is the owner of a buffer on the Go heap. Its Release does nothing, because the garbage collector
+// frees the buffer.
 type noopBufferOwner struct{}
 
 func (noopBufferOwner) Release() {}

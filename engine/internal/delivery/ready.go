@@ -96,8 +96,8 @@ func (con *consumer) waitForCredit(rd *groupReader, need uint64) {
 	con.creditWaiters.Push(rd)
 }
 
-// noteReaderServed updates the consumer's tracking of its starved reader after rd had its turn. bytes is how much rd has
-// delivered, which is 0 if it had nothing to deliver.
+// noteReaderServed updates the consumer's tracking of its starved reader after rd had its turn. bytes is how much rd
+// has delivered, which is 0 if it had nothing to deliver.
 func (con *consumer) noteReaderServed(rd *groupReader, bytes uint64) {
 	rd.creditWaitOrder = 0
 	switch {
@@ -141,8 +141,8 @@ const (
 )
 
 func (con *consumer) creditReserveDeadline() time.Duration {
-	return max(con.reservingCreditSince, con.lastCreditRequestAt) + min(time.Duration(con.maxWindowsAheadOfStarved)*creditReserveTimeout,
-		maxCreditReserveTimeout)
+	return max(con.reservingCreditSince, con.lastCreditRequestAt) +
+		min(time.Duration(con.maxWindowsAheadOfStarved)*creditReserveTimeout, maxCreditReserveTimeout)
 }
 
 // reserveCreditForStarved reports whether the consumer's other readers must wait for the starved one. If so, it starts

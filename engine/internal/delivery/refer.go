@@ -117,8 +117,8 @@ func (d *Loop) endReferral(rd *groupReader, rest time.Duration) {
 	*rd.referral = referral{id: rd.referral.id, cooldownUntil: d.monotonicNow + rest}
 }
 
-// mayAwaitPrefetchedRange reports whether the reader may keep waiting for the consumer to report its next fetched range.
-// If so, it schedules a wake-up for the deadline.
+// mayAwaitPrefetchedRange reports whether the reader may keep waiting for the consumer to report its next fetched
+// range. If so, it schedules a wake-up for the deadline.
 func (d *Loop) mayAwaitPrefetchedRange(rd *groupReader) bool {
 	f := rd.referral
 	if f.rangeWaitDeadline == 0 {

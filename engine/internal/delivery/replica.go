@@ -55,8 +55,8 @@ func (r *Replica) leaseHasEnded() bool {
 	return holds != nil && !(*holds)()
 }
 
-// quarantineErrorCode returns the response code for a read of a quarantined partition. If another node may have an intact
-// copy, the code makes the client retry there. Otherwise it is CodeInternal.
+// quarantineErrorCode returns the response code for a read of a quarantined partition. If another node may have an
+// intact copy, the code makes the client retry there. Otherwise it is CodeInternal.
 func (r *Replica) quarantineErrorCode() protocol.ErrorCode {
 	switch role, _ := r.Role(); {
 	case r == nil || !r.Replaceable.Load():

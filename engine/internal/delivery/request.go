@@ -45,7 +45,8 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 	case protocol.OpAckRanges:
 		if err = d.ackRangesRequest.Decode(payload); err == nil {
 			d.onAckRanges(r)
-			if s := d.service.subscription(r.Client, d.ackRangesRequest.SubscriptionID); s != nil && !s.PushesWithoutPull {
+			if s := d.service.subscription(r.Client, d.ackRangesRequest.SubscriptionID); s != nil &&
+				!s.PushesWithoutPull {
 				// Do not let this ACK wait for other writes. Responses keep their order, so a late response would hold
 				// up the consumer's next PULL.
 				d.ledger.clientAwaitsResponse = true

@@ -78,8 +78,8 @@ func (x *responder) respondNow(a *pendingResponse, code protocol.ErrorCode, text
 	}
 }
 
-// sendRefusalIfAny responds to r with refusal, and does nothing if refusal is nil. If the request named a deleted topic whose
-// id has been reused, it also closes the connection; see Topic.RefuseStale.
+// sendRefusalIfAny responds to r with refusal, and does nothing if refusal is nil. If the request named a deleted topic
+// whose id has been reused, it also closes the connection; see Topic.RefuseStale.
 func (x *responder) sendRefusalIfAny(r *Request, refusal *port.Refusal) {
 	switch {
 	case refusal == nil:

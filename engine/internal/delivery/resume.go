@@ -107,10 +107,10 @@ func (rd *groupReader) earlierAttemptMayBeRunning(seq ledger.Sequence) bool {
 // isHandingOver reports whether the node is giving up its leadership in a planned transfer. r may be nil.
 func (r *Replica) isHandingOver() bool { return r != nil && r.HandingOver.Load() }
 
-// waitIfHandoverActive reports whether the reader must stop delivering for now. That applies while this node is stopping
-// or transferring its leadership. It also applies while a new leader waits for members to resume their leases. If so,
-// it schedules a wake-up to check again. It is called for groups with order per key or with a limit on the jobs in
-// flight.
+// waitIfHandoverActive reports whether the reader must stop delivering for now. That applies while this node is
+// stopping or transferring its leadership. It also applies while a new leader waits for members to resume their leases.
+// If so, it schedules a wake-up to check again. It is called for groups with order per key or with a limit on the jobs
+// in flight.
 func (rd *groupReader) waitIfHandoverActive() bool {
 	d, a := rd.loop, &rd.group.disconnectedMembers
 	if !a.awaitsResumes(d.monotonicNow) && !d.service.isStoppingOrHandingOver() {

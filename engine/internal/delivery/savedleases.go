@@ -62,9 +62,9 @@ func (k leaseSaver) saveAll(done func(error)) {
 	}
 }
 
-// saveRenewedIfStopping handles a lease that was just renewed or resumed, and returns the verdict for the request. If the node is
-// stopping or handing over, saveAll may have run already. The lease is then saved here, and the response waits for that
-// commit.
+// saveRenewedIfStopping handles a lease that was just renewed or resumed, and returns the verdict for the request. If
+// the node is stopping or handing over, saveAll may have run already. The lease is then saved here, and the response
+// waits for that commit.
 func (k leaseSaver) saveRenewedIfStopping(rd *groupReader, seq ledger.Sequence) ledger.Verdict {
 	if !k.loop.service.isStoppingOrHandingOver() || !k.canSaveLeasesOf(rd) {
 		return ledger.Renewed

@@ -382,7 +382,9 @@ func (d *Loop) trySendByReferenceOrFile(
 }
 
 // chargeAndCheckPullDone accounts for messages that were sent, and reports whether the PULL has all that it asked for.
-func (con *consumer) chargeAndCheckPullDone(rd *groupReader, p *waitingPull, sent creditAmount, budget *int) (complete bool) {
+func (con *consumer) chargeAndCheckPullDone(
+	rd *groupReader, p *waitingPull, sent creditAmount, budget *int,
+) (complete bool) {
 	con.credit.charge(sent)
 	con.lastMessageWasSuspect = false
 	con.heldLeaseCount.Add(int32(sent.count))
@@ -557,9 +559,9 @@ func (d *Loop) sendFrame(con *consumer, head, body []byte, owner logread.MemoryO
 	d.bufferedFrames.frames = append(append(d.bufferedFrames.frames, head...), body...)
 }
 
-// pushAndCheckCongested reports whether the consumer's connection has too much unsent data. If the loop's buffered frames
-// would take the connection over the limit, they are pushed to it first. The connection calls Loop.OnClientWritable
-// later only if its own unsent data has exceeded port.OutboundPause.
+// pushAndCheckCongested reports whether the consumer's connection has too much unsent data. If the loop's buffered
+// frames would take the connection over the limit, they are pushed to it first. The connection calls
+// Loop.OnClientWritable later only if its own unsent data has exceeded port.OutboundPause.
 func (d *Loop) pushAndCheckCongested(con *consumer) bool {
 	client := con.sub.Client
 	if d.bufferedFrames != nil && client.Outstanding()+len(d.bufferedFrames.frames) > port.OutboundPause {

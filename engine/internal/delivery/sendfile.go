@@ -47,8 +47,8 @@ func (rd *groupReader) TakesFiles(seq wal.Sequence) bool {
 		return false
 	}
 	sender, ok := con.sub.Client.(port.FileSender)
-	return ok && sender.SendsFiles() && con.sub.AcceptsBatches && !g.needsRecordsInMemory() && !g.cursorOptions.Ordered &&
-		g.cursorOptions.MaxAttempts != 1
+	return ok && sender.SendsFiles() && con.sub.AcceptsBatches &&
+		!g.needsRecordsInMemory() && !g.cursorOptions.Ordered && g.cursorOptions.MaxAttempts != 1
 }
 
 // startFileIdleTimer starts the idle timer of a reader that has received a file range.

@@ -192,8 +192,8 @@ type pauseRequester struct {
 	requested    bool   // a pause was requested, and Service.RunPauseRequests has not run since
 }
 
-// IsPausedElseRequest reports whether all loops are paused, so that the caller may touch the metadata and other loops' state. If
-// they are not, it requests a pause in which the caller can try again.
+// IsPausedElseRequest reports whether all loops are paused, so that the caller may touch the metadata and other loops'
+// state. If they are not, it requests a pause in which the caller can try again.
 func (p *pauseRequester) IsPausedElseRequest() bool {
 	if !*p.paused && !p.requested {
 		p.requested = true

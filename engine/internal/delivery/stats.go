@@ -167,8 +167,8 @@ func (s *Service) AddUnfinishedRanges(g *GroupStats) {
 	}
 }
 
-// FillFollowerGroupStats fills in the counters of g on a follower. A follower has no readers, so it takes the cursors from
-// the ledgers.
+// FillFollowerGroupStats fills in the counters of g on a follower. A follower has no readers, so it takes the cursors
+// from the ledgers.
 func (s *Service) FillFollowerGroupStats(g *GroupStats) {
 	s.fillPartitionEnds(g)
 	members := []uint64{0}

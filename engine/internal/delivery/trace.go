@@ -54,8 +54,8 @@ type traceRow struct {
 	cursorDeadLetterCount uint64
 }
 
-// StartTrace starts a TRACE. The function later must run its argument during a later pause, and must be safe to call from
-// any goroutine. payload is borrowed.
+// StartTrace starts a TRACE. The function later must run its argument during a later pause, and must be safe to call
+// from any goroutine. payload is borrowed.
 func (s *Service) StartTrace(r *Request, payload []byte, later func(func())) {
 	t := &trace{service: s, request: *r, runInLaterPause: later, remainingReadBytes: traceBudgetBytes}
 	if err := t.Decode(bytes.Clone(payload)); err != nil {

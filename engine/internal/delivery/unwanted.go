@@ -39,8 +39,8 @@ func (g *groupDelivery) needsRecordsInMemory() bool {
 	return g.filter != nil || g.maxAgeMs > 0 || g.cursorOptions.ByKey
 }
 
-// messagesNeedingNoAgeCheck returns how many messages from seq on are known to be no older than seq, so that they need no
-// age check of their own. rec is the record of seq. Timestamps never decrease, so there is no limit unless rec is
+// messagesNeedingNoAgeCheck returns how many messages from seq on are known to be no older than seq, so that they need
+// no age check of their own. rec is the record of seq. Timestamps never decrease, so there is no limit unless rec is
 // delayed. The age of a delayed record counts from its due time, so the records after it may be older.
 func (g *groupDelivery) messagesNeedingNoAgeCheck(rec *wal.Record, seq ledger.Sequence) uint32 {
 	if g.maxAgeMs == 0 || rec.DelayMs == 0 {

@@ -17,8 +17,8 @@ import (
 // joins the wait list. While a reader is ready and a member waits, some member is always in a loop's send queue:
 // Loop.wakeReader queues one, and every member that was served queues the next through Loop.wakeNextMember.
 type workQueue struct {
-	// suspectScheduler schedules the queue's suspect messages. Its memberCount also serves as the number of the queue's open
-	// subscriptions, and changes only during a pause.
+	// suspectScheduler schedules the queue's suspect messages. Its memberCount also serves as the number of the queue's
+	// open subscriptions, and changes only during a pause.
 	suspectScheduler suspectScheduler
 	// limiter is nil unless the queue has a limit. It is replaced only during a pause.
 	limiter *queueLimiter
@@ -317,8 +317,8 @@ func (rd *groupReader) setCursorOwner(con *consumer) {
 	rd.cur.Select(ledger.Owner{Member: con.sub.Member, Epoch: rd.ownershipEpoch})
 }
 
-// authorizeAndSelectConsumer reports whether a consumer may acknowledge or fail messages of the partition. In a work queue every
-// member may, and authorizeAndSelectConsumer also calls setCursorOwner for it.
+// authorizeAndSelectConsumer reports whether a consumer may acknowledge or fail messages of the partition. In a work
+// queue every member may, and authorizeAndSelectConsumer also calls setCursorOwner for it.
 func (rd *groupReader) authorizeAndSelectConsumer(con *consumer) bool {
 	if con.workQueue == nil {
 		return rd.owner == con

@@ -39,13 +39,13 @@ type Queue[T any] struct {
 	fullRoundBytes int
 	topics         []topicState[T] // by topic id
 	lightItems     list[T]
-	// busyTopics has the topics with a backlog, in round-robin order. busyTurnStarted is set once the first of them has had
-	// its turnAllowanceBytes increased for its current turn.
+	// busyTopics has the topics with a backlog, in round-robin order. busyTurnStarted is set once the first of them has
+	// had its turnAllowanceBytes increased for its current turn.
 	busyTopics      container.Deque[uint16]
 	busyTurnStarted bool
 	nodeCache       nodeCache[T]
-	// offeredList is the list whose first item was last returned by Next, PeekNextToRefuse or PeekOverdue. Pop removes that
-	// item.
+	// offeredList is the list whose first item was last returned by Next, PeekNextToRefuse or PeekOverdue. Pop removes
+	// that item.
 	offeredList *list[T]
 
 	round roundState
@@ -162,8 +162,8 @@ func (q *Queue[T]) PeekNext(gatheredBytes int, paused bool) *T {
 	return q.offerFirstItem(backlog)
 }
 
-// PeekNextToRefuse is like Next for a caller that refuses the items, and so needs no space in a round. The queue must not
-// be empty.
+// PeekNextToRefuse is like Next for a caller that refuses the items, and so needs no space in a round. The queue must
+// not be empty.
 func (q *Queue[T]) PeekNextToRefuse() *T {
 	if !q.lightItems.empty() {
 		return q.offerFirstItem(&q.lightItems)
@@ -171,8 +171,8 @@ func (q *Queue[T]) PeekNextToRefuse() *T {
 	return q.offerFirstItem(q.rotateToEligibleTopic())
 }
 
-// rotateToEligibleTopic rotates through the busy topics until it finds one whose allowance, turnAllowanceBytes, covers its
-// first item. It returns that topic's backlog.
+// rotateToEligibleTopic rotates through the busy topics until it finds one whose allowance, turnAllowanceBytes, covers
+// its first item. It returns that topic's backlog.
 func (q *Queue[T]) rotateToEligibleTopic() *list[T] {
 	for {
 		t := &q.topics[*q.busyTopics.Front()]

@@ -9,8 +9,8 @@ const (
 	// minCostPerMiB and maxCostPerMiB bound that cost, which keeps the send rate between 64 MiB/s and 1 GiB/s.
 	readDelayMultiplier          = 4
 	minCostPerMiB, maxCostPerMiB = time.Second / 1024, time.Second / 64
-	// For each byte that is committed, exemptBytesPerCommittedByte bytes may be sent free of charge, so that readers can catch up
-	// with any publisher. At most maxExemptBytes of this allowance accumulate.
+	// For each byte that is committed, exemptBytesPerCommittedByte bytes may be sent free of charge, so that readers
+	// can catch up with any publisher. At most maxExemptBytes of this allowance accumulate.
 	exemptBytesPerCommittedByte = 4
 	maxExemptBytes              = 16 << 20
 	// maxSkippedWait is the longest wait that a sender may skip. Skipping short waits saves wake-ups.

@@ -25,9 +25,9 @@ func (p *Partition) NextDelayed(seq wal.Sequence) wal.Sequence {
 	return max(seq, p.First)
 }
 
-// nextSeqAfterRead returns the sequence at which a reader continues after the read that had outcome o. The store may have
-// removed old segments that p does not know of yet, and the reader then skips them. The reader of a compacted partition
-// does not skip, because some of the removed messages may survive in parcels.
+// nextSeqAfterRead returns the sequence at which a reader continues after the read that had outcome o. The store may
+// have removed old segments that p does not know of yet, and the reader then skips them. The reader of a compacted
+// partition does not skip, because some of the removed messages may survive in parcels.
 func (p *Partition) nextSeqAfterRead(o *Outcome) wal.Sequence {
 	if p.Survivors != nil {
 		return o.From

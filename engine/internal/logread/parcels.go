@@ -12,7 +12,8 @@ import (
 
 // Survivors gives access to the messages that compaction has kept.
 type Survivors interface {
-	// NextSurvivorSeq returns the lowest sequence from seq on that may have survived, or Partition.First if there is none.
+	// NextSurvivorSeq returns the lowest sequence from seq on that may have survived, or Partition.First if there is
+	// none.
 	NextSurvivorSeq(seq wal.Sequence) wal.Sequence
 	// RemovedBefore returns a sequence before which retention or a purge has removed everything.
 	RemovedBefore() wal.Sequence

@@ -29,8 +29,8 @@ type PrefetchReceiver interface {
 // they have a buffer of their own. It also reads the parcels of both compacted and delayed messages.
 type Prefetcher struct {
 	iter Iterator // its buffer has the messages that await their first delivery
-	// FileRanges holds the current and the next file range while messages are sent directly from segment files. It is then
-	// used instead of iter.buf and aheadBuf.
+	// FileRanges holds the current and the next file range while messages are sent directly from segment files. It is
+	// then used instead of iter.buf and aheadBuf.
 	FileRanges         FileRanges
 	aheadBuf, retryBuf recordBuffer
 	keptBufs           []recordBuffer // see KeepChunk
@@ -228,7 +228,8 @@ func (x *Prefetcher) KeepChunk(hit *Hit) {
 		}
 		x.releaseOldestKept()
 	}
-	x.keptBufs, x.keptChunkBytes, s.keptChunkBytes = append(x.keptBufs, recordBuffer{}), x.keptChunkBytes+size, s.keptChunkBytes+size
+	x.keptBufs, x.keptChunkBytes, s.keptChunkBytes =
+		append(x.keptBufs, recordBuffer{}), x.keptChunkBytes+size, s.keptChunkBytes+size
 	x.holdChunk(&x.keptBufs[len(x.keptBufs)-1], &Outcome{Chunk: c, fromParcel: x.iter.buf.fromParcel})
 }
 

@@ -52,8 +52,8 @@ type recordRun struct {
 	owner       MemoryOwner
 	data        []byte
 	first, last wal.Sequence
-	// sampledPositions has the position of one record in every recordsPerIndexEntry. Each lookup extends it up to the record
-	// that it looks for. Sequential reads do not need it, but retries do.
+	// sampledPositions has the position of one record in every recordsPerIndexEntry. Each lookup extends it up to the
+	// record that it looks for. Sequential reads do not need it, but retries do.
 	sampledPositions []recordPosition
 }
 

@@ -62,8 +62,8 @@ type Search struct {
 	iter     Iterator
 	hit      Hit
 	msg      batch.Message
-	// candidateSeqs are the possible matches that the index has returned for the sequences before indexedTo. The sequences
-	// from indexedTo up to scanTo have no index, and must be scanned.
+	// candidateSeqs are the possible matches that the index has returned for the sequences before indexedTo. The
+	// sequences from indexedTo up to scanTo have no index, and must be scanned.
 	candidateSeqs     []wal.Sequence
 	indexedTo, scanTo wal.Sequence
 }

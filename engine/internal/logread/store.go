@@ -27,9 +27,10 @@ type Store struct {
 	// reads are small.
 	PrefetchLimit int64
 
-	submitRead                      func(*wal.ReadRequest)
-	postToLoop                      func(func()) bool
-	prefetchedBytes, keptChunkBytes int64 // keptChunkBytes is the part of prefetchedBytes that Prefetcher.KeepChunk has added
+	submitRead func(*wal.ReadRequest)
+	postToLoop func(func()) bool
+	// keptChunkBytes is the part of prefetchedBytes that Prefetcher.KeepChunk has added
+	prefetchedBytes, keptChunkBytes int64
 	pendingReads                    map[*wal.ReadRequest]*pendingRead
 	reusableReads                   []*pendingRead
 	splitter                        batchSplitter

@@ -41,8 +41,8 @@ type dispatchRule struct {
 	followerMayServe func(payload []byte) bool
 }
 
-// dispatchRulesByOp is the routing table, indexed by operation. Its predicates return false for a malformed request, and
-// the request's owner then reports the error.
+// dispatchRulesByOp is the routing table, indexed by operation. Its predicates return false for a malformed request,
+// and the request's owner then reports the error.
 var dispatchRulesByOp = [256]dispatchRule{
 	protocol.OpAck:        {owner: OwnerLoop, topicOffset: 2, partitionOffset: 4},
 	protocol.OpNack:       {owner: OwnerLoop, topicOffset: 2, partitionOffset: 4},

@@ -20,8 +20,8 @@ import (
 // A window is updated when a record is appended, but is trusted only up to the partition's commit point. The duplicate
 // of an uncommitted record waits for that record to commit, and snapshots omit uncommitted records.
 
-// sequenceRun records that count consecutive messages, starting at firstProducerSeq, were stored at consecutive sequences
-// starting at seq.
+// sequenceRun records that count consecutive messages, starting at firstProducerSeq, were stored at consecutive
+// sequences starting at seq.
 type sequenceRun struct {
 	firstProducerSeq uint64
 	firstSequence    wal.Sequence
@@ -35,7 +35,8 @@ func (r *sequenceRun) lastProducerSeq() uint64 { return r.firstProducerSeq + r.c
 func (r *sequenceRun) lastSequence() wal.Sequence { return r.firstSequence + wal.Sequence(r.count) - 1 }
 
 func (r *sequenceRun) continuesWith(next sequenceRun) bool {
-	return r.firstProducerSeq+r.count == next.firstProducerSeq && r.firstSequence+wal.Sequence(r.count) == next.firstSequence
+	return r.firstProducerSeq+r.count == next.firstProducerSeq &&
+		r.firstSequence+wal.Sequence(r.count) == next.firstSequence
 }
 
 // Key names one producer of one partition.
@@ -77,8 +78,8 @@ const (
 	Fenced                   // from an older epoch of the producer
 )
 
-// bytesPerWindow and bytesPerSequenceRun are the estimated memory use of a Window and of a sequenceRun. MaxDedupBytes limits
-// the total for a shard.
+// bytesPerWindow and bytesPerSequenceRun are the estimated memory use of a Window and of a sequenceRun. MaxDedupBytes
+// limits the total for a shard.
 const (
 	bytesPerWindow      = 160
 	bytesPerSequenceRun = 24
@@ -93,8 +94,8 @@ type Dedup struct {
 	windows map[Key]*Window
 	// lruSentinel.next is the most recently used window, lru.prev the least.
 	lruSentinel Window
-	// newestShortenedWindow is the most recently used of the windows that evict has shortened to save memory. All less recently
-	// used windows are shortened too. It is &lru if no window is shortened.
+	// newestShortenedWindow is the most recently used of the windows that evict has shortened to save memory. All less
+	// recently used windows are shortened too. It is &lru if no window is shortened.
 	newestShortenedWindow *Window
 	usedBytes             int64
 	limitBytes            int64
@@ -200,7 +201,8 @@ func (d *Dedup) recordRun(w *Window, key Key, next sequenceRun, batch bool,
 		w = d.addWindow(key)
 		w.previousEpochRuns = previous
 		d.usedBytes += int64(len(previous)) * bytesPerSequenceRun
-	} else if w.previousEpochRuns != nil && (committed == nil || w.sequenceRuns[0].firstSequence <= committed(key.Stream)) {
+	} else if w.previousEpochRuns != nil &&
+		(committed == nil || w.sequenceRuns[0].firstSequence <= committed(key.Stream)) {
 		d.forgetPreviousEpoch(w)
 	}
 	w.lastProducerSeq, w.sendsBatches = next.lastProducerSeq(), w.sendsBatches || batch
@@ -365,7 +367,8 @@ func (d *Dedup) Replay(stream wal.StreamID, r *wal.Record) {
 	}
 	// Skip the record only if both its producer_seq and its sequence are old. An old producer_seq at a new sequence
 	// means that the leader had evicted the window and the producer started again.
-	if w != nil && r.ProducerSeq <= w.lastProducerSeq && r.Sequence <= w.sequenceRuns[len(w.sequenceRuns)-1].lastSequence() {
+	if w != nil && r.ProducerSeq <= w.lastProducerSeq &&
+		r.Sequence <= w.sequenceRuns[len(w.sequenceRuns)-1].lastSequence() {
 		return
 	}
 	count := uint64(r.Count())

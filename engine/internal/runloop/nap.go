@@ -31,8 +31,8 @@ func (z *SimulatedSleep) WakeIfDue(now time.Duration, in inbox, disk Device) boo
 	return true
 }
 
-// TryBeginSleep starts the sleep after a turn and returns true. It returns false without sleeping if the turn made progress
-// or the inbox needs attention.
+// TryBeginSleep starts the sleep after a turn and returns true. It returns false without sleeping if the turn made
+// progress or the inbox needs attention.
 func (z *SimulatedSleep) TryBeginSleep(progress bool, next time.Duration, in inbox) bool {
 	z.sleeping, z.NextTurnAt = !progress && in.Sleep(), next
 	return z.sleeping

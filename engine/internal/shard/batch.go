@@ -224,7 +224,9 @@ type topicRequestSpan struct {
 func (b *pubBatch) add(r *pubRequest, size, lightBytes int) {
 	last := len(b.topicSpans) - 1
 	if last < 0 || b.topicSpans[last].topic != r.topic || max(int(b.topicSpans[last].queuedBytes), size) > lightBytes {
-		b.topicSpans = append(b.topicSpans, topicRequestSpan{batch: b, nextRequestIndex: int32(len(b.requests)), topic: r.topic})
+		b.topicSpans = append(b.topicSpans, topicRequestSpan{
+			batch: b, nextRequestIndex: int32(len(b.requests)), topic: r.topic,
+		})
 		last++
 	}
 	b.requests = append(b.requests, *r)

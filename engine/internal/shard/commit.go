@@ -158,9 +158,9 @@ func (s *Shard) onRoundFlushed(r *wal.Round, err error) {
 	s.commitStandaloneRound(r, &pending)
 }
 
-// commitStandaloneRound makes a flushed round visible on a standalone broker. It queues the round for the coordinator and the store,
-// responds to the producers, and only then wakes the other threads, because a wake-up costs more than encoding a small
-// round.
+// commitStandaloneRound makes a flushed round visible on a standalone broker. It queues the round for the coordinator
+// and the store, responds to the producers, and only then wakes the other threads, because a wake-up costs more than
+// encoding a small round.
 func (s *Shard) commitStandaloneRound(r *wal.Round, pending *pendingRound) {
 	bytes := r.Bytes()
 	s.markCommitted(r)

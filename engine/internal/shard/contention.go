@@ -52,8 +52,9 @@ func (c *writeContention) recordWrite(shard int, began, ended time.Duration, inl
 }
 
 const (
-	// After waitCountToSuspendInline consecutive inline writes that had to wait, a follower writes on the shard's thread.
-	// It returns to inline writes after writeCountToResumeInline consecutive writes that each held only one round.
+	// After waitCountToSuspendInline consecutive inline writes that had to wait, a follower writes on the shard's
+	// thread. It returns to inline writes after writeCountToResumeInline consecutive writes that each held only one
+	// round.
 	waitCountToSuspendInline = 8
 	writeCountToResumeInline = 32
 )

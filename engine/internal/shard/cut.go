@@ -96,7 +96,9 @@ func (r *replication) pinCut(at replica.Index) CatchupCut {
 		return CatchupCut{}
 	}
 	r.historyPinnedFromIndex, r.historyPinnedUntil = at+1, s.cfg.Now()+historyPinDuration
-	c := CatchupCut{Point: replica.Point{Epoch: e, Index: at}, LogBytes: r.logBytesUpTo(at), CommitIndex: r.log.Commit()}
+	c := CatchupCut{
+		Point: replica.Point{Epoch: e, Index: at}, LogBytes: r.logBytesUpTo(at), CommitIndex: r.log.Commit(),
+	}
 	for _, parts := range s.partitionsByTopic {
 		for _, p := range parts {
 			if p != nil && p.lastCommittedSeq > 0 {
@@ -113,7 +115,8 @@ func (r *replication) pinCut(at replica.Index) CatchupCut {
 			return CatchupCut{}
 		}
 	}
-	c.DedupSnapshot, c.Incarnations = s.dedup.Snapshot(s.committedSequence), s.topicIDRecycler.savedIncarnationState.Incarnations
+	c.DedupSnapshot, c.Incarnations =
+		s.dedup.Snapshot(s.committedSequence), s.topicIDRecycler.savedIncarnationState.Incarnations
 	return c
 }
 

@@ -8,7 +8,8 @@ import (
 // dueTimeAssigner turns requested due times into the timestamps and delays of one partition's records, so that messages
 // for the same time become due in sequence order.
 type dueTimeAssigner struct {
-	// lastRequestedDueMs is the last due time that a publish asked for, and lastAssignedDueMs the due time that its record got.
+	// lastRequestedDueMs is the last due time that a publish asked for, and lastAssignedDueMs the due time that its
+	// record got.
 	lastRequestedDueMs, lastAssignedDueMs uint64
 }
 

@@ -199,8 +199,8 @@ func currentFlushLatencies(estimates []flushLatencyEstimator) []time.Duration {
 // does so only if the last write was slow, but at least one of the two writes before it was fast. That way a slow disk
 // is recognized even when nobody publishes.
 func (s *Shard) ResampleFlushLatency() {
-	if newest, fastest, _ := s.repl.flushLatencyEstimators[0].recentSamples.newestFastestMedian(); newest > slowFlushThreshold &&
-		fastest <= slowFlushThreshold {
+	if newest, fastest, _ := s.repl.flushLatencyEstimators[0].
+		recentSamples.newestFastestMedian(); newest > slowFlushThreshold && fastest <= slowFlushThreshold {
 		s.post(func() { s.repl.needsProbeRound = s.repl.leading })
 	}
 }

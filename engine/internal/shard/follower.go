@@ -168,7 +168,9 @@ func (r *replication) sendFlushedAck() {
 	if epoch == 0 || r.leader == 0 || r.catchupReceiver != nil {
 		return
 	}
-	f := peerwire.Flushed{Log: uint16(r.shard.id), Voter: r.isVoter, Epoch: epoch, Index: index, Instance: r.nodeInstance}
+	f := peerwire.Flushed{
+		Log: uint16(r.shard.id), Voter: r.isVoter, Epoch: epoch, Index: index, Instance: r.nodeInstance,
+	}
 	if f == r.lastAckSent {
 		return
 	}

@@ -12,7 +12,8 @@ import (
 // hidden topics hold the compacted and delayed messages of all other topics, so every topic of the shard depends on
 // them. Except for damagedBeforeSequence, its methods belong to the store's goroutine.
 type hiddenTopicDamage struct {
-	// quarantinedPartitions lists the quarantined partitions that belong to a hidden topic, or whose topic is not known yet.
+	// quarantinedPartitions lists the quarantined partitions that belong to a hidden topic, or whose topic is not known
+	// yet.
 	quarantinedPartitions []wal.StreamID
 	damageBoundsByTopic   sync.Map // topic id to the sequence before which records may be damaged
 }

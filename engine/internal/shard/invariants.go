@@ -25,6 +25,7 @@ func (s *Shard) assertCommitted(a *pendingResponse) {
 		return
 	}
 	if !s.deletedTopics.has(id.Topic) && s.ensurePartition(id.Topic, id.Partition) == a.partition {
-		invariant.Fail("shard.ok_after_commit", "stream", id, "sequence", last, "committed", a.partition.lastCommittedSeq)
+		invariant.Fail("shard.ok_after_commit",
+			"stream", id, "sequence", last, "committed", a.partition.lastCommittedSeq)
 	}
 }

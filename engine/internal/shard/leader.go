@@ -59,7 +59,8 @@ type followerState struct {
 // stepDown ends leadership. It refuses the publishes that wait for a commit, keeps the sealed rounds, and rolls the
 // producer windows back to what is committed. The engine is then reopened, unless its disk has failed.
 func (r *replication) stepDown(f *port.Refusal) {
-	r.leading, r.needsOpeningRound, r.needsProbeRound, r.onEpochOpened, r.onProbeRoundSealed = false, false, false, nil, nil
+	r.leading, r.needsOpeningRound, r.needsProbeRound, r.onEpochOpened, r.onProbeRoundSealed =
+		false, false, false, nil, nil
 	r.notLeaderRefusal = f
 	r.shard.journal.SetSlow(false)
 	r.shard.refuseUncommitted(f)

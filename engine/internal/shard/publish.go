@@ -41,8 +41,8 @@ const (
 	// earlier if wakeAfterHandedOverBytes have accumulated.
 	maxWakeDelay             = 50 * time.Millisecond
 	wakeAfterHandedOverBytes = 1 << 20
-	// fullJournalWaitTimeout is how long ledger and metadata records wait for a trim when both the journal and the disk are
-	// full. After that, the clients that wait for those records get an error.
+	// fullJournalWaitTimeout is how long ledger and metadata records wait for a trim when both the journal and the disk
+	// are full. After that, the clients that wait for those records get an error.
 	fullJournalWaitTimeout = time.Second
 )
 
@@ -139,8 +139,8 @@ func (s *Shard) appendProposal(p *proposal) bool {
 	return true
 }
 
-// keepWaitingForTrim reports whether the journal has been full for less than fullJournalWaitTimeout. The first call starts
-// the timer. Waiting is worthwhile because the store trims the journal as soon as it finds any disk space.
+// keepWaitingForTrim reports whether the journal has been full for less than fullJournalWaitTimeout. The first call
+// starts the timer. Waiting is worthwhile because the store trims the journal as soon as it finds any disk space.
 func (s *Shard) keepWaitingForTrim() bool {
 	now := s.cfg.Now()
 	if s.journalFullSince == 0 {
@@ -316,8 +316,8 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	}
 	b.releasePayload(r)
 	a := pendingResponse{
-		client: r.client, appendReq: r.appendReq, partition: part, firstRequestID: r.requestID, op: r.op, firstSeq: first,
-		requestCount: 1, durability: r.durability,
+		client: r.client, appendReq: r.appendReq, partition: part, firstRequestID: r.requestID, op: r.op,
+		firstSeq: first, requestCount: 1, durability: r.durability,
 	}
 	s.publishTimer.onAppended(&s.gatheringRound.timing, b.readAt, r.durability)
 	if r.durability == protocol.DurabilityMemory {
@@ -343,16 +343,16 @@ func (s *Shard) respondAfterCommit(a pendingResponse) {
 	s.gatheringRound.responses = append(s.gatheringRound.responses, a)
 }
 
-// respondDuplicateOrRefuse responds to a publish that does not have its producer's next sequence. A duplicate gets an OK, and
-// any other verdict gets an error.
+// respondDuplicateOrRefuse responds to a publish that does not have its producer's next sequence. A duplicate gets an
+// OK, and any other verdict gets an error.
 func (s *Shard) respondDuplicateOrRefuse(part *partition, r *pubRequest, v producer.Verdict, seq wal.Sequence) {
 	switch v {
 	case producer.Accept:
 	case producer.Duplicate:
 		s.stats.DuplicatePublishCount.Add(1)
 		a := pendingResponse{
-			client: r.client, appendReq: r.appendReq, partition: part, firstRequestID: r.requestID, op: r.op, firstSeq: seq,
-			requestCount: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability,
+			client: r.client, appendReq: r.appendReq, partition: part, firstRequestID: r.requestID, op: r.op,
+			firstSeq: seq, requestCount: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability,
 		}
 		if seq+wal.Sequence(r.messageCount)-1 <= part.lastCommittedSeq || r.durability == protocol.DurabilityMemory ||
 			mutant.Is("duplicate-answered-early") {

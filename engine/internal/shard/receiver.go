@@ -24,8 +24,8 @@ type catchupReceiver struct {
 	frames            container.Deque[queuedFrame]
 	receivedPartCount uint32 // number of parts received in this transfer
 	payloadOffset     int    // bytes of the first frame's payload that are already handled
-	// awaitsStore is set while the store skips a partition ahead or installs a snapshot. pendingStoreRequestCount counts
-	// the store requests that must finish before the transfer starts.
+	// awaitsStore is set while the store skips a partition ahead or installs a snapshot. pendingStoreRequestCount
+	// counts the store requests that must finish before the transfer starts.
 	awaitsStore              bool
 	pendingStoreRequestCount int
 	refill                   *localRefill  // copies this node's own intact records first; may be nil
@@ -39,8 +39,8 @@ type catchupReceiver struct {
 	partialSnapshots      map[uint8][]byte // bytes received so far, by peerwire.Snapshot.What
 	lastStoredRound       wal.RoundNumber  // newest round that the store was given
 	finalRoundSealed      bool             // the last round is being written
-	// previousTransferEndIndex is the log position of an earlier transfer's last round, or 0. It caps the commit index that
-	// later catch-up rounds record.
+	// previousTransferEndIndex is the log position of an earlier transfer's last round, or 0. It caps the commit index
+	// that later catch-up rounds record.
 	previousTransferEndIndex replica.Index
 	awaitsDiskSpace          bool // the next record waits for disk space
 	ignoreFullDisk           bool // records do not wait for disk space
@@ -82,7 +82,8 @@ func (s *Shard) HandleBehindNotice(b *peerwire.Behind, behind func()) {
 	})
 }
 
-// CollectCatchupPositions calls send with the sequence at which each stream would continue in a catch-up. It discards nothing.
+// CollectCatchupPositions calls send with the sequence at which each stream would continue in a catch-up. It discards
+// nothing.
 func (s *Shard) CollectCatchupPositions(send func([]peerwire.Position)) {
 	s.post(func() {
 		s.repl.requestedPositions = s.nextStreamPositions()
@@ -90,8 +91,8 @@ func (s *Shard) CollectCatchupPositions(send func([]peerwire.Position)) {
 	})
 }
 
-// ReclaimSetAsideSegments lets the store free space while the node copies all its data again from a peer. The old segments were
-// moved aside in dataDir, and each is removed as soon as its replacement has arrived.
+// ReclaimSetAsideSegments lets the store free space while the node copies all its data again from a peer. The old
+// segments were moved aside in dataDir, and each is removed as soon as its replacement has arrived.
 func (s *Shard) ReclaimSetAsideSegments(dataDir string) {
 	s.storeLoop.post(func() { s.storeLoop.segmentStore.ReclaimSetAside(dataDir) })
 }
@@ -155,7 +156,8 @@ func (f *catchupReceiver) saveRecoveredRounds() {
 	s, found := f.repl.shard, false
 	var records wal.PendingRecords
 	for i := range s.inFlightRounds.Len() {
-		if round := &s.inFlightRounds.At(i).repl; round.recoveredUncommitted && round.point.Index > f.repl.log.Commit() {
+		if round := &s.inFlightRounds.At(i).repl; round.recoveredUncommitted &&
+			round.point.Index > f.repl.log.Commit() {
 			records.Add(round.round)
 			found = true
 		}
@@ -237,9 +239,12 @@ func (f *catchupReceiver) resetDamagedPartitions() {
 			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs, p.quarantineErrorText, p.endUnknown =
 				0, 0, 0, "", false
 			f.pendingStoreRequestCount++
-			s.storeLoop.inbox.Push(storeMessage{kind: storeReplacePartition, stream: p.stream, position: 1, callback: func() {
-				s.post(func() { f.pendingStoreRequestCount-- })
-			}})
+			s.storeLoop.inbox.Push(storeMessage{
+				kind: storeReplacePartition, stream: p.stream, position: 1,
+				callback: func() {
+					s.post(func() { f.pendingStoreRequestCount-- })
+				},
+			})
 		}
 	}
 }
@@ -296,8 +301,8 @@ func (f *catchupReceiver) advanceTransfer() {
 		f.payloadOffset, f.refill = 0, nil
 		r.onRefillEnded()
 	}
-	for !f.awaitsStore && f.pendingStoreRequestCount == 0 && f.frames.Len() > 0 && f.err == nil && s.journal.Err() == nil &&
-		!f.finalRoundSealed {
+	for !f.awaitsStore && f.pendingStoreRequestCount == 0 && f.frames.Len() > 0 &&
+		f.err == nil && s.journal.Err() == nil && !f.finalRoundSealed {
 		fr := f.frames.Front()
 		ok, err := f.handleFrame(fr)
 		if err != nil {
@@ -377,7 +382,8 @@ func (f *catchupReceiver) adoptIncarnations(first *queuedFrame) (ok bool, err er
 		}
 	}
 	r := &f.repl.shard.topicIDRecycler
-	if (r.adoptingTable || !r.savedIncarnationState.Incarnations.Equal(table)) && !mutant.Is("catchup-keeps-old-topics") {
+	if (r.adoptingTable || !r.savedIncarnationState.Incarnations.Equal(table)) &&
+		!mutant.Is("catchup-keeps-old-topics") {
 		f.hasPurgedTopics = true
 		if !f.hasSealedRound {
 			// Seal a catch-up round before the purge. Without one, recovery could replay the discarded rounds, and so

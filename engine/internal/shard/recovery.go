@@ -157,7 +157,8 @@ func (s *Shard) JoinCluster(
 	}
 	r.leadsDespiteDamage.Store(c.Alone())
 	r.peerIDs = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })
-	r.followers, r.flushLatencyEstimators = make([]followerState, len(r.peerIDs)), make([]flushLatencyEstimator, len(c.Nodes))
+	r.followers, r.flushLatencyEstimators =
+		make([]followerState, len(r.peerIDs)), make([]flushLatencyEstimator, len(c.Nodes))
 	for _, id := range r.peerIDs {
 		r.ackTimers = append(r.ackTimers, ackTimer{ackLatencies: s.publishTimer.stats.Follower(r.nodeName(id))})
 	}

@@ -88,12 +88,15 @@ func (r *localRefill) readKeptRecords(id wal.StreamID) {
 				s.post(func() { reply(records, nil) })
 				return
 			}
-			s.storeLoop.segmentStore.ReadKeptFragment(id, next, func(f *wal.Fragment) { s.post(func() { reply(nil, f) }) })
+			s.storeLoop.segmentStore.ReadKeptFragment(id, next, func(f *wal.Fragment) {
+				s.post(func() { reply(nil, f) })
+			})
 		})
 	})
 }
 
 // advanceToNextPartition moves on to the next partition.
 func (r *localRefill) advanceToNextPartition() {
-	r.remainingPartitions, r.unappendedRecordData, r.firstSequence, r.receiver.payloadOffset = r.remainingPartitions[1:], nil, 0, 0
+	r.remainingPartitions, r.unappendedRecordData, r.firstSequence, r.receiver.payloadOffset =
+		r.remainingPartitions[1:], nil, 0, 0
 }

@@ -40,8 +40,8 @@ type replicaRound struct {
 	sealedAt    time.Duration
 	// cumulativeBytes is the value of replication.sealedBytes just after this round was sealed.
 	cumulativeBytes int64
-	// flushed is set once the round is on this node's disk. committedAndResponded is set once it is committed and its producers
-	// have their responses.
+	// flushed is set once the round is on this node's disk. committedAndResponded is set once it is committed and its
+	// producers have their responses.
 	flushed, committedAndResponded bool
 	// recoveredUncommitted is set if recovery found the round in the journal and did not know it to be committed.
 	recoveredUncommitted bool
@@ -116,8 +116,8 @@ type replication struct {
 	commitWindow  fairqueue.CommitWindow
 	// lastCommitAdvancingPeer is the follower whose acknowledgement last advanced the commit index.
 	lastCommitAdvancingPeer replica.NodeID
-	// flushLatencyEstimators has one estimate for each node: this node's first, then the peers' in the order of peerIDs. The
-	// peers' estimates are updated only while this node leads.
+	// flushLatencyEstimators has one estimate for each node: this node's first, then the peers' in the order of
+	// peerIDs. The peers' estimates are updated only while this node leads.
 	flushLatencyEstimators []flushLatencyEstimator
 	// readOnlyRefusal is the error for publishes while nothing can be committed. quorumDiskFullRefusal is the error
 	// while no majority of the nodes has disk space. Each is nil otherwise.
@@ -146,8 +146,8 @@ type replication struct {
 	onEpochOpened      func()
 	onProbeRoundSealed func(replica.Index)
 
-	// partlyServedFetch is the unsent part of a peer's request for rounds. It is set while the bulk connection to that peer
-	// is full.
+	// partlyServedFetch is the unsent part of a peer's request for rounds. It is set while the bulk connection to that
+	// peer is full.
 	partlyServedFetch *fetchRequest
 
 	writeTickets container.Deque[uint64] // one for each round being written; 0 for a catch-up round
@@ -156,7 +156,8 @@ type replication struct {
 	maxHistoryBytes   int64
 	historyStartIndex replica.Index // index of the oldest round in history, if any
 	historyBytes      int64         // total size of the rounds in history
-	// The rounds from historyPinnedFromIndex on stay in history until historyPinnedUntil, for a follower that catches up.
+	// The rounds from historyPinnedFromIndex on stay in history until historyPinnedUntil, for a follower that catches
+	// up.
 	historyPinnedFromIndex replica.Index
 	historyPinnedUntil     time.Duration
 	// topicDropRoundIndex is the index of the round that was gathering when a topic was last dropped. That round may

@@ -65,7 +65,9 @@ func (s *Shard) SealProbeRound(epoch replica.Epoch, done func(replica.End)) {
 	s.post(func() {
 		if r := s.repl; r.leading && epoch == r.epoch {
 			r.needsProbeRound = true
-			r.onProbeRoundSealed = func(i replica.Index) { done(replica.End{Last: replica.Point{Epoch: r.epoch, Index: i}}) }
+			r.onProbeRoundSealed = func(i replica.Index) {
+				done(replica.End{Last: replica.Point{Epoch: r.epoch, Index: i}})
+			}
 		}
 	})
 }
@@ -124,8 +126,8 @@ func (s *Shard) SetReadOnly(why *port.Refusal) {
 	})
 }
 
-// RunAfterResponsesFlushed calls done once all earlier calls on this shard have taken effect, and the responses that they caused
-// have reached the clients' connections.
+// RunAfterResponsesFlushed calls done once all earlier calls on this shard have taken effect, and the responses that
+// they caused have reached the clients' connections.
 func (s *Shard) RunAfterResponsesFlushed(done func()) {
 	s.post(func() {
 		s.flushClients()

@@ -60,8 +60,8 @@ type partition struct {
 	// cachedProducerWindow caches the last producer window used, because the next publish is usually from the same
 	// producer.
 	cachedProducerWindow *producer.Window
-	// quarantineErrorText is the error text for publishes while the partition is quarantined, and otherwise empty. Publishes
-	// are refused because damaged files may hide which sequence comes next.
+	// quarantineErrorText is the error text for publishes while the partition is quarantined, and otherwise empty.
+	// Publishes are refused because damaged files may hide which sequence comes next.
 	quarantineErrorText string
 	// endUnknown is set if damage hides where the partition ends, so lastAppendedSeq and lastCommittedSeq may be too
 	// low.
@@ -91,9 +91,9 @@ type Shard struct {
 	done      chan struct{}
 	// started is set once the shard has opened its device.
 	started bool
-	// dir holds the shard's files. bytesPerJournalFile is the size of one journal file, and bytesPerRunFile is the size of
-	// one run file. A "run file" receives the records of a busy partition in place of the journal, and later becomes a
-	// segment. Those records are thus written only once.
+	// dir holds the shard's files. bytesPerJournalFile is the size of one journal file, and bytesPerRunFile is the size
+	// of one run file. A "run file" receives the records of a busy partition in place of the journal, and later becomes
+	// a segment. Those records are thus written only once.
 	dir                                  string
 	bytesPerJournalFile, bytesPerRunFile int64
 
@@ -102,8 +102,8 @@ type Shard struct {
 	sharedJournalUsedBytes atomic.Int64 // bytes of the journal in use
 	// deviceJournalBytes is the sum of sharedJournalUsedBytes over all shards on the same device.
 	deviceJournalBytes *atomic.Int64
-	// standaloneFlushingSince is when the oldest round in flight was submitted, or 0 if there is none. Only a standalone broker
-	// sets it; a cluster node uses sharedProgress.writingSince instead.
+	// standaloneFlushingSince is when the oldest round in flight was submitted, or 0 if there is none. Only a
+	// standalone broker sets it; a cluster node uses sharedProgress.writingSince instead.
 	standaloneFlushingSince atomic.Int64
 	failure                 atomic.Pointer[port.Refusal] // nil until the shard fails; then the refusal for all writes
 	stats                   shardStats
@@ -134,8 +134,8 @@ type Shard struct {
 	lastHandedOverRound wal.RoundNumber
 	// lastTimedWriteAt is when the last write that recordWriteTime saw was submitted.
 	lastTimedWriteAt time.Duration
-	// lastUnwrittenRecoveredRound is the newest round that recovery could not write to segments because the disk was full,
-	// or 0.
+	// lastUnwrittenRecoveredRound is the newest round that recovery could not write to segments because the disk was
+	// full, or 0.
 	lastUnwrittenRecoveredRound wal.RoundNumber
 	// bytesSinceSweep counts the bytes that were committed since sendToStore last requested a sweep.
 	bytesSinceSweep int64

@@ -12,8 +12,8 @@ const (
 	// slowFlushThreshold is the duration above which a write makes the disk count as slow.
 	slowFlushThreshold = 20 * time.Millisecond
 	// The disk counts as slow until a fast write ends at least slowDiskRecoveryDelay after the last slow write. After a
-	// single slow write, the disk also recovers once the number of fast writes reaches fastWriteCountToRecover, so that a
-	// brief pause of the host costs little.
+	// single slow write, the disk also recovers once the number of fast writes reaches fastWriteCountToRecover, so that
+	// a brief pause of the host costs little.
 	slowDiskRecoveryDelay   = 10 * time.Second
 	fastWriteCountToRecover = 100
 )

@@ -112,9 +112,9 @@ func (s *Shard) updateSpaceLimits(now time.Duration) {
 	}
 	free := s.freeDiskBytesGivenJournal(used)
 	s.journal.HoldGrowth(free < s.bytesPerJournalFile)
-	// Allow run files (see Shard.bytesPerRunFile) if there is ample space, the feature level permits them, and no follower
-	// is catching up. They delay writeback, and such a follower needs the segments to extend up to the rounds that are
-	// still in memory.
+	// Allow run files (see Shard.bytesPerRunFile) if there is ample space, the feature level permits them, and no
+	// follower is catching up. They delay writeback, and such a follower needs the segments to extend up to the rounds
+	// that are still in memory.
 	s.journal.AllowRunFiles(free >= minFreeRunFiles*s.bytesPerRunFile &&
 		(s.repl == nil || now >= s.repl.historyPinnedUntil) &&
 		(feature.Level(s.coord.Registry().FeatureLevel()) >= feature.WriteOnce.Level || mutant.Is("runs-below-level")))

@@ -19,7 +19,8 @@ func (s *Shard) Stats() port.ShardStats {
 	st := port.ShardStats{
 		Rounds: c.CommittedRoundCount.Load(), Records: c.CommittedRecordCount.Load(),
 		RoundBytes: c.RoundBytes.Load(), HeldRounds: c.HeldRoundCount.Load(),
-		Duplicates: c.DuplicatePublishCount.Load(), Refused: c.RefusedPublishCount.Load(), Evicted: c.EvictedWindowCount.Load(),
+		Duplicates: c.DuplicatePublishCount.Load(), Refused: c.RefusedPublishCount.Load(),
+		Evicted:     c.EvictedWindowCount.Load(),
 		QueuedBytes: s.queueUsage.totalBytes.Load(), PendingBytes: l.pendingWritebackBytes.Load(),
 		FreeBytes:  l.freeBytes.Load(),
 		TrashBytes: l.trashBytes.Load(),

@@ -48,8 +48,8 @@ type publishTimer struct {
 	timingsAwaitingResponse []durablePublishTiming
 }
 
-// durablePublishTiming are publishes that reached their requested durability at durableAt. stages has the time that they
-// spent in each stage.
+// durablePublishTiming are publishes that reached their requested durability at durableAt. stages has the time that
+// they spent in each stage.
 type durablePublishTiming struct {
 	waitingPublishTally
 	durableAt      time.Duration
@@ -115,9 +115,10 @@ func (t *publishTimer) markDurable(r *roundTimes, w *waitingPublishTally, now, q
 	if w.count == 0 {
 		return
 	}
-	t.timingsAwaitingResponse = append(t.timingsAwaitingResponse, durablePublishTiming{*w, now, [stat.Stages]time.Duration{
-		stat.StageQueue: r.sealedAt - w.oldestReadAt, stat.StageFlush: r.flushDuration, stat.StageQuorum: quorum,
-	}})
+	t.timingsAwaitingResponse = append(t.timingsAwaitingResponse,
+		durablePublishTiming{*w, now, [stat.Stages]time.Duration{
+			stat.StageQueue: r.sealedAt - w.oldestReadAt, stat.StageFlush: r.flushDuration, stat.StageQuorum: quorum,
+		}})
 	*w = waitingPublishTally{}
 }
 

@@ -45,7 +45,8 @@ func (l *storeLoop) dropTopic(topic uint16, incarnation uint64) {
 	case l.trimHoldState.deletedTopicIncarnations == nil:
 		l.trimHoldState.deletedTopicIncarnations = map[uint16]uint64{topic: incarnation}
 	default:
-		l.trimHoldState.deletedTopicIncarnations[topic] = max(l.trimHoldState.deletedTopicIncarnations[topic], incarnation)
+		l.trimHoldState.deletedTopicIncarnations[topic] =
+			max(l.trimHoldState.deletedTopicIncarnations[topic], incarnation)
 	}
 }
 

@@ -24,14 +24,15 @@ type topicSizeMeter struct {
 	bytesByTopic map[uint16]int64 // the latest known sizes; empty topics have no entry
 }
 
-// TopicDiskBytes returns wal.Store.TopicBytes for each of the topics. If the store does not respond in time, it returns the
-// latest known sizes. Any goroutine may call it. Do not call it in a simulation, where the store has no goroutine to
-// respond.
+// TopicDiskBytes returns wal.Store.TopicBytes for each of the topics. If the store does not respond in time, it returns
+// the latest known sizes. Any goroutine may call it. Do not call it in a simulation, where the store has no goroutine
+// to respond.
 func (s *Shard) TopicDiskBytes(ctx context.Context, topics []uint16) []int64 {
 	ctx, cancel := context.WithTimeout(ctx, diskUsageTimeout)
 	defer cancel()
 	u := &s.storeLoop.topicSizeMeter
-	if files := u.refreshSizes(ctx, s.storeLoop, topics); len(files) > 0 && u.measureFiles(ctx, files, s.storeLoop.done) {
+	if files := u.refreshSizes(ctx, s.storeLoop, topics); len(files) > 0 &&
+		u.measureFiles(ctx, files, s.storeLoop.done) {
 		u.refreshSizes(ctx, s.storeLoop, topics)
 	}
 	sizes := make([]int64, len(topics))

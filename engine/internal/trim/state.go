@@ -47,8 +47,8 @@ import "github.com/mortarmq/mortarmq/wal"
 // Plan marks a partition's latest trim as conditional: a node may apply that trim only if it holds the parcels that
 // replace the segments. A plan is a ledger row in journal 0, committed before the trim.
 type Plan struct {
-	// PreviousFirstSeq and TargetFirstSeq are the values of State.CommittedFirstSeq before and after the latest Request. They are
-	// equal if that Request did not raise State.CommittedFirstSeq.
+	// PreviousFirstSeq and TargetFirstSeq are the values of State.CommittedFirstSeq before and after the latest
+	// Request. They are equal if that Request did not raise State.CommittedFirstSeq.
 	PreviousFirstSeq, TargetFirstSeq wal.Sequence
 	// UnconditionalFirstSeq is the target sequence of the latest trim that needed no parcels, and so had no plan.
 	UnconditionalFirstSeq wal.Sequence
@@ -70,7 +70,8 @@ type Receipt struct {
 
 // State is what one node has stored about the beginning of a partition.
 type State struct {
-	// CommittedFirstSeq is the latest committed trim: the partition's first sequence according to the metadata, at least 1.
+	// CommittedFirstSeq is the latest committed trim: the partition's first sequence according to the metadata, at
+	// least 1.
 	CommittedFirstSeq wal.Sequence
 	Plan
 	Receipt
@@ -81,9 +82,9 @@ func (s State) HasPlan() bool { return s.PreviousFirstSeq != 0 }
 
 // unconditionalFirstSeq returns the latest trim that was committed without a plan.
 func (s State) unconditionalFirstSeq() wal.Sequence {
-	// The plan accounts for every trim up to PreviousFirstSeq, and for the trim to TargetFirstSeq. Any other trim was committed
-	// later, without a plan. CommittedFirstSeq is below PreviousFirstSeq if a catch-up has delivered the plan before the
-	// metadata.
+	// The plan accounts for every trim up to PreviousFirstSeq, and for the trim to TargetFirstSeq. Any other trim was
+	// committed later, without a plan. CommittedFirstSeq is below PreviousFirstSeq if a catch-up has delivered the plan
+	// before the metadata.
 	if s.CommittedFirstSeq <= s.PreviousFirstSeq || s.CommittedFirstSeq == s.TargetFirstSeq {
 		return s.UnconditionalFirstSeq
 	}

@@ -155,8 +155,8 @@ func (t *Manager) onDeadLetterStepDone(refusal *port.Refusal, then func()) {
 func (t *Manager) writeManifest() {
 	l, group := &t.deadLetterProgress, t.deadLetterQueue[0].producerGroupName
 	l.manifest = be.AppendUint64(nil, t.Clock.WallMs())
-	for size := 0; size < targetWriteBytes && len(l.transactions) < maxDeadLetterBatchLen && len(t.deadLetterQueue) > 0 &&
-		t.deadLetterQueue[0].producerGroupName == group; {
+	for size := 0; size < targetWriteBytes && len(l.transactions) < maxDeadLetterBatchLen &&
+		len(t.deadLetterQueue) > 0 && t.deadLetterQueue[0].producerGroupName == group; {
 		tx := t.deadLetterQueue.Pop()
 		tx.state, tx.outcome = ending, deadLettered
 		l.transactions, size = append(l.transactions, tx), size+tx.sizeBytes()
@@ -283,7 +283,8 @@ func (t *Manager) writeDeadLetterOutcomes() {
 		l.finishedBatchCount++
 		if l.finishedBatchCount&(l.finishedBatchCount-1) == 0 {
 			t.Logger.Warn("undecided transactions were moved to their dead-letter topic",
-				logevent.TxDeadLettered.Attr(), slog.String("letters", protocol.DLQPrefix+l.transactions[0].producerGroupName),
+				logevent.TxDeadLettered.Attr(),
+				slog.String("letters", protocol.DLQPrefix+l.transactions[0].producerGroupName),
 				slog.Uint64("count", t.totals.DeadLettered))
 		}
 		l.nextStep, l.transactions = stepWriteManifest, nil

@@ -102,7 +102,8 @@ func (t *Manager) onList(r *port.Request, m *protocol.TxList) {
 		message := tx.message()
 		result.Entries = append(result.Entries, protocol.TxEntry{
 			ID: tx.id, Partition: tx.partition, Checks: tx.checksTowardLimit, PreparedMs: tx.preparedMs,
-			ValueLen: uint32(len(message.Value)), Topic: []byte(topic.Name), Group: []byte(tx.producerGroupName), Key: message.Key,
+			ValueLen: uint32(len(message.Value)), Topic: []byte(topic.Name),
+			Group: []byte(tx.producerGroupName), Key: message.Key,
 		})
 	}
 	t.Responder.Reply(r.Client, r.Req, result.AppendOK(nil))

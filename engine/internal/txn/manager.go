@@ -59,7 +59,8 @@ type Manager struct {
 	openByKey map[string]*transaction // by row key
 	openBytes int                     // total size of the rows in openByKey
 
-	// prepareAndCommitQueue queues prepares and commits. Rollbacks have their own queue, because they are accepted on a full disk.
+	// prepareAndCommitQueue queues prepares and commits. Rollbacks have their own queue, because they are accepted on a
+	// full disk.
 	prepareAndCommitQueue, rollbackQueue writeQueue
 	// Every pending transaction is in one of these heaps. Those in timers wait for their next check or their timeout.
 	// Those in deadLetterQueue have run out of checks or time, and wait to be dead-lettered.

@@ -66,8 +66,8 @@ type Responder interface {
 	Push(c port.Client, frame []byte)
 }
 
-// PauseRequester lets a Manager request that the coordinator pause all delivery loops. During that pause, the Manager's loop
-// calls Manager.AdvanceDeadLettering.
+// PauseRequester lets a Manager request that the coordinator pause all delivery loops. During that pause, the Manager's
+// loop calls Manager.AdvanceDeadLettering.
 type PauseRequester interface {
 	// IsPausedElseRequest reports whether all delivery loops are paused. If they are not, it requests a pause.
 	IsPausedElseRequest() bool

@@ -47,9 +47,9 @@ type PartitionAccess interface {
 	// OpenGates lets the producer named in each gate append transactional batches to that gate's partition. It takes
 	// effect before any later append.
 	OpenGates(gates []port.Gate)
-	// ReadControlRecord reads the control record at sequence `at`, and passes its value to the callback `then`, possibly
-	// before it returns. The value is valid only during that call. It is nil if the partition has no such record at
-	// that sequence.
+	// ReadControlRecord reads the control record at sequence `at`, and passes its value to the callback `then`,
+	// possibly before it returns. The value is valid only during that call. It is nil if the partition has no such
+	// record at that sequence.
 	ReadControlRecord(id kafkatxn.Partition, at wal.Sequence, then func(value []byte, err error))
 	// UsesTestLimits reports whether to use very small limits, with which a test needs only a few aborts to fill pages.
 	UsesTestLimits() bool
@@ -142,8 +142,10 @@ func (j *journalRanges) startApplyingRanges() {
 // the open ranges. It does so even if a range's outcome is already decided, because a gate always stays open until the
 // write that closes its range.
 func (j *journalRanges) becomeLeader() (open []kafkatxn.Range) {
-	j.collector = &obsoleteRowCollector{index: j.index, ledger: j.ledger, partitionAccess: j.partitionAccess, topics: j.topics,
-		retries: &j.retries}
+	j.collector = &obsoleteRowCollector{
+		index: j.index, ledger: j.ledger, partitionAccess: j.partitionAccess, topics: j.topics,
+		retries: &j.retries,
+	}
 	j.pageWriter = &pageWriter{index: j.index, ledger: j.ledger, partitionAccess: j.partitionAccess, topics: j.topics,
 		collector: j.collector, limits: j.pageReader.limits}
 	j.truncatePageRefs()
@@ -263,8 +265,8 @@ func (j *journalRanges) openRanges(
 	propose(j.ledger, w)
 }
 
-// checkCanOpenRange returns why r cannot be opened, or nil. The parameter old is the existing row with r's key, or nil. The
-// parameter others is the number of ranges that the same write already opens.
+// checkCanOpenRange returns why r cannot be opened, or nil. The parameter old is the existing row with r's key, or nil.
+// The parameter others is the number of ranges that the same write already opens.
 func (j *journalRanges) checkCanOpenRange(r, old *rangeRow, others int) *port.Refusal {
 	p := j.index.partitions[r.partition]
 	switch {

@@ -39,7 +39,9 @@ func (x *pageReader) startLoad() {
 	if l := x.loadRequests.Front(); l.partition.AbortsLoaded(l.seq) {
 		x.finishLoad(nil)
 	} else {
-		x.readNextPage(&windowBuilder{partition: l.partition, seq: l.seq, limits: &x.limits, span: seqInterval{1, unboundedSequence}})
+		x.readNextPage(&windowBuilder{
+			partition: l.partition, seq: l.seq, limits: &x.limits, span: seqInterval{1, unboundedSequence},
+		})
 	}
 }
 
@@ -80,7 +82,8 @@ func (x *pageReader) finishLoad(err error) {
 // cacheWindow adds w to the cache, and evicts the oldest windows if the cache is full.
 func (x *pageReader) cacheWindow(w *pageWindow) {
 	x.cachedRangeCount += len(w.ranges)
-	for x.cache.Len() >= x.limits.maxCachedWindows || (x.cache.Len() > 0 && x.cachedRangeCount > x.limits.maxCachedRanges) {
+	for x.cache.Len() >= x.limits.maxCachedWindows ||
+		(x.cache.Len() > 0 && x.cachedRangeCount > x.limits.maxCachedRanges) {
 		old := x.cache.Pop()
 		x.cachedRangeCount -= len(old.ranges)
 		old.partition.windows = slices.DeleteFunc(old.partition.windows, func(o *pageWindow) bool { return o == old })

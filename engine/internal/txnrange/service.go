@@ -50,7 +50,9 @@ func New(topics *port.RegistryHolder, place port.Placement, clock Clock, log *sl
 
 // AddJournal registers the next journal. Add all journals, in order, before their ledgers are recovered.
 func (s *Service) AddJournal(l Ledger, partitions PartitionAccess) {
-	j := &journalRanges{ledger: l, partitionAccess: partitions, topics: s.topics, index: newIndex(), maxRanges: MaxRanges}
+	j := &journalRanges{
+		ledger: l, partitionAccess: partitions, topics: s.topics, index: newIndex(), maxRanges: MaxRanges,
+	}
 	l.Table(rangeTable).Watch(j.onRowChanged)
 	s.rangesByJournal = append(s.rangesByJournal, j)
 }

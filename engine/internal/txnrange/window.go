@@ -109,7 +109,9 @@ func (s *windowBuilder) collectRanges(v pageVisit) {
 // addPage continues the search with the page that nextPage asked for.
 func (s *windowBuilder) addPage(ref pageRef, pg page) {
 	s.readPageCount++
-	s.stack = append(s.stack, pageVisit{pageRef{seqInterval: enclosingSpan(pg.ranges), storedAtSeq: ref.storedAtSeq}, pg.ranges})
+	s.stack = append(s.stack, pageVisit{
+		pageRef{seqInterval: enclosingSpan(pg.ranges), storedAtSeq: ref.storedAtSeq}, pg.ranges,
+	})
 	s.pushPages(pg.children)
 }
 
