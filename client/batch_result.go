@@ -99,8 +99,8 @@ func (c *sendBatchCall) finish(Result, error) {
 	var err error
 	for i := 0; c.failedRecordCount > 0 && err == nil; i++ {
 		if _, err = c.result.At(i); err != nil {
-			err = fmt.Errorf("%d of %d records failed, beginning with record %d: %w", c.failedRecordCount, c.result.count,
-				i, err)
+			err = fmt.Errorf("%d of %d records failed, beginning with record %d: %w",
+				c.failedRecordCount, c.result.count, i, err)
 		}
 	}
 	c.onDone(c.result, err)

@@ -27,8 +27,8 @@ type spreadConsumer struct {
 // openSpread joins the group in the shares of route. After an error the Consumer is closed.
 func (k *Consumer) openSpread(ctx context.Context, c *Client, route *Route, group string) error {
 	s := &spreadConsumer{
-		client: c, consumerGroup: group, opts: k.opts, inbox: k.inbox, slots: k.slots, cancelHandlersCtx: k.cancelHandlersCtx,
-		consumerID: 1 + rand.Uint64N(math.MaxUint64),
+		client: c, consumerGroup: group, opts: k.opts, inbox: k.inbox, slots: k.slots,
+		cancelHandlersCtx: k.cancelHandlersCtx, consumerID: 1 + rand.Uint64N(math.MaxUint64),
 	}
 	s.members = newPlacementSessions(c, route, s.joinPlacement, awaitMemberEnd)
 	k.members = s.members
@@ -52,7 +52,9 @@ func (k *Consumer) openSpread(ctx context.Context, c *Client, route *Route, grou
 }
 
 // joinPlacement opens the member for a share.
-func (s *spreadConsumer) joinPlacement(ctx context.Context, share *Client, slot *placementSlot[member]) (*member, error) {
+func (s *spreadConsumer) joinPlacement(
+	ctx context.Context, share *Client, slot *placementSlot[member],
+) (*member, error) {
 	opts := s.opts
 	t, route, err := share.lookUpForConsumer(ctx, s.members.route().Topic, &opts)
 	if err != nil {

@@ -11,9 +11,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// skippableDeadLetterPlacements returns the indexes of the shares of a dead-letter topic that the caller need not wait for.
-// Such a share meets two conditions. Its replica group is unreachable or denies access, and it holds no part of any
-// topic that the consumer group reads. The result is empty for other topics.
+// skippableDeadLetterPlacements returns the indexes of the shares of a dead-letter topic that the caller need not wait
+// for. Such a share meets two conditions. Its replica group is unreachable or denies access, and it holds no part of
+// any topic that the consumer group reads. The result is empty for other topics.
 func (c *Client) skippableDeadLetterPlacements(ctx context.Context, route *Route) (skipped map[int]bool) {
 	home := route.ShareOf(c.ClusterID())
 	if !isDeadLetterTopic(route.Topic) || len(route.Shares) < 2 || home < 0 {
@@ -65,8 +65,8 @@ func (c *Client) deadLetterSources(ctx context.Context, topic string) (*stat.Let
 	return report.LetterSources, nil
 }
 
-// skipUnrelatedPlacements marks the slots of the shares that skippableDeadLetterPlacements returns. Call it before any share is
-// opened.
+// skipUnrelatedPlacements marks the slots of the shares that skippableDeadLetterPlacements returns. Call it before any
+// share is opened.
 func (s *placementSessions[T]) skipUnrelatedPlacements(ctx context.Context) {
 	v := s.currentView.Load()
 	for i := range s.client.skippableDeadLetterPlacements(ctx, v.route) {

@@ -134,7 +134,8 @@ func newFinder(topic string, opts FindOptions) (*finder, error) {
 	case (len(opts.Key) > 0) == (opts.ID != ""):
 		return f, invalidSearchError("give either a key or an id")
 	case len(f.query.Term) > protocol.MaxQueryTermLen:
-		return f, invalidSearchError("the key or id has %d bytes; the limit is %d", len(f.query.Term), protocol.MaxQueryTermLen)
+		return f, invalidSearchError("the key or id has %d bytes; the limit is %d",
+			len(f.query.Term), protocol.MaxQueryTermLen)
 	case opts.Limit < 0 || opts.Limit > MaxFindLimit:
 		return f, invalidSearchError("the limit is %d: use 1 to %d", opts.Limit, MaxFindLimit)
 	case !opts.Until.IsZero() && !opts.Since.Before(opts.Until):

@@ -5,8 +5,8 @@ import (
 	"errors"
 )
 
-// searchPlacementProgress identifies the share that the search of a spread topic has reached. In a continuation token it
-// follows the findPosition.
+// searchPlacementProgress identifies the share that the search of a spread topic has reached. In a continuation token
+// it follows the findPosition.
 type searchPlacementProgress struct {
 	Route uint64 // the route's id; 0 on a plain topic
 	Share uint16
@@ -18,7 +18,8 @@ func (f *finder) searchPlacements(ctx context.Context, c *Client, route *Route) 
 	if err := checkPartitions(global, route.Partitions()); err != nil {
 		return err
 	}
-	if f.opts.Continue != "" && (f.placementProgress.Route != route.ID || int(f.placementProgress.Share) >= len(route.Shares)) {
+	if f.opts.Continue != "" &&
+		(f.placementProgress.Route != route.ID || int(f.placementProgress.Share) >= len(route.Shares)) {
 		return errTokenMismatch
 	}
 	var skipped map[int]bool

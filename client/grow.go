@@ -90,8 +90,8 @@ func originalPartitionCount(ctx context.Context, c *Client, topic string, curren
 // partitionPollTicks is the number of ticks between a session's requests for its topic's partition count.
 const partitionPollTicks = 10
 
-// partitionCountTracker tracks the partition count of a session's topic, which can only rise. The session's own Topic value
-// keeps the count that it was opened with. The methods are safe for concurrent use.
+// partitionCountTracker tracks the partition count of a session's topic, which can only rise. The session's own Topic
+// value keeps the count that it was opened with. The methods are safe for concurrent use.
 type partitionCountTracker struct {
 	highest   atomic.Uint32
 	tickCount atomic.Uint32

@@ -162,7 +162,9 @@ func (t *cachedTopic) ensurePartition(ctx context.Context, partition uint16) (*c
 
 // withPartition calls f with the share that holds a partition of t, and with the partition's local number in that
 // share.
-func (t *cachedTopic) withPartition(ctx context.Context, partition uint16, f func(*cachedPlacement, uint16) error) error {
+func (t *cachedTopic) withPartition(
+	ctx context.Context, partition uint16, f func(*cachedPlacement, uint16) error,
+) error {
 	if t.route == nil {
 		return f(t.plainPlacement, partition)
 	}

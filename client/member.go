@@ -89,7 +89,9 @@ func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *m
 		handovers:  handoverTracker{log: log},
 		leaseTerms: leaseTerms{log: log, maxProcessingTicks: uint64(opts.MaxProcessing / time.Second)},
 		dispatcher: dispatcher{inbox: inbox, lanesPerPartition: opts.laneCount(), keyHashSeed: maphash.MakeSeed()},
-		callbacks:  callbackQueue{acceptsCallbacks: opts.OnAssign != nil || opts.OnRevoke != nil, done: make(chan struct{})},
+		callbacks: callbackQueue{
+			acceptsCallbacks: opts.OnAssign != nil || opts.OnRevoke != nil, done: make(chan struct{}),
+		},
 	}
 	mb.acks = ackStream{log: log, outbox: &mb.sub.outbox, topicID: t.ID, lostAcks: lostAcks{}}
 	mb.sub.acks, mb.changed.L, mb.callbacks.changed.L = &mb.acks, &mb.mu, &mb.mu

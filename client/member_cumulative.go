@@ -94,7 +94,8 @@ func (mb *member) maybeFetchAckFloors() {
 
 func (mb *member) fetchAckFloors() {
 	// After an error there are no floors, and the next message causes another request.
-	floors, _ := mb.client.ResetGroup(mb.handlersCtx, mb.topic.Name, mb.consumerGroup, Earliest(), ResetOptions{DryRun: true})
+	floors, _ := mb.client.ResetGroup(mb.handlersCtx, mb.topic.Name, mb.consumerGroup,
+		Earliest(), ResetOptions{DryRun: true})
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	mb.fetchingAckFloors = false

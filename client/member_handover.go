@@ -122,9 +122,9 @@ func (mb *member) fetchHandoverLimit() {
 	}
 }
 
-// queryHandoverLimit returns a group's handover_ms, or 0 if it is not set. It uses the control connection, because a broker
-// that predates the setting closes the connection on this request. On the member's own connection, that would fail
-// every message in flight.
+// queryHandoverLimit returns a group's handover_ms, or 0 if it is not set. It uses the control connection, because a
+// broker that predates the setting closes the connection on this request. On the member's own connection, that would
+// fail every message in flight.
 func (c *Client) queryHandoverLimit(ctx context.Context, topic, group string) (time.Duration, error) {
 	described, err := c.localGroupSettings(ctx, topic, group)
 	if errors.Is(err, protocol.CodeMalformedPayload) {

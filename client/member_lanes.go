@@ -17,9 +17,9 @@ const (
 	maxLanes        = 256
 )
 
-// messageLane is a queue of messages that only one worker processes at a time. It holds the messages of a partition or, with
-// ParallelKeys, those whose keys hash to the lane. Messages leave it in the order of their delivery. The member's lock
-// guards it.
+// messageLane is a queue of messages that only one worker processes at a time. It holds the messages of a partition or,
+// with ParallelKeys, those whose keys hash to the lane. Messages leave it in the order of their delivery. The member's
+// lock guards it.
 type messageLane struct {
 	part           *assignedPartition
 	queue          container.Deque[*Message]

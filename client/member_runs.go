@@ -41,8 +41,8 @@ func (m *Message) holdsLease(sequence uint64) bool {
 }
 
 // expireSequence ends the delivery of the message of m that has the given sequence. If m stands for several messages,
-// the others keep their leases. A worker may be reading m, so the sequence is only marked here, and splitStoredBatch ends its
-// delivery later.
+// the others keep their leases. A worker may be reading m, so the sequence is only marked here, and splitStoredBatch
+// ends its delivery later.
 func (mb *member) expireSequence(m *Message, sequence uint64, done bool) {
 	if m.extraMessageCount > 0 && m.Active() {
 		if m.expiredSeqs == nil {
@@ -56,9 +56,9 @@ func (mb *member) expireSequence(m *Message, sequence uint64, done bool) {
 	mb.endDelivery(m, done)
 }
 
-// splitFrontStoredBatch splits m, which stands for several messages and was taken from the front of l. Normally it fills
-// batch with m's first messages, puts m back in l with the rest, and returns len(batch). If fewer than two messages
-// would remain, or a lease has expired, it puts all of them back in l individually and returns 0.
+// splitFrontStoredBatch splits m, which stands for several messages and was taken from the front of l. Normally it
+// fills batch with m's first messages, puts m back in l with the rest, and returns len(batch). If fewer than two
+// messages would remain, or a lease has expired, it puts all of them back in l individually and returns 0.
 func (mb *member) splitFrontStoredBatch(l *messageLane, m *Message, batch []*Message) int {
 	// Take the content out of its pooled buffer, where it still is if it arrived for RunBatch.
 	m.storedBatch.Detach()
@@ -72,10 +72,10 @@ func (mb *member) splitFrontStoredBatch(l *messageLane, m *Message, batch []*Mes
 	return len(mb.splitOffFirstMessages(batch[:0], m, len(batch)))
 }
 
-// prepareStoredBatchDelivery returns how many messages a stored batch of delivery d needs to be queued as a run, which is a
-// single Message that stands for all of them. It also widens the credit window if RunBatch is running. There are no
-// runs for retries or at a gateway. Nor are there any in a shared group or with ParallelKeys, where each message needs
-// its own slot or lane.
+// prepareStoredBatchDelivery returns how many messages a stored batch of delivery d needs to be queued as a run, which
+// is a single Message that stands for all of them. It also widens the credit window if RunBatch is running. There are
+// no runs for retries or at a gateway. Nor are there any in a shared group or with ParallelKeys, where each message
+// needs its own slot or lane.
 func (mb *member) prepareStoredBatchDelivery(d *delivery) (least int) {
 	switch in := mb.dispatcher.inbox; {
 	case mb.dispatcher.isSharedGroup || mb.dispatcher.lanesPerPartition > 1 || d.attempt != 1 || mb.gateway != nil:
@@ -88,9 +88,9 @@ func (mb *member) prepareStoredBatchDelivery(d *delivery) (least int) {
 	return minWholeBatchForRunBatch
 }
 
-// nextStoredBatch returns the next stored batch as a whole, or nil if its number of messages is below the argument least.
-// Unless the run is for RunBatch, nextStoredBatch releases the member's lock while it verifies and copies the batch, because
-// the other workers need that lock every few microseconds.
+// nextStoredBatch returns the next stored batch as a whole, or nil if its number of messages is below the argument
+// least. Unless the run is for RunBatch, nextStoredBatch releases the member's lock while it verifies and copies the
+// batch, because the other workers need that lock every few microseconds.
 func (mb *member) nextStoredBatch(s *batch.Scanner, least int) *batch.Run {
 	if s.NextCount() < least {
 		return nil
@@ -129,8 +129,8 @@ func (m *Message) copyDelivery(i int, to *Message) *Message {
 	return to
 }
 
-// splitStoredBatch appends the individual messages of m to list. If m stands for several, they take over its buffer, which then
-// never returns to its pool.
+// splitStoredBatch appends the individual messages of m to list. If m stands for several, they take over its buffer,
+// which then never returns to its pool.
 func (mb *member) splitStoredBatch(list []*Message, m *Message) []*Message {
 	if m.extraMessageCount == 0 {
 		return append(list, m)

@@ -407,8 +407,8 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 	return nil
 }
 
-// OnDown implements link.Session. It ends the member if the broker has refused its SUB permanently. Before the member has
-// joined for the first time, any refusal that is not retriable counts as permanent.
+// OnDown implements link.Session. It ends the member if the broker has refused its SUB permanently. Before the member
+// has joined for the first time, any refusal that is not retriable counts as permanent.
 func (mb *member) OnDown(err error) error {
 	mb.mu.Lock()
 	mb.lastConnectErr = link.MoreInformativeError(mb.lastConnectErr, err)
@@ -432,8 +432,8 @@ func (mb *member) OnDown(err error) error {
 // LogAttrs implements link.Session.
 func (mb *member) LogAttrs() []any { return []any{"topic", mb.topic.Name, "group", mb.consumerGroup} }
 
-// IsReconnectUrgent implements link.Session. Reconnecting is urgent for a member with a broadcast position or with leases to
-// resume, because the broker keeps those for only a few seconds.
+// IsReconnectUrgent implements link.Session. Reconnecting is urgent for a member with a broadcast position or with
+// leases to resume, because the broker keeps those for only a few seconds.
 func (mb *member) IsReconnectUrgent() bool {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()

@@ -32,11 +32,12 @@ const maxPublishesInFlight = 32 << 10
 // another replica group, so it is never stored twice. The limits on messages in flight apply to each replica group
 // separately. A Producer keeps working if its plain topic is turned into a spread topic.
 type Producer struct {
-	opts                   ProducerOptions
-	topic                  Topic
-	publishFlags           uint16
-	partitionCount         partitionCountTracker // the latest known count of a plain topic
-	routablePartitionCount partitionCountTracker // the partitions in use; catches up with partitionCount in addPartitions
+	opts           ProducerOptions
+	topic          Topic
+	publishFlags   uint16
+	partitionCount partitionCountTracker // the latest known count of a plain topic
+	// the partitions in use; catches up with partitionCount in addPartitions
+	routablePartitionCount partitionCountTracker
 	// newestRoute is nil on a plain topic.
 	newestRoute atomic.Pointer[Route]
 
@@ -380,7 +381,8 @@ func (p *Producer) atCapacity(part *producerPartition, size int) bool {
 		(s.backlogCount > 0 && s.backlogBytes+size > (1+p.callbackStallCount)*p.opts.MaxBufferedBytes)
 }
 
-// longestFailingError returns the latest error of the partition that has been failing for longest, or nil if none is failing.
+// longestFailingError returns the latest error of the partition that has been failing for longest, or nil if
+// none is failing.
 func (p *Producer) longestFailingError() error {
 	var worst *producerPartition
 	for _, part := range p.allPartitions {

@@ -166,7 +166,8 @@ type balancer struct {
 // pick returns the session for a keyless message of size bytes. It returns a session without capacity only if no
 // working group has capacity.
 func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration) *producerSession {
-	if s := b.currentSession; s != nil && b.turnContinues(now) && s.placement.health.breakerClosed() && s.hasCapacity(size) {
+	if s := b.currentSession; s != nil && b.turnContinues(now) &&
+		s.placement.health.breakerClosed() && s.hasCapacity(size) {
 		return s
 	}
 	b.currentSession, b.candidates = nil, b.candidates[:0]
@@ -182,7 +183,8 @@ func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration
 	s := b.candidates[turn]
 	if others := len(b.candidates) - 1; others > 0 {
 		rival := b.candidates[(turn+1+rand.IntN(others))%len(b.candidates)]
-		if rival.placement.health.breakerClosed() && s.expectedWaitCost(now) > slowCostFactor*rival.expectedWaitCost(now) {
+		if rival.placement.health.breakerClosed() &&
+			s.expectedWaitCost(now) > slowCostFactor*rival.expectedWaitCost(now) {
 			if s.placement.health.needsProbe(now, s.backlogCount) {
 				return s // this message is a probe, so it does not start a turn
 			}

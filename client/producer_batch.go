@@ -41,8 +41,8 @@ type batcher struct {
 // are pending. It is the size of two of the broker's journal writes, so that one can fill while the other is flushed.
 const defaultWindowBytes = 2 << 20
 
-// reachesWindowLimit reports whether count messages, of size bytes in total, reach n times a partition's limit on pending
-// messages or bytes.
+// reachesWindowLimit reports whether count messages, of size bytes in total, reach n times a partition's limit on
+// pending messages or bytes.
 func (b *batcher) reachesWindowLimit(count, size, n int) bool {
 	return count >= n*b.maxWindowMessages ||
 		(b.hasByteLimit && count >= n*protocol.ProducerWindow && size >= n*defaultWindowBytes)
@@ -278,7 +278,8 @@ func (s *producerSession) failDraft(part *producerPartition, err error) {
 // failUnsendable fails the drafts that a version 1 connection cannot carry, once the messages before them have their
 // results.
 func (s *producerSession) failUnsendable(part *producerPartition) {
-	for s.batcher.framing == singlesOnly && part.inflightMessageCount+part.retryQueue.Len() == 0 && part.drafts.Len() > 0 &&
+	for s.batcher.framing == singlesOnly &&
+		part.inflightMessageCount+part.retryQueue.Len() == 0 && part.drafts.Len() > 0 &&
 		(*part.drafts.Front()).needsBatch {
 		s.failDraft(part, fmt.Errorf("publish to %q: %w", s.topic.Name, errNeedsBatches))
 	}

@@ -76,7 +76,8 @@ func (p *Producer) addNewPlacements(r *Route) error {
 		share := r.Shares[i]
 		inner, err := p.spread.client.ShareClient(share)
 		if err == nil {
-			err = p.addSession(inner, Topic{Name: r.Topic, Partitions: share.Partitions}, &producerPlacement{replicaGroup: share.Group, index: i})
+			err = p.addSession(inner, Topic{Name: r.Topic, Partitions: share.Partitions},
+				&producerPlacement{replicaGroup: share.Group, index: i})
 		}
 		if err != nil {
 			return err
@@ -174,8 +175,8 @@ func (s *producerSession) checkRoute(l *link.Conn) error {
 	return &Error{Code: protocol.CodeRouteNotActive, Message: fmt.Sprintf("%s has no active share of topic %q", l.Addr, s.topic.Name)}
 }
 
-// onPlacementDown records why the session has no connection. It also requests a refresh of the route, because the replica
-// group may have moved or the topic may have been deleted.
+// onPlacementDown records why the session has no connection. It also requests a refresh of the route, because the
+// replica group may have moved or the topic may have been deleted.
 func (s *producerSession) onPlacementDown(cause error) {
 	s.placement.lastConnectErr = cause
 	s.spread.client.refreshRoute(s.topic.Name)

@@ -146,7 +146,8 @@ func (r *readNodeSelector) acceptsNonLeader(at *readConn) bool {
 	case at.role == protocol.NodeIsolated:
 		return true
 	default:
-		return !r.nonLeaderMustBeIsolated && (r.preference == ReadFollower || time.Since(r.searchStart) >= leaderSearchTimeout)
+		return !r.nonLeaderMustBeIsolated &&
+			(r.preference == ReadFollower || time.Since(r.searchStart) >= leaderSearchTimeout)
 	}
 }
 

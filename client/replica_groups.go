@@ -89,9 +89,11 @@ func (c *Client) EachShare(ctx context.Context, r Route, f func(ctx context.Cont
 	return errors.Join(errs...)
 }
 
-// openPlacement calls open with the share's client until it succeeds, ctx ends, or the broker refuses permanently. If the
-// function failed is not nil, it is called with the error of each attempt that will be repeated.
-func (c *Client) openPlacement(ctx context.Context, s Share, open func(context.Context, *Client) error, failed func(error)) error {
+// openPlacement calls open with the share's client until it succeeds, ctx ends, or the broker refuses permanently. If
+// the function failed is not nil, it is called with the error of each attempt that will be repeated.
+func (c *Client) openPlacement(
+	ctx context.Context, s Share, open func(context.Context, *Client) error, failed func(error),
+) error {
 	inner, err := c.ShareClient(s)
 	if err != nil {
 		return err
@@ -122,8 +124,8 @@ func placementMayRecover(err error) bool {
 	return code.Retriable() || link.IsRedirect(err) || link.IsNoQuorum(code) || code == protocol.CodeUnknownTopic || code == protocol.CodeSpreadTopic
 }
 
-// ensurePlacementClients returns the clients of r's shares, and creates those that do not exist yet. Their replica groups
-// can then be asked for routes. The result is empty after Close, and with WithLocalShares.
+// ensurePlacementClients returns the clients of r's shares, and creates those that do not exist yet. Their replica
+// groups can then be asked for routes. The result is empty after Close, and with WithLocalShares.
 func (c *Client) ensurePlacementClients(r *Route) []*Client {
 	var clients []*Client
 	for i := 0; i < len(r.Shares) && !c.cfg.ShowPlacementsAsTopics; i++ {
@@ -161,8 +163,8 @@ func (g *replicaGroupClients) updateAddrs(shares ...Share) {
 	}
 }
 
-// onPlacementMoved updates a share's client with the share's current addresses and, after a restore, with its new cluster
-// id. The sessions on that client continue with the new nodes.
+// onPlacementMoved updates a share's client with the share's current addresses and, after a restore, with its new
+// cluster id. The sessions on that client continue with the new nodes.
 func (g *replicaGroupClients) onPlacementMoved(from, to Share) {
 	if from.ClusterID != to.ClusterID {
 		g.switchCluster(from, to)

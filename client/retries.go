@@ -35,8 +35,8 @@ func (c *Client) Retries(
 // retriesRequestFunc sends a RETRIES request to one replica group. The type of the result depends on the action.
 type retriesRequestFunc[R any] func(ctx context.Context, c *Client, t Topic, m protocol.Retries) (R, error)
 
-// sendRetriesRequest sends a RETRIES request with the function ask. For a spread topic it returns the route and one result
-// for each share. For a plain topic it returns a nil route and one result.
+// sendRetriesRequest sends a RETRIES request with the function ask. For a spread topic it returns the route and one
+// result for each share. For a plain topic it returns a nil route and one result.
 func sendRetriesRequest[R any](
 	ctx context.Context, c *Client, topic, group string, m protocol.Retries, ask retriesRequestFunc[R],
 ) (*Route, []R, error) {

@@ -83,8 +83,8 @@ func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to S
 	return r
 }
 
-// reportPlacementChanges calls the function moved for each share of the newer route, with the share's old and new values.
-// For a share that was added, both are the same.
+// reportPlacementChanges calls the function moved for each share of the newer route, with the share's old and new
+// values. For a share that was added, both are the same.
 func reportPlacementChanges(before, next *Route, moved func(from, to Share)) {
 	for i, to := range next.Shares {
 		from := to

@@ -41,28 +41,29 @@ func (c *Client) Route(ctx context.Context, topic string) (Route, error) {
 
 // Routes returns the routes of all spread topics, sorted by topic. It needs the admin grant on all topics.
 func (c *Client) Routes(ctx context.Context) ([]Route, error) {
-	routes, err := firstResponse(ctx, c.routeSourceClients(""), func(ctx context.Context, group *Client) ([]Route, error) {
-		var all []Route
-		for query := (protocol.RouteQuery{List: true}); ; {
-			page, err := group.queryRoutes(ctx, query)
-			if all = append(all, page.Routes...); err != nil {
-				return nil, err
-			}
-			if !page.More {
-				// Query one route to check that the list may be used. A restored copy of a replica group lists its
-				// routes for the controller only, and refuses a query for a single route.
-				if len(all) > 0 && !c.cfg.ShowPlacementsAsTopics {
-					_, err = group.queryRoute(ctx, all[0].Topic)
+	routes, err := firstResponse(ctx, c.routeSourceClients(""),
+		func(ctx context.Context, group *Client) ([]Route, error) {
+			var all []Route
+			for query := (protocol.RouteQuery{List: true}); ; {
+				page, err := group.queryRoutes(ctx, query)
+				if all = append(all, page.Routes...); err != nil {
+					return nil, err
 				}
-				return all, err
+				if !page.More {
+					// Query one route to check that the list may be used. A restored copy of a replica group lists its
+					// routes for the controller only, and refuses a query for a single route.
+					if len(all) > 0 && !c.cfg.ShowPlacementsAsTopics {
+						_, err = group.queryRoute(ctx, all[0].Topic)
+					}
+					return all, err
+				}
+				last := all[len(all)-1].Topic
+				if last <= query.Topic {
+					return nil, fmt.Errorf("the broker's list does not advance past topic %q", query.Topic)
+				}
+				query.Topic = last
 			}
-			last := all[len(all)-1].Topic
-			if last <= query.Topic {
-				return nil, fmt.Errorf("the broker's list does not advance past topic %q", query.Topic)
-			}
-			query.Topic = last
-		}
-	})
+		})
 	if err != nil {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
@@ -136,9 +137,11 @@ func (c *Client) runPlainOrGetRoute(ctx context.Context, topic string, plain fun
 	}
 }
 
-// tryAsPlainTopic calls the function plain and reports whether it failed because the topic is spread. While c's own group is
-// slow to respond, the other known groups are asked for the route, and plain is interrupted if one has it.
-func (c *Client) tryAsPlainTopic(ctx context.Context, topic string, plain func(context.Context) error) (spread bool, err error) {
+// tryAsPlainTopic calls the function plain and reports whether it failed because the topic is spread. While c's own
+// group is slow to respond, the other known groups are asked for the route, and plain is interrupted if one has it.
+func (c *Client) tryAsPlainTopic(
+	ctx context.Context, topic string, plain func(context.Context) error,
+) (spread bool, err error) {
 	if others := c.replicaGroupClients.all(); len(others) > 0 {
 		var cancel context.CancelCauseFunc
 		ctx, cancel = context.WithCancelCause(ctx)
@@ -182,7 +185,8 @@ func (c *Client) fetchRoute(ctx context.Context, topic string, sources []*Client
 		// response may have come from a lagging follower, or from a replica group that has only just been registered.
 		r, err = firstResponse(ctx, append(c.ensurePlacementClients(known), c),
 			func(ctx context.Context, group *Client) (*Route, error) {
-				if _, err := group.link.Call(ctx, link.LeaderCheckFrame); err != nil && !errors.Is(err, ErrUnknownTopic) {
+				if _, err := group.link.Call(ctx, link.LeaderCheckFrame); err != nil &&
+					!errors.Is(err, ErrUnknownTopic) {
 					return nil, err
 				}
 				return group.queryRoute(ctx, topic)

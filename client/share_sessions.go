@@ -23,8 +23,8 @@ type sessionSet[T any] interface {
 	topic() Topic
 	// sessions returns the open sessions in the order of their shares. The caller must not change the slice.
 	sessions() []*T
-	// unreachableReplicaGroups returns the sorted names of the replica groups that have no working session. The function down says
-	// whether an open session has lost its connection.
+	// unreachableReplicaGroups returns the sorted names of the replica groups that have no working session. The
+	// function down says whether an open session has lost its connection.
 	unreachableReplicaGroups(down func(*T) bool) []string
 	// stop ends the set and returns its sessions, which the caller must close. No more are opened afterwards.
 	stop() []*T
@@ -43,7 +43,9 @@ func newSingleSessionSet[T any](t Topic, grown *partitionCountTracker, session *
 	return singleSessionSet[T]{t, grown, []*T{session}}
 }
 
-func (s singleSessionSet[T]) topic() Topic                                  { return s.partitionCount.applyTo(s.initialTopic) }
+func (s singleSessionSet[T]) topic() Topic {
+	return s.partitionCount.applyTo(s.initialTopic)
+}
 func (s singleSessionSet[T]) sessions() []*T                                { return s.sessionList }
 func (singleSessionSet[T]) unreachableReplicaGroups(func(*T) bool) []string { return nil }
 func (s singleSessionSet[T]) stop() []*T                                    { return s.sessionList }
@@ -83,8 +85,8 @@ type placementSlot[T any] struct {
 	index                  int
 	placementPartitionBase uint16 // the global number of the share's partition 0
 	// addedLater says that the share was added after the set was opened, so all its messages are new. unneeded says
-	// that placementSessions.openPlacementSession wanted no session for the share. Only the goroutine that opens the share uses
-	// these two fields.
+	// that placementSessions.openPlacementSession wanted no session for the share. Only the goroutine that opens the
+	// share uses these two fields.
 	addedLater, unneeded bool
 	// notAwaited says that nothing waits for this share, which is opened in the background; see
 	// skippableDeadLetterPlacements.
@@ -96,10 +98,14 @@ type placementSlot[T any] struct {
 	denied                 atomic.Bool   // the latest attempt was denied; see placementSessions.tolerateDenials
 }
 
-func newPlacementSessions[T any](c *Client, route *Route, open func(context.Context, *Client, *placementSlot[T]) (*T, error),
+func newPlacementSessions[T any](
+	c *Client, route *Route,
+	open func(context.Context, *Client, *placementSlot[T]) (*T, error),
 	serve func(context.Context, *T) error,
 ) *placementSessions[T] {
-	s := &placementSessions[T]{client: c, openPlacementSession: open, awaitSessionEnd: serve, changed: make(chan struct{}, 1)}
+	s := &placementSessions[T]{
+		client: c, openPlacementSession: open, awaitSessionEnd: serve, changed: make(chan struct{}, 1),
+	}
 	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
 	s.currentView.Store(new(placementView[T]).withRoute(route, false))
 	return s
@@ -211,9 +217,10 @@ func (s *placementSessions[T]) runPlacement(slot *placementSlot[T]) {
 		if slot.unneeded || (polls && ctxtime.Sleep(s.ctx, deadLetterPollTicks*s.client.cfg.TickInterval) != nil) {
 			return
 		}
-		err := s.client.openPlacement(s.ctx, s.route().Shares[slot.index], func(ctx context.Context, share *Client) error {
-			return s.tryOpen(ctx, share, slot)
-		}, nil)
+		err := s.client.openPlacement(s.ctx, s.route().Shares[slot.index],
+			func(ctx context.Context, share *Client) error {
+				return s.tryOpen(ctx, share, slot)
+			}, nil)
 		if err != nil {
 			s.cancel(err)
 			return

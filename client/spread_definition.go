@@ -43,9 +43,9 @@ func (c *Client) partChangedBy(r *Route, m *protocol.Declare) definitionPart {
 	return c.definitionPart(r, protocol.DefinitionGroup, string(m.Group))
 }
 
-// lookUpExistence reports whether the topic has a definition, and whether the consumer group exists. It uses the first share
-// that responds. However, only share 0 can say that the group does not exist, because the copies in the shares that
-// follow it may be outdated.
+// lookUpExistence reports whether the topic has a definition, and whether the consumer group exists. It uses the first
+// share that responds. However, only share 0 can say that the group does not exist, because the copies in the shares
+// that follow it may be outdated.
 func (p definitionPart) lookUpExistence(ctx context.Context) (defined, groupExists bool, err error) {
 	shares := p.client.ensurePlacementClients(p.Route)
 	if isDeadLetterTopic(p.Route.Topic) || len(shares) == 0 {

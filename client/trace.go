@@ -106,7 +106,8 @@ func (c *Client) trace(ctx context.Context, topic string, m *protocol.Trace) (r 
 	case m.Sequence == 0:
 		return r, invalidSearchError("sequences begin with 1")
 	case len(m.Group) > protocol.MaxGroupLen:
-		return r, invalidSearchError("the group's name has %d bytes; the limit is %d", len(m.Group), protocol.MaxGroupLen)
+		return r, invalidSearchError("the group's name has %d bytes; the limit is %d",
+			len(m.Group), protocol.MaxGroupLen)
 	}
 	var t Topic
 	route, err := c.runPlainOrGetReadRoute(ctx, topic, func(ctx context.Context) (err error) {

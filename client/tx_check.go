@@ -124,7 +124,10 @@ func (s *txSession) startCheckers(check TxChecker) {
 	for range maxConcurrentChecks {
 		s.checkerGoroutines.Go(func() {
 			for m, ok := s.checks.pop(); ok; m, ok = s.checks.pop() {
-				h := TxHandle{Topic: s.topic.Name, Partition: s.placementPartitionBase + m.Partition, Group: s.producerGroup, ID: m.ID}
+				h := TxHandle{
+					Topic: s.topic.Name, Partition: s.placementPartitionBase + m.Partition,
+					Group: s.producerGroup, ID: m.ID,
+				}
 				decision, err := runChecker(ctx, check, h, &m)
 				if decision != TxUndecided {
 					limited, cancel := context.WithTimeout(ctx, txCheckTimeout)

@@ -131,7 +131,8 @@ type txSession struct {
 
 func newTxSession(c *Client, t Topic, group string, schedule protocol.TxSchedule) *txSession {
 	s := &txSession{
-		client: c, connClient: c, topic: t, producerGroupBytes: []byte(group), producerGroup: group, checkSchedule: schedule,
+		client: c, connClient: c, topic: t,
+		producerGroupBytes: []byte(group), producerGroup: group, checkSchedule: schedule,
 		ready: make(chan struct{}), callSlots: make(chan struct{}, maxTxCallsInFlight),
 	}
 	s.outbox.Init(&s.mu, nil)

@@ -157,8 +157,8 @@ func (n *Node) cancelUnstartedCatchup(log int) {
 	}
 }
 
-// saveFloorDiscardUncommitted persists the log's floor, the committed round that the log must reach again. It then lets the
-// shard discard its uncommitted rounds and accept the transfer. From here on the catch-up cannot be cancelled.
+// saveFloorDiscardUncommitted persists the log's floor, the committed round that the log must reach again. It then lets
+// the shard discard its uncommitted rounds and accept the transfer. From here on the catch-up cannot be cancelled.
 func (n *Node) saveFloorDiscardUncommitted(log int, c *catchupReceiver) {
 	c.stage = catchupSavingProgress
 	if c.electionFetch == nil {

@@ -20,8 +20,8 @@ type ClockPeers interface {
 	Clock(to replica.NodeID, c peerwire.Clock)
 }
 
-// clusterTimekeeper is the timekeeper of a cluster node. It also exchanges clock reports with the peers, by which the nodes
-// agree on the time and measure their round-trip times.
+// clusterTimekeeper is the timekeeper of a cluster node. It also exchanges clock reports with the peers, by which the
+// nodes agree on the time and measure their round-trip times.
 type clusterTimekeeper struct {
 	*timekeeper
 	cluster           *port.Cluster

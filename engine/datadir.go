@@ -108,7 +108,8 @@ func (g recordVersionGuard) Record(s wal.StreamID, r *wal.Record, fromJournal bo
 func (o *Options) disableCopyOnWrite(log *slog.Logger) {
 	var replaced int
 	var failures []error
-	for _, path := range o.globDataFiles(".", wal.ReplicaStateName, "journal/*/mark", "journal/*/*.mmck", "journal/*/*.mmcup", "journal/*/*.mmj") {
+	for _, path := range o.globDataFiles(".", wal.ReplicaStateName,
+		"journal/*/mark", "journal/*/*.mmck", "journal/*/*.mmcup", "journal/*/*.mmj") {
 		done, err := nocow.Ensure(path, o.spaceReserveBytes())
 		if err != nil {
 			failures = append(failures, fmt.Errorf("%s: %w", path, err))

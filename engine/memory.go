@@ -6,8 +6,8 @@ import "github.com/mortarmq/mortarmq/ring"
 // machine with few CPUs, even a page fault on another thread causes such a delay. At startup the engine touches enough
 // for the cache of recent rounds (Options.TailBytes), because any steady load fills that cache.
 const (
-	// maxPrefaultedPoolBytes bounds the memory that all shards together fault in at startup. It keeps an idle broker under
-	// 100 MB.
+	// maxPrefaultedPoolBytes bounds the memory that all shards together fault in at startup. It keeps an idle broker
+	// under 100 MB.
 	maxPrefaultedPoolBytes = 64 << 20
 	// poolSpareBytes is how much unused memory all shards together keep faulted in. Each shard keeps at least
 	// minPoolSpareBytes.

@@ -33,7 +33,8 @@ type electionRoundFetch struct {
 }
 
 const (
-	// A FETCH is repeated if no frame arrives for electionFetchRetryInterval. The fetch fails if none arrives for electionFetchTimeout.
+	// A FETCH is repeated if no frame arrives for electionFetchRetryInterval. The fetch fails if none
+	// arrives for electionFetchTimeout.
 	electionFetchRetryInterval = 500 * time.Millisecond
 	electionFetchTimeout       = 5 * time.Second
 	// electionReopenTimeout bounds how long an election waits for the engine to reopen after a catch-up.
@@ -122,9 +123,9 @@ func (n *Node) onElectionFetchResponse(ev *nodeEvent) {
 	}
 }
 
-// onElectionFetchBehind handles a BEHIND response to FETCH. The parameter base is the round just before the oldest one in the
-// peer's memory. If this log has that round, the fetch continues from there. Otherwise the log needs a catch-up that
-// reaches the round in the parameter committed. With a single log or a full disk, the election fails instead.
+// onElectionFetchBehind handles a BEHIND response to FETCH. The parameter base is the round just before the oldest one
+// in the peer's memory. If this log has that round, the fetch continues from there. Otherwise the log needs a catch-up
+// that reaches the round in the parameter committed. With a single log or a full disk, the election fails instead.
 func (n *Node) onElectionFetchBehind(s *shard.Shard, f *electionRoundFetch, base, committed replica.Point) {
 	log, id := f.request.Log, f.transferID
 	s.ConfirmFetchBase(base, func(has bool) {
@@ -170,8 +171,8 @@ func (n *Node) failElectionFetch(f *electionRoundFetch, err error) {
 	n.dropElectionFetch(f)
 }
 
-// dropElectionFetch ends a fetch. If the fetch's catch-up has already discarded rounds, that catch-up continues with the next
-// leader as its source.
+// dropElectionFetch ends a fetch. If the fetch's catch-up has already discarded rounds, that catch-up continues with
+// the next leader as its source.
 func (n *Node) dropElectionFetch(f *electionRoundFetch) {
 	log := f.request.Log
 	n.logStates.getOrCreate(log).electionFetch = nil

@@ -60,8 +60,10 @@ func (n *Node) updateReadRole(st *NodeStatus) {
 		!n.logStates.any((*logState).isRebuilding)
 	// An isolated node cannot catch up, so it serves the data that it has.
 	current := !st.Behind || role == protocol.NodeIsolated
-	n.followerReadState.deliveryReplicaState.Replaceable.Store(!n.cluster.Alone() && !n.followerReadState.leadsWithDamagedFiles)
-	n.followerReadState.deliveryReplicaState.SetRole(role, n.engine.Load() != nil && (st.Serving || (intact && current)))
+	n.followerReadState.deliveryReplicaState.Replaceable.Store(!n.cluster.Alone() &&
+		!n.followerReadState.leadsWithDamagedFiles)
+	n.followerReadState.deliveryReplicaState.SetRole(role,
+		n.engine.Load() != nil && (st.Serving || (intact && current)))
 
 	oldest := now - maxInSyncLag - 2*cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
 	lagsOrDamaged := n.logStates.any(func(l *logState) bool { return l.commitLag.completeAsOf < oldest || l.damaged })

@@ -74,8 +74,8 @@ type catchupSender struct {
 	// damagedRangesVerified is set once verifyDamagedRanges has found the needed records readable, or did not have to
 	// check them.
 	damagedRangesVerified bool
-	// incarnationsAtFirstCut is the table of topic incarnations as of the transfer's first cut. It is nil until sendIncarnations
-	// has run.
+	// incarnationsAtFirstCut is the table of topic incarnations as of the transfer's first cut. It is nil until
+	// sendIncarnations has run.
 	incarnationsAtFirstCut *incarnation.Table
 	flowControl            peerwire.Flow
 	// awaitsEngineReply is set while a reply from a shard, a store or the coordinator is pending. unsentChunk holds
@@ -767,8 +767,8 @@ func (s *catchupSender) queueSnapshot(what uint8, position uint64, b []byte) {
 	total := uint64(len(b))
 	for off := 0; off == 0 || off < len(b); off += snapshotFrameBytes {
 		s.queueFrame(&peerwire.Snapshot{
-			Part: s.nextPartHeader(), What: what, Epoch: *s.source.engineLeaderEpoch, Position: position, Offset: uint64(off),
-			Total: total,
+			Part: s.nextPartHeader(), What: what, Epoch: *s.source.engineLeaderEpoch,
+			Position: position, Offset: uint64(off), Total: total,
 		}, b[off:min(off+snapshotFrameBytes, len(b))])
 	}
 }

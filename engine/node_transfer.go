@@ -42,7 +42,8 @@ type leaderTransfer struct {
 	awaitingPrepareTransfer bool
 	// drainingEngine is the engine that has stopped accepting requests and is committing the accepted ones, or nil.
 	drainingEngine *Engine
-	// messageLeaseSaveResult gets a value when drainingEngine has saved its consumers' message leases, or has failed to.
+	// messageLeaseSaveResult gets a value when drainingEngine has saved its consumers' message leases, or
+	// has failed to.
 	messageLeaseSaveResult <-chan error
 
 	// redirectAddress is the target's address, to which clients are redirected. It is set when draining starts. After
@@ -150,7 +151,8 @@ func (t *leaderTransfer) pollPreparation(n *Node, now time.Duration) {
 		t.awaitingPrepareTransfer, t.deadline = false, now+nomineeTimeout
 		n.stateMachine.Nominate(now, t.target)
 	case now >= t.deadline:
-		n.abortLeaderTransfer(port.NewRefusal(protocol.CodeBackpressure, err.Error()+": try again, or stop that consumer"))
+		n.abortLeaderTransfer(
+			port.NewRefusal(protocol.CodeBackpressure, err.Error()+": try again, or stop that consumer"))
 	}
 }
 

@@ -22,8 +22,9 @@ import (
 // becomes a voter.
 const RestoreReceipt = "restore.json"
 
-// restoreInProgressLayout is the content of layout.json while a restore is writing the directory. Every release refuses to open
-// such a directory: a standalone broker because format 0 is invalid, and a cluster node because the file exists at all.
+// restoreInProgressLayout is the content of layout.json while a restore is writing the directory. Every release refuses
+// to open such a directory: a standalone broker because format 0 is invalid, and a cluster node because the file
+// exists at all.
 var restoreInProgressLayout = dataDirLayout{Format: 0, Journals: 0}
 
 // RestoreDir is a data directory that a restore writes. The caller holds its lock.

@@ -152,7 +152,9 @@ func (k *timekeeper) start(engine func() *Engine) {
 
 // saveIfDue saves the broker's time every saveTimeEvery, and whenever the clock's status has changed.
 func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
-	changed := st.Stepped != k.lastSavedClockStatus.Stepped || st.Confirmed != k.lastSavedClockStatus.Confirmed || st.InUse != k.lastSavedClockStatus.InUse ||
+	changed := st.Stepped != k.lastSavedClockStatus.Stepped ||
+		st.Confirmed != k.lastSavedClockStatus.Confirmed ||
+		st.InUse != k.lastSavedClockStatus.InUse ||
 		skewChanged(st, k.lastSavedClockStatus)
 	if (changed || now >= k.nextSaveAt) && k.hasTimeWorthSaving(st) {
 		k.store.save(k.clock.Record())

@@ -177,7 +177,9 @@ func (a *Client) DeadLetterNow(
 func (a *Client) sendRetryAction(
 	ctx context.Context, topic, group string, action protocol.RetriesAction, which Selection, opts DeadLetterNowOptions,
 ) (Intervention, error) {
-	m := protocol.Retries{Action: action, Partition: which.partition, Sequence: which.sequence, Flags: which.retriesFlags}
+	m := protocol.Retries{
+		Action: action, Partition: which.partition, Sequence: which.sequence, Flags: which.retriesFlags,
+	}
 	switch all := m.Has(protocol.RetriesAllMessages); {
 	case !all && m.Sequence == 0:
 		return Intervention{}, errors.New("no message is selected: sequences begin with 1")

@@ -71,8 +71,8 @@ func Start(t testing.TB, flags ...string) *Broker {
 	return b
 }
 
-// randomLoopbackAddr returns port 0 of a random loopback address. Outgoing connections come from 127.0.0.1, so none of them
-// can take the broker's ports during a restart.
+// randomLoopbackAddr returns port 0 of a random loopback address. Outgoing connections come from 127.0.0.1, so none of
+// them can take the broker's ports during a restart.
 func randomLoopbackAddr() string {
 	var ip [4]byte
 	_, _ = rand.Read(ip[:]) // it never fails

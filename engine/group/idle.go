@@ -14,7 +14,8 @@ type idleClock struct {
 // updateIdleClock starts measuring idle time if the group has just become unused, and stops if it is used again. Call
 // it whenever the membership may have changed.
 func (m *Machine) updateIdleClock(now time.Duration) {
-	if idle := len(m.members) == 0 && len(m.unproposedJoins) == 0 && m.inFlightBatch.uncommittedChangeCount == 0; idle != m.idleClock.groupUnused {
+	if idle := len(m.members) == 0 && len(m.unproposedJoins) == 0 &&
+		m.inFlightBatch.uncommittedChangeCount == 0; idle != m.idleClock.groupUnused {
 		m.idleClock = idleClock{groupUnused: idle, unusedSince: now}
 	}
 	if at, ok := m.idleExpiryTime(); ok {

@@ -47,5 +47,6 @@ func (m *Machine) Parts() []PartInfo {
 
 // Settled reports whether every change is committed and every notice confirmed.
 func (m *Machine) Settled() bool {
-	return m.inFlightBatch.uncommittedChangeCount == 0 && len(m.unproposedJoins) == 0 && len(m.partitionByNoticeID) == 0 && m.retryProposalAt == 0
+	return m.inFlightBatch.uncommittedChangeCount == 0 && len(m.unproposedJoins) == 0 &&
+		len(m.partitionByNoticeID) == 0 && m.retryProposalAt == 0
 }

@@ -22,15 +22,15 @@ type Machine struct {
 
 	members         []*member // ascending by id
 	memberBySession map[uint64]*member
-	// nonLeavingMemberCount counts the members that are not leaving. disconnectedMemberCount counts the active members that
-	// have no session.
+	// nonLeavingMemberCount counts the members that are not leaving. disconnectedMemberCount counts the active members
+	// that have no session.
 	nonLeavingMemberCount, disconnectedMemberCount int
 	// partitionStates are the partitions, in order. It is empty in a broadcast group, where each member has its own,
 	// and in a work queue, which assigns none.
 	partitionStates []*partitionState
 	partitionCount  int
-	// partitionByNoticeID maps the id of each unconfirmed notice to its partition. partitionsByNoticeTime orders the same
-	// partitions by their next resend or timeout.
+	// partitionByNoticeID maps the id of each unconfirmed notice to its partition. partitionsByNoticeTime orders the
+	// same partitions by their next resend or timeout.
 	partitionByNoticeID    map[uint64]*partitionState
 	partitionsByNoticeTime noticeHeap
 
@@ -41,8 +41,8 @@ type Machine struct {
 	// every request, for example.
 	wakeAt        time.Duration
 	wakeScheduled bool
-	// retryProposalAt is when handleDueTimeouts should next call maybeProposeChanges, or 0 if it need not. It is set after the
-	// metadata log has refused a batch of changes. New also sets it, to rebalance a recovered group.
+	// retryProposalAt is when handleDueTimeouts should next call maybeProposeChanges, or 0 if it need not. It is set
+	// after the metadata log has refused a batch of changes. New also sets it, to rebalance a recovered group.
 	retryProposalAt time.Duration
 	// needsReassign makes the next batch of changes recompute which member should own each partition, even if the
 	// members do not change.

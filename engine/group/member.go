@@ -135,9 +135,9 @@ func (m *Machine) handleSessionClosed(now time.Duration, session uint64) {
 	}
 }
 
-// beginMemberRemoval starts a member's removal. It stops delivery, releases the member's partitions and ends its session at
-// once. The member stays in m.members, marked as leaving, until the removal is committed. The next batch proposes the
-// removal.
+// beginMemberRemoval starts a member's removal. It stops delivery, releases the member's partitions and ends its
+// session at once. The member stays in m.members, marked as leaving, until the removal is committed. The next batch
+// proposes the removal.
 func (m *Machine) beginMemberRemoval(mb *member, code protocol.ErrorCode, text string, graceful bool, fx *Effects) {
 	if mb.leaving {
 		return

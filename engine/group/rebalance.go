@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maybeProposeChanges proposes all pending joins, removals and ownership changes as one batch. It does nothing while another
-// batch is in flight; handleCommitted calls it again.
+// maybeProposeChanges proposes all pending joins, removals and ownership changes as one batch. It does nothing while
+// another batch is in flight; handleCommitted calls it again.
 func (m *Machine) maybeProposeChanges(fx *Effects) {
 	if m.inFlightBatch.uncommittedChangeCount > 0 || m.groupDeleted {
 		return
@@ -96,7 +96,8 @@ func (m *Machine) admitJoins(f *changeBatch, fx *Effects) {
 			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Code: protocol.CodeUnknownMember, Text: "the connection closed"})
 			continue
 		}
-		if over := m.nonLeavingMemberCount + len(f.joins) + 1 - m.effectiveMemberLimit(); over <= m.disconnectedMemberCount {
+		if over := m.nonLeavingMemberCount + len(f.joins) + 1 -
+			m.effectiveMemberLimit(); over <= m.disconnectedMemberCount {
 			for range over {
 				m.evictDisconnected(fx)
 			}
@@ -112,7 +113,8 @@ func (m *Machine) admitJoins(f *changeBatch, fx *Effects) {
 		}
 		if members >= m.configuredMemberLimit() {
 			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.sessionID, Code: protocol.CodeGroupMemberLimit,
-				Text: fmt.Sprintf("the group has reached its limit of %d members: stop one, or raise max_members (mortarmq groups update)", m.configuredMemberLimit())})
+				Text: fmt.Sprintf("the group has reached its limit of %d members: stop one, or raise max_members (mortarmq groups update)",
+					m.configuredMemberLimit())})
 			continue
 		}
 		f.joins = append(f.joins, j)
@@ -258,8 +260,8 @@ func (m *Machine) addMember(now time.Duration, j joinRequest, joinEpoch, assignm
 	}
 }
 
-// finishMemberRemovals deletes the members whose removal is committed, responds to their Leave requests, and clears them as
-// owners and targets.
+// finishMemberRemovals deletes the members whose removal is committed, responds to their Leave requests, and clears
+// them as owners and targets.
 func (m *Machine) finishMemberRemovals(leaves []*member, fx *Effects) {
 	if len(leaves) == 0 {
 		return

@@ -130,7 +130,8 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 // advanceNextFreshTo moves the cursor forward so that the sequence next is the first message that it has not reached.
 // If the cursor thereby reaches pendingSkipEnd, the pending skip is complete and is cleared.
 func (c *Cursor) advanceNextFreshTo(next Sequence) {
-	c.openSet.nextFresh, c.openSet.firstUncommittedDeliverSeq, c.lastCommittedSeq = next, next, max(c.lastCommittedSeq, next-1)
+	c.openSet.nextFresh, c.openSet.firstUncommittedDeliverSeq, c.lastCommittedSeq =
+		next, next, max(c.lastCommittedSeq, next-1)
 	if next >= c.pendingSkipEnd {
 		c.pendingSkipEnd = 0
 	}

@@ -300,7 +300,8 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 			}
 		}
 		c.openSet.removeFinishedEntries()
-		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keyOrder != nil || len(c.retries.suspectOrSetAsideHeap) > 0 {
+		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keyOrder != nil ||
+			len(c.retries.suspectOrSetAsideHeap) > 0 {
 			fx.markReady(c)
 			if b.replayFinished {
 				b.rearmTimers(c, now) // the next message to retry may have changed

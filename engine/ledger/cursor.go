@@ -270,7 +270,8 @@ func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duratio
 	e := c.openSet.entryAt(pos)
 	e.dueAt, e.delayMs, c.openSet.mayHaveDeferred = at, ms, true
 	c.retries.enqueueInState(pos, deferred)
-	c.ensureEventQueue().deferrals = append(c.ensureEventQueue().deferrals, queuedDeferral{seq, ms, wallMs + uint64(ms)})
+	c.ensureEventQueue().deferrals = append(c.ensureEventQueue().deferrals,
+		queuedDeferral{seq, ms, wallMs + uint64(ms)})
 	c.book.rearmTimers(c, now)
 }
 
@@ -458,7 +459,8 @@ func (c *Cursor) Park(seq, deadLetterEnd Sequence) bool {
 	}
 	c.openSet.setState(pos, preparingDeadLetter)
 	c.openSet.entryAt(pos).deliveryID = DeliveryID(deadLetterEnd)
-	c.ensureEventQueue().exhaustedEvents = append(c.ensureEventQueue().exhaustedEvents, exhaustedEvent{seq, deadLetterEnd})
+	c.ensureEventQueue().exhaustedEvents = append(c.ensureEventQueue().exhaustedEvents,
+		exhaustedEvent{seq, deadLetterEnd})
 	return true
 }
 

@@ -32,8 +32,8 @@
 //	   floor                   next-1        last
 //	done ... | [5] done [9] [10] done | fresh ... | not committed yet
 //
-// As an optimization, the newest messages may be stored as runs of consecutive sequences (trailingRanges). In-order ACKs
-// work on the runs directly; most other operations first expand them into entries.
+// As an optimization, the newest messages may be stored as runs of consecutive sequences (trailingRanges). In-order
+// ACKs work on the runs directly; most other operations first expand them into entries.
 //
 // The cost of a client's request is proportional to the number of messages that it names or changes. At worst, each of
 // them also costs a search of the window (window.find), and runs are expanded once. A request that covers all leases

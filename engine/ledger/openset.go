@@ -6,11 +6,12 @@ import "time"
 // state goes through openSet. That keeps the counts, the shared limits (Room) and the list of ended leases consistent.
 type openSet struct {
 	window
-	countByState               [droppingDeadLettered + 1]int32 // open entries by state
-	initialAckFloor            Sequence                        // the ack floor at the cursor's last START
-	nextFresh                  Sequence                        // the first message that the cursor has not reached
-	firstUncommittedDeliverSeq Sequence                        // after Restore, the first message with no committed DELIVER
-	owner                      Owner                           // the member that new leases are given to
+	countByState    [droppingDeadLettered + 1]int32 // open entries by state
+	initialAckFloor Sequence                        // the ack floor at the cursor's last START
+	nextFresh       Sequence                        // the first message that the cursor has not reached
+	// after Restore, the first message with no committed DELIVER
+	firstUncommittedDeliverSeq Sequence
+	owner                      Owner // the member that new leases are given to
 	groupID                    uint16
 	mayHaveDeferred            bool // an open message may have been deferred, even if it is due by now
 

@@ -64,7 +64,8 @@ type eventQueue struct {
 func (q *eventQueue) reset() {
 	q.startQueued, q.forgetQueued, q.startAckFloor = false, false, 0
 	q.deliveredRanges, q.deferrals, q.ackedRanges, q.droppedRanges, q.failures, q.exhaustedEvents =
-		q.deliveredRanges[:0], q.deferrals[:0], q.ackedRanges[:0], q.droppedRanges[:0], q.failures[:0], q.exhaustedEvents[:0]
+		q.deliveredRanges[:0], q.deferrals[:0], q.ackedRanges[:0], q.droppedRanges[:0],
+		q.failures[:0], q.exhaustedEvents[:0]
 	q.filteredRanges, q.failuresWithText, q.spanEvents, q.encodedSeekKeepingItems, q.seekKeepingRecordVersion =
 		q.filteredRanges[:0], nil, nil, nil, 0
 	q.leaseRowsToSave = nil
@@ -108,8 +109,8 @@ func appendOrExtendRange(runs []seqRange, r seqRange) []seqRange {
 	return append(runs, r)
 }
 
-// sortAndMergeRanges sorts ranges of sequences and joins adjacent ones. The ranges never overlap, because each message is
-// finished only once.
+// sortAndMergeRanges sorts ranges of sequences and joins adjacent ones. The ranges never overlap, because each message
+// is finished only once.
 func sortAndMergeRanges(runs []seqRange) []seqRange {
 	byFirst := func(a, b seqRange) int { return cmp.Compare(a.first, b.first) }
 	if slices.IsSortedFunc(runs, byFirst) {

@@ -59,8 +59,8 @@ func (r *retryQueues) nextEntryToOffer() *openMessage {
 }
 
 // earliestWaitingMessage returns the waiting message that is due first, or nil. As a side effect, it moves any suspect
-// messages at the front of waitingHeap to suspectOrSetAsideHeap. It returns a suspect message only if the cursor does not deliver
-// those separately, and no other one is in flight.
+// messages at the front of waitingHeap to suspectOrSetAsideHeap. It returns a suspect message only if the cursor does
+// not deliver those separately, and no other one is in flight.
 func (r *retryQueues) earliestWaitingMessage() *openMessage {
 	e := r.pruneAndPeek(&r.waitingHeap)
 	for ; e != nil && r.openSet.opts.isSuspect(e); e = r.pruneAndPeek(&r.waitingHeap) {
@@ -68,7 +68,8 @@ func (r *retryQueues) earliestWaitingMessage() *openMessage {
 		r.waitingHeap.Pop()
 	}
 	if len(r.suspectOrSetAsideHeap) > 0 && !r.openSet.opts.deliversSuspectsSeparately() && !r.suspectInFlight() {
-		if s := r.pruneAndPeek(&r.suspectOrSetAsideHeap); s != nil && (e == nil || r.suspectOrSetAsideHeap[0].Before(r.waitingHeap[0])) {
+		if s := r.pruneAndPeek(&r.suspectOrSetAsideHeap); s != nil &&
+			(e == nil || r.suspectOrSetAsideHeap[0].Before(r.waitingHeap[0])) {
 			return s
 		}
 	}
@@ -105,7 +106,8 @@ func (r *retryQueues) enqueueInState(pos uint64, s messageState) {
 		r.scheduleRetryReview(e.seq)
 	}
 	h.Push(retryItem{e.dueAt, e.seq})
-	if len(r.waitingHeap)+len(r.suspectOrSetAsideHeap)+len(r.deferredHeap) >= 2*r.waitingOrDeferredCount()+leaseBlockSize {
+	if len(r.waitingHeap)+len(r.suspectOrSetAsideHeap)+len(r.deferredHeap) >=
+		2*r.waitingOrDeferredCount()+leaseBlockSize {
 		r.dropStaleItems(&r.waitingHeap)
 		r.dropStaleItems(&r.suspectOrSetAsideHeap)
 		r.dropStaleItems(&r.deferredHeap)

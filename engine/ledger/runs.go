@@ -16,8 +16,9 @@ func (c *Cursor) FreshRoom() int {
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
 	if first == c.openSet.nextFresh && !c.opts.Shared &&
 		(count > 1 || (count == 1 && c.openSet.trailingRanges.messageCount > 0)) {
-		// Store the messages in trailingRanges as one range with one lease, instead of as one entry each. Do so even for
-		// a single message if such ranges exist already, because adding an entry would convert all of them to entries.
+		// Store the messages in trailingRanges as one range with one lease, instead of as one entry each. Do so even
+		// for a single message if such ranges exist already, because adding an entry would convert all of
+		// them to entries.
 		until, q := roundUpDeadline(now+c.opts.Lease), c.ensureEventQueue()
 		c.openSet.openFreshRange(leased, leasedRange{uint64(count), delivery, until})
 		c.deliveryCount += uint64(count)
@@ -32,7 +33,8 @@ func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now tim
 	if first < c.openSet.nextFresh && count > 1 {
 		// Cursor.Admit has already opened these messages. Lease all but the last in bulk. The last one goes through
 		// Take, which sets the timers.
-		c.retries.leaseUnblockedMessages(c.ensureEventQueue(), first, count-1, delivery, roundUpDeadline(now+c.opts.Lease))
+		c.retries.leaseUnblockedMessages(c.ensureEventQueue(), first, count-1, delivery,
+			roundUpDeadline(now+c.opts.Lease))
 		c.deliveryCount += uint64(count - 1)
 		c.Take(first+Sequence(count-1), delivery+DeliveryID(count-1), now)
 		return
@@ -78,8 +80,10 @@ func (w *openSet) ackLeasedPrefix(first Sequence, count int, delivery DeliveryID
 		m.leasedBits &^= mask
 		n += i
 	}
-	for t := &w.trailingRanges; n < count && t.leasedRanges.Len() > 0; n += int(t.ackFromFirstRange(uint64(count - n))) {
-		if w.seqAt(w.firstLeasedRangePos()) != first+Sequence(n) || t.leasedRanges.Front().firstDelivery != delivery+DeliveryID(n) {
+	for t := &w.trailingRanges; n < count &&
+		t.leasedRanges.Len() > 0; n += int(t.ackFromFirstRange(uint64(count - n))) {
+		if w.seqAt(w.firstLeasedRangePos()) != first+Sequence(n) ||
+			t.leasedRanges.Front().firstDelivery != delivery+DeliveryID(n) {
 			break
 		}
 	}

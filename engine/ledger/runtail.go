@@ -46,8 +46,8 @@ func (w *window) seqAt(pos uint64) Sequence {
 	return w.ringEntry(pos).seq
 }
 
-// expandRangesToEntries moves messages from trailingRanges into the ring, where each gets its own entry. It converts every
-// range that begins at or before position pos.
+// expandRangesToEntries moves messages from trailingRanges into the ring, where each gets its own entry. It converts
+// every range that begins at or before position pos.
 func (w *window) expandRangesToEntries(pos uint64) {
 	for t := &w.trailingRanges; t.messageCount > 0 && w.ringEndPos() <= pos; {
 		r, s, step := leasedRange{count: t.leadingUnleasedCount}, t.unleasedState, DeliveryID(0)
@@ -106,8 +106,8 @@ func (t *trailingRanges) ackFromFirstRange(limit uint64) uint64 {
 	return n
 }
 
-// removeUnleasedTrailingPrefix removes messages without a lease from the front of trailingRanges, as long as their sequences
-// are between first and last. It returns how many it removed.
+// removeUnleasedTrailingPrefix removes messages without a lease from the front of trailingRanges, as long as their
+// sequences are between first and last. It returns how many it removed.
 func (w *openSet) removeUnleasedTrailingPrefix(first, last Sequence) uint64 {
 	t := &w.trailingRanges
 	if t.leadingUnleasedCount == 0 || t.firstSeq < first || t.firstSeq > last {

@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// maxSetAsideMessages is the size of a cursor's suspectOrSetAsideHeap at which SetAside refuses further messages. The limit
-// exists because the delivery loop has to read each such message twice.
+// maxSetAsideMessages is the size of a cursor's suspectOrSetAsideHeap at which SetAside refuses further messages. The
+// limit exists because the delivery loop has to read each such message twice.
 const maxSetAsideMessages = 64
 
 // Waitlist lets the delivery loop inspect and reorder the messages of a cursor that wait to be delivered. Its methods

@@ -170,7 +170,8 @@ func (g *Group) CheckSameGroup(settings *GroupSettings) error {
 		advice = "shared, broadcast and a work queue's order cannot be changed" + replace
 	}
 	return fmt.Errorf("group %q exists with %s, not with %s: %s: %w",
-		g.Name, describeGroupSettings(&g.Settings), describeGroupSettings(settings), advice, protocol.CodeGroupExistsMismatch)
+		g.Name, describeGroupSettings(&g.Settings), describeGroupSettings(settings),
+		advice, protocol.CodeGroupExistsMismatch)
 }
 
 // describeGroupSettings describes settings for an error message.

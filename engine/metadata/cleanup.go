@@ -59,7 +59,8 @@ func (s TopicSettings) WithKafkaConfigs(configs map[string]string) (TopicSetting
 	return s, err
 }
 
-// retentionLimitField describes one retention limit: its native JSON key, its Kafka config name, its field and its bounds.
+// retentionLimitField describes one retention limit: its native JSON key, its Kafka config name, its field
+// and its bounds.
 type retentionLimitField struct {
 	nativeKey, kafkaKey string
 	value               *uint64

@@ -178,8 +178,8 @@ func (c Compaction) toJSON() (j compactionJSON) {
 	return j
 }
 
-// withNamedCompactionTimes returns s with some compaction times copied from source. It copies each time whose native JSON
-// key appears in the patch named.
+// withNamedCompactionTimes returns s with some compaction times copied from source. It copies each time whose native
+// JSON key appears in the patch named.
 func (s TopicSettings) withNamedCompactionTimes(source TopicSettings, named Patch) TopicSettings {
 	configs := s.Kafka.Map()
 	for key, config := range kafkaConfigByCompactionKey {

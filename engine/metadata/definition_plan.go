@@ -13,8 +13,8 @@ import (
 type Target struct {
 	scope     protocol.DefinitionScope
 	groupName string
-	// definitionStamp identifies the definition's version. It is stored after all other changes are applied, and only if scope is
-	// the whole definition.
+	// definitionStamp identifies the definition's version. It is stored after all other changes are applied, and only
+	// if scope is the whole definition.
 	definitionStamp  Stamp
 	settings         TopicSettings
 	groups           []TargetGroup
@@ -33,7 +33,10 @@ type TargetGroup struct {
 // one that accepts changes to the definition (see Stamp), authority is its replica group's cluster id. Otherwise
 // authority is zero. The error wraps the code to respond with.
 func NewTarget(m *protocol.Definition, d *definition.Definition, authority [16]byte) (*Target, error) {
-	w := &Target{scope: m.Scope, groupName: m.Group, definitionStamp: Stamp{d.Version, authority}, groupIndexByName: map[string]int{}}
+	w := &Target{
+		scope: m.Scope, groupName: m.Group, definitionStamp: Stamp{d.Version, authority},
+		groupIndexByName: map[string]int{},
+	}
 	if d.Version == 0 || d.Version > definition.MaxVersion {
 		return nil, fmt.Errorf("version %d of a definition is out of range: %w", d.Version, protocol.CodeInvalidRoute)
 	}

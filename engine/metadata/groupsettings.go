@@ -295,8 +295,8 @@ func (s *GroupSettings) fillWorkQueueLimits(j *groupSettingsJSON) error {
 
 func isWholeNumberUpTo(n, limit float64) bool { return 0 <= n && n <= limit && n == math.Trunc(n) }
 
-// parseOptionalMillis converts the setting key from milliseconds to a duration. It returns an error unless the value is 0
-// or between lo and hi.
+// parseOptionalMillis converts the setting key from milliseconds to a duration. It returns an error unless the value is
+// 0 or between lo and hi.
 func parseOptionalMillis(key string, ms int64, lo, hi time.Duration) (time.Duration, error) {
 	if ms != 0 && (ms < lo.Milliseconds() || ms > hi.Milliseconds()) {
 		return 0, fmt.Errorf("%s is %d: use %d to %d, or 0 to clear it", key, ms, lo.Milliseconds(), hi.Milliseconds())

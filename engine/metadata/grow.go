@@ -60,7 +60,8 @@ func (s *State) applyTopicGrown(m *TopicGrown) error {
 	case t == nil:
 		return invalidMutationError("topic %d does not exist", m.Topic)
 	case m.Partitions <= t.Partitions || m.Partitions > MaxPartitionsPerTopic:
-		return invalidMutationError("topic %d has %d partitions and cannot grow to %d", t.ID, t.Partitions, m.Partitions)
+		return invalidMutationError("topic %d has %d partitions and cannot grow to %d",
+			t.ID, t.Partitions, m.Partitions)
 	}
 	if err := s.checkNotSpreadTopic(t.Name); err != nil {
 		return err
@@ -99,7 +100,10 @@ func (s *State) appendAddedPartitionsPrefix(dst []byte) []byte {
 	var list []byte
 	add := func(topic, group uint16, member uint64, added uint16) {
 		if added > 0 {
-			list = bigEndian.AppendUint16(bigEndian.AppendUint64(bigEndian.AppendUint16(bigEndian.AppendUint16(list, topic), group), member), added)
+			list = bigEndian.AppendUint16(
+				bigEndian.AppendUint64(bigEndian.AppendUint16(bigEndian.AppendUint16(list, topic), group), member),
+				added,
+			)
 		}
 	}
 	for _, t := range s.Topics() {

@@ -76,12 +76,14 @@ var configRules = map[string]configRule{
 	"remote.copy.lag.ms":                      int64AtLeastRule(-1),
 	"remote.log.copy.disable":                 booleanRule,
 	"remote.log.delete.on.disable":            booleanRule,
-	"remote.storage.enable":                   {ConfigBool, "false, because there is no tiered storage", caseInsensitiveChoice("false")},
-	"segment.bytes":                           integerRule(ConfigInt, 1<<20, math.MaxInt32),
-	"segment.index.bytes":                     integerRule(ConfigInt, 4, math.MaxInt32),
-	"segment.jitter.ms":                       int64AtLeastRule(0),
-	"segment.ms":                              int64AtLeastRule(1),
-	"unclean.leader.election.enable":          booleanRule,
+	"remote.storage.enable": {
+		ConfigBool, "false, because there is no tiered storage", caseInsensitiveChoice("false"),
+	},
+	"segment.bytes":                  integerRule(ConfigInt, 1<<20, math.MaxInt32),
+	"segment.index.bytes":            integerRule(ConfigInt, 4, math.MaxInt32),
+	"segment.jitter.ms":              int64AtLeastRule(0),
+	"segment.ms":                     int64AtLeastRule(1),
+	"unclean.leader.election.enable": booleanRule,
 
 	// Kafka 4 dropped these. Tools written for Kafka 3 still send them.
 	"message.downconversion.enable":       booleanRule,
@@ -115,8 +117,8 @@ func compressionLevelRule(levels ...string) configRule {
 	return rule
 }
 
-// caseInsensitiveChoice returns a validator that accepts each of the given words in upper or lower case, and converts it to
-// lower case.
+// caseInsensitiveChoice returns a validator that accepts each of the given words in upper or lower case, and converts
+// it to lower case.
 func caseInsensitiveChoice(words ...string) func(string) (string, bool) {
 	return func(v string) (string, bool) {
 		v = strings.ToLower(v)

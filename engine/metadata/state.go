@@ -36,7 +36,8 @@ type Topic struct {
 	lastDefinitionMutationID uint64
 	cachedDefinitionDigest   string
 
-	// firstSeqByPartition holds where each partition begins, or 0 if it was never trimmed. It is nil until the first trim.
+	// firstSeqByPartition holds where each partition begins, or 0 if it was never trimmed. It is nil until
+	// the first trim.
 	firstSeqByPartition []uint64
 	groups              sortedList[*Group] // the groups that read the topic
 	deleted             bool
@@ -435,9 +436,11 @@ func (s *State) applyMemberJoined(m *MemberJoined) error {
 	case g == nil:
 		return invalidMutationError("group %d does not exist", m.Group)
 	case m.Member <= g.LastMember:
-		return invalidMutationError("member id %d of group %d, but ids up to %d are used", m.Member, m.Group, g.LastMember)
+		return invalidMutationError("member id %d of group %d, but ids up to %d are used",
+			m.Member, m.Group, g.LastMember)
 	case m.MembershipEpoch != g.MembershipEpoch+1:
-		return invalidMutationError("membership epoch %d of group %d follows %d", m.MembershipEpoch, m.Group, g.MembershipEpoch)
+		return invalidMutationError("membership epoch %d of group %d follows %d",
+			m.MembershipEpoch, m.Group, g.MembershipEpoch)
 	}
 	s.cursorCount -= g.Cursors()
 	g.Members = append(g.Members, Member{ID: m.Member, JoinEpoch: m.MembershipEpoch})
@@ -456,7 +459,8 @@ func (s *State) applyMemberLeft(m *MemberLeft) error {
 	case !ok:
 		return invalidMutationError("member %d is not in group %d", m.Member, m.Group)
 	case m.MembershipEpoch != g.MembershipEpoch+1:
-		return invalidMutationError("membership epoch %d of group %d follows %d", m.MembershipEpoch, m.Group, g.MembershipEpoch)
+		return invalidMutationError("membership epoch %d of group %d follows %d",
+			m.MembershipEpoch, m.Group, g.MembershipEpoch)
 	}
 	s.cursorCount -= g.Cursors()
 	g.Members = slices.Delete(g.Members, at, at+1)
@@ -485,7 +489,8 @@ func (s *State) applyAssigned(m *Assigned) error {
 	case g.Settings.Broadcast || g.Settings.Shared:
 		return invalidMutationError("assignment of group %d, which is a broadcast or shared one", m.Group)
 	case m.AssignmentEpoch != g.AssignmentEpoch && m.AssignmentEpoch != g.AssignmentEpoch+1:
-		return invalidMutationError("assignment epoch %d of group %d follows %d", m.AssignmentEpoch, m.Group, g.AssignmentEpoch)
+		return invalidMutationError("assignment epoch %d of group %d follows %d",
+			m.AssignmentEpoch, m.Group, g.AssignmentEpoch)
 	case len(m.Parts) == 0:
 		return invalidMutationError("assignment of group %d changes nothing", m.Group)
 	}
@@ -515,12 +520,14 @@ func (g *Group) checkAssignedParts(m *Assigned) error {
 			return invalidMutationError("partition %d of group %d is out of order", a.Partition, g.ID)
 		}
 		if _, ok := g.findMember(a.Member); !ok {
-			return invalidMutationError("partition %d of group %d goes to %d, which is not a member", a.Partition, g.ID, a.Member)
+			return invalidMutationError("partition %d of group %d goes to %d, which is not a member",
+				a.Partition, g.ID, a.Member)
 		}
 		switch {
 		case a.OwnershipEpoch == 0:
 			if m.AssignmentEpoch == g.AssignmentEpoch {
-				return invalidMutationError("partition %d of group %d gets a new target under the old assignment epoch %d",
+				return invalidMutationError(
+					"partition %d of group %d gets a new target under the old assignment epoch %d",
 					a.Partition, g.ID, m.AssignmentEpoch)
 			}
 		case a.OwnershipEpoch <= ownership:

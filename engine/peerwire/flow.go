@@ -16,7 +16,8 @@ const (
 	maxBurstDuration = 20 * time.Millisecond
 	// rateAdjustInterval is the minimum time between adjustments of the rate.
 	rateAdjustInterval = 250 * time.Millisecond
-	// throttleLiftTimeout is how long a follower may go without acknowledging data before the limit on publishers is lifted.
+	// throttleLiftTimeout is how long a follower may go without acknowledging data before the limit on
+	// publishers is lifted.
 	throttleLiftTimeout = 2 * time.Second
 )
 

@@ -44,8 +44,8 @@ func (n *Node) canCampaign() bool {
 	lastResort := waited && n.standing == Voter && n.logCount() > 1
 	// A learner must not campaign, because it may have promised the next epoch to another node and forgotten that. Any
 	// node must also wait for promiseInForce, because until then it may not know where its own logs end.
-	return n.standing != Learner && n.canTakePartInElections() && !n.resignedUntilRestart && !n.lacksMetadata && n.promiseInForce() &&
-		(lastResort || !n.hasIncompleteLog())
+	return n.standing != Learner && n.canTakePartInElections() && !n.resignedUntilRestart &&
+		!n.lacksMetadata && n.promiseInForce() && (lastResort || !n.hasIncompleteLog())
 }
 
 // hasIncompleteLog reports whether a log has discarded rounds for an unfinished catch-up, or ends before its floor, the
@@ -100,7 +100,10 @@ func (n *Node) sendPreVotes() {
 	n.election.resendRequestsAt = n.now + n.cfg.Heartbeat
 	for i := range n.peers {
 		if p := &n.peers[i]; !p.respondedToCampaign {
-			n.send(p.id, Message{Kind: KindPreVote, Epoch: max(n.highestEpoch, n.persistentState.Promised) + 1, Session: n.election.preVoteID})
+			n.send(p.id, Message{
+				Kind: KindPreVote, Epoch: max(n.highestEpoch, n.persistentState.Promised) + 1,
+				Session: n.election.preVoteID,
+			})
 		}
 	}
 }
@@ -110,7 +113,8 @@ func (n *Node) sendPreVotes() {
 func (n *Node) canVoteFor(id NodeID) (Reason, bool) {
 	switch {
 	case n.standing == Learner || !n.canTakePartInElections():
-		// A learner may have promised this epoch already and forgotten it. For the other cases, see canTakePartInElections.
+		// A learner may have promised this epoch already and forgotten it. For the other
+		// cases, see canTakePartInElections.
 		return NoVote, false
 	case n.now < n.grantedLeaseEnd && n.grantedLeaseHolder != id && !mutant.Is("promise-under-lease"):
 		// Another node may still be serving under this lease. The holder itself is exempt, because it stops serving
@@ -142,7 +146,10 @@ func (n *Node) onPreVote(from NodeID, m Message) {
 	if ok {
 		reason = n.notCampaigningReason()
 	}
-	n.send(from, Message{Kind: KindPreVoteAck, Epoch: n.persistentState.Promised, Session: m.Session, Granted: ok, Reason: reason, Standing: n.standing})
+	n.send(from, Message{
+		Kind: KindPreVoteAck, Epoch: n.persistentState.Promised, Session: m.Session,
+		Granted: ok, Reason: reason, Standing: n.standing,
+	})
 }
 
 // onPreVoteAck counts a pre-vote, and starts the campaign once a quorum has granted one.
@@ -153,10 +160,13 @@ func (n *Node) onPreVoteAck(p *peerState, m Message) {
 	if n.role != preCandidate || m.Session != n.election.preVoteID || p.respondedToCampaign {
 		return
 	}
-	p.respondedToCampaign, p.voteGranted, p.voteReport = true, m.Granted, voteReport{standing: m.Standing, cannotCampaign: m.Reason != 0}
+	p.respondedToCampaign, p.voteGranted, p.voteReport =
+		true, m.Granted, voteReport{standing: m.Standing, cannotCampaign: m.Reason != 0}
 	// Do not report lost data on the first attempt, when a peer may be about to become a voter again.
 	if n.failedCampaignCount > 0 {
-		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) { return p.voteReport.standing, p.respondedToCampaign })
+		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) {
+			return p.voteReport.standing, p.respondedToCampaign
+		})
 	}
 	switch {
 	case n.hasElectionQuorum() && n.fitness.startOrContinueCampaignDelay(n.now, n.cfg.Lease):
@@ -371,7 +381,8 @@ func (n *Node) onPromise(p *peerState, m Message) {
 	if n.role != candidate || !n.election.promiseRequestsSent || m.Epoch != n.election.epoch || p.voteGranted {
 		return
 	}
-	p.respondedToCampaign, p.voteGranted, p.voteReport = true, true, voteReport{standing: m.Standing, cannotCampaign: m.Reason != 0, ends: m.Ends}
+	p.respondedToCampaign, p.voteGranted, p.voteReport =
+		true, true, voteReport{standing: m.Standing, cannotCampaign: m.Reason != 0, ends: m.Ends}
 	switch {
 	case n.hasElectionQuorum():
 		n.becomeElected()
@@ -456,9 +467,12 @@ func (n *Node) becomeElected() {
 		// Give up if the best copy ends before a round that some node knows to be committed. A later attempt may reach
 		// a node that has the round. Also give up if the best copy is this node's own and is in an unfinished catch-up,
 		// because such a copy may lack earlier rounds.
-		if best.Last.Less(floor) || (n.election.catchupUnfinishedByLog[k] && n.election.fetchSourceByLog[k] == n.cfg.Self) {
-			n.emit(Event{What: EventLosingElection, Peer: n.election.fetchSourceByLog[k], Epoch: n.election.epoch, Log: k,
-				Code: protocol.CodeUncleanElectionRejected})
+		if best.Last.Less(floor) ||
+			(n.election.catchupUnfinishedByLog[k] && n.election.fetchSourceByLog[k] == n.cfg.Self) {
+			n.emit(Event{
+				What: EventLosingElection, Peer: n.election.fetchSourceByLog[k],
+				Epoch: n.election.epoch, Log: k, Code: protocol.CodeUncleanElectionRejected,
+			})
 			n.abandonElection()
 			return
 		}

@@ -137,7 +137,9 @@ func (n *Node) resignBecauseUnfit(to *peerState) {
 	n.stepDown(false)
 	for i := range n.peers {
 		p := &n.peers[i]
-		n.send(p.id, Message{Kind: KindResign, Epoch: n.persistentState.Promised, Nominated: p == to, Unfit: n.fitness.unfitReasons})
+		n.send(p.id, Message{
+			Kind: KindResign, Epoch: n.persistentState.Promised, Nominated: p == to, Unfit: n.fitness.unfitReasons,
+		})
 	}
 	n.nextPreVoteAt = max(n.nextPreVoteAt, n.now+2*n.cfg.Lease)
 }

@@ -58,19 +58,21 @@ func (n *Node) followAnnouncedLeader() {
 	if n.installAckPending && !n.installAckAwaitsFence {
 		n.installAckPending = false
 		n.send(n.leader, Message{
-			Kind: KindInstallAck, Epoch: n.persistentState.Promised, Session: n.pendingInstallSessionID, Instance: n.instance,
-			Standing: n.standing,
-			Space:    n.diskSpace, Unfit: n.fitness.unfitReasons, Ends: slices.Clone(n.latestEnds),
+			Kind: KindInstallAck, Epoch: n.persistentState.Promised, Session: n.pendingInstallSessionID,
+			Instance: n.instance, Standing: n.standing,
+			Space: n.diskSpace, Unfit: n.fitness.unfitReasons, Ends: slices.Clone(n.latestEnds),
 		})
 	}
 }
 
 func (n *Node) emitFollowLeader() {
 	if n.durablePersistToken < n.promisePersistToken {
-		invariant.Fail("replica.follow_after_persist", "epoch", n.persistentState.Promised, "token", n.promisePersistToken,
-			"durable", n.durablePersistToken)
+		invariant.Fail("replica.follow_after_persist", "epoch", n.persistentState.Promised,
+			"token", n.promisePersistToken, "durable", n.durablePersistToken)
 	}
-	n.emit(FollowLeader{Leader: n.leader, Epoch: n.persistentState.Promised, Instance: n.instance, Voter: n.standing == Voter})
+	n.emit(FollowLeader{
+		Leader: n.leader, Epoch: n.persistentState.Promised, Instance: n.instance, Voter: n.standing == Voter,
+	})
 }
 
 // onHeartbeat renews the lease that this node grants, and passes on the leader's commit indexes and promotion target.

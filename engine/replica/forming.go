@@ -176,7 +176,9 @@ func (n *Node) advanceFormation() {
 		n.persistFormationStage(Persistent{Cluster: cluster, Logs: logs, Forming: true,
 			Level: n.featureLevels.highestSupportedByAll(n.cfg.MaxLevel)})
 	case acks == len(n.peers):
-		n.persistFormationStage(Persistent{Cluster: n.persistentState.Cluster, Logs: n.persistentState.Logs, Promised: 1})
+		n.persistFormationStage(Persistent{
+			Cluster: n.persistentState.Cluster, Logs: n.persistentState.Logs, Promised: 1,
+		})
 	}
 }
 

@@ -37,7 +37,11 @@ type PeerProgress struct {
 // Progress fills in p with the log's current state, reusing the slice p.Peers.
 func (l *Log) Progress(p *Progress) {
 	_, acked := l.Ack()
-	*p = Progress{Epoch: l.epoch, Leading: l.leading, Last: l.epochRanges.lastIndex, Flushed: l.flushedIndex, Commit: l.commitIndex, Acked: acked, Complete: l.leading || l.reachedLeaderCommit, Diverged: l.diverged, Peers: p.Peers[:0]}
+	*p = Progress{
+		Epoch: l.epoch, Leading: l.leading,
+		Last: l.epochRanges.lastIndex, Flushed: l.flushedIndex, Commit: l.commitIndex, Acked: acked,
+		Complete: l.leading || l.reachedLeaderCommit, Diverged: l.diverged, Peers: p.Peers[:0],
+	}
 	if !l.leading {
 		return
 	}
@@ -111,8 +115,8 @@ func (n *Node) initLeadership() {
 // becomeLeader makes an elected node the leader, once it has fetched every round that it lacked.
 func (n *Node) becomeLeader() {
 	if n.election.epoch != n.persistentState.Promised || n.persistentState.Candidate != n.cfg.Self {
-		invariant.Fail("replica.lead_in_promised_epoch", "epoch", n.election.epoch, "promised", n.persistentState.Promised,
-			"candidate", n.persistentState.Candidate)
+		invariant.Fail("replica.lead_in_promised_epoch", "epoch", n.election.epoch,
+			"promised", n.persistentState.Promised, "candidate", n.persistentState.Candidate)
 	}
 	n.role = leader
 	n.failedCampaignCount, n.fitness.deferCampaignUntil = 0, 0
@@ -350,7 +354,8 @@ func (n *Node) choosePromotionTarget(p *peerState) bool {
 	for k := range p.logProgress {
 		// Wait until every log knows the follower's new Instance as non-voting. The logs run on their own goroutines,
 		// and one that does not know it yet may still count the follower's earlier flushes toward a commit.
-		if !n.leadership.logProgress[k].progressKnown || p.logProgress[k].instance != p.instance || p.logProgress[k].voter {
+		if !n.leadership.logProgress[k].progressKnown ||
+			p.logProgress[k].instance != p.instance || p.logProgress[k].voter {
 			p.promotionTarget = nil
 			return false
 		}
@@ -359,7 +364,9 @@ func (n *Node) choosePromotionTarget(p *peerState) bool {
 	if p.promotionTarget == nil {
 		p.promotionTarget, p.promotionTargetChosenAt = make([]End, len(p.logProgress)), n.now
 		for k := range p.logProgress {
-			p.promotionTarget[k].Last = Point{Epoch: n.persistentState.Promised, Index: n.leadership.logProgress[k].lastIndex}
+			p.promotionTarget[k].Last = Point{
+				Epoch: n.persistentState.Promised, Index: n.leadership.logProgress[k].lastIndex,
+			}
 		}
 	}
 	// Send the target only after the lease was renewed by a heartbeat sent since the target was chosen. This guards
@@ -438,7 +445,8 @@ func (n *Node) Opened(now time.Duration, epoch Epoch) {
 // of the slice lasts.
 func (n *Node) Probed(now time.Duration, epoch Epoch, lasts []Index) {
 	n.advanceClock(now)
-	if n.role == leader && epoch == n.persistentState.Promised && n.leadership.awaitingProbeRoundIndexes && len(lasts) == n.logCount() {
+	if n.role == leader && epoch == n.persistentState.Promised &&
+		n.leadership.awaitingProbeRoundIndexes && len(lasts) == n.logCount() {
 		n.leadership.awaitingProbeRoundIndexes, n.leadership.probeRoundIndexes = false, lasts
 	}
 	n.maybeHandOverAndEmitState()

@@ -59,8 +59,10 @@ func (l *Log) Seal() (Stamp, error) {
 	}
 	prev := l.Last()
 	ticket := l.recordWrite(l.epoch)
-	return Stamp{Point: l.Last(), Prev: prev, Commit: l.commitIndex, Opening: l.epochRanges.lastIndex == l.epochFirstIndex,
-		Ticket: ticket}, nil
+	return Stamp{
+		Point: l.Last(), Prev: prev, Commit: l.commitIndex,
+		Opening: l.epochRanges.lastIndex == l.epochFirstIndex, Ticket: ticket,
+	}, nil
 }
 
 func (l *Log) peer(n NodeID) *logPeer {
@@ -251,8 +253,8 @@ func (l *Log) PeerFlushed(peer NodeID, epoch Epoch, instance Instance, voter boo
 	p := l.peer(peer)
 	// Ignore a report from another epoch, in which the index may name a different round. Also ignore one from another
 	// instance of the follower, which may since have lost those rounds.
-	if p == nil || !l.leading || epoch != l.epoch || p.instance != instance || instance == 0 || index > l.epochRanges.lastIndex ||
-		p.diverged {
+	if p == nil || !l.leading || epoch != l.epoch || p.instance != instance || instance == 0 ||
+		index > l.epochRanges.lastIndex || p.diverged {
 		return false
 	}
 	// The follower claims to be a voter only once its promotion is durable, so its flushes can count at once.

@@ -142,7 +142,8 @@ type peerState struct {
 	logProgress             []followerLogProgress
 }
 
-// voteReport is what a node reports with its vote. The field ends, which says where its logs end, is nil for a pre-vote.
+// voteReport is what a node reports with its vote. The field ends, which says where its logs end, is nil
+// for a pre-vote.
 type voteReport struct {
 	standing       Standing
 	cannotCampaign bool // the node cannot campaign itself
@@ -253,7 +254,8 @@ func (n *Node) peer(id NodeID) *peerState {
 	return nil
 }
 
-// requestPersist asks the host to make n.state durable. It returns the token, a number by which the host confirms that write.
+// requestPersist asks the host to make n.state durable. It returns the token, a number by which the host
+// confirms that write.
 func (n *Node) requestPersist() uint64 {
 	n.lastPersistToken++
 	n.emit(Persist{Token: n.lastPersistToken, State: n.persistentState})
@@ -323,8 +325,8 @@ func (n *Node) promiseEpoch(e Epoch, to NodeID) {
 // promiseInForce reports whether the promised epoch and the feature level are durable, and the logs are fenced at that
 // epoch.
 func (n *Node) promiseInForce() bool {
-	return n.durablePersistToken >= max(n.promisePersistToken, n.featureLevels.levelPersistToken) && n.fencedEpoch == n.persistentState.Promised &&
-		n.endsAtFence != nil
+	return n.durablePersistToken >= max(n.promisePersistToken, n.featureLevels.levelPersistToken) &&
+		n.fencedEpoch == n.persistentState.Promised && n.endsAtFence != nil
 }
 
 // continueAfterPromise does what was waiting for the promise to be in force: sending PREPARE, responding to a
@@ -341,8 +343,8 @@ func (n *Node) continueAfterPromise() {
 	if n.promiseReplyPending && n.role == follower {
 		n.promiseReplyPending = false
 		n.send(n.persistentState.Candidate, Message{
-			Kind: KindPromise, Epoch: n.persistentState.Promised, Standing: n.standing, Reason: n.notCampaigningReason(),
-			Ends: slices.Clone(n.endsAtFence),
+			Kind: KindPromise, Epoch: n.persistentState.Promised, Standing: n.standing,
+			Reason: n.notCampaigningReason(), Ends: slices.Clone(n.endsAtFence),
 		})
 		n.grantCandidateTime(n.persistentState.Candidate)
 	}
@@ -380,8 +382,8 @@ func (n *Node) stepDown(requested bool) {
 	}
 }
 
-// canTakePartInElections reports whether this node may vote, campaign and send heartbeats: its disk works, its logs have not
-// diverged, and it has not withdrawn because its commits stalled.
+// canTakePartInElections reports whether this node may vote, campaign and send heartbeats: its disk works, its logs
+// have not diverged, and it has not withdrawn because its commits stalled.
 func (n *Node) canTakePartInElections() bool {
 	return !n.diskStalled && !n.diskFailed && !n.diverged && n.now >= n.outOfElectionsUntil
 }

@@ -1,7 +1,7 @@
 package replica
 
-// maxCommittedEpochRanges is for how many epochs a log remembers which committed rounds belong to them. That is enough to
-// find where a briefly absent follower agrees with this log. The epochs of uncommitted rounds are always remembered.
+// maxCommittedEpochRanges is for how many epochs a log remembers which committed rounds belong to them. That is enough
+// to find where a briefly absent follower agrees with this log. The epochs of uncommitted rounds are always remembered.
 const maxCommittedEpochRanges = 256
 
 // epochRange is a range of consecutive rounds of one epoch. It ends where the next run begins.
@@ -68,8 +68,8 @@ func (r *epochRanges) truncateFrom(from Index) {
 	}
 }
 
-// dropOldCommittedRanges forgets the oldest epochs of committed rounds once there are more than maxCommittedEpochRanges. It
-// always keeps the epoch of the round at the commit index.
+// dropOldCommittedRanges forgets the oldest epochs of committed rounds once there are more than
+// maxCommittedEpochRanges. It always keeps the epoch of the round at the commit index.
 func (r *epochRanges) dropOldCommittedRanges(commit Index) {
 	old := 0
 	for old+1 < len(r.list) && r.list[old+1].firstIndex <= commit {

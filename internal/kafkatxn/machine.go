@@ -28,8 +28,8 @@ type Machine struct {
 	host        Host
 	entriesByID map[string]*idEntry
 	maxIDs      int
-	// Every entry without a change in progress is in one of these heaps: entriesWithOpenTxn if it has an open transaction, and
-	// otherwise entriesWithoutTxn. Both are ordered by deadline.
+	// Every entry without a change in progress is in one of these heaps: entriesWithOpenTxn if it has an open
+	// transaction, and otherwise entriesWithoutTxn. Both are ordered by deadline.
 	entriesWithOpenTxn, entriesWithoutTxn container.Heap[*idEntry]
 	// noIDExpiryBefore is the earliest time at which ids expire.
 	noIDExpiryBefore time.Duration
@@ -44,8 +44,8 @@ type idEntry struct {
 	// idRecord is the committed record, with one exception. Adding a transaction's first partition sets txnOpen and
 	// txnStartOrChangeMs only in memory. The record's producer is NoProducer until the first write is stored.
 	idRecord
-	// firstSeqByPartition maps each partition of the open transaction to the lowest sequence that the transaction may have
-	// there. It is kept until the transaction's ranges are closed.
+	// firstSeqByPartition maps each partition of the open transaction to the lowest sequence that the transaction may
+	// have there. It is kept until the transaction's ranges are closed.
 	firstSeqByPartition map[Partition]uint64
 	// mayStageOffsets is set once the transaction may stage offsets. It is not stored, so a new leader sets it for
 	// every open transaction.

@@ -151,8 +151,8 @@ func (m *Machine) Supersede(rows []Row, beforeOffsetWrite OffsetWriteHook) (busy
 	return ""
 }
 
-// stagedOffsetsRevision is the updated list of one open transaction's staged offsets. An offset with a nil Value is to be
-// dropped.
+// stagedOffsetsRevision is the updated list of one open transaction's staged offsets. An offset with a nil Value is to
+// be dropped.
 type stagedOffsetsRevision struct {
 	entry         *idEntry
 	stagedOffsets []stagedOffset

@@ -83,8 +83,8 @@ func (m *Machine) replaceProducer(
 	m.storeRecord(e, next, w, adaptProducerCallback(next.producer, done))
 }
 
-// adaptProducerCallback adapts done to a callback that takes only a Code. done receives p if the code is OK, and otherwise
-// NoProducer.
+// adaptProducerCallback adapts done to a callback that takes only a Code. done receives p if the code is OK, and
+// otherwise NoProducer.
 func adaptProducerCallback(p Producer, done func(Producer, Code)) func(Code) {
 	return func(code Code) {
 		if code != OK {

@@ -58,8 +58,10 @@ func (c *conn) topicConfigs(t *coord.Topic) []configEntry {
 
 func (c *conn) brokerConfigs() []configEntry {
 	list := listConfigEntries(configs{
-		"auto.create.topics.enable": strconv.FormatBool(c.s.opts.AutoCreate), "default.replication.factor": strconv.Itoa(len(c.s.nodeEndpoints())),
-		"delete.topic.enable": "true", "log.cleanup.policy": "delete", "log.retention.bytes": "-1", "log.retention.ms": "-1",
+		"auto.create.topics.enable":  strconv.FormatBool(c.s.opts.AutoCreate),
+		"default.replication.factor": strconv.Itoa(len(c.s.nodeEndpoints())),
+		"delete.topic.enable":        "true", "log.cleanup.policy": "delete",
+		"log.retention.bytes": "-1", "log.retention.ms": "-1",
 		"message.max.bytes": strconv.Itoa(batch.MaxLen), "min.insync.replicas": strconv.Itoa(c.quorumSize()),
 		"num.partitions": strconv.Itoa(c.s.opts.DefaultPartitions),
 	}, nil)

@@ -186,7 +186,8 @@ func (c *conn) setReadTimeout(d time.Duration) {
 // peekHeader checks a request's size, key and version, and the login state, before the body is read.
 func (c *conn) peekHeader(size int) (h requestHeader, r route, err error) {
 	if size < minRequestLen || size > maxProduceBytes {
-		return h, r, badRequestError("its size is %d bytes; check that the client speaks Kafka, and TLS only if the broker does", size)
+		return h, r, badRequestError(
+			"its size is %d bytes; check that the client speaks Kafka, and TLS only if the broker does", size)
 	}
 	b, err := c.reader.Peek(minRequestLen)
 	if err != nil {
@@ -213,8 +214,8 @@ func (c *conn) peekHeader(size int) (h requestHeader, r route, err error) {
 }
 
 // reserveMemory waits until a request of size bytes fits in its memory budget, and reserves the memory. A request
-// larger than maxSmallRequestBytes gets the reservation in the parameter large. Before login, reserveMemory fails instead
-// of waiting.
+// larger than maxSmallRequestBytes gets the reservation in the parameter large. Before login, reserveMemory fails
+// instead of waiting.
 func (c *conn) reserveMemory(size int, large reservation) (reservation, error) {
 	held := large
 	switch {
@@ -354,8 +355,8 @@ func (c *conn) ensureIngress() *engine.Ingress {
 	return c.ingress
 }
 
-// flushAndAwaitReads hands the queued reads to the engine and waits for them. They may need the disk, so the watchdog tracks
-// how long they take.
+// flushAndAwaitReads hands the queued reads to the engine and waits for them. They may need the disk, so the watchdog
+// tracks how long they take.
 func (c *conn) flushAndAwaitReads(g *engineWaitGroup) {
 	c.readWaitTicks.start()
 	c.flushIngress()

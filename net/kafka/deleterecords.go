@@ -54,7 +54,9 @@ func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []prot
 	allowed := code == 0 && c.RequireKafkaFeature() == nil && (policyIncludesDelete(t) || t.Settings.Import.Copying())
 	extents := make([]partitionExtent, len(asked.Partitions))
 	for i, p := range asked.Partitions {
-		e := partitionExtent{topic: t, partition: uint16(p.Partition), errorCode: c.checkPartition(t, code, p.Partition, noEpoch)}
+		e := partitionExtent{
+			topic: t, partition: uint16(p.Partition), errorCode: c.checkPartition(t, code, p.Partition, noEpoch),
+		}
 		if e.errorCode == 0 && !allowed {
 			e.errorCode = api.ErrPolicyViolation
 		}

@@ -50,8 +50,8 @@ type fetcher struct {
 
 // responseBuilder collects the results of one Fetch response.
 type responseBuilder struct {
-	// partitionResults has the result of every partition that the Fetch considers. partitionFetches has the read state of those
-	// partitions that are actually read, in the same order.
+	// partitionResults has the result of every partition that the Fetch considers. partitionFetches has the read state
+	// of those partitions that are actually read, in the same order.
 	partitionResults []*kmsg.FetchResponseTopicPartition
 	partitionFetches []partitionFetch
 	// batchBytes is the total size of the batches added so far. The response should have between minBytes and maxBytes

@@ -57,8 +57,8 @@ func (w *fetchWriter) write() error {
 	return w.writeUntil(began.Add(transferTimeout))
 }
 
-// copyFileBodies replaces the bodies that are still in files with verified copies. The response's memory reservation already
-// includes them.
+// copyFileBodies replaces the bodies that are still in files with verified copies. The response's memory reservation
+// already includes them.
 func (w *fetchWriter) copyFileBodies() error {
 	w.fileVerifier.copyingFetchesLeft = fetchesWithoutSendfile
 	defer w.s.counters.sendfileFallbacks.Add(1)
@@ -130,8 +130,8 @@ func setTCPCork(socket syscall.RawConn, on int) {
 	_ = socket.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_CORK, on) })
 }
 
-// writeMemoryPieces sends the given number of pieces from the start of unsentPieces, with vectored writes. They must all be
-// in memory.
+// writeMemoryPieces sends the given number of pieces from the start of unsentPieces, with vectored writes. They must
+// all be in memory.
 func (w *fetchWriter) writeMemoryPieces(pieces int) error {
 	buffers := make(net.Buffers, pieces)
 	for i := range buffers {

@@ -10,8 +10,8 @@ import (
 
 // Memory budgets of the whole listener, in bytes.
 const (
-	// Requests of up to maxSmallRequestBytes have their own budget, and reserve memory only once they have fully arrived.
-	// A connection that stalls in the middle of a large request therefore cannot delay small requests.
+	// Requests of up to maxSmallRequestBytes have their own budget, and reserve memory only once they have fully
+	// arrived. A connection that stalls in the middle of a large request therefore cannot delay small requests.
 	maxSmallRequestBytes = 16 << 10
 	smallRequestBudget   = 32 << 20
 	produceBudget        = 256 << 20

@@ -25,7 +25,8 @@ func (c *conn) advertisedEndpoints() []endpoint {
 		nodes, listener = *c.s.externalPort.endpoints.Load(), c.s.externalPort.listener
 	}
 	if n := nodes[0]; n.host == "" {
-		if own := api.KafkaClusterMembership(&c.View).Own(); own != nil && (c.tcp == nil || own.ClusterID == c.View.ClusterID) {
+		if own := api.KafkaClusterMembership(&c.View).Own(); own != nil &&
+			(c.tcp == nil || own.ClusterID == c.View.ClusterID) {
 			addr := addressOf(n, own, listener)
 			return []endpoint{{id: n.id, host: addr.Host, port: addr.Port}}
 		}
@@ -202,7 +203,8 @@ func (c *conn) describeTopic(t *coord.Topic, where brokerSnapshot) kmsg.Metadata
 	}
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, c.topicUUID(t)
-	mayBeAdopted := (!c.View.Writable && api.KafkaClusterMembership(&c.View) != nil) || api.IsPendingRestoredHome(&c.View)
+	mayBeAdopted := (!c.View.Writable && api.KafkaClusterMembership(&c.View) != nil) ||
+		api.IsPendingRestoredHome(&c.View)
 	if mayBeAdopted {
 		out.ErrorCode = api.ErrLeaderNotAvailable
 		return out

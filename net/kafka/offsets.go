@@ -141,7 +141,8 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 			part := kmsg.NewListOffsetsResponseTopicPartition()
 			part.Partition, part.ErrorCode = p.Partition, code
 			if code == 0 && found.Sequence > 0 {
-				part.Offset, part.Timestamp, part.LeaderEpoch = int64(found.Sequence)-1, found.TimeMs, int32(found.Epoch+c.LeaderEpochBase())
+				part.Offset, part.Timestamp, part.LeaderEpoch =
+					int64(found.Sequence)-1, found.TimeMs, int32(found.Epoch+c.LeaderEpochBase())
 				part.OldStyleOffsets = []int64{part.Offset}
 			}
 			out.Partitions, extents = append(out.Partitions, part), extents[1:]
@@ -185,7 +186,9 @@ func (c *conn) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) kmsg.
 	for _, asked := range req.Topics {
 		out := kmsg.OffsetForLeaderEpochResponseTopic{Topic: asked.Topic}
 		for _, p := range asked.Partitions {
-			part := kmsg.OffsetForLeaderEpochResponseTopicPartition{Partition: p.Partition, ErrorCode: extents[0].errorCode, LeaderEpoch: -1, EndOffset: -1}
+			part := kmsg.OffsetForLeaderEpochResponseTopicPartition{
+				Partition: p.Partition, ErrorCode: extents[0].errorCode, LeaderEpoch: -1, EndOffset: -1,
+			}
 			if part.ErrorCode == 0 && p.LeaderEpoch >= 0 && uint32(p.LeaderEpoch) <= c.LeaderEpoch() {
 				part.LeaderEpoch, part.EndOffset = p.LeaderEpoch, int64(extents[0].lastSequence)
 				if e := &extents[0]; uint32(p.LeaderEpoch) < c.LeaderEpochBase() {

@@ -25,8 +25,8 @@ const (
 	// A node looks for changes every rackPollInterval, and repeats an unchanged report every rackReportInterval.
 	rackPollInterval   = 100 * time.Millisecond
 	rackReportInterval = 500 * time.Millisecond
-	// rackReportLifetime is how long the Serves and Consumers fields of a report stay valid. The Rack field stays valid for
-	// the longer rackLifetime, because clients reconnect to a broker whose rack changes.
+	// rackReportLifetime is how long the Serves and Consumers fields of a report stay valid. The Rack field stays valid
+	// for the longer rackLifetime, because clients reconnect to a broker whose rack changes.
 	rackReportLifetime = 2 * time.Second
 	rackLifetime       = 10 * time.Second
 	// consumerActivityWindow is how long after its last Fetch a follower still reports that it has consumers.

@@ -37,7 +37,8 @@ func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 	defer putBuffer(buf)
 	sending, next := c.fetcher.responseBuilder, c.fetcher.predictNextReads()
 	out := fetchWriter{
-		s: c.s, netConn: c.netConn, response: &sending, unsentPieces: encodeFetch(buf, h, resp, sending.partitionFetches),
+		s: c.s, netConn: c.netConn, response: &sending,
+		unsentPieces: encodeFetch(buf, h, resp, sending.partitionFetches),
 	}
 	if !c.s.opts.Sendfile {
 		out.fileVerifier = &c.fetcher.fileVerifier

@@ -91,5 +91,7 @@ func (r *followerReferrals) referToFollowers(c *conn, rack string) {
 		p.result.PreferredReadReplica, f.respondNow = c.BrokerID(followers[int(read.Partition)%len(followers)]), true
 		c.s.counters.referredToFollower.Add(1)
 	}
-	f.partitionFetches = slices.DeleteFunc(f.partitionFetches, func(p partitionFetch) bool { return p.result.PreferredReadReplica >= 0 })
+	f.partitionFetches = slices.DeleteFunc(f.partitionFetches, func(p partitionFetch) bool {
+		return p.result.PreferredReadReplica >= 0
+	})
 }

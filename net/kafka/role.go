@@ -61,5 +61,6 @@ func (c *roleCache) currentRole(v *engine.View) (r replicaGroupRole, known bool)
 	if latest == nil {
 		return replicaGroupRole{}, join == nil && !v.Refilling
 	}
-	return latest.replicaGroupRole, latest.isMember || v.Writable || join == nil || latest.memberListVersion.atLeast(*join)
+	return latest.replicaGroupRole,
+		latest.isMember || v.Writable || join == nil || latest.memberListVersion.atLeast(*join)
 }

@@ -85,7 +85,9 @@ func Listen(o Options) (*Server, error) {
 	s.groupCoordinator = groups.New(o.Broker.View, o.Logger)
 	s.roleCache.joinFile.open(o.DataDir)
 	view := s.refreshRole // the link polls it
-	s.homeLink = homelink.New(homelink.Options{View: view, DescribeNodes: s.describeNodes, Dial: o.DialMember, Log: o.Logger})
+	s.homeLink = homelink.New(homelink.Options{
+		View: view, DescribeNodes: s.describeNodes, Dial: o.DialMember, Log: o.Logger,
+	})
 	s.groupCoordinator.SetRemoteExtentFunc(s.homeLink.ReportedExtent)
 	s.goroutines.Go(func() { s.homeLink.Run(s.ctx) })
 	s.addRoutes()

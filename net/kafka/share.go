@@ -12,8 +12,8 @@ import (
 // routes of share groups.
 func (s *Server) startShareGroups() {
 	s.shareCoordinator = share.New(s.ctx, share.Options{
-		EngineView: s.opts.Broker.View, GroupCoordinator: s.groupCoordinator, Queues: s.opts.Queues, TopicName: s.topicNameCache.nameOfID,
-		DefaultLease: s.opts.DefaultLease, Logger: s.opts.Logger,
+		EngineView: s.opts.Broker.View, GroupCoordinator: s.groupCoordinator, Queues: s.opts.Queues,
+		TopicName: s.topicNameCache.nameOfID, DefaultLease: s.opts.DefaultLease, Logger: s.opts.Logger,
 	})
 	s.groupCoordinator.SetShareCoordinator(s.shareCoordinator)
 	if s.opts.Queues != nil {

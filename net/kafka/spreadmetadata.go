@@ -61,8 +61,8 @@ func describeSpreadTopic(v *engine.View, t *coord.Topic, layout *homelink.Layout
 	return out
 }
 
-// fallbackMetadataBuilder serves Metadata on a secondary's leader while the home is unreachable. It never reports a topic as
-// unknown.
+// fallbackMetadataBuilder serves Metadata on a secondary's leader while the home is unreachable. It never reports a
+// topic as unknown.
 type fallbackMetadataBuilder struct {
 	call       *api.Call
 	membership *kafkahome.State

@@ -29,8 +29,8 @@ const (
 // time, so a process that was paused does not find its requests overdue.
 type watchdog struct {
 	tickCount atomic.Int64
-	// abandonedConns lists the connections that were abandoned at the last tick. They stay open until the next tick, so that
-	// their last responses can be written.
+	// abandonedConns lists the connections that were abandoned at the last tick. They stay open until the next tick, so
+	// that their last responses can be written.
 	abandonedConns []*conn
 }
 

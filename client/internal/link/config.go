@@ -28,7 +28,8 @@ type Config struct {
 	UseSmallBuffers        bool      // connections keep only small buffers; see smallBufferSize
 	ShowPlacementsAsTopics bool      // the broker shows its placements of spread topics as plain topics
 	ClusterID              [16]byte  // the only cluster id to accept; zero accepts any
-	DefaultPort            string    // the client port that an error suggests if an address turns out to be an admin port
+	// the client port that an error suggests if an address turns out to be an admin port
+	DefaultPort string
 }
 
 const (

@@ -12,9 +12,11 @@ import (
 const leaderCheckTopic = "$none"
 
 var (
-	// LeaderCheckFrame is a request that looks up leaderCheckTopic. Only a leader with a quorum responds that the topic does not
-	// exist. A leader that has lost its majority may have been replaced, so it cannot be sure of that.
-	LeaderCheckFrame = (&protocol.Declare{Topic: []byte(leaderCheckTopic), Flags: protocol.DeclareFlagLookup}).AppendFrame(nil)
+	// LeaderCheckFrame is a request that looks up leaderCheckTopic. Only a leader with a quorum responds that the topic
+	// does not exist. A leader that has lost its majority may have been replaced, so it cannot be sure of that.
+	LeaderCheckFrame = (&protocol.Declare{
+		Topic: []byte(leaderCheckTopic), Flags: protocol.DeclareFlagLookup,
+	}).AppendFrame(nil)
 	// pingResponse is the payload of the OK to a PING, which sessions ignore.
 	pingResponse = protocol.AppendOKEmpty(nil, protocol.OpPing)[protocol.HeaderSize:]
 )
@@ -31,9 +33,9 @@ func (c *Conn) CheckLeader() error {
 	return err
 }
 
-// leaderCheck sends LeaderCheckFrame on a connection that a session is using. Behind a load balancer, a new connection might
-// reach another node than the session's. Sessions send no DECLARE once their Outbox is running, so any response to a
-// DECLARE belongs to the probe.
+// leaderCheck sends LeaderCheckFrame on a connection that a session is using. Behind a load balancer, a new connection
+// might reach another node than the session's. Sessions send no DECLARE once their Outbox is running, so any response
+// to a DECLARE belongs to the probe.
 type leaderCheck struct {
 	send  func(frame []byte) // set by Outbox.StartWriter
 	reply atomic.Pointer[chan protocol.ErrorCode]

@@ -97,13 +97,15 @@ func (s *nodeSearch) followHint(from, leader string) {
 		return
 	}
 	if leader != "" && !slices.Contains(s.nodes.KnownAddrs(), leader) {
-		s.unconfiguredHints.currentPassHints = append(s.unconfiguredHints.currentPassHints, leaderHint{from, leader, time.Now()})
+		s.unconfiguredHints.currentPassHints = append(s.unconfiguredHints.currentPassHints,
+			leaderHint{from, leader, time.Now()})
 		leader = ""
 	}
 	if s.nextAddr() == "" {
 		var unanimous bool
-		if leader, unanimous = s.unconfiguredHints.chooseLeader(s.nodes.ConfiguredAddrs(), s.triedAddrs); leader != "" &&
-			!unanimous {
+		if leader, unanimous = s.unconfiguredHints.chooseLeader(
+			s.nodes.ConfiguredAddrs(), s.triedAddrs,
+		); leader != "" && !unanimous {
 			s.cfg.Logger.Warn("no configured address reaches the leader; "+
 				"trying the address that the cluster advertises", "leader", leader)
 		}
@@ -144,7 +146,8 @@ func (s *nodeSearch) nextPause() time.Duration {
 
 func (s *nodeSearch) endPass() {
 	s.unconfiguredHints.endPass()
-	s.triedAddrs, s.followedHintCount, s.anyAccepted, s.electionSeen, s.fatalRefusal = s.triedAddrs[:0], 0, false, false, nil
+	s.triedAddrs, s.followedHintCount, s.anyAccepted, s.electionSeen, s.fatalRefusal =
+		s.triedAddrs[:0], 0, false, false, nil
 }
 
 // recordSuccess resets the backoff.

@@ -22,8 +22,8 @@ type Session interface {
 	OnEnded(err error)
 	// LogAttrs returns the keys and values that identify the session in the log.
 	LogAttrs() []any
-	// IsReconnectUrgent reports whether the broker will soon forget the session's state. The pauses between attempts to reconnect
-	// then stay short.
+	// IsReconnectUrgent reports whether the broker will soon forget the session's state. The pauses between attempts to
+	// reconnect then stay short.
 	IsReconnectUrgent() bool
 }
 

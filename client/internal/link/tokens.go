@@ -40,8 +40,8 @@ func NewTokenCache(source func(context.Context) (string, error)) *TokenCache {
 	return &TokenCache{source: source, sourceLock: make(chan struct{}, 1)}
 }
 
-// NewFileTokenCache returns a TokenCache whose tokens are read from a file. A truncated token still looks like a token, so
-// only the broker can detect that the file was half written. If the broker refuses a new token, the previous one
+// NewFileTokenCache returns a TokenCache whose tokens are read from a file. A truncated token still looks like a token,
+// so only the broker can detect that the file was half written. If the broker refuses a new token, the previous one
 // therefore stays in use.
 func NewFileTokenCache(path string, read func() string) *TokenCache {
 	t := NewTokenCache(func(context.Context) (string, error) { return read(), nil })

@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// KafkaClusterMembership returns the replica group's state as a member of a Kafka cluster of several replica groups. It returns nil
-// if the replica group is not a member of one.
+// KafkaClusterMembership returns the replica group's state as a member of a Kafka cluster of several replica groups. It
+// returns nil if the replica group is not a member of one.
 func KafkaClusterMembership(v *engine.View) *kafkahome.State {
 	if v.Registry == nil || v.Registry.KafkaHome().Own() == nil {
 		return nil
@@ -20,8 +20,8 @@ func KafkaClusterMembership(v *engine.View) *kafkahome.State {
 // does all coordination.
 func IsSecondary(v *engine.View) bool { return KafkaClusterMembership(v).IsSecondary() }
 
-// IsKnownNonCoordinator reports whether this node knows that another node coordinates all groups and transactions. That is
-// so on a follower that knows its leader, and on every node of a secondary.
+// IsKnownNonCoordinator reports whether this node knows that another node coordinates all groups and transactions. That
+// is so on a follower that knows its leader, and on every node of a secondary.
 func IsKnownNonCoordinator(v *engine.View) bool {
 	return (v.Engine == nil && v.Leader >= 0) || IsSecondary(v)
 }
@@ -62,8 +62,8 @@ func IsPendingRestoredHome(v *engine.View) bool {
 	return s.IsHome() && !s.Includes(v.ClusterID)
 }
 
-// PlacementPartitionBase returns the number by which Kafka clients know the first partition of t that this replica group
-// stores. It is 0 unless t is a spread topic.
+// PlacementPartitionBase returns the number by which Kafka clients know the first partition of t that this replica
+// group stores. It is 0 unless t is a spread topic.
 func PlacementPartitionBase(t *coord.Topic) int32 {
 	if t.Route != nil {
 		return int32(t.Route.FirstPartition(t.Route.Local))

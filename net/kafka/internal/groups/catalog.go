@@ -119,8 +119,8 @@ func (k *catalog) putRecord(group string, next groupRecord, members ...coord.Row
 	k.lastWriteByGroup[group] = k.writeQueue.add(append([]coord.Row{next.row(group)}, members...)...)
 }
 
-// resetGroupType resets the type of a group without members, so that a group of any type can use the id. As in Kafka, the
-// group's configs are kept.
+// resetGroupType resets the type of a group without members, so that a group of any type can use the id. As in Kafka,
+// the group's configs are kept.
 func (k *catalog) resetGroupType(group string) {
 	if record := k.groupRecords[group]; record.kind != classicType {
 		k.discardConsumerGroup(group)

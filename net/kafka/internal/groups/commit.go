@@ -100,8 +100,8 @@ func metadataTooLong(metadata string) bool {
 	return units > maxMetadataLen
 }
 
-// commitOffsets checks that the group accepts offsets from the sender, and stores them. It returns 0 once they are committed,
-// or an error code.
+// commitOffsets checks that the group accepts offsets from the sender, and stores them. It returns 0 once they are
+// committed, or an error code.
 func (t *leaderTerm) commitOffsets(group string, from committer, commits map[partition]committedOffset) int16 {
 	var refused int16
 	failed := t.changeOffsets(func(o *offsetStore) (retry <-chan struct{}) {

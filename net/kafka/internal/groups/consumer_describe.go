@@ -66,7 +66,9 @@ func (s *groupSummary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
 	return topics
 }
 
-func (s *groupSummary) describeConsumerGroup(out *kmsg.ConsumerGroupDescribeResponseGroup, topics map[[16]byte]*coord.Topic) {
+func (s *groupSummary) describeConsumerGroup(
+	out *kmsg.ConsumerGroupDescribeResponseGroup, topics map[[16]byte]*coord.Topic,
+) {
 	out.State, out.Epoch, out.AssignmentEpoch, out.AssignorName = s.state, s.generation, s.targetEpoch, s.protocolName
 	for _, m := range s.consumerMembers {
 		memberType := int8(consumerMemberType)

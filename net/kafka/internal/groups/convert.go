@@ -129,7 +129,9 @@ func (k *catalog) markConverted(classic *classicGroup) {
 
 // convertClassicMembers translates the members of a classic group into members of a consumer group. It leaves out
 // members that are still waiting for their first assignment. They will join again.
-func convertClassicMembers(classic *classicGroup, topics reconcile.TopicSource) (members []*reconcile.Member, f failure) {
+func convertClassicMembers(
+	classic *classicGroup, topics reconcile.TopicSource,
+) (members []*reconcile.Member, f failure) {
 	s := classic.Snapshot()
 	owners := map[reconcile.Partition]*reconcile.Member{} // by the latest assignment
 	for i := range s.Members {

@@ -49,7 +49,8 @@ func (co *Coordinator) authorizeMembershipChange(c *api.Call, group string) (*le
 func (co *Coordinator) joinGroup(c *api.Call, req *kmsg.JoinGroupRequest) kmsg.Response {
 	r := co.join(c, req)
 	resp := kmsg.NewPtrJoinGroupResponse()
-	resp.ErrorCode, resp.Generation, resp.MemberID, resp.LeaderID = int16(r.Code), r.Generation, r.MemberID, r.LeaderMemberID
+	resp.ErrorCode, resp.Generation, resp.MemberID, resp.LeaderID =
+		int16(r.Code), r.Generation, r.MemberID, r.LeaderMemberID
 	resp.ProtocolType, resp.Protocol, resp.SkipAssignment =
 		nilIfEmpty(r.ProtocolType), nilIfEmpty(r.Protocol), r.SkipAssignment
 	for _, m := range r.Members {

@@ -13,8 +13,8 @@ import (
 const (
 	// maxMetadataLen bounds the metadata string of a committed offset, in UTF-16 code units as Kafka counts it.
 	maxMetadataLen = 4096
-	// maxTotalOffsetBytes bounds the total size of all groups' offsets. Each row counts as rowOverheadBytes, plus the length
-	// of the group's name, plus the length of its metadata or protocol type.
+	// maxTotalOffsetBytes bounds the total size of all groups' offsets. Each row counts as rowOverheadBytes, plus the
+	// length of the group's name, plus the length of its metadata or protocol type.
 	maxTotalOffsetBytes = 64 << 20
 	rowOverheadBytes    = 96
 	// maxWriteBytes is the size at which a change is split into several ledger records.
@@ -125,8 +125,8 @@ func (o *offsetStore) topicNamesOf(group string, index topicIndex) []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// commit stores all the offsets in commits. If they would exceed maxTotalOffsetBytes, it stores none and returns false. An
-// empty protocolType leaves the group's stored protocol type unchanged.
+// commit stores all the offsets in commits. If they would exceed maxTotalOffsetBytes, it stores none and returns false.
+// An empty protocolType leaves the group's stored protocol type unchanged.
 func (o *offsetStore) commit(group, protocolType string, commits map[partition]committedOffset) bool {
 	growth := 0
 	for p, c := range commits {
@@ -169,8 +169,8 @@ func (o *offsetStore) markActive(group, protocolType string) {
 	}
 }
 
-// removeOffsets deletes a group's offsets in the partitions for which the function gone returns true. A group without offsets
-// stays until removeExpired finds it idle.
+// removeOffsets deletes a group's offsets in the partitions for which the function gone returns true. A group without
+// offsets stays until removeExpired finds it idle.
 func (o *offsetStore) removeOffsets(group string, gone func(partition) bool) {
 	g := o.byGroup[group]
 	if g == nil {

@@ -71,7 +71,10 @@ func offsetKey(group string, p partition) string {
 }
 
 func groupRow(group string, active time.Time, protocolType string) coord.Row {
-	return coord.Row{Key: groupKey(group), Value: append(be.AppendUint64([]byte{offsetsRowVersion}, uint64(active.UnixMilli())), protocolType...)}
+	return coord.Row{
+		Key:   groupKey(group),
+		Value: append(be.AppendUint64([]byte{offsetsRowVersion}, uint64(active.UnixMilli())), protocolType...),
+	}
 }
 
 func offsetRow(group string, p partition, o committedOffset) coord.Row {

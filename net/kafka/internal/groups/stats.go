@@ -76,8 +76,8 @@ func (co *Coordinator) nonShareGroupStats(
 	return list, nil
 }
 
-// collectGroupsWithOffsets returns a report for each group that q selects. It uses the term's offsets if they are loaded, and
-// otherwise reads the table. It never waits for a commit. t is nil on a follower.
+// collectGroupsWithOffsets returns a report for each group that q selects. It uses the term's offsets if they are
+// loaded, and otherwise reads the table. It never waits for a commit. t is nil on a follower.
 func collectGroupsWithOffsets(
 	ctx context.Context, t *leaderTerm, e *engine.Engine, index topicIndex, q coord.Query,
 ) ([]groupWithOffsets, error) {
@@ -132,7 +132,8 @@ func (r *groupWithOffsets) stats(
 	topics map[string]*coord.TopicStats, source topicSource, remote RemoteExtentFunc,
 ) stat.KafkaGroup {
 	g := stat.KafkaGroup{
-		Group: r.name, State: "rebalancing", ProtocolType: r.protocolType, Protocol: r.protocolName, Generation: r.generation,
+		Group: r.name, State: "rebalancing",
+		ProtocolType: r.protocolType, Protocol: r.protocolName, Generation: r.generation,
 		Type: r.kind.String(), Members: []stat.KafkaMember{}, Topics: []stat.KafkaTopic{},
 	}
 	switch r.state {

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// maxGroups and maxTotalMemberBytes bound the number and the memory of the groups that have members, or had some within
-	// emptyGroupLinger.
+	// maxGroups and maxTotalMemberBytes bound the number and the memory of the groups that have members, or had some
+	// within emptyGroupLinger.
 	maxGroups           = 10_000
 	maxTotalMemberBytes = 256 << 20
 	emptyGroupLinger    = time.Minute
@@ -72,9 +72,10 @@ func newTerm(t offsetTable, log *slog.Logger) *leaderTerm {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &leaderTerm{
 		offsetTable: t, log: log, startedAt: time.Now(), ctx: ctx, cancel: cancel,
-		catalogStore:  catalogStore{enabled: func() bool { return false }},
-		classicGroups: map[string]*classicGroup{}, classicMemoryBudget: membership.MemoryBudget{Limit: maxTotalMemberBytes},
-		replyChannels: map[membership.Ticket]chan<- membership.Reply{},
+		catalogStore:        catalogStore{enabled: func() bool { return false }},
+		classicGroups:       map[string]*classicGroup{},
+		classicMemoryBudget: membership.MemoryBudget{Limit: maxTotalMemberBytes},
+		replyChannels:       map[membership.Ticket]chan<- membership.Reply{},
 	}
 }
 
@@ -90,8 +91,8 @@ func (t *leaderTerm) end() {
 	}
 }
 
-// ensureClassicGroup returns a classic group, and creates it if necessary. It returns nil if that would exceed maxGroups. The
-// caller holds mu.
+// ensureClassicGroup returns a classic group, and creates it if necessary. It returns nil if that would exceed
+// maxGroups. The caller holds mu.
 func (t *leaderTerm) ensureClassicGroup(name string) *classicGroup {
 	g := t.classicGroups[name]
 	if g == nil && len(t.classicGroups) < maxGroups {
@@ -102,8 +103,8 @@ func (t *leaderTerm) ensureClassicGroup(name string) *classicGroup {
 	return g
 }
 
-// updateClassicGroup runs f on a group's state machine. It then stores changed members, passes on the replies and rearms the
-// timer. The caller holds mu.
+// updateClassicGroup runs f on a group's state machine. It then stores changed members, passes on the replies and
+// rearms the timer. The caller holds mu.
 func (t *leaderTerm) updateClassicGroup(g *classicGroup, f func(now time.Duration)) {
 	g.lastUsed = time.Now()
 	now, generation := g.lastUsed.Sub(t.startedAt), g.Generation()

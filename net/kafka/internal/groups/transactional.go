@@ -126,8 +126,8 @@ func checkTxnCommitter(
 	return membership.OK
 }
 
-// commitsFit reports whether the offsets would stay within maxTotalOffsetBytes after commits. Commits that add no bytes always
-// fit.
+// commitsFit reports whether the offsets would stay within maxTotalOffsetBytes after commits. Commits that add no bytes
+// always fit.
 func (o *offsetStore) commitsFit(group string, commits map[partition]committedOffset) bool {
 	growth := 0
 	for p, next := range commits {

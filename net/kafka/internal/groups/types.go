@@ -13,8 +13,8 @@ import (
 //
 // The callers of this file's methods hold mu.
 
-// classicGroupIfInUse returns the classic group of that name if it has members or has issued member ids. Otherwise it returns
-// nil.
+// classicGroupIfInUse returns the classic group of that name if it has members or has issued member ids. Otherwise it
+// returns nil.
 func (t *leaderTerm) classicGroupIfInUse(group string) *classicGroup {
 	if g := t.classicGroups[group]; g != nil && !g.Unused() {
 		return g
@@ -61,7 +61,8 @@ func (t *leaderTerm) prepareClassicJoin(group string, j *membership.JoinRequest)
 func (t *leaderTerm) classicJoinMustWait(group string) bool {
 	k := t.catalog
 	return t.classicGroupIfInUse(group) == nil &&
-		(!k.usable() || k.isCorrupt(group) || k.groupRecords[group].kind != classicType || !k.lastWriteByGroup[group].committed())
+		(!k.usable() || k.isCorrupt(group) ||
+			k.groupRecords[group].kind != classicType || !k.lastWriteByGroup[group].committed())
 }
 
 // committer identifies the client that sends an offset commit.
@@ -104,7 +105,8 @@ func (t *leaderTerm) admitCommit(
 func (k *catalog) admitCommit(group string, from committer, commits map[partition]committedOffset) int16 {
 	m := k.member(group, from.MemberID)
 	switch {
-	case from.epoch < 0 && (k.nonEmptyConsumerGroup(group) == nil || (from.transactional && from.Identity == membership.Identity{})):
+	case from.epoch < 0 &&
+		(k.nonEmptyConsumerGroup(group) == nil || (from.transactional && from.Identity == membership.Identity{})):
 		return 0
 	case m == nil && from.InstanceID != "" && k.hasClassicInstance(group, from.InstanceID):
 		return int16(reconcile.FencedInstance)
@@ -136,8 +138,8 @@ func (k *catalog) hasClassicInstance(group, instanceID string) bool {
 	return m != nil && m.Classic != nil
 }
 
-// admitOffsetFetch checks the member of an OffsetFetch request to a consumer group. It returns an error code if the member is
-// unknown or its epoch is stale, and otherwise 0.
+// admitOffsetFetch checks the member of an OffsetFetch request to a consumer group. It returns an error code if the
+// member is unknown or its epoch is stale, and otherwise 0.
 func (t *leaderTerm) admitOffsetFetch(group, memberID string, epoch int32) int16 {
 	switch m := t.catalog.member(group, memberID); {
 	case memberID == "" || t.typeOf(group) != consumerType:

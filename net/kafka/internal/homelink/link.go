@@ -36,8 +36,8 @@ const (
 // Options configures a Link.
 type Options struct {
 	View func() engine.View
-	// DescribeNodes describes the nodes of this replica group. It is called on the group's leader. own is the replica group's
-	// entry in the list of members.
+	// DescribeNodes describes the nodes of this replica group. It is called on the group's leader. own is the replica
+	// group's entry in the list of members.
 	DescribeNodes func(v *engine.View, own *kafkahome.Member) []Node
 	// Dial connects to another replica group, and logs in with the token that the replica groups use among themselves.
 	// If it is nil, no other replica group can be reached.
@@ -179,7 +179,9 @@ func (l *Link) MembersWithoutReport(v *engine.View) (names []string) {
 	}
 	heard := l.replicaGroupTable.list(&s.Cluster, time.Now())
 	for _, m := range s.Cluster.Members {
-		live := slices.ContainsFunc(heard, func(g ReplicaGroupDescription) bool { return g.Name == m.Group && !g.IsStale() })
+		live := slices.ContainsFunc(heard, func(g ReplicaGroupDescription) bool {
+			return g.Name == m.Group && !g.IsStale()
+		})
 		if m.Slot == 0 {
 			live = l.heardHomeWithin(silenceTimeout) // forwarding needs direct contact
 		}
@@ -215,7 +217,8 @@ func (l *Link) Layout(ctx context.Context, v *engine.View, external bool) Layout
 	return newLayout(&s.Cluster, l.knownReplicaGroups(v, s), external)
 }
 
-// knownReplicaGroups returns the latest description of each member that this leader knows of, including its own replica group.
+// knownReplicaGroups returns the latest description of each member that this leader knows of, including its
+// own replica group.
 func (l *Link) knownReplicaGroups(v *engine.View, s *kafkahome.State) []ReplicaGroupDescription {
 	return append(l.replicaGroupTable.list(&s.Cluster, time.Now()), l.describeOwnReplicaGroup(v, s))
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// startRebalance starts a join phase unless one is running. It completes the phase at once if no member has to be waited
-// for.
+// startRebalance starts a join phase unless one is running. It completes the phase at once if no member has to be
+// waited for.
 func (g *Group) startRebalance(now time.Duration) {
 	if g.state == CompletingRebalance {
 		g.dropAssignments()
@@ -166,8 +166,9 @@ func (g *Group) dropAssignments() {
 }
 
 func (g *Group) replyToSync(now time.Duration, m *member) {
-	g.readyReplies = append(g.readyReplies, Reply{Ticket: m.syncTicket, ProtocolType: g.protocolType, Protocol: g.protocolName,
-		Assignment: m.assignment})
+	g.readyReplies = append(g.readyReplies, Reply{
+		Ticket: m.syncTicket, ProtocolType: g.protocolType, Protocol: g.protocolName, Assignment: m.assignment,
+	})
 	m.syncTicket = 0
 	g.extendSession(now, m)
 }

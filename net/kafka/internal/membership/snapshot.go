@@ -40,7 +40,8 @@ func (g *Group) TakeSnapshotIfChanged() (s Snapshot, changed bool) {
 // Snapshot returns the group's state.
 func (g *Group) Snapshot() Snapshot {
 	s := Snapshot{
-		Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocolName, Rebalancing: g.state != Stable,
+		Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocolName,
+		Rebalancing: g.state != Stable,
 	}
 	for _, m := range g.members {
 		s.Members = append(s.Members, StoredMember{m.JoinRequest, m.assignment})

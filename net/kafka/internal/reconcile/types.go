@@ -107,8 +107,8 @@ type Topic struct {
 	PartitionCount int32
 }
 
-// TopicSource is an immutable set of topics. Its dynamic type must be comparable, because a group looks up its topics again
-// whenever it is given a different value.
+// TopicSource is an immutable set of topics. Its dynamic type must be comparable, because a group looks up its topics
+// again whenever it is given a different value.
 type TopicSource interface {
 	Find(name string) (Topic, bool)
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// unknownLeaderEpoch is Kafka's leader epoch -1. It is used because a work queue's delivery does not carry the epoch in which
-// its message was stored.
+// unknownLeaderEpoch is Kafka's leader epoch -1. It is used because a work queue's delivery does not carry the epoch in
+// which its message was stored.
 const unknownLeaderEpoch wal.Epoch = math.MaxUint32
 
 // MaxShareFetchLen returns the most bytes that an ShareFetchEncoder needs for m.

@@ -147,7 +147,8 @@ func FirstRecordBounds(records []byte) (first, last, timeMs uint64) {
 	return uint64(rec.Sequence), uint64(rec.Last()), rec.TimestampMs
 }
 
-// RecordFlags returns the record flags that say where the batch's timestamps come from and whether it has excess headers.
+// RecordFlags returns the record flags that say where the batch's timestamps come from and whether it
+// has excess headers.
 func (p *ProducedBatch) RecordFlags(appendTime bool) uint16 {
 	flags := wal.FlagCreateTime
 	if appendTime {

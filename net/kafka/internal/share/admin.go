@@ -234,7 +234,8 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 			continue
 		}
 		g := stat.KafkaGroup{
-			Group: name, Type: stat.TypeShare, State: stat.KafkaStateUnknown, ProtocolType: "share", Protocol: assignorName,
+			Group: name, Type: stat.TypeShare, State: stat.KafkaStateUnknown,
+			ProtocolType: "share", Protocol: assignorName,
 			Members: []stat.KafkaMember{}, Topics: append([]stat.KafkaTopic{}, topics[name]...),
 		}
 		if t != nil {

@@ -216,9 +216,9 @@ func (f *fetchRequest) acquireRecords() refusal {
 	return refusal{}
 }
 
-// recordWaitTime returns how long to wait for records. A client cannot acknowledge while its fetch waits, and with order per
-// key the next records are not delivered until it does. So a client that holds records gets a short wait, which grows
-// with the time that it has held them.
+// recordWaitTime returns how long to wait for records. A client cannot acknowledge while its fetch waits, and with
+// order per key the next records are not delivered until it does. So a client that holds records gets a short wait,
+// which grows with the time that it has held them.
 func (f *fetchRequest) recordWaitTime() time.Duration {
 	wait := f.maxWait()
 	if f.response.hasError {

@@ -69,7 +69,9 @@ func (co *Coordinator) offsetsOf(
 	return out, refusal{}
 }
 
-func describeTopicOffsets(c *api.Call, group string, a offsetsRequestTopic, parts []coord.GroupPartitionStats) offsetsResponseTopic {
+func describeTopicOffsets(
+	c *api.Call, group string, a offsetsRequestTopic, parts []coord.GroupPartitionStats,
+) offsetsResponseTopic {
 	out := offsetsResponseTopic{Topic: a.Topic}
 	topic, r := topicFor(c, access.DescribeGroup, a.Topic, group)
 	switch r.code {
@@ -131,8 +133,8 @@ func (co *Coordinator) alterOffsets(c *api.Call, req *kmsg.AlterShareGroupOffset
 	return resp
 }
 
-// alterTopicOffsets sets the start offsets of a topic's partitions in the group's work queue, which it creates if necessary. A
-// refusal fails the whole request.
+// alterTopicOffsets sets the start offsets of a topic's partitions in the group's work queue, which it creates if
+// necessary. A refusal fails the whole request.
 func (co *Coordinator) alterTopicOffsets(
 	q queueAdmin, asked *kmsg.AlterShareGroupOffsetsRequestTopic, out *kmsg.AlterShareGroupOffsetsResponseTopic,
 ) refusal {

@@ -191,8 +191,9 @@ func (s *session) leaveUnneededQueues() {
 	})
 }
 
-// leaveUnneededQueuesSoon makes the session run leaveUnneededQueues soon. It interrupts a waiting fetch, which makes that call before
-// it responds. If no request is in progress, leaveUnneededQueuesSoon makes the call on a new goroutine.
+// leaveUnneededQueuesSoon makes the session run leaveUnneededQueues soon. It interrupts a waiting fetch, which makes
+// that call before it responds. If no request is in progress, leaveUnneededQueuesSoon makes the call on
+// a new goroutine.
 func (s *session) leaveUnneededQueuesSoon() {
 	s.interruptFetch()
 	if s.mu.TryLock() {

@@ -64,7 +64,9 @@ func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Respo
 	return resp
 }
 
-func newTransactionFilter(req *kmsg.ListTransactionsRequest, now time.Time) (keep func(kafkatxn.Description) bool, valid bool) {
+func newTransactionFilter(
+	req *kmsg.ListTransactionsRequest, now time.Time,
+) (keep func(kafkatxn.Description) bool, valid bool) {
 	var pattern *regexp.Regexp
 	if text := req.TransactionalIDPattern; text != nil && *text != "" {
 		if len(*text) > maxPatternBytes {
