@@ -36,12 +36,12 @@ type ackRequest struct {
 
 func (a *ackRequest) sequence() uint64 { return cmp.Or(a.renewalSeq, a.msg.Sequence) }
 
-// deliveryCount returns how many deliveries a ends.
-func (a *ackRequest) deliveryCount() int { return a.msg.count() + int(a.mergedCount) }
+// messageCount returns how many deliveries a ends.
+func (a *ackRequest) messageCount() int { return a.msg.count() + int(a.mergedCount) }
 
 // isContinuedBy reports whether m directly follows a's last message, both in sequence and in delivery id.
 func (a *ackRequest) isContinuedBy(m *Message) bool {
-	return m.Sequence == a.msg.Sequence+uint64(a.deliveryCount()) && m.leasedWith(a.msg)
+	return m.Sequence == a.msg.Sequence+uint64(a.messageCount()) && m.leasedWith(a.msg)
 }
 
 func (a *ackRequest) endsDelivery() bool {
@@ -90,7 +90,7 @@ type ackStream struct {
 func (s *ackStream) send(a ackRequest) {
 	s.sendBuffered()
 	a.frameRequestCount = 0
-	if a.deliveryCount() > 1 && a.op == protocol.OpAck && a.flags == 0 {
+	if a.messageCount() > 1 && a.op == protocol.OpAck && a.flags == 0 {
 		s.sendRanges([]ackRequest{a})
 		return
 	}
@@ -105,7 +105,7 @@ func (s *ackStream) bufferAck(m *Message, count int, held uint64, merge bool) {
 	if len(acks) == 0 {
 		s.partitionsWithAcks = append(s.partitionsWithAcks, m.assignedPartition)
 	} else if last := &acks[len(acks)-1]; merge && last.isContinuedBy(m) &&
-		last.deliveryCount()+count <= maxMergedAcks {
+		last.messageCount()+count <= maxMergedAcks {
 		last.mergedCount, last.leaseAgeTicks = last.mergedCount+uint16(count), max(last.leaseAgeTicks, held)
 		return
 	}
@@ -163,7 +163,7 @@ func (s *ackStream) sendBuffered() {
 func (s *ackStream) sendRanges(acks []ackRequest) (n int) {
 	first, runs := acks[0].msg, s.rangeScratch[:0]
 	for total := 0; n < len(acks); n++ {
-		m, count := acks[n].msg, acks[n].deliveryCount()
+		m, count := acks[n].msg, acks[n].messageCount()
 		if total += count; total > protocol.MaxBatchCount || m.ownershipEpoch != first.ownershipEpoch {
 			break
 		}
@@ -194,7 +194,7 @@ func (s *ackStream) sendRanges(acks []ackRequest) (n int) {
 // applyResponse applies the broker's response to a request.
 func (s *ackStream) applyResponse(a *ackRequest, refusal *protocol.Error) {
 	if len(s.lostAcks) > 0 && a.endsDelivery() && (refusal == nil || refusal.Code == protocol.CodeDLQUnavailable) {
-		for i := range a.deliveryCount() {
+		for i := range a.messageCount() {
 			delete(s.lostAcks, lostAck{a.msg.assignedPartition.id, a.msg.Sequence + uint64(i)})
 		}
 	}
@@ -211,7 +211,7 @@ func (s *ackStream) applyResponse(a *ackRequest, refusal *protocol.Error) {
 	case refusal.Code.Retriable() && a.flags&protocol.AckFlagProgress == 0:
 		if !a.wasRefusedTemporarily {
 			a.wasRefusedTemporarily = true
-			s.retryingMessageCount += a.deliveryCount()
+			s.retryingMessageCount += a.messageCount()
 		}
 		a.lastRefusal = refusal
 		s.retryQueue = append(s.retryQueue, *a) // the credit window limits the length of this queue
@@ -226,7 +226,7 @@ func (s *ackStream) applyResponse(a *ackRequest, refusal *protocol.Error) {
 		}
 	}
 	if a.wasRefusedTemporarily {
-		s.retryingMessageCount -= a.deliveryCount()
+		s.retryingMessageCount -= a.messageCount()
 	}
 	if a.reason == protocol.NackReject {
 		a.msg.assignedPartition.pendingRejectCount--
@@ -242,7 +242,7 @@ func (s *ackStream) unconfirmedError() error {
 	}
 	count := func(a *ackRequest) {
 		if a.preventsRedelivery() {
-			n += s.lostAcks.countNotLost(a.msg, a.deliveryCount())
+			n += s.lostAcks.countNotLost(a.msg, a.messageCount())
 		}
 		if a.lastRefusal != nil {
 			cause = a.lastRefusal
@@ -272,7 +272,7 @@ func (s *ackStream) failPendingRequests() {
 	}
 	for _, a := range s.retryQueue {
 		if a.preventsRedelivery() {
-			s.lostAcks.add(a.msg, a.deliveryCount())
+			s.lostAcks.add(a.msg, a.messageCount())
 		}
 		a.notifyWaiter(ErrConnectionLost)
 	}

@@ -228,7 +228,7 @@ func (d *leaderlessMode) interceptAck(a *ackRequest) bool {
 		return false
 	}
 	if a.preventsRedelivery() {
-		d.member.acks.lostAcks.add(a.msg, a.deliveryCount())
+		d.member.acks.lostAcks.add(a.msg, a.messageCount())
 	}
 	a.notifyWaiter(errAckWithoutLeader)
 	return true

@@ -116,7 +116,7 @@ func (r *leaseResumption) tryPark(a *ackRequest) bool {
 		return false
 	}
 	if a.preventsRedelivery() {
-		r.acks.lostAcks.add(a.msg, a.deliveryCount()) // it counts as lost until the broker confirms it
+		r.acks.lostAcks.add(a.msg, a.messageCount()) // it counts as lost until the broker confirms it
 	}
 	if a.endsDelivery() {
 		r.parkedAcks = append(r.parkedAcks, *a)
@@ -161,7 +161,7 @@ func (r *leaseResumption) resumeLeases(tick uint64) {
 		r.requestLease(m, m.Sequence)
 	}
 	for _, a := range parked {
-		for i := range a.deliveryCount() {
+		for i := range a.messageCount() {
 			r.requestLease(a.msg, a.msg.Sequence+uint64(i))
 		}
 		r.send(a)

@@ -12,7 +12,7 @@ type groupSpec struct {
 	name          string
 	startPolicy   protocol.StartPolicy
 	settings      *metadata.GroupSettings // nil if the request has no settings, or has the MERGE flag
-	namedSettings metadata.Patch          // the settings that the request names
+	namedSettings metadata.Patch          // only the settings that the request sets explicitly
 	// isBroadcast is set if the request is for a broadcast group. It must match the existing group, even if the request
 	// has no settings. wantsWorkQueue is set if a SUB has the SHARED flag.
 	isBroadcast, wantsWorkQueue bool

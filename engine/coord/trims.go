@@ -48,8 +48,8 @@ type journalTrimState struct {
 	// changedPartitions lists the partitions whose trim.Plan or trim.Receipt has changed. The journal's delivery loop
 	// appends to it.
 	changedPartitions []trim.Key
-	// hasAllParcelRecords is set once this node has the record of every parcel that the ledger lists. It never becomes
-	// false again, because only the snapshot of a catch-up can list a parcel before its record has arrived.
+	// hasAllParcelRecords is set once this node has the record of every parcel that the ledger lists. It stays true,
+	// because a record normally arrives with its row. A catch-up is the exception, which catchingUp covers.
 	// checkedSinceLastRetry prevents another search for missing records before the next retry.
 	hasAllParcelRecords, checkedSinceLastRetry bool
 	// catchingUp is set until the journal's catch-up ends. Meanwhile any record may be missing.

@@ -47,7 +47,7 @@ func (s TopicSettings) AllKafkaConfigs() map[string]string {
 // Kafka configs with them.
 func (s TopicSettings) WithKafkaConfigs(configs map[string]string) (TopicSettings, error) {
 	j := topicSettingsJSON{Kafka: maps.Clone(configs)}
-	err := j.normalizeRequested(s.Kafka)
+	err := j.normalizeKafkaConfigs(s.Kafka)
 	if err == nil {
 		s.Retention.Ms, s.Retention.Bytes = j.RetentionMs, j.RetentionBytes
 		s.Retention.Unread = s.Retention.Unread && s.Retention.Limited()
@@ -83,8 +83,8 @@ func (l retentionLimitField) valueInConfigs(configs map[string]string) uint64 {
 	return uint64(max(n, l.minimum))
 }
 
-// normalizeRequested validates the Kafka configs of a request and moves their retention limits to the native keys.
-func (j *topicSettingsJSON) normalizeRequested(current KafkaConfigs) error {
+// normalizeKafkaConfigs validates the Kafka configs of a request and moves their retention limits to the native keys.
+func (j *topicSettingsJSON) normalizeKafkaConfigs(current KafkaConfigs) error {
 	if err := validateAndCanonicalizeConfigs(j.Kafka, current); err != nil {
 		return err
 	}

@@ -5,7 +5,7 @@ import "github.com/mortarmq/mortarmq/protocol"
 // Type is the type byte of a mutation.
 type Type uint8
 
-// The mutation types; their numbers are never used for anything else.
+// The mutation types. Their numbers are stored on disk, so never change or reuse one.
 const (
 	TypeTopicCreated Type = iota + 1
 	TypeTopicDeleted

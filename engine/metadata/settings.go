@@ -91,7 +91,7 @@ func ParseTopicSettings(b []byte) (TopicSettings, error) { return parseRequested
 // parseRequestedSettings is like ParseTopicSettings, for a topic that already has the Kafka configs in current. It does
 // not validate a config again if the request leaves its value unchanged.
 func parseRequestedSettings(b []byte, current KafkaConfigs) (TopicSettings, error) {
-	s, err := parseTopicSettings(b, func(j *topicSettingsJSON) error { return j.normalizeRequested(current) })
+	s, err := parseTopicSettings(b, func(j *topicSettingsJSON) error { return j.normalizeKafkaConfigs(current) })
 	if _, tooLong := s.storedForm(); tooLong != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", tooLong, protocol.CodeInvalidTopic)
 	}

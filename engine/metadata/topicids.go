@@ -92,7 +92,7 @@ func (s *State) ReusableTopicID(name string, usable func(id uint16) bool) uint16
 	return oldestHeld
 }
 
-// collectDeletedTopicIDs starts tracking the ids that were deleted at feature level 1.
+// collectDeletedTopicIDs queues the ids of all deleted topics for release. Feature level 1 did not track them.
 func (s *State) collectDeletedTopicIDs() {
 	for i := range s.highestTopicID {
 		if s.TopicDeleted(i + 1) {

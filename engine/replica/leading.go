@@ -58,16 +58,16 @@ func (l *Log) Progress(p *Progress) {
 
 // leadership is what a node keeps while it is elected or leads.
 type leadership struct {
-	electedAt                 time.Duration // when this node was elected
-	nextHeartbeatAt           time.Duration
-	openingRoundsApplied      bool // this leader's first round in every log is committed and applied
-	serving                   bool
-	hasServed                 bool    // it has served in this epoch before
-	readOnly                  bool    // serving has not begun, or has stopped; see updateServing
-	awaitingProbeRoundIndexes bool    // ProbeLogs was emitted, and Node.Probed has not been called yet
-	probeRoundIndexes         []Index // per log, the probe round that must commit before serving resumes
-	logProgress               []leaderLogProgress
-	nominee                   chosenSuccessor
+	electedAt            time.Duration // when this node was elected
+	nextHeartbeatAt      time.Duration
+	openingRoundsApplied bool // this leader's first round in every log is committed and applied
+	serving              bool
+	hasServed            bool    // it has served in this epoch before
+	readOnly             bool    // serving has not begun, or has stopped; see updateServing
+	probeInFlight        bool    // ProbeLogs was emitted, and Node.Probed has not been called yet
+	probeRoundIndexes    []Index // per log, the probe round that must commit before serving resumes
+	logProgress          []leaderLogProgress
+	nominee              chosenSuccessor
 
 	// These fields hold the contents of the last SetRoom that was emitted; see updateQuorumSpace.
 	quorumSpaceReported, quorumHasSpace         bool
@@ -446,8 +446,8 @@ func (n *Node) Opened(now time.Duration, epoch Epoch) {
 func (n *Node) Probed(now time.Duration, epoch Epoch, lasts []Index) {
 	n.advanceClock(now)
 	if n.role == leader && epoch == n.persistentState.Promised &&
-		n.leadership.awaitingProbeRoundIndexes && len(lasts) == n.logCount() {
-		n.leadership.awaitingProbeRoundIndexes, n.leadership.probeRoundIndexes = false, lasts
+		n.leadership.probeInFlight && len(lasts) == n.logCount() {
+		n.leadership.probeInFlight, n.leadership.probeRoundIndexes = false, lasts
 	}
 	n.maybeHandOverAndEmitState()
 }
@@ -496,9 +496,9 @@ func (n *Node) updateServing() {
 	case !l.readOnly: // already serving
 	case !n.leadership.needsProbeRoundsToResume():
 		n.startServing()
-	case l.probeRoundIndexes == nil && !l.awaitingProbeRoundIndexes:
+	case l.probeRoundIndexes == nil && !l.probeInFlight:
 		// A lease shows only that heartbeats get through. Commit an empty round in each log to show that writes do.
-		l.awaitingProbeRoundIndexes = true
+		l.probeInFlight = true
 		n.emit(ProbeLogs{Epoch: n.persistentState.Promised})
 	case l.probeRoundIndexes != nil && l.probeRoundsCommitted():
 		n.startServing()

@@ -35,7 +35,7 @@ const (
 // pendingProduce is a Produce request in progress.
 type pendingProduce struct {
 	requestHeader
-	c               *conn
+	conn            *conn
 	engine          *engine.Engine
 	acks            int16
 	transactionalID string
@@ -82,7 +82,7 @@ type producedBatch struct {
 }
 
 func (c *conn) readProduce(h requestHeader, size int) (err error) {
-	r := &pendingProduce{requestHeader: h, c: c}
+	r := &pendingProduce{requestHeader: h, conn: c}
 	c.acquirePipelineSlot()
 	c.pipeline.push(r)
 	r.unfinishedBatchCount.Store(1)
@@ -170,7 +170,7 @@ func (r *pendingProduce) decode(body wireReader) error {
 
 // submit checks each batch and hands it to its shard.
 func (r *pendingProduce) submit() {
-	c, inflatable := r.c, maxInflatedBytes
+	c, inflatable := r.conn, maxInflatedBytes
 	r.engine = c.View.Engine
 	var topic *coord.Topic
 	var code int16
@@ -216,7 +216,7 @@ func (r *pendingProduce) submit() {
 
 // enqueueBatch queues a checked batch for its shard.
 func (r *pendingProduce) enqueueBatch(b *producedBatch) {
-	c := r.c
+	c := r.conn
 	if r.acks == acksAll {
 		b.Durability = protocol.DurabilityQuorum
 	}
@@ -233,13 +233,13 @@ func (r *pendingProduce) enqueueBatch(b *producedBatch) {
 }
 
 func (r *pendingProduce) checkTopic(name string) (t *coord.Topic, code int16, text string) {
-	switch t, code = r.c.topicOnLeader(name, access.Publish); {
+	switch t, code = r.conn.topicOnLeader(name, access.Publish); {
 	case r.acks < acksAll || r.acks > 1:
 		return nil, api.ErrInvalidRequiredAcks, "acks must be -1, 0 or 1"
 	case code != 0:
 		return nil, code, ""
 	}
-	if err := r.c.RequireKafkaFeature(); err != nil {
+	if err := r.conn.RequireKafkaFeature(); err != nil {
 		return nil, api.ErrPolicyViolation, err.Error()
 	}
 	return t, 0, ""
@@ -322,21 +322,21 @@ func (r *pendingProduce) Appended(a *engine.Append) {
 	if a != nil {
 		a.Batch = nil
 		if a.Code != 0 {
-			r.c.pipeline.hadRefusal.Store(true)
+			r.conn.pipeline.hadRefusal.Store(true)
 		}
 	}
 	if r.unfinishedBatchCount.Add(-1) > 0 {
 		return
 	}
 	// Release the memory now, because the client may be slow to read the response.
-	r.c.pipeline.reservedBytes.Add(-r.reservedMemory.bytes)
+	r.conn.pipeline.reservedBytes.Add(-r.reservedMemory.bytes)
 	r.reservedMemory.release()
 	if r.frame != nil {
 		putBuffer(r.frame)
 		r.frame = nil
 	}
 	r.finished.Store(true)
-	if p := &r.c.pipeline; !p.runningInline.Load() {
+	if p := &r.conn.pipeline; !p.runningInline.Load() {
 		signal(p.wake)
 	}
 }
@@ -345,7 +345,7 @@ func (r *pendingProduce) Appended(a *engine.Append) {
 // stored.
 func (r *pendingProduce) buildResponse() (resp *kmsg.ProduceResponse, ok bool) {
 	resp, ok = kmsg.NewPtrProduceResponse(), true
-	counters := &r.c.s.counters
+	counters := &r.conn.s.counters
 	for i := range r.batches {
 		b := &r.batches[i]
 		out := kmsg.NewProduceResponseTopicPartition()
@@ -375,7 +375,7 @@ func (r *pendingProduce) buildResponse() (resp *kmsg.ProduceResponse, ok bool) {
 				out.LogAppendTime = int64(appendTimeOf(r.engine, b))
 			}
 			if b.SkippedLost {
-				logProducerResumed(r.c.s.opts.Logger, b)
+				logProducerResumed(r.conn.s.opts.Logger, b)
 			}
 			counters.producedMessages.Add(uint64(b.messageCount))
 			counters.producedBytes.Add(uint64(b.wireBytes))
@@ -403,7 +403,7 @@ func (r *pendingProduce) responseSoFar() *kmsg.ProduceResponse {
 		out.Partition = r.batches[i].partition
 		addProduceResult(resp, r.batches[i].topic, out)
 	}
-	r.c.s.counters.refusedBatches.Add(uint64(len(r.batches)))
+	r.conn.s.counters.refusedBatches.Add(uint64(len(r.batches)))
 	return resp
 }
 

@@ -23,7 +23,7 @@ const (
 // spread. If the request has to add the partition to the transaction, checkTransactional appends it to
 // r.partitionsToAdd.
 func (r *pendingProduce) checkTransactional(b *producedBatch) (code int16, text string) {
-	c := r.c
+	c := r.conn
 	if b.Topic.Route != nil { // clients abort after this code, and can begin another transaction
 		return api.ErrInvalidRecord, "a transaction cannot write to a spread topic; produce to it without one"
 	}
@@ -60,7 +60,7 @@ func (b *producedBatch) txnPartition() kafkatxn.Partition {
 // addPartitionsToTxn adds r.partitionsToAdd to the transaction in one step. The connection is not read meanwhile, so no
 // later batch can overtake the batches that wait for this step.
 func (r *pendingProduce) addPartitionsToTxn(caller kafkatxn.Caller) (code int16, text string) {
-	c := r.c
+	c := r.conn
 	c.flushIngress()
 	code = c.RunTxnRequest(caller.ID, func(done func(kafkatxn.Code)) int16 {
 		return c.WithTxnCoordinator(func(m *kafkatxn.Machine) { m.AddPartitions(caller, r.partitionsToAdd, done) })

@@ -16,7 +16,7 @@ const resendAfterRestoreText = "the partition was restored and an earlier batch 
 // would take the success of this batch as confirming the refused one too. The connection is closed instead, so that the
 // producer resends from its oldest unconfirmed batch.
 func (r *pendingProduce) ApproveSkip() bool {
-	if !r.c.pipeline.hadRefusal.Load() {
+	if !r.conn.pipeline.hadRefusal.Load() {
 		return true
 	}
 	r.mustReconnect.Store(true)

@@ -23,7 +23,8 @@ type Stats struct {
 	SendfileFallbacks uint64
 	// FollowerBytes is the part of FetchedBytes that this node sent as a follower.
 	FollowerBytes uint64
-	// SentToFollower and SentToLeader count the partitions of Fetch responses that named another node to read from.
+	// SentToFollower and SentToLeader count how often a Fetch response redirected a partition's consumer to a follower,
+	// or to the leader.
 	SentToFollower, SentToLeader uint64
 	// ServesRack is set while this node is a follower that takes the consumers of its rack.
 	ServesRack bool

@@ -131,9 +131,9 @@ func (rd *groupReader) abandonRetryReview(seq wal.Sequence) bool {
 	return true
 }
 
-// mayReferToFollower reports whether a consumer may fetch messages from a follower, without the leader reading them. If
-// the feature level allows redriving a message for a single group, the client must also have promised to leave redriven
-// messages to the leader.
+// mayReferToFollower reports whether a consumer may fetch messages from a follower, without the leader reading them. Only
+// the leader can filter messages that were redriven for a single group. So once the feature level allows those, the
+// client must have promised to leave redriven messages to the leader.
 func (d *Loop) mayReferToFollower(con *consumer, g *groupDelivery) bool {
 	return !g.needsRecordsInMemory() &&
 		(con.sub.ReferralsSkipRedriven || d.topics.FeatureLevel() < feature.RedriveToGroup.Level)

@@ -10,8 +10,8 @@ import (
 // The tables have at most one row for each partition:
 //
 //	key      topic u16 | partition u16 | incarnation u64
-//	plan     from u64 | to u64 | unconditional u64 | start u64
-//	receipt  released u64 | prepared u64 | lost u64
+//	plan     PreviousFirstSeq u64 | TargetFirstSeq u64 | UnconditionalFirstSeq u64 | LogStart u64
+//	receipt  ReleasedBefore u64 | PreparedFirstSeq u64 | LostBefore u64
 const (
 	PlanTable    ledger.TableID = 14
 	ReceiptTable ledger.TableID = 15

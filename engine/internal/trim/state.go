@@ -29,8 +29,9 @@
 // compaction trims a partition from 1 to 40. A follower that has only journal 0 sees the trim and its plan, but no
 // receipt, so it still begins at 1. It deletes the segments when step 4 arrives, which is after the parcels.
 //
-// A leader may fail between the steps. Its successor completes a trim that reached step 3, provided that it has step 1
-// and hence the parcels. It abandons any other trim and serves the segments; see State.FirstToKeepAsLeader.
+// A leader may fail between the steps. Its successor completes a trim that reached step 3, provided that it has the
+// parcels: either it has step 1, or a majority has elected it, so it holds everything that was committed. It abandons
+// any other trim and serves the segments; see State.FirstToKeepAsLeader.
 //
 // # What the caller must check
 //

@@ -223,7 +223,7 @@ func propose(l Ledger, w *port.Write) {
 	}
 }
 
-// openRanges opens a range for a transaction in each of the partitions ids, which must be distinct. That may take
+// openRanges opens a range for a transaction in each partition in ids, which has no duplicates. That may take
 // several writes. It appends the ranges to the slice `opened`, and passes the result to the callback `done`.
 func (j *journalRanges) openRanges(
 	t kafkatxn.Txn, startedMs uint64, ids []kafkatxn.Partition, opened []kafkatxn.Range,
@@ -239,7 +239,7 @@ func (j *journalRanges) openRanges(
 		} else if refusal := j.checkCanOpenRange(&r, old, len(added)); refusal != nil {
 			err = refusal
 		} else {
-			r.addOpening(w)
+			r.addAsOpenTo(w)
 			added = append(added, r.partition)
 		}
 	}

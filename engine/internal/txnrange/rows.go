@@ -113,9 +113,9 @@ func (r *rangeRow) asRange() kafkatxn.Range {
 	return kafkatxn.Range{Txn: r.txn, Partition: r.partition, StartedMs: r.startedMs, First: uint64(r.first)}
 }
 
-// addOpening adds r to w as a new open range. When the shard appends w, it sets the range's first sequence to the
+// addAsOpenTo adds r to w as a new open range. When the shard appends w, it sets the range's first sequence to the
 // partition's next sequence.
-func (r rangeRow) addOpening(w *port.Write) {
+func (r rangeRow) addAsOpenTo(w *port.Write) {
 	r.last = unboundedSequence
 	w.Changes.Put(rangeTable, r.key(), r.value())
 	w.GateChanges = append(w.GateChanges, port.GateChange{

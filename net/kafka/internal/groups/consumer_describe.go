@@ -37,7 +37,7 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 		case s.kind != consumerType: // tools then try DescribeGroups
 			f = newFailure(codeGroupIDNotFound, "group %q is a %s group", name, s.kind)
 		default:
-			s.describeConsumerGroup(&out, s.heldTopics(c))
+			s.describeConsumerGroup(&out, s.topicsOfAssignments(c))
 			if req.IncludeAuthorizedOperations {
 				out.AuthorizedOperations = AuthorizedOperations(c, name, s.topics)
 			}
@@ -48,10 +48,10 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 	return resp
 }
 
-// heldTopics returns, by Kafka topic id, the topics in which the members hold partitions. These are normally among the
+// topicsOfAssignments returns, by Kafka topic id, the topics in which the members hold partitions. These are normally among the
 // group's own topics. If a member is still giving up another topic, the result also includes all topics that the caller
 // may see.
-func (s *groupSummary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
+func (s *groupSummary) topicsOfAssignments(c *api.Call) map[[16]byte]*coord.Topic {
 	source := topicSourceOf(&c.View)
 	topics := source.byID(s.topics)
 	unknown := func(p reconcile.Partition) bool { return topics[p.TopicID] == nil }

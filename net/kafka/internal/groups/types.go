@@ -116,7 +116,7 @@ func (k *catalog) admitCommit(group string, from committer, commits map[partitio
 		return api.ErrUnsupportedVersion
 	}
 	var partitions []reconcile.Partition
-	if from.epoch != m.Epoch { // MayCommit needs the partitions only for an earlier epoch
+	if from.epoch != m.Epoch { // CheckCommit needs the partitions only for an earlier epoch
 		for p := range commits {
 			partitions = append(partitions, from.topicSource.toReconcilePartition(p))
 		}
