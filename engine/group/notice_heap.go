@@ -16,7 +16,7 @@ func (p *partitionState) nextResendOrTimeout() time.Duration {
 // Each partition stores its position in noticeHeapIndex.
 type noticeHeap container.Heap[*partitionState]
 
-// set inserts p, or restores the heap order after its time has changed.
+// insertOrUpdate inserts p, or restores the heap order after its time has changed.
 func (h *noticeHeap) insertOrUpdate(p *partitionState) {
 	if heap := (*container.Heap[*partitionState])(h); p.noticeHeapIndex == 0 {
 		heap.Push(p)

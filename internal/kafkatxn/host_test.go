@@ -87,7 +87,7 @@ func put(table map[string][]byte, rows []Row) {
 	}
 }
 
-// Open applies a refusal to the second journal only.
+// OpenRanges applies a refusal to the second journal only.
 func (r *rig) OpenRanges(t Txn, startedMs uint64, partitions []Partition, done func([]Range, error)) {
 	r.queue = append(r.queue, func(refusal error) {
 		var open []Range

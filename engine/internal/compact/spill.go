@@ -127,7 +127,7 @@ func (sp *keySpill) writeBuffer(b *spillBucket, then func(error)) {
 	b.blocks, b.buffer = append(b.blocks, block), b.buffer[:0]
 
 	w := new(port.Write)
-	// appendRecord needs a change whose last 8 bytes can receive the record's sequence. This deletion provides them,
+	// commitWithRecord needs a change whose last 8 bytes can receive the record's sequence. This deletion provides them,
 	// and has no effect because no row has an 8-byte key.
 	w.Changes.Delete(parcelTable, make([]byte, 8))
 	sp.store.commitWithRecord(w, block, &wal.Record{Key: []byte(spillRecordKey), Value: record}, then)

@@ -27,7 +27,7 @@ const (
 	defaultSegmentBytes = 64 << 20
 )
 
-// sizeLimits holds the limits of compaction. parcelBytes is the target size of a parcel. maxParcels and maxFingerprints
+// sizeLimits holds the limits of compaction. targetParcelBytes is the target size of a parcel. maxParcels and maxFingerprints
 // apply to a journal, maxKeys to a keyTable, and spillBucketCount to a keySpill.
 type sizeLimits struct{ targetParcelBytes, maxParcels, maxKeys, spillBucketCount, maxFingerprints int }
 

@@ -51,7 +51,7 @@ type (
 
 // latencyWindow is a histogram of the time from a publish to its durable ACK, for sampled messages of the last minute.
 type latencyWindow struct {
-	// window is allocated by the first sample, because it takes about 100 KiB and followers never need it.
+	// histogram is allocated by the first sample, because it takes about 100 KiB and followers never need it.
 	histogram      *hdrhistogram.WindowedHistogram
 	nextRotationAt time.Duration // when the oldest part of the window is dropped
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// These constants limit the cache of an BatchExpander. The newest batch is kept whatever its size.
+// These constants limit the cache of a BatchExpander. The newest batch is kept whatever its size.
 const (
 	maxExpandedBytes   = 16 << 20
 	maxExpandedBatches = 1024

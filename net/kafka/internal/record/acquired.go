@@ -11,7 +11,7 @@ import (
 // which its message was stored.
 const unknownLeaderEpoch wal.Epoch = math.MaxUint32
 
-// MaxShareFetchLen returns the most bytes that an ShareFetchEncoder needs for m.
+// MaxShareFetchLen returns the most bytes that a ShareFetchEncoder needs for m.
 func MaxShareFetchLen(m *batch.Stored) int {
 	return headerLen + batch.MaxMessageOverhead + len(m.Key) + len(m.Value) + len(m.Headers)
 }
