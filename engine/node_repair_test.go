@@ -91,8 +91,10 @@ func TestNode_DamageOnEveryNodeIsRepairedIfEachMessageIsIntactSomewhere(t *testi
 				c.start(id + 1)
 			}
 			c.eventually("the source stops at its damage", func() bool {
+				// A leader that finds its damage may transfer the leadership before its sender reports the failed read.
+				stopped := said.has("catchup.source_damaged") || said.has("cluster.damaged_leader_transfer")
 				// If all nodes repair at once, the elections decide whether a source reaches its damage.
-				return (d.allKnow || said.has("catchup.source_damaged")) && said.has("storage.segments_kept")
+				return (d.allKnow || stopped) && said.has("storage.segments_kept")
 			})
 			if d.restart {
 				c.stop(first)
