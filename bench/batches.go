@@ -160,7 +160,7 @@ func serialPercent(p *profile.Profile) float64 {
 	inLoop := func(loc *profile.Location) bool {
 		return slices.ContainsFunc(loc.Line, func(l profile.Line) bool {
 			_, method, _ := strings.Cut(l.Function.Name, "/coord.(*Coordinator).")
-			return method == "Run" || method == "turn"
+			return method == "Run" || method == "runTurn"
 		})
 	}
 	var serial, total int64

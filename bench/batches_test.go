@@ -65,7 +65,7 @@ func TestGoals_TheReleaseIsNotAPeer(t *testing.T) {
 
 func TestSerialPercent_CountsTheCoordinatorsLoop(t *testing.T) {
 	var p profile.Profile
-	for name, n := range map[string]int64{"engine/coord.(*Coordinator).Run": 1, "engine/coord.(*Coordinator).turn": 2, "engine.(*shard).turn": 7} {
+	for name, n := range map[string]int64{"engine/coord.(*Coordinator).Run": 1, "engine/coord.(*Coordinator).runTurn": 2, "engine.(*shard).turn": 7} {
 		p.Sample = append(p.Sample, &profile.Sample{Value: []int64{n}, Location: []*profile.Location{{Line: []profile.Line{{Function: &profile.Function{Name: name}}}}}})
 	}
 	if got := serialPercent(&p); got != 30 {
