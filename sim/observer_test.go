@@ -55,7 +55,7 @@ func loggedEvents(file *ast.File) (names []string) {
 				names = append(names, eventsIn(node)...)
 			}
 		case *ast.ValueSpec:
-			if node.Names[0].Name == "clusterEvents" {
+			if node.Names[0].Name == "replicaEventLevelsAndIDs" {
 				names = append(names, eventsIn(node)...)
 			}
 		}
