@@ -36,7 +36,7 @@ type Producer struct {
 	topic          Topic
 	publishFlags   uint16
 	partitionCount partitionCountTracker // the latest known count of a plain topic
-	// the partitions in use; catches up with partitionCountTracker in addPartitions
+	// the partitions in use; catches up with partitionCount in addPartitions
 	routablePartitionCount partitionCountTracker
 	// newestRoute is nil on a plain topic.
 	newestRoute atomic.Pointer[Route]

@@ -72,7 +72,7 @@ type fetcher struct {
 	pages       chan fetchedPage
 	fetchSlots  chan struct{} // one element for each cursor that is in flight or in pages
 
-	// lastConnectErr is why the last attempt to connect failed, and err is why the session ended. Other goroutines may
+	// lastErr is why the last attempt to connect failed, and err is why the session ended. Other goroutines may
 	// read them only after the session has ended.
 	lastErr, err error
 }

@@ -125,7 +125,7 @@ type txSession struct {
 	supportsUndecidedReport bool                     // the connection has protocol.FeatureTxAnswers
 	pendingCalls            container.Deque[*txCall] // calls without a response, in the order of sending
 	idleTicks               int
-	// lastConnectErr is why the last attempt to connect failed, and err is why the session ended.
+	// lastErr is why the last attempt to connect failed, and err is why the session ended.
 	lastErr, err error
 }
 

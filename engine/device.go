@@ -8,7 +8,7 @@ import (
 // Device is one goroutine's access to the disk. *ring.Ring implements it; tests and simulations supply their own.
 type Device = runloop.Device
 
-// deviceWaiter returns a Waiter with which synchronous code can wait for the operations that it submits to d.
+// deviceWaiter returns a waiter with which synchronous code can wait for the operations that it submits to d.
 func deviceWaiter(d Device) runloop.DeviceWaiter { return runloop.DeviceWaiter{Device: d} }
 
 // runDiskOpAndWait submits an operation and waits for it.

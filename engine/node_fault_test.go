@@ -158,7 +158,7 @@ func (p *nodePeer) ask(op protocol.Op, frame []byte) ([]byte, error) {
 	return p.c.answer(p.t, req)
 }
 
-// saveFloorDiscardUncommitted ends the wait for what is pushed, as if the connection had ended.
+// giveUp ends the wait for what is pushed, as if the connection had ended.
 func (c *testClient) giveUp() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -25,7 +25,7 @@ const (
 	plainGroup             = "plain"
 	queueMaxAge            = time.Second
 	queueRetryDelay        = 400 * time.Millisecond
-	// queuePatience is how long the other keys may take once the faults and the publishes have ended.
+	// queueTimeout is how long the other keys may take once the faults and the publishes have ended.
 	queueTimeout = 45 * time.Second
 )
 

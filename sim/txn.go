@@ -160,7 +160,7 @@ func (l *txLoad) burst() {
 	}
 }
 
-// preparePatient prepares a transaction whose timeout and checks outlast the run.
+// prepareLateCommit prepares a transaction whose timeout and checks outlast the run.
 func (l *txLoad) prepareLateCommit() {
 	tx := &simTx{number: uint64(len(l.all)), plan: planLateCommit, schedule: protocol.TxSchedule{
 		CheckAfterMs: 500, CheckIntervalMs: 500, MaxChecks: math.MaxUint16, TimeoutMs: uint32(longLife.Milliseconds()),

@@ -34,8 +34,8 @@ func logValues(base map[StreamID][]string, log []logRound) map[StreamID][]string
 	return all
 }
 
-// replay is a naive gate: it makes the log, and what is committed of it for sure, of the rounds in the order in which a
-// node wrote them.
+// replayed is a naive gate: it makes the log, and what is committed of it for sure, of the rounds in the order in which
+// a node wrote them.
 type replayed struct {
 	// given are the committed rounds after which nothing was lost, log is the whole log after base.
 	base   LogPoint

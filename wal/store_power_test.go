@@ -201,7 +201,7 @@ func (p *storePower) compare(m *node, what string, acked, sealed map[StreamID][]
 	p.checkDedup(m, what, acked, dropped)
 }
 
-// reportDedupAhead checks that dedup snapshot and replayed records cover every acknowledged record.
+// checkDedup checks that dedup snapshot and replayed records cover every acknowledged record.
 func (p *storePower) checkDedup(m *node, what string, acked map[StreamID][]string, dropped map[uint16]bool) {
 	covered := map[string]int{}
 	if data := m.h.snapshots[SnapshotDedup]; data != "" {

@@ -150,7 +150,7 @@ func (v *parcelSalvage) tryServeFromSegments(k trim.Key, lost []compact.ParcelRo
 // start was moved back; see parcelSalvage.rewinds. Such a rewind is dropped once the stored receipt has changed.
 func (v *parcelSalvage) effectiveReceipt(k trim.Key, stored trim.Receipt) trim.Receipt {
 	if r, ok := v.rewinds[k]; ok && r.storedReceipt == stored {
-		// Setting PreparedTrim makes the trim look interrupted, so the leader commits a new receipt.
+		// Setting PreparedFirstSeq makes the trim look interrupted, so the leader commits a new receipt.
 		return trim.Receipt{
 			ReleasedBefore: r.rewoundFirstSeq, PreparedFirstSeq: r.rewoundFirstSeq, LostBefore: stored.LostBefore,
 		}

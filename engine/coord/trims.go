@@ -146,8 +146,8 @@ func (l *localTrims) firstToKeep(t *metadata.Topic, partition uint16, s trim.Sta
 	case !l.nodeStatus.isFollower:
 		return s.FirstToKeepAsLeader(l.hasPeers())
 	case s.ReleasedBefore > s.FirstToKeepWithoutParcels() && l.hasAllParcels(l.journalOf(t.ID, partition)):
-		// Stop at CommittedTrim. If the metadata has not seen a later trim, it may not know the hidden topic with that
-		// trim's parcels, so the segments are still needed.
+		// Stop at CommittedFirstSeq. If the metadata has not seen a later trim, it may not know the hidden topic with
+		// that trim's parcels, so the segments are still needed.
 		return max(s.FirstToKeepWithoutParcels(), min(s.ReleasedBefore, s.CommittedFirstSeq))
 	}
 	return s.FirstToKeepWithoutParcels()
@@ -186,7 +186,7 @@ func (l *localTrims) publishLogStart(t *metadata.Topic, partition uint16, s trim
 	start := delivery.PartitionStartSeqs{RemovedBefore: s.LogStart, LostBefore: s.LostBefore}
 	switch {
 	case feature.Level(l.meta.FeatureLevel()) < feature.LogStart.Level:
-		// Leave start.Earliest unset below this feature level, because a leader at level 3 would not keep it up to
+		// Leave start.ReportedStart unset below this feature level, because a leader at level 3 would not keep it up to
 		// date.
 	case t.Settings.Compacted():
 		start.ReportedStart = s.LogStart

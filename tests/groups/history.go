@@ -277,7 +277,7 @@ func (h *history) checkFate(p place, f *fate, most uint16) {
 	}
 }
 
-// checkCalm checks what holds where nothing was ended by force.
+// checkFaultFree checks what holds where nothing was ended by force.
 func (h *history) checkFaultFree(p place, f *fate, most uint16) {
 	attempts := most
 	if f.cause == good || f.cause == rejected {

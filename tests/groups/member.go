@@ -34,9 +34,9 @@ type memberConfig struct {
 }
 
 const (
-	// joinPatience is how long a member tries to join: the broker may be starting.
+	// joinTimeout is how long a member tries to join: the broker may be starting.
 	joinTimeout = 60 * time.Second
-	// leavePatience is how long it may take to leave.
+	// leaveTimeout is how long it may take to leave.
 	leaveTimeout = 30 * time.Second
 	retryPause   = 50 * time.Millisecond
 )

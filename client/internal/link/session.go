@@ -42,7 +42,7 @@ type RelocatingSession interface {
 	Relocate(ctx context.Context, cause error) (*Link, error)
 }
 
-// maxUrgentPause is the longest pause between attempts to reconnect while Session.Urgent is true.
+// maxUrgentPause is the longest pause between attempts to reconnect while Session.IsReconnectUrgent is true.
 const maxUrgentPause = time.Second
 
 // RunSession keeps s connected until ctx ends or reconnecting cannot help.
@@ -122,7 +122,7 @@ func (ln *Link) RunSession(ctx context.Context, s Session) {
 	}
 }
 
-// waitToReconnect sleeps for the duration `pause`. The session's own deadlines may pass meanwhile, so it calls Down
+// waitToReconnect sleeps for the duration `pause`. The session's own deadlines may pass meanwhile, so it calls OnDown
 // every tick. An error ends the session.
 func (ln *Link) waitToReconnect(ctx context.Context, s Session, pause time.Duration, cause error) error {
 	for end := time.Now().Add(pause); ; {

@@ -17,7 +17,7 @@ const (
 
 // cancelBitmap is the value of a row in ledger.CancelTable. It has a bit, or mark, for each of sequencesPerCancelRow
 // sequences. Bit seq%8 of byte seq%sequencesPerCancelRow/8 is set if seq is cancelled. The row's key contains its first
-// sequence; see cancelledMessages.keyHashOf. A nil bitmap has no marks.
+// sequence; see cancelledMessages.rowKeyOf. A nil bitmap has no marks.
 type cancelBitmap []byte
 
 func (b cancelBitmap) has(seq ledger.Sequence) bool {
@@ -76,7 +76,7 @@ type cancelledMessageTable struct {
 // hasCancellations reports whether any message is cancelled, or is being cancelled by a write in flight.
 func (x *cancelledMessageTable) hasCancellations() bool { return x.Len() > 0 || x.proposedRows != nil }
 
-// keyHashOf returns the key of the row that covers a message.
+// rowKeyOf returns the key of the row that covers a message.
 func (x *cancelledMessageTable) rowKeyOf(p *partition, seq ledger.Sequence) ledger.PackedKey {
 	var name [16]byte
 	binary.BigEndian.PutUint64(name[:], uint64(seq-seq%sequencesPerCancelRow))
@@ -136,8 +136,8 @@ func (x *cancelledMessageTable) countUncancelled(p *partition, seq ledger.Sequen
 }
 
 // rowExpired reports whether every node has removed the cancelled messages of a row, so that the row can be deleted. It
-// relies on the committed trim position, Trimmed, because segments that are missing on this node may still exist on
-// others.
+// relies on the committed trim position, TrimmedBefore, because segments that are missing on this node may still exist
+// on others.
 func (x *cancelledMessageTable) rowExpired(key *ledger.PackedKey, value []byte) bool {
 	p := x.partitionOf(key)
 	return p != nil && firstSeqOfRow(key) < ledgerSeq(p.TrimmedBefore) &&

@@ -25,7 +25,7 @@ type Clock struct {
 	Monotonic func() time.Duration
 	WallMs    func() uint64
 	// AgeReferenceFunc returns the time, in Unix milliseconds, that counts as "now" when the age of data is measured.
-	// Its parameter is how long the data is retained; see coord.Options.AgeReferenceMs. If the function is nil,
+	// Its parameter is how long the data is retained; see coord.Options.AgingMs. If the function is nil,
 	// ages are measured against WallMs.
 	AgeReferenceFunc func(kept time.Duration) uint64
 	Logger           *slog.Logger

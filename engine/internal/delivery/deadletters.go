@@ -122,7 +122,7 @@ type deadLetterWriter struct {
 	expander          *logread.BatchExpander
 	builder           *batch.Builder
 
-	unfinishedLetterCount int // the total number of entries in all groupReader.deadLetterWriter
+	unfinishedLetterCount int // the total number of entries in all groupReader.deadLetters
 	operationsInFlight    int // dead letters that wait for a commit or a read, plus searches in flight
 	proposedLetters       map[deadLetterKey]*deadLetter
 	proposedBytes         int64 // the total size of proposedLetters

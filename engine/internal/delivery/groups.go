@@ -26,7 +26,7 @@ type groupDelivery struct {
 	cursorOptions       *ledger.Options
 	handoverTimeout     time.Duration
 	paused              bool
-	settingsUnconfirmed bool       // the group is paused because its settings are not confirmed; see Withholder
+	settingsUnconfirmed bool       // the group is paused because its settings are not confirmed; see GroupWithholder
 	filter              *tagFilter // nil if the group gets every message
 	maxAgeMs            uint64     // the age at which messages are skipped, or 0 for no limit
 	workQueue           *workQueue // nil unless the group is a work queue

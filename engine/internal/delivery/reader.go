@@ -31,7 +31,7 @@ type groupReader struct {
 	part                    *partition
 	group                   *groupDelivery
 	indexInPartitionReaders int // its index in part.readers
-	// deadLetterWriter are the reader's failed messages whose dead letters are not stored yet. It is nil until first
+	// deadLetters are the reader's failed messages whose dead letters are not stored yet. It is nil until first
 	// used.
 	deadLetters map[ledger.Sequence]*deadLetter
 

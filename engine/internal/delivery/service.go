@@ -34,7 +34,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Config configures a Service. Every field but Replicated, Replica and UsesTestLimits is required.
+// Config configures a Service. Every field but IsClustered, Replica and UsesTestLimits is required.
 type Config struct {
 	Host      Host
 	Topics    *port.RegistryHolder

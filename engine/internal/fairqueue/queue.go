@@ -44,16 +44,16 @@ type Queue[T any] struct {
 	busyTopics      container.Deque[uint16]
 	busyTurnStarted bool
 	nodeCache       nodeCache[T]
-	// offeredList is the list whose first item was last returned by Next, PeekNextToRefuse or PeekOverdue. Pop removes
-	// that item.
+	// offeredList is the list whose first item was last returned by PeekNext, PeekNextToRefuse or PeekOverdue.
+	// RemovePeeked removes that item.
 	offeredList *list[T]
 
 	round roundState
 	// hasOverdueItem is set if the next busy item did not fit a round that had no other busy item. That item must go
 	// first in the next round.
 	hasOverdueItem bool
-	// lightBytesSinceUnpaused counts the bytes of light items that were popped since the last call of Next in which the
-	// parameter paused was false.
+	// lightBytesSinceUnpaused counts the bytes of light items that were popped since the last call of PeekNext in which
+	// the parameter paused was false.
 	lightBytesSinceUnpaused int
 
 	latestArrival                     time.Duration
@@ -136,7 +136,7 @@ func (q *Queue[T]) ensureTopicState(topic uint16) *topicState[T] {
 }
 
 // PeekNext returns the item to append next, or nil if all items have to wait. gatheredBytes is the current size of the
-// round. The item stays queued; to remove it, call Pop right away.
+// round. The item stays queued; to remove it, call RemovePeeked right away.
 //
 // While paused is set, busy topics wait. Light items continue until they add up to one full round, and then wait too.
 // Without that bound, light items could exceed the limit that caused the pause, and starve the busy topics.
@@ -162,8 +162,8 @@ func (q *Queue[T]) PeekNext(gatheredBytes int, paused bool) *T {
 	return q.offerFirstItem(backlog)
 }
 
-// PeekNextToRefuse is like Next for a caller that refuses the items, and so needs no space in a round. The queue must
-// not be empty.
+// PeekNextToRefuse is like PeekNext for a caller that refuses the items, and so needs no space in a round. The queue
+// must not be empty.
 func (q *Queue[T]) PeekNextToRefuse() *T {
 	if !q.lightItems.empty() {
 		return q.offerFirstItem(&q.lightItems)
@@ -193,18 +193,18 @@ func (q *Queue[T]) offerFirstItem(from *list[T]) *T {
 	return &from.first.item
 }
 
-// NoteMissedRound notes that the item from Next did not fit the gathering round.
+// NoteMissedRound notes that the item from PeekNext did not fit the gathering round.
 func (q *Queue[T]) NoteMissedRound() {
 	if q.offeredList != &q.lightItems && !q.round.hasBusyItem {
 		q.hasOverdueItem = true
 	}
 }
 
-// PeekOverdue returns the busy item that must go first in an empty round, or nil if there is none. As with Next, the
-// item stays queued until Pop. Without this rule a large item could starve, because rounds begin with ledger records
-// and light items.
+// PeekOverdue returns the busy item that must go first in an empty round, or nil if there is none. As with PeekNext,
+// the item stays queued until RemovePeeked. Without this rule a large item could starve, because rounds begin with
+// ledger records and light items.
 //
-// The item overtakes no light item of its own topic. No light item waited when Next returned it, and a topic with a
+// The item overtakes no light item of its own topic. No light item waited when PeekNext returned it, and a topic with a
 // backlog gets no new light items.
 func (q *Queue[T]) PeekOverdue() *T {
 	if !q.hasOverdueItem {
@@ -213,7 +213,7 @@ func (q *Queue[T]) PeekOverdue() *T {
 	return q.offerFirstItem(q.rotateToEligibleTopic())
 }
 
-// RemovePeeked removes the item that Next, PeekNextToRefuse or PeekOverdue has just returned.
+// RemovePeeked removes the item that PeekNext, PeekNextToRefuse or PeekOverdue has just returned.
 func (q *Queue[T]) RemovePeeked() {
 	n := q.offeredList.pop()
 	if q.offeredList == &q.lightItems {

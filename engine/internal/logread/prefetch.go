@@ -119,7 +119,7 @@ func (x *Prefetcher) Load(seq wal.Sequence, retry bool) {
 	}
 }
 
-// OnFileSent notes that records were sent from file, one of the ranges in Files. It starts to read the next range,
+// OnFileSent notes that records were sent from file, one of the ranges in FileRanges. It starts to read the next range,
 // unless that is already there.
 func (x *Prefetcher) OnFileSent(file *wal.FileRange) {
 	x.ReleaseBefore(file.Last + 1)

@@ -14,7 +14,7 @@ type MemoryOwner interface {
 	Release()
 }
 
-// Hit is a record that was looked up. It is valid until its Owner is released.
+// Hit is a record that was looked up. It is valid until its MemoryOwner is released.
 type Hit struct {
 	// Record covers the sequence that was asked for. A batch may begin before it.
 	Record wal.Record

@@ -14,10 +14,10 @@ const (
 	// dispatchRulesByOp does not list.
 	OwnerCoordinator Owner = iota
 	// OwnerLoop is the delivery loop of the request's partition. If the request names no partition, the loop is chosen
-	// by the client's id; see Layout.HomeLoop.
+	// by the client's id; see LoopLayout.HomeLoop.
 	OwnerLoop
-	// OwnerPausedLoop is the delivery loop that Layout.HomeLoop chooses. It handles the request while the coordinator
-	// has paused all loops.
+	// OwnerPausedLoop is the delivery loop that LoopLayout.HomeLoop chooses. It handles the request while the
+	// coordinator has paused all loops.
 	OwnerPausedLoop
 	// OwnerBackups is the engine's backup service.
 	OwnerBackups

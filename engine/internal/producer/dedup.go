@@ -321,9 +321,9 @@ func (d *Dedup) evict(keep *Window, committed func(wal.StreamID) wal.Sequence) {
 	}
 }
 
-// shortenWindow saves memory by dropping the entries of w.runs that precede the newest committed one. For a Kafka
-// producer it also keeps the entries of the recent batches. What remains is enough for the producer to continue. If it
-// resends an earlier message, that message is known to be old and may be treated as stored.
+// shortenWindow saves memory by dropping the entries of w.sequenceRuns that precede the newest committed one. For a
+// Kafka producer it also keeps the entries of the recent batches. What remains is enough for the producer to continue.
+// If it resends an earlier message, that message is known to be old and may be treated as stored.
 func (d *Dedup) shortenWindow(w *Window, committed func(wal.StreamID) wal.Sequence) {
 	i := len(w.sequenceRuns) - 1
 	if committed != nil {

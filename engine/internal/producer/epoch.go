@@ -96,7 +96,7 @@ func (w *Window) mayHoldSeveralBatches(r sequenceRun) bool {
 }
 
 // needsRunPerBatch reports whether the producer may be a Kafka producer, whose recent batches each need their own entry
-// in w.runs.
+// in w.sequenceRuns.
 func (w *Window) needsRunPerBatch() bool { return w.sendsBatches && w.key.ProducerID&KafkaBit != 0 }
 
 // appendRun adds a run and merges adjacent ones if it can. It returns the change in the number of runs, 0 or 1.

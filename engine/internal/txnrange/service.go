@@ -20,8 +20,8 @@ type Clock interface {
 	// Read returns three times. real is the monotonic time. now is a monotonic time that stands still while nothing can
 	// be committed. wallMs is the wall clock in Unix milliseconds.
 	Read() (real, now time.Duration, wallMs uint64)
-	// AgingMs returns the time by which to expire data that is retained for keptMs. It is wallMs minus any clock jumps
-	// that would expire such data early.
+	// AgeReferenceMs returns the time by which to expire data that is retained for keptMs. It is wallMs minus any clock
+	// jumps that would expire such data early.
 	AgeReferenceMs(wallMs, keptMs uint64) uint64
 }
 

@@ -117,7 +117,7 @@ func above(list []testRecordInfo, from format.RoundNumber) []testRecordInfo {
 	return list[i:]
 }
 
-// finish ends a start: by a clean close or by a power cut that drops everything, and remembers what must be there.
+// nextStart ends a start: by a clean close or by a power cut that drops everything, and remembers what must be there.
 func (p *powerTest) nextStart(d *simdisk.Disk) {
 	p.acked = append(p.acked, p.w.flushed...)
 	p.sealed = slices.Clone(p.acked)

@@ -147,8 +147,8 @@ func decodeHeartbeat(c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *reco
 	return h
 }
 
-// resolveSubscription checks the caller's grants for the group's and the subscribed topics, and sets h.Matched to the
-// topics that match the member's pattern. Neither is done while t.mu is held.
+// resolveSubscription checks the caller's grants for the group's and the subscribed topics, and sets h.MatchedTopics to
+// the topics that match the member's pattern. Neither is done while t.mu is held.
 func (co *Coordinator) resolveSubscription(c *api.Call, t *leaderTerm, group string, h *reconcile.Heartbeat) failure {
 	var names, affected []string
 	code := t.withCatalog(group, func(k *catalog) {

@@ -25,7 +25,7 @@ type BorrowedBody struct {
 }
 
 // Piece is a contiguous part of a response. Its bytes are either in memory or in a file. Data holds those in memory.
-// For a file, FD is its descriptor, and Offset and FileLen are the position and length of the bytes.
+// For a file, FD is its descriptor, and FileOffset and FileLen are the position and length of the bytes.
 type Piece struct {
 	Data []byte
 

@@ -160,7 +160,7 @@ func (p *ProducedBatch) RecordFlags(appendTime bool) uint16 {
 	return flags
 }
 
-// ImportedRecordFlags is like Flags, but for an imported batch that its original broker stored at timeMs.
+// ImportedRecordFlags is like RecordFlags, but for an imported batch that its original broker stored at timeMs.
 //
 // The timestamp of the stored record may differ from timeMs, because record timestamps never decrease and are never in
 // the future. The original LogAppendTime is therefore preserved exactly only if every message in the batch carries it.

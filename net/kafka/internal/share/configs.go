@@ -220,7 +220,7 @@ func (co *Coordinator) DescribeConfigs(c *api.Call, out *kmsg.DescribeConfigsRes
 	}
 }
 
-// ConfigChange changes a group's configs. If Replace is set, all configs are cleared before the edits are applied.
+// ConfigChange changes a group's configs. If ReplacesAll is set, all configs are cleared before the edits are applied.
 type ConfigChange struct {
 	Group                     string
 	Edits                     []ConfigEdit
