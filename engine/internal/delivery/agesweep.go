@@ -189,8 +189,8 @@ func (w *ageSweep) advancePastUnreached(seq ledger.Sequence, budget *int) bool {
 }
 
 // seekRecord sets Loop.currentRecord to the record of seq, or returns the kind and the end of the gap that contains
-// seq. It returns Pending if the walk has to stop, because a disk read is needed, the budget is used up, or the message
-// is known to be too young.
+// seq. It returns NeedsLoad if the walk has to stop, because a disk read is needed, the budget is used up, or the
+// message is known to be too young.
 func (w *ageSweep) seekRecord(
 	seq ledger.Sequence, young *unexpiredMessage, budget *int,
 ) (logread.SeekResult, wal.Sequence) {

@@ -112,8 +112,8 @@ func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (
 	return sent
 }
 
-// sendPartialBatch sends d.message, which is part of d.currentRecord, and as many following messages of the same batch
-// as the offer allows. It encodes them as a new, uncompressed batch.
+// sendPartialBatch sends d.decodedMessage, which is part of d.currentRecord, and as many following messages of the same
+// batch as the offer allows. It encodes them as a new, uncompressed batch.
 func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (sent creditAmount) {
 	stored := &d.currentRecord.Record
 	if stored.Flags&wal.FlagBatch == 0 {

@@ -33,8 +33,8 @@ type canceller struct {
 	queue           []*cancelRequest
 	activeReadCount int
 	writeInFlight   bool
-	// repairedRowKeys are the keys of the rows that uncancelLostMessages has changed in marks.proposedRows. The list is
-	// cleared when the write of those rows ends.
+	// repairedRowKeys are the keys of the rows that uncancelLostMessages has changed in cancelledMessages.proposedRows.
+	// The list is cleared when the write of those rows ends.
 	repairedRowKeys []ledger.PackedKey
 	cancelledCount  uint64
 }

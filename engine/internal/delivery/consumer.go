@@ -54,7 +54,7 @@ type consumer struct {
 	faultyReaderCount                         int                           // how many of its readers cannot read
 	loadingReaderCount                        int                           // how many of its readers wait for the disk
 	waitingPulls                              [maxWaitingPulls]*waitingPull // the waiting PULLs, oldest first
-	pullSlots                                 [maxWaitingPulls]waitingPull  // the storage that pulls points into
+	pullSlots                                 [maxWaitingPulls]waitingPull  // waitingPulls points into this array
 	// it is in a loop's sendQueue, or on its way there
 	inSendQueue bool
 	// congested is set while the connection has too much unsent data. It is cleared when the connection becomes

@@ -153,9 +153,9 @@ func (x *oldestDueSampler) searchUnreachedJobs() {
 	x.scheduleSample(rd)
 }
 
-// examineNextRecord adds the record at search.next to the search, or starts to read that record from disk. It returns
-// false if a needed read cannot start. That happens when the sample has used up its reads, and when the partition is
-// quarantined.
+// examineNextRecord adds the record at search.nextSeq to the search, or starts to read that record from disk. It
+// returns false if a needed read cannot start. That happens when the sample has used up its reads, and when the
+// partition is quarantined.
 func (x *oldestDueSampler) examineNextRecord(search *oldestDueSearch) bool {
 	rd, seq := x.reader, search.nextSeq
 	if inParcel := wal.Sequence(seq) < rd.part.First && rd.part.Survivors == nil; inParcel != x.iteratorReadsParcels {

@@ -38,8 +38,8 @@ type parcelUsage struct {
 
 type topicParcelUsage struct{ messageCount, parcelBytes uint64 }
 
-// CountParcels counts the messages and bytes that each topic has in parcels, for later calls of TopicStats. The loops
-// must be paused.
+// CountParcels counts the messages and bytes that each topic has in parcels, for later calls of FillTopicStats. The
+// loops must be paused.
 func (s *Service) CountParcels(meta *metadata.State, now time.Duration) {
 	for _, d := range s.loops {
 		if t := meta.TopicByName(compact.ParcelTopic); t != nil {

@@ -48,8 +48,8 @@ type onceRequest struct {
 	topic        *port.Topic
 	dedupRowKeys []ledger.PackedKey // the id table's key for each of Messages
 	sizeBytes    int
-	// lastLockedKeyIndex is the index in keys of the locked row that the request last had to wait for. That row is
-	// checked first the next time.
+	// lastLockedKeyIndex is the index in dedupRowKeys of the locked row that the request last had to wait for. That row
+	// is checked first the next time.
 	lastLockedKeyIndex int
 	newRowCount        int
 	result             protocol.PubOnceResult
@@ -71,7 +71,7 @@ func (x *oncePublisher) handle(r *Request, payload []byte) error {
 	return nil
 }
 
-// validateRequest returns why a request must be refused, or nil. It also sets q.topic and q.keys.
+// validateRequest returns why a request must be refused, or nil. It also sets q.topic and q.dedupRowKeys.
 func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 	_, topic, refusal := x.resolvePartition(&q.request, feature.PublishOnce, q.TopicID, q.Incarnation, q.Partition)
 	switch {

@@ -522,7 +522,7 @@ func (d *Loop) leaseMessages(rd *groupReader, first ledger.Sequence, count uint3
 	return id
 }
 
-// sendMsg sends d.message as a version 1 MSG, which has no properties.
+// sendMsg sends d.decodedMessage as a version 1 MSG, which has no properties.
 func (d *Loop) sendMsg(con *consumer, rd *groupReader, seq ledger.Sequence, attempt uint16) {
 	m, rec, owner := &d.outgoingMsg, &d.currentRecord.Record, d.currentRecord.MemoryOwner
 	m.SubscriptionID, m.TopicID, m.Partition = con.sub.ID, rd.part.topic, rd.part.id

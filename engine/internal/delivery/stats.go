@@ -155,7 +155,7 @@ func (s *Service) fillPartitionEnds(g *GroupStats) {
 	}
 }
 
-// AddUnfinishedRanges adds each partition's ranges of unfinished messages to g. Call it after GroupStats or
+// AddUnfinishedRanges adds each partition's ranges of unfinished messages to g. Call it after FillGroupStats or
 // FillFollowerGroupStats.
 func (s *Service) AddUnfinishedRanges(g *GroupStats) {
 	for i := range g.Parts {

@@ -358,9 +358,9 @@ func (d *Loop) sendSuspect(con *consumer, rd *groupReader, p *waitingPull, budge
 	return why
 }
 
-// setAsideOversize handles the next message of a work queue, d.message, when it exceeds the member's credit. If the
-// message also exceeds every member's credit window, only an idle member can take it. It is then queued like a suspect,
-// so that later messages can overtake it. setAsideOversize reports whether the message was set aside.
+// setAsideOversize handles the next message of a work queue, d.decodedMessage, when it exceeds the member's credit. If
+// the message also exceeds every member's credit window, only an idle member can take it. It is then queued like a
+// suspect, so that later messages can overtake it. setAsideOversize reports whether the message was set aside.
 func (d *Loop) setAsideOversize(con *consumer, rd *groupReader) bool {
 	if con.isIdle() || con.credit.availableBytes == 0 || con.workQueue.mayFitSomeWindow(uint64(d.decodedMessage.Size)) {
 		return false

@@ -36,8 +36,8 @@ func (p *Partition) nextSeqAfterRead(o *Outcome) wal.Sequence {
 }
 
 // KnownGapAt reports whether seq lies in a gap that is known without a read. If so, it returns Removed or Compacted and
-// the sequence after the gap. Otherwise it returns Record and seq. A message that is reported as removed may still be
-// in memory or in a segment. Delayed messages may remain later in a Removed gap.
+// the sequence after the gap. Otherwise it returns RecordFound and seq. A message that is reported as removed may still
+// be in memory or in a segment. Delayed messages may remain later in a Removed gap.
 func (p *Partition) KnownGapAt(seq wal.Sequence) (_ SeekResult, next wal.Sequence) {
 	if p.Survivors == nil {
 		if seq < p.TrimmedBefore && p.NextDelayed(seq) > seq {
