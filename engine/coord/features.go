@@ -119,7 +119,7 @@ func (f *featureGate) raiseToNewestLevel() error {
 		target, protocol.CodeBackpressure)
 }
 
-// previewFinalize runs the checks of finalize, and changes nothing.
+// previewFinalize runs the checks of raiseToNewestLevel, and changes nothing.
 func (f *featureGate) previewFinalize() (protocol.FinalizePreview, error) {
 	result := protocol.FinalizePreview{Level: f.meta.FeatureLevel(), Target: f.meta.FeatureLevel()}
 	if err := f.nodeStatus.checkWritable(); err != nil || f.opts.CheckLevel == nil {

@@ -50,7 +50,7 @@ type groupRunner struct {
 	topic       uint16
 	isBroadcast bool
 	machine     *group.Machine
-	subs        map[uint64]*subscription // subscriptions of current and joining members, by handle
+	subs        map[uint64]*subscription // subscriptions of current and joining members, by uniqueID
 	deadline    time.Duration            // when the machine wants a Tick
 	heapIndex   int                      // index in membership.deadlines; -1 without a deadline
 	// proposalBatchNumber identifies the state machine's current batch of proposed changes. The outcome of a batch with

@@ -33,8 +33,8 @@ func newParcelSalvage(l *localTrims) parcelSalvage {
 	}
 }
 
-// startRewind moves a partition's start back to the sequence in its field first, which is earlier than the partition's
-// stored trim.Receipt says.
+// startRewind moves a partition's start back to rewoundFirstSeq, which is earlier than the partition's stored
+// trim.Receipt says.
 type startRewind struct {
 	storedReceipt   trim.Receipt
 	rewoundFirstSeq wal.Sequence

@@ -54,7 +54,7 @@ type Stats struct {
 	MetadataReason string
 	Topics         []TopicStats
 	Groups         []GroupStats
-	// Sessions is the number of connections that sent the coordinator anything.
+	// Sessions is the number of open connections that have sent the coordinator a request that only a leader serves.
 	Sessions int
 	// E2E is the end-to-end latency over the last 60 s: the time from a message's arrival until a consumer's ACK of it
 	// is durable.
@@ -181,7 +181,8 @@ type GroupStats struct {
 	// committed and survive restarts. At any moment, Published = Acknowledged + Dropped + Skipped + InFlight + Waiting.
 	// In a broadcast group they are sums over the current members, each of which receives every message.
 	Published, Acknowledged, Dropped, DLQ uint64
-	// Skipped counts the messages that did not match the group's tags. It survives restarts, too.
+	// Skipped counts the messages that the group passed over: those filtered out for it, for example by its tags or its
+	// maximum age, and those that were aborted or compacted. It survives restarts, too.
 	Skipped uint64
 	// Retries counts redeliveries since the broker's start.
 	Retries uint64

@@ -31,7 +31,7 @@ type (
 	// RecordLog is an optional interface of a Log that accepts whole records. Without it, dead letters keep only their
 	// key and value.
 	RecordLog = port.RecordLog
-	// JournalLog is an optional interface of a Log that can flush a single journal. Without it, a delivery loop flushes
+	// JournalLog is an optional interface of a Log that can wake a single journal. Without it, a delivery loop wakes
 	// every journal.
 	JournalLog = port.JournalLog
 	// Store reads what is no longer in memory, saves snapshots and removes data.

@@ -11,7 +11,8 @@ import (
 // GroupProgress tells compaction how far the consumer groups have consumed a partition.
 type GroupProgress interface {
 	// OldestUnfinished returns the sequence of the oldest message that some group has not finished, and that group's
-	// id. If all messages are finished, it returns a sequence after the partition's end, and the id 0.
+	// id. If all messages are finished, it returns a sequence after the partition's end, and the id 0. Temporary
+	// groups do not count.
 	OldestUnfinished() (seq wal.Sequence, group uint16)
 }
 
@@ -205,9 +206,9 @@ func (p *Partition) CountSurvivorsBefore(seq wal.Sequence) (n uint64) {
 }
 
 // countExpiredParcels returns how many of the oldest parcels can be removed. A parcel can be removed if it ends before
-// the log start, if it is older than beforeMs, or if the partition still meets its size limit without it. The parameter
-// bytes is that limit, or 0 for none. If waitsForGroups is set, the age and size limits remove only parcels that every
-// group has finished.
+// the log start, if it is older than beforeMs, or if the partition is still at or above its size limit without it. The
+// parameter bytes is that limit, or 0 for none. If waitsForGroups is set, the age and size limits remove only parcels
+// that every group has finished.
 func (p *Partition) countExpiredParcels(beforeMs uint64, bytes int64, waitsForGroups bool) (n int) {
 	needed := p.log.First
 	if waitsForGroups {

@@ -35,7 +35,7 @@ type Policy struct {
 	// Messages that were stored after TooNewAfterMs are not compacted yet. An uncompacted message that was stored
 	// before OverdueBeforeMs makes a pass due.
 	TooNewAfterMs, OverdueBeforeMs uint64
-	// ReportOverdue is set if OverdueBeforeMs comes from the topic's own setting and not from a default. Only then are
+	// ReportOverdue is set if OverdueBeforeMs comes from a maximum lag that is shorter than the default. Only then are
 	// overdue messages reported as a stall.
 	ReportOverdue bool
 	// A tombstone is dropped if the older messages of its key were removed before TombstoneCutoffMs.
@@ -254,7 +254,7 @@ const (
 	CauseOpenTransaction                        // a transaction is open
 	CauseDelayedMessage                         // a delayed message is not due
 	CauseFutureTimestamps                       // messages were stored while the clock was ahead
-	CauseFailure                                // the last pass has failed
+	CauseFailure                                // the last pass has failed, or a parcel is damaged or lost
 )
 
 // Stall describes a partition whose compaction is lagging or has failed.

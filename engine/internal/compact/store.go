@@ -194,7 +194,7 @@ func (s *Store) ForgetDeletedTopics() {
 	})
 }
 
-// Close releases all memory.
+// Close cancels the running task's next step, and releases the records that the pass's iterator holds.
 func (s *Store) Close() {
 	s.resumeTask = nil
 	s.passIterator.Close()
