@@ -89,7 +89,7 @@ func (d *draftBatch) add(m *outgoingMessage) bool {
 	return true
 }
 
-// recycle returns d to the pool, unless it is oversized. The caller has taken over d.targets.
+// recycle returns d to the pool, unless it is oversized. The caller has taken over d.resultTargets.
 func (d *draftBatch) recycle() {
 	if d.builder.Len() <= maxCompressibleDraftBytes {
 		d.builder.Reset()

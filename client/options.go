@@ -131,10 +131,10 @@ type ProducerOptions struct {
 	// DeliveryTimeout is how long a partition or the connection may keep failing before its publishes in flight fail
 	// with ErrDeliveryTimeout. The default is 2 minutes.
 	DeliveryTimeout time.Duration
-	// Route chooses the partition of each message, a number below partitions. The default is protocol.Route for a
+	// Route chooses the partition of each message, a number below `partitions`. The default is protocol.Route for a
 	// message with a key, and round robin otherwise. It is called in the order of the sends with the Producer's lock
-	// held, and must not block. On a spread topic, partitions is Route.KeyPartitions for a message with a key, so that
-	// growth moves no key, but any partition of the topic may be returned.
+	// held, and must not block. For a keyed message on a spread topic, `partitions` is the topic's KeyPartitions, so
+	// adding partitions does not remap keys. The function may still return any partition of the topic.
 	Route func(key []byte, partitions uint16) uint16
 	// Plain publishes without a producer id and sequence. A retry after a lost connection or a refusal may then store a
 	// message twice, or out of order.

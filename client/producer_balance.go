@@ -195,7 +195,7 @@ func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration
 	return s
 }
 
-// turnContinues reports whether messages without a key should keep going to b.current.
+// turnContinues reports whether messages without a key should keep going to b.currentSession.
 func (b *balancer) turnContinues(now time.Duration) bool {
 	if b.currentSession.backlogCount >= bulkBacklogMessages {
 		return now-b.turnStart < maxBulkTurnTime

@@ -508,8 +508,8 @@ type oldestInFlight struct {
 }
 
 // checkResponseTimeout is called once per tick of a connection. It returns an error if the oldest message has had no
-// response for longer than DeliveryTimeout. It then also marks the partitions with messages in flight as failing since
-// that time, so that OnDown fails their messages once the caller has closed the connection.
+// response for longer than DeliveryTimeout. In that case it marks each partition with messages in flight as failing
+// since oldest.since. OnDown fails those messages once the caller has closed the connection.
 func (s *producerSession) checkResponseTimeout(oldest *oldestInFlight, addr string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

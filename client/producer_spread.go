@@ -121,8 +121,8 @@ func (p *Producer) balancedPartition(size int) *producerPartition {
 	return p.spread.balancer.pick(p.sessions, size, balanceClock()).nextPartition()
 }
 
-// bindPlacement checks that l reaches the leader of the session's share. On the first connection it also looks up the
-// share's topic id. No message is sent to a replica group that fails this check.
+// bindPlacement checks that l is connected to the leader of the session's replica group. On the first connection it
+// also looks up the topic's id there. No message is sent to a replica group that fails this check.
 func (s *producerSession) bindPlacement(l *link.Conn) error {
 	defer func(was time.Duration) { l.ReadTimeout = was }(l.ReadTimeout)
 	l.ReadTimeout = min(l.ReadTimeout, s.client.cfg.DialTimeout)

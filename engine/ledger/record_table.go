@@ -120,7 +120,7 @@ func cutRow(b []byte) (key, value, rest []byte, ok bool) {
 	return key, value, rest, ok
 }
 
-// cutLengthPrefixed reads length u32 | bytes.
+// cutLengthPrefixed reads a big-endian uint32 length and that many bytes. It returns those bytes and the rest of b.
 func cutLengthPrefixed(b []byte) (value, rest []byte, ok bool) {
 	if len(b) < 4 || uint64(binary.BigEndian.Uint32(b)) > uint64(len(b)-4) {
 		return nil, nil, false

@@ -132,9 +132,8 @@ func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (Topic
 	return s, nil
 }
 
-// Inherit returns s with some settings copied from current, the topic's existing settings. named holds the settings
-// that the request sets. Inherit copies the index, import, compaction, key size and Kafka settings that are not in
-// named. GroupSettings.Inherit explains why.
+// Inherit returns s with the index, import, compaction, key size and Kafka settings taken from current, unless the
+// request sets them. The parameter `named` lists what the request sets. GroupSettings.Inherit explains why.
 func (s TopicSettings) Inherit(current TopicSettings, named Patch) TopicSettings {
 	if named["index"] == nil {
 		s.Index = current.Index

@@ -28,8 +28,8 @@ type Clock struct {
 	Host, Broker time.Duration
 	// ConfirmedAgo is how long ago two nodes last agreed on the broker's time. It is negative if they never did.
 	ConfirmedAgo time.Duration
-	// Steps lists the jumps of the sender's time that do not count toward the age of data, the oldest first. There are
-	// at most MaxClockSteps.
+	// Steps lists up to MaxClockSteps jumps of the sender's clock, oldest first. These jumps do not count toward the
+	// age of data.
 	Steps []ClockStep
 }
 

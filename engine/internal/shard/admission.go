@@ -60,5 +60,5 @@ func (u *queueUsage) removeSpan(span *topicRequestSpan) {
 	}
 }
 
-// removeBatch subtracts b from totalBytes. The caller must first call removeSpan for each element of b.spans.
+// removeBatch subtracts b from totalBytes. The caller must first call removeSpan for each element of b.topicSpans.
 func (u *queueUsage) removeBatch(b *pubBatch) { u.totalBytes.Add(-b.queuedBytes) }

@@ -219,8 +219,8 @@ type topicRequestSpan struct {
 }
 
 // add appends a request that counts as size bytes. Consecutive requests for one topic are grouped in one element of
-// b.spans until it exceeds lightBytes, so that the scheduler does not mistake the start of a burst for light traffic. A
-// request above lightBytes gets its own element, because it may need a whole round.
+// b.topicSpans until it exceeds lightBytes, so that the scheduler does not mistake the start of a burst for light
+// traffic. A request above lightBytes gets its own element, because it may need a whole round.
 func (b *pubBatch) add(r *pubRequest, size, lightBytes int) {
 	last := len(b.topicSpans) - 1
 	if last < 0 || b.topicSpans[last].topic != r.topic || max(int(b.topicSpans[last].queuedBytes), size) > lightBytes {

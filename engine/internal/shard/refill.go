@@ -5,10 +5,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// localRefill restores records to the partitions under repair from this node's own "kept segments": the damaged files
-// that the store retains during a repair. It copies as far as those files are intact. It runs before a catch-up request
-// is repeated: the previous transfer may have stopped at records that are damaged on the other node but intact here. It
-// belongs to the shard's goroutine.
+// localRefill copies intact records from this node's "kept segments", the damaged files that the store retains during a
+// repair. It runs before a catch-up request is repeated, because records that are damaged on the other node may be
+// intact here. Only the shard's goroutine uses a localRefill.
 type localRefill struct {
 	receiver      *catchupReceiver
 	onRefillEnded func()
@@ -16,8 +15,8 @@ type localRefill struct {
 	partitionsListed     bool
 	remainingPartitions  []wal.StreamID // the partitions that are still to be refilled
 	awaitsStore          bool           // the store's reply is pending
-	unappendedRecordData []byte         // records of partitions[0] that wait for the journal
-	firstSequence        wal.Sequence   // where the refill of partitions[0] began, or 0
+	unappendedRecordData []byte         // records of remainingPartitions[0] that wait for the journal
+	firstSequence        wal.Sequence   // where the refill of remainingPartitions[0] began, or 0
 }
 
 // advanceCopying copies as many records from the kept segments as it can without waiting, and reports whether the
