@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
@@ -26,16 +27,16 @@ const (
 // unconfirmedTrims delays retention in spread topics whose definition (settings and groups) is only a copy here. The
 // original is in another replica group, the authority.
 //
-// The copy can be out of date without this replica group knowing it. Expired segments are therefore deleted only after
-// a confirmation. A confirmation is a write of the whole definition, which was read from the authority after the
-// segments were found.
+// The copy can be out of date without this replica group knowing it. Expired segments and parcels are therefore deleted
+// only after a confirmation. A confirmation is a write of the whole definition, which was read from the authority after
+// they were found.
 type unconfirmedTrims struct {
 	opts       *Options
 	nodeStatus *nodeStatus
 	meta       *metadata.State
 	journalOf  Placement
 
-	byTopic        map[uint16][]unconfirmedTrim // oldest first, at most one for each journal
+	byTopic        map[uint16][]unconfirmedTrim // oldest first, at most one for each journal and one for parcels
 	lastTrimNumber uint64                       // the number of the newest trim
 	// overdueTopicCount is the number of topics whose oldest trim was overdue at the last retention check; see
 	// trimOverdueAfter.
@@ -43,31 +44,50 @@ type unconfirmedTrims struct {
 	nextLogAt         time.Duration
 }
 
-// unconfirmedTrim is one store's list of expired segments, with the retention limits that they exceeded.
+// allTimerStores is the journal of an unconfirmedTrim that has parcels instead of segments.
+const allTimerStores = -1
+
+// unconfirmedTrim is one store's expired segments, or a topic's expired parcels, with the retention limits that they
+// exceeded.
 type unconfirmedTrim struct {
 	number     uint64
 	heldSince  time.Duration
 	journal    int
 	scanResult *wal.Expiry
 	limits     metadata.Retention
+	parcels    delivery.ParcelSet
 }
 
 func (h *unconfirmedTrims) hasWaitingTrims(topic uint16) bool { return len(h.byTopic[topic]) > 0 }
 
 func (h *unconfirmedTrims) dropTopic(topic uint16) { delete(h.byTopic, topic) }
 
-// holdUntilConfirmed keeps the expired segments that a store has found until they are confirmed. It ignores them if an
-// earlier result of the same journal is still waiting. Otherwise frequent retention checks could replace every result
-// before its confirmation arrived.
-func (h *unconfirmedTrims) holdUntilConfirmed(t *metadata.Topic, e *wal.Expiry, limits metadata.Retention) {
-	journal := h.journalOf(t.ID, e.Found[0].Partition)
+// holdSegments keeps the expired segments that a store has found until they are confirmed.
+func (h *unconfirmedTrims) holdSegments(t *metadata.Topic, e *wal.Expiry, limits metadata.Retention) {
 	moves := func(b wal.Beginning) bool { return uint64(b.First) > t.First(b.Partition) }
-	held := func(x unconfirmedTrim) bool { return x.journal == journal }
-	if slices.ContainsFunc(e.Found, moves) && !slices.ContainsFunc(h.byTopic[t.ID], held) {
-		h.lastTrimNumber++
-		h.byTopic[t.ID] = append(h.byTopic[t.ID],
-			unconfirmedTrim{h.lastTrimNumber, h.nodeStatus.monotonicNow, journal, e, limits})
+	if slices.ContainsFunc(e.Found, moves) {
+		h.addTrim(t.ID, unconfirmedTrim{journal: h.journalOf(t.ID, e.Found[0].Partition), scanResult: e, limits: limits})
 	}
+}
+
+// holdParcels keeps a topic's expired parcels until they are confirmed.
+func (h *unconfirmedTrims) holdParcels(
+	t *metadata.Topic, e *wal.Expiry, limits metadata.Retention, parcels delivery.ParcelSet,
+) {
+	if len(parcels) > 0 {
+		h.addTrim(t.ID, unconfirmedTrim{journal: allTimerStores, scanResult: e, limits: limits, parcels: parcels})
+	}
+}
+
+// addTrim numbers a trim and makes it wait. It ignores the trim if an earlier one of the same journal is still waiting.
+// Otherwise frequent retention checks could replace every trim before its confirmation arrived.
+func (h *unconfirmedTrims) addTrim(topic uint16, trim unconfirmedTrim) {
+	if slices.ContainsFunc(h.byTopic[topic], func(x unconfirmedTrim) bool { return x.journal == trim.journal }) {
+		return
+	}
+	h.lastTrimNumber++
+	trim.number, trim.heldSince = h.lastTrimNumber, h.nodeStatus.monotonicNow
+	h.byTopic[topic] = append(h.byTopic[topic], trim)
 }
 
 // takeUpTo removes and returns those waiting trims of a topic whose number is at most upTo.

@@ -149,13 +149,24 @@ func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
 	if r.loopPauser.ensurePaused().TimerStoreEnabled() {
 		request.CopyAfterMs = uint64(max(r.opts.RetentionEvery.Milliseconds(), 1))
 	}
-	if expired := r.loopPauser.ensurePaused().ExpireParcels(t, &request); !r.topicChanges.byName.inFlight(t.Name) {
-		r.proposeTrim(t, expired)
-	}
+	r.expireParcels(t, &request, limits)
 	for journal := range r.journalCount {
 		e := request
 		r.pendingScanCount++
 		r.store.Expire(journal, &e)
+	}
+}
+
+// expireParcels applies a topic's limits to the messages that have left its segments for parcels. Like segments, they
+// wait for a confirmation if the topic's definition is only a copy. Such a topic is never compacted.
+func (r *retention) expireParcels(t *metadata.Topic, e *wal.Expiry, limits metadata.Retention) {
+	loops := r.loopPauser.ensurePaused()
+	if r.spreadRules.copiesDefinition(t) {
+		r.unconfirmedTrims.holdParcels(t, e, limits, loops.FindExpiredParcels(t, e))
+		return
+	}
+	if starts := loops.ExpireParcels(t, e); !r.topicChanges.byName.inFlight(t.Name) {
+		r.proposeTrim(t, starts)
 	}
 }
 
@@ -191,7 +202,7 @@ func (r *retention) onScanDone(e *wal.Expiry) {
 	switch {
 	case len(e.Found) == 0 || !r.mayTrim(t, limits):
 	case r.spreadRules.copiesDefinition(t):
-		r.unconfirmedTrims.holdUntilConfirmed(t, e, limits)
+		r.unconfirmedTrims.holdSegments(t, e, limits)
 	default:
 		r.startTrim(t, e, limits)
 	}
@@ -207,7 +218,12 @@ func (r *retention) startConfirmedTrims(t *metadata.Topic, upTo uint64) {
 		r.scheduleCheckNow() // more messages have probably expired during the long wait
 	}
 	for _, h := range r.unconfirmedTrims.takeUpTo(t.ID, upTo) {
-		r.startTrim(t, h.scanResult, h.limits)
+		switch {
+		case h.journal != allTimerStores:
+			r.startTrim(t, h.scanResult, h.limits)
+		case r.mayTrim(t, h.limits):
+			r.loopPauser.ensurePaused().DropExpiredParcels(t, h.scanResult, h.parcels)
+		}
 	}
 }
 

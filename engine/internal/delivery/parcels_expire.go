@@ -27,21 +27,53 @@ func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.
 				starts = append(starts, wal.Beginning{Partition: i, First: start})
 			}
 		}
-		if p == nil || len(p.parcels) == 0 {
+	}
+	s.DropExpiredParcels(t, e, s.FindExpiredParcels(t, e))
+	return starts
+}
+
+// ParcelSet is a set of parcels in the timer store.
+type ParcelSet map[*parcel]bool
+
+// FindExpiredParcels returns those parcels of a topic in the timer store that ExpireParcels would drop.
+func (s *Service) FindExpiredParcels(t *metadata.Topic, e *wal.Expiry) ParcelSet {
+	found := ParcelSet{}
+	for i := range t.Partitions {
+		p := s.existingPartition(t.ID, i)
+		if p == nil {
 			continue
 		}
-		dropped := s.loops[p.journal].timerStore.dropParcels(p, func(pc *parcel) bool {
-			cutoffMs := e.BeforeMs
-			if e.Bytes > 0 && (pc.removedBySizeLimit || e.BeforeMs == 0) {
-				cutoffMs = e.NowMs
+		for _, pc := range p.parcels {
+			if p.parcelExpired(pc, e) {
+				found[pc] = true
 			}
-			return !e.KeepDelayed || (pc.span.LastDueMs < cutoffMs && !p.parcelNeeded(pc))
-		})
-		if dropped {
+		}
+	}
+	return found
+}
+
+// DropExpiredParcels drops the parcels that FindExpiredParcels returned for e. It checks each of them again, because a
+// group may have been created or reset since.
+func (s *Service) DropExpiredParcels(t *metadata.Topic, e *wal.Expiry, found ParcelSet) {
+	if len(found) == 0 {
+		return
+	}
+	for i := range t.Partitions {
+		p := s.existingPartition(t.ID, i)
+		stillExpired := func(pc *parcel) bool { return found[pc] && p.parcelExpired(pc, e) }
+		if p != nil && s.loops[p.journal].timerStore.dropParcels(p, stillExpired) {
 			s.DropRemovedMessages(t.ID, i)
 		}
 	}
-	return starts
+}
+
+// parcelExpired reports whether retention may drop a parcel under the limits of e.
+func (p *partition) parcelExpired(pc *parcel, e *wal.Expiry) bool {
+	cutoffMs := e.BeforeMs
+	if e.Bytes > 0 && (pc.removedBySizeLimit || e.BeforeMs == 0) {
+		cutoffMs = e.NowMs
+	}
+	return !e.KeepDelayed || (pc.span.LastDueMs < cutoffMs && !p.parcelNeeded(pc))
 }
 
 // parcelNeeded reports whether some group that is not temporary may still have to receive a message of the parcel.
