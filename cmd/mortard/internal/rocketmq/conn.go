@@ -34,12 +34,22 @@ type listener struct {
 	limit, open     atomic.Int64
 	unauthenticated connlimit.Evictable
 	unread          connlimit.Shares
+	accepting       context.Context // ends with Close
+	stopAccepting   context.CancelFunc
 }
 
 func newListener(tcp net.Listener, n *counters, log *warnings) *listener {
 	l := &listener{Listener: tcp, counters: n, log: log}
 	l.limit.Store(defaultMaxConnections)
+	l.accepting, l.stopAccepting = context.WithCancel(context.Background())
 	return l
+}
+
+// Close implements net.Listener. It also closes the connections that have made no call. They may be in their
+// handshakes, and gRPC waits for every handshake before it stops, even if the stop is forced.
+func (l *listener) Close() error {
+	l.stopAccepting()
+	return l.Listener.Close()
 }
 
 // Accept implements net.Listener. It fails only after Close.
@@ -68,6 +78,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		c := &conn{Conn: tcp, listener: l, remote: tcp.RemoteAddr().String()}
 		c.unread = &unread{shares: &l.unread, byUser: map[string]int{}}
 		c.alive, c.closed = context.WithCancel(context.Background())
+		c.cancelCloseOnStop = context.AfterFunc(l.accepting, func() { _ = tcp.Close() })
 		l.counters.accepted.Add(1)
 		l.open.Add(1)
 		l.unauthenticated.Add(c, c.remote)
@@ -86,6 +97,8 @@ type conn struct {
 	closed   context.CancelFunc
 	closing  sync.Once
 	unread   *unread
+	// cancelCloseOnStop keeps listener.Close from closing the connection. It may be called repeatedly.
+	cancelCloseOnStop func() bool
 
 	// The rest belongs to the goroutine that reads the connection.
 	peeked        []byte // read by the handshaker and not yet by gRPC or TLS
@@ -144,6 +157,7 @@ func (c *conn) loggedIn(session *access.Session, token string) {
 func (c *conn) Close() error {
 	c.closing.Do(func() {
 		c.closed()
+		c.cancelCloseOnStop()
 		c.unread.close()
 		c.listener.unauthenticated.Remove(c)
 		c.listener.open.Add(-1)

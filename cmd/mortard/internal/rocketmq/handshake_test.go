@@ -3,6 +3,7 @@ package rocketmq
 import (
 	"log/slog"
 	"net"
+	"sync/atomic"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/await"
@@ -33,5 +34,30 @@ func TestListener_WaitingHandshakesDoNotCountAsUnauthenticated(t *testing.T) {
 	await.Equal(t, "the gate is idle", 0, func() int { return gate.Stats().Computing })
 	if n := s.listener.unauthenticated.Len(); n > maxUnauthenticated {
 		t.Errorf("%d unauthenticated connections are open", n)
+	}
+}
+
+func TestShutdown_DoesNotWaitForHandshakes(t *testing.T) {
+	gate := handshake.NewGate(1)
+	s, err := Listen(Options{Addr: "127.0.0.1:0", Handshakes: gate, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	// A handshake that waits at the gate has no deadline, so only the shutdown can end it.
+	release := handshaketest.Occupy(t, gate)
+	defer release()
+	for _, sent := range [][]byte{nil, []byte("PRI * HTTP"), handshaketest.Hello()} {
+		handshaketest.Dial(t, s.Addr().String()).Write(sent)
+	}
+	handshaketest.AwaitWaiting(t, gate, 1)
+
+	var stopped atomic.Bool
+	go func() {
+		s.Shutdown(t.Context())
+		stopped.Store(true)
+	}()
+	await.True(t, "the server has stopped", stopped.Load)
+	if n := s.Stats().Connections; n != 0 {
+		t.Errorf("%d connections are open", n)
 	}
 }

@@ -48,6 +48,7 @@ type gate struct {
 func (g *gate) identify(ctx context.Context, info *tap.Info) (context.Context, error) {
 	from, _ := peer.FromContext(ctx)
 	c, h := from.AuthInfo.(*conn), info.Header
+	c.cancelCloseOnStop() // from now on, a stop lets the connection's calls finish
 	who := &caller{
 		gate: g, conn: c, token: tokenOf(header(h, "authorization")), clientID: header(h, "x-mq-client-id"),
 		language: header(h, "x-mq-language"), namespace: header(h, "x-mq-namespace"),
