@@ -175,9 +175,11 @@ func (c *Config) Validate() error {
 		}
 	}
 	check(c.NodeID >= 0 && c.NodeID <= 65535, "node_id is %d: use 0 to 65535", c.NodeID)
-	for _, l := range []struct{ key, addr string }{
-		{"listen_client", c.ListenClient}, {"listen_peer", c.ListenPeer}, {"listen_admin", c.ListenAdmin},
-		{"listen_ws", c.ListenWS},
+	for _, l := range []struct{ key, addr, examples string }{
+		{"listen_client", c.ListenClient, loopbackClient},
+		{"listen_peer", c.ListenPeer, "127.0.0.1:7189"},
+		{"listen_admin", c.ListenAdmin, "127.0.0.1:7190, or off"},
+		{"listen_ws", c.ListenWS, "127.0.0.1:7192, or auto or off"},
 	} {
 		if l.addr == Off && (l.key == "listen_admin" || l.key == "listen_ws") {
 			continue
@@ -186,7 +188,7 @@ func (c *Config) Validate() error {
 			continue
 		}
 		if err := checkAddr(l.addr); err != nil {
-			errs = append(errs, fmt.Errorf("%s is %q: %w", l.key, l.addr, err))
+			errs = append(errs, fmt.Errorf("%s is %q: %w", l.key, l.addr, withExamples(err, l.examples)))
 		}
 	}
 	check(!clash(c.ListenClient, c.ListenAdmin), "listen_client is %q and listen_admin %q: use two ports",
@@ -292,10 +294,20 @@ func (c *Config) EngineOptions(log *slog.Logger) engine.Options {
 	return o
 }
 
+var errNotHostPort = errors.New("use host:port")
+
+// withExamples adds a setting's own examples to errNotHostPort. It returns other errors unchanged.
+func withExamples(err error, examples string) error {
+	if errors.Is(err, errNotHostPort) {
+		return fmt.Errorf("%w, such as %s", err, examples)
+	}
+	return err
+}
+
 func checkAddr(addr string) error {
 	_, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return errors.New("use host:port, such as 127.0.0.1:7188")
+		return errNotHostPort
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
 		return fmt.Errorf("the port %q is not a number from 0 to 65535", port)

@@ -346,3 +346,23 @@ func TestParse_VariablesThatNothingReads(t *testing.T) {
 		t.Errorf("warnings %q", inv.Warnings)
 	}
 }
+
+func TestValidate_AMalformedAddressSuggestsNoOtherListenersPort(t *testing.T) {
+	c := clusterConfig()
+	c.ListenClient, c.ListenPeer, c.ListenAdmin, c.ListenWS, c.Peers[1].Addr = "on", "on", "on", "on", "mq1"
+	err := c.Validate()
+	if err == nil {
+		t.Fatal("the configuration was accepted")
+	}
+	for _, want := range []string{
+		`listen_client is "on": use host:port, such as 127.0.0.1:7188`,
+		`listen_peer is "on": use host:port, such as 127.0.0.1:7189`,
+		`listen_admin is "on": use host:port, such as 127.0.0.1:7190, or off`,
+		`listen_ws is "on": use host:port, such as 127.0.0.1:7192, or auto or off`,
+		`peers[1].addr is "mq1": use host:port`,
+	} {
+		if !strings.Contains(err.Error()+"\n", want+"\n") {
+			t.Errorf("no line %q in:\n%v", want, err)
+		}
+	}
+}
