@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// The topic configs that have an effect. Package metadata validates all configs and maps them to native settings.
+// Short names for some topic configs. Package metadata validates all configs and maps them to native settings.
 const (
 	retentionMsConfig     = metadata.ConfigRetentionMs
 	retentionBytesConfig  = metadata.ConfigRetentionBytes

@@ -85,7 +85,7 @@ func (g *responseBuilder) predictNextReads() (next []partitionFetch) {
 }
 
 // readAhead reads the partitions that the next Fetch is expected to ask for, which the caller has put in
-// c.fetcher.parts. It moves the batches to c.prefetched.
+// c.fetcher.partitionFetches. It moves the batches to c.prefetched.
 func (c *conn) readAhead() {
 	f := &c.fetcher
 	c.readAvailable() // errors are ignored: the next Fetch runs into them again

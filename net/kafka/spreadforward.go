@@ -120,7 +120,7 @@ func (c *conn) forwardToHome(kind forwardMode, frame []byte) (response []byte, r
 			slog.String("request", kmsg.NameForKey(c.APIKey)), slog.String("user", c.Session.User()),
 			slog.Any("error", err))
 		return nil, false, errHomeUnavailable
-		// a zero origin means that the home has never responded
+		// a zero cluster id means that the home has never responded
 	case !c.View.Writable || api.KafkaClusterID(&c.View) == [16]byte{}:
 		return nil, false, errDataIncomplete
 	}

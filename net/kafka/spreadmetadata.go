@@ -21,7 +21,7 @@ import (
 // LEADER_NOT_AVAILABLE, without partitions, and clients ask again.
 
 // describeNodes returns the addresses and state of this replica group's nodes, for its reports to other replica groups.
-// It implements homelink.Options.Nodes.
+// It implements homelink.Options.DescribeNodes.
 func (s *Server) describeNodes(v *engine.View, own *kafkahome.Member) (nodes []homelink.Node) {
 	offline, lagging := s.unavailableNodes(v.Leader)
 	for i, n := range s.nodeEndpoints() {

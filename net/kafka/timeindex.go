@@ -21,7 +21,7 @@ const (
 )
 
 // timeSearch is one lookup by time. The engine's time index rules out most of the partition, and the search scans the
-// rest. After a failure, code is set and nothing more is read.
+// rest. After a failure, errorCode is set and nothing more is read.
 type timeSearch struct {
 	ctx       context.Context
 	c         *conn

@@ -33,7 +33,7 @@ type catalog struct {
 	// lastWriteByGroup has each group's latest write, at least until it has committed.
 	lastWriteByGroup map[string]*rowBatch
 	// corruptRowDeletions maps each group whose rows could not be loaded to the writes that would delete those rows.
-	// Such a group has no entry in records, and accepts no members, commits or configs until it is deleted.
+	// Such a group has no entry in groupRecords, and accepts no members, commits or configs until it is deleted.
 	corruptRowDeletions map[string][]coord.Row
 	budget              reconcile.MemoryBudget
 }

@@ -154,7 +154,7 @@ func (o *offsetStore) commit(group, protocolType string, commits map[partition]c
 	return true
 }
 
-// markActive records that a group is in use. The group must be in o.groups. Its row is rewritten only once per
+// markActive records that a group is in use. The group must be in o.byGroup. Its row is rewritten only once per
 // activityWriteInterval, or if the protocol type changes.
 func (o *offsetStore) markActive(group, protocolType string) {
 	g := o.byGroup[group]

@@ -14,8 +14,8 @@ type Snapshot struct {
 	Members []StoredMember
 }
 
-// StoredMember is a member of a Snapshot. Only the Join fields that describe the member are meaningful, not those of
-// the request, such as Ticket.
+// StoredMember is a member of a Snapshot. Only the JoinRequest fields that describe the member are meaningful, not
+// those of the request, such as Ticket.
 type StoredMember struct {
 	JoinRequest
 	Assignment []byte

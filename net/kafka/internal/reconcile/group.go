@@ -160,7 +160,7 @@ func (g *Group) Tick(now time.Duration) (expired []string) {
 	return expired
 }
 
-// Remove removes a member on an administrator's request. A static member may be named by its instance id alone.
+// Remove removes a member of either protocol. A static member may be named by its instance id alone.
 func (g *Group) Remove(memberID, instanceID string) Code {
 	if m := g.StaticMember(instanceID); m != nil && memberID == "" {
 		memberID = m.ID

@@ -28,7 +28,7 @@ const (
 	// maxSessions and maxMembers are for the whole node. One user may have at most half of each.
 	maxSessions = 2000
 	maxMembers  = 10_000
-	// maxTopics bounds the topics of one member or session.
+	// maxTopics bounds the topics of one member. A session may have twice as many.
 	maxTopics = 64
 	// maxIDBytes bounds a member id and a rack id.
 	maxIDBytes = 255

@@ -166,7 +166,7 @@ func describeProducers(c *api.Call, req *kmsg.DescribeProducersRequest) kmsg.Res
 	resp := kmsg.NewPtrDescribeProducersResponse()
 	for _, rt := range req.Topics {
 		topic, missing := c.Topic(rt.Topic)
-		if topic == nil || topic.Route == nil { // transactions never write to spread topics, so any node can answer
+		if topic == nil || topic.Route == nil { // a spread topic has no transactions, so any node can answer for it
 			missing = cmp.Or(refused, missing)
 		}
 		if !c.MayDescribe(rt.Topic) {
