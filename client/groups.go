@@ -227,9 +227,9 @@ func (c *Client) HasGroup(ctx context.Context, topic, group string) (bool, error
 }
 
 // SetGroup replaces a consumer group's settings, given as in GroupOptions. Omitted settings return to their defaults,
-// except handover_ms, idle_expiry_ms, max_age_ms, max_members, paused, shared and tags. A shared group also keeps its
-// ordered setting. To change single settings, use UpdateGroup. The error is ErrUnknownGroup if the group does not
-// exist.
+// except handover_ms, idle_expiry_ms, max_age_ms, max_in_flight, max_members, max_rate_per_minute, paused, shared and
+// tags. A shared group also keeps its ordered setting. To change single settings, use UpdateGroup. The error is
+// ErrUnknownGroup if the group does not exist.
 //
 // Members stay connected. New settings apply from the next attempt, and a new strategy causes a rebalance.
 func (c *Client) SetGroup(ctx context.Context, topic, group string, settings []byte) error {

@@ -17,8 +17,8 @@ const maxAckBlockers = 4096
 // are acknowledged individually.
 //
 // The broker does not announce that a message will never be redelivered, so maybeFetchAckFloors asks for the group's
-// ack floor to find out. That happens when its attempts run out, when retention or a reset removes it, or when only the
-// response to its ACK was lost.
+// ack floor to find out. A message is not redelivered when its attempts run out, when retention or a reset removes it,
+// or when only the response to its ACK was lost.
 type ackBlockerSet struct {
 	highestDelivered uint64 // the highest sequence delivered
 	sequences        map[uint64]struct{}

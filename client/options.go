@@ -104,7 +104,7 @@ func WithKeepalive(d time.Duration) Option { return func(c *config) { c.link.Kee
 
 // WithBackoff sets the first and the longest pause between attempts to reconnect, and between retries that the broker
 // asks for. The pause doubles each time and has some jitter. The defaults are 500 ms and 30 s. Every node is tried once
-// before a pause. During an election the pauses are at most 200 ms at first, and at most 1 s later.
+// before a pause. During an election the pauses are at most 250 ms at first, and at most 1 s later.
 func WithBackoff(first, longest time.Duration) Option {
 	return func(c *config) { c.link.BackoffMin, c.link.BackoffMax = first, longest }
 }

@@ -34,7 +34,7 @@ func WithReadPreference(p ReadPreference) Option { return func(c *config) { c.re
 
 const (
 	// leaderSearchTimeout is how long a read searches for the leader before it settles for another node. An isolated
-	// node, which has no contact with a leader, is accepted sooner. It is longer than an election and than
+	// node, which has no contact with a leader, is accepted sooner. The timeout is longer than an election and than
 	// link.LeaderHintGrace.
 	leaderSearchTimeout = link.LeaderHintGrace + time.Second
 	// followerTimeout bounds the attempt to connect to a follower. It is short because the leader can serve instead.

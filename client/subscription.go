@@ -5,13 +5,14 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxMemberFrameBytes is the size of the largest frame that a member sends: SUB with a long group name.
+// maxMemberFrameBytes is the space that subscription.send reserves for a frame. SUB, ACK_RANGES and NACK can be larger,
+// and are written separately.
 const maxMemberFrameBytes = 512
 
 // subscription holds a member's ids and epochs at the broker, and its stream of requests. The member's lock guards it.
 type subscription struct {
 	outbox link.Outbox
-	acks   *ackStream // writes to out
+	acks   *ackStream // writes to outbox
 
 	id                               uint16
 	memberID                         uint64 // 0 while the member is not in the group

@@ -207,8 +207,8 @@ func (s *txSession) callWithRetries(ctx context.Context, call *txCall) (txResult
 		// because after a resend an earlier attempt may have been stored.
 		final := s.client.options.gatewayMemory != nil && call.op == protocol.OpTxPrepare && isAdmissionRefusal(code) &&
 			call.sendCount == 1
-		// FeatureNotEnabled is retried, because the broker advertises a feature level shortly before it has committed
-		// that level.
+		// CodeFeatureNotEnabled is retried, because the broker advertises a feature level shortly before it has
+		// committed that level.
 		if err == nil || final || (!code.Retriable() && code != protocol.CodeFeatureNotEnabled) {
 			if cap(call.frame) <= link.ChunkSize {
 				txCallPool.Put(call)

@@ -43,7 +43,7 @@ type Node struct {
 	standing Standing
 
 	role   role
-	leader NodeID // the leader of epoch state.Promised; 0 if unknown
+	leader NodeID // the leader of epoch persistentState.Promised; 0 if unknown
 
 	// These fields track the newest promise. Responses that depend on it wait until it is durable and the logs refuse
 	// older epochs.
@@ -51,7 +51,7 @@ type Node struct {
 	fencedEpoch             Epoch
 	endsAtFence             []End  // where the logs ended when first fenced at fencedEpoch; sent in promises
 	latestEnds              []End  // where the logs ended at the most recent FenceLogs
-	promiseReplyPending     bool   // KindPromise has yet to be sent to state.Candidate
+	promiseReplyPending     bool   // KindPromise has yet to be sent to persistentState.Candidate
 	leaderToFollow          NodeID // the sender of heartbeats or INSTALL in the promised epoch
 	installAckPending       bool   // leaderToFollow's INSTALL has yet to be acknowledged
 	pendingInstallSessionID uint64 // the session id of the INSTALL to respond to
@@ -254,7 +254,7 @@ func (n *Node) peer(id NodeID) *peerState {
 	return nil
 }
 
-// requestPersist asks the host to make n.state durable. It returns the token, a number by which the host
+// requestPersist asks the host to make n.persistentState durable. It returns the token, a number by which the host
 // confirms that write.
 func (n *Node) requestPersist() uint64 {
 	n.lastPersistToken++

@@ -4,7 +4,7 @@ package replica
 // to find where a briefly absent follower agrees with this log. The epochs of uncommitted rounds are always remembered.
 const maxCommittedEpochRanges = 256
 
-// epochRange is a range of consecutive rounds of one epoch. It ends where the next run begins.
+// epochRange is a range of consecutive rounds of one epoch. It ends where the next range begins.
 type epochRange struct {
 	firstIndex Index
 	epoch      Epoch
@@ -32,7 +32,7 @@ func (r *epochRanges) epochAt(i Index) (Epoch, bool) {
 	return 0, false
 }
 
-// lastIndexOf returns the last index of epoch e, or false if no run of e is known.
+// lastIndexOf returns the last index of epoch e, or false if no range of e is known.
 func (r *epochRanges) lastIndexOf(e Epoch) (Index, bool) {
 	end := r.lastIndex
 	for k := len(r.list) - 1; k >= 0 && r.list[k].epoch >= e; k-- {

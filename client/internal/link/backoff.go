@@ -8,8 +8,8 @@ import (
 )
 
 // These constants set the pauses between attempts while nodes respond but none is the leader. An election takes a
-// second or two, so the first quickElectionRetryCount pauses are at most twice electionPause. Later pauses double up to
-// maxElectionPause. Shorter times in Config take precedence.
+// second or two, so the first quickElectionRetryCount pauses are at most twice electionPause, plus jitter. Later pauses
+// double up to maxElectionPause. Shorter times in Config take precedence.
 const (
 	electionPause           = 100 * time.Millisecond
 	maxElectionPause        = time.Second

@@ -48,8 +48,8 @@ func (s *nodeSearch) nextAddr() string {
 	return ""
 }
 
-// nextOrRestart is like next, but starts a new pass if no node is left. That can happen because other searches change
-// the shared list of nodes.
+// nextOrRestart is like nextAddr, but starts a new pass if no node is left. That can happen because other searches
+// change the shared list of nodes.
 func (s *nodeSearch) nextOrRestart() string {
 	if addr := s.nextAddr(); addr != "" {
 		return addr
