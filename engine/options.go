@@ -102,7 +102,8 @@ type Options struct {
 	// Heap supplies the engine's buffers; nil means memory mapped from the kernel. It is for simulations, in which a
 	// broker can crash without freeing its buffers.
 	Heap *ring.Heap
-	// Seed feeds the jitter of retries and the keys of journal files; 0 takes them from the system.
+	// Seed feeds the jitter of retries and, in a simulation, the stamps of the shard directories. If it is 0, the
+	// jitter is seeded from the broker's time.
 	Seed   uint64
 	Logger *slog.Logger
 	// Latency, if set, receives the timing of publishes, flushes and deliveries.

@@ -79,7 +79,7 @@ func (o *cursorHeap) setOrRemove(c *Cursor, key time.Duration) {
 	}
 }
 
-// lowerKey inserts c or lowers its key. Unlike set, it leaves a smaller key unchanged.
+// lowerKey inserts c or lowers its key. Unlike setOrRemove, it leaves a smaller key unchanged.
 func (o *cursorHeap) lowerKey(c *Cursor, key time.Duration) {
 	if p := c.heapSlots[o.kind]; p.index == 0 || key < p.key {
 		o.setOrRemove(c, key)

@@ -46,7 +46,7 @@ type eventQueue struct {
 	forgetQueued     bool
 	startAckFloor    Sequence
 	deliveredRanges  []deliveredRange
-	deferrals        []queuedDeferral // their DELIVER is in delivers or in an earlier record
+	deferrals        []queuedDeferral // their DELIVER is in deliveredRanges or in an earlier record
 	ackedRanges      []seqRange
 	filteredRanges   []seqRange // written as a FILTER
 	droppedRanges    []seqRange

@@ -35,5 +35,6 @@
 //	18 Kafka home changed  length u32, a kafkahome.State as canonical JSON
 //
 // mutation_id and leader_epoch are not in the mutation: they are the sequence and the leader_epoch of the record that
-// carries it. Decoding is strict: what it accepts re-encodes to the same bytes.
+// carries it. Decoding is strict: what it accepts re-encodes to the same bytes, except that topic settings with Kafka
+// configs are normalized; see topicSettingsJSON.normalizeStored.
 package metadata

@@ -85,7 +85,8 @@
 //
 // # Lane bulk
 //
-// Every frame begins with the transfer that it belongs to: log u16, id u32. After that:
+// Every frame begins with the transfer that it belongs to: log u16, id u32. RECORDS, SKIP, SNAPSHOT and CATCHUP_DONE
+// continue with their part number, a u32; see Part. After that:
 //
 //	FETCH          after_index u64, upto_epoch u32, upto_index u64
 //	FETCHED        prev_epoch u32, prev_index u64, epoch u32, index u64, commit u64, payload as in APPEND

@@ -14,8 +14,9 @@ type Placement func(topic, partition uint16) int
 //
 // A proposed record joins its journal's next round. When that round commits, the proposer receives the record as one of
 // the round's entries. The records of one stream commit in the order in which they were proposed. If the journal fails,
-// the record never commits and the broker stops serving. The parameter proposal is an id that is stored as the record's
-// producer sequence, so that the proposer recognizes the record. All byte slices are borrowed until the call returns.
+// the record never commits and the broker stops serving. The parameter proposal is an id. A metadata or ledger record
+// stores it as its producer sequence, so that the proposer recognizes the record. For a message it only identifies a
+// refusal. All byte slices are borrowed until the call returns.
 type Log interface {
 	ProposeMetadata(proposal uint64, value []byte) error
 	ProposeLedger(journal int, proposal uint64, value []byte) error

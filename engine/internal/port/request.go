@@ -119,7 +119,7 @@ func refuseBatch(b *Batch, code protocol.ErrorCode, text string) {
 // their senders limit.
 type InboxLoad struct{ requestCount, payloadBytes atomic.Int64 }
 
-// ReleaseBatch subtracts a submitted batch from the backlog and returns it to the pool.
+// ReleaseBatch subtracts a submitted batch from the load and returns it to the pool.
 func (x *InboxLoad) ReleaseBatch(b *Batch) {
 	x.requestCount.Add(-int64(b.requestCount()))
 	x.payloadBytes.Add(-int64(len(b.Data)))

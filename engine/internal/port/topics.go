@@ -14,7 +14,7 @@ type RegistryHolder struct {
 	connSerialWhenFreed func(id uint16) uint64
 }
 
-// NewRegistryHolder returns a Topics with an empty registry. clusterID returns this replica group's id, and may be
+// NewRegistryHolder returns a holder with an empty registry. clusterID returns this replica group's id, and may be
 // called on any goroutine. freedAt returns the value that the connection counter had when a topic id was last freed.
 func NewRegistryHolder(clusterID func() [16]byte, freedAt func(id uint16) uint64) *RegistryHolder {
 	x := &RegistryHolder{clusterID: clusterID, connSerialWhenFreed: freedAt}

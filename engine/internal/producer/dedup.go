@@ -21,7 +21,7 @@ import (
 // of an uncommitted record waits for that record to commit, and snapshots omit uncommitted records.
 
 // sequenceRun records that count consecutive messages, starting at firstProducerSeq, were stored at consecutive
-// sequences starting at seq.
+// sequences starting at firstSequence.
 type sequenceRun struct {
 	firstProducerSeq uint64
 	firstSequence    wal.Sequence
@@ -54,7 +54,7 @@ type Window struct {
 	lastProducerSeq uint64        // highest producer_seq accepted
 	sequenceRuns    []sequenceRun // oldest first
 	// sendsBatches is set if the producer may send batches. The window's size, protocol.ProducerWindow, then counts
-	// entries of runs instead of messages.
+	// entries of sequenceRuns instead of messages.
 	sendsBatches bool
 	// lastSnapshotProducerSeq is the highest producer_seq that came from a snapshot.
 	lastSnapshotProducerSeq uint64
@@ -92,10 +92,10 @@ const (
 // Dedup holds the producer windows of one shard. It belongs to the shard's goroutine.
 type Dedup struct {
 	windows map[Key]*Window
-	// lruSentinel.next is the most recently used window, lru.prev the least.
+	// lruSentinel.next is the most recently used window, lruSentinel.prev the least.
 	lruSentinel Window
 	// newestShortenedWindow is the most recently used of the windows that evict has shortened to save memory. All less
-	// recently used windows are shortened too. It is &lru if no window is shortened.
+	// recently used windows are shortened too. It is &lruSentinel if no window is shortened.
 	newestShortenedWindow *Window
 	usedBytes             int64
 	limitBytes            int64

@@ -168,7 +168,8 @@ func (s *Shard) ReadOnlyRefusal() *port.Refusal {
 	return s.repl.readOnlyRefusal.Load()
 }
 
-// pubRequest is one publish on its way to its shard. Key and value are in the batch's data or in a zeroCopyPublish.
+// pubRequest is one publish on its way to its shard. Key and value are in pubBatch.copiedKeysAndValues or in a
+// zeroCopyPublish.
 type pubRequest struct {
 	client        port.Client
 	appendReq     *port.Append // set by Shard.AddAppend; replaces client, key and value

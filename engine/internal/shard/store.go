@@ -23,7 +23,7 @@ const (
 	storeAddRound storeMessageKind = iota
 	storeRead
 	storeSaveSnapshot
-	storeRunFunc // call the message's done function
+	storeRunFunc // call the message's callback
 	storeSweep
 	storeUrgentSweep
 	storeFreeMemory
@@ -58,7 +58,7 @@ type storeLoop struct {
 	cfg   *Config
 	log   *slog.Logger
 	inbox *mpsc.Queue[storeMessage]
-	// signalRecovered closes the channel recovered. It is called once all journals are recovered.
+	// signalRecovered closes allJournalsRecovered. It is called once all journals are recovered.
 	signalRecovered      func()
 	allJournalsRecovered chan struct{}
 	done                 chan struct{}

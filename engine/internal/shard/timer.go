@@ -48,8 +48,8 @@ type publishTimer struct {
 	timingsAwaitingResponse []durablePublishTiming
 }
 
-// durablePublishTiming are publishes that reached their requested durability at durableAt. stages has the time that
-// they spent in each stage.
+// durablePublishTiming describes publishes that reached their requested durability at durableAt. stageDurations has
+// the time that they spent in each stage.
 type durablePublishTiming struct {
 	waitingPublishTally
 	durableAt      time.Duration

@@ -62,8 +62,8 @@ type Manager struct {
 	// prepareAndCommitQueue queues prepares and commits. Rollbacks have their own queue, because they are accepted on a
 	// full disk.
 	prepareAndCommitQueue, rollbackQueue writeQueue
-	// Every pending transaction is in one of these heaps. Those in timers wait for their next check or their timeout.
-	// Those in deadLetterQueue have run out of checks or time, and wait to be dead-lettered.
+	// Every pending transaction is in one of these heaps. Those in checkTimers wait for their next check or their
+	// timeout. Those in deadLetterQueue have run out of checks or time, and wait to be dead-lettered.
 	checkTimers, deadLetterQueue container.Heap[*transaction]
 	deadLetterProgress           deadLetterBatchProgress
 	listIndex                    listIndex

@@ -37,7 +37,7 @@ type pageRef struct {
 	treeHeight  uint8
 }
 
-// pagedRange is an aborted range in a page. producer is the id that its records carry.
+// pagedRange is an aborted range in a page. producerID is the id that its records carry.
 type pagedRange struct {
 	producerID uint64
 	seqInterval
