@@ -4,4 +4,4 @@ package mortartest
 
 import "syscall"
 
-func killedWithParent() *syscall.SysProcAttr { return nil }
+func killWithParentAttr() *syscall.SysProcAttr { return nil }

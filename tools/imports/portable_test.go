@@ -17,13 +17,13 @@ import (
 )
 
 // Checking types takes seconds, where a cross-build compiles the standard library again for each system.
-func TestPortable_TheCLITypeChecksOnMacOSAndWindows(t *testing.T) {
+func TestPortable_TheCLIAndClientTypeCheckOnMacOSAndWindows(t *testing.T) {
 	if testsize.Short(t) {
 		t.Skip("it checks the standard library twice")
 	}
 	for system, arch := range map[string]string{"darwin": "arm64", "windows": "amd64"} {
 		t.Run(system, func(t *testing.T) {
-			for _, err := range typeErrors(t, system, arch, module+"cmd/mortarmq") {
+			for _, err := range typeErrors(t, system, arch, module+"cmd/mortarmq", module+"client/...") {
 				t.Error(err)
 			}
 		})
@@ -36,10 +36,11 @@ func TestPortable_LinuxOnlyCodeIsReported(t *testing.T) {
 	}
 }
 
-// typeErrors checks a package and its dependencies for another system. It skips function bodies outside this module.
-func typeErrors(t *testing.T, system, arch, target string) (errs []error) {
+// typeErrors checks packages and their dependencies for another system. It skips function bodies outside this module.
+func typeErrors(t *testing.T, system, arch string, targets ...string) (errs []error) {
 	t.Helper()
-	cmd := exec.Command("go", "list", "-deps", "-tags=", "-json=ImportPath,Dir,GoFiles,ImportMap", target)
+	cmd := exec.Command("go", "list", "-deps", "-tags=", "-json=ImportPath,Dir,GoFiles,ImportMap")
+	cmd.Args = append(cmd.Args, targets...)
 	cmd.Env = append(os.Environ(), "GOOS="+system, "GOARCH="+arch, "CGO_ENABLED=0")
 	cmd.Stderr = t.Output()
 	out, err := cmd.Output()
