@@ -184,7 +184,7 @@ func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *T
 	}
 	p := &TxProducer{topic: topic, producerGroup: group}
 	if opts.Check != nil {
-		opts.Check = limitConcurrentChecks(opts.Check)
+		opts.Check = withCheckLimits(opts.Check)
 	}
 	if route != nil {
 		spread := c.newSpreadTxRouter(route, group, opts, schedule)

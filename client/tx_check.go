@@ -146,6 +146,23 @@ func (s *txSession) startCheckers(check TxChecker) {
 	}
 }
 
+// withCheckLimits applies maxConcurrentChecks to all sessions of a producer together, and txCheckTimeout to each check.
+// The timeout starts when the check does, because a check that timed out while waiting would count against MaxChecks.
+func withCheckLimits(check TxChecker) TxChecker {
+	running := make(chan struct{}, maxConcurrentChecks)
+	return func(ctx context.Context, c TxCheck) (TxDecision, error) {
+		select {
+		case running <- struct{}{}:
+			defer func() { <-running }()
+		case <-ctx.Done():
+			return TxUndecided, ctx.Err()
+		}
+		limited, cancel := context.WithTimeout(ctx, txCheckTimeout)
+		defer cancel()
+		return check(limited, c)
+	}
+}
+
 // runChecker runs the application's checker. With an error the decision is TxUndecided.
 func runChecker(ctx context.Context, check TxChecker, h TxHandle, m *protocol.TxCheck) (_ TxDecision, err error) {
 	header, err := batch.Validate(m.Batch, nil)
@@ -163,9 +180,7 @@ func runChecker(ctx context.Context, check TxChecker, h TxHandle, m *protocol.Tx
 			err = fmt.Errorf("the checker panicked: %v\n%s", v, debug.Stack())
 		}
 	}()
-	limited, cancel := context.WithTimeout(ctx, txCheckTimeout)
-	defer cancel()
-	decision, err := check(limited, TxCheck{
+	decision, err := check(ctx, TxCheck{
 		Handle: h, PreparedAt: time.UnixMilli(int64(m.PreparedMs)), Checks: int(m.Checks),
 		Key: message.Key, Value: message.Value, Properties: rawPropertiesOf(&message).decode(),
 	})

@@ -40,20 +40,6 @@ func (r *spreadTxRouter) connect(ctx context.Context) error {
 
 func (r *spreadTxRouter) close() { closeTxSessions(r) }
 
-// limitConcurrentChecks applies the limit of concurrent checks to all shares together.
-func limitConcurrentChecks(check TxChecker) TxChecker {
-	running := make(chan struct{}, maxConcurrentChecks)
-	return func(ctx context.Context, c TxCheck) (TxDecision, error) {
-		select {
-		case running <- struct{}{}:
-			defer func() { <-running }()
-			return check(ctx, c)
-		case <-ctx.Done():
-			return TxUndecided, ctx.Err()
-		}
-	}
-}
-
 func (r *spreadTxRouter) openSession(
 	ctx context.Context, share *Client, slot *placementSlot[txSession],
 ) (*txSession, error) {
