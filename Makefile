@@ -1,15 +1,27 @@
-# MortarMQ. CI runs `make test` and then `make ci`. `make help` lists the targets.
-#
-# The io_uring backend is behind a build tag, and the library it uses links only with -checklinkname=0; both travel in
-# GOFLAGS so that every go command below, and those that tests start, build the same thing.
+# MortarMQ. `make help` lists the targets. Tests run in three tiers, which docs/internals/ci.md describes: `make test`
+# for a contributor, `make ci` after it for every change, and `make soak` before a release.
 SHELL := /bin/bash
 .SHELLFLAGS := -o pipefail -c
-PLAIN_GOFLAGS := $(GOFLAGS)
-export GOFLAGS := $(strip $(GOFLAGS) -tags=uring -ldflags=-checklinkname=0)
+
+# Everything is compiled as a release is, so that programs, tests, linters and packages share one build cache. The flags
+# travel in the environment, where the go commands that tests start find them too. Debug information takes a sixth of
+# the compiler's time, and only a debugger needs it.
+RELEASE_FLAGS := -trimpath -gcflags=all=-dwarf=false
+# The io_uring backend is behind a build tag, and its library links only with -checklinkname=0.
+TAGS := uring,grpcnotrace
+URING_FLAGS := -tags=$(TAGS) -ldflags=-checklinkname=0
+# The environment already has these flags in an inner make, and after `make env`.
+PLAIN_GOFLAGS := $(strip $(filter-out $(RELEASE_FLAGS) $(URING_FLAGS),$(GOFLAGS)) $(if $(DEBUG),,$(RELEASE_FLAGS)))
+export GOFLAGS := $(PLAIN_GOFLAGS) $(URING_FLAGS)
+export CGO_ENABLED ?= 0
+# The race detector and the example's SQLite need cgo.
+WITH_CGO := CGO_ENABLED=1
+# The hooks that change the engine for tests are compiled together, once.
+HOOK_TAGS := $(TAGS),mutants,clockshift
 
 BIN := bin
 TOOLS := .bin
-GOLANGCI_VERSION := v2.15.0
+GOLANGCI_VERSION := v2.12.2
 GOLANGCI := $(TOOLS)/golangci-lint-$(GOLANGCI_VERSION)
 APIDIFF_VERSION := v0.0.0-20261211212107-2c960c75c82f
 APIDIFF := $(TOOLS)/apidiff-$(APIDIFF_VERSION)
@@ -28,11 +40,11 @@ FUZZTIME ?= 10s
 TEST_TIMEOUT := 40m
 ARGS ?=
 
-.PHONY: all build build-race build-model build-plain run check test test-long stress lint docs etcd cross dist tidy clean clear-results help
-.PHONY: unit unit-short unit-long unit-plain ring-plain race bench-tests sim-tests fuzz
-.PHONY: smoke process commands crash crash-race kafka bulk compat compat-api examples
+.PHONY: all build build-quick build-race build-model build-plain run check test test-long stress lint docs etcd cross dist tidy clean clear-results help env
+.PHONY: quick unit unit-short unit-rest unit-long unit-plain ring-plain race bench-tests sim-tests fuzz
+.PHONY: process commands brokers crash process-race kafka bulk compat compat-api examples
 .PHONY: interop interop-deps console-deps interop-go interop-kafka interop-heavy lint-js
-.PHONY: soak soak-long soak-frameworks soak-variants soak-seeds soak-interop sim sim-long sim-mutants model-long
+.PHONY: soak soak-long soak-frameworks soak-variants soak-race soak-seeds soak-interop sim sim-long sim-mutants model-long
 .PHONY: bench bench-groups bench-mixed bench-rocketmq bench-peers bench-peers-test bench-compare
 
 all: build
@@ -41,8 +53,10 @@ help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s\n", gap, substr($$0, 5); gap = "\n"} \
 		/^[a-z-]+:.*## / {printf "  %-18s%s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-# An inner make adds the io_uring flags itself.
-INNER_MAKE = env GOFLAGS='$(PLAIN_GOFLAGS)' MAKEFLAGS= make --no-print-directory
+env: ## print the compiler's settings, for running go yourself: eval "$(make env)"
+	@echo "export GOFLAGS='$(GOFLAGS)' CGO_ENABLED=$(CGO_ENABLED)"
+
+INNER_MAKE = env MAKEFLAGS= make --no-print-directory
 
 $(TESTREPORT): $(wildcard tools/testreport/*.go)
 	go build -o $@ ./tools/testreport
@@ -58,7 +72,15 @@ done; exit 1
 @mv $(TOOLS)/$(notdir $(1)) $@
 endef
 
+# Compiling the linter takes minutes, so a machine with micromamba takes conda-forge's build of the same version.
 $(GOLANGCI):
+	@mkdir -p $(TOOLS)
+	@command -v micromamba >/dev/null && \
+		micromamba create -q -y -p $(CURDIR)/$@.conda -c conda-forge --no-deps golangci-lint=$(GOLANGCI_VERSION:v%=%) && \
+		ln -s $(notdir $@).conda/bin/golangci-lint $@ || $(INNER_MAKE) $@.built
+	@[ -e $@ ] || mv $@.built $@
+
+$(GOLANGCI).built:
 	$(call install,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,$(GOLANGCI_VERSION))
 
 $(APIDIFF):
@@ -69,19 +91,32 @@ $(NFPM):
 
 ##@ Build and run
 
-build: ## build mortard, mortarmq and mortarctl with io_uring
-	@mkdir -p $(BIN)
-	go build -o $(BIN)/ ./cmd/...
+# $(call build-programs,NAMES) replaces a program only if its bytes differ. Go touches even an unchanged output, and
+# would then repeat every test that runs it.
+define build-programs
+@mkdir -p $(BIN)/.new
+go build -o $(BIN)/.new/ $(addprefix ./cmd/,$(1))
+@for program in $(1); do \
+	cmp -s $(BIN)/.new/$$program $(BIN)/$$program || cp --remove-destination $(BIN)/.new/$$program $(BIN)/ || exit 1; \
+done
+endef
 
-# The same with the race detector, for tests that start brokers.
+build: ## build mortard, mortarmq and mortarctl with io_uring, in bin/; DEBUG=1 adds what a debugger needs
+	$(call build-programs,mortard mortarmq mortarctl)
+
+# `make test` does without mortarctl, which links etcd's client, but leaves no outdated one behind.
+build-quick:
+	$(call build-programs,mortard mortarmq $(notdir $(wildcard $(BIN)/mortarctl)))
+
+# The broker with the race detector, for tests that start it.
 build-race:
 	@mkdir -p $(BIN)/race
-	go build -race -o $(BIN)/race/ ./cmd/mortard
+	$(WITH_CGO) go build -race -o $(BIN)/race/ ./cmd/mortard
 
 # A broker that replaces flushes with a delay, for the benchmark. Nothing that it stores is durable.
 build-model:
 	@mkdir -p $(BIN)/model
-	go build -tags=uring,modeldisk -o $(BIN)/model/ ./cmd/mortard
+	go build -tags=$(TAGS),modeldisk -o $(BIN)/model/ ./cmd/mortard
 
 # tools/etcd pins the version. The build takes minutes, so its result is kept until that module changes.
 etcd: $(if $(shell command -v etcd),,$(BIN)/etcd) ## build etcd into bin/ unless one is on PATH, for `mortarmq cluster dev --groups 2`
@@ -94,10 +129,8 @@ $(BIN)/etcd: tools/etcd/go.mod tools/etcd/go.sum
 	GOFLAGS= go -C tools/etcd build -ldflags='-s -w' -o $(abspath $@) go.etcd.io/etcd/server/v3
 	@touch $@
 
-# Only these packages have files that depend on the tag; `make lint` vets the others.
 build-plain: ## build every package without io_uring
 	GOFLAGS='$(PLAIN_GOFLAGS)' go build ./...
-	GOFLAGS='$(PLAIN_GOFLAGS)' go vet ./ring/... ./net/client/internal/sendring
 
 run: CONFIGURED = $(MORTAR_CONFIG)$(findstring -config,$(ARGS))
 run: build ## start a broker on 127.0.0.1:7188 (WebSocket: 7192, Kafka: 9092, RocketMQ: 8081) with its data in ./data
@@ -129,38 +162,38 @@ clean: ## remove build output and cached tools
 
 ##@ Test and lint
 
-test: clear-results build unit-short ring-plain smoke ## run the quick tests; needs only the README's prerequisites
+test: clear-results quick ## test the core, the packages that you changed, and real brokers briefly; needs only the README's prerequisites
 	@touch $(REPORTS)/test.passed
 	@echo "make test: everything passed"
 
-check: build build-plain lint unit-short ## build, lint and run the short unit tests
+check: build lint unit-short ## build, lint and run all unit tests in their short form
 
 clear-results:
 	@rm -f $(REPORTS)/*.json $(REPORTS)/test.passed
 
-test-long: sim sim-tests sim-mutants unit-long bench-tests unit-plain race process compat ## run the long tests that need no Java or browser
+test-long: sim sim-tests sim-mutants unit bench-tests unit-plain race process compat ## run the long tests that need no Java or browser
 
 stress: build $(if $(filter -race,$(ARGS))$(MORTARMQ_TEST_RACE),build-race) ## repeat tests until one fails: make stress PKG=./engine RUN=TestName [COUNT=100] [JOBS=4] [ARGS=-race]
-	@tools/stress '$(PKG)' '$(value RUN)' '$(or $(COUNT),100)' '$(or $(JOBS),4)' $(ARGS)
+	@$(if $(filter -race,$(ARGS)),$(WITH_CGO)) tools/stress '$(PKG)' '$(value RUN)' '$(or $(COUNT),100)' '$(or $(JOBS),4)' $(ARGS)
 
 include .ci/stages.mk
 
-ci: build $(TESTREPORT) ## after make test, run lint and all other tests and print each stage's time (installs packages; needs root or sudo)
+ci: $(TESTREPORT) ## after make test, run lint and all other tests and print each stage's time (installs packages; needs root or sudo)
 	@[ -f $(REPORTS)/test.passed ] || { echo "make ci needs a passed make test; run that first" >&2; exit 1; }
-	@rm -f $(STAGES:%=$(REPORTS)/%.*) $(REPORTS)/unit.json
+	@rm -f $(STAGES:%=$(REPORTS)/%.*) $(REPORTS)/unit.json $(REPORTS)/unit-short.json
 	@$(INNER_MAKE) -s -j $(addprefix ci/,$(STAGES))
 	@$(TESTREPORT) summary $(REPORTS) $(if $(wildcard $(REPORTS)/test.time),test) $(STAGES)
 
-# golangci-lint includes go vet, so vet runs only on what it does not see: the packages with files for these build tags.
-VET_TAGS := mutants modeldisk clockshift
+# $(call packages-tagged,PATTERN) lists the packages that have a file for one of these build tags.
+packages-tagged = $$(git grep -lE '^//go:build .*\b($(1))\b' -- '*.go' | sed -E 's|(.*)/.*|./\1|' | sort -u)
 
+# golangci-lint includes go vet, so vet runs only on the files that golangci-lint's build tags leave out.
 lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "not gofmt'ed: $$out"; exit 1; fi
-	for tag in $(VET_TAGS); do \
-		packages=$$(git grep -lE "^//go:build .*\b$$tag\b" -- '*.go' | sed -E 's|(.*)/.*|./\1|' | sort -u); \
-		[ -z "$$packages" ] || go vet -tags=uring,$$tag $$packages || exit 1; \
-	done
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=uring,interop ./... ./tests/compat/testdata/load
+	go vet -tags=$(HOOK_TAGS) $(call packages-tagged,mutants|clockshift)
+	go vet -tags=$(TAGS),modeldisk $(call packages-tagged,modeldisk)
+	GOFLAGS='$(PLAIN_GOFLAGS)' go vet $(call packages-tagged,uring)
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=$(TAGS),interop ./... ./tests/compat/testdata/load
 	go mod tidy -diff
 	cd $(KAFKA_TESTS) && GOFLAGS='$(PLAIN_GOFLAGS)' $(CURDIR)/$(GOLANGCI) run ./... && go mod tidy -diff
 
@@ -169,8 +202,12 @@ lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 # Process tests start mortard. They live under tests/, or under cmd/PROGRAM/tests/ if they need that program's internal
 # packages.
 UNIT = $$(go list ./... | grep -v /tests/)
-# `make test` leaves out the slow tests of two development tools, which have the targets sim-tests and bench-tests.
+# The two development tools have the targets sim-tests and bench-tests.
 PRODUCT_UNITS = $$(go list ./... | grep -vE '/tests/|/mortarmq/(sim|bench)(/|$$)')
+# `make test` runs the packages that an acknowledged message depends on. The slowest come first, so that they run while
+# the others compile.
+CORE := ./engine ./wal/... ./client ./engine/replica ./engine/ledger ./engine/internal/delivery \
+	./engine/internal/shard ./engine/internal/producer ./ring ./protocol ./internal/batch
 PROCESSES := ./tests/... ./cmd/mortarctl/tests/... ./cmd/mortarmq/tests/...
 
 # The lists tests/NAME.txt have lines of a package and a test. $(call tests-in,NAMES) is a pattern for their tests, and
@@ -183,28 +220,29 @@ packages-in = $(addprefix ./,$(filter-out $(KAFKA_TESTS)%,$(call column,1,$(1)))
 packages-with = $(filter-out ./$(KAFKA_TESTS)/%,$(sort $(dir $(shell grep -rl --include='*_test.go' --exclude-dir=node_modules '^func $(1)' ./*/))))
 
 INTEROP_TESTS := interop-go interop-kafka interop-heavy
-TESTS := unit unit-short unit-long bench-tests race smoke commands crash crash-race kafka bulk compat compat-api \
-	examples $(INTEROP_TESTS)
+TESTS := quick unit unit-short unit-rest unit-long bench-tests race commands brokers crash process-race kafka bulk \
+	compat compat-api examples $(INTEROP_TESTS)
 $(TESTS) unit-plain ring-plain sim-tests sim-mutants: $(TESTREPORT)
 
 # Tests that need programs take those that were just built.
-$(TESTS) soak-interop soak-long soak-frameworks soak-variants stress docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
+$(TESTS) soak-interop soak-long soak-frameworks soak-variants soak-race stress docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
 # With Go's default goal, the collector takes half of the unit tests' time. Brokers in process tests keep the default.
-unit unit-short unit-long unit-plain bench-tests race sim sim-tests sim-long sim-mutants: export GOGC = 400
+quick unit unit-short unit-rest unit-long unit-plain ring-plain bench-tests race: export GOGC = 400
+sim sim-tests sim-long sim-mutants: export GOGC = 400
 # It also saves the compiler a fifth of its time.
-build build-race build-plain lint fuzz cross compat-api: export GOGC = 400
+build build-quick build-race build-plain lint fuzz cross compat-api: export GOGC = 400
 
 # Most tests wait for leases, elections and retries, so many run together.
 PARALLEL := -parallel 8 -p 2
-unit unit-long: PARALLEL := -parallel 16 -p 3
+unit unit-rest unit-long: PARALLEL := -parallel 16 -p 3
 # These are bound by the CPU, so more tests at once would only bring each closer to its time limit.
 unit-plain race: PARALLEL := -parallel 8 -p 2
-unit-short: PARALLEL := -parallel 16 -p 5
+quick unit-short: PARALLEL := -parallel 16 -p 5
 interop-go: PARALLEL := -parallel 3 -p 6
 # Brokers with the race detector fill two cores. More packages at once only make their tests miss deadlines.
-crash-race: PARALLEL := -parallel 3 -p 2
-commands: PARALLEL := -parallel 4 -p 3
+process-race: PARALLEL := -parallel 3 -p 2
+commands brokers: PARALLEL := -parallel 4 -p 3
 # Each history runs a cluster with a short lease. With more at once, a slow machine spends its time on elections.
 crash: PARALLEL := -parallel 4 -p 2
 bulk: PARALLEL := -parallel 1 -p 1
@@ -218,16 +256,25 @@ RECORD = $(call record,)
 # Only `make soak` runs the tests named TestSoak. $(call skip,LISTS) skips them and the tests in those lists.
 skip = -skip '^TestSoak'$(if $(1),'|'$(call tests-in,$(1)))
 
-unit: build ## run the unit tests with their full seed counts
+# Go repeats only the packages whose code, inputs or programs have changed; see tests/internal/testcache.
+quick: build-quick
+	changed=$$(tools/changed-packages) && \
+		MORTARMQ_TEST_QUICK=1 $(GOTEST) -short $(call skip,bulk) ./tests/smoke $(CORE) $$changed | $(RECORD)
+	$(GOTEST) -run '^Test(Manual|Makefile)_' ./tests/docs | $(call record,-docs)
+
+unit: build ## run all unit tests at their full size
 	$(GOTEST) $(call skip) $(UNIT) | $(RECORD)
 
 # The engine's tests wait for the disk for minutes, so they start first and the other packages compile meanwhile.
 unit-short: build
 	$(GOTEST) -short $(call skip) ./engine $(PRODUCT_UNITS) | $(RECORD)
 
-# Repeats in full the tests that reported a reduced size; see internal/testsize.
-unit-long: build unit-short
-	shortened=$$($(TESTREPORT) shortened $(REPORTS)/unit-short.json) && \
+# These two complete `make test`: the packages outside the core, and the tests that it shortened or skipped.
+unit-rest: build
+	$(GOTEST) $(call skip,bulk) $$(printf '%s\n' $(PRODUCT_UNITS) | grep -vxF "$$(go list $(CORE))") | $(RECORD)
+
+unit-long: build quick
+	shortened=$$($(TESTREPORT) shortened $(REPORTS)/quick.json) && \
 		$(GOTEST) $(call skip,bulk) $$shortened | $(RECORD)
 
 bench-tests: build
@@ -239,36 +286,34 @@ unit-plain: ring-plain ## test the disk backends and the broker as built without
 ring-plain:
 	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/... | $(RECORD)
 
-# The product's packages whose code or tests start a goroutine. Elsewhere the race detector only slows the tests down.
-# The tests of engine and of the two main programs start whole brokers, which crash-race does under the detector too.
-RACE_UNITS = $$(git grep --untracked -lE '^\s*go |\.Go\(' -- '*.go' | \
-	grep -vE '^(bench|examples|sim)/|(^|/)(tests|testdata)/|^(engine|cmd/mortard/internal/broker|cmd/mortarmq)/[^/]*$$' | \
-	sed -E 's|(.*)/.*|./\1|' | sort -u)
+# The packages in which most goroutines share state. The engine's loops meet the race detector in process-race.
+RACE_UNITS := ./client ./client/internal/link ./net/client ./net/peer ./net/kafka ./net/kafka/internal/groups \
+	./cmd/mortard/internal/gateway ./ring
 
-race: build ## run the unit tests of concurrent packages with the race detector
-	$(GOTEST) -race -short $(call skip) $(RACE_UNITS) | $(RECORD)
+race: build ## run the unit tests of the most concurrent packages with the race detector
+	$(WITH_CGO) $(GOTEST) -race -short $(call skip) $(RACE_UNITS) | $(RECORD)
 
-# Each process test is in exactly one of these targets. The release guard and the interop tests have their own.
-process: smoke commands crash-race kafka crash bulk ## test real broker processes
+# The release guard and the interop tests have targets of their own.
+process: commands brokers kafka crash bulk process-race ## test real broker processes
 
-smoke: build ## run the process tests of tests/smoke.txt
-	$(GOTEST) -count=1 -run $(call tests-in,smoke) $(call packages-in,smoke) | $(RECORD)
-	cd $(KAFKA_TESTS) && $(GOTEST) -count=1 -run $(call tests-in,smoke) . | $(call record,-kafka)
-
-UNLISTED = -count=1 $(call skip,smoke bulk)
+UNLISTED = -count=1 $(call skip,bulk)
 # These packages test commands and fixtures, and put little concurrent load on a broker.
 COMMANDS := cli|deploy|docs|harness|internal/sickdisk|internal/testcache|restore|scaleout
 COMMAND_PROCESSES = $$(go list $(PROCESSES) | grep -E '/tests/($(COMMANDS))(/|$$)')
-RACE_PROCESSES = $$(go list $(PROCESSES) | grep -vE '/tests/(compat|crash|history|$(COMMANDS))(/|$$)')
+BROKER_PROCESSES = $$(go list $(PROCESSES) | grep -vE '/tests/(compat|crash|history|smoke|$(COMMANDS))(/|$$)')
 
 commands: build ## test the command line, restores and the manual's examples
 	$(GOTEST) $(UNLISTED) $(COMMAND_PROCESSES) | $(RECORD)
 
-crash-race: build build-race ## run most process tests, with the race detector in the broker and the Go client
-	$(GOTEST) -race $(UNLISTED) $(RACE_PROCESSES) | $(RECORD)
+brokers: build ## run the process tests of clusters, groups, transports and gateways
+	$(GOTEST) $(UNLISTED) $(BROKER_PROCESSES) | $(RECORD)
 
-kafka: build build-race ## run franz-go, sarama and kafka-go against brokers with the race detector
-	cd $(KAFKA_TESTS) && MORTARMQ_TEST_RACE=1 $(GOTEST) $(UNLISTED) ./... | $(RECORD)
+kafka: build ## run franz-go, sarama and kafka-go against brokers
+	cd $(KAFKA_TESTS) && $(GOTEST) $(UNLISTED) ./... | $(RECORD)
+
+process-race: build build-race ## repeat the tests of tests/race.txt with the race detector in the broker and the Go client
+	$(WITH_CGO) $(GOTEST) -race -count=1 -run $(call tests-in,race) $(call packages-in,race) | $(RECORD)
+	cd $(KAFKA_TESTS) && MORTARMQ_TEST_RACE=1 $(GOTEST) -count=1 -run $(call tests-in,race) . | $(call record,-kafka)
 
 crash: build ## run the crash and history tests against the normal broker
 	$(GOTEST) $(UNLISTED) ./tests/history/... ./tests/crash/... | $(RECORD)
@@ -286,7 +331,7 @@ compat-api: $(APIDIFF)
 
 # Each example is a module of its own. Linking the system's SQLite, where there is one, saves compiling it.
 examples: build ## vet and test the example programs (needs a C compiler)
-	cd examples/orders && export GOFLAGS='$(PLAIN_GOFLAGS) $(if $(wildcard /usr/include/sqlite3.h),-tags=libsqlite3)' && \
+	cd examples/orders && export $(WITH_CGO) GOFLAGS='$(PLAIN_GOFLAGS) $(if $(wildcard /usr/include/sqlite3.h),-tags=libsqlite3)' && \
 		go vet . && $(GOTEST) -count=1 . | $(RECORD)
 
 interop: $(INTEROP_TESTS) examples lint-js ## run the tests that need Java, a browser or system packages (installs them; needs root or sudo)
@@ -299,7 +344,7 @@ console-deps: interop-deps
 	npm --prefix client/web ci
 
 INTEROP_PATH = PATH="$(abspath $(TOOLS)):$$PATH:/usr/sbin:$(abspath $(BIN))"
-INTEROP_GOTEST = $(INTEROP_PATH) $(GOTEST) -tags=uring,interop -count=1
+INTEROP_GOTEST = $(INTEROP_PATH) $(GOTEST) -tags=$(TAGS),interop -count=1
 
 interop-go: build interop-deps $(NFPM)
 	$(INTEROP_GOTEST) -run '^TestInterop' -skip $(call tests-in,heavy) $(call packages-with,TestInterop) | $(RECORD)
@@ -333,8 +378,8 @@ sim-long: model-long ## run model-long, then a long simulation: make sim-long SE
 	$(SIM) --seeds $(or $(SEEDS),20000) --first $(or $(FIRST),1) $(ARGS)
 
 sim-mutants: ## check that the simulators detect injected bugs
-	$(GOTEST) -tags=uring,mutants -count=1 -timeout 0 -run Mutants ./engine/replica ./wal/... | $(RECORD)
-	go run -tags=uring,mutants ./sim/cmd/sim --mutants --seeds 2000 $(ARGS)
+	$(GOTEST) -tags=$(HOOK_TAGS) -count=1 -timeout 0 -run Mutants ./engine/replica ./wal/... | $(RECORD)
+	go run -tags=$(HOOK_TAGS) ./sim/cmd/sim --mutants --seeds 2000 $(ARGS)
 
 model-long: ## run the model tests with 10000 steps per seed: make model-long [MODEL_SEEDS=5000] [FIRST=n]
 	go test -count=1 -timeout 0 -run Model ./engine/group -args -steps 10000 -seeds $(or $(MODEL_SEEDS),1000) -first $(or $(FIRST),0)
@@ -344,7 +389,7 @@ model-long: ## run the model tests with 10000 steps per seed: make model-long [M
 
 ##@ Soak: fresh seeds, and tests that are too slow for CI
 
-SOAK_PARTS := fuzz soak-seeds soak-interop soak-long soak-frameworks soak-variants
+SOAK_PARTS := fuzz soak-seeds soak-interop soak-long soak-frameworks soak-variants soak-race
 
 soak: ## stress-test real brokers with fresh seeds, then without ARGS make every target below: make soak [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
 	@mkdir -p $(BIN)
@@ -362,24 +407,27 @@ soak-seeds: ## run the simulator, the models and the cut connections with fresh 
 
 soak-interop: build interop-deps ## run fresh seeds of the history test with every client, and of the comparison with Kafka: make soak-interop [SEEDS=200]
 	$(INTEROP_PATH) go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200)
-	go test -C $(KAFKA_TESTS) -tags=uring,interop -count=1 -timeout 0 -run '^Test(Interop|Soak)' ./differential -seed 0 -seeds $(or $(SEEDS),200)
-	go test -v -tags=uring,interop -count=1 -timeout 0 -run '^TestInteropSchemathesis$$' ./tests/httpapi -schemathesis.seed 0 -schemathesis.examples $(or $(SEEDS),200)
+	go test -C $(KAFKA_TESTS) -tags=$(TAGS),interop -count=1 -timeout 0 -run '^Test(Interop|Soak)' ./differential -seed 0 -seeds $(or $(SEEDS),200)
+	go test -v -tags=$(TAGS),interop -count=1 -timeout 0 -run '^TestSoakSchemathesis$$' ./tests/httpapi -schemathesis.seed 0 -schemathesis.examples $(or $(SEEDS),200)
 
 SOAK_FLAGS = -vet=off -count=1 -timeout 2h
 
-soak-long: build interop-deps $(APIDIFF) ## run the release guard with every release, and the tests named TestSoak
-	MORTARMQ_ALL_RELEASES=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -tags=uring,interop -parallel 16 $(call skip) ./tests/compat
-	$(INTEROP_PATH) go test $(SOAK_FLAGS) -v -tags=uring,interop -run '^TestSoak' $(call packages-with,TestSoak)
+soak-long: build console-deps $(APIDIFF) ## run the release guard with every release, and the tests named TestSoak
+	MORTARMQ_ALL_RELEASES=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -tags=$(TAGS),interop -parallel 16 $(call skip) ./tests/compat
+	$(INTEROP_PATH) go test $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '^TestSoak' $(call packages-with,TestSoak)
 
 soak-frameworks: build interop-deps ## run the TestSoak tests of tests/kafka, such as Flink, Spring and Connect through kills
-	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -v -tags=uring,interop -run '^TestSoak' ./...
+	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '^TestSoak' ./...
 
-soak-variants: build build-race cross interop-deps $(NFPM) ## repeat tests without io_uring and with the race detector where CI does not
+soak-variants: build build-plain cross ## build and test without io_uring, and build for other systems
 	GOFLAGS='$(PLAIN_GOFLAGS)' go test $(SOAK_FLAGS) -parallel 8 $(call skip,bulk) ./engine $$(go list ./cmd/... | grep -v /tests/)
 	GOFLAGS='$(PLAIN_GOFLAGS)' go test $(SOAK_FLAGS) -run $(call tests-in,bulk) ./engine
-	go test $(SOAK_FLAGS) -race -short -parallel 8 $(call skip) $$(go list ./... | grep -vE '/tests/|/mortarmq/sim(/|$$)')
-	go test $(SOAK_FLAGS) -race -parallel 3 $(call skip,bulk) $(COMMAND_PROCESSES)
-	MORTARMQ_TEST_RACE=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -parallel 3 -tags=uring,interop \
+
+soak-race: build build-race interop-deps $(NFPM) ## repeat the unit and process tests with the race detector
+	$(WITH_CGO) go test $(SOAK_FLAGS) -race -short -parallel 8 $(call skip) $$(go list ./... | grep -vE '/tests/|/mortarmq/sim(/|$$)')
+	$(WITH_CGO) go test $(SOAK_FLAGS) -race -parallel 3 -p 2 $(call skip,bulk) ./tests/smoke $(BROKER_PROCESSES) $(COMMAND_PROCESSES)
+	MORTARMQ_TEST_RACE=1 go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -parallel 8 -p 2 $(call skip) ./...
+	MORTARMQ_TEST_RACE=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -parallel 3 -tags=$(TAGS),interop \
 		-run '^TestInterop' -skip $(call tests-in,heavy) $(call packages-with,TestInterop)
 
 ##@ Benchmark

@@ -3,12 +3,12 @@
 
 # Tests that depend on the real clock run in this order, one stage at a time. Those that leave the CPU idle come early,
 # while there is background work to fill it.
-TIMED := unit-long bench-tests commands bulk interop-kafka interop-heavy race kafka compat interop-go crash crash-race \
-	unit-plain examples
+TIMED := build unit-long unit-rest bench-tests commands brokers kafka bulk interop-kafka interop-heavy compat \
+	interop-go crash race process-race ring-plain examples
 # Downloads run beside them.
 DOWNLOADS := interop-deps client-deps
 # Work that needs no clock runs at low priority, in two queues. The builds are in the order that tests need them.
-BUILDS := releases client-builds build-race race-packages dist-packages build-plain compat-api lint-js
+BUILDS := releases client-builds package-tools race-packages build-race compat-api lint-js
 CHECKS := lint sim-tests sim-mutants sim
 
 STAGES := $(TIMED) $(DOWNLOADS) $(BUILDS) $(CHECKS)
@@ -20,9 +20,9 @@ $(foreach queue,TIMED DOWNLOADS BUILDS CHECKS,$(call in-order,$($(queue))))
 ci/commands ci/client-builds: ci/client-deps
 ci/bulk: ci/releases
 ci/interop-kafka: ci/client-builds
+ci/interop-go: ci/package-tools
 ci/race: ci/race-packages
-ci/interop-go: ci/dist-packages
-ci/unit-plain: ci/build-plain
+ci/process-race: ci/build-race
 
 # At nice 19, a compiler beside dozens of brokers waits seconds for the CPU, and may hold a file system lock meanwhile.
 $(addprefix ci/,$(BUILDS) $(CHECKS)): private PRIORITY := nice -n 10
@@ -32,17 +32,16 @@ ci/compat: private OPTIONS := ARGS='$$(call skip,bulk)"|^TestGoAPI"'
 .PHONY: ci $(STAGES) $(addprefix ci/,$(STAGES))
 
 # A stage does not repeat what `make test` or another stage makes.
-MADE_ELSEWHERE = $(filter-out $*,build unit-short ring-plain $(STAGES)) $(if $(filter client-deps,$*),,console-deps)
+MADE_ELSEWHERE = $(filter-out $*,quick $(STAGES)) $(if $(filter client-deps,$*),,console-deps)
 
 $(addprefix ci/,$(STAGES)): ci/%:
 	-@tools/stage $(REPORTS) $* $(PRIORITY) $(INNER_MAKE) -s $(addprefix -o ,$(MADE_ELSEWHERE)) $* $(OPTIONS)
 
 # The remaining targets only fill caches ahead of the tests, which would otherwise do this work themselves.
-releases race-packages client-builds dist-packages: export GOGC = 400
+releases race-packages client-builds: export GOGC = 400
 
 client-deps: console-deps
 	tools/maven-jars $(KAFKA_TESTS)/testdata/connect.pom.xml
-	tools/schemathesis
 
 client-builds:
 	tools/rocketmq-clients
@@ -51,7 +50,6 @@ releases:
 	go test -vet=off -count=1 -timeout 0 -run '^TestReleases_Build' ./tests/compat
 
 race-packages:
-	go list -race -test -export $(RACE_PROCESSES) $(RACE_UNITS) >/dev/null
+	$(WITH_CGO) go list -race -test -export $(call packages-in,race) $(RACE_UNITS) >/dev/null
 
-dist-packages: $(NFPM)
-	GOFLAGS='$(PLAIN_GOFLAGS)' CGO_ENABLED=0 go list -export -trimpath -tags=uring,grpcnotrace ./cmd/... >/dev/null
+package-tools: $(NFPM)

@@ -6,10 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-func TestRun_CompactionOnARealBroker(t *testing.T) {
+func TestSoakRun_CompactionOnARealBroker(t *testing.T) {
+	testsize.Soak(t)
 	t.Parallel()
 	binary, err := harness.BuildMortard(t.TempDir(), false)
 	if err != nil {

@@ -6,10 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-func TestRun_DelaysOnARealBroker(t *testing.T) {
+func TestSoakRun_DelaysOnARealBroker(t *testing.T) {
+	testsize.Soak(t)
 	binary, err := harness.BuildMortard(t.TempDir(), false)
 	if err != nil {
 		t.Fatal(err)

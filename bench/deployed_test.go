@@ -7,9 +7,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testsize"
 )
 
-func TestDeployed_CountsOnlyTheTimedPart(t *testing.T) {
+func TestSoakDeployed_CountsOnlyTheTimedPart(t *testing.T) {
+	testsize.Soak(t)
 	cfg := briefVersus(t, steadyRow, groupsRow, steadyNeighborRow)
 	cfg.Versus.Systems, cfg.Versus.WarmupLimit = []string{mortardName, tlsSystem}, 0
 	var saved []int

@@ -5,10 +5,12 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-func TestRun_FindWorkloadOnARealBroker(t *testing.T) {
+func TestSoakRun_FindWorkloadOnARealBroker(t *testing.T) {
+	testsize.Soak(t)
 	binary, err := harness.BuildMortard(t.TempDir(), false)
 	if err != nil {
 		t.Fatal(err)

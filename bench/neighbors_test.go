@@ -6,9 +6,11 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/bench/internal/load"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 )
 
-func TestNeighbors_RunInOtherProcessesThatEndWithTheTurn(t *testing.T) {
+func TestSoakNeighbors_RunInOtherProcessesThatEndWithTheTurn(t *testing.T) {
+	testsize.Soak(t)
 	cfg := briefVersus(t, "neighbors-4-consumer")
 	cfg.Release, cfg.Versus.WarmupLimit = "", 0
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
@@ -27,7 +29,8 @@ func TestNeighbors_RunInOtherProcessesThatEndWithTheTurn(t *testing.T) {
 	}
 }
 
-func TestDeletion_ReportsLatencyAndTheTimeOfRemoval(t *testing.T) {
+func TestSoakDeletion_ReportsLatencyAndTheTimeOfRemoval(t *testing.T) {
+	testsize.Soak(t)
 	cfg := briefVersus(t, deletionRow)
 	cfg.Release, cfg.Versus.WarmupLimit = "", 0
 	if s := checkVersus(t, cfg)[0]; s.Values[removalKey] <= 0 {
@@ -35,7 +38,8 @@ func TestDeletion_ReportsLatencyAndTheTimeOfRemoval(t *testing.T) {
 	}
 }
 
-func TestFarCluster_CommitsTakeTheRoundTrip(t *testing.T) {
+func TestSoakFarCluster_CommitsTakeTheRoundTrip(t *testing.T) {
+	testsize.Soak(t)
 	cfg := briefVersus(t, farClusterRow)
 	cfg.Versus.Systems, cfg.Versus.WarmupLimit = []string{mortardName}, 0
 	a, st := newTestArena(t, cfg), cfg.steps()[0]

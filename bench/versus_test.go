@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 	"github.com/mortarmq/mortarmq/internal/benchreport"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -66,7 +67,8 @@ func checkVersus(t *testing.T, cfg *Config) []Sample {
 	return samples
 }
 
-func TestVersus_MeasuresEveryKindOfLoad(t *testing.T) {
+func TestSoakVersus_MeasuresEveryKindOfLoad(t *testing.T) {
+	testsize.Soak(t)
 	cfg := briefVersus(t, keyedRow, singleRow, deliveryRow(2000), largeBacklogRow, farPublishRow, quietRow,
 		idleRow, peakRow, transactionsRow)
 	cfg.Versus.Systems = []string{floorName, batchSystem, mortardName, franzSystem, sendfileSystem, releaseBatchSystem}

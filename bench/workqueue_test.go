@@ -6,10 +6,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-func TestRun_WorkQueueHandlesEveryJobOnce(t *testing.T) {
+func TestSoakRun_WorkQueueHandlesEveryJobOnce(t *testing.T) {
+	testsize.Soak(t)
 	binary, err := harness.BuildMortard(t.TempDir(), false)
 	if err != nil {
 		t.Fatal(err)

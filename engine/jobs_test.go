@@ -145,7 +145,7 @@ func TestCancel_ReachesADelayedMessageWhoseSegmentIsGone(t *testing.T) {
 		m.DueMs = dueMs
 		p.wantOnce(topic, m, protocol.OnceStored, seq)
 	}
-	p.wantResponse(p.postCancel(topic, "1", 0), nil)
+	p.cancelWhenReadable(e, topic, "1", nil)
 	await.True(t, "the first messages move to the timer store", func() bool {
 		shard.Hooks(e.shards[0]).RequestSweep()
 		return timerStored(t, e, "t") > 2

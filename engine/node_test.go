@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -302,6 +303,7 @@ type trio struct {
 }
 
 func newTrio(t *testing.T, tune func(*NodeOptions)) *trio {
+	testsize.SkipIfQuick(t)
 	c := &trio{t: t, m: newMesh(), dirs: map[replica.NodeID]string{}, nodes: map[replica.NodeID]*Node{}, tune: tune}
 	for id := replica.NodeID(1); id <= 3; id++ {
 		c.dirs[id] = t.TempDir()

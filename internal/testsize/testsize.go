@@ -4,6 +4,7 @@ package testsize
 
 import (
 	"flag"
+	"os"
 	"strings"
 	"testing"
 )
@@ -23,6 +24,19 @@ func Pick[V any](t testing.TB, short, full V) V {
 		return short
 	}
 	return full
+}
+
+// QuickVariable is set by `make test`, which leaves out the tests that call SkipIfQuick.
+const QuickVariable = "MORTARMQ_TEST_QUICK"
+
+// SkipIfQuick skips a test that has no short form, such as a cluster on the real clock, if QuickVariable is set. It
+// marks the test as Short does.
+func SkipIfQuick(t testing.TB) {
+	t.Helper()
+	if os.Getenv(QuickVariable) != "" {
+		t.Attr("shortened", "true")
+		t.Skip("too slow for make test; make unit runs it")
+	}
 }
 
 // Soak skips a test named TestSoak unless the -run pattern asks for such tests, so that go test ./... leaves them out.

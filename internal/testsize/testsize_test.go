@@ -12,6 +12,19 @@ type recorder struct {
 
 func (r *recorder) Attr(key, value string) { r.attrs += key + "=" + value }
 
+func (r *recorder) Skip(...any) { r.attrs += ", skipped" }
+
+func TestSkipIfQuick_MarksWhatItSkips(t *testing.T) {
+	for quick, want := range map[string]string{"1": "shortened=true, skipped", "": ""} {
+		t.Setenv(QuickVariable, quick)
+		r := &recorder{TB: t}
+		SkipIfQuick(r)
+		if r.attrs != want {
+			t.Errorf("%s=%q: got %q, want %q", QuickVariable, quick, r.attrs, want)
+		}
+	}
+}
+
 func TestPick_MarksOnlyShortenedTests(t *testing.T) {
 	short := flag.Lookup("test.short").Value
 	defer short.Set(short.String())

@@ -92,7 +92,7 @@ func (f *Failover) Run(ctx context.Context) (*FailoverReport, error) {
 	if err := f.rounds(ctx, c, l, report); err != nil {
 		return nil, errors.Join(err, l.end(ctx), c.Crashed())
 	}
-	if err := errors.Join(l.Finish(ctx, nothingLeft(ctx, c, o.Topic)), report.kept(l), c.CheckSums(), c.Crashed()); err != nil {
+	if err := errors.Join(l.Finish(ctx, NothingLeft(ctx, c, o.Topic)), report.kept(l), c.CheckSums(), c.Crashed()); err != nil {
 		return nil, err
 	}
 	report.Published, report.Deliveries = l.Answered(), l.Acked()
@@ -215,8 +215,8 @@ func (f *Failover) settled(ctx context.Context, c harness.Nodes, l *Load) ([]own
 	return owners, err
 }
 
-// nothingLeft tells whether, as the leader sees it, the group of a Load has acknowledged everything.
-func nothingLeft(ctx context.Context, c harness.Nodes, topic string) func() bool {
+// NothingLeft tells whether, as the leader sees it, the group of a Load has acknowledged everything.
+func NothingLeft(ctx context.Context, c harness.Nodes, topic string) func() bool {
 	return nothingLeftOf(ctx, c, topic, group)
 }
 

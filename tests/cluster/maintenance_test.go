@@ -60,7 +60,7 @@ func TestTransfer_UnderLoadNothingIsLostOrDoubled(t *testing.T) {
 			t.Errorf("repeating the transfer reports a move within epoch %d", again.Epoch)
 		}
 	}
-	if err := l.Finish(t.Context(), nothingLeft(t.Context(), r.Nodes, o.Topic)); err != nil {
+	if err := l.Finish(t.Context(), NothingLeft(t.Context(), r.Nodes, o.Topic)); err != nil {
 		t.Fatal(err)
 	}
 }

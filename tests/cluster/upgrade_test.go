@@ -63,7 +63,7 @@ func TestRollingUpgrade_UnderLoadLosesNothing(t *testing.T) {
 		}
 		r.goBack(first, next)
 	}
-	if err := l.Finish(t.Context(), nothingLeft(t.Context(), r.Nodes, o.Topic)); err != nil {
+	if err := l.Finish(t.Context(), NothingLeft(t.Context(), r.Nodes, o.Topic)); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.Crashed(); err != nil {

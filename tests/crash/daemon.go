@@ -71,7 +71,11 @@ func (t *DaemonTarget) Flicker(after time.Duration) error {
 }
 
 // Kill implements Target.
-func (t *DaemonTarget) Kill() { t.d.Kill() }
+func (t *DaemonTarget) Kill() {
+	if t.d != nil {
+		t.d.Kill()
+	}
+}
 
 // Stop implements Target.
 func (t *DaemonTarget) Stop() error {

@@ -27,7 +27,7 @@ func TestMakefile_SelectsTestsThatExist(t *testing.T) {
 		return string(text)
 	}
 
-	for _, list := range []string{"tests/smoke.txt", "tests/bulk.txt", "tests/heavy.txt", "tests/skips.txt"} {
+	for _, list := range []string{"tests/race.txt", "tests/bulk.txt", "tests/heavy.txt", "tests/skips.txt"} {
 		for line := range strings.Lines(read(list)) {
 			if fields := strings.Fields(line); len(fields) > 1 && !strings.HasPrefix(line, "#") {
 				dir, name := fields[0], fields[1]

@@ -102,6 +102,7 @@ func manual(t *testing.T) map[string]page {
 	maps.Copy(files, readFiles(t, "README.md", markdown))
 	maps.Copy(files, readFiles(t, "CHANGELOG.md", markdown))
 	maps.Copy(files, readFiles(t, "CONTRIBUTING.md", markdown))
+	maps.Copy(files, readFiles(t, "SECURITY.md", markdown))
 	pages := map[string]page{}
 	for name, text := range files {
 		pages[name] = parsePage(text)

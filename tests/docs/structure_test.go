@@ -75,7 +75,7 @@ func TestManual_PagesAreShort(t *testing.T) {
 	for name, p := range manual(t) {
 		words, limit := len(strings.Fields(p.text)), 2000 // as wc -w counts them
 		switch {
-		case path.Dir(name) == "docs/reference" || name == "CHANGELOG.md":
+		case path.Dir(name) == "docs/reference" || name == "CHANGELOG.md" || name == "SECURITY.md":
 			continue
 		case path.Dir(name) == "docs/internals" || name == "CONTRIBUTING.md":
 			limit = 4500

@@ -121,7 +121,8 @@ func (w walkthrough) run(t *testing.T, c secureCluster, p page) {
 	}
 	// The defaults in the programs stay: in this namespace nothing listens on them.
 	s := &shell{dir: c.dir, addrs: map[string]string{}, env: slices.Concat(c.env, []string{
-		"HOME=" + os.Getenv("HOME"), "GOFLAGS=" + withoutBuildFlags(), // for Go's caches
+		// These let the Go guide's program use the build cache.
+		"HOME=" + os.Getenv("HOME"), "GOFLAGS=" + withoutBuildFlags(), "CGO_ENABLED=" + os.Getenv("CGO_ENABLED"),
 	})}
 	for _, addr := range address.FindAllString(p.text, -1) {
 		s.addrs[addr] = addr

@@ -61,11 +61,19 @@ func build(dir, name string, race bool) (string, error) {
 		args = append(args, "-race")
 	}
 	cmd := exec.Command("go", append(args, pkg)...)
-	cmd.Dir = root
+	cmd.Dir, cmd.Env = root, BuildEnviron(race)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go build %s: %w\n%s", pkg, err, out)
 	}
 	return path, nil
+}
+
+// BuildEnviron returns the environment for go build. The race detector needs cgo, which the Makefile turns off.
+func BuildEnviron(race bool) []string {
+	if race {
+		return append(os.Environ(), "CGO_ENABLED=1")
+	}
+	return os.Environ()
 }
 
 func exists(path string) bool {

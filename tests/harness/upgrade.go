@@ -50,7 +50,7 @@ func BuildSuccessor(dir string, race bool, changes ...Change) (string, error) {
 		args = append(args, "-race")
 	}
 	cmd := exec.Command("go", append(args, "./cmd/mortard")...)
-	cmd.Dir = root
+	cmd.Dir, cmd.Env = root, BuildEnviron(race)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go build of the next version: %w\n%s", err, out)
 	}

@@ -105,13 +105,14 @@ func (p *Programs) buildShiftableBroker(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	tags = strings.TrimPrefix(strings.TrimSpace(tags)+","+clockTag, ",")
-	args := []string{"build", "-buildvcs=false", "-tags", tags, "-o", p.path(shiftableBroker)}
+	// No mutant is chosen. With their tag, this build shares its compiled packages with the simulator's.
+	tags = strings.TrimPrefix(strings.TrimSpace(tags)+",mutants,"+clockTag, ",")
+	args := []string{"go", "build", "-buildvcs=false", "-tags", tags, "-o", p.path(shiftableBroker)}
 	info, err := buildinfo.ReadFile(p.Broker)
 	if err == nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
-		args = append(args, "-race")
+		args = slices.Concat([]string{"CGO_ENABLED=1"}, args, []string{"-race"})
 	}
-	_, err = output(ctx, p.tree, "go", append(args, "./cmd/mortard")...)
+	_, err = output(ctx, p.tree, "env", append(args, "./cmd/mortard")...)
 	return err
 }
 

@@ -116,7 +116,7 @@ func runShop(ctx context.Context, t *testing.T, c *client.Client) {
 }
 
 // cmd/mortard/internal/console/test/spread.js has the steps.
-func TestInteropConsoleOnASpreadTopic(t *testing.T) {
+func TestSoakConsoleOnASpreadTopic(t *testing.T) {
 	t.Parallel()
 	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
 	check(t, err)
@@ -140,7 +140,7 @@ func TestInteropConsoleOnASpreadTopic(t *testing.T) {
 }
 
 // cmd/mortard/internal/console/test/groups.js has the steps.
-func TestInteropConsoleGroups(t *testing.T) {
+func TestSoakConsoleGroups(t *testing.T) {
 	t.Parallel()
 	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
 	check(t, err)

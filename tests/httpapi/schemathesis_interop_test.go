@@ -19,9 +19,9 @@ var (
 	schemathesisExamples = flag.Int("schemathesis.examples", 10, "random requests per operation, and random sequences")
 )
 
-// TestInteropSchemathesis has Schemathesis generate valid and invalid requests from the broker's OpenAPI document. No
+// TestSoakSchemathesis has Schemathesis generate valid and invalid requests from the broker's OpenAPI document. No
 // response may be a server error or differ from the document. testdata/schemathesis has the checks and the data.
-func TestInteropSchemathesis(t *testing.T) {
+func TestSoakSchemathesis(t *testing.T) {
 	t.Parallel()
 	install := exec.CommandContext(t.Context(), "../../tools/schemathesis")
 	install.Stderr = os.Stderr

@@ -30,13 +30,24 @@ func TestPortable_TheCLIAndClientTypeCheckOnMacOSAndWindows(t *testing.T) {
 	}
 }
 
+// CI builds the programs only with the tag uring, but a plain go install must work too.
+func TestPortable_TheProgramsTypeCheckWithoutIOUring(t *testing.T) {
+	if testsize.Short(t) {
+		t.Skip("it checks every dependency")
+	}
+	for _, err := range typeErrors(t, "linux", "amd64", module+"cmd/...", module+"bench/...", module+"sim/...") {
+		t.Error(err)
+	}
+}
+
 func TestPortable_LinuxOnlyCodeIsReported(t *testing.T) {
 	if len(typeErrors(t, "darwin", "arm64", "./testdata/linuxonly")) != 1 {
 		t.Error("want exactly one error, for the call that only Linux has")
 	}
 }
 
-// typeErrors checks packages and their dependencies for another system. It skips function bodies outside this module.
+// typeErrors checks packages and their dependencies for a system, without build tags. It skips function bodies
+// outside this module.
 func typeErrors(t *testing.T, system, arch string, targets ...string) (errs []error) {
 	t.Helper()
 	cmd := exec.Command("go", "list", "-deps", "-tags=", "-json=ImportPath,Dir,GoFiles,ImportMap")

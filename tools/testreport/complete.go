@@ -16,11 +16,7 @@ var testDeclaration = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w*)\(\w* ?\*t
 
 // checkComplete returns an error unless every test in the tree passed in some stage and failed in none. So a test
 // cannot leave CI unnoticed through a skip, a build tag or a pattern. Soak tests and those in skipList are exempt.
-func checkComplete(tree fs.FS, results []result) error {
-	declared, err := declaredTests(tree)
-	if err != nil {
-		return err
-	}
+func checkComplete(tree fs.FS, declared []testID, results []result) error {
 	maySkip, err := allowedSkips(tree)
 	if err != nil {
 		return err
@@ -45,7 +41,7 @@ func checkComplete(tree fs.FS, results []result) error {
 		}
 	}
 	for _, id := range declared {
-		if !ran[id] && !strings.HasPrefix(id.Test, "TestSoak") {
+		if !ran[id] && !id.isSoak() {
 			problems = append(problems, fmt.Sprintf("%v ran in no stage", id))
 		}
 	}

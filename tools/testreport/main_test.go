@@ -2,10 +2,13 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -91,11 +94,57 @@ func TestSummary_FailsUnlessEverythingPassed(t *testing.T) {
 		}
 		err := summarize(io.Discard, fstest.MapFS{
 			skipList:      {Data: []byte(c.skips)},
+			budgetPage:    {},
 			"a/a_test.go": {Data: []byte("func TestA(t *testing.T) {}\nfunc TestSoakB(t *testing.T) {}\n")},
 		}, dir, []string{"unit"})
 		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}
+	}
+}
+
+func TestSummary_NamesStagesOverTheirBudgetWithoutFailing(t *testing.T) {
+	dir := t.TempDir()
+	times := fstest.MapFS{}
+	for _, stage := range []string{"test", "lint", "new"} {
+		times[stage+".time"] = &fstest.MapFile{Data: []byte("50 60 20\npassed\n")}
+	}
+	pass := func(test string) result { return result{testID: testID{"a", test}, Outcome: "pass"} }
+	skipped := result{testID: testID{"a", "TestB"}, Outcome: "skip", Shortened: true}
+	if err := errors.Join(os.CopyFS(dir, times),
+		save(filepath.Join(dir, "quick.json"), []result{pass("TestA"), skipped}),
+		save(filepath.Join(dir, "unit.json"), []result{pass("TestB"), pass("TestC")})); err != nil {
+		t.Fatal(err)
+	}
+	var source, out strings.Builder
+	for _, name := range []string{"TestA", "TestB", "TestC", "TestSoakD"} {
+		source.WriteString("func " + name + "(t *testing.T) {}\n")
+	}
+	err := summarize(&out, fstest.MapFS{
+		skipList:      {},
+		budgetPage:    {Data: []byte("| `test` | the `core` | 1.2 | 1.5 |\n| `lint` | linters | 0.5 | 1 |\n")},
+		"a/a_test.go": {Data: []byte(source.String())},
+	}, dir, []string{"test", "lint", "new"})
+	for _, want := range []string{budgetPage + ": lint, new\n", "1 in make test, 2 more in CI, 1 in make soak"} {
+		if err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("got %v, want %q in:\n%s", err, want, &out)
+		}
+	}
+}
+
+func TestBudgets_EveryStageHasOne(t *testing.T) {
+	budgets, err := loadBudgets(os.DirFS("../.."))
+	if err != nil {
+		t.Fatal(err)
+	}
+	stages, err := exec.Command("make", "-s", "--no-print-directory", "-C", "../..",
+		"--eval", "stages: ; @echo test $(STAGES)", "stages").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, want := slices.Sorted(maps.Keys(budgets)), slices.Sorted(strings.FieldsSeq(string(stages)))
+	if !slices.Equal(got, want) {
+		t.Errorf("%s has budgets for\n%v, but the stages are\n%v", budgetPage, got, want)
 	}
 }
 

@@ -18,6 +18,9 @@ type testID struct{ Dir, Test string }
 
 func (id testID) String() string { return id.Dir + " " + id.Test }
 
+// isSoak reports whether the test belongs to `make soak`, which selects tests by this prefix.
+func (id testID) isSoak() bool { return strings.HasPrefix(id.Test, "TestSoak") }
+
 func (id testID) topLevel() testID {
 	id.Test, _, _ = strings.Cut(id.Test, "/")
 	return id
@@ -65,7 +68,7 @@ func printShortened(out io.Writer, path string) error {
 		}
 	}
 	if len(names) == 0 {
-		return fmt.Errorf("%s has no shortened test; run make unit-short", path)
+		return fmt.Errorf("%s has no shortened test; run make test", path)
 	}
 	_, err = fmt.Fprintf(out, "-run=^(%s)$ %s\n",
 		strings.Join(slices.Sorted(maps.Keys(names)), "|"), strings.Join(slices.Sorted(maps.Keys(dirs)), " "))

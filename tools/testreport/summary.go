@@ -15,22 +15,37 @@ import (
 
 const slowestShown = 25
 
+// quickTarget begins the names of the files in which `make test` saves its results.
+const quickTarget = "quick"
+
 // summarize reads what tools/stage and the record command saved in dir.
 func summarize(out io.Writer, tree fs.FS, dir string, stages []string) error {
 	files, err := filepath.Glob(filepath.Join(dir, "*.json"))
 	if err != nil {
 		return err
 	}
-	var results []result
+	var results, quick []result
 	for _, file := range files {
 		more, err := load(file)
 		if err != nil {
 			return err
 		}
 		results = append(results, more...)
+		if strings.HasPrefix(filepath.Base(file), quickTarget) {
+			quick = append(quick, more...)
+		}
 	}
 	printSlowest(out, results)
-	err = errors.Join(printStages(out, dir, stages), checkComplete(tree, results))
+	budgets, err := loadBudgets(tree)
+	if err != nil {
+		return err
+	}
+	declared, err := declaredTests(tree)
+	if err != nil {
+		return err
+	}
+	err = errors.Join(printStages(out, dir, stages, budgets), checkComplete(tree, declared, results))
+	printTiers(out, declared, quick)
 	count := map[string]int{}
 	for _, r := range results {
 		count[r.Outcome]++
@@ -47,11 +62,33 @@ func printSlowest(out io.Writer, results []result) {
 	}
 }
 
-func printStages(out io.Writer, dir string, stages []string) error {
-	const row = "%-18s %8v %8v  %s\n"
-	var failed []string
-	var total float64
-	fmt.Fprintf(out, "\n"+row, "Stage", "Wall", "CPU", "Result")
+// printTiers counts the tests by the first tier in which they run.
+func printTiers(out io.Writer, declared []testID, quick []result) {
+	ranQuickly := map[testID]bool{}
+	for _, r := range quick {
+		ranQuickly[r.testID] = r.Outcome != "skip"
+	}
+	var inQuick, inCI, inSoak int
+	for _, id := range declared {
+		switch {
+		case id.isSoak():
+			inSoak++
+		case ranQuickly[id]:
+			inQuick++
+		default:
+			inCI++
+		}
+	}
+	fmt.Fprintf(out, "\nTests by tier: %d in make test, %d more in CI, %d in make soak\n", inQuick, inCI, inSoak)
+}
+
+// printStages returns an error if a stage did not pass. CPU time varies with the machine, so a stage that is over its
+// budget is only named.
+func printStages(out io.Writer, dir string, stages []string, budgets map[string]time.Duration) error {
+	const row = "%-18s %8v %8v %8v  %s\n"
+	var failed, overBudget []string
+	var total, totalBudget time.Duration
+	fmt.Fprintf(out, "\n"+row, "Stage", "Wall", "CPU", "Budget", "Result")
 	for _, name := range stages {
 		var wall, user, system float64
 		var outcome string
@@ -65,10 +102,18 @@ func printStages(out io.Writer, dir string, stages []string) error {
 		if outcome != "passed" {
 			failed = append(failed, name)
 		}
-		total += user + system
-		fmt.Fprintf(out, row, name, duration(wall), duration(user+system), outcome)
+		cpu := duration(user + system)
+		if cpu > budgets[name] {
+			overBudget = append(overBudget, name)
+		}
+		total += cpu
+		totalBudget += budgets[name]
+		fmt.Fprintf(out, row, name, duration(wall), cpu, budgets[name], outcome)
 	}
-	fmt.Fprintf(out, row, "all", "", duration(total), "")
+	fmt.Fprintf(out, row, "all", "", total, totalBudget, "")
+	if len(overBudget) > 0 {
+		fmt.Fprintf(out, "\nOver their CPU budget in %s: %s\n", budgetPage, strings.Join(overBudget, ", "))
+	}
 	if len(failed) > 0 {
 		return fmt.Errorf("these stages did not pass: %s; their logs are in %s", strings.Join(failed, ", "), dir)
 	}

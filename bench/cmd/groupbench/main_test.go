@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testsize"
 )
 
 func TestRun_RefusesNonsense(t *testing.T) {
@@ -21,7 +23,8 @@ func TestRun_RefusesNonsense(t *testing.T) {
 }
 
 // One round of everything, on few members: that it works, not how well.
-func TestRun_MeasuresAgainstARealBroker(t *testing.T) {
+func TestSoakRun_MeasuresAgainstARealBroker(t *testing.T) {
+	testsize.Soak(t)
 	defer func(m, g []int) { memberCounts, groupCounts = m, g }(memberCounts, groupCounts)
 	memberCounts, groupCounts = []int{3}, []int{3}
 	var out bytes.Buffer

@@ -86,7 +86,8 @@ func TestFixture_ARaceFailsTheTestAndTheRun(t *testing.T) {
 		return
 	}
 	dir := t.TempDir()
-	harness.Run(t, "go", "build", "-race", "-o", filepath.Join(dir, "race", "mortard"), "./testdata/racy")
+	racy := filepath.Join(dir, "race", "mortard")
+	harness.Run(t, "env", "CGO_ENABLED=1", "go", "build", "-race", "-o", racy, "./testdata/racy")
 	fromTest, fromMain, code := Run(t, "", "env", childVariable+"=1", harness.RaceVariable+"=1",
 		harness.BinariesVariable+"="+dir, os.Args[0], "-test.run="+t.Name())
 	if code != 1 || !strings.Contains(fromTest, "DATA RACE") || !strings.Contains(fromMain, "DATA RACE") {

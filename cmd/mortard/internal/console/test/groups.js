@@ -1,4 +1,4 @@
-// Kafka groups and work queues in a follower's console. TestInteropConsoleGroups prepares them and sets the environment.
+// Kafka groups and work queues in a follower's console. TestSoakConsoleGroups prepares them and sets the environment.
 
 import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";

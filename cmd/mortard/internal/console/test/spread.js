@@ -1,4 +1,4 @@
-// The console on a spread topic. TestInteropConsoleOnASpreadTopic starts the replica groups and sets the environment.
+// The console on a spread topic. TestSoakConsoleOnASpreadTopic starts the replica groups and sets the environment.
 
 import assert from "node:assert/strict";
 import { chromium } from "playwright-core";
