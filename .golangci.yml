@@ -55,3 +55,11 @@ linters:
         path: _test\.go
       - linters: [forbidigo]
         path: (^cmd/|^bench/|^tools/|^tests/)
+      # These functions have the signature of the table that they are in.
+      - linters: [unparam]
+        path: ^tests/history/drivers/godriver/
+        text: (consumeHTTP|produceTransactions) - result 0
+      # The linter does not see that a generic type implements a generic interface.
+      - linters: [unused]
+        path: ^client/share_sessions\.go
+        text: func singleSessionSet\[T\]
