@@ -53,9 +53,6 @@ help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s\n", gap, substr($$0, 5); gap = "\n"} \
 		/^[a-z-]+:.*## / {printf "  %-18s%s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-env: ## print the compiler's settings, for running go yourself: eval "$(make env)"
-	@echo "export GOFLAGS='$(GOFLAGS)' CGO_ENABLED=$(CGO_ENABLED)"
-
 INNER_MAKE = env MAKEFLAGS= make --no-print-directory
 
 $(TESTREPORT): $(wildcard tools/testreport/*.go)
@@ -156,6 +153,9 @@ tidy: ## tidy the go.mod of every module
 	go -C examples/orders mod tidy
 	go -C tools/etcd mod tidy
 	go -C tests/harness/rocketclients/programs/goclient mod tidy
+
+env: ## print the compiler's settings, for running go yourself: eval "$(make env)"
+	@echo "export GOFLAGS='$(GOFLAGS)' CGO_ENABLED=$(CGO_ENABLED)"
 
 clean: ## remove build output and cached tools
 	rm -rf $(BIN) $(TOOLS) dist bench/.cache
@@ -290,7 +290,7 @@ ring-plain:
 RACE_UNITS := ./client ./client/internal/link ./net/client ./net/peer ./net/kafka ./net/kafka/internal/groups \
 	./cmd/mortard/internal/gateway ./ring
 
-race: build ## run the unit tests of the most concurrent packages with the race detector
+race: build ## run the unit tests of the most concurrent packages with the race detector (needs gcc)
 	$(WITH_CGO) $(GOTEST) -race -short $(call skip) $(RACE_UNITS) | $(RECORD)
 
 # The release guard and the interop tests have targets of their own.
@@ -311,7 +311,7 @@ brokers: build ## run the process tests of clusters, groups, transports and gate
 kafka: build ## run franz-go, sarama and kafka-go against brokers
 	cd $(KAFKA_TESTS) && $(GOTEST) $(UNLISTED) ./... | $(RECORD)
 
-process-race: build build-race ## repeat the tests of tests/race.txt with the race detector in the broker and the Go client
+process-race: build build-race ## repeat the tests of tests/race.txt with the race detector in the broker and the Go client (needs gcc)
 	$(WITH_CGO) $(GOTEST) -race -count=1 -run $(call tests-in,race) $(call packages-in,race) | $(RECORD)
 	cd $(KAFKA_TESTS) && MORTARMQ_TEST_RACE=1 $(GOTEST) -count=1 -run $(call tests-in,race) . | $(call record,-kafka)
 
@@ -391,10 +391,10 @@ model-long: ## run the model tests with 10000 steps per seed: make model-long [M
 
 SOAK_PARTS := fuzz soak-seeds soak-interop soak-long soak-frameworks soak-variants soak-race
 
-soak: ## stress-test real brokers with fresh seeds, then without ARGS make every target below: make soak [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
+soak: ## stress-test real brokers with fresh seeds, then without ARGS make every target below (installs packages): make soak [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
 	@mkdir -p $(BIN)
 	go run ./tests/crash/cmd/soak --duration $(or $(DURATION),10m) --report $(BIN)/failover.json $(ARGS)
-	$(if $(ARGS),,$(INNER_MAKE) -k $(SOAK_PARTS) SEEDS=$(or $(SEEDS),50))
+	$(if $(ARGS),,$(INNER_MAKE) -k $(SOAK_PARTS) FUZZTIME=$(FUZZTIME) SEEDS=$(or $(SEEDS),50))
 
 fuzz: ## give every fuzz target random inputs: make fuzz [FUZZTIME=5m]
 	tools/fuzz build $(BIN)/fuzz
@@ -412,7 +412,7 @@ soak-interop: build interop-deps ## run fresh seeds of the history test with eve
 
 SOAK_FLAGS = -vet=off -count=1 -timeout 2h
 
-soak-long: build console-deps $(APIDIFF) ## run the release guard with every release, and the tests named TestSoak
+soak-long: build console-deps $(APIDIFF) ## run the release guard with every release, and the tests named TestSoak outside tests/kafka
 	MORTARMQ_ALL_RELEASES=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -tags=$(TAGS),interop -parallel 16 $(call skip) ./tests/compat
 	$(INTEROP_PATH) go test $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '^TestSoak' $(call packages-with,TestSoak)
 
