@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
 // routes covers every route and query parameter of the admin server, by the feature level of the release that added it.
@@ -36,6 +37,9 @@ var routes = [][]string{1: {
 }, 5: {
 	"/metrics?scope=totals", "/metrics?topic=job*", "/metrics?scope=unknown",
 	"/api/v1/topics/jobs/groups/workers/retries",
+}, 6: {
+	"/groups/texters", "/stats?topic=texts&group=texters", "/api/v1/topics/texts/groups/texters",
+	"/api/v1/topics/texts/groups/texters/running", "/api/v1/topics/texts/groups/texters/running?partition=0&limit=1",
 }}
 
 // samplingRoutes take a second each, so only the standalone broker is asked.
@@ -65,6 +69,10 @@ func TestAdmin_KeepsItsRoutesFieldsAndMetrics(t *testing.T) {
 func adminSurface(t *testing.T, release *version, top topology, v *version) surface {
 	s, d := surface{}, release.deploy(t, top, v)
 	defer d.killAll()
+	if release.level >= feature.QueueLimits.Level {
+		seedRunningJob(d)
+		awaitOldestJob(d)
+	}
 	seedDeadLetters(d)
 	seedKafkaGroup(d)
 	d.awaitPeerClocks()

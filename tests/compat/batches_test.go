@@ -28,7 +28,7 @@ func TestBatches_ReleasedClientsSeePlainMessages(t *testing.T) {
 	want("a group", d.cli(oldest, sub+"--group all").output(t), lines)
 	want("from inside a batch", d.cli(oldest, sub+"--from 150").output(t), lines[149:])
 	if node, err := exec.LookPath("node"); err == nil {
-		r := execute(t, nil, "", node, "--experimental-websocket", "testdata/consume.mjs", oldest.jsClient,
+		r := execute(t, nil, "", node, "--experimental-websocket", "testdata/consume.mjs", oldest.jsClient(t),
 			"ws://"+d.Nodes[0].WebSocketAddr, "events", fmt.Sprint(len(lines)))
 		want("JavaScript", r.output(t), lines)
 	} else {

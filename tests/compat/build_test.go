@@ -1,19 +1,12 @@
 package compat
 
 import (
-	"bytes"
-	"crypto/sha256"
-	_ "embed"
-	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
@@ -29,6 +22,7 @@ var releases = []*version{
 	{name: "29e8dd9", commit: "29e8dd95ec4eee9f5988a72694ec5a1bf99aeb96", level: 3},
 	{name: "022c80a9", commit: "022c80a96d21960534829266135ae9067f8b5539", level: 4},
 	{name: "33fe3a8a", commit: "33fe3a8a023f29d26e28e93d655199b38eb4e367", level: 5},
+	{name: "bec86c59", commit: "bec86c59cd773b52166db67c45b443831b5ed5c3", level: 6},
 }
 
 var (
@@ -56,16 +50,11 @@ type version struct {
 
 	built    sync.Once
 	buildErr error
-	// These paths are set by needPrograms. The oldest release has no mortarctl.
-	mortard, mortarmq, mortarctl, load, jsClient string
+	// These paths are set by needPrograms.
+	mortard, mortarmq string
 }
 
 var root, scratch string
-
-const loadPackage = "./tests/compat/testdata/load"
-
-//go:embed testdata/load/main.go
-var loadSource []byte
 
 func TestMain(m *testing.M) {
 	if err := findSources(); err != nil {
@@ -94,7 +83,7 @@ func findSources() (err error) {
 			continue
 		}
 		// A fixed path lets the builds of one release share Go's build cache.
-		r.source, err = cached("source-"+r.name, r.extract)
+		r.source, err = cached(filepath.Join(root, ".bin", "source-"+r.name), r.extract)
 		if err != nil {
 			return err
 		}
@@ -155,7 +144,7 @@ func forReleases(t *testing.T, list []*version, test func(t *testing.T, release 
 	}
 }
 
-// needRelease is needSource, and builds the programs of the release and of the working tree.
+// needRelease is needSource, and builds the broker and the command line of the release and of the working tree.
 func needRelease(t *testing.T, release *version) {
 	t.Helper()
 	needSource(t, release)
@@ -176,121 +165,4 @@ func (v *version) skipIfMissing(t *testing.T) {
 	if v.source == "" {
 		t.Skipf("release %s is not in this tree's git history", v.name)
 	}
-}
-
-// CI runs this test alone and early, so that the other tests find the releases built.
-func TestReleases_Build(t *testing.T) {
-	t.Parallel()
-	for _, release := range slices.Backward(releases) {
-		t.Run(release.name, func(t *testing.T) {
-			release.skipIfMissing(t)
-			release.needPrograms(t)
-			execute(t, nil, "", release.mortard, "--version").output(t)
-		})
-	}
-}
-
-func (v *version) needPrograms(t *testing.T) {
-	t.Helper()
-	v.built.Do(func() {
-		dir := scratch
-		if v == current {
-			v.buildErr = v.compile(dir)
-		} else {
-			dir, v.buildErr = v.product(string(loadSource), v.compile)
-		}
-		v.mortard, v.mortarmq, v.mortarctl, v.load = dir+"/mortard", dir+"/mortarmq", dir+"/mortarctl", dir+"/load"
-		v.jsClient = dir + "/client.mjs"
-	})
-	if v.buildErr != nil {
-		t.Fatalf("building %s: %v", v.name, v.buildErr)
-	}
-}
-
-func (v *version) compile(out string) error {
-	if err := v.compileGo(out); err != nil {
-		return err
-	}
-	js, err := os.ReadFile(filepath.Join(v.source, "client/web/mortarmq.js"))
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(out, "client.mjs"), js, 0o600)
-}
-
-func (v *version) compileGo(out string) (err error) {
-	if v != current {
-		pkg := filepath.Join(v.source, loadPackage)
-		if err := errors.Join(os.MkdirAll(pkg, 0o750), os.WriteFile(pkg+"/main.go", loadSource, 0o600)); err != nil {
-			return err
-		}
-		return v.goBuild(out, "./cmd/...", loadPackage)
-	}
-	built := os.Getenv(harness.BinariesVariable)
-	if built == "" {
-		return v.goBuild(out, "./cmd/...")
-	}
-	for _, name := range []string{"mortard", "mortarmq", "mortarctl"} {
-		err = errors.Join(err, os.Symlink(filepath.Join(built, name), filepath.Join(out, name)))
-	}
-	return err
-}
-
-// buildCurrentLoad is separate from needPrograms, so that only the tests that run the load wait for it.
-var buildCurrentLoad = sync.OnceValue(func() error { return current.goBuild(scratch, loadPackage) })
-
-func (v *version) goBuild(out string, packages ...string) error {
-	_, err := tool(v.source, "go", append([]string{"build", "-buildvcs=false", "-o", out + "/"}, packages...)...)
-	return err
-}
-
-// product returns a directory with what build made from a release. It is cached by key, toolchain and build flags.
-func (v *version) product(key string, build func(out string) error) (string, error) {
-	// An overlay changes only the working tree.
-	isOverlay := func(flag string) bool { return strings.HasPrefix(flag, "-overlay=") }
-	flags := slices.DeleteFunc(strings.Fields(os.Getenv("GOFLAGS")), isOverlay)
-	sum := sha256.Sum256(fmt.Appendln(nil, key, runtime.Version(), runtime.GOARCH, flags))
-	return cached(fmt.Sprintf("release-%s-%x", v.name, sum[:4]), build)
-}
-
-// cached returns a directory under .bin, which fill fills if it does not exist yet. Concurrent runs wait for
-// the one that fills it.
-func cached(name string, fill func(out string) error) (string, error) {
-	dir := filepath.Join(root, ".bin", name)
-	if err := os.MkdirAll(filepath.Dir(dir), 0o750); err != nil {
-		return "", err
-	}
-	lock, err := os.Create(dir + ".lock")
-	if err != nil {
-		return "", err
-	}
-	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		return "", err
-	}
-	if _, err := os.Stat(dir); err == nil {
-		return dir, nil
-	}
-	out, err := os.MkdirTemp(filepath.Dir(dir), "building-")
-	if err != nil {
-		return "", err
-	}
-	defer os.RemoveAll(out)
-	if err := fill(out); err != nil {
-		return "", err
-	}
-	// The rename keeps an interrupted build out of the cache.
-	return dir, os.Rename(out, dir)
-}
-
-// tool runs a development tool in dir and returns its standard output.
-func tool(dir, name string, args ...string) (string, error) {
-	var stderr bytes.Buffer
-	cmd := exec.Command(name, args...)
-	cmd.Dir, cmd.Stderr, cmd.Env = dir, &stderr, append(os.Environ(), "GOGC=400") // the compiler runs faster
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("%s: %w: %s", cmd, err, bytes.TrimSpace(stderr.Bytes()))
-	}
-	return string(out), nil
 }

@@ -18,6 +18,8 @@ type step struct {
 	command  string
 	code     int
 	volatile []int
+	// seed, if set, runs before the command. It is for state that would make the output of other steps vary.
+	seed func(*deployment)
 }
 
 // scripts has the commands that came with each feature level. They run in turn, after seedDeadLetters,
@@ -156,7 +158,33 @@ var scripts = [][]step{1: {
 	{command: "broker get /missing", code: 4},
 	{command: "cluster init --add --name prod2 --hosts 127.0.0.4,127.0.0.5,127.0.0.6 --out TEMP/prod"},
 	{command: "import kafka", code: 2},
+}, 6: {
+	{command: "pub trials ends --id trial-7 --dedup 1h --delay 14d", volatile: []int{2}, seed: createTrials},
+	{command: "pub trials ends --id trial-7 --dedup 1h --delay 14d", volatile: []int{2}},
+	{command: "pub trials keyed --id trial-8 --dedup 1h --key customer-3 --murmur2", volatile: []int{2}},
+	{command: "pub trials unnamed --dedup 1h", code: 2},
+	{command: "pub trials plain --partition 0", volatile: []int{2}},
+	{command: "cancel trials --id trial-7"},
+	{command: "cancel trials --id trial-8 --key customer-3 --murmur2"},
+	{command: "cancel trials --partition 0 --sequence 1"},
+	{command: "cancel trials --id unknown", code: 4},
+	{command: "cancel trials", code: 2},
+	{command: "groups create notifier --topic trials --shared --max-in-flight 3 --max-rate 10/s"},
+	{command: "groups update notifier --topic trials --max-in-flight 0 --max-rate 30/m"},
+	{command: "groups describe notifier --settings"},
+	{command: "trace trials 0 1 --group notifier"},
+	{command: "groups running texters --topic texts", volatile: []int{3, 4}, seed: seedRunningJob},
+	{command: "cancel texts --partition 0 --sequence 1", code: 4},
+	{command: "dlq show cleaners 1"},
+	{command: "groups delete notifier --topic trials --yes"},
+	{command: "topics delete trials --yes"},
+	{command: "cluster finalize --dry-run", volatile: []int{0}},
+	{command: "broker accept-clock --dry-run", volatile: []int{1}},
+	{command: "import kafka open", code: 2},
 }}
+
+// createTrials is no step of its own, because the topic's id depends on when compaction's hidden topic was created.
+func createTrials(d *deployment) { d.wantAPI(`PUT /topics/trials {"partitions":4}`) }
 
 // scriptAfterStop runs once the broker has stopped.
 var scriptAfterStop = []step{
@@ -204,6 +232,9 @@ func runScript(t *testing.T, release, cli, broker *version, format string) surfa
 	for i, st := range slices.Concat(steps, scriptAfterStop) {
 		if i == len(steps) {
 			d.stopAll()
+		}
+		if st.seed != nil {
+			st.seed(d)
 		}
 		if format == "json" && !strings.Contains(st.command, "--format") {
 			st.command = "--json " + st.command

@@ -25,10 +25,7 @@ type load struct {
 
 func startLoad(d *deployment, v *version) *load {
 	t := d.t
-	if v == current {
-		check(t, buildCurrentLoad())
-	}
-	l := &load{t: t, name: v.name, cmd: exec.CommandContext(t.Context(), v.load, d.Addrs(), "load-"+v.name)}
+	l := &load{t: t, name: v.name, cmd: exec.CommandContext(t.Context(), v.load(t), d.Addrs(), "load-"+v.name)}
 	l.cmd.Stderr = &l.stderr
 	var err error
 	l.stdin, err = l.cmd.StdinPipe()
@@ -76,7 +73,7 @@ func TestClients_WorkWithTheOtherVersionsBroker(t *testing.T) {
 				d := release.deploy(t, standalone, broker)
 				d.cli(release, "topics create events --partitions 1").output(t)
 				d.cli(release, "groups create web --topic events --retry 10ms").output(t)
-				execute(t, nil, "", node, "--experimental-websocket", "testdata/roundtrip.mjs", v.jsClient,
+				execute(t, nil, "", node, "--experimental-websocket", "testdata/roundtrip.mjs", v.jsClient(t),
 					"ws://"+d.Nodes[0].WebSocketAddr).output(t)
 				d.awaitGroup("events", "web", 3, 0)
 			})

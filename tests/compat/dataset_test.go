@@ -58,13 +58,14 @@ type state interface {
 }
 
 // stateWriters lists the states by feature level, except for writeCompacted, which must run first. Run files, spread
-// definitions, aborted ranges on disk, stamps, the clock and a Kafka cluster of several replica groups need special
-// deployments, so they have their own tests.
+// definitions, aborted ranges on disk, stamps, the clock, a Kafka cluster of several replica groups, saved leases, the
+// time index of segments and the trash need special deployments, so they have their own tests.
 var stateWriters = [][]func(d *deployment, prefix string) state{
 	2: {writeLevel2},
 	3: {writeGrown, writeKeyedQueue, writeTransactions},
 	4: {writeShareGroup, writeConsumerGroup, writeTransactionsV2},
 	5: {writeImported, writeOverriddenQueue},
+	6: {writeHeldIDs, writeCancellations, writeLimitedQueues, writeSparseBatches},
 }
 
 func writeDataset(d *deployment, topic string) *dataset {
@@ -84,6 +85,9 @@ func writeDataset(d *deployment, topic string) *dataset {
 	writers := upTo(d.release, stateWriters)
 	if d.release.level >= feature.Compaction.Level {
 		writers = append(writers, writeCompacted)
+	}
+	if d.release.level >= feature.SparseBatches.Level {
+		produceThinnedTopic(d, topic) // now, so that one wait for compaction serves both topics
 	}
 	for _, write := range slices.Backward(writers) {
 		s := write(d, topic)

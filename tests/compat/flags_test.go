@@ -32,8 +32,8 @@ func TestFlags_CommandsKeepTheirFlagsAndDefaults(t *testing.T) {
 		addCommand(t, released, release.mortarmq, "")
 		addCommand(t, next, current.mortarmq, "")
 		if release.level >= feature.SpreadTopics.Level {
-			addCommand(t, released, release.mortarctl, "")
-			addCommand(t, next, current.mortarctl, "")
+			addCommand(t, released, release.mortarctl(t), "")
+			addCommand(t, next, current.mortarctl(t), "")
 		}
 		compare(t, released, next, 500)
 	})
@@ -63,7 +63,8 @@ func TestSettings_KeepTheirNamesAndDefaults(t *testing.T) {
 		defaults := daemonDefaults(t, release)
 		next := daemonDefaults(t, current)
 		next["event-loops"] = defaults["event-loops"] // this default follows the host's cores, and affects only speed
-		if next["kafka-sendfile"] == "auto" {         // like false, it verifies every fetch, so it affects only speed
+		// Like false, auto verifies every fetch, so it affects only speed.
+		if defaults["kafka-sendfile"] == "false" && next["kafka-sendfile"] == "auto" {
 			next["kafka-sendfile"] = "false"
 		}
 		compare(t, defaults, next, 44)

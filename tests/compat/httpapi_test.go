@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
@@ -68,6 +69,23 @@ var httpScripts = [][]string{2: {
 	`POST /topics/chores/groups/cleaners/dead-letter {"partition":0,"sequence":2,"force":true}`,
 	`POST /topics/clicks/purge {"dry_run":true}`,
 	`POST /topics/clicks/purge {}`,
+}, 6: {
+	`PUT /topics/texts {"partitions":1}`,
+	`POST /topics/texts/messages?dedup_ms=3600000 {"messages":[{"id":"a","value":"one"},{"id":"b","value":"two"}]}`,
+	`POST /topics/texts/messages?dedup_ms=3600000 {"messages":[{"id":"a","value":"again"}]}`,
+	`POST /topics/texts/messages?murmur2=true {"messages":[{"key":"k","value":"three"},{"value":"four"}]}`,
+	`POST /topics/texts/cancel {"id":"a"}`,
+	`POST /topics/texts/cancel {"partition":0,"sequence":3}`,
+	`POST /topics/texts/cancel {"id":"unknown"}`,
+	`PUT /topics/texts/groups/q {"settings":{"shared":true,"max_in_flight":1,"max_rate_per_minute":6000}}`,
+	`PATCH /topics/texts/groups/q {"settings":{"max_in_flight":2}}`,
+	`POST /topics/texts/groups/q/receive?wait_ms=20000&lease_ms=300000`,
+	`GET /topics/texts/groups/q/running`,
+	`POST /topics/texts/cancel {"id":"b"}`,
+	`POST /topics/texts/groups/q/ack {"receipts":[RECEIPT]}`,
+	`GET /topics/texts/partitions/0/messages/1/trace`,
+	`POST /clock/accept {"dry_run":true}`,
+	`POST /clock/accept {}`,
 }}
 
 var receipt = regexp.MustCompile(`"receipt":("[^"]*")`)
@@ -168,4 +186,28 @@ func (d *deployment) callAPI(line string) (status int, body string) {
 	b, err := io.ReadAll(resp.Body)
 	check(t, err)
 	return resp.StatusCode, string(b)
+}
+
+// wantAPI makes a call that must succeed, checks that the response contains each part, and returns it. Like a client,
+// it repeats the call while the broker is unavailable.
+func (d *deployment) wantAPI(line string, parts ...string) (body string) {
+	d.t.Helper()
+	await.Until(d.t, line+" succeeds", func() error {
+		var status int
+		status, body = d.callAPI(line)
+		err := fmt.Errorf("status %d: %s", status, body)
+		switch {
+		case status < http.StatusMultipleChoices:
+			return nil
+		case status == http.StatusServiceUnavailable, status == http.StatusGatewayTimeout:
+			return err
+		}
+		return await.Permanent(err)
+	})
+	for _, part := range parts {
+		if !strings.Contains(body, part) {
+			d.t.Errorf("%s on %s: got %s, which lacks %s", line, d.launched.name, strings.TrimSpace(body), part)
+		}
+	}
+	return body
 }

@@ -19,8 +19,9 @@ type importedTopic struct {
 	end     int64
 }
 
-func writeImported(d *deployment, prefix string) state {
-	s := &importedTopic{shell: shell{prefix}, topic: prefix + "-imported", status: importwire.Status{
+// beginImport creates an empty topic that is being copied.
+func beginImport(d *deployment, prefix, suffix string) *importedTopic {
+	s := &importedTopic{shell: shell{prefix}, topic: prefix + suffix, status: importwire.Status{
 		Enabled: true, State: importwire.Copying,
 		Source: importwire.Source{ClusterID: "source", TopicID: [16]byte{0: 1, 15: 2}},
 	}}
@@ -29,7 +30,11 @@ func writeImported(d *deployment, prefix string) state {
 	callKafka(d, &kmsg.CreateTopicsRequest{
 		Version: 7, TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{topic},
 	}, func(r *kmsg.CreateTopicsResponse) int16 { return r.Topics[0].ErrorCode })
+	return s
+}
 
+func writeImported(d *deployment, prefix string) state {
+	s := beginImport(d, prefix, "-imported")
 	s.appendGap(d, 5000)
 	s.appendMessage(d)
 	s.appendGap(d, 1)

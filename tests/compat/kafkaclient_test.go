@@ -88,15 +88,26 @@ func callKafka[R kmsg.Response](d *deployment, req kmsg.Request, code func(R) in
 
 // encodeBatch completes b, which names the producer, with a record for each value.
 func encodeBatch(b kmsg.RecordBatch, values ...string) []byte {
-	b.Magic, b.FirstTimestamp, b.MaxTimestamp = 2, 1000, 1000
+	b.FirstTimestamp, b.MaxTimestamp = 1000, 1000
 	b.NumRecords, b.LastOffsetDelta = int32(len(values)), int32(len(values)-1)
 	for i, value := range values {
 		r := kmsg.Record{OffsetDelta: int32(i), Key: []byte("k"), Value: []byte(value)}
 		r.Headers = []kmsg.Header{{Key: "h"}}
-		r.Length = int32(len(r.AppendTo(nil)) - 1)
-		b.Records = r.AppendTo(b.Records)
+		b.Records = appendRecord(b.Records, r)
 	}
+	return sealBatch(b)
+}
+
+// appendRecord encodes a record of less than 64 bytes.
+func appendRecord(dst []byte, r kmsg.Record) []byte {
+	r.Length = int32(len(r.AppendTo(nil)) - 1)
+	return r.AppendTo(dst)
+}
+
+// sealBatch encodes b with its format version, length and checksum.
+func sealBatch(b kmsg.RecordBatch) []byte {
 	const lengthEnd, crcEnd = 12, 21
+	b.Magic = 2
 	b.Length = int32(len(b.AppendTo(nil)) - lengthEnd)
 	b.CRC = int32(crc32.Checksum(b.AppendTo(nil)[crcEnd:], crc32.MakeTable(crc32.Castagnoli)))
 	return b.AppendTo(nil)
@@ -135,4 +146,16 @@ func fetchKafka(d *deployment, topic string, partition int32, offset int64) kmsg
 		}}},
 	}, func(r *kmsg.FetchResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 	return r.Topics[0].Partitions[0]
+}
+
+// offsetAtTime returns the first offset of partition 0 whose timestamp is at least timeMs, or -1.
+func offsetAtTime(d *deployment, topic string, timeMs int64) int64 {
+	d.t.Helper()
+	r := callKafka(d, &kmsg.ListOffsetsRequest{
+		Version: 7, ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{{
+			Topic:      topic,
+			Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: -1, Timestamp: timeMs}},
+		}},
+	}, func(r *kmsg.ListOffsetsResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
+	return r.Topics[0].Partitions[0].Offset
 }

@@ -62,6 +62,9 @@ func (s *overriddenQueue) verify(d *deployment) {
 		d.t.Errorf("the retries of %s-operated: %v", s.prefix, err)
 	}
 	s.wantParts(d, "--json dlq show @-operated 1", `"second"`, `"rejected"`)
+	if d.release.level >= feature.OperatorMarks.Level {
+		d.wantAPI("GET /dead-letters/"+s.prefix+"-operated", `"by_operator":true`)
+	}
 }
 
 func (s *overriddenQueue) finish(d *deployment) {

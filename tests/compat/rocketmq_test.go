@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 	"google.golang.org/grpc"
@@ -23,7 +24,7 @@ import (
 var rocketMQListener = feature.Feature{Name: "the RocketMQ listener", Level: 3}
 
 // A rocketCall is a method, the status that it gets from the release, and its request as the fields of a JSON object.
-// RECEIPT and TXN stand for the last receipt handle and transaction id received.
+// RECEIPT, RECALL and TXN stand for the last receipt handle, recall handle and transaction id received.
 type rocketCall struct{ method, status, request string }
 
 const (
@@ -82,6 +83,24 @@ var rocketReads = []rocketCall{
 	{"NotifyClientTermination", "OK", rocketGroup},
 }
 
+// Applications store recall handles, so each version must take those of the other.
+func TestRocketMQ_RecallsAMessageByTheOtherVersionsHandle(t *testing.T) {
+	forReleases(t, selected(with(feature.Cancel)), func(t *testing.T, release *version) {
+		c := &rocketClient{deployment: release.deploy(t, standalone, release), seen: surface{}}
+		c.wantAPI(`PUT /topics/orders {"partitions":1}`)
+		due := time.Now().Add(24 * time.Hour).Format(time.RFC3339)
+		send := rocketSend("OK", `"messageId":"reminder","messageType":"DELAY","deliveryTimestamp":"`+due+`"`)
+		for i, next := range []*version{current, release} {
+			c.run("send", []rocketCall{send})
+			c.killAll()
+			c.startAll(next)
+			c.run("recall", []rocketCall{{"RecallMessage", "OK", rocketTopic + `,"recallHandle":RECALL`}})
+			c.wantAPI(fmt.Sprintf("PUT /topics/orders/groups/g%d {}", i))
+			c.wantAPI(fmt.Sprintf("GET /topics/orders/partitions/0/messages/%d/trace", i+1), `"state":"cancelled"`)
+		}
+	})
+}
+
 func TestRocketMQ_KeepsItsResponsesThroughUpgradeAndRollback(t *testing.T) {
 	forReleases(t, selected(with(rocketMQListener)), func(t *testing.T, release *version) {
 		run := func(writer, reader *version) surface {
@@ -110,12 +129,13 @@ func TestRocketMQ_KeepsItsResponsesThroughUpgradeAndRollback(t *testing.T) {
 // A rocketClient records the responses to its calls.
 type rocketClient struct {
 	*deployment
-	seen                 surface
-	receipt, transaction string
+	seen                         surface
+	receipt, recall, transaction string
 }
 
 var (
 	receiptHandle = regexp.MustCompile(`"receiptHandle":\s*("[^"]+")`)
+	recallHandle  = regexp.MustCompile(`"recallHandle":\s*("[^"]+")`)
 	transactionID = regexp.MustCompile(`"transactionId":\s*("[^"]+")`)
 )
 
@@ -133,6 +153,9 @@ func (c *rocketClient) run(name string, calls []rocketCall) {
 		if m := receiptHandle.FindStringSubmatch(responses); m != nil {
 			c.receipt = m[1]
 		}
+		if m := recallHandle.FindStringSubmatch(responses); m != nil {
+			c.recall = m[1]
+		}
 		if m := transactionID.FindStringSubmatch(responses); m != nil {
 			c.transaction = m[1]
 		}
@@ -146,7 +169,7 @@ func (c *rocketClient) call(conn *grpc.ClientConn, call rocketCall) string {
 	service := pb.File_apache_rocketmq_v2_service_proto.Services().ByName("MessagingService")
 	method := service.Methods().ByName(protoreflect.Name(call.method))
 	request := dynamicpb.NewMessage(method.Input())
-	fields := strings.NewReplacer("RECEIPT", c.receipt, "TXN", c.transaction).Replace(call.request)
+	fields := strings.NewReplacer("RECEIPT", c.receipt, "RECALL", c.recall, "TXN", c.transaction).Replace(call.request)
 	check(t, protojson.Unmarshal([]byte("{"+fields+"}"), request))
 
 	stream, err := conn.NewStream(metadata.AppendToOutgoingContext(bounded(t), "x-mq-client-id", "compat"),

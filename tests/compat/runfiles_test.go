@@ -21,6 +21,8 @@ const (
 	runMessageBytes = 3 << 20
 	// maxRunMessages bounds the data of a broker that never uses a run file. About 15 messages are enough.
 	maxRunMessages = 150
+	// maxRunKills bounds the kills that may come just after a checkpoint.
+	maxRunKills = 5
 )
 
 var writtenOnce = regexp.MustCompile(`(?m)^mortarmq_shard_written_once_bytes_total\S* [1-9]`)
@@ -42,11 +44,11 @@ func TestRunFiles_SurviveUpgradeAndRollback(t *testing.T) {
 					d.cli(release, "topics create runs --partitions 4").output(t)
 					runs := &busyPartition{deployment: d}
 					for _, next := range []*version{current, release} {
-						leader := d.Node(d.leader())
-						runs.fill(leader)
-						end(d)
-						if how == "killed" && !runs.endsInRunFile(leader) {
-							t.Fatal("the killed broker left no run file with the last message")
+						if how == "killed" {
+							runs.fillAndKill()
+						} else {
+							runs.fill(d.Node(d.leader()))
+							end(d)
 						}
 						d.startAll(next)
 						runs.verify()
@@ -90,6 +92,50 @@ func (b *busyPartition) fill(leader *harness.Daemon) {
 		}
 	}
 	t.Fatalf("%s did not use run files for %d large messages", b.launched.name, maxRunMessages)
+}
+
+// fillAndKill leaves the leader with a run file that its recovery must read. It starts over if a checkpoint has made
+// the run files redundant.
+func (b *busyPartition) fillAndKill() {
+	for range maxRunKills {
+		leader := b.Node(b.leader())
+		b.fill(leader)
+		b.killAll()
+		if b.endsInRunFile(leader) && b.hasRunAfterCheckpoint(leader) {
+			return
+		}
+		b.t.Logf("a checkpoint of %s has covered message %d", b.launched.name, b.last)
+		b.startAll(b.launched)
+	}
+	b.t.Fatalf("in %d kills, %s left no run file that recovery needs", maxRunKills, b.launched.name)
+}
+
+// hasRunAfterCheckpoint reports whether a round above its journal's checkpoint has records in a run file.
+func (b *busyPartition) hasRunAfterCheckpoint(n *harness.Daemon) bool {
+	for _, shard := range []string{".", "shard-*"} {
+		journals, err := filepath.Glob(filepath.Join(n.DataDir, shard, "journal/*"))
+		check(b.t, err)
+		for _, journal := range journals {
+			if runFiles, _ := filepath.Glob(filepath.Join(journal, "run-*.mmr")); len(runFiles) == 0 {
+				continue
+			}
+			var checkpoint, round, lastWithRun uint64
+			for _, line := range b.dump(journal) {
+				switch {
+				case line.Type == "table" && line.Current:
+					checkpoint = line.Round
+				case line.Type == "round":
+					round = line.Round
+				case line.Type == "run":
+					lastWithRun = max(lastWithRun, round)
+				}
+			}
+			if lastWithRun > checkpoint {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func (b *busyPartition) endsInRunFile(n *harness.Daemon) bool {

@@ -116,14 +116,15 @@ func (f *fleet) stopController() {
 }
 
 func (f *fleet) startController(v *version) {
-	p, err := site.StartProcess(exec.Command(v.mortarctl, "run", "--etcd", f.etcd), f.t.TempDir()+"/controller.log")
+	cmd := exec.Command(v.mortarctl(f.t), "run", "--etcd", f.etcd)
+	p, err := site.StartProcess(cmd, f.t.TempDir()+"/controller.log")
 	check(f.t, err)
 	f.own(p)
 	f.controller = p
 }
 
 func (f *fleet) tryCtl(v *version, command string) result {
-	return execute(f.t, nil, "", v.mortarctl, strings.Fields("--timeout=90s --etcd="+f.etcd+" "+command)...)
+	return execute(f.t, nil, "", v.mortarctl(f.t), strings.Fields("--timeout=90s --etcd="+f.etcd+" "+command)...)
 }
 
 func (f *fleet) ctl(v *version, command string) string {

@@ -3,6 +3,8 @@ package compat
 import (
 	"os"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
 // A release that selected leaves out of the other tests must still have its data opened.
@@ -42,7 +44,11 @@ func TestData_SurvivesUpgradeAndRollback(t *testing.T) {
 					t.Parallel()
 					d := release.deploy(t, top, release)
 					before := writeDataset(d, "before")
+					leader := d.leader()
 					end(d)
+					if release.level >= feature.PublishOnce.Level {
+						d.wantTables(leader, dedupTable, cancelTable)
+					}
 
 					d.startAll(current)
 					after := writeDataset(d, "after")
