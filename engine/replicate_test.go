@@ -1,12 +1,15 @@
 package engine
 
 import (
+	"errors"
+	"fmt"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -85,4 +88,40 @@ func TestReplication_PublishesWaitForAFollower(t *testing.T) {
 	if err != nil {
 		c.commit(m) // another node leads
 	}
+}
+
+func TestReplication_LightWritesPassAThrottledBacklog(t *testing.T) {
+	t.Parallel()
+	c := newTrio(t, nil)
+	bulkTopic, quietTopic := c.declare("bulk", 1).TopicID, c.declare("quiet", 1).TopicID
+	attempt := 0
+	await.Until(t, "one leader serves the whole test", func() error {
+		attempt++
+		leader := c.nodes[c.leader()]
+		leader.shard(0).ThrottlePublishes(1)
+		defer leader.shard(0).ThrottlePublishes(0)
+		bulk, quiet, id := newNodePeer(t, leader), newNodePeer(t, leader), fmt.Sprint("reminder-", attempt)
+		var last uint64
+		for range 20 {
+			last = bulk.c.request()
+			bulk.in.Publish(bulk.c, last, &protocol.Pub{TopicID: bulkTopic, Value: make([]byte, 64<<10)})
+		}
+		flush(bulk.in)
+		once := protocol.PubOnce{TopicID: uint32(quietTopic), Messages: []protocol.OnceMessage{onceMessage(id, 100, 3_600_000)}}
+		cancel := protocol.Cancel{TopicID: uint32(quietTopic), ID: []byte(id)}
+		for _, frame := range [][]byte{once.AppendFrame(nil), cancel.AppendFrame(nil)} {
+			req := quiet.c.request()
+			quiet.in.Request(quiet.c, req, protocol.Op(frame[4]), payloadOf(frame))
+			flush(quiet.in)
+			if _, err := quiet.c.answer(t, req); err != nil {
+				return err
+			}
+		}
+		bulk.c.mu.Lock()
+		defer bulk.c.mu.Unlock()
+		if bulk.c.answers[last] != nil {
+			return errors.New("the backlog did not wait")
+		}
+		return nil
+	})
 }

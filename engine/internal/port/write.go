@@ -33,6 +33,15 @@ type Write struct {
 	onRefused  func(*Write, *Refusal)
 }
 
+// Size returns the bytes of the write's changes and of its messages' values.
+func (w *Write) Size() int {
+	size := w.Changes.Len()
+	for i := range w.Messages {
+		size += len(w.Messages[i].Record.Value)
+	}
+	return size
+}
+
 // ProposeThen proposes w, and reports the outcome to the callback named then. If propose refuses w, the callback runs
 // before ProposeThen returns. ProposeThen overwrites w.Done.
 func ProposeThen(propose func(*Write) *Refusal, w *Write, then func(error)) {

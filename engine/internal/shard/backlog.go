@@ -59,10 +59,7 @@ func (q *publishBacklog) appendPublishes() {
 // low-traffic topics are publishing too.
 func (q *publishBacklog) busyTopicsMustWait() bool {
 	s := q.shard
-	if s.storeLoop.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes {
-		return true
-	}
-	return s.repl != nil && (s.repl.mustThrottlePublishes() || (q.Contended() && s.repl.commitWindowFull()))
+	return s.mustPauseBulkWrites() || (s.repl != nil && q.Contended() && s.repl.commitWindowFull())
 }
 
 // noteAppendedSince records the time of newly appended publishes in gatheringRoundHold, and charges their bytes to the

@@ -73,11 +73,7 @@ func (s *Shard) spaceRefusal() *port.Refusal {
 // half of the reserve free. It also returns false while writeback lags, so that the write is refused: if it waited in
 // the queue, it would block the writes behind it that are allowed on a full disk.
 func (s *Shard) fitsInReserve(w *port.Write) bool {
-	size := int64(w.Changes.Len())
-	for i := range w.Messages {
-		size += int64(len(w.Messages[i].Record.Value))
-	}
-	return s.freeDiskBytes() >= size-s.cfg.DiskReserveBytes/2 &&
+	return s.freeDiskBytes() >= int64(w.Size())-s.cfg.DiskReserveBytes/2 &&
 		s.storeLoop.pendingWritebackBytes.Load() <= s.cfg.MaxWritebackLagBytes
 }
 

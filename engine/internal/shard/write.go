@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
+	"github.com/mortarmq/mortarmq/engine/internal/fairqueue"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/mutant"
@@ -16,13 +17,33 @@ import (
 // delay the ledger records of ACKs.
 type atomicWriteQueue struct {
 	container.Deque[*port.Write]
-	// headMissedLastRound is set if the first write did not fit the last round. It goes first in the next one.
+	// headMissedLastRound is set if the first write did not fit the last round, or had to pause. It goes first in the
+	// next one.
 	headMissedLastRound bool
-	scratchAppends      []wal.Append // reused by appendWriteRecords
+	// paused says whether writes must wait for writeback or for a follower's catch-up. It is read before publishes are
+	// appended, because they would otherwise always use up the throttle's allowance first.
+	paused bool
+	// lightBytesInPause counts the light writes that have passed the current pause.
+	lightBytesInPause int
+	scratchAppends    []wal.Append // reused by appendWriteRecords
+}
+
+func (q *atomicWriteQueue) setPaused(paused bool) {
+	q.paused = paused
+	if !paused {
+		q.lightBytesInPause = 0
+	}
+}
+
+// mustPause reports whether w has to wait. Like light publishes, light writes continue for one full round in each
+// pause.
+func (q *atomicWriteQueue) mustPause(w *port.Write, roundBytes int) bool {
+	return q.paused && (w.Size() > fairqueue.LightBytesPerTopic(roundBytes) || q.lightBytesInPause >= roundBytes)
 }
 
 // fillRound fills the gathering round from all backlogs.
 func (s *Shard) fillRound() {
+	s.atomicWriteBacklog.setPaused(s.mustPauseBulkWrites())
 	if s.atomicWriteBacklog.headMissedLastRound {
 		if records, _ := s.journal.Gathered(); records == 0 {
 			s.atomicWriteBacklog.headMissedLastRound = false
@@ -31,6 +52,12 @@ func (s *Shard) fillRound() {
 	}
 	s.appendBacklogs()
 	s.appendAtomicWrites()
+}
+
+// mustPauseBulkWrites reports whether writeback lags, or publishes are throttled for a follower's catch-up.
+func (s *Shard) mustPauseBulkWrites() bool {
+	return s.storeLoop.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes ||
+		(s.repl != nil && s.repl.mustThrottlePublishes())
 }
 
 // appendAtomicWrites appends or refuses writes until one has to wait.
@@ -64,16 +91,20 @@ func (s *Shard) appendAtomicWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 		}
 	case full != nil:
 		return full, false
-	case s.storeLoop.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes,
-		s.repl != nil && s.repl.mustThrottlePublishes():
+	case s.atomicWriteBacklog.mustPause(w, s.cfg.FullRoundBytes):
+		s.atomicWriteBacklog.headMissedLastRound = true
 		return nil, true
 	}
 	_, before := s.journal.Gathered()
 	err := s.appendWriteRecords(w)
 	switch {
 	case err == nil:
-		if _, after := s.journal.Gathered(); s.repl != nil && s.repl.throttleBytesPerSecond > 0 {
+		_, after := s.journal.Gathered()
+		if s.repl != nil && s.repl.throttleBytesPerSecond > 0 {
 			s.repl.throttleBucket.Take(after - before)
+		}
+		if q := &s.atomicWriteBacklog; q.paused && !w.AllowOnFullDisk {
+			q.lightBytesInPause += after - before
 		}
 		return nil, false
 	case errors.Is(err, wal.ErrRecordTooLarge):
