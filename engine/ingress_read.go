@@ -69,7 +69,7 @@ const Unindexed = wal.Unindexed
 // ReadSink receives finished Reads, on any goroutine and possibly before Ingress.Read returns. It must not block.
 type ReadSink interface{ ReadDone(*Read) }
 
-// Read queues r for the partition's delivery loop.
+// Read queues r for the partition's delivery loop. The engine does not limit the number of reads, so the caller must.
 func (in *Ingress) Read(r *Read) {
 	r.memoryOwner, r.File = nil, nil
 	accept := protocol.NodeLeading

@@ -864,6 +864,18 @@ tests:
           - exp_labels: {severity: critical, instance: bad}
             exp_annotations: {summary: 'bad has lost audit records because its standard error is blocked or closed'}
 
+  - name: MortarMQBudgetFull ignores a burst
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_budget_waiting_clients{instance="bad",budget="kafka_fetch"}', values: '3x10'}
+      - {series: 'mortarmq_budget_waiting_clients{instance="good",budget="kafka_fetch"}', values: '300 0x9'}
+    alert_rule_test:
+      - alertname: MortarMQBudgetFull
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad, budget: kafka_fetch}
+            exp_annotations: {summary: 'clients of bad wait for the memory budget kafka_fetch'}
+
   - name: MortarMQHandshakeQueue ignores a storm that passes
     interval: 1m
     input_series:

@@ -83,6 +83,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} gets TLS connections faster than it can complete their handshakes'
+      - alert: MortarMQBudgetFull
+        expr: mortarmq_budget_waiting_clients > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'clients of {{ $labels.instance }} wait for the memory budget {{ $labels.budget }}'
       # A fenced broker stays healthy. During a planned move, the old broker is stopped before this fires.
       - alert: MortarMQWritesFenced
         expr: mortarmq_writes_fenced > 0

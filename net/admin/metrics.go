@@ -193,7 +193,9 @@ func (e *emitter) extra(c *Counter) {
 		m.kind = prometheus.GaugeValue
 	}
 	var names, values []string
-	for _, l := range []struct{ name, value string }{{"shard", c.Shard}, {"peer", c.Peer}, {"lane", c.Lane}, {"link", c.Link}, {"path", c.Path}} {
+	for _, l := range []struct{ name, value string }{
+		{"shard", c.Shard}, {"peer", c.Peer}, {"lane", c.Lane}, {"link", c.Link}, {"path", c.Path}, {"budget", c.Budget},
+	} {
 		if l.value != "" {
 			names, values = append(names, l.name), append(values, l.value)
 		}

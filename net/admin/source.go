@@ -69,6 +69,8 @@ type Counter struct {
 	Link string
 	// Path is another: the way that bytes took to a socket.
 	Path string
+	// Budget is another: the name of a memory budget.
+	Budget string
 }
 
 // QuorumState is the value of mortarmq_quorum_state.

@@ -100,10 +100,10 @@ func (b *testBroker) stop() {
 		}
 	}
 	m := b.kafka.memory
-	if !m.lightProducers.TryAcquire(lightProducerBudget) ||
-		!m.smallRequests.TryAcquire(smallRequestBudget) || !m.produce.TryAcquire(produceBudget) || !m.decodedRequests.TryAcquire(decodedRequestBudget) ||
-		!m.login.TryAcquire(loginBudget) || !m.fetch.TryAcquire(fetchBudget) || !m.readAhead.TryAcquire(readAheadBudget) {
-		b.t.Error("a memory budget was not given back")
+	for _, u := range b.kafka.Budgets() {
+		if u.Used != 0 || u.Waiting != 0 {
+			b.t.Errorf("a memory budget was not given back: %+v", u)
+		}
 	}
 	if n := m.borrowedReadCount.Load(); n != 0 {
 		b.t.Errorf("%d reads were not given back to the engine", n)

@@ -46,6 +46,13 @@ type conn struct {
 	watchdogDeadline tickDeadline
 	readWaitTicks    readWaitTicks
 
+	accounts connAccounts
+	// requestMemory is the reservation of the current request, unless that is a Produce request. requestBytes is the
+	// request's size.
+	requestMemory reservation
+	requestBytes  int
+	transfer      transferWatch
+
 	login      loginState
 	info       connInfo
 	pipeline   pipeline
@@ -63,6 +70,8 @@ func newConn(s *Server, tcp *net.TCPConn) *conn {
 	c := &conn{s: s, tcp: tcp, netConn: tcp}
 	c.Call = api.Call{Host: tcp.RemoteAddr().(*net.TCPAddr).IP.String(), Broker: s.opts.Broker}
 	c.Context, c.cancel = context.WithCancelCause(s.ctx)
+	c.accounts = s.memory.openAccounts(c)
+	c.ReleaseMemory = c.requestMemory.release
 	c.socket.init(tcp, c.flushIngress)
 	c.TxnRequestQueues = &s.transactionQueues
 	c.login.deadline = time.Now().Add(s.opts.LoginTimeout)
@@ -76,7 +85,7 @@ func (c *conn) serve() {
 	}
 	c.flushIngress()
 	c.pipeline.close()
-	c.prefetched.discard()
+	c.releaseKeptMemory()
 	c.fetcher.incrementalFetch.abandon(&c.s.fetchSessions)
 	if errors.Is(err, errBadRequest) {
 		c.s.counters.badRequests.Add(1)
@@ -125,7 +134,7 @@ func (c *conn) remoteAttr() slog.Attr { return slog.String("remote", c.tcp.Remot
 
 // serveNextRequest reads and handles one request.
 func (c *conn) serveNextRequest() error {
-	c.expireReadAhead()
+	c.expireKeptMemory()
 	size, err := c.readRequestSize()
 	if err != nil {
 		return err
@@ -146,17 +155,51 @@ func (c *conn) serveNextRequest() error {
 	if c.Context.Err() != nil {
 		return c.Context.Err() // the client may have given up on this request long ago
 	}
-	held, err := c.reserveMemory(size, reservation{c.s.memory.decodedRequests, int64(size) * decodedSizeFactor})
+	c.requestBytes = size
+	c.requestMemory, err = c.reserveMemory(size, forDecodedRequests, size*decodedSizeFactor)
 	if err != nil {
 		return err
 	}
-	c.ReleaseMemory = held.release
-	defer held.release()
+	defer c.requestMemory.release()
 	frame := make([]byte, size) // not pooled, so that handlers may keep parts of it
-	if _, err := io.ReadFull(c.reader, frame); err != nil {
+	if err := c.readFrame(frame, c.requestMemory); err != nil {
 		return err
 	}
 	return c.handleRequest(h, r, frame)
+}
+
+// readFrame reads a request for which memory has been reserved.
+func (c *conn) readFrame(frame []byte, held reservation) error {
+	if len(frame) > c.reader.Buffered() && held.bytes > 0 {
+		c.transfer.begin(c, receiving, held.account)
+		defer c.transfer.end()
+	}
+	_, err := io.ReadFull(c.reader, frame)
+	return err
+}
+
+// expireKeptMemory waits for the next request. A consumer keeps what was read ahead for it, and its place among those
+// that wait for memory, only if that request is another fetch and arrives in time.
+func (c *conn) expireKeptMemory() {
+	if len(c.prefetched.byPartition) == 0 && !c.fetcher.memoryRequest.isPending() {
+		return
+	}
+	c.setReadTimeout(readAheadLifetime)
+	b, err := c.reader.Peek(sizePrefixLen + minRequestLen)
+	if err != nil {
+		c.releaseKeptMemory()
+		return
+	}
+	if key := kmsg.Key(be.Uint16(b[sizePrefixLen:])); key == kmsg.ShareFetch {
+		c.prefetched.discard()
+	} else if key != kmsg.Fetch {
+		c.releaseKeptMemory()
+	}
+}
+
+func (c *conn) releaseKeptMemory() {
+	c.prefetched.discard()
+	c.fetcher.memoryRequest.withdraw()
 }
 
 // readRequestSize waits for a request and consumes its size.
@@ -214,15 +257,13 @@ func (c *conn) peekHeader(size int) (h requestHeader, r route, err error) {
 }
 
 // reserveMemory waits until a request of size bytes fits in its memory budget, and reserves the memory. A request
-// larger than maxSmallRequestBytes gets the reservation in the parameter large. Before login, reserveMemory fails
+// larger than maxSmallRequestBytes is charged the given bytes in the budget kind. Before login, reserveMemory fails
 // instead of waiting.
-func (c *conn) reserveMemory(size int, large reservation) (reservation, error) {
-	held := large
+func (c *conn) reserveMemory(size int, kind budgetKind, bytes int) (reservation, error) {
 	switch {
 	case c.Session == nil:
-		if held = (reservation{c.s.memory.login, int64(size)}); size <= maxSmallRequestBytes {
-			return reservation{}, nil
-		} else if !held.budget.TryAcquire(held.bytes) {
+		held := reservation{account: c.accounts[forLogin]}
+		if size > maxSmallRequestBytes && !held.resize(size) {
 			return reservation{}, badRequestError("too many large requests before login are in progress")
 		}
 		return held, nil
@@ -230,17 +271,21 @@ func (c *conn) reserveMemory(size int, large reservation) (reservation, error) {
 		if _, err := c.reader.Peek(size); err != nil {
 			return reservation{}, err
 		}
-		held = reservation{c.s.memory.smallRequests, int64(size)}
+		kind, bytes = forSmallRequests, size
 	}
-	if !held.budget.TryAcquire(held.bytes) {
-		c.flushIngress()
-		c.s.watchdog.startDeadline(&c.watchdogDeadline, c.Broker.View().Writable)
-		defer c.watchdogDeadline.stop()
-		if err := held.budget.Acquire(c.Context, held.bytes); err != nil {
-			return reservation{}, err
-		}
-		c.setReadTimeout(transferTimeout)
+	held := reservation{account: c.accounts[kind]}
+	if held.resize(bytes) {
+		return held, nil
 	}
+	c.flushIngress()
+	c.s.memory.noteShortage(kind)
+	c.s.watchdog.startDeadline(&c.watchdogDeadline, c.Broker.View().Writable)
+	defer c.watchdogDeadline.stop()
+	if err := held.account.Take(c.Context, int64(bytes)); err != nil {
+		return reservation{}, err
+	}
+	c.setReadTimeout(transferTimeout)
+	held.bytes = int64(bytes)
 	return held, nil
 }
 
@@ -331,7 +376,14 @@ func (c *conn) respond(h requestHeader, resp kmsg.Response) error {
 	buf := getBuffer(4096 + int(c.fetcher.reservedMemory.bytes/2)) // shareFetch reserves twice its records' size
 	defer putBuffer(buf)
 	*buf = appendResponse(*buf, h, resp)
-	return c.write(*buf)
+	if c.fetcher.reservedMemory.bytes == 0 {
+		return c.write(*buf)
+	}
+	c.transfer.begin(c, sending, c.accounts[forFetch])
+	defer c.transfer.end()
+	_ = c.netConn.SetWriteDeadline(time.Time{})
+	_, err := c.netConn.Write(*buf)
+	return err
 }
 
 func (c *conn) write(frames []byte) error {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -48,6 +49,21 @@ func (s *Server) Connections() []Connection {
 	}
 	slices.SortFunc(list, func(a, b Connection) int { return cmp.Compare(a.ID, b.ID) })
 	return list
+}
+
+// String describes the connection for operators. Any goroutine may call it.
+func (c *conn) String() string {
+	text := "Kafka client"
+	if name := c.info.clientID.Load(); name != nil && *name != "" {
+		text += " " + strconv.Quote(*name)
+	}
+	if session := c.login.session.Load(); session != nil && session.User() != "" {
+		text += " of user " + session.User()
+	}
+	if c.tcp == nil {
+		return text + " of another node"
+	}
+	return text + " at " + c.tcp.RemoteAddr().String()
 }
 
 // transferredBytes returns the kernel's byte counts for a socket, which saves counting on the request path. It returns

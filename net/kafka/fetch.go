@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -16,8 +17,8 @@ import (
 )
 
 const (
-	// fetchPollInterval is how often a waiting Fetch tries again while a quota throttles it, the memory budget is
-	// exhausted, or the engine has refused a watch.
+	// fetchPollInterval is how often a waiting Fetch tries again while a quota throttles it, or the engine has refused
+	// a read or a watch.
 	fetchPollInterval = 10 * time.Millisecond
 	// maxReadBytes bounds the size of one read from the engine. The read's first record may exceed it.
 	maxReadBytes = 1 << 20
@@ -39,6 +40,7 @@ type fetcher struct {
 	sentRanges       unverifiedSentRanges
 	fileVerifier     fileVerifier
 	pendingReads     engineWaitGroup
+	memoryRequest    memoryRequest
 	oversized        oversizedBatches
 	referrals        followerReferrals
 	followerFetch    followerFetch
@@ -58,8 +60,10 @@ type responseBuilder struct {
 	// of them. reservedMemory is their reservation in the memory budget.
 	batchBytes, minBytes, maxBytes int
 	reservedMemory                 reservation
-	respondNow                     bool
-	shareFetchBuffer               *[]byte // the records of a ShareFetch, or nil
+	// missingBytes is the memory that the latest reads lacked for a first batch, or 0.
+	missingBytes     int
+	respondNow       bool
+	shareFetchBuffer *[]byte // the records of a ShareFetch, or nil
 	// limitReached is set once a batch has not fitted within maxBytes.
 	limitReached bool
 }
@@ -117,16 +121,21 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	c.planFetch(req, resp)
 	f.referrals.referToFollowers(c, req.Rack)
 	c.allowFileReads()
+	f.shrinkToAllowance(req.MaxBytes)
 	c.useReadAhead()
 	deadline := time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxFetchWait))
 	for {
 		throttle := c.Session.ConsumeDelay()
 		stalled := throttle > 0 || !c.readAvailable()
+		f.reservedMemory.settle(f.batchBytes)
+		f.requestMissingMemory(c)
 		ready := f.respondNow || f.batchBytes >= f.minBytes || (f.batchBytes > 0 && (stalled || f.isFull()))
-		if ready || !c.awaitRecords(deadline, stalled) {
+		// A grant of memory wakes the Fetch, so it need not poll for that.
+		if ready || !c.awaitRecords(deadline, stalled && !f.memoryRequest.isPending()) {
 			break
 		}
 		f.incrementalFetch.planChangedPartitions(c, req)
+		f.shrinkToAllowance(req.MaxBytes)
 	}
 	c.finishFileReads()
 	c.fillUnreadOffsets()
@@ -152,8 +161,7 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		f.watches = watchSet{byPartition: map[partitionKey]*partitionWatch{}, wake: make(chan struct{}, 1)}
 		f.sentRanges, f.oversized = unverifiedSentRanges{}, oversizedBatches{}
 	}
-	f.maxBytes, f.reservedMemory.budget = min(max(int(req.MaxBytes), 1), maxFetchBytes), c.s.memory.fetch
-	f.minBytes = int(req.MinBytes)
+	f.minBytes, f.reservedMemory.account = int(req.MinBytes), c.accounts[forFetch]
 	if s := f.incrementalFetch.session; s != nil {
 		f.watches.prune(len(s.partitions))
 		f.incrementalFetch.planChangedPartitions(c, req)
@@ -276,12 +284,19 @@ func (f *fetcher) isFull() bool {
 // memory budget is exhausted or the reads make no progress.
 func (c *conn) readAvailable() bool {
 	f := &c.fetcher
+	f.missingBytes = 0
 	for f.batchBytes < f.maxBytes && !f.limitReached {
 		parts, left := f.planReads()
 		if len(parts) == 0 {
 			break
 		}
-		if !f.resizeReservation(f.maxBytes-left) || !c.readPartitions(parts) {
+		if !f.reserveAtLeast(f.maxBytes - left) {
+			if f.batchBytes == 0 {
+				f.missingBytes = min(f.maxBytes-left, maxLightConnBytes) // enough to read the first batch
+			}
+			return false
+		}
+		if !c.readPartitions(parts) || f.missingBytes > 0 {
 			return false
 		}
 	}
@@ -311,17 +326,6 @@ func (f *fetcher) planReads() (parts []*partitionFetch, left int) {
 	return parts, left
 }
 
-// resizeReservation sets the request's memory reservation to n bytes without waiting, and reports whether it could.
-func (f *fetcher) resizeReservation(n int) bool {
-	if more := int64(n) - f.reservedMemory.bytes; more < 0 {
-		f.reservedMemory.budget.Release(-more)
-	} else if more > 0 && !f.reservedMemory.budget.TryAcquire(more) {
-		return false
-	}
-	f.reservedMemory.bytes = int64(n)
-	return true
-}
-
 // readPartitions reads some partitions concurrently into the response, and reports whether any made progress.
 func (c *conn) readPartitions(parts []*partitionFetch) (progress bool) {
 	f := &c.fetcher
@@ -339,7 +343,7 @@ func (c *conn) readPartitions(parts []*partitionFetch) (progress bool) {
 		p.read.Release()
 		progress = progress || p.bytesLeft == 0 || p.atEnd || p.read.From > from || p.read.AllowFile != allowed
 	}
-	f.resizeReservation(f.batchBytes)
+	f.reservedMemory.settle(f.batchBytes)
 	return progress
 }
 
@@ -398,12 +402,27 @@ func (c *conn) skipGap(p *partitionFetch) {
 func (c *conn) addBatches(p *partitionFetch, encoder *record.Encoder) (err error) {
 	f, r := &c.fetcher, &p.read
 	encoder.TopicUsesAppendTime, encoder.LeaderEpochBase = usesAppendTime(r.Topic), c.LeaderEpochBase()
+	space, force := min(p.bytesLeft, f.maxBytes-f.batchBytes), f.batchBytes == 0
+	// A read returns its first record whole, so it can be larger than what was reserved for it.
+	size := len(r.Records)
+	if r.File != nil {
+		size = int(r.File.Length)
+	}
+	if !force {
+		size = min(size, space)
+	}
+	if !f.reserveAtLeast(f.batchBytes + size) {
+		if force {
+			f.missingBytes = cmp.Or(f.missingBytes, size)
+		}
+		return nil
+	}
 	if p.batches == nil {
 		p.batches = &batchList{listenerBorrowCount: &c.s.memory.borrowedReadCount}
 	}
 	var next uint64
 	before := p.batches.Len()
-	limit, force := before+min(p.bytesLeft, f.maxBytes-f.batchBytes), f.batchBytes == 0
+	limit := before + space
 	if r.File == nil {
 		next, err = p.batches.add(encoder, r, limit, force, c.maxBorrowedReads())
 	} else {
@@ -452,8 +471,8 @@ func (c *conn) isBeyondEnd(t *coord.Topic, partition uint16, sequence uint64) bo
 	return probe[0].Code != 0 || sequence > probe[0].Last+1
 }
 
-// awaitRecords waits until a watch fires or it is time to try again. If poll is set, it waits at most
-// fetchPollInterval. It returns true if the caller should read again, and false if it should respond.
+// awaitRecords waits until a watch fires, memory is granted, or it is time to try again. If poll is set, it waits at
+// most fetchPollInterval. It returns true if the caller should read again, and false if it should respond.
 func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 	f := &c.fetcher
 	wait := f.followerFetch.limitWait(c, time.Until(deadline))
@@ -461,9 +480,13 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 		return false
 	}
 	f.copyBorrowed()
+	mayWaitLong := c.chargeAsWaiting()
+	if !mayWaitLong || f.batchBytes > 0 {
+		wait = min(wait, crowdedFetchWait)
+	}
 	for i := range f.partitionFetches {
-		if p := &f.partitionFetches[i]; p.atEnd && p.bytesLeft > 0 && !f.watches.arm(c, p) {
-			poll = true
+		if p := &f.partitionFetches[i]; p.atEnd && p.bytesLeft > 0 {
+			wait = min(wait, f.watches.arm(c, p))
 		}
 	}
 	c.flushIngress()
@@ -475,11 +498,14 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 	select {
 	case <-f.watches.wake:
 	case <-timer.C:
+		if !mayWaitLong {
+			return false
+		}
 	case <-c.Context.Done():
 		return false
 	}
 	for i := range f.partitionFetches {
-		if p := &f.partitionFetches[i]; p.atEnd && p.bytesLeft > 0 && !p.watch.armed.Load() {
+		if p := &f.partitionFetches[i]; p.atEnd && p.bytesLeft > 0 && !p.watch.isArmed() {
 			// A grant may have been withdrawn during the wait. The next request reports it.
 			if !c.Session.Allowed(access.Need{Action: access.Read, Topic: p.read.Topic.Name}) {
 				return false
@@ -515,5 +541,5 @@ func (g *responseBuilder) release() {
 	clear(g.partitionResults)
 	g.reservedMemory.release()
 	g.partitionFetches, g.partitionResults = g.partitionFetches[:0], g.partitionResults[:0]
-	g.batchBytes, g.respondNow, g.limitReached = 0, false, false
+	g.batchBytes, g.missingBytes, g.respondNow, g.limitReached = 0, 0, false, false
 }

@@ -110,14 +110,8 @@ func TestVerifiedSendfile_DamageDuringAWaitForMinBytesIsNotServed(t *testing.T) 
 	req.MinBytes, req.MaxWaitMillis = 7*backlogValueLen, 50_000
 	c.send(req)
 	await.True(t, "the response holds the backlog and waits", func() bool {
-		fits := func(n int64) bool {
-			ok := b.kafka.memory.fetch.TryAcquire(fetchBudget - n)
-			if ok {
-				b.kafka.memory.fetch.Release(fetchBudget - n)
-			}
-			return ok
-		}
-		return fits(7*backlogValueLen) && !fits(6*backlogValueLen)
+		used := b.usage(forFetch).Used
+		return used > 6*backlogValueLen && used <= 7*backlogValueLen
 	})
 	b.damageValue(0)
 	b.dial().storeBacklog(1, 'a')

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/budget"
 )
 
 // watchTimeout is how long a watch waits before it has to be renewed.
@@ -29,6 +30,8 @@ func (o logOffsets) bounds() engine.ReadBounds {
 type partitionWatch struct {
 	read engine.Read
 	wake chan struct{}
+	// account is charged watchBytes while the watch is armed, which can outlast its connection.
+	account *budget.Account
 	// These fields hold the consumer's position, its isolation level and the partition's offsets from when the watch
 	// was armed.
 	fromSequence     uint64
@@ -41,14 +44,18 @@ type partitionWatch struct {
 
 // ReadDone implements engine.ReadSink.
 func (w *partitionWatch) ReadDone(r *engine.Read) {
+	w.account.Release(watchBytes)
 	w.refused.Store(r.Code != 0)
 	w.armed.Store(false)
 	signal(w.wake)
 }
 
+// isArmed reports whether w waits in the engine. w may be nil.
+func (w *partitionWatch) isArmed() bool { return w != nil && w.armed.Load() }
+
 // coversRead reports whether w is armed and will fire no later than when r has something to read. w may be nil.
 func (w *partitionWatch) coversRead(r *engine.Read) bool {
-	return w != nil && w.armed.Load() && w.fromSequence <= r.From && w.readsUncommitted == r.Uncommitted
+	return w.isArmed() && w.fromSequence <= r.From && w.readsUncommitted == r.Uncommitted
 }
 
 // watchSet has the watches of one connection. They outlast requests, so an idle partition costs the engine nothing
@@ -67,21 +74,26 @@ func (s *watchSet) armedWatchFor(p *partitionFetch) *partitionWatch {
 	return nil
 }
 
-// arm makes sure that a watch is waiting for changes of p's partition, and reports whether one is. If the engine
-// refused the previous watch, arm returns false without starting another; the next call tries again.
-func (s *watchSet) arm(c *conn, p *partitionFetch) bool {
+// arm makes sure that a watch is waiting for changes of p's partition, and returns how long the Fetch may sleep. That
+// is short if there is no watch: because the engine refused the previous one, or because the budget for waiting is
+// full. The next call then tries again.
+func (s *watchSet) arm(c *conn, p *partitionFetch) (maxSleep time.Duration) {
 	if p.watch == nil {
 		p.watch = s.byPartition[p.key()]
 	}
-	w := p.watch
+	w, account := p.watch, c.accounts[forWaiting]
 	switch {
 	case w.coversRead(&p.read):
-		return true
-	case w == nil || w.armed.Load():
-		w = &partitionWatch{wake: s.wake}
+		return maxFetchWait
+	case w != nil && !w.isArmed() && w.refused.Swap(false):
+		return fetchPollInterval
+	case !account.TryTake(watchBytes):
+		c.s.memory.noteShortage(forWaiting)
+		p.watch = nil // an older watch may be armed at another position
+		return crowdedFetchWait
+	case w == nil || w.isArmed():
+		w = &partitionWatch{wake: s.wake, account: account}
 		s.byPartition[p.key()], p.watch = w, w
-	case w.refused.Swap(false):
-		return false
 	}
 	w.fromSequence, w.readsUncommitted, w.logOffsets = p.read.From, p.read.Uncommitted, offsetsIn(p.result)
 	w.read = engine.Read{
@@ -91,7 +103,7 @@ func (s *watchSet) arm(c *conn, p *partitionFetch) bool {
 	}
 	w.armed.Store(true)
 	c.ensureIngress().Read(&w.read)
-	return true
+	return maxFetchWait
 }
 
 // watchIdlePartitions sets a watch on each partition of a response that had nothing to read. A consumer with a backlog

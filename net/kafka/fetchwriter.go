@@ -54,7 +54,7 @@ func (w *fetchWriter) write() error {
 		}
 		w.copyBorrowed()
 	}
-	return w.writeUntil(began.Add(transferTimeout))
+	return w.writeUntil(time.Time{}) // the connection's transferWatch limits the time
 }
 
 // copyFileBodies replaces the bodies that are still in files with verified copies. The response's memory reservation

@@ -54,12 +54,7 @@ func TestFetch_KeepsNoMemoryOfTheEngineWhileItWaitsForMinBytes(t *testing.T) {
 	req.MinBytes, req.MaxWaitMillis = 3*backlogValueLen, 50_000
 	consumer.send(req)
 	await.True(t, "a response waits without loans", func() bool {
-		budget := b.kafka.memory.fetch
-		if budget.TryAcquire(fetchBudget) {
-			budget.Release(fetchBudget)
-			return false
-		}
-		return b.kafka.memory.borrowedReadCount.Load() == 0
+		return b.usage(forFetch).Used > 0 && b.kafka.memory.borrowedReadCount.Load() == 0
 	})
 	producer.storeBacklog(1, 'a')
 	expectMarked(t, consumer.receive(req), 'a', 3)

@@ -148,14 +148,14 @@ func (s *Server) serveEnvelope(ctx context.Context, request []byte) (response []
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
+	c := &conn{s: s, viaExternalPort: external}
 	if len(frame) > maxSmallRequestBytes {
-		held := reservation{s.memory.decodedRequests, int64(len(frame)) * decodedSizeFactor}
-		if !held.budget.TryAcquire(held.bytes) {
+		held := reservation{account: s.memory.budgets[forDecodedRequests].Open(c)}
+		if !held.resize(len(frame) * decodedSizeFactor) {
 			return nil, false
 		}
 		defer held.release()
 	}
-	c := &conn{s: s, viaExternalPort: external}
 	c.Context, c.Broker, c.Session = ctx, s.opts.Broker, session
 	req, err := c.decodeRequest(h, frame)
 	if err != nil || !c.View.Writable {

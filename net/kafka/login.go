@@ -210,7 +210,7 @@ func (c *conn) readRawToken(size int) error {
 	if size < 0 || size > maxLoginBytes {
 		return badRequestError("the SASL message has %d bytes, and the limit is %d", size, maxLoginBytes)
 	}
-	held, err := c.reserveMemory(size, reservation{})
+	held, err := c.reserveMemory(size, forLogin, size)
 	if err != nil {
 		return err
 	}

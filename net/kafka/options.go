@@ -83,8 +83,12 @@ type Options struct {
 	LoginTimeout time.Duration
 	// Handshakes limits how many TLS handshakes use the CPU at once. It defaults to handshake.Shared.
 	Handshakes *handshake.Gate
+	Memory     MemoryLimits
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
+
+	// transferCheckInterval lets tests make the checks of a transferWatch themselves.
+	transferCheckInterval time.Duration
 }
 
 // Limits, in bytes where they are sizes. docs/reference/limits.md lists them.
@@ -119,7 +123,8 @@ const (
 	// idleTimeout is how long a connection may stay open without a request. It is longer than any rebalance that
 	// clients wait for by default.
 	idleTimeout = 10 * time.Minute
-	// transferTimeout is the time to receive the rest of a request, or to send a response.
+	// transferTimeout is the time to receive the rest of a request, or to send a response. A response with records may
+	// take longer, as long as it is never idle for this time.
 	transferTimeout = 30 * time.Second
 	// slowOperationTimeout bounds topic changes and lookups by time. It is below the clients' usual request timeout.
 	slowOperationTimeout = 25 * time.Second
@@ -138,6 +143,10 @@ func (o *Options) validateAndParseNodes() ([]endpoint, error) {
 	if o.Broker == nil || o.Access == nil {
 		return nil, errors.New("kafka: Broker and Access are required")
 	}
+	if m := o.Memory; min(m.Requests, m.Responses, m.Waiting) < 0 {
+		return nil, fmt.Errorf("kafka: Memory is %+v: use positive limits, or 0 for a default", m)
+	}
+	o.transferCheckInterval = cmp.Or(o.transferCheckInterval, transferCheckInterval)
 	o.Handshakes = cmp.Or(o.Handshakes, handshake.Shared)
 	o.DefaultPartitions, o.LoginTimeout = cmp.Or(o.DefaultPartitions, 4), cmp.Or(o.LoginTimeout, 5*time.Second)
 	o.Logger, o.DefaultLease = cmp.Or(o.Logger, slog.Default()), cmp.Or(o.DefaultLease, 30*time.Second)

@@ -14,8 +14,6 @@ type pipeline struct {
 	// slots has a token for each request in progress, which limits their number. inFlight is used to wait for them all.
 	slots    chan struct{}
 	inFlight sync.WaitGroup
-	// reservedBytes is the total memory that the unfinished requests have reserved.
-	reservedBytes atomic.Int64
 	// hadRefusal is set once any batch on the connection has been refused. It is set before a later batch of the same
 	// partition is appended; see ApproveSkip.
 	hadRefusal atomic.Bool

@@ -3,7 +3,6 @@ package kafka
 import (
 	"errors"
 	"fmt"
-	"io"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -87,13 +86,13 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 	c.pipeline.push(r)
 	r.unfinishedBatchCount.Store(1)
 	defer r.Appended(nil)
-	r.reservedMemory, err = c.reserveProduce(size)
+	r.reservedMemory, err = c.reserveMemory(size, produceBudgetFor(size), size)
 	if err != nil {
 		return err
 	}
 	r.frame = getBuffer(size)
 	frame := (*r.frame)[:size]
-	if _, err := io.ReadFull(c.reader, frame); err != nil {
+	if err := c.readFrame(frame, r.reservedMemory); err != nil {
 		return err
 	}
 	if err := r.decode(c.beginRequest(h, frame, h.version >= firstFlexibleProduceVersion)); err != nil {
@@ -116,20 +115,6 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 		}
 	}
 	return nil
-}
-
-// reserveProduce waits until it can reserve the memory for a Produce request. A connection with at most
-// maxLightConnBytes in progress uses lightProducerBudget, so that it does not wait behind busy connections. The
-// choice is made by connection because the request's topics are not known yet.
-func (c *conn) reserveProduce(size int) (held reservation, err error) {
-	m, inProgress := c.s.memory, &c.pipeline.reservedBytes
-	if inProgress.Load()+int64(size) <= maxLightConnBytes && m.lightProducers.TryAcquire(int64(size)) {
-		held = reservation{m.lightProducers, int64(size)}
-	} else {
-		held, err = c.reserveMemory(size, m.forProduce(size))
-	}
-	inProgress.Add(held.bytes)
-	return held, err
 }
 
 // pauseReading stops reading the connection for a while, which is how producers are slowed down.
@@ -329,7 +314,6 @@ func (r *pendingProduce) Appended(a *engine.Append) {
 		return
 	}
 	// Release the memory now, because the client may be slow to read the response.
-	r.conn.pipeline.reservedBytes.Add(-r.reservedMemory.bytes)
 	r.reservedMemory.release()
 	if r.frame != nil {
 		putBuffer(r.frame)

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -194,21 +195,15 @@ func TestProduce_IdempotenceSurvivesRestarts(t *testing.T) {
 }
 
 func TestProduce_StalledHugeRequestsDoNotHoldUpOthers(t *testing.T) {
-	b := startBroker(t, Options{})
+	b := startBroker(t, Options{transferCheckInterval: time.Hour})
 	c := b.dial()
 	c.create("t", 1)
 	for range 3 {
 		must(b.dial().Write(announced(maxProduceBytes, kmsg.Produce, 8)))
 	}
-	await.True(t, "the budget is used up", func() bool {
-		free := b.kafka.memory.hugeRequests.TryAcquire(1)
-		if free {
-			b.kafka.memory.hugeRequests.Release(1)
-		}
-		return !free
-	})
+	await.True(t, "the budget is used up", func() bool { return b.usage(forHugeRequests).Waiting == 1 })
 	c.store("t", encode("none", []message{{value: make([]byte, 500_000)}}))
-	if b.kafka.memory.hugeRequests.TryAcquire(1) {
+	if b.usage(forHugeRequests).Waiting != 1 {
 		t.Error("the publish was served only after the stalled requests had timed out")
 	}
 }

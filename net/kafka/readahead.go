@@ -35,10 +35,12 @@ type prefetchedBatches struct {
 func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 	buf := getBuffer(4096)
 	defer putBuffer(buf)
-	sending, next := c.fetcher.responseBuilder, c.fetcher.predictNextReads()
+	c.transfer.begin(c, sending, c.accounts[forFetch])
+	defer c.transfer.end()
+	current, next := c.fetcher.responseBuilder, c.fetcher.predictNextReads()
 	out := fetchWriter{
-		s: c.s, netConn: c.netConn, response: &sending,
-		unsentPieces: encodeFetch(buf, h, resp, sending.partitionFetches),
+		s: c.s, netConn: c.netConn, response: &current,
+		unsentPieces: encodeFetch(buf, h, resp, current.partitionFetches),
 	}
 	if !c.s.opts.Sendfile {
 		out.fileVerifier = &c.fetcher.fileVerifier
@@ -46,12 +48,12 @@ func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 	if len(next) == 0 || c.Session.ConsumeDelay() > 0 {
 		return out.write()
 	}
-	defer sending.release()
+	defer current.release()
 	written := make(chan error, 1)
 	go func() { written <- out.write() }()
 	c.fetcher.responseBuilder = responseBuilder{
-		partitionFetches: next, minBytes: sending.minBytes, maxBytes: sending.maxBytes,
-		reservedMemory: reservation{budget: c.s.memory.readAhead},
+		partitionFetches: next, minBytes: current.minBytes, maxBytes: current.maxBytes,
+		reservedMemory: reservation{account: c.accounts[forReadAhead]},
 	}
 	c.readAhead()
 	select {
@@ -126,7 +128,7 @@ func (c *conn) useReadAhead() {
 			continue
 		}
 		if size := run.batches.Len(); size <= min(p.bytesLeft, f.maxBytes-f.batchBytes) &&
-			f.resizeReservation(f.batchBytes+size) {
+			f.reserveAtLeast(f.batchBytes+size) {
 			delete(a.byPartition, p.key())
 			p.setResultOffsets()
 			p.batches, p.read.From = run.batches, run.next
@@ -137,18 +139,6 @@ func (c *conn) useReadAhead() {
 				p.bytesLeft = 0
 			}
 		}
-	}
-}
-
-// expireReadAhead waits for the next request, and discards what was read ahead unless a Fetch arrives in time.
-func (c *conn) expireReadAhead() {
-	if len(c.prefetched.byPartition) == 0 {
-		return
-	}
-	c.setReadTimeout(readAheadLifetime)
-	if b, err := c.reader.Peek(sizePrefixLen + minRequestLen); err != nil ||
-		kmsg.Key(be.Uint16(b[sizePrefixLen:])) != kmsg.Fetch {
-		c.prefetched.discard()
 	}
 }
 

@@ -30,14 +30,7 @@ func backlogRequest(offset int64, maxBytes int32) *kmsg.FetchRequest {
 	return req
 }
 
-func (b *testBroker) holdsReadAhead() bool {
-	budget := b.kafka.memory.readAhead
-	if !budget.TryAcquire(readAheadBudget) {
-		return true
-	}
-	budget.Release(readAheadBudget)
-	return false
-}
+func (b *testBroker) holdsReadAhead() bool { return b.usage(forReadAhead).Used > 0 }
 
 // startReadAhead fetches from offset 0 until the broker is seen reading ahead, and returns the next offset.
 func (b *testBroker) startReadAhead(c *testConn) int64 {

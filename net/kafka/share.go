@@ -30,13 +30,21 @@ func (s *Server) startShareGroups() {
 
 // shareFetch serves ShareFetch. It charges the response to the same memory budget as Fetch.
 func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
-	c.fetcher.reservedMemory.budget = c.s.memory.fetch
-	return c.s.shareCoordinator.Fetch(&c.Call, req.(*kmsg.ShareFetchRequest), func(bytes int) []byte {
-		if !c.fetcher.resizeReservation(2 * bytes) { // the response's frame is a second copy
+	const copies = 2 // the records, and the response's frame
+	f, fetch := &c.fetcher, req.(*kmsg.ShareFetchRequest)
+	f.reservedMemory.account, f.missingBytes = c.accounts[forFetch], 0
+	fetch.MaxBytes = int32(min(int64(fetch.MaxBytes), f.reservedMemory.account.Allowance()/copies))
+	defer f.requestMissingMemory(c)
+	return c.s.shareCoordinator.Fetch(&c.Call, fetch, func(bytes int) []byte {
+		f.memoryRequest.collect(&f.reservedMemory)
+		if !f.reserveAtLeast(copies * bytes) {
+			f.reservedMemory.release()
+			f.missingBytes = copies * bytes
 			return nil
 		}
-		c.fetcher.shareFetchBuffer = getBuffer(bytes)
-		return *c.fetcher.shareFetchBuffer
+		f.reservedMemory.resize(copies * bytes)
+		f.shareFetchBuffer = getBuffer(bytes)
+		return *f.shareFetchBuffer
 	})
 }
 

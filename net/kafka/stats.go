@@ -13,6 +13,8 @@ type Stats struct {
 	// Requests counts all requests, and BadRequests those that closed their connection.
 	Requests, BadRequests     uint64
 	AuthFailures, TLSFailures uint64
+	// Stalled counts the connections that were closed because their client had stopped in the middle of a transfer.
+	Stalled uint64
 	// ProducedMessages and ProducedBytes count the messages and bytes of acknowledged batches, including resends. Sizes
 	// are those that the producer sent, before decompression.
 	ProducedMessages, ProducedBytes uint64
@@ -62,7 +64,7 @@ type counters struct {
 
 	acceptedConns, rejectedConns, requests, badRequests, authFailures, tlsFailures atomic.Uint64
 	producedMessages, producedBytes, refusedBatches, fetchedBytes                  atomic.Uint64
-	forwardedToHome                                                                atomic.Uint64
+	forwardedToHome, stalledConns                                                  atomic.Uint64
 	sendfileFallbacks                                                              atomic.Uint64
 	sendfileBytes, followerBytes, referredToFollower, referredToLeader             atomic.Uint64
 }
@@ -77,8 +79,8 @@ func (s *Server) Stats() Stats {
 		Requests: n.requests.Load(), BadRequests: n.badRequests.Load(), AuthFailures: n.authFailures.Load(), TLSFailures: n.tlsFailures.Load(),
 		ProducedMessages: n.producedMessages.Load(), ProducedBytes: n.producedBytes.Load(), RefusedBatches: n.refusedBatches.Load(),
 		FetchedBytes: n.fetchedBytes.Load(), SendfileBytes: n.sendfileBytes.Load(),
-		SendfileFallbacks: n.sendfileFallbacks.Load(),
-		FollowerBytes:     n.followerBytes.Load(), SentToFollower: n.referredToFollower.Load(),
+		SendfileFallbacks: n.sendfileFallbacks.Load(), Stalled: n.stalledConns.Load(),
+		FollowerBytes: n.followerBytes.Load(), SentToFollower: n.referredToFollower.Load(),
 		SentToLeader: n.referredToLeader.Load(), ServesRack: s.racks.servesConsumers(new(s.opts.Broker.View())),
 		SentToHome: n.forwardedToHome.Load(), FetchSessions: s.fetchSessions.currentStats(time.Now()),
 		Share: ShareStats{

@@ -50,7 +50,18 @@ func (w *watchdog) startDeadline(due *tickDeadline, leads bool) {
 
 // extendDeadline lets a request wait for the duration d from now, plus the usual timeout on a follower.
 func (w *watchdog) extendDeadline(due *tickDeadline, d time.Duration) {
-	due.Store(w.tickCount.Load() + followerTimeoutTicks + int64(d/watchdogTick))
+	due.Store(w.tickAfter(d))
+}
+
+// extendIfStarted is extendDeadline for another goroutine than the request's. It leaves a stopped deadline stopped.
+func (w *watchdog) extendIfStarted(due *tickDeadline, d time.Duration) {
+	if at := due.Load(); at != 0 {
+		due.CompareAndSwap(at, w.tickAfter(d))
+	}
+}
+
+func (w *watchdog) tickAfter(d time.Duration) int64 {
+	return w.tickCount.Load() + followerTimeoutTicks + int64(d/watchdogTick)
 }
 
 func (d *tickDeadline) stop()         { d.Store(0) }

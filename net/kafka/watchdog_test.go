@@ -85,8 +85,7 @@ func TestWatchdog_EndsOtherRequestsAndSparesIdleConnections(t *testing.T) {
 	locked.expectClosed("a handler that cannot respond")
 	b.awaitWatched(1)
 
-	b.kafka.memory.produce.TryAcquire(produceBudget)
-	defer b.kafka.memory.produce.Release(produceBudget)
+	defer b.exhaust(forProduce)()
 	late.send(produceOf(maxLightConnBytes))
 	b.awaitWatched(2)
 	b.tick(followerTimeoutTicks + 1)

@@ -12,12 +12,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// These constants limit a Fetcher. A request beyond maxFetches or maxFetchesPerPartition is refused with
-// protocol.CodeBackpressure. A request beyond maxConcurrentReads waits.
 const (
-	maxFetches             = 1 << 16
-	maxFetchesPerPartition = 1024
-	maxConcurrentReads     = 32
+	// maxConcurrentReads is how many fetches may read from the disk at once. Others wait.
+	maxConcurrentReads = 32
 	// fetchRetryDelay is how long a fetch waits before it tries again to get a read slot, memory or space on its
 	// connection. If it is still retrying fetchGracePeriod after its deadline, it ends without records.
 	fetchRetryDelay  = time.Millisecond
@@ -68,6 +65,8 @@ type Fetcher struct {
 	ErrorToRefusal func(error) (protocol.ErrorCode, string)
 	// MaxReads bounds the reads in progress; 0 means maxConcurrentReads.
 	MaxReads int
+	// MaxWaiting bounds the FETCH frames that wait for new messages; 0 means defaultMaxWaiting.
+	MaxWaiting int
 	// SentBytes, if set, counts the bytes of the records sent.
 	SentBytes *atomic.Uint64
 	// OnDelivered, if set, is called with the range of sequences that each response covers. It is not called for a
@@ -76,6 +75,7 @@ type Fetcher struct {
 	OnDelivered func(topic, partition uint16, first wal.Sequence, countSent uint32)
 
 	openCount      int
+	admission      fetchAdmission
 	waitingFetches container.Heap[*fetch] // every open fetch that has no read in progress
 	fetchesReading []*fetch
 	now            time.Duration
@@ -97,6 +97,9 @@ type fetch struct {
 	fileRangesDisabled bool // set once a file range was rejected; the fetch then reads into memory
 
 	timeResult *wal.TimeLookup // nil unless it is a lookup in the time index
+
+	class      fetchClass
+	prev, next *fetch // in the partition's fetchList
 }
 
 func (f *fetch) Before(o *fetch) bool { return f.wakeAt < o.wakeAt }
@@ -108,17 +111,6 @@ func (x *Fetcher) OpenCount() int { return x.openCount }
 // Start accepts a FETCH request for p. The next call of ServeDue serves it if records are available. Otherwise it waits
 // for records until deadline.
 func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, deadline time.Duration) {
-	refusal := ""
-	switch {
-	case x.openCount >= maxFetches || len(p.fetches) >= maxFetchesPerPartition:
-		refusal = "too many FETCH requests are waiting; retry later"
-	case slices.ContainsFunc(p.fetches, func(f *fetch) bool { return f.sink == sink }):
-		refusal = "this connection already has a FETCH for the partition; wait for its response"
-	}
-	if refusal != "" {
-		sink.Fail(req, protocol.CodeBackpressure, refusal)
-		return
-	}
 	v := fetchVisibility{partition: p, readsUncommitted: sink.ReadsUncommitted(), allowGaps: m.Gaps}
 	_, sparse := sink.(SparseSink)
 	opts := Options{KeepSparseBatches: sparse, stopAtHole: !m.Gaps}
@@ -140,15 +132,19 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 	}
 	f.beginTimeLookup()
 	f.requestedFrom = f.readRequest.From
+	if refusal := x.admission.admit(f, cmp.Or(x.MaxWaiting, defaultMaxWaiting), m.WaitMs > 0); refusal != "" {
+		sink.Fail(req, protocol.CodeBackpressure, refusal)
+		return
+	}
 	x.openCount++
-	p.fetches = append(p.fetches, f)
+	p.fetches.add(f)
 	x.waitingFetches.Push(f)
 }
 
 // WakeAfterCommit wakes the fetches that wait for new records of p, and the watches (see Watcher) for which the bounds
 // of p have changed.
 func (x *Fetcher) WakeAfterCommit(p *Partition) {
-	for _, f := range p.fetches {
+	for f := p.fetches.first; f != nil; f = f.next {
 		if f.heapPosition > 0 && f.wakeAt > 0 && f.pendingFile == nil && f.isReady() {
 			f.wakeAt = 0
 			x.waitingFetches.Fix(f.heapPosition - 1)
@@ -387,6 +383,6 @@ func (x *Fetcher) close(f *fetch) {
 		f.pendingFile.Release()
 	}
 	x.openCount--
-	i := slices.Index(f.partition.fetches, f)
-	f.partition.fetches = slices.Delete(f.partition.fetches, i, i+1)
+	x.admission.release(f)
+	f.partition.fetches.remove(f)
 }

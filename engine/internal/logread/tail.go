@@ -36,7 +36,7 @@ type Partition struct {
 	HoldsParcels bool
 
 	tailRecordRuns container.Deque[recordRun] // the records in memory, without gaps up to Last
-	fetches        []*fetch
+	fetches        fetchList
 	topicDeleted   bool
 }
 

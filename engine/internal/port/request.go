@@ -88,8 +88,8 @@ type Queue[E any] interface {
 // caller must then soon wake that loop, or run the loop's turn on its own thread.
 func Submit[E any](inbox Queue[E], load *InboxLoad, event E, b *Batch, mayInline bool) (queued, runInline bool) {
 	code, text := protocol.CodeReadOnlyDegraded, ShuttingDownText
-	switch n, size := load.requestCount.Add(int64(b.requestCount())), load.payloadBytes.Add(int64(len(b.Data))); {
-	case n > MaxQueuedRequests || size > MaxQueuedBytes:
+	switch n, size := load.requestCount.Add(int64(len(b.Requests))), load.payloadBytes.Add(int64(len(b.Data))); {
+	case len(b.Requests) > 0 && (n > MaxQueuedRequests || size > MaxQueuedBytes):
 		code, text = protocol.CodeBackpressure, ""
 	case mayInline && b.requestCount() <= maxInlineRequests && len(b.Data) <= maxInlineBytes:
 		queued, runInline = inbox.Offer(event)
@@ -115,13 +115,13 @@ func refuseBatch(b *Batch, code protocol.ErrorCode, text string) {
 	}
 }
 
-// InboxLoad counts the client requests in one inbox, and their bytes. It does not count the inbox's other events, which
-// their senders limit.
+// InboxLoad counts the client requests in one inbox, and their bytes. It does not count the inbox's other events, nor
+// a Batch's Reads, which their senders limit.
 type InboxLoad struct{ requestCount, payloadBytes atomic.Int64 }
 
 // ReleaseBatch subtracts a submitted batch from the load and returns it to the pool.
 func (x *InboxLoad) ReleaseBatch(b *Batch) {
-	x.requestCount.Add(-int64(b.requestCount()))
+	x.requestCount.Add(-int64(len(b.Requests)))
 	x.payloadBytes.Add(-int64(len(b.Data)))
 	RecycleBatch(b)
 }

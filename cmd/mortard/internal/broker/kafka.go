@@ -65,7 +65,8 @@ func startKafka(b *broker, secure *config.TLS) (listener, error) {
 type kafkaListener struct{ *kafka.Server }
 
 func (l kafkaListener) counters() []admin.Counter {
-	return append(metrics.Kafka(l.Stats(), l.Membership()), metrics.CorruptKafkaGroups(l.CorruptGroups()))
+	counters := append(metrics.Kafka(l.Stats(), l.Membership()), metrics.CorruptKafkaGroups(l.CorruptGroups()))
+	return append(counters, metrics.Budgets(l.Budgets())...)
 }
 
 func (l kafkaListener) countConnections(open *httpapi.Listeners) {

@@ -3,9 +3,26 @@ package metrics
 import (
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/kafka"
 )
+
+// Budgets describes memory budgets.
+func Budgets(budgets []budget.Usage) (counters []admin.Counter) {
+	for _, u := range budgets {
+		for _, c := range []admin.Counter{
+			gauge("mortarmq_budget_used_bytes", u.Used, "Memory that clients hold of a budget."),
+			gauge("mortarmq_budget_limit_bytes", u.Limit, "The size of a memory budget, including its reserve."),
+			gauge("mortarmq_budget_waiting_clients", int64(u.Waiting), "Clients that wait for a memory budget."),
+			counter("mortarmq_budget_waits_total", u.Waits, "Times that a client had to wait for a memory budget."),
+		} {
+			c.Budget = u.Name
+			counters = append(counters, c)
+		}
+	}
+	return counters
+}
 
 // Kafka describes the Kafka listener.
 func Kafka(n kafka.Stats, m kafka.Membership) []admin.Counter {
@@ -17,6 +34,8 @@ func Kafka(n kafka.Stats, m kafka.Membership) []admin.Counter {
 		{Name: "mortarmq_kafka_bad_requests_total", Help: "Kafka connections closed for a request that was malformed, too large, unknown or sent before login.", Value: float64(n.BadRequests)},
 		{Name: "mortarmq_kafka_auth_failures_total", Help: "SASL logins with a wrong token or password.", Value: float64(n.AuthFailures)},
 		{Name: "mortarmq_kafka_tls_failures_total", Help: "Failed TLS handshakes on the Kafka port.", Value: float64(n.TLSFailures)},
+		counter("mortarmq_kafka_stalled_total", n.Stalled,
+			"Kafka connections closed because their client had stopped in the middle of a request or response."),
 		{Name: "mortarmq_kafka_produced_messages_total", Help: "Messages acknowledged to Kafka producers, resends included.", Value: float64(n.ProducedMessages)},
 		{Name: "mortarmq_kafka_produced_bytes_total", Help: "Bytes of the batches acknowledged to Kafka producers, as sent.", Value: float64(n.ProducedBytes)},
 		{Name: "mortarmq_kafka_refused_batches_total", Help: "Batches of Kafka producers that got an error.", Value: float64(n.RefusedBatches)},
