@@ -11,8 +11,9 @@ RELEASE_FLAGS := -trimpath -gcflags=all=-dwarf=false
 TAGS := uring,grpcnotrace
 URING_FLAGS := -tags=$(TAGS) -ldflags=-checklinkname=0
 # The environment already has these flags in an inner make, and after `make env`.
-PLAIN_GOFLAGS := $(strip $(filter-out $(RELEASE_FLAGS) $(URING_FLAGS),$(GOFLAGS)) $(if $(DEBUG),,$(RELEASE_FLAGS)))
-export GOFLAGS := $(PLAIN_GOFLAGS) $(URING_FLAGS)
+USER_GOFLAGS := $(filter-out $(RELEASE_FLAGS) $(URING_FLAGS),$(or $(GOFLAGS),$(shell go env GOFLAGS)))
+PLAIN_GOFLAGS := $(strip $(USER_GOFLAGS) $(if $(filter-out 0,$(DEBUG)),,$(RELEASE_FLAGS)))
+override export GOFLAGS := $(PLAIN_GOFLAGS) $(URING_FLAGS)
 export CGO_ENABLED ?= 0
 # The race detector and the example's SQLite need cgo.
 WITH_CGO := CGO_ENABLED=1
@@ -94,7 +95,8 @@ define build-programs
 @mkdir -p $(BIN)/.new
 go build -o $(BIN)/.new/ $(addprefix ./cmd/,$(1))
 @for program in $(1); do \
-	cmp -s $(BIN)/.new/$$program $(BIN)/$$program || cp --remove-destination $(BIN)/.new/$$program $(BIN)/ || exit 1; \
+	[ -x $(BIN)/$$program ] && cmp -s $(BIN)/.new/$$program $(BIN)/$$program || \
+		cp --remove-destination $(BIN)/.new/$$program $(BIN)/ || exit 1; \
 done
 endef
 

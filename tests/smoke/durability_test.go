@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/tests/cluster"
 	"github.com/mortarmq/mortarmq/tests/crash"
@@ -25,7 +26,8 @@ func TestStandalone_KillsUnderLoadLoseNothing(t *testing.T) {
 	target := crash.NewDaemonTarget(site.Mortard(), filepath.Join(t.TempDir(), "data"), nil)
 	t.Cleanup(target.Kill)
 	s := crash.DefaultScenario(11)
-	s.Batches, s.Rounds, s.StopOneIn, s.Logf = true, 3, 0, t.Logf
+	s.Batches, s.Rounds, s.StopOneIn, s.Logf = true, 4, 0, t.Logf
+	s.LoadMin, s.LoadMax = 500*time.Millisecond, time.Second // long enough beside the compiler and the other tests
 	harness.Check(t, s.Run(t.Context(), target))
 }
 

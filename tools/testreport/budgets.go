@@ -10,7 +10,7 @@ import (
 // budgetPage has a table row for each stage, which begins with its name and ends with its budget in CPU minutes.
 const budgetPage = "docs/internals/ci.md"
 
-var budgetRow = regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|.*\\| ([0-9.]+) \\|$")
+var budgetRow = regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|.*\\| ([0-9]+(?:\\.[0-9]+)?) \\|\r?$")
 
 func loadBudgets(tree fs.FS) (map[string]time.Duration, error) {
 	text, err := fs.ReadFile(tree, budgetPage)

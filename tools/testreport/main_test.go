@@ -125,7 +125,7 @@ func TestSummary_NamesStagesOverTheirBudgetWithoutFailing(t *testing.T) {
 		budgetPage:    {Data: []byte("| `test` | the `core` | 1.2 | 1.5 |\n| `lint` | linters | 0.5 | 1 |\n")},
 		"a/a_test.go": {Data: []byte(source.String())},
 	}, dir, []string{"test", "lint", "new"})
-	for _, want := range []string{budgetPage + ": lint, new\n", "1 in make test, 2 more in CI, 1 in make soak"} {
+	for _, want := range []string{budgetPage + ": lint, new (it has none)\n", "1 in make test, 2 more in CI, 1 in make soak"} {
 		if err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("got %v, want %q in:\n%s", err, want, &out)
 		}

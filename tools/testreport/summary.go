@@ -103,7 +103,9 @@ func printStages(out io.Writer, dir string, stages []string, budgets map[string]
 			failed = append(failed, name)
 		}
 		cpu := duration(user + system)
-		if cpu > budgets[name] {
+		if budget, ok := budgets[name]; !ok {
+			overBudget = append(overBudget, name+" (it has none)")
+		} else if cpu > budget {
 			overBudget = append(overBudget, name)
 		}
 		total += cpu
