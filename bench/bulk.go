@@ -26,6 +26,16 @@ type bulkSpec struct {
 	Topic load.Topic
 	// Group is set for a consumer.
 	Group string
+	// Crowd, if set, replaces the client by many consumers. It completes one "message", when all of them have started.
+	Crowd *load.Crowd
+}
+
+// bulkSpecOf returns a producer that uses the same library as the entrant.
+func bulkSpecOf(e *entrant, topic load.Topic) bulkSpec {
+	if e.system.name == mortardName || e.system.name == releaseName {
+		return bulkSpec{Addr: e.host.mortard.addr, Topic: topic}
+	}
+	return bulkSpec{Addr: e.host.kafkaAddr, Kafka: true, Topic: topic}
 }
 
 // open returns the client's loop, and a function that counts its completed messages.
@@ -33,6 +43,11 @@ func (b *bulkSpec) open(ctx context.Context) (run func() error, completed func()
 	library := load.NewGo(load.GoOptions{Addr: b.Addr})
 	if b.Kafka {
 		library = load.NewFranz(load.FranzOptions{Addr: b.Addr})
+	}
+	if b.Crowd != nil {
+		var started atomic.Uint64
+		run = func() error { return library.RunCrowd(ctx, b.Topic, *b.Crowd, &started) }
+		return run, func() uint64 { return started.Load() / uint64(b.Crowd.Consumers) }, nil
 	}
 	if b.Group != "" {
 		var received atomic.Uint64

@@ -87,10 +87,7 @@ func (n neighbors) clusterRow() *row {
 
 // specs returns the producers and then the consumer. They use the same library as the entrant.
 func (n neighbors) specs(e *entrant, topic load.Topic) []bulkSpec {
-	spec := bulkSpec{Addr: e.host.kafkaAddr, Kafka: true, Topic: topic}
-	if e.system.name == mortardName || e.system.name == releaseName {
-		spec = bulkSpec{Addr: e.host.mortard.addr, Topic: topic}
-	}
+	spec := bulkSpecOf(e, topic)
 	specs := slices.Repeat([]bulkSpec{spec}, n.producers)
 	if n.consumer {
 		spec.Group = e.newName()

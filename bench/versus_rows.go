@@ -118,7 +118,7 @@ func versusRows() []*row {
 		{name: shardsRow, title: "1 KiB, 8 producers", job: load.Job{Kind: load.Publish, Producers: 8},
 			partitions: 8, systems: shardSystems(maxShards), extra: true},
 	}...)
-	rows = slices.Concat(rows, deployedRows(), neighborRows(), []*row{
+	rows = slices.Concat(rows, deployedRows(), neighborRows(), crowdRows(), []*row{
 		{name: quietRow, title: "Beside backlog readers", job: stored, trial: besideReaders, partitions: 1,
 			systems: ours, figures: percentileFigures(func(s *Sample) *Quantiles { return s.DeliverLatency })},
 		{name: idleRow, title: "Idle", trial: idleMemory, systems: ours,
