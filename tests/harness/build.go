@@ -68,12 +68,13 @@ func build(dir, name string, race bool) (string, error) {
 	return path, nil
 }
 
-// BuildEnviron returns the environment for go build. The race detector needs cgo, which the Makefile turns off.
+// BuildEnviron returns the environment for go build.
 func BuildEnviron(race bool) []string {
+	env := append(os.Environ(), "GOGC=400") // the compiler runs faster
 	if race {
-		return append(os.Environ(), "CGO_ENABLED=1")
+		env = append(env, "CGO_ENABLED=1") // the Makefile turns it off
 	}
-	return os.Environ()
+	return env
 }
 
 func exists(path string) bool {
@@ -87,7 +88,7 @@ func JavaScript(ctx context.Context, script string, args ...string) (*exec.Cmd, 
 	if err != nil {
 		return nil, err
 	}
-	root, err := RepoRoot()
+	root, err := findAbove("client/web") // tests/kafka has a go.mod of its own
 	if err != nil {
 		return nil, err
 	}
