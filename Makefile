@@ -229,11 +229,11 @@ $(TESTS) unit-plain ring-plain sim-tests sim-mutants: $(TESTREPORT)
 # Tests that need programs take those that were just built.
 $(TESTS) soak-interop soak-long soak-frameworks soak-variants soak-race stress docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
-# With Go's default goal, the collector takes half of the unit tests' time. Brokers in process tests keep the default.
-quick unit unit-short unit-rest unit-long unit-plain ring-plain bench-tests race: export GOGC = 400
-sim sim-tests sim-long sim-mutants: export GOGC = 400
-# It also saves the compiler a fifth of its time.
-build build-quick build-race build-plain lint fuzz cross compat-api: export GOGC = 400
+# With Go's default goal, the collector takes half of the unit tests' time, and a fifth of the compiler's.
+$(TESTS) unit-plain ring-plain sim sim-tests sim-long sim-mutants: export GOGC = 400
+build build-quick build-race build-plain lint fuzz cross: export GOGC = 400
+# The brokers of these tests keep the default.
+commands brokers kafka crash bulk process-race compat examples $(INTEROP_TESTS): private EXEC := -exec 'env -u GOGC'
 
 # Most tests wait for leases, elections and retries, so many run together.
 PARALLEL := -parallel 8 -p 2
@@ -251,7 +251,7 @@ bulk: PARALLEL := -parallel 1 -p 1
 interop-heavy interop-kafka: PARALLEL := -parallel 3 -p 1
 
 # `make lint` runs vet. Pipe GOTEST into $(RECORD), or into $(call record,-SUFFIX) for a target's further commands.
-GOTEST = go test -json -vet=off $(PARALLEL) -timeout $(TEST_TIMEOUT)
+GOTEST = go test -json -vet=off $(EXEC) $(PARALLEL) -timeout $(TEST_TIMEOUT)
 record = $(abspath $(TESTREPORT)) record $(abspath $(REPORTS))/$@$(1).json
 RECORD = $(call record,)
 
@@ -361,6 +361,9 @@ lint-js: console-deps ## lint and type-check the JavaScript client, the console,
 	tools/rocketmq-clients lint
 	tools/schemathesis lint
 	tools/lint-guides $(TOOLS)
+	clients=$$(tools/rocketmq-clients) && cd $(KAFKA_TESTS)/testdata && \
+		$$clients/venv/bin/ruff check --no-cache --line-length 120 --select E,F,B,I steadyproducer.py && \
+		$$clients/node_modules/.bin/eslint --max-warnings 0 --config $$clients/eslint.config.mjs steadyproducer.mjs
 	npm --prefix client/web run lint
 	npm --prefix client/web run typecheck
 	npm --prefix cmd/mortard/internal/console run lint

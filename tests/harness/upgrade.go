@@ -45,7 +45,8 @@ func BuildSuccessor(dir string, race bool, changes ...Change) (string, error) {
 		return "", err
 	}
 	path := filepath.Join(dir, "mortard-successor")
-	args := []string{"build", "-overlay", list, "-o", path}
+	// Most of the module has to be compiled again, which is faster without inlining.
+	args := []string{"build", "-overlay", list, "-gcflags=github.com/mortarmq/mortarmq/...=-l -dwarf=false", "-o", path}
 	if race {
 		args = append(args, "-race")
 	}
