@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -90,6 +91,22 @@ func TestMemory_LightConnectionDoesNotWaitBehindOthers(t *testing.T) {
 		}
 		c.expectQuietService()
 	})
+}
+
+func TestFetch_ABacklogOfSmallBatchesMovesThroughTheReserve(t *testing.T) {
+	b := startBroker(t, Options{})
+	c, sizes := b.dial(), slices.Repeat([]int{10_000}, 40)
+	c.create("t", 1)
+	c.storeValues("t", sizes...)
+	for range 2 { // from memory, and then from the disk
+		release := b.exhaust(forFetch)
+		b.dial().expectValues("t", sizes, 100, 1)
+		release()
+		if u := b.usage(forFetch); u.Waits != 0 {
+			t.Errorf("the consumer had to wait: %+v", u)
+		}
+		b.restart()
+	}
 }
 
 func TestFetch_ResponsesShrinkBesideFrozenConsumers(t *testing.T) {

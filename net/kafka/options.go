@@ -83,7 +83,8 @@ type Options struct {
 	LoginTimeout time.Duration
 	// Handshakes limits how many TLS handshakes use the CPU at once. It defaults to handshake.Shared.
 	Handshakes *handshake.Gate
-	Memory     MemoryLimits
+	// Memory bounds the memory that the clients share.
+	Memory MemoryLimits
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 
