@@ -189,6 +189,9 @@ ci: $(TESTREPORT) ## after make test, run lint and all other tests and print eac
 # $(call packages-tagged,PATTERN) lists the packages that have a file for one of these build tags.
 packages-tagged = $$(git grep -lE '^//go:build .*\b($(1))\b' -- '*.go' | sed -E 's|(.*)/.*|./\1|' | sort -u)
 
+# The linter's cache has absolute paths, to which the exclusions of another checkout would not apply.
+lint: export GOLANGCI_LINT_CACHE = $(CURDIR)/$(TOOLS)/lint-cache
+
 # golangci-lint includes go vet, so vet runs only on the files that golangci-lint's build tags leave out.
 lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "not gofmt'ed: $$out"; exit 1; fi
