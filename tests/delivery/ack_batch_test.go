@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
@@ -42,9 +43,10 @@ func TestAckBatch_IsCommittedWhenWaitReturns(t *testing.T) {
 	harness.Check(t, b.Wait(ctx))
 	f.Kill()
 	f.Start()
-	moves, err := c.ResetGroup(ctx, "jobs", "g", client.Earliest(), client.ResetOptions{DryRun: true})
-	harness.Check(t, err)
-	if moves[0].From != total {
-		t.Errorf("after a kill the group has finished %d messages, want %d", moves[0].From, total)
-	}
+	// The rejected message is finished once its dead letter is written. Nobody acknowledges anything again.
+	await.Equal(t, "the messages that the group has finished after a kill", total, func() int {
+		moves, err := c.ResetGroup(ctx, "jobs", "g", client.Earliest(), client.ResetOptions{DryRun: true})
+		harness.Check(t, err)
+		return int(moves[0].From)
+	})
 }
