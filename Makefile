@@ -411,6 +411,7 @@ fuzz: ## give every fuzz target random inputs: make fuzz [FUZZTIME=5m]
 soak-seeds: ## run the simulator, the models and the cut connections with fresh seeds: make soak-seeds [FIRST=n]
 	first=$(or $(FIRST),$$(shuf -i 10000-1000000000 -n 1)) && echo "soak-seeds: FIRST=$$first" && \
 		$(INNER_MAKE) sim-long FIRST=$$first SEEDS=5000 MODEL_SEEDS=100 && \
+		go test -vet=off -count=1 -run Random ./internal/budget -first $$first && \
 		go test -vet=off -count=1 -run Cut ./tests/transport -seed $$first
 
 soak-interop: build interop-deps ## run fresh seeds of the history test with every client, and of the comparison with Kafka: make soak-interop [SEEDS=200]

@@ -166,6 +166,7 @@ func Open(opts Options) (*Engine, error) {
 		OnQuarantine: e.onDamageFound, OnTopicsDropped: e.liftQuarantine,
 		Latency: opts.Latency, HasCommitInterval: opts.CommitInterval > 0, IOBudgets: e.backgroundIOBudgets,
 		FullRoundBytes: cmp.Or(opts.MaxRoundBytes, wal.DefaultMaxRoundBytes),
+		Memory:         opts.Memory, TopicName: e.topicName,
 	}
 	for i := range journals {
 		e.shardBufferPools = append(e.shardBufferPools, opts.newPool(journals))
@@ -238,15 +239,16 @@ func (e *Engine) Close(ctx context.Context) error {
 	if err := e.shards.Close(ctx); err != nil {
 		return err
 	}
-	e.freePooledBuffers()
+	e.freeMemory()
 	return e.Err()
 }
 
-// freePooledBuffers frees the buffers that the pools keep for reuse. Otherwise a cluster node would leak them each time
-// it reopens its engine. Rounds that connections still hold are freed when they are released.
-func (e *Engine) freePooledBuffers() {
-	for _, p := range e.shardBufferPools {
+// freeMemory frees the buffers that the pools keep for reuse, and the shards' budgets. Otherwise a cluster node would
+// leak them each time it reopens its engine. Rounds that connections still hold are freed when they are released.
+func (e *Engine) freeMemory() {
+	for i, p := range e.shardBufferPools {
 		p.Retire()
+		e.shards[i].LeaveMemoryPool()
 	}
 }
 
@@ -258,7 +260,7 @@ func (e *Engine) abortOpen() {
 	}
 	_ = e.shards.Close(context.Background()) // fails only if the context ends
 	_ = e.closeSleepers()                    // no loop has used them
-	e.freePooledBuffers()
+	e.freeMemory()
 }
 
 // recordFailure records the first failure for the health check, and makes the coordinator refuse requests that need a

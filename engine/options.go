@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/ring"
@@ -41,6 +42,8 @@ type Options struct {
 	// MemoryBytes bounds the off-heap memory of one shard: rounds that are being filled or are not yet in segments,
 	// recent rounds that are cached for consumers, and reads from segments.
 	MemoryBytes int64
+	// Memory is the pool from which the queues of publishes borrow. If it is nil, each has its full size.
+	Memory *budget.Pool
 	// MaxOpenFiles is how many file descriptors all stores together may keep open without using them; 0 means
 	// wal.DefaultMaxOpenFiles for each. Files that were written stay open until they are flushed, and don't count.
 	MaxOpenFiles int

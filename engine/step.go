@@ -42,7 +42,7 @@ func (e *Engine) closeStepped() error {
 	if err := e.shards.Close(context.Background()); err != nil {
 		return err
 	}
-	e.freePooledBuffers()
+	e.freeMemory()
 	return e.Err()
 }
 

@@ -5,6 +5,14 @@ import "github.com/mortarmq/mortarmq/engine/coord"
 // TopicByID returns the topic that has this id now. Any goroutine may call it; it takes no lock.
 func (e *Engine) TopicByID(id uint16) (*coord.Topic, bool) { return e.coord.Registry().Topic(id) }
 
+// topicName returns the name of a topic, or "" if it has been deleted.
+func (e *Engine) topicName(id uint16) string {
+	if t, ok := e.TopicByID(id); ok {
+		return t.Name
+	}
+	return ""
+}
+
 // TopicByID is Engine.TopicByID for a cluster node, whatever its role.
 func (n *Node) TopicByID(id uint16) (*coord.Topic, bool) {
 	if e := n.engine.Load(); e != nil {

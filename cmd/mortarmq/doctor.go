@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/doctor"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
@@ -22,8 +23,9 @@ func doctorCommand(inv *invocation.Invocation) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "doctor [DIR]",
 		Short: "Check that this host is ready for a broker (Linux only)",
-		Long: `Check io_uring, the open-file limit, the CPU quota, and the file system, free space and flush latency
-of a data directory. Each problem comes with a remedy. Linux only; no broker is needed.
+		Long: `Check io_uring, the open-file limit, the CPU quota, the memory limit, and the file system, free space
+and flush latency of a data directory. Each problem comes with a remedy. Linux only; no broker is needed.
+With --admin on the command line, it also lists the memory budgets of that running broker.
 
 DIR defaults to ` + packagedDataDir + ` if that exists, and otherwise to the current directory. The flush
 check writes to a temporary file of 800 KiB there for --duration. Meanwhile, host_pauses watches for
@@ -49,10 +51,15 @@ Columns: check, status (ok, warning or failed), detail, remedy.`,
 			} else if _, err := os.Stat(packagedDataDir); err == nil {
 				dir = packagedDataDir
 			}
+			budgets, err := examineBroker(ctx, inv)
+			if err != nil {
+				return err
+			}
 			findings, err := examine(ctx, inv, dir, duration)
 			if err != nil {
 				return err
 			}
+			findings = append(findings, budgets...)
 			if err := printFindings(inv, findings); err != nil {
 				return err
 			}
@@ -66,6 +73,23 @@ Columns: check, status (ok, warning or failed), detail, remedy.`,
 	}
 	c.Flags().Var(cli.Duration{Value: &duration}, "duration", "how long to measure flushes and pauses, up to 1h")
 	return c
+}
+
+// examineBroker describes the memory of the broker that --admin names. A saved context may name another host's.
+func examineBroker(ctx context.Context, inv *invocation.Invocation) ([]doctor.Finding, error) {
+	if !inv.Given("admin") {
+		return nil, nil
+	}
+	var m doctor.BrokerMemory
+	if err := admin.New(inv).Fetch(ctx, "/api/v1/memory", nil, &m); ctx.Err() != nil {
+		return nil, invocation.ErrInterrupted
+	} else if err != nil {
+		return []doctor.Finding{{
+			Check: "broker_memory", Status: doctor.Warning, Detail: err.Error(),
+			Remedy: "This needs a running broker of release 0.7.0 or later, and a token with admin on *.",
+		}}, nil
+	}
+	return m.Findings(), nil
 }
 
 // printFindings puts the remedies below the table on a terminal, because they are too long for a column.

@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/doctor"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/volume"
 )
 
 func examine(ctx context.Context, inv *invocation.Invocation, dir string, d time.Duration) ([]doctor.Finding, error) {
@@ -21,5 +23,5 @@ func examine(ctx context.Context, inv *invocation.Invocation, dir string, d time
 	if ctx.Err() != nil {
 		return nil, invocation.ErrInterrupted
 	}
-	return findings, nil
+	return append(findings, doctor.JudgeMemoryLimit(memlimit.ReadHost(), volume.Prepared(dir))), nil
 }

@@ -75,9 +75,6 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
-            # The memory limit below, less 500 MiB and 384 MiB per shard; see docs/operating/sizing.md.
-            - name: GOMEMLIMIT
-              value: 2188MiB
           ports:
             - name: client
               containerPort: 7188

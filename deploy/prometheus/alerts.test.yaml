@@ -876,6 +876,20 @@ tests:
           - exp_labels: {severity: warning, instance: bad, budget: kafka_fetch}
             exp_annotations: {summary: 'clients of bad wait for the memory budget kafka_fetch'}
 
+  - name: MortarMQMemoryLow ignores a burst
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_memory_heap_live_bytes{instance="bad"}', values: '95x15'}
+      - {series: 'mortarmq_memory_heap_limit_bytes{instance="bad"}', values: '100x15'}
+      - {series: 'mortarmq_memory_heap_live_bytes{instance="good"}', values: '95x3 60x11'}
+      - {series: 'mortarmq_memory_heap_limit_bytes{instance="good"}', values: '100x15'}
+    alert_rule_test:
+      - alertname: MortarMQMemoryLow
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad is close to its memory limit'}
+
   - name: MortarMQHandshakeQueue ignores a storm that passes
     interval: 1m
     input_series:

@@ -89,6 +89,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'clients of {{ $labels.instance }} wait for the memory budget {{ $labels.budget }}'
+      # Budgets keep the heap below this, so the broker's own state has grown.
+      - alert: MortarMQMemoryLow
+        expr: mortarmq_memory_heap_live_bytes / mortarmq_memory_heap_limit_bytes > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} is close to its memory limit'
       # A fenced broker stays healthy. During a planned move, the old broker is stopped before this fires.
       - alert: MortarMQWritesFenced
         expr: mortarmq_writes_fenced > 0

@@ -37,17 +37,13 @@ func (b *Budget) Open(owner fmt.Stringer) *Account { return &Account{budget: b, 
 // Budget returns the budget that the account belongs to.
 func (a *Account) Budget() *Budget { return a.budget }
 
-// Allowance returns how many bytes the account should hold at most, if its caller has a choice. That is at least
-// Limits.Small, and at least what it holds. It reserves nothing, so TryTake may still fail.
+// Allowance returns the budget's FairShare, or what the account holds if that is more. It reserves nothing, so TryTake
+// may still fail.
 func (a *Account) Allowance() int64 {
 	b := a.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	var share int64
-	if b.waitingCount() == 0 {
-		share = (b.limits.Shared - b.sharedUsed) / allowanceDivisor
-	}
-	return max(share, b.limits.Small, a.held)
+	return max(b.fairShare(), a.held)
 }
 
 // TryTake takes n bytes if they are free and no earlier request has a claim to them.
@@ -82,7 +78,7 @@ func (a *Account) Release(n int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if n > a.held {
-		panic(fmt.Sprintf("budget %s: %d bytes are released, but the account holds %d", b.name, n, a.held))
+		panic(fmt.Sprintf("budget %s: %d bytes are released, but the account holds %d", b.share.spec.Name, n, a.held))
 	}
 	b.setHeld(a, a.held-n, a.inReserve)
 	b.serveWaiters()
@@ -105,7 +101,7 @@ func (a *Account) Request(n int64, wake chan<- struct{}) {
 	a.request = request{bytes: n, wake: wake, queue: queue, place: queue.PushBack(a)}
 	b.serveWaiters()
 	if a.request.queue != nil {
-		b.waitCount++
+		b.share.NoteShortage()
 	}
 }
 

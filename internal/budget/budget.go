@@ -1,6 +1,7 @@
 // Package budget divides memory among clients, so that a crowd of them cannot stall a quiet one.
 //
-// A Budget has a shared part and a reserve, and each client has an Account in it. These rules apply:
+// A Pool is divided among budgets, each of which counts its memory in a Share. A Budget divides its share among clients.
+// It has a shared part and a reserve, and each client has an Account in it. These rules apply:
 //
 //   - An account that stays within Limits.Small uses the reserve, and does not wait behind larger ones.
 //   - An account's Allowance shrinks as the shared part fills. A caller that can choose the size of its response
@@ -24,7 +25,10 @@ import (
 // the shared part is still free.
 const allowanceDivisor = 8
 
-// Limits are the sizes of a Budget, in bytes.
+// A reserve is at most 1/reserveDivisor of the pool.
+const reserveDivisor = 16
+
+// Limits are the sizes of a Budget while its Pool has plenty, in bytes.
 type Limits struct {
 	Shared, Reserve int64
 	// Small is the most that an account may hold in the reserve.
@@ -33,45 +37,34 @@ type Limits struct {
 
 // Budget is memory that clients share. Its methods and those of its accounts may be called from any goroutine.
 type Budget struct {
-	name   string
+	pool   *Pool
+	share  *Share // counts the shared part
 	limits Limits
 
-	mu                      sync.Mutex
-	sharedUsed, reserveUsed int64
-	holders                 map[*Account]struct{}
+	mu          sync.Mutex
+	reserveUsed int64
+	holders     map[*Account]struct{}
 	// These list the waiting accounts, oldest first. The small ones can also be served from the reserve.
 	largeWaiters, smallWaiters list.List
-	waitCount                  uint64
 }
 
-// New returns an unused budget. Operators see its name.
-func New(name string, limits Limits) *Budget {
-	return &Budget{name: name, limits: limits, holders: map[*Account]struct{}{}}
+// New returns an unused budget in a pool, which may be nil. Operators see its name.
+func New(pool *Pool, name string, kind Kind, limits Limits) *Budget {
+	b := &Budget{pool: pool, limits: limits, holders: map[*Account]struct{}{}}
+	b.share = pool.Open(Spec{Name: name, Kind: kind, Max: limits.Shared, Describe: b.describe})
+	return b
 }
 
-// Usage describes a budget at one moment.
-type Usage struct {
-	Name string
-	// Used and Limit include the reserve.
-	Used, Limit int64
-	// Waiting is the number of accounts that wait now, and Waits counts the waits so far.
-	Waiting int
-	Waits   uint64
-	// Holder names the owner of the account that holds the most, and Held is that amount.
-	Holder string
-	Held   int64
-}
+// Share returns the shared part. Only the budget may change its use.
+func (b *Budget) Share() *Share { return b.share }
 
-// Full reports whether clients are waiting, or over nine tenths of the budget are in use.
-func (u Usage) Full() bool { return u.Waiting > 0 || u.Used > u.Limit/10*9 }
+// Usage returns the budget's state, including the reserve. Its cost grows with the number of accounts that hold memory.
+func (b *Budget) Usage() Usage { return b.share.Usage() }
 
-// Usage returns the budget's state. Its cost grows with the number of accounts that hold memory.
-func (b *Budget) Usage() Usage {
+func (b *Budget) describe(u *Usage) {
 	b.mu.Lock()
-	u := Usage{
-		Name: b.name, Used: b.sharedUsed + b.reserveUsed, Limit: b.limits.Shared + b.limits.Reserve,
-		Waiting: b.waitingCount(), Waits: b.waitCount,
-	}
+	u.Used, u.Waiting = b.share.Used()+b.reserveUsed, b.waitingCount()
+	u.Limit += b.reserveLimit()
 	var owner fmt.Stringer
 	for a := range b.holders {
 		if a.held > u.Held {
@@ -82,7 +75,22 @@ func (b *Budget) Usage() Usage {
 	if owner != nil {
 		u.Holder = owner.String()
 	}
-	return u
+}
+
+func (b *Budget) reserveLimit() int64 { return min(b.limits.Reserve, b.pool.Size()/reserveDivisor) }
+
+// FairShare returns how many bytes a client should hold at most, if it has a choice. That is at least Limits.Small.
+func (b *Budget) FairShare() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.fairShare()
+}
+
+func (b *Budget) fairShare() int64 {
+	if b.waitingCount() > 0 {
+		return b.limits.Small
+	}
+	return max((b.share.Limit()-b.share.Used())/allowanceDivisor, b.limits.Small)
 }
 
 // Contended reports whether any account is waiting.
@@ -99,15 +107,15 @@ func (b *Budget) isSmall(a *Account, n int64) bool { return a.held+n <= b.limits
 
 // admit gives a n more bytes if they fit. It uses the shared part only if mayShare is set.
 func (b *Budget) admit(a *Account, n int64, mayShare bool) bool {
-	total := a.held + n
-	sharedByOthers, reservedByOthers := b.sharedUsed-a.held, b.reserveUsed
+	total, sharedUsed := a.held+n, b.share.Used()
+	sharedByOthers, reservedByOthers := sharedUsed-a.held, b.reserveUsed
 	if a.inReserve {
-		sharedByOthers, reservedByOthers = b.sharedUsed, b.reserveUsed-a.held
+		sharedByOthers, reservedByOthers = sharedUsed, b.reserveUsed-a.held
 	}
 	switch {
-	case b.isSmall(a, n) && reservedByOthers+total <= b.limits.Reserve:
+	case b.isSmall(a, n) && reservedByOthers+total <= b.reserveLimit():
 		b.setHeld(a, total, true)
-	case mayShare && (sharedByOthers+total <= b.limits.Shared || b.sharedUsed == 0):
+	case mayShare && (sharedByOthers+total <= b.share.Limit() || sharedUsed == 0):
 		b.setHeld(a, total, false)
 	default:
 		return false
@@ -117,8 +125,8 @@ func (b *Budget) admit(a *Account, n int64, mayShare bool) bool {
 
 // setHeld changes what a holds. An account lies wholly in one part, so a large one occupies none of the reserve.
 func (b *Budget) setHeld(a *Account, bytes int64, inReserve bool) {
-	*b.usedIn(a.inReserve) -= a.held
-	*b.usedIn(inReserve) += bytes
+	b.addUse(a.inReserve, -a.held)
+	b.addUse(inReserve, bytes)
 	if bytes == 0 {
 		delete(b.holders, a)
 	} else if a.held == 0 {
@@ -127,11 +135,12 @@ func (b *Budget) setHeld(a *Account, bytes int64, inReserve bool) {
 	a.held, a.inReserve = bytes, inReserve
 }
 
-func (b *Budget) usedIn(reserve bool) *int64 {
-	if reserve {
-		return &b.reserveUsed
+func (b *Budget) addUse(inReserve bool, n int64) {
+	if inReserve {
+		b.reserveUsed += n
+	} else {
+		b.share.Add(n)
 	}
-	return &b.sharedUsed
 }
 
 // serveWaiters grants the oldest requests that fit. It follows every change that can free memory or shorten a queue.

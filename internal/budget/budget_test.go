@@ -35,7 +35,7 @@ func (c client) mustTake(t *testing.T, n int64) {
 }
 
 func TestAllowance_ShrinksAsTheBudgetFills(t *testing.T) {
-	b := New("test", testLimits)
+	b := New(nil, "test", Elastic, testLimits)
 	for _, want := range []int64{1000, 875, 765} {
 		c := open(b, "stalled")
 		if got := c.Allowance(); got != want {
@@ -50,7 +50,7 @@ func TestAllowance_ShrinksAsTheBudgetFills(t *testing.T) {
 }
 
 func TestReserve_ServesASmallAccountWhileOthersWait(t *testing.T) {
-	b := New("test", testLimits)
+	b := New(nil, "test", Elastic, testLimits)
 	hog, waiter, quiet := open(b, "hog"), open(b, "waiter"), open(b, "quiet")
 	hog.mustTake(t, 10)
 	hog.mustTake(t, 7990)
@@ -68,7 +68,7 @@ func TestReserve_ServesASmallAccountWhileOthersWait(t *testing.T) {
 }
 
 func TestRequest_IsNotOvertaken(t *testing.T) {
-	b := New("test", testLimits)
+	b := New(nil, "test", Elastic, testLimits)
 	hog, first, second := open(b, "hog"), open(b, "first"), open(b, "second")
 	hog.mustTake(t, 8000)
 	first.ask(5000)
@@ -85,7 +85,7 @@ func TestRequest_IsNotOvertaken(t *testing.T) {
 }
 
 func TestRequest_BeyondTheLimitIsGrantedAlone(t *testing.T) {
-	b := New("test", testLimits)
+	b := New(nil, "test", Elastic, testLimits)
 	other, huge := open(b, "other"), open(b, "huge")
 	other.mustTake(t, 11)
 	huge.ask(20_000)
@@ -100,7 +100,7 @@ func TestRequest_BeyondTheLimitIsGrantedAlone(t *testing.T) {
 }
 
 func TestTake_LeavesNothingBehindWhenCancelled(t *testing.T) {
-	b := New("test", testLimits)
+	b := New(nil, "test", Elastic, testLimits)
 	hog := open(b, "hog")
 	hog.Overdraw(9000)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -125,7 +125,7 @@ func TestBudget_RandomClientsNeverDeadlockOrStarve(t *testing.T) {
 }
 
 func runRandomClients(r *rand.Rand) error {
-	b := New("test", Limits{Shared: 100 + r.Int64N(8000), Reserve: r.Int64N(60), Small: 10})
+	b := New(nil, "test", Elastic, Limits{Shared: 100 + r.Int64N(8000), Reserve: r.Int64N(60), Small: 10})
 	sizes := []int64{10, 10, 200, 3000, 12_000}
 	type state struct {
 		client
@@ -186,9 +186,9 @@ func runRandomClients(r *rand.Rand) error {
 			}
 		}
 		switch {
-		case held != b.sharedUsed+b.reserveUsed || b.reserveUsed > b.limits.Reserve:
+		case held != b.share.Used()+b.reserveUsed || b.reserveUsed > b.limits.Reserve:
 			return fmt.Errorf("step %d: the accounts hold %d: %+v", step, held, b.Usage())
-		case b.sharedUsed > b.limits.Shared && sharing > 1:
+		case b.share.Used() > b.limits.Shared && sharing > 1:
 			return fmt.Errorf("step %d: %d accounts exceed the limit together, one with %d", step, sharing, largest)
 		}
 	}

@@ -3,8 +3,13 @@ package logevent
 // Events of the memory that clients share.
 var (
 	BudgetFull = define("memory.budget_full", "Clients need more of a memory budget than it has, so those that "+
-		"need the most are waiting. The record names the budget and the client that holds the most. It is logged at "+
+		"need the most are waiting. The record names the budget and who holds the most. It is logged at "+
 		"most once a minute for each budget.")
+	MemoryAssigned = define("memory.assigned", "The memory limit, its source, and how it is divided.")
+	MemoryLimitLow = define("memory.limit_low", "The settings do not fit the memory limit, so a crowd of clients "+
+		"could take the broker beyond it. The record says what to change.")
+	MemoryLimitExceeded = define("memory.limit_exceeded", "Topics, groups, ids and connections alone need more than "+
+		"the limit leaves for the heap. The broker goes beyond the limit, and a container may be killed.")
 	KafkaClientStalled = define("kafka.client_stalled", "A Kafka connection was closed because its client had "+
 		"stopped in the middle of a request or response: for 30 s, or for 10 s while others waited for its memory.")
 )

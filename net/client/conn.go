@@ -91,6 +91,8 @@ type conn struct {
 	evicted             atomic.Bool // the loop must close it at once, see evictionCloser
 	hasFinalError       atomic.Bool // finalError is set, so the loop must stop reading requests
 	login               atomic.Pointer[loginInfo]
+	uploadBytes         atomic.Int64 // what the incomplete frame is charged
+	outputAccount       outputAccount
 	bytesIn             atomic.Uint64
 	bytesOut            atomic.Uint64
 	responseObservers   responseObservers
@@ -153,10 +155,44 @@ func (c *conn) notePublishOrRead(op protocol.Op) {
 // whose deliveries are paused appears full.
 func (c *conn) Outstanding() int {
 	n := int(c.queuedOutputBytes.Load())
+	if n <= coord.OutboundPause && c.pauseForMemory(n) {
+		return coord.OutboundPause + 1
+	}
 	if c.pauseDeliveries() {
 		return max(n, coord.OutboundPause+1)
 	}
 	return n
+}
+
+// pauseForMemory reports whether deliveries must pause because memory for output is scarce. If so, the engine is
+// notified when they may continue.
+func (c *conn) pauseForMemory(queued int) bool {
+	if c.outputAccount.needsTurn.Load() {
+		return true
+	}
+	if !c.outputAccount.exceedsFairShare(queued) {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.out.unsentBytes == 0 { // it was sent meanwhile, so no write would notify the engine
+		return false
+	}
+	c.outputAbovePauseLimit = true
+	return true
+}
+
+// advanceOutputTurn resumes the deliveries of a slow reader whose turn has come. It runs on the loop.
+func (c *conn) advanceOutputTurn() {
+	if !c.outputAccount.needsTicks() {
+		return
+	}
+	c.mu.Lock()
+	granted := c.outputAccount.advanceTurn(c.loop.now)
+	c.mu.Unlock()
+	if granted && c.knownToEngine {
+		c.srv.opts.Handler.ClientWritable(c)
+	}
 }
 
 // Complete implements coord.Client.
@@ -250,10 +286,11 @@ func (c *conn) updateAndLimitOutput() {
 	}
 }
 
-// updateOutboundTotal brings this connection's part of Server.outboundBytes up to date, if it is off by at least
-// minChange bytes. It runs under mu.
+// updateOutboundTotal brings this connection's parts of Server.outboundBytes and of the budget for output up to date,
+// if they are off by at least minChange bytes. It runs under mu.
 func (c *conn) updateOutboundTotal(minChange int) {
-	_, copied := c.queuedBytes()
+	bytes, copied := c.queuedBytes()
+	c.outputAccount.update(bytes, minChange)
 	if d := copied - c.bytesInOutboundTotal; d >= minChange || -d >= minChange {
 		c.bytesInOutboundTotal += d
 		c.srv.outboundBytes.Add(int64(d))
@@ -263,9 +300,16 @@ func (c *conn) updateOutboundTotal(minChange int) {
 // exceedsFreeOutboundBytes reports whether one connection's copied bytes exceed the unused part of
 // Options.OutboundBytes. That threshold falls as memory fills, so the total stays below the limit in whatever order the
 // queues grow ("Dynamic queue length thresholds for shared-memory packet switches", Choudhury and Hahne 1998, with
-// alpha 1).
+// alpha 1). It also reports true if the copies alone exceed the whole memory pool, which pausing deliveries normally
+// prevents.
 func (s *Server) exceedsFreeOutboundBytes(copied int) bool {
-	return int64(copied) > s.opts.OutboundBytes-s.outboundBytes.Load()
+	total := s.outboundBytes.Load()
+	return int64(copied) > s.opts.OutboundBytes-total || total > max(s.opts.Memory.Size(), minOutboundCeilingBytes)
+}
+
+// copyableBytes returns how much more borrowed output may be copied. It stays well short of closing any connection.
+func (s *Server) copyableBytes() int {
+	return int(min(s.outputBudget.Share().Limit(), s.opts.OutboundBytes/4*3) - s.outboundBytes.Load())
 }
 
 // Push implements coord.Client.
@@ -386,6 +430,7 @@ func (c *conn) beginClosing(until time.Duration) {
 	c.directWritesAllowed.Store(false) // the loop must notice when the last byte is sent
 	c.phaseDeadline = until
 	c.partialFrame.drop()
+	c.uploadBytes.Store(0)
 }
 
 // writeAndAdvanceClose sends queued output and advances the phase of a closing connection. It returns false if the
@@ -507,9 +552,9 @@ func (c *conn) checkPinnedOutput() (stillUnsent bool) {
 
 // copyBorrowedOutput replaces borrowed output with copies and releases its owners, if output has been waiting for
 // maxBorrowedOutputWait. A 16 KiB value can keep alive an engine buffer a hundred times its size, and a slow reader
-// could hold one such buffer for each value. Values that no longer fit in half of MaxOutbound stay borrowed; they are
-// about as large as their buffers. File ranges are copied too, because each holds a scarce descriptor and can keep the
-// disk space of a removed segment in use.
+// could hold one such buffer for each value. Half of MaxOutbound is copied, or one larger value, as far as memory
+// allows. File ranges are copied too, because each holds a scarce descriptor and can keep the disk space of a removed
+// segment in use.
 func (c *conn) copyBorrowedOutput() {
 	c.writeMu.Lock()
 	defer c.writeMu.Unlock()
@@ -517,7 +562,8 @@ func (c *conn) copyBorrowedOutput() {
 		return
 	}
 	c.mu.Lock()
-	list := c.out.borrowedUpTo(c.srv.opts.MaxOutbound/2, nil)
+	c.outputAccount.noteSlowReader()
+	list := c.out.borrowedUpTo(c.srv.opts.MaxOutbound/2, c.srv.copyableBytes())
 	c.mu.Unlock()
 	copies := list[:0]
 	for _, s := range list { // safe without mu: bytes leave the queue only under writeMu
@@ -560,6 +606,7 @@ func (c *conn) discardOutput() {
 	c.lastFrameQueued = true
 	done := c.dropPendingSubs(c.out.drop(nil))
 	c.updateOutboundTotal(1)
+	c.outputAccount.close()
 	c.out.segs = nil
 	c.queuedOutputBytes.Store(0)
 	c.mu.Unlock()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/detach"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -84,6 +85,26 @@ func (r *connRegistry) list() []*conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.AppendSeq(make([]*conn, 0, len(r.all)), maps.Keys(r.all))
+}
+
+// nameLargestUpload completes the usage of the budget for incomplete frames.
+func (r *connRegistry) nameLargestUpload(u *budget.Usage) {
+	if u.Used == 0 {
+		return
+	}
+	for _, c := range r.list() {
+		if n := c.uploadBytes.Load(); n > u.Held {
+			u.Holder, u.Held = c.String(), n
+		}
+	}
+}
+
+// String names the client for operators. Any goroutine.
+func (c *conn) String() string {
+	if l := c.login.Load(); l != nil && l.clientName != "" {
+		return fmt.Sprintf("client %q at %s", l.clientName, c.addr)
+	}
+	return "client at " + c.addr
 }
 
 // OpenConnections counts the connections to the client port and to the WebSocket port. Unlike Stats, it leaves out

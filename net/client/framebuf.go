@@ -5,63 +5,94 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // frameBufferSizeClasses are the capacities of the buffers in which incomplete frames are assembled. The third holds
 // any CONNECT and the last any frame. A buffer grows only when received bytes no longer fit, so beyond the smallest
 // class its capacity is at most about four times what has arrived. A declared length alone allocates nothing.
-var frameBufferSizeClasses = [...]int{4 << 10, 16 << 10, maxConnectFrameBytes, 256 << 10, 1 << 20, 4 << 20, protocol.MaxFrameSize}
-
-// framePool allocates frame buffers. Unauthenticated connections have a small separate budget, so that they cannot
-// exhaust that of the others.
-type framePool struct {
-	partialFrameBudget    memoryBudget // incomplete frames of authenticated connections
-	unauthenticatedBudget memoryBudget // incomplete frames before CONNECT
-	engineOwnedBudget     memoryBudget // large frames and full read blocks not yet released, and held requests
-	poolsBySizeClass      [len(frameBufferSizeClasses)]sync.Pool
+var frameBufferSizeClasses = [...]int{
+	4 << 10, 16 << 10, maxConnectFrameBytes, 256 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20, 8 << 20,
+	protocol.MaxFrameSize,
 }
 
-// memoryBudget counts memory that is in use, in bytes of capacity.
-type memoryBudget struct {
-	limitBytes int64
-	usedBytes  atomic.Int64
-}
-
-// tryReserve adds size to the bytes in use, unless that would exceed the limit, and reports whether it did.
-func (b *memoryBudget) tryReserve(size int64) bool { return b.tryReserveWithin(size, b.limitBytes) }
-
-// tryReserveWithin is tryReserve with a lower limit.
-func (b *memoryBudget) tryReserveWithin(size, limit int64) bool {
-	if b.usedBytes.Add(size) > limit {
-		b.usedBytes.Add(-size)
-		return false
+func frameSizeClass(n int) (class int) {
+	for frameBufferSizeClasses[class] < n {
+		class++
 	}
-	return true
+	return class
+}
+
+// framePool allocates frame buffers, and has the budgets that they are charged to.
+type framePool struct {
+	// unauthenticatedBudget is for incomplete frames before CONNECT, so that those cannot exhaust the other budgets.
+	unauthenticatedBudget *budget.Share
+	// smallFrameBudget is the reserve for incomplete frames of up to maxConnectFrameBytes.
+	smallFrameBudget   *budget.Share
+	partialFrameBudget *budget.Share // all other incomplete frames
+	engineOwnedBudget  *budget.Share // large frames and full read blocks not yet released, and held requests
+
+	// partialBufferBytes is the capacity of the buffers that have not been handed over.
+	partialBufferBytes atomic.Int64
+	poolsBySizeClass   [len(frameBufferSizeClasses)]sync.Pool
+}
+
+func (p *framePool) openBudgets(o *Options, nameLargestUpload func(*budget.Usage)) {
+	p.unauthenticatedBudget = o.Memory.Open(
+		budget.Spec{Name: "client_logins", Kind: budget.Fixed, Max: unauthenticatedFrameBytes})
+	p.smallFrameBudget = o.Memory.Open(
+		budget.Spec{Name: "client_small_uploads", Kind: budget.Priority, Max: smallFrameReserveBytes})
+	p.partialFrameBudget = o.Memory.Open(
+		budget.Spec{Name: "client_uploads", Max: o.PartialBytes, Describe: nameLargestUpload})
+	p.engineOwnedBudget = o.Memory.Open(budget.Spec{Name: "client_publishes", Max: o.OwnedBytes})
+}
+
+// frameCharge is memory that a frame holds in a budget.
+type frameCharge struct {
+	budget *budget.Share
+	bytes  int64
+}
+
+// chargeFrame reserves the memory for a buffer of n bytes. ok is false if the budgets are exhausted. A frame that is
+// no publish may exceed what the pool has left, because clients do not retry those.
+func (p *framePool) chargeFrame(op protocol.Op, n int, authenticated bool) (_ frameCharge, ok bool) {
+	bytes := int64(frameBufferSizeClasses[frameSizeClass(n)])
+	switch {
+	case !authenticated:
+		return frameCharge{p.unauthenticatedBudget, bytes}, p.unauthenticatedBudget.TryAdd(bytes)
+	case n <= maxConnectFrameBytes && p.smallFrameBudget.TryAdd(bytes):
+		return frameCharge{p.smallFrameBudget, bytes}, true
+	case carriesMessages(op):
+		return frameCharge{p.partialFrameBudget, bytes}, p.partialFrameBudget.TryAdd(bytes)
+	default:
+		return frameCharge{p.partialFrameBudget, bytes},
+			p.partialFrameBudget.TryAddWithin(bytes, p.partialFrameBudget.Max())
+	}
+}
+
+func carriesMessages(op protocol.Op) bool {
+	return op == protocol.OpPub || op == protocol.OpPubBatch || op == protocol.OpPubOnce || op == protocol.OpTxPrepare
 }
 
 // frameBuf holds the first bytes of a frame, from its length field on.
 type frameBuf struct {
-	b         []byte // the bytes that have arrived
-	sizeClass int
-	pool      *framePool
-	budget    *memoryBudget // the one that the buffer is charged to
+	b          []byte // the bytes that have arrived
+	sizeClass  int
+	pool       *framePool
+	charge     frameCharge
+	handedOver bool
 }
 
-// get returns an empty buffer of at least n bytes, n <= protocol.MaxFrameSize, or nil if the budget is exhausted.
-func (p *framePool) get(from *memoryBudget, n int) *frameBuf {
-	class := 0
-	for frameBufferSizeClasses[class] < n {
-		class++
-	}
-	if !from.tryReserve(int64(frameBufferSizeClasses[class])) {
-		return nil
-	}
+// get returns an empty buffer of at least n bytes, n <= protocol.MaxFrameSize, which takes over the charge.
+func (p *framePool) get(n int, charge frameCharge) *frameBuf {
+	class := frameSizeClass(n)
 	f, _ := p.poolsBySizeClass[class].Get().(*frameBuf)
 	if f == nil {
 		f = &frameBuf{b: make([]byte, 0, frameBufferSizeClasses[class]), sizeClass: class, pool: p}
 	}
-	f.budget = from
+	f.charge, f.handedOver = charge, false
+	p.partialBufferBytes.Add(int64(cap(f.b)))
 	return f
 }
 
@@ -78,32 +109,49 @@ func (f *frameBuf) handOver([]byte) (own coord.Releaser, ok bool) {
 	if len(f.b) < minHandOverFrameBytes {
 		return nil, true
 	}
-	size := int64(cap(f.b))
-	if !f.pool.engineOwnedBudget.tryReserve(size) {
+	size, owned := int64(cap(f.b)), f.pool.engineOwnedBudget
+	if !owned.TryAdd(size) {
+		owned.NoteShortage()
 		return nil, false
 	}
-	f.budget.usedBytes.Add(-size)
-	f.budget = &f.pool.engineOwnedBudget
+	f.charge.budget.Add(-f.charge.bytes)
+	f.pool.partialBufferBytes.Add(-size)
+	f.charge, f.handedOver = frameCharge{owned, size}, true
 	return f, true
 }
 
 // Release gives the buffer back; it must not be used afterwards. It implements coord.Releaser.
 func (f *frameBuf) Release() {
-	f.budget.usedBytes.Add(-int64(cap(f.b)))
+	f.charge.budget.Add(-f.charge.bytes)
+	if !f.handedOver {
+		f.pool.partialBufferBytes.Add(-int64(cap(f.b)))
+	}
 	f.b = f.b[:0]
 	f.pool.poolsBySizeClass[f.sizeClass].Put(f)
 }
 
-// partialFrame is a frame that has not arrived completely. Its header is collected in head, so that a buffer is
+// partialFrame is a frame that has not arrived completely. Its header is collected in header, so that a buffer is
 // allocated only once the length and op are known to be allowed.
 type partialFrame struct {
 	header              [protocol.HeaderSize]byte
-	headerBytesReceived int // bytes in header, while buf is nil
-	frameLen            int // size of the whole frame, once its header is complete
+	headerBytesReceived int         // bytes in header, while buf is nil
+	frameLen            int         // size of the whole frame, once its header is complete
+	op                  protocol.Op // likewise
 	buf                 *frameBuf
+	// bytesToSkip is what has yet to arrive of a frame for which there is no memory. buf is then nil.
+	bytesToSkip int
 }
 
-func (p *partialFrame) inProgress() bool { return p.headerBytesReceived > 0 || p.buf != nil }
+func (p *partialFrame) inProgress() bool {
+	return p.headerBytesReceived > 0 || p.buf != nil || p.bytesToSkip > 0
+}
+
+func (p *partialFrame) bytesReceived() int {
+	if p.buf != nil {
+		return len(p.buf.b)
+	}
+	return p.headerBytesReceived
+}
 
 // hasLargeRemainder reports whether enough of the frame is missing to read it straight into its buffer.
 func (p *partialFrame) hasLargeRemainder() bool {
@@ -112,19 +160,30 @@ func (p *partialFrame) hasLargeRemainder() bool {
 
 // reserve grows buf, if necessary, for the arriving bytes that belong to this frame, and returns their number. It
 // returns 0 if the budget is exhausted.
-func (p *partialFrame) reserve(pool *framePool, from *memoryBudget, arriving int) int {
-	have := p.headerBytesReceived
-	if p.buf != nil {
-		have = len(p.buf.b)
-	}
+//
+// A frame that outgrows the small buffers is charged for its whole length. Otherwise a crowd could fill the budget with
+// halves of frames, none of which can be completed.
+func (p *partialFrame) reserve(pool *framePool, arriving int, authenticated bool) int {
+	have := p.bytesReceived()
 	take := min(arriving, p.frameLen-have)
 	if p.buf != nil && cap(p.buf.b)-have >= take {
 		return take
 	}
-	next := pool.get(from, have+take)
-	if next == nil {
-		return 0
+	size := min(max(have+take, 3*have), p.frameLen)
+	var charge frameCharge
+	if p.buf != nil && p.buf.charge.bytes >= int64(p.frameLen) {
+		charge, p.buf.charge.bytes = p.buf.charge, 0
+	} else {
+		needed, ok := size, false
+		if size > maxConnectFrameBytes {
+			needed = p.frameLen
+		}
+		if charge, ok = pool.chargeFrame(p.op, needed, authenticated); !ok {
+			charge.budget.NoteShortage()
+			return 0
+		}
 	}
+	next := pool.get(size, charge)
 	if p.buf != nil {
 		next.b = append(next.b, p.buf.b...)
 		p.buf.Release()
@@ -134,6 +193,13 @@ func (p *partialFrame) reserve(pool *framePool, from *memoryBudget, arriving int
 	}
 	p.buf = next
 	return take
+}
+
+// skip releases the frame's buffer, and has the rest of the frame discarded as it arrives.
+func (p *partialFrame) skip() {
+	skipped := partialFrame{op: p.op, bytesToSkip: p.frameLen - p.bytesReceived()}
+	p.drop()
+	*p = skipped
 }
 
 // drop discards the frame and releases its buffer.

@@ -83,12 +83,7 @@ func (c *conn) holdRequest(req uint64, op protocol.Op, payload []byte, frame coo
 		clone = payloadCopyPool(len(payload)).Get()
 		clone.Set(payload)
 		payload = clone.B
-		budget := &c.srv.framePool.engineOwnedBudget
-		limit := budget.limitBytes
-		if len(payload) < minHandOverFrameBytes && c.requestsInFlight() <= maxLightRequests {
-			limit += limit / lightBudgetDivisor
-		}
-		if !budget.tryReserveWithin(int64(cap(payload))+heldRequestOverheadBytes, limit) {
+		if !c.chargeHeldCopy(payload) {
 			payloadCopyPool(len(payload)).Put(clone)
 			c.refuseWithBackpressure(req, op)
 			return
@@ -106,6 +101,19 @@ func (c *conn) holdRequest(req uint64, op protocol.Op, payload []byte, frame coo
 	}
 	q.last, q.nextToValidate = h, cmp.Or(q.nextToValidate, h)
 	c.startBatchValidation()
+}
+
+// chargeHeldCopy reserves the memory of a held request's copy, and reports whether it could.
+func (c *conn) chargeHeldCopy(payload []byte) bool {
+	owned, size := c.srv.framePool.engineOwnedBudget, int64(cap(payload))+heldRequestOverheadBytes
+	if len(payload) < minHandOverFrameBytes && c.requestsInFlight() <= maxLightRequests {
+		return owned.TryAddWithin(size, owned.Max()+owned.Max()/lightBudgetDivisor)
+	}
+	if !owned.TryAdd(size) {
+		owned.NoteShortage()
+		return false
+	}
+	return true
 }
 
 func (c *conn) startBatchValidation() {
@@ -136,7 +144,7 @@ func (h *heldRequest) Release() {
 	if h.payloadOwner != nil {
 		h.payloadOwner.Release()
 	} else {
-		h.conn.srv.framePool.engineOwnedBudget.usedBytes.Add(-int64(cap(h.payload)) - heldRequestOverheadBytes)
+		h.conn.srv.framePool.engineOwnedBudget.Add(-int64(cap(h.payload)) - heldRequestOverheadBytes)
 		payloadCopyPool(len(h.payload)).Put(h.payloadCopy)
 	}
 	*h = heldRequest{}

@@ -116,7 +116,8 @@ func (c *conn) beginPartialFrame(b []byte) {
 		return
 	}
 	p.frameLen, _, _ = protocol.FrameLen(b)
-	if c.enforcePreConnectLimits(protocol.Op(b[protocol.LengthSize]), p.frameLen) {
+	p.op = protocol.Op(b[protocol.LengthSize])
+	if c.enforcePreConnectLimits(p.op, p.frameLen) {
 		c.appendToPartialFrame(b)
 	}
 }
@@ -125,6 +126,9 @@ func (c *conn) beginPartialFrame(b []byte) {
 // returns the rest.
 func (c *conn) continuePartialFrame(b []byte) []byte {
 	p := &c.partialFrame
+	if p.bytesToSkip > 0 {
+		return c.skipFrameBytes(b)
+	}
 	if p.buf == nil {
 		n := copy(p.header[p.headerBytesReceived:], b)
 		p.headerBytesReceived += n
@@ -142,7 +146,8 @@ func (c *conn) continuePartialFrame(b []byte) []byte {
 			return b
 		}
 		p.frameLen, _, _ = protocol.FrameLen(p.header[:])
-		if !c.enforcePreConnectLimits(protocol.Op(p.header[protocol.LengthSize]), p.frameLen) {
+		p.op = protocol.Op(p.header[protocol.LengthSize])
+		if !c.enforcePreConnectLimits(p.op, p.frameLen) {
 			return nil
 		}
 		if len(b) == 0 {
@@ -157,7 +162,9 @@ func (c *conn) continuePartialFrame(b []byte) []byte {
 // appendToPartialFrame moves bytes of b into the incomplete frame's buffer and returns the rest.
 func (c *conn) appendToPartialFrame(b []byte) []byte {
 	n := c.reserveFrameSpace(len(b))
-	if n == 0 {
+	if c.partialFrame.bytesToSkip > 0 {
+		return c.skipFrameBytes(b)
+	} else if n == 0 {
 		return nil
 	}
 	buf := c.partialFrame.buf
@@ -165,19 +172,43 @@ func (c *conn) appendToPartialFrame(b []byte) []byte {
 	return b[n:]
 }
 
-// reserveFrameSpace calls partialFrame.reserve with the connection's budget. If that is exhausted, it starts closing
-// the connection and returns 0.
+// reserveFrameSpace calls partialFrame.reserve. If the budget is exhausted, it returns 0. A publish is then skipped,
+// and any other frame closes the connection.
 func (c *conn) reserveFrameSpace(arriving int) int {
-	from := &c.srv.framePool.partialFrameBudget
-	if c.phase == phaseConnecting {
-		from = &c.srv.framePool.unauthenticatedBudget
-	}
-	n := c.partialFrame.reserve(&c.srv.framePool, from, arriving)
-	if n == 0 {
-		c.srv.warnRateLimited(logevent.ClientFrameMemoryFull, "connection closed: memory limit for incomplete frames reached", slog.Int64("limit_bytes", from.limitBytes))
-		c.failAndClose(protocol.CodeBackpressure, 0, "the broker's memory limit for incomplete frames is reached: reconnect later or send smaller messages")
+	p := &c.partialFrame
+	n := p.reserve(&c.srv.framePool, arriving, c.phase != phaseConnecting)
+	switch {
+	case n > 0:
+		c.uploadBytes.Store(p.buf.charge.bytes)
+	case carriesMessages(p.op):
+		p.skip()
+		c.uploadBytes.Store(0)
+	default:
+		c.srv.warnRateLimited(logevent.ClientFrameMemoryFull,
+			"connection closed: memory limit for incomplete frames reached", slog.String("remote", c.addr))
+		c.failAndClose(protocol.CodeBackpressure, 0,
+			"the broker's memory limit for incomplete frames is reached: reconnect later or send smaller messages")
 	}
 	return n
+}
+
+// skipFrameBytes discards the start of b, which belongs to a publish for which there is no memory, and returns the
+// rest. At the end of the frame it asks the client to retry.
+func (c *conn) skipFrameBytes(b []byte) []byte {
+	p := &c.partialFrame
+	n, op := min(len(b), p.bytesToSkip), p.op
+	p.bytesToSkip -= n
+	if p.bytesToSkip > 0 {
+		return nil
+	}
+	c.lastFrameAt = c.loop.now
+	c.interruptPulls()
+	if c.enforceInFlightLimit(op) {
+		c.srv.backpressuredRequests.Add(1)
+		c.Complete(c.newRequestNumber(), protocol.AppendErr(nil, protocol.CodeBackpressure, op,
+			"the broker's memory for large publishes is in use: retry later"))
+	}
+	return b[n:]
 }
 
 // handleFrameIfComplete handles the partial frame if all of it has arrived.
@@ -187,6 +218,7 @@ func (c *conn) handleFrameIfComplete() {
 		return
 	}
 	c.partialFrame = partialFrame{}
+	c.uploadBytes.Store(0)
 	if !c.handleFrame(protocol.Op(buf.b[protocol.LengthSize]), buf.b[protocol.HeaderSize:], buf) {
 		buf.Release()
 	}

@@ -63,7 +63,7 @@ func newLoop(s *Server, gl gnet.EventLoop) *loop {
 		now:     s.now(),
 		iov:     make([]unix.Iovec, 0, maxIovecs),
 	}
-	l.blockReader.budget = &s.framePool.engineOwnedBudget
+	l.blockReader.budget = s.framePool.engineOwnedBudget
 	l.batchIngress, _ = l.ingress.(BatchIngress)
 	if s.opts.TLS != nil {
 		l.plaintextScratch = make([]byte, decryptChunkBytes)

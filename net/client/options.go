@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -104,16 +105,19 @@ type Options struct {
 	// MaxOutbound bounds a connection's unsent copied bytes (responses and small pushes), not counting the largest
 	// frame, default 8 MiB. A connection above it is closed with 0x4007.
 	MaxOutbound int
-	// OutboundBytes bounds the copied bytes of all connections together, default 512 MiB. A connection is closed with
-	// 0x4007 if its own exceed both the unused part of this budget and 64 KiB.
+	// OutboundBytes bounds the output of all connections together, default 512 MiB. Deliveries slow down as it fills. A
+	// connection is closed with 0x4007 if its copied bytes exceed both the part that no copies use and 64 KiB.
 	OutboundBytes int64
-	// PartialBytes bounds the memory for incomplete frames of all authenticated connections, default 512 MiB. The
-	// connection that would exceed it is closed with 0x4001.
+	// PartialBytes bounds the memory for incomplete frames of all authenticated connections, default 512 MiB. A publish
+	// that would exceed it gets 0x4001, and any other frame closes its connection with that code. Frames of up to 64 KiB
+	// have 32 MiB more.
 	PartialBytes int64
 	// OwnedBytes bounds the memory of large frames that the engine has not released yet, default 512 MiB. A publish
 	// that would exceed it gets 0x4001. Requests that wait for the validation of a batch count too, and so do full read
 	// blocks that the engine still refers to. Small requests of lightly loaded connections may use 1/32 more.
 	OwnedBytes int64
+	// Memory is the pool from which those three budgets borrow. If it is nil, each has its full size.
+	Memory *budget.Pool
 
 	// NoSendfile makes every connection decline file ranges, so that the engine sends backlogs from memory.
 	NoSendfile bool
@@ -145,6 +149,8 @@ const (
 	// unauthenticatedFrameBytes bounds the memory for incomplete frames of all connections before CONNECT: 8,192 of the
 	// smallest buffers, or about 512 of the largest. A CONNECT that arrives in one piece needs none.
 	unauthenticatedFrameBytes = 32 << 20
+	// smallFrameReserveBytes is for incomplete frames that are no larger than that, so that large ones cannot exclude them.
+	smallFrameReserveBytes = 32 << 20
 	// minHandOverFrameBytes is the size from which a publish that was assembled or held in a buffer of its own is
 	// handed over to the engine instead of copied.
 	minHandOverFrameBytes = 64 << 10

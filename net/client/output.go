@@ -197,16 +197,18 @@ func (s *borrowedSegment) tryCopyBytes() bool {
 	return s.file.readRemainingRange(s.b)
 }
 
-// borrowedUpTo appends the first borrowed segments and file ranges to list, as many as can be copied without the
-// queue's copied bytes exceeding limit.
-func (q *outQueue) borrowedUpTo(limit int, list []borrowedSegment) []borrowedSegment {
+// borrowedUpTo returns the first borrowed segments and file ranges, of at most available bytes, as many as can be copied
+// without the queue's copied bytes exceeding limit. One segment in memory may exceed that limit by itself.
+func (q *outQueue) borrowedUpTo(limit, available int) (list []borrowedSegment) {
 	remaining := limit - q.unsentCopiedBytes
-	for i := q.head; i < len(q.segs); i++ {
+	for i := q.head; i < len(q.segs) && remaining >= 0; i++ {
 		s := &q.segs[i]
 		if s.owner == nil {
 			continue
 		}
-		if remaining -= len(s.b) + s.fileBytes; remaining < 0 {
+		size := len(s.b) + s.fileBytes
+		remaining, available = remaining-size, available-size
+		if available < 0 || (remaining < 0 && len(s.b) < limit/2) {
 			break
 		}
 		file, _ := s.owner.(*fileSend)
@@ -223,6 +225,7 @@ func (q *outQueue) replaceWithCopies(copies []borrowedSegment, done []coord.Rele
 		done = append(done, s.owner)
 		*s = outSegment{b: c.b, block: &outBlock{c.b[:0]}}
 		q.unsentCopiedBytes += len(c.b)
+		q.largestCopiedFrameBytes = max(q.largestCopiedFrameBytes, len(c.b))
 	}
 	return done
 }

@@ -278,7 +278,7 @@ func TestPush_BlockedReaderHoldsNoMemoryOfOthers(t *testing.T) {
 
 // A reader that always takes a little never has its socket full for long.
 func TestConn_ASlowReaderHoldsNoMemoryOfOthers(t *testing.T) {
-	c := &conn{srv: &Server{opts: Options{MaxOutbound: 8 << 20, OutboundBytes: 64 << 20}}, loop: &loop{now: time.Minute}}
+	c := unconnected(&Server{opts: Options{MaxOutbound: 8 << 20, OutboundBytes: 64 << 20}})
 	var releases atomic.Int64
 	add := func(n int) {
 		for range n {
@@ -524,11 +524,18 @@ func TestOutQueue_ConsumesWhatItGathered(t *testing.T) {
 				model = append(model, frame...)
 			case 3:
 				limit := rnd.IntN(50_000)
-				list := q.borrowedUpTo(limit, nil)
+				available := rnd.IntN(50_000)
+				list := q.borrowedUpTo(limit, available)
 				after := q.unsentCopiedBytes
 				for i := range list {
 					list[i].b = bytes.Clone(list[i].b)
 					after += len(list[i].b)
+				}
+				if after-q.unsentCopiedBytes > available {
+					t.Fatalf("seed %d, step %d: more than the %d available bytes would be copied", seed, i, available)
+				}
+				if n := len(list); n > 0 && len(list[n-1].b) >= limit/2 {
+					after -= len(list[n-1].b) // one large value may exceed the limit
 				}
 				if after > max(limit, q.unsentCopiedBytes) {
 					t.Fatalf("seed %d, step %d: %d bytes would be copied ones, %d may be", seed, i, after, limit)

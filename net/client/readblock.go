@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/budget"
 )
 
 const (
@@ -19,8 +20,8 @@ const (
 	// minInBlockPayloadBytes is the payload size from which a publish stays in its block. Copying a smaller one costs
 	// little.
 	minInBlockPayloadBytes = 8 << 10
-	// A block is charged only if the total use then stays within 1/blockBudgetDivisor of Options.OwnedBytes. The rest
-	// is left for large frames, which are refused when that memory is exhausted.
+	// A block is charged only if the total use then stays within 1/blockBudgetDivisor of the budget. The rest is
+	// left for large frames, which are refused when that memory is exhausted.
 	blockBudgetDivisor = 4
 )
 
@@ -31,7 +32,7 @@ type readBlock struct {
 	// refs counts the publishes that refer to the block, plus one while it is a loop's current block.
 	refs atomic.Int32
 	// budget is charged for the block from when the loop replaces it with a new one until the last release.
-	budget *memoryBudget
+	budget *budget.Share
 }
 
 var readBlockPool = sync.Pool{New: func() any { return &readBlock{mem: make([]byte, readBlockBytes)} }}
@@ -39,14 +40,14 @@ var readBlockPool = sync.Pool{New: func() any { return &readBlock{mem: make([]by
 // Release implements coord.Releaser.
 func (b *readBlock) Release() {
 	if b.refs.Add(-1) == 0 {
-		b.budget.usedBytes.Add(-readBlockBytes)
+		b.budget.Add(-readBlockBytes)
 		readBlockPool.Put(b)
 	}
 }
 
 // blockReader reads from sockets into blocks. It belongs to one loop, and serves one readable event at a time.
 type blockReader struct {
-	budget *memoryBudget
+	budget *budget.Share
 	block  *readBlock // nil until the first call of readEventIntoBlock
 	// These are offsets in block. The bytes before pinnedEndOffset may still be in use and must not be overwritten. The
 	// current event has read up to readEndOffset.
@@ -95,7 +96,7 @@ func (r *blockReader) ensureSpace() bool {
 		return true
 	case r.pinnedEndOffset+maxBlockReadBytes+maxBlockOverrunBytes <= readBlockBytes:
 		return true
-	case r.budget.tryReserveWithin(readBlockBytes, r.budget.limitBytes/blockBudgetDivisor):
+	case r.budget.TryAddWithin(readBlockBytes, r.budget.Limit()/blockBudgetDivisor):
 		r.block.Release() // the last release, which may be this one, returns the charge
 	default:
 		return false

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -25,7 +26,7 @@ func emptySocket(t *testing.T) int {
 
 func TestBlockReader_HeldFramesStayIntactWithinTheBudget(t *testing.T) {
 	const blocks = 3
-	budget := &memoryBudget{limitBytes: blocks * readBlockBytes * blockBudgetDivisor}
+	budget := budget.NewPool(1<<30, nil).Open(budget.Spec{Max: blocks * readBlockBytes * blockBudgetDivisor})
 	r, fd := blockReader{budget: budget}, emptySocket(t)
 	content := func(i int) []byte { return bytes.Repeat([]byte{byte(i)}, eventReadBytes) }
 	var frames [][]byte
@@ -37,7 +38,7 @@ func TestBlockReader_HeldFramesStayIntactWithinTheBudget(t *testing.T) {
 			t.Fatal("the reader has exceeded its budget and its current block")
 		}
 	}
-	if used := budget.usedBytes.Load(); used != blocks*readBlockBytes {
+	if used := budget.Used(); used != blocks*readBlockBytes {
 		t.Errorf("the reader stopped at %d bytes, want %d blocks", used, blocks)
 	}
 	for i, frame := range frames {
@@ -46,7 +47,7 @@ func TestBlockReader_HeldFramesStayIntactWithinTheBudget(t *testing.T) {
 		}
 		owners[i].Release()
 	}
-	if used := budget.usedBytes.Load(); used != 0 {
+	if used := budget.Used(); used != 0 {
 		t.Errorf("%d bytes are still charged", used)
 	}
 	if r.readEventIntoBlock(fd, content(0)) == nil || r.pinnedEndOffset != 0 {
@@ -55,7 +56,7 @@ func TestBlockReader_HeldFramesStayIntactWithinTheBudget(t *testing.T) {
 }
 
 func TestBlockReader_ASmallFramePinsNothing(t *testing.T) {
-	r := blockReader{budget: &memoryBudget{limitBytes: protocol.MaxFrameSize}}
+	r := blockReader{budget: budget.NewPool(1<<30, nil).Open(budget.Spec{Max: protocol.MaxFrameSize})}
 	stream := r.readEventIntoBlock(emptySocket(t), make([]byte, eventReadBytes))
 	if own, ok := r.handOver(stream[:minInBlockPayloadBytes-1]); own != nil || !ok || r.pinnedEndOffset != 0 {
 		t.Errorf("the frame has the owner %v and pins %d bytes; accepted: %v", own, r.pinnedEndOffset, ok)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/serial"
@@ -30,6 +31,7 @@ type Server struct {
 	startedAt            time.Time
 	pubBackpressureFrame []byte // the ERR 0x4001 for a PUB, encoded once
 	framePool            framePool
+	outputBudget         *budget.Budget
 
 	access                *access.Controller
 	topics                TopicResolver // the handler, if it is one
@@ -125,7 +127,8 @@ func New(opts Options) (*Server, error) {
 	s.connLimit.maxConns.Store(int64(opts.MaxConnections))
 	s.tlsHandshakes, s.wsHandshakes = opts.Handshakes.NewQueue(), opts.Handshakes.NewQueue()
 	s.connLimit.slotFreed = make(chan struct{}, 1)
-	s.framePool.partialFrameBudget.limitBytes, s.framePool.unauthenticatedBudget.limitBytes, s.framePool.engineOwnedBudget.limitBytes = opts.PartialBytes, unauthenticatedFrameBytes, opts.OwnedBytes
+	s.framePool.openBudgets(&opts, s.registry.nameLargestUpload)
+	s.outputBudget = newOutputBudget(&opts)
 	return s, nil
 }
 
@@ -193,8 +196,8 @@ func (s *Server) Stats() Stats {
 		Busy:         s.backpressuredRequests.Load(),
 		BytesIn:      s.bytesIn.Load(),
 		BytesOut:     copied + borrowed + file,
-		PartialBytes: s.framePool.partialFrameBudget.usedBytes.Load() + s.framePool.unauthenticatedBudget.usedBytes.Load(),
-		OwnedBytes:   s.framePool.engineOwnedBudget.usedBytes.Load(),
+		PartialBytes: s.framePool.partialBufferBytes.Load(),
+		OwnedBytes:   s.framePool.engineOwnedBudget.Used(),
 
 		CopiedBytes: copied, BorrowedBytes: borrowed, SendfileBytes: file, BadBatches: s.badBatches.Load(),
 		Access: s.access.Stats(),
@@ -316,6 +319,7 @@ func (s *Server) accept() {
 // and wsSocket. gnet duplicates the descriptor and closes nc.
 func (s *Server) enrollInLoop(nc net.Conn, c *conn) {
 	c.id, c.srv = serial.Next(), s
+	c.outputAccount.account = s.outputBudget.Open(c)
 	_, err := s.gnetEngine.EnrollContext(nc, c)
 	if c.loop == nil { // OnOpen has not seen it, so OnClose will not either
 		s.releaseConnSlot(c)

@@ -470,7 +470,7 @@ func TestServer_PartialFrameMemoryGrowsWithTheBytes(t *testing.T) {
 	}
 }
 
-func TestServer_PartialFrameBudgetClosesTheOffender(t *testing.T) {
+func TestServer_APublishBeyondThePartialFrameBudgetIsRefused(t *testing.T) {
 	t.Parallel()
 	s := serve(t, newFakeEngine(1), func(o *Options) { o.PartialBytes = minPartialFrameBudget })
 	big := pubFrame(nil, 1, make([]byte, protocol.MaxValueLen))
@@ -478,9 +478,14 @@ func TestServer_PartialFrameBudgetClosesTheOffender(t *testing.T) {
 	go func() { _, _ = first.conn.Write(big[:len(big)-1]) }()
 	awaitStats(t, s, "the first frame takes its memory", func(st Stats) bool { return st.PartialBytes >= 16<<20 })
 	second := connect(t, s)
-	go func() { _, _ = second.conn.Write(big) }()
-	second.expectErr(protocol.CodeBackpressure, 0)
-	second.expectEOF()
+	go func() { _, _ = second.conn.Write(pubFrame(bytes.Clone(big), 2, make([]byte, 60<<10))) }()
+	second.expectErr(protocol.CodeBackpressure, protocol.OpPub)
+	second.expectPub(2)
+	other, request := connect(t, s), bytes.Clone(big)
+	request[protocol.LengthSize] = byte(protocol.OpAckRanges)
+	go func() { _, _ = other.conn.Write(request) }()
+	other.expectErr(protocol.CodeBackpressure, 0)
+	other.expectEOF()
 	first.send(big[len(big)-1:])
 	first.expectPub(1)
 }
@@ -490,10 +495,10 @@ func TestServer_PartialFrameBudgetClosesTheOffender(t *testing.T) {
 func TestServer_UnauthenticatedClientsHaveASeparateFrameBudget(t *testing.T) {
 	t.Parallel()
 	s := serve(t, newFakeEngine(1), func(o *Options) { o.PartialBytes = minPartialFrameBudget })
-	strange := &s.framePool.unauthenticatedBudget
+	strange := s.framePool.unauthenticatedBudget
 	const left = 4*maxConnectFrameBytes + 20<<10 // the last one moves up from the smaller classes
-	strange.usedBytes.Add(strange.limitBytes - left)
-	t.Cleanup(func() { strange.usedBytes.Add(left - strange.limitBytes) })
+	strange.Add(strange.Max() - left)
+	t.Cleanup(func() { strange.Add(left - strange.Max()) })
 	p := connect(t, s)
 	long := connectFrame(strings.Repeat("x", 65535))
 	if len(long) != maxConnectFrameBytes {
@@ -525,9 +530,9 @@ func TestServer_LargeFramesBeyondTheEnginesBudgetGetBackpressure(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)
 	s := serve(t, e, nil)
-	owned := &s.framePool.engineOwnedBudget
-	owned.usedBytes.Add(owned.limitBytes) // as if the engine held that much
-	t.Cleanup(func() { owned.usedBytes.Add(-owned.limitBytes) })
+	owned := s.framePool.engineOwnedBudget
+	owned.Add(owned.Max()) // as if the engine held that much
+	t.Cleanup(func() { owned.Add(-owned.Max()) })
 	p := connect(t, s)
 	out := pubFrame(nil, 1, make([]byte, 300<<10))
 	go func() { _, _ = p.conn.Write(pubFrame(out, 2, nil)) }()

@@ -47,7 +47,7 @@ func (c *conn) nextDeadline() time.Duration {
 	if c.socketFull {
 		due = min(due, c.nextBorrowedCopyAt)
 	}
-	if c.deliveriesPaused() {
+	if c.deliveriesPaused() || c.outputAccount.needsTicks() {
 		due = min(due, c.loop.now)
 	}
 	return due
@@ -80,6 +80,7 @@ func (c *conn) handleDeadlines() bool {
 	o, now := &c.srv.opts, c.loop.now
 	c.enforceTokenExpiry()
 	c.resumeDeliveries()
+	c.advanceOutputTurn()
 	stuck := c.socketFull && c.phase < phaseClosing
 	if stuck {
 		c.sampleOutputProgress()

@@ -190,11 +190,11 @@ func TestVersion2_SmallBatchIsNotRefusedForOthersMemory(t *testing.T) {
 	s := serve(t, e, func(o *Options) { o.Handler = engineV2{e, t} })
 	p := connectV2(t, s)
 	defer occupy(t, &s.batchValidators, validatorsPerLoop)()
-	budget := &s.framePool.engineOwnedBudget
-	budget.usedBytes.Add(budget.limitBytes)
-	defer budget.usedBytes.Add(-budget.limitBytes)
+	budget := s.framePool.engineOwnedBudget
+	budget.Add(budget.Max())
+	defer budget.Add(-budget.Max())
 	p.send(bytes.Repeat(batchFrame(nil, 1, 1000, batch.Zstd), maxLightRequests+1))
 	awaitStats(t, s, "only the last batch is refused", func(st Stats) bool {
-		return st.Busy == 1 && st.OwnedBytes > budget.limitBytes
+		return st.Busy == 1 && st.OwnedBytes > budget.Max()
 	})
 }

@@ -100,8 +100,8 @@ func (b *testBroker) stop() {
 		}
 	}
 	m := b.kafka.memory
-	for _, u := range b.kafka.Budgets() {
-		if u.Used != 0 || u.Waiting != 0 {
+	for kind := range budgetKindCount {
+		if u := b.usage(kind); u.Used != 0 || u.Waiting != 0 {
 			b.t.Errorf("a memory budget was not given back: %+v", u)
 		}
 	}

@@ -13,15 +13,24 @@ var inflateBuffers = sync.Pool{New: func() any { return new(make([]byte, 0, 1<<2
 // bufferPools[i] holds buffers with a capacity of at least 1<<i. Larger ones are left to the garbage collector.
 var bufferPools [26]sync.Pool
 
+func bufferClass(n int) int { return bits.Len(uint(max(n, 512) - 1)) }
+
+// bufferCapacity returns the memory of a new buffer for n bytes.
+func bufferCapacity(n int) int {
+	if class := bufferClass(n); class < len(bufferPools) {
+		return 1 << class
+	}
+	return n
+}
+
 // getBuffer returns an empty buffer with a capacity of at least n bytes.
 func getBuffer(n int) *[]byte {
-	if class := bits.Len(uint(max(n, 512) - 1)); class < len(bufferPools) {
+	if class := bufferClass(n); class < len(bufferPools) {
 		if b, ok := bufferPools[class].Get().(*[]byte); ok {
 			return b
 		}
-		n = 1 << class
 	}
-	b := make([]byte, 0, n)
+	b := make([]byte, 0, bufferCapacity(n))
 	return &b
 }
 

@@ -278,7 +278,6 @@ func (c *conn) reserveMemory(size int, kind budgetKind, bytes int) (reservation,
 		return held, nil
 	}
 	c.flushIngress()
-	c.s.memory.noteShortage(kind)
 	c.s.watchdog.startDeadline(&c.watchdogDeadline, c.Broker.View().Writable)
 	defer c.watchdogDeadline.stop()
 	if err := held.account.Take(c.Context, int64(bytes)); err != nil {

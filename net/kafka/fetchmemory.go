@@ -44,7 +44,6 @@ func (f *fetcher) requestMissingMemory(c *conn) {
 	}
 	f.memoryRequest.account = c.accounts[forFetch]
 	f.memoryRequest.account.Request(int64(f.missingBytes), f.watches.wake)
-	c.s.memory.noteShortage(forFetch)
 }
 
 // shrinkToAllowance lowers the response's limit to the consumer's share of the budget. The first batch may exceed the
@@ -71,7 +70,7 @@ func (c *conn) chargeAsWaiting() bool {
 		return true
 	}
 	if !held.resize(c.requestBytes * waitingSizeFactor) {
-		c.s.memory.noteShortage(forWaiting)
+		held.account.Budget().Share().NoteShortage()
 		return false
 	}
 	c.requestMemory.release()

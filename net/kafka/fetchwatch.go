@@ -88,7 +88,7 @@ func (s *watchSet) arm(c *conn, p *partitionFetch) (maxSleep time.Duration) {
 	case w != nil && !w.isArmed() && w.refused.Swap(false):
 		return fetchPollInterval
 	case !account.TryTake(watchBytes):
-		c.s.memory.noteShortage(forWaiting)
+		account.Budget().Share().NoteShortage()
 		p.watch = nil // an older watch may be armed at another position
 		return crowdedFetchWait
 	case w == nil || w.isArmed():

@@ -1,35 +1,14 @@
 package kafka
 
 import (
-	"cmp"
 	"fmt"
-	"log/slog"
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/internal/budget"
 )
 
-// MemoryLimits bound the memory that the listener's clients share, in bytes. A field that is 0 has its default. No
-// limit refuses a request: one that exceeds its whole budget waits until it is alone there.
-type MemoryLimits struct {
-	// Requests is for the requests in progress, of which most are Produce requests.
-	Requests int64
-	// Responses is for Fetch and ShareFetch responses until they are sent, and for reading ahead.
-	Responses int64
-	// Waiting is for the consumers that wait for new messages.
-	Waiting int64
-}
-
-// DefaultMemoryLimits returns the limits of a listener that has plenty of memory.
-func DefaultMemoryLimits() MemoryLimits {
-	return MemoryLimits{
-		Requests:  smallRequestBudget + produceBudget + hugeRequestBudget + decodedRequestBudget + loginBudget + 2*requestReserve,
-		Responses: fetchBudget + fetchReserve + readAheadBudget,
-		Waiting:   waitingBudget + waitingReserve,
-	}
-}
-
-// The listener's budgets at DefaultMemoryLimits, in bytes. Other limits scale them in proportion.
+// The listener's budgets while Options.Memory has plenty, in bytes. No budget refuses a request: one that exceeds its
+// whole budget waits until it is alone there.
 const (
 	// A connection that holds at most maxLightConnBytes of a budget uses that budget's reserve.
 	maxLightConnBytes = 64 << 10
@@ -62,6 +41,10 @@ const (
 	waitingReserve    = 32 << 20
 	waitingSizeFactor = 24
 	watchBytes        = 768
+
+	// A batch that is being decompressed can take 32 MiB, which no budget counts. One may be for each
+	// poolBytesPerInflate of the pool.
+	poolBytesPerInflate = 96 << 20
 )
 
 // budgetKind identifies one of the listener's budgets.
@@ -81,51 +64,30 @@ const (
 
 type memoryBudgets struct {
 	budgets [budgetKindCount]*budget.Budget
-	alarms  [budgetKindCount]budget.Alarm
-	log     *slog.Logger
 	// decompressionSlots has a token for each batch that is being decompressed.
 	decompressionSlots chan struct{}
 	// borrowedReadCount is the number of the engine's read buffers that Fetch responses currently hold.
 	borrowedReadCount atomic.Int32
 }
 
-func newMemoryBudgets(limits MemoryLimits, log *slog.Logger) *memoryBudgets {
-	defaults := DefaultMemoryLimits()
-	scaler := func(limit, byDefault int64) func(name string, shared, reserve float64) *budget.Budget {
-		scale := float64(cmp.Or(limit, byDefault)) / float64(byDefault)
-		return func(name string, shared, reserve float64) *budget.Budget {
-			return budget.New(name, budget.Limits{
-				Shared: int64(scale * shared), Reserve: int64(scale * reserve), Small: maxLightConnBytes,
-			})
-		}
+func newMemoryBudgets(pool *budget.Pool) *memoryBudgets {
+	open := func(name string, kind budget.Kind, shared, reserve int64) *budget.Budget {
+		return budget.New(pool, name, kind, budget.Limits{Shared: shared, Reserve: reserve, Small: maxLightConnBytes})
 	}
-	ofRequests, ofResponses := scaler(limits.Requests, defaults.Requests), scaler(limits.Responses, defaults.Responses)
-	ofWaiting := scaler(limits.Waiting, defaults.Waiting)
+	slots := min(max(pool.Size()/poolBytesPerInflate, 1), maxConcurrentInflates)
 	return &memoryBudgets{
 		budgets: [...]*budget.Budget{
-			forSmallRequests:   ofRequests("kafka_small_requests", smallRequestBudget, requestReserve),
-			forProduce:         ofRequests("kafka_produce", produceBudget, requestReserve),
-			forHugeRequests:    ofRequests("kafka_huge_produce", hugeRequestBudget, 0),
-			forDecodedRequests: ofRequests("kafka_other_requests", decodedRequestBudget, 0),
-			forLogin:           ofRequests("kafka_logins", loginBudget, 0),
-			forFetch:           ofResponses("kafka_fetch", fetchBudget, fetchReserve),
-			forReadAhead:       ofResponses("kafka_read_ahead", readAheadBudget, 0),
-			forWaiting:         ofWaiting("kafka_waiting", waitingBudget, waitingReserve),
+			forSmallRequests:   open("kafka_small_requests", budget.Priority, smallRequestBudget, requestReserve),
+			forProduce:         open("kafka_produce", budget.Elastic, produceBudget, requestReserve),
+			forHugeRequests:    open("kafka_huge_produce", budget.Elastic, hugeRequestBudget, 0),
+			forDecodedRequests: open("kafka_other_requests", budget.Priority, decodedRequestBudget, 0),
+			forLogin:           open("kafka_logins", budget.Fixed, loginBudget, 0),
+			forFetch:           open("kafka_fetch", budget.Elastic, fetchBudget, fetchReserve),
+			forReadAhead:       open("kafka_read_ahead", budget.Elastic, readAheadBudget, 0),
+			forWaiting:         open("kafka_waiting", budget.Priority, waitingBudget, waitingReserve),
 		},
-		log:                log,
-		decompressionSlots: make(chan struct{}, maxConcurrentInflates),
+		decompressionSlots: make(chan struct{}, slots),
 	}
-}
-
-// noteShortage is called when a client has to wait for a budget.
-func (m *memoryBudgets) noteShortage(kind budgetKind) { m.alarms[kind].Check(m.budgets[kind], m.log) }
-
-// Budgets describes the listener's memory budgets.
-func (s *Server) Budgets() (list []budget.Usage) {
-	for _, b := range s.memory.budgets {
-		list = append(list, b.Usage())
-	}
-	return list
 }
 
 // connAccounts are a connection's accounts in the listener's budgets.

@@ -110,7 +110,7 @@ func TestFetch_ABacklogOfSmallBatchesMovesThroughTheReserve(t *testing.T) {
 }
 
 func TestFetch_ResponsesShrinkBesideFrozenConsumers(t *testing.T) {
-	b := startBroker(t, Options{Memory: MemoryLimits{Responses: 40 << 20}, transferCheckInterval: time.Hour})
+	b := startBroker(t, Options{Memory: budget.NewPool(40<<20, nil), transferCheckInterval: time.Hour})
 	c := b.dial()
 	c.create("t", 1)
 	c.create("quiet", 1)
@@ -132,7 +132,7 @@ func TestFetch_ResponsesShrinkBesideFrozenConsumers(t *testing.T) {
 }
 
 func TestFetch_FrozenConsumersAreClosedForThoseThatWait(t *testing.T) {
-	b := startBroker(t, Options{Memory: MemoryLimits{Responses: 5 << 20}, transferCheckInterval: time.Hour})
+	b := startBroker(t, Options{Memory: budget.NewPool(5<<20, nil), transferCheckInterval: time.Hour})
 	c := b.dial()
 	c.create("t", 1)
 	c.create("quiet", 1)
@@ -255,7 +255,7 @@ func TestFetch_DoesNotWaitForMinBytesWhileOthersWaitForMemory(t *testing.T) {
 }
 
 func TestProduce_AFrozenUploadIsClosedForThoseThatWait(t *testing.T) {
-	b := startBroker(t, Options{Memory: MemoryLimits{Requests: 8 << 20}, transferCheckInterval: time.Hour})
+	b := startBroker(t, Options{Memory: budget.NewPool(4<<20, nil), transferCheckInterval: time.Hour})
 	c, frozen, late := b.dial(), b.dial(), b.dial()
 	c.create("t", 1)
 	c.create("quiet", 1)
@@ -280,7 +280,7 @@ func TestMemory_NoMixOfLargeMessagesDeadlocksSmallBudgets(t *testing.T) {
 	for seed := range uint64(testsize.Pick(t, 1, 4)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
-			b := startBroker(t, Options{Memory: MemoryLimits{Requests: 2 << 20, Responses: 1 << 20, Waiting: 8 << 10}})
+			b := startBroker(t, Options{Memory: budget.NewPool(512<<10, nil)})
 			var clients sync.WaitGroup
 			for i := range 4 {
 				topic, producer, sizes := fmt.Sprint("t", i), b.dial(), make([]int, 12)

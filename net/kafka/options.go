@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/workqueue"
@@ -83,8 +84,8 @@ type Options struct {
 	LoginTimeout time.Duration
 	// Handshakes limits how many TLS handshakes use the CPU at once. It defaults to handshake.Shared.
 	Handshakes *handshake.Gate
-	// Memory bounds the memory that the clients share.
-	Memory MemoryLimits
+	// Memory is the pool from which the listener's budgets borrow. If it is nil, each has its full size.
+	Memory *budget.Pool
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 
@@ -143,9 +144,6 @@ type endpoint struct {
 func (o *Options) validateAndParseNodes() ([]endpoint, error) {
 	if o.Broker == nil || o.Access == nil {
 		return nil, errors.New("kafka: Broker and Access are required")
-	}
-	if m := o.Memory; min(m.Requests, m.Responses, m.Waiting) < 0 {
-		return nil, fmt.Errorf("kafka: Memory is %+v: use positive limits, or 0 for a default", m)
 	}
 	o.transferCheckInterval = cmp.Or(o.transferCheckInterval, transferCheckInterval)
 	o.Handshakes = cmp.Or(o.Handshakes, handshake.Shared)

@@ -86,7 +86,7 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 	c.pipeline.push(r)
 	r.unfinishedBatchCount.Store(1)
 	defer r.Appended(nil)
-	r.reservedMemory, err = c.reserveMemory(size, produceBudgetFor(size), size)
+	r.reservedMemory, err = c.reserveMemory(size, produceBudgetFor(size), bufferCapacity(size))
 	if err != nil {
 		return err
 	}

@@ -73,7 +73,7 @@ func Listen(o Options) (*Server, error) {
 		return nil, fmt.Errorf("opening the Kafka port: %w", err)
 	}
 	s := &Server{opts: o, listener: l.(*net.TCPListener), conns: map[*conn]struct{}{},
-		maxConns: defaultMaxConnections, memory: newMemoryBudgets(o.Memory, o.Logger)}
+		maxConns: defaultMaxConnections, memory: newMemoryBudgets(o.Memory)}
 	if err := s.externalPort.open(o); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}

@@ -35,7 +35,7 @@ func TestBuild_OnlyATestBrokerHasTheHooks(t *testing.T) {
 	}
 	for program, want := range map[string]bool{"mortard": false, shiftableBroker: true} {
 		binary, err := os.ReadFile(programs.path(program))
-		for _, variable := range []string{clockVariable, tinyRunsVariable, tinyTablesVariable} {
+		for _, variable := range []string{clockVariable, tinyRunsVariable, tinyTablesVariable, tinyBudgetsVariable} {
 			if got := bytes.Contains(binary, []byte(variable)); err != nil || got != want {
 				t.Errorf("%s knows %s: %v, want %v (%v)", program, variable, got, want, err)
 			}

@@ -177,6 +177,7 @@ func (r *run) perform(ctx context.Context) error {
 		return err
 	}
 	r.countWrittenOnce(ctx)
+	r.countBudgetWaits(ctx)
 	r.countIncrementalFetches(ctx)
 	r.provokePipelining(ctx)
 	r.provokeRefusal(ctx)

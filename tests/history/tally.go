@@ -16,6 +16,7 @@ const (
 	sendfileNative event = "native bytes by sendfile"
 	sendfileKafka  event = "Kafka bytes by sendfile"
 	writtenOnce    event = "bytes written once"
+	budgetWaits    event = "waits for a memory budget"
 
 	kafkaCommitted     event = "Kafka transactions committed"
 	kafkaAborted       event = "Kafka transactions aborted"

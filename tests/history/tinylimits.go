@@ -9,8 +9,9 @@ import (
 
 // A broker that is built with clockTag lowers its thresholds if these variables are set.
 const (
-	tinyRunsVariable   = "MORTARMQ_TEST_TINY_RUNS"
-	tinyTablesVariable = "MORTARMQ_TEST_TINY_TABLES"
+	tinyRunsVariable    = "MORTARMQ_TEST_TINY_RUNS"
+	tinyTablesVariable  = "MORTARMQ_TEST_TINY_TABLES"
+	tinyBudgetsVariable = "MORTARMQ_TEST_TINY_BUDGETS"
 )
 
 // needsTinyHook reports whether the plan lowers thresholds, and only shiftableBroker can do that. In commits from

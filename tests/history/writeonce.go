@@ -17,6 +17,7 @@ func (p *Plan) brokerEnv() []string {
 	return []string{
 		tinyRunsVariable + "=" + when(p.writesOnce(), "1"),
 		tinyTablesVariable + "=" + when(p.pagesAborts(), "1"),
+		tinyBudgetsVariable + "=" + when(p.hasTinyBudgets(), "1"),
 	}
 }
 

@@ -43,6 +43,7 @@ var operations = []struct{ route, body, allowed string }{
 	{"GET history?topic={topic}", "", describers},
 	{"GET history?topic={topic}&group={group}", "", members + " " + admins},
 	{"GET connections", "", "operator"},
+	{"GET memory", "", "operator"},
 	{"POST clock/accept", `{}`, "operator"},
 	{"GET topics", "", everyone},
 	{"GET topics/{topic}", "", describers},

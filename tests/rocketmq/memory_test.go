@@ -255,10 +255,11 @@ func TestSoakMemory_EverySessionHoldsItsMost(t *testing.T) {
 		tenants[fmt.Sprint("user", i)] = users["root"]
 	}
 	b := startWith(t, site.Options{
-		Kafka: true, Env: []string{"GOMEMLIMIT=2200MiB"}, // as in the Kubernetes manifest
+		Kafka: true,
 		Config: site.Config{
-			"auth_file": writeAuthFile(t, filepath.Join(t.TempDir(), "auth.json"), tenants),
-			"shards":    1, "delivery_lease_ms": 3_600_000,
+			"memory_limit_bytes": "2880MiB", // as in the Kubernetes manifest's 3 GiB
+			"auth_file":          writeAuthFile(t, filepath.Join(t.TempDir(), "auth.json"), tenants),
+			"shards":             1, "delivery_lease_ms": 3_600_000,
 		},
 	})
 	admin, all := native(t, b.Addrs(), "user0", "jobs"), crowd{t: t}

@@ -119,7 +119,7 @@ var allowed = map[string]string{
 	"cmd/mortard/internal/health": "engine engine/coord engine/replica net/admin net/peer cmd/internal/logqueue " +
 		"cmd/mortard/internal/config",
 	"cmd/mortarmq/internal/contexts": "client",
-	"cmd/mortarmq/internal/doctor":   "cmd/internal/cgroup",
+	"cmd/mortarmq/internal/doctor":   "cmd/internal/cgroup cmd/internal/cli cmd/internal/memlimit",
 	"cmd/mortarmq/internal/restore":  "wal engine engine/ledger engine/metadata engine/replica",
 }
 

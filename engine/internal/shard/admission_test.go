@@ -8,7 +8,7 @@ func TestQueueUsage_RefusesTheLargestHoldersAndStaysBounded(t *testing.T) {
 	for _, c := range []struct{ topics, size int }{
 		{1, 1000}, {1, 16 << 20}, {12, 128 << 10}, {100, 16 << 20}, {10_000, 1000}, {10_000, 1 << 20},
 	} {
-		u := new(queueUsage)
+		u := newQueueUsage(0, nil, nil)
 		b := new(pubBatch)
 		var spans []topicRequestSpan
 		for admitted := true; admitted; {
@@ -21,7 +21,7 @@ func TestQueueUsage_RefusesTheLargestHoldersAndStaysBounded(t *testing.T) {
 				}
 			}
 		}
-		if total := u.totalBytes.Load(); total <= maxQueuedBytes || total > maxQueuedBytesForLightTopics {
+		if total := u.total.Used(); total <= maxQueuedBytes || total > maxQueuedBytesForLightTopics {
 			t.Errorf("%+v: %d bytes are queued", c, total)
 		}
 		if !u.admits(quiet, maxLightTopicBytes) {
@@ -34,21 +34,21 @@ func TestQueueUsage_RefusesTheLargestHoldersAndStaysBounded(t *testing.T) {
 			u.removeSpan(&spans[i])
 			u.removeBatch(b)
 		}
-		if u.totalBytes.Load() != 0 || u.queuedTopicCount.Load() != 0 {
-			t.Errorf("%+v: %d bytes of %d topics remain", c, u.totalBytes.Load(), u.queuedTopicCount.Load())
+		if u.total.Used() != 0 || u.queuedTopicCount.Load() != 0 {
+			t.Errorf("%+v: %d bytes of %d topics remain", c, u.total.Used(), u.queuedTopicCount.Load())
 		}
 	}
 }
 
 func TestQueueUsage_BoundsLightTopicsToo(t *testing.T) {
 	t.Parallel()
-	u := new(queueUsage)
+	u := newQueueUsage(0, nil, nil)
 	for topic := range uint16(10_000) {
 		if u.admits(topic, maxLightTopicBytes) {
 			u.addBatch(&pubBatch{topicSpans: []topicRequestSpan{{topic: topic, queuedBytes: maxLightTopicBytes}}, queuedBytes: maxLightTopicBytes})
 		}
 	}
-	if total := u.totalBytes.Load(); total > maxQueuedBytesForLightTopics+maxLightTopicBytes {
+	if total := u.total.Used(); total > maxQueuedBytesForLightTopics+maxLightTopicBytes {
 		t.Errorf("%d bytes are queued", total)
 	}
 }

@@ -128,7 +128,16 @@ func (s *Shard) SubmitBatch(b *Batch) (inline bool) {
 }
 
 // IsQueueTooFull reports whether the shard's queue is too full for a topic's publish of size bytes.
-func (s *Shard) IsQueueTooFull(topic uint16, size int) bool { return !s.queueUsage.admits(topic, size) }
+func (s *Shard) IsQueueTooFull(topic uint16, size int) bool {
+	if s.queueUsage.admits(topic, size) {
+		return false
+	}
+	s.queueUsage.total.NoteShortage()
+	return true
+}
+
+// LeaveMemoryPool removes the queue of a closed shard from the budgets that operators see.
+func (s *Shard) LeaveMemoryPool() { s.queueUsage.total.Close() }
 
 // QueuedBytes returns the bytes of a topic's publishes that wait for the shard.
 func (s *Shard) QueuedBytes(topic uint16) uint64 {

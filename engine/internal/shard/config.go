@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/wal"
@@ -54,6 +55,9 @@ type Config struct {
 
 	contention       writeContention
 	slowDiskDetector slowDiskDetector
+	// Memory is the pool from which the publish queues borrow, or nil. TopicName names a topic in its reports.
+	Memory    *budget.Pool
+	TopicName func(id uint16) string
 }
 
 // Coordinator is what the shards need of the coordinator; package coord documents the methods. To keep publishes

@@ -160,7 +160,7 @@ func (set Set) AnyInboxHasWork() bool {
 // advances meanwhile.
 func (set Set) AllPublishesCommitted() bool {
 	for _, s := range set {
-		queued, g := s.queueUsage.totalBytes.Load() > 0, &s.repl.progress
+		queued, g := s.queueUsage.total.Used() > 0, &s.repl.progress
 		g.mu.Lock()
 		open := g.hasUnsealedRecords.Load() || g.logProgress.Commit < g.logProgress.Last
 		g.mu.Unlock()

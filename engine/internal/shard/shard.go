@@ -173,7 +173,7 @@ func New(id int, cfg *Config) *Shard {
 		done: make(chan struct{}), deviceJournalBytes: new(atomic.Int64),
 		dedup:              producer.NewDedup(producer.MaxDedupBytes),
 		gatheringRoundHold: newRoundHold(), publishTimer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
-		queueUsage: new(queueUsage),
+		queueUsage: newQueueUsage(id, cfg.Memory, cfg.TopicName),
 	}
 	s.publishBacklog = publishBacklog{fairqueue.New[*topicRequestSpan](cfg.FullRoundBytes), s}
 	s.topicIDRecycler.shard, s.storeLoop = s, newStoreLoop(s)

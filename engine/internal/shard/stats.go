@@ -21,7 +21,7 @@ func (s *Shard) Stats() port.ShardStats {
 		RoundBytes: c.RoundBytes.Load(), HeldRounds: c.HeldRoundCount.Load(),
 		Duplicates: c.DuplicatePublishCount.Load(), Refused: c.RefusedPublishCount.Load(),
 		Evicted:     c.EvictedWindowCount.Load(),
-		QueuedBytes: s.queueUsage.totalBytes.Load(), PendingBytes: l.pendingWritebackBytes.Load(),
+		QueuedBytes: s.queueUsage.total.Used(), PendingBytes: l.pendingWritebackBytes.Load(),
 		FreeBytes:  l.freeBytes.Load(),
 		TrashBytes: l.trashBytes.Load(),
 		Scrub:      *l.scrubStats.Load(), Keys: l.segmentStore.KeyStats(), WrittenOnceBytes: l.writtenOnceBytes.Load(),

@@ -52,7 +52,7 @@ func (b *broker) openBackend(ctx context.Context) error {
 		b.backend, b.node = n, n
 		return nil
 	}
-	o := b.config.EngineOptions(b.log)
+	o := b.source.memory.engineOptions(b.config)
 	o.FixedCountUser, o.Latency = b.source.fixedCountUser, b.source.diagnostics.latency
 	if o.Shards == 0 && b.lock.IsEmpty() {
 		o.Shards = b.config.NewShards()

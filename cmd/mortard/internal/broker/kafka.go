@@ -31,7 +31,8 @@ func startKafka(b *broker, secure *config.TLS) (listener, error) {
 		Addr: c.ListenKafka, Broker: b.backend, Access: b.access, Nodes: []kafka.Node{{ID: c.NodeID, Addr: c.KafkaAddr}},
 		TLS: secure.Server(), TLSOptional: c.TLSOptional, AutoCreate: c.KafkaAutoCreate, DefaultPartitions: c.PartitionDefaultCount, Logger: b.log,
 		Sendfile: c.KafkaSendfile == config.True, VerifiedSendfile: c.KafkaSendfile == config.Auto && c.Sendfile,
-		Queues:       sharequeue.New(b.dialForShareGroup),
+		Queues:       sharequeue.New(b.dialForShareGroup, b.source.memory.gateways),
+		Memory:       b.source.memory.Pool,
 		DefaultLease: time.Duration(c.DeliveryLeaseMs) * time.Millisecond,
 	}
 	o.DialMember = memberDialer{secure, b.homeTokens}.dial
@@ -65,8 +66,7 @@ func startKafka(b *broker, secure *config.TLS) (listener, error) {
 type kafkaListener struct{ *kafka.Server }
 
 func (l kafkaListener) counters() []admin.Counter {
-	counters := append(metrics.Kafka(l.Stats(), l.Membership()), metrics.CorruptKafkaGroups(l.CorruptGroups()))
-	return append(counters, metrics.Budgets(l.Budgets())...)
+	return append(metrics.Kafka(l.Stats(), l.Membership()), metrics.CorruptKafkaGroups(l.CorruptGroups()))
 }
 
 func (l kafkaListener) countConnections(open *httpapi.Listeners) {

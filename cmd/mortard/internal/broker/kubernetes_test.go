@@ -18,6 +18,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
@@ -545,25 +546,19 @@ func TestKubernetes_AMajorityStaysWhileOneNodeGoes(t *testing.T) {
 	}
 }
 
-// The rule is that of docs/operating/sizing.md.
 func TestKubernetes_MemoryFitsOnAnyHost(t *testing.T) {
 	m := readManifests(t)
-	mortard := m.set.Spec.Template.Spec.Containers[0]
-	var limitGiB, heapMiB int64
-	if _, err := fmt.Sscanf(mortard.Resources.Limits["memory"], "%dGi", &limitGiB); err != nil {
+	var limitGiB int64
+	if _, err := fmt.Sscanf(m.set.Spec.Template.Spec.Containers[0].Resources.Limits["memory"], "%dGi", &limitGiB); err != nil {
 		t.Fatal(err)
-	}
-	for _, env := range mortard.Env {
-		if env.Name == "GOMEMLIMIT" {
-			fmt.Sscanf(env.Value, "%dMiB", &heapMiB)
-		}
 	}
 	for i, c := range m.settings(t) {
 		if c.Shards == 0 {
 			t.Errorf("pod %d: the number of shards depends on the host's cores", i)
 		}
-		if need := heapMiB + int64(c.Shards)*c.MemoryBytes>>20 + 500; heapMiB == 0 || need > limitGiB<<10 {
-			t.Errorf("pod %d needs %d MiB of %d GiB with a GOMEMLIMIT of %d MiB", i, need, limitGiB, heapMiB)
+		plan := memlimit.New(memlimit.Host{Installed: 1 << 40, Cgroup: limitGiB << 30}, memlimit.Settings{}, c.Shards)
+		if problem, _ := plan.Warning(); problem != "" || plan.ShardBytes != c.MemoryBytes {
+			t.Errorf("pod %d does not fit %d GiB: %s %+v", i, limitGiB, problem, plan)
 		}
 	}
 }

@@ -41,6 +41,7 @@ func (b *broker) tryFit(srv *client.Server) bool {
 		return false
 	}
 	setProcs(shards)
+	b.source.memory.fitShards(shards)
 	budget := b.config.FileBudget(limit, shards)
 	connections := srv.SetDescriptorBudget(b.shareDescriptors(budget.Clients))
 	b.log.Info("resources assigned", logevent.BrokerResources.Attr(), "shards", shards, "event_loops", b.config.EventLoops, "gomaxprocs", runtime.GOMAXPROCS(0),

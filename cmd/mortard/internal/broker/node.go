@@ -49,12 +49,13 @@ func openNode(ctx context.Context, c *config.Config, s *source, users *access.Co
 		Self: config.ReplicaID(c.NodeID), Addr: c.ListenPeer, Peers: c.Others(), ClientAddrs: c.ClientAddrs(),
 		Name: config.NodeName, Secret: secret, TLS: c.PeerTLS,
 		Identity: in.identity, Healthy: healthy, Serve: rules.serve(s.serveCall), Handler: in, Logger: log,
+		Unreleased: s.memory.peerReceiveBytes(),
 	})
 	if err != nil {
 		return nil, err
 	}
 	o := engine.NodeOptions{
-		Engine: c.EngineOptions(log), Self: config.ReplicaID(c.NodeID), Name: config.NodeName, Rank: c.Rank(), Peers: t,
+		Engine: s.memory.engineOptions(c), Self: config.ReplicaID(c.NodeID), Name: config.NodeName, Rank: c.Rank(), Peers: t,
 		Heartbeat: ms(c.LeaseHeartbeatMs), Lease: ms(c.LeaseMs), QuorumTimeout: ms(c.QuorumTimeoutMs),
 		SoftGap: ms(c.FollowerSoftGapMs), SoftGapBytes: uint64(c.FollowerSoftGapBytes), HardGap: ms(c.FollowerHardGapMs),
 		OffloadBytes: c.FollowerOffloadBytes, Rejoin: t.Reconnect, Nodes: c.NodeInfos(), DefaultShards: c.NewShards(),

@@ -48,6 +48,7 @@ func startRocketMQ(b *broker, secure *config.TLS) (listener, error) {
 	o := rocketmq.Options{
 		Addr: c.ListenRocketMQ, Dial: dialer.dial, Access: b.access, Usable: b.rocketMQUsable, Now: b.source.now,
 		MaxAttempts: c.DeliveryMaxAttempts, TLS: secure.Server(), TLSOptional: c.TLSOptional, Logger: b.log,
+		Memory: b.source.memory.gateways,
 	}
 	if auto {
 		o.Addr = autoRocketMQAddr

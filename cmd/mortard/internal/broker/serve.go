@@ -87,6 +87,7 @@ func (b *broker) start(ctx context.Context) error {
 		return err
 	}
 	setProcs(c.Shards) // for recovery; fitResources corrects it
+	b.source.memory = newMemory(ctx, c, b.log)
 	host.LimitWakeLatency(ctx, c.CPULatencyUs, b.log)
 	b.log.Info("starting", logevent.BrokerStarting.Attr(), "version", version.Name(), "commit", version.Commit(), "data_dir", c.DataDir, "pid", os.Getpid())
 	if b.lock.IsEmpty() {
@@ -118,7 +119,7 @@ func (b *broker) start(ctx context.Context) error {
 	o := client.Options{
 		Addr: c.ListenClient, Loops: c.EventLoops, Access: b.access, Logger: b.log, Handler: b.backend, TLS: secure.Server(),
 		TLSOptional: c.TLSOptional, NoSendfile: !c.Sendfile, RingSends: c.IOBackend != "pread", Stats: admin.Stats(b.source),
-		KafkaLink: b.source.serveKafkaLink, Clustered: b.node != nil,
+		KafkaLink: b.source.serveKafkaLink, Clustered: b.node != nil, Memory: b.source.memory.Pool,
 	}
 	if c.ListenWS != config.Off {
 		o.WSAddr, o.WSOrigins = c.ListenWS, c.WSOrigins

@@ -39,6 +39,7 @@ type source struct {
 	peers    atomic.Pointer[[]config.Peer]
 	stopping atomic.Bool
 
+	memory      *memory // set before any port opens
 	diagnostics diagnostics
 	security    securityHealth
 	loops       loopHealth
@@ -106,7 +107,7 @@ func (s *source) addProcessStats(snap *admin.Snapshot) {
 		authFailures = api.AuthFailures()
 	}
 	snap.Network = append(snap.Network, metrics.HTTPAuthFailures(authFailures))
-	snap.Network = slices.Concat(snap.Network, metrics.Gateways(), metrics.Clock(s.clockStatus()),
+	snap.Network = slices.Concat(snap.Network, s.memory.counters(), metrics.Clock(s.clockStatus()),
 		metrics.Loops(len(s.loops.names()), s.loops.stalls.Load()))
 }
 

@@ -99,11 +99,14 @@ type Config struct {
 	PinShards         bool
 	// ScrubBytesPerSecond is the rate at which the files of each device are verified. 0 disables that.
 	ScrubBytesPerSecond int64
+	MemoryLimitBytes    int64
 	MemoryBytes         int64
 	TailBytes           int64
 
 	// accessUnknown means that a setting which controls access to the client port could not be parsed.
 	accessUnknown bool
+	// memoryBytesUnset means that MemoryBytes is only the most that the memory limit may give a shard.
+	memoryBytesUnset bool
 }
 
 // Peer is an element of peers.
@@ -235,6 +238,7 @@ func (c *Config) Validate() error {
 	errs = append(errs, c.checkKafka()...)
 	errs = append(errs, c.checkRack()...)
 	errs = append(errs, c.checkRocketMQ()...)
+	errs = append(errs, c.checkMemoryLimit())
 	options := c.EngineOptions(nil)
 	if err := options.Validate(); err != nil {
 		errs = append(errs, err)
@@ -279,8 +283,11 @@ func (c *Config) EngineOptions(log *slog.Logger) engine.Options {
 	o.PinShards = c.PinShards
 	o.ScrubBytes = c.ScrubBytesPerSecond
 	o.MemoryBytes = c.MemoryBytes
+	if c.memoryBytesUnset {
+		o.MemoryBytes = c.MemoryPlan().ShardBytes
+	}
 	o.TinyRuns, o.TinyTimers = tinyLimits()
-	o.TailBytes = cmp.Or(c.TailBytes, thisHost.tailBytes(c))
+	o.TailBytes = cmp.Or(c.TailBytes, thisHost.tailBytes(c, o.MemoryBytes))
 	o.MaxOpenFiles = segmentShare(FileLimit())
 	o.PartitionDefaultCount = c.PartitionDefaultCount
 	o.DeliveryMaxAttempts = c.DeliveryMaxAttempts

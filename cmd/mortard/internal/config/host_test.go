@@ -2,12 +2,10 @@ package config
 
 import (
 	"io"
-	"math"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/fstest"
 
 	"github.com/mortarmq/mortarmq/internal/testca"
 )
@@ -33,7 +31,7 @@ func TestHost_DefaultsFollowItsSize(t *testing.T) {
 		{host{256, 1024 * gib, 65536}, 500 * gib, 16, 4, 96 * mib},
 	} {
 		h := tt.host
-		if loops, shards, tail := h.eventLoops(false), h.newShards(&c, tt.disk), h.tailBytes(&c); loops != tt.loops || shards != tt.shards || tail != tt.tail {
+		if loops, shards, tail := h.eventLoops(false), h.newShards(&c, tt.disk), h.tailBytes(&c, c.MemoryBytes); loops != tt.loops || shards != tt.shards || tail != tt.tail {
 			t.Errorf("%+v: got %d loops, %d shards, a tail of %d", tt, loops, shards, tail)
 		}
 	}
@@ -66,23 +64,6 @@ func TestHost_TLSRaisesOnlyTheDefaultOfEventLoops(t *testing.T) {
 	for want, args := range map[int][]string{11: nil, 16: secure, 3: append(secure, "--event-loops", "3")} {
 		if inv, err := Parse(args, nil, nil); err != nil || inv.Config.EventLoops != want {
 			t.Errorf("%v: got %+v, %v; want %d loops", args, inv, err, want)
-		}
-	}
-}
-
-func TestMemoryLimit_IsTheLowestOfTheCgroups(t *testing.T) {
-	root := fstest.MapFS{
-		"sys/fs/cgroup/pods/memory.max":              {Data: []byte("1000\n")},
-		"sys/fs/cgroup/pods/a/memory.max":            {Data: []byte("max\n")},
-		"sys/fs/cgroup/pods/b/memory.max":            {Data: []byte("500\n")},
-		"sys/fs/cgroup/memory/memory.limit_in_bytes": {Data: []byte("700\n")},
-	}
-	for own, want := range map[string]int64{
-		"": math.MaxInt64, "0::/other\n": math.MaxInt64, "0::/pods/a\n": 1000, "0::/pods/b\n": 500, "5:cpu:/pods/b\n4:memory:/docker/c\n": 700,
-	} {
-		root["proc/self/cgroup"] = &fstest.MapFile{Data: []byte(own)}
-		if got := memoryLimit(root); got != want {
-			t.Errorf("%q: got %d, want %d", own, got, want)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
@@ -93,6 +94,7 @@ func (inv *Invocation) load(fromFlags []override, environ []string) error {
 	c := &inv.Config
 	const unset = math.MinInt
 	c.EventLoops = unset // its default depends on TLS
+	c.MemoryBytes = unset
 	if inv.File != "" {
 		text, err := textio.ReadFile(inv.File)
 		if err != nil {
@@ -124,6 +126,9 @@ func (inv *Invocation) load(fromFlags []override, environ []string) error {
 	}
 	if c.EventLoops == unset {
 		c.EventLoops = thisHost.eventLoops(c.TLSCertFile != "")
+	}
+	if c.MemoryBytes == unset {
+		c.MemoryBytes, c.memoryBytesUnset = memlimit.DefaultShardBytes, true
 	}
 	// A broker that is started without configuration must not be open to the network.
 	if !listenGiven && !c.HasTokens() && !c.RequiresClientCerts() {

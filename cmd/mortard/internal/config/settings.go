@@ -165,10 +165,12 @@ var settings = []setting{
 			"choose the CPUs with taskset or a cpuset"},
 	{"scrub_bytes_per_second", "64KiB to 16GiB, or 0", func(c *Config) any { return &c.ScrubBytesPerSecond },
 		"rate at which each device is read in the background to detect corruption; 0 disables scrubbing"},
+	{"memory_limit_bytes", "at least 200MiB, or 0", func(c *Config) any { return &c.MemoryLimitBytes },
+		"all memory that the process may use; 0 uses the cgroup's limit less a sixteenth, or else the host's memory"},
 	{"memory_bytes", "at least 96MiB", func(c *Config) any { return &c.MemoryBytes },
-		"maximum off-heap memory per shard"},
+		"maximum off-heap memory per shard; the default shrinks to fit the memory limit"},
 	{"tail_bytes", "at least 1MiB and at most half of memory_bytes, or 0", func(c *Config) any { return &c.TailBytes },
-		"cache of recent messages for consumers; 0 uses 1/32 of the host's or cgroup's memory, " +
+		"cache of recent messages for consumers; 0 uses 1/32 of the memory that the process has, " +
 			"up to a quarter of memory_bytes"},
 }
 

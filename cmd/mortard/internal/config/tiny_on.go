@@ -9,3 +9,5 @@ import "os"
 func tinyLimits() (runs, tables bool) {
 	return os.Getenv("MORTARMQ_TEST_TINY_RUNS") != "", os.Getenv("MORTARMQ_TEST_TINY_TABLES") != ""
 }
+
+func tinyBudgets() bool { return os.Getenv("MORTARMQ_TEST_TINY_BUDGETS") != "" }

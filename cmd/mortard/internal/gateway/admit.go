@@ -1,16 +1,26 @@
 package gateway
 
-import "github.com/mortarmq/mortarmq/client"
+import (
+	"context"
+
+	"github.com/mortarmq/mortarmq/client"
+)
 
 // Admit returns the leading messages for which there is memory, and releases the others to their group. Each is charged
 // a receipt, which the caller must issue, and its cost in Memory.Responses, where the caller must return reserved once
-// the response is written. The error is a *LimitError if no message fits in a response.
-func (a *Account) Admit(messages []*client.Message, cost func(*client.Message) int,
+// the response is written. The first message waits its turn for that memory. The error is a *LimitError if ctx ends
+// before then.
+func (a *Account) Admit(ctx context.Context, messages []*client.Message, cost func(*client.Message) int,
 ) (admitted []*client.Message, reserved int, err error) {
-	held, n := a.Hold(len(messages)), 0
+	responses, held, n := a.memory.Responses, a.Hold(len(messages)), 0
 	for ; n < held; n++ {
-		bytes := min(cost(messages[n]), Memory.Responses.Limit/2) // so that every message can be delivered
-		if err = Memory.Responses.Take(a.user, bytes); err != nil {
+		bytes := min(cost(messages[n]), responses.Max()/2) // so that every message can be delivered
+		if n == 0 {
+			err = responses.Wait(ctx, a.user, bytes)
+		} else {
+			err = responses.Take(a.user, bytes)
+		}
+		if err != nil {
 			break
 		}
 		reserved += bytes

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/budget"
 )
 
 // LimitError refuses a call because its user has used up its share of a Budget.
@@ -19,18 +21,51 @@ func (e *LimitError) Error() string {
 		e.User, e.Limit>>20, e.Use)
 }
 
-// Budget divides memory among users. A user may hold as much as it leaves free, so one alone gets about half.
-type Budget struct {
-	// Use says what the memory is for, and Limit is its size in bytes. Neither changes.
-	Use   string
-	Limit int
+const (
+	// smallBytes is the most that a call may take of a Budget's reserve.
+	smallBytes = 64 << 10
+	// maxWaiters bounds one user's calls that wait for a Budget, because each holds some memory of its own.
+	maxWaiters = 512
+)
 
-	mu      sync.Mutex
-	used    int
-	held    map[string]int
-	waiting map[string]*list.List // of *waiter, by user
-	refused uint64
-	waited  time.Time // when somebody last began to wait
+// Budget divides memory among users. A user may hold as much as it leaves free, so one alone gets about half. Small
+// calls may go beyond that, so that a crowd does not stall the other clients of its user.
+type Budget struct {
+	// Use says what the memory is for.
+	Use          string
+	share        *budget.Share
+	reserveBytes int
+
+	mu          sync.Mutex
+	reserveUsed int // the part of the share that small calls have taken beyond their user's part
+	held        map[string]int
+	waiting     map[string]*list.List // of *waiter, by user
+	refused     uint64
+	waited      time.Time // when somebody last began to wait
+}
+
+func newBudget(pool *budget.Pool, spec budget.Spec, use string, reserveBytes int) *Budget {
+	b := &Budget{Use: use, reserveBytes: reserveBytes, held: map[string]int{}, waiting: map[string]*list.List{}}
+	spec.Describe = b.describe
+	b.share = pool.Open(spec)
+	return b
+}
+
+// Max returns the budget's size in bytes while the broker has plenty of memory.
+func (b *Budget) Max() int { return int(b.share.Max()) }
+
+func (b *Budget) describe(u *budget.Usage) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for user, held := range b.held {
+		if int64(held) > u.Held {
+			u.Holder, u.Held = fmt.Sprintf("user %q", user), int64(held)
+		}
+	}
+	for _, line := range b.waiting {
+		u.Waiting += line.Len()
+	}
+	u.Limit = min(u.Limit, max(u.Limit-u.Held, u.Used)) // where the largest user is stopped
 }
 
 type waiter struct {
@@ -42,7 +77,7 @@ type waiter struct {
 func (b *Budget) Stats() (used int, refused uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.used, b.refused
+	return int(b.share.Used()), b.refused
 }
 
 // contended reports whether somebody is waiting, or had to within d.
@@ -52,32 +87,51 @@ func (b *Budget) contended(d time.Duration) bool {
 	return len(b.waiting) > 0 || time.Since(b.waited) < d
 }
 
-// Take takes n bytes now, or returns a *LimitError.
+// Take takes n bytes now, or returns a *LimitError. It does not use the reserve, or pass the user's waiters.
 func (b *Budget) Take(user string, n int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.fits(user, n) {
+	if b.waiting[user] != nil || !b.fits(user, n) {
+		b.share.NoteShortage()
 		return b.refuse(user)
 	}
 	b.add(user, n)
 	return nil
 }
 
-// Wait takes n bytes after the user's earlier waiters have got theirs. It returns a *LimitError if ctx ends first.
+func (b *Budget) takeFromReserve(user string, n int) bool {
+	if n > smallBytes || b.reserveUsed+n > b.reserveBytes {
+		return false
+	}
+	b.reserveUsed += n
+	b.add(user, n)
+	return true
+}
+
+// Wait takes n bytes after the user's earlier waiters have got theirs, or from the reserve. It returns a *LimitError if
+// ctx ends first, or if too many wait.
 func (b *Budget) Wait(ctx context.Context, user string, n int) error {
+	return b.wait(ctx, user, n, true)
+}
+
+func (b *Budget) wait(ctx context.Context, user string, n int, mayUseReserve bool) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	line := b.waiting[user]
-	if line == nil {
-		if b.fits(user, n) {
-			b.add(user, n)
-			return nil
-		}
-		if line = list.New(); b.waiting == nil {
-			b.waiting = map[string]*list.List{}
-		}
+	switch {
+	case line == nil && b.fits(user, n):
+		b.add(user, n)
+		return nil
+	case mayUseReserve && b.takeFromReserve(user, n):
+		return nil
+	case line == nil:
+		line = list.New()
 		b.waiting[user] = line
+	case line.Len() >= maxWaiters:
+		b.share.NoteShortage()
+		return b.refuse(user)
 	}
+	b.share.NoteShortage()
 	w := &waiter{n, make(chan struct{})}
 	b.waited = time.Now()
 	place := line.PushBack(w)
@@ -103,17 +157,21 @@ func (b *Budget) Add(user string, n int) {
 	defer b.mu.Unlock()
 	b.add(user, n)
 	if n < 0 {
+		// Whose bytes these were is not known. What small calls still hold then counts against the user's part.
+		b.reserveUsed = max(b.reserveUsed+n, 0)
 		b.grant()
 	}
 }
 
-func (b *Budget) fits(user string, n int) bool { return b.held[user]+n <= b.Limit-b.used }
+// fits reports whether a user may take n more bytes. The last call may exceed what the memory pool allows, so that no
+// size is refused permanently.
+func (b *Budget) fits(user string, n int) bool {
+	held, used := int64(b.held[user]), b.share.Used()
+	return held+int64(n) <= b.share.Max()-used && held < b.share.Limit()-used
+}
 
 func (b *Budget) add(user string, n int) {
-	if b.held == nil {
-		b.held = map[string]int{}
-	}
-	b.used += n
+	b.share.Add(int64(n))
 	b.held[user] += n
 	if b.held[user] == 0 {
 		delete(b.held, user)
@@ -129,7 +187,7 @@ func (b *Budget) refusal(user string) error {
 
 func (b *Budget) refuse(user string) error {
 	b.refused++
-	return &LimitError{user, b.Use, b.Limit}
+	return &LimitError{user, b.Use, int(b.share.Limit())}
 }
 
 func (b *Budget) grant() {

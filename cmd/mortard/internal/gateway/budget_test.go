@@ -6,11 +6,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/budget"
 )
 
 func TestBudget_AUserWaitsInOrderAndDelaysNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, results := &Budget{Limit: 100}, make(chan error, 4)
+		b, results := newBudget(nil, budget.Spec{Max: 100}, "test", 0), make(chan error, 4)
 		wait := func(user string, n int, timeout time.Duration) {
 			go func() {
 				ctx, cancel := context.WithTimeout(t.Context(), timeout)
@@ -44,7 +46,8 @@ func TestBudget_AUserWaitsInOrderAndDelaysNoOther(t *testing.T) {
 }
 
 func TestAccount_ReceiptsAreLimitedAcrossSessions(t *testing.T) {
-	one, two, held := &Account{user: "ann"}, &Account{user: "ann"}, 0
+	m := NewMemory(nil, budget.Fixed)
+	one, two, held := newAccount(m, "ann"), newAccount(m, "ann"), 0
 	for one.Hold(1) == 1 {
 		held++
 	}
@@ -53,7 +56,39 @@ func TestAccount_ReceiptsAreLimitedAcrossSessions(t *testing.T) {
 	}
 	one.close()
 	one.Unhold(1)
-	if used, _ := Memory.Receipts.Stats(); used != 0 || two.Ready(t.Context()) != nil {
+	if used, _ := m.Receipts.Stats(); used != 0 || two.Ready(t.Context()) != nil {
 		t.Errorf("a closed session is charged %d bytes", used)
 	}
+}
+
+// The crowd and the quiet client are one user, as all clients of a broker without an auth file are.
+func TestMemory_AQuietCallPassesACrowdOfItsUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMemory(budget.NewPool(32<<20, nil), budget.Priority)
+		quiet := newAccount(m, "ann")
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		for _, b := range []*Budget{m.Requests, m.Deliveries, m.Responses} {
+			for range 10 {
+				go func() { _ = b.Wait(ctx, "ann", 40<<20) }()
+			}
+			synctest.Wait()
+			if u := b.share.Usage(); u.Used != 40<<20 || u.Waiting != 9 || u.Holder != `user "ann"` || !u.Full() {
+				t.Fatalf("want one call that exceeds the pool, and nine that wait: %+v", u)
+			}
+		}
+		began := time.Now()
+		err := errors.Join(m.Requests.Wait(ctx, "ann", 10_000), quiet.Ready(ctx), quiet.Wait(ctx, 10_000),
+			m.Responses.Wait(ctx, "ann", 10_000), m.Sessions.Take("ann", sessionBytes))
+		if err != nil || time.Since(began) != 0 {
+			t.Errorf("after %v the quiet client got %v", time.Since(began), err)
+		}
+		brief, end := context.WithTimeout(ctx, time.Second)
+		defer end()
+		for m.Responses.Wait(brief, "ann", smallBytes) == nil {
+		}
+		if used, _ := m.Responses.Stats(); used > 41<<20 {
+			t.Errorf("small calls have filled the budget to %d bytes", used)
+		}
+	})
 }

@@ -34,7 +34,8 @@ type Caller struct {
 
 // Options configure a Gateway.
 type Options struct {
-	Dial DialFunc
+	Dial   DialFunc
+	Memory *Memory
 	// MaxSessions bounds the sessions of all pools. One user gets half, and then the error from Refuse.
 	MaxSessions int
 	Refuse      func(user string, held, limit int) error

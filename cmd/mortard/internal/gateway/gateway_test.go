@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -68,7 +69,7 @@ func simulate(t *testing.T, test func(*listener)) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &listener{T: t, finished: make(chan error, 10)}
 		l.gateway = New(Options{
-			MaxSessions: 4, IdleTimeout: idle, OpenTimeout: openTimeout,
+			Memory: NewMemory(nil, budget.Fixed), MaxSessions: 4, IdleTimeout: idle, OpenTimeout: openTimeout,
 			Refuse: func(string, int, int) error { return errFull },
 			Dial: func(ctx context.Context, _, _ string, _ ...client.Option) (*client.Client, error) {
 				return client.Dial(ctx, "127.0.0.1:1", client.WithDialer(connect), client.WithLogger(nil))
@@ -89,7 +90,7 @@ func (l *listener) try(ctx context.Context, group string) (*Session[table], erro
 	return l.pool.Get(ctx, Caller{}, Key{Group: group}, func(ctx context.Context, _ *Session[table]) (table, error) {
 		select {
 		case <-time.After(time.Duration(l.election.Load())):
-			return NewReceipts[*delivery]("id.", client.NackOptions{Error: "too late"}, new(Account), &l.counters), nil
+			return NewReceipts[*delivery]("id.", client.NackOptions{Error: "too late"}, newAccount(l.gateway.opts.Memory, ""), &l.counters), nil
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}

@@ -3,20 +3,44 @@ package gateway
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/budget"
 )
 
-// Memory is what all gateways of the process may use together; docs/reference/host.md lists it. Each stage of a
-// message has its own budget, so that a full one never stops the calls that would drain it.
-var Memory = struct{ Sessions, Requests, Deliveries, Responses, Receipts Budget }{
-	Sessions:   Budget{Use: "sessions", Limit: 512 << 20},
-	Requests:   Budget{Use: "requests in progress", Limit: 256 << 20},
-	Deliveries: Budget{Use: "messages on their way to consumers", Limit: 128 << 20},
-	Responses:  Budget{Use: "responses that consumers have yet to read", Limit: 256 << 20},
-	Receipts:   Budget{Use: "receipts of unacknowledged messages", Limit: 128 << 20},
+// Memory is what all gateways of a broker may use together; docs/reference/memory.md lists it. Each stage of a message
+// has its own budget, so that a full one never stops the calls that would drain it.
+type Memory struct {
+	Sessions, Requests, Deliveries, Responses, Receipts *Budget
+	// turns paces receives while Deliveries is contended. Nobody knows the size of what a receive will bring. If all
+	// asked at once, the leader would queue more than it can hold, for calls that end before it is read.
+	turns *Budget
+}
+
+// NewMemory returns budgets that borrow from a pool, which may be nil. lasting is the kind of those for sessions and
+// receipts.
+func NewMemory(pool *budget.Pool, lasting budget.Kind) *Memory {
+	reserve := int(min(maxReserveBytes, pool.Size()/reserveDivisor))
+	return &Memory{
+		Sessions: newBudget(pool, budget.Spec{Name: "gateway_sessions", Kind: lasting, Max: 512 << 20}, "sessions", 0),
+		Requests: newBudget(pool, budget.Spec{Name: "gateway_requests", Max: 256 << 20},
+			"requests in progress", reserve),
+		Deliveries: newBudget(pool, budget.Spec{Name: "gateway_deliveries", Max: maxDeliveryBytes},
+			"messages on their way to consumers", reserve),
+		Responses: newBudget(pool, budget.Spec{Name: "gateway_responses", Max: 256 << 20},
+			"responses that consumers have yet to read", reserve),
+		Receipts: newBudget(pool, budget.Spec{Name: "gateway_receipts", Kind: lasting, Max: 128 << 20},
+			"receipts of unacknowledged messages", 0),
+		turns: newBudget(nil, budget.Spec{Max: maxDeliveryBytes}, "", 0),
+	}
 }
 
 const (
+	maxDeliveryBytes = 128 << 20
+	// A reserve for small calls is 1/reserveDivisor of the memory pool, up to maxReserveBytes.
+	reserveDivisor  = 32
+	maxReserveBytes = 8 << 20
 	// What a session, each partition of its topic, and a receipt are charged.
 	sessionBytes   = 96 << 10
 	partitionBytes = 512
@@ -26,10 +50,6 @@ const (
 	maxDeliveryWait = 20 * time.Second
 )
 
-// turns paces receives while Memory.Deliveries is contended. Nobody knows the size of what a receive will bring. If all
-// asked at once, the leader would queue more than it can hold, for calls that end before it is read.
-var turns = Budget{Limit: Memory.Deliveries.Limit}
-
 const (
 	// turnBytes is what a receive is assumed to bring. Its turn ends when it has messages, or after maxTurn.
 	turnBytes = 8 << 20
@@ -38,9 +58,19 @@ const (
 	pacingCooldown = 2 * time.Second
 )
 
+// turnCost returns what a turn takes of m.turns. It grows as the limit of Deliveries shrinks.
+func (m *Memory) turnCost() int {
+	return int(min(turnBytes*maxDeliveryBytes/m.Deliveries.share.Limit(), maxDeliveryBytes/2))
+}
+
 // Account is one session's part of Memory. It implements client.MemoryLimit.
 type Account struct {
-	user string
+	memory *Memory
+	user   string
+	// deliveryBytes is what the session holds of Deliveries.
+	deliveryBytes atomic.Int64
+	// hadLarge is set if it has held more than smallBytes since its last receive began.
+	hadLarge atomic.Bool
 
 	mu       sync.Mutex
 	receipts int
@@ -48,33 +78,52 @@ type Account struct {
 	endTurn  func() // of the latest paced receive, or nil
 }
 
+func newAccount(m *Memory, user string) *Account { return &Account{memory: m, user: user} }
+
 // Wait implements client.MemoryLimit.
 func (a *Account) Wait(ctx context.Context, n int) error {
 	ctx, cancel := context.WithTimeout(ctx, maxDeliveryWait)
 	defer cancel()
-	return Memory.Deliveries.Wait(ctx, a.user, n)
+	if err := a.memory.Deliveries.wait(ctx, a.user, n, a.deliveryBytes.Load() <= smallBytes); err != nil {
+		return err
+	}
+	a.countDelivery(n)
+	return nil
 }
 
 // Add implements client.MemoryLimit.
-func (a *Account) Add(n int) { Memory.Deliveries.Add(a.user, n) }
+func (a *Account) Add(n int) {
+	a.memory.Deliveries.Add(a.user, n)
+	a.countDelivery(n)
+}
 
-// Ready precedes a receive. It waits while the user's earlier deliveries wait for memory. It returns a *LimitError if
-// ctx ends first, or if the user can have no more receipts.
+func (a *Account) countDelivery(n int) {
+	if a.deliveryBytes.Add(int64(n)) > smallBytes {
+		a.hadLarge.Store(true)
+	}
+}
+
+// Ready precedes a receive. If the previous one brought much, it waits while the user's earlier deliveries wait for
+// memory. It returns a *LimitError if ctx ends first, or if the user can have no more receipts.
 func (a *Account) Ready(ctx context.Context) error {
-	if err := Memory.Receipts.Take(a.user, receiptBytes); err != nil {
+	m := a.memory
+	if err := m.Receipts.Take(a.user, receiptBytes); err != nil {
 		return err
 	}
-	Memory.Receipts.Add(a.user, -receiptBytes)
-	if !Memory.Deliveries.contended(pacingCooldown) {
+	m.Receipts.Add(a.user, -receiptBytes)
+	if !a.hadLarge.Swap(false) || !m.Deliveries.contended(pacingCooldown) {
 		return nil
 	}
-	if err := turns.Wait(ctx, a.user, turnBytes); err != nil {
-		return Memory.Deliveries.refusal(a.user)
+	cost := m.turnCost()
+	if err := m.turns.Wait(ctx, a.user, cost); err != nil {
+		a.hadLarge.Store(true)
+		return m.Deliveries.refusal(a.user)
 	}
-	err := Memory.Deliveries.Wait(ctx, a.user, 0)
+	err := m.Deliveries.wait(ctx, a.user, 0, false)
+	a.hadLarge.Store(err != nil)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.endTurn = sync.OnceFunc(func() { turns.Add(a.user, -turnBytes) })
+	a.endTurn = sync.OnceFunc(func() { m.turns.Add(a.user, -cost) })
 	time.AfterFunc(maxTurn, a.endTurn)
 	return err
 }
@@ -89,7 +138,7 @@ func (a *Account) Hold(n int) int {
 	if a.closed {
 		return 0
 	}
-	for n > 0 && Memory.Receipts.Take(a.user, n*receiptBytes) != nil {
+	for n > 0 && a.memory.Receipts.Take(a.user, n*receiptBytes) != nil {
 		n /= 2
 	}
 	a.receipts += n
@@ -102,12 +151,12 @@ func (a *Account) Unhold(n int) {
 	defer a.mu.Unlock()
 	n = min(n, a.receipts)
 	a.receipts -= n
-	Memory.Receipts.Add(a.user, -n*receiptBytes)
+	a.memory.Receipts.Add(a.user, -n*receiptBytes)
 }
 
 func (a *Account) close() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	Memory.Receipts.Add(a.user, -a.receipts*receiptBytes)
+	a.memory.Receipts.Add(a.user, -a.receipts*receiptBytes)
 	a.receipts, a.closed = 0, true
 }

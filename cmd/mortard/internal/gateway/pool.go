@@ -85,14 +85,15 @@ func (p *Pool[V]) acquire(who Caller, key Key, open Opener[V]) (_ *Session[V], e
 	if held, ok := g.shares.Acquire(who.User, limit); !ok {
 		return nil, g.opts.Refuse(who.User, held, limit)
 	}
-	if err := Memory.Sessions.Take(who.User, sessionBytes); err != nil {
+	if err := g.opts.Memory.Sessions.Take(who.User, sessionBytes); err != nil {
 		g.shares.Release(who.User)
 		return nil, err
 	}
-	s := &Session[V]{Key: key, Account: &Account{user: who.User}, pool: p, opened: make(chan struct{}), calls: 1}
+	s := &Session[V]{Key: key, pool: p, opened: make(chan struct{}), calls: 1}
+	s.Account = newAccount(g.opts.Memory, who.User)
 	s.stop, err = g.Go(func(ctx context.Context) { s.run(ctx, who, open) })
 	if err != nil {
-		Memory.Sessions.Add(who.User, -sessionBytes)
+		g.opts.Memory.Sessions.Add(who.User, -sessionBytes)
 		g.shares.Release(who.User)
 		return nil, err
 	}
@@ -129,7 +130,7 @@ func (s *Session[V]) run(ctx context.Context, who Caller, open Opener[V]) {
 	defer g.open.Add(-1)
 	defer g.shares.Release(who.User)
 	charged := sessionBytes
-	defer func() { Memory.Sessions.Add(who.User, -charged) }()
+	defer func() { g.opts.Memory.Sessions.Add(who.User, -charged) }()
 	defer s.Account.close()
 	defer s.End(nil)
 	dial := g.opts.Dial
@@ -145,7 +146,7 @@ func (s *Session[V]) run(ctx context.Context, who Caller, open Opener[V]) {
 	}
 	if v, ok := any(s.Value).(interface{ Topic() client.Topic }); ok && s.err == nil {
 		charged += partitionBytes * int(v.Topic().Partitions)
-		Memory.Sessions.Add(who.User, charged-sessionBytes)
+		g.opts.Memory.Sessions.Add(who.User, charged-sessionBytes)
 	}
 	cancel()
 	if s.err != nil {

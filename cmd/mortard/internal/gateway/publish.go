@@ -26,7 +26,7 @@ type Outcome struct {
 // Publish stores records in order, through a Producer with FailFast. While a quota or a full disk refuses them all, it
 // retries until giveUp, which may be zero. Once some are stored it retries the others until ctx ends, because callers
 // repeat whole requests.
-func Publish(ctx context.Context, p *client.Producer, user string, records []client.Record,
+func (m *Memory) Publish(ctx context.Context, p *client.Producer, user string, records []client.Record,
 	giveUp time.Time,
 ) []Outcome {
 	outcomes, todo := make([]Outcome, len(records)), make([]int, len(records))
@@ -34,7 +34,7 @@ func Publish(ctx context.Context, p *client.Producer, user string, records []cli
 		todo[i] = i
 	}
 	for {
-		send(ctx, p, user, records, todo, outcomes)
+		m.send(ctx, p, user, records, todo, outcomes)
 		todo = slices.DeleteFunc(todo, func(i int) bool { return outcomes[i].Err == nil })
 		if !errors.Is(Failure(outcomes), client.ErrNotStored) ||
 			(len(todo) == len(records) && time.Now().After(giveUp)) {
@@ -63,7 +63,7 @@ func Failure(outcomes []Outcome) (failure error) {
 // That has no race: the Producer sends nothing between a failure and the return of its callback, which cancels.
 //
 // The Producer's copies are charged for as long as it keeps them, which may be longer than the call.
-func send(ctx context.Context, p *client.Producer, user string, records []client.Record, todo []int,
+func (m *Memory) send(ctx context.Context, p *client.Producer, user string, records []client.Record, todo []int,
 	outcomes []Outcome,
 ) {
 	type report struct {
@@ -75,7 +75,7 @@ func send(ctx context.Context, p *client.Producer, user string, records []client
 	defer stop(nil)
 	for _, i := range todo {
 		bytes := Size(records[i].Key, records[i].Value, records[i].Properties)
-		Memory.Requests.Add(user, bytes) // this request is admitted already; it holds back later ones
+		m.Requests.Add(user, bytes) // this request is admitted already; it holds back later ones
 		done := func(r client.Result, err error) {
 			switch {
 			case errors.Is(err, context.Canceled) && sending.Err() != nil:
@@ -86,7 +86,7 @@ func send(ctx context.Context, p *client.Producer, user string, records []client
 			if err != nil {
 				stop(err)
 			}
-			Memory.Requests.Add(user, -bytes)
+			m.Requests.Add(user, -bytes)
 			reports <- report{i, Outcome{r, err}}
 		}
 		outcomes[i].Err = ErrUnconfirmed

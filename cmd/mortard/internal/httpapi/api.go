@@ -13,8 +13,10 @@ import (
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi/internal/monitor"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/admin"
 	netclient "github.com/mortarmq/mortarmq/net/client"
@@ -41,6 +43,10 @@ type Options struct {
 	Gate   *Gate
 	// Dial connects to the broker or its cluster on behalf of the HTTP client at remote.
 	Dial func(ctx context.Context, token, remote string, opts ...client.Option) (*client.Client, error)
+	// Memory has the budgets of requests. nil gives the API its own.
+	Memory *gateway.Memory
+	// MemoryReport describes this node's memory.
+	MemoryReport func() *admin.Memory
 	// Connections lists this node's client connections.
 	Connections func() []netclient.Connection
 	// Listeners counts this node's open connections.
@@ -71,6 +77,9 @@ type API struct {
 
 // New returns the API. Close it before the broker stops.
 func New(opts Options) *API {
+	if opts.Memory == nil {
+		opts.Memory = gateway.NewMemory(nil, budget.Fixed)
+	}
 	config := huma.DefaultConfig("MortarMQ HTTP API", "1")
 	config.CreateHooks, config.DocsPath, config.SchemasPath = nil, "", "" // the default documentation page loads from a CDN
 	config.OpenAPIPath = ""                                               // see serveDocument
@@ -83,7 +92,7 @@ func New(opts Options) *API {
 	config.Security = []map[string][]string{{"token": {}}}
 	a := &API{opts: opts, mux: http.NewServeMux()}
 	a.relay = relay{Peers: opts.Peers, nodes: opts.Nodes}
-	a.receivers = newReceivers(opts.Dial)
+	a.receivers = newReceivers(opts.Dial, opts.Memory)
 	a.scans, a.monitor, a.stopMonitor = make(chan struct{}, maxScans), monitor.New(a.stats), func() {}
 	a.monitor.Latency = opts.Latency
 	a.spec = humago.NewWithPrefix(a.mux, Prefix, config)
@@ -104,6 +113,8 @@ func (a *API) addRoutes() {
 	handle(a, "GET /history", "get-history", anyGrant, "Show the rates and due messages of the last 15 minutes",
 		a.getHistory)
 	handle(a, "GET /connections", "list-connections", needs(access.ManageCluster), "List this node's client connections", a.listConnections)
+	handle(a, "GET /memory", "get-memory", needs(access.ManageCluster), "Show this node's memory limit and budgets",
+		a.getMemory)
 	handle(a, "POST /clock/accept", "accept-clock", needs(access.ManageCluster),
 		"Make a standalone broker use its host's clock at once, or preview that", a.acceptClock)
 

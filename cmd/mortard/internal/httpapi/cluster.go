@@ -148,6 +148,10 @@ func (a *API) nodes(snap *admin.Snapshot) []nodeState {
 	return list
 }
 
+func (a *API) getMemory(context.Context, *struct{}) (admin.Memory, error) {
+	return *a.opts.MemoryReport(), nil
+}
+
 type connectionList struct {
 	Connections []connection `json:"connections" doc:"Oldest first"`
 	Total       int          `json:"total"`

@@ -2,8 +2,10 @@ package httpapi
 
 import (
 	"context"
+	"net/http"
 	"reflect"
 	"strings"
+	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
@@ -26,11 +28,14 @@ func handle[In, Out any](a *API, pattern, id string, grant rule, summary string,
 				return
 			}
 		}
-		held := &charges{user: callerOf(r.Context()).User()}
+		held := &charges{memory: a.opts.Memory, user: callerOf(r.Context()).User()}
 		defer held.release()
 		if err := held.reserve(r, id); err != nil {
 			writeProblem(w, problemOf(err))
 			return
+		}
+		if held.request > 0 { // the wait for memory does not count against the upload
+			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(requestTimeout))
 		}
 		if refusal := checkBody(r, takesBody); refusal != nil {
 			writeProblem(w, refusal)

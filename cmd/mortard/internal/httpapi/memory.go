@@ -27,6 +27,7 @@ var readsPages = map[string]bool{"browse": true, "find": true, "list-dead-letter
 
 // charges is what a request holds of gateway.Memory until its response is written.
 type charges struct {
+	memory            *gateway.Memory
 	user              string
 	request, response int
 }
@@ -40,13 +41,13 @@ func (c *charges) reserve(r *http.Request, operation string) error {
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	if n := bodyCost(maxLength(r)); n > 0 {
-		if err := gateway.Memory.Requests.Wait(ctx, c.user, n); err != nil {
+		if err := c.memory.Requests.Wait(ctx, c.user, n); err != nil {
 			return err
 		}
 		c.request = n
 	}
 	if readsPages[operation] {
-		if err := gateway.Memory.Responses.Wait(ctx, c.user, responseCopies*maxPageBytes); err != nil {
+		if err := c.memory.Responses.Wait(ctx, c.user, responseCopies*maxPageBytes); err != nil {
 			return err
 		}
 		c.response = responseCopies * maxPageBytes
@@ -55,8 +56,8 @@ func (c *charges) reserve(r *http.Request, operation string) error {
 }
 
 func (c *charges) release() {
-	gateway.Memory.Requests.Add(c.user, -c.request)
-	gateway.Memory.Responses.Add(c.user, -c.response)
+	c.memory.Requests.Add(c.user, -c.request)
+	c.memory.Responses.Add(c.user, -c.response)
 }
 
 // maxLength returns a bound on the length of r's body. It reads the start of a chunked one, which is usually small.

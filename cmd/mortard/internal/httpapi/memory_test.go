@@ -5,12 +5,15 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
+	"github.com/mortarmq/mortarmq/internal/budget"
 )
 
 func TestCharges_ASmallChunkedBodyIsFree(t *testing.T) {
 	for length, want := range map[int]int{0: 0, smallBody: 0, 3 * smallBody: bodyCost(maxBodyBytes)} {
 		r := &http.Request{ContentLength: -1, Body: io.NopCloser(strings.NewReader(strings.Repeat("x", length)))}
-		var held charges
+		held := charges{memory: gateway.NewMemory(nil, budget.Fixed)}
 		if err := held.reserve(r, "receive"); err != nil || held.request != want {
 			t.Errorf("%d bytes are charged %d, want %d: %v", length, held.request, want, err)
 		}

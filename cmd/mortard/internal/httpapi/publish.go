@@ -107,7 +107,7 @@ func publish(ctx context.Context, c *client.Client, in *publishInput) (result pu
 		return result, fmt.Errorf("partition %d is outside 0..%d: %w", *partition, n-1, protocol.CodeUnknownPartition)
 	}
 	deadline, _ := ctx.Deadline()
-	outcomes := gateway.Publish(ctx, p, callerOf(ctx).User(), records, deadline.Add(-lastAttemptTime))
+	outcomes := chargesOf(ctx).memory.Publish(ctx, p, callerOf(ctx).User(), records, deadline.Add(-lastAttemptTime))
 	if !slices.ContainsFunc(outcomes, func(o gateway.Outcome) bool { return !errors.Is(o.Err, client.ErrNotStored) }) {
 		return result, outcomes[0].Err
 	}

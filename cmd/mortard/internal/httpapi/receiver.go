@@ -33,9 +33,9 @@ type receiver struct {
 	receipts *gateway.Receipts[*client.Message]
 }
 
-func newReceivers(dial gateway.DialFunc) *receivers {
+func newReceivers(dial gateway.DialFunc, memory *gateway.Memory) *receivers {
 	g := gateway.New(gateway.Options{
-		Dial: dial, MaxSessions: maxReceivers, IdleTimeout: receiverIdle, OpenTimeout: requestTimeout,
+		Dial: dial, Memory: memory, MaxSessions: maxReceivers, IdleTimeout: receiverIdle, OpenTimeout: requestTimeout,
 		Refuse: func(user string, held, limit int) error {
 			return shareUsedUp(user, held, limit, "receivers (one for each token, topic and group)")
 		},

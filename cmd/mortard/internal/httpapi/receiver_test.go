@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
+	"github.com/mortarmq/mortarmq/internal/budget"
 )
 
 func TestReceivers_OneUserCannotTakeThemAll(t *testing.T) {
@@ -17,7 +18,7 @@ func TestReceivers_OneUserCannotTakeThemAll(t *testing.T) {
 		rs := newReceivers(func(ctx context.Context, _, _ string, _ ...client.Option) (*client.Client, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
-		})
+		}, gateway.NewMemory(nil, budget.Fixed))
 		defer rs.gateway.Close()
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()

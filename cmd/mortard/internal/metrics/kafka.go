@@ -3,26 +3,9 @@ package metrics
 import (
 	"slices"
 
-	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/kafka"
 )
-
-// Budgets describes memory budgets.
-func Budgets(budgets []budget.Usage) (counters []admin.Counter) {
-	for _, u := range budgets {
-		for _, c := range []admin.Counter{
-			gauge("mortarmq_budget_used_bytes", u.Used, "Memory that clients hold of a budget."),
-			gauge("mortarmq_budget_limit_bytes", u.Limit, "The size of a memory budget, including its reserve."),
-			gauge("mortarmq_budget_waiting_clients", int64(u.Waiting), "Clients that wait for a memory budget."),
-			counter("mortarmq_budget_waits_total", u.Waits, "Times that a client had to wait for a memory budget."),
-		} {
-			c.Budget = u.Name
-			counters = append(counters, c)
-		}
-	}
-	return counters
-}
 
 // Kafka describes the Kafka listener.
 func Kafka(n kafka.Stats, m kafka.Membership) []admin.Counter {

@@ -27,27 +27,27 @@ func ClientPort(n *client.Stats) []admin.Counter {
 		{Name: "mortarmq_network_busy_total", Help: "Publishes refused because the connection had too many in flight (0x4001).", Value: float64(n.Busy)},
 		{Name: "mortarmq_network_received_bytes_total", Help: "Bytes received from clients.", Value: float64(n.BytesIn)},
 		{Name: "mortarmq_network_sent_bytes_total", Help: "Bytes sent to clients.", Value: float64(n.BytesOut)},
-		{Name: "mortarmq_network_partial_frame_bytes", Help: "Memory held by incomplete frames: at most 512 MiB, plus 32 MiB for unauthenticated connections.", Gauge: true, Value: float64(n.PartialBytes)},
+		{Name: "mortarmq_network_partial_frame_bytes", Help: "Memory held by incomplete frames: at most 512 MiB, plus 32 MiB each for small frames and for unauthenticated connections.", Gauge: true, Value: float64(n.PartialBytes)},
 		{Name: "mortarmq_network_large_frame_bytes", Help: "Memory held by large frames that await the journal: at most 512 MiB, plus 16 MiB for small requests.", Gauge: true, Value: float64(n.OwnedBytes)},
 	}...)
 }
 
 // Gateways describes the memory that the gateways of the process share.
-func Gateways() (counters []admin.Counter) {
+func Gateways(m *gateway.Memory) (counters []admin.Counter) {
 	var refusals uint64
 	add := func(name string, b *gateway.Budget) {
 		used, refused := b.Stats()
 		refusals += refused
 		counters = append(counters, admin.Counter{
 			Name: name, Gauge: true, Value: float64(used),
-			Help: fmt.Sprintf("Gateway memory for %s. The limit is %d MiB.", b.Use, b.Limit>>20),
+			Help: fmt.Sprintf("Gateway memory for %s. The limit is at most %d MiB.", b.Use, b.Max()>>20),
 		})
 	}
-	add("mortarmq_gateway_session_bytes", &gateway.Memory.Sessions)
-	add("mortarmq_gateway_request_bytes", &gateway.Memory.Requests)
-	add("mortarmq_gateway_delivery_bytes", &gateway.Memory.Deliveries)
-	add("mortarmq_gateway_response_bytes", &gateway.Memory.Responses)
-	add("mortarmq_gateway_receipt_bytes", &gateway.Memory.Receipts)
+	add("mortarmq_gateway_session_bytes", m.Sessions)
+	add("mortarmq_gateway_request_bytes", m.Requests)
+	add("mortarmq_gateway_delivery_bytes", m.Deliveries)
+	add("mortarmq_gateway_response_bytes", m.Responses)
+	add("mortarmq_gateway_receipt_bytes", m.Receipts)
 	return append(counters, admin.Counter{
 		Name: "mortarmq_gateway_memory_refusals_total", Value: float64(refusals),
 		Help: "Times that a user's share of gateway memory refused a call or shortened a response.",

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -34,12 +35,13 @@ type listener struct {
 	limit, open     atomic.Int64
 	unauthenticated connlimit.Evictable
 	unread          connlimit.Shares
+	memory          *gateway.Memory
 	accepting       context.Context // ends with Close
 	stopAccepting   context.CancelFunc
 }
 
-func newListener(tcp net.Listener, n *counters, log *warnings) *listener {
-	l := &listener{Listener: tcp, counters: n, log: log}
+func newListener(tcp net.Listener, memory *gateway.Memory, n *counters, log *warnings) *listener {
+	l := &listener{memory: memory, Listener: tcp, counters: n, log: log}
 	l.limit.Store(defaultMaxConnections)
 	l.accepting, l.stopAccepting = context.WithCancel(context.Background())
 	return l
@@ -76,7 +78,8 @@ func (l *listener) Accept() (net.Conn, error) {
 			continue
 		}
 		c := &conn{Conn: tcp, listener: l, remote: tcp.RemoteAddr().String()}
-		c.unread = &unread{shares: &l.unread, byUser: map[string]int{}}
+		c.memory = l.memory
+		c.unread = &unread{shares: &l.unread, responses: l.memory.Responses, byUser: map[string]int{}}
 		c.alive, c.closed = context.WithCancel(context.Background())
 		c.cancelCloseOnStop = context.AfterFunc(l.accepting, func() { _ = tcp.Close() })
 		l.counters.accepted.Add(1)
@@ -96,6 +99,7 @@ type conn struct {
 	alive    context.Context // ends with Close
 	closed   context.CancelFunc
 	closing  sync.Once
+	memory   *gateway.Memory
 	unread   *unread
 	// cancelCloseOnStop keeps listener.Close from closing the connection. It may be called repeatedly.
 	cancelCloseOnStop func() bool

@@ -180,7 +180,7 @@ func (p *publisher) publish(ctx context.Context, who *caller, topic string,
 		s.Release(err)
 		return nil, err
 	}
-	outcomes, stored := gateway.Publish(ctx, s.Value.producer, who.User(), records, time.Time{}), false
+	outcomes, stored := who.conn.memory.Publish(ctx, s.Value.producer, who.User(), records, time.Time{}), false
 	for i, o := range outcomes {
 		entries = append(entries, entryOf(records[i].Properties.ID, o.Result, o.Err))
 		if o.Err == nil {

@@ -190,11 +190,11 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *gateway.Session[*con
 		gateway.Release(messages)
 		messages = nil
 	}
-	messages, reserved, err := s.Account.Admit(k.undelivered.isolate(messages), responseCost)
+	messages, reserved, err := s.Account.Admit(ctx, k.undelivered.isolate(messages), responseCost)
 	if err != nil {
 		return err
 	}
-	defer gateway.Memory.Responses.Add(c.User(), -reserved)
+	defer c.conn.memory.Responses.Add(c.User(), -reserved)
 	out, invisible := make([]*pb.Message, len(messages)), durationpb.New(p.invisible)
 	for i, m := range messages {
 		out[i] = deliveryOf(p.topic, m)

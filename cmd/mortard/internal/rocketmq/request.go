@@ -16,7 +16,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
@@ -28,10 +27,14 @@ const (
 	// fieldBytes.
 	maxFields  = 32 << 10
 	fieldBytes = 128
+	// maxAlwaysAdmittedFields covers an ordinary message's properties.
+	maxAlwaysAdmittedFields = 128
 	// smallRequestBytes is the size up to which the fields are not worth counting.
 	smallRequestBytes = 2 << 10
 	// maxUploadTime is how long a larger request may take to arrive.
 	maxUploadTime = 30 * time.Second
+	// maxMemoryWait is how long a request waits for memory. It is below the clients' default deadline of 3 s.
+	maxMemoryWait = 2 * time.Second
 )
 
 var (
@@ -48,6 +51,7 @@ type frameReader interface {
 
 // requestReader reads a call's requests within the user's share of the node's memory. It is for one goroutine.
 type requestReader struct {
+	ctx      context.Context // the call's
 	frames   frameReader
 	who      *caller
 	reserved int
@@ -57,7 +61,7 @@ type requestReader struct {
 
 func newRequestReader(ctx context.Context, who *caller, n *counters, log *warnings) requestReader {
 	frames := grpc.ServerTransportStreamFromContext(ctx).(frameReader)
-	return requestReader{frames: frames, who: who, counters: n, log: log}
+	return requestReader{ctx: ctx, frames: frames, who: who, counters: n, log: log}
 }
 
 // read decodes the next request. Its memory stays reserved until release.
@@ -107,7 +111,7 @@ func (r *requestReader) decode(b []byte, request proto.Message) error {
 			return r.bad(pb.Code_PAYLOAD_TOO_LARGE, "the request has more than %d fields: send fewer messages or "+
 				"properties at once", maxFields)
 		}
-		if err := r.reserve(fields * fieldBytes); err != nil {
+		if err := r.reserveFields(fields*fieldBytes, len(b)); err != nil {
 			return err
 		}
 	}
@@ -142,7 +146,22 @@ func countFields(b []byte, message protoreflect.MessageDescriptor, limit int) (c
 
 // reserve charges n more bytes to the user until release.
 func (r *requestReader) reserve(n int) error {
-	if err := gateway.Memory.Requests.Take(r.who.User(), n); err != nil {
+	ctx, cancel := context.WithTimeout(r.ctx, timeLeft(r.ctx, maxMemoryWait, responseTime))
+	defer cancel()
+	if err := r.who.conn.memory.Requests.Wait(ctx, r.who.User(), n); err != nil {
+		return err
+	}
+	r.reserved += n
+	return nil
+}
+
+// reserveFields charges the decoded fields of a request of the given length. It does not wait, because the request
+// holds memory already. Fields that take no more than the request itself are never refused.
+func (r *requestReader) reserveFields(n, length int) error {
+	requests := r.who.conn.memory.Requests
+	if n <= max(length, maxAlwaysAdmittedFields*fieldBytes) {
+		requests.Add(r.who.User(), n)
+	} else if err := requests.Take(r.who.User(), n); err != nil {
 		return err
 	}
 	r.reserved += n
@@ -150,7 +169,7 @@ func (r *requestReader) reserve(n int) error {
 }
 
 func (r *requestReader) release() {
-	gateway.Memory.Requests.Add(r.who.User(), -r.reserved)
+	r.who.conn.memory.Requests.Add(r.who.User(), -r.reserved)
 	r.reserved = 0
 }
 

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 )
 
@@ -42,6 +43,8 @@ var errUnread = errors.New("the client leaves too many responses unread")
 // unread accounts for the responses of one connection that have not been written.
 type unread struct {
 	shares *connlimit.Shares // the node's
+	// responses counts the same bytes, so that receives get fewer messages long before a connection is closed.
+	responses *gateway.Budget
 
 	mu           sync.Mutex
 	byUser       map[string]int // what is held of shares
@@ -69,6 +72,7 @@ func (u *unread) add(user string, n int) *charge {
 	switch {
 	case shared:
 		u.byUser[user] += n
+		u.responses.Add(user, n)
 	case u.spare+n <= spareUnreadBytes:
 		u.spare += n
 	default:
@@ -85,6 +89,7 @@ func (u *unread) close() {
 	u.closed = true
 	for user, n := range u.byUser {
 		u.shares.ReleaseN(user, n)
+		u.responses.Add(user, -n)
 	}
 }
 
@@ -101,6 +106,7 @@ func (c *charge) Put(b *[]byte) {
 	default:
 		u.byUser[c.user] -= c.bytes
 		u.shares.ReleaseN(c.user, c.bytes)
+		u.responses.Add(c.user, -c.bytes)
 	}
 }
 

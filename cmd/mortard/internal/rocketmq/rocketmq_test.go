@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -51,7 +52,7 @@ func stalledGateway(t *testing.T) *gateway.Gateway {
 	b := newGateway(func(ctx context.Context, _, _ string, _ ...client.Option) (*client.Client, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
-	})
+	}, gateway.NewMemory(nil, budget.Fixed))
 	t.Cleanup(b.Close)
 	return b
 }

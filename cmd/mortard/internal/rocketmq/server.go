@@ -26,6 +26,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/access/issuer"
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
@@ -55,6 +56,8 @@ type Options struct {
 	// Dial returns a Client that acts for a token. remote is the caller's address, for logs.
 	Dial   func(ctx context.Context, token, remote string, opts ...client.Option) (*client.Client, error)
 	Access *access.Controller
+	// Memory has the budgets of calls. nil gives the listener its own.
+	Memory *gateway.Memory
 	// Usable returns an error while the feature level is too low. Calls are refused with it.
 	Usable func() error
 	// Now returns the broker's time.
@@ -87,10 +90,13 @@ func Listen(o Options) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("opening the RocketMQ port: %w", err)
 	}
+	if o.Memory == nil {
+		o.Memory = gateway.NewMemory(nil, budget.Fixed)
+	}
 	stopping, stop := context.WithCancel(context.Background())
-	s := &Server{gateway: newGateway(o.Dial), stop: stop, served: make(chan struct{})}
+	s := &Server{gateway: newGateway(o.Dial, o.Memory), stop: stop, served: make(chan struct{})}
 	log := &warnings{log: o.Logger}
-	s.listener = newListener(tcp, &s.counters, log)
+	s.listener = newListener(tcp, o.Memory, &s.counters, log)
 	s.grpc = grpc.NewServer(
 		grpc.Creds(newHandshaker(&o, &s.counters, log)),
 		grpc.InTapHandle((&gate{o.Access, &s.counters}).identify),

@@ -22,9 +22,9 @@ const (
 )
 
 // newGateway returns a gateway that dials until a node accepts or refuses the token.
-func newGateway(dial gateway.DialFunc) *gateway.Gateway {
+func newGateway(dial gateway.DialFunc, memory *gateway.Memory) *gateway.Gateway {
 	return gateway.New(gateway.Options{
-		MaxSessions: maxSessions, IdleTimeout: sessionIdle, OpenTimeout: openTimeout,
+		Memory: memory, MaxSessions: maxSessions, IdleTimeout: sessionIdle, OpenTimeout: openTimeout,
 		Dial: func(ctx context.Context, token, remote string, opts ...client.Option) (*client.Client, error) {
 			for {
 				c, err := dial(ctx, token, remote, opts...)

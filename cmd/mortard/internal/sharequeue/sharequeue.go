@@ -43,9 +43,9 @@ type Queues struct {
 }
 
 // New returns Queues, which must be closed.
-func New(dial DialFunc) *Queues {
+func New(dial DialFunc, memory *gateway.Memory) *Queues {
 	g := gateway.New(gateway.Options{
-		MaxSessions: maxWorkers, OpenTimeout: joinTimeout, IdleTimeout: time.Second,
+		Memory: memory, MaxSessions: maxWorkers, OpenTimeout: joinTimeout, IdleTimeout: time.Second,
 		Refuse: func(user string, held, limit int) error {
 			return fmt.Errorf("%w: those of user %q have %d topics in all, which is its share of the node's %d",
 				workqueue.ErrLimit, user, held, limit)

@@ -12,6 +12,7 @@ import { groupPage } from "./pages/group.js";
 import { groupsPage } from "./pages/groups.js";
 import { kafkaGroupPage } from "./pages/kafka-group.js";
 import { letterTopicsPage, lettersPage } from "./pages/letters.js";
+import { memoryPage } from "./pages/memory.js";
 import { messagePage } from "./pages/message.js";
 import { overviewPage } from "./pages/overview.js";
 import { topicPage } from "./pages/topic.js";
@@ -34,6 +35,7 @@ const pages = {
   "/dead-letters": letterTopicsPage,
   "/dead-letters/:group": lettersPage,
   "/connections": connectionsPage,
+  "/memory": memoryPage,
 };
 
 /** @param {string} selector */

@@ -330,6 +330,29 @@ export interface Redrive {
   unreachable?: Unreachable[];
 }
 
+export interface Memory {
+  limit_bytes: number;
+  source: string;
+  warning?: string;
+  resident_bytes: number;
+  heap_limit_bytes: number;
+  heap_live_bytes: number;
+  client_limit_bytes: number;
+  client_bytes: number;
+  budgets: Budget[];
+}
+
+export interface Budget {
+  name: string;
+  used_bytes: number;
+  limit_bytes: number;
+  full: boolean;
+  waiting: number;
+  waits: number;
+  holder?: string;
+  held_bytes?: number;
+}
+
 export interface Connection {
   id: number;
   addr: string;

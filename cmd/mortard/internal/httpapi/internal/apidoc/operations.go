@@ -48,6 +48,7 @@ var usages = map[string]usage{
 	"get-cluster":      {tagCluster, anyGrant + " `time` says how old the totals are."},
 	"get-history":      {tagCluster, anyGrant + " Each node keeps its own samples, in memory."},
 	"list-connections": {tagCluster, "Needs `admin` on `*`."},
+	"get-memory":       {tagCluster, "Needs `admin` on `*`."},
 	"accept-clock":     {tagCluster, "Needs `admin` on `*`. A node with peers responds with 409."},
 
 	"list-topics":     {tagTopics, anyGrant},

@@ -55,6 +55,10 @@ var clusterTypes = map[string]goType{
 	}},
 	"httpapi.clockRequest": {about: "Whether to take the step or only report it"},
 	"httpapi.clockResult":  {"The step from the broker's time to its host's clock", fields{"time": timestamp}},
+	"admin.Memory":         {"This node's memory limit, and what uses it", fields{"budgets": doc("Every budget of this node")}},
+	"admin.Budget": {"The memory that clients share for one purpose", fields{
+		"name": doc("The budget's name, as in the metrics"), "used_bytes": doc("What clients hold of it"),
+	}},
 	"httpapi.Listeners":    {about: "Open connections, by listener. A listener that is off has 0"},
 	"httpapi.KafkaCluster": {about: "Several replica groups that Kafka clients see as one cluster"},
 	"httpapi.blockedGroup": {about: "A stalled consumer group that more consumers would not help"},

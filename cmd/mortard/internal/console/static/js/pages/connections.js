@@ -1,8 +1,9 @@
 import { get } from "../api.js";
-import { button, empty, facts, heading, muted, row, table, visit } from "../dom.js";
+import { empty, facts, heading, muted, table } from "../dom.js";
 import { bytes, count, duration } from "../format.js";
 import { live, pagedList } from "../live.js";
 import { cluster } from "../monitor.js";
+import { nodeChoice } from "../node-choice.js";
 import { listeners } from "../nodes.js";
 
 /** @import { Cluster, Connection, Visit } from "../types.js" */
@@ -10,18 +11,13 @@ import { listeners } from "../nodes.js";
 /** @param {Visit} visit */
 export function connectionsPage({ query, signal }) {
   const node = query.get("node") ?? "leader";
-  const nodes = row();
-  cluster().then((c) => nodes.append(...c.nodes.map(({ node_id: id }) => {
-    const choice = button(`Node ${id}${id === c.leader_id ? " (leader)" : ""}`, () => visit(`/connections?node=${id}`));
-    return Object.assign(choice, { ariaPressed: String(node === String(id) || (node === "leader" && id === c.node_id)) });
-  })), () => {}); // the list shows the error
   const counts = live(signal, async () => {
     /** @type {Cluster} */
     const c = await (node === "leader" ? cluster() : get("/cluster", signal, { node }));
     return [facts("tiles", Object.fromEntries(listeners(c).map(([name, open]) => [name, count(open)])))];
   });
   return [
-    heading("Connections", "In a cluster, producers and consumers connect to the leader.", nodes),
+    heading("Connections", "In a cluster, producers and consumers connect to the leader.", nodeChoice("/connections", node)),
     counts,
     pagedList(signal, { route: "/connections", query: { node }, filter: "Filter by client, user or address" }, connectionTable),
     muted("HTTP and RocketMQ clients are listed only while they use topics. HTTP also counts consoles and scrapers."),

@@ -1,0 +1,112 @@
+package memlimit
+
+import (
+	"context"
+	"log/slog"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/internal/budget"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+)
+
+const (
+	// The budgets shrink once the live heap would otherwise exceed maxLivePercent of the heap's limit.
+	maxLivePercent = 70
+	// They keep at least 1/minClientDivisor of their planned size.
+	minClientDivisor = 4
+	// Go's soft limit stays at least a third above the live heap, or the collector would never stop.
+	headroomDivisor = 3
+)
+
+// Governor applies a Plan to the running process. State that grows with the data, such as topics and ids, has no
+// budget. So after each garbage collection the governor measures it, and makes space: first the budgets shrink, and then
+// Go's soft limit rises.
+type Governor struct {
+	// Pool is the memory that the budgets share.
+	Pool *budget.Pool
+
+	log          *slog.Logger
+	setSoftLimit func(int64) int64 // nil if GOMEMLIMIT is set
+
+	mu        sync.Mutex
+	plan      Plan
+	softLimit int64
+	warned    bool
+}
+
+// Govern applies a plan until ctx ends. It leaves Go's soft limit alone if keepSoftLimit is set.
+func Govern(ctx context.Context, plan Plan, keepSoftLimit bool, log *slog.Logger) *Governor {
+	g := &Governor{Pool: budget.NewPool(plan.ClientBytes, log), log: log}
+	if !keepSoftLimit {
+		g.setSoftLimit = debug.SetMemoryLimit
+	}
+	g.SetPlan(plan)
+	g.awaitCollection(ctx)
+	return g
+}
+
+// Plan returns the current plan.
+func (g *Governor) Plan() Plan {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.plan
+}
+
+// SetPlan replaces the plan.
+func (g *Governor) SetPlan(plan Plan) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.plan = plan
+	g.adjust(LiveBytes())
+}
+
+// awaitCollection runs adjust after each collection. It uses no timer, so an idle broker is not woken.
+func (g *Governor) awaitCollection(ctx context.Context) {
+	runtime.AddCleanup(new(*byte), func(ctx context.Context) {
+		if ctx.Err() != nil {
+			return
+		}
+		g.mu.Lock()
+		g.adjust(LiveBytes())
+		g.mu.Unlock()
+		g.awaitCollection(ctx)
+	}, ctx)
+}
+
+// adjust fits the budgets and the soft limit to the live memory.
+func (g *Governor) adjust(live int64) {
+	p := &g.plan
+	state := max(live-g.Pool.Used(), 0)
+	g.Pool.Resize(max(min(p.ClientBytes, p.HeapBytes/100*maxLivePercent-state), p.ClientBytes/minClientDivisor))
+
+	wanted := max(p.HeapBytes, live+live/headroomDivisor)
+	if g.setSoftLimit != nil && wanted != g.softLimit {
+		g.softLimit = wanted
+		g.setSoftLimit(wanted)
+	}
+
+	if state > p.HeapBytes && !g.warned {
+		g.warned = true
+		g.log.Warn("the broker's state has outgrown the memory limit; raise the limit",
+			logevent.MemoryLimitExceeded.Attr(), "state_bytes", state, "heap_limit_bytes", p.HeapBytes,
+			"limit_bytes", p.Limit)
+	} else if state < p.HeapBytes/2 {
+		g.warned = false
+	}
+}
+
+// LiveBytes returns the memory of Go's runtime that the last collection could not free.
+func LiveBytes() (total int64) {
+	samples := []metrics.Sample{
+		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"},
+		{Name: "/memory/classes/metadata/other:bytes"}, {Name: "/memory/classes/other:bytes"},
+	}
+	metrics.Read(samples)
+	for _, s := range samples {
+		total += int64(s.Value.Uint64())
+	}
+	return total
+}

@@ -1,0 +1,80 @@
+package broker
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/budget"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/admin"
+)
+
+// memory hands the parts of the broker their shares of the memory limit.
+type memory struct {
+	*memlimit.Governor
+	gateways *gateway.Memory
+	log      *slog.Logger
+}
+
+func newMemory(ctx context.Context, c *config.Config, log *slog.Logger) *memory {
+	plan := c.MemoryPlan()
+	m := &memory{Governor: memlimit.Govern(ctx, plan, config.HasGoMemoryLimit(), log), log: log}
+	// A session is its caller's connection, and a limit that the user did not set refuses no connection.
+	sessions := budget.Fixed
+	if plan.Source == memlimit.FromSetting {
+		sessions = budget.Priority
+	}
+	m.gateways = gateway.NewMemory(m.Pool, sessions)
+	return m
+}
+
+// engineOptions returns the engine's configuration, with its part of the memory.
+func (m *memory) engineOptions(c *config.Config) engine.Options {
+	o := c.EngineOptions(m.log)
+	o.Memory = m.Pool
+	return o
+}
+
+// peerReceiveBytes bounds what a follower has received on one connection and not yet written. A payload's buffer can
+// be twice its size.
+func (m *memory) peerReceiveBytes() int64 { return min(max(m.Plan().ClientBytes/8, 4<<20), 64<<20) }
+
+// fitShards corrects the plan for the real number of shards, and logs it.
+func (m *memory) fitShards(shards int) {
+	p := m.Plan().WithShards(shards)
+	m.SetPlan(p)
+	m.log.Info("memory assigned", logevent.MemoryAssigned.Attr(), "limit_bytes", p.Limit, "source", p.Source,
+		"shard_bytes", p.ShardBytes, "heap_bytes", p.HeapBytes, "client_bytes", p.ClientBytes)
+	if problem, remedy := p.Warning(); problem != "" {
+		m.log.Warn(problem+"; "+remedy, logevent.MemoryLimitLow.Attr(), "limit_bytes", p.Limit, "source", p.Source)
+	}
+}
+
+// report describes the limit and the use of each budget.
+func (m *memory) report() *admin.Memory {
+	p := m.Plan()
+	r := &admin.Memory{
+		LimitBytes: p.Limit, Source: string(p.Source), ResidentBytes: memlimit.ResidentBytes(),
+		ShardLimitBytes: p.ShardBytes, HeapLimitBytes: p.HeapBytes, HeapLiveBytes: memlimit.LiveBytes(),
+		ClientLimitBytes: m.Pool.Size(), ClientBytes: m.Pool.Used(),
+	}
+	if problem, remedy := p.Warning(); problem != "" {
+		r.Warning = problem + "; " + remedy
+	}
+	for _, u := range m.Pool.Usage() {
+		r.Budgets = append(r.Budgets, admin.Budget{
+			Name: u.Name, UsedBytes: u.Used, LimitBytes: u.Limit, Full: u.Full(), Waiting: u.Waiting, Waits: u.Waits,
+			Holder: u.Holder, HeldBytes: u.Held,
+		})
+	}
+	return r
+}
+
+func (m *memory) counters() []admin.Counter {
+	return append(metrics.Gateways(m.gateways), metrics.Memory(m.report())...)
+}

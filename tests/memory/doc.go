@@ -1,0 +1,2 @@
+// Package memory tests real brokers under a memory limit, with crowds of clients on every listener.
+package memory
