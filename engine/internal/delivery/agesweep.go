@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -30,7 +31,7 @@ type ageSweeper struct {
 	clock       *turnTime
 	groups      groupTable
 	state       *State
-	visitTimers timerHeap[*ageSweep] // when to visit each reader next, in monotonic time
+	visitTimers container.TimerHeap[*ageSweep] // when to visit each reader next, in monotonic time
 }
 
 // startVisits schedules regular visits to a reader if its group has a maximum age. The visits end when that setting is
@@ -38,7 +39,7 @@ type ageSweeper struct {
 func (x *ageSweeper) startVisits(rd *groupReader) {
 	if rd.group.maxAgeMs > 0 && !rd.hasAgeSweep {
 		rd.hasAgeSweep = true
-		x.visitTimers.add(x.nextVisitAt(rd), &ageSweep{rd: rd})
+		x.visitTimers.Add(x.nextVisitAt(rd), &ageSweep{rd: rd})
 	}
 }
 
@@ -54,7 +55,7 @@ func (x *ageSweeper) nextVisitAt(rd *groupReader) time.Duration {
 // tick makes the visits that are due, as far as the turn's budget allows.
 func (x *ageSweeper) tick() {
 	for budget := ageSweepTurnBytes; budget > 0; budget -= unsentMessageBudgetBytes {
-		w, ok := x.visitTimers.popDue(x.clock.monotonicNow)
+		w, ok := x.visitTimers.PopDue(x.clock.monotonicNow)
 		switch {
 		case !ok:
 			return
@@ -65,9 +66,9 @@ func (x *ageSweeper) tick() {
 			if budget <= 0 {
 				pause = 1 // continue in the next turn, after the other readers
 			}
-			x.visitTimers.add(x.clock.monotonicNow+pause, w)
+			x.visitTimers.Add(x.clock.monotonicNow+pause, w)
 		default:
-			x.visitTimers.add(x.nextVisitAt(w.rd), w)
+			x.visitTimers.Add(x.nextVisitAt(w.rd), w)
 		}
 	}
 }

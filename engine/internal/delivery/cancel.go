@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/feature"
@@ -28,7 +29,7 @@ type canceller struct {
 	dedupIDs          *dedupIDTable
 	cancelledMessages *cancelledMessageTable
 	parts             *partitionTable
-	finder            messageFinder
+	finder            logread.MessageFinder
 
 	queue           []*cancelRequest
 	activeReadCount int
@@ -55,7 +56,7 @@ type cancelRequest struct {
 	stage   cancelStage
 	topic   *port.Topic
 	part    *partition
-	message storedMessage
+	message logread.StoredMessage
 }
 
 // cancelWrite is a table write that marks messages as cancelled, with the requests that wait for it.
@@ -139,12 +140,12 @@ func (x *canceller) startRead(q *cancelRequest) {
 	}
 	q.stage = cancelReading
 	x.activeReadCount++
-	x.finder.find(q.part, wal.Sequence(q.Sequence), &q.message, func(err error) {
+	x.finder.Find(&q.part.Partition, wal.Sequence(q.Sequence), &q.message, func(err error) {
 		x.activeReadCount--
 		switch {
 		case err != nil:
 			x.respondToCancel(q, port.NewRefusal(searchRefusal(err, x.replica)))
-		case q.message.storedAtMs == 0, len(q.ID) > 0 && !bytes.Equal(q.ID, q.message.id):
+		case q.message.StoredAtMs == 0, len(q.ID) > 0 && !bytes.Equal(q.ID, q.message.ID):
 			x.respondToCancel(q, port.NewRefusal(protocol.CodeUnknownMessage, ""))
 		default:
 			q.stage = cancelReadDone
@@ -157,7 +158,7 @@ func (x *canceller) startRead(q *cancelRequest) {
 // needs. Otherwise it marks the message and adds the request to w.
 func (x *canceller) cancelOrRespond(q *cancelRequest, w *cancelWrite) {
 	seq := ledger.Sequence(q.Sequence)
-	row, id := x.cancelledMessages.rowKeyOf(q.part, seq), dedupRowKey(q.topic, q.Partition, q.message.id)
+	row, id := x.cancelledMessages.rowKeyOf(q.part, seq), dedupRowKey(q.topic, q.Partition, q.message.ID)
 	switch state := x.cancelledMessages.stateOf(q.part, seq); {
 	case !x.parts.has(q.part):
 		x.respondToCancel(q, port.NewRefusal(protocol.CodeUnknownTopic, port.TopicDeletedText))

@@ -3,6 +3,7 @@ package delivery
 import (
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/feature"
@@ -47,7 +48,7 @@ func (rd *groupReader) waitIfNoLeaderLease() bool {
 
 // checkCancel returns why the groups of p do not allow a message to be cancelled now, or nil. The error texts name no
 // group, because the publisher may lack the permission to see the groups.
-func checkCancel(p *partition, seq ledger.Sequence, m *storedMessage) *port.Refusal {
+func checkCancel(p *partition, seq ledger.Sequence, m *logread.StoredMessage) *port.Refusal {
 	var retry *port.Refusal
 	groups, finished := 0, 0
 	for _, rd := range p.readers {
@@ -60,7 +61,7 @@ func checkCancel(p *partition, seq ledger.Sequence, m *storedMessage) *port.Refu
 			retry = port.NewRefusal(protocol.CodeBackpressure, "the outcome of an attempt is being stored: retry")
 		case !rd.cur.Recorded():
 			retry = port.NewRefusal(protocol.CodeBackpressure, "a group of the topic is being created or reset: retry")
-		case !done && rd.earlierAttemptMayBeRunning(seq) && !m.isFarFromDue(rd.loop.wallMs):
+		case !done && rd.earlierAttemptMayBeRunning(seq) && !isFarFromDue(m, rd.loop.wallMs):
 			retry = port.NewRefusal(protocol.CodeBackpressure, "the leader has just changed or restarted, "+
 				"and a consumer may still be running the message: retry in a few seconds")
 		}
@@ -79,8 +80,8 @@ func checkCancel(p *partition, seq ledger.Sequence, m *storedMessage) *port.Refu
 }
 
 // hasFinished reports whether the reader's group has finished a message, so that only a reset could deliver it again.
-func (rd *groupReader) hasFinished(seq ledger.Sequence, m *storedMessage) bool {
-	scheduled := m.delayMs > 0 && rd.cur.Scheduled(seq, m.dueMs())
+func (rd *groupReader) hasFinished(seq ledger.Sequence, m *logread.StoredMessage) bool {
+	scheduled := m.DelayMs > 0 && rd.cur.Scheduled(seq, m.DueMs())
 	return seq < rd.cur.Next() && rd.cur.Ended(seq) && !scheduled
 }
 
@@ -112,4 +113,10 @@ func (o *frameOffer) endBeforeCancelled(rd *groupReader) {
 		limit := &o.ledgerAndPullLimit
 		limit.count = rd.loop.pubOnceAndCancel.cancelledMessages.countUncancelled(rd.part, o.seq, limit.count)
 	}
+}
+
+// isFarFromDue reports whether a message is due so far in the future that no earlier leader can have delivered it,
+// even with a clock that was slightly ahead.
+func isFarFromDue(m *logread.StoredMessage, wallMs uint64) bool {
+	return m.StoredAtMs <= wallMs && m.DueMs() > wallMs+clockSetBackToleranceMs
 }

@@ -128,8 +128,8 @@ type deadLetterWriter struct {
 	proposedBytes         int64 // the total size of proposedLetters
 	// lastProposalID modulo journalCount always equals journal, so no two loops use the same proposal id.
 	lastProposalID  uint64
-	queuedGroups    []*groupDelivery       // the groups with queued dead letters
-	readRetryTimers timerHeap[*deadLetter] // dead letters that wait to retry the read of their message
+	queuedGroups    []*groupDelivery                 // the groups with queued dead letters
+	readRetryTimers container.TimerHeap[*deadLetter] // dead letters that wait to retry the read of their message
 	// startedLetterCount counts the dead letters started, and refailedLetterCount the messages of dead-letter topics
 	// that failed again. To limit the log's size, a warning is written only when a count reaches a power of two.
 	startedLetterCount, refailedLetterCount uint64
@@ -241,17 +241,17 @@ func (x *deadLetterWriter) enqueue(l *deadLetter) {
 
 // tick advances the queued dead letters and returns when to call it again, or 0 if only an event can unblock them.
 func (x *deadLetterWriter) tick(now time.Duration) time.Duration {
-	for l, ok := x.readRetryTimers.popDue(now); ok; l, ok = x.readRetryTimers.popDue(now) {
+	for l, ok := x.readRetryTimers.PopDue(now); ok; l, ok = x.readRetryTimers.PopDue(now) {
 		if l.state != deadLetterFinished {
 			x.enqueue(l)
 		}
 	}
-	next, groups := x.readRetryTimers.nextDeadline(), x.queuedGroups[:0]
+	next, groups := x.readRetryTimers.NextDeadline(), x.queuedGroups[:0]
 	// The first group in the list may use up all of maxActiveDeadLetters. For fairness, the groups that started an
 	// operation move to the end of the list.
 	for _, g := range x.queuedGroups {
 		q, active := x.queueOf(g), x.operationsInFlight
-		next = earlierDeadline(next, x.tickGroup(g, q, now))
+		next = container.EarlierDeadline(next, x.tickGroup(g, q, now))
 		switch {
 		case q.Len() == 0:
 			q.inQueuedGroups = false

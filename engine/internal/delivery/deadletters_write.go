@@ -47,7 +47,7 @@ func (x *deadLetterWriter) onMessageRead(l *deadLetter, o logread.Outcome) {
 				logevent.DeadLetterReadFailed.Attr(), topic, partition, sequence, slog.Any("err", o.Err))
 			x.respondToNacks(l, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 		}
-		x.readRetryTimers.add(x.clock.leaseNow+pause, l)
+		x.readRetryTimers.Add(x.clock.leaseNow+pause, l)
 	default:
 		wal.PeekRecord(o.Records, &x.scratchRecord)
 		x.propose(l, &x.scratchRecord)

@@ -306,6 +306,6 @@ func TestDelivery_DeletedGroupsLeaveNoDelayTimers(t *testing.T) {
 	}
 	r.advanceTime(time.Hour)
 	if n := len(r.d.readerWakeups); n > 1 {
-		t.Errorf("%d readers wait for %v", n, r.d.readerWakeups.nextDeadline()-r.d.monotonicNow)
+		t.Errorf("%d readers wait for %v", n, r.d.readerWakeups.NextDeadline()-r.d.monotonicNow)
 	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
@@ -81,8 +82,8 @@ type delayScheduler struct {
 	clock            *turnTime
 	groups           groupTable
 	deliveryIDIssuer *deliveryIDIssuer
-	scanner          *delayedScanner
-	readerWakeups    *timerHeap[*groupReader] // points to Loop.readerWakeups, which uses monotonic time
+	scanner          *logread.DelayedScanner
+	readerWakeups    *container.TimerHeap[*groupReader] // points to Loop.readerWakeups, which uses monotonic time
 	spansEnabled     func() bool
 	// resumeReader continues a reader that has waited for a span's range to be read. If err is set, the parameter at is
 	// the sequence at which the read failed.
@@ -91,7 +92,7 @@ type delayScheduler struct {
 	indexes dueIndexes
 	// dropRetryTimers holds the readers whose cursors still have messages that the partition no longer stores. A
 	// message cannot be dropped while it is in flight or awaits a commit, so tick tries again after a delay.
-	dropRetryTimers timerHeap[*groupReader]
+	dropRetryTimers container.TimerHeap[*groupReader]
 	// monotonicWallOffset is the largest recent value of the monotonic clock minus the wall clock; see
 	// correctWallClockRounding.
 	monotonicWallOffset time.Duration
@@ -115,8 +116,8 @@ func (s *Service) TimerStoreEnabled() bool {
 
 // tick tries again to drop removed messages from the cursors in dropRetryTimers, and discards unused indexes.
 func (t *delayScheduler) tick() {
-	for rd, ok := t.dropRetryTimers.popDue(t.clock.monotonicNow); ok; rd, ok =
-		t.dropRetryTimers.popDue(t.clock.monotonicNow) {
+	for rd, ok := t.dropRetryTimers.PopDue(t.clock.monotonicNow); ok; rd, ok =
+		t.dropRetryTimers.PopDue(t.clock.monotonicNow) {
 		rd.hasDropRetryTimer = false
 		if t.groups.readerOf(rd.cur.Key()) == rd {
 			t.dropRemovedMessages(rd)
@@ -127,10 +128,10 @@ func (t *delayScheduler) tick() {
 
 // nextDeadline returns the monotonic time at which tick or the scanner next has work, or 0 if there is none.
 func (t *delayScheduler) nextDeadline() time.Duration {
-	if t.scanner.hasRunnableScan() {
+	if t.scanner.HasRunnableScan() {
 		return max(t.clock.monotonicNow, 1)
 	}
-	return earlierDeadline(t.indexes.nextSweepAt, t.dropRetryTimers.nextDeadline())
+	return container.EarlierDeadline(t.indexes.nextSweepAt, t.dropRetryTimers.NextDeadline())
 }
 
 // addDelayedToSpan adds the delayed message seq to a span (ledger.Span), along with the following messages that belong
@@ -266,7 +267,7 @@ func (t *delayScheduler) scheduleSpanWakeup(rd *groupReader, leftMs uint64) {
 func (t *delayScheduler) wakeAfter(rd *groupReader, after time.Duration) {
 	if at := t.clock.monotonicNow + after; rd.wakeAt <= t.clock.monotonicNow || at < rd.wakeAt {
 		rd.wakeAt = at
-		t.readerWakeups.add(at, rd)
+		t.readerWakeups.Add(at, rd)
 	}
 }
 
@@ -279,8 +280,10 @@ func (t *delayScheduler) fireOldestMessages(rd *groupReader, s ledger.Span, room
 	}
 	var fired []ledger.Sequence
 	oldest := ledger.Sequence(0)
-	rd.oldestDelayedScan = &delayedScan{part: rd.part, nextSeq: wal.Sequence(s.Oldest), lastSeq: wal.Sequence(s.Last)}
-	rd.oldestDelayedScan.visit = func(rec *wal.Record) bool {
+	rd.oldestDelayedScan = &logread.DelayedScan{
+		Partition: &rd.part.Partition, NextSeq: wal.Sequence(s.Oldest), LastSeq: wal.Sequence(s.Last),
+	}
+	rd.oldestDelayedScan.Visit = func(rec *wal.Record) bool {
 		for seq := max(ledgerSeq(rec.Sequence), s.Oldest); seq <= min(ledgerSeq(rec.Last()), s.Last); seq++ {
 			switch {
 			case !s.Holds(seq, dueMs(rec)):
@@ -293,15 +296,15 @@ func (t *delayScheduler) fireOldestMessages(rd *groupReader, s ledger.Span, room
 		}
 		return true
 	}
-	rd.oldestDelayedScan.done = func(err error) {
-		from := rd.oldestDelayedScan.nextSeq
+	rd.oldestDelayedScan.Done = func(err error) {
+		from := rd.oldestDelayedScan.NextSeq
 		rd.oldestDelayedScan = nil
 		if err == nil {
 			rd.cur.Fire(&s, fired, oldest, s.Next)
 		}
 		t.resumeReader(rd, from, err)
 	}
-	t.scanner.start(rd.oldestDelayedScan)
+	t.scanner.Start(rd.oldestDelayedScan)
 }
 
 // dropRemovedRetryInterval is how soon dropRemovedMessages is repeated for a cursor that could not drop all removed
@@ -317,6 +320,6 @@ func (t *delayScheduler) dropRemovedMessages(rd *groupReader) {
 	rd.adoptParcels()
 	if !rd.hasDropRetryTimer && !rd.cur.Expired(oldest) {
 		rd.hasDropRetryTimer = true
-		t.dropRetryTimers.add(t.clock.monotonicNow+dropRemovedRetryInterval, rd)
+		t.dropRetryTimers.Add(t.clock.monotonicNow+dropRemovedRetryInterval, rd)
 	}
 }

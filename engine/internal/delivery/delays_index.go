@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -34,7 +35,7 @@ type dueIndex struct {
 
 	// scan is nil once the range has been read. readersAwaitingScan has the readers to resume then; it is empty while
 	// the scan is suspended after an error.
-	scan                *delayedScan
+	scan                *logread.DelayedScan
 	readersAwaitingScan []*groupReader
 }
 
@@ -161,7 +162,7 @@ func (t *delayScheduler) dueIndexIfBuilt(rd *groupReader, s *ledger.Span) *dueIn
 		return x
 	}
 	if len(x.readersAwaitingScan) == 0 {
-		t.scanner.start(x.scan)
+		t.scanner.Start(x.scan)
 	}
 	if !slices.Contains(x.readersAwaitingScan, rd) {
 		x.readersAwaitingScan = append(x.readersAwaitingScan, rd)
@@ -171,11 +172,11 @@ func (t *delayScheduler) dueIndexIfBuilt(rd *groupReader, s *ledger.Span) *dueIn
 
 func (t *delayScheduler) newIndex(key dueIndexRange, from ledger.Turn) *dueIndex {
 	xs, x := &t.indexes, &dueIndex{dueIndexRange: key, fromKey: from, untilKey: ledger.LastTurn}
-	x.scan = &delayedScan{
-		part: key.part, nextSeq: wal.Sequence(key.first), lastSeq: wal.Sequence(key.last), visit: x.add,
+	x.scan = &logread.DelayedScan{
+		Partition: &key.part.Partition, NextSeq: wal.Sequence(key.first), LastSeq: wal.Sequence(key.last), Visit: x.add,
 	}
-	x.scan.done = func(err error) {
-		waiting, at := x.readersAwaitingScan, x.scan.nextSeq
+	x.scan.Done = func(err error) {
+		waiting, at := x.readersAwaitingScan, x.scan.NextSeq
 		x.readersAwaitingScan = nil
 		if err == nil {
 			slices.Sort(x.keys)

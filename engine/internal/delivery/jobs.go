@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -70,7 +71,7 @@ func (j *pubOnceAndCancel) tick(now time.Duration) (next time.Duration) {
 	if !j.hasRows() {
 		return 0
 	}
-	return earlierDeadline(j.expiredRowSweepers[0].tick(now), j.expiredRowSweepers[1].tick(now))
+	return container.EarlierDeadline(j.expiredRowSweepers[0].tick(now), j.expiredRowSweepers[1].tick(now))
 }
 
 // refuseQueued responds with an error to the requests that have not joined a write yet. Requests that are part of a

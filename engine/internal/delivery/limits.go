@@ -156,7 +156,7 @@ func (l *queueLimiter) allowsOrSetsTimer(d *Loop, q *workQueue) bool {
 		// timer with a later deadline has not fired yet.
 		if at := l.bucket.nextTokenAt(); l.tokenTimerAt <= l.bucket.refilledAt || at < l.tokenTimerAt {
 			l.tokenTimerAt = at
-			d.workQueueTimers.add(at, q)
+			d.workQueueTimers.Add(at, q)
 		}
 	}
 	return allowed > 0

@@ -62,15 +62,15 @@ type Loop struct {
 	searcher        countingSearcher
 	loadMeter       loadMeter
 	diskReads       *logread.Store
-	delayedScanner  delayedScanner
+	delayedScanner  logread.DelayedScanner
 
-	readerWakeups  timerHeap[*groupReader]
-	fileIdleTimers timerHeap[*groupReader] // when to release a reader's unused file ranges
+	readerWakeups  container.TimerHeap[*groupReader]
+	fileIdleTimers container.TimerHeap[*groupReader] // when to release a reader's unused file ranges
 
-	sendQueue           container.Deque[*consumer]   // consumers that may be sent something
-	creditReserveTimers timerHeap[*consumer]         // when to stop saving credit for a large message
-	suspectDrainTimers  timerHeap[*suspectScheduler] // when to stop waiting for a consumer to become idle
-	workQueueTimers     timerHeap[workQueueTimer]
+	sendQueue           container.Deque[*consumer]             // consumers that may be sent something
+	creditReserveTimers container.TimerHeap[*consumer]         // when to stop saving credit for a large message
+	suspectDrainTimers  container.TimerHeap[*suspectScheduler] // when to stop waiting for a consumer to become idle
+	workQueueTimers     container.TimerHeap[workQueueTimer]
 	pullTimers          pullTimers
 	piggybackQueue      piggybackQueue
 	deliveryIDIssuer    deliveryIDIssuer
@@ -146,7 +146,7 @@ func newLoop(s *Service, journal int) *Loop {
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
 	d.diskReads = newDiskReads(d)
-	d.delayedScanner = delayedScanner{parts: &d.parts, diskReads: d.diskReads}
+	d.delayedScanner.Store = d.diskReads
 	d.tableWriter = tableWriter{
 		ledger: d.ledger, state: &s.state, topics: cfg.Topics, journals: cfg.Journals,
 		unflushedJournals: &d.unflushedJournals, runOnLoop: d.Do, refusalCallback: d.tableWriter.onRefusal,
@@ -314,43 +314,43 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	next = max(l.stateMachine.Tick(now, &l.effects), 0)
 	d.applyLedgerEffects(l)
 	d.subtractEndedLeases()
-	d.delayedScanner.tick()
+	d.delayedScanner.Tick()
 	d.compactor.Tick()
 	d.delayScheduler.tick()
 	d.wakeDueReaders()
 	d.releaseIdleFiles()
 	d.expireCreditReservations()
 	d.expireSuspectDrains()
-	for t, ok := d.workQueueTimers.popDue(d.monotonicNow); ok; t, ok = d.workQueueTimers.popDue(d.monotonicNow) {
+	for t, ok := d.workQueueTimers.PopDue(d.monotonicNow); ok; t, ok = d.workQueueTimers.PopDue(d.monotonicNow) {
 		t.onTimer(d)
 	}
 	d.expirePulls()
-	next = earlierDeadline(next, d.pubOnceAndCancel.tick(now))
+	next = container.EarlierDeadline(next, d.pubOnceAndCancel.tick(now))
 	d.serveConsumers()
 	d.ageSweeper.tick()
 	d.oldestDueSampler.tick()
 	if at, ok := l.stateMachine.NextTimer(); ok && d.retriesReviewedThisTurn {
-		next = earlierDeadline(next, max(at, now, 1))
+		next = container.EarlierDeadline(next, max(at, now, 1))
 	}
 	d.retriesReviewedThisTurn = false
 	d.piggybackQueue.flushExpired(d.monotonicNow)
 	d.fetcher.ServeDue(d.monotonicNow, d.wallMs)
-	next = earlierDeadline(next, d.deadLetterWriter.tick(now))
-	next = earlierDeadline(next, d.nativeTxnManager.Tick(now))
-	next = earlierDeadline(next, d.service.kafkaTxns.Tick(d.journal, now))
-	next = earlierDeadline(next, d.nextMonotonicDeadline())
+	next = container.EarlierDeadline(next, d.deadLetterWriter.tick(now))
+	next = container.EarlierDeadline(next, d.nativeTxnManager.Tick(now))
+	next = container.EarlierDeadline(next, d.service.kafkaTxns.Tick(d.journal, now))
+	next = container.EarlierDeadline(next, d.nextMonotonicDeadline())
 	d.proposeLedgerRecords(l)
 	if l.checkpointDue() {
 		d.saveCursorCheckpoint(l)
 	}
 	if l.awaitsRetry {
-		next = earlierDeadline(next, max(l.retryAt, now+1))
+		next = container.EarlierDeadline(next, max(l.retryAt, now+1))
 	}
 	d.publishToAckLatency.rotate(now)
 	if d.sendQueue.Len() > 0 {
 		return max(now, 1)
 	}
-	return earlierDeadline(next, l.postponedUntil)
+	return container.EarlierDeadline(next, l.postponedUntil)
 }
 
 // nextDueWhileFrozen returns when the next turn is due while the lease clock is stopped.
@@ -360,7 +360,7 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 	}
 	next = d.nextMonotonicDeadline()
 	if at, ok := d.ledger.stateMachine.NextReal(d.leaseNow); ok { // delayed messages still become due
-		next = earlierDeadline(next, at)
+		next = container.EarlierDeadline(next, at)
 	}
 	return next, next != 0
 }
@@ -368,15 +368,16 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 // nextMonotonicDeadline returns the earliest deadline among the timers that use the monotonic clock, such as those of
 // PULLs, fetches and read retries. The result is converted to the lease clock. It is 0 if no such timer is pending.
 func (d *Loop) nextMonotonicDeadline() time.Duration {
-	_, pull := d.pullTimers.earliestDeadline()
-	pull = earlierDeadline(pull, earlierDeadline(d.compactor.NextTickAt(), d.piggybackQueue.nextDeadline()))
-	pull = earlierDeadline(pull,
-		earlierDeadline(d.suspectDrainTimers.nextDeadline(), d.ageSweeper.visitTimers.nextDeadline()))
-	pull = earlierDeadline(pull, earlierDeadline(d.workQueueTimers.nextDeadline(), d.oldestDueSampler.nextDeadline()))
-	at := earlierDeadline(earlierDeadline(d.readerWakeups.nextDeadline(), d.creditReserveTimers.nextDeadline()),
-		earlierDeadline(d.fetcher.NextDueAt(), pull))
-	if at = earlierDeadline(at,
-		earlierDeadline(d.delayScheduler.nextDeadline(), d.fileIdleTimers.nextDeadline())); at == 0 {
+	_, at := d.pullTimers.earliestDeadline()
+	for _, deadline := range [...]time.Duration{
+		d.compactor.NextTickAt(), d.piggybackQueue.nextDeadline(), d.suspectDrainTimers.NextDeadline(),
+		d.ageSweeper.visitTimers.NextDeadline(), d.workQueueTimers.NextDeadline(), d.oldestDueSampler.nextDeadline(),
+		d.readerWakeups.NextDeadline(), d.creditReserveTimers.NextDeadline(), d.fetcher.NextDueAt(),
+		d.delayScheduler.nextDeadline(), d.fileIdleTimers.NextDeadline(),
+	} {
+		at = container.EarlierDeadline(at, deadline)
+	}
+	if at == 0 {
 		return 0
 	}
 	return max(at-d.monotonicNow+d.leaseNow, d.leaseNow, 1)

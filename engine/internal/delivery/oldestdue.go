@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -61,7 +62,7 @@ type oldestDueSample struct {
 // oldestDueSampler finds the oldest due job for each work-queue reader of one loop. It samples one reader at a time.
 type oldestDueSampler struct {
 	loop         *Loop
-	sampleTimers timerHeap[*groupReader] // when to sample each reader next, in monotonic time
+	sampleTimers container.TimerHeap[*groupReader] // when to sample each reader next, in monotonic time
 
 	// reader is the reader that is being sampled, or nil.
 	reader                     *groupReader
@@ -74,14 +75,14 @@ type oldestDueSampler struct {
 // scheduleSample schedules the next sample of a work queue's reader. All readers get the same time, so that they share
 // a turn of the loop.
 func (x *oldestDueSampler) scheduleSample(rd *groupReader) {
-	x.sampleTimers.add(x.loop.monotonicNow.Truncate(dueSampleInterval)+dueSampleInterval, rd)
+	x.sampleTimers.Add(x.loop.monotonicNow.Truncate(dueSampleInterval)+dueSampleInterval, rd)
 }
 
 // nextDeadline returns the monotonic time at which tick next has work, or 0 if it needs no timer.
 func (x *oldestDueSampler) nextDeadline() time.Duration {
 	switch {
 	case x.reader == nil:
-		return x.sampleTimers.nextDeadline()
+		return x.sampleTimers.NextDeadline()
 	case x.iterator.IsLoading():
 		return 0
 	default:
@@ -93,7 +94,7 @@ func (x *oldestDueSampler) tick() {
 	for range dueSearchStepsPerTurn {
 		switch rd := x.reader; {
 		case rd == nil:
-			next, ok := x.sampleTimers.popDue(x.loop.monotonicNow)
+			next, ok := x.sampleTimers.PopDue(x.loop.monotonicNow)
 			if !ok {
 				return
 			}

@@ -47,7 +47,7 @@ type timerStore struct {
 	ensurePartition func(topic, id uint16) *partition
 	tableWriter     *tableWriter
 	diskReads       *logread.Store
-	scanner         *delayedScanner
+	scanner         *logread.DelayedScanner
 
 	timerTopicPartition   *partition // this journal's partition of TimerTopic; nil until that topic exists
 	timerTopicIncarnation uint64
@@ -268,13 +268,13 @@ func (j *parcelCopyJob) fillParcel() {
 		return
 	}
 	r := &j.rangesToCopy[0]
-	s := &delayedScan{part: p, nextSeq: r.First, lastSeq: r.Next - 1}
-	s.visit = func(rec *wal.Record) bool {
+	s := &logread.DelayedScan{Partition: &p.Partition, NextSeq: r.First, LastSeq: r.Next - 1}
+	s.Visit = func(rec *wal.Record) bool {
 		return (dueMs(rec) < r.CutoffMs && !p.hasUnfinished(rec)) || j.addRecord(r, rec)
 	}
-	s.done = func(err error) { j.onParcelFilled(p, s.nextSeq, err) }
+	s.Done = func(err error) { j.onParcelFilled(p, s.NextSeq, err) }
 	j.parcel, j.records = nil, j.records[:0]
-	ts.scanner.start(s)
+	ts.scanner.Start(s)
 }
 
 // addRecord adds a record to the parcel that is being filled. It reports false if the record does not fit.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -39,19 +40,19 @@ func (s *Service) AlignPurgeBounds(topic uint16, bounds []protocol.PurgeBound, d
 	}
 }
 
-func alignPurgeBound(scans *delayedScanner, p *partition, b *protocol.PurgeBound, done func(error)) {
+func alignPurgeBound(scans *logread.DelayedScanner, p *partition, b *protocol.PurgeBound, done func(error)) {
 	at := wal.Sequence(b.Before)
 	if at <= p.firstSeqAfterPendingTrim() || at > p.Last || p.quarantined {
 		done(nil)
 		return
 	}
-	scans.start(&delayedScan{
-		part: p, nextSeq: at, lastSeq: at,
-		visit: func(delayed *wal.Record) bool {
+	scans.Start(&logread.DelayedScan{
+		Partition: &p.Partition, NextSeq: at, LastSeq: at,
+		Visit: func(delayed *wal.Record) bool {
 			b.Before = uint64(delayed.Sequence)
 			return true
 		},
-		done: func(err error) {
+		Done: func(err error) {
 			switch {
 			case errors.Is(err, wal.ErrNoMemory):
 				err = fmt.Errorf("the broker is short of memory; try again: %w", protocol.CodeBackpressure)

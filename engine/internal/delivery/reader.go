@@ -64,8 +64,8 @@ type groupReader struct {
 	// wakeAt is the monotonic time of the wake-up that wakeAfter has scheduled, for example for a delayed message. If
 	// it is 0 or in the past, no such wake-up is pending.
 	wakeAt            time.Duration
-	oldestDelayedScan *delayedScan // the scan that fireOldestMessages is running, or nil
-	hasDropRetryTimer bool         // in delayScheduler.dropRetryTimers
+	oldestDelayedScan *logread.DelayedScan // the scan that fireOldestMessages is running, or nil
+	hasDropRetryTimer bool                 // in delayScheduler.dropRetryTimers
 	// lastReportedNeededSeq is the sequence that oldestNeededSeq last reported to retention. Any unfinished message
 	// before it is a delayed one, even if it has become due since.
 	lastReportedNeededSeq wal.Sequence
@@ -241,22 +241,14 @@ func (con *consumer) firstReadFaultText() string {
 func (d *Loop) backOffReader(rd *groupReader, pause time.Duration) {
 	if !rd.backingOff {
 		rd.backingOff = true
-		d.readerWakeups.add(d.monotonicNow+pause, rd)
+		d.readerWakeups.Add(d.monotonicNow+pause, rd)
 	}
 }
 
 // wakeDueReaders wakes the readers whose timers are due, and ends their back-off.
 func (d *Loop) wakeDueReaders() {
-	for rd, ok := d.readerWakeups.popDue(d.monotonicNow); ok; rd, ok = d.readerWakeups.popDue(d.monotonicNow) {
+	for rd, ok := d.readerWakeups.PopDue(d.monotonicNow); ok; rd, ok = d.readerWakeups.PopDue(d.monotonicNow) {
 		rd.backingOff = false
 		d.wakeReader(rd)
 	}
-}
-
-// earlierDeadline returns the earlier of two times, where 0 means none.
-func earlierDeadline(a, b time.Duration) time.Duration {
-	if a == 0 || (b != 0 && b < a) {
-		return b
-	}
-	return a
 }

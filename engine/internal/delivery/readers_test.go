@@ -328,16 +328,16 @@ func (r *sourceRig) search() func() []wal.Sequence {
 
 func (r *sourceRig) scan() func() []wal.Sequence {
 	var got []wal.Sequence
-	s, done := &delayedScan{part: r.p, nextSeq: 1, lastSeq: tableLast}, r.succeeds()
-	s.visit = func(rec *wal.Record) bool { got = append(got, rec.Sequence); return true }
-	s.done = func(err error) {
+	s, done := &logread.DelayedScan{Partition: &r.p.Partition, NextSeq: 1, LastSeq: tableLast}, r.succeeds()
+	s.Visit = func(rec *wal.Record) bool { got = append(got, rec.Sequence); return true }
+	s.Done = func(err error) {
 		if errors.Is(err, wal.ErrNoMemory) {
-			r.d.delayedScanner.start(s)
+			r.d.delayedScanner.Start(s)
 		} else {
 			done(err)
 		}
 	}
-	r.d.delayedScanner.start(s)
+	r.d.delayedScanner.Start(s)
 	return func() []wal.Sequence { return got }
 }
 

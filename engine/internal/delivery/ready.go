@@ -156,7 +156,7 @@ func (d *Loop) reserveCreditForStarved(con *consumer) bool {
 	}
 	if !con.hasCreditReserveTimer {
 		con.hasCreditReserveTimer = true
-		d.creditReserveTimers.add(con.creditReserveDeadline(), con)
+		d.creditReserveTimers.Add(con.creditReserveDeadline(), con)
 	}
 	return true
 }
@@ -165,13 +165,14 @@ func (d *Loop) reserveCreditForStarved(con *consumer) bool {
 // back of the waiting readers. The other readers may then send twice as many credit windows before the next reservation
 // begins.
 func (d *Loop) expireCreditReservations() {
-	for con, ok := d.creditReserveTimers.popDue(d.monotonicNow); ok; con, ok = d.creditReserveTimers.popDue(d.monotonicNow) {
+	timers := &d.creditReserveTimers
+	for con, ok := timers.PopDue(d.monotonicNow); ok; con, ok = timers.PopDue(d.monotonicNow) {
 		con.mu.Lock()
 		switch con.hasCreditReserveTimer = false; {
 		case con.reservingCreditSince == 0 || !con.updateStarvedReader():
 		case con.creditReserveDeadline() > d.monotonicNow:
 			con.hasCreditReserveTimer = true
-			d.creditReserveTimers.add(con.creditReserveDeadline(), con)
+			d.creditReserveTimers.Add(con.creditReserveDeadline(), con)
 		default:
 			con.lastCreditWaitOrder++
 			con.starvedReader.creditWaitOrder = con.lastCreditWaitOrder

@@ -2,7 +2,6 @@ package delivery
 
 import (
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -182,28 +181,6 @@ func TestDelivery_PullWaitsForSmallMessagesOnDiskBesideALargeOne(t *testing.T) {
 		r.s.CloseSub(s, true)
 		r.turn()
 		r.commit()
-	}
-}
-
-func TestTimerHeap_PopsEarliestFirst(t *testing.T) {
-	rnd := rand.New(rand.NewPCG(3, 4))
-	var a timerHeap[time.Duration]
-	if _, ok := a.popDue(1 << 40); ok || a.nextDeadline() != 0 {
-		t.Fatal("something is due in an empty timer heap")
-	}
-	for now := time.Duration(1); now < 2000; now++ {
-		for range rnd.IntN(3) {
-			at := now + time.Duration(rnd.IntN(50))
-			a.add(at, at)
-		}
-		for at, ok := a.popDue(now); ok; at, ok = a.popDue(now) {
-			if at != now {
-				t.Fatalf("at %d what is due at %d comes", now, at)
-			}
-		}
-		if next := a.nextDeadline(); next != 0 && next <= now {
-			t.Fatalf("at %d the next thing is due at %d", now, next)
-		}
 	}
 }
 

@@ -129,7 +129,7 @@ func (d *Loop) mayAwaitPrefetchedRange(rd *groupReader) bool {
 	}
 	if f.wakeAt <= d.monotonicNow {
 		f.wakeAt = f.rangeWaitDeadline
-		d.readerWakeups.add(f.wakeAt, rd)
+		d.readerWakeups.Add(f.wakeAt, rd)
 	}
 	return true
 }

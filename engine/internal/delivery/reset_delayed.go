@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -42,7 +43,7 @@ type resetScan struct {
 type resetPartitionScan struct {
 	*resetScan
 	rd            *groupReader
-	scanner       *delayedScanner // the scanner of the reader's loop
+	scanner       *logread.DelayedScanner // the scanner of the reader's loop
 	clock         *turnTime
 	positionIndex int // this partition's index in groupReset.positions
 	first, last   ledger.Sequence
@@ -112,28 +113,30 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 // startScan scans from a sequence on. It yields to other scans after each read, because there may be many messages to
 // scan.
 func (p *resetPartitionScan) startScan(from ledger.Sequence) {
-	s := &delayedScan{part: p.rd.part, nextSeq: wal.Sequence(from), lastSeq: wal.Sequence(p.last), visit: p.visitRecord,
-		endsAfterOneRead: true}
-	s.minDueMs = max(p.minDueMs, 1)
-	if p.includeUnattempted {
-		s.minDueMs = 1
+	s := &logread.DelayedScan{
+		Partition: &p.rd.part.Partition, NextSeq: wal.Sequence(from), LastSeq: wal.Sequence(p.last),
+		Visit: p.visitRecord, EndsAfterOneRead: true,
 	}
-	s.done = func(err error) {
+	s.MinDueMs = max(p.minDueMs, 1)
+	if p.includeUnattempted {
+		s.MinDueMs = 1
+	}
+	s.Done = func(err error) {
 		if errors.Is(err, wal.ErrNoMemory) && p.retryCount < maxResetScanRetries {
 			p.retryCount++
 		} else if err != nil {
 			p.err = err
 		}
-		if p.err == nil && s.nextSeq <= s.lastSeq && !p.shouldStop() && p.scanner.parts.has(s.part) {
-			p.scanner.start(s)
+		if p.err == nil && s.NextSeq <= s.LastSeq && !p.shouldStop() && !s.Partition.IsTopicDeleted() {
+			p.scanner.Start(s)
 			return
 		}
-		if p.err == nil && s.nextSeq <= s.lastSeq {
+		if p.err == nil && s.NextSeq <= s.LastSeq {
 			p.err = errResetScanAbandoned
 		}
 		p.finish()
 	}
-	p.scanner.start(s)
+	p.scanner.Start(s)
 }
 
 func (p *resetPartitionScan) shouldStop() bool {

@@ -57,15 +57,15 @@ func (rd *groupReader) startFileIdleTimer() {
 	f.usedAt = d.monotonicNow
 	if !f.hasIdleTimer {
 		f.hasIdleTimer = true
-		d.fileIdleTimers.add(d.monotonicNow+fileIdleTimeout, rd)
+		d.fileIdleTimers.Add(d.monotonicNow+fileIdleTimeout, rd)
 	}
 }
 
 // releaseIdleFiles releases the file ranges of readers that have not used them for fileIdleTimeout.
 func (d *Loop) releaseIdleFiles() {
-	for rd, ok := d.fileIdleTimers.popDue(d.monotonicNow); ok; rd, ok = d.fileIdleTimers.popDue(d.monotonicNow) {
+	for rd, ok := d.fileIdleTimers.PopDue(d.monotonicNow); ok; rd, ok = d.fileIdleTimers.PopDue(d.monotonicNow) {
 		if f := &rd.fileSendState; !rd.prefetcher.FileRanges.Empty() && d.monotonicNow < f.usedAt+fileIdleTimeout {
-			d.fileIdleTimers.add(f.usedAt+fileIdleTimeout, rd)
+			d.fileIdleTimers.Add(f.usedAt+fileIdleTimeout, rd)
 		} else {
 			rd.prefetcher.FileRanges.ReleaseAll()
 			f.hasIdleTimer = false

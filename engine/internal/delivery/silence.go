@@ -46,7 +46,7 @@ func (con *consumer) skipIfSilent(d *Loop) bool {
 	con.workQueue.stopWaitingAndCheckReady(con)
 	if !con.hasSilenceTimer {
 		con.hasSilenceTimer = true
-		d.workQueueTimers.add(d.monotonicNow+silencePollInterval, con)
+		d.workQueueTimers.Add(d.monotonicNow+silencePollInterval, con)
 	}
 	return true
 }

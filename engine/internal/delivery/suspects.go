@@ -123,7 +123,7 @@ func (s *suspectScheduler) claimSuspect(d *Loop, con *consumer, others bool) (*g
 func (s *suspectScheduler) trySelectForDraining(d *Loop, con *consumer) bool {
 	if s.drainingConsumer == nil {
 		s.drainingConsumer, s.drainStartedAt = con, d.monotonicNow
-		d.suspectDrainTimers.add(s.drainDeadline(), s)
+		d.suspectDrainTimers.Add(s.drainDeadline(), s)
 	} else if con.heldLeaseCount.Load() < s.drainingConsumer.heldLeaseCount.Load() {
 		s.drainingConsumer = con
 	}
@@ -290,7 +290,7 @@ func (d *Loop) subtractEndedLeases() {
 
 // expireSuspectDrains resumes the consumers that did not become idle in time.
 func (d *Loop) expireSuspectDrains() {
-	for s, ok := d.suspectDrainTimers.popDue(d.monotonicNow); ok; s, ok = d.suspectDrainTimers.popDue(d.monotonicNow) {
+	for s, ok := d.suspectDrainTimers.PopDue(d.monotonicNow); ok; s, ok = d.suspectDrainTimers.PopDue(d.monotonicNow) {
 		if con := s.expireDrain(d.monotonicNow); con != nil {
 			con.mu.Lock()
 			d.enqueueConsumer(con)

@@ -21,8 +21,7 @@ import (
 // group's dead-letter topic and its tag filter. If several outcomes remain, the state is "finished".
 
 const (
-	// traceBudgetBytes is the most bytes that one TRACE reads from dead-letter topics. It also limits the search for
-	// the message itself.
+	// traceBudgetBytes is the most bytes that one TRACE reads from dead-letter topics.
 	traceBudgetBytes = 256 << 20
 	// deadLetterSkewMs is how much earlier than its original message a dead letter's timestamp may be. Only the first
 	// release wrote such dead letters, when a clock was set back or differed between leaders.
@@ -38,7 +37,7 @@ type trace struct {
 	// runInLaterPause runs a function during a later pause.
 	runInLaterPause func(func())
 	part            *partition
-	storedMessage
+	logread.StoredMessage
 	cancelled          bool
 	remainingReadBytes int
 	result             protocol.TraceResult
@@ -72,8 +71,8 @@ func (s *Service) StartTrace(r *Request, payload []byte, later func(func())) {
 		t.respond()
 		return
 	}
-	d.messageFinder().find(t.part, seq, &t.storedMessage, func(err error) {
-		t.result.StoredAtMs, t.result.DelayMs = t.storedAtMs, t.delayMs
+	d.messageFinder().Find(&t.part.Partition, seq, &t.StoredMessage, func(err error) {
+		t.result.StoredAtMs, t.result.DelayMs = t.StoredAtMs, t.DelayMs
 		later(func() { t.onMessageRead(err) })
 	})
 }
@@ -147,7 +146,7 @@ func (t *trace) buildRow(rd *groupReader, g *metadata.Group) traceRow {
 	if g.Settings.Paused {
 		row.Flags |= protocol.TraceFlagPaused
 	}
-	excluded := len(g.Settings.Tags) > 0 && t.result.StoredAtMs != 0 && !slices.Contains(g.Settings.Tags, string(t.tag))
+	excluded := len(g.Settings.Tags) > 0 && t.result.StoredAtMs != 0 && !slices.Contains(g.Settings.Tags, string(t.Tag))
 	if excluded {
 		row.Flags |= protocol.TraceFlagExcluded
 	}
@@ -307,12 +306,12 @@ func (row *traceRow) ruleOut(outcome protocol.TraceState) {
 // changed.
 func (t *trace) resolveOutcome(row *traceRow) {
 	switch {
-	case t.unreadableCause == protocol.TraceAborted, t.unreadableCause != 0 && row.State == protocol.TraceWaiting:
-		row.State = t.unreadableCause
+	case t.UnreadableCause == protocol.TraceAborted, t.UnreadableCause != 0 && row.State == protocol.TraceWaiting:
+		row.State = t.UnreadableCause
 		return
-	case t.unreadableCause != 0 && slices.Contains(row.possibleOutcomes, protocol.TraceFiltered):
+	case t.UnreadableCause != 0 && slices.Contains(row.possibleOutcomes, protocol.TraceFiltered):
 		// The cursor counts a compacted message as filtered, so replace that outcome with the real cause.
-		row.possibleOutcomes[slices.Index(row.possibleOutcomes, protocol.TraceFiltered)] = t.unreadableCause
+		row.possibleOutcomes[slices.Index(row.possibleOutcomes, protocol.TraceFiltered)] = t.UnreadableCause
 	}
 	// A message that is too old by now may have been either delivered in time or skipped, so matching the tag filter
 	// does not rule out that it was skipped.
@@ -336,7 +335,7 @@ func (t *trace) respond() {
 		t.result.Groups = append(t.result.Groups, t.rows[i].TraceGroup)
 	}
 	if t.Cause {
-		t.result.Cause = t.unreadableCause
+		t.result.Cause = t.UnreadableCause
 		if t.cancelled && t.result.StoredAtMs != 0 {
 			t.result.Cause = protocol.TraceCancelled
 		}

@@ -15,7 +15,7 @@ func (t *trace) addDetails(row *traceRow, rd *groupReader, p ledger.Progress) {
 	if p.Behind {
 		row.Flags |= protocol.TraceFlagBehind
 	}
-	if g.isRedrivenForOther(t.redrivenForGroup) {
+	if g.isRedrivenForOther(t.RedrivenForGroup) {
 		row.Flags |= protocol.TraceFlagForOthers
 	}
 	if r.StoredAtMs != 0 && g.isTooOld(r.StoredAtMs+uint64(r.DelayMs), rd.loop.wallMs, rd.loop.service.cfg.Clock) {
@@ -51,7 +51,7 @@ func (t *trace) noteCancelled(row *traceRow, rd *groupReader, p ledger.Progress)
 	case p.Stage == ledger.StagePending, p.Stage == ledger.StageRetrying, p.Stage == ledger.StageDropping:
 		row.State, row.AtMs = protocol.TraceCancelled, 0
 	case skipped < 0:
-	case !hasOtherGroup || t.isFarFromDue(rd.loop.wallMs):
+	case !hasOtherGroup || isFarFromDue(&t.StoredMessage, rd.loop.wallMs):
 		row.possibleOutcomes = []protocol.TraceState{protocol.TraceCancelled}
 	default:
 		row.possibleOutcomes[skipped] = protocol.TraceCancelled

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -62,10 +63,10 @@ func TestRanges_AScanLoadsAbortedRangesForEachDelayedMessage(t *testing.T) {
 	p.Transactions = &pagedRange{abortedRange: abortedRange{first: 2, last: 3}, loop: r.d}
 	var got []wal.Sequence
 	var results []error
-	r.d.delayedScanner.start(&delayedScan{
-		part: p, nextSeq: 1, lastSeq: 4, endsAfterOneRead: true,
-		visit: func(rec *wal.Record) bool { got = append(got, rec.Sequence); return true },
-		done:  func(err error) { results = append(results, err) },
+	r.d.delayedScanner.Start(&logread.DelayedScan{
+		Partition: &p.Partition, NextSeq: 1, LastSeq: 4, EndsAfterOneRead: true,
+		Visit: func(rec *wal.Record) bool { got = append(got, rec.Sequence); return true },
+		Done:  func(err error) { results = append(results, err) },
 	})
 	for range 20 {
 		r.advanceTime(time.Millisecond)
