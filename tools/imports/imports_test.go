@@ -80,11 +80,12 @@ var allowed = map[string]string{
 		"engine/internal/logread engine/internal/producer",
 	"engine/internal/compact":  "wal engine/ledger engine/internal/logread engine/internal/port",
 	"engine/internal/txn":      "wal engine/ledger engine/deadletter engine/internal/port",
+	"engine/internal/jobs":     "wal engine/ledger engine/internal/logread engine/internal/port",
 	"engine/internal/trim":     "wal engine/ledger",
 	"engine/internal/txnrange": "wal engine/ledger engine/internal/port engine/internal/producer",
 	"engine/internal/delivery": "ring wal engine/mpsc engine/ledger engine/metadata engine/deadletter " +
 		"engine/internal/logread engine/internal/port engine/internal/txn engine/internal/txnrange " +
-		"engine/internal/compact",
+		"engine/internal/compact engine/internal/jobs",
 	"engine/internal/shard": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap " +
 		"engine/internal/incarnation engine/internal/producer engine/internal/runloop engine/internal/port " +
 		"engine/internal/fairqueue",

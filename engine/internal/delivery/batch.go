@@ -63,7 +63,7 @@ func newFrameOffer(con *consumer, rd *groupReader, p *waitingPull, seq ledger.Se
 	if p != nil && p.maxMsgs > 0 {
 		o.ledgerAndPullLimit.count = min(o.ledgerAndPullLimit.count, p.maxMsgs-p.sentMsgs)
 	}
-	if rd.loop.pubOnceAndCancel.cancelledMessages.hasCancellations() {
+	if rd.loop.jobs.Marks.HasCancellations() {
 		o.endBeforeCancelled(rd)
 	}
 	if p != nil && p.maxBytes > 0 {

@@ -3,6 +3,7 @@ package delivery
 import (
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
@@ -16,8 +17,8 @@ import (
 const leaderLeasePollInterval = 100 * time.Millisecond
 
 // cancelStateOf returns whether a message of the reader's partition is cancelled.
-func (rd *groupReader) cancelStateOf(seq ledger.Sequence) cancelState {
-	return rd.loop.pubOnceAndCancel.cancelledMessages.stateOf(rd.part, seq)
+func (rd *groupReader) cancelStateOf(seq ledger.Sequence) jobs.CancelState {
+	return rd.loop.jobs.Marks.StateOf(&rd.part.Partition, seq)
 }
 
 // needsLeaderLease reports whether the reader may deliver only while this node holds the leader lease. That applies to
@@ -28,11 +29,7 @@ func (rd *groupReader) needsLeaderLease() bool {
 	if rd.group.workQueue != nil && d.topics.FeatureLevel() >= feature.Cancel.Level {
 		return true
 	}
-	if !d.pubOnceAndCancel.hasRows() {
-		return false
-	}
-	key := d.pubOnceAndCancel.cancelledMessages.rowKeyOf(rd.part, 0)
-	return d.pubOnceAndCancel.dedupIDs.TopicLen(key)+d.pubOnceAndCancel.cancelledMessages.TopicLen(key) > 0
+	return d.jobs.HasRows() && d.jobs.HasRowsOfTopic(&rd.part.Partition)
 }
 
 // waitIfNoLeaderLease reports whether the reader has to wait because another node may have become the leader. If so,
@@ -46,12 +43,12 @@ func (rd *groupReader) waitIfNoLeaderLease() bool {
 	return true
 }
 
-// checkCancel returns why the groups of p do not allow a message to be cancelled now, or nil. The error texts name no
-// group, because the publisher may lack the permission to see the groups.
-func checkCancel(p *partition, seq ledger.Sequence, m *logread.StoredMessage) *port.Refusal {
+// checkCancel returns why a partition's groups do not allow a message to be cancelled now, or nil. The error
+// texts name no group, because the publisher may lack the permission to see the groups.
+func checkCancel(readers []*groupReader, seq ledger.Sequence, m *logread.StoredMessage) *port.Refusal {
 	var retry *port.Refusal
 	groups, finished := 0, 0
-	for _, rd := range p.readers {
+	for _, rd := range readers {
 		done := rd.hasFinished(seq, m)
 		switch standing := ledger.OverridesOf(rd.cur).Standing(seq); {
 		case standing == ledger.WithConsumer:
@@ -97,11 +94,11 @@ func (rd *groupReader) skipCancelledIfWaiting(seq ledger.Sequence) {
 // skipCancelledWaiters calls skipCancelledIfWaiting for every cancelled message that is still waiting after recovery. A
 // cancellation commits before the skips that it causes, so a crash can lose those skips.
 func (rd *groupReader) skipCancelledWaiters() {
-	if !rd.loop.pubOnceAndCancel.cancelledMessages.hasCancellations() {
+	if !rd.loop.jobs.Marks.HasCancellations() {
 		return
 	}
 	for seq := range ledger.WaitlistOf(rd.cur).All() {
-		if rd.cancelStateOf(seq) == cancelCommitted {
+		if rd.cancelStateOf(seq) == jobs.Cancelled {
 			rd.skipCancelledIfWaiting(seq)
 		}
 	}
@@ -111,7 +108,7 @@ func (rd *groupReader) skipCancelledWaiters() {
 func (o *frameOffer) endBeforeCancelled(rd *groupReader) {
 	if !mutant.Is("cancelled-sent-in-frame") {
 		limit := &o.ledgerAndPullLimit
-		limit.count = rd.loop.pubOnceAndCancel.cancelledMessages.countUncancelled(rd.part, o.seq, limit.count)
+		limit.count = rd.loop.jobs.Marks.CountUncancelled(&rd.part.Partition, o.seq, limit.count)
 	}
 }
 

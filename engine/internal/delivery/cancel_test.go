@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
@@ -57,7 +58,7 @@ func TestCancel_ARefusalChangesNothing(t *testing.T) {
 	r.cancel("a", 0, protocol.CodeBackpressure)
 	r.cancel("a", 0, protocol.CodeMessageFinished)
 	r.publishOnce("a", 0, duplicateOf(1))
-	if r.d.pubOnceAndCancel.cancelledMessages.hasCancellations() {
+	if r.d.jobs.Marks.HasCancellations() {
 		t.Error("a message is marked")
 	}
 	r.addGroup(jobsGroup+1, protocol.StartEarliest)
@@ -176,33 +177,33 @@ func TestCancel_ALostMessageDoesNotCancelItsSuccessor(t *testing.T) {
 
 func TestCancel_AFullTableRefusesUntilRetentionFreesARow(t *testing.T) {
 	r := newOnceRig(t, plainQueue)
-	r.publish(0, make([][]byte, sequencesPerCancelRow)...)
-	r.fillTable(ledger.CancelTable, rigTopic, 1, maxCancelRows-1, make([]byte, ledger.CancelValueBytes))
+	r.publish(0, make([][]byte, jobs.SequencesPerMarkRow)...)
+	r.fillTable(ledger.CancelTable, rigTopic, 1, jobs.MaxMarkRows-1, make([]byte, ledger.CancelValueBytes))
 	r.cancel("", 1, nil)
 	r.cancel("", 9, nil)
 	r.s.SetFirstSequence(rigTopic, 0, 9)
-	r.pass(rowSweepInterval)
-	r.cancel("", sequencesPerCancelRow, protocol.CodeQuotaExceeded)
+	r.pass(jobs.SweepInterval)
+	r.cancel("", jobs.SequencesPerMarkRow, protocol.CodeQuotaExceeded)
 	r.s.SetFirstSequence(rigTopic, 0, 10)
-	r.pass(rowSweepInterval)
-	r.cancel("", sequencesPerCancelRow, nil)
+	r.pass(jobs.SweepInterval)
+	r.cancel("", jobs.SequencesPerMarkRow, nil)
 }
 
 func TestCancelMarks_CountUpToTheNextMark(t *testing.T) {
 	r := newOnceRig(t, plainQueue)
-	r.publish(0, make([][]byte, 4*sequencesPerCancelRow)...)
-	for _, seq := range []uint64{7, 8, 21, sequencesPerCancelRow - 1, 3 * sequencesPerCancelRow} {
+	r.publish(0, make([][]byte, 4*jobs.SequencesPerMarkRow)...)
+	for _, seq := range []uint64{7, 8, 21, jobs.SequencesPerMarkRow - 1, 3 * jobs.SequencesPerMarkRow} {
 		r.cancel("", seq, nil)
 	}
 	r.askCancel("", 500)
 	const limit = 1500
-	marks, p, want := &r.d.pubOnceAndCancel.cancelledMessages, r.d.ensurePartition(rigTopic, 0), uint32(limit)
+	marks, p, want := &r.d.jobs.Marks, &r.d.ensurePartition(rigTopic, 0).Partition, uint32(limit)
 	for seq := ledgerSeq(p.Last); seq > 0; seq-- {
 		want = min(want+1, limit)
-		if marks.stateOf(p, seq) != notCancelled {
+		if marks.StateOf(p, seq) != jobs.NotCancelled {
 			want = 0
 		}
-		if got := marks.countUncancelled(p, seq, limit); got != want {
+		if got := marks.CountUncancelled(p, seq, limit); got != want {
 			t.Fatalf("%d messages from %d on are unmarked, want %d", got, seq, want)
 		}
 	}

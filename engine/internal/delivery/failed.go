@@ -55,7 +55,7 @@ func (d *Loop) refuseLedgerWaiters(l *ledgerLog, code protocol.ErrorCode, text s
 	l.unproposedResponseCount = 0
 	d.tableWriter.notifyStalled(code, text)
 	d.nativeTxnManager.RefuseQueued(code, text)
-	d.pubOnceAndCancel.refuseQueued(code, text)
+	d.jobs.RefuseQueued(code, text)
 	for i := range l.proposedRecords.Len() {
 		l.proposedRecords.At(i).responseCount = 0
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/txn"
@@ -48,7 +49,7 @@ type Loop struct {
 	oldestDueSampler     oldestDueSampler
 	timerStore           timerStore
 	nativeTxnManager     *txn.Manager
-	pubOnceAndCancel     pubOnceAndCancel
+	jobs                 *jobs.Manager
 	publishToAckLatency  latencyWindow
 	deliveryLatencyMeter deliveryLatencyMeter
 	// parcelUsages has the usage of the two hidden topics: compact.ParcelTopic at index 0 and TimerTopic at index 1.
@@ -188,7 +189,7 @@ func newLoop(s *Service, journal int) *Loop {
 	d.searcher.Store = logread.NewStore(s.submitRead, d.Do)
 	d.piggybackQueue.responder = &d.responder
 	d.compactor = newCompactor(d)
-	d.pubOnceAndCancel.init(d)
+	d.jobs = newJobsManager(d)
 	return d
 }
 
@@ -325,7 +326,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 		t.onTimer(d)
 	}
 	d.expirePulls()
-	next = container.EarlierDeadline(next, d.pubOnceAndCancel.tick(now))
+	next = container.EarlierDeadline(next, d.jobs.Tick(now))
 	d.serveConsumers()
 	d.ageSweeper.tick()
 	d.oldestDueSampler.tick()

@@ -3,6 +3,7 @@ package delivery
 import (
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/container"
@@ -201,7 +202,7 @@ func (x *oldestDueSampler) startDiskRead(search *oldestDueSearch) bool {
 // hasDeliverableJob reports whether message seq is neither cancelled nor known to be removed or compacted.
 func (rd *groupReader) hasDeliverableJob(seq ledger.Sequence) bool {
 	kind, _ := rd.part.KnownGapAt(wal.Sequence(seq))
-	return kind == logread.RecordFound && rd.cancelStateOf(seq) != cancelCommitted
+	return kind == logread.RecordFound && rd.cancelStateOf(seq) != jobs.Cancelled
 }
 
 // earliestDelayedJob returns the delayed job that is due first among those whose due times the cursor knows.

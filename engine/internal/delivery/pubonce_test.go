@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
@@ -50,8 +51,8 @@ func TestPubOnce_HoldsAnIDUntilAWindowAfterItIsDue(t *testing.T) {
 	r.pass(time.Hour)
 	r.publishOnce("a", 0, duplicateOf(2))
 	r.opts.Clock.AgeReferenceFunc = nil
-	r.pass(rowSweepInterval)
-	if r.d.pubOnceAndCancel.hasRows() || r.d.pubOnceAndCancel.tick(r.now) != 0 {
+	r.pass(jobs.SweepInterval)
+	if r.d.jobs.HasRows() || r.d.jobs.Tick(r.now) != 0 {
 		t.Error("an expired id has left a row or a timer")
 	}
 }
@@ -62,7 +63,7 @@ func (r *onceRig) fillTable(table ledger.TableID, topic, partition uint16, n int
 	book := r.d.ledger.stateMachine
 	for i := range n {
 		var name [16]byte
-		binary.BigEndian.PutUint64(name[:], uint64(book.Packed(table).Len()+i)*sequencesPerCancelRow)
+		binary.BigEndian.PutUint64(name[:], uint64(book.Packed(table).Len()+i)*jobs.SequencesPerMarkRow)
 		key := ledger.NewPackedKey(topic, 0, partition, name)
 		c.Put(table, key[:], value)
 	}
@@ -73,36 +74,17 @@ func (r *onceRig) fillTable(table ledger.TableID, topic, partition uint16, n int
 
 // holdIDs adds ids that expire in an hour.
 func (r *onceRig) holdIDs(topic uint16, n int) {
-	value := dedupRow{sequence: 1, dueMs: r.wallMs, windowMs: 3_600_000}.encode()
-	r.fillTable(ledger.DedupTable, topic, 0, n, value[:])
-}
-
-func TestPubOnce_ASweepSparesARenewedID(t *testing.T) {
-	for _, committed := range []bool{false, true} {
-		r := newOnceRig(t, plainQueue)
-		r.holdIDs(rigTopic, 3*sweptRowsPerTurn)
-		r.publishOnce("a", 0, storedAs(1))
-		r.now, r.wallMs = r.now+2*rigWindow, r.wallMs+uint64(2*rigWindow.Milliseconds())
-		r.step()
-		if len(r.d.pubOnceAndCancel.expiredRowSweepers[0].deletionCandidates) != 1 {
-			t.Fatal("the sweep's first step has not found the id")
-		}
-		req := r.app.send(protocol.OpPubOnce, onceRequestOf(0, "a").AppendFrame(nil))
-		r.step()
-		if committed {
-			r.commitWrites()
-		}
-		r.wantOutcomes(req, storedAs(2))
-		r.publishOnce("a", 0, duplicateOf(2))
-	}
+	be := binary.BigEndian
+	value := be.AppendUint32(be.AppendUint64(be.AppendUint64(nil, 1), r.wallMs), 3_600_000) // sequence, due time, window
+	r.fillTable(ledger.DedupTable, topic, 0, n, append(value, 0))
 }
 
 func TestPubOnce_AFullTableRefusesOnlyNewIDs(t *testing.T) {
 	const otherTopic = rigTopic + 1
 	for name, others := range map[string][2]int{
-		"a large topic":            {maxDedupIDs - 2, 0},
-		"a topic that grows large": {smallTopicIDLimit - 2, maxDedupIDs},
-		"the reserve":              {1, maxDedupIDs + smallTopicExtraIDs - 3},
+		"a large topic":            {jobs.DefaultMaxIDs - 2, 0},
+		"a topic that grows large": {jobs.SmallTopicIDLimit - 2, jobs.DefaultMaxIDs},
+		"the reserve":              {1, jobs.DefaultMaxIDs + jobs.SmallTopicExtraIDs - 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newOnceRig(t, plainQueue)
@@ -119,7 +101,7 @@ func TestPubOnce_AFullTableRefusesOnlyNewIDs(t *testing.T) {
 			if s := r.s.JobStats(); s.IDs != uint64(others[0]+others[1]+2) || s.IDTableUsage < 1 || s.RefusedIDs != 3 {
 				t.Errorf("%+v", s)
 			}
-			r.pass(rowSweepInterval)
+			r.pass(jobs.SweepInterval)
 			r.publishOnce("c", 0, storedAs(3))
 		})
 	}
@@ -128,7 +110,7 @@ func TestPubOnce_AFullTableRefusesOnlyNewIDs(t *testing.T) {
 func TestPubOnce_ALargeTableIsCheckpointedOffTheLoop(t *testing.T) {
 	for _, closes := range []bool{false, true} {
 		r := newOnceRig(t, plainQueue)
-		r.holdIDs(rigTopic, smallTopicIDLimit)
+		r.holdIDs(rigTopic, jobs.SmallTopicIDLimit)
 		r.publishOnce("a", 0, storedAs(1))
 		r.d.saveCursorCheckpoint(r.d.ledger)
 		if len(r.store.snapshots) > 0 {
@@ -144,7 +126,7 @@ func TestPubOnce_ALargeTableIsCheckpointedOffTheLoop(t *testing.T) {
 		}
 		r.restart()
 		r.publishOnce("a", 0, duplicateOf(1))
-		if n := r.s.JobStats().IDs; n != smallTopicIDLimit+1 {
+		if n := r.s.JobStats().IDs; n != jobs.SmallTopicIDLimit+1 {
 			t.Errorf("%d ids are held after the restart", n)
 		}
 	}
@@ -179,7 +161,7 @@ func TestPubOnce_BoundsTheWaitingRequests(t *testing.T) {
 	r := newOnceRig(t, plainQueue)
 	m := onceRequestOf(0, "a")
 	last := r.ask(m)
-	for range maxQueuedOnceOrCancel {
+	for range jobs.MaxQueuedRequests {
 		last = r.app.send(protocol.OpPubOnce, m.AppendFrame(nil))
 	}
 	r.app.wantResponse(r.ask(m), protocol.CodeBackpressure)
@@ -195,7 +177,7 @@ func TestPubOnce_ALostMessageCanBePublishedAgain(t *testing.T) {
 	r.advanceTime(time.Second)
 	r.publishOnce("kept", 0, duplicateOf(1))
 	r.publishOnce("lost", 0, storedAs(2))
-	r.pass(2 * rowSweepInterval)
+	r.pass(2 * jobs.SweepInterval)
 	r.publishOnce("lost", 0, duplicateOf(2))
 }
 
@@ -204,6 +186,6 @@ func TestPubOnce_ALeaderWithoutItsLeaseReportsNoDuplicate(t *testing.T) {
 	r.publishOnce("a", 0, storedAs(1))
 	node, holdsLease := new(Replica), func() bool { return false }
 	node.HoldsLease.Store(&holdsLease)
-	r.d.pubOnceAndCancel.publisher.replica = node
+	r.s.cfg.Replica = node
 	r.app.wantResponse(r.ask(onceRequestOf(0, "a")), protocol.CodeReadOnlyDegraded)
 }

@@ -125,8 +125,7 @@ func (s *Service) FinishRecovery() {
 		}
 		d.applyLedgerEffects(l)
 		if !s.cfg.IsClustered {
-			d.pubOnceAndCancel.canceller.uncancelLostMessages()
-			d.pubOnceAndCancel.dedupIDs.expireLostIDs(&d.parts)
+			d.jobs.ForgetLostMessages()
 		}
 		if err := d.nativeTxnManager.LoadFromLedger(); err != nil {
 			d.failLedger(l, fmt.Errorf("journal %d: %w", d.journal, err))

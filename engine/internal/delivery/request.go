@@ -83,10 +83,8 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 		}
 	case protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList:
 		err = d.nativeTxnManager.Handle(r, payload)
-	case protocol.OpPubOnce:
-		err = d.pubOnceAndCancel.publisher.handle(r, payload)
-	case protocol.OpCancel:
-		err = d.pubOnceAndCancel.canceller.handle(r, payload)
+	case protocol.OpPubOnce, protocol.OpCancel:
+		err = d.jobs.Handle(r, payload)
 	default:
 		err = protocol.CodeUnknownOp
 	}

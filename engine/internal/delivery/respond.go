@@ -5,7 +5,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// responder completes requests and flushes each connection once per turn. It implements txn.Responder.
+// responder completes requests and flushes each connection once per turn. It implements txn.Responder and
+// jobs.Responder.
 type responder struct {
 	clientsToFlush   []Client
 	clientIDsToFlush map[uint64]bool // the ids in clientsToFlush
@@ -77,6 +78,9 @@ func (x *responder) respondNow(a *pendingResponse, code protocol.ErrorCode, text
 		x.respondOK(a.client, a.requestID, a.op)
 	}
 }
+
+// Refuse implements jobs.Responder.
+func (x *responder) Refuse(r *Request, refusal *port.Refusal) { x.sendRefusalIfAny(r, refusal) }
 
 // sendRefusalIfAny responds to r with refusal, and does nothing if refusal is nil. If the request named a deleted topic
 // whose id has been reused, it also closes the connection; see Topic.RefuseStale.

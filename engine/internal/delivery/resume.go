@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -132,7 +133,7 @@ func (rd *groupReader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdic
 	if seq > rd.lastSeqOfEarlierLeader {
 		return ledger.UnknownDelivery
 	}
-	if rd.cancelStateOf(seq) != notCancelled {
+	if rd.cancelStateOf(seq) != jobs.NotCancelled {
 		return ledger.UnknownDelivery
 	}
 	v := rd.cur.Resume(seq, id, m.OwnershipEpoch, rd.loop.leaseNow)

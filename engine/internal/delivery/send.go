@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
@@ -285,7 +286,7 @@ func (d *Loop) sendFromPartition(con *consumer, rd *groupReader, p *waitingPull,
 			*budget -= rd.skipGap(seq, end)
 			continue
 		}
-		if rd.cancelStateOf(seq) == cancelInDoubt {
+		if rd.cancelStateOf(seq) == jobs.CancelInDoubt {
 			return stopNothingToSend // the canceller wakes the reader when its write ends
 		}
 		if con.credit.availableMessages == 0 {
@@ -370,7 +371,7 @@ func (d *Loop) trySendByReferenceOrFile(
 ) (sent creditAmount, why stopReason, handled bool) {
 	// Let the consumer fetch the message from a follower, unless it is cancelled. A cancelled message is read and
 	// skipped as usual.
-	if con.sub.AcceptsReferrals && rd.cancelStateOf(seq) == notCancelled {
+	if con.sub.AcceptsReferrals && rd.cancelStateOf(seq) == jobs.NotCancelled {
 		if sent, why, referred := d.sendByReference(con, rd, p, seq); referred {
 			return sent, why, true
 		}

@@ -3,6 +3,7 @@ package delivery
 import (
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
@@ -90,7 +91,7 @@ func (d *Loop) trySendFromFile(con *consumer, rd *groupReader, p *waitingPull, s
 	}
 	first := &heads[0]
 	if rd.TakesFiles(first.Sequence) && rd.part.IsVisibleRecordAt(&first.Record, wal.Sequence(seq)) &&
-		!isDelayedOrRedriven(&first.Record) && rd.cancelStateOf(seq) == notCancelled {
+		!isDelayedOrRedriven(&first.Record) && rd.cancelStateOf(seq) == jobs.NotCancelled {
 		o := newFrameOffer(con, rd, p, seq, attempt)
 		if sent, length := o.countRecordsThatFit(rd.part, heads, con.sub.UncompressedOnly); sent.count > 0 {
 			head := d.leaseBatch(con, rd, &o, sent.count, dueMs(&first.Record), length)

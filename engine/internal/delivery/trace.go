@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
@@ -107,9 +108,9 @@ func (t *trace) onMessageRead(err error) {
 	if !t.resolvePartition() {
 		return
 	}
-	t.cancelled = t.service.loops[t.part.journal].pubOnceAndCancel.cancelledMessages.stateOf(
-		t.part, ledger.Sequence(t.Sequence),
-	) == cancelCommitted
+	t.cancelled = t.service.loops[t.part.journal].jobs.Marks.StateOf(
+		&t.part.Partition, ledger.Sequence(t.Sequence),
+	) == jobs.Cancelled
 	for _, rd := range t.part.readers {
 		g := t.service.cfg.Host.Meta().Group(rd.group.id)
 		if g != nil && (g.Name == string(t.Group) || (len(t.Group) == 0 && !rd.group.temporary)) {

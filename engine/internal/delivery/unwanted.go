@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/feature"
@@ -52,7 +53,7 @@ func (g *groupDelivery) messagesNeedingNoAgeCheck(rec *wal.Record, seq ledger.Se
 // skipUnwanted skips message seq if it is cancelled. Otherwise, if d.currentRecord is too old or was redriven for
 // another group, it skips that record's messages from seq on. It returns how many messages it skipped.
 func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
-	if rd.cancelStateOf(seq) == cancelCommitted {
+	if rd.cancelStateOf(seq) == jobs.Cancelled {
 		d.skipMessages(rd, seq, 1)
 		return 1
 	}

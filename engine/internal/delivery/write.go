@@ -29,7 +29,7 @@ func (d *Loop) ProposeTableWrite(w *port.Write) error {
 	return nil
 }
 
-// tableWriter reads and writes the keyed tables of a journal's ledger. It implements txn.Ledger.
+// tableWriter reads and writes the keyed tables of a journal's ledger. It implements txn.Ledger and jobs.Ledger.
 type tableWriter struct {
 	ledger            *ledgerLog
 	state             *State
@@ -44,6 +44,9 @@ type tableWriter struct {
 }
 
 func (x *tableWriter) Table(id ledger.TableID) *ledger.Table { return x.ledger.stateMachine.Table(id) }
+func (x *tableWriter) Packed(id ledger.TableID) *ledger.PackedTable {
+	return x.ledger.stateMachine.Packed(id)
+}
 func (x *tableWriter) Position() (wal.Epoch, wal.Sequence) {
 	return x.state.Epoch, x.ledger.lastAppliedSeq
 }

@@ -1,4 +1,4 @@
-package delivery
+package jobs
 
 import (
 	"bytes"
@@ -25,16 +25,14 @@ const (
 // of the partition. It then adds the request to a table write that marks the message as cancelled and frees its id for
 // publishing again. Only one such write is in flight at a time.
 type canceller struct {
-	onceAndCancelBase
-	dedupIDs          *dedupIDTable
-	cancelledMessages *cancelledMessageTable
-	parts             *partitionTable
-	finder            logread.MessageFinder
+	requestHandler
+	ids   *idTable
+	marks *Marks
 
 	queue           []*cancelRequest
 	activeReadCount int
 	writeInFlight   bool
-	// repairedRowKeys are the keys of the rows that uncancelLostMessages has changed in cancelledMessages.proposedRows.
+	// repairedRowKeys are the keys of the rows that uncancelLostMessages has changed in marks.proposedRows.
 	// The list is cleared when the write of those rows ends.
 	repairedRowKeys []ledger.PackedKey
 	cancelledCount  uint64
@@ -52,23 +50,23 @@ const (
 // cancelRequest is a CANCEL in progress.
 type cancelRequest struct {
 	protocol.Cancel
-	request Request
+	request port.Request
 	stage   cancelStage
 	topic   *port.Topic
-	part    *partition
+	part    *logread.Partition
 	message logread.StoredMessage
 }
 
 // cancelWrite is a table write that marks messages as cancelled, with the requests that wait for it.
 type cancelWrite struct {
 	rowWrite
-	rowKeys     []ledger.PackedKey // the keys of the written rows, whose values are in cancelledMessages.proposedRows
+	rowKeys     []ledger.PackedKey // the keys of the written rows, whose values are in marks.proposedRows
 	newRowCount int
 	requests    []*cancelRequest
 }
 
 // handle queues or refuses a CANCEL. payload is borrowed. An error means that the request is malformed.
-func (x *canceller) handle(r *Request, payload []byte) error {
+func (x *canceller) handle(r *port.Request, payload []byte) error {
 	q := &cancelRequest{request: *r}
 	if err := q.Decode(bytes.Clone(payload)); err != nil {
 		return err
@@ -77,8 +75,8 @@ func (x *canceller) handle(r *Request, payload []byte) error {
 	q.part, q.topic, refusal = x.resolvePartition(r, feature.Cancel, q.TopicID, q.Incarnation, q.Partition)
 	switch {
 	case refusal != nil:
-		x.responder.sendRefusalIfAny(r, refusal)
-	case len(x.queue) >= maxQueuedOnceOrCancel:
+		x.Responder.Refuse(r, refusal)
+	case len(x.queue) >= MaxQueuedRequests:
 		x.respondToCancel(q, port.NewRefusal(protocol.CodeBackpressure,
 			"too many cancellations are in progress: retry"))
 	default:
@@ -97,7 +95,7 @@ func (x *canceller) advanceRequests() {
 	if x.writeInFlight {
 		return
 	}
-	if refusal := x.tableWriter.Unwritable(); refusal != nil {
+	if refusal := x.Ledger.Unwritable(); refusal != nil {
 		x.refuseQueued(refusal)
 		return
 	}
@@ -123,11 +121,11 @@ func (x *canceller) advanceRequests() {
 // a write has locked the row of that id.
 func (x *canceller) startRead(q *cancelRequest) {
 	if q.Sequence == 0 {
-		key := dedupRowKey(q.topic, q.Partition, q.ID)
-		if x.dedupIDs.lockedRows[key] {
+		key := idKey(q.topic, q.Partition, q.ID)
+		if x.ids.lockedRows[key] {
 			return
 		}
-		row, _ := x.dedupIDs.find(key)
+		row, _ := x.ids.find(key)
 		q.Sequence = row.sequence
 		if row.cancelled {
 			x.respondToCancel(q, nil)
@@ -140,11 +138,11 @@ func (x *canceller) startRead(q *cancelRequest) {
 	}
 	q.stage = cancelReading
 	x.activeReadCount++
-	x.finder.Find(&q.part.Partition, wal.Sequence(q.Sequence), &q.message, func(err error) {
+	x.Finder.Find(q.part, wal.Sequence(q.Sequence), &q.message, func(err error) {
 		x.activeReadCount--
 		switch {
 		case err != nil:
-			x.respondToCancel(q, port.NewRefusal(searchRefusal(err, x.replica)))
+			x.respondToCancel(q, x.Node.ReadRefusal(err))
 		case q.message.StoredAtMs == 0, len(q.ID) > 0 && !bytes.Equal(q.ID, q.message.ID):
 			x.respondToCancel(q, port.NewRefusal(protocol.CodeUnknownMessage, ""))
 		default:
@@ -158,51 +156,51 @@ func (x *canceller) startRead(q *cancelRequest) {
 // needs. Otherwise it marks the message and adds the request to w.
 func (x *canceller) cancelOrRespond(q *cancelRequest, w *cancelWrite) {
 	seq := ledger.Sequence(q.Sequence)
-	row, id := x.cancelledMessages.rowKeyOf(q.part, seq), dedupRowKey(q.topic, q.Partition, q.message.ID)
-	switch state := x.cancelledMessages.stateOf(q.part, seq); {
-	case !x.parts.has(q.part):
+	row, id := x.marks.rowKeyOf(q.part, seq), idKey(q.topic, q.Partition, q.message.ID)
+	switch state := x.marks.StateOf(q.part, seq); {
+	case q.part.IsTopicDeleted():
 		x.respondToCancel(q, port.NewRefusal(protocol.CodeUnknownTopic, port.TopicDeletedText))
 		return
-	case state == cancelCommitted:
+	case state == Cancelled:
 		x.respondToCancel(q, nil)
 		return
-	case state == cancelInDoubt, x.cancelledMessages.lockedRows[row], x.dedupIDs.lockedRows[id],
+	case state == CancelInDoubt, x.marks.lockedRows[row], x.ids.lockedRows[id],
 		len(x.repairedRowKeys) > 0:
 		return
 	}
-	refusal := checkCancel(q.part, seq, &q.message)
-	if refusal == nil && x.cancelledMessages.proposedRows[row] == nil {
+	refusal := x.Readers.CheckCancel(q.part, seq, &q.message)
+	if refusal == nil && x.marks.proposedRows[row] == nil {
 		refusal = x.addRow(w, row)
 	}
 	if refusal != nil {
 		x.respondToCancel(q, refusal)
 		return
 	}
-	x.cancelledMessages.proposedRows[row].set(seq)
-	x.dedupIDs.freeID(&w.rowWrite, id, q.Sequence)
+	x.marks.proposedRows[row].set(seq)
+	x.ids.freeID(&w.rowWrite, id, q.Sequence)
 	q.stage = cancelWriting
 	w.requests = append(w.requests, q)
 }
 
 // addRow adds a row of the cancel table to the write w. It returns a refusal if the row is new and the table is full.
 func (x *canceller) addRow(w *cancelWrite, row ledger.PackedKey) *port.Refusal {
-	if x.cancelledMessages.Get(row) == nil {
-		if x.cancelledMessages.Len()+w.newRowCount >= maxCancelRows {
+	if x.marks.Get(row) == nil {
+		if x.marks.Len()+w.newRowCount >= MaxMarkRows {
 			return port.NewRefusal(protocol.CodeQuotaExceeded, fmt.Sprintf(
 				"this shard has cancelled messages in %d ranges of %d sequences, which is the limit: "+
 					"shorten the retention of their topics, or purge old messages",
-				maxCancelRows, sequencesPerCancelRow))
+				MaxMarkRows, SequencesPerMarkRow))
 		}
 		w.newRowCount++
 	}
-	x.cancelledMessages.beginRowChange(row)
+	x.marks.beginRowChange(row)
 	w.rowKeys = append(w.rowKeys, row)
 	return nil
 }
 
 func (x *canceller) propose(w *cancelWrite) {
 	for _, row := range w.rowKeys {
-		w.set(&x.cancelledMessages.rowLockingTable, row, x.cancelledMessages.proposedRows[row])
+		w.set(&x.marks.rowLockingTable, row, x.marks.proposedRows[row])
 	}
 	// Like an ACK, a cancellation is accepted on a nearly full disk, because it may let retention free space.
 	w.AllowOnFullDisk = true
@@ -212,21 +210,19 @@ func (x *canceller) propose(w *cancelWrite) {
 		}
 	}
 	x.writeInFlight = true
-	w.propose(x.tableWriter, func(refusal *port.Refusal) { x.onWritten(w, refusal) })
+	w.propose(x.Ledger, func(refusal *port.Refusal) { x.onWritten(w, refusal) })
 }
 
 // onWritten responds to the requests of a write that has ended, and wakes the readers that have waited for it.
 func (x *canceller) onWritten(w *cancelWrite, refusal *port.Refusal) {
-	x.writeInFlight, x.repairedRowKeys, x.cancelledMessages.proposedRows = false, nil, nil
+	x.writeInFlight, x.repairedRowKeys, x.marks.proposedRows = false, nil, nil
 	for _, q := range w.requests {
 		x.respondToCancel(q, refusal)
 		if refusal != nil {
 			continue
 		}
 		x.cancelledCount++
-		for _, rd := range q.part.readers {
-			rd.skipCancelledIfWaiting(ledger.Sequence(q.Sequence))
-		}
+		x.Readers.SkipIfWaiting(q.part, ledger.Sequence(q.Sequence))
 	}
 	if refusal != nil {
 		// Refuse the queued requests too. They were waiting for this write's commit to wake the loop, and no commit
@@ -234,10 +230,8 @@ func (x *canceller) onWritten(w *cancelWrite, refusal *port.Refusal) {
 		x.refuseQueued(refusal)
 	}
 	for i := range w.rowKeys {
-		if p := x.cancelledMessages.partitionOf(&w.rowKeys[i]); p != nil {
-			for _, rd := range p.readers {
-				rd.loop.wakeReader(rd)
-			}
+		if p := x.marks.partitionOf(&w.rowKeys[i]); p != nil {
+			x.Readers.Wake(p)
 		}
 	}
 }
@@ -251,19 +245,19 @@ func (x *canceller) refuseQueued(refusal *port.Refusal) {
 
 // uncancelLostMessages removes the cancellations of sequences beyond the ends of their partitions. It runs after the
 // recovery of a standalone broker. The cancelled messages were lost with their files, and new messages will reuse their
-// sequences. rewindCursorIfBeyondEnd handles the same loss for cursors.
+// sequences.
 func (x *canceller) uncancelLostMessages() {
-	for i := range x.cancelledMessages.Len() {
-		key, value := x.cancelledMessages.At(i)
-		p, next := x.cancelledMessages.partitionOf(key), firstSeqOfRow(key)
+	for i := range x.marks.Len() {
+		key, value := x.marks.At(i)
+		p, next := x.marks.partitionOf(key), firstSeqOfRow(key)
 		if p != nil {
-			next = max(next, ledgerSeq(p.Last)+1)
+			next = max(next, ledger.Sequence(p.Last)+1)
 		}
 		last := lastCancelledSeq(key, value)
-		if last < max(next, 1) || (p != nil && p.quarantined) {
+		if last < max(next, 1) || (p != nil && x.Partitions.IsQuarantined(p)) {
 			continue
 		}
-		bitmap := x.cancelledMessages.beginRowChange(*key)
+		bitmap := x.marks.beginRowChange(*key)
 		for seq := next; seq <= last; seq++ {
 			bitmap.clear(seq)
 		}

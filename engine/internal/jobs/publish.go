@@ -1,4 +1,4 @@
-package delivery
+package jobs
 
 import (
 	"bytes"
@@ -28,8 +28,8 @@ const (
 
 // oncePublisher serves PUB_ONCE. One write stores a request's new messages together with their ids.
 type oncePublisher struct {
-	onceAndCancelBase
-	dedupIDs *dedupIDTable
+	requestHandler
+	ids *idTable
 
 	queue                         []*onceRequest
 	queuedBytes, uncommittedBytes int
@@ -44,11 +44,11 @@ type oncePublisher struct {
 // onceRequest is a PUB_ONCE in progress.
 type onceRequest struct {
 	protocol.PubOnce
-	request      Request
-	topic        *port.Topic
-	dedupRowKeys []ledger.PackedKey // the id table's key for each of Messages
-	sizeBytes    int
-	// lastLockedKeyIndex is the index in dedupRowKeys of the locked row that the request last had to wait for. That row
+	request   port.Request
+	topic     *port.Topic
+	idKeys    []ledger.PackedKey // the id table's key for each of Messages
+	sizeBytes int
+	// lastLockedKeyIndex is the index in idKeys of the locked row that the request last had to wait for. That row
 	// is checked first the next time.
 	lastLockedKeyIndex int
 	newRowCount        int
@@ -56,22 +56,22 @@ type onceRequest struct {
 }
 
 // handle queues or refuses a PUB_ONCE. payload is borrowed. An error means that the request is malformed.
-func (x *oncePublisher) handle(r *Request, payload []byte) error {
+func (x *oncePublisher) handle(r *port.Request, payload []byte) error {
 	q := &onceRequest{request: *r}
 	if err := q.Decode(bytes.Clone(payload)); err != nil {
 		return err
 	}
 	q.sizeBytes = len(payload) + len(q.Messages)*onceOverheadBytes
 	if refusal := x.validateRequest(q); refusal != nil {
-		x.responder.sendRefusalIfAny(r, refusal)
-	} else if !x.topics.RefuseIfPlacementForbids(q.topic, r.Client, r.Req, r.Op) {
+		x.Responder.Refuse(r, refusal)
+	} else if !x.Topics.RefuseIfPlacementForbids(q.topic, r.Client, r.Req, r.Op) {
 		x.queue = append(x.queue, q)
 		x.queuedBytes += q.sizeBytes
 	}
 	return nil
 }
 
-// validateRequest returns why a request must be refused, or nil. It also sets q.topic and q.dedupRowKeys.
+// validateRequest returns why a request must be refused, or nil. It also sets q.topic and q.idKeys.
 func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 	_, topic, refusal := x.resolvePartition(&q.request, feature.PublishOnce, q.TopicID, q.Incarnation, q.Partition)
 	switch {
@@ -79,10 +79,10 @@ func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 		return refusal
 	case topic.Settings.Import.Copying():
 		return port.NewRefusal(protocol.CodeBackpressure, port.ImportingText)
-	case len(x.queue) >= maxQueuedOnceOrCancel || x.queuedBytes >= maxQueuedOnceBytes:
+	case len(x.queue) >= MaxQueuedRequests || x.queuedBytes >= maxQueuedOnceBytes:
 		return port.NewRefusal(protocol.CodeBackpressure, "the broker's queue is full: back off and retry")
 	}
-	q.topic, q.dedupRowKeys = topic, make([]ledger.PackedKey, len(q.Messages))
+	q.topic, q.idKeys = topic, make([]ledger.PackedKey, len(q.Messages))
 	for i, m := range q.Messages {
 		if m.DelayMs > 0 && topic.Settings.Compacted() {
 			return port.NewRefusal(protocol.CodeInvalidTopic, port.CompactedNoDelayText)
@@ -95,7 +95,7 @@ func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 			}
 			return port.NewRefusal(code, fmt.Sprintf("message %d of %d: %v", i+1, len(q.Messages), err))
 		}
-		q.dedupRowKeys[i] = dedupRowKey(topic, q.Partition, id)
+		q.idKeys[i] = idKey(topic, q.Partition, id)
 	}
 	return nil
 }
@@ -138,10 +138,10 @@ func (x *oncePublisher) needsLockedRow(q *onceRequest) bool {
 	if mutant.Is("uncommitted-id-ignored") {
 		return false
 	}
-	if x.dedupIDs.lockedRows[q.dedupRowKeys[q.lastLockedKeyIndex]] {
+	if x.ids.lockedRows[q.idKeys[q.lastLockedKeyIndex]] {
 		return true
 	}
-	i := slices.IndexFunc(q.dedupRowKeys, func(key ledger.PackedKey) bool { return x.dedupIDs.lockedRows[key] })
+	i := slices.IndexFunc(q.idKeys, func(key ledger.PackedKey) bool { return x.ids.lockedRows[key] })
 	q.lastLockedKeyIndex = max(i, 0)
 	return i >= 0
 }
@@ -149,12 +149,12 @@ func (x *oncePublisher) needsLockedRow(q *onceRequest) bool {
 // start decides the outcome of each message, and writes the new ones.
 func (x *oncePublisher) start(q *onceRequest) {
 	w := new(rowWrite)
-	q.result.Outcomes = make([]protocol.OnceOutcome, len(q.dedupRowKeys))
-	for i, key := range q.dedupRowKeys {
-		switch row, ok := x.dedupIDs.find(key); {
+	q.result.Outcomes = make([]protocol.OnceOutcome, len(q.idKeys))
+	for i, key := range q.idKeys {
+		switch row, ok := x.ids.find(key); {
 		case ok && !row.cancelled:
 			q.result.Outcomes[i] = protocol.OnceOutcome{Sequence: row.sequence, Status: protocol.OnceDuplicate}
-		case x.dedupIDs.lockedRows[key] && !mutant.Is("uncommitted-id-ignored"):
+		case x.ids.lockedRows[key] && !mutant.Is("uncommitted-id-ignored"):
 			// An earlier message of this same request has the id.
 			q.result.Outcomes[i].Status = protocol.OnceDuplicate
 		case x.reserveRow(q, key):
@@ -166,20 +166,20 @@ func (x *oncePublisher) start(q *onceRequest) {
 	x.queuedBytes -= q.sizeBytes
 	x.uncommittedBytes += q.sizeBytes
 	w.OnStalled = func(code protocol.ErrorCode, text string) { x.respond(&q.request, nil, port.NewRefusal(code, text)) }
-	w.propose(x.tableWriter, func(refusal *port.Refusal) { x.finish(q, refusal) })
+	w.propose(x.Ledger, func(refusal *port.Refusal) { x.finish(q, refusal) })
 }
 
 // reserveRow reports whether the id table has space for key. If the key needs a new row, it reserves that row until
 // finish is called.
 func (x *oncePublisher) reserveRow(q *onceRequest, key ledger.PackedKey) bool {
-	if x.dedupIDs.Get(key) != nil {
+	if x.ids.Get(key) != nil {
 		return true
 	}
-	limit := maxDedupIDs
-	if x.dedupIDs.TopicLen(key)+x.uncommittedIDsByTopic[q.topic.ID] < smallTopicIDLimit {
-		limit += smallTopicExtraIDs
+	limit := DefaultMaxIDs
+	if x.ids.TopicLen(key)+x.uncommittedIDsByTopic[q.topic.ID] < SmallTopicIDLimit {
+		limit += SmallTopicExtraIDs
 	}
-	if x.dedupIDs.Len()+x.uncommittedIDCount >= limit {
+	if x.ids.Len()+x.uncommittedIDCount >= limit {
 		return false
 	}
 	q.newRowCount++
@@ -191,8 +191,8 @@ func (x *oncePublisher) reserveRow(q *onceRequest, key ledger.PackedKey) bool {
 // addMessage adds message i and its row to w. The shard fills in the row's sequence and due time.
 func (x *oncePublisher) addMessage(w *rowWrite, q *onceRequest, i int) {
 	m := &q.Messages[i]
-	value := dedupRow{windowMs: m.WindowMs}.encode()
-	w.set(&x.dedupIDs.rowLockingTable, q.dedupRowKeys[i], value[:])
+	value := idRow{windowMs: m.WindowMs}.encode()
+	w.set(&x.ids.rowLockingTable, q.idKeys[i], value[:])
 	valueAt := w.Changes.Len() - len(value)
 	w.Messages = append(w.Messages, port.WriteMessage{
 		Topic: q.topic.ID, Partition: q.Partition, Incarnation: q.topic.Incarnation,
@@ -221,7 +221,7 @@ func (x *oncePublisher) finish(q *onceRequest, refusal *port.Refusal) {
 			x.duplicateCount++
 		}
 		if o.Sequence == 0 { // this request's own write stored the message, so its row has the sequence
-			o.Sequence = decodeDedupRow(x.dedupIDs.Get(q.dedupRowKeys[i])).sequence
+			o.Sequence = decodeIDRow(x.ids.Get(q.idKeys[i])).sequence
 		}
 	}
 	x.respond(&q.request, &q.result, nil)

@@ -1,4 +1,4 @@
-package delivery
+package jobs
 
 import (
 	"time"
@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// rowSweepInterval is the time between two sweeps of a table.
-	rowSweepInterval = time.Second
+	// SweepInterval is the time between two sweeps of a table.
+	SweepInterval = time.Second
 	// A sweep examines at most sweptRowsPerTurn rows in a turn, and deletes at most deletedRowsPerWrite in a write.
 	sweptRowsPerTurn    = 1024
 	deletedRowsPerWrite = 512
@@ -24,8 +24,8 @@ type rowLockingTable struct {
 	lockedRows map[ledger.PackedKey]bool
 }
 
-func newRowLockingTable(book *ledger.Book, id ledger.TableID) rowLockingTable {
-	return rowLockingTable{book.Packed(id), id, make(map[ledger.PackedKey]bool)}
+func newRowLockingTable(tables Ledger, id ledger.TableID) rowLockingTable {
+	return rowLockingTable{tables.Packed(id), id, make(map[ledger.PackedKey]bool)}
 }
 
 // rowWrite is a table write that locks the rows that it changes; see rowLockingTable.
@@ -52,7 +52,7 @@ func (w *rowWrite) set(t *rowLockingTable, key ledger.PackedKey, value []byte) {
 
 // propose starts the write. When the write has committed or was refused, its rows are unlocked and done is called. If
 // the write is empty or is refused immediately, done is called before propose returns.
-func (w *rowWrite) propose(tables *tableWriter, done func(*port.Refusal)) {
+func (w *rowWrite) propose(tables Ledger, done func(*port.Refusal)) {
 	w.Done = func(refusal *port.Refusal) {
 		for _, l := range w.locks {
 			delete(l.table.lockedRows, l.key)
@@ -69,10 +69,10 @@ func (w *rowWrite) propose(tables *tableWriter, done func(*port.Refusal)) {
 // expiredRowSweeper deletes the rows of a table that have expired or whose topic is deleted. It scans the whole table,
 // a few rows per turn. It therefore needs no index of expiry times, which a new leader would have to rebuild.
 type expiredRowSweeper struct {
-	table       *rowLockingTable
-	isExpired   func(key *ledger.PackedKey, value []byte) bool
-	tableWriter *tableWriter
-	topics      *port.RegistryHolder
+	table     *rowLockingTable
+	isExpired func(key *ledger.PackedKey, value []byte) bool
+	ledger    Ledger
+	topics    *port.RegistryHolder
 
 	nextSweepAt        time.Duration
 	remainingRowCount  int // the sweep has yet to examine the rows before this index
@@ -91,7 +91,7 @@ func (x *expiredRowSweeper) tick(now time.Duration) time.Duration {
 	default:
 		x.remainingRowCount = x.table.Len()
 	}
-	x.nextSweepAt = now + rowSweepInterval
+	x.nextSweepAt = now + SweepInterval
 	for n := min(x.remainingRowCount, sweptRowsPerTurn); n > 0 && len(x.deletionCandidates) < deletedRowsPerWrite; n-- {
 		x.remainingRowCount--
 		if key, value := x.table.At(x.remainingRowCount); x.isObsolete(key, value) {
@@ -123,7 +123,7 @@ func (x *expiredRowSweeper) deleteCandidates() {
 		}
 	}
 	x.deletionCandidates, x.writeInFlight = x.deletionCandidates[:0], true
-	w.propose(x.tableWriter, func(refusal *port.Refusal) {
+	w.propose(x.ledger, func(refusal *port.Refusal) {
 		x.writeInFlight = false
 		if refusal != nil {
 			x.remainingRowCount = 0 // the next sweep tries again

@@ -1,4 +1,4 @@
-package delivery
+package jobs
 
 import (
 	"crypto/sha256"
@@ -9,20 +9,20 @@ import (
 )
 
 const (
-	// maxDedupIDs is how many message ids the table of one journal holds. A topic with fewer than smallTopicIDLimit ids
-	// may exceed that limit by up to smallTopicExtraIDs, so that one busy topic cannot block the others.
-	maxDedupIDs        = 1 << 18
-	smallTopicExtraIDs = 1 << 16
-	smallTopicIDLimit  = 1 << 14
+	// DefaultMaxIDs is how many message ids the table of one journal holds. A topic with fewer than SmallTopicIDLimit ids
+	// may exceed that limit by up to SmallTopicExtraIDs, so that one busy topic cannot block the others.
+	DefaultMaxIDs      = 1 << 18
+	SmallTopicExtraIDs = 1 << 16
+	SmallTopicIDLimit  = 1 << 14
 	// minCancelledWindowMs is the minimum time for which the row of a cancelled id is kept. During that time, a
 	// repeated CANCEL by id succeeds.
 	minCancelledWindowMs = 5 * 60 * 1000
 )
 
-// dedupRow is a value of ledger.DedupTable. It expires windowMs after dueMs.
+// idRow is a value of ledger.DedupTable. It expires windowMs after dueMs.
 //
 //	sequence u64 | due_ms u64 | window_ms u32 | cancelled u8
-type dedupRow struct {
+type idRow struct {
 	sequence, dueMs uint64
 	windowMs        uint32
 	// cancelled means that the message was cancelled, so its id may be published again. The row stays so that a
@@ -32,12 +32,12 @@ type dedupRow struct {
 
 const idRowDueOffset = 8
 
-func decodeDedupRow(b []byte) dedupRow {
+func decodeIDRow(b []byte) idRow {
 	be := binary.BigEndian
-	return dedupRow{be.Uint64(b), be.Uint64(b[idRowDueOffset:]), be.Uint32(b[16:]), b[20] != 0}
+	return idRow{be.Uint64(b), be.Uint64(b[idRowDueOffset:]), be.Uint32(b[16:]), b[20] != 0}
 }
 
-func (r dedupRow) encode() (b [ledger.DedupValueBytes]byte) {
+func (r idRow) encode() (b [ledger.DedupValueBytes]byte) {
 	binary.BigEndian.PutUint64(b[:], r.sequence)
 	binary.BigEndian.PutUint64(b[idRowDueOffset:], r.dueMs)
 	binary.BigEndian.PutUint32(b[16:], r.windowMs)
@@ -47,58 +47,57 @@ func (r dedupRow) encode() (b [ledger.DedupValueBytes]byte) {
 	return b
 }
 
-// dedupRowKey returns the table key for a message id. The key contains the first 16 bytes of the id's SHA-256 hash.
-func dedupRowKey(t *port.Topic, partition uint16, id []byte) ledger.PackedKey {
+// idKey returns the table key for a message id. The key contains the first 16 bytes of the id's SHA-256 hash.
+func idKey(t *port.Topic, partition uint16, id []byte) ledger.PackedKey {
 	sum := sha256.Sum256(id)
 	return ledger.NewPackedKey(t.ID, t.Incarnation, partition, [16]byte(sum[:]))
 }
 
-// dedupIDTable is the table of message ids with which PUB_ONCE detects duplicates in the partitions of one journal.
-type dedupIDTable struct {
+// idTable is the table of message ids with which PUB_ONCE detects duplicates in the partitions of one journal.
+type idTable struct {
 	rowLockingTable
-	clock      *turnTime
-	agingClock *Clock
+	clock Clock
 	// lostRows are the rows whose messages recovery did not find. They count as expired.
-	lostRows map[ledger.PackedKey]dedupRow
+	lostRows map[ledger.PackedKey]idRow
 }
 
 // find returns the row of an id, unless there is none or it has expired.
-func (x *dedupIDTable) find(key ledger.PackedKey) (dedupRow, bool) {
+func (x *idTable) find(key ledger.PackedKey) (idRow, bool) {
 	value := x.Get(key)
 	if value == nil || x.rowExpired(&key, value) {
-		return dedupRow{}, false
+		return idRow{}, false
 	}
-	return decodeDedupRow(value), true
+	return decodeIDRow(value), true
 }
 
-func (x *dedupIDTable) rowExpired(key *ledger.PackedKey, value []byte) bool {
-	row := decodeDedupRow(value)
+func (x *idTable) rowExpired(key *ledger.PackedKey, value []byte) bool {
+	row := decodeIDRow(value)
 	if lost, ok := x.lostRows[*key]; ok && lost == row {
 		return true
 	}
 	end := row.dueMs + uint64(row.windowMs)
-	// Comparing with wallMs first avoids the call of AgeReferenceMs for most rows.
-	return end < x.clock.wallMs && end < x.agingClock.AgeReferenceMs(x.clock.wallMs, uint64(row.windowMs))
+	// Comparing with WallMs first avoids the call of AgeReferenceMs for most rows.
+	return end < x.clock.WallMs() && end < x.clock.AgeReferenceMs(uint64(row.windowMs))
 }
 
 // freeID adds a change to w that marks an id as cancelled, so that it can be published again. It does nothing unless
 // the id currently belongs to the message with the given sequence.
-func (x *dedupIDTable) freeID(w *rowWrite, key ledger.PackedKey, sequence uint64) {
+func (x *idTable) freeID(w *rowWrite, key ledger.PackedKey, sequence uint64) {
 	if row, ok := x.find(key); ok && row.sequence == sequence {
-		value := dedupRow{sequence, x.clock.wallMs, max(row.windowMs, minCancelledWindowMs), true}.encode()
+		value := idRow{sequence, x.clock.WallMs(), max(row.windowMs, minCancelledWindowMs), true}.encode()
 		w.set(&x.rowLockingTable, key, value[:])
 	}
 }
 
 // expireLostIDs frees the ids of messages beyond the ends of their partitions, after the recovery of a standalone
 // broker. Those messages were lost with their files, so publishing them again must store them.
-func (x *dedupIDTable) expireLostIDs(parts *partitionTable) {
-	x.lostRows = make(map[ledger.PackedKey]dedupRow)
+func (x *idTable) expireLostIDs(parts Partitions) {
+	x.lostRows = make(map[ledger.PackedKey]idRow)
 	for i := range x.Len() {
 		key, value := x.At(i)
 		topic, _ := key.Topic()
-		row, p := decodeDedupRow(value), parts.get(topic, key.Partition())
-		if p == nil || (!p.quarantined && row.sequence > uint64(p.Last)) {
+		row, p := decodeIDRow(value), parts.Get(topic, key.Partition())
+		if p == nil || (!parts.IsQuarantined(p) && row.sequence > uint64(p.Last)) {
 			x.lostRows[*key] = row
 		}
 	}
