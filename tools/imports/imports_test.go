@@ -78,14 +78,16 @@ var allowed = map[string]string{
 	"engine/internal/runloop":     "ring wal",
 	"engine/internal/port": "ring wal engine/ledger engine/metadata engine/replica engine/peerwire " +
 		"engine/internal/logread engine/internal/producer",
-	"engine/internal/compact":  "wal engine/ledger engine/internal/logread engine/internal/port",
-	"engine/internal/txn":      "wal engine/ledger engine/deadletter engine/internal/port",
-	"engine/internal/jobs":     "wal engine/ledger engine/internal/logread engine/internal/port",
+	"engine/internal/compact": "wal engine/ledger engine/internal/logread engine/internal/port",
+	"engine/internal/txn":     "wal engine/ledger engine/deadletter engine/internal/port",
+	"engine/internal/jobs":    "wal engine/ledger engine/internal/logread engine/internal/port",
+	"engine/internal/timerstore": "wal engine/ledger engine/metadata engine/internal/compact " +
+		"engine/internal/logread engine/internal/port",
 	"engine/internal/trim":     "wal engine/ledger",
 	"engine/internal/txnrange": "wal engine/ledger engine/internal/port engine/internal/producer",
 	"engine/internal/delivery": "ring wal engine/mpsc engine/ledger engine/metadata engine/deadletter " +
 		"engine/internal/logread engine/internal/port engine/internal/txn engine/internal/txnrange " +
-		"engine/internal/compact engine/internal/jobs",
+		"engine/internal/compact engine/internal/jobs engine/internal/timerstore",
 	"engine/internal/shard": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap " +
 		"engine/internal/incarnation engine/internal/producer engine/internal/runloop engine/internal/port " +
 		"engine/internal/fairqueue",

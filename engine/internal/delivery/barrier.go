@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/timerstore"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -21,7 +22,7 @@ func awaitCommitBarrier(tables *tableWriter, then func(error)) {
 	w := &port.Write{AllowOnFullDisk: true, OnStalled: func(code protocol.ErrorCode, text string) {
 		finish(port.NewRefusal(code, text))
 	}}
-	w.Changes.Delete(parcelTable, make([]byte, parcelKeyLen))
+	w.Changes.Delete(timerstore.ParcelTable, make([]byte, timerstore.ParcelKeyLen))
 	port.ProposeThen(tables.Propose, w, finish)
 }
 

@@ -152,7 +152,7 @@ func (c Compaction) CheckNoDelayedMessages(t *metadata.Topic) error {
 			continue
 		}
 		deferred := func(rd *groupReader) bool { return rd.cur.Stats().Deferred > 0 }
-		if len(p.parcels) > 0 ||
+		if p.parcels.Len() > 0 ||
 			p.delaySummary.countNotDue(p.firstSeqAfterPendingTrim(), c.service.loops[p.journal].wallMs) > 0 ||
 			slices.ContainsFunc(p.readers, deferred) {
 			return fmt.Errorf("topic %.64q has delayed messages in partition %d, so it cannot be compacted: "+

@@ -78,9 +78,10 @@ func (r *timerRig) expectFrom(g *expectedGroup, from uint64) {
 	for seq := max(from, uint64(r.store.oldest)); seq <= uint64(len(r.store.records[0])); seq++ {
 		g.expected[seq] = true
 	}
-	for _, pc := range r.d.ensurePartition(rigTopic, 0).parcelsBetween(0, r.store.oldest) {
+	for _, pc := range r.d.ensurePartition(rigTopic, 0).parcels.Between(0, r.store.oldest) {
+		stored, _ := r.d.ensurePartition(rigTopic, 0).parcels.ParcelFrom(wal.Sequence(pc.Span.First))
 		var rec wal.Record
-		for it := wal.Records(r.store.letters[r.d.timerStore.timerTopicPartition.topic][pc.recordSeq-1].Value); it.Next(&rec); {
+		for it := wal.Records(r.timerRecords()[stored.StoredAtSequence-1].Value); it.Next(&rec); {
 			if uint64(rec.Sequence) >= from {
 				g.expected[uint64(rec.Sequence)] = true
 			}
@@ -160,6 +161,10 @@ func (r *timerRig) settle() {
 	}
 }
 
+func (r *timerRig) timerRecords() []wal.Record {
+	return r.store.letters[r.meta.TopicByName(TimerTopic).ID]
+}
+
 // runRetention is a retention check for a topic that keeps nothing by itself. With abandon, the trim is prepared but
 // not made.
 func (r *timerRig) runRetention(abandon bool) {
@@ -167,7 +172,7 @@ func (r *timerRig) runRetention(abandon bool) {
 	e := &wal.Expiry{Topic: rigTopic, Bytes: 1, NowMs: r.wallMs, KeepDelayed: true}
 	r.s.ExpireParcels(topic, e)
 	for _, b := range r.s.ReclaimParcels() {
-		clear(r.store.letters[r.d.timerStore.timerTopicPartition.topic][:b.First-1])
+		clear(r.timerRecords()[:b.First-1])
 	}
 	needed := r.s.OldestNeededSeqs(topic, false)
 	if needed == nil || needed[0] <= p.firstSeqAfterPendingTrim() {
@@ -254,7 +259,8 @@ func TestTimers_EveryGroupGetsWhatIsDueAndNothingElse(t *testing.T) {
 			r.runRetention(false)
 			r.advanceTime(indexSweepInterval)
 			r.settle()
-			if rows, indexes := r.d.Table(parcelTable).Len(), len(r.d.delayScheduler.indexes.all); rows != 0 || indexes != 0 {
+			rows, indexes := r.d.timerStore.RowCount(), len(r.d.delayScheduler.indexes.all)
+			if rows != 0 || indexes != 0 {
 				t.Errorf("%d parcels and %d indexes are left", rows, indexes)
 			}
 			for _, g := range r.groups {
@@ -321,7 +327,8 @@ func TestTimers_OneLongDelayDoesNotPinTheTimerStore(t *testing.T) {
 	}
 	r.runRetention(false)
 	r.settle()
-	if store, first := r.d.timerStore.timerTopicPartition, r.s.ReclaimParcels()[0].First; store.Last < 20 || store.Last-first > 3 {
+	store, first := r.d.hiddenPartition(TimerTopic), r.s.ReclaimParcels()[0].First
+	if store.Last < 20 || store.Last-first > 3 {
 		t.Errorf("the timer store has to keep %d to %d", first, store.Last)
 	}
 	r.crash()
@@ -351,17 +358,6 @@ func TestTimers_GroupsShareTheReadsOfASpan(t *testing.T) {
 	if one, five := readsWith(1), readsWith(5); one == 0 || five != one {
 		t.Errorf("%d reads for one group and %d for five", one, five)
 	}
-}
-
-func FuzzDecodeParcel(f *testing.F) {
-	pc := parcel{topic: 1, partition: 2, incarnation: 3, recordSeq: 4, removedBySizeLimit: true}
-	pc.span.First, pc.span.Oldest, pc.span.Last, pc.span.Count = 5, 5, 9, 2
-	f.Add(string(pc.key()), pc.value())
-	f.Fuzz(func(t *testing.T, key string, value []byte) {
-		if pc, ok := decodeParcel(key, value); ok && (string(pc.key()) != key || !slices.Equal(pc.value(), value)) {
-			t.Errorf("%+v is encoded differently", pc)
-		}
-	})
 }
 
 // BenchmarkTimers_Schedule measures how long a group takes to pass a delayed message.

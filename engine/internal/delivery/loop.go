@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/timerstore"
 	"github.com/mortarmq/mortarmq/engine/internal/txn"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
@@ -47,7 +48,7 @@ type Loop struct {
 	delayScheduler       delayScheduler
 	ageSweeper           ageSweeper
 	oldestDueSampler     oldestDueSampler
-	timerStore           timerStore
+	timerStore           *timerstore.Store
 	nativeTxnManager     *txn.Manager
 	jobs                 *jobs.Manager
 	publishToAckLatency  latencyWindow
@@ -177,11 +178,7 @@ func newLoop(s *Service, journal int) *Loop {
 	}
 	d.ageSweeper = ageSweeper{clock: &d.turnTime, groups: s.groups, state: &s.state}
 	d.oldestDueSampler.loop = d
-	d.timerStore = timerStore{
-		journal: journal, maxParcelBytes: limits.maxParcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
-		journalOf: cfg.JournalOf, parts: &d.parts, ensurePartition: d.ensurePartition, tableWriter: &d.tableWriter,
-		diskReads: d.diskReads, scanner: &d.delayedScanner,
-	}
+	d.timerStore = newTimerStore(d, limits.maxParcelBytes)
 	d.nativeTxnManager = s.nativeTxns.AddJournal(txn.LoopDeps{
 		Ledger: &d.tableWriter, Clock: &d.turnTime, Responder: &d.responder, PauseRequester: &d.pauseRequester,
 	})

@@ -6,7 +6,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
 	"github.com/mortarmq/mortarmq/engine/metadata"
-	"github.com/mortarmq/mortarmq/wal"
 )
 
 // Delivery is paused while parcels are counted. If there are more than maxUncachedUsageParcels of them, the result is
@@ -48,24 +47,7 @@ func (s *Service) CountParcels(meta *metadata.State, now time.Duration) {
 			)
 		}
 		if t := meta.TopicByName(TimerTopic); t != nil {
-			d.parcelUsages[1].refresh(t.ID, d.Table(parcelTable).Len(), timerStoreRows(d), d, now)
-		}
-	}
-}
-
-// timerStoreRows yields the parcels of the timer store. Their rows do not record a size, so each gets the same weight.
-func timerStoreRows(d *Loop) iter.Seq[compact.ParcelRow] {
-	return func(yield func(compact.ParcelRow) bool) {
-		for key, value := range d.Table(parcelTable).All() {
-			pc, ok := decodeParcel(key, value)
-			row := compact.ParcelRow{
-				Topic: pc.topic, Partition: pc.partition, Incarnation: pc.incarnation,
-				First: wal.Sequence(pc.span.First),
-				Last:  wal.Sequence(pc.span.Last), MessageCount: int(pc.span.Count), Bytes: 1, RecordSeq: pc.recordSeq,
-			}
-			if ok && !yield(row) {
-				return
-			}
+			d.parcelUsages[1].refresh(t.ID, d.timerStore.RowCount(), d.timerStore.Rows(), d, now)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package delivery
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/engine/internal/timerstore"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/feature"
@@ -34,9 +35,9 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 			}
 			messages += p.compactionState.CountSurvivorsBefore(before)
 		}
-		for _, pc := range p.parcelsBetween(0, p.First) {
-			if uint64(pc.span.Last) < b.Before {
-				messages += uint64(pc.span.Count)
+		for _, pc := range p.parcels.Between(0, p.First) {
+			if uint64(pc.Span.Last) < b.Before {
+				messages += uint64(pc.Span.Count)
 			}
 		}
 		parts = append(parts, wal.Beginning{Partition: p.id, First: before})
@@ -92,25 +93,16 @@ func (s *Service) DropPurgedParcels(t *metadata.Topic, bounds []protocol.PurgeBo
 		for _, rd := range p.readers {
 			rd.cur.CloseSpan()
 		}
-		goes := func(pc *parcel) bool { return pc.span.Last < ledgerSeq(before) || pc.span.First >= ledgerSeq(p.First) }
-		if s.loops[p.journal].timerStore.dropParcels(p, goes) {
+		goes := func(pc *timerstore.Parcel) bool {
+			return pc.Span.Last < ledgerSeq(before) || pc.Span.First >= ledgerSeq(p.First)
+		}
+		if s.loops[p.journal].timerStore.Drop(&p.parcels, goes) {
 			s.DropRemovedMessages(t.ID, p.id)
 		}
 	}
 	finish := doneAfterNCalls(len(s.loops), done)
 	for _, d := range s.loops {
-		ts := &d.timerStore
-		// unusedRowKeys also has the rows that an earlier attempt failed to delete, so every loop is checked.
-		if len(ts.unusedRowKeys) == 0 {
-			finish(nil)
-			continue
-		}
-		ts.enqueueTask(func() {
-			ts.deleteUnusedRows(func(err error) {
-				finish(err)
-				ts.endTask()
-			})
-		})
+		d.timerStore.CommitDrops(finish)
 	}
 }
 

@@ -65,7 +65,7 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	if q.To != 0 {
 		q.search.To = min(q.search.To, wal.Sequence(q.To))
 	}
-	if d.timerStore.parcelsMayHaveMessages(p, wal.Sequence(max(q.From, 1)), q.SinceMs) {
+	if d.parcelsMayHaveMessages(p, wal.Sequence(max(q.From, 1)), q.SinceMs) {
 		q.resultFlags |= protocol.QueryFlagTimerStore
 	}
 	if t, _ := d.topics.Topic(p.topic); t.Index {

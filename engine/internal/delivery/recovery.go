@@ -102,7 +102,7 @@ func (s *Service) FinishRecovery() {
 	for _, d := range s.loops {
 		d.readClock()
 		d.reconcilePartitions()
-		d.timerStore.loadParcels(d.host.Meta())
+		d.timerStore.Load(d.host.Meta().TopicByName(TimerTopic))
 	}
 	s.leadKafkaTransactions()
 	s.Compaction().loadParcels(s.cfg.Host.Meta())

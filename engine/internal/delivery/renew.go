@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/timerstore"
 )
 
 // RetireDamagedLedgerFiles saves a checkpoint of a journal's cursors, so that the ledger's damaged files are no longer
@@ -13,7 +14,7 @@ func (s *Service) RetireDamagedLedgerFiles(journal int) {
 	d := s.loops[journal]
 	d.saveCursorCheckpoint(d.ledger)
 	w := &port.Write{AllowOnFullDisk: true, Done: func(*port.Refusal) {}}
-	w.Changes.Trim(parcelTable, math.MaxInt32) // this deletes nothing, because no table has that many rows
+	w.Changes.Trim(timerstore.ParcelTable, math.MaxInt32) // this deletes nothing, because no table has that many rows
 	// A refusal can be ignored, because any later ledger record also begins a new file.
 	_ = d.ProposeTableWrite(w)
 }

@@ -42,9 +42,9 @@ type SequenceRange struct{ From, To wal.Sequence }
 func (s *Service) RangesWithoutParcels(topic, partition uint16, first wal.Sequence) []SequenceRange {
 	list := []SequenceRange{{1, first}}
 	if p := s.existingPartition(topic, partition); p != nil {
-		for _, pc := range p.parcelsBetween(0, first) {
-			list[len(list)-1].To = wal.Sequence(pc.span.First)
-			list = append(list, SequenceRange{min(wal.Sequence(pc.span.Last)+1, first), first})
+		for _, pc := range p.parcels.Between(0, first) {
+			list[len(list)-1].To = wal.Sequence(pc.Span.First)
+			list = append(list, SequenceRange{min(wal.Sequence(pc.Span.Last)+1, first), first})
 		}
 	}
 	slices.SortStableFunc(list[1:], func(a, b SequenceRange) int { return cmp.Compare(b.To-b.From, a.To-a.From) })
@@ -55,7 +55,7 @@ func (s *Service) RangesWithoutParcels(topic, partition uint16, first wal.Sequen
 // follower.
 func (s *Service) ParcelRows(journal int, hidden string) iter.Seq[compact.ParcelRow] {
 	if hidden == TimerTopic {
-		return timerStoreRows(s.loops[journal])
+		return s.loops[journal].timerStore.Rows()
 	}
 	return compact.ParcelRows(&s.loops[journal].tableWriter)
 }

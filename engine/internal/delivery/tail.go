@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/internal/timerstore"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
@@ -22,7 +23,7 @@ type partition struct {
 	// cover both this sequence and a later one.
 	lastPurgedSeq wal.Sequence
 	delaySummary  delaySummary
-	parcels       []*parcel // sorted by sequence; empty on a follower
+	parcels       timerstore.Partition
 	// compactionState is nil unless the topic is compacted and this node leads.
 	compactionState  *compact.Partition
 	readers          []*groupReader
@@ -179,7 +180,8 @@ type partitionTable [][]*partition
 
 // add makes a new partition known and readable.
 func (t *partitionTable) add(p *partition) {
-	p.Stream, p.DelayedParcels = wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.id}, p
+	p.Stream = wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.id}
+	p.parcels.Attach(&p.Partition, timerReaders{p})
 	if n := int(p.topic) + 1 - len(*t); n > 0 {
 		*t = append(*t, make([][]*partition, n)...)
 	}
