@@ -209,7 +209,8 @@ PRODUCT_UNITS = $$(go list ./... | grep -vE '/tests/|/mortarmq/(sim|bench)(/|$$)
 # `make test` runs the packages that an acknowledged message depends on. The slowest come first, so that they run while
 # the others compile.
 CORE := ./engine ./wal/... ./client ./engine/replica ./engine/ledger ./engine/internal/delivery \
-	./engine/internal/shard ./engine/internal/producer ./ring ./protocol ./internal/batch
+	./engine/internal/jobs ./engine/internal/timerstore ./engine/internal/shard ./engine/internal/producer ./ring \
+	./protocol ./internal/batch
 PROCESSES := ./tests/... ./cmd/mortarctl/tests/... ./cmd/mortarmq/tests/...
 
 # The lists tests/NAME.txt have lines of a package and a test. $(call tests-in,NAMES) is a pattern for their tests, and

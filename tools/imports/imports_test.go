@@ -80,6 +80,7 @@ var allowed = map[string]string{
 		"engine/internal/logread engine/internal/producer",
 	"engine/internal/compact": "wal engine/ledger engine/internal/logread engine/internal/port",
 	"engine/internal/txn":     "wal engine/ledger engine/deadletter engine/internal/port",
+	"engine/internal/dlq":     "wal engine/ledger engine/deadletter engine/internal/logread engine/internal/port",
 	"engine/internal/jobs":    "wal engine/ledger engine/internal/logread engine/internal/port",
 	"engine/internal/timerstore": "wal engine/ledger engine/metadata engine/internal/compact " +
 		"engine/internal/logread engine/internal/port",
@@ -87,7 +88,7 @@ var allowed = map[string]string{
 	"engine/internal/txnrange": "wal engine/ledger engine/internal/port engine/internal/producer",
 	"engine/internal/delivery": "ring wal engine/mpsc engine/ledger engine/metadata engine/deadletter " +
 		"engine/internal/logread engine/internal/port engine/internal/txn engine/internal/txnrange " +
-		"engine/internal/compact engine/internal/jobs engine/internal/timerstore",
+		"engine/internal/compact engine/internal/dlq engine/internal/jobs engine/internal/timerstore",
 	"engine/internal/shard": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap " +
 		"engine/internal/incarnation engine/internal/producer engine/internal/runloop engine/internal/port " +
 		"engine/internal/fairqueue",
@@ -225,6 +226,9 @@ func TestImports_RulesRefuseUpwardImports(t *testing.T) {
 		{"engine", "net/peer"},
 		{"engine/internal/port", "engine/internal/delivery"},
 		{"engine/internal/txn", "engine/internal/delivery"},
+		{"engine/internal/jobs", "engine/internal/delivery"},
+		{"engine/internal/timerstore", "engine/internal/delivery"},
+		{"engine/internal/dlq", "engine/internal/delivery"},
 		{"engine/internal/shard", "engine/coord"},
 		{"net/admin", "internal/clientkit/spread"},
 		{"client", "internal/clientkit/dlq"},

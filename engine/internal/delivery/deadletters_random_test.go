@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/engine/internal/dlq"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -241,7 +242,7 @@ func (w *deadLetterRun) checkCounters() {
 		}
 		w.floors[i] = floor
 	}
-	if n := w.d.deadLetterWriter.operationsInFlight; n < 0 || n > maxActiveDeadLetters {
+	if n := w.d.deadLetterWriter.Load().Active; n < 0 || n > dlq.MaxActive {
 		w.fatalf("%d letters under way", n)
 	}
 }
@@ -312,7 +313,7 @@ func (w *deadLetterRun) drain() {
 		}
 		w.advanceTime(time.Second)
 	}
-	w.fatalf("not at the end: %+v, dead letters %+v", w.stats(), w.d.deadLetterWriter)
+	w.fatalf("not at the end: %+v, dead letters %+v", w.stats(), w.d.deadLetterWriter.Load())
 }
 
 // checkEnd checks that each message is either acknowledged or dead-lettered.
@@ -330,7 +331,7 @@ func (w *deadLetterRun) checkEnd() {
 			w.fatalf("the rejection %d of %v was answered with 0x0031, and it has %d letters in the end", req, name, w.deadLettered[name])
 		}
 	}
-	if o := &w.d.deadLetterWriter; o.unfinishedLetterCount+len(o.proposedLetters)+o.operationsInFlight+len(o.readRetryTimers) != 0 || o.proposedBytes != 0 {
+	if o := w.d.deadLetterWriter.Load(); o.Unfinished+o.Proposed+o.Active+o.ReadRetries != 0 || o.ProposedBytes != 0 {
 		w.fatalf("something is left: %+v", o)
 	}
 	w.disconnect(true)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/engine/internal/dlq"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -89,8 +90,8 @@ func TestLetters_FifthFailureMovesTheMessageOnce(t *testing.T) {
 	if g := r.stats(); g.Acknowledged != 1 || g.Dropped != 1 || g.DLQ != 1 || g.Waiting != 0 || g.Lag != 0 {
 		t.Fatalf("%+v", g)
 	}
-	if r.d.deadLetterWriter.unfinishedLetterCount+len(r.d.deadLetterWriter.proposedLetters)+r.d.deadLetterWriter.operationsInFlight != 0 || r.d.deadLetterWriter.proposedBytes != 0 {
-		t.Fatalf("something is left: %+v", r.d.deadLetterWriter)
+	if o := r.d.deadLetterWriter.Load(); o.Unfinished+o.Proposed+o.Active != 0 || o.ProposedBytes != 0 {
+		t.Fatalf("something is left: %+v", r.d.deadLetterWriter.Load())
 	}
 	r.restart()
 	if g := r.stats(); g.Acknowledged != 1 || g.Dropped != 1 || g.DLQ != 1 {
@@ -150,7 +151,7 @@ func TestLetters_UnreadableMessageIsKeptAndTriedAgain(t *testing.T) {
 	r.completeReads()
 	cl.wantResponse(req, protocol.CodeDLQUnavailable)
 	r.store.err = nil
-	r.advanceTime(maxDeadLetterBackoff + time.Second)
+	r.advanceTime(dlq.MaxBackoff + time.Second)
 	r.completeReads()
 	r.commit()
 	r.wantDeadLetters("1 rejected x1")
@@ -201,7 +202,7 @@ func TestLetters_UnwritableTopicKeepsTheMessageAndOnlyTheWritingIsRetried(t *tes
 			r.commit()
 			cl.want(0)
 			broken(r, false)
-			r.advanceTime(maxDeadLetterBackoff)
+			r.advanceTime(dlq.MaxBackoff)
 			for range 3 {
 				r.commit()
 				r.completeReads()
@@ -297,7 +298,7 @@ func TestLetters_FailedSearchBacksOffAndIsReported(t *testing.T) {
 		t.Errorf("the topic was read %d times in a minute", r.store.done)
 	}
 	r.store.err = nil
-	r.advanceTime(maxDeadLetterBackoff)
+	r.advanceTime(dlq.MaxBackoff)
 	r.completeReads()
 	r.commit()
 	r.wantDeadLetters("1 rejected x1", "2 rejected x1")
@@ -365,7 +366,7 @@ func TestLetters_TopicCanBeDeletedOnlyWithoutWritesInProgress(t *testing.T) {
 	r.turn()
 	for { // EXHAUSTED is proposed, then the dead letter, then DROP
 		letters := r.meta.TopicByName("$dlq.g")
-		if letters != nil && len(r.s.groups[rigGroup].reader0().deadLetters) > 0 && r.s.DetachDeadLetterTopic(letters) {
+		if letters != nil && r.s.groups[rigGroup].reader0().deadLetters.Len() > 0 && r.s.DetachDeadLetterTopic(letters) {
 			t.Fatal("the topic may go though a letter is on its way there")
 		}
 		if len(r.journal.proposals)+len(r.journal.letters) == 0 {
@@ -432,8 +433,8 @@ func TestLetters_WorkIsBounded(t *testing.T) {
 	}
 	r.turn()
 	for len(r.journal.proposals)+len(r.journal.letters) > 0 {
-		if n := len(r.journal.letters); n > maxActiveDeadLetters || r.d.deadLetterWriter.operationsInFlight > maxActiveDeadLetters {
-			t.Fatalf("%d letters are proposed, %d under way", n, r.d.deadLetterWriter.operationsInFlight)
+		if n := len(r.journal.letters); n > dlq.MaxActive || r.d.deadLetterWriter.Load().Active > dlq.MaxActive {
+			t.Fatalf("%d letters are proposed, %d under way", n, r.d.deadLetterWriter.Load().Active)
 		}
 		r.round()
 		r.turn()
@@ -468,7 +469,7 @@ func TestLetters_DeletedGroupLeavesNothing(t *testing.T) {
 	for _, q := range reqs {
 		cl.wantResponse(q, nil)
 	}
-	if o := &r.d.deadLetterWriter; o.unfinishedLetterCount+len(o.proposedLetters)+o.operationsInFlight+len(o.queuedGroups) != 0 || o.proposedBytes != 0 {
+	if o := r.d.deadLetterWriter.Load(); o.Unfinished+o.Proposed+o.Active+o.QueuedGroups != 0 || o.ProposedBytes != 0 {
 		t.Fatalf("something is left: %+v", o)
 	}
 }
@@ -510,8 +511,8 @@ func TestLetters_SearchEndsWithItsGroup(t *testing.T) {
 	r.completeReads()
 	for range 100 {
 		r.advanceTime(time.Second)
-		if n := r.completeReads(); n > 0 || len(r.d.deadLetterWriter.queuedGroups) > 0 {
-			t.Fatalf("%d more reads, %d groups with letters", n, len(r.d.deadLetterWriter.queuedGroups))
+		if n := r.completeReads(); n > 0 || r.d.deadLetterWriter.Load().QueuedGroups > 0 {
+			t.Fatalf("%d more reads, %d groups with letters", n, r.d.deadLetterWriter.Load().QueuedGroups)
 		}
 	}
 	if r.meta.TopicByName("$dlq.g") != nil {
@@ -682,7 +683,7 @@ func TestLetters_ProposedBytesAreBounded(t *testing.T) {
 	r.turn()
 	for j := r.journal; len(j.proposals)+len(j.letters) > 0; r.turn() {
 		r.round()
-		if got := r.d.deadLetterWriter.proposedBytes; got >= maxProposedDeadLetterBytes+2<<20 {
+		if got := r.d.deadLetterWriter.Load().ProposedBytes; got >= dlq.MaxProposedBytes+2<<20 {
 			t.Fatalf("%d bytes of letters are proposed", got)
 		}
 	}

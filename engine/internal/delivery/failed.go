@@ -72,14 +72,12 @@ func (s *Service) refuseMultiStepRequests(code protocol.ErrorCode, text string) 
 	for _, rs := range resets {
 		rs.done(nil, fmt.Errorf("%s: %w", text, code))
 	}
-	if !slices.ContainsFunc(s.loops, func(d *Loop) bool { return d.deadLetterWriter.unfinishedLetterCount > 0 }) {
+	if !slices.ContainsFunc(s.loops, func(d *Loop) bool { return d.deadLetterWriter.Load().Unfinished > 0 }) {
 		return
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.groups)) {
 		for rd := range s.groups[id].readers() {
-			for _, seq := range slices.Sorted(maps.Keys(rd.deadLetters)) {
-				rd.loop.deadLetterWriter.respondToNacks(rd.deadLetters[seq], code, text)
-			}
+			rd.loop.deadLetterWriter.RefuseNacks(&rd.deadLetters, code, text)
 		}
 	}
 }

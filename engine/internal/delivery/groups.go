@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/dlq"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -32,11 +33,8 @@ type groupDelivery struct {
 	workQueue           *workQueue // nil unless the group is a work queue
 	// readerSets has a single set of readers, except in a broadcast group, which has one for each member, sorted by
 	// member id.
-	readerSets []*readerSet
-	// deadLetterTopic is the name of the group's dead-letter topic. deadLetterQueues is indexed by journal. Only that
-	// journal's loop uses a queue, which is nil until first needed.
-	deadLetterTopic  string
-	deadLetterQueues []*deadLetterQueue
+	readerSets  []*readerSet
+	deadLetters *dlq.Group
 	// ownersByEpoch are the consumers that have partitions, by ownership epoch.
 	ownersByEpoch map[uint64]*consumer
 	// members are the open subscriptions, by member id.
@@ -134,7 +132,7 @@ func (s *Service) openGroup(m *metadata.Group) {
 	}
 	g := &groupDelivery{
 		id: m.ID, topic: m.Topic, name: m.Name, isBroadcast: m.Settings.Broadcast, temporary: isTemporaryGroup(m.Name),
-		deadLetterTopic: protocol.DLQPrefix + m.Name, deadLetterQueues: make([]*deadLetterQueue, len(s.loops)),
+		deadLetters:   dlq.NewGroup(m.ID, m.Name, m.Settings.Broadcast, len(s.loops)),
 		ownersByEpoch: make(map[uint64]*consumer), members: make(map[uint64]*consumer),
 	}
 	g.tracksRedrive = protocol.TracksRedrive(t.Name, m.Name)
@@ -194,6 +192,9 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 		rd.cur = rd.loop.ledger.stateMachine.Open(k, g.cursorOptions, ledgerSeq(floor))
 		rd.cur.Committed(ledgerSeq(p.StableEnd()))
 	}
+	rd.deadLetters = dlq.Source{
+		Group: g.deadLetters, Cursor: rd.cur, Partition: &p.Partition, HoldsDeadLetters: p.holdsDeadLetters,
+	}
 	set.readers = append(set.readers, rd)
 	p.addReader(rd)
 	rd.loop.ageSweeper.startVisits(rd)
@@ -209,7 +210,7 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 func (s *Service) closeReaderSet(set *readerSet) {
 	for _, rd := range set.readers {
 		rd.loop.detachOwner(rd, true)
-		rd.loop.deadLetterWriter.abandonLettersOf(rd)
+		rd.loop.deadLetterWriter.Abandon(&rd.deadLetters)
 		rd.part.removedCursorTotals = addCursorCounts(rd.part.removedCursorTotals, rd.cur.Stats().Run)
 		rd.loop.ledger.stateMachine.Forget(rd.cur)
 		rd.part.removeReader(rd)
@@ -284,6 +285,7 @@ func (s *Service) OnGroupDeleted(group uint16) {
 		return
 	}
 	delete(s.groups, group)
+	g.deadLetters.MarkDeleted()
 	for _, set := range g.readerSets {
 		s.closeReaderSet(set)
 	}

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/dlq"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
@@ -45,7 +46,7 @@ type event struct {
 	finishedRead       *wal.ReadRequest
 	client             Client
 	con                *consumer
-	deadLetterKey      deadLetterKey
+	deadLetterKey      dlq.Key
 	funcToRun          func()
 }
 
@@ -148,7 +149,7 @@ func (d *Loop) drainInbox() {
 		case evServeConsumer:
 			d.sendQueue.Push(ev.con)
 		case evDeadLetterStored:
-			d.deadLetterWriter.onCommitted(ev.deadLetterKey)
+			d.deadLetterWriter.OnCommitted(ev.deadLetterKey)
 		case evRunFunc:
 			ev.funcToRun()
 		}

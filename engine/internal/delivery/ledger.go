@@ -286,7 +286,7 @@ func (d *Loop) respondToOldest(l *ledgerLog, n int, code protocol.ErrorCode) {
 		a := l.pendingResponses.Pop()
 		switch {
 		case code == 0 && a.nackedReader != nil:
-			d.deadLetterWriter.onNackCommitted(&a)
+			d.respondToNack(&a)
 			continue
 		case code == 0 && a.con != nil:
 			d.responseBuffer = (&protocol.AckRangesResult{Unknown: a.notInFlightCount}).AppendOK(d.responseBuffer[:0])
@@ -309,12 +309,7 @@ func (d *Loop) applyLedgerEffects(l *ledgerLog) {
 			d.wakeReader(rd)
 		}
 	}
-	for i := range l.effects.Exhausted {
-		d.deadLetterWriter.onExhausted(&l.effects.Exhausted[i])
-	}
-	for i := range l.effects.Parked {
-		d.deadLetterWriter.onExhaustedCommitted(&l.effects.Parked[i])
-	}
+	d.deadLetterFailedMessages(&l.effects)
 	l.effects.Reset()
 }
 

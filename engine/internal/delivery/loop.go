@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
+	"github.com/mortarmq/mortarmq/engine/internal/dlq"
 	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
@@ -42,7 +43,7 @@ type Loop struct {
 
 	ledger               *ledgerLog
 	tableWriter          tableWriter
-	deadLetterWriter     deadLetterWriter
+	deadLetterWriter     *dlq.Writer
 	orderingKeyReader    orderingKeyReader
 	leaseSaver           leaseSaver
 	delayScheduler       delayScheduler
@@ -93,12 +94,6 @@ type turnTime struct {
 
 func (t *turnTime) Now() time.Duration { return t.leaseNow }
 func (t *turnTime) WallMs() uint64     { return t.wallMs }
-
-// topicSource looks up topics and creates the broker's internal topics.
-type topicSource struct {
-	*port.RegistryHolder
-	EnsureTopic func(name string, partitions uint16, done func(topic uint16, err error)) // see Host
-}
 
 // scratch is memory that is reused from message to message.
 type scratch struct {
@@ -153,15 +148,7 @@ func newLoop(s *Service, journal int) *Loop {
 		ledger: d.ledger, state: &s.state, topics: cfg.Topics, journals: cfg.Journals,
 		unflushedJournals: &d.unflushedJournals, runOnLoop: d.Do, refusalCallback: d.tableWriter.onRefusal,
 	}
-	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
-	d.deadLetterWriter = deadLetterWriter{
-		journal: journal, journalCount: n, log: d.log, clock: &d.turnTime, topics: topics,
-		ensurePartition: s.ensurePartition, groups: s.groups, ledger: d.ledger,
-		journals: cfg.Journals, unflushedJournals: &d.unflushedJournals, diskReads: d.diskReads,
-		responder: &d.responder, pauseRequester: &d.pauseRequester,
-		expander: &d.batchExpander, builder: &d.batchBuilder,
-		proposedLetters: make(map[deadLetterKey]*deadLetter), lastProposalID: uint64(journal),
-	}
+	d.deadLetterWriter = newDeadLetterWriter(d)
 	d.orderingKeyReader = orderingKeyReader{
 		clock: &d.turnTime, deliveryIDIssuer: &d.deliveryIDIssuer, expander: &d.batchExpander,
 	}
@@ -333,7 +320,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	d.retriesReviewedThisTurn = false
 	d.piggybackQueue.flushExpired(d.monotonicNow)
 	d.fetcher.ServeDue(d.monotonicNow, d.wallMs)
-	next = container.EarlierDeadline(next, d.deadLetterWriter.tick(now))
+	next = container.EarlierDeadline(next, d.deadLetterWriter.Tick(now))
 	next = container.EarlierDeadline(next, d.nativeTxnManager.Tick(now))
 	next = container.EarlierDeadline(next, d.service.kafkaTxns.Tick(d.journal, now))
 	next = container.EarlierDeadline(next, d.nextMonotonicDeadline())

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/dlq"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -17,7 +18,7 @@ import (
 const (
 	// noMemoryRetryDelay is how long a reader waits after a read that failed for lack of memory, and
 	// readErrorRetryDelay after any other failure.
-	noMemoryRetryDelay  = 20 * time.Millisecond
+	noMemoryRetryDelay  = logread.NoMemoryRetryDelay
 	readErrorRetryDelay = time.Second
 	// unreadableRetryDelay is how long a redelivery is postponed if its message cannot be read.
 	unreadableRetryDelay = 30 * time.Second
@@ -31,9 +32,7 @@ type groupReader struct {
 	part                    *partition
 	group                   *groupDelivery
 	indexInPartitionReaders int // its index in part.readers
-	// deadLetters are the reader's failed messages whose dead letters are not stored yet. It is nil until first
-	// used.
-	deadLetters map[ledger.Sequence]*deadLetter
+	deadLetters             dlq.Source
 
 	// owner is the consumer that owns the partition, or nil if none is connected. It is always nil in a work queue.
 	owner                  *consumer

@@ -305,7 +305,7 @@ func (r *sourceRig) deadLetters() func() []wal.Sequence {
 		c.nack(&m, protocol.NackReject)
 	}
 	return func() (got []wal.Sequence) {
-		for _, rec := range r.store.letters[r.meta.TopicByName(r.s.groups[rigGroup].deadLetterTopic).ID] {
+		for _, rec := range r.store.letters[r.meta.TopicByName(r.s.groups[rigGroup].deadLetters.Topic()).ID] {
 			var e deadletter.Envelope
 			_, err := e.Decode(rec.Value)
 			if err != nil || !slices.Equal(rec.Key, r.store.records[0][e.Sequence-1].Key) {

@@ -184,7 +184,7 @@ func (d *Loop) rewindCursorIfBeyondEnd(rd *groupReader) {
 	}
 	log.Error("group cursor was beyond the end of its partition: messages are missing; redelivering what remains after its ack floor",
 		logevent.CursorRewound.Attr())
-	d.deadLetterWriter.abandonLettersOf(rd)
+	d.deadLetterWriter.Abandon(&rd.deadLetters)
 	rd.cur.Truncate(last)
 }
 

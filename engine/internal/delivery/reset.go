@@ -180,7 +180,7 @@ func (s *Service) onResetTimeLookup(rs *groupReset, i int, o logread.Outcome) {
 // moveCursors queues the moves of all cursors.
 func (s *Service) moveCursors(rs *groupReset, kept []ledger.Kept) {
 	for i, rd := range rs.readers {
-		rd.loop.deadLetterWriter.abandonLettersOf(rd)
+		rd.loop.deadLetterWriter.Abandon(&rd.deadLetters)
 		rd.releaseColdReads()
 		rd.oversizeSeq, rd.latencySample, rd.lastReportedNeededSeq = 0, latencySample{}, 0
 		rd.cur.SeekKeeping(ledger.Sequence(rs.positions[i].To), kept[i])

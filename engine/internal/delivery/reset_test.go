@@ -211,7 +211,7 @@ func TestReset_BetweenTheStepsOfADeadLetter(t *testing.T) {
 		if g := r.stats(); g.Waiting != 0 || g.InFlight != 0 || g.Dropped != 1 {
 			t.Fatalf("reset after %d rounds: %+v", step, g)
 		}
-		if o := &r.d.deadLetterWriter; o.unfinishedLetterCount+len(o.proposedLetters)+o.operationsInFlight != 0 || o.proposedBytes != 0 {
+		if o := r.d.deadLetterWriter.Load(); o.Unfinished+o.Proposed+o.Active != 0 || o.ProposedBytes != 0 {
 			t.Fatalf("reset after %d rounds: something is left: %+v", step, o)
 		}
 	}

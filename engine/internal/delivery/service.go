@@ -10,7 +10,8 @@
 //
 // State is guarded in one of three ways:
 //
-//   - Partitions, readers, dead letters, delays and transactions belong to their loop.
+//   - Partitions, readers and delays belong to their loop. So do its parts in the packages jobs, timerstore, dlq and
+//     txn.
 //   - A consumer's credit, PULLs and ready partitions span loops and are guarded by consumer.mu. The loop of its next
 //     ready partition serves it and then passes it on, so partitions share credit in rotation and a PULL's OK
 //     follows the messages of all loops.
@@ -169,7 +170,7 @@ func (s *Service) RunPauseRequests() {
 	for _, d := range s.loops {
 		if d.pauseRequester.requested {
 			d.pauseRequester.requested = false
-			d.deadLetterWriter.tick(d.leaseNow)
+			d.deadLetterWriter.Tick(d.leaseNow)
 			d.nativeTxnManager.AdvanceDeadLettering(d.leaseNow)
 		}
 	}

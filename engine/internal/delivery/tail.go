@@ -115,19 +115,6 @@ func (d *Loop) noteAddedRecords(p *partition, data []byte, fresh bool) {
 	}
 }
 
-// onDeadLetterCommitted passes a committed record of the dead-letter topic p to the loop of the original message.
-func (d *Loop) onDeadLetterCommitted(p *partition, rec *wal.Record) {
-	key, ok := d.deadLetterWriter.decodeLetterKey(p, rec)
-	if !ok {
-		return
-	}
-	if source := d.service.loopOf(key.topic, key.partition); source != d {
-		source.inbox.Push(event{kind: evDeadLetterStored, deadLetterKey: key})
-		return
-	}
-	d.deadLetterWriter.onCommitted(key)
-}
-
 // firstSeqAfterPendingTrim returns the oldest sequence in the segments that no pending trim removes. It is at least 1.
 func (p *partition) firstSeqAfterPendingTrim() wal.Sequence {
 	return max(p.First, p.pendingTrimTarget, 1)

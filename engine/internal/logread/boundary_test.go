@@ -20,7 +20,7 @@ func TestReaders_LeaveIsolationAndSourcesToThisPackage(t *testing.T) {
 		"cfg.Read":   {"compact/read.go"},   // it implements Survivors
 		"InTail":     {"delivery/refer.go"}, // it asks what a read would cost, and reads nothing
 	}
-	for _, pkg := range []string{"delivery", "compact", "jobs", "timerstore"} {
+	for _, pkg := range []string{"delivery", "compact", "dlq", "jobs", "timerstore"} {
 		paths, _ := filepath.Glob(filepath.Join("..", pkg, "*.go"))
 		if len(paths) == 0 {
 			t.Fatalf("package %s has moved", pkg)

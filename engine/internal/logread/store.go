@@ -231,3 +231,6 @@ func ReleaseRead(req *wal.ReadRequest) {
 		req.After.Release()
 	}
 }
+
+// NoMemoryRetryDelay is how long to wait before repeating a read that has failed with wal.ErrNoMemory.
+const NoMemoryRetryDelay = 20 * time.Millisecond

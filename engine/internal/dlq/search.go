@@ -1,4 +1,4 @@
-package delivery
+package dlq
 
 import (
 	"errors"
@@ -13,7 +13,7 @@ import (
 // nothing is left to read. The search looks for dead letters that an earlier leader may have written. It begins after
 // the lowest searchAfterSeq among them. The group writes no dead letter until the search ends. The loops must be
 // paused.
-func (x *deadLetterWriter) searchForWrittenLetters(g *groupDelivery, q *deadLetterQueue) {
+func (x *Writer) searchForWrittenLetters(g *Group, q *deadLetterQueue) {
 	p := q.targetPartition
 	if q.nextSearchSeq == 0 {
 		q.nextSearchSeq, q.lastSearchSeq = q.possiblyWrittenLetters[0].searchAfterSeq+1, p.Last
@@ -31,13 +31,13 @@ func (x *deadLetterWriter) searchForWrittenLetters(g *groupDelivery, q *deadLett
 	default:
 		q.searchReadInFlight = true
 		x.operationsInFlight++
-		x.diskReads.Get(&p.Partition, q.nextSearchSeq, wal.DefaultReadBytes,
+		x.cfg.Reads.Get(p.Partition, q.nextSearchSeq, wal.DefaultReadBytes,
 			func(o logread.Outcome) { x.onSearchRead(g, o) })
 	}
 }
 
 // onSearchRead handles the result of reading a group's dead-letter topic.
-func (x *deadLetterWriter) onSearchRead(g *groupDelivery, o logread.Outcome) {
+func (x *Writer) onSearchRead(g *Group, o logread.Outcome) {
 	q := x.queueOf(g)
 	q.searchReadInFlight = false
 	x.operationsInFlight--
@@ -45,31 +45,32 @@ func (x *deadLetterWriter) onSearchRead(g *groupDelivery, o logread.Outcome) {
 	case o.Err == nil:
 		x.finishAlreadyWritten(g, q, o.Records)
 	case errors.Is(o.Err, wal.ErrNoMemory):
-		q.retryAt = x.clock.leaseNow + noMemoryRetryDelay
+		q.retryAt = x.cfg.Clock.Now() + logread.NoMemoryRetryDelay
 	default:
 		x.backOff(g, "the topic can't be read: "+o.Err.Error())
-		x.log.Debug("searching for dead letters", slog.Uint64("from", uint64(q.nextSearchSeq)), slog.Any("err", o.Err))
+		x.cfg.Logger.Debug("searching for dead letters",
+			slog.Uint64("from", uint64(q.nextSearchSeq)), slog.Any("err", o.Err))
 	}
 }
 
 // finishAlreadyWritten examines the dead-letter records in data and advances the search past them. If a record is the
 // dead letter of a message that is being searched for, that message is finished without another write.
-func (x *deadLetterWriter) finishAlreadyWritten(g *groupDelivery, q *deadLetterQueue, data []byte) {
+func (x *Writer) finishAlreadyWritten(g *Group, q *deadLetterQueue, data []byte) {
 	var rec wal.Record
 	for len(data) > 0 {
 		data = data[wal.PeekRecord(data, &rec):]
 		q.nextSearchSeq = max(q.nextSearchSeq, rec.Last()+1)
-		key, ok := x.decodeLetterKey(q.targetPartition, &rec)
+		key, ok := x.DecodeKey(q.targetPartition.Partition, &rec)
 		if !ok {
 			continue
 		}
-		rd := x.groups.reader(g.id, 0, key.partition)
-		if rd == nil || rd.part.journal != x.journal || rd.part.topic != key.topic {
+		source := x.cfg.Loop.Source(g.id, key.Partition)
+		if source == nil || source.Partition.Stream.Topic != key.Topic {
 			continue
 		}
 		// A record at or before searchAfterSeq is from an earlier failure of the same message, before a reset.
-		if l := rd.deadLetters[ledger.Sequence(key.seq)]; l != nil && l.needsSearch && rec.Sequence > l.searchAfterSeq {
-			l.rd.cur.Drop(l.seq)
+		if l := source.letters[ledger.Sequence(key.seq)]; l != nil && l.needsSearch && rec.Sequence > l.searchAfterSeq {
+			l.source.Cursor.Drop(l.seq)
 			x.finish(l, 0)
 		}
 	}

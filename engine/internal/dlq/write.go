@@ -1,4 +1,4 @@
-package delivery
+package dlq
 
 import (
 	"errors"
@@ -19,60 +19,61 @@ import (
 
 // readAndPropose reads the original message of a dead letter, and then proposes the dead letter. The message's
 // EXHAUSTED ledger entry must be committed, and the caller must have counted the dead letter in operationsInFlight.
-func (x *deadLetterWriter) readAndPropose(l *deadLetter) {
+func (x *Writer) readAndPropose(l *deadLetter) {
 	l.state = deadLetterReading
-	if p, seq := l.rd.part, wal.Sequence(l.seq); p.InRemovedGap(seq) {
+	if p, seq := l.source.Partition, wal.Sequence(l.seq); p.InRemovedGap(seq) {
 		x.onMessageRead(l, logread.Outcome{})
 	} else {
-		x.diskReads.Get(&p.Partition, seq, logread.RetryReadBytes, func(o logread.Outcome) { x.onMessageRead(l, o) })
+		x.cfg.Reads.Get(p, seq, logread.RetryReadBytes, func(o logread.Outcome) { x.onMessageRead(l, o) })
 	}
 }
 
 // onMessageRead handles the result of reading a dead letter's original message.
-func (x *deadLetterWriter) onMessageRead(l *deadLetter, o logread.Outcome) {
+func (x *Writer) onMessageRead(l *deadLetter, o logread.Outcome) {
 	switch topic, partition, sequence := l.logAttrs(); {
 	case l.state == deadLetterFinished:
-	case l.rd.part.InRemovedGap(wal.Sequence(l.seq)), o.Next > o.From:
-		x.log.Warn("retention or compaction removed a message before it could be dead-lettered",
+	case l.source.Partition.InRemovedGap(wal.Sequence(l.seq)), o.Next > o.From:
+		x.cfg.Logger.Warn("retention or compaction removed a message before it could be dead-lettered",
 			logevent.DeadLetterSourceRemoved.Attr(), topic, partition, sequence)
-		l.rd.cur.Drop(l.seq)
+		l.source.Cursor.Drop(l.seq)
 		x.finish(l, 0)
 	case o.Err != nil:
 		x.operationsInFlight--
 		l.state = deadLetterQueued
-		pause := noMemoryRetryDelay
+		pause := logread.NoMemoryRetryDelay
 		if !errors.Is(o.Err, wal.ErrNoMemory) {
-			pause = maxDeadLetterBackoff
-			x.log.Error("cannot read a message to dead-letter it; keeping the message",
+			pause = MaxBackoff
+			x.cfg.Logger.Error("cannot read a message to dead-letter it; keeping the message",
 				logevent.DeadLetterReadFailed.Attr(), topic, partition, sequence, slog.Any("err", o.Err))
 			x.respondToNacks(l, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 		}
-		x.readRetryTimers.Add(x.clock.leaseNow+pause, l)
+		x.readRetryTimers.Add(x.cfg.Clock.Now()+pause, l)
 	default:
 		wal.PeekRecord(o.Records, &x.scratchRecord)
 		x.propose(l, &x.scratchRecord)
 	}
 }
 
-func (x *deadLetterWriter) keyOf(l *deadLetter) deadLetterKey {
-	return deadLetterKey{x.queueOf(l.rd.group).targetPartition.topic, l.rd.part.topic, l.rd.part.id, uint64(l.seq)}
+func (x *Writer) keyOf(l *deadLetter) Key {
+	target, p := x.queueOf(l.source.Group).targetPartition, l.source.Partition
+	return Key{target.Stream.Topic, p.Stream.Topic, p.Stream.Partition, uint64(l.seq)}
 }
 
 // propose builds the dead letter l from its original message and proposes it to the journal. rec is the record that
 // contains the message, and is borrowed.
-func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
-	p, m := l.rd.part, &x.scratchMessage
-	topic, ok := x.topics.Topic(p.topic)
-	if !ok || !l.rd.cur.Parked(l.seq) {
+func (x *Writer) propose(l *deadLetter, rec *wal.Record) {
+	p, m := l.source.Partition, &x.scratchMessage
+	topic, ok := x.cfg.Topics.Topic(p.Stream.Topic)
+	if !ok || !l.source.Cursor.Parked(l.seq) {
 		x.finish(l, 0) // the topic was deleted, or the cursor moved
 		return
 	}
-	if err := x.expander.ReadMessage(&p.Partition, rec, wal.Sequence(l.seq), m); err != nil {
+	if err := x.cfg.Expander.ReadMessage(p, rec, wal.Sequence(l.seq), m); err != nil {
 		x.onMessageRead(l, logread.Outcome{Err: err})
 		return
 	}
 	e := deadletter.Envelope{
-		TopicID: p.topic, Partition: p.id, Sequence: uint64(l.seq), Topic: []byte(topic.Name),
+		TopicID: p.Stream.Topic, Partition: p.Stream.Partition, Sequence: uint64(l.seq), Topic: []byte(topic.Name),
 		ProducerID: rec.ProducerID, ProducerSeq: m.ProducerSeq, PublishedMs: rec.TimestampMs, EndedMs: l.exhaustedAtMs,
 		Attempts: uint16(min(l.failedAttempts, 1<<16-1)), Reason: deadletter.Reason(l.reason),
 		Flags: rec.Flags & wal.FlagTombstone,
@@ -80,12 +81,12 @@ func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 	if rec.Flags&wal.FlagBatch != 0 && m.Value == nil {
 		e.Flags |= deadletter.FlagTombstone
 	}
-	if x.topics.FeatureLevel() >= feature.ErrorTexts.Level {
-		text, givenUp := ledger.FailureDetails(l.rd.cur, l.seq)
+	if x.cfg.Topics.FeatureLevel() >= feature.ErrorTexts.Level {
+		text, givenUp := ledger.FailureDetails(l.source.Cursor, l.seq)
 		m.Headers = deadLetterHeaders(&m.Message, text, givenUp)
 	}
 	x.scratchEnvelope = e.AppendHeader(x.scratchEnvelope[:0])
-	x.lastProposalID += uint64(x.journalCount)
+	x.lastProposalID += uint64(x.cfg.JournalCount)
 	l.state, l.proposalID = deadLetterProposed, x.lastProposalID
 	l.proposedSizeBytes = int64(wal.RecordSize(len(m.Key), len(x.scratchEnvelope)+len(m.Value)+len(m.Headers)))
 	x.proposedBytes += l.proposedSizeBytes
@@ -95,7 +96,8 @@ func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 		// two commits first finishes the new dead letter.
 		x.finish(old, 0)
 	}
-	x.proposedLetters[key], x.unflushedJournals.othersAreUnflushed = l, true
+	x.proposedLetters[key] = l
+	x.cfg.Loop.FlushJournalsLater()
 	if err := x.proposeRecord(l.proposalID, key.deadLetterTopicID, topic, m.Message, rec); err != nil {
 		x.onRefused(l, err.Error())
 	}
@@ -104,10 +106,12 @@ func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 // proposeRecord proposes a dead-letter record whose value is x.scratchEnvelope followed by the value of m. A message
 // from a batch is written as a batch of one, so that it keeps its properties. The record's timestamp is never earlier
 // than the original's, even if this node's clock is behind. TRACE relies on that when it searches for dead letters.
-func (x *deadLetterWriter) proposeRecord(id uint64, target uint16, source Topic, m batch.Message, orig *wal.Record) error {
-	log, ok := x.journals.(port.RecordLog)
+func (x *Writer) proposeRecord(
+	id uint64, target uint16, topic port.Topic, m batch.Message, orig *wal.Record,
+) error {
+	log, ok := x.cfg.Journals.(port.RecordLog)
 	if !ok {
-		return x.journals.ProposeMessage(target, 0, id, m.Key, x.scratchEnvelope, m.Value)
+		return x.cfg.Journals.ProposeMessage(target, 0, id, m.Key, x.scratchEnvelope, m.Value)
 	}
 	buf, flags := bytebufferpool.Get(), orig.Flags&wal.FlagBatch
 	defer bytebufferpool.Put(buf)
@@ -124,40 +128,40 @@ func (x *deadLetterWriter) proposeRecord(id uint64, target uint16, source Topic,
 		if len(m.Key) > protocol.MaxKeyLen {
 			m.Key, m.Headers = nil, m.Headers.With(nil, batch.KeyHeader, m.Key)
 		}
-		x.builder.Reset()
-		if !x.builder.Add(&m) {
+		x.cfg.Builder.Reset()
+		if !x.cfg.Builder.Add(&m) {
 			return wal.ErrRecordTooLarge
 		}
-		m.Key, buf.B = nil, x.builder.Finish(buf.B[:0], batch.None)
+		m.Key, buf.B = nil, x.cfg.Builder.Finish(buf.B[:0], batch.None)
 	}
 	return log.ProposeRecord(target, 0, id, &wal.Record{
-		Flags: flags, ProducerSeq: source.Incarnation, TimestampMs: orig.TimestampMs, Key: m.Key, Value: buf.B,
+		Flags: flags, ProducerSeq: topic.Incarnation, TimestampMs: orig.TimestampMs, Key: m.Key, Value: buf.B,
 	})
 }
 
-// decodeLetterKey returns the key of the dead letter in rec, a record of the dead-letter topic p.
-func (x *deadLetterWriter) decodeLetterKey(p *partition, rec *wal.Record) (key deadLetterKey, ok bool) {
-	if x.expander.ReadMessage(&p.Partition, rec, rec.Sequence, &x.scratchMessage) != nil {
+// DecodeKey returns the key of the dead letter in rec, a record of the dead-letter topic p.
+func (x *Writer) DecodeKey(p *logread.Partition, rec *wal.Record) (key Key, ok bool) {
+	if x.cfg.Expander.ReadMessage(p, rec, rec.Sequence, &x.scratchMessage) != nil {
 		return key, false
 	}
 	var e deadletter.Envelope
 	_, err := e.Decode(x.scratchMessage.Value)
-	return deadLetterKey{p.topic, e.TopicID, e.Partition, e.Sequence}, err == nil
+	return Key{p.Stream.Topic, e.TopicID, e.Partition, e.Sequence}, err == nil
 }
 
-// onCommitted finishes the original message once its dead letter is committed, by queueing a DROP ledger entry.
-func (x *deadLetterWriter) onCommitted(key deadLetterKey) {
+// OnCommitted finishes the original message once its dead letter is committed, by queueing a DROP ledger entry.
+func (x *Writer) OnCommitted(key Key) {
 	if l := x.proposedLetters[key]; l != nil {
-		q := x.queueOf(l.rd.group)
+		q := x.queueOf(l.source.Group)
 		q.lastWriteFailed, q.backoff = false, 0
-		l.rd.cur.Drop(l.seq)
+		l.source.Cursor.Drop(l.seq)
 		x.finish(l, 0)
 	}
 }
 
-// OnDeadLetterRefused tells the service that a proposed dead letter was not stored.
-func (s *Service) OnDeadLetterRefused(proposal uint64, reason string) {
-	x := &s.loops[proposal%uint64(len(s.loops))].deadLetterWriter
+// OnRefused handles a proposed dead letter that was not stored. The proposal id modulo the number of journals is the
+// journal of the writer that proposed it.
+func (x *Writer) OnRefused(proposal uint64, reason string) {
 	for _, l := range x.proposedLetters {
 		if l.proposalID == proposal {
 			x.onRefused(l, reason)
@@ -167,16 +171,36 @@ func (s *Service) OnDeadLetterRefused(proposal uint64, reason string) {
 }
 
 // onRefused requeues a dead letter that the journal has refused, and makes its group back off.
-func (x *deadLetterWriter) onRefused(l *deadLetter, reason string) {
+func (x *Writer) onRefused(l *deadLetter, reason string) {
 	x.endProposal(l)
 	x.respondToNacks(l, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 	x.enqueue(l)
-	x.backOff(l.rd.group, reason)
+	x.backOff(l.source.Group, reason)
 }
 
-func (x *deadLetterWriter) endProposal(l *deadLetter) {
+func (x *Writer) endProposal(l *deadLetter) {
 	delete(x.proposedLetters, x.keyOf(l))
 	x.operationsInFlight--
 	x.proposedBytes -= l.proposedSizeBytes
 	l.proposedSizeBytes = 0
+}
+
+// deadLetterHeaders returns the headers for a message's dead letter. It removes the headers that an earlier
+// dead-lettering or redrive has left, and adds the failure's details unless the message would then exceed its limits.
+func deadLetterHeaders(m *batch.Message, text []byte, givenUp bool) batch.Headers {
+	own := m.Headers.Without(batch.ErrorHeader).Without(batch.GroupHeader).Without(protocol.GivenUpHeader)
+	with := own
+	if len(text) > 0 {
+		with = with.With(nil, batch.ErrorHeader, text)
+	}
+	if givenUp {
+		with = with.With(nil, protocol.GivenUpHeader, []byte(protocol.GivenUpByOperator))
+	}
+	// Leave out the failure's details if the message could become too large. The size includes the key, because a long
+	// key becomes a header. It also includes the longest possible tag, because a tag is counted twice; see
+	// batch.Message.Check.
+	if !with.WithinLimits() || len(m.Key)+len(m.Value)+len(with)+batch.MaxTagLen > protocol.MaxValueLen {
+		return own
+	}
+	return with
 }
