@@ -15,7 +15,7 @@ type jobsHost struct{ loop *Loop }
 func newJobsManager(d *Loop) *jobs.Manager {
 	host := jobsHost{d}
 	return jobs.New(jobs.Config{
-		Topics: d.topics, Ledger: &d.tableWriter, Responder: &d.responder, Finder: d.messageFinder(),
+		Topics: d.topics, Ledger: &d.tableWriter, Responder: &d.responder, Finder: d.messageFinder,
 		Clock: host, Node: host, Partitions: host, Readers: host,
 	})
 }

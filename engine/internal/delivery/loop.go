@@ -63,6 +63,7 @@ type Loop struct {
 	tailBudgetBytes int64
 	fetcher         logread.Fetcher
 	searcher        countingSearcher
+	messageFinder   logread.MessageFinder
 	loadMeter       loadMeter
 	diskReads       *logread.Store
 	delayedScanner  logread.DelayedScanner
@@ -171,6 +172,7 @@ func newLoop(s *Service, journal int) *Loop {
 	})
 	d.fetcher.Store, d.fetcher.ErrorToRefusal = d.diskReads, d.service.cfg.Replica.readRefusal
 	d.searcher.Store = logread.NewStore(s.submitRead, d.Do)
+	d.messageFinder = logread.MessageFinder{Searcher: &d.searcher.Searcher, Store: d.diskReads}
 	d.piggybackQueue.responder = &d.responder
 	d.compactor = newCompactor(d)
 	d.jobs = newJobsManager(d)

@@ -174,7 +174,3 @@ func searchRefusal(err error, node *Replica) (protocol.ErrorCode, string) {
 	}
 	return node.readRefusal(err)
 }
-
-func (d *Loop) messageFinder() logread.MessageFinder {
-	return logread.MessageFinder{Searcher: &d.searcher.Searcher, Store: d.diskReads}
-}

@@ -72,7 +72,7 @@ func (s *Service) StartTrace(r *Request, payload []byte, later func(func())) {
 		t.respond()
 		return
 	}
-	d.messageFinder().Find(&t.part.Partition, seq, &t.StoredMessage, func(err error) {
+	d.messageFinder.Find(&t.part.Partition, seq, &t.StoredMessage, func(err error) {
 		t.result.StoredAtMs, t.result.DelayMs = t.StoredAtMs, t.DelayMs
 		later(func() { t.onMessageRead(err) })
 	})
