@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/dlq"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -17,7 +18,7 @@ import (
 const (
 	// noMemoryRetryDelay is how long a reader waits after a read that failed for lack of memory, and
 	// readErrorRetryDelay after any other failure.
-	noMemoryRetryDelay  = 20 * time.Millisecond
+	noMemoryRetryDelay  = logread.NoMemoryRetryDelay
 	readErrorRetryDelay = time.Second
 	// unreadableRetryDelay is how long a redelivery is postponed if its message cannot be read.
 	unreadableRetryDelay = 30 * time.Second
@@ -31,9 +32,7 @@ type groupReader struct {
 	part                    *partition
 	group                   *groupDelivery
 	indexInPartitionReaders int // its index in part.readers
-	// deadLetters are the reader's failed messages whose dead letters are not stored yet. It is nil until first
-	// used.
-	deadLetters map[ledger.Sequence]*deadLetter
+	deadLetters             dlq.Source
 
 	// owner is the consumer that owns the partition, or nil if none is connected. It is always nil in a work queue.
 	owner                  *consumer
@@ -64,8 +63,8 @@ type groupReader struct {
 	// wakeAt is the monotonic time of the wake-up that wakeAfter has scheduled, for example for a delayed message. If
 	// it is 0 or in the past, no such wake-up is pending.
 	wakeAt            time.Duration
-	oldestDelayedScan *delayedScan // the scan that fireOldestMessages is running, or nil
-	hasDropRetryTimer bool         // in delayScheduler.dropRetryTimers
+	oldestDelayedScan *logread.DelayedScan // the scan that fireOldestMessages is running, or nil
+	hasDropRetryTimer bool                 // in delayScheduler.dropRetryTimers
 	// lastReportedNeededSeq is the sequence that oldestNeededSeq last reported to retention. Any unfinished message
 	// before it is a delayed one, even if it has become due since.
 	lastReportedNeededSeq wal.Sequence
@@ -241,22 +240,14 @@ func (con *consumer) firstReadFaultText() string {
 func (d *Loop) backOffReader(rd *groupReader, pause time.Duration) {
 	if !rd.backingOff {
 		rd.backingOff = true
-		d.readerWakeups.add(d.monotonicNow+pause, rd)
+		d.readerWakeups.Add(d.monotonicNow+pause, rd)
 	}
 }
 
 // wakeDueReaders wakes the readers whose timers are due, and ends their back-off.
 func (d *Loop) wakeDueReaders() {
-	for rd, ok := d.readerWakeups.popDue(d.monotonicNow); ok; rd, ok = d.readerWakeups.popDue(d.monotonicNow) {
+	for rd, ok := d.readerWakeups.PopDue(d.monotonicNow); ok; rd, ok = d.readerWakeups.PopDue(d.monotonicNow) {
 		rd.backingOff = false
 		d.wakeReader(rd)
 	}
-}
-
-// earlierDeadline returns the earlier of two times, where 0 means none.
-func earlierDeadline(a, b time.Duration) time.Duration {
-	if a == 0 || (b != 0 && b < a) {
-		return b
-	}
-	return a
 }

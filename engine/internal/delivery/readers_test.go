@@ -305,7 +305,7 @@ func (r *sourceRig) deadLetters() func() []wal.Sequence {
 		c.nack(&m, protocol.NackReject)
 	}
 	return func() (got []wal.Sequence) {
-		for _, rec := range r.store.letters[r.meta.TopicByName(r.s.groups[rigGroup].deadLetterTopic).ID] {
+		for _, rec := range r.store.letters[r.meta.TopicByName(r.s.groups[rigGroup].deadLetters.Topic()).ID] {
 			var e deadletter.Envelope
 			_, err := e.Decode(rec.Value)
 			if err != nil || !slices.Equal(rec.Key, r.store.records[0][e.Sequence-1].Key) {
@@ -328,16 +328,16 @@ func (r *sourceRig) search() func() []wal.Sequence {
 
 func (r *sourceRig) scan() func() []wal.Sequence {
 	var got []wal.Sequence
-	s, done := &delayedScan{part: r.p, nextSeq: 1, lastSeq: tableLast}, r.succeeds()
-	s.visit = func(rec *wal.Record) bool { got = append(got, rec.Sequence); return true }
-	s.done = func(err error) {
+	s, done := &logread.DelayedScan{Partition: &r.p.Partition, NextSeq: 1, LastSeq: tableLast}, r.succeeds()
+	s.Visit = func(rec *wal.Record) bool { got = append(got, rec.Sequence); return true }
+	s.Done = func(err error) {
 		if errors.Is(err, wal.ErrNoMemory) {
-			r.d.delayedScanner.start(s)
+			r.d.delayedScanner.Start(s)
 		} else {
 			done(err)
 		}
 	}
-	r.d.delayedScanner.start(s)
+	r.d.delayedScanner.Start(s)
 	return func() []wal.Sequence { return got }
 }
 

@@ -102,7 +102,7 @@ func (s *Service) FinishRecovery() {
 	for _, d := range s.loops {
 		d.readClock()
 		d.reconcilePartitions()
-		d.timerStore.loadParcels(d.host.Meta())
+		d.timerStore.Load(d.host.Meta().TopicByName(TimerTopic))
 	}
 	s.leadKafkaTransactions()
 	s.Compaction().loadParcels(s.cfg.Host.Meta())
@@ -125,8 +125,7 @@ func (s *Service) FinishRecovery() {
 		}
 		d.applyLedgerEffects(l)
 		if !s.cfg.IsClustered {
-			d.pubOnceAndCancel.canceller.uncancelLostMessages()
-			d.pubOnceAndCancel.dedupIDs.expireLostIDs(&d.parts)
+			d.jobs.ForgetLostMessages()
 		}
 		if err := d.nativeTxnManager.LoadFromLedger(); err != nil {
 			d.failLedger(l, fmt.Errorf("journal %d: %w", d.journal, err))
@@ -185,7 +184,7 @@ func (d *Loop) rewindCursorIfBeyondEnd(rd *groupReader) {
 	}
 	log.Error("group cursor was beyond the end of its partition: messages are missing; redelivering what remains after its ack floor",
 		logevent.CursorRewound.Attr())
-	d.deadLetterWriter.abandonLettersOf(rd)
+	d.deadLetterWriter.Abandon(&rd.deadLetters)
 	rd.cur.Truncate(last)
 }
 

@@ -3,6 +3,7 @@ package delivery
 import (
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
@@ -57,15 +58,15 @@ func (rd *groupReader) startFileIdleTimer() {
 	f.usedAt = d.monotonicNow
 	if !f.hasIdleTimer {
 		f.hasIdleTimer = true
-		d.fileIdleTimers.add(d.monotonicNow+fileIdleTimeout, rd)
+		d.fileIdleTimers.Add(d.monotonicNow+fileIdleTimeout, rd)
 	}
 }
 
 // releaseIdleFiles releases the file ranges of readers that have not used them for fileIdleTimeout.
 func (d *Loop) releaseIdleFiles() {
-	for rd, ok := d.fileIdleTimers.popDue(d.monotonicNow); ok; rd, ok = d.fileIdleTimers.popDue(d.monotonicNow) {
+	for rd, ok := d.fileIdleTimers.PopDue(d.monotonicNow); ok; rd, ok = d.fileIdleTimers.PopDue(d.monotonicNow) {
 		if f := &rd.fileSendState; !rd.prefetcher.FileRanges.Empty() && d.monotonicNow < f.usedAt+fileIdleTimeout {
-			d.fileIdleTimers.add(f.usedAt+fileIdleTimeout, rd)
+			d.fileIdleTimers.Add(f.usedAt+fileIdleTimeout, rd)
 		} else {
 			rd.prefetcher.FileRanges.ReleaseAll()
 			f.hasIdleTimer = false
@@ -90,7 +91,7 @@ func (d *Loop) trySendFromFile(con *consumer, rd *groupReader, p *waitingPull, s
 	}
 	first := &heads[0]
 	if rd.TakesFiles(first.Sequence) && rd.part.IsVisibleRecordAt(&first.Record, wal.Sequence(seq)) &&
-		!isDelayedOrRedriven(&first.Record) && rd.cancelStateOf(seq) == notCancelled {
+		!isDelayedOrRedriven(&first.Record) && rd.cancelStateOf(seq) == jobs.NotCancelled {
 		o := newFrameOffer(con, rd, p, seq, attempt)
 		if sent, length := o.countRecordsThatFit(rd.part, heads, con.sub.UncompressedOnly); sent.count > 0 {
 			head := d.leaseBatch(con, rd, &o, sent.count, dueMs(&first.Record), length)
