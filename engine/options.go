@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/budget"
+	"github.com/mortarmq/mortarmq/internal/latewrite"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/ring"
@@ -87,6 +88,8 @@ type Options struct {
 	// FileLender is for simulations, in which OpenDevice replaces the real disk. It supplies the file descriptors with
 	// which old messages are sent straight from segment files.
 	FileLender wal.Lender
+	// SimulatedFS is also for simulations. A start waits on it for the writes that a killed process left in flight.
+	SimulatedFS latewrite.FS
 	// MaxFeatureLevel makes the broker act as a binary that supports no higher feature level; 0 means the newest. For
 	// tests of upgrades.
 	MaxFeatureLevel uint16
@@ -98,6 +101,9 @@ type Options struct {
 	// TinyRuns is for tests. It lowers the thresholds for run files, which let a busy partition's records bypass the
 	// journal, so that a partition gets one after a few kilobytes. See wal.RunOptions.
 	TinyRuns bool
+	// TinyTrash is for simulations. It paces removals although OpenDevice is set, and those of small files too. See
+	// wal.StoreOptions.
+	TinyTrash bool
 	// Clock is the source of time; nil means the host's clock.
 	Clock Clock
 	// Stepped makes the engine start no goroutines: its owner drives it with Step. For simulations.
