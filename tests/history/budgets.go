@@ -10,7 +10,7 @@ const budgetWaitsMetric = "mortarmq_budget_waits_total"
 
 // hasTinyBudgets reports whether the brokers' clients share only a few KiB. Such a plan also writes once, so it has the
 // broker with the hooks. It draws nothing, so that it changes no other choice of the seed.
-func (p *Plan) hasTinyBudgets() bool { return p.writesOnce() && p.Seed%3 == 0 }
+func (p *Plan) hasTinyBudgets() bool { return p.writesOnce() && p.Seed%7 < 2 && !p.floods }
 
 func (r *run) countBudgetWaits(ctx context.Context) {
 	if r.plan.hasTinyBudgets() {

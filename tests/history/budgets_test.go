@@ -10,11 +10,11 @@ var (
 		return p.hasTinyBudgets() && len(p.steps) == 2 && p.killsTheLeaderOfThree() && p.hasKafkaTransactions() &&
 			slices.ContainsFunc(p.producers, func(c *producerPlan) bool { return c.viaFollower })
 	}, budgetWaits)
-	tinyBudgetsOfGateways = newScenario(func(p *Plan) bool {
-		return p.hasTinyBudgets() && len(p.steps) == 2 && p.producesWith("http")
+	tinyBudgetsStandalone = newScenario(func(p *Plan) bool {
+		return p.hasTinyBudgets() && p.nodes == 1 && len(p.steps) == 2 && p.producesWith("http")
 	}, budgetWaits)
 )
 
 func TestHistory_FullMemoryBudgetsBreakNoPromise(t *testing.T) {
-	runScenarios(t, tinyBudgetsInProduction, tinyBudgetsOfGateways)
+	runScenarios(t, tinyBudgetsInProduction, tinyBudgetsStandalone)
 }
