@@ -290,7 +290,7 @@ func (c *conn) updateAndLimitOutput() {
 // if they are off by at least minChange bytes. It runs under mu.
 func (c *conn) updateOutboundTotal(minChange int) {
 	bytes, copied := c.queuedBytes()
-	c.outputAccount.update(bytes, minChange)
+	c.outputAccount.update(bytes, copied, minChange)
 	if d := copied - c.bytesInOutboundTotal; d >= minChange || -d >= minChange {
 		c.bytesInOutboundTotal += d
 		c.srv.outboundBytes.Add(int64(d))

@@ -4,12 +4,16 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/budget"
 )
 
 const (
 	// largePushBytes is the size from which one message or response can be much more than a connection's fair share.
 	largePushBytes = 256 << 10
+	// maxChargedBorrowedBytes covers the engine's send buffers. Larger borrowed output lies in a shard's own memory,
+	// where readers often share it, and is charged once it is copied.
+	maxChargedBorrowedBytes = coord.OutboundPause
 	// maxTurnWait is how long the memory of a turn stays reserved while the engine sends nothing large.
 	maxTurnWait = 250 * time.Millisecond
 	// minOutboundCeilingBytes holds a few responses of the largest size.
@@ -33,11 +37,11 @@ type outputAccount struct {
 	needsTurn atomic.Bool
 
 	// conn.mu guards these.
-	chargedBytes int
-	queuedBytes  int // at the last update
+	chargedBytes             int
+	queuedBytes, copiedBytes int // at the last update
 	// largestPush is the largest append since the queue was last empty.
 	largestPush int
-	// turnBytes stay charged from the grant of a turn until the next large append.
+	// turnBytes stay charged from the grant of a turn until its large message is sent.
 	turnBytes int
 
 	// The loop owns these.
@@ -46,14 +50,17 @@ type outputAccount struct {
 }
 
 // update brings the charge up to date, if it is off by at least minChange bytes. It runs under conn.mu.
-func (o *outputAccount) update(queued, minChange int) {
+func (o *outputAccount) update(queued, copied, minChange int) {
 	if pushed := queued - o.queuedBytes; pushed >= largePushBytes {
-		o.largestPush, o.turnBytes = max(o.largestPush, pushed), 0
-	} else if queued == 0 {
+		o.largestPush = max(o.largestPush, pushed)
+	} else if queued == 0 && o.queuedBytes > 0 {
+		if o.largestPush > 0 {
+			o.turnBytes = 0
+		}
 		o.largestPush, minChange = 0, 1
 	}
-	o.queuedBytes = queued
-	change := max(queued, o.turnBytes) - o.chargedBytes
+	o.queuedBytes, o.copiedBytes = queued, copied
+	change := max(copied+min(queued-copied, maxChargedBorrowedBytes), o.turnBytes) - o.chargedBytes
 	if change >= minChange {
 		o.account.Overdraw(int64(change))
 	} else if -change >= minChange {
@@ -84,8 +91,11 @@ func (o *outputAccount) needsTicks() bool { return o.needsTurn.Load() || o.turnE
 // deliveries may resume. It runs on the loop, under conn.mu.
 func (o *outputAccount) advanceTurn(now time.Duration) (granted bool) {
 	if o.turnEndsAt != 0 && now >= o.turnEndsAt {
-		o.turnBytes, o.turnEndsAt = 0, 0
-		o.update(o.queuedBytes, 1)
+		o.turnEndsAt = 0
+		if o.largestPush == 0 {
+			o.turnBytes = 0
+			o.update(o.queuedBytes, o.copiedBytes, 1)
+		}
 	}
 	if !o.needsTurn.Load() || o.queuedBytes > minConnOutboundBytes {
 		return false
@@ -106,5 +116,5 @@ func (o *outputAccount) close() {
 	o.account.Withdraw()
 	o.needsTurn.Store(false)
 	o.turnBytes = 0
-	o.update(0, 1)
+	o.update(0, 0, 1)
 }

@@ -74,14 +74,16 @@ func (c slowConn) Read(p []byte) (int, error) {
 // A scene is a site under test.
 type scene struct {
 	*site.Fixture
-	t     *testing.T
-	ctx   context.Context
-	admin *client.Client
+	t      *testing.T
+	ctx    context.Context
+	cancel context.CancelFunc
+	admin  *client.Client
 }
 
 func newScene(t *testing.T, f *site.Fixture) *scene {
 	f.AwaitFeatures()
-	return &scene{f, t, site.Context(t), site.Dial(t, f.Addrs())}
+	ctx, cancel := context.WithCancel(site.Context(t))
+	return &scene{f, t, ctx, cancel, site.Dial(t, f.Addrs())}
 }
 
 // createTopic creates a topic with one partition, and a work queue for each of the groups.
@@ -121,7 +123,9 @@ func (s *scene) readBacklog(l listener, u user, topic, group string, sizes []int
 		return len(seen) < len(sizes)
 	})
 	if err != nil {
-		s.t.Errorf("%s, after %d messages: %v", group, len(seen), err)
+		var state strings.Builder
+		_ = s.Node(s.leader()).Fetch("/stats?group="+group, &state)
+		s.t.Errorf("%s, after %d messages: %v\n%s", group, len(seen), err, &state)
 	}
 }
 
@@ -138,12 +142,15 @@ func (s *scene) passMessage(l listener, topic string, size int) {
 }
 
 // runCrowds runs the given numbers of slow consumers and bulk producers on each listener. The consumers stay slow until
-// the producers have finished, and each listener has served a quiet client and its largest message.
+// the producers have finished, and each listener has served a quiet client. Its largest message passes too.
 func (s *scene) runCrowds(consumers, producers int) {
 	var slow slowLink
 	var reading, writing sync.WaitGroup
-	defer reading.Wait()
-	defer slow.open.Store(true)
+	defer func() {
+		slow.open.Store(true)
+		defer time.AfterFunc(await.Limit, s.cancel).Stop()
+		reading.Wait()
+	}()
 	s.createTopic("bulk")
 	for _, l := range listeners {
 		topic := "backlog-" + l.name
@@ -175,7 +182,7 @@ func (s *scene) runCrowds(consumers, producers int) {
 	await.True(s.t, "the crowds hold memory", func() bool { return s.report(s.leader()).ClientBytes > 32<<20 })
 	for _, l := range listeners {
 		writing.Go(func() { s.passMessage(l, "quiet-"+l.name, 1000) })
-		writing.Go(func() { s.passMessage(l, "largest-"+l.name, l.maxValue) })
+		reading.Go(func() { s.passMessage(l, "largest-"+l.name, l.maxValue) })
 	}
 	writing.Wait()
 }

@@ -91,12 +91,30 @@ func (b *Budget) contended(d time.Duration) bool {
 func (b *Budget) Take(user string, n int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.waiting[user] != nil || !b.fits(user, n) {
+	if !b.tryTake(user, n) {
 		b.share.NoteShortage()
 		return b.refuse(user)
 	}
-	b.add(user, n)
 	return nil
+}
+
+// takeOrUseReserve is Take for a call that may use the reserve.
+func (b *Budget) takeOrUseReserve(user string, n int) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.tryTake(user, n) && !b.takeFromReserve(user, n) {
+		b.share.NoteShortage()
+		return b.refuse(user)
+	}
+	return nil
+}
+
+func (b *Budget) tryTake(user string, n int) bool {
+	if b.waiting[user] != nil || !b.fits(user, n) {
+		return false
+	}
+	b.add(user, n)
+	return true
 }
 
 func (b *Budget) takeFromReserve(user string, n int) bool {
@@ -119,10 +137,7 @@ func (b *Budget) wait(ctx context.Context, user string, n int, mayUseReserve boo
 	defer b.mu.Unlock()
 	line := b.waiting[user]
 	switch {
-	case line == nil && b.fits(user, n):
-		b.add(user, n)
-		return nil
-	case mayUseReserve && b.takeFromReserve(user, n):
+	case b.tryTake(user, n), mayUseReserve && b.takeFromReserve(user, n):
 		return nil
 	case line == nil:
 		line = list.New()

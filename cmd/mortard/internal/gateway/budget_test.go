@@ -92,3 +92,29 @@ func TestMemory_AQuietCallPassesACrowdOfItsUser(t *testing.T) {
 		}
 	})
 }
+
+func TestAccount_ARefusedResponseWaitsItsTurnBeforeTheNextReceive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const large = 20 << 20
+		m := NewMemory(budget.NewPool(32<<20, nil), budget.Priority)
+		first, refused, greedy := newAccount(m, "ann"), newAccount(m, "ann"), newAccount(m, "ann")
+		if first.takeFirstResponse(large) != nil || refused.takeFirstResponse(large) == nil {
+			t.Fatal("want exactly one response to fit")
+		}
+		ready := make(chan error)
+		go func() { ready <- refused.Ready(t.Context()) }()
+		synctest.Wait()
+		m.Responses.Add("ann", -large)
+		if greedy.takeFirstResponse(large) == nil || <-ready != nil || refused.takeFirstResponse(large) != nil {
+			t.Fatal("the session that waited was not served first")
+		}
+		m.Responses.Add("ann", -large)
+		if err := greedy.Ready(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * maxPrepaidTime)
+		if used, _ := m.Responses.Stats(); used != 0 {
+			t.Errorf("a session without messages holds %d bytes", used)
+		}
+	})
+}

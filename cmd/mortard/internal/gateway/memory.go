@@ -71,6 +71,8 @@ type Account struct {
 	deliveryBytes atomic.Int64
 	// hadLarge is set if it has held more than smallBytes since its last receive began.
 	hadLarge atomic.Bool
+	// refusedBytes is what Admit has lacked of Responses, and prepaidBytes what Ready has then waited for.
+	refusedBytes, prepaidBytes atomic.Int64
 
 	mu       sync.Mutex
 	receipts int
@@ -103,14 +105,18 @@ func (a *Account) countDelivery(n int) {
 	}
 }
 
-// Ready precedes a receive. If the previous one brought much, it waits while the user's earlier deliveries wait for
-// memory. It returns a *LimitError if ctx ends first, or if the user can have no more receipts.
+// Ready precedes a receive. It waits for the memory that the previous one lacked. If that one brought much, it also
+// waits while the user's earlier deliveries wait for memory. It returns a *LimitError if ctx ends first, or if the user
+// can have no more receipts.
 func (a *Account) Ready(ctx context.Context) error {
 	m := a.memory
 	if err := m.Receipts.Take(a.user, receiptBytes); err != nil {
 		return err
 	}
 	m.Receipts.Add(a.user, -receiptBytes)
+	if err := a.prepayResponse(ctx); err != nil {
+		return err
+	}
 	if !a.hadLarge.Swap(false) || !m.Deliveries.contended(pacingCooldown) {
 		return nil
 	}

@@ -66,7 +66,7 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	if len(messages) > 1 {
 		messages = a.isolateLastAttempt(ctx, &in.GroupPath, messages)
 	}
-	messages, chargesOf(ctx).response, err = s.Account.Admit(waiting, messages, responseCost)
+	messages, chargesOf(ctx).response, err = s.Account.Admit(messages, responseCost)
 	if err != nil {
 		return out, err
 	}

@@ -190,7 +190,7 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *gateway.Session[*con
 		gateway.Release(messages)
 		messages = nil
 	}
-	messages, reserved, err := s.Account.Admit(ctx, k.undelivered.isolate(messages), responseCost)
+	messages, reserved, err := s.Account.Admit(k.undelivered.isolate(messages), responseCost)
 	if err != nil {
 		return err
 	}
