@@ -81,6 +81,9 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 		return errNeverDelivered
 	}
 	var n Counts
+	if it.Kind == KindFilter {
+		n.Skipped = c.openSet.commitPassedGap(first, last)
+	}
 	if it.Kind == KindAck && c.keyOrder == nil {
 		// Fast path for ACKs that arrive in order: remove the acknowledged messages in bulk from the front of the
 		// window, instead of one by one in the loop below.
@@ -112,7 +115,7 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 	}
 	if last >= c.openSet.nextFresh {
 		// The cursor has not reached the remaining messages of the range, so they have no entries to remove. Just count
-		// them and move past them. Cursor.Skip and Cursor.Pass queue such ranges.
+		// them and move past them. Cursor.Skip queues such ranges, and a replay also meets those of Cursor.Pass.
 		if passed := uint64(last - c.openSet.nextFresh + 1); it.Kind == KindFilter {
 			n.Skipped += passed
 		} else {

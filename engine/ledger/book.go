@@ -283,7 +283,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 	default:
 		return errMissingStartItem
 	}
-	b.savedLeaseRows().deleteSuperseded(it)
+	b.savedLeaseRows().deleteSuperseded(it, c.openSet.firstUncommittedDeliver())
 	onExhausted := func(e *openMessage) { fx.reportExhausted(c, e) }
 	switch it.Kind {
 	case KindDeliver:
@@ -300,7 +300,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 			}
 		}
 		c.openSet.removeFinishedEntries()
-		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keyOrder != nil ||
+		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.opts.ByKey || c.keyOrder != nil ||
 			len(c.retries.suspectOrSetAsideHeap) > 0 {
 			fx.markReady(c)
 			if b.replayFinished {

@@ -108,7 +108,7 @@ func (c *Cursor) Stats() Stats {
 		InFlight: uint64(c.InFlight()), Delivered: c.deliveryCount, Retried: c.redeliveryCount,
 	}
 	s.Depth = uint64(s.Last - s.Floor)
-	s.Unsettled = uint64(s.Last-c.openSet.nextFresh+1) + uint64(c.openSet.openCount)
+	s.Unsettled = uint64(s.Last-c.openSet.nextFresh+1) + uint64(c.openSet.openCount) + c.openSet.uncommittedGapLength
 	s.Deferred = uint64(c.openSet.countByState[deferred] + c.openSet.countByState[addingToSpan])
 	s.Retrying = uint64(c.openSet.openCount-c.Behind()) - s.InFlight - s.Deferred
 	c.delayedSpans.addToStats(&s)
@@ -204,7 +204,13 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 		return 0, 0, false
 	}
 	if e := c.retries.nextDueMessage(now); e != nil {
-		return e.seq, e.failedAttempts + 1, true
+		if !c.openSet.awaitsGapCommit(e.seq) {
+			return e.seq, e.failedAttempts + 1, true
+		}
+		// Offer fresh messages for Admit meanwhile, so that one commit serves many gaps.
+		if c.Waiting() >= maxAdmittedPastGaps {
+			return 0, 0, false
+		}
 	}
 	if c.openSet.nextFresh > c.lastCommittedSeq || c.pendingSkipEnd != 0 || (c.opts.Ordered && c.openSet.openCount > 0) ||
 		c.keyOrder.blocksNewMessages() {

@@ -76,7 +76,8 @@
 //
 // A DELIVER opens its messages. The delivery ids of a run count up from delivery_id. Some messages are opened without
 // being sent: those that are deferred, filtered, scheduled, set aside, kept by a reset or ordered by key. They get a
-// "placeholder DELIVER", whose delivery ids no consumer receives.
+// "placeholder DELIVER", whose delivery ids no consumer receives. A DELIVER must not leave out a sequence that the
+// cursor has not reached, so the FILTER of a gap stands between the DELIVER items of the messages around it.
 //
 // In a FAIL, failures is the message's total number of failures including this one, so applying a FAIL twice does no
 // harm. Attempt numbers are not recorded: a delivery's attempt is 1 + the committed failures. An operator's override is

@@ -49,7 +49,7 @@ func (w *recordWriter) putKeptSpans(k Key, spans []Span, next Sequence) {
 // the gap after each range. The last gap ends just before the sequence next.
 func (w *recordWriter) putKeptRanges(k Key, ranges []Range, next Sequence) {
 	for i, r := range ranges {
-		w.putDelivers(k, &[]deliveredRange{{seqRange: seqRange{r.First, uint32(r.Last - r.First + 1)}}}, 1, 0)
+		w.putDelivers(k, []deliveredRange{{seqRange: seqRange{r.First, uint32(r.Last - r.First + 1)}}}, 0)
 		end := next
 		if i+1 < len(ranges) {
 			end = ranges[i+1].First

@@ -9,9 +9,10 @@ type openSet struct {
 	countByState    [droppingDeadLettered + 1]int32 // open entries by state
 	initialAckFloor Sequence                        // the ack floor at the cursor's last START
 	nextFresh       Sequence                        // the first message that the cursor has not reached
-	// after Restore, the first message with no committed DELIVER
+	// firstUncommittedDeliverSeq is, after Restore, the first sequence that no committed item has opened or skipped.
 	firstUncommittedDeliverSeq Sequence
-	owner                      Owner // the member that new leases are given to
+	uncommittedGapLength       uint64 // sequences that Cursor.Pass has skipped, and whose FILTER is not committed
+	owner                      Owner  // the member that new leases are given to
 	groupID                    uint16
 	mayHaveDeferred            bool // an open message may have been deferred, even if it is due by now
 
@@ -66,7 +67,7 @@ func (w *openSet) leaveCurrentState(pos uint64) {
 	}
 }
 
-// removeAll discards all open messages.
+// removeAll discards all open messages and uncommitted gaps.
 func (w *openSet) removeAll() {
 	if w.countByState[leased] > 0 {
 		l := w.iterAllLeases()
@@ -79,7 +80,7 @@ func (w *openSet) removeAll() {
 			w.adjustStateCount(messageState(s), -int(n))
 		}
 	}
-	w.window = window{}
+	w.window, w.uncommittedGapLength = window{}, 0
 }
 
 // findInState returns the position of seq if it is in state s.
@@ -94,12 +95,16 @@ func (w *openSet) findOwnedLease(seq Sequence, delivery DeliveryID) (pos uint64,
 	return pos, ok && w.entryAt(pos).state == leased && w.ringEntry(pos).deliveryID == delivery && w.heldByOwner(pos)
 }
 
-// oldestUnfinishedSeq returns the lowest sequence that is open or fresh.
+// oldestUnfinishedSeq returns the lowest sequence that is open, fresh, or in an uncommitted gap.
 func (w *openSet) oldestUnfinishedSeq() Sequence {
-	if w.openCount == 0 {
-		return w.nextFresh
+	oldest := w.nextFresh
+	if w.uncommittedGapLength > 0 {
+		oldest = w.firstUncommittedDeliverSeq
 	}
-	return w.seqAt(w.head)
+	if w.openCount > 0 {
+		oldest = min(oldest, w.seqAt(w.head))
+	}
+	return oldest
 }
 
 // nonDeferredCount returns the number of open messages that are not deferred. Only those count toward Options.MaxOpen.

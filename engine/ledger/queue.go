@@ -39,13 +39,14 @@ type queuedDeferral struct {
 type exhaustedEvent struct{ seq, deadLetterTopicEnd Sequence }
 
 // eventQueue holds a cursor's events until they are written to a ledger record. The queue cannot grow without bound,
-// because each event concerns an open message, a span, or the cursor's single pending skip.
+// because each event concerns an open message, the gap next to one, a span, or the cursor's single pending skip.
 type eventQueue struct {
 	cursor           *Cursor
 	startQueued      bool
 	forgetQueued     bool
 	startAckFloor    Sequence
 	deliveredRanges  []deliveredRange
+	passedGaps       []seqRange       // ascending; see Cursor.Pass
 	deferrals        []queuedDeferral // their DELIVER is in deliveredRanges or in an earlier record
 	ackedRanges      []seqRange
 	filteredRanges   []seqRange // written as a FILTER
@@ -68,14 +69,14 @@ func (q *eventQueue) reset() {
 		q.failures[:0], q.exhaustedEvents[:0]
 	q.filteredRanges, q.failuresWithText, q.spanEvents, q.encodedSeekKeepingItems, q.seekKeepingRecordVersion =
 		q.filteredRanges[:0], nil, nil, nil, 0
-	q.leaseRowsToSave = nil
+	q.leaseRowsToSave, q.passedGaps = nil, q.passedGaps[:0]
 }
 
 // needsPromptCommit reports whether anything other than the response to an ACK waits for the commit of q's events.
 func (c *Cursor) needsPromptCommit(q *eventQueue) bool {
 	return q.startQueued || q.forgetQueued ||
 		len(q.droppedRanges)+len(q.failures)+len(q.failuresWithText)+len(q.exhaustedEvents) > 0 ||
-		len(q.leaseRowsToSave) > 0 || (c.pendingSkipEnd != 0 && len(q.filteredRanges) > 0) ||
+		len(q.leaseRowsToSave) > 0 || (len(q.passedGaps) > 0 && c.opts.ByKey) ||
 		(len(q.ackedRanges)+len(q.filteredRanges) > 0 && (c.opts.Ordered || c.openLimitHit || c.Behind() > 0)) ||
 		(len(q.ackedRanges) > 0 && len(c.retries.suspectOrSetAsideHeap) > 0) ||
 		(len(q.spanEvents) > 0 && (c.openLimitHit || slices.ContainsFunc(q.spanEvents, spanEvent.needsPromptCommit)))

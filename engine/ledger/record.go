@@ -375,12 +375,8 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 		w.buf[w.recordOffset] = max(w.buf[w.recordOffset], q.seekKeepingRecordVersion)
 		q.startQueued = false
 	}
-	for len(q.deliveredRanges) > 0 {
-		n := w.elementsThatFit(maxItemHeaderBytes+28, deliverElementBytes)
-		if n == 0 {
-			return false
-		}
-		w.putDelivers(k, &q.deliveredRanges, n, w.nowUnixMs+uint64(opts.Lease.Milliseconds()))
+	if !w.putDeliversAndGaps(k, q, w.nowUnixMs+uint64(opts.Lease.Milliseconds())) {
+		return false
 	}
 	if !w.putDeferrals(q.cursor, &q.deferrals) || !w.putSpanEvents(k, &q.spanEvents) {
 		return false
@@ -419,47 +415,55 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 	return true
 }
 
-// putDelivers moves ranges from the front of list into one DELIVER item. It stops at the first range with another
-// owner. limit is the most ranges that it moves.
-func (w *recordWriter) putDelivers(k Key, list *[]deliveredRange, limit int, until uint64) {
-	owner, n := (*list)[0].owner, 1
-	for n < len(*list) && n < limit && (*list)[n].owner == owner {
+// putDelivers writes ranges from the front of list as one DELIVER item, and returns their number. It stops when the
+// record is full, and at the first range with another owner.
+func (w *recordWriter) putDelivers(k Key, list []deliveredRange, until uint64) (n int) {
+	limit := min(len(list), w.elementsThatFit(maxItemHeaderBytes+28, deliverElementBytes))
+	owner := list[0].owner
+	for n < limit && list[n].owner == owner {
 		n++
+	}
+	if n == 0 {
+		return 0
 	}
 	w.putHeader(KindDeliver, k)
 	w.putUint64(owner.Member)
 	w.putUint64(owner.Epoch)
 	w.putUint64(until)
 	w.putUint32(uint32(n))
-	for _, d := range (*list)[:n] {
+	for _, d := range list[:n] {
 		w.putUint64(uint64(d.first))
 		w.putUint32(d.count)
 		w.putUint64(uint64(d.delivery))
 	}
-	*list = dropFront(*list, n)
+	return n
 }
 
 // putRangesItem moves as many ranges of messages as fit from list into one item, and reports whether list is now empty.
 // putFailures and putDeferrals work in the same way.
 func (w *recordWriter) putRangesItem(kind Kind, k Key, list *[]seqRange) bool {
-	if len(*list) == 0 {
-		return true
+	if len(*list) > 0 {
+		*list = dropFront(*list, w.putRanges(kind, k, *list))
 	}
-	n := min(len(*list), w.elementsThatFit(maxItemHeaderBytes+4, encodedSeqRangeBytes))
+	return len(*list) == 0
+}
+
+// putRanges writes as many ranges as fit from the front of list as one item, and returns their number.
+func (w *recordWriter) putRanges(kind Kind, k Key, list []seqRange) int {
+	n := min(len(list), w.elementsThatFit(maxItemHeaderBytes+4, encodedSeqRangeBytes))
 	if n == 0 {
-		return false
+		return 0
 	}
 	w.putHeader(kind, k)
 	if kind == KindFilter {
 		w.buf[w.recordOffset] = max(w.buf[w.recordOffset], recordVersion4)
 	}
 	w.putUint32(uint32(n))
-	for _, r := range (*list)[:n] {
+	for _, r := range list[:n] {
 		w.putUint64(uint64(r.first))
 		w.putUint32(r.count)
 	}
-	*list = dropFront(*list, n)
-	return len(*list) == 0
+	return n
 }
 
 func (w *recordWriter) putFailures(k Key, list *[]queuedFailure) bool {

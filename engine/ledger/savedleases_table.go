@@ -83,13 +83,15 @@ func (t savedLeaseRows) add(key, value []byte) {
 	}
 }
 
-// deleteSuperseded removes the rows of the messages that an item delivers, fails or finishes.
-func (t savedLeaseRows) deleteSuperseded(it *Item) {
+// deleteSuperseded removes the rows of the messages that an item delivers, fails or finishes. fresh is the first
+// sequence that earlier items have not reached. No row exists from there on, so a gap costs no lookups.
+func (t savedLeaseRows) deleteSuperseded(it *Item, fresh Sequence) {
 	for i := 0; i < it.Len && t.Len() > 0; i++ {
 		switch it.Kind {
 		case KindDeliver, KindAck, KindDrop, KindFilter:
-			first, count := it.Run(i)
-			t.deleteRange(it.Key, first, first+Sequence(count))
+			if first, count := it.Run(i); first < fresh {
+				t.deleteRange(it.Key, first, min(first+Sequence(count), fresh))
+			}
 		case KindFail:
 			seq := it.Failure(i).Sequence
 			t.deleteRange(it.Key, seq, seq+1)

@@ -291,7 +291,7 @@ func newFireEvent(s *Span, fired []Sequence, oldest Sequence, next Turn) spanEve
 	return ev
 }
 
-// Skipping reports whether a Skip, a Pass or an Adopt is waiting for its commit.
+// Skipping reports whether a Skip or an Adopt is waiting for its commit.
 func (c *Cursor) Skipping() bool { return c.pendingSkipEnd != 0 }
 
 // Adopt moves the cursor past messages that retention has removed, but keeps the delayed ones among them that are still
