@@ -3,6 +3,8 @@ package delivery
 import (
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/feature"
@@ -15,8 +17,8 @@ import (
 const leaderLeasePollInterval = 100 * time.Millisecond
 
 // cancelStateOf returns whether a message of the reader's partition is cancelled.
-func (rd *groupReader) cancelStateOf(seq ledger.Sequence) cancelState {
-	return rd.loop.pubOnceAndCancel.cancelledMessages.stateOf(rd.part, seq)
+func (rd *groupReader) cancelStateOf(seq ledger.Sequence) jobs.CancelState {
+	return rd.loop.jobs.Marks.StateOf(&rd.part.Partition, seq)
 }
 
 // needsLeaderLease reports whether the reader may deliver only while this node holds the leader lease. That applies to
@@ -27,11 +29,7 @@ func (rd *groupReader) needsLeaderLease() bool {
 	if rd.group.workQueue != nil && d.topics.FeatureLevel() >= feature.Cancel.Level {
 		return true
 	}
-	if !d.pubOnceAndCancel.hasRows() {
-		return false
-	}
-	key := d.pubOnceAndCancel.cancelledMessages.rowKeyOf(rd.part, 0)
-	return d.pubOnceAndCancel.dedupIDs.TopicLen(key)+d.pubOnceAndCancel.cancelledMessages.TopicLen(key) > 0
+	return d.jobs.HasRows() && d.jobs.HasRowsOfTopic(&rd.part.Partition)
 }
 
 // waitIfNoLeaderLease reports whether the reader has to wait because another node may have become the leader. If so,
@@ -45,12 +43,12 @@ func (rd *groupReader) waitIfNoLeaderLease() bool {
 	return true
 }
 
-// checkCancel returns why the groups of p do not allow a message to be cancelled now, or nil. The error texts name no
-// group, because the publisher may lack the permission to see the groups.
-func checkCancel(p *partition, seq ledger.Sequence, m *storedMessage) *port.Refusal {
+// checkCancel returns why a partition's groups do not allow a message to be cancelled now, or nil. The error
+// texts name no group, because the publisher may lack the permission to see the groups.
+func checkCancel(readers []*groupReader, seq ledger.Sequence, m *logread.StoredMessage) *port.Refusal {
 	var retry *port.Refusal
 	groups, finished := 0, 0
-	for _, rd := range p.readers {
+	for _, rd := range readers {
 		done := rd.hasFinished(seq, m)
 		switch standing := ledger.OverridesOf(rd.cur).Standing(seq); {
 		case standing == ledger.WithConsumer:
@@ -60,7 +58,7 @@ func checkCancel(p *partition, seq ledger.Sequence, m *storedMessage) *port.Refu
 			retry = port.NewRefusal(protocol.CodeBackpressure, "the outcome of an attempt is being stored: retry")
 		case !rd.cur.Recorded():
 			retry = port.NewRefusal(protocol.CodeBackpressure, "a group of the topic is being created or reset: retry")
-		case !done && rd.earlierAttemptMayBeRunning(seq) && !m.isFarFromDue(rd.loop.wallMs):
+		case !done && rd.earlierAttemptMayBeRunning(seq) && !isFarFromDue(m, rd.loop.wallMs):
 			retry = port.NewRefusal(protocol.CodeBackpressure, "the leader has just changed or restarted, "+
 				"and a consumer may still be running the message: retry in a few seconds")
 		}
@@ -79,8 +77,8 @@ func checkCancel(p *partition, seq ledger.Sequence, m *storedMessage) *port.Refu
 }
 
 // hasFinished reports whether the reader's group has finished a message, so that only a reset could deliver it again.
-func (rd *groupReader) hasFinished(seq ledger.Sequence, m *storedMessage) bool {
-	scheduled := m.delayMs > 0 && rd.cur.Scheduled(seq, m.dueMs())
+func (rd *groupReader) hasFinished(seq ledger.Sequence, m *logread.StoredMessage) bool {
+	scheduled := m.DelayMs > 0 && rd.cur.Scheduled(seq, m.DueMs())
 	return seq < rd.cur.Next() && rd.cur.Ended(seq) && !scheduled
 }
 
@@ -96,11 +94,11 @@ func (rd *groupReader) skipCancelledIfWaiting(seq ledger.Sequence) {
 // skipCancelledWaiters calls skipCancelledIfWaiting for every cancelled message that is still waiting after recovery. A
 // cancellation commits before the skips that it causes, so a crash can lose those skips.
 func (rd *groupReader) skipCancelledWaiters() {
-	if !rd.loop.pubOnceAndCancel.cancelledMessages.hasCancellations() {
+	if !rd.loop.jobs.Marks.HasCancellations() {
 		return
 	}
 	for seq := range ledger.WaitlistOf(rd.cur).All() {
-		if rd.cancelStateOf(seq) == cancelCommitted {
+		if rd.cancelStateOf(seq) == jobs.Cancelled {
 			rd.skipCancelledIfWaiting(seq)
 		}
 	}
@@ -110,6 +108,12 @@ func (rd *groupReader) skipCancelledWaiters() {
 func (o *frameOffer) endBeforeCancelled(rd *groupReader) {
 	if !mutant.Is("cancelled-sent-in-frame") {
 		limit := &o.ledgerAndPullLimit
-		limit.count = rd.loop.pubOnceAndCancel.cancelledMessages.countUncancelled(rd.part, o.seq, limit.count)
+		limit.count = rd.loop.jobs.Marks.CountUncancelled(&rd.part.Partition, o.seq, limit.count)
 	}
+}
+
+// isFarFromDue reports whether a message is due so far in the future that no earlier leader can have delivered it,
+// even with a clock that was slightly ahead.
+func isFarFromDue(m *logread.StoredMessage, wallMs uint64) bool {
+	return m.StoredAtMs <= wallMs && m.DueMs() > wallMs+clockSetBackToleranceMs
 }

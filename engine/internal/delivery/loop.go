@@ -9,8 +9,11 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
+	"github.com/mortarmq/mortarmq/engine/internal/dlq"
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/timerstore"
 	"github.com/mortarmq/mortarmq/engine/internal/txn"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
@@ -40,15 +43,15 @@ type Loop struct {
 
 	ledger               *ledgerLog
 	tableWriter          tableWriter
-	deadLetterWriter     deadLetterWriter
+	deadLetterWriter     *dlq.Writer
 	orderingKeyReader    orderingKeyReader
 	leaseSaver           leaseSaver
 	delayScheduler       delayScheduler
 	ageSweeper           ageSweeper
 	oldestDueSampler     oldestDueSampler
-	timerStore           timerStore
+	timerStore           *timerstore.Store
 	nativeTxnManager     *txn.Manager
-	pubOnceAndCancel     pubOnceAndCancel
+	jobs                 *jobs.Manager
 	publishToAckLatency  latencyWindow
 	deliveryLatencyMeter deliveryLatencyMeter
 	// parcelUsages has the usage of the two hidden topics: compact.ParcelTopic at index 0 and TimerTopic at index 1.
@@ -60,17 +63,18 @@ type Loop struct {
 	tailBudgetBytes int64
 	fetcher         logread.Fetcher
 	searcher        countingSearcher
+	messageFinder   logread.MessageFinder
 	loadMeter       loadMeter
 	diskReads       *logread.Store
-	delayedScanner  delayedScanner
+	delayedScanner  logread.DelayedScanner
 
-	readerWakeups  timerHeap[*groupReader]
-	fileIdleTimers timerHeap[*groupReader] // when to release a reader's unused file ranges
+	readerWakeups  container.TimerHeap[*groupReader]
+	fileIdleTimers container.TimerHeap[*groupReader] // when to release a reader's unused file ranges
 
-	sendQueue           container.Deque[*consumer]   // consumers that may be sent something
-	creditReserveTimers timerHeap[*consumer]         // when to stop saving credit for a large message
-	suspectDrainTimers  timerHeap[*suspectScheduler] // when to stop waiting for a consumer to become idle
-	workQueueTimers     timerHeap[workQueueTimer]
+	sendQueue           container.Deque[*consumer]             // consumers that may be sent something
+	creditReserveTimers container.TimerHeap[*consumer]         // when to stop saving credit for a large message
+	suspectDrainTimers  container.TimerHeap[*suspectScheduler] // when to stop waiting for a consumer to become idle
+	workQueueTimers     container.TimerHeap[workQueueTimer]
 	pullTimers          pullTimers
 	piggybackQueue      piggybackQueue
 	deliveryIDIssuer    deliveryIDIssuer
@@ -91,12 +95,6 @@ type turnTime struct {
 
 func (t *turnTime) Now() time.Duration { return t.leaseNow }
 func (t *turnTime) WallMs() uint64     { return t.wallMs }
-
-// topicSource looks up topics and creates the broker's internal topics.
-type topicSource struct {
-	*port.RegistryHolder
-	EnsureTopic func(name string, partitions uint16, done func(topic uint16, err error)) // see Host
-}
 
 // scratch is memory that is reused from message to message.
 type scratch struct {
@@ -146,20 +144,12 @@ func newLoop(s *Service, journal int) *Loop {
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
 	d.diskReads = newDiskReads(d)
-	d.delayedScanner = delayedScanner{parts: &d.parts, diskReads: d.diskReads}
+	d.delayedScanner.Store = d.diskReads
 	d.tableWriter = tableWriter{
 		ledger: d.ledger, state: &s.state, topics: cfg.Topics, journals: cfg.Journals,
 		unflushedJournals: &d.unflushedJournals, runOnLoop: d.Do, refusalCallback: d.tableWriter.onRefusal,
 	}
-	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
-	d.deadLetterWriter = deadLetterWriter{
-		journal: journal, journalCount: n, log: d.log, clock: &d.turnTime, topics: topics,
-		ensurePartition: s.ensurePartition, groups: s.groups, ledger: d.ledger,
-		journals: cfg.Journals, unflushedJournals: &d.unflushedJournals, diskReads: d.diskReads,
-		responder: &d.responder, pauseRequester: &d.pauseRequester,
-		expander: &d.batchExpander, builder: &d.batchBuilder,
-		proposedLetters: make(map[deadLetterKey]*deadLetter), lastProposalID: uint64(journal),
-	}
+	d.deadLetterWriter = newDeadLetterWriter(d)
 	d.orderingKeyReader = orderingKeyReader{
 		clock: &d.turnTime, deliveryIDIssuer: &d.deliveryIDIssuer, expander: &d.batchExpander,
 	}
@@ -176,19 +166,16 @@ func newLoop(s *Service, journal int) *Loop {
 	}
 	d.ageSweeper = ageSweeper{clock: &d.turnTime, groups: s.groups, state: &s.state}
 	d.oldestDueSampler.loop = d
-	d.timerStore = timerStore{
-		journal: journal, maxParcelBytes: limits.maxParcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
-		journalOf: cfg.JournalOf, parts: &d.parts, ensurePartition: d.ensurePartition, tableWriter: &d.tableWriter,
-		diskReads: d.diskReads, scanner: &d.delayedScanner,
-	}
+	d.timerStore = newTimerStore(d, limits.maxParcelBytes)
 	d.nativeTxnManager = s.nativeTxns.AddJournal(txn.LoopDeps{
 		Ledger: &d.tableWriter, Clock: &d.turnTime, Responder: &d.responder, PauseRequester: &d.pauseRequester,
 	})
 	d.fetcher.Store, d.fetcher.ErrorToRefusal = d.diskReads, d.service.cfg.Replica.readRefusal
 	d.searcher.Store = logread.NewStore(s.submitRead, d.Do)
+	d.messageFinder = logread.MessageFinder{Searcher: &d.searcher.Searcher, Store: d.diskReads}
 	d.piggybackQueue.responder = &d.responder
 	d.compactor = newCompactor(d)
-	d.pubOnceAndCancel.init(d)
+	d.jobs = newJobsManager(d)
 	return d
 }
 
@@ -314,43 +301,43 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	next = max(l.stateMachine.Tick(now, &l.effects), 0)
 	d.applyLedgerEffects(l)
 	d.subtractEndedLeases()
-	d.delayedScanner.tick()
+	d.delayedScanner.Tick()
 	d.compactor.Tick()
 	d.delayScheduler.tick()
 	d.wakeDueReaders()
 	d.releaseIdleFiles()
 	d.expireCreditReservations()
 	d.expireSuspectDrains()
-	for t, ok := d.workQueueTimers.popDue(d.monotonicNow); ok; t, ok = d.workQueueTimers.popDue(d.monotonicNow) {
+	for t, ok := d.workQueueTimers.PopDue(d.monotonicNow); ok; t, ok = d.workQueueTimers.PopDue(d.monotonicNow) {
 		t.onTimer(d)
 	}
 	d.expirePulls()
-	next = earlierDeadline(next, d.pubOnceAndCancel.tick(now))
+	next = container.EarlierDeadline(next, d.jobs.Tick(now))
 	d.serveConsumers()
 	d.ageSweeper.tick()
 	d.oldestDueSampler.tick()
 	if at, ok := l.stateMachine.NextTimer(); ok && d.retriesReviewedThisTurn {
-		next = earlierDeadline(next, max(at, now, 1))
+		next = container.EarlierDeadline(next, max(at, now, 1))
 	}
 	d.retriesReviewedThisTurn = false
 	d.piggybackQueue.flushExpired(d.monotonicNow)
 	d.fetcher.ServeDue(d.monotonicNow, d.wallMs)
-	next = earlierDeadline(next, d.deadLetterWriter.tick(now))
-	next = earlierDeadline(next, d.nativeTxnManager.Tick(now))
-	next = earlierDeadline(next, d.service.kafkaTxns.Tick(d.journal, now))
-	next = earlierDeadline(next, d.nextMonotonicDeadline())
+	next = container.EarlierDeadline(next, d.deadLetterWriter.Tick(now))
+	next = container.EarlierDeadline(next, d.nativeTxnManager.Tick(now))
+	next = container.EarlierDeadline(next, d.service.kafkaTxns.Tick(d.journal, now))
+	next = container.EarlierDeadline(next, d.nextMonotonicDeadline())
 	d.proposeLedgerRecords(l)
 	if l.checkpointDue() {
 		d.saveCursorCheckpoint(l)
 	}
 	if l.awaitsRetry {
-		next = earlierDeadline(next, max(l.retryAt, now+1))
+		next = container.EarlierDeadline(next, max(l.retryAt, now+1))
 	}
 	d.publishToAckLatency.rotate(now)
 	if d.sendQueue.Len() > 0 {
 		return max(now, 1)
 	}
-	return earlierDeadline(next, l.postponedUntil)
+	return container.EarlierDeadline(next, l.postponedUntil)
 }
 
 // nextDueWhileFrozen returns when the next turn is due while the lease clock is stopped.
@@ -360,7 +347,7 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 	}
 	next = d.nextMonotonicDeadline()
 	if at, ok := d.ledger.stateMachine.NextReal(d.leaseNow); ok { // delayed messages still become due
-		next = earlierDeadline(next, at)
+		next = container.EarlierDeadline(next, at)
 	}
 	return next, next != 0
 }
@@ -368,15 +355,16 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 // nextMonotonicDeadline returns the earliest deadline among the timers that use the monotonic clock, such as those of
 // PULLs, fetches and read retries. The result is converted to the lease clock. It is 0 if no such timer is pending.
 func (d *Loop) nextMonotonicDeadline() time.Duration {
-	_, pull := d.pullTimers.earliestDeadline()
-	pull = earlierDeadline(pull, earlierDeadline(d.compactor.NextTickAt(), d.piggybackQueue.nextDeadline()))
-	pull = earlierDeadline(pull,
-		earlierDeadline(d.suspectDrainTimers.nextDeadline(), d.ageSweeper.visitTimers.nextDeadline()))
-	pull = earlierDeadline(pull, earlierDeadline(d.workQueueTimers.nextDeadline(), d.oldestDueSampler.nextDeadline()))
-	at := earlierDeadline(earlierDeadline(d.readerWakeups.nextDeadline(), d.creditReserveTimers.nextDeadline()),
-		earlierDeadline(d.fetcher.NextDueAt(), pull))
-	if at = earlierDeadline(at,
-		earlierDeadline(d.delayScheduler.nextDeadline(), d.fileIdleTimers.nextDeadline())); at == 0 {
+	_, at := d.pullTimers.earliestDeadline()
+	for _, deadline := range [...]time.Duration{
+		d.compactor.NextTickAt(), d.piggybackQueue.nextDeadline(), d.suspectDrainTimers.NextDeadline(),
+		d.ageSweeper.visitTimers.NextDeadline(), d.workQueueTimers.NextDeadline(), d.oldestDueSampler.nextDeadline(),
+		d.readerWakeups.NextDeadline(), d.creditReserveTimers.NextDeadline(), d.fetcher.NextDueAt(),
+		d.delayScheduler.nextDeadline(), d.fileIdleTimers.NextDeadline(),
+	} {
+		at = container.EarlierDeadline(at, deadline)
+	}
+	if at == 0 {
 		return 0
 	}
 	return max(at-d.monotonicNow+d.leaseNow, d.leaseNow, 1)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/internal/timerstore"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
@@ -22,7 +23,7 @@ type partition struct {
 	// cover both this sequence and a later one.
 	lastPurgedSeq wal.Sequence
 	delaySummary  delaySummary
-	parcels       []*parcel // sorted by sequence; empty on a follower
+	parcels       timerstore.Partition
 	// compactionState is nil unless the topic is compacted and this node leads.
 	compactionState  *compact.Partition
 	readers          []*groupReader
@@ -114,19 +115,6 @@ func (d *Loop) noteAddedRecords(p *partition, data []byte, fresh bool) {
 	}
 }
 
-// onDeadLetterCommitted passes a committed record of the dead-letter topic p to the loop of the original message.
-func (d *Loop) onDeadLetterCommitted(p *partition, rec *wal.Record) {
-	key, ok := d.deadLetterWriter.decodeLetterKey(p, rec)
-	if !ok {
-		return
-	}
-	if source := d.service.loopOf(key.topic, key.partition); source != d {
-		source.inbox.Push(event{kind: evDeadLetterStored, deadLetterKey: key})
-		return
-	}
-	d.deadLetterWriter.onCommitted(key)
-}
-
 // firstSeqAfterPendingTrim returns the oldest sequence in the segments that no pending trim removes. It is at least 1.
 func (p *partition) firstSeqAfterPendingTrim() wal.Sequence {
 	return max(p.First, p.pendingTrimTarget, 1)
@@ -179,7 +167,8 @@ type partitionTable [][]*partition
 
 // add makes a new partition known and readable.
 func (t *partitionTable) add(p *partition) {
-	p.Stream, p.DelayedParcels = wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.id}, p
+	p.Stream = wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.id}
+	p.parcels.Attach(&p.Partition, timerReaders{p})
 	if n := int(p.topic) + 1 - len(*t); n > 0 {
 		*t = append(*t, make([][]*partition, n)...)
 	}
