@@ -84,7 +84,7 @@ func (f *followerFetcher) sendFetches(ctx context.Context) error {
 		if err := f.connect(ctx); err != nil {
 			return err
 		}
-		if err := f.conn.sendFetch(r.part.id, r.nextToFetch, maxBytes); err != nil {
+		if err := f.conn.sendFetch(r.part.id, r.nextToFetch, maxBytes, false); err != nil {
 			return err
 		}
 	}

@@ -20,22 +20,26 @@ const (
 // fetchResponse is the verified and decoded response to one FETCH.
 type fetchResponse struct {
 	protocol.FetchResult
-	// messages are consecutive. They begin at the requested sequence, unless retention has removed it.
+	mayHaveGaps bool
+	// messages begin at the requested sequence, unless it is no longer stored. They are consecutive unless mayHaveGaps
+	// is set.
 	messages    []batch.Stored
 	memoryBytes int
 }
 
-// sendFetch requests messages from a sequence on, without waiting for new ones.
-func (l *readConn) sendFetch(partition uint16, from uint64, maxBytes int) error {
+// sendFetch requests messages from a sequence on, without waiting for new ones. The response ends at the first gap
+// unless allowGaps is set.
+func (l *readConn) sendFetch(partition uint16, from uint64, maxBytes int, allowGaps bool) error {
 	m := protocol.Fetch{TopicID: uint32(l.topic.ID), Incarnation: l.binding.incarnation(), Partition: partition,
-		Position: from, MaxBytes: uint32(maxBytes), Accept: l.role}
+		Position: from, MaxBytes: uint32(maxBytes), Accept: l.role, Gaps: allowGaps}
 	_, err := l.Write(m.AppendFrame(nil))
 	return err
 }
 
 // fetch calls sendFetch and reads the response. No other request may be in flight.
 func (l *readConn) fetch(partition uint16, from uint64, maxBytes int) (f fetchResponse, err error) {
-	if err := l.sendFetch(partition, from, maxBytes); err != nil {
+	f.mayHaveGaps = l.BrokerInfo.Features.Has(protocol.FeatureGaps)
+	if err := l.sendFetch(partition, from, maxBytes, f.mayHaveGaps); err != nil {
 		return f, err
 	}
 	for {
@@ -67,12 +71,15 @@ func (f *fetchResponse) decode(payload []byte, from uint64) error {
 		return err
 	}
 	from = max(from, first)
-	f.messages = make([]batch.Stored, 0, min(next-min(from, next), maxDecodedBytes/decodedOverheadBytes))
+	// After gaps there are far fewer messages than sequences, so the size of the records limits the estimate too.
+	f.messages = make([]batch.Stored, 0, min(next-min(from, next), uint64(len(m.Records)/decodedOverheadBytes)))
 	var blocks blockCopier
 	s := batch.Scanner{Keep: blocks.copyBytes}
+	want := from
 	for s.Reset(m.Records); f.memoryBytes < maxDecodedBytes && s.Next(); {
-		switch want := from + uint64(len(f.messages)); {
-		case s.Sequence == want:
+		switch {
+		case s.Sequence == want, s.Sequence > want && f.mayHaveGaps:
+			want = s.Sequence + 1
 			f.messages, f.memoryBytes = append(f.messages, s.Stored), f.memoryBytes+s.Size+decodedOverheadBytes
 		case s.Sequence > want || len(f.messages) > 0:
 			return fmt.Errorf("client: partition %d: sequence %d: %w", m.Partition, want, errMissingRecord)

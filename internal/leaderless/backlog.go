@@ -55,8 +55,9 @@ func (b *Backlog) Next(nowMs uint64) (protocol.UnsettledRange, bool) {
 	return (*b.ready.Front())[0], true
 }
 
-// Take takes the response to a FETCH from the start of the range that Next returned, and returns the messages to deliver. It reuses the memory of
-// messages, which are consecutive and begin at result.Start. Only the broker's own time in result decides what is due.
+// Take takes the response to a FETCH from the start of the range that Next returned, and returns the messages to
+// deliver. It reuses the memory of messages, which begin at result.Start and may have gaps between them. Only the
+// broker's own time in result decides what is due.
 func (b *Backlog) Take(result *protocol.FetchResult, messages []batch.Stored) []batch.Stored {
 	list := b.ready.Pop()
 	r, due := &list[0], messages[:0]
@@ -64,6 +65,7 @@ func (b *Backlog) Take(result *protocol.FetchResult, messages []batch.Stored) []
 	var waiting delayedRun
 	for _, m := range messages {
 		if m.Sequence > r.Last {
+			r.First = m.Sequence // the range may end in a gap
 			break
 		}
 		r.First = m.Sequence + 1

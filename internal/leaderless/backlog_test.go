@@ -65,3 +65,14 @@ func TestBacklog_HandsOutDelayedMessagesOnceAndNeverEarly(t *testing.T) {
 		}
 	}
 }
+
+func TestBacklog_OneResponseCrossesManyGaps(t *testing.T) {
+	b := New([]protocol.UnsettledRange{span(0, 1, 12_000)})
+	messages := []batch.Stored{{Sequence: 5000}, {Sequence: 10_000}, {Sequence: 15_000}}
+	if due := b.Take(&protocol.FetchResult{Start: 5000, Last: 15_000}, messages); len(due) != 2 {
+		t.Errorf("%d messages are due", len(due))
+	}
+	if r, ok := b.Next(0); ok {
+		t.Errorf("%v is left", r)
+	}
+}

@@ -1,0 +1,25 @@
+package client
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+func TestFetchResponse_CrossesGapsOnlyIfItAskedForThem(t *testing.T) {
+	const messages, gap = 100, 1 << 24
+	var records [][]byte
+	for i := range uint64(messages) {
+		records = append(records, storedRun((i+1)*gap, 1))
+	}
+	payload := recordsFrame(records...)[protocol.HeaderSize:]
+
+	f := fetchResponse{mayHaveGaps: true}
+	if err := f.decode(payload, 1); err != nil || len(f.messages) != messages || cap(f.messages) > 4*messages {
+		t.Errorf("%d messages in a list for %d: %v", len(f.messages), cap(f.messages), err)
+	}
+	if err := new(fetchResponse).decode(payload, 1); !errors.Is(err, errMissingRecord) {
+		t.Errorf("without gaps: %v", err)
+	}
+}
