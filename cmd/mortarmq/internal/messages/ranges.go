@@ -1,6 +1,11 @@
 package messages
 
-// maxRanges bounds the memory of a set. Gaps come only from redeliveries and other members.
+import (
+	"slices"
+	"sort"
+)
+
+// maxRanges bounds the memory of a set. In a compacted topic, each message may be a run of its own.
 const maxRanges = 4096
 
 // ranges is a set of sequences, kept as sorted runs.
@@ -33,22 +38,29 @@ func (r *ranges) add(seq uint64) bool {
 		copy(r.runs[i+1:], r.runs[i:])
 		r.runs[i] = seqRange{seq, seq}
 		if len(r.runs) > maxRanges {
-			r.runs = append(r.runs[:0], r.runs[1:]...)
+			r.runs = r.runs[1:]
 		}
 	}
 	return true
 }
 
-// remove takes gone out of the set.
+// remove takes gone out of the set. Removing the lowest runs, as ACKs mostly do, moves none of the others.
 func (r *ranges) remove(gone seqRange) {
-	rest := make([]seqRange, 0, len(r.runs)+1)
-	for _, run := range r.runs {
-		if run.first < gone.first {
-			rest = append(rest, seqRange{run.first, min(run.last, gone.first-1)})
-		}
-		if run.last > gone.last {
-			rest = append(rest, seqRange{max(run.first, gone.last+1), run.last})
-		}
+	from := sort.Search(len(r.runs), func(i int) bool { return r.runs[i].last >= gone.first })
+	end := sort.Search(len(r.runs), func(i int) bool { return r.runs[i].first > gone.last })
+	if from == end {
+		return
 	}
-	r.runs = rest
+	rest := make([]seqRange, 0, 2)
+	if first := r.runs[from].first; first < gone.first {
+		rest = append(rest, seqRange{first, gone.first - 1})
+	}
+	if last := r.runs[end-1].last; last > gone.last {
+		rest = append(rest, seqRange{gone.last + 1, last})
+	}
+	if from == 0 && len(rest) == 0 {
+		r.runs = r.runs[end:]
+		return
+	}
+	r.runs = slices.Replace(r.runs, from, end, rest...)
 }

@@ -41,3 +41,18 @@ func TestRanges_AreBounded(t *testing.T) {
 		t.Errorf("%d runs", len(got.runs))
 	}
 }
+
+func TestRanges_ConfirmingMessagesBetweenGapsCopiesNoRuns(t *testing.T) {
+	const gap = 5000
+	var got ranges
+	for i := range uint64(maxRanges) {
+		got.add((i + 1) * gap)
+	}
+	newest := &got.runs[maxRanges-1]
+	for i := range uint64(maxRanges - 1) {
+		got.remove(seqRange{(i + 1) * gap, (i + 1) * gap})
+	}
+	if len(got.runs) != 1 || &got.runs[0] != newest {
+		t.Errorf("%d runs are left, or the newest has moved", len(got.runs))
+	}
+}
