@@ -42,6 +42,8 @@ type ReadRequest struct {
 	Heads bool
 	// Verifiable, with Heads, asks for a range on which the caller will use FileRange.Verify.
 	Verifiable bool
+	// Bulk says that the reader has a backlog. The read then leaves some memory free for the reads of others.
+	Bulk bool
 	// Keys, if set, asks the key index instead of the segments, and receives the result.
 	Keys *KeyLookup
 	// Times does the same with the index of producers' timestamps.

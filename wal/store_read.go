@@ -384,15 +384,35 @@ func (seg *segment) markDirectRead(off int64) bool {
 	return !was
 }
 
-// appendReserveBytes is the most pool memory that reads leave free for appends, even if readers keep their chunks.
-const appendReserveBytes = 48 << 20
+const (
+	// appendReserveBytes is the most pool memory that reads leave free for appends, even if readers keep their chunks.
+	appendReserveBytes = 48 << 20
+	// lightReadReserveBytes is the most that bulk reads leave free for other reads; see ReadRequest.Bulk.
+	lightReadReserveBytes = 8 << 20
+)
+
+// hasReadMemory reports whether reads may take that many more bytes from the pool.
+func (s *Store) hasReadMemory(bytes int64) bool {
+	p := s.o.Pool
+	return p.InUse()+bytes <= p.Limit()-min(appendReserveBytes, p.Limit()*3/8)
+}
 
 // allocReadBuffer returns memory for a read, nil where there is none.
 func (s *Store) allocReadBuffer(bytes int) *ring.Slab {
-	if p := s.o.Pool; p.InUse()+int64(bytes) > p.Limit()-min(appendReserveBytes, p.Limit()*3/8) {
+	if !s.hasReadMemory(int64(bytes)) {
 		return nil
 	}
 	return s.o.Pool.Get(bytes)
+}
+
+// allocWindow is allocReadBuffer for the read's next window. A window for one large record may use the reserve for
+// light reads, because it might otherwise never fit.
+func (t *readTask) allocWindow(bytes int) *ring.Slab {
+	reserve := min(lightReadReserveBytes, t.s.o.Pool.Limit()/16)
+	if t.req.Bulk && bytes <= 2*MaxReadBytes && !t.s.hasReadMemory(int64(bytes)+reserve) {
+		return nil
+	}
+	return t.s.allocReadBuffer(bytes)
 }
 
 // fetchWindow reads the window through fd, verifies its block checksums and parses it. A direct read is rounded up to
@@ -401,7 +421,7 @@ func (t *readTask) fetchWindow(seg *segment, fd int, limit int64) {
 	t.releaseBuffer()
 	from, to := t.windowBounds(limit)
 	room := roundUpToBlock(int64(len(t.prefix)))
-	t.slab = t.s.allocReadBuffer(room + roundUpToBlock(to-from))
+	t.slab = t.allocWindow(room + roundUpToBlock(to-from))
 	if t.slab == nil {
 		t.s.files.release(seg)
 		t.finish(ErrNoMemory)

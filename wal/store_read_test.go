@@ -451,6 +451,28 @@ func TestStoreRead_DamageIsReportedWhereItIs(t *testing.T) {
 	n.close()
 }
 
+func TestStoreRead_BulkReadsLeaveMemoryForOthers(t *testing.T) {
+	n := filled(t, smallStore(ring.NewPool(64<<20)), 40, 900)
+	var held []*Chunk
+	for {
+		c, err := n.read(ReadRequest{Stream: p0, From: 1, Bulk: true})
+		if errors.Is(err, ErrNoMemory) {
+			break
+		} else if c == nil {
+			t.Fatalf("bulk read %d: %v", len(held), err)
+		}
+		held = append(held, c)
+	}
+	light, err := n.read(ReadRequest{Stream: p0, From: 1})
+	if light == nil || len(held) == 0 {
+		t.Fatalf("beside %d chunks of bulk reads: %v", len(held), err)
+	}
+	for _, c := range append(held, light) {
+		c.Release()
+	}
+	n.close()
+}
+
 func TestStoreRead_WithoutMemoryFailsAndWorksLater(t *testing.T) {
 	pool := ring.NewPool(64 << 20)
 	o := smallStore(pool)
