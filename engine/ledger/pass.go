@@ -46,8 +46,8 @@ func (w *openSet) awaitsGapCommit(seq Sequence) bool {
 }
 
 // putDeliversAndGaps moves the queued deliveries and passed gaps into the record, and reports whether all of them fit.
-// A replay can neither open a message beyond a gap that it has not seen, nor skip a gap beyond a message that it has not
-// opened. Each gap therefore goes just before the first delivery that follows it in the partition.
+// A replay can neither open a message beyond a gap that it has not seen, nor skip a gap beyond a message that it has
+// not opened. Each gap therefore goes just before the first delivery that follows it in the partition.
 func (w *recordWriter) putDeliversAndGaps(k Key, q *eventQueue, leaseUntilMs uint64) bool {
 	delivers, gaps := q.deliveredRanges, q.passedGaps
 	for len(delivers)+len(gaps) > 0 {

@@ -176,3 +176,10 @@ func (l Waitlist) HasCapacity() bool {
 func (l Waitlist) OnlyDropping() bool {
 	return l.retries.openSet.openCount == int(l.retries.openSet.countByState[dropping])
 }
+
+// HoldsBackAdmitted reports whether messages that Cursor.Admit has opened may have to wait for a commit, because of an
+// earlier message of their key or because of a gap before them.
+func (l Waitlist) HoldsBackAdmitted() bool {
+	w := l.retries.openSet
+	return w.countByState[keyBlocked] > 0 || w.awaitsGapCommit(w.nextFresh)
+}

@@ -27,6 +27,12 @@ import (
 // offsets of the messages, each of which has its offset as its value, and the end.
 func (w *wire) importGaps() (offsets []int64, end int64) {
 	w.t.Helper()
+	return w.importBetween([]int64{1 << 32, 1, 4097, 1 << 24, 1e12, 1 << 32})
+}
+
+// importBetween is importGaps for the given gaps, with one message between each two.
+func (w *wire) importBetween(gaps []int64) (offsets []int64, end int64) {
+	w.t.Helper()
 	topic := kmsg.CreateTopicsRequestTopic{Topic: shareTopic, NumPartitions: 1, ReplicationFactor: -1}
 	topic.UnknownTags.Set(importwire.Tag, importwire.Source{ClusterID: "old", TopicID: [16]byte{15: 1}}.Append(nil))
 	created := w.do(&kmsg.CreateTopicsRequest{Version: 7, Topics: []kmsg.CreateTopicsRequestTopic{topic}})
@@ -38,7 +44,7 @@ func (w *wire) importGaps() (offsets []int64, end int64) {
 		p.UnknownTags.Set(importwire.Tag, importwire.Entry{Offset: end, TimeMs: 1000, Gap: uint32(gap)}.Append(nil))
 		entries, end = append(entries, p), end+max(gap, 1)
 	}
-	for i, gap := range []int64{1 << 32, 1, 4097, 1 << 24, 1e12, 1 << 32} {
+	for i, gap := range gaps {
 		if i > 0 {
 			offsets = append(offsets, end)
 			add(0, oneRecordBatch(strconv.FormatInt(end, 10)))
@@ -123,11 +129,32 @@ func TestGaps_GroupsPassThemAndEndWithoutLag(t *testing.T) {
 	w := b.dial(t)
 	offsets, _ := w.importGaps()
 	wantPrinted(b.ctx, t, b.Broker(), offsets, "--group", "native")
+	wantShared(t, w, b.addr, offsets)
+	b.awaitShareLag()
+}
 
+// The topic has 80 billion offsets, so no reader that does any work for each of them can finish.
+func TestGaps_ReadersFinishThousandsOfLongOnes(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, nil)
+	w := b.dial(t)
+	offsets, end := w.importBetween(slices.Repeat([]int64{importwire.MaxGap}, 5000))
+	wantImported(b.ctx, t, b.addr, offsets, end)
+	wantPrinted(b.ctx, t, b.Broker(), offsets, "--last", "5000")
+	wantPrinted(b.ctx, t, b.Broker(), offsets, "--group", "native")
+	wantShared(t, w, b.addr, offsets)
+	b.awaitShareLag()
+	b.Restart()
+	wantPrinted(b.ctx, t, b.Broker(), nil, "--group", "native")
+}
+
+// wantShared requires that a share group gets as many messages as there are offsets.
+func wantShared(t *testing.T, w *wire, addr string, offsets []int64) {
+	t.Helper()
 	w.configureGroup("share.auto.offset.reset", "earliest", nil)
 	var mu sync.Mutex
 	got := map[int64]bool{}
-	shareWork(t, b.addr, func(r *kgo.Record) {
+	shareWork(t, addr, func(r *kgo.Record) {
 		mu.Lock()
 		defer mu.Unlock()
 		got[offsetIn(t, r)] = true
@@ -137,7 +164,6 @@ func TestGaps_GroupsPassThemAndEndWithoutLag(t *testing.T) {
 		defer mu.Unlock()
 		return len(got)
 	})
-	b.awaitShareLag()
 }
 
 func TestGaps_ReachAReplacedNodeAndARepairedOne(t *testing.T) {

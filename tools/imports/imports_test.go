@@ -70,10 +70,11 @@ var allowed = map[string]string{
 	"engine/deadletter":           "",
 	"engine/internal/incarnation": "",
 	"engine/internal/fairqueue":   "",
+	"engine/internal/topicqueue":  "",
 	"engine/peerwire":             "engine/replica",
 	"engine/metadata":             "engine/internal/incarnation",
 	"engine/dedupsnap":            "engine/internal/incarnation",
-	"engine/internal/logread":     "wal",
+	"engine/internal/logread":     "wal engine/internal/topicqueue",
 	"engine/internal/producer":    "wal engine/dedupsnap",
 	"engine/internal/runloop":     "ring wal",
 	"engine/internal/port": "ring wal engine/ledger engine/metadata engine/replica engine/peerwire " +
@@ -88,6 +89,7 @@ var allowed = map[string]string{
 	"engine/internal/txnrange": "wal engine/ledger engine/internal/port engine/internal/producer",
 	"engine/internal/delivery": "ring wal engine/mpsc engine/ledger engine/metadata engine/deadletter " +
 		"engine/internal/logread engine/internal/port engine/internal/txn engine/internal/txnrange " +
+		"engine/internal/topicqueue " +
 		"engine/internal/compact engine/internal/dlq engine/internal/jobs engine/internal/timerstore",
 	"engine/internal/shard": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap " +
 		"engine/internal/incarnation engine/internal/producer engine/internal/runloop engine/internal/port " +
@@ -131,7 +133,7 @@ var allowed = map[string]string{
 var pure = []string{
 	"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap",
 	"engine/replica", "engine/peerwire", "net/kafka/internal/membership", "internal/kafkatxn", "internal/deadletter",
-	"net/kafka/internal/reconcile", "engine/internal/fairqueue",
+	"net/kafka/internal/reconcile", "engine/internal/fairqueue", "engine/internal/topicqueue",
 }
 
 var impure = []string{

@@ -113,7 +113,7 @@ func (w *ageSweep) skipOldMessages(budget *int) bool {
 		seq, ok = list.NextDeferred(d.leaseNow)
 	}
 	d.delayScheduler.adoptParcelsAndFireDue(rd)
-	for more := true; more && w.mayAdvanceCursor(); {
+	for more := true; more && rd.maySkipFresh(); {
 		more = w.advancePastUnreached(rd.cur.Next(), budget)
 	}
 	if !w.needsQuickRevisit && (rd.group.paused || len(rd.group.members) == 0) {
@@ -128,12 +128,6 @@ func (w *ageSweep) mayRun() bool {
 	// yet. The sweep must not skip such a message.
 	return rd.cur.Recorded() && rd.loop.ledger.fatalErr == nil && !rd.part.quarantined && !rd.backingOff &&
 		!g.settingsUnconfirmed && !g.disconnectedMembers.awaitsResumes(rd.loop.monotonicNow)
-}
-
-func (w *ageSweep) mayAdvanceCursor() bool {
-	cur := w.rd.cur
-	return cur.Next() <= cur.Last() && !cur.Skipping() && !(w.rd.group.cursorOptions.Ordered && cur.HasSpans()) &&
-		ledger.WaitlistOf(cur).HasCapacity()
 }
 
 // skipReachedIfTooOld handles a message that the cursor has reached but not finished. It skips the message if it is too
@@ -171,6 +165,8 @@ func (w *ageSweep) advancePastUnreached(seq ledger.Sequence, budget *int) bool {
 		return d.dropRemovedMessage(rd, seq, end)
 	case kind != logread.RecordFound:
 		*budget -= rd.skipGap(seq, end)
+		w.needsQuickRevisit = true
+		return true
 	case !w.isTooOld(rec.TimestampMs):
 		w.unreachedWalkStop = unexpiredMessage{seq, rec.TimestampMs}
 		return false

@@ -14,6 +14,7 @@ const maxWaitingPulls = 2
 // consumer is the delivery state of one subscription. OpenSub creates it.
 type consumer struct {
 	sub       *Subscription // nil once the subscription is closed
+	topic     uint16
 	group     *groupDelivery
 	readerSet *readerSet // the readers that its member may own
 	workQueue *workQueue // nil unless the group is a work queue, whose members own no partitions

@@ -137,11 +137,11 @@ func (d *Loop) refuseReads() {
 // commits, which use the same disk.
 const maxFollowerFetchReads = 4
 
-// configureFetcher limits the fetcher's disk reads and counts its bytes while the node is a follower, and removes both
-// settings otherwise.
+// configureFetcher lowers the limit on disk reads and counts the fetched bytes while the node is a follower, and
+// undoes both otherwise.
 func (d *Loop) configureFetcher() {
-	d.fetcher.MaxReads, d.fetcher.SentBytes = 0, nil
+	d.diskReads.MaxReads, d.fetcher.SentBytes = 0, nil
 	if replica := d.service.cfg.Replica; replica != nil && d.service.state.IsFollower {
-		d.fetcher.MaxReads, d.fetcher.SentBytes = maxFollowerFetchReads, &replica.FetchedBytes
+		d.diskReads.MaxReads, d.fetcher.SentBytes = maxFollowerFetchReads, &replica.FetchedBytes
 	}
 }

@@ -13,6 +13,8 @@ type frameSink struct {
 	frame  *[]byte // the loop's scratch buffer
 }
 
+func (d *Loop) frameSinkOf(c Client) frameSink { return frameSink{c, &d.responseBuffer} }
+
 func (s frameSink) Finish(req uint64, result logread.Result) {
 	s.respond(req, result.AppendOK((*s.frame)[:0]))
 }

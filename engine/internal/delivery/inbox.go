@@ -31,6 +31,7 @@ const (
 	evFreeMemory
 	evReadDone
 	evClientWritable
+	evFetchesWritable
 	evInterruptPulls
 	evServeConsumer
 	evDeadLetterStored
@@ -101,7 +102,15 @@ func (d *Loop) FreeMemory() {
 }
 
 // OnClientWritable tells the loop that a client's unsent data has fallen below port.OutboundPause.
-func (d *Loop) OnClientWritable(c Client) { d.inbox.Push(event{kind: evClientWritable, client: c}) }
+func (d *Loop) OnClientWritable(c Client) {
+	d.inbox.Push(event{kind: evClientWritable, client: c})
+	// Any loop can resume a consumer, but a fetch belongs to the loop of its partition.
+	for _, other := range d.service.loops {
+		if other.fetcher.HasBlockedFetches() {
+			other.inbox.Push(event{kind: evFetchesWritable, client: c})
+		}
+	}
+}
 
 // InterruptPulls ends a client's waiting PULLs. It must be called on the loop that Service.HomeLoopOf returns for the
 // client, so that it cannot overtake PULLs that are still in that loop's inbox.
@@ -144,10 +153,12 @@ func (d *Loop) drainInbox() {
 			d.onReadDone(ev.finishedRead)
 		case evClientWritable:
 			d.resumeCongestedConsumers(ev.client)
+		case evFetchesWritable:
+			d.fetcher.OnWritable(d.frameSinkOf(ev.client))
 		case evInterruptPulls:
 			d.interruptPulls(ev.client)
 		case evServeConsumer:
-			d.sendQueue.Push(ev.con)
+			d.sendQueue.Push(ev.con.topic, ev.con)
 		case evDeadLetterStored:
 			d.deadLetterWriter.OnCommitted(ev.deadLetterKey)
 		case evRunFunc:

@@ -81,7 +81,7 @@ func (d *Loop) admitNewMessages(con *consumer, rd *groupReader, budget *int) boo
 		d.reportUnreadable(rd, wal.Sequence(rd.cur.Next()), err)
 		return false
 	}
-	if rd.cur.Behind() > 0 {
+	if ledger.WaitlistOf(rd.cur).HoldsBackAdmitted() {
 		rd.prefetcher.KeepChunk(&d.currentRecord)
 	}
 	// Also make the due delayed messages deliverable. sendFromPartition does that when the cursor has nothing to send,

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/timerstore"
+	"github.com/mortarmq/mortarmq/engine/internal/topicqueue"
 	"github.com/mortarmq/mortarmq/engine/internal/txn"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
@@ -66,12 +67,13 @@ type Loop struct {
 	messageFinder   logread.MessageFinder
 	loadMeter       loadMeter
 	diskReads       *logread.Store
+	chunkReclaimer  chunkReclaimer
 	delayedScanner  logread.DelayedScanner
 
 	readerWakeups  container.TimerHeap[*groupReader]
 	fileIdleTimers container.TimerHeap[*groupReader] // when to release a reader's unused file ranges
 
-	sendQueue           container.Deque[*consumer]             // consumers that may be sent something
+	sendQueue           topicqueue.Queue[*consumer]            // consumers that may be sent something
 	creditReserveTimers container.TimerHeap[*consumer]         // when to stop saving credit for a large message
 	suspectDrainTimers  container.TimerHeap[*suspectScheduler] // when to stop waiting for a consumer to become idle
 	workQueueTimers     container.TimerHeap[workQueueTimer]
@@ -144,6 +146,7 @@ func newLoop(s *Service, journal int) *Loop {
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
 	d.diskReads = newDiskReads(d)
+	d.chunkReclaimer.loop = d
 	d.delayedScanner.Store = d.diskReads
 	d.tableWriter = tableWriter{
 		ledger: d.ledger, state: &s.state, topics: cfg.Topics, journals: cfg.Journals,

@@ -56,6 +56,7 @@ type groupReader struct {
 	awaitsDiskRead  bool   // it waits for a disk read of its next message
 
 	prefetcher    logread.Prefetcher
+	chunkUsedAt   time.Duration // when it last looked up or received a record; see chunkReclaimer
 	fileSendState fileSendState
 	// referral is nil until the reader first asks its consumer to fetch a backlog from a follower; see refer.go.
 	referral   *referral
@@ -99,6 +100,7 @@ func ledgerSeq(s wal.Sequence) ledger.Sequence { return ledger.Sequence(s) }
 
 // seek sets hit to the record of seq, or starts to read it; see logread.Prefetcher.Seek.
 func (rd *groupReader) seek(seq ledger.Sequence, hit *logread.Hit) (logread.SeekResult, wal.Sequence) {
+	rd.chunkUsedAt = rd.loop.monotonicNow
 	kind, next := rd.prefetcher.Seek(wal.Sequence(seq), hit)
 	if kind == logread.NeedsLoad && !rd.backingOff {
 		rd.prefetcher.Load(wal.Sequence(seq), seq != rd.cur.Next())
@@ -120,6 +122,7 @@ func (rd *groupReader) OnLoaded(o logread.Outcome, retry bool) {
 		return
 	}
 	if len(o.Records) > 0 {
+		rd.chunkUsedAt = d.monotonicNow
 		d.loadMeter.attributeToBacklog(rd, len(o.Records))
 	}
 	if o.Chunk != nil || o.File != nil || o.LoadedAbortedRanges {

@@ -33,10 +33,13 @@ func (s *Service) submitRead(req *wal.ReadRequest) {
 // onReadDone handles a finished read of d.diskReads.
 func (d *Loop) onReadDone(req *wal.ReadRequest) {
 	if errors.Is(req.Err, wal.ErrNoMemory) {
-		if owner := d.service.loopOf(req.Stream.Topic, req.Stream.Partition); owner == d {
-			d.freeMemory()
-		} else {
-			owner.FreeMemory()
+		// All loops share one pool, so the memory may be held by the readers of another.
+		owner := d.service.loopOf(req.Stream.Topic, req.Stream.Partition)
+		owner.FreeMemory()
+		for _, other := range d.service.loops {
+			if other != owner {
+				other.chunkReclaimer.releaseExcessLater()
+			}
 		}
 	}
 	d.diskReads.FinishRead(req)

@@ -55,7 +55,7 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 	case protocol.OpFetch:
 		var m protocol.Fetch
 		if err = m.Decode(payload); err == nil {
-			d.sendRefusalIfAny(r, d.startFetch(frameSink{r.Client, &d.responseBuffer}, r.Client, r.Req, &m))
+			d.sendRefusalIfAny(r, d.startFetch(d.frameSinkOf(r.Client), r.Client, r.Req, &m))
 		}
 	case protocol.OpQuery:
 		err = d.onQuery(r, payload)

@@ -353,7 +353,7 @@ func (r *rig) serve(req *wal.ReadRequest) {
 			stored, from = r.store.letters[req.Stream.Topic], max(req.From, 1)
 		}
 		for _, rec := range stored {
-			if rec.Sequence < from || (req.ByTime && rec.TimestampMs < req.TimeMs) {
+			if rec.Last() < from || (req.ByTime && rec.TimestampMs < req.TimeMs) {
 				continue
 			}
 			if r.store.until != 0 && rec.Sequence > r.store.until {
@@ -424,6 +424,10 @@ type fakeClient struct {
 	counting    bool // only count
 	drains      bool // what is outstanding leaves while more is pushed
 	values      int  // pushed without a copy
+	// lastFetched is the last sequence of each partition that a FETCH has brought. The records must be consecutive
+	// unless allowsGaps is set.
+	lastFetched map[uint16]uint64
+	allowsGaps  bool
 }
 
 func (c *fakeClient) ID() uint64           { return c.id }
@@ -488,13 +492,13 @@ func (c *fakeClient) unstick() {
 		o.Release()
 	}
 	c.owned = nil
-	c.rig.d.resumeCongestedConsumers(c)
+	c.rig.d.OnClientWritable(c)
 	c.rig.turn()
 }
 
 func (c *fakeClient) parse() {
 	for {
-		op, payload, n, err := protocol.ParseFrame(c.in)
+		op, payload, n, err := protocol.ParseFrameV2(c.in)
 		if err != nil {
 			c.rig.t.Fatalf("a bad frame was pushed: %v", err)
 		}
@@ -510,6 +514,8 @@ func (c *fakeClient) parse() {
 				c.rig.t.Fatal(err)
 			}
 			c.msgs = append(c.msgs, m)
+		case protocol.OpRecords:
+			c.noteFetched(payload)
 		case protocol.OpErr:
 			var m protocol.ErrFrame
 			if err := m.Decode(payload); err != nil {
@@ -518,6 +524,23 @@ func (c *fakeClient) parse() {
 			c.errs = append(c.errs, m)
 		default:
 			c.rig.t.Fatalf("%v was pushed", op)
+		}
+	}
+}
+
+func (c *fakeClient) noteFetched(payload []byte) {
+	var m protocol.Records
+	if err := m.Decode(payload); err != nil {
+		c.rig.t.Fatal(err)
+	}
+	if c.lastFetched == nil {
+		c.lastFetched = map[uint16]uint64{}
+	}
+	var rec wal.Record
+	for it := wal.Records(m.Records); it.Next(&rec); c.lastFetched[m.Partition] = uint64(rec.Last()) {
+		next := wal.Sequence(c.lastFetched[m.Partition] + 1)
+		if rec.Sequence < next || (rec.Sequence > next && !c.allowsGaps) {
+			c.rig.t.Fatalf("partition %d: fetched sequence %d, want %d", m.Partition, rec.Sequence, next)
 		}
 	}
 }
@@ -630,7 +653,8 @@ func newChunk(t testing.TB, pool *ring.Pool, stream wal.StreamID, records []wal.
 	for i := range records {
 		off += wal.PutRecord(data[off:], &records[i])
 	}
-	c := &wal.Chunk{Stream: stream, First: records[0].Sequence, Count: len(records)}
+	c := &wal.Chunk{Stream: stream, First: records[0].Sequence}
+	c.Count = int(records[len(records)-1].Last()-c.First) + 1
 	v := reflect.ValueOf(c).Elem()
 	*(**ring.Slab)(unsafe.Pointer(v.FieldByName("slab").UnsafeAddr())) = slab
 	*(*[]byte)(unsafe.Pointer(v.FieldByName("data").UnsafeAddr())) = data

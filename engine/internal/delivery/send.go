@@ -68,17 +68,21 @@ const (
 	stopQueueLimit                     // a limit of the work queue allows no delivery now
 )
 
-// serveConsumers serves each queued consumer at most once, until the loop has sent loopTurnBytes.
+// serveConsumers serves at most as many consumers as are queued, until the loop has sent loopTurnBytes. Topics take
+// turns.
 func (d *Loop) serveConsumers() {
 	sent := 0
 	for n := d.sendQueue.Len(); n > 0 && sent < loopTurnBytes; n-- {
-		con := d.sendQueue.Pop()
+		con, _ := d.sendQueue.Pop()
 		con.mu.Lock()
 		con.inSendQueue = false
+		cost := 0
 		if con.acceptsMessages() {
-			sent += d.serveConsumer(con)
+			cost = d.serveConsumer(con)
 		}
 		con.mu.Unlock()
+		d.sendQueue.Charge(con.topic, cost)
+		sent += cost
 		if con.workQueue != nil {
 			d.wakeNextMember(con.workQueue)
 		}
@@ -278,7 +282,7 @@ func (d *Loop) releaseReadBuffers(rd *groupReader) {
 		rd.prefetcher.ReleaseRetryChunk()
 	}
 	finished := logread.AllSequences
-	if rd.cur.Behind() > 0 {
+	if ledger.WaitlistOf(rd.cur).HoldsBackAdmitted() {
 		finished = wal.Sequence(rd.cur.Floor())
 	}
 	rd.prefetcher.ReleaseKept(finished)

@@ -79,6 +79,10 @@ func (t *partitionTurn) findNextMessage(budget *int) (why stopReason, ok bool) {
 		}
 		t.seq, t.attempt, ok = rd.cur.Peek(d.leaseNow)
 		if !ok {
+			if cost := rd.skipWhileCommitting(); cost > 0 {
+				*budget -= cost
+				continue
+			}
 			d.delayScheduler.adoptParcelsAndFireDue(rd)
 			d.releaseReadBuffers(rd)
 			return stopNothingToSend, false

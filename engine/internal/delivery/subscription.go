@@ -81,8 +81,8 @@ func (s *Service) OpenSub(sub *Subscription) {
 	subs = append(subs, make([]*Subscription, max(int(sub.ID)-len(subs), 0))...)
 	subs[sub.ID-1], s.subscriptionsByClient[sub.Client.ID()] = sub, subs
 	g := s.groups[sub.Group]
-	sub.consumer = &consumer{sub: sub, group: g, credit: newCredit(sub.WindowMessages, sub.WindowBytes),
-		maxWindowsAheadOfStarved: 1}
+	sub.consumer = &consumer{sub: sub, topic: sub.Topic, group: g,
+		credit: newCredit(sub.WindowMessages, sub.WindowBytes), maxWindowsAheadOfStarved: 1}
 	sub.consumer.suspectScheduler = &suspectScheduler{memberCount: 1}
 	if g == nil {
 		return
@@ -250,7 +250,7 @@ func (d *Loop) enqueueConsumer(con *consumer) {
 	}
 	con.inSendQueue = true
 	if to == d {
-		d.sendQueue.Push(con)
+		d.sendQueue.Push(con.topic, con)
 	} else {
 		to.inbox.Push(event{kind: evServeConsumer, con: con})
 	}

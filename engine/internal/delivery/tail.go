@@ -132,32 +132,19 @@ func (d *Loop) trimTail() {
 
 // freeMemory evicts an eighth of the tail's rounds, but only rounds that have been written back to the segments. It
 // counts rounds instead of bytes because several rounds share a block of memory, so one round can keep more than its
-// own size in use. If no round can be evicted, it releases the data that was read from disk for consumers that cannot
-// take it now. That data is read again later.
+// own size in use. It releases unused chunks instead if no round can be evicted, or if the readers of backlogs hold
+// more than their limit.
 func (d *Loop) freeMemory() {
+	overLimit := d.chunkReclaimer.isOverLimit()
+	if overLimit && d.chunkReclaimer.releaseUnused() {
+		return
+	}
 	t, dropped := &d.tail, false
 	for n := t.RoundCount()/8 + 1; n > 0 && t.Evict(); n-- {
 		dropped = true
 	}
-	if dropped || d.diskReads.PrefetchedBytes() == 0 {
-		return
-	}
-	for _, parts := range d.parts {
-		for _, p := range parts {
-			if p == nil {
-				continue
-			}
-			for _, rd := range p.readers {
-				rd.prefetcher.ReleaseKept(logread.AllSequences)
-				rd.withOwnerLocked(func() {
-					if rd.creditWaitIndex != 0 || (rd.inReadyList && rd.group.workQueue != nil) || (rd.owner != nil &&
-						(!rd.owner.acceptsMessages() || rd.owner.credit.availableMessages == 0)) {
-						rd.prefetcher.ReleaseBefore(logread.AllSequences)
-						rd.prefetcher.ReleaseRetryChunk()
-					}
-				})
-			}
-		}
+	if !dropped && !overLimit {
+		d.chunkReclaimer.releaseUnused()
 	}
 }
 

@@ -25,8 +25,8 @@ const (
 // fetchAdmission limits the FETCH frames that are open. Those that wait for new messages have a limit of their own, so
 // idle consumers never cause the refusal of a read.
 type fetchAdmission struct {
-	countByClass     [fetchClassCount]int
-	partitionsBySink map[Sink]map[*Partition]struct{}
+	countByClass [fetchClassCount]int
+	connections  map[Sink]*connection // those with open fetches
 }
 
 // admit counts f as open, or returns why it is refused. mayWait says whether its client is willing to wait.
@@ -38,22 +38,22 @@ func (a *fetchAdmission) admit(f *fetch, maxWaiting int, mayWait bool) (refusal 
 	if mayWait && !f.isReady() {
 		class, limit, tooMany = waitingFetch, maxWaiting, "too many FETCH requests are waiting; retry later"
 	}
-	open := a.partitionsBySink[f.sink]
-	if _, repeated := open[f.partition]; repeated {
+	conn := a.connections[f.sink]
+	if conn == nil {
+		conn = &connection{sink: f.sink, partitions: map[*Partition]struct{}{}}
+	}
+	if _, repeated := conn.partitions[f.partition]; repeated {
 		return "this connection already has a FETCH for the partition; wait for its response"
 	}
-	if a.countByClass[class] >= limit && len(open) >= reservedFetches {
+	if a.countByClass[class] >= limit && len(conn.partitions) >= reservedFetches {
 		return tooMany
 	}
-	if a.partitionsBySink == nil {
-		a.partitionsBySink = map[Sink]map[*Partition]struct{}{}
+	if a.connections == nil {
+		a.connections = map[Sink]*connection{}
 	}
-	if open == nil {
-		open = map[*Partition]struct{}{}
-		a.partitionsBySink[f.sink] = open
-	}
-	open[f.partition] = struct{}{}
-	f.class = class
+	a.connections[f.sink] = conn
+	conn.partitions[f.partition] = struct{}{}
+	f.class, f.conn = class, conn
 	a.countByClass[class]++
 	return ""
 }
@@ -64,9 +64,8 @@ func (a *fetchAdmission) release(f *fetch) {
 		return
 	}
 	a.countByClass[f.class]--
-	open := a.partitionsBySink[f.sink]
-	delete(open, f.partition)
-	if len(open) == 0 {
-		delete(a.partitionsBySink, f.sink)
+	delete(f.conn.partitions, f.partition)
+	if len(f.conn.partitions) == 0 {
+		delete(a.connections, f.sink)
 	}
 }

@@ -33,8 +33,9 @@ func TestFetcher_WaitingFetchesLeaveRoomForReadsAndQuietConnections(t *testing.T
 	}
 
 	x.FailAll(protocol.CodeReadOnlyDegraded, "")
-	if a := x.admission; a.countByClass != [fetchClassCount]int{} || len(a.partitionsBySink) != 0 || idle.fetches != (fetchList{}) {
-		t.Errorf("after all have ended, %v are counted for %d connections", a.countByClass, len(a.partitionsBySink))
+	a := x.admission
+	if a.countByClass != [fetchClassCount]int{} || len(a.connections) != 0 || idle.fetches != (fetchList{}) {
+		t.Errorf("after all have ended, %v are counted for %d connections", a.countByClass, len(a.connections))
 	}
 }
 

@@ -18,6 +18,8 @@ const (
 	// maxBudgetWait is the longest that a sender has to wait. It keeps fetches and retries timely, however many senders
 	// there are.
 	maxBudgetWait = 250 * time.Millisecond
+	// smallSendBytes is the size of the largest small send. It never costs more than maxSkippedWait.
+	smallSendBytes = 64 << 10
 )
 
 // FileBudget limits the rate at which one delivery loop sends bytes directly from files, while new messages are being
@@ -28,9 +30,11 @@ const (
 // That involves no disk access, so it is mostly the time to wake two threads, which also delays new messages.
 //
 // A sender is charged after it has sent. It then waits until its own bytes and all earlier ones are paid for, which
-// divides the rate equally among the senders.
+// divides the rate equally among the senders. A small send waits only for earlier small ones, so the readers of
+// backlogs do not delay a consumer that takes little.
 type FileBudget struct {
 	liveTrafficUntil, chargedUntil time.Duration
+	smallSendsChargedUntil         time.Duration
 	avgReadDelay                   time.Duration // a moving average
 	exemptBytes                    int64
 }
@@ -56,9 +60,15 @@ func (b *FileBudget) Spend(now time.Duration, bytes int64) time.Duration {
 	if !b.InForce(now) || free == bytes {
 		return 0
 	}
-	cost := min(max(readDelayMultiplier*b.avgReadDelay, minCostPerMiB), maxCostPerMiB)
-	b.chargedUntil = min(max(b.chargedUntil, now)+time.Duration(bytes-free)*cost>>20, now+maxBudgetWait)
-	if wait := b.chargedUntil - now; wait > maxSkippedWait {
+	costPerMiB := min(max(readDelayMultiplier*b.avgReadDelay, minCostPerMiB), maxCostPerMiB)
+	cost := time.Duration(bytes-free) * costPerMiB >> 20
+	b.chargedUntil = min(max(b.chargedUntil, now)+cost, now+maxBudgetWait)
+	paidAt := b.chargedUntil
+	if bytes <= smallSendBytes {
+		b.smallSendsChargedUntil = min(max(b.smallSendsChargedUntil, now)+cost, now+maxBudgetWait)
+		paidAt = b.smallSendsChargedUntil
+	}
+	if wait := paidAt - now; wait > maxSkippedWait {
 		return wait - maxSkippedWait/2
 	}
 	return 0

@@ -57,3 +57,21 @@ func TestFileBudget_BoundsTheWait(t *testing.T) {
 		t.Errorf("the wait is %v", wait)
 	}
 }
+
+func TestFileBudget_ASmallSendDoesNotWaitBehindBacklogs(t *testing.T) {
+	var b FileBudget
+	b.RecordCommit(0, 0)
+	b.RecordReadDelay(time.Minute)
+	for range 1000 {
+		b.Spend(0, 512<<10)
+	}
+	if wait := b.Spend(0, smallSendBytes); wait != 0 {
+		t.Errorf("beside backlogs, a small send waits for %v", wait)
+	}
+	for range 1000 {
+		b.Spend(0, smallSendBytes)
+	}
+	if b.Spend(0, smallSendBytes) == 0 {
+		t.Error("a backlog that is sent in small pieces is not limited")
+	}
+}

@@ -2,23 +2,28 @@ package logread
 
 import (
 	"cmp"
+	"container/list"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/topicqueue"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
 const (
-	// maxConcurrentReads is how many fetches may read from the disk at once. Others wait.
-	maxConcurrentReads = 32
-	// fetchRetryDelay is how long a fetch waits before it tries again to get a read slot, memory or space on its
-	// connection. If it is still retrying fetchGracePeriod after its deadline, it ends without records.
-	fetchRetryDelay  = time.Millisecond
+	// A fetch whose read has found no memory or no records tries again after minFetchRetryDelay. The delay doubles
+	// each time, up to maxFetchRetryDelay.
+	minFetchRetryDelay = time.Millisecond
+	maxFetchRetryDelay = 32 * time.Millisecond
+	// A fetch that is still retrying or blocked fetchGracePeriod after its deadline ends without records.
 	fetchGracePeriod = time.Second
+	// fetchTurnBytes is how much one call of ServeDue sends before the loop looks at its inbox again. Each fetch counts
+	// for fetchOverheadBytes more than its records.
+	fetchTurnBytes     = 4 << 20
+	fetchOverheadBytes = 1 << 10
 )
 
 // Sink receives the outcome of a FETCH. A successful fetch calls Send or SendFile at most once, and then Finish. A
@@ -33,7 +38,8 @@ type Sink interface {
 	SendsFiles() bool
 	// NeedsHeads reports whether each file range must come with the headers of its records (wal.FileRange.Heads).
 	NeedsHeads() bool
-	// Congested reports whether the connection already has enough to send.
+	// Congested reports whether the connection already has enough to send. When that ends, the sink's owner must call
+	// Fetcher.OnWritable.
 	Congested() bool
 	// ReadsUncommitted reports whether the reader sees open and aborted transactions.
 	ReadsUncommitted() bool
@@ -63,8 +69,6 @@ type Fetcher struct {
 	Store *Store
 	// ErrorToRefusal converts the error of a failed read to the code and text for the client.
 	ErrorToRefusal func(error) (protocol.ErrorCode, string)
-	// MaxReads bounds the reads in progress; 0 means maxConcurrentReads.
-	MaxReads int
 	// MaxWaiting bounds the FETCH frames that wait for new messages; 0 means defaultMaxWaiting.
 	MaxWaiting int
 	// SentBytes, if set, counts the bytes of the records sent.
@@ -74,12 +78,17 @@ type Fetcher struct {
 	// message.
 	OnDelivered func(topic, partition uint16, first wal.Sequence, countSent uint32)
 
-	openCount      int
-	admission      fetchAdmission
-	waitingFetches container.Heap[*fetch] // every open fetch that has no read in progress
+	openCount int
+	admission fetchAdmission
+	// Between calls, every open fetch is in one of these three.
+	waitingFetches container.Heap[*fetch]
+	dueFetches     topicqueue.Queue[*fetch]
 	fetchesReading []*fetch
-	now            time.Duration
-	wallMs         uint64
+
+	blockedCount atomic.Int32 // the fetches that their connections block
+	turnBytes    int          // what the current call of ServeDue has cost
+	now          time.Duration
+	wallMs       uint64
 }
 
 type fetch struct {
@@ -93,13 +102,17 @@ type fetch struct {
 	knownBounds        *Bounds         // the bounds that the reader last saw; nil unless it is a watch
 	deadline           time.Duration
 	wakeAt             time.Duration
+	retryDelay         time.Duration // the latest one
 	heapPosition       int
+	readingPosition    int  // its index in Fetcher.fetchesReading plus 1, or 0
 	fileRangesDisabled bool // set once a file range was rejected; the fetch then reads into memory
 
 	timeResult *wal.TimeLookup // nil unless it is a lookup in the time index
 
-	class      fetchClass
-	prev, next *fetch // in the partition's fetchList
+	class          fetchClass
+	conn           *connection
+	placeInBlocked *list.Element // nil unless it is in conn.blocked
+	prev, next     *fetch        // in the partition's fetchList
 }
 
 func (f *fetch) Before(o *fetch) bool { return f.wakeAt < o.wakeAt }
@@ -108,8 +121,8 @@ func (f *fetch) Moved(place int)      { f.heapPosition = place }
 // OpenCount returns the number of fetches in progress.
 func (x *Fetcher) OpenCount() int { return x.openCount }
 
-// Start accepts a FETCH request for p. The next call of ServeDue serves it if records are available. Otherwise it waits
-// for records until deadline.
+// Start accepts a FETCH request for p. ServeDue serves it as soon as records are available. It waits for them until
+// deadline.
 func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, deadline time.Duration) {
 	v := fetchVisibility{partition: p, readsUncommitted: sink.ReadsUncommitted(), allowGaps: m.Gaps}
 	_, sparse := sink.(SparseSink)
@@ -138,45 +151,82 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 	}
 	x.openCount++
 	p.fetches.add(f)
-	x.waitingFetches.Push(f)
+	x.dueFetches.Push(p.Stream.Topic, f)
 }
 
 // WakeAfterCommit wakes the fetches that wait for new records of p, and the watches (see Watcher) for which the bounds
 // of p have changed.
 func (x *Fetcher) WakeAfterCommit(p *Partition) {
 	for f := p.fetches.first; f != nil; f = f.next {
-		if f.heapPosition > 0 && f.wakeAt > 0 && f.pendingFile == nil && f.isReady() {
-			f.wakeAt = 0
-			x.waitingFetches.Fix(f.heapPosition - 1)
+		if f.pendingFile == nil && (f.placeInBlocked == nil || p.topicDeleted) && f.isReady() {
+			x.wake(f)
 		}
 	}
 }
 
-// ServeDue serves the fetches that are due.
+// HasBlockedFetches reports whether any fetch may be waiting for OnWritable. Any goroutine may call it.
+func (x *Fetcher) HasBlockedFetches() bool { return x.blockedCount.Load() > 0 }
+
+// OnWritable resumes the fetches of a connection that is no longer congested.
+func (x *Fetcher) OnWritable(sink Sink) { x.wakeNextBlocked(x.admission.connections[sink]) }
+
+func (x *Fetcher) wakeNextBlocked(c *connection) {
+	if f := c.nextToUnblock(); f != nil {
+		x.wake(f)
+	}
+}
+
+// wake makes f due, if it is waiting.
+func (x *Fetcher) wake(f *fetch) {
+	if f.heapPosition > 0 && f.wakeAt > 0 {
+		f.wakeAt = 0
+		x.waitingFetches.Fix(f.heapPosition - 1)
+	}
+}
+
+// ServeDue serves the fetches that are due, until they have cost fetchTurnBytes. Topics take turns.
 func (x *Fetcher) ServeDue(now time.Duration, wallMs uint64) {
-	x.now, x.wallMs = now, wallMs
-	for len(x.waitingFetches) > 0 && x.waitingFetches[0].wakeAt <= now {
-		x.serve(x.waitingFetches.Pop())
+	x.now, x.wallMs, x.turnBytes = now, wallMs, 0
+	for x.turnBytes < fetchTurnBytes {
+		for len(x.waitingFetches) > 0 && x.waitingFetches[0].wakeAt <= now {
+			f := x.waitingFetches.Pop()
+			x.dueFetches.Push(f.partition.Stream.Topic, f)
+		}
+		if x.dueFetches.Len() == 0 {
+			return
+		}
+		f, _ := x.dueFetches.Pop()
+		before := x.turnBytes
+		x.serve(f)
+		x.wakeNextBlocked(f.conn)
+		x.dueFetches.Charge(f.partition.Stream.Topic, x.turnBytes-before)
+		x.turnBytes += fetchOverheadBytes
 	}
 }
 
 // NextDueAt returns when to call ServeDue next, or 0 if no fetch is waiting.
 func (x *Fetcher) NextDueAt() time.Duration {
-	if len(x.waitingFetches) == 0 {
-		return 0
+	switch {
+	case x.dueFetches.Len() > 0:
+		return max(x.now, 1)
+	case len(x.waitingFetches) > 0:
+		return max(x.waitingFetches[0].wakeAt, x.now, 1)
 	}
-	return max(x.waitingFetches[0].wakeAt, 1)
+	return 0
 }
 
 // FailAll fails every open fetch with an error.
 func (x *Fetcher) FailAll(code protocol.ErrorCode, text string) {
+	for x.dueFetches.Len() > 0 {
+		f, _ := x.dueFetches.Pop()
+		x.fail(f, code, text)
+	}
 	for len(x.waitingFetches) > 0 {
 		x.fail(x.waitingFetches.Pop(), code, text)
 	}
-	for _, f := range x.fetchesReading {
-		x.fail(f, code, text)
+	for len(x.fetchesReading) > 0 {
+		x.fail(x.fetchesReading[0], code, text)
 	}
-	x.fetchesReading = nil
 }
 
 func (x *Fetcher) serve(f *fetch) {
@@ -194,7 +244,7 @@ func (x *Fetcher) serve(f *fetch) {
 	if r.From > end {
 		r.ByTime = false
 	}
-	switch {
+	switch bySequence := !r.ByTime && r.Times == nil; {
 	case !f.isReady() && x.now < f.deadline:
 		x.sleepUntil(f, f.deadline)
 	case r.From > end:
@@ -204,12 +254,10 @@ func (x *Fetcher) serve(f *fetch) {
 		// report them as delivered now.
 		x.noteDelivered(f, end+1)
 		x.finish(f, r.From)
-	case f.sink.Congested():
-		x.retryLater(f)
-	case !r.ByTime && r.Times == nil && f.iter.fillFromTail(r.From, r.MaxBytes):
+	case !f.conn.allows(f, !bySequence || !p.servesFromTail(r.From)):
+		x.block(f)
+	case bySequence && f.iter.fillFromTail(r.From, r.MaxBytes):
 		x.respond(f)
-	case len(x.fetchesReading) >= cmp.Or(x.MaxReads, maxConcurrentReads):
-		x.retryLater(f)
 	default:
 		r.AllowFile = !r.ByTime && !f.fileRangesDisabled && f.sink.SendsFiles()
 		r.Heads = r.AllowFile && f.sink.NeedsHeads()
@@ -218,27 +266,62 @@ func (x *Fetcher) serve(f *fetch) {
 }
 
 func (x *Fetcher) sleepUntil(f *fetch, until time.Duration) {
+	x.unblock(f)
 	f.iter.Close()
 	f.wakeAt = until
 	x.waitingFetches.Push(f)
 }
 
-func (x *Fetcher) retryLater(f *fetch) {
-	switch {
-	case x.now < f.deadline+fetchGracePeriod:
-		x.sleepUntil(f, x.now+fetchRetryDelay)
-	case f.readRequest.ByTime, f.readRequest.Times != nil: // a lookup by time has no sequence to report yet
-		x.fail(f, protocol.CodeBackpressure, "the broker is too busy to look up the time; retry")
-	default:
-		x.finish(f, f.readRequest.From)
+// block makes f wait until its connection allows it to continue. A fetch that is blocked already keeps its place.
+func (x *Fetcher) block(f *fetch) {
+	f.wakeAt = f.deadline + fetchGracePeriod
+	if x.now >= f.wakeAt {
+		x.giveUp(f)
+		return
 	}
+	if f.placeInBlocked == nil {
+		// The connection may drain before HasBlockedFetches is true, so callers follow up with wakeNextBlocked.
+		f.placeInBlocked = f.conn.blocked.PushBack(f)
+		x.blockedCount.Add(1)
+	}
+	f.iter.Close()
+	x.waitingFetches.Push(f)
+}
+
+func (x *Fetcher) unblock(f *fetch) {
+	if f.placeInBlocked != nil {
+		f.conn.blocked.Remove(f.placeInBlocked)
+		f.placeInBlocked = nil
+		x.blockedCount.Add(-1)
+	}
+}
+
+func (x *Fetcher) retryLater(f *fetch) {
+	if x.now >= f.deadline+fetchGracePeriod {
+		x.giveUp(f)
+		return
+	}
+	f.retryDelay = min(max(2*f.retryDelay, minFetchRetryDelay), maxFetchRetryDelay)
+	x.sleepUntil(f, x.now+f.retryDelay)
+}
+
+// giveUp ends a fetch without the records that it could have had.
+func (x *Fetcher) giveUp(f *fetch) {
+	if f.readRequest.ByTime || f.readRequest.Times != nil { // a lookup by time has no sequence to report yet
+		x.fail(f, protocol.CodeBackpressure, "the broker is too busy to look up the time; retry")
+		return
+	}
+	x.finish(f, f.readRequest.From)
 }
 
 // trackRead adds f to the fetches with a read in flight, and returns the callback for that read.
 func (x *Fetcher) trackRead(f *fetch) func(Outcome) {
+	x.unblock(f)
 	x.fetchesReading = append(x.fetchesReading, f)
+	f.readingPosition = len(x.fetchesReading)
+	f.conn.addReads(f, 1)
 	return func(o Outcome) {
-		x.fetchesReading = slices.DeleteFunc(x.fetchesReading, func(other *fetch) bool { return other == f })
+		x.untrackRead(f)
 		switch {
 		case !o.LoadedAbortedRanges:
 			x.now, x.wallMs = x.Store.Clock()
@@ -250,7 +333,21 @@ func (x *Fetcher) trackRead(f *fetch) func(Outcome) {
 		default:
 			x.respond(f)
 		}
+		x.wakeNextBlocked(f.conn)
 	}
+}
+
+// untrackRead undoes trackRead, if f has a read in flight.
+func (x *Fetcher) untrackRead(f *fetch) {
+	if f.readingPosition == 0 {
+		return
+	}
+	last := len(x.fetchesReading) - 1
+	moved := x.fetchesReading[last]
+	x.fetchesReading[f.readingPosition-1], moved.readingPosition = moved, f.readingPosition
+	x.fetchesReading[last], f.readingPosition = nil, 0
+	x.fetchesReading = x.fetchesReading[:last]
+	f.conn.addReads(f, -1)
 }
 
 // onLoaded continues a fetch whose records have been read.
@@ -347,6 +444,7 @@ func (x *Fetcher) sendFile(f *fetch) {
 }
 
 func (x *Fetcher) addSentBytes(sent int) {
+	x.turnBytes += sent
 	if x.SentBytes != nil {
 		x.SentBytes.Add(uint64(sent))
 	}
@@ -382,6 +480,8 @@ func (x *Fetcher) close(f *fetch) {
 	if f.pendingFile != nil {
 		f.pendingFile.Release()
 	}
+	x.unblock(f)
+	x.untrackRead(f)
 	x.openCount--
 	x.admission.release(f)
 	f.partition.fetches.remove(f)

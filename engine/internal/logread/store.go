@@ -26,12 +26,15 @@ type Store struct {
 	// PrefetchLimit bounds the bytes that Prefetchers hold or are reading. Above the limit, nothing is read ahead and
 	// reads are small.
 	PrefetchLimit int64
+	// MaxReads bounds the reads that are submitted at once; 0 means defaultMaxReads. Others wait for their turn.
+	MaxReads int
 
 	submitRead func(*wal.ReadRequest)
 	postToLoop func(func()) bool
 	// keptChunkBytes is the part of prefetchedBytes that Prefetcher.KeepChunk has added
 	prefetchedBytes, keptChunkBytes int64
 	pendingReads                    map[*wal.ReadRequest]*pendingRead
+	queue                           readQueue
 	reusableReads                   []*pendingRead
 	splitter                        batchSplitter
 }
@@ -49,7 +52,7 @@ func NewStore(submit func(*wal.ReadRequest), post func(func()) bool) *Store {
 	return s
 }
 
-// pendingRead is a read in flight.
+// pendingRead is a read in flight. It may still be waiting for a slot.
 type pendingRead struct {
 	req       wal.ReadRequest
 	onDone    func(Outcome) // nil once the read is canceled
@@ -62,6 +65,7 @@ type pendingRead struct {
 	parcel         Parcel
 	reservedBytes  int64 // what this read has added to Store.prefetchedBytes
 	startedAt      time.Duration
+	hasSlot        bool // see readQueue
 }
 
 // Outcome is the result of a read. Its records and its file range are valid only during the callback, unless the
@@ -119,7 +123,7 @@ func (s *Store) Read(p *Partition, req wal.ReadRequest, then func(Outcome)) {
 	s.startRead(p, req, Options{}, !req.ByTime, then)
 }
 
-// startRead chooses the source of a read and submits it.
+// startRead begins a read, which is submitted when it gets a slot.
 func (s *Store) startRead(p *Partition, req wal.ReadRequest, opts Options, delayed bool, then func(Outcome)) *pendingRead {
 	r := s.newRead()
 	*r = pendingRead{req: req, onDone: then, partition: p, opts: opts, from: req.From, firstWhenStarted: p.First,
@@ -133,26 +137,47 @@ func (s *Store) startRead(p *Partition, req wal.ReadRequest, opts Options, delay
 	if r.req.After != nil {
 		r.req.After.Retain()
 	}
-	if r.req.AllowFile {
-		r.startedAt, _ = s.Clock()
-	}
 	if r.req.Done == nil {
 		r.req.Done = s.OnReadDone
 	}
-	switch s.pendingReads[&r.req] = r; {
-	case p.isSparseTailRead(&req):
+	s.pendingReads[&r.req] = r
+	if p.isSparseTailRead(&req) {
 		r.req.Chunk = p.copyTail(&req)
 		r.req.Done(&r.req)
+		return r
+	}
+	s.queue.add(r)
+	s.submitQueuedReads()
+	return r
+}
+
+// submitQueuedReads fills the free slots.
+func (s *Store) submitQueuedReads() {
+	for r := s.queue.takeNext(s.MaxReads); r != nil; r = s.queue.takeNext(s.MaxReads) {
+		if r.onDone == nil { // it was canceled while it waited
+			s.endRead(r)
+			s.recycle(r)
+			continue
+		}
+		s.submit(r)
+	}
+}
+
+// submit passes a read to its source.
+func (s *Store) submit(r *pendingRead) {
+	if r.req.AllowFile {
+		r.startedAt, _ = s.Clock()
+	}
+	switch p := r.partition; {
 	case p.Survivors == nil:
 		s.submitRead(&r.req)
-	case max(req.From, p.RemovedBefore, 1) < p.LostBefore:
+	case max(r.from, p.RemovedBefore, 1) < p.LostBefore:
 		r.req.Err = fmt.Errorf("messages of %v before sequence %d are lost: restore a backup, or purge them: %w",
 			p.Stream, p.LostBefore, wal.ErrCorrupt)
 		r.req.Done(&r.req)
 	default:
 		p.Survivors.Read(&r.req)
 	}
-	return r
 }
 
 func (s *Store) newRead() (r *pendingRead) {
@@ -180,8 +205,8 @@ func (s *Store) FinishRead(req *wal.ReadRequest) {
 		ReleaseRead(req)
 		return
 	}
-	delete(s.pendingReads, req)
-	s.prefetchedBytes -= r.reservedBytes
+	s.endRead(r)
+	s.submitQueuedReads()
 	if req.File != nil {
 		now, _ := s.Clock()
 		s.FileSendBudget.RecordReadDelay(now - r.startedAt)
@@ -189,7 +214,18 @@ func (s *Store) FinishRead(req *wal.ReadRequest) {
 	if r.onDone != nil {
 		r.onDone(r.outcome(&s.splitter))
 	}
-	ReleaseRead(req)
+	s.recycle(r)
+}
+
+// endRead frees the slot of a read and its part of the prefetch limit.
+func (s *Store) endRead(r *pendingRead) {
+	delete(s.pendingReads, &r.req)
+	s.prefetchedBytes -= r.reservedBytes
+	s.queue.finish(r)
+}
+
+func (s *Store) recycle(r *pendingRead) {
+	ReleaseRead(&r.req)
 	*r = pendingRead{}
 	s.reusableReads = append(s.reusableReads, r)
 }
