@@ -148,6 +148,7 @@ func Open(opts Options) (*Engine, error) {
 		SegmentBytes:            opts.SegmentMaxBytes,
 		DLQRetention:            opts.DLQRetention,
 		TailBytes:               opts.TailBytes,
+		WaitingFetchBytes:       opts.Memory.Size() / 2,
 		Seed:                    opts.Seed,
 		Logger:                  opts.Logger,
 		Latency:                 opts.Latency,

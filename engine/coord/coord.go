@@ -77,6 +77,8 @@ type Options struct {
 	// TailBytes is how many bytes of committed rounds the delivery loops may keep in memory after those rounds have
 	// been written to segments (default 64 MiB).
 	TailBytes int64
+	// WaitingFetchBytes limits the memory of FETCH frames that wait for new messages. 0 means 320 MiB for each shard.
+	WaitingFetchBytes int64
 	// Standby starts the coordinator as a follower; see Lead.
 	Standby bool
 	// Alone means that the node has no peers although Standby is set. It cannot get missing data from another node.
@@ -330,7 +332,7 @@ func (c *Coordinator) createLoops(log Log) {
 		RevocationGraceTime: partitionDrainTimeout + drainLeaseMargin,
 		PollMaxWait:         o.PollMaxWait, MaxOpenMessages: o.MaxOpen,
 		TailCacheBytes: o.TailBytes, Seed: o.Seed, IsClustered: !o.hasNoPeers(), Replica: o.Replica,
-		UsesTestLimits: o.TinyTimers,
+		UsesTestLimits: o.TinyTimers, WaitingFetchBytes: o.WaitingFetchBytes,
 	})
 	c.loops.MeasureDeliveryLatency(o.Latency)
 	c.pauser.service, c.pauser.control = c.loops, c.loops

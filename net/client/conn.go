@@ -562,7 +562,6 @@ func (c *conn) copyBorrowedOutput() {
 		return
 	}
 	c.mu.Lock()
-	c.outputAccount.noteSlowReader()
 	list := c.out.borrowedUpTo(c.srv.opts.MaxOutbound/2, c.srv.copyableBytes())
 	c.mu.Unlock()
 	copies := list[:0]
@@ -575,6 +574,7 @@ func (c *conn) copyBorrowedOutput() {
 	done := c.out.replaceWithCopies(copies, nil)
 	if !c.closed && !c.lastFrameQueued {
 		c.updateAndLimitOutput()
+		c.outputAccount.noteSlowReader()
 	}
 	c.mu.Unlock()
 	for _, owner := range done {

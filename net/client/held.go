@@ -121,7 +121,7 @@ func (c *conn) startBatchValidation() {
 		if h := q.nextToValidate; h.needsValidation {
 			q.validationsInFlight++
 			h.refs.Add(1)
-			c.srv.batchValidators.submit(h)
+			c.srv.batchValidators.submit(h, len(h.payload))
 		}
 	}
 }

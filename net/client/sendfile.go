@@ -90,7 +90,7 @@ func (c *conn) sendFile(limit int) (attempted, sent int, err error) {
 		}
 		f.turnBytes = min(left, maxSendfileBytesPerTurn)
 		f.refs.Add(1)
-		c.srv.fileSenders.submit(f)
+		c.srv.fileSenders.submit(f, f.turnBytes)
 	case f.turnFinished.Swap(false):
 		attempted, f.turnBytes = f.turnBytes, 0
 		return attempted, f.turnSentBytes, f.err

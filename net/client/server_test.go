@@ -482,7 +482,7 @@ func TestServer_APublishBeyondThePartialFrameBudgetIsRefused(t *testing.T) {
 	second.expectErr(protocol.CodeBackpressure, protocol.OpPub)
 	second.expectPub(2)
 	other, request := connect(t, s), bytes.Clone(big)
-	request[protocol.LengthSize] = byte(protocol.OpAckRanges)
+	request[protocol.LengthSize] = byte(protocol.OpDeclare)
 	go func() { _, _ = other.conn.Write(request) }()
 	other.expectErr(protocol.CodeBackpressure, 0)
 	other.expectEOF()

@@ -64,7 +64,7 @@ func (s stall) run() { <-s }
 func occupy(t *testing.T, w *workerPool, n int) (resume func()) {
 	s := make(stall)
 	for range n {
-		w.submit(s)
+		w.submit(s, 0)
 	}
 	resume = sync.OnceFunc(func() { close(s) })
 	t.Cleanup(resume)

@@ -11,14 +11,18 @@ import (
 // task is work that is too slow for an event loop.
 type task interface{ run() }
 
-// workerPool runs tasks in order of arrival on a fixed number of goroutines. Each connection limits how many tasks it
-// queues, so submit never blocks or refuses.
+// maxLightTaskBytes is the size up to which a task passes larger ones.
+const maxLightTaskBytes = 64 << 10
+
+// workerPool runs tasks on a fixed number of goroutines. Light and heavy tasks take turns, each kind in order of
+// arrival. Each connection limits how many tasks it queues, so submit never blocks or refuses.
 type workerPool struct {
-	mu      sync.Mutex
-	changed sync.Cond
-	queue   container.Deque[task]
-	stopped bool
-	running sync.WaitGroup
+	mu           sync.Mutex
+	changed      sync.Cond
+	light, heavy container.Deque[task]
+	lastWasLight bool
+	stopped      bool
+	running      sync.WaitGroup
 }
 
 // start starts n goroutines. role labels them in profiles.
@@ -34,9 +38,14 @@ func (w *workerPool) start(n int, role string) {
 	}
 }
 
-func (w *workerPool) submit(t task) {
+// submit queues a task that handles the given number of bytes.
+func (w *workerPool) submit(t task, bytes int) {
 	w.mu.Lock()
-	w.queue.Push(t)
+	if bytes <= maxLightTaskBytes {
+		w.light.Push(t)
+	} else {
+		w.heavy.Push(t)
+	}
 	w.mu.Unlock()
 	w.changed.Signal()
 }
@@ -45,13 +54,17 @@ func (w *workerPool) submit(t task) {
 func (w *workerPool) next() task {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for w.queue.Len() == 0 {
+	for w.light.Len()+w.heavy.Len() == 0 {
 		if w.stopped {
 			return nil
 		}
 		w.changed.Wait()
 	}
-	return w.queue.Pop()
+	w.lastWasLight = w.heavy.Len() == 0 || (w.light.Len() > 0 && !w.lastWasLight)
+	if w.lastWasLight {
+		return w.light.Pop()
+	}
+	return w.heavy.Pop()
 }
 
 // stop returns when all submitted tasks have run.

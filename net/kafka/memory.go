@@ -41,10 +41,6 @@ const (
 	waitingReserve    = 32 << 20
 	waitingSizeFactor = 24
 	watchBytes        = 768
-
-	// A batch that is being decompressed can take 32 MiB, which no budget counts. One may be for each
-	// poolBytesPerInflate of the pool.
-	poolBytesPerInflate = 96 << 20
 )
 
 // budgetKind identifies one of the listener's budgets.
@@ -63,9 +59,8 @@ const (
 )
 
 type memoryBudgets struct {
-	budgets [budgetKindCount]*budget.Budget
-	// decompressionSlots has a token for each batch that is being decompressed.
-	decompressionSlots chan struct{}
+	budgets       [budgetKindCount]*budget.Budget
+	decompression decompressionSlots
 	// borrowedReadCount is the number of the engine's read buffers that Fetch responses currently hold.
 	borrowedReadCount atomic.Int32
 }
@@ -74,7 +69,6 @@ func newMemoryBudgets(pool *budget.Pool) *memoryBudgets {
 	open := func(name string, kind budget.Kind, shared, reserve int64) *budget.Budget {
 		return budget.New(pool, name, kind, budget.Limits{Shared: shared, Reserve: reserve, Small: maxLightConnBytes})
 	}
-	slots := min(max(pool.Size()/poolBytesPerInflate, 1), maxConcurrentInflates)
 	return &memoryBudgets{
 		budgets: [...]*budget.Budget{
 			forSmallRequests:   open("kafka_small_requests", budget.Priority, smallRequestBudget, requestReserve),
@@ -86,7 +80,7 @@ func newMemoryBudgets(pool *budget.Pool) *memoryBudgets {
 			forReadAhead:       open("kafka_read_ahead", budget.Elastic, readAheadBudget, 0),
 			forWaiting:         open("kafka_waiting", budget.Priority, waitingBudget, waitingReserve),
 		},
-		decompressionSlots: make(chan struct{}, slots),
+		decompression: newDecompressionSlots(pool),
 	}
 }
 

@@ -93,6 +93,19 @@ func TestMemory_LightConnectionDoesNotWaitBehindOthers(t *testing.T) {
 	})
 }
 
+func TestProduce_ASmallCompressedBatchDoesNotWaitBehindLargeOnes(t *testing.T) {
+	b := startBroker(t, Options{})
+	slots, c := b.kafka.memory.decompression, b.dial()
+	for range cap(slots.shared) {
+		slot := slots.take(1 << 20)
+		defer func() { <-slot }()
+	}
+	c.create("quiet", 1)
+	if offset := c.store("quiet", encode("gzip", values("hello"))); offset != 0 {
+		t.Errorf("got the offset %d", offset)
+	}
+}
+
 func TestFetch_ABacklogOfSmallBatchesMovesThroughTheReserve(t *testing.T) {
 	b := startBroker(t, Options{})
 	c, sizes := b.dial(), slices.Repeat([]int{10_000}, 40)

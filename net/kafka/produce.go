@@ -263,8 +263,8 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 		if *inflatable <= 0 {
 			return tooLargeError("the request exceeds %d bytes when decompressed", maxInflatedBytes)
 		}
-		c.s.memory.decompressionSlots <- struct{}{}
-		defer func() { <-c.s.memory.decompressionSlots }()
+		slot := c.s.memory.decompression.take(len(records))
+		defer func() { <-slot }()
 		scratch = inflateBuffers.Get().(*[]byte)
 		defer inflateBuffers.Put(scratch)
 	}

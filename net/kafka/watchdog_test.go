@@ -40,10 +40,10 @@ func (b *testBroker) awaitWatched(requests int) {
 
 func TestWatchdog_TimesOutProduceWhileItsConnectionIsStuck(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, b *testBroker, c *testConn) {
-		for range maxConcurrentInflates {
-			b.kafka.memory.decompressionSlots <- struct{}{}
+		for range maxConcurrentInflates + 1 { // and the reserved one
+			b.kafka.memory.decompression.take(0)
 		}
-		release := sync.OnceFunc(func() { <-b.kafka.memory.decompressionSlots })
+		release := sync.OnceFunc(func() { <-b.kafka.memory.decompression.shared })
 		defer release()
 		queued, stuck := produceOf(100), produceRequest("t", 0, encode("lz4", values("v")))
 		must(c.Write(slices.Concat(c.frame(queued), c.frame(stuck), c.frame(queued))))

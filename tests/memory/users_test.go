@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"time"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
@@ -61,8 +62,14 @@ type nativeUser struct {
 	dial dialFunc
 }
 
+// connect tries again if this process was too busy to log in on time.
 func (u nativeUser) connect(ctx context.Context) (*client.Client, error) {
-	return client.Dial(ctx, u.addr, client.WithDialer(u.dial), client.WithLogger(nil), client.WithDialTimeout(await.Limit))
+	for {
+		c, err := client.Dial(ctx, u.addr, client.WithDialer(u.dial), client.WithLogger(nil), client.WithDialTimeout(await.Limit))
+		if !errors.Is(err, protocol.CodeAuthTimeout) {
+			return c, err
+		}
+	}
 }
 
 func (u nativeUser) publish(ctx context.Context, topic string, values ...[]byte) error {
@@ -158,8 +165,7 @@ type httpUser struct {
 }
 
 // post repeats a request while the response is 503. The broker closes the connection after refusing an unread body.
-func (u httpUser) post(ctx context.Context, path string, body, result any) error {
-	text, _ := json.Marshal(body)
+func (u httpUser) post(ctx context.Context, path string, text []byte, result any) error {
 	web := http.Client{Transport: &http.Transport{DialContext: u.dial}}
 	defer web.CloseIdleConnections()
 	for {
@@ -175,7 +181,7 @@ func (u httpUser) post(ctx context.Context, path string, body, result any) error
 			if err == nil && r.StatusCode == http.StatusOK {
 				return json.Unmarshal(response, result)
 			} else if r.StatusCode != http.StatusServiceUnavailable {
-				return fmt.Errorf("%s: %s: %.300s: %w", path, r.Status, response, err)
+				return fmt.Errorf("%s: %s: %.300s", path, r.Status, response)
 			}
 		}
 		if err := ctxtime.Sleep(ctx, retryPause); err != nil {
@@ -184,23 +190,18 @@ func (u httpUser) post(ctx context.Context, path string, body, result any) error
 	}
 }
 
-type httpMessage struct {
-	Value   string `json:"value"`
-	Receipt string `json:"receipt,omitempty"`
-}
-
 func (u httpUser) publish(ctx context.Context, topic string, values ...[]byte) error {
-	messages := make([]httpMessage, len(values))
-	for i, v := range values {
-		messages[i].Value = string(v)
-	}
-	return u.post(ctx, topic+"/messages", map[string]any{"messages": messages}, new(any))
+	// The values need no escapes, and hundreds of encoders would starve the test.
+	text := slices.Concat([]byte(`{"messages":[{"value":"`), bytes.Join(values, []byte(`"},{"value":"`)), []byte(`"}]}`))
+	return u.post(ctx, topic+"/messages", text, new(any))
 }
 
 func (u httpUser) consume(ctx context.Context, topic, group string, handle func([]byte) bool) error {
 	for path := topic + "/groups/" + group; ; {
-		var page struct{ Messages []httpMessage }
-		if err := u.post(ctx, path+"/receive?max=100&wait_ms=20000&lease_ms=3600000", struct{}{}, &page); err != nil {
+		var page struct {
+			Messages []struct{ Value, Receipt string }
+		}
+		if err := u.post(ctx, path+"/receive?max=100&wait_ms=20000&lease_ms=3600000", []byte("{}"), &page); err != nil {
 			return err
 		}
 		var receipts []string
@@ -211,7 +212,8 @@ func (u httpUser) consume(ctx context.Context, topic, group string, handle func(
 			receipts = append(receipts, m.Receipt)
 		}
 		if len(receipts) > 0 {
-			if err := u.post(ctx, path+"/ack", map[string]any{"receipts": receipts}, new(any)); err != nil {
+			text, _ := json.Marshal(map[string]any{"receipts": receipts})
+			if err := u.post(ctx, path+"/ack", text, new(any)); err != nil {
 				return err
 			}
 		}

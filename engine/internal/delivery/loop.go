@@ -147,6 +147,9 @@ func newLoop(s *Service, journal int) *Loop {
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
 	d.diskReads = newDiskReads(d)
 	d.chunkReclaimer.loop = d
+	if cfg.WaitingFetchBytes > 0 {
+		d.fetcher.MaxWaiting = logread.MaxWaitingIn(cfg.WaitingFetchBytes / int64(n))
+	}
 	d.delayedScanner.Store = d.diskReads
 	d.tableWriter = tableWriter{
 		ledger: d.ledger, state: &s.state, topics: cfg.Topics, journals: cfg.Journals,

@@ -60,6 +60,8 @@ type Config struct {
 	MaxOpenMessages int
 	TailCacheBytes  int64
 	Seed            uint64
+	// WaitingFetchBytes limits the memory of the FETCH frames that wait in all loops. 0 means their usual limit.
+	WaitingFetchBytes int64
 	// IsClustered is set in a cluster, where other nodes have the messages that are missing here.
 	IsClustered bool
 	// Replica is nil on a standalone broker.

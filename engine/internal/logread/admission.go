@@ -11,6 +11,11 @@ const (
 	reservedFetches = 16
 )
 
+// MaxWaitingIn returns the Fetcher.MaxWaiting that fits in the given memory.
+func MaxWaitingIn(bytes int64) int {
+	return int(min(max(bytes/waitingFetchBytes, 1), defaultMaxWaiting))
+}
+
 // fetchClass says which limit a fetch counts toward.
 type fetchClass uint8
 
