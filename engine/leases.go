@@ -2,9 +2,9 @@ package engine
 
 import "context"
 
-// SaveLeases persists the message leases of work queues that have order per key. After a restart, a message that a
-// consumer is still processing then continues to block the later messages of its key. Call it after Stopping, and
-// before the connections are closed.
+// SaveLeases persists the message leases of work queues that have order per key or a limit on their jobs in flight.
+// After a restart, a message that a consumer is still processing then continues to block the later messages of its key,
+// and to count toward the limit. Call it after Stopping, and before the connections are closed.
 func (e *Engine) SaveLeases(ctx context.Context) error {
 	select {
 	case err := <-e.coord.SaveLeases():

@@ -363,7 +363,7 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 // lease. The expiry does not count if no member held the lease (see NoMember). It does not count if holder is a gateway
 // either: a gateway renews its leases for as long as it runs, so an expiry says nothing about the message.
 func (b *Book) expiryUsesAttempt(c *Cursor, holder uint64) bool {
-	if c.opts.ByKey && holder == NoMember {
+	if c.opts.Shared && holder == NoMember {
 		return false
 	}
 	return b.Hosted == nil || !b.Hosted(c.key.Group, holder)

@@ -2,13 +2,14 @@ package ledger
 
 import (
 	"crypto/subtle"
+	"math"
 	"time"
 )
 
 // Leases normally exist only in memory. Before a planned stop or change of leader, the delivery loop saves the leases
-// of a ByKey cursor in the ledger, so that messages which are still being processed keep blocking their keys. Restore
-// turns each saved lease into a "detached" one, which no member holds. A member can also detach a lease before it
-// leaves. A detached lease lasts until one of these happens:
+// of some work queues in the ledger, so that messages which are still being processed keep blocking their keys, and keep
+// counting toward the queue's limit. Restore turns each saved lease into a "detached" one, which no member holds. A
+// member can also detach a lease before it leaves. A detached lease lasts until one of these happens:
 //
 //   - The member that held it resumes it, or returns and does not resume it.
 //   - Somebody who has its token acknowledges or fails the message.
@@ -26,8 +27,8 @@ var DetachedOwner = Owner{Member: NoMember, Epoch: 1}
 type LeaseToken = [16]byte
 
 // SavedLeases writes a cursor's leases to the ledger, so that they survive a restart or a change of leader. It can also
-// detach a lease, so that the lease outlives its member. It is for groups with order per key, and may be used only
-// after Book.Restore.
+// detach a lease, so that the lease outlives its member. It is for work queues, and may be used only after
+// Book.Restore.
 type SavedLeases struct {
 	cursor *Cursor
 	now    time.Duration
@@ -39,26 +40,34 @@ func SavedLeasesOf(c *Cursor, now time.Duration, wallMs uint64) SavedLeases {
 	return SavedLeases{c, now, wallMs}
 }
 
-// SaveAll queues a LeaseTable row for each lease that a member holds, and returns the number of rows.
-func (s SavedLeases) SaveAll() (n int) {
+// WholeLease is the grace period that lets a saved lease last until it expires.
+const WholeLease time.Duration = math.MaxInt64
+
+// SaveAll queues a LeaseTable row for each lease that a member holds, and returns the number of rows. graceOf returns a
+// member's grace period: how long its leases may last after Restore unless it resumes them. With 0 they are not saved.
+func (s SavedLeases) SaveAll(graceOf func(member uint64) time.Duration) (n int) {
 	w := &s.cursor.openSet
 	if w.countByState[leased] == 0 || !s.cursor.Recorded() {
 		return 0
 	}
 	l := w.iterAllLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
-		if w.leaseHolder(pos) != NoMember { // a lease without a member has its row already
-			s.queueLeaseRow(pos, LeaseToken{})
+		member := w.leaseHolder(pos)
+		if member == NoMember { // it has its row already
+			continue
+		}
+		if grace := graceOf(member); grace > 0 {
+			s.queueLeaseRow(pos, LeaseToken{}, grace)
 			n++
 		}
 	}
 	return n
 }
 
-// Save queues a LeaseTable row for a lease that a member has just renewed or resumed.
-func (s SavedLeases) Save(seq Sequence) {
+// Save queues a LeaseTable row for a lease that a member has just renewed or resumed. grace is as for SaveAll.
+func (s SavedLeases) Save(seq Sequence, grace time.Duration) {
 	pos, _ := s.cursor.openSet.find(seq)
-	s.queueLeaseRow(pos, LeaseToken{})
+	s.queueLeaseRow(pos, LeaseToken{}, grace)
 }
 
 // Detach takes a lease away from the member that Cursor.Select named, and keeps it in force without any member. left is
@@ -75,7 +84,7 @@ func (s SavedLeases) Detach(
 		return UnknownDelivery
 	}
 	s.startDetachedLease(pos, left)
-	s.queueLeaseRow(pos, token)
+	s.queueLeaseRow(pos, token, WholeLease)
 	return Settling
 }
 
@@ -102,11 +111,25 @@ func (s SavedLeases) Release(seq Sequence, member uint64) bool {
 	return ok
 }
 
-func (s SavedLeases) queueLeaseRow(pos uint64, token LeaseToken) {
+// ReleaseBefore ends the detached leases of the messages before first, without counting failed attempts.
+func (s SavedLeases) ReleaseBefore(first Sequence) {
+	w := &s.cursor.openSet
+	for pos := w.head; pos != w.tail && w.entryAt(pos).seq < first; pos++ {
+		if e := w.entryAt(pos); e.state == leased && w.leaseHolder(pos) == NoMember {
+			e.dueAt = 0
+			s.cursor.retries.enqueue(pos)
+		}
+	}
+}
+
+func (s SavedLeases) queueLeaseRow(pos uint64, token LeaseToken, grace time.Duration) {
 	w, q := &s.cursor.openSet, s.cursor.ensureEventQueue()
 	e := w.entryAt(pos)
 	leftMs := uint32(min(max((e.dueAt-s.now).Milliseconds(), 0), maxDelayMs))
-	row := leaseRow{member: w.leaseHolder(pos), deadlineUnixMs: s.wallMs + uint64(leftMs), remainingMs: leftMs, token: token}
+	row := leaseRow{
+		member: w.leaseHolder(pos), deadlineUnixMs: s.wallMs + uint64(leftMs),
+		remainingMs: uint32(min(int64(leftMs), grace.Milliseconds())), token: token,
+	}
 	q.leaseRowsToSave = append(q.leaseRowsToSave, queuedLeaseRow{e.seq, e.deliveryID, row})
 }
 
@@ -154,13 +177,17 @@ func (b *Book) restoreLeases(now time.Duration, wallMs uint64, fx *Effects) {
 		k, seq := parseMessageKey(key)
 		row, ok := decodeLeaseRow(value)
 		c := b.Cursor(k)
-		if !ok || c == nil || !c.opts.ByKey || row.deadlineUnixMs <= wallMs {
+		if !ok || c == nil || !c.opts.Shared || row.deadlineUnixMs <= wallMs {
 			continue
 		}
-		// The message is keyBlocked only because Restore does not know its key yet. It may be leased all the same: it
-		// has been delivered before, so it is the oldest open message of its key.
-		if pos, ok := c.openSet.findInState(seq, keyBlocked); ok {
-			// The wall clock may have been stepped back, so never grant more time than the lease had when it was saved.
+		state := waiting
+		if c.opts.ByKey {
+			// The message is keyBlocked only because Restore does not know its key yet. It may be leased all the same:
+			// it has been delivered before, so it is the oldest open message of its key.
+			state = keyBlocked
+		}
+		if pos, ok := c.openSet.findInState(seq, state); ok {
+			// remainingMs also bounds the lease if the wall clock has been stepped back.
 			leftMs := min(row.deadlineUnixMs-wallMs, uint64(row.remainingMs))
 			SavedLeasesOf(c, now, wallMs).startDetachedLease(pos, time.Duration(leftMs)*time.Millisecond)
 			fx.RestoredLeases = append(fx.RestoredLeases, RestoredLease{k, seq, row.member})

@@ -23,7 +23,7 @@ const (
 type leaseRow struct {
 	member         uint64 // who may resume the lease, or NoMember
 	deadlineUnixMs uint64 // when the lease expires
-	remainingMs    uint32 // how long the lease had left when it was saved
+	remainingMs    uint32 // the most time that Restore grants; no more than the lease had left when it was saved
 	token          LeaseToken
 }
 

@@ -316,6 +316,10 @@ const dropRemovedRetryInterval = 50 * time.Millisecond
 // no removed message is left.
 func (t *delayScheduler) dropRemovedMessages(rd *groupReader) {
 	oldest := ledgerSeq(rd.part.RetainedFrom())
+	if rd.group.limitsInFlight {
+		// Nobody may be left to finish a saved lease, which would keep its slot until it expires.
+		ledger.SavedLeasesOf(rd.cur, t.clock.leaseNow, t.clock.wallMs).ReleaseBefore(oldest)
+	}
 	rd.cur.Expire(oldest)
 	rd.adoptParcels()
 	if !rd.hasDropRetryTimer && !rd.cur.Expired(oldest) {

@@ -31,6 +31,7 @@ type groupDelivery struct {
 	filter              *tagFilter // nil if the group gets every message
 	maxAgeMs            uint64     // the age at which messages are skipped, or 0 for no limit
 	workQueue           *workQueue // nil unless the group is a work queue
+	limitsInFlight      bool       // the work queue has a limit on its jobs in flight
 	// readerSets has a single set of readers, except in a broadcast group, which has one for each member, sorted by
 	// member id.
 	readerSets  []*readerSet
@@ -262,8 +263,9 @@ func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 	opts := s.ledgerOptions(gs) // a new value, because the cursors point to the old one
 	g.cursorOptions, g.handoverTimeout, g.paused, g.filter =
 		&opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
-	if opts.ByKey {
-		s.usesKeyOrder.Store(true)
+	g.limitsInFlight = gs.Shared && gs.MaxInFlight > 0
+	if g.savesLeases() {
+		s.mayHaveLeasesToSave.Store(true)
 	}
 	g.maxAgeMs = uint64(gs.MaxAge.Milliseconds())
 	g.settingsUnconfirmed = s.isWithheld(g.id)

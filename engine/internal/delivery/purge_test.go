@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // purge does what the coordinator does, and calls meanwhile before the trim is committed.
@@ -17,8 +18,13 @@ func (r *timerRig) purge(meanwhile func()) {
 	}
 	r.s.DropPurgedParcels(topic, bounds, func(error) {})
 	meanwhile()
-	r.store.oldest = parts[0].First
-	r.s.SetFirstSequence(rigTopic, 0, r.store.oldest)
+	r.purgeBefore(parts[0].First)
+}
+
+// purgeBefore is the last step of a purge.
+func (r *rig) purgeBefore(first wal.Sequence) {
+	r.store.oldest = first
+	r.s.SetFirstSequence(rigTopic, 0, first)
 	r.s.DropRemovedMessages(rigTopic, 0)
 }
 

@@ -10,15 +10,18 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// leaseSaver preserves the leases of groups with order per key across a planned stop or change of leader, by saving
-// them in the ledger. Each loop has one; see ledger.SavedLeases.
+// leaseSaver preserves leases across a planned stop or change of leader, by saving them in the ledger. It does so for
+// the groups whose promises depend on which jobs are running; see groupDelivery.savesLeases. Each loop has one.
 type leaseSaver struct{ loop *Loop }
 
-// SaveLeases writes the leases of groups with order per key to the ledger, for the next leader or the next start. Call
-// it after BeginShutdown or after a handover has begun, when those groups no longer deliver. done is called, on any
-// goroutine, when the records are committed or cannot be. Any goroutine may call SaveLeases.
+// savesLeases reports whether the group has order per key or a limit on its jobs in flight.
+func (g *groupDelivery) savesLeases() bool { return g.cursorOptions.ByKey || g.limitsInFlight }
+
+// SaveLeases writes the leases of such groups to the ledger, for the next leader or the next start. Call it after
+// BeginShutdown or after a handover has begun, when those groups no longer deliver. done is called, on any goroutine,
+// when the records are committed or cannot be. Any goroutine may call SaveLeases.
 func (s *Service) SaveLeases(done func(error)) {
-	if !s.usesKeyOrder.Load() {
+	if !s.mayHaveLeasesToSave.Load() {
 		done(nil)
 		return
 	}
@@ -37,7 +40,23 @@ func (s *Service) isStoppingOrHandingOver() bool {
 
 // canSaveLeasesOf reports whether a reader's leases can be saved.
 func (k leaseSaver) canSaveLeasesOf(rd *groupReader) bool {
-	return rd.group.cursorOptions.ByKey && k.loop.topics.FeatureLevel() >= feature.SavedLeases.Level
+	return rd.group.savesLeases() && k.loop.topics.FeatureLevel() >= feature.SavedLeases.Level
+}
+
+// graceOf returns how long a member's saved leases may wait for it after the next start, or 0 if it cannot resume them.
+//
+// A member that does not reconnect to a restarted broker within rejoinTimeout is removed, and can resume nothing. Go
+// clients up to release 0.5.0 reconnect that slowly, and nothing that they send tells them from later ones. Only a
+// member that may be too busy to reconnect, or that stands for other workers, keeps its leases beyond that time.
+func (k leaseSaver) graceOf(g *groupDelivery, member uint64) time.Duration {
+	switch con := g.members[member]; {
+	case k.loop.service.cfg.Replica != nil, con == nil, con.sub.HostedByGateway, con.sub.MaySkipHeartbeats:
+		return ledger.WholeLease
+	case con.sub.WantsLeaseFrames:
+		return rejoinTimeout
+	default:
+		return 0
+	}
 }
 
 func (k leaseSaver) savedLeasesOf(rd *groupReader) ledger.SavedLeases {
@@ -49,7 +68,9 @@ func (k leaseSaver) saveAll(done func(error)) {
 	for _, cur := range d.ledger.stateMachine.Cursors() {
 		if rd := d.service.groups.readerOf(cur.Key()); rd != nil && k.canSaveLeasesOf(rd) &&
 			d.service.state.servesConsumers() {
-			saved += k.savedLeasesOf(rd).SaveAll()
+			saved += k.savedLeasesOf(rd).SaveAll(func(member uint64) time.Duration {
+				return k.graceOf(rd.group, member)
+			})
 		}
 	}
 	switch refusal := d.tableWriter.Unwritable(); {
@@ -69,7 +90,12 @@ func (k leaseSaver) saveRenewedIfStopping(rd *groupReader, seq ledger.Sequence) 
 	if !k.loop.service.isStoppingOrHandingOver() || !k.canSaveLeasesOf(rd) {
 		return ledger.Renewed
 	}
-	k.savedLeasesOf(rd).Save(seq)
+	member, _ := rd.cur.Holder(seq)
+	grace := k.graceOf(rd.group, member)
+	if grace == 0 {
+		return ledger.Renewed
+	}
+	k.savedLeasesOf(rd).Save(seq, grace)
 	return ledger.Settling
 }
 
@@ -100,7 +126,8 @@ func (k leaseSaver) onSettle(r *Request, m *protocol.Settle) {
 		return
 	}
 	at := slices.IndexFunc(p.readers, func(rd *groupReader) bool { return rd.group.name == m.Group })
-	if at < 0 || !k.canSaveLeasesOf(p.readers[at]) {
+	// A queue may still have saved leases after its limit was removed.
+	if at < 0 || p.readers[at].group.workQueue == nil {
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery, "")
 		return
 	}

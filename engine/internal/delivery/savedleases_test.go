@@ -33,7 +33,7 @@ func newBusyRig(t *testing.T, level feature.Level) *busyRig {
 	r.publishKey("a")
 	r.publishKey("a")
 	w := r.workers(1, 1)[0]
-	w.sub.WantsLeaseFrames = true
+	w.sub.WantsLeaseFrames, w.sub.MaySkipHeartbeats = true, true
 	r.apply(&metadata.MemberJoined{Group: jobsGroup, Member: w.sub.Member, MembershipEpoch: 1})
 	return &busyRig{r, w, w.wantAttempt(1)}
 }
@@ -103,6 +103,88 @@ func TestSavedLease_EndsOnTimeHoweverOftenTheBrokerRestarts(t *testing.T) {
 		r.restart()
 	}
 	r.wantNext(jobLease-30*time.Second, 1, 1)
+}
+
+func TestSavedLease_WaitsOnlyAsLongAsItsMemberMayResumeIt(t *testing.T) {
+	for name, c := range map[string]struct {
+		leases, silent, hosted, clustered bool
+		wait                              time.Duration
+	}{
+		"a member that cannot resume": {},
+		"an ordinary member":          {leases: true, wait: rejoinTimeout},
+		"a silent member":             {leases: true, silent: true, wait: jobLease - 20*time.Second},
+		"a gateway":                   {leases: true, hosted: true, wait: jobLease - 20*time.Second},
+		"a member of a cluster":       {leases: true, clustered: true, wait: jobLease - 20*time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newBusyRig(t, feature.Newest)
+			sub := r.busy.sub
+			sub.WantsLeaseFrames, sub.MaySkipHeartbeats, sub.HostedByGateway = c.leases, c.silent, c.hosted
+			if c.clustered {
+				r.s.cfg.Replica = new(Replica)
+			}
+			r.stop()
+			r.advanceTime(20 * time.Second)
+			r.restart()
+			r.wantNext(c.wait, 1, 1)
+		})
+	}
+}
+
+// newLimitedRig is newBusyRig for a queue without order, which may have one job in flight.
+func newLimitedRig(t *testing.T) *busyRig {
+	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true, MaxInFlight: 1, Lease: jobLease})
+	r.level = feature.Newest
+	r.publishTopics()
+	r.publishN(0, 2, 1)
+	w := r.workers(1, 1)[0]
+	w.sub.WantsLeaseFrames = true
+	r.apply(&metadata.MemberJoined{Group: jobsGroup, Member: w.sub.Member, MembershipEpoch: 1})
+	return &busyRig{r, w, w.wantAttempt(1)}
+}
+
+func TestSavedLease_KeepsItsSlotInALimitedQueue(t *testing.T) {
+	r := newLimitedRig(t)
+	r.detach(10*time.Minute, jobToken)
+	r.restart()
+	r.wantNext(10*time.Minute, 1, 1)
+}
+
+func TestSavedLease_OfALimitedQueueIsResumed(t *testing.T) {
+	r := newLimitedRig(t)
+	r.stop()
+	r.restart()
+	rival := r.workers(1, 16)[0]
+	r.settle(rejoinTimeout - time.Second)
+	r.busy.sub.ResumesLeases = true
+	r.s.OpenSub(r.busy.sub)
+	r.busy.wantResponse(r.busy.ack(&r.job, resumeFlags), nil)
+	r.busy.credit(r.busy.sub, protocol.CreditSet, 0, 0)
+	r.settle(jobLease - time.Second)
+	rival.want(0)
+}
+
+func TestSavedLease_CanBeSettledAfterTheLimitIsRemoved(t *testing.T) {
+	r := newLimitedRig(t)
+	r.detach(10*time.Minute, jobToken)
+	r.reconfigure(metadata.GroupSettings{Shared: true, Lease: jobLease})
+	r.sendSettle(protocol.Settle{Token: jobToken}, nil)
+	r.wantNext(0, 2, 1)
+}
+
+func TestSavedLease_LosesItsSlotInAPurge(t *testing.T) {
+	r := newLimitedRig(t)
+	r.detach(10*time.Minute, jobToken)
+	r.restart()
+	rival := r.workers(1, 16)[0]
+	r.settle(time.Minute)
+	rival.want(0)
+	r.purgeBefore(2)
+	r.settle(0)
+	if m := rival.wantAttempt(1); m.Sequence != 2 {
+		t.Fatalf("got sequence %d, want 2", m.Sequence)
+	}
+	r.wantRows(0)
 }
 
 func TestSavedLease_IncludesARenewalDuringTheStop(t *testing.T) {
@@ -205,6 +287,7 @@ func TestSavedLeases_MayNeedSeveralRecords(t *testing.T) {
 		r.publishKey(fmt.Sprint(key))
 	}
 	w := r.workers(1, 0)[0]
+	w.sub.WantsLeaseFrames = true
 	w.credit(w.sub, protocol.CreditSet, keys, 1<<20)
 	for held := 0; held < keys; held += len(w.take()) {
 		r.settle(0)

@@ -114,7 +114,7 @@ type Service struct {
 
 	lastDeliveryIDBlockEnd atomic.Uint64 // loops take blocks of ids from this counter; see deliveryIDIssuer
 	stopping               atomic.Bool
-	usesKeyOrder           atomic.Bool // a group with order per key has been opened
+	mayHaveLeasesToSave    atomic.Bool // savesLeases has been true for some group
 	bulkSendUntil          atomic.Int64
 }
 

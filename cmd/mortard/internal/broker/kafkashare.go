@@ -30,7 +30,7 @@ func (s *source) recallShareWorkers() error {
 	return nil
 }
 
-// stopShareWorkers gives the share consumers of queues with order per key a moment to finish their records.
+// stopShareWorkers gives the share consumers of ordered or limited queues a moment to finish their records.
 func (b *broker) stopShareWorkers() {
 	if srv := b.source.kafka.Load(); srv != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), recallTimeout)

@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// A node that stops detaches the leases of its receipts, and the leader keeps those with order per key. Any node can
-// then settle such a receipt without knowing it: the handle ends with the message's position, and the lease's token is
-// a hash of the handle and its owner's login.
+// A node that stops detaches the leases of its receipts, and the leader keeps those of queues with order per key or
+// a limit on the jobs in flight. Any node can then settle such a receipt without knowing it: the handle ends with the
+// message's position, and the lease's token is a hash of the handle and its owner's login.
 
 // detachTimeout bounds the wait for the leader to commit detached leases.
 const detachTimeout = 3 * time.Second
@@ -38,7 +39,7 @@ func leaseToken(owner Key, handle string) (token protocol.LeaseToken) {
 	return token
 }
 
-// Detach is Close for a node that stops. With order per key, each message stays leased until its receipt's deadline.
+// Detach is Close for a node that stops. In such a queue, each message stays leased until its receipt's deadline.
 // If the session belongs to a connection, nothing can report its worker's end any more, so the group's lease applies.
 func (t *Receipts[M]) Detach(owner Key) {
 	// The lock is held until the commit, so that a call which misses its receipt here finds it at the leader.

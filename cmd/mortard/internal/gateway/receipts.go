@@ -26,7 +26,7 @@ type ReceiptCounters struct {
 }
 
 // Drain waits while consumers keep finishing their messages, at most until ctx ends. A node that stops calls it after
-// its last delivery, because only receipts with order per key outlast the node.
+// its last delivery, because only receipts of ordered or limited queues outlast the node.
 func (n *ReceiptCounters) Drain(ctx context.Context) {
 	const poll, stallTimeout = 10 * time.Millisecond, time.Second
 	for held, since := n.Held.Load(), time.Now(); held > 0 && time.Since(since) < stallTimeout && ctx.Err() == nil; {

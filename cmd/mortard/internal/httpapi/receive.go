@@ -29,7 +29,7 @@ type receiveInput struct {
 }
 
 type receivedMessage struct {
-	Receipt   string `json:"receipt" doc:"For ack, nack or extend with the same token, on this node. With order per key, on any node once this one has stopped"`
+	Receipt   string `json:"receipt" doc:"For ack, nack or extend with the same token, on this node. With order per key or max_in_flight, on any node once this one has stopped"`
 	Partition uint16 `json:"partition" doc:"Numbered from 0"`
 	Sequence  uint64 `json:"sequence" doc:"The position in the partition, from 1"`
 	Attempt   uint16 `json:"attempt" doc:"1 for the first delivery, and one more after each failure"`

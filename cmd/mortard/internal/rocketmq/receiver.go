@@ -51,7 +51,7 @@ func newReceiver(stopping context.Context, g *gateway.Gateway, lookups *gateway.
 	return r
 }
 
-// detachReceipts lets the receipts with order per key outlast this node, and ends the others.
+// detachReceipts lets the receipts outlast this node if their queue saves leases, and ends the others.
 func (r *receiver) detachReceipts() {
 	var detaching sync.WaitGroup
 	for _, found := range r.byID.Range {

@@ -258,7 +258,7 @@ func (f *fetchRequest) joinQueue(to *sessionTopic) refusal {
 		return f.retriableRefusal(r.message)
 	}
 	to.recall = nil
-	if settings.ByKey() {
+	if settings.ByKey() || settings.MaxInFlight > 0 {
 		to.recall = &f.session.term.recall
 		if !to.recall.tryRegister(to, f.session) {
 			return refusal{}

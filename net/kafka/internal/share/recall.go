@@ -26,13 +26,14 @@ const (
 	slowRecallThreshold = time.Second
 )
 
-// workerRecall takes the workers out of the work queues with order per key, before a planned leader transfer or a stop.
-// Each worker is a sessionTopic. A recalled worker gets no more records, and leaves its queue when it holds none.
+// workerRecall takes the workers out of work queues before a planned leader transfer or a stop. It applies to the queues
+// with order per key or a limit on their jobs in flight. Each worker is a sessionTopic. A recalled worker gets no more
+// records, and leaves its queue when it holds none.
 //
 // The recall is needed because a share consumer's locks cannot move to the next leader, as native leases do. Kafka's
 // clients keep processing a former leader's records but drop their acknowledgements, so the next leader could not learn
-// when a key is free. A worker that takes too long is overdue, and is removed from its queue while its locks stay in
-// force. Each lock blocks its key until it expires, and the record is then delivered again.
+// when a key or a slot is free. A worker that takes too long is overdue, and is removed from its queue while its locks
+// stay in force. Each lock keeps its key and its slot until it expires, and the record is then delivered again.
 //
 // A recall has two phases, so that one long job does not stop all queues. In the first phase, a worker that has left
 // may join again. The final phase begins when every worker has left once or is overdue, and lets no worker join. It is
@@ -47,7 +48,7 @@ type workerRecall struct {
 	entries                 map[*sessionTopic]*recallEntry
 }
 
-// recallEntry is the recall state of a worker that is in a queue with order per key, or is joining one.
+// recallEntry is the recall state of a worker that is in such a queue, or is joining one.
 type recallEntry struct {
 	session *session
 	// recalledAt is when the worker was told to leave. It is zero if the worker has joined since the current phase
@@ -56,7 +57,7 @@ type recallEntry struct {
 	overdue    bool
 }
 
-// PrepareLeaderTransfer makes share consumers leave the work queues that have order per key; see workerRecall. It
+// PrepareLeaderTransfer makes share consumers leave the work queues to which workerRecall applies. It
 // returns an error while any of them still holds records of such a queue, and nil once none does. It does not block.
 func (co *Coordinator) PrepareLeaderTransfer() error {
 	if t := co.refreshTerm(); t != nil {
@@ -65,7 +66,7 @@ func (co *Coordinator) PrepareLeaderTransfer() error {
 	return nil
 }
 
-// PrepareStop makes share consumers permanently leave the work queues that have order per key. It waits until they have
+// PrepareStop makes share consumers permanently leave those work queues. It waits until they have
 // left or ctx ends.
 func (co *Coordinator) PrepareStop(ctx context.Context) {
 	if t := co.refreshTerm(); t != nil {
@@ -109,7 +110,7 @@ func (r *workerRecall) startOrExtend() error {
 		}
 	}
 	if awaited != nil {
-		return fmt.Errorf("member %q of share group %q still holds records with order per key",
+		return fmt.Errorf("member %q of share group %q still holds records that would keep their keys or slots",
 			awaited.key.member, awaited.key.group)
 	}
 	return nil
@@ -140,7 +141,7 @@ func (r *workerRecall) markOverdueWorkers(now time.Time) (s *session) {
 		}
 		if !o.overdue && r.waitedTooLong(f, now.Sub(o.recalledAt)) {
 			o.overdue = true
-			r.log.Warn("no longer waiting for a share consumer; its records hold their keys until their locks expire",
+			r.log.Warn("no longer waiting for a share consumer; its records stay locked until their locks expire",
 				logevent.KafkaRecallOverdue.Attr(),
 				slog.String("group", o.session.key.group), slog.String("member", o.session.key.member))
 		}
@@ -180,7 +181,7 @@ func (r *workerRecall) recordLimit(f *sessionTopic) int {
 	return workqueue.MaxHeld
 }
 
-// tryRegister adds a worker that is about to join a queue with order per key. It returns false during a recall's final
+// tryRegister adds a worker that is about to join such a queue. It returns false during a recall's final
 // phase.
 func (r *workerRecall) tryRegister(f *sessionTopic, s *session) bool {
 	r.mu.Lock()

@@ -24,7 +24,7 @@ type sessionTopic struct {
 	// session.
 	partitionInSession []bool
 
-	// recall is nil unless the work queue has order per key.
+	// recall is nil unless the work queue has order per key, or a limit on its jobs in flight.
 	recall *workerRecall
 	// renewsLocks is set once the client has renewed a lock. slowToRecall is set if the worker took at least
 	// slowRecallThreshold to leave its queue during a workerRecall. Neither needs the session's mutex.
