@@ -208,3 +208,35 @@ func TestCancelMarks_CountUpToTheNextMark(t *testing.T) {
 		}
 	}
 }
+
+func TestCancel_FreesOnlyAnIDWhoseMessageWasPurgedBeforeItWasDue(t *testing.T) {
+	r := newOnceRig(t, plainQueue)
+	r.publishOnce("ran", 0, storedAs(1))
+	r.publishOnce("nearly due", time.Second, storedAs(2))
+	r.publishOnce("by id", time.Hour, storedAs(3))
+	r.publishOnce("by position", time.Hour, storedAs(4))
+	r.purgeBefore(5)
+	r.cancel("ran", 0, protocol.CodeUnknownMessage)
+	r.cancel("nearly due", 0, protocol.CodeUnknownMessage)
+	r.cancel("by id", 4, protocol.CodeUnknownMessage)
+	r.cancel("", 3, protocol.CodeUnknownMessage)
+	r.publishOnce("by id", 0, duplicateOf(3))
+
+	r.cancel("by id", 0, nil)
+	r.cancel("by id", 0, nil)
+	r.cancel("by position", 4, nil)
+	r.cancel("by position", 4, nil)
+	r.wantOutcomes(r.ask(onceRequestOf(0, "ran", "by id", "by position")), duplicateOf(1), storedAs(5), storedAs(6))
+	r.wantJobs(r.workers(1, 16)[0].fakeClient, 5, 6)
+}
+
+func TestCancel_TheJobIsAtOnceNoLongerTheOldest(t *testing.T) {
+	r := newOnceRig(t, plainQueue)
+	r.publishN(0, 2, 1)
+	r.wantOldestDue(1, 10*time.Second, false)
+	r.cancel("", 1, nil)
+	if job := r.queueStats().OldestDue; job != nil && job.Sequence == 1 {
+		t.Errorf("the oldest job is %+v", job)
+	}
+	r.wantOldestDue(2, 20*time.Second, false)
+}

@@ -218,10 +218,10 @@ func (rd *groupReader) earliestDelayedJob() (job dueJob) {
 }
 
 // oldestDueStats returns the statistics of the reader's oldest due job from the latest sample, or nil if the sample has
-// no job that is due. The loops must be paused.
+// no job that is due, or its job has been cancelled since. The loops must be paused.
 func (rd *groupReader) oldestDueStats() *stat.OldestDue {
 	s := rd.oldestDueSample
-	if s.oldestJob.seq == 0 {
+	if s.oldestJob.seq == 0 || rd.cancelStateOf(s.oldestJob.seq) == jobs.Cancelled {
 		return nil
 	}
 	stage, untilMs := rd.cur.Progress(s.oldestJob.seq).Stage, rd.loop.wallMs

@@ -55,6 +55,8 @@ type cancelRequest struct {
 	topic   *port.Topic
 	part    *logread.Partition
 	message logread.StoredMessage
+	// wasPurged is set if the message was removed before it was due. Only its id is left to free.
+	wasPurged bool
 }
 
 // cancelWrite is a table write that marks messages as cancelled, with the requests that wait for it.
@@ -143,6 +145,9 @@ func (x *canceller) startRead(q *cancelRequest) {
 		switch {
 		case err != nil:
 			x.respondToCancel(q, x.Node.ReadRefusal(err))
+		case q.message.StoredAtMs == 0 && x.ids.mayFreeUnread(idKey(q.topic, q.Partition, q.ID), q.Sequence):
+			// The message was purged before any consumer could get it, so its id can safely be used again.
+			q.stage, q.wasPurged, q.message.ID = cancelReadDone, true, q.ID
 		case q.message.StoredAtMs == 0, len(q.ID) > 0 && !bytes.Equal(q.ID, q.message.ID):
 			x.respondToCancel(q, port.NewRefusal(protocol.CodeUnknownMessage, ""))
 		default:
@@ -168,7 +173,10 @@ func (x *canceller) cancelOrRespond(q *cancelRequest, w *cancelWrite) {
 		len(x.repairedRowKeys) > 0:
 		return
 	}
-	refusal := x.Readers.CheckCancel(q.part, seq, &q.message)
+	var refusal *port.Refusal
+	if !q.wasPurged {
+		refusal = x.Readers.CheckCancel(q.part, seq, &q.message)
+	}
 	if refusal == nil && x.marks.proposedRows[row] == nil {
 		refusal = x.addRow(w, row)
 	}

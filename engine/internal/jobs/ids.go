@@ -17,6 +17,8 @@ const (
 	// minCancelledWindowMs is the minimum time for which the row of a cancelled id is kept. During that time, a
 	// repeated CANCEL by id succeeds.
 	minCancelledWindowMs = 5 * 60 * 1000
+	// maxClockSkewMs is how far the clock of an earlier leader may have been ahead.
+	maxClockSkewMs = 5000
 )
 
 // idRow is a value of ledger.DedupTable. It expires windowMs after dueMs.
@@ -68,6 +70,13 @@ func (x *idTable) find(key ledger.PackedKey) (idRow, bool) {
 		return idRow{}, false
 	}
 	return decodeIDRow(value), true
+}
+
+// mayFreeUnread reports whether an id belongs to the message with the given sequence, and that message cannot run:
+// either it is cancelled already, or it is due so far in the future that no leader can have delivered it.
+func (x *idTable) mayFreeUnread(key ledger.PackedKey, sequence uint64) bool {
+	row, ok := x.find(key)
+	return ok && row.sequence == sequence && (row.cancelled || row.dueMs > x.clock.WallMs()+maxClockSkewMs)
 }
 
 func (x *idTable) rowExpired(key *ledger.PackedKey, value []byte) bool {
