@@ -142,6 +142,7 @@ func Open(opts Options) (*Engine, error) {
 		DeliveryMaxAttempts:     opts.DeliveryMaxAttempts,
 		DeliveryLease:           opts.DeliveryLease,
 		PollMaxWait:             opts.PollMaxWait,
+		DedupMaxIDs:             opts.DedupMaxIDs,
 		CreditInitialCount:      opts.CreditInitialCount,
 		MetadataSnapshotRecords: opts.MetadataSnapshotRecords,
 		RetentionEvery:          opts.RetentionEvery,

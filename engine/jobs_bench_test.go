@@ -18,12 +18,16 @@ import (
 // table. Run it with -benchtime=1x.
 func BenchmarkQuietTopicBesideIDs(b *testing.B) {
 	for _, c := range []struct{ held, churnPerTick, ticks int }{
-		{0, 0, 4000}, {262_000, 0, 4000}, {0, 20, 19_000}, {220_000, 20, 19_000},
+		{0, 0, 4000}, {262_000, 0, 4000}, {2_000_000, 0, 4000},
+		{0, 20, 19_000}, {220_000, 20, 19_000}, {2_000_000, 20, 19_000},
 	} {
 		b.Run(fmt.Sprintf("held=%d/churn=%d", c.held, 1000*c.churnPerTick), func(b *testing.B) {
 			dir := b.TempDir()
 			o := DefaultOptions(dir)
 			o.Logger = slog.New(slog.DiscardHandler)
+			if c.held > o.DedupMaxIDs {
+				o.DedupMaxIDs = 1 << 21
+			}
 			e := mustOpen(b, o)
 			defer mustClose(b, e)
 			p := newPeer(b, e)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/ring"
@@ -62,6 +63,8 @@ type Options struct {
 	DeliveryMaxAttempts int
 	// DeliveryLease is how long a delivery may stay unacknowledged by default.
 	DeliveryLease time.Duration
+	// DedupMaxIDs is how many message ids each shard holds in order to detect duplicates.
+	DedupMaxIDs int
 	// PollMaxWait is the longest time that a PULL request may wait for messages.
 	PollMaxWait time.Duration
 	// CreditInitialCount is the credit, in messages, with which a consumer starts by default.
@@ -137,6 +140,7 @@ func DefaultOptions(dir string) Options {
 		DeliveryMaxAttempts:     5,
 		DeliveryLease:           30 * time.Second,
 		PollMaxWait:             5 * time.Second,
+		DedupMaxIDs:             jobs.DefaultMaxIDs,
 		CreditInitialCount:      256,
 		MetadataSnapshotRecords: 8192,
 		DLQRetention:            72 * time.Hour,
@@ -209,6 +213,8 @@ func (o *Options) Validate() error {
 		"partition_default_count is %d: use 1 to %d", o.PartitionDefaultCount, maxPartitionsPerTopic)
 	check(o.DeliveryMaxAttempts >= 1, "delivery_max_attempts is %d: use at least 1", o.DeliveryMaxAttempts)
 	check(o.DeliveryLease > 0, "delivery_lease_ms is %v: use at least 1", o.DeliveryLease)
+	check(o.DedupMaxIDs >= jobs.LowestMaxIDs && o.DedupMaxIDs <= jobs.HighestMaxIDs,
+		"dedup_max_ids is %d: use %d to %d", o.DedupMaxIDs, jobs.LowestMaxIDs, jobs.HighestMaxIDs)
 	check(o.PollMaxWait >= time.Millisecond, "poll_max_wait_ms is %v: use at least 1", o.PollMaxWait)
 	check(o.CreditInitialCount >= 1 && o.CreditInitialCount <= 65535, "credit_initial_count is %d: use 1 to 65535", o.CreditInitialCount)
 	check(o.RetentionEvery >= 0, "the retention check interval is %v: it must not be negative", o.RetentionEvery)

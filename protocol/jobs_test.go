@@ -38,6 +38,15 @@ func TestJobFrames_HaveFixedBytesAndRejectOtherLengths(t *testing.T) {
 		partition + "0000000000000004 01 69": &Cancel{1, 2, 3, 4, []byte("i")},
 		"0001 0000000000000002 01":           &PubOnceResult{[]OnceOutcome{{2, OnceDuplicate}}},
 		"0000000000000007":                   &CancelResult{7},
+		partition + "0001 800003e8 00000000 0000000000000000 00000001 62": &PubOnce{
+			1, 2, 3, []OnceMessage{{1000 | OnceDropResend, 0, 0, []byte("b")}},
+		},
+		partition + "0000000000000004 0005 00000006 01 6d 01 67": &Delayed{1, 2, 3, 4, 5, 6, []byte("m"), []byte("g")},
+		"0000000000000009 0001 0000000000000001 0000000000000002 00000003 01 69 00000001 6b 00000001 76": &DelayedResult{
+			9, []DelayedMessage{{1, 2, 3, []byte("i"), []byte("k"), []byte("v")}},
+		},
+		partition + "0000000000000004":           &Cancelled{1, 2, 3, 4},
+		"0000000000000009 0001 0000000000000005": &CancelledResult{9, []uint64{5}},
 		"0000000000000009 01 0001 0001 0000000000000002 0003 0000000000000004 0000000000000005 01 63": &RunningResult{
 			9, true, []RunningMessage{{1, 2, 3, 4, 5, "c"}},
 		},
@@ -65,6 +74,11 @@ func TestJobFrames_RejectValuesBeyondTheirLimits(t *testing.T) {
 		"a long window":     &PubOnce{Messages: []OnceMessage{{WindowMs: MaxDedupWindowMs + 1, Batch: one}}},
 		"a bare due time":   &PubOnce{Messages: []OnceMessage{{WindowMs: 1000, DueMs: 1, Batch: one}}},
 		"too many bytes":    &PubOnce{Messages: []OnceMessage{half, half}},
+		"a bare flag":       &PubOnce{Messages: []OnceMessage{{WindowMs: OnceDropResend, Batch: one}}},
+		"an empty page":     &Delayed{Group: one},
+		"a long page":       &Delayed{Group: one, Limit: MaxListedDelayed + 1},
+		"long values":       &Delayed{Group: one, Limit: 1, ValueBytes: MaxDelayedValueBytes + 1},
+		"no group":          &Delayed{Limit: 1},
 		"nothing to find":   &Cancel{},
 		"a list with force": &Retries{Action: RetriesRunning, Group: one, Flags: RetriesForce},
 	} {
@@ -80,6 +94,19 @@ func FuzzPubOnce(f *testing.F) {
 		var m PubOnce
 		if m.Decode(payload) == nil && !bytes.Equal(m.AppendFrame(nil)[HeaderSize:], payload) {
 			t.Errorf("%x is encoded differently: %+v", payload, m)
+		}
+	})
+}
+
+func FuzzJobLists(f *testing.F) {
+	f.Add((&Delayed{Limit: 1, Group: []byte("g")}).AppendFrame(nil)[HeaderSize:])
+	f.Add((&Cancelled{From: 1}).AppendFrame(nil)[HeaderSize:])
+	f.Add(make([]byte, 10))
+	f.Fuzz(func(t *testing.T, payload []byte) {
+		for _, m := range []jobPayload{new(Delayed), new(DelayedResult), new(Cancelled), new(CancelledResult)} {
+			if m.Decode(payload) == nil && !bytes.Equal(encodeJobPayload(t, m), payload) {
+				t.Errorf("%x is encoded differently: %+v", payload, m)
+			}
 		}
 	})
 }

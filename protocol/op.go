@@ -47,6 +47,8 @@ var opNames = [...]string{
 	OpSettle:     "SETTLE",
 	OpPubOnce:    "PUB_ONCE",
 	OpCancel:     "CANCEL",
+	OpDelayed:    "DELAYED",
+	OpCancelled:  "CANCELLED",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

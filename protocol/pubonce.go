@@ -16,6 +16,11 @@ const (
 	MaxDedupWindowMs = 7 * 24 * 60 * 60 * 1000
 )
 
+// OnceDropResend is a bit of OnceMessage.WindowMs, and needs FeatureJobLists. It is for protocols whose clients resend
+// a message after a timeout. The message is then a duplicate only of one with the same id, due time and value, and the
+// window begins with the publish. Its id is not held for other messages, nor for a CANCEL without a sequence.
+const OnceDropResend uint32 = 1 << 31
+
 // OnceMessage is one message of a PubOnce.
 type OnceMessage struct {
 	WindowMs uint32
@@ -65,10 +70,11 @@ func (m *PubOnce) Decode(payload []byte) error {
 	m.Messages = m.Messages[:0]
 	bytesLeft := MaxPubOnceBytes
 	for count := r.onceCount(); count > 0 && r.err == nil; count-- {
-		msg := OnceMessage{
-			WindowMs: r.within("window_ms", MinDedupWindowMs, MaxDedupWindowMs),
-			DelayMs:  r.within("delay_ms", 0, MaxDelayMs), DueMs: r.u64("due_ms"),
+		msg := OnceMessage{WindowMs: r.u32("window_ms")}
+		if ms := msg.WindowMs &^ OnceDropResend; ms < MinDedupWindowMs || ms > MaxDedupWindowMs {
+			r.fail("window_ms", r.off-4, fmt.Sprintf("is %d, outside %d..%d", ms, MinDedupWindowMs, MaxDedupWindowMs))
 		}
+		msg.DelayMs, msg.DueMs = r.within("delay_ms", 0, MaxDelayMs), r.u64("due_ms")
 		if msg.DueMs != 0 && msg.DelayMs == 0 {
 			r.fail("due_ms", r.off-8, "needs a delay_ms")
 		}

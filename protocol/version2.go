@@ -34,8 +34,10 @@ const (
 	OpSettle
 	OpPubOnce
 	OpCancel
+	OpDelayed
+	OpCancelled
 
-	lastOpV2 = OpCancel
+	lastOpV2 = OpCancelled
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.

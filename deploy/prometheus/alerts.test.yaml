@@ -664,12 +664,12 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, instance: bad}
-            exp_annotations: {summary: 'bad is close to its limit of message ids; shorten the dedup windows'}
+            exp_annotations: {summary: 'bad is close to its limit of message ids; see mortarmq_topic_dedup_ids, or raise dedup_max_ids'}
       - alertname: MortarMQIDTableFull
         eval_time: 12m
         exp_alerts:
           - exp_labels: {severity: critical, instance: bad}
-            exp_annotations: {summary: 'bad refuses messages with new ids; shorten the dedup windows'}
+            exp_annotations: {summary: 'bad refuses messages with new ids; see mortarmq_topic_dedup_ids, or raise dedup_max_ids'}
       - alertname: MortarMQCancelTableFilling
         eval_time: 10m
         exp_alerts:

@@ -309,12 +309,12 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} is close to its limit of message ids; shorten the dedup windows'
+          summary: '{{ $labels.instance }} is close to its limit of message ids; see mortarmq_topic_dedup_ids, or raise dedup_max_ids'
       - alert: MortarMQIDTableFull
         expr: increase(mortarmq_dedup_refused_total[5m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} refuses messages with new ids; shorten the dedup windows'
+          summary: '{{ $labels.instance }} refuses messages with new ids; see mortarmq_topic_dedup_ids, or raise dedup_max_ids'
       - alert: MortarMQCancelTableFilling
         expr: mortarmq_cancel_table_usage_ratio > 0.8
         for: 5m

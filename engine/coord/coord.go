@@ -38,6 +38,8 @@ type Options struct {
 	// MaxOpen limits the messages that are in flight or waiting for a retry, summed over all groups and partitions
 	// (default 4 Mi). Delayed messages have a separate limit of the same size. See ledger.Room.
 	MaxOpen int
+	// DedupMaxIDs is how many message ids each shard holds (default 262,144).
+	DedupMaxIDs int
 	// PollMaxWait is the longest that a PULL request may wait for messages (default 5 s).
 	PollMaxWait time.Duration
 	// CreditInitialCount is the credit window, in messages, of a SUB that specifies none (default 256). The default
@@ -328,7 +330,7 @@ func (c *Coordinator) createLoops(log Log) {
 		JournalOf: c.layout.JournalOf, Sleepers: sleepers,
 		DefaultLease: o.DeliveryLease, DefaultMaxAttempts: o.DeliveryMaxAttempts,
 		RevocationGraceTime: partitionDrainTimeout + drainLeaseMargin,
-		PollMaxWait:         o.PollMaxWait, MaxOpenMessages: o.MaxOpen,
+		PollMaxWait:         o.PollMaxWait, MaxOpenMessages: o.MaxOpen, MaxDedupIDs: o.DedupMaxIDs,
 		TailCacheBytes: o.TailBytes, Seed: o.Seed, IsClustered: !o.hasNoPeers(), Replica: o.Replica,
 		UsesTestLimits: o.TinyTimers,
 	})

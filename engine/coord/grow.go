@@ -52,6 +52,7 @@ func (c *catalog) growTopic(d *declareRequest, t *metadata.Topic) error {
 			c.opts.Logger.Info("partitions added; keys are now spread over all of them",
 				logevent.PartitionsAdded.Attr(), "topic", t.Name, "partitions", t.Partitions, "added", result.Added)
 			c.membership.growTopic(t)
+			c.warnIfIDsAreHeld(t)
 		}
 		respond(err)
 	})
@@ -107,5 +108,14 @@ func (m *membership) growTopic(t *metadata.Topic) {
 	for _, h := range m.groupsOfTopic(t.ID) {
 		m.loopPauser.ensurePaused().OnPartitionsAdded(h.id)
 		m.deliverGroupEvent(h, &group.Event{Kind: group.Grow, Partitions: int(t.Partitions)})
+	}
+}
+
+// warnIfIDsAreHeld logs that a topic which has grown may no longer recognize repeats. An id is held in its message's
+// partition, to which the message's key may no longer lead.
+func (c *catalog) warnIfIDsAreHeld(t *metadata.Topic) {
+	if ids := c.membership.loopPauser.ensurePaused().DedupIDCount(t.ID); ids > 0 {
+		c.opts.Logger.Warn("the topic holds message ids; a repeat of a message with a key may now be stored again",
+			logevent.DedupKeysMoved.Attr(), "topic", t.Name, "ids", ids)
 	}
 }

@@ -105,6 +105,8 @@ type TopicStats struct {
 	// TimerSpans counts the ranges of sequences in which groups wait for delayed messages. TimerStored counts the
 	// delayed messages that the timer store keeps because their segments were removed. Both are 0 on a follower.
 	TimerSpans, TimerStored uint64
+	// DedupIDs counts the message ids that are held to detect duplicates.
+	DedupIDs uint64
 	// Messages is the number of stored messages. It includes those that compaction and the timer store keep in parcels,
 	// and those of aborted transactions.
 	Messages uint64

@@ -117,6 +117,7 @@ func (b *statsBuilder) topicStats(t *metadata.Topic) TopicStats {
 	b.loopPauser.ensurePaused().FillTopicStats(&n)
 	ts.Produced, ts.ProducedBytes, ts.Delivered = n.Produced, n.ProducedBytes, n.Delivered
 	ts.Dropped, ts.DLQ, ts.TimerSpans, ts.TimerStored = n.Dropped, n.DLQ, n.Timers.Spans, n.Timers.Stored
+	ts.DedupIDs = n.DedupIDs
 	ts.Compaction, ts.Messages = b.compaction.statsOf(t, n.Compaction), n.Messages
 	for _, part := range n.Parcels {
 		ts.Parcels = append(ts.Parcels, ParcelShare(part))

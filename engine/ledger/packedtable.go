@@ -109,6 +109,16 @@ func (t *PackedTable) Bytes() int { return t.Len() * t.rowBytes }
 // TopicLen returns the number of rows that have the topic and incarnation of key.
 func (t *PackedTable) TopicLen(key PackedKey) int { return t.rowCountByTopic[key.topicPrefix()] }
 
+// LargestTopic returns the id of the topic that has the most rows, and their number. Of several it returns the lowest.
+func (t *PackedTable) LargestTopic() (id uint16, rows int) {
+	for prefix, n := range t.rowCountByTopic { // the result does not depend on the order
+		if topic := binary.BigEndian.Uint16(prefix[:]); n > rows || (n == rows && topic < id) {
+			id, rows = topic, n
+		}
+	}
+	return id, rows
+}
+
 // Get returns the value of a key, or nil. The caller borrows it until the table changes.
 func (t *PackedTable) Get(key PackedKey) []byte {
 	i, ok := t.indexByKey[key]
@@ -150,9 +160,13 @@ func (t *PackedTable) apply(kind Kind, c *RowChange) error {
 	return nil
 }
 
+func (t *PackedTable) makeIndexes(rows int) {
+	t.indexByKey, t.rowCountByTopic = make(map[PackedKey]int32, rows), make(map[[topicPrefixBytes]byte]int)
+}
+
 func (t *PackedTable) put(key PackedKey, value []byte) {
 	if t.indexByKey == nil {
-		t.indexByKey, t.rowCountByTopic = make(map[PackedKey]int32), make(map[[topicPrefixBytes]byte]int)
+		t.makeIndexes(0)
 	}
 	i, ok := t.indexByKey[key]
 	if !ok {
@@ -231,6 +245,9 @@ func (b *Book) loadPackedTables(data []byte) error {
 			return fmt.Errorf("table %d is empty, out of order or not packed", id)
 		}
 		previous, data = id, data[5:]
+		if t.Len() == 0 {
+			t.makeIndexes(min(int(rows), len(data)/t.rowBytes)) // growing a large map would slow the start
+		}
 		for i := range rows {
 			if len(data) >= t.rowBytes {
 				t.put(PackedKey(data), data[packedRowKeyBytes:t.rowBytes])

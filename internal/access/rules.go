@@ -59,6 +59,7 @@ const (
 	Transact                    // publish as a member of a producer group: publish and groups
 
 	UseTransactionalID // a request about the Kafka transactional id in Group: groups and any publish pattern
+	ReadGroup          // read the messages that a group waits for: Read and DescribeGroup
 )
 
 // Need is what a request asks for. Names that the action does not use are ignored.
@@ -87,6 +88,8 @@ func (u *User) allows(n Need, own bool) bool {
 		return len(u.Consume) > 0 && u.Groups.Match(n.Group)
 	case DescribeGroup:
 		return u.joins(n, own) || u.Admin.Match(n.Topic) || (tracksRedrive(n) && u.Consume.Match(n.Topic))
+	case ReadGroup:
+		return u.joins(n, own) || (u.Consume.Match(n.Topic) && u.Admin.Match(n.Topic))
 	case CreateGroup:
 		return u.joins(n, own) || u.Admin.Match(n.Topic)
 	case ManageGroup:
@@ -121,7 +124,7 @@ func (u *User) lacks(n Need, topic string) string {
 			return group
 		}
 		return `a "publish" grant for ` + topic
-	case Read, Join, DescribeGroup, CreateGroup:
+	case Read, Join, DescribeGroup, CreateGroup, ReadGroup:
 		if u.Consume.Match(n.Topic) {
 			return group
 		}

@@ -41,3 +41,18 @@ var FileTokens func(path string, read func() string) (option any)
 // PublishDenial asks through a *client.Client whether its user may publish to a topic, without publishing. It returns
 // the broker's ErrAccessDenied, or nil if the user may or that cannot be determined.
 var PublishDenial func(ctx context.Context, client any, topic string) error
+
+// PublishUnlessResent is PublishOnceBatch of a *client.Client with protocol.OnceDropResend. It takes a []client.Record
+// and returns a []client.OnceResult. An error means that nothing was sent.
+var PublishUnlessResent func(ctx context.Context, client any, topic string, records any) (results any, err error)
+
+// ListDelayed sends a DELAYED request through a *client.Client, and also returns the topic's partition count. It sets
+// the request's topic.
+var ListDelayed func(
+	ctx context.Context, client any, topic string, m protocol.Delayed,
+) (result protocol.DelayedResult, partitions uint16, err error)
+
+// ListCancelled sends a CANCELLED request to the leader, through a *client.Client.
+var ListCancelled func(
+	ctx context.Context, client any, topic string, partition uint16, from uint64,
+) (protocol.CancelledResult, error)

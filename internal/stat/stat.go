@@ -24,6 +24,7 @@ type Topic struct {
 
 	Messages  uint64 `json:"messages" doc:"Messages that are stored now, including aborted ones and the gaps of an import"`
 	DiskBytes uint64 `json:"disk_bytes" doc:"Bytes that one copy of its messages and indexes takes on disk"`
+	DedupIDs  uint64 `json:"dedup_ids,omitempty" doc:"Message ids that are held so that a repeat stores nothing"`
 
 	// Kafka has the Kafka configs that are set. Retention is dormant while their cleanup.policy lacks "delete".
 	Kafka map[string]string `json:"kafka,omitempty"`

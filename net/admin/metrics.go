@@ -274,6 +274,7 @@ func (e *emitter) topic(t *coord.TopicStats) {
 	e.emit(topicQueued, float64(t.QueuedBytes), t.Name)
 	e.emit(timerSpans, float64(t.TimerSpans), t.Name)
 	e.emit(timerStored, float64(t.TimerStored), t.Name)
+	e.emit(topicDedupIDs, float64(t.DedupIDs), t.Name)
 	e.compaction(t)
 	if t.Route != nil {
 		e.emit(retentionWait, t.RetentionWait.Seconds(), t.Name)

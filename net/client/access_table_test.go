@@ -97,6 +97,8 @@ var operations = []struct {
 	{"publish once", wire(&protocol.PubOnce{
 		TopicID: ordersID, Messages: []protocol.OnceMessage{{WindowMs: 1000, Batch: oneMessage(batch.None)}},
 	}), publishers},
+	{"list delayed", wire(&protocol.Delayed{TopicID: ordersID, Limit: 1, Group: []byte("billing")}), members},
+	{"list cancelled", wire(&protocol.Cancelled{TopicID: ordersID}), readers},
 	{"cancel by id", wire(&protocol.Cancel{TopicID: ordersID, ID: []byte("a")}), publishers},
 	{"cancel by id and position", wire(&protocol.Cancel{TopicID: ordersID, Sequence: 1, ID: []byte("a")}), publishers},
 	{"cancel by position", wire(&protocol.Cancel{TopicID: ordersID, Sequence: 1}), admins},

@@ -141,7 +141,7 @@ func (c *conn) Mixed() bool { return c.hasPublishedOrRead.Load() }
 func (c *conn) notePublishOrRead(op protocol.Op) {
 	switch op {
 	case protocol.OpPub, protocol.OpPubBatch, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpPull, protocol.OpFetch,
-		protocol.OpPrefetched, protocol.OpQuery, protocol.OpPubOnce, protocol.OpCancel:
+		protocol.OpPrefetched, protocol.OpQuery, protocol.OpPubOnce, protocol.OpCancel, protocol.OpDelayed:
 		if !c.hasPublishedOrRead.Load() {
 			c.hasPublishedOrRead.Store(true)
 		}

@@ -90,6 +90,19 @@ func requirementOf(op protocol.Op, payload []byte) (accessRequirement, error) {
 		return accessRequirement{Need: need, topic: parseTopicRefPrefix(payload), usesPublishQuota: true}, nil
 	case protocol.OpCancel:
 		return cancelRequirement(payload)
+	case protocol.OpDelayed:
+		var m protocol.Delayed
+		if err := m.Decode(payload); err != nil {
+			return accessRequirement{}, err
+		}
+		need := access.Need{Action: access.ReadGroup, Group: string(m.Group)}
+		return accessRequirement{Need: need, topic: parseTopicRefPrefix(payload), usesConsumeQuota: true}, nil
+	case protocol.OpCancelled:
+		var m protocol.Cancelled
+		if err := m.Decode(payload); err != nil {
+			return accessRequirement{}, err
+		}
+		return accessRequirement{Need: access.Need{Action: access.Read}, topic: parseTopicRefPrefix(payload)}, nil
 	case protocol.OpTxPrepare:
 		var m protocol.TxPrepare
 		if err := m.Decode(payload); err != nil {

@@ -49,8 +49,8 @@ func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
 }
 
 // PrepareTransfer prepares for a leader transfer. It returns an error while share consumers still hold records from
-// work queues with order per key, because a change of leader could then reorder a key's records. It does not block, so
-// the caller must repeat it until it returns nil.
+// work queues with order per key or a limit on their jobs in flight, because a change of leader could then reorder a
+// key's records or exceed the limit. It does not block, so the caller must repeat it until it returns nil.
 func (s *Server) PrepareTransfer() error { return s.shareCoordinator.PrepareLeaderTransfer() }
 
 // PrepareStop is like PrepareTransfer, but for a shutdown: delivery does not resume, and it blocks until share

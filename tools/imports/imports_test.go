@@ -96,7 +96,8 @@ var allowed = map[string]string{
 		"engine/internal/trim engine/internal/compact engine/internal/port engine/internal/txn engine/internal/delivery",
 	"engine": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap engine/coord " +
 		"engine/internal/incarnation engine/internal/producer engine/internal/port engine/internal/shard " +
-		"engine/internal/logread engine/internal/runloop engine/internal/delivery engine/internal/txnrange",
+		"engine/internal/logread engine/internal/runloop engine/internal/delivery engine/internal/txnrange " +
+		"engine/internal/jobs",
 
 	"net/peer":                      "engine/peerwire engine/replica",
 	"net/client":                    "engine/coord net/client/internal/sendring",

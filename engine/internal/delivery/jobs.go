@@ -15,6 +15,7 @@ type jobsHost struct{ loop *Loop }
 func newJobsManager(d *Loop) *jobs.Manager {
 	host := jobsHost{d}
 	return jobs.New(jobs.Config{
+		MaxIDs: d.service.cfg.MaxDedupIDs, Logger: d.log,
 		Topics: d.topics, Ledger: &d.tableWriter, Responder: &d.responder, Finder: d.messageFinder,
 		Clock: host, Node: host, Partitions: host, Readers: host,
 	})
@@ -84,4 +85,14 @@ func (s *Service) JobStats() (sum jobs.Stats) {
 		d.jobs.AddStats(&sum)
 	}
 	return sum
+}
+
+// DedupIDCount returns how many message ids of a topic all journals hold.
+func (s *Service) DedupIDCount(topic uint16) (count uint64) {
+	if t, ok := s.cfg.Topics.Topic(topic); ok {
+		for _, d := range s.loops {
+			count += uint64(d.jobs.IDCount(&t))
+		}
+	}
+	return count
 }

@@ -45,7 +45,9 @@ func (r *onceRig) commitWrites() {
 			rec := m.Record
 			rec.Sequence, rec.TimestampMs = wal.Sequence(len(r.store.records[0])+1), r.wallMs
 			binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceOffset:], uint64(rec.Sequence))
-			binary.BigEndian.PutUint64(w.Changes.Bytes()[m.DueTimeOffset:], dueMs(&rec))
+			if m.DueTimeOffset != 0 {
+				binary.BigEndian.PutUint64(w.Changes.Bytes()[m.DueTimeOffset:], dueMs(&rec))
+			}
 			r.store.records[0] = append(r.store.records[0], rec)
 		}
 		if len(w.Messages) > 0 {

@@ -52,6 +52,7 @@ type Loop struct {
 	timerStore           *timerstore.Store
 	nativeTxnManager     *txn.Manager
 	jobs                 *jobs.Manager
+	jobLister            jobLister
 	publishToAckLatency  latencyWindow
 	deliveryLatencyMeter deliveryLatencyMeter
 	// parcelUsages has the usage of the two hidden topics: compact.ParcelTopic at index 0 and TimerTopic at index 1.
@@ -176,6 +177,7 @@ func newLoop(s *Service, journal int) *Loop {
 	d.piggybackQueue.responder = &d.responder
 	d.compactor = newCompactor(d)
 	d.jobs = newJobsManager(d)
+	d.jobLister.loop = d
 	return d
 }
 

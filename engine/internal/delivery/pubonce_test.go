@@ -189,3 +189,38 @@ func TestPubOnce_ALeaderWithoutItsLeaseReportsNoDuplicate(t *testing.T) {
 	r.s.cfg.Replica = node
 	r.app.wantResponse(r.ask(onceRequestOf(0, "a")), protocol.CodeReadOnlyDegraded)
 }
+
+// resendOf returns a request with protocol.OnceDropResend for a message that is due at dueMs.
+func (r *onceRig) resendOf(id string, dueMs uint64) *protocol.PubOnce {
+	m := onceRequestOf(time.Duration(dueMs-r.wallMs)*time.Millisecond, id)
+	m.Messages[0].WindowMs |= protocol.OnceDropResend
+	m.Messages[0].DueMs = dueMs
+	return m
+}
+
+func TestPubOnce_AResendIsDroppedOnlyForItsWindowAndHoldsNoID(t *testing.T) {
+	r := newOnceRig(t, plainQueue)
+	due := r.wallMs + 3_600_000
+	r.wantOutcomes(r.ask(r.resendOf("a", due)), storedAs(1))
+	r.cancel("a", 0, protocol.CodeUnknownMessage)
+	r.cancel("a", 1, nil)
+	r.restart()
+	r.pass(rigWindow)
+	r.wantOutcomes(r.ask(r.resendOf("a", due)), duplicateOf(1))
+	r.wantOutcomes(r.ask(r.resendOf("a", due+1)), storedAs(2))
+	r.publishOnce("a", time.Hour, storedAs(3))
+	r.pass(time.Millisecond)
+	r.wantOutcomes(r.ask(r.resendOf("a", due)), storedAs(4))
+}
+
+func TestPubOnce_ResendsLeaveMostOfTheTableToIDs(t *testing.T) {
+	r := newOnceRig(t, plainQueue)
+	r.holdIDs(rigTopic, jobs.DefaultMaxIDs/4-1)
+	due := r.wallMs + 3_600_000
+	r.wantOutcomes(r.ask(r.resendOf("a", due)), storedAs(1))
+	r.wantOutcomes(r.ask(r.resendOf("b", due)), protocol.OnceOutcome{Status: protocol.OnceTableFull})
+	r.publishOnce("b", 0, storedAs(2))
+	if s := r.s.JobStats(); s.RefusedIDs != 0 {
+		t.Errorf("%+v", s)
+	}
+}

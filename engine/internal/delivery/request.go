@@ -85,6 +85,10 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 		err = d.nativeTxnManager.Handle(r, payload)
 	case protocol.OpPubOnce, protocol.OpCancel:
 		err = d.jobs.Handle(r, payload)
+	case protocol.OpDelayed:
+		err = d.jobLister.listDelayed(r, payload)
+	case protocol.OpCancelled:
+		err = d.jobLister.listCancelled(r, payload)
 	default:
 		err = protocol.CodeUnknownOp
 	}

@@ -35,7 +35,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Config configures a Service. Every field but IsClustered, Replica and UsesTestLimits is required.
+// Config configures a Service. Every field but MaxDedupIDs, IsClustered, Replica and UsesTestLimits is required.
 type Config struct {
 	Host      Host
 	Topics    *port.RegistryHolder
@@ -59,7 +59,9 @@ type Config struct {
 	// memory of recent rounds. Both are divided among the loops; see newLoop.
 	MaxOpenMessages int
 	TailCacheBytes  int64
-	Seed            uint64
+	// MaxDedupIDs limits the message ids of each journal. 0 means jobs.DefaultMaxIDs.
+	MaxDedupIDs int
+	Seed        uint64
 	// IsClustered is set in a cluster, where other nodes have the messages that are missing here.
 	IsClustered bool
 	// Replica is nil on a standalone broker.

@@ -36,7 +36,7 @@ type (
 	TopicStats struct {
 		ID                                               uint16
 		Produced, ProducedBytes, Delivered, Dropped, DLQ uint64
-		Messages                                         uint64
+		Messages, DedupIDs                               uint64
 		Parcels                                          []ParcelSpaceUsage
 		Timers                                           TimerStats
 		Compaction                                       compact.Stats
@@ -256,6 +256,7 @@ func (g *GroupStats) findMember(member uint64) (at int, ok bool) {
 // FillTopicStats fills in the counters of t.
 func (s *Service) FillTopicStats(t *TopicStats) {
 	s.addParcelUsage(t)
+	t.DedupIDs = s.DedupIDCount(t.ID)
 	for i := range t.Parts {
 		p := s.existingPartition(t.ID, uint16(i))
 		if p == nil {

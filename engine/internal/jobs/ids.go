@@ -6,14 +6,18 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/batch"
 )
 
 const (
-	// DefaultMaxIDs is how many message ids the table of one journal holds. A topic with fewer than SmallTopicIDLimit ids
-	// may exceed that limit by up to SmallTopicExtraIDs, so that one busy topic cannot block the others.
+	// DefaultMaxIDs is the default of Config.MaxIDs. A topic with fewer than SmallTopicIDLimit ids may exceed that limit
+	// by up to SmallTopicExtraIDs, so that one busy topic cannot block the others.
 	DefaultMaxIDs      = 1 << 18
 	SmallTopicExtraIDs = 1 << 16
 	SmallTopicIDLimit  = 1 << 14
+	// These bound Config.MaxIDs. The largest table takes less than half of wal.MaxSnapshotBytes.
+	LowestMaxIDs  = 1 << 16
+	HighestMaxIDs = 1 << 23
 	// minCancelledWindowMs is the minimum time for which the row of a cancelled id is kept. During that time, a
 	// repeated CANCEL by id succeeds.
 	minCancelledWindowMs = 5 * 60 * 1000
@@ -53,6 +57,16 @@ func (r idRow) encode() (b [ledger.DedupValueBytes]byte) {
 func idKey(t *port.Topic, partition uint16, id []byte) ledger.PackedKey {
 	sum := sha256.Sum256(id)
 	return ledger.NewPackedKey(t.ID, t.Incarnation, partition, [16]byte(sum[:]))
+}
+
+// resendKey returns the table key for a message with protocol.OnceDropResend. It equals no idKey, because an id is
+// UTF-8 and so cannot begin with the byte 0xff.
+func resendKey(t *port.Topic, partition uint16, m *batch.Message, dueMs uint64) ledger.PackedKey {
+	id, hash := m.Headers.Get(batch.IDHeader), sha256.New()
+	hash.Write(binary.BigEndian.AppendUint64([]byte{0xff, byte(len(id))}, dueMs))
+	hash.Write(id)
+	hash.Write(m.Value)
+	return ledger.NewPackedKey(t.ID, t.Incarnation, partition, [16]byte(hash.Sum(nil)))
 }
 
 // idTable is the table of message ids with which PUB_ONCE detects duplicates in the partitions of one journal.

@@ -7,6 +7,8 @@
 package jobs
 
 import (
+	"cmp"
+	"log/slog"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
@@ -18,6 +20,9 @@ import (
 
 // Config is what a Manager needs from the loop that runs it.
 type Config struct {
+	// MaxIDs is how many message ids the journal holds. 0 means DefaultMaxIDs.
+	MaxIDs     int
+	Logger     *slog.Logger
 	Topics     *port.RegistryHolder
 	Ledger     Ledger
 	Clock      Clock
@@ -95,6 +100,7 @@ type Manager struct {
 
 // New returns the manager of a journal.
 func New(cfg Config) *Manager {
+	cfg.MaxIDs = cmp.Or(cfg.MaxIDs, DefaultMaxIDs)
 	m := &Manager{
 		Marks: Marks{rowLockingTable: newRowLockingTable(cfg.Ledger, ledger.CancelTable), parts: cfg.Partitions},
 		ids:   idTable{rowLockingTable: newRowLockingTable(cfg.Ledger, ledger.DedupTable), clock: cfg.Clock},
@@ -126,6 +132,11 @@ func (m *Manager) HasRows() bool { return m.ids.Len() > 0 || m.Marks.Len() > 0 }
 func (m *Manager) HasRowsOfTopic(p *logread.Partition) bool {
 	key := m.Marks.rowKeyOf(p, 0)
 	return m.ids.TopicLen(key)+m.Marks.TopicLen(key) > 0
+}
+
+// IDCount returns how many ids of a topic the journal holds.
+func (m *Manager) IDCount(t *port.Topic) int {
+	return m.ids.TopicLen(ledger.NewPackedKey(t.ID, t.Incarnation, 0, [16]byte{}))
 }
 
 // Tick proposes the writes that are ready, and returns when to call it again, or 0. A request that waits for a locked
@@ -168,7 +179,7 @@ type Stats struct {
 // AddStats adds the journal's counts to sum. A usage is that of the fullest journal.
 func (m *Manager) AddStats(sum *Stats) {
 	sum.IDs += uint64(m.ids.Len())
-	sum.IDTableUsage = max(sum.IDTableUsage, float64(m.ids.Len())/DefaultMaxIDs)
+	sum.IDTableUsage = max(sum.IDTableUsage, float64(m.ids.Len())/float64(m.publisher.MaxIDs))
 	sum.CancelTableUsage = max(sum.CancelTableUsage, float64(m.Marks.Len())/MaxMarkRows)
 	sum.Duplicates += m.publisher.duplicateCount
 	sum.RefusedIDs += m.publisher.refusedIDCount

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 const (
@@ -14,6 +15,8 @@ const (
 	SequencesPerMarkRow = 8 * ledger.CancelValueBytes
 	// MaxMarkRows is the most rows that the cancel table of one journal may have.
 	MaxMarkRows = 1 << 16
+	// maxListedRange is the most sequences that one call of List examines.
+	maxListedRange = 256 * SequencesPerMarkRow
 )
 
 // cancelBitmap is the value of a row in ledger.CancelTable. It has a bit, or mark, for each of SequencesPerMarkRow
@@ -134,6 +137,26 @@ func (x *Marks) CountUncancelled(p *logread.Partition, seq ledger.Sequence, limi
 		n += uint32(run)
 	}
 	return limit
+}
+
+// List returns the cancelled messages of p from a sequence on, as far as the limits of one response allow.
+func (x *Marks) List(p *logread.Partition, from ledger.Sequence) (result protocol.CancelledResult) {
+	seq, end := from, ledger.Sequence(p.Last)+1
+	if from < end {
+		end = min(end, from+maxListedRange)
+	}
+	for seq < end && len(result.Sequences) < protocol.MaxListedCancelled {
+		if n := x.CountUncancelled(p, seq, uint32(end-seq)); n > 0 {
+			seq += ledger.Sequence(n)
+			continue
+		}
+		if x.StateOf(p, seq) == Cancelled {
+			result.Sequences = append(result.Sequences, uint64(seq))
+		}
+		seq++
+	}
+	result.Next = uint64(seq)
+	return result
 }
 
 // rowExpired reports whether every node has removed the cancelled messages of a row, so that the row can be deleted. It

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -24,6 +25,10 @@ const (
 	// onceOverheadBytes is added to each message's size when it is counted toward maxQueuedOnceBytes and
 	// maxUncommittedOnceBytes. It accounts for the message's table row and record header.
 	onceOverheadBytes = 128
+	// A message with protocol.OnceDropResend gets a row only if its topic has less than this fraction of the table.
+	resendShareDivisor = 4
+	// fullWarningIntervalMs is the minimum time between two warnings that the table of ids is full.
+	fullWarningIntervalMs = 60_000
 )
 
 // oncePublisher serves PUB_ONCE. One write stores a request's new messages together with their ids.
@@ -39,6 +44,7 @@ type oncePublisher struct {
 	uncommittedIDsByTopic map[uint16]int
 
 	duplicateCount, refusedIDCount uint64
+	nextFullWarningMs              uint64
 }
 
 // onceRequest is a PUB_ONCE in progress.
@@ -87,7 +93,7 @@ func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 		if m.DelayMs > 0 && topic.Settings.Compacted() {
 			return port.NewRefusal(protocol.CodeInvalidTopic, port.CompactedNoDelayText)
 		}
-		id, err := soleMessageID(m.Batch)
+		message, err := soleMessage(m.Batch)
 		if err != nil {
 			code, ok := protocol.CodeOf(err)
 			if !ok {
@@ -95,30 +101,34 @@ func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 			}
 			return port.NewRefusal(code, fmt.Sprintf("message %d of %d: %v", i+1, len(q.Messages), err))
 		}
-		q.idKeys[i] = idKey(topic, q.Partition, id)
+		if dropsResend(&m) {
+			q.idKeys[i] = resendKey(topic, q.Partition, &message, m.DueMs)
+		} else {
+			q.idKeys[i] = idKey(topic, q.Partition, message.Headers.Get(batch.IDHeader))
+		}
 	}
 	return nil
 }
 
-// soleMessageID validates a batch of PUB_ONCE, and returns the id of its message.
-func soleMessageID(b []byte) ([]byte, error) {
+func dropsResend(m *protocol.OnceMessage) bool { return m.WindowMs&protocol.OnceDropResend != 0 }
+
+// soleMessage validates a batch of PUB_ONCE, and returns its message.
+func soleMessage(b []byte) (m batch.Message, err error) {
 	h, err := batch.ParseHeader(b)
 	if err != nil {
-		return nil, err
+		return m, err
 	}
 	if h.Count != 1 || h.Codec != batch.None {
-		return nil, errors.New("each batch of PUB_ONCE must hold one uncompressed message")
+		return m, errors.New("each batch of PUB_ONCE must hold one uncompressed message")
 	}
 	if _, err := batch.Validate(b, nil); err != nil {
-		return nil, err
+		return m, err
 	}
-	var m batch.Message
 	batch.NextMessage(b[batch.HeaderLen+h.TagsLen:], &h, &m)
-	id := m.Headers.Get(batch.IDHeader)
-	if len(id) == 0 {
-		return nil, errors.New("a message that is published once needs an id of 1 to 255 bytes")
+	if len(m.Headers.Get(batch.IDHeader)) == 0 {
+		return m, errors.New("a message that is published once needs an id of 1 to 255 bytes")
 	}
-	return id, nil
+	return m, nil
 }
 
 // startQueued starts the queued requests in order, as far as maxUncommittedOnceBytes allows. A request stays queued
@@ -157,7 +167,7 @@ func (x *oncePublisher) start(q *onceRequest) {
 		case x.ids.lockedRows[key] && !mutant.Is("uncommitted-id-ignored"):
 			// An earlier message of this same request has the id.
 			q.result.Outcomes[i].Status = protocol.OnceDuplicate
-		case x.reserveRow(q, key):
+		case x.reserveRow(q, i):
 			x.addMessage(w, q, i)
 		default:
 			q.result.Outcomes[i].Status = protocol.OnceTableFull
@@ -169,14 +179,21 @@ func (x *oncePublisher) start(q *onceRequest) {
 	w.propose(x.Ledger, func(refusal *port.Refusal) { x.finish(q, refusal) })
 }
 
-// reserveRow reports whether the id table has space for key. If the key needs a new row, it reserves that row until
+// reserveRow reports whether the id table has space for message i. If it needs a new row, it reserves that row until
 // finish is called.
-func (x *oncePublisher) reserveRow(q *onceRequest, key ledger.PackedKey) bool {
+func (x *oncePublisher) reserveRow(q *onceRequest, i int) bool {
+	key := q.idKeys[i]
 	if x.ids.Get(key) != nil {
 		return true
 	}
-	limit := DefaultMaxIDs
-	if x.ids.TopicLen(key)+x.uncommittedIDsByTopic[q.topic.ID] < SmallTopicIDLimit {
+	limit := x.MaxIDs
+	switch topicIDs := x.ids.TopicLen(key) + x.uncommittedIDsByTopic[q.topic.ID]; {
+	case dropsResend(&q.Messages[i]):
+		// The message can be published without a row, so it must not crowd out the ids that applications rely on.
+		if topicIDs >= limit/resendShareDivisor {
+			return false
+		}
+	case topicIDs < SmallTopicIDLimit:
 		limit += SmallTopicExtraIDs
 	}
 	if x.ids.Len()+x.uncommittedIDCount >= limit {
@@ -188,18 +205,23 @@ func (x *oncePublisher) reserveRow(q *onceRequest, key ledger.PackedKey) bool {
 	return true
 }
 
-// addMessage adds message i and its row to w. The shard fills in the row's sequence and due time.
+// addMessage adds message i and its row to w. The shard fills in the row's sequence. It also replaces the
+// row's time with the due time, unless the window begins with the publish.
 func (x *oncePublisher) addMessage(w *rowWrite, q *onceRequest, i int) {
 	m := &q.Messages[i]
-	value := idRow{windowMs: m.WindowMs}.encode()
+	value := idRow{dueMs: x.Clock.WallMs(), windowMs: m.WindowMs &^ protocol.OnceDropResend}.encode()
 	w.set(&x.ids.rowLockingTable, q.idKeys[i], value[:])
 	valueAt := w.Changes.Len() - len(value)
-	w.Messages = append(w.Messages, port.WriteMessage{
+	message := port.WriteMessage{
 		Topic: q.topic.ID, Partition: q.Partition, Incarnation: q.topic.Incarnation,
 		// The record has no producer id, so it does not disturb the producers' sequences.
 		Record: wal.Record{Flags: wal.FlagBatch, DelayMs: m.DelayMs, Value: m.Batch}, DueMs: m.DueMs,
-		SequenceOffset: valueAt, DueTimeOffset: valueAt + idRowDueOffset,
-	})
+		SequenceOffset: valueAt,
+	}
+	if !dropsResend(m) {
+		message.DueTimeOffset = valueAt + idRowDueOffset
+	}
+	w.Messages = append(w.Messages, message)
 }
 
 // finish responds to a request whose write has committed or was refused.
@@ -214,7 +236,10 @@ func (x *oncePublisher) finish(q *onceRequest, refusal *port.Refusal) {
 	for i := range q.result.Outcomes {
 		o := &q.result.Outcomes[i]
 		if o.Status == protocol.OnceTableFull {
-			x.refusedIDCount++
+			if !dropsResend(&q.Messages[i]) {
+				x.refusedIDCount++
+				x.warnTableFull(q.topic)
+			}
 			continue
 		}
 		if o.Status == protocol.OnceDuplicate {
@@ -225,6 +250,19 @@ func (x *oncePublisher) finish(q *onceRequest, refusal *port.Refusal) {
 		}
 	}
 	x.respond(&q.request, &q.result, nil)
+}
+
+// warnTableFull logs which topic has filled the table. The response cannot say so, because the publisher may lack the
+// permission to see that topic.
+func (x *oncePublisher) warnTableFull(refused *port.Topic) {
+	if x.Clock.WallMs() < x.nextFullWarningMs {
+		return
+	}
+	x.nextFullWarningMs = x.Clock.WallMs() + fullWarningIntervalMs
+	id, count := x.ids.LargestTopic()
+	largest, _ := x.Topics.Topic(id)
+	x.Logger.Warn("the table of message ids is full; refusing new ids", logevent.DedupTableFull.Attr(),
+		"topic", refused.Name, "largest_topic", largest.Name, "largest_topic_ids", count, "dedup_max_ids", x.MaxIDs)
 }
 
 func (x *oncePublisher) refuseQueued(refusal *port.Refusal) {

@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// SweepInterval is the time between two sweeps of a table.
+	// SweepInterval is the time between two sweeps of a table. It is multiplied by the number of times that the table
+	// holds DefaultMaxIDs rows, so that a larger table costs no more CPU time.
 	SweepInterval = time.Second
 	// A sweep examines at most sweptRowsPerTurn rows in a turn, and deletes at most deletedRowsPerWrite in a write.
 	sweptRowsPerTurn    = 1024
@@ -91,7 +92,7 @@ func (x *expiredRowSweeper) tick(now time.Duration) time.Duration {
 	default:
 		x.remainingRowCount = x.table.Len()
 	}
-	x.nextSweepAt = now + SweepInterval
+	x.nextSweepAt = now + SweepInterval*time.Duration(max(x.table.Len()/DefaultMaxIDs, 1))
 	for n := min(x.remainingRowCount, sweptRowsPerTurn); n > 0 && len(x.deletionCandidates) < deletedRowsPerWrite; n-- {
 		x.remainingRowCount--
 		if key, value := x.table.At(x.remainingRowCount); x.isObsolete(key, value) {

@@ -35,9 +35,9 @@ type dispatchRule struct {
 	// mayBeOvertaken reports whether a request changes nothing that the delivery loops depend on, so that later
 	// requests may overtake it.
 	mayBeOvertaken func(payload []byte) bool
-	// followerMayServe reports whether a node that does not lead may serve a request. A follower may serve any QUERY
-	// or ROUTE. Any other request must explicitly accept a follower, because clients rely on a follower's refusal to
-	// find the leader.
+	// followerMayServe reports whether a node that does not lead may serve a request. A follower may serve any QUERY,
+	// CANCELLED or ROUTE. Any other request must explicitly accept a follower, because clients rely on a follower's
+	// refusal to find the leader.
 	followerMayServe func(payload []byte) bool
 }
 
@@ -57,6 +57,8 @@ var dispatchRulesByOp = [256]dispatchRule{
 	protocol.OpSettle:    {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12},
 	protocol.OpPubOnce:   {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12},
 	protocol.OpCancel:    {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12},
+	protocol.OpDelayed:   {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12},
+	protocol.OpCancelled: {owner: OwnerLoop, topicOffset: 2, partitionOffset: 12, followerMayServe: matchAnyPayload},
 	protocol.OpCredit:    {owner: OwnerLoop},
 	protocol.OpPull:      {owner: OwnerLoop},
 	protocol.OpTxListen:  {owner: OwnerPausedLoop},

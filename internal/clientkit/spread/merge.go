@@ -120,6 +120,7 @@ func (m *merger) topic(r stat.Route) stat.Topic {
 
 func addTopic(sum, t *stat.Topic) {
 	sum.Produced += t.Produced
+	sum.DedupIDs += t.DedupIDs
 	sum.Bytes += t.Bytes
 	sum.Delivered += t.Delivered
 	sum.Dropped += t.Dropped

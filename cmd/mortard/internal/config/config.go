@@ -53,6 +53,7 @@ type Config struct {
 	DeliveryMaxAttempts     int
 	DeliveryLeaseMs         int64
 	PollMaxWaitMs           int64
+	DedupMaxIDs             int
 	CreditInitialCount      int
 	MetadataSnapshotRecords int
 	// DLQRetentionMs is the retention of dead-letter topics that set none. 0 is forever.
@@ -140,6 +141,7 @@ func Default() Config {
 		DeliveryMaxAttempts:     e.DeliveryMaxAttempts,
 		DeliveryLeaseMs:         e.DeliveryLease.Milliseconds(),
 		PollMaxWaitMs:           e.PollMaxWait.Milliseconds(),
+		DedupMaxIDs:             e.DedupMaxIDs,
 		CreditInitialCount:      e.CreditInitialCount,
 		MetadataSnapshotRecords: e.MetadataSnapshotRecords,
 		DLQRetentionMs:          e.DLQRetention.Milliseconds(),
@@ -285,6 +287,7 @@ func (c *Config) EngineOptions(log *slog.Logger) engine.Options {
 	o.PartitionDefaultCount = c.PartitionDefaultCount
 	o.DeliveryMaxAttempts = c.DeliveryMaxAttempts
 	o.DeliveryLease = time.Duration(min(c.DeliveryLeaseMs, maxLeaseMs)) * time.Millisecond
+	o.DedupMaxIDs = c.DedupMaxIDs
 	o.PollMaxWait = time.Duration(min(c.PollMaxWaitMs, maxLeaseMs)) * time.Millisecond
 	o.CreditInitialCount = c.CreditInitialCount
 	o.MetadataSnapshotRecords = c.MetadataSnapshotRecords

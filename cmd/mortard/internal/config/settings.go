@@ -39,6 +39,8 @@ var settings = []setting{
 			"groups with the rocketmq retry schedule default to 17, ordered groups to no limit"},
 	{"delivery_lease_ms", "1ms to 7d", func(c *Config) any { return &c.DeliveryLeaseMs },
 		"time to acknowledge a message before it is redelivered"},
+	{"dedup_max_ids", "65536 to 8388608", func(c *Config) any { return &c.DedupMaxIDs },
+		"message ids that each shard holds for publishing once; a million take about 250 MiB of memory"},
 	{"poll_max_wait_ms", "1ms to 65535ms", func(c *Config) any { return &c.PollMaxWaitMs },
 		"maximum time that a PULL waits for messages"},
 	{"credit_initial_count", "1 to 65535", func(c *Config) any { return &c.CreditInitialCount },
