@@ -28,7 +28,7 @@ type CancelTarget struct {
 	// Together with a position, ID must match the id of the message at that position, however it was published.
 	ID string
 	// Key and Murmur2 determine the message's partition, so they must be what it was published with. They are ignored
-	// if Sequence or InPartition is set.
+	// if Sequence or InPartition is set. If the topic has grown, Cancel also looks where the key led before.
 	Key     []byte
 	Murmur2 bool
 	// Partition and Sequence are the message's position, unless Sequence is 0.
@@ -88,10 +88,21 @@ func (m CancelTarget) cancel(ctx context.Context, c *Client, topic string) (Canc
 	if err != nil {
 		return CancelResult{}, err
 	}
-	if m.Sequence == 0 && !m.InPartition {
-		m.Partition = t.partitionOf(m.Key, m.ID, m.Murmur2)
+	if m.Sequence != 0 || m.InPartition {
+		return m.cancelInPartition(ctx, t)
 	}
-	if t, err = t.ensurePartition(ctx, m.Partition); err != nil {
+	var result CancelResult
+	for _, m.Partition = range t.partitionsOf(m.Key, m.ID, m.Murmur2) {
+		if result, err = m.cancelInPartition(ctx, t); !errors.Is(err, ErrUnknownMessage) {
+			break
+		}
+	}
+	return result, err
+}
+
+func (m CancelTarget) cancelInPartition(ctx context.Context, t *cachedTopic) (CancelResult, error) {
+	t, err := t.ensurePartition(ctx, m.Partition)
+	if err != nil {
 		return CancelResult{}, err
 	}
 	var result protocol.CancelResult

@@ -67,7 +67,7 @@ type FindResult struct {
 
 // Find returns the stored messages of a topic that have the given key or id. If the topic has the setting "index", the
 // broker reads little more than the matches; otherwise it scans the topic. The result is the same either way, and
-// includes messages that are delayed or already acknowledged.
+// includes messages that are delayed, cancelled or already acknowledged.
 //
 // In a cluster, Find works as long as one node is healthy; see WithReadPreference. The error is ErrUnknownTopic if the
 // topic does not exist, and ErrBrokerTooOld if the broker cannot search.
@@ -286,6 +286,9 @@ func (f *finder) sendQuery(l *readConn) (r protocol.QueryResult, err error) {
 	}
 	if s.Err() != nil {
 		return r, fmt.Errorf("partition %d: %w", f.placementPartitionBase+q.Partition, s.Err())
+	}
+	if err := markCancelled(l, q.Partition, messages[len(f.result.Messages):]); err != nil {
+		return r, err
 	}
 	f.resultBytes += len(frame.Records)
 	f.result.Messages, f.result.Scanned = messages, f.result.Scanned+r.Scanned

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -137,14 +138,29 @@ func (t *cachedTopic) routingPartitionCount(key []byte) uint16 {
 }
 
 func (t *cachedTopic) partitionOf(key []byte, id string, murmur2 bool) uint16 {
-	switch {
-	case len(key) == 0:
+	if len(key) == 0 {
 		return protocol.Route([]byte(id), t.idPartitionCount)
-	case murmur2:
-		return murmur2Partition(key, t.keyPartitionCount)
-	default:
-		return protocol.Route(key, t.keyPartitionCount)
 	}
+	return partitionOfKey(key, t.keyPartitionCount, murmur2)
+}
+
+// partitionsOf returns the partitions in which a message may have been stored, beginning with that of partitionOf. The
+// broker knows only a topic's first and current partition counts, so each count between them is tried.
+func (t *cachedTopic) partitionsOf(key []byte, id string, murmur2 bool) []uint16 {
+	partitions := []uint16{t.partitionOf(key, id, murmur2)}
+	for count := t.keyPartitionCount - 1; len(key) > 0 && count >= t.idPartitionCount; count-- {
+		if p := partitionOfKey(key, count, murmur2); !slices.Contains(partitions, p) {
+			partitions = append(partitions, p)
+		}
+	}
+	return partitions
+}
+
+func partitionOfKey(key []byte, count uint16, murmur2 bool) uint16 {
+	if murmur2 {
+		return murmur2Partition(key, count)
+	}
+	return protocol.Route(key, count)
 }
 
 // ensurePartition returns t if it has the partition. Otherwise it looks the topic up again, because it may have grown.

@@ -26,7 +26,8 @@ var (
 	// can. It also matches protocol.CodeQuotaExceeded.
 	ErrIDTableFull error = &Error{Code: protocol.CodeQuotaExceeded, RequestOp: protocol.OpPubOnce,
 		Message: "the broker cannot hold more ids, so the message was not stored: " +
-			"try again when some have expired, and use shorter windows"}
+			"a delayed message holds its id until it is due, and then for its window; " +
+			"the broker's log names the topic with the most ids, and its setting dedup_max_ids raises the limit"}
 )
 
 // OnceOptions are the options of PublishOnce.
@@ -156,10 +157,11 @@ func (e *onceEncoder) encode(r *Record) (m protocol.OnceMessage, err error) {
 
 // onceCall is one call of PublishOnceBatch. Its slices have an element for each record.
 type onceCall struct {
-	opts     OnceOptions
-	records  []Record
-	messages []protocol.OnceMessage
-	results  []OnceResult
+	opts         OnceOptions
+	records      []Record
+	messages     []protocol.OnceMessage
+	results      []OnceResult
+	dropsResends bool // see protocol.OnceDropResend
 }
 
 // run fills in the results. An error means that nothing was sent.
@@ -171,6 +173,9 @@ func (call *onceCall) run(ctx context.Context, c *Client, topic string) (err err
 	pending := make([]int, len(call.records))
 	for i := range pending {
 		pending[i] = i
+		if call.dropsResends {
+			call.messages[i].WindowMs |= protocol.OnceDropResend
+		}
 	}
 	start := time.Now()
 	if err := call.publish(ctx, c, topic, pending); err != nil {
@@ -193,10 +198,17 @@ func (call *onceCall) publish(ctx context.Context, c *Client, topic string, inde
 	if err != nil {
 		return err
 	}
+	if call.dropsResends && t.route != nil {
+		return errResendsOfSpreadTopic
+	}
 	byPartition := map[uint16][]int{}
 	for _, i := range indexes {
 		r := &call.records[i]
 		partition := t.partitionOf(r.Key, r.Properties.ID, call.opts.Murmur2)
+		if call.dropsResends && len(r.Key) == 0 {
+			// The window is too short for added partitions to matter, so they get their part of the messages.
+			partition = protocol.Route([]byte(r.Properties.ID), t.topic.Partitions)
+		}
 		if call.opts.Route != nil {
 			partition = call.opts.Route(r.Key, t.routingPartitionCount(r.Key))
 		}

@@ -50,6 +50,9 @@ type StoredMessage struct {
 	ProducerID, ProducerSeq uint64
 	// Redriven reports that the message was republished from a dead-letter topic.
 	Redriven bool
+	// Cancelled reports that no consumer group will start the message. Only Find sets it, and not with brokers up to
+	// release 0.6.0.
+	Cancelled bool
 }
 
 // Reader reads the committed messages of a topic without a consumer group, in order within each partition. The broker

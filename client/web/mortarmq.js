@@ -67,6 +67,7 @@ var MAX_NACK_ERROR = 1024;
 var CREDIT_BYTES = 64 * 1024 * 1024;
 var UNKNOWN_TOPIC = 8;
 var UNKNOWN_MEMBER = 38;
+var UNKNOWN_MESSAGE = 58;
 var LEASE_LOST = /* @__PURE__ */ new Set([33, 34, 35, UNKNOWN_MEMBER]);
 var SHARED_GROUP = 88;
 var GROUP_MISMATCH = 8194;
@@ -491,6 +492,9 @@ async function routeById(connection, topic, message) {
     message.partition = message.hash(message.key) % topic.partitions;
     return;
   }
+  message.partition = fnv1a(message.id) % await firstPartitionCount(connection, topic);
+}
+async function firstPartitionCount(connection, topic) {
   let count = idPartitions.get(topic);
   if (!count) {
     const query = frame(Op.PARTITIONS, [4, topic.id], [8, UNKNOWN_INCARNATION], [1, FOR_IDS]);
@@ -498,7 +502,11 @@ async function routeById(connection, topic, message) {
     if (count === 0) throw new BrokerError(UNKNOWN_TOPIC, "the topic was deleted");
     idPartitions.set(topic, count);
   }
-  message.partition = fnv1a(message.id) % count;
+  return count;
+}
+async function partitionsOfKey(connection, topic, hash) {
+  const length = Math.max(topic.partitions - await firstPartitionCount(connection, topic), 0) + 1;
+  return new Set(Array.from({ length }, (_, removed) => hash % (topic.partitions - removed)));
 }
 function checkSequence(sequence) {
   if (!(typeof sequence === "bigint" || Number.isSafeInteger(sequence)) || sequence < 1 || sequence >= 2n ** 64n) {
@@ -521,11 +529,21 @@ async function cancel(connection, name, target) {
   requireJobs(connection, "cancel");
   return connection.withTopic(name, async (topic) => {
     await routeById(connection, topic, m);
-    const result = await connection.request(
-      Op.CANCEL,
-      frame(Op.CANCEL, [4, topic.id], [8, UNKNOWN_INCARNATION], [2, m.partition], [8, at], [1, m.id.length], m.id)
-    );
-    return { partition: m.partition, sequence: result.u64() };
+    const byKey = partition === void 0 && m.key.length > 0;
+    let unknown;
+    for (const p of byKey ? await partitionsOfKey(connection, topic, m.hash(m.key)) : [m.partition]) {
+      try {
+        const result = await connection.request(
+          Op.CANCEL,
+          frame(Op.CANCEL, [4, topic.id], [8, UNKNOWN_INCARNATION], [2, p], [8, at], [1, m.id.length], m.id)
+        );
+        return { partition: p, sequence: result.u64() };
+      } catch (err) {
+        if (codeOf(err) !== UNKNOWN_MESSAGE) throw err;
+        unknown = err;
+      }
+    }
+    throw unknown;
   });
 }
 async function running(connection, name, group, { limit = 100, from = { partition: 0, sequence: 1n } } = {}) {
@@ -749,6 +767,7 @@ var Producer = class {
 // src/once.js
 var MAX_COUNT = 1e3;
 var Status = { DUPLICATE: 1, TABLE_FULL: 2 };
+var TABLE_FULL_TEXT = "the broker holds too many ids, including those of delayed messages until they are due: its log names the topic with the most, and its setting dedup_max_ids raises the limit";
 var OncePublisher = class {
   /**
    * @param {Link} link
@@ -854,7 +873,7 @@ var OncePublisher = class {
       const [sequence, status] = [result.u64(), result.u8()];
       if (!this.remove(p)) continue;
       if (status === Status.TABLE_FULL) {
-        p.reject(new BrokerError(QUOTA_EXCEEDED, "the broker holds too many ids: retry later, and shorten dedup"));
+        p.reject(new BrokerError(QUOTA_EXCEEDED, TABLE_FULL_TEXT));
       } else {
         p.resolve({ partition: p.message.partition, sequence, duplicate: status === Status.DUPLICATE });
       }

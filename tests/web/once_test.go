@@ -15,9 +15,10 @@ func TestJobs_JavaScriptPublishesOnceCancelsAndLimits(t *testing.T) {
 	c := site.Dial(t, d.ClientAddr)
 	_, err := c.Declare(ctx, "grown", client.DeclareOptions{Partitions: 3})
 	check(t, err)
-	records := make([]client.Record, 20)
-	for i := range records {
+	records := make([]client.Record, 40)
+	for i := range 20 {
 		records[i].Properties.ID = strconv.Itoa(i)
+		records[20+i].Properties.ID, records[20+i].Key = "keyed-"+strconv.Itoa(i), []byte(strconv.Itoa(i))
 	}
 	_, err = c.PublishOnceBatch(ctx, "grown", records, client.OnceOptions{Window: time.Hour})
 	check(t, err)

@@ -3,8 +3,8 @@
 import { text } from "./batch.js";
 import { fnv1a, murmur2 } from "./hashes.js";
 import {
-  ANY_PARTITION, BrokerError, FEATURE_NOT_ENABLED, JOBS, MAX_ID, MAX_KEY, Op, UNKNOWN_INCARNATION, UNKNOWN_TOPIC,
-  bytes, decoder, frame, within,
+  ANY_PARTITION, BrokerError, FEATURE_NOT_ENABLED, JOBS, MAX_ID, MAX_KEY, Op, UNKNOWN_INCARNATION, UNKNOWN_MESSAGE,
+  UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
 } from "./wire.js";
 /** @import { CancelTarget, RunningOptions, RunningPage, Topic } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
@@ -39,6 +39,15 @@ export async function routeById(connection, topic, message) {
     message.partition = message.hash(message.key) % topic.partitions;
     return;
   }
+  message.partition = fnv1a(message.id) % await firstPartitionCount(connection, topic);
+}
+
+/**
+ * Returns how many partitions a topic was created with.
+ * @param {Connection} connection
+ * @param {Topic} topic
+ */
+async function firstPartitionCount(connection, topic) {
   let count = idPartitions.get(topic);
   if (!count) {
     const query = frame(Op.PARTITIONS, [4, topic.id], [8, UNKNOWN_INCARNATION], [1, FOR_IDS]);
@@ -46,7 +55,18 @@ export async function routeById(connection, topic, message) {
     if (count === 0) throw new BrokerError(UNKNOWN_TOPIC, "the topic was deleted");
     idPartitions.set(topic, count);
   }
-  message.partition = fnv1a(message.id) % count;
+  return count;
+}
+
+/**
+ * Returns the partitions to which a key has led since its topic was created, the current one first.
+ * @param {Connection} connection
+ * @param {Topic} topic
+ * @param {number} hash of the key
+ */
+async function partitionsOfKey(connection, topic, hash) {
+  const length = Math.max(topic.partitions - await firstPartitionCount(connection, topic), 0) + 1;
+  return new Set(Array.from({ length }, (_, removed) => hash % (topic.partitions - removed)));
 }
 
 /** @param {bigint | number} sequence */
@@ -75,9 +95,19 @@ export async function cancel(connection, name, target) {
   requireJobs(connection, "cancel");
   return connection.withTopic(name, async (topic) => {
     await routeById(connection, topic, m);
-    const result = await connection.request(Op.CANCEL,
-      frame(Op.CANCEL, [4, topic.id], [8, UNKNOWN_INCARNATION], [2, m.partition], [8, at], [1, m.id.length], m.id));
-    return { partition: m.partition, sequence: result.u64() };
+    const byKey = partition === undefined && m.key.length > 0;
+    let unknown;
+    for (const p of byKey ? await partitionsOfKey(connection, topic, m.hash(m.key)) : [m.partition]) {
+      try {
+        const result = await connection.request(Op.CANCEL,
+          frame(Op.CANCEL, [4, topic.id], [8, UNKNOWN_INCARNATION], [2, p], [8, at], [1, m.id.length], m.id));
+        return { partition: p, sequence: result.u64() };
+      } catch (err) {
+        if (codeOf(err) !== UNKNOWN_MESSAGE) throw err;
+        unknown = err;
+      }
+    }
+    throw unknown;
   });
 }
 

@@ -13,6 +13,8 @@ import {
 
 const MAX_COUNT = 1000; // of messages in a request
 const Status = { DUPLICATE: 1, TABLE_FULL: 2 };
+const TABLE_FULL_TEXT = "the broker holds too many ids, including those of delayed messages until they are due: " +
+  "its log names the topic with the most, and its setting dedup_max_ids raises the limit";
 
 /**
  * @typedef {object} Link A session, or a single connection.
@@ -147,7 +149,7 @@ export class OncePublisher {
       const [sequence, status] = [result.u64(), result.u8()];
       if (!this.remove(p)) continue;
       if (status === Status.TABLE_FULL) {
-        p.reject(new BrokerError(QUOTA_EXCEEDED, "the broker holds too many ids: retry later, and shorten dedup"));
+        p.reject(new BrokerError(QUOTA_EXCEEDED, TABLE_FULL_TEXT));
       } else {
         p.resolve({ partition: p.message.partition, sequence, duplicate: status === Status.DUPLICATE });
       }

@@ -1,4 +1,5 @@
-// Argument: URL of a broker whose topic "grown" holds the ids 0 to 19 from before it gained partitions.
+// Argument: URL of a broker whose topic "grown" holds the ids 0 to 19 from before it gained partitions,
+// and likewise keyed-0 to keyed-19 with the keys 0 to 19.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Op } from "../../../client/web/src/wire.js";
@@ -27,6 +28,12 @@ function loseResponse(net, then = () => {}) {
 test("ids are routed as in Go", async (t) => {
   const mq = await open(t, "grown");
   for (const i of range(20)) assert.ok((await mq.publish("grown", "", { id: String(i), dedup })).duplicate);
+});
+
+test("a cancel finds a job whose key has moved to an added partition", async (t) => {
+  const mq = await open(t, "grown");
+  for (const i of range(20)) await mq.cancel("grown", { id: `keyed-${i}`, key: String(i) });
+  await assert.rejects(mq.cancel("grown", { id: "absent", key: "k" }), { code: 0x003a });
 });
 
 test("racing publishers store each id once", async (t) => {

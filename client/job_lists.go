@@ -1,0 +1,102 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/clienthook"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// errJobListsUnsupported is returned without sending a request to a broker that lacks protocol.FeatureJobLists.
+var errJobListsUnsupported = fmt.Errorf("%w: %w", ErrBrokerTooOld, &Error{Code: protocol.CodeFeatureNotEnabled,
+	Message: "it cannot list delayed or cancelled messages: upgrade every node"})
+
+func supportsJobLists(conn *link.Conn) bool {
+	return conn.BrokerInfo.Features.Has(protocol.FeatureJobLists)
+}
+
+func init() {
+	clienthook.ListDelayed = func(
+		ctx context.Context, c any, topic string, m protocol.Delayed,
+	) (result protocol.DelayedResult, partitions uint16, err error) {
+		frame := func(s *cachedPlacement, local uint16) []byte {
+			m.TopicID, m.Incarnation, m.Partition = uint32(s.topic.ID), s.incarnation, local
+			return m.AppendFrame(nil)
+		}
+		partitions, err = listJobs(ctx, c.(*Client), topic, m.Partition, &result, frame)
+		return result, partitions, err
+	}
+	clienthook.ListCancelled = func(
+		ctx context.Context, c any, topic string, partition uint16, from uint64,
+	) (result protocol.CancelledResult, err error) {
+		_, err = listJobs(ctx, c.(*Client), topic, partition, &result, func(s *cachedPlacement, local uint16) []byte {
+			m := protocol.Cancelled{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: local, From: from}
+			return m.AppendFrame(nil)
+		})
+		return result, err
+	}
+}
+
+// listJobs sends the frame of a DELAYED or CANCELLED to the leader of a partition, and decodes the response into
+// result. It returns the topic's partition count.
+func listJobs(
+	ctx context.Context, c *Client, topic string, partition uint16, result interface{ Decode([]byte) error },
+	frame func(s *cachedPlacement, local uint16) []byte,
+) (partitions uint16, err error) {
+	list := func() error {
+		t, err := c.topicLookups.find(ctx, c, topic)
+		if err == nil {
+			t, err = t.ensurePartition(ctx, partition)
+		}
+		if err != nil {
+			return err
+		}
+		partitions = t.topic.Partitions
+		return t.withPartition(ctx, partition, func(s *cachedPlacement, local uint16) error {
+			payload, err := s.client.link.CallPooled(ctx, link.Request{BuildFrame: func(conn *link.Conn) ([]byte, error) {
+				if !supportsJobLists(conn) {
+					return nil, errJobListsUnsupported
+				}
+				return frame(s, local), s.verifyTopicOnConn(conn)
+			}})
+			if err != nil {
+				return err
+			}
+			return result.Decode(bytes.Clone(payload))
+		})
+	}
+	if err = list(); isStaleTopicError(err) {
+		c.topicLookups.forget(topic)
+		err = list()
+	}
+	return partitions, err
+}
+
+// markCancelled sets Cancelled in messages, which the node of l has returned in order from one of its partitions. An
+// older node cannot tell which are cancelled.
+func markCancelled(l *readConn, partition uint16, messages []StoredMessage) error {
+	if !supportsJobLists(l.Conn) {
+		return nil
+	}
+	var known protocol.CancelledResult
+	for i := range messages {
+		m := &messages[i]
+		if m.Sequence >= known.Next {
+			request := protocol.Cancelled{
+				TopicID: uint32(l.topic.ID), Incarnation: l.binding.incarnation(), Partition: partition, From: m.Sequence,
+			}
+			payload, err := l.RoundTrip(protocol.OpCancelled, request.AppendFrame(nil))
+			if err == nil {
+				err = known.Decode(payload)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		m.Cancelled = known.Has(m.Sequence)
+	}
+	return nil
+}
