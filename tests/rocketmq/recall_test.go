@@ -1,6 +1,7 @@
 package rocketmq
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
 )
 
 func dueIn(d time.Duration) func(*pb.SystemProperties) {
@@ -85,4 +87,34 @@ func TestRecall_RefusesOtherHandlesAndDueMessages(t *testing.T) {
 		t.Errorf("an old handle has left the message at its position %s", got)
 	}
 	want(t, p.recall(successor).Status, pb.Code_OK)
+}
+
+func TestRecall_LeavesNoCopyOfAResentMessage(t *testing.T) {
+	b := start(t, nil)
+	c := native(t, b.Addrs(), "")
+	_, err := c.Declare(t.Context(), "reminders", client.DeclareOptions{Partitions: 4})
+	check(t, err)
+	declareGroup(t, c, "reminders", "workers", `{"shared":true}`)
+	connect := func() *peer { return dial(t, b.addr, "").on("reminders", "workers") }
+	p := connect()
+	m := p.message("reminder", dueIn(time.Hour))
+	p.trySend(m)
+	p.trySend(m)
+	b.Stop(0)
+	b.Start()
+	p = connect()
+	want(t, p.recall(p.trySend(m).Entries[0].RecallHandle).Status, pb.Code_OK)
+	want(t, p.trySend(m).Status, pb.Code_OK) // an attempt that was delayed on its way
+
+	// These have the same id but are no resends. The last is too large to be recognized.
+	for _, body := range []string{"another job", strings.Repeat("x", 2<<20)} {
+		m.Body = []byte(body)
+		want(t, p.trySend(m).Status, pb.Code_OK)
+	}
+	page, err := admin.New(c).Delayed(t.Context(), "reminders", "workers", admin.DelayedOptions{ValueBytes: 8})
+	check(t, err)
+	isRecalled := func(m admin.DelayedMessage) bool { return string(m.Value) == "reminder" }
+	if len(page.Delayed) != 2 || slices.ContainsFunc(page.Delayed, isRecalled) {
+		t.Errorf("the messages that wait are %+v", page.Delayed)
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
@@ -180,7 +181,14 @@ func (p *publisher) publish(ctx context.Context, who *caller, topic string,
 		s.Release(err)
 		return nil, err
 	}
-	outcomes, stored := gateway.Publish(ctx, s.Value.producer, who.User(), records, time.Time{}), false
+	var outcomes []gateway.Outcome
+	if slices.ContainsFunc(records, func(r client.Record) bool { return !isRecallable(&r, now) }) {
+		outcomes = gateway.Publish(ctx, s.Value.producer, who.User(), records, time.Time{})
+	} else {
+		// A recall cancels one position, so a second copy of the message would be delivered all the same.
+		outcomes = gateway.PublishUnlessResent(ctx, s.Client, s.Value.producer, who.User(), records)
+	}
+	stored := false
 	for i, o := range outcomes {
 		entries = append(entries, entryOf(records[i].Properties.ID, o.Result, o.Err))
 		if o.Err == nil {

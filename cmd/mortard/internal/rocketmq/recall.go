@@ -31,15 +31,24 @@ type recallHandle struct {
 	DueMs     int64  `json:"d"`
 }
 
-// recallHandleOf returns the handle of a record that was sent at now, or "" unless it is delayed and has an id.
-func recallHandleOf(topic string, r *client.Record, at client.Result, now time.Time) string {
-	due := r.DeliverAt
-	if due.IsZero() {
-		due = now.Add(r.Delay)
+// isRecallable reports whether a record that is sent at now is delayed and has an id.
+func isRecallable(r *client.Record, now time.Time) bool {
+	return dueTimeOf(r, now).After(now) && r.Properties.ID != ""
+}
+
+func dueTimeOf(r *client.Record, now time.Time) time.Time {
+	if r.DeliverAt.IsZero() {
+		return now.Add(r.Delay)
 	}
-	if !due.After(now) || r.Properties.ID == "" {
+	return r.DeliverAt
+}
+
+// recallHandleOf returns the handle of a record that was sent at now, or "" unless it is recallable.
+func recallHandleOf(topic string, r *client.Record, at client.Result, now time.Time) string {
+	if !isRecallable(r, now) {
 		return ""
 	}
+	due := dueTimeOf(r, now)
 	encoded, _ := json.Marshal(recallHandle{topic, at.Partition, at.Sequence, r.Properties.ID, due.UnixMilli()})
 	return base64.RawURLEncoding.EncodeToString(encoded)
 }

@@ -1,0 +1,46 @@
+package gateway
+
+import (
+	"context"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/clienthook"
+)
+
+// PublishUnlessResent is Publish for records that have ids, from clients that resend after a timeout. A resend stores
+// nothing, and gets the position of the first copy.
+//
+// The broker cannot recognize resends of every record: it may be too old or out of space for ids, the record may be too
+// large, or the topic may be spread. A record that fails for any reason is therefore published through p.
+func PublishUnlessResent(
+	ctx context.Context, c *client.Client, p *client.Producer, user string, records []client.Record,
+) []Outcome {
+	bytes := 0
+	for i := range records {
+		bytes += Size(records[i].Key, records[i].Value, records[i].Properties)
+	}
+	Memory.Requests.Add(user, bytes)
+	results, err := clienthook.PublishUnlessResent(ctx, c, p.Topic().Name, records)
+	Memory.Requests.Add(user, -bytes)
+
+	outcomes := make([]Outcome, len(records))
+	var failed []int
+	var again []client.Record
+	for i, r := range results.([]client.OnceResult) {
+		switch {
+		case err == nil && r.Err == nil:
+			outcomes[i].Result = client.Result{Partition: r.Partition, Sequence: r.Sequence}
+		case ctx.Err() != nil:
+			outcomes[i].Err = ErrUnconfirmed
+		default:
+			failed, again = append(failed, i), append(again, records[i])
+		}
+	}
+	if len(again) > 0 {
+		for i, o := range Publish(ctx, p, user, again, time.Time{}) {
+			outcomes[failed[i]] = o
+		}
+	}
+	return outcomes
+}
