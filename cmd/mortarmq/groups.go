@@ -39,7 +39,8 @@ const fencedNote = "writes are fenced by a final backup: use the broker that was
 func groupsCommand(inv *invocation.Invocation) *cobra.Command {
 	return cli.Group("groups", "Manage consumer groups", groupsList(inv), groupsDescribe(inv),
 		groupsCreate(inv), groupsUpdate(inv), groupsSet(inv), groupsPause(inv), groupsResume(inv), groupsReset(inv),
-		groupsRunning(inv), groupsRetries(inv), groupsRetry(inv), groupsDeadLetter(inv), groupsDelete(inv))
+		groupsRunning(inv), groupsDelayed(inv), groupsRetries(inv), groupsRetry(inv), groupsDeadLetter(inv),
+		groupsDelete(inv))
 }
 
 func leaderCommand(inv *invocation.Invocation) *cobra.Command {

@@ -51,6 +51,8 @@ type groupBacklog struct {
 
 	OldestDue *stat.OldestDue `json:"oldest_due,omitempty"`
 	LimitedBy string          `json:"limited_by,omitempty"`
+	// Settings is set only for a terminal.
+	Settings json.RawMessage `json:"settings,omitempty"`
 }
 
 // groupPartition is a line of groups describe --partitions.
@@ -76,7 +78,8 @@ says why. It names a stuck key if you may consume the topic. For a work queue it
 been due longest, and the limit that holds jobs back, if any.
 
 --json prints the members, each with the group's backlog and that reason under "group". If a group has a
-backlog and no members, one element with member 0 stands for the unassigned messages.
+backlog and no members, one element with member 0 stands for the unassigned messages. A terminal gets
+that element for an empty group too, and "group" then has the settings.
 
 Columns: member, assignment_epoch, ownership_epoch, lag (of the member's largest partition). A terminal and
 --json also show a connected member's client name and user.
@@ -206,15 +209,18 @@ func memberRows(g *admin.Group) []memberRow {
 	return rows
 }
 
-// backlogRows is memberRows for --json.
-func backlogRows(g *admin.Group, why *messages.Stall) []memberRow {
+// backlogRows is memberRows for --json. A person at a terminal gets the group even if it is empty, with its settings.
+func backlogRows(g *admin.Group, why *messages.Stall, terminal bool) []memberRow {
 	whole := &groupBacklog{
 		Type: cmp.Or(g.Type, stat.TypeNative), State: g.State, Members: g.MemberCount(), TotalLag: totalLag(g),
 		Due: g.Due, InFlight: g.InFlight, Waiting: g.Waiting, Delayed: g.Delayed, Stall: why,
 		OldestDue: g.OldestDue, LimitedBy: g.LimitedBy,
 	}
+	if terminal {
+		whole.Settings = g.Settings
+	}
 	rows := memberRows(g)
-	if len(rows) == 0 && (whole.TotalLag > 0 || why != nil) {
+	if len(rows) == 0 && (terminal || whole.TotalLag > 0 || why != nil) {
 		rows = []memberRow{{Lag: g.Lag}}
 	}
 	for i := range rows {

@@ -40,14 +40,14 @@ type groupSettingsFlags struct {
 	limits                      limitFlags
 }
 
-func (s *groupSettingsFlags) add(f *pflag.FlagSet) {
+func (s *groupSettingsFlags) add(inv *invocation.Invocation, f *pflag.FlagSet) {
 	f.BoolVar(&s.broadcast, "broadcast", false, "deliver every message to every member, without retries")
 	f.BoolVar(&s.shared, "shared", false,
 		"let any number of members take single messages from all partitions")
-	s.addChangeable(f)
+	s.addChangeable(inv, f)
 }
 
-func (s *groupSettingsFlags) addChangeable(f *pflag.FlagSet) {
+func (s *groupSettingsFlags) addChangeable(inv *invocation.Invocation, f *pflag.FlagSet) {
 	f.StringVar(&s.strategy, "strategy", "", "partition assignment strategy: sticky, averagely or circle")
 	f.Uint16Var(&s.maxAttempts, "max-attempts", 0, "delivery attempts before a message is dead-lettered")
 	f.Uint16Var(&s.maxMembers, "max-members", 0,
@@ -64,7 +64,7 @@ func (s *groupSettingsFlags) addChangeable(f *pflag.FlagSet) {
 		"delete the group and its position after this long without members; 0 is never")
 	f.Var(cli.Duration{Value: &s.maxAge}, "max-age",
 		"skip messages that were stored, or became due, longer ago than this; 0 skips none")
-	s.limits.add(f)
+	s.limits.add(inv, f)
 }
 
 // complete registers shell completion for the flags.
@@ -171,7 +171,7 @@ Columns: result (created, existed or mismatch).`,
 	}
 	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required)")
 	c.Flags().StringVar(&from, "from", "earliest", "where the group starts: earliest or latest")
-	settings.add(c.Flags())
+	settings.add(inv, c.Flags())
 	settings.complete(inv, c)
 	cli.Keywords(c, "from", "earliest", "latest")
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
@@ -322,7 +322,7 @@ Columns: result (set).`,
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
 	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required)")
-	settings.add(c.Flags())
+	settings.add(inv, c.Flags())
 	settings.complete(inv, c)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if topic == "" {

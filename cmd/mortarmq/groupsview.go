@@ -37,7 +37,7 @@ func printGroup(inv *invocation.Invocation, g *admin.Group, why *messages.Stall,
 		return invocation.PrintRows(inv, partitionRows(g))
 	}
 	if inv.JSON {
-		return invocation.PrintRows(inv, backlogRows(g, why))
+		return invocation.PrintRows(inv, backlogRows(g, why, inv.Terminal))
 	}
 	return invocation.PrintRows(inv, memberRows(g))
 }

@@ -39,4 +39,10 @@ PARTITION  ACKNOWLEDGED UP TO  END  LAG  MEMBER  CONNECTED FROM
 	if got := describe("--topic events"); !strings.Contains(got, "0 connected members") {
 		t.Errorf("without members:\n%s", got)
 	}
+	if got := describe("--topic orders --json"); !strings.Contains(got, `"max_attempts"`) {
+		t.Errorf("with --json:\n%s", got)
+	}
+	if got := describe("--topic events --json"); !strings.Contains(got, `"total_lag"`) {
+		t.Errorf("with --json and without members:\n%s", got)
+	}
 }

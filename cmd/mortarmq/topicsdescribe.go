@@ -47,6 +47,7 @@ type topicDetail struct {
 
 	Messages  figure     `json:"messages,omitzero"`
 	DiskBytes byteFigure `json:"disk_bytes,omitzero"`
+	DedupIDs  uint64     `json:"dedup_ids,omitempty"`
 }
 
 func newTopicDetail(t *stat.Topic, s *admin.Report) topicDetail {
@@ -56,6 +57,7 @@ func newTopicDetail(t *stat.Topic, s *admin.Report) topicDetail {
 		Index: t.Index, MaxKeyBytes: t.MaxKeyBytes, Kafka: t.Kafka, CreatedEpoch: t.CreatedEpoch, Import: t.Import,
 		Produced: t.Produced, Bytes: t.Bytes, RetentionHolds: t.RetentionHolds, Compaction: t.Compaction,
 		Placement: t.Placement, Unreachable: t.Unreachable, Lagging: t.Lagging, Groups: []topicGroup{},
+		DedupIDs: t.DedupIDs,
 	}
 	d.Messages, d.DiskBytes = sizeOf(t, true)
 	for _, p := range t.PartitionStats {
@@ -180,6 +182,9 @@ func describeTopic(inv *invocation.Invocation, t topicDetail) error {
 	}
 	if t.Index {
 		b.WriteString("index\ttrue\n")
+	}
+	if t.DedupIDs > 0 && inv.Tabular() {
+		fmt.Fprintf(&b, "dedup_ids\t%d\n", t.DedupIDs)
 	}
 	describeCompaction(inv, &b, t.Compaction)
 	if t.MaxKeyBytes > 0 {

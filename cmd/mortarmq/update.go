@@ -85,7 +85,7 @@ Columns: result (updated).`,
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
 	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required)")
-	settings.addChangeable(c.Flags())
+	settings.addChangeable(inv, c.Flags())
 	settings.complete(inv, c)
 	unset := unsetFlag(c, groupSettings)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {

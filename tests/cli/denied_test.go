@@ -76,6 +76,7 @@ var denials = []denial{
 	{"groups reset", "billing --topic orders --to earliest", "elsewhere billing"},
 	{"groups reset", "analytics --kafka --topic orders --to earliest", "elsewhere shop"},
 	{"groups resume", "billing --topic orders", "billing"},
+	{"groups delayed", "billing --topic orders", "elsewhere shop shipping"},
 	{"groups retries", "billing --topic orders", "elsewhere shop shipping"},
 	{"groups retry", "billing --topic orders --all", "elsewhere billing"},
 	{"groups dead-letter", "billing --topic orders --partition 0 --sequence 1", "elsewhere billing"},

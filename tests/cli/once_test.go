@@ -127,6 +127,7 @@ func TestJobs_NeedOnlyTheirOwnGrant(t *testing.T) {
 		{"owner", "cancel orders --partition 0 --sequence 3"},
 		{"owner", "groups update billing --topic orders --max-in-flight 1"},
 		{"billing", "groups running billing --topic orders"},
+		{"billing", "groups delayed billing --topic orders"},
 	} {
 		run(t, d, 0, "", as(step[0], step[1])...)
 	}

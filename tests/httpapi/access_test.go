@@ -71,6 +71,7 @@ var operations = []struct{ route, body, allowed string }{
 	{"PATCH topics/{topic}/groups/{group}", `{"settings":{}}`, admins},
 	{"POST topics/{topic}/groups/{group}/reset", `{"to":"earliest"}`, admins},
 	{"GET topics/{topic}/groups/{group}/running", "", members + " " + admins},
+	{"GET topics/{topic}/groups/{group}/delayed", "", members},
 	{"GET topics/{topic}/groups/{group}/retries", "", members + " " + admins},
 	{"POST topics/{topic}/groups/{group}/retry", `{"all":true}`, admins},
 	{"POST topics/{topic}/groups/{group}/dead-letter", `{"all":true}`, admins},

@@ -34,3 +34,27 @@ func TestAPI_ShowsALimitedQueuesRunningJobsThroughAFollower(t *testing.T) {
 	api.ok("PATCH "+group, `{"settings":{"max_in_flight":null}}`)
 	api.eventually(receive, "messages.0.sequence=3", "messages.0.attempt=1")
 }
+
+func TestAPI_ListsDelayedJobsThroughAFollower(t *testing.T) {
+	t.Parallel()
+	const group = "topics/jobs/groups/workers"
+	api := startGroupSite(t).api
+	api.ok("PUT topics/jobs", `{"partitions":3}`)
+	api.ok("PUT "+group, `{"settings":{"shared":true}}`)
+	api.ok("GET "+group+"/delayed", "", "delayed.#=0", "next=")
+	api.ok("POST topics/jobs/messages", `{"partition":0,"messages":[{"value":"now"},
+		{"id":"a","key":"alice","value":"grün","delay_ms":3600000}]}`)
+	api.ok("POST topics/jobs/messages", `{"partition":2,"messages":[{"id":"b","value":"b","delay_ms":3600000}]}`)
+
+	api.eventually("GET "+group+"/delayed", "delayed.#=2")
+	api.ok("GET "+group+"/delayed?limit=1&value_bytes=3", "", "delayed.0.sequence=2", "delayed.0.id=a",
+		"delayed.0.key=alice", "delayed.0.value=gr", "delayed.0.value_bytes=5", "next_partition=1", "next=1")
+	api.ok("GET "+group+"/delayed?from_partition=1&from=1", "", "delayed.#=1", "delayed.0.partition=2", "next=")
+	api.ok("GET "+group+"/delayed?partition=1", "", "delayed.#=0", "next=")
+	api.ok("GET "+group+"/delayed?match=b", "", "delayed.#=1", "delayed.0.id=b")
+	api.ok("POST topics/jobs/cancel", `{"id":"b","partition":2,"sequence":1}`)
+	api.ok("GET "+group+"/delayed?match=b", "", "delayed.#=0")
+	api.ok("GET topics/jobs/find?id=b", "", "messages.0.cancelled=true")
+	api.refused("GET "+group+"/delayed?limit=1001", "", http.StatusUnprocessableEntity, "1000")
+	api.refused("GET topics/jobs/groups/nobody/delayed", "", http.StatusNotFound, "UNKNOWN_GROUP")
+}

@@ -40,7 +40,7 @@ var (
 	// outputFields describe a stored message or a dead letter where MortarMQ prints one.
 	outputFields = strings.Fields(`topic topic_id partition sequence source_sequence attempt attempts time stored_at published ended
 		producer_id producer_id_str producer_seq redriven reason state replica_group receipt error dead_letter
-		by_operator`)
+		by_operator due_at cancelled`)
 )
 
 // Message is a decoded NewMessage.

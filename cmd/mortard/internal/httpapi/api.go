@@ -137,6 +137,8 @@ func (a *API) addRoutes() {
 	handle(a, "POST "+group+"/reset", "reset-group", needs(access.ManageGroup), "Move a group, or preview the move", connected(a, resetGroup))
 	handle(a, "GET "+group+"/running", "list-running", needs(access.DescribeGroup),
 		"List the messages that consumers have", connected(a, listRunning))
+	handle(a, "GET "+group+"/delayed", "list-delayed", needs(access.ReadGroup),
+		"List the messages that are not due yet", connected(a, listDelayed))
 	handle(a, "GET "+group+"/retries", "list-retries", needs(access.DescribeGroup),
 		"List the messages that wait for a retry", connected(a, listRetries))
 	handle(a, "POST "+group+"/retry", "retry-now", needs(access.ManageGroup),

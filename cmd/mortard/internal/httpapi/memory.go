@@ -23,7 +23,7 @@ const (
 )
 
 // readsPages has the operations that respond with a page of stored messages.
-var readsPages = map[string]bool{"browse": true, "find": true, "list-dead-letters": true}
+var readsPages = map[string]bool{"browse": true, "find": true, "list-dead-letters": true, "list-delayed": true}
 
 // charges is what a request holds of gateway.Memory until its response is written.
 type charges struct {

@@ -25,6 +25,7 @@ type storedMessage struct {
 	StoredAt  string `json:"stored_at" doc:"The broker's time of the publish, in RFC 3339"`
 	DelayMs   int64  `json:"delay_ms,omitempty" doc:"How long after stored_at groups get it"`
 	Redriven  bool   `json:"redriven,omitempty" doc:"It was republished from a dead-letter topic"`
+	Cancelled bool   `json:"cancelled,omitempty" doc:"No consumer group will start it. Only a search by key or id tells"`
 	msgjson.Content
 	DeadLetter *originalMessage `json:"dead_letter,omitempty" doc:"In a dead-letter topic: the original message, without its envelope"`
 
@@ -47,6 +48,7 @@ func storedMessageOf(topic string, m *client.StoredMessage) storedMessage {
 	out := storedMessage{
 		Partition: m.Partition, Sequence: m.Sequence, StoredAt: msgjson.Time(m.StoredAt),
 		DelayMs: m.Delay.Milliseconds(), Redriven: m.Redriven, Content: msgjson.ContentOf(m.Key, m.Value, m.Properties),
+		Cancelled: m.Cancelled,
 	}
 	if !strings.HasPrefix(topic, protocol.DLQPrefix) {
 		return out

@@ -33,6 +33,8 @@ type dueReader struct {
 	limit      int // of bytes; reading pauses there
 	beforeWait func() error
 	note       func(format string, args ...any)
+	// isCancelled, if set, leaves messages out. It sees a delayed message twice: when it is read, and when it is due.
+	isCancelled func(context.Context, *client.StoredMessage) (bool, error)
 
 	withheld container.Heap[*withheldMessage]
 	bytes    int
@@ -68,9 +70,17 @@ func (d *dueReader) next(ctx context.Context) (m client.StoredMessage, err error
 		if wait <= 0 {
 			first := d.withheld.Pop()
 			d.bytes -= first.size
-			return first.StoredMessage, nil
+			if skip, err := d.skips(ctx, &first.StoredMessage); !skip {
+				return first.StoredMessage, err
+			}
+			continue
 		}
-		switch m, err = d.read(ctx, wait); {
+		skip := false
+		if m, err = d.read(ctx, wait); err == nil {
+			skip, err = d.skips(ctx, &m)
+		}
+		switch {
+		case skip:
 		case errors.Is(err, io.EOF):
 			d.exhausted = true
 		case errors.Is(err, errWaitOver):
@@ -81,6 +91,13 @@ func (d *dueReader) next(ctx context.Context) (m client.StoredMessage, err error
 		}
 	}
 	return m, ctx.Err()
+}
+
+func (d *dueReader) skips(ctx context.Context, m *client.StoredMessage) (bool, error) {
+	if d.isCancelled == nil {
+		return false, nil
+	}
+	return d.isCancelled(ctx, m)
 }
 
 var errWaitOver = errors.New("a withheld message is due")

@@ -37,7 +37,8 @@ On a topic with an index ('topics update --index') the broker reads little more 
 Otherwise it scans, and find says so. In a cluster, one healthy node is enough.
 
 Columns: partition, sequence, stored_at, key, value. --format and --json work as for 'mortarmq sub'.
-Finding nothing is not an error.`,
+A terminal also shows which messages are cancelled. JSON has "cancelled" for those, and due_at for
+delayed ones. Finding nothing is not an error.`,
 		Example: `  mortarmq find orders --key order-1042
   mortarmq find orders --id 7f3a9c --since 2h --json
   mortarmq find orders --key order-1042 --format '%p %s\n'    # the arguments for trace`,
@@ -103,14 +104,18 @@ func findFormat(inv *invocation.Invocation, format string) (formatter, error) {
 	switch {
 	case inv.JSON && format != "" && format != "json":
 		return nil, exit.Usagef("--json and --format %s cannot be used together", format)
-	case inv.JSON:
-		return parseFormat("json", inv.Terminal)
+	case inv.JSON, format == "json":
+		return formatter(formatFoundJSON).escapedIf(inv.Terminal), nil
 	case format != "":
 		return parseFormat(format, inv.Terminal)
 	case inv.Terminal:
-		t := cli.NewTable("PARTITION", "SEQUENCE", "STORED AT", "KEY", "VALUE")
+		t := cli.NewTable("PARTITION", "SEQUENCE", "STORED AT", "STATE", "KEY", "VALUE")
 		return func(dst []byte, m *received) []byte {
-			t.Add(m.Partition, m.Sequence, msgjson.Time(m.StoredAt), string(m.Key), string(m.Value))
+			state := "stored"
+			if m.Cancelled {
+				state = "cancelled"
+			}
+			t.Add(m.Partition, m.Sequence, msgjson.Time(m.StoredAt), state, string(m.Key), string(m.Value))
 			return append(dst, t.Render()...)
 		}, nil
 	}

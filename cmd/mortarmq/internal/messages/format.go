@@ -94,13 +94,32 @@ type messageJSON struct {
 	msgjson.Content
 	StoredAt string `json:"stored_at,omitempty"`
 	Redriven bool   `json:"redriven,omitempty"`
+	// Only find prints these.
+	DueAt     string `json:"due_at,omitempty"`
+	Cancelled bool   `json:"cancelled,omitempty"`
 }
 
-func formatJSON(dst []byte, m *received) []byte {
+func formatJSON(dst []byte, m *received) []byte { return jsonOf(m).appendLine(dst) }
+
+// formatFoundJSON is formatJSON for find.
+func formatFoundJSON(dst []byte, m *received) []byte {
+	j := jsonOf(m)
+	j.Cancelled = m.Cancelled
+	if m.Delay > 0 {
+		j.DueAt = msgjson.Time(m.StoredAt.Add(m.Delay))
+	}
+	return j.appendLine(dst)
+}
+
+func jsonOf(m *received) messageJSON {
 	j := messageJSON{Topic: m.Topic, Partition: m.Partition, Sequence: m.Sequence, Attempt: m.Attempt,
 		Time: now().Format(time.RFC3339Nano), ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq,
 		Content: msgjson.ContentOf(m.Key, m.Value, m.Properties)}
 	j.StoredAt, j.Redriven = msgjson.Time(m.StoredAt), m.Redriven
+	return j
+}
+
+func (j messageJSON) appendLine(dst []byte) []byte {
 	b, err := json.Marshal(&j)
 	if err != nil { // a struct of strings and numbers always has a JSON form
 		panic(err)

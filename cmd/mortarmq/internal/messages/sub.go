@@ -18,19 +18,20 @@ import (
 
 // subOptions are the flags of sub.
 type subOptions struct {
-	topic, group string
-	count, last  uint64
-	partition    int // -1: all
-	exitEmpty    bool
-	broadcast    bool
-	leaderless   bool
-	from         string
-	fromGiven    bool
-	start        client.ResetTarget // from
-	format       string
-	formatGiven  bool
-	exec         execOptions
-	queue        queueOptions
+	topic, group  string
+	count, last   uint64
+	partition     int // -1: all
+	exitEmpty     bool
+	skipCancelled bool
+	broadcast     bool
+	leaderless    bool
+	from          string
+	fromGiven     bool
+	start         client.ResetTarget // from
+	format        string
+	formatGiven   bool
+	exec          execOptions
+	queue         queueOptions
 }
 
 // Messages are written and then acknowledged in batches.
@@ -136,6 +137,8 @@ func SubCommand(inv *invocation.Invocation) *cobra.Command {
 		"join or create a broadcast group, in which every member gets every message")
 	f.StringVarP(&o.format, "format", "f", "value", "output format: value, json or a template")
 	f.IntVarP(&o.partition, "partition", "p", -1, "read only this partition; not with --group or --exec")
+	f.BoolVar(&o.skipCancelled, "skip-cancelled", false,
+		"leave out cancelled messages, as a group always does; it needs a leader")
 	o.exec.add(f)
 	o.queue.add(f)
 	inv.AddReadFrom(c)

@@ -43,6 +43,9 @@ func peek(ctx context.Context, inv *invocation.Invocation, c *client.Client, r *
 		inv.Hint("reading topic %q without a group; press Ctrl-C to stop", o.topic)
 	}
 	due := dueReader{source: r, limit: maxWithheld, beforeWait: out.flush, note: inv.Note}
+	if o.skipCancelled {
+		due.isCancelled = newCancellations(inv, c, o.topic).has
+	}
 	if o.last > 0 {
 		var err error
 		due.source, err = withLast(ctx, inv, c, r, o)

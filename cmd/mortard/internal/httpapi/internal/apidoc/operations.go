@@ -77,6 +77,8 @@ var usages = map[string]usage{
 	"reset-group":       {tagGroups, needsAdmin + " The group's deliveries in flight and its retries are discarded."},
 
 	"list-running": {tagGroups, needsEither},
+	"list-delayed": {tagGroups, "Needs `consume` on the topic, and either the group in `groups` or `admin`. " +
+		"A page reads a bounded amount, so it may be short or empty although `next` is present."},
 	"list-retries": {tagGroups, needsEither},
 	"retry-now": {tagGroups, needsAdmin + " The messages keep their count of failed attempts. " +
 		"The status is 409 if the one message that is named is with a consumer, or does not wait for a retry."},

@@ -8,6 +8,12 @@ var retryTypes = map[string]goType{
 		"sequence":    doc("The message's position in the partition, from 1"),
 		"lease_until": timestamp,
 	}},
+	"httpapi.delayedPage": {about: "A page of the messages that are not due yet"},
+	"msgjson.Delayed": {"A message that a group will get when its delay ends", fields{
+		"partition": partition,
+		"sequence":  doc("The message's position in the partition, from 1"),
+		"due_at":    timestamp,
+	}},
 	"httpapi.retryPage": {about: "A page of the messages that wait for a retry"},
 	"msgjson.Retry": {"A message that has failed and waits for its next attempt", fields{
 		"partition": partition,
