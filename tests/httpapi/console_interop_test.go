@@ -115,6 +115,41 @@ func runShop(ctx context.Context, t *testing.T, c *client.Client) {
 	}()
 }
 
+// cmd/mortard/internal/console/test/delayed.js has the steps.
+func TestInteropConsole_FindsAndCancelsADelayedJob(t *testing.T) {
+	t.Parallel()
+	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
+	check(t, err)
+	f := site.Start(t, site.Options{Config: site.Config{"auth_file": authFile(t, map[string]grants{
+		"root": allGrants, "reader": {"consume": {"*"}}, "shop": {"consume": {"*"}, "publish": {"*"}},
+		"operator": {"consume": {"*"}, "admin": {"*"}},
+	})}})
+	api := callerOf(t, f.Broker(), "root")
+	const group = "topics/reminders/groups/senders"
+	api.ok("PUT topics/reminders", `{"partitions":1}`)
+	api.ok("PUT "+group, `{"settings":{"shared":true}}`)
+	records := make([]client.Record, 299)
+	for i := range records {
+		records[i] = client.Record{
+			Key: fmt.Append(nil, "customer-", i), Value: fmt.Appendf(nil, `{"invoice":%d}`, i), Delay: 24 * time.Hour,
+			Properties: client.Properties{ID: fmt.Sprint("invoice-", i)},
+		}
+	}
+	records[1].Key, records[1].Value, records[1].Properties.ID = []byte(markup), []byte(markup+"<script>"), markup
+	c := site.Dial(t, f.Addrs(), client.WithToken("root"))
+	_, err = c.PublishOnceBatch(site.Context(t), "reminders", records, client.OnceOptions{Window: time.Hour})
+	check(t, err)
+
+	tour := exec.CommandContext(t.Context(), "node", "test/delayed.js")
+	tour.Dir = "../../cmd/mortard/internal/console"
+	tour.Env = append(os.Environ(), "CHROMIUM="+chromium, "MARKUP="+markup, "ADMIN="+f.Broker().AdminAddr)
+	if out, err := tour.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	api.ok("GET "+group+"/delayed?limit=1000", "", "delayed.#=297", "delayed.1.id=invoice-2")
+	api.ok("GET topics/reminders/find?id=invoice-250", "", "messages.0.cancelled=true")
+}
+
 // cmd/mortard/internal/console/test/spread.js has the steps.
 func TestSoakConsoleOnASpreadTopic(t *testing.T) {
 	t.Parallel()

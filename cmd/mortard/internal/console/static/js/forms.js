@@ -59,12 +59,13 @@ export function toast(text) {
  * @param {string} options.title
  * @param {Child[]} options.body
  * @param {string} [options.confirm] the label of the button that runs the action
+ * @param {string} [options.dismiss] the label of the button that declines it
  * @param {boolean} [options.destructive]
  * @param {() => Promise<string>} [options.action]
  * @param {Child} [options.extra] another button
  * @returns {HTMLButtonElement} the confirming button
  */
-export function dialog({ title, body, confirm = "", destructive, action, extra }) {
+export function dialog({ title, body, confirm = "", dismiss = "Cancel", destructive, action, extra }) {
   const problem = stack();
   const submit = Object.assign(submitButton(confirm), { hidden: !action });
   submit.classList.toggle("danger", !!destructive);
@@ -80,7 +81,8 @@ export function dialog({ title, body, confirm = "", destructive, action, extra }
       submit.disabled = false;
     }
   };
-  const buttons = h("footer", { className: "row pager" }, button(action ? "Cancel" : "Close", () => element.close()), extra, submit);
+  const buttons = h("footer", { className: "row pager" },
+    button(action ? dismiss : "Close", () => element.close()), extra, submit);
   /** @type {HTMLDialogElement} */
   const element = h("dialog", { ariaLabel: title }, form("stack", run, h("h2", {}, title), ...body, problem, buttons));
   element.onclose = () => element.remove();

@@ -153,6 +153,21 @@ export interface RunningPage extends JobPage {
   running: (Position & { attempt: number; member?: string | 0; client?: string; lease_until: string })[];
 }
 
+export interface DelayedJob extends Position {
+  due_at: string;
+  id?: string;
+  key?: string;
+  key_base64?: string;
+  value?: string;
+  value_base64?: string;
+}
+
+export interface DelayedPage {
+  delayed: DelayedJob[];
+  next_partition?: number;
+  next?: number;
+}
+
 export interface RetryPage extends JobPage {
   retries: (Position & {
     failures: number; last_failure: string; due_at?: string; blocks_others?: boolean; error?: string;

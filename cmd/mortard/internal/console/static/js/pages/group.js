@@ -1,5 +1,6 @@
 import { get, path, request } from "../api.js";
 import { dueChart, rateChart } from "../chart.js";
+import { DelayedList } from "../delayed.js";
 import { badge, button, card, columns, empty, facts, h, heading, link, muted, notice, render, row, stack, table, terms } from "../dom.js";
 import { count, plural } from "../format.js";
 import { confirmDeletion, dialog } from "../forms.js";
@@ -26,6 +27,8 @@ export function groupPage({ path: { topic, group }, signal }) {
   const retries = new Retries(topic, group, () => Promise.all([summary.refresh(), waiting?.refresh()]));
   /** @type {ReturnType<Retries["list"]> | undefined} */
   let waiting;
+  /** @type {DelayedList | undefined} */
+  let delayed;
   const rest = stack(columns(rateChart(signal, history), dueChart(signal, history)), details);
   rest.hidden = true;
   /** @type {Group} */
@@ -46,6 +49,10 @@ export function groupPage({ path: { topic, group }, signal }) {
       if (g.settings.shared) rest.prepend(runningList(group, contents)); // it changes often, so no button follows it
       rest.prepend(waiting);
     }
+    if (!delayed && !g.settings.broadcast && g.partitions?.some((p) => p.lag > 0)) {
+      delayed = new DelayedList(topic, group, signal, () => summary.refresh());
+      details.before(delayed.element);
+    }
     const { reason, partition = 0, sequence } = g.stall ?? {};
     const unstick = reason === "stuck_key" && !!sequence && retries.buttons({ partition, sequence });
     render(details, members(g), card("Settings", groupSettings(g)), partitions(g));
@@ -59,7 +66,7 @@ export function groupPage({ path: { topic, group }, signal }) {
       facts(g.settings.shared ? "tiles eight" : "tiles", {
         State: groupState(g), Due: count(g.due), "Total lag": totalLag(g), "In flight": count(g.in_flight),
         "Oldest job": g.settings.shared && oldestJobAge(g),
-        Delayed: (g.settings.shared || g.delayed > 0) && count(g.delayed),
+        Delayed: (g.settings.shared || notDue(g) > 0) && count(notDue(g)),
         Acknowledged: count(g.acknowledged), "Dead-lettered": lettersLink(g),
       }),
       facts("facts terms", { Due: terms.get("Due"), "Total lag": terms.get("Total lag") }),
@@ -68,6 +75,12 @@ export function groupPage({ path: { topic, group }, signal }) {
   });
   return [heading(group, h("span", {}, kind, " of ", link(path`/topics/${topic}`, topic)), actions), summary, rest];
 }
+
+/**
+ * Counts a group's delayed messages. Its own count lacks those that no member has come near yet.
+ * @param {Group} g
+ */
+const notDue = (g) => Math.max(g.delayed, g.waiting + g.in_flight - g.due);
 
 /** @param {Member} m */
 const memberName = (m) => h("span", { title: `Member ${m.member}` }, m.client || `member ${m.member}`);
