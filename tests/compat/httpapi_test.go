@@ -172,11 +172,17 @@ func (s surface) addSchema(name string, of schema) {
 }
 
 func (d *deployment) callAPI(line string) (status int, body string) {
+	d.t.Helper()
+	return d.callAPIAt(d.leader(), line)
+}
+
+// callAPIAt is callAPI through the given node.
+func (d *deployment) callAPIAt(node int, line string) (status int, body string) {
 	t := d.t
 	t.Helper()
 	method, rest, _ := strings.Cut(line, " ")
 	path, body, _ := strings.Cut(rest, " ")
-	url := "http://" + d.Node(d.leader()).AdminAddr + "/api/v1" + path
+	url := "http://" + d.Node(node).AdminAddr + "/api/v1" + path
 	req, err := http.NewRequestWithContext(bounded(t), method, url, strings.NewReader(body))
 	check(t, err)
 	req.Header.Set("Content-Type", "application/json")

@@ -19,10 +19,11 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-const loadPackage = "./tests/compat/testdata/load"
-
 //go:embed testdata/load/main.go
 var loadSource []byte
+
+//go:embed testdata/worker/main.go
+var workerSource []byte
 
 // CI runs this test alone and early, so that the other tests find the programs that they need built.
 func TestReleases_Build(t *testing.T) {
@@ -38,6 +39,9 @@ func TestReleases_Build(t *testing.T) {
 			}
 			if slices.Contains(runsLoad, release) {
 				release.load(t)
+			}
+			if release == releaseWithoutSavedLeases || release == releaseWithSavedLeases {
+				release.worker(t)
 			}
 		})
 	}
@@ -67,18 +71,29 @@ func (v *version) mortarctl(t *testing.T) string {
 // load returns the path of testdata/load, which it builds with v's Go client on first use.
 func (v *version) load(t *testing.T) string {
 	t.Helper()
-	dir, err := v.build(string(loadSource), func(out string) error {
+	return v.clientProgram(t, "load", loadSource)
+}
+
+// worker is load for testdata/worker.
+func (v *version) worker(t *testing.T) string {
+	t.Helper()
+	return v.clientProgram(t, "worker", workerSource)
+}
+
+func (v *version) clientProgram(t *testing.T, name string, source []byte) string {
+	t.Helper()
+	pkg := "./tests/compat/testdata/" + name
+	dir, err := v.build(string(source), func(out string) error {
 		if v != current {
-			pkg := filepath.Join(v.source, loadPackage)
-			err := errors.Join(os.MkdirAll(pkg, 0o750), os.WriteFile(pkg+"/main.go", loadSource, 0o600))
-			if err != nil {
+			dir := filepath.Join(v.source, pkg)
+			if err := errors.Join(os.MkdirAll(dir, 0o750), os.WriteFile(dir+"/main.go", source, 0o600)); err != nil {
 				return err
 			}
 		}
-		return v.goBuild(out, loadPackage)
+		return v.goBuild(out, pkg)
 	})
 	check(t, err)
-	return filepath.Join(dir, "load")
+	return filepath.Join(dir, name)
 }
 
 // jsClient returns the path of a copy of the JavaScript client, whose suffix makes Node.js load it as a module.

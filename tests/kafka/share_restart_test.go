@@ -1,12 +1,15 @@
 package kafka
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
@@ -43,5 +46,28 @@ func TestShareGroup_ARecordHoldsItsKeyThroughRestartsUntilItsLockExpires(t *test
 			rival.acknowledge(nil, 0, kgo.AckAccept)
 			rival.acquire("1#1")
 		})
+	}
+}
+
+func TestShareGroup_ARecordKeepsItsSlotThroughARestart(t *testing.T) {
+	t.Parallel()
+	f := site.Start(t, site.Options{Kafka: true, Config: site.Config{"delivery_lease_ms": 600_000}})
+	f.AwaitFeatures()
+	ctx := longContext(t)
+	cli := func(args ...string) { runCLI(ctx, t, f.Broker(), args...) }
+	cli("topics", "create", shareTopic, "--partitions", "1")
+	cli("groups", "create", shareGroup, "--topic", shareTopic, "--shared", "--max-in-flight", "1")
+	cli("pub", shareTopic, "first", "second")
+	(&broker{f, t, ctx, f.Nodes[0].KafkaAddr}).wireWorker().acquire("0#1")
+
+	f.Stop(0)
+	f.Start()
+	c := site.Dial(t, f.Addrs())
+	page, err := admin.New(c).Running(ctx, shareTopic, shareGroup, admin.RunningOptions{})
+	if err != nil || page.Total != 1 {
+		t.Errorf("the running jobs are %+v, %v", page, err)
+	}
+	if _, err := c.Cancel(ctx, shareTopic, client.CancelTarget{Sequence: 1}); !errors.Is(err, client.ErrMessageInFlight) {
+		t.Errorf("cancelling the running job: %v", err)
 	}
 }

@@ -1,0 +1,123 @@
+package delivery
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
+)
+
+const reminderDelay = 14 * 24 * time.Hour
+
+var reminderOptions = client.OnceOptions{Window: 10 * time.Minute}
+
+func reminder(i int) client.Record {
+	return client.Record{
+		Value: fmt.Appendf(nil, `{"invoice":%d}`, i), Delay: reminderDelay,
+		Properties: client.Properties{ID: fmt.Sprint("invoice-", i)},
+	}
+}
+
+// startReminders starts a broker whose work queue senders waits for count delayed jobs of the topic reminders.
+func startReminders(t *testing.T, count int, config site.Config) *site.Fixture {
+	f := site.Start(t, site.Options{Config: config})
+	c := site.Dial(t, f.Addrs())
+	defer c.Close()
+	_, err := c.Declare(site.Context(t), "reminders", client.DeclareOptions{Partitions: 4})
+	harness.Check(t, err)
+	k, err := c.NewConsumer(site.Context(t), "reminders", "senders",
+		client.ConsumerOptions{GroupSettings: []byte(`{"shared":true}`)})
+	harness.Check(t, err)
+	k.Messages() // with a worker, the queue tracks its delayed jobs
+	for first := 0; first < count; first += 20_000 {
+		records := make([]client.Record, min(20_000, count-first))
+		for i := range records {
+			records[i] = reminder(first + i)
+		}
+		_, err := c.PublishOnceBatch(site.Context(t), "reminders", records, reminderOptions)
+		harness.Check(t, err)
+	}
+	harness.Check(t, k.Close(site.Context(t)))
+	return f
+}
+
+// recoverReminders kills a broker that has count reminders. It checks that they still work, and returns what the next
+// start has used.
+func recoverReminders(t *testing.T, count int) harness.Usage {
+	f := startReminders(t, count, site.Config{"shards": 1, "dedup_max_ids": 1 << 21})
+	f.Kill()
+	f.Start()
+	usage, err := f.Broker().Usage()
+	harness.Check(t, err)
+	t.Logf("with %d ids, a start takes %v of CPU time and at most %d MiB", count, usage.CPU(), usage.PeakRSS>>20)
+
+	c := site.Dial(t, f.Addrs())
+	for _, i := range []int{0, count / 2, count - 1} {
+		r := reminder(i)
+		first, err := c.PublishOnce(site.Context(t), "reminders", r, reminderOptions)
+		if err != nil || !first.Duplicate {
+			t.Fatalf("a repeat of reminder %d: %+v, %v", i, first, err)
+		}
+		find := admin.DelayedOptions{FromPartition: first.Partition, From: first.Sequence, Limit: 1}
+		if page := listReminders(t, c, find); page.Delayed[0].ID != r.Properties.ID {
+			t.Errorf("reminder %d is listed as %+v", i, page.Delayed)
+		}
+		_, err = c.Cancel(site.Context(t), "reminders", client.CancelTarget{ID: r.Properties.ID})
+		harness.Check(t, err)
+		if page := listReminders(t, c, find); len(page.Delayed) > 0 && page.Delayed[0].ID == r.Properties.ID {
+			t.Errorf("reminder %d is listed although it is cancelled", i)
+		}
+	}
+	// A page covers at most 32 MiB, so a search in more than a million jobs must take several.
+	page := listReminders(t, c, admin.DelayedOptions{Match: "absent"})
+	if len(page.Delayed) > 0 || (count > 1_000_000 && page.Next == nil) {
+		t.Errorf("a search that matches nothing returns %+v", page)
+	}
+	return usage
+}
+
+func listReminders(t *testing.T, c *client.Client, opts admin.DelayedOptions) admin.DelayedPage {
+	t.Helper()
+	page, err := admin.New(c).Delayed(site.Context(t), "reminders", "senders", opts)
+	harness.Check(t, err)
+	return page
+}
+
+func TestReminders_MoreThanTheDefaultLimitSurviveAKill(t *testing.T) {
+	t.Parallel()
+	recoverReminders(t, 270_000)
+}
+
+func TestSoakReminders_TwoMillionCostAtMostTenTimesATenth(t *testing.T) {
+	testsize.Soak(t)
+	tenth, all := recoverReminders(t, 200_000), recoverReminders(t, 2_000_000)
+	if all.PeakRSS > 10*tenth.PeakRSS || all.CPU() > 10*tenth.CPU() {
+		t.Errorf("a start with 2 million ids has used %+v, and one with 200,000 %+v", all, tenth)
+	}
+}
+
+func TestReminders_AFullTableNamesItsCause(t *testing.T) {
+	t.Parallel()
+	const limit = 1 << 16
+	f := startReminders(t, limit, site.Config{"shards": 1, "dedup_max_ids": limit})
+	_, err := site.Dial(t, f.Addrs()).PublishOnce(site.Context(t), "reminders", reminder(limit), reminderOptions)
+	if !errors.Is(err, client.ErrIDTableFull) || !strings.Contains(err.Error(), "dedup_max_ids") ||
+		!strings.Contains(err.Error(), "until it is due") {
+		t.Errorf("one more id: %v", err)
+	}
+	if ids := f.Metrics(0).Sum("mortarmq_topic_dedup_ids", `topic="reminders"`); ids != limit {
+		t.Errorf("the metric counts %v ids", ids)
+	}
+	await.True(t, "the log names the topic", func() bool {
+		return regexp.MustCompile(`dedup\.table_full.*largest_topic\W+reminders`).MatchString(f.Broker().Log())
+	})
+}
