@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -193,6 +194,23 @@ func TestJobs_OlderBrokersAreNamedAsTheCause(t *testing.T) {
 			if !errors.Is(err, ErrBrokerTooOld) {
 				t.Error(err)
 			}
+		}
+	}
+}
+
+// Such a broker would close the connection on a request that it does not know.
+func TestJobLists_AreNotSentToABrokerThatOnlyHoldsIDs(t *testing.T) {
+	b := newOnceBroker(t, nil)
+	c, ctx := dialFake(t, b.fakeBroker), testContext(t)
+	_, _, delayedErr := clienthook.ListDelayed(ctx, c, "jobs", protocol.Delayed{Limit: 1, Group: []byte("workers")})
+	_, cancelledErr := clienthook.ListCancelled(ctx, c, "jobs", 0, 1)
+	results, err := clienthook.PublishUnlessResent(ctx, c, "jobs", []Record{jobWithID("a")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, err := range []error{delayedErr, cancelledErr, results.([]OnceResult)[0].Err} {
+		if !errors.Is(err, ErrBrokerTooOld) {
+			t.Error(err)
 		}
 	}
 }

@@ -15,6 +15,8 @@ func jobSeeds() []seedScript {
 	cancel, stream := requestStep(&protocol.Cancel{TopicID: 1, ID: id}), joinSteps(protocol.SubFlagStream)
 	return []seedScript{
 		seedOf("reschedule", stream, publish, publish, cancel, cancel, publish),
+		seedOf("list", stream, publish, requestStep(&protocol.Delayed{TopicID: 1, Limit: 1, Group: []byte("g")}),
+			cancel, requestStep(&protocol.Cancelled{TopicID: 1})),
 		seedOf("cancel by position", requestStep(&protocol.Cancel{TopicID: 1, Sequence: 2}), stream),
 	}
 }

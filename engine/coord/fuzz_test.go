@@ -33,7 +33,7 @@ var scriptOps = []protocol.Op{
 	protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpPrefetched, protocol.OpFetch,
 	protocol.OpQuery, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList,
 	protocol.OpDefinition, protocol.OpRoute, protocol.OpSetRoute, protocol.OpTrace, protocol.OpSettle,
-	protocol.OpPubOnce, protocol.OpCancel,
+	protocol.OpPubOnce, protocol.OpCancel, protocol.OpDelayed, protocol.OpCancelled,
 }
 
 func allSeedScripts() []seedScript { return slices.Concat(seedScripts(), jobSeeds()) }

@@ -69,6 +69,7 @@ func TestUser_AllowsEachActionOnlyWithItsGrant(t *testing.T) {
 		Transact:      "publisher root",
 
 		UseTransactionalID: "elsewhere publisher root",
+		ReadGroup:          "consumer root",
 	}
 	for action := range Action(32) {
 		for name, u := range users {

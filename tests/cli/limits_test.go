@@ -126,4 +126,13 @@ func TestRunning_ASpreadTopicHasGlobalPartitionsAndNoLimits(t *testing.T) {
 	wantOutput(t, pickColumns(succeed(t, d, "groups running w --topic t"), 0, 1), "1 1\n2 1\n")
 	wantOutput(t, pickColumns(succeed(t, d, "groups running w --topic t --partition 2"), 0, 1), "2 1\n")
 	awaitSummary(t, d, "running (partition 2, sequence 1)")
+
+	succeed(t, d, "pub t later --partition 0 --delay 1h")
+	succeed(t, d, "pub t later --partition 2 --delay 1h --id a")
+	wantOutput(t, pickColumns(succeed(t, d, "groups delayed w --topic t"), 0, 1), "0 1\n2 2\n")
+	succeed(t, d, "cancel t --partition 2 --sequence 2")
+	wantOutput(t, pickColumns(succeed(t, d, "groups delayed w --topic t"), 0, 1), "0 1\n")
+	if found := succeed(t, d, "find t --id a --json"); !strings.Contains(found, `"cancelled":true`) {
+		t.Errorf("find prints %s", found)
+	}
 }

@@ -27,7 +27,10 @@ func (r *onceRig) decodeResult(req uint64, result interface{ Decode([]byte) erro
 }
 
 func (r *onceRig) askDelayed(m protocol.Delayed) (req uint64) {
-	m.TopicID, m.Group, m.Limit = rigTopic, []byte("jobs"), cmp.Or(m.Limit, protocol.MaxListedDelayed)
+	if m.Group == nil {
+		m.Group = []byte("jobs")
+	}
+	m.TopicID, m.Limit = rigTopic, cmp.Or(m.Limit, protocol.MaxListedDelayed)
 	return r.ask(&m)
 }
 
@@ -157,4 +160,20 @@ func TestCancelledList_HasOnlyCommittedCancellations(t *testing.T) {
 			t.Errorf("from %d: got %+v, want %v", from, got, want)
 		}
 	}
+}
+
+func TestDelayedList_IncludesTheTimerStore(t *testing.T) {
+	r := newTimerRig(t)
+	for _, delay := range []time.Duration{time.Hour, 0, time.Hour} {
+		r.publish(delay)
+	}
+	r.settle()
+	r.runRetention(false)
+	r.settle()
+	if p := r.d.ensurePartition(rigTopic, 0); p.First <= 3 {
+		t.Fatalf("the segments begin at %d", p.First)
+	}
+	r.publish(time.Hour)
+	lister := &onceRig{rig: r.rig, app: &fakeClient{rig: r.rig, id: 1000, responses: map[uint64][]byte{}}}
+	lister.wantDelayed(protocol.Delayed{Group: []byte("g")}, 0, 1, 3, 4)
 }

@@ -39,6 +39,8 @@ func TestLayout_FindsThePartitionOfEveryRequestThatNamesOne(t *testing.T) {
 		&protocol.Settle{TopicID: topic, Partition: partition, Group: "g"},
 		&protocol.PubOnce{TopicID: topic, Partition: partition},
 		&protocol.Cancel{TopicID: topic, Partition: partition},
+		&protocol.Delayed{TopicID: topic, Partition: partition},
+		&protocol.Cancelled{TopicID: topic, Partition: partition},
 	} {
 		op, payload := split(m)
 		checked[op] = true
