@@ -64,7 +64,8 @@ func (a *Client) Delayed(ctx context.Context, topic, group string, opts DelayedO
 		return page, fmt.Errorf("list delayed messages: %w", err)
 	}
 	limit, size, unfinishedScans := cmp.Or(opts.Limit, defaultDelayedLimit), 0, 0
-	for len(page.Delayed) < limit && size < protocol.MaxDelayedResultBytes && unfinishedScans < maxUnfinishedDelayedScans {
+	for len(page.Delayed) < limit && size < protocol.MaxDelayedResultBytes &&
+		unfinishedScans < maxUnfinishedDelayedScans {
 		r, partitions, err := clienthook.ListDelayed(ctx, a.c, topic, protocol.Delayed{
 			Partition: opts.FromPartition, From: opts.From, Limit: uint16(limit - len(page.Delayed)),
 			ValueBytes: uint32(cmp.Or(opts.ValueBytes, protocol.MaxDelayedValueBytes)),

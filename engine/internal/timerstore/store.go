@@ -192,7 +192,8 @@ func (ts *Store) Load(timerTopic *metadata.Topic) {
 	}
 	if len(ts.unusedRowKeys) > 0 {
 		ts.cfg.Logger.Error("the timer store lacks delayed messages that the ledger names; they are lost",
-			logevent.TimerParcelsLost.Attr(), slog.Int("journal", ts.cfg.Journal), slog.Int("blocks", len(ts.unusedRowKeys)))
+			logevent.TimerParcelsLost.Attr(), slog.Int("journal", ts.cfg.Journal),
+			slog.Int("blocks", len(ts.unusedRowKeys)))
 	}
 	for _, p := range owners {
 		slices.SortFunc(p.parcels, func(a, b *Parcel) int { return cmp.Compare(a.Span.First, b.Span.First) })

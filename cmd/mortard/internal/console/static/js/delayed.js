@@ -97,7 +97,8 @@ export class DelayedList {
     dialog({
       title: `Cancel ${name}?`,
       body: [
-        h("p", {}, "The job", !!id && h("span", {}, " with the id ", preview(id, undefined)), " is due ", time(due), "."),
+        h("p", {}, "The job", !!id && h("span", {}, " with the id ", preview(id, undefined)),
+          " is due ", time(due), "."),
         notice("warn", "No consumer group will start it. That cannot be undone, but you can publish it again."),
       ],
       confirm: "Cancel the job",
