@@ -6,17 +6,23 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/batch"
 )
 
 const (
-	// DefaultMaxIDs is how many message ids the table of one journal holds. A topic with fewer than SmallTopicIDLimit ids
-	// may exceed that limit by up to SmallTopicExtraIDs, so that one busy topic cannot block the others.
+	// DefaultMaxIDs is the default of Config.MaxIDs. A topic with fewer than SmallTopicIDLimit ids may exceed that limit
+	// by up to SmallTopicExtraIDs, so that one busy topic cannot block the others.
 	DefaultMaxIDs      = 1 << 18
 	SmallTopicExtraIDs = 1 << 16
 	SmallTopicIDLimit  = 1 << 14
+	// These bound Config.MaxIDs. The largest table takes less than half of wal.MaxSnapshotBytes.
+	LowestMaxIDs  = 1 << 16
+	HighestMaxIDs = 1 << 23
 	// minCancelledWindowMs is the minimum time for which the row of a cancelled id is kept. During that time, a
 	// repeated CANCEL by id succeeds.
 	minCancelledWindowMs = 5 * 60 * 1000
+	// maxClockSkewMs is how far the clock of an earlier leader may have been ahead.
+	maxClockSkewMs = 5000
 )
 
 // idRow is a value of ledger.DedupTable. It expires windowMs after dueMs.
@@ -53,6 +59,16 @@ func idKey(t *port.Topic, partition uint16, id []byte) ledger.PackedKey {
 	return ledger.NewPackedKey(t.ID, t.Incarnation, partition, [16]byte(sum[:]))
 }
 
+// resendKey returns the table key for a message with protocol.OnceDropResend. It equals no idKey, because an id is
+// UTF-8 and so cannot begin with the byte 0xff.
+func resendKey(t *port.Topic, partition uint16, m *batch.Message, dueMs uint64) ledger.PackedKey {
+	id, hash := m.Headers.Get(batch.IDHeader), sha256.New()
+	hash.Write(binary.BigEndian.AppendUint64([]byte{0xff, byte(len(id))}, dueMs))
+	hash.Write(id)
+	hash.Write(m.Value)
+	return ledger.NewPackedKey(t.ID, t.Incarnation, partition, [16]byte(hash.Sum(nil)))
+}
+
 // idTable is the table of message ids with which PUB_ONCE detects duplicates in the partitions of one journal.
 type idTable struct {
 	rowLockingTable
@@ -68,6 +84,13 @@ func (x *idTable) find(key ledger.PackedKey) (idRow, bool) {
 		return idRow{}, false
 	}
 	return decodeIDRow(value), true
+}
+
+// mayFreeUnread reports whether an id belongs to the message with the given sequence, and that message cannot run:
+// either it is cancelled already, or it is due so far in the future that no leader can have delivered it.
+func (x *idTable) mayFreeUnread(key ledger.PackedKey, sequence uint64) bool {
+	row, ok := x.find(key)
+	return ok && row.sequence == sequence && (row.cancelled || row.dueMs > x.clock.WallMs()+maxClockSkewMs)
 }
 
 func (x *idTable) rowExpired(key *ledger.PackedKey, value []byte) bool {
