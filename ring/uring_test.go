@@ -314,7 +314,8 @@ func reportUnderSeccomp(t *testing.T) {
 	if how := os.Getenv(forbidden); how == "enter" {
 		seccomptest.Install(t, unix.SYS_IO_URING_ENTER, unix.EPERM)
 	} else {
-		seccomptest.Install(t, unix.SYS_IO_URING_SETUP, map[string]unix.Errno{"EPERM": unix.EPERM, "ENOSYS": unix.ENOSYS, "ENOMEM": unix.ENOMEM}[how])
+		errnos := map[string]unix.Errno{"EPERM": unix.EPERM, "ENOSYS": unix.ENOSYS, "ENOMEM": unix.ENOMEM}
+		seccomptest.Install(t, unix.SYS_IO_URING_SETUP, errnos[how])
 	}
 	_, err := New(Options{Backend: Uring})
 	t.Logf("forced: %v", err)

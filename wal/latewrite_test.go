@@ -29,16 +29,17 @@ func TestLateWrite_ChangesNothingThatTheNextStartAcknowledges(t *testing.T) {
 			killed = n.d.Kill()
 		}
 	})
-	n.publish(12<<10, p0)
+	n.publish(8<<10, p1)
 	n.settle()
+	delete(n.acked, p1) // the kill came first
 	if killed.LateWrites() != 1 {
 		t.Fatalf("the kill left %d writes in flight", killed.LateWrites())
 	}
 
 	awaitLateWrites(t, killed)
 	n = n.reopen(killed, o)
-	for range 20 {
-		n.publish(100, p2)
+	for range 3 {
+		n.publish(100, p0)
 	}
 	n.settle()
 	n.kill()

@@ -63,7 +63,8 @@ func TestBufferedWrite_ThatWaitsForTheDeviceLeavesTheRingsThreadFree(t *testing.
 		stats, err := disk.Stats()
 		return err == nil && stats.Held > 0
 	})
-	if r.Poll(); r.InFlight() != 1 {
+	r.Poll()
+	if r.InFlight() != 1 {
 		t.Error("Poll returned only after the write had ended")
 	}
 	harness.Check(t, heal())
