@@ -16,6 +16,8 @@ import (
 
 	"github.com/pawelgaczynski/giouring"
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/seccomptest"
 )
 
 // testBackends has an io_uring backend for every set of flags that some kernel would get.
@@ -310,9 +312,10 @@ func TestNew_FallsBackUnderSeccomp(t *testing.T) {
 
 func reportUnderSeccomp(t *testing.T) {
 	if how := os.Getenv(forbidden); how == "enter" {
-		forbidSyscall(t, unix.SYS_IO_URING_ENTER, unix.EPERM)
+		seccomptest.Install(t, unix.SYS_IO_URING_ENTER, unix.EPERM)
 	} else {
-		forbidSyscall(t, unix.SYS_IO_URING_SETUP, map[string]unix.Errno{"EPERM": unix.EPERM, "ENOSYS": unix.ENOSYS, "ENOMEM": unix.ENOMEM}[how])
+		errnos := map[string]unix.Errno{"EPERM": unix.EPERM, "ENOSYS": unix.ENOSYS, "ENOMEM": unix.ENOMEM}
+		seccomptest.Install(t, unix.SYS_IO_URING_SETUP, errnos[how])
 	}
 	_, err := New(Options{Backend: Uring})
 	t.Logf("forced: %v", err)
@@ -321,25 +324,4 @@ func reportUnderSeccomp(t *testing.T) {
 		op := must(t, r, &Op{Kind: StatFS, Path: "/"})
 		t.Logf("works: %v", op.Size > 0)
 	})
-}
-
-// forbidSyscall lets a system call fail with errno in the whole process from now on.
-func forbidSyscall(t *testing.T, nr uint32, errno unix.Errno) {
-	t.Helper()
-	program := []unix.SockFilter{
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 0}, // the number is the first field of struct seccomp_data
-		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: nr, Jf: 1},
-		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ERRNO | uint32(errno)},
-		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},
-	}
-	filter := unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]}
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
-		t.Fatal(err)
-	}
-	_, _, e := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_TSYNC, uintptr(unsafe.Pointer(&filter)))
-	if e != 0 {
-		t.Fatal(e)
-	}
 }
