@@ -21,6 +21,9 @@ import (
 // prepareStandaloneDataDir checks the data directory of a standalone broker, or creates it, and reads its layout.
 func (e *Engine) prepareStandaloneDataDir() (err error) {
 	o := &e.opts
+	if err := o.awaitLateWrites(e.log); err != nil {
+		return err
+	}
 	if err := o.checkFileFormatVersions(); err != nil {
 		return err
 	}

@@ -20,6 +20,9 @@ import (
 // initialize checks the data directory, opens the control loop's device and the state file, and creates the state
 // machine. It also opens the engine if the node belongs to a cluster.
 func (n *Node) initialize() error {
+	if err := n.opts.Engine.awaitLateWrites(n.log); err != nil {
+		return err
+	}
 	if err := n.opts.Engine.checkFileFormatVersions(); err != nil {
 		return err
 	}

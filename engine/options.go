@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/latewrite"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/ring"
@@ -84,6 +85,8 @@ type Options struct {
 	// FileLender is for simulations, in which OpenDevice replaces the real disk. It supplies the file descriptors with
 	// which old messages are sent straight from segment files.
 	FileLender wal.Lender
+	// SimulatedFS is also for simulations. A start waits on it for the writes that a killed process left in flight.
+	SimulatedFS latewrite.FS
 	// MaxFeatureLevel makes the broker act as a binary that supports no higher feature level; 0 means the newest. For
 	// tests of upgrades.
 	MaxFeatureLevel uint16

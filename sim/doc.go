@@ -9,10 +9,11 @@
 // Network: messages of the control lane are lost, duplicated and reordered, all lanes delayed, connections broken,
 // nodes cut off from each other in both directions or in one. Processes: they are killed, stopped in order, one after
 // the other, and stood still for a while. Disks: power is cut, which keeps any part of what was not flushed; flushes
-// fail, take long or hang; space runs out, for a while or, on disks of different sizes, until somebody makes room. Of
-// one node in a run, the victim: bits flip at rest, reads return another block or older content, a journal or the disk
-// is lost. Clocks: a node's wall clock is off, jumps, runs fast or runs backward. Members of groups come, leave,
-// vanish, and don't give up what is taken from them; topics are declared, published to and deleted.
+// fail, take long or hang; a killed process's writes land late; space runs out, for a while or, on disks of different
+// sizes, until somebody makes room. Of one node in a run, the victim: bits flip at rest, reads return another block or
+// older content, a journal or the disk is lost. Clocks: a node's wall clock is off, jumps, runs fast or runs backward.
+// Members of groups come, leave, vanish, and don't give up what is taken from them; topics are declared, published to
+// and deleted.
 //
 // # The checks
 //

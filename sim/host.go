@@ -199,7 +199,7 @@ func (h *host) engineOptions(dir string) engine.Options {
 	o.MetadataSnapshotRecords, o.RetentionEvery = 64, retentionEvery
 	o.SpaceReserve, o.TopicIDs = max(spaceReserve, h.w.reserve), h.w.topicIDs
 	o.TinyTimers, o.FileLender = h.w.timers || h.w.tiny, lender{h.disk}
-	o.TinyRuns = h.w.writesOnce()
+	o.TinyRuns, o.SimulatedFS = h.w.writesOnce(), h.disk
 	if h.w.chance(0.3) {
 		o.JournalQueueDepth = 1 + h.w.rng.IntN(wal.MaxRoundsInFlight)
 	}
@@ -241,6 +241,9 @@ func (h *host) start() {
 		no.Nodes, no.Rank = no.Nodes[h.id-1:h.id], 0
 	}
 	h.disk.OnStep(h.deletions.before)
+	if h.disk.LateWrites() > 0 {
+		h.w.count(startedBeforeWrite)
+	}
 	n, err := engine.OpenNode(no)
 	h.refusal = err
 	if err != nil {
@@ -259,7 +262,7 @@ func (h *host) start() {
 // kill ends the process at once; the disk keeps what the kernel had.
 func (h *host) kill() {
 	if h.end("is killed") {
-		h.disk = h.disk.Clone()
+		h.disk = h.diskAfterKill()
 		h.disk.SetCapacity(h.capacity)
 	}
 }

@@ -20,6 +20,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"letter-written-twice":        {7, plotRuns},
 	"sequence-reused":             {3, 1},
 	"failed-flush-ignored":        {169, plotRuns},
+	"late-write-not-awaited":      {19, lateWriteRuns},
 	"batch-replayed-as-one":       {4, 1},
 	"gap-served-from-tail":        {20, importRuns},
 	"batch-not-deduplicated":      {5, 1},

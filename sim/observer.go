@@ -117,6 +117,7 @@ var requiredSituations = []string{
 	followerFetch, referredDelivery, detachedDelivery, fileDelivery, followerFile,
 	discardAudited, replacedByCopy, delayedInParcel, fullDuringCompaction, damagedEverywhere, continuedAlone,
 	aloneWithoutJournal, scrubFinished, scrubFound, previousLevelKept, previousLevelLeft,
+	writeOutlivedProcess, startedBeforeWrite,
 }
 
 // observer reads what a node logs.

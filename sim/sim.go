@@ -188,6 +188,9 @@ func (s *scenario) run(o Options) {
 	} else {
 		w.after(w.between(0, time.Second), s.fault)
 	}
+	if w.delaysWrites() {
+		w.after(p.lasts+time.Second, s.killDuringWrites)
+	}
 	if m.clocks {
 		s.beginClockFaults(p.lasts, o.Faults)
 	}

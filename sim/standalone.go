@@ -78,7 +78,7 @@ func (r *standaloneRun) restart(stop time.Duration) {
 	r.w.now += stop
 	r.w.note("the broker starts after %v", stop)
 	h.life++
-	h.disk = h.disk.Clone()
+	h.disk = h.diskAfterKill()
 	h.heap.Reclaim()
 	o := h.engineOptions(r.dir)
 	o.Logger = slog.New(cmp.Or(h.log, slog.DiscardHandler))

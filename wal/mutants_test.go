@@ -20,7 +20,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// mutants break the rules of docs/internals/storage.md#writing-large-runs-once. Each names its test, and what the failure must say.
+// mutants break the rules of docs/internals/storage.md#writing-large-runs-once, and others of storage. Each names its
+// test, and what the failure must say.
 var mutants = []struct{ name, rule, test, by string }{
 	{"run-file-name-not-flushed", "W1", "Runs_SurvivePowerCuts", `run file is missing`},
 	{"run-not-flushed", "W2", "Runs_SurvivePowerCuts", `were acknowledged|were durable`},
@@ -36,6 +37,7 @@ var mutants = []struct{ name, rule, test, by string }{
 	{"run-file-removed-early", "R5", "Runs_SurvivePowerCuts", `complete only from|run file is missing|records`},
 	{"run-file-removed-after-one-slot", "R5", "Runs_StayWhile", `newer slot`},
 	{"run-removal-not-recorded", "R6", "Runs_ThatWereRemoved", `run file is missing`},
+	{"late-write-not-awaited", "late writes", "LateWrite_ChangesNothing", `were durable`},
 }
 
 // Each is a process of its own, whose test has to fail.

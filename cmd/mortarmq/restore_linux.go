@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"io/fs"
 	"sync/atomic"
 	"time"
@@ -39,6 +40,9 @@ func runRestore(ctx context.Context, inv *invocation.Invocation, from string, o 
 		Progress: func(d, t int64) {
 			total.Store(t)
 			done.Store(d)
+		},
+		Waiting: func(path string, waited time.Duration) {
+			fmt.Fprintf(inv.Stderr, "waited %v for a killed broker's write to %s\n", waited, path)
 		},
 	}
 	if o.clustered {

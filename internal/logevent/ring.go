@@ -13,4 +13,8 @@ var (
 	ShardFailed           = define("engine.shard_failed", "A shard's journal failed, and the broker refuses writes until it is restarted. Check the disk.")
 	IOCloseFailed         = define("io.close_failed", "A journal, I/O ring or eventfd could not be closed during shutdown. Committed data is unaffected.")
 	StaleCompletion       = define("io.stale_completion", "io_uring completed an operation that was not in flight, and the completion was ignored. Report it with the log.")
+
+	LateWritePending = define("storage.late_write_pending",
+		"The start waits for a write that a killed broker left in the kernel, and continues when it has ended. "+
+			"Check the disk and its I/O limits, and that no other program has the named file open for writing.")
 )

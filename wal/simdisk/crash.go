@@ -226,9 +226,15 @@ func (d *Disk) resetToDurableState() {
 func (d *Disk) Clone() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c := d.emptyClone()
+	c, _ := d.clone()
+	return c
+}
+
+// clone implements Clone. twin returns the copy of one of d's inodes.
+func (d *Disk) clone() (c *Disk, twin func(*inode) *inode) {
+	c = d.emptyClone()
 	copies := map[*inode]*inode{}
-	twin := func(n *inode) *inode {
+	twin = func(n *inode) *inode {
 		if copies[n] == nil {
 			k := *n
 			k.pages, k.durablePages, k.dirty = slices.Clone(n.pages), slices.Clone(n.durablePages), map[int64]*dirtyPage{}
@@ -253,12 +259,16 @@ func (d *Disk) Clone() *Disk {
 		o.node = twin(o.node)
 		c.unsyncedDirOps = append(c.unsyncedDirOps, o)
 	}
+	for _, w := range d.lateWrites {
+		w.node = twin(w.node)
+		c.lateWrites = append(c.lateWrites, w)
+	}
 	for _, n := range copies {
 		if n.linkCount > 0 {
 			c.usedBytes += n.allocatedBlocks * pageBytes
 		}
 	}
-	return c
+	return c, twin
 }
 
 // Subsets yields the subsets of n pending items that a power-cut test keeps, each as a predicate on the item's index.

@@ -16,9 +16,9 @@
 // Sync makes the file's length durable, and the writes that had completed when it was submitted. A failed Sync makes
 // nothing durable, and no later Sync covers its sectors, because the kernel no longer considers them dirty.
 //
-// Crash returns the disk as a power cut would leave it, and Clone as a killed process would. Faults (errors, delays,
-// operations that hang, short and misdirected and stale reads, flipped bits, a full disk) are injected by kind of
-// operation and path.
+// Crash returns the disk as a power cut would leave it, and Clone as a killed process would. After Kill, that process's
+// direct writes land later. Faults (errors, delays, operations that hang, short and misdirected and stale reads,
+// flipped bits, a full disk) are injected by kind of operation and path.
 //
 // # Time
 //
@@ -97,6 +97,7 @@ type Disk struct {
 	shouldHold     func(*ring.Op) bool
 	onStep         func(*ring.Op)
 	lastSeq        uint64
+	lateWrites     []lateWrite
 
 	queue  Queue
 	queues []*Queue
@@ -147,6 +148,7 @@ type pendingOp struct {
 	// writtenPages holds the file's pages as the write left them at submission, to detect a change of its buffer.
 	writtenPages      []page
 	singlePageStorage [1]page // avoids an allocation for a single page
+	overwritten       overwritten
 	// syncedSectors and syncedFileSize are what a Sync makes durable.
 	syncedSectors  []sectorSnapshot
 	syncedFileSize int64
@@ -389,6 +391,9 @@ func (f *pendingOp) startWrite(d *Disk) {
 		f.err = syscall.ENOSPC
 		return
 	}
+	if f.canOutliveProcess() {
+		f.rememberOverwritten()
+	}
 	d.usedBytes += n.write(op.Off, op.Buf, d.opts.SectorBytes)
 	if len(op.Buf) > 0 {
 		first, last := op.Off/pageBytes, (op.Off+int64(len(op.Buf))-1)/pageBytes
@@ -476,6 +481,7 @@ func (f *pendingOp) apply(d *Disk) error {
 	case ring.Allocate:
 		return d.allocate(f.file.node, op.Off, op.Size)
 	case ring.Truncate:
+		d.drain(f.file.node) // as the kernel does
 		d.usedBytes += f.file.node.truncate(op.Size, d.opts.SectorBytes)
 		return nil
 	case ring.Cached:

@@ -110,15 +110,20 @@ func mountLoop(path, dir string) error {
 		return err
 	}
 	defer image.Close()
-	loop, err := attachLoop(image)
-	for errors.Is(err, unix.EBUSY) || errors.Is(err, unix.ENXIO) { // another process got that device first
-		loop, err = attachLoop(image)
-	}
+	loop, err := attachFreeLoop(image)
 	if err != nil {
 		return err
 	}
 	defer loop.Close()
 	return os.NewSyscallError("mount", unix.Mount(loop.Name(), dir, "ext4", unix.MS_NOATIME, "noinit_itable"))
+}
+
+func attachFreeLoop(image *os.File) (*os.File, error) {
+	loop, err := attachLoop(image)
+	for errors.Is(err, unix.EBUSY) || errors.Is(err, unix.ENXIO) { // another process got that device first
+		loop, err = attachLoop(image)
+	}
+	return loop, err
 }
 
 func attachLoop(image *os.File) (*os.File, error) {

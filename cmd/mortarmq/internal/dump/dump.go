@@ -23,6 +23,11 @@ import (
 )
 
 func run(ctx context.Context, inv *invocation.Invocation, o *options, paths []string) error {
+	for _, path := range paths {
+		if err := awaitLateWrites(ctx, path, inv.Stderr); err != nil {
+			return err
+		}
+	}
 	d := &dumper{o: o, json: inv.JSON, terminal: inv.Terminal, out: bufio.NewWriterSize(inv.Stdout, 64<<10)}
 	err := d.paths(ctx, paths)
 	if flushErr := d.out.Flush(); err == nil && flushErr != nil {

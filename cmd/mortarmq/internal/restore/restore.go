@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -22,6 +23,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/latewrite"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -43,6 +45,8 @@ type Options struct {
 	JournalFileBytes int64
 	// Progress, if set, is called with the bytes of messages copied so far and in total, from one goroutine at a time.
 	Progress func(done, total int64)
+	// Waiting, if set, is called now and then while a killed broker's write to a file keeps the restore waiting.
+	Waiting func(path string, waited time.Duration)
 }
 
 // Result describes a finished restore.
@@ -73,6 +77,10 @@ func Run(ctx context.Context, b *backup.Backup, o Options) (Result, error) {
 		return Result{}, err
 	}
 	defer lock.Close()
+	// A killed broker's first write to the journal is what shows that it has opened the directory.
+	if err := latewrite.Wait(latewrite.OS{Slow: o.Waiting}, o.DataDir); err != nil {
+		return Result{}, err
+	}
 	earlier, err := inspect(r.dir, b)
 	if err != nil {
 		return Result{}, err
