@@ -32,7 +32,7 @@ func (op *Op) nextTransferRange() (start, length int) {
 	if op.Kind == Read {
 		start &^= BlockSize - 1
 	}
-	if op.Inline && op.Kind == Write {
+	if op.isBufferedWrite() {
 		return start, min(len(op.Buf)-start, bytesBetweenYields)
 	}
 	return start, min(len(op.Buf)-start, maxTransferBytes)
@@ -96,7 +96,7 @@ func runDataOp(op *Op, c *counters) {
 		if op.recordTransfer(start, n, err) {
 			return
 		}
-		if op.Inline && op.Kind == Write {
+		if op.isBufferedWrite() {
 			Yield()
 		}
 	}
@@ -151,7 +151,7 @@ func runFileSystemOp(op *Op, refused func(path string)) {
 	case Cached:
 		op.Size, err = cachedBytes(op.FD, op.Off, op.Size)
 	case Uncache:
-		err = unix.Fadvise(op.FD, op.Off, op.Size, unix.FADV_DONTNEED)
+		err = uncache(op.FD, op.Off, op.Size)
 	case StatFS:
 		op.Size, err = availableBytes(op.Path)
 	default:
@@ -270,22 +270,6 @@ func availableBytes(path string) (int64, error) {
 	var st unix.Statfs_t
 	err := retryOnEINTR(func() error { return unix.Statfs(path, &st) })
 	return int64(st.Bavail) * st.Frsize, err
-}
-
-// cachedBytes returns how many of size bytes are in the page cache; see the kind Cached.
-func cachedBytes(fd int, off, size int64) (int64, error) {
-	var st unix.Cachestat_t
-	err := unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(off), Len: uint64(size)}, &st, 0)
-	switch {
-	case errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.EPERM):
-		// The system call is unavailable. EPERM comes from a seccomp filter.
-		return size, nil
-	case err != nil:
-		return 0, err
-	case st.Dirty+st.Writeback > 0:
-		return size, nil
-	}
-	return min(int64(st.Cache)*int64(os.Getpagesize()), size), nil
 }
 
 // retryOnEINTR calls f, and retries up to maxRetries times while it returns EINTR.

@@ -35,12 +35,13 @@ const (
 	ReadDir
 	// Stat sets Size to the length of Path, or of FD where Path is empty.
 	Stat
-	// Cached sets Size to how many of the Size bytes of FD at Off are in the page cache. It reports all of them if any
-	// are dirty, or if the kernel cannot say (before Linux 6.5). It runs on the owner's thread, inside the next Poll or
-	// Wait, and does not block.
+	// Cached sets Size to how many of the Size bytes of FD at Off are in the page cache. It reports all of them if the
+	// kernel cannot say. With cachestat (Linux 6.5) it does so too if any are dirty, and runs on the owner's thread
+	// inside the next Poll or Wait, without blocking.
 	Cached
 	// Uncache asks the kernel to evict Size bytes of FD at Off from the page cache, or everything from Off if Size is
-	// 0. Dirty pages stay, and the kernel may ignore the request. Like Cached, it runs on the owner's thread.
+	// 0. Dirty and partly covered pages stay, and the kernel may ignore the request. It runs in order with the
+	// Buffered writes.
 	Uncache
 	// StatFS sets Size to the bytes available to an unprivileged writer on the file system that holds Path.
 	StatFS
@@ -93,8 +94,12 @@ type Op struct {
 	// small flush that the owner would wait for anyway, this is faster than io_uring, which involves two more threads:
 	// the kernel worker that flushes and the one that wakes the owner.
 	Inline bool
-	Path   string
-	Path2  string
+	// Buffered marks a Write to a file without O_DIRECT. Such writes run in order on one worker. They are quick, but
+	// may wait for the device: for the file's lock, a page that must be read, or the limit on dirty pages.
+	Buffered bool
+
+	Path  string
+	Path2 string
 
 	// Done runs on the goroutine that drives the disk (inside Wait or Poll), once per Submit. Set it once, not per
 	// operation: a bound method value allocates.
@@ -118,3 +123,5 @@ type Op struct {
 	next             *Op
 	inFlight         bool
 }
+
+func (op *Op) isBufferedWrite() bool { return op.Buffered && op.Kind == Write }

@@ -3,7 +3,7 @@ package ring
 import "time"
 
 // preadBackend runs data operations by ordinary system calls on worker goroutines. Their results reach the owner
-// through the ring's completionQueue.
+// through the ring's opQueue.
 type preadBackend struct {
 	pool  *workers
 	wake  chan struct{}

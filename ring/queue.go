@@ -37,23 +37,36 @@ func (l *opList) pop() *Op {
 	return op
 }
 
-// completionQueue passes operations that finished on worker goroutines to the owner, which runs their Done.
-type completionQueue struct {
-	// nonEmpty lets the owner check for completions without taking the lock.
+// opQueue passes operations from one goroutine to another, such as finished ones from a worker to the ring's owner.
+type opQueue struct {
+	// nonEmpty lets the receiver check for operations without taking the lock.
 	nonEmpty atomic.Bool
 	mu       sync.Mutex
 	list     opList
 }
 
-func (f *completionQueue) add(op *Op) {
+func (f *opQueue) add(op *Op) {
 	f.mu.Lock()
 	f.list.push(op)
 	f.nonEmpty.Store(true)
 	f.mu.Unlock()
 }
 
+// addAll adds the operations of l, which must not be empty.
+func (f *opQueue) addAll(l opList) {
+	f.mu.Lock()
+	if f.list.empty() {
+		f.list.head = l.head
+	} else {
+		f.list.tail.next = l.head
+	}
+	f.list.tail = l.tail
+	f.nonEmpty.Store(true)
+	f.mu.Unlock()
+}
+
 // take removes and returns all operations in the queue.
-func (f *completionQueue) take() opList {
+func (f *opQueue) take() opList {
 	if !f.nonEmpty.Load() {
 		return opList{}
 	}

@@ -6,6 +6,7 @@
 //
 //	Submit ──► slots ──► io_uring ──┐              (data operations, io_uring backend)
 //	       └─► data workers ────────┤ Poll / Wait ──► Op.Done
+//	       └─► page-cache worker ───┤
 //	       └─► file workers ────────┘
 //
 // io_uring needs the build tag uring and, because of its library, the linker flag -checklinkname=0 (see
@@ -110,7 +111,8 @@ type Ring struct {
 	backendReason     string
 	log               *slog.Logger
 	fileWorkers       *workers
-	workerCompletions completionQueue
+	pageCacheWorker   batchWorker
+	workerCompletions opQueue
 	stats             counters
 
 	// Only the owner's goroutine uses these fields.
@@ -142,6 +144,7 @@ func newRing(opts Options, makeUring func(entries int, r *Ring) (backend, error)
 	opts.normalize()
 	r := &Ring{log: opts.Logger}
 	r.fileWorkers = newWorkers(maxFileWorkers, r.runOnFileWorker)
+	r.pageCacheWorker.run = r.runOnPageCacheWorker
 	switch opts.Backend {
 	case Auto, Uring:
 		b, err := makeUring(opts.Entries, r)
@@ -198,6 +201,8 @@ func (r *Ring) Submit(op *Op) {
 	case !op.Kind.valid() || op.Off < 0:
 		// A negative offset must not reach io_uring, which takes -1 to mean the file's current position.
 		r.fail(op, unix.EINVAL)
+	case op.isBufferedWrite(), op.Kind == Uncache:
+		r.pageCacheWorker.submit(op)
 	case op.Kind.isDataOp() && op.Inline, op.Kind.runsOnOwnerThread():
 		r.inlineOps.push(op)
 	case op.Kind.isDataOp():
@@ -280,6 +285,7 @@ func (r *Ring) Wait(timeout time.Duration) (int, error) {
 		if r.err != nil {
 			return 0, r.err
 		}
+		r.pageCacheWorker.flush()
 		r.sleeping.Store(true)
 		if !r.wakeRequested.Load() && !r.workerCompletions.nonEmpty.Load() {
 			r.err = r.backend.sleep(left)
@@ -323,6 +329,7 @@ func (r *Ring) Close() error {
 	}
 	r.closed = true
 	r.fileWorkers.close()
+	r.pageCacheWorker.close()
 	// sleeping stays false from now on, so no new signal can reach the backend.
 	for r.signalsInProgress.Load() != 0 {
 		runtime.Gosched()
@@ -360,6 +367,7 @@ func (r *Ring) completeAll(l opList) int {
 func (r *Ring) Flush() { r.flush() }
 
 func (r *Ring) flush() {
+	r.pageCacheWorker.flush()
 	if r.err == nil && !r.closed {
 		r.err = r.backend.flush()
 	}
@@ -388,6 +396,25 @@ func (r *Ring) runOnDataWorker(op *Op) {
 func (r *Ring) runOnFileWorker(op *Op) {
 	runFileSystemOp(op, r.logDirectRefused)
 	r.workerCompletions.add(op)
+	r.signal()
+}
+
+// runOnPageCacheWorker runs on the page-cache worker.
+func (r *Ring) runOnPageCacheWorker(batch opList) {
+	bytesSinceYield := 0
+	for op := batch.head; op != nil; op = op.next {
+		if bytesSinceYield >= bytesBetweenYields {
+			bytesSinceYield = 0
+			Yield()
+		}
+		if op.Kind == Uncache {
+			runFileSystemOp(op, r.logDirectRefused)
+		} else {
+			runDataOp(op, &r.stats)
+		}
+		bytesSinceYield += max(op.N, BlockSize)
+	}
+	r.workerCompletions.addAll(batch)
 	r.signal()
 }
 

@@ -5,6 +5,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/filelease"
 )
 
 // ShrinkAlignment is the multiple of bytes to which Shrink truncates.
@@ -38,9 +40,7 @@ func shrink(path string, size int64) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, unix.Close(fd)) }()
-	// The kernel grants a write lease only if nobody else has the file open or mapped. A later open waits for the
-	// close, and raises SIGIO here, which Go programs ignore.
-	if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
+	if err := filelease.TakeExclusive(fd); err != nil {
 		return err
 	}
 	var st unix.Stat_t

@@ -300,8 +300,16 @@ func (fc *fileCache) evictFromPageCache(seg *segment) {
 	if st.sealedCheckpoint.Base == seg.base {
 		seg.evictedUpTo = int64(st.sealedCheckpoint.Offset) &^ (ring.BlockSize - 1) // later bytes may be dirty again
 	}
+	evict := ring.Op{Kind: ring.Uncache, FD: seg.fd, Off: from}
+	if seg == st.active {
+		// An unfinished last block stays, or the next append would have to read it back.
+		evict.Size = st.writeOffset&^(ring.BlockSize-1) - from
+		if evict.Size <= 0 {
+			return
+		}
+	}
 	fc.addUser(seg)
-	fc.s.submit(ring.Op{Kind: ring.Uncache, FD: seg.fd, Off: from}, func(*ring.Op) { fc.release(seg) })
+	fc.s.submit(evict, func(*ring.Op) { fc.release(seg) })
 }
 
 // markDirty makes the next sweep flush a file. Until then it stays open, see release.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -54,6 +55,41 @@ func TestStoreRead_ChunksOfAnySizeGiveTheSameRecords(t *testing.T) {
 			t.Fatalf("read of one record from %d: %v, %v", from, c, err)
 		}
 		c.Release()
+	}
+	n.close()
+}
+
+// On a slow disk, the next pass appends to a file while the sweep is flushing it.
+func TestStore_AnUnfinishedBlockStaysInThePageCache(t *testing.T) {
+	n := openNode(t, simdisk.New(simdisk.Options{}), smallStore(waltest.Pool(t)))
+	n.publish(900, p0)
+	n.d.Hold(func(op *ring.Op) bool { return op.Kind == ring.Sync })
+	n.s.RequestSweep()
+	work := func() {
+		for range 10 {
+			n.now += n.s.o.WriteOutEvery
+			n.s.Step(n.now)
+			n.d.Poll()
+		}
+	}
+	work()
+	n.publish(900, p0)
+	work()
+	end := n.s.streamList[slices.IndexFunc(n.s.streamList, func(st *stream) bool { return st.id == p0 })].writeOffset
+	if end <= ring.BlockSize || end%ring.BlockSize == 0 {
+		t.Fatalf("the segment ends at %d, not inside a later block", end)
+	}
+
+	var evicted [][2]int64
+	n.d.OnStep(func(op *ring.Op) {
+		if op.Kind == ring.Uncache {
+			evicted = append(evicted, [2]int64{op.Off, op.Size})
+		}
+	})
+	n.d.Hold(nil)
+	n.d.Poll()
+	if want := [][2]int64{{0, end - end%ring.BlockSize}}; !slices.Equal(evicted, want) {
+		t.Errorf("the offsets and sizes %v were evicted, want %v", evicted, want)
 	}
 	n.close()
 }

@@ -524,10 +524,8 @@ func (wb *writeback) submitPiece(st *stream, w *writeBuffer, fd int, off int64, 
 	s.opsInFlight++
 	p.seg, p.buf = seg, w
 	p.op.Kind, p.op.FD, p.op.Off, p.op.Buf = ring.Write, fd, off, buf
-	// Buffered writes run on the store's thread. io_uring would hand each to a kernel worker, and waking that takes as
-	// long as the write.
-	p.op.Inline = fd == seg.fd
-	seg.inPageCache = seg.inPageCache || p.op.Inline
+	p.op.Buffered = fd == seg.fd
+	seg.inPageCache = seg.inPageCache || p.op.Buffered
 	s.disk.Submit(&p.op)
 }
 

@@ -56,17 +56,6 @@ func TestLateWrite_IsAwaitedThroughANewOverlay(t *testing.T) {
 	r.CheckSuccessor()
 }
 
-// mountOverlay mounts an overlay whose layers are in dir, and returns its root.
-func mountOverlay(t *testing.T, dir string) string {
-	lower, upper, root := filepath.Join(dir, "lower"), filepath.Join(dir, "upper"), t.TempDir()
-	work, err := os.MkdirTemp(dir, "work")
-	harness.Check(t, errors.Join(err, os.MkdirAll(lower, 0o750), os.MkdirAll(upper, 0o750)))
-	options := "index=off,lowerdir=" + lower + ",upperdir=" + upper + ",workdir=" + work
-	harness.Check(t, unix.Mount("overlay", root, "overlay", 0, options))
-	t.Cleanup(func() { harness.Check(t, unix.Unmount(root, unix.MNT_DETACH)) })
-	return root
-}
-
 func TestLateWrite_IsAwaitedOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	for _, fileSystem := range []string{"ext4", "xfs"} {

@@ -108,8 +108,16 @@ func (d *Throttled) LimitBytes(perSecond int) {
 	d.set("blkio.throttle.write_bps_device", fmt.Sprint(d.device, " ", perSecond))
 }
 
-// Lift removes the limit, also for the writes that are waiting.
-func (d *Throttled) Lift() { d.LimitBytes(0) }
+// LimitWrites limits their number of writes per second.
+func (d *Throttled) LimitWrites(perSecond int) {
+	d.set("blkio.throttle.write_iops_device", fmt.Sprint(d.device, " ", perSecond))
+}
+
+// Lift removes the limits, also for the writes that are waiting.
+func (d *Throttled) Lift() {
+	d.LimitBytes(0)
+	d.LimitWrites(0)
+}
 
 // ReadBytes returns how much the added processes have asked the device to read.
 func (d *Throttled) ReadBytes() int64 { return d.submittedBytes("Read") }
