@@ -23,7 +23,8 @@ func doctorCommand(inv *invocation.Invocation) *cobra.Command {
 		Use:   "doctor [DIR]",
 		Short: "Check that this host is ready for a broker (Linux only)",
 		Long: `Check io_uring, the open-file limit, the CPU quota, and the file system, free space and flush latency
-of a data directory. Each problem comes with a remedy. Linux only; no broker is needed.
+of a data directory. It also names each fast path that the kernel or the file system lacks. Each problem
+comes with a remedy. Linux only; no broker is needed.
 
 DIR defaults to ` + packagedDataDir + ` if that exists, and otherwise to the current directory. The flush
 check writes to a temporary file of 800 KiB there for --duration. Meanwhile, host_pauses watches for

@@ -52,7 +52,8 @@ func TestEveryProblemHasItsRemedy(t *testing.T) {
 func TestRun_MeasuresAndLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
 	found := Run(t.Context(), dir, 50*ms)
-	if len(found) != 7 || !strings.HasPrefix(found[5].Detail, "median ") || found[6].Check != "host_pauses" {
+	if len(found) != 8 || !strings.HasPrefix(found[5].Detail, "median ") || found[6].Check != "host_pauses" ||
+		found[7].Check != "fast_paths" {
 		t.Errorf("%+v", found)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {

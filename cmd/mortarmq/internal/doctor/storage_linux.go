@@ -44,7 +44,8 @@ func checkStorage(ctx context.Context, dir string, d time.Duration, cpuLimited b
 	}
 	found := []Finding{judgeFileSystem(uint32(st.Type)), judgeSpace(st.Bavail * uint64(st.Bsize))}
 	return append(found, unlessHung(d+hungAfter, func() []Finding {
-		return append(checkShardDirectories(dir), checkFlushes(ctx, dir, d, cpuLimited)...)
+		return slices.Concat(
+			checkShardDirectories(dir), checkFlushes(ctx, dir, d, cpuLimited), []Finding{checkFastPaths(dir)})
 	})...)
 }
 
