@@ -98,6 +98,9 @@ type Options struct {
 	// TinyRuns is for tests. It lowers the thresholds for run files, which let a busy partition's records bypass the
 	// journal, so that a partition gets one after a few kilobytes. See wal.RunOptions.
 	TinyRuns bool
+	// TinyTrash is for simulations. It paces removals although OpenDevice is set, and those of small files too. See
+	// wal.StoreOptions.
+	TinyTrash bool
 	// Clock is the source of time; nil means the host's clock.
 	Clock Clock
 	// Stepped makes the engine start no goroutines: its owner drives it with Step. For simulations.

@@ -235,7 +235,8 @@ func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
 		o.Store.FileLimit = max(total/len(e.shards), minOpenFilesPerStore)
 	}
 	o.Store.IndexTimes = e.localFeatureEnabledFunc(feature.TimeIndex)
-	o.Store.PaceRemovals = e.opts.OpenDevice == nil // a simulated device may not support paced removal
+	// A simulated device may not support paced removal.
+	o.Store.PaceRemovals, o.Store.TinyTrash = e.opts.OpenDevice == nil || e.opts.TinyTrash, e.opts.TinyTrash
 	e.opts.configureRunFiles(&o)
 	if e.opts.OpenDevice == nil || e.opts.FileLender != nil {
 		o.Store.MaxFileRanges, o.Store.Lender = maxSendfileDescriptors, e.opts.FileLender

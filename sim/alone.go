@@ -61,7 +61,7 @@ func (s *scenario) continueAlone(h *host, shard int) {
 	s.branch(what, func(b *scenario) {
 		v := &survivor{s: b, h: b.w.hosts[h.id-1], served: holdings{}, refused: map[place]error{}}
 		if b.w.chance(0.5) {
-			v.h.disk = v.h.disk.Worst()
+			v.h.disk = v.h.disk.WorstWith(inTrash)
 		}
 		if b.w.chance(0.5) {
 			v.h.clock.boots++
@@ -85,7 +85,7 @@ func (s *scenario) continueAlone(h *host, shard int) {
 }
 
 func (v *survivor) takeStock() {
-	s, d := v.s, v.h.disk.Worst()
+	s, d := v.s, v.h.disk.WorstWith(inTrash)
 	v.had = v.inSegments(d)
 	maps.Copy(v.had, v.h.deletions.replaced)
 	v.lacksParcelTopic = map[uint16]bool{
@@ -200,7 +200,7 @@ func (v *survivor) check() {
 		}
 	}
 	if len(v.losses) > 0 {
-		v.stored = v.inSegments(v.h.disk.Worst())
+		v.stored = v.inSegments(v.h.disk.WorstWith(inTrash))
 	}
 	if lost := sortedPlaces(v.missing()); len(lost) > 0 {
 		m := lost[0]

@@ -41,6 +41,12 @@ func (s *scenario) guard(h *host) {
 // before is called for each disk operation, before it takes effect.
 func (c *deletionCheck) before(op *ring.Op) {
 	p := c.h.disk.Discards(op)
+	switch {
+	case op.Kind == ring.Shrink:
+		c.h.checkShrink(op)
+	case op.Kind == ring.Rename && inTrash(op.Path2):
+		p = op.Path
+	}
 	if p == "" {
 		return
 	}
@@ -81,7 +87,7 @@ func (c *deletionCheck) audit() {
 	if len(c.open) == 0 {
 		return
 	}
-	w, d := c.h.w, c.h.disk.Worst()
+	w, d := c.h.w, c.h.disk.WorstWith(inTrash)
 	paths, topics, found := d.Paths(), map[uint16]bool{}, holdings{}
 	for m := range c.open {
 		topics[m.topic] = true

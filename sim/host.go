@@ -125,6 +125,7 @@ func (h *host) newDisk() {
 	h.disks++
 	h.disk = simdisk.New(simdisk.Options{
 		Seed: max(h.w.rng.Uint64(), 1), Now: h.w.trueTime, Latency: h.latency, CapacityBytes: h.capacity,
+		ShrinkAlignment: ring.BlockSize,
 	})
 }
 
@@ -199,7 +200,7 @@ func (h *host) engineOptions(dir string) engine.Options {
 	o.MetadataSnapshotRecords, o.RetentionEvery = 64, retentionEvery
 	o.SpaceReserve, o.TopicIDs = max(spaceReserve, h.w.reserve), h.w.topicIDs
 	o.TinyTimers, o.FileLender = h.w.timers || h.w.tiny, lender{h.disk}
-	o.TinyRuns, o.SimulatedFS = h.w.writesOnce(), h.disk
+	o.TinyRuns, o.TinyTrash, o.SimulatedFS = h.w.writesOnce(), h.w.pacesRemovals(), h.disk
 	if h.w.chance(0.3) {
 		o.JournalQueueDepth = 1 + h.w.rng.IntN(wal.MaxRoundsInFlight)
 	}
@@ -241,9 +242,8 @@ func (h *host) start() {
 		no.Nodes, no.Rank = no.Nodes[h.id-1:h.id], 0
 	}
 	h.disk.OnStep(h.deletions.before)
-	if h.disk.LateWrites() > 0 {
-		h.w.count(startedBeforeWrite)
-	}
+	h.lookAtLateWrites()
+	h.lookAtTrash()
 	n, err := engine.OpenNode(no)
 	h.refusal = err
 	if err != nil {

@@ -37,6 +37,13 @@ func (h *host) diskAfterKill() *simdisk.Disk {
 	return disk
 }
 
+// lookAtLateWrites notes whether a node that starts has writes to wait for.
+func (h *host) lookAtLateWrites() {
+	if h.disk.LateWrites() > 0 {
+		h.w.count(startedBeforeWrite)
+	}
+}
+
 // killDuringWrites kills a node during its next write to some kind of file, and repeats while there are faults. Chance
 // alone would rarely hit a write. The node starts before the write lands, and again afterwards, when recovery would
 // find what the write has destroyed.

@@ -49,6 +49,8 @@ var Mutants = []Mutant{
 	{"sequence-reused", "a new leader gives out sequences of rounds that it has not committed yet", otherMessage + "|" + otherRecords},
 	{"failed-flush-ignored", "a failed flush is treated as successful", foundDamage + "|" + otherMessage},
 	{"late-write-not-awaited", "a node starts while a write of its killed predecessor is in flight", foundDamage},
+	{"trash-shrunk-before-flush", "a file is truncated before its rename into the trash is durable",
+		"a power cut can undo its rename"},
 	{"batch-replayed-as-one", "recovery and followers count a batch as one message of its producer", "refused as overlapping"},
 	{"gap-served-from-tail", "a FETCH returns the gap records that are in memory",
 		"where the source has no such message"},

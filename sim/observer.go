@@ -117,7 +117,7 @@ var requiredSituations = []string{
 	followerFetch, referredDelivery, detachedDelivery, fileDelivery, followerFile,
 	discardAudited, replacedByCopy, delayedInParcel, fullDuringCompaction, damagedEverywhere, continuedAlone,
 	aloneWithoutJournal, scrubFinished, scrubFound, previousLevelKept, previousLevelLeft,
-	writeOutlivedProcess, startedBeforeWrite,
+	writeOutlivedProcess, startedBeforeWrite, fileShrunk,
 }
 
 // observer reads what a node logs.

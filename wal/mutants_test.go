@@ -38,6 +38,7 @@ var mutants = []struct{ name, rule, test, by string }{
 	{"run-file-removed-after-one-slot", "R5", "Runs_StayWhile", `newer slot`},
 	{"run-removal-not-recorded", "R6", "Runs_ThatWereRemoved", `run file is missing`},
 	{"late-write-not-awaited", "late writes", "LateWrite_ChangesNothing", `were durable`},
+	{"trash-shrunk-before-flush", "trash", "Trash_SurvivesAPowerCut", `came back changed`},
 }
 
 // Each is a process of its own, whose test has to fail.

@@ -241,7 +241,18 @@ func (p *atomicWriter) rename(pub *atomicWrite, slab *ring.Slab, fd int, fail fu
 		return
 	}
 	steps = append(steps, ring.Op{Kind: ring.SyncDir, Path: filepath.Dir(pub.path)})
-	p.s.trash.replace(pub.path, steps, fail, done)
+	p.s.trash.beginReplace(pub.path, func(old *trashedFile) {
+		p.s.submitInOrder(steps, func(op *ring.Op) bool {
+			stop := fail(op)
+			if stop {
+				p.s.trash.endReplace(old, false)
+			}
+			return stop
+		}, func() {
+			p.s.trash.endReplace(old, true)
+			done()
+		})
+	})
 }
 
 func (p *atomicWriter) failed(pub *atomicWrite, slab *ring.Slab, err error) {

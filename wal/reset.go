@@ -299,19 +299,45 @@ func (rs *partitionResetter) removeOld(r *partitionReset) {
 		if len(reports) > 0 {
 			steps = append(append(steps, reports...), flush)
 		}
-		fail := func(op *ring.Op) bool {
-			if op.Err == nil || diskio.NotExist(op.Err) { // a deleted topic's directory has another name
-				return false
-			}
-			if errors.Is(op.Err, unix.ENOTEMPTY) {
-				s.log.Warn("leaving an unknown directory inside a partition", logevent.UnknownDirectory.Attr(), "path", op.Path)
-				return false
-			}
-			s.fail("remove a partition's files", op.Path, op.Err)
-			return true
-		}
-		s.trash.removeInOrder(steps, fail, func() { rs.finish(r) })
+		rs.removeInOrder(r, steps)
 	})
+}
+
+// removeInOrder runs removals, and the directory flushes that make them durable, and then finishes the reset.
+func (rs *partitionResetter) removeInOrder(r *partitionReset, steps []ring.Op) {
+	if len(steps) == 0 {
+		rs.finish(r)
+		return
+	}
+	rest := func() { rs.removeInOrder(r, steps[1:]) }
+	if steps[0].Kind == ring.Remove {
+		rs.s.trash.remove(steps[0].Path, func(op *ring.Op) {
+			if !rs.failOnRemovalError(op) {
+				rest()
+			}
+		})
+		return
+	}
+	var flushes []ring.Op
+	for _, dir := range rs.s.trash.dirsOfRemovals(steps[0].Path) {
+		flushes = append(flushes, ring.Op{Kind: ring.SyncDir, Path: dir})
+	}
+	rs.s.submitInOrder(flushes, rs.failOnRemovalError, rest)
+}
+
+// failOnRemovalError fails the store if a step of removeInOrder has ended with a serious error, and reports whether so.
+func (rs *partitionResetter) failOnRemovalError(op *ring.Op) bool {
+	switch {
+	case op.Err == nil, diskio.NotExist(op.Err): // a deleted topic's directory has another name
+		return false
+	case errors.Is(op.Err, unix.ENOTEMPTY):
+		rs.s.log.Warn("leaving an unknown directory inside a partition", logevent.UnknownDirectory.Attr(),
+			"path", op.Path)
+		return false
+	default:
+		rs.s.fail("remove a partition's files", op.Path, op.Err)
+		return true
+	}
 }
 
 // finish completes a reset and calls its callback.

@@ -132,6 +132,9 @@ type StoreOptions struct {
 	// PaceRemovals frees the space of large files in steps, while the disk has plenty. The disk must support
 	// ring.Freeable and ring.Shrink.
 	PaceRemovals bool
+	// TinyTrash is for simulations. It paces the removal of files of a few blocks, and so needs a disk that can shrink
+	// a file by one block.
+	TinyTrash bool
 	// FindGaps has the scrubber look for missing segments right after the start, before its first pass.
 	FindGaps bool
 	// ScrubJournal includes the journal's files in each pass.

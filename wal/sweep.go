@@ -318,15 +318,16 @@ func (w *sweep) tableRound() RoundNumber {
 	return max(round, s.checkpointedRound)
 }
 
-// submitInOrder runs steps one after the other and then calls done. It stops, without done, if fail returns true.
-func (s *Store) submitInOrder(steps []ring.Op, fail func(*ring.Op) bool, done func()) {
+// submitInOrder runs steps one after the other and then calls done. It passes every result to stop, and ends without
+// done if that returns true.
+func (s *Store) submitInOrder(steps []ring.Op, stop func(*ring.Op) bool, done func()) {
 	if len(steps) == 0 {
 		done()
 		return
 	}
 	next := func(op *ring.Op) {
-		if !fail(op) {
-			s.submitInOrder(steps[1:], fail, done)
+		if !stop(op) {
+			s.submitInOrder(steps[1:], stop, done)
 		}
 	}
 	if steps[0].Kind == ring.SyncDir {

@@ -13,49 +13,62 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
+// A file in the trash has a serial number and one of these suffixes, which says how it got there.
 const (
-	// minTrashedBytes is the size below which a file is unlinked at once.
-	minTrashedBytes = 256 << 10
-	// minFreeBytesForTrash is the free space below which removals are not paced. It is far more than can be written
-	// between two lookups of the free space.
-	minFreeBytesForTrash = 2 << 30
-	// A file in the trash has a serial number and one of these suffixes, which says how it got there.
 	renamedSuffix = ".old"
 	linkedSuffix  = ".replaced"
+)
+
+// trashLimits are the thresholds of the trash.
+type trashLimits struct {
+	// minFileBytes is the size below which a file is unlinked at once.
+	minFileBytes int64
+	// minFreeBytes is the free space below which removals are not paced. It is far more than can be written between two
+	// lookups of the free space.
+	minFreeBytes int64
+	// stepBytes is what one step frees, unless publishers are faster. Files are truncated to its multiples.
+	stepBytes int64
+}
+
+var (
+	defaultTrashLimits = trashLimits{minFileBytes: 256 << 10, minFreeBytes: 2 << 30, stepBytes: ring.ShrinkAlignment}
+	// tinyTrashLimits are those of StoreOptions.TinyTrash.
+	tinyTrashLimits = trashLimits{minFileBytes: ring.BlockSize, minFreeBytes: 256 << 10, stepBytes: ring.BlockSize}
 )
 
 // trash frees the space of large files a little at a time, because commits wait while a file system frees or discards
 // many blocks. A file loses its name at once, by a rename into the trash directory. There it is truncated in steps and
 // then unlinked. Whenever something fails, such as truncating a file that is in use, it is unlinked whole.
 //
+// Each trashedFile chooses its own operations. The trash submits them: at once while a file enters, and afterwards for
+// one file at a time, at the pace of removalPace.
+//
 // Nothing reads the trash. A shutdown does not wait for it, and the next start resumes.
 type trash struct {
-	s *Store
+	s      *Store
+	limits trashLimits
 	// dir exists only while it has files.
 	dir     string
 	dirMade bool
 	// files are freed in order. bytes is their total size, which shared also counts for the device.
-	files      []trashedFile
+	files      []*trashedFile
 	bytes      int64
 	shared     *throttle.Backlog
 	lastSerial uint64
-	// moves counts the calls of take in progress. busy is set while the disk works for step.
+	// moves counts the files that are entering. busy is set while the disk works for step.
 	moves int
 	busy  bool
 	pace  removalPace
 }
 
-type trashedFile struct {
-	path  string
-	bytes int64
-	// oldDir is where the file came from, or "" once the rename is durable.
-	oldDir string
-}
-
 func newTrash(s *Store) trash {
+	limits := defaultTrashLimits
+	if s.o.TinyTrash {
+		limits = tinyTrashLimits
+	}
 	return trash{
-		s: s, dir: filepath.Join(s.o.Dir, format.TopicsDir, format.TrashName(s.o.Journal)),
-		shared: &s.o.Budgets.Trash, pace: removalPace{device: s.o.Budgets},
+		s: s, limits: limits, dir: filepath.Join(s.o.Dir, format.TopicsDir, format.TrashName(s.o.Journal)),
+		shared: &s.o.Budgets.Trash, pace: removalPace{device: s.o.Budgets, minStepBytes: limits.stepBytes},
 	}
 }
 
@@ -76,106 +89,76 @@ func (t *trash) warnIfNotRemoved(op *ring.Op) {
 // isPaced reports whether there is enough free space to take time over removals.
 func (t *trash) isPaced() bool {
 	s := t.s
-	return s.o.PaceRemovals && s.freeSpace.bytes >= minFreeBytesForTrash && !t.shared.IsUrgent(s.now)
+	return s.o.PaceRemovals && s.freeSpace.bytes >= t.limits.minFreeBytes && !t.shared.IsUrgent(s.now)
 }
 
 func (t *trash) isStopped() bool { return t.s.err != nil || t.s.closing.started }
 
 // remove takes the place of a ring.Remove, and calls then when the name is gone or cannot be removed.
 func (t *trash) remove(path string, then func(*ring.Op)) {
-	unlink := ring.Op{Kind: ring.Remove, Path: path}
-	t.take(ring.Rename, path, renamedSuffix, func(f *trashedFile) {
-		if f == nil {
-			t.s.submit(unlink, then)
+	t.enter(t.newFile(path, renamedSuffix), func(f *trashedFile) {
+		if f.stage == stageRefused {
+			t.s.submit(f.nextOp(t.limits, 0), then)
 			return
 		}
-		f.oldDir = filepath.Dir(path)
-		t.add(*f)
-		then(&unlink)
+		t.add(f)
+		then(&ring.Op{Kind: ring.Remove, Path: path})
 	})
 }
 
-// removeInOrder is Store.submitInOrder for removals and the directory flushes that make them durable.
-func (t *trash) removeInOrder(steps []ring.Op, fail func(*ring.Op) bool, done func()) {
-	rest := func() { t.removeInOrder(steps[1:], fail, done) }
+// dirsOfRemovals returns the directories whose flush makes the removals from dir durable.
+func (t *trash) dirsOfRemovals(dir string) []string {
+	if t.dirMade {
+		return dirsOfRename(dir, t.dir)
+	}
+	return []string{dir}
+}
+
+// beginReplace prepares for renaming another file over path. If the old file is large, it gets a link in the trash, so
+// that the rename frees nothing. then must see to it that endReplace is called.
+func (t *trash) beginReplace(path string, then func(old *trashedFile)) {
+	t.enter(t.newFile(path, linkedSuffix), then)
+}
+
+// endReplace frees the file of beginReplace. durable says whether its replacement is.
+func (t *trash) endReplace(old *trashedFile, durable bool) {
 	switch {
-	case len(steps) == 0:
-		done()
-	case steps[0].Kind == ring.Remove:
-		t.remove(steps[0].Path, func(op *ring.Op) {
-			if !fail(op) {
-				rest()
-			}
-		})
-	case t.dirMade: // a rename changes two directories
-		t.s.submitInOrder(t.renameFlushes(steps[0].Path), fail, rest)
-	default:
-		t.s.submitInOrder(steps[:1], fail, rest)
-	}
-}
-
-// renameFlushes returns the operations that make the renames from oldDir durable.
-func (t *trash) renameFlushes(oldDir string) []ring.Op {
-	return []ring.Op{
-		{Kind: ring.SyncDir, Path: filepath.Dir(t.dir)},
-		{Kind: ring.SyncDir, Path: t.dir},
-		{Kind: ring.SyncDir, Path: oldDir},
-	}
-}
-
-// replace is Store.submitInOrder for steps that durably rename another file over path. If the old file is large, it
-// first gets a link in the trash, so that the rename frees nothing.
-func (t *trash) replace(path string, steps []ring.Op, fail func(*ring.Op) bool, done func()) {
-	t.take(ring.Link, path, linkedSuffix, func(f *trashedFile) {
-		if f == nil {
-			t.s.submitInOrder(steps, fail, done)
-			return
-		}
-		t.s.submitInOrder(steps, func(op *ring.Op) bool {
-			failed := fail(op)
-			if failed {
-				t.add(trashedFile{path: f.path}) // still needed; without a size it is only unlinked
-			}
-			return failed
-		}, func() {
-			t.add(*f)
-			done()
-		})
-	})
-}
-
-// take renames or links a file into the trash directory. It passes nil to then if the file is to be freed at once.
-func (t *trash) take(how ring.Kind, path, suffix string, then func(*trashedFile)) {
-	if !t.isPaced() || t.isStopped() {
-		then(nil)
+	case old.stage != stageLinked:
 		return
+	case durable:
+		old.stage = stageRenameFlushed
+	default:
+		old.stage, old.bytes = stageWhole, 0 // it is still needed, so its link frees nothing
+	}
+	t.add(old)
+}
+
+// newFile returns a file that is about to enter the trash, or is refused because removals are not paced.
+func (t *trash) newFile(oldPath, suffix string) *trashedFile {
+	if !t.isPaced() || t.isStopped() {
+		return &trashedFile{stage: stageRefused, oldPath: oldPath}
 	}
 	t.lastSerial++
-	f := &trashedFile{path: filepath.Join(t.dir, strconv.FormatUint(t.lastSerial, 10)+suffix)}
-	steps := []ring.Op{
-		{Kind: ring.Freeable, Path: path},
-		{Kind: ring.Mkdir, Path: t.dir, Path2: filepath.Dir(t.dir)},
-		{Kind: how, Path: path, Path2: f.path},
-	}
-	t.moves++
-	end := func(f *trashedFile) {
-		t.moves--
-		then(f)
-	}
-	t.s.submitInOrder(steps, func(op *ring.Op) bool {
-		if op.Kind == ring.Freeable {
-			f.bytes = op.Size
-		}
-		t.dirMade = t.dirMade || op.Kind == ring.Mkdir
-		refused := op.Err != nil || f.bytes < minTrashedBytes // it may be on another file system
-		if refused {
-			end(nil)
-		}
-		return refused
-	}, func() { end(f) })
+	path := filepath.Join(t.dir, strconv.FormatUint(t.lastSerial, 10)+suffix)
+	return &trashedFile{stage: stageFound, oldPath: oldPath, path: path, replaced: suffix == linkedSuffix}
 }
 
-func (t *trash) add(f trashedFile) {
+// enter runs a file's operations until it is in the trash or refused, and then passes it to then.
+func (t *trash) enter(f *trashedFile, then func(*trashedFile)) {
+	if !f.isEntering() {
+		then(f)
+		return
+	}
+	t.moves++
+	t.s.submit(f.nextOp(t.limits, 0), func(op *ring.Op) {
+		t.moves--
+		t.dirMade = t.dirMade || op.Kind == ring.Mkdir
+		_ = f.apply(t.limits, op) // only a flush returns an error
+		t.enter(f, then)
+	})
+}
+
+func (t *trash) add(f *trashedFile) {
 	t.files, t.dirMade = append(t.files, f), true
 	t.count(f.bytes)
 }
@@ -190,7 +173,7 @@ func (t *trash) count(bytes int64) {
 func (t *trash) resume(io *diskio.Blocking) {
 	t.dirMade = true
 	free, err := io.Run(ring.Op{Kind: ring.StatFS, Path: t.dir})
-	paced := err == nil && free.Size >= minFreeBytesForTrash
+	paced := err == nil && free.Size >= t.limits.minFreeBytes
 	list, err := io.Run(ring.Op{Kind: ring.ReadDir, Path: t.dir})
 	if err != nil {
 		t.s.log.Warn("cannot list the files that await removal", logevent.FileRemoveFailed.Attr(),
@@ -204,16 +187,17 @@ func (t *trash) resume(io *diskio.Blocking) {
 			continue // the broker did not put it there
 		}
 		t.lastSerial = max(t.lastSerial, serial)
-		f := trashedFile{path: filepath.Join(t.dir, name), oldDir: t.dir}
+		f := &trashedFile{stage: stageWhole, path: filepath.Join(t.dir, name)}
 		if !paced {
 			if _, err := io.Run(ring.Op{Kind: ring.Remove, Path: f.path}); err == nil {
 				continue
 			}
 		}
-		// A linked file gets no size and so is never truncated, because its replacement may not be durable.
+		// A linked file stays whole, because its replacement may not be durable.
 		op, err := io.Run(ring.Op{Kind: ring.Freeable, Path: f.path})
 		if err == nil && suffix == renamedSuffix {
 			f.bytes = op.Size
+			f.markMoved(t.dir) // its old directory is unknown
 		}
 		t.add(f)
 	}
@@ -231,9 +215,9 @@ func (t *trash) step() {
 	case len(t.files) == 0:
 		t.removeDir()
 	case !t.isPaced():
-		t.unlinkFirst()
+		t.advanceFirst(t.files[0].bytes + t.limits.stepBytes)
 	case s.now >= t.pace.nextStepAt():
-		t.freePiece()
+		t.advanceFirst(t.pace.stepBytes())
 	}
 }
 
@@ -244,64 +228,34 @@ func (t *trash) nextStepAt() time.Duration {
 	return t.pace.nextStepAt()
 }
 
-// freePiece frees as much of the first file as the pace allows.
-func (t *trash) freePiece() {
-	f := t.files[0]
-	keep := (f.bytes - t.pace.stepBytes() + ring.ShrinkAlignment - 1) &^ (ring.ShrinkAlignment - 1)
-	switch {
-	case keep <= 0:
-		t.unlinkFirst()
-	case f.oldDir != "":
-		t.flushRename(f.oldDir)
-	default:
-		t.shrinkFirst(keep)
+// advanceFirst submits the first file's next operation, which frees up to stepBytes.
+func (t *trash) advanceFirst(stepBytes int64) {
+	op := t.files[0].nextOp(t.limits, stepBytes)
+	t.busy = true
+	if op.Kind == ring.SyncDir {
+		t.s.syncDir(op.Path, t.onFirstAdvanced)
+		return
 	}
+	t.pace.begin(t.s.now)
+	t.s.submit(op, t.onFirstAdvanced)
 }
 
-// flushRename makes sure that no power cut brings the first file back, truncated, under its old name.
-func (t *trash) flushRename(oldDir string) {
-	t.busy = true
-	t.s.submitInOrder(t.renameFlushes(oldDir), func(op *ring.Op) bool {
-		if op.Err == nil || diskio.NotExist(op.Err) { // a deleted topic's directories are gone by now
-			return false
-		}
+func (t *trash) onFirstAdvanced(op *ring.Op) {
+	t.busy = false
+	f := t.files[0]
+	before := f.bytes
+	if err := f.apply(t.limits, op); err != nil {
 		// The kernel reports a failed flush only once, so a sweep could not trust its own flush of this directory.
-		t.busy = false
-		t.s.fail("flush directory", op.Path, op.Err)
-		return true
-	}, func() { t.busy, t.files[0].oldDir = false, "" })
-}
-
-func (t *trash) shrinkFirst(keep int64) {
-	f := t.files[0]
-	t.busy = true
-	t.pace.begin(t.s.now)
-	t.s.submit(ring.Op{Kind: ring.Shrink, Path: f.path, Size: keep}, func(op *ring.Op) {
-		if op.Err != nil {
-			t.unlinkFirst() // which changes nothing for those who still have the file
-			return
-		}
-		t.files[0].bytes = keep
-		t.endStep(f.bytes - keep)
-	})
-}
-
-func (t *trash) unlinkFirst() {
-	f := t.files[0]
-	t.busy = true
-	t.pace.begin(t.s.now)
-	t.s.submit(ring.Op{Kind: ring.Remove, Path: f.path}, func(op *ring.Op) {
+		t.s.fail("flush directory", op.Path, err)
+		return
+	}
+	if f.stage == stageUnlinked {
 		t.warnIfNotRemoved(op)
 		t.files = t.files[1:]
-		t.endStep(f.bytes)
-	})
-}
-
-func (t *trash) endStep(freedBytes int64) {
-	t.busy = false
-	t.count(-freedBytes)
+	}
+	t.count(f.bytes - before)
 	if t.isPaced() {
-		t.pace.end(freedBytes)
+		t.pace.end(before - f.bytes)
 	}
 }
 

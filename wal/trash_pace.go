@@ -4,14 +4,11 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/throttle"
-	"github.com/mortarmq/mortarmq/ring"
 )
 
 const (
-	// removalStepBytes is what one step frees, unless publishers are faster.
-	removalStepBytes = ring.ShrinkAlignment
 	// The pause after a step is removalPauseFactor times as long as the step took, but at most maxRemovalPause. It is
-	// at least minRemovalPause for each removalStepBytes, because some file systems discard after the step has ended.
+	// at least minRemovalPause for each minStepBytes, because some file systems discard after the step has ended.
 	removalPauseFactor = 3
 	minRemovalPause    = 10 * time.Millisecond
 	maxRemovalPause    = 250 * time.Millisecond
@@ -23,6 +20,8 @@ const (
 // removalPace decides when the trash takes its next step, and how much that frees.
 type removalPace struct {
 	device *throttle.Device
+	// minStepBytes is what one step frees, unless publishers are faster.
+	minStepBytes int64
 	// committedBytes is the store's total at the last observe. owedBytes must be freed to stay ahead of publishers.
 	committedBytes, owedBytes int64
 	// freedBytes is the result of the step that began at startedAt, until observe has seen when it ended.
@@ -34,8 +33,8 @@ type removalPace struct {
 func (p *removalPace) observe(now time.Duration, committedBytes, trashBytes int64) {
 	owed := p.owedBytes + removedPerPublishedByte*(committedBytes-p.committedBytes) - p.freedBytes
 	// A step that publishers have forced earns no pause, or pauses would pile up in the device's budget.
-	if p.freedBytes > 0 && p.owedBytes < removalStepBytes && p.device.Commits.IsRecent(now) {
-		least := minRemovalPause * time.Duration(p.freedBytes) / removalStepBytes
+	if p.freedBytes > 0 && p.owedBytes < p.minStepBytes && p.device.Commits.IsRecent(now) {
+		least := minRemovalPause * time.Duration(p.freedBytes) / time.Duration(p.minStepBytes)
 		pause := min(max(removalPauseFactor*(now-p.startedAt), least), maxRemovalPause)
 		p.pauseUntil = p.device.Removal.SpendTime(now, pause)
 	}
@@ -46,10 +45,10 @@ func (p *removalPace) begin(now time.Duration) { p.startedAt = now }
 
 func (p *removalPace) end(freedBytes int64) { p.freedBytes = freedBytes }
 
-func (p *removalPace) stepBytes() int64 { return max(p.owedBytes, removalStepBytes) }
+func (p *removalPace) stepBytes() int64 { return max(p.owedBytes, p.minStepBytes) }
 
 func (p *removalPace) nextStepAt() time.Duration {
-	if p.owedBytes >= removalStepBytes {
+	if p.owedBytes >= p.minStepBytes {
 		return 0
 	}
 	return p.pauseUntil

@@ -18,7 +18,10 @@ import (
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-const obsoleteBytes = 3 * removalStepBytes
+const (
+	removalStepBytes = ring.ShrinkAlignment
+	obsoleteBytes    = 3 * removalStepBytes
+)
 
 // trashRig is a node that paces its removals. Its segments take two steps to free.
 type trashRig struct {
@@ -319,7 +322,7 @@ func TestRemovalPace_KeepsUpWithAnyRate(t *testing.T) {
 	for _, bytesPerMs := range []int64{500, 100 << 10, 4 << 20} {
 		for _, stepTime := range []time.Duration{time.Millisecond, 100 * time.Millisecond} {
 			t.Run(fmt.Sprint(bytesPerMs, "/", stepTime), func(t *testing.T) {
-				p := removalPace{device: &throttle.Device{}}
+				p := removalPace{device: &throttle.Device{}, minStepBytes: removalStepBytes}
 				var committed, backlog, freeing int64
 				for now := time.Duration(0); now < 5*time.Minute; now += time.Millisecond {
 					if now%(30*time.Second) == 0 { // retention removes what was published since its last check
@@ -352,7 +355,7 @@ func TestRemovalPace_PausesByTheCostOfAStep(t *testing.T) {
 		time.Second:           maxRemovalPause,
 		time.Minute:           0, // nothing was committed for so long
 	} {
-		p := removalPace{device: &throttle.Device{}}
+		p := removalPace{device: &throttle.Device{}, minStepBytes: removalStepBytes}
 		p.device.Commits.Note(0)
 		p.begin(0)
 		p.end(removalStepBytes)

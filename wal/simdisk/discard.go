@@ -31,14 +31,18 @@ func (d *Disk) Discards(op *ring.Op) string {
 
 // Worst returns the disk that a power cut leaves if it keeps only the pending changes that destroy something: removals,
 // renames over another file, and truncations.
-func (d *Disk) Worst() *Disk {
+func (d *Disk) Worst() *Disk { return d.WorstWith(func(string) bool { return false }) }
+
+// WorstWith is like Worst, but also keeps the renames to a path that isGone accepts, such as one in a trash.
+func (d *Disk) WorstWith(isGone func(path string) bool) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	list := d.nonDurableItems()
 	fates := make([]Fate, len(list))
 	for i, it := range list {
 		shrinks := it.Kind == Size && it.node.size < it.node.durableSize
-		unlinks := it.Kind == Name && (it.op.kind == ring.Remove || d.durableNames[it.op.newPath] != nil)
+		unlinks := it.Kind == Name &&
+			(it.op.kind == ring.Remove || d.durableNames[it.op.newPath] != nil || isGone(it.op.newPath))
 		if shrinks || unlinks {
 			fates[i] = Keep
 		}
@@ -62,4 +66,17 @@ func (d *Disk) SetTiming(o Options) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.opts.Now, d.opts.Latency = o.Now, o.Latency
+}
+
+// UndoableRename returns the name that a power cut could give back to the file at p, or "" if no rename to p is
+// pending.
+func (d *Disk) UndoableRename(p string) (oldPath string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, o := range d.unsyncedDirOps {
+		if o.kind == ring.Rename && o.newPath == path.Clean(p) {
+			return o.path
+		}
+	}
+	return ""
 }

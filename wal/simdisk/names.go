@@ -1,6 +1,7 @@
 package simdisk
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -165,7 +166,7 @@ func (d *Disk) shrink(p string, size int64) error {
 	switch {
 	case n == nil:
 		return fs.ErrNotExist
-	case n.isDir || size%ring.ShrinkAlignment != 0:
+	case n.isDir || size%cmp.Or(d.opts.ShrinkAlignment, ring.ShrinkAlignment) != 0:
 		return syscall.EINVAL
 	case n.openCount > 0:
 		return syscall.EAGAIN
