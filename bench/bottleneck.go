@@ -2,9 +2,6 @@ package bench
 
 import (
 	"cmp"
-	"fmt"
-	"os"
-	"path/filepath"
 	"time"
 )
 
@@ -73,33 +70,15 @@ func (u utilization) limit(floor bool) string {
 	}
 }
 
-// threadTimes returns how long each thread of some processes has run (schedstat in proc(5)).
-func threadTimes(pids []int) map[string]time.Duration {
-	times := map[string]time.Duration{}
-	for _, pid := range pids {
-		files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid)) // the pattern is valid
-		for _, file := range files {
-			text, _ := os.ReadFile(file) // empty if the thread has ended
-			var ran time.Duration
-			if _, err := fmt.Sscan(string(text), &ran); err == nil {
-				times[file] = ran
-			}
-		}
-	}
-	return times
-}
-
 // meterResources runs fn, and records what utilizationOf needs besides the sample's CPU times.
 func (h *host) meterResources(s *Sample, fn func() error) error {
-	threads, began := threadTimes(h.pids()), time.Now()
+	threads, began := readThreadTimes(h.pids()), time.Now()
 	before, beforeErr := h.writtenBytes()
 	err := fn()
 	took := time.Since(began).Seconds()
 	if after, afterErr := h.writtenBytes(); beforeErr == nil && afterErr == nil { // not every kernel counts them
 		s.Values[writtenKey] = float64(after-before) / 1e6 / took
 	}
-	for thread, ran := range threadTimes(h.pids()) {
-		s.Values[busiestKey] = max(s.Values[busiestKey], (ran-threads[thread]).Seconds()/took)
-	}
+	s.Values[busiestKey] = readThreadTimes(h.pids()).busiestSince(threads).Seconds() / took
 	return err
 }

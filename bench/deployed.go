@@ -97,7 +97,7 @@ func (e *entrant) meterJava(s *Sample, fn func() error) error {
 	}
 	began := time.Now()
 	used, err := cpuDuring([]int{e.java.PID()}, fn)
-	s.Values[javaCPUsKey] = float64(used) / float64(time.Since(began))
+	s.Values[javaCPUsKey] = float64(used.total) / float64(time.Since(began))
 	return err
 }
 

@@ -73,6 +73,7 @@ type reading struct {
 	idle     float64
 	stolen   float64
 	counters map[string]float64 // by counted.name
+	shards   int                // of each broker
 }
 
 // meter is what a measurement needs of a broker; see server.
@@ -109,6 +110,7 @@ func (c *reading) addCounters(d *harness.Daemon) error {
 	if err := d.Fetch("/metrics", &text); err != nil {
 		return fmt.Errorf("the broker's counters: %w", err)
 	}
+	c.shards = bytes.Count(text.Bytes(), []byte("\nmortarmq_shard_rounds_total{"))
 	sums := sumMetrics(text.Bytes())
 	for _, k := range counted {
 		if v, ok := sums[k.metric]; ok {
@@ -210,7 +212,7 @@ func (s *Sample) between(a, b *reading) {
 	}
 	c.Other = max(0, b.busy-a.busy-c.BrokerUser-c.BrokerSystem-c.GeneratorUser-c.GeneratorSystem)
 	s.CPU = c
-	s.PeakRSSBytes = b.broker.PeakRSS
+	s.PeakRSSBytes, s.Shards = b.broker.PeakRSS, b.shards
 	if s.Messages == 0 {
 		return
 	}

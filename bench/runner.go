@@ -62,6 +62,10 @@ type Sample struct {
 	CPUSecondsPerMillion float64 `json:",omitempty"`
 	PeakRSSBytes         int64   `json:",omitempty"`
 	Retried              uint64  `json:",omitempty"`
+	// ThreadSecondsPerMillion is the CPU time per million messages of the servers' busiest thread.
+	ThreadSecondsPerMillion float64 `json:",omitempty"`
+	// Shards is the number of shards of each mortard.
+	Shards int `json:",omitempty"`
 
 	CPU *CPUSplit `json:",omitempty"`
 	// PerMessage are the broker's own counters during the measurement, per message.

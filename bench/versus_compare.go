@@ -27,6 +27,9 @@ func percentileFigures(of func(*Sample) *Quantiles) []figure {
 // measuresLatency reports whether the row's figures are latencies and not rates.
 func (r *row) measuresLatency() bool { return r.job.Rate > 0 || r.job.Kind == load.Single }
 
+// measuresThroughput reports whether the row's figures are a rate and its CPU time.
+func (r *row) measuresThroughput() bool { return r.figures == nil && !r.measuresLatency() }
+
 // compared returns the figures by which systems are compared in the row.
 func (r *row) compared() []figure {
 	if r.figures != nil {
@@ -86,7 +89,11 @@ func (c *comparison) table(list []*group) benchreport.Table {
 		if _, client, ok := strings.Cut(r.titleOf(ours.system), ", "); ok && c.ours == product {
 			label += ", " + client
 		}
-		for _, f := range r.compared() {
+		figures := r.compared()
+		if c.title == againstBase.title && r.measuresThroughput() { // other systems divide the work differently
+			figures = append(figures, figure{"thread s/GB", threadPerGB, lower})
+		}
+		for _, f := range figures {
 			if ratio, ok := f.compare(ours, theirs); ok {
 				t.Rows = append(t.Rows, []string{label, f.name, benchreport.Number(ratio.ours),
 					benchreport.Number(ratio.theirs), ratio.String(), qualify(ratio.verdict(f.good), ours, theirs)})

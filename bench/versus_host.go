@@ -185,8 +185,11 @@ func (h *host) pids() (pids []int) {
 
 func (h *host) usage() (harness.Usage, error) { return sumUsage(h.pids()) }
 
+// cpuTime is the CPU time of some processes: in all, and of the thread that had the most.
+type cpuTime struct{ total, busiestThread time.Duration }
+
 // cpuDuring returns the CPU time that processes use while fn runs. Unlike usage, it is not rounded to clock ticks.
-func cpuDuring(pids []int, fn func() error) (time.Duration, error) {
+func cpuDuring(pids []int, fn func() error) (cpuTime, error) {
 	var errs []error
 	read := func() (sum time.Duration) {
 		for _, pid := range pids {
@@ -196,9 +199,9 @@ func cpuDuring(pids []int, fn func() error) (time.Duration, error) {
 		}
 		return sum
 	}
-	before := read()
+	threads, before := readThreadTimes(pids), read()
 	err := fn()
-	used := read() - before
+	used := cpuTime{total: read() - before, busiestThread: readThreadTimes(pids).busiestSince(threads)}
 	return used, cmp.Or(err, errors.Join(errs...))
 }
 
@@ -307,7 +310,7 @@ func (h *host) awaitIdle() error {
 			time.Sleep(interval)
 			return nil
 		})
-		if err != nil || used < interval/10 {
+		if err != nil || used.total < interval/10 {
 			return err
 		}
 	}

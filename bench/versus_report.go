@@ -23,7 +23,9 @@ func eachResult(list []*group, fn func(*row, *group)) {
 // versusReport has the tables and charts for which the Versus workload has results.
 func versusReport(list []*group) *benchreport.Report {
 	points := latencyPoints(list)
-	tables := []benchreport.Table{throughputTable(list), latencyTable(points), otherTable(list)}
+	tables := []benchreport.Table{
+		throughputTable(list), busiestThreadTable(list), latencyTable(points), otherTable(list),
+	}
 	for _, c := range comparisons {
 		tables = append(tables, c.table(list))
 	}
@@ -40,7 +42,7 @@ func throughputTable(list []*group) benchreport.Table {
 		t.Note += "\n" + advice
 	}
 	eachResult(list, func(r *row, g *group) {
-		if r.figures != nil || r.measuresLatency() {
+		if !r.measuresThroughput() {
 			return
 		}
 		median := func(f func(*Sample) float64) string { return benchreport.Number(g.spread(f).median) }

@@ -80,6 +80,7 @@ func (e *entrant) measure(ctx context.Context, s *Sample, job load.Job, least ti
 	}
 	var progress atomic.Uint64
 	var sum load.Result
+	threads := readThreadTimes(e.host.pids())
 	err = e.r.measure(e.host, s, progress.Load, func() error {
 		for {
 			job.Group = e.newName()
@@ -95,6 +96,10 @@ func (e *entrant) measure(ctx context.Context, s *Sample, job load.Job, least ti
 		return err
 	}
 	s.setResult(sum)
+	if s.Messages > 0 {
+		busiest := readThreadTimes(e.host.pids()).busiestSince(threads)
+		s.ThreadSecondsPerMillion = busiest.Seconds() / float64(s.Messages) * 1e6
+	}
 	return nil
 }
 
@@ -105,7 +110,7 @@ func (e *entrant) measureTimedPart(ctx context.Context, s *Sample, job load.Job)
 		job.LeadIn += min(2*job.Duration, 5*time.Second) // a JVM may compile again for a new shape of its load
 	}
 	var progress atomic.Uint64
-	var used time.Duration
+	var used cpuTime
 	s.Values, job.Group = map[string]float64{}, e.newName()
 	around := job.Timed
 	job.Meter = func(timed func() error) error {
@@ -120,16 +125,17 @@ func (e *entrant) measureTimedPart(ctx context.Context, s *Sample, job load.Job)
 		return err
 	}
 	s.setResult(res)
-	s.CPUSecondsPerMillion = used.Seconds() / float64(res.Messages) * 1e6
+	s.CPUSecondsPerMillion = used.total.Seconds() / float64(res.Messages) * 1e6
+	s.ThreadSecondsPerMillion = used.busiestThread.Seconds() / float64(res.Messages) * 1e6
 	s.Overloaded = s.Overloaded || (e.row.deployed && job.Rate > 0 && s.CPU.idlePercent() < leastIdlePercent)
 	return nil
 }
 
 // meter measures the timed part of a job, and returns the CPU time that the servers used for it.
-func (e *entrant) meter(s *Sample, completed func() uint64, timed func() error) (used time.Duration, err error) {
+func (e *entrant) meter(s *Sample, completed func() uint64, timed func() error) (used cpuTime, err error) {
 	stop, err := e.profileClient(s)
 	if err != nil {
-		return 0, err
+		return used, err
 	}
 	defer func() { err = errors.Join(err, stop()) }()
 	pids := e.host.pids()
@@ -142,7 +148,7 @@ func (e *entrant) meter(s *Sample, completed func() uint64, timed func() error) 
 	}
 	// A stream leaves writeback behind. That of the lead-in must not count, and that of the timed part must.
 	if err := e.host.awaitIdle(); err != nil {
-		return 0, err
+		return used, err
 	}
 	return cpuDuring(pids, func() error {
 		metered := func() error { return e.host.meterResources(s, func() error { return e.meterJava(s, timed) }) }
