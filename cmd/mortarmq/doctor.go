@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -59,6 +60,9 @@ Columns: check, status (ok, warning or failed), detail, remedy.`,
 			findings, err := examine(ctx, inv, dir, duration)
 			if err != nil {
 				return err
+			}
+			if len(budgets) > 0 { // the broker's limit may differ from this process's
+				findings = slices.DeleteFunc(findings, func(f doctor.Finding) bool { return f.Check == "memory_limit" })
 			}
 			findings = append(findings, budgets...)
 			if err := printFindings(inv, findings); err != nil {

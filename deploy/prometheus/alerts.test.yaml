@@ -869,12 +869,18 @@ tests:
     input_series:
       - {series: 'mortarmq_budget_waiting_clients{instance="bad",budget="kafka_fetch"}', values: '3x10'}
       - {series: 'mortarmq_budget_waiting_clients{instance="good",budget="kafka_fetch"}', values: '300 0x9'}
+      - {series: 'mortarmq_budget_used_bytes{instance="bad",budget="client_output"}', values: '95x10'}
+      - {series: 'mortarmq_budget_limit_bytes{instance="bad",budget="client_output"}', values: '100x10'}
+      - {series: 'mortarmq_budget_used_bytes{instance="good",budget="client_output"}', values: '95 50x9'}
+      - {series: 'mortarmq_budget_limit_bytes{instance="good",budget="client_output"}', values: '100x10'}
     alert_rule_test:
       - alertname: MortarMQBudgetFull
         eval_time: 6m
         exp_alerts:
           - exp_labels: {severity: warning, instance: bad, budget: kafka_fetch}
             exp_annotations: {summary: 'clients of bad wait for the memory budget kafka_fetch'}
+          - exp_labels: {severity: warning, instance: bad, budget: client_output}
+            exp_annotations: {summary: 'clients of bad wait for the memory budget client_output'}
 
   - name: MortarMQMemoryLow ignores a burst
     interval: 1m

@@ -84,12 +84,11 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} gets TLS connections faster than it can complete their handshakes'
       - alert: MortarMQBudgetFull
-        expr: mortarmq_budget_waiting_clients > 0
+        expr: mortarmq_budget_waiting_clients > 0 or mortarmq_budget_used_bytes > 0.9 * mortarmq_budget_limit_bytes
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: 'clients of {{ $labels.instance }} wait for the memory budget {{ $labels.budget }}'
-      # Budgets keep the heap below this, so the broker's own state has grown.
       - alert: MortarMQMemoryLow
         expr: mortarmq_memory_heap_live_bytes / mortarmq_memory_heap_limit_bytes > 0.9
         for: 10m

@@ -5,8 +5,8 @@ var (
 	BudgetFull = define("memory.budget_full", "Clients need more of a memory budget than it has, so those that "+
 		"need the most are waiting. The record names the budget and who holds the most. It is logged at "+
 		"most once a minute for each budget.")
-	MemoryAssigned = define("memory.assigned", "The memory limit, its source, and how it is divided.")
-	MemoryLimitLow = define("memory.limit_low", "The settings do not fit the memory limit, so a crowd of clients "+
+	MemoryAssigned      = define("memory.assigned", "The memory limit, its source, and how it is divided.")
+	MemoryLimitMismatch = define("memory.limit_mismatch", "The settings do not fit the memory limit, so a crowd of clients "+
 		"could take the broker beyond it. The record says what to change.")
 	MemoryLimitExceeded = define("memory.limit_exceeded", "Topics, groups, ids and connections alone need more than "+
 		"the limit leaves for the heap. The broker goes beyond the limit, and a container may be killed.")

@@ -2,16 +2,16 @@ package admin
 
 // Memory describes a node's memory limit, and what uses it.
 type Memory struct {
-	LimitBytes       int64    `json:"limit_bytes" doc:"All memory that the process may use"`
-	Source           string   `json:"source" doc:"Where the limit comes from: memory_limit_bytes, cgroup or host"`
-	Warning          string   `json:"warning,omitempty" doc:"Why the settings do not fit the limit, and what to change"`
-	ResidentBytes    int64    `json:"resident_bytes" doc:"Memory that the process occupies"`
-	ShardLimitBytes  int64    `json:"shard_limit_bytes" doc:"Off-heap memory that each shard may use"`
-	HeapLimitBytes   int64    `json:"heap_limit_bytes" doc:"The part of the limit that is left for the heap"`
-	HeapLiveBytes    int64    `json:"heap_live_bytes" doc:"Heap in use after the last garbage collection"`
-	ClientLimitBytes int64    `json:"client_limit_bytes" doc:"The part of the heap that the budgets share"`
-	ClientBytes      int64    `json:"client_bytes" doc:"What the budgets hold of it"`
-	Budgets          []Budget `json:"budgets"`
+	LimitBytes        int64    `json:"limit_bytes" doc:"All memory that the process may use"`
+	Source            string   `json:"source" doc:"Where the limit comes from: memory_limit_bytes, cgroup or host"`
+	Warning           string   `json:"warning,omitempty" doc:"Why the settings do not fit the limit, and what to change"`
+	ResidentBytes     int64    `json:"resident_bytes" doc:"Memory that the process occupies"`
+	ShardLimitBytes   int64    `json:"shard_limit_bytes" doc:"Off-heap memory that each shard may use"`
+	HeapLimitBytes    int64    `json:"heap_limit_bytes" doc:"The part of the limit that is left for the heap"`
+	HeapLiveBytes     int64    `json:"heap_live_bytes" doc:"Heap in use after the last garbage collection"`
+	BudgetsLimitBytes int64    `json:"budgets_limit_bytes" doc:"The part of the heap that the budgets share"`
+	BudgetsUsedBytes  int64    `json:"budgets_used_bytes" doc:"What the budgets hold of it"`
+	Budgets           []Budget `json:"budgets"`
 }
 
 // Budget is the memory that clients share for one purpose.

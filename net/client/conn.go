@@ -178,6 +178,9 @@ func (c *conn) pauseForMemory(queued int) bool {
 	if c.out.unsentBytes == 0 { // it was sent meanwhile, so no write would notify the engine
 		return false
 	}
+	if !c.outputAbovePauseLimit {
+		c.srv.outputBudget.Share().NoteShortage()
+	}
 	c.outputAbovePauseLimit = true
 	return true
 }

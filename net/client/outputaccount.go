@@ -78,9 +78,10 @@ func (o *outputAccount) exceedsFairShare(queued int) bool {
 
 // noteSlowReader is called when output has waited for a second. It runs on the loop, under conn.mu.
 func (o *outputAccount) noteSlowReader() {
-	if share := o.account.Budget().Share(); o.largestPush > 0 && share.Used() > share.Limit()/2 {
+	if share := o.account.Budget().Share(); o.largestPush > 0 && !o.needsTurn.Load() && share.Used() > share.Limit()/2 {
 		o.wantedTurnBytes = o.largestPush
 		o.needsTurn.Store(true)
+		share.NoteShortage()
 	}
 }
 

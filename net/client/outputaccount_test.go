@@ -49,7 +49,8 @@ func TestOutput_FrozenReadersHoldLessAsMemoryFills(t *testing.T) {
 		t.Errorf("the first reader holds %d bytes, and the last %d", held[0], held[readers-1])
 	}
 	u := s.outputBudget.Usage()
-	if u.Used > u.Limit+readers*(minConnOutboundBytes+message) || !strings.Contains(u.Holder, "reader") {
+	if u.Used > u.Limit+readers*(minConnOutboundBytes+message) || !strings.Contains(u.Holder, "reader") ||
+		u.Waits == 0 {
 		t.Errorf("got %+v", u)
 	}
 	quiet := unconnected(s)

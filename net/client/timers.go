@@ -91,7 +91,8 @@ func (c *conn) handleDeadlines() bool {
 	if stuck && now-c.lastOutputProgressAt >= c.timeout(o.SlowConsumer) {
 		// The ERR is unlikely to get through the full socket, but it is queued anyway.
 		c.srv.slowConsumersClosed.Add(1)
-		c.srv.warnRateLimited(logevent.ClientTooSlow, "slow consumer disconnected: it stopped reading", slog.String("remote", c.addr), slog.Duration("for", now-c.lastOutputProgressAt))
+		c.srv.warnRateLimited(logevent.ClientTooSlow, "slow consumer disconnected: it stopped reading", slog.String("remote", c.addr),
+			slog.String("client", c.String()), slog.Duration("for", now-c.lastOutputProgressAt))
 		c.Shut(protocol.CodeSlowConsumer, 0, "")
 		c.beginClosing(now + o.Linger)
 		return true

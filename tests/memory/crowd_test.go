@@ -179,7 +179,7 @@ func (s *scene) runCrowds(consumers, producers int) {
 			})
 		}
 	}
-	await.True(s.t, "the crowds hold memory", func() bool { return s.report(s.leader()).ClientBytes > 32<<20 })
+	await.True(s.t, "the crowds hold memory", func() bool { return s.report(s.leader()).BudgetsUsedBytes > 32<<20 })
 	for _, l := range listeners {
 		writing.Go(func() { s.passMessage(l, "quiet-"+l.name, 1000) })
 		reading.Go(func() { s.passMessage(l, "largest-"+l.name, l.maxValue) })

@@ -49,9 +49,9 @@ func (m *memory) fitShards(shards int) {
 	p := m.Plan().WithShards(shards)
 	m.SetPlan(p)
 	m.log.Info("memory assigned", logevent.MemoryAssigned.Attr(), "limit_bytes", p.Limit, "source", p.Source,
-		"shard_bytes", p.ShardBytes, "heap_bytes", p.HeapBytes, "client_bytes", p.ClientBytes)
+		"shard_limit_bytes", p.ShardBytes, "heap_limit_bytes", p.HeapBytes, "budgets_limit_bytes", p.ClientBytes)
 	if problem, remedy := p.Warning(); problem != "" {
-		m.log.Warn(problem+"; "+remedy, logevent.MemoryLimitLow.Attr(), "limit_bytes", p.Limit, "source", p.Source)
+		m.log.Warn(problem+"; "+remedy, logevent.MemoryLimitMismatch.Attr(), "limit_bytes", p.Limit, "source", p.Source)
 	}
 }
 
@@ -61,7 +61,7 @@ func (m *memory) report() *admin.Memory {
 	r := &admin.Memory{
 		LimitBytes: p.Limit, Source: string(p.Source), ResidentBytes: memlimit.ResidentBytes(),
 		ShardLimitBytes: p.ShardBytes, HeapLimitBytes: p.HeapBytes, HeapLiveBytes: memlimit.LiveBytes(),
-		ClientLimitBytes: m.Pool.Size(), ClientBytes: m.Pool.Used(),
+		BudgetsLimitBytes: m.Pool.Size(), BudgetsUsedBytes: m.Pool.Used(),
 	}
 	if problem, remedy := p.Warning(); problem != "" {
 		r.Warning = problem + "; " + remedy

@@ -352,8 +352,8 @@ export interface Memory {
   resident_bytes: number;
   heap_limit_bytes: number;
   heap_live_bytes: number;
-  client_limit_bytes: number;
-  client_bytes: number;
+  budgets_limit_bytes: number;
+  budgets_used_bytes: number;
   budgets: Budget[];
 }
 
