@@ -7,6 +7,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/textio"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 func TestDecode_TakesTheFormsThatPeopleWrite(t *testing.T) {
@@ -61,13 +64,19 @@ func TestDecode_RefusesWhatIsAmbiguous(t *testing.T) {
 }
 
 func split(text string) (objects []string, line uint64, err error) {
-	lines, number := strings.Split(text, "\n"), uint64(0)
-	s := Splitter{Read: func() ([]byte, uint64, error) {
-		if int(number) == len(lines) {
-			return nil, 0, io.EOF
+	var parts []textio.Part // one for each byte, so that the text is cut at every place
+	for i, line := range strings.Split(text, "\n") {
+		for _, c := range []byte(line) {
+			parts = append(parts, textio.Part{Text: []byte{c}, Line: uint64(i + 1), Continues: true})
 		}
-		number++
-		return []byte(lines[number-1]), number, nil
+		parts = append(parts, textio.Part{Line: uint64(i + 1)})
+	}
+	s := Splitter{Read: func() (part textio.Part, err error) {
+		if len(parts) == 0 {
+			return part, io.EOF
+		}
+		part, parts = parts[0], parts[1:]
+		return part, nil
 	}}
 	for {
 		object, err := s.Next()
@@ -94,6 +103,38 @@ func TestSplitter_FindsObjectsAndTheLineOfAnError(t *testing.T) {
 		objects, line, err := split(c.text)
 		if strings.Join(objects, "|") != c.want || errors.Is(err, ErrSyntax) != (c.badLine != 0) || (c.badLine != 0 && line != c.badLine) {
 			t.Errorf("%q gives %q and %v on line %d", c.text, objects, err, line)
+		}
+	}
+}
+
+func TestSplitter_ReadsNoMoreThanAMessageCanNeed(t *testing.T) {
+	const mebibyte = 1 << 20
+	for name, c := range map[string]struct {
+		unit      string
+		count     int
+		mostRead  int
+		wantError bool
+	}{
+		"a value of 100 MiB":          {"a", 100 * mebibyte, 25 * mebibyte, true},
+		"the largest value in base64": {"AAAA", protocol.MaxValueLen / 3, MaxLine, false},
+		"many escapes":                {`\u0000`, 5 * mebibyte, MaxLine, false},
+	} {
+		block, left, read := []byte(strings.Repeat(c.unit, 1024)), c.count, 0
+		s := Splitter{Read: func() (textio.Part, error) {
+			part := textio.Part{Text: block[:min(left, 1024)*len(c.unit)], Line: 1, Continues: true}
+			switch {
+			case read == 0:
+				part.Text = []byte(`{"value":"`)
+			case left == 0:
+				part.Text, part.Continues = []byte(`"}`), false
+			default:
+				left -= min(left, 1024)
+			}
+			read += len(part.Text)
+			return part, nil
+		}}
+		if _, err := s.Next(); (err != nil) != c.wantError || read > c.mostRead {
+			t.Errorf("%s: %v after %d bytes", name, err, read)
 		}
 	}
 }

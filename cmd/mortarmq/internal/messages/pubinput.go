@@ -22,6 +22,7 @@ type pubInput struct {
 	key, separator        []byte
 	source                io.Reader
 	lines                 *textio.Lines // opened by the first read, which may block
+	parts                 *textio.Parts // replaces lines with --format json
 	decoded               bool          // lines are read as text
 	argument              int           // how many arguments were read
 	note                  func(format string, args ...any)
@@ -34,10 +35,7 @@ type pubInput struct {
 func newPubInput(o *pubOptions, source io.Reader, note func(string, ...any)) *pubInput {
 	in := &pubInput{o: o, key: []byte(o.key), separator: []byte(o.keySeparator), source: source, note: note,
 		warnedText: o.raw}
-	in.objects.Read = func() ([]byte, uint64, error) {
-		line, err := in.read()
-		return line, in.number(), err
-	}
+	in.objects.Read = in.readPart
 	return in
 }
 
@@ -114,13 +112,30 @@ func (in *pubInput) number() uint64 {
 // position names the argument or line on which the latest message begins.
 func (in *pubInput) position() string {
 	unit, number := "line", in.number()
-	if in.lines == nil {
+	if in.argument > 0 {
 		unit = "value"
 	}
 	if in.o.format == "json" {
 		number = in.objects.Line()
 	}
 	return fmt.Sprint(unit, " ", number)
+}
+
+// readPart returns the next argument, or the next part of the input. A line of JSON may be far longer than its message.
+func (in *pubInput) readPart() (textio.Part, error) {
+	if len(in.o.values) > 0 {
+		text, err := in.read()
+		return textio.Part{Text: text, Line: in.number()}, err
+	}
+	if in.parts == nil {
+		encoding, r := textio.Sniff(in.source)
+		in.parts = textio.TextParts(r, encoding)
+	}
+	part, err := in.parts.Next()
+	if err != nil {
+		return part, invocation.InputError(err)
+	}
+	return part, nil
 }
 
 // read returns the next argument or line that holds a message.
@@ -142,7 +157,7 @@ func (in *pubInput) read() ([]byte, error) {
 		if len(in.separator) > 0 && textio.Blank(line) && !bytes.Contains(line, in.separator) {
 			continue
 		}
-		if !in.warnedText && in.o.format != "json" {
+		if !in.warnedText {
 			in.checkLine(line)
 		}
 		return line, nil
@@ -154,10 +169,7 @@ func (in *pubInput) open() {
 	encoding, r := textio.Sniff(in.source)
 	limit := protocol.MaxValueLen
 	in.decoded = in.o.text
-	switch {
-	case in.o.format == "json":
-		limit, in.decoded = msgjson.MaxLine, true
-	case len(in.separator) > 0:
+	if len(in.separator) > 0 {
 		limit += protocol.MaxKeyLen + len(in.separator)
 		in.decoded = in.decoded || (encoding.BOM && !in.o.raw)
 	}
