@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,13 +92,25 @@ func (m CancelTarget) cancel(ctx context.Context, c *Client, topic string) (Canc
 	if m.Sequence != 0 || m.InPartition {
 		return m.cancelInPartition(ctx, t)
 	}
-	var result CancelResult
+	// A repeat after the topic has grown may have stored a second copy, so every partition is asked.
+	var cancelled *CancelResult
+	var refusal error
 	for _, m.Partition = range t.partitionsOf(m.Key, m.ID, m.Murmur2) {
-		if result, err = m.cancelInPartition(ctx, t); !errors.Is(err, ErrUnknownMessage) {
-			break
+		switch result, err := m.cancelInPartition(ctx, t); {
+		case err == nil:
+			cancelled = cmp.Or(cancelled, &result)
+		case errors.Is(err, ErrUnknownMessage):
+			refusal = cmp.Or(refusal, err)
+		case errors.Is(err, ErrMessageFinished):
+			refusal = err
+		default:
+			return CancelResult{}, err
 		}
 	}
-	return result, err
+	if cancelled == nil {
+		return CancelResult{}, refusal
+	}
+	return *cancelled, nil
 }
 
 func (m CancelTarget) cancelInPartition(ctx context.Context, t *cachedTopic) (CancelResult, error) {

@@ -68,6 +68,7 @@ var CREDIT_BYTES = 64 * 1024 * 1024;
 var UNKNOWN_TOPIC = 8;
 var UNKNOWN_MEMBER = 38;
 var UNKNOWN_MESSAGE = 58;
+var MESSAGE_FINISHED = 59;
 var LEASE_LOST = /* @__PURE__ */ new Set([33, 34, 35, UNKNOWN_MEMBER]);
 var SHARED_GROUP = 88;
 var GROUP_MISMATCH = 8194;
@@ -530,20 +531,22 @@ async function cancel(connection, name, target) {
   return connection.withTopic(name, async (topic) => {
     await routeById(connection, topic, m);
     const byKey = partition === void 0 && m.key.length > 0;
-    let unknown;
+    let cancelled, refusal;
     for (const p of byKey ? await partitionsOfKey(connection, topic, m.hash(m.key)) : [m.partition]) {
       try {
         const result = await connection.request(
           Op.CANCEL,
           frame(Op.CANCEL, [4, topic.id], [8, UNKNOWN_INCARNATION], [2, p], [8, at], [1, m.id.length], m.id)
         );
-        return { partition: p, sequence: result.u64() };
+        cancelled ??= { partition: p, sequence: result.u64() };
       } catch (err) {
-        if (codeOf(err) !== UNKNOWN_MESSAGE) throw err;
-        unknown = err;
+        if (codeOf(err) === MESSAGE_FINISHED) refusal = err;
+        else if (codeOf(err) === UNKNOWN_MESSAGE) refusal ??= err;
+        else throw err;
       }
     }
-    throw unknown;
+    if (!cancelled) throw refusal;
+    return cancelled;
   });
 }
 async function running(connection, name, group, { limit = 100, from = { partition: 0, sequence: 1n } } = {}) {

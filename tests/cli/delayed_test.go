@@ -85,6 +85,19 @@ func TestOnce_AddingPartitionsWarnsOnlyATopicWithIDsInTheLog(t *testing.T) {
 	await.Equal(t, "the log has one warning", 1, func() int { return strings.Count(d.Log(), "dedup.keys_moved") })
 }
 
+func TestCancel_EndsBothCopiesOfAJobWhoseKeyHasMoved(t *testing.T) {
+	t.Parallel()
+	d := startQueue(t, "", "--shared")
+	const job = " --key alice --id a"
+	succeed(t, d, "pub t old --dedup 1h --delay 1h"+job)
+	succeed(t, d, "topics update t --partitions 7 --yes")
+	succeed(t, d, "pub t new --dedup 1h --delay 1h"+job)
+	waiting := func() int { return strings.Count(succeed(t, d, "groups delayed w --topic t"), "\n") }
+	await.Equal(t, "the copies that wait", 2, waiting)
+	succeed(t, d, "cancel t"+job)
+	await.Equal(t, "the copies that wait after the cancel", 0, waiting)
+}
+
 func TestLimits_AnHourlyRateIsRoundedDownAndShown(t *testing.T) {
 	t.Parallel()
 	d := startQueue(t, "", "--shared")

@@ -3,8 +3,8 @@
 import { text } from "./batch.js";
 import { fnv1a, murmur2 } from "./hashes.js";
 import {
-  ANY_PARTITION, BrokerError, FEATURE_NOT_ENABLED, JOBS, MAX_ID, MAX_KEY, Op, UNKNOWN_INCARNATION, UNKNOWN_MESSAGE,
-  UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
+  ANY_PARTITION, BrokerError, FEATURE_NOT_ENABLED, JOBS, MAX_ID, MAX_KEY, MESSAGE_FINISHED, Op, UNKNOWN_INCARNATION,
+  UNKNOWN_MESSAGE, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
 } from "./wire.js";
 /** @import { CancelTarget, RunningOptions, RunningPage, Topic } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
@@ -96,18 +96,21 @@ export async function cancel(connection, name, target) {
   return connection.withTopic(name, async (topic) => {
     await routeById(connection, topic, m);
     const byKey = partition === undefined && m.key.length > 0;
-    let unknown;
+    // A repeat after the topic has grown may have stored a second copy, so every partition is asked.
+    let cancelled, refusal;
     for (const p of byKey ? await partitionsOfKey(connection, topic, m.hash(m.key)) : [m.partition]) {
       try {
         const result = await connection.request(Op.CANCEL,
           frame(Op.CANCEL, [4, topic.id], [8, UNKNOWN_INCARNATION], [2, p], [8, at], [1, m.id.length], m.id));
-        return { partition: p, sequence: result.u64() };
+        cancelled ??= { partition: p, sequence: result.u64() };
       } catch (err) {
-        if (codeOf(err) !== UNKNOWN_MESSAGE) throw err;
-        unknown = err;
+        if (codeOf(err) === MESSAGE_FINISHED) refusal = err;
+        else if (codeOf(err) === UNKNOWN_MESSAGE) refusal ??= err;
+        else throw err;
       }
     }
-    throw unknown;
+    if (!cancelled) throw refusal;
+    return cancelled;
   });
 }
 

@@ -48,6 +48,7 @@ export const CREDIT_BYTES = 64 * 1024 * 1024; // the most that a broker grants
 export const UNKNOWN_TOPIC = 0x0008;
 export const UNKNOWN_MEMBER = 0x0026;
 export const UNKNOWN_MESSAGE = 0x003a;
+export const MESSAGE_FINISHED = 0x003b;
 export const LEASE_LOST = new Set([0x0021, 0x0022, 0x0023, UNKNOWN_MEMBER]); // in response to an ACK or NACK
 export const SHARED_GROUP = 0x0058;
 export const GROUP_MISMATCH = 0x2002;

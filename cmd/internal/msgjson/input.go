@@ -40,7 +40,7 @@ var (
 	// outputFields describe a stored message or a dead letter where MortarMQ prints one.
 	outputFields = strings.Fields(`topic topic_id partition sequence source_sequence attempt attempts time stored_at published ended
 		producer_id producer_id_str producer_seq redriven reason state replica_group receipt error dead_letter
-		by_operator due_at cancelled`)
+		by_operator`)
 )
 
 // Message is a decoded NewMessage.
@@ -115,8 +115,11 @@ var ErrNoValue = errors.New(`has no "value" or "value_base64"`)
 // UnknownWarning is the warning about one of Message.Unknown.
 func UnknownWarning(name string) string {
 	advice := "the fields are " + strings.Join(inputFields, ", ")
-	if lower := strings.ToLower(name); strings.Contains(lower, "delay") || strings.HasPrefix(lower, "deliver") {
+	if lower := strings.ToLower(name); strings.Contains(lower, "delay") || strings.HasPrefix(lower, "deliver") ||
+		lower == "due_at" {
 		advice = `to delay a message, use "delay_ms"`
+	} else if lower == "cancelled" {
+		advice = "the copy of a cancelled job runs, so leave such messages out"
 	} else if strings.HasPrefix(name, "headers.") {
 		advice = "a header has a name, and a value or value_base64"
 	}
