@@ -56,7 +56,7 @@ func (g *growFlags) run(ctx context.Context, inv *invocation.Invocation, topic s
 		"count, so a key's later messages may overtake its earlier ones; in a compacted topic they may also fail "+
 		"to replace or delete them",
 		topic, inv.Server, int(g.partitions)-added, g.partitions)
-	inv.Note("a repeat of an earlier 'pub --dedup' with a key may be stored again; 'cancel' still finds the first")
+	inv.Note("a repeat of an earlier 'pub --dedup' with a key may be stored again; 'cancel' ends both")
 	switch {
 	case g.yes:
 	case !inv.Interactive():
