@@ -52,6 +52,8 @@ type (
 const (
 	// OutboundPause is a limit on a connection's unsent bytes. Delivery to the connection pauses above it.
 	OutboundPause = port.OutboundPause
+	// LargeOutput is the size above which a frame is pushed only if the Client's optional limiter agrees.
+	LargeOutput = port.LargeOutput
 	// ZeroCopyMin is the size in bytes from which a message's value is sent in place instead of being copied.
 	ZeroCopyMin = port.ZeroCopyMin
 )

@@ -185,7 +185,21 @@ func (c *conn) pauseForMemory(queued int) bool {
 	return true
 }
 
-// advanceOutputTurn resumes the deliveries of a slow reader whose turn has come. It runs on the loop.
+// AdmitOutput implements the engine's optional interface for frames above coord.LargeOutput.
+func (c *conn) AdmitOutput(bytes int) bool {
+	c.mu.Lock()
+	admitted := c.closed || c.lastFrameQueued || c.outputAccount.admit(bytes)
+	c.mu.Unlock()
+	if !admitted {
+		c.postToLoop() // to set the timer
+	}
+	return admitted
+}
+
+// OutputShare belongs to the same interface.
+func (c *conn) OutputShare() int { return int(c.srv.outputBudget.FairShare()) }
+
+// advanceOutputTurn resumes the deliveries of a connection whose turn has come. It runs on the loop.
 func (c *conn) advanceOutputTurn() {
 	if !c.outputAccount.needsTicks() {
 		return
@@ -293,7 +307,7 @@ func (c *conn) updateAndLimitOutput() {
 // if they are off by at least minChange bytes. It runs under mu.
 func (c *conn) updateOutboundTotal(minChange int) {
 	bytes, copied := c.queuedBytes()
-	c.outputAccount.update(bytes, copied, minChange)
+	c.outputAccount.update(bytes-c.out.unsentFileBytes, minChange)
 	if d := copied - c.bytesInOutboundTotal; d >= minChange || -d >= minChange {
 		c.bytesInOutboundTotal += d
 		c.srv.outboundBytes.Add(int64(d))
@@ -303,16 +317,16 @@ func (c *conn) updateOutboundTotal(minChange int) {
 // exceedsFreeOutboundBytes reports whether one connection's copied bytes exceed the unused part of
 // Options.OutboundBytes. That threshold falls as memory fills, so the total stays below the limit in whatever order the
 // queues grow ("Dynamic queue length thresholds for shared-memory packet switches", Choudhury and Hahne 1998, with
-// alpha 1). It also reports true if the copies alone exceed the whole memory pool, which pausing deliveries normally
-// prevents.
+// alpha 1). It also reports true if the copies alone are far beyond the memory pool, which pausing deliveries
+// normally prevents.
 func (s *Server) exceedsFreeOutboundBytes(copied int) bool {
 	total := s.outboundBytes.Load()
-	return int64(copied) > s.opts.OutboundBytes-total || total > max(s.opts.Memory.Size(), minOutboundCeilingBytes)
+	return int64(copied) > s.opts.OutboundBytes-total || total > s.outboundCeiling
 }
 
 // copyableBytes returns how much more borrowed output may be copied. It stays well short of closing any connection.
 func (s *Server) copyableBytes() int {
-	return int(min(s.outputBudget.Share().Limit(), s.opts.OutboundBytes/4*3) - s.outboundBytes.Load())
+	return int(min(s.outboundCeiling, s.opts.OutboundBytes)/4*3 - s.outboundBytes.Load())
 }
 
 // Push implements coord.Client.
@@ -577,7 +591,6 @@ func (c *conn) copyBorrowedOutput() {
 	done := c.out.replaceWithCopies(copies, nil)
 	if !c.closed && !c.lastFrameQueued {
 		c.updateAndLimitOutput()
-		c.outputAccount.noteSlowReader()
 	}
 	c.mu.Unlock()
 	for _, owner := range done {

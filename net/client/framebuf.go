@@ -3,6 +3,7 @@ package client
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/budget"
@@ -140,6 +141,9 @@ type partialFrame struct {
 	buf                 *frameBuf
 	// bytesToSkip is what has yet to arrive of a frame for which there is no memory. buf is then nil.
 	bytesToSkip int
+	// checkAt is when checkProgress is due, and bytesAtCheck what had arrived at its last call.
+	checkAt      time.Duration
+	bytesAtCheck int
 }
 
 func (p *partialFrame) inProgress() bool {
@@ -193,6 +197,25 @@ func (p *partialFrame) reserve(pool *framePool, arriving int, authenticated bool
 	}
 	p.buf = next
 	return take
+}
+
+// isChargedAhead reports whether the frame is charged for more than its buffer.
+func (p *partialFrame) isChargedAhead() bool {
+	return p.buf != nil && p.buf.charge.bytes > int64(cap(p.buf.b))
+}
+
+// checkProgress returns the frame's charge. If nothing has arrived for an interval, it first lowers that to the buffer's
+// size, so that stalled uploads keep no memory from others. The frame must be charged ahead.
+func (p *partialFrame) checkProgress(now, interval time.Duration) int64 {
+	charge := &p.buf.charge
+	if now >= p.checkAt {
+		if len(p.buf.b) == p.bytesAtCheck {
+			charge.budget.Add(int64(cap(p.buf.b)) - charge.bytes)
+			charge.bytes = int64(cap(p.buf.b))
+		}
+		p.checkAt, p.bytesAtCheck = now+interval, len(p.buf.b)
+	}
+	return charge.bytes
 }
 
 // skip releases the frame's buffer, and has the rest of the frame discarded as it arrives.

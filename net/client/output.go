@@ -50,6 +50,7 @@ type outQueue struct {
 	head              int    // first segment in use
 	unsentBytes       int    // total unsent bytes
 	unsentCopiedBytes int    // the part of unsentBytes that is in blocks
+	unsentFileBytes   int    // the part that is in file ranges
 	consumedBytes     uint64 // total bytes ever removed
 	// largestCopiedFrameBytes is at most the size of the largest frame copied in since the queue last held no copied
 	// bytes.
@@ -95,6 +96,7 @@ func (q *outQueue) appendBorrowed(b []byte, owner coord.Releaser) {
 // appendFile appends n bytes that f sends.
 func (q *outQueue) appendFile(f *fileSend, n int) {
 	q.unsentBytes += n
+	q.unsentFileBytes += n
 	q.push(outSegment{owner: f, fileBytes: n})
 }
 
@@ -152,6 +154,7 @@ func (q *outQueue) consume(n int, done []coord.Releaser) []coord.Releaser {
 		s := &q.segs[q.head]
 		if n < s.fileBytes {
 			s.fileBytes -= n
+			q.unsentFileBytes -= n
 			break
 		}
 		if n < len(s.b) {
@@ -162,6 +165,7 @@ func (q *outQueue) consume(n int, done []coord.Releaser) []coord.Releaser {
 			break
 		}
 		n -= len(s.b) + s.fileBytes
+		q.unsentFileBytes -= s.fileBytes
 		if s.block != nil {
 			q.unsentCopiedBytes -= len(s.b)
 			s.block.free()
@@ -223,6 +227,7 @@ func (q *outQueue) replaceWithCopies(copies []borrowedSegment, done []coord.Rele
 	for _, c := range copies {
 		s := &q.segs[q.head+c.queueIndex]
 		done = append(done, s.owner)
+		q.unsentFileBytes -= s.fileBytes
 		*s = outSegment{b: c.b, block: &outBlock{c.b[:0]}}
 		q.unsentCopiedBytes += len(c.b)
 		q.largestCopiedFrameBytes = max(q.largestCopiedFrameBytes, len(c.b))
@@ -237,6 +242,7 @@ func (q *outQueue) moveFrom(o *outQueue) {
 	}
 	q.unsentBytes += o.unsentBytes
 	q.unsentCopiedBytes += o.unsentCopiedBytes
+	q.unsentFileBytes += o.unsentFileBytes
 	*o = outQueue{consumedBytes: o.consumedBytes}
 }
 

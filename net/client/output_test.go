@@ -332,10 +332,7 @@ func TestPush_BlockedReaderIsNotClosedForAValueLargerThanMaxOutbound(t *testing.
 	var releases atomic.Int64
 	c.PushOwned(bytes.Clone(frame), &testOwner{total: &releases})
 	c.Flush()
-	time.Sleep(maxBorrowedOutputWait + 10*maxTickInterval) // if this is not long enough the test proves less
-	if releases.Load() != 0 {
-		t.Error("the value was copied")
-	}
+	await.Equal(t, "the value is copied, which frees the engine's buffer", 1, releases.Load)
 	got, err := p.next()
 	if err != nil || !bytes.Equal(got, frame) {
 		t.Fatalf("the frame is damaged or did not come: %v", err)

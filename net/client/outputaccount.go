@@ -9,58 +9,55 @@ import (
 )
 
 const (
-	// largePushBytes is the size from which one message or response can be much more than a connection's fair share.
-	largePushBytes = 256 << 10
-	// maxChargedBorrowedBytes covers the engine's send buffers. Larger borrowed output lies in a shard's own memory,
-	// where readers often share it, and is charged once it is copied.
-	maxChargedBorrowedBytes = coord.OutboundPause
 	// maxTurnWait is how long the memory of a turn stays reserved while the engine sends nothing large.
-	maxTurnWait = 250 * time.Millisecond
+	maxTurnWait = time.Second
+	// Connections that have read a large frame may exceed the limit by 1/provenReaderDivisor.
+	provenReaderDivisor = 4
 	// minOutboundCeilingBytes holds a few responses of the largest size.
 	minOutboundCeilingBytes = 64 << 20
+	// A reader that has stopped is closed after 1/contendedTimeoutDivisor of Options.SlowConsumer, if others wait for
+	// the memory of its large frame.
+	contendedTimeoutDivisor = 3
 )
 
-func newOutputBudget(o *Options) *budget.Budget {
-	return budget.New(o.Memory, "client_output", budget.Elastic,
-		budget.Limits{Shared: o.OutboundBytes, Small: minConnOutboundBytes})
+func (s *Server) openOutputBudget() {
+	s.outputBudget = budget.New(s.opts.Memory, "client_output", budget.Elastic,
+		budget.Limits{Shared: s.opts.OutboundBytes, Small: minConnOutboundBytes})
+	s.outboundCeiling = max(s.opts.Memory.Size()/2*3, minOutboundCeilingBytes)
 }
 
 // outputAccount is a connection's part of the budget for unsent output. It slows deliveries down as that budget fills,
 // so that no steady reader has to be closed.
 //
-// Deliveries pause while the connection holds more than its fair share. A connection with less always gets its next
-// message, whose size is not known yet. One that was slow to read a large message is the exception: while memory is
-// scarce, those take turns.
+// Deliveries pause while the connection holds more than its fair share. One with less always gets its next small frame.
+// For frames above coord.LargeOutput, connections take turns while memory is scarce.
 type outputAccount struct {
 	account *budget.Account
 	// needsTurn pauses deliveries until the loop has been granted a turn.
 	needsTurn atomic.Bool
 
 	// conn.mu guards these.
-	chargedBytes             int
-	queuedBytes, copiedBytes int // at the last update
-	// largestPush is the largest append since the queue was last empty.
-	largestPush int
-	// turnBytes stay charged from the grant of a turn until its large message is sent.
+	chargedBytes    int
+	queuedBytes     int // in memory, at the last update
+	wantedTurnBytes int
+	// holdsLarge is set while a large frame is queued, and hasReadLarge once one has been sent.
+	holdsLarge, hasReadLarge bool
+	// turnBytes stay charged from the grant of a turn until the next large frame.
 	turnBytes int
 
-	// The loop owns these.
-	wantedTurnBytes int
-	turnEndsAt      time.Duration // 0 without a turn
+	turnEndsAt time.Duration // the loop owns it; 0 without a turn
 }
 
 // update brings the charge up to date, if it is off by at least minChange bytes. It runs under conn.mu.
-func (o *outputAccount) update(queued, copied, minChange int) {
-	if pushed := queued - o.queuedBytes; pushed >= largePushBytes {
-		o.largestPush = max(o.largestPush, pushed)
-	} else if queued == 0 && o.queuedBytes > 0 {
-		if o.largestPush > 0 {
-			o.turnBytes = 0
-		}
-		o.largestPush, minChange = 0, 1
+func (o *outputAccount) update(queued, minChange int) {
+	if queued-o.queuedBytes > coord.LargeOutput {
+		o.turnBytes, o.holdsLarge = 0, true
+	} else if queued == 0 {
+		o.hasReadLarge, o.holdsLarge = o.hasReadLarge || o.holdsLarge, false
+		minChange = 1
 	}
-	o.queuedBytes, o.copiedBytes = queued, copied
-	change := max(copied+min(queued-copied, maxChargedBorrowedBytes), o.turnBytes) - o.chargedBytes
+	o.queuedBytes = queued
+	change := queued + o.turnBytes - o.chargedBytes
 	if change >= minChange {
 		o.account.Overdraw(int64(change))
 	} else if -change >= minChange {
@@ -76,13 +73,27 @@ func (o *outputAccount) exceedsFairShare(queued int) bool {
 	return queued > minConnOutboundBytes && int64(queued) > o.account.Budget().FairShare()
 }
 
-// noteSlowReader is called when output has waited for a second. It runs on the loop, under conn.mu.
-func (o *outputAccount) noteSlowReader() {
-	if share := o.account.Budget().Share(); o.largestPush > 0 && !o.needsTurn.Load() && share.Used() > share.Limit()/2 {
-		o.wantedTurnBytes = o.largestPush
-		o.needsTurn.Store(true)
-		share.NoteShortage()
+// admit reports whether a large frame may be queued now. If not, the connection needs a turn. It runs under conn.mu.
+func (o *outputAccount) admit(bytes int) bool {
+	if o.turnBytes > 0 {
+		return true
+	} else if o.needsTurn.Load() {
+		return false
 	}
+	// Half of the budget stands for any larger frame, which would otherwise wait until no reader holds anything.
+	share := o.account.Budget().Share()
+	wanted := max(min(int64(bytes), share.Limit()/2), 1)
+	// A connection that is known to read may exceed the limit a little, rather than wait for frozen ones to be closed.
+	if o.hasReadLarge && share.Used() < share.Limit()+share.Limit()/provenReaderDivisor {
+		return true
+	}
+	if o.account.TryTake(wanted) {
+		o.account.Release(wanted) // the frame is charged when it is queued
+		return true
+	}
+	o.wantedTurnBytes = int(wanted)
+	o.needsTurn.Store(true)
+	return false
 }
 
 // needsTicks reports whether the loop must call advanceTurn at each tick.
@@ -92,11 +103,8 @@ func (o *outputAccount) needsTicks() bool { return o.needsTurn.Load() || o.turnE
 // deliveries may resume. It runs on the loop, under conn.mu.
 func (o *outputAccount) advanceTurn(now time.Duration) (granted bool) {
 	if o.turnEndsAt != 0 && now >= o.turnEndsAt {
-		o.turnEndsAt = 0
-		if o.largestPush == 0 {
-			o.turnBytes = 0
-			o.update(o.queuedBytes, o.copiedBytes, 1)
-		}
+		o.turnBytes, o.turnEndsAt = 0, 0
+		o.update(o.queuedBytes, 1)
 	}
 	if !o.needsTurn.Load() || o.queuedBytes > minConnOutboundBytes {
 		return false
@@ -117,5 +125,5 @@ func (o *outputAccount) close() {
 	o.account.Withdraw()
 	o.needsTurn.Store(false)
 	o.turnBytes = 0
-	o.update(0, 0, 1)
+	o.update(0, 1)
 }

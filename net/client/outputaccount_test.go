@@ -13,10 +13,11 @@ import (
 // unconnected returns a connection without a socket, whose queue the test drains itself.
 func unconnected(s *Server) *conn {
 	if s.outputBudget == nil {
-		s.outputBudget = newOutputBudget(&s.opts)
+		s.openOutputBudget()
 	}
 	c := &conn{srv: s, addr: "reader", loop: &loop{now: time.Minute}}
 	c.outputAccount.account = s.outputBudget.Open(c)
+	c.postedToLoop.Store(true) // there is no loop to wake
 	return c
 }
 
@@ -58,7 +59,7 @@ func TestOutput_FrozenReadersHoldLessAsMemoryFills(t *testing.T) {
 		if quiet.isPaused() {
 			t.Fatal("the deliveries to a quiet reader are paused")
 		}
-		quiet.PushOwned(make([]byte, 1<<20), &testOwner{total: new(atomic.Int64)})
+		quiet.PushOwned(make([]byte, coord.LargeOutput), &testOwner{total: new(atomic.Int64)})
 		quiet.readAll()
 	}
 	if n := s.slowConsumersClosed.Load(); n != 0 {
@@ -68,7 +69,7 @@ func TestOutput_FrozenReadersHoldLessAsMemoryFills(t *testing.T) {
 
 func TestOutput_SlowReadersOfLargeMessagesTakeTurns(t *testing.T) {
 	const message, rounds = 5 << 20, 60
-	s := serverWithPool(16 << 20) // holds two messages
+	s := serverWithPool(16 << 20) // holds two messages, and a third for a reader that has read one
 	readers, received := make([]*conn, 6), map[*conn]int{}
 	for i := range readers {
 		readers[i] = unconnected(s)
@@ -78,18 +79,18 @@ func TestOutput_SlowReadersOfLargeMessagesTakeTurns(t *testing.T) {
 		for _, c := range readers {
 			c.loop.now += time.Second
 			c.advanceOutputTurn()
-			if !c.isPaused() {
+			if !c.isPaused() && c.AdmitOutput(message) {
 				c.PushOwned(make([]byte, message), &testOwner{total: new(atomic.Int64)})
 				reading = append(reading, c)
 			}
 		}
-		if round > 0 && len(reading) > 2 { // nobody knows at first that they are slow
+		if len(reading) > 3 {
 			t.Fatalf("round %d: %d readers got a message", round, len(reading))
 		}
 		for _, c := range reading {
 			c.waitASecond()
 		}
-		if copied := s.outboundBytes.Load(); copied > 2*message {
+		if copied := s.outboundBytes.Load(); copied > 3*message {
 			t.Fatalf("round %d: %d bytes were copied", round, copied)
 		}
 		for _, c := range reading {
@@ -108,8 +109,39 @@ func TestOutput_SlowReadersOfLargeMessagesTakeTurns(t *testing.T) {
 	}
 }
 
+func TestOutput_ASteadyReaderOfLargeMessagesPassesFrozenOnes(t *testing.T) {
+	const message = 1 << 20
+	s := serverWithPool(16 << 20)
+	deliver := func(c *conn) bool {
+		admitted := c.AdmitOutput(message)
+		if admitted {
+			c.PushOwned(make([]byte, message), &testOwner{total: new(atomic.Int64)})
+		}
+		c.advanceOutputTurn()
+		return admitted
+	}
+	steady := unconnected(s)
+	deliver(steady)
+	steady.readAll()
+	for range 50 {
+		deliver(unconnected(s))
+	}
+	for range 3 {
+		if !deliver(steady) {
+			t.Fatalf("the steady reader has to wait: %+v", s.outputBudget.Usage())
+		}
+		steady.readAll()
+	}
+	if u := s.outputBudget.Usage(); u.Used != 12*message || u.Waiting != 38 {
+		t.Errorf("got %+v", u)
+	}
+}
+
 func TestOutput_ASlowReaderNeedsNoTurnWhileMemoryIsPlentiful(t *testing.T) {
 	c, releases := unconnected(serverWithPool(1<<30)), new(atomic.Int64)
+	if !c.AdmitOutput(16 << 20) {
+		t.Fatal("the largest frame is refused")
+	}
 	c.PushOwned(make([]byte, 16<<20), &testOwner{total: releases})
 	c.waitASecond()
 	if releases.Load() != 1 || c.lastFrameQueued {

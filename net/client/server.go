@@ -32,6 +32,7 @@ type Server struct {
 	pubBackpressureFrame []byte // the ERR 0x4001 for a PUB, encoded once
 	framePool            framePool
 	outputBudget         *budget.Budget
+	outboundCeiling      int64 // the most that the copies in all queues may take
 
 	access                *access.Controller
 	topics                TopicResolver // the handler, if it is one
@@ -128,7 +129,7 @@ func New(opts Options) (*Server, error) {
 	s.tlsHandshakes, s.wsHandshakes = opts.Handshakes.NewQueue(), opts.Handshakes.NewQueue()
 	s.connLimit.slotFreed = make(chan struct{}, 1)
 	s.framePool.openBudgets(&opts, s.registry.nameLargestUpload)
-	s.outputBudget = newOutputBudget(&opts)
+	s.openOutputBudget()
 	return s, nil
 }
 

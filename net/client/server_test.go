@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -488,6 +489,37 @@ func TestServer_APublishBeyondThePartialFrameBudgetIsRefused(t *testing.T) {
 	other.expectEOF()
 	first.send(big[len(big)-1:])
 	first.expectPub(1)
+}
+
+func TestPartialFrame_AStalledUploadKeepsOnlyItsBuffer(t *testing.T) {
+	var pool framePool
+	pool.openBudgets(&Options{PartialBytes: 1 << 30, OwnedBytes: 1 << 30, Memory: budget.NewPool(16<<20, nil)}, nil)
+	receive := func(p *partialFrame, n int) bool {
+		if p.reserve(&pool, n, true) == 0 {
+			return false
+		}
+		p.buf.b = p.buf.b[:len(p.buf.b)+n]
+		return true
+	}
+	stalled, other := &partialFrame{op: protocol.OpPub, frameLen: 16e6}, &partialFrame{op: protocol.OpPub, frameLen: 16e6}
+	receive(stalled, 100_000)
+	for second := range time.Duration(3) {
+		receive(stalled, 1)
+		if stalled.checkProgress(second*time.Second, time.Second); receive(other, 100_000) {
+			t.Fatal("an upload that makes progress has lost its memory")
+		}
+	}
+	if stalled.checkProgress(3*time.Second, time.Second) != 256<<10 || !receive(other, 100_000) {
+		t.Fatal("a stalled upload keeps another one out")
+	}
+	if receive(stalled, 300_000) {
+		t.Error("the stalled upload has grown beyond the budget")
+	}
+	stalled.skip()
+	other.drop()
+	if used := pool.partialFrameBudget.Used(); used != 0 {
+		t.Errorf("%d bytes are still charged", used)
+	}
 }
 
 // TestServer_UnauthenticatedClientsHaveASeparateFrameBudget exhausts the budget for unauthenticated frames with

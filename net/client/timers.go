@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -15,12 +16,23 @@ const maxShutdownWait = time.Hour
 // progressSamplesPerTimeout is how often a full socket's progress is measured within Options.SlowConsumer.
 const progressSamplesPerTimeout = 8
 
+// uploadChecksPerTimeout is how often a large frame's progress is checked within Options.HalfFrame.
+const uploadChecksPerTimeout = 20
+
 // AllowSilence lengthens the timeouts that a worker with a blocked thread would run into. Only the coordinator calls it.
 func (c *conn) AllowSilence(d time.Duration) { c.allowedSilence.Store(int64(c.timeout(d))) }
 
 // timeout returns a configured timeout, or the allowed silence if that is longer.
 func (c *conn) timeout(configured time.Duration) time.Duration {
 	return max(configured, time.Duration(c.allowedSilence.Load()))
+}
+
+// slowConsumerTimeout returns how long the client may read nothing.
+func (c *conn) slowConsumerTimeout() time.Duration {
+	if c.queuedOutputBytes.Load() > coord.LargeOutput && c.srv.outputBudget.Contended() {
+		return c.timeout(c.srv.opts.SlowConsumer / contendedTimeoutDivisor)
+	}
+	return c.timeout(c.srv.opts.SlowConsumer)
 }
 
 // nextDeadline returns the earliest time at which handleDeadlines may have work to do.
@@ -40,6 +52,9 @@ func (c *conn) nextDeadline() time.Duration {
 	}
 	if c.partialFrame.inProgress() {
 		due = min(due, c.partialFrameSince+c.timeout(o.HalfFrame))
+	}
+	if c.partialFrame.isChargedAhead() {
+		due = min(due, c.partialFrame.checkAt)
 	}
 	if c.socketFull && c.phase < phaseClosing {
 		due = min(due, c.kernelUnsentSampledAt+o.SlowConsumer/progressSamplesPerTimeout)
@@ -81,6 +96,9 @@ func (c *conn) handleDeadlines() bool {
 	c.enforceTokenExpiry()
 	c.resumeDeliveries()
 	c.advanceOutputTurn()
+	if c.partialFrame.isChargedAhead() {
+		c.uploadBytes.Store(c.partialFrame.checkProgress(now, o.HalfFrame/uploadChecksPerTimeout))
+	}
 	stuck := c.socketFull && c.phase < phaseClosing
 	if stuck {
 		c.sampleOutputProgress()
@@ -88,7 +106,7 @@ func (c *conn) handleDeadlines() bool {
 	if c.socketFull && now >= c.nextBorrowedCopyAt {
 		c.copyBorrowedOutput()
 	}
-	if stuck && now-c.lastOutputProgressAt >= c.timeout(o.SlowConsumer) {
+	if stuck && now-c.lastOutputProgressAt >= c.slowConsumerTimeout() {
 		// The ERR is unlikely to get through the full socket, but it is queued anyway.
 		c.srv.slowConsumersClosed.Add(1)
 		c.srv.warnRateLimited(logevent.ClientTooSlow, "slow consumer disconnected: it stopped reading", slog.String("remote", c.addr),

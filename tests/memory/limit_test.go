@@ -1,11 +1,14 @@
 package memory
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -95,6 +98,62 @@ func TestLimit_IsRefusedOnlyBelowWhatTheBrokerNeeds(t *testing.T) {
 	await.True(t, "the warning says what to change", func() bool {
 		return strings.Contains(f.Logs(), "raise memory_limit_bytes to 1384MiB, or remove the setting memory_bytes")
 	})
+}
+
+// freezingConn stops reading within the first large frame, until the test ends.
+type freezingConn struct {
+	net.Conn
+	ctx       context.Context
+	bytesRead int
+}
+
+func (c *freezingConn) Read(p []byte) (int, error) {
+	if c.bytesRead > 100_000 {
+		<-c.ctx.Done()
+	}
+	n, err := c.Conn.Read(p[:min(len(p), 10_000)])
+	c.bytesRead += n
+	return n, err
+}
+
+// Each has a topic of its own, so together they could pin all of the shard's memory.
+func TestLimit_FrozenConsumersOfLargeMessagesHoldLittle(t *testing.T) {
+	t.Parallel()
+	const consumers = 16
+	s := newScene(t, site.Start(t, everyListener(1, site.Config{"memory_limit_bytes": 512 * mib})))
+	var frozen sync.WaitGroup
+	defer frozen.Wait()
+	defer s.cancel()
+	freeze := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		c, err := plainDial(ctx, network, addr)
+		return &freezingConn{Conn: c, ctx: s.ctx}, err
+	}
+	native := listeners[0]
+	for i := range consumers {
+		topic := fmt.Sprint("t", i)
+		s.createTopic(topic)
+		frozen.Go(func() { _ = s.user(native, 0, freeze).consume(s.ctx, topic, topic, func([]byte) bool { return true }) })
+		check(t, s.user(native, 0, plainDial).publish(s.ctx, topic, filler[:15_000_000]))
+	}
+	await.True(t, "frozen consumers wait for their turn", func() bool {
+		return s.Metrics(0).Sum("mortarmq_budget_waiting_clients", `budget="client_output"`) > 0
+	})
+	// A batch of small messages passes in parts, while the frozen consumers keep their places.
+	sizes := slices.Repeat([]int{10_000}, 100)
+	values := make([][]byte, len(sizes))
+	for i, size := range sizes {
+		values[i] = numbered(i, size)
+	}
+	s.createTopic("quiet")
+	check(t, s.user(native, 0, plainDial).publish(s.ctx, "quiet", values...))
+	before := s.Metrics(0).Sum("mortarmq_network_slow_closed_total")
+	s.readBacklog(native, s.user(native, 0, plainDial), "quiet", "quiet", sizes)
+	if closed := s.Metrics(0).Sum("mortarmq_network_slow_closed_total") - before; closed > consumers/2 {
+		t.Errorf("the quiet consumer was served after %v frozen ones were closed", closed)
+	}
+	if used := s.Metrics(0).Sum("mortarmq_budget_used_bytes", `budget="client_output"`); used > 8*15e6 {
+		t.Errorf("the frozen consumers hold %v bytes", used)
+	}
 }
 
 func TestDoctor_NamesTheHolderOfAFullBudget(t *testing.T) {

@@ -91,9 +91,6 @@ func (o *frameOffer) allowsRecord(sent creditAmount, h *batch.Header, plain bool
 // nothing if the first record cannot be sent whole.
 func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (sent creditAmount) {
 	hit := &d.currentRecord
-	if ledgerSeq(hit.Record.Sequence) != o.seq {
-		return creditAmount{}
-	}
 	records, length, since := hit.Data, 0, dueMs(&hit.Record)
 	for {
 		h := logread.BatchHeaderOf(&hit.Record)

@@ -51,4 +51,7 @@ func (s frameSink) SendsFiles() bool {
 func (frameSink) NeedsHeads() bool       { return false }
 func (frameSink) ReadsUncommitted() bool { return false }
 
+func (s frameSink) ShrinkOutput(wanted int) int { return port.ShrinkOutput(s.client, wanted) }
+func (s frameSink) AdmitOutput(bytes int) bool  { return port.AdmitsOutput(s.client, bytes) }
+
 func (s frameSink) Congested() bool { return s.client.Outstanding() > port.OutboundPause }

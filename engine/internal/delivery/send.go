@@ -332,8 +332,17 @@ func (d *Loop) sendNextFrame(
 		if rd.group.filter != nil {
 			d.limitToMatchingTags(rd, &o)
 		}
-		if sent := d.sendWholeRecords(con, rd, &o); sent.count > 0 {
-			return sent, stopNone
+		switch hit := &d.currentRecord; {
+		case ledgerSeq(hit.Record.Sequence) != seq:
+		case hit.Size > port.LargeOutput && hit.Record.Count() > 1 &&
+			port.ShrinkOutput(con.sub.Client, hit.Size) < hit.Size:
+			// Memory for output is scarce, so this batch is sent in parts.
+		case !port.AdmitsOutput(con.sub.Client, hit.Size):
+			return creditAmount{}, stopCongested
+		default:
+			if sent := d.sendWholeRecords(con, rd, &o); sent.count > 0 {
+				return sent, stopNone
+			}
 		}
 		if o.maxOverdraftBatchBytes > 0 && o.availableCredit.bytes == 0 && d.currentRecord.Record.Count() > 1 {
 			// Wait for just one byte of credit, because this batch is allowed to exceed the credit. This avoids
@@ -356,6 +365,8 @@ func (d *Loop) sendNextFrame(
 		return creditAmount{}, stopTooLittleByteCredit
 	case p != nil && p.sentMsgs > 0 && p.maxBytes > 0 && p.sentBytes+size > p.maxBytes:
 		return creditAmount{}, stopPullLimit
+	case !port.AdmitsOutput(con.sub.Client, d.decodedMessage.Size):
+		return creditAmount{}, stopCongested
 	case con.sub.AcceptsBatches:
 		return d.sendPartialBatch(con, rd, &o), stopNone
 	default:

@@ -49,6 +49,14 @@ type Sink interface {
 // copying would, so such a sink is exempt from the FileBudget.
 type fileVerifier interface{ VerifiesFiles() bool }
 
+// outputLimiter is a Sink whose memory for records may be scarce.
+type outputLimiter interface {
+	// ShrinkOutput returns how many of the wanted bytes a fetch should read.
+	ShrinkOutput(wanted int) int
+	// AdmitOutput reports whether records of that size may be sent now. If not, the sink is Congested.
+	AdmitOutput(bytes int) bool
+}
+
 // Result is the outcome of a FETCH. Its field Last is the last sequence that the reader's isolation level allows.
 type Result struct {
 	protocol.FetchResult
@@ -129,6 +137,9 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 	opts := Options{KeepSparseBatches: sparse, stopAtHole: !m.Gaps}
 	f := &fetch{fetchVisibility: v, sink: sink, requestID: req, deadline: deadline, iter: x.Store.Iterator(p, opts)}
 	f.readRequest.MaxBytes = int(min(max(m.MaxBytes, 1), wal.MaxReadBytes))
+	if limiter, ok := sink.(outputLimiter); ok {
+		f.readRequest.MaxBytes = limiter.ShrinkOutput(f.readRequest.MaxBytes)
+	}
 	switch m.Start {
 	case protocol.FetchFromSequence:
 		f.readRequest.From = wal.Sequence(m.Position)
@@ -410,6 +421,10 @@ func (f *fetch) recordIncludesTrimmed(first wal.Sequence) bool {
 func (x *Fetcher) respond(f *fetch) {
 	b, from := &f.iter.buf, f.readRequest.From
 	records, first, next := b.data, b.first, b.last+1
+	if limiter, ok := f.sink.(outputLimiter); ok && f.conn != nil && !limiter.AdmitOutput(len(records)) {
+		x.block(f)
+		return
+	}
 	if b.chunk != nil {
 		first = b.chunk.First // b.first may lie in a compacted gap before the first record
 	}

@@ -11,6 +11,8 @@ import (
 const (
 	// OutboundPause is a size in bytes. Delivery to a connection pauses while more than this is queued for its socket.
 	OutboundPause = 1 << 20
+	// LargeOutput is the size in bytes above which a frame needs the consent of an OutputLimiter.
+	LargeOutput = 256 << 10
 	// ZeroCopyMin is the size in bytes from which a message's value is sent in place instead of being copied.
 	ZeroCopyMin = 16 << 10
 )
@@ -59,6 +61,36 @@ type FileSender interface {
 	SendsFiles() bool
 	// PushFile is like Client.PushValue, but the value is the n bytes at offset off of the file fd.
 	PushFile(head []byte, fd int, off, n int64, owner Releaser)
+}
+
+// OutputLimiter is an optional interface of a Client whose unsent output counts against a budget.
+type OutputLimiter interface {
+	// AdmitOutput reports whether a frame of that size may be pushed now. If not, Outstanding exceeds OutboundPause
+	// until the connection's turn has come, and Coordinator.Writable is then called.
+	AdmitOutput(bytes int) bool
+	// OutputShare returns the size to which a sender that has a choice should shrink its frames.
+	OutputShare() int
+}
+
+// ShrinkOutput returns how many of the wanted bytes one frame to c should have. Frames of that size rarely have to wait.
+func ShrinkOutput(c Client, wanted int) int {
+	const smallest = LargeOutput / 2
+	if wanted <= smallest {
+		return wanted
+	}
+	if limiter, ok := c.(OutputLimiter); ok {
+		return min(wanted, max(limiter.OutputShare(), smallest))
+	}
+	return wanted
+}
+
+// AdmitsOutput reports whether a frame of that size may be pushed to c now.
+func AdmitsOutput(c Client, bytes int) bool {
+	if bytes <= LargeOutput {
+		return true
+	}
+	limiter, ok := c.(OutputLimiter)
+	return !ok || limiter.AdmitOutput(bytes)
 }
 
 // RouteFollower is an optional interface of a Client. It tells whether the client can follow a spread topic's route to

@@ -28,7 +28,7 @@ const maxMemoryLimitBytes = 1 << 50
 // MemoryPlan divides the memory limit, for as many shards as the settings and the data directory suggest.
 func (c *Config) MemoryPlan() memlimit.Plan {
 	s := memlimit.Settings{
-		Limit: min(max(c.MemoryLimitBytes, 0), maxMemoryLimitBytes), ShardBytes: c.MemoryBytes,
+		Limit: min(max(c.MemoryLimitBytes, 0), maxMemoryLimitBytes), ShardBytes: min(c.MemoryBytes, maxMemoryLimitBytes),
 		TailBytes: min(c.TailBytes, maxMemoryLimitBytes), GoLimit: goLimitAtStart, TinyBudgets: tinyBudgets(),
 	}
 	if c.memoryBytesUnset {

@@ -22,8 +22,10 @@ func (e *LimitError) Error() string {
 }
 
 const (
-	// smallBytes is the most that a call may take of a Budget's reserve.
-	smallBytes = 64 << 10
+	// SmallMessageBytes is the size up to which a request or a message may use a Budget's reserve.
+	SmallMessageBytes = 64 << 10
+	// smallBytes is what that is charged at most, with its copies.
+	smallBytes = 6 * SmallMessageBytes
 	// maxWaiters bounds one user's calls that wait for a Budget, because each holds some memory of its own.
 	maxWaiters = 512
 )

@@ -87,7 +87,7 @@ func TestMemory_AQuietCallPassesACrowdOfItsUser(t *testing.T) {
 		defer end()
 		for m.Responses.Wait(brief, "ann", smallBytes) == nil {
 		}
-		if used, _ := m.Responses.Stats(); used > 41<<20 {
+		if used, _ := m.Responses.Stats(); used > 42<<20 {
 			t.Errorf("small calls have filled the budget to %d bytes", used)
 		}
 	})

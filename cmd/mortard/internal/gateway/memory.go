@@ -39,8 +39,8 @@ func NewMemory(pool *budget.Pool, lasting budget.Kind) *Memory {
 const (
 	maxDeliveryBytes = 128 << 20
 	// A reserve for small calls is 1/reserveDivisor of the memory pool, up to maxReserveBytes.
-	reserveDivisor  = 32
-	maxReserveBytes = 8 << 20
+	reserveDivisor  = 16
+	maxReserveBytes = 16 << 20
 	// What a session, each partition of its topic, and a receipt are charged.
 	sessionBytes   = 96 << 10
 	partitionBytes = 512

@@ -19,20 +19,23 @@ const (
 
 // checkBody buffers the body of r and refuses one that is too costly to decode, or ambiguous. An operation that
 // takes no body refuses any, or a caller who put dry_run there by mistake would get the real thing.
-func checkBody(r *http.Request, takesBody bool) *huma.ErrorModel {
+func checkBody(r *http.Request, takesBody bool) (values int, refusal *huma.ErrorModel) {
 	body, err := io.ReadAll(io.LimitReader(r.Body, maxBodyBytes))
+	values = countValues(body)
 	switch text := string(bytes.TrimSpace(body[:min(len(body), 64)])); {
 	case err != nil:
-		return problem(http.StatusBadRequest, "reading the request: %v", err)
+		return 0, problem(http.StatusBadRequest, "reading the request: %v", err)
 	case !takesBody && text != "" && text != "{}":
-		return problem(http.StatusBadRequest, "this operation takes no body: give its options as query parameters")
+		return 0, problem(http.StatusBadRequest, "this operation takes no body: give its options as query parameters")
 	case len(body) == maxBodyBytes:
-		return problem(http.StatusRequestEntityTooLarge, "the body reaches the limit of %d bytes: send less, or use the client port", maxBodyBytes)
-	case countValues(body) > maxBodyValues:
-		return problem(http.StatusRequestEntityTooLarge, "the body exceeds the limit of %d JSON values: send fewer messages or headers", maxBodyValues)
+		return 0, problem(http.StatusRequestEntityTooLarge,
+			"the body reaches the limit of %d bytes: send less, or use the client port", maxBodyBytes)
+	case values > maxBodyValues:
+		return 0, problem(http.StatusRequestEntityTooLarge,
+			"the body exceeds the limit of %d JSON values: send fewer messages or headers", maxBodyValues)
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
-	return checkChange(r, body)
+	return values, checkChange(r, body)
 }
 
 // countValues returns an upper bound on the array elements and object members in JSON text.

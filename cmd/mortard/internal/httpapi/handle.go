@@ -37,8 +37,13 @@ func handle[In, Out any](a *API, pattern, id string, grant rule, summary string,
 		if held.request > 0 { // the wait for memory does not count against the upload
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(requestTimeout))
 		}
-		if refusal := checkBody(r, takesBody); refusal != nil {
+		values, refusal := checkBody(r, takesBody)
+		if refusal != nil {
 			writeProblem(w, refusal)
+			return
+		}
+		if err := held.reserveValues(r.Context(), values); err != nil {
+			writeProblem(w, problemOf(err))
 			return
 		}
 		next(huma.WithValue(ctx, chargesKey{}, held))

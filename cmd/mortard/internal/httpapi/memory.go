@@ -55,6 +55,22 @@ func (c *charges) reserve(r *http.Request, operation string) error {
 	return nil
 }
 
+// reserveValues waits for the memory that the JSON values of a small body take. bodyCost leaves that out, because the
+// worst case would keep every small publish from the reserve.
+func (c *charges) reserveValues(ctx context.Context, values int) error {
+	n := values * valueBytes
+	if c.request == 0 || c.request > bodyCost(gateway.SmallMessageBytes) || n <= c.request {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if err := c.memory.Requests.Wait(ctx, c.user, n); err != nil {
+		return err
+	}
+	c.request += n
+	return nil
+}
+
 func (c *charges) release() {
 	c.memory.Requests.Add(c.user, -c.request)
 	c.memory.Responses.Add(c.user, -c.response)
@@ -76,6 +92,8 @@ func maxLength(r *http.Request) int {
 func bodyCost(length int) int {
 	if length <= smallBody {
 		return 0
+	} else if length <= gateway.SmallMessageBytes {
+		return bodyCopies * length // see reserveValues
 	}
 	return bodyCopies*length + valueBytes*min(length/2, maxBodyValues)
 }

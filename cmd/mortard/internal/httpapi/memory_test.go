@@ -1,14 +1,30 @@
 package httpapi
 
 import (
+	"errors"
 	"io"
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/budget"
 )
+
+func TestCharges_ASmallPublishPassesAFullBudgetUnlessItHasManyValues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		held := charges{memory: gateway.NewMemory(nil, budget.Fixed)}
+		held.memory.Requests.Add("", held.memory.Requests.Max())
+		r := &http.Request{ContentLength: gateway.SmallMessageBytes}
+		if err := errors.Join(held.reserve(r, "publish"), held.reserveValues(t.Context(), 100)); err != nil {
+			t.Error(err)
+		}
+		if held.reserveValues(t.Context(), 30_000) == nil {
+			t.Error("a body that decodes to megabytes was admitted")
+		}
+	})
+}
 
 func TestCharges_ASmallChunkedBodyIsFree(t *testing.T) {
 	for length, want := range map[int]int{0: 0, smallBody: 0, 3 * smallBody: bodyCost(maxBodyBytes)} {
