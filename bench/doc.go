@@ -5,7 +5,7 @@
 // is a server with a client library, and a plan (versus_plan.go) says which systems take how many turns in which rows.
 // Servers keep running from their warm-up to their last turn. Two systems are compared by the ratios of their turns in
 // the same rounds (paired.go). One of the systems is the floor, the least that a durable server can do. A program that
-// calls Run must serve as that when it is started with EchoArg.
+// calls Run must serve as that, and as the probe of the machine's pauses, when it is started with EchoArg.
 //
 // The rest of this comment describes the other workloads, whose generator speaks the wire protocol itself.
 //

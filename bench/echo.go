@@ -51,8 +51,12 @@ func (s *echoServer) OnTraffic(c gnet.Conn) gnet.Action {
 }
 
 // RunEchoServer serves until the process is killed, and prints its address when it listens. kind is "gnet",
-// "go", or "floor:" and the path of a file to flush each request to. Run also starts its bulk clients this way.
+// "go", or "floor:" and the path of a file to flush each request to. Run also starts its bulk clients and its pause
+// probe this way.
 func RunEchoServer(kind string) error {
+	if kind == probeKind {
+		return runPauseProbe()
+	}
 	if spec, ok := strings.CutPrefix(kind, bulkKind); ok {
 		return runBulkClient(spec)
 	}

@@ -18,6 +18,8 @@ type pageSection struct {
 	name, text string
 	// charts appear above the text. Their files are in docs/images.
 	charts []benchreport.Chart
+	// refusal, if set, says why the run is too short to fill the section.
+	refusal error
 }
 
 // UpdatePage regenerates the marked sections of a Markdown page for which a run has results, and their charts. It
@@ -37,6 +39,9 @@ func UpdatePage(path string, env *Environment, samples []Sample) error {
 		before, rest, found := strings.Cut(page, begin)
 		if !found {
 			continue
+		}
+		if s.refusal != nil {
+			return fmt.Errorf("section %s of %s: %w", s.name, path, s.refusal)
 		}
 		_, after, found := strings.Cut(rest, end)
 		if !found {
@@ -60,11 +65,17 @@ func UpdatePage(path string, env *Environment, samples []Sample) error {
 }
 
 // pageSections returns the sections for which a run has results.
-func pageSections(env *Environment, list []*group) (sections []pageSection) {
-	add := func(name, text string, charts ...benchreport.Chart) {
-		sections = append(sections, pageSection{name, text, charts})
+func pageSections(env *Environment, list []*group) []pageSection {
+	tail, others := splitTail(list)
+	return append(tailSections(env, tail), shortRunSections(env, others)...)
+}
+
+// shortRunSections returns the sections that do not come from the long run.
+func shortRunSections(env *Environment, list []*group) (sections []pageSection) {
+	add := func(name, text string) {
+		sections = append(sections, pageSection{name: name, text: text})
 	}
-	machine, points := machineSection(env), latencyPoints(list)
+	machine := machineSection(env)
 	base, kafka := ratiosOnly(againstBase.table(list)), ratiosOnly(againstKafka.table(list))
 	if len(base.Rows) > 0 {
 		add("base", base.Markdown()+"\n"+machine)
@@ -79,7 +90,7 @@ func pageSections(env *Environment, list []*group) (sections []pageSection) {
 	if floor := againstFloor.table(list); len(sections) == 0 && len(floor.Rows) > 0 {
 		add("throughput", throughputTable(list).Markdown())
 		add("floor", ratiosOnly(floor).Markdown())
-		add("latency", latencyTable(points).Markdown(), benchreport.Charts(points)...)
+		sections = append(sections, latencySection(latencyLines(list)))
 		if other := otherTable(list); len(other.Rows) > 0 {
 			add("neighbors", other.Markdown())
 		}
@@ -90,6 +101,15 @@ func pageSections(env *Environment, list []*group) (sections []pageSection) {
 		add("machine", machine)
 	}
 	return sections
+}
+
+func latencySection(lines []latencyLine) pageSection {
+	text := latencyTable(lines).Markdown()
+	if notes := remarkNotes(lines); notes != "" {
+		text += "\n" + notes
+	}
+	return pageSection{name: "latency", text: text, charts: benchreport.Charts(pointsOf(lines)),
+		refusal: requireExtent(lines, leastPairs, 0)}
 }
 
 // ratiosOnly drops the two systems' own figures from a comparison. A page has those once, from the default run. Another
@@ -139,7 +159,7 @@ func headlineSection(env *Environment, list []*group) []pageSection {
 	text := fmt.Sprintf("Each broker has one node and one franz-go producer, on a machine with %d CPUs.\n"+
 		"With 95%% confidence intervals, MortarMQ's rate is %s times that of Kafka with `flush.messages=1`,\n"+
 		"and %s times that of Kafka with its defaults.\n", env.CPUs, same.String(), other.String())
-	return []pageSection{{"performance", text, []benchreport.Chart{chart}}}
+	return []pageSection{{name: "performance", text: text, charts: []benchreport.Chart{chart}}}
 }
 
 var (

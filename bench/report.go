@@ -90,6 +90,12 @@ func (s *Sample) brief() string {
 	if s.Overloaded {
 		b.WriteString("  " + overloadedText)
 	}
+	if s.Pauses != nil {
+		fmt.Fprintf(&b, "  %s %.1f%%", pausesText, s.Pauses.lostPercent())
+	}
+	if s.BusyDisk {
+		b.WriteString("  " + busyDiskText)
+	}
 	if s.Workload == "stalls" {
 		fmt.Fprintf(&b, "  stalls %d", len(s.Stalls))
 	}

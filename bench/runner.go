@@ -43,6 +43,10 @@ type Sample struct {
 	Unsteady bool `json:",omitempty"`
 	// Overloaded says that a fixed rate of the Versus workload was too high: a queue grew, or no CPU time was left.
 	Overloaded bool `json:",omitempty"`
+	// BusyDisk says that a latency turn of the Versus workload began before the disk was quiet.
+	BusyDisk bool `json:",omitempty"`
+	// Pauses are those of the machine during a turn of the Versus workload at a fixed rate.
+	Pauses *Pauses `json:",omitempty"`
 
 	Messages     uint64  `json:",omitempty"`
 	Seconds      float64 `json:",omitempty"`

@@ -15,13 +15,20 @@ type figure struct {
 	good  direction
 }
 
+// The names of the figures that are percentiles.
+const (
+	p50Figure  = "p50 ms"
+	p99Figure  = "p99 ms"
+	p999Figure = "p99.9 ms"
+)
+
 func cpuPerGB(s *Sample) float64 { return cpu(s) * 1000 / float64(s.Size) }
 
 func percentileFigures(of func(*Sample) *Quantiles) []figure {
 	at := func(percentile float64) func(*Sample) float64 {
 		return orZero(of, func(q *Quantiles) float64 { return q.latency().At(percentile) / 1000 })
 	}
-	return []figure{{"p50 ms", at(50), lower}, {"p99 ms", at(99), lower}, {"p99.9 ms", at(99.9), lower}}
+	return []figure{{p50Figure, at(50), lower}, {p99Figure, at(99), lower}, {p999Figure, at(99.9), lower}}
 }
 
 // measuresLatency reports whether the row's figures are latencies and not rates.
@@ -96,11 +103,23 @@ func (c *comparison) table(list []*group) benchreport.Table {
 		for _, f := range figures {
 			if ratio, ok := f.compare(ours, theirs); ok {
 				t.Rows = append(t.Rows, []string{label, f.name, benchreport.Number(ratio.ours),
-					benchreport.Number(ratio.theirs), ratio.String(), qualify(ratio.verdict(f.good), ours, theirs)})
+					benchreport.Number(ratio.theirs), ratio.String(), f.verdict(ratio, ours, theirs)})
 			}
 		}
 	})
 	return t
+}
+
+// verdict also withholds a lead in the tail if the machine's pauses can explain the other system's p99.
+func (f *figure) verdict(ratio pairedRatio, ours, theirs *group) string {
+	verdict := qualify(ratio.verdict(f.good), ours, theirs)
+	if verdict != better || (f.name != p99Figure && f.name != p999Figure) {
+		return verdict
+	}
+	if line := theirs.pooledLatency(wholeLatency); line.paused() {
+		return pausesText
+	}
+	return verdict
 }
 
 // compare pairs the turns of the same round.

@@ -291,13 +291,15 @@ func (h *host) settle() error {
 }
 
 // flush writes the dirty pages of the host's file system.
-func (h *host) flush() error {
-	dir, err := os.Open(h.dir)
+func (h *host) flush() error { return flushFileSystem(h.dir) }
+
+func flushFileSystem(path string) error {
+	dir, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	if err := errors.Join(unix.Syncfs(int(dir.Fd())), dir.Close()); err != nil {
-		return fmt.Errorf("flush %s: %w", h.dir, err)
+		return fmt.Errorf("flush %s: %w", path, err)
 	}
 	return nil
 }

@@ -20,10 +20,14 @@ type turns struct {
 // plan has the turns of a run by the row's name.
 type plan map[string]turns
 
-// latencyTurn has 10 samples beyond p99.9 at 1,000 messages per second.
-const latencyTurn = 10 * time.Second
+const (
+	// latencyTurn has 10 samples beyond p99.9 at 1,000 messages per second.
+	latencyTurn = 10 * time.Second
+	// Three turns of pooledTurn have as many together.
+	pooledTurn = 3500 * time.Millisecond
+)
 
-// overviewPlan shows what mortard does on this machine, in under four minutes.
+// overviewPlan shows what mortard does on this machine, in under five minutes. Every row has at least three turns.
 func overviewPlan(cpus int) plan {
 	stream, single := []string{floorName, batchSystem}, []string{floorName, mortardName}
 	p := plan{
@@ -33,15 +37,15 @@ func overviewPlan(cpus int) plan {
 		clusterRow:         {4, time.Second, []string{batchSystem}},
 		smallClusterRow:    {4, time.Second, []string{batchSystem}},
 		singleRow:          {3, 3 * time.Second / 2, single},
-		deliveryRow(1000):  {1, latencyTurn, single},
+		deliveryRow(1000):  {3, pooledTurn, single},
 		neighborsRow:       {3, neighborTurn, []string{mortardName}},
-		clusterDeliveryRow: {1, latencyTurn, []string{mortardName}},
+		clusterDeliveryRow: {3, pooledTurn, []string{mortardName}},
 	}
 	for _, rate := range []int{10_000, 50_000, 100_000, 200_000} {
-		p[deliveryRow(rate)] = turns{1, 5 * time.Second, single}
+		p[deliveryRow(rate)] = turns{3, 3 * time.Second / 2, single}
 	}
 	for _, rate := range []int{400_000, 800_000, 1_600_000} {
-		p[deliveryRow(rate)] = turns{1, 2 * time.Second, single}
+		p[deliveryRow(rate)] = turns{3, time.Second, single}
 	}
 	if shards := shardSystems(cpus / 2); len(shards) > 1 { // the load generator needs the other half
 		p[shardsRow] = turns{4, time.Second, shards}
@@ -121,6 +125,9 @@ func (c *Config) steps() (steps []step) {
 				t.length = latencyTurn
 			}
 			t.length = cmp.Or(r.turnLength, t.length)
+			if r.tail {
+				t.rounds = tailTurns
+			}
 		}
 		if v.shortened {
 			t.rounds, t.length = min(t.rounds, leastPairs), t.length/5

@@ -22,14 +22,16 @@ func eachResult(list []*group, fn func(*row, *group)) {
 
 // versusReport has the tables and charts for which the Versus workload has results.
 func versusReport(list []*group) *benchreport.Report {
-	points := latencyPoints(list)
+	tail, others := splitTail(list)
+	lines := latencyLines(others)
 	tables := []benchreport.Table{
-		throughputTable(list), busiestThreadTable(list), latencyTable(points), otherTable(list),
+		throughputTable(list), busiestThreadTable(list), tailTable(latencyLines(tail)), latencyTable(lines),
+		otherTable(list),
 	}
 	for _, c := range comparisons {
 		tables = append(tables, c.table(list))
 	}
-	return &benchreport.Report{Charts: benchreport.Charts(points),
+	return &benchreport.Report{Charts: benchreport.Charts(pointsOf(lines)),
 		Tables: slices.DeleteFunc(tables, func(t benchreport.Table) bool { return len(t.Rows) == 0 })}
 }
 
@@ -73,44 +75,6 @@ func shardAdvice(list []*group) string {
 	}
 	enough := slices.IndexFunc(rates, func(rate float64) bool { return rate >= 0.9*slices.Max(rates) })
 	return fmt.Sprintf("Recommended here: shards=%s, the fewest that come within 10%% of the best rate.", counts[enough])
-}
-
-func latencyTable(points []benchreport.Point) benchreport.Table {
-	t := benchreport.LatencyTable(points)
-	if slices.ContainsFunc(points, func(p benchreport.Point) bool { return p.System == benchreport.Floor }) {
-		t.Note += "\nThe floor overwrites one file and has no consumer. " +
-			product + " keeps every message and, at a fixed rate, delivers it."
-	}
-	return t
-}
-
-func latencyPoints(list []*group) (points []benchreport.Point) {
-	eachResult(list, func(r *row, g *group) {
-		add := func(until string, of func(*Sample) *Quantiles) {
-			var turns []benchreport.Latency
-			for _, s := range g.samples {
-				if q := of(s); q != nil {
-					turns = append(turns, q.latency())
-				}
-			}
-			p := benchreport.Point{Load: r.title, System: r.titleOf(g.system), Until: until,
-				Latency: benchreport.Combine(turns), Overloaded: g.overloaded()}
-			if r.inRateSeries() {
-				p.Rate = r.job.Rate
-			}
-			if len(turns) > 0 {
-				points = append(points, p)
-			}
-		}
-		whole := func(s *Sample) *Quantiles { return s.Latency }
-		if r.job.Kind == load.Deliver && g.system != floorName {
-			add(benchreport.Publish, func(s *Sample) *Quantiles { return s.PublishLatency })
-			add(benchreport.Delivery, whole)
-		} else if r.measuresLatency() {
-			add(benchreport.Publish, whole)
-		}
-	})
-	return points
 }
 
 // otherTable has the rows with figures of their own.

@@ -31,6 +31,8 @@ type row struct {
 	extra bool
 	// deployed marks the rows of DeployedRows.
 	deployed bool
+	// tail marks the rows of TailRows.
+	tail bool
 }
 
 // Rows that other code refers to.
@@ -118,7 +120,7 @@ func versusRows() []*row {
 		{name: shardsRow, title: "1 KiB, 8 producers", job: load.Job{Kind: load.Publish, Producers: 8},
 			partitions: 8, systems: shardSystems(maxShards), extra: true},
 	}...)
-	rows = slices.Concat(rows, deployedRows(), neighborRows(), crowdRows(), []*row{
+	rows = slices.Concat(rows, deployedRows(), neighborRows(), crowdRows(), tailRows(1), []*row{
 		{name: quietRow, title: "Beside backlog readers", job: stored, trial: besideReaders, partitions: 1,
 			systems: ours, figures: percentileFigures(func(s *Sample) *Quantiles { return s.DeliverLatency })},
 		{name: idleRow, title: "Idle", trial: idleMemory, systems: ours,
@@ -131,7 +133,7 @@ func versusRows() []*row {
 		{name: clusterDeliveryRow, title: "1,000/s, 3 nodes", job: load.Job{Kind: load.Deliver, Rate: 1000}, nodes: 3,
 			systems: []string{mortardName, franzSystem}},
 	})
-	rows = slices.Concat(rows, clusterNeighborRows(), deployedClusterRows(), []*row{
+	rows = slices.Concat(rows, tailRows(3), clusterNeighborRows(), deployedClusterRows(), []*row{
 		{name: farClusterRow, title: "1 KiB, 3 nodes 2 ms apart", job: large, nodes: 3, peerRoundTrip: farRoundTrip,
 			systems: []string{batchSystem, mortardName, franzSystem}, extra: true},
 		farNeighborRow(),

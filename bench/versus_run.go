@@ -108,11 +108,11 @@ func (a *arena) runRow(ctx context.Context, st step, profile bool) {
 			entrants = append(entrants, e)
 		}
 	}
-	running := slices.Clone(entrants)
+	running, gate := slices.Clone(entrants), a.diskGate(st.row)
 	for round := 1; round <= st.rounds; round++ {
 		for _, e := range turnOrder(running, round) {
 			turn := fmt.Sprintf("round %d/%d", round, st.rounds)
-			if !a.attempt(ctx, e, turn, func() (string, error) { return a.measure(ctx, e, round) }) {
+			if !a.attempt(ctx, e, turn, func() (string, error) { return a.measure(ctx, e, round, gate) }) {
 				running = slices.DeleteFunc(running, func(other *entrant) bool { return other == e })
 			}
 		}
@@ -130,6 +130,15 @@ func (a *arena) runRow(ctx context.Context, st step, profile bool) {
 			a.errs = append(a.errs, err)
 		}
 	}
+}
+
+// diskGate returns the gate before each turn of a row. It is off unless the row measures latency.
+func (a *arena) diskGate(r *row) *diskGate {
+	var limit time.Duration
+	if r.measuresLatency() || r.name == quietRow {
+		limit = a.r.cfg.Versus.WarmupLimit / 6
+	}
+	return newDiskGate(a.r.dir, limit)
 }
 
 // attempt logs one step of an entrant, and reports whether it succeeded.
@@ -215,11 +224,16 @@ func (a *arena) profile(ctx context.Context, e *entrant) (string, error) {
 	return "done", err
 }
 
-func (a *arena) measure(ctx context.Context, e *entrant, round int) (string, error) {
+func (a *arena) measure(ctx context.Context, e *entrant, round int, gate *diskGate) (string, error) {
+	busyDisk, err := gate.await(ctx)
+	if err != nil {
+		return "", err
+	}
 	s, err := e.turn(ctx, round)
 	if err != nil {
 		return "", err
 	}
+	s.BusyDisk = busyDisk
 	s.WarmupSeconds, s.Unsteady = e.warmup.took.Seconds(), e.warmup.unsteady
 	a.samples = append(a.samples, s)
 	return s.brief(), nil

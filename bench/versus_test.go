@@ -98,7 +98,7 @@ func TestVersus_AStallAppearsInTheTail(t *testing.T) {
 		})
 	}
 	a.runRow(t.Context(), st, false)
-	points := latencyPoints(groups(a.samples))
+	points := pointsOf(latencyLines(groups(a.samples)))
 	t.Log(benchreport.LatencyTable(points).Text())
 	if len(points) != 3 {
 		t.Fatalf("got %d latencies and %v", len(points), a.errs)

@@ -115,9 +115,11 @@ func (e *entrant) measureTimedPart(ctx context.Context, s *Sample, job load.Job)
 	around := job.Timed
 	job.Meter = func(timed func() error) error {
 		runtime.GC() // the garbage of the setup
-		return around(func() (err error) {
-			used, err = e.meter(s, progress.Load, timed)
-			return err
+		return around(func() error {
+			return withPauseProbe(ctx, s, func() (err error) {
+				used, err = e.meter(s, progress.Load, timed)
+				return err
+			})
 		})
 	}
 	res, err := e.client.Run(ctx, job, &progress)
@@ -159,12 +161,7 @@ func (e *entrant) meter(s *Sample, completed func() uint64, timed func() error) 
 func (s *Sample) setResult(res load.Result) {
 	s.MsgsPerSec, s.Overloaded = float64(res.Messages)/res.Elapsed.Seconds(), res.Overloaded
 	s.MBPerSec = s.MsgsPerSec * float64(s.Size) / 1e6
-	if res.Latency != nil {
-		s.Latency = quantiles(res.Latency)
-	}
-	if res.PublishLatency != nil {
-		s.PublishLatency = quantiles(res.PublishLatency)
-	}
+	s.Latency, s.PublishLatency = poolableQuantiles(res.Latency), poolableQuantiles(res.PublishLatency)
 }
 
 // profileClient takes a CPU profile of this process, where the Go clients run, if profiles are wanted.
@@ -188,7 +185,7 @@ func (e *entrant) profileClient(s *Sample) (stop func() error, err error) {
 func onNewTopic(ctx context.Context, e *entrant, s *Sample) error {
 	return e.withJob(ctx, func(job load.Job) error {
 		if job.Kind == load.Transact || e.host.isRocketMQ() { // these do not tell their timed part
-			return e.measure(ctx, s, job, 0)
+			return withPauseProbe(ctx, s, func() error { return e.measure(ctx, s, job, 0) })
 		}
 		return e.measureTimedPart(ctx, s, job)
 	})

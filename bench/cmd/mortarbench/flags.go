@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -17,21 +18,23 @@ import (
 const usage = `mortarbench measures mortard on this machine. make bench builds both and runs it.
 
 Examples:
-  make bench                        throughput and latency beside the floor; under 4 minutes
+  make bench                        throughput and latency beside the floor; under 5 minutes
   make bench DIR=/mnt/nvme          the same on another disk
   make bench BASE=main              against a commit or a mortard binary; about 6 minutes
   make bench PEERS=kafka            against Apache Kafka, which needs Java; about 10 minutes
+  make bench ROWS=tail PEERS=kafka  the long run for tail latency; under 40 minutes
   make bench ROWS=publish-1k PROFILE=1
                                     one row, with pprof files
-  make bench ARGS=--quick           a rough run in under a minute
+  make bench ARGS=--quick           a rough run in about a minute
+  make bench ARGS=--list            what each row and workload measures
 
 The floor is the least that a durable server can do: one checksum and one flushed write.
-docs/internals/benchmarking.md describes the method, the rows and the other workloads.
+docs/internals/benchmarking.md describes the method.
 
 Flags:
 `
 
-// parse reads the command line. For --help it writes the usage to stdout and returns flag.ErrHelp.
+// parse reads the command line. For --help and --list it writes the response to stdout and returns flag.ErrHelp.
 func parse(args []string, stdout io.Writer) (*bench.Config, error) {
 	cfg := bench.DefaultConfig()
 	// --quick and --peers change defaults, so they have to be known before the other flags are read.
@@ -48,17 +51,18 @@ func parse(args []string, stdout io.Writer) (*bench.Config, error) {
 	fs := flag.NewFlagSet("mortarbench", flag.ContinueOnError)
 	fs.SetOutput(io.Discard)
 	fs.Bool("quick", false, "fewer and shorter turns, for rough figures")
+	list := fs.Bool("list", false, "describe the rows and workloads, and measure nothing")
 	var chosen selection
 	fs.StringVar(&chosen.peers, "peers", "", "other brokers, separated by commas: kafka, rocketmq, "+
 		"nats, nsq, redis, rabbitmq, all, none, or configurations: "+strings.Join(peerNames(), ", "))
 	fs.StringVar(&chosen.workloads, "workloads", bench.Versus, "workloads to run, separated by commas: "+
 		strings.Join(bench.Workloads, ",")+", or alone for all but versus, absence and mixed")
-	fs.StringVar(&chosen.rows, "rows", "", "rows to run, separated by commas: all, deployed, or some of "+
+	fs.StringVar(&chosen.rows, "rows", "", "rows to run, separated by commas: all, deployed, tail, or some of "+
 		bench.Jobs+","+strings.Join(bench.VersusRows(), ","))
 	fs.StringVar(&chosen.systems, "systems", "", "systems of versus to run, separated by commas: all, or some of "+
 		strings.Join(bench.VersusSystems(), ","))
 	fs.DurationVar(&cfg.Versus.WarmupLimit, "warmup-limit", cfg.Versus.WarmupLimit,
-		"longest warm-up of a broker for one kind of load in versus")
+		"longest warm-up of a broker for one kind of load in versus; a sixth bounds the wait for a quiet disk")
 	fs.Int64Var(&cfg.Versus.BacklogBytes, "backlog-bytes", cfg.Versus.BacklogBytes, "payload of a backlog in versus")
 	fs.IntVar(&cfg.Versus.HeapMiB, "jvm-heap-mib", 0,
 		"heap of each Java broker (default: a twelfth of the memory, 1 to 6 GiB)")
@@ -107,6 +111,9 @@ func parse(args []string, stdout io.Writer) (*bench.Config, error) {
 	}
 	if fs.NArg() > 0 {
 		return nil, fmt.Errorf("unexpected argument %q", fs.Arg(0))
+	}
+	if *list {
+		return nil, cmp.Or(bench.WriteInventory(stdout), flag.ErrHelp)
 	}
 	chosen.given = map[string]bool{}
 	fs.Visit(func(f *flag.Flag) { chosen.given[f.Name] = true })

@@ -159,3 +159,26 @@ func TestRun_CreatesNothingForABadFlag(t *testing.T) {
 		}
 	}
 }
+
+func TestParse_TailStandsForTheRowsOfTheLongRun(t *testing.T) {
+	cfg, err := parse([]string{"--rows", "tail,publish-1k"}, io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []string{"tail-1000", "tail-10000", "tail-cluster-1000", "tail-cluster-10000", "publish-1k"}
+	if err := check(*cfg); err != nil || !slices.Equal(cfg.Versus.Rows, want) {
+		t.Errorf("got the rows %v and %v", cfg.Versus.Rows, err)
+	}
+}
+
+func TestRun_ListNamesEveryRowAndWorkload(t *testing.T) {
+	var list strings.Builder
+	if err := run(t.Context(), []string{"--list"}, &list, io.Discard); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range slices.Concat(bench.VersusRows(), bench.Workloads) {
+		if !slices.Contains(strings.Fields(list.String()), name) {
+			t.Errorf("%s is missing", name)
+		}
+	}
+}

@@ -52,12 +52,8 @@ func (s *selection) apply(cfg *bench.Config) error {
 		v.Systems = strings.Split(s.systems, ",")
 		v.Required = v.Systems
 	}
-	if s.rows == "all" {
-		v.Rows = bench.VersusRows()
-	} else if s.rows == "deployed" {
-		v.Rows = bench.DeployedRows()
-	} else if s.rows != "" {
-		v.Rows = strings.Split(s.rows, ",")
+	if s.rows != "" {
+		v.Rows = chooseRows(s.rows)
 	}
 	if s.given["rounds"] {
 		v.Rounds = cfg.Rounds
@@ -95,6 +91,23 @@ func (s *selection) apply(cfg *bench.Config) error {
 			bench.Versus)
 	}
 	return nil
+}
+
+// chooseRows splits a list of rows, and expands the names that stand for several.
+func chooseRows(text string) (rows []string) {
+	for name := range strings.SplitSeq(text, ",") {
+		switch name {
+		case "all":
+			rows = append(rows, bench.VersusRows()...)
+		case "deployed":
+			rows = append(rows, bench.DeployedRows()...)
+		case "tail":
+			rows = append(rows, bench.TailRows()...)
+		default:
+			rows = append(rows, name)
+		}
+	}
+	return rows
 }
 
 func names(list []*bench.Peer) (all []string) {

@@ -1,0 +1,119 @@
+package bench
+
+import (
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+)
+
+// inventoryEntry describes the rows or workloads that match one of its patterns, which spaces separate.
+type inventoryEntry struct{ patterns, about string }
+
+func (e inventoryEntry) matches(name string) bool {
+	return slices.ContainsFunc(strings.Fields(e.patterns), func(pattern string) bool {
+		matched, err := path.Match(pattern, name)
+		return err == nil && matched
+	})
+}
+
+// rowInventory describes VersusRows. A name belongs to the first entry that matches it.
+var rowInventory = []inventoryEntry{
+	{"publish-100b publish-1k cluster-100b cluster-1k", "One producer at full speed, on one node or three."},
+	{"publish-100b-keyed partitions-32 partitions-256", "One producer at full speed, with keys."},
+	{"shards-1k", "Eight producers on 1, 2, 4 or 8 shards."},
+	{"sustained-1k", "One producer, for 1.25 times the kernel's limit of dirty pages."},
+	{"single-1k", "One publish at a time."},
+	{"publish-1k-far delivery-2000-far", "The client receives everything 2 ms late."},
+	{"cluster-1k-far", "cluster-1k with a proxy that adds at least 1 ms each way between nodes."},
+	{"delivery-* cluster-delivery-*", "A fixed rate, with a consumer group, on one node or three."},
+	{"tail-*", "The same in long turns, for the highest percentiles. ROWS=tail selects these."},
+	{"backlog-100b backlog-1k", "A new consumer group reads a cached backlog. RocketMQ's is a quarter of the size."},
+	{"backlog-first-read backlog-beyond-memory", "The first read of a new backlog."},
+	{"transactions-100", "One Kafka producer commits 100 messages of 1 KiB at a time."},
+	{"disk-1k", "Bytes written per byte of payload."},
+	{"idle-memory peak-memory", "A new broker's memory, idle or at full speed."},
+	{"quiet-topic", "Delivery beside four backlog readers."},
+	{"neighbors-*", "A quiet topic, while 4 or 12 producers fill another at full speed, which a consumer may read."},
+	{"cluster-neighbors-*", "The same on three nodes. -far adds a round trip of 2 ms between them."},
+	{"beside-slow-consumers", "A quiet topic, while 20 consumers read 48 MiB in 32 partitions, each at 400 kB/s."},
+	{"beside-waiting-consumers", "A quiet topic, while 2,000 consumers wait at the end of one partition."},
+	{"beside-deletion", "A quiet topic, while a topic of 3 GiB, four times --backlog-bytes, is deleted."},
+	{"publish-5000 publishers-1000", "5,000 messages/s from one client or from 1,000, with and without TLS."},
+	{"publishers-1000-waiting", "Each of 1,000 clients sends after its last response."},
+	{"groups-50*", "100 or 500 messages/s, delivered to 50 groups."},
+	{"partitions-1000", "2,000 keyed messages/s over 1,000 partitions."},
+	{"beside-100mb", "Delivery of 500 messages/s beside 100 MB/s on another topic."},
+	{"java-*", "Kafka's Java producer with default batches, at full speed or at 20,000 messages/s."},
+	{"cluster-single", "One publish at a time on three nodes, with and without peer_tls."},
+	{"cluster-backlog-*", "A backlog on three nodes, by default and from the leader only. An idle leader serves both."},
+	{"model-*", "Eight publishers on one shard or eight, on three nodes with a modelled device."},
+}
+
+// workloadInventory describes Workloads.
+var workloadInventory = []inventoryEntry{
+	{Versus, "The rows above. It is the default."},
+	{"raw", "No broker: flushed writes, disk reads, loopback echo, thread wake-ups and CPU pauses."},
+	{"publish producers", "256 publishes in flight from one producer, or from each of 16."},
+	{"partitions", "publish over 1 to 4,096 partitions. It needs 11 GB."},
+	{"publish-sync", "One publish at a time."},
+	{"stalls", "The slow publishes among a fresh broker's first 10,000."},
+	{"end-to-end*", "A producer at --rate or at full speed, and a consumer group that acknowledges everything."},
+	{"catchup", "A backlog from a warm and a cold page cache."},
+	{"restart", "The time until ready after a stop and after a kill."},
+	{"cluster", "Publishing on three nodes."},
+	{transferName, "The longest wait across transfers of leadership and leader kills."},
+	{"batch batch-cluster", "One Go producer with 4,096 messages in flight, on one node or three."},
+	{"text", "batch with Go source text and zstd."},
+	{"batch-end-to-end fan-out", "batch with one consumer group or eight."},
+	{"shards", "batch on four shards."},
+	{"backlog follower-backlog", "A cached backlog, sent by the leader or by a follower."},
+	{"quiet-topic", "The effect of backlog readers on another topic."},
+	{"find", "10 million keys, with and without an index."},
+	{"grants", "The cost of an auth file and a quota."},
+	{consoleName, "The cost of a scrape, a console and its live tail among 10,000 topics."},
+	{spreadName, "One Go producer on one broker, and on a topic spread over four."},
+	{workQueueName, "50 Go consumers drain one partition, with and without order per key."},
+	{Jobs, "Jobs per second, and the time from publish to start. ROWS=jobs also selects it."},
+	{kafkaWorkload, "Publishes and a backlog through franz-go and through the Go client."},
+	{"transactions", "256 goroutines prepare and commit through one Go producer."},
+	{"delays compaction", "Memory or disk use, and the effect on another topic."},
+	{"absence", "Publish latency while a follower catches up on 10 GiB. It needs 48 GB."},
+	{"mixed", "A fast, a slow and a failing consumer group through two leader kills, for an hour."},
+}
+
+// WriteInventory prints what can be measured: the rows, the systems and the workloads.
+func WriteInventory(w io.Writer) error {
+	var b strings.Builder
+	b.WriteString("Rows, for ROWS= or --rows\n")
+	describe(&b, rowInventory, VersusRows())
+	b.WriteString("\nROWS=deployed selects\n" + nameLines(DeployedRows()))
+	b.WriteString("\nSystems of the rows, for --systems\n" + nameLines(VersusSystems()))
+	b.WriteString("\nWorkloads, for --workloads\n")
+	describe(&b, workloadInventory, Workloads)
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// describe prints each entry below the names that belong to it.
+func describe(b *strings.Builder, entries []inventoryEntry, names []string) {
+	members := make([][]string, len(entries))
+	for _, name := range names {
+		if i := slices.IndexFunc(entries, func(e inventoryEntry) bool { return e.matches(name) }); i >= 0 {
+			members[i] = append(members[i], name)
+		}
+	}
+	for i, e := range entries {
+		fmt.Fprintf(b, "%s      %s\n", nameLines(members[i]), e.about)
+	}
+}
+
+// nameLines lists names in indented lines that fit a terminal.
+func nameLines(names []string) (text string) {
+	const namesPerLine = 4
+	for line := range slices.Chunk(names, namesPerLine) {
+		text += "  " + strings.Join(line, "  ") + "\n"
+	}
+	return text
+}

@@ -1,0 +1,164 @@
+package bench
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"runtime"
+	"sync/atomic"
+	"syscall"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// probeKind makes RunEchoServer run the pause probe.
+	probeKind = "pause-probe"
+	// probeSleep is the probe's period. It sees a pause only from the end of a sleep, so it may miss this much of each.
+	probeSleep = 2 * time.Millisecond
+	// schedstatPath has the calling thread's time on a CPU and then its time in the run queue, in nanoseconds.
+	schedstatPath = "/proc/thread-self/schedstat"
+)
+
+// probeClock is what the probe observes of its own thread.
+type probeClock interface {
+	// sleep sleeps for at most d, and returns the time that passed until the thread ran again.
+	sleep(d time.Duration) time.Duration
+	// queued returns the total time for which the thread has waited for a CPU.
+	queued() (time.Duration, error)
+}
+
+// recordPauses sleeps repeatedly until done, and records the sleeps that ended late. A wait for a CPU is not a pause,
+// because the broker may be what kept the CPUs busy.
+func recordPauses(clock probeClock, done func() bool) (*Pauses, error) {
+	p := &Pauses{}
+	before, err := clock.queued()
+	if err != nil {
+		return nil, err
+	}
+	for !done() {
+		took := clock.sleep(probeSleep)
+		after, err := clock.queued()
+		if err != nil {
+			return nil, err
+		}
+		if late := took - probeSleep - (after - before); late >= longPause {
+			p.Lengths = append(p.Lengths, float64(late.Microseconds()))
+		}
+		p.Seconds += took.Seconds()
+		before = after
+	}
+	return p, nil
+}
+
+// threadClock is the probeClock of the thread that opened its file.
+type threadClock struct{ schedstat *os.File }
+
+// sleep must not enter Go's scheduler between its two readings of the clock. It would then depend on another thread,
+// whose wait for a CPU would look like a pause. A nosplit function that makes only raw calls is never preempted.
+//
+//go:nosplit
+func (threadClock) sleep(d time.Duration) time.Duration {
+	var began, ended unix.Timespec
+	length := unix.NsecToTimespec(int64(d))
+	// The clock cannot fail, and a sleep that a signal ends early is merely not late.
+	_, _, _ = syscall.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_MONOTONIC, uintptr(unsafe.Pointer(&began)), 0)
+	_, _, _ = syscall.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(&length)), 0, 0)
+	_, _, _ = syscall.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_MONOTONIC, uintptr(unsafe.Pointer(&ended)), 0)
+	return time.Duration(ended.Nano() - began.Nano())
+}
+
+func (c threadClock) queued() (time.Duration, error) {
+	var buf [64]byte
+	n, err := unix.Pread(int(c.schedstat.Fd()), buf[:], 0)
+	if err != nil {
+		return 0, fmt.Errorf("read %s: %w", schedstatPath, err)
+	}
+	var running, queued int64
+	if _, err := fmt.Sscan(string(buf[:n]), &running, &queued); err != nil {
+		return 0, fmt.Errorf("parse %s: %w", schedstatPath, err)
+	}
+	return time.Duration(queued), nil
+}
+
+// runPauseProbe is the probe's process. It prints an empty line when it begins, and its Pauses when its input ends.
+func runPauseProbe() error {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	schedstat, err := os.Open(schedstatPath)
+	if err != nil {
+		return err
+	}
+	defer schedstat.Close()
+	var ended atomic.Bool
+	go func() {
+		_, _ = io.Copy(io.Discard, os.Stdin) // an error also means that the parent is done
+		ended.Store(true)
+	}()
+	fmt.Println()
+	p, err := recordPauses(threadClock{schedstat}, ended.Load)
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(os.Stdout).Encode(p)
+}
+
+// pauseProbe is a running probe. It is a process of its own and does no I/O, so neither the load generator's garbage
+// collector nor a slow disk delays it.
+type pauseProbe struct {
+	cmd *exec.Cmd
+	in  io.Closer
+	out *bufio.Reader
+}
+
+// startPauseProbe returns when the probe has begun. The caller must stop it.
+func startPauseProbe(ctx context.Context) (*pauseProbe, error) {
+	cmd, err := selfCommand(ctx, probeKind)
+	if err != nil {
+		return nil, err
+	}
+	in, inErr := cmd.StdinPipe()
+	out, outErr := cmd.StdoutPipe()
+	if err := errors.Join(inErr, outErr); err != nil {
+		return nil, err
+	}
+	if err := cmd.Start(); err != nil {
+		return nil, fmt.Errorf("start the pause probe: %w", err)
+	}
+	p := &pauseProbe{cmd: cmd, in: in, out: bufio.NewReader(out)}
+	if _, err := p.out.ReadString('\n'); err != nil {
+		return nil, fmt.Errorf("start the pause probe: %w", errors.Join(err, in.Close(), cmd.Wait()))
+	}
+	return p, nil
+}
+
+// stop ends the probe and returns what it recorded.
+func (p *pauseProbe) stop() (*Pauses, error) {
+	var recorded Pauses
+	if err := errors.Join(p.in.Close(), json.NewDecoder(p.out).Decode(&recorded), p.cmd.Wait()); err != nil {
+		return nil, fmt.Errorf("stop the pause probe: %w", err)
+	}
+	return &recorded, nil
+}
+
+// withPauseProbe runs fn and, in a turn at a fixed rate, records the machine's pauses meanwhile. Without the kernel's
+// scheduler statistics it records none, because it could not tell them from a broker that occupies the CPUs.
+func withPauseProbe(ctx context.Context, s *Sample, fn func() error) error {
+	if _, err := os.Stat(schedstatPath); err != nil || s.Rate == 0 {
+		return fn()
+	}
+	probe, err := startPauseProbe(ctx)
+	if err != nil {
+		return err
+	}
+	runErr := fn()
+	s.Pauses, err = probe.stop()
+	return errors.Join(runErr, err)
+}

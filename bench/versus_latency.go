@@ -1,0 +1,117 @@
+package bench
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/bench/internal/load"
+	"github.com/mortarmq/mortarmq/internal/benchreport"
+)
+
+// The remarks on a latency, besides overloadedText, and what they mean.
+const (
+	pausesText   = "pauses"
+	pausesNote   = `"pauses" says that the machine's pauses can explain the p99, and gives their share of the time.`
+	busyDiskText = "busy disk"
+	busyDiskNote = `"busy disk" says that a turn began before the disk was quiet.`
+	rawNote      = "Nothing is subtracted from any figure."
+)
+
+// latencyLine is the latency of one system in one row, over all its turns.
+type latencyLine struct {
+	benchreport.Point
+	row    *row
+	system string
+	turns  int
+	// messages is 0 for saved results that have no histograms.
+	messages int64
+	pauses   Pauses
+	busyDisk bool
+}
+
+// paused reports whether the machine's pauses can explain the line's p99.
+func (l *latencyLine) paused() bool { return l.pauses.explain(l.At(99)) }
+
+func (l *latencyLine) remark() string {
+	var remarks []string
+	if l.Overloaded {
+		remarks = append(remarks, overloadedText)
+	}
+	if l.paused() {
+		remarks = append(remarks, fmt.Sprintf("%s %.1f%%", pausesText, l.pauses.lostPercent()))
+	}
+	if l.busyDisk {
+		remarks = append(remarks, busyDiskText)
+	}
+	return strings.Join(remarks, ", ")
+}
+
+func wholeLatency(s *Sample) *Quantiles { return s.Latency }
+
+// pooledLatency returns the distribution of one latency over the turns that have it.
+func (g *group) pooledLatency(of func(*Sample) *Quantiles) (l latencyLine) {
+	var turns []*Quantiles
+	for _, s := range g.samples {
+		if q := of(s); q != nil {
+			turns = append(turns, q)
+		}
+		l.busyDisk = l.busyDisk || s.BusyDisk
+	}
+	l.Latency, l.messages = pool(turns)
+	l.system, l.turns, l.pauses, l.Overloaded = g.system, len(turns), g.pooledPauses(), g.overloaded()
+	return l
+}
+
+func latencyLines(list []*group) (lines []latencyLine) {
+	eachResult(list, func(r *row, g *group) {
+		add := func(until string, of func(*Sample) *Quantiles) {
+			l := g.pooledLatency(of)
+			l.row, l.Load, l.System, l.Until = r, r.title, r.titleOf(g.system), until
+			if r.inRateSeries() {
+				l.Rate = r.job.Rate
+			}
+			if l.turns > 0 {
+				lines = append(lines, l)
+			}
+		}
+		if r.job.Kind == load.Deliver && g.system != floorName {
+			add(benchreport.Publish, func(s *Sample) *Quantiles { return s.PublishLatency })
+			add(benchreport.Delivery, wholeLatency)
+		} else if r.measuresLatency() {
+			add(benchreport.Publish, wholeLatency)
+		}
+	})
+	return lines
+}
+
+func pointsOf(lines []latencyLine) (points []benchreport.Point) {
+	for _, l := range lines {
+		points = append(points, l.Point)
+	}
+	return points
+}
+
+func latencyTable(lines []latencyLine) benchreport.Table {
+	t := benchreport.LatencyTable(pointsOf(lines))
+	for i, cells := range t.Rows {
+		cells[len(cells)-1] = lines[i].remark()
+	}
+	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.system == floorName }) {
+		t.Note += "\nThe floor overwrites one file and has no consumer. " +
+			product + " keeps every message and, at a fixed rate, delivers it."
+	}
+	t.Note += "\n" + remarkNotes(lines)
+	return t
+}
+
+// remarkNotes explains the remarks that the lines have, in whole lines of text.
+func remarkNotes(lines []latencyLine) (notes string) {
+	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.paused() }) {
+		notes += pausesNote + "\n" + rawNote + "\n"
+	}
+	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.busyDisk }) {
+		notes += busyDiskNote + "\n"
+	}
+	return notes
+}

@@ -1,0 +1,101 @@
+package bench
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/bench/internal/load"
+)
+
+func TestSteps_LongRunHasEnoughTurnsAndMessages(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.Workloads, cfg.Versus.Rows, cfg.Versus.Peers = []string{Versus}, TailRows(), VersusPeers()
+	var total time.Duration
+	nodes := map[int]bool{}
+	for _, st := range cfg.steps() {
+		if messages := st.job.Messages(st.length) * uint64(st.rounds); st.rounds < 5 || messages < 100_000 {
+			t.Errorf("%s has %d turns and %d messages", st.name, st.rounds, messages)
+		}
+		wantAll(t, strings.Join(st.entrants, " "), "mortard mortard-franz kafka-flush kafka")
+		total += st.length * time.Duration(st.rounds*len(st.entrants))
+		nodes[st.nodes] = true
+	}
+	// Warm-ups, lead-ins and waits need the rest of the 40 minutes.
+	if total > 20*time.Minute || !nodes[1] || !nodes[3] {
+		t.Errorf("the turns take %v, on %v nodes", total, nodes)
+	}
+}
+
+func TestOverviewPlan_HasNoFigureFromOneTurn(t *testing.T) {
+	for name, turns := range overviewPlan(8) {
+		if turns.rounds < leastPairs {
+			t.Errorf("%s has %d turns", name, turns.rounds)
+		}
+	}
+}
+
+// longRun returns turns of 20,000 messages in tail-1000. In the first, a tenth of the messages take 100 times as long.
+func longRun(t *testing.T, rounds int) (samples []Sample) {
+	for system, usual := range map[string]time.Duration{franzSystem: time.Millisecond,
+		kafkaFlushSystem: 2 * time.Millisecond, kafkaSystem: time.Millisecond / 2} {
+		for round := 1; round <= rounds; round++ {
+			h := load.NewHistogram()
+			for i := range 20_000 {
+				if round == 1 && i%10 == 0 {
+					load.Record(h, 100*usual)
+				} else {
+					load.Record(h, usual)
+				}
+			}
+			s := Sample{Workload: Versus, Variant: "tail-1000", System: system, Size: kib, Round: round,
+				Latency: poolableQuantiles(h), Pauses: probed(t), BusyDisk: system == kafkaSystem && round == 2}
+			if system == kafkaFlushSystem && round == 1 {
+				s.Pauses = probed(t, scriptedSleep{paused: 200 * time.Millisecond})
+			}
+			samples = append(samples, s)
+		}
+	}
+	return samples
+}
+
+const tailPage = "<!-- begin tail -->\n<!-- end tail -->\n<!-- begin tail-summary -->\n<!-- end tail-summary -->\n" +
+	"<!-- begin kafka -->\nthe short run\n<!-- end kafka -->\n"
+
+func TestUpdatePage_PoolsTheTurnsOfTheLongRun(t *testing.T) {
+	page := updated(t, "perf.md", tailPage, longRun(t, tailTurns))
+	t.Log(page)
+	// The median of the turns' p99s would be 1 ms.
+	wantAll(t, section(page, "tail"), "| MortarMQ, franz-go | delivery | 1.00 | 100 | 100 | 100 | 100 |  |",
+		"| 200 | pauses 3.8% |", "| busy disk |", pausesNote, "5 turns and 100,000 messages", "Commit `abc`",
+		"| p50 ms | 0.50 (0.50-0.50) | better |", "| p50 ms | 2.00 (2.00-2.00) | worse |")
+	wantAll(t, section(page, "tail-summary"), "| MortarMQ, flushing | delivery | 1.00 | 100 |",
+		"| Kafka, flushing | delivery | 2.00 | 200 | pauses 3.8% |", "| Kafka, not flushing | delivery | 0.50 | 50.0 |")
+	wantAll(t, section(page, "kafka"), "the short run")
+}
+
+func TestUpdatePage_RefusesAShortenedLongRun(t *testing.T) {
+	path := tempPage(t, "perf.md", tailPage)
+	err := UpdatePage(path, &Environment{}, longRun(t, tailTurns-1))
+	if err == nil || !strings.Contains(err.Error(), "4 turns and 80000 messages") || readText(t, path) != tailPage {
+		t.Errorf("got %v and the page %q", err, readText(t, path))
+	}
+}
+
+func TestLatencyLines_ResultsWithoutHistogramsKeepTheirMedians(t *testing.T) {
+	samples := delivered(1000, mortardName, 2, 0)
+	samples[0].Latency = delivered(1000, mortardName, 90, 0)[0].Latency
+	if l := latencyLines(groups(samples))[0]; l.At(99) != 2000 || l.Max != 180_000 || l.remark() != "" {
+		t.Errorf("got %+v", l)
+	}
+}
+
+func TestReadJSONLines_RefusesADamagedHistogram(t *testing.T) {
+	for _, damaged := range []string{"", "AAAA", "not base64"} {
+		input := `{"Environment":{}}` + "\n" + `{"Workload":"versus","Latency":{"Histogram":"` + damaged + `"}}`
+		_, _, err := ReadJSONLines(strings.NewReader(input))
+		if err == nil || !strings.Contains(err.Error(), "line 2: a histogram is damaged") {
+			t.Errorf("%q: got %v", damaged, err)
+		}
+	}
+}
