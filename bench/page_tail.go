@@ -69,8 +69,8 @@ func requireExtent(lines []latencyLine, turns int, messages int64) error {
 			continue
 		}
 		if l.turns < turns || l.messages < messages {
-			return fmt.Errorf("%s has only %d turns and %d messages in the row %s: "+
-				"repeat the run without --quick, --rounds and --duration", l.system, l.turns, l.messages, l.row.name)
+			return fmt.Errorf("%s has only %s in the row %s: repeat the run without --quick, --rounds and --duration",
+				l.system, extentText(l.turns, l.messages), l.row.name)
 		}
 	}
 	return nil

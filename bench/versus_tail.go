@@ -93,6 +93,13 @@ func tailExtent(lines []latencyLine) string {
 	for _, l := range lines {
 		turns, messages = min(turns, l.turns), min(messages, l.messages)
 	}
-	return fmt.Sprintf("Each line pools at least %d turns and %s messages of 1 KiB.", turns,
-		benchreport.Count(float64(messages)))
+	return "Each line pools at least " + extentText(turns, messages) + " of 1 KiB."
+}
+
+func extentText(turns int, messages int64) string {
+	unit := "turns"
+	if turns == 1 {
+		unit = "turn"
+	}
+	return fmt.Sprintf("%d %s and %s messages", turns, unit, benchreport.Count(float64(messages)))
 }

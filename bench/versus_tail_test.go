@@ -77,7 +77,7 @@ func TestUpdatePage_PoolsTheTurnsOfTheLongRun(t *testing.T) {
 func TestUpdatePage_RefusesAShortenedLongRun(t *testing.T) {
 	path := tempPage(t, "perf.md", tailPage)
 	err := UpdatePage(path, &Environment{}, longRun(t, tailTurns-1))
-	if err == nil || !strings.Contains(err.Error(), "4 turns and 80000 messages") || readText(t, path) != tailPage {
+	if err == nil || !strings.Contains(err.Error(), "4 turns and 80,000 messages") || readText(t, path) != tailPage {
 		t.Errorf("got %v and the page %q", err, readText(t, path))
 	}
 }
