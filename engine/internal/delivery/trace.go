@@ -105,6 +105,11 @@ func (t *trace) onMessageRead(err error) {
 		t.refuse(searchRefusal(err, t.service.cfg.Replica))
 		return
 	}
+	if t.Unused {
+		t.refuse(protocol.CodeUnknownMessage, "there is no message at this sequence: "+
+			"it had none in the imported topic, or holds a record of the broker's own")
+		return
+	}
 	if !t.resolvePartition() {
 		return
 	}

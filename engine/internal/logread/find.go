@@ -20,6 +20,9 @@ type StoredMessage struct {
 	RedrivenForGroup []byte
 	// UnreadableCause is TraceCompacted or TraceAborted if that is why the message cannot be read.
 	UnreadableCause protocol.TraceState
+	// Unused is set if the partition has never had a message with the sequence. An import skipped it, or the broker
+	// took it for a control record.
+	Unused bool
 }
 
 func (m *StoredMessage) set(storedAtMs uint64, delayMs uint32, headers batch.Headers) {
@@ -45,10 +48,16 @@ func (f MessageFinder) Find(p *Partition, seq wal.Sequence, m *StoredMessage, do
 		return true
 	}
 	search.Done = func(err error) {
-		if search.SkippedTxnRecords {
+		switch {
+		case m.StoredAtMs != 0:
+		case search.SkippedAborted:
 			m.UnreadableCause = protocol.TraceAborted
-		} else if m.StoredAtMs == 0 && p.WhyMissing(seq) == Compacted {
+		case search.SkippedControl:
+			m.Unused = true
+		case p.WhyMissing(seq) == Compacted:
 			m.UnreadableCause = protocol.TraceCompacted
+		case seq >= max(p.First, p.TrimmedBefore): // nothing was removed here, so it is a hole in an imported batch
+			m.Unused = true
 		}
 		if err == nil && m.StoredAtMs == 0 && p.NextDelayed(seq) < p.First {
 			f.findInParcel(p, seq, m, done)

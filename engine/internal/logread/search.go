@@ -53,9 +53,9 @@ type Search struct {
 
 	// ScannedCount counts the messages visited without the help of an index.
 	ScannedCount uint64
-	// HasOlderMessages is set if the partition has a message that is older than SinceMs. SkippedTxnRecords is set if
-	// the search has skipped a record of an aborted transaction or a control record.
-	HasOlderMessages, SkippedTxnRecords bool
+	// HasOlderMessages is set if the partition has a message that is older than SinceMs. SkippedAborted is set if
+	// the search has skipped a record of an aborted transaction, and SkippedControl if it has skipped a control record.
+	HasOlderMessages, SkippedAborted, SkippedControl bool
 
 	searcher *Searcher
 	ended    bool
@@ -210,7 +210,12 @@ func (s *Search) continueSearch() {
 			return
 		case Aborted:
 			s.spendBudget(s.hit.Size)
-			s.From, s.SkippedTxnRecords = next, true
+			s.From = next
+			if s.hit.Record.Flags&wal.FlagControl != 0 {
+				s.SkippedControl = true
+			} else {
+				s.SkippedAborted = true
+			}
 		default:
 			s.From = next
 		}
