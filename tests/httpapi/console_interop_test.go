@@ -147,6 +147,7 @@ func TestSoakConsoleGroups(t *testing.T) {
 	s := startGroupSite(t)
 	s.lagBehind("clicks", "analytics", kgo.ServerSideBalancer()).Close()
 	s.shareBehind("photos")
+	s.lagBehind("views", "counters", kgo.ClientID("view-counter"))
 	s.api.ok("POST topics/clicks/kafka-groups/"+url.PathEscape(markup)+"/reset", `{"to":"391","create":true}`)
 	s.stickKeyOnce(markup, 30)
 	s.failExports()
@@ -164,7 +165,7 @@ func TestSoakConsoleGroups(t *testing.T) {
 	if out, err := tour.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	s.api.ok("GET kafka-groups?node=leader", "", "total=1", "groups.0.group=analytics", "groups.0.lag=0")
+	s.api.ok("GET kafka-groups?node=leader", "", "total=2", "groups.0.group=analytics", "groups.0.lag=0")
 	s.api.eventually("GET topics/jobs/groups/workers?node=leader", "acknowledged=30", "dlq=0")
 	s.api.eventually("GET topics/exports/groups/exporters?node=leader", "due=0", "dlq=13")
 	s.api.ok("GET topics/videos/groups/renderers?node=leader", "", "settings.max_rate_per_minute=600")

@@ -100,6 +100,13 @@ async function resetALaggingKafkaGroup() {
   await main.getByText("Not moving").waitFor({ state: "detached" });
 }
 
+async function seeWhoOwnsAKafkaPartition() {
+  await open("Groups");
+  await follow("counters");
+  await see("view-counter", main.locator(".card").filter({ hasText: "Offsets in" }));
+  await open("Overview");
+}
+
 async function freeAStuckKey() {
   await open("Groups");
   await see("stuck key", rowOf("workers"));
@@ -312,6 +319,7 @@ try {
   await seeJobsWithoutTheirContents();
   await signIn(TOKEN);
   await resetALaggingKafkaGroup();
+  await seeWhoOwnsAKafkaPartition();
   await freeAStuckKey();
   await giveUpOnFailingJobs();
   await takeAJobFromItsWorker();

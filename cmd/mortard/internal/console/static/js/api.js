@@ -28,12 +28,14 @@ export function search(query) {
 }
 
 /**
- * Keeps member ids as text, because they can exceed the integers that a number holds exactly.
+ * Keeps member ids as text, because they can exceed the integers that a number holds exactly. Those of Kafka groups
+ * are text already.
  * @param {string} name
  * @param {unknown} value
  * @param {{source?: string}} [context]
  */
-const exactMembers = (name, value, context) => (name === "member" && value ? (context?.source ?? String(value)) : value);
+const exactMembers = (name, value, context) =>
+  (name === "member" && typeof value === "number" && value ? (context?.source ?? String(value)) : value);
 
 /** The node that serves this console, if it passed the last request for /cluster to the leader. @type {number | undefined} */
 export let via;
