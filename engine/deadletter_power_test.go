@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
@@ -57,7 +58,7 @@ func openStepped(t testing.TB, dir string, at *simClock, disk *simdisk.Disk) *st
 	w := &steppedBroker{t: t, dir: dir, time: at, disk: disk, c: newTestClient()}
 	o := testOptions(dir)
 	o.JournalFileBytes, o.JournalMaxFiles, o.MaxRoundBytes, o.Shards = 512<<10, 4, 64<<10, 2
-	o.Clock, o.Stepped, o.Seed = at, true, 1
+	o.Clock, o.Stepped, o.Seed, o.Latency = at, true, 1, stat.NewLatency(0)
 	o.OpenDevice = func() (Device, error) { return simDevice{disk.NewQueue()}, nil }
 	w.e = mustOpen(t, o)
 	w.in = w.e.NewIngress()

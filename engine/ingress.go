@@ -30,6 +30,8 @@ type Ingress struct {
 	hasInlineShardWork, hasInlineCoordWork bool
 	// nextPublishReadAt is when the next publish was read from its connection. 0 means the current time; see Backdate.
 	nextPublishReadAt time.Duration
+	// onceReadAt is when the first PUB_ONCE since the last Flush was read, or 0.
+	onceReadAt time.Duration
 	// errFrameBuffer holds an error response while it is passed to the client.
 	errFrameBuffer []byte
 }
@@ -169,8 +171,19 @@ func (in *Ingress) Request(c coord.Client, req uint64, op protocol.Op, payload [
 		in.engine.backupServer.handleRequest(c, req, payload)
 		return
 	}
-	in.router.Add(c, req, op, payload)
+	in.router.AddTimed(c, req, op, payload, in.readTimeOf(op))
 	in.flushCoordRequestsIfFull()
+}
+
+// readTimeOf returns when a PUB_ONCE was read, and 0 for any other request. It reads the clock once for each Flush.
+func (in *Ingress) readTimeOf(op protocol.Op) time.Duration {
+	if op != protocol.OpPubOnce {
+		return 0
+	}
+	if in.onceReadAt == 0 {
+		in.onceReadAt = in.engine.now()
+	}
+	return in.onceReadAt
 }
 
 // Interrupt ends the PULL requests of client c that are waiting for messages. The listener calls it when a later
@@ -184,7 +197,7 @@ func (in *Ingress) Interrupt(c coord.Client) {
 // true result means that the work is small and no thread was woken for it: the loop must call Lend after handling its
 // other events.
 func (in *Ingress) Flush() (lend bool) {
-	in.nextPublishReadAt = 0
+	in.nextPublishReadAt, in.onceReadAt = 0, 0
 	for i, s := range in.engine.shards {
 		in.hasInlineShardWork = s.SubmitBatch(&in.publishBatchesByShard[i]) || in.hasInlineShardWork
 	}

@@ -332,7 +332,7 @@ func (c *Coordinator) createLoops(log Log) {
 		TailCacheBytes: o.TailBytes, Seed: o.Seed, IsClustered: !o.hasNoPeers(), Replica: o.Replica,
 		UsesTestLimits: o.TinyTimers,
 	})
-	c.loops.MeasureDeliveryLatency(o.Latency)
+	c.loops.MeasureLatency(o.Latency)
 	c.pauser.service, c.pauser.control = c.loops, c.loops
 	c.mailbox.loops, c.inboxes = c.loops.Loops(), inboxes{c.mailbox.queue}
 	for _, l := range c.loops.Loops() {

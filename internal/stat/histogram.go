@@ -6,13 +6,33 @@ import (
 	"time"
 )
 
-// Buckets is the number of bounded buckets in a Histogram. Their bounds double from 25 µs to 13.1 s.
-const Buckets = 20
+const (
+	// Buckets is the number of bounded buckets in a Histogram. Their bounds run from 25 µs to 13.1 s, and each is at
+	// most a quarter above the one before.
+	Buckets = 1 + doublings*BucketsPerDoubling
+	// BucketsPerDoubling is the number of equal buckets between a bound and its double.
+	BucketsPerDoubling = 4
 
-const firstBound = 25 * time.Microsecond
+	doublings  = 19
+	firstBound = 25 * time.Microsecond
+	// firstWidth is the width of the buckets just above firstBound.
+	firstWidth = firstBound / BucketsPerDoubling
+)
 
 // Bound returns the longest duration that bucket i counts.
-func Bound(i int) time.Duration { return firstBound << i }
+func Bound(i int) time.Duration {
+	return (firstBound + time.Duration(i%BucketsPerDoubling)*firstWidth) << (i / BucketsPerDoubling)
+}
+
+// bucketOf returns the bucket that counts d, or Buckets if d exceeds every bound.
+func bucketOf(d time.Duration) int {
+	if d <= firstBound {
+		return 0
+	}
+	doubling := bits.Len64(uint64((d-1)/firstBound)) - 1
+	step := int(((d-1)>>doubling - firstBound) / firstWidth)
+	return min(1+doubling*BucketsPerDoubling+step, Buckets)
+}
 
 // Histogram counts durations without locks or allocation. The zero value is empty.
 type Histogram struct {
@@ -26,12 +46,15 @@ func (h *Histogram) Add(d time.Duration, n uint32) {
 		return
 	}
 	d = max(d, 1)
-	h.counts[min(bits.Len64(uint64((d-1)/firstBound)), Buckets)].Add(uint64(n))
+	h.counts[bucketOf(d)].Add(uint64(n))
 	h.micros.Add((uint64(d)*uint64(n) + 500) / 1000)
 }
 
-// Load returns the current counts.
+// Load returns the current counts. A nil Histogram is empty.
 func (h *Histogram) Load() (d Distribution) {
+	if h == nil {
+		return d
+	}
 	for i := range h.counts {
 		d.Counts[i] = h.counts[i].Load()
 	}
@@ -42,9 +65,9 @@ func (h *Histogram) Load() (d Distribution) {
 // Distribution is a copy of a Histogram.
 type Distribution struct {
 	// Counts is not cumulative. Its last element counts what exceeds every bound.
-	Counts [Buckets + 1]uint64
+	Counts [Buckets + 1]uint64 `json:"counts"`
 	// Micros is the sum of all durations, in microseconds.
-	Micros uint64
+	Micros uint64 `json:"sum_us"`
 }
 
 // Count returns the number of events.
@@ -87,4 +110,14 @@ func (d Distribution) Quantile(q float64) time.Duration {
 		rank, low = rank-float64(c), Bound(i)
 	}
 	return low
+}
+
+// TimeAbove returns a lower bound of the total duration of the events that took longer than limit.
+func (d Distribution) TimeAbove(limit time.Duration) (total time.Duration) {
+	for i, c := range d.Counts[1:] {
+		if low := Bound(i); low >= limit {
+			total += low * time.Duration(c)
+		}
+	}
+	return total
 }

@@ -45,6 +45,8 @@ const slowBacklog = 64
 // Latency holds a broker's latency histograms. It outlives the engines of a cluster node, so counts never fall. Any
 // goroutine may use it.
 type Latency struct {
+	Topics TopicLatency
+
 	slowAfter time.Duration
 	slow      chan SlowCommit
 
@@ -63,12 +65,14 @@ func (l *Latency) SlowCommits() <-chan SlowCommit { return l.slow }
 // Shard returns the histograms of a shard, created on first use. A nil Latency returns new ones that nobody reads.
 func (l *Latency) Shard(id int) *ShardLatency {
 	if l == nil {
-		return new(ShardLatency)
+		return &ShardLatency{Topics: new(TopicLatency)}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for len(l.shards) <= id {
-		l.shards = append(l.shards, &ShardLatency{id: len(l.shards), slowAfter: l.slowAfter, slow: l.slow})
+		l.shards = append(l.shards, &ShardLatency{
+			Topics: &l.Topics, id: len(l.shards), slowAfter: l.slowAfter, slow: l.slow,
+		})
 	}
 	return l.shards[id]
 }
@@ -83,6 +87,27 @@ func (l *Latency) Shards() []*ShardLatency {
 	return slices.Clone(l.shards)
 }
 
+// Totals are the histograms of a broker at one moment, summed over its shards.
+type Totals struct {
+	Publish, Delivery, Flush Distribution
+	Stages                   [Stages]Distribution
+	Backlogged               uint64
+}
+
+// Totals returns the current sums. Those of a nil Latency are empty.
+func (l *Latency) Totals() (t Totals) {
+	for _, s := range l.Shards() {
+		t.Publish = t.Publish.Plus(s.Publish.Load())
+		t.Delivery = t.Delivery.Plus(s.Delivery.Load())
+		t.Flush = t.Flush.Plus(s.Flush.Load())
+		for i := range t.Stages {
+			t.Stages[i] = t.Stages[i].Plus(s.Stages[i].Load())
+		}
+		t.Backlogged += s.Backlogged.Load()
+	}
+	return t
+}
+
 // ShardLatency holds the histograms of one shard.
 type ShardLatency struct {
 	// Publish and Stages count publish requests, Flush counts rounds, and Delivery counts messages.
@@ -92,6 +117,10 @@ type ShardLatency struct {
 	Flushing atomic.Int64 // identifies a write in progress, or is 0; a value that persists is a stalled write
 	// Slow counts slow commits by their longest stage.
 	Slow [Stages]atomic.Uint64
+	// Backlogged counts the publish requests that several rounds left behind.
+	Backlogged atomic.Uint64
+	// Topics is the same for all shards.
+	Topics *TopicLatency
 
 	id        int
 	slowAfter time.Duration
@@ -101,6 +130,18 @@ type ShardLatency struct {
 	followers map[string]*Histogram
 
 	Delivery Histogram // apart from the others, because another thread writes it
+}
+
+// AddPublishes counts n publish requests to a topic that each took d.
+func (s *ShardLatency) AddPublishes(topic uint16, d time.Duration, n uint32) {
+	s.Publish.Add(d, n)
+	s.Topics.Publish.Ensure(topic).Add(d, n)
+}
+
+// AddDeliveries counts n deliveries from a topic that each took d.
+func (s *ShardLatency) AddDeliveries(topic uint16, d time.Duration, n uint32) {
+	s.Delivery.Add(d, n)
+	s.Topics.Delivery.Ensure(topic).Add(d, n)
 }
 
 // Check reports c if it is slow. It never blocks.

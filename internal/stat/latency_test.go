@@ -12,7 +12,8 @@ func TestHistogram_BoundsAreInclusive(t *testing.T) {
 		var h Histogram
 		h.Add(Bound(i), 2)
 		h.Add(Bound(i)+1, 3)
-		if d := h.Load(); d.Counts[i] != 2 || d.Counts[i+1] != 3 || d.Micros != 5*uint64(Bound(i).Microseconds()) {
+		if d := h.Load(); d.Counts[i] != 2 || d.Counts[i+1] != 3 ||
+			(time.Duration(d.Micros)*time.Microsecond-5*Bound(i)).Abs() > time.Microsecond {
 			t.Errorf("around %v: %v", Bound(i), d)
 		}
 	}
@@ -35,7 +36,7 @@ func TestDistribution_QuantilesOfAnInterval(t *testing.T) {
 	h.Add(ms, 50)
 	h.Add(300*ms, 50)
 	d := h.Load().Since(before)
-	if low, high := d.Quantile(0.25), d.Quantile(0.75); low.Microseconds() != 1200 || high.Microseconds() != 307_200 {
+	if low, high := d.Quantile(0.25), d.Quantile(0.75); low.Microseconds() != 900 || high.Microseconds() != 281_600 {
 		t.Errorf("quartiles %v and %v, want the middles of their buckets", low, high)
 	}
 	if d.Plus(before) != h.Load() {
@@ -52,5 +53,32 @@ func TestLatency_CountsSlowCommitsThatNobodyReads(t *testing.T) {
 		if got := l.Shards()[1].Slow[StageFlush].Load(); got != want {
 			t.Errorf("threshold %v: %d slow commits, want %d", threshold, got, want)
 		}
+	}
+}
+
+func TestDistribution_QuantilesAreWithinAQuarter(t *testing.T) {
+	for d := Bound(0); d <= Bound(Buckets-1); d += d / 100 {
+		var h Histogram
+		h.Add(d+1, 100)
+		for _, q := range []float64{0.01, 0.5, 0.99, 1} {
+			if got := h.Load().Quantile(q); (got - d).Abs() > d/4 {
+				t.Fatalf("quantile %v of %v is %v", q, d, got)
+			}
+		}
+	}
+}
+
+func TestTopicLatency_HoldsOnlyTopicsInUse(t *testing.T) {
+	l := NewLatency(0)
+	l.Shard(0).AddPublishes(7, ms, 2)
+	l.Shard(1).AddPublishes(7, ms, 3)
+	l.Shard(1).AddDeliveries(65535, ms, 1)
+	topics := &l.Topics
+	if n := topics.Publish.Find(7).Load().Count(); n != 5 || l.Totals().Delivery.Count() != 1 {
+		t.Errorf("%d publishes to the topic, and the totals %+v", n, l.Totals())
+	}
+	topics.Forget(65535)
+	if topics.Publish.Find(8) != nil || topics.Delivery.Find(7) != nil || topics.Delivery.Find(65535) != nil {
+		t.Error("an unused or deleted topic has a histogram")
 	}
 }

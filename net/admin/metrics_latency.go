@@ -14,7 +14,7 @@ func histogram(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	publishLatency = histogram("publish_latency_seconds", "Time from reading a publish request to handing its OK to "+
-		"the connection. The requests of a round all count with the time of the oldest.", "shard")
+		"the connection.", "shard")
 	publishStage = histogram("publish_stage_seconds", "Time of publish requests by stage: queue, flush, quorum or "+
 		"response. The flush and quorum stages begin together and overlap.", "shard", "stage")
 	deliveryLatency = histogram("delivery_latency_seconds", "Time from the commit of a message to its delivery to a "+
@@ -23,6 +23,10 @@ var (
 		"Time until a round is on this node's disk, on leaders and followers alike.", "shard")
 	followerAck = histogram("replica_ack_seconds", "Time from sealing a round until a follower acknowledges it as "+
 		"durable. It grows only on the leader.", "shard", "peer")
+	finePublishLatency = histogram("publish_latency_fine_seconds",
+		"mortarmq_publish_latency_seconds of all shards, in fine buckets.")
+	fineDeliveryLatency = histogram("delivery_latency_fine_seconds",
+		"mortarmq_delivery_latency_seconds of all shards, in fine buckets.")
 	slowCommits = counter("slow_commits_total",
 		"Commits and flushes that took longer than slow_commit_ms, by their longest stage.", "shard", "stage")
 )
@@ -39,6 +43,9 @@ func (c diagnosticsCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, counter := range c.Counters() {
 		e.extra(&counter)
 	}
+	totals := c.Latency().Totals()
+	e.fineHistogram(finePublishLatency, totals.Publish)
+	e.fineHistogram(fineDeliveryLatency, totals.Delivery)
 	for i, s := range c.Latency().Shards() {
 		shard := strconv.Itoa(i)
 		e.histogram(publishLatency, &s.Publish, shard)
@@ -54,11 +61,23 @@ func (c diagnosticsCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
+// histogram emits the buckets that double in width. They must never change, because queries sum them across releases.
 func (e *emitter) histogram(desc *prometheus.Desc, h *stat.Histogram, labels ...string) {
-	d, buckets, cumulative := h.Load(), make(map[float64]uint64, stat.Buckets), uint64(0)
+	e.distribution(desc, h.Load(), stat.BucketsPerDoubling, labels)
+}
+
+func (e *emitter) fineHistogram(desc *prometheus.Desc, d stat.Distribution, labels ...string) {
+	e.distribution(desc, d, 1, labels)
+}
+
+// distribution emits every step-th bound of d.
+func (e *emitter) distribution(desc *prometheus.Desc, d stat.Distribution, step int, labels []string) {
+	buckets, cumulative := make(map[float64]uint64, stat.Buckets/step+1), uint64(0)
 	for i := range stat.Buckets {
 		cumulative += d.Counts[i]
-		buckets[float64(stat.Bound(i))/1e9] = cumulative // Duration.Seconds rounds twice, which shows in the label
+		if i%step == 0 {
+			buckets[float64(stat.Bound(i))/1e9] = cumulative // Duration.Seconds rounds twice, which shows in the label
+		}
 	}
 	e.ch <- prometheus.MustNewConstHistogram(desc, d.Count(), float64(d.Micros)/1e6, buckets, labels...)
 }

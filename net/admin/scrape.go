@@ -30,6 +30,8 @@ type selection struct {
 	topics access.Patterns
 	// totals asks for sums in place of the series of all other topics.
 	totals bool
+	// latency are the topics that get latency histograms.
+	latency access.Patterns
 }
 
 // parseSelection ignores unknown parameters, as releases without any have done.
@@ -42,17 +44,27 @@ func parseSelection(rawQuery string) (s selection, err error) {
 	if s.totals && !slices.Equal(query["scope"], []string{"totals"}) {
 		return s, errors.New("unknown scope: use scope=totals, or omit it for the series of every topic")
 	}
-	s.topics = slices.Compact(slices.Sorted(slices.Values(query["topic"])))
-	if len(s.topics) > maxScrapePatterns {
-		return s, fmt.Errorf("there are %d topic parameters, and the limit is %d: use patterns such as orders.*",
-			len(s.topics), maxScrapePatterns)
+	s.topics, err = parsePatterns(query, "topic")
+	if err != nil {
+		return s, err
 	}
-	for _, pattern := range s.topics {
+	s.latency, err = parsePatterns(query, "latency")
+	return s, err
+}
+
+// parsePatterns returns the topic patterns that are given as the parameter name.
+func parsePatterns(query url.Values, name string) (access.Patterns, error) {
+	patterns := slices.Compact(slices.Sorted(slices.Values(query[name])))
+	if len(patterns) > maxScrapePatterns {
+		return nil, fmt.Errorf("there are %d %s parameters, and the limit is %d: use patterns such as orders.*",
+			len(patterns), name, maxScrapePatterns)
+	}
+	for _, pattern := range patterns {
 		if protocol.ValidateLookup([]byte(strings.ReplaceAll(pattern, "*", "x"))) != nil {
-			return s, fmt.Errorf("topic is %.64q: use a topic's name, in which * stands for any text", pattern)
+			return nil, fmt.Errorf("%s is %.64q: use a topic's name, in which * stands for any text", name, pattern)
 		}
 	}
-	return s, nil
+	return patterns, nil
 }
 
 // scraper serves /metrics.
@@ -60,9 +72,10 @@ type scraper struct {
 	source Source
 	log    *slog.Logger
 	// common are the collectors that do not depend on the selection.
-	common  []prometheus.Collector
-	running chan struct{}
-	totals  recentTotals
+	common      []prometheus.Collector
+	running     chan struct{}
+	totals      recentTotals
+	diagnostics Diagnostics // may be nil
 }
 
 func newScraper(opts *Options) *scraper {
@@ -72,6 +85,7 @@ func newScraper(opts *Options) *scraper {
 	}
 	if opts.Diagnostics != nil {
 		s.common = append(s.common, diagnosticsCollector{opts.Diagnostics})
+		s.diagnostics = opts.Diagnostics
 	}
 	return s
 }
@@ -99,6 +113,9 @@ func (s *scraper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(s.common...)
 	registry.MustRegister(c)
+	if source, ok := s.source.(RegistrySource); ok && s.diagnostics != nil && len(wanted.latency) > 0 {
+		registry.MustRegister(topicLatencyCollector{source, &s.diagnostics.Latency().Topics, wanted.latency})
+	}
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{
 		ErrorLog: promLogger{s.log},
 		// The runtime's metrics are wanted most when the broker does not respond.

@@ -192,7 +192,8 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
 			"/debug/stall-trace  the execution trace of the latest stall, with stall_trace\n"
 	}
 	if s.opts.Metrics {
-		text += "/metrics        for Prometheus; ?scope=totals sums over topics, and ?topic=PATTERN selects some\n"
+		text += "/metrics        for Prometheus; ?scope=totals sums over topics, and ?topic=PATTERN selects some\n" +
+			"                ?latency=PATTERN adds the latency histograms of some topics\n"
 	}
 	if s.opts.API != nil {
 		text += "/api/v1/        the HTTP API, described at /api/v1/openapi.json\n"

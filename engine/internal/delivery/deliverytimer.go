@@ -8,32 +8,45 @@ import (
 )
 
 // deliveryLatencyMeter measures the latency from a message's commit to its delivery. It measures only the messages that
-// are sent in the same turn in which their round arrives, so backlogs, delayed messages and retries are left out. All
-// such messages of a turn get the same latency: from the commit of the turn's oldest round to the end of the turn. The
-// zero value records nothing.
+// are sent in the same turn in which their round arrives, so backlogs, delayed messages and retries are left out. A
+// message's latency runs from the commit of its round to the end of the turn. The zero value records nothing.
 type deliveryLatencyMeter struct {
-	now                   func() time.Duration
-	commitToDeliveryTimes *stat.Histogram
+	now   func() time.Duration
+	stats *stat.ShardLatency
 
-	turnNumber          uint64                 // counts the turns that had new messages
-	oldestCommitAt      time.Duration          // when this turn's oldest round with messages was committed, or 0
-	sentNewMessageCount uint32                 // how many of this turn's new messages have been sent
-	firstArrivals       [][]firstArrivalInTurn // indexed by topic and then by partition
+	arrivals []arrival        // of this turn, in order
+	chains   [][]arrivalChain // indexed by topic and then by partition
+	// publishes are the PUB_ONCE requests that got their OK in this turn. The shard times all other publishes.
+	publishes []oncePublish
 }
 
-// firstArrivalInTurn is the first message that a partition got in a turn.
-type firstArrivalInTurn struct {
-	turnNumber uint64
-	firstSeq   wal.Sequence
+type oncePublish struct {
+	readAt time.Duration
+	topic  uint16
 }
 
-// MeasureDeliveryLatency makes the loops record the latency from commit to delivery in l, which may be nil. Call it
+// arrival is what one round has added to one partition.
+type arrival struct {
+	firstSeq         wal.Sequence
+	committedAt      time.Duration
+	sentCount        uint32
+	next             int32 // index of the partition's next arrival, or 0
+	topic, partition uint16
+}
+
+// arrivalChain has indexes of a partition's arrivals in this turn. It is zero if the partition has none.
+type arrivalChain struct {
+	first, last int32
+	// current is the arrival of the message that was sent last. The next message is usually in it, or in its successor.
+	current     int32
+	hasArrivals bool
+}
+
+// MeasureLatency makes the loops record the latency of deliveries and of PUB_ONCE in l, which may be nil. Call it
 // before the loops start.
-func (s *Service) MeasureDeliveryLatency(l *stat.Latency) {
+func (s *Service) MeasureLatency(l *stat.Latency) {
 	for _, d := range s.loops {
-		d.deliveryLatencyMeter = deliveryLatencyMeter{
-			now: s.cfg.Clock.Monotonic, commitToDeliveryTimes: &l.Shard(d.journal).Delivery,
-		}
+		d.deliveryLatencyMeter = deliveryLatencyMeter{now: s.cfg.Clock.Monotonic, stats: l.Shard(d.journal)}
 		d.fetcher.OnDelivered = d.deliveryLatencyMeter.onSent
 	}
 }
@@ -42,14 +55,14 @@ func (s *Service) MeasureDeliveryLatency(l *stat.Latency) {
 // the loop has any consumer or fetch. The result is 0 if it has none, or if latencies are not recorded. Any goroutine
 // may call it.
 func (t *deliveryLatencyMeter) commitTimeIfMeasured(watched bool) time.Duration {
-	if !watched || t.commitToDeliveryTimes == nil {
+	if !watched || t.stats == nil {
 		return 0
 	}
 	return t.now()
 }
 
-// onRound notes the first new message of each partition in a round that has arrived. stamp is the round's commit time,
-// or 0 if the round is not timed.
+// onRound notes the new messages of a round that has arrived. stamp is the round's commit time, or 0 if the round is
+// not timed.
 func (t *deliveryLatencyMeter) onRound(entries []wal.Entry, stamp time.Duration) {
 	if stamp == 0 {
 		return
@@ -59,40 +72,77 @@ func (t *deliveryLatencyMeter) onRound(entries []wal.Entry, stamp time.Duration)
 		if e.Stream.Kind != wal.Messages || e.Stream == wal.ControlStream() {
 			continue
 		}
-		if t.oldestCommitAt == 0 {
-			t.turnNumber, t.oldestCommitAt = t.turnNumber+1, stamp
-		}
-		if a := t.firstArrivalOf(e.Stream.Topic, e.Stream.Partition); a.turnNumber != t.turnNumber {
-			*a = firstArrivalInTurn{t.turnNumber, e.First}
+		index := int32(len(t.arrivals))
+		t.arrivals = append(t.arrivals, arrival{
+			firstSeq: e.First, committedAt: stamp, topic: e.Stream.Topic, partition: e.Stream.Partition,
+		})
+		if c := t.chainOf(e.Stream.Topic, e.Stream.Partition); c.hasArrivals {
+			t.arrivals[c.last].next, c.last = index, index
+		} else {
+			*c = arrivalChain{first: index, last: index, current: index, hasArrivals: true}
 		}
 	}
 }
 
-func (t *deliveryLatencyMeter) firstArrivalOf(topic, partition uint16) *firstArrivalInTurn {
-	for int(topic) >= len(t.firstArrivals) {
-		t.firstArrivals = append(t.firstArrivals, nil)
+func (t *deliveryLatencyMeter) chainOf(topic, partition uint16) *arrivalChain {
+	for int(topic) >= len(t.chains) {
+		t.chains = append(t.chains, nil)
 	}
-	for int(partition) >= len(t.firstArrivals[topic]) {
-		t.firstArrivals[topic] = append(t.firstArrivals[topic], firstArrivalInTurn{})
+	for int(partition) >= len(t.chains[topic]) {
+		t.chains[topic] = append(t.chains[topic], arrivalChain{})
 	}
-	return &t.firstArrivals[topic][partition]
+	return &t.chains[topic][partition]
 }
 
 // onSent notes that count messages, beginning with first, were sent to a consumer.
 func (t *deliveryLatencyMeter) onSent(topic, partition uint16, first wal.Sequence, count uint32) {
-	if t.oldestCommitAt == 0 {
+	if len(t.arrivals) == 0 {
 		return
 	}
-	if a, end := t.firstArrivalOf(topic, partition), first+wal.Sequence(count); a.turnNumber == t.turnNumber &&
-		end > a.firstSeq {
-		t.sentNewMessageCount += uint32(end - max(first, a.firstSeq))
+	c, end := t.chainOf(topic, partition), first+wal.Sequence(count)
+	if !c.hasArrivals {
+		return
+	}
+	if first < t.arrivals[c.current].firstSeq { // another consumer starts further back
+		c.current = c.first
+	}
+	for {
+		a, until := &t.arrivals[c.current], end
+		if a.next != 0 {
+			until = min(end, t.arrivals[a.next].firstSeq)
+		}
+		if from := max(first, a.firstSeq); from < until {
+			a.sentCount += uint32(until - from)
+		}
+		if until == end {
+			return
+		}
+		c.current = a.next
 	}
 }
 
-// endTurn records the turn's deliveries, once their connections are flushed.
-func (t *deliveryLatencyMeter) endTurn() {
-	if t.sentNewMessageCount > 0 {
-		t.commitToDeliveryTimes.Add(t.now()-t.oldestCommitAt, t.sentNewMessageCount)
+// onPublished notes that a PUB_ONCE, which was read at readAt, has got its OK. A readAt of 0 is unknown.
+func (t *deliveryLatencyMeter) onPublished(topic uint16, readAt time.Duration) {
+	if t.stats != nil && readAt != 0 {
+		t.publishes = append(t.publishes, oncePublish{readAt, topic})
 	}
-	t.oldestCommitAt, t.sentNewMessageCount = 0, 0
+}
+
+// endTurn records the turn's deliveries and publishes, once their connections are flushed.
+func (t *deliveryLatencyMeter) endTurn() {
+	if len(t.arrivals) == 0 && len(t.publishes) == 0 {
+		return
+	}
+	now := t.now()
+	for i := range t.arrivals {
+		a := &t.arrivals[i]
+		t.chains[a.topic][a.partition] = arrivalChain{}
+		if a.sentCount > 0 {
+			t.stats.AddDeliveries(a.topic, now-a.committedAt, a.sentCount)
+		}
+	}
+	for _, p := range t.publishes {
+		t.stats.AddPublishes(p.topic, now-p.readAt, 1)
+	}
+	t.arrivals, t.publishes = t.arrivals[:0], t.publishes[:0]
 }

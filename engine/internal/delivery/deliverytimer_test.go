@@ -11,7 +11,7 @@ import (
 func TestDeliveryTimer_CountsOnlyTheNewMessagesOfATurn(t *testing.T) {
 	t.Parallel()
 	now := time.Hour
-	timer := deliveryLatencyMeter{now: func() time.Duration { return now }, commitToDeliveryTimes: new(stat.Histogram)}
+	timer := deliveryLatencyMeter{now: func() time.Duration { return now }, stats: stat.NewLatency(0).Shard(0)}
 	commit := func(partition uint16, first wal.Sequence) {
 		stream := wal.StreamID{Kind: wal.Messages, Topic: 3, Partition: partition}
 		timer.onRound([]wal.Entry{{Stream: stream, First: first}}, timer.commitTimeIfMeasured(true))
@@ -19,8 +19,9 @@ func TestDeliveryTimer_CountsOnlyTheNewMessagesOfATurn(t *testing.T) {
 	}
 	commit(0, 10)
 	commit(0, 12)
-	timer.onSent(3, 0, 2, 1) // a retry
-	timer.onSent(3, 0, 8, 5) // two of a backlog, and three new ones
+	timer.onSent(3, 0, 2, 1)  // a retry
+	timer.onSent(3, 0, 8, 5)  // two of a backlog, and three new ones
+	timer.onSent(3, 0, 11, 1) // to another group
 	timer.onSent(4, 9, 50, 1)
 	timer.endTurn()
 	timer.onSent(3, 0, 13, 1) // it had to wait for credit
@@ -28,7 +29,11 @@ func TestDeliveryTimer_CountsOnlyTheNewMessagesOfATurn(t *testing.T) {
 	commit(1, 1)
 	timer.onSent(3, 0, 14, 1)
 	timer.endTurn()
-	if d := timer.commitToDeliveryTimes.Load(); d.Count() != 3 || d.Micros != 6000 {
-		t.Errorf("%d deliveries in %d µs, want 3 of 2 ms each", d.Count(), d.Micros)
+	if d := timer.stats.Delivery.Load(); d.Count() != 4 || d.Micros != 7000 {
+		t.Errorf("%d deliveries in %d µs, want three of 2 ms and one of 1 ms", d.Count(), d.Micros)
+	}
+	topics := &timer.stats.Topics.Delivery
+	if topics.Find(3).Load() != timer.stats.Delivery.Load() || topics.Find(4) != nil {
+		t.Error("the deliveries are not counted for their topic alone")
 	}
 }

@@ -17,6 +17,7 @@ func newJobsManager(d *Loop) *jobs.Manager {
 	return jobs.New(jobs.Config{
 		Topics: d.topics, Ledger: &d.tableWriter, Responder: &d.responder, Finder: d.messageFinder,
 		Clock: host, Node: host, Partitions: host, Readers: host,
+		OnPublished: d.deliveryLatencyMeter.onPublished,
 	})
 }
 

@@ -26,6 +26,8 @@ type Config struct {
 	Partitions Partitions
 	Readers    Readers
 	Finder     logread.MessageFinder
+	// OnPublished is called for each PUB_ONCE that gets an OK, with its port.Request.ReadAt.
+	OnPublished func(topic uint16, readAt time.Duration)
 }
 
 // Ledger reads and writes the packed tables of a journal's ledger.

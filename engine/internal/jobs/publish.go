@@ -224,6 +224,9 @@ func (x *oncePublisher) finish(q *onceRequest, refusal *port.Refusal) {
 			o.Sequence = decodeIDRow(x.ids.Get(q.idKeys[i])).sequence
 		}
 	}
+	if q.request.Client != nil { // otherwise the request was told that the write had stalled
+		x.OnPublished(q.topic.ID, q.request.ReadAt)
+	}
 	x.respond(&q.request, &q.result, nil)
 }
 

@@ -3,6 +3,7 @@ package port
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -35,6 +36,8 @@ type Request struct {
 	Op  protocol.Op
 	// Off and Len locate the payload in the batch's Data.
 	Off, Len uint32
+	// ReadAt is when a PUB_ONCE was read from its connection. It is 0 for other requests.
+	ReadAt time.Duration
 }
 
 // Read is a FETCH that is passed in and returned as values instead of frames. Fetch.Incarnation must be known.

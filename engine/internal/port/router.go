@@ -1,6 +1,10 @@
 package port
 
-import "github.com/mortarmq/mortarmq/protocol"
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
 
 // Inboxes gives a Router access to the inboxes of the coordinator and the delivery loops. Any goroutine may call its
 // methods. The methods that take a batch take ownership of it. They return runInline as true if they left the recipient
@@ -39,6 +43,11 @@ func NewRouter(layout LoopLayout, inboxes Inboxes) *Router {
 
 // Add puts a request into the batch for its inbox, and copies its payload.
 func (x *Router) Add(c Client, req uint64, op protocol.Op, payload []byte) {
+	x.AddTimed(c, req, op, payload, 0)
+}
+
+// AddTimed is like Add, and sets the request's ReadAt.
+func (x *Router) AddTimed(c Client, req uint64, op protocol.Op, payload []byte, readAt time.Duration) {
 	to := &x.coordinatorBatch
 	switch r := &dispatchRulesByOp[op]; {
 	case x.refreshBarrier():
@@ -47,7 +56,9 @@ func (x *Router) Add(c Client, req uint64, op protocol.Op, payload []byte) {
 	default:
 		x.hasBarrier = r.mayBeOvertaken == nil || !r.mayBeOvertaken(payload)
 	}
-	x.batchForRequest(to).Add(c, req, op, payload)
+	b := x.batchForRequest(to)
+	b.Add(c, req, op, payload)
+	b.Requests[len(b.Requests)-1].ReadAt = readAt
 	x.pendingBytes += len(payload)
 }
 

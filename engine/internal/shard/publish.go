@@ -319,7 +319,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		client: r.client, appendReq: r.appendReq, partition: part, firstRequestID: r.requestID, op: r.op,
 		firstSeq: first, requestCount: 1, durability: r.durability,
 	}
-	s.publishTimer.onAppended(&s.gatheringRound.timing, b.readAt, r.durability)
+	s.publishTimer.onAppended(&s.gatheringRound.timing, r.topic, b.readAt, r.durability)
 	if r.durability == protocol.DurabilityMemory {
 		s.respondOK(&a)
 	} else {

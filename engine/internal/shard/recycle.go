@@ -85,6 +85,7 @@ func (r *topicIDRecycler) reopenIDs(ids []uint16) {
 	for _, id := range ids {
 		s.deletedTopics.remove(id)
 		s.topicsWithoutFiles.remove(id)
+		s.publishTimer.stats.Topics.Forget(id) // publishes that were in flight at the deletion may have been timed
 	}
 	r.adoptingTable = false
 	s.coord.IncarnationsAdopted(s.id, r.savedIncarnationState.Incarnations)

@@ -423,6 +423,7 @@ func (s *Shard) dropTopicState(topics ...uint16) {
 	for _, topic := range topics {
 		s.deletedTopics.add(topic)
 		s.topicsWithoutFiles.add(topic)
+		s.publishTimer.stats.Topics.Forget(topic)
 		if int(topic) < len(s.partitionsByTopic) {
 			s.partitionsByTopic[topic] = nil
 		}

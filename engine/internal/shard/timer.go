@@ -8,52 +8,62 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// waitingPublishTally counts publishes and remembers when the oldest was read. The statistics count each of these
-// publishes with the latency of the oldest one. That needs only one histogram update for each round, but may overstate
-// latencies.
-type waitingPublishTally struct {
-	count        uint32
-	oldestReadAt time.Duration
+const (
+	// backlogRounds is how many rounds must have been sealed without a waiting publish before it counts as backlogged.
+	// A publish may miss one or two just by arriving as they are sealed.
+	backlogRounds = 4
+	// maxSparePublishLists bounds the emptied lists that a publishTimer keeps for later rounds.
+	maxSparePublishLists = 8
+)
+
+// publishGroup stands for consecutive publishes to one topic that were read at the same time. They all take equally
+// long, so the statistics need one update for each group.
+type publishGroup struct {
+	readAt time.Duration
+	count  uint32
+	topic  uint16
 }
 
-func (w *waitingPublishTally) add(read time.Duration) {
-	if w.count == 0 || read < w.oldestReadAt {
-		w.oldestReadAt = read
-	}
-	w.count++
+// waitingPublishes are the publishes that wait for the same event.
+type waitingPublishes struct {
+	groups []publishGroup
+	count  uint32
 }
 
 // roundTimes is the timing of one round.
 type roundTimes struct {
-	// localFlushTally and quorumCommitTally are the publishes that still wait for the round's flush and for its
-	// commit.
-	localFlushTally, quorumCommitTally waitingPublishTally
-	publishCount                       uint32 // number of waiting publishes when the round was sealed
-	sealedAt                           time.Duration
-	flushDuration                      time.Duration // from seal to flush, or 0 until the flush
+	// awaitingFlush and awaitingCommit are the publishes that still wait for the round's flush and for its commit.
+	awaitingFlush, awaitingCommit waitingPublishes
+	publishCount                  uint32 // number of waiting publishes when the round was sealed
+	sealedAt                      time.Duration
+	flushDuration                 time.Duration // from seal to flush, or 0 until the flush
 }
+
+func (r *roundTimes) waitingCount() uint32 { return r.awaitingFlush.count + r.awaitingCommit.count }
 
 // clearWaiting forgets the waiting publishes, which will get no OK.
 func (r *roundTimes) clearWaiting() {
-	r.localFlushTally, r.quorumCommitTally = waitingPublishTally{}, waitingPublishTally{}
+	r.awaitingFlush, r.awaitingCommit = waitingPublishes{}, waitingPublishes{}
 }
 
-// publishTimer records how long a shard's publishes take, and in which stage.
+// publishTimer records how long each of a shard's publishes takes, and in which stage.
 type publishTimer struct {
 	now   func() time.Duration
 	stats *stat.ShardLatency
-	// memoryDurabilityTally and timingsAwaitingResponse hold the publishes whose OKs are about to be handed to their
-	// connections.
-	memoryDurabilityTally   waitingPublishTally
-	timingsAwaitingResponse []durablePublishTiming
+	// memoryDurable and durable hold the publishes whose OKs are about to be handed to their connections.
+	memoryDurable waitingPublishes
+	durable       []durablePublishes
+	spareLists    [][]publishGroup
+	// recentSeals has the times at which the latest rounds were sealed, oldest first.
+	recentSeals [backlogRounds]time.Duration
 }
 
-// durablePublishTiming describes publishes that reached their requested durability at durableAt. stageDurations has
-// the time that they spent in each stage.
-type durablePublishTiming struct {
-	waitingPublishTally
-	durableAt      time.Duration
-	stageDurations [stat.Stages]time.Duration
+// durablePublishes are publishes of one round that reached their requested durability at durableAt.
+type durablePublishes struct {
+	waitingPublishes
+	sealedAt, durableAt time.Duration
+	// flush and quorum are the durations of those stages, or 0 if the publishes did not wait for them.
+	flush, quorum time.Duration
 }
 
 func newPublishTimer(now func() time.Duration, stats *stat.ShardLatency) publishTimer {
@@ -62,22 +72,47 @@ func newPublishTimer(now func() time.Duration, stats *stat.ShardLatency) publish
 }
 
 // onAppended adds a publish to the gathering round r.
-func (t *publishTimer) onAppended(r *roundTimes, read time.Duration, durability protocol.Durability) {
+func (t *publishTimer) onAppended(r *roundTimes, topic uint16, readAt time.Duration, durability protocol.Durability) {
+	w := &r.awaitingCommit
 	switch durability {
 	case protocol.DurabilityMemory:
-		t.memoryDurabilityTally.add(read)
+		w = &t.memoryDurable
 	case protocol.DurabilityLocal:
-		r.localFlushTally.add(read)
+		w = &r.awaitingFlush
 	default:
-		r.quorumCommitTally.add(read)
 	}
+	w.count++
+	if n := len(w.groups); n > 0 && w.groups[n-1].readAt == readAt && w.groups[n-1].topic == topic {
+		w.groups[n-1].count++
+		return
+	}
+	if n := len(t.spareLists); n > 0 && w.groups == nil {
+		w.groups, t.spareLists = t.spareLists[n-1], t.spareLists[:n-1]
+	}
+	w.groups = append(w.groups, publishGroup{readAt: readAt, count: 1, topic: topic})
 }
 
 // onSealed records that the gathering round was submitted to the disk, and returns its updated times.
 func (t *publishTimer) onSealed(r roundTimes) roundTimes {
-	r.sealedAt, r.publishCount = t.now(), r.localFlushTally.count+r.quorumCommitTally.count
+	r.sealedAt, r.publishCount = t.now(), r.waitingCount()
 	t.stats.Flushing.CompareAndSwap(0, int64(r.sealedAt))
+	t.countBacklogged(r.awaitingFlush.groups)
+	t.countBacklogged(r.awaitingCommit.groups)
+	copy(t.recentSeals[:], t.recentSeals[1:])
+	t.recentSeals[backlogRounds-1] = r.sealedAt
 	return r
+}
+
+func (t *publishTimer) countBacklogged(groups []publishGroup) {
+	var n uint64
+	for _, g := range groups {
+		if g.readAt < t.recentSeals[0] {
+			n += uint64(g.count)
+		}
+	}
+	if n > 0 {
+		t.stats.Backlogged.Add(n)
+	}
 }
 
 // onFlushed notes that r is on this node's disk.
@@ -88,7 +123,7 @@ func (t *publishTimer) onFlushed(r *roundTimes) {
 	t.stats.Flush.Add(r.flushDuration, 1)
 	t.stats.Stages[stat.StageFlush].Add(r.flushDuration, r.publishCount)
 	// If no publish waits for the round, onResponded will not see it, so a slow flush is reported here.
-	if r.localFlushTally.count+r.quorumCommitTally.count == 0 {
+	if r.waitingCount() == 0 {
 		t.stats.Check(&stat.SlowCommit{Took: r.flushDuration,
 			Stages: [stat.Stages]time.Duration{stat.StageFlush: r.flushDuration}})
 	}
@@ -96,51 +131,63 @@ func (t *publishTimer) onFlushed(r *roundTimes) {
 
 // onLocallyDurable notes that the publishes with local durability get their OKs ahead of r's commit.
 func (t *publishTimer) onLocallyDurable(r *roundTimes) {
-	t.markDurable(r, &r.localFlushTally, r.sealedAt+r.flushDuration, 0)
+	t.markDurable(r, &r.awaitingFlush, r.sealedAt+r.flushDuration, 0)
 }
 
 // onCommitted notes that r is committed. In a cluster, the commit may come before this node's own flush.
 func (t *publishTimer) onCommitted(r *roundTimes) {
-	waiting := r.localFlushTally.count + r.quorumCommitTally.count
+	waiting := r.waitingCount()
 	if waiting == 0 {
 		return
 	}
 	now := t.now()
 	t.stats.Stages[stat.StageQuorum].Add(now-r.sealedAt, waiting)
-	t.markDurable(r, &r.localFlushTally, now, now-r.sealedAt)
-	t.markDurable(r, &r.quorumCommitTally, now, now-r.sealedAt)
+	t.markDurable(r, &r.awaitingFlush, now, now-r.sealedAt)
+	t.markDurable(r, &r.awaitingCommit, now, now-r.sealedAt)
 }
 
-func (t *publishTimer) markDurable(r *roundTimes, w *waitingPublishTally, now, quorum time.Duration) {
+func (t *publishTimer) markDurable(r *roundTimes, w *waitingPublishes, now, quorum time.Duration) {
 	if w.count == 0 {
 		return
 	}
-	t.timingsAwaitingResponse = append(t.timingsAwaitingResponse,
-		durablePublishTiming{*w, now, [stat.Stages]time.Duration{
-			stat.StageQueue: r.sealedAt - w.oldestReadAt, stat.StageFlush: r.flushDuration, stat.StageQuorum: quorum,
-		}})
-	*w = waitingPublishTally{}
+	t.durable = append(t.durable, durablePublishes{
+		waitingPublishes: *w, sealedAt: r.sealedAt, durableAt: now, flush: r.flushDuration, quorum: quorum,
+	})
+	*w = waitingPublishes{}
 }
 
 // onResponded notes that every OK so far has been handed to its connection.
 func (t *publishTimer) onResponded() {
-	if len(t.timingsAwaitingResponse) == 0 && t.memoryDurabilityTally.count == 0 {
+	if len(t.durable) == 0 && t.memoryDurable.count == 0 {
 		return
 	}
 	now := t.now()
-	if m := t.memoryDurabilityTally; m.count > 0 { // these wait for no flush, so all their time is queueing
-		t.timingsAwaitingResponse = append(t.timingsAwaitingResponse,
-			durablePublishTiming{m, now, [stat.Stages]time.Duration{stat.StageQueue: now - m.oldestReadAt}})
+	// Publishes with memory durability wait for no flush, so all their time is queueing.
+	t.markDurable(&roundTimes{sealedAt: now}, &t.memoryDurable, now, 0)
+	for i := range t.durable {
+		d := &t.durable[i]
+		t.record(d, now)
+		if len(t.spareLists) < maxSparePublishLists {
+			t.spareLists = append(t.spareLists, d.groups[:0])
+		}
 	}
-	for i := range t.timingsAwaitingResponse {
-		w := &t.timingsAwaitingResponse[i]
-		w.stageDurations[stat.StageResponse] = now - w.durableAt
-		t.stats.Stages[stat.StageQueue].Add(w.stageDurations[stat.StageQueue], w.count)
-		t.stats.Stages[stat.StageResponse].Add(now-w.durableAt, w.count)
-		t.stats.Publish.Add(now-w.oldestReadAt, w.count)
-		t.stats.Check(&stat.SlowCommit{Publishes: w.count, Took: now - w.oldestReadAt, Stages: w.stageDurations})
+	clear(t.durable)
+	t.durable = t.durable[:0]
+}
+
+// record counts publishes that got their OKs at now. The oldest of them decides whether the commit was slow.
+func (t *publishTimer) record(d *durablePublishes, now time.Duration) {
+	oldestReadAt := now
+	for _, g := range d.groups {
+		oldestReadAt = min(oldestReadAt, g.readAt)
+		t.stats.Stages[stat.StageQueue].Add(d.sealedAt-g.readAt, g.count)
+		t.stats.AddPublishes(g.topic, now-g.readAt, g.count)
 	}
-	t.timingsAwaitingResponse, t.memoryDurabilityTally = t.timingsAwaitingResponse[:0], waitingPublishTally{}
+	t.stats.Stages[stat.StageResponse].Add(now-d.durableAt, d.count)
+	t.stats.Check(&stat.SlowCommit{Publishes: d.count, Took: now - oldestReadAt, Stages: [stat.Stages]time.Duration{
+		stat.StageQueue: d.sealedAt - oldestReadAt, stat.StageFlush: d.flush, stat.StageQuorum: d.quorum,
+		stat.StageResponse: now - d.durableAt,
+	}})
 }
 
 // ackTimer records how long one follower takes to acknowledge rounds.

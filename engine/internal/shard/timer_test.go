@@ -20,7 +20,7 @@ func TestPublishTimer_BlamesTheRightStage(t *testing.T) {
 		slow           []string
 	}{
 		"healthy":              {"ppSFCRR", 2, 0, nil},
-		"timed as the oldest":  {"p..pS.FCR", 2, 6, []string{"queue"}},
+		"each with its time":   {"p..pS.FCR", 2, 4, []string{"queue"}},
 		"slow disk":            {"pS..F.CR", 1, 3, []string{"flush"}},
 		"slow followers":       {"pS.F..CR", 1, 3, []string{"quorum"}},
 		"slow response":        {"pSFC.R", 1, 1, []string{"response"}},
@@ -35,9 +35,9 @@ func TestPublishTimer_BlamesTheRightStage(t *testing.T) {
 		timer := newPublishTimer(func() time.Duration { return now }, l.Shard(0))
 		var r roundTimes
 		steps := map[rune]func(){
-			'p': func() { timer.onAppended(&r, now, protocol.DurabilityQuorum) },
-			'l': func() { timer.onAppended(&r, now, protocol.DurabilityLocal) },
-			'm': func() { timer.onAppended(&r, now, protocol.DurabilityMemory) },
+			'p': func() { timer.onAppended(&r, 1, now, protocol.DurabilityQuorum) },
+			'l': func() { timer.onAppended(&r, 1, now, protocol.DurabilityLocal) },
+			'm': func() { timer.onAppended(&r, 1, now, protocol.DurabilityMemory) },
 			'S': func() { r = timer.onSealed(r) },
 			'F': func() { timer.onFlushed(&r) },
 			'L': func() { timer.onLocallyDurable(&r) },
@@ -59,13 +59,33 @@ func TestPublishTimer_BlamesTheRightStage(t *testing.T) {
 	}
 }
 
+func TestPublishTimer_CountsPublishesThatSeveralRoundsLeftBehind(t *testing.T) {
+	t.Parallel()
+	for missed, want := range map[int]uint64{0: 0, backlogRounds - 1: 0, backlogRounds: 1} {
+		now, stats := time.Hour, stat.NewLatency(0).Shard(0)
+		timer := newPublishTimer(func() time.Duration { return now }, stats)
+		readAt := now
+		for range missed {
+			now += time.Second
+			timer.onSealed(roundTimes{})
+		}
+		var r roundTimes
+		timer.onAppended(&r, 1, readAt, protocol.DurabilityQuorum)
+		timer.onAppended(&r, 2, now, protocol.DurabilityQuorum)
+		timer.onSealed(r)
+		if got := stats.Backlogged.Load(); got != want {
+			t.Errorf("after %d rounds, %d publishes are backlogged, want %d", missed, got, want)
+		}
+	}
+}
+
 // timedRound returns a function that does all the timing of a round with one publish, on the real clock.
 func timedRound() func() {
 	began := time.Now()
 	timer := newPublishTimer(func() time.Duration { return time.Since(began) }, stat.NewLatency(time.Second).Shard(0))
 	return func() {
 		var r roundTimes
-		timer.onAppended(&r, timer.now(), protocol.DurabilityQuorum)
+		timer.onAppended(&r, 1, timer.now(), protocol.DurabilityQuorum)
 		r = timer.onSealed(r)
 		timer.onFlushed(&r)
 		timer.onCommitted(&r)

@@ -52,7 +52,7 @@ type Census struct {
 	Groups map[Name]Group
 
 	latency                          coord.Quantiles
-	publish                          publishTimes
+	publish                          stat.Totals
 	topicPartitions, groupPartitions int
 }
 

@@ -93,7 +93,8 @@ func (h *History) add(c *Census) {
 }
 
 func sampleOf(before, now *Census) *sample {
-	s := &sample{total: Point{Time: now.Taken, Latency: now.latency, Publish: now.publish.since(&before.publish)}}
+	publish := publishLatencyBetween(&before.publish, &now.publish)
+	s := &sample{total: Point{Time: now.Taken, Latency: now.latency, Publish: publish}}
 	seconds := now.Taken.Sub(before.Taken).Seconds()
 	active, weight := map[string][]entry{}, map[string]uint64{}
 	note := func(name Name, was, is, due uint64) {

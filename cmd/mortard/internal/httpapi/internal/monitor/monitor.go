@@ -76,7 +76,7 @@ func (m *Monitor) current(ctx context.Context) (*Census, error) {
 		}
 		return nil, err
 	}
-	c.publish = readPublishTimes(m.Latency)
+	c.publish = m.Latency.Totals()
 	m.census = c
 	m.add(c)
 	return c, nil

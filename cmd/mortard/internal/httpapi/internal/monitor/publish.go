@@ -15,29 +15,12 @@ type PublishLatency struct {
 	SlowestFlush time.Duration
 }
 
-// publishTimes are the publish histograms at one moment, summed over the shards.
-type publishTimes struct {
-	total, flush stat.Distribution
-	stages       [stat.Stages]stat.Distribution
-}
-
-func readPublishTimes(l *stat.Latency) (t publishTimes) {
-	for _, s := range l.Shards() {
-		t.total = t.total.Plus(s.Publish.Load())
-		t.flush = t.flush.Plus(s.Flush.Load())
-		for i := range t.stages {
-			t.stages[i] = t.stages[i].Plus(s.Stages[i].Load())
-		}
-	}
-	return t
-}
-
-func (t *publishTimes) since(before *publishTimes) PublishLatency {
-	total := t.total.Since(before.total)
+func publishLatencyBetween(before, now *stat.Totals) PublishLatency {
+	total := now.Publish.Since(before.Publish)
 	p := PublishLatency{P50: total.Quantile(0.5), P99: total.Quantile(0.99)}
-	for i := range t.stages {
-		p.StageP99[i] = t.stages[i].Since(before.stages[i]).Quantile(0.99)
+	for i := range now.Stages {
+		p.StageP99[i] = now.Stages[i].Since(before.Stages[i]).Quantile(0.99)
 	}
-	p.SlowestFlush = t.flush.Since(before.flush).Quantile(1)
+	p.SlowestFlush = now.Flush.Since(before.Flush).Quantile(1)
 	return p
 }
