@@ -424,7 +424,8 @@ SOAK_FLAGS = -vet=off -count=1 -timeout 2h
 
 soak-long: build console-deps $(APIDIFF) ## run the release guard with every release, and the tests named TestSoak outside tests/kafka
 	MORTARMQ_ALL_RELEASES=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -tags=$(TAGS),interop -parallel 16 $(call skip) ./tests/compat
-	$(INTEROP_PATH) go test $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '^TestSoak' $(call packages-with,TestSoak)
+	$(INTEROP_PATH) go test $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '^TestSoak' -skip '^TestSoakCause_' $(call packages-with,TestSoak)
+	go test $(SOAK_FLAGS) -v -tags=$(TAGS) -run '^TestSoakCause_' ./tests/latency # alone, because it needs an idle machine
 
 soak-frameworks: build interop-deps ## run the TestSoak tests of tests/kafka, such as Flink, Spring and Connect through kills
 	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '^TestSoak' ./...

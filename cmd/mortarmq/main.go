@@ -111,7 +111,7 @@ saved, it is tried again without byte order mark, surrounding white space and # 
 		dlqCommand(inv), txCommand(inv), messages.BenchCommand(inv), clusterCommand(inv), provision.UsersCommand(inv),
 		contextCommand(inv), doctorCommand(inv), restoreCommand(inv), dump.Command(inv), authCommand(inv),
 		hashPasswordCommand(inv), kafkaimport.Command(inv), messages.CancelCommand(inv),
-		hashTokenCommand(inv), versionCommand(inv), connectionsCommand(inv), debugCommand(inv),
+		hashTokenCommand(inv), versionCommand(inv), connectionsCommand(inv), debugCommand(inv), latencyCommand(inv),
 	)
 	cli.AddAliases(root)
 	return root

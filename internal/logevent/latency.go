@@ -3,7 +3,7 @@ package logevent
 // Events about latency.
 var (
 	SlowCommit = define("shard.slow_commit", "A publish or a journal flush took longer than slow_commit_ms. "+
-		"The record names the longest stage; the manual's page on high latency leads from there to the cause. "+
+		"The record names the longest stage; mortarmq latency finds the cause. "+
 		"It is logged at most every 10 s, with the number suppressed.")
 	StallTraceSaved = define("broker.stall_trace_saved", "An execution trace of a slow commit or a stalled flush "+
 		"is in memory. Fetch it from /debug/stall-trace, or with mortarmq debug bundle.")

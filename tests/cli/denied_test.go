@@ -88,6 +88,8 @@ var denials = []denial{
 	{"import kafka open", "--to KAFKA --topic orders", "elsewhere"},
 	{"import kafka revert", "SIDES --file SWITCH", "elsewhere"},
 	{"import kafka verify", "SIDES", "elsewhere"},
+	{"latency", "--duration 1s", "nobody"},
+	{"latency", "orders --duration 1s", "elsewhere"},
 	{"leader get", "", "nobody"},
 	{"leader transfer", "0", "owner"},
 	{"pub", "orders v", "elsewhere billing"},

@@ -100,7 +100,7 @@ func leaderMetrics(t *testing.T) (text string) {
 		"mortarmq_topic_retention_wait_seconds", "mortarmq_group_stalled{", "mortarmq_group_limited{",
 		"mortarmq_kafka_group_lag", "mortarmq_shard_free_bytes", "mortarmq_replica_lag_bytes", "mortarmq_disk_full",
 	} {
-		text = r.awaitRoute(leader, "/metrics", 200, late)
+		text = r.awaitRoute(leader, "/metrics?latency=*", 200, late)
 	}
 	return text
 }

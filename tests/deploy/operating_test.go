@@ -20,22 +20,8 @@ func (o operator) upgrade() {
 
 // diagnose runs the commands with which the manual examines a cluster.
 func (o operator) diagnose() {
-	// Two publishes replace each pause: the first has been timed when the second returns. The hosts have no Go.
-	const shortcuts = `set -o pipefail
-	mortarmq topics create probes >/dev/null
-	sleep() { for n in 1 2; do mortarmq pub probes $n >/dev/null; done; }
-	go() { test -s "${*: -1}"; }
-	`
-	script := shortcuts + commands(o.t, "operating/latency.md", "Look at the stages")[0]
-	for _, heading := range []string{"1. ", "2. ", "3. ", "4. "} {
-		script += commands(o.t, "operating/latency.md", heading)[0] // a later block needs a stall
-	}
-	script = strings.NewReplacer("seconds=10", "seconds=1", "^mortarmq_cpu_'", "^mortarmq_cpu_' || [ $? = 1 ]").
-		Replace(script) // a host without cgroups has no such metrics
-	out := o.run(script)
-	for _, want := range []string{`shard="0" p99 \S+ max`, `stage="quorum" p99`, `peer="\d",shard="0" p99`} {
-		mustMatch(o.t, "the output of p99", out, want)
-	}
+	out := o.run(strings.TrimSpace(commands(o.t, "operating/latency.md", "Find the cause")[0]) + " --duration 1s")
+	mustMatch(o.t, "the output of mortarmq latency", out, `(?s)\d \(leader\).*Cause: `)
 	o.run(strings.TrimSpace(commands(o.t, "operating/latency.md", "Ask for help")[0]) + " --duration 1s")
 	o.run(commands(o.t, "operating/monitoring.md", "Health")[0] + `# => "healthy": true`)
 	o.run(commands(o.t, "operating/troubleshooting.md", "A clock is wrong")[0] + "# => mortarmq_clock_skew_seconds")

@@ -46,6 +46,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
 		Peers: b.source.apiPeers(secure != nil && !c.PeerTLS), Latency: b.source.diagnostics.latency, Now: b.source.now,
 		Listeners: func() httpapi.Listeners { return b.source.listeners(server) }, AcceptClock: b.source.acceptClock,
 		Memory: b.source.memory.gateways, MemoryReport: b.source.memory.report,
+		LatencySource: httpapi.LatencySource{Counters: b.source.latencyCounters, Registry: b.source.Registry},
 	})
 	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}
 	o.Connections, o.Diagnostics = gate.Slots.Connections, &b.source.diagnostics

@@ -3,13 +3,13 @@ package broker
 import (
 	"context"
 	"log/slog"
-	"os"
 	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cgroup"
 	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/cputime"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/stalls"
 	"github.com/mortarmq/mortarmq/internal/handshake"
@@ -23,13 +23,14 @@ type diagnostics struct {
 	config   *config.Config
 	peers    func() []config.Peer // as last reloaded
 	latency  *stat.Latency
+	cpu      *cputime.Meter
 	recorder stalls.Recorder
 	logs     *logqueue.Queue
 }
 
 // watch reports slow commits until ctx ends.
 func (d *diagnostics) watch(ctx context.Context, log *slog.Logger) {
-	w := stalls.Watcher{Latency: d.latency, Log: log, Throttling: cpuThrottling}
+	w := stalls.Watcher{Latency: d.latency, Log: log, CPU: d.cpu.Read}
 	if d.config.StallTrace {
 		if err := d.recorder.Start(); err != nil {
 			log.Warn("cannot start the stall trace", logevent.StallTraceFailed.Attr(), "error", err)
@@ -40,8 +41,6 @@ func (d *diagnostics) watch(ctx context.Context, log *slog.Logger) {
 	}
 	w.Run(ctx)
 }
-
-func cpuThrottling() cgroup.Throttling { return cgroup.CPUThrottling(os.DirFS("/")) }
 
 func (d *diagnostics) Latency() *stat.Latency          { return d.latency }
 func (d *diagnostics) StallTrace() ([]byte, time.Time) { return d.recorder.Last() }
@@ -54,6 +53,7 @@ func (d *diagnostics) Settings() map[string]any {
 
 func (d *diagnostics) Counters() []admin.Counter {
 	return slices.Concat(
-		metrics.Logs(d.logs.Stats()), metrics.CPUQuota(cpuThrottling()), metrics.Handshakes(handshake.Shared.Stats()),
+		metrics.Logs(d.logs.Stats()), metrics.CPUQuota(cgroup.CPUThrottling(d.cpu.Root)), metrics.CPUWaits(d.cpu.Read()),
+		metrics.Handshakes(handshake.Shared.Stats()),
 	)
 }

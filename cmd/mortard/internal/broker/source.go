@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/cputime"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/health"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
@@ -51,7 +53,10 @@ func newSource(c *config.Config) *source {
 	s := &source{nodeID: c.NodeID, nodes: max(len(c.Peers), 1), version: version.Name(), began: time.Now()}
 	s.privateNames = c.AdminAuth
 	s.peers.Store(&c.Peers)
-	s.diagnostics = diagnostics{config: c, peers: s.currentPeers, latency: stat.NewLatency(ms(c.SlowCommitMs))}
+	s.diagnostics = diagnostics{
+		config: c, peers: s.currentPeers, latency: stat.NewLatency(ms(c.SlowCommitMs)),
+		cpu: &cputime.Meter{Root: os.DirFS("/")},
+	}
 	return s
 }
 

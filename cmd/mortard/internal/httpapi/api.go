@@ -58,8 +58,9 @@ type Options struct {
 	Now func() time.Time
 	// AcceptClock is the broker's engine.Engine.AcceptClock. It requires Now.
 	AcceptClock func(dryRun bool) (step time.Duration, err error)
-	// Latency, if set, adds the publish latency to the history.
-	Latency *stat.Latency
+	// Latency and LatencySource provide /latency. Latency also adds the publish latency to the history.
+	Latency       *stat.Latency
+	LatencySource LatencySource
 }
 
 // API is the handler for Prefix.
@@ -70,6 +71,7 @@ type API struct {
 	receivers *receivers
 	relay     relay
 	scans     chan struct{}
+	latency   *latencyWatcher
 
 	monitor     *monitor.Monitor
 	stopMonitor func()
@@ -92,6 +94,7 @@ func New(opts Options) *API {
 	config.Security = []map[string][]string{{"token": {}}}
 	a := &API{opts: opts, mux: http.NewServeMux()}
 	a.relay = relay{Peers: opts.Peers, nodes: opts.Nodes}
+	a.latency = newLatencyWatcher(opts.LatencySource, opts.Latency, &a.relay)
 	a.receivers = newReceivers(opts.Dial, opts.Memory)
 	a.scans, a.monitor, a.stopMonitor = make(chan struct{}, maxScans), monitor.New(a.stats), func() {}
 	a.monitor.Latency = opts.Latency
@@ -112,6 +115,10 @@ func (a *API) addRoutes() {
 	handle(a, "GET /cluster", "get-cluster", anyGrant, "Show health, replication and totals", a.getCluster)
 	handle(a, "GET /history", "get-history", anyGrant, "Show the rates and due messages of the last 15 minutes",
 		a.getHistory)
+	handle(a, "GET /latency", "get-latency", anyGrant, "Measure latency on all nodes, and name its cause",
+		a.latency.watch)
+	handle(a, "GET "+latencyCountersPath, "get-latency-counters", anyGrant, "Show this node's latency counters",
+		a.latency.getCounters)
 	handle(a, "GET /connections", "list-connections", needs(access.ManageCluster), "List this node's client connections", a.listConnections)
 	handle(a, "GET /memory", "get-memory", needs(access.ManageCluster), "Show this node's memory limit and budgets",
 		a.getMemory)
@@ -171,9 +178,10 @@ func (a *API) addRoutes() {
 	handle(a, "POST /dead-letters/{group}/redrive", "redrive", redrivesLetters, "Republish dead letters, or preview that", a.redrive)
 }
 
-// Close ends the history, and the group memberships of HTTP receivers.
+// Close ends the history, latency measurements, and the group memberships of HTTP receivers.
 func (a *API) Close() {
 	a.stopMonitor()
+	a.latency.stop()
 	a.receivers.gateway.Close()
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cgroup"
+	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine"
@@ -58,6 +59,16 @@ func CPUQuota(t cgroup.Throttling) []admin.Counter {
 			Help: "Periods in which the kernel stopped the broker because the CPU quota was used up."},
 		{Name: "mortarmq_cpu_throttled_seconds_total", Value: t.Time.Seconds(),
 			Help: "Time for which the CPU quota stopped the broker, summed over CPUs."},
+	}
+}
+
+// CPUWaits describes the time for which the broker could have run, but had no CPU.
+func CPUWaits(c diagnosis.CPUCounters) []admin.Counter {
+	return []admin.Counter{
+		{Name: "mortarmq_cpu_wait_seconds_total", Value: float64(c.WaitUs) / 1e6,
+			Help: "Time for which the broker's threads were runnable and waited for a CPU, summed over threads."},
+		{Name: "mortarmq_cpu_steal_seconds_total", Value: float64(c.StealUs) / 1e6,
+			Help: "Time that the hypervisor withheld from the host, summed over CPUs."},
 	}
 }
 

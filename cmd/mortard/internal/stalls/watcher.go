@@ -4,9 +4,10 @@ package stalls
 import (
 	"context"
 	"log/slog"
+	"math"
 	"time"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/cgroup"
+	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
@@ -21,17 +22,17 @@ const (
 
 // Watcher consumes the slow commits of a broker.
 type Watcher struct {
-	Latency    *stat.Latency
-	Log        *slog.Logger
-	Throttling func() cgroup.Throttling
+	Latency *stat.Latency
+	Log     *slog.Logger
+	CPU     func() diagnosis.CPUCounters
 	// SaveTrace is nil unless traces are wanted.
 	SaveTrace func() error
 
 	nextLog, nextTrace time.Time
 	// counted is the number of slow commits at the last log record.
 	counted uint64
-	// cpu has the last two readings of Throttling, the older one first.
-	cpu    [2]cgroup.Throttling
+	// cpu has the last two readings of CPU, the older one first.
+	cpu    [2]cpuReading
 	writes map[int]write // by shard
 }
 
@@ -41,10 +42,17 @@ type write struct {
 	checks int
 }
 
+type cpuReading struct {
+	diagnosis.CPUCounters
+	at time.Time
+}
+
+func (w *Watcher) readCPU() cpuReading { return cpuReading{w.CPU(), time.Now()} }
+
 // Run watches until ctx ends.
 func (w *Watcher) Run(ctx context.Context) {
-	first := w.Throttling()
-	w.cpu, w.writes = [2]cgroup.Throttling{first, first}, map[int]write{}
+	first := w.readCPU()
+	w.cpu, w.writes = [2]cpuReading{first, first}, map[int]write{}
 	readCPU := time.Tick(logEvery)
 	var check <-chan time.Time
 	if w.SaveTrace != nil {
@@ -58,7 +66,7 @@ func (w *Watcher) Run(ctx context.Context) {
 			w.trace() // first, because the log may be on the stalled disk
 			w.report(c)
 		case <-readCPU:
-			w.cpu = [2]cgroup.Throttling{w.cpu[1], w.Throttling()}
+			w.cpu = [2]cpuReading{w.cpu[1], w.readCPU()}
 		case <-check:
 			w.checkWrites()
 		}
@@ -102,12 +110,21 @@ func (w *Watcher) report(c stat.SlowCommit) {
 			attrs = append(attrs, stage.String(), d.Round(time.Microsecond))
 		}
 	}
-	if now, before := w.Throttling(), w.cpu[0]; now.Throttled > before.Throttled && now.Periods > before.Periods {
-		percent := 100 * (now.Throttled - before.Throttled) / (now.Periods - before.Periods)
-		attrs = append(attrs, "cpu_throttled_percent", max(percent, 1))
+	// A lack of CPU time lengthens whichever stage it hits, so the stage alone would mislead.
+	before := w.cpu[0]
+	use := w.CPU().Since(before.CPUCounters, time.Since(before.at))
+	if use.ThrottledShare > 0 {
+		attrs = append(attrs, "cpu_throttled_percent", max(int(math.Round(100*use.ThrottledShare)), 1))
+	}
+	if use.KeptWaiting() {
+		attrs = append(attrs, "cpu_wait_percent", int(100*use.WaitShare))
+	}
+	if percent := int(100 * use.StealShare); percent > 0 {
+		attrs = append(attrs, "cpu_steal_percent", percent)
 	}
 	attrs = append(attrs, "publishes", c.Publishes, "suppressed", w.suppressed())
-	w.Log.Warn("slow commit; see docs/operating/latency.md", append([]any{logevent.SlowCommit.Attr()}, attrs...)...)
+	w.Log.Warn("slow commit; 'mortarmq latency' names the cause",
+		append([]any{logevent.SlowCommit.Attr()}, attrs...)...)
 }
 
 // suppressed returns how many slow commits there were since the last call, besides the one being logged.

@@ -10,12 +10,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/cgroup"
+	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// watch runs a Watcher during a scenario, with a CPU quota that throttles from the 30th second on. It returns the
-// slow-commit records, and the seconds at which traces were saved.
+// watch runs a Watcher during a scenario, with a CPU quota and waits for a CPU from the 30th second on. It returns
+// the slow-commit records, and the seconds at which traces were saved.
 func watch(t *testing.T, scenario func(*stat.ShardLatency)) (records []string, traced []int64) {
 	var log strings.Builder
 	synctest.Test(t, func(t *testing.T) {
@@ -23,8 +23,12 @@ func watch(t *testing.T, scenario func(*stat.ShardLatency)) (records []string, t
 		second := func() int64 { return int64(time.Since(began).Seconds()) }
 		w := Watcher{Latency: stat.NewLatency(time.Millisecond), Log: slog.New(slog.NewTextHandler(&log, nil))}
 		w.SaveTrace = func() error { traced = append(traced, second()); return nil }
-		w.Throttling = func() cgroup.Throttling {
-			return cgroup.Throttling{Periods: 10 * second(), Throttled: 4 * max(second()-30, 0)}
+		w.CPU = func() diagnosis.CPUCounters {
+			short := max(second()-30, 0)
+			return diagnosis.CPUCounters{
+				QuotaPeriods: 10 * second(), ThrottledPeriods: 4 * short,
+				WaitUs: 1_500_000 * short, RunUs: 1000 * second(),
+			}
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() {
@@ -46,7 +50,7 @@ func TestWatcher_LimitsRecordsAndTraces(t *testing.T) {
 	})
 	const commit = "shard=1 stage=flush took=3s queue=1s flush=2s "
 	if len(records) != 7 || records[0] != commit+"publishes=5 suppressed=0" ||
-		records[6] != commit+"cpu_throttled_percent=40 publishes=5 suppressed=4" {
+		records[6] != commit+"cpu_throttled_percent=40 cpu_wait_percent=150 publishes=5 suppressed=4" {
 		t.Errorf("records:\n%s", strings.Join(records, "\n"))
 	}
 	if !slices.Equal(traced, []int64{0, 60}) {

@@ -13,6 +13,9 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
+// latencyFile has the report of "mortarmq latency".
+const latencyFile = "latency.json"
+
 // NodeFiles is what one node contributes to a debug bundle.
 type NodeFiles struct {
 	Host string
@@ -74,8 +77,10 @@ func (n *nodeCollector) collect(ctx context.Context, seconds int) {
 		"goroutines.txt": "/debug/pprof/goroutine?debug=1", "heap.pprof": "/debug/pprof/heap",
 	})
 	profile := func(name string) string { return fmt.Sprintf("/debug/pprof/%s?seconds=%d", name, seconds) }
-	n.fetch(ctx, time.Duration(seconds)*time.Second, map[string]string{
+	duration := time.Duration(seconds) * time.Second
+	n.fetch(ctx, duration+readingsTime, map[string]string{
 		"cpu.pprof": profile("profile"), "mutex.pprof": profile("mutex"), "block.pprof": profile("block"),
+		latencyFile: latencyPath("", duration),
 	})
 	n.fetch(ctx, 0, map[string]string{"metrics-2.txt": "/metrics"})
 }
@@ -104,7 +109,11 @@ func (n *nodeCollector) fetch(ctx context.Context, takes time.Duration, paths ma
 // have no stall trace, have its metrics disabled, or run an older release.
 func (n *NodeFiles) Err() error {
 	for _, file := range slices.Sorted(maps.Keys(n.Errors)) {
-		if err := n.Errors[file]; len(n.Files) == 0 || !errors.Is(err, ErrNotFound) {
+		err := n.Errors[file]
+		if file == latencyFile && errors.Is(err, ErrDenied) {
+			continue // without tokens, the HTTP API serves only its own host, unlike the other routes
+		}
+		if len(n.Files) == 0 || !errors.Is(err, ErrNotFound) {
 			return err
 		}
 	}

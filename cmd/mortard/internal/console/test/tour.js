@@ -119,6 +119,7 @@ async function limitTheLargestTopic() {
   await confirm("Save");
   await main.getByText("3 d", { exact: true }).waitFor();
   await rowOf("billing").waitFor();
+  await see(/\d ms/, rowOf("Request to response"));
   await look("topic");
 }
 

@@ -353,6 +353,23 @@ export interface Budget {
   held_bytes?: number;
 }
 
+export interface LatencyReport {
+  cause: "none" | "cpu" | "disk" | "follower" | "network" | "overload" | "unknown";
+  summary: string;
+  remedy?: string;
+  duration_ms: number;
+  publish: Percentiles;
+  delivery: Percentiles;
+  missing: { node_id: number; reason: string }[];
+}
+
+export interface Percentiles {
+  count: number;
+  p50_ms: number;
+  p99_ms: number;
+  max_ms: number;
+}
+
 export interface Connection {
   id: number;
   addr: string;

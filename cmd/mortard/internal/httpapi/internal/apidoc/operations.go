@@ -51,6 +51,11 @@ var usages = map[string]usage{
 	"get-memory":       {tagCluster, "Needs `admin` on `*`."},
 	"accept-clock":     {tagCluster, "Needs `admin` on `*`. A node with peers responds with 409."},
 
+	"get-latency": {tagCluster, "Needs any grant, on `topic` if that is given. " +
+		"The response comes after `duration_ms`. Every node asks all others, so omit `node`."},
+	"get-latency-counters": {tagCluster, "Needs any grant, on `topic` if that is given. " +
+		"`/latency` compares two of these."},
+
 	"list-topics":     {tagTopics, anyGrant},
 	"get-topic":       {tagTopics, "Needs any grant on the topic."},
 	"create-topic":    {tagTopics, needsAdmin + mismatch},

@@ -12,7 +12,7 @@ type goType struct {
 type fields = map[string]object
 
 // types has the structs of requests and responses, by the name that reflect gives them.
-var types = merged(clusterTypes, topicTypes, groupTypes, retryTypes, messageTypes, problemTypes)
+var types = merged(clusterTypes, topicTypes, groupTypes, retryTypes, messageTypes, latencyTypes, problemTypes)
 
 func merged[V any](parts ...map[string]V) map[string]V {
 	all := map[string]V{}

@@ -7,6 +7,7 @@ import { History } from "../history.js";
 import { live, pagedList, replicaGroupColumn, unreachableNotices } from "../live.js";
 import { createQueue } from "./create-queue.js";
 import { allGroups, groupTable } from "./groups.js";
+import { latencyCard } from "./latency.js";
 import { purge } from "./purge.js";
 import { editTopic, topicSettings } from "./topic-settings.js";
 
@@ -36,6 +37,7 @@ export function topicPage({ path: { topic }, signal }) {
   const rest = stack(
     columns(rateChart(signal, history), dueChart(signal, history)),
     pagedList(signal, { route: allGroups, query: { topic }, title: "Groups", action }, (page) => groupTable(page, true)),
+    latencyCard(signal, topic),
     details);
   rest.hidden = true;
   const edit = Object.assign(button("Settings", () => editTopic(t, summary.refresh)), { disabled: true });

@@ -1,0 +1,142 @@
+// Package diagnosis finds the cause of high latency. It compares two readings of each node's counters, and does no I/O
+// itself. The HTTP API serves its report, which the command line, the console and debug bundles show.
+package diagnosis
+
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/stat"
+)
+
+// LatencyCounters is one reading of a node. The counts and times run from the start of its process. Nodes of different
+// releases exchange it, so a field must keep its meaning, and a histogram its buckets.
+type LatencyCounters struct {
+	StartedAt string `json:"started_at" doc:"When the process started, in RFC 3339"`
+	UptimeUs  int64  `json:"uptime_us" doc:"Microseconds since then"`
+	Leads     bool   `json:"leads" doc:"Whether the node is the leader or a standalone broker, and accepts writes"`
+	Epoch     uint32 `json:"leader_epoch" doc:"A number that rises with each new leader"`
+	Problem   string `json:"problem,omitempty" doc:"Why the node is unhealthy, if it is"`
+
+	Publish  stat.Distribution `json:"publish" doc:"Publish requests, to the topic if one is named"`
+	Delivery stat.Distribution `json:"delivery" doc:"Deliveries, from the topic if one is named"`
+	Flush    stat.Distribution `json:"flush" doc:"Writes of rounds to this node's disk"`
+
+	Stages     [stat.Stages]stat.Distribution `json:"stages" doc:"Queue, flush, quorum and response, of all topics"`
+	Backlogged uint64                         `json:"backlogged" doc:"Publish requests that four rounds left behind"`
+	Writes     []int64                        `json:"writes" doc:"For each shard: the id of its write in progress, or 0"`
+
+	CPU       CPUCounters        `json:"cpu" doc:"The process's use of the CPUs"`
+	Followers []FollowerCounters `json:"followers" doc:"The nodes that have followed this one"`
+	Topics    []TopicCounters    `json:"topics,omitempty" doc:"With all_topics: those in use that the caller may see"`
+}
+
+// FollowerCounters is what a leader has measured of a follower.
+type FollowerCounters struct {
+	NodeID      int               `json:"node_id" doc:"The follower"`
+	Acks        stat.Distribution `json:"acks" doc:"From sealing a round until the follower has flushed it"`
+	RoundTripUs int64             `json:"round_trip_us" doc:"The latest network round trip, or 0 if unknown"`
+}
+
+// TopicCounters sums up the publish requests to a topic.
+type TopicCounters struct {
+	Name      string `json:"name" doc:"The topic"`
+	Publishes uint64 `json:"publishes" doc:"The number of requests"`
+	SumUs     uint64 `json:"sum_us" doc:"The sum of their latencies"`
+}
+
+// Observation is what a watch has learned of one node.
+type Observation struct {
+	NodeID        int
+	Before, After LatencyCounters
+	// Missing says why a reading failed, as a phrase that follows the node's name. It is empty if both succeeded.
+	Missing string
+}
+
+// interval is what happened on a node between two readings.
+type interval struct {
+	nodeID   int
+	duration time.Duration
+	// leads is set if the node led throughout.
+	leads   bool
+	problem string
+
+	publish, delivery, flush stat.Distribution
+	stages                   [stat.Stages]stat.Distribution
+	// backlogShare is the share of the publishes that were backlogged.
+	backlogShare float64
+	writeHangs   bool
+	cpu          CPUUse
+	followers    []followerInterval
+	topics       []TopicCounters
+}
+
+type followerInterval struct {
+	nodeID    int
+	acks      stat.Distribution
+	roundTrip time.Duration
+}
+
+func intervalOf(o *Observation) *interval {
+	before, after := &o.Before, &o.After
+	v := &interval{
+		nodeID: o.NodeID, duration: max(micros(after.UptimeUs-before.UptimeUs), 1), problem: after.Problem,
+		leads:   before.Leads && after.Leads && before.Epoch == after.Epoch,
+		publish: since(after.Publish, before.Publish), delivery: since(after.Delivery, before.Delivery),
+		flush:     since(after.Flush, before.Flush),
+		followers: followersBetween(before.Followers, after.Followers),
+		topics:    topicsBetween(before.Topics, after.Topics),
+	}
+	v.cpu = after.CPU.Since(before.CPU, v.duration)
+	for i := range v.stages {
+		v.stages[i] = since(after.Stages[i], before.Stages[i])
+	}
+	if n := v.stages[stat.StageQueue].Count(); n > 0 {
+		v.backlogShare = min(float64(after.Backlogged-before.Backlogged)/float64(n), 1)
+	}
+	for shard := range min(len(before.Writes), len(after.Writes)) {
+		if id := after.Writes[shard]; id != 0 && id == before.Writes[shard] {
+			v.writeHangs = true
+		}
+	}
+	return v
+}
+
+// since is Distribution.Since for a histogram that may have started again, as that of a recreated topic does.
+func since(after, before stat.Distribution) stat.Distribution {
+	for i, count := range before.Counts {
+		if after.Counts[i] < count {
+			return after
+		}
+	}
+	return after.Since(before)
+}
+
+func followersBetween(before, after []FollowerCounters) (list []followerInterval) {
+	earlier := map[int]stat.Distribution{}
+	for _, f := range before {
+		earlier[f.NodeID] = f.Acks
+	}
+	for _, f := range after {
+		list = append(list, followerInterval{f.NodeID, since(f.Acks, earlier[f.NodeID]), micros(f.RoundTripUs)})
+	}
+	return list
+}
+
+// topicsBetween returns the topics that had publishes between two readings.
+func topicsBetween(before, after []TopicCounters) (list []TopicCounters) {
+	earlier := make(map[string]TopicCounters, len(before))
+	for _, t := range before {
+		earlier[t.Name] = t
+	}
+	for _, t := range after {
+		if e := earlier[t.Name]; e.Publishes <= t.Publishes && e.SumUs <= t.SumUs {
+			t.Publishes, t.SumUs = t.Publishes-e.Publishes, t.SumUs-e.SumUs
+		}
+		if t.Publishes > 0 {
+			list = append(list, t)
+		}
+	}
+	return list
+}
+
+func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }

@@ -1,0 +1,248 @@
+package diagnosis
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/stat"
+)
+
+const (
+	ms      = time.Millisecond
+	watched = 10 * time.Second
+)
+
+// events is a number of events for each duration.
+type events map[time.Duration]uint32
+
+func (e events) distribution() stat.Distribution {
+	var h stat.Histogram
+	for d, n := range e {
+		h.Add(d, n)
+	}
+	return h.Load()
+}
+
+// cluster is a watch in which node 0 leads. Its methods change what happened between the readings.
+type cluster []Observation
+
+// healthyCluster has had 10,000 publishes of a millisecond each.
+func healthyCluster(nodes int) cluster {
+	c, quick := make(cluster, nodes), events{ms: 10_000}
+	for id := range c {
+		c[id] = Observation{NodeID: id, Before: LatencyCounters{Leads: id == 0}, After: LatencyCounters{
+			Leads: id == 0, UptimeUs: watched.Microseconds(), Flush: quick.distribution(),
+			CPU: CPUCounters{CPUs: 2, RunUs: 2e6, WaitUs: 2e5, HostUs: 20e6},
+		}}
+		if id > 0 {
+			c[0].After.Followers = append(c[0].After.Followers, FollowerCounters{id, quick.distribution(), 200})
+		}
+	}
+	c.publishes(quick)
+	c.queue(events{ms / 10: 10_000}, 0)
+	return c
+}
+
+func (c cluster) publishes(e events)       { c[0].After.Publish = e.distribution() }
+func (c cluster) flushes(id int, e events) { c[id].After.Flush = e.distribution() }
+func (c cluster) cpu(id int) *CPUCounters  { return &c[id].After.CPU }
+
+func (c cluster) queue(e events, backlogged uint64) {
+	c[0].After.Stages[stat.StageQueue], c[0].After.Backlogged = e.distribution(), backlogged
+}
+
+func (c cluster) acks(id int, e events, roundTrip time.Duration) {
+	c[0].After.Followers[id-1] = FollowerCounters{id, e.distribution(), roundTrip.Microseconds()}
+}
+
+func (c cluster) down(id int) {
+	c[id].Missing = "did not respond"
+	c.acks(id, nil, 0)
+}
+
+func (c cluster) throttle(id int, periods int64) {
+	c.cpu(id).QuotaPeriods, c.cpu(id).ThrottledPeriods, c.cpu(id).ThrottledUs = 100, periods, periods*60_000
+}
+
+func (c cluster) compete(id int) { c.cpu(id).WaitUs = 14e6 }
+
+func (c cluster) backlog() {
+	c.publishes(events{300 * ms: 100_000})
+	c.queue(events{295 * ms: 100_000}, 98_000)
+}
+
+var diagnoses = map[string]struct {
+	nodes  int
+	change func(cluster)
+	cause  Cause
+	says   string
+}{
+	"healthy":           {1, func(cluster) {}, CauseNone, "within 20 ms"},
+	"a healthy cluster": {3, func(cluster) {}, CauseNone, "within 20 ms"},
+	"idle on a busy host": {3, func(c cluster) {
+		c.publishes(nil)
+		c.compete(0)
+	}, CauseNone, "No publish"},
+	"busy, with threads that wait for each other": {1, func(c cluster) {
+		*c.cpu(0) = CPUCounters{CPUs: 2, RunUs: 9e6, WaitUs: 8e6}
+	}, CauseNone, ""},
+	"one stall that the p99 does not reach": {1, func(c cluster) {
+		c.publishes(events{ms: 10_000, 60 * ms: 50})
+		c.flushes(0, events{ms: 9000, 60 * ms: 1})
+	}, CauseNone, ""},
+	"a quiet topic beside a backlog": {1, func(c cluster) {
+		c.backlog()
+		c.publishes(events{6 * ms: 100})
+	}, CauseNone, ""},
+	"a quota that throttled once":      {1, func(c cluster) { c.throttle(0, 1) }, CauseNone, ""},
+	"mild competition without a delay": {1, func(c cluster) { c.cpu(0).WaitUs = 6e6 }, CauseNone, ""},
+	"a node is down":                   {3, func(c cluster) { c.down(2) }, CauseNone, ""},
+
+	"a quota that no histogram shows": {1, func(c cluster) { c.throttle(0, 40) }, CauseCPU, "quota in 40%"},
+	"steal time":                      {1, func(c cluster) { c.cpu(0).StealUs = 5e6 }, CauseCPU, "25% of its host"},
+	"other programs lengthen the flushes": {1, func(c cluster) {
+		c.compete(0)
+		c.publishes(events{50 * ms: 1000})
+		c.flushes(0, events{ms: 200, 30 * ms: 200, 250 * ms: 1})
+	}, CauseCPU, "other programs"},
+	"mild competition explains a slow p99": {1, func(c cluster) {
+		c.cpu(0).WaitUs = 6e6
+		c.publishes(events{ms: 900, 50 * ms: 100})
+	}, CauseCPU, "3 times as long"},
+	"a quota builds a backlog": {1, func(c cluster) {
+		c.backlog()
+		c.throttle(0, 90)
+	}, CauseCPU, "quota"},
+
+	"a slow disk builds a backlog": {1, func(c cluster) {
+		c.backlog()
+		c.flushes(0, events{50 * ms: 200})
+	}, CauseDisk, "Node 0 has a slow disk"},
+	"a slow disk beside a slight quota": {1, func(c cluster) {
+		c.throttle(0, 3)
+		c.publishes(events{800 * ms: 100})
+		c.flushes(0, events{400 * ms: 25})
+	}, CauseDisk, ""},
+	"a slow disk on a busy host": {1, func(c cluster) {
+		c.compete(0)
+		c.publishes(events{150 * ms: 1000})
+		c.flushes(0, events{100 * ms: 100})
+	}, CauseDisk, ""},
+	"one long stall": {1, func(c cluster) {
+		c.publishes(events{ms: 9500, 400 * ms: 500})
+		c.flushes(0, events{ms: 9000, 500 * ms: 1})
+	}, CauseDisk, ""},
+	"stalls that one waiting client rarely samples": {1, func(c cluster) {
+		c.publishes(events{ms / 10: 20_000, 80 * ms: 100})
+		c.flushes(0, events{ms / 10: 20_000, 80 * ms: 100})
+	}, CauseDisk, ""},
+	"a hung write": {1, func(c cluster) {
+		c.publishes(nil)
+		c[0].Before.Writes, c[0].After.Writes = []int64{0, 7}, []int64{0, 7}
+	}, CauseDisk, "hung"},
+	"all disks are slow": {3, func(c cluster) {
+		stalls := events{100 * ms: 100}
+		c.publishes(stalls)
+		c.flushes(0, stalls)
+		c.acks(1, stalls, 0)
+		c.acks(2, stalls, 0)
+	}, CauseDisk, ""},
+	"followers hide the leader's disk": {3, func(c cluster) { c.flushes(0, events{50 * ms: 200}) }, CauseDisk, "hide"},
+
+	"a follower's disk, with the other down": {3, func(c cluster) {
+		c.down(1)
+		c.publishes(events{90 * ms: 1000})
+		c.acks(2, events{80 * ms: 1000}, ms)
+		c.flushes(2, events{50 * ms: 200})
+	}, CauseFollower, "Node 2 is a slow follower, with a p99 of 89 ms. Its flushes"},
+	"a follower's quota lengthens the round trip": {3, func(c cluster) {
+		c.acks(1, events{60 * ms: 1000}, 60*ms)
+		c.throttle(1, 90)
+	}, CauseFollower, "quota"},
+	"a follower pauses": {3, func(c cluster) {
+		c.acks(1, events{ms: 500, 200 * ms: 500}, 200*ms)
+	}, CauseFollower, "hide"},
+	"slow links": {3, func(c cluster) {
+		c.publishes(events{42 * ms: 1000})
+		c.flushes(0, events{ms: 1000, 30 * ms: 1})
+		c.acks(1, events{81 * ms: 1000}, 80*ms)
+		c.acks(2, events{41 * ms: 1000}, 40*ms)
+	}, CauseNetwork, "Node 2 is a round trip of 40 ms"},
+	"slow links between busy hosts": {3, func(c cluster) {
+		c.publishes(events{60 * ms: 1000})
+		for id := range 3 {
+			c.compete(id)
+			c.flushes(id, events{ms: 1000, 50 * ms: 1})
+		}
+		c.acks(1, events{58 * ms: 1000}, 52*ms)
+		c.acks(2, events{58 * ms: 1000}, 52*ms)
+	}, CauseNetwork, ""},
+	"one slow link": {3, func(c cluster) { c.acks(1, events{81 * ms: 1000}, 80*ms) }, CauseNetwork, "hide"},
+
+	"a standing backlog with one stall": {1, func(c cluster) {
+		c.backlog()
+		c.flushes(0, events{3 * ms: 3000, 200 * ms: 1})
+	}, CauseOverload, "98% of them"},
+	"a standing backlog beside some steal time": {1, func(c cluster) {
+		c.backlog()
+		c.cpu(0).StealUs = 2.4e6
+	}, CauseOverload, ""},
+	"the broker saturates its CPUs": {1, func(c cluster) {
+		c.compete(0)
+		c.cpu(0).RunUs = 19e6
+		c.publishes(events{40 * ms: 1000})
+		c.flushes(0, events{ms: 1000, 30 * ms: 20})
+	}, CauseOverload, "95% of its CPUs"},
+
+	"slow without a sign": {1, func(c cluster) { c.publishes(events{90 * ms: 1000}) }, CauseUnknown, "no measurement"},
+	"a slow follower that commits do not need": {3, func(c cluster) {
+		c.publishes(events{90 * ms: 1000})
+		c.acks(1, events{90 * ms: 1000}, ms)
+	}, CauseUnknown, ""},
+	"slow deliveries": {1, func(c cluster) {
+		c[0].After.Delivery = events{90 * ms: 1000}.distribution()
+	}, CauseUnknown, ""},
+	"the leader has no figures": {3, func(c cluster) { c[0].Missing = "is old" }, CauseUnknown, "with figures"},
+	"the leader restarted":      {1, func(c cluster) { c[0].After.StartedAt = "later" }, CauseUnknown, ""},
+	"an election":               {3, func(c cluster) { c[0].After.Epoch++ }, CauseUnknown, "changed"},
+	"an unhealthy leader":       {1, func(c cluster) { c[0].After.Problem = "read only" }, CauseUnknown, "read only"},
+}
+
+func TestDiagnose_NamesTheCause(t *testing.T) {
+	for name, want := range diagnoses {
+		c := healthyCluster(want.nodes)
+		want.change(c)
+		r := Diagnose("", watched, c)
+		if r.Cause != want.cause || !strings.Contains(r.Summary, want.says) {
+			t.Errorf("%s: got %s: %s; want %s: %s", name, r.Cause, r.Summary, want.cause, want.says)
+		}
+		if (r.Remedy == "") != (r.Cause == CauseNone) {
+			t.Errorf("%s: the cause %s has the remedy %q", name, r.Cause, r.Remedy)
+		}
+	}
+}
+
+func TestDiagnose_ReportsOnlyTheInterval(t *testing.T) {
+	c := healthyCluster(3)
+	c.down(2)
+	earlier := events{time.Second: 500}.distribution()
+	leader := &c[0]
+	leader.Before.Publish, leader.After.Publish = earlier, leader.After.Publish.Plus(earlier)
+	leader.Before.Delivery, leader.After.Delivery = earlier, events{ms: 3}.distribution() // a recreated topic
+	leader.Before.Topics = []TopicCounters{{"idle", 5, 9e6}, {"old", 10, 8e6}}
+	leader.After.Topics = []TopicCounters{{"idle", 5, 9e6}, {"old", 12, 8e6 + 3000}, {"new", 4, 8000}}
+
+	r := Diagnose("", watched, c)
+	if r.Cause != CauseNone || r.Publish.Count != 10_000 || r.Publish.MaxMs != 1 || r.Delivery.Count != 3 {
+		t.Errorf("got %+v", r)
+	}
+	if !slices.Equal(r.Topics, []TopicLatency{{"new", 4, 2}, {"old", 2, 1.5}}) {
+		t.Errorf("the topics are %+v", r.Topics)
+	}
+	if len(r.Nodes) != 2 || r.Nodes[1].Ack.Count != 10_000 ||
+		!slices.Equal(r.Missing, []MissingNode{{2, "node 2 did not respond"}}) {
+		t.Errorf("the nodes are %+v, and missing are %+v", r.Nodes, r.Missing)
+	}
+}

@@ -1,0 +1,20 @@
+package apidoc
+
+var latencyTypes = map[string]goType{
+	"diagnosis.LatencyReport": {about: "The latency of an interval, and its cause"},
+	"diagnosis.Percentiles":   {about: "The durations of some events, to within a quarter; all 0 if there were none"},
+	"diagnosis.PublishStages": {about: "The stages of a publish. `flush` and `quorum` overlap"},
+	"diagnosis.NodeLatency":   {about: "What one node measured in the interval"},
+	"diagnosis.MissingNode":   {about: "A node without figures for the interval"},
+	"diagnosis.TopicLatency":  {about: "The publish requests to a topic in the interval"},
+
+	"diagnosis.LatencyCounters":  {"A node's counts and times since it started", fields{"started_at": timestamp}},
+	"diagnosis.CPUCounters":      {about: "How the process got its CPU time. Figures that the kernel lacks are 0"},
+	"diagnosis.FollowerCounters": {about: "What this node measured of a follower while it led"},
+	"diagnosis.TopicCounters":    {about: "The publish requests to a topic"},
+	"stat.Distribution": {"A histogram of durations", fields{
+		"counts": doc("The events in each bucket. The first ends at 25 µs, each doubling after it has four buckets " +
+			"of equal width, and the last has no end"),
+		"sum_us": doc("The sum of all durations"),
+	}},
+}

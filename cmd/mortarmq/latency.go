@@ -1,0 +1,144 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+)
+
+func latencyCommand(inv *invocation.Invocation) *cobra.Command {
+	duration := 10 * time.Second
+	c := &cobra.Command{
+		Use:   "latency [TOPIC]",
+		Short: "Measure publish and delivery latency, and name the cause if it is high",
+		Long: `Watch the traffic on all nodes, and print the latency of TOPIC or of all topics, the stages of a publish,
+each node's figures, the cause and its remedy. It sends no messages. One node in --admin is enough, because
+that node asks the others. For a spread topic it covers that node's replica group.
+
+The cause is none, cpu, disk, follower, network, overload or unknown. cpu covers quotas, other programs and
+steal time. A node that is down or runs an older release is listed as missing. The exit code is 0 whatever the
+cause. The text is for people; scripts use --json.
+
+Any grant suffices. Topics without a grant are not shown.`,
+		Example:           "  mortarmq latency\n  mortarmq latency orders --duration 1m --json",
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
+		RunE: cli.Action(func(ctx context.Context, args []string) error {
+			if duration < diagnosis.MinDuration || duration > diagnosis.MaxDuration {
+				return exit.Usagef("--duration is %v: use 1s to 5m", duration)
+			}
+			topic := ""
+			if len(args) > 0 {
+				topic = args[0]
+				if topic == "" {
+					return exit.Usagef("TOPIC is empty: is a shell variable unset?")
+				}
+			}
+			return showLatency(ctx, inv, topic, duration)
+		}),
+	}
+	c.Flags().Var(cli.Duration{Value: &duration, Positive: true}, "duration", "how long to watch, from 1s to 5m")
+	return c
+}
+
+func showLatency(ctx context.Context, inv *invocation.Invocation, topic string, duration time.Duration) error {
+	if inv.Terminal {
+		inv.Note("watching for %v", duration)
+	}
+	report, err := admin.New(inv).Latency(ctx, topic, duration)
+	if err != nil {
+		return err
+	}
+	if inv.JSON {
+		return inv.PrintJSON(report)
+	}
+	var sections [][]byte
+	if report.Publish.Count+report.Stages.Queue.Count > 0 {
+		sections = append(sections, percentileTable(report))
+	}
+	if len(report.Nodes) > 0 {
+		sections = append(sections, nodeLatencyTable(report.Nodes))
+	}
+	if len(report.Topics) > 0 {
+		sections = append(sections, topicLatencyTable(report.Topics))
+	}
+	return inv.Write(bytes.Join(append(sections, latencyVerdict(report)), []byte("\n")))
+}
+
+func percentileTable(r *diagnosis.LatencyReport) []byte {
+	t := cli.NewTable("LATENCY IN MS", "COUNT", "P50", "P99", "P99.9", "MAX")
+	add := func(name string, p diagnosis.Percentiles) {
+		t.Add(name, p.Count, formatLatency(p.P50Ms), formatLatency(p.P99Ms), formatLatency(p.P999Ms),
+			formatLatency(p.MaxMs))
+	}
+	add("publish", r.Publish)
+	scope := ""
+	if r.Topic != "" {
+		scope = " (all topics)"
+	}
+	add("  queue"+scope, r.Stages.Queue)
+	add("  flush"+scope, r.Stages.Flush)
+	add("  quorum"+scope, r.Stages.Quorum)
+	add("  response"+scope, r.Stages.Response)
+	add("delivery", r.Delivery)
+	return t.Render()
+}
+
+func nodeLatencyTable(nodes []diagnosis.NodeLatency) []byte {
+	t := cli.NewTable("NODE", "FLUSH P99", "FLUSH MAX", "ACK P99", "ROUND TRIP", "CPU", "CPU WAIT", "THROTTLED", "STEAL")
+	percent := func(p float64) string { return fmt.Sprintf("%.0f%%", p) }
+	for _, n := range nodes {
+		name, ack := fmt.Sprint(n.NodeID), 0.0
+		if n.Leader {
+			name += " (leader)"
+		}
+		if n.Ack != nil {
+			ack = n.Ack.P99Ms
+		}
+		t.Add(name, formatLatency(n.Flush.P99Ms), formatLatency(n.Flush.MaxMs), formatLatency(ack),
+			formatLatency(n.RoundTripMs), percent(n.CPUUsedPercent), percent(n.CPUWaitPercent),
+			percent(n.CPUThrottledPercent), percent(n.CPUStealPercent))
+	}
+	return t.Render()
+}
+
+func topicLatencyTable(topics []diagnosis.TopicLatency) []byte {
+	t := cli.NewTable("TOPIC", "PUBLISHES", "MEAN")
+	for _, topic := range topics {
+		t.Add(topic.Name, topic.Publishes, formatLatency(topic.MeanMs))
+	}
+	return t.Render()
+}
+
+func latencyVerdict(r *diagnosis.LatencyReport) (text []byte) {
+	for _, node := range r.Missing {
+		text = fmt.Appendf(text, "Missing: %s.\n", node.Reason)
+	}
+	text = fmt.Appendf(text, "Cause: %s. %s\n", r.Cause, r.Summary)
+	if r.Remedy != "" {
+		text = fmt.Appendf(text, "Remedy: %s\n", r.Remedy)
+	}
+	return text
+}
+
+// formatLatency prints about as many digits as the histograms resolve. 0 means that nothing was measured.
+func formatLatency(ms float64) string {
+	switch {
+	case ms == 0:
+		return "-"
+	case ms < 1:
+		return fmt.Sprintf("%.2f", ms)
+	case ms < 10:
+		return fmt.Sprintf("%.1f", ms)
+	}
+	return fmt.Sprintf("%.0f", ms)
+}
