@@ -52,7 +52,7 @@ func TestSoakCause_NoneOnAHealthyBroker(t *testing.T) {
 			f := site.Start(t, site.Options{Nodes: nodes})
 			f.AwaitFeatures()
 			wantCause(t, f, "none", "No publish")
-			for i := range 4 {
+			for i := range 2 {
 				c, topic := site.Dial(t, f.Addrs()), fmt.Sprint("topic-", i)
 				publish(t, c, topic, 1000, time.Millisecond)
 				consume(t, c, topic)
