@@ -136,7 +136,7 @@ func (w *latencyWatcher) watch(ctx context.Context, in *latencyInput) (report di
 	observing.Wait()
 	if ctx.Err() != nil {
 		return report, problem(http.StatusServiceUnavailable,
-			"the measurement ended early, because this node is stopping or the request was passed on with node")
+			"the measurement ended early: this node is stopping, or the parameter node limited it to 10 s")
 	}
 	return diagnosis.Diagnose(in.Topic, duration, nodes), nil
 }
