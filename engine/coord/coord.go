@@ -38,6 +38,8 @@ type Options struct {
 	// MaxOpen limits the messages that are in flight or waiting for a retry, summed over all groups and partitions
 	// (default 4 Mi). Delayed messages have a separate limit of the same size. See ledger.Room.
 	MaxOpen int
+	// DedupMaxIDs is how many message ids each shard holds (default 262,144).
+	DedupMaxIDs int
 	// PollMaxWait is the longest that a PULL request may wait for messages (default 5 s).
 	PollMaxWait time.Duration
 	// CreditInitialCount is the credit window, in messages, of a SUB that specifies none (default 256). The default
@@ -77,6 +79,8 @@ type Options struct {
 	// TailBytes is how many bytes of committed rounds the delivery loops may keep in memory after those rounds have
 	// been written to segments (default 64 MiB).
 	TailBytes int64
+	// WaitingFetchBytes limits the memory of FETCH frames that wait for new messages. 0 means 320 MiB for each shard.
+	WaitingFetchBytes int64
 	// Standby starts the coordinator as a follower; see Lead.
 	Standby bool
 	// Alone means that the node has no peers although Standby is set. It cannot get missing data from another node.
@@ -328,9 +332,9 @@ func (c *Coordinator) createLoops(log Log) {
 		JournalOf: c.layout.JournalOf, Sleepers: sleepers,
 		DefaultLease: o.DeliveryLease, DefaultMaxAttempts: o.DeliveryMaxAttempts,
 		RevocationGraceTime: partitionDrainTimeout + drainLeaseMargin,
-		PollMaxWait:         o.PollMaxWait, MaxOpenMessages: o.MaxOpen,
+		PollMaxWait:         o.PollMaxWait, MaxOpenMessages: o.MaxOpen, MaxDedupIDs: o.DedupMaxIDs,
 		TailCacheBytes: o.TailBytes, Seed: o.Seed, IsClustered: !o.hasNoPeers(), Replica: o.Replica,
-		UsesTestLimits: o.TinyTimers,
+		UsesTestLimits: o.TinyTimers, WaitingFetchBytes: o.WaitingFetchBytes,
 	})
 	c.loops.MeasureLatency(o.Latency)
 	c.pauser.service, c.pauser.control = c.loops, c.loops

@@ -143,7 +143,7 @@ func (c *conn) Mixed() bool { return c.hasPublishedOrRead.Load() }
 func (c *conn) notePublishOrRead(op protocol.Op) {
 	switch op {
 	case protocol.OpPub, protocol.OpPubBatch, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpPull, protocol.OpFetch,
-		protocol.OpPrefetched, protocol.OpQuery, protocol.OpPubOnce, protocol.OpCancel:
+		protocol.OpPrefetched, protocol.OpQuery, protocol.OpPubOnce, protocol.OpCancel, protocol.OpDelayed:
 		if !c.hasPublishedOrRead.Load() {
 			c.hasPublishedOrRead.Store(true)
 		}
@@ -290,7 +290,7 @@ func (c *conn) updateAndLimitOutput() {
 // if they are off by at least minChange bytes. It runs under mu.
 func (c *conn) updateOutboundTotal(minChange int) {
 	bytes, copied := c.queuedBytes()
-	c.outputAccount.update(bytes, minChange)
+	c.outputAccount.update(bytes, copied, minChange)
 	if d := copied - c.bytesInOutboundTotal; d >= minChange || -d >= minChange {
 		c.bytesInOutboundTotal += d
 		c.srv.outboundBytes.Add(int64(d))
@@ -562,7 +562,6 @@ func (c *conn) copyBorrowedOutput() {
 		return
 	}
 	c.mu.Lock()
-	c.outputAccount.noteSlowReader()
 	list := c.out.borrowedUpTo(c.srv.opts.MaxOutbound/2, c.srv.copyableBytes())
 	c.mu.Unlock()
 	copies := list[:0]
@@ -575,6 +574,7 @@ func (c *conn) copyBorrowedOutput() {
 	done := c.out.replaceWithCopies(copies, nil)
 	if !c.closed && !c.lastFrameQueued {
 		c.updateAndLimitOutput()
+		c.outputAccount.noteSlowReader()
 	}
 	c.mu.Unlock()
 	for _, owner := range done {

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/timerstore"
+	"github.com/mortarmq/mortarmq/engine/internal/topicqueue"
 	"github.com/mortarmq/mortarmq/engine/internal/txn"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
@@ -52,6 +53,7 @@ type Loop struct {
 	timerStore           *timerstore.Store
 	nativeTxnManager     *txn.Manager
 	jobs                 *jobs.Manager
+	jobLister            jobLister
 	publishToAckLatency  latencyWindow
 	deliveryLatencyMeter deliveryLatencyMeter
 	// parcelUsages has the usage of the two hidden topics: compact.ParcelTopic at index 0 and TimerTopic at index 1.
@@ -66,12 +68,13 @@ type Loop struct {
 	messageFinder   logread.MessageFinder
 	loadMeter       loadMeter
 	diskReads       *logread.Store
+	chunkReclaimer  chunkReclaimer
 	delayedScanner  logread.DelayedScanner
 
 	readerWakeups  container.TimerHeap[*groupReader]
 	fileIdleTimers container.TimerHeap[*groupReader] // when to release a reader's unused file ranges
 
-	sendQueue           container.Deque[*consumer]             // consumers that may be sent something
+	sendQueue           topicqueue.Queue[*consumer]            // consumers that may be sent something
 	creditReserveTimers container.TimerHeap[*consumer]         // when to stop saving credit for a large message
 	suspectDrainTimers  container.TimerHeap[*suspectScheduler] // when to stop waiting for a consumer to become idle
 	workQueueTimers     container.TimerHeap[workQueueTimer]
@@ -144,6 +147,10 @@ func newLoop(s *Service, journal int) *Loop {
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
 	d.diskReads = newDiskReads(d)
+	d.chunkReclaimer.loop = d
+	if cfg.WaitingFetchBytes > 0 {
+		d.fetcher.MaxWaiting = logread.MaxWaitingIn(cfg.WaitingFetchBytes / int64(n))
+	}
 	d.delayedScanner.Store = d.diskReads
 	d.tableWriter = tableWriter{
 		ledger: d.ledger, state: &s.state, topics: cfg.Topics, journals: cfg.Journals,
@@ -176,6 +183,7 @@ func newLoop(s *Service, journal int) *Loop {
 	d.piggybackQueue.responder = &d.responder
 	d.compactor = newCompactor(d)
 	d.jobs = newJobsManager(d)
+	d.jobLister.loop = d
 	return d
 }
 

@@ -55,7 +55,7 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 	case protocol.OpFetch:
 		var m protocol.Fetch
 		if err = m.Decode(payload); err == nil {
-			d.sendRefusalIfAny(r, d.startFetch(frameSink{r.Client, &d.responseBuffer}, r.Client, r.Req, &m))
+			d.sendRefusalIfAny(r, d.startFetch(d.frameSinkOf(r.Client), r.Client, r.Req, &m))
 		}
 	case protocol.OpQuery:
 		err = d.onQuery(r, payload)
@@ -85,6 +85,10 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 		err = d.nativeTxnManager.Handle(r, payload)
 	case protocol.OpPubOnce, protocol.OpCancel:
 		err = d.jobs.Handle(r, payload)
+	case protocol.OpDelayed:
+		err = d.jobLister.listDelayed(r, payload)
+	case protocol.OpCancelled:
+		err = d.jobLister.listCancelled(r, payload)
 	default:
 		err = protocol.CodeUnknownOp
 	}

@@ -51,7 +51,7 @@ func newReceiver(stopping context.Context, g *gateway.Gateway, lookups *gateway.
 	return r
 }
 
-// detachReceipts lets the receipts with order per key outlast this node, and ends the others.
+// detachReceipts lets the receipts outlast this node if their queue saves leases, and ends the others.
 func (r *receiver) detachReceipts() {
 	var detaching sync.WaitGroup
 	for _, found := range r.byID.Range {
@@ -190,7 +190,7 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *gateway.Session[*con
 		gateway.Release(messages)
 		messages = nil
 	}
-	messages, reserved, err := s.Account.Admit(ctx, k.undelivered.isolate(messages), responseCost)
+	messages, reserved, err := s.Account.Admit(k.undelivered.isolate(messages), responseCost)
 	if err != nil {
 		return err
 	}
