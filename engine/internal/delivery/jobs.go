@@ -18,6 +18,7 @@ func newJobsManager(d *Loop) *jobs.Manager {
 		MaxIDs: d.service.cfg.MaxDedupIDs, Logger: d.log,
 		Topics: d.topics, Ledger: &d.tableWriter, Responder: &d.responder, Finder: d.messageFinder,
 		Clock: host, Node: host, Partitions: host, Readers: host,
+		OnPublished: d.deliveryLatencyMeter.onPublished,
 	})
 }
 
