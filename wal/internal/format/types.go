@@ -54,7 +54,7 @@ type Entry struct {
 	First  Sequence
 	// Count is the number of sequences; a batch record covers several.
 	Count uint32
-	// Off and Len locate the encoded records, back to back, in the round's bytes.
+	// Off and Len locate the encoded records, back to back, in the round's memory. Round.Data returns them.
 	Off, Len uint32
 }
 

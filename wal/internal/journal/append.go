@@ -52,13 +52,21 @@ func (j *Journal) appendEncodedBy(put recordEncoder, s format.StreamID, rec *for
 	if err := j.ensureSpace(s.Kind, size); err != nil {
 		return err
 	}
+	j.encode(put, s, rec)
+	return nil
+}
+
+// encode adds a record to the gathering round, which has space for it.
+func (j *Journal) encode(put recordEncoder, s format.StreamID, rec *format.Record) {
 	r := j.gatheringRound
+	if len(r.placed) > 0 {
+		j.splitter.placer.ensureSpace(j.opts.Pool, r, s, format.RecordSize(len(rec.Key), len(rec.Value)))
+	}
 	r.appendEncodedBy(put, s, rec)
 	if j.splitter.isBusy(s) {
 		last := len(r.Entries) - 1
 		r.runSums.extend(last, r.Data(&r.Entries[last]))
 	}
-	return nil
 }
 
 // checkRecord refuses a record that is too large, and panics for one that recovery would refuse.
@@ -105,6 +113,9 @@ func (j *Journal) beginGathering(kind format.StreamKind, size int) error {
 	j.gatheringRound = j.newRound(size)
 	if j.gatheringRound == nil {
 		return format.ErrNoMemory
+	}
+	if j.gatheringRound.slab == j.arena { // a larger round keeps all of its own slab, so placing would double it
+		j.splitter.placer.beginRound(j.opts.Pool, j.gatheringRound)
 	}
 	return nil
 }
@@ -227,7 +238,7 @@ func (j *Journal) moveToNewArena() bool {
 	r := j.gatheringRound
 	j.arena.Retain()
 	buf := j.arenaBuffer()
-	copy(buf, r.buf[:r.encodedBytes])
+	copy(buf, r.buf[:r.bufferedBytes()])
 	r.slab.Release()
 	r.slab, r.buf = j.arena, buf
 	return true
@@ -252,6 +263,7 @@ func (j *Journal) Seal() format.RoundNumber {
 // sure that there is such a file.
 func (j *Journal) sealAndQueue(r *Round, start bool) {
 	j.splitter.splitIfWorthwhile(r, j.nextRound)
+	j.splitter.placer.endRound(r)
 	stored := r.buf[:format.BlockAlign(r.encodedBytes)]
 	if r.isSplit() {
 		stored = r.split.stub[:cap(r.split.stub)]
@@ -271,7 +283,7 @@ func (j *Journal) sealAndQueue(r *Round, start bool) {
 		Flushed: j.flushedRound, Committed: j.committedRound, Key: j.currentFile.Key,
 	})
 	if r.slab == j.arena {
-		j.arenaOff += r.paddedBytes
+		j.arenaOff += format.BlockAlign(r.bufferedBytes())
 		j.lastRoundBytes = r.paddedBytes
 	}
 	j.nextRound++

@@ -31,7 +31,7 @@ func (j *Journal) AppendAll(list []Append, useReserve bool) error {
 		return err
 	}
 	for i := range list {
-		j.gatheringRound.append(list[i].Stream, &list[i].Record)
+		j.encode(format.PutRecord, list[i].Stream, &list[i].Record)
 	}
 	return nil
 }

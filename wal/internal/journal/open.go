@@ -282,6 +282,7 @@ func (j *Journal) releaseMemory() {
 		j.gatheringRound = nil
 	}
 	j.dropArena()
+	j.splitter.placer.reset()
 	if j.mark.slab != nil {
 		j.mark.slab.Release()
 		j.mark.slab = nil

@@ -134,7 +134,12 @@ func (r *Round) LogPrev() format.Epoch { return r.position.Prev }
 // Payload returns the encoded entries of a sealed round, including their headers and the position record. The leader
 // sends these bytes to its followers, which pass them to AppendPayload. They are immutable, and valid as long as the
 // caller holds a reference.
-func (r *Round) Payload() []byte { return r.buf[RoundHeaderLen:r.encodedBytes:r.encodedBytes] }
+func (r *Round) Payload() []byte {
+	if r.placedBytes > 0 { // never in a replicated log
+		return r.assemblePayload()
+	}
+	return r.buf[RoundHeaderLen:r.encodedBytes:r.encodedBytes]
+}
 
 // appendPosition appends the position record. The caller has validated p and made sure that buf has space.
 func (r *Round) appendPosition(p *LogPosition) {

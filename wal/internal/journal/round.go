@@ -28,9 +28,12 @@ type Round struct {
 
 	slab *ring.Slab
 	// buf is the part of slab that is reserved for the round. buf[:encodedBytes] is the encoded round. Once it is
-	// sealed, buf[:paddedBytes] is written to the device, unless the round is split.
+	// sealed, buf[:paddedBytes] is written to the device, unless the round is split. If records are placed, buf lacks
+	// their entries, which are placedBytes of encodedBytes; see placed.go.
 	buf                       []byte
 	encodedBytes, paddedBytes int
+	placed                    []placedRun
+	placedBytes               int
 	recordCount               int
 	// position is the round's place in the replicated log. It is valid if hasPosition is set.
 	position    LogPosition
@@ -61,6 +64,9 @@ type Round struct {
 // this process has encoded or verified them.
 func (r *Round) Data(e *format.Entry) []byte {
 	end := e.Off + e.Len
+	if run := r.placedRunOf(e.Stream); run != nil {
+		return run.buf[e.Off:end:end]
+	}
 	return r.buf[e.Off:end:end]
 }
 
@@ -118,6 +124,7 @@ func (p *roundPool) put(r *Round) {
 	if r.slab != nil {
 		r.slab.Release()
 	}
+	r.releasePlaced()
 	r.Number, r.Epoch, r.Start, r.Flushed, r.Committed = 0, 0, false, 0, 0
 	r.Entries = r.Entries[:0]
 	r.prevSum, r.sum = 0, 0

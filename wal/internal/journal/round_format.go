@@ -70,15 +70,27 @@ func (r *Round) append(s format.StreamID, rec *format.Record) {
 type recordEncoder func(dst []byte, rec *format.Record) int
 
 func (r *Round) appendEncodedBy(put recordEncoder, s format.StreamID, rec *format.Record) {
-	if !r.extendsLastEntry(s, rec.Sequence) {
-		r.encodedBytes += entryHeaderLen
-		r.Entries = append(r.Entries, format.Entry{Stream: s, First: rec.Sequence, Off: uint32(r.encodedBytes)})
+	headerLen := entryHeaderLen
+	if r.extendsLastEntry(s, rec.Sequence) {
+		headerLen = 0
 	}
-	n := put(r.buf[r.encodedBytes:], rec)
+	var off, n int
+	if run := r.placedRunOf(s); run != nil {
+		off = run.usedBytes
+		n = put(run.buf[off:], rec)
+		run.usedBytes += n
+		r.placedBytes += headerLen + n
+	} else {
+		off = r.bufferedBytes() + headerLen
+		n = put(r.buf[off:], rec)
+	}
+	if headerLen > 0 {
+		r.Entries = append(r.Entries, format.Entry{Stream: s, First: rec.Sequence, Off: uint32(off)})
+	}
 	e := &r.Entries[len(r.Entries)-1]
 	e.Count += uint32(rec.Count())
 	e.Len += uint32(n)
-	r.encodedBytes += n
+	r.encodedBytes += headerLen + n
 	r.recordCount += recordsIn(rec)
 }
 
@@ -92,13 +104,15 @@ func recordsIn(rec *format.Record) int {
 
 // seal writes the headers and the padding. The round is immutable from here on.
 func (r *Round) seal(s RoundSeal) {
-	for i := range r.Entries {
-		putEntry(r.buf[r.Entries[i].Off-entryHeaderLen:], &r.Entries[i])
-	}
 	r.Number, r.Epoch, r.Start, r.Flushed, r.Committed = s.Number, s.Epoch, s.Start, s.Flushed, s.Committed
 	r.prevSum = s.Prev
 	r.paddedBytes = format.BlockAlign(r.encodedBytes)
-	clear(r.buf[r.encodedBytes:r.paddedBytes])
+	if r.placedBytes == 0 { // otherwise the round is split, and only its stub has headers
+		for i := range r.Entries {
+			putEntry(r.buf[r.Entries[i].Off-entryHeaderLen:], &r.Entries[i])
+		}
+		clear(r.buf[r.encodedBytes:r.paddedBytes])
+	}
 
 	h, kind := r.buf[:r.encodedBytes], byte(roundTypeData)
 	switch {

@@ -62,6 +62,7 @@ type partitionTraffic struct {
 type splitter struct {
 	opts            *JournalOptions
 	files           runFiles
+	placer          placer
 	runFilesAllowed bool
 	linkingFailed   atomic.Bool
 
@@ -120,6 +121,7 @@ func (s *splitter) endWindowAndUnwatch(last format.RoundNumber) {
 
 // endWindow finishes the run files, and finds the partitions that are busy in the next window.
 func (s *splitter) endWindow(last format.RoundNumber) {
+	s.placer.reset()
 	if w := s.window; w != nil {
 		w.lastRound.Store(uint64(last))
 		s.files.endedWindows = append(s.files.endedWindows, w)
@@ -204,8 +206,11 @@ func runWriteLen(end int64, n int) int {
 	if end == 0 {
 		n += format.SegmentHeaderLen
 	}
-	return n + format.PadLen(int64(n))
+	return paddedRunLen(n)
 }
+
+// paddedRunLen returns the length of n bytes of records with their padding.
+func paddedRunLen(n int) int { return n + format.PadLen(int64(n)) }
 
 func (s *splitter) fitsRunFile(end int64, n int) bool {
 	return end+int64(runWriteLen(end, n)) <= s.opts.Runs.FileBytes
@@ -257,6 +262,7 @@ func (s *splitter) splitIfWorthwhile(r *Round, number format.RoundNumber) {
 		t.windowBytes += int64(t.currentRoundBytes)
 		t.windowRounds++
 		switch {
+		case r.isPlacedFor(t.file): // it needs no further memory
 		case t.file != nil:
 			size += runWriteLen(t.file.End, t.currentRoundBytes)
 		case spare > 0 && s.mayBeginRunFile(t):
@@ -274,8 +280,8 @@ func (s *splitter) splitIfWorthwhile(r *Round, number format.RoundNumber) {
 	r.window = s.window
 }
 
-// split moves the records of targets from the journal write of r to run file writes, which take size bytes in total. It
-// returns false if there is no memory for them.
+// split moves the records of targets from the journal write of r to run file writes. Those that are not placed take
+// size bytes in total. It returns false if there is no memory for them.
 func (s *splitter) split(r *Round, targets []*partitionTraffic, size int) bool {
 	stub := r.encodedBytes
 	for i := range r.Entries {
@@ -296,8 +302,15 @@ func (s *splitter) split(r *Round, targets []*partitionTraffic, size int) bool {
 			t.file = s.files.takeSpare()
 			t.file.window, t.file.Header = s.window, format.SegmentHeader{Stream: t.stream, Journal: s.opts.ID}
 			s.window.files = append(s.window.files, t.file)
+			if !s.opts.Stamped {
+				s.placer.add(t.stream)
+			}
 		}
 		n := runWriteLen(t.file.End, t.currentRoundBytes)
+		if r.isPlacedFor(t.file) {
+			r.moveRecordsToRunFile(t.file, r.placedRunOf(t.stream).buf[:n:n])
+			continue
+		}
 		r.moveRecordsToRunFile(t.file, buf[:n:n])
 		buf = buf[n:]
 	}

@@ -44,7 +44,7 @@ func WindowOf(r *Round) *Window { return r.window }
 // splitWrites holds the writes of a split round. A pooled Round keeps it for reuse.
 type splitWrites struct {
 	places []Place // by entry; empty unless the round is split
-	// slab holds the stub and the runs until they are written.
+	// slab holds the stub, and the runs that are not placed, until they are written.
 	slab *ring.Slab
 	stub []byte
 	ops  []ring.Op
@@ -68,9 +68,9 @@ func (r *Round) beginSplit(slab *ring.Slab, stub int) []byte {
 }
 
 // moveRecordsToRunFile fills buf, a whole number of blocks, with the round's records for f and makes it the next write
-// to f.
+// to f. If the records are placed for f, buf is where they already are.
 func (r *Round) moveRecordsToRunFile(f *RunFile, buf []byte) {
-	w, n := r.split, 0
+	w, n, inPlace := r.split, 0, r.isPlacedFor(f)
 	for i := range r.Entries {
 		e := &r.Entries[i]
 		if e.Stream != f.Header.Stream {
@@ -84,7 +84,10 @@ func (r *Round) moveRecordsToRunFile(f *RunFile, buf []byte) {
 			n = format.SegmentHeaderLen
 		}
 		w.places[i] = Place{File: f, Off: f.End + int64(n)}
-		n += copy(buf[n:], r.Data(e))
+		if !inPlace {
+			copy(buf[n:], r.Data(e))
+		}
+		n += int(e.Len)
 		f.Bytes += int64(e.Len)
 	}
 	clear(buf[n:])
