@@ -505,7 +505,8 @@ func TestPartialFrame_AStalledUploadKeepsOnlyItsBuffer(t *testing.T) {
 	receive(stalled, 100_000)
 	for second := range time.Duration(3) {
 		receive(stalled, 1)
-		if stalled.checkProgress(second*time.Second, time.Second); receive(other, 100_000) {
+		stalled.checkProgress(second*time.Second, time.Second)
+		if receive(other, 100_000) {
 			t.Fatal("an upload that makes progress has lost its memory")
 		}
 	}
