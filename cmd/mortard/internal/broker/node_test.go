@@ -22,7 +22,7 @@ func TestOpenNode_AnotherNodesDirectoryIsNamed(t *testing.T) {
 			c.Peers[1].NodeID = 7
 		}
 		log := slog.New(slog.DiscardHandler)
-		n, err := openNode(t.Context(), &c, new(source), nil, log)
+		n, err := openNode(t.Context(), &c, &source{memory: newMemory(t.Context(), &c, log)}, nil, log)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -30,7 +30,7 @@ func TestOpenNode_AnotherNodesDirectoryIsNamed(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.NodeID, c.Peers[1].NodeID = 1, 1
-		_, err = openNode(t.Context(), &c, new(source), nil, log)
+		_, err = openNode(t.Context(), &c, &source{memory: newMemory(t.Context(), &c, log)}, nil, log)
 		if want := fmt.Sprintf("belongs to node %d, and this is node 1", owner); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}

@@ -16,6 +16,8 @@ type Memory struct {
 	// turns paces receives while Deliveries is contended. Nobody knows the size of what a receive will bring. If all
 	// asked at once, the leader would queue more than it can hold, for calls that end before it is read.
 	turns *Budget
+	// blindRead has a token while a call reads a message that its charge may not cover.
+	blindRead chan struct{}
 }
 
 // NewMemory returns budgets that borrow from a pool, which may be nil. lasting is the kind of those for sessions and
@@ -32,7 +34,19 @@ func NewMemory(pool *budget.Pool, lasting budget.Kind) *Memory {
 			"responses that consumers have yet to read", reserve),
 		Receipts: newBudget(pool, budget.Spec{Name: "gateway_receipts", Kind: lasting, Max: 128 << 20},
 			"receipts of unacknowledged messages", 0),
-		turns: newBudget(nil, budget.Spec{Max: maxDeliveryBytes}, "", 0),
+		turns:     newBudget(nil, budget.Spec{Max: maxDeliveryBytes}, "", 0),
+		blindRead: make(chan struct{}, 1),
+	}
+}
+
+// BeginBlindRead waits until the caller is the only one that reads a message of unknown size. It returns a *LimitError
+// if ctx ends first.
+func (m *Memory) BeginBlindRead(ctx context.Context, user string) (end func(), err error) {
+	select {
+	case m.blindRead <- struct{}{}:
+		return func() { <-m.blindRead }, nil
+	case <-ctx.Done():
+		return nil, m.Responses.refusal(user)
 	}
 }
 

@@ -22,8 +22,8 @@ const (
 	smallBody = 4 << 10
 )
 
-// readsPages has the operations that respond with a page of stored messages.
-var readsPages = map[string]bool{"browse": true, "find": true, "list-dead-letters": true, "list-delayed": true}
+// readsPages has the operations that need the memory for a whole page of stored messages. browse uses readPage instead.
+var readsPages = map[string]bool{"find": true, "list-dead-letters": true, "list-delayed": true}
 
 // charges is what a request holds of gateway.Memory until its response is written.
 type charges struct {
@@ -47,12 +47,48 @@ func (c *charges) reserve(r *http.Request, operation string) error {
 		c.request = n
 	}
 	if readsPages[operation] {
-		if err := c.memory.Responses.Wait(ctx, c.user, responseCopies*maxPageBytes); err != nil {
-			return err
-		}
-		c.response = responseCopies * maxPageBytes
+		return c.reservePage(ctx, maxPageBytes)
 	}
 	return nil
+}
+
+// reservePage waits for the memory of a page with that many bytes of messages, in place of any earlier one.
+func (c *charges) reservePage(ctx context.Context, pageBytes int) error {
+	c.memory.Responses.Add(c.user, -c.response)
+	c.response = 0
+	if err := c.memory.Responses.Wait(ctx, c.user, responseCopies*pageBytes); err != nil {
+		return err
+	}
+	c.response = responseCopies * pageBytes
+	return nil
+}
+
+// readPage calls read with the size of a page for which there is memory. While that is scarce, the page shrinks to what
+// the reserve allows. read returns the size of what it has read. If one message exceeds a small page, it is read again
+// once a whole page is free.
+func (c *charges) readPage(ctx context.Context, read func(pageBytes int) (size int, err error)) error {
+	if c.memory.Responses.Take(c.user, responseCopies*maxPageBytes) == nil {
+		c.response = responseCopies * maxPageBytes
+		_, err := read(maxPageBytes)
+		return err
+	}
+	if err := c.reservePage(ctx, gateway.SmallMessageBytes); err != nil {
+		return err
+	}
+	end, err := c.memory.BeginBlindRead(ctx, c.user)
+	if err != nil {
+		return err
+	}
+	size, err := read(gateway.SmallMessageBytes)
+	end()
+	if err != nil || size <= gateway.SmallMessageBytes {
+		return err
+	}
+	if err := c.reservePage(ctx, maxPageBytes); err != nil {
+		return err
+	}
+	_, err = read(maxPageBytes)
+	return err
 }
 
 // reserveValues waits for the memory that the JSON values of a small body take. bodyCost leaves that out, because the

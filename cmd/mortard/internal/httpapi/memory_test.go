@@ -4,9 +4,11 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/budget"
@@ -22,6 +24,37 @@ func TestCharges_ASmallPublishPassesAFullBudgetUnlessItHasManyValues(t *testing.
 		}
 		if held.reserveValues(t.Context(), 30_000) == nil {
 			t.Error("a body that decodes to megabytes was admitted")
+		}
+	})
+}
+
+func TestCharges_APageShrinksInAFullBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		memory := gateway.NewMemory(nil, budget.Fixed)
+		memory.Responses.Add("", memory.Responses.Max())
+		time.AfterFunc(time.Second, func() { memory.Responses.Add("", -memory.Responses.Max()) })
+		for _, c := range []struct {
+			messageBytes int
+			pages        []int
+			wait         time.Duration
+		}{
+			{1000, []int{gateway.SmallMessageBytes}, 0},
+			{1 << 20, []int{gateway.SmallMessageBytes, maxPageBytes}, time.Second},
+			{1000, []int{maxPageBytes}, 0},
+		} {
+			held, began := charges{memory: memory}, time.Now()
+			var pages []int
+			err := held.readPage(t.Context(), func(pageBytes int) (int, error) {
+				pages = append(pages, pageBytes)
+				return c.messageBytes, nil
+			})
+			if err != nil || !slices.Equal(pages, c.pages) || time.Since(began) != c.wait {
+				t.Errorf("%+v: read the pages %v in %v: %v", c, pages, time.Since(began), err)
+			}
+			held.release()
+		}
+		if used, _ := memory.Responses.Stats(); used != 0 {
+			t.Errorf("%d bytes are still charged", used)
 		}
 	})
 }

@@ -87,32 +87,47 @@ type messagePage struct {
 	Last     uint64          `json:"last" doc:"The partition's last sequence"`
 }
 
-func browse(ctx context.Context, c *client.Client, in *browseInput) (messagePage, error) {
+func browse(ctx context.Context, c *client.Client, in *browseInput) (out messagePage, err error) {
 	from, err := parsePosition("from", in.From, receivedAt(ctx))
 	if err != nil {
-		return messagePage{}, err
+		return out, err
 	}
-	r, err := c.NewReader(ctx, in.Topic, client.ReaderOptions{From: from, Partitions: []uint16{in.Partition}, StopAtEnd: true})
-	if err != nil {
-		return messagePage{}, err
-	}
-	defer r.Close()
-	span := r.Ranges()[0]
+	opts := client.ReaderOptions{From: from, Partitions: []uint16{in.Partition}, StopAtEnd: true}
+	err = chargesOf(ctx).readPage(ctx, func(pageBytes int) (size int, err error) {
+		r, err := c.NewReader(ctx, in.Topic, opts)
+		if err != nil {
+			return 0, err
+		}
+		defer r.Close()
+		out, size, err = in.readMessages(ctx, r, pageBytes)
+		return size, err
+	})
+	return out, err
+}
+
+// readMessages reads a page, and returns its size. A whole page ends with the message that fills it. A smaller one never
+// exceeds pageBytes: if its first message would, it is empty and has that message's size.
+func (in *browseInput) readMessages(ctx context.Context, r *client.Reader, pageBytes int) (messagePage, int, error) {
+	span, size := r.Ranges()[0], 0
 	out := messagePage{Messages: []storedMessage{}, Next: span.Start, Last: span.Last}
-	for size := 0; len(out.Messages) < in.Limit && size < maxPageBytes; {
+	for len(out.Messages) < in.Limit && size < pageBytes {
 		m, err := r.Next(ctx)
 		if errors.Is(err, io.EOF) {
 			out.Next = max(out.Next, span.Last+1) // the partition may end with a gap
 			break
 		}
 		if err != nil {
-			return out, err
+			return out, size, err
+		}
+		n := sizeOf(m.Key, m.Value, m.Properties)
+		if pageBytes < maxPageBytes && size+n > pageBytes {
+			return out, cmp.Or(size, n), nil
 		}
 		listed := listedMessageOf(in.Topic, &m, nil, cmp.Or(in.ValueBytes, len(m.Value)))
 		out.Messages, out.Next = append(out.Messages, listed.message), m.Sequence+1
-		size += sizeOf(m.Key, m.Value, m.Properties)
+		size += n
 	}
-	return out, nil
+	return out, size, nil
 }
 
 type findInput struct {
