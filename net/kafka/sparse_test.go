@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -185,10 +186,11 @@ func (l *importedLog) wantSparse(stage string) {
 	l.work(stage+"-by-key", `{"shared":true,"ordered":true}`, l.offsets)
 	l.wantFound(fmt.Sprint("k", after), []int64{after})
 	l.want("a lookup of a hole's time", []int64{l.conn.offset("t", l.timeMs+hole).Offset}, []int64{after})
-	missing := must(l.native.Trace(l.ctx(), "t", 0, hole+1, client.TraceOptions{}))
+	missing, err := l.native.Trace(l.ctx(), "t", 0, hole+1, client.TraceOptions{})
 	present := must(l.native.Trace(l.ctx(), "t", 0, after+1, client.TraceOptions{}))
-	if (!missing.Aborted && !missing.Compacted) || present.Removed || present.Aborted || present.Compacted {
-		l.t.Errorf("%s: the traces are %+v and %+v", stage, missing, present)
+	if (!errors.Is(err, client.ErrNoSuchMessage) && !missing.Compacted) || present.Removed || present.Aborted ||
+		present.Compacted {
+		l.t.Errorf("%s: the traces are %+v (%v) and %+v", stage, missing, err, present)
 	}
 }
 
