@@ -194,9 +194,6 @@ func (t partitionTable) get(topic, id uint16) *partition {
 	return nil
 }
 
-// has reports whether p is still in the table. It is false once p's topic has been deleted.
-func (t partitionTable) has(p *partition) bool { return t.get(p.topic, p.id) == p }
-
 func (p *partition) addReader(rd *groupReader) {
 	rd.indexInPartitionReaders = len(p.readers)
 	p.readers = append(p.readers, rd)
