@@ -111,7 +111,7 @@ type Ring struct {
 	backendReason     string
 	log               *slog.Logger
 	fileWorkers       *workers
-	pageCacheWorker   batchWorker
+	pageCacheWorker   *batchWorker
 	workerCompletions opQueue
 	stats             counters
 
@@ -144,7 +144,7 @@ func newRing(opts Options, makeUring func(entries int, r *Ring) (backend, error)
 	opts.normalize()
 	r := &Ring{log: opts.Logger}
 	r.fileWorkers = newWorkers(maxFileWorkers, r.runOnFileWorker)
-	r.pageCacheWorker.run = r.runOnPageCacheWorker
+	r.pageCacheWorker = &batchWorker{run: r.runOnPageCacheWorker}
 	switch opts.Backend {
 	case Auto, Uring:
 		b, err := makeUring(opts.Entries, r)

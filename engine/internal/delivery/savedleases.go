@@ -68,7 +68,7 @@ func (k leaseSaver) saveAll(done func(error)) {
 	for _, cur := range d.ledger.stateMachine.Cursors() {
 		if rd := d.service.groups.readerOf(cur.Key()); rd != nil && k.canSaveLeasesOf(rd) &&
 			d.service.state.servesConsumers() {
-			saved += k.savedLeasesOf(rd).SaveAll(func(member uint64) time.Duration {
+			saved += k.savedLeasesOf(rd).SaveAllWithGrace(func(member uint64) time.Duration {
 				return k.graceOf(rd.group, member)
 			})
 		}
@@ -95,7 +95,7 @@ func (k leaseSaver) saveRenewedIfStopping(rd *groupReader, seq ledger.Sequence) 
 	if grace == 0 {
 		return ledger.Renewed
 	}
-	k.savedLeasesOf(rd).Save(seq, grace)
+	k.savedLeasesOf(rd).SaveWithGrace(seq, grace)
 	return ledger.Settling
 }
 
