@@ -332,3 +332,38 @@ func TestStore_DeletingATopicFreesAFullDisk(t *testing.T) {
 		})
 	}
 }
+
+// A start on a full disk removes a deleted topic's files during the recovery, to make room. The marker directory must
+// stay while the journal has records of the topic, or the next start takes their missing predecessors for corruption.
+func TestOpen_FullDiskKeepsADeletedTopicsMarker(t *testing.T) {
+	o := smallStore(waltest.Pool(t))
+	n := openNode(t, simdisk.New(simdisk.Options{}), o)
+	n.publish(100, p0, p2)
+	n.sweep()
+	for range 8 {
+		n.publish(5000, p0)
+	}
+	n.publish(100, p2)
+	n.dropped[p2.Topic] = true
+	n.d.Hold(func(op *ring.Op) bool { return op.Kind != ring.Rename && op.Kind != ring.SyncDir })
+	n.s.DropTopic(p2.Topic)
+	for n.s.Step(n.now); n.d.Poll() > 0; n.s.Step(n.now) {
+	}
+	n.kill()
+
+	full := n.d.Clone()
+	fillUp(full)
+	n = n.reopen(full, o)
+	killed := full.Clone()
+	n.release()
+	n.close()
+
+	killed.SetCapacity(0)
+	n = n.reopen(killed, o)
+	if len(n.rec.Quarantined) > 0 {
+		t.Errorf("quarantined: %+v", n.rec.Quarantined)
+	}
+	n.settle()
+	n.check()
+	n.close()
+}

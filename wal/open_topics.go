@@ -3,6 +3,7 @@ package wal
 import (
 	"errors"
 	"maps"
+	"math"
 	"path/filepath"
 	"slices"
 
@@ -36,7 +37,11 @@ func (o *recoverer) readTopics() error {
 		o.s.droppedTopics[topic] = struct{}{}
 		if journal == o.s.o.Journal {
 			o.s.drops.lastSerial = max(o.s.drops.lastSerial, n)
-			o.s.drops.list = append(o.s.drops.list, &topicDeletion{topic: topic, phase: dropSweeping, renamedDirPath: filepath.Join(dir, name)})
+			// On a full disk the files are removed during the recovery. The marker must outlast it, and the journal's
+			// last round is known only at its end.
+			o.s.drops.list = append(o.s.drops.list, &topicDeletion{
+				topic: topic, phase: dropSweeping, renamedDirPath: filepath.Join(dir, name), lastRound: math.MaxUint64,
+			})
 		}
 	}
 	if len(o.s.drops.list) > 0 {
